@@ -18,72 +18,72 @@ import (
 const (
 	// doubtfulReportDelay is how long traffic must stay doubtful before it is reported. Every flood
 	// is doubtful until its samples prove the overload.
-	doubtDelay = 8
+	doubtfulReportDelay = 8
 	// minMoveInterval is how long an attack's targets must have been unchanged for a new victim to
 	// count as a move of the attack.
-	moveTime = 4
+	minMoveInterval = 4
 )
 
 // sameAttackShare is the share of an attack's rate from which matching traffic toward another
 // victim counts as part of that attack.
-const followShare = 0.25
+const sameAttackShare = 0.25
 
 // analysis holds the state of one analysis of a customer's recent samples. It reads the Detector
 // and modifies only that customer, so different customers can be analyzed in parallel.
 type analysis struct {
 	*Detector
-	site              *site
-	current, outbound pool
-	peak              peakLoad
-	pooled            []flowspec.Match
-	windows           map[float64]pool // cache of window, by length in seconds
+	customer           *customerState
+	current, outbound  sampleWindow
+	peak               peakLoad
+	campaignSignatures []flowspec.Match
+	windows            map[float64]sampleWindow // cache of window, by length in seconds
 
-	account congestion.Assessment
+	assessment congestion.Assessment
 	// referenceTrend is the confirmed trend of the reference traffic, on which assessment is based.
-	usual         trend
-	health        signature.Health
-	brief         bool // true if the load may be a short burst
-	contradiction contradiction
+	referenceTrend trend
+	health         signature.Health
+	mayBeBurst     bool // true if the load may be a short burst
+	contradiction  contradiction
 }
 
 // analyze assesses a customer's line, derives the rules for its victims, and starts or updates its
 // attacks. The customer must have an anomaly.
-func (d *Detector) analyze(s *site) {
-	e := s.episode
-	a := &analysis{Detector: d, site: s, pooled: d.pooledFor(s), windows: map[float64]pool{}}
+func (d *Detector) analyze(s *customerState) {
+	e := s.anomaly
+	a := &analysis{Detector: d, customer: s, campaignSignatures: d.campaignSignaturesFor(s), windows: map[float64]sampleWindow{}}
 	// A window of several minutes understates long flows, whose last records have not arrived yet.
 	// That would lower the rate of a known attack.
 	longest := float64(longestWindow)
-	if s.acting() {
+	if s.hasRules() {
 		longest = longWindow
 	}
-	a.current = e.current(e.windowLength(longest, s.limited()))
-	a.current.Samples = e.thin(a.current.Samples, windowSamples)
-	a.outbound = e.recent(a.current.Seconds, func(b *batch) []sample { return b.outbound })
+	a.current = e.inboundWindow(e.chooseWindowLength(longest, s.hasRateLimit()))
+	a.current.Samples = e.downsample(a.current.Samples, windowSamples)
+	a.outbound = e.window(a.current.Seconds, func(b *tickSamples) []sample { return b.outbound })
 	a.peak = e.peakOver(a.current.Seconds)
-	e.load = a.load()
-	a.measureHarm()
-	if e.triggered > e.analyzed && (e.surveyed == e.age || a.urgent()) {
-		if !a.onlyDownloads() {
-			for _, g := range a.victims() {
-				a.examine(g)
+	e.load = a.measureLoad()
+	a.assessLineAndCapacity()
+	if e.triggeredAt > e.analyzedAt && (e.surveyedAt == e.age || a.excessMayNeedRule()) {
+		if !a.excessIsOnlyDownloads() {
+			for _, g := range a.findVictims() {
+				a.examineVictims(g)
 			}
 		}
-		e.examined = e.age
+		e.examinedAt = e.age
 	}
 	for _, attack := range s.attacks {
 		if attack.settingsChanged {
-			a.recheck(attack)
+			a.recheckUnderNewSettings(attack)
 		}
-		if attack.due() {
-			a.apply(attack, group{targets: attack.targets, link: attack.link}, a.derive(attack.targets, attack.link, attack))
+		if attack.isAnalysisDue() {
+			a.applyResult(attack, victimGroup{targets: attack.targets, link: attack.link}, a.deriveRules(attack.targets, attack.link, attack))
 		}
-		a.verify(attack)
+		a.verifyDiscards(attack)
 		attack.revision = ""
 	}
-	e.analyzed = e.age
+	e.analyzedAt = e.age
 	if len(s.attacks) > 0 { // The rules of the attacks may have changed.
-		e.load = a.load()
+		e.load = a.measureLoad()
 	}
 	// Suspending learning needs less proof than a rule: the load must exceed the capacity and its
 	// margin by two standard errors.
@@ -94,62 +94,62 @@ func (d *Detector) analyze(s *site) {
 
 // excessMayNeedRule reports whether the customer's excess traffic could get a rule. Deriving rules
 // is expensive, so other excess waits for the next survey (see surveyInterval).
-func (a *analysis) urgent() bool {
-	s := a.site
-	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(memberShare)) || s.seesBothDirections() || len(a.pooled) > 0
-	if mayBeUnwanted || s.acting() {
+func (a *analysis) excessMayNeedRule() bool {
+	s := a.customer
+	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(campaignMemberShare)) || s.seesBothDirections() || len(a.campaignSignatures) > 0
+	if mayBeUnwanted || s.hasRules() {
 		return true
 	}
-	bottleneck := s.line()
+	bottleneck := s.lineBottleneck()
 	bottleneck = bottleneck.Assumed()
-	full := bottleneck.Utilization(s.episode.load.passing) >= congestion.NearlyFull || s.circuit.full() || a.anyTransitFull()
-	nearLimit := full || s.episode.search.Bits > 0
-	return a.account.Measures(congestion.Congested) || (!a.brief && nearLimit)
+	full := bottleneck.Utilization(s.anomaly.load.passing) >= congestion.NearlyFull || s.circuit.wasRecentlyFull() || a.anyTransitFull()
+	nearLimit := full || s.anomaly.search.Bits > 0
+	return a.assessment.Measures(congestion.Congested) || (!a.mayBeBurst && nearLimit)
 }
 
 // examineVictims derives the rules for victims whose excess traffic no rule matches yet, and starts
 // or updates an attack. If an existing attack has spread to the victims, it tries to extend that
 // attack first.
-func (a *analysis) examine(g group) {
-	if attack := a.reached(g); attack != nil && a.extend(attack, g) {
+func (a *analysis) examineVictims(g victimGroup) {
+	if attack := a.findSpreadingAttack(g); attack != nil && a.extendAttack(attack, g) {
 		return
 	}
-	var attack *incident
+	var attack *attackState
 	var known []netip.Prefix
-	for _, other := range a.site.attacks {
+	for _, other := range a.customer.attacks {
 		// A new vector on one host within a carpet-bombing attack is a separate attack.
 		hostWithinCarpet := !isWide(g.targets) && isWide(other.targets)
-		if other.acts() && other.overlaps(g) && !hostWithinCarpet {
+		if other.hasRules() && other.overlaps(g) && !hostWithinCarpet {
 			attack = other
 			known = other.targets
 		}
 	}
 	g.targets = space.Fewest(slices.Concat(known, g.targets))
-	r := a.derive(g.targets, g.link, attack)
+	r := a.deriveRules(g.targets, g.link, attack)
 	// Narrow the targets to those that receive the matched traffic. A neighbour with an unrelated
 	// surge needs no rule, and must not prevent the victims from getting theirs.
 	if matches := allMatches(&r); len(matches) > 0 {
-		hit := a.hit(g.targets, g.link, r.Excess.Times(hostShare/4), func(s *sample) bool { return !contains(known, s.destination()) && s.matches(matches) })
+		hit := a.narrowTargets(g.targets, g.link, r.Excess.Times(minHostShare/4), func(s *sample) bool { return !anyContains(known, s.destination()) && s.matches(matches) })
 		hit = space.Fewest(slices.Concat(known, hit))
 		if len(hit) > 0 && !slices.Equal(hit, g.targets) {
 			g.targets = hit
-			r = a.derive(hit, g.link, attack)
+			r = a.deriveRules(hit, g.link, attack)
 		}
 	}
 	if attack == nil {
-		i := slices.IndexFunc(a.site.attacks, func(other *incident) bool { return !other.acts() && other.overlaps(g) })
+		i := slices.IndexFunc(a.customer.attacks, func(other *attackState) bool { return !other.hasRules() && other.overlaps(g) })
 		if i >= 0 {
-			attack = a.site.attacks[i]
+			attack = a.customer.attacks[i]
 		}
 	}
-	a.apply(attack, g, r)
+	a.applyResult(attack, g, r)
 }
 
 // findSpreadingAttack returns an attack whose rules match enough traffic toward new victims in g
 // for that traffic to count as the same attack. It returns nil if there is none.
-func (a *analysis) reached(g group) *incident {
-	for _, attack := range a.site.attacks {
-		p := cmp.Or(attack.parts[signaturePart], attack.parts[limitPart])
+func (a *analysis) findSpreadingAttack(g victimGroup) *attackState {
+	for _, attack := range a.customer.attacks {
+		p := cmp.Or(attack.signals[signatureSignal], attack.signals[limitSignal])
 		if p == nil || attack.link || g.link {
 			continue
 		}
@@ -159,25 +159,25 @@ func (a *analysis) reached(g group) *incident {
 		var matched []*sample
 		for i := range a.current.Samples {
 			s := &a.current.Samples[i]
-			isNewVictim := !s.link && contains(g.targets, s.destination()) && !contains(attack.targets, s.destination())
+			isNewVictim := !s.link && anyContains(g.targets, s.destination()) && !anyContains(attack.targets, s.destination())
 			if isNewVictim && s.matches(p.matches) {
 				matched = append(matched, s)
 			}
 		}
-		least := p.Result.Excess.Times(followShare)
+		least := p.Result.Excess.Times(sameAttackShare)
 		zone := a.zoneAt(g.targets[0].Addr())
 		switch {
 		case p.Result.Confidence == signature.ConfidenceUnwanted:
-			least = a.site.threshold
+			least = a.customer.threshold
 		case zone == nil || !slices.ContainsFunc(attack.targets, zone.prefix.Overlaps):
 			// In another zone the same traffic may be legitimate, so it must also be harmful. The
 			// rate is halved because the window may cover only half of it.
-			least = p.harmful(a.site).Times(0.5)
-		case a.account.Suspected && least.Reaches(a.site.threshold):
+			least = p.harmfulRate(a.customer).Times(0.5)
+		case a.assessment.Suspected && least.Reaches(a.customer.threshold):
 			// The first samples understate the rate, and would otherwise start a separate attack.
-			least = a.site.threshold
+			least = a.customer.threshold
 		}
-		if len(matched) >= hostSamples && rateOf(matched, a.current.Seconds).Reaches(least) {
+		if len(matched) >= minHostSamples && rateOf(matched, a.current.Seconds).Reaches(least) {
 			return attack
 		}
 	}
@@ -188,8 +188,8 @@ func (a *analysis) reached(g group) *incident {
 // service, and reports whether it did. An attack that keeps moving gets rules for the blocks around
 // its victims, because with delayed flow records each rule for a single host would arrive after the
 // flood has moved on.
-func (a *analysis) extend(attack *incident, g group) bool {
-	if attack.sinceTargeted >= moveTime {
+func (a *analysis) extendAttack(attack *attackState, g victimGroup) bool {
+	if attack.sinceTargeted >= minMoveInterval {
 		attack.moves++
 	}
 	joined := space.Fewest(slices.Concat(attack.targets, g.targets))
@@ -197,17 +197,17 @@ func (a *analysis) extend(attack *incident, g group) bool {
 	// One move is enough to widen the targets if the traffic is unwanted, because discarding it
 	// causes no collateral damage, or if flows are exported late, because each move then causes
 	// an outage.
-	oneIsEnough := !attack.stopsLearning() || a.exportsLate()
+	oneIsEnough := !attack.stopsLearning() || a.hasExportDelay()
 	keepsMoving := attack.moves >= 2 || (attack.moves == 1 && oneIsEnough)
 	if keepsMoving || len(joined) > maxHosts {
-		candidates = slices.Insert(candidates, 0, a.widen(joined))
+		candidates = slices.Insert(candidates, 0, a.widenToBlocks(joined))
 	}
 	for _, targets := range candidates {
-		r := a.derive(targets, false, attack)
-		separable := r.Verdict == signature.Separable && r.Coverage >= concentrated
+		r := a.deriveRules(targets, false, attack)
+		separable := r.Verdict == signature.Separable && r.Coverage >= dominantShare
 		harmless := r.Verdict == signature.Inseparable && len(r.Proposals) == 1 && r.Proposals[0].ServiceShare <= policyattack.CleanShare
-		if separable || (harmless && attack.parts[signaturePart] == nil) {
-			a.apply(attack, group{targets: targets}, r)
+		if separable || (harmless && attack.signals[signatureSignal] == nil) {
+			a.applyResult(attack, victimGroup{targets: targets}, r)
 			return true
 		}
 	}
@@ -216,7 +216,7 @@ func (a *analysis) extend(attack *incident, g group) bool {
 
 // hasExportDelay reports whether most of the current samples span more than shortWindow, as NetFlow
 // and IPFIX records do when they wait in the exporter's cache.
-func (a *analysis) exportsLate() bool {
+func (a *analysis) hasExportDelay() bool {
 	late := 0
 	for i := range a.current.Samples {
 		if a.current.Samples[i].span > shortWindow {
@@ -250,76 +250,76 @@ func allMatches(r *signature.Result) []flowspec.Match {
 
 // deriveRules derives the rules for the targets, and adds any contradiction of the settings to the
 // result. The argument attack is the existing attack on these targets, or nil.
-func (a *analysis) derive(targets []netip.Prefix, link bool, attack *incident) signature.Result {
-	r := signature.Derive(a.input(targets, link, attack))
-	a.noteContradiction(&r)
+func (a *analysis) deriveRules(targets []netip.Prefix, link bool, attack *attackState) signature.Result {
+	r := signature.Derive(a.derivationInput(targets, link, attack))
+	a.addContradiction(&r)
 	return r
 }
 
 // derivationInput builds the input of signature.Derive for the targets. The argument link is true
 // if the targets are links, and attack is the existing attack on them, or nil.
-func (a *analysis) input(targets []netip.Prefix, link bool, attack *incident) signature.Input {
-	s := a.site
+func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *attackState) signature.Input {
+	s := a.customer
 	family := space.FamilyOf(targets[0])
-	baseline := s.baselineOf(targets, link, maxPerZone, s.episode.derivationThinner())
+	baseline := s.baselineOf(targets, link, maxPerZone, s.anomaly.derivationDownsampler())
 	in := signature.Input{
-		Learning:       a.tooShort(baseline) || slices.ContainsFunc(a.allocationsIn(targets[0]), func(o *allocation) bool { return !a.ready(o) }),
+		Learning:       a.isBaselineTooShort(baseline) || slices.ContainsFunc(a.allocationsIn(targets[0]), func(o *allocation) bool { return !a.isLearned(o) }),
 		BothDirections: s.seesBothDirections(),
 		Threshold:      s.threshold,
 		Services:       s.Services,
-		Shared:         a.sharedFor(targets),
+		Shared:         a.sharedServicesFor(targets),
 		Protected:      a.cluster.isProtected,
 		NoLimits:       a.cluster.legacy,
 
 		Health:           a.health,
-		PortHasRoom:      s.port.hasRoom(s.Capacity),
-		Brief:            a.brief && !attack.acts(),
-		SearchedCapacity: s.episode.search.Bits,
-		Guessed:          s.episode.search.Bits > 0 && !s.episode.congested,
-		Account:          a.account,
+		PortHasRoom:      s.port.disprovesOverload(s.Capacity),
+		Brief:            a.mayBeBurst && !attack.hasRules(),
+		SearchedCapacity: s.anomaly.search.Bits,
+		Guessed:          s.anomaly.search.Bits > 0 && !s.anomaly.congested,
+		Account:          a.assessment,
 	}
-	if len(in.Shared) >= maxShared {
+	if len(in.Shared) >= maxSharedServices {
 		// The list of shared services may be truncated, so the services are as uncertain as without
 		// a baseline.
 		in.Learning = true
 	}
 	in.Shared = append(in.Shared, a.exceptedServices(targets)...)
 	baseline.Seconds = max(baseline.Seconds, 1)
-	in.Baseline = baseline.window(targets)
+	in.Baseline = baseline.sentTo(targets)
 	in.Baseline.End = s.baselineEnd(targets)
-	in.Outbound = a.outbound.from(targets)
-	in.Unacknowledged = slices.ContainsFunc(s.attacks, func(other *incident) bool {
-		rest := other.parts[restPart]
-		return rest.doubtful() && rest.Result.Unacknowledged && other.overlaps(group{targets: targets, link: link})
+	in.Outbound = a.outbound.sentBy(targets)
+	in.Unacknowledged = slices.ContainsFunc(s.attacks, func(other *attackState) bool {
+		rest := other.signals[remainderSignal]
+		return rest.isDoubtful() && rest.Result.Unacknowledged && other.overlaps(victimGroup{targets: targets, link: link})
 	})
-	in.Current, in.Line = a.divide(targets, link, attack)
-	in.Line.Neighbours = a.neighbours(baseline)
+	in.Current, in.Line = a.splitTraffic(targets, link, attack)
+	in.Line.Neighbours = a.otherBaselineRate(baseline)
 	if s.circuit != nil {
-		shared := s.circuit.lineWithout(s.load())
+		shared := s.circuit.bottleneckWithout(s.load())
 		shared.Elsewhere = shared.Elsewhere.Plus(in.Line.Elsewhere)
 		shared.Neighbours = shared.Neighbours.Plus(in.Line.Neighbours)
 		in.Circuits = append(in.Circuits, shared)
 	}
-	in.Circuits = append(in.Circuits, a.transitLines(baseline, in.Line)...)
+	in.Circuits = append(in.Circuits, a.transitBottlenecks(baseline, in.Line)...)
 	if !link { // A link gets no rule, so the routers' tables do not limit its signature.
-		in.Pooled = a.pooled
-		in.Destinations = a.destinations(targets)
-		in.Routers = a.cluster.room(family, max(len(in.Destinations), 1), attack)
+		in.Pooled = a.campaignSignatures
+		in.Destinations = a.withoutLinks(targets)
+		in.Routers = a.cluster.routerBudgets(family, max(len(in.Destinations), 1), attack)
 		in.Without = a.cluster.unsupported[family]
 	}
 	if attack != nil {
 		in.Previous, in.Proposed = attack.rules()
-		in.Evaded = attack.evaded || (a.escapes(attack) && a.exportsLate())
+		in.Evaded = attack.evaded || (a.evadesRules(attack) && a.hasExportDelay())
 		in.Demoted = attack.demoted
 		in.CostlyRefused = attack.costlyRefused
-		in.Without = slices.Concat(in.Without, attack.without)
+		in.Without = slices.Concat(in.Without, attack.bannedComponents)
 	}
 	return in
 }
 
 // isBaselineTooShort reports whether a baseline covers too little time to show a customer's
 // services.
-func (d *Detector) tooShort(baseline pool) bool {
+func (d *Detector) isBaselineTooShort(baseline sampleWindow) bool {
 	// The limit is well below the learning time, because a third of the samples are still pending
 	// when that time ends.
 	return baseline.Seconds < d.settings.Learn.Seconds()/4
@@ -328,34 +328,34 @@ func (d *Detector) tooShort(baseline pool) bool {
 // splitTraffic splits the current samples into the traffic to the targets and the remaining load on
 // the line. That load consists of traffic to other destinations, exempt traffic, and traffic that
 // passes the rules of other attacks.
-func (a *analysis) divide(targets []netip.Prefix, link bool, attack *incident) (signature.Window, signature.Bottleneck) {
+func (a *analysis) splitTraffic(targets []netip.Prefix, link bool, attack *attackState) (signature.Window, signature.Bottleneck) {
 	own := signature.Window{Seconds: a.current.Seconds}
 	if len(targets) > 0 {
 		own.Samples = make([]signature.Sample, 0, len(a.current.Samples))
 	}
-	line := a.site.line()
+	line := a.customer.lineBottleneck()
 	line.Peak = a.peak.bound
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
-		other, p := a.site.covering(s, s.link)
+		other, p := a.customer.matchingAttack(s, s.link)
 		if other == attack {
 			p = nil
 		}
-		isCandidate := p == nil && s.link == link && !s.passive
-		if isCandidate && contains(targets, s.destination()) {
-			own.Samples = append(own.Samples, s.expand())
+		isCandidate := p == nil && s.link == link && !s.exempt
+		if isCandidate && anyContains(targets, s.destination()) {
+			own.Samples = append(own.Samples, s.toSignatureSample())
 			continue
 		}
 		offered := s.volume().Times(1 / a.current.Seconds)
-		passing := offered.Times(p.passes(s.link))
-		expanded := s.expand()
+		passing := offered.Times(p.passingShare(s.link))
+		expanded := s.toSignatureSample()
 		line.Elsewhere = line.Elsewhere.Plus(passing)
 		line.Variance = line.Variance.Plus(expanded.Variance(passing))
 		z := a.zoneAt(s.destination())
-		if s.link || s.passive || z == nil {
+		if s.link || s.exempt || z == nil {
 			continue
 		}
-		if p.limits() || (p == nil && z.isFlooded(s.class)) {
+		if p.isRateLimit() || (p == nil && z.isFlooded(s.class)) {
 			line.RivalsOffered += offered.Bits
 			line.RivalsPassed += passing.Bits
 			if p == nil {
@@ -367,21 +367,21 @@ func (a *analysis) divide(targets []netip.Prefix, link bool, attack *incident) (
 }
 
 // isFlooded reports whether most of the zone's packets of class c are excess traffic.
-func (z *zone) isFlooded(c class) bool {
+func (z *zone) isFlooded(c trafficClass) bool {
 	m := &z.meters[c]
-	return m.excess().Packets > concentrated*m.recent.Packets
+	return m.significantExcess().Packets > dominantShare*m.recent.Packets
 }
 
 // otherBaselineRate returns the rate of the customer's baseline traffic that is not in
 // targetBaseline.
-func (a *analysis) neighbours(part pool) signature.Rate {
+func (a *analysis) otherBaselineRate(targetBaseline sampleWindow) signature.Rate {
 	var all signature.Rate
-	for _, z := range a.site.zones {
+	for _, z := range a.customer.zones {
 		all = all.Plus(z.baselineRate)
 	}
 	rest := all
-	for i := range part.Samples {
-		rest = rest.Plus(part.Samples[i].volume().Times(-1 / part.Seconds))
+	for i := range targetBaseline.Samples {
+		rest = rest.Plus(targetBaseline.Samples[i].volume().Times(-1 / targetBaseline.Seconds))
 	}
 	// A remainder this small is only the error of downsampling.
 	if rest.Bits <= strayShare*all.Bits || rest.Packets <= 0 {
@@ -392,8 +392,8 @@ func (a *analysis) neighbours(part pool) signature.Rate {
 
 // measureLoad returns the customer's load that passes the active rules, and the load offered before
 // rate limits.
-func (a *analysis) load() (l siteLoad) {
-	_, line := a.divide(nil, false, nil)
+func (a *analysis) measureLoad() (l customerLoad) {
+	_, line := a.splitTraffic(nil, false, nil)
 	scale := 1.0
 	if a.peak.bits > 0 && line.Elsewhere.Bits > a.peak.bits {
 		scale = a.peak.bits / line.Elsewhere.Bits
@@ -406,89 +406,89 @@ func (a *analysis) load() (l siteLoad) {
 
 // withoutLinks returns the targets minus the customer's links. These are the destinations of the
 // rules.
-func (a *analysis) destinations(targets []netip.Prefix) []netip.Prefix {
+func (a *analysis) withoutLinks(targets []netip.Prefix) []netip.Prefix {
 	// Subtract requires a single address family, but the customer may have links in both.
-	return space.Subtract(targets, space.Intersect(targets, space.Fewest(a.site.Links)))
+	return space.Subtract(targets, space.Intersect(targets, space.Fewest(a.customer.Links)))
 }
 
 // applyResult applies the derived result r for the victims in g to an attack. If attack is nil, it
 // starts a new attack, provided that the result is worth reporting.
-func (a *analysis) apply(attack *incident, g group, r signature.Result) {
+func (a *analysis) applyResult(attack *attackState, g victimGroup, r signature.Result) {
 	if attack != nil {
 		attack.sinceAnalysis = 0
-		attack.reconsider = false
+		attack.needsAnalysis = false
 	}
-	separable := r.Verdict == signature.Separable && (attack.acts() || a.worthReport(&r))
+	separable := r.Verdict == signature.Separable && (attack.hasRules() || a.isLargeEnoughToReport(&r))
 	if separable && isWide(g.targets) {
-		spared := a.spareZones(g, r.Matches())
+		spared := a.excludeHarmedZones(g, r.Matches())
 		separable = len(spared) > 0
 		if separable {
 			g.targets = spared
 		} else {
-			r = unspared(r)
+			r = asInseparable(r)
 		}
 	}
 	if attack != nil && r.CutsService {
 		attack.revision = "a discard cuts a legitimate service"
 		if !separable {
-			attack.replace(signaturePart, attack.revision)
+			attack.withdrawSignal(signatureSignal, attack.revision)
 		}
 	}
-	rest := a.lastingRest(&r)
+	rest := a.reportableRemainder(&r)
 	listedOnly := rest != nil && rest.ListOnly
-	if listedOnly && attack != nil && attack.parts[restPart].mitigatedByChoice() {
+	if listedOnly && attack != nil && attack.signals[remainderSignal].isMitigatedWithoutRules() {
 		// Reporting the new result would withdraw that mitigation without its hold-down time.
 		rest = nil
 	}
 	noProposals := rest == nil || rest.Verdict == signature.Doubtful || len(rest.Proposals) == 0
 	if attack != nil && noProposals {
-		if !a.keepsLimit(attack, r.Free) {
-			attack.parts[limitPart].retune(r.Free, attack.revision)
+		if !a.shouldKeepLimit(attack, r.Free) {
+			attack.signals[limitSignal].adjustLimit(r.Free, attack.revision)
 		}
-		a.divideLimit(attack)
+		a.divideLimitAmongRouters(attack)
 	}
 	if !separable && rest == nil {
 		a.logSurge(g, &r)
 		return
 	}
-	a.update(attack, g, r, separable, rest)
+	a.updateAttack(attack, g, r, separable, rest)
 }
 
 // updateAttack sets an attack's targets, its signatures from r if separable is true, and its
 // remainder from rest if that is not nil. If attack is nil, it starts a new attack.
-func (a *analysis) update(attack *incident, g group, r signature.Result, separable bool, rest *signature.Result) {
+func (a *analysis) updateAttack(attack *attackState, g victimGroup, r signature.Result, separable bool, rest *signature.Result) {
 	if attack == nil {
-		id := fmt.Sprintf("flows-%s-%d-%04x", g.targets[0].Addr(), a.now.Unix(), a.site.episode.attackIDs.Uint32N(1<<16))
-		attack = newIncident(id, g.link)
-		a.site.attacks = append(a.site.attacks, attack)
-		a.site.episode.reported = true
+		id := fmt.Sprintf("flows-%s-%d-%04x", g.targets[0].Addr(), a.now.Unix(), a.customer.anomaly.attackIDs.Uint32N(1<<16))
+		attack = newAttackState(id, g.link)
+		a.customer.attacks = append(a.customer.attacks, attack)
+		a.customer.anomaly.reported = true
 	}
-	if !separable && attack.acts() { // The active rules keep their targets.
+	if !separable && attack.hasRules() { // The active rules keep their targets.
 		g.targets = space.Fewest(slices.Concat(attack.targets, g.targets))
 		if rest.Verdict == signature.Doubtful {
 			g.targets = attack.targets
 		}
 	}
 	attack.retarget(g.targets)
-	escaped := a.escapes(attack)
-	attack.destinations = max(len(a.destinations(g.targets)), 1)
+	escaped := a.evadesRules(attack)
+	attack.destinations = max(len(a.withoutLinks(g.targets)), 1)
 	changed := false
 	if separable {
 		changed = attack.setSignatures(r)
 	}
 	if rest != nil {
 		rest.Excess = r.Excess
-		if !changed && rest.Verdict == signature.Inseparable && a.keepsLimit(attack, r.Free) {
+		if !changed && rest.Verdict == signature.Inseparable && a.shouldKeepLimit(attack, r.Free) {
 			_, rest.Proposals = attack.rules()
-			rest.Confidence = attack.parts[limitPart].Result.Confidence
+			rest.Confidence = attack.signals[limitSignal].Result.Confidence
 		}
-		changed = attack.setRest(*rest) || changed
+		changed = attack.setRemainder(*rest) || changed
 	}
 	if changed && separable && rest == nil {
-		a.dropIdleLimit(attack)
+		a.endRedundantLimit(attack)
 	}
-	a.noteExporters(attack)
-	a.divideLimit(attack)
+	a.recordExporters(attack)
+	a.divideLimitAmongRouters(attack)
 	if changed {
 		attack.evaded = attack.evaded || escaped
 		a.resetMeters(attack)
@@ -497,32 +497,32 @@ func (a *analysis) update(attack *incident, g group, r signature.Result, separab
 
 // evadesRules reports whether the customer still has unmatched excess traffic although the attack's
 // rules have had time to take effect.
-func (a *analysis) escapes(attack *incident) bool {
-	e := a.site.episode
-	return attack.acts() && a.site.settledFor() > 0 && e.triggered == e.age
+func (a *analysis) evadesRules(attack *attackState) bool {
+	e := a.customer.anomaly
+	return attack.hasRules() && a.customer.settledFor() > 0 && e.triggeredAt == e.age
 }
 
 // endRedundantLimit ends an attack's rate limit if the attack's signatures now discard the flood.
 // On some routers the rate limit would otherwise shadow the discard rules.
-func (a *analysis) dropIdleLimit(attack *incident) {
-	p := attack.parts[limitPart]
-	if p == nil || rateOf(a.matchedBy(attack, p), a.current.Seconds).Bits > p.used()/2 {
+func (a *analysis) endRedundantLimit(attack *attackState) {
+	p := attack.signals[limitSignal]
+	if p == nil || rateOf(a.samplesMatchedBy(attack, p), a.current.Seconds).Bits > p.effectiveLimit()/2 {
 		return
 	}
-	discarded := a.matchedBy(attack, attack.parts[signaturePart])
+	discarded := a.samplesMatchedBy(attack, attack.signals[signatureSignal])
 	for _, m := range p.matches {
 		if !slices.ContainsFunc(discarded, func(s *sample) bool { return s.matches([]flowspec.Match{m}) }) {
 			return
 		}
 	}
-	attack.supersede(limitPart, "more samples show that a discard spares the usual traffic")
+	attack.supersedeSignal(limitSignal, "more samples show that a discard spares the usual traffic")
 }
 
 // reportableRemainder returns the result for the flood or the doubtful traffic that r's signatures
 // do not match, if it is large enough and has lasted long enough to be reported. Otherwise it
 // returns nil. It also suspends learning if that traffic overloads the line.
-func (a *analysis) lastingRest(r *signature.Result) *signature.Result {
-	e := a.site.episode
+func (a *analysis) reportableRemainder(r *signature.Result) *signature.Result {
+	e := a.customer.anomaly
 	rest := r.Rest
 	if r.Verdict == signature.Inseparable || r.Verdict == signature.Doubtful {
 		rest = r
@@ -532,17 +532,17 @@ func (a *analysis) lastingRest(r *signature.Result) *signature.Result {
 	}
 	overloaded := rest.Overloaded || rest.Harmful || rest.Unacknowledged
 	if overloaded {
-		a.site.overloadedLeft = overloadMemory
+		a.customer.overloadedLeft = overloadMemory
 	}
-	large := r.Excess.Reaches(a.site.threshold)
+	large := r.Excess.Reaches(a.customer.threshold)
 	if rest.Verdict == signature.Doubtful {
-		large = rest.Excess.Reaches(a.site.threshold)
+		large = rest.Excess.Reaches(a.customer.threshold)
 	}
 	switch {
-	case !large && (a.site.strict || !overloaded):
+	case !large && (a.customer.hasExplicitThreshold || !overloaded):
 	case rest.Verdict == signature.Inseparable:
 		return rest
-	case rest.Verdict == signature.Doubtful && e.doubtful.lasts(e, doubtDelay):
+	case rest.Verdict == signature.Doubtful && e.doubtful.recordAndCheck(e, doubtfulReportDelay):
 		return rest
 	}
 	return nil
@@ -550,7 +550,7 @@ func (a *analysis) lastingRest(r *signature.Result) *signature.Result {
 
 // asInseparable returns r without its signatures and marked Inseparable. It is used when the
 // signatures would harm a service in every zone of their targets.
-func unspared(r signature.Result) signature.Result {
+func asInseparable(r signature.Result) signature.Result {
 	r.Verdict = signature.Inseparable
 	r.Signatures = nil
 	r.Rest = nil
@@ -559,38 +559,38 @@ func unspared(r signature.Result) signature.Result {
 }
 
 // isLargeEnoughToReport reports whether r's signatures match enough traffic to start an attack.
-func (a *analysis) worthReport(r *signature.Result) bool {
+func (a *analysis) isLargeEnoughToReport(r *signature.Result) bool {
 	var matched signature.Rate
 	pooled := false
 	for _, s := range r.Signatures {
 		matched = matched.Plus(s.Attack)
-		pooled = pooled || slices.ContainsFunc(a.pooled, s.Match.Equal)
+		pooled = pooled || slices.ContainsFunc(a.campaignSignatures, s.Match.Equal)
 	}
-	if pooled || (r.Harmful && !a.site.strict) {
-		return matched.Reaches(a.site.threshold.Times(memberShare))
+	if pooled || (r.Harmful && !a.customer.hasExplicitThreshold) {
+		return matched.Reaches(a.customer.threshold.Times(campaignMemberShare))
 	}
-	return matched.Reaches(a.site.threshold)
+	return matched.Reaches(a.customer.threshold)
 }
 
 // logSurge logs, once per anomaly, a lasting surge that reaches the threshold but is not treated as
 // an attack.
-func (a *analysis) logSurge(g group, r *signature.Result) {
-	e := a.site.episode
-	onlySurge := r.Verdict == signature.Surge && len(a.site.attacks) == 0
-	significant := e.age > longWindow && r.Excess.Reaches(a.site.threshold)
-	if onlySurge && significant && !e.logged {
-		e.logged = true
-		a.log.Info("excess traffic is left alone", "customer", a.site.ID, "targets", g.targets, "explanation", r.Explanation)
+func (a *analysis) logSurge(g victimGroup, r *signature.Result) {
+	e := a.customer.anomaly
+	onlySurge := r.Verdict == signature.Surge && len(a.customer.attacks) == 0
+	significant := e.age > longWindow && r.Excess.Reaches(a.customer.threshold)
+	if onlySurge && significant && !e.surgeLogged {
+		e.surgeLogged = true
+		a.log.Info("excess traffic is left alone", "customer", a.customer.ID, "targets", g.targets, "explanation", r.Explanation)
 	}
 }
 
 // excludeHarmedZones returns g's targets without the zones in which discarding the matches would
 // harm a service. It checks the whole baseline of each zone, because the derivation for wide
 // targets sees only a part of each baseline.
-func (a *analysis) spareZones(g group, matches []flowspec.Match) []netip.Prefix {
+func (a *analysis) excludeHarmedZones(g victimGroup, matches []flowspec.Match) []netip.Prefix {
 	var harmed []netip.Prefix
 	zones := 0
-	for _, z := range a.site.zones {
+	for _, z := range a.customer.zones {
 		if z.owner.link != g.link || !slices.ContainsFunc(g.targets, z.prefix.Overlaps) {
 			continue
 		}
@@ -601,7 +601,7 @@ func (a *analysis) spareZones(g group, matches []flowspec.Match) []netip.Prefix 
 				hits++
 			}
 		}
-		if hits >= hostSamples && !signature.Spares(z.baseline.window(g.targets), a.site.Services, matches) {
+		if hits >= minHostSamples && !signature.Spares(z.baseline.sentTo(g.targets), a.customer.Services, matches) {
 			harmed = append(harmed, z.prefix)
 		}
 	}
@@ -613,12 +613,12 @@ func (a *analysis) spareZones(g group, matches []flowspec.Match) []netip.Prefix 
 
 // recordExporters records which exporters see an attack. It omits those that see less than a tenth
 // as much as the busiest one.
-func (a *analysis) noteExporters(attack *incident) {
+func (a *analysis) recordExporters(attack *attackState) {
 	bits := map[uint16]float64{}
 	most := 0.0
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
-		if contains(attack.targets, s.destination()) && (!attack.acts() || attack.partFor(s) != nil) {
+		if anyContains(attack.targets, s.destination()) && (!attack.hasRules() || attack.matchingSignal(s) != nil) {
 			bits[s.exporter] += s.volume().Bits
 			most = max(most, bits[s.exporter])
 		}
@@ -637,14 +637,14 @@ func (a *analysis) noteExporters(attack *incident) {
 
 // resetMeters resets the meters of an attack's zones to their normal rates, so that they measure
 // only the traffic that the new rules do not match.
-func (a *analysis) resetMeters(attack *incident) {
-	for _, z := range a.site.zones {
+func (a *analysis) resetMeters(attack *attackState) {
+	for _, z := range a.customer.zones {
 		if z.owner.link == attack.link && slices.ContainsFunc(attack.targets, z.prefix.Overlaps) {
-			z.attacked = true
+			z.underAttack = true
 			for i := range z.meters {
 				z.meters[i] = meter{recent: z.meters[i].usual, usual: z.meters[i].usual}
 			}
 		}
 	}
-	a.site.episode.peak = signature.Rate{}
+	a.customer.anomaly.peakExcess = signature.Rate{}
 }

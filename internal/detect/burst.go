@@ -21,16 +21,16 @@ type surge struct {
 
 // recordSurge records the excess traffic of one tick of an anomaly. The records outlive the
 // anomaly, so that the pulses of a pulse-wave attack add up.
-func (s *site) noteSurge(samples []sample, at, elapsed float64) {
+func (s *customerState) recordSurge(samples []sample, at, elapsed float64) {
 	var bits, longBits float64
 	for i := range samples {
 		x := &samples[i]
 		bits += x.volume().Wire() / elapsed
-		if float64(x.span)-float64(x.waited) > longestBurst {
+		if float64(x.span)-float64(x.exportDelay) > longestBurst {
 			longBits += x.volume().Wire() / elapsed
 		}
 	}
-	usual := s.episode.reference.load.Wire()
+	usual := s.anomaly.reference.load.Wire()
 	now := surge{at: at, seconds: elapsed, bits: bits - usual}
 	if longBits-usual > now.bits/2 {
 		// Most of the excess is in long flow records, which show that the surge has lasted.
@@ -44,7 +44,7 @@ func (s *site) noteSurge(samples []sample, at, elapsed float64) {
 
 // surgeDuration returns the total length, in seconds, of the surges that overload the capacity or
 // are at least half as high as the highest surge after the time since.
-func surgeTime(surges []surge, since, capacity float64) (seconds float64) {
+func surgeDuration(surges []surge, since, capacity float64) (seconds float64) {
 	level := 0.0
 	for _, s := range surges {
 		if s.at > since {
@@ -64,12 +64,12 @@ func surgeTime(surges []surge, since, capacity float64) (seconds float64) {
 
 // isRising reports whether the last two surges are clearly higher than those three ticks earlier.
 // It also returns true if there are too few surges to compare.
-func rising(surges []surge) bool {
+func isRising(surges []surge) bool {
 	n := len(surges)
 	if n < shortWindow+2 {
 		return true
 	}
 	earlier := surges[:n-shortWindow]
 	lastTwo := func(s []surge) float64 { return s[len(s)-1].bits + s[len(s)-2].bits }
-	return lastTwo(surges) > newGrowth*lastTwo(earlier)
+	return lastTwo(surges) > significantGrowth*lastTwo(earlier)
 }

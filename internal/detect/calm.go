@@ -18,22 +18,22 @@ func (d *Detector) Calm(network netip.Prefix) bool {
 		return false
 	}
 	s, _ := owners.LookupPrefix(network)
-	return s != nil && s.calm.Load()
+	return s != nil && s.canDownsample.Load()
 }
 
 // publishSoleOwners rebuilds the table that CanDownsample reads. A network that several customers
 // share gets no owner, because a small customer needs all of its samples.
-func (d *Detector) publishOwners() {
-	owners := &bart.Table[*site]{}
-	sites := slices.Concat(d.sites, d.foreign)
-	for _, s := range sites {
+func (d *Detector) publishSoleOwners() {
+	owners := &bart.Table[*customerState]{}
+	customers := slices.Concat(d.customerStates, d.foreignCustomers)
+	for _, s := range customers {
 		for _, prefix := range s.Prefixes {
 			if prefix.Bits() <= flow.Network(prefix.Addr()).Bits() {
 				owners.Insert(prefix, s)
 			}
 		}
 	}
-	for _, s := range sites {
+	for _, s := range customers {
 		for _, prefix := range s.Prefixes {
 			network := flow.Network(prefix.Addr())
 			if owner, _ := owners.LookupPrefix(network); prefix.Bits() > network.Bits() && owner != s {

@@ -12,18 +12,18 @@ import (
 const (
 	// minCampaignCustomers is the number of customers that must receive unwanted traffic at the
 	// same time for their samples to be pooled.
-	campaignSites = 4
+	minCampaignCustomers = 4
 	// campaignMemberShare is the share of its threshold that a customer's excess must reach for the
 	// customer to be a member of a campaign.
-	memberShare = 0.1
+	campaignMemberShare = 0.1
 	// campaignHold is how long, in seconds, a campaign and its signatures outlast its excess
 	// traffic. The rules for the first victims reduce the measured excess.
 	campaignHold = 60
 	// campaignDeriveInterval is the time between two derivations from pooled samples, in seconds.
-	poolInterval = 2
+	campaignDeriveInterval = 2
 	// maxPooledCustomers limits the number of customers whose samples are pooled for one
 	// derivation.
-	poolSites = 256
+	maxPooledCustomers = 256
 )
 
 // campaignThreshold returns the total rate of unwanted excess traffic to all customers that starts
@@ -33,34 +33,34 @@ func campaignThreshold() signature.Rate { return signature.Rate{Bits: 500e6, Pac
 // campaign tracks an attack on many customers that may be too weak, or too sparsely sampled, to be
 // detected at each customer alone.
 type campaign struct {
-	left       float64 // time until the campaign ends
-	members    []*site // customers that have excess now
-	derived    float64 // derivedAt is the value of Detector.observedSeconds at the last derivation.
-	signatures []flowspec.Match
+	secondsLeft float64          // time until the campaign ends
+	members     []*customerState // customers that have excess now
+	derivedAt   float64          // derivedAt is the value of Detector.observedSeconds at the last derivation.
+	signatures  []flowspec.Match
 }
 
 // circuit is a connection whose capacity several customers share. Its campaign is active while the
 // circuit is full, and for campaignHold afterwards.
 type circuit struct {
 	campaign
-	capacity float64
-	sites    []*site
-	load     siteLoad // sum of the customers' loads
+	capacity  float64
+	customers []*customerState
+	load      customerLoad // sum of the customers' loads
 }
 
 // wasRecentlyFull reports whether the circuit has been full within the last campaignHold seconds.
 // It returns false if c is nil.
-func (c *circuit) full() bool { return c != nil && c.left > 0 }
+func (c *circuit) wasRecentlyFull() bool { return c != nil && c.secondsLeft > 0 }
 
 // customerLoad is the load that a customer puts on its line and its shared circuit.
-type siteLoad struct {
+type customerLoad struct {
 	passing, variance, usual signature.Rate
 	offered                  float64 // bits per second before rate limits
 }
 
 // plus returns l plus o if sign is 1, or l minus o if sign is -1.
-func (l siteLoad) plus(o siteLoad, sign float64) siteLoad {
-	return siteLoad{
+func (l customerLoad) plus(o customerLoad, sign float64) customerLoad {
+	return customerLoad{
 		passing:  l.passing.Plus(o.passing.Times(sign)),
 		variance: l.variance.Plus(o.variance.Times(sign)),
 		usual:    l.usual.Plus(o.usual.Times(sign)),
@@ -70,23 +70,23 @@ func (l siteLoad) plus(o siteLoad, sign float64) siteLoad {
 
 // load returns the customer's load. During an anomaly it uses the result of the last analysis,
 // because the meters mistake a long flow record for a burst.
-func (s *site) load() siteLoad {
-	l := siteLoad{passing: s.usual, offered: s.usual.Bits}
-	if s.episode != nil && s.episode.analyzed > 0 {
-		l = s.episode.load
+func (s *customerState) load() customerLoad {
+	l := customerLoad{passing: s.usual, offered: s.usual.Bits}
+	if s.anomaly != nil && s.anomaly.analyzedAt > 0 {
+		l = s.anomaly.load
 	}
 	l.usual = s.usual
-	if s.episode != nil && s.episode.age > 0 {
+	if s.anomaly != nil && s.anomaly.age > 0 {
 		// The meters' normal rates include the start of the excess, so use the reference traffic
 		// instead.
-		l.usual = s.episode.reference.load
+		l.usual = s.anomaly.reference.load
 	}
 	return l
 }
 
 // bottleneckWithout returns the circuit as a bottleneck that carries the load of all its customers
 // except the load own.
-func (c *circuit) lineWithout(own siteLoad) signature.Bottleneck {
+func (c *circuit) bottleneckWithout(own customerLoad) signature.Bottleneck {
 	others := c.load.plus(own, -1)
 	return signature.Bottleneck{
 		Capacity:      signature.Rate{Bits: c.capacity},
@@ -100,10 +100,10 @@ func (c *circuit) lineWithout(own siteLoad) signature.Bottleneck {
 }
 
 // groupByCircuit rebuilds d.circuits from the shared circuits that the customers declare.
-func (d *Detector) joinCircuits() {
+func (d *Detector) groupByCircuit() {
 	byName := map[string]*circuit{}
 	d.circuits = nil
-	for _, s := range d.sites {
+	for _, s := range d.customerStates {
 		s.circuit = nil
 		if s.Circuit == "" || s.CircuitCapacity <= 0 {
 			continue
@@ -113,7 +113,7 @@ func (d *Detector) joinCircuits() {
 			d.circuits = append(d.circuits, byName[s.Circuit])
 		}
 		s.circuit = byName[s.Circuit]
-		s.circuit.sites = append(s.circuit.sites, s)
+		s.circuit.customers = append(s.circuit.customers, s)
 	}
 }
 
@@ -121,12 +121,12 @@ func (d *Detector) joinCircuits() {
 // and for customers with excess traffic on a full shared circuit.
 func (d *Detector) triggerCampaigns(elapsed float64) {
 	var all meter
-	var touched int
-	sites := d.sites
-	if len(d.foreign) > 0 {
-		sites = slices.Concat(d.sites, d.foreign)
+	var affected int
+	customers := d.customerStates
+	if len(d.foreignCustomers) > 0 {
+		customers = slices.Concat(d.customerStates, d.foreignCustomers)
 	}
-	for _, s := range sites {
+	for _, s := range customers {
 		m := s.unwanted
 		if m.recent.Reaches(s.threshold) {
 			// Cap each customer at its threshold, so that one large victim does not start a
@@ -135,21 +135,21 @@ func (d *Detector) triggerCampaigns(elapsed float64) {
 			m.variance = 0
 		}
 		all.add(&m)
-		if m.growth().Reaches(s.threshold.Times(memberShare)) {
-			touched++
+		if m.growth().Reaches(s.threshold.Times(campaignMemberShare)) {
+			affected++
 		}
 	}
-	hot := touched >= campaignSites && all.excess().Reaches(campaignThreshold())
-	d.advance(&d.network, hot, elapsed, sites, func(s *site) signature.Rate { return s.unwanted.growth() })
+	triggered := affected >= minCampaignCustomers && all.significantExcess().Reaches(campaignThreshold())
+	d.advanceCampaign(&d.networkCampaign, triggered, elapsed, customers, func(s *customerState) signature.Rate { return s.unwanted.growth() })
 
 	for _, c := range d.circuits {
 		var bits float64
-		c.load = siteLoad{}
-		for _, s := range c.sites {
+		c.load = customerLoad{}
+		for _, s := range c.customers {
 			bits += s.recent.Wire()
 			c.load = c.load.plus(s.load(), 1)
 		}
-		d.advance(&c.campaign, bits > c.capacity, elapsed, c.sites, func(s *site) signature.Rate {
+		d.advanceCampaign(&c.campaign, bits > c.capacity, elapsed, c.customers, func(s *customerState) signature.Rate {
 			whole := meter{recent: s.recent, usual: s.usual}
 			return whole.growth()
 		})
@@ -159,21 +159,21 @@ func (d *Detector) triggerCampaigns(elapsed float64) {
 // advanceCampaign advances a campaign's timer, and restarts it if triggered is true. While the
 // campaign is active, each customer whose growth reaches campaignMemberShare of its threshold
 // becomes a member and gets an anomaly.
-func (d *Detector) advance(c *campaign, hot bool, elapsed float64, sites []*site, growth func(*site) signature.Rate) {
-	c.left -= elapsed
-	if hot {
-		c.left = campaignHold
+func (d *Detector) advanceCampaign(c *campaign, triggered bool, elapsed float64, customers []*customerState, growth func(*customerState) signature.Rate) {
+	c.secondsLeft -= elapsed
+	if triggered {
+		c.secondsLeft = campaignHold
 	}
 	c.members = c.members[:0]
-	if c.left <= 0 {
+	if c.secondsLeft <= 0 {
 		c.signatures = nil
 		return
 	}
-	for _, s := range sites {
-		if excess := growth(s); excess.Reaches(s.threshold.Times(memberShare)) {
-			d.exciteAll(s)
-			d.openEpisode(s)
-			s.episode.trigger(excess)
+	for _, s := range customers {
+		if excess := growth(s); excess.Reaches(s.threshold.Times(campaignMemberShare)) {
+			d.markExcessInAllZones(s)
+			d.openAnomaly(s)
+			s.anomaly.trigger(excess)
 			c.members = append(c.members, s)
 		}
 	}
@@ -181,28 +181,28 @@ func (d *Detector) advance(c *campaign, hot bool, elapsed float64, sites []*site
 
 // deriveCampaignSignatures derives the signatures of each campaign from the pooled samples of its
 // members.
-func (d *Detector) poolEvidence() {
-	d.derivePooled(&d.network, nil)
+func (d *Detector) deriveCampaignSignatures() {
+	d.deriveFromPooledSamples(&d.networkCampaign, nil)
 	for _, c := range d.circuits {
-		d.derivePooled(&c.campaign, c)
+		d.deriveFromPooledSamples(&c.campaign, c)
 	}
 }
 
 // deriveFromPooledSamples updates a campaign's signatures, at most once per campaignDeriveInterval.
 // The argument shared is the campaign's circuit, or nil for the network-wide campaign.
-func (d *Detector) derivePooled(c *campaign, shared *circuit) {
-	if len(c.members) < 2 || d.observed-c.derived < poolInterval {
+func (d *Detector) deriveFromPooledSamples(c *campaign, shared *circuit) {
+	if len(c.members) < 2 || d.observedSeconds-c.derivedAt < campaignDeriveInterval {
 		return
 	}
-	c.derived = d.observed
-	members := c.members[:min(len(c.members), poolSites)]
+	c.derivedAt = d.observedSeconds
+	members := c.members[:min(len(c.members), maxPooledCustomers)]
 	var signatures []flowspec.Match
 	for _, everything := range []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)} {
 		family := space.FamilyOf(everything)
 		in := d.pooledInput(members, everything, shared)
 		in.Previous = slices.DeleteFunc(slices.Clone(c.signatures), func(m flowspec.Match) bool { return m.Family != family })
 		in.Without = d.cluster.unsupported[family]
-		in.Routers = d.cluster.room(family, len(members), nil)
+		in.Routers = d.cluster.routerBudgets(family, len(members), nil)
 		in.Protected = d.cluster.isProtected
 		if r := signature.Derive(in); r.Verdict == signature.Separable {
 			in.Previous = r.Matches()
@@ -215,34 +215,34 @@ func (d *Detector) derivePooled(c *campaign, shared *circuit) {
 // pooledInput builds a derivation input that treats the members as one target. The prefix
 // everything is the default route of the address family to use. Traffic that existing rules match
 // is omitted.
-func (d *Detector) pooledInput(members []*site, everything netip.Prefix, shared *circuit) (in signature.Input) {
+func (d *Detector) pooledInput(members []*customerState, everything netip.Prefix, shared *circuit) (in signature.Input) {
 	targets := []netip.Prefix{everything}
-	current := pool{Seconds: 1}
-	baseline := pool{Seconds: 1}
-	var own siteLoad
+	current := sampleWindow{Seconds: 1}
+	baseline := sampleWindow{Seconds: 1}
+	var own customerLoad
 	for _, s := range members {
-		window := s.episode.current(longWindow)
+		window := s.anomaly.inboundWindow(longWindow)
 		window.Samples = slices.DeleteFunc(window.Samples, func(x sample) bool {
-			_, covered := s.covering(&x, x.link)
-			excluded := x.passive || x.link || covered != nil
+			_, covered := s.matchingAttack(&x, x.link)
+			excluded := x.exempt || x.link || covered != nil
 			return excluded || !everything.Contains(x.destination())
 		})
 		if len(window.Samples) == 0 {
 			continue
 		}
-		current.add(pool{d.thin(window.Samples, windowSamples), window.Seconds})
-		learned := s.baselineOf(targets, false, maxPerZone/len(members), &d.thinner)
+		current.add(sampleWindow{d.downsample(window.Samples, windowSamples), window.Seconds})
+		learned := s.baselineOf(targets, false, maxPerZone/len(members), &d.downsampler)
 		baseline.add(learned)
-		in.Learning = in.Learning || d.tooShort(learned)
+		in.Learning = in.Learning || d.isBaselineTooShort(learned)
 		in.Services = append(in.Services, s.Services...)
 		own = own.plus(s.load(), 1)
 	}
-	current.Samples = d.thin(current.Samples, windowSamples)
-	baseline.Samples = d.thin(baseline.Samples, maxPerZone)
-	in.Current = current.window(targets)
-	in.Baseline = baseline.window(targets)
+	current.Samples = d.downsample(current.Samples, windowSamples)
+	baseline.Samples = d.downsample(baseline.Samples, maxPerZone)
+	in.Current = current.sentTo(targets)
+	in.Baseline = baseline.sentTo(targets)
 	if shared != nil {
-		in.Line = shared.lineWithout(own)
+		in.Line = shared.bottleneckWithout(own)
 	} else {
 		// The members share no bottleneck, so only unwanted traffic justifies a common signature.
 		in.Learning = true
@@ -252,9 +252,9 @@ func (d *Detector) pooledInput(members []*site, everything netip.Prefix, shared 
 
 // campaignSignaturesFor returns the signatures of the network-wide campaign and of the campaign on
 // the customer's shared circuit.
-func (d *Detector) pooledFor(s *site) []flowspec.Match {
+func (d *Detector) campaignSignaturesFor(s *customerState) []flowspec.Match {
 	if s.circuit == nil {
-		return d.network.signatures
+		return d.networkCampaign.signatures
 	}
-	return slices.Concat(d.network.signatures, s.circuit.signatures)
+	return slices.Concat(d.networkCampaign.signatures, s.circuit.signatures)
 }

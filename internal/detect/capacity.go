@@ -31,8 +31,8 @@ func (c contradiction) String() string {
 // capacity returns the capacity of the customer's line in bits per second: the stated one, unless
 // port counters correct it. It returns 0 if the capacity is unknown, or if the stated one is
 // disproved and the counters give no other.
-func (s *site) capacity() float64 {
-	if s.outgrown() {
+func (s *customerState) capacity() float64 {
+	if s.exceedsStatedCapacity() {
 		return s.port.Corrects(0)
 	}
 	return s.port.Corrects(s.Capacity)
@@ -41,41 +41,41 @@ func (s *site) capacity() float64 {
 // exceedsStatedCapacity reports whether the customer's normal connections carry more than the
 // stated capacity. That disproves the capacity, because congestion control would not sustain such a
 // load.
-func (s *site) outgrown() bool {
-	return s.Capacity > 0 && s.carried > s.Capacity
+func (s *customerState) exceedsStatedCapacity() bool {
+	return s.Capacity > 0 && s.carriedLoad > s.Capacity
 }
 
 // lineBottleneck returns the customer's line as a bottleneck with its normal load. The customer
 // must have an anomaly.
-func (s *site) line() signature.Bottleneck {
-	return signature.Bottleneck{Capacity: signature.Rate{Bits: s.capacity(), Packets: s.PacketCapacity}, Usual: s.episode.reference.load}
+func (s *customerState) lineBottleneck() signature.Bottleneck {
+	return signature.Bottleneck{Capacity: signature.Rate{Bits: s.capacity(), Packets: s.PacketCapacity}, Usual: s.anomaly.reference.load}
 }
 
 // estimatedBottleneck is like lineBottleneck, but uses the capacity that the capacity search has
 // estimated, if there is one.
-func (s *site) measuredLine() signature.Bottleneck {
-	line := s.line()
-	line.Capacity.Bits = cmp.Or(s.episode.search.Bits, line.Capacity.Bits)
+func (s *customerState) estimatedBottleneck() signature.Bottleneck {
+	line := s.lineBottleneck()
+	line.Capacity.Bits = cmp.Or(s.anomaly.search.Bits, line.Capacity.Bits)
 	return line
 }
 
 // utilization returns load as a multiple of the capacity of the customer's line. It returns 0 if
 // the capacity is unknown.
-func (s *site) utilization(load signature.Rate) float64 {
+func (s *customerState) utilization(load signature.Rate) float64 {
 	line := signature.Bottleneck{Capacity: signature.Rate{Bits: s.capacity(), Packets: s.PacketCapacity}}
 	return line.Utilization(load)
 }
 
 // addContradiction adds a note to r and its remainder if measurements contradict the customer's
 // stated capacity or the sampling rate.
-func (a *analysis) noteContradiction(r *signature.Result) {
+func (a *analysis) addContradiction(r *signature.Result) {
 	c := a.contradiction
-	e := a.site.episode
+	e := a.customer.anomaly
 	if measured := e.search.Bits + e.search.Headroom; measured > 0 && r.Harmful && e.congested {
 		// A first guess is based on samples that understate the flood, so it does not contradict a
 		// stated capacity that the flood would fill.
-		explained := !e.search.Lowered && a.site.utilization(r.Excess.Plus(e.reference.load)) >= congestion.NearlyFull
-		switch stated := a.site.Capacity; {
+		explained := !e.search.Lowered && a.customer.utilization(r.Excess.Plus(e.reference.load)) >= congestion.NearlyFull
+		switch stated := a.customer.Capacity; {
 		case explained && measured < stated:
 		case stated == 0 || measured*congestion.Step < stated:
 			c = contradiction{signature.CapacityTooHigh, measured}
@@ -89,6 +89,6 @@ func (a *analysis) noteContradiction(r *signature.Result) {
 		r.Explanation += " " + c.String()
 	}
 	if r.Rest != nil {
-		a.noteContradiction(r.Rest)
+		a.addContradiction(r.Rest)
 	}
 }

@@ -21,27 +21,27 @@ const (
 
 // Settings holds the contents of the detection config file. The zero value selects the defaults.
 type Settings struct {
-	Observe    bool          `yaml:"observe"`
-	MinRate    bitRate       `yaml:"min_rate"`
-	MinPackets packetRate    `yaml:"min_packets"`
-	Trusted    []source      `yaml:"trusted"`
-	Learn      time.Duration `yaml:"learn"`
-	Customers  []override    `yaml:"customers"`
+	Observe    bool               `yaml:"observe"`
+	MinRate    bitRate            `yaml:"min_rate"`
+	MinPackets packetRate         `yaml:"min_packets"`
+	Trusted    []trustedPrefix    `yaml:"trusted"`
+	Learn      time.Duration      `yaml:"learn"`
+	Customers  []customerOverride `yaml:"customers"`
 
 	// ignoresDocumentMode is true if the mode in the cluster's documents has no effect.
-	ignoresMode bool
+	ignoresDocumentMode bool
 	// observesByDefault is true if observe mode applies unless the cluster's documents state a
 	// mode.
-	untilLive bool
+	observesByDefault bool
 }
 
 // customerOverride holds the settings of one customer in the detection config file.
-type override struct {
-	ID         string     `yaml:"id"`
-	Observe    *bool      `yaml:"observe"`
-	MinRate    bitRate    `yaml:"min_rate"`
-	MinPackets packetRate `yaml:"min_packets"`
-	Trusted    []source   `yaml:"trusted"`
+type customerOverride struct {
+	ID         string          `yaml:"id"`
+	Observe    *bool           `yaml:"observe"`
+	MinRate    bitRate         `yaml:"min_rate"`
+	MinPackets packetRate      `yaml:"min_packets"`
+	Trusted    []trustedPrefix `yaml:"trusted"`
 }
 
 // ParseSettings parses and validates the contents of a detection config file. The name file is used
@@ -92,13 +92,13 @@ func (s *Settings) ObserveAll() {
 
 // ObserveUntilLive makes observe mode the default for customers for which the cluster's documents
 // state no mode.
-func (s *Settings) ObserveUntilLive() { s.untilLive = true }
+func (s *Settings) ObserveUntilLive() { s.observesByDefault = true }
 
 // isObserveMode reports whether a mode from the cluster's documents, which may be empty, selects
 // observe mode.
-func (s *Settings) observes(mode string) bool {
-	waits := mode == "" && s.untilLive
-	return (mode == observeMode || waits) && !s.ignoresMode
+func (s *Settings) isObserveMode(mode string) bool {
+	waits := mode == "" && s.observesByDefault
+	return (mode == observeMode || waits) && !s.ignoresDocumentMode
 }
 
 // MitigateAll takes every customer out of observe mode, regardless of the config file and the
@@ -106,13 +106,13 @@ func (s *Settings) observes(mode string) bool {
 func (s *Settings) MitigateAll() {
 	s.ObserveAll()
 	s.Observe = false
-	s.ignoresMode = true
+	s.ignoresDocumentMode = true
 }
 
 type (
-	bitRate    float64
-	packetRate float64
-	source     netip.Prefix
+	bitRate       float64
+	packetRate    float64
+	trustedPrefix netip.Prefix
 )
 
 func (r *bitRate) UnmarshalText(text []byte) error {
@@ -132,44 +132,44 @@ func parseThreshold(out *float64, text []byte, unit spelling.Unit, least float64
 	return err
 }
 
-func (s *source) UnmarshalText(text []byte) error {
+func (s *trustedPrefix) UnmarshalText(text []byte) error {
 	p, err := spelling.Prefix(string(text))
-	*s = source(p)
+	*s = trustedPrefix(p)
 	return err
 }
 
 // customerConfig combines a customer's inventory data with the detection settings that apply to it.
-type profile struct {
+type customerConfig struct {
 	Customer
 	threshold signature.Rate // excess rate that counts as an attack
 	// hasExplicitThreshold is true if the operator has set the threshold. It then applies even on
 	// an overloaded line.
-	strict  bool
-	observe bool
+	hasExplicitThreshold bool
+	observe              bool
 	// observeForced is true if the flags or the config file select observe mode, regardless of the
 	// cluster's documents.
-	forced bool
+	observeForced bool
 	// trusted holds the config file's trusted sources for all customers, and those for this
 	// customer.
-	trusted [2][]source
+	trusted [2][]trustedPrefix
 }
 
 // configFor returns the effective configuration of a customer, merged from the config file and the
 // cluster's documents. In each of them, the customer's value overrides the network-wide one.
 // Observe mode applies if either selects it, and trusted sources are combined. If both set a
 // threshold with the same scope, the document's value is used.
-func (s *Settings) profile(c Customer) *profile {
-	var own override
-	if i := slices.IndexFunc(s.Customers, func(o override) bool { return o.ID == c.ID }); i >= 0 {
+func (s *Settings) configFor(c Customer) *customerConfig {
+	var own customerOverride
+	if i := slices.IndexFunc(s.Customers, func(o customerOverride) bool { return o.ID == c.ID }); i >= 0 {
 		own = s.Customers[i]
 	}
 	forced := *cmp.Or(own.Observe, &s.Observe)
-	observe := forced || s.observes(cmp.Or(c.Own.Mode, c.Network.Mode))
+	observe := forced || s.isObserveMode(cmp.Or(c.Own.Mode, c.Network.Mode))
 	bits := cmp.Or(c.Own.MinRate, float64(own.MinRate), c.Network.MinRate, float64(s.MinRate))
 	packets := cmp.Or(c.Own.MinPackets, float64(own.MinPackets), c.Network.MinPackets, float64(s.MinPackets))
-	return &profile{
-		Customer: c, observe: observe, forced: forced, trusted: [2][]source{s.Trusted, own.Trusted},
-		strict: bits > 0 || packets > 0,
+	return &customerConfig{
+		Customer: c, observe: observe, observeForced: forced, trusted: [2][]trustedPrefix{s.Trusted, own.Trusted},
+		hasExplicitThreshold: bits > 0 || packets > 0,
 		threshold: signature.Rate{
 			Bits:    cmp.Or(bits, min(c.Capacity/2, defaultMinRate), defaultMinRate),
 			Packets: cmp.Or(packets, min(c.PacketCapacity/2, defaultMinPackets), defaultMinPackets),
@@ -179,8 +179,8 @@ func (s *Settings) profile(c Customer) *profile {
 
 // trusts reports whether the config file or the cluster's documents list a as a trusted source for
 // this customer.
-func (p *profile) trusts(a netip.Addr) bool {
-	has := func(s source) bool { return netip.Prefix(s).Contains(a) }
-	documented := contains(p.Network.Trusted, a) || contains(p.Own.Trusted, a)
+func (p *customerConfig) trusts(a netip.Addr) bool {
+	has := func(s trustedPrefix) bool { return netip.Prefix(s).Contains(a) }
+	documented := anyContains(p.Network.Trusted, a) || anyContains(p.Own.Trusted, a)
 	return documented || slices.ContainsFunc(p.trusted[0], has) || slices.ContainsFunc(p.trusted[1], has)
 }

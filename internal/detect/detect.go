@@ -66,69 +66,69 @@ type Detector struct {
 	maxSamples, maxZones int
 	inbox                inbox
 	shared               sharedServices
-	view                 atomic.Pointer[view]
-	soleOwners           atomic.Pointer[bart.Table[*site]]
-	fetched              atomic.Pointer[Inventory]
+	view                 atomic.Pointer[publishedView]
+	soleOwners           atomic.Pointer[bart.Table[*customerState]]
+	inventoryVersion     atomic.Pointer[InventoryVersion]
 	handover             handover
-	thinner
+	downsampler
 
-	now     time.Time
-	rhythms []rhythm    // indexed by exporter number
-	heard   exporterSet // exporters that are not silent
+	now             time.Time
+	exporterTimings []exporterTiming // indexed by exporter number
+	activeExporters exporterSet      // exporters that are not silent
 	// observedSeconds is the total time during which flows have arrived. It is the clock for
 	// learning, and stops while no exporter delivers flows.
-	observed float64
+	observedSeconds float64
 	// catchUpLeft is the remaining time, in seconds, during which flows may be the backlog of a
 	// stall of the collector.
-	catchUp float64
+	catchUpLeft float64
 	// isTickOverdue reports whether the current tick has used up its time. It is nil in simulated
 	// time.
-	overdue func() bool
-	busy    float64 // share of the time spent in ticks
+	isTickOverdue func() bool
+	busyShare     float64 // share of the time spent in ticks
 
-	customers   []Customer
-	sites       []*site
-	allocations *bart.Table[*allocation]
-	network     campaign
-	circuits    []*circuit
-	transits    []*transit
-	cluster     clusterLimits
+	customers       []Customer
+	customerStates  []*customerState
+	allocations     *bart.Table[*allocation]
+	networkCampaign campaign
+	circuits        []*circuit
+	transits        []*transit
+	cluster         clusterLimits
 
-	foreign []*site // customers of other shards
+	foreignCustomers []*customerState // customers of other shards
 	// foreignByPrefix maps the prefixes of other shards to their allocations, and the prefixes of
 	// this shard to nil. It is nil if there is no sharding.
-	foreignByPrefix *bart.Table[*allocation]
-	foreignEpisodes int
+	foreignByPrefix  *bart.Table[*allocation]
+	foreignAnomalies int
 
-	zones    []*zone
-	byPrefix map[netip.Prefix]*zone
-	perZone  int
-	episodes int
+	zones          []*zone
+	zonesByPrefix  map[netip.Prefix]*zone
+	samplesPerZone int
+	anomalies      int
 	// orphanedEnds holds the final updates of attacks whose targets have left the inventory.
-	orphans         []AttackUpdate
+	orphanedEnds    []AttackUpdate
 	buffer, scratch []sample
-	routes          []route // one for each sample in buffer
+	routes          []sampleRoute // one for each sample in buffer
 	workers         []*worker
-	stepper         *sender // created by the first call of Step
+	stepSender      *sender // created by the first call of Step
 }
 
 // New returns a detector that has no customers yet.
 func New(cfg Config, log *slog.Logger) *Detector {
 	cfg.Settings.Learn = cmp.Or(cfg.Settings.Learn, defaultLearn)
 	d := &Detector{
-		settings:    cfg.Settings,
-		seed:        cfg.Seed,
-		shard:       cfg.Shard,
-		log:         log,
-		metrics:     newMetrics(),
-		maxSamples:  int(cfg.Memory * 5 / 8 / sampleSize),
-		maxZones:    int(cfg.Memory / 4 / zoneSize),
-		perZone:     maxPerZone,
-		thinner:     thinner{random: rand.New(rand.NewPCG(cfg.Seed, 0))},
-		allocations: &bart.Table[*allocation]{},
-		byPrefix:    map[netip.Prefix]*zone{},
-		handover:    handover{until: map[string]time.Time{}},
-		shared:      sharedServices{complete: map[string]time.Time{}},
+		settings:       cfg.Settings,
+		seed:           cfg.Seed,
+		shard:          cfg.Shard,
+		log:            log,
+		metrics:        newMetrics(),
+		maxSamples:     int(cfg.Memory * 5 / 8 / sampleSize),
+		maxZones:       int(cfg.Memory / 4 / zoneSize),
+		samplesPerZone: maxPerZone,
+		downsampler:    downsampler{random: rand.New(rand.NewPCG(cfg.Seed, 0))},
+		allocations:    &bart.Table[*allocation]{},
+		zonesByPrefix:  map[netip.Prefix]*zone{},
+		handover:       handover{deferredUntil: map[string]time.Time{}},
+		shared:         sharedServices{roundCompletedAt: map[string]time.Time{}},
 	}
 	cfg.Settings.warnOfWideTrust(log)
 	d.inbox.init(cfg.Seed, d.maxSamples/4)
@@ -136,77 +136,79 @@ func New(cfg Config, log *slog.Logger) *Detector {
 }
 
 // isLearned reports whether an allocation has been monitored for at least the learning time.
-func (d *Detector) ready(a *allocation) bool { return d.observed-a.since >= d.settings.Learn.Seconds() }
+func (d *Detector) isLearned(a *allocation) bool {
+	return d.observedSeconds-a.since >= d.settings.Learn.Seconds()
+}
 
 // Tick processes the flows that have arrived since the last tick, and returns the attack updates
 // that are due. Call it about once a second.
 func (d *Detector) Tick(now time.Time) []AttackUpdate {
 	elapsed := 1.0
 	if !d.now.IsZero() {
-		elapsed = min(max(now.Sub(d.now).Seconds(), 0.01), usualTimeout)
+		elapsed = min(max(now.Sub(d.now).Seconds(), 0.01), typicalActiveTimeout)
 	}
 	d.now = now
-	d.takeShared()
-	d.takePorts()
-	d.distribute()
+	d.applySharedServices()
+	d.applyPortReadings()
+	d.distributeSamples()
 	flowing := d.markGaps(elapsed)
 	if flowing {
-		d.observed += elapsed
+		d.observedSeconds += elapsed
 	}
-	d.eachSite(func(_ *worker, s *site) {
-		if flowing || len(d.buffer) > 0 || s.episode != nil {
-			d.measure(s, elapsed)
+	d.forEachCustomer(func(_ *worker, s *customerState) {
+		if flowing || len(d.buffer) > 0 || s.anomaly != nil {
+			d.updateMeters(s, elapsed)
 		}
 	})
 	d.measureForeign(elapsed)
 
-	active := d.trigger(elapsed)
+	active := d.triggerAnomalies(elapsed)
 	d.exchangeProbes(active)
-	if !d.catchesUp(active, elapsed) {
-		d.poolEvidence()
+	if !d.skipStallBacklog(active, elapsed) {
+		d.deriveCampaignSignatures()
 		d.analyzeDue(active)
 	}
-	reports := d.orphans
-	d.orphans = nil
+	reports := d.orphanedEnds
+	d.orphanedEnds = nil
 	attacks := 0
 	for _, s := range active {
-		reports = append(reports, d.follow(s, elapsed)...)
+		reports = append(reports, d.advanceAttacks(s, elapsed)...)
 		attacks += len(s.attacks)
-		if len(s.attacks) == 0 && s.episode.age-s.episode.triggered > reportInterval {
-			d.closeEpisode(s)
+		if len(s.attacks) == 0 && s.anomaly.age-s.anomaly.triggeredAt > reportInterval {
+			d.closeAnomaly(s)
 		}
 	}
-	d.episodes = len(active)
+	d.anomalies = len(active)
 
 	var ready atomic.Int64
-	d.eachSite(func(w *worker, s *site) {
+	d.forEachCustomer(func(w *worker, s *customerState) {
 		learned := 0
 		for _, z := range s.zones {
 			if flowing {
 				d.learn(w, z, elapsed)
 			}
-			if d.ready(z.owner) {
+			if d.isLearned(z.owner) {
 				learned++
 			}
-			z.fresh = emptied(z.fresh)
+			z.fresh = reuseBuffer(z.fresh)
 		}
 		ready.Add(int64(learned))
-		s.calm.Store(s.episode == nil && learned > 0 && learned == len(s.zones))
+		s.canDownsample.Store(s.anomaly == nil && learned > 0 && learned == len(s.zones))
 	})
 	d.metrics.set(int(ready.Load()), len(d.zones)-int(ready.Load()), attacks)
 	d.limitMemory()
-	d.publish()
+	d.publishView()
 	return d.withoutDeferred(reports)
 }
 
 // findOrCreateZone returns the zone of address a in the allocation owner, and creates it if
 // necessary. It returns nil if the zone does not exist and the zone limit has been reached.
-func (d *Detector) zoneFor(owner *allocation, a netip.Addr) *zone {
-	prefix := zoneOf(owner.prefix, a)
-	z := d.byPrefix[prefix]
+func (d *Detector) findOrCreateZone(owner *allocation, a netip.Addr) *zone {
+	prefix := zonePrefix(owner.prefix, a)
+	z := d.zonesByPrefix[prefix]
 	if z == nil && len(d.zones) < d.maxZones {
-		quiet := min(d.observed-owner.since, baselineTime)
-		z = &zone{prefix: prefix, owner: owner, age: quiet, baseline: pool{Seconds: quiet}}
+		quiet := min(d.observedSeconds-owner.since, baselineTime)
+		z = &zone{prefix: prefix, owner: owner, age: quiet, baseline: sampleWindow{Seconds: quiet}}
 		d.addZone(z)
 	}
 	return z
@@ -214,21 +216,21 @@ func (d *Detector) zoneFor(owner *allocation, a netip.Addr) *zone {
 
 func (d *Detector) addZone(z *zone) {
 	d.zones = append(d.zones, z)
-	d.byPrefix[z.prefix] = z
+	d.zonesByPrefix[z.prefix] = z
 	z.owner.zones = append(z.owner.zones, z)
 	z.owner.lastZone = z
 }
 
 // analyzeDue analyzes the customers that are due, most urgent first, on all processors. Once the
 // tick is overdue, it skips all but the most urgent one.
-func (d *Detector) analyzeDue(active []*site) {
+func (d *Detector) analyzeDue(active []*customerState) {
 	d.countRules(active)
-	due := slices.DeleteFunc(slices.Clone(active), func(s *site) bool { return !s.due() })
-	slices.SortStableFunc(due, func(a, b *site) int { return cmp.Compare(b.urgency(), a.urgency()) })
+	due := slices.DeleteFunc(slices.Clone(active), func(s *customerState) bool { return !s.isAnalysisDue() })
+	slices.SortStableFunc(due, func(a, b *customerState) int { return cmp.Compare(b.urgency(), a.urgency()) })
 	due = due[:min(len(due), maxAnalyses)]
 
 	d.inParallel(runtime.GOMAXPROCS(0), len(due), 1, func(_ *worker, i, _ int) {
-		if i == 0 || d.overdue == nil || !d.overdue() {
+		if i == 0 || d.isTickOverdue == nil || !d.isTickOverdue() {
 			d.analyze(due[i])
 		}
 	})
@@ -244,9 +246,9 @@ func (d *Detector) limitMemory() {
 		}
 		return n
 	}
-	d.perZone = min(d.perZone+d.perZone/16, maxPerZone)
-	for d.perZone > minPerZone && needed(d.perZone) > d.maxSamples {
-		d.perZone = max(d.perZone*7/8, minPerZone)
+	d.samplesPerZone = min(d.samplesPerZone+d.samplesPerZone/16, maxPerZone)
+	for d.samplesPerZone > minPerZone && needed(d.samplesPerZone) > d.maxSamples {
+		d.samplesPerZone = max(d.samplesPerZone*7/8, minPerZone)
 	}
 	if len(d.zones) < d.maxZones || len(d.zones) == 0 {
 		return
@@ -262,13 +264,13 @@ func (d *Detector) limitMemory() {
 		rates[i] = packets(z)
 	}
 	slices.Sort(rates)
-	quiet := func(z *zone) bool { return packets(z) <= rates[len(rates)/8] && !z.attacked }
-	for _, s := range d.sites {
+	quiet := func(z *zone) bool { return packets(z) <= rates[len(rates)/8] && !z.underAttack }
+	for _, s := range d.customerStates {
 		s.zones = slices.DeleteFunc(s.zones, quiet)
 	}
 	d.zones = slices.DeleteFunc(d.zones, func(z *zone) bool {
 		if quiet(z) {
-			delete(d.byPrefix, z.prefix)
+			delete(d.zonesByPrefix, z.prefix)
 			z.owner.lastZone = nil
 		}
 		return quiet(z)

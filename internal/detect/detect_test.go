@@ -77,7 +77,7 @@ func (w *world) play(seconds int, target netip.Prefix, event ...sim.Stream) (rep
 		w.send(target, event...)
 		w.clock = w.clock.Add(time.Second)
 		for _, r := range w.Tick(w.clock) {
-			w.inbox.setAnswer(r.ID, answer{known: !r.Ended, mitigated: len(allMatches(&r.Result)) > 0 && r.Result.Verdict != signature.Doubtful})
+			w.inbox.setVerdict(r.ID, clusterVerdict{known: !r.Ended, mitigated: len(allMatches(&r.Result)) > 0 && r.Result.Verdict != signature.Doubtful})
 			reports = append(reports, r)
 			if w.onReport != nil {
 				w.onReport(r)
@@ -188,7 +188,7 @@ func TestAttackOutlastsBlindness(t *testing.T) {
 	t.Run("sampled behind the filter", func(t *testing.T) {
 		w := learned(t, "{}")
 		w.play(4, host, sim.Reflection())
-		if r := defended(t, w.play(blindHold, host), host); !strings.Contains(r.Result.Explanation, "may hide") || !ended(w.play(60, host)) {
+		if r := defended(t, w.play(hiddenEndAfter, host), host); !strings.Contains(r.Result.Explanation, "may hide") || !ended(w.play(60, host)) {
 			t.Errorf("got %q, want it held and then ended", r.Result.Explanation)
 		}
 	})
@@ -197,7 +197,7 @@ func TestAttackOutlastsBlindness(t *testing.T) {
 		w.export = func(f *decode.Flow) { f.Dropped = f.SourcePort == 19 }
 		w.play(6, host, sim.Reflection())
 		w.usual = nil
-		r := defended(t, w.play(2*blindHold, host), host)
+		r := defended(t, w.play(2*hiddenEndAfter, host), host)
 		if w.usual = sim.Office(); !strings.Contains(r.Result.Explanation, "silent") || !ended(w.play(endAfter, host)) {
 			t.Errorf("got %q, want it held until the exporter is back", r.Result.Explanation)
 		}
@@ -218,7 +218,7 @@ func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
 		last[r.ID] = r
 	}
 	defended(t, []AttackUpdate{last[first.ID]}, host, sim.Reflection())
-	if rest := last[partID(first.ID, limitPart)]; rest.Result.Verdict != signature.Inseparable || rest.Result.Vector != "syn_flood" {
+	if rest := last[signalID(first.ID, limitSignal)]; rest.Result.Verdict != signature.Inseparable || rest.Result.Vector != "syn_flood" {
 		t.Errorf("got %+v", rest)
 	}
 	w.play(filterDelay, host, sim.Office()[1].Imitation(3e6)) // long enough to show that the rules do not hide it
@@ -291,7 +291,7 @@ func FuzzParseSettings(f *testing.F) {
 	f.Add([]byte("{min_rate: 1Gbps, customers: [{id: office, min_packets: 5kpps, trusted: [192.0.2.0/24]}]}"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s, _ := ParseSettings("f", data)
-		if p := s.profile(customers[0]); !(p.threshold.Bits > 0 && p.threshold.Packets > 0) {
+		if p := s.configFor(customers[0]); !(p.threshold.Bits > 0 && p.threshold.Packets > 0) {
 			t.Errorf("threshold %v", p.threshold)
 		}
 	})

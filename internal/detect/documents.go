@@ -13,24 +13,24 @@ const observeMode = "observe"
 
 // DocumentSettings holds the detection settings from one of the cluster's documents. A field is
 // zero if the document does not set it.
-type Documented struct {
+type DocumentSettings struct {
 	Mode                string
 	MinRate, MinPackets float64 // bits and packets per second
 	Trusted             []netip.Prefix
 }
 
-func documentedOf(in *pb.DetectionSettings) Documented {
-	return Documented{
+func documentSettingsFromProto(in *pb.DetectionSettings) DocumentSettings {
+	return DocumentSettings{
 		Mode:       in.GetMode(),
-		MinRate:    statedRate(in.GetMinRate(), spelling.Bits),
-		MinPackets: statedRate(in.GetMinPackets(), spelling.Packets),
+		MinRate:    parseDocumentRate(in.GetMinRate(), spelling.Bits),
+		MinPackets: parseDocumentRate(in.GetMinPackets(), spelling.Packets),
 		Trusted:    parsePrefixes(in.GetTrusted()),
 	}
 }
 
 // parseDocumentRate parses a threshold that the cluster has already validated. It returns 0 if text
 // is empty or invalid.
-func statedRate(text string, unit spelling.Unit) float64 {
+func parseDocumentRate(text string, unit spelling.Unit) float64 {
 	rate, err := spelling.Measured(text, unit)
 	if err != nil {
 		return 0

@@ -39,7 +39,7 @@ func TestDocumentsAndFile(t *testing.T) {
 			inventory.Detection = tt.network
 			inventory.GetTargets()[0].Detection = tt.own
 			w.SetInventory(inventory)
-			s := w.sites[0]
+			s := w.customerStates[0]
 			if got := (outcome{s.observe, s.trusts(netip.MustParseAddr("198.51.100.1")), s.threshold.Bits}); got != tt.want {
 				t.Errorf("got %+v, want %+v", got, tt.want)
 			}
@@ -80,8 +80,8 @@ func TestObserveUntilLive(t *testing.T) {
 		inventory := officeInventory()
 		inventory.GetTargets()[0].Detection = &pb.DetectionSettings{Mode: mode}
 		w.SetInventory(inventory)
-		if s := w.sites[0]; s.observe != (mode != "mitigate") || s.forced {
-			t.Errorf("mode %q: observe is %t, forced is %t", mode, s.observe, s.forced)
+		if s := w.customerStates[0]; s.observe != (mode != "mitigate") || s.observeForced {
+			t.Errorf("mode %q: observe is %t, forced is %t", mode, s.observe, s.observeForced)
 		}
 	}
 }

@@ -10,44 +10,44 @@ import (
 // it consists of a few bulk flows that would get neither a rule nor a report, or was recently found
 // harmless. That is true of most excess traffic, and deriving rules for it would take most of the
 // detector's time.
-func (a *analysis) onlyDownloads() bool {
-	s := a.site
-	load := s.episode.load
+func (a *analysis) excessIsOnlyDownloads() bool {
+	s := a.customer
+	load := s.anomaly.load
 	proven := signature.LowerBound(load.passing.Bits, load.variance.Bits) / max(load.passing.Bits, 1)
-	overfull := proven*s.utilization(load.passing) > congestion.CrowdMargin || s.circuit.full() || a.anyTransitFull()
-	mayBeReported := overfull || a.account.Observed()
-	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(memberShare)) || len(a.pooled) > 0
+	overfull := proven*s.utilization(load.passing) > congestion.CrowdMargin || s.circuit.wasRecentlyFull() || a.anyTransitFull()
+	mayBeReported := overfull || a.assessment.Observed()
+	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(campaignMemberShare)) || len(a.campaignSignatures) > 0
 	if mayBeReported || mayBeUnwanted || len(s.attacks) > 0 {
 		return false
 	}
-	bottleneck := s.line()
+	bottleneck := s.lineBottleneck()
 	bottleneck = bottleneck.Assumed()
-	hasRoom := bottleneck.Utilization(load.passing) < congestion.NearlyFull && !a.account.Suspected
+	hasRoom := bottleneck.Utilization(load.passing) < congestion.NearlyFull && !a.assessment.Suspected
 	var rest signature.Rate
-	for c, now := range withoutDownloads(a.current, hasRoom) {
-		m := meter{recent: now, usual: s.episode.meters[c].usual}
+	for c, now := range ratesWithoutDownloads(a.current, hasRoom) {
+		m := meter{recent: now, usual: s.anomaly.meters[c].usual}
 		rest = rest.Plus(m.growth())
 	}
-	early := s.threshold.Times(earlyShare)
+	early := s.threshold.Times(triggerShare)
 	if !rest.Reaches(early) {
 		return true
 	}
-	return hasRoom && !a.account.Surged && s.episode.surveyedBefore(rest, early)
+	return hasRoom && !a.assessment.Surged && s.anomaly.checkRecentSurvey(rest, early)
 }
 
 // checkRecentSurvey reports whether a recent survey has examined at least this much excess, less
 // margin, and found nothing to report. If not, and the current analysis is a survey, it records the
 // excess for later calls. This saves derivations for large customers, whose calls and videos vary
 // by more than the threshold all day.
-func (e *episode) surveyedBefore(excess, margin signature.Rate) bool {
-	recent := e.age-e.harmlessAt < usualTimeout && e.doubtful.last < e.harmlessAt
-	if recent && !excess.Reaches(e.harmless.Plus(margin)) {
+func (e *anomaly) checkRecentSurvey(excess, margin signature.Rate) bool {
+	recent := e.age-e.surveyedExcessAt < typicalActiveTimeout && e.doubtful.last < e.surveyedExcessAt
+	if recent && !excess.Reaches(e.surveyedExcess.Plus(margin)) {
 		return true
 	}
-	if e.surveyed == e.age && e.timeFor(enoughSamples) < e.age {
+	if e.surveyedAt == e.age && e.secondsForSamples(enoughSamples) < e.age {
 		// With fewer than enoughSamples, the result may still change.
-		e.harmless = excess
-		e.harmlessAt = e.age
+		e.surveyedExcess = excess
+		e.surveyedExcessAt = e.age
 	}
 	return false
 }
@@ -55,7 +55,7 @@ func (e *episode) surveyedBefore(excess, margin signature.Rate) bool {
 // ratesWithoutDownloads returns the rate of each traffic class in p, without the largest flows of
 // full-sized packets. If the line has free capacity (hasRoom), it also omits full-sized TCP and
 // QUIC packets from servers, and the acknowledgements of the largest uploads.
-func withoutDownloads(p pool, hasRoom bool) (rates [classes]signature.Rate) {
+func ratesWithoutDownloads(p sampleWindow, hasRoom bool) (rates [classCount]signature.Rate) {
 	type connection struct {
 		source   [16]byte
 		from, to uint16
@@ -67,7 +67,7 @@ func withoutDownloads(p pool, hasRoom bool) (rates [classes]signature.Rate) {
 	flows := map[connection]tally{}
 	var all float32
 	for i := range p.Samples {
-		if s := &p.Samples[i]; s.Length >= signature.FullDatagram || (hasRoom && established(s.Protocol, s.TCPFlags)) {
+		if s := &p.Samples[i]; s.Length >= signature.FullDatagram || (hasRoom && isEstablished(s.Protocol, s.TCPFlags)) {
 			k := connection{s.Src, s.SrcPort, s.DstPort}
 			flows[k] = tally{flows[k].packets + s.Weight, flows[k].sampled + int(s.Count)}
 			all += s.Weight
@@ -76,9 +76,9 @@ func withoutDownloads(p pool, hasRoom bool) (rates [classes]signature.Rate) {
 	for i := range p.Samples {
 		s := &p.Samples[i]
 		own := flows[connection{s.Src, s.SrcPort, s.DstPort}]
-		large := own.sampled >= hostSamples && own.packets >= hostShare*all
+		large := own.sampled >= minHostSamples && own.packets >= minHostShare*all
 		mayBeDownload := hasRoom && s.Length >= signature.FullDatagram && s.SrcPort < s.DstPort
-		served := mayBeDownload && flow.IsService(s.SrcPort) && s.responsive()
+		served := mayBeDownload && flow.IsService(s.SrcPort) && s.isResponsive()
 		if !large && !served {
 			rates[s.class] = rates[s.class].Plus(s.volume().Times(1 / p.Seconds))
 		}

@@ -20,16 +20,16 @@ func TestHarmlessExcessIsSurveyedAgain(t *testing.T) {
 		"if it was doubtful":   {after: 8, samples: enoughSamples, doubtful: true},
 		"if samples were rare": {after: 8, samples: 10},
 	} {
-		half := batch{inbound: make([]sample, tt.samples), seconds: 4}
-		e := &episode{age: 8, surveyed: 8, batches: []batch{half, half}}
-		if e.surveyedBefore(margin, margin) {
+		half := tickSamples{inbound: make([]sample, tt.samples), seconds: 4}
+		e := &anomaly{age: 8, surveyedAt: 8, batches: []tickSamples{half, half}}
+		if e.checkRecentSurvey(margin, margin) {
 			t.Errorf("%s: the first survey is skipped", name)
 		}
 		if tt.doubtful {
-			e.doubtful.lasts(e, doubtDelay)
+			e.doubtful.recordAndCheck(e, doubtfulReportDelay)
 		}
 		e.age += tt.after
-		if got := e.surveyedBefore(margin.Times(1+tt.growth), margin); got != tt.skipped {
+		if got := e.checkRecentSurvey(margin.Times(1+tt.growth), margin); got != tt.skipped {
 			t.Errorf("%s: skipped is %v", name, got)
 		}
 	}

@@ -18,7 +18,7 @@ const (
 	longestWindow = 300
 	// frequentAnalysisTime is how long a customer is analyzed at every tick after its excess
 	// traffic has begun or grown. After that, it is analyzed once per analysisInterval.
-	eagerTime, calmInterval = 8, 4
+	frequentAnalysisTime, analysisInterval = 8, 4
 	// surveyInterval is the time between surveys. A survey is an analysis that uses a long window
 	// even if a short one has enough samples, and that also examines excess traffic that seems
 	// harmless.
@@ -33,7 +33,7 @@ const (
 	enoughSamples = 1200
 	// significantGrowth is the factor by which excess traffic must grow to count as rising, and to
 	// be analyzed at every tick again.
-	newGrowth = 1.25
+	significantGrowth = 1.25
 )
 
 // An anomaly has a separate stream of random numbers for each purpose, so that an additional attack
@@ -47,97 +47,97 @@ const (
 )
 
 // anomalySeed determines all random numbers of an anomaly.
-type episodeSeed struct {
+type anomalySeed struct {
 	// start is the detector's seed plus the second in which the anomaly began.
 	start    uint64
 	customer uint64 // a hash of the customer's ID
 }
 
 // stream returns a generator that is positioned at the start of the stream with the given number.
-func (s episodeSeed) stream(number uint64) *rand.Rand {
+func (s anomalySeed) stream(number uint64) *rand.Rand {
 	return rand.New(rand.NewPCG(s.start, s.customer+number))
 }
 
 // derivationDownsampler returns a downsampler for one derivation. Its choices depend only on the
 // anomaly and its age, and not on earlier derivations.
-func (e *episode) derivationThinner() *thinner {
-	return &thinner{random: e.seed.stream(firstDerivationStream + uint64(e.age))}
+func (e *anomaly) derivationDownsampler() *downsampler {
+	return &downsampler{random: e.seed.stream(firstDerivationStream + uint64(e.age))}
 }
 
 // anomaly is a period in which a customer has excess traffic, which may or may not be an attack. It
 // buffers the customer's recent samples for analysis. Its times are in seconds since its start.
-type episode struct {
-	thinner
-	seed      episodeSeed
+type anomaly struct {
+	downsampler
+	seed      anomalySeed
 	attackIDs *rand.Rand // draws the random part of attack IDs
 
 	age     float64
-	batches []batch // one per tick, oldest first
+	batches []tickSamples // one per tick, oldest first
 	// triggerPending is true from a call of trigger until the next call of recordTick.
-	waiting bool
-	meters  [classes]meter
+	triggerPending bool
+	meters         [classCount]meter
 	// lineFull is true if the meters showed a load at or above the capacity at the last trigger.
-	full   bool
-	excess signature.Rate // excess rate at the last trigger
-	peak   signature.Rate
-	load   siteLoad // load at the last analysis
-	logged bool     // true once logSurge has logged it
+	lineFull    bool
+	excess      signature.Rate // excess rate at the last trigger
+	peakExcess  signature.Rate
+	load        customerLoad // load at the last analysis
+	surgeLogged bool         // true once logSurge has logged it
 	// doubtful tracks how long the traffic has been classified as doubtful.
-	doubtful suspicion
-	collapse suspicion // referenceDrop tracks how long the reference traffic has been reduced.
+	doubtful      debouncer
+	referenceDrop debouncer // referenceDrop tracks how long the reference traffic has been reduced.
 
-	reference reference
+	reference referenceTraffic
 	probes    congestion.Probes
 	// congested is true if congestion has been observed by better evidence than a comparison of the
 	// load with the stated capacity.
-	congested  bool
-	probesTell bool // congestionMeasured is true if probes or port counters have shown congestion.
-	search     congestion.Search
+	congested          bool
+	congestionMeasured bool // congestionMeasured is true if probes or port counters have shown congestion.
+	search             congestion.Search
 	// reported is true if some of the traffic has been reported, as an attack or as doubtful.
 	reported bool
 	// toleratedLoad is the highest load at which the baseline traffic was healthy, in bits per
 	// second on the wire. It is reset while the customer has rules.
-	tolerated float64
+	toleratedLoad float64
 	// sustainedLoad is like toleratedLoad, but for a load that lasted a whole longWindow without
 	// rules, so that late flow records cannot hide a drop.
-	sustained float64
+	sustainedLoad float64
 
 	// surveyedExcess is the excess rate that checkRecentSurvey last recorded, at the time
 	// surveyedExcessAt.
-	harmless   signature.Rate
-	harmlessAt float64
+	surveyedExcess   signature.Rate
+	surveyedExcessAt float64
 
-	triggered, eagerUntil, analyzed, examined, surveyed float64
+	triggeredAt, frequentAnalysisUntil, analyzedAt, examinedAt, surveyedAt float64
 }
 
 // tickSamples holds the samples of one tick.
-type batch struct {
+type tickSamples struct {
 	inbound, outbound []sample
 	seconds           float64
-	span              float64 // longest span of any sample, in seconds
+	maxSpan           float64 // longest span of any sample, in seconds
 }
 
 // newTickSamples returns a tickSamples that holds copies of the given samples.
-func newBatch(inbound, outbound []sample, seconds float64) batch {
+func newTickSamples(inbound, outbound []sample, seconds float64) tickSamples {
 	var span uint16
 	for _, samples := range [...][]sample{inbound, outbound} {
 		for i := range samples {
 			span = max(span, samples[i].span)
 		}
 	}
-	return batch{slices.Clone(inbound), slices.Clone(outbound), seconds, float64(span)}
+	return tickSamples{slices.Clone(inbound), slices.Clone(outbound), seconds, float64(span)}
 }
 
 // debouncer tracks a condition that must persist before it is acted on. Its fields are the ages of
 // the anomaly at which the condition was first and last seen.
-type suspicion struct{ since, last float64 }
+type debouncer struct{ since, last float64 }
 
 // recordAndCheck records that the condition holds now, and reports whether it has held for the
 // given number of seconds. The period restarts if the condition was last seen over reportInterval
 // ago and a later analysis did not find it.
-func (s *suspicion) lasts(e *episode, seconds float64) bool {
+func (s *debouncer) recordAndCheck(e *anomaly, seconds float64) bool {
 	now := e.age
-	missed := s.last < e.examined && now-s.last > reportInterval
+	missed := s.last < e.examinedAt && now-s.last > reportInterval
 	if s.last == 0 || missed {
 		s.since = now
 	}
@@ -147,44 +147,44 @@ func (s *suspicion) lasts(e *episode, seconds float64) bool {
 
 // trigger records that the customer has excess traffic in this tick. It must be called before
 // recordTick.
-func (e *episode) trigger(excess signature.Rate) {
-	if e.waiting {
+func (e *anomaly) trigger(excess signature.Rate) {
+	if e.triggerPending {
 		excess = signature.Rate{Bits: max(excess.Bits, e.excess.Bits), Packets: max(excess.Packets, e.excess.Packets)}
 	}
-	e.waiting = true
+	e.triggerPending = true
 	e.excess = excess
 }
 
 // recordTick advances the anomaly by one tick of the given length, and stores about limit inbound
 // samples and a quarter as many outbound samples. It also applies a pending trigger.
-func (e *episode) record(inbound, outbound []sample, limit int, seconds float64) {
+func (e *anomaly) recordTick(inbound, outbound []sample, limit int, seconds float64) {
 	e.age += seconds
-	e.batches = append(e.batches, newBatch(e.thin(inbound, limit), e.thin(outbound, limit/4), seconds))
-	e.forget()
-	if !e.waiting {
+	e.batches = append(e.batches, newTickSamples(e.downsample(inbound, limit), e.downsample(outbound, limit/4), seconds))
+	e.dropOldSamples()
+	if !e.triggerPending {
 		return
 	}
-	e.waiting = false
-	if e.triggered == 0 || e.age-e.triggered > shortWindow || e.excess.Reaches(e.peak.Times(newGrowth)) {
-		e.peak = e.excess
-		e.eagerUntil = e.age + eagerTime
+	e.triggerPending = false
+	if e.triggeredAt == 0 || e.age-e.triggeredAt > shortWindow || e.excess.Reaches(e.peakExcess.Times(significantGrowth)) {
+		e.peakExcess = e.excess
+		e.frequentAnalysisUntil = e.age + frequentAnalysisTime
 	}
-	e.triggered = e.age
+	e.triggeredAt = e.age
 }
 
 // dropOldSamples removes the samples that no window needs any more. The record of a long flow is
 // kept for as long as the flow lasted.
-func (e *episode) forget() {
+func (e *anomaly) dropOldSamples() {
 	const longestFlow = 30 * 60 // longestFlow is the highest common active timeout, in seconds.
 	age := 0.0
 	samples := 0
 	oldest := len(e.batches)
 	for i := len(e.batches) - 1; i >= 0 && age < longestFlow; i-- {
 		b := &e.batches[i]
-		if age >= longestWindow || (age >= usualTimeout && samples >= windowSamples) {
-			over := func(s sample) bool { return float64(s.span) <= age }
-			if slices.ContainsFunc(b.inbound, over) {
-				b.inbound = slices.Clone(slices.DeleteFunc(b.inbound, over))
+		if age >= longestWindow || (age >= typicalActiveTimeout && samples >= windowSamples) {
+			expired := func(s sample) bool { return float64(s.span) <= age }
+			if slices.ContainsFunc(b.inbound, expired) {
+				b.inbound = slices.Clone(slices.DeleteFunc(b.inbound, expired))
 			}
 			b.outbound = nil
 			if len(b.inbound) > 0 {
@@ -200,29 +200,29 @@ func (e *episode) forget() {
 }
 
 // isAnalysisDue reports whether excess traffic that no rule matches is due for an analysis.
-func (e *episode) due() bool {
-	return e.triggered > e.analyzed && (e.age <= e.eagerUntil || e.age-e.analyzed >= calmInterval)
+func (e *anomaly) isAnalysisDue() bool {
+	return e.triggeredAt > e.analyzedAt && (e.age <= e.frequentAnalysisUntil || e.age-e.analyzedAt >= analysisInterval)
 }
 
 // chooseWindowLength returns the length of the analysis window in seconds. That is normally the
 // shortest time that has enough samples. If a survey is due, it records the survey and returns a
 // long window of at most longest seconds. The argument limited is true if the customer has a rate
 // limit.
-func (e *episode) windowLength(longest float64, limited bool) float64 {
+func (e *anomaly) chooseWindowLength(longest float64, limited bool) float64 {
 	switch {
-	case e.triggered < e.age && !limited:
+	case e.triggeredAt < e.age && !limited:
 		// Discards match all excess traffic, so only its rate is needed.
-		return min(max(e.timeFor(enoughSamples/4), shortWindow), longWindow)
-	case e.triggered == e.age && e.age-e.surveyed >= surveyInterval:
-		e.surveyed = e.age
-		return min(max(e.timeFor(windowSamples), longWindow), longest)
+		return min(max(e.secondsForSamples(enoughSamples/4), shortWindow), longWindow)
+	case e.triggeredAt == e.age && e.age-e.surveyedAt >= surveyInterval:
+		e.surveyedAt = e.age
+		return min(max(e.secondsForSamples(windowSamples), longWindow), longest)
 	}
-	return min(max(e.timeFor(enoughSamples), shortWindow), longWindow)
+	return min(max(e.secondsForSamples(enoughSamples), shortWindow), longWindow)
 }
 
 // secondsForSamples returns the time, in seconds, that the last n inbound samples cover. If there
 // are fewer samples, it returns the length of the whole buffer.
-func (e *episode) timeFor(n int) (seconds float64) {
+func (e *anomaly) secondsForSamples(n int) (seconds float64) {
 	for _, b := range slices.Backward(e.batches) {
 		seconds += b.seconds
 		n -= len(b.inbound)
@@ -235,7 +235,7 @@ func (e *episode) timeFor(n int) (seconds float64) {
 
 // minLoad returns the lowest mean load of any group of five consecutive ticks among the given
 // number of latest ticks, in bits per second on the wire. The last group may be shorter.
-func (e *episode) leastLoad(ticks int) float64 {
+func (e *anomaly) minLoad(ticks int) float64 {
 	least := math.Inf(1)
 	for some := range slices.Chunk(e.batches[max(len(e.batches)-ticks, 0):], reportInterval/2) {
 		var bits, seconds float64
@@ -251,14 +251,14 @@ func (e *episode) leastLoad(ticks int) float64 {
 }
 
 // inboundWindow returns the inbound samples of the given number of latest seconds.
-func (e *episode) current(seconds float64) pool {
-	return e.recent(seconds, func(b *batch) []sample { return b.inbound })
+func (e *anomaly) inboundWindow(seconds float64) sampleWindow {
+	return e.window(seconds, func(b *tickSamples) []sample { return b.inbound })
 }
 
 // window returns the samples of the given number of latest seconds in one direction. A flow counts
 // at its mean rate, for as long after its arrival as it lasted. The result therefore lags by up to
 // the exporter's active timeout, but a long flow does not look like a burst.
-func (e *episode) recent(seconds float64, direction func(*batch) []sample) (out pool) {
+func (e *anomaly) window(seconds float64, direction func(*tickSamples) []sample) (out sampleWindow) {
 	samples := 0
 	for i := len(e.batches) - 1; i >= 0 && out.Seconds < seconds-0.5; i-- {
 		out.Seconds += e.batches[i].seconds
@@ -271,7 +271,7 @@ func (e *episode) recent(seconds float64, direction func(*batch) []sample) (out 
 		b := &e.batches[i]
 		middle := age + b.seconds/2
 		age += b.seconds
-		if middle >= max(b.span, out.Seconds) {
+		if middle >= max(b.maxSpan, out.Seconds) {
 			continue
 		}
 		for _, s := range direction(b) {
@@ -292,8 +292,8 @@ type peakLoad struct{ bits, bound float64 }
 // peakOver returns the highest load in any period of the given length, with each flow placed at the
 // time when it really ran. It returns the zero value if no flow spans more than that length,
 // because the window then shows the same load.
-func (e *episode) peakOver(seconds float64) (peak peakLoad) {
-	if !slices.ContainsFunc(e.batches, func(b batch) bool { return b.span > seconds }) {
+func (e *anomaly) peakOver(seconds float64) (peak peakLoad) {
+	if !slices.ContainsFunc(e.batches, func(b tickSamples) bool { return b.maxSpan > seconds }) {
 		return peak
 	}
 	type load struct{ bits, variance float64 }
@@ -306,11 +306,11 @@ func (e *episode) peakOver(seconds float64) (peak peakLoad) {
 		for i := range b.inbound {
 			s := &b.inbound[i]
 			late = late || float64(s.span) > seconds
-			duration := max(int(s.span)-int(s.waited), int(b.seconds+0.5), 1)
+			duration := max(int(s.span)-int(s.exportDelay), int(b.seconds+0.5), 1)
 			bits := s.volume().Bits / float64(duration)
 			// The sampling errors in the seconds of one flow are fully correlated.
 			variance := bits * bits / float64(s.Count) * float64(min(duration, width))
-			end := int(age+0.5) + int(s.waited)
+			end := int(age+0.5) + int(s.exportDelay)
 			if duration > 1 { // The flow may have ended at the beginning of its tick.
 				end++
 			}

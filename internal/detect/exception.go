@@ -31,7 +31,7 @@ type Exception struct {
 	MaxSources uint32
 }
 
-func exceptionOf(in *pb.Exception) Exception {
+func exceptionFromProto(in *pb.Exception) Exception {
 	x := Exception{
 		ID: in.GetId(), Vector: attack.Vector(in.GetVector()), Targets: space.Fewest(parsePrefixes(in.GetTargets())),
 		Expires: in.GetExpires().AsTime(), Starts: in.GetStarts().AsTime(), MaxSources: in.GetMaxSources(),
@@ -50,7 +50,7 @@ func exceptionOf(in *pb.Exception) Exception {
 // covers reports whether the exception matches a sample, which must already be classified. Unwanted
 // traffic, TCP control packets and fragments are covered only by the Specific matches.
 func (x *Exception) covers(s *sample) bool {
-	if !contains(x.Targets, s.destination()) {
+	if !anyContains(x.Targets, s.destination()) {
 		return false
 	}
 	ownVector := s.class == classUnwanted || s.class == classTCPControl || s.class == classFragment
@@ -60,26 +60,26 @@ func (x *Exception) covers(s *sample) bool {
 	return s.matches(x.Matches)
 }
 
-func (x *Exception) inForce(now time.Time) bool {
+func (x *Exception) isActive(now time.Time) bool {
 	return !now.Before(x.Starts) && now.Before(x.Expires)
 }
 
 // applyNewExceptions applies the customer's active exceptions that are not in known. It marks their
 // buffered samples as exempt, and removes their traffic from the attacks whose targets they cover.
-func (s *site) obeyNewExceptions(known []Exception, now time.Time) {
+func (s *customerState) applyNewExceptions(known []Exception, now time.Time) {
 	for i := range s.Exceptions {
 		x := &s.Exceptions[i]
-		if hasException(known, x.ID) || s.episode == nil || !x.inForce(now) {
+		if hasException(known, x.ID) || s.anomaly == nil || !x.isActive(now) {
 			continue
 		}
-		for _, b := range s.episode.batches {
+		for _, b := range s.anomaly.batches {
 			for j := range b.inbound {
-				b.inbound[j].passive = b.inbound[j].passive || x.covers(&b.inbound[j])
+				b.inbound[j].exempt = b.inbound[j].exempt || x.covers(&b.inbound[j])
 			}
 		}
 		for _, a := range s.attacks {
 			if space.Covered(a.targets, x.Targets) {
-				a.leaveOut(x)
+				a.excludeException(x)
 			}
 		}
 	}
@@ -88,8 +88,8 @@ func (s *site) obeyNewExceptions(known []Exception, now time.Time) {
 // excludeException ends the attack's signals that match only the exception's traffic, and removes
 // the exception's signatures from the signature signal. It requests a new analysis if a signal is
 // only partly covered.
-func (a *incident) leaveOut(x *Exception) {
-	for kind, p := range a.parts {
+func (a *attackState) excludeException(x *Exception) {
+	for kind, p := range a.signals {
 		if p == nil {
 			continue
 		}
@@ -103,14 +103,14 @@ func (a *incident) leaveOut(x *Exception) {
 		switch {
 		case !slices.ContainsFunc(matches, same):
 		case len(slices.DeleteFunc(matches, same)) == 0:
-			a.end(kind)
-		case kind == signaturePart:
+			a.endSignal(kind)
+		case kind == signatureSignal:
 			r := p.Result
 			r.Signatures = slices.DeleteFunc(slices.Clone(r.Signatures), func(one signature.Signature) bool { return same(one.Match) })
-			a.set(kind, r, r.Matches())
-			a.reconsider = true
+			a.setSignal(kind, r, r.Matches())
+			a.needsAnalysis = true
 		default:
-			a.reconsider = true
+			a.needsAnalysis = true
 		}
 	}
 }

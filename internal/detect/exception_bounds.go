@@ -13,31 +13,31 @@ import (
 
 // countedPacketShare is the share of an exception's packets whose sources count toward MaxSources,
 // largest sources first. The remaining packets may be scans.
-const mainShare = 0.9
+const countedPacketShare = 0.9
 
 // exceptionUsage buffers the recent traffic that one exception covers.
-type usage struct {
-	episode
+type exceptionUsage struct {
+	anomaly
 	// suspendedFor is the remaining time, in seconds, for which the exception does not apply
 	// because its traffic exceeded its limits.
-	suspended float64
+	suspendedFor float64
 }
 
 // exceededBy reports whether the covered traffic exceeds the exception's limit on the rate or on
 // the number of sources by more than the sampling error.
-func (x *Exception) exceededBy(covered pool) bool {
+func (x *Exception) exceededBy(covered sampleWindow) bool {
 	var rate, variance signature.Rate
 	bySource := map[[16]byte]float64{}
 	for i := range covered.Samples {
 		s := &covered.Samples[i]
 		one := s.volume().Times(1 / covered.Seconds)
-		expanded := s.expand()
+		expanded := s.toSignatureSample()
 		rate = rate.Plus(one)
 		variance = variance.Plus(expanded.Variance(one))
 		bySource[s.Src] += one.Packets
 	}
 	sources := 0.0
-	left := mainShare * rate.Packets
+	left := countedPacketShare * rate.Packets
 	for _, packets := range slices.Backward(slices.Sorted(maps.Values(bySource))) {
 		if left > 0 {
 			sources++
@@ -53,10 +53,10 @@ func (x *Exception) exceededBy(covered pool) bool {
 
 // applyExceptions marks the customer's fresh samples as exempt if an exception covers them that is
 // active and within its limits.
-func (d *Detector) applyExceptions(s *site, elapsed float64) {
+func (d *Detector) applyExceptions(s *customerState, elapsed float64) {
 	for i := range s.Exceptions {
 		x := &s.Exceptions[i]
-		if !x.inForce(d.now) {
+		if !x.isActive(d.now) {
 			continue
 		}
 		var covered []*sample
@@ -69,11 +69,11 @@ func (d *Detector) applyExceptions(s *site, elapsed float64) {
 				}
 			}
 		}
-		if !s.withinBounds(x, copies, elapsed) {
+		if !s.checkExceptionBounds(x, copies, elapsed) {
 			continue
 		}
 		for _, one := range covered {
-			one.passive = true
+			one.exempt = true
 		}
 	}
 }
@@ -82,40 +82,42 @@ func (d *Detector) applyExceptions(s *site, elapsed float64) {
 // whether the exception applies. An exception that exceeds a limit is suspended until endAfter
 // seconds have passed without rules on its targets, because rules may hide the flood and the flood
 // may pause.
-func (s *site) withinBounds(x *Exception, covered []sample, elapsed float64) bool {
-	if s.usages == nil {
-		s.usages = map[string]*usage{}
+func (s *customerState) checkExceptionBounds(x *Exception, covered []sample, elapsed float64) bool {
+	if s.exceptionUsages == nil {
+		s.exceptionUsages = map[string]*exceptionUsage{}
 	}
-	if s.usages[x.ID] == nil {
-		s.usages[x.ID] = &usage{episode: episode{thinner: thinner{random: rand.New(rand.NewPCG(0, 0))}}}
+	if s.exceptionUsages[x.ID] == nil {
+		s.exceptionUsages[x.ID] = &exceptionUsage{anomaly: anomaly{downsampler: downsampler{random: rand.New(rand.NewPCG(0, 0))}}}
 	}
-	u := s.usages[x.ID]
-	u.record(covered, nil, windowSamples/reportInterval, elapsed)
-	attacked := slices.ContainsFunc(s.attacks, func(a *incident) bool { return a.acts() && x.touches(a) })
-	if x.exceededBy(u.current(reportInterval)) {
-		u.suspended = endAfter
+	u := s.exceptionUsages[x.ID]
+	u.recordTick(covered, nil, windowSamples/reportInterval, elapsed)
+	attacked := slices.ContainsFunc(s.attacks, func(a *attackState) bool { return a.hasRules() && x.overlapsAttack(a) })
+	if x.exceededBy(u.inboundWindow(reportInterval)) {
+		u.suspendedFor = endAfter
 	} else if !attacked {
-		u.suspended -= elapsed
+		u.suspendedFor -= elapsed
 	}
-	return u.suspended <= 0
+	return u.suspendedFor <= 0
 }
 
-func (x *Exception) touches(a *incident) bool { return len(space.Intersect(x.Targets, a.targets)) > 0 }
+func (x *Exception) overlapsAttack(a *attackState) bool {
+	return len(space.Intersect(x.Targets, a.targets)) > 0
+}
 
 // exceededExceptions returns the IDs of the exceptions that overlap an attack's targets but do not
 // apply to it. These are suspended exceptions, and exceptions without a vector that name their
 // sources, since traffic from those sources is not part of the attack.
-func (s *site) exceeded(a *incident) (ids []string) {
+func (s *customerState) exceededExceptions(a *attackState) (ids []string) {
 	anySource := func(m flowspec.Match) bool {
 		_, named := m.Component(flowspec.SourcePrefix)
 		return !named
 	}
 	for i := range s.Exceptions {
 		x := &s.Exceptions[i]
-		u := s.usages[x.ID]
+		u := s.exceptionUsages[x.ID]
 		planned := x.Vector == "" && !slices.ContainsFunc(x.Matches, anySource)
-		doesNotApply := u != nil && (u.suspended > 0 || planned)
-		if doesNotApply && x.touches(a) {
+		doesNotApply := u != nil && (u.suspendedFor > 0 || planned)
+		if doesNotApply && x.overlapsAttack(a) {
 			ids = append(ids, x.ID)
 		}
 	}
@@ -125,11 +127,11 @@ func (s *site) exceeded(a *incident) (ids []string) {
 // exceptedServices returns matches for the current traffic to the targets that active, unsuspended
 // exceptions cover. Rules must spare this traffic even before it is in the baseline.
 func (a *analysis) exceptedServices(targets []netip.Prefix) (out []flowspec.Match) {
-	for i := range a.site.Exceptions {
-		x := &a.site.Exceptions[i]
-		if u := a.site.usages[x.ID]; u != nil && u.suspended <= 0 && x.inForce(a.now) {
-			covered := u.current(reportInterval)
-			out = append(out, signature.Describe(covered.window(targets))...)
+	for i := range a.customer.Exceptions {
+		x := &a.customer.Exceptions[i]
+		if u := a.customer.exceptionUsages[x.ID]; u != nil && u.suspendedFor <= 0 && x.isActive(a.now) {
+			covered := u.inboundWindow(reportInterval)
+			out = append(out, signature.Describe(covered.sentTo(targets))...)
 		}
 	}
 	return out

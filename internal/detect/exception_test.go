@@ -16,7 +16,7 @@ import (
 
 func officeInventory() *pb.ListTargetsResponse {
 	return &pb.ListTargetsResponse{
-		Level:   outcomeLevel,
+		Level:   proposalsLevel,
 		Targets: []*pb.DetectionTarget{{Customer: "office", Prefixes: []string{"10.1.0.0/20"}, CapacityBitsPerSecond: 8e8}},
 	}
 }
@@ -132,12 +132,12 @@ func TestExceptedVerdictFetchesTheInventory(t *testing.T) {
 	w := learned(t, "{}")
 	r := last(t, w.play(3, host, sim.Reflection()))
 	out := newSender(w.Detector, nil)
-	out.note(r, &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED})
+	out.recordVerdict(r, &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED})
 	if len(out.withdrawn) != 0 {
 		t.Error("a mitigation fetches the inventory")
 	}
-	out.note(r, &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_OBSERVED, Code: string(reason.Excepted)})
-	if len(out.withdrawn) != 1 || w.inbox.answer(r.ID).mitigated {
+	out.recordVerdict(r, &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_OBSERVED, Code: string(reason.Excepted)})
+	if len(out.withdrawn) != 1 || w.inbox.verdictFor(r.ID).mitigated {
 		t.Error("the exception is not noticed")
 	}
 }

@@ -16,23 +16,23 @@ import (
 // searchCapacity makes the first guess of the line's capacity, or takes the next step of the
 // search. It resets the search while the customer has no rules.
 func (a *analysis) searchCapacity() {
-	s := a.site
-	e := s.episode
-	if !s.acting() {
+	s := a.customer
+	e := s.anomaly
+	if !s.hasRules() {
 		e.search = congestion.Search{}
 		e.congested = false
-		e.probesTell = false
+		e.congestionMeasured = false
 	}
-	if s.circuit.full() || a.anyTransitFull() {
+	if s.circuit.wasRecentlyFull() || a.anyTransitFull() {
 		// A full shared or transit circuit explains the harm, so the line is not blamed for it.
 		return
 	}
-	e.congested = e.congested || a.account.Observed()
-	e.probesTell = e.probesTell || a.account.Measures(congestion.Congested)
+	e.congested = e.congested || a.assessment.Observed()
+	e.congestionMeasured = e.congestionMeasured || a.assessment.Measures(congestion.Congested)
 	// The first samples understate a flood, so the stated capacity may explain the congestion after
 	// all.
 	offered := e.load.passing.Wire()
-	if s.limited() {
+	if s.hasRateLimit() {
 		offered = max(offered, a.matchedRate().Plus(e.reference.load).Wire())
 	}
 	explained := s.capacity() > 0 && offered >= congestion.NearlyFull*s.capacity()
@@ -41,9 +41,9 @@ func (a *analysis) searchCapacity() {
 	case explained && guessedTooLow:
 		e.search = congestion.Search{}
 		a.reviseLimits(freeCapacityChanged)
-	case s.limited():
-		a.followFeedback()
-	case !explained && (a.account.Suspected || a.account.Surged):
+	case s.hasRateLimit():
+		a.adjustCapacityEstimate()
+	case !explained && (a.assessment.Suspected || a.assessment.Surged):
 		e.search = congestion.Search{Bits: a.guessCapacity()}
 	}
 }
@@ -53,7 +53,7 @@ func (a *analysis) searchCapacity() {
 func (a *analysis) matchedRate() (total signature.Rate) {
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
-		if _, p := a.site.covering(s, s.link); p != nil {
+		if _, p := a.customer.matchingAttack(s, s.link); p != nil {
 			total = total.Plus(s.volume().Times(1 / a.current.Seconds))
 		}
 	}
@@ -63,25 +63,25 @@ func (a *analysis) matchedRate() (total signature.Rate) {
 // guessCapacity estimates the capacity of a line that the current load congests, in bits per
 // second. It returns 0 if too little of that load is new to be the cause of the congestion.
 func (a *analysis) guessCapacity() float64 {
-	s := a.site
-	load := s.episode.load.passing.Wire()
-	usual := s.episode.reference.load.Wire()
+	s := a.customer
+	load := s.anomaly.load.passing.Wire()
+	usual := s.anomaly.reference.load.Wire()
 	least := congestion.Step * max(usual, s.threshold.Bits/2)
 	if load < congestion.Step*least {
 		return 0
 	}
-	for _, known := range []float64{s.port.Saturated, s.measured.Bits, s.port.Speed} {
+	for _, known := range []float64{s.port.Saturated, s.measuredCapacity.Bits, s.port.Speed} {
 		if known > usual && load > known {
 			return known
 		}
 	}
 	guess := congestion.Between(usual, load)
-	inferred := a.account.Source == congestion.ByUsualTraffic && a.account.Observed()
+	inferred := a.assessment.Source == congestion.ByUsualTraffic && a.assessment.Observed()
 	// Senders with congestion control offer little more than the line carries. If the senders do
 	// not back off, heavy loss or the first rate limit reveals that.
-	notDisprovedByLimit := !s.limited() || a.account.Source.Measured()
-	moderateCongestion := a.account.Observed() && !a.account.HeavyLoss
-	mayBackOff := notDisprovedByLimit && moderateCongestion && a.mostlyTransfers()
+	notDisprovedByLimit := !s.hasRateLimit() || a.assessment.Source.Measured()
+	moderateCongestion := a.assessment.Observed() && !a.assessment.HeavyLoss
+	mayBackOff := notDisprovedByLimit && moderateCongestion && a.isMostlyTransfers()
 	switch {
 	case mayBackOff && inferred:
 		// Without probes or port counters a limit is never raised, so the guess starts high.
@@ -91,40 +91,40 @@ func (a *analysis) guessCapacity() float64 {
 	case inferred:
 		// The guess starts low because each step takes long. Senders never stop completely, so a
 		// deep drop understates the overload.
-		left := a.usual.left
+		left := a.referenceTrend.remainingShare
 		guess = min(guess, load*left*min(left/congestion.CollapsedShare, 1))
 	}
 	return max(guess, least)
 }
 
 // isMostlyTransfers reports whether most of the current load is in full-sized TCP or QUIC packets.
-func (a *analysis) mostlyTransfers() bool {
+func (a *analysis) isMostlyTransfers() bool {
 	var all, transfers float64
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
 		all += s.volume().Bits
-		if s.Length >= signature.FullDatagram && s.responsive() {
+		if s.Length >= signature.FullDatagram && s.isResponsive() {
 			transfers += s.volume().Bits
 		}
 	}
-	return transfers > concentrated*all
+	return transfers > dominantShare*all
 }
 
 // adjustCapacityEstimate lowers the estimated capacity while the line is congested under a rate
 // limit, and raises it while probes or port counters show that the line is clear.
-func (a *analysis) followFeedback() {
-	s := a.site
-	e := s.episode
-	capacity := s.measuredLine().Capacity.Bits
-	crowd := slices.ContainsFunc(s.attacks, a.mayBeCrowd)
-	if a.limitFails(crowd) {
+func (a *analysis) adjustCapacityEstimate() {
+	s := a.customer
+	e := s.anomaly
+	capacity := s.estimatedBottleneck().Capacity.Bits
+	crowd := slices.ContainsFunc(s.attacks, a.mayBeFlashCrowd)
+	if a.isCongestedDespiteLimit(crowd) {
 		guess := a.guessCapacity()
 		if guess > 0 && (capacity == 0 || guess < capacity) {
 			e.search.Lower(guess)
 			if e.search.Found && !crowd {
 				e.search.LeaveHeadroom()
 			}
-			e.search.Confirmed = a.account.Measures(congestion.Congested) || a.account.Probes.Queue
+			e.search.Confirmed = a.assessment.Measures(congestion.Congested) || a.assessment.Probes.Queue
 			a.reviseLimits("the line stayed congested under the rate limit")
 		}
 		return
@@ -137,13 +137,13 @@ func (a *analysis) followFeedback() {
 	}
 	// Probes that did not show this congestion may be spared by the line's queueing, so they
 	// cannot prove that the line is clear.
-	trusted := e.probesTell || (a.account.Source == congestion.ByCounters && a.account.Unharmed())
-	provenClear := a.account.Measures(congestion.Clear) && trusted && a.account.Lasting
+	trusted := e.congestionMeasured || (a.assessment.Source == congestion.ByCounters && a.assessment.Unharmed())
+	provenClear := a.assessment.Measures(congestion.Clear) && trusted && a.assessment.Lasting
 	if !provenClear || !slices.ContainsFunc(s.attacks, a.fillsLimit) {
 		return
 	}
 	if e.search.Found && e.search.Confirmed {
-		s.measured = congestion.Capacity{Bits: capacity + e.search.Headroom, Source: a.account.Source}
+		s.measuredCapacity = congestion.Capacity{Bits: capacity + e.search.Headroom, Source: a.assessment.Source}
 	}
 	// One step too many congests the line for some seconds. Going above the stated capacity, which
 	// may be right, is worth that risk only for a flash crowd.
@@ -151,8 +151,8 @@ func (a *analysis) followFeedback() {
 	if !crowd {
 		ceiling = cmp.Or(s.capacity(), ceiling)
 	}
-	rests := e.search.Found && s.ruledFor() < usualTime
-	if capacity > 0 && capacity < ceiling && !rests {
+	tooSoon := e.search.Found && s.rulesActiveFor() < usualTime
+	if capacity > 0 && capacity < ceiling && !tooSoon {
 		e.search.Raise(capacity, ceiling)
 		a.reviseLimits("the line has room under the rate limit")
 	}
@@ -161,42 +161,42 @@ func (a *analysis) followFeedback() {
 // lacksHeadroom reports whether probes show that the line is nearly full, either after the estimate
 // was raised or at the capacity that was measured during an earlier attack.
 func (a *analysis) lacksHeadroom() bool {
-	search := &a.site.episode.search
-	remembered := search.Bits > 0 && search.Bits == a.site.measured.Bits
-	nearlyFull := a.account.Probes.Busy && a.account.Lasting
+	search := &a.customer.anomaly.search
+	remembered := search.Bits > 0 && search.Bits == a.customer.measuredCapacity.Bits
+	nearlyFull := a.assessment.Probes.Busy && a.assessment.Lasting
 	return nearlyFull && (search.Raised() || remembered)
 }
 
 // isCongestedDespiteLimit reports whether the line is congested under the current rate limits. The
 // argument crowd is true if the limited traffic may be a flash crowd, which requires stronger
 // evidence.
-func (a *analysis) limitFails(crowd bool) bool {
-	s := a.site
-	stated := s.episode.search.Bits == 0 && s.capacity() > 0
-	needsMoreTime := crowd || !a.account.Source.Measured()
+func (a *analysis) isCongestedDespiteLimit(crowd bool) bool {
+	s := a.customer
+	stated := s.anomaly.search.Bits == 0 && s.capacity() > 0
+	needsMoreTime := crowd || !a.assessment.Source.Measured()
 	switch {
-	case stated && s.ruledFor() < filterDelay && needsMoreTime:
+	case stated && s.rulesActiveFor() < filterDelay && needsMoreTime:
 		// A slow router may not have installed the limit yet.
 		return false
-	case stated && a.account.Usual == congestion.Well:
+	case stated && a.assessment.Usual == congestion.Well:
 		// The probes may be lost because the outbound direction is full.
 		return false
 	case crowd:
 		// The bursts of a flash crowd disturb the baseline traffic even under the right limit, and
 		// the crowd must keep all the free capacity.
-		lastingCongestion := a.account.Measures(congestion.Congested) && a.account.Lasting
-		severeAfterSettling := a.account.Severe && !stated && s.settledFor() > settleTime
+		lastingCongestion := a.assessment.Measures(congestion.Congested) && a.assessment.Lasting
+		severeAfterSettling := a.assessment.Severe && !stated && s.settledFor() > settleTime
 		return lastingCongestion || severeAfterSettling
 	}
-	lossAfterRaise := a.account.Probes.Lossy && s.episode.search.Raised()
-	return a.account.Observed() || a.account.Probes.Queue || lossAfterRaise
+	lossAfterRaise := a.assessment.Probes.Lossy && s.anomaly.search.Raised()
+	return a.assessment.Observed() || a.assessment.Probes.Queue || lossAfterRaise
 }
 
 // mayBeFlashCrowd reports whether an attack has a rate limit on traffic that could be the
 // connections of legitimate visitors.
-func (a *analysis) mayBeCrowd(attack *incident) bool {
-	p := attack.parts[limitPart]
-	bottleneck := a.site.measuredLine()
+func (a *analysis) mayBeFlashCrowd(attack *attackState) bool {
+	p := attack.signals[limitSignal]
+	bottleneck := a.customer.estimatedBottleneck()
 	if p == nil || p.Result.Senders == signature.Flowless || bottleneck.Utilization(p.matched) > congestion.UnconfirmedMargin {
 		return false
 	}
@@ -205,25 +205,25 @@ func (a *analysis) mayBeCrowd(attack *incident) bool {
 	if p.Result.Proposals[0].Separable && p.matched.Packets > 0 && p.matched.MeanLength() < signature.FullDatagram {
 		return false
 	}
-	limited := a.matchedBy(attack, p)
+	limited := a.samplesMatchedBy(attack, p)
 	all := len(limited)
-	return 2*len(slices.DeleteFunc(limited, (*sample).responsive)) < all
+	return 2*len(slices.DeleteFunc(limited, (*sample).isResponsive)) < all
 }
 
 // fillsLimit reports whether an attack's traffic nearly reaches its rate limit. If it does not, a
 // clear line is no evidence that the limit can be raised.
-func (a *analysis) fillsLimit(attack *incident) bool {
-	p := attack.parts[limitPart]
-	return p != nil && p.unseen == 0 && rateOf(a.matchedBy(attack, p), a.current.Seconds).Bits >= congestion.NearlyFull*p.used()
+func (a *analysis) fillsLimit(attack *attackState) bool {
+	p := attack.signals[limitSignal]
+	return p != nil && p.unseenFor == 0 && rateOf(a.samplesMatchedBy(attack, p), a.current.Seconds).Bits >= congestion.NearlyFull*p.effectiveLimit()
 }
 
 // reviseLimits requests a new analysis of each of the customer's attacks that has a rate limit, so
 // that the limit is fitted to a new capacity. It restarts the settling time of those limits.
-func (a *analysis) reviseLimits(why string) {
-	for _, attack := range a.site.attacks {
-		if p := attack.parts[limitPart]; p != nil {
-			p.filtered = 0
-			attack.revise(why)
+func (a *analysis) reviseLimits(reason string) {
+	for _, attack := range a.customer.attacks {
+		if p := attack.signals[limitSignal]; p != nil {
+			p.filteredFor = 0
+			attack.requestRevision(reason)
 		}
 	}
 }

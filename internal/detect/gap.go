@@ -34,33 +34,33 @@ const lateFactor = 1.5
 // bit and cannot be distinguished.
 type exporterSet uint64
 
-func setOf(exporter uint16) exporterSet { return 1 << (exporter % 64) }
+func exporterBit(exporter uint16) exporterSet { return 1 << (exporter % 64) }
 
 // exporterTiming tracks how regularly an exporter sends flows. Its durations are in seconds.
-type rhythm struct {
-	last   time.Time // latest flow's arrival, as of last tick
-	silent float64
+type exporterTiming struct {
+	last      time.Time // latest flow's arrival, as of last tick
+	silentFor float64
 	// sendingFor is the time from the exporter's first flow after a long silence to its latest
 	// flow.
-	sending    float64
+	sendingFor float64
 	usualPause float64
 	// pauseAge is the time since the last pause of more than half of usualPause.
 	pauseAge float64
 	// backlogLeft is the remaining time after a gap during which flows may be delayed ones.
-	backlog float64
+	backlogLeft float64
 	// probationLeft is the remaining time for which the exporter must deliver flows before learning
 	// waits for it again.
-	probation float64
+	probationLeft float64
 	// onTimeFor is the time since the exporter's flows, or the collector's ticks, were last late or
 	// lost.
-	punctual float64
+	onTimeFor float64
 	// stalled is true if the collector has missed a tick since the exporter's latest flow.
 	stalled bool
 }
 
 // maxPause returns the longest silence, in seconds, that does not count as a gap.
-func (r *rhythm) patience() float64 {
-	if r.sending < steadyAfter {
+func (r *exporterTiming) maxPause() float64 {
+	if r.sendingFor < steadyAfter {
 		return exporterSilence.Seconds()
 	}
 	return min(2*r.usualPause+1, exporterSilence.Seconds())
@@ -68,88 +68,88 @@ func (r *rhythm) patience() float64 {
 
 // advance updates the timing at a tick, given the arrival time of the exporter's latest flow. It
 // reports whether the backlog after a gap has just ended and current flows are arriving again.
-func (r *rhythm) advance(last time.Time, elapsed float64) (caughtUp bool) {
-	backlogEnds := r.backlog > 0 && r.backlog <= elapsed
-	r.silent += elapsed
+func (r *exporterTiming) advance(last time.Time, elapsed float64) (caughtUp bool) {
+	backlogEnds := r.backlogLeft > 0 && r.backlogLeft <= elapsed
+	r.silentFor += elapsed
 	r.pauseAge += elapsed
-	r.punctual += elapsed
+	r.onTimeFor += elapsed
 	r.stalled = r.stalled || elapsed >= backlogPause.Seconds()
-	if r.silent > lateFactor*r.usualPause || r.backlog > 0 {
-		r.punctual = 0
+	if r.silentFor > lateFactor*r.usualPause || r.backlogLeft > 0 {
+		r.onTimeFor = 0
 	}
-	r.backlog = max(r.backlog-elapsed, 0)
+	r.backlogLeft = max(r.backlogLeft-elapsed, 0)
 	if last.Equal(r.last) {
 		return false
 	}
-	pause := r.silent
-	patience := r.patience()
-	if pause > patience && r.sending >= steadyAfter {
-		r.backlog = backlogPause.Seconds()
+	pause := r.silentFor
+	maxPause := r.maxPause()
+	if pause > maxPause && r.sendingFor >= steadyAfter {
+		r.backlogLeft = backlogPause.Seconds()
 	}
-	if pause > patience && !r.last.IsZero() {
-		r.probation = min(r.probation+probationFactor*pause, baselineTime)
+	if pause > maxPause && !r.last.IsZero() {
+		r.probationLeft = min(r.probationLeft+probationFactor*pause, baselineTime)
 	} else {
-		r.probation = max(r.probation-pause, 0)
+		r.probationLeft = max(r.probationLeft-pause, 0)
 	}
 	if r.last.IsZero() || pause >= exporterSilence.Seconds() {
-		*r = rhythm{last: last, backlog: r.backlog, probation: r.probation}
+		*r = exporterTiming{last: last, backlogLeft: r.backlogLeft, probationLeft: r.probationLeft}
 		return false
 	}
 	// If a stall of the collector became the usual pause, the backlog of the next stall would count
 	// as current traffic.
 	if !r.stalled && (pause > r.usualPause || r.pauseAge > pauseMemory) {
-		r.usualPause = min(pause, patience) // A long pause must recur to become the usual one.
+		r.usualPause = min(pause, maxPause) // A long pause must recur to become the usual one.
 	}
 	if pause > r.usualPause/2 {
 		r.pauseAge = 0
 	}
 	r.last = last
-	r.silent = 0
+	r.silentFor = 0
 	r.stalled = false
-	r.sending += pause
-	return backlogEnds && r.backlog == 0
+	r.sendingFor += pause
+	return backlogEnds && r.backlogLeft == 0
 }
 
 // isDelivering reports whether the exporter's flows are arriving normally, without a gap or a
 // backlog.
-func (r *rhythm) delivers() bool {
-	return !r.last.IsZero() && r.silent <= r.patience() && r.backlog == 0
+func (r *exporterTiming) isDelivering() bool {
+	return !r.last.IsZero() && r.silentFor <= r.maxPause() && r.backlogLeft == 0
 }
 
 // isExpectedBack reports whether an exporter that is not delivering flows is expected to resume.
 // That includes an exporter that is known only from before a restart.
-func (r *rhythm) awaited() bool {
-	wasActive := r.sending >= steadyAfter || r.backlog > 0 || r.last.IsZero()
-	return r.silent < longestGap && wasActive
+func (r *exporterTiming) isExpectedBack() bool {
+	wasActive := r.sendingFor >= steadyAfter || r.backlogLeft > 0 || r.last.IsZero()
+	return r.silentFor < longestGap && wasActive
 }
 
 // markGaps updates the timing of each exporter, and marks the zones whose flows are missing. It
 // reports whether any exporter is delivering flows.
 func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 	var delivering, missing, unreliable exporterSet
-	d.heard = 0
-	times, lossy := d.inbox.lastFlows()
+	d.activeExporters = 0
+	times, lossy := d.inbox.lastFlowTimes()
 	for i, last := range times {
-		if i == len(d.rhythms) {
-			d.rhythms = append(d.rhythms, rhythm{})
+		if i == len(d.exporterTimings) {
+			d.exporterTimings = append(d.exporterTimings, exporterTiming{})
 		}
-		r := &d.rhythms[i]
+		r := &d.exporterTimings[i]
 		if r.advance(last, elapsed) {
 			d.dropBacklog(uint16(i))
 		}
-		if lossy&setOf(uint16(i)) != 0 {
-			r.punctual = 0
+		if lossy&exporterBit(uint16(i)) != 0 {
+			r.onTimeFor = 0
 		}
-		if r.silent < exporterSilence.Seconds() {
-			d.heard |= setOf(uint16(i))
+		if r.silentFor < exporterSilence.Seconds() {
+			d.activeExporters |= exporterBit(uint16(i))
 		}
 		switch {
-		case r.delivers():
-			delivering |= setOf(uint16(i))
-		case r.awaited() && r.probation > 0 && r.backlog == 0:
-			unreliable |= setOf(uint16(i))
-		case r.awaited():
-			missing |= setOf(uint16(i))
+		case r.isDelivering():
+			delivering |= exporterBit(uint16(i))
+		case r.isExpectedBack() && r.probationLeft > 0 && r.backlogLeft == 0:
+			unreliable |= exporterBit(uint16(i))
+		case r.isExpectedBack():
+			missing |= exporterBit(uint16(i))
 		}
 	}
 	flowing = delivering != 0
@@ -157,10 +157,10 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 		z.exporters &= delivering | missing | unreliable
 		// A zone without a usable baseline keeps learning, because a partial rate is better than
 		// none.
-		z.lacksExporter = z.exporters&missing != 0 && !d.tooShort(z.baseline)
+		z.lacksExporter = z.exporters&missing != 0 && !d.isBaselineTooShort(z.baseline)
 		z.inGap = !flowing
 	}
-	for _, s := range d.foreign {
+	for _, s := range d.foreignCustomers {
 		z := s.zones[0]
 		z.exporters &= delivering | missing
 		z.inGap = !flowing || z.exporters&missing != 0
@@ -170,10 +170,10 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 
 // exportersOnTimeFor returns the exporters whose flows have all arrived on time for at least the
 // given number of seconds.
-func (d *Detector) punctualFor(seconds float64) (set exporterSet) {
-	for i := range d.rhythms {
-		if r := &d.rhythms[i]; r.delivers() && r.punctual >= seconds {
-			set |= setOf(uint16(i))
+func (d *Detector) exportersOnTimeFor(seconds float64) (set exporterSet) {
+	for i := range d.exporterTimings {
+		if r := &d.exporterTimings[i]; r.isDelivering() && r.onTimeFor >= seconds {
+			set |= exporterBit(uint16(i))
 		}
 	}
 	return set
@@ -181,12 +181,12 @@ func (d *Detector) punctualFor(seconds float64) (set exporterSet) {
 
 // allExportersSilent reports whether every exporter that has sent flows for the customer is silent.
 // It returns false if there are no such exporters.
-func (d *Detector) cutOff(s *site) bool {
+func (d *Detector) allExportersSilent(s *customerState) bool {
 	var fedBy exporterSet
 	for _, z := range s.zones {
 		fedBy |= z.exporters
 	}
-	return fedBy != 0 && fedBy&d.heard == 0
+	return fedBy != 0 && fedBy&d.activeExporters == 0
 }
 
 // dropBacklog removes an exporter's samples of the last backlogPause from all anomalies. These
@@ -194,13 +194,13 @@ func (d *Detector) cutOff(s *site) bool {
 // counted in addition to the current flows for as long as the gap lasted.
 func (d *Detector) dropBacklog(exporter uint16) {
 	late := func(s sample) bool { return s.exporter == exporter }
-	for _, s := range slices.Concat(d.sites, d.foreign) {
-		if s.episode == nil {
+	for _, s := range slices.Concat(d.customerStates, d.foreignCustomers) {
+		if s.anomaly == nil {
 			continue
 		}
 		age := 0.0
-		for i := len(s.episode.batches) - 1; i >= 0 && age <= backlogPause.Seconds(); i-- {
-			b := &s.episode.batches[i]
+		for i := len(s.anomaly.batches) - 1; i >= 0 && age <= backlogPause.Seconds(); i-- {
+			b := &s.anomaly.batches[i]
 			b.inbound = slices.DeleteFunc(b.inbound, late)
 			b.outbound = slices.DeleteFunc(b.outbound, late)
 			age += b.seconds
@@ -211,16 +211,16 @@ func (d *Detector) dropBacklog(exporter uint16) {
 // skipStallBacklog reports whether the collector may still be reading flows that were queued while
 // it was stalled. If so, it clears the samples and the surges of the active customers, because the
 // times of those flows are unknown and their rate would be wrong.
-func (d *Detector) catchesUp(active []*site, elapsed float64) bool {
-	d.catchUp = max(d.catchUp-elapsed, 0)
+func (d *Detector) skipStallBacklog(active []*customerState, elapsed float64) bool {
+	d.catchUpLeft = max(d.catchUpLeft-elapsed, 0)
 	if elapsed > reportInterval {
-		d.catchUp = calmInterval
+		d.catchUpLeft = analysisInterval
 	}
-	if d.catchUp == 0 {
+	if d.catchUpLeft == 0 {
 		return false
 	}
 	for _, s := range active {
-		s.episode.batches = nil
+		s.anomaly.batches = nil
 		s.surges = nil
 	}
 	return true
@@ -228,7 +228,7 @@ func (d *Detector) catchesUp(active []*site, elapsed float64) bool {
 
 // lastFlowTimes returns the time of each exporter's latest usable flow, and the set of exporters
 // that have lost datagrams since the last call.
-func (in *inbox) lastFlows() (times []time.Time, lossy exporterSet) {
+func (in *inbox) lastFlowTimes() (times []time.Time, lossy exporterSet) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	times = make([]time.Time, len(in.exporters))
@@ -236,7 +236,7 @@ func (in *inbox) lastFlows() (times []time.Time, lossy exporterSet) {
 		e := &in.exporters[i]
 		times[i] = e.last
 		if e.lossy {
-			lossy |= setOf(uint16(i))
+			lossy |= exporterBit(uint16(i))
 		}
 		e.lossy = false
 	}

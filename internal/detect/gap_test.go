@@ -61,7 +61,7 @@ func TestGapsAreNotLearned(t *testing.T) {
 			}
 			w.Tick(w.clock)
 		}
-		for what, got := range map[string]float64{"meters": w.sites[0].usual.Packets, "baseline": w.zones[0].baselineRate.Packets} {
+		for what, got := range map[string]float64{"meters": w.customerStates[0].usual.Packets, "baseline": w.zones[0].baselineRate.Packets} {
 			// The baseline goes on learning from the other exporter, and is then the mean of what was seen.
 			diluted := what == "baseline" && !row.silent[0](200) && row.silent[1](200)
 			if !diluted && math.Abs(got/(2*perExporter)-1) > 0.05 {
@@ -101,7 +101,7 @@ func TestBacklogDoesNotAddToCurrentFlows(t *testing.T) {
 		w := learned(t, "{}")
 		before := defended(t, w.play(30, host, flood), host, flood).Result.Excess.Bits
 		w.clock = w.clock.Add(time.Duration(gap) * time.Second)
-		for range min(gap, usualTimeout) {
+		for range min(gap, typicalActiveTimeout) {
 			w.send(host, flood)
 		}
 		reports := w.play(45, host, flood)
@@ -135,18 +135,18 @@ func TestCustomerBehindSilentExporterIsUnseen(t *testing.T) {
 }
 
 func TestRetiredExporterIsNotAwaited(t *testing.T) {
-	var r rhythm
+	var r exporterTiming
 	at := time.Unix(1e9, 0)
 	for range 60 {
 		at = at.Add(time.Second)
 		r.advance(at, 1)
 	}
 	r.advance(at, longestGap-1)
-	if r.delivers() || !r.awaited() {
+	if r.isDelivering() || !r.isExpectedBack() {
 		t.Errorf("within the hour: %+v", r)
 	}
 	r.advance(at, 1)
-	if r.awaited() {
+	if r.isExpectedBack() {
 		t.Errorf("after the hour: %+v", r)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // deferralTime is how long a deferral lasts unless it is renewed. It covers a restart of the former
 // shard, or a few lost responses.
-const deferTime = 20 * time.Second
+const deferralTime = 20 * time.Second
 
 // handover tracks the customers that are moving between shards.
 type handover struct {
@@ -23,8 +23,8 @@ type handover struct {
 	leaving map[string]float64
 	// deferredUntil maps each customer that its former shard still protects to the time at which
 	// the deferral expires.
-	until  map[string]time.Time
-	logged time.Time
+	deferredUntil map[string]time.Time
+	loggedAt      time.Time
 
 	// mu guards deferred, which holds the customers passed to Defer until the next tick.
 	mu       sync.Mutex
@@ -46,16 +46,16 @@ func (d *Detector) withoutDeferred(reports []AttackUpdate) []AttackUpdate {
 	h := &d.handover
 	h.mu.Lock()
 	for _, id := range h.deferred {
-		h.until[id] = d.now.Add(deferTime)
+		h.deferredUntil[id] = d.now.Add(deferralTime)
 	}
 	h.deferred = nil
 	h.mu.Unlock()
-	maps.DeleteFunc(h.until, func(_ string, until time.Time) bool { return d.now.After(until) })
+	maps.DeleteFunc(h.deferredUntil, func(_ string, until time.Time) bool { return d.now.After(until) })
 	return slices.DeleteFunc(reports, func(r AttackUpdate) bool {
-		_, deferred := h.until[r.Customer]
-		withheld := deferred && !d.inbox.answer(r.ID).known
-		if withheld && d.now.Sub(h.logged) >= time.Minute {
-			h.logged = d.now
+		_, deferred := h.deferredUntil[r.Customer]
+		withheld := deferred && !d.inbox.verdictFor(r.ID).known
+		if withheld && d.now.Sub(h.loggedAt) >= time.Minute {
+			h.loggedAt = d.now
 			d.log.Info("an attack is left to the customer's former shard", "customer", r.Customer, "targets", r.Targets)
 		}
 		return withheld
@@ -65,22 +65,22 @@ func (d *Detector) withoutDeferred(reports []AttackUpdate) []AttackUpdate {
 // leavingCustomers returns the customers that have moved to another shard but that this shard must
 // continue to monitor. It maps each customer's ID to the value of d.observedSeconds when the
 // customer moved.
-func (d *Detector) stillLeaving(all []Customer) map[string]float64 {
-	sites := map[string]*site{}
-	for _, s := range d.sites {
-		sites[s.ID] = s
+func (d *Detector) leavingCustomers(all []Customer) map[string]float64 {
+	byID := map[string]*customerState{}
+	for _, s := range d.customerStates {
+		byID[s.ID] = s
 	}
 	leaving := map[string]float64{}
 	for i := range all {
-		s := sites[all[i].ID]
-		if s == nil || d.watches(&all[i]) {
+		s := byID[all[i].ID]
+		if s == nil || d.isInShard(&all[i]) {
 			continue
 		}
 		left, known := d.handover.leaving[s.ID]
 		if !known {
-			left = d.observed
+			left = d.observedSeconds
 		}
-		if d.observed-left < baselineTime || len(s.attacks) > 0 {
+		if d.observedSeconds-left < baselineTime || len(s.attacks) > 0 {
 			leaving[s.ID] = left
 		}
 	}

@@ -20,17 +20,17 @@ func TestFormerShardGoesOnDefending(t *testing.T) {
 	w.shard = shard.Shard{Index: 3 - shard.Of("office", "", 2).Index, Count: 2}
 	w.restore(before.snapshot())
 	watches := func() bool {
-		w.SetCustomers(w.ownCustomers(customers))
-		return len(w.sites) > 0
+		w.SetCustomers(w.partitionCustomers(customers))
+		return len(w.customerStates) > 0
 	}
 	if !watches() || defended(t, w.play(12, host, sim.Reflection()), host, sim.Reflection()).ID != attack.ID {
 		t.Fatal("the attack did not survive the move")
 	}
-	w.observed += baselineTime
+	w.observedSeconds += baselineTime
 	if !watches() {
 		t.Error("the customer is given up during its attack")
 	}
-	w.sites[0].attacks = nil
+	w.customerStates[0].attacks = nil
 	if watches() {
 		t.Error("the customer is still watched after a day")
 	}

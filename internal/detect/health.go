@@ -18,33 +18,33 @@ const (
 	// significantErrors is the number of standard errors by which the reference traffic must drop
 	// or change for the difference to count. That happens by chance in fewer than one of 2,000
 	// checks.
-	fallErrors = 3.5
+	significantErrors = 3.5
 	// minExpectedSamples is the number of samples that must be expected for their absence to be
 	// noticeable.
-	witnessSamples = 20
+	minExpectedSamples = 20
 )
 
 // referenceTraffic is a customer's traffic shortly before its excess began. The baseline alone is
 // not suitable for comparison, because it averages over day and night.
-type reference struct {
-	responsive pool
+type referenceTraffic struct {
+	responsive sampleWindow
 	load       signature.Rate // rate of all traffic
 	// maxSpan is the span, in seconds, of the longest flow record in responsive.
-	span  float64
-	taken float64 // the anomaly's age at the capture
+	maxSpan float64
+	takenAt float64 // the anomaly's age at the capture
 }
 
 // captureReference sets the reference traffic of the customer's anomaly from the zones' pending
 // samples. It omits the last seconds, in which the excess began. It also updates the load that the
 // line is known to carry.
-func (d *Detector) takeReference(s *site) {
-	e := s.episode
-	ref := reference{taken: e.age}
-	var all pool
+func (d *Detector) captureReference(s *customerState) {
+	e := s.anomaly
+	ref := referenceTraffic{takenAt: e.age}
+	var all sampleWindow
 	for _, z := range s.zones {
 		ref.load = ref.load.Plus(z.baselineRate)
-		if !d.tooShort(z.baseline) {
-			all.add(d.beforeExcess(z))
+		if !d.isBaselineTooShort(z.baseline) {
+			all.add(d.trafficBeforeExcess(z))
 		}
 	}
 	var load signature.Rate
@@ -61,23 +61,23 @@ func (d *Detector) takeReference(s *site) {
 	// period.
 	longest := min(all.Seconds, longWindow)
 	tooLong := func(x sample) bool { return float64(x.span) > longest }
-	if len(all.Samples) >= witnessSamples && deviation > fallErrors {
+	if len(all.Samples) >= minExpectedSamples && deviation > significantErrors {
 		ref.load = load
-	} else if len(all.Samples) < enoughSamples/2 && deviation < fallErrors/2 && !slices.ContainsFunc(all.Samples, tooLong) {
-		older := s.baselineOf(s.Prefixes, false, enoughSamples, &e.thinner)
-		all = pool{slices.Concat(all.Samples, older.Samples), all.Seconds + older.Seconds}
+	} else if len(all.Samples) < enoughSamples/2 && deviation < significantErrors/2 && !slices.ContainsFunc(all.Samples, tooLong) {
+		older := s.baselineOf(s.Prefixes, false, enoughSamples, &e.downsampler)
+		all = sampleWindow{slices.Concat(all.Samples, older.Samples), all.Seconds + older.Seconds}
 	}
-	ref.responsive = pool{all.Samples[:0], all.Seconds}
+	ref.responsive = sampleWindow{all.Samples[:0], all.Seconds}
 	for _, x := range all.Samples {
-		if x.responsive() && !tooLong(x) {
-			ref.span = max(ref.span, float64(x.span))
+		if x.isResponsive() && !tooLong(x) {
+			ref.maxSpan = max(ref.maxSpan, float64(x.span))
 			ref.responsive.Samples = append(ref.responsive.Samples, x)
 		}
 	}
-	ref.responsive.Samples = slices.Clone(e.thin(ref.responsive.Samples, enoughSamples))
+	ref.responsive.Samples = slices.Clone(e.downsample(ref.responsive.Samples, enoughSamples))
 	e.reference = ref
-	if stillOutgrown := s.outgrown() && ref.load.Wire() > s.Capacity; all.Seconds > 0 && !stillOutgrown {
-		s.carried = responsiveLoad(ref.responsive)
+	if stillOutgrown := s.exceedsStatedCapacity() && ref.load.Wire() > s.Capacity; all.Seconds > 0 && !stillOutgrown {
+		s.carriedLoad = responsiveLoad(ref.responsive)
 	}
 }
 
@@ -85,9 +85,9 @@ func (d *Detector) takeReference(s *site) {
 // seconds are pending, as with a short learning time, it adds the end of the baseline. It returns
 // an empty window if the period is still too short, because samples are dated only to about a
 // second and the rate would be unreliable.
-func (d *Detector) beforeExcess(z *zone) pool {
+func (d *Detector) trafficBeforeExcess(z *zone) sampleWindow {
 	const shortest = 2 * shortWindow
-	recent := pool{slices.Concat(z.pending[1].Samples, z.pending[0].Samples), z.pending[1].Seconds + z.pending[0].Seconds - shortWindow}
+	recent := sampleWindow{slices.Concat(z.pending[1].Samples, z.pending[0].Samples), z.pending[1].Seconds + z.pending[0].Seconds - shortWindow}
 	if recent.Seconds < shortest && z.pending[1].Seconds > 0 {
 		added := min(z.baseline.Seconds, pendingTime)
 		for _, x := range z.baseline.Samples {
@@ -98,9 +98,9 @@ func (d *Detector) beforeExcess(z *zone) pool {
 		recent.Seconds += added
 	}
 	if recent.Seconds < shortest {
-		return pool{}
+		return sampleWindow{}
 	}
-	recent.Samples = slices.DeleteFunc(recent.Samples, func(x sample) bool { return float64(x.Learned) > d.observed-1-shortWindow })
+	recent.Samples = slices.DeleteFunc(recent.Samples, func(x sample) bool { return float64(x.Learned) > d.observedSeconds-1-shortWindow })
 	return recent
 }
 
@@ -109,32 +109,32 @@ func (d *Detector) beforeExcess(z *zone) pool {
 // restart, and during a long attack in which nothing is learned. It must not be called while a drop
 // is measured.
 func (a *analysis) renewReference() {
-	e := a.site.episode
+	e := a.customer.anomaly
 	ref := &e.reference
-	due := len(ref.responsive.Samples) == 0 || e.age-ref.taken > usualTime/2
-	steady := min(e.age-e.triggered, a.site.settledFor(), e.age-ref.taken) > longWindow
+	due := len(ref.responsive.Samples) == 0 || e.age-ref.takenAt > usualTime/2
+	steady := min(e.age-e.triggeredAt, a.customer.settledFor(), e.age-ref.takenAt) > longWindow
 	if !due || !steady {
 		return
 	}
 	recent := a.window(longWindow)
-	var witnesses []sample
-	ref.span = 0
+	var unmatched []sample
+	ref.maxSpan = 0
 	for _, x := range recent.Samples {
-		if _, p := a.site.covering(&x, x.link); p == nil && x.responsive() && x.span <= longWindow {
-			ref.span = max(ref.span, float64(x.span))
-			witnesses = append(witnesses, x)
+		if _, p := a.customer.matchingAttack(&x, x.link); p == nil && x.isResponsive() && x.span <= longWindow {
+			ref.maxSpan = max(ref.maxSpan, float64(x.span))
+			unmatched = append(unmatched, x)
 		}
 	}
-	ref.responsive = pool{slices.Clone(e.thin(witnesses, enoughSamples)), recent.Seconds}
-	ref.taken = e.age
+	ref.responsive = sampleWindow{slices.Clone(e.downsample(unmatched, enoughSamples)), recent.Seconds}
+	ref.takenAt = e.age
 }
 
 // responsiveLoad returns a lower confidence bound of the TCP and QUIC load in p, in bits per second
 // on the wire. It ignores exempt samples.
-func responsiveLoad(p pool) float64 {
+func responsiveLoad(p sampleWindow) float64 {
 	var bits, variance float64
 	for i := range p.Samples {
-		if s := &p.Samples[i]; s.responsive() && !s.passive {
+		if s := &p.Samples[i]; s.isResponsive() && !s.exempt {
 			one := s.volume().Wire() / p.Seconds
 			bits += one
 			variance += one * one
@@ -145,13 +145,13 @@ func responsiveLoad(p pool) float64 {
 
 // isResponsive reports whether the sample appears to belong to a connection with congestion
 // control: established TCP, or QUIC.
-func (s *sample) responsive() bool {
+func (s *sample) isResponsive() bool {
 	hasHeader := s.Fragment&flowspec.IsFragment == 0 && s.Unknown == 0 && s.SrcPort != 0
-	if hasHeader && established(s.Protocol, s.TCPFlags) {
+	if hasHeader && isEstablished(s.Protocol, s.TCPFlags) {
 		// This fast path handles most samples without converting them.
 		return true
 	}
-	expanded := s.expand()
+	expanded := s.toSignatureSample()
 	return expanded.Responsive()
 }
 
@@ -169,23 +169,23 @@ func (s *sample) service() serviceID {
 
 // trend describes how the rate of some reference traffic has changed.
 type trend struct {
-	left float64 // remainingShare is the current packet rate as a share of the earlier one.
+	remainingShare float64 // remainingShare is the current packet rate as a share of the earlier one.
 	// load is the rate of all traffic in the later period, in bits per second on the wire.
 	load float64
 	// measured is true if there are enough samples to notice a collapse.
 	measured bool
 	// probablyFallen is true if the drop is at least half as significant as fallen requires.
-	low bool
+	probablyFallen bool
 	// fallen is true if the rate is below congestion.FallenShare by more than the sampling error
 	// explains.
 	fallen bool
 }
 
-func (t trend) collapsed() bool { return t.fallen && t.left < congestion.CollapsedShare }
+func (t trend) hasCollapsed() bool { return t.fallen && t.remainingShare < congestion.CollapsedShare }
 
 // compareWindows returns the trend of the selected samples between the windows before and now. It
 // omits services whose traffic has more than doubled, because they contain new traffic.
-func trendOf(before, now pool, selected func(*sample) bool) trend {
+func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend {
 	// A count holds packets per length of the later window.
 	type count struct{ before, beforeVariance, now, samples float64 }
 	var counts []count
@@ -210,14 +210,14 @@ func trendOf(before, now pool, selected func(*sample) bool) trend {
 		s := &now.Samples[i]
 		load += s.volume().Wire() / now.Seconds
 		meanWeight += float64(s.Weight) / float64(len(now.Samples))
-		if at, known := index[s.service()]; known && s.responsive() && selected(s) {
+		if at, known := index[s.service()]; known && s.isResponsive() && selected(s) {
 			counts[at].now += float64(s.Weight)
 			counts[at].samples++
 		}
 	}
 	var all count
 	for _, c := range counts {
-		if grown := c.samples >= witnessSamples && c.now > 2*c.before; !grown {
+		if grown := c.samples >= minExpectedSamples && c.now > 2*c.before; !grown {
 			all = count{all.before + c.before, all.beforeVariance + c.beforeVariance, all.now + c.now, all.samples + c.samples}
 		}
 	}
@@ -231,31 +231,31 @@ func trendOf(before, now pool, selected func(*sample) bool) trend {
 	standardError := math.Sqrt(weight+all.beforeVariance/all.before) / 2
 	errors := (math.Sqrt(congestion.FallenShare*all.before) - math.Sqrt(all.now+weight)) / standardError
 	return trend{
-		left:     all.now / all.before,
-		load:     load,
-		measured: all.before >= witnessSamples*weight,
-		low:      errors > fallErrors/2,
-		fallen:   errors > fallErrors,
+		remainingShare: all.now / all.before,
+		load:           load,
+		measured:       all.before >= minExpectedSamples*weight,
+		probablyFallen: errors > significantErrors/2,
+		fallen:         errors > significantErrors,
 	}
 }
 
 // measureTrend returns the trend of the selected reference traffic that no rule matches, using at
 // most the given number of latest seconds. It tries short windows first, because they show a deep
 // drop soonest. It returns the zero trend if the reference is outdated or the time is too short.
-func (a *analysis) trend(seconds float64, selected func(*sample) bool) (t trend) {
-	e := a.site.episode
-	outdated := e.age-e.reference.taken > usualTime
-	if outdated || seconds < max(shortWindow, e.reference.span) {
+func (a *analysis) measureTrend(seconds float64, selected func(*sample) bool) (t trend) {
+	e := a.customer.anomaly
+	outdated := e.age-e.reference.takenAt > usualTime
+	if outdated || seconds < max(shortWindow, e.reference.maxSpan) {
 		return t
 	}
 	for _, window := range []float64{shortWindow, reportInterval, longWindow} {
-		now := a.window(max(min(window, seconds), e.reference.span))
+		now := a.window(max(min(window, seconds), e.reference.maxSpan))
 		// Only exporters without a gap in the window count, because a gap would look like a drop.
-		witnesses := a.punctualFor(now.Seconds)
-		longer := trendOf(e.reference.responsive, now, func(s *sample) bool {
-			_, p := a.site.covering(s, false)
-			isWitness := witnesses&setOf(s.exporter) != 0 && float64(s.span) <= max(e.reference.span, settleTime)
-			return p == nil && isWitness && selected(s)
+		onTime := a.exportersOnTimeFor(now.Seconds)
+		longer := compareWindows(e.reference.responsive, now, func(s *sample) bool {
+			_, p := a.customer.matchingAttack(s, false)
+			comparableSample := onTime&exporterBit(s.exporter) != 0 && float64(s.span) <= max(e.reference.maxSpan, settleTime)
+			return p == nil && comparableSample && selected(s)
 		})
 		if longer.measured || longer.fallen {
 			t = longer
@@ -269,9 +269,9 @@ func (a *analysis) trend(seconds float64, selected func(*sample) bool) (t trend)
 
 // window returns the customer's inbound samples of the given number of latest seconds. It caches
 // the result for the rest of the analysis.
-func (a *analysis) window(seconds float64) pool {
+func (a *analysis) window(seconds float64) sampleWindow {
 	if _, known := a.windows[seconds]; !known {
-		a.windows[seconds] = a.site.episode.current(seconds)
+		a.windows[seconds] = a.customer.anomaly.inboundWindow(seconds)
 	}
 	return a.windows[seconds]
 }
@@ -279,15 +279,15 @@ func (a *analysis) window(seconds float64) pool {
 // finishedDownloadFilter returns a filter that rejects the samples of large sources that have
 // stopped sending, and accepts all others. A finished download sends nothing, whereas a download on
 // a congested line slows down but keeps sending.
-func (a *analysis) unfinished() func(*sample) bool {
-	ref := &a.site.episode.reference
+func (a *analysis) finishedDownloadFilter() func(*sample) bool {
+	ref := &a.customer.anomaly.reference
 	silent := map[[16]byte]float32{}
 	var all float32
 	for _, s := range ref.responsive.Samples {
 		silent[s.Src] += s.Weight
 		all += s.Weight
 	}
-	for _, s := range a.window(max(shortWindow, ref.span)).Samples {
+	for _, s := range a.window(max(shortWindow, ref.maxSpan)).Samples {
 		delete(silent, s.Src)
 	}
 	return func(s *sample) bool { return silent[s.Src] <= congestion.LargeSender*all }
@@ -296,11 +296,11 @@ func (a *analysis) unfinished() func(*sample) bool {
 // condition converts the trend to the form in which package congestion uses it as evidence.
 func (t trend) condition() congestion.Usual {
 	switch {
-	case t.collapsed():
+	case t.hasCollapsed():
 		return congestion.Collapsed
 	case t.fallen:
 		return congestion.Fallen
-	case t.measured && t.left >= congestion.FallenShare && !t.low:
+	case t.measured && t.remainingShare >= congestion.FallenShare && !t.probablyFallen:
 		return congestion.Well
 	}
 	return congestion.Unmeasured
@@ -309,11 +309,11 @@ func (t trend) condition() congestion.Usual {
 // healthOf returns the health of the baseline traffic from its trend and the line's assessment,
 // after the new traffic has run for the given number of seconds. A drop takes precedence over a
 // port with free capacity, because the bottleneck may be behind the port.
-func healthOf(usual trend, account *congestion.Assessment, portHasRoom bool, seconds float64) signature.Health {
-	congested := account.Measures(congestion.Congested) && account.Lasting
-	showsNoDrop := !usual.low || account.Measures(congestion.Clear)
+func healthOf(usual trend, assessment *congestion.Assessment, portHasRoom bool, seconds float64) signature.Health {
+	congested := assessment.Measures(congestion.Congested) && assessment.Lasting
+	showsNoDrop := !usual.probablyFallen || assessment.Measures(congestion.Clear)
 	switch {
-	case usual.collapsed(), congested && account.HeavyLoss:
+	case usual.hasCollapsed(), congested && assessment.HeavyLoss:
 		return signature.Collapsed
 	case usual.fallen, congested:
 		return signature.Impaired

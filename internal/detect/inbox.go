@@ -17,34 +17,34 @@ import (
 
 const (
 	// exporterSilence is how long an exporter must send nothing to count as silent.
-	exporterSilence = (usualTimeout + 10) * time.Second
+	exporterSilence = (typicalActiveTimeout + 10) * time.Second
 	// backlogPause is the silence after which an exporter's next flows may have been delayed for
 	// the whole silence.
 	backlogPause = 2 * time.Second
 
 	// samplesPerHost is the number of samples per destination and tick that are kept without
 	// downsampling, unless the inbox is over half full. An analysis needs no more.
-	hostQuota = 1000
+	samplesPerHost = 1000
 )
 
 // inbox holds the data that other goroutines exchange with the goroutine that calls Tick: samples,
 // exporters, the cluster's verdicts, port readings and probes.
 type inbox struct {
-	mu        sync.Mutex // guards all fields
-	samples   []sample
-	capacity  int
-	random    *rand.Rand
-	byHost    topdst.Counts // samples offered since the last tick
-	exporters []exporter
-	index     map[netip.Addr]uint16
-	latest    uint16            // number of the latest flow's exporter
-	answers   map[string]answer // keyed by signal ID
+	mu           sync.Mutex // guards all fields
+	samples      []sample
+	capacity     int
+	random       *rand.Rand
+	byHost       topdst.Counts // samples offered since the last tick
+	exporters    []exporter
+	index        map[netip.Addr]uint16
+	lastExporter uint16                    // number of the latest flow's exporter
+	verdicts     map[string]clusterVerdict // keyed by signal ID
 	// ports holds the port readings since the last tick, keyed by customer ID.
 	ports map[string]portReading
 	// probes holds the probe results since the last tick, keyed by customer ID.
-	probes  map[string]congestion.Probes
-	wanted  []string                 // the result of WantsProbes
-	foreign *bart.Table[*allocation] // same as Detector.foreignByPrefix
+	probes           map[string]congestion.Probes
+	customersToProbe []string                 // the result of WantsProbes
+	foreignByPrefix  *bart.Table[*allocation] // same as Detector.foreignByPrefix
 
 	foreignNetworks *networkSet
 }
@@ -56,10 +56,10 @@ type exporter struct {
 
 	last time.Time
 	// lossy is true if the exporter has lost datagrams since the last tick.
-	lossy   bool
-	pause   uint16    // length of its last pause, in seconds
-	resumed time.Time // end of its last pause
-	warned  time.Time
+	lossy     bool
+	pause     uint16    // length of its last pause, in seconds
+	resumedAt time.Time // end of its last pause
+	warnedAt  time.Time
 
 	counts  sampleCounts
 	ignored uint64
@@ -72,7 +72,7 @@ type sampleCounts struct{ all, forCustomers, inbound uint64 }
 
 // clusterVerdict holds the cluster's response to the latest update of a signal. The zero value
 // means that there has been no response.
-type answer struct {
+type clusterVerdict struct {
 	known, mitigated bool
 	// noPolicy is true if no policy accepts the signal's proposal.
 	noPolicy bool
@@ -86,7 +86,7 @@ func (in *inbox) init(seed uint64, capacity int) {
 	in.capacity = capacity
 	in.random = rand.New(rand.NewPCG(seed, 1))
 	in.index = map[netip.Addr]uint16{}
-	in.answers = map[string]answer{}
+	in.verdicts = map[string]clusterVerdict{}
 }
 
 // Add queues a flow that was received at the given time for the next tick. It does not retain f,
@@ -94,7 +94,7 @@ func (in *inbox) init(seed uint64, capacity int) {
 func (d *Detector) Add(at time.Time, f *decode.Flow) {
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
-	d.add(at, f)
+	d.addLocked(at, f)
 }
 
 // AddAll is like Add for all flows of a datagram, but acquires the lock only once.
@@ -102,33 +102,33 @@ func (d *Detector) AddAll(at time.Time, flows []decode.Flow) {
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
 	for i := range flows {
-		d.add(at, &flows[i])
+		d.addLocked(at, &flows[i])
 	}
 }
 
 // addLocked queues a flow as a sample, unless the flow is unusable, concerns only another shard, or
 // is dropped by downsampling. The caller must hold d.inbox.mu.
-func (d *Detector) add(at time.Time, f *decode.Flow) {
+func (d *Detector) addLocked(at time.Time, f *decode.Flow) {
 	in := &d.inbox
-	i, known := in.indexOf(f.Exporter)
+	i, known := in.exporterIndex(f.Exporter)
 	if !known {
 		return
 	}
 	e := &in.exporters[i]
-	if reason, advice := in.unusable(f); reason != "" {
+	if reason, advice := in.ignoreReason(f); reason != "" {
 		d.metrics.ignored.WithLabelValues(reason).Inc()
 		e.ignored++
 		e.reason = reason
 		e.advice = advice
-		if at.Sub(e.warned) > 10*time.Minute {
-			e.warned = at
+		if at.Sub(e.warnedAt) > 10*time.Minute {
+			e.warnedAt = at
 			d.log.Warn("detection ignores flows from an exporter", "exporter", f.Exporter, "reason", reason, "advice", advice)
 		}
 		return
 	}
-	e.hear(at)
+	e.recordArrival(at)
 	e.lossy = e.lossy || f.Lossy
-	if elsewhere, inbound := in.elsewhere(f); elsewhere {
+	if foreign, inbound := in.isForOtherShard(f); foreign {
 		e.counts.all++
 		e.counts.forCustomers++
 		if inbound {
@@ -136,16 +136,16 @@ func (d *Detector) add(at time.Time, f *decode.Flow) {
 		}
 		return
 	}
-	keep := in.keepShare(f)
+	keep := in.keepProbability(f)
 	if keep < 1 && in.random.Float64() >= keep {
 		return
 	}
 	in.samples = append(in.samples, sample{})
 	s := &in.samples[len(in.samples)-1]
-	s.set(f)
+	s.setFromFlow(f)
 	s.Weight /= float32(keep)
 	s.exporter = i
-	if e.pause > s.span && at.Sub(e.resumed) < backlogPause {
+	if e.pause > s.span && at.Sub(e.resumedAt) < backlogPause {
 		s.span = e.pause
 	}
 }
@@ -153,9 +153,9 @@ func (d *Detector) add(at time.Time, f *decode.Flow) {
 // exporterIndex returns the number of the exporter with the given address, and adds the exporter if
 // it is new. The result known is false if the table is full. The latest exporter is cached, so the
 // flows of a datagram need only one map lookup.
-func (in *inbox) indexOf(address netip.Addr) (i uint16, known bool) {
-	if len(in.exporters) > 0 && in.exporters[in.latest].Address == address {
-		return in.latest, true
+func (in *inbox) exporterIndex(address netip.Addr) (i uint16, known bool) {
+	if len(in.exporters) > 0 && in.exporters[in.lastExporter].Address == address {
+		return in.lastExporter, true
 	}
 	i, known = in.index[address]
 	if !known {
@@ -166,13 +166,13 @@ func (in *inbox) indexOf(address netip.Addr) (i uint16, known bool) {
 		in.index[address] = i
 		in.exporters = append(in.exporters, exporter{Address: address})
 	}
-	in.latest = i
+	in.lastExporter = i
 	return i, true
 }
 
 // recordArrival records that a usable flow arrived at the given time, and the length of the
 // preceding pause if it exceeded backlogPause.
-func (e *exporter) hear(at time.Time) {
+func (e *exporter) recordArrival(at time.Time) {
 	if at.Equal(e.last) {
 		return
 	}
@@ -181,8 +181,8 @@ func (e *exporter) hear(at time.Time) {
 	case e.First.IsZero():
 		e.First = at
 	case pause > backlogPause && !e.last.IsZero():
-		e.pause = uint16(min(pause.Seconds(), usualTimeout))
-		e.resumed = at
+		e.pause = uint16(min(pause.Seconds(), typicalActiveTimeout))
+		e.resumedAt = at
 	}
 	e.last = at
 }
@@ -191,21 +191,21 @@ func (e *exporter) hear(at time.Time) {
 // keep it. The busiest destinations are downsampled first, so that one flood loses precision but
 // does not hide another. Once the inbox is half full, the probability also falls with the free
 // space.
-func (in *inbox) keepShare(f *decode.Flow) float64 {
+func (in *inbox) keepProbability(f *decode.Flow) float64 {
 	var host [16]byte
 	decode.PutAddress(&host, f.Destination)
 	offered := in.byHost.Add(&host)
-	if offered <= hostQuota && 2*len(in.samples) <= in.capacity {
+	if offered <= samplesPerHost && 2*len(in.samples) <= in.capacity {
 		return 1
 	}
 	room := min(2*float64(in.capacity-len(in.samples))/float64(in.capacity), 1)
 	// A record of many packets counts as that many samples.
-	return min(room*room*float64(f.Packets)*hostQuota/float64(offered), 1, room*float64(f.Packets))
+	return min(room*room*float64(f.Packets)*samplesPerHost/float64(offered), 1, room*float64(f.Packets))
 }
 
 // ignoreReason returns the reason why a flow cannot be used, as a metric label, and advice for the
 // operator. Both are empty if the flow is usable.
-func (in *inbox) unusable(f *decode.Flow) (reason, advice string) {
+func (in *inbox) ignoreReason(f *decode.Flow) (reason, advice string) {
 	const mostPackets, highestRate, shortestPacket = 1 << 40, 1 << 24, 20
 	length := missingfields.MeanLength(f.Bytes, f.Packets)
 	switch {
@@ -223,7 +223,7 @@ func (in *inbox) unusable(f *decode.Flow) (reason, advice string) {
 
 // swapSamples returns the queued samples, and reuses buffer as the new, empty queue. It also resets
 // the counts per destination.
-func (in *inbox) take(buffer []sample) []sample {
+func (in *inbox) swapSamples(buffer []sample) []sample {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	samples := in.samples
@@ -234,7 +234,7 @@ func (in *inbox) take(buffer []sample) []sample {
 
 // addCounts adds the sample counts of one tick, indexed by exporter number, to the exporters'
 // totals.
-func (in *inbox) count(byExporter []sampleCounts) {
+func (in *inbox) addCounts(byExporter []sampleCounts) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for i, counts := range byExporter {
@@ -246,25 +246,25 @@ func (in *inbox) count(byExporter []sampleCounts) {
 
 // setVerdict stores the cluster's verdict on the signal with the given ID. A verdict that is not
 // known deletes the entry.
-func (in *inbox) setAnswer(id string, a answer) {
+func (in *inbox) setVerdict(id string, a clusterVerdict) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if a.known {
-		in.answers[id] = a
+		in.verdicts[id] = a
 	} else {
-		delete(in.answers, id)
+		delete(in.verdicts, id)
 	}
 }
 
-func (in *inbox) answer(id string) answer {
+func (in *inbox) verdictFor(id string) clusterVerdict {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	return in.answers[id]
+	return in.verdicts[id]
 }
 
 // allExportersActive reports whether each of the given exporters has sent a flow within
 // exporterSilence.
-func (in *inbox) heard(exporters map[uint16]bool, now time.Time) bool {
+func (in *inbox) allExportersActive(exporters map[uint16]bool, now time.Time) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for i := range exporters {

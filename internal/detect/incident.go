@@ -48,27 +48,27 @@ const legacyConfidence = 0.9
 // The kinds of signal that an attack can have. They are separate signals because a mitigation has
 // only one action.
 const (
-	signaturePart = iota // signatureSignal has the discards that spare every service.
+	signatureSignal = iota // signatureSignal has the discards that spare every service.
 	// remainderSignal covers the traffic that the signatures do not match: discards that also hit
 	// legitimate traffic, doubtful traffic, or a flood against which no rule helps.
-	restPart
-	limitPart // limitSignal has a rate limit.
-	partCount
+	remainderSignal
+	limitSignal // limitSignal has a rate limit.
+	signalKinds
 )
 
 // signalID returns the ID under which an attack's signal of the given kind is reported.
-func partID(attack string, kind int) string {
-	return attack + [partCount]string{"", "-rest", "-limit"}[kind]
+func signalID(attack string, kind int) string {
+	return attack + [signalKinds]string{"", "-rest", "-limit"}[kind]
 }
 
 // attackState is the state of one attack on some targets of a customer. The attack has at most one
 // signal of each kind, and ends with its last signal.
-type incident struct {
+type attackState struct {
 	id      string
 	targets []netip.Prefix
 	// link is true if the targets are links, which get no rule.
-	link  bool
-	parts [partCount]*part
+	link    bool
+	signals [signalKinds]*attackSignal
 	// ended holds the final updates of ended signals until popEnded returns them.
 	ended []AttackUpdate
 	// superseded holds the final updates of replaced signals until the cluster has accepted their
@@ -84,7 +84,7 @@ type incident struct {
 	evaded bool
 	// bannedComponents lists the component types that the rules must not use, because feedback from
 	// routers has shown them to be unreliable.
-	without []flowspec.ComponentType
+	bannedComponents []flowspec.ComponentType
 	// demoted lists the discards that were replaced by a rate limit.
 	demoted []flowspec.Match
 	// revision is the reason to report if the next analysis changes the rules.
@@ -94,41 +94,41 @@ type incident struct {
 	costlyRefused bool
 	// settingsChanged is true if the customer's settings have changed since the rules were derived.
 	settingsChanged bool
-	reconsider      bool // true to analyze it at the next tick
+	needsAnalysis   bool // true to analyze it at the next tick
 
 	// These timers hold the seconds since the attack was last analyzed, verified and given new
 	// targets, and since a signal was last superseded.
 	sinceAnalysis, sinceVerified, sinceTargeted, sinceSuperseded float64
 }
 
-func newIncident(id string, link bool) *incident {
-	return &incident{id: id, link: link, exporters: map[uint16]bool{}, destinations: 1}
+func newAttackState(id string, link bool) *attackState {
+	return &attackState{id: id, link: link, exporters: map[uint16]bool{}, destinations: 1}
 }
 
-func (a *incident) family() flowspec.Family { return space.FamilyOf(a.targets[0]) }
+func (a *attackState) family() flowspec.Family { return space.FamilyOf(a.targets[0]) }
 
-func (a *incident) overlaps(g group) bool {
+func (a *attackState) overlaps(g victimGroup) bool {
 	return a.link == g.link && len(space.Intersect(a.targets, g.targets)) > 0
 }
 
 // hasRules reports whether the attack requests any rules, whether or not the cluster has accepted
 // them. It returns false if a is nil.
-func (a *incident) acts() bool { return a != nil && len(a.matches()) > 0 }
+func (a *attackState) hasRules() bool { return a != nil && len(a.matches()) > 0 }
 
 // stopsLearning reports whether learning must pause in the attack's zones, because the traffic that
 // its rules miss could corrupt the baseline. Attacks that consist only of unwanted or doubtful
 // traffic do not stop learning: the former cannot corrupt a baseline, and the latter is learned if
 // it lasts.
-func (a *incident) stopsLearning() bool {
-	signatures := a.parts[signaturePart]
-	rest := a.parts[restPart]
-	wanted := signatures != nil && signatures.Result.Confidence != signature.ConfidenceUnwanted
-	hasRemainder := rest != nil && !rest.doubtful()
-	return wanted || a.parts[limitPart] != nil || hasRemainder
+func (a *attackState) stopsLearning() bool {
+	signatures := a.signals[signatureSignal]
+	rest := a.signals[remainderSignal]
+	mayBeLegitimate := signatures != nil && signatures.Result.Confidence != signature.ConfidenceUnwanted
+	hasRemainder := rest != nil && !rest.isDoubtful()
+	return mayBeLegitimate || a.signals[limitSignal] != nil || hasRemainder
 }
 
-func (a *incident) matches() (out []flowspec.Match) {
-	for _, p := range a.parts {
+func (a *attackState) matches() (out []flowspec.Match) {
+	for _, p := range a.signals {
 		if p != nil {
 			out = append(out, p.matches...)
 		}
@@ -138,11 +138,11 @@ func (a *incident) matches() (out []flowspec.Match) {
 
 // rules returns the matches of the attack's signatures, and the proposals of its other signals that
 // request rules.
-func (a *incident) rules() (signatures []flowspec.Match, proposals []signature.Proposal) {
-	for kind, p := range a.parts {
+func (a *attackState) rules() (signatures []flowspec.Match, proposals []signature.Proposal) {
+	for kind, p := range a.signals {
 		switch {
 		case p == nil || len(p.matches) == 0:
-		case kind == signaturePart:
+		case kind == signatureSignal:
 			signatures = p.matches
 		default:
 			proposals = append(proposals, p.Result.Proposals...)
@@ -153,8 +153,8 @@ func (a *incident) rules() (signatures []flowspec.Match, proposals []signature.P
 
 // matchingSignal returns the first of the attack's signals whose rules match a sample, or nil. It
 // does not check that the sample goes to the attack's targets.
-func (a *incident) partFor(s *sample) *part {
-	for _, p := range a.parts {
+func (a *attackState) matchingSignal(s *sample) *attackSignal {
+	for _, p := range a.signals {
 		if p != nil && len(p.matches) > 0 && s.matches(p.matches) {
 			return p
 		}
@@ -163,10 +163,10 @@ func (a *incident) partFor(s *sample) *part {
 }
 
 // passingRate returns the rate of the traffic that the attack's rules match but let pass.
-func (a *incident) passing() (r signature.Rate) {
-	for _, p := range a.parts {
+func (a *attackState) passingRate() (r signature.Rate) {
+	for _, p := range a.signals {
 		if p != nil {
-			r = r.Plus(p.matched.Times(p.passes(a.link)))
+			r = r.Plus(p.matched.Times(p.passingShare(a.link)))
 		}
 	}
 	return r
@@ -174,28 +174,28 @@ func (a *incident) passing() (r signature.Rate) {
 
 // decay advances the attack's timers and decays the moving averages of its signals. It is called
 // before the samples of a tick are counted.
-func (a *incident) fade(elapsed float64) {
+func (a *attackState) decay(elapsed float64) {
 	a.sinceAnalysis += elapsed
 	a.sinceVerified += elapsed
 	a.sinceSuperseded += elapsed
 	a.sinceTargeted += elapsed
-	for _, p := range a.parts {
+	for _, p := range a.signals {
 		if p != nil {
-			p.fade(elapsed)
+			p.decay(elapsed)
 		}
 	}
 }
 
 // isAnalysisDue reports whether the attack's rules should be derived again.
-func (a *incident) due() bool {
+func (a *attackState) isAnalysisDue() bool {
 	running := false
 	var matched, reported signature.Rate
-	for _, p := range a.parts {
+	for _, p := range a.signals {
 		if p != nil && len(p.matches) > 0 {
 			// A rate limit is also adjusted during a pause, because other load may end later than
 			// the flood.
-			followsLine := p.limits() && p.quiet < endAfter
-			active := (p.quiet == 0 || followsLine) && !p.restored
+			followsLine := p.isRateLimit() && p.quietFor < endAfter
+			active := (p.quietFor == 0 || followsLine) && !p.restored
 			running = running || active
 			matched = matched.Plus(p.matched)
 			reported.Packets = max(reported.Packets, p.Result.Excess.Packets)
@@ -206,24 +206,24 @@ func (a *incident) due() bool {
 	case matched.Packets > 1.5*reported.Packets:
 		// The reported rate was measured while the attack was still ramping up.
 		interval = shortWindow
-	case a.parts[limitPart] != nil && a.parts[limitPart].age < 2*settleTime:
+	case a.signals[limitSignal] != nil && a.signals[limitSignal].age < 2*settleTime:
 		// The rate limit is new, and more samples may show a better rule.
-		interval = calmInterval
-	case a.parts[limitPart] != nil:
+		interval = analysisInterval
+	case a.signals[limitSignal] != nil:
 		interval = reportInterval
 	}
-	return a.reconsider || (running && a.sinceAnalysis >= interval)
+	return a.needsAnalysis || (running && a.sinceAnalysis >= interval)
 }
 
 // isVerificationDue reports whether the effect of the attack's rules should be checked again.
 // Checks are more frequent while the rules are new, and continue while the flood pauses.
-func (a *incident) unverified() bool {
-	for _, p := range a.parts {
-		settled := p != nil && p.mitigated && p.filtered >= settleTime
+func (a *attackState) isVerificationDue() bool {
+	for _, p := range a.signals {
+		settled := p != nil && p.mitigated && p.filteredFor >= settleTime
 		if !settled || p.Result.Confidence == signature.ConfidenceUnwanted {
 			continue
 		}
-		if a.sinceVerified >= reportInterval || (a.sinceVerified >= calmInterval && p.filtered < filterDelay) {
+		if a.sinceVerified >= reportInterval || (a.sinceVerified >= analysisInterval && p.filteredFor < filterDelay) {
 			return true
 		}
 	}
@@ -232,22 +232,22 @@ func (a *incident) unverified() bool {
 
 // requestRevision requests a new analysis of the attack, and sets the reason to report if that
 // analysis changes the rules.
-func (a *incident) revise(why string) {
-	a.revision = why
-	a.reconsider = true
+func (a *attackState) requestRevision(reason string) {
+	a.revision = reason
+	a.needsAnalysis = true
 }
 
 // retarget sets the attack's targets. If they differ from the current ones, it marks the rules of
 // all signals as changed.
-func (a *incident) retarget(targets []netip.Prefix) {
+func (a *attackState) retarget(targets []netip.Prefix) {
 	if slices.Equal(targets, a.targets) {
 		return
 	}
 	a.targets = targets
 	a.sinceTargeted = 0
-	for _, p := range a.parts {
+	for _, p := range a.signals {
 		if p != nil {
-			p.restart()
+			p.markRulesChanged()
 			p.Revision = "the attack's targets have changed"
 		}
 	}
@@ -255,39 +255,39 @@ func (a *incident) retarget(targets []netip.Prefix) {
 
 // setSignatures updates the attack's signature signal from r, and reports whether its rules have
 // changed. If r has no remainder, it ends a remainder signal that has no rules.
-func (a *incident) setSignatures(r signature.Result) bool {
-	if rest := a.parts[restPart]; rest != nil && len(rest.matches) == 0 && r.Rest == nil {
-		a.end(restPart)
+func (a *attackState) setSignatures(r signature.Result) bool {
+	if rest := a.signals[remainderSignal]; rest != nil && len(rest.matches) == 0 && r.Rest == nil {
+		a.endSignal(remainderSignal)
 	}
 	r.Rest = nil
-	return a.set(signaturePart, r, r.Matches())
+	return a.setSignal(signatureSignal, r, r.Matches())
 }
 
 // setRemainder updates the attack's remainder and rate limit signals from r, the result for the
 // traffic that the signatures do not match. It reports whether the matches of an updated signal
 // have changed.
-func (a *incident) setRest(r signature.Result) (changed bool) {
+func (a *attackState) setRemainder(r signature.Result) (changed bool) {
 	proposals := r.Proposals
 	if r.Verdict == signature.Doubtful || len(proposals) == 0 {
 		// An existing rate limit stays, because it does no harm while the line has free capacity.
-		if a.parts[limitPart] == nil {
-			return a.set(restPart, r, nil)
+		if a.signals[limitSignal] == nil {
+			return a.setSignal(remainderSignal, r, nil)
 		}
 		return false
 	}
-	var wanted [partCount]bool
+	var proposed [signalKinds]bool
 	for _, p := range proposals {
-		kind := restPart
+		kind := remainderSignal
 		if p.Limit > 0 {
-			kind = limitPart
+			kind = limitSignal
 		}
-		wanted[kind] = true
+		proposed[kind] = true
 		r.Proposals = []signature.Proposal{p}
-		changed = a.set(kind, r, p.Matches) || changed
+		changed = a.setSignal(kind, r, p.Matches) || changed
 	}
-	for _, kind := range []int{restPart, limitPart} {
-		if !wanted[kind] {
-			a.supersede(kind, "other rules deliver more of the usual traffic")
+	for _, kind := range []int{remainderSignal, limitSignal} {
+		if !proposed[kind] {
+			a.supersedeSignal(kind, "other rules deliver more of the usual traffic")
 		}
 	}
 	return changed
@@ -295,14 +295,14 @@ func (a *incident) setRest(r signature.Result) (changed bool) {
 
 // setSignal creates or updates the attack's signal of the given kind, and reports whether its
 // matches have changed.
-func (a *incident) set(kind int, r signature.Result, matches []flowspec.Match) bool {
-	p := a.parts[kind]
+func (a *attackState) setSignal(kind int, r signature.Result, matches []flowspec.Match) bool {
+	p := a.signals[kind]
 	if p == nil {
-		p = &part{AttackUpdate: AttackUpdate{ID: partID(a.id, kind)}}
-		if kind != signaturePart {
+		p = &attackSignal{AttackUpdate: AttackUpdate{ID: signalID(a.id, kind)}}
+		if kind != signatureSignal {
 			p.PartOf = a.id
 		}
-		a.parts[kind] = p
+		a.signals[kind] = p
 		same := func(old AttackUpdate) bool { return old.ID == p.ID }
 		a.ended = slices.DeleteFunc(a.ended, same)
 		a.superseded = slices.DeleteFunc(a.superseded, same)
@@ -311,12 +311,12 @@ func (a *incident) set(kind int, r signature.Result, matches []flowspec.Match) b
 	changed := len(matches) != len(p.matches) || slices.ContainsFunc(matches, added)
 	if changed {
 		a.costs = nil
-		p.restart()
+		p.markRulesChanged()
 	}
-	if changed || kind != signaturePart {
+	if changed || kind != signatureSignal {
 		// Unchanged signatures are kept alive only by matching traffic, not by an analysis.
-		p.quiet = 0
-		p.unseen = 0
+		p.quietFor = 0
+		p.unseenFor = 0
 	}
 	hadRules := len(p.matches) > 0
 	limit := p.limit()
@@ -334,17 +334,19 @@ func (a *incident) set(kind int, r signature.Result, matches []flowspec.Match) b
 
 // endSignal ends the attack's signal of the given kind, if there is one. The signal's rules stay
 // for the policy's hold-down time.
-func (a *incident) end(kind int) { a.endWith(kind, "") }
+func (a *attackState) endSignal(kind int) { a.endSignalWithRevision(kind, "") }
 
 // withdrawSignal ends the attack's signal of the given kind, if there is one, and requests that its
 // rules be withdrawn at once. A pending revision of the attack takes precedence over reason.
-func (a *incident) replace(kind int, why string) { a.endWith(kind, cmp.Or(a.revision, why)) }
+func (a *attackState) withdrawSignal(kind int, reason string) {
+	a.endSignalWithRevision(kind, cmp.Or(a.revision, reason))
+}
 
 // supersedeSignal ends a signal that is being replaced but does no measured harm. Its rules stay
 // until the cluster has accepted the replacement.
-func (a *incident) supersede(kind int, why string) {
+func (a *attackState) supersedeSignal(kind int, reason string) {
 	n := len(a.ended)
-	a.replace(kind, why)
+	a.withdrawSignal(kind, reason)
 	if len(a.ended) > n && a.ended[n].Revision != "" {
 		a.superseded = append(a.superseded, a.ended[n])
 		a.ended = a.ended[:n]
@@ -355,10 +357,10 @@ func (a *incident) supersede(kind int, why string) {
 // popEnded removes and returns the final updates that are due. Superseded signals are held back
 // until the cluster accepts the new rules. If it has not done so after endAfter, they end normally,
 // with the policy's hold-down time.
-func (a *incident) takeEnded() []AttackUpdate {
+func (a *attackState) popEnded() []AttackUpdate {
 	ended := a.ended
 	a.ended = nil
-	waiting := slices.ContainsFunc(a.parts[:], func(p *part) bool {
+	waiting := slices.ContainsFunc(a.signals[:], func(p *attackSignal) bool {
 		requestsRules := p != nil && len(p.matches) > 0
 		return requestsRules && !p.mitigated && !p.Observe
 	})
@@ -377,8 +379,8 @@ func (a *incident) takeEnded() []AttackUpdate {
 
 // endSignalWithRevision removes the attack's signal of the given kind, if there is one, and queues
 // its final update. A non-empty revision makes the cluster withdraw the signal's rules at once.
-func (a *incident) endWith(kind int, revision string) {
-	if p := a.parts[kind]; p != nil {
+func (a *attackState) endSignalWithRevision(kind int, revision string) {
+	if p := a.signals[kind]; p != nil {
 		p.Ended = true
 		p.Revision = ""
 		if len(p.matches) > 0 {
@@ -386,59 +388,59 @@ func (a *incident) endWith(kind int, revision string) {
 		}
 		p.Targets = a.targets
 		a.ended = append(a.ended, p.AttackUpdate)
-		a.parts[kind] = nil
+		a.signals[kind] = nil
 		a.costs = nil
 	}
 }
 
 // endAll ends all of the attack's signals, and returns their final updates.
-func (a *incident) endAll() []AttackUpdate {
-	for kind := range a.parts {
-		a.end(kind)
+func (a *attackState) endAll() []AttackUpdate {
+	for kind := range a.signals {
+		a.endSignal(kind)
 	}
-	return a.takeEnded()
+	return a.popEnded()
 }
 
 // advanceAttacks advances the timers of a customer's attacks, applies the cluster's verdicts, and
 // removes the attacks that have ended. It returns the updates that are due. An attack's final
 // updates come last, so that new rules are announced before old ones are withdrawn.
-func (d *Detector) follow(s *site, elapsed float64) (reports []AttackUpdate) {
+func (d *Detector) advanceAttacks(s *customerState, elapsed float64) (reports []AttackUpdate) {
 	for _, a := range s.attacks {
-		heard := d.inbox.heard(a.exporters, d.now)
-		for kind, p := range a.parts {
+		exportersActive := d.inbox.allExportersActive(a.exporters, d.now)
+		for kind, p := range a.signals {
 			if p == nil {
 				continue
 			}
-			answer := d.inbox.answer(p.ID)
-			p.advance(elapsed, s, answer, heard)
-			a.heedRouters(p, answer)
-			a.costlyRefused = a.costlyRefused || answer.noPolicy
+			verdict := d.inbox.verdictFor(p.ID)
+			p.advance(elapsed, s, verdict, exportersActive)
+			a.applyRouterFeedback(p, verdict)
+			a.costlyRefused = a.costlyRefused || verdict.noPolicy
 			p.Customer = s.ID
-			p.Exceeded = s.exceeded(a)
+			p.Exceeded = s.exceededExceptions(a)
 			if p.Observe != s.observe {
-				p.nextReport = 0
+				p.nextReportIn = 0
 			}
 			p.Observe = s.observe
-			if p.over() {
-				a.end(kind)
-			} else if p.nextReport <= 0 {
-				reports = d.appendReport(reports, a, p, heard)
+			if p.hasEnded() {
+				a.endSignal(kind)
+			} else if p.nextReportIn <= 0 {
+				reports = d.appendReport(reports, a, p, exportersActive)
 			}
 		}
-		reports = append(reports, a.takeEnded()...)
+		reports = append(reports, a.popEnded()...)
 	}
-	s.attacks = slices.DeleteFunc(s.attacks, func(a *incident) bool { return a.parts == [partCount]*part{} })
+	s.attacks = slices.DeleteFunc(s.attacks, func(a *attackState) bool { return a.signals == [signalKinds]*attackSignal{} })
 	return reports
 }
 
 // appendReport appends the current update of signal p to reports, and schedules the next one. It
 // omits updates that the cluster's older nodes would misinterpret, and those of restored signals
 // without a mitigation.
-func (d *Detector) appendReport(reports []AttackUpdate, a *incident, p *part, heard bool) []AttackUpdate {
-	p.nextReport = reportInterval
+func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attackSignal, exportersActive bool) []AttackUpdate {
+	p.nextReportIn = reportInterval
 	r := p.AttackUpdate
 	if p.Revision != "" {
-		p.revised = p.age
+		p.revisedAt = p.age
 	}
 	p.Revision = ""
 	r.Targets = a.targets
@@ -450,15 +452,15 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *incident, p *part, he
 		r.Result.Harmful = true
 	}
 	r.Ingress = len(a.exporters)
-	r.RenewOnly = p.restored || (p.unseen >= reportInterval && r.Revision == "")
+	r.RenewOnly = p.restored || (p.unseenFor >= reportInterval && r.Revision == "")
 	if d.cluster.legacyConfidence && r.Result.Confidence == signature.ConfidenceOverload {
 		r.Result.Confidence = legacyConfidence
 	}
 	switch {
 	case !r.RenewOnly:
-	case !heard:
+	case !exportersActive:
 		r.Result.Explanation += " These are the last known figures: an exporter is silent."
-	case p.hidden():
+	case p.mayBeHidden():
 		r.Result.Explanation += " These are the last known figures: the rules may hide the attack from sampling."
 	default:
 		r.Result.Explanation += " The attack has paused."
@@ -472,7 +474,7 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *incident, p *part, he
 				"customer", r.Customer, "targets", r.Targets, "explanation", r.Result.Explanation)
 		}
 		p.logged = true
-		p.nextReport = math.Inf(1)
+		p.nextReportIn = math.Inf(1)
 		return reports
 	}
 	return append(reports, r)

@@ -13,7 +13,7 @@ import (
 // offered to each router. All routers get the same rule, and a router that is offered less leaves
 // the remainder to the others (max-min fairness). It returns 0 if the offered rates add up to no
 // more than total.
-func routerShare(offered []float64, total float64) float64 {
+func fairRouterShare(offered []float64, total float64) float64 {
 	left := total
 	for i, rate := range slices.Sorted(slices.Values(offered)) {
 		each := left / float64(len(offered)-i)
@@ -27,40 +27,40 @@ func routerShare(offered []float64, total float64) float64 {
 
 // divideLimitAmongRouters sets the share of an attack's rate limit that each ingress router may
 // pass. The share stays unchanged while the attack pauses.
-func (a *analysis) divideLimit(attack *incident) {
-	p := attack.parts[limitPart]
+func (a *analysis) divideLimitAmongRouters(attack *attackState) {
+	p := attack.signals[limitSignal]
 	if p == nil {
 		return
 	}
 	offered := map[uint16]float64{}
-	for _, s := range a.matchedBy(attack, p) {
+	for _, s := range a.samplesMatchedBy(attack, p) {
 		offered[s.exporter] += s.volume().Bits / a.current.Seconds
 	}
 	for exporter, rate := range offered {
 		// A router whose policer is full may hide more traffic, or may have made the senders slow
 		// down.
-		if p.RouterShare > 0 && rate > congestion.NearlyFull*p.RouterShare*p.used() {
+		if p.RouterShare > 0 && rate > congestion.NearlyFull*p.RouterShare*p.effectiveLimit() {
 			offered[exporter] = math.Inf(1)
 		}
 	}
-	share := routerShare(slices.Collect(maps.Values(offered)), p.used())
+	share := fairRouterShare(slices.Collect(maps.Values(offered)), p.effectiveLimit())
 	if share == 0 || math.Abs(share-p.RouterShare) <= signature.LimitTolerance*p.RouterShare {
 		return
 	}
-	if p.RouterShare > 0 && p.rests() && share*congestion.TransferMargin > p.RouterShare {
+	if p.RouterShare > 0 && p.isInCooldown() && share*congestion.TransferMargin > p.RouterShare {
 		return
 	}
 	if p.RouterShare > 0 && p.Revision == "" {
 		p.Revision = "the traffic has shifted between the ingress routers"
 	}
 	p.RouterShare = share
-	p.nextReport = 0
+	p.nextReportIn = 0
 }
 
 // limitAndRouters returns the total limit and the number of routers to put into a signal. The
 // cluster gives each router the quotient of the two, which is RouterShare of limit if RouterShare
 // is set.
-func (r *AttackUpdate) perRouter(limit float64) (total float64, routers uint32) {
+func (r *AttackUpdate) limitAndRouters(limit float64) (total float64, routers uint32) {
 	if r.RouterShare == 0 {
 		return limit, uint32(r.Ingress)
 	}

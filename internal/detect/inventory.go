@@ -34,13 +34,13 @@ type Customer struct {
 	Services        []flowspec.Match
 
 	// Own holds the settings for this customer, and Network the settings for all customers.
-	Own, Network Documented
+	Own, Network DocumentSettings
 	Exceptions   []Exception
 }
 
 // allocation is one prefix of a customer: an official prefix or a link.
 type allocation struct {
-	*site
+	*customerState
 	prefix netip.Prefix
 	link   bool
 	// lastZone is the zone that was added last. Most allocations have only one zone, so it saves a
@@ -64,17 +64,17 @@ func (d *Detector) SetInventory(inventory *pb.ListTargetsResponse) {
 		customers = append(customers, Customer{ID: Infrastructure, Prefixes: own, Links: own})
 	}
 	for _, t := range inventory.GetTargets() {
-		customers = append(customers, customerOf(t))
+		customers = append(customers, customerFromProto(t))
 	}
-	network := documentedOf(inventory.GetDetection())
+	network := documentSettingsFromProto(inventory.GetDetection())
 	for i := range customers {
 		customers[i].Network = network
 	}
 	first := d.cluster.protected == nil
 	d.cluster = newClusterLimits(inventory, customers)
-	customers = d.ownCustomers(customers)
+	customers = d.partitionCustomers(customers)
 	if reflect.DeepEqual(customers, d.customers) && !first {
-		d.publishOwners() // The customers of other shards may have changed.
+		d.publishSoleOwners() // The customers of other shards may have changed.
 		return
 	}
 	d.SetCustomers(customers)
@@ -90,7 +90,7 @@ func (d *Detector) SetInventory(inventory *pb.ListTargetsResponse) {
 	}
 }
 
-func customerOf(t *pb.DetectionTarget) Customer {
+func customerFromProto(t *pb.DetectionTarget) Customer {
 	c := Customer{
 		ID:              t.GetCustomer(),
 		Links:           parsePrefixes(t.GetLinks()),
@@ -98,10 +98,10 @@ func customerOf(t *pb.DetectionTarget) Customer {
 		PacketCapacity:  t.GetCapacityPacketsPerSecond(),
 		Circuit:         t.GetCircuit(),
 		CircuitCapacity: t.GetCircuitBitsPerSecond(),
-		Own:             documentedOf(t.GetDetection()),
+		Own:             documentSettingsFromProto(t.GetDetection()),
 	}
 	for _, x := range t.GetExceptions() {
-		c.Exceptions = append(c.Exceptions, exceptionOf(x))
+		c.Exceptions = append(c.Exceptions, exceptionFromProto(x))
 	}
 	c.Prefixes = slices.Concat(parsePrefixes(t.GetPrefixes()), c.Links)
 	for _, text := range t.GetServices() {
@@ -129,55 +129,55 @@ func parsePrefixes(texts []string) (out []netip.Prefix) {
 // SetCustomers replaces the monitored customers. Baselines and attacks move to the customers that
 // now own their addresses. New addresses start with a learning period.
 func (d *Detector) SetCustomers(customers []Customer) {
-	before := map[string]*site{}
-	exceptions := map[*site][]Exception{}
-	var attacks []*incident
-	for _, s := range d.sites {
+	before := map[string]*customerState{}
+	exceptions := map[*customerState][]Exception{}
+	var attacks []*attackState
+	for _, s := range d.customerStates {
 		exceptions[s] = s.Exceptions
 		before[s.ID] = s
 		attacks = append(attacks, s.attacks...)
 	}
 	table := &bart.Table[*allocation]{}
-	d.sites = nil
+	d.customerStates = nil
 	for _, c := range customers {
 		s := before[c.ID]
 		if s == nil {
-			s = &site{random: rand.New(rand.NewPCG(d.seed, 0))}
+			s = &customerState{random: rand.New(rand.NewPCG(d.seed, 0))}
 		}
-		s.setProfile(d.settings.profile(c))
+		s.setConfig(d.settings.configFor(c))
 		s.zones = nil
 		s.attacks = nil
-		d.sites = append(d.sites, s)
+		d.customerStates = append(d.customerStates, s)
 		for _, prefix := range c.Prefixes {
-			table.Insert(prefix, &allocation{site: s, prefix: prefix, link: slices.Contains(c.Links, prefix), since: d.watchedSince(prefix)})
+			table.Insert(prefix, &allocation{customerState: s, prefix: prefix, link: slices.Contains(c.Links, prefix), since: d.watchedSince(prefix)})
 		}
 	}
 	d.customers = customers
 	d.allocations = table
-	d.network.members = nil
-	d.publishOwners()
-	d.joinCircuits()
-	d.moveZones()
+	d.networkCampaign.members = nil
+	d.publishSoleOwners()
+	d.groupByCircuit()
+	d.reassignZones()
 	for _, a := range attacks {
-		d.moveAttack(a)
+		d.reassignAttack(a)
 	}
-	for _, s := range d.sites {
-		d.followExceptions(s, exceptions[s])
-		s.obeyNewExceptions(exceptions[s], d.now)
+	for _, s := range d.customerStates {
+		d.syncExceptions(s, exceptions[s])
+		s.applyNewExceptions(exceptions[s], d.now)
 	}
 }
 
 // setConfig replaces a customer's configuration. If its capacities or the trusted sources in the
 // documents have changed, it requests a new analysis of the customer's attacks.
-func (s *site) setProfile(p *profile) {
-	old := s.profile
-	s.profile = p
+func (s *customerState) setConfig(p *customerConfig) {
+	old := s.customerConfig
+	s.customerConfig = p
 	if old != nil && old.Capacity != p.Capacity {
 		// The line may have been replaced, so earlier measurements no longer apply.
-		s.measured = congestion.Capacity{}
+		s.measuredCapacity = congestion.Capacity{}
 		s.peak = congestion.Peak{}
 	}
-	if old == nil || s.episode == nil {
+	if old == nil || s.anomaly == nil {
 		return
 	}
 	sameLine := old.Capacity == p.Capacity && old.PacketCapacity == p.PacketCapacity && old.CircuitCapacity == p.CircuitCapacity
@@ -186,17 +186,17 @@ func (s *site) setProfile(p *profile) {
 		return
 	}
 	if !sameLine {
-		s.episode.search = congestion.Search{}
+		s.anomaly.search = congestion.Search{}
 	}
-	for _, b := range s.episode.batches {
+	for _, b := range s.anomaly.batches {
 		for i := range b.inbound {
 			x := &b.inbound[i]
-			x.passive = x.passive || p.trusts(x.source())
+			x.exempt = x.exempt || p.trusts(x.source())
 		}
 	}
 	for _, a := range s.attacks {
 		a.settingsChanged = true
-		a.reconsider = true
+		a.needsAnalysis = true
 	}
 }
 
@@ -213,21 +213,21 @@ func (d *Detector) watchedSince(prefix netip.Prefix) float64 {
 		since = max(since, a.since)
 	}
 	if !space.Covered([]netip.Prefix{prefix}, space.Fewest(parts)) {
-		return d.observed
+		return d.observedSeconds
 	}
 	return since
 }
 
 // reassignZones assigns each zone to its new allocation after a change of the inventory. If a
 // zone's addresses are now divided differently, its baseline is redistributed to the new zones.
-func (d *Detector) moveZones() {
+func (d *Detector) reassignZones() {
 	old := d.zones
 	d.zones = nil
-	d.byPrefix = make(map[netip.Prefix]*zone, len(old))
+	d.zonesByPrefix = make(map[netip.Prefix]*zone, len(old))
 	var divided []*zone
 	for _, z := range old {
 		owner, ok := d.allocations.LookupPrefix(z.prefix)
-		same := ok && zoneOf(owner.prefix, z.prefix.Addr()) == z.prefix
+		same := ok && zonePrefix(owner.prefix, z.prefix.Addr()) == z.prefix
 		strayed := func(s sample) bool {
 			now, _ := d.allocations.Lookup(s.destination())
 			return now != owner
@@ -240,7 +240,7 @@ func (d *Detector) moveZones() {
 		}
 	}
 	for _, z := range divided {
-		d.inherit(z)
+		d.redistributeBaseline(z)
 	}
 }
 
@@ -256,56 +256,56 @@ func (d *Detector) hasSubnets(prefix netip.Prefix) bool {
 
 // redistributeBaseline copies the baseline samples of a former zone to the zones that now contain
 // their destinations.
-func (d *Detector) inherit(from *zone) {
-	heirs := map[*zone][]sample{}
+func (d *Detector) redistributeBaseline(from *zone) {
+	samplesByZone := map[*zone][]sample{}
 	var order []*zone
 	for _, s := range from.baseline.Samples {
 		owner, ok := d.allocations.Lookup(s.destination())
 		if !ok {
 			continue
 		}
-		z := d.zoneFor(owner, s.destination())
+		z := d.findOrCreateZone(owner, s.destination())
 		if z == nil {
 			continue
 		}
-		if len(z.baseline.Samples) == 0 && heirs[z] == nil {
+		if len(z.baseline.Samples) == 0 && samplesByZone[z] == nil {
 			z.age = from.age
 			z.baseline.Seconds = from.baseline.Seconds
 		}
-		if heirs[z] == nil {
+		if samplesByZone[z] == nil {
 			order = append(order, z)
 		}
 		meter := &z.meters[s.class]
 		meter.usual = meter.usual.Plus(s.volume().Times(1 / from.baseline.Seconds))
 		s.Weight *= float32(z.baseline.Seconds / from.baseline.Seconds)
-		heirs[z] = append(heirs[z], s)
+		samplesByZone[z] = append(samplesByZone[z], s)
 	}
 	for _, z := range order {
-		z.setBaseline(pool{slices.Concat(z.baseline.Samples, heirs[z]), z.baseline.Seconds})
+		z.setBaseline(sampleWindow{slices.Concat(z.baseline.Samples, samplesByZone[z]), z.baseline.Seconds})
 	}
 }
 
 // reassignAttack assigns an attack to the customer that owns most of its targets, limits it to
 // those targets, and returns that customer. If no customer owns any target, it ends the attack and
 // returns nil.
-func (d *Detector) moveAttack(a *incident) (owner *site) {
+func (d *Detector) reassignAttack(a *attackState) (owner *customerState) {
 	var owned []netip.Prefix
 	for _, target := range a.targets {
 		for _, candidate := range d.allocationsIn(target) {
 			part := space.Intersect(space.Fewest(candidate.Prefixes), a.targets)
 			if space.SizeOf(part) > space.SizeOf(owned) {
-				owner = candidate.site
+				owner = candidate.customerState
 				owned = part
 			}
 		}
 	}
 	if owner == nil {
-		d.orphans = append(d.orphans, a.endAll()...)
+		d.orphanedEnds = append(d.orphanedEnds, a.endAll()...)
 		return nil
 	}
 	a.retarget(space.Fewest(owned))
 	owner.attacks = append(owner.attacks, a)
-	d.openEpisode(owner)
+	d.openAnomaly(owner)
 	return owner
 }
 

@@ -106,13 +106,13 @@ func (l *loop) plant(t *testing.T, text string, flood sim.Stream) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := newIncident("planted", false)
+	a := newAttackState("planted", false)
 	a.targets = []netip.Prefix{host}
 	a.setSignatures(signature.Result{
 		Verdict: signature.Separable, Confidence: signature.ConfidenceOverload, Excess: rateOfStream(flood),
 		Signatures: []signature.Signature{{Match: m, Attack: rateOfStream(flood)}},
 	})
-	l.moveAttack(a)
+	l.reassignAttack(a)
 	l.run(1, flood)
 	if l.passes(flood) > 0 {
 		t.Fatal("the planted rule is not in force")
@@ -326,7 +326,7 @@ func TestRouterThatDropsTooMuch(t *testing.T) {
 	l.run(6, flood)
 	for _, reason := range []string{"no longer used", "becomes a rate limit"} {
 		r := last(t, l.history)
-		l.inbox.setAnswer(r.ID, answer{known: true, mitigated: true, overreaching: []string{r.Result.Matches()[0].String()}})
+		l.inbox.setVerdict(r.ID, clusterVerdict{known: true, mitigated: true, overreaching: []string{r.Result.Matches()[0].String()}})
 		l.run(3, flood)
 		l.wantRevision(t, reason)
 	}
@@ -380,7 +380,7 @@ func TestExceptionBounds(t *testing.T) {
 	} {
 		l := newLoop(t, 1e9)
 		l.except("esp_flood", "ipv4 proto esp")
-		x := &l.sites[0].Exceptions[0]
+		x := &l.customerStates[0].Exceptions[0]
 		x.MaxRate = tt.bounds.MaxRate
 		x.MaxSources = tt.bounds.MaxSources
 		x.Starts = tt.bounds.Starts
@@ -431,7 +431,7 @@ func TestRuleStaysWhileItsReplacementIsRefused(t *testing.T) {
 	l := newLoop(t, 1e9)
 	l.plant(t, "proto esp", tunnels(300e3))
 	for range 30 {
-		l.inbox.setAnswer(partID("planted", limitPart), answer{known: true})
+		l.inbox.setVerdict(signalID("planted", limitSignal), clusterVerdict{known: true})
 		l.run(1, tunnels(300e3))
 	}
 	if ended(l.history) {
@@ -480,10 +480,10 @@ func TestDemotedSourceRuleCoversAllSources(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := &analysis{Detector: l.Detector, site: l.sites[0]}
-	attack := a.site.attacks[0]
-	a.demote(attack, signaturePart, []flowspec.Match{named}, stallFault)
-	if got := attack.parts[limitPart].matches; len(got) != 1 || got[0].String() != "ipv4 proto tcp dport 443 len 700" {
+	a := &analysis{Detector: l.Detector, customer: l.customerStates[0]}
+	attack := a.customer.attacks[0]
+	a.demoteToRateLimit(attack, signatureSignal, []flowspec.Match{named}, stallFault)
+	if got := attack.signals[limitSignal].matches; len(got) != 1 || got[0].String() != "ipv4 proto tcp dport 443 len 700" {
 		t.Errorf("the limit is for %v", got)
 	}
 }
@@ -493,18 +493,18 @@ func TestReferenceWithAShortLearningTime(t *testing.T) {
 	w := newWorld(t, "learn: 15s")
 	w.usual = []sim.Stream{downloads()}
 	w.play(30, host)
-	s := w.sites[0]
+	s := w.customerStates[0]
 	for range 60 {
 		w.clock = w.clock.Round(time.Second).Add(time.Duration(w.random.IntN(9)-4) * time.Millisecond)
 		w.play(1, host)
-		w.openEpisode(s)
-		w.observed++ // as within a tick
-		w.takeReference(s)
-		w.observed--
-		if load := max(s.episode.reference.load.Bits, s.carried); load < 200e6 || load > 400e6 {
+		w.openAnomaly(s)
+		w.observedSeconds++ // as within a tick
+		w.captureReference(s)
+		w.observedSeconds--
+		if load := max(s.anomaly.reference.load.Bits, s.carriedLoad); load < 200e6 || load > 400e6 {
 			t.Fatalf("the usual 300 Mbps are taken for %.0f", load/1e6)
 		}
-		s.episode = nil
+		s.anomaly = nil
 	}
 }
 
@@ -568,7 +568,7 @@ func TestUnacknowledgedFloodKeepsItsReview(t *testing.T) {
 	l.run(80, outbound, flood)
 	if r := last(t, l.play(reportInterval, host, outbound, flood)); !r.NeedsPerson || r.Ended || len(l.history) > 0 {
 		t.Errorf("got %+v with the rules %+v", r, l.history)
-	} else if s := r.signal(1, true); !s.GetListOnly() || !s.GetRenewOnly() {
+	} else if s := r.toSignal(1, true); !s.GetListOnly() || !s.GetRenewOnly() {
 		t.Errorf("a policy may act on %v", s)
 	}
 }
@@ -578,8 +578,8 @@ func TestFallNeedsEnoughMissingSamples(t *testing.T) {
 	other := download
 	other.SrcPort = 22
 	for expected, want := range map[int]bool{9: false, 10: true} {
-		before := pool{slices.Repeat([]sample{download}, 100*expected), 1000}
-		if got := trendOf(before, pool{[]sample{other}, 10}, func(*sample) bool { return true }); got.fallen != want {
+		before := sampleWindow{slices.Repeat([]sample{download}, 100*expected), 1000}
+		if got := compareWindows(before, sampleWindow{[]sample{other}, 10}, func(*sample) bool { return true }); got.fallen != want {
 			t.Errorf("none of %d expected samples: %+v", expected, got)
 		}
 	}

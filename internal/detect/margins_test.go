@@ -12,8 +12,8 @@ import (
 // The figures in this file pin the thresholds of detection.
 
 func TestHealthMargins(t *testing.T) {
-	segments := func(n int) pool {
-		return pool{slices.Repeat([]sample{{Protocol: 6, TCPFlags: 16, SrcPort: 443, DstPort: 50000, Weight: 1000, Count: 1, Length: 1500}}, n), 10}
+	segments := func(n int) sampleWindow {
+		return sampleWindow{slices.Repeat([]sample{{Protocol: 6, TCPFlags: 16, SrcPort: 443, DstPort: 50000, Weight: 1000, Count: 1, Length: 1500}}, n), 10}
 	}
 	for name, tt := range map[string]struct {
 		before, now int
@@ -31,7 +31,7 @@ func TestHealthMargins(t *testing.T) {
 		"too few samples":         {10, 1, 16, signature.Unmeasured},
 		"the service is flooded":  {1000, 3000, 16, signature.Unmeasured},
 	} {
-		usual := trendOf(segments(tt.before), segments(tt.now), func(*sample) bool { return true })
+		usual := compareWindows(segments(tt.before), segments(tt.now), func(*sample) bool { return true })
 		if got := healthOf(usual, &congestion.Assessment{}, false, tt.seconds); got != tt.want {
 			t.Errorf("%s: got %d, want %d", name, got, tt.want)
 		}
@@ -53,30 +53,30 @@ func TestPortAgainstFlows(t *testing.T) {
 		"flows show 1.6 times":      {congestion.Reading{Speed: 1000, Load: 500}, 800, 0, true, signature.WrongSamplingRate},
 		"a shaper without discards": {reading: congestion.Reading{Speed: 10000, Load: 1000}, sampled: 3000, surging: 1},
 	} {
-		var p port
+		var p portState
 		for range 2 {
 			p.bits = tt.sampled
 			p.seconds = 1
-			p.surging = tt.surging
-			p.read(portReading{Reading: tt.reading})
+			p.surgingSeconds = tt.surging
+			p.addReading(portReading{Reading: tt.reading})
 		}
-		if p.hasRoom(1000) != tt.hasRoom || p.contradiction(1000).kind != tt.contradiction {
-			t.Errorf("%s: got %v and %+v", name, p.hasRoom(1000), p.contradiction(1000))
+		if p.disprovesOverload(1000) != tt.hasRoom || p.contradiction(1000).kind != tt.contradiction {
+			t.Errorf("%s: got %v and %+v", name, p.disprovesOverload(1000), p.contradiction(1000))
 		}
 	}
 }
 
 func TestAftermath(t *testing.T) {
-	collapsed := trend{left: 0.1, fallen: true}
+	collapsed := trend{remainingShare: 0.1, fallen: true}
 	for name, tt := range map[string]struct {
-		aftermath
+		discardEffects
 		harmful bool
 	}{
-		"one service has stalled":      {aftermath{service: collapsed}, true},
-		"it has only slowed down":      {aftermath{service: trend{left: 0.5, fallen: true}}, false},
-		"the router is not ready":      {aftermath{service: collapsed, others: collapsed}, false},
-		"a loss beside unwanted flood": {aftermath{service: collapsed, unwanted: true}, false},
-		"the router drops too much":    {aftermath{overreaches: true, unwanted: true}, true},
+		"one service has stalled":      {discardEffects{service: collapsed}, true},
+		"it has only slowed down":      {discardEffects{service: trend{remainingShare: 0.5, fallen: true}}, false},
+		"the router is not ready":      {discardEffects{service: collapsed, others: collapsed}, false},
+		"a loss beside unwanted flood": {discardEffects{service: collapsed, unwanted: true}, false},
+		"the router drops too much":    {discardEffects{overreaches: true, unwanted: true}, true},
 	} {
 		if got := tt.fault(); (got != noFault) != tt.harmful {
 			t.Errorf("%s: got %q", name, got)
@@ -86,8 +86,8 @@ func TestAftermath(t *testing.T) {
 
 func TestAllRoutersTogetherPassTheLimit(t *testing.T) {
 	for _, offered := range [][]float64{{5000}, {2000, 2000}, {5000, 20, 30}, {6400, 400, 400, 400, 400}} {
-		r := AttackUpdate{RouterShare: routerShare(offered, 1000)}
-		limit, routers := r.perRouter(1000)
+		r := AttackUpdate{RouterShare: fairRouterShare(offered, 1000)}
+		limit, routers := r.limitAndRouters(1000)
 		passed := 0.0
 		for _, rate := range offered {
 			passed += min(rate, limit/float64(routers))

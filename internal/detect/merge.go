@@ -28,37 +28,37 @@ func (d *Detector) Merge(file string) (customers int, err error) {
 	own := d.snapshot()
 	taken := map[string]bool{}
 	for _, c := range other.Customers {
-		if d.watches(&c) && other.watchedFor(&c) > own.watchedFor(&c)+mergeMargin {
+		if d.isInShard(&c) && other.watchedFor(&c) > own.watchedFor(&c)+mergeMargin {
 			taken[c.ID] = true
 		}
 	}
 	// If the merge comes late, this shard already mitigates attacks on some imported customers, and
 	// must continue to renew and verify those rules.
-	running := slices.DeleteFunc(slices.Clone(own.Attacks), func(a savedAttack) bool { return !own.mitigates(a) })
+	running := slices.DeleteFunc(slices.Clone(own.Attacks), func(a savedAttack) bool { return !own.isMitigated(a) })
 	own.deleteCustomers(func(id string) bool { return taken[id] })
-	own.Attacks = append(slices.DeleteFunc(own.Attacks, own.mitigates), running...)
+	own.Attacks = append(slices.DeleteFunc(own.Attacks, own.isMitigated), running...)
 	own.Transits = d.savedTransits()
 	other.deleteCustomers(func(id string) bool { return !taken[id] })
 	other.Attacks = slices.DeleteFunc(other.Attacks, func(a savedAttack) bool { return slices.ContainsFunc(running, a.overlaps) })
 	own.advanceTo(other.Observed)
 	other.advanceTo(own.Observed)
-	own.add(other)
+	own.merge(other)
 
 	// The detector still holds the shared services, so they must not be restored again.
 	own.Shared = nil
-	d.sites = nil
+	d.customerStates = nil
 	d.zones = nil
 	d.transits = nil
 	d.restore(own)
 	d.handover.deferred = slices.DeleteFunc(d.handover.deferred, func(id string) bool { return taken[id] })
 	d.view.Store(nil)
-	d.publish() // The first status report to the cluster needs a published view.
+	d.publishView() // The first status report to the cluster needs a published view.
 	delete(taken, Infrastructure)
 	return len(taken), nil
 }
 
 // isMitigated reports whether the cluster had a mitigation for any signal of the saved attack.
-func (s *state) mitigates(a savedAttack) bool {
+func (s *savedState) isMitigated(a savedAttack) bool {
 	return slices.ContainsFunc(a.Parts, func(part AttackUpdate) bool { return s.Mitigated[part.ID] })
 }
 
@@ -72,7 +72,7 @@ const mergeMargin = 0.5
 
 // watchedFor returns the longest time, in seconds, for which any of the customer's prefixes has
 // been monitored. It returns -1 if none of the prefixes is known.
-func (s *state) watchedFor(c *Customer) float64 {
+func (s *savedState) watchedFor(c *Customer) float64 {
 	seconds := -1.0
 	for _, prefix := range c.Prefixes {
 		if since, known := s.Since[prefix]; known {
@@ -84,7 +84,7 @@ func (s *state) watchedFor(c *Customer) float64 {
 
 // deleteCustomers removes the customers for which deleted returns true, with their baselines and
 // attacks. It also removes baselines and attacks that belong to no customer.
-func (s *state) deleteCustomers(deleted func(id string) bool) {
+func (s *savedState) deleteCustomers(deleted func(id string) bool) {
 	var owners bart.Table[string]
 	for _, c := range s.Customers {
 		for _, prefix := range c.Prefixes {
@@ -111,7 +111,7 @@ func (s *state) deleteCustomers(deleted func(id string) bool) {
 
 // advanceTo moves Observed forward to observed, and shifts the stored times so that their ages stay
 // the same. This aligns the clocks of two collectors, each of which counts from its own first flow.
-func (s *state) advanceTo(observed float64) {
+func (s *savedState) advanceTo(observed float64) {
 	step := max(observed-s.Observed, 0)
 	s.Observed += step
 	for prefix := range s.Since {
@@ -131,7 +131,7 @@ func (s *state) advanceTo(observed float64) {
 
 // merge adds the customers of other to s, with their zones and attacks. It translates the exporter
 // numbers, which differ between the two states.
-func (s *state) add(other *state) {
+func (s *savedState) merge(other *savedState) {
 	s.Customers = append(s.Customers, other.Customers...)
 	maps.Copy(s.Since, other.Since)
 	for _, c := range other.Customers {
@@ -155,7 +155,7 @@ func (s *state) add(other *state) {
 		a.Exporters = nil
 		for i, e := range other.Exporters {
 			if slices.Contains(seenBy, uint16(i)) {
-				a.Exporters = append(a.Exporters, s.indexOf(e))
+				a.Exporters = append(a.Exporters, s.exporterIndex(e))
 			}
 		}
 		s.Attacks = append(s.Attacks, a)
@@ -168,7 +168,7 @@ func (s *state) add(other *state) {
 }
 
 // exporterIndex returns the number of exporter e in s, and adds e if it is new.
-func (s *state) indexOf(e exporter) uint16 {
+func (s *savedState) exporterIndex(e exporter) uint16 {
 	i := slices.IndexFunc(s.Exporters, func(known exporter) bool { return known.Address == e.Address })
 	if i < 0 {
 		i = len(s.Exporters)

@@ -50,7 +50,7 @@ func TestDoubtfulTrafficIsListedAndThenLearned(t *testing.T) {
 			t.Fatalf("got %+v, want it listed with a prepared rule", r)
 		}
 	}
-	if signal := last(t, reports); !signal.signal(1, false).GetInseparable() || !signal.signal(1, false).GetDoubtful() {
+	if signal := last(t, reports); !signal.toSignal(1, false).GetInseparable() || !signal.toSignal(1, false).GetDoubtful() {
 		t.Error("a doubtful signal must be inseparable too, for older nodes")
 	}
 	if !ended(w.play(usualTime+2*listedEndAfter, host, failover)) {
@@ -150,7 +150,7 @@ func TestResultsDoNotDependOnTheProcessors(t *testing.T) {
 		play := crowd(t, 6, 0)
 		out := map[string]string{}
 		for customer, r := range play(4, tunnels(200e3), sim.Reflection()) {
-			out[customer] = r.signal(1, false).String()
+			out[customer] = r.toSignal(1, false).String()
 		}
 		return out
 	}
@@ -186,7 +186,7 @@ func TestCarpetSparesTheZoneThatUsesItsPort(t *testing.T) {
 		t.Fatal("no report")
 	}
 	for _, r := range reports {
-		if contains(r.Targets, player.Addr()) && game.Matched(player, r.Result.Matches()) > 0 {
+		if anyContains(r.Targets, player.Addr()) && game.Matched(player, r.Result.Matches()) > 0 {
 			t.Fatalf("%v to %v discards the game", r.Result.Matches(), r.Targets)
 		}
 	}
@@ -218,7 +218,7 @@ func TestInventoryChangesKeepBaselinesAndAttacks(t *testing.T) {
 func TestLinksAndInfrastructureAreReportedApart(t *testing.T) {
 	w := newWorld(t, "{}")
 	w.SetInventory(&pb.ListTargetsResponse{
-		Level:          outcomeLevel,
+		Level:          proposalsLevel,
 		Infrastructure: []string{"192.0.2.0/24"},
 		Targets:        []*pb.DetectionTarget{{Customer: "office", Prefixes: []string{"10.1.2.0/24"}, Links: []string{"10.1.2.252/30"}}},
 	})
@@ -238,7 +238,7 @@ func TestLinksAndInfrastructureAreReportedApart(t *testing.T) {
 }
 
 func TestDeclaredServicesApplyToBothFamilies(t *testing.T) {
-	c := customerOf(&pb.DetectionTarget{Services: []string{"proto udp dport 5000", "no such match"}})
+	c := customerFromProto(&pb.DetectionTarget{Services: []string{"proto udp dport 5000", "no such match"}})
 	if len(c.Services) != 2 || c.Services[0].Family == c.Services[1].Family {
 		t.Errorf("got %v", c.Services)
 	}
@@ -254,7 +254,7 @@ func TestContradictedRuleIsDerivedAgain(t *testing.T) {
 	}
 	for name, contradict := range map[string]func(*world, AttackUpdate){
 		"by counters": func(w *world, r AttackUpdate) {
-			w.inbox.setAnswer(r.ID, answer{known: true, mitigated: true, contradicted: true})
+			w.inbox.setVerdict(r.ID, clusterVerdict{known: true, mitigated: true, contradicted: true})
 		},
 		"by forwarding status": func(w *world, _ AttackUpdate) { w.export = func(f *decode.Flow) { f.Forwarded = true } },
 	} {
@@ -325,7 +325,7 @@ func TestRestoredAttackNeedsFreshSamples(t *testing.T) {
 			w := learned(t, "{}")
 			file := filepath.Join(t.TempDir(), "baselines")
 			r := defended(t, w.play(3, host, sim.Reflection()), host)
-			w.inbox.setAnswer(r.ID, answer{known: true, mitigated: tt.mitigated})
+			w.inbox.setVerdict(r.ID, clusterVerdict{known: true, mitigated: tt.mitigated})
 			if err := w.Save(file); err != nil {
 				t.Fatal(err)
 			}
@@ -413,7 +413,7 @@ func TestOneRetryDelaysNoOtherAttack(t *testing.T) {
 	s := newSender(newWorld(t, "{}").Detector, c)
 	for range 3 {
 		s.enqueue([]AttackUpdate{{ID: "busy"}, {ID: "other"}})
-		if err := s.send(t.Context(), s.take()); err != nil {
+		if err := s.send(t.Context(), s.nextBatch()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -438,7 +438,7 @@ func TestTightLimitIsRaisedAfterTheFlood(t *testing.T) {
 	}})
 	limit := func(reports []AttackUpdate) (bits float64) {
 		for _, r := range reports {
-			if r.ID == partID(r.PartOf, limitPart) && slices.Equal(r.Targets, []netip.Prefix{host}) {
+			if r.ID == signalID(r.PartOf, limitSignal) && slices.Equal(r.Targets, []netip.Prefix{host}) {
 				bits = r.Result.Proposals[0].Limit
 			}
 		}
@@ -494,7 +494,7 @@ func TestScatteredVictimsCountTogether(t *testing.T) {
 				}
 				for _, r := range w.play(1, host) {
 					for i := range tt.hosts {
-						stopped[i] = stopped[i] || (contains(r.Targets, victim(i).Addr()) && r.Result.Verdict != signature.Doubtful)
+						stopped[i] = stopped[i] || (anyContains(r.Targets, victim(i).Addr()) && r.Result.Verdict != signature.Doubtful)
 					}
 				}
 			}

@@ -13,7 +13,7 @@ const packedSize = 58
 
 // packSamples appends the exported fields of the samples to b, in packedSize bytes per sample, and
 // returns the extended slice.
-func pack(b []byte, samples []sample) []byte {
+func packSamples(b []byte, samples []sample) []byte {
 	for i := range samples {
 		s := &samples[i]
 		b = append(b, s.Src[:]...)
@@ -35,7 +35,7 @@ func pack(b []byte, samples []sample) []byte {
 }
 
 // unpackSamples decodes samples that packSamples has encoded.
-func unpack(b []byte) []sample {
+func unpackSamples(b []byte) []sample {
 	samples := make([]sample, len(b)/packedSize)
 	for i := range samples {
 		p := b[i*packedSize:]

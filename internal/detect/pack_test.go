@@ -36,12 +36,12 @@ func distinct(t *testing.T) sample {
 }
 
 func TestBaselinesOfBothVersionsAreReadWhole(t *testing.T) {
-	zone := savedZone{Prefix: host, Baseline: pool{[]sample{distinct(t), {}, distinct(t)}, 60}}
+	zone := savedZone{Prefix: host, Baseline: sampleWindow{[]sample{distinct(t), {}, distinct(t)}, 60}}
 	var first, second bytes.Buffer
 	framed := gzip.NewWriter(&first)
 	enc := gob.NewEncoder(framed)
-	current := state{Version: stateVersion, zones: []savedZone{zone}}
-	err := errors.Join(enc.Encode(state{Version: 1}), enc.Encode(zone), framed.Close(), current.write(&second))
+	current := savedState{Version: stateVersion, zones: []savedZone{zone}}
+	err := errors.Join(enc.Encode(savedState{Version: 1}), enc.Encode(zone), framed.Close(), current.write(&second))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,18 +18,18 @@ const (
 	endAfter = 90
 	// hiddenEndAfter replaces endAfter if the rules may hide the attack from sampling. Some routers
 	// sample only the packets that they forward.
-	blindHold = 30 * 60
+	hiddenEndAfter = 30 * 60
 	// costlyEndAfter replaces endAfter for discards that also hit legitimate traffic, because
 	// without a flood they only do harm.
 	costlyEndAfter = 10
 	// costlyHiddenEndAfter replaces hiddenEndAfter for discards that also hit legitimate traffic.
-	costlyBlindHold = 45
+	costlyHiddenEndAfter = 45
 	// listedEndAfter is how long a signal without rules lasts after the last analysis that found
 	// its traffic.
 	listedEndAfter = 30
 	// silentEndAfter is how long a signal lasts at most while an exporter that saw the attack is
 	// silent.
-	silentHold = 6 * 3600
+	silentEndAfter = 6 * 3600
 	// filterDelay is how long routers may take to install a rule.
 	filterDelay = 30
 )
@@ -39,7 +39,7 @@ const freeCapacityChanged = "the free capacity has changed"
 
 // attackSignal is the state of one signal of an attack: its signatures, its remainder or its rate
 // limit.
-type part struct {
+type attackSignal struct {
 	AttackUpdate
 	// matches are the matches of the rules that the signal requests. They are empty if the traffic
 	// is only listed.
@@ -66,20 +66,20 @@ type part struct {
 	logged   bool
 
 	// The remaining fields are in seconds.
-	age     float64
-	revised float64 // age at which the rules last changed
+	age       float64
+	revisedAt float64 // age at which the rules last changed
 	// filteredFor is the time since the cluster accepted the current rules. It is 0 while the
 	// signal is not mitigated.
-	filtered float64
+	filteredFor float64
 	// quietFor is the time without attack traffic, counted only while the attack's exporters are
 	// active.
-	quiet      float64
-	unseen     float64 // time since attack traffic was seen
-	nextReport float64
+	quietFor     float64
+	unseenFor    float64 // time since attack traffic was seen
+	nextReportIn float64
 }
 
 // limit returns the signal's rate limit in bits per second, or 0 if it has none.
-func (p *part) limit() float64 {
+func (p *attackSignal) limit() float64 {
 	if len(p.Result.Proposals) == 0 {
 		return 0
 	}
@@ -88,13 +88,15 @@ func (p *part) limit() float64 {
 
 // effectiveLimit returns the rate that actually passes the signal's rate limit during a flood, in
 // bits per second. The signal must have a proposal.
-func (p *part) used() float64 { return cmp.Or(p.Result.Proposals[0].Passes, p.limit()) }
+func (p *attackSignal) effectiveLimit() float64 {
+	return cmp.Or(p.Result.Proposals[0].Passes, p.limit())
+}
 
 // adjustLimit sets the signal's rate limit to the free capacity, for use while the samples show no
 // flood from which to derive a limit. Otherwise a limit that was set low because of other load
 // would continue to throttle the service that the flood imitated. It does nothing if p is nil, free
 // is 0, or the change is within the tolerance.
-func (p *part) retune(free float64, why string) {
+func (p *attackSignal) adjustLimit(free float64, reason string) {
 	if p == nil || free == 0 || math.Abs(free-p.limit()) <= signature.LimitTolerance*p.limit() {
 		return
 	}
@@ -102,41 +104,45 @@ func (p *part) retune(free float64, why string) {
 	proposal.Passes *= free / proposal.Limit
 	proposal.Limit = free
 	p.Result.Proposals = []signature.Proposal{proposal}
-	p.Revision = cmp.Or(why, freeCapacityChanged)
-	p.nextReport = 0
+	p.Revision = cmp.Or(reason, freeCapacityChanged)
+	p.nextReportIn = 0
 }
 
 // isInCooldown reports whether the signal's rules changed too recently for another change that is
 // not urgent. The cooldown grows with the signal's age at the last change, from analysisInterval up
 // to endAfter.
-func (p *part) rests() bool { return p.age-p.revised < min(max(p.revised, calmInterval), endAfter) }
+func (p *attackSignal) isInCooldown() bool {
+	return p.age-p.revisedAt < min(max(p.revisedAt, analysisInterval), endAfter)
+}
 
 // isRateLimit reports whether the signal has a rate limit. It returns false if p is nil.
-func (p *part) limits() bool { return p != nil && p.limit() > 0 }
+func (p *attackSignal) isRateLimit() bool { return p != nil && p.limit() > 0 }
 
 // isDoubtful reports whether the signal's traffic is only listed because it may be legitimate. It
 // returns false if p is nil.
-func (p *part) doubtful() bool { return p != nil && p.Result.Verdict == signature.Doubtful }
+func (p *attackSignal) isDoubtful() bool { return p != nil && p.Result.Verdict == signature.Doubtful }
 
 // isMitigatedWithoutRules reports whether a policy mitigates the signal, for example by diverting
 // its traffic, although the detector requests no rule. It returns false if p is nil.
-func (p *part) mitigatedByChoice() bool { return p != nil && p.mitigated && len(p.matches) == 0 }
+func (p *attackSignal) isMitigatedWithoutRules() bool {
+	return p != nil && p.mitigated && len(p.matches) == 0
+}
 
 // passingShare returns the share of the matched traffic that reaches the line. It returns 1 if p is
 // nil or the traffic goes to a link. In observe mode it assumes that the rules are active, so that
 // the reports show what would happen.
-func (p *part) passes(link bool) float64 {
+func (p *attackSignal) passingShare(link bool) float64 {
 	switch {
 	case p == nil, link, p.refused && !p.Observe:
 		return 1
-	case p.limits():
-		return p.used() / max(p.matched.Bits, p.used())
+	case p.isRateLimit():
+		return p.effectiveLimit() / max(p.matched.Bits, p.effectiveLimit())
 	}
 	return 0
 }
 
 // decay reduces the signal's moving averages for a tick of elapsed seconds.
-func (p *part) fade(elapsed float64) {
+func (p *attackSignal) decay(elapsed float64) {
 	left := recentTime / (elapsed + recentTime)
 	p.matched = p.matched.Times(left)
 	p.behindFilter = p.behindFilter.Times(left)
@@ -144,9 +150,9 @@ func (p *part) fade(elapsed float64) {
 }
 
 // countSample adds r, the contribution of a matching sample s, to the signal's moving averages.
-func (p *part) count(s *sample, r signature.Rate) {
+func (p *attackSignal) countSample(s *sample, r signature.Rate) {
 	p.matched = p.matched.Plus(r)
-	inPlace := p.filtered > filterDelay+float64(s.span)
+	inPlace := p.filteredFor > filterDelay+float64(s.span)
 	if s.dropped || inPlace {
 		p.behindFilter = p.behindFilter.Plus(r)
 	}
@@ -157,15 +163,15 @@ func (p *part) count(s *sample, r signature.Rate) {
 
 // leaks reports whether routers report that they forward most of the traffic that the signal's
 // discards should match.
-func (p *part) leaks() bool {
-	return !p.limits() && p.unseen == 0 && p.forwarded.Packets > concentrated*p.matched.Packets
+func (p *attackSignal) leaks() bool {
+	return !p.isRateLimit() && p.unseenFor == 0 && p.forwarded.Packets > dominantShare*p.matched.Packets
 }
 
 // markRulesChanged resets the measurements of the filter's effect, and schedules an immediate
 // report.
-func (p *part) restart() {
-	p.nextReport = 0
-	p.filtered = 0
+func (p *attackSignal) markRulesChanged() {
+	p.nextReportIn = 0
+	p.filteredFor = 0
 	p.visible = false
 	p.behindFilter = signature.Rate{}
 	p.forwarded = signature.Rate{}
@@ -173,10 +179,10 @@ func (p *part) restart() {
 
 // update stores the result of an analysis that has seen the signal's traffic. It schedules an
 // immediate report if the result differs significantly from the previous one.
-func (p *part) update(r signature.Result, matches []flowspec.Match) {
+func (p *attackSignal) update(r signature.Result, matches []flowspec.Match) {
 	before := p.Result
 	limit := p.limit()
-	p.visible = p.visible || (p.filtered > filterDelay+usualTimeout && !p.limits())
+	p.visible = p.visible || (p.filteredFor > filterDelay+typicalActiveTimeout && !p.isRateLimit())
 	for i, s := range r.Signatures { // A signature stays unwanted even if its traffic has paused.
 		wasUnwanted := func(old signature.Signature) bool { return old.Unwanted && old.Match.Equal(s.Match) }
 		r.Signatures[i].Unwanted = s.Unwanted || slices.ContainsFunc(before.Signatures, wasUnwanted)
@@ -191,10 +197,10 @@ func (p *part) update(r signature.Result, matches []flowspec.Match) {
 	resultChanged := r.Verdict != before.Verdict || p.limit() != limit
 	excessGrew := r.Excess.Reaches(before.Excess.Times(1.5))
 	if p.restored || resultChanged || excessGrew {
-		p.nextReport = 0
+		p.nextReportIn = 0
 	}
 	p.restored = false
-	if p.limits() && p.matched.Bits == 0 {
+	if p.isRateLimit() && p.matched.Bits == 0 {
 		// Use the excess as an estimate until the moving average has counted samples.
 		p.matched = r.Excess
 	}
@@ -204,20 +210,20 @@ func (p *part) update(r signature.Result, matches []flowspec.Match) {
 // rules. For a rate limit, that is the effective limit. For discards, it is three quarters of the
 // line's free capacity, or half of the signal's peak rate if that is less, as it may be on a shared
 // circuit.
-func (p *part) harmful(s *site) signature.Rate {
-	if p.limits() {
-		return signature.Rate{Bits: p.used(), Packets: math.Inf(1)}
+func (p *attackSignal) harmfulRate(s *customerState) signature.Rate {
+	if p.isRateLimit() {
+		return signature.Rate{Bits: p.effectiveLimit(), Packets: math.Inf(1)}
 	}
-	line := s.measuredLine()
+	line := s.estimatedBottleneck()
 	line = line.Assumed()
 	return p.peak.Times(min(0.5, 0.75*line.Free(line.Usual, p.peak)/max(p.peak.Bits, 1)))
 }
 
 // minAttackRate returns the matched rate from which the samples count as showing the attack. The
 // argument threshold is the customer's detection threshold.
-func (p *part) floor(threshold signature.Rate) signature.Rate {
-	if p.limits() { // If routers sample after the filter, a flood shows only as a fully used limit.
-		return signature.Rate{Bits: 0.7 * p.used(), Packets: math.Inf(1)}
+func (p *attackSignal) minAttackRate(threshold signature.Rate) signature.Rate {
+	if p.isRateLimit() { // If routers sample after the filter, a flood shows only as a fully used limit.
+		return signature.Rate{Bits: 0.7 * p.effectiveLimit(), Packets: math.Inf(1)}
 	}
 	floor := threshold.Times(0.25)
 	if !p.Result.Excess.Reaches(threshold) {
@@ -237,18 +243,18 @@ func (p *part) floor(threshold signature.Rate) signature.Rate {
 // advance applies the cluster's verdict, advances the signal's timers by elapsed seconds, and
 // checks whether the attack is still running. The argument exportersActive is true if all exporters
 // that saw the attack still send flows.
-func (p *part) advance(elapsed float64, s *site, answer answer, heard bool) {
-	floor := p.floor(s.threshold)
-	p.mitigated = answer.mitigated
-	p.refused = answer.known && !answer.mitigated
+func (p *attackSignal) advance(elapsed float64, s *customerState, verdict clusterVerdict, exportersActive bool) {
+	floor := p.minAttackRate(s.threshold)
+	p.mitigated = verdict.mitigated
+	p.refused = verdict.known && !verdict.mitigated
 	p.age += elapsed
-	p.nextReport -= elapsed
-	p.filtered += elapsed
+	p.nextReportIn -= elapsed
+	p.filteredFor += elapsed
 	if !p.mitigated {
-		p.filtered = 0
+		p.filteredFor = 0
 	}
 	running := len(p.matches) > 0 && p.matched.Reaches(floor)
-	if p.limits() {
+	if p.isRateLimit() {
 		// Twice the minimum rate is more than the limit passes.
 		p.visible = p.visible || p.behindFilter.Reaches(floor.Times(2))
 	} else {
@@ -256,41 +262,41 @@ func (p *part) advance(elapsed float64, s *site, answer answer, heard bool) {
 	}
 	// Unwanted traffic is discarded even at a harmless rate. Other traffic keeps its rules only as
 	// long as it would do harm without them.
-	if p.Result.Confidence != signature.ConfidenceUnwanted && (p.visible || !p.limits()) {
-		running = running && p.matched.Reaches(p.harmful(s))
+	if p.Result.Confidence != signature.ConfidenceUnwanted && (p.visible || !p.isRateLimit()) {
+		running = running && p.matched.Reaches(p.harmfulRate(s))
 	}
-	p.unseen += elapsed
+	p.unseenFor += elapsed
 	switch {
 	case running:
-		p.quiet = 0
-		p.unseen = 0
+		p.quietFor = 0
+		p.unseenFor = 0
 		if p.restored {
 			p.restored = false
-			p.nextReport = 0
+			p.nextReportIn = 0
 		}
-	case heard:
-		p.quiet += elapsed
+	case exportersActive:
+		p.quietFor += elapsed
 	}
 }
 
 // mayBeHidden reports whether the attack may be continuing unseen, because its rules are active and
 // the exporters have not sampled it despite them.
-func (p *part) hidden() bool { return p.mitigated && !p.visible }
+func (p *attackSignal) mayBeHidden() bool { return p.mitigated && !p.visible }
 
 // hasEnded reports whether the signal's traffic has been absent for long enough to end the signal.
-func (p *part) over() bool {
-	costly := !p.limits() && len(p.Result.Proposals) > 0 && p.Result.Proposals[0].ServiceShare > attack.CleanShare
+func (p *attackSignal) hasEnded() bool {
+	costly := !p.isRateLimit() && len(p.Result.Proposals) > 0 && p.Result.Proposals[0].ServiceShare > attack.CleanShare
 	wait := endAfter
 	switch {
 	case len(p.matches) == 0, p.restored && !p.mitigated:
 		wait = listedEndAfter
-	case costly && p.hidden():
-		wait = costlyBlindHold
+	case costly && p.mayBeHidden():
+		wait = costlyHiddenEndAfter
 	case costly:
 		wait = costlyEndAfter
-	case p.hidden():
-		wait = blindHold
+	case p.mayBeHidden():
+		wait = hiddenEndAfter
 	}
-	unseenTooLong := p.unseen > silentHold || (costly && p.unseen > costlyBlindHold)
-	return p.quiet > float64(wait) || unseenTooLong
+	unseenTooLong := p.unseenFor > silentEndAfter || (costly && p.unseenFor > costlyHiddenEndAfter)
+	return p.quietFor > float64(wait) || unseenTooLong
 }

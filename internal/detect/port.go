@@ -15,19 +15,19 @@ type portReading struct {
 
 // portState holds the counter readings of a customer's port, and the sampled traffic with which
 // they are compared.
-type port struct {
+type portState struct {
 	congestion.Port
 	// from and at are the start and the end of the latest reading's interval.
 	from, at time.Time
 	// overstatedReadings counts the consecutive readings without excess traffic in which the flows
 	// showed more traffic than the port's counters.
-	overstated int
+	overstatedReadings int
 
 	// bits is the sampled traffic that no rule has matched since the latest reading, variance is
 	// its sampling variance, and seconds is the length of that period.
 	bits, variance, seconds float64
 	// surgingSeconds is the part of that period in which the customer had excess traffic.
-	surging float64
+	surgingSeconds float64
 }
 
 // AddPortReading queues a reading of a customer's port counters for the next tick. It is safe for
@@ -43,25 +43,25 @@ func (d *Detector) AddPort(customer string, at time.Time, r congestion.Reading) 
 
 // applyPortReadings passes the queued port readings to their customers, and expires readings that
 // are too old. It logs a warning if the counters newly contradict a setting.
-func (d *Detector) takePorts() {
+func (d *Detector) applyPortReadings() {
 	d.inbox.mu.Lock()
 	waiting := d.inbox.ports
 	d.inbox.ports = nil
 	d.inbox.mu.Unlock()
-	for _, s := range d.sites {
+	for _, s := range d.customerStates {
 		reading, ok := waiting[s.ID]
 		if !ok {
 			if !s.port.at.IsZero() && d.now.Sub(s.port.at) > congestion.MaxAge {
-				s.port = port{}
+				s.port = portState{}
 			}
 			continue
 		}
-		if s.acting() && s.ruledFor() < s.port.seconds {
+		if s.hasRules() && s.rulesActiveFor() < s.port.seconds {
 			// The reading covers time both before and after the rules took effect.
 			reading.IgnoreDiscards()
 		}
 		before := s.port.contradiction(s.Capacity)
-		s.port.read(reading)
+		s.port.addReading(reading)
 		if now := s.port.contradiction(s.Capacity); now.kind != before.kind && now.kind != "" {
 			d.log.Warn("port counters contradict a setting", "customer", s.ID, "explanation", now.String())
 		}
@@ -70,13 +70,13 @@ func (d *Detector) takePorts() {
 
 // countSamples adds the zones' fresh samples that were not dropped to the traffic since the latest
 // reading. The argument surging is true if the customer has excess traffic.
-func (p *port) count(zones []*zone, elapsed float64, surging bool) {
+func (p *portState) countSamples(zones []*zone, elapsed float64, surging bool) {
 	if p.at.IsZero() {
 		return
 	}
 	p.seconds += elapsed
 	if surging {
-		p.surging += elapsed
+		p.surgingSeconds += elapsed
 	}
 	for _, z := range zones {
 		for i := range z.fresh {
@@ -91,10 +91,10 @@ func (p *port) count(zones []*zone, elapsed float64, surging bool) {
 
 // addReading stores a new reading, compares it with the traffic that was sampled since the previous
 // one, and starts a new period.
-func (p *port) read(r portReading) {
-	next := port{Port: p.Port, from: p.at, at: r.at, overstated: p.overstated}
+func (p *portState) addReading(r portReading) {
+	next := portState{Port: p.Port, from: p.at, at: r.at, overstatedReadings: p.overstatedReadings}
 	interval := congestion.Mixed
-	switch p.surging {
+	switch p.surgingSeconds {
 	case 0:
 		interval = congestion.Calm
 	case p.seconds:
@@ -106,17 +106,17 @@ func (p *port) read(r portReading) {
 	missing := signature.LowerBound(p.bits, p.variance) > congestion.SamplingTolerance*r.Load*p.seconds
 	switch {
 	case !missing || r.Down:
-		next.overstated = 0
+		next.overstatedReadings = 0
 	case interval == congestion.Calm:
-		next.overstated++
+		next.overstatedReadings++
 	}
 	*p = next
 }
 
 // contradiction returns the setting that the port's counters contradict: the sampling rate, or the
 // stated capacity, which may be 0. It returns the zero value if there is none.
-func (p *port) contradiction(stated float64) contradiction {
-	if p.overstated > 1 {
+func (p *portState) contradiction(stated float64) contradiction {
+	if p.overstatedReadings > 1 {
 		// Two readings are required, because a single one may lag behind the flows.
 		return contradiction{kind: signature.WrongSamplingRate}
 	}
@@ -133,7 +133,7 @@ func (p *port) contradiction(stated float64) contradiction {
 // disprovesOverload reports whether the port's counters disprove an overload that the flows and the
 // stated capacity suggest. That is the case if the port is not congested, and the capacity is
 // stated too low or the sampling rate is wrong.
-func (p *port) hasRoom(stated float64) bool {
+func (p *portState) disprovesOverload(stated float64) bool {
 	kind := p.contradiction(stated).kind
 	return !p.Congested() && (kind == signature.CapacityTooLow || kind == signature.WrongSamplingRate)
 }

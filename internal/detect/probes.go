@@ -13,7 +13,7 @@ import (
 func (d *Detector) WantsProbes() []string {
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
-	return d.inbox.wanted
+	return d.inbox.customersToProbe
 }
 
 // SetProbes stores the latest probe results, by customer ID. They are used only in the next tick.
@@ -26,31 +26,31 @@ func (d *Detector) SetProbes(probes map[string]congestion.Probes) {
 
 // exchangeProbes passes the queued probe results to the customers that have an anomaly, and updates
 // the list that WantsProbes returns.
-func (d *Detector) exchangeProbes(active []*site) {
-	var wanted []string
-	byUrgency := func(a, b *site) int {
+func (d *Detector) exchangeProbes(active []*customerState) {
+	var toProbe []string
+	byUrgency := func(a, b *customerState) int {
 		return cmp.Or(cmp.Compare(len(b.attacks), len(a.attacks)), cmp.Compare(b.urgency(), a.urgency()))
 	}
 	for _, s := range slices.SortedFunc(slices.Values(active), byUrgency) {
 		if s.ID != Infrastructure {
-			wanted = append(wanted, s.ID)
+			toProbe = append(toProbe, s.ID)
 		}
 	}
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
 	for _, s := range active {
-		s.episode.probes = d.inbox.probes[s.ID]
+		s.anomaly.probes = d.inbox.probes[s.ID]
 	}
 	d.inbox.probes = nil
-	d.inbox.wanted = wanted
+	d.inbox.customersToProbe = toProbe
 }
 
 // probesNeedAnalysis reports whether the probes show loss or delay that is new, or that a rate
 // limit should have ended.
-func (s *site) probesCall() bool {
-	troubled := s.episode.probes.Troubled
-	isNew := troubled < eagerTime*time.Second
-	persistsUnderLimit := s.limited() && troubled < endAfter*time.Second
+func (s *customerState) probesNeedAnalysis() bool {
+	troubled := s.anomaly.probes.Troubled
+	isNew := troubled < frequentAnalysisTime*time.Second
+	persistsUnderLimit := s.hasRateLimit() && troubled < endAfter*time.Second
 	return troubled > 0 && (isNew || persistsUnderLimit)
 }
 
@@ -58,7 +58,7 @@ func (s *site) probesCall() bool {
 // the zero value if loss or delay began long before the anomaly, because the cause is then
 // something else, such as a full outbound direction. It allows for flow records that show the
 // excess up to an active timeout late.
-func (e *episode) signs(seconds float64) congestion.ProbeStats {
+func (e *anomaly) probeStats(seconds float64) congestion.ProbeStats {
 	exportDelay := 0.0
 	if len(e.batches) > 0 {
 		for _, x := range e.batches[0].inbound {

@@ -63,7 +63,7 @@ var recordedScenarios = map[string]func(t *testing.T, start func(*world)){
 		l := newLoop(t, 1e9)
 		start(l.world)
 		l.run(6, udpFlood())
-		l.inbox.setAnswer(last(t, l.history).ID, answer{known: true, mitigated: true, contradicted: true})
+		l.inbox.setVerdict(last(t, l.history).ID, clusterVerdict{known: true, mitigated: true, contradicted: true})
 		l.run(45, udpFlood())
 	},
 	"counters-overreach": func(t *testing.T, start func(*world)) {
@@ -73,7 +73,7 @@ var recordedScenarios = map[string]func(t *testing.T, start func(*world)){
 		for range 2 { // The first answer changes the match, and the second turns it into a limit.
 			r := last(t, l.history)
 			matches := []string{r.Result.Matches()[0].String()}
-			l.inbox.setAnswer(r.ID, answer{known: true, mitigated: true, overreaching: matches})
+			l.inbox.setVerdict(r.ID, clusterVerdict{known: true, mitigated: true, overreaching: matches})
 			l.run(3, udpFlood())
 		}
 		l.run(15, udpFlood())
@@ -113,7 +113,7 @@ func recordScenarios(t *testing.T) string {
 			started := map[string]bool{}
 			w.onReport = func(r AttackUpdate) {
 				second := int(w.clock.Sub(began).Seconds())
-				decisions.AddSignal(name, second, r.signal(0, started[r.ID]), nil)
+				decisions.AddSignal(name, second, r.toSignal(0, started[r.ID]), nil)
 				started[r.ID] = !r.Ended
 			}
 		})

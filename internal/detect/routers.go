@@ -17,20 +17,20 @@ import (
 const (
 	// proposalsLevel is the cluster level from which all nodes understand doubtful signals,
 	// proposals and renew-only signals.
-	outcomeLevel = 5
+	proposalsLevel = 5
 	// plannedVictims is the number of simultaneous attacks for which a router's table should have
 	// room. Its share of the table limits an attack's signature.Router.EntryBudget.
 	plannedVictims = 64
 	// freeEntriesDivisor limits an attack's entry budget to this fraction (one eighth) of a
 	// router's free table entries.
-	reserveShare = 8
+	freeEntriesDivisor = 8
 )
 
 // clusterLimits describes which signals the cluster understands, which rules its routers can
 // install, and which prefixes are protected.
 type clusterLimits struct {
 	legacy      bool // true if below proposalsLevel
-	routers     []routerKind
+	routers     []routerGroup
 	unsupported map[flowspec.Family][]flowspec.ComponentType
 	protected   *bart.Lite
 
@@ -41,7 +41,7 @@ type clusterLimits struct {
 
 // routerGroup describes the routers that share a profile, and how much of their tables the attacks
 // use.
-type routerKind struct {
+type routerGroup struct {
 	profile    *routerprofile.Profile
 	ipv4, ipv6 bool
 	// rules and entries are the numbers of rules and table entries that this detector may use. Each
@@ -54,7 +54,7 @@ type routerKind struct {
 }
 
 func newClusterLimits(inventory *pb.ListTargetsResponse, customers []Customer) clusterLimits {
-	c := clusterLimits{legacy: inventory.GetLevel() < outcomeLevel, protected: &bart.Lite{}}
+	c := clusterLimits{legacy: inventory.GetLevel() < proposalsLevel, protected: &bart.Lite{}}
 	c.legacyConfidence = c.legacy || inventory.GetLegacyConfidence()
 	c.unsupported = map[flowspec.Family][]flowspec.ComponentType{
 		flowspec.IPv4: componentTypes(inventory.GetUnsupportedIpv4()),
@@ -65,7 +65,7 @@ func newClusterLimits(inventory *pb.ListTargetsResponse, customers []Customer) c
 		if !known {
 			continue
 		}
-		kind := routerKind{ipv4: r.GetIpv4(), ipv6: r.GetIpv6(), rules: math.MaxInt, entries: math.MaxInt}
+		kind := routerGroup{ipv4: r.GetIpv4(), ipv6: r.GetIpv6(), rules: math.MaxInt, entries: math.MaxInt}
 		kind.profile = p.With(componentTypes(r.GetExtraComponents())...)
 		if r.GetRules() != nil {
 			kind.rules = int(r.GetRules().GetValue())
@@ -97,7 +97,7 @@ func (c *clusterLimits) isProtected(p netip.Prefix) bool {
 	return c.protected != nil && c.protected.OverlapsPrefix(p)
 }
 
-func (k *routerKind) takes(f flowspec.Family) bool {
+func (k *routerGroup) supportsFamily(f flowspec.Family) bool {
 	if f == flowspec.IPv4 {
 		return k.ipv4
 	}
@@ -107,8 +107,8 @@ func (k *routerKind) takes(f flowspec.Family) bool {
 // cost returns the number of rules and table entries that an attack needs on these routers. It
 // returns zeros if a is nil, targets links, or is in an address family that the routers do not
 // support.
-func (k *routerKind) cost(a *incident) (rules, entries int) {
-	if a == nil || a.link || !k.takes(a.family()) {
+func (k *routerGroup) cost(a *attackState) (rules, entries int) {
+	if a == nil || a.link || !k.supportsFamily(a.family()) {
 		return 0, 0
 	}
 	if a.costs == nil {
@@ -125,7 +125,7 @@ func (k *routerKind) cost(a *incident) (rules, entries int) {
 
 // countRules recomputes, for each router group, how many rules and table entries the attacks
 // request in total.
-func (d *Detector) countRules(active []*site) {
+func (d *Detector) countRules(active []*customerState) {
 	for i := range d.cluster.routers {
 		k := &d.cluster.routers[i]
 		k.usedRules = 0
@@ -146,24 +146,24 @@ func (d *Detector) countRules(active []*site) {
 
 // routerBudgets returns the router groups that support family f, each with the number of rules and
 // table entries that one destination of an attack may use. The attack may be nil.
-func (c *clusterLimits) room(f flowspec.Family, destinations int, a *incident) (out []signature.Router) {
+func (c *clusterLimits) routerBudgets(f flowspec.Family, destinations int, a *attackState) (out []signature.Router) {
 	// Even with a full table the smallest rules are worth requesting, because the policy engine can
 	// merge victims.
 	const leastRoom = signature.MaxSignatures
 	for i := range c.routers {
 		k := &c.routers[i]
-		if !k.takes(f) {
+		if !k.supportsFamily(f) {
 			continue
 		}
 		ownRules, ownEntries := k.cost(a)
 		r := signature.Router{Profile: k.profile}
 		if k.rules != math.MaxInt {
-			r.Rules = max(allowance(k.rules, k.usedRules, ownRules, k.attacks)/destinations, leastRoom)
+			r.Rules = max(tableAllowance(k.rules, k.usedRules, ownRules, k.attacks)/destinations, leastRoom)
 		}
 		if k.entries != math.MaxInt {
 			free := k.entries - k.usedEntries + ownEntries
-			r.Entries = max(allowance(k.entries, k.usedEntries, ownEntries, k.attacks)/destinations, leastRoom)
-			r.Thrifty = max(min(k.entries/plannedVictims, free/reserveShare)/destinations, 1)
+			r.Entries = max(tableAllowance(k.entries, k.usedEntries, ownEntries, k.attacks)/destinations, leastRoom)
+			r.Thrifty = max(min(k.entries/plannedVictims, free/freeEntriesDivisor)/destinations, 1)
 		}
 		out = append(out, r)
 	}
@@ -172,7 +172,7 @@ func (c *clusterLimits) room(f flowspec.Family, destinations int, a *incident) (
 
 // tableAllowance returns how much of a table of the given size one attack may use. All attacks
 // together currently request used, and this attack requests own.
-func allowance(size, used, own, attacks int) int {
+func tableAllowance(size, used, own, attacks int) int {
 	equalShare := size / max(attacks, 1)
 	switch {
 	case used > size:

@@ -16,7 +16,7 @@ func TestAllowance(t *testing.T) {
 		{"beyond that, a costly rule gives way", 301, 36, 10, 30},
 		{"and a cheap one does not grow", 301, 6, 10, 6},
 	} {
-		if got := allowance(size, tc.used, tc.own, tc.attacks); got != tc.want {
+		if got := tableAllowance(size, tc.used, tc.own, tc.attacks); got != tc.want {
 			t.Errorf("%s: %d entries, want %d", tc.name, got, tc.want)
 		}
 	}

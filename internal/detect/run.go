@@ -18,7 +18,7 @@ const (
 	saveInterval = 5 * time.Minute
 	callTimeout  = 10 * time.Second
 	// analysisBudget is the time after which a tick starts no further analysis.
-	analysisTime = 700 * time.Millisecond
+	analysisBudget = 700 * time.Millisecond
 	// busyTicks is the number of ticks over which Detector.busyShare is averaged.
 	busyTicks = 10
 )
@@ -34,10 +34,10 @@ type Cluster interface {
 // state to file periodically and before it returns. Detection does not block on the cluster or the
 // disk. Attacks are not ended at shutdown, so that the next run can resume them.
 func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error {
-	inventories, snapshots := make(chan *pb.ListTargetsResponse), make(chan *state)
+	inventories, snapshots := make(chan *pb.ListTargetsResponse), make(chan *savedState)
 	out := newSender(d, cluster)
 	var workers sync.WaitGroup
-	workers.Go(func() { d.poll(ctx, cluster, inventories, out.withdrawn) })
+	workers.Go(func() { d.pollInventory(ctx, cluster, inventories, out.withdrawn) })
 	transits := make(chan []*pb.TransitLoad)
 	workers.Go(func() { pollTransits(ctx, cluster, transits) })
 	workers.Go(func() { out.run(ctx) })
@@ -61,9 +61,9 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 			d.SetTransits(loads)
 		case <-ticker.C:
 			began := time.Now()
-			d.overdue = func() bool { return time.Since(began) > analysisTime }
+			d.isTickOverdue = func() bool { return time.Since(began) > analysisBudget }
 			out.enqueue(d.Tick(began))
-			d.busy += (min(time.Since(began).Seconds(), 1) - d.busy) / busyTicks
+			d.busyShare += (min(time.Since(began).Seconds(), 1) - d.busyShare) / busyTicks
 			if d.now.After(nextSave) {
 				nextSave = d.now.Add(saveInterval)
 				if len(d.handover.leaving) > 0 && inventory != nil {
@@ -90,7 +90,7 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 // polls early after a value arrives on withdrawn, because an operator who withdraws a mitigation
 // may also have stored an exception. While the cluster does not respond, the last inventory stays
 // in use.
-func (d *Detector) poll(ctx context.Context, cluster Cluster, out chan<- *pb.ListTargetsResponse, withdrawn <-chan struct{}) {
+func (d *Detector) pollInventory(ctx context.Context, cluster Cluster, out chan<- *pb.ListTargetsResponse, withdrawn <-chan struct{}) {
 	var last *pb.ListTargetsResponse
 	for failing := false; ctx.Err() == nil; {
 		call, cancel := context.WithTimeout(ctx, 3*callTimeout)
@@ -125,7 +125,7 @@ func (d *Detector) poll(ctx context.Context, cluster Cluster, out chan<- *pb.Lis
 // is restored. It records the response's index and clears it in the response, because the index
 // changes more often than the inventory.
 func (d *Detector) acceptInventory(inventory *pb.ListTargetsResponse) bool {
-	fetched := *cmp.Or(d.fetched.Load(), &Inventory{})
+	fetched := *cmp.Or(d.inventoryVersion.Load(), &InventoryVersion{})
 	if inventory.GetStale() && inventory.GetIndex() < fetched.Index {
 		return false
 	}
@@ -133,7 +133,7 @@ func (d *Detector) acceptInventory(inventory *pb.ListTargetsResponse) bool {
 	if !inventory.GetStale() {
 		fetched.Confirmed = time.Now()
 	}
-	d.fetched.Store(&fetched)
+	d.inventoryVersion.Store(&fetched)
 	if inventory.GetIndex() != 0 {
 		inventory.Index = 0
 		inventory.Stale = false
@@ -144,12 +144,12 @@ func (d *Detector) acceptInventory(inventory *pb.ListTargetsResponse) bool {
 // Step runs one tick at the simulated time now, sends the resulting updates to the cluster, waits
 // for the verdicts, and returns the updates. Replays call it instead of Run and Tick.
 func (d *Detector) Step(ctx context.Context, now time.Time, cluster Cluster) ([]AttackUpdate, error) {
-	if d.stepper == nil {
-		d.stepper = newSender(d, cluster)
+	if d.stepSender == nil {
+		d.stepSender = newSender(d, cluster)
 	}
 	reports := d.Tick(now)
 	for batch := range slices.Chunk(reports, maxBatch) {
-		if err := d.stepper.send(ctx, batch); err != nil {
+		if err := d.stepSender.send(ctx, batch); err != nil {
 			return nil, err
 		}
 	}

@@ -35,14 +35,14 @@ type sample struct {
 	span     uint16
 	exporter uint16
 	// exportDelay is the number of seconds between the flow's last packet and its export.
-	waited uint8
-	class  class
+	exportDelay uint8
+	class       trafficClass
 	// dropped and forwarded hold the status that the router exported. The detector also sets
 	// dropped if one of its rules matches the sample.
 	dropped, forwarded bool
 	// exempt is true if the sample comes from a trusted source or is covered by an exception. It is
 	// then learned, but does not trigger detection.
-	passive bool
+	exempt bool
 	// link is true if the destination is a link, which gets no rule. It is set only in the samples
 	// of anomalies and of other shards' customers.
 	link bool
@@ -52,16 +52,16 @@ const sampleSize = 68
 
 // These are the flow timeouts of exporters, in seconds.
 const (
-	usualTimeout = 60
+	typicalActiveTimeout = 60
 	// A record of unknown duration is spread over the longest time that it can have taken, so that
 	// a guess cannot prove an overload. That time is inactiveTimeout for each packet, up to
 	// maxActiveTimeout, the default active timeout of IOS XR and SR OS.
-	inactiveTimeout, longestTimeout = 15, 1800
+	inactiveTimeout, maxActiveTimeout = 15, 1800
 )
 
 // setFromFlow fills an empty sample from a flow. It writes in place, because copying a struct that
 // was just written stalls the processor.
-func (s *sample) set(f *decode.Flow) {
+func (s *sample) setFromFlow(f *decode.Flow) {
 	decode.PutAddress(&s.Src, f.Source)
 	decode.PutAddress(&s.Dst, f.Destination)
 	s.Weight = float32(f.Packets) * float32(f.Rate)
@@ -80,11 +80,11 @@ func (s *sample) set(f *decode.Flow) {
 	s.forwarded = f.Forwarded
 	// Flows that waited in the exporter's cache may arrive in a burst, so the span includes that
 	// delay.
-	waited := min(max(f.Age, 0), usualTimeout*time.Second)
-	s.waited = uint8(waited / time.Second)
+	waited := min(max(f.Age, 0), typicalActiveTimeout*time.Second)
+	s.exportDelay = uint8(waited / time.Second)
 	s.span = uint16(min((max(f.Duration, 0)+waited+time.Second/2)/time.Second, math.MaxUint16))
 	if f.Duration <= 0 && f.Packets > decode.FewPackets {
-		s.span = uint16(min(f.Packets*inactiveTimeout, longestTimeout))
+		s.span = uint16(min(f.Packets*inactiveTimeout, maxActiveTimeout))
 	}
 }
 
@@ -105,7 +105,7 @@ func (s *sample) volume() signature.Rate {
 	return signature.Rate{Bits: float64(s.Weight) * 8 * float64(s.Length), Packets: float64(s.Weight)}
 }
 
-func (s *sample) expand() signature.Sample {
+func (s *sample) toSignatureSample() signature.Sample {
 	out := signature.FromRecord(signature.Record{
 		Source: s.source(), Destination: s.destination(), Protocol: s.Protocol, TCPFlags: s.TCPFlags,
 		SourcePort: s.SrcPort, DestinationPort: s.DstPort, Fragment: s.Fragment, FragmentKnown: s.FragmentKnown,
@@ -122,7 +122,7 @@ func (s *sample) expand() signature.Sample {
 
 // matches reports whether any of the matches may match the sample.
 func (s *sample) matches(matches []flowspec.Match) bool {
-	expanded := s.expand()
+	expanded := s.toSignatureSample()
 	for i := range matches {
 		if expanded.MayMatch(&matches[i]) {
 			return true
@@ -133,16 +133,16 @@ func (s *sample) matches(matches []flowspec.Match) bool {
 
 // trafficClass is a coarse kind of traffic. Each class has its own meter, so that a flood stands
 // out even next to heavy traffic of another class.
-type class uint8
+type trafficClass uint8
 
 const (
-	classOther class = iota
+	classOther trafficClass = iota
 	classFragment
 	classUnwanted // see signature.Suspect
 	classTCPControl
-	classTCP // first of three classes, by packet size
-	classUDP = classTCP + 3
-	classes  = classUDP + 3
+	classTCP   // first of three classes, by packet size
+	classUDP   = classTCP + 3
+	classCount = classUDP + 3
 )
 
 // classify sets the sample's traffic class. Traffic that matches a service that the customer
@@ -150,10 +150,10 @@ const (
 func (s *sample) classify(declared []flowspec.Match) {
 	const tcp, udp = 6, 17
 	// The size classes are below 200 bytes, below 1,200 bytes, and larger.
-	size := class(min((int(s.Length)+800)/1000, 2))
+	size := trafficClass(min((int(s.Length)+800)/1000, 2))
 	flags := uint16(s.TCPFlags)
 	switch {
-	case !established(s.Protocol, s.TCPFlags) && s.suspect() && !s.matches(declared):
+	case !isEstablished(s.Protocol, s.TCPFlags) && s.isSuspect() && !s.matches(declared):
 		s.class = classUnwanted
 	case s.Protocol != tcp && s.Protocol != udp:
 		s.class = classOther
@@ -171,13 +171,13 @@ func (s *sample) classify(declared []flowspec.Match) {
 // isEstablished reports whether a protocol and TCP flags indicate an established TCP connection:
 // ACK, with or without PSH. Such packets are most of the traffic, and are never classified as
 // unwanted.
-func established(protocol, flags uint8) bool {
+func isEstablished(protocol, flags uint8) bool {
 	const tcp = 6
 	return protocol == tcp && uint16(flags)&^flowspec.PSH == flowspec.ACK
 }
 
-func (s *sample) suspect() bool {
-	expanded := s.expand()
+func (s *sample) isSuspect() bool {
+	expanded := s.toSignatureSample()
 	return signature.Suspect(&expanded)
 }
 
@@ -190,7 +190,7 @@ func (s *sample) stratum() uint8 {
 
 // downsampler drops samples at random and reweights the remaining ones, so that all sums stay
 // unbiased (Horvitz-Thompson estimation).
-type thinner struct {
+type downsampler struct {
 	random     *rand.Rand
 	importance []float32
 	strata     []uint8 // scratch space, one for each sample
@@ -199,7 +199,7 @@ type thinner struct {
 // downsample reduces samples to about n, in place, and returns the shortened slice. Each stratum
 // gets a share that is proportional to the square root of its packets, so that small services stay
 // visible.
-func (t *thinner) thin(samples []sample, n int) []sample {
+func (t *downsampler) downsample(samples []sample, n int) []sample {
 	if len(samples) <= n {
 		return samples
 	}
@@ -242,14 +242,14 @@ func (t *thinner) thin(samples []sample, n int) []sample {
 }
 
 // sampleWindow holds the samples of a period, and the length of that period.
-type pool struct {
+type sampleWindow struct {
 	Samples []sample
 	Seconds float64
 }
 
 // add adds the samples of another window. It rescales the weights so that both windows keep their
 // rates, and p then covers the longer of the two periods.
-func (p *pool) add(o pool) {
+func (p *sampleWindow) add(o sampleWindow) {
 	if o.Seconds <= 0 {
 		return
 	}
@@ -267,28 +267,28 @@ func (p *pool) add(o pool) {
 }
 
 // sentBy returns the samples whose source is in one of the targets, as a signature.Window.
-func (p *pool) from(targets []netip.Prefix) signature.Window {
+func (p *sampleWindow) sentBy(targets []netip.Prefix) signature.Window {
 	w := signature.Window{Seconds: p.Seconds}
 	for i := range p.Samples {
-		if s := &p.Samples[i]; contains(targets, s.source()) {
-			w.Samples = append(w.Samples, s.expand())
+		if s := &p.Samples[i]; anyContains(targets, s.source()) {
+			w.Samples = append(w.Samples, s.toSignatureSample())
 		}
 	}
 	return w
 }
 
 // sentTo returns the samples whose destination is in one of the targets, as a signature.Window.
-func (p *pool) window(targets []netip.Prefix) signature.Window {
+func (p *sampleWindow) sentTo(targets []netip.Prefix) signature.Window {
 	w := signature.Window{Seconds: p.Seconds, Samples: make([]signature.Sample, 0, len(p.Samples))}
 	for i := range p.Samples {
-		if s := &p.Samples[i]; contains(targets, s.destination()) {
-			w.Samples = append(w.Samples, s.expand())
+		if s := &p.Samples[i]; anyContains(targets, s.destination()) {
+			w.Samples = append(w.Samples, s.toSignatureSample())
 		}
 	}
 	return w
 }
 
-func contains(prefixes []netip.Prefix, a netip.Addr) bool {
+func anyContains(prefixes []netip.Prefix, a netip.Addr) bool {
 	for _, p := range prefixes {
 		if p.Contains(a) {
 			return true

@@ -34,6 +34,6 @@ func TestOutboundSamplesAreNotInbound(t *testing.T) {
 }
 
 func newSample(f *decode.Flow) (s sample) {
-	s.set(f)
+	s.setFromFlow(f)
 	return s
 }

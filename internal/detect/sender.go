@@ -29,7 +29,7 @@ type sender struct {
 	withdrawn chan struct{}
 	seq       uint64
 	// lastOutcome holds the last logged outcome of each signal that has started, by signal ID.
-	logged map[string]string
+	lastOutcome map[string]string
 
 	mu      sync.Mutex // guards the fields below
 	waiting map[string]AttackUpdate
@@ -40,7 +40,7 @@ type sender struct {
 
 func newSender(d *Detector, cluster Cluster) *sender {
 	return &sender{
-		detector: d, cluster: cluster, wake: make(chan struct{}, 1), logged: map[string]string{}, waiting: map[string]AttackUpdate{}, retryAt: map[string]time.Time{},
+		detector: d, cluster: cluster, wake: make(chan struct{}, 1), lastOutcome: map[string]string{}, waiting: map[string]AttackUpdate{}, retryAt: map[string]time.Time{},
 		withdrawn: make(chan struct{}, 1),
 	}
 }
@@ -65,7 +65,7 @@ func (s *sender) enqueue(reports []AttackUpdate) {
 // nextBatch removes and returns up to maxBatch queued updates that are not waiting for a retry.
 // Final updates come last, so that new rules are announced before the rules that they replace are
 // withdrawn.
-func (s *sender) take() (batch []AttackUpdate) {
+func (s *sender) nextBatch() (batch []AttackUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
@@ -83,15 +83,15 @@ func (s *sender) take() (batch []AttackUpdate) {
 
 // retryAfter requeues one update and delays it, without delaying other updates. The delay is
 // clamped to between half a second and reportInterval.
-func (s *sender) retry(r AttackUpdate, after time.Duration) {
-	s.putBack([]AttackUpdate{r})
+func (s *sender) retryAfter(r AttackUpdate, after time.Duration) {
+	s.requeue([]AttackUpdate{r})
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.retryAt[r.ID] = time.Now().Add(min(max(after, time.Second/2), reportInterval*time.Second))
 }
 
 // requeue returns updates to the queue, except those for which a newer update is already queued.
-func (s *sender) putBack(batch []AttackUpdate) {
+func (s *sender) requeue(batch []AttackUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range batch {
@@ -110,9 +110,9 @@ func (s *sender) run(ctx context.Context) {
 			return
 		case <-s.wake:
 		}
-		for batch := s.take(); len(batch) > 0; batch = s.take() {
+		for batch := s.nextBatch(); len(batch) > 0; batch = s.nextBatch() {
 			if err := s.send(ctx, batch); err != nil {
-				s.putBack(batch)
+				s.requeue(batch)
 				s.detector.metrics.failures.Inc()
 				s.detector.log.Error("cannot report attacks; retrying", "attacks", len(batch), "error", err)
 				break
@@ -127,7 +127,7 @@ func (s *sender) send(ctx context.Context, batch []AttackUpdate) error {
 	s.seq = max(s.seq+1, uint64(time.Now().UnixMilli()))
 	signals := make([]*pb.Signal, len(batch))
 	for i, r := range batch {
-		signals[i] = r.signal(s.seq, s.logged[r.ID] != "")
+		signals[i] = r.toSignal(s.seq, s.lastOutcome[r.ID] != "")
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -136,14 +136,14 @@ func (s *sender) send(ctx context.Context, batch []AttackUpdate) error {
 		return err
 	}
 	for i, v := range verdicts {
-		s.note(batch[i], v)
+		s.recordVerdict(batch[i], v)
 	}
 	return nil
 }
 
 // recordVerdict stores the cluster's verdict on an update for the detector, and schedules a retry
 // if the cluster requests one. It logs the outcome if that has changed.
-func (s *sender) note(r AttackUpdate, v *pb.Verdict) {
+func (s *sender) recordVerdict(r AttackUpdate, v *pb.Verdict) {
 	in := &s.detector.inbox
 	log := s.detector.log
 	kind := v.GetKind()
@@ -151,13 +151,13 @@ func (s *sender) note(r AttackUpdate, v *pb.Verdict) {
 		log.Info("rules are revised", "attack", r.ID, "customer", r.Customer, "reason", r.Revision)
 	}
 	if kind == pb.VerdictKind_VERDICT_KIND_RETRY {
-		s.retry(r, v.GetRetryAfter().AsDuration())
+		s.retryAfter(r, v.GetRetryAfter().AsDuration())
 	} else if r.Ended {
-		in.setAnswer(r.ID, answer{})
-		if s.logged[r.ID] != "" {
+		in.setVerdict(r.ID, clusterVerdict{})
+		if s.lastOutcome[r.ID] != "" {
 			log.Info("attack ended", "attack", r.ID, "customer", r.Customer)
 		}
-		delete(s.logged, r.ID)
+		delete(s.lastOutcome, r.ID)
 	}
 	if r.Ended {
 		return
@@ -167,18 +167,18 @@ func (s *sender) note(r AttackUpdate, v *pb.Verdict) {
 	code := reason.Code(v.GetCode())
 	withdrawn := code == reason.StaysWithdrawn || code == reason.Excepted
 	gone := withdrawn || code == reason.NothingToRenew || code == reason.NotApproved
-	stays := in.answer(r.ID).mitigated && !gone
-	in.setAnswer(r.ID, answer{
+	stays := in.verdictFor(r.ID).mitigated && !gone
+	in.setVerdict(r.ID, clusterVerdict{
 		known: true, mitigated: accepted || stays, noPolicy: code == reason.NoSafeRule && len(r.Result.Proposals) > 0,
 		contradicted: len(v.GetContradictedSignatures()) > 0, overreaching: v.GetOverreachingSignatures(),
 	})
 
 	matches := allMatches(&r.Result)
 	outcome := fmt.Sprint(accepted, r.Result.Verdict, r.Targets, matches)
-	if outcome == s.logged[r.ID] {
+	if outcome == s.lastOutcome[r.ID] {
 		return
 	}
-	s.logged[r.ID] = outcome
+	s.lastOutcome[r.ID] = outcome
 	if withdrawn {
 		select {
 		case s.withdrawn <- struct{}{}:
@@ -198,7 +198,7 @@ func (s *sender) note(r AttackUpdate, v *pb.Verdict) {
 
 // toSignal converts the update to a signal with the sequence number seq. The argument started is
 // true if the signal has been reported before, which makes it an update rather than a start.
-func (r *AttackUpdate) signal(seq uint64, started bool) *pb.Signal {
+func (r *AttackUpdate) toSignal(seq uint64, started bool) *pb.Signal {
 	if r.Ended {
 		// The end is also sent normally in observe mode, which may have been turned on during the
 		// attack.
@@ -234,7 +234,7 @@ func (r *AttackUpdate) signal(seq uint64, started bool) *pb.Signal {
 		})
 	}
 	for _, p := range r.Result.Proposals {
-		limit, routers := r.perRouter(p.Limit)
+		limit, routers := r.limitAndRouters(p.Limit)
 		s.Proposal = &pb.Proposal{
 			LimitBitsPerSecond: limit, IngressRouters: routers, Separable: p.Separable && !s.GetDoubtful(),
 			DeliveredWith: p.With, DeliveredWithout: p.Without, LegitimateShare: p.ServiceShare, MayBeLegitimate: !r.Result.Hostile,

@@ -16,20 +16,20 @@ import (
 
 // partitionCustomers returns the customers that this shard monitors, including those that it is
 // still handing over. It records all other customers as foreign.
-func (d *Detector) ownCustomers(all []Customer) []Customer {
-	d.handover.leaving = d.stillLeaving(all)
+func (d *Detector) partitionCustomers(all []Customer) []Customer {
+	d.handover.leaving = d.leavingCustomers(all)
 	if d.shard.Whole() {
 		return all
 	}
-	before := map[string]*site{}
-	for _, s := range d.foreign {
+	before := map[string]*customerState{}
+	for _, s := range d.foreignCustomers {
 		before[s.ID] = s
 	}
 	var own []Customer
-	d.foreign = nil
+	d.foreignCustomers = nil
 	d.foreignByPrefix = &bart.Table[*allocation]{}
 	for _, c := range all {
-		if _, leaving := d.handover.leaving[c.ID]; leaving || d.watches(&c) {
+		if _, leaving := d.handover.leaving[c.ID]; leaving || d.isInShard(&c) {
 			own = append(own, c)
 			for _, prefix := range c.Prefixes {
 				// The prefix may lie inside a foreign prefix, and must override it.
@@ -39,20 +39,20 @@ func (d *Detector) ownCustomers(all []Customer) []Customer {
 		}
 		s := before[c.ID]
 		if s == nil {
-			s = &site{}
+			s = &customerState{}
 			// The infinite start time keeps the allocation from ever counting as learned.
-			s.zones = []*zone{{owner: &allocation{site: s, since: math.Inf(1)}}}
+			s.zones = []*zone{{owner: &allocation{customerState: s, since: math.Inf(1)}}}
 		}
-		s.profile = d.settings.profile(c)
-		d.foreign = append(d.foreign, s)
+		s.customerConfig = d.settings.configFor(c)
+		d.foreignCustomers = append(d.foreignCustomers, s)
 		for _, prefix := range c.Prefixes {
-			d.foreignByPrefix.Insert(prefix, &allocation{site: s, prefix: prefix, link: slices.Contains(c.Links, prefix)})
+			d.foreignByPrefix.Insert(prefix, &allocation{customerState: s, prefix: prefix, link: slices.Contains(c.Links, prefix)})
 		}
 	}
 	networks := foreignNetworks(d.foreignByPrefix)
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
-	d.inbox.foreign = d.foreignByPrefix
+	d.inbox.foreignByPrefix = d.foreignByPrefix
 	d.inbox.foreignNetworks = networks
 	return own
 }
@@ -92,7 +92,7 @@ func foreignNetworks(owners *bart.Table[*allocation]) *networkSet {
 	return set
 }
 
-func (d *Detector) watches(c *Customer) bool {
+func (d *Detector) isInShard(c *Customer) bool {
 	if c.ID == Infrastructure {
 		return d.shard.HasInfrastructure()
 	}
@@ -102,25 +102,25 @@ func (d *Detector) watches(c *Customer) bool {
 // isForOtherShard reports whether a flow matters only to another shard, and whether it goes to a
 // customer. The destination decides, or the source if the destination belongs to no customer.
 // Unwanted traffic to a foreign customer matters to every shard. The caller must hold in.mu.
-func (in *inbox) elsewhere(f *decode.Flow) (is, inbound bool) {
-	if in.foreign == nil {
+func (in *inbox) isForOtherShard(f *decode.Flow) (is, inbound bool) {
+	if in.foreignByPrefix == nil {
 		return false, false
 	}
 	if !in.foreignNetworks.has(f.Destination) {
-		owner, known := in.foreign.Lookup(f.Destination)
+		owner, known := in.foreignByPrefix.Lookup(f.Destination)
 		if !known {
-			sender, _ := in.foreign.Lookup(f.Source)
+			sender, _ := in.foreignByPrefix.Lookup(f.Source)
 			return sender != nil, false
 		}
 		if owner == nil {
 			return false, true
 		}
 	}
-	if established(f.Protocol, f.TCPFlags) {
+	if isEstablished(f.Protocol, f.TCPFlags) {
 		return true, true
 	}
 	var s sample
-	s.set(f)
+	s.setFromFlow(f)
 	s.classify(nil)
 	return s.class != classUnwanted, true
 }
@@ -137,11 +137,11 @@ func (d *Detector) foreignOwner(s *sample) *allocation {
 
 // measureForeign updates the meters of the other shards' customers.
 func (d *Detector) measureForeign(elapsed float64) {
-	for _, s := range d.foreign {
+	for _, s := range d.foreignCustomers {
 		z := s.zones[0]
-		z.prepare()
+		z.classifyFreshSamples()
 		d.applyExceptions(s, elapsed)
-		z.measure(elapsed)
+		z.updateMeters(elapsed)
 		s.unwanted = z.meters[classUnwanted]
 	}
 }
@@ -150,17 +150,17 @@ func (d *Detector) measureForeign(elapsed float64) {
 // closes the anomalies that have ended. It returns the number of foreign customers that had an
 // anomaly.
 func (d *Detector) recordForeign(limit int, elapsed float64) (episodes int) {
-	for _, s := range d.foreign {
+	for _, s := range d.foreignCustomers {
 		z := s.zones[0]
-		if e := s.episode; e != nil {
+		if e := s.anomaly; e != nil {
 			episodes++
-			e.record(z.fresh, nil, limit, elapsed)
-			if e.age-e.triggered > reportInterval {
-				s.episode = nil
+			e.recordTick(z.fresh, nil, limit, elapsed)
+			if e.age-e.triggeredAt > reportInterval {
+				s.anomaly = nil
 			}
 		}
 		z.fresh = nil
-		s.calm.Store(s.episode == nil)
+		s.canDownsample.Store(s.anomaly == nil)
 	}
 	return episodes
 }

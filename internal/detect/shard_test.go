@@ -31,7 +31,7 @@ func playShard(t *testing.T, s shard.Shard, victims []Customer, pps float64) (w 
 	w = newWorld(t, "learn: 20s")
 	w.usual = nil
 	w.shard = s
-	w.SetCustomers(w.ownCustomers(all))
+	w.SetCustomers(w.partitionCustomers(all))
 	flood := sim.Reflection()
 	flood.PPS = pps
 	for second := range 55 {
@@ -94,7 +94,7 @@ func TestShardsDefendTheSameCustomers(t *testing.T) {
 
 func TestWorkersChangeNoResult(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
-	play := func(processors int) (*state, []AttackUpdate) {
+	play := func(processors int) (*savedState, []AttackUpdate) {
 		runtime.GOMAXPROCS(processors)
 		all := manyCustomers()
 		w := newWorld(t, "learn: 20s")
@@ -135,7 +135,7 @@ func TestGapMakesNoCampaignOfUsualTraffic(t *testing.T) {
 		w := newWorld(t, "learn: 20s")
 		w.usual = nil
 		w.shard = s
-		w.SetCustomers(w.ownCustomers(all))
+		w.SetCustomers(w.partitionCustomers(all))
 		flows := func(seconds int) {
 			for range seconds {
 				for _, c := range all {
@@ -147,7 +147,7 @@ func TestGapMakesNoCampaignOfUsualTraffic(t *testing.T) {
 		flows(60)
 		w.play(600, host)
 		flows(15)
-		if w.network.left > 0 {
+		if w.networkCampaign.secondsLeft > 0 {
 			t.Errorf("shard %s sees a campaign", s)
 		}
 	}

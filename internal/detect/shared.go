@@ -20,14 +20,14 @@ const (
 	pageServices = 4000
 	// maxSharedServices limits the number of shared services in one derivation. Only a
 	// carpet-bombing attack on hundreds of zones has more.
-	maxShared = 1000
+	maxSharedServices = 1000
 	// maxWaitingZones limits the number of shared zones that are queued for the next tick. It
 	// allows several pages from each collector.
-	maxWaiting = 1 << 16
+	maxWaitingZones = 1 << 16
 	// sharingRoundTime is the time after which a repeated description of a zone shows that its
 	// collector has sent all of its zones once. It exceeds the 30 s for which the nodes may repeat
 	// one page.
-	roundTime = 40 * time.Second
+	sharingRoundTime = 40 * time.Second
 )
 
 // ZoneServices holds the services that a collector has learned for one zone, as returned by
@@ -44,7 +44,7 @@ type sharedServices struct {
 	zones bart.Table[[]sharedZone] // modified only between analyses
 	// roundCompletedAt holds, by collector, the last time at which a repeated zone showed that all
 	// of its zones have been received.
-	complete map[string]time.Time
+	roundCompletedAt map[string]time.Time
 
 	// mu guards the fields below, which hold input for the next tick.
 	mu        sync.Mutex
@@ -56,8 +56,8 @@ type sharedServices struct {
 type sharedZone struct {
 	collector string
 	// services are stored as keys, which need a tenth of the memory of matches.
-	services     []flowspec.Key
-	first, heard time.Time
+	services                    []flowspec.Key
+	firstReceived, lastReceived time.Time
 }
 
 func keysOf(matches []flowspec.Match) []flowspec.Key {
@@ -83,7 +83,7 @@ func (d *Detector) Services(from int) (page []ZoneServices, next int) {
 			return page, next
 		}
 		z := &v.zones[next]
-		described := signature.Describe(z.baseline.window([]netip.Prefix{z.prefix}))
+		described := signature.Describe(z.baseline.sentTo([]netip.Prefix{z.prefix}))
 		samples += len(z.baseline.Samples)
 		services += len(described)
 		if len(described) > 0 {
@@ -98,7 +98,7 @@ func (d *Detector) Services(from int) (page []ZoneServices, next int) {
 func (d *Detector) Share(zones []ZoneServices) {
 	d.shared.mu.Lock()
 	defer d.shared.mu.Unlock()
-	if len(d.shared.waiting) < maxWaiting {
+	if len(d.shared.waiting) < maxWaitingZones {
 		d.shared.waiting = append(d.shared.waiting, zones...)
 	}
 }
@@ -112,7 +112,7 @@ func (d *Detector) Distrust(untrusted func(collector string) bool) {
 }
 
 // applySharedServices applies the calls of Share and Distrust since the last tick.
-func (d *Detector) takeShared() {
+func (d *Detector) applySharedServices() {
 	d.shared.mu.Lock()
 	waiting := d.shared.waiting
 	d.shared.waiting = nil
@@ -120,18 +120,18 @@ func (d *Detector) takeShared() {
 	d.shared.untrusted = nil
 	d.shared.mu.Unlock()
 
-	maps.DeleteFunc(d.shared.complete, func(_ string, at time.Time) bool { return d.now.Sub(at) > roundTime })
+	maps.DeleteFunc(d.shared.roundCompletedAt, func(_ string, at time.Time) bool { return d.now.Sub(at) > sharingRoundTime })
 	for _, z := range waiting {
-		d.storeShared(z)
+		d.storeSharedServices(z)
 	}
 	if untrusted != nil {
-		d.dropShared(untrusted)
+		d.dropUntrustedServices(untrusted)
 	}
 }
 
 // dropUntrustedServices deletes the services of untrusted collectors, and requests a new analysis
 // of the attacks that have rules in the affected zones.
-func (d *Detector) dropShared(untrusted func(collector string) bool) {
+func (d *Detector) dropUntrustedServices(untrusted func(collector string) bool) {
 	isUntrusted := func(z sharedZone) bool { return untrusted(z.collector) }
 	remaining := map[netip.Prefix][]sharedZone{}
 	for prefix, zones := range d.shared.zones.All() {
@@ -145,20 +145,20 @@ func (d *Detector) dropShared(untrusted func(collector string) bool) {
 		} else {
 			d.shared.zones.Insert(prefix, zones)
 		}
-		for _, a := range d.actingOn(prefix) {
-			a.reconsider = true
+		for _, a := range d.attacksWithRulesIn(prefix) {
+			a.needsAnalysis = true
 		}
 	}
 }
 
 // attacksWithRulesIn returns the attacks that request rules for targets in the given zone.
-func (d *Detector) actingOn(zone netip.Prefix) []*incident {
+func (d *Detector) attacksWithRulesIn(zone netip.Prefix) []*attackState {
 	owner, isOurs := d.allocations.Lookup(zone.Addr())
 	if !isOurs {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(owner.attacks), func(a *incident) bool {
-		return !a.acts() || !slices.ContainsFunc(a.targets, zone.Overlaps)
+	return slices.DeleteFunc(slices.Clone(owner.attacks), func(a *attackState) bool {
+		return !a.hasRules() || !slices.ContainsFunc(a.targets, zone.Overlaps)
 	})
 }
 
@@ -166,29 +166,29 @@ func (d *Detector) actingOn(zone netip.Prefix) []*incident {
 // attack has rules in the zone, because the other collector may see only a harmless part of the
 // flood and learn it as a service. The exception is a new zone in that collector's first round,
 // which is stored and causes a new analysis of the attacks.
-func (d *Detector) storeShared(z ZoneServices) {
+func (d *Detector) storeSharedServices(z ZoneServices) {
 	_, isOurs := d.allocations.Lookup(z.Prefix.Addr())
 	known, stored := d.shared.zones.Get(z.Prefix)
 	if !isOurs || (!stored && d.shared.zones.Size() >= d.maxZones) {
 		return
 	}
-	attacks := d.actingOn(z.Prefix)
-	_, complete := d.shared.complete[z.Collector]
-	known = slices.DeleteFunc(known, d.outdated)
+	attacks := d.attacksWithRulesIn(z.Prefix)
+	_, complete := d.shared.roundCompletedAt[z.Collector]
+	known = slices.DeleteFunc(known, d.isOutdated)
 	i := slices.IndexFunc(known, func(k sharedZone) bool { return k.collector == z.Collector })
 	switch {
 	case i >= 0:
-		known[i].heard = d.now
+		known[i].lastReceived = d.now
 		if len(attacks) == 0 {
 			known[i].services = keysOf(z.Services)
 		}
-		if d.now.Sub(known[i].first) >= roundTime {
-			d.shared.complete[z.Collector] = d.now
+		if d.now.Sub(known[i].firstReceived) >= sharingRoundTime {
+			d.shared.roundCompletedAt[z.Collector] = d.now
 		}
 	case len(attacks) == 0 || !complete:
-		known = append(known, sharedZone{collector: z.Collector, services: keysOf(z.Services), first: d.now, heard: d.now})
+		known = append(known, sharedZone{collector: z.Collector, services: keysOf(z.Services), firstReceived: d.now, lastReceived: d.now})
 		for _, a := range attacks {
-			a.reconsider = true
+			a.needsAnalysis = true
 		}
 	}
 	d.shared.zones.Insert(z.Prefix, known)
@@ -196,11 +196,13 @@ func (d *Detector) storeShared(z ZoneServices) {
 
 // isOutdated reports whether a shared zone has not been received for longer than baselineTime.
 // Until then, its services stay in use even if its collector is down.
-func (d *Detector) outdated(z sharedZone) bool { return d.now.Sub(z.heard) > baselineTime*time.Second }
+func (d *Detector) isOutdated(z sharedZone) bool {
+	return d.now.Sub(z.lastReceived) > baselineTime*time.Second
+}
 
 // sharedServicesFor returns up to maxSharedServices services that other collectors have learned for
 // the targets.
-func (d *Detector) sharedFor(targets []netip.Prefix) []flowspec.Match {
+func (d *Detector) sharedServicesFor(targets []netip.Prefix) []flowspec.Match {
 	var out []flowspec.Match
 	seen := map[netip.Prefix]bool{}
 	onTargets := func(m flowspec.Match) bool {
@@ -209,12 +211,12 @@ func (d *Detector) sharedFor(targets []netip.Prefix) []flowspec.Match {
 	}
 	collect := func(prefix netip.Prefix, zones []sharedZone) bool {
 		for _, z := range zones {
-			if seen[prefix] || d.outdated(z) || len(out) >= maxShared {
+			if seen[prefix] || d.isOutdated(z) || len(out) >= maxSharedServices {
 				continue
 			}
 			for _, key := range z.services {
 				m, err := key.Match()
-				if err == nil && onTargets(m) && len(out) < maxShared {
+				if err == nil && onTargets(m) && len(out) < maxSharedServices {
 					out = append(out, m)
 				}
 			}
@@ -242,7 +244,7 @@ func (s *sharedServices) snapshot() []savedServices {
 	var out []savedServices
 	for prefix, zones := range s.zones.All() {
 		for _, z := range zones {
-			out = append(out, savedServices{Prefix: prefix, Collector: z.collector, Services: z.services, Heard: z.heard})
+			out = append(out, savedServices{Prefix: prefix, Collector: z.collector, Services: z.services, Heard: z.lastReceived})
 		}
 	}
 	return out
@@ -251,6 +253,6 @@ func (s *sharedServices) snapshot() []savedServices {
 func (s *sharedServices) restore(saved []savedServices) {
 	for _, z := range saved {
 		known, _ := s.zones.Get(z.Prefix)
-		s.zones.Insert(z.Prefix, append(known, sharedZone{collector: z.Collector, services: z.Services, first: z.Heard, heard: z.Heard}))
+		s.zones.Insert(z.Prefix, append(known, sharedZone{collector: z.Collector, services: z.Services, firstReceived: z.Heard, lastReceived: z.Heard}))
 	}
 }

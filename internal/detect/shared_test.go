@@ -147,9 +147,9 @@ func TestSharedServicesDoNotWeakenTheDefence(t *testing.T) {
 func TestTooManySharedServicesAllowNoDiscard(t *testing.T) {
 	w := learned(t, "{}")
 	zone := ZoneServices{Collector: "other", Prefix: prefix("10.1.2.0/24")}
-	for i := range maxShared + 1 {
+	for i := range maxSharedServices + 1 {
 		protocol := "tcp"
-		if i == maxShared {
+		if i == maxSharedServices {
 			protocol = "udp"
 		}
 		m, err := flowspec.ParseMatch(fmt.Sprintf("ipv4 dst %s proto %s dport %d sport 1024-65535 len 900", host, protocol, 3000+i))
@@ -159,7 +159,7 @@ func TestTooManySharedServicesAllowNoDiscard(t *testing.T) {
 		zone.Services = append(zone.Services, m)
 	}
 	w.Share([]ZoneServices{zone})
-	likeTheLast := sim.Stream{PPS: 500e3, Protocol: 17, To: sim.Values{{3000 + maxShared}}, Size: sim.Values{{900}}}
+	likeTheLast := sim.Stream{PPS: 500e3, Protocol: 17, To: sim.Values{{3000 + maxSharedServices}}, Size: sim.Values{{900}}}
 	reports := w.play(6, host, likeTheLast)
 	if rules := discards(reports); len(reports) == 0 || len(rules) > 0 {
 		t.Errorf("%d reports discard %v", len(reports), rules)

@@ -33,7 +33,7 @@ const (
 // savedState is the detector's state that survives a restart. The state file is a gob stream of a
 // savedState followed by each savedZone, wrapped in uncompressed gzip for its checksum. The names
 // of the exported fields are part of the file format.
-type state struct {
+type savedState struct {
 	Version   int
 	Observed  float64
 	Customers []Customer
@@ -62,8 +62,8 @@ type savedLine struct {
 type savedZone struct {
 	Prefix   netip.Prefix
 	Age      float64
-	Usual    [classes]signature.Rate
-	Baseline pool
+	Usual    [classCount]signature.Rate
+	Baseline sampleWindow
 	FedBy    exporterSet
 	// Packed holds the samples of Baseline in files of the format stateVersion.
 	Packed []byte
@@ -90,14 +90,14 @@ type savedAttack struct {
 
 // snapshot returns the detector's state in a form that another goroutine can save while detection
 // continues.
-func (d *Detector) snapshot() *state {
-	s := &state{Version: stateVersion, Observed: d.observed, Customers: d.customers, Since: map[netip.Prefix]float64{}}
+func (d *Detector) snapshot() *savedState {
+	s := &savedState{Version: stateVersion, Observed: d.observedSeconds, Customers: d.customers, Since: map[netip.Prefix]float64{}}
 	for prefix, a := range d.allocations.All() {
 		s.Since[prefix] = a.since
-		if !d.ready(a) {
+		if !d.isLearned(a) {
 			// Learning must restart after a restore, because the samples seen so far may still be
 			// pending, and those are not saved.
-			s.Since[prefix] = d.observed
+			s.Since[prefix] = d.observedSeconds
 		}
 	}
 	for _, z := range d.zones {
@@ -107,22 +107,22 @@ func (d *Detector) snapshot() *state {
 		}
 		s.zones = append(s.zones, saved)
 	}
-	s.Index = cmp.Or(d.fetched.Load(), &Inventory{}).Index
+	s.Index = cmp.Or(d.inventoryVersion.Load(), &InventoryVersion{}).Index
 	s.Leaving = maps.Clone(d.handover.leaving)
-	s.Deferred = slices.Collect(maps.Keys(d.handover.until))
+	s.Deferred = slices.Collect(maps.Keys(d.handover.deferredUntil))
 	s.Shared = d.shared.snapshot()
 	s.Transits = d.savedTransits()
 	s.LastSeen = map[string]time.Time{}
 	s.Lines = map[string]savedLine{}
-	for _, site := range d.sites {
-		s.Lines[site.ID] = savedLine{site.peak, site.measured}
+	for _, site := range d.customerStates {
+		s.Lines[site.ID] = savedLine{site.peak, site.measuredCapacity}
 		s.LastSeen[site.ID] = site.lastSeen
 		for _, a := range site.attacks {
 			saved := savedAttack{ID: a.id, Targets: a.targets, Link: a.link, Exporters: slices.Collect(maps.Keys(a.exporters))}
 			saved.Demoted = slices.Clone(a.demoted)
-			saved.Without = a.without
-			saved.Capacity = site.episode.search.Bits
-			for _, p := range a.parts {
+			saved.Without = a.bannedComponents
+			saved.Capacity = site.anomaly.search.Bits
+			for _, p := range a.signals {
 				if p != nil {
 					saved.Parts = append(saved.Parts, p.AttackUpdate)
 				}
@@ -134,16 +134,18 @@ func (d *Detector) snapshot() *state {
 	defer d.inbox.mu.Unlock()
 	s.Exporters = slices.Clone(d.inbox.exporters)
 	s.Mitigated = map[string]bool{}
-	for id, a := range d.inbox.answers {
+	for id, a := range d.inbox.verdicts {
 		s.Mitigated[id] = a.mitigated
 	}
 	return s
 }
 
 // save writes the state to file, replacing it atomically.
-func (s *state) save(file string) error { return atomicfile.Stream(file, atomicfile.Sync, s.write) }
+func (s *savedState) save(file string) error {
+	return atomicfile.Stream(file, atomicfile.Sync, s.write)
+}
 
-func (s *state) write(w io.Writer) error {
+func (s *savedState) write(w io.Writer) error {
 	framed, err := gzip.NewWriterLevel(w, gzip.NoCompression)
 	if err != nil {
 		return err
@@ -154,7 +156,7 @@ func (s *state) write(w io.Writer) error {
 	for i := 0; i < len(s.zones) && err == nil; i++ {
 		z := s.zones[i]
 		if s.Version != portableVersion {
-			packed = pack(packed[:0], z.Baseline.Samples)
+			packed = packSamples(packed[:0], z.Baseline.Samples)
 			z.Packed = packed
 			z.Baseline.Samples = nil
 		}
@@ -163,12 +165,12 @@ func (s *state) write(w io.Writer) error {
 	return errors.Join(err, framed.Close())
 }
 
-func readState(r io.Reader) (*state, error) {
+func readState(r io.Reader) (*savedState, error) {
 	framed, err := gzip.NewReader(bufio.NewReader(r))
 	if err != nil {
 		return nil, err
 	}
-	s, dec := &state{}, gob.NewDecoder(framed)
+	s, dec := &savedState{}, gob.NewDecoder(framed)
 	if err := dec.Decode(s); err != nil {
 		return nil, err
 	}
@@ -183,7 +185,7 @@ func readState(r io.Reader) (*state, error) {
 			return nil, err
 		}
 		if len(z.Packed) > 0 {
-			z.Baseline.Samples = unpack(z.Packed)
+			z.Baseline.Samples = unpackSamples(z.Packed)
 			z.Packed = nil
 		}
 		s.zones = append(s.zones, z)
@@ -205,15 +207,15 @@ func (d *Detector) Load(file string) error {
 		return errors.Join(fmt.Errorf("cannot read %q: %w", file, err), os.Rename(file, file+".bad"))
 	}
 	d.restore(s)
-	d.publish() // The first status report to the cluster needs a published view.
+	d.publishView() // The first status report to the cluster needs a published view.
 	return nil
 }
 
-func (d *Detector) restore(s *state) {
-	d.observed = s.Observed
+func (d *Detector) restore(s *savedState) {
+	d.observedSeconds = s.Observed
 	d.handover.leaving = s.Leaving
 	d.Defer(s.Deferred)
-	d.fetched.Store(&Inventory{Index: s.Index})
+	d.inventoryVersion.Store(&InventoryVersion{Index: s.Index})
 	d.shared.restore(s.Shared)
 	d.restoreTransits(s.Transits)
 	d.inbox.exporters = s.Exporters
@@ -225,7 +227,7 @@ func (d *Detector) restore(s *state) {
 		a.since = s.Since[prefix]
 		a.lastSeen = s.LastSeen[a.ID]
 		a.peak = s.Lines[a.ID].Peak
-		a.measured = s.Lines[a.ID].Measured
+		a.measuredCapacity = s.Lines[a.ID].Measured
 	}
 	for _, saved := range s.zones {
 		owner, ok := d.allocations.LookupPrefix(saved.Prefix)
@@ -253,34 +255,34 @@ func (d *Detector) restore(s *state) {
 // restoreAttack resumes a saved attack. Until samples confirm the attack, it only renews its
 // existing rules.
 func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
-	a := newIncident(saved.ID, saved.Link)
+	a := newAttackState(saved.ID, saved.Link)
 	a.targets = saved.Targets
 	a.demoted = saved.Demoted
-	a.without = saved.Without
+	a.bannedComponents = saved.Without
 	for _, i := range saved.Exporters {
 		if int(i) < len(d.inbox.exporters) {
 			a.exporters[i] = true
 		}
 	}
 	for _, r := range saved.Parts {
-		p := &part{AttackUpdate: r, restored: true}
+		p := &attackSignal{AttackUpdate: r, restored: true}
 		if r.Result.Verdict != signature.Doubtful {
 			p.matches = allMatches(&r.Result)
 		}
 		p.Result.Confidence = cmp.Or(r.Result.Confidence, signature.ConfidenceOverload)
 		switch {
 		case r.Result.Verdict == signature.Separable:
-			a.parts[signaturePart] = p
-		case p.limits() && len(p.matches) > 0:
-			a.parts[limitPart] = p
+			a.signals[signatureSignal] = p
+		case p.isRateLimit() && len(p.matches) > 0:
+			a.signals[limitSignal] = p
 		default:
-			a.parts[restPart] = p
+			a.signals[remainderSignal] = p
 		}
 		// A signal of a deferred customer has never been sent, so it has no verdict.
 		_, answered := mitigated[r.ID]
-		d.inbox.setAnswer(r.ID, answer{known: answered, mitigated: mitigated[r.ID]})
+		d.inbox.setVerdict(r.ID, clusterVerdict{known: answered, mitigated: mitigated[r.ID]})
 	}
-	if owner := d.moveAttack(a); owner != nil {
-		owner.episode.search = congestion.Search{Bits: saved.Capacity, Lowered: true}
+	if owner := d.reassignAttack(a); owner != nil {
+		owner.anomaly.search = congestion.Search{Bits: saved.Capacity, Lowered: true}
 	}
 }

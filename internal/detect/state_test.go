@@ -36,7 +36,7 @@ func TestBaselinesOfDf2c70f9Load(t *testing.T) {
 				for _, usual := range z.Usual {
 					packets += usual.Packets
 				}
-				samples := z.Baseline.window([]netip.Prefix{z.Prefix}).Samples
+				samples := z.Baseline.sentTo([]netip.Prefix{z.Prefix}).Samples
 				if packets < 20e3 || packets > 80e3 || len(samples) < 100 || samples[0].DstPort != 443 {
 					t.Errorf("%s has %d samples and %.0f packets a second, want about 40,000 to port 443", z.Prefix, len(samples), packets)
 				}

@@ -30,13 +30,13 @@ type Status struct {
 	Forced bool
 	// UntilLive is true if observe mode applies unless the cluster's documents state a mode.
 	UntilLive bool
-	Inventory Inventory
+	Inventory InventoryVersion
 	Customers []CustomerStatus
 	Exporters []ExporterStatus
 }
 
 // InventoryVersion identifies the inventory that a detector uses.
-type Inventory struct {
+type InventoryVersion struct {
 	// Index is the index in the cluster's log at which the inventory was read. It is 0 if no node
 	// has reported one.
 	Index uint64
@@ -89,7 +89,7 @@ type ExporterStatus struct {
 
 // publishedView is a snapshot of the detector's state for other goroutines. It is not modified
 // after it has been published.
-type view struct {
+type publishedView struct {
 	Status
 	at    time.Time
 	zones []zoneView
@@ -97,27 +97,27 @@ type view struct {
 
 type zoneView struct {
 	prefix   netip.Prefix
-	baseline pool
+	baseline sampleWindow
 }
 
 // publishView publishes a new view for other goroutines. It refreshes the customers' statuses and
 // the baselines only once per publishInterval.
-func (d *Detector) publish() {
-	v := view{}
+func (d *Detector) publishView() {
+	v := publishedView{}
 	if old := d.view.Load(); old != nil {
 		v = *old
 	}
 	v.LastTick = d.now
-	v.Busy = d.busy
-	v.Observe = len(d.sites) > 0 && !slices.ContainsFunc(d.sites, func(s *site) bool { return !s.observe })
+	v.Busy = d.busyShare
+	v.Observe = len(d.customerStates) > 0 && !slices.ContainsFunc(d.customerStates, func(s *customerState) bool { return !s.observe })
 	if d.now.Sub(v.at).Abs() >= publishInterval || len(v.Customers) == 0 {
 		v.at = d.now
-		v.Customers = d.customerStates()
+		v.Customers = d.customerStatuses()
 		v.zones = make([]zoneView, 0, len(d.zones))
 		for _, z := range d.zones {
 			// For a deferred customer, the former shard has the longer baseline.
-			_, deferred := d.handover.until[z.owner.ID]
-			if !deferred && d.ready(z.owner) && !d.tooShort(z.baseline) {
+			_, deferred := d.handover.deferredUntil[z.owner.ID]
+			if !deferred && d.isLearned(z.owner) && !d.isBaselineTooShort(z.baseline) {
 				v.zones = append(v.zones, zoneView{z.prefix, z.baseline})
 			}
 		}
@@ -126,25 +126,25 @@ func (d *Detector) publish() {
 }
 
 // customerStatuses returns the status of each customer, except Infrastructure.
-func (d *Detector) customerStates() []CustomerStatus {
-	learning := map[*site]bool{}
-	watched := map[*site]float64{}
+func (d *Detector) customerStatuses() []CustomerStatus {
+	learning := map[*customerState]bool{}
+	watched := map[*customerState]float64{}
 	for _, a := range d.allocations.All() {
-		learning[a.site] = learning[a.site] || !d.ready(a)
-		watched[a.site] = min(max(watched[a.site], d.observed-a.since), baselineTime)
+		learning[a.customerState] = learning[a.customerState] || !d.isLearned(a)
+		watched[a.customerState] = min(max(watched[a.customerState], d.observedSeconds-a.since), baselineTime)
 	}
-	out := make([]CustomerStatus, 0, len(d.sites))
-	for _, s := range d.sites {
+	out := make([]CustomerStatus, 0, len(d.customerStates))
+	for _, s := range d.customerStates {
 		c := CustomerStatus{ID: s.ID, State: Watched, Observe: s.observe, Usual: s.usual, Recent: s.recent, Capacity: s.Capacity, Watched: watched[s]}
-		c.Forced = s.forced
-		c.Measured = s.measured
+		c.Forced = s.observeForced
+		c.Measured = s.measuredCapacity
 		// A line that has been overloaded from the start has no baseline. Its current load is
 		// reported instead, which reveals a capacity that is stated too low.
-		unlearned := slices.ContainsFunc(s.zones, func(z *zone) bool { return z.attacked && d.tooShort(z.baseline) })
+		unlearned := slices.ContainsFunc(s.zones, func(z *zone) bool { return z.underAttack && d.isBaselineTooShort(z.baseline) })
 		switch {
 		case s.ID == Infrastructure:
 			continue
-		case d.cutOff(s):
+		case d.allExportersSilent(s):
 			c.State = Unseen
 		case unlearned:
 			c.State = Learning
@@ -165,11 +165,11 @@ func (d *Detector) Status() Status {
 	if v := d.view.Load(); v != nil {
 		s = v.Status
 	}
-	if fetched := d.fetched.Load(); fetched != nil {
+	if fetched := d.inventoryVersion.Load(); fetched != nil {
 		s.Inventory = *fetched
 	}
 	s.Forced = d.settings.Observe
-	s.UntilLive = d.settings.untilLive
+	s.UntilLive = d.settings.observesByDefault
 	if len(s.Customers) == 0 {
 		s.Observe = s.Forced || s.UntilLive
 	}
@@ -192,18 +192,18 @@ func (d *Detector) Baseline(targets []netip.Prefix) signature.Window {
 	if v == nil {
 		return signature.Window{}
 	}
-	t := thinner{random: rand.New(rand.NewPCG(d.seed, 2))}
-	var all pool
+	t := downsampler{random: rand.New(rand.NewPCG(d.seed, 2))}
+	var all sampleWindow
 	for _, z := range v.zones {
 		if !slices.ContainsFunc(targets, z.prefix.Overlaps) {
 			continue
 		}
-		part := pool{slices.Clone(z.baseline.Samples), z.baseline.Seconds}
-		part.Samples = slices.DeleteFunc(part.Samples, func(s sample) bool { return !contains(targets, s.destination()) })
+		part := sampleWindow{slices.Clone(z.baseline.Samples), z.baseline.Seconds}
+		part.Samples = slices.DeleteFunc(part.Samples, func(s sample) bool { return !anyContains(targets, s.destination()) })
 		all.add(part)
 		if len(all.Samples) > 2*maxPerZone {
-			all.Samples = t.thin(all.Samples, maxPerZone)
+			all.Samples = t.downsample(all.Samples, maxPerZone)
 		}
 	}
-	return all.window(targets)
+	return all.sentTo(targets)
 }

@@ -14,14 +14,14 @@ import (
 const (
 	// transitPollInterval is how often the loads of the transit circuits are fetched, if there are
 	// any circuits.
-	transitPoll = 2 * time.Second
+	transitPollInterval = 2 * time.Second
 	// maxTransitAge is how long, in seconds, a measured load stays valid if the cluster provides no
 	// newer one.
-	transitFreshness = 30
+	maxTransitAge = 30
 	// maxTransitShare is the share of a transit circuit that rate limits may fill. Even with their
 	// tolerance, the load stays below the 90 % at which the circuit counts as full and a blackhole
 	// would follow.
-	transitShare = 0.85
+	maxTransitShare = 0.85
 	// assumedTransitUse is the largest share of a circuit that the normal traffic is assumed to
 	// use, if the circuit has never been measured without congestion.
 	assumedTransitUse = 0.5
@@ -36,7 +36,7 @@ type transit struct {
 	age            float64 // seconds since the last measurement
 	// calmLoad is a moving average of the load while the circuit was not full and had no victims.
 	// It is 0 if there has been no such time.
-	calm float64
+	calmLoad float64
 
 	// usual is the normal load: calmLoad, or an estimate if that is 0.
 	usual float64
@@ -79,14 +79,14 @@ type savedTransit struct {
 
 func (d *Detector) savedTransits() (saved []savedTransit) {
 	for _, t := range d.transits {
-		saved = append(saved, savedTransit{t.name, t.capacity, t.calm, maps.Clone(t.victims)})
+		saved = append(saved, savedTransit{t.name, t.capacity, t.calmLoad, maps.Clone(t.victims)})
 	}
 	return saved
 }
 
 func (d *Detector) restoreTransits(saved []savedTransit) {
 	for _, t := range saved {
-		d.transits = append(d.transits, &transit{name: t.Name, capacity: t.Capacity, calm: t.Calm, victims: t.Victims})
+		d.transits = append(d.transits, &transit{name: t.Name, capacity: t.Capacity, calmLoad: t.Calm, victims: t.Victims})
 	}
 }
 
@@ -94,13 +94,13 @@ func (d *Detector) restoreTransits(saved []savedTransit) {
 // ctx is done. It does not log errors, because pollInventory already logs when the cluster does not
 // respond.
 func pollTransits(ctx context.Context, cluster Cluster, out chan<- []*pb.TransitLoad) {
-	wait := transitPoll
+	wait := transitPollInterval
 	for ctx.Err() == nil {
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		loads, err := cluster.Transits(call)
 		cancel()
 		if err == nil {
-			wait = transitPoll
+			wait = transitPollInterval
 			if len(loads) == 0 {
 				wait = pollInterval
 			}
@@ -121,57 +121,57 @@ func pollTransits(ctx context.Context, cluster Cluster, out chan<- []*pb.Transit
 func (d *Detector) triggerTransits(elapsed float64) {
 	for _, t := range d.transits {
 		t.age += elapsed
-		if t.age > transitFreshness {
+		if t.age > maxTransitAge {
 			t.full = false
 			t.load = 0
 		}
 		switch {
 		case t.full || len(t.victims) > 0:
-			d.attribute(t)
-		case t.calm == 0:
-			t.calm = t.load
+			d.findTransitVictims(t)
+		case t.calmLoad == 0:
+			t.calmLoad = t.load
 		case t.load > 0:
-			t.calm += (t.load - t.calm) * elapsed / (elapsed + usualTime)
+			t.calmLoad += (t.load - t.calmLoad) * elapsed / (elapsed + usualTime)
 		}
 	}
 }
 
 // findTransitVictims recomputes the customers whose excess traffic fills the circuit t, and opens
 // anomalies for them. It requests a revision of the attacks on new victims.
-func (d *Detector) attribute(t *transit) {
-	excess := make([]float64, len(d.sites))
+func (d *Detector) findTransitVictims(t *transit) {
+	excess := make([]float64, len(d.customerStates))
 	usual := 0.0
-	for i, s := range d.sites {
-		excess[i] = s.growth().Plus(s.matched()).Wire()
+	for i, s := range d.customerStates {
+		excess[i] = s.excessRate().Plus(s.matchedRate()).Wire()
 		usual += s.load().usual.Wire()
 	}
 	// Each shard sees only its own customers, so totals are scaled by the number of shards.
 	shards := float64(max(d.shard.Count, 1))
 	t.usual = min(usual*shards, assumedTransitUse*t.capacity)
 	rise := 0.0
-	if t.calm > 0 {
-		t.usual = t.calm
-		rise = (t.load - t.calm) / shards
+	if t.calmLoad > 0 {
+		t.usual = t.calmLoad
+		rise = (t.load - t.calmLoad) / shards
 	}
 	before := t.victims
 	t.victims = map[string]float64{}
 	for i, fills := range signature.TransitVictims(t.capacity, rise, excess) {
-		s := d.sites[i]
+		s := d.customerStates[i]
 		_, known := before[s.ID]
 		fills = fills && t.full
-		if fills || (known && slices.ContainsFunc(s.attacks, (*incident).acts)) {
+		if fills || (known && slices.ContainsFunc(s.attacks, (*attackState).hasRules)) {
 			t.victims[s.ID] = min(excess[i], t.capacity)
 		}
-		if fills && s.growth().Reaches(s.threshold.Times(memberShare)) {
-			d.exciteAll(s)
-			d.openEpisode(s)
-			s.episode.trigger(s.growth())
+		if fills && s.excessRate().Reaches(s.threshold.Times(campaignMemberShare)) {
+			d.markExcessInAllZones(s)
+			d.openAnomaly(s)
+			s.anomaly.trigger(s.excessRate())
 		}
-		if fills && !known && s.episode != nil {
+		if fills && !known && s.anomaly != nil {
 			// The full circuit explains the loss that was blamed on the line.
-			s.episode.search = congestion.Search{}
+			s.anomaly.search = congestion.Search{}
 			for _, a := range s.attacks {
-				a.revise("the transit circuit from " + t.name + " is full")
+				a.requestRevision("the transit circuit from " + t.name + " is full")
 			}
 		}
 	}
@@ -179,21 +179,21 @@ func (d *Detector) attribute(t *transit) {
 
 // excessRate returns the customer's excess traffic that no rule matches. Each traffic class is
 // measured separately, so that a drop in TCP traffic does not hide a flood.
-func (s *site) growth() (total signature.Rate) {
-	var all [classes]meter
+func (s *customerState) excessRate() (total signature.Rate) {
+	var all [classCount]meter
 	for _, z := range s.zones {
-		for c := range classes {
+		for c := range classCount {
 			all[c].add(&z.meters[c])
 		}
 	}
-	return excessOf(&all)
+	return totalExcess(&all)
 }
 
 // matchedRate returns the moving average of the traffic that the customer's rules match. That
 // traffic has already crossed the transit circuit when the rules act on it.
-func (s *site) matched() (total signature.Rate) {
+func (s *customerState) matchedRate() (total signature.Rate) {
 	for _, a := range s.attacks {
-		for _, p := range a.parts {
+		for _, p := range a.signals {
 			if p != nil {
 				total = total.Plus(p.matched)
 			}
@@ -211,10 +211,10 @@ func (d *Detector) anyTransitFull() bool {
 // transitBottlenecks returns a bottleneck for each transit circuit on which the customer is a
 // victim. The argument baseline is the targets' baseline, and own is the customer's line with the
 // excess toward its other victims.
-func (a *analysis) transitLines(baseline pool, own signature.Bottleneck) []signature.Bottleneck {
+func (a *analysis) transitBottlenecks(baseline sampleWindow, own signature.Bottleneck) []signature.Bottleneck {
 	var lines []signature.Bottleneck
 	for _, t := range a.transits {
-		if _, victim := t.victims[a.site.ID]; !victim {
+		if _, victim := t.victims[a.customer.ID]; !victim {
 			continue
 		}
 		var targetsUsual signature.Rate
@@ -222,8 +222,8 @@ func (a *analysis) transitLines(baseline pool, own signature.Bottleneck) []signa
 			targetsUsual = targetsUsual.Plus(baseline.Samples[i].volume().Times(1 / baseline.Seconds))
 		}
 		rivals := own.RivalsOffered
-		for _, s := range a.sites {
-			if s != a.site {
+		for _, s := range a.customerStates {
+			if s != a.customer {
 				rivals += t.victims[s.ID]
 			}
 		}
@@ -234,7 +234,7 @@ func (a *analysis) transitLines(baseline pool, own signature.Bottleneck) []signa
 		lines = append(lines, signature.Bottleneck{
 			Transit:       t.name,
 			Full:          t.full,
-			Capacity:      signature.Rate{Bits: transitShare*t.capacity + otherPaths},
+			Capacity:      signature.Rate{Bits: maxTransitShare*t.capacity + otherPaths},
 			Usual:         neighbours.Plus(targetsUsual),
 			Neighbours:    neighbours,
 			Elsewhere:     neighbours.Plus(signature.Rate{Bits: rivals}),

@@ -43,7 +43,7 @@ func (f discardFault) String() string {
 }
 
 // discardEffects holds the observed effects of an active discard rule.
-type aftermath struct {
+type discardEffects struct {
 	// unwanted is true if the rule matches traffic that is never legitimate in volume.
 	unwanted bool
 	// recurring is true if the rule matches recurring flows.
@@ -58,7 +58,7 @@ type aftermath struct {
 }
 
 // fault returns why a discard must become a rate limit, or noFault if it may stay.
-func (m aftermath) fault() discardFault {
+func (m discardEffects) fault() discardFault {
 	switch {
 	case m.overreaches:
 		return overreachFault
@@ -66,7 +66,7 @@ func (m aftermath) fault() discardFault {
 		return noFault
 	case m.recurring:
 		return recurringFault
-	case m.service.collapsed() && !m.others.fallen:
+	case m.service.hasCollapsed() && !m.others.fallen:
 		// If the other traffic has dropped too, the cause is a full line rather than the rule.
 		return stallFault
 	}
@@ -76,12 +76,12 @@ func (m aftermath) fault() discardFault {
 // settledFor returns the number of seconds for which the samples have shown the effect of the
 // customer's current rules. It is negative during settleTime, and while rules are requested but not
 // accepted, as in observe mode. Without rules, it returns the age of the anomaly.
-func (s *site) settledFor() float64 {
-	seconds := s.episode.age
+func (s *customerState) settledFor() float64 {
+	seconds := s.anomaly.age
 	for _, a := range s.attacks {
-		for _, p := range a.parts {
+		for _, p := range a.signals {
 			if p != nil && len(p.matches) > 0 {
-				seconds = min(seconds, p.filtered-settleTime)
+				seconds = min(seconds, p.filteredFor-settleTime)
 			}
 		}
 	}
@@ -90,56 +90,56 @@ func (s *site) settledFor() float64 {
 
 // rulesActiveFor returns the number of seconds for which all of the customer's current rules have
 // been active. The customer must have rules.
-func (s *site) ruledFor() float64 { return s.settledFor() + settleTime }
+func (s *customerState) rulesActiveFor() float64 { return s.settledFor() + settleTime }
 
 // shouldKeepLimit reports whether an attack has a rate limit that should stay unchanged for now,
 // because it changed recently and the line is not overloaded. The argument free is the capacity
 // available to the limit in bits per second, or 0 if that is unknown.
-func (a *analysis) keepsLimit(attack *incident, free float64) bool {
-	p := attack.parts[limitPart]
+func (a *analysis) shouldKeepLimit(attack *attackState, free float64) bool {
+	p := attack.signals[limitSignal]
 	revisionPending := attack.revision != "" || attack.sinceTargeted == 0
-	if p == nil || !p.rests() || revisionPending {
+	if p == nil || !p.isInCooldown() || revisionPending {
 		return false
 	}
-	e := a.site.episode
-	bottleneck := a.site.measuredLine()
+	e := a.customer.anomaly
+	bottleneck := a.customer.estimatedBottleneck()
 	if p.Result.Proposals[0].Assumed {
 		bottleneck = bottleneck.Assumed()
 	}
 	// TCP backs off when a limit is too high, so the load alone would not show the overload.
 	tooHigh := free > 0 && bottleneck.Utilization(signature.Rate{Bits: p.limit() - free}) > signature.LimitTolerance
-	if tooHigh && p.age-p.revised >= calmInterval {
+	if tooHigh && p.age-p.revisedAt >= analysisInterval {
 		return false
 	}
 	proven := signature.LowerBound(e.load.passing.Bits, e.load.variance.Bits) / max(e.load.passing.Bits, 1)
-	circuitFull := a.site.circuit != nil && a.site.circuit.load.passing.Wire() > congestion.CrowdMargin*a.site.circuit.capacity
+	circuitFull := a.customer.circuit != nil && a.customer.circuit.load.passing.Wire() > congestion.CrowdMargin*a.customer.circuit.capacity
 	return proven*bottleneck.Utilization(e.load.passing) <= 1 && !circuitFull
 }
 
 // verifyDiscards checks the effects of an attack's discard rules, and replaces harmful ones with a
 // rate limit.
-func (a *analysis) verify(attack *incident) {
+func (a *analysis) verifyDiscards(attack *attackState) {
 	attack.sinceVerified = 0
 	if attack.link || a.cluster.legacy {
 		return
 	}
-	if p := attack.parts[signaturePart]; p != nil {
+	if p := attack.signals[signatureSignal]; p != nil {
 		for _, s := range p.Result.Signatures {
 			matches := []flowspec.Match{s.Match}
-			m := aftermath{unwanted: s.Unwanted, recurring: s.Recurring, overreaches: p.overreaches(s.Match)}
+			m := discardEffects{unwanted: s.Unwanted, recurring: s.Recurring, overreaches: p.overreaches(s.Match)}
 			if !s.Unwanted {
-				m.service, m.others = a.trendsBeside(attack, p, matches)
+				m.service, m.others = a.serviceTrends(attack, p, matches)
 			}
 			if fault := m.fault(); fault != noFault {
-				a.demote(attack, signaturePart, matches, fault)
+				a.demoteToRateLimit(attack, signatureSignal, matches, fault)
 			}
 		}
 	}
-	if p := attack.parts[restPart]; p != nil && len(p.matches) > 0 {
-		m := aftermath{overreaches: slices.ContainsFunc(p.matches, p.overreaches)}
-		m.service, m.others = a.trendsBeside(attack, p, p.matches)
+	if p := attack.signals[remainderSignal]; p != nil && len(p.matches) > 0 {
+		m := discardEffects{overreaches: slices.ContainsFunc(p.matches, p.overreaches)}
+		m.service, m.others = a.serviceTrends(attack, p, p.matches)
 		if fault := m.fault(); fault != noFault {
-			a.demote(attack, restPart, p.matches, fault)
+			a.demoteToRateLimit(attack, remainderSignal, p.matches, fault)
 		}
 	}
 }
@@ -147,26 +147,26 @@ func (a *analysis) verify(attack *incident) {
 // serviceTrends returns the trend of a service whose connections the given discards of signal p
 // could break. If one such service has collapsed, it returns that service's trend and the trend of
 // the traffic that the discards cannot affect. Otherwise others is zero.
-func (a *analysis) trendsBeside(attack *incident, p *part, matches []flowspec.Match) (worst, others trend) {
+func (a *analysis) serviceTrends(attack *attackState, p *attackSignal, matches []flowspec.Match) (worst, others trend) {
 	var onPorts []flowspec.Match
 	for _, m := range matches {
-		m.Components = slices.DeleteFunc(slices.Clone(m.Components), isDoubtful)
+		m.Components = slices.DeleteFunc(slices.Clone(m.Components), isUnreliableComponent)
 		onPorts = append(onPorts, m)
 	}
-	exposed := func(s *sample) bool { return contains(attack.targets, s.destination()) && s.matches(onPorts) }
-	seconds := p.filtered - settleTime
+	exposed := func(s *sample) bool { return anyContains(attack.targets, s.destination()) && s.matches(onPorts) }
+	seconds := p.filteredFor - settleTime
 	samples := map[serviceID]int{}
-	for _, s := range a.site.episode.reference.responsive.Samples {
+	for _, s := range a.customer.anomaly.reference.responsive.Samples {
 		if !exposed(&s) {
 			continue
 		}
 		samples[s.service()]++
-		if samples[s.service()] != witnessSamples {
+		if samples[s.service()] != minExpectedSamples {
 			continue
 		}
-		worst = a.trend(seconds, func(x *sample) bool { return x.service() == s.service() && exposed(x) })
-		if worst.collapsed() {
-			return worst, a.trend(seconds, func(x *sample) bool { return !exposed(x) })
+		worst = a.measureTrend(seconds, func(x *sample) bool { return x.service() == s.service() && exposed(x) })
+		if worst.hasCollapsed() {
+			return worst, a.measureTrend(seconds, func(x *sample) bool { return !exposed(x) })
 		}
 	}
 	return worst, others
@@ -174,37 +174,41 @@ func (a *analysis) trendsBeside(attack *incident, p *part, matches []flowspec.Ma
 
 // unreliableComponents returns the FlowSpec component types that exporters may misreport and
 // routers may misinterpret. Their values also vary within a connection.
-func doubtfulComponents() []flowspec.ComponentType {
+func unreliableComponents() []flowspec.ComponentType {
 	return []flowspec.ComponentType{flowspec.PacketLength, flowspec.TCPFlags, flowspec.Fragment}
 }
 
-func isDoubtful(c flowspec.Component) bool { return slices.Contains(doubtfulComponents(), c.Type) }
+func isUnreliableComponent(c flowspec.Component) bool {
+	return slices.Contains(unreliableComponents(), c.Type)
+}
 
 // overreaches reports whether the cluster's last verdict lists m as a match for which routers drop
 // far more traffic than expected.
-func (p *part) overreaches(m flowspec.Match) bool { return slices.Contains(p.overreaching, m.String()) }
+func (p *attackSignal) overreaches(m flowspec.Match) bool {
+	return slices.Contains(p.overreaching, m.String())
+}
 
 // applyRouterFeedback handles evidence that routers drop far more or far less than the rules of
 // signal p should match. It bans unreliable component types, and requests a new derivation of the
 // attack's rules.
-func (a *incident) heedRouters(p *part, answer answer) {
-	p.overreaching = answer.overreaching
-	isDiscard := !p.limits() && !a.link
+func (a *attackState) applyRouterFeedback(p *attackSignal, verdict clusterVerdict) {
+	p.overreaching = verdict.overreaching
+	isDiscard := !p.isRateLimit() && !a.link
 	switch {
 	case isDiscard && a.sinceAnalysis > 0 && slices.ContainsFunc(p.matches, p.overreaches):
-		a.without = doubtfulComponents()
-		a.revise("routers drop far more than a rule should match, so lengths, TCP flags and fragment bits are no longer used")
-	case (answer.contradicted || p.leaks()) && a.without == nil:
-		a.without = []flowspec.ComponentType{flowspec.PacketLength, flowspec.TCPFlags}
-		a.revise("routers show that a rule misses its attack, so lengths and TCP flags are no longer used")
+		a.bannedComponents = unreliableComponents()
+		a.requestRevision("routers drop far more than a rule should match, so lengths, TCP flags and fragment bits are no longer used")
+	case (verdict.contradicted || p.leaks()) && a.bannedComponents == nil:
+		a.bannedComponents = []flowspec.ComponentType{flowspec.PacketLength, flowspec.TCPFlags}
+		a.requestRevision("routers show that a rule misses its attack, so lengths and TCP flags are no longer used")
 	}
 }
 
 // demoteToRateLimit moves the given matches from the attack's discard signal of the given kind to
 // its rate limit. It needs no samples of the flood, which may be paused or hidden by the rules.
-func (a *analysis) demote(attack *incident, kind int, matches []flowspec.Match, fault discardFault) {
-	p := attack.parts[kind]
-	attack.revise(fmt.Sprintf("the discard of %q becomes a rate limit: %s", matches[0], fault))
+func (a *analysis) demoteToRateLimit(attack *attackState, kind int, matches []flowspec.Match, fault discardFault) {
+	p := attack.signals[kind]
+	attack.requestRevision(fmt.Sprintf("the discard of %q becomes a rate limit: %s", matches[0], fault))
 	attack.demoted = append(attack.demoted, matches...)
 
 	r := p.Result
@@ -213,37 +217,37 @@ func (a *analysis) demote(attack *incident, kind int, matches []flowspec.Match, 
 	r.Signatures = nil
 	r.Senders = "" // The fault shows that the senders may have been misclassified.
 	r.Explanation = "A discard was replaced by a rate limit at the free capacity: " + fault.String() + "."
-	proposal := a.limitFor(cmp.Or(p.peak, r.Excess))
-	proposal.Separable = kind == signaturePart
-	if running := attack.parts[limitPart]; running != nil {
+	proposal := a.rateLimitFor(cmp.Or(p.peak, r.Excess))
+	proposal.Separable = kind == signatureSignal
+	if running := attack.signals[limitSignal]; running != nil {
 		proposal = running.Result.Proposals[0]
 	}
 	proposal.Matches = slices.Concat(proposal.Matches, matches)
 	if fault == stallFault {
 		// Real clients are among the named sources, and the flood's other sources would take the
 		// free capacity, so the limit must apply to all sources.
-		proposal.Matches = fromAnySource(proposal.Matches)
+		proposal.Matches = withoutSourcePrefixes(proposal.Matches)
 	}
 	proposal.Matches = proposal.Matches[:min(len(proposal.Matches), signature.MaxProposalMatches)]
 	r.Proposals = []signature.Proposal{proposal}
-	attack.set(limitPart, r, proposal.Matches)
+	attack.setSignal(limitSignal, r, proposal.Matches)
 
 	left := p.Result
 	left.Signatures = slices.DeleteFunc(slices.Clone(left.Signatures), func(s signature.Signature) bool { return s.Match.Equal(matches[0]) })
 	switch {
 	case len(left.Signatures) > 0:
-		attack.set(kind, left, left.Matches())
+		attack.setSignal(kind, left, left.Matches())
 	case fault == recurringFault:
-		attack.supersede(kind, fault.String())
+		attack.supersedeSignal(kind, fault.String())
 	default:
-		attack.replace(kind, fault.String())
+		attack.withdrawSignal(kind, fault.String())
 	}
-	a.divideLimit(attack)
+	a.divideLimitAmongRouters(attack)
 }
 
 // withoutSourcePrefixes returns the matches with their source prefix components removed, without
 // duplicates.
-func fromAnySource(matches []flowspec.Match) (out []flowspec.Match) {
+func withoutSourcePrefixes(matches []flowspec.Match) (out []flowspec.Match) {
 	for _, m := range matches {
 		m.Components = slices.DeleteFunc(slices.Clone(m.Components), func(c flowspec.Component) bool { return c.Type == flowspec.SourcePrefix })
 		if !slices.ContainsFunc(out, m.Equal) {
@@ -255,15 +259,15 @@ func fromAnySource(matches []flowspec.Match) (out []flowspec.Match) {
 
 // rateLimitFor returns a rate limit proposal without matches. The limit gives the flood the
 // capacity that the baseline traffic leaves free at the narrowest bottleneck.
-func (a *analysis) limitFor(flood signature.Rate) signature.Proposal {
-	line := a.site.measuredLine()
+func (a *analysis) rateLimitFor(flood signature.Rate) signature.Proposal {
+	line := a.customer.estimatedBottleneck()
 	assumed := line.Capacity.Bits == 0
 	if assumed {
 		line = line.Assumed()
 	}
-	circuits := a.transitLines(pool{}, signature.Bottleneck{})
-	if c := a.site.circuit; c != nil {
-		circuits = append(circuits, c.lineWithout(siteLoad{}))
+	circuits := a.transitBottlenecks(sampleWindow{}, signature.Bottleneck{})
+	if c := a.customer.circuit; c != nil {
+		circuits = append(circuits, c.bottleneckWithout(customerLoad{}))
 	}
 	for _, shared := range circuits {
 		if shared.Free(shared.Usual, flood) < line.Free(line.Usual, flood) {
@@ -277,9 +281,9 @@ func (a *analysis) limitFor(flood signature.Rate) signature.Proposal {
 // recheckUnderNewSettings withdraws an attack's rules if its traffic is not an attack under the
 // customer's new settings. Rules whose traffic is missing from the samples stay, because they may
 // be hiding it.
-func (a *analysis) recheck(attack *incident) {
+func (a *analysis) recheckUnderNewSettings(attack *attackState) {
 	attack.settingsChanged = false
-	in := a.input(attack.targets, attack.link, attack)
+	in := a.derivationInput(attack.targets, attack.link, attack)
 	in.Previous = nil
 	in.Proposed = nil
 	// Assume the worst health, because the active rules hide the harm.
@@ -288,21 +292,21 @@ func (a *analysis) recheck(attack *incident) {
 	if r.Verdict == signature.Separable || r.Verdict == signature.Inseparable {
 		return
 	}
-	for kind, p := range attack.parts {
+	for kind, p := range attack.signals {
 		if p == nil || len(p.matches) == 0 {
 			continue
 		}
-		if seen := a.matchedBy(attack, p); rateOf(seen, a.current.Seconds).Reaches(p.Result.Excess.Times(0.5)) {
-			attack.replace(kind, "the traffic is no attack under the customer's new settings")
+		if seen := a.samplesMatchedBy(attack, p); rateOf(seen, a.current.Seconds).Reaches(p.Result.Excess.Times(0.5)) {
+			attack.withdrawSignal(kind, "the traffic is no attack under the customer's new settings")
 		}
 	}
 }
 
 // samplesMatchedBy returns the current samples toward the attack's targets for which p is the first
 // matching signal.
-func (a *analysis) matchedBy(attack *incident, p *part) (out []*sample) {
+func (a *analysis) samplesMatchedBy(attack *attackState, p *attackSignal) (out []*sample) {
 	for i := range a.current.Samples {
-		if s := &a.current.Samples[i]; contains(attack.targets, s.destination()) && attack.partFor(s) == p {
+		if s := &a.current.Samples[i]; anyContains(attack.targets, s.destination()) && attack.matchingSignal(s) == p {
 			out = append(out, s)
 		}
 	}

@@ -15,23 +15,23 @@ const (
 	maxHosts = 16
 	// minHostSamples and minHostShare are the number of samples and the share of the excess that a
 	// host must receive to count as a victim.
-	hostSamples = 5
-	hostShare   = 1.0 / 64
+	minHostSamples = 5
+	minHostShare   = 1.0 / 64
 	// minCarpetHosts is the number of hosts that must receive traffic for the excess to count as
 	// carpet bombing.
-	carpetHosts = 6
+	minCarpetHosts = 6
 	// dominantShare is the share from which a part counts as most of the whole. For example,
 	// individual victims explain the excess if they receive this share of it.
-	concentrated = 0.8
+	dominantShare = 0.8
 	// negligibleShare is the share of a carpet-bombing attack below which individual hosts and
 	// links do not count as victims.
-	negligible = 0.2
+	negligibleShare = 0.2
 	// strayShare is the share of a carpet-bombing attack's samples that may lie outside its target
 	// prefix.
 	strayShare = 0.02
 	// minScatteredZones is the number of zones with victims from which all victims are first
 	// examined together, because no single zone may have enough excess.
-	scatteredZones = 4
+	minScatteredZones = 4
 	// maxGroups limits the number of per-zone victim groups that one analysis examines. The other
 	// groups follow once these have rules.
 	maxGroups = 16
@@ -39,7 +39,7 @@ const (
 
 // victimGroup is a set of victims that are examined together: the hosts of one zone, a link, or the
 // prefixes that enclose a carpet-bombing attack.
-type group struct {
+type victimGroup struct {
 	targets []netip.Prefix
 	link    bool
 	packets float64 // excess in packets per second
@@ -49,27 +49,27 @@ type group struct {
 // Groups of hosts come first, in order of decreasing excess, and carpet-bombed prefixes last.
 // Groups that combine several zones come before the host groups if there are at least
 // minScatteredZones of those, and after them otherwise.
-func (a *analysis) victims() []group {
-	var byClass [classes][]*sample
+func (a *analysis) findVictims() []victimGroup {
+	var byClass [classCount][]*sample
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
-		if _, covered := a.site.covering(s, s.link); covered == nil && !s.passive {
+		if _, covered := a.customer.matchingAttack(s, s.link); covered == nil && !s.exempt {
 			byClass[s.class] = append(byClass[s.class], s)
 		}
 	}
 	hosts := map[netip.Addr]float64{}
 	var carpet []netip.Prefix
 	for c, samples := range byClass {
-		named, around := a.locate(samples, class(c))
+		named, around := a.locateExcess(samples, trafficClass(c))
 		for host, packets := range named {
 			hosts[host] += packets
 		}
 		carpet = append(carpet, around...)
 	}
 	groups := a.groupHosts(hosts)
-	joint := a.join(groups)
+	joint := a.combineGroups(groups)
 	groups = groups[:min(len(groups), maxGroups)]
-	if len(groups) >= scatteredZones {
+	if len(groups) >= minScatteredZones {
 		groups = slices.Concat(joint, groups)
 	} else {
 		groups = append(groups, joint...)
@@ -78,7 +78,7 @@ func (a *analysis) victims() []group {
 		for _, ipv4 := range []bool{true, false} {
 			part := slices.DeleteFunc(slices.Clone(carpet), func(p netip.Prefix) bool { return p.Addr().Is4() != ipv4 || a.isLink(p) != link })
 			if len(part) > 0 {
-				groups = append(groups, group{targets: space.Fewest(part), link: link})
+				groups = append(groups, victimGroup{targets: space.Fewest(part), link: link})
 			}
 		}
 	}
@@ -87,7 +87,7 @@ func (a *analysis) victims() []group {
 
 // combineGroups returns one combined group for each address family that has victims in several
 // zones. It ignores links.
-func (a *analysis) join(groups []group) (joint []group) {
+func (a *analysis) combineGroups(groups []victimGroup) (joint []victimGroup) {
 	for _, ipv4 := range []bool{true, false} {
 		var targets []netip.Prefix
 		zones := 0
@@ -98,10 +98,10 @@ func (a *analysis) join(groups []group) (joint []group) {
 			}
 		}
 		if len(targets) > maxHosts {
-			targets = a.widen(targets)
+			targets = a.widenToBlocks(targets)
 		}
 		if zones > 1 {
-			joint = append(joint, group{targets: space.Fewest(targets)})
+			joint = append(joint, victimGroup{targets: space.Fewest(targets)})
 		}
 	}
 	return joint
@@ -115,10 +115,10 @@ func (a *analysis) isLink(p netip.Prefix) bool {
 // locateExcess finds the victims of the excess traffic in class c. It returns the individual hosts
 // with their excess in packets per second and, if the excess is spread over many hosts, the
 // prefixes that enclose it.
-func (a *analysis) locate(samples []*sample, c class) (map[netip.Addr]float64, []netip.Prefix) {
+func (a *analysis) locateExcess(samples []*sample, c trafficClass) (map[netip.Addr]float64, []netip.Prefix) {
 	now := rateOf(samples, a.current.Seconds)
-	meter := a.site.episode.meters[c]
-	unexplained := c == classUnwanted || a.site.episode.full
+	meter := a.customer.anomaly.meters[c]
+	unexplained := c == classUnwanted || a.customer.anomaly.lineFull
 	if unexplained {
 		meter.usual = signature.Rate{}
 	}
@@ -126,9 +126,9 @@ func (a *analysis) locate(samples []*sample, c class) (map[netip.Addr]float64, [
 	excess := meter.growth()
 	// A quarter of the threshold is enough, because a flood of mixed packet sizes is split among
 	// several classes.
-	least := a.site.threshold.Times(0.25)
-	if len(a.pooled) > 0 {
-		least = a.site.threshold.Times(memberShare)
+	least := a.customer.threshold.Times(0.25)
+	if len(a.campaignSignatures) > 0 {
+		least = a.customer.threshold.Times(campaignMemberShare)
 	}
 
 	named := a.heavyHosts(samples, excess.Packets, func(host netip.Addr) float64 {
@@ -142,15 +142,15 @@ func (a *analysis) locate(samples []*sample, c class) (map[netip.Addr]float64, [
 		total += named[host]
 	}
 	grown := now.Packets > 1.5*meter.usual.Packets && excess.Reaches(least)
-	spread := grown && total < concentrated*excess.Packets && countHosts(samples) >= carpetHosts
+	spread := grown && total < dominantShare*excess.Packets && countHosts(samples) >= minCarpetHosts
 	tooSmall := now.Packets == 0 || !now.Times(total/now.Packets).Reaches(least)
-	if tooSmall || (spread && total < negligible*excess.Packets) {
+	if tooSmall || (spread && total < negligibleShare*excess.Packets) {
 		named = nil
 	}
 	if !spread {
 		return named, nil
 	}
-	return named, a.around(samples)
+	return named, a.enclosingPrefixes(samples)
 }
 
 // heavyHosts returns the hosts that receive at least minHostShare of excess and clearly more than
@@ -165,7 +165,7 @@ func (a *analysis) heavyHosts(samples []*sample, excess float64, usual func(neti
 	}
 	heavy := map[netip.Addr]float64{}
 	for host, now := range packets {
-		if sampled[host] < hostSamples || now < hostShare*excess {
+		if sampled[host] < minHostSamples || now < minHostShare*excess {
 			continue
 		}
 		if before := usual(host); now > 1.5*before {
@@ -176,7 +176,7 @@ func (a *analysis) heavyHosts(samples []*sample, excess float64, usual func(neti
 }
 
 // usualPackets returns a host's baseline rate for traffic class c, in packets per second.
-func (a *analysis) usualPackets(host netip.Addr, c class) (packets float64) {
+func (a *analysis) usualPackets(host netip.Addr, c trafficClass) (packets float64) {
 	z := a.zoneAt(host)
 	if z == nil {
 		return 0
@@ -194,15 +194,15 @@ func (a *analysis) usualPackets(host netip.Addr, c class) (packets float64) {
 // has no zone.
 func (a *analysis) zoneAt(host netip.Addr) *zone {
 	owner, ok := a.allocations.Lookup(host)
-	if !ok || owner.site != a.site {
+	if !ok || owner.customerState != a.customer {
 		return nil
 	}
-	return a.zoneIn(owner, host)
+	return a.findZone(owner, host)
 }
 
 // groupHosts groups hosts by zone, and sorts the groups by decreasing excess. A group of more than
 // maxHosts hosts targets their common prefix instead.
-func (a *analysis) groupHosts(hosts map[netip.Addr]float64) (groups []group) {
+func (a *analysis) groupHosts(hosts map[netip.Addr]float64) (groups []victimGroup) {
 	index := map[*zone]int{}
 	for _, host := range sortedHosts(hosts) {
 		z := a.zoneAt(host)
@@ -211,7 +211,7 @@ func (a *analysis) groupHosts(hosts map[netip.Addr]float64) (groups []group) {
 		}
 		if _, known := index[z]; !known {
 			index[z] = len(groups)
-			groups = append(groups, group{link: z.owner.link})
+			groups = append(groups, victimGroup{link: z.owner.link})
 		}
 		g := &groups[index[z]]
 		g.targets = append(g.targets, netip.PrefixFrom(host, host.BitLen()))
@@ -224,16 +224,16 @@ func (a *analysis) groupHosts(hosts map[netip.Addr]float64) (groups []group) {
 		}
 		g.targets = space.Fewest(g.targets)
 	}
-	slices.SortStableFunc(groups, func(x, y group) int { return cmp.Compare(y.packets, x.packets) })
+	slices.SortStableFunc(groups, func(x, y victimGroup) int { return cmp.Compare(y.packets, x.packets) })
 	return groups
 }
 
 // enclosingPrefixes returns, for each allocation that receives a noticeable share of the samples,
 // the longest prefix that contains nearly all of that allocation's samples.
-func (a *analysis) around(samples []*sample) (out []netip.Prefix) {
+func (a *analysis) enclosingPrefixes(samples []*sample) (out []netip.Prefix) {
 	hosts := map[*allocation][]netip.Addr{}
 	for _, s := range samples {
-		if owner, ok := a.allocations.Lookup(s.destination()); ok && owner.site == a.site {
+		if owner, ok := a.allocations.Lookup(s.destination()); ok && owner.customerState == a.customer {
 			hosts[owner] = append(hosts[owner], s.destination())
 		}
 	}
@@ -242,7 +242,7 @@ func (a *analysis) around(samples []*sample) (out []netip.Prefix) {
 		if owner.link {
 			// A link receives a few samples of any carpet-bombing attack around it, so it needs a
 			// larger share.
-			least = negligible
+			least = negligibleShare
 		}
 		if float64(len(all)) < least*float64(len(samples)) {
 			continue
@@ -257,11 +257,11 @@ func (a *analysis) around(samples []*sample) (out []netip.Prefix) {
 
 // narrowTargets returns the part of the targets that receives the samples for which matched returns
 // true. It returns nil if the rate of those samples is below least.
-func (a *analysis) hit(targets []netip.Prefix, link bool, least signature.Rate, matched func(*sample) bool) []netip.Prefix {
+func (a *analysis) narrowTargets(targets []netip.Prefix, link bool, least signature.Rate, matched func(*sample) bool) []netip.Prefix {
 	var samples []*sample
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
-		toTargets := s.link == link && !s.passive && contains(targets, s.destination())
+		toTargets := s.link == link && !s.exempt && anyContains(targets, s.destination())
 		if toTargets && matched(s) {
 			samples = append(samples, s)
 		}
@@ -277,15 +277,15 @@ func (a *analysis) hit(targets []netip.Prefix, link bool, least signature.Rate, 
 		hosts = append(hosts, netip.PrefixFrom(host, host.BitLen()))
 		total += heavy[host]
 	}
-	if len(hosts) > maxHosts || (total < concentrated*all && countHosts(samples) >= carpetHosts) {
-		hosts = a.around(samples)
+	if len(hosts) > maxHosts || (total < dominantShare*all && countHosts(samples) >= minCarpetHosts) {
+		hosts = a.enclosingPrefixes(samples)
 	}
 	return space.Fewest(space.Intersect(targets, space.Fewest(hosts)))
 }
 
 // widenToBlocks returns the address blocks around the targets, within the customer's prefixes, so
 // that the rules already cover an attack that moves to nearby hosts.
-func (a *analysis) widen(targets []netip.Prefix) (out []netip.Prefix) {
+func (a *analysis) widenToBlocks(targets []netip.Prefix) (out []netip.Prefix) {
 	// These are the widest destinations that the default safeguards permit.
 	const (
 		blockIPv4 = 20

@@ -12,17 +12,17 @@ import (
 
 // customersPerJob and samplesPerJob are the numbers of items that a worker processes at a time.
 // Fewer items are not worth waking another processor.
-const sitesPerJob, samplesPerJob = 32, 4096
+const customersPerJob, samplesPerJob = 32, 4096
 
 // worker holds the scratch space of one goroutine in inParallel.
 type worker struct {
-	thinner
+	downsampler
 	merged []sample
 }
 
 // tickProcessors returns the number of processors for the routine work of a tick. It leaves one
 // processor free, so that this work does not delay the reading of datagrams.
-func besideReader() int { return runtime.GOMAXPROCS(0) - 1 }
+func tickProcessors() int { return runtime.GOMAXPROCS(0) - 1 }
 
 // inParallel splits n items into ranges of the given size, and calls job for each range on up to
 // processors goroutines (at least one). The jobs start in order, and inParallel returns when all
@@ -52,9 +52,9 @@ func (d *Detector) inParallel(processors, n, size int, job func(w *worker, first
 
 // forEachCustomer calls do for each of this shard's customers, in parallel. During each call, the
 // worker uses that customer's random generator.
-func (d *Detector) eachSite(do func(w *worker, s *site)) {
-	d.inParallel(besideReader(), len(d.sites), sitesPerJob, func(w *worker, first, end int) {
-		for _, s := range d.sites[first:end] {
+func (d *Detector) forEachCustomer(do func(w *worker, s *customerState)) {
+	d.inParallel(tickProcessors(), len(d.customerStates), customersPerJob, func(w *worker, first, end int) {
+		for _, s := range d.customerStates[first:end] {
 			w.random = s.random
 			do(w, s)
 		}

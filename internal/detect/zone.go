@@ -27,15 +27,15 @@ const (
 type zone struct {
 	prefix netip.Prefix
 	owner  *allocation
-	meters [classes]meter
+	meters [classCount]meter
 	age    float64  // seconds of traffic in the usual rates
 	fresh  []sample // samples since the last tick
 	// pending holds two windows through which samples pass before they enter the baseline, so that
 	// the start of an attack can still be kept out of it.
-	pending [2]pool
+	pending [2]sampleWindow
 	// baseline holds the learned samples. Its slice is appended to or replaced, but existing
 	// samples are never modified, so other goroutines can read them.
-	baseline     pool
+	baseline     sampleWindow
 	baselineRate signature.Rate
 	// baselineEnd is the value of Detector.observedSeconds up to which the baseline reaches.
 	baselineEnd float64
@@ -47,11 +47,11 @@ type zone struct {
 	lacksExporter bool
 
 	// underAttack is true if none of the zone's current traffic may be learned.
-	attacked bool
+	underAttack bool
 	// excessFor is the number of seconds since the zone's excess traffic began, or 0 if there is
 	// none.
-	excited float64
-	calm    float64 // seconds since excess was last seen
+	excessFor float64
+	calmFor   float64 // seconds since excess was last seen
 	// doubtfulSeen is true if the excess traffic was reported as doubtful.
 	doubtfulSeen bool
 }
@@ -62,7 +62,7 @@ const zoneSize = 1024
 // zonePrefix returns the prefix of the zone that contains address a in an allocation. That is a /24
 // or /48, or the allocation itself if it is smaller. Large IPv6 allocations have wider zones, up to
 // /40.
-func zoneOf(allocation netip.Prefix, a netip.Addr) netip.Prefix {
+func zonePrefix(allocation netip.Prefix, a netip.Addr) netip.Prefix {
 	bits := 24
 	if a.Is6() {
 		bits = min(max(allocation.Bits()+8, 40), 48)
@@ -85,7 +85,7 @@ func (m *meter) add(o *meter) {
 
 // significantExcess returns the rate above the usual one if the recent packet rate exceeds 1.5
 // times the usual one by more than three standard errors. Otherwise it returns zero.
-func (m *meter) excess() signature.Rate {
+func (m *meter) significantExcess() signature.Rate {
 	if m.recent.Packets <= 1.5*m.usual.Packets+3*math.Sqrt(m.variance)+1 {
 		return signature.Rate{}
 	}
@@ -101,32 +101,32 @@ func (m *meter) growth() signature.Rate {
 }
 
 // totalExcess returns the sum of the significant excess rates of all traffic classes.
-func excessOf(meters *[classes]meter) (total signature.Rate) {
+func totalExcess(meters *[classCount]meter) (total signature.Rate) {
 	for i := range meters {
-		total = total.Plus(meters[i].excess())
+		total = total.Plus(meters[i].significantExcess())
 	}
 	return total
 }
 
 // markExcess records that the zone has excess traffic now.
-func (z *zone) excite() {
-	z.excited = max(z.excited, math.SmallestNonzeroFloat64)
-	z.calm = 0
+func (z *zone) markExcess() {
+	z.excessFor = max(z.excessFor, math.SmallestNonzeroFloat64)
+	z.calmFor = 0
 }
 
 // canLearn reports whether the zone's current traffic may be learned as normal. A surge is learned
 // only after it has ended or has lasted for usualTime.
-func (z *zone) learning() bool {
-	noRecentSurge := z.excited == 0 || z.excited > usualTime
-	return !z.attacked && !z.inGap && noRecentSurge
+func (z *zone) canLearn() bool {
+	noRecentSurge := z.excessFor == 0 || z.excessFor > usualTime
+	return !z.underAttack && !z.inGap && noRecentSurge
 }
 
 // updateMeters adds the zone's fresh samples to its meters, except exempt ones. A sample that a
 // rule matches counts toward that rule's signal instead, and is marked as dropped.
-func (z *zone) measure(elapsed float64) {
+func (z *zone) updateMeters(elapsed float64) {
 	fast := elapsed / (elapsed + recentTime)
 	slow := 0.0
-	if z.learning() && !z.lacksExporter {
+	if z.canLearn() && !z.lacksExporter {
 		z.age += elapsed
 		slow = elapsed / min(z.age, usualTime+elapsed)
 	}
@@ -143,12 +143,12 @@ func (z *zone) measure(elapsed float64) {
 	}
 	for i := range z.fresh {
 		s := &z.fresh[i]
-		if s.passive {
+		if s.exempt {
 			continue
 		}
 		r := s.volume().Times(fast / elapsed)
-		if _, part := z.owner.covering(s, z.owner.link); part != nil {
-			part.count(s, r)
+		if _, part := z.owner.matchingAttack(s, z.owner.link); part != nil {
+			part.countSample(s, r)
 			s.dropped = true
 			continue
 		}
@@ -162,22 +162,22 @@ func (z *zone) measure(elapsed float64) {
 // learn adds the zone's fresh samples to its pending windows, and moves the older window into the
 // baseline when it is due. While the zone is under attack, it discards the pending samples instead.
 func (d *Detector) learn(w *worker, z *zone, elapsed float64) {
-	if z.excited > 0 {
-		z.excited += elapsed
-		z.calm += elapsed
+	if z.excessFor > 0 {
+		z.excessFor += elapsed
+		z.calmFor += elapsed
 	}
-	if z.calm > reportInterval {
-		if z.doubtfulSeen && z.excited <= usualTime {
+	if z.calmFor > reportInterval {
+		if z.doubtfulSeen && z.excessFor <= usualTime {
 			// Doubtful traffic that did not last may have been an attacker's test, so it is not
 			// learned.
-			z.pending = [2]pool{}
+			z.pending = [2]sampleWindow{}
 		}
-		z.excited = 0
-		z.calm = 0
+		z.excessFor = 0
+		z.calmFor = 0
 		z.doubtfulSeen = false
 	}
-	if z.attacked {
-		z.pending = [2]pool{}
+	if z.underAttack {
+		z.pending = [2]sampleWindow{}
 		if z.baseline.Seconds == 0 { // Without a baseline, the meters have seen only the attack.
 			z.age = 0
 			for i := range z.meters {
@@ -191,19 +191,19 @@ func (d *Detector) learn(w *worker, z *zone, elapsed float64) {
 	}
 	z.fresh = withoutDropped(z.fresh)
 	young := &z.pending[0]
-	young.Samples = append(young.Samples, w.thin(z.fresh, d.perZone/4)...)
+	young.Samples = append(young.Samples, w.downsample(z.fresh, d.samplesPerZone/4)...)
 	young.Seconds += elapsed
-	if len(young.Samples) > d.perZone/2 {
-		young.Samples = w.thin(young.Samples, d.perZone/4)
+	if len(young.Samples) > d.samplesPerZone/2 {
+		young.Samples = w.downsample(young.Samples, d.samplesPerZone/4)
 	}
-	if young.Seconds < d.pendingFor(w, z) || !z.learning() {
+	if young.Seconds < d.pendingDuration(w, z) || !z.canLearn() {
 		return
 	}
 	old := z.pending[1]
-	z.baselineEnd = d.observed - young.Seconds
+	z.baselineEnd = d.observedSeconds - young.Seconds
 	d.mergeIntoBaseline(w, z, old)
 	z.pending[1] = *young
-	*young = pool{Samples: emptied(old.Samples)}
+	*young = sampleWindow{Samples: reuseBuffer(old.Samples)}
 }
 
 // withoutDropped removes the dropped samples in place, so that they are not learned as a service.
@@ -220,7 +220,7 @@ func withoutDropped(samples []sample) []sample {
 // mergeIntoBaseline adds the window old to a zone's baseline. Rewriting a baseline takes time in
 // proportion to all its samples, so each rewrite leaves enough spare samples and seconds to append
 // many more windows.
-func (d *Detector) mergeIntoBaseline(w *worker, z *zone, old pool) {
+func (d *Detector) mergeIntoBaseline(w *worker, z *zone, old sampleWindow) {
 	const (
 		// roomShare is the divisor for the part of a baseline that a rewrite leaves free (one
 		// eighth).
@@ -230,14 +230,14 @@ func (d *Detector) mergeIntoBaseline(w *worker, z *zone, old pool) {
 		// show a new service.
 		oversampling, leastShare = 2, 32
 	)
-	room := d.perZone / roomShare
+	room := d.samplesPerZone / roomShare
 	seconds := z.baseline.Seconds + old.Seconds
-	if full := len(z.baseline.Samples) >= d.perZone-2*room; full {
-		surviving := int(float64(d.perZone) * old.Seconds / seconds)
-		old.Samples = w.thin(old.Samples, max(oversampling*surviving, d.perZone/leastShare, minPerZone))
+	if full := len(z.baseline.Samples) >= d.samplesPerZone-2*room; full {
+		surviving := int(float64(d.samplesPerZone) * old.Seconds / seconds)
+		old.Samples = w.downsample(old.Samples, max(oversampling*surviving, d.samplesPerZone/leastShare, minPerZone))
 	}
-	if seconds <= baselineTime+usualTime && len(z.baseline.Samples)+len(old.Samples) <= d.perZone {
-		z.extendBaseline(old, d.perZone)
+	if seconds <= baselineTime+usualTime && len(z.baseline.Samples)+len(old.Samples) <= d.samplesPerZone {
+		z.extendBaseline(old, d.samplesPerZone)
 		return
 	}
 	w.merged = append(append(w.merged[:0], z.baseline.Samples...), old.Samples...)
@@ -250,17 +250,17 @@ func (d *Detector) mergeIntoBaseline(w *worker, z *zone, old pool) {
 		all = slices.DeleteFunc(all, func(s sample) bool { return s.Weight < s.Rate/1000 })
 		seconds = baselineTime
 	}
-	all = w.thin(all, d.perZone-room)
+	all = w.downsample(all, d.samplesPerZone-room)
 	kept := make([]sample, 0, len(all)+min(len(all)/2, room))
-	z.setBaseline(pool{append(kept, all...), seconds})
+	z.setBaseline(sampleWindow{append(kept, all...), seconds})
 }
 
 // pendingDuration returns the number of seconds for which a zone collects samples in a pending
 // window before they move on.
-func (d *Detector) pendingFor(w *worker, z *zone) float64 {
+func (d *Detector) pendingDuration(w *worker, z *zone) float64 {
 	// When memory is short, each merge rewrites the baseline. The duration is then randomized, so
 	// that the old and new copies of all baselines do not exist at once.
-	if d.perZone < maxPerZone && 2*len(z.baseline.Samples) >= d.perZone && !d.tooShort(z.baseline) {
+	if d.samplesPerZone < maxPerZone && 2*len(z.baseline.Samples) >= d.samplesPerZone && !d.isBaselineTooShort(z.baseline) {
 		return pendingTime * (1 + w.random.Float64()/2)
 	}
 	return min(d.settings.Learn.Seconds()/6, pendingTime)
@@ -268,7 +268,7 @@ func (d *Detector) pendingFor(w *worker, z *zone) float64 {
 
 // reuseBuffer returns samples with length 0, for reuse. It returns nil if the capacity is far above
 // the current length, so that the memory of a past surge is released.
-func emptied(samples []sample) []sample {
+func reuseBuffer(samples []sample) []sample {
 	// The slack allows for append doubling the capacity, and for a varying number of samples.
 	const slack = 6
 	if cap(samples) > slack*len(samples)+4 {
@@ -279,7 +279,7 @@ func emptied(samples []sample) []sample {
 
 // extendBaseline appends the window more to the zone's baseline, and updates baselineRate. The
 // combined number of samples must not exceed limit.
-func (z *zone) extendBaseline(more pool, limit int) {
+func (z *zone) extendBaseline(more sampleWindow, limit int) {
 	b := &z.baseline
 	if n := len(b.Samples) + len(more.Samples); n > cap(b.Samples) {
 		b.Samples = append(make([]sample, 0, min(n+n/2, limit)), b.Samples...)
@@ -296,7 +296,7 @@ func (z *zone) extendBaseline(more pool, limit int) {
 }
 
 // setBaseline replaces the zone's baseline and recomputes baselineRate.
-func (z *zone) setBaseline(p pool) {
+func (z *zone) setBaseline(p sampleWindow) {
 	z.baseline = p
 	z.baselineRate = signature.Rate{}
 	for i := range p.Samples {
