@@ -35,7 +35,7 @@ func TestParse(t *testing.T) {
 				t.Fatalf("Parse(%q) = %+v, %v; want %+v", row.text, got, err, row.want)
 			}
 			if err == nil && got.String() != row.back {
-				t.Errorf("it is written as %s, want %s", got, row.back)
+				t.Errorf("String() = %s, want %s", got, row.back)
 			}
 		})
 	}
@@ -51,7 +51,7 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		if again, err := community.Parse(c.String()); err != nil || again != c {
-			t.Errorf("Parse(%q) = %+v, which is written as %s and read as %+v, %v", s, c, c, again, err)
+			t.Errorf("Parse(%q) = %+v, but Parse(%q) = %+v, %v; want the same community", s, c, c, again, err)
 		}
 	})
 }

@@ -49,11 +49,11 @@ func TestAttackEntries(t *testing.T) {
 		text := filter.PrintAttack(format, a)
 		for _, c := range conditions {
 			if !strings.Contains(text, c) {
-				t.Errorf("%s lacks %q:\n%s", format, c, text)
+				t.Errorf("%s output does not contain %q:\n%s", format, c, text)
 			}
 		}
 		if strings.Contains(text, "policer") || strings.Contains(text, "rate") {
-			t.Errorf("%s limits what a link needs:\n%s", format, text)
+			t.Errorf("%s output contains a policer or rate, want no limit on essential traffic:\n%s", format, text)
 		}
 	}
 }
@@ -64,7 +64,7 @@ func TestAttackIsNeverWidened(t *testing.T) {
 		"ipv4 proto udp frag first-fragment", "ipv4 src 192.0.2.0/24 proto udp", "ipv4 proto 132 sport 53", "ipv4 proto udp icmp-type 8",
 	} {
 		if text := filter.PrintAttack(filter.Junos, attackOn(t, "198.51.100.2/32", signature)); text != "" {
-			t.Errorf("%s gives:\n%s", signature, text)
+			t.Errorf("PrintAttack(%s) printed a filter, want no output:\n%s", signature, text)
 		}
 	}
 }
@@ -140,18 +140,18 @@ func TestAttackLinesAgainstPackets(t *testing.T) {
 					attack := slices.ContainsFunc(a.Signatures, func(m flowspec.Match) bool { return m.Matches(&p) })
 					want := attack && p.Dst == target && !isVital(p)
 					if got := r.discards(p); got != want {
-						t.Fatalf("discards %+v: %v, want %v\n%s", p, got, want, text)
+						t.Fatalf("discards(%+v) = %v, want %v\n%s", p, got, want, text)
 					}
 					if want {
 						discarded++
 					}
 				}
 				if discarded == 0 {
-					t.Error("no packet belongs to the attack")
+					t.Error("no test packet matches the attack, want at least one")
 				}
 				r.configure(removalIn(text))
 				if len(r.lists)+len(r.prefixes) > 0 {
-					t.Errorf("after the removal, %v and %v are left:\n%s", r.lists, r.prefixes, text)
+					t.Errorf("after the removal: got filters %v and prefix lists %v, want none:\n%s", r.lists, r.prefixes, text)
 				}
 			})
 		}
@@ -190,6 +190,6 @@ func TestSeveralAttacks(t *testing.T) {
 		"permit ipv6 any any",
 	}
 	if !slices.Equal(want, got) {
-		t.Errorf("got %q, want %q", got, want)
+		t.Errorf("PrintAttacks lines = %q, want %q", got, want)
 	}
 }

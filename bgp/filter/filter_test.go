@@ -42,7 +42,7 @@ func TestPrint(t *testing.T) {
 			turned := block(true)
 			slices.Reverse(turned.Blocks[0].Prefixes)
 			if !strings.HasSuffix(got, filter.Print(f, turned)) {
-				t.Error("the order of the prefixes changes the filter")
+				t.Error("output changes when the prefixes are reversed, want it unchanged")
 			}
 			name := filepath.Join("testdata", string(f)+".golden")
 			if *update {
@@ -55,7 +55,7 @@ func TestPrint(t *testing.T) {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(string(want), got); diff != "" {
-				t.Errorf("the text differs; renew it with -update (-want +got):\n%s", diff)
+				t.Errorf("output differs from the golden file; run with -update to accept it (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -75,13 +75,13 @@ func TestBlocksDoNotCollide(t *testing.T) {
 			c.Blocks[0].Name = name
 			for _, id := range re.FindAllString(filter.Print(f, c), -1) {
 				if other, taken := owner[id]; taken && other != name {
-					t.Fatalf("%s: %s and %s both have %q", f, name, other, id)
+					t.Fatalf("%s: blocks %s and %s both use %q, want distinct identifiers", f, name, other, id)
 				}
 				owner[id] = name
 			}
 		}
 		if len(owner) < len(c.Known) {
-			t.Errorf("%s: only %d matches of %q", f, len(owner), pattern)
+			t.Errorf("%s: found %d distinct matches of %q, want at least %d", f, len(owner), pattern, len(c.Known))
 		}
 	}
 }
@@ -102,7 +102,7 @@ func TestHarmfulLines(t *testing.T) {
 		{"discards for a counting block", filter.EOS, `deny .* 192.0.2.0/24`},
 	} {
 		if line := regexp.MustCompile(tt.pattern).FindString(filter.Print(tt.format, c)); line != "" {
-			t.Errorf("%s: %s: %q", tt.format, tt.name, line)
+			t.Errorf("%s: %s: output contains %q, want no such command", tt.format, tt.name, line)
 		}
 	}
 }

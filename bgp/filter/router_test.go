@@ -140,7 +140,7 @@ func (r *router) cisco() syntax {
 		`interface IFACE`:            func([]string) {},
 		`no ip\S* access-group (\S+) in(?:gress)?`: func(g []string) {
 			if r.lists[g[0]] == nil {
-				r.t.Errorf("%s is detached, but there is no such list", g[0])
+				r.t.Errorf("command detaches the access list %s, which does not exist", g[0])
 			}
 		},
 		entry: func(g []string) {
@@ -173,7 +173,7 @@ func (t *term) setICMP(types string) {
 func (r *router) discards(p flowspec.Packet) bool {
 	r.t.Helper()
 	if len(r.lists) != 1 {
-		r.t.Fatalf("%d lists, want one", len(r.lists))
+		r.t.Fatalf("got %d access lists, want 1", len(r.lists))
 	}
 	for _, l := range r.lists {
 		i := slices.IndexFunc(l.terms, func(t *term) bool { return r.matches(t, p) })

@@ -50,15 +50,15 @@ redirect-ip 192.0.2.1 copy  x.x.....x.xx
 			case err == nil:
 				got.WriteByte('.')
 				if len(rule.Actions) != 2 {
-					t.Errorf("NewRule of %q and %q has actions %v", a, b, rule.Actions)
+					t.Errorf("NewRule(%q, %q).Actions = %v, want 2 actions", a, b, rule.Actions)
 				}
 			case errors.Is(err, ErrInterfering) && errors.Is(err, ErrAction):
 				got.WriteByte('x')
 				if rule.Actions != nil {
-					t.Errorf("NewRule returned %v with its error", rule)
+					t.Errorf("NewRule(%q, %q) = %v with an error, want no actions", a, b, rule)
 				}
 			default:
-				t.Errorf("NewRule of %q and %q: %v", a, b, err)
+				t.Errorf("NewRule(%q, %q) = %v, want nil or ErrInterfering", a, b, err)
 			}
 		}
 		got.WriteByte('\n')
@@ -80,14 +80,14 @@ func TestNewRule(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if given[0] != Mark(8) {
-		t.Error("NewRule sorted what the caller gave it")
+		t.Errorf("NewRule changed the caller's slice: first action = %v, want %v", given[0], Mark(8))
 	}
 	slices.Reverse(r.Actions)
 	if err := r.Validate(); !errors.Is(err, ErrAction) || !strings.Contains(err.Error(), "sort actions by type, as NewRule does") {
-		t.Errorf("Validate of actions out of order: %v", err)
+		t.Errorf("Validate with unsorted actions = %v, want ErrAction with the advice to sort them", err)
 	}
 	if _, err := NewRule(Match{Family: IPv4}, Discard()); !errors.Is(err, ErrEmpty) {
-		t.Errorf("NewRule of no match: %v, want %v", err, ErrEmpty)
+		t.Errorf("NewRule with an empty match = %v, want %v", err, ErrEmpty)
 	}
 }
 
@@ -113,12 +113,12 @@ func TestActionOfAnotherFamily(t *testing.T) {
 			_, err := NewRule(must(t, tt.family, Proto(17)), tt.action)
 			if tt.says == "" {
 				if err != nil {
-					t.Errorf("NewRule: %v", err)
+					t.Errorf("NewRule = %v, want no error", err)
 				}
 				return
 			}
 			if !errors.Is(err, ErrInterfering) || !strings.Contains(err.Error(), tt.says) {
-				t.Errorf("NewRule: %v, want %q", err, tt.says)
+				t.Errorf("NewRule = %v, want ErrInterfering containing %q", err, tt.says)
 			}
 		})
 	}
@@ -145,7 +145,7 @@ func TestActionErrors(t *testing.T) {
 		t.Run(tt.want, func(t *testing.T) {
 			err := tt.action.Validate()
 			if err == nil || err.Error() != tt.want {
-				t.Errorf("Validate = %v", err)
+				t.Errorf("Validate() = %v, want %q", err, tt.want)
 			}
 			_ = tt.action.String() // must not panic
 		})
@@ -169,7 +169,7 @@ func TestParseRouteTarget(t *testing.T) {
 	for _, text := range []string{"65001:666", "65001L:666", "4200000000:666", "192.0.2.1:666", "[2001:db8::1]:666", "0:4294967295"} {
 		got, err := ParseRouteTarget(text)
 		if err != nil || got.String() != text {
-			t.Errorf("ParseRouteTarget(%q) = %s, %v", text, got, err)
+			t.Errorf("ParseRouteTarget(%q) = %s, %v; want %s, nil", text, got, err, text)
 		}
 	}
 	for text, want := range map[string]string{
@@ -182,7 +182,7 @@ func TestParseRouteTarget(t *testing.T) {
 		strings.Repeat("x", 1000): `cannot parse route target "` + strings.Repeat("x", 40) + `": not a route target`,
 	} {
 		if _, err := ParseRouteTarget(text); err == nil || !strings.HasPrefix(err.Error(), want) || !errors.Is(err, ErrValue) {
-			t.Errorf("ParseRouteTarget(%.50q): %v, want %s", text, err, want)
+			t.Errorf("ParseRouteTarget(%.50q) = %v, want ErrValue beginning with %s", text, err, want)
 		}
 	}
 }

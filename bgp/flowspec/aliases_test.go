@@ -20,7 +20,7 @@ func TestOtherProgramsSpellings(t *testing.T) {
 		"ipv4 tcp flags !0x12/0x12 && !0x0/0x3":                    "ipv4 tcp-flags !syn+ack&any:fin+syn",
 	} {
 		if got, err := ParseMatch(text); err != nil || got.String() != want {
-			t.Errorf("%q: %q, %v; want %q", text, got, err, want)
+			t.Errorf("ParseMatch(%q) = %q, %v; want %q", text, got, err, want)
 		}
 	}
 	for _, text := range []string{
@@ -29,7 +29,7 @@ func TestOtherProgramsSpellings(t *testing.T) {
 		"ipv4 icmp-code network-unreachable", "ipv4 icmp-type 8 icmp-code network-unreachable",
 	} {
 		if got, err := ParseMatch(text); err == nil {
-			t.Errorf("%q is read as %s", text, got)
+			t.Errorf("ParseMatch(%q) = %s, want an error", text, got)
 		}
 	}
 }

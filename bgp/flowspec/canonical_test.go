@@ -11,20 +11,20 @@ import (
 func TestCanonical(t *testing.T) {
 	for _, tt := range []struct{ name, in, want string }{
 		{"order of a list", "ipv4 sport 123|53", "ipv4 sport 53|123"},
-		{"in order already", "ipv4 sport 53|123", "ipv4 sport 53|123"},
-		{"twice", "ipv4 sport 53|53", "ipv4 sport 53"},
-		{"a run", "ipv4 sport 3|1|2", "ipv4 sport 1-3"},
+		{"already sorted", "ipv4 sport 53|123", "ipv4 sport 53|123"},
+		{"duplicate value", "ipv4 sport 53|53", "ipv4 sport 53"},
+		{"consecutive values", "ipv4 sport 3|1|2", "ipv4 sport 1-3"},
 		{"not equal", "ipv4 dport !=80", "ipv4 dport <=79|>=81"},
 		{"above", "ipv4 len >511", "ipv4 len >=512"},
-		{"to the greatest", "ipv4 len 512-65535", "ipv4 len >=512"},
+		{"range up to the maximum", "ipv4 len 512-65535", "ipv4 len >=512"},
 		{"IPv6 may be longer", "ipv6 len 512-65535", "ipv6 len 512-65535"},
 		{"protocols stay values", "ipv4 proto 18|17", "ipv4 proto udp|18"},
 		{"many protocols", "ipv4 proto <100", "ipv4 proto <=99"},
-		{"nothing excluded, not dropped", "ipv4 src 0.0.0.0/0 dport 0-65535", "ipv4 src 0.0.0.0/0 dport >=0"},
-		{"nothing taken", "ipv4 dport >5&<5", "ipv4 dport >5&<5"},
+		{"match-all components are kept", "ipv4 src 0.0.0.0/0 dport 0-65535", "ipv4 src 0.0.0.0/0 dport >=0"},
+		{"unsatisfiable component", "ipv4 dport >5&<5", "ipv4 dport >5&<5"},
 		{"a negated bit", "ipv4 tcp-flags syn&!ack", "ipv4 tcp-flags syn&!any:ack"},
 		{"a negated bit first", "ipv4 tcp-flags !any:ack&any:syn", "ipv4 tcp-flags syn&!any:ack"},
-		{"alone", "ipv4 tcp-flags !ack", "ipv4 tcp-flags !any:ack"},
+		{"a single negated bit", "ipv4 tcp-flags !ack", "ipv4 tcp-flags !any:ack"},
 		{"both set", "ipv4 tcp-flags ack&syn", "ipv4 tcp-flags syn+ack"},
 		{"either", "ipv4 tcp-flags ack|syn", "ipv4 tcp-flags any:syn+ack"},
 		{"either clear", "ipv4 tcp-flags !ack|!syn", "ipv4 tcp-flags !syn+ack"},
@@ -47,7 +47,7 @@ func TestCanonical(t *testing.T) {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
 			if !in.Canonical().Equal(want) || in.String() != before {
-				t.Errorf("%v became %v, want the operators of %v", before, in.Canonical(), want)
+				t.Errorf("Canonical(%s) = %v and left the receiver as %v; want the operators of %v and an unchanged receiver", before, in.Canonical(), in, want)
 			}
 		})
 	}
@@ -102,20 +102,20 @@ func TestPropertyCanonical(t *testing.T) {
 		}
 		c := m.Canonical()
 		if err := c.Validate(); err != nil {
-			t.Fatalf("%v became %v: %v", m, c, err)
+			t.Fatalf("Canonical(%v) = %v, which is invalid: %v", m, c, err)
 		}
 		if len(c.Components) != len(m.Components) {
-			t.Fatalf("%v became %v: not the same components", m, c)
+			t.Fatalf("Canonical(%v) = %v, want the same number of components", m, c)
 		}
 		if again := c.Canonical(); !again.Equal(c) {
-			t.Fatalf("%v became %v, and that %v", m, c, again)
+			t.Fatalf("Canonical(%v) = %v, and Canonical of that = %v; want them equal", m, c, again)
 		}
 		if other := reordered(r, m); !other.Canonical().Equal(c) && !staysAsWritten(m) {
-			t.Fatalf("%v became %v, and %v became %v", m, c, other, other.Canonical())
+			t.Fatalf("Canonical(%v) = %v, but Canonical(%v) = %v; want them equal", m, c, other, other.Canonical())
 		}
 		if !world([]Match{m, c}, worldLimit, func(p *Packet) bool {
 			if m.Matches(p) != c.Matches(p) {
-				t.Fatalf("%v became %v: another answer for %+v", m, c, p)
+				t.Fatalf("Canonical(%v) = %v, want the same result for packet %+v", m, c, p)
 			}
 			return true
 		}) {
@@ -127,6 +127,6 @@ func TestPropertyCanonical(t *testing.T) {
 		}
 	}
 	if changed < 3000 {
-		t.Errorf("only %d of the matches were not canonical", changed)
+		t.Errorf("Canonical changed %d matches, want at least 3000", changed)
 	}
 }

@@ -64,7 +64,7 @@ func agree(t testing.TB, c *Compiled, p *Packet, o *Outcome) int {
 		for i, r := range c.RuleSet().All() {
 			t.Logf("%d: %v matches: %t", i, r.Match, r.Match.Matches(p))
 		}
-		t.Fatalf("%+v\ncompiled %+v\nwant     %+v", *p, *o, want)
+		t.Fatalf("Compiled.Evaluate(%+v):\ngot  %+v\nwant %+v", *p, *o, want)
 	}
 	return len(want.Rules)
 }
@@ -94,7 +94,7 @@ func TestPropertyCompiled(t *testing.T) {
 		}
 	}
 	if slices.Min(applied[:]) < 50_000 {
-		t.Errorf("packets by number of rules applied: %v; the property proves little", applied)
+		t.Errorf("packet counts for 0, 1, 2 and 3+ applied rules = %v, want at least 50000 each", applied)
 	}
 }
 
@@ -227,11 +227,11 @@ func TestMixes(t *testing.T) {
 		}
 		t.Logf("%s: %d of %d packets match", m.name, matched, len(m.packets))
 		if none := m.name == "NoMatch"; none != (matched == 0) || !none && matched < len(m.packets)/4 {
-			t.Errorf("%s: %d of %d packets match", m.name, matched, len(m.packets))
+			t.Errorf("%s: %d of %d packets match, want none for NoMatch and at least a quarter otherwise", m.name, matched, len(m.packets))
 		}
 		i := 0
 		if n := testing.AllocsPerRun(1000, func() { c.Evaluate(&m.packets[i%len(m.packets)], &o); i++ }); n != 0 {
-			t.Errorf("%s: %v allocations a packet", m.name, n)
+			t.Errorf("%s: %v allocations per packet, want 0", m.name, n)
 		}
 	}
 }

@@ -23,17 +23,17 @@ func TestConflict(t *testing.T) {
 			`"frag is-fragment" takes fragments after the first only, which carry nothing for "sport 53" to look at: no packet is both`,
 		},
 		{"ports of first fragments", "ipv4 proto udp sport 53 frag first-fragment", ""},
-		{"ports of what is no later fragment", "ipv4 proto udp sport 53 frag !is-fragment", ""},
+		{"ports without later fragments", "ipv4 proto udp sport 53 frag !is-fragment", ""},
 		{"later fragments", "ipv4 proto udp frag is-fragment", ""},
 		{"bits that no fragment has", "ipv4 frag is-fragment+first-fragment", `"frag is-fragment+first-fragment" takes no value: no packet matches`},
 		{"an empty range", "ipv4 dport >100&<50", `"dport >100&<50" takes no value: no packet matches`},
-		{"a gap of nothing", "ipv4 len >5&<6", `"len >5&<6" takes no value: no packet matches`},
-		{"a gap of one", "ipv4 len >5&<7", ""},
+		{"no value between the bounds", "ipv4 len >5&<6", `"len >5&<6" takes no value: no packet matches`},
+		{"one value between the bounds", "ipv4 len >5&<7", ""},
 		{"no protocol at all", "ipv4 proto >5&<5", `"proto >5&<5" takes no value: no packet matches`},
 		{"a flag that is set and not set", "ipv4 tcp-flags syn&!syn", `"tcp-flags syn&!syn" takes no value: no packet matches`},
 		{"the usual flags", "ipv4 tcp-flags syn&!ack", ""},
-		{"either port is one of both", "ipv4 port 53 sport 53 dport 80", ""},
-		{"either port is none of both", "ipv4 port 53 sport 54 dport 80", "no source port and destination port are in all of the port conditions together: no packet matches"},
+		{"port agrees with sport", "ipv4 port 53 sport 53 dport 80", ""},
+		{"port agrees with neither sport nor dport", "ipv4 port 53 sport 54 dport 80", "no source port and destination port are in all of the port conditions together: no packet matches"},
 		{"prefixes alone", "dst 203.0.113.0/24 src 192.0.2.0/24", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -42,7 +42,7 @@ func TestConflict(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := m.Conflict(); got != tt.want {
-				t.Errorf("Conflict = %q\nwant %q", got, tt.want)
+				t.Errorf("Conflict() = %q\nwant %q", got, tt.want)
 			}
 		})
 	}
@@ -79,7 +79,7 @@ func TestConflictNeverLies(t *testing.T) {
 		}
 		conflict := m.Conflict()
 		if hit != (conflict == "") {
-			t.Fatalf("%s: matches a packet: %t, conflict %q", text, hit, conflict)
+			t.Fatalf("%s: some packet matches = %t, Conflict() = %q; want a conflict exactly if no packet matches", text, hit, conflict)
 		}
 		if hit {
 			matched++
@@ -88,7 +88,7 @@ func TestConflictNeverLies(t *testing.T) {
 		}
 	}
 	if matched < 100 || conflicts < 100 {
-		t.Errorf("%d matches and %d conflicts: the test looks at one side only", matched, conflicts)
+		t.Errorf("got %d satisfiable and %d conflicting matches, want at least 100 of each", matched, conflicts)
 	}
 }
 

@@ -21,18 +21,18 @@ func TestExcept(t *testing.T) {
 		{"another protocol", "ipv4 proto tcp", []Exception{dns}, []string{"ipv4 proto tcp"}},
 		{"another port", "ipv4 proto udp dport 80", []Exception{dns}, []string{"ipv4 proto udp dport 80"}},
 		{"one port of a protocol", "ipv4 proto udp", []Exception{dns}, []string{"ipv4 proto udp dport <=52|>=54", "ipv4 proto udp frag any:is-fragment"}},
-		{"all that there is", "ipv4 proto udp dport 53", []Exception{dns}, nil},
+		{"exception covers the whole match", "ipv4 proto udp dport 53", []Exception{dns}, nil},
 		{"a whole protocol", "ipv4 proto udp", []Exception{{Protocol: 17}}, nil},
 		{"one of two protocols", "ipv4 proto tcp|udp", []Exception{{Protocol: 17}}, []string{"ipv4 proto tcp"}},
-		{"its fragments", "ipv4 proto udp frag any:is-fragment", []Exception{dns}, []string{"ipv4 proto udp frag any:is-fragment"}},
+		{"later fragments are still matched", "ipv4 proto udp frag any:is-fragment", []Exception{dns}, []string{"ipv4 proto udp frag any:is-fragment"}},
 		{"ports without a protocol", "ipv4 dport 53", []Exception{dns}, []string{"ipv4 proto tcp dport 53"}},
 		{"SYN", "ipv4 proto tcp tcp-flags syn&!ack", []Exception{web}, []string{"ipv4 proto tcp dport <=79|81-442|>=444 tcp-flags syn&!ack"}},
-		{"a range around it", "ipv4 proto udp dport 50-60", []Exception{dns}, []string{"ipv4 proto udp dport 50-52|54-60"}},
-		{"more ports than routers take in one condition", "ipv4 proto udp sport 53", []Exception{{Protocol: 17, Ports: []Range{One(10), One(20), One(30), One(40)}}}, []string{
+		{"port range around the exception", "ipv4 proto udp dport 50-60", []Exception{dns}, []string{"ipv4 proto udp dport 50-52|54-60"}},
+		{"result exceeds the safe number of operators", "ipv4 proto udp sport 53", []Exception{{Protocol: 17, Ports: []Range{One(10), One(20), One(30), One(40)}}}, []string{
 			"ipv4 proto udp dport <=9|11-19|21-29 sport 53", "ipv4 proto udp dport 31-39|>=41 sport 53",
 		}},
-		{"two of one protocol", "ipv4 proto udp sport 53", []Exception{dns, {Protocol: 17, Ports: []Range{One(54)}}}, []string{"ipv4 proto udp dport <=52|>=55 sport 53"}},
-		{"every port by itself", "ipv4 proto udp sport 53", []Exception{{Protocol: 17, Ports: []Range{{0, 65535}}}}, nil},
+		{"two exceptions for one protocol", "ipv4 proto udp sport 53", []Exception{dns, {Protocol: 17, Ports: []Range{One(54)}}}, []string{"ipv4 proto udp dport <=52|>=55 sport 53"}},
+		{"exception lists all ports", "ipv4 proto udp sport 53", []Exception{{Protocol: 17, Ports: []Range{{0, 65535}}}}, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			m, err := ParseMatch(c.match)
@@ -69,7 +69,7 @@ func TestExcept(t *testing.T) {
 	}
 	everything, err := Match{Family: IPv6}.Except(web)
 	if err != nil || len(everything) != 3 {
-		t.Errorf("every packet without a service: %v, %v; want three matches", everything, err)
+		t.Errorf("Except(web) on an empty IPv6 match = %v, %v; want 3 matches", everything, err)
 	}
 }
 
@@ -90,7 +90,7 @@ func TestPropertyExcept(t *testing.T) {
 		}
 		for _, o := range out {
 			if err := CheckSafe(o); err != nil && len(o.Components) > 0 {
-				t.Fatalf("%s except %v: %v", m.String(), exceptions, err)
+				t.Fatalf("%s except %v: result is not safe: %v", m.String(), exceptions, err)
 			}
 		}
 		for range 60 {
@@ -108,11 +108,11 @@ func TestPropertyExcept(t *testing.T) {
 			}
 			switch {
 			case excepted && now:
-				t.Fatalf("%s except %v takes %+v, which is excepted", m.String(), exceptions, p)
+				t.Fatalf("%s except %v matches the excepted packet %+v, want no match", m.String(), exceptions, p)
 			case now && !before:
-				t.Fatalf("%s except %v takes %+v, which %s does not", m.String(), exceptions, p, m.String())
+				t.Fatalf("%s except %v matches %+v, want no match because %s does not match it", m.String(), exceptions, p, m.String())
 			case before && !excepted && !unknown && !now:
-				t.Fatalf("%s except %v does not take %+v any more; it became %v", m.String(), exceptions, p, out)
+				t.Fatalf("%s except %v does not match %+v, want a match; the result is %v", m.String(), exceptions, p, out)
 			}
 			if now {
 				taken++
@@ -123,7 +123,7 @@ func TestPropertyExcept(t *testing.T) {
 		}
 	}
 	if taken < 10_000 || spared < 1000 {
-		t.Errorf("%d packets were taken and %d spared: that says little", taken, spared)
+		t.Errorf("got %d matched and %d excepted packets, want at least 10000 and 1000", taken, spared)
 	}
 }
 

@@ -9,13 +9,13 @@ import (
 // TestHints asks what is said of words that come near to the language.
 func TestHints(t *testing.T) {
 	for _, tt := range []struct{ name, in, want string }{
-		{"the long word", "ipv4 lengths 5", "did you mean len?"},
-		{"the field in words", "ipv4 packet_length 5", "did you mean len?"},
-		{"destination port, half in full", "ipv4 dst_port 53", "did you mean dport?"},
-		{"a slip", "ipv4 spport 53", "did you mean sport?"},
+		{"plural of an alias", "ipv4 lengths 5", "did you mean len?"},
+		{"underscore in an alias", "ipv4 packet_length 5", "did you mean len?"},
+		{"dst_port", "ipv4 dst_port 53", "did you mean dport?"},
+		{"a typo", "ipv4 spport 53", "did you mean sport?"},
 		{"a missing dash", "ipv4 tcpflags syn", "did you mean tcp-flags?"},
-		{"one of several", "ipv4 xport 53", "known are dst src proto"},
-		{"nothing near", "ipv4 destination-host x", "known are dst src proto"},
+		{"several keywords are equally close", "ipv4 xport 53", "known are dst src proto"},
+		{"no keyword is close", "ipv4 destination-host x", "known are dst src proto"},
 		{"a protocol alone", "ipv4 udp", "write proto udp"},
 		{"a comma in a list", "ipv4 sport 53,54", `column 14: ",": a comma joins nothing here; use | for a list`},
 		{"a comma between conditions", "ipv4 sport 53, dport 1", "use | for a list"},
@@ -26,10 +26,10 @@ func TestHints(t *testing.T) {
 			_, err := ParseMatch(tt.in)
 			var syntax *SyntaxError
 			if !errors.As(err, &syntax) || !strings.Contains(err.Error(), tt.want) {
-				t.Fatalf("ParseMatch: %v, want %q", err, tt.want)
+				t.Fatalf("ParseMatch(%q) = %v, want a SyntaxError containing %q", tt.in, err, tt.want)
 			}
 			if syntax.Fix == "" || strings.Contains(syntax.Err.Error(), syntax.Fix) {
-				t.Errorf("fix %q beside %q", syntax.Fix, syntax.Err)
+				t.Errorf("Fix = %q, Err = %q; want a non-empty Fix that Err does not repeat", syntax.Fix, syntax.Err)
 			}
 		})
 	}
@@ -65,16 +65,16 @@ func TestErrorsSayItOnce(t *testing.T) {
 				err = CheckSafe(r.Match)
 			}
 			if !errors.Is(err, tt.kind) {
-				t.Fatalf("%v, want %v", err, tt.kind)
+				t.Fatalf("got error %v, want %v", err, tt.kind)
 			}
 			for _, v := range values {
 				// A name may begin a sentence; behind a colon it says again what the sentence said.
 				if strings.HasSuffix(err.Error(), ": "+v.Error()) {
-					t.Errorf("%v: the tail repeats", err)
+					t.Errorf("error %q ends with the sentinel text %q, want no such suffix", err, v)
 				}
 			}
 			if n := strings.Count(err.Error(), "; "); n > 1 {
-				t.Errorf("%v: %d pieces of advice", err, n)
+				t.Errorf("error %q has %d pieces of advice, want at most 1", err, n)
 			}
 		})
 	}

@@ -21,11 +21,11 @@ func TestTakes(t *testing.T) {
 		t.Errorf("destination ports (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff([]flowspec.Range{{Hi: 63}}, m.Takes(flowspec.DSCP)); diff != "" {
-		t.Errorf("DSCP, of which it says nothing (-want +got):\n%s", diff)
+		t.Errorf("DSCP, which has no condition (-want +got):\n%s", diff)
 	}
 	named, flags := m.TakesFlags()
 	if diff := cmp.Diff([]uint16{flowspec.SYN}, flags); diff != "" || named != flowspec.SYN|flowspec.ACK {
-		t.Errorf("flags of 0x%x (-want +got):\n%s", named, diff)
+		t.Errorf("TakesFlags(): mask = 0x%x, want SYN|ACK; values (-want +got):\n%s", named, diff)
 	}
 	whole, first := []uint8{0, flowspec.DontFragment}, []uint8{flowspec.FirstFragment, flowspec.FirstFragment | flowspec.DontFragment}
 	if diff := cmp.Diff(slices.Concat(whole, first), m.TakesFragments()); diff != "" {
@@ -76,6 +76,6 @@ func checkZones(t *testing.T, set flowspec.RuleSet, zones []flowspec.Zone, a net
 		}
 	}
 	if !slices.Equal(got, want) {
-		t.Fatalf("%s meets rules %d, want %d", a, got, want)
+		t.Fatalf("zones of %s list rules %d, want %d", a, got, want)
 	}
 }

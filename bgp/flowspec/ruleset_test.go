@@ -56,32 +56,32 @@ func TestNewRuleSet(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !in[0].Equal(c) {
-		t.Error("NewRuleSet sorted the caller's list")
+		t.Errorf("NewRuleSet changed the caller's slice: first rule = %v, want %v", in[0], c)
 	}
 	var got []string
 	for i, r := range s.All() {
 		if !s.Rule(i).Equal(r) {
-			t.Errorf("Rule(%d) = %v, All says %v", i, s.Rule(i), r)
+			t.Errorf("Rule(%d) = %v, want %v as yielded by All", i, s.Rule(i), r)
 		}
 		got = append(got, r.Match.String())
 	}
 	want := []string{"dst 203.0.113.0/28 proto udp", "dst 203.0.113.0/24", "dst 2001:db8::/32"}
 	if diff := cmp.Diff(want, got); diff != "" || s.Len() != 3 {
-		t.Errorf("order, %d rules (-want +got):\n%s", s.Len(), diff)
+		t.Errorf("Len() = %d, want 3; rule order (-want +got):\n%s", s.Len(), diff)
 	}
 	for i, r := range s.All() {
 		if at, ok := s.find(r.Match); at != i || !ok {
-			t.Errorf("find(%v) = %d, %t", r, at, ok)
+			t.Errorf("find(%v) = %d, %t; want %d, true", r, at, ok, i)
 		}
 	}
 	if _, err := NewRuleSet([]Rule{a, c, ruleOf(t, "dst 203.0.113.0/24", slow)}); !errors.Is(err, ErrDuplicate) {
-		t.Errorf("two rules of one key: %v, want %v", err, ErrDuplicate)
+		t.Errorf("NewRuleSet with two rules of the same match = %v, want %v", err, ErrDuplicate)
 	}
 	if _, err := NewRuleSet([]Rule{a, {}}); !errors.Is(err, ErrFamily) {
-		t.Errorf("a rule without match: %v, want %v", err, ErrFamily)
+		t.Errorf("NewRuleSet with a rule without a match = %v, want %v", err, ErrFamily)
 	}
 	if _, err := NewRuleSet([]Rule{{Match: a.Match, Actions: []Action{{Type: TrafficRateBytes, Rate: -1}}}}); err == nil {
-		t.Error("a rule with a negative rate is taken")
+		t.Error("NewRuleSet with a negative rate succeeded, want an error")
 	}
 }
 
@@ -110,12 +110,12 @@ func TestEvaluate(t *testing.T) {
 		{"continue to the end", [3]acts{{goOn}, {goOn}, {goOn}}, Outcome{Rules: []int{0, 1, 2}}},
 		{"continue, then accept", [3]acts{{slow, goOn}, {}, {no}}, Outcome{Rules: []int{0, 1}, Actions: on(0, slow)}},
 		{
-			"every rate counts",
+			"every rate applies",
 			[3]acts{{slow, pps, goOn}, {slower, goOn}, {slow}},
 			Outcome{Rules: []int{0, 1, 2}, Actions: slices.Concat(on(0, slow, pps), on(1, slower), on(2, slow))},
 		},
-		{"discard goes on", [3]acts{{no, goOn}, {both, slow}, {}}, Outcome{Rules: []int{0, 1, 2}, Actions: slices.Concat(on(0, no), on(1, both)), Discarded: true}},
-		{"one discard is told", [3]acts{{noPPS, goOn}, {no}, {}}, Outcome{Rules: []int{0, 1}, Actions: on(0, noPPS), Discarded: true}},
+		{"discard with continue", [3]acts{{no, goOn}, {both, slow}, {}}, Outcome{Rules: []int{0, 1, 2}, Actions: slices.Concat(on(0, no), on(1, both)), Discarded: true}},
+		{"only the first discard is reported", [3]acts{{noPPS, goOn}, {no}, {}}, Outcome{Rules: []int{0, 1}, Actions: on(0, noPPS), Discarded: true}},
 		{"the first redirect counts", [3]acts{{vrf, goOn}, {scrub}, {}}, Outcome{Rules: []int{0, 1}, Actions: on(0, vrf)}},
 		{"the first redirect counts, other way", [3]acts{{goOn}, {scrub, goOn}, {vrf}}, Outcome{Rules: []int{0, 1, 2}, Actions: on(1, scrub)}},
 		{"rate and redirect", [3]acts{{slow, goOn}, {vrf}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, slow), on(1, vrf))}},
@@ -125,7 +125,7 @@ func TestEvaluate(t *testing.T) {
 			[3]acts{{copyA, goOn}, {copyB, goOn}, {copyA, scrub}},
 			Outcome{Rules: []int{0, 1, 2}, Actions: slices.Concat(on(0, copyA), on(1, copyB), on(2, scrub))},
 		},
-		{"a copy of what is discarded", [3]acts{{copyA, goOn}, {no}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, copyA), on(1, no)), Discarded: true}},
+		{"a discarded packet is still copied", [3]acts{{copyA, goOn}, {no}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, copyA), on(1, no)), Discarded: true}},
 		{"a copy does not redirect", [3]acts{{copyA, goOn}, {vrf}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, copyA), on(1, vrf))}},
 		{"a redirect does not copy", [3]acts{{vrf, goOn}, {copyA}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, vrf), on(1, copyA))}},
 		{"the first marking counts", [3]acts{{mark8, goOn}, {mark0}, {}}, Outcome{Rules: []int{0, 1}, Actions: on(0, mark8)}},
@@ -151,9 +151,9 @@ func TestEvaluate(t *testing.T) {
 	s := setOf(t, ruleOf(t, "dst 203.0.113.0/28", no))
 	p.Dst = netip.MustParseAddr("203.0.113.77")
 	if got := s.Evaluate(&p); !got.Equal(Outcome{}) {
-		t.Errorf("no rule matches: %+v", got)
+		t.Errorf("Evaluate with no matching rule = %+v, want an empty outcome", got)
 	}
 	if got := (RuleSet{}).Evaluate(&p); !got.Equal(Outcome{}) {
-		t.Errorf("no rule at all: %+v", got)
+		t.Errorf("Evaluate on an empty set = %+v, want an empty outcome", got)
 	}
 }

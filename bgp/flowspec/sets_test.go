@@ -302,13 +302,13 @@ func TestPropertySets(t *testing.T) {
 			t.Fatalf("%v disjoint from %v: %t, want %t", a, b, got, isDisjoint)
 		}
 		if p, ok := findCommonPacket([]Match{a, b}); ok && !(a.Matches(&p) && b.Matches(&p)) {
-			t.Fatalf("%+v is said to be in %v and %v", p, a, b)
+			t.Fatalf("findCommonPacket = %+v, want a packet that matches both %v and %v", p, a, b)
 		}
 		if got := a.Empty(); got != isEmpty {
 			t.Fatalf("%v empty: %t, want %t", a, got, isEmpty)
 		}
 		if conflict := a.Conflict(); isEmpty != (conflict != "") && !longV6(a) {
-			t.Fatalf("%v empty: %t, conflict %q", a, isEmpty, conflict)
+			t.Fatalf("%v: empty = %t, Conflict() = %q; want a conflict exactly if the match is empty", a, isEmpty, conflict)
 		}
 		if isEmpty {
 			continue
@@ -318,7 +318,7 @@ func TestPropertySets(t *testing.T) {
 	}
 	for i, n := range seen {
 		if min(n[0], n[1]) < 2_000 {
-			t.Errorf("question %d was answered no and yes: %v; the property proves little", i, n)
+			t.Errorf("%s: counts of false and true results = %v, want at least 2000 each", []string{"Inside", "Disjoint"}[i], n)
 		}
 	}
 }
@@ -345,18 +345,18 @@ func TestSets(t *testing.T) {
 		{"ports and first fragments", "ipv4 sport 53", "ipv4 frag first-fragment", false, false},
 		{"all ports need a header", "ipv4 proto udp", "ipv4 dport 0-65535", false, false},
 		{"all ports of packets that have some", "ipv4 tcp-flags syn", "ipv4 dport 0-65535", true, false},
-		{"either port is the source port", "ipv4 sport 53", "ipv4 port 53", true, false},
-		{"either port is not the source port", "ipv4 port 53", "ipv4 sport 53", false, false},
-		{"either port is one of both", "ipv4 port 53 sport 53 dport 80", "ipv4 sport 50-60", true, false},
-		{"either port, both ways", "ipv4 sport 53 dport 80", "ipv4 port 80", true, false},
-		{"either port is neither", "ipv4 sport 53 dport 80", "ipv4 port 443", false, true},
+		{"sport is inside port", "ipv4 sport 53", "ipv4 port 53", true, false},
+		{"port is not inside sport", "ipv4 port 53", "ipv4 sport 53", false, false},
+		{"port with sport and dport", "ipv4 port 53 sport 53 dport 80", "ipv4 sport 50-60", true, false},
+		{"port matches the dport", "ipv4 sport 53 dport 80", "ipv4 port 80", true, false},
+		{"port matches neither sport nor dport", "ipv4 sport 53 dport 80", "ipv4 port 443", false, true},
 		{"flags", "ipv4 tcp-flags syn&!ack", "ipv4 tcp-flags syn", true, false},
 		{"flags exclude", "ipv4 tcp-flags syn&!ack", "ipv4 tcp-flags ack", false, true},
 		{"fragments", "ipv4 frag last-fragment", "ipv4 frag is-fragment", true, false},
 		{"fragments exclude", "ipv4 frag first-fragment", "ipv4 frag is-fragment", false, true},
-		{"nothing is inside all", "ipv4 dport >5&<6", "ipv4 proto gre", true, true},
+		{"an empty match is inside any match", "ipv4 dport >5&<6", "ipv4 proto gre", true, true},
 		{"all lengths of IPv4", "ipv4 len >=1000", "ipv4 len 1000-65535", true, false},
-		{"lengths of IPv6 go on", "ipv6 len >=1000", "ipv6 len 1000-65535", false, false},
+		{"IPv6 lengths can exceed 65535", "ipv6 len >=1000", "ipv6 len 1000-65535", false, false},
 		{"lengths of IPv6 above", "ipv6 len >65535", "ipv6 len 0-65535", false, true},
 		{"offset", "dst ::7/64-128", "dst ::/64-120", true, false},
 		{"offset, other end", "dst ::7/64-128", "dst ::8/64-128", false, true},
@@ -366,10 +366,10 @@ func TestSets(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			a, b := ruleOf(t, tt.a).Match, ruleOf(t, tt.b).Match
 			if got := a.Inside(b); got != tt.inside {
-				t.Errorf("Inside = %t", got)
+				t.Errorf("(%s).Inside(%s) = %t, want %t", tt.a, tt.b, got, tt.inside)
 			}
 			if got := a.Disjoint(b); got != tt.disjoint {
-				t.Errorf("Disjoint = %t", got)
+				t.Errorf("(%s).Disjoint(%s) = %t, want %t", tt.a, tt.b, got, tt.disjoint)
 			}
 		})
 	}
@@ -407,22 +407,22 @@ func FuzzSets(f *testing.F) {
 		inA, inB := a.Matches(&p), b.Matches(&p)
 		switch {
 		case inA && a.Empty():
-			t.Fatalf("%v is said to be empty, and matches %+v", a, p)
+			t.Fatalf("(%v).Empty() = true, want false because it matches %+v", a, p)
 		case inA && inB && a.Disjoint(b):
-			t.Fatalf("%v and %v are said to be disjoint, and match %+v", a, b, p)
+			t.Fatalf("(%v).Disjoint(%v) = true, want false because both match %+v", a, b, p)
 		case inA && !inB && a.Inside(b):
-			t.Fatalf("%v is said to be inside %v: %+v", a, b, p)
+			t.Fatalf("(%v).Inside(%v) = true, want false because only the first matches %+v", a, b, p)
 		case inA && !a.Reaches(netip.PrefixFrom(p.Dst, p.Dst.BitLen())):
-			t.Fatalf("%v is said not to reach %v", a, p.Dst)
+			t.Fatalf("(%v).Reaches(%v) = false, want true", a, p.Dst)
 		}
 		if simple, err := a.Simplify(); err == nil && simple.Matches(&p) != inA {
-			t.Fatalf("%v became %v: another answer for %+v", a, simple, p)
+			t.Fatalf("Simplify(%v) = %v, want the same result for packet %+v", a, simple, p)
 		}
 		if split, err := a.SafeSplit(); err == nil && slices.ContainsFunc(split, func(m Match) bool { return m.Matches(&p) }) != inA {
-			t.Fatalf("%v became %v: another answer for %+v", a, split, p)
+			t.Fatalf("SafeSplit(%v) = %v, want the same result for packet %+v", a, split, p)
 		}
 		if p, ok := findCommonPacket([]Match{a, b}); ok && !(a.Matches(&p) && b.Matches(&p)) {
-			t.Fatalf("%+v is said to be in %v and %v", p, a, b)
+			t.Fatalf("findCommonPacket = %+v, want a packet that matches both %v and %v", p, a, b)
 		}
 	})
 }

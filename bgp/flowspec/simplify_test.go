@@ -15,21 +15,21 @@ func TestSimplify(t *testing.T) {
 		{"sorted and joined", "ipv4 dport 90|80-85|86|100-200|150-300", "ipv4 dport 80-86|90|100-300"},
 		{"not equal", "ipv4 dport !=80", "ipv4 dport <=79|>=81"},
 		{"constants", "ipv4 proto true:6|udp len 100", "ipv4 len 100"},
-		{"up to the greatest", "ipv4 len 1000-65535", "ipv4 len >=1000"},
+		{"range up to the maximum", "ipv4 len 1000-65535", "ipv4 len >=1000"},
 		{"length of IPv6", "ipv6 len 1000-65535", "ipv6 len 1000-65535"},
-		{"more than a length can say", "ipv6 len >65535", "ipv6 len >65535"},
+		{"IPv6 length above 65535", "ipv6 len >65535", "ipv6 len >65535"},
 		{"prefix of everything", "dst 203.0.113.0/24 src 0.0.0.0/0", "dst 203.0.113.0/24"},
-		{"nothing left", "src 0.0.0.0/0", "dst 0.0.0.0/0"},
-		{"nothing left in IPv6", "ipv6 len >=0", "dst ::/0"},
+		{"matches all IPv4 packets", "src 0.0.0.0/0", "dst 0.0.0.0/0"},
+		{"matches all IPv6 packets", "ipv6 len >=0", "dst ::/0"},
 		{"ports imply their protocols", "ipv4 proto tcp|udp|gre sport 53", "ipv4 sport 53"},
-		{"one of them", "ipv4 proto tcp|gre sport 53", "ipv4 proto tcp sport 53"},
+		{"one protocol with ports remains", "ipv4 proto tcp|gre sport 53", "ipv4 proto tcp sport 53"},
 		{"flags imply TCP", "ipv4 proto tcp dport 80 tcp-flags syn", "ipv4 dport 80 tcp-flags syn"},
 		{"all flags", "ipv4 dport 80 tcp-flags 0", "ipv4 proto tcp dport 80"},
 		{"all flags, no ports", "ipv4 tcp-flags syn|!syn", "ipv4 proto tcp port >=0"},
 		{"all ports", "ipv4 sport 0-65535", "ipv4 port >=0"},
 		{"all ports beside some", "ipv4 sport 0-65535 dport 53", "ipv4 dport 53"},
 		{"all ICMP", "ipv4 proto icmp icmp-type 0-255 icmp-code >=0", "ipv4 icmp-type >=0"},
-		{"ICMP implies itself", "ipv4 proto icmp icmp-type 8", "ipv4 icmp-type 8"},
+		{"ICMP type implies the protocol", "ipv4 proto icmp icmp-type 8", "ipv4 icmp-type 8"},
 		{"no later fragment has a header", "ipv4 sport 53 frag !is-fragment", "ipv4 sport 53"},
 		{"fragments", "ipv4 frag is-fragment|last-fragment", "ipv4 frag is-fragment"},
 		{"either port, given one", "ipv4 port 53 sport 53", "ipv4 sport 53"},
@@ -49,10 +49,10 @@ func TestSimplify(t *testing.T) {
 		})
 	}
 	if _, err := ruleOf(t, "ipv4 dport >5&<6").Match.Simplify(); !errors.Is(err, ErrNoPacket) {
-		t.Errorf("Simplify of nothing: %v, want %v", err, ErrNoPacket)
+		t.Errorf("Simplify of an unsatisfiable match = %v, want %v", err, ErrNoPacket)
 	}
 	if _, err := (Match{}).Simplify(); !errors.Is(err, ErrFamily) {
-		t.Errorf("Simplify of what is not valid: %v", err)
+		t.Errorf("Simplify of the zero Match = %v, want %v", err, ErrFamily)
 	}
 }
 
@@ -120,7 +120,7 @@ func TestPropertySimplify(t *testing.T) {
 		x, errX := a.Simplify()
 		y, errY := b.Simplify()
 		if a.Empty() != errors.Is(errX, ErrNoPacket) || b.Empty() != errors.Is(errY, ErrNoPacket) {
-			t.Fatalf("%v: %v; %v: %v", a, errX, b, errY)
+			t.Fatalf("Simplify(%v) = %v, Simplify(%v) = %v; want ErrNoPacket exactly for an empty match", a, errX, b, errY)
 		}
 		if errX != nil || errY != nil {
 			continue
@@ -129,7 +129,7 @@ func TestPropertySimplify(t *testing.T) {
 		if !world([]Match{a, b, x, y}, worldLimit, func(p *Packet) bool {
 			inA, inB := a.Matches(p), b.Matches(p)
 			if inA != x.Matches(p) || inB != y.Matches(p) {
-				t.Fatalf("%v became %v, and %v became %v: another answer for %+v", a, x, b, y, p)
+				t.Fatalf("Simplify(%v) = %v, Simplify(%v) = %v; want each to keep its result for packet %+v", a, x, b, y, p)
 			}
 			equal = equal && inA == inB
 			return true
@@ -138,10 +138,10 @@ func TestPropertySimplify(t *testing.T) {
 		}
 		cases++
 		if x.Equal(y) != equal {
-			t.Fatalf("%v became %v, and %v became %v; the same packets: %t", a, x, b, y, equal)
+			t.Fatalf("Simplify(%v) = %v, Simplify(%v) = %v; want results equal = %t", a, x, b, y, equal)
 		}
 		if again, err := x.Simplify(); err != nil || !again.Equal(x) {
-			t.Fatalf("%v became %v, and then %v, %v", a, x, again, err)
+			t.Fatalf("Simplify(%v) = %v, and Simplify of that = %v, %v; want it unchanged", a, x, again, err)
 		}
 		if equal && !a.Equal(b) {
 			same++
@@ -153,7 +153,7 @@ func TestPropertySimplify(t *testing.T) {
 		}
 	}
 	if min(same, other, shorter) < 3_000 {
-		t.Errorf("%d pairs are the same, %d are not, %d became shorter: the property proves little", same, other, shorter)
+		t.Errorf("got %d equivalent pairs, %d different pairs and %d shortened matches, want at least 3000 of each", same, other, shorter)
 	}
 }
 
@@ -174,14 +174,14 @@ func TestSafeSplit(t *testing.T) {
 		},
 		{"two lists", "ipv4 dport 1|3|5|7|9|11 sport !=53", []string{"ipv4 dport 1|3|5|7|9 sport <=52|>=54", "ipv4 dport 11 sport <=52|>=54"}, nil},
 		{"always true", "ipv4 proto true:6 len 100", []string{"ipv4 len 100"}, nil},
-		{"nothing left", "ipv4 proto true:6", []string{"dst 0.0.0.0/0"}, nil},
+		{"matches all packets", "ipv4 proto true:6", []string{"dst 0.0.0.0/0"}, nil},
 		{"always true, but there must be ports", "ipv4 dport true:6", []string{"ipv4 dport >=0"}, nil},
 		{"flags", "ipv4 tcp-flags syn|ack|fin|rst|psh|urg", []string{"ipv4 tcp-flags any:fin+syn+rst+psh+ack+urg"}, nil},
 		{"all flags", "ipv4 tcp-flags syn|ack|fin|rst|psh|!syn", []string{"ipv4 tcp-flags 0"}, nil},
 		{"fragments", "ipv4 frag any:0|any:0|any:0|any:0|any:0|last-fragment", []string{"ipv4 frag last-fragment"}, nil},
 		{"all fragments", "ipv4 len 5 frag any:0|any:0|any:0|any:0|is-fragment|!is-fragment", []string{"ipv4 len 5"}, nil},
 		{"offset", "dst ::7/64-128", nil, ErrUnsafeOffset},
-		{"nothing", "ipv4 dport >5&<6", nil, ErrNoPacket},
+		{"unsatisfiable match", "ipv4 dport >5&<6", nil, ErrNoPacket},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			split, err := ruleOf(t, tt.match).Match.SafeSplit()
@@ -203,7 +203,7 @@ func TestSafeSplit(t *testing.T) {
 	}
 	m := must(t, IPv4, Ports(SourcePort, many...), Ports(DestinationPort, many...))
 	if _, err := m.SafeSplit(); !errors.Is(err, ErrTooManyValues) {
-		t.Errorf("SafeSplit into 3,600: %v, want %v", err, ErrTooManyValues)
+		t.Errorf("SafeSplit that would need 3,600 matches = %v, want %v", err, ErrTooManyValues)
 	}
 }
 
@@ -227,19 +227,19 @@ func TestPropertySafeSplit(t *testing.T) {
 		out, err := m.SafeSplit()
 		if err != nil {
 			if !m.Empty() && !errors.Is(err, ErrUnsafeOffset) {
-				t.Fatalf("%v: %v", m, err)
+				t.Fatalf("SafeSplit(%v) = %v, want no error", m, err)
 			}
 			continue
 		}
 		for _, o := range out {
 			if err := CheckSafe(o); err != nil {
-				t.Fatalf("%v became %v: %v", m, o, err)
+				t.Fatalf("SafeSplit(%v) returned %v, which is not safe: %v", m, o, err)
 			}
 		}
 		if !world(append(slices.Clone(out), m), worldLimit, func(p *Packet) bool {
 			in := slices.ContainsFunc(out, func(o Match) bool { return o.Matches(p) })
 			if in != m.Matches(p) {
-				t.Fatalf("%v became %v: another answer for %+v", m, out, p)
+				t.Fatalf("SafeSplit(%v) = %v, want the same result for packet %+v", m, out, p)
 			}
 			return true
 		}) {
@@ -253,6 +253,6 @@ func TestPropertySafeSplit(t *testing.T) {
 		}
 	}
 	if split < 200 || whole < 2_000 {
-		t.Errorf("%d were split, %d written another way: the property proves little", split, whole)
+		t.Errorf("got %d split and %d rewritten matches, want at least 200 and 2000", split, whole)
 	}
 }

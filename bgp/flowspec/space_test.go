@@ -71,7 +71,7 @@ func TestPropertyShadows(t *testing.T) {
 		}
 	}
 	if min(seen[0], seen[1]) < 500 {
-		t.Errorf("shadowed no and yes: %v; the property proves little", seen)
+		t.Errorf("counts of false and true results = %v, want at least 500 each", seen)
 	}
 }
 
@@ -107,7 +107,7 @@ func TestPropertyAdding(t *testing.T) {
 			return i
 		}
 		if !after.Rule(c.At).Equal(add) {
-			t.Fatalf("%v is at %d of %v, not %d", add, c.At, after.rules, c.At)
+			t.Fatalf("rule at Change.At = %d in %v is not the added rule, want %v", c.At, after.rules, add)
 		}
 		lost, gets, shares := make([]bool, s.Len()), make([]bool, s.Len()), make([]bool, s.Len())
 		reached := false
@@ -131,10 +131,10 @@ func TestPropertyAdding(t *testing.T) {
 		cases++
 		for i := range s.Len() {
 			if lost[i] && !slices.Contains(c.Loses, i) || shares[i] && !slices.Contains(c.Shares, i) {
-				t.Fatalf("%v added to %v: rule %d loses packets: %t, shares packets: %t, but the change is %+v", add, s.rules, i, lost[i], shares[i], c)
+				t.Fatalf("adding %v to %v: rule %d loses packets = %t, shares packets = %t; want it listed accordingly in %+v", add, s.rules, i, lost[i], shares[i], c)
 			}
 			if slices.Contains(c.Shadows, i) && (gets[i] || !slices.Contains(c.Loses, i)) {
-				t.Fatalf("%v added to %v: packets get to rule %d: %t, but the change is %+v", add, s.rules, i, gets[i], c)
+				t.Fatalf("adding %v to %v: rule %d is in Shadows and reached = %t; want it unreached and also in Loses of %+v", add, s.rules, i, gets[i], c)
 			}
 			if lost[i] {
 				fact.loses++
@@ -147,7 +147,7 @@ func TestPropertyAdding(t *testing.T) {
 			}
 		}
 		if c.ShadowedBy >= 0 && reached {
-			t.Fatalf("%v added to %v: packets get to it, but the change is %+v", add, s.rules, c)
+			t.Fatalf("adding %v to %v = %+v, want ShadowedBy = -1 because packets reach the new rule", add, s.rules, c)
 		}
 		if !reached && !add.Match.Empty() {
 			fact.shadowed++
@@ -162,12 +162,12 @@ func TestPropertyAdding(t *testing.T) {
 		said.shares += len(c.Shares)
 		said.shadows += len(c.Shadows)
 	}
-	t.Logf("said %+v, fact %+v", said, fact)
+	t.Logf("predicted %+v, actual %+v", said, fact)
 	if said.loses > fact.loses*101/100 || said.shares > fact.shares*101/100 || said.shadowed < fact.shadowed*8/10 {
-		t.Errorf("said %+v, fact %+v: too many are said to lose or share, or too few to be shadowed", said, fact)
+		t.Errorf("predicted %+v, actual %+v; want at most 1%% too many loses and shares, and at least 80%% of shadowed", said, fact)
 	}
 	if min(fact.loses, fact.shadows, fact.shares, fact.shadowed, said.replaces) < 300 {
-		t.Errorf("said %+v, fact %+v: the property proves little", said, fact)
+		t.Errorf("predicted %+v, actual %+v; want at least 300 of replaces and of actual loses, shadows, shares and shadowed", said, fact)
 	}
 }
 
@@ -186,17 +186,17 @@ func TestAdding(t *testing.T) {
 		rule Rule
 		want Change
 	}{
-		{"apart", ruleOf(t, "dst 198.51.100.0/24", no), Change{At: 0, ShadowedBy: -1}},
+		{"disjoint from all rules", ruleOf(t, "dst 198.51.100.0/24", no), Change{At: 0, ShadowedBy: -1}},
 		{"before part of another", ruleOf(t, "dst 203.0.113.7/32 proto udp sport 53", no), Change{At: 0, ShadowedBy: -1, Loses: []int{0}}},
 		{"before another", ruleOf(t, "dst 203.0.113.0/24 proto tcp dport 80-90", no), Change{At: 1, ShadowedBy: -1, Loses: []int{3, 4}}},
 		{"shadowed", ruleOf(t, "dst 203.0.113.0/24 proto udp sport 60-70", no), Change{At: 2, ShadowedBy: 1}},
-		{"not what others take already", ruleOf(t, "dst 203.0.113.0/24 proto udp", no), Change{At: 3, ShadowedBy: -1, Loses: []int{3}}},
+		{"packets that earlier rules stop are not lost", ruleOf(t, "dst 203.0.113.0/24 proto udp", no), Change{At: 3, ShadowedBy: -1, Loses: []int{3}}},
 		{"shadows", ruleOf(t, "dst 203.0.113.0/24 dport 0-100", no), Change{At: 3, ShadowedBy: -1, Loses: []int{3, 4}, Shadows: []int{3}}},
 		{"shares with one before and one after", ruleOf(t, "dst 203.0.113.0/24", mark8, goOn), Change{At: 4, ShadowedBy: -1, Shares: []int{3, 4}}},
 		{"shares with one before, stops one after", ruleOf(t, "dst 203.0.113.0/24", mark8), Change{At: 4, ShadowedBy: -1, Loses: []int{4}, Shares: []int{3}}},
-		{"replaces what stopped", ruleOf(t, "dst 203.0.113.7/32 proto udp", slow), Change{At: 0, Replaces: true, ShadowedBy: -1}},
-		{"replaces what went on", ruleOf(t, "dst 203.0.113.0/24 dport 80", no), Change{At: 3, Replaces: true, ShadowedBy: -1, Loses: []int{4}}},
-		{"goes on in place of what stopped", ruleOf(t, "dst 203.0.113.7/32 proto udp", slow, goOn), Change{At: 0, Replaces: true, ShadowedBy: -1, Shares: []int{1, 3}}},
+		{"replaces a terminal rule", ruleOf(t, "dst 203.0.113.7/32 proto udp", slow), Change{At: 0, Replaces: true, ShadowedBy: -1}},
+		{"replaces a continuing rule", ruleOf(t, "dst 203.0.113.0/24 dport 80", no), Change{At: 3, Replaces: true, ShadowedBy: -1, Loses: []int{4}}},
+		{"continuing rule replaces a terminal rule", ruleOf(t, "dst 203.0.113.7/32 proto udp", slow, goOn), Change{At: 0, Replaces: true, ShadowedBy: -1, Shares: []int{1, 3}}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if diff := cmp.Diff(tt.want, s.Adding(tt.rule)); diff != "" {
@@ -236,16 +236,16 @@ func TestReaches(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			m := ruleOf(t, tt.match).Match
 			if got := m.Reaches(netip.MustParsePrefix(tt.space)); got != tt.want {
-				t.Errorf("Reaches = %t", got)
+				t.Errorf("(%s).Reaches(%s) = %t, want %t", tt.match, tt.space, got, tt.want)
 			}
 		})
 	}
 	m := ruleOf(t, "dst 203.0.113.0/28").Match
 	if m.Reaches() {
-		t.Error("reaches an address of no space")
+		t.Error("Reaches() without prefixes = true, want false")
 	}
 	if !m.Reaches(netip.Prefix{}) {
-		t.Error("a prefix that is not valid is taken for one that is not reached")
+		t.Error("Reaches(invalid prefix) = false, want true")
 	}
 }
 
@@ -282,7 +282,7 @@ func TestPropertyActsOn(t *testing.T) {
 				for _, i := range o.Rules {
 					acted++
 					if !slices.Contains(on, i) {
-						t.Fatalf("%v acts on %v, which is in %v, and is not said to", s.Rule(i), pkt.Dst, space)
+						t.Fatalf("rule %v applies to %v, want it listed by ActsOn(%v)", s.Rule(i), pkt.Dst, space)
 					}
 				}
 				if len(o.Rules) == 0 {
@@ -296,12 +296,12 @@ func TestPropertyActsOn(t *testing.T) {
 				continue
 			}
 			if !slices.ContainsFunc(space, func(p netip.Prefix) bool { return meetAt(rule.Match, p) }) {
-				t.Fatalf("%v is said to reach %v, and does not", rule.Match, space)
+				t.Fatalf("rule %v is listed by ActsOn(%v), want it omitted because they share no address", rule.Match, space)
 			}
 		}
 	}
 	if min(acted, idle, missed) < 2_000 {
-		t.Errorf("%d rules applied, %d packets without, %d rules that do not reach the space: the property proves little", acted, idle, missed)
+		t.Errorf("got %d applied rules, %d unmatched packets and %d unlisted rules, want at least 2000 of each", acted, idle, missed)
 	}
 }
 

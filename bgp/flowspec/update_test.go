@@ -83,13 +83,13 @@ func TestDecodeUpdate(t *testing.T) {
 		{"rules and their actions", [][]byte{reach4, origin, communities}, two + "; " + marks, 0, ""},
 		{"communities before their rules", [][]byte{communities, reach4}, two + "; " + marks, 0, ""},
 		{"both communities", [][]byte{reach4, communities6, communities}, two + "; " + marks + "; => redirect-ip 2001:db8::1 copy", 0, ""},
-		{"one family comes, the other goes", [][]byte{reach4, unreach6}, two + "; " + gone, 0, ""},
+		{"announces IPv4 and withdraws IPv6", [][]byte{reach4, unreach6}, two + "; " + gone, 0, ""},
 		{"end of RIB", [][]byte{attr(0x80, 15, 0, 2, 133)}, "end of IPv6", 0, ""},
 		{"next hop, ignored", [][]byte{attr(0x80, 14, 0, 1, 133, 4, 192, 0, 2, 9, 0, 3, 3, 0x81, 6)}, "+ ipv4 proto tcp", 0, ""},
 		{"no end of RIB beside an origin", [][]byte{attr(0x80, 15, 0, 2, 133), origin}, "", 0, ""},
 		{"no end of RIB beside rules", [][]byte{reach4, attr(0x80, 15, 0, 2, 133)}, two, 0, ""},
 		{"unicast", [][]byte{attr(0x80, 14, 0, 1, 1, 4, 192, 0, 2, 9, 0, 24, 192, 0, 2), attr(0x80, 15, 0, 1, 1, 24, 192, 0, 3)}, "", 0, ""},
-		{"AFI of another", [][]byte{attr(0x80, 14, 1, 1, 133, 0, 0, 3, 3, 0x81, 6)}, "", 0, ""},
+		{"unknown AFI", [][]byte{attr(0x80, 14, 1, 1, 133, 0, 0, 3, 3, 0x81, 6)}, "", 0, ""},
 		{"partial and reserved flags", [][]byte{append([]byte{0xef}, communities[1:]...)}, marks, 0, ""},
 		{"interfering actions are all kept", [][]byte{attr(0xc0, 16, unhex(t, "8006000000000000 800c000000000000")...)}, "=> discard; => rate 0pps", 0, ""},
 
@@ -119,8 +119,8 @@ func TestDecodeUpdate(t *testing.T) {
 		{"no family", [][]byte{attr(0x80, 14, 0, 1)}, "", SessionReset, "family: truncated"},
 		{"no family of withdrawals", [][]byte{attr(0x80, 15)}, "", SessionReset, "family: truncated"},
 		{"rules twice", [][]byte{reach4, reach4}, "", SessionReset, "stands twice"},
-		{"the strongest counts, first", [][]byte{attr(0x80, 14, 0, 1, 133, 0, 0, 0), attr(0xc0, 16, 1)}, "", DisableFamily, "no component"},
-		{"the strongest counts, last", [][]byte{attr(0xc0, 16, 1), attr(0x80, 14, 0, 1, 133, 0, 0, 0)}, "", DisableFamily, "no component"},
+		{"the most severe error wins when it is first", [][]byte{attr(0x80, 14, 0, 1, 133, 0, 0, 0), attr(0xc0, 16, 1)}, "", DisableFamily, "no component"},
+		{"the most severe error wins when it is last", [][]byte{attr(0xc0, 16, 1), attr(0x80, 14, 0, 1, 133, 0, 0, 0)}, "", DisableFamily, "no component"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			u, err := DecodeUpdate(slices.Concat(tt.attributes...))
@@ -129,19 +129,19 @@ func TestDecodeUpdate(t *testing.T) {
 			}
 			if tt.handling == 0 {
 				if err != nil {
-					t.Errorf("DecodeUpdate: %v", err)
+					t.Errorf("DecodeUpdate = %v, want no error", err)
 				}
 				return
 			}
 			var wrong *MalformedError
 			if !errors.As(err, &wrong) || wrong.Handling != tt.handling {
-				t.Fatalf("DecodeUpdate: %v, want %s", err, tt.handling)
+				t.Fatalf("DecodeUpdate = %v, want a MalformedError with handling %s", err, tt.handling)
 			}
 			if (wrong.Family != 0) != (tt.handling == DisableFamily) {
-				t.Errorf("%s names the family %s", tt.handling, wrong.Family)
+				t.Errorf("handling %s has Family = %s, want a family exactly for DisableFamily", tt.handling, wrong.Family)
 			}
 			if !strings.Contains(err.Error(), tt.says) || !strings.HasSuffix(err.Error(), tt.handling.String()) {
-				t.Errorf("DecodeUpdate: %v, want %q in it", err, tt.says)
+				t.Errorf("DecodeUpdate = %v, want an error that contains %q and ends with %q", err, tt.says, tt.handling)
 			}
 		})
 	}
@@ -150,12 +150,12 @@ func TestDecodeUpdate(t *testing.T) {
 func TestDecodeCommunitiesRefuses(t *testing.T) {
 	_, err := DecodeCommunities(8, make([]byte, 8))
 	if !errors.Is(err, ErrAction) {
-		t.Errorf("communities of attribute 8: %v, want %v", err, ErrAction)
+		t.Errorf("DecodeCommunities(attribute 8) = %v, want %v", err, ErrAction)
 	}
 	dst := []byte{1}
 	got, err := AppendCommunities(dst, AttrExtendedCommunities, []Action{Mark(1), Mark(64)})
 	if !errors.Is(err, ErrValue) || len(got) != len(dst) {
-		t.Errorf("AppendCommunities = %x, %v, want dst and %v", got, err, ErrValue)
+		t.Errorf("AppendCommunities with DSCP 64 = %x, %v; want dst unchanged and %v", got, err, ErrValue)
 	}
 }
 
@@ -235,7 +235,7 @@ func TestUpdateMutations(t *testing.T) {
 	}
 	for _, h := range []Handling{0, TreatAsWithdraw, DisableFamily, SessionReset} {
 		if seen[h] < 100 {
-			t.Errorf("only %d mutations lead to %s: %v", seen[h], h, seen)
+			t.Errorf("%d mutations led to %s, want at least 100 (all counts: %v)", seen[h], h, seen)
 		}
 	}
 }
@@ -266,23 +266,23 @@ func checkUpdate(t *testing.T, b []byte) Handling {
 	u, err := DecodeUpdate(b)
 	for _, m := range slices.Concat(u.Announced, u.Withdrawn) {
 		if err := m.Validate(); err != nil {
-			t.Fatalf("%x: decoded a match that is not valid: %v", b, err)
+			t.Fatalf("DecodeUpdate(%x) returned an invalid match: %v", b, err)
 		}
 	}
 	if !slices.IsSortedFunc(u.Actions, func(a, b Action) int { return int(a.Type) - int(b.Type) }) {
-		t.Fatalf("%x: actions out of order: %v", b, u.Actions)
+		t.Fatalf("DecodeUpdate(%x): actions = %v, want them sorted by type", b, u.Actions)
 	}
 	if err == nil {
 		return 0
 	}
 	var wrong *MalformedError
 	if !errors.As(err, &wrong) {
-		t.Fatalf("%x: %v is no MalformedError", b, err)
+		t.Fatalf("DecodeUpdate(%x) = %v, want a MalformedError", b, err)
 	}
 	switch {
 	case wrong.Handling >= DisableFamily && len(u.Announced)+len(u.Withdrawn)+len(u.Actions) > 0,
 		wrong.Handling == TreatAsWithdraw && len(u.Announced)+len(u.Actions) > 0, wrong.Handling < AttributeDiscard:
-		t.Fatalf("%x: %v left %v", b, err, updateText(u))
+		t.Fatalf("DecodeUpdate(%x) = error %v with %q; want a valid handling, and no rules or actions that it forbids", b, err, updateText(u))
 	}
 	return wrong.Handling
 }
@@ -305,7 +305,7 @@ func FuzzDecodeUpdate(f *testing.F) {
 		}
 		again, err := DecodeUpdate(encodeUpdate(t, u))
 		if err != nil || updateText(again) != updateText(u) {
-			t.Fatalf("%s became %s, %v", updateText(u), updateText(again), err)
+			t.Fatalf("round trip of %q = %q, %v; want it unchanged", updateText(u), updateText(again), err)
 		}
 	})
 }

@@ -20,7 +20,7 @@ func TestCheck(t *testing.T) {
 		want                 []Code
 		text, fix            string // of the first finding
 	}{
-		{name: "usual", profile: nameNCS5500, match: dst + "proto udp sport 53|123 len 1000-1500", actions: discard},
+		{name: "typical rule", profile: nameNCS5500, match: dst + "proto udp sport 53|123 len 1000-1500", actions: discard},
 		{name: "SYN without ACK", profile: nameNCS5500, match: dst + "proto tcp tcp-flags syn&!ack", actions: discard},
 		{
 			name: "either port", profile: nameNCS5500, match: dst + "port 53", actions: discard, want: []Code{CodeComponent},
@@ -31,7 +31,7 @@ func TestCheck(t *testing.T) {
 			name: "list of ICMP types", profile: "iosxr-asr9k", match: dst + "proto icmp icmp-type 8|13", actions: discard, want: []Code{CodeValues},
 			text: `"icmp-type 8|13": iosxr-asr9k takes a single value here, neither a list nor a range`, fix: "split it into one rule for each value",
 		},
-		{name: "two values in disguise", profile: "iosxr-asr9k", match: dst + "icmp-code >=4", actions: discard, want: []Code{CodeValues}},
+		{name: "open range of ICMP codes", profile: "iosxr-asr9k", match: dst + "icmp-code >=4", actions: discard, want: []Code{CodeValues}},
 		{
 			name: "any of two flags", profile: nameGeneric, match: dst + "tcp-flags any:syn+fin", actions: discard, want: []Code{CodeValues},
 			text: `"tcp-flags any:fin+syn": generic takes one value under one mask here, no alternatives`, fix: "split it into one rule for each alternative",
@@ -80,7 +80,7 @@ func TestCheck(t *testing.T) {
 		{name: "packets per second", profile: "junos-mx", match: dst, actions: []flowspec.Action{{Type: flowspec.TrafficRatePackets, Rate: 10}}, want: []Code{CodeAction}},
 		{name: "packets per second in the kernel", profile: "linux-edge", match: dst, actions: []flowspec.Action{{Type: flowspec.TrafficRatePackets, Rate: 10}}},
 		{
-			name: "dearer than the table", profile: nameNCS5500, match: dst + "sport 1-65534 dport 1-65534 len >=257", actions: discard, want: []Code{CodePrice},
+			name: "costs more entries than the table holds", profile: nameNCS5500, match: dst + "sport 1-65534 dport 1-65534 len >=257", actions: discard, want: []Code{CodePrice},
 			text: "the rule costs 13500 TCAM entries on iosxr-ncs5500, whose table may hold 3276", fix: "leave out a range, or take a cheaper one",
 		},
 	} {
@@ -94,7 +94,7 @@ func TestCheck(t *testing.T) {
 			for _, f := range findings {
 				got = append(got, f.Code)
 				if f.Source.Title == "" || f.Basis == 0 {
-					t.Errorf("finding without a source: %+v", f)
+					t.Errorf("finding = %+v, want a source title and a basis", f)
 				}
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
@@ -114,13 +114,13 @@ func TestCheckInvalid(t *testing.T) {
 	for _, p := range All() {
 		findings := p.Check(flowspec.Rule{})
 		if len(findings) != 1 || findings[0].Code != CodeInvalid {
-			t.Errorf("%s: a rule without a match gives %v", p.Name, findings)
+			t.Errorf("%s: Check(Rule{}) = %v, want one finding with CodeInvalid", p.Name, findings)
 		}
 		if _, err := p.Split(flowspec.Rule{}); err == nil {
-			t.Errorf("%s: a rule without a match was split", p.Name)
+			t.Errorf("%s: Split(Rule{}) succeeded, want an error", p.Name)
 		}
-		if p.Suggest(flowspec.Rule{}) != nil {
-			t.Errorf("%s: a rule without a match has cheaper cuts", p.Name)
+		if got := p.Suggest(flowspec.Rule{}); got != nil {
+			t.Errorf("%s: Suggest(Rule{}) = %v, want nil", p.Name, got)
 		}
 	}
 }
@@ -131,24 +131,24 @@ func TestSplit(t *testing.T) {
 		name, profile, match string
 		want                 []string
 	}{
-		{"as it is", nameGeneric, "sport 53", []string{dst + "sport 53"}},
+		{"needs no split", nameGeneric, "sport 53", []string{dst + "sport 53"}},
 		{"either port", nameGeneric, "port 53|123", []string{dst + "dport 53|123", dst + "sport 53|123"}},
 		{"either port, written oddly", nameGeneric, "port >=53&<=60", []string{dst + "dport 53-60", dst + "sport 53-60"}},
 		{
 			"either port and destination port", "junos-mx", "port 53|80 dport 80-90|443",
 			[]string{dst + "dport 80", dst + "dport 80-90|443 sport 53|80"},
 		},
-		{"of which one side is empty", "junos-mx", "port 53 dport 80", []string{dst + "dport 80 sport 53"}},
+		{"either port can only be the source port", "junos-mx", "port 53 dport 80", []string{dst + "dport 80 sport 53"}},
 		{"ICMP types", nameGeneric, "proto icmp icmp-type 8|13-14", []string{
 			dst + "proto icmp icmp-type 8", dst + "proto icmp icmp-type 13", dst + "proto icmp icmp-type 14",
 		}},
-		{"flags, apart", nameGeneric, "tcp-flags any:syn+fin", []string{dst + "tcp-flags fin", dst + "tcp-flags syn&!any:fin"}},
-		{"flags, two ways", nameGeneric, "tcp-flags syn&!ack|rst", []string{
+		{"any of two flags", nameGeneric, "tcp-flags any:syn+fin", []string{dst + "tcp-flags fin", dst + "tcp-flags syn&!any:fin"}},
+		{"two alternatives of flags", nameGeneric, "tcp-flags syn&!ack|rst", []string{
 			dst + "tcp-flags syn&!any:ack", dst + "tcp-flags rst&!any:syn", dst + "tcp-flags syn+rst+ack",
 		}},
 		{"long list", "frr", "sport 1|3|5|7|9|11-20", []string{dst + "sport 1|3|5|7|9", dst + "sport 11-20"}},
 		{"not equal", "bird", "dport !=80", []string{dst + "dport 0-79|>=81"}},
-		{"product", nameGeneric, "port 53 icmp-code 1|2", []string{
+		{"two components are split", nameGeneric, "port 53 icmp-code 1|2", []string{
 			dst + "dport 53 icmp-code 1", dst + "dport 53 icmp-code 2", dst + "sport 53 icmp-code 1", dst + "sport 53 icmp-code 2",
 		}},
 	} {
@@ -187,10 +187,10 @@ func TestSplitRefuses(t *testing.T) {
 		actions              []flowspec.Action
 		want                 Code
 	}{
-		{"an action", nameGeneric, "port 53", []flowspec.Action{{Type: flowspec.TrafficRatePackets, Rate: 5}}, CodeAction},
+		{"unsupported action", nameGeneric, "port 53", []flowspec.Action{{Type: flowspec.TrafficRatePackets, Rate: 5}}, CodeAction},
 		{"a bit that the router does not know", nameGeneric, "tcp-flags 0x100", nil, CodeValues},
 		{"200 ICMP codes", nameGeneric, "icmp-code 0-199", nil, CodeValues},
-		{"13 times 13", nameGeneric, "icmp-code 1-13 icmp-type 1-13", nil, CodeValues},
+		{"13 ICMP codes times 13 types", nameGeneric, "icmp-code 1-13 icmp-type 1-13", nil, CodeValues},
 		{"no value left", "frr", "dport false:0", nil, CodeInvalid},
 		{"overlapping pieces of a rule that continues", "junos-mx", "port 53 dport 53-80", onward, CodeComponent},
 	} {
@@ -202,7 +202,7 @@ func TestSplitRefuses(t *testing.T) {
 			pieces, err := mustProfile(t, tt.profile).Split(flowspec.Rule{Match: m, Actions: tt.actions})
 			var f Finding
 			if !errors.As(err, &f) || f.Code != tt.want || f.Fix == "" {
-				t.Fatalf("split gives %v and %v, want code %s", pieces, err, tt.want)
+				t.Fatalf("Split = %v, %v; want a Finding with code %s and a fix", pieces, err, tt.want)
 			}
 		})
 	}
@@ -222,9 +222,9 @@ func TestSuggest(t *testing.T) {
 		{"an upper bound", nameNCS5500, "sport 0-1024", []string{
 			"sport 0-1023 costs 1 TCAM entry instead of 2; it leaves alone packets of source port 1024",
 		}},
-		{"as cheap as can be", nameNCS5500, "len >=512 proto udp", nil},
-		{"where nothing is priced", "frr", "len >=257", nil},
-		{"numbers that mean something", nameNCS5500, "icmp-type 8|13", nil},
+		{"already cheapest", nameNCS5500, "len >=512 proto udp", nil},
+		{"profile without a TCAM cost", "frr", "len >=257", nil},
+		{"ICMP types are not rounded", nameNCS5500, "icmp-type 8|13", nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := mustRule(t, dst+tt.match+" => discard")

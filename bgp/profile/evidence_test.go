@@ -31,7 +31,7 @@ func golden(t *testing.T, path string, want []byte) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(string(want), string(got)); diff != "" {
-		t.Errorf("%s is not what it should be; run go test ./bgp/profile -run %s -update (-want +got):\n%s", path, t.Name(), diff)
+		t.Errorf("%s is out of date; run go test ./bgp/profile -run %s -update (-want +got):\n%s", path, t.Name(), diff)
 	}
 }
 
@@ -39,7 +39,7 @@ func golden(t *testing.T, path string, want []byte) {
 func TestEvidence(t *testing.T) {
 	files, err := filepath.Glob("evidence/*.json")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("there are no records: %v", err)
+		t.Fatalf("found no evidence/*.json (error: %v), want at least one file", err)
 	}
 	slices.Sort(files)
 	var b bytes.Buffer
@@ -111,18 +111,18 @@ func TestIncomplete(t *testing.T) {
 		with func(*Evidence)
 		want string // part of the one problem
 	}{
-		{"whole", func(*Evidence) {}, ""},
+		{"complete", func(*Evidence) {}, ""},
 		{"unknown profile", func(e *Evidence) { e.Profile = "nx-os" }, "no profile"},
 		{"no date", func(e *Evidence) { e.Date = "" }, "date is missing"},
-		{"a result of its own", func(e *Evidence) { e.Steps = []Step{{"order", "nearly", "x"}} }, "another result"},
-		{"enforced, but nobody looked", func(e *Evidence) { e.Enforced = true }, "enforced is true"},
+		{"unknown step result", func(e *Evidence) { e.Steps = []Step{{"order", "nearly", "x"}} }, "another result"},
+		{"enforced without an enforcement step", func(e *Evidence) { e.Enforced = true }, "enforced is true"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			e := whole
 			tt.with(&e)
 			got := strings.Join(incomplete(e), "\n")
 			if tt.want == "" && got != "" || !strings.Contains(got, tt.want) || strings.Contains(got, "\n") {
-				t.Errorf("problems %q, want %q", got, tt.want)
+				t.Errorf("evidenceProblems = %q, want one problem containing %q (none if that is empty)", got, tt.want)
 			}
 		})
 	}
@@ -138,13 +138,13 @@ func TestTested(t *testing.T) {
 		}
 		tested = append(tested, p.Name)
 		if !strings.HasPrefix(p.Name, e.Profile) || e.Enforced != (p.Enforces != CarriesOnly) {
-			t.Errorf("%s: %+v", p.Name, e)
+			t.Errorf("%s: Tested() = %+v, want a run of this profile with Enforced = %t", p.Name, e, p.Enforces != CarriesOnly)
 		}
 	}
 	if diff := cmp.Diff([]string{"freertr", "frr", "frr-reflector", "bird", "gobgp"}, tested); diff != "" {
 		t.Errorf("tested profiles (-want +got):\n%s", diff)
 	}
 	if (Evidence{Steps: []Step{{stepReceived, Failed, "no rule"}}}).rulesReceived() || (Evidence{}).rulesReceived() {
-		t.Error("a run in which no rule was received counts")
+		t.Error("rulesReceived() = true for a run with a failed or missing receive step, want false")
 	}
 }

@@ -22,7 +22,7 @@ func mustProfile(t *testing.T, name string) *Profile {
 	t.Helper()
 	p, ok := Lookup(name)
 	if !ok {
-		t.Fatalf("there is no profile %q", name)
+		t.Fatalf("Lookup(%q) found no profile", name)
 	}
 	return p
 }
@@ -92,7 +92,7 @@ func TestPricePublished(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			price := p.Price(mustRule(t, tt.rule+" => discard"))
 			if price.Entries != tt.want {
-				t.Errorf("price of %s is %d entries, published are %d\n%+v", tt.rule, price.Entries, tt.want, price.Parts)
+				t.Errorf("Price(%s) = %d entries, want the published %d\n%+v", tt.rule, price.Entries, tt.want, price.Parts)
 			}
 		})
 	}
@@ -143,7 +143,7 @@ func TestPriceParts(t *testing.T) {
 			for _, part := range price.Parts {
 				parts = append(parts, part.Factor)
 				if part.Why == "" || part.Source.Title == "" || part.Basis == 0 {
-					t.Errorf("part of %s has no reason, basis or source: %+v", part.Component, part)
+					t.Errorf("part for %s = %+v, want a reason, a basis and a source", part.Component, part)
 				}
 			}
 			if diff := cmp.Diff(tt.parts, parts); diff != "" {

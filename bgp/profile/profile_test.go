@@ -17,11 +17,11 @@ func TestNames(t *testing.T) {
 	}
 	for _, name := range want {
 		if p, ok := Lookup(name); !ok || p.Name != name {
-			t.Errorf("lookup of %q gives %v, %t", name, p, ok)
+			t.Errorf("Lookup(%q) = %v, %t; want the profile of that name", name, p, ok)
 		}
 	}
 	if _, ok := Lookup("abacus"); ok {
-		t.Error("there is a profile that nobody wrote")
+		t.Error("Lookup(\"abacus\") found a profile, want none")
 	}
 }
 
@@ -31,13 +31,13 @@ func TestStatementsAreSourced(t *testing.T) {
 		t.Run(p.Name, func(t *testing.T) {
 			check := func(what string, s Support) {
 				if s.Source.Title == "" || s.Basis < Published || s.Basis > Assumed {
-					t.Errorf("%s has no source or basis: %+v", what, s)
+					t.Errorf("%s = %+v, want a source title and a valid basis", what, s)
 				}
 				if s.OK == (s.Instead != "") {
-					t.Errorf("%s: supported %t, but says %q of what happens instead", what, s.OK, s.Instead)
+					t.Errorf("%s: OK = %t, Instead = %q; want Instead set exactly if OK is false", what, s.OK, s.Instead)
 				}
 				if s.Basis == Published && s.Source.URL == "" {
-					t.Errorf("%s is published, but nobody can find where", what)
+					t.Errorf("%s is marked Published but has no source URL", what)
 				}
 			}
 			for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
@@ -69,7 +69,7 @@ func TestStatementsAreSourced(t *testing.T) {
 			check("RTBH", p.RTBH)
 			for _, q := range p.Quirks {
 				if q.Text == "" || q.Source.Title == "" {
-					t.Errorf("quirk without text or source: %+v", q)
+					t.Errorf("quirk = %+v, want a text and a source title", q)
 				}
 			}
 			for _, l := range []struct {
@@ -82,7 +82,7 @@ func TestStatementsAreSourced(t *testing.T) {
 				{"rules per second", p.Limits.RulesPerSecond, p.Limits.RulesPerSecondSource},
 			} {
 				if (l.value > 0) != (l.source.URL != "") {
-					t.Errorf("limit of %s is %d, source %q", l.name, l.value, l.source)
+					t.Errorf("limit on %s = %d with source %q, want a source URL exactly if the limit is set", l.name, l.value, l.source)
 				}
 			}
 		})
@@ -108,20 +108,20 @@ func TestGenericIsTheLeast(t *testing.T) {
 				return s.Bits
 			}
 			if !other.OK || other.OneValue && !c.OneValue || other.OneMask && !c.OneMask || other.NoNot && !c.NoNot || bits(c)&^bits(other) != 0 {
-				t.Errorf("%s %s: generic has %+v, %s %+v", c.Family, c.Type, c, p.Name, other)
+				t.Errorf("%s %s: generic has %+v, %s has %+v; want generic to be at least as restrictive", c.Family, c.Type, c, p.Name, other)
 			}
 		}
 		for _, a := range allAbilities() {
 			for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 				if least.Action(a).In(f).OK && !p.Action(a).In(f).OK {
-					t.Errorf("generic has %s in %s, %s has not", a, f, p.Name)
+					t.Errorf("generic supports %s in %s, want %s to support it too", a, f, p.Name)
 				}
 			}
 		}
 		if len(p.NotTogether) > 0 && slices.ContainsFunc(p.NotTogether, func(c Combination) bool {
 			return least.Component(flowspec.IPv4, c.A).OK && least.Component(flowspec.IPv4, c.B).OK
 		}) {
-			t.Errorf("generic takes together what %s does not", p.Name)
+			t.Errorf("generic allows a combination of components that %s rejects, want it rejected too", p.Name)
 		}
 	}
 }
@@ -135,7 +135,7 @@ func TestNeeds(t *testing.T) {
 		{"discard", flowspec.Discard(), []Ability{Discards}},
 		{"rate", flowspec.RateLimit(1000), []Ability{PolicesBytes}},
 		{"packets", flowspec.Action{Type: flowspec.TrafficRatePackets, Rate: 5}, []Ability{PolicesPackets}},
-		{"no packet", flowspec.Action{Type: flowspec.TrafficRatePackets}, []Ability{PolicesPackets, Discards}},
+		{"rate of zero packets", flowspec.Action{Type: flowspec.TrafficRatePackets}, []Ability{PolicesPackets, Discards}},
 		{"continue and sample", flowspec.Action{Type: flowspec.TrafficAction, Continue: true, Sample: true}, []Ability{Continues, Samples}},
 		{"traffic-action without a bit", flowspec.Action{Type: flowspec.TrafficAction}, nil},
 		{"redirect", flowspec.Action{Type: flowspec.RTRedirect, Target: flowspec.RouteTarget{Form: flowspec.RTFormAS4}}, []Ability{RedirectsAS4}},
@@ -151,7 +151,7 @@ func TestNeeds(t *testing.T) {
 	}
 	for _, p := range All() {
 		if p.Action(0).OK {
-			t.Errorf("%s has an ability that does not exist", p.Name)
+			t.Errorf("%s: Action(0).OK = true, want false for an unknown ability", p.Name)
 		}
 	}
 }
@@ -160,13 +160,13 @@ func TestAdmit(t *testing.T) {
 	for _, p := range All() {
 		_, tested := p.Tested()
 		if tested && p.Enforces == InHardware || p.Name == nameGeneric && tested {
-			t.Errorf("%s counts as tested: nobody here ran it", p.Name)
+			t.Errorf("%s counts as tested, want generic and hardware profiles to be untested", p.Name)
 		}
 		if f, ok := p.Admit(false); ok != tested || !ok && (f.Code != CodeUntested || f.Fix == "") {
-			t.Errorf("%s: admitted %t, tested %t, %+v", p.Name, ok, tested, f)
+			t.Errorf("%s: Admit(false) = %+v, %t; want %t, and CodeUntested with a fix if false", p.Name, f, ok, tested)
 		}
 		if _, ok := p.Admit(true); !ok {
-			t.Errorf("%s is not admitted though that was accepted", p.Name)
+			t.Errorf("%s: Admit(true) = false, want true", p.Name)
 		}
 	}
 }
@@ -195,13 +195,13 @@ func TestSpend(t *testing.T) {
 			nil,
 		},
 		{
-			"not above what the vendor validated", nameNCS5500, nil, 10000, 0,
+			"capped at the vendor's validated limit", nameNCS5500, nil, 10000, 0,
 			Budget{RulesStop: 3000, EntriesStop: 3276, Unit: "TCAM entries"},
 			[2]int{3000, 3276},
 			nil,
 		},
 		{
-			"the operator's table", nameNCS5500, rules(2, dear), 1000, 30,
+			"table size set by the operator", nameNCS5500, rules(2, dear), 1000, 30,
 			Budget{Rules: 2, RulesStop: 800, Entries: 30, EntriesStop: 24, Unit: "TCAM entries"},
 			[2]int{798, -6},
 			[]Code{CodeEntries},
@@ -219,7 +219,7 @@ func TestSpend(t *testing.T) {
 			nil,
 		},
 		{
-			"nothing is known", "frr", rules(4, dear), 0, 0,
+			"no known limits", "frr", rules(4, dear), 0, 0,
 			Budget{Rules: 4, Entries: 4, Unit: "routes"},
 			[2]int{1<<63 - 1, 1<<63 - 1},
 			nil,

@@ -119,7 +119,7 @@ func TestPropertyPrefixes(t *testing.T) {
 			}
 		}
 		if want := treeBlocks(v, 0, 1<<16); len(list) != want {
-			t.Fatalf("range %d-%d: %d entries, the tree has %d", v.lo, v.hi, len(list), want)
+			t.Fatalf("range %d-%d: got %d entries, want %d", v.lo, v.hi, len(list), want)
 		}
 	}
 }
@@ -166,7 +166,7 @@ func TestPropertyCover(t *testing.T) {
 			}
 			if typ.IsBitmask() {
 				if n := covered(apart, v); (n == 1) != want || n > 1 {
-					t.Fatalf("%s: value %d is in %d of the disjoint entries, taken: %t\n%v", c, v, n, want, apart)
+					t.Fatalf("%s: value %d is in %d disjoint entries, want 1 if matched and 0 otherwise (matched = %t)\n%v", c, v, n, want, apart)
 				}
 				continue
 			}
@@ -258,7 +258,7 @@ func TestPropertySplit(t *testing.T) {
 			}
 			for _, piece := range pieces {
 				if findings := p.Check(piece); len(findings) > 0 {
-					t.Fatalf("%s: piece %s of %s: %v", p.Name, piece, r, findings)
+					t.Fatalf("%s: Check(%s), split from %s, = %v, want no findings", p.Name, piece, r, findings)
 				}
 			}
 			if len(pieces) == 1 {
@@ -279,17 +279,17 @@ func TestPropertySplit(t *testing.T) {
 					hits[p.Name]++
 				}
 				if (n > 0) != want {
-					t.Fatalf("%s: %s\npieces %v\npacket %+v: rule acts %t, pieces %d", p.Name, r, pieces, packet, want, n)
+					t.Fatalf("%s: Split(%s) = %v\npacket %+v: original matches = %t, but %d split rules match; want them to agree", p.Name, r, pieces, packet, want, n)
 				}
 				if n > 1 && !port {
-					t.Fatalf("%s: %s\npieces %v\npacket %+v: %d pieces act", p.Name, r, pieces, packet, n)
+					t.Fatalf("%s: Split(%s) = %v\npacket %+v: %d split rules match, want at most 1", p.Name, r, pieces, packet, n)
 				}
 			}
 		}
 	}
 	for _, p := range All() {
 		if split[p.Name] < 30 || refused[p.Name] == 0 && p.Enforces == InHardware || hits[p.Name] < 100 {
-			t.Errorf("%s: %d rules were split, %d refused, %d packets were hit: too few to show anything", p.Name, split[p.Name], refused[p.Name], hits[p.Name])
+			t.Errorf("%s: got %d split rules, %d rejected rules and %d matching packets; want at least 30, 1 (for hardware) and 100", p.Name, split[p.Name], refused[p.Name], hits[p.Name])
 		}
 	}
 }
@@ -304,7 +304,7 @@ func TestPropertySuggest(t *testing.T) {
 		for _, s := range p.Suggest(r) {
 			seen[s.Effect]++
 			if s.To >= s.From || s.From != p.Price(r).Entries || s.To != p.Price(s.Rule).Entries {
-				t.Fatalf("%s: %d to %d entries: %s", r, s.From, s.To, s.Text)
+				t.Fatalf("Suggest(%s): %q goes from %d to %d entries, want a reduction from %d to %d", r, s.Text, s.From, s.To, p.Price(r).Entries, p.Price(s.Rule).Entries)
 			}
 			if err := s.Rule.Match.Validate(); err != nil {
 				t.Fatal(err)
@@ -327,7 +327,7 @@ func TestPropertySuggest(t *testing.T) {
 				want := SamePackets
 				switch {
 				case more > 0 && fewer > 0:
-					t.Fatalf("%s: both more and fewer: %s", r, s.Text)
+					t.Fatalf("Suggest(%s): %q both adds and removes values, want only one of the two", r, s.Text)
 				case more > 0:
 					want = MorePackets
 				case fewer > 0:
@@ -341,7 +341,7 @@ func TestPropertySuggest(t *testing.T) {
 	}
 	for _, e := range []Effect{SamePackets, MorePackets, FewerPackets} {
 		if seen[e] == 0 {
-			t.Errorf("no suggestion with %s was seen", e)
+			t.Errorf("got no suggestion with effect %s, want at least one", e)
 		}
 	}
 }
@@ -357,7 +357,7 @@ func TestPropertyGenericIsDearest(t *testing.T) {
 				continue
 			}
 			if got, most := p.Price(r).Entries, dearest.Price(r).Entries; got > most {
-				t.Fatalf("%s: %d on %s, %d on generic", r, got, p.Name, most)
+				t.Fatalf("Price(%s) = %d on %s, want at most generic's %d", r, got, p.Name, most)
 			}
 		}
 	}

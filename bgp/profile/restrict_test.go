@@ -18,11 +18,11 @@ func TestRestrict(t *testing.T) {
 		match string
 		want  []string // nil: refused
 	}{
-		{"a match", without("fragment"), "frag any:is-fragment", nil},
-		{"the other family", Restrictions{WithoutIPv6: []Feature{"dscp", "discard"}}, "dscp 8", []string{"dscp 8"}},
-		{"an action", Restrictions{WithoutIPv4: []Feature{"discard"}}, "dscp 8", nil},
+		{"excluded component", without("fragment"), "frag any:is-fragment", nil},
+		{"exclusions for the other family", Restrictions{WithoutIPv6: []Feature{"dscp", "discard"}}, "dscp 8", []string{"dscp 8"}},
+		{"excluded action", Restrictions{WithoutIPv4: []Feature{"discard"}}, "dscp 8", nil},
 		{"lists", without(Lists), "sport 53|100-200", []string{"sport 53", "sport 100-200"}},
-		{"the list of another match", without("destination-port:list"), "sport 53|123", []string{"sport 53|123"}},
+		{"lists excluded for another component", without("destination-port:list"), "sport 53|123", []string{"sport 53|123"}},
 		{"a short range", without("source-port:range"), "sport 7-8", []string{"sport 7", "sport 8"}},
 		{"a long range", without("source-port:range"), "sport >=1024", nil},
 		{"two fragment bits", without("fragment:list"), "frag any:is-fragment+first-fragment", []string{"frag any:is-fragment", "frag any:first-fragment"}},
@@ -48,10 +48,10 @@ func TestRestrict(t *testing.T) {
 				got = append(got, strings.TrimPrefix(piece.Match.String(), dst))
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
-				t.Errorf("%v (-want +got):\n%s", err, diff)
+				t.Errorf("Split (error: %v) (-want +got):\n%s", err, diff)
 			}
-			if len(base.Check(rule)) > 0 {
-				t.Error("the base has changed")
+			if findings := base.Check(rule); len(findings) > 0 {
+				t.Errorf("after Restrict: Check on the base profile = %v, want no findings", findings)
 			}
 		})
 	}
@@ -62,7 +62,7 @@ func TestRestrictNeverRaisesALimit(t *testing.T) {
 	for _, base := range All() {
 		got := base.Restrict("own", loose).Limits
 		if base.Limits.MaxRules > 0 && got.MaxRules != base.Limits.MaxRules || base.Limits.MaxRuleOctets > 0 && got.MaxRuleOctets != base.Limits.MaxRuleOctets {
-			t.Errorf("%s: %+v", base.Name, got)
+			t.Errorf("%s: limits after Restrict = %+v, want the base's MaxRules %d and MaxRuleOctets %d where set", base.Name, got, base.Limits.MaxRules, base.Limits.MaxRuleOctets)
 		}
 	}
 }
@@ -75,7 +75,7 @@ func TestManualNamesEveryFeature(t *testing.T) {
 	for _, feature := range Features() {
 		for word := range strings.SplitSeq(string(feature), ":") {
 			if !strings.Contains(string(page), word+"`") {
-				t.Errorf("the page lacks %s", feature)
+				t.Errorf("docs/reference/routers.md does not mention the feature %s", feature)
 			}
 		}
 	}

@@ -57,9 +57,9 @@ func TestXRProfileAgrees(t *testing.T) {
 			_, stated := differ[label]
 			switch same := (len(findings) == 0) == (len(problems) == 0); {
 			case same && stated && !used[label]:
-				t.Errorf("%s: %s: the profile and the rendering agree, and yet a difference is stated", name, label)
+				t.Errorf("%s: %s: the profile and the renderer agree, want a difference as listed in differ", name, label)
 			case !same && !stated:
-				t.Errorf("%s: %s: the profile says %v, the rendering %v", name, label, findings, problems)
+				t.Errorf("%s: %s: profile findings = %v, rendering problems = %v; want both empty or both non-empty", name, label, findings, problems)
 			}
 			used[label] = true
 		}
@@ -78,7 +78,7 @@ func TestXRProfileAgrees(t *testing.T) {
 	}
 	for label := range differ {
 		if !used[label] {
-			t.Errorf("%q is stated, and never asked", label)
+			t.Errorf("differ lists %q, but no test case checks it", label)
 		}
 	}
 }

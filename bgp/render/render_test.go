@@ -85,11 +85,11 @@ func TestRules(t *testing.T) {
 			text, problems := render.Rules(f, items, options)
 			golden(t, text)
 			if n := bytes.Count(text, []byte("NOT RENDERED")); n != 1 {
-				t.Errorf("the text speaks %d times of what is not rendered, want once", n)
+				t.Errorf("output contains NOT RENDERED %d times, want once", n)
 			}
 			for _, p := range problems {
 				if !bytes.Contains(text, []byte(p.String())) {
-					t.Errorf("the text does not say: %s", p)
+					t.Errorf("output does not mention the problem %q", p)
 				}
 			}
 			// The order that the items come in must not matter.
@@ -97,7 +97,7 @@ func TestRules(t *testing.T) {
 			slices.Reverse(other)
 			again, _ := render.Rules(f, other, options)
 			if d := cmp.Diff(string(text), string(again)); d != "" {
-				t.Errorf("of the same items in another order (-want +got):\n%s", d)
+				t.Errorf("output for the reversed items (-want +got):\n%s", d)
 			}
 		})
 	}
@@ -110,7 +110,7 @@ func TestUndo(t *testing.T) {
 			text, problems := render.Undo(f, items, options)
 			golden(t, text)
 			if len(problems) > 0 {
-				t.Errorf("problems %v, want none: what is not there needs no undoing", problems)
+				t.Errorf("Undo problems = %v, want none because unrendered items need no undoing", problems)
 			}
 		})
 	}
@@ -119,12 +119,12 @@ func TestUndo(t *testing.T) {
 func TestParseFormat(t *testing.T) {
 	for _, f := range render.Formats() {
 		if got, err := render.ParseFormat(f.String()); got != f || err != nil {
-			t.Errorf("ParseFormat(%q) = %v, %v", f, got, err)
+			t.Errorf("ParseFormat(%q) = %v, %v; want %v, nil", f, got, err, f)
 		}
 	}
 	const want = `cannot render as "cisco": known formats are junos, iosxr, bird, exabgp, gobgp`
 	if _, err := render.ParseFormat("cisco"); err == nil || err.Error() != want {
-		t.Errorf("got %v, want %s", err, want)
+		t.Errorf("ParseFormat(\"cisco\") = %v, want %s", err, want)
 	}
 }
 
@@ -148,7 +148,7 @@ func TestProblems(t *testing.T) {
 		{"the same match twice", render.Junos, []render.Item{rule, item(t, "dst 203.0.113.1/32 => rate 1Mbps")}, options, []string{
 			"dst 203.0.113.1/32 => rate 1Mbps: another rule of this list has the same match",
 		}},
-		{"the same packets in other words", render.Junos, []render.Item{
+		{"equivalent matches", render.Junos, []render.Item{
 			item(t, "dst 203.0.113.1/32 dport 80-90 => discard"), item(t, "dst 203.0.113.1/32 dport >79&<91 => rate 1Mbps"),
 		}, options, []string{
 			"dst 203.0.113.1/32 dport 80-90 => discard: another rule of this list matches the same packets and reads the same in this format",
@@ -171,11 +171,11 @@ func TestProblems(t *testing.T) {
 		{"an RTBH route with an action", render.Junos, []render.Item{wide}, options, []string{
 			"rtbh dst 203.0.113.9/32: an RTBH route has a destination, and neither another condition nor an action",
 		}},
-		{"a provider shall discard it, and the routers too", render.Junos, []render.Item{item(t, "upstream dst 203.0.113.9/32"), item(t, "rtbh dst 203.0.113.9/32")}, options, []string{
+		{"upstream blackhole and RTBH route for one prefix", render.Junos, []render.Item{item(t, "upstream dst 203.0.113.9/32"), item(t, "rtbh dst 203.0.113.9/32")}, options, []string{
 			"upstream dst 203.0.113.9/32: only the provider can discard this before it fills the circuit: announce the address from your edge router " +
 				`with the communities that the Upstream document has for transit-a, or call the provider; "tidegate document list --kind Upstream -o yaml" shows them`,
 		}},
-		{"a provider shall discard a class of packets", render.Junos, []render.Item{class}, options, []string{
+		{"upstream blackhole for a class of packets", render.Junos, []render.Item{class}, options, []string{
 			"upstream dst 203.0.113.9/32: only the provider can discard this before it fills the circuit: announce the address from your edge router " +
 				`with the communities that the Upstream document has for transit-a/ntp, or call the provider; "tidegate document list --kind Upstream -o yaml" shows them`,
 		}},
@@ -218,11 +218,11 @@ func TestNotes(t *testing.T) {
 			t.Errorf("%s with a note (-want +got):\n%s", f, d)
 		}
 		if n := bytes.Count(text, []byte("\n")) - bytes.Count(want, []byte("\n")); n != 0 {
-			t.Errorf("%s: the note makes %d more lines", f, n)
+			t.Errorf("%s: the note adds %d lines, want 0", f, n)
 		}
 		for _, b := range text {
 			if b != '\n' && (b < ' ' || b > '~') {
-				t.Fatalf("%s: octet 0x%02x in the text", f, b)
+				t.Fatalf("%s: output contains the byte 0x%02x, want only printable ASCII and newlines", f, b)
 			}
 		}
 	}
@@ -287,18 +287,18 @@ func checkText(t *testing.T, f render.Format, i render.Item) {
 	empty, _ := render.Rules(f, nil, options)
 	text, problems := render.Rules(f, []render.Item{i}, options)
 	if len(problems) == 0 && len(commands(text)) <= len(commands(empty)) {
-		t.Errorf("%s: %s is neither rendered nor a problem:\n%s", f, i.Rule, text)
+		t.Errorf("%s: %s is neither rendered nor reported as a problem, want one of the two:\n%s", f, i.Rule, text)
 	}
 	if len(problems) > 0 && !slices.Equal(commands(text), commands(empty)) {
-		t.Errorf("%s: %s is a problem and rendered:\n%s", f, i.Rule, text)
+		t.Errorf("%s: %s is both rendered and reported as a problem, want only one of the two:\n%s", f, i.Rule, text)
 	}
 	undo, _ := render.Undo(f, []render.Item{i}, options)
 	for _, line := range append(commands(text), commands(undo)...) {
 		if n := strings.Count(line, "'"); n%2 != 0 {
-			t.Errorf("%s: a quotation does not end: %s", f, line)
+			t.Errorf("%s: got an odd number of single quotes, want an even number: %s", f, line)
 		}
 		if strings.ContainsAny(line, "`$\\\r") || strings.Contains(strings.TrimSpace(line), "#") {
-			t.Errorf("%s: an octet that a shell or a parser would act on: %s", f, line)
+			t.Errorf("%s: got a shell or comment character in a command, want none: %s", f, line)
 		}
 	}
 }

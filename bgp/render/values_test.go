@@ -49,7 +49,7 @@ func TestPropertyRanges(t *testing.T) {
 			}
 		}
 		if got := matchedRanges(c); !slices.Equal(got, want) {
-			t.Fatalf("%s: %v, want %v", c, got, want)
+			t.Fatalf("matchedRanges(%s) = %v, want %v", c, got, want)
 		}
 	}
 }
@@ -63,11 +63,11 @@ func TestPolice(t *testing.T) {
 		{"one byte", 1, "police rate 8 bps"},
 		{"a fraction of a byte in whole bits", 1.25, "police rate 10 bps"},
 		{"a fraction of a bit", 1.3, ""},
-		{"the most in bits", 536870880, "police rate 4294967040 bps"},
-		{"beyond bits", 625000000, "police rate 5000000 kbps"},
-		{"beyond bits and no whole kilobits", 536870976, ""},
+		{"highest rate in bps", 536870880, "police rate 4294967040 bps"},
+		{"too high for bps", 625000000, "police rate 5000000 kbps"},
+		{"too high for bps and not a whole number of kbps", 536870976, ""},
 		{"ten terabits, which a float cannot hold", 1.25e12, ""},
-		{"the greatest", 3e38, ""},
+		{"near the float32 maximum", 3e38, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := xrPolice(flowspec.Action{Type: flowspec.TrafficRateBytes, Rate: c.rate})
@@ -75,7 +75,7 @@ func TestPolice(t *testing.T) {
 				got = ""
 			}
 			if got != c.want {
-				t.Errorf("got %q, %v, want %q", got, err, c.want)
+				t.Errorf("xrPolice(%v bytes/s) = %q, %v; want %q", c.rate, got, err, c.want)
 			}
 		})
 	}

@@ -68,7 +68,7 @@ func golden(t *testing.T, f Format, ending string, configs ...Config) {
 		text, open := Print(f, c)
 		for _, o := range open {
 			if !strings.Contains(strings.Join(strings.Fields(text), " "), strings.Fields(o)[0]) {
-				t.Errorf("the text does not say %q", o)
+				t.Errorf("output does not mention the manual step %q", o)
 			}
 		}
 		got.WriteString(text + "\n")
@@ -84,7 +84,7 @@ func golden(t *testing.T, f Format, ending string, configs ...Config) {
 		t.Fatal(err)
 	}
 	if d := cmp.Diff(string(want), got.String()); d != "" {
-		t.Errorf("run go test ./bgp/setup -run TestPrint -update if this is meant (-want +got):\n%s", d)
+		t.Errorf("output differs from the golden file; run go test ./bgp/setup -run TestPrint -update to accept it (-want +got):\n%s", d)
 	}
 }
 
@@ -132,16 +132,16 @@ func TestLive(t *testing.T) {
 		{"the port of all sessions", EOS, port, "listen-port", false},
 		{"the filter of an interface", SROS, rules(), "ingress filter", false},
 		{"the filter type of all rules", SROS, rules(), "filter-cam-type", false},
-		{"less room than by default", SROS, small, "filter-max-size", false},
+		{"filter size below the default", SROS, small, "filter-max-size", false},
 		{"clients that have sessions", IOSXR, unnamed, "use neighbor-group tidegate-rr1-clients", false},
 		{"clients that are named", IOSXR, reflector(), "use neighbor-group tidegate-rr1-clients", true},
 		{"the cluster id of all sessions", IOSXR, reflector(), "bgp cluster-id", false},
-		{"more room", SROS, rules(), "filter-max-size 3000", true},
+		{"filter size above the default", SROS, rules(), "filter-max-size 3000", true},
 	} {
 		t.Run(string(tt.format)+"/"+tt.name, func(t *testing.T) {
 			text, _ := Print(tt.format, tt.config)
-			if strings.Contains(live(text), tt.line) != tt.live {
-				t.Errorf("%q: want live %t in:\n%s", tt.line, tt.live, text)
+			if got := strings.Contains(live(text), tt.line); got != tt.live {
+				t.Errorf("%q is active = %t, want %t in:\n%s", tt.line, got, tt.live, text)
 			}
 		})
 	}
@@ -202,21 +202,21 @@ func TestOptions(t *testing.T) {
 				for _, words := range []string{tt.has[f], tt.has[""]} {
 					for w := range strings.SplitSeq(words, "|") {
 						if !strings.Contains(text, w) {
-							t.Errorf("there is no %q in:\n%s", w, text)
+							t.Errorf("output does not contain %q:\n%s", w, text)
 						}
 					}
 				}
 				lacks := slices.DeleteFunc(strings.Split(tt.lacks[f]+"|"+tt.lacks[""], "|"), func(w string) bool { return w == "" })
 				for _, w := range lacks {
 					if strings.Contains(text, w) {
-						t.Errorf("there is %q in:\n%s", w, text)
+						t.Errorf("output contains %q, want it absent:\n%s", w, text)
 					}
 				}
 			})
 		}
 	}
 	if text, open := Print("ios", rules()); text != "" || open != nil {
-		t.Errorf("an unknown format gives %q, %q", text, open)
+		t.Errorf("Print with an unknown format = %q, %q; want an empty string and nil", text, open)
 	}
 }
 
@@ -245,7 +245,7 @@ func TestSecondPrintUndoesFirst(t *testing.T) {
 		for i, first := range all {
 			for j, second := range all {
 				if diff := cmp.Diff(loaded(f, second), loaded(f, first, second)); diff != "" {
-					t.Errorf("%s, print %d after %d (-want +got):\n%s", f, j, i, diff)
+					t.Errorf("%s: config %d loaded over config %d (-want +got):\n%s", f, j, i, diff)
 				}
 			}
 		}
@@ -255,7 +255,7 @@ func TestSecondPrintUndoesFirst(t *testing.T) {
 func TestVendorLimits(t *testing.T) {
 	for given, want := range map[string]string{"65550:666": "65550L:666", "65535:666": "65535:666", "192.0.2.1:666": "192.0.2.1:666"} {
 		if got := junosExtended(given); got != want {
-			t.Errorf("got %s, want %s", got, want)
+			t.Errorf("junosExtended(%q) = %s, want %s", given, got, want)
 		}
 	}
 	names := func(router string) []string {
@@ -266,6 +266,6 @@ func TestVendorLimits(t *testing.T) {
 	}
 	long := names(strings.Repeat("r", 63))
 	if len(long) != len(names("r")) || slices.ContainsFunc(long, func(name string) bool { return len(name) > 64 }) {
-		t.Errorf("names are too long, or not distinct: %q", long)
+		t.Errorf("object names = %q, want %d distinct names of at most 64 characters", long, len(names("r")))
 	}
 }

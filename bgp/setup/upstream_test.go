@@ -151,7 +151,7 @@ func TestUpstreams(t *testing.T) {
 			nil,
 		},
 		{
-			"no class is taken before the forwarding table leaves it out", upstreams(t),
+			"class routes are not accepted until they are kept out of the forwarding table", upstreams(t),
 			map[Format]string{SROS: "route-table-install false"},
 			map[Format]string{
 				Junos: "forwarding-table", IOSXR: "table-policy", EOS: "install-map", FRR: "table-map", BIRD: "(65001, 9003) ~ bgp_community then accept",
@@ -165,8 +165,8 @@ func TestUpstreams(t *testing.T) {
 			},
 			nil,
 		},
-		{"what is printed again leaves the session up", again, nil, map[Format]string{"": "shutdown|deactivate|admin-state disable|disabled yes"}},
-		{"sessions that leak nothing are up at once", blackholes(), nil, map[Format]string{"": "shutdown|deactivate|admin-state disable|disabled yes"}},
+		{"a repeated setup leaves the session up", again, nil, map[Format]string{"": "shutdown|deactivate|admin-state disable|disabled yes"}},
+		{"an RTBH session without upstreams starts enabled", blackholes(), nil, map[Format]string{"": "shutdown|deactivate|admin-state disable|disabled yes"}},
 		{"a provider whose address is not known", upstreams(t), nil, map[Format]string{"": "invalid"}},
 	} {
 		for _, f := range Formats() {
@@ -174,12 +174,12 @@ func TestUpstreams(t *testing.T) {
 				text, _ := Print(f, tt.config)
 				for w := range strings.SplitSeq(tt.has[f]+"|"+tt.has[""], "|") {
 					if !strings.Contains(live(text), w) {
-						t.Errorf("there is no %q in:\n%s", w, text)
+						t.Errorf("active lines do not contain %q:\n%s", w, text)
 					}
 				}
 				for w := range strings.SplitSeq(tt.lacks[f]+"|"+tt.lacks[""], "|") {
 					if w != "" && strings.Contains(live(text), w) {
-						t.Errorf("there is %q in:\n%s", w, text)
+						t.Errorf("active lines contain %q, want it absent:\n%s", w, text)
 					}
 				}
 			})
@@ -220,7 +220,7 @@ func TestByHand(t *testing.T) {
 			text, open := Print(tt.format, upstreams(t))
 			i := slices.IndexFunc(open, func(o string) bool { return strings.HasPrefix(o, tt.about) })
 			if i < 0 || !strings.Contains(open[i], tt.says) {
-				t.Errorf("want %s with %q in:\n%s", tt.about, tt.says, strings.Join(open, "\n"))
+				t.Errorf("want a manual step %q that contains %q, got:\n%s", tt.about, tt.says, strings.Join(open, "\n"))
 			}
 			var last int
 			for line := range strings.Lines(text) {
@@ -229,7 +229,7 @@ func TestByHand(t *testing.T) {
 				}
 			}
 			if last > 0 && !strings.Contains(open[i], fmt.Sprintf("up to %d are new", last)) {
-				t.Errorf("the last entry is %d, and it says %q", last, open[i])
+				t.Errorf("want the manual step to report entries up to %d as new, got %q", last, open[i])
 			}
 		})
 	}
@@ -243,7 +243,7 @@ func TestCommandsOnOneLine(t *testing.T) {
 			text, open := Print(f, upstreams(t))
 			for _, c := range commands.FindAllString(strings.Join(open, "\n"), -1) {
 				if !strings.Contains(text, c) {
-					t.Errorf("%s is on two lines in:\n%s", c, text)
+					t.Errorf("command %s is not on a single line of the output:\n%s", c, text)
 				}
 			}
 		})
@@ -257,12 +257,12 @@ func TestLongNames(t *testing.T) {
 		name   string
 		length int // of the longest one
 		noted  bool
-	}{{"as long as BIRD takes", 64, false}, {"one character longer", 65, true}} {
+	}{{"at BIRD's limit", 64, false}, {"one character longer", 65, true}} {
 		t.Run(tt.name, func(t *testing.T) {
 			c.Upstreams[0].Name = strings.Repeat("a", tt.length-len("tidegate_edge1_upstream_to_"))
 			_, open := Print(BIRD, c)
 			if noted := strings.Contains(strings.Join(open, "\n"), "names: BIRD takes at most 64 characters"); noted != tt.noted {
-				t.Errorf("noted %t, want %t: %q", noted, tt.noted, open)
+				t.Errorf("warning present = %t, want %t; manual steps: %q", noted, tt.noted, open)
 			}
 		})
 	}
@@ -280,16 +280,16 @@ func TestJunosAgain(t *testing.T) {
 		}
 		switch object := words[2] + " " + words[3]; {
 		case words[0] == "set" && !deleted[object]:
-			t.Errorf("not deleted before %q", line)
+			t.Errorf("got %q, want a delete of its object first", line)
 		case words[0] == "delete" && deleted[object]:
-			t.Errorf("deleted twice: %s", object)
+			t.Errorf("%s is deleted twice, want once", object)
 		case words[0] == "delete":
 			deleted[object] = true
 			objects++
 		}
 	}
 	if objects < 10 {
-		t.Errorf("%d objects are deleted in:\n%s", objects, text)
+		t.Errorf("got %d deleted objects, want at least 10:\n%s", objects, text)
 	}
 }
 
@@ -318,13 +318,13 @@ func TestRouteMapsAgain(t *testing.T) {
 						}
 					}
 					if before, ok := conditions[head]; ok && before != kinds {
-						t.Errorf("%s matches %sin one print, and %sin another", head, before, kinds)
+						t.Errorf("%s matches on %q in one configuration and on %q in another, want the same types", head, before, kinds)
 					}
 					conditions[head] = kinds
 				}
 			}
 			if len(conditions) != 12 { // four for all packets, two for classes, which have tags of one form here, four of the table, and two for others
-				t.Errorf("%d entries: %v", len(conditions), conditions)
+				t.Errorf("got %d route-map entries, want 12: %v", len(conditions), conditions)
 			}
 		})
 	}
@@ -350,7 +350,7 @@ func TestChoices(t *testing.T) {
 	class := p.exportRules(Upstream{Name: "transit", Services: []Service{{Name: "transit/b", Tag: communities(t, "65001:1")[0], Class: true}}})
 	whole := p.exportRules(Upstream{Name: "transit-b", Services: []Service{{Name: "transit-b", Tag: communities(t, "65001:2")[0]}}})
 	if class[0].name == whole[0].name {
-		t.Errorf("the class transit/b and the upstream transit-b are both called %s", class[0].name)
+		t.Errorf("the rules for class transit/b and upstream transit-b are both named %s, want distinct names", class[0].name)
 	}
 }
 
@@ -368,12 +368,12 @@ func TestMostClasses(t *testing.T) {
 		seen[joinWithSpaces(x.tags)] = true
 	}
 	if len(seen) != 1+31 {
-		t.Errorf("%d choices, want 1 of all packets and 31 of classes", len(seen))
+		t.Errorf("got %d export rules, want 32 (1 for all packets and 31 for classes)", len(seen))
 	}
 	text, _ := Print(SROS, c)
 	for _, name := range regexp.MustCompile(`community "([^"]+)"`).FindAllStringSubmatch(text, -1) {
 		if len(name[1]) > 64 {
-			t.Errorf("the name %s has %d characters", name[1], len(name[1]))
+			t.Errorf("community name %s has %d characters, want at most 64", name[1], len(name[1]))
 		}
 	}
 }

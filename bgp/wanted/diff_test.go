@@ -28,13 +28,13 @@ func TestDiff(t *testing.T) {
 		{"one less", list(a, b, c), list(a, c), []wanted.Hunk{hunk(1, 2, 1, 1)}, true},
 		{"another value of one key", list(a, b, c), list(a, otherB, c), []wanted.Hunk{hunk(1, 2, 1, 2)}, true},
 		{"at both ends", list(a, b, c), list(b, c, d), []wanted.Hunk{hunk(0, 1, 0, 0), hunk(3, 3, 2, 3)}, true},
-		{"too much", list(a, b, c), nil, nil, false},
+		{"more changes than the limit", list(a, b, c), nil, nil, false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			got, few := wanted.Diff(row.before, row.after, 2)
 			if diff := cmp.Diff(row.want, got); diff != "" || few != row.few {
-				t.Errorf("few %t (-want +got):\n%s", few, diff)
+				t.Errorf("Diff: ok = %t, want %t; hunks (-want +got):\n%s", few, row.few, diff)
 			}
 		})
 	}

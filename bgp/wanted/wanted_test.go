@@ -17,14 +17,14 @@ func TestUnicastKeys(t *testing.T) {
 			p := netip.PrefixFrom(addr, bits).Masked()
 			for kind, k := range map[wanted.Kind]flowspec.Key{wanted.RTBH: wanted.RTBHKey(p), wanted.Upstream: wanted.UpstreamKey(p)} {
 				if other, taken := seen[k]; taken && other != p {
-					t.Fatalf("%s and %s have the key %x", p, other, string(k))
+					t.Fatalf("%s and %s both have key %x, want distinct keys", p, other, string(k))
 				}
 				seen[k] = p
 				if got, of := wanted.UnicastPrefix(k); of != kind || got != p {
-					t.Errorf("key of %s, kind %d, leads back to %s, kind %d", p, kind, got, of)
+					t.Errorf("UnicastPrefix(%x) = %s, kind %d; want %s, kind %d", string(k), got, of, p, kind)
 				}
 				if m, err := k.Match(); err == nil {
-					t.Errorf("key of %s is that of the rule %s", p, m)
+					t.Errorf("key of %s decodes as the FlowSpec match %s, want an error", p, m)
 				}
 			}
 		}
@@ -38,7 +38,7 @@ func TestUnicastKeys(t *testing.T) {
 		"\x01\x00\x07\x01", "\x02\x00\x81\x20",
 	} {
 		if p, of := wanted.UnicastPrefix(k); of != 0 {
-			t.Errorf("%x is taken for the key of %s", string(k), p)
+			t.Errorf("UnicastPrefix(%x) = %s, kind %d; want kind 0", string(k), p, of)
 		}
 	}
 }

@@ -10,14 +10,14 @@ import (
 func TestServicePorts(t *testing.T) {
 	ports := flow.ServicePorts()
 	if !slices.IsSorted(ports) {
-		t.Error("the ports are not ascending")
+		t.Errorf("ServicePorts() = %v, want ascending order", ports)
 	}
 	for _, p := range ports {
 		if !flow.IsService(p) {
-			t.Errorf("port %d is not found", p)
+			t.Errorf("IsService(%d) = false, want true", p)
 		}
 	}
 	if flow.IsService(0) || flow.IsService(40000) {
-		t.Error("ports of clients are taken for services")
+		t.Errorf("IsService(0) = %t, IsService(40000) = %t; want false for both", flow.IsService(0), flow.IsService(40000))
 	}
 }

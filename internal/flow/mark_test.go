@@ -17,17 +17,17 @@ func TestMarkUnknownLengths(t *testing.T) {
 		usual, flood         []uint64 // IP lengths of TCP
 		exact                bool
 	}{
-		"IP lengths":                    {0, 0, ordinary, nil, true},
-		"IP lengths, ACKs only":         {0, 0, []uint64{52, 900}, nil, true},
-		"jumbo frames":                  {0, 0, []uint64{52, 1514, 9000}, nil, true},
-		"frames":                        {22, 0, ordinary, nil, true},
-		"padded frames":                 {14, 60, ordinary, nil, true},
-		"a flood that looks like 14":    {0, 0, ordinary, []uint64{54, 66, 74}, true},
-		"a flood that looks like 0":     {14, 60, ordinary, []uint64{46, 1486}, true},
-		"a flood that looks like less":  {22, 64, ordinary, []uint64{44, 1492}, true},
-		"a flood of impossible lengths": {0, 0, ordinary, []uint64{66, 1514}, false},
-		"a flood of malformed packets":  {14, 0, ordinary, []uint64{34}, false},
-		"nothing but a flood":           {18, 64, nil, []uint64{40}, false},
+		"IP lengths":                             {0, 0, ordinary, nil, true},
+		"IP lengths, ACKs only":                  {0, 0, []uint64{52, 900}, nil, true},
+		"jumbo frames":                           {0, 0, []uint64{52, 1514, 9000}, nil, true},
+		"frames":                                 {22, 0, ordinary, nil, true},
+		"padded frames":                          {14, 60, ordinary, nil, true},
+		"a flood that mimics an overhead of 14":  {0, 0, ordinary, []uint64{54, 66, 74}, true},
+		"a flood that mimics no overhead":        {14, 60, ordinary, []uint64{46, 1486}, true},
+		"a flood that mimics a smaller overhead": {22, 64, ordinary, []uint64{44, 1492}, true},
+		"a flood of impossible lengths":          {0, 0, ordinary, []uint64{66, 1514}, false},
+		"a flood of malformed packets":           {14, 0, ordinary, []uint64{34}, false},
+		"nothing but a flood":                    {18, 64, nil, []uint64{40}, false},
 	} {
 		random := rand.New(rand.NewPCG(1, 2))
 		var records []flow.Record
@@ -48,11 +48,11 @@ func TestMarkUnknownLengths(t *testing.T) {
 		flow.MarkUnknown(records, nil)
 		for i, r := range records {
 			if !r.Unknown.Has(missingfields.Length) && (truth[i] > r.Bytes || truth[i] < r.Bytes-uint64(r.LengthSlack)) {
-				t.Fatalf("%s: a packet of %d has length %d and slack %d", name, truth[i], r.Bytes, r.LengthSlack)
+				t.Fatalf("%s: true length %d: got Bytes = %d, LengthSlack = %d; want the true length in [Bytes-LengthSlack, Bytes]", name, truth[i], r.Bytes, r.LengthSlack)
 			}
 		}
 		if exact := records[0].LengthSlack == 0 && records[0].Unknown == 0; exact != row.exact {
-			t.Errorf("%s: got %+v", name, records[0])
+			t.Errorf("%s: length is exact = %t, want %t; record: %+v", name, exact, row.exact, records[0])
 		}
 	}
 }
@@ -66,7 +66,7 @@ func TestMarkUnknownFlagsByExporter(t *testing.T) {
 	}
 	flow.MarkUnknown(records, origins)
 	if records[38].Unknown != missingfields.TCPFlags || records[39].Unknown != 0 {
-		t.Errorf("got %+v", records[38:])
+		t.Errorf("Unknown = %q for the exporter without flags and %q for the one with flags, want %q and none", records[38].Unknown, records[39].Unknown, missingfields.TCPFlags)
 	}
 }
 
@@ -82,14 +82,14 @@ func TestMarkUnknownByOtherRecords(t *testing.T) {
 		others, record flow.Record
 		want           missingfields.Fields
 	}{
-		"an echo reply":           {echo, flow.Record{Source: v4, Protocol: 1, Bytes: 84}, 0},
-		"type and code as ports":  {echo, flow.Record{Source: v4, Protocol: 1, SourcePort: 3, DestinationPort: 3, Bytes: 84}, missingfields.Ports},
-		"type and code swapped":   {echo, flow.Record{Source: v4, Protocol: 1, DestinationPort: 8, Bytes: 84}, missingfields.Ports},
-		"types only for IPv4":     {echo, flow.Record{Source: v6, Protocol: 58, Bytes: 104}, missingfields.Ports},
-		"ports only for IPv4":     {ack, flow.Record{Source: v6, Protocol: 17, Bytes: 500}, missingfields.Ports},
-		"a later fragment":        {ack6, flow.Record{Source: v6, Protocol: 17, Bytes: 500}, 0},
-		"IPv6 without its header": {payload6, flow.Record{Source: v6, Protocol: 17, SourcePort: 123, Bytes: 448}, missingfields.Length},
-		"IPv4 beside that":        {payload6, flow.Record{Source: v4, Protocol: 17, SourcePort: 123, Bytes: 468}, 0},
+		"an echo reply":                       {echo, flow.Record{Source: v4, Protocol: 1, Bytes: 84}, 0},
+		"type and code as ports":              {echo, flow.Record{Source: v4, Protocol: 1, SourcePort: 3, DestinationPort: 3, Bytes: 84}, missingfields.Ports},
+		"type and code swapped":               {echo, flow.Record{Source: v4, Protocol: 1, DestinationPort: 8, Bytes: 84}, missingfields.Ports},
+		"types only for IPv4":                 {echo, flow.Record{Source: v6, Protocol: 58, Bytes: 104}, missingfields.Ports},
+		"ports only for IPv4":                 {ack, flow.Record{Source: v6, Protocol: 17, Bytes: 500}, missingfields.Ports},
+		"a later fragment":                    {ack6, flow.Record{Source: v6, Protocol: 17, Bytes: 500}, 0},
+		"IPv6 without its header":             {payload6, flow.Record{Source: v6, Protocol: 17, SourcePort: 123, Bytes: 448}, missingfields.Length},
+		"IPv4 beside IPv6 without its header": {payload6, flow.Record{Source: v4, Protocol: 17, SourcePort: 123, Bytes: 468}, 0},
 	} {
 		row.record.Packets = 1
 		row.others.Packets = 1
@@ -100,7 +100,7 @@ func TestMarkUnknownByOtherRecords(t *testing.T) {
 		}
 		flow.MarkUnknown(records, nil)
 		if got := records[0].Unknown; got != row.want {
-			t.Errorf("%s: unknown are %q, want %q", name, got, row.want)
+			t.Errorf("%s: Unknown = %q, want %q", name, got, row.want)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestOnset(t *testing.T) {
 			bins[i] = flow.Bin{Volume: 1e6 * float64(row.samples(i)), Samples: float64(row.samples(i))}
 		}
 		if got := flow.Onset(bins); got != row.want {
-			t.Errorf("%s: got %d, want %d", row.name, got, row.want)
+			t.Errorf("%s: Onset = %d, want %d", row.name, got, row.want)
 		}
 	}
 }

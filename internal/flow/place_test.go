@@ -24,7 +24,7 @@ func TestPlaceOf(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			if a, b := flow.PlaceOf("edge1", row.a), flow.PlaceOf("EDGE1.example.net", row.b); (a == b) != row.same {
-				t.Errorf("%s is %v, and %s is %v", row.a, a, row.b, b)
+				t.Errorf("PlaceOf(%q) = %v, PlaceOf(%q) = %v; want equal = %t", row.a, a, row.b, b, row.same)
 			}
 		})
 	}

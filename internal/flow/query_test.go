@@ -60,17 +60,17 @@ func TestCheckQuestion(t *testing.T) {
 	}{
 		{"good", "", SumQuery{From: from, To: from.Add(time.Hour), By: []Column{Time}, Step: time.Hour}},
 		{"days", "", SumQuery{From: from, To: from.Add(time.Hour), By: []Column{Time}, Step: 48 * time.Hour}},
-		{"no time", "the end must be after the start", SumQuery{From: from, To: from}},
+		{"empty time range", "the end must be after the start", SumQuery{From: from, To: from}},
 		{"no step", "in steps of 0s", SumQuery{From: from, To: from.Add(time.Hour), By: []Column{Time}}},
-		{"steps that a day does not consist of", "in steps of 7m0s", SumQuery{From: from, To: from.Add(time.Hour), By: []Column{Time}, Step: 7 * time.Minute}},
-		{"a match that takes all", "no component", SumQuery{From: from, To: from.Add(time.Hour), Where: []flowspec.Match{{Family: flowspec.IPv4}}}},
+		{"step does not divide a day", "in steps of 7m0s", SumQuery{From: from, To: from.Add(time.Hour), By: []Column{Time}, Step: 7 * time.Minute}},
+		{"match without components", "no component", SumQuery{From: from, To: from.Add(time.Hour), Where: []flowspec.Match{{Family: flowspec.IPv4}}}},
 		{"a repeated column", "twice", SumQuery{From: from, To: from.Add(time.Hour), By: []Column{Source, Protocol, Source}}},
-		{"fewer than no rows", "no rows", SumQuery{From: from, To: from.Add(time.Hour), Most: -1}},
+		{"negative row limit", "no rows", SumQuery{From: from, To: from.Add(time.Hour), Most: -1}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			if err := row.q.Check(); (err == nil) != (row.want == "") || err != nil && !strings.Contains(err.Error(), row.want) {
-				t.Errorf("error %v, want %q", err, row.want)
+				t.Errorf("Check() = %v, want an error containing %q (nil if that is empty)", err, row.want)
 			}
 		})
 	}

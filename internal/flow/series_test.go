@@ -34,7 +34,7 @@ func TestSeries(t *testing.T) {
 			}
 		}
 		if want := 100 * uint64(len(paths)); total != want {
-			t.Errorf("%s: %d bytes without %v, want %d", name, total, copies, want)
+			t.Errorf("%s: got %d bytes without the copies %v, want %d", name, total, copies, want)
 		}
 	}
 }

@@ -40,7 +40,7 @@ func TestMatches(t *testing.T) {
 		}
 	}
 	if len(types[flowspec.IPv4]) != 12 || len(types[flowspec.IPv6]) != 13 || offsets == 0 || long == 0 {
-		t.Errorf("components %v, %d offsets, %d long rules: something is never drawn", types, offsets, long)
+		t.Errorf("got component types %v, %d offsets and %d long NLRIs; want 12 IPv4 types, 13 IPv6 types, and at least one offset and long NLRI", types, offsets, long)
 	}
 	for _, f := range flowspectest.Fields(flowspec.IPv6) {
 		want := 16
@@ -48,7 +48,7 @@ func TestMatches(t *testing.T) {
 			want = 8
 		}
 		if n := len(operators[f.Type]); n != want {
-			t.Errorf("%s: %d operators of %d", f.Type, n, want)
+			t.Errorf("%s: got %d distinct operators, want %d", f.Type, n, want)
 		}
 	}
 }
@@ -68,10 +68,10 @@ func TestFields(t *testing.T) {
 				}
 			}
 			if err := with(f.Max); err != nil {
-				t.Errorf("%s %s: greatest value: %v", family, f.Type, err)
+				t.Errorf("%s %s: NewMatch with the maximum value = %v, want no error", family, f.Type, err)
 			}
 			if with(f.Max+1) == nil {
-				t.Errorf("%s %s: %d is taken", family, f.Type, f.Max+1)
+				t.Errorf("%s %s: NewMatch with value %d succeeded, want an error", family, f.Type, f.Max+1)
 			}
 		}
 	}
@@ -90,6 +90,6 @@ func TestActions(t *testing.T) {
 		}
 	}
 	if len(types) != 6 || len(forms) != 5 { // 0, for actions without a target, among them
-		t.Errorf("actions %v, route targets %v: some are never drawn", types, forms)
+		t.Errorf("got action types %v and route target forms %v, want 6 types and 5 forms", types, forms)
 	}
 }

@@ -99,17 +99,17 @@ func TestManual(t *testing.T) {
 			if ofRefusals {
 				refused++
 				if err == nil || !strings.HasSuffix(err.Error(), "; write "+want) {
-					t.Errorf("%s %q: read as %s, %v; want an error that ends in %q", kind, m[1], got, err, want)
+					t.Errorf("parsing %s %q = %s, %v; want an error that ends in %q", kind, m[1], got, err, want)
 				}
 				continue
 			}
 			if taken++; err != nil || got != want {
-				t.Errorf("%s %q: read as %s, %v; want %s", kind, m[1], got, err, want)
+				t.Errorf("parsing %s %q = %s, %v; want %s", kind, m[1], got, err, want)
 			}
 		}
 	}
 	if taken < 80 || refused < 10 {
-		t.Errorf("found %d spellings and %d refusals: the tables are gone, or are not found any more", taken, refused)
+		t.Errorf("found %d accepted and %d rejected spellings in the tables, want at least 80 and 10", taken, refused)
 	}
 }
 
@@ -138,17 +138,17 @@ func FuzzValues(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, kind := range kinds {
 			if _, err := read(kind, text); err != nil && len(err.Error()) > 2000 {
-				t.Errorf("%s: the error has %d octets", kind, len(err.Error()))
+				t.Errorf("parsing %s: error is %d bytes long, want at most 2000", kind, len(err.Error()))
 			}
 		}
 		if want, err := time.ParseDuration(text); err == nil {
 			if got, err := spelling.Duration(text); err != nil || got != want {
-				t.Errorf("duration %q is %s, %v; want %s", text, got, err, want)
+				t.Errorf("Duration(%q) = %s, %v; want %s", text, got, err, want)
 			}
 		}
 		if want, err := time.Parse(time.RFC3339Nano, text); err == nil && want.Year() > 0 {
 			if got, err := spelling.Time(text, nil); err != nil || !got.Equal(want) {
-				t.Errorf("time %q is %s, %v; want %s", text, got, err, want)
+				t.Errorf("Time(%q) = %s, %v; want %s", text, got, err, want)
 			}
 		}
 	})

@@ -109,7 +109,7 @@ func TestFormats(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			got, err := all(tt.file)
 			if diff := cmp.Diff(tt.want, got, cmpopts.EquateEmpty()); diff != "" || !errors.Is(err, tt.err) {
-				t.Errorf("%v (-want +got):\n%s", err, diff)
+				t.Errorf("reading ended with %v, want %v; records (-want +got):\n%s", err, tt.err, diff)
 			}
 		})
 	}
@@ -144,23 +144,23 @@ func TestPacket(t *testing.T) {
 		{"two VLAN tags", LinkEthernet, join(ethernet(0x88, 0xa8, 0, 1, 0x81, 0, 0, 2, 8, 0), udp4()), 0, udp, Whole},
 		{"MPLS", LinkEthernet, join(ethernet(0x88, 0x47, 0, 1, 0, 64, 0, 2, 1, 64), udp4()), 0, udp, Whole},
 		{"ARP", LinkEthernet, join(ethernet(8, 6), make([]byte, 28)), 0, flowspec.Packet{}, NotIP},
-		{"any interface of Linux", linkCooked, join(make([]byte, 14), []byte{8, 0}, udp4()), 0, udp, Whole},
-		{"the same, newer", linkCooked2, join([]byte{8, 0}, make([]byte, 18), udp4()), 0, udp, Whole},
-		{"no link", LinkRaw, udp4(), 0, udp, Whole},
+		{"Linux cooked capture", linkCooked, join(make([]byte, 14), []byte{8, 0}, udp4()), 0, udp, Whole},
+		{"Linux cooked capture v2", linkCooked2, join([]byte{8, 0}, make([]byte, 18), udp4()), 0, udp, Whole},
+		{"raw IP", LinkRaw, udp4(), 0, udp, Whole},
 		{"a later fragment", LinkRaw, later, 0, with(func(p *flowspec.Packet) {
 			p.HasPorts, p.SrcPort, p.DstPort, p.Fragment = false, 0, 0, flowspec.IsFragment|flowspec.LastFragment
 		}), Whole},
 		{"captured without its ports", LinkRaw, udp4()[:22], 16, with(func(p *flowspec.Packet) { p.HasPorts, p.SrcPort, p.DstPort = false, 0, 0 }), CutOff},
 		{"sent without ports", LinkRaw, udp4()[:22], 0, with(func(p *flowspec.Packet) { p.HasPorts, p.SrcPort, p.DstPort = false, 0, 0 }), Whole},
 		{"IPv6, first fragment", LinkRaw, join(v6, []byte{6, 0, 0, 1, 0, 0, 0, 1}, []byte{1, 0xbb, 0xc3, 0x50, 0, 0, 0, 0, 0, 0, 0, 0, 0x50, 0x12, 0, 0, 0, 0, 0, 0}), 0, tcp6, Whole},
-		{"a link nobody knows", 147, udp4(), 0, flowspec.Packet{}, NotIP},
+		{"unknown link type", 147, udp4(), 0, flowspec.Packet{}, NotIP},
 		{"nothing", LinkRaw, nil, 0, flowspec.Packet{}, NotIP},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := Record{Link: tt.link, Length: uint32(len(tt.data)) + tt.cut, Data: tt.data}
 			got, seen := r.Packet()
 			if diff := cmp.Diff(tt.want, got, cmpopts.EquateComparable(netip.Addr{})); diff != "" || seen != tt.seen {
-				t.Errorf("seen %d, want %d (-want +got):\n%s", seen, tt.seen, diff)
+				t.Errorf("Packet(): Seen = %d, want %d; packet (-want +got):\n%s", seen, tt.seen, diff)
 			}
 		})
 	}
@@ -175,11 +175,11 @@ func FuzzCapture(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		records, err := all(b)
 		if err == nil {
-			t.Fatal("it has no end")
+			t.Fatal("readAll returned a nil error, want io.EOF or another error")
 		}
 		for _, r := range records {
 			if len(r.Data) > len(b) || uint64(len(r.Data)) > uint64(r.Length) {
-				t.Fatalf("%d octets of a packet of %d in a file of %d", len(r.Data), r.Length, len(b))
+				t.Fatalf("record has %d octets of data, want at most its Length %d and the file size %d", len(r.Data), r.Length, len(b))
 			}
 			r.Packet()
 		}

@@ -50,7 +50,7 @@ func TestReassembly(t *testing.T) {
 			got := reassemble(row.packets...)
 			if len(got) != 1 || !bytes.Equal(got[0].Payload, payload[:row.octets]) || got[0].LacksFragments != (row.octets < 40) ||
 				got[0].From != netip.AddrPortFrom(source, 7) {
-				t.Errorf("%s from %s: %+v", name, source, got)
+				t.Errorf("%s: got %+v, want one datagram from port 7 of %s with payload %q and LacksFragments = %t", name, got, source, payload[:row.octets], row.octets < 40)
 			}
 		}
 	}
@@ -64,7 +64,7 @@ func FuzzReassembly(f *testing.F) {
 	f.Fuzz(func(t *testing.T, a, b, c []byte) {
 		for _, d := range reassemble(a, b, c) {
 			if len(d.Payload) > len(a)+len(b)+len(c) || !d.From.IsValid() {
-				t.Errorf("%+v", d)
+				t.Errorf("got datagram %+v, want a valid source and at most %d octets of payload", d, len(a)+len(b)+len(c))
 			}
 		}
 	})

@@ -125,7 +125,7 @@ func TestSharedQueries(t *testing.T) {
 			for range sums {
 				calls.Go(func() {
 					if a, err := s.Sum(t.Context(), hour); err != nil || a.Rows[0].Bytes != 60000 {
-						t.Errorf("got %+v, %v", a, err)
+						t.Errorf("Sum = %+v, %v; want a row with 60000 bytes", a, err)
 					}
 				})
 			}
@@ -133,7 +133,7 @@ func TestSharedQueries(t *testing.T) {
 			return transport.requests.Load()
 		}
 		if one, six := requests(1), requests(6); six != one+5 {
-			t.Errorf("one sum takes %d queries, and six take %d", one, six)
+			t.Errorf("six concurrent sums made %d requests, want %d (five more than one sum)", six, one+5)
 		}
 	})
 }
@@ -158,18 +158,18 @@ func TestBadAnswers(t *testing.T) {
 		{"cut off in a row", "", text(whole[:strings.Index(whole, row)+9]), "the answer was cut off after 0 rows"},
 		{"cut off before its end", "", text(whole[:len(whole)-1]), "the answer was cut off after 1 rows"},
 		{"nothing", "", text(""), "the answer was cut off after 0 rows"},
-		{"fewer rows than it says", "", text(strings.Replace(whole, `"rows": 1`, `"rows": 2`, 1)), "the answer has 1 rows and says that it has 2"},
+		{"fewer rows than its row count", "", text(strings.Replace(whole, `"rows": 1`, `"rows": 2`, 1)), "the answer has 1 rows and says that it has 2"},
 		{"an error after it began", "", text(whole[:strings.Index(whole, row)+9] + "\r\nCode: 241. DB::Exception: Memory limit exceeded. (MEMORY_LIMIT_EXCEEDED)\n"), "it lacks memory for the query"},
 		{"an error in an answer that ends properly", "", text(strings.TrimSuffix(whole, "}") + `, "exception": "Code: 241. DB::Exception: Memory limit exceeded. (MEMORY_LIMIT_EXCEEDED)"}`), "it lacks memory for the query"},
-		{"an error that took the time", "", status(500, "Code: 159. DB::Exception: Timeout exceeded: elapsed 5 seconds. (TIMEOUT_EXCEEDED)"), `takes longer than user "tidegate" may have`},
-		{"an error that nobody knows", "", status(500, "Code: 999. DB::Exception: The moon is full.\nstack"), "it says: The moon is full."},
+		{"a server timeout", "", status(500, "Code: 159. DB::Exception: Timeout exceeded: elapsed 5 seconds. (TIMEOUT_EXCEEDED)"), `takes longer than user "tidegate" may have`},
+		{"an unknown error code", "", status(500, "Code: 999. DB::Exception: The moon is full.\nstack"), "it says: The moon is full."},
 		{"another server", "", status(404, "<html>"), "it answers 404 Not Found; is that the address of its HTTP port?"},
-		{"another server that likes everything", "", text("<html>"), "the answer cannot be read"},
+		{"another server that returns 200", "", text("<html>"), "the answer cannot be read"},
 		{"a redirect", "", http.RedirectHandler("http://192.0.2.1/", http.StatusTemporaryRedirect).ServeHTTP, "it answers 307 Temporary Redirect"},
 		{"other columns", "", text(rows(`["1000"]`)), "the answer has unexpected columns"},
 		{"no number", "", text(rows(`["1000", "a", "1", "1000"]`)), "the answer has unexpected columns"},
 		{"no table", rows(), text(whole), `shows no table default.flows to user "tidegate"`},
-		{"no column that counts", columns("TimeReceived SamplingRate Bytes EType"), text(whole), "it has no column Packets"},
+		{"no Packets column", columns("TimeReceived SamplingRate Bytes EType"), text(whole), "it has no column Packets"},
 		{"no flows at all", "", text(rows()), "the store has no flows of that time"},
 	} {
 		t.Run(bad.name, func(t *testing.T) {
@@ -180,7 +180,7 @@ func TestBadAnswers(t *testing.T) {
 			}
 			got, err := store(t, s).Sum(t.Context(), hour)
 			if err == nil || !strings.Contains(err.Error(), bad.want) {
-				t.Errorf("answer %v, error %v, want %q", got, err, bad.want)
+				t.Errorf("Sum = %v, %v; want an error containing %q", got, err, bad.want)
 			}
 		})
 	}
@@ -194,7 +194,7 @@ func TestRefusals(t *testing.T) {
 		s.cfg.Password = "hunter3"
 		_, err := s.Sum(t.Context(), hour)
 		if err == nil || !strings.Contains(err.Error(), `it refuses user "tidegate": no such user, or a wrong password`) || strings.Contains(err.Error(), "hunter") {
-			t.Errorf("error %v", err)
+			t.Errorf("Sum error = %v, want one that reports the refused user and omits the password", err)
 		}
 	})
 	t.Run("no answer in time", func(t *testing.T) {
@@ -203,15 +203,15 @@ func TestRefusals(t *testing.T) {
 		defer cancel()
 		_, err := store(t, &server{columns: columns(all), answer: func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }}).Sum(ctx, hour)
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "in time") {
-			t.Errorf("error %v", err)
+			t.Errorf("Sum error = %v, want context.DeadlineExceeded containing \"in time\"", err)
 		}
 	})
-	t.Run("more rows than there is room for", func(t *testing.T) {
+	t.Run("more rows than maxRows", func(t *testing.T) {
 		t.Parallel()
 		s := store(t, &server{columns: columns(all), answer: text(`{"data": [` + strings.Repeat("[1,1,1,1],", 11))})
 		s.maxRows = 10
 		if _, err := s.Sum(t.Context(), hour); !errors.Is(err, flow.ErrTooLarge) {
-			t.Errorf("error %v", err)
+			t.Errorf("Sum error = %v, want %v", err, flow.ErrTooLarge)
 		}
 	})
 	t.Run("more prefixes than fit into a query", func(t *testing.T) {
@@ -223,7 +223,7 @@ func TestRefusals(t *testing.T) {
 			}})
 		}
 		if _, err := store(t, &server{columns: columns(all)}).Sum(t.Context(), q); err == nil || !strings.Contains(err.Error(), "ask about fewer prefixes") {
-			t.Errorf("error %v", err)
+			t.Errorf("Sum error = %v, want one containing \"ask about fewer prefixes\"", err)
 		}
 	})
 }
@@ -279,8 +279,8 @@ func TestFewerLengths(t *testing.T) {
 		{"none", "", "", maxSplitPrefixes},
 		{"three lengths", "192.0.2.128/27 192.0.2.0/25 192.0.2.192/26", "192.0.2.0/27 192.0.2.32/27 192.0.2.64/27 192.0.2.96/27 192.0.2.192/27 192.0.2.224/27 192.0.2.128/27", maxSplitPrefixes},
 		{"too far apart", "2001:db8::/48 2001:db8:1::/126 2001:db8:2::/127", "2001:db8::/48 2001:db8:1::/127 2001:db8:1::2/127 2001:db8:2::/127", maxSplitPrefixes},
-		{"room for one more", "192.0.2.0/25 192.0.2.128/26 192.0.2.192/27", "192.0.2.0/26 192.0.2.64/26 192.0.2.128/26 192.0.2.192/27", 1},
-		{"no room", "192.0.2.0/25 192.0.2.128/26", "192.0.2.0/25 192.0.2.128/26", 0},
+		{"budget for one more prefix", "192.0.2.0/25 192.0.2.128/26 192.0.2.192/27", "192.0.2.0/26 192.0.2.64/26 192.0.2.128/26 192.0.2.192/27", 1},
+		{"no budget", "192.0.2.0/25 192.0.2.128/26", "192.0.2.0/25 192.0.2.128/26", 0},
 	} {
 		var ps []netip.Prefix
 		for text := range strings.FieldsSeq(row.given) {
@@ -288,7 +288,7 @@ func TestFewerLengths(t *testing.T) {
 		}
 		w := whereBuilder{splitBudget: row.spare}
 		if got := fmt.Sprint(w.reducePrefixLengths(ps)); got != "["+row.want+"]" || w.splitBudget < 0 {
-			t.Errorf("%s: got %s and %d to spare, want %s", row.name, got, w.splitBudget, row.want)
+			t.Errorf("%s: reducePrefixLengths = %s with remaining budget %d, want [%s] and a budget of at least 0", row.name, got, w.splitBudget, row.want)
 		}
 	}
 }
@@ -307,7 +307,7 @@ func TestSplitNearTheLimit(t *testing.T) {
 		}
 		query := table{hasColumn: map[string]bool{"SrcAddr": true}}.buildQuery(q).text
 		if isSplit := strings.Contains(query, "192.0.2.255"); isSplit != wantSplit || len(query) > maxQuerySize {
-			t.Errorf("%d hosts: the query has %d octets; split: %t, want %t", hosts, len(query), isSplit, wantSplit)
+			t.Errorf("%d hosts: split = %t with a query of %d octets, want %t and at most %d octets", hosts, isSplit, len(query), wantSplit, maxQuerySize)
 		}
 	}
 }
@@ -323,7 +323,7 @@ func TestHours(t *testing.T) {
 		want   string
 	}{
 		{"exporters by hour", func(q *flow.SumQuery) { q.By, q.Step = []flow.Column{flow.Exporter, flow.Time}, time.Hour }, "FROM `default`.`flows_1h0m0s`"},
-		{"a column that only all flows have", func(q *flow.SumQuery) { q.By = []flow.Column{flow.Source} }, "FROM `default`.`flows` "},
+		{"a column that only the raw table has", func(q *flow.SumQuery) { q.By = []flow.Column{flow.Source} }, "FROM `default`.`flows` "},
 		{"a part of an hour", func(q *flow.SumQuery) { q.To = q.To.Add(time.Minute) }, "FROM `default`.`flows` "},
 		{"steps of minutes", func(q *flow.SumQuery) { q.By, q.Step = []flow.Column{flow.Time}, time.Minute }, "FROM `default`.`flows` "},
 	} {
@@ -344,7 +344,7 @@ func TestHours(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !strings.Contains(asked, row.want) {
-				t.Errorf("asked %s, want %s", asked, row.want)
+				t.Errorf("query = %s, want it to contain %s", asked, row.want)
 			}
 		})
 	}
@@ -360,7 +360,7 @@ func FuzzRead(f *testing.F) {
 		count := 0
 		err := readJSONRows(strings.NewReader(text), func([]cell) error { count++; return nil })
 		if err == nil && (!strings.Contains(text, "}") || !strings.Contains(text, fmt.Sprint(count))) {
-			t.Errorf("%d rows of an answer without an end", count)
+			t.Errorf("readJSONRows accepted %d rows without a closing brace or row count, want an error", count)
 		}
 	})
 }

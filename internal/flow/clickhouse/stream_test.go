@@ -24,12 +24,12 @@ func TestStream(t *testing.T) {
 		err := reader.Stream(t.Context(), hour.From, hour.To, func(at time.Time, f *decode.Flow) bool {
 			count++
 			if *f != want || !at.Equal(noon) {
-				t.Errorf("%s: %+v", at, f)
+				t.Errorf("got flow %+v at %s, want %+v at %s", *f, at, want, noon)
 			}
 			return true
 		})
 		if count != 1 || (err == nil) != (tail == "") {
-			t.Errorf("with %q at the end: %d flows, %v", tail, count, err)
+			t.Errorf("response ending in %q: got %d flows and error %v, want 1 flow and error = %t", tail, count, err, tail != "")
 		}
 	}
 }
@@ -38,7 +38,7 @@ func TestIPv6PacketFromMappedSource(t *testing.T) {
 	var f decode.Flow
 	_, err := new(Reader).parseLine(strings.Replace(strings.TrimSpace(streamedLine), "::ffff:203.0.113.7", "2001:db8::7", 1), &f)
 	if want := netip.MustParseAddr("::ffff:198.51.100.1"); err != nil || f.Source != want {
-		t.Errorf("source %s, %v; want %s", f.Source, err, want)
+		t.Errorf("parseLine: Source = %s, error %v; want %s, nil", f.Source, err, want)
 	}
 }
 
@@ -47,7 +47,7 @@ func FuzzStream(f *testing.F) {
 	f.Fuzz(func(t *testing.T, answer string) {
 		_ = new(Reader).readLines(strings.NewReader(answer), func(_ time.Time, f *decode.Flow) bool {
 			if !f.Source.IsValid() || !f.Destination.IsValid() {
-				t.Errorf("%+v", f)
+				t.Errorf("got flow %+v, want a valid source and destination", f)
 			}
 			return true
 		})

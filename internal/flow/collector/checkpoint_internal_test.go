@@ -29,7 +29,7 @@ func TestCrash(t *testing.T) {
 	}
 	a, err := b.Sum(t.Context(), flow.SumQuery{From: noon, To: noon.Add(time.Hour), By: []flow.Column{flow.Exporter, flow.Input}})
 	if err != nil || len(a.Rows) != 1 || a.Rows[0].Packets != 60 {
-		t.Errorf("got %+v, %v; want 60 packets", a, err)
+		t.Errorf("Sum = %+v, %v; want one row with 60 packets", a, err)
 	}
 }
 
@@ -46,7 +46,7 @@ func FuzzBlocks(f *testing.F) {
 		found := false
 		err := decodeBlocks([]byte(string(damaged)+string(good)), func(uint32) bool { return true }, func(b block) { found = b.From.Equal(noon) })
 		if err != nil || !found {
-			t.Errorf("the intact block is lost: %v", err)
+			t.Errorf("decodeBlocks: found the intact block = %t, error %v; want true, nil", found, err)
 		}
 	})
 }

@@ -107,12 +107,12 @@ func (b *bench) compare(q flow.SumQuery) {
 	}
 	got, err := b.Sum(b.t.Context(), q)
 	if err != nil {
-		b.t.Errorf("%+v: %v", q, err)
+		b.t.Errorf("Sum(%+v) = %v, want no error", q, err)
 		return
 	}
 	anyOrder := cmpopts.SortSlices(func(a, b flow.Row) bool { return fmt.Sprint(a) < fmt.Sprint(b) })
 	if diff := cmp.Diff(want.Rows, got.Rows, cmpopts.EquateComparable(netip.Addr{}), cmpopts.EquateEmpty(), anyOrder); diff != "" {
-		b.t.Errorf("answer to %+v (-want +got):\n%s", q, diff)
+		b.t.Errorf("Sum(%+v) (-want +got):\n%s", q, diff)
 	}
 }
 
@@ -188,7 +188,7 @@ func TestEarlierMinutes(t *testing.T) {
 	b.until(noon.Add(13 * time.Hour))
 	q.By = nil
 	if _, err := b.Sum(t.Context(), q); !errors.Is(err, flow.ErrNoFlows) {
-		t.Errorf("after 13 hours: %v", err)
+		t.Errorf("after 13 hours: Sum error = %v, want %v", err, flow.ErrNoFlows)
 	}
 }
 
@@ -210,7 +210,7 @@ func TestFlagsOfFlows(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			a, err := b.Sum(t.Context(), flow.SumQuery{From: noon, To: noon.Add(time.Minute), Where: []flowspec.Match{from("198.18.0.1/32", row.ask)}})
 			if err != nil || len(a.Rows) != 1 || a.Rows[0].Packets != row.want {
-				t.Errorf("got %+v, %v", a, err)
+				t.Errorf("Sum = %+v, %v; want one row with %d packets", a, err, row.want)
 			}
 		})
 	}
@@ -243,7 +243,7 @@ func TestPastHours(t *testing.T) {
 	b.until(noon.Add(time.Hour + 5*time.Minute))
 	for i, q := range questions(noon, 1, links...) {
 		if _, err := b.Sum(t.Context(), q); (i == 0) != (err == nil) || err != nil && !errors.Is(err, flow.ErrNoFlows) {
-			t.Errorf("question %d, asked for the first time: %v", i, err)
+			t.Errorf("query %d, made for the first time: Sum error = %v, want nil for query 0 and %v for the others", i, err, flow.ErrNoFlows)
 		}
 	}
 	traffic()
@@ -256,14 +256,14 @@ func TestPastHours(t *testing.T) {
 		b.compare(q)
 	}
 	if _, err := b.Sum(t.Context(), questions(hour, 1, "198.19.0.0/24", "198.19.2.0/24")[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "2 of 2 prefixes") {
-		t.Errorf("about links that were not counted: %v", err)
+		t.Errorf("Sum for links that were not counted: error = %v, want ErrNoFlows with \"2 of 2 prefixes\"", err)
 	}
 	if _, err := b.Sum(t.Context(), questions(hour, 2, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "is not over") {
-		t.Errorf("about the hour at hand: %v", err)
+		t.Errorf("Sum including the current hour: error = %v, want ErrNoFlows with \"is not over\"", err)
 	}
 	q := flow.SumQuery{From: noon.Add(-2 * time.Minute), To: noon.Add(-time.Minute), By: []flow.Column{flow.Source}}
 	if _, err := b.Sum(t.Context(), q); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "whole hours") {
-		t.Errorf("about an old minute: %v", err)
+		t.Errorf("Sum for an old minute: error = %v, want ErrNoFlows with \"whole hours\"", err)
 	}
 
 	// A restart in the middle of an hour costs nothing but the time that it takes.
@@ -291,12 +291,12 @@ func TestPastHours(t *testing.T) {
 	// An hour in which no exporter sent anything says nothing of links.
 	b.until(noon.Add(4*time.Hour + 10*time.Minute))
 	if _, err := b.Sum(t.Context(), questions(noon.Add(3*time.Hour), 1, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "no exporter") {
-		t.Errorf("about a silent hour: %v", err)
+		t.Errorf("Sum for an hour without flows: error = %v, want ErrNoFlows with \"no exporter\"", err)
 	}
 	// Nor does one in which the collector did not run.
 	b = newBench(t, dir, noon.Add(6*time.Hour))
 	if _, err := b.Sum(t.Context(), questions(noon.Add(4*time.Hour), 1, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "nothing was counted") {
-		t.Errorf("about a lost hour: %v", err)
+		t.Errorf("Sum for an hour of downtime: error = %v, want ErrNoFlows with \"nothing was counted\"", err)
 	}
 }
 
@@ -317,17 +317,17 @@ func TestTooManySums(t *testing.T) {
 		if c.Shape.Of != 0 {
 			c.dropSmallerHalf()
 			if len(c.sums) != 501 {
-				t.Errorf("%d sums are left of 1001 equal ones, want 501", len(c.sums))
+				t.Errorf("dropSmallerHalf left %d of 1001 equal rows, want 501", len(c.sums))
 			}
 		}
 	}
 	b.until(noon.Add(time.Hour + 10*time.Minute))
 	if a, err := ask(500); err != nil || len(a.Rows) != 500 {
-		t.Errorf("the first 500: %v", err)
+		t.Errorf("Sum with Most = 500: error = %v, want nil and exactly 500 rows", err)
 	}
 	for _, most := range []int{0, 1000} {
 		if _, err := ask(most); !errors.Is(err, flow.ErrTooLarge) {
-			t.Errorf("at most %d: %v", most, err)
+			t.Errorf("Sum with Most = %d: error = %v, want %v", most, err, flow.ErrTooLarge)
 		}
 	}
 }
@@ -373,7 +373,7 @@ func TestFiles(t *testing.T) {
 		t.Errorf("written after a crash (-want +got):\n%s", diff)
 	}
 	if list, err := f.readBlocks(8, noon, noon.Add(24*time.Hour)); err != nil || len(list) > 0 {
-		t.Errorf("another question has %v, %v", list, err)
+		t.Errorf("readBlocks for another query shape = %v, %v; want no blocks", list, err)
 	}
 	write(96)
 	if diff := cmp.Diff([]int{96}, hours()); diff != "" {
@@ -381,7 +381,7 @@ func TestFiles(t *testing.T) {
 	}
 	left, err := filepath.Glob(filepath.Join(f.dir, "*"))
 	if err != nil || !slices.Equal(left, []string{f.path(noon.Add(96 * time.Hour))}) {
-		t.Errorf("files %v, %v", left, err)
+		t.Errorf("remaining files = %v, %v; want only %s", left, err, f.path(noon.Add(96*time.Hour)))
 	}
 }
 

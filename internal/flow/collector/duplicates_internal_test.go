@@ -82,7 +82,7 @@ func TestDuplicates(t *testing.T) {
 			near(t, "total", float64(a.Rows[0].Packets), pps*seconds, 0.05)
 			near(t, "tap", tapped, float64(a.Rows[0].Packets), 0)
 			if len(a.Duplicates) > 0 != row.warns {
-				t.Errorf("duplicates: %v", a.Duplicates)
+				t.Errorf("Duplicates = %v, want non-empty = %t", a.Duplicates, row.warns)
 			}
 			q.By = []flow.Column{flow.Input}
 			near(t, "by interface", float64(b.mustSum(q).Rows[0].Packets), row.ownViews*pps*seconds, 0.05)
@@ -124,6 +124,6 @@ func TestDeduplicatorIsBounded(t *testing.T) {
 		d.classify(&k, f, 0, noon, false)
 	}
 	if len(d.recurring) > len(d.flows) || len(d.networks) > len(d.flows)/3 || len(d.ingressSeen) > len(d.flows)/4 {
-		t.Errorf("%d networks, %d interfaces", len(d.networks), len(d.ingressSeen))
+		t.Errorf("got %d recurring entries, %d networks and %d interfaces; want at most %d, %d and %d", len(d.recurring), len(d.networks), len(d.ingressSeen), len(d.flows), len(d.flows)/3, len(d.flows)/4)
 	}
 }

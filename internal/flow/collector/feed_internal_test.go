@@ -61,7 +61,7 @@ func TestPartitionsNeitherLoseNorInflate(t *testing.T) {
 			t.Errorf("%d s late: %d packets, want %d", late, packets, want)
 		}
 		if lost := b.Status().Exporters[0].Lost; lost > flow.MaxLost {
-			t.Errorf("%d s late: a share of %v counts as lost", late, lost)
+			t.Errorf("%d s late: Lost = %v, want at most %v", late, lost, flow.MaxLost)
 		}
 	}
 }
@@ -82,11 +82,11 @@ func TestOnlyFreshFlowsOfListedExportersCount(t *testing.T) {
 	stranger.From = netip.AddrPortFrom(web, 0)
 	b.Feed([]decode.Input{stranger}, false)
 	if len(ages) > 0 || len(b.Status().Exporters) > 0 {
-		t.Fatalf("%d flows count, from %v", len(ages), b.Status().Exporters)
+		t.Fatalf("after stale and unlisted datagrams: got %d flows and exporters %v, want none", len(ages), b.Status().Exporters)
 	}
 	b.Feed([]decode.Input{numbered(2, noon.Add(-4*time.Second))}, false)
 	if len(ages) != 30 || slices.Min(ages) != 4*time.Second {
-		t.Errorf("with the old template, the ages of fresh flows are %v", ages)
+		t.Errorf("ages of fresh flows decoded with the stale template = %v, want 30 ages with a minimum of 4s", ages)
 	}
 }
 
@@ -114,11 +114,11 @@ func TestShardsFindTheBaseline(t *testing.T) {
 	for _, target := range []netip.Addr{server, link} {
 		got, err := shards.Learned(t.Context(), []netip.Prefix{netip.PrefixFrom(target, 32)})
 		if err != nil || got.Records[0].Destination != target {
-			t.Errorf("the baseline of %s is %v, %v", target, got, err)
+			t.Errorf("Learned(%s) = %v, %v; want a record for that target", target, got, err)
 		}
 	}
 	if _, err := shards.Learned(t.Context(), []netip.Prefix{netip.PrefixFrom(web, 32)}); !errors.Is(err, flow.ErrNoFlows) {
-		t.Errorf("nobody's baseline gives %v", err)
+		t.Errorf("Learned for a target without a baseline: error = %v, want %v", err, flow.ErrNoFlows)
 	}
 }
 
@@ -143,20 +143,20 @@ func TestShardsAnswerForADeadOne(t *testing.T) {
 			_, err := shards.Sample(short, q)
 			cancel()
 			if !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("the first query gives %v", err)
+				t.Errorf("first Sample: error = %v, want %v", err, context.DeadlineExceeded)
 			}
 		}
 		if got, err := shards.Sample(t.Context(), q); err != nil || len(got.Records) != 1 {
-			t.Errorf("the samples are %v, %v", got, err)
+			t.Errorf("Sample = %v, %v; want 1 record", got, err)
 		}
 		if got, err := shards.Sum(t.Context(), flow.SumQuery{From: noon, To: b.clock}); err != nil || got.Rows[0].Packets != 100 {
-			t.Errorf("the sum is %v, %v", got, err)
+			t.Errorf("Sum = %v, %v; want 100 packets", got, err)
 		}
 		if _, err := shards.Learned(t.Context(), q.Targets); !errors.Is(err, flow.ErrNoFlows) {
-			t.Errorf("the dead collector's baseline gives %v", err)
+			t.Errorf("Learned error = %v, want %v", err, flow.ErrNoFlows)
 		}
 		if got := shards.baselineTimeout(shards.all[0]); got != failedTimeout {
-			t.Errorf("the dead collector is awaited for %v", got)
+			t.Errorf("baselineTimeout for the dead collector = %v, want %v", got, failedTimeout)
 		}
 	}
 }
@@ -170,7 +170,7 @@ func TestResultsDoNotDependOnTheLanes(t *testing.T) {
 		cfg.Tap = eachFlow(func(_ time.Time, f *decode.Flow) { packets[f.Exporter] += f.Packets * f.Rate })
 		c, err := NewWithClock(cfg, slog.New(slog.DiscardHandler), func() time.Time { return noon })
 		if err != nil || len(c.lanes) != lanes {
-			t.Fatalf("there are not %d lanes: %v", lanes, err)
+			t.Fatalf("NewWithClock: want %d lanes and no error, got another lane count or error %v", lanes, err)
 		}
 		var batch []decode.Input
 		for i := range exporters * each {
@@ -182,11 +182,11 @@ func TestResultsDoNotDependOnTheLanes(t *testing.T) {
 		c.Feed(batch, false)
 		status := c.Status().Exporters
 		if len(status) != exporters {
-			t.Fatalf("%d lanes: the exporters are %+v", lanes, status)
+			t.Fatalf("%d lanes: exporters = %+v, want %d of them", lanes, status, exporters)
 		}
 		for _, e := range status {
 			if e.Flows != each*30 || e.Lost != 0 || packets[e.Address] != each*30*1000 {
-				t.Errorf("%d lanes: %d packets from %+v", lanes, packets[e.Address], e)
+				t.Errorf("%d lanes: got %d packets and status %+v, want %d packets, %d flows and no loss", lanes, packets[e.Address], e, each*30*1000, each*30)
 			}
 		}
 	}

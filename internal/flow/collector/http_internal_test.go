@@ -33,15 +33,15 @@ func TestStore(t *testing.T) {
 	want := &flow.SumResult{Until: noon, Rows: []flow.Row{{Time: noon, Source: link, Input: "3", Packets: 1000, Bytes: 900_000, Samples: 10, Rate: 100}}}
 	got, err := store.Sum(t.Context(), q)
 	if diff := cmp.Diff(want, got, cmpopts.EquateComparable(link), cmpopts.EquateEmpty()); err != nil || diff != "" {
-		t.Errorf("%v, answer (-want +got):\n%s", err, diff)
+		t.Errorf("Sum (error: %v) (-want +got):\n%s", err, diff)
 	}
 	q.From = noon.Add(-time.Minute)
 	if _, err = store.Sum(t.Context(), q); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "cannot ask the collector") {
-		t.Errorf("about an older time: %v", err)
+		t.Errorf("Sum from before the collector started: error = %v, want ErrNoFlows with \"cannot ask the collector\"", err)
 	}
 	q.From, q.By = noon, []flow.Column{200}
 	if _, err = store.Sum(t.Context(), q); err == nil || !strings.Contains(err.Error(), "older than the node") {
-		t.Errorf("by a column that there is not: %v", err)
+		t.Errorf("Sum by an unknown column: error = %v, want one containing \"older than the node\"", err)
 	}
 }
 
@@ -66,7 +66,7 @@ func TestStoreThatFails(t *testing.T) {
 			defer s.Close()
 			a, err := NewStore(s.URL, nil).Sum(t.Context(), flow.SumQuery{From: noon, To: noon.Add(time.Hour)})
 			if a != nil || err == nil || !strings.Contains(err.Error(), row.want) {
-				t.Errorf("got %v, %v", a, err)
+				t.Errorf("Sum = %v, %v; want nil and an error containing %q", a, err, row.want)
 			}
 		})
 	}
@@ -112,7 +112,7 @@ func TestOnlyMembersAsk(t *testing.T) {
 		}
 		_, err = NewStore("https://"+l.Addr().String(), func() *tls.Config { return cfg }).Sum(t.Context(), flow.SumQuery{From: noon, To: noon.Add(time.Hour)})
 		if row.want == "" && err != nil || row.want != "" && (err == nil || !strings.Contains(err.Error(), row.want)) {
-			t.Errorf("%s: %v", row.role, err)
+			t.Errorf("Sum as %s: error = %v, want one containing %q (nil if that is empty)", row.role, err, row.want)
 		}
 	}
 	stop()

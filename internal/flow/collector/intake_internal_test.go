@@ -38,7 +38,7 @@ func TestKernelDropsAreCorrected(t *testing.T) {
 	near(t, "flows a second", s.Exporters[0].FlowsPerSecond, 100, 0.01)
 	near(t, "lost", s.Lost, 0.74, 0.02)
 	if !s.Exporters[0].Corrected || !s.Shedding {
-		t.Errorf("status %+v", s)
+		t.Errorf("Status() = %+v, want Shedding, and Corrected for the first exporter", s)
 	}
 }
 
@@ -61,7 +61,7 @@ func TestSheddingSparesSmallAttacks(t *testing.T) {
 	near(t, "its neighbour's flows", kept[server.Next()], 50, 0)
 	transfer := decode.Flow{Destination: server, Packets: 5000, Rate: 1000}
 	if kept[server] > 10_000 || !s.shouldKeep(noon, &transfer) || transfer.Rate != 1000 {
-		t.Errorf("%v flows of the flood are kept; a transfer has rate %d", kept[server], transfer.Rate)
+		t.Errorf("kept %v flows of the flood, transfer has rate %d; want at most 10000 flows, and the transfer kept with rate 1000", kept[server], transfer.Rate)
 	}
 }
 
@@ -80,7 +80,7 @@ func TestSheddingThinsACarpet(t *testing.T) {
 	}
 	near(t, "the carpet", packets, 500e6, 0.1)
 	if kept > 30_000 {
-		t.Errorf("%v flows are kept", kept)
+		t.Errorf("kept %v of 500000 flows, want at most 30000", kept)
 	}
 }
 
@@ -111,12 +111,12 @@ func TestStoreDoesNotStallTheReader(t *testing.T) {
 		select {
 		case <-tapped:
 		case <-ctx.Done():
-			t.Fatalf("datagram %d did not reach detection", i)
+			t.Fatalf("datagram %d did not reach the tap while the store was locked", i)
 		}
 	}
 	c.mu.Unlock()
 	cancel()
 	if err := <-done; err != nil || len(c.ring.segments[0].records) != datagrams {
-		t.Errorf("%d flows are stored: %v", len(c.ring.segments[0].records), err)
+		t.Errorf("got %d stored flows and Run error %v, want %d and nil", len(c.ring.segments[0].records), err, datagrams)
 	}
 }

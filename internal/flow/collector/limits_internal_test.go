@@ -19,7 +19,7 @@ func TestQueryLimits(t *testing.T) {
 		answer := httptest.NewRecorder()
 		b.handler("").ServeHTTP(answer, httptest.NewRequest(http.MethodPost, row.path, strings.NewReader(row.body)))
 		if answer.Code == http.StatusOK || !strings.Contains(answer.Body.String(), row.words) || len(b.limits.largeSlots)+len(b.limits.runningSlots) > 0 {
-			t.Errorf("%s: %d %s", name, answer.Code, answer.Body)
+			t.Errorf("%s: got status %d, body %s and %d held slots; want an error containing %q and no held slots", name, answer.Code, answer.Body, len(b.limits.largeSlots)+len(b.limits.runningSlots), row.words)
 		}
 	}
 }

@@ -50,10 +50,10 @@ func TestLostDatagrams(t *testing.T) {
 	}{{"before", 0, server, 0}, {"gaps", 10, server, 0.5}, {"gaps of another exporter", 10, web, 0}, {"after", 20, server, 0}, {"drops", 30, web, 0.2}} {
 		q := flow.SampleQuery{From: at(row.from), To: at(row.from + 9), Targets: []netip.Prefix{netip.PrefixFrom(row.target, 32)}, Limit: 10}
 		if got, err := NewStore(s.URL, nil).Sample(t.Context(), q); err != nil || math.Abs(got.Lost-row.want) > 0.01 {
-			t.Errorf("%s: %+v, %v", row.name, got, err)
+			t.Errorf("%s: Sample = %+v, %v; want Lost = %v", row.name, got, err, row.want)
 		}
 	}
 	if strings.Count(log.String(), "have gaps") != 1 || !strings.Contains(log.String(), `otherwise" exporter=192.0.2.1`) {
-		t.Errorf("log:\n%s", log)
+		t.Errorf("want exactly one warning about gaps, for exporter 192.0.2.1; got log:\n%s", log)
 	}
 }

@@ -23,20 +23,20 @@ func TestSamplesSurviveBothEncodings(t *testing.T) {
 	want := variedSamples()
 	for field, value := range reflect.ValueOf(want.Records[0]).Fields() {
 		if value.IsZero() {
-			t.Errorf("the field %s is not tested, and may not be packed", field.Name)
+			t.Errorf("field %s is zero in variedSamples, want a value so that its encoding is tested", field.Name)
 		}
 	}
 	for accept, wantType := range map[string]string{"": "application/json", packedMediaType: packedMediaType} {
 		body, mediaType, err := encodeResponse(want, accept)
 		if err != nil || mediaType != wantType {
-			t.Fatalf("accepting %q gives %q, %v", accept, mediaType, err)
+			t.Fatalf("encodeResponse with Accept %q: media type = %q, error %v; want %q", accept, mediaType, err, wantType)
 		}
 		var got *flow.Samples
 		if err := decodeResponse(body, mediaType, &got); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %+v, %v; want %+v", mediaType, got, err, want)
 		}
 		if decodeResponse(body[:len(body)-1], mediaType, &got) == nil {
-			t.Errorf("%s: a truncated answer is accepted", mediaType)
+			t.Errorf("%s: decodeResponse of a truncated body succeeded, want an error", mediaType)
 		}
 	}
 }
@@ -48,7 +48,7 @@ func FuzzPackedSamples(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var got *flow.Samples
 		if err := decodeResponse(body, packedMediaType, &got); err == nil && got == nil {
-			t.Error("neither samples nor an error")
+			t.Error("decodeResponse returned nil samples and no error, want one of the two")
 		}
 	})
 }

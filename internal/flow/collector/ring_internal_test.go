@@ -47,7 +47,7 @@ func TestFullMemory(t *testing.T) {
 		b.add(&f)
 	}
 	if kept := flows - b.ring.merged; kept > room {
-		t.Errorf("%d records are kept", kept)
+		t.Errorf("ring holds %d records, want at most %d", kept, room)
 	}
 	exact := []flowspec.Component{flowspec.Ports(flowspec.SourcePort, flowspec.One(11211)), flowspec.Length(flowspec.One(1000))}
 	for prefix, share := range map[string]float64{"0.0.0.0/0": 1, "203.0.113.7/32": 0.5, "198.51.0.0/16": 0.01, "10.16.0.0/12": 0.49 / 16} {
@@ -56,7 +56,7 @@ func TestFullMemory(t *testing.T) {
 		stated := math.Sqrt(float64(a.Rows[0].Rate) * 1500 / want)
 		near(t, prefix, float64(a.Rows[0].Bytes), want, min(3*stated, 0.3))
 		if len(a.Unknown) > 0 || a.Rows[0].Rate <= 10 {
-			t.Errorf("%s: %+v", prefix, a)
+			t.Errorf("%s: Sum = %+v, want no unknown fields and a rate above 10", prefix, a)
 		}
 	}
 }
@@ -77,21 +77,21 @@ func TestSamplesOverHTTP(t *testing.T) {
 	q := flow.SampleQuery{From: noon.Add(-time.Hour), To: noon.Add(time.Hour), Targets: targets, Limit: 100}
 	got, err := store.Sample(t.Context(), q)
 	if err != nil || len(got.Records) != 100 || !got.From.Equal(noon) || !got.To.Equal(b.clock) || !got.Records[0].FragmentKnown {
-		t.Fatalf("got %+v, %v", got, err)
+		t.Fatalf("Sample = %+v, %v; want 100 records with FragmentKnown, from %s to %s", got, err, noon, b.clock)
 	}
 	near(t, "weight", got.Records[0].Weight, 158.5, 1e-9)
 	c, err := store.Coverage(t.Context(), targets)
 	if err != nil || !c.Since.Equal(noon) || c.Interval != 2*time.Second || !c.Onset.Equal(noon.Add(85*time.Second)) {
-		t.Errorf("coverage %+v, %v", c, err)
+		t.Errorf("Coverage = %+v, %v; want Since at noon, Interval 2s and Onset 85s after noon", c, err)
 	}
 	q.To = noon
 	if _, err := store.Sample(t.Context(), q); !errors.Is(err, flow.ErrNoFlows) {
-		t.Errorf("before the first flow: %v", err)
+		t.Errorf("Sample before the first flow: error = %v, want %v", err, flow.ErrNoFlows)
 	}
 	old := httptest.NewServer(http.NotFoundHandler())
 	defer old.Close()
 	if _, err := NewStore(old.URL, nil).Coverage(t.Context(), targets); !errors.Is(err, errors.ErrUnsupported) {
-		t.Errorf("an older collector: %v", err)
+		t.Errorf("Coverage from a collector without the endpoint: error = %v, want %v", err, errors.ErrUnsupported)
 	}
 }
 
@@ -144,11 +144,11 @@ func TestSampleHasStatusAndSilentExporters(t *testing.T) {
 		b.advanceTo(at.Add(time.Second))
 		q := flow.SampleQuery{From: at, To: b.clock, Targets: []netip.Prefix{netip.PrefixFrom(server, 32)}, Limit: 10}
 		if got, err := b.Sample(t.Context(), q); err != nil || len(got.Silent) != row.silent || len(got.Records) != 1 || got.Records[0].Status != flow.Dropped {
-			t.Errorf("at %v: %+v, %v", at, got, err)
+			t.Errorf("at %v: Sample = %+v, %v; want one dropped record and %d silent exporters", at, got, err, row.silent)
 		}
 		q.Targets[0] = netip.PrefixFrom(link, 32)
 		if got, err := b.Sample(t.Context(), q); err != nil || len(got.Silent) != 0 {
-			t.Errorf("toward another target: %+v, %v", got, err)
+			t.Errorf("Sample for another target = %+v, %v; want no silent exporters", got, err)
 		}
 	}
 }
@@ -168,7 +168,7 @@ func TestQueryReadsOnlyItsOwnHosts(t *testing.T) {
 		got := 0
 		for one := range r.viewBetween(noon, noon.Add(time.Second)).candidateRecords([]netip.Prefix{own, whole}) {
 			if to := keyAddress(one.destination); !own.Contains(to) && !whole.Contains(to) {
-				t.Errorf("%s: read a record to %s", own, to)
+				t.Errorf("query for %s: got a record to %s, want only records within the queried prefixes", own, to)
 			}
 			got++
 		}

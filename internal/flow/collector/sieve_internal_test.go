@@ -48,13 +48,13 @@ func TestThinningKeepsTotals(t *testing.T) {
 		recent := b.mustSum(flow.SumQuery{From: noon, To: noon.Add(time.Minute)}).Rows[0]
 		near(t, name+", ring", float64(recent.Packets), packets, 0.02)
 		if tapped > seconds*rate/2 || recent.Rate <= sampling {
-			t.Errorf("%s: %.0f flows are kept, at a stated rate of %d", name, tapped, recent.Rate)
+			t.Errorf("%s: kept %.0f flows at a stated rate of %d, want at most %d flows and a rate above %d", name, tapped, recent.Rate, seconds*rate/2, sampling)
 		}
 		b.until(hour.To.Add(time.Minute))
 		rows := b.mustSum(hour).Rows
 		near(t, name+", hour", float64(rows[0].Samples), seconds*rate-1, row.tolerance)
 		if len(rows) != 2 || rows[1].Packets != sampling {
-			t.Errorf("%s: the hour lacks a single packet: %+v", name, rows)
+			t.Errorf("%s: hourly rows = %+v, want 2 rows, the second with %d packets", name, rows, sampling)
 		}
 	}
 }
@@ -81,7 +81,7 @@ func TestIndexAgreesWithThePrefixes(t *testing.T) {
 			}
 		}
 		if got := x.queriesForDestination(a); got != want {
-			t.Fatalf("%s: questions %b, want %b", a, got, want)
+			t.Fatalf("queriesForDestination(%s) = %b, want %b", a, got, want)
 		}
 	}
 }
@@ -91,6 +91,6 @@ func TestAnswerSaysWhenFlowsBegan(t *testing.T) {
 	b.advanceTo(noon.Add(8 * time.Second))
 	b.add(&decode.Flow{Exporter: router, Source: web, Destination: server, Packets: 1, Bytes: 100, Rate: 1})
 	if got := b.mustSum(flow.SumQuery{From: noon, To: noon.Add(10 * time.Second)}).Missing; got != 8*time.Second {
-		t.Errorf("%s are missing, want 8s", got)
+		t.Errorf("Missing = %s, want 8s", got)
 	}
 }

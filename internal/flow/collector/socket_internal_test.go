@@ -23,7 +23,7 @@ func TestReaderGivesSenderAndData(t *testing.T) {
 			}
 			batch, _, err := s.reader.read()
 			if err != nil || len(batch) != 1 || len(batch[0].data) != size || batch[0].from.String() != conn.LocalAddr().String() {
-				t.Errorf("%d octets to %s: %d datagrams, %v", size, address, len(batch), err)
+				t.Errorf("sent %d octets to %s: read returned %d datagrams and error %v, want 1 datagram of that size from %s", size, address, len(batch), err, conn.LocalAddr())
 			}
 		}
 		if err := s.reader.close(); err != nil {

@@ -43,13 +43,13 @@ func TestCounterSamples(t *testing.T) {
 		{"compact", "", "", func(*decode.Counters) {}, false},
 		{"expanded", "00000002 00000080 00000009", "00000004 00000084 00000009 00000000", func(*decode.Counters) {}, false},
 		{"down", "e400 00000001 00000003", "e400 00000001 00000001", func(c *decode.Counters) { c.Up = false }, false},
-		{"a SAP has no speed", "00000006", "00000001", func(c *decode.Counters) { c.Speed = 0 }, false},
+		{"an interface of type other, such as a SAP, has no speed", "00000006", "00000001", func(c *decode.Counters) { c.Speed = 0 }, false},
 		{"a name longer than its record", "00000005 7377", "00000009 7377", func(c *decode.Counters) { c.Name = "" }, false},
-		{"discards are not counted", "00000055", "ffffffff", func(c *decode.Counters) {
+		{"no discard counter", "00000055", "ffffffff", func(c *decode.Counters) {
 			c.Discards = 1<<32 - 1
 			c.HasDiscards = false
 		}, false},
-		{"octets are not counted", "0000010000000000", "ffffffffffffffff", nil, false},
+		{"no octet counter", "0000010000000000", "ffffffffffffffff", nil, false},
 		{"a vendor's record", "00000001 00000058", "00009001 00000058", nil, false},
 		{"records are missing", "00000207 00000002", "00000207 ffffffff", nil, true},
 	} {
@@ -63,7 +63,7 @@ func TestCounterSamples(t *testing.T) {
 		}
 		got, err := decodeCounters(counterBytes(t, row.old, row.replacement))
 		if !slices.Equal(got, want) || (err != nil) != row.fails {
-			t.Errorf("%s: got %+v, %v; want %+v", row.name, got, err, want)
+			t.Errorf("%s: got %+v, %v; want %+v and error = %t", row.name, got, err, want, row.fails)
 		}
 	}
 }
@@ -74,7 +74,7 @@ func FuzzCounterSamples(f *testing.F) {
 		got, _ := decodeCounters(b)
 		longName := slices.ContainsFunc(got, func(c decode.Counters) bool { return len(c.Name) > 64 })
 		if longName || 88*len(got) > len(b) {
-			t.Errorf("%d bytes give %+v", len(b), got)
+			t.Errorf("%d bytes decode to %+v, want at most one sample per 88 bytes and names of at most 64 bytes", len(b), got)
 		}
 	})
 }

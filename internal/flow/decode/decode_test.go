@@ -124,19 +124,19 @@ func TestNetFlow(t *testing.T) {
 			decode.Counts{Datagrams: 1, Flows: 2},
 		},
 		{
-			"a flow that names no sampler, while they differ",
+			"a flow without a sampler ID and two different samplers",
 			[]arrival{{0, sim.V9(noon, 1, sim.Set(0, v4), samplers, sampler(1, 100), sampler(2, 2000), data)}},
 			[]decode.Flow{want(udp, 0)},
 			decode.Counts{Datagrams: 1, Flows: 1, UnknownRate: 1},
 		},
 		{
-			"a flow that names no sampler, while there is one",
+			"a flow without a sampler ID and one sampler",
 			[]arrival{{0, sim.V9(noon, 1, sim.Set(0, v4), samplers, sampler(1, 100), data)}},
 			[]decode.Flow{want(udp, 100)},
 			decode.Counts{Datagrams: 1, Flows: 1},
 		},
 		{
-			"rates told in another domain",
+			"rates announced in another domain",
 			[]arrival{{0, sim.V9(noon, 0, samplers, sampler(1, 100))}, {0, sim.V9(noon, 1, sim.Set(0, v4), by(1))}},
 			[]decode.Flow{want(udp, 100)},
 			decode.Counts{Datagrams: 2, Flows: 1},
@@ -145,7 +145,7 @@ func TestNetFlow(t *testing.T) {
 			{0, sim.V9(noon, 1, sim.Set(0, v4), samplers, sampler(1, 100), by(1))}, {0, sim.V9(noon, 1, sampler(1, 500), by(1))},
 		}, []decode.Flow{want(udp, 100), want(udp, 500)}, decode.Counts{Datagrams: 2, Flows: 2, SamplingChanged: 1}},
 		{
-			"packets taken and left",
+			"packet interval and space",
 			[]arrival{{0, sim.IPFIX(noon, 1, sim.Set(2, v4), selectors, selector(1, 99), data)}},
 			[]decode.Flow{want(udp, 100)},
 			decode.Counts{Datagrams: 1, Flows: 1},
@@ -159,7 +159,7 @@ func TestNetFlow(t *testing.T) {
 			for _, a := range row.datagrams {
 				_, err := d.Decode(router, noon.Add(a.after), a.b)
 				if err != nil != (row.counts.Bad > 0) {
-					t.Errorf("error %v", err)
+					t.Errorf("Decode error = %v, want error = %t", err, row.counts.Bad > 0)
 				}
 			}
 			if diff := cmp.Diff(row.want, got, cmpopts.EquateComparable(netip.Addr{}), cmpopts.IgnoreFields(decode.Flow{}, "Domain", "ClockOff", "LengthSlack")); diff != "" {
@@ -216,7 +216,7 @@ func TestSampledHeaders(t *testing.T) {
 			}
 			g, err := d.Decode(netip.MustParseAddr("127.0.0.1"), noon, sim.Sampled(router, 1000, input, row.frame))
 			if err != nil || g.Exporter != router || !g.Whole {
-				t.Errorf("got %+v, %v", g, err)
+				t.Errorf("Decode = %+v, %v; want Whole and exporter %s", g, err, router)
 			}
 			if diff := cmp.Diff(row.want, got, cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 				t.Errorf("flows (-want +got):\n%s", diff)
@@ -229,9 +229,9 @@ func TestSampledHeaders(t *testing.T) {
 func TestSampleWithTooManyRecords(t *testing.T) {
 	b := sim.Sampled(router, 1000, 1, sim.Frame(udp, 100))
 	copy(b[28+8+28:], []byte{0xff, 0xff, 0xff, 0xff})
-	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(f *decode.Flow) { t.Errorf("flow %+v", f) })
+	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(f *decode.Flow) { t.Errorf("got flow %+v, want none", f) })
 	if _, err := d.Decode(router, noon, b); err == nil || !strings.Contains(err.Error(), "cut off") {
-		t.Errorf("got %v", err)
+		t.Errorf("Decode error = %v, want one containing \"cut off\"", err)
 	}
 }
 
@@ -241,11 +241,11 @@ func TestConfiguredSampling(t *testing.T) {
 	d := decode.New(cfg, slog.New(slog.DiscardHandler), func(f *decode.Flow) { got[f.Exporter.String()] = f.Rate })
 	for _, from := range []string{"192.0.2.1", "::ffff:192.0.2.2", "192.0.2.3"} {
 		if _, err := d.Decode(netip.MustParseAddr(from), noon, sim.V5(noon, 0, udp)); err != nil != (from == "192.0.2.3") {
-			t.Errorf("%s: %v", from, err)
+			t.Errorf("Decode from %s: error = %v, want error = %t", from, err, from == "192.0.2.3")
 		}
 	}
 	if diff := cmp.Diff(map[string]uint64{"192.0.2.1": 20, "192.0.2.2": 10}, got); diff != "" || d.Counts.TooMany != 1 {
-		t.Errorf("rates (-want +got):\n%s\n%+v", diff, d.Counts)
+		t.Errorf("rates (-want +got):\n%s\nCounts = %+v, want TooMany = 1", diff, d.Counts)
 	}
 }
 
@@ -256,7 +256,7 @@ func TestInterfaceNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := fmt.Sprintf("%q", []string{d.Interface(router, 7), d.Interface(router, 8), d.Interface(router, 0)}); got != `["xe-0/0/1" "8" ""]` {
-		t.Errorf("got %s", got)
+		t.Errorf(`names of interfaces 7, 8 and 0 = %s, want ["xe-0/0/1" "8" ""]`, got)
 	}
 }
 
@@ -279,10 +279,10 @@ func FuzzDecode(f *testing.F) {
 		d := decode.New(decode.Config{Memory: 64 << 10}, slog.New(slog.DiscardHandler), func(f *decode.Flow) {
 			flows++
 			if f.Rate > 1<<24 || f.Duration < 0 || f.Duration > time.Hour || f.LengthSlack > missingfields.MaxOverhead {
-				t.Errorf("flow %+v", f)
+				t.Errorf("got flow %+v, want Rate, Duration and LengthSlack within their limits", f)
 			}
 			if !f.Source.IsValid() || f.Source.Is4() != f.Destination.Is4() || f.Destination.Is4In6() {
-				t.Errorf("flow %+v", f)
+				t.Errorf("got flow %+v, want valid addresses of one family and an unmapped destination", f)
 			}
 		})
 		before := bytes.Clone(a)
@@ -292,10 +292,10 @@ func FuzzDecode(f *testing.F) {
 			_, _ = d.Read(decode.Input{From: netip.AddrPortFrom(router, uint16(i)), At: at, Data: b})
 		}
 		if s := d.Status(router); s.Flows > flows || s.MinRate > s.MaxRate {
-			t.Errorf("status %+v", s)
+			t.Errorf("Status = %+v, want at most %d flows and MinRate <= MaxRate", s, flows)
 		}
 		if d.Counts.Flows != flows || d.Counts.Datagrams != 8 || !bytes.Equal(before, a) {
-			t.Errorf("%d flows, counted %+v", flows, d.Counts)
+			t.Errorf("Counts = %+v, input unchanged = %t; want %d flows, 8 datagrams and unchanged input", d.Counts, bytes.Equal(before, a), flows)
 		}
 	})
 }

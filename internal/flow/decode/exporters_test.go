@@ -143,7 +143,7 @@ func TestRateByFieldsAndScope(t *testing.T) {
 		r := newRouter(t, basic)
 		r.send(row.options)
 		if got := r.export(values{10: 5})[0].Rate; got != row.want {
-			t.Errorf("%s: rate %d, want %d", name, got, row.want)
+			t.Errorf("%s: Rate = %d, want %d", name, got, row.want)
 		}
 	}
 }
@@ -153,7 +153,7 @@ func TestSamplingOverrides(t *testing.T) {
 	r.configure(decode.Config{Sampling: map[netip.Prefix]uint64{netip.PrefixFrom(router, 32): 256}})
 	f := r.export(values{34: 65536})[0]
 	if s := r.Status(router); f.Rate != 256 || s.RateOrigin != decode.RateOverridden || s.ExportedRate != 65536 {
-		t.Errorf("rate %d, status %+v", f.Rate, s)
+		t.Errorf("got Rate %d and status %+v, want Rate 256, RateOverridden and ExportedRate 65536", f.Rate, s)
 	}
 }
 
@@ -168,7 +168,7 @@ func TestTwoProcessesOnOneAddress(t *testing.T) {
 	second := r.export(values{1: 700})[0]
 	r.port--
 	if f := r.send(first)[0]; f.Bytes != 500 || f.Rate != 100 || second.Bytes != 700 || second.Rate != 3000 {
-		t.Errorf("got %+v and %+v", f, second)
+		t.Errorf("got flows %+v and %+v, want 500 bytes at rate 100 and 700 bytes at rate 3000", f, second)
 	}
 }
 
@@ -236,7 +236,7 @@ func TestTotalsThatFallBack(t *testing.T) {
 			f = r.export(values{152: start, 153: uint64(r.now.UnixMilli()), 85: 1500 * packets, 86: packets})[0]
 		}
 		if f.Packets != 400_000 || f.Bytes != 1500*400_000 || f.Duration != 10*time.Second {
-			t.Errorf("%s: %d packets and %d octets in %s", name, f.Packets, f.Bytes, f.Duration)
+			t.Errorf("%s: got %d packets and %d octets in %s, want 400000 packets and 600000000 octets in 10s", name, f.Packets, f.Bytes, f.Duration)
 		}
 	}
 }
@@ -245,7 +245,7 @@ func TestFrameOctets(t *testing.T) {
 	for template, want := range map[string]uint64{"352:8": 1042, "352:8 1:8": 1028} {
 		r := newRouter(t, "8:4 12:4 4:1 7:2 11:2 2:8 "+template)
 		if f := r.export(values{4: 17, 352: 1042, 1: 1028})[0]; f.Bytes != want || f.LengthSlack != missingfields.MaxOverhead {
-			t.Errorf("%s: %d octets, slack %d", template, f.Bytes, f.LengthSlack)
+			t.Errorf("template %s: Bytes = %d, LengthSlack = %d; want %d, %d", template, f.Bytes, f.LengthSlack, want, missingfields.MaxOverhead)
 		}
 	}
 }
@@ -270,7 +270,7 @@ func TestFlowSamplingInNetFlow5(t *testing.T) {
 			got = r.send(b)[0].Rate
 		}
 		if got != row.want {
-			t.Errorf("%s: a transfer counts %d times, want %d", name, got, row.want)
+			t.Errorf("%s: Rate of a large flow = %d, want %d", name, got, row.want)
 		}
 	}
 }
@@ -291,7 +291,7 @@ func TestFlowSampling(t *testing.T) {
 		}
 		again := r.export(values{2: 60_000, 1: 90e6})[0].Rate
 		if transfer != 1 || again != 1 || spoofed != 100 || reflected < 18_000 {
-			t.Errorf("%s: a transfer counts %d and %d times, a packet %d, 200 reflectors %d", name, transfer, again, spoofed, reflected)
+			t.Errorf("%s: got rates %d and %d for the transfer, %d for a single packet and %d in total for 200 reflectors; want 1, 1, 100 and at least 18000", name, transfer, again, spoofed, reflected)
 		}
 	}
 }
@@ -322,14 +322,14 @@ func TestUnknownFields(t *testing.T) {
 		}
 		flows := r.export(row.record)
 		if got := flows[len(flows)-1].Unknown; got != row.want {
-			t.Errorf("%s: unknown are %q, want %q", name, got, row.want)
+			t.Errorf("%s: Unknown = %q, want %q", name, got, row.want)
 		}
 	}
 	fragment := tcp6
 	fragment.Protocol = 44
 	b := sim.IPFIX(noon, 1, sim.Set(2, sim.Template(256, sim.FlowFields(true)...)), sim.Set(256, sim.Record(fragment)))
 	if got := decodeOne(t, noon, b).Unknown; got != all {
-		t.Errorf("IPv6 fragment header: unknown are %q", got)
+		t.Errorf("IPv6 fragment header: Unknown = %q, want %q", got, all)
 	}
 }
 
@@ -344,11 +344,11 @@ func TestOverheadByInterface(t *testing.T) {
 	}
 	for input, overhead := range overheads {
 		if f := r.export(values{10: input, 4: 17, 2: 3, 1: 3 * (1028 + overhead)})[0]; f.Bytes != 3*1028 || f.LengthSlack != 0 {
-			t.Errorf("interface %d: %d octets, slack %d", input, f.Bytes, f.LengthSlack)
+			t.Errorf("interface %d: Bytes = %d, LengthSlack = %d; want 3084, 0", input, f.Bytes, f.LengthSlack)
 		}
 	}
 	if s := r.Status(router); !s.OverheadKnown || s.Overhead != 22 || s.Missing != 0 {
-		t.Errorf("status %+v", s)
+		t.Errorf("Status = %+v, want a known Overhead of 22 and no missing fields", s)
 	}
 }
 
@@ -358,7 +358,7 @@ func TestCutHeaderWithSummary(t *testing.T) {
 	syn.TCPFlags = 2
 	b := sim.Sampled(router, 1000, 7, sim.Frame(syn, 0)[:40])
 	if f := decodeOne(t, noon, b); f.Unknown != missingfields.TCPFlags || f.SourcePort != 53 {
-		t.Errorf("without a summary: %+v", f)
+		t.Errorf("without a summary: got %+v, want source port 53 and only the TCP flags unknown", f)
 	}
 	for _, word := range []uint32{3, 32, 58, 6, 0xc6336401, 0xcb007107, 53, 40000, 2, 0} {
 		b = binary.BigEndian.AppendUint32(b, word)
@@ -366,7 +366,7 @@ func TestCutHeaderWithSummary(t *testing.T) {
 	b[35] += 40 // the sample's length
 	b[67]++     // its records
 	if f := decodeOne(t, noon, b); f.Unknown != 0 || f.TCPFlags != 2 || f.Bytes != 40 || f.LengthSlack != 0 {
-		t.Errorf("with a summary: %+v", f)
+		t.Errorf("with a summary: got %+v, want SYN, exactly 40 bytes and no unknown fields", f)
 	}
 }
 
@@ -384,11 +384,11 @@ func TestWeightsUnderLoss(t *testing.T) {
 		dropped, lost float64
 		tellsDrops    bool
 	}{
-		"nothing is lost":    {},
-		"the agent drops":    {dropped: 0.9, tellsDrops: true},
-		"only the pool says": {dropped: 0.8},
-		"the network loses":  {lost: 0.8},
-		"both":               {dropped: 0.5, lost: 0.5, tellsDrops: true},
+		"nothing is lost":                       {},
+		"the agent drops":                       {dropped: 0.9, tellsDrops: true},
+		"drops visible only in the sample pool": {dropped: 0.8},
+		"the network loses":                     {lost: 0.8},
+		"both":                                  {dropped: 0.5, lost: 0.5, tellsDrops: true},
 	} {
 		r := newRouter(t, basic)
 		random := rand.New(rand.NewPCG(1, 2))
@@ -410,7 +410,7 @@ func TestWeightsUnderLoss(t *testing.T) {
 			}
 		}
 		if slices.Min(seconds[4:]) < 0.8 || slices.Max(seconds[:]) > 1.25 {
-			t.Errorf("%s: shares of the traffic in each second: %.2f", name, seconds)
+			t.Errorf("%s: estimated share of the traffic per second = %.2f, want at most 1.25, and at least 0.8 from second 4", name, seconds)
 		}
 	}
 }
@@ -440,7 +440,7 @@ func TestSequenceNumbersDoNotInflate(t *testing.T) {
 			heaviest = max(heaviest, r.send(b)[0].Rate)
 		}
 		if heaviest != 1000 {
-			t.Errorf("%s: a flow has a rate of %d", name, heaviest)
+			t.Errorf("%s: highest Rate = %d, want 1000", name, heaviest)
 		}
 	}
 }
@@ -487,14 +487,14 @@ func TestGapsCountOnlyIfTheTrafficChanges(t *testing.T) {
 			binary.BigEndian.PutUint32(b[16:], uint32(sequence))
 			rate := r.send(b)[0].Rate
 			if row.lost == 0 && rate != 1000 {
-				t.Fatalf("%s: after %d ms a flow has a rate of %d", name, ms, rate)
+				t.Fatalf("%s: after %d ms: Rate = %d, want 1000", name, ms, rate)
 			}
 			if ms >= 15_000 {
 				packets += float64(rate)
 			}
 		}
 		if share := packets / (usual + row.flood) / 1000 / (seconds - 15); share < 0.85 || share > 1.15 {
-			t.Errorf("%s: %.2f of the traffic is counted", name, share)
+			t.Errorf("%s: estimated share of the traffic = %.2f, want 0.85 to 1.15", name, share)
 		}
 	}
 }
@@ -503,7 +503,7 @@ func TestTemplateLimits(t *testing.T) {
 	for _, template := range []string{"4:1" + strings.Repeat(" 210:0", 2000), "210:0 4:0"} {
 		r := newRouter(t, template)
 		if _, err := r.Decode(router, noon, r.message(1, make([]byte, 8900))); err == nil || r.Counts.Flows > 0 {
-			t.Errorf("template %.20q: %v, %+v", template, err, r.Counts)
+			t.Errorf("template %.20q: Decode error = %v, Counts = %+v; want an error and no flows", template, err, r.Counts)
 		}
 	}
 	r := newRouter(t, basic+strings.Repeat(" 210:1", 500))
@@ -519,7 +519,7 @@ func TestTemplateLimits(t *testing.T) {
 	runtime.GC()
 	runtime.ReadMemStats(&after)
 	if grown := int64(after.HeapAlloc) - int64(before.HeapAlloc); grown > 2<<20 || r.Counts.Bad == 0 {
-		t.Errorf("%d octets are kept, %+v", grown, r.Counts)
+		t.Errorf("heap grew by %d octets, Counts = %+v; want at most 2 MiB and Bad > 0", grown, r.Counts)
 	}
 }
 
@@ -528,7 +528,7 @@ func TestNoAllocationForFlows(t *testing.T) {
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(*decode.Flow) {})
 	for _, b := range [][]byte{sim.V5(noon, 1, udp), pooled(1, 1, 1000, 0), r.message(1, r.record(values{8: 1, 12: 2, 1: 99, 2: 1}))} {
 		if n := testing.AllocsPerRun(20, func() { _, _ = d.Decode(router, noon, b) }); n > 0 {
-			t.Errorf("version %d: %v allocations", b[1], n)
+			t.Errorf("version %d: %v allocations per Decode, want 0", b[1], n)
 		}
 	}
 }
@@ -544,12 +544,12 @@ func TestTotalsWithoutTimes(t *testing.T) {
 		{"its next record", 10 * time.Second, 1, 1_020_000, 20_000},
 		{"a late record", time.Second, 1, 1_010_000, 100},
 		{"a short flow", time.Second, 2, 30, 30},
-		{"a flow that began since", 6 * time.Minute, 3, 50_000, 50_000},
+		{"a flow that began after the restart", 6 * time.Minute, 3, 50_000, 50_000},
 	} {
 		r.now = r.now.Add(step.after)
 		flows := r.export(values{11: step.port, 85: 900 * step.total, 86: step.total})
 		if len(flows) != 1 || flows[0].Packets != step.want || flows[0].Bytes != 900*step.want {
-			t.Errorf("%s: %+v, want %d packets", step.name, flows, step.want)
+			t.Errorf("%s: got %+v, want one flow with %d packets and %d bytes", step.name, flows, step.want, 900*step.want)
 		}
 	}
 }
@@ -563,10 +563,10 @@ func TestRecordsBeforeTheirTemplate(t *testing.T) {
 		missed := !r.Status(router).TemplateMissed.IsZero()
 		if wait > 30*time.Second {
 			if len(flows) != 0 || !missed {
-				t.Errorf("after %s: %+v, missed: %t", wait, flows, missed)
+				t.Errorf("template after %s: got flows %+v, missed = %t; want no flows and missed = true", wait, flows, missed)
 			}
 		} else if len(flows) != 1 || flows[0].Age != wait || missed {
-			t.Errorf("after %s: %+v, missed: %t", wait, flows, missed)
+			t.Errorf("template after %s: got flows %+v, missed = %t; want one flow of that age and missed = false", wait, flows, missed)
 		}
 	}
 }
@@ -578,7 +578,7 @@ func TestMappedAddresses(t *testing.T) {
 		record := append(source.AsSlice(), netip.MustParseAddr(destination).AsSlice()...)
 		flows := r.send(r.message(7, append(record, 17, 100, 1)))
 		if len(flows) != 1 || flows[0].Source != want {
-			t.Errorf("to %s: %+v", destination, flows)
+			t.Errorf("destination %s: got %+v, want one flow with source %s", destination, flows, want)
 		}
 	}
 }

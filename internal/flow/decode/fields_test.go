@@ -20,7 +20,7 @@ func decodeOne(t *testing.T, at time.Time, datagram []byte) (got decode.Flow) {
 	t.Helper()
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(f *decode.Flow) { got = *f })
 	if _, err := d.Decode(router, at, datagram); err != nil || d.Counts.Flows != 1 {
-		t.Fatalf("%+v, %v", d.Counts, err)
+		t.Fatalf("Decode: Counts = %+v, error %v; want exactly one flow and no error", d.Counts, err)
 	}
 	return got
 }
@@ -79,7 +79,7 @@ func TestSFlowDirectionAndDrops(t *testing.T) {
 		binary.BigEndian.PutUint32(b[source:], row.source)
 		binary.BigEndian.PutUint32(b[output:], row.output)
 		if f := decodeOne(t, noon, b); f.Egress != row.egress || f.Dropped != row.dropped {
-			t.Errorf("%+v: got %+v", row, f)
+			t.Errorf("source %d, output %#x: Egress = %t, Dropped = %t; want %t, %t", row.source, row.output, f.Egress, f.Dropped, row.egress, row.dropped)
 		}
 	}
 }

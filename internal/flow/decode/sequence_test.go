@@ -52,7 +52,7 @@ func TestDelivery(t *testing.T) {
 				sent, received = sent+g.Sent, received+g.Received
 			}
 			if received != uint32(len(row.numbers))*p.step || sent != received+row.lost*p.step {
-				t.Errorf("%s, %s: %d of %d were received", p.name, row.name, received, sent)
+				t.Errorf("%s, %s: Received = %d, Sent = %d; want %d received and %d lost", p.name, row.name, received, sent, uint32(len(row.numbers))*p.step, row.lost*p.step)
 			}
 		}
 	}
@@ -75,7 +75,7 @@ func TestDeliveryOfIPFIX(t *testing.T) {
 	} {
 		binary.BigEndian.PutUint32(row.datagram[8:], row.sequence)
 		if g, err := d.Decode(router, noon, row.datagram); err != nil || g.Sent-g.Received != row.lost {
-			t.Errorf("%s: %d of %d were received: %v", row.name, g.Received, g.Sent, err)
+			t.Errorf("%s: Received = %d, Sent = %d, error %v; want %d lost", row.name, g.Received, g.Sent, err, row.lost)
 		}
 	}
 }

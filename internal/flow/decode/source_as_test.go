@@ -44,7 +44,7 @@ func TestSourceAS(t *testing.T) {
 			var got []uint32
 			d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(f *decode.Flow) { got = append(got, f.SourceAS) })
 			if _, err := d.Decode(router, noon, row.datagram); err != nil || !slices.Equal(got, []uint32{row.want}) {
-				t.Errorf("got %v, %v; want %d", got, err, row.want)
+				t.Errorf("SourceAS = %v, error %v; want [%d]", got, err, row.want)
 			}
 		})
 	}

@@ -20,7 +20,7 @@ func TestTableAgreesWithAMap(t *testing.T) {
 			table.Set(key, nil)
 		default:
 			if table.Get(key) != want[key] || table.Len() != len(want) {
-				t.Fatalf("step %d: the table differs at key %d", step, key)
+				t.Fatalf("step %d: Get(%d) = %p, Len() = %d; want %p, %d", step, key, table.Get(key), table.Len(), want[key], len(want))
 			}
 		}
 	}

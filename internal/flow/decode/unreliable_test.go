@@ -50,7 +50,7 @@ func TestDurationsInventNoRate(t *testing.T) {
 				f := r.lasting(flow, 10*row.interval, row.stated())
 				rate := float64(f.Packets) / f.Duration.Seconds()
 				if known := f.Duration > 0 || record >= row.knownFrom; f.Twin || (known && (rate > 10.1 || rate < 9.9)) {
-					t.Fatalf("%s, record %d: %.1f packets a second in %+v", name, record, rate, f)
+					t.Fatalf("%s, record %d: got %.1f packets per second, want 10 and Twin = false; flow: %+v", name, record, rate, f)
 				}
 			}
 		}
@@ -79,7 +79,7 @@ func TestTwinsCountOnce(t *testing.T) {
 			}
 		}
 		if large != 100 || small != 90 {
-			t.Errorf("%s: %d of 100 large and %d of 90 small flows count", name, large, small)
+			t.Errorf("%s: got %d large and %d small records without Twin, want 100 and 90", name, large, small)
 		}
 	}
 }
@@ -112,7 +112,7 @@ func TestWrongSamplePool(t *testing.T) {
 				binary.BigEndian.PutUint32(b[52:], uint32(row.drops*sequence+1))
 			}
 			if rate := r.send(b)[0].Rate; rate != 1000 {
-				t.Fatalf("%s: in second %d a sample has a rate of %d", name, i/200, rate)
+				t.Fatalf("%s: in second %d: Rate = %d, want 1000", name, i/200, rate)
 			}
 		}
 	}
@@ -129,7 +129,7 @@ func TestLossIsMarked(t *testing.T) {
 		}
 	}
 	if lossy[4] || !lossy[5] || !lossy[9] || lossy[16] {
-		t.Errorf("seconds with loss: %v", lossy)
+		t.Errorf("Lossy by second = %v, want true in seconds 5 and 9, and false in seconds 4 and 16", lossy)
 	}
 }
 
@@ -149,14 +149,14 @@ func TestUnreadableSamples(t *testing.T) {
 			_, _ = r.Decode(router, noon, datagram)
 		}
 		if s := r.Status(router); (s.Unreadable == 1) != (cause != "") || !strings.Contains(s.UnreadableCause, cause) {
-			t.Errorf("%q: a share of %v is unreadable, because %s", cause, s.Unreadable, s.UnreadableCause)
+			t.Errorf("Unreadable = %v, UnreadableCause = %q; want a cause containing %q, and Unreadable = 1 exactly if that is non-empty", s.Unreadable, s.UnreadableCause, cause)
 		}
 		for range 3 {
 			r.now = r.now.Add(time.Minute)
 			r.send(sim.Sampled(router, 1000, 7, frame))
 		}
 		if s := r.Status(router); s.Unreadable > 0 {
-			t.Errorf("%q: it is still reported after the repair", cause)
+			t.Errorf("%q: Unreadable = %v after three minutes of valid samples, want 0", cause, s.Unreadable)
 		}
 	}
 }
@@ -168,7 +168,7 @@ func TestRhythmOfAnApplicationIsNoTimeout(t *testing.T) {
 		r.lasting(1, 10, 0)
 	}
 	if f := r.lasting(2, 9000, 0); f.Duration != 0 {
-		t.Errorf("the first record of a transfer is taken to span %s", f.Duration)
+		t.Errorf("first record of another flow: Duration = %s, want 0", f.Duration)
 	}
 }
 
@@ -178,7 +178,7 @@ func TestEvictedRecordsAreNoTwins(t *testing.T) {
 	for i := range 50 {
 		r.now = r.now.Add(200 * time.Millisecond)
 		if r.lasting(1, 30, 0).Twin && i > 1 {
-			t.Fatalf("record %d is taken for a twin", i)
+			t.Fatalf("record %d: Twin = true, want false", i)
 		}
 	}
 }
@@ -190,7 +190,7 @@ func TestStoredTotals(t *testing.T) {
 		f := decode.Flow{Exporter: router, Source: udp.Source, Destination: udp.Destination, Packets: 600 * minute, Bytes: 600_000 * minute}
 		r.ReadStored(r.now, &decode.Stored{Flow: f, First: noon.UnixMilli(), Last: r.now.UnixMilli()})
 		if got := r.flows[minute-1]; got.Packets != 600 || got.Duration != time.Minute {
-			t.Fatalf("record %d has %d packets in %s", minute, got.Packets, got.Duration)
+			t.Fatalf("record %d: got %d packets in %s, want 600 in 1m0s", minute, got.Packets, got.Duration)
 		}
 	}
 }
@@ -211,13 +211,13 @@ func TestLossThroughKafkaIsMarked(t *testing.T) {
 		sequence           func(i int) int
 		late, soon, atLast bool
 	}{
-		"reordered by 160 ms":     {sequence: func(i int) int { return onset + ((i - onset) ^ 15) }},
-		"a third is lost":         {sequence: func(i int) int { return i + (i-onset)/2 }, soon: true, atLast: true},
-		"a backlog was skipped":   {sequence: func(i int) int { return i + 2000 }, soon: true},
-		"the router restarts":     {sequence: func(i int) int { return i - onset }, soon: true},
-		"two routers, an address": {sequence: func(i int) int { return i/2 + i%2*onset/2 }, soon: true, atLast: true},
-		"no sequence numbers":     {sequence: func(int) int { return 0 }, soon: true, atLast: true},
-		"the topic lags":          {sequence: func(i int) int { return i }, late: true, soon: true, atLast: true},
+		"reordered by 160 ms":          {sequence: func(i int) int { return onset + ((i - onset) ^ 15) }},
+		"a third is lost":              {sequence: func(i int) int { return i + (i-onset)/2 }, soon: true, atLast: true},
+		"a backlog was skipped":        {sequence: func(i int) int { return i + 2000 }, soon: true},
+		"the router restarts":          {sequence: func(i int) int { return i - onset }, soon: true},
+		"two routers with one address": {sequence: func(i int) int { return i/2 + i%2*onset/2 }, soon: true, atLast: true},
+		"no sequence numbers":          {sequence: func(int) int { return 0 }, soon: true, atLast: true},
+		"the topic lags":               {sequence: func(i int) int { return i }, late: true, soon: true, atLast: true},
 	} {
 		r := newRouter(t, basic)
 		soon := false
@@ -229,12 +229,12 @@ func TestLossThroughKafkaIsMarked(t *testing.T) {
 			}
 			f := r.sendUnordered(pooled(sequence, 0, 0, 0), row.late && i >= onset)[0]
 			if f.Rate != 1000 || (f.Lossy && i < onset) {
-				t.Fatalf("%s: datagram %d gives %+v", name, i, f)
+				t.Fatalf("%s: datagram %d: got %+v, want Rate 1000, and Lossy = false before the onset", name, i, f)
 			}
 			soon = soon || (f.Lossy && i < onset+100)
 		}
 		if atLast := r.Status(router).Incomplete; soon != row.soon || atLast != row.atLast {
-			t.Errorf("%s: marked within a second: %t; after 90 s: %t", name, soon, atLast)
+			t.Errorf("%s: Lossy within a second = %t, Incomplete after 90 s = %t; want %t, %t", name, soon, atLast, row.soon, row.atLast)
 		}
 	}
 }
@@ -248,7 +248,7 @@ func TestTwoLayoutsBehindOneAddress(t *testing.T) {
 			record := sender.record(values{8: 0xc6336401, 12: 0xcb007107, 4: 17, 7: 123, 1: 468, 2: 1})
 			flows := r.sendUnordered(sim.IPFIX(noon, 7, sim.Set(256, record, record)), false)
 			if len(flows) != 2 || flows[1].SourcePort != 123 {
-				t.Errorf("round %d: %+v", round, flows)
+				t.Errorf("round %d: got %+v, want 2 flows, the second with source port 123", round, flows)
 			}
 		}
 	}

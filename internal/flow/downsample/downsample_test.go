@@ -49,16 +49,16 @@ func TestWhatIsThinned(t *testing.T) {
 		change           func(*decode.Flow)
 		rate, load, kept int
 	}{
-		"a large customer":      {nil, 1601, busy, 100},
-		"IPv6":                  {func(f *decode.Flow) { *f = download("2001:db8::1") }, 1601, busy, 100},
-		"a medium one":          {nil, 60, busy, 12},
-		"a small one":           {nil, 15, busy, 15},
-		"an idle collector":     {nil, 1600, 0, 1600},
-		"handshakes":            {func(f *decode.Flow) { f.TCPFlags = 18 }, 1600, busy, 1600},
-		"another service":       {func(f *decode.Flow) { f.SourcePort = 22 }, 1600, busy, 1600},
-		"records of many":       {func(f *decode.Flow) { f.Packets = 2 }, 1600, busy, 1600},
-		"an unknown rate":       {func(f *decode.Flow) { f.Rate = 0 }, 1600, busy, 1600},
-		"what a router dropped": {func(f *decode.Flow) { f.Dropped = true }, 1600, busy, 1600},
+		"a large customer":           {nil, 1601, busy, 100},
+		"IPv6":                       {func(f *decode.Flow) { *f = download("2001:db8::1") }, 1601, busy, 100},
+		"a medium one":               {nil, 60, busy, 12},
+		"a small one":                {nil, 15, busy, 15},
+		"an idle collector":          {nil, 1600, 0, 1600},
+		"handshakes":                 {func(f *decode.Flow) { f.TCPFlags = 18 }, 1600, busy, 1600},
+		"another service":            {func(f *decode.Flow) { f.SourcePort = 22 }, 1600, busy, 1600},
+		"records of several packets": {func(f *decode.Flow) { f.Packets = 2 }, 1600, busy, 1600},
+		"an unknown rate":            {func(f *decode.Flow) { f.Rate = 0 }, 1600, busy, 1600},
+		"dropped by the router":      {func(f *decode.Flow) { f.Dropped = true }, 1600, busy, 1600},
 	} {
 		f := download("203.0.113.7")
 		if row.change != nil {
@@ -68,7 +68,7 @@ func TestWhatIsThinned(t *testing.T) {
 		_, earlier := r.play(seconds, f, row.rate, row.load)
 		kept, weight := r.play(seconds, f, row.rate, row.load)
 		if math.Abs(kept/seconds-float64(row.kept)) > 1 || math.Abs(earlier+weight-float64(2*seconds*row.rate)) >= 16 {
-			t.Errorf("%s: %.1f flows a second are kept, want %d; all stand for %.0f", name, kept/seconds, row.kept, earlier+weight)
+			t.Errorf("%s: kept %.1f flows per second with a total weight of %.0f, want about %d and %d", name, kept/seconds, earlier+weight, row.kept, 2*seconds*row.rate)
 		}
 	}
 }
@@ -78,15 +78,15 @@ func TestSurgesAreKept(t *testing.T) {
 	f := download("203.0.113.7")
 	r.play(20, f, 200, 20_000)
 	if kept, _ := r.play(1, f, 2000, 20_000); kept < 1600 {
-		t.Errorf("%.0f flows are kept in the first second of a surge of 1,800", kept)
+		t.Errorf("kept %.0f flows in the first second of a surge from 200 to 2000, want at least 1600", kept)
 	}
 	r.play(40, f, 200, 20_000)
 	f.Rate *= 10
 	if kept, _ := r.play(1, f, 200, 20_000); kept < 150 {
-		t.Errorf("%.0f of 200 flows are kept of a surge that an adaptive sampler hides", kept)
+		t.Errorf("kept %.0f of 200 flows after the sampling rate rose tenfold, want at least 150", kept)
 	}
 	r.calm = false
 	if kept, _ := r.play(20, f, 2000, 20_000); kept != 40_000 {
-		t.Errorf("%.0f of 40,000 flows are kept while the detector looks at them", kept)
+		t.Errorf("kept %.0f flows while the network is not calm, want all 40000", kept)
 	}
 }

@@ -232,7 +232,7 @@ func (l *listener) until(what string, done func() bool) {
 	defer tick.Stop()
 	for deadline := time.Now().Add(time.Minute); !done(); <-tick.C {
 		if time.Now().After(deadline) {
-			l.t.Fatalf("never: %s; the status is %+v, the log:\n%s", what, l.Status(), l.logged())
+			l.t.Fatalf("timed out waiting for %q; status: %+v, log:\n%s", what, l.Status(), l.logged())
 		}
 	}
 }
@@ -302,7 +302,7 @@ func TestReadingResumes(t *testing.T) {
 				return stale == 2*partitions
 			})
 			if s := l.Status(); s.Old < 2*partitions || s.Lag < time.Hour || !strings.Contains(l.logged(), errStaleMessages.Error()) {
-				b.Errorf("the status is %+v, the log:\n%s", s, l.logged())
+				b.Errorf("got status %+v, want Old >= %d, Lag >= 1h and %q in the log:\n%s", s, 2*partitions, errStaleMessages, l.logged())
 			}
 		},
 	} {
@@ -317,7 +317,7 @@ func TestReadingResumes(t *testing.T) {
 			fault(b, l)
 			l.reads(b)
 			if fresh, _ := l.got("before the start"); fresh > 0 {
-				t.Errorf("%d messages from before the start were read", fresh)
+				t.Errorf("got %d fresh messages from before the reader started, want 0", fresh)
 			}
 		})
 	}
@@ -334,7 +334,7 @@ func TestCorrectedPasswordIsUsed(t *testing.T) {
 	check(t, os.WriteFile(cfg.PasswordFile, right, 0o600))
 	l.reads(b)
 	if strings.Contains(l.logged(), "hunter2") {
-		t.Error("the password is in the log")
+		t.Error("the log contains the wrong password, want no password in it")
 	}
 }
 
@@ -348,7 +348,7 @@ func TestPast(t *testing.T) {
 	b.produce(now, []byte("foreign"))
 	spans, err := b.cfg.Past(t.Context(), now.Add(-25*time.Minute))
 	if err != nil || len(spans) != partitions {
-		t.Fatalf("the spans are %v, %v", spans, err)
+		t.Fatalf("Past = %v, %v; want %d spans", spans, err, partitions)
 	}
 	b.produce(now, message(now, "after the end"))
 	var got []string
@@ -357,10 +357,10 @@ func TestPast(t *testing.T) {
 		return true
 	})
 	if text := strings.Join(got, ", "); text != "20 20m0s, 10 10m0s" || !errors.Is(err, errForeignMessage) {
-		t.Errorf("read %q, %v", text, err)
+		t.Errorf(`ReadSpan read %q with error %v, want "20 20m0s, 10 10m0s" and %v`, text, err, errForeignMessage)
 	}
 	if spans, err := b.cfg.Past(t.Context(), now.Add(time.Hour)); err != nil || len(spans) > 0 {
-		t.Errorf("the future has the spans %v, %v", spans, err)
+		t.Errorf("Past for a future time = %v, %v; want no spans", spans, err)
 	}
 }
 
@@ -381,7 +381,7 @@ func TestBacklogIsOverloadButAClockIsNot(t *testing.T) {
 		var behind bool
 		backlog := NewReader(Config{}, slog.New(slog.DiscardHandler)).deliver(fetches, now, func(_ []decode.Input, b bool) { behind = b })
 		if behind != tt.behind || (backlog > skipLag) != tt.skips {
-			t.Errorf("%+v: behind is %v, the backlog %v", tt, behind, backlog)
+			t.Errorf("age %v, high watermark %d: behind = %t, backlog = %v; want behind = %t, and backlog above skipLag = %t", tt.age, tt.end, behind, backlog, tt.behind, tt.skips)
 		}
 	}
 }
@@ -391,11 +391,11 @@ func TestParse(t *testing.T) {
 	good := message(at, "datagram")
 	in, err := parseRawFlow(&kgo.Record{Value: number(number(bytes.Clone(good), 4, 1), 99, 7), Timestamp: at.Add(time.Hour)})
 	if err != nil || string(in.Data) != "datagram" || in.From.Addr() != router || !in.At.Equal(at) || !in.SenderIsExporter || !in.Unordered {
-		t.Errorf("got %+v, %v", in, err)
+		t.Errorf(`parseRawFlow = %+v, %v; want "datagram" from %s at %s, with SenderIsExporter and Unordered`, in, err, router, at)
 	}
 	for n := range good {
 		if _, err := parseRawFlow(&kgo.Record{Value: good[:n]}); err == nil {
-			t.Errorf("the first %d octets are accepted", n)
+			t.Errorf("parseRawFlow of the first %d octets succeeded, want an error", n)
 		}
 	}
 }
@@ -407,7 +407,7 @@ func FuzzParse(f *testing.F) {
 		in, err := parseRawFlow(&kgo.Record{Value: value})
 		usable := len(in.Data) > 0 && bytes.Contains(value, in.Data) && in.From.IsValid() && in.At.Unix() > 0
 		if err == nil && !usable {
-			t.Errorf("accepted %+v", in)
+			t.Errorf("parseRawFlow = %+v without an error, want a payload from the message, a valid sender and a time", in)
 		}
 	})
 }
@@ -420,7 +420,7 @@ func TestLagIsMarked(t *testing.T) {
 		var got []decode.Input
 		NewReader(Config{}, slog.New(slog.DiscardHandler)).deliver(fetches, at.Add(lag), func(batch []decode.Input, _ bool) { got = batch })
 		if len(got) != 1 || got[0].Late != want {
-			t.Errorf("after %s: %+v", lag, got)
+			t.Errorf("lag %s: got %+v, want one datagram with Late = %t", lag, got, want)
 		}
 	}
 }

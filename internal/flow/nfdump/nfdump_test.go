@@ -101,7 +101,7 @@ func TestSum(t *testing.T) {
 	}{
 		{"packets, not records", files{pe: one}, 0, 5, flow.SumResult{Rows: samples(10)}},
 		{"zstd", files{pe: encode(zstdCompressed, in)}, 0, 5, flow.SumResult{Rows: samples(10)}},
-		{"before the sampling rate came", files{pe: encode(0, testFlow{unscaled: true})}, 0, 5, flow.SumResult{Rows: []flow.Row{{Packets: 1e4, Bytes: 1e6, Samples: 1e4}}}},
+		{"before the sampling rate is known", files{pe: encode(0, testFlow{unscaled: true})}, 0, 5, flow.SumResult{Rows: []flow.Row{{Packets: 1e4, Bytes: 1e6, Samples: 1e4}}}},
 		{"ingress and egress", files{pe: encode(0, out, in)}, 0, 5, flow.SumResult{Rows: samples(10), Duplicates: []string{"pe"}}},
 		{"egress only", files{pe: encode(0, out, testFlow{input: 2})}, 0, 5, flow.SumResult{Rows: samples(20)}},
 		{"routers in series", files{pe: one, edge: one}, 0, 5, flow.SumResult{Rows: samples(10), Duplicates: []string{"pe"}}},
@@ -123,7 +123,7 @@ func TestSum(t *testing.T) {
 			t.Parallel()
 			got, err := store(t, tt.files).Sum(t.Context(), victim(tt.from, tt.to).AsQuestion())
 			if diff := cmp.Diff(&tt.want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); err != nil || diff != "" {
-				t.Errorf("error %v (-want +got)\n%s", err, diff)
+				t.Errorf("Sum (error: %v) (-want +got):\n%s", err, diff)
 			}
 		})
 	}
@@ -141,7 +141,7 @@ func TestFilter(t *testing.T) {
 		}
 		a, err := s.Sum(t.Context(), flow.SumQuery{From: minute(0), To: minute(5), Where: []flowspec.Match{m}, By: []flow.Column{flow.Time}, Step: time.Minute})
 		if err != nil || len(a.Rows) != want || (len(a.Unknown) > 0) != strings.Contains(text, "frag") {
-			t.Errorf("%s: %+v, %v", text, a, err)
+			t.Errorf("Sum(%s) = %+v, %v; want %d rows, and unknown fields only for frag", text, a, err, want)
 		}
 	}
 }
@@ -152,7 +152,7 @@ func TestErrors(t *testing.T) {
 	expect := func(ctx context.Context, from int, want string) {
 		t.Helper()
 		if _, err := s.Sum(ctx, victim(from, from+5).AsQuestion()); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
+			t.Errorf("Sum from minute %d: error = %v, want one containing %q", from, err, want)
 		}
 	}
 	expect(t.Context(), 0, "nfcapd has written none")
@@ -163,7 +163,7 @@ func TestErrors(t *testing.T) {
 	for program, ok := range map[string]bool{"nfdump-that-nobody-has": true, "false": false, "true": false} {
 		s.cfg.Program = program
 		if err := s.Check(t.Context(), minute(15)); (err == nil) != ok {
-			t.Errorf("check with %s: %v", program, err)
+			t.Errorf("Check with program %q = %v, want success = %t", program, err, ok)
 		}
 	}
 	s.cfg.Zone = time.FixedZone("west", -5*3600)
@@ -184,7 +184,7 @@ func FuzzDecode(f *testing.F) {
 			return
 		}
 		if _, err := d.decode(bytes.NewReader(b[:len(b)-r.Len()-1]), func(*record) {}); err == nil {
-			t.Error("a truncated file is accepted")
+			t.Error("decode of a file without its last byte succeeded, want an error")
 		}
 	})
 }

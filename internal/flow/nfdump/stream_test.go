@@ -22,18 +22,18 @@ func TestStream(t *testing.T) {
 		}
 		file, err := Open(t.Context(), path)
 		if (err != nil) != (name == "truncated") || file.Flows != 2 || !file.Start.Equal(minute(1)) {
-			t.Fatalf("%s: %+v, %v", name, file, err)
+			t.Fatalf("%s: Open = %+v, %v; want 2 flows starting at %s, and an error only if truncated", name, file, err, minute(1))
 		}
 		count := 0
 		err = file.Stream(t.Context(), func(at time.Time, f *decode.Stored) bool {
 			count++
 			if !at.Equal(minute(count)) || int(f.SourcePort) != count || f.Packets != 10 || f.Bytes != 1000 || f.Rate != 1000 {
-				t.Errorf("%s: flow %d at %s: %+v", name, count, at, f)
+				t.Errorf("%s: flow %d: got %+v at %s, want source port %d, 10 packets, 1000 bytes and rate 1000 at %s", name, count, f, at, count, minute(count))
 			}
 			return true
 		})
 		if err != nil || count != 2 {
-			t.Errorf("%s: %d flows, %v", name, count, err)
+			t.Errorf("%s: Stream delivered %d flows with error %v, want 2 and nil", name, count, err)
 		}
 	}
 }
@@ -57,7 +57,7 @@ func FuzzPeriod(f *testing.F) {
 		from, to, known := d.readPeriod(bytes.NewReader(data))
 		holdsFlow := known && from.Before(minute(1)) && to.After(minute(1))
 		if bytes.Equal(data, file) && !holdsFlow {
-			t.Errorf("the period is %s to %s; known: %t", from, to, known)
+			t.Errorf("readPeriod = %s, %s, %t; want a known period around %s", from, to, known, minute(1))
 		}
 	})
 }

@@ -80,7 +80,7 @@ func TestSecondSample(t *testing.T) {
 		m.Add(at(120), sample(1, 120))
 		m.Add(at(140), sample(1, 140))
 		if load, problem := m.Load("a", at(140)); load.GetBitsPerSecond() != 800e6 {
-			t.Errorf("%s: it does not recover: %v, %s", row.name, load, problem)
+			t.Errorf("%s: Load after two more valid samples = %v, %q; want 800 Mbit/s", row.name, load, problem)
 		}
 	}
 }
@@ -90,7 +90,7 @@ func TestLineNeedsAllOfItsPorts(t *testing.T) {
 	wantProblem := func(second uint32, want string) {
 		t.Helper()
 		if load, problem := m.Load("a", at(second)); load != nil || !strings.Contains(problem, want) {
-			t.Errorf("second %d: %v, %q; want %q", second, load, problem, want)
+			t.Errorf("second %d: Load = %v, %q; want nil and a problem containing %q", second, load, problem, want)
 		}
 	}
 	m.Add(at(0), sample(1, 0))
@@ -100,7 +100,7 @@ func TestLineNeedsAllOfItsPorts(t *testing.T) {
 		m.Add(at(second), sample(2, second))
 	}
 	if want := []congestion.Reading{{Speed: 2e9, Load: 1600e6, Discards: 0.2, Counted: true}}; !slices.Equal(*got, want) {
-		t.Errorf("got %v, want %v", *got, want)
+		t.Errorf("readings = %v, want %v", *got, want)
 	}
 	wantProblem(111, "has stopped")
 }
@@ -112,6 +112,6 @@ func TestPolledReadingsDoNotOverlap(t *testing.T) {
 		m.AddPolled(at(second), map[string]*pb.PortLoad{"a": load, "unknown": load})
 	}
 	if want := []congestion.Reading{{Load: 0}, {Load: 40}}; !slices.Equal(*got, want) {
-		t.Errorf("got %v, want %v", *got, want)
+		t.Errorf("readings = %v, want %v", *got, want)
 	}
 }

@@ -12,16 +12,16 @@ func TestOnlyTheFloodLooksBusy(t *testing.T) {
 		bystander := victim
 		for n := range uint32(200_000) {
 			if got := c.Add(new(victim.As16())); got != n+1 {
-				t.Fatalf("%d flows to %s count as %d", n+1, victim, got)
+				t.Fatalf("Add(%s) = %d, want %d", victim, got, n+1)
 			}
 			bystander = bystander.Next()
 			if got := c.Add(new(bystander.As16())); got != 1 {
-				t.Fatalf("one flow to %s counts as %d", bystander, got)
+				t.Fatalf("first Add(%s) = %d, want 1", bystander, got)
 			}
 		}
 		c.Reset()
 		if got := c.Add(new(victim.As16())); got != 1 {
-			t.Errorf("after a reset, one flow counts as %d", got)
+			t.Errorf("Add after Reset = %d, want 1", got)
 		}
 	}
 }
