@@ -26,7 +26,9 @@ func attackOn(t *testing.T, target string, signatures ...string) filter.Attack {
 	return a
 }
 
-// The entries are the signatures exactly, behind what a link needs. What cannot be said is left out.
+// TestPrintAttackEntries checks that the filter discards each signature exactly, and permits the
+// link's essential traffic (BGP, BFD and ICMP errors) without a rate limit. A signature that the
+// filter cannot express, here one with a packet length, is omitted.
 func TestAttackEntries(t *testing.T) {
 	a := attackOn(t, "198.51.100.2/32", "ipv4 proto udp sport 123 dport >=1024", "ipv4 proto udp frag is-fragment", "ipv4 proto 47", "ipv4 proto tcp len 40")
 	var got []string
@@ -58,6 +60,8 @@ func TestAttackEntries(t *testing.T) {
 	}
 }
 
+// TestPrintAttackOmitsUnsupportedSignatures checks that PrintAttack prints nothing for a signature
+// that it does not support, rather than a filter that discards more than the signature matches.
 func TestAttackIsNeverWidened(t *testing.T) {
 	for _, signature := range []string{
 		"ipv4 proto tcp tcp-flags syn", "ipv4 proto udp sport 0", "ipv4 proto udp dport 0", "ipv4 proto udp sport >=1024", "ipv4 frag is-fragment",
@@ -69,7 +73,8 @@ func TestAttackIsNeverWidened(t *testing.T) {
 	}
 }
 
-// packetsTo are packets of every kind that the signatures and the entries for BGP, BFD and ICMP tell apart.
+// packetsTo returns packets to address of every kind that the signatures and the entries for BGP,
+// BFD and ICMP distinguish.
 func packetsTo(address netip.Addr) (out []flowspec.Packet) {
 	ports := []uint16{53, 122, 123, 124, 179, 443, 1023, 1024, 3783, 3784, 3785, 3786, 4784, 65535}
 	for _, protocol := range []uint8{6, 17} {
@@ -98,7 +103,7 @@ func icmpOf(address netip.Addr) uint8 {
 	return 1
 }
 
-// isVital reports whether a packet is BGP, BFD, an ICMP error or neighbour discovery.
+// isEssential reports whether p is BGP, BFD, an ICMP error or neighbour discovery.
 func isVital(p flowspec.Packet) bool {
 	switch {
 	case !p.HasPorts:
@@ -114,8 +119,10 @@ func isVital(p flowspec.Packet) bool {
 	}
 }
 
-// The printed lines of each vendor discard exactly the signatures' packets to the target, but for the vital ones, and the lines for
-// the removal delete all that they created. Linux runs the lines for nftables in integration.TestAttackFilter.
+// TestAttackFilterDiscardsOnlyAttackPackets loads each vendor's filter into a routerModel. It
+// checks that the filter discards exactly the non-essential packets to the target that match a
+// signature, and that the removal commands delete everything that the filter created.
+// TestAttackFilter in package integration runs the nftables output on Linux.
 func TestAttackLinesAgainstPackets(t *testing.T) {
 	const v4 = "198.51.100.2/32"
 	const v6 = "2001:db8:ff::2/128"
@@ -158,7 +165,8 @@ func TestAttackLinesAgainstPackets(t *testing.T) {
 	}
 }
 
-// removalIn returns the commands below TO REMOVE IT, without their comment marks.
+// removalCommands returns the commands below the heading "TO REMOVE IT:", without their comment
+// markers.
 func removalIn(text string) (out string) {
 	_, below, _ := strings.Cut(text, "TO REMOVE IT:")
 	for _, command := range regexp.MustCompile(`(?m)^[#!] {5}(.*\n)`).FindAllStringSubmatch(below, -1) {
@@ -167,7 +175,9 @@ func removalIn(text string) (out string) {
 	return out
 }
 
-// Several links share one list for each family, in which each is filtered only by its own signatures.
+// TestPrintAttacksSharesOneListPerFamily checks that attacks on several links share one access list
+// per address family, in which each link is filtered only by its own signatures. An unsupported
+// signature yields a warning.
 func TestSeveralAttacks(t *testing.T) {
 	attacks := []filter.Attack{
 		attackOn(t, "198.51.100.2/32", "ipv4 proto udp sport 389"),

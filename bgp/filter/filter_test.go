@@ -18,7 +18,8 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files")
 
-// block has both families, and a neighbour in each.
+// blockConfig returns a configuration for one link block, with prefixes and a neighbour in both
+// families.
 func block(denying bool) filter.Config {
 	c := filter.Config{
 		Blocks: []filter.Block{{
@@ -34,7 +35,8 @@ func block(denying bool) filter.Config {
 	return c
 }
 
-// TestPrint compares both filters with golden files, and with themselves from the same prefixes in another order.
+// TestPrint compares the counting and the denying filter with a golden file for each format. It
+// also checks that the order of the prefixes does not affect the output.
 func TestPrint(t *testing.T) {
 	for _, f := range filter.Formats() {
 		t.Run(string(f), func(t *testing.T) {
@@ -61,7 +63,8 @@ func TestPrint(t *testing.T) {
 	}
 }
 
-// TestBlocksDoNotCollide covers more blocks than hashing alone keeps apart.
+// TestBlocksDoNotCollide checks that 100 blocks with long, similar names get distinct term names
+// and sequence numbers. Hashing the names alone would cause collisions among that many.
 func TestBlocksDoNotCollide(t *testing.T) {
 	c := block(false)
 	for i := range 100 {
@@ -86,6 +89,9 @@ func TestBlocksDoNotCollide(t *testing.T) {
 	}
 }
 
+// TestPrintOmitsHarmfulCommands checks that the output contains none of a list of dangerous
+// commands, such as one that detaches the operator's own filters or discards traffic to a block
+// that is only counted.
 func TestHarmfulLines(t *testing.T) {
 	c := block(true)
 	c.All, c.Blocks = true, append(c.Blocks, filter.Block{Name: "used", Prefixes: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}})

@@ -12,21 +12,22 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// router is a model that reads a vendor's lines and applies them to packets. A line that it does not know fails the test.
+// routerModel parses a vendor's filter configuration and applies it to packets. An unknown line
+// fails the test.
 type router struct {
 	t        *testing.T
 	format   filter.Format
 	lists    map[string]*accessList
 	prefixes map[string][]netip.Prefix
-	open     *accessList // on IOS XR and EOS, the list whose entries follow
+	open     *accessList // on IOS XR and EOS, the list that receives the following entries
 }
 
 type accessList struct {
 	terms   []*term
-	accepts bool // what no term matches
+	accepts bool // whether packets that match no term are accepted
 }
 
-// term is an entry of an access list. Zero values match all.
+// A term is an entry of an access list. A match field with the zero value matches every packet.
 type term struct {
 	name, protocol, prefixList string
 	destination                netip.Prefix
@@ -56,11 +57,12 @@ func (r *router) term(list, name string) *term {
 }
 
 func number(text string) int {
-	n, _ := strconv.Atoi(text) // the patterns admit digits, or nothing
+	n, _ := strconv.Atoi(text) // the patterns allow only digits or an empty string
 	return n
 }
 
-// syntax maps the pattern of a line to what it does with the pattern's groups.
+// syntax maps the regular expression for a configuration line to the function that applies its
+// submatches.
 type syntax map[string]func(g []string)
 
 func (r *router) configure(text string) {
@@ -169,7 +171,8 @@ func (t *term) setICMP(types string) {
 	}
 }
 
-// discards applies the one list that the router has. The first term that matches decides.
+// discards reports whether the router's only access list discards p. The first matching term
+// decides.
 func (r *router) discards(p flowspec.Packet) bool {
 	r.t.Helper()
 	if len(r.lists) != 1 {
@@ -200,7 +203,8 @@ func (r *router) matches(t *term, p flowspec.Packet) bool {
 		t.fragments && !later:
 		return false
 	case later && readsHeader:
-		// In Cisco's access lists, a permit with ports also takes later fragments, and a deny with ports does not.
+		// In Cisco's access lists, a permit with ports also matches non-initial fragments, but a
+		// deny with ports does not.
 		return !t.discards && (r.format == filter.IOSXR || r.format == filter.EOS)
 	}
 	source := t.sourcePort == 0 || t.sourcePort == int(p.SrcPort)

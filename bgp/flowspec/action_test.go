@@ -11,7 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// everyAction returns actions of all types and of all that is special about them, for IPv4.
+// allIPv4Actions returns IPv4 actions of every type, including special cases such as a rate of
+// zero.
 func everyAction() []Action {
 	return []Action{
 		Discard(), RateLimit(125_000), RatePackets(0), RatePackets(5000),
@@ -22,9 +23,11 @@ func everyAction() []Action {
 	}
 }
 
-// TestInterference writes down for each pair of actions whether one rule may have both (RFC 8955 section 7.7).
+// TestInterference checks, for each pair of actions, whether NewRule accepts both in one rule or
+// returns ErrInterfering (RFC 8955 section 7.7).
 func TestInterference(t *testing.T) {
-	// A row and a column for each of everyAction: x where they interfere.
+	// The matrix has a row and a column for each action of allIPv4Actions. An x marks a pair that
+	// interferes.
 	const want = `
 discard                     xxxx.xx.xxxx
 rate 1Mbps                  xxxx........
@@ -91,14 +94,15 @@ func TestNewRule(t *testing.T) {
 	}
 }
 
-// TestActionOfAnotherFamily: an action that the family of the rule cannot have does not get into a rule, nor past it.
+// TestNewRuleChecksRedirectFamily checks that NewRule rejects a redirect whose address or route
+// target is not valid for the rule's address family.
 func TestActionOfAnotherFamily(t *testing.T) {
 	four, six := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")
 	for _, tt := range []struct {
 		name   string
 		family Family
 		action Action
-		says   string // nothing: it is accepted
+		says   string // empty if the action is accepted
 	}{
 		{"IPv4 to IPv4", IPv4, RedirectIP(four, false), ""},
 		{"IPv4 to IPv6", IPv4, RedirectIP(six, false), "IPv4 packets redirected to 2001:db8::1, which is of the other family"},
@@ -124,7 +128,8 @@ func TestActionOfAnotherFamily(t *testing.T) {
 	}
 }
 
-// TestActionErrors asks that each refusal names the field and, where there is one, the fix.
+// TestActionValidateErrorMessages checks that each error names the invalid field or value, and the
+// fix if there is one.
 func TestActionErrors(t *testing.T) {
 	for _, tt := range []struct {
 		action Action
@@ -164,7 +169,8 @@ func TestDiscards(t *testing.T) {
 	}
 }
 
-// TestParseRouteTarget: a route target by itself is read as in a rule, and nothing else is.
+// TestParseRouteTarget checks that ParseRouteTarget accepts the route target syntax of rules, and
+// rejects any other text.
 func TestParseRouteTarget(t *testing.T) {
 	for _, text := range []string{"65001:666", "65001L:666", "4200000000:666", "192.0.2.1:666", "[2001:db8::1]:666", "0:4294967295"} {
 		got, err := ParseRouteTarget(text)

@@ -2,6 +2,8 @@ package flowspec
 
 import "testing"
 
+// TestParseMatchAcceptsForeignSyntax checks that ParseMatch accepts the keywords and operators of
+// other FlowSpec implementations, and rejects malformed or ambiguous uses of them.
 func TestOtherProgramsSpellings(t *testing.T) {
 	for text, want := range map[string]string{
 		"ipv4 protocol udp source-port =123 packet-length >=400":   "ipv4 proto udp sport 123 len >=400",

@@ -53,7 +53,8 @@ func TestCanonical(t *testing.T) {
 	}
 }
 
-// staysAsWritten reports whether a component has a mask without bits, or takes nothing: Canonical leaves those.
+// hasUnnormalizedComponent reports whether m has a component that Canonical leaves unchanged: one
+// with an empty bitmask, or a numeric one that matches no value.
 func staysAsWritten(m Match) bool {
 	for i := range m.Components {
 		c := &m.Components[i]
@@ -68,7 +69,8 @@ func staysAsWritten(m Match) bool {
 	return false
 }
 
-// reordered is m with the alternatives of each list in another order, and one of them twice.
+// shuffleAlternatives returns a copy of m in which the ORed alternatives of each component are
+// shuffled and one of them is duplicated.
 func reordered(r *rand.Rand, m Match) Match {
 	out := Match{Family: m.Family, Components: slices.Clone(m.Components)}
 	for i := range out.Components {
@@ -90,8 +92,8 @@ func reordered(r *rand.Rand, m Match) Match {
 	return out
 }
 
-// TestPropertyCanonical: the canonical form takes the same packets with the same components, is its own, and is the same
-// for a list whose alternatives stand in another order, or twice.
+// TestPropertyCanonical checks that Canonical preserves the matched packets and the number of
+// components, is idempotent, and does not depend on the order or duplication of alternatives.
 func TestPropertyCanonical(t *testing.T) {
 	r := newRand(77)
 	changed := 0

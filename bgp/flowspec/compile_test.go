@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// randomActions returns up to three actions, half of the lists with continue.
+// randomActions returns up to two random actions. Half of the time it also appends continue.
 func randomActions(r *rand.Rand) []Action {
 	all := []Action{goOn, sample, both, slow, slower, pps, no, noPPS, vrf, scrub, copyA, copyB, mark8, mark0}
 	var out []Action
@@ -22,7 +22,8 @@ func randomActions(r *rand.Rand) []Action {
 	return out
 }
 
-// randomSet returns a set of about n rules of which many meet: few destinations, most with two or three components.
+// randomRuleSet returns a set of up to n random rules. Many of them overlap, because they share a
+// few destinations and most have only two or three components.
 func randomSet(t testing.TB, r *rand.Rand, n int) RuleSet {
 	t.Helper()
 	var destinations []Component
@@ -55,7 +56,8 @@ func randomSet(t testing.TB, r *rand.Rand, n int) RuleSet {
 	return setOf(t, rules...)
 }
 
-// agree holds the compiled set against the loop and returns how many rules were applied.
+// checkCompiledOutcome checks that c gives the same outcome for p as the reference implementation,
+// RuleSet.Evaluate. It returns the number of rules that were applied.
 func agree(t testing.TB, c *Compiled, p *Packet, o *Outcome) int {
 	t.Helper()
 	want := c.RuleSet().Evaluate(p)
@@ -69,18 +71,18 @@ func agree(t testing.TB, c *Compiled, p *Packet, o *Outcome) int {
 	return len(want.Rules)
 }
 
-// TestPropertyCompiled holds compiled sets against the loop with more than a million packets, each made for a rule of
-// its set.
+// TestPropertyCompiled compares Compiled.Evaluate with RuleSet.Evaluate on more than a million
+// packets. Each packet is generated from one rule of its set.
 //
 //suite:slow
 func TestPropertyCompiled(t *testing.T) {
 	r := newRand(21)
 	var o Outcome
-	var applied [4]int // by number of rules
+	var applied [4]int // packet counts by the number of rules applied
 	for round, packets := 0, 0; packets < 1_100_000; round++ {
 		n := 1 + r.IntN(80)
 		if round%300 == 0 {
-			n = 2500 // more than fits into one bucket
+			n = 2500 // more rules than fit into one bucket
 		}
 		s := randomSet(t, r, n)
 		if s.Len() == 0 {
@@ -98,8 +100,9 @@ func TestPropertyCompiled(t *testing.T) {
 	}
 }
 
-// TestCompiledOdd holds packets against the loop that no router sees: without addresses, of two families, with bits
-// and values that no header holds.
+// TestCompiledMatchesReferenceOnOddPackets compares Compiled.Evaluate with RuleSet.Evaluate on
+// packets that no router would see: packets without addresses, with mixed address families, or with
+// values that do not fit their header fields.
 func TestCompiledOdd(t *testing.T) {
 	r := newRand(22)
 	a4, a6 := netip.MustParseAddr("203.0.113.7"), netip.MustParseAddr("2001:db8::7")
@@ -130,15 +133,15 @@ func TestCompiledOdd(t *testing.T) {
 	}
 }
 
-// mix is rules and packets as a network has them.
+// A workload is a realistic rule set with packets to evaluate against it.
 type mix struct {
 	name    string
 	set     RuleSet
 	packets []Packet
 }
 
-// mixes returns what the benchmarks run: in each 1,000 rules, and 4,096 packets of which most go to a destination
-// that has rules.
+// benchmarkWorkloads returns the workloads for the benchmarks. Each has 1,000 rules and 4,096
+// packets, most of which go to a destination that has rules.
 func mixes(t testing.TB) []mix {
 	t.Helper()
 	r := newRand(23)
@@ -162,7 +165,8 @@ func mixes(t testing.TB) []mix {
 		for range 4096 {
 			rule := s.Rule(r.IntN(s.Len())).Match
 			p := randomPacket(r, rule)
-			for n := 0; n < 1000 && !rule.Matches(&p); n++ { // three quarters end here, the others somewhere near
+			for n := 0; n < 1000 && !rule.Matches(&p); n++ {
+				// Look for a match; every fourth packet is replaced below.
 				p = randomPacket(r, rule)
 			}
 			if len(m.packets)%4 == 0 {
@@ -178,7 +182,7 @@ func mixes(t testing.TB) []mix {
 	}
 	reflectors := []uint64{19, 53, 123, 161, 389, 1900, 5353, 11211}
 	same := func(*Packet) {}
-	attack := func(i int) []Component { // what follows a destination
+	attack := func(i int) []Component { // the components after the destination
 		switch i % 4 {
 		case 0:
 			return []Component{Proto(protoUDP), Ports(SourcePort, One(reflectors[i/4%8])), Length(Range{468, 65535})}
@@ -215,8 +219,9 @@ func mixes(t testing.TB) []mix {
 	}
 }
 
-// TestMixes holds the sets of the benchmarks against the loop, and holds that most of their packets match, save for
-// those that are meant not to.
+// TestBenchmarkWorkloads checks that Compiled.Evaluate agrees with RuleSet.Evaluate on the
+// benchmark workloads and does not allocate. It also checks that at least a quarter of each
+// workload's packets match a rule, except in NoMatch, where none may.
 func TestMixes(t *testing.T) {
 	for _, m := range mixes(t) {
 		c := m.set.Compile()
@@ -271,7 +276,8 @@ func BenchmarkCompile(b *testing.B) {
 	}
 }
 
-// fuzzSet reads rules, each as the octet of its family and flags, and its NLRI; what cannot be read ends the set.
+// decodeFuzzRuleSet decodes a rule set from fuzzer input. Each rule is one octet that selects the
+// family and the actions, followed by an NLRI. Decoding stops at the first invalid NLRI.
 func fuzzSet(b []byte) (RuleSet, bool) {
 	actions := [][]Action{{no}, {slow}, {goOn}, {both, copyA}, {mark8, goOn}, {vrf}, {pps, scrub, goOn}, nil}
 	var rules []Rule
@@ -288,7 +294,7 @@ func fuzzSet(b []byte) (RuleSet, bool) {
 	return s, err == nil
 }
 
-// fuzzPacket reads a packet from 48 octets.
+// decodeFuzzPacket decodes a packet from 48 octets of fuzzer input.
 func fuzzPacket(b []byte) (p Packet, ok bool) {
 	if len(b) != 48 {
 		return p, false
@@ -307,7 +313,7 @@ func fuzzPacket(b []byte) (p Packet, ok bool) {
 	return p, true
 }
 
-// FuzzCompiled holds a compiled set against the loop.
+// FuzzCompiled compares Compiled.Evaluate with RuleSet.Evaluate.
 func FuzzCompiled(f *testing.F) {
 	f.Fuzz(func(t *testing.T, rules, packet []byte) {
 		s, ok := fuzzSet(rules)

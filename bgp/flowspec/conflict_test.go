@@ -48,8 +48,8 @@ func TestConflict(t *testing.T) {
 	}
 }
 
-// TestConflictNeverLies holds matches of two to four small conditions against every packet of a small world: whatever
-// matches one of them has no conflict, and whatever has no conflict matches one.
+// TestConflictReportedIffNoPacketMatches checks on random combinations of simple conditions that
+// Conflict returns a reason if and only if none of conflictTestPackets matches.
 func TestConflictNeverLies(t *testing.T) {
 	world := smallWorld()
 	parts := map[ComponentType][]string{
@@ -92,7 +92,8 @@ func TestConflictNeverLies(t *testing.T) {
 	}
 }
 
-// smallWorld returns packets with all combinations of the values that TestConflictNeverLies speaks of.
+// conflictTestPackets returns packets with all combinations of the field values that the conditions
+// in TestConflictReportedIffNoPacketMatches distinguish.
 func smallWorld() []Packet {
 	a := netip.MustParseAddr("203.0.113.1")
 	var out []Packet

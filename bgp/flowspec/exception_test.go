@@ -9,7 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestExcept holds what a match becomes that is to leave a service alone.
+// TestExcept checks the matches that remain after Except removes protocols or destination ports
+// from a match.
 func TestExcept(t *testing.T) {
 	dns := Exception{Protocol: 17, Ports: []Range{One(53)}}
 	web := Exception{Protocol: 6, Ports: []Range{One(80), One(443)}}
@@ -73,8 +74,9 @@ func TestExcept(t *testing.T) {
 	}
 }
 
-// TestPropertyExcept asks packets: none of an exception is taken, and every other one that the match took still is, but
-// for those of an excepted protocol that end before their ports.
+// TestPropertyExcept checks on random packets that the result of Except matches no excepted packet,
+// and otherwise exactly the packets of the original match. Packets of an excepted protocol that are
+// truncated before their ports need not be matched.
 func TestPropertyExcept(t *testing.T) {
 	r := rand.New(rand.NewPCG(11, 7))
 	taken, spared := 0, 0
@@ -138,7 +140,8 @@ func randomException(r *rand.Rand) Exception {
 	return e
 }
 
-// randomNarrowMatch has conditions that meet the exceptions.
+// randomNarrowMatch returns a match whose protocols and ports often overlap those of
+// randomException.
 func randomNarrowMatch(r *rand.Rand) Match {
 	m := Match{Family: IPv4}
 	if r.IntN(3) > 0 {

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestHints asks what is said of words that come near to the language.
+// TestParseMatchErrorSuggestsFix checks that the SyntaxError for a near miss, such as a misspelled
+// keyword, suggests a fix.
 func TestHints(t *testing.T) {
 	for _, tt := range []struct{ name, in, want string }{
 		{"plural of an alias", "ipv4 lengths 5", "did you mean len?"},
@@ -35,8 +36,8 @@ func TestHints(t *testing.T) {
 	}
 }
 
-// TestErrorsSayItOnce looks for the names of Err values, and for advice, that stand behind a sentence which already
-// says it.
+// TestErrorMessagesDoNotRepeatThemselves checks that an error wraps the expected sentinel error
+// without appending a sentinel's text, and gives at most one piece of advice.
 func TestErrorsSayItOnce(t *testing.T) {
 	values := []error{ErrFamily, ErrEmpty, ErrHostBits, ErrOffset, ErrValue, ErrOrder, ErrRate, ErrAction, ErrTooManyValues, ErrConstant, ErrEmptyList, ErrUnknownType}
 	for _, tt := range []struct {
@@ -68,7 +69,8 @@ func TestErrorsSayItOnce(t *testing.T) {
 				t.Fatalf("got error %v, want %v", err, tt.kind)
 			}
 			for _, v := range values {
-				// A name may begin a sentence; behind a colon it says again what the sentence said.
+				// A sentinel's text may begin the message. At the end it would only repeat the
+				// explanation.
 				if strings.HasSuffix(err.Error(), ": "+v.Error()) {
 					t.Errorf("error %q ends with the sentinel text %q, want no such suffix", err, v)
 				}

@@ -11,7 +11,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
 )
 
-// TestTakes: the values that a match takes are those of the packets that it matches.
+// TestTakesReturnsMatchedValues checks that Takes, TakesFlags and TakesFragments return the field
+// values that a match accepts, and that Takes returns the full range for a field without a
+// condition.
 func TestTakes(t *testing.T) {
 	m, err := flowspec.ParseMatch("dst 203.0.113.0/24 proto tcp dport 80|443-445 tcp-flags syn&!ack frag !is-fragment")
 	if err != nil {
@@ -33,8 +35,9 @@ func TestTakes(t *testing.T) {
 	}
 }
 
-// TestZones: whoever goes from the first zone of an address to the ones around it meets exactly the rules whose
-// destination has the address, in the order of the set.
+// TestZonesListRulesForAddressInOrder checks that walking from the first zone that contains an
+// address through its enclosing zones visits exactly the rules whose destination contains the
+// address, in the order of the set.
 func TestZones(t *testing.T) {
 	r := flowspectest.New(7)
 	for range 300 {

@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// The actions that the rows below are made of.
+// These actions are shared by the rule set tests.
 var (
 	goOn   = Action{Type: TrafficAction, Continue: true}
 	sample = Action{Type: TrafficAction, Sample: true}
@@ -27,7 +27,7 @@ var (
 	mark0  = Action{Type: TrafficMarking}
 )
 
-// ruleOf returns a rule of the text of a match.
+// ruleOf parses match and returns a rule with the given actions. It does not validate the actions.
 func ruleOf(t testing.TB, match string, actions ...Action) Rule {
 	t.Helper()
 	m, err := ParseMatch(match)
@@ -37,7 +37,7 @@ func ruleOf(t testing.TB, match string, actions ...Action) Rule {
 	return Rule{Match: m, Actions: actions}
 }
 
-// setOf returns the set of rules that are valid.
+// setOf returns a RuleSet of the given rules. Unlike NewRuleSet, it does not validate them.
 func setOf(t testing.TB, rules ...Rule) RuleSet {
 	t.Helper()
 	s, err := newSortedRuleSet(rules)
@@ -85,7 +85,8 @@ func TestNewRuleSet(t *testing.T) {
 	}
 }
 
-// TestEvaluate has three rules that all match the packet, most specific first, and says which actions are left.
+// TestEvaluate checks which rules and actions apply to a packet that three rules match. Each row
+// lists the actions of these rules, most specific rule first.
 func TestEvaluate(t *testing.T) {
 	type acts = []Action
 	p := Packet{
@@ -136,7 +137,7 @@ func TestEvaluate(t *testing.T) {
 				t, ruleOf(t, "dst 203.0.113.0/24 proto udp", tt.rules[2]...), ruleOf(t, "dst 203.0.113.7/32", tt.rules[0]...),
 				ruleOf(t, "dst 203.0.113.0/28", tt.rules[1]...), ruleOf(t, "dst ::/0", no), ruleOf(t, "dst 203.0.112.0/24", no),
 			)
-			// Rules of other destinations stand between them in order.
+			// The rule for 203.0.112.0/24 sorts first, which shifts the expected indexes by one.
 			for i := range tt.want.Rules {
 				tt.want.Rules[i]++
 			}

@@ -9,9 +9,10 @@ import (
 	"testing"
 )
 
-// world calls f with packets of the family of ms until f returns false: at least one for each way in which packets can
-// be told apart by components of ms. So what holds for these packets holds for all. It returns false, and calls f with
-// nothing, if there are more than limit.
+// forEachDistinctPacket calls f with at least one packet from each class of packets that the
+// components of ms can distinguish, so a property that holds for these packets holds for all
+// packets of the family. It stops early if f returns false. If there would be more than limit
+// packets, it returns false without calling f.
 func world(ms []Match, limit int, f func(*Packet) bool) bool {
 	family := ms[0].Family
 	dst, src := worldAddresses(ms, DestinationPrefix), worldAddresses(ms, SourcePrefix)
@@ -35,7 +36,7 @@ func world(ms []Match, limit int, f func(*Packet) bool) bool {
 	if outer*(len(protocols)+len(ports)*len(ports)*(1+len(flags))+len(types)*len(codes)) > limit {
 		return false
 	}
-	// inner varies what the protocol has of a transport header.
+	// inner varies the transport header fields that exist for the packet's protocol.
 	inner := func(p Packet) bool {
 		for _, p.HasPorts = range []bool{false, true} {
 			a, b, c, d, e := []uint64{0}, []uint64{0}, []uint64{0}, []uint64{0}, []uint64{0}
@@ -87,7 +88,8 @@ func world(ms []Match, limit int, f func(*Packet) bool) bool {
 	return true
 }
 
-// worldValues returns values of which each takes part in other components of the types than the ones before it.
+// distinctValues returns one value for each combination of results that the components of the given
+// types in ms can produce.
 func worldValues(ms []Match, types ...ComponentType) []uint64 {
 	top := types[0].maxValue(ms[0].Family)
 	if types[0] == PacketLength && ms[0].Family == IPv6 {
@@ -113,7 +115,7 @@ func worldValues(ms []Match, types ...ComponentType) []uint64 {
 	})
 }
 
-// tellApart returns the values of which each has another sign than the ones before it.
+// uniqueByKey returns the first value for each distinct key, in the original order.
 func tellApart[T any](values []T, sign func(T) string) (out []T) {
 	seen := make(map[string]bool)
 	for _, v := range values {
@@ -150,14 +152,15 @@ func worldFlags(ms []Match) []uint64 {
 	})
 }
 
-// worldAddresses returns addresses of which each is in others of the prefixes than the ones before it.
+// distinctAddresses returns addresses that each lie in a different subset of the prefixes of type t
+// in ms.
 func worldAddresses(ms []Match, t ComponentType) []netip.Addr {
 	zero := netip.IPv4Unspecified()
 	if ms[0].Family == IPv6 {
 		zero = netip.IPv6Unspecified()
 	}
 	var all []Component
-	var bits []int // of the address that tell prefixes apart
+	var bits []int // positions of the address bits that distinguish the prefixes
 	for _, m := range ms {
 		if c, ok := m.Component(t); ok {
 			all = append(all, c)
@@ -167,7 +170,7 @@ func worldAddresses(ms []Match, t ComponentType) []netip.Addr {
 	slices.Sort(bits)
 	bits = slices.DeleteFunc(slices.Compact(bits), func(b int) bool { return b < 0 || b >= zero.BitLen() })
 	values := []netip.Addr{zero}
-	// Every way to lay the prefixes over one another, and then to flip some of the bits.
+	// Overlay the prefixes in every order, and then flip combinations of the distinguishing bits.
 	for range all {
 		for _, a := range slices.Clone(values) {
 			for _, c := range all {
@@ -184,7 +187,8 @@ func worldAddresses(ms []Match, t ComponentType) []netip.Addr {
 	}
 	for _, a := range slices.Clone(values) {
 		for n := range 1 << len(bits) {
-			if len(bits) > 8 && mathbits.OnesCount(uint(n)) > 2 { // many prefixes: some combinations are not worth the time
+			if len(bits) > 8 && mathbits.OnesCount(uint(n)) > 2 {
+				// With many prefixes, flip at most two bits to save time.
 				continue
 			}
 			b := a.AsSlice()
@@ -203,8 +207,8 @@ func worldAddresses(ms []Match, t ComponentType) []netip.Addr {
 	})
 }
 
-// pairOf returns two matches of one family with at most three components each, often of the same types, and often
-// nearly the same.
+// randomMatchPair returns two matches of the same family with at most three components each. They
+// often have the same component types, and are often nearly equal.
 func pairOf(r *rand.Rand) (a, b Match) {
 	f := Family(1 + r.IntN(2))
 	var types []ComponentType
@@ -244,7 +248,8 @@ func pairOf(r *rand.Rand) (a, b Match) {
 	return a, b
 }
 
-// smallComponent returns a component whose values are few and small, or few and large, so that two of them meet.
+// smallComponent returns a random component with at most three operators. Its values are mostly
+// near zero or near the maximum, so that two such components often overlap.
 func smallComponent(r *rand.Rand, f Family, t ComponentType) Component {
 	c := randomComponent(r, f, t)
 	if t.IsPrefix() {
@@ -267,14 +272,15 @@ func smallComponent(r *rand.Rand, f Family, t ComponentType) Component {
 	return c
 }
 
-// worldLimit keeps one case below some milliseconds.
+// maxDistinctPackets limits the run time of one test case to a few milliseconds.
 const worldLimit = 20_000
 
-// TestPropertySets holds Inside, Disjoint and Empty against all packets of a world in which the two matches cannot
-// tell more apart: the answers are exact both ways.
+// TestPropertyInsideDisjointEmpty compares Inside, Disjoint, Empty and Conflict with the result of
+// matching every distinguishable packet. The methods must have neither false positives nor false
+// negatives.
 func TestPropertySets(t *testing.T) {
 	r := newRand(31)
-	var seen [2][2]int // inside, disjoint
+	var seen [2][2]int // counts of false and true results, for Inside and for Disjoint
 	count := func(n *[2]int, is bool) {
 		if is {
 			n[1]++
@@ -323,7 +329,8 @@ func TestPropertySets(t *testing.T) {
 	}
 }
 
-// longV6 reports whether m may be of packets that Conflict does not know: those of IPv6 above 65,535 octets.
+// hasIPv6Length reports whether m is an IPv6 match with a packet length component. Such a match may
+// select packets above 65,535 octets, which Conflict does not consider.
 func longV6(m Match) bool { return m.Family == IPv6 && m.findComponent(PacketLength) != nil }
 
 func TestSets(t *testing.T) {
@@ -392,7 +399,8 @@ func BenchmarkDisjoint(b *testing.B) {
 	}
 }
 
-// FuzzSets holds what is said of two matches against one packet.
+// FuzzSets checks that Empty, Disjoint, Inside, Reaches, Simplify, SafeSplit and findCommonPacket
+// are consistent with Matches for two matches and one packet.
 func FuzzSets(f *testing.F) {
 	f.Fuzz(func(t *testing.T, family byte, first, second, packet []byte) {
 		a, _, err := DecodeNLRI(Family(family), first)

@@ -56,7 +56,7 @@ func TestSimplify(t *testing.T) {
 	}
 }
 
-// rewritten returns a match that often takes the same packets as m, written another way.
+// randomRewrite returns a differently written match that often selects the same packets as m.
 func rewritten(r *rand.Rand, m Match) Match {
 	out := Match{Family: m.Family, Components: slices.Clone(m.Components)}
 	for i := range out.Components {
@@ -73,7 +73,7 @@ func rewritten(r *rand.Rand, m Match) Match {
 		}
 		r.Shuffle(len(groups), func(i, k int) { groups[i], groups[k] = groups[k], groups[i] })
 		groups = append(groups, groups[0])
-		if !c.Type.IsBitmask() && r.IntN(2) == 0 { // v-w is v|v+1-w
+		if !c.Type.IsBitmask() && r.IntN(2) == 0 { // rewrite >=v as v|>v
 			for k, g := range groups {
 				if len(g) == 1 && g[0].Flags == GT|EQ && g[0].Value < c.Type.maxValue(m.Family) {
 					groups[k] = []Op{{EQ, g[0].Value}}
@@ -87,9 +87,11 @@ func rewritten(r *rand.Rand, m Match) Match {
 	switch {
 	case has(DestinationPort) && has(SourcePort) && has(Port):
 		c := out.findComponent(Port)
-		c.Ops = append(slices.Clip(c.Ops), Op{Flags: EQ, Value: 200 + r.Uint64N(3)}) // of neither, as a rule
+		// Usually neither a source nor a destination port.
+		c.Ops = append(slices.Clip(c.Ops), Op{Flags: EQ, Value: 200 + r.Uint64N(3)})
 	case has(DestinationPort) && has(Port):
-		src := Component{Type: SourcePort, Ops: slices.Clone(m.findComponent(Port).Ops)} // the same if it cannot be the other
+		// Equivalent if port cannot match the destination port.
+		src := Component{Type: SourcePort, Ops: slices.Clone(m.findComponent(Port).Ops)}
 		out.Components = slices.DeleteFunc(append(out.Components, src), func(c Component) bool { return c.Type == Port })
 	case r.IntN(2) == 0:
 	case has(DestinationPort) && has(SourcePort):
@@ -107,8 +109,8 @@ func rewritten(r *rand.Rand, m Match) Match {
 	return out
 }
 
-// TestPropertySimplify holds that simplifying changes no packet, that it is done once, and that two matches become one
-// if and only if they take the same packets.
+// TestPropertySimplify checks that Simplify preserves the matched packets and is idempotent, and
+// that two matches simplify to the same match if and only if they select the same packets.
 func TestPropertySimplify(t *testing.T) {
 	r := newRand(51)
 	same, other, shorter := 0, 0, 0
@@ -207,7 +209,8 @@ func TestSafeSplit(t *testing.T) {
 	}
 }
 
-// TestPropertySafeSplit holds that the matches are safe and together take the packets of the one that was split.
+// TestPropertySafeSplit checks that each match returned by SafeSplit passes CheckSafe, and that
+// together they select exactly the packets of the original match.
 func TestPropertySafeSplit(t *testing.T) {
 	r := newRand(52)
 	split, whole := 0, 0
@@ -218,7 +221,8 @@ func TestPropertySafeSplit(t *testing.T) {
 				for range r.IntN(8) {
 					op := smallComponent(r, m.Family, c.Type).Ops[0]
 					if !c.Type.IsBitmask() && r.IntN(4) > 0 {
-						op = Op{Flags: EQ, Value: r.Uint64N(60)} // many that do not join
+						// Scattered values that rarely merge into ranges.
+						op = Op{Flags: EQ, Value: r.Uint64N(60)}
 					}
 					c.Ops = append(slices.Clip(c.Ops), op)
 				}

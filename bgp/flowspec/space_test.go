@@ -9,7 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// smallRules returns up to n rules of one family that look at the same one or two fields, no two of one key.
+// smallRules returns up to n rules of one family, with distinct matches on the same one or two
+// fields.
 func smallRules(r *rand.Rand, n int) []Rule {
 	f := Family(1 + r.IntN(2))
 	var types []ComponentType
@@ -39,7 +40,8 @@ func smallRules(r *rand.Rand, n int) []Rule {
 	return rules
 }
 
-// TestPropertyShadows holds Shadows against every packet that two rules can tell from others.
+// TestPropertyShadows compares Rule.Shadows with the result of evaluating every packet that the two
+// rules can distinguish.
 func TestPropertyShadows(t *testing.T) {
 	r := newRand(41)
 	var seen [2]int
@@ -59,7 +61,8 @@ func TestPropertyShadows(t *testing.T) {
 			continue
 		}
 		cases++
-		// An empty rule that comes first is reached by no packet either, but not because of the other.
+		// If b sorts first and its match is empty, no packet reaches it either, but a does not
+		// shadow it.
 		want := !reached && place == 1 && !a.continues()
 		if got := a.Shadows(b); got != want {
 			t.Fatalf("%v shadows %v: %t, want %t", a, b, got, want)
@@ -75,8 +78,8 @@ func TestPropertyShadows(t *testing.T) {
 	}
 }
 
-// TestPropertyAdding holds Change against the outcomes, before and after, of every packet that the rules can tell
-// from others.
+// TestPropertyAdding compares the Change that Adding predicts with the outcomes before and after
+// the addition, for every packet that the rules can distinguish.
 func TestPropertyAdding(t *testing.T) {
 	r := newRand(42)
 	var said, fact struct{ loses, shadows, shares, shadowed, replaces int }
@@ -100,7 +103,7 @@ func TestPropertyAdding(t *testing.T) {
 			}
 		}
 		after := setOf(t, next...)
-		number := func(i int) int { // in after, of rule i of s
+		number := func(i int) int { // maps an index in s to the index in after
 			if i >= c.At && !c.Replaces {
 				return i + 1
 			}
@@ -249,8 +252,9 @@ func TestReaches(t *testing.T) {
 	}
 }
 
-// TestPropertyActsOn holds ActsOn against packets to addresses in the space, and each yes of Reaches against an address
-// that is in the space and matches.
+// TestPropertyActsOn checks that ActsOn lists every rule that applies to a random packet sent to
+// the given prefixes, and that the destination of each listed rule shares an address with one of
+// them.
 func TestPropertyActsOn(t *testing.T) {
 	r := newRand(43)
 	var o Outcome
@@ -305,7 +309,8 @@ func TestPropertyActsOn(t *testing.T) {
 	}
 }
 
-// meetAt reports whether the address that has the bits of the destination of m, and elsewhere those of p, is in both.
+// hasCommonAddress reports whether the destination of m and p share an address. It tests the
+// address that has the bits specified by the destination, and the bits of p elsewhere.
 func meetAt(m Match, p netip.Prefix) bool {
 	c, ok := m.Component(DestinationPrefix)
 	if !ok {

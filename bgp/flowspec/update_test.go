@@ -13,13 +13,13 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// attr returns an attribute in its long form, whatever its length.
+// attr encodes a path attribute, always with the extended length flag.
 func attr(flags, kind uint8, value ...byte) []byte {
 	b := binary.BigEndian.AppendUint16([]byte{flags | extendedLengthFlag, kind}, uint16(len(value)))
 	return append(b, value...)
 }
 
-// updateText is an Update in words, for rows of tests.
+// updateText formats u as one line for comparison in tests.
 func updateText(u Update) string {
 	var parts []string
 	for _, m := range u.Announced {
@@ -76,7 +76,7 @@ func TestDecodeUpdate(t *testing.T) {
 		name       string
 		attributes [][]byte
 		want       string
-		handling   Handling // 0: no error
+		handling   Handling // zero if no error is expected
 		says       string
 	}{
 		{"nothing", nil, "", 0, ""},
@@ -193,7 +193,8 @@ func encodeUpdate(t *testing.T, u Update) []byte {
 	return out
 }
 
-// TestUpdateRoundTrip sends rules with their actions, several in one UPDATE.
+// TestUpdateRoundTrip checks that DecodeUpdate recovers the announced matches, withdrawn matches
+// and actions of random UPDATEs.
 func TestUpdateRoundTrip(t *testing.T) {
 	r := newRand(21)
 	matches := func(f Family) []Match {
@@ -223,8 +224,8 @@ func TestUpdateRoundTrip(t *testing.T) {
 	}
 }
 
-// TestUpdateMutations changes octets of good UPDATEs at random. Whatever comes out, it is either used as it says or
-// refused with a handling, and rules that come out are valid.
+// TestDecodeUpdateHandlesCorruptInput randomly corrupts valid UPDATEs. DecodeUpdate must either
+// succeed or return a MalformedError with a handling, and all decoded matches must be valid.
 func TestUpdateMutations(t *testing.T) {
 	r := newRand(22)
 	seen := map[Handling]int{}
@@ -240,7 +241,8 @@ func TestUpdateMutations(t *testing.T) {
 	}
 }
 
-// mutate changes, inserts, removes or cuts off octets.
+// mutate applies one to three random changes to b. Each truncates b, removes or inserts an octet,
+// or flips a bit.
 func mutate(r *rand.Rand, b []byte) []byte {
 	for range 1 + r.IntN(3) {
 		if len(b) == 0 {
@@ -260,7 +262,8 @@ func mutate(r *rand.Rand, b []byte) []byte {
 	return b
 }
 
-// checkUpdate decodes b and holds what is true of every UPDATE.
+// checkUpdate decodes b and checks the invariants of DecodeUpdate. It returns the error's handling,
+// or 0 if there is no error.
 func checkUpdate(t *testing.T, b []byte) Handling {
 	t.Helper()
 	u, err := DecodeUpdate(b)
@@ -289,7 +292,8 @@ func checkUpdate(t *testing.T, b []byte) Handling {
 
 func FuzzDecodeUpdate(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if checkUpdate(t, b) != 0 || len(b) > 16_000 { // our octets may be four times as many, and an attribute has 65535
+		if checkUpdate(t, b) != 0 || len(b) > 16_000 {
+			// Re-encoding may quadruple the size; an attribute holds 65535.
 			return
 		}
 		u, err := DecodeUpdate(b)
@@ -300,7 +304,7 @@ func FuzzDecodeUpdate(f *testing.F) {
 		u.Actions = slices.DeleteFunc(u.Actions, func(a Action) bool { return !sendable(a) })
 		for _, m := range slices.Concat(u.Announced, u.Withdrawn) {
 			if _, err := AppendNLRI(nil, m); errors.Is(err, ErrTooLong) {
-				return // one octet of a foreign rule may take two of ours
+				return // our encoding may need two octets where the input used one
 			}
 		}
 		again, err := DecodeUpdate(encodeUpdate(t, u))

@@ -18,7 +18,7 @@ func TestCheck(t *testing.T) {
 		name, profile, match string
 		actions              []flowspec.Action
 		want                 []Code
-		text, fix            string // of the first finding
+		text, fix            string // expected in the first finding
 	}{
 		{name: "typical rule", profile: nameNCS5500, match: dst + "proto udp sport 53|123 len 1000-1500", actions: discard},
 		{name: "SYN without ACK", profile: nameNCS5500, match: dst + "proto tcp tcp-flags syn&!ack", actions: discard},

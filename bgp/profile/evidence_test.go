@@ -17,7 +17,8 @@ import (
 
 var update = flag.Bool("update", false, "write the generated files again")
 
-// golden compares a generated file with what it should hold, or writes it with -update.
+// golden checks that the generated file at path contains want. With -update it writes the file
+// instead.
 func golden(t *testing.T, path string, want []byte) {
 	t.Helper()
 	if *update {
@@ -35,7 +36,8 @@ func golden(t *testing.T, path string, want []byte) {
 	}
 }
 
-// TestEvidence: every record is complete, and recordedRuns holds exactly the records.
+// TestEvidence checks that every record in evidence/*.json is complete, and that the generated
+// function recordedRuns contains exactly these records.
 func TestEvidence(t *testing.T) {
 	files, err := filepath.Glob("evidence/*.json")
 	if err != nil || len(files) == 0 {
@@ -75,7 +77,7 @@ func TestEvidence(t *testing.T) {
 	golden(t, "evidence_table.go", want)
 }
 
-// incomplete says what a record lacks.
+// evidenceProblems returns a description of each missing or inconsistent field of e.
 func incomplete(e Evidence) []string {
 	var out []string
 	if _, ok := Lookup(e.Profile); !ok {
@@ -109,7 +111,7 @@ func TestIncomplete(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		with func(*Evidence)
-		want string // part of the one problem
+		want string // substring of the only expected problem; empty if there is none
 	}{
 		{"complete", func(*Evidence) {}, ""},
 		{"unknown profile", func(e *Evidence) { e.Profile = "nx-os" }, "no profile"},
@@ -128,7 +130,8 @@ func TestIncomplete(t *testing.T) {
 	}
 }
 
-// TestTested: freeRtr has a recorded run with enforcement, and the three daemons without; nothing else is tested.
+// TestTestedProfilesHaveRecordedRuns checks that only the profiles for freeRtr, FRR, BIRD and GoBGP
+// count as tested, and that a run shows enforcement exactly if its profile enforces rules.
 func TestTested(t *testing.T) {
 	var tested []string
 	for _, p := range All() {

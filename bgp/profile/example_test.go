@@ -66,7 +66,8 @@ func ExampleProfile_Split() {
 		return
 	}
 	pieces, err := p.Split(r)
-	fmt.Println(len(pieces), err) // two policers: whoever wants 10Mbps in all halves the rate
+	// Each rule has its own policer, so halve the rate for 10Mbps in total.
+	fmt.Println(len(pieces), err)
 	for _, piece := range pieces {
 		fmt.Println(piece)
 	}

@@ -27,8 +27,9 @@ func mustProfile(t *testing.T, name string) *Profile {
 	return p
 }
 
-// TestPricePublished holds the price of NCS 5500 against what Cisco measured there: N. Fevrier, BGP FlowSpec on NCS5500: A
-// few tests on scale, rate and memory usage, 2019-09-02, xrdocs.io/ncs5500/tutorials/bgp-flowspec-on-ncs5500.
+// TestPriceMatchesCiscoMeasurements compares the price of rules on the NCS 5500 with the TCAM
+// entries that Cisco measured: N. Fevrier, BGP FlowSpec on NCS5500: A few tests on scale, rate and
+// memory usage, 2019-09-02, xrdocs.io/ncs5500/tutorials/bgp-flowspec-on-ncs5500.
 func TestPricePublished(t *testing.T) {
 	const dst = "dst 7.7.7.7/32 proto udp "
 	type row struct {
@@ -52,7 +53,8 @@ func TestPricePublished(t *testing.T) {
 		{"at least 400", "dst 2.2.2.0/24 src 3.3.0.0/16 proto tcp dport 123 len >=400", 10},
 		{"at least 512", "dst 2.2.2.0/24 src 3.3.0.0/16 proto tcp dport 123 len >=512", 7},
 	}
-	// The table of packet sizes, which the page heads with "<=" and the rules above it have as ">=".
+	// These rows are the article's table of packet sizes. Its heading has "<=", but the rules above
+	// the table use ">=".
 	for _, v := range []struct{ length, want int }{
 		{120, 10},
 		{121, 12},
@@ -98,8 +100,9 @@ func TestPricePublished(t *testing.T) {
 	}
 }
 
-// TestPricePublishedDifference: one published figure is not what the expansion gives. The page has 10 entries for the NTP
-// rule of two ranges; 1-75 is 8 prefixes and 77-550 is 10. We price the sum, which is never too low.
+// TestPriceOfTwoLengthRangesIsTheirSum covers the one published figure that Price does not
+// reproduce. Cisco's article reports 10 entries for the NTP rule with two length ranges, but 1-75
+// expands to 8 prefixes and 77-550 to 10. Price returns the sum, which is never too low.
 func TestPricePublishedDifference(t *testing.T) {
 	p := mustProfile(t, nameNCS5500)
 	var got []int

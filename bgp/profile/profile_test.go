@@ -25,7 +25,9 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestStatementsAreSourced: every statement says where it comes from, and what happens instead if it is a no.
+// TestProfileEntriesCiteSources checks that each profile has exactly one entry per component and
+// action, that every entry, quirk and limit cites a source, and that an entry for an unsupported
+// feature states what the router does instead.
 func TestStatementsAreSourced(t *testing.T) {
 	for _, p := range All() {
 		t.Run(p.Name, func(t *testing.T) {
@@ -89,7 +91,8 @@ func TestStatementsAreSourced(t *testing.T) {
 	}
 }
 
-// TestGenericIsTheLeast: what generic says a router can do, each profile that it stands for can do, within the same limits.
+// TestGenericProfileIsMostRestrictive checks that every profile from which generic is derived
+// supports all components, values, actions and combinations that generic supports.
 func TestGenericIsTheLeast(t *testing.T) {
 	least := mustProfile(t, nameGeneric)
 	for _, p := range All() {
@@ -156,6 +159,8 @@ func TestNeeds(t *testing.T) {
 	}
 }
 
+// TestAdmit checks that Admit accepts an untested profile only if the caller allows that, and that
+// neither generic nor a hardware profile counts as tested.
 func TestAdmit(t *testing.T) {
 	for _, p := range All() {
 		_, tested := p.Tested()

@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// interesting are values where prefixes of 16 bits begin and end.
+// boundaryValues are 16-bit values that are common in rules or lie at prefix boundaries.
 var interesting = []uint64{0, 1, 2, 3, 53, 75, 76, 79, 80, 123, 127, 128, 255, 256, 257, 511, 512, 1000, 1023, 1024, 1500, 32767, 32768, 65534, 65535}
 
 func randomValue(rng *rand.Rand, most uint64) uint64 {
@@ -23,7 +23,7 @@ func randomValue(rng *rand.Rand, most uint64) uint64 {
 func randomNumeric(rng *rand.Rand, t flowspec.ComponentType) flowspec.Component {
 	c := flowspec.Component{Type: t}
 	most := uint64(1)<<fieldBits(t) - 1
-	if rng.IntN(2) == 0 { // as an operator would write it
+	if rng.IntN(2) == 0 { // a list of ranges, as an operator would write it
 		var ranges []flowspec.Range
 		for range 1 + rng.IntN(7) {
 			lo, hi := randomValue(rng, most), randomValue(rng, most)
@@ -65,7 +65,8 @@ func randomMask(rng *rand.Rand, t flowspec.ComponentType, f flowspec.Family) flo
 	return c
 }
 
-// takes evaluates a component by the words of RFC 8955 section 4.2.1, one operator after the other: the stupid twin.
+// referenceMatches reports whether c matches v. It is a naive reference implementation that
+// evaluates the operators one by one, as RFC 8955 section 4.2.1 describes.
 func takes(c flowspec.Component, v uint64) bool {
 	result, group := false, false
 	for i, op := range c.Ops {
@@ -101,8 +102,9 @@ func covered(list []ternaryEntry, v uint64) int {
 	return n
 }
 
-// TestPropertyPrefixes: the prefixes of a range cover exactly its values, each once, over all 65,536 of them, and no
-// fewer would do: a walk of the whole binary tree counts the same.
+// TestPropertyPrefixEntriesAreMinimalCover checks, for all 65,536 values, that prefixEntries covers
+// each value of a range exactly once and no other value. It also checks that the number of entries
+// is the minimum, as counted by treeBlocks.
 func TestPropertyPrefixes(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 100 {
@@ -124,7 +126,7 @@ func TestPropertyPrefixes(t *testing.T) {
 	}
 }
 
-// treeBlocks counts the greatest blocks of the binary tree that lie inside of v.
+// treeBlocks counts the maximal aligned blocks within [base, base+size) that lie entirely inside v.
 func treeBlocks(v interval, base, size uint64) int {
 	last := base + size - 1
 	switch {
@@ -136,7 +138,8 @@ func treeBlocks(v interval, base, size uint64) int {
 	return treeBlocks(v, base, size/2) + treeBlocks(v, base+size/2, size/2)
 }
 
-// TestPropertyCover: the entries of a component cover exactly the values that it takes, by enumeration of all values.
+// TestPropertyEntriesCoverMatchedValues checks, by enumerating all values, that the ternary entries
+// and intervals of a component cover exactly the values that it matches.
 func TestPropertyCover(t *testing.T) {
 	rng := rand.New(rand.NewPCG(2, 2))
 	types := []flowspec.ComponentType{
@@ -146,7 +149,7 @@ func TestPropertyCover(t *testing.T) {
 	for i := range 200 {
 		typ := types[i%len(types)]
 		if typ == flowspec.FlowLabel && i > 50 {
-			continue // a million values each
+			continue // too slow: each flow label case has a million values
 		}
 		var c flowspec.Component
 		var list []ternaryEntry
@@ -202,7 +205,8 @@ func randomRule(rng *rand.Rand) flowspec.Rule {
 	return flowspec.Rule{Match: flowspec.Match{Family: f, Components: comps}, Actions: []flowspec.Action{flowspec.Discard()}}
 }
 
-// randomPacket returns a packet at or near a bound of the rule in most of its fields, so that it hits by more than luck.
+// randomPacket returns a packet in which most fields are at or next to a value in m, so that it
+// matches m more often than a uniformly random packet would.
 func randomPacket(rng *rand.Rand, m flowspec.Match) flowspec.Packet {
 	near := func(t flowspec.ComponentType, most uint64) uint64 {
 		c, ok := m.Component(t)
@@ -239,8 +243,9 @@ func randomPacket(rng *rand.Rand, m flowspec.Match) flowspec.Packet {
 	return p
 }
 
-// TestPropertySplit: for every profile the pieces of a rule are taken by the router and act on exactly the packets of the
-// rule; only pieces of "port" overlap.
+// TestPropertySplit checks for every profile that the rules returned by Split pass Check and
+// together match exactly the packets of the original rule. They may overlap only if the original
+// has a "port" component.
 func TestPropertySplit(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 3))
 	split, refused, hits := map[string]int{}, map[string]int{}, map[string]int{}
@@ -248,7 +253,8 @@ func TestPropertySplit(t *testing.T) {
 	for i := range 4000 {
 		r := randomRule(rng)
 		for _, p := range profiles {
-			if i >= 1200 && split[p.Name] >= 30 { // only profiles that refuse most rules need more
+			if i >= 1200 && split[p.Name] >= 30 {
+				// Only profiles that reject most rules need more cases.
 				continue
 			}
 			pieces, err := p.Split(r)
@@ -294,7 +300,8 @@ func TestPropertySplit(t *testing.T) {
 	}
 }
 
-// TestPropertySuggest: a suggestion is cheaper, and its effect and its words about the packets are true.
+// TestPropertySuggest checks that each suggestion is a valid and cheaper rule, that it states both
+// prices correctly, and that its Effect describes how the set of matched values changes.
 func TestPropertySuggest(t *testing.T) {
 	rng := rand.New(rand.NewPCG(4, 4))
 	p := mustProfile(t, nameNCS5500)
@@ -346,7 +353,8 @@ func TestPropertySuggest(t *testing.T) {
 	}
 }
 
-// TestPropertyGenericIsDearest: no other profile prices a rule above generic, but for the one that counts octets.
+// TestPropertyGenericPriceIsHighest checks that no profile prices a rule higher than generic does.
+// It skips profiles whose price is a message size in octets.
 func TestPropertyGenericIsDearest(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 5))
 	dearest := mustProfile(t, nameGeneric)

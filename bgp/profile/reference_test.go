@@ -11,15 +11,17 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// TestReference: docs/reference/profiles.md is what the profiles say. It is written by this test with -update.
+// TestReference checks that docs/reference/profiles.md matches the profiles. With -update it
+// regenerates the page.
 func TestReference(t *testing.T) {
 	golden(t, "../../docs/reference/profiles.md", reference(t))
 }
 
-// pageWriter writes the page; sources are numbered in the order in which they are first cited, and their parts lettered.
+// pageWriter builds the reference page. It numbers sources in the order of their first citation,
+// and labels the parts of a source with letters.
 type pageWriter struct {
 	bytes.Buffer
-	sources []Source // without their parts
+	sources []Source // the cited documents, with Part cleared
 	parts   [][]string
 }
 
@@ -53,7 +55,7 @@ func (w *pageWriter) listSources() {
 	}
 }
 
-// row writes one row of a table. A bar in a cell would end it.
+// row writes one table row. It escapes vertical bars, which would otherwise end a cell.
 func (w *pageWriter) row(cells ...string) {
 	for i := range cells {
 		cells[i] = strings.ReplaceAll(cells[i], "|", "\\|")
@@ -66,8 +68,8 @@ func (w *pageWriter) head(cells ...string) {
 	w.WriteString("|" + strings.Repeat("---|", len(cells)) + "\n")
 }
 
-// matrix writes a table with a column for each profile, and of columns and rows that are alike only one.
-// Profiles that support everything are named below it.
+// matrix writes a table with a column for each profile, merging equal columns and equal rows.
+// Profiles that support everything are listed below the table instead.
 func (w *pageWriter) matrix(corner string, rows [][]string) {
 	table := append([][]string{append([]string{corner}, Names()...)}, rows...)
 	table = merged(transposed(merged(transposed(table))))
@@ -92,7 +94,8 @@ func (w *pageWriter) matrix(corner string, rows [][]string) {
 	}
 }
 
-// citeInHead moves the source that most cells of a column name into its head.
+// moveCitationToHeader moves the most frequent citation of each column from its cells to its
+// header, if it occurs at least twice.
 func citeInHead(table [][]string) {
 	source := regexp.MustCompile(` \[\w+\]`)
 	for column := 1; column < len(table[0]); column++ {
@@ -115,7 +118,8 @@ func citeInHead(table [][]string) {
 	}
 }
 
-// merged joins rows that differ only in their first cell, the name.
+// mergeEqualRows merges rows that differ only in their first cell, and joins the names in these
+// cells.
 func merged(rows [][]string) [][]string {
 	var out [][]string
 	for _, row := range rows {
@@ -184,7 +188,8 @@ func (w *pageWriter) overview() {
 	w.WriteString("\n")
 }
 
-// yesNo is a cell of a table: yes or no, a star if it is assumed, and the source.
+// yesNo returns the table cell for s: "yes" or "no", a star if that is only assumed, and the
+// citation.
 func (w *pageWriter) yesNo(s Support) string {
 	word := "no"
 	if s.OK {
@@ -296,7 +301,8 @@ published figures and is priced alike. ` + "`tidegate mitigation preview`" + ` p
 	w.matrix("rule", append(rows, cells))
 }
 
-// facts writes what else is known, each fact once, under the names of all profiles that it holds for.
+// facts writes the quirks and unsupported combinations. Each appears once, under a heading that
+// lists all profiles to which it applies.
 func (w *pageWriter) facts() {
 	var order []string
 	profiles := map[string][]string{}
@@ -338,7 +344,7 @@ func factsOf(w *pageWriter, p *Profile) []string {
 	return out
 }
 
-// runs writes how the steps of the recorded runs ended. The details are in the records.
+// runs writes a table of the passed, skipped and failed steps of each recorded run.
 func (w *pageWriter) runs() {
 	w.WriteString("## Recorded runs\n\nA profile is tested for what a run against the real software showed. " +
 		"The [records](https://github.com/tidegate/tidegate/blob/main/bgp/profile/evidence) have the system, what each\nrouter printed, and what was observed of graceful restart and max-prefix.\n\n")

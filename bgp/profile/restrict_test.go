@@ -16,7 +16,7 @@ func TestRestrict(t *testing.T) {
 		name  string
 		r     Restrictions
 		match string
-		want  []string // nil: refused
+		want  []string // nil if Split rejects the rule
 	}{
 		{"excluded component", without("fragment"), "frag any:is-fragment", nil},
 		{"exclusions for the other family", Restrictions{WithoutIPv6: []Feature{"dscp", "discard"}}, "dscp 8", []string{"dscp 8"}},

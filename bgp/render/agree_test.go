@@ -8,8 +8,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/profile"
 )
 
-// TestXRProfileAgrees: for each component and action in both families, what the profiles of IOS XR take over BGP and what
-// can be configured on such a router are the same, or it is said here why not.
+// TestXRProfileAgreesWithRenderer checks, for each component and action in both families, that the
+// IOS XR profiles accept a rule over BGP exactly if it can be rendered as IOS XR configuration. The
+// map differ lists the known exceptions with their reasons.
 func TestXRProfileAgrees(t *testing.T) {
 	const (
 		range1  = "the guide's table says \"single value\" of the NLRI, and the command takes a range"
@@ -50,7 +51,7 @@ func TestXRProfileAgrees(t *testing.T) {
 		check := func(label, text string) {
 			rule, err := flowspec.ParseRule(text)
 			if err != nil {
-				return // there is no such thing in this family
+				return // the component or action does not exist in this family
 			}
 			_, problems := Rules(IOSXR, []Item{{Rule: rule}}, Options{})
 			findings := p.Check(rule)

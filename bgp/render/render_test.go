@@ -18,10 +18,10 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files")
 
-// options has the discard next hops of the tests' router.
+// options holds the discard next hops of the test router.
 var options = render.Options{DiscardIPv4: netip.MustParseAddr("192.0.2.66"), DiscardIPv6: netip.MustParseAddr("2001:db8:66::1")}
 
-// readItems reads a list such as testdata/rules.txt.
+// readItems reads a file with one item per line, such as testdata/rules.txt.
 func readItems(t testing.TB, name string) []render.Item {
 	t.Helper()
 	text, err := os.ReadFile(name)
@@ -38,7 +38,8 @@ func readItems(t testing.TB, name string) []render.Item {
 	return out
 }
 
-// item makes an item of a rule's text, or of an RTBH route's, or of one for a provider.
+// item parses text as a FlowSpec rule. With the prefix "rtbh " it returns an RTBH route, and with
+// "upstream " an RTBH route for a provider.
 func item(t testing.TB, text string) render.Item {
 	t.Helper()
 	if match, ok := strings.CutPrefix(text, "upstream "); ok {
@@ -92,7 +93,7 @@ func TestRules(t *testing.T) {
 					t.Errorf("output does not mention the problem %q", p)
 				}
 			}
-			// The order that the items come in must not matter.
+			// The output must not depend on the order of the items.
 			other := slices.Clone(items)
 			slices.Reverse(other)
 			again, _ := render.Rules(f, other, options)
@@ -128,7 +129,8 @@ func TestParseFormat(t *testing.T) {
 	}
 }
 
-// TestProblems: what cannot be rendered says why, and is nowhere in the configuration.
+// TestRulesReportsUnrenderableItems checks that Rules returns a problem with the reason for each
+// item that it cannot render, and none for similar items that it can.
 func TestProblems(t *testing.T) {
 	rule := item(t, "dst 203.0.113.1/32 => discard")
 	wide := item(t, "rtbh dst 203.0.113.9/32")
@@ -205,7 +207,8 @@ func TestProblems(t *testing.T) {
 	}
 }
 
-// TestNotes: whatever a note holds, it stays in its comment.
+// TestNoteCannotEscapeComment checks that a note with line breaks, control characters and shell
+// syntax changes no command, adds no line, and leaves the output printable ASCII.
 func TestNotes(t *testing.T) {
 	i := item(t, "dst 203.0.113.1/32 => discard")
 	i.Note = "m-1\nset system root-authentication\r\n! \x00\x1b[2J é */ ' ; $(reboot) `reboot` " + strings.Repeat("long", 200)
@@ -228,7 +231,7 @@ func TestNotes(t *testing.T) {
 	}
 }
 
-// commands are the lines that are no comment.
+// commands returns the lines of text that are not comments.
 func commands(text []byte) []string {
 	var out []string
 	for line := range strings.Lines(string(text)) {
@@ -239,8 +242,9 @@ func commands(text []byte) []string {
 	return out
 }
 
-// FuzzRules renders what the fuzzer makes of a rule's octets: nothing panics, every item is rendered or a problem, and
-// no text has an octet that could end a comment or a quotation.
+// FuzzRules renders rules decoded from fuzzer input. It checks that each item is either rendered or
+// reported as a problem, and that no command has an unbalanced quote or a character that a shell or
+// parser would interpret.
 func FuzzRules(f *testing.F) {
 	for _, i := range readItems(f, filepath.Join("testdata", "rules.txt")) {
 		octets, err := flowspec.AppendComponents(nil, i.Rule.Match)

@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// satisfies is the stupid twin of ranges: it asks every operator about one value (RFC 8955 section 4.2.1.1).
+// referenceMatches is a naive reference for matchedRanges. It reports whether c matches v by
+// evaluating each operator in turn (RFC 8955 section 4.2.1.1).
 func satisfies(c flowspec.Component, v uint64) bool {
 	some, term := false, false
 	for i, op := range c.Ops {
@@ -22,7 +23,8 @@ func satisfies(c flowspec.Component, v uint64) bool {
 	return some || term
 }
 
-// TestPropertyRanges compares the ranges of random operator lists with what each operator says of each value.
+// TestPropertyMatchedRanges compares matchedRanges with referenceMatches for random operator lists
+// and all 256 values.
 func TestPropertyRanges(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 3000 {
@@ -58,7 +60,7 @@ func TestPolice(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		rate float32 // bytes per second
-		want string  // empty: refused
+		want string  // empty if the rate is rejected
 	}{
 		{"one byte", 1, "police rate 8 bps"},
 		{"a fraction of a byte in whole bits", 1.25, "police rate 10 bps"},

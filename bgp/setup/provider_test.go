@@ -9,7 +9,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// A provider that skips validation must accept rules only for the customer's prefixes.
+// TestProviderSetupListsOfficialPrefixes checks that the configuration for a provider lists the
+// official prefixes in every format, and filters on them for BIRD and Junos. A provider that skips
+// validation must accept rules only for these prefixes.
 func TestProviderSetupNamesThePrefixes(t *testing.T) {
 	c := setup.Config{
 		Router:   wanted.Router{Name: "peer", Address: netip.MustParseAddr("198.51.100.9"), ASN: 64510, Carries: wanted.FlowSpec, IPv4: true, IPv6: true},

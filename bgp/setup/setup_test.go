@@ -24,7 +24,7 @@ const (
 
 func address(text string) netip.Addr { return netip.MustParseAddr(text) }
 
-// rules is a session for rules with two nodes in the router's AS.
+// flowSpecConfig returns a FlowSpec session with two nodes in the router's AS.
 func rules() Config {
 	return Config{
 		Router:    wanted.Router{Name: "edge1", Address: address("192.0.2.11"), ASN: ourASN, Carries: wanted.FlowSpec, IPv4: true, IPv6: true},
@@ -33,7 +33,8 @@ func rules() Config {
 	}
 }
 
-// guarded is a session for rules over several hops with everything that can be set, and a node that does not say its address.
+// multihopConfig returns a multihop eBGP FlowSpec session with a custom port, hold time and
+// password. One node's address is unknown.
 func guarded() Config {
 	c := rules()
 	c.Router.Name, c.Router.ASN, c.Router.Port, c.Router.Multihop, c.Router.HoldTime = "edge-2.fra", 65010, 1790, 4, 90*time.Second
@@ -42,7 +43,7 @@ func guarded() Config {
 	return c
 }
 
-// blackholes is a session for blackholes with a neighbour on the same link.
+// rtbhConfig returns an RTBH session with a directly connected neighbour.
 func blackholes() Config {
 	c := rules()
 	c.Router = wanted.Router{
@@ -53,14 +54,15 @@ func blackholes() Config {
 	return c
 }
 
-// reflector is rules for a router that passes them on.
+// reflectorConfig returns a FlowSpec session with a route reflector that has two clients.
 func reflector() Config {
 	c := rules()
 	c.Router.Name, c.Reflects, c.Clients = "rr1", 2, []netip.Addr{address("192.0.2.21"), address("192.0.2.22")}
 	return c
 }
 
-// golden compares what is printed for the sessions with the golden file of that ending.
+// golden compares the output of Print for configs with the golden file whose name is the format
+// followed by ending.
 func golden(t *testing.T, f Format, ending string, configs ...Config) {
 	t.Helper()
 	var got strings.Builder
@@ -88,7 +90,7 @@ func golden(t *testing.T, f Format, ending string, configs ...Config) {
 	}
 }
 
-// TestPrint compares what is printed with a golden file for each format.
+// TestPrint compares the output of Print with a golden file for each format.
 func TestPrint(t *testing.T) {
 	for _, f := range Formats() {
 		t.Run(string(f), func(t *testing.T) {
@@ -104,7 +106,9 @@ func TestPrint(t *testing.T) {
 	}
 }
 
-// TestLive: lines that change more than these sessions, or let rules act on customers, are not live.
+// TestRiskyLinesAreCommentedOut checks that a line is commented out or omitted if it would affect
+// more than tidegate's sessions, or let rules act on customer interfaces. The safe counterparts
+// must be active.
 func TestLive(t *testing.T) {
 	small := rules()
 	small.MaxPrefix = 100
@@ -147,13 +151,15 @@ func TestLive(t *testing.T) {
 	}
 }
 
-// TestOptions: what a document says stands in the configuration of every format, and nothing else.
+// TestPrintAppliesRouterOptions checks that each option of a Config produces the expected text in
+// every format, and no text that belongs to other options.
 func TestOptions(t *testing.T) {
 	with := func(c Config, change func(*Config)) Config {
 		change(&c)
 		return c
 	}
-	// has and lacks are words by format; those under "" hold for all.
+	// The maps has and lacks list the required and forbidden strings by format, separated by "|".
+	// The key "" applies to all formats.
 	for _, tt := range []struct {
 		name       string
 		config     Config
@@ -220,7 +226,8 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// loaded returns the statements that remain after prints of set and delete commands are loaded in turn.
+// statementsAfterLoading applies the set and delete commands printed for each config in turn, and
+// returns the remaining statements in sorted order.
 func loaded(f Format, configs ...Config) (statements []string) {
 	for _, c := range configs {
 		text, _ := Print(f, c)
@@ -236,6 +243,8 @@ func loaded(f Format, configs ...Config) (statements []string) {
 	return slices.Compact(statements)
 }
 
+// TestSecondConfigFullyReplacesFirst checks for Junos and SR OS that loading one configuration over
+// another leaves the same statements as loading it alone.
 func TestSecondPrintUndoesFirst(t *testing.T) {
 	inside, fewer, outside := rules(), rules(), rules()
 	inside.Inside, fewer.Inside, outside.Outside = []string{"ae20", "ae1"}, []string{"ae20"}, []string{"ae1"}
@@ -252,6 +261,9 @@ func TestSecondPrintUndoesFirst(t *testing.T) {
 	}
 }
 
+// TestJunosASNSuffixAndSROSNameLength checks that a four-octet AS number in a Junos extended
+// community gets the suffix L, and that SR OS object names stay distinct and within 64 characters
+// for a long router name.
 func TestVendorLimits(t *testing.T) {
 	for given, want := range map[string]string{"65550:666": "65550L:666", "65535:666": "65535:666", "192.0.2.1:666": "192.0.2.1:666"} {
 		if got := junosExtended(given); got != want {

@@ -36,7 +36,7 @@ func prefixes(texts ...string) []netip.Prefix {
 	return out
 }
 
-// upstream is a session for blackholes that a router passes on to one provider.
+// oneUpstreamConfig returns a session for blackhole routes that the router exports to one provider.
 func upstream(t testing.TB) Config {
 	t.Helper()
 	c := rules()
@@ -52,7 +52,8 @@ func upstream(t testing.TB) Config {
 	return c
 }
 
-// upstreams is two providers of both families, one of them with classes of packets, and all forms of communities.
+// twoUpstreamsConfig returns a dual-stack session with two providers. One of them offers classes of
+// packets. The services use standard, large and extended communities.
 func upstreams(t testing.TB) Config {
 	t.Helper()
 	c := upstream(t)
@@ -76,7 +77,8 @@ func upstreams(t testing.TB) Config {
 	return c
 }
 
-// TestPrintUpstreams compares what is printed for routers that pass blackholes on with a golden file for each format.
+// TestPrintUpstreams compares the configuration for routers that export blackhole routes to
+// providers with a golden file for each format.
 func TestPrintUpstreams(t *testing.T) {
 	for _, f := range Formats() {
 		t.Run(string(f), func(t *testing.T) {
@@ -85,7 +87,7 @@ func TestPrintUpstreams(t *testing.T) {
 	}
 }
 
-// live is a configuration without its comments.
+// withoutComments returns text without its comment lines.
 func live(text string) string {
 	var out strings.Builder
 	for line := range strings.Lines(text) {
@@ -96,7 +98,8 @@ func live(text string) string {
 	return out.String()
 }
 
-// TestUpstreams: what a router must do, or must not do before somebody has looked at it, is in every format.
+// TestUpstreamConfigHasSafeguards checks that each format has the active lines that export
+// blackhole routes safely, and lacks those that the operator must review before enabling them.
 func TestUpstreams(t *testing.T) {
 	without := upstreams(t)
 	without.Protected = nil
@@ -105,9 +108,10 @@ func TestUpstreams(t *testing.T) {
 	noIPv6 := without
 	noIPv6.Official = prefixes("203.0.113.0/24")
 	for _, tt := range []struct {
-		name       string
-		config     Config
-		has, lacks map[Format]string // live lines by format; those under "" hold for all
+		name   string
+		config Config
+		// "|"-separated text in active lines, by format; "" means all formats.
+		has, lacks map[Format]string
 	}{
 		{
 			"NO_EXPORT is removed", upstream(t),
@@ -187,14 +191,17 @@ func TestUpstreams(t *testing.T) {
 	}
 }
 
-// TestByHand: what is to be done by hand leaves the neighbours their other routes, and the operator his entries.
+// TestUpstreamManualSteps checks the manual steps that Print returns for upstream sessions. Their
+// advice must keep the neighbours' other routes and the operator's own policy entries intact, and
+// must state the number of new route-map entries correctly.
 func TestByHand(t *testing.T) {
 	const permit = `has none needs a last entry that permits the rest: "route-map NAME permit 65535"`
 	for _, tt := range []struct {
 		format      Format
 		about, says string
 	}{
-		{EOS, "<EXPORT-TO-TRANSIT-A>", "up to 6 are new"}, // four choices, and tags of two forms
+		// Four export rules, and tags of two forms.
+		{EOS, "<EXPORT-TO-TRANSIT-A>", "up to 6 are new"},
 		{EOS, "<EXPORT-TO-TRANSIT-B>", "up to 3 are new"},
 		{EOS, "<EXPORT-TO-OTHERS>", "up to 2 are new"},
 		{EOS, "route-maps", permit},
@@ -235,7 +242,8 @@ func TestByHand(t *testing.T) {
 	}
 }
 
-// TestCommandsOnOneLine: a command that a comment names can be pasted.
+// TestQuotedCommandsAreNotWrapped checks that each command quoted in a manual step appears on one
+// line of the output, so that it can be pasted.
 func TestCommandsOnOneLine(t *testing.T) {
 	commands := regexp.MustCompile("`[^`]+`|\"[^\"]+\"")
 	for _, f := range Formats() {
@@ -250,12 +258,13 @@ func TestCommandsOnOneLine(t *testing.T) {
 	}
 }
 
-// TestLongNames: BIRD loads no name above 64 characters, and says so only at the router.
+// TestBIRDWarnsAboutLongNames checks that Print warns about names longer than 64 characters. BIRD
+// rejects them, which the operator would otherwise discover only on the router.
 func TestLongNames(t *testing.T) {
 	c := upstream(t)
 	for _, tt := range []struct {
 		name   string
-		length int // of the longest one
+		length int // length of the longest generated name
 		noted  bool
 	}{{"at BIRD's limit", 64, false}, {"one character longer", 65, true}} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -268,14 +277,16 @@ func TestLongNames(t *testing.T) {
 	}
 }
 
-// TestJunosAgain: each object is deleted before its first statement, so that a second load leaves nothing of the first.
+// TestJunosDeletesObjectsBeforeSettingThem checks that each policy-options object is deleted once,
+// before its first set statement, so that a second load leaves nothing of the first.
 func TestJunosAgain(t *testing.T) {
 	text, _ := Print(Junos, upstreams(t))
 	deleted := make(map[string]bool)
 	objects := 0
 	for line := range strings.Lines(live(text)) {
 		words := strings.Fields(line)
-		if len(words) < 4 || words[1] != "policy-options" || words[3] == "tidegate-edge1-upstream-out" { // that one is always the same
+		if len(words) < 4 || words[1] != "policy-options" || words[3] == "tidegate-edge1-upstream-out" {
+			// This policy never changes.
 			continue
 		}
 		switch object := words[2] + " " + words[3]; {
@@ -293,7 +304,9 @@ func TestJunosAgain(t *testing.T) {
 	}
 }
 
-// TestRouteMapsAgain: what is loaded again merges into the entries that are there. So an entry never gets a condition of another kind.
+// TestRouteMapEntriesKeepTheirMatchTypes checks that a route-map entry has the same types of match
+// clauses in every configuration. FRR and EOS merge a reloaded entry into the existing one, so a
+// clause of another type would be added to the old clause.
 func TestRouteMapsAgain(t *testing.T) {
 	all := upstreams(t)
 	large, onlyIPv6 := all, all
@@ -303,7 +316,7 @@ func TestRouteMapsAgain(t *testing.T) {
 	classes.Upstreams = []Upstream{{Name: "transit-a", Services: all.Upstreams[0].Services[1:]}}
 	for _, f := range []Format{FRR, EOS} {
 		t.Run(string(f), func(t *testing.T) {
-			conditions := make(map[string]string) // of each entry, without the names of lists
+			conditions := make(map[string]string) // match types by entry, without the list names
 			for _, c := range []Config{upstream(t), all, large, onlyIPv6, classes} {
 				text, _ := Print(f, c)
 				for _, entry := range strings.Split(text, "route-map ")[1:] {
@@ -312,7 +325,8 @@ func TestRouteMapsAgain(t *testing.T) {
 						continue
 					}
 					kinds := ""
-					for line := range strings.Lines(body) { // those for classes are comments
+					for line := range strings.Lines(body) {
+						// The entries for classes are commented out.
 						if words := strings.Fields(strings.TrimPrefix(line, "! ")); len(words) > 2 && words[0] == "match" {
 							kinds += words[1] + " "
 						}
@@ -323,14 +337,18 @@ func TestRouteMapsAgain(t *testing.T) {
 					conditions[head] = kinds
 				}
 			}
-			if len(conditions) != 12 { // four for all packets, two for classes, which have tags of one form here, four of the table, and two for others
+			// Four entries are for all packets, two for classes (whose tags have a single form
+			// here), four for the table map, and two for other neighbours.
+			if len(conditions) != 12 {
 				t.Errorf("got %d route-map entries, want 12: %v", len(conditions), conditions)
 			}
 		})
 	}
 }
 
-// TestChoices: a provider hears of all packets, or of every class that is asked for, and of nothing that is not.
+// TestExportRules checks that there is one export rule for all packets and one for each combination
+// of classes, each with exactly the provider's communities for it. It also checks that the rules of
+// a class and of a similarly named upstream have different names.
 func TestChoices(t *testing.T) {
 	c := upstreams(t)
 	p := &configWriter{Config: c, name: "n"}
@@ -354,7 +372,8 @@ func TestChoices(t *testing.T) {
 	}
 }
 
-// TestMostClasses: a route for several of five classes has a choice of its own, and SR OS takes no name above 64 characters.
+// TestExportRulesForFiveClasses checks that each of the 31 combinations of five classes has its own
+// export rule, and that the community names stay within the SR OS limit of 64 characters.
 func TestMostClasses(t *testing.T) {
 	c := upstreams(t)
 	u := &c.Upstreams[0]

@@ -8,7 +8,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestUnicastKeys: every prefix has a key of its own for each kind, which leads back, and which is no rule's.
+// TestUnicastKeysAreUniqueAndReversible checks that RTBHKey and UpstreamKey give each prefix a
+// distinct key, that UnicastPrefix recovers the prefix and kind, and that such a key never decodes
+// as a FlowSpec match. UnicastPrefix must reject all other keys.
 func TestUnicastKeys(t *testing.T) {
 	seen := map[flowspec.Key]netip.Prefix{}
 	for _, a := range []string{"0.0.0.0", "203.0.113.7", "255.255.255.255", "::", "2001:db8::7", "ffff::ffff"} {

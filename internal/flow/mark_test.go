@@ -9,12 +9,15 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// The true length of every packet must lie within the slack, whatever the flood; ordinary traffic must make it exact.
+// TestMarkUnknownLengths checks how MarkUnknown infers the link-layer overhead that an exporter
+// includes in packet lengths. Whatever a flood looks like, the true IP length must lie within
+// LengthSlack of the result, unless the length is marked unknown. Ordinary traffic must make the
+// length exact.
 func TestMarkUnknownLengths(t *testing.T) {
 	ordinary := []uint64{40, 52, 52, 700, 1492, 1500}
 	for name, row := range map[string]struct {
 		overhead, leastFrame uint64
-		usual, flood         []uint64 // IP lengths of TCP
+		usual, flood         []uint64 // IP lengths of the TCP packets
 		exact                bool
 	}{
 		"IP lengths":                             {0, 0, ordinary, nil, true},
@@ -57,6 +60,8 @@ func TestMarkUnknownLengths(t *testing.T) {
 	}
 }
 
+// TestMarkUnknownFlagsByExporter checks that zero TCP flags are marked unknown only for an exporter
+// that never reports flags.
 func TestMarkUnknownFlagsByExporter(t *testing.T) {
 	var records []flow.Record
 	var origins []flow.Origin
@@ -70,7 +75,9 @@ func TestMarkUnknownFlagsByExporter(t *testing.T) {
 	}
 }
 
-// A store has no templates, so only an exporter's other records show what it fills in.
+// TestMarkUnknownByOtherRecords checks that MarkUnknown infers a record's missing fields from the
+// exporter's other records. A flow store keeps no templates, so they are the only evidence of which
+// fields the exporter fills in.
 func TestMarkUnknownByOtherRecords(t *testing.T) {
 	v4 := netip.MustParseAddr("198.51.100.1")
 	v6 := netip.MustParseAddr("2001:db8::1")

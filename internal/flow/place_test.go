@@ -6,6 +6,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
+// TestPlaceOf checks that PlaceOf treats abbreviated and full names of one router interface as
+// equal, and keeps different interfaces apart.
 func TestPlaceOf(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {

@@ -7,9 +7,11 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
+// TestSeriesCountsEachPathOnce checks that traffic sampled by several routers in series is counted
+// once when the observation points returned by Copies are left out.
 func TestSeries(t *testing.T) {
 	t.Parallel()
-	for name, paths := range map[string][]string{ // 100 bytes take each path
+	for name, paths := range map[string][]string{ // each path carries 100 bytes
 		"parallel":            {"e1", "e2"},
 		"three hops":          {"e1 core pe"},
 		"two edges":           {"e1 pe", "e2 pe"},

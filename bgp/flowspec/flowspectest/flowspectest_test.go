@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
 )
 
-// TestMatches: what is drawn is valid, and everything that can be drawn is.
+// TestMatches checks that Match and SafeMatch generate valid matches, and that Match covers every
+// component type and operator, IPv6 offsets and long NLRIs.
 func TestMatches(t *testing.T) {
 	r := flowspectest.New(1)
 	types := map[flowspec.Family]map[flowspec.ComponentType]int{flowspec.IPv4: {}, flowspec.IPv6: {}}
@@ -53,7 +54,8 @@ func TestMatches(t *testing.T) {
 	}
 }
 
-// TestFields: the limits of the RFCs are those of package flowspec.
+// TestFieldMaxAgreesWithFlowspec checks that flowspec.NewMatch accepts each Field's Max and rejects
+// the next higher value.
 func TestFields(t *testing.T) {
 	for _, family := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		for _, f := range flowspectest.Fields(family) {
@@ -77,7 +79,8 @@ func TestFields(t *testing.T) {
 	}
 }
 
-// TestActions: every action that there is can be drawn.
+// TestRandomActionsCoverAllTypes checks that Action generates every action type and route target
+// form.
 func TestActions(t *testing.T) {
 	r := flowspectest.New(2)
 	types := map[flowspec.ActionType]bool{}
@@ -89,7 +92,7 @@ func TestActions(t *testing.T) {
 			forms[a.Target.Form] = true
 		}
 	}
-	if len(types) != 6 || len(forms) != 5 { // 0, for actions without a target, among them
+	if len(types) != 6 || len(forms) != 5 { // forms includes 0, for actions without a target
 		t.Errorf("got action types %v and route target forms %v, want 6 types and 5 forms", types, forms)
 	}
 }

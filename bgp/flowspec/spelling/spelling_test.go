@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// read reads a value of a kind as the manual calls it, and returns it in one form.
+// parseAs parses text as the kind of value that the manual calls kind, and returns the value in a
+// normalized form.
 func read(kind, text string) (string, error) {
 	kind, _, _ = strings.Cut(kind, " (")
 	switch kind {
@@ -72,7 +73,9 @@ func read(kind, text string) (string, error) {
 	return "", fmt.Errorf("the manual has the unknown kind %q", kind)
 }
 
-// TestManual tries each row of the table in the manual, and each of testdata/refused.md.
+// TestDocumentedFormatsParse checks that each spelling in the tables of docs/reference/formats.md
+// parses to the documented value, and that each one in testdata/refused.md is rejected with the
+// listed advice.
 func TestManual(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/reference/formats.md")
 	if err != nil {
@@ -113,7 +116,8 @@ func TestManual(t *testing.T) {
 	}
 }
 
-// TestNearest: a guess is made only when one word is meant.
+// TestNearest checks that Nearest suggests a known word for a near miss, and returns "" if no word
+// is close.
 func TestNearest(t *testing.T) {
 	known := []string{"source_ports", "destination_ports", "name", "node", "links"}
 	for word, want := range map[string]string{
@@ -126,7 +130,8 @@ func TestNearest(t *testing.T) {
 	}
 }
 
-// FuzzValues: a text is a value or an error that quotes little and says what to write. What Go's own parsers take means the same here.
+// FuzzValues checks that no parser panics or returns an error longer than 2000 bytes, and that
+// durations and times accepted by package time parse to the same value here.
 func FuzzValues(f *testing.F) {
 	for _, s := range []string{"10Mbps", "2,5 Gbit/s", "1h30m", "3 hours and 20 min", "PT3H", "1:30:00", "2026-12-21", "1797825822.5", "0x11", "8000-8100", "::ffff:1.2.3.4/120", "1 000", "-7", "M17", "90%", "\u00a0", "1e999"} {
 		f.Add(s)

@@ -19,14 +19,14 @@ var at = time.Date(2026, 12, 21, 3, 0, 0, 250_000_000, time.UTC)
 
 func join(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
 
-// udp4 is a UDP packet from 192.0.2.1:53 to 203.0.113.9:4000 with ten octets of data.
+// udp4 returns a UDP packet from 192.0.2.1:53 to 203.0.113.9:4000 with ten octets of data.
 func udp4() []byte {
 	return []byte{0x45, 0xb8, 0, 38, 0, 0, 0x40, 0, 64, 17, 0, 0, 192, 0, 2, 1, 203, 0, 113, 9, 0, 53, 0x0f, 0xa0, 0, 18, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10}
 }
 
 func ethernet(kind ...byte) []byte { return join(make([]byte, 12), kind) }
 
-// pcap writes a file of one packet twice.
+// pcap returns a pcap file that contains the packet data twice.
 func pcap(order binary.AppendByteOrder, magic uint32, data []byte) []byte {
 	words := func(v ...uint32) (b []byte) {
 		for _, v := range v {
@@ -43,7 +43,8 @@ func pcap(order binary.AppendByteOrder, magic uint32, data []byte) []byte {
 	return join(words(magic), version, words(0, 0, 65535, LinkEthernet), record, record)
 }
 
-// pcapng writes the same with an interface that counts in milliseconds, and a block that nobody knows.
+// pcapng returns a pcapng file that contains the packet data twice. Its interface has millisecond
+// timestamps, and it includes a block of unknown type.
 func pcapng(order binary.AppendByteOrder, link uint16, data []byte) []byte {
 	const sectionHeader, interfaceBlock, enhancedPacket = 0x0a0d0d0a, 1, 6
 	block := func(kind uint32, body ...[]byte) []byte {
@@ -65,7 +66,7 @@ func pcapng(order binary.AppendByteOrder, link uint16, data []byte) []byte {
 		block(interfaceBlock, half(link), half(0), words(0), half(9), half(1), []byte{3, 0, 0, 0}, half(0), half(0)), packet, packet)
 }
 
-// all reads a capture to its end.
+// readAll returns all records of the capture b, and the error that ended reading.
 func all(b []byte) (out []Record, err error) {
 	r, err := NewReader(bytes.NewReader(b))
 	if err != nil {
@@ -166,7 +167,8 @@ func TestPacket(t *testing.T) {
 	}
 }
 
-// FuzzCapture: whatever a file holds, reading ends without a panic, and no packet is longer than the file.
+// FuzzCapture checks that reading any file ends without a panic, and that no record has more data
+// than the file or than its own Length.
 func FuzzCapture(f *testing.F) {
 	packet := join(ethernet(8, 0), udp4())
 	f.Add(pcap(binary.LittleEndian, 0xa1b2c3d4, packet))

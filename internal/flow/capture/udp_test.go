@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/capture"
 )
 
-// threeFragments returns a datagram of 40 octets from port 7 as three IP packets, each with a trailer of the link.
+// threeFragments splits a UDP datagram from port 7 with a 40-octet payload into three IP fragments.
+// Each is followed by link-layer padding.
 func threeFragments(source netip.Addr, payload []byte) (packets [][]byte) {
 	for part := range slices.Chunk(append([]byte{0, 7, 0, 9, 0, 48, 0, 0}, payload...), 16) {
 		offset := uint16(16 * len(packets))

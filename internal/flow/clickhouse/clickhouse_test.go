@@ -55,7 +55,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, s.columns)
 		return
 	}
-	if strings.HasPrefix(string(body), "SELECT 1 ") && !strings.Contains(string(body), timeCondition(hour.From, hour.To)) { // it is up to date
+	if strings.HasPrefix(string(body), "SELECT 1 ") && !strings.Contains(string(body), timeCondition(hour.From, hour.To)) {
+		// Report that the table is up to date.
 		_, _ = io.WriteString(w, rows("[1]"))
 		return
 	}
@@ -101,7 +102,7 @@ func TestSum(t *testing.T) {
 	}
 }
 
-// slowTransport counts requests, and answers each after a millisecond.
+// slowTransport counts requests and responds to each after a millisecond.
 type slowTransport struct {
 	http.Handler
 	requests atomic.Int32
@@ -299,7 +300,8 @@ func TestSplitNearTheLimit(t *testing.T) {
 	from := func(p netip.Prefix) flowspec.Match {
 		return flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Source(p)}}
 	}
-	for hosts, wantSplit := range map[int]bool{10_000: true, 10_400: false} { // a host takes 25 octets; no two are neighbours
+	for hosts, wantSplit := range map[int]bool{10_000: true, 10_400: false} {
+		// Each host adds 25 octets; no two are adjacent.
 		q := hour
 		q.Where = []flowspec.Match{from(netip.MustParsePrefix("192.0.2.0/24"))}
 		for i := range hosts {
@@ -350,7 +352,8 @@ func TestHours(t *testing.T) {
 	}
 }
 
-// FuzzRead: an answer without its end is an error.
+// FuzzRead checks that readJSONRows succeeds only if the response contains a closing brace and the
+// row count.
 func FuzzRead(f *testing.F) {
 	whole := rows(`["1000", "60000", "1", "1000"]`, `[1, 2, null, "a\"b"]`)
 	for _, seed := range []string{whole, whole[:len(whole)-1], rows(), "", "{}", `{"rows": 0}`, `{"data": [[1]], "rows": 1, "exception": "Code: 241. DB::Exception: x"}`} {

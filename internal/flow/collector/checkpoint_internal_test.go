@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// TestCrash restarts a collector without a shutdown: within an hour, and between writing an hour and the next checkpoint.
+// TestCrash restarts a collector without a shutdown: within an hour, and between writing an hour
+// and the next checkpoint.
 func TestCrash(t *testing.T) {
 	dir := t.TempDir()
 	b := newBench(t, dir, noon)
@@ -33,7 +34,7 @@ func TestCrash(t *testing.T) {
 	}
 }
 
-// FuzzBlocks checks that no damage hides the block that follows it.
+// FuzzBlocks checks that decodeBlocks finds an intact block that follows arbitrary corrupt data.
 func FuzzBlocks(f *testing.F) {
 	good, err := encodeBlocks([]block{{Shape: 7, From: noon, To: noon.Add(time.Hour)}})
 	if err != nil {

@@ -51,20 +51,20 @@ func newBench(t testing.TB, dir string, at time.Time) *bench {
 	return b
 }
 
-// receive takes a datagram all the way into the store.
+// receive decodes a datagram and stores its flows before it returns.
 func (b *bench) receive(from netip.Addr, data []byte) {
 	b.Collector.receive(0, []decode.Input{{From: netip.AddrPortFrom(from, 0), At: b.clock, Data: data}}, b.clock)
 	b.drainQueue()
 }
 
-// add does the same for a flow.
+// add processes and stores a decoded flow before it returns.
 func (b *bench) add(f *decode.Flow) {
 	b.in.at = b.clock
 	b.Collector.processFlows([]decode.Flow{*f})
 	b.drainQueue()
 }
 
-// eachFlow returns a Config.Tap.
+// eachFlow returns a Config.Tap that calls tap for each flow.
 func eachFlow(tap func(time.Time, *decode.Flow)) func(time.Time, []decode.Flow) {
 	return func(at time.Time, flows []decode.Flow) {
 		for i := range flows {
@@ -124,7 +124,8 @@ func to(p string, others ...flowspec.Component) flowspec.Match {
 	return flowspec.Match{Family: flowspec.IPv4, Components: append([]flowspec.Component{flowspec.Destination(netip.MustParsePrefix(p))}, others...)}
 }
 
-// TestPropertyAnswers compares answers from the last minutes with those of a store that reads every flow for each question.
+// TestPropertyAnswers compares answers from the last minutes with those of a store that reads every
+// flow for each question.
 func TestPropertyAnswers(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	b := newBench(t, t.TempDir(), noon)
@@ -137,8 +138,9 @@ func TestPropertyAnswers(t *testing.T) {
 				Protocol: []uint8{1, 6, 17}[r.IntN(3)], SourcePort: ports[r.IntN(5)], DestinationPort: ports[r.IntN(5)],
 				Output: uint16(r.IntN(2) + 1), Packets: uint32(r.IntN(9) + 1),
 			}
-			f.Input = uint16(f.Source.As4()[3]%2 + 1)          // a flow has one path
-			f.Bytes = f.Packets * uint32(40+f.SourcePort%1000) // of the same length in each flow that is added up
+			f.Input = uint16(f.Source.As4()[3]%2 + 1) // each flow has a single path
+			// Flows that are merged have the same packet length.
+			f.Bytes = f.Packets * uint32(40+f.SourcePort%1000)
 			b.hear(uint16(1+r.IntN(2)*99), f)
 		}
 	}
@@ -155,7 +157,8 @@ func TestPropertyAnswers(t *testing.T) {
 		q := flow.SumQuery{From: noon.Add(time.Duration(r.IntN(4)) * time.Minute), Step: time.Duration(1+r.IntN(2)*4) * time.Minute}
 		q.To = q.From.Add(time.Duration(1+r.IntN(5)) * time.Minute)
 		for _, i := range r.Perm(len(columns))[:1+r.IntN(4)] {
-			if c := columns[i]; c < flow.SourceService { // of a port and its service, one
+			if c := columns[i]; c < flow.SourceService {
+				// Never group by both a port and its service.
 				q.By = append(q.By, c)
 			}
 		}
@@ -252,7 +255,7 @@ func TestPastHours(t *testing.T) {
 	for _, q := range questions(hour, 1, links...) {
 		b.compare(q)
 	}
-	for _, q := range questions(hour, 1, links[0])[1:] { // fewer
+	for _, q := range questions(hour, 1, links[0])[1:] { // a subset of the counted prefixes
 		b.compare(q)
 	}
 	if _, err := b.Sum(t.Context(), questions(hour, 1, "198.19.0.0/24", "198.19.2.0/24")[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "2 of 2 prefixes") {
@@ -266,7 +269,7 @@ func TestPastHours(t *testing.T) {
 		t.Errorf("Sum for an old minute: error = %v, want ErrNoFlows with \"whole hours\"", err)
 	}
 
-	// A restart in the middle of an hour costs nothing but the time that it takes.
+	// A restart in the middle of an hour loses only the flows during the downtime.
 	traffic()
 	if err := b.saveOnShutdown(); err != nil {
 		t.Fatal(err)
@@ -288,19 +291,20 @@ func TestPastHours(t *testing.T) {
 		b.compare(q)
 	}
 
-	// An hour in which no exporter sent anything says nothing of links.
+	// An hour in which no exporter sent anything must not be reported as zero traffic.
 	b.until(noon.Add(4*time.Hour + 10*time.Minute))
 	if _, err := b.Sum(t.Context(), questions(noon.Add(3*time.Hour), 1, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "no exporter") {
 		t.Errorf("Sum for an hour without flows: error = %v, want ErrNoFlows with \"no exporter\"", err)
 	}
-	// Nor does one in which the collector did not run.
+	// The same applies to an hour in which the collector did not run.
 	b = newBench(t, dir, noon.Add(6*time.Hour))
 	if _, err := b.Sum(t.Context(), questions(noon.Add(4*time.Hour), 1, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "nothing was counted") {
 		t.Errorf("Sum for an hour of downtime: error = %v, want ErrNoFlows with \"nothing was counted\"", err)
 	}
 }
 
-// Where forged addresses make more sums than are kept, the answer is as long as it may be, or an error: no small sum is missing unsaid.
+// Where forged addresses make more sums than are kept, the answer is as long as it may be, or an
+// error: no small sum is missing unsaid.
 func TestTooManySums(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
 	ask := func(most int) (*flow.SumResult, error) {
@@ -385,7 +389,8 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// BenchmarkReceive is the way of a flow from its datagram into the memory, while links are counted.
+// BenchmarkReceive measures decoding and storing flows while hourly queries for 5,000 links are
+// being counted.
 func BenchmarkReceive(b *testing.B) {
 	c := newBench(b, b.TempDir(), noon)
 	var links []string

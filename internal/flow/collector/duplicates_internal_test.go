@@ -18,7 +18,7 @@ type vantage struct {
 	rate   uint64
 	egress bool
 	domain uint32
-	sees   func(source, second int) bool // nil: everything
+	sees   func(source, second int) bool // nil if the point sees all traffic
 }
 
 func (b *bench) advanceTo(at time.Time) {
@@ -33,7 +33,8 @@ func near(t *testing.T, what string, got, want, tolerance float64) {
 	}
 }
 
-// Each point samples 200,000 packets a second independently. A tenth belongs to 30 long flows; the rest is spoofed.
+// Each point samples 200,000 packets a second independently. A tenth belongs to 30 long flows; the
+// rest is spoofed.
 func TestDuplicates(t *testing.T) {
 	const pps, seconds, long = 200_000, 90, 30
 	third := func(n int) func(int, int) bool { return func(source, _ int) bool { return source%3 == n } }
@@ -44,7 +45,7 @@ func TestDuplicates(t *testing.T) {
 		name     string
 		points   []vantage
 		warns    bool
-		ownViews float64 // the sum by exporter, as a multiple of the traffic
+		ownViews float64 // expected sum by interface, as a multiple of the traffic
 	}{
 		{"split over edges", edges, false, 1},
 		{"edge and PE", []vantage{edge, pe}, true, 2},
@@ -92,7 +93,7 @@ func TestDuplicates(t *testing.T) {
 
 func TestDuplicateLongFlow(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
-	for i := range 20 { // two routers with an active timeout of a minute, out of step
+	for i := range 20 { // two routers export alternately, each with a one-minute timeout
 		b.advanceTo(noon.Add(time.Duration(i) * 30 * time.Second))
 		b.add(&decode.Flow{Exporter: nth(i % 2), Source: web, Destination: server, Packets: uint64(600 + i%3), Bytes: 600_000, Rate: 1000, Duration: time.Minute})
 	}

@@ -38,7 +38,8 @@ func TestPartitionsNeitherLoseNorInflate(t *testing.T) {
 		seconds   = 8
 		perSecond = 300
 	)
-	// Every third datagram is late: in runs, so that the others look orderly, and with the template.
+	// A third of the datagrams is late, in runs of five so that the others appear to be in order.
+	// With the shorter delay, the template is late too.
 	for _, late := range []int{1, 6} {
 		b := newBench(t, t.TempDir(), noon)
 		b.queue = make(chan []record, maxChunks) // as with the default memory, so that nothing is shed
@@ -100,7 +101,7 @@ func TestShardsFindTheBaseline(t *testing.T) {
 			}
 			return &flow.Samples{Records: []flow.Record{{Destination: own}}}, nil
 		}
-		s := httptest.NewUnstartedServer(nil) // for its listener
+		s := httptest.NewUnstartedServer(nil) // used only for its listener
 		done := make(chan error)
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() { done <- b.Serve(ctx, s.Listener, "", nil) }()
@@ -138,7 +139,7 @@ func TestShardsAnswerForADeadOne(t *testing.T) {
 
 	for _, dead := range []string{stopped.URL, hanging.URL} {
 		shards := NewShards(dead, []string{alive.URL}, nil)
-		if dead == hanging.URL { // it costs one query
+		if dead == hanging.URL { // the first query times out before Shards fails over
 			short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			_, err := shards.Sample(short, q)
 			cancel()
@@ -176,7 +177,8 @@ func TestResultsDoNotDependOnTheLanes(t *testing.T) {
 		for i := range exporters * each {
 			in := numbered(i/exporters, noon)
 			in.From = netip.AddrPortFrom(nth(i%exporters), 0)
-			in.Data = bytes.ReplaceAll(in.Data, web.AsSlice(), in.From.Addr().AsSlice()) // so that they are no duplicates
+			// So that the flows are not duplicates.
+			in.Data = bytes.ReplaceAll(in.Data, web.AsSlice(), in.From.Addr().AsSlice())
 			batch = append(batch, in)
 		}
 		c.Feed(batch, false)

@@ -45,7 +45,6 @@ func TestStore(t *testing.T) {
 	}
 }
 
-// What is no whole answer is an error.
 func TestStoreThatFails(t *testing.T) {
 	for _, row := range []struct {
 		name   string

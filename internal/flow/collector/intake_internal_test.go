@@ -13,7 +13,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// The kernel drops three of four datagrams of an exporter without sequence numbers, and none of one that has them.
+// TestKernelDropsAreCorrected checks that packet counts are scaled up for datagrams that the kernel
+// dropped. The kernel drops three of four datagrams from an exporter without sequence numbers. A
+// second exporter's sequence numbers show no loss, so its counts must stay unchanged.
 func TestKernelDropsAreCorrected(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
 	b.sockets = []*socket{{}}
@@ -84,7 +86,8 @@ func TestSheddingThinsACarpet(t *testing.T) {
 	}
 }
 
-// Detection gets its flows while a query or a checkpoint holds the store, which gets them afterwards.
+// Detection gets its flows while a query or a checkpoint holds the store, which gets them
+// afterwards.
 func TestStoreDoesNotStallTheReader(t *testing.T) {
 	const datagrams = 50
 	tapped := make(chan struct{}, datagrams)

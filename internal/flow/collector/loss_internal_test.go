@@ -20,7 +20,8 @@ func (b *bench) hearAfterDrops(from netip.Addr, data []byte, drops int) {
 	b.drainQueue()
 }
 
-// Two exporters send to a target each. One loses half of its datagrams for ten seconds; later the kernel drops a fifth of all.
+// Two exporters send to a target each. One loses half of its datagrams for ten seconds; later the
+// kernel drops a fifth of all.
 func TestLostDatagrams(t *testing.T) {
 	b, other, log := newBench(t, t.TempDir(), noon), router.Next(), &strings.Builder{}
 	b.sockets = []*socket{{}}
@@ -31,11 +32,12 @@ func TestLostDatagrams(t *testing.T) {
 		for exporter, target := range map[netip.Addr]netip.Addr{router: server, other: web} {
 			datagram := sim.V5(b.clock, 1, sim.Flow{Source: nth(i), Destination: target, Packets: 1, Bytes: 100})
 			if exporter == router {
-				binary.BigEndian.PutUint32(datagram[16:], uint32(1+i)) // the other has no sequence numbers
+				// The other exporter has no sequence numbers.
+				binary.BigEndian.PutUint32(datagram[16:], uint32(1+i))
 			}
 			if exporter == other || i/100 != 1 || i%2 == 1 {
 				b.hearAfterDrops(exporter, datagram, max(i-300, 0)/2)
-				b.receive(exporter, datagram) // through a second relay
+				b.receive(exporter, datagram) // a duplicate, as from a second relay
 			}
 		}
 		b.tick()

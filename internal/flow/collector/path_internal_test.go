@@ -17,8 +17,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// BenchmarkPath is for profiling. It takes 200,000 flows/s from their datagrams through the store and the detector, with the default
-// memory, in simulated time. An iteration is a second: -benchtime 60x fills the ring.
+// BenchmarkPath is for profiling. It passes 200,000 flows/s from their datagrams through the store
+// and the detector, with the default memory and in simulated time. One iteration is one second, so
+// -benchtime 60x fills the ring.
 func BenchmarkPath(b *testing.B) {
 	const customers, sampling, memory = 2000, 200, 320 << 20
 	for _, row := range []struct {
@@ -60,7 +61,8 @@ func BenchmarkPath(b *testing.B) {
 	}
 }
 
-// askAsTheLedger registers hourly questions like those of the link ledger, for customers with one link each.
+// askAsTheLedger registers hourly questions like those of the link ledger, for customers with one
+// link each.
 func askAsTheLedger(b *testing.B, c *Collector, n int) (customers []*pb.DetectionTarget) {
 	var fromLinks, toLinks, toCustomers []flowspec.Match
 	for i := range n {
@@ -80,7 +82,7 @@ func askAsTheLedger(b *testing.B, c *Collector, n int) (customers []*pb.Detectio
 	} {
 		q.From = noon.Add(-time.Hour)
 		q.To = noon
-		_, _ = c.Sum(b.Context(), q) // there is no answer yet
+		_, _ = c.Sum(b.Context(), q) // only registers the query; there is no data yet
 	}
 	return customers
 }

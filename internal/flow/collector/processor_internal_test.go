@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// processorTime is how long this process has used processors: on a busy machine, the only measure.
+// processorTime returns the CPU time that this process has used. Unlike wall time, it is meaningful
+// on a busy machine.
 func processorTime(t testing.TB) time.Duration {
 	t.Helper()
 	var u syscall.Rusage

@@ -95,8 +95,9 @@ func TestSamplesOverHTTP(t *testing.T) {
 	}
 }
 
-// BenchmarkEstimates feeds three minutes of IPFIX at 100,000 flows/s to a collector with the default memory, which is full after one.
-// Half of the flows attack 100 hosts; the others go to 20,000 networks at random. Then it queries each victim's rate.
+// BenchmarkEstimates feeds three minutes of IPFIX at 100,000 flows/s to a collector with the
+// default memory, which is full after one minute. Half of the flows attack 100 hosts, and the
+// others go to 20,000 random networks. It then queries each victim's packet count.
 func BenchmarkEstimates(b *testing.B) {
 	const rate, seconds, victims, perDatagram = 100_000, 180, 100, 25
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(960 << 20))
@@ -134,10 +135,14 @@ func BenchmarkEstimates(b *testing.B) {
 	}
 }
 
+// TestSampleHasStatusAndSilentExporters checks that Sample returns each record's forwarding status,
+// and lists an exporter as silent only if it recently reported traffic to the target and then
+// stopped.
 func TestSampleHasStatusAndSilentExporters(t *testing.T) {
 	b, other := newBench(t, t.TempDir(), noon), router.Next()
 	b.hear(100, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
-	for _, row := range []struct{ minute, silent int }{{1, 0}, {2, 1}, {11, 0}} { // within an active timeout, silent, and rerouted long ago
+	for _, row := range []struct{ minute, silent int }{{1, 0}, {2, 1}, {11, 0}} {
+		// Within an active timeout; silent; rerouted long ago.
 		b.until(noon.Add(time.Duration(row.minute) * time.Minute))
 		at := b.clock
 		b.add(&decode.Flow{Exporter: other, Source: web, Destination: server, Packets: 1, Bytes: 100, Rate: 10, Dropped: true})

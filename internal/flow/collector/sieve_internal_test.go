@@ -15,7 +15,7 @@ import (
 func TestThinningKeepsTotals(t *testing.T) {
 	const seconds, rate, sampling = 12, 20_000, 100
 	for name, row := range map[string]struct {
-		twiceFrom int // the second from which another router samples the same traffic
+		twiceFrom int // the second from which another router also samples the traffic
 		tolerance float64
 	}{"one router": {seconds, 0}, "a second one in series": {8, 0.02}} {
 		b := newBench(t, t.TempDir(), noon)
@@ -26,7 +26,7 @@ func TestThinningKeepsTotals(t *testing.T) {
 			packets += float64(f.Rate)
 		})
 		hour := flow.SumQuery{From: noon, To: noon.Add(time.Hour), Where: []flowspec.Match{to("203.0.113.0/24")}, By: []flow.Column{flow.Destination}}
-		_, _ = b.Sum(t.Context(), hour) // from now on it is counted
+		_, _ = b.Sum(t.Context(), hour) // registers the hourly query
 		random := rand.New(rand.NewPCG(1, 2))
 		for i := range seconds * rate {
 			b.clock = noon.Add(time.Duration(i) * time.Second / rate)
@@ -61,7 +61,8 @@ func TestThinningKeepsTotals(t *testing.T) {
 
 func TestIndexAgreesWithThePrefixes(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	anyAddress := func() netip.Addr { return nth(random.IntN(2)<<23 | random.IntN(1<<13)) } // both halves share places in the cache
+	// Both halves map to the same cache slots.
+	anyAddress := func() netip.Addr { return nth(random.IntN(2)<<23 | random.IntN(1<<13)) }
 	all := map[uint32]*hourlyQuery{}
 	for id := range uint32(maxHourlyQueries) {
 		all[id] = &hourlyQuery{Shape: queryShape{Of: flowspec.DestinationPrefix}, Prefixes: map[netip.Prefix]registration{}}

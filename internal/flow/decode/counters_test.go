@@ -37,7 +37,7 @@ func decodeCounters(b []byte) (got []decode.Counters, err error) {
 func TestCounterSamples(t *testing.T) {
 	for _, row := range []struct {
 		name, old, replacement string
-		change                 func(*decode.Counters) // nil: nothing is handed on
+		change                 func(*decode.Counters) // nil if no counters are delivered
 		fails                  bool
 	}{
 		{"compact", "", "", func(*decode.Counters) {}, false},

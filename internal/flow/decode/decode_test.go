@@ -45,7 +45,7 @@ func aged(f decode.Flow, age time.Duration) decode.Flow {
 	return f
 }
 
-// arrival is a datagram that comes so long after noon.
+// An arrival is a datagram with its arrival time as an offset from noon.
 type arrival struct {
 	after time.Duration
 	b     []byte
@@ -54,7 +54,8 @@ type arrival struct {
 func TestNetFlow(t *testing.T) {
 	v4, v6 := sim.Template(256, sim.FlowFields(false)...), sim.Template(257, sim.FlowFields(true)...)
 	data := sim.Set(256, sim.Record(udp))
-	// What tells the sampling rates: of a sampler in NetFlow v9, of selectors by packets in IPFIX.
+	// These options templates announce sampling rates: per sampler in NetFlow v9, and as packet
+	// interval and space in IPFIX.
 	samplers := sim.Set(1, sim.OptionsV9(300, sim.Field{Element: 1, Length: 4}, sim.Field{Element: 48, Length: 2}, sim.Field{Element: 50, Length: 4}))
 	selectors := sim.Set(3, sim.Options(300, sim.Field{Element: 302, Length: 4}, sim.Field{Element: 305, Length: 4}, sim.Field{Element: 306, Length: 4}))
 	sampler := func(id byte, rate uint16) []byte {
@@ -173,16 +174,18 @@ func TestNetFlow(t *testing.T) {
 }
 
 func TestSampledHeaders(t *testing.T) {
-	vlan, mpls := []byte{0x81, 0, 0, 5}, []byte{0x88, 0x47, 0, 0, 0x10, 0, 0, 0, 0x21, 0} // two labels, the second at the bottom
+	// Two labels; the second is the bottom of the stack.
+	vlan, mpls := []byte{0x81, 0, 0, 5}, []byte{0x88, 0x47, 0, 0, 0x10, 0, 0, 0, 0x21, 0}
 	one := func(f sim.Flow, octets int) decode.Flow {
 		w := want(f, 1000)
 		w.Packets, w.Bytes, w.Output, w.FragmentKnown = 1, uint64(octets), 0, true
 		return w
 	}
 	labelled := sim.Frame(udp, 100, mpls...)
-	labelled = append(labelled[:22], labelled[24:]...) // no type after a label
+	labelled = append(labelled[:22], labelled[24:]...) // no EtherType follows MPLS labels
 	behind := sim.Frame(tcp6, 100)
-	behind = append(behind[:54:54], append([]byte{6, 0, 0, 0, 0, 0, 0, 0}, behind[54:]...)...) // options for all hops
+	// Hop-by-Hop Options header.
+	behind = append(behind[:54:54], append([]byte{6, 0, 0, 0, 0, 0, 0, 0}, behind[54:]...)...)
 	behind[20], behind[19] = 0, behind[19]+8
 	fragment := sim.Frame(udp, 100)
 	fragment[21] = 100
@@ -235,6 +238,8 @@ func TestSampleWithTooManyRecords(t *testing.T) {
 	}
 }
 
+// TestConfiguredSampling checks that an exporter gets the rate of the longest matching prefix in
+// Config.Sampling, and that exporters beyond Config.Exporters are rejected.
 func TestConfiguredSampling(t *testing.T) {
 	cfg := decode.Config{Exporters: 2, Sampling: map[netip.Prefix]uint64{netip.MustParsePrefix("192.0.2.0/24"): 10, netip.MustParsePrefix("192.0.2.1/32"): 20}}
 	got := map[string]uint64{}
@@ -260,7 +265,8 @@ func TestInterfaceNames(t *testing.T) {
 	}
 }
 
-// FuzzDecode sends two datagrams, of which the second may use what the first has defined.
+// FuzzDecode decodes two datagrams repeatedly, so that the second may use templates from the first.
+// It checks that the flows are plausible and the counters consistent.
 func FuzzDecode(f *testing.F) {
 	v9 := sim.V9(noon, 1, sim.Set(0, sim.Template(256, sim.FlowFields(false)...)))
 	f.Add(v9, sim.V9(noon, 1, sim.Set(256, sim.Record(udp))))
@@ -300,7 +306,8 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// BenchmarkDecode reads datagrams of 25 flows: how many a second, and on one processor.
+// BenchmarkDecode measures the flows per second that one goroutine decodes from NetFlow v9
+// datagrams of 25 flows.
 func BenchmarkDecode(b *testing.B) {
 	var records [][]byte
 	for range 25 {

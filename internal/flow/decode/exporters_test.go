@@ -19,15 +19,16 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// values are those of a record, by information element.
+// values holds the field values of a record, keyed by information element ID.
 type values map[int]uint64
 
-// reverseEnterprise is added to an element of the other direction.
+// reverseEnterprise is added to an element ID to denote the reverse direction (RFC 5103).
 const reverseEnterprise = 1 << 15
 
 const basic = "8:4 12:4 4:1 6:1 7:2 11:2 10:4 1:8 2:8"
 
-// layout reads a template such as "8:4 29305/1:8", and returns its field specifiers and a function that encodes a record.
+// layout reads a template such as "8:4 29305/1:8", and returns its field specifiers and a function
+// that encodes a record.
 func layout(text string) (specifiers []byte, count int, record func(values) []byte) {
 	var fields [][2]int
 	for _, word := range strings.Fields(text) {
@@ -66,7 +67,7 @@ func options(version, domain int, template string, records ...values) []byte {
 	return sim.IPFIX(noon, domain, sim.Set(3, []byte{1, 44, 0, byte(count), 0, 1}, specifiers), sim.Set(300, data...))
 }
 
-// simRouter exports IPFIX with one template to a decoder of its own.
+// simRouter exports IPFIX with one template to its own Decoder.
 type simRouter struct {
 	*decode.Decoder
 	t        testing.TB
@@ -98,7 +99,7 @@ func (r *simRouter) message(domain int, records ...[]byte) []byte {
 	return sim.IPFIX(r.now, domain, r.template, sim.Set(256, records...))
 }
 
-// send returns the flows of a datagram.
+// send decodes the datagram b and returns its flows.
 func (r *simRouter) send(b []byte) []decode.Flow {
 	r.t.Helper()
 	r.flows = nil
@@ -108,7 +109,8 @@ func (r *simRouter) send(b []byte) []decode.Flow {
 	return r.flows
 }
 
-// export sends a record, by default one packet of TCP, and returns its flows.
+// export sends one record and returns the decoded flows. Unset fields default to those of a single
+// TCP packet.
 func (r *simRouter) export(v values) []decode.Flow {
 	r.t.Helper()
 	for element, usual := range (values{8: 0xc6336401, 12: 0xcb007107, 4: 6, 7: 443, 11: 40000, 1: 1000, 2: 1}) {
@@ -120,7 +122,7 @@ func (r *simRouter) export(v values) []decode.Flow {
 func TestRateByFieldsAndScope(t *testing.T) {
 	for name, row := range map[string]struct {
 		options []byte
-		want    uint64 // of a flow of template 256 that enters by interface 5
+		want    uint64 // rate of a flow with template 256 and input interface 5
 	}{
 		"interval without space":  {options(10, 7, "302:4 305:4 309:4 310:4", values{305: 1, 309: 1, 310: 256}), 256},
 		"space of zero, not used": {options(10, 7, "302:4 305:4 306:4 309:4 310:4", values{305: 1, 309: 2, 310: 512}), 256},
@@ -177,10 +179,10 @@ func TestLongFlows(t *testing.T) {
 	const times = "8:4 12:4 4:1 7:2 11:2 152:8 153:8 "
 	for name, row := range map[string]struct {
 		template      string
-		totals, fresh bool // counters go on; the start time does not
-		timeout       bool // is exported
-		age           int  // seconds of the flow before the first record that is seen
-		wrong         int  // records until the rate can be right
+		totals, fresh bool // totals: cumulative counters; fresh: each record has a new start time
+		timeout       bool // the exporter announces its active timeout
+		age           int  // age of the flow in seconds when the test starts
+		wrong         int  // number of initial records whose rate is not checked
 	}{
 		"start kept":                    {template: times + "1:8 2:8 29305/1:8 29305/2:8"},
 		"start kept, joined late":       {template: times + "1:8 2:8 29305/1:8 29305/2:8", age: 7200, wrong: 1},
@@ -250,12 +252,15 @@ func TestFrameOctets(t *testing.T) {
 	}
 }
 
+// TestFlowSamplingInNetFlow5 checks that ipt_NETFLOW is recognized by the microseconds in its
+// header. It samples whole flows, so a single large flow must not be multiplied by the sampling
+// rate.
 func TestFlowSamplingInNetFlow5(t *testing.T) {
 	transfer := udp
 	transfer.Packets = 60_000
 	transfer.Bytes = 90e6
 	for name, row := range map[string]struct {
-		fractions []uint32 // of the second in each header
+		fractions []uint32 // sub-second time field of each header
 		want      uint64
 	}{
 		"ipt_NETFLOW":   {[]uint32{999_999, 5_000}, 1},
@@ -300,7 +305,7 @@ func TestUnknownFields(t *testing.T) {
 	const all = missingfields.Protocol | missingfields.Ports | missingfields.TCPFlags
 	for name, row := range map[string]struct {
 		template string
-		flags    uint64 // of earlier flows
+		flags    uint64 // TCP flags of the preceding flows
 		record   values
 		want     missingfields.Fields
 	}{
@@ -364,7 +369,7 @@ func TestCutHeaderWithSummary(t *testing.T) {
 		b = binary.BigEndian.AppendUint32(b, word)
 	}
 	b[35] += 40 // the sample's length
-	b[67]++     // its records
+	b[67]++     // the sample's record count
 	if f := decodeOne(t, noon, b); f.Unknown != 0 || f.TCPFlags != 2 || f.Bytes != 40 || f.LengthSlack != 0 {
 		t.Errorf("with a summary: got %+v, want SYN, exactly 40 bytes and no unknown fields", f)
 	}
@@ -378,7 +383,8 @@ func pooled(datagram, sample, pool, drops int) []byte {
 	return b
 }
 
-// An agent takes 1,000 samples a second. From second 2 to 12, it drops some, or the network loses some.
+// An agent takes 1,000 samples a second. From second 2 to 12, it drops some, or the network loses
+// some.
 func TestWeightsUnderLoss(t *testing.T) {
 	for name, row := range map[string]struct {
 		dropped, lost float64
@@ -445,12 +451,13 @@ func TestSequenceNumbersDoNotInflate(t *testing.T) {
 	}
 }
 
-// From second 10 on, the numbers say that most datagrams are lost. What arrives tells whether that is true.
+// From second 10 on, the numbers say that most datagrams are lost. What arrives tells whether that
+// is true.
 func TestGapsCountOnlyIfTheTrafficChanges(t *testing.T) {
-	const usual, seconds = 100, 40 // datagrams a second
+	const usual, seconds = 100, 40 // usual is in datagrams per second
 	for name, row := range map[string]struct {
-		step        int     // of the numbers
-		flood, lost float64 // datagrams a second; their share
+		step        int     // increment of the sequence number from second 10 on
+		flood, lost float64 // extra datagrams per second; fraction of datagrams lost
 		later       int     // seconds by which the flood follows the gaps
 	}{
 		"a second collector is counted": {step: 2},
@@ -499,6 +506,8 @@ func TestGapsCountOnlyIfTheTrafficChanges(t *testing.T) {
 	}
 }
 
+// TestTemplateLimits checks that templates with zero-length fields are rejected, and that a flood
+// of templates and of data without templates does not grow the heap far beyond Config.Memory.
 func TestTemplateLimits(t *testing.T) {
 	for _, template := range []string{"4:1" + strings.Repeat(" 210:0", 2000), "210:0 4:0"} {
 		r := newRouter(t, template)
@@ -554,6 +563,8 @@ func TestTotalsWithoutTimes(t *testing.T) {
 	}
 }
 
+// TestRecordsBeforeTheirTemplate checks that a record is decoded if its template arrives 20 s
+// later, and is dropped and reported in TemplateMissed if it arrives 40 s later.
 func TestRecordsBeforeTheirTemplate(t *testing.T) {
 	for _, wait := range []time.Duration{20 * time.Second, 40 * time.Second} {
 		r := newRouter(t, basic)

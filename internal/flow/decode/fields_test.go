@@ -27,7 +27,7 @@ func decodeOne(t *testing.T, at time.Time, datagram []byte) (got decode.Flow) {
 
 // The exporter's clock is a day behind, and its datagrams end in zeros.
 func TestOptionalFields(t *testing.T) {
-	type signed = map[uint16]int64 // by information element
+	type signed = map[uint16]int64 // values by information element ID
 	const ntp = 2_208_988_800
 	now := noon.Unix()
 	timed := decode.Flow{Duration: time.Minute, Age: 5 * time.Second}

@@ -16,8 +16,8 @@ func TestDelivery(t *testing.T) {
 	for _, p := range []struct {
 		name             string
 		datagram         []byte
-		sequence, stream int    // offsets
-		step             uint32 // of the sequence number
+		sequence, stream int    // offsets of these fields in the datagram
+		step             uint32 // increment of the sequence number per datagram
 	}{
 		{"sFlow", sim.Sampled(router, 1, 1, sim.Frame(udp, 9), sim.Frame(udp, 9)), 16, 15, 1},
 		{"NetFlow v5", sim.V5(noon, 1, udp, udp), 16, 21, 2},
@@ -26,8 +26,8 @@ func TestDelivery(t *testing.T) {
 	} {
 		for _, row := range []struct {
 			name    string
-			numbers []int32 // of the datagrams
-			streams int     // that take turns
+			numbers []int32 // sequence numbers, in units of step
+			streams int     // number of streams that alternate
 			lost    uint32
 		}{
 			{"in order", []int32{7, 8, 9}, 1, 0},
@@ -58,7 +58,8 @@ func TestDelivery(t *testing.T) {
 	}
 }
 
-// TestDeliveryOfIPFIX: neither a short message nor records that wait for their template count as loss, or hide it.
+// TestDeliveryOfIPFIX: neither a short message nor records that wait for their template count as
+// loss, or hide it.
 func TestDeliveryOfIPFIX(t *testing.T) {
 	template, record := sim.Set(2, sim.Template(256, sim.FlowFields(false)...)), sim.Record(udp)
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(*decode.Flow) {})

@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// withGateway returns an sFlow datagram whose sample has an extended_gateway record of these words after its packet header.
+// withGateway returns an sFlow datagram whose sample has a packet header followed by an
+// extended_gateway record with the given words.
 func withGateway(words ...uint32) []byte {
 	const sampleLengthAt, recordCountAt = 32, 64
 	b := sim.Sampled(router, 1000, 1, sim.Frame(udp, 100))

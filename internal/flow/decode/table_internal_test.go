@@ -10,7 +10,7 @@ func TestTableAgreesWithAMap(t *testing.T) {
 	table := NewTable[int]()
 	want := map[uint64]*int{}
 	for step := range 2000 {
-		key := random.Uint64N(3)*tableSlots + random.Uint64N(3) // many share a slot
+		key := random.Uint64N(3)*tableSlots + random.Uint64N(3) // many keys share a slot
 		switch random.IntN(4) {
 		case 0:
 			want[key] = &step

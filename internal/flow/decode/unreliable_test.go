@@ -84,7 +84,8 @@ func TestTwinsCountOnce(t *testing.T) {
 	}
 }
 
-// From second 10 on, a tunnel doubles the samples. The pool grows four times too fast, and no sample is missing.
+// From second 10 on, a tunnel doubles the samples. The pool grows four times too fast, and no
+// sample is missing.
 func TestWrongSamplePool(t *testing.T) {
 	for name, row := range map[string]struct {
 		wrongFrom  int
@@ -204,7 +205,9 @@ func (r *simRouter) sendUnordered(b []byte, late bool) []decode.Flow {
 	return r.flows
 }
 
-// The router sends 100 datagrams a second. After 30 s, their numbers change as each row says.
+// TestLossThroughKafkaIsMarked checks that gaps and lag in unordered datagrams set Flow.Lossy and
+// the status Incomplete, but never change the rate. The router sends 100 datagrams per second.
+// After 30 s, their sequence numbers change as the row specifies.
 func TestLossThroughKafkaIsMarked(t *testing.T) {
 	const onset, end = 3000, 12000
 	for name, row := range map[string]struct {

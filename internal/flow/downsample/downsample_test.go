@@ -26,7 +26,8 @@ func download(destination string) decode.Flow {
 	return decode.Flow{Destination: netip.MustParseAddr(destination), Protocol: 6, TCPFlags: 16, SourcePort: 443, Packets: 1, Bytes: 1500, Rate: 100}
 }
 
-// play sends a flow at some rate beside other load, and returns how many are kept, and how many they stand for.
+// play sends a flow at some rate beside other load, and returns how many are kept, and how many
+// they stand for.
 func (r *rig) play(seconds int, f decode.Flow, rate, otherRate int) (kept, weight float64) {
 	for range seconds {
 		r.now = r.now.Add(time.Second)

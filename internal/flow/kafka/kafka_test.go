@@ -60,14 +60,15 @@ func write(t *testing.T, text string) string {
 	return name
 }
 
-// brokers is a cluster with a topic of its own: kfake with TLS and SCRAM, or the real one that TIDEGATE_KAFKA names. That one needs
-// two brokers, TIDEGATE_KAFKA_USER and TIDEGATE_KAFKA_PASSWORD_FILE (SCRAM-SHA-512), and in TIDEGATE_KAFKA_RESTART a shell command
-// that restarts the brokers. TIDEGATE_KAFKA_CA turns on TLS.
+// brokers is a cluster with a topic of its own: kfake with TLS and SCRAM, or the real one that
+// TIDEGATE_KAFKA names. That one needs two brokers, TIDEGATE_KAFKA_USER and
+// TIDEGATE_KAFKA_PASSWORD_FILE (SCRAM-SHA-512), and in TIDEGATE_KAFKA_RESTART a shell command that
+// restarts the brokers. TIDEGATE_KAFKA_CA turns on TLS.
 type brokers struct {
 	*testing.T
 	cfg     Config
 	admin   *kgo.Client
-	fake    *kfake.Cluster // nil: they are real
+	fake    *kfake.Cluster // nil for a real cluster
 	options []kfake.Opt
 }
 
@@ -93,7 +94,7 @@ func newBrokers(t *testing.T) *brokers {
 }
 
 func (b *brokers) startFake() {
-	server := httptest.NewTLSServer(nil) // for its certificate
+	server := httptest.NewTLSServer(nil) // used only for its certificate
 	server.Close()
 	b.cfg.CAFile = write(b.T, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
 	b.cfg.User = "tidegate"
@@ -107,7 +108,8 @@ func (b *brokers) startFake() {
 	b.cfg.Brokers = b.fake.ListenAddrs()
 }
 
-// restart restarts the brokers. Noticed returns once the reader has missed them.
+// restart restarts the brokers. During the restart it calls noticed, which must return once the
+// reader has detected the outage.
 func (b *brokers) restart(noticed func()) {
 	if b.fake == nil {
 		command := exec.CommandContext(b.Context(), "sh", "-c", cmp.Or(os.Getenv("TIDEGATE_KAFKA_RESTART"), "false"))
@@ -142,7 +144,7 @@ func (b *brokers) deleteTopic() {
 	check(b.T, err)
 }
 
-// moveLeader gives partition 0 to another broker.
+// moveLeader makes another broker the leader of partition 0.
 func (b *brokers) moveLeader() {
 	metadata, err := kmsg.NewPtrMetadataRequest().RequestWith(b.Context(), b.admin)
 	check(b.T, err)
@@ -182,7 +184,7 @@ type listener struct {
 
 	mu           sync.Mutex
 	output       bytes.Buffer
-	fresh, stale map[string]int // by payload
+	fresh, stale map[string]int // counts by payload
 }
 
 func listen(t *testing.T, cfg Config) *listener {
@@ -261,7 +263,8 @@ func (l *listener) reads(b *brokers) {
 	l.until("no problem", func() bool { return l.Status().Problem == nil })
 }
 
-// missesNothing writes once to every partition, and waits for all of it. On a slow machine it may be old by then.
+// missesNothing writes once to every partition, and waits for all of it. On a slow machine it may
+// be old by then.
 func (l *listener) missesNothing(b *brokers, payload string) {
 	l.t.Helper()
 	b.produce(time.Now(), message(time.Now(), payload))

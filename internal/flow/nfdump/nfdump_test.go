@@ -42,7 +42,8 @@ func element(kind uint16, values ...any) []byte {
 	return pack(kind, uint16(4+len(body)), body)
 }
 
-// testFlow is 10 sampled SYNs of 100 bytes to the victim, from exporter 2 at 1:1000.
+// testFlow describes a record of 10 sampled SYNs of 100 bytes to the victim, from exporter 2 at
+// 1:1000.
 type testFlow struct {
 	port             uint16
 	input            uint32
@@ -132,7 +133,7 @@ func TestSum(t *testing.T) {
 func TestFilter(t *testing.T) {
 	t.Parallel()
 	s := store(t, map[string][]byte{"pe/nfcapd.202412211200": encode(0, testFlow{})})
-	for text, want := range map[string]int{ // minutes with traffic
+	for text, want := range map[string]int{ // number of minutes with matching traffic
 		"ipv4 dscp 46": 5, "ipv4 dscp 0": 0, "ipv4 tcp-flags syn&!ack": 5, "ipv4 tcp-flags ack": 0, "ipv4 frag is-fragment": 0, "src 0.0.0.0/0": 5, "dst ::/0": 0,
 	} {
 		m, err := flowspec.ParseMatch(text)
@@ -172,7 +173,8 @@ func TestErrors(t *testing.T) {
 	expect(t.Context(), 0, "cannot read the flows in")
 }
 
-// FuzzDecode checks that nothing panics, and that a file that decodes is an error without its last byte.
+// FuzzDecode checks that decoding never panics, and that a valid file fails to decode without its
+// last byte.
 func FuzzDecode(f *testing.F) {
 	for compression := range uint8(zstdCompressed + 1) {
 		f.Add(encode(compression, testFlow{}))
@@ -189,7 +191,8 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// BenchmarkSum reads ten minutes of 20 routers, a million flows, none of which is for the queried address.
+// BenchmarkSum reads a million flows from ten minutes of 20 routers. None of them matches the
+// queried address.
 func BenchmarkSum(b *testing.B) {
 	files, content := map[string][]byte{}, encode(0, make([]testFlow, 25_000)...)
 	for i := range 40 {

@@ -14,7 +14,7 @@ import (
 func TestStream(t *testing.T) {
 	whole := encode(0, testFlow{port: 1, received: minute(1)}, testFlow{port: 2, received: minute(2)})
 	truncated := append([]byte{}, whole...)
-	binary.NativeEndian.PutUint32(truncated[36:], 2) // a second block is announced, and missing
+	binary.NativeEndian.PutUint32(truncated[36:], 2) // announce a second block that is missing
 	for name, data := range map[string][]byte{"whole": whole, "truncated": truncated} {
 		path := filepath.Join(t.TempDir(), name)
 		if err := os.WriteFile(path, data, 0o600); err != nil {

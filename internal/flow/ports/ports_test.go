@@ -17,7 +17,8 @@ import (
 
 func at(second uint32) time.Time { return time.Unix(1e9+int64(second), 0) }
 
-// sample is of a port that sends 800 Mbit/s and discards a fifth. All of its 32-bit counters wrap in the first second.
+// sample returns the counters at the given second of a port that sends 800 Mbit/s and discards a
+// fifth of its packets. The uptime, packet and discard counters wrap in the first second.
 func sample(index, second uint32) decode.Counters {
 	const start = math.MaxUint32 - 5
 	return decode.Counters{
