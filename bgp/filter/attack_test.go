@@ -29,7 +29,7 @@ func attackOn(t *testing.T, target string, signatures ...string) filter.Attack {
 // TestPrintAttackEntries checks that the filter discards each signature exactly, and permits the
 // link's essential traffic (BGP, BFD and ICMP errors) without a rate limit. A signature that the
 // filter cannot express, here one with a packet length, is omitted.
-func TestAttackEntries(t *testing.T) {
+func TestPrintAttackEntries(t *testing.T) {
 	a := attackOn(t, "198.51.100.2/32", "ipv4 proto udp sport 123 dport >=1024", "ipv4 proto udp frag is-fragment", "ipv4 proto 47", "ipv4 proto tcp len 40")
 	var got []string
 	for _, entry := range regexp.MustCompile(`(?m)^ \d+ ((?:permit|deny) .*)$`).FindAllStringSubmatch(filter.PrintAttack(filter.IOSXR, a), -1) {
@@ -62,7 +62,7 @@ func TestAttackEntries(t *testing.T) {
 
 // TestPrintAttackOmitsUnsupportedSignatures checks that PrintAttack prints nothing for a signature
 // that it does not support, rather than a filter that discards more than the signature matches.
-func TestAttackIsNeverWidened(t *testing.T) {
+func TestPrintAttackOmitsUnsupportedSignatures(t *testing.T) {
 	for _, signature := range []string{
 		"ipv4 proto tcp tcp-flags syn", "ipv4 proto udp sport 0", "ipv4 proto udp dport 0", "ipv4 proto udp sport >=1024", "ipv4 frag is-fragment",
 		"ipv4 proto udp frag first-fragment", "ipv4 src 192.0.2.0/24 proto udp", "ipv4 proto 132 sport 53", "ipv4 proto udp icmp-type 8",
@@ -104,7 +104,7 @@ func icmpOf(address netip.Addr) uint8 {
 }
 
 // isEssential reports whether p is BGP, BFD, an ICMP error or neighbour discovery.
-func isVital(p flowspec.Packet) bool {
+func isEssential(p flowspec.Packet) bool {
 	switch {
 	case !p.HasPorts:
 		return false
@@ -123,7 +123,7 @@ func isVital(p flowspec.Packet) bool {
 // checks that the filter discards exactly the non-essential packets to the target that match a
 // signature, and that the removal commands delete everything that the filter created.
 // TestAttackFilter in package integration runs the nftables output on Linux.
-func TestAttackLinesAgainstPackets(t *testing.T) {
+func TestAttackFilterDiscardsOnlyAttackPackets(t *testing.T) {
 	const v4 = "198.51.100.2/32"
 	const v6 = "2001:db8:ff::2/128"
 	for name, a := range map[string]filter.Attack{
@@ -145,7 +145,7 @@ func TestAttackLinesAgainstPackets(t *testing.T) {
 				discarded := 0
 				for _, p := range slices.Concat(packetsTo(target), packetsTo(target.Next())) {
 					attack := slices.ContainsFunc(a.Signatures, func(m flowspec.Match) bool { return m.Matches(&p) })
-					want := attack && p.Dst == target && !isVital(p)
+					want := attack && p.Dst == target && !isEssential(p)
 					if got := r.discards(p); got != want {
 						t.Fatalf("discards(%+v) = %v, want %v\n%s", p, got, want, text)
 					}
@@ -156,7 +156,7 @@ func TestAttackLinesAgainstPackets(t *testing.T) {
 				if discarded == 0 {
 					t.Error("no test packet matches the attack, want at least one")
 				}
-				r.configure(removalIn(text))
+				r.configure(removalCommands(text))
 				if len(r.lists)+len(r.prefixes) > 0 {
 					t.Errorf("after the removal: got filters %v and prefix lists %v, want none:\n%s", r.lists, r.prefixes, text)
 				}
@@ -167,7 +167,7 @@ func TestAttackLinesAgainstPackets(t *testing.T) {
 
 // removalCommands returns the commands below the heading "TO REMOVE IT:", without their comment
 // markers.
-func removalIn(text string) (out string) {
+func removalCommands(text string) (out string) {
 	_, below, _ := strings.Cut(text, "TO REMOVE IT:")
 	for _, command := range regexp.MustCompile(`(?m)^[#!] {5}(.*\n)`).FindAllStringSubmatch(below, -1) {
 		out += command[1]
@@ -178,7 +178,7 @@ func removalIn(text string) (out string) {
 // TestPrintAttacksSharesOneListPerFamily checks that attacks on several links share one access list
 // per address family, in which each link is filtered only by its own signatures. An unsupported
 // signature yields a warning.
-func TestSeveralAttacks(t *testing.T) {
+func TestPrintAttacksSharesOneListPerFamily(t *testing.T) {
 	attacks := []filter.Attack{
 		attackOn(t, "198.51.100.2/32", "ipv4 proto udp sport 389"),
 		attackOn(t, "198.51.100.4/32", "ipv4 proto udp sport 53"),

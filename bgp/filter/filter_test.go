@@ -20,7 +20,7 @@ var update = flag.Bool("update", false, "write the golden files")
 
 // blockConfig returns a configuration for one link block, with prefixes and a neighbour in both
 // families.
-func block(denying bool) filter.Config {
+func blockConfig(denying bool) filter.Config {
 	c := filter.Config{
 		Blocks: []filter.Block{{
 			Name: "lb-7", Denying: denying,
@@ -40,8 +40,8 @@ func block(denying bool) filter.Config {
 func TestPrint(t *testing.T) {
 	for _, f := range filter.Formats() {
 		t.Run(string(f), func(t *testing.T) {
-			got := filter.Print(f, block(false)) + "\n" + filter.Print(f, block(true))
-			turned := block(true)
+			got := filter.Print(f, blockConfig(false)) + "\n" + filter.Print(f, blockConfig(true))
+			turned := blockConfig(true)
 			slices.Reverse(turned.Blocks[0].Prefixes)
 			if !strings.HasSuffix(got, filter.Print(f, turned)) {
 				t.Error("output changes when the prefixes are reversed, want it unchanged")
@@ -66,7 +66,7 @@ func TestPrint(t *testing.T) {
 // TestBlocksDoNotCollide checks that 100 blocks with long, similar names get distinct term names
 // and sequence numbers. Hashing the names alone would cause collisions among that many.
 func TestBlocksDoNotCollide(t *testing.T) {
-	c := block(false)
+	c := blockConfig(false)
 	for i := range 100 {
 		c.Known = append(c.Known, fmt.Sprintf("links-of-a-region-with-a-long-name-%d", i))
 	}
@@ -92,8 +92,8 @@ func TestBlocksDoNotCollide(t *testing.T) {
 // TestPrintOmitsHarmfulCommands checks that the output contains none of a list of dangerous
 // commands, such as one that detaches the operator's own filters or discards traffic to a block
 // that is only counted.
-func TestHarmfulLines(t *testing.T) {
-	c := block(true)
+func TestPrintOmitsHarmfulCommands(t *testing.T) {
+	c := blockConfig(true)
 	c.All, c.Blocks = true, append(c.Blocks, filter.Block{Name: "used", Prefixes: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}})
 	for _, tt := range []struct {
 		name    string

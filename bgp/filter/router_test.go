@@ -14,7 +14,7 @@ import (
 
 // routerModel parses a vendor's filter configuration and applies it to packets. An unknown line
 // fails the test.
-type router struct {
+type routerModel struct {
 	t        *testing.T
 	format   filter.Format
 	lists    map[string]*accessList
@@ -36,18 +36,18 @@ type term struct {
 	fragments, discards        bool
 }
 
-func newRouter(t *testing.T, format filter.Format) *router {
-	return &router{t: t, format: format, lists: map[string]*accessList{}, prefixes: map[string][]netip.Prefix{}}
+func newRouter(t *testing.T, format filter.Format) *routerModel {
+	return &routerModel{t: t, format: format, lists: map[string]*accessList{}, prefixes: map[string][]netip.Prefix{}}
 }
 
-func (r *router) list(name string) *accessList {
+func (r *routerModel) list(name string) *accessList {
 	if r.lists[name] == nil {
 		r.lists[name] = &accessList{}
 	}
 	return r.lists[name]
 }
 
-func (r *router) term(list, name string) *term {
+func (r *routerModel) term(list, name string) *term {
 	l := r.list(list)
 	if i := slices.IndexFunc(l.terms, func(t *term) bool { return t.name == name }); i >= 0 {
 		return l.terms[i]
@@ -65,7 +65,7 @@ func number(text string) int {
 // submatches.
 type syntax map[string]func(g []string)
 
-func (r *router) configure(text string) {
+func (r *routerModel) configure(text string) {
 	r.t.Helper()
 	known := map[filter.Format]syntax{filter.Junos: r.junos(), filter.SROS: r.sros(), filter.IOSXR: r.cisco(), filter.EOS: r.cisco()}[r.format]
 	patterns := map[*regexp.Regexp]func([]string){}
@@ -87,11 +87,11 @@ func (r *router) configure(text string) {
 	}
 }
 
-func (r *router) addPrefix(g []string) {
+func (r *routerModel) addPrefix(g []string) {
 	r.prefixes[g[0]] = append(r.prefixes[g[0]], netip.MustParsePrefix(g[1]))
 }
 
-func (r *router) junos() syntax {
+func (r *routerModel) junos() syntax {
 	const in = `set firewall family inet6? filter (\S+) term (\S+) `
 	return syntax{
 		`delete firewall family inet6? filter (\S+)`:    func(g []string) { delete(r.lists, g[0]) },
@@ -108,7 +108,7 @@ func (r *router) junos() syntax {
 	}
 }
 
-func (r *router) sros() syntax {
+func (r *routerModel) sros() syntax {
 	const list = `/configure filter ip(?:v6)?-filter "([^"]+)"`
 	const prefixes = `/configure filter match-list ip(?:v6)?-prefix-list "([^"]+)"`
 	const in = list + ` entry (\d+) `
@@ -132,7 +132,7 @@ func (r *router) sros() syntax {
 }
 
 // cisco is the syntax of IOS XR and EOS.
-func (r *router) cisco() syntax {
+func (r *routerModel) cisco() syntax {
 	const entry = `\d+ (permit|deny) (\S+) any(?: eq (\d+))? (\S+)(?: (?:eq|range) (\d+)(?: (\d+))?| (\d+)| (fragments))?`
 	return syntax{
 		`no ip\S* access-list (\S+)`: func(g []string) { delete(r.lists, g[0]) },
@@ -173,7 +173,7 @@ func (t *term) setICMP(types string) {
 
 // discards reports whether the router's only access list discards p. The first matching term
 // decides.
-func (r *router) discards(p flowspec.Packet) bool {
+func (r *routerModel) discards(p flowspec.Packet) bool {
 	r.t.Helper()
 	if len(r.lists) != 1 {
 		r.t.Fatalf("got %d access lists, want 1", len(r.lists))
@@ -188,7 +188,7 @@ func (r *router) discards(p flowspec.Packet) bool {
 	return false
 }
 
-func (r *router) matches(t *term, p flowspec.Packet) bool {
+func (r *routerModel) matches(t *term, p flowspec.Packet) bool {
 	protocol, named := map[string]int{"icmp": 1, "tcp": 6, "udp": 17, "icmp6": 58, "icmpv6": 58, "ipv6-icmp": 58}[t.protocol]
 	if !named {
 		protocol = number(t.protocol)

@@ -13,7 +13,7 @@ import (
 
 // allIPv4Actions returns IPv4 actions of every type, including special cases such as a rate of
 // zero.
-func everyAction() []Action {
+func allIPv4Actions() []Action {
 	return []Action{
 		Discard(), RateLimit(125_000), RatePackets(0), RatePackets(5000),
 		Sample(), Continue(), SampleAndContinue(),
@@ -45,9 +45,9 @@ redirect-ip 192.0.2.1 copy  x.x.....x.xx
 	m := must(t, IPv4, Proto(17))
 	var got strings.Builder
 	got.WriteByte('\n')
-	for _, a := range everyAction() {
+	for _, a := range allIPv4Actions() {
 		got.WriteString(a.String() + strings.Repeat(" ", 28-len(a.String())))
-		for _, b := range everyAction() {
+		for _, b := range allIPv4Actions() {
 			rule, err := NewRule(m, a, b)
 			switch {
 			case err == nil:
@@ -96,13 +96,13 @@ func TestNewRule(t *testing.T) {
 
 // TestNewRuleChecksRedirectFamily checks that NewRule rejects a redirect whose address or route
 // target is not valid for the rule's address family.
-func TestActionOfAnotherFamily(t *testing.T) {
+func TestNewRuleChecksRedirectFamily(t *testing.T) {
 	four, six := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")
 	for _, tt := range []struct {
-		name   string
-		family Family
-		action Action
-		says   string // empty if the action is accepted
+		name    string
+		family  Family
+		action  Action
+		wantErr string // empty if the action is accepted
 	}{
 		{"IPv4 to IPv4", IPv4, RedirectIP(four, false), ""},
 		{"IPv4 to IPv6", IPv4, RedirectIP(six, false), "IPv4 packets redirected to 2001:db8::1, which is of the other family"},
@@ -115,14 +115,14 @@ func TestActionOfAnotherFamily(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := NewRule(must(t, tt.family, Proto(17)), tt.action)
-			if tt.says == "" {
+			if tt.wantErr == "" {
 				if err != nil {
 					t.Errorf("NewRule = %v, want no error", err)
 				}
 				return
 			}
-			if !errors.Is(err, ErrInterfering) || !strings.Contains(err.Error(), tt.says) {
-				t.Errorf("NewRule = %v, want ErrInterfering containing %q", err, tt.says)
+			if !errors.Is(err, ErrInterfering) || !strings.Contains(err.Error(), tt.wantErr) {
+				t.Errorf("NewRule = %v, want ErrInterfering containing %q", err, tt.wantErr)
 			}
 		})
 	}
@@ -130,7 +130,7 @@ func TestActionOfAnotherFamily(t *testing.T) {
 
 // TestActionValidateErrorMessages checks that each error names the invalid field or value, and the
 // fix if there is one.
-func TestActionErrors(t *testing.T) {
+func TestActionValidateErrorMessages(t *testing.T) {
 	for _, tt := range []struct {
 		action Action
 		want   string
@@ -159,7 +159,7 @@ func TestActionErrors(t *testing.T) {
 
 func TestDiscards(t *testing.T) {
 	var got []string
-	for _, a := range everyAction() {
+	for _, a := range allIPv4Actions() {
 		if a.Discards() {
 			got = append(got, a.String())
 		}

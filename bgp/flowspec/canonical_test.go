@@ -55,7 +55,7 @@ func TestCanonical(t *testing.T) {
 
 // hasUnnormalizedComponent reports whether m has a component that Canonical leaves unchanged: one
 // with an empty bitmask, or a numeric one that matches no value.
-func staysAsWritten(m Match) bool {
+func hasUnnormalizedComponent(m Match) bool {
 	for i := range m.Components {
 		c := &m.Components[i]
 		switch {
@@ -71,7 +71,7 @@ func staysAsWritten(m Match) bool {
 
 // shuffleAlternatives returns a copy of m in which the ORed alternatives of each component are
 // shuffled and one of them is duplicated.
-func reordered(r *rand.Rand, m Match) Match {
+func shuffleAlternatives(r *rand.Rand, m Match) Match {
 	out := Match{Family: m.Family, Components: slices.Clone(m.Components)}
 	for i := range out.Components {
 		c := &out.Components[i]
@@ -98,7 +98,7 @@ func TestPropertyCanonical(t *testing.T) {
 	r := newRand(77)
 	changed := 0
 	for want, cases := casesOf(30_000), 0; cases < want; {
-		m, _ := pairOf(r)
+		m, _ := randomMatchPair(r)
 		if m.Validate() != nil {
 			continue
 		}
@@ -112,10 +112,10 @@ func TestPropertyCanonical(t *testing.T) {
 		if again := c.Canonical(); !again.Equal(c) {
 			t.Fatalf("Canonical(%v) = %v, and Canonical of that = %v; want them equal", m, c, again)
 		}
-		if other := reordered(r, m); !other.Canonical().Equal(c) && !staysAsWritten(m) {
+		if other := shuffleAlternatives(r, m); !other.Canonical().Equal(c) && !hasUnnormalizedComponent(m) {
 			t.Fatalf("Canonical(%v) = %v, but Canonical(%v) = %v; want them equal", m, c, other, other.Canonical())
 		}
-		if !world([]Match{m, c}, worldLimit, func(p *Packet) bool {
+		if !forEachDistinctPacket([]Match{m, c}, maxDistinctPackets, func(p *Packet) bool {
 			if m.Matches(p) != c.Matches(p) {
 				t.Fatalf("Canonical(%v) = %v, want the same result for packet %+v", m, c, p)
 			}

@@ -11,20 +11,20 @@ import (
 
 // randomActions returns up to two random actions. Half of the time it also appends continue.
 func randomActions(r *rand.Rand) []Action {
-	all := []Action{goOn, sample, both, slow, slower, pps, no, noPPS, vrf, scrub, copyA, copyB, mark8, mark0}
+	all := []Action{actContinue, actSample, actSampleContinue, actRate1000, actRate10, actRate5pps, actDiscard, actRate0pps, actRedirectVRF, actRedirectIP, actCopyA, actCopyB, actMark8, actMark0}
 	var out []Action
 	for range r.IntN(3) {
 		out = append(out, all[r.IntN(len(all))])
 	}
 	if r.IntN(2) == 0 {
-		out = append(out, goOn)
+		out = append(out, actContinue)
 	}
 	return out
 }
 
 // randomRuleSet returns a set of up to n random rules. Many of them overlap, because they share a
 // few destinations and most have only two or three components.
-func randomSet(t testing.TB, r *rand.Rand, n int) RuleSet {
+func randomRuleSet(t testing.TB, r *rand.Rand, n int) RuleSet {
 	t.Helper()
 	var destinations []Component
 	for range 1 + r.IntN(6) {
@@ -58,7 +58,7 @@ func randomSet(t testing.TB, r *rand.Rand, n int) RuleSet {
 
 // checkCompiledOutcome checks that c gives the same outcome for p as the reference implementation,
 // RuleSet.Evaluate. It returns the number of rules that were applied.
-func agree(t testing.TB, c *Compiled, p *Packet, o *Outcome) int {
+func checkCompiledOutcome(t testing.TB, c *Compiled, p *Packet, o *Outcome) int {
 	t.Helper()
 	want := c.RuleSet().Evaluate(p)
 	c.Evaluate(p, o)
@@ -84,14 +84,14 @@ func TestPropertyCompiled(t *testing.T) {
 		if round%300 == 0 {
 			n = 2500 // more rules than fit into one bucket
 		}
-		s := randomSet(t, r, n)
+		s := randomRuleSet(t, r, n)
 		if s.Len() == 0 {
 			continue
 		}
 		c := s.Compile()
 		for range min(3*n, 500) {
 			p := randomPacket(r, s.Rule(r.IntN(s.Len())).Match)
-			applied[min(agree(t, c, &p, &o), 3)]++
+			applied[min(checkCompiledOutcome(t, c, &p, &o), 3)]++
 			packets++
 		}
 	}
@@ -103,23 +103,23 @@ func TestPropertyCompiled(t *testing.T) {
 // TestCompiledMatchesReferenceOnOddPackets compares Compiled.Evaluate with RuleSet.Evaluate on
 // packets that no router would see: packets without addresses, with mixed address families, or with
 // values that do not fit their header fields.
-func TestCompiledOdd(t *testing.T) {
+func TestCompiledMatchesReferenceOnOddPackets(t *testing.T) {
 	r := newRand(22)
 	a4, a6 := netip.MustParseAddr("203.0.113.7"), netip.MustParseAddr("2001:db8::7")
 	edges := setOf(
-		t, ruleOf(t, "ipv6 len 65535 dscp 63", goOn), ruleOf(t, "ipv6 len >65535", goOn), ruleOf(t, "ipv6 len >=65535 dscp >63", goOn),
-		ruleOf(t, "ipv6 label 1048575", goOn), ruleOf(t, "ipv6 label >1048575", goOn), ruleOf(t, "ipv6 tcp-flags !0x800", goOn),
+		t, ruleOf(t, "ipv6 len 65535 dscp 63", actContinue), ruleOf(t, "ipv6 len >65535", actContinue), ruleOf(t, "ipv6 len >=65535 dscp >63", actContinue),
+		ruleOf(t, "ipv6 label 1048575", actContinue), ruleOf(t, "ipv6 label >1048575", actContinue), ruleOf(t, "ipv6 tcp-flags !0x800", actContinue),
 	)
 	for _, c := range []*Compiled{edges.Compile(), setOf(t, edges.rules[:maxSequentialRules]...).Compile()} {
 		for _, n := range []uint32{0, 65534, 65535, 65536, 65537, 1<<20 - 1, 1 << 20, 1<<32 - 1} {
 			for _, dscp := range []uint8{62, 63, 64, 255} {
 				p := Packet{Src: a6, Dst: a6, Protocol: protoTCP, HasPorts: true, TCPFlags: uint16(n), Length: n, FlowLabel: n, DSCP: dscp}
-				agree(t, c, &p, new(Outcome))
+				checkCompiledOutcome(t, c, &p, new(Outcome))
 			}
 		}
 	}
 	for range 300 {
-		c := randomSet(t, r, 40).Compile()
+		c := randomRuleSet(t, r, 40).Compile()
 		var o Outcome
 		for _, src := range []netip.Addr{{}, a4, a6} {
 			for _, dst := range []netip.Addr{{}, a4, a6, netip.MustParseAddr("255.255.255.255"), netip.MustParseAddr("::"), netip.MustParseAddr("ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff")} {
@@ -127,14 +127,14 @@ func TestCompiledOdd(t *testing.T) {
 					Src: src, Dst: dst, Protocol: []uint8{1, 6, 17, 58}[r.IntN(4)], HasPorts: r.IntN(4) > 0, TCPFlags: uint16(r.Uint32()),
 					Length: r.Uint32(), DSCP: uint8(r.Uint32()), Fragment: uint8(r.Uint32()), FlowLabel: r.Uint32(),
 				}
-				agree(t, c, &p, &o)
+				checkCompiledOutcome(t, c, &p, &o)
 			}
 		}
 	}
 }
 
 // A workload is a realistic rule set with packets to evaluate against it.
-type mix struct {
+type workload struct {
 	name    string
 	set     RuleSet
 	packets []Packet
@@ -142,12 +142,12 @@ type mix struct {
 
 // benchmarkWorkloads returns the workloads for the benchmarks. Each has 1,000 rules and 4,096
 // packets, most of which go to a destination that has rules.
-func mixes(t testing.TB) []mix {
+func benchmarkWorkloads(t testing.TB) []workload {
 	t.Helper()
 	r := newRand(23)
-	discard, limit := []Action{no}, []Action{{Type: TrafficRateBytes, Rate: 1e6}}
-	build := func(name string, rule func(i int) (Family, []Component), packet func(p *Packet)) mix {
-		m := mix{name: name}
+	discard, limit := []Action{actDiscard}, []Action{{Type: TrafficRateBytes, Rate: 1e6}}
+	build := func(name string, rule func(i int) (Family, []Component), packet func(p *Packet)) workload {
+		m := workload{name: name}
 		var rules []Rule
 		for i := range 1000 {
 			f, comps := rule(i)
@@ -193,7 +193,7 @@ func mixes(t testing.TB) []mix {
 		}
 		return []Component{Proto(protoUDP), Ports(DestinationPort, One(uint64(i)), Range{1 << 14, 1 << 15})}
 	}
-	return []mix{
+	return []workload{
 		build("1000Destinations", func(i int) (Family, []Component) {
 			return IPv4, append(attack(i), v4("203.%d.%d.%d/32", i%7, i/7, i%251))
 		}, same),
@@ -222,13 +222,13 @@ func mixes(t testing.TB) []mix {
 // TestBenchmarkWorkloads checks that Compiled.Evaluate agrees with RuleSet.Evaluate on the
 // benchmark workloads and does not allocate. It also checks that at least a quarter of each
 // workload's packets match a rule, except in NoMatch, where none may.
-func TestMixes(t *testing.T) {
-	for _, m := range mixes(t) {
+func TestBenchmarkWorkloads(t *testing.T) {
+	for _, m := range benchmarkWorkloads(t) {
 		c := m.set.Compile()
 		var o Outcome
 		matched := 0
 		for i := range m.packets {
-			matched += agree(t, c, &m.packets[i], &o)
+			matched += checkCompiledOutcome(t, c, &m.packets[i], &o)
 		}
 		t.Logf("%s: %d of %d packets match", m.name, matched, len(m.packets))
 		if none := m.name == "NoMatch"; none != (matched == 0) || !none && matched < len(m.packets)/4 {
@@ -242,7 +242,7 @@ func TestMixes(t *testing.T) {
 }
 
 func BenchmarkEvaluate(b *testing.B) {
-	for _, m := range mixes(b) {
+	for _, m := range benchmarkWorkloads(b) {
 		b.Run(m.name+"/compiled", func(b *testing.B) {
 			c := m.set.Compile()
 			var o Outcome
@@ -266,7 +266,7 @@ func BenchmarkEvaluate(b *testing.B) {
 }
 
 func BenchmarkCompile(b *testing.B) {
-	for _, m := range mixes(b) {
+	for _, m := range benchmarkWorkloads(b) {
 		b.Run(m.name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
@@ -278,8 +278,8 @@ func BenchmarkCompile(b *testing.B) {
 
 // decodeFuzzRuleSet decodes a rule set from fuzzer input. Each rule is one octet that selects the
 // family and the actions, followed by an NLRI. Decoding stops at the first invalid NLRI.
-func fuzzSet(b []byte) (RuleSet, bool) {
-	actions := [][]Action{{no}, {slow}, {goOn}, {both, copyA}, {mark8, goOn}, {vrf}, {pps, scrub, goOn}, nil}
+func decodeFuzzRuleSet(b []byte) (RuleSet, bool) {
+	actions := [][]Action{{actDiscard}, {actRate1000}, {actContinue}, {actSampleContinue, actCopyA}, {actMark8, actContinue}, {actRedirectVRF}, {actRate5pps, actRedirectIP, actContinue}, nil}
 	var rules []Rule
 	for len(b) > 0 {
 		head := b[0]
@@ -295,7 +295,7 @@ func fuzzSet(b []byte) (RuleSet, bool) {
 }
 
 // decodeFuzzPacket decodes a packet from 48 octets of fuzzer input.
-func fuzzPacket(b []byte) (p Packet, ok bool) {
+func decodeFuzzPacket(b []byte) (p Packet, ok bool) {
 	if len(b) != 48 {
 		return p, false
 	}
@@ -316,12 +316,12 @@ func fuzzPacket(b []byte) (p Packet, ok bool) {
 // FuzzCompiled compares Compiled.Evaluate with RuleSet.Evaluate.
 func FuzzCompiled(f *testing.F) {
 	f.Fuzz(func(t *testing.T, rules, packet []byte) {
-		s, ok := fuzzSet(rules)
-		p, read := fuzzPacket(packet)
+		s, ok := decodeFuzzRuleSet(rules)
+		p, read := decodeFuzzPacket(packet)
 		if !ok || !read || s.Len() > 200 {
 			return
 		}
 		var o Outcome
-		agree(t, s.Compile(), &p, &o)
+		checkCompiledOutcome(t, s.Compile(), &p, &o)
 	})
 }

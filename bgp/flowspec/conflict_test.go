@@ -50,8 +50,8 @@ func TestConflict(t *testing.T) {
 
 // TestConflictReportedIffNoPacketMatches checks on random combinations of simple conditions that
 // Conflict returns a reason if and only if none of conflictTestPackets matches.
-func TestConflictNeverLies(t *testing.T) {
-	world := smallWorld()
+func TestConflictReportedIffNoPacketMatches(t *testing.T) {
+	world := conflictTestPackets()
 	parts := map[ComponentType][]string{
 		IPProtocol: {"proto icmp", "proto tcp|udp", "proto gre", "proto >=7", "proto <6", "proto >6&<17"},
 		Port:       {"port 1", "port <1", "port 1&2"}, DestinationPort: {"dport 2", "dport >1", "dport <1&>0"}, SourcePort: {"sport 0", "sport 1-2"},
@@ -94,7 +94,7 @@ func TestConflictNeverLies(t *testing.T) {
 
 // conflictTestPackets returns packets with all combinations of the field values that the conditions
 // in TestConflictReportedIffNoPacketMatches distinguish.
-func smallWorld() []Packet {
+func conflictTestPackets() []Packet {
 	a := netip.MustParseAddr("203.0.113.1")
 	var out []Packet
 	for _, protocol := range []uint8{1, 2, 6, 7, 17, 47} {

@@ -8,7 +8,7 @@ import (
 
 // TestParseMatchErrorSuggestsFix checks that the SyntaxError for a near miss, such as a misspelled
 // keyword, suggests a fix.
-func TestHints(t *testing.T) {
+func TestParseMatchErrorSuggestsFix(t *testing.T) {
 	for _, tt := range []struct{ name, in, want string }{
 		{"plural of an alias", "ipv4 lengths 5", "did you mean len?"},
 		{"underscore in an alias", "ipv4 packet_length 5", "did you mean len?"},
@@ -38,7 +38,7 @@ func TestHints(t *testing.T) {
 
 // TestErrorMessagesDoNotRepeatThemselves checks that an error wraps the expected sentinel error
 // without appending a sentinel's text, and gives at most one piece of advice.
-func TestErrorsSayItOnce(t *testing.T) {
+func TestErrorMessagesDoNotRepeatThemselves(t *testing.T) {
 	values := []error{ErrFamily, ErrEmpty, ErrHostBits, ErrOffset, ErrValue, ErrOrder, ErrRate, ErrAction, ErrTooManyValues, ErrConstant, ErrEmptyList, ErrUnknownType}
 	for _, tt := range []struct {
 		in   string

@@ -11,20 +11,20 @@ import (
 
 // These actions are shared by the rule set tests.
 var (
-	goOn   = Action{Type: TrafficAction, Continue: true}
-	sample = Action{Type: TrafficAction, Sample: true}
-	both   = Action{Type: TrafficAction, Continue: true, Sample: true}
-	slow   = Action{Type: TrafficRateBytes, Rate: 1000}
-	slower = Action{Type: TrafficRateBytes, Rate: 10}
-	pps    = Action{Type: TrafficRatePackets, Rate: 5}
-	no     = Action{Type: TrafficRateBytes}
-	noPPS  = Action{Type: TrafficRatePackets}
-	vrf    = Action{Type: RTRedirect, Target: RouteTarget{Form: RTFormAS2, ASN: 65000, Local: 1}}
-	scrub  = Action{Type: RedirectToIP, Address: netip.MustParseAddr("192.0.2.1")}
-	copyA  = Action{Type: RedirectToIP, Address: netip.MustParseAddr("192.0.2.2"), Copy: true}
-	copyB  = Action{Type: RedirectToIP, Address: netip.MustParseAddr("192.0.2.3"), Copy: true}
-	mark8  = Action{Type: TrafficMarking, DSCP: 8}
-	mark0  = Action{Type: TrafficMarking}
+	actContinue       = Action{Type: TrafficAction, Continue: true}
+	actSample         = Action{Type: TrafficAction, Sample: true}
+	actSampleContinue = Action{Type: TrafficAction, Continue: true, Sample: true}
+	actRate1000       = Action{Type: TrafficRateBytes, Rate: 1000}
+	actRate10         = Action{Type: TrafficRateBytes, Rate: 10}
+	actRate5pps       = Action{Type: TrafficRatePackets, Rate: 5}
+	actDiscard        = Action{Type: TrafficRateBytes}
+	actRate0pps       = Action{Type: TrafficRatePackets}
+	actRedirectVRF    = Action{Type: RTRedirect, Target: RouteTarget{Form: RTFormAS2, ASN: 65000, Local: 1}}
+	actRedirectIP     = Action{Type: RedirectToIP, Address: netip.MustParseAddr("192.0.2.1")}
+	actCopyA          = Action{Type: RedirectToIP, Address: netip.MustParseAddr("192.0.2.2"), Copy: true}
+	actCopyB          = Action{Type: RedirectToIP, Address: netip.MustParseAddr("192.0.2.3"), Copy: true}
+	actMark8          = Action{Type: TrafficMarking, DSCP: 8}
+	actMark0          = Action{Type: TrafficMarking}
 )
 
 // ruleOf parses match and returns a rule with the given actions. It does not validate the actions.
@@ -48,8 +48,8 @@ func setOf(t testing.TB, rules ...Rule) RuleSet {
 }
 
 func TestNewRuleSet(t *testing.T) {
-	a, b := ruleOf(t, "dst 203.0.113.0/24", no), ruleOf(t, "dst 203.0.113.0/28 proto udp", slow)
-	c := ruleOf(t, "dst 2001:db8::/32", no)
+	a, b := ruleOf(t, "dst 203.0.113.0/24", actDiscard), ruleOf(t, "dst 203.0.113.0/28 proto udp", actRate1000)
+	c := ruleOf(t, "dst 2001:db8::/32", actDiscard)
 	in := []Rule{c, a, b}
 	s, err := NewRuleSet(in)
 	if err != nil {
@@ -74,7 +74,7 @@ func TestNewRuleSet(t *testing.T) {
 			t.Errorf("find(%v) = %d, %t; want %d, true", r, at, ok, i)
 		}
 	}
-	if _, err := NewRuleSet([]Rule{a, c, ruleOf(t, "dst 203.0.113.0/24", slow)}); !errors.Is(err, ErrDuplicate) {
+	if _, err := NewRuleSet([]Rule{a, c, ruleOf(t, "dst 203.0.113.0/24", actRate1000)}); !errors.Is(err, ErrDuplicate) {
 		t.Errorf("NewRuleSet with two rules of the same match = %v, want %v", err, ErrDuplicate)
 	}
 	if _, err := NewRuleSet([]Rule{a, {}}); !errors.Is(err, ErrFamily) {
@@ -104,38 +104,38 @@ func TestEvaluate(t *testing.T) {
 		rules [3]acts
 		want  Outcome
 	}{
-		{"first match stops", [3]acts{{slow}, {no}, {}}, Outcome{Rules: []int{0}, Actions: on(0, slow)}},
-		{"no action is accept, and stops", [3]acts{{}, {no}, {}}, Outcome{Rules: []int{0}}},
-		{"sampling alone stops", [3]acts{{sample}, {no}, {}}, Outcome{Rules: []int{0}, Actions: on(0, sample)}},
-		{"continue", [3]acts{{slow, goOn}, {no}, {slow}}, Outcome{Rules: []int{0, 1}, Actions: on(1, no), Discarded: true}},
-		{"continue to the end", [3]acts{{goOn}, {goOn}, {goOn}}, Outcome{Rules: []int{0, 1, 2}}},
-		{"continue, then accept", [3]acts{{slow, goOn}, {}, {no}}, Outcome{Rules: []int{0, 1}, Actions: on(0, slow)}},
+		{"first match stops", [3]acts{{actRate1000}, {actDiscard}, {}}, Outcome{Rules: []int{0}, Actions: on(0, actRate1000)}},
+		{"no action is accept, and stops", [3]acts{{}, {actDiscard}, {}}, Outcome{Rules: []int{0}}},
+		{"sampling alone stops", [3]acts{{actSample}, {actDiscard}, {}}, Outcome{Rules: []int{0}, Actions: on(0, actSample)}},
+		{"continue", [3]acts{{actRate1000, actContinue}, {actDiscard}, {actRate1000}}, Outcome{Rules: []int{0, 1}, Actions: on(1, actDiscard), Discarded: true}},
+		{"continue to the end", [3]acts{{actContinue}, {actContinue}, {actContinue}}, Outcome{Rules: []int{0, 1, 2}}},
+		{"continue, then accept", [3]acts{{actRate1000, actContinue}, {}, {actDiscard}}, Outcome{Rules: []int{0, 1}, Actions: on(0, actRate1000)}},
 		{
 			"every rate applies",
-			[3]acts{{slow, pps, goOn}, {slower, goOn}, {slow}},
-			Outcome{Rules: []int{0, 1, 2}, Actions: slices.Concat(on(0, slow, pps), on(1, slower), on(2, slow))},
+			[3]acts{{actRate1000, actRate5pps, actContinue}, {actRate10, actContinue}, {actRate1000}},
+			Outcome{Rules: []int{0, 1, 2}, Actions: slices.Concat(on(0, actRate1000, actRate5pps), on(1, actRate10), on(2, actRate1000))},
 		},
-		{"discard with continue", [3]acts{{no, goOn}, {both, slow}, {}}, Outcome{Rules: []int{0, 1, 2}, Actions: slices.Concat(on(0, no), on(1, both)), Discarded: true}},
-		{"only the first discard is reported", [3]acts{{noPPS, goOn}, {no}, {}}, Outcome{Rules: []int{0, 1}, Actions: on(0, noPPS), Discarded: true}},
-		{"the first redirect counts", [3]acts{{vrf, goOn}, {scrub}, {}}, Outcome{Rules: []int{0, 1}, Actions: on(0, vrf)}},
-		{"the first redirect counts, other way", [3]acts{{goOn}, {scrub, goOn}, {vrf}}, Outcome{Rules: []int{0, 1, 2}, Actions: on(1, scrub)}},
-		{"rate and redirect", [3]acts{{slow, goOn}, {vrf}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, slow), on(1, vrf))}},
-		{"redirect, then discard", [3]acts{{vrf, mark8, goOn}, {no}, {}}, Outcome{Rules: []int{0, 1}, Actions: on(1, no), Discarded: true}},
+		{"discard with continue", [3]acts{{actDiscard, actContinue}, {actSampleContinue, actRate1000}, {}}, Outcome{Rules: []int{0, 1, 2}, Actions: slices.Concat(on(0, actDiscard), on(1, actSampleContinue)), Discarded: true}},
+		{"only the first discard is reported", [3]acts{{actRate0pps, actContinue}, {actDiscard}, {}}, Outcome{Rules: []int{0, 1}, Actions: on(0, actRate0pps), Discarded: true}},
+		{"the first redirect counts", [3]acts{{actRedirectVRF, actContinue}, {actRedirectIP}, {}}, Outcome{Rules: []int{0, 1}, Actions: on(0, actRedirectVRF)}},
+		{"the first redirect counts, other way", [3]acts{{actContinue}, {actRedirectIP, actContinue}, {actRedirectVRF}}, Outcome{Rules: []int{0, 1, 2}, Actions: on(1, actRedirectIP)}},
+		{"rate and redirect", [3]acts{{actRate1000, actContinue}, {actRedirectVRF}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, actRate1000), on(1, actRedirectVRF))}},
+		{"redirect, then discard", [3]acts{{actRedirectVRF, actMark8, actContinue}, {actDiscard}, {}}, Outcome{Rules: []int{0, 1}, Actions: on(1, actDiscard), Discarded: true}},
 		{
 			"copies are made, each once",
-			[3]acts{{copyA, goOn}, {copyB, goOn}, {copyA, scrub}},
-			Outcome{Rules: []int{0, 1, 2}, Actions: slices.Concat(on(0, copyA), on(1, copyB), on(2, scrub))},
+			[3]acts{{actCopyA, actContinue}, {actCopyB, actContinue}, {actCopyA, actRedirectIP}},
+			Outcome{Rules: []int{0, 1, 2}, Actions: slices.Concat(on(0, actCopyA), on(1, actCopyB), on(2, actRedirectIP))},
 		},
-		{"a discarded packet is still copied", [3]acts{{copyA, goOn}, {no}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, copyA), on(1, no)), Discarded: true}},
-		{"a copy does not redirect", [3]acts{{copyA, goOn}, {vrf}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, copyA), on(1, vrf))}},
-		{"a redirect does not copy", [3]acts{{vrf, goOn}, {copyA}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, vrf), on(1, copyA))}},
-		{"the first marking counts", [3]acts{{mark8, goOn}, {mark0}, {}}, Outcome{Rules: []int{0, 1}, Actions: on(0, mark8)}},
-		{"sampled once", [3]acts{{both}, {sample, slow}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, both), on(1, slow))}},
+		{"a discarded packet is still copied", [3]acts{{actCopyA, actContinue}, {actDiscard}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, actCopyA), on(1, actDiscard)), Discarded: true}},
+		{"a copy does not redirect", [3]acts{{actCopyA, actContinue}, {actRedirectVRF}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, actCopyA), on(1, actRedirectVRF))}},
+		{"a redirect does not copy", [3]acts{{actRedirectVRF, actContinue}, {actCopyA}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, actRedirectVRF), on(1, actCopyA))}},
+		{"the first marking counts", [3]acts{{actMark8, actContinue}, {actMark0}, {}}, Outcome{Rules: []int{0, 1}, Actions: on(0, actMark8)}},
+		{"sampled once", [3]acts{{actSampleContinue}, {actSample, actRate1000}, {}}, Outcome{Rules: []int{0, 1}, Actions: slices.Concat(on(0, actSampleContinue), on(1, actRate1000))}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := setOf(
 				t, ruleOf(t, "dst 203.0.113.0/24 proto udp", tt.rules[2]...), ruleOf(t, "dst 203.0.113.7/32", tt.rules[0]...),
-				ruleOf(t, "dst 203.0.113.0/28", tt.rules[1]...), ruleOf(t, "dst ::/0", no), ruleOf(t, "dst 203.0.112.0/24", no),
+				ruleOf(t, "dst 203.0.113.0/28", tt.rules[1]...), ruleOf(t, "dst ::/0", actDiscard), ruleOf(t, "dst 203.0.112.0/24", actDiscard),
 			)
 			// The rule for 203.0.112.0/24 sorts first, which shifts the expected indexes by one.
 			for i := range tt.want.Rules {
@@ -149,7 +149,7 @@ func TestEvaluate(t *testing.T) {
 			}
 		})
 	}
-	s := setOf(t, ruleOf(t, "dst 203.0.113.0/28", no))
+	s := setOf(t, ruleOf(t, "dst 203.0.113.0/28", actDiscard))
 	p.Dst = netip.MustParseAddr("203.0.113.77")
 	if got := s.Evaluate(&p); !got.Equal(Outcome{}) {
 		t.Errorf("Evaluate with no matching rule = %+v, want an empty outcome", got)

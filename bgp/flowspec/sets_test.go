@@ -13,16 +13,16 @@ import (
 // components of ms can distinguish, so a property that holds for these packets holds for all
 // packets of the family. It stops early if f returns false. If there would be more than limit
 // packets, it returns false without calling f.
-func world(ms []Match, limit int, f func(*Packet) bool) bool {
+func forEachDistinctPacket(ms []Match, limit int, f func(*Packet) bool) bool {
 	family := ms[0].Family
-	dst, src := worldAddresses(ms, DestinationPrefix), worldAddresses(ms, SourcePrefix)
-	protocols := append(worldValues(ms, IPProtocol), 1, 6, 17, 58)
+	dst, src := distinctAddresses(ms, DestinationPrefix), distinctAddresses(ms, SourcePrefix)
+	protocols := append(distinctValues(ms, IPProtocol), 1, 6, 17, 58)
 	slices.Sort(protocols)
 	protocols = slices.Compact(protocols)
-	ports := worldValues(ms, Port, DestinationPort, SourcePort)
-	types, codes := worldValues(ms, ICMPType), worldValues(ms, ICMPCode)
-	flags := worldFlags(ms)
-	lengths, dscps, labels := worldValues(ms, PacketLength), worldValues(ms, DSCP), worldValues(ms, FlowLabel)
+	ports := distinctValues(ms, Port, DestinationPort, SourcePort)
+	types, codes := distinctValues(ms, ICMPType), distinctValues(ms, ICMPCode)
+	flags := distinctTCPFlags(ms)
+	lengths, dscps, labels := distinctValues(ms, PacketLength), distinctValues(ms, DSCP), distinctValues(ms, FlowLabel)
 	var frags []uint8
 	for _, more := range []bool{false, true} {
 		for offset := range uint16(2) {
@@ -90,7 +90,7 @@ func world(ms []Match, limit int, f func(*Packet) bool) bool {
 
 // distinctValues returns one value for each combination of results that the components of the given
 // types in ms can produce.
-func worldValues(ms []Match, types ...ComponentType) []uint64 {
+func distinctValues(ms []Match, types ...ComponentType) []uint64 {
 	top := types[0].maxValue(ms[0].Family)
 	if types[0] == PacketLength && ms[0].Family == IPv6 {
 		top = 70_000
@@ -107,7 +107,7 @@ func worldValues(ms []Match, types ...ComponentType) []uint64 {
 			}
 		}
 	}
-	return tellApart(values, func(v uint64) (s string) {
+	return uniqueByKey(values, func(v uint64) (s string) {
 		for _, c := range all {
 			s += fmt.Sprint(c.numeric(v))
 		}
@@ -116,10 +116,10 @@ func worldValues(ms []Match, types ...ComponentType) []uint64 {
 }
 
 // uniqueByKey returns the first value for each distinct key, in the original order.
-func tellApart[T any](values []T, sign func(T) string) (out []T) {
+func uniqueByKey[T any](values []T, key func(T) string) (out []T) {
 	seen := make(map[string]bool)
 	for _, v := range values {
-		if s := sign(v); !seen[s] {
+		if s := key(v); !seen[s] {
 			seen[s] = true
 			out = append(out, v)
 		}
@@ -127,7 +127,7 @@ func tellApart[T any](values []T, sign func(T) string) (out []T) {
 	return out
 }
 
-func worldFlags(ms []Match) []uint64 {
+func distinctTCPFlags(ms []Match) []uint64 {
 	var all []Component
 	for _, m := range ms {
 		if c, ok := m.Component(TCPFlags); ok {
@@ -141,7 +141,7 @@ func worldFlags(ms []Match) []uint64 {
 	for v := range uint64(4096) {
 		values = append(values, v)
 	}
-	return tellApart(values, func(v uint64) string {
+	return uniqueByKey(values, func(v uint64) string {
 		var s [8]byte
 		for i, c := range all {
 			if c.mask(v) {
@@ -154,7 +154,7 @@ func worldFlags(ms []Match) []uint64 {
 
 // distinctAddresses returns addresses that each lie in a different subset of the prefixes of type t
 // in ms.
-func worldAddresses(ms []Match, t ComponentType) []netip.Addr {
+func distinctAddresses(ms []Match, t ComponentType) []netip.Addr {
 	zero := netip.IPv4Unspecified()
 	if ms[0].Family == IPv6 {
 		zero = netip.IPv6Unspecified()
@@ -199,7 +199,7 @@ func worldAddresses(ms []Match, t ComponentType) []netip.Addr {
 			values = append(values, x)
 		}
 	}
-	return tellApart(values, func(a netip.Addr) (s string) {
+	return uniqueByKey(values, func(a netip.Addr) (s string) {
 		for _, c := range all {
 			s += fmt.Sprint(c.contains(a))
 		}
@@ -209,7 +209,7 @@ func worldAddresses(ms []Match, t ComponentType) []netip.Addr {
 
 // randomMatchPair returns two matches of the same family with at most three components each. They
 // often have the same component types, and are often nearly equal.
-func pairOf(r *rand.Rand) (a, b Match) {
+func randomMatchPair(r *rand.Rand) (a, b Match) {
 	f := Family(1 + r.IntN(2))
 	var types []ComponentType
 	for range 1 + r.IntN(3) {
@@ -273,12 +273,12 @@ func smallComponent(r *rand.Rand, f Family, t ComponentType) Component {
 }
 
 // maxDistinctPackets limits the run time of one test case to a few milliseconds.
-const worldLimit = 20_000
+const maxDistinctPackets = 20_000
 
 // TestPropertyInsideDisjointEmpty compares Inside, Disjoint, Empty and Conflict with the result of
 // matching every distinguishable packet. The methods must have neither false positives nor false
 // negatives.
-func TestPropertySets(t *testing.T) {
+func TestPropertyInsideDisjointEmpty(t *testing.T) {
 	r := newRand(31)
 	var seen [2][2]int // counts of false and true results, for Inside and for Disjoint
 	count := func(n *[2]int, is bool) {
@@ -289,9 +289,9 @@ func TestPropertySets(t *testing.T) {
 		}
 	}
 	for want, cases := casesOf(40_000), 0; cases < want; {
-		a, b := pairOf(r)
+		a, b := randomMatchPair(r)
 		isInside, isDisjoint, isEmpty := true, true, true
-		if !world([]Match{a, b}, worldLimit, func(p *Packet) bool {
+		if !forEachDistinctPacket([]Match{a, b}, maxDistinctPackets, func(p *Packet) bool {
 			inA, inB := a.Matches(p), b.Matches(p)
 			isInside = isInside && (!inA || inB)
 			isDisjoint = isDisjoint && !(inA && inB)
@@ -313,7 +313,7 @@ func TestPropertySets(t *testing.T) {
 		if got := a.Empty(); got != isEmpty {
 			t.Fatalf("%v empty: %t, want %t", a, got, isEmpty)
 		}
-		if conflict := a.Conflict(); isEmpty != (conflict != "") && !longV6(a) {
+		if conflict := a.Conflict(); isEmpty != (conflict != "") && !hasIPv6Length(a) {
 			t.Fatalf("%v: empty = %t, Conflict() = %q; want a conflict exactly if the match is empty", a, isEmpty, conflict)
 		}
 		if isEmpty {
@@ -331,9 +331,9 @@ func TestPropertySets(t *testing.T) {
 
 // hasIPv6Length reports whether m is an IPv6 match with a packet length component. Such a match may
 // select packets above 65,535 octets, which Conflict does not consider.
-func longV6(m Match) bool { return m.Family == IPv6 && m.findComponent(PacketLength) != nil }
+func hasIPv6Length(m Match) bool { return m.Family == IPv6 && m.findComponent(PacketLength) != nil }
 
-func TestSets(t *testing.T) {
+func TestInsideAndDisjoint(t *testing.T) {
 	for _, tt := range []struct {
 		name, a, b       string
 		inside, disjoint bool
@@ -405,7 +405,7 @@ func FuzzSets(f *testing.F) {
 	f.Fuzz(func(t *testing.T, family byte, first, second, packet []byte) {
 		a, _, err := DecodeNLRI(Family(family), first)
 		b, _, errB := DecodeNLRI(Family(family), second)
-		p, ok := fuzzPacket(packet)
+		p, ok := decodeFuzzPacket(packet)
 		if err != nil || errB != nil || !ok {
 			return
 		}

@@ -57,7 +57,7 @@ func TestSimplify(t *testing.T) {
 }
 
 // randomRewrite returns a differently written match that often selects the same packets as m.
-func rewritten(r *rand.Rand, m Match) Match {
+func randomRewrite(r *rand.Rand, m Match) Match {
 	out := Match{Family: m.Family, Components: slices.Clone(m.Components)}
 	for i := range out.Components {
 		c := &out.Components[i]
@@ -115,9 +115,9 @@ func TestPropertySimplify(t *testing.T) {
 	r := newRand(51)
 	same, other, shorter := 0, 0, 0
 	for want, cases := casesOf(30_000), 0; cases < want; {
-		a, b := pairOf(r)
+		a, b := randomMatchPair(r)
 		if r.IntN(2) == 0 {
-			b = rewritten(r, a)
+			b = randomRewrite(r, a)
 		}
 		x, errX := a.Simplify()
 		y, errY := b.Simplify()
@@ -128,7 +128,7 @@ func TestPropertySimplify(t *testing.T) {
 			continue
 		}
 		equal := true
-		if !world([]Match{a, b, x, y}, worldLimit, func(p *Packet) bool {
+		if !forEachDistinctPacket([]Match{a, b, x, y}, maxDistinctPackets, func(p *Packet) bool {
 			inA, inB := a.Matches(p), b.Matches(p)
 			if inA != x.Matches(p) || inB != y.Matches(p) {
 				t.Fatalf("Simplify(%v) = %v, Simplify(%v) = %v; want each to keep its result for packet %+v", a, x, b, y, p)
@@ -215,7 +215,7 @@ func TestPropertySafeSplit(t *testing.T) {
 	r := newRand(52)
 	split, whole := 0, 0
 	for cases := 0; cases < 10_000; {
-		m, _ := pairOf(r)
+		m, _ := randomMatchPair(r)
 		for i := range m.Components {
 			if c := &m.Components[i]; !c.Type.IsPrefix() && r.IntN(2) == 0 {
 				for range r.IntN(8) {
@@ -240,7 +240,7 @@ func TestPropertySafeSplit(t *testing.T) {
 				t.Fatalf("SafeSplit(%v) returned %v, which is not safe: %v", m, o, err)
 			}
 		}
-		if !world(append(slices.Clone(out), m), worldLimit, func(p *Packet) bool {
+		if !forEachDistinctPacket(append(slices.Clone(out), m), maxDistinctPackets, func(p *Packet) bool {
 			in := slices.ContainsFunc(out, func(o Match) bool { return o.Matches(p) })
 			if in != m.Matches(p) {
 				t.Fatalf("SafeSplit(%v) = %v, want the same result for packet %+v", m, out, p)

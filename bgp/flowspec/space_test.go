@@ -46,7 +46,7 @@ func TestPropertyShadows(t *testing.T) {
 	r := newRand(41)
 	var seen [2]int
 	for cases := 0; cases < 10_000; {
-		ma, mb := pairOf(r)
+		ma, mb := randomMatchPair(r)
 		a, b := Rule{Match: ma, Actions: randomActions(r)}, Rule{Match: mb, Actions: randomActions(r)}
 		if Compare(ma, mb) == 0 {
 			continue
@@ -54,7 +54,7 @@ func TestPropertyShadows(t *testing.T) {
 		s := setOf(t, a, b)
 		place, _ := s.find(mb)
 		reached := false
-		if !world([]Match{ma, mb}, worldLimit, func(p *Packet) bool {
+		if !forEachDistinctPacket([]Match{ma, mb}, maxDistinctPackets, func(p *Packet) bool {
 			reached = reached || slices.Contains(s.Evaluate(p).Rules, place)
 			return !reached
 		}) {
@@ -82,7 +82,7 @@ func TestPropertyShadows(t *testing.T) {
 // the addition, for every packet that the rules can distinguish.
 func TestPropertyAdding(t *testing.T) {
 	r := newRand(42)
-	var said, fact struct{ loses, shadows, shares, shadowed, replaces int }
+	var predicted, actual struct{ loses, shadows, shares, shadowed, replaces int }
 	for want, cases := casesOf(25_000), 0; cases < want; {
 		rules := smallRules(r, 2+r.IntN(4))
 		if len(rules) < 2 {
@@ -114,7 +114,7 @@ func TestPropertyAdding(t *testing.T) {
 		}
 		lost, gets, shares := make([]bool, s.Len()), make([]bool, s.Len()), make([]bool, s.Len())
 		reached := false
-		if !world(append(ms, add.Match), worldLimit/2, func(p *Packet) bool {
+		if !forEachDistinctPacket(append(ms, add.Match), maxDistinctPackets/2, func(p *Packet) bool {
 			was, is := s.Evaluate(p), after.Evaluate(p)
 			mine := slices.Contains(is.Rules, c.At)
 			reached = reached || mine
@@ -140,66 +140,66 @@ func TestPropertyAdding(t *testing.T) {
 				t.Fatalf("adding %v to %v: rule %d is in Shadows and reached = %t; want it unreached and also in Loses of %+v", add, s.rules, i, gets[i], c)
 			}
 			if lost[i] {
-				fact.loses++
+				actual.loses++
 			}
 			if shares[i] {
-				fact.shares++
+				actual.shares++
 			}
 			if lost[i] && !gets[i] {
-				fact.shadows++
+				actual.shadows++
 			}
 		}
 		if c.ShadowedBy >= 0 && reached {
 			t.Fatalf("adding %v to %v = %+v, want ShadowedBy = -1 because packets reach the new rule", add, s.rules, c)
 		}
 		if !reached && !add.Match.Empty() {
-			fact.shadowed++
+			actual.shadowed++
 		}
 		if c.ShadowedBy >= 0 && !add.Match.Empty() {
-			said.shadowed++
+			predicted.shadowed++
 		}
 		if c.Replaces {
-			said.replaces++
+			predicted.replaces++
 		}
-		said.loses += len(c.Loses)
-		said.shares += len(c.Shares)
-		said.shadows += len(c.Shadows)
+		predicted.loses += len(c.Loses)
+		predicted.shares += len(c.Shares)
+		predicted.shadows += len(c.Shadows)
 	}
-	t.Logf("predicted %+v, actual %+v", said, fact)
-	if said.loses > fact.loses*101/100 || said.shares > fact.shares*101/100 || said.shadowed < fact.shadowed*8/10 {
-		t.Errorf("predicted %+v, actual %+v; want at most 1%% too many loses and shares, and at least 80%% of shadowed", said, fact)
+	t.Logf("predicted %+v, actual %+v", predicted, actual)
+	if predicted.loses > actual.loses*101/100 || predicted.shares > actual.shares*101/100 || predicted.shadowed < actual.shadowed*8/10 {
+		t.Errorf("predicted %+v, actual %+v; want at most 1%% too many loses and shares, and at least 80%% of shadowed", predicted, actual)
 	}
-	if min(fact.loses, fact.shadows, fact.shares, fact.shadowed, said.replaces) < 300 {
-		t.Errorf("predicted %+v, actual %+v; want at least 300 of replaces and of actual loses, shadows, shares and shadowed", said, fact)
+	if min(actual.loses, actual.shadows, actual.shares, actual.shadowed, predicted.replaces) < 300 {
+		t.Errorf("predicted %+v, actual %+v; want at least 300 of replaces and of actual loses, shadows, shares and shadowed", predicted, actual)
 	}
 }
 
 func TestAdding(t *testing.T) {
 	s := setOf(
 		t,
-		ruleOf(t, "dst 203.0.113.7/32 proto udp", no),                  // 0
-		ruleOf(t, "dst 203.0.113.0/24 proto udp sport 53-100", no),     // 1
-		ruleOf(t, "dst 203.0.113.0/24 proto udp sport 53", sample),     // 2, shadowed by 1
-		ruleOf(t, "dst 203.0.113.0/24 dport 80", slow, goOn),           // 3
-		ruleOf(t, "dst 203.0.112.0/23 proto tcp"),                      // 4
-		ruleOf(t, "dst 203.0.112.0/23 proto udp sport 53 len 100", no), // 5
+		ruleOf(t, "dst 203.0.113.7/32 proto udp", actDiscard),                  // 0
+		ruleOf(t, "dst 203.0.113.0/24 proto udp sport 53-100", actDiscard),     // 1
+		ruleOf(t, "dst 203.0.113.0/24 proto udp sport 53", actSample),          // 2, shadowed by 1
+		ruleOf(t, "dst 203.0.113.0/24 dport 80", actRate1000, actContinue),     // 3
+		ruleOf(t, "dst 203.0.112.0/23 proto tcp"),                              // 4
+		ruleOf(t, "dst 203.0.112.0/23 proto udp sport 53 len 100", actDiscard), // 5
 	)
 	for _, tt := range []struct {
 		name string
 		rule Rule
 		want Change
 	}{
-		{"disjoint from all rules", ruleOf(t, "dst 198.51.100.0/24", no), Change{At: 0, ShadowedBy: -1}},
-		{"before part of another", ruleOf(t, "dst 203.0.113.7/32 proto udp sport 53", no), Change{At: 0, ShadowedBy: -1, Loses: []int{0}}},
-		{"before another", ruleOf(t, "dst 203.0.113.0/24 proto tcp dport 80-90", no), Change{At: 1, ShadowedBy: -1, Loses: []int{3, 4}}},
-		{"shadowed", ruleOf(t, "dst 203.0.113.0/24 proto udp sport 60-70", no), Change{At: 2, ShadowedBy: 1}},
-		{"packets that earlier rules stop are not lost", ruleOf(t, "dst 203.0.113.0/24 proto udp", no), Change{At: 3, ShadowedBy: -1, Loses: []int{3}}},
-		{"shadows", ruleOf(t, "dst 203.0.113.0/24 dport 0-100", no), Change{At: 3, ShadowedBy: -1, Loses: []int{3, 4}, Shadows: []int{3}}},
-		{"shares with one before and one after", ruleOf(t, "dst 203.0.113.0/24", mark8, goOn), Change{At: 4, ShadowedBy: -1, Shares: []int{3, 4}}},
-		{"shares with one before, stops one after", ruleOf(t, "dst 203.0.113.0/24", mark8), Change{At: 4, ShadowedBy: -1, Loses: []int{4}, Shares: []int{3}}},
-		{"replaces a terminal rule", ruleOf(t, "dst 203.0.113.7/32 proto udp", slow), Change{At: 0, Replaces: true, ShadowedBy: -1}},
-		{"replaces a continuing rule", ruleOf(t, "dst 203.0.113.0/24 dport 80", no), Change{At: 3, Replaces: true, ShadowedBy: -1, Loses: []int{4}}},
-		{"continuing rule replaces a terminal rule", ruleOf(t, "dst 203.0.113.7/32 proto udp", slow, goOn), Change{At: 0, Replaces: true, ShadowedBy: -1, Shares: []int{1, 3}}},
+		{"disjoint from all rules", ruleOf(t, "dst 198.51.100.0/24", actDiscard), Change{At: 0, ShadowedBy: -1}},
+		{"before part of another", ruleOf(t, "dst 203.0.113.7/32 proto udp sport 53", actDiscard), Change{At: 0, ShadowedBy: -1, Loses: []int{0}}},
+		{"before another", ruleOf(t, "dst 203.0.113.0/24 proto tcp dport 80-90", actDiscard), Change{At: 1, ShadowedBy: -1, Loses: []int{3, 4}}},
+		{"shadowed", ruleOf(t, "dst 203.0.113.0/24 proto udp sport 60-70", actDiscard), Change{At: 2, ShadowedBy: 1}},
+		{"packets that earlier rules stop are not lost", ruleOf(t, "dst 203.0.113.0/24 proto udp", actDiscard), Change{At: 3, ShadowedBy: -1, Loses: []int{3}}},
+		{"shadows", ruleOf(t, "dst 203.0.113.0/24 dport 0-100", actDiscard), Change{At: 3, ShadowedBy: -1, Loses: []int{3, 4}, Shadows: []int{3}}},
+		{"shares with one before and one after", ruleOf(t, "dst 203.0.113.0/24", actMark8, actContinue), Change{At: 4, ShadowedBy: -1, Shares: []int{3, 4}}},
+		{"shares with one before, stops one after", ruleOf(t, "dst 203.0.113.0/24", actMark8), Change{At: 4, ShadowedBy: -1, Loses: []int{4}, Shares: []int{3}}},
+		{"replaces a terminal rule", ruleOf(t, "dst 203.0.113.7/32 proto udp", actRate1000), Change{At: 0, Replaces: true, ShadowedBy: -1}},
+		{"replaces a continuing rule", ruleOf(t, "dst 203.0.113.0/24 dport 80", actDiscard), Change{At: 3, Replaces: true, ShadowedBy: -1, Loses: []int{4}}},
+		{"continuing rule replaces a terminal rule", ruleOf(t, "dst 203.0.113.7/32 proto udp", actRate1000, actContinue), Change{At: 0, Replaces: true, ShadowedBy: -1, Shares: []int{1, 3}}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if diff := cmp.Diff(tt.want, s.Adding(tt.rule)); diff != "" {
@@ -260,7 +260,7 @@ func TestPropertyActsOn(t *testing.T) {
 	var o Outcome
 	acted, idle, missed := 0, 0, 0
 	for range 4_000 {
-		s := randomSet(t, r, 12)
+		s := randomRuleSet(t, r, 12)
 		var space []netip.Prefix
 		for range 1 + r.IntN(3) {
 			p := randomComponent(r, Family(1+r.IntN(2)), DestinationPrefix).Prefix
@@ -299,7 +299,7 @@ func TestPropertyActsOn(t *testing.T) {
 				missed++
 				continue
 			}
-			if !slices.ContainsFunc(space, func(p netip.Prefix) bool { return meetAt(rule.Match, p) }) {
+			if !slices.ContainsFunc(space, func(p netip.Prefix) bool { return hasCommonAddress(rule.Match, p) }) {
 				t.Fatalf("rule %v is listed by ActsOn(%v), want it omitted because they share no address", rule.Match, space)
 			}
 		}
@@ -311,7 +311,7 @@ func TestPropertyActsOn(t *testing.T) {
 
 // hasCommonAddress reports whether the destination of m and p share an address. It tests the
 // address that has the bits specified by the destination, and the bits of p elsewhere.
-func meetAt(m Match, p netip.Prefix) bool {
+func hasCommonAddress(m Match, p netip.Prefix) bool {
 	c, ok := m.Component(DestinationPrefix)
 	if !ok {
 		return (m.Family == IPv4) == p.Addr().Is4()
@@ -328,9 +328,9 @@ func meetAt(m Match, p netip.Prefix) bool {
 }
 
 func BenchmarkAdding(b *testing.B) {
-	for _, m := range mixes(b) {
+	for _, m := range benchmarkWorkloads(b) {
 		b.Run(m.name, func(b *testing.B) {
-			r := Rule{Match: m.set.Rule(m.set.Len() / 3).Match, Actions: []Action{slow}}
+			r := Rule{Match: m.set.Rule(m.set.Len() / 3).Match, Actions: []Action{actRate1000}}
 			r.Match.Components = r.Match.Components[:len(r.Match.Components)-1]
 			for b.Loop() {
 				m.set.Adding(r)

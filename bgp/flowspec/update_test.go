@@ -147,7 +147,7 @@ func TestDecodeUpdate(t *testing.T) {
 	}
 }
 
-func TestDecodeCommunitiesRefuses(t *testing.T) {
+func TestCommunitiesRejectInvalidInput(t *testing.T) {
 	_, err := DecodeCommunities(8, make([]byte, 8))
 	if !errors.Is(err, ErrAction) {
 		t.Errorf("DecodeCommunities(attribute 8) = %v, want %v", err, ErrAction)
@@ -226,7 +226,7 @@ func TestUpdateRoundTrip(t *testing.T) {
 
 // TestDecodeUpdateHandlesCorruptInput randomly corrupts valid UPDATEs. DecodeUpdate must either
 // succeed or return a MalformedError with a handling, and all decoded matches must be valid.
-func TestUpdateMutations(t *testing.T) {
+func TestDecodeUpdateHandlesCorruptInput(t *testing.T) {
 	r := newRand(22)
 	seen := map[Handling]int{}
 	for range 10_000 {

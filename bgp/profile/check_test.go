@@ -110,7 +110,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-func TestCheckInvalid(t *testing.T) {
+func TestProfilesRejectRuleWithoutMatch(t *testing.T) {
 	for _, p := range All() {
 		findings := p.Check(flowspec.Rule{})
 		if len(findings) != 1 || findings[0].Code != CodeInvalid {
@@ -179,7 +179,7 @@ func TestSplit(t *testing.T) {
 	}
 }
 
-func TestSplitRefuses(t *testing.T) {
+func TestSplitRejectsUnsplittableRules(t *testing.T) {
 	const dst = "dst 203.0.113.0/24 "
 	onward := []flowspec.Action{flowspec.RateLimit(1000), {Type: flowspec.TrafficAction, Continue: true}}
 	for _, tt := range []struct {

@@ -58,7 +58,7 @@ func TestEvidence(t *testing.T) {
 		if err := dec.Decode(&e); err != nil {
 			t.Fatalf("%s: %v", file, err)
 		}
-		for _, problem := range incomplete(e) {
+		for _, problem := range evidenceProblems(e) {
 			t.Errorf("%s: %s", file, problem)
 		}
 		fmt.Fprintf(&b, "{ // %s\n", filepath.Base(file))
@@ -78,7 +78,7 @@ func TestEvidence(t *testing.T) {
 }
 
 // evidenceProblems returns a description of each missing or inconsistent field of e.
-func incomplete(e Evidence) []string {
+func evidenceProblems(e Evidence) []string {
 	var out []string
 	if _, ok := Lookup(e.Profile); !ok {
 		out = append(out, fmt.Sprintf("there is no profile %q", e.Profile))
@@ -103,7 +103,7 @@ func incomplete(e Evidence) []string {
 	return out
 }
 
-func TestIncomplete(t *testing.T) {
+func TestEvidenceProblems(t *testing.T) {
 	whole := Evidence{
 		Profile: "frr", Software: "FRR 8", System: "Debian", Date: "2026-01-01", Where: "a script",
 		Steps: []Step{{stepReceived, Passed, "it is there"}},
@@ -122,7 +122,7 @@ func TestIncomplete(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			e := whole
 			tt.with(&e)
-			got := strings.Join(incomplete(e), "\n")
+			got := strings.Join(evidenceProblems(e), "\n")
 			if tt.want == "" && got != "" || !strings.Contains(got, tt.want) || strings.Contains(got, "\n") {
 				t.Errorf("evidenceProblems = %q, want one problem containing %q (none if that is empty)", got, tt.want)
 			}
@@ -132,7 +132,7 @@ func TestIncomplete(t *testing.T) {
 
 // TestTestedProfilesHaveRecordedRuns checks that only the profiles for freeRtr, FRR, BIRD and GoBGP
 // count as tested, and that a run shows enforcement exactly if its profile enforces rules.
-func TestTested(t *testing.T) {
+func TestTestedProfilesHaveRecordedRuns(t *testing.T) {
 	var tested []string
 	for _, p := range All() {
 		e, ok := p.Tested()

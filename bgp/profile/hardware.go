@@ -35,7 +35,7 @@ func actionRows(s Support, list ...Ability) []ActionSupport {
 
 // generic returns the profile for unlisted routers. It supports only the features that the Junos
 // and IOS XR profiles share, and prices rules like the most expensive of them.
-// TestGenericIsTheLeast checks this.
+// TestGenericProfileIsMostRestrictive checks this.
 func generic() *Profile {
 	least := Source{Title: "what junos-mx, iosxr-ncs5500 and iosxr-asr9k all support"}
 	p := &Profile{

@@ -30,7 +30,7 @@ func mustProfile(t *testing.T, name string) *Profile {
 // TestPriceMatchesCiscoMeasurements compares the price of rules on the NCS 5500 with the TCAM
 // entries that Cisco measured: N. Fevrier, BGP FlowSpec on NCS5500: A few tests on scale, rate and
 // memory usage, 2019-09-02, xrdocs.io/ncs5500/tutorials/bgp-flowspec-on-ncs5500.
-func TestPricePublished(t *testing.T) {
+func TestPriceMatchesCiscoMeasurements(t *testing.T) {
 	const dst = "dst 7.7.7.7/32 proto udp "
 	type row struct {
 		name, rule string
@@ -103,7 +103,7 @@ func TestPricePublished(t *testing.T) {
 // TestPriceOfTwoLengthRangesIsTheirSum covers the one published figure that Price does not
 // reproduce. Cisco's article reports 10 entries for the NTP rule with two length ranges, but 1-75
 // expands to 8 prefixes and 77-550 to 10. Price returns the sum, which is never too low.
-func TestPricePublishedDifference(t *testing.T) {
+func TestPriceOfTwoLengthRangesIsTheirSum(t *testing.T) {
 	p := mustProfile(t, nameNCS5500)
 	var got []int
 	for _, length := range []string{"1-75", "77-550", "1-75|77-550"} {

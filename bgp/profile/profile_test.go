@@ -28,7 +28,7 @@ func TestNames(t *testing.T) {
 // TestProfileEntriesCiteSources checks that each profile has exactly one entry per component and
 // action, that every entry, quirk and limit cites a source, and that an entry for an unsupported
 // feature states what the router does instead.
-func TestStatementsAreSourced(t *testing.T) {
+func TestProfileEntriesCiteSources(t *testing.T) {
 	for _, p := range All() {
 		t.Run(p.Name, func(t *testing.T) {
 			check := func(what string, s Support) {
@@ -93,7 +93,7 @@ func TestStatementsAreSourced(t *testing.T) {
 
 // TestGenericProfileIsMostRestrictive checks that every profile from which generic is derived
 // supports all components, values, actions and combinations that generic supports.
-func TestGenericIsTheLeast(t *testing.T) {
+func TestGenericProfileIsMostRestrictive(t *testing.T) {
 	least := mustProfile(t, nameGeneric)
 	for _, p := range All() {
 		if !strings.Contains(least.Action(Discards).Source.Title, p.Name) {

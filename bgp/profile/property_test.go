@@ -10,13 +10,13 @@ import (
 )
 
 // boundaryValues are 16-bit values that are common in rules or lie at prefix boundaries.
-var interesting = []uint64{0, 1, 2, 3, 53, 75, 76, 79, 80, 123, 127, 128, 255, 256, 257, 511, 512, 1000, 1023, 1024, 1500, 32767, 32768, 65534, 65535}
+var boundaryValues = []uint64{0, 1, 2, 3, 53, 75, 76, 79, 80, 123, 127, 128, 255, 256, 257, 511, 512, 1000, 1023, 1024, 1500, 32767, 32768, 65534, 65535}
 
 func randomValue(rng *rand.Rand, most uint64) uint64 {
 	if rng.IntN(3) == 0 {
 		return rng.Uint64N(most + 1)
 	}
-	return min(interesting[rng.IntN(len(interesting))], most)
+	return min(boundaryValues[rng.IntN(len(boundaryValues))], most)
 }
 
 // randomNumeric returns a valid numeric component, of any shape.
@@ -67,7 +67,7 @@ func randomMask(rng *rand.Rand, t flowspec.ComponentType, f flowspec.Family) flo
 
 // referenceMatches reports whether c matches v. It is a naive reference implementation that
 // evaluates the operators one by one, as RFC 8955 section 4.2.1 describes.
-func takes(c flowspec.Component, v uint64) bool {
+func referenceMatches(c flowspec.Component, v uint64) bool {
 	result, group := false, false
 	for i, op := range c.Ops {
 		var holds bool
@@ -92,7 +92,7 @@ func takes(c flowspec.Component, v uint64) bool {
 	return result || group
 }
 
-func covered(list []ternaryEntry, v uint64) int {
+func countMatchingEntries(list []ternaryEntry, v uint64) int {
 	n := 0
 	for _, e := range list {
 		if v&e.mask == e.value {
@@ -105,7 +105,7 @@ func covered(list []ternaryEntry, v uint64) int {
 // TestPropertyPrefixEntriesAreMinimalCover checks, for all 65,536 values, that prefixEntries covers
 // each value of a range exactly once and no other value. It also checks that the number of entries
 // is the minimum, as counted by treeBlocks.
-func TestPropertyPrefixes(t *testing.T) {
+func TestPropertyPrefixEntriesAreMinimalCover(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 100 {
 		a, b := randomValue(rng, 0xffff), randomValue(rng, 0xffff)
@@ -116,7 +116,7 @@ func TestPropertyPrefixes(t *testing.T) {
 			if v.lo <= n && n <= v.hi {
 				want = 1
 			}
-			if got := covered(list, n); got != want {
+			if got := countMatchingEntries(list, n); got != want {
 				t.Fatalf("range %d-%d: value %d is in %d of the entries %v, want %d", v.lo, v.hi, n, got, list, want)
 			}
 		}
@@ -140,7 +140,7 @@ func treeBlocks(v interval, base, size uint64) int {
 
 // TestPropertyEntriesCoverMatchedValues checks, by enumerating all values, that the ternary entries
 // and intervals of a component cover exactly the values that it matches.
-func TestPropertyCover(t *testing.T) {
+func TestPropertyEntriesCoverMatchedValues(t *testing.T) {
 	rng := rand.New(rand.NewPCG(2, 2))
 	types := []flowspec.ComponentType{
 		flowspec.IPProtocol, flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort, flowspec.ICMPType, flowspec.ICMPCode,
@@ -163,12 +163,12 @@ func TestPropertyCover(t *testing.T) {
 		apart := makeDisjoint(list)
 		values := matchedIntervals(c)
 		for v := range uint64(1) << fieldBits(typ) {
-			want := takes(c, v)
-			if got := covered(list, v) > 0; got != want {
+			want := referenceMatches(c, v)
+			if got := countMatchingEntries(list, v) > 0; got != want {
 				t.Fatalf("%s: value %d is covered: %t, want %t\n%v", c, v, got, want, list)
 			}
 			if typ.IsBitmask() {
-				if n := covered(apart, v); (n == 1) != want || n > 1 {
+				if n := countMatchingEntries(apart, v); (n == 1) != want || n > 1 {
 					t.Fatalf("%s: value %d is in %d disjoint entries, want 1 if matched and 0 otherwise (matched = %t)\n%v", c, v, n, want, apart)
 				}
 				continue
@@ -323,7 +323,7 @@ func TestPropertySuggest(t *testing.T) {
 				}
 				more, fewer := 0, 0
 				for v := range uint64(1) << fieldBits(c.Type) {
-					before, after := takes(c, v), takes(now, v)
+					before, after := referenceMatches(c, v), referenceMatches(now, v)
 					if after && !before {
 						more++
 					}
@@ -355,7 +355,7 @@ func TestPropertySuggest(t *testing.T) {
 
 // TestPropertyGenericPriceIsHighest checks that no profile prices a rule higher than generic does.
 // It skips profiles whose price is a message size in octets.
-func TestPropertyGenericIsDearest(t *testing.T) {
+func TestPropertyGenericPriceIsHighest(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 5))
 	dearest := mustProfile(t, nameGeneric)
 	for range 2000 {

@@ -72,8 +72,8 @@ func (w *pageWriter) head(cells ...string) {
 // Profiles that support everything are listed below the table instead.
 func (w *pageWriter) matrix(corner string, rows [][]string) {
 	table := append([][]string{append([]string{corner}, Names()...)}, rows...)
-	table = merged(transposed(merged(transposed(table))))
-	citeInHead(table)
+	table = mergeEqualRows(transposed(mergeEqualRows(transposed(table))))
+	moveCitationToHeader(table)
 	var columns [][]string
 	var unrestricted []string
 	for _, column := range transposed(table) {
@@ -96,7 +96,7 @@ func (w *pageWriter) matrix(corner string, rows [][]string) {
 
 // moveCitationToHeader moves the most frequent citation of each column from its cells to its
 // header, if it occurs at least twice.
-func citeInHead(table [][]string) {
+func moveCitationToHeader(table [][]string) {
 	source := regexp.MustCompile(` \[\w+\]`)
 	for column := 1; column < len(table[0]); column++ {
 		count := map[string]int{}
@@ -120,7 +120,7 @@ func citeInHead(table [][]string) {
 
 // mergeEqualRows merges rows that differ only in their first cell, and joins the names in these
 // cells.
-func merged(rows [][]string) [][]string {
+func mergeEqualRows(rows [][]string) [][]string {
 	var out [][]string
 	for _, row := range rows {
 		i := slices.IndexFunc(out, func(o []string) bool { return slices.Equal(o[1:], row[1:]) })

@@ -12,7 +12,7 @@ import (
 // of numbers therefore needs one entry for each prefix that it decomposes into. 512 to 65535 needs
 // 7 entries (512/7, 1024/6 … 32768/1), and 256 to 65535 needs 8. 257 to 65535 needs 15: the 7 from
 // 512 upward, plus 257, 258/15, 260/14, 264/13, 272/12, 288/11, 320/10 and 384/9. Cisco measured
-// exactly these numbers on the NCS 5500 (see TestPricePublished).
+// exactly these numbers on the NCS 5500 (see TestPriceMatchesCiscoMeasurements).
 
 // An interval is the inclusive range of values from lo to hi.
 type interval struct{ lo, hi uint64 }

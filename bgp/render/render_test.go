@@ -131,7 +131,7 @@ func TestParseFormat(t *testing.T) {
 
 // TestRulesReportsUnrenderableItems checks that Rules returns a problem with the reason for each
 // item that it cannot render, and none for similar items that it can.
-func TestProblems(t *testing.T) {
+func TestRulesReportsUnrenderableItems(t *testing.T) {
 	rule := item(t, "dst 203.0.113.1/32 => discard")
 	wide := item(t, "rtbh dst 203.0.113.9/32")
 	wide.Rule.Actions = rule.Rule.Actions
@@ -209,7 +209,7 @@ func TestProblems(t *testing.T) {
 
 // TestNoteCannotEscapeComment checks that a note with line breaks, control characters and shell
 // syntax changes no command, adds no line, and leaves the output printable ASCII.
-func TestNotes(t *testing.T) {
+func TestNoteCannotEscapeComment(t *testing.T) {
 	i := item(t, "dst 203.0.113.1/32 => discard")
 	i.Note = "m-1\nset system root-authentication\r\n! \x00\x1b[2J é */ ' ; $(reboot) `reboot` " + strings.Repeat("long", 200)
 	for _, f := range render.Formats() {

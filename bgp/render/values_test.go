@@ -10,7 +10,7 @@ import (
 
 // referenceMatches is a naive reference for matchedRanges. It reports whether c matches v by
 // evaluating each operator in turn (RFC 8955 section 4.2.1.1).
-func satisfies(c flowspec.Component, v uint64) bool {
+func referenceMatches(c flowspec.Component, v uint64) bool {
 	some, term := false, false
 	for i, op := range c.Ops {
 		this := op.Flags&flowspec.LT != 0 && v < op.Value || op.Flags&flowspec.GT != 0 && v > op.Value || op.Flags&flowspec.EQ != 0 && v == op.Value
@@ -25,7 +25,7 @@ func satisfies(c flowspec.Component, v uint64) bool {
 
 // TestPropertyMatchedRanges compares matchedRanges with referenceMatches for random operator lists
 // and all 256 values.
-func TestPropertyRanges(t *testing.T) {
+func TestPropertyMatchedRanges(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 3000 {
 		c := flowspec.Component{Type: flowspec.ICMPType}
@@ -41,7 +41,7 @@ func TestPropertyRanges(t *testing.T) {
 		}
 		var want []flowspec.Range
 		for v := range uint64(256) {
-			if !satisfies(c, v) {
+			if !referenceMatches(c, v) {
 				continue
 			}
 			if n := len(want); n > 0 && want[n-1].Hi+1 == v {
@@ -56,7 +56,7 @@ func TestPropertyRanges(t *testing.T) {
 	}
 }
 
-func TestPolice(t *testing.T) {
+func TestXRPolice(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		rate float32 // bytes per second

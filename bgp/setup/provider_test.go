@@ -12,7 +12,7 @@ import (
 // TestProviderSetupListsOfficialPrefixes checks that the configuration for a provider lists the
 // official prefixes in every format, and filters on them for BIRD and Junos. A provider that skips
 // validation must accept rules only for these prefixes.
-func TestProviderSetupNamesThePrefixes(t *testing.T) {
+func TestProviderSetupListsOfficialPrefixes(t *testing.T) {
 	c := setup.Config{
 		Router:   wanted.Router{Name: "peer", Address: netip.MustParseAddr("198.51.100.9"), ASN: 64510, Carries: wanted.FlowSpec, IPv4: true, IPv6: true},
 		Provider: true, MaxPrefix: 25, NodeASN: 65001, Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")},

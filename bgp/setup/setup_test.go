@@ -25,7 +25,7 @@ const (
 func address(text string) netip.Addr { return netip.MustParseAddr(text) }
 
 // flowSpecConfig returns a FlowSpec session with two nodes in the router's AS.
-func rules() Config {
+func flowSpecConfig() Config {
 	return Config{
 		Router:    wanted.Router{Name: "edge1", Address: address("192.0.2.11"), ASN: ourASN, Carries: wanted.FlowSpec, IPv4: true, IPv6: true},
 		Validates: true, MaxPrefix: 3000, NodeASN: ourASN,
@@ -35,8 +35,8 @@ func rules() Config {
 
 // multihopConfig returns a multihop eBGP FlowSpec session with a custom port, hold time and
 // password. One node's address is unknown.
-func guarded() Config {
-	c := rules()
+func multihopConfig() Config {
+	c := flowSpecConfig()
 	c.Router.Name, c.Router.ASN, c.Router.Port, c.Router.Multihop, c.Router.HoldTime = "edge-2.fra", 65010, 1790, 4, 90*time.Second
 	c.Router.Password, c.Secret, c.Validates = secret, "edge2-md5", false
 	c.Nodes[1].Address = netip.Addr{}
@@ -44,8 +44,8 @@ func guarded() Config {
 }
 
 // rtbhConfig returns an RTBH session with a directly connected neighbour.
-func blackholes() Config {
-	c := rules()
+func rtbhConfig() Config {
+	c := flowSpecConfig()
 	c.Router = wanted.Router{
 		Name: "edge1-blackholes", Address: address("2001:db8::11"), ASN: 65010, Carries: wanted.RTBH, IPv4: true, IPv6: true,
 		DiscardIPv4: address("192.0.2.1"), DiscardIPv6: address("100::1"), TTLSecurity: true,
@@ -55,8 +55,8 @@ func blackholes() Config {
 }
 
 // reflectorConfig returns a FlowSpec session with a route reflector that has two clients.
-func reflector() Config {
-	c := rules()
+func reflectorConfig() Config {
+	c := flowSpecConfig()
 	c.Router.Name, c.Reflects, c.Clients = "rr1", 2, []netip.Addr{address("192.0.2.21"), address("192.0.2.22")}
 	return c
 }
@@ -94,14 +94,14 @@ func golden(t *testing.T, f Format, ending string, configs ...Config) {
 func TestPrint(t *testing.T) {
 	for _, f := range Formats() {
 		t.Run(string(f), func(t *testing.T) {
-			hops := guarded()
+			hops := multihopConfig()
 			switch outside, inside := f.Lists(); {
 			case outside:
 				hops.Outside = []string{"ae10.100", "ae11"}
 			case inside:
 				hops.Inside = []string{"Bundle-Ether10"}
 			}
-			golden(t, f, ".golden", rules(), hops, blackholes(), reflector())
+			golden(t, f, ".golden", flowSpecConfig(), hops, rtbhConfig(), reflectorConfig())
 		})
 	}
 }
@@ -109,14 +109,14 @@ func TestPrint(t *testing.T) {
 // TestRiskyLinesAreCommentedOut checks that a line is commented out or omitted if it would affect
 // more than tidegate's sessions, or let rules act on customer interfaces. The safe counterparts
 // must be active.
-func TestLive(t *testing.T) {
-	small := rules()
+func TestRiskyLinesAreCommentedOut(t *testing.T) {
+	small := flowSpecConfig()
 	small.MaxPrefix = 100
-	port := rules()
+	port := flowSpecConfig()
 	port.Router.Port = 1790
-	inside := rules()
+	inside := flowSpecConfig()
 	inside.Inside = []string{"Bundle-Ether10"}
-	unnamed := reflector()
+	unnamed := reflectorConfig()
 	unnamed.Clients = nil
 	for _, tt := range []struct {
 		name   string
@@ -125,26 +125,26 @@ func TestLive(t *testing.T) {
 		line   string
 		live   bool
 	}{
-		{"all interfaces without exceptions", IOSXR, rules(), "local-install interface-all", false},
+		{"all interfaces without exceptions", IOSXR, flowSpecConfig(), "local-install interface-all", false},
 		{"all interfaces but one", IOSXR, inside, "local-install interface-all", true},
-		{"all interfaces without exceptions", Junos, rules(), "interface-group", false},
-		{"an empty group on a reflector", Junos, reflector(), "interface-group", false},
-		{"actions for clients", EOS, reflector(), "-clients send-community standard extended", true},
+		{"all interfaces without exceptions", Junos, flowSpecConfig(), "interface-group", false},
+		{"an empty group on a reflector", Junos, reflectorConfig(), "interface-group", false},
+		{"actions for clients", EOS, reflectorConfig(), "-clients send-community standard extended", true},
 		{"a profile that needs a reload", IOSXR, inside, "hw-module", false},
 		{"all interfaces but one", Junos, inside, "interface-group 134 exclude", true},
-		{"the routing model", EOS, rules(), "service routing protocols model", false},
+		{"the routing model", EOS, flowSpecConfig(), "service routing protocols model", false},
 		{"the port of all sessions", EOS, port, "listen-port", false},
-		{"the filter of an interface", SROS, rules(), "ingress filter", false},
-		{"the filter type of all rules", SROS, rules(), "filter-cam-type", false},
+		{"the filter of an interface", SROS, flowSpecConfig(), "ingress filter", false},
+		{"the filter type of all rules", SROS, flowSpecConfig(), "filter-cam-type", false},
 		{"filter size below the default", SROS, small, "filter-max-size", false},
 		{"clients that have sessions", IOSXR, unnamed, "use neighbor-group tidegate-rr1-clients", false},
-		{"clients that are named", IOSXR, reflector(), "use neighbor-group tidegate-rr1-clients", true},
-		{"the cluster id of all sessions", IOSXR, reflector(), "bgp cluster-id", false},
-		{"filter size above the default", SROS, rules(), "filter-max-size 3000", true},
+		{"clients that are named", IOSXR, reflectorConfig(), "use neighbor-group tidegate-rr1-clients", true},
+		{"the cluster id of all sessions", IOSXR, reflectorConfig(), "bgp cluster-id", false},
+		{"filter size above the default", SROS, flowSpecConfig(), "filter-max-size 3000", true},
 	} {
 		t.Run(string(tt.format)+"/"+tt.name, func(t *testing.T) {
 			text, _ := Print(tt.format, tt.config)
-			if got := strings.Contains(live(text), tt.line); got != tt.live {
+			if got := strings.Contains(withoutComments(text), tt.line); got != tt.live {
 				t.Errorf("%q is active = %t, want %t in:\n%s", tt.line, got, tt.live, text)
 			}
 		})
@@ -153,7 +153,7 @@ func TestLive(t *testing.T) {
 
 // TestPrintAppliesRouterOptions checks that each option of a Config produces the expected text in
 // every format, and no text that belongs to other options.
-func TestOptions(t *testing.T) {
+func TestPrintAppliesRouterOptions(t *testing.T) {
 	with := func(c Config, change func(*Config)) Config {
 		change(&c)
 		return c
@@ -165,10 +165,10 @@ func TestOptions(t *testing.T) {
 		config     Config
 		has, lacks map[Format]string
 	}{
-		{"a secret is named, never printed", guarded(), map[Format]string{"": "<PASSWORD>|edge2-md5"}, map[Format]string{"": secret}},
-		{"a node without an address", guarded(), map[Format]string{"": "<ADDRESS-OF-N2>"}, map[Format]string{"": "invalid"}},
+		{"a secret is named, never printed", multihopConfig(), map[Format]string{"": "<PASSWORD>|edge2-md5"}, map[Format]string{"": secret}},
+		{"a node without an address", multihopConfig(), map[Format]string{"": "<ADDRESS-OF-N2>"}, map[Format]string{"": "invalid"}},
 		{
-			"rules of IPv6 only", with(rules(), func(c *Config) { c.Router.IPv4 = false }),
+			"rules of IPv6 only", with(flowSpecConfig(), func(c *Config) { c.Router.IPv4 = false }),
 			map[Format]string{
 				Junos: "family inet6 flow", IOSXR: "address-family ipv6 flowspec", EOS: "flow-spec ipv6", SROS: "flow-ipv6 true", FRR: "ipv6 flowspec",
 				BIRD: "flow6 {", GoBGP: "ipv6-flowspec",
@@ -178,13 +178,13 @@ func TestOptions(t *testing.T) {
 			},
 		},
 		{
-			"a controller of another AS is not validated", with(rules(), func(c *Config) { c.NodeASN = 65002 }),
+			"a controller of another AS is not validated", with(flowSpecConfig(), func(c *Config) { c.NodeASN = 65002 }),
 			map[Format]string{Junos: "no-validate|disabled-by-import-policy", IOSXR: "validation disable|disabled-by-import-policy"},
 			nil,
 		},
-		{"RFC 9117 within the AS", rules(), map[Format]string{Junos: "RFC 9117", IOSXR: "RFC 9117"}, map[Format]string{Junos: "no-validate tidegate", IOSXR: "validation disable"}},
+		{"RFC 9117 within the AS", flowSpecConfig(), map[Format]string{Junos: "RFC 9117", IOSXR: "RFC 9117"}, map[Format]string{Junos: "no-validate tidegate", IOSXR: "validation disable"}},
 		{
-			"clients of a reflector", reflector(),
+			"clients of a reflector", reflectorConfig(),
 			map[Format]string{
 				Junos: "cluster 192.0.2.11", IOSXR: "route-reflector-client", EOS: "route-reflector-client", SROS: "cluster cluster-id", FRR: "route-reflector-client",
 				BIRD: "rr client", GoBGP: "route-reflector-client = true", "": "192.0.2.22",
@@ -192,12 +192,12 @@ func TestOptions(t *testing.T) {
 			map[Format]string{"": "OUTSIDE-INTERFACE|INSIDE-INTERFACE"},
 		},
 		{
-			"blackholes through a reflector", with(blackholes(), func(c *Config) { c.Reflects = 20 }),
+			"blackholes through a reflector", with(rtbhConfig(), func(c *Config) { c.Reflects = 20 }),
 			map[Format]string{"": "clients: they receive blackholes over the unicast"},
 			map[Format]string{"": "ADDRESS-OF-CLIENT"},
 		},
 		{
-			"a session for blackholes has no rules", blackholes(),
+			"a session for blackholes has no rules", rtbhConfig(),
 			map[Format]string{Junos: "100::1/128 discard", IOSXR: "100::1/128 Null0", EOS: "100::1/128 Null0", SROS: "100::1/128", FRR: "100::1/128 blackhole", BIRD: "RTD_BLACKHOLE", GoBGP: "ipv6-unicast"},
 			map[Format]string{"": "flowspec|flow-spec|flow4"},
 		},
@@ -221,17 +221,17 @@ func TestOptions(t *testing.T) {
 			})
 		}
 	}
-	if text, open := Print("ios", rules()); text != "" || open != nil {
+	if text, open := Print("ios", flowSpecConfig()); text != "" || open != nil {
 		t.Errorf("Print with an unknown format = %q, %q; want an empty string and nil", text, open)
 	}
 }
 
 // statementsAfterLoading applies the set and delete commands printed for each config in turn, and
 // returns the remaining statements in sorted order.
-func loaded(f Format, configs ...Config) (statements []string) {
+func statementsAfterLoading(f Format, configs ...Config) (statements []string) {
 	for _, c := range configs {
 		text, _ := Print(f, c)
-		for line := range strings.SplitSeq(live(text), "\n") {
+		for line := range strings.SplitSeq(withoutComments(text), "\n") {
 			if path, ok := strings.CutPrefix(line, "delete "); ok {
 				statements = slices.DeleteFunc(statements, func(s string) bool { return strings.HasPrefix(s+" ", path+" ") })
 			} else {
@@ -245,15 +245,15 @@ func loaded(f Format, configs ...Config) (statements []string) {
 
 // TestSecondConfigFullyReplacesFirst checks for Junos and SR OS that loading one configuration over
 // another leaves the same statements as loading it alone.
-func TestSecondPrintUndoesFirst(t *testing.T) {
-	inside, fewer, outside := rules(), rules(), rules()
+func TestSecondConfigFullyReplacesFirst(t *testing.T) {
+	inside, fewer, outside := flowSpecConfig(), flowSpecConfig(), flowSpecConfig()
 	inside.Inside, fewer.Inside, outside.Outside = []string{"ae20", "ae1"}, []string{"ae20"}, []string{"ae1"}
 	outside.Secret, outside.NodeASN, outside.Router.Multihop, outside.Router.HoldTime = "md5", 65002, 4, time.Minute
 	all := []Config{inside, fewer, outside}
 	for _, f := range []Format{Junos, SROS} {
 		for i, first := range all {
 			for j, second := range all {
-				if diff := cmp.Diff(loaded(f, second), loaded(f, first, second)); diff != "" {
+				if diff := cmp.Diff(statementsAfterLoading(f, second), statementsAfterLoading(f, first, second)); diff != "" {
 					t.Errorf("%s: config %d loaded over config %d (-want +got):\n%s", f, j, i, diff)
 				}
 			}
@@ -264,14 +264,14 @@ func TestSecondPrintUndoesFirst(t *testing.T) {
 // TestJunosASNSuffixAndSROSNameLength checks that a four-octet AS number in a Junos extended
 // community gets the suffix L, and that SR OS object names stay distinct and within 64 characters
 // for a long router name.
-func TestVendorLimits(t *testing.T) {
+func TestJunosASNSuffixAndSROSNameLength(t *testing.T) {
 	for given, want := range map[string]string{"65550:666": "65550L:666", "65535:666": "65535:666", "192.0.2.1:666": "192.0.2.1:666"} {
 		if got := junosExtended(given); got != want {
 			t.Errorf("junosExtended(%q) = %s, want %s", given, got, want)
 		}
 	}
 	names := func(router string) []string {
-		c := blackholes()
+		c := rtbhConfig()
 		c.Router.Name = router
 		text, _ := Print(SROS, c)
 		return slices.Compact(slices.Sorted(slices.Values(objectNamePattern.FindAllString(text, -1))))

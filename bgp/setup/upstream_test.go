@@ -37,9 +37,9 @@ func prefixes(texts ...string) []netip.Prefix {
 }
 
 // oneUpstreamConfig returns a session for blackhole routes that the router exports to one provider.
-func upstream(t testing.TB) Config {
+func oneUpstreamConfig(t testing.TB) Config {
 	t.Helper()
-	c := rules()
+	c := flowSpecConfig()
 	c.Router = wanted.Router{
 		Name: "edge1-upstream", Address: address("192.0.2.12"), ASN: ourASN, Carries: wanted.Upstream, IPv4: true, DiscardIPv4: address("192.0.2.66"),
 	}
@@ -54,9 +54,9 @@ func upstream(t testing.TB) Config {
 
 // twoUpstreamsConfig returns a dual-stack session with two providers. One of them offers classes of
 // packets. The services use standard, large and extended communities.
-func upstreams(t testing.TB) Config {
+func twoUpstreamsConfig(t testing.TB) Config {
 	t.Helper()
-	c := upstream(t)
+	c := oneUpstreamConfig(t)
 	c.Router.IPv6, c.Router.DiscardIPv6 = true, address("100::1")
 	c.Official = prefixes("203.0.113.0/24", "2001:db8::/32")
 	c.Protected = prefixes("203.0.113.0/30", "203.0.113.7/32", "2001:db8:0:ffff::/64")
@@ -82,13 +82,13 @@ func upstreams(t testing.TB) Config {
 func TestPrintUpstreams(t *testing.T) {
 	for _, f := range Formats() {
 		t.Run(string(f), func(t *testing.T) {
-			golden(t, f, "-upstream.golden", upstream(t), upstreams(t))
+			golden(t, f, "-upstream.golden", oneUpstreamConfig(t), twoUpstreamsConfig(t))
 		})
 	}
 }
 
 // withoutComments returns text without its comment lines.
-func live(text string) string {
+func withoutComments(text string) string {
 	var out strings.Builder
 	for line := range strings.Lines(text) {
 		if trimmed := strings.TrimSpace(line); !strings.HasPrefix(trimmed, "#") && !strings.HasPrefix(trimmed, "!") {
@@ -100,10 +100,10 @@ func live(text string) string {
 
 // TestUpstreamConfigHasSafeguards checks that each format has the active lines that export
 // blackhole routes safely, and lacks those that the operator must review before enabling them.
-func TestUpstreams(t *testing.T) {
-	without := upstreams(t)
+func TestUpstreamConfigHasSafeguards(t *testing.T) {
+	without := twoUpstreamsConfig(t)
 	without.Protected = nil
-	again := upstream(t)
+	again := oneUpstreamConfig(t)
 	again.Again = true
 	noIPv6 := without
 	noIPv6.Official = prefixes("203.0.113.0/24")
@@ -114,16 +114,16 @@ func TestUpstreams(t *testing.T) {
 		has, lacks map[Format]string
 	}{
 		{
-			"NO_EXPORT is removed", upstream(t),
+			"NO_EXPORT is removed", oneUpstreamConfig(t),
 			map[Format]string{
 				Junos: "community delete tidegate-edge1-upstream-no-export", IOSXR: "delete community in (no-export)", EOS: "no-export delete", SROS: "community remove",
 				FRR: "no-export delete", BIRD: "bgp_community.delete([(65535, 65281)])", GoBGP: `options = "remove"`,
 			},
 			nil,
 		},
-		{"the local preference is above others", upstream(t), map[Format]string{"": "100000"}, nil},
+		{"the local preference is above others", oneUpstreamConfig(t), map[Format]string{"": "100000"}, nil},
 		{
-			"single addresses of official prefixes only", upstream(t),
+			"single addresses of official prefixes only", oneUpstreamConfig(t),
 			map[Format]string{
 				Junos: "203.0.113.0/24 prefix-length-range /32-/32", IOSXR: "203.0.113.0/24 eq 32", EOS: "permit 203.0.113.0/24 ge 32", SROS: "203.0.113.0/24 type range start-length 32",
 				FRR: "permit 203.0.113.0/24 ge 32", BIRD: "203.0.113.0/24{32,32}", GoBGP: `masklength-range = "32..32"`,
@@ -131,7 +131,7 @@ func TestUpstreams(t *testing.T) {
 			map[Format]string{"": "2001:db8"},
 		},
 		{
-			"protected space is left out", upstreams(t),
+			"protected space is left out", twoUpstreamsConfig(t),
 			map[Format]string{
 				Junos: "203.0.113.0/30 orlonger", IOSXR: "203.0.113.0/30 le 32", EOS: "deny 203.0.113.0/30 le 32", SROS: "203.0.113.0/30 type longer", FRR: "deny 203.0.113.0/30 le 32",
 				BIRD: "203.0.113.0/30+", GoBGP: "203.0.113.0/30",
@@ -143,11 +143,11 @@ func TestUpstreams(t *testing.T) {
 			"a family without official prefixes has no list, and no policy names one", noIPv6, nil,
 			map[Format]string{Junos: "route-filter-list tidegate-edge1-upstream-inet6", EOS: "match ipv6 address", FRR: "match ipv6 address"},
 		},
-		{"the MED is 0", upstream(t), map[Format]string{
+		{"the MED is 0", oneUpstreamConfig(t), map[Format]string{
 			Junos: "metric 0", IOSXR: "set med 0", EOS: "set metric 0", SROS: "bgp-med set 0", FRR: "set metric 0", BIRD: "bgp_med = 0", GoBGP: `set-med = "0"`,
 		}, nil},
 		{
-			"a customer's route with a tag does not reach the provider", upstream(t),
+			"a customer's route with a tag does not reach the provider", oneUpstreamConfig(t),
 			map[Format]string{
 				Junos: "from local-preference 100000", IOSXR: "and local-preference eq 100000", EOS: "match local-preference 100000", SROS: "from local-preference value 100000",
 				FRR: "match local-preference 100000", BIRD: "&& bgp_local_pref = 100000", GoBGP: `next-hop-in-list = ["192.0.2.66"]`,
@@ -155,14 +155,14 @@ func TestUpstreams(t *testing.T) {
 			nil,
 		},
 		{
-			"class routes are not accepted until they are kept out of the forwarding table", upstreams(t),
+			"class routes are not accepted until they are kept out of the forwarding table", twoUpstreamsConfig(t),
 			map[Format]string{SROS: "route-table-install false"},
 			map[Format]string{
 				Junos: "forwarding-table", IOSXR: "table-policy", EOS: "install-map", FRR: "table-map", BIRD: "(65001, 9003) ~ bgp_community then accept",
 			},
 		},
 		{
-			"the session is shut down until all export policies are in place", upstream(t),
+			"the session is shut down until all export policies are in place", oneUpstreamConfig(t),
 			map[Format]string{
 				Junos: "deactivate protocols bgp group tidegate-edge1-upstream\n", IOSXR: "\n  shutdown\n", EOS: "neighbor tidegate-edge1-upstream shutdown\n",
 				SROS: "admin-state disable\n", FRR: "neighbor tidegate-edge1-upstream shutdown\n", BIRD: "disabled yes;\n",
@@ -170,19 +170,19 @@ func TestUpstreams(t *testing.T) {
 			nil,
 		},
 		{"a repeated setup leaves the session up", again, nil, map[Format]string{"": "shutdown|deactivate|admin-state disable|disabled yes"}},
-		{"an RTBH session without upstreams starts enabled", blackholes(), nil, map[Format]string{"": "shutdown|deactivate|admin-state disable|disabled yes"}},
-		{"a provider whose address is not known", upstreams(t), nil, map[Format]string{"": "invalid"}},
+		{"an RTBH session without upstreams starts enabled", rtbhConfig(), nil, map[Format]string{"": "shutdown|deactivate|admin-state disable|disabled yes"}},
+		{"a provider whose address is not known", twoUpstreamsConfig(t), nil, map[Format]string{"": "invalid"}},
 	} {
 		for _, f := range Formats() {
 			t.Run(tt.name+"/"+string(f), func(t *testing.T) {
 				text, _ := Print(f, tt.config)
 				for w := range strings.SplitSeq(tt.has[f]+"|"+tt.has[""], "|") {
-					if !strings.Contains(live(text), w) {
+					if !strings.Contains(withoutComments(text), w) {
 						t.Errorf("active lines do not contain %q:\n%s", w, text)
 					}
 				}
 				for w := range strings.SplitSeq(tt.lacks[f]+"|"+tt.lacks[""], "|") {
-					if w != "" && strings.Contains(live(text), w) {
+					if w != "" && strings.Contains(withoutComments(text), w) {
 						t.Errorf("active lines contain %q, want it absent:\n%s", w, text)
 					}
 				}
@@ -194,7 +194,7 @@ func TestUpstreams(t *testing.T) {
 // TestUpstreamManualSteps checks the manual steps that Print returns for upstream sessions. Their
 // advice must keep the neighbours' other routes and the operator's own policy entries intact, and
 // must state the number of new route-map entries correctly.
-func TestByHand(t *testing.T) {
+func TestUpstreamManualSteps(t *testing.T) {
 	const permit = `has none needs a last entry that permits the rest: "route-map NAME permit 65535"`
 	for _, tt := range []struct {
 		format      Format
@@ -224,7 +224,7 @@ func TestByHand(t *testing.T) {
 		{GoBGP, "prefix limits", "transit-a (198.51.100.1): 20, transit-b (AS 64520): as many as you may need"},
 	} {
 		t.Run(string(tt.format)+"/"+tt.about+" "+tt.says, func(t *testing.T) {
-			text, open := Print(tt.format, upstreams(t))
+			text, open := Print(tt.format, twoUpstreamsConfig(t))
 			i := slices.IndexFunc(open, func(o string) bool { return strings.HasPrefix(o, tt.about) })
 			if i < 0 || !strings.Contains(open[i], tt.says) {
 				t.Errorf("want a manual step %q that contains %q, got:\n%s", tt.about, tt.says, strings.Join(open, "\n"))
@@ -244,11 +244,11 @@ func TestByHand(t *testing.T) {
 
 // TestQuotedCommandsAreNotWrapped checks that each command quoted in a manual step appears on one
 // line of the output, so that it can be pasted.
-func TestCommandsOnOneLine(t *testing.T) {
+func TestQuotedCommandsAreNotWrapped(t *testing.T) {
 	commands := regexp.MustCompile("`[^`]+`|\"[^\"]+\"")
 	for _, f := range Formats() {
 		t.Run(string(f), func(t *testing.T) {
-			text, open := Print(f, upstreams(t))
+			text, open := Print(f, twoUpstreamsConfig(t))
 			for _, c := range commands.FindAllString(strings.Join(open, "\n"), -1) {
 				if !strings.Contains(text, c) {
 					t.Errorf("command %s is not on a single line of the output:\n%s", c, text)
@@ -260,8 +260,8 @@ func TestCommandsOnOneLine(t *testing.T) {
 
 // TestBIRDWarnsAboutLongNames checks that Print warns about names longer than 64 characters. BIRD
 // rejects them, which the operator would otherwise discover only on the router.
-func TestLongNames(t *testing.T) {
-	c := upstream(t)
+func TestBIRDWarnsAboutLongNames(t *testing.T) {
+	c := oneUpstreamConfig(t)
 	for _, tt := range []struct {
 		name   string
 		length int // length of the longest generated name
@@ -279,11 +279,11 @@ func TestLongNames(t *testing.T) {
 
 // TestJunosDeletesObjectsBeforeSettingThem checks that each policy-options object is deleted once,
 // before its first set statement, so that a second load leaves nothing of the first.
-func TestJunosAgain(t *testing.T) {
-	text, _ := Print(Junos, upstreams(t))
+func TestJunosDeletesObjectsBeforeSettingThem(t *testing.T) {
+	text, _ := Print(Junos, twoUpstreamsConfig(t))
 	deleted := make(map[string]bool)
 	objects := 0
-	for line := range strings.Lines(live(text)) {
+	for line := range strings.Lines(withoutComments(text)) {
 		words := strings.Fields(line)
 		if len(words) < 4 || words[1] != "policy-options" || words[3] == "tidegate-edge1-upstream-out" {
 			// This policy never changes.
@@ -307,8 +307,8 @@ func TestJunosAgain(t *testing.T) {
 // TestRouteMapEntriesKeepTheirMatchTypes checks that a route-map entry has the same types of match
 // clauses in every configuration. FRR and EOS merge a reloaded entry into the existing one, so a
 // clause of another type would be added to the old clause.
-func TestRouteMapsAgain(t *testing.T) {
-	all := upstreams(t)
+func TestRouteMapEntriesKeepTheirMatchTypes(t *testing.T) {
+	all := twoUpstreamsConfig(t)
 	large, onlyIPv6 := all, all
 	large.Upstreams = all.Upstreams[1:]
 	onlyIPv6.Router.IPv4 = false
@@ -317,7 +317,7 @@ func TestRouteMapsAgain(t *testing.T) {
 	for _, f := range []Format{FRR, EOS} {
 		t.Run(string(f), func(t *testing.T) {
 			conditions := make(map[string]string) // match types by entry, without the list names
-			for _, c := range []Config{upstream(t), all, large, onlyIPv6, classes} {
+			for _, c := range []Config{oneUpstreamConfig(t), all, large, onlyIPv6, classes} {
 				text, _ := Print(f, c)
 				for _, entry := range strings.Split(text, "route-map ")[1:] {
 					head, body, _ := strings.Cut(entry, "\n")
@@ -349,8 +349,8 @@ func TestRouteMapsAgain(t *testing.T) {
 // TestExportRules checks that there is one export rule for all packets and one for each combination
 // of classes, each with exactly the provider's communities for it. It also checks that the rules of
 // a class and of a similarly named upstream have different names.
-func TestChoices(t *testing.T) {
-	c := upstreams(t)
+func TestExportRules(t *testing.T) {
+	c := twoUpstreamsConfig(t)
 	p := &configWriter{Config: c, name: "n"}
 	var got []string
 	for _, x := range p.exportRules(c.Upstreams[0]) {
@@ -374,8 +374,8 @@ func TestChoices(t *testing.T) {
 
 // TestExportRulesForFiveClasses checks that each of the 31 combinations of five classes has its own
 // export rule, and that the community names stay within the SR OS limit of 64 characters.
-func TestMostClasses(t *testing.T) {
-	c := upstreams(t)
+func TestExportRulesForFiveClasses(t *testing.T) {
+	c := twoUpstreamsConfig(t)
 	u := &c.Upstreams[0]
 	for i := range 3 {
 		s := u.Services[1]

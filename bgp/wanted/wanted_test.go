@@ -11,7 +11,7 @@ import (
 // TestUnicastKeysAreUniqueAndReversible checks that RTBHKey and UpstreamKey give each prefix a
 // distinct key, that UnicastPrefix recovers the prefix and kind, and that such a key never decodes
 // as a FlowSpec match. UnicastPrefix must reject all other keys.
-func TestUnicastKeys(t *testing.T) {
+func TestUnicastKeysAreUniqueAndReversible(t *testing.T) {
 	seen := map[flowspec.Key]netip.Prefix{}
 	for _, a := range []string{"0.0.0.0", "203.0.113.7", "255.255.255.255", "::", "2001:db8::7", "ffff::ffff"} {
 		addr := netip.MustParseAddr(a)

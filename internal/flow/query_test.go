@@ -51,7 +51,7 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-func TestCheckQuestion(t *testing.T) {
+func TestSumQueryCheck(t *testing.T) {
 	t.Parallel()
 	from := time.Date(2026, 12, 21, 0, 0, 0, 0, time.UTC)
 	for _, row := range []struct {

@@ -9,7 +9,7 @@ import (
 
 // TestSeriesCountsEachPathOnce checks that traffic sampled by several routers in series is counted
 // once when the observation points returned by Copies are left out.
-func TestSeries(t *testing.T) {
+func TestSeriesCountsEachPathOnce(t *testing.T) {
 	t.Parallel()
 	for name, paths := range map[string][]string{ // each path carries 100 bytes
 		"parallel":            {"e1", "e2"},

@@ -56,7 +56,7 @@ func TestMatches(t *testing.T) {
 
 // TestFieldMaxAgreesWithFlowspec checks that flowspec.NewMatch accepts each Field's Max and rejects
 // the next higher value.
-func TestFields(t *testing.T) {
+func TestFieldMaxAgreesWithFlowspec(t *testing.T) {
 	for _, family := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		for _, f := range flowspectest.Fields(family) {
 			with := func(v uint64) error {
@@ -81,7 +81,7 @@ func TestFields(t *testing.T) {
 
 // TestRandomActionsCoverAllTypes checks that Action generates every action type and route target
 // form.
-func TestActions(t *testing.T) {
+func TestRandomActionsCoverAllTypes(t *testing.T) {
 	r := flowspectest.New(2)
 	types := map[flowspec.ActionType]bool{}
 	forms := map[flowspec.RTForm]bool{}

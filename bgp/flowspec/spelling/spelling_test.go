@@ -15,7 +15,7 @@ import (
 
 // parseAs parses text as the kind of value that the manual calls kind, and returns the value in a
 // normalized form.
-func read(kind, text string) (string, error) {
+func parseAs(kind, text string) (string, error) {
 	kind, _, _ = strings.Cut(kind, " (")
 	switch kind {
 	case "rate", "rate, in bytes", "rate, in bytes of 1024":
@@ -76,7 +76,7 @@ func read(kind, text string) (string, error) {
 // TestDocumentedFormatsParse checks that each spelling in the tables of docs/reference/formats.md
 // parses to the documented value, and that each one in testdata/refused.md is rejected with the
 // listed advice.
-func TestManual(t *testing.T) {
+func TestDocumentedFormatsParse(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/reference/formats.md")
 	if err != nil {
 		t.Fatal(err)
@@ -98,7 +98,7 @@ func TestManual(t *testing.T) {
 		}
 		kind, want := strings.TrimPrefix(cells[0], "| "), strings.ReplaceAll(strings.TrimSuffix(cells[2], " |"), "`", "")
 		for _, m := range code.FindAllStringSubmatch(cells[1], -1) {
-			got, err := read(kind, m[1])
+			got, err := parseAs(kind, m[1])
 			if ofRefusals {
 				refused++
 				if err == nil || !strings.HasSuffix(err.Error(), "; write "+want) {
@@ -142,7 +142,7 @@ func FuzzValues(f *testing.F) {
 	kinds := []string{"rate", "rate, in packets", "measured bits", "measured packets", "duration", "time", "protocol", "AS number", "port", "prefix", "id", "whole number", "number", "share", "boolean"}
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, kind := range kinds {
-			if _, err := read(kind, text); err != nil && len(err.Error()) > 2000 {
+			if _, err := parseAs(kind, text); err != nil && len(err.Error()) > 2000 {
 				t.Errorf("parsing %s: error is %d bytes long, want at most 2000", kind, len(err.Error()))
 			}
 		}

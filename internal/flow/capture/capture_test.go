@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-var at = time.Date(2026, 12, 21, 3, 0, 0, 250_000_000, time.UTC)
+var captureTime = time.Date(2026, 12, 21, 3, 0, 0, 250_000_000, time.UTC)
 
 func join(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
 
@@ -39,7 +39,7 @@ func pcap(order binary.AppendByteOrder, magic uint32, data []byte) []byte {
 		part *= 1000
 	}
 	version := order.AppendUint16(order.AppendUint16(nil, 2), 4)
-	record := join(words(uint32(at.Unix()), part, uint32(len(data)), uint32(len(data))), data)
+	record := join(words(uint32(captureTime.Unix()), part, uint32(len(data)), uint32(len(data))), data)
 	return join(words(magic), version, words(0, 0, 65535, LinkEthernet), record, record)
 }
 
@@ -60,14 +60,14 @@ func pcapng(order binary.AppendByteOrder, link uint16, data []byte) []byte {
 		return b
 	}
 	half := func(v uint16) []byte { return order.AppendUint16(nil, v) }
-	ticks := uint64(at.UnixMilli())
+	ticks := uint64(captureTime.UnixMilli())
 	packet := block(enhancedPacket, words(0, uint32(ticks>>32), uint32(ticks), uint32(len(data)), uint32(len(data))), data)
 	return join(block(sectionHeader, words(0x1a2b3c4d), half(1), half(0), words(0xffffffff, 0xffffffff)), block(0x4711, words(1, 2, 3)),
 		block(interfaceBlock, half(link), half(0), words(0), half(9), half(1), []byte{3, 0, 0, 0}, half(0), half(0)), packet, packet)
 }
 
 // readAll returns all records of the capture b, and the error that ended reading.
-func all(b []byte) (out []Record, err error) {
+func readAll(b []byte) (out []Record, err error) {
 	r, err := NewReader(bytes.NewReader(b))
 	if err != nil {
 		return nil, err
@@ -82,9 +82,9 @@ func all(b []byte) (out []Record, err error) {
 	}
 }
 
-func TestFormats(t *testing.T) {
+func TestReaderParsesPcapAndPcapng(t *testing.T) {
 	packet := join(ethernet(8, 0), udp4())
-	one := Record{Time: at, Link: LinkEthernet, Length: uint32(len(packet)), Data: packet}
+	one := Record{Time: captureTime, Link: LinkEthernet, Length: uint32(len(packet)), Data: packet}
 	ng := pcapng(binary.LittleEndian, 1, packet)
 	for _, tt := range []struct {
 		name string
@@ -108,7 +108,7 @@ func TestFormats(t *testing.T) {
 		{"a packet of 4 GB", join(pcap(binary.LittleEndian, 0xa1b2c3d4, nil)[:24], bytes.Repeat([]byte{0xff}, 100)), nil, ErrFormat},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			got, err := all(tt.file)
+			got, err := readAll(tt.file)
 			if diff := cmp.Diff(tt.want, got, cmpopts.EquateEmpty()); diff != "" || !errors.Is(err, tt.err) {
 				t.Errorf("reading ended with %v, want %v; records (-want +got):\n%s", err, tt.err, diff)
 			}
@@ -116,7 +116,7 @@ func TestFormats(t *testing.T) {
 	}
 }
 
-func TestPacket(t *testing.T) {
+func TestRecordPacket(t *testing.T) {
 	udp := flowspec.Packet{
 		Src: netip.MustParseAddr("192.0.2.1"), Dst: netip.MustParseAddr("203.0.113.9"), Protocol: 17, HasPorts: true, SrcPort: 53, DstPort: 4000,
 		Length: 38, DSCP: 46, Fragment: flowspec.DontFragment,
@@ -175,7 +175,7 @@ func FuzzCapture(f *testing.F) {
 	f.Add(pcapng(binary.LittleEndian, 1, packet))
 	f.Add(pcapng(binary.BigEndian, linkCooked, packet))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		records, err := all(b)
+		records, err := readAll(b)
 		if err == nil {
 			t.Fatal("readAll returned a nil error, want io.EOF or another error")
 		}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestOnlyTheFloodLooksBusy(t *testing.T) {
+func TestFloodDoesNotInflateOtherCounts(t *testing.T) {
 	for _, first := range []string{"10.0.0.0", "2001:db8::"} {
 		var c Counts
 		victim := netip.MustParseAddr(first)
