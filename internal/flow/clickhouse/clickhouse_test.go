@@ -22,10 +22,10 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// all are the columns that akvorado has unless it is told otherwise, as far as we ask for them.
+// defaultColumns lists the columns of akvorado's default schema that this package queries.
 const all = "TimeReceived SamplingRate Packets Bytes EType Proto SrcAddr DstAddr SrcPort DstPort ExporterAddress ExporterName InIfName OutIfName"
 
-// rows is a whole answer in the format JSONCompact.
+// jsonRows returns a complete response in the JSONCompact format with the given rows.
 func rows(list ...string) string {
 	return fmt.Sprintf(`{"meta": [], "data": [%s], "rows": %d, "statistics": {"elapsed": 0.01}}`, strings.Join(list, ","), len(list))
 }
@@ -38,7 +38,8 @@ func columns(names string) string {
 	return rows(list...)
 }
 
-// server answers questions about columns with columns, and every other one with answer.
+// fakeServer imitates ClickHouse. It checks the credentials, responds to schema queries with
+// columns, and passes data queries to answer.
 type server struct {
 	columns string
 	answer  http.HandlerFunc
@@ -116,7 +117,8 @@ func (s *slowTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// TestSharedQueries checks that each further sum of a period costs one query.
+// TestConcurrentSumsShareAuxiliaryQueries checks that each additional concurrent Sum over the same
+// period costs only one more request.
 func TestSharedQueries(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		requests := func(sums int) int32 {
@@ -139,7 +141,8 @@ func TestSharedQueries(t *testing.T) {
 	})
 }
 
-// TestBadAnswers: none of them becomes a figure.
+// TestSumRejectsBadResponses checks that Sum returns a descriptive error, rather than a result, for
+// a truncated, inconsistent or failed response.
 func TestBadAnswers(t *testing.T) {
 	t.Parallel()
 	const row = `["1000", "60000", "1", "1000"]`
@@ -270,7 +273,9 @@ func TestWhere(t *testing.T) {
 	}
 }
 
-// TestFewerLengths: prefixes are split to save lookups, but a query gains only so many of them.
+// TestReducePrefixLengths checks that prefixes are split into longer ones to reduce the number of
+// distinct lengths, and thus of lookups, and that splitting adds no more prefixes than splitBudget
+// allows.
 func TestFewerLengths(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -294,7 +299,8 @@ func TestFewerLengths(t *testing.T) {
 	}
 }
 
-// TestSplitNearTheLimit: splitting never makes a query too long.
+// TestPrefixSplitRespectsMaxQuerySize checks that buildQuery splits prefixes only if the query then
+// stays within maxQuerySize.
 func TestSplitNearTheLimit(t *testing.T) {
 	t.Parallel()
 	from := func(p netip.Prefix) flowspec.Match {
@@ -314,7 +320,8 @@ func TestSplitNearTheLimit(t *testing.T) {
 	}
 }
 
-// TestHours: akvorado's sums of hours answer what they can, if they go back far enough.
+// TestSumUsesHourlyTableWhenPossible checks that Sum reads akvorado's hourly table for queries
+// about whole hours and columns that this table has, and the raw table otherwise.
 func TestHours(t *testing.T) {
 	t.Parallel()
 	both := strings.Replace(columns(all), `"data": [`, `"data": [["flows_1h0m0s", "TimeReceived"], ["flows_1h0m0s", "ExporterName"],`, 1)

@@ -12,6 +12,8 @@ import (
 
 const streamedLine = "::ffff:192.0.2.1\t::ffff:198.51.100.1\t::ffff:203.0.113.7\t1797854400\t6\t0\t443\t5000\t2\t3000\t1000\t0\t128\t7\t1\t64500\n"
 
+// TestStreamFailsOnTruncatedResponse checks that Stream delivers the flow of a complete line, and
+// returns an error if a partial line or a server exception follows.
 func TestStream(t *testing.T) {
 	want := decode.Flow{
 		Exporter: netip.MustParseAddr("192.0.2.1"), Source: netip.MustParseAddr("198.51.100.1"), Destination: netip.MustParseAddr("203.0.113.7"),

@@ -10,8 +10,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// TestCrash restarts a collector without a shutdown: within an hour, and between writing an hour
-// and the next checkpoint.
+// TestHourlyCountsSurviveCrash checks that no packet is lost or counted twice if the collector
+// restarts without a shutdown and with a corrupt questions.json. It restarts once within an hour,
+// and once between writing an hour and the next checkpoint.
 func TestCrash(t *testing.T) {
 	dir := t.TempDir()
 	b := newBench(t, dir, noon)

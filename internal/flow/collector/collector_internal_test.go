@@ -31,7 +31,8 @@ var (
 	web    = netip.MustParseAddr("198.51.100.80")
 )
 
-// bench is a collector with a clock of its own, beside a simple store that hears the same flows.
+// testCollector is a Collector with a fake clock. It also has a simple reference store, which
+// receives the same flows from sendV5.
 type bench struct {
 	*Collector
 	t     testing.TB
@@ -73,7 +74,8 @@ func eachFlow(tap func(time.Time, *decode.Flow)) func(time.Time, []decode.Flow) 
 	}
 }
 
-// hear receives a datagram of NetFlow v5 at a sampling rate.
+// sendV5 sends the flows to the collector in one NetFlow v5 datagram with the given sampling rate,
+// and adds them to the reference store.
 func (b *bench) hear(rate uint16, list ...sim.Flow) {
 	b.receive(router, sim.V5(b.clock, rate, list...))
 	for _, f := range list {
@@ -85,7 +87,7 @@ func (b *bench) hear(rate uint16, list ...sim.Flow) {
 	}
 }
 
-// until lets time pass, and writes the hours that are over.
+// runUntil advances the clock minute by minute until it reaches at, and writes each hour that ends.
 func (b *bench) until(at time.Time) {
 	for b.clock.Before(at) {
 		b.clock = b.clock.Add(time.Minute)
@@ -98,7 +100,8 @@ func (b *bench) until(at time.Time) {
 	}
 }
 
-// compare asks both stores.
+// checkAgainstReference checks that the collector and the reference store return the same rows for
+// q.
 func (b *bench) compare(q flow.SumQuery) {
 	b.t.Helper()
 	want, err := b.twin.Sum(b.t.Context(), q)
@@ -124,8 +127,8 @@ func to(p string, others ...flowspec.Component) flowspec.Match {
 	return flowspec.Match{Family: flowspec.IPv4, Components: append([]flowspec.Component{flowspec.Destination(netip.MustParsePrefix(p))}, others...)}
 }
 
-// TestPropertyAnswers compares answers from the last minutes with those of a store that reads every
-// flow for each question.
+// TestPropertySumMatchesReferenceStore compares the results of random queries about recent minutes
+// with those of a reference store that scans every flow.
 func TestPropertyAnswers(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	b := newBench(t, t.TempDir(), noon)
@@ -172,7 +175,9 @@ func TestPropertyAnswers(t *testing.T) {
 	}
 }
 
-// What was wanted before an attack is known for hours.
+// TestRingKeepsMinuteDetailForHours checks that per-minute queries are still exact after three
+// hours, so that the legitimate traffic before an attack can be looked up, and that the flows have
+// expired after 13 hours.
 func TestEarlierMinutes(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
 	for range 20 {
@@ -195,6 +200,8 @@ func TestEarlierMinutes(t *testing.T) {
 	}
 }
 
+// TestSumFiltersAggregatedTCPFlags checks that the flags of a one-packet flow are matched exactly,
+// while the ORed flags of a longer flow match if any of its packets could have matched.
 func TestFlagsOfFlows(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
 	single := sim.Flow{Source: link, Destination: server, Protocol: 6, TCPFlags: uint8(flowspec.SYN | flowspec.ACK), SourcePort: 443, DestinationPort: 40000, Packets: 1, Bytes: 40}
@@ -219,7 +226,8 @@ func TestFlagsOfFlows(t *testing.T) {
 	}
 }
 
-// questions are those of the cluster about an hour.
+// hourlyQueries returns the queries that the cluster makes about whole hours: the volume by
+// interface, the traffic from the links, and the traffic to the links.
 func questions(hour time.Time, hours int, links ...string) []flow.SumQuery {
 	var sent, answers []flowspec.Match
 	for _, p := range links {
@@ -233,6 +241,9 @@ func questions(hour time.Time, hours int, links ...string) []flow.SumQuery {
 	return []flow.SumQuery{volume, out, in}
 }
 
+// TestSumOverPastHours checks that a query is counted hourly once it has been made, and that the
+// counts survive a restart. Sum must return ErrNoFlows for prefixes and hours that were not
+// counted.
 func TestPastHours(t *testing.T) {
 	dir, links := t.TempDir(), []string{"198.18.0.0/22", "198.18.8.0/31"}
 	b := newBench(t, dir, noon)
@@ -303,8 +314,9 @@ func TestPastHours(t *testing.T) {
 	}
 }
 
-// Where forged addresses make more sums than are kept, the answer is as long as it may be, or an
-// error: no small sum is missing unsaid.
+// TestTruncatedHourlySumsReturnErrTooLarge checks an hourly query whose smaller rows were dropped,
+// as happens under a flood of forged addresses. Sum must return as many rows as the query's limit
+// or fail with ErrTooLarge, and never omit rows silently.
 func TestTooManySums(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
 	ask := func(most int) (*flow.SumResult, error) {
@@ -336,6 +348,8 @@ func TestTooManySums(t *testing.T) {
 	}
 }
 
+// TestDayFilesSurviveTruncationAndExpire checks that a block truncated by a crash hides neither
+// earlier nor later blocks, and that files older than the retention period are deleted.
 func TestFiles(t *testing.T) {
 	f := dayFiles{t.TempDir(), 48 * time.Hour}
 	one := func(hour int) []block {

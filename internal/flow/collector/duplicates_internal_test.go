@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// vantage is a simulated observation point.
+// samplingPoint is a simulated observation point.
 type vantage struct {
 	router byte
 	rate   uint64
@@ -26,6 +26,7 @@ func (b *bench) advanceTo(at time.Time) {
 	b.advance(at)
 }
 
+// checkNear reports an error if got differs from want by more than the relative tolerance.
 func near(t *testing.T, what string, got, want, tolerance float64) {
 	t.Helper()
 	if !(math.Abs(got/want-1) <= tolerance) {
@@ -33,8 +34,10 @@ func near(t *testing.T, what string, got, want, tolerance float64) {
 	}
 }
 
-// Each point samples 200,000 packets a second independently. A tenth belongs to 30 long flows; the
-// rest is spoofed.
+// TestTrafficSampledTwiceCountsOnce checks that totals count traffic once even if several
+// observation points sample it, and that the result then names duplicates. The traffic has 200,000
+// packets per second, which each point samples independently. A tenth belongs to 30 long flows, and
+// the rest has spoofed sources.
 func TestDuplicates(t *testing.T) {
 	const pps, seconds, long = 200_000, 90, 30
 	third := func(n int) func(int, int) bool { return func(source, _ int) bool { return source%3 == n } }

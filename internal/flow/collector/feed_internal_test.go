@@ -18,7 +18,8 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// numbered returns an IPFIX datagram with 30 flows at 1:1000. The first has the template.
+// numberedIPFIX returns the nth IPFIX datagram of a stream, with 30 flows sampled at 1:1000.
+// Datagram 0 also contains the template.
 func numbered(n int, at time.Time) decode.Input {
 	var sets, records [][]byte
 	if n == 0 {
@@ -33,6 +34,8 @@ func numbered(n int, at time.Time) decode.Input {
 	return decode.Input{From: netip.AddrPortFrom(router, 0), At: at, Data: data, Unordered: true}
 }
 
+// TestFeedCountsReorderedDatagramsExactly checks that datagrams delayed by a slow Kafka partition
+// are neither lost nor mistaken for loss, which would inflate the packet count.
 func TestPartitionsNeitherLoseNorInflate(t *testing.T) {
 	const (
 		seconds   = 8
@@ -67,6 +70,8 @@ func TestPartitionsNeitherLoseNorInflate(t *testing.T) {
 	}
 }
 
+// TestFeedIgnoresStaleAndUnlistedFlows checks that Feed ignores the flows in stale datagrams and in
+// datagrams from outside Config.From, but still learns templates from stale datagrams.
 func TestOnlyFreshFlowsOfListedExportersCount(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
 	b.cfg.From = []netip.Prefix{netip.PrefixFrom(router, 32)}
@@ -123,6 +128,8 @@ func TestShardsFindTheBaseline(t *testing.T) {
 	}
 }
 
+// TestShardsFailOverFromDeadCollector checks that queries are answered by another collector if the
+// preferred one refuses connections or hangs.
 func TestShardsAnswerForADeadOne(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
 	b.hear(100, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
@@ -162,7 +169,9 @@ func TestShardsAnswerForADeadOne(t *testing.T) {
 	}
 }
 
-// Eight exporters take turns in one batch. Each needs its own template, and its datagrams in order.
+// TestFeedResultIsIndependentOfLaneCount checks that one and three decoding lanes give the same
+// counts for a batch that interleaves eight exporters. Each exporter needs its own template, and
+// its datagrams must stay in order.
 func TestResultsDoNotDependOnTheLanes(t *testing.T) {
 	const exporters, each = 8, 20
 	for memory, lanes := range map[int64]int{16 << 20: 1, 3 * 8 * minLaneMemory: 3} {

@@ -44,6 +44,9 @@ func TestKernelDropsAreCorrected(t *testing.T) {
 	}
 }
 
+// TestShedderKeepsFlowsToQuietHosts checks that an overloaded collector downsamples a flood without
+// biasing its packet count, but keeps all flows to a neighbouring host and a flow with many
+// packets.
 func TestSheddingSparesSmallAttacks(t *testing.T) {
 	var s shedder
 	s.markOverloaded(noon)
@@ -67,6 +70,8 @@ func TestSheddingSparesSmallAttacks(t *testing.T) {
 	}
 }
 
+// TestShedderDownsamplesCarpetBombing checks that a flood with one flow per host of a network is
+// also downsampled, without biasing its packet count.
 func TestSheddingThinsACarpet(t *testing.T) {
 	var s shedder
 	s.markOverloaded(noon)
@@ -86,8 +91,8 @@ func TestSheddingThinsACarpet(t *testing.T) {
 	}
 }
 
-// Detection gets its flows while a query or a checkpoint holds the store, which gets them
-// afterwards.
+// TestLockedStoreDoesNotBlockTap checks that flows reach Config.Tap, and thus detection, while a
+// query or checkpoint holds the store's lock, and that they are stored afterwards.
 func TestStoreDoesNotStallTheReader(t *testing.T) {
 	const datagrams = 50
 	tapped := make(chan struct{}, datagrams)

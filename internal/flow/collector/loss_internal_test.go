@@ -14,14 +14,15 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// hearAfterDrops receives a datagram from a socket that has dropped so many in all.
+// receiveAfterDrops receives a datagram from a socket whose cumulative kernel drop count is drops.
 func (b *bench) hearAfterDrops(from netip.Addr, data []byte, drops int) {
 	b.receiveBatch(0, []datagram{{netip.AddrPortFrom(from, 0), data, uint32(drops)}}, b.clock)
 	b.drainQueue()
 }
 
-// Two exporters send to a target each. One loses half of its datagrams for ten seconds; later the
-// kernel drops a fifth of all.
+// TestSampleReportsLostDatagramShare checks Samples.Lost for each target and period, and that
+// sequence gaps are logged once. Two exporters report traffic to one target each. One loses half of
+// its datagrams for ten seconds, and later the kernel drops a fifth of all datagrams.
 func TestLostDatagrams(t *testing.T) {
 	b, other, log := newBench(t, t.TempDir(), noon), router.Next(), &strings.Builder{}
 	b.sockets = []*socket{{}}

@@ -61,8 +61,8 @@ func BenchmarkPath(b *testing.B) {
 	}
 }
 
-// askAsTheLedger registers hourly questions like those of the link ledger, for customers with one
-// link each.
+// registerLedgerQueries registers hourly queries like those of the link ledger for n customers with
+// one link each, and returns the customers.
 func askAsTheLedger(b *testing.B, c *Collector, n int) (customers []*pb.DetectionTarget) {
 	var fromLinks, toLinks, toCustomers []flowspec.Match
 	for i := range n {

@@ -19,7 +19,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// nth returns an address of 10.0.0.0/8.
+// nthAddr returns the ith address of 10.0.0.0/8, wrapping around after the last one.
 func nth(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}) }
 
 func (b *bench) mustSum(q flow.SumQuery) *flow.SumResult {
@@ -31,7 +31,9 @@ func (b *bench) mustSum(q flow.SumQuery) *flow.SumResult {
 	return a
 }
 
-// Ten times more flows than fit cost precision, which the answer states, and no field.
+// TestFullRingDownsamplesWithinStatedError adds ten times more flows than the ring can hold. The
+// ring must keep all fields, and its estimates must stay within three standard errors, as computed
+// from the sampling rate that the result states.
 func TestFullMemory(t *testing.T) {
 	b, r := newBench(t, t.TempDir(), noon), rand.New(rand.NewPCG(1, 2))
 	const flows, room = 200_000, 20_000

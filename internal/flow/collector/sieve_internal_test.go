@@ -12,6 +12,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/downsample"
 )
 
+// TestDownsamplingPreservesTotals checks that downsampling calm traffic preserves the packet totals
+// of the tap and the ring, and that hourly counts still include a single packet to another host.
 func TestThinningKeepsTotals(t *testing.T) {
 	const seconds, rate, sampling = 12, 20_000, 100
 	for name, row := range map[string]struct {

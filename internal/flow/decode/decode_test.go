@@ -31,7 +31,8 @@ var (
 	}
 )
 
-// want is a flow as it is expected of the router.
+// expectedFlow returns the flow that the decoder should produce when router exports f at the given
+// sampling rate.
 func want(f sim.Flow, rate uint64) decode.Flow {
 	return decode.Flow{
 		Exporter: router, Source: f.Source, Destination: f.Destination, Protocol: f.Protocol, TCPFlags: f.TCPFlags,
@@ -228,7 +229,8 @@ func TestSampledHeaders(t *testing.T) {
 	}
 }
 
-// A sample that announces more records than it has room for must not make room for them.
+// TestSFlowRejectsExcessiveRecordCount checks that a sample that announces more records than it
+// contains is rejected as truncated. The decoder must not allocate memory for the announced count.
 func TestSampleWithTooManyRecords(t *testing.T) {
 	b := sim.Sampled(router, 1000, 1, sim.Frame(udp, 100))
 	copy(b[28+8+28:], []byte{0xff, 0xff, 0xff, 0xff})

@@ -27,8 +27,8 @@ const reverseEnterprise = 1 << 15
 
 const basic = "8:4 12:4 4:1 6:1 7:2 11:2 10:4 1:8 2:8"
 
-// layout reads a template such as "8:4 29305/1:8", and returns its field specifiers and a function
-// that encodes a record.
+// parseTemplate parses a list of element:length pairs such as "8:4 29305/1:8". It returns the field
+// specifiers, their count, and a function that encodes a record.
 func layout(text string) (specifiers []byte, count int, record func(values) []byte) {
 	var fields [][2]int
 	for _, word := range strings.Fields(text) {
@@ -54,7 +54,8 @@ func layout(text string) (specifiers []byte, count int, record func(values) []by
 	}
 }
 
-// options is a datagram with an options template, whose first field is the scope, and its records.
+// optionsDatagram returns a NetFlow v9 or IPFIX datagram with an options template and its records.
+// The template's first field is the scope.
 func options(version, domain int, template string, records ...values) []byte {
 	specifiers, count, record := layout(template)
 	var data [][]byte
@@ -159,6 +160,8 @@ func TestSamplingOverrides(t *testing.T) {
 	}
 }
 
+// TestTemplatesAndRatesArePerSourcePort checks that two exporting processes with the same address,
+// domain and template ID keep their own templates and sampling rates.
 func TestTwoProcessesOnOneAddress(t *testing.T) {
 	r := newRouter(t, basic)
 	r.send(options(10, 7, "149:4 34:4", values{34: 100}))
@@ -174,7 +177,9 @@ func TestTwoProcessesOnOneAddress(t *testing.T) {
 	}
 }
 
-// A transfer of 1,000 packets a second, with 100 the other way, is exported every 10 s.
+// TestLongFlowRecordsGiveCorrectPacketRate checks that Packets divided by Duration is the true rate
+// of a long flow, for each way in which exporters report counters and start times. The flow has
+// 1,000 packets per second, and 100 in the reverse direction, and is exported every 10 s.
 func TestLongFlows(t *testing.T) {
 	const times = "8:4 12:4 4:1 7:2 11:2 152:8 153:8 "
 	for name, row := range map[string]struct {
@@ -219,7 +224,9 @@ func TestLongFlows(t *testing.T) {
 	}
 }
 
-// Each second record adds 400,000 packets of 1,500 octets in 10 s.
+// TestTotalCountersThatWrapOrReset checks the increase that is derived from cumulative counters
+// after they wrap or are reset. In each case the second record adds 400,000 packets of 1,500 octets
+// in 10 s.
 func TestTotalsThatFallBack(t *testing.T) {
 	const times = " 152:8 153:8"
 	for name, row := range map[string]struct {
@@ -280,6 +287,9 @@ func TestFlowSamplingInNetFlow5(t *testing.T) {
 	}
 }
 
+// TestFlowSamplingDoesNotScaleLoneLargeFlow checks an exporter that samples whole flows at 1:100. A
+// single large transfer must count once, while a small flow and a group of similar large flows are
+// multiplied by the rate.
 func TestFlowSampling(t *testing.T) {
 	for name, sampler := range map[string][]byte{
 		"v9":         options(9, 7, "1:4 48:1 49:1 50:2", values{50: 100}),
@@ -338,7 +348,8 @@ func TestUnknownFields(t *testing.T) {
 	}
 }
 
-// One interface has a VLAN tag more than the other.
+// TestLinkOverheadIsLearnedPerInterface checks that the link-layer overhead is inferred and
+// subtracted separately for two interfaces, of which one has an additional VLAN tag.
 func TestOverheadByInterface(t *testing.T) {
 	r := newRouter(t, basic)
 	overheads := map[uint64]uint64{1: 18, 2: 22}
@@ -375,7 +386,8 @@ func TestCutHeaderWithSummary(t *testing.T) {
 	}
 }
 
-// pooled is a datagram with one sample of 1:1000.
+// sflowWithPool returns an sFlow datagram with one 1:1000 sample, and the given sequence numbers,
+// sample pool and drop count.
 func pooled(datagram, sample, pool, drops int) []byte {
 	s := sim.FlowSample{Sequence: sample, Rate: 1000, Pool: pool, Header: sim.Frame(udp, 100), Length: 142}
 	b := sim.SFlow{Agent: router, Sequence: datagram, Samples: []sim.FlowSample{s}}.Bytes()
@@ -383,8 +395,9 @@ func pooled(datagram, sample, pool, drops int) []byte {
 	return b
 }
 
-// An agent takes 1,000 samples a second. From second 2 to 12, it drops some, or the network loses
-// some.
+// TestSFlowRateCompensatesForLostSamples checks that the estimated traffic stays close to the true
+// traffic when samples are missing. An agent takes 1,000 samples per second. From second 2 to 12,
+// it drops some of them, or the network loses some.
 func TestWeightsUnderLoss(t *testing.T) {
 	for name, row := range map[string]struct {
 		dropped, lost float64
@@ -421,7 +434,9 @@ func TestWeightsUnderLoss(t *testing.T) {
 	}
 }
 
-// No datagram is lost, so no flow may weigh more than its rate.
+// TestOddSequenceNumbersDoNotInflateRate checks that restarted, forged, reordered or shared
+// sequence numbers are not mistaken for loss. No datagram is lost, so no flow's rate may exceed the
+// sampling rate.
 func TestSequenceNumbersDoNotInflate(t *testing.T) {
 	for name, number := range map[string]func(i int) (sequence, domain int){
 		"restart":               func(i int) (int, int) { return i % 700, 1 },
@@ -451,8 +466,9 @@ func TestSequenceNumbersDoNotInflate(t *testing.T) {
 	}
 }
 
-// From second 10 on, the numbers say that most datagrams are lost. What arrives tells whether that
-// is true.
+// TestGapsRaiseRateOnlyIfTrafficConfirmsLoss checks that sequence gaps are compensated only if the
+// traffic that arrives confirms the loss. From second 10 on, the sequence numbers indicate that at
+// least half of the datagrams are lost, which is true only in some cases.
 func TestGapsCountOnlyIfTheTrafficChanges(t *testing.T) {
 	const usual, seconds = 100, 40 // usual is in datagrams per second
 	for name, row := range map[string]struct {

@@ -58,8 +58,8 @@ func TestDelivery(t *testing.T) {
 	}
 }
 
-// TestDeliveryOfIPFIX: neither a short message nor records that wait for their template count as
-// loss, or hide it.
+// TestIPFIXDeliveryIgnoresUndecodedRecords checks that neither an empty message nor records that
+// wait for their template are counted as loss, and that a later gap is still detected.
 func TestDeliveryOfIPFIX(t *testing.T) {
 	template, record := sim.Set(2, sim.Template(256, sim.FlowFields(false)...)), sim.Record(udp)
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(*decode.Flow) {})

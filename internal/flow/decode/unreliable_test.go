@@ -14,14 +14,17 @@ import (
 
 const timed = basic + " 152:8 153:8"
 
-// lasting exports a flow that has just ended, and states a duration.
+// exportWithDuration exports a record that ends now and states the given duration, and returns the
+// decoded flow. The parameter flow selects the destination port.
 func (r *simRouter) lasting(flow int, packets uint64, duration time.Duration) decode.Flow {
 	return r.export(values{
 		11: uint64(1024 + flow), 2: packets, 1: 1000 * packets, 152: uint64(r.now.Add(-duration).UnixMilli()), 153: uint64(r.now.UnixMilli()),
 	})[0]
 }
 
-// Twenty flows of 10 packets a second never show more, and their rate is known from some record on.
+// TestBadDurationsDoNotDistortPacketRate exports twenty flows of 10 packets per second with missing
+// or implausible durations. Whenever the decoder sets a duration, it must yield the true rate, and
+// it must set one from record knownFrom on.
 func TestDurationsInventNoRate(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	flippedBit := func() time.Duration { return time.Duration(1-2*random.IntN(2)) * time.Millisecond << random.IntN(30) }
@@ -57,6 +60,8 @@ func TestDurationsInventNoRate(t *testing.T) {
 	}
 }
 
+// TestFlowsSampledInAndOutCountOnce checks that if a router samples on both the input and the
+// output interface, half of the large and half of the small records are marked as Twin.
 func TestTwinsCountOnce(t *testing.T) {
 	const timeout = time.Minute
 	for name, row := range map[string]struct {
@@ -84,8 +89,9 @@ func TestTwinsCountOnce(t *testing.T) {
 	}
 }
 
-// From second 10 on, a tunnel doubles the samples. The pool grows four times too fast, and no
-// sample is missing.
+// TestWrongSamplePoolDoesNotInflateRate checks that an sFlow sample pool that grows four times too
+// fast is not mistaken for lost samples. No sample is missing. From second 10 on, a tunnel doubles
+// the number of samples.
 func TestWrongSamplePool(t *testing.T) {
 	for name, row := range map[string]struct {
 		wrongFrom  int
@@ -119,7 +125,8 @@ func TestWrongSamplePool(t *testing.T) {
 	}
 }
 
-// From second 5 to 10, every third datagram is lost, and otherwise 2 %.
+// TestFlowsAreMarkedLossyDuringLoss checks that Flow.Lossy is set while a third of the datagrams is
+// lost (seconds 5 to 10), but not at the background loss of 2 %.
 func TestLossIsMarked(t *testing.T) {
 	r := newRouter(t, basic)
 	var lossy [17]bool
@@ -162,6 +169,8 @@ func TestUnreadableSamples(t *testing.T) {
 	}
 }
 
+// TestOnePeriodicFlowDoesNotImplyTimeout checks that the regular interval of a single flow, which
+// may be an application's own, is not used as the exporter's active timeout for other flows.
 func TestRhythmOfAnApplicationIsNoTimeout(t *testing.T) {
 	r := newRouter(t, timed)
 	for range 15 {
@@ -173,6 +182,8 @@ func TestRhythmOfAnApplicationIsNoTimeout(t *testing.T) {
 	}
 }
 
+// TestCacheEvictionsAreNotMarkedAsTwins checks that a flow which a router with a full cache exports
+// every 200 ms is not mistaken for one that is sampled twice.
 func TestEvictedRecordsAreNoTwins(t *testing.T) {
 	r := newRouter(t, timed)
 	r.send(options(10, 7, "144:4 36:2", values{36: 60}))
@@ -242,6 +253,8 @@ func TestLossThroughKafkaIsMarked(t *testing.T) {
 	}
 }
 
+// TestTwoTemplatesWithSameIDAndAddress checks that unordered records are decoded with the right
+// template if two senders behind one address define the same template ID differently.
 func TestTwoLayoutsBehindOneAddress(t *testing.T) {
 	r := newRouter(t, basic)
 	both := []*simRouter{r, newRouter(t, "152:8 "+basic)}

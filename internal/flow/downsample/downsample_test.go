@@ -26,8 +26,8 @@ func download(destination string) decode.Flow {
 	return decode.Flow{Destination: netip.MustParseAddr(destination), Protocol: 6, TCPFlags: 16, SourcePort: 443, Packets: 1, Bytes: 1500, Rate: 100}
 }
 
-// play sends a flow at some rate beside other load, and returns how many are kept, and how many
-// they stand for.
+// feed sends rate copies of f and otherRate unrelated flows in each of the given seconds. It
+// returns the number of copies that are kept, and the sum of their weights.
 func (r *rig) play(seconds int, f decode.Flow, rate, otherRate int) (kept, weight float64) {
 	for range seconds {
 		r.now = r.now.Add(time.Second)
@@ -44,6 +44,8 @@ func (r *rig) play(seconds int, f decode.Flow, rate, otherRate int) (kept, weigh
 	return kept, weight
 }
 
+// TestSamplerDownsamplesOnlyBusyWebTraffic checks how many flows per second are kept for each kind
+// of traffic and load, and that their weights add up to the number of flows sent.
 func TestWhatIsThinned(t *testing.T) {
 	const seconds, busy = 20, 20_000
 	for name, row := range map[string]struct {

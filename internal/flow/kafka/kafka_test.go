@@ -40,7 +40,7 @@ func octets(b []byte, field protowire.Number, value []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, field, protowire.BytesType), value)
 }
 
-// message is a RawFlow as the inlet writes it.
+// rawFlowMessage returns a RawFlow message as akvorado's inlet writes it.
 func message(at time.Time, payload string) []byte {
 	source := router.As16()
 	return number(octets(octets(number(nil, 1, uint64(at.Unix())), 2, []byte(payload)), 3, source[:]), 5, 2)
@@ -60,10 +60,11 @@ func write(t *testing.T, text string) string {
 	return name
 }
 
-// brokers is a cluster with a topic of its own: kfake with TLS and SCRAM, or the real one that
-// TIDEGATE_KAFKA names. That one needs two brokers, TIDEGATE_KAFKA_USER and
-// TIDEGATE_KAFKA_PASSWORD_FILE (SCRAM-SHA-512), and in TIDEGATE_KAFKA_RESTART a shell command that
-// restarts the brokers. TIDEGATE_KAFKA_CA turns on TLS.
+// testCluster is a Kafka cluster with a dedicated topic. By default it is kfake with TLS and SCRAM.
+//
+// If TIDEGATE_KAFKA is set, the tests use the real cluster at these addresses. It needs two
+// brokers, TIDEGATE_KAFKA_USER and TIDEGATE_KAFKA_PASSWORD_FILE (SCRAM-SHA-512), and a shell
+// command in TIDEGATE_KAFKA_RESTART that restarts the brokers. TIDEGATE_KAFKA_CA enables TLS.
 type brokers struct {
 	*testing.T
 	cfg     Config
@@ -177,7 +178,7 @@ func (b *brokers) produce(at time.Time, value []byte) {
 	check(b.T, b.admin.ProduceSync(b.Context(), records...).FirstErr())
 }
 
-// listener is a running Reader, with what it has logged and passed on.
+// testReader is a running Reader that records its log and the datagrams that it delivers.
 type listener struct {
 	*Reader
 	t *testing.T
@@ -245,7 +246,8 @@ func (l *listener) reports(problem error) {
 	l.t.Log(l.Status().Problem)
 }
 
-// reads waits until the reader is at the end of every partition, and says that all is well.
+// waitUntilReading produces messages until one has arrived fresh from every partition, and then
+// waits until the reader's status has no problem.
 func (l *listener) reads(b *brokers) {
 	l.t.Helper()
 	var sent []string
@@ -263,8 +265,8 @@ func (l *listener) reads(b *brokers) {
 	l.until("no problem", func() bool { return l.Status().Problem == nil })
 }
 
-// missesNothing writes once to every partition, and waits for all of it. On a slow machine it may
-// be old by then.
+// checkDelivery writes payload once to every partition, and waits until all copies have arrived.
+// Stale copies count, because they may age on a slow machine.
 func (l *listener) missesNothing(b *brokers, payload string) {
 	l.t.Helper()
 	b.produce(time.Now(), message(time.Now(), payload))
@@ -341,6 +343,8 @@ func TestCorrectedPasswordIsUsed(t *testing.T) {
 	}
 }
 
+// TestPastAndReadSpan checks that Past returns a span for each partition from the given time to its
+// current end, and that ReadSpan reads exactly these messages and reports foreign ones.
 func TestPast(t *testing.T) {
 	b := newBrokers(t)
 	now := time.Now().Truncate(time.Second)
@@ -367,6 +371,8 @@ func TestPast(t *testing.T) {
 	}
 }
 
+// TestDeliverDistinguishesBacklogFromClockSkew checks that an old message counts as a backlog only
+// if its partition has more messages to fetch. Otherwise its age may be due to the sender's clock.
 func TestBacklogIsOverloadButAClockIsNot(t *testing.T) {
 	now := time.Unix(1.8e9, 0)
 	for _, tt := range []struct {

@@ -69,7 +69,8 @@ func encode(compression uint8, flows ...testFlow) []byte {
 	return pack([]uint16{magic, layoutVersion}, [12]byte{}, compression, [19]byte{}, []uint32{1, uint32(len(flows) + 1), uint32(len(b))}, []uint16{dataBlock, 0}, b)
 }
 
-// store writes files, whose names begin with the router's directory.
+// newTestStore writes the files to a temporary directory and returns a Store for them. The first
+// element of each name is the router's directory.
 func store(t testing.TB, files map[string][]byte) *Store {
 	t.Helper()
 	top, cfg := t.TempDir(), Config{Zone: time.UTC}

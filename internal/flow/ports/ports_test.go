@@ -43,6 +43,8 @@ func newMeter(interfaces ...string) (*Meter, *[]congestion.Reading) {
 	return m, &got
 }
 
+// TestMeterReadingFromTwoCounterSamples checks which pairs of counter samples yield a reading, and
+// that the meter recovers after an unusable pair.
 func TestSecondSample(t *testing.T) {
 	right := []congestion.Reading{{Speed: 1e9, Load: 800e6, Discards: 0.2, Counted: true}}
 	unchanged := func(*decode.Counters) {}
