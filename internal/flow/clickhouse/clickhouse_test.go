@@ -23,29 +23,29 @@ import (
 )
 
 // defaultColumns lists the columns of akvorado's default schema that this package queries.
-const all = "TimeReceived SamplingRate Packets Bytes EType Proto SrcAddr DstAddr SrcPort DstPort ExporterAddress ExporterName InIfName OutIfName"
+const defaultColumns = "TimeReceived SamplingRate Packets Bytes EType Proto SrcAddr DstAddr SrcPort DstPort ExporterAddress ExporterName InIfName OutIfName"
 
 // jsonRows returns a complete response in the JSONCompact format with the given rows.
-func rows(list ...string) string {
+func jsonRows(list ...string) string {
 	return fmt.Sprintf(`{"meta": [], "data": [%s], "rows": %d, "statistics": {"elapsed": 0.01}}`, strings.Join(list, ","), len(list))
 }
 
-func columns(names string) string {
+func columnsResponse(names string) string {
 	var list []string
 	for name := range strings.FieldsSeq(names) {
 		list = append(list, fmt.Sprintf(`["flows", %q]`, name))
 	}
-	return rows(list...)
+	return jsonRows(list...)
 }
 
 // fakeServer imitates ClickHouse. It checks the credentials, responds to schema queries with
 // columns, and passes data queries to answer.
-type server struct {
+type fakeServer struct {
 	columns string
 	answer  http.HandlerFunc
 }
 
-func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *fakeServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	if user, password, _ := r.BasicAuth(); user != "tidegate" || password != "hunter2" || strings.Contains(r.URL.String()+string(body), "hunter2") {
 		w.WriteHeader(http.StatusForbidden)
@@ -56,20 +56,20 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, s.columns)
 		return
 	}
-	if strings.HasPrefix(string(body), "SELECT 1 ") && !strings.Contains(string(body), timeCondition(hour.From, hour.To)) {
+	if strings.HasPrefix(string(body), "SELECT 1 ") && !strings.Contains(string(body), timeCondition(hourQuery.From, hourQuery.To)) {
 		// Report that the table is up to date.
-		_, _ = io.WriteString(w, rows("[1]"))
+		_, _ = io.WriteString(w, jsonRows("[1]"))
 		return
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
 	s.answer(w, r)
 }
 
-func text(answer string) http.HandlerFunc {
+func respondWith(answer string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, answer) }
 }
 
-func store(t *testing.T, s *server) *Store {
+func newTestStore(t *testing.T, s *fakeServer) *Store {
 	t.Helper()
 	at := httptest.NewServer(s)
 	t.Cleanup(at.Close)
@@ -77,17 +77,17 @@ func store(t *testing.T, s *server) *Store {
 }
 
 var (
-	noon = time.Date(2026, 12, 21, 12, 0, 0, 0, time.UTC)
-	hour = flow.SumQuery{From: noon, To: noon.Add(time.Hour)}
+	noon      = time.Date(2026, 12, 21, 12, 0, 0, 0, time.UTC)
+	hourQuery = flow.SumQuery{From: noon, To: noon.Add(time.Hour)}
 )
 
 func TestSum(t *testing.T) {
 	t.Parallel()
-	s := &server{columns: columns(all), answer: text(rows(`["1797854400", "::ffff:198.51.100.1", 443, "pe1", "4000", "240000", "4", "1000"]`, `[1797854400, "2001:db8::1", 53, "pe1", 1000, 60000, 1, 0]`))}
-	q := hour
+	s := &fakeServer{columns: columnsResponse(defaultColumns), answer: respondWith(jsonRows(`["1797854400", "::ffff:198.51.100.1", 443, "pe1", "4000", "240000", "4", "1000"]`, `[1797854400, "2001:db8::1", 53, "pe1", 1000, 60000, 1, 0]`))}
+	q := hourQuery
 	q.By = []flow.Column{flow.Time, flow.Source, flow.TCPFlags, flow.DestinationPort, flow.Exporter}
 	q.Step = time.Hour
-	got, err := store(t, s).Sum(t.Context(), q)
+	got, err := newTestStore(t, s).Sum(t.Context(), q)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,15 +119,15 @@ func (s *slowTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // TestConcurrentSumsShareAuxiliaryQueries checks that each additional concurrent Sum over the same
 // period costs only one more request.
-func TestSharedQueries(t *testing.T) {
+func TestConcurrentSumsShareAuxiliaryQueries(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		requests := func(sums int) int32 {
-			transport := &slowTransport{Handler: &server{columns: columns(all), answer: text(rows(`[1000, 60000, 1, 1000]`))}}
+			transport := &slowTransport{Handler: &fakeServer{columns: columnsResponse(defaultColumns), answer: respondWith(jsonRows(`[1000, 60000, 1, 1000]`))}}
 			s := New(Config{URL: "http://127.0.0.1", User: "tidegate", Password: "hunter2", Transport: transport})
 			var calls sync.WaitGroup
 			for range sums {
 				calls.Go(func() {
-					if a, err := s.Sum(t.Context(), hour); err != nil || a.Rows[0].Bytes != 60000 {
+					if a, err := s.Sum(t.Context(), hourQuery); err != nil || a.Rows[0].Bytes != 60000 {
 						t.Errorf("Sum = %+v, %v; want a row with 60000 bytes", a, err)
 					}
 				})
@@ -143,10 +143,10 @@ func TestSharedQueries(t *testing.T) {
 
 // TestSumRejectsBadResponses checks that Sum returns a descriptive error, rather than a result, for
 // a truncated, inconsistent or failed response.
-func TestBadAnswers(t *testing.T) {
+func TestSumRejectsBadResponses(t *testing.T) {
 	t.Parallel()
 	const row = `["1000", "60000", "1", "1000"]`
-	whole := rows(row)
+	whole := jsonRows(row)
 	status := func(code int, body string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(code)
@@ -158,31 +158,31 @@ func TestBadAnswers(t *testing.T) {
 		answer        http.HandlerFunc
 		want          string
 	}{
-		{"cut off between rows", "", text(whole[:strings.Index(whole, row)+len(row)]), "the answer was cut off after 1 rows"},
-		{"cut off in a row", "", text(whole[:strings.Index(whole, row)+9]), "the answer was cut off after 0 rows"},
-		{"cut off before its end", "", text(whole[:len(whole)-1]), "the answer was cut off after 1 rows"},
-		{"nothing", "", text(""), "the answer was cut off after 0 rows"},
-		{"fewer rows than its row count", "", text(strings.Replace(whole, `"rows": 1`, `"rows": 2`, 1)), "the answer has 1 rows and says that it has 2"},
-		{"an error after it began", "", text(whole[:strings.Index(whole, row)+9] + "\r\nCode: 241. DB::Exception: Memory limit exceeded. (MEMORY_LIMIT_EXCEEDED)\n"), "it lacks memory for the query"},
-		{"an error in an answer that ends properly", "", text(strings.TrimSuffix(whole, "}") + `, "exception": "Code: 241. DB::Exception: Memory limit exceeded. (MEMORY_LIMIT_EXCEEDED)"}`), "it lacks memory for the query"},
+		{"cut off between rows", "", respondWith(whole[:strings.Index(whole, row)+len(row)]), "the answer was cut off after 1 rows"},
+		{"cut off in a row", "", respondWith(whole[:strings.Index(whole, row)+9]), "the answer was cut off after 0 rows"},
+		{"cut off before its end", "", respondWith(whole[:len(whole)-1]), "the answer was cut off after 1 rows"},
+		{"nothing", "", respondWith(""), "the answer was cut off after 0 rows"},
+		{"fewer rows than its row count", "", respondWith(strings.Replace(whole, `"rows": 1`, `"rows": 2`, 1)), "the answer has 1 rows and says that it has 2"},
+		{"an error after it began", "", respondWith(whole[:strings.Index(whole, row)+9] + "\r\nCode: 241. DB::Exception: Memory limit exceeded. (MEMORY_LIMIT_EXCEEDED)\n"), "it lacks memory for the query"},
+		{"an error in an answer that ends properly", "", respondWith(strings.TrimSuffix(whole, "}") + `, "exception": "Code: 241. DB::Exception: Memory limit exceeded. (MEMORY_LIMIT_EXCEEDED)"}`), "it lacks memory for the query"},
 		{"a server timeout", "", status(500, "Code: 159. DB::Exception: Timeout exceeded: elapsed 5 seconds. (TIMEOUT_EXCEEDED)"), `takes longer than user "tidegate" may have`},
 		{"an unknown error code", "", status(500, "Code: 999. DB::Exception: The moon is full.\nstack"), "it says: The moon is full."},
 		{"another server", "", status(404, "<html>"), "it answers 404 Not Found; is that the address of its HTTP port?"},
-		{"another server that returns 200", "", text("<html>"), "the answer cannot be read"},
+		{"another server that returns 200", "", respondWith("<html>"), "the answer cannot be read"},
 		{"a redirect", "", http.RedirectHandler("http://192.0.2.1/", http.StatusTemporaryRedirect).ServeHTTP, "it answers 307 Temporary Redirect"},
-		{"other columns", "", text(rows(`["1000"]`)), "the answer has unexpected columns"},
-		{"no number", "", text(rows(`["1000", "a", "1", "1000"]`)), "the answer has unexpected columns"},
-		{"no table", rows(), text(whole), `shows no table default.flows to user "tidegate"`},
-		{"no Packets column", columns("TimeReceived SamplingRate Bytes EType"), text(whole), "it has no column Packets"},
-		{"no flows at all", "", text(rows()), "the store has no flows of that time"},
+		{"other columns", "", respondWith(jsonRows(`["1000"]`)), "the answer has unexpected columns"},
+		{"no number", "", respondWith(jsonRows(`["1000", "a", "1", "1000"]`)), "the answer has unexpected columns"},
+		{"no table", jsonRows(), respondWith(whole), `shows no table default.flows to user "tidegate"`},
+		{"no Packets column", columnsResponse("TimeReceived SamplingRate Bytes EType"), respondWith(whole), "it has no column Packets"},
+		{"no flows at all", "", respondWith(jsonRows()), "the store has no flows of that time"},
 	} {
 		t.Run(bad.name, func(t *testing.T) {
 			t.Parallel()
-			s := &server{columns: bad.columns, answer: bad.answer}
+			s := &fakeServer{columns: bad.columns, answer: bad.answer}
 			if s.columns == "" {
-				s.columns = columns(all)
+				s.columns = columnsResponse(defaultColumns)
 			}
-			got, err := store(t, s).Sum(t.Context(), hour)
+			got, err := newTestStore(t, s).Sum(t.Context(), hourQuery)
 			if err == nil || !strings.Contains(err.Error(), bad.want) {
 				t.Errorf("Sum = %v, %v; want an error containing %q", got, err, bad.want)
 			}
@@ -190,13 +190,13 @@ func TestBadAnswers(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestSumReportsAuthTimeoutAndSizeErrors(t *testing.T) {
 	t.Parallel()
 	t.Run("wrong password", func(t *testing.T) {
 		t.Parallel()
-		s := store(t, &server{})
+		s := newTestStore(t, &fakeServer{})
 		s.cfg.Password = "hunter3"
-		_, err := s.Sum(t.Context(), hour)
+		_, err := s.Sum(t.Context(), hourQuery)
 		if err == nil || !strings.Contains(err.Error(), `it refuses user "tidegate": no such user, or a wrong password`) || strings.Contains(err.Error(), "hunter") {
 			t.Errorf("Sum error = %v, want one that reports the refused user and omits the password", err)
 		}
@@ -205,34 +205,34 @@ func TestRefusals(t *testing.T) {
 		t.Parallel()
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
-		_, err := store(t, &server{columns: columns(all), answer: func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }}).Sum(ctx, hour)
+		_, err := newTestStore(t, &fakeServer{columns: columnsResponse(defaultColumns), answer: func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }}).Sum(ctx, hourQuery)
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "in time") {
 			t.Errorf("Sum error = %v, want context.DeadlineExceeded containing \"in time\"", err)
 		}
 	})
 	t.Run("more rows than maxRows", func(t *testing.T) {
 		t.Parallel()
-		s := store(t, &server{columns: columns(all), answer: text(`{"data": [` + strings.Repeat("[1,1,1,1],", 11))})
+		s := newTestStore(t, &fakeServer{columns: columnsResponse(defaultColumns), answer: respondWith(`{"data": [` + strings.Repeat("[1,1,1,1],", 11))})
 		s.maxRows = 10
-		if _, err := s.Sum(t.Context(), hour); !errors.Is(err, flow.ErrTooLarge) {
+		if _, err := s.Sum(t.Context(), hourQuery); !errors.Is(err, flow.ErrTooLarge) {
 			t.Errorf("Sum error = %v, want %v", err, flow.ErrTooLarge)
 		}
 	})
 	t.Run("more prefixes than fit into a query", func(t *testing.T) {
 		t.Parallel()
-		q := hour
+		q := hourQuery
 		for i := range 14_000 {
 			q.Where = append(q.Where, flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{
 				flowspec.Source(netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 18 + byte(i>>15), byte(i >> 7), byte(i << 1)}), 32)),
 			}})
 		}
-		if _, err := store(t, &server{columns: columns(all)}).Sum(t.Context(), q); err == nil || !strings.Contains(err.Error(), "ask about fewer prefixes") {
+		if _, err := newTestStore(t, &fakeServer{columns: columnsResponse(defaultColumns)}).Sum(t.Context(), q); err == nil || !strings.Contains(err.Error(), "ask about fewer prefixes") {
 			t.Errorf("Sum error = %v, want one containing \"ask about fewer prefixes\"", err)
 		}
 	})
 }
 
-func TestWhere(t *testing.T) {
+func TestMatchesConditionSQL(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name, match, more, want string
@@ -256,7 +256,7 @@ func TestWhere(t *testing.T) {
 				t.Fatal(err)
 			}
 			w := whereBuilder{table: table{hasColumn: map[string]bool{}}, splitBudget: maxSplitPrefixes}
-			for name := range strings.FieldsSeq(all + " " + row.more) {
+			for name := range strings.FieldsSeq(defaultColumns + " " + row.more) {
 				w.table.hasColumn[name] = true
 			}
 			if diff := cmp.Diff(row.want, w.matchesCondition([]flowspec.Match{m})); diff != "" {
@@ -276,7 +276,7 @@ func TestWhere(t *testing.T) {
 // TestReducePrefixLengths checks that prefixes are split into longer ones to reduce the number of
 // distinct lengths, and thus of lookups, and that splitting adds no more prefixes than splitBudget
 // allows.
-func TestFewerLengths(t *testing.T) {
+func TestReducePrefixLengths(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name, given, want string
@@ -301,14 +301,14 @@ func TestFewerLengths(t *testing.T) {
 
 // TestPrefixSplitRespectsMaxQuerySize checks that buildQuery splits prefixes only if the query then
 // stays within maxQuerySize.
-func TestSplitNearTheLimit(t *testing.T) {
+func TestPrefixSplitRespectsMaxQuerySize(t *testing.T) {
 	t.Parallel()
 	from := func(p netip.Prefix) flowspec.Match {
 		return flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Source(p)}}
 	}
 	for hosts, wantSplit := range map[int]bool{10_000: true, 10_400: false} {
 		// Each host adds 25 octets; no two are adjacent.
-		q := hour
+		q := hourQuery
 		q.Where = []flowspec.Match{from(netip.MustParsePrefix("192.0.2.0/24"))}
 		for i := range hosts {
 			q.Where = append(q.Where, from(netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 18, byte(100 + i/70), byte(100 + i%70*2)}), 32)))
@@ -322,9 +322,9 @@ func TestSplitNearTheLimit(t *testing.T) {
 
 // TestSumUsesHourlyTableWhenPossible checks that Sum reads akvorado's hourly table for queries
 // about whole hours and columns that this table has, and the raw table otherwise.
-func TestHours(t *testing.T) {
+func TestSumUsesHourlyTableWhenPossible(t *testing.T) {
 	t.Parallel()
-	both := strings.Replace(columns(all), `"data": [`, `"data": [["flows_1h0m0s", "TimeReceived"], ["flows_1h0m0s", "ExporterName"],`, 1)
+	both := strings.Replace(columnsResponse(defaultColumns), `"data": [`, `"data": [["flows_1h0m0s", "TimeReceived"], ["flows_1h0m0s", "ExporterName"],`, 1)
 	both = strings.Replace(both, `"rows": 14`, `"rows": 16`, 1)
 	for _, row := range []struct {
 		name   string
@@ -339,17 +339,17 @@ func TestHours(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			asked := ""
-			s := &server{columns: both, answer: func(w http.ResponseWriter, r *http.Request) {
+			s := &fakeServer{columns: both, answer: func(w http.ResponseWriter, r *http.Request) {
 				if query, _ := io.ReadAll(r.Body); strings.Contains(string(query), "sum(") {
 					asked = string(query)
-					_, _ = io.WriteString(w, rows())
+					_, _ = io.WriteString(w, jsonRows())
 					return
 				}
-				_, _ = io.WriteString(w, rows("[1]"))
+				_, _ = io.WriteString(w, jsonRows("[1]"))
 			}}
-			q := hour
+			q := hourQuery
 			row.change(&q)
-			if _, err := store(t, s).Sum(t.Context(), q); err != nil {
+			if _, err := newTestStore(t, s).Sum(t.Context(), q); err != nil {
 				t.Fatal(err)
 			}
 			if !strings.Contains(asked, row.want) {
@@ -362,8 +362,8 @@ func TestHours(t *testing.T) {
 // FuzzRead checks that readJSONRows succeeds only if the response contains a closing brace and the
 // row count.
 func FuzzRead(f *testing.F) {
-	whole := rows(`["1000", "60000", "1", "1000"]`, `[1, 2, null, "a\"b"]`)
-	for _, seed := range []string{whole, whole[:len(whole)-1], rows(), "", "{}", `{"rows": 0}`, `{"data": [[1]], "rows": 1, "exception": "Code: 241. DB::Exception: x"}`} {
+	whole := jsonRows(`["1000", "60000", "1", "1000"]`, `[1, 2, null, "a\"b"]`)
+	for _, seed := range []string{whole, whole[:len(whole)-1], jsonRows(), "", "{}", `{"rows": 0}`, `{"data": [[1]], "rows": 1, "exception": "Code: 241. DB::Exception: x"}`} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

@@ -14,16 +14,16 @@ const streamedLine = "::ffff:192.0.2.1\t::ffff:198.51.100.1\t::ffff:203.0.113.7\
 
 // TestStreamFailsOnTruncatedResponse checks that Stream delivers the flow of a complete line, and
 // returns an error if a partial line or a server exception follows.
-func TestStream(t *testing.T) {
+func TestStreamFailsOnTruncatedResponse(t *testing.T) {
 	want := decode.Flow{
 		Exporter: netip.MustParseAddr("192.0.2.1"), Source: netip.MustParseAddr("198.51.100.1"), Destination: netip.MustParseAddr("203.0.113.7"),
 		Protocol: 6, SourcePort: 443, DestinationPort: 5000, Packets: 2, Bytes: 3000, Rate: 1000, Input: 7, Egress: true, Dropped: true,
 		Unknown: missingfields.TCPFlags, SourceAS: 64500,
 	}
 	for _, tail := range []string{"", streamedLine[:40], "Code: 241. DB::Exception: Memory limit exceeded\n"} {
-		reader := &Reader{store: store(t, &server{answer: text(streamedLine + tail)})}
+		reader := &Reader{store: newTestStore(t, &fakeServer{answer: respondWith(streamedLine + tail)})}
 		count := 0
-		err := reader.Stream(t.Context(), hour.From, hour.To, func(at time.Time, f *decode.Flow) bool {
+		err := reader.Stream(t.Context(), hourQuery.From, hourQuery.To, func(at time.Time, f *decode.Flow) bool {
 			count++
 			if *f != want || !at.Equal(noon) {
 				t.Errorf("got flow %+v at %s, want %+v at %s", *f, at, want, noon)
@@ -36,7 +36,7 @@ func TestStream(t *testing.T) {
 	}
 }
 
-func TestIPv6PacketFromMappedSource(t *testing.T) {
+func TestParseLineKeepsMappedSourceInIPv6Flow(t *testing.T) {
 	var f decode.Flow
 	_, err := new(Reader).parseLine(strings.Replace(strings.TrimSpace(streamedLine), "::ffff:203.0.113.7", "2001:db8::7", 1), &f)
 	if want := netip.MustParseAddr("::ffff:198.51.100.1"); err != nil || f.Source != want {

@@ -13,12 +13,12 @@ import (
 // TestHourlyCountsSurviveCrash checks that no packet is lost or counted twice if the collector
 // restarts without a shutdown and with a corrupt questions.json. It restarts once within an hour,
 // and once between writing an hour and the next checkpoint.
-func TestCrash(t *testing.T) {
+func TestHourlyCountsSurviveCrash(t *testing.T) {
 	dir := t.TempDir()
-	b := newBench(t, dir, noon)
+	b := newTestCollector(t, dir, noon)
 	for minute := 1; minute <= 60; minute++ {
-		b.hear(1, sim.Flow{Source: link, Destination: web, Protocol: 6, Input: 3, Packets: 1, Bytes: 100})
-		b.until(b.clock.Add(time.Minute))
+		b.sendV5(1, sim.Flow{Source: link, Destination: web, Protocol: 6, Input: 3, Packets: 1, Bytes: 100})
+		b.runUntil(b.clock.Add(time.Minute))
 		if minute < 60 {
 			b.checkpoint()
 		}
@@ -26,7 +26,7 @@ func TestCrash(t *testing.T) {
 			if err := os.WriteFile(filepath.Join(dir, "questions.json"), []byte(`[{"Sha`), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			b = newBench(t, dir, b.clock)
+			b = newTestCollector(t, dir, b.clock)
 		}
 	}
 	a, err := b.Sum(t.Context(), flow.SumQuery{From: noon, To: noon.Add(time.Hour), By: []flow.Column{flow.Exporter, flow.Input}})

@@ -33,16 +33,16 @@ var (
 
 // testCollector is a Collector with a fake clock. It also has a simple reference store, which
 // receives the same flows from sendV5.
-type bench struct {
+type testCollector struct {
 	*Collector
-	t     testing.TB
-	clock time.Time
-	twin  flowstest.Store
+	t         testing.TB
+	clock     time.Time
+	reference flowstest.Store
 }
 
-func newBench(t testing.TB, dir string, at time.Time) *bench {
+func newTestCollector(t testing.TB, dir string, at time.Time) *testCollector {
 	t.Helper()
-	b := &bench{t: t, clock: at}
+	b := &testCollector{t: t, clock: at}
 	cfg := Config{Dir: dir, Minutes: 30, Memory: 16 << 20, Keep: 48 * time.Hour}
 	c, err := NewWithClock(cfg, slog.New(slog.DiscardHandler), func() time.Time { return b.clock })
 	if err != nil {
@@ -53,13 +53,13 @@ func newBench(t testing.TB, dir string, at time.Time) *bench {
 }
 
 // receive decodes a datagram and stores its flows before it returns.
-func (b *bench) receive(from netip.Addr, data []byte) {
+func (b *testCollector) receive(from netip.Addr, data []byte) {
 	b.Collector.receive(0, []decode.Input{{From: netip.AddrPortFrom(from, 0), At: b.clock, Data: data}}, b.clock)
 	b.drainQueue()
 }
 
 // add processes and stores a decoded flow before it returns.
-func (b *bench) add(f *decode.Flow) {
+func (b *testCollector) add(f *decode.Flow) {
 	b.in.at = b.clock
 	b.Collector.processFlows([]decode.Flow{*f})
 	b.drainQueue()
@@ -76,10 +76,10 @@ func eachFlow(tap func(time.Time, *decode.Flow)) func(time.Time, []decode.Flow) 
 
 // sendV5 sends the flows to the collector in one NetFlow v5 datagram with the given sampling rate,
 // and adds them to the reference store.
-func (b *bench) hear(rate uint16, list ...sim.Flow) {
+func (b *testCollector) sendV5(rate uint16, list ...sim.Flow) {
 	b.receive(router, sim.V5(b.clock, rate, list...))
 	for _, f := range list {
-		b.twin.Add(flow.Row{
+		b.reference.Add(flow.Row{
 			Time: b.clock, Source: f.Source, Destination: f.Destination, Protocol: f.Protocol, SourcePort: f.SourcePort, DestinationPort: f.DestinationPort,
 			TCPFlags: f.TCPFlags, Exporter: router.String(), Input: fmt.Sprint(f.Input), Output: fmt.Sprint(f.Output),
 			Packets: uint64(f.Packets) * uint64(rate), Bytes: uint64(f.Bytes) * uint64(rate), Samples: uint64(f.Packets), Rate: uint64(rate),
@@ -88,7 +88,7 @@ func (b *bench) hear(rate uint16, list ...sim.Flow) {
 }
 
 // runUntil advances the clock minute by minute until it reaches at, and writes each hour that ends.
-func (b *bench) until(at time.Time) {
+func (b *testCollector) runUntil(at time.Time) {
 	for b.clock.Before(at) {
 		b.clock = b.clock.Add(time.Minute)
 		b.tick()
@@ -102,9 +102,9 @@ func (b *bench) until(at time.Time) {
 
 // checkAgainstReference checks that the collector and the reference store return the same rows for
 // q.
-func (b *bench) compare(q flow.SumQuery) {
+func (b *testCollector) checkAgainstReference(q flow.SumQuery) {
 	b.t.Helper()
-	want, err := b.twin.Sum(b.t.Context(), q)
+	want, err := b.reference.Sum(b.t.Context(), q)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -119,22 +119,22 @@ func (b *bench) compare(q flow.SumQuery) {
 	}
 }
 
-func from(p string, others ...flowspec.Component) flowspec.Match {
+func matchFrom(p string, others ...flowspec.Component) flowspec.Match {
 	return flowspec.Match{Family: flowspec.IPv4, Components: append([]flowspec.Component{flowspec.Source(netip.MustParsePrefix(p))}, others...)}
 }
 
-func to(p string, others ...flowspec.Component) flowspec.Match {
+func matchTo(p string, others ...flowspec.Component) flowspec.Match {
 	return flowspec.Match{Family: flowspec.IPv4, Components: append([]flowspec.Component{flowspec.Destination(netip.MustParsePrefix(p))}, others...)}
 }
 
 // TestPropertySumMatchesReferenceStore compares the results of random queries about recent minutes
 // with those of a reference store that scans every flow.
-func TestPropertyAnswers(t *testing.T) {
+func TestPropertySumMatchesReferenceStore(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	b := newBench(t, t.TempDir(), noon)
+	b := newTestCollector(t, t.TempDir(), noon)
 	ports := []uint16{53, 80, 443, 40000, 50000}
 	for minute := range 8 {
-		b.until(noon.Add(time.Duration(minute) * time.Minute))
+		b.runUntil(noon.Add(time.Duration(minute) * time.Minute))
 		for range 10 {
 			f := sim.Flow{
 				Source: netip.AddrFrom4([4]byte{198, 18, byte(r.IntN(3)), byte(r.IntN(4))}), Destination: netip.AddrFrom4([4]byte{203, 0, 113, byte(r.IntN(4))}),
@@ -144,7 +144,7 @@ func TestPropertyAnswers(t *testing.T) {
 			f.Input = uint16(f.Source.As4()[3]%2 + 1) // each flow has a single path
 			// Flows that are merged have the same packet length.
 			f.Bytes = f.Packets * uint32(40+f.SourcePort%1000)
-			b.hear(uint16(1+r.IntN(2)*99), f)
+			b.sendV5(uint16(1+r.IntN(2)*99), f)
 		}
 	}
 	columns := []flow.Column{
@@ -152,9 +152,9 @@ func TestPropertyAnswers(t *testing.T) {
 		flow.SourceService, flow.DestinationService, flow.DestinationNet,
 	}
 	where := []flowspec.Match{
-		from("198.18.1.0/24"), from("198.18.2.0/31"), from("198.18.0.0/16", flowspec.Proto(17)), to("203.0.113.2/32"), to("203.0.113.0/31", flowspec.Proto(6, 17)),
-		to("203.0.113.0/24", flowspec.Ports(flowspec.DestinationPort, flowspec.One(443))), from("198.18.0.0/15", flowspec.Ports(flowspec.Port, flowspec.Range{Lo: 1, Hi: 1023})),
-		to("203.0.113.0/24", flowspec.Length(flowspec.Range{Lo: 101, Hi: 65535})),
+		matchFrom("198.18.1.0/24"), matchFrom("198.18.2.0/31"), matchFrom("198.18.0.0/16", flowspec.Proto(17)), matchTo("203.0.113.2/32"), matchTo("203.0.113.0/31", flowspec.Proto(6, 17)),
+		matchTo("203.0.113.0/24", flowspec.Ports(flowspec.DestinationPort, flowspec.One(443))), matchFrom("198.18.0.0/15", flowspec.Ports(flowspec.Port, flowspec.Range{Lo: 1, Hi: 1023})),
+		matchTo("203.0.113.0/24", flowspec.Length(flowspec.Range{Lo: 101, Hi: 65535})),
 	}
 	for range 200 {
 		q := flow.SumQuery{From: noon.Add(time.Duration(r.IntN(4)) * time.Minute), Step: time.Duration(1+r.IntN(2)*4) * time.Minute}
@@ -171,29 +171,29 @@ func TestPropertyAnswers(t *testing.T) {
 		for _, i := range r.Perm(len(where))[:r.IntN(4)] {
 			q.Where = append(q.Where, where[i])
 		}
-		b.compare(q)
+		b.checkAgainstReference(q)
 	}
 }
 
 // TestRingKeepsMinuteDetailForHours checks that per-minute queries are still exact after three
 // hours, so that the legitimate traffic before an attack can be looked up, and that the flows have
 // expired after 13 hours.
-func TestEarlierMinutes(t *testing.T) {
-	b := newBench(t, t.TempDir(), noon)
+func TestRingKeepsMinuteDetailForHours(t *testing.T) {
+	b := newTestCollector(t, t.TempDir(), noon)
 	for range 20 {
-		b.hear(10, sim.Flow{Source: web, Destination: server, Protocol: 6, TCPFlags: 2, SourcePort: 443, DestinationPort: 40000, Packets: 2, Bytes: 2000},
+		b.sendV5(10, sim.Flow{Source: web, Destination: server, Protocol: 6, TCPFlags: 2, SourcePort: 443, DestinationPort: 40000, Packets: 2, Bytes: 2000},
 			sim.Flow{Source: link, Destination: server, Protocol: 17, SourcePort: 40000, DestinationPort: 53, Packets: 1, Bytes: 80})
-		b.until(b.clock.Add(time.Minute))
+		b.runUntil(b.clock.Add(time.Minute))
 	}
-	b.until(noon.Add(3 * time.Hour))
-	q := flow.SumQuery{From: noon.Add(2 * time.Minute), To: noon.Add(12 * time.Minute), By: []flow.Column{flow.Time}, Step: time.Minute, Where: []flowspec.Match{to("203.0.113.7/32")}}
-	b.compare(q)
-	q.Where = []flowspec.Match{to("203.0.113.0/24", flowspec.Proto(6), flowspec.Ports(flowspec.SourcePort, flowspec.One(443)))}
+	b.runUntil(noon.Add(3 * time.Hour))
+	q := flow.SumQuery{From: noon.Add(2 * time.Minute), To: noon.Add(12 * time.Minute), By: []flow.Column{flow.Time}, Step: time.Minute, Where: []flowspec.Match{matchTo("203.0.113.7/32")}}
+	b.checkAgainstReference(q)
+	q.Where = []flowspec.Match{matchTo("203.0.113.0/24", flowspec.Proto(6), flowspec.Ports(flowspec.SourcePort, flowspec.One(443)))}
 	q.By = []flow.Column{flow.Destination, flow.Protocol, flow.SourceService, flow.DestinationService}
-	b.compare(q)
+	b.checkAgainstReference(q)
 	q.By = []flow.Column{flow.Source, flow.TCPFlags}
-	b.compare(q)
-	b.until(noon.Add(13 * time.Hour))
+	b.checkAgainstReference(q)
+	b.runUntil(noon.Add(13 * time.Hour))
 	q.By = nil
 	if _, err := b.Sum(t.Context(), q); !errors.Is(err, flow.ErrNoFlows) {
 		t.Errorf("after 13 hours: Sum error = %v, want %v", err, flow.ErrNoFlows)
@@ -202,12 +202,12 @@ func TestEarlierMinutes(t *testing.T) {
 
 // TestSumFiltersAggregatedTCPFlags checks that the flags of a one-packet flow are matched exactly,
 // while the ORed flags of a longer flow match if any of its packets could have matched.
-func TestFlagsOfFlows(t *testing.T) {
-	b := newBench(t, t.TempDir(), noon)
+func TestSumFiltersAggregatedTCPFlags(t *testing.T) {
+	b := newTestCollector(t, t.TempDir(), noon)
 	single := sim.Flow{Source: link, Destination: server, Protocol: 6, TCPFlags: uint8(flowspec.SYN | flowspec.ACK), SourcePort: 443, DestinationPort: 40000, Packets: 1, Bytes: 40}
 	several := single
 	several.Packets, several.Bytes, several.DestinationPort = 2, 80, 50000
-	b.hear(1, single, several)
+	b.sendV5(1, single, several)
 	for _, row := range []struct {
 		name string
 		ask  flowspec.Component
@@ -218,7 +218,7 @@ func TestFlagsOfFlows(t *testing.T) {
 		{"RST", flowspec.Flags(flowspec.RST), 0},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			a, err := b.Sum(t.Context(), flow.SumQuery{From: noon, To: noon.Add(time.Minute), Where: []flowspec.Match{from("198.18.0.1/32", row.ask)}})
+			a, err := b.Sum(t.Context(), flow.SumQuery{From: noon, To: noon.Add(time.Minute), Where: []flowspec.Match{matchFrom("198.18.0.1/32", row.ask)}})
 			if err != nil || len(a.Rows) != 1 || a.Rows[0].Packets != row.want {
 				t.Errorf("Sum = %+v, %v; want one row with %d packets", a, err, row.want)
 			}
@@ -228,10 +228,10 @@ func TestFlagsOfFlows(t *testing.T) {
 
 // hourlyQueries returns the queries that the cluster makes about whole hours: the volume by
 // interface, the traffic from the links, and the traffic to the links.
-func questions(hour time.Time, hours int, links ...string) []flow.SumQuery {
+func hourlyQueries(hour time.Time, hours int, links ...string) []flow.SumQuery {
 	var sent, answers []flowspec.Match
 	for _, p := range links {
-		sent, answers = append(sent, from(p)), append(answers, to(p, flowspec.Length(flowspec.Range{Lo: 101, Hi: 65535})))
+		sent, answers = append(sent, matchFrom(p)), append(answers, matchTo(p, flowspec.Length(flowspec.Range{Lo: 101, Hi: 65535})))
 	}
 	q := flow.SumQuery{From: hour, To: hour.Add(time.Duration(hours) * time.Hour), Most: 1000}
 	volume, out, in := q, q, q
@@ -244,35 +244,35 @@ func questions(hour time.Time, hours int, links ...string) []flow.SumQuery {
 // TestSumOverPastHours checks that a query is counted hourly once it has been made, and that the
 // counts survive a restart. Sum must return ErrNoFlows for prefixes and hours that were not
 // counted.
-func TestPastHours(t *testing.T) {
+func TestSumOverPastHours(t *testing.T) {
 	dir, links := t.TempDir(), []string{"198.18.0.0/22", "198.18.8.0/31"}
-	b := newBench(t, dir, noon)
+	b := newTestCollector(t, dir, noon)
 	traffic := func() {
-		b.hear(100, sim.Flow{Source: link, Destination: web, Protocol: 6, SourcePort: 40000, DestinationPort: 443, Input: 3, Packets: 10, Bytes: 9000},
+		b.sendV5(100, sim.Flow{Source: link, Destination: web, Protocol: 6, SourcePort: 40000, DestinationPort: 443, Input: 3, Packets: 10, Bytes: 9000},
 			sim.Flow{Source: web, Destination: link, Protocol: 6, SourcePort: 443, DestinationPort: 40000, Input: 1, Packets: 10, Bytes: 14000},
 			sim.Flow{Source: web, Destination: link, Protocol: 6, SourcePort: 80, DestinationPort: 40000, Input: 1, Packets: 10, Bytes: 400},
 			sim.Flow{Source: server, Destination: web, Protocol: 17, SourcePort: 500, DestinationPort: 500, Input: 2, Packets: 1, Bytes: 100})
 	}
 	traffic()
-	b.until(noon.Add(time.Hour + 5*time.Minute))
-	for i, q := range questions(noon, 1, links...) {
+	b.runUntil(noon.Add(time.Hour + 5*time.Minute))
+	for i, q := range hourlyQueries(noon, 1, links...) {
 		if _, err := b.Sum(t.Context(), q); (i == 0) != (err == nil) || err != nil && !errors.Is(err, flow.ErrNoFlows) {
 			t.Errorf("query %d, made for the first time: Sum error = %v, want nil for query 0 and %v for the others", i, err, flow.ErrNoFlows)
 		}
 	}
 	traffic()
-	b.until(noon.Add(2*time.Hour + 10*time.Minute))
+	b.runUntil(noon.Add(2*time.Hour + 10*time.Minute))
 	hour := noon.Add(time.Hour)
-	for _, q := range questions(hour, 1, links...) {
-		b.compare(q)
+	for _, q := range hourlyQueries(hour, 1, links...) {
+		b.checkAgainstReference(q)
 	}
-	for _, q := range questions(hour, 1, links[0])[1:] { // a subset of the counted prefixes
-		b.compare(q)
+	for _, q := range hourlyQueries(hour, 1, links[0])[1:] { // a subset of the counted prefixes
+		b.checkAgainstReference(q)
 	}
-	if _, err := b.Sum(t.Context(), questions(hour, 1, "198.19.0.0/24", "198.19.2.0/24")[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "2 of 2 prefixes") {
+	if _, err := b.Sum(t.Context(), hourlyQueries(hour, 1, "198.19.0.0/24", "198.19.2.0/24")[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "2 of 2 prefixes") {
 		t.Errorf("Sum for links that were not counted: error = %v, want ErrNoFlows with \"2 of 2 prefixes\"", err)
 	}
-	if _, err := b.Sum(t.Context(), questions(hour, 2, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "is not over") {
+	if _, err := b.Sum(t.Context(), hourlyQueries(hour, 2, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "is not over") {
 		t.Errorf("Sum including the current hour: error = %v, want ErrNoFlows with \"is not over\"", err)
 	}
 	q := flow.SumQuery{From: noon.Add(-2 * time.Minute), To: noon.Add(-time.Minute), By: []flow.Column{flow.Source}}
@@ -285,31 +285,31 @@ func TestPastHours(t *testing.T) {
 	if err := b.saveOnShutdown(); err != nil {
 		t.Fatal(err)
 	}
-	twin := &b.twin
-	b = newBench(t, dir, b.clock.Add(2*time.Minute))
+	twin := &b.reference
+	b = newTestCollector(t, dir, b.clock.Add(2*time.Minute))
 	rows, err := twin.Sum(t.Context(), flow.SumQuery{From: noon, To: noon.Add(24 * time.Hour), By: []flow.Column{
 		flow.Time, flow.Source, flow.Destination, flow.Protocol, flow.SourcePort, flow.DestinationPort, flow.Exporter, flow.Input, flow.Output,
 	}, Step: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.twin.Add(rows.Rows...)
+	b.reference.Add(rows.Rows...)
 	traffic()
-	b.until(noon.Add(3*time.Hour + 10*time.Minute))
-	for _, q := range questions(hour, 2, links...) {
-		b.compare(q)
+	b.runUntil(noon.Add(3*time.Hour + 10*time.Minute))
+	for _, q := range hourlyQueries(hour, 2, links...) {
+		b.checkAgainstReference(q)
 		q.By, q.Step = append(q.By, flow.Time), time.Hour
-		b.compare(q)
+		b.checkAgainstReference(q)
 	}
 
 	// An hour in which no exporter sent anything must not be reported as zero traffic.
-	b.until(noon.Add(4*time.Hour + 10*time.Minute))
-	if _, err := b.Sum(t.Context(), questions(noon.Add(3*time.Hour), 1, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "no exporter") {
+	b.runUntil(noon.Add(4*time.Hour + 10*time.Minute))
+	if _, err := b.Sum(t.Context(), hourlyQueries(noon.Add(3*time.Hour), 1, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "no exporter") {
 		t.Errorf("Sum for an hour without flows: error = %v, want ErrNoFlows with \"no exporter\"", err)
 	}
 	// The same applies to an hour in which the collector did not run.
-	b = newBench(t, dir, noon.Add(6*time.Hour))
-	if _, err := b.Sum(t.Context(), questions(noon.Add(4*time.Hour), 1, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "nothing was counted") {
+	b = newTestCollector(t, dir, noon.Add(6*time.Hour))
+	if _, err := b.Sum(t.Context(), hourlyQueries(noon.Add(4*time.Hour), 1, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "nothing was counted") {
 		t.Errorf("Sum for an hour of downtime: error = %v, want ErrNoFlows with \"nothing was counted\"", err)
 	}
 }
@@ -317,17 +317,17 @@ func TestPastHours(t *testing.T) {
 // TestTruncatedHourlySumsReturnErrTooLarge checks an hourly query whose smaller rows were dropped,
 // as happens under a flood of forged addresses. Sum must return as many rows as the query's limit
 // or fail with ErrTooLarge, and never omit rows silently.
-func TestTooManySums(t *testing.T) {
-	b := newBench(t, t.TempDir(), noon)
+func TestTruncatedHourlySumsReturnErrTooLarge(t *testing.T) {
+	b := newTestCollector(t, t.TempDir(), noon)
 	ask := func(most int) (*flow.SumResult, error) {
-		q := questions(noon, 1, "198.18.0.0/16")[1]
+		q := hourlyQueries(noon, 1, "198.18.0.0/16")[1]
 		q.Most = most
 		return b.Sum(t.Context(), q)
 	}
 	_, _ = ask(0)
-	b.hear(1, sim.Flow{Source: link, Destination: web, Protocol: 6, Packets: 1, Bytes: 40})
+	b.sendV5(1, sim.Flow{Source: link, Destination: web, Protocol: 6, Packets: 1, Bytes: 40})
 	for i := range 1000 {
-		b.hear(1, sim.Flow{Source: netip.AddrFrom4([4]byte{198, 18, byte(4 + i>>8), byte(i)}), Destination: web, Protocol: 6, Packets: 1, Bytes: 40})
+		b.sendV5(1, sim.Flow{Source: netip.AddrFrom4([4]byte{198, 18, byte(4 + i>>8), byte(i)}), Destination: web, Protocol: 6, Packets: 1, Bytes: 40})
 	}
 	for _, c := range b.hours.queries {
 		if c.Shape.Of != 0 {
@@ -337,7 +337,7 @@ func TestTooManySums(t *testing.T) {
 			}
 		}
 	}
-	b.until(noon.Add(time.Hour + 10*time.Minute))
+	b.runUntil(noon.Add(time.Hour + 10*time.Minute))
 	if a, err := ask(500); err != nil || len(a.Rows) != 500 {
 		t.Errorf("Sum with Most = 500: error = %v, want nil and exactly 500 rows", err)
 	}
@@ -350,7 +350,7 @@ func TestTooManySums(t *testing.T) {
 
 // TestDayFilesSurviveTruncationAndExpire checks that a block truncated by a crash hides neither
 // earlier nor later blocks, and that files older than the retention period are deleted.
-func TestFiles(t *testing.T) {
+func TestDayFilesSurviveTruncationAndExpire(t *testing.T) {
 	f := dayFiles{t.TempDir(), 48 * time.Hour}
 	one := func(hour int) []block {
 		return []block{{
@@ -406,12 +406,12 @@ func TestFiles(t *testing.T) {
 // BenchmarkReceive measures decoding and storing flows while hourly queries for 5,000 links are
 // being counted.
 func BenchmarkReceive(b *testing.B) {
-	c := newBench(b, b.TempDir(), noon)
+	c := newTestCollector(b, b.TempDir(), noon)
 	var links []string
 	for i := range 5000 {
 		links = append(links, fmt.Sprintf("198.18.%d.%d/31", i/128, i%128*2))
 	}
-	for _, q := range questions(noon.Add(-time.Hour), 1, links...) {
+	for _, q := range hourlyQueries(noon.Add(-time.Hour), 1, links...) {
 		_, _ = c.Sum(b.Context(), q)
 	}
 	r := rand.New(rand.NewPCG(1, 2))

@@ -13,7 +13,7 @@ import (
 )
 
 // samplingPoint is a simulated observation point.
-type vantage struct {
+type samplingPoint struct {
 	router byte
 	rate   uint64
 	egress bool
@@ -21,13 +21,13 @@ type vantage struct {
 	sees   func(source, second int) bool // nil if the point sees all traffic
 }
 
-func (b *bench) advanceTo(at time.Time) {
+func (b *testCollector) advanceTo(at time.Time) {
 	b.clock = at
 	b.advance(at)
 }
 
 // checkNear reports an error if got differs from want by more than the relative tolerance.
-func near(t *testing.T, what string, got, want, tolerance float64) {
+func checkNear(t *testing.T, what string, got, want, tolerance float64) {
 	t.Helper()
 	if !(math.Abs(got/want-1) <= tolerance) {
 		t.Errorf("%s: got %.4g, want %.4g", what, got, want)
@@ -38,31 +38,31 @@ func near(t *testing.T, what string, got, want, tolerance float64) {
 // observation points sample it, and that the result then names duplicates. The traffic has 200,000
 // packets per second, which each point samples independently. A tenth belongs to 30 long flows, and
 // the rest has spoofed sources.
-func TestDuplicates(t *testing.T) {
+func TestTrafficSampledTwiceCountsOnce(t *testing.T) {
 	const pps, seconds, long = 200_000, 90, 30
 	third := func(n int) func(int, int) bool { return func(source, _ int) bool { return source%3 == n } }
 	early := func(_, second int) bool { return second < 40 }
-	edge, pe := vantage{router: 1, rate: 1000}, vantage{router: 9, rate: 2000}
-	edges := []vantage{{router: 1, rate: 1000, sees: third(0)}, {router: 2, rate: 500, sees: third(1)}, {router: 3, rate: 2000, sees: third(2)}}
+	edge, pe := samplingPoint{router: 1, rate: 1000}, samplingPoint{router: 9, rate: 2000}
+	edges := []samplingPoint{{router: 1, rate: 1000, sees: third(0)}, {router: 2, rate: 500, sees: third(1)}, {router: 3, rate: 2000, sees: third(2)}}
 	for _, row := range []struct {
 		name     string
-		points   []vantage
+		points   []samplingPoint
 		warns    bool
 		ownViews float64 // expected sum by interface, as a multiple of the traffic
 	}{
 		{"split over edges", edges, false, 1},
-		{"edge and PE", []vantage{edge, pe}, true, 2},
-		{"edge, core and PE", []vantage{edge, {router: 5, rate: 1000}, pe}, true, 3},
-		{"three edges and a PE", append([]vantage{pe}, edges...), true, 2},
-		{"ingress and egress", []vantage{edge, {router: 1, rate: 1000, egress: true}}, true, 1},
-		{"egress only", []vantage{{router: 1, rate: 1000, egress: true}}, false, 1},
-		{"two monitors", []vantage{edge, {router: 1, rate: 1000, domain: 2}}, true, 1},
-		{"an exporter stops", []vantage{{router: 1, rate: 1000, sees: early}, pe}, true, 1.44},
-		{"the edge filters", []vantage{{router: 9, rate: 1000, sees: func(s, at int) bool { return s < long || early(s, at) }}, edge}, true, 1.5},
-		{"rerouted", []vantage{{router: 1, rate: 1000, sees: early}, {router: 2, rate: 1000, sees: func(s, at int) bool { return !early(s, at) }}}, true, 1},
+		{"edge and PE", []samplingPoint{edge, pe}, true, 2},
+		{"edge, core and PE", []samplingPoint{edge, {router: 5, rate: 1000}, pe}, true, 3},
+		{"three edges and a PE", append([]samplingPoint{pe}, edges...), true, 2},
+		{"ingress and egress", []samplingPoint{edge, {router: 1, rate: 1000, egress: true}}, true, 1},
+		{"egress only", []samplingPoint{{router: 1, rate: 1000, egress: true}}, false, 1},
+		{"two monitors", []samplingPoint{edge, {router: 1, rate: 1000, domain: 2}}, true, 1},
+		{"an exporter stops", []samplingPoint{{router: 1, rate: 1000, sees: early}, pe}, true, 1.44},
+		{"the edge filters", []samplingPoint{{router: 9, rate: 1000, sees: func(s, at int) bool { return s < long || early(s, at) }}, edge}, true, 1.5},
+		{"rerouted", []samplingPoint{{router: 1, rate: 1000, sees: early}, {router: 2, rate: 1000, sees: func(s, at int) bool { return !early(s, at) }}}, true, 1},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			b, r, tapped := newBench(t, t.TempDir(), noon), rand.New(rand.NewPCG(1, 2)), 0.0
+			b, r, tapped := newTestCollector(t, t.TempDir(), noon), rand.New(rand.NewPCG(1, 2)), 0.0
 			b.cfg.Tap = eachFlow(func(_ time.Time, f *decode.Flow) { tapped += float64(f.Packets * f.Rate) })
 			for tick := range 10 * seconds {
 				b.advanceTo(noon.Add(time.Duration(tick) * time.Second / 10))
@@ -74,7 +74,7 @@ func TestDuplicates(t *testing.T) {
 						}
 						if p.sees == nil || p.sees(source, tick/10) {
 							b.add(&decode.Flow{
-								Exporter: netip.AddrFrom4([4]byte{192, 0, 2, p.router}), Source: nth(source), Destination: server,
+								Exporter: netip.AddrFrom4([4]byte{192, 0, 2, p.router}), Source: nthAddr(source), Destination: server,
 								Protocol: 17, Input: 1, Packets: 1, Bytes: 500, Rate: p.rate, Egress: p.egress, Domain: p.domain,
 							})
 						}
@@ -83,46 +83,46 @@ func TestDuplicates(t *testing.T) {
 			}
 			q := flow.SumQuery{From: noon, To: noon.Add(seconds * time.Second)}
 			a := b.mustSum(q)
-			near(t, "total", float64(a.Rows[0].Packets), pps*seconds, 0.05)
-			near(t, "tap", tapped, float64(a.Rows[0].Packets), 0)
+			checkNear(t, "total", float64(a.Rows[0].Packets), pps*seconds, 0.05)
+			checkNear(t, "tap", tapped, float64(a.Rows[0].Packets), 0)
 			if len(a.Duplicates) > 0 != row.warns {
 				t.Errorf("Duplicates = %v, want non-empty = %t", a.Duplicates, row.warns)
 			}
 			q.By = []flow.Column{flow.Input}
-			near(t, "by interface", float64(b.mustSum(q).Rows[0].Packets), row.ownViews*pps*seconds, 0.05)
+			checkNear(t, "by interface", float64(b.mustSum(q).Rows[0].Packets), row.ownViews*pps*seconds, 0.05)
 		})
 	}
 }
 
-func TestDuplicateLongFlow(t *testing.T) {
-	b := newBench(t, t.TempDir(), noon)
+func TestLongFlowFromTwoRoutersCountsOnce(t *testing.T) {
+	b := newTestCollector(t, t.TempDir(), noon)
 	for i := range 20 { // two routers export alternately, each with a one-minute timeout
 		b.advanceTo(noon.Add(time.Duration(i) * 30 * time.Second))
-		b.add(&decode.Flow{Exporter: nth(i % 2), Source: web, Destination: server, Packets: uint64(600 + i%3), Bytes: 600_000, Rate: 1000, Duration: time.Minute})
+		b.add(&decode.Flow{Exporter: nthAddr(i % 2), Source: web, Destination: server, Packets: uint64(600 + i%3), Bytes: 600_000, Rate: 1000, Duration: time.Minute})
 	}
-	near(t, "bytes", float64(b.mustSum(flow.SumQuery{From: noon, To: noon.Add(10 * time.Minute)}).Rows[0].Bytes), 6e9, 0)
+	checkNear(t, "bytes", float64(b.mustSum(flow.SumQuery{From: noon, To: noon.Add(10 * time.Minute)}).Rows[0].Bytes), 6e9, 0)
 }
 
-func TestRepeatedDatagram(t *testing.T) {
-	b := newBench(t, t.TempDir(), noon)
+func TestRepeatedDatagramCountsOnce(t *testing.T) {
+	b := newTestCollector(t, t.TempDir(), noon)
 	datagram := sim.V5(noon, 10, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
 	for _, sequence := range []byte{1, 1, 2, 2, 3} {
 		datagram[19] = sequence
 		b.receive(router, datagram)
 	}
-	near(t, "packets", float64(b.mustSum(flow.SumQuery{From: noon, To: noon.Add(time.Minute)}).Rows[0].Packets), 30, 0)
+	checkNear(t, "packets", float64(b.mustSum(flow.SumQuery{From: noon, To: noon.Add(time.Minute)}).Rows[0].Packets), 30, 0)
 }
 
 func TestDeduplicatorIsBounded(t *testing.T) {
 	d := newDeduplicator(0)
 	for i := range 20_000 {
-		f := &decode.Flow{Source: web, Destination: nth(i / 2 << 8), Input: uint32(i), Packets: 5, Rate: 1}
+		f := &decode.Flow{Source: web, Destination: nthAddr(i / 2 << 8), Input: uint32(i), Packets: 5, Rate: 1}
 		var k flowKey
 		k.set(f, 0)
 		d.classify(&k, f, 0, noon, false)
 	}
 	for i := range 20_000 {
-		f := &decode.Flow{Source: server, Destination: nth(i / 2 << 8), Packets: 5, Rate: 1}
+		f := &decode.Flow{Source: server, Destination: nthAddr(i / 2 << 8), Packets: 5, Rate: 1}
 		var k flowKey
 		k.set(f, 0)
 		d.classify(&k, f, 0, noon, false)

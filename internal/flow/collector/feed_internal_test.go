@@ -20,7 +20,7 @@ import (
 
 // numberedIPFIX returns the nth IPFIX datagram of a stream, with 30 flows sampled at 1:1000.
 // Datagram 0 also contains the template.
-func numbered(n int, at time.Time) decode.Input {
+func numberedIPFIX(n int, at time.Time) decode.Input {
 	var sets, records [][]byte
 	if n == 0 {
 		sets = append(sets, sim.Set(2, sim.Template(256, append(sim.FlowFields(false), sim.Field{Element: 34, Length: 4})...)))
@@ -36,7 +36,7 @@ func numbered(n int, at time.Time) decode.Input {
 
 // TestFeedCountsReorderedDatagramsExactly checks that datagrams delayed by a slow Kafka partition
 // are neither lost nor mistaken for loss, which would inflate the packet count.
-func TestPartitionsNeitherLoseNorInflate(t *testing.T) {
+func TestFeedCountsReorderedDatagramsExactly(t *testing.T) {
 	const (
 		seconds   = 8
 		perSecond = 300
@@ -44,7 +44,7 @@ func TestPartitionsNeitherLoseNorInflate(t *testing.T) {
 	// A third of the datagrams is late, in runs of five so that the others appear to be in order.
 	// With the shorter delay, the template is late too.
 	for _, late := range []int{1, 6} {
-		b := newBench(t, t.TempDir(), noon)
+		b := newTestCollector(t, t.TempDir(), noon)
 		b.queue = make(chan []record, maxChunks) // as with the default memory, so that nothing is shed
 		var packets uint64
 		b.cfg.Tap = eachFlow(func(_ time.Time, f *decode.Flow) { packets += f.Packets * f.Rate })
@@ -54,7 +54,7 @@ func TestPartitionsNeitherLoseNorInflate(t *testing.T) {
 			if slow := n/5%3 == 0; slow && (n >= perSecond || late == 1) {
 				slot += late * perSecond
 			}
-			arrivals[slot] = append(arrivals[slot], numbered(n, noon.Add(time.Duration(n)*time.Second/perSecond)))
+			arrivals[slot] = append(arrivals[slot], numberedIPFIX(n, noon.Add(time.Duration(n)*time.Second/perSecond)))
 		}
 		for _, batch := range arrivals {
 			b.Feed(batch, false)
@@ -72,34 +72,34 @@ func TestPartitionsNeitherLoseNorInflate(t *testing.T) {
 
 // TestFeedIgnoresStaleAndUnlistedFlows checks that Feed ignores the flows in stale datagrams and in
 // datagrams from outside Config.From, but still learns templates from stale datagrams.
-func TestOnlyFreshFlowsOfListedExportersCount(t *testing.T) {
-	b := newBench(t, t.TempDir(), noon)
+func TestFeedIgnoresStaleAndUnlistedFlows(t *testing.T) {
+	b := newTestCollector(t, t.TempDir(), noon)
 	b.cfg.From = []netip.Prefix{netip.PrefixFrom(router, 32)}
 	var ages []time.Duration
 	b.cfg.Tap = eachFlow(func(_ time.Time, f *decode.Flow) { ages = append(ages, f.Age) })
-	withoutTemplate := numbered(1, noon.Add(-time.Hour))
-	withTemplate := numbered(0, noon.Add(-time.Hour))
+	withoutTemplate := numberedIPFIX(1, noon.Add(-time.Hour))
+	withTemplate := numberedIPFIX(0, noon.Add(-time.Hour))
 	v5 := decode.Input{From: withTemplate.From, Data: sim.V5(noon, 1000, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 99})}
 	for _, old := range []decode.Input{withoutTemplate, withTemplate, v5} {
 		old.Stale = true
 		b.Feed([]decode.Input{old}, false)
 	}
-	stranger := numbered(0, noon)
+	stranger := numberedIPFIX(0, noon)
 	stranger.From = netip.AddrPortFrom(web, 0)
 	b.Feed([]decode.Input{stranger}, false)
 	if len(ages) > 0 || len(b.Status().Exporters) > 0 {
 		t.Fatalf("after stale and unlisted datagrams: got %d flows and exporters %v, want none", len(ages), b.Status().Exporters)
 	}
-	b.Feed([]decode.Input{numbered(2, noon.Add(-4*time.Second))}, false)
+	b.Feed([]decode.Input{numberedIPFIX(2, noon.Add(-4*time.Second))}, false)
 	if len(ages) != 30 || slices.Min(ages) != 4*time.Second {
 		t.Errorf("ages of fresh flows decoded with the stale template = %v, want 30 ages with a minimum of 4s", ages)
 	}
 }
 
-func TestShardsFindTheBaseline(t *testing.T) {
+func TestShardsLearnedFindsOwningCollector(t *testing.T) {
 	var urls []string
 	for _, own := range []netip.Addr{server, link} {
-		b := newBench(t, t.TempDir(), noon)
+		b := newTestCollector(t, t.TempDir(), noon)
 		b.cfg.Learned = func(targets []netip.Prefix) (*flow.Samples, error) {
 			if !targets[0].Contains(own) {
 				return nil, flow.ErrNoFlows
@@ -130,9 +130,9 @@ func TestShardsFindTheBaseline(t *testing.T) {
 
 // TestShardsFailOverFromDeadCollector checks that queries are answered by another collector if the
 // preferred one refuses connections or hangs.
-func TestShardsAnswerForADeadOne(t *testing.T) {
-	b := newBench(t, t.TempDir(), noon)
-	b.hear(100, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
+func TestShardsFailOverFromDeadCollector(t *testing.T) {
+	b := newTestCollector(t, t.TempDir(), noon)
+	b.sendV5(100, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
 	b.advanceTo(noon.Add(time.Second))
 	alive := httptest.NewServer(b.handler(""))
 	defer alive.Close()
@@ -172,7 +172,7 @@ func TestShardsAnswerForADeadOne(t *testing.T) {
 // TestFeedResultIsIndependentOfLaneCount checks that one and three decoding lanes give the same
 // counts for a batch that interleaves eight exporters. Each exporter needs its own template, and
 // its datagrams must stay in order.
-func TestResultsDoNotDependOnTheLanes(t *testing.T) {
+func TestFeedResultIsIndependentOfLaneCount(t *testing.T) {
 	const exporters, each = 8, 20
 	for memory, lanes := range map[int64]int{16 << 20: 1, 3 * 8 * minLaneMemory: 3} {
 		packets := map[netip.Addr]uint64{}
@@ -184,8 +184,8 @@ func TestResultsDoNotDependOnTheLanes(t *testing.T) {
 		}
 		var batch []decode.Input
 		for i := range exporters * each {
-			in := numbered(i/exporters, noon)
-			in.From = netip.AddrPortFrom(nth(i%exporters), 0)
+			in := numberedIPFIX(i/exporters, noon)
+			in.From = netip.AddrPortFrom(nthAddr(i%exporters), 0)
 			// So that the flows are not duplicates.
 			in.Data = bytes.ReplaceAll(in.Data, web.AsSlice(), in.From.Addr().AsSlice())
 			batch = append(batch, in)

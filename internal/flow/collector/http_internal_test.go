@@ -23,13 +23,13 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-func TestStore(t *testing.T) {
-	b := newBench(t, t.TempDir(), noon)
-	b.hear(100, sim.Flow{Source: link, Destination: web, Protocol: 6, SourcePort: 40000, DestinationPort: 443, Input: 3, Packets: 10, Bytes: 9000})
+func TestStoreSumOverHTTP(t *testing.T) {
+	b := newTestCollector(t, t.TempDir(), noon)
+	b.sendV5(100, sim.Flow{Source: link, Destination: web, Protocol: 6, SourcePort: 40000, DestinationPort: 443, Input: 3, Packets: 10, Bytes: 9000})
 	s := httptest.NewServer(b.handler(""))
 	defer s.Close()
 	store := NewStore(s.URL, nil)
-	q := flow.SumQuery{From: noon, To: noon.Add(time.Hour), By: []flow.Column{flow.Time, flow.Source, flow.Input}, Step: time.Hour, Where: []flowspec.Match{from("198.18.0.0/15")}}
+	q := flow.SumQuery{From: noon, To: noon.Add(time.Hour), By: []flow.Column{flow.Time, flow.Source, flow.Input}, Step: time.Hour, Where: []flowspec.Match{matchFrom("198.18.0.0/15")}}
 	want := &flow.SumResult{Until: noon, Rows: []flow.Row{{Time: noon, Source: link, Input: "3", Packets: 1000, Bytes: 900_000, Samples: 10, Rate: 100}}}
 	got, err := store.Sum(t.Context(), q)
 	if diff := cmp.Diff(want, got, cmpopts.EquateComparable(link), cmpopts.EquateEmpty()); err != nil || diff != "" {
@@ -45,7 +45,7 @@ func TestStore(t *testing.T) {
 	}
 }
 
-func TestStoreThatFails(t *testing.T) {
+func TestStoreRejectsMalformedResponses(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		answer http.HandlerFunc
@@ -71,7 +71,7 @@ func TestStoreThatFails(t *testing.T) {
 	}
 }
 
-func TestOnlyMembersAsk(t *testing.T) {
+func TestServeAllowsOnlyClusterMembers(t *testing.T) {
 	ca, err := pki.NewCA("lab")
 	if err != nil {
 		t.Fatal(err)
@@ -91,8 +91,8 @@ func TestOnlyMembersAsk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := newBench(t, t.TempDir(), noon)
-	b.hear(1, sim.Flow{Source: link, Destination: web, Packets: 1, Bytes: 40})
+	b := newTestCollector(t, t.TempDir(), noon)
+	b.sendV5(1, sim.Flow{Source: link, Destination: web, Packets: 1, Bytes: 40})
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -17,7 +17,7 @@ import (
 // dropped. The kernel drops three of four datagrams from an exporter without sequence numbers. A
 // second exporter's sequence numbers show no loss, so its counts must stay unchanged.
 func TestKernelDropsAreCorrected(t *testing.T) {
-	b := newBench(t, t.TempDir(), noon)
+	b := newTestCollector(t, t.TempDir(), noon)
 	b.sockets = []*socket{{}}
 	packets := map[netip.Addr]float64{}
 	b.cfg.Tap = eachFlow(func(at time.Time, f *decode.Flow) {
@@ -27,18 +27,18 @@ func TestKernelDropsAreCorrected(t *testing.T) {
 	})
 	for i := range 1000 {
 		b.advanceTo(noon.Add(time.Duration(i) * 10 * time.Millisecond))
-		b.hearAfterDrops(router, sim.V5(b.clock, 100, sim.Flow{Source: nth(i), Destination: server, Packets: 1, Bytes: 100}), 3*i)
+		b.receiveAfterDrops(router, sim.V5(b.clock, 100, sim.Flow{Source: nthAddr(i), Destination: server, Packets: 1, Bytes: 100}), 3*i)
 		if i%20 == 0 {
-			numbered := sim.V5(b.clock, 100, sim.Flow{Source: nth(i), Destination: web, Packets: 1, Bytes: 100})
+			numbered := sim.V5(b.clock, 100, sim.Flow{Source: nthAddr(i), Destination: web, Packets: 1, Bytes: 100})
 			binary.BigEndian.PutUint32(numbered[16:], uint32(1+i/20))
-			b.hearAfterDrops(router.Next(), numbered, 3*i)
+			b.receiveAfterDrops(router.Next(), numbered, 3*i)
 		}
 	}
-	near(t, "with loss", packets[server], 4*800*100, 0.1)
-	near(t, "without loss", packets[web], 40*100, 0)
+	checkNear(t, "with loss", packets[server], 4*800*100, 0.1)
+	checkNear(t, "without loss", packets[web], 40*100, 0)
 	s := b.Status()
-	near(t, "flows a second", s.Exporters[0].FlowsPerSecond, 100, 0.01)
-	near(t, "lost", s.Lost, 0.74, 0.02)
+	checkNear(t, "flows a second", s.Exporters[0].FlowsPerSecond, 100, 0.01)
+	checkNear(t, "lost", s.Lost, 0.74, 0.02)
 	if !s.Exporters[0].Corrected || !s.Shedding {
 		t.Errorf("Status() = %+v, want Shedding, and Corrected for the first exporter", s)
 	}
@@ -47,7 +47,7 @@ func TestKernelDropsAreCorrected(t *testing.T) {
 // TestShedderKeepsFlowsToQuietHosts checks that an overloaded collector downsamples a flood without
 // biasing its packet count, but keeps all flows to a neighbouring host and a flow with many
 // packets.
-func TestSheddingSparesSmallAttacks(t *testing.T) {
+func TestShedderKeepsFlowsToQuietHosts(t *testing.T) {
 	var s shedder
 	s.markOverloaded(noon)
 	kept := map[netip.Addr]float64{}
@@ -62,8 +62,8 @@ func TestSheddingSparesSmallAttacks(t *testing.T) {
 			packets[f.Destination] += float64(f.Rate)
 		}
 	}
-	near(t, "the flood", packets[server], 500e6, 0.2) // six standard errors
-	near(t, "its neighbour's flows", kept[server.Next()], 50, 0)
+	checkNear(t, "the flood", packets[server], 500e6, 0.2) // six standard errors
+	checkNear(t, "its neighbour's flows", kept[server.Next()], 50, 0)
 	transfer := decode.Flow{Destination: server, Packets: 5000, Rate: 1000}
 	if kept[server] > 10_000 || !s.shouldKeep(noon, &transfer) || transfer.Rate != 1000 {
 		t.Errorf("kept %v flows of the flood, transfer has rate %d; want at most 10000 flows, and the transfer kept with rate 1000", kept[server], transfer.Rate)
@@ -72,7 +72,7 @@ func TestSheddingSparesSmallAttacks(t *testing.T) {
 
 // TestShedderDownsamplesCarpetBombing checks that a flood with one flow per host of a network is
 // also downsampled, without biasing its packet count.
-func TestSheddingThinsACarpet(t *testing.T) {
+func TestShedderDownsamplesCarpetBombing(t *testing.T) {
 	var s shedder
 	s.markOverloaded(noon)
 	var kept, packets float64
@@ -85,7 +85,7 @@ func TestSheddingThinsACarpet(t *testing.T) {
 			packets += float64(f.Rate)
 		}
 	}
-	near(t, "the carpet", packets, 500e6, 0.1)
+	checkNear(t, "the carpet", packets, 500e6, 0.1)
 	if kept > 30_000 {
 		t.Errorf("kept %v of 500000 flows, want at most 30000", kept)
 	}
@@ -93,7 +93,7 @@ func TestSheddingThinsACarpet(t *testing.T) {
 
 // TestLockedStoreDoesNotBlockTap checks that flows reach Config.Tap, and thus detection, while a
 // query or checkpoint holds the store's lock, and that they are stored afterwards.
-func TestStoreDoesNotStallTheReader(t *testing.T) {
+func TestLockedStoreDoesNotBlockTap(t *testing.T) {
 	const datagrams = 50
 	tapped := make(chan struct{}, datagrams)
 	cfg := Config{Listen: []string{"127.0.0.1:0"}, Dir: t.TempDir(), Minutes: 30, Memory: 16 << 20}
@@ -113,7 +113,7 @@ func TestStoreDoesNotStallTheReader(t *testing.T) {
 	c.mu.Lock()
 	go func() { done <- c.Run(ctx) }()
 	for i := range datagrams {
-		if _, err := sender.Write(sim.V5(time.Now(), 1, sim.Flow{Source: nth(i), Destination: server, Packets: 1, Bytes: 100})); err != nil {
+		if _, err := sender.Write(sim.V5(time.Now(), 1, sim.Flow{Source: nthAddr(i), Destination: server, Packets: 1, Bytes: 100})); err != nil {
 			t.Fatal(err)
 		}
 		select {

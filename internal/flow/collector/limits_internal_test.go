@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-func TestQueryLimits(t *testing.T) {
-	b := newBench(t, t.TempDir(), noon)
+func TestHandlerRejectsOversizedQueries(t *testing.T) {
+	b := newTestCollector(t, t.TempDir(), noon)
 	list := func(value string, n int) string { return "[" + strings.Repeat(value+",", n) + value + "]" }
 	for name, row := range map[string]struct{ path, body, words string }{
 		"empty prefixes": {learnedPath, list(`""`, b.limits.maxValues+1), "--memory"},

@@ -15,7 +15,7 @@ import (
 )
 
 // receiveAfterDrops receives a datagram from a socket whose cumulative kernel drop count is drops.
-func (b *bench) hearAfterDrops(from netip.Addr, data []byte, drops int) {
+func (b *testCollector) receiveAfterDrops(from netip.Addr, data []byte, drops int) {
 	b.receiveBatch(0, []datagram{{netip.AddrPortFrom(from, 0), data, uint32(drops)}}, b.clock)
 	b.drainQueue()
 }
@@ -23,21 +23,21 @@ func (b *bench) hearAfterDrops(from netip.Addr, data []byte, drops int) {
 // TestSampleReportsLostDatagramShare checks Samples.Lost for each target and period, and that
 // sequence gaps are logged once. Two exporters report traffic to one target each. One loses half of
 // its datagrams for ten seconds, and later the kernel drops a fifth of all datagrams.
-func TestLostDatagrams(t *testing.T) {
-	b, other, log := newBench(t, t.TempDir(), noon), router.Next(), &strings.Builder{}
+func TestSampleReportsLostDatagramShare(t *testing.T) {
+	b, other, log := newTestCollector(t, t.TempDir(), noon), router.Next(), &strings.Builder{}
 	b.sockets = []*socket{{}}
 	b.log = slog.New(slog.NewTextHandler(log, nil))
 	at := func(second int) time.Time { return noon.Add(time.Duration(second) * time.Second) }
 	for i := range 400 {
 		b.advanceTo(noon.Add(time.Duration(i) * time.Second / 10))
 		for exporter, target := range map[netip.Addr]netip.Addr{router: server, other: web} {
-			datagram := sim.V5(b.clock, 1, sim.Flow{Source: nth(i), Destination: target, Packets: 1, Bytes: 100})
+			datagram := sim.V5(b.clock, 1, sim.Flow{Source: nthAddr(i), Destination: target, Packets: 1, Bytes: 100})
 			if exporter == router {
 				// The other exporter has no sequence numbers.
 				binary.BigEndian.PutUint32(datagram[16:], uint32(1+i))
 			}
 			if exporter == other || i/100 != 1 || i%2 == 1 {
-				b.hearAfterDrops(exporter, datagram, max(i-300, 0)/2)
+				b.receiveAfterDrops(exporter, datagram, max(i-300, 0)/2)
 				b.receive(exporter, datagram) // a duplicate, as from a second relay
 			}
 		}

@@ -36,7 +36,7 @@ func BenchmarkPath(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			detector.SetInventory(&pb.ListTargetsResponse{Targets: askAsTheLedger(b, c, customers)})
+			detector.SetInventory(&pb.ListTargetsResponse{Targets: registerLedgerQueries(b, c, customers)})
 			var datagrams []decode.Input
 			backbone := sim.NewBackbone(customers, row.protocol == "ipfix", func(router int, datagram []byte) {
 				datagrams = append(datagrams, decode.Input{From: netip.AddrPortFrom(sim.RouterAddress(router), 1), At: now, Data: datagram})
@@ -63,18 +63,18 @@ func BenchmarkPath(b *testing.B) {
 
 // registerLedgerQueries registers hourly queries like those of the link ledger for n customers with
 // one link each, and returns the customers.
-func askAsTheLedger(b *testing.B, c *Collector, n int) (customers []*pb.DetectionTarget) {
+func registerLedgerQueries(b *testing.B, c *Collector, n int) (customers []*pb.DetectionTarget) {
 	var fromLinks, toLinks, toCustomers []flowspec.Match
 	for i := range n {
 		official := netip.PrefixFrom(sim.CustomerHost(i, 0), 24)
 		p2p := netip.PrefixFrom(sim.CustomerHost(i, 252), 31)
 		customers = append(customers, &pb.DetectionTarget{Customer: fmt.Sprint(i), Prefixes: []string{official.String()}, Links: []string{p2p.String()}})
-		fromLinks = append(fromLinks, from(p2p.String()))
-		toLinks = append(toLinks, to(p2p.String()))
-		toCustomers = append(toCustomers, to(official.String()))
+		fromLinks = append(fromLinks, matchFrom(p2p.String()))
+		toLinks = append(toLinks, matchTo(p2p.String()))
+		toCustomers = append(toCustomers, matchTo(official.String()))
 	}
 	for _, q := range []flow.SumQuery{
-		{Where: []flowspec.Match{from("0.0.0.0/0")}, By: []flow.Column{flow.Exporter, flow.Input}},
+		{Where: []flowspec.Match{matchFrom("0.0.0.0/0")}, By: []flow.Column{flow.Exporter, flow.Input}},
 		{Where: fromLinks, By: []flow.Column{flow.Source, flow.Exporter, flow.Input, flow.Protocol}},
 		{Where: toLinks, By: []flow.Column{flow.Destination, flow.Protocol, flow.SourceService, flow.DestinationService}},
 		{Where: toLinks, By: []flow.Column{flow.Destination, flow.Protocol, flow.Exporter, flow.Output}},

@@ -20,9 +20,11 @@ import (
 )
 
 // nthAddr returns the ith address of 10.0.0.0/8, wrapping around after the last one.
-func nth(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}) }
+func nthAddr(i int) netip.Addr {
+	return netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})
+}
 
-func (b *bench) mustSum(q flow.SumQuery) *flow.SumResult {
+func (b *testCollector) mustSum(q flow.SumQuery) *flow.SumResult {
 	b.t.Helper()
 	a, err := b.Sum(b.t.Context(), q)
 	if err != nil {
@@ -34,13 +36,13 @@ func (b *bench) mustSum(q flow.SumQuery) *flow.SumResult {
 // TestFullRingDownsamplesWithinStatedError adds ten times more flows than the ring can hold. The
 // ring must keep all fields, and its estimates must stay within three standard errors, as computed
 // from the sampling rate that the result states.
-func TestFullMemory(t *testing.T) {
-	b, r := newBench(t, t.TempDir(), noon), rand.New(rand.NewPCG(1, 2))
+func TestFullRingDownsamplesWithinStatedError(t *testing.T) {
+	b, r := newTestCollector(t, t.TempDir(), noon), rand.New(rand.NewPCG(1, 2))
 	const flows, room = 200_000, 20_000
 	b.ring = newRing(30, room*recordSize, b.ring.services, noon)
 	for i := range flows {
 		b.advanceTo(noon.Add(time.Duration(i) * time.Millisecond))
-		f := decode.Flow{Exporter: router, Source: nth(r.Int()), Destination: nth(r.Int()), Protocol: 17, SourcePort: 11211, Packets: 1, Bytes: 1000, Rate: 10}
+		f := decode.Flow{Exporter: router, Source: nthAddr(r.Int()), Destination: nthAddr(r.Int()), Protocol: 17, SourcePort: 11211, Packets: 1, Bytes: 1000, Rate: 10}
 		if i%2 == 0 {
 			f.Destination = server
 		} else if i%100 == 1 {
@@ -53,10 +55,10 @@ func TestFullMemory(t *testing.T) {
 	}
 	exact := []flowspec.Component{flowspec.Ports(flowspec.SourcePort, flowspec.One(11211)), flowspec.Length(flowspec.One(1000))}
 	for prefix, share := range map[string]float64{"0.0.0.0/0": 1, "203.0.113.7/32": 0.5, "198.51.0.0/16": 0.01, "10.16.0.0/12": 0.49 / 16} {
-		a := b.mustSum(flow.SumQuery{From: noon, To: noon.Add(5 * time.Minute), Where: []flowspec.Match{to(prefix, exact...)}})
+		a := b.mustSum(flow.SumQuery{From: noon, To: noon.Add(5 * time.Minute), Where: []flowspec.Match{matchTo(prefix, exact...)}})
 		want := share * flows * 10_000
 		stated := math.Sqrt(float64(a.Rows[0].Rate) * 1500 / want)
-		near(t, prefix, float64(a.Rows[0].Bytes), want, min(3*stated, 0.3))
+		checkNear(t, prefix, float64(a.Rows[0].Bytes), want, min(3*stated, 0.3))
 		if len(a.Unknown) > 0 || a.Rows[0].Rate <= 10 {
 			t.Errorf("%s: Sum = %+v, want no unknown fields and a rate above 10", prefix, a)
 		}
@@ -64,7 +66,7 @@ func TestFullMemory(t *testing.T) {
 }
 
 func TestSamplesOverHTTP(t *testing.T) {
-	b, victim := newBench(t, t.TempDir(), noon.Add(-time.Minute)), netip.MustParseAddr("2001:db8:12::1")
+	b, victim := newTestCollector(t, t.TempDir(), noon.Add(-time.Minute)), netip.MustParseAddr("2001:db8:12::1")
 	for i := range 1000 { // the rate rises a hundredfold after 85 seconds
 		b.advanceTo(noon.Add(time.Duration(i) * time.Second / 10))
 		for range 1 + 99*(i/850) {
@@ -81,7 +83,7 @@ func TestSamplesOverHTTP(t *testing.T) {
 	if err != nil || len(got.Records) != 100 || !got.From.Equal(noon) || !got.To.Equal(b.clock) || !got.Records[0].FragmentKnown {
 		t.Fatalf("Sample = %+v, %v; want 100 records with FragmentKnown, from %s to %s", got, err, noon, b.clock)
 	}
-	near(t, "weight", got.Records[0].Weight, 158.5, 1e-9)
+	checkNear(t, "weight", got.Records[0].Weight, 158.5, 1e-9)
 	c, err := store.Coverage(t.Context(), targets)
 	if err != nil || !c.Since.Equal(noon) || c.Interval != 2*time.Second || !c.Onset.Equal(noon.Add(85*time.Second)) {
 		t.Errorf("Coverage = %+v, %v; want Since at noon, Interval 2s and Onset 85s after noon", c, err)
@@ -104,7 +106,7 @@ func BenchmarkEstimates(b *testing.B) {
 	const rate, seconds, victims, perDatagram = 100_000, 180, 100, 25
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(960 << 20))
 	for b.Loop() {
-		c, r := &bench{t: b, clock: noon}, rand.New(rand.NewPCG(1, 2))
+		c, r := &testCollector{t: b, clock: noon}, rand.New(rand.NewPCG(1, 2))
 		cfg := Config{Dir: b.TempDir(), Minutes: 30, Memory: 640 << 20, Sampling: map[netip.Prefix]uint64{netip.PrefixFrom(router, 32): 1000}}
 		var err error
 		if c.Collector, err = NewWithClock(cfg, slog.New(slog.DiscardHandler), func() time.Time { return c.clock }); err != nil {
@@ -114,9 +116,9 @@ func BenchmarkEstimates(b *testing.B) {
 		used, records := processorTime(b), make([][]byte, perDatagram)
 		for range rate * seconds / perDatagram {
 			for i := range records {
-				f := sim.Flow{Source: nth(r.Int()), Destination: nth(r.IntN(20_000 << 8)), Protocol: 6, Input: 1, Packets: 1, Bytes: uint32(40 + r.IntN(1460))}
+				f := sim.Flow{Source: nthAddr(r.Int()), Destination: nthAddr(r.IntN(20_000 << 8)), Protocol: 6, Input: 1, Packets: 1, Bytes: uint32(40 + r.IntN(1460))}
 				if r.IntN(2) == 0 {
-					f.Destination, f.Protocol = nth(r.IntN(victims)<<8), 17
+					f.Destination, f.Protocol = nthAddr(r.IntN(victims)<<8), 17
 				}
 				records[i] = sim.Record(f)
 			}
@@ -126,7 +128,7 @@ func BenchmarkEstimates(b *testing.B) {
 		b.ReportMetric(rate*seconds/(processorTime(b)-used).Seconds(), "flows/cpu-s")
 		used, worst := processorTime(b), 0.0
 		for i := range victims {
-			a := c.mustSum(flow.SumQuery{From: noon, To: c.clock, Where: []flowspec.Match{to(nth(i<<8).String()+"/32", flowspec.Proto(17))}})
+			a := c.mustSum(flow.SumQuery{From: noon, To: c.clock, Where: []flowspec.Match{matchTo(nthAddr(i<<8).String()+"/32", flowspec.Proto(17))}})
 			worst = max(worst, math.Abs(float64(a.Rows[0].Packets)/(1000*rate*seconds/2/victims)-1))
 		}
 		var m runtime.MemStats
@@ -141,11 +143,11 @@ func BenchmarkEstimates(b *testing.B) {
 // and lists an exporter as silent only if it recently reported traffic to the target and then
 // stopped.
 func TestSampleHasStatusAndSilentExporters(t *testing.T) {
-	b, other := newBench(t, t.TempDir(), noon), router.Next()
-	b.hear(100, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
+	b, other := newTestCollector(t, t.TempDir(), noon), router.Next()
+	b.sendV5(100, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
 	for _, row := range []struct{ minute, silent int }{{1, 0}, {2, 1}, {11, 0}} {
 		// Within an active timeout; silent; rerouted long ago.
-		b.until(noon.Add(time.Duration(row.minute) * time.Minute))
+		b.runUntil(noon.Add(time.Duration(row.minute) * time.Minute))
 		at := b.clock
 		b.add(&decode.Flow{Exporter: other, Source: web, Destination: server, Packets: 1, Bytes: 100, Rate: 10, Dropped: true})
 		b.advanceTo(at.Add(time.Second))
@@ -160,7 +162,7 @@ func TestSampleHasStatusAndSilentExporters(t *testing.T) {
 	}
 }
 
-func TestQueryReadsOnlyItsOwnHosts(t *testing.T) {
+func TestCandidateRecordsSkipOtherHosts(t *testing.T) {
 	r := newRing(30, 1<<20, newServicePortSet(), noon)
 	for _, first := range []string{"192.0.2.0", "198.51.100.0", "2001:db8::"} {
 		host := netip.MustParseAddr(first)

@@ -14,26 +14,26 @@ import (
 
 // TestDownsamplingPreservesTotals checks that downsampling calm traffic preserves the packet totals
 // of the tap and the ring, and that hourly counts still include a single packet to another host.
-func TestThinningKeepsTotals(t *testing.T) {
+func TestDownsamplingPreservesTotals(t *testing.T) {
 	const seconds, rate, sampling = 12, 20_000, 100
 	for name, row := range map[string]struct {
 		twiceFrom int // the second from which another router also samples the traffic
 		tolerance float64
 	}{"one router": {seconds, 0}, "a second one in series": {8, 0.02}} {
-		b := newBench(t, t.TempDir(), noon)
+		b := newTestCollector(t, t.TempDir(), noon)
 		b.in.downsampler = downsample.New(func(netip.Prefix) bool { return true }, 1)
 		var tapped, packets float64
 		b.cfg.Tap = eachFlow(func(_ time.Time, f *decode.Flow) {
 			tapped++
 			packets += float64(f.Rate)
 		})
-		hour := flow.SumQuery{From: noon, To: noon.Add(time.Hour), Where: []flowspec.Match{to("203.0.113.0/24")}, By: []flow.Column{flow.Destination}}
+		hour := flow.SumQuery{From: noon, To: noon.Add(time.Hour), Where: []flowspec.Match{matchTo("203.0.113.0/24")}, By: []flow.Column{flow.Destination}}
 		_, _ = b.Sum(t.Context(), hour) // registers the hourly query
 		random := rand.New(rand.NewPCG(1, 2))
 		for i := range seconds * rate {
 			b.clock = noon.Add(time.Duration(i) * time.Second / rate)
 			f := decode.Flow{
-				Exporter: router, Source: nth(random.IntN(5000)), Destination: server, Protocol: 6, TCPFlags: 16, SourcePort: 443,
+				Exporter: router, Source: nthAddr(random.IntN(5000)), Destination: server, Protocol: 6, TCPFlags: 16, SourcePort: 443,
 				Packets: 1, Bytes: 1500, Rate: sampling,
 			}
 			if i == 7*rate { // the only packet to a link
@@ -42,29 +42,29 @@ func TestThinningKeepsTotals(t *testing.T) {
 			b.add(&f)
 			if i/rate >= row.twiceFrom {
 				f.Exporter = router.Next()
-				f.Source = nth(random.IntN(5000))
+				f.Source = nthAddr(random.IntN(5000))
 				b.add(&f)
 			}
 		}
-		near(t, name+", detector", packets, seconds*rate*sampling, row.tolerance+1e-4)
+		checkNear(t, name+", detector", packets, seconds*rate*sampling, row.tolerance+1e-4)
 		recent := b.mustSum(flow.SumQuery{From: noon, To: noon.Add(time.Minute)}).Rows[0]
-		near(t, name+", ring", float64(recent.Packets), packets, 0.02)
+		checkNear(t, name+", ring", float64(recent.Packets), packets, 0.02)
 		if tapped > seconds*rate/2 || recent.Rate <= sampling {
 			t.Errorf("%s: kept %.0f flows at a stated rate of %d, want at most %d flows and a rate above %d", name, tapped, recent.Rate, seconds*rate/2, sampling)
 		}
-		b.until(hour.To.Add(time.Minute))
+		b.runUntil(hour.To.Add(time.Minute))
 		rows := b.mustSum(hour).Rows
-		near(t, name+", hour", float64(rows[0].Samples), seconds*rate-1, row.tolerance)
+		checkNear(t, name+", hour", float64(rows[0].Samples), seconds*rate-1, row.tolerance)
 		if len(rows) != 2 || rows[1].Packets != sampling {
 			t.Errorf("%s: hourly rows = %+v, want 2 rows, the second with %d packets", name, rows, sampling)
 		}
 	}
 }
 
-func TestIndexAgreesWithThePrefixes(t *testing.T) {
+func TestQueryIndexMatchesLinearSearch(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	// Both halves map to the same cache slots.
-	anyAddress := func() netip.Addr { return nth(random.IntN(2)<<23 | random.IntN(1<<13)) }
+	anyAddress := func() netip.Addr { return nthAddr(random.IntN(2)<<23 | random.IntN(1<<13)) }
 	all := map[uint32]*hourlyQuery{}
 	for id := range uint32(maxHourlyQueries) {
 		all[id] = &hourlyQuery{Shape: queryShape{Of: flowspec.DestinationPrefix}, Prefixes: map[netip.Prefix]registration{}}
@@ -89,8 +89,8 @@ func TestIndexAgreesWithThePrefixes(t *testing.T) {
 	}
 }
 
-func TestAnswerSaysWhenFlowsBegan(t *testing.T) {
-	b := newBench(t, t.TempDir(), noon)
+func TestSumReportsTimeBeforeFirstFlowAsMissing(t *testing.T) {
+	b := newTestCollector(t, t.TempDir(), noon)
 	b.advanceTo(noon.Add(8 * time.Second))
 	b.add(&decode.Flow{Exporter: router, Source: web, Destination: server, Packets: 1, Bytes: 100, Rate: 1})
 	if got := b.mustSum(flow.SumQuery{From: noon, To: noon.Add(10 * time.Second)}).Missing; got != 8*time.Second {

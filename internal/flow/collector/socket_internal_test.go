@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestReaderGivesSenderAndData(t *testing.T) {
+func TestSocketReaderReturnsSenderAndData(t *testing.T) {
 	for _, address := range []string{"127.0.0.1:0", "[::1]:0"} {
 		s, err := listen(address, slog.New(slog.DiscardHandler))
 		if err != nil {

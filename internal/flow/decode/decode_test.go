@@ -33,7 +33,7 @@ var (
 
 // expectedFlow returns the flow that the decoder should produce when router exports f at the given
 // sampling rate.
-func want(f sim.Flow, rate uint64) decode.Flow {
+func expectedFlow(f sim.Flow, rate uint64) decode.Flow {
 	return decode.Flow{
 		Exporter: router, Source: f.Source, Destination: f.Destination, Protocol: f.Protocol, TCPFlags: f.TCPFlags,
 		SourcePort: f.SourcePort, DestinationPort: f.DestinationPort, Input: uint32(f.Input), Output: uint32(f.Output),
@@ -41,7 +41,7 @@ func want(f sim.Flow, rate uint64) decode.Flow {
 	}
 }
 
-func aged(f decode.Flow, age time.Duration) decode.Flow {
+func withAge(f decode.Flow, age time.Duration) decode.Flow {
 	f.Age = age
 	return f
 }
@@ -52,7 +52,7 @@ type arrival struct {
 	b     []byte
 }
 
-func TestNetFlow(t *testing.T) {
+func TestDecodeNetFlowAndIPFIX(t *testing.T) {
 	v4, v6 := sim.Template(256, sim.FlowFields(false)...), sim.Template(257, sim.FlowFields(true)...)
 	data := sim.Set(256, sim.Record(udp))
 	// These options templates announce sampling rates: per sampler in NetFlow v9, and as packet
@@ -76,31 +76,31 @@ func TestNetFlow(t *testing.T) {
 		want      []decode.Flow
 		counts    decode.Counts
 	}{
-		{"v5", []arrival{{0, sim.V5(noon, 100, udp)}}, []decode.Flow{want(udp, 100)}, decode.Counts{Datagrams: 1, Flows: 1}},
-		{"v5 without a rate", []arrival{{0, sim.V5(noon, 0, udp)}}, []decode.Flow{want(udp, 0)}, decode.Counts{Datagrams: 1, Flows: 1, UnknownRate: 1}},
+		{"v5", []arrival{{0, sim.V5(noon, 100, udp)}}, []decode.Flow{expectedFlow(udp, 100)}, decode.Counts{Datagrams: 1, Flows: 1}},
+		{"v5 without a rate", []arrival{{0, sim.V5(noon, 0, udp)}}, []decode.Flow{expectedFlow(udp, 0)}, decode.Counts{Datagrams: 1, Flows: 1, UnknownRate: 1}},
 		{
 			"v5 with fewer flows than it announces",
 			[]arrival{{0, sim.V5(noon, 1, udp, udp, udp)[:24+48+20]}},
-			[]decode.Flow{want(udp, 1)},
+			[]decode.Flow{expectedFlow(udp, 1)},
 			decode.Counts{Datagrams: 1, Flows: 1, Bad: 1},
 		},
-		{"v5 from a clock that is off", []arrival{{time.Hour, sim.V5(noon, 1, udp)}}, []decode.Flow{want(udp, 1)}, decode.Counts{Datagrams: 1, Flows: 1, ClockOff: 1}},
+		{"v5 from a clock that is off", []arrival{{time.Hour, sim.V5(noon, 1, udp)}}, []decode.Flow{expectedFlow(udp, 1)}, decode.Counts{Datagrams: 1, Flows: 1, ClockOff: 1}},
 		{
 			"v9, both families",
 			[]arrival{{0, sim.V9(noon, 1, sim.Set(0, v4, v6), data, sim.Set(257, sim.Record(tcp6)))}},
-			[]decode.Flow{want(udp, 0), want(tcp6, 0)},
+			[]decode.Flow{expectedFlow(udp, 0), expectedFlow(tcp6, 0)},
 			decode.Counts{Datagrams: 1, Flows: 2, UnknownRate: 2},
 		},
 		{
 			"the template follows in the datagram",
 			[]arrival{{0, sim.V9(noon, 1, data, sim.Set(0, v4))}},
-			[]decode.Flow{want(udp, 0)},
+			[]decode.Flow{expectedFlow(udp, 0)},
 			decode.Counts{Datagrams: 1, Flows: 1, UnknownRate: 1},
 		},
 		{
 			"the template comes later",
 			[]arrival{{0, sim.IPFIX(noon, 1, data)}, {time.Second, sim.IPFIX(noon, 1, sim.Set(2, v4))}},
-			[]decode.Flow{aged(want(udp, 0), time.Second)},
+			[]decode.Flow{withAge(expectedFlow(udp, 0), time.Second)},
 			decode.Counts{Datagrams: 2, Flows: 1, UnknownRate: 1},
 		},
 		{
@@ -118,38 +118,38 @@ func TestNetFlow(t *testing.T) {
 		{"a template that changes", []arrival{
 			{0, sim.V9(noon, 1, sim.Set(0, v4), data)},
 			{0, sim.V9(noon, 1, sim.Set(0, sim.Template(256, sim.FlowFields(true)...)), sim.Set(256, sim.Record(tcp6)))},
-		}, []decode.Flow{want(udp, 0), want(tcp6, 0)}, decode.Counts{Datagrams: 2, Flows: 2, UnknownRate: 2}},
+		}, []decode.Flow{expectedFlow(udp, 0), expectedFlow(tcp6, 0)}, decode.Counts{Datagrams: 2, Flows: 2, UnknownRate: 2}},
 		{
 			"rates of samplers",
 			[]arrival{{0, sim.V9(noon, 1, sim.Set(0, v4), samplers, sampler(1, 100), sampler(2, 2000), by(1), by(2))}},
-			[]decode.Flow{want(udp, 100), want(udp, 2000)},
+			[]decode.Flow{expectedFlow(udp, 100), expectedFlow(udp, 2000)},
 			decode.Counts{Datagrams: 1, Flows: 2},
 		},
 		{
 			"a flow without a sampler ID and two different samplers",
 			[]arrival{{0, sim.V9(noon, 1, sim.Set(0, v4), samplers, sampler(1, 100), sampler(2, 2000), data)}},
-			[]decode.Flow{want(udp, 0)},
+			[]decode.Flow{expectedFlow(udp, 0)},
 			decode.Counts{Datagrams: 1, Flows: 1, UnknownRate: 1},
 		},
 		{
 			"a flow without a sampler ID and one sampler",
 			[]arrival{{0, sim.V9(noon, 1, sim.Set(0, v4), samplers, sampler(1, 100), data)}},
-			[]decode.Flow{want(udp, 100)},
+			[]decode.Flow{expectedFlow(udp, 100)},
 			decode.Counts{Datagrams: 1, Flows: 1},
 		},
 		{
 			"rates announced in another domain",
 			[]arrival{{0, sim.V9(noon, 0, samplers, sampler(1, 100))}, {0, sim.V9(noon, 1, sim.Set(0, v4), by(1))}},
-			[]decode.Flow{want(udp, 100)},
+			[]decode.Flow{expectedFlow(udp, 100)},
 			decode.Counts{Datagrams: 2, Flows: 1},
 		},
 		{"sampling that changes", []arrival{
 			{0, sim.V9(noon, 1, sim.Set(0, v4), samplers, sampler(1, 100), by(1))}, {0, sim.V9(noon, 1, sampler(1, 500), by(1))},
-		}, []decode.Flow{want(udp, 100), want(udp, 500)}, decode.Counts{Datagrams: 2, Flows: 2, SamplingChanged: 1}},
+		}, []decode.Flow{expectedFlow(udp, 100), expectedFlow(udp, 500)}, decode.Counts{Datagrams: 2, Flows: 2, SamplingChanged: 1}},
 		{
 			"packet interval and space",
 			[]arrival{{0, sim.IPFIX(noon, 1, sim.Set(2, v4), selectors, selector(1, 99), data)}},
-			[]decode.Flow{want(udp, 100)},
+			[]decode.Flow{expectedFlow(udp, 100)},
 			decode.Counts{Datagrams: 1, Flows: 1},
 		},
 		{"another protocol", []arrival{{0, []byte("GET / HTTP/1.1\r\n\r\n")}}, nil, decode.Counts{Datagrams: 1, Bad: 1}},
@@ -174,11 +174,11 @@ func TestNetFlow(t *testing.T) {
 	}
 }
 
-func TestSampledHeaders(t *testing.T) {
+func TestDecodeSFlowPacketHeaders(t *testing.T) {
 	// Two labels; the second is the bottom of the stack.
 	vlan, mpls := []byte{0x81, 0, 0, 5}, []byte{0x88, 0x47, 0, 0, 0x10, 0, 0, 0, 0x21, 0}
 	one := func(f sim.Flow, octets int) decode.Flow {
-		w := want(f, 1000)
+		w := expectedFlow(f, 1000)
 		w.Packets, w.Bytes, w.Output, w.FragmentKnown = 1, uint64(octets), 0, true
 		return w
 	}
@@ -231,7 +231,7 @@ func TestSampledHeaders(t *testing.T) {
 
 // TestSFlowRejectsExcessiveRecordCount checks that a sample that announces more records than it
 // contains is rejected as truncated. The decoder must not allocate memory for the announced count.
-func TestSampleWithTooManyRecords(t *testing.T) {
+func TestSFlowRejectsExcessiveRecordCount(t *testing.T) {
 	b := sim.Sampled(router, 1000, 1, sim.Frame(udp, 100))
 	copy(b[28+8+28:], []byte{0xff, 0xff, 0xff, 0xff})
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(f *decode.Flow) { t.Errorf("got flow %+v, want none", f) })
@@ -278,10 +278,10 @@ func FuzzDecode(f *testing.F) {
 		sim.IPFIX(noon, 1, sim.Set(256, append([]byte{60}, sim.Frame(udp, 100)...))))
 	totals := newRouter(f, "8:4 12:4 4:1 6:1 7:2 11:2 10:4 85:8 86:8 29305/85:8 29305/86:8 152:8 153:8 136:1")
 	f.Add(totals.message(7, totals.record(values{8: 1, 12: 2, 4: 6, 85: 9000, 86: 6, 153: 5000, reverseEnterprise + 85: 104, reverseEnterprise + 86: 2})),
-		options(10, 7, "10:4 145:2 390:1 309:4 310:4 36:2 37:2 82:8", values{10: 5, 309: 1, 310: 100, 36: 10, 82: 0x6574}))
-	f.Add(totals.message(7), options(9, 7, "2:4 48:1 305:4 306:4 311:8", values{2: 5, 305: 1, 306: 99}))
-	f.Add(options(10, 7, "144:4 36:2", values{36: 30_000}), totals.message(7, totals.record(values{8: 1, 12: 2, 85: 99, 86: 1, 152: 1, 153: 1e9})))
-	f.Add(pooled(1, 1, 1000, 0), pooled(2, 2, 9000, 7))
+		optionsDatagram(10, 7, "10:4 145:2 390:1 309:4 310:4 36:2 37:2 82:8", values{10: 5, 309: 1, 310: 100, 36: 10, 82: 0x6574}))
+	f.Add(totals.message(7), optionsDatagram(9, 7, "2:4 48:1 305:4 306:4 311:8", values{2: 5, 305: 1, 306: 99}))
+	f.Add(optionsDatagram(10, 7, "144:4 36:2", values{36: 30_000}), totals.message(7, totals.record(values{8: 1, 12: 2, 85: 99, 86: 1, 152: 1, 153: 1e9})))
+	f.Add(sflowWithPool(1, 1, 1000, 0), sflowWithPool(2, 2, 9000, 7))
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		flows := uint64(0)
 		d := decode.New(decode.Config{Memory: 64 << 10}, slog.New(slog.DiscardHandler), func(f *decode.Flow) {

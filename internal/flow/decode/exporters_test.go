@@ -25,11 +25,11 @@ type values map[int]uint64
 // reverseEnterprise is added to an element ID to denote the reverse direction (RFC 5103).
 const reverseEnterprise = 1 << 15
 
-const basic = "8:4 12:4 4:1 6:1 7:2 11:2 10:4 1:8 2:8"
+const basicTemplate = "8:4 12:4 4:1 6:1 7:2 11:2 10:4 1:8 2:8"
 
 // parseTemplate parses a list of element:length pairs such as "8:4 29305/1:8". It returns the field
 // specifiers, their count, and a function that encodes a record.
-func layout(text string) (specifiers []byte, count int, record func(values) []byte) {
+func parseTemplate(text string) (specifiers []byte, count int, record func(values) []byte) {
 	var fields [][2]int
 	for _, word := range strings.Fields(text) {
 		var element, length int
@@ -56,8 +56,8 @@ func layout(text string) (specifiers []byte, count int, record func(values) []by
 
 // optionsDatagram returns a NetFlow v9 or IPFIX datagram with an options template and its records.
 // The template's first field is the scope.
-func options(version, domain int, template string, records ...values) []byte {
-	specifiers, count, record := layout(template)
+func optionsDatagram(version, domain int, template string, records ...values) []byte {
+	specifiers, count, record := parseTemplate(template)
 	var data [][]byte
 	for _, v := range records {
 		data = append(data, record(v))
@@ -91,7 +91,7 @@ func (r *simRouter) configure(cfg decode.Config) {
 }
 
 func (r *simRouter) define(template string) {
-	specifiers, count, record := layout(template)
+	specifiers, count, record := parseTemplate(template)
 	r.template = sim.Set(2, []byte{1, 0, byte(count >> 8), byte(count)}, specifiers)
 	r.record = record
 }
@@ -120,30 +120,30 @@ func (r *simRouter) export(v values) []decode.Flow {
 	return r.send(r.message(7, r.record(v)))
 }
 
-func TestRateByFieldsAndScope(t *testing.T) {
+func TestSamplingRateFromOptionsRecords(t *testing.T) {
 	for name, row := range map[string]struct {
 		options []byte
 		want    uint64 // rate of a flow with template 256 and input interface 5
 	}{
-		"interval without space":  {options(10, 7, "302:4 305:4 309:4 310:4", values{305: 1, 309: 1, 310: 256}), 256},
-		"space of zero, not used": {options(10, 7, "302:4 305:4 306:4 309:4 310:4", values{305: 1, 309: 2, 310: 512}), 256},
-		"unsampled":               {options(10, 7, "302:4 305:4 306:4", values{305: 1}), 1},
-		"only an interval":        {options(10, 7, "302:4 305:4", values{305: 500}), 500},
-		"probability as float32":  {options(10, 7, "302:4 311:4", values{311: uint64(math.Float32bits(0.001))}), 1000},
-		"by interface in v9":      {options(9, 7, "2:4 34:4", values{2: 5, 34: 2000}, values{2: 6, 34: 100}), 2000},
-		"by interface in IPFIX":   {options(10, 7, "10:4 34:4", values{10: 6, 34: 100}, values{10: 5, 34: 50}, values{34: 9}), 50},
-		"default for interfaces":  {options(10, 7, "10:4 34:4", values{34: 9}, values{10: 6, 34: 100}), 9},
-		"other interfaces differ": {options(10, 7, "10:4 34:4", values{10: 4, 34: 9}, values{10: 6, 34: 100}), 0},
-		"by template":             {options(10, 7, "145:2 34:4", values{145: 256, 34: 64}, values{145: 257, 34: 8}), 64},
-		"line cards differ":       {options(9, 7, "3:4 34:4", values{3: 1, 34: 64}, values{3: 2, 34: 8}), 0},
-		"by domain":               {options(10, 0, "149:4 34:4", values{149: 7, 34: 64}, values{149: 8, 34: 8}), 64},
-		"by physical interface":   {options(10, 7, "252:4 34:4", values{252: 5, 34: 64}, values{252: 6, 34: 8}), 64},
-		"by direction":            {options(9, 7, "2:4 61:1 34:4", values{2: 5, 34: 64}, values{2: 5, 61: 1, 34: 8}), 64},
-		"by an unknown scope":     {options(10, 7, "143:4 34:4", values{143: 1, 34: 64}, values{143: 2, 34: 8}, values{143: 3, 34: 8}), 0},
-		"one rate for all scopes": {options(10, 7, "143:4 34:4", values{143: 1, 34: 64}, values{143: 2, 34: 64}), 64},
-		"bytes swapped":           {options(10, 7, "149:4 34:4", values{34: 0xd0070000}), 0},
+		"interval without space":  {optionsDatagram(10, 7, "302:4 305:4 309:4 310:4", values{305: 1, 309: 1, 310: 256}), 256},
+		"space of zero, not used": {optionsDatagram(10, 7, "302:4 305:4 306:4 309:4 310:4", values{305: 1, 309: 2, 310: 512}), 256},
+		"unsampled":               {optionsDatagram(10, 7, "302:4 305:4 306:4", values{305: 1}), 1},
+		"only an interval":        {optionsDatagram(10, 7, "302:4 305:4", values{305: 500}), 500},
+		"probability as float32":  {optionsDatagram(10, 7, "302:4 311:4", values{311: uint64(math.Float32bits(0.001))}), 1000},
+		"by interface in v9":      {optionsDatagram(9, 7, "2:4 34:4", values{2: 5, 34: 2000}, values{2: 6, 34: 100}), 2000},
+		"by interface in IPFIX":   {optionsDatagram(10, 7, "10:4 34:4", values{10: 6, 34: 100}, values{10: 5, 34: 50}, values{34: 9}), 50},
+		"default for interfaces":  {optionsDatagram(10, 7, "10:4 34:4", values{34: 9}, values{10: 6, 34: 100}), 9},
+		"other interfaces differ": {optionsDatagram(10, 7, "10:4 34:4", values{10: 4, 34: 9}, values{10: 6, 34: 100}), 0},
+		"by template":             {optionsDatagram(10, 7, "145:2 34:4", values{145: 256, 34: 64}, values{145: 257, 34: 8}), 64},
+		"line cards differ":       {optionsDatagram(9, 7, "3:4 34:4", values{3: 1, 34: 64}, values{3: 2, 34: 8}), 0},
+		"by domain":               {optionsDatagram(10, 0, "149:4 34:4", values{149: 7, 34: 64}, values{149: 8, 34: 8}), 64},
+		"by physical interface":   {optionsDatagram(10, 7, "252:4 34:4", values{252: 5, 34: 64}, values{252: 6, 34: 8}), 64},
+		"by direction":            {optionsDatagram(9, 7, "2:4 61:1 34:4", values{2: 5, 34: 64}, values{2: 5, 61: 1, 34: 8}), 64},
+		"by an unknown scope":     {optionsDatagram(10, 7, "143:4 34:4", values{143: 1, 34: 64}, values{143: 2, 34: 8}, values{143: 3, 34: 8}), 0},
+		"one rate for all scopes": {optionsDatagram(10, 7, "143:4 34:4", values{143: 1, 34: 64}, values{143: 2, 34: 64}), 64},
+		"bytes swapped":           {optionsDatagram(10, 7, "149:4 34:4", values{34: 0xd0070000}), 0},
 	} {
-		r := newRouter(t, basic)
+		r := newRouter(t, basicTemplate)
 		r.send(row.options)
 		if got := r.export(values{10: 5})[0].Rate; got != row.want {
 			t.Errorf("%s: Rate = %d, want %d", name, got, row.want)
@@ -151,8 +151,8 @@ func TestRateByFieldsAndScope(t *testing.T) {
 	}
 }
 
-func TestSamplingOverrides(t *testing.T) {
-	r := newRouter(t, basic+" 34:4")
+func TestConfiguredRateOverridesExportedRate(t *testing.T) {
+	r := newRouter(t, basicTemplate+" 34:4")
 	r.configure(decode.Config{Sampling: map[netip.Prefix]uint64{netip.PrefixFrom(router, 32): 256}})
 	f := r.export(values{34: 65536})[0]
 	if s := r.Status(router); f.Rate != 256 || s.RateOrigin != decode.RateOverridden || s.ExportedRate != 65536 {
@@ -162,14 +162,14 @@ func TestSamplingOverrides(t *testing.T) {
 
 // TestTemplatesAndRatesArePerSourcePort checks that two exporting processes with the same address,
 // domain and template ID keep their own templates and sampling rates.
-func TestTwoProcessesOnOneAddress(t *testing.T) {
-	r := newRouter(t, basic)
-	r.send(options(10, 7, "149:4 34:4", values{34: 100}))
+func TestTemplatesAndRatesArePerSourcePort(t *testing.T) {
+	r := newRouter(t, basicTemplate)
+	r.send(optionsDatagram(10, 7, "149:4 34:4", values{34: 100}))
 	r.send(r.message(7))
 	first := sim.IPFIX(noon, 7, sim.Set(256, r.record(values{8: 1, 12: 2, 1: 500, 2: 1})))
 	r.port++
-	r.define("2:8 1:8 " + strings.TrimSuffix(basic, " 1:8 2:8"))
-	r.send(options(10, 7, "149:4 34:4", values{34: 3000}))
+	r.define("2:8 1:8 " + strings.TrimSuffix(basicTemplate, " 1:8 2:8"))
+	r.send(optionsDatagram(10, 7, "149:4 34:4", values{34: 3000}))
 	second := r.export(values{1: 700})[0]
 	r.port--
 	if f := r.send(first)[0]; f.Bytes != 500 || f.Rate != 100 || second.Bytes != 700 || second.Rate != 3000 {
@@ -180,7 +180,7 @@ func TestTwoProcessesOnOneAddress(t *testing.T) {
 // TestLongFlowRecordsGiveCorrectPacketRate checks that Packets divided by Duration is the true rate
 // of a long flow, for each way in which exporters report counters and start times. The flow has
 // 1,000 packets per second, and 100 in the reverse direction, and is exported every 10 s.
-func TestLongFlows(t *testing.T) {
+func TestLongFlowRecordsGiveCorrectPacketRate(t *testing.T) {
 	const times = "8:4 12:4 4:1 7:2 11:2 152:8 153:8 "
 	for name, row := range map[string]struct {
 		template      string
@@ -199,7 +199,7 @@ func TestLongFlows(t *testing.T) {
 	} {
 		r := newRouter(t, row.template)
 		if row.timeout {
-			r.send(options(10, 7, "144:4 36:2 37:2", values{36: 10, 37: 15}))
+			r.send(optionsDatagram(10, 7, "144:4 36:2 37:2", values{36: 10, 37: 15}))
 		}
 		start := noon.Add(-time.Duration(row.age) * time.Second)
 		for i := range 5 {
@@ -227,7 +227,7 @@ func TestLongFlows(t *testing.T) {
 // TestTotalCountersThatWrapOrReset checks the increase that is derived from cumulative counters
 // after they wrap or are reset. In each case the second record adds 400,000 packets of 1,500 octets
 // in 10 s.
-func TestTotalsThatFallBack(t *testing.T) {
+func TestTotalCountersThatWrapOrReset(t *testing.T) {
 	const times = " 152:8 153:8"
 	for name, row := range map[string]struct {
 		fields        string
@@ -250,7 +250,7 @@ func TestTotalsThatFallBack(t *testing.T) {
 	}
 }
 
-func TestFrameOctets(t *testing.T) {
+func TestIPOctetsPreferredOverFrameOctets(t *testing.T) {
 	for template, want := range map[string]uint64{"352:8": 1042, "352:8 1:8": 1028} {
 		r := newRouter(t, "8:4 12:4 4:1 7:2 11:2 2:8 "+template)
 		if f := r.export(values{4: 17, 352: 1042, 1: 1028})[0]; f.Bytes != want || f.LengthSlack != missingfields.MaxOverhead {
@@ -274,7 +274,7 @@ func TestFlowSamplingInNetFlow5(t *testing.T) {
 		"nanoseconds":   {[]uint32{514_932_000, 5_000}, 100},
 		"whole seconds": {[]uint32{0, 0}, 100},
 	} {
-		r := newRouter(t, basic)
+		r := newRouter(t, basicTemplate)
 		var got uint64
 		for _, fraction := range row.fractions {
 			b := sim.V5(noon, 100, transfer)
@@ -290,13 +290,13 @@ func TestFlowSamplingInNetFlow5(t *testing.T) {
 // TestFlowSamplingDoesNotScaleLoneLargeFlow checks an exporter that samples whole flows at 1:100. A
 // single large transfer must count once, while a small flow and a group of similar large flows are
 // multiplied by the rate.
-func TestFlowSampling(t *testing.T) {
+func TestFlowSamplingDoesNotScaleLoneLargeFlow(t *testing.T) {
 	for name, sampler := range map[string][]byte{
-		"v9":         options(9, 7, "1:4 48:1 49:1 50:2", values{50: 100}),
-		"random":     options(10, 7, "149:4 302:1 390:1 309:1 310:2", values{390: 3, 309: 1, 310: 100}),
-		"systematic": options(10, 7, "149:4 302:1 390:1 396:1 397:2", values{390: 1, 396: 1, 397: 100}),
+		"v9":         optionsDatagram(9, 7, "1:4 48:1 49:1 50:2", values{50: 100}),
+		"random":     optionsDatagram(10, 7, "149:4 302:1 390:1 309:1 310:2", values{390: 3, 309: 1, 310: 100}),
+		"systematic": optionsDatagram(10, 7, "149:4 302:1 390:1 396:1 397:2", values{390: 1, 396: 1, 397: 100}),
 	} {
-		r := newRouter(t, basic)
+		r := newRouter(t, basicTemplate)
 		r.send(sampler)
 		transfer := r.export(values{2: 60_000, 1: 90e6})[0].Rate
 		spoofed := r.export(values{})[0].Rate
@@ -311,7 +311,7 @@ func TestFlowSampling(t *testing.T) {
 	}
 }
 
-func TestUnknownFields(t *testing.T) {
+func TestUnreportedFieldsAreMarkedUnknown(t *testing.T) {
 	const all = missingfields.Protocol | missingfields.Ports | missingfields.TCPFlags
 	for name, row := range map[string]struct {
 		template string
@@ -320,16 +320,16 @@ func TestUnknownFields(t *testing.T) {
 		want     missingfields.Fields
 	}{
 		"no flags in the template": {"8:4 12:4 4:1 7:2 11:2 1:8 2:8", 16, values{}, missingfields.TCPFlags},
-		"flags always zero":        {basic, 0, values{}, missingfields.TCPFlags},
-		"a true null packet":       {basic, 16, values{}, 0},
+		"flags always zero":        {basicTemplate, 0, values{}, missingfields.TCPFlags},
+		"a true null packet":       {basicTemplate, 16, values{}, 0},
 		"no ports":                 {"8:4 12:4 4:1 1:8 2:8", 16, values{4: 17}, missingfields.Ports},
 		"no ICMP type":             {"8:4 12:4 4:1 1:8 2:8", 16, values{4: 1}, missingfields.Ports},
 		"ICMP type without code":   {"8:4 12:4 4:1 176:1 1:8 2:8", 16, values{4: 1, 176: 3}, missingfields.Ports},
 		"ICMP type and code":       {"8:4 12:4 4:1 176:1 177:1 1:8 2:8", 16, values{4: 1, 176: 3, 177: 3}, 0},
 		"no protocol":              {"8:4 12:4 1:8 2:8", 16, values{}, all},
-		"reassembled":              {basic, 16, values{4: 17, 1: 3796}, missingfields.Length},
+		"reassembled":              {basicTemplate, 16, values{4: 17, 1: 3796}, missingfields.Length},
 		"payload counters":         {"8:4 12:4 4:1 7:2 11:2 231:8 298:8", 16, values{4: 17, 231: 900, 298: 1}, missingfields.Length},
-		"flags of one direction":   {basic + " 29305/1:8 29305/2:8", 16, values{6: 2, reverseEnterprise + 1: 60, reverseEnterprise + 2: 1}, missingfields.TCPFlags},
+		"flags of one direction":   {basicTemplate + " 29305/1:8 29305/2:8", 16, values{6: 2, reverseEnterprise + 1: 60, reverseEnterprise + 2: 1}, missingfields.TCPFlags},
 	} {
 		r := newRouter(t, row.template)
 		for source := range uint64(20) {
@@ -350,8 +350,8 @@ func TestUnknownFields(t *testing.T) {
 
 // TestLinkOverheadIsLearnedPerInterface checks that the link-layer overhead is inferred and
 // subtracted separately for two interfaces, of which one has an additional VLAN tag.
-func TestOverheadByInterface(t *testing.T) {
-	r := newRouter(t, basic)
+func TestLinkOverheadIsLearnedPerInterface(t *testing.T) {
+	r := newRouter(t, basicTemplate)
 	overheads := map[uint64]uint64{1: 18, 2: 22}
 	for source := range uint64(60) {
 		for input, overhead := range overheads {
@@ -368,7 +368,7 @@ func TestOverheadByInterface(t *testing.T) {
 	}
 }
 
-func TestCutHeaderWithSummary(t *testing.T) {
+func TestSFlowSummaryCompletesTruncatedHeader(t *testing.T) {
 	syn := udp
 	syn.Protocol = 6
 	syn.TCPFlags = 2
@@ -388,7 +388,7 @@ func TestCutHeaderWithSummary(t *testing.T) {
 
 // sflowWithPool returns an sFlow datagram with one 1:1000 sample, and the given sequence numbers,
 // sample pool and drop count.
-func pooled(datagram, sample, pool, drops int) []byte {
+func sflowWithPool(datagram, sample, pool, drops int) []byte {
 	s := sim.FlowSample{Sequence: sample, Rate: 1000, Pool: pool, Header: sim.Frame(udp, 100), Length: 142}
 	b := sim.SFlow{Agent: router, Sequence: datagram, Samples: []sim.FlowSample{s}}.Bytes()
 	binary.BigEndian.PutUint32(b[52:], uint32(drops))
@@ -398,7 +398,7 @@ func pooled(datagram, sample, pool, drops int) []byte {
 // TestSFlowRateCompensatesForLostSamples checks that the estimated traffic stays close to the true
 // traffic when samples are missing. An agent takes 1,000 samples per second. From second 2 to 12,
 // it drops some of them, or the network loses some.
-func TestWeightsUnderLoss(t *testing.T) {
+func TestSFlowRateCompensatesForLostSamples(t *testing.T) {
 	for name, row := range map[string]struct {
 		dropped, lost float64
 		tellsDrops    bool
@@ -409,7 +409,7 @@ func TestWeightsUnderLoss(t *testing.T) {
 		"the network loses":                     {lost: 0.8},
 		"both":                                  {dropped: 0.5, lost: 0.5, tellsDrops: true},
 	} {
-		r := newRouter(t, basic)
+		r := newRouter(t, basicTemplate)
 		random := rand.New(rand.NewPCG(1, 2))
 		var sent, pool, drops int
 		var seconds [16]float64
@@ -425,7 +425,7 @@ func TestWeightsUnderLoss(t *testing.T) {
 			}
 			sent++
 			if !trouble || random.Float64() >= row.lost {
-				seconds[ms/1000] += float64(r.send(pooled(sent, sent, pool, drops))[0].Rate) / 1e6
+				seconds[ms/1000] += float64(r.send(sflowWithPool(sent, sent, pool, drops))[0].Rate) / 1e6
 			}
 		}
 		if slices.Min(seconds[4:]) < 0.8 || slices.Max(seconds[:]) > 1.25 {
@@ -437,7 +437,7 @@ func TestWeightsUnderLoss(t *testing.T) {
 // TestOddSequenceNumbersDoNotInflateRate checks that restarted, forged, reordered or shared
 // sequence numbers are not mistaken for loss. No datagram is lost, so no flow's rate may exceed the
 // sampling rate.
-func TestSequenceNumbersDoNotInflate(t *testing.T) {
+func TestOddSequenceNumbersDoNotInflateRate(t *testing.T) {
 	for name, number := range map[string]func(i int) (sequence, domain int){
 		"restart":               func(i int) (int, int) { return i % 700, 1 },
 		"restart further on":    func(i int) (int, int) { return i + i/500*90_000, 1 },
@@ -449,9 +449,9 @@ func TestSequenceNumbersDoNotInflate(t *testing.T) {
 		"counts records":        func(i int) (int, int) { return min(i, 50) + 4*max(i-50, 0), 1 },
 		"domains share numbers": func(i int) (int, int) { return i, i / 3 % 4 },
 	} {
-		r := newRouter(t, basic)
+		r := newRouter(t, basicTemplate)
 		template := sim.Set(0, sim.Template(256, sim.FlowFields(false)...))
-		r.send(options(9, 0, "1:4 34:4", values{34: 1000}))
+		r.send(optionsDatagram(9, 0, "1:4 34:4", values{34: 1000}))
 		heaviest := uint64(0)
 		for i := range 1500 {
 			r.now = r.now.Add(10 * time.Millisecond)
@@ -469,7 +469,7 @@ func TestSequenceNumbersDoNotInflate(t *testing.T) {
 // TestGapsRaiseRateOnlyIfTrafficConfirmsLoss checks that sequence gaps are compensated only if the
 // traffic that arrives confirms the loss. From second 10 on, the sequence numbers indicate that at
 // least half of the datagrams are lost, which is true only in some cases.
-func TestGapsCountOnlyIfTheTrafficChanges(t *testing.T) {
+func TestGapsRaiseRateOnlyIfTrafficConfirmsLoss(t *testing.T) {
 	const usual, seconds = 100, 40 // usual is in datagrams per second
 	for name, row := range map[string]struct {
 		step        int     // increment of the sequence number from second 10 on
@@ -483,7 +483,7 @@ func TestGapsCountOnlyIfTheTrafficChanges(t *testing.T) {
 		"loss":                          {step: 1, lost: 0.8},
 		"a flood through a bottleneck":  {step: 1, flood: 4 * usual, lost: 0.8},
 	} {
-		r := newRouter(t, basic)
+		r := newRouter(t, basicTemplate)
 		random := rand.New(rand.NewPCG(1, 2))
 		sequence := 0
 		var packets float64
@@ -531,7 +531,7 @@ func TestTemplateLimits(t *testing.T) {
 			t.Errorf("template %.20q: Decode error = %v, Counts = %+v; want an error and no flows", template, err, r.Counts)
 		}
 	}
-	r := newRouter(t, basic+strings.Repeat(" 210:1", 500))
+	r := newRouter(t, basicTemplate+strings.Repeat(" 210:1", 500))
 	r.configure(decode.Config{Memory: 1 << 20})
 	var before, after runtime.MemStats
 	runtime.GC()
@@ -548,17 +548,17 @@ func TestTemplateLimits(t *testing.T) {
 	}
 }
 
-func TestNoAllocationForFlows(t *testing.T) {
-	r := newRouter(t, basic)
+func TestDecodeDoesNotAllocate(t *testing.T) {
+	r := newRouter(t, basicTemplate)
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(*decode.Flow) {})
-	for _, b := range [][]byte{sim.V5(noon, 1, udp), pooled(1, 1, 1000, 0), r.message(1, r.record(values{8: 1, 12: 2, 1: 99, 2: 1}))} {
+	for _, b := range [][]byte{sim.V5(noon, 1, udp), sflowWithPool(1, 1, 1000, 0), r.message(1, r.record(values{8: 1, 12: 2, 1: 99, 2: 1}))} {
 		if n := testing.AllocsPerRun(20, func() { _, _ = d.Decode(router, noon, b) }); n > 0 {
 			t.Errorf("version %d: %v allocations per Decode, want 0", b[1], n)
 		}
 	}
 }
 
-func TestTotalsWithoutTimes(t *testing.T) {
+func TestTotalCountersWithoutTimestamps(t *testing.T) {
 	r := newRouter(t, "8:4 12:4 4:1 7:2 11:2 85:8 86:8")
 	for _, step := range []struct {
 		name              string
@@ -583,7 +583,7 @@ func TestTotalsWithoutTimes(t *testing.T) {
 // later, and is dropped and reported in TemplateMissed if it arrives 40 s later.
 func TestRecordsBeforeTheirTemplate(t *testing.T) {
 	for _, wait := range []time.Duration{20 * time.Second, 40 * time.Second} {
-		r := newRouter(t, basic)
+		r := newRouter(t, basicTemplate)
 		r.send(sim.IPFIX(r.now, 7, sim.Set(256, r.record(values{8: 1, 12: 2, 4: 17, 1: 100, 2: 1}))))
 		r.now = r.now.Add(wait)
 		flows := r.send(sim.IPFIX(r.now, 7, r.template))
@@ -598,7 +598,7 @@ func TestRecordsBeforeTheirTemplate(t *testing.T) {
 	}
 }
 
-func TestMappedAddresses(t *testing.T) {
+func TestMappedSourceIsUnmappedOnlyInIPv4Flow(t *testing.T) {
 	source := netip.MustParseAddr("::ffff:198.51.100.1")
 	for destination, want := range map[string]netip.Addr{"2001:db8::7": source, "::ffff:203.0.113.7": source.Unmap()} {
 		r := newRouter(t, "27:16 28:16 4:1 1:1 2:1")

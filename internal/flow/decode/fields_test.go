@@ -28,7 +28,7 @@ func decodeOne(t *testing.T, at time.Time, datagram []byte) (got decode.Flow) {
 // TestDecodeOptionalInformationElements checks the timestamp, status, fragment, interface and ICMP
 // elements in IPFIX and NetFlow v9. The exporter's clock is a day behind, and its datagrams are
 // padded with zeros.
-func TestOptionalFields(t *testing.T) {
+func TestDecodeOptionalInformationElements(t *testing.T) {
 	type signed = map[uint16]int64 // values by information element ID
 	const ntp = 2_208_988_800
 	now := noon.Unix()

@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-func TestDelivery(t *testing.T) {
+func TestDeliveryCountsSequenceGaps(t *testing.T) {
 	template, record := sim.Template(256, sim.FlowFields(false)...), sim.Record(udp)
 	data := sim.Set(256, record, record)
 	options := sim.Set(3, sim.Options(300, sim.Field{Element: 149, Length: 4}, sim.Field{Element: 34, Length: 4}))
@@ -60,7 +60,7 @@ func TestDelivery(t *testing.T) {
 
 // TestIPFIXDeliveryIgnoresUndecodedRecords checks that neither an empty message nor records that
 // wait for their template are counted as loss, and that a later gap is still detected.
-func TestDeliveryOfIPFIX(t *testing.T) {
+func TestIPFIXDeliveryIgnoresUndecodedRecords(t *testing.T) {
 	template, record := sim.Set(2, sim.Template(256, sim.FlowFields(false)...)), sim.Record(udp)
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(*decode.Flow) {})
 	for _, row := range []struct {

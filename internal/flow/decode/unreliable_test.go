@@ -12,11 +12,11 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-const timed = basic + " 152:8 153:8"
+const timed = basicTemplate + " 152:8 153:8"
 
 // exportWithDuration exports a record that ends now and states the given duration, and returns the
 // decoded flow. The parameter flow selects the destination port.
-func (r *simRouter) lasting(flow int, packets uint64, duration time.Duration) decode.Flow {
+func (r *simRouter) exportWithDuration(flow int, packets uint64, duration time.Duration) decode.Flow {
 	return r.export(values{
 		11: uint64(1024 + flow), 2: packets, 1: 1000 * packets, 152: uint64(r.now.Add(-duration).UnixMilli()), 153: uint64(r.now.UnixMilli()),
 	})[0]
@@ -25,7 +25,7 @@ func (r *simRouter) lasting(flow int, packets uint64, duration time.Duration) de
 // TestBadDurationsDoNotDistortPacketRate exports twenty flows of 10 packets per second with missing
 // or implausible durations. Whenever the decoder sets a duration, it must yield the true rate, and
 // it must set one from record knownFrom on.
-func TestDurationsInventNoRate(t *testing.T) {
+func TestBadDurationsDoNotDistortPacketRate(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	flippedBit := func() time.Duration { return time.Duration(1-2*random.IntN(2)) * time.Millisecond << random.IntN(30) }
 	none := func() time.Duration { return 0 }
@@ -41,16 +41,16 @@ func TestDurationsInventNoRate(t *testing.T) {
 		"the timeout is not kept":     {22 * 3600, 60, func() time.Duration { return 22 * time.Hour }, 0},
 	} {
 		r := newRouter(t, timed)
-		r.send(options(10, 7, "144:4 36:2", values{36: row.announced}))
+		r.send(optionsDatagram(10, 7, "144:4 36:2", values{36: row.announced}))
 		for flow := range 50 {
 			if stated := row.stated(); stated < time.Hour {
-				r.lasting(100+flow, 1, stated)
+				r.exportWithDuration(100+flow, 1, stated)
 			}
 		}
 		for record := range 5 {
 			r.now = r.now.Add(time.Duration(row.interval) * time.Second)
 			for flow := range 20 {
-				f := r.lasting(flow, 10*row.interval, row.stated())
+				f := r.exportWithDuration(flow, 10*row.interval, row.stated())
 				rate := float64(f.Packets) / f.Duration.Seconds()
 				if known := f.Duration > 0 || record >= row.knownFrom; f.Twin || (known && (rate > 10.1 || rate < 9.9)) {
 					t.Fatalf("%s, record %d: got %.1f packets per second, want 10 and Twin = false; flow: %+v", name, record, rate, f)
@@ -62,7 +62,7 @@ func TestDurationsInventNoRate(t *testing.T) {
 
 // TestFlowsSampledInAndOutCountOnce checks that if a router samples on both the input and the
 // output interface, half of the large and half of the small records are marked as Twin.
-func TestTwinsCountOnce(t *testing.T) {
+func TestFlowsSampledInAndOutCountOnce(t *testing.T) {
 	const timeout = time.Minute
 	for name, row := range map[string]struct {
 		lag   time.Duration
@@ -74,10 +74,10 @@ func TestTwinsCountOnce(t *testing.T) {
 			for side := range row.sides {
 				r.now = noon.Add(time.Duration(minute)*timeout + time.Duration(side)*row.lag)
 				for flow := range 10 {
-					if !r.lasting(flow, uint64(600+20*side), timeout).Twin {
+					if !r.exportWithDuration(flow, uint64(600+20*side), timeout).Twin {
 						large++
 					}
-					if f := r.lasting(100*minute+10*side+flow+10, 1, 0); !f.Twin && minute > 0 {
+					if f := r.exportWithDuration(100*minute+10*side+flow+10, 1, 0); !f.Twin && minute > 0 {
 						small++
 					}
 				}
@@ -92,13 +92,13 @@ func TestTwinsCountOnce(t *testing.T) {
 // TestWrongSamplePoolDoesNotInflateRate checks that an sFlow sample pool that grows four times too
 // fast is not mistaken for lost samples. No sample is missing. From second 10 on, a tunnel doubles
 // the number of samples.
-func TestWrongSamplePool(t *testing.T) {
+func TestWrongSamplePoolDoesNotInflateRate(t *testing.T) {
 	for name, row := range map[string]struct {
 		wrongFrom  int
 		configured uint64
 		drops      int
 	}{"always, with one drop": {}, "with the tunnel": {wrongFrom: 10}, "--sampling wins over drops": {10, 1000, 3}} {
-		r := newRouter(t, basic)
+		r := newRouter(t, basicTemplate)
 		r.configure(decode.Config{Sampling: map[netip.Prefix]uint64{netip.PrefixFrom(router, 32): row.configured}})
 		var sequence, pool int
 		for i := range 30 * 200 {
@@ -112,7 +112,7 @@ func TestWrongSamplePool(t *testing.T) {
 			if i/200 >= row.wrongFrom {
 				pool += 3000
 			}
-			b := pooled(sequence, sequence, pool, row.drops*sequence+min(i/100, 1))
+			b := sflowWithPool(sequence, sequence, pool, row.drops*sequence+min(i/100, 1))
 			if tunnel {
 				sample := sim.FlowSample{Sequence: sequence, Rate: 1000, Pool: pool, Header: sim.Frame(udp, 1300), Length: 1342}
 				b = sim.SFlow{Agent: router, Sequence: sequence, Samples: []sim.FlowSample{sample}}.Bytes()
@@ -127,13 +127,13 @@ func TestWrongSamplePool(t *testing.T) {
 
 // TestFlowsAreMarkedLossyDuringLoss checks that Flow.Lossy is set while a third of the datagrams is
 // lost (seconds 5 to 10), but not at the background loss of 2 %.
-func TestLossIsMarked(t *testing.T) {
-	r := newRouter(t, basic)
+func TestFlowsAreMarkedLossyDuringLoss(t *testing.T) {
+	r := newRouter(t, basicTemplate)
 	var lossy [17]bool
 	for i := range 100 * len(lossy) {
 		r.now = noon.Add(time.Duration(i) * time.Second / 100)
 		if i%50 != 4 && (i/500 != 1 || i%3 != 0) {
-			lossy[i/100] = r.send(pooled(i+1, 0, 0, 0))[0].Lossy || lossy[i/100]
+			lossy[i/100] = r.send(sflowWithPool(i+1, 0, 0, 0))[0].Lossy || lossy[i/100]
 		}
 	}
 	if lossy[4] || !lossy[5] || !lossy[9] || lossy[16] {
@@ -141,7 +141,7 @@ func TestLossIsMarked(t *testing.T) {
 	}
 }
 
-func TestUnreadableSamples(t *testing.T) {
+func TestStatusReportsUnreadableSamples(t *testing.T) {
 	frame := sim.Frame(udp, 100)
 	noAddresses := newRouter(t, "4:1 1:8 2:8")
 	for cause, datagram := range map[string][]byte{
@@ -152,7 +152,7 @@ func TestUnreadableSamples(t *testing.T) {
 		"cut off":     sim.Sampled(router, 1000, 7, frame)[:60],
 		"template":    noAddresses.message(1, noAddresses.record(values{1: 100, 2: 1})),
 	} {
-		r := newRouter(t, basic)
+		r := newRouter(t, basicTemplate)
 		for range 30 {
 			_, _ = r.Decode(router, noon, datagram)
 		}
@@ -171,31 +171,31 @@ func TestUnreadableSamples(t *testing.T) {
 
 // TestOnePeriodicFlowDoesNotImplyTimeout checks that the regular interval of a single flow, which
 // may be an application's own, is not used as the exporter's active timeout for other flows.
-func TestRhythmOfAnApplicationIsNoTimeout(t *testing.T) {
+func TestOnePeriodicFlowDoesNotImplyTimeout(t *testing.T) {
 	r := newRouter(t, timed)
 	for range 15 {
 		r.now = r.now.Add(20 * time.Second)
-		r.lasting(1, 10, 0)
+		r.exportWithDuration(1, 10, 0)
 	}
-	if f := r.lasting(2, 9000, 0); f.Duration != 0 {
+	if f := r.exportWithDuration(2, 9000, 0); f.Duration != 0 {
 		t.Errorf("first record of another flow: Duration = %s, want 0", f.Duration)
 	}
 }
 
 // TestCacheEvictionsAreNotMarkedAsTwins checks that a flow which a router with a full cache exports
 // every 200 ms is not mistaken for one that is sampled twice.
-func TestEvictedRecordsAreNoTwins(t *testing.T) {
+func TestCacheEvictionsAreNotMarkedAsTwins(t *testing.T) {
 	r := newRouter(t, timed)
-	r.send(options(10, 7, "144:4 36:2", values{36: 60}))
+	r.send(optionsDatagram(10, 7, "144:4 36:2", values{36: 60}))
 	for i := range 50 {
 		r.now = r.now.Add(200 * time.Millisecond)
-		if r.lasting(1, 30, 0).Twin && i > 1 {
+		if r.exportWithDuration(1, 30, 0).Twin && i > 1 {
 			t.Fatalf("record %d: Twin = true, want false", i)
 		}
 	}
 }
 
-func TestStoredTotals(t *testing.T) {
+func TestReadStoredConvertsTotalsToDeltas(t *testing.T) {
 	r := newRouter(t, timed)
 	for minute := uint64(1); minute <= 30; minute++ {
 		r.now = r.now.Add(time.Minute)
@@ -233,7 +233,7 @@ func TestLossThroughKafkaIsMarked(t *testing.T) {
 		"no sequence numbers":          {sequence: func(int) int { return 0 }, soon: true, atLast: true},
 		"the topic lags":               {sequence: func(i int) int { return i }, late: true, soon: true, atLast: true},
 	} {
-		r := newRouter(t, basic)
+		r := newRouter(t, basicTemplate)
 		soon := false
 		for i := range end {
 			r.now = noon.Add(time.Duration(i) * time.Second / 100)
@@ -241,7 +241,7 @@ func TestLossThroughKafkaIsMarked(t *testing.T) {
 			if i >= onset {
 				sequence = row.sequence(i)
 			}
-			f := r.sendUnordered(pooled(sequence, 0, 0, 0), row.late && i >= onset)[0]
+			f := r.sendUnordered(sflowWithPool(sequence, 0, 0, 0), row.late && i >= onset)[0]
 			if f.Rate != 1000 || (f.Lossy && i < onset) {
 				t.Fatalf("%s: datagram %d: got %+v, want Rate 1000, and Lossy = false before the onset", name, i, f)
 			}
@@ -255,9 +255,9 @@ func TestLossThroughKafkaIsMarked(t *testing.T) {
 
 // TestTwoTemplatesWithSameIDAndAddress checks that unordered records are decoded with the right
 // template if two senders behind one address define the same template ID differently.
-func TestTwoLayoutsBehindOneAddress(t *testing.T) {
-	r := newRouter(t, basic)
-	both := []*simRouter{r, newRouter(t, "152:8 "+basic)}
+func TestTwoTemplatesWithSameIDAndAddress(t *testing.T) {
+	r := newRouter(t, basicTemplate)
+	both := []*simRouter{r, newRouter(t, "152:8 "+basicTemplate)}
 	for round := range 4 {
 		r.sendUnordered(sim.IPFIX(noon, 7, both[round%2].template), false)
 		for _, sender := range both[:min(round+1, 2)] {

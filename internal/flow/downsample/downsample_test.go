@@ -10,14 +10,14 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/downsample"
 )
 
-type rig struct {
+type testSampler struct {
 	*downsample.Sampler
 	now  time.Time
 	calm bool
 }
 
-func newRig() *rig {
-	r := &rig{now: time.Unix(1e9, 0), calm: true}
+func newTestSampler() *testSampler {
+	r := &testSampler{now: time.Unix(1e9, 0), calm: true}
 	r.Sampler = downsample.New(func(netip.Prefix) bool { return r.calm }, 1)
 	return r
 }
@@ -28,7 +28,7 @@ func download(destination string) decode.Flow {
 
 // feed sends rate copies of f and otherRate unrelated flows in each of the given seconds. It
 // returns the number of copies that are kept, and the sum of their weights.
-func (r *rig) play(seconds int, f decode.Flow, rate, otherRate int) (kept, weight float64) {
+func (r *testSampler) feed(seconds int, f decode.Flow, rate, otherRate int) (kept, weight float64) {
 	for range seconds {
 		r.now = r.now.Add(time.Second)
 		r.Advance(r.now)
@@ -46,7 +46,7 @@ func (r *rig) play(seconds int, f decode.Flow, rate, otherRate int) (kept, weigh
 
 // TestSamplerDownsamplesOnlyBusyWebTraffic checks how many flows per second are kept for each kind
 // of traffic and load, and that their weights add up to the number of flows sent.
-func TestWhatIsThinned(t *testing.T) {
+func TestSamplerDownsamplesOnlyBusyWebTraffic(t *testing.T) {
 	const seconds, busy = 20, 20_000
 	for name, row := range map[string]struct {
 		change           func(*decode.Flow)
@@ -67,29 +67,29 @@ func TestWhatIsThinned(t *testing.T) {
 		if row.change != nil {
 			row.change(&f)
 		}
-		r := newRig()
-		_, earlier := r.play(seconds, f, row.rate, row.load)
-		kept, weight := r.play(seconds, f, row.rate, row.load)
+		r := newTestSampler()
+		_, earlier := r.feed(seconds, f, row.rate, row.load)
+		kept, weight := r.feed(seconds, f, row.rate, row.load)
 		if math.Abs(kept/seconds-float64(row.kept)) > 1 || math.Abs(earlier+weight-float64(2*seconds*row.rate)) >= 16 {
 			t.Errorf("%s: kept %.1f flows per second with a total weight of %.0f, want about %d and %d", name, kept/seconds, earlier+weight, row.kept, 2*seconds*row.rate)
 		}
 	}
 }
 
-func TestSurgesAreKept(t *testing.T) {
-	r := newRig()
+func TestSamplerKeepsSurges(t *testing.T) {
+	r := newTestSampler()
 	f := download("203.0.113.7")
-	r.play(20, f, 200, 20_000)
-	if kept, _ := r.play(1, f, 2000, 20_000); kept < 1600 {
+	r.feed(20, f, 200, 20_000)
+	if kept, _ := r.feed(1, f, 2000, 20_000); kept < 1600 {
 		t.Errorf("kept %.0f flows in the first second of a surge from 200 to 2000, want at least 1600", kept)
 	}
-	r.play(40, f, 200, 20_000)
+	r.feed(40, f, 200, 20_000)
 	f.Rate *= 10
-	if kept, _ := r.play(1, f, 200, 20_000); kept < 150 {
+	if kept, _ := r.feed(1, f, 200, 20_000); kept < 150 {
 		t.Errorf("kept %.0f of 200 flows after the sampling rate rose tenfold, want at least 150", kept)
 	}
 	r.calm = false
-	if kept, _ := r.play(20, f, 2000, 20_000); kept != 40_000 {
+	if kept, _ := r.feed(20, f, 2000, 20_000); kept != 40_000 {
 		t.Errorf("kept %.0f flows while the network is not calm, want all 40000", kept)
 	}
 }

@@ -32,18 +32,18 @@ const partitions = 6
 
 var router = netip.MustParseAddr("192.0.2.1")
 
-func number(b []byte, field protowire.Number, value uint64) []byte {
+func appendVarintField(b []byte, field protowire.Number, value uint64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.VarintType), value)
 }
 
-func octets(b []byte, field protowire.Number, value []byte) []byte {
+func appendBytesField(b []byte, field protowire.Number, value []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, field, protowire.BytesType), value)
 }
 
 // rawFlowMessage returns a RawFlow message as akvorado's inlet writes it.
-func message(at time.Time, payload string) []byte {
+func rawFlowMessage(at time.Time, payload string) []byte {
 	source := router.As16()
-	return number(octets(octets(number(nil, 1, uint64(at.Unix())), 2, []byte(payload)), 3, source[:]), 5, 2)
+	return appendVarintField(appendBytesField(appendBytesField(appendVarintField(nil, 1, uint64(at.Unix())), 2, []byte(payload)), 3, source[:]), 5, 2)
 }
 
 func check(t *testing.T, err error) {
@@ -53,7 +53,7 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func write(t *testing.T, text string) string {
+func writeTempFile(t *testing.T, text string) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "file")
 	check(t, os.WriteFile(name, []byte(text), 0o600))
@@ -65,7 +65,7 @@ func write(t *testing.T, text string) string {
 // If TIDEGATE_KAFKA is set, the tests use the real cluster at these addresses. It needs two
 // brokers, TIDEGATE_KAFKA_USER and TIDEGATE_KAFKA_PASSWORD_FILE (SCRAM-SHA-512), and a shell
 // command in TIDEGATE_KAFKA_RESTART that restarts the brokers. TIDEGATE_KAFKA_CA enables TLS.
-type brokers struct {
+type testCluster struct {
 	*testing.T
 	cfg     Config
 	admin   *kgo.Client
@@ -73,9 +73,9 @@ type brokers struct {
 	options []kfake.Opt
 }
 
-func newBrokers(t *testing.T) *brokers {
+func newTestCluster(t *testing.T) *testCluster {
 	t.Helper()
-	b := &brokers{T: t, cfg: Config{Topic: fmt.Sprint("tidegate-test-", time.Now().UnixNano()), Mechanism: "scram-sha-512"}}
+	b := &testCluster{T: t, cfg: Config{Topic: fmt.Sprint("tidegate-test-", time.Now().UnixNano()), Mechanism: "scram-sha-512"}}
 	if addresses := os.Getenv("TIDEGATE_KAFKA"); addresses != "" {
 		b.cfg.Brokers = strings.Split(addresses, ",")
 		b.cfg.User = os.Getenv("TIDEGATE_KAFKA_USER")
@@ -94,12 +94,12 @@ func newBrokers(t *testing.T) *brokers {
 	return b
 }
 
-func (b *brokers) startFake() {
+func (b *testCluster) startFake() {
 	server := httptest.NewTLSServer(nil) // used only for its certificate
 	server.Close()
-	b.cfg.CAFile = write(b.T, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
+	b.cfg.CAFile = writeTempFile(b.T, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
 	b.cfg.User = "tidegate"
-	b.cfg.PasswordFile = write(b.T, "right\n")
+	b.cfg.PasswordFile = writeTempFile(b.T, "right\n")
 	b.options = []kfake.Opt{
 		kfake.DataDir(b.TempDir()), kfake.TLS(&tls.Config{Certificates: server.TLS.Certificates}),
 		kfake.EnableSASL(), kfake.Superuser("SCRAM-SHA-512", "tidegate", "right"),
@@ -111,7 +111,7 @@ func (b *brokers) startFake() {
 
 // restart restarts the brokers. During the restart it calls noticed, which must return once the
 // reader has detected the outage.
-func (b *brokers) restart(noticed func()) {
+func (b *testCluster) restart(noticed func()) {
 	if b.fake == nil {
 		command := exec.CommandContext(b.Context(), "sh", "-c", cmp.Or(os.Getenv("TIDEGATE_KAFKA_RESTART"), "false"))
 		check(b.T, command.Start())
@@ -128,7 +128,7 @@ func (b *brokers) restart(noticed func()) {
 	b.fake = kfake.MustCluster(append(b.options, kfake.Ports(ports...))...)
 }
 
-func (b *brokers) createTopic() {
+func (b *testCluster) createTopic() {
 	request := kmsg.NewPtrCreateTopicsRequest()
 	request.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: b.cfg.Topic, NumPartitions: partitions, ReplicationFactor: 1}}
 	response, err := request.RequestWith(b.Context(), b.admin)
@@ -137,7 +137,7 @@ func (b *brokers) createTopic() {
 	b.admin.PurgeTopicsFromClient(b.cfg.Topic)
 }
 
-func (b *brokers) deleteTopic() {
+func (b *testCluster) deleteTopic() {
 	request := kmsg.NewPtrDeleteTopicsRequest()
 	request.TopicNames = []string{b.cfg.Topic}
 	request.Topics = []kmsg.DeleteTopicsRequestTopic{{Topic: &b.cfg.Topic}}
@@ -146,7 +146,7 @@ func (b *brokers) deleteTopic() {
 }
 
 // moveLeader makes another broker the leader of partition 0.
-func (b *brokers) moveLeader() {
+func (b *testCluster) moveLeader() {
 	metadata, err := kmsg.NewPtrMetadataRequest().RequestWith(b.Context(), b.admin)
 	check(b.T, err)
 	topic, err := b.cfg.describeTopic(b.Context(), b.admin)
@@ -170,7 +170,7 @@ func (b *brokers) moveLeader() {
 }
 
 // produce writes a value to every partition.
-func (b *brokers) produce(at time.Time, value []byte) {
+func (b *testCluster) produce(at time.Time, value []byte) {
 	var records []*kgo.Record
 	for p := range int32(partitions) {
 		records = append(records, &kgo.Record{Topic: b.cfg.Topic, Partition: p, Value: value, Timestamp: at})
@@ -179,7 +179,7 @@ func (b *brokers) produce(at time.Time, value []byte) {
 }
 
 // testReader is a running Reader that records its log and the datagrams that it delivers.
-type listener struct {
+type testReader struct {
 	*Reader
 	t *testing.T
 
@@ -188,24 +188,24 @@ type listener struct {
 	fresh, stale map[string]int // counts by payload
 }
 
-func listen(t *testing.T, cfg Config) *listener {
-	l := &listener{t: t, fresh: map[string]int{}, stale: map[string]int{}}
+func startReader(t *testing.T, cfg Config) *testReader {
+	l := &testReader{t: t, fresh: map[string]int{}, stale: map[string]int{}}
 	l.Reader = NewReader(cfg, slog.New(slog.NewTextHandler(l, nil)))
 	l.probeInterval = 100 * time.Millisecond
 	l.health.hold = 300 * time.Millisecond
 	var running sync.WaitGroup
-	running.Go(func() { l.Run(t.Context(), l.take) })
+	running.Go(func() { l.Run(t.Context(), l.sink) })
 	t.Cleanup(running.Wait)
 	return l
 }
 
-func (l *listener) Write(p []byte) (int, error) {
+func (l *testReader) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.output.Write(p)
 }
 
-func (l *listener) take(batch []decode.Input, _ bool) {
+func (l *testReader) sink(batch []decode.Input, _ bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, in := range batch {
@@ -217,19 +217,19 @@ func (l *listener) take(batch []decode.Input, _ bool) {
 	}
 }
 
-func (l *listener) got(payload string) (fresh, stale int) {
+func (l *testReader) counts(payload string) (fresh, stale int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.fresh[payload], l.stale[payload]
 }
 
-func (l *listener) logged() string {
+func (l *testReader) logged() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.output.String()
 }
 
-func (l *listener) until(what string, done func() bool) {
+func (l *testReader) waitFor(what string, done func() bool) {
 	l.t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -240,70 +240,70 @@ func (l *listener) until(what string, done func() bool) {
 	}
 }
 
-func (l *listener) reports(problem error) {
+func (l *testReader) waitForProblem(problem error) {
 	l.t.Helper()
-	l.until(problem.Error(), func() bool { return errors.Is(l.Status().Problem, problem) })
+	l.waitFor(problem.Error(), func() bool { return errors.Is(l.Status().Problem, problem) })
 	l.t.Log(l.Status().Problem)
 }
 
 // waitUntilReading produces messages until one has arrived fresh from every partition, and then
 // waits until the reader's status has no problem.
-func (l *listener) reads(b *brokers) {
+func (l *testReader) waitUntilReading(b *testCluster) {
 	l.t.Helper()
 	var sent []string
-	l.until("every partition is read", func() bool {
+	l.waitFor("every partition is read", func() bool {
 		for _, payload := range sent {
-			if n, _ := l.got(payload); n == partitions {
+			if n, _ := l.counts(payload); n == partitions {
 				return true
 			}
 		}
 		payload := time.Now().String()
 		sent = append(sent, payload)
-		b.produce(time.Now(), message(time.Now(), payload))
+		b.produce(time.Now(), rawFlowMessage(time.Now(), payload))
 		return false
 	})
-	l.until("no problem", func() bool { return l.Status().Problem == nil })
+	l.waitFor("no problem", func() bool { return l.Status().Problem == nil })
 }
 
 // checkDelivery writes payload once to every partition, and waits until all copies have arrived.
 // Stale copies count, because they may age on a slow machine.
-func (l *listener) missesNothing(b *brokers, payload string) {
+func (l *testReader) checkDelivery(b *testCluster, payload string) {
 	l.t.Helper()
-	b.produce(time.Now(), message(time.Now(), payload))
-	l.until(payload+" arrives once from each partition", func() bool {
-		fresh, stale := l.got(payload)
+	b.produce(time.Now(), rawFlowMessage(time.Now(), payload))
+	l.waitFor(payload+" arrives once from each partition", func() bool {
+		fresh, stale := l.counts(payload)
 		return fresh+stale == partitions
 	})
 }
 
-func TestReadingResumes(t *testing.T) {
-	for name, fault := range map[string]func(*brokers, *listener){
-		"broker restart": func(b *brokers, l *listener) {
-			b.restart(func() { l.reports(errUnreachable) })
-			l.missesNothing(b, "after the restart")
+func TestReaderRecoversFromFaults(t *testing.T) {
+	for name, fault := range map[string]func(*testCluster, *testReader){
+		"broker restart": func(b *testCluster, l *testReader) {
+			b.restart(func() { l.waitForProblem(errUnreachable) })
+			l.checkDelivery(b, "after the restart")
 		},
-		"moved leader": func(b *brokers, l *listener) {
+		"moved leader": func(b *testCluster, l *testReader) {
 			b.moveLeader()
-			l.missesNothing(b, "after the move")
-			l.until("the move is logged", func() bool { return strings.Contains(l.logged(), "partition=0") })
+			l.checkDelivery(b, "after the move")
+			l.waitFor("the move is logged", func() bool { return strings.Contains(l.logged(), "partition=0") })
 		},
-		"deleted topic": func(b *brokers, l *listener) {
+		"deleted topic": func(b *testCluster, l *testReader) {
 			b.deleteTopic()
-			l.reports(errNoTopic)
+			l.waitForProblem(errNoTopic)
 			b.createTopic()
 		},
-		"foreign message": func(b *brokers, l *listener) {
-			l.until("foreign messages alone are a problem", func() bool {
+		"foreign message": func(b *testCluster, l *testReader) {
+			l.waitFor("foreign messages alone are a problem", func() bool {
 				b.produce(time.Now(), []byte(`{"SrcAddr": "192.0.2.9"}`))
 				return errors.Is(l.Status().Problem, errForeignMessage)
 			})
-			l.missesNothing(b, "after the foreign ones")
+			l.checkDelivery(b, "after the foreign ones")
 		},
-		"old messages": func(b *brokers, l *listener) {
-			b.produce(time.Now(), message(time.Now().Add(-time.Hour), "old"))
-			b.produce(time.Now(), message(time.Now().Add(time.Hour), "old"))
-			l.until("all are stale", func() bool {
-				_, stale := l.got("old")
+		"old messages": func(b *testCluster, l *testReader) {
+			b.produce(time.Now(), rawFlowMessage(time.Now().Add(-time.Hour), "old"))
+			b.produce(time.Now(), rawFlowMessage(time.Now().Add(time.Hour), "old"))
+			l.waitFor("all are stale", func() bool {
+				_, stale := l.counts("old")
 				return stale == 2*partitions
 			})
 			if s := l.Status(); s.Old < 2*partitions || s.Lag < time.Hour || !strings.Contains(l.logged(), errStaleMessages.Error()) {
@@ -315,13 +315,13 @@ func TestReadingResumes(t *testing.T) {
 			if os.Getenv("TIDEGATE_KAFKA") == "" {
 				t.Parallel()
 			}
-			b := newBrokers(t)
-			b.produce(time.Now(), message(time.Now(), "before the start"))
-			l := listen(t, b.cfg)
-			l.reads(b)
+			b := newTestCluster(t)
+			b.produce(time.Now(), rawFlowMessage(time.Now(), "before the start"))
+			l := startReader(t, b.cfg)
+			l.waitUntilReading(b)
 			fault(b, l)
-			l.reads(b)
-			if fresh, _ := l.got("before the start"); fresh > 0 {
+			l.waitUntilReading(b)
+			if fresh, _ := l.counts("before the start"); fresh > 0 {
 				t.Errorf("got %d fresh messages from before the reader started, want 0", fresh)
 			}
 		})
@@ -329,15 +329,15 @@ func TestReadingResumes(t *testing.T) {
 }
 
 func TestCorrectedPasswordIsUsed(t *testing.T) {
-	b := newBrokers(t)
+	b := newTestCluster(t)
 	cfg := b.cfg
-	cfg.PasswordFile = write(t, "hunter2")
-	l := listen(t, cfg)
-	l.reports(errLogin)
+	cfg.PasswordFile = writeTempFile(t, "hunter2")
+	l := startReader(t, cfg)
+	l.waitForProblem(errLogin)
 	right, err := os.ReadFile(b.cfg.PasswordFile)
 	check(t, err)
 	check(t, os.WriteFile(cfg.PasswordFile, right, 0o600))
-	l.reads(b)
+	l.waitUntilReading(b)
 	if strings.Contains(l.logged(), "hunter2") {
 		t.Error("the log contains the wrong password, want no password in it")
 	}
@@ -345,19 +345,19 @@ func TestCorrectedPasswordIsUsed(t *testing.T) {
 
 // TestPastAndReadSpan checks that Past returns a span for each partition from the given time to its
 // current end, and that ReadSpan reads exactly these messages and reports foreign ones.
-func TestPast(t *testing.T) {
-	b := newBrokers(t)
+func TestPastAndReadSpan(t *testing.T) {
+	b := newTestCluster(t)
 	now := time.Now().Truncate(time.Second)
 	for _, minutes := range []time.Duration{30, 20, 10} {
 		at := now.Add(-minutes * time.Minute)
-		b.produce(at, message(at, fmt.Sprint(int(minutes))))
+		b.produce(at, rawFlowMessage(at, fmt.Sprint(int(minutes))))
 	}
 	b.produce(now, []byte("foreign"))
 	spans, err := b.cfg.Past(t.Context(), now.Add(-25*time.Minute))
 	if err != nil || len(spans) != partitions {
 		t.Fatalf("Past = %v, %v; want %d spans", spans, err, partitions)
 	}
-	b.produce(now, message(now, "after the end"))
+	b.produce(now, rawFlowMessage(now, "after the end"))
 	var got []string
 	err = b.cfg.ReadSpan(t.Context(), spans[1], func(in decode.Input, _ float64) bool {
 		got = append(got, fmt.Sprintf("%s %s", in.Data, now.Sub(in.At)))
@@ -373,7 +373,7 @@ func TestPast(t *testing.T) {
 
 // TestDeliverDistinguishesBacklogFromClockSkew checks that an old message counts as a backlog only
 // if its partition has more messages to fetch. Otherwise its age may be due to the sender's clock.
-func TestBacklogIsOverloadButAClockIsNot(t *testing.T) {
+func TestDeliverDistinguishesBacklogFromClockSkew(t *testing.T) {
 	now := time.Unix(1.8e9, 0)
 	for _, tt := range []struct {
 		age           time.Duration
@@ -385,7 +385,7 @@ func TestBacklogIsOverloadButAClockIsNot(t *testing.T) {
 		{time.Hour, 900, true, true},
 		{time.Hour, 1, false, false},
 	} {
-		partition := kgo.FetchPartition{HighWatermark: tt.end, Records: []*kgo.Record{{Value: message(now.Add(-tt.age), "x")}}}
+		partition := kgo.FetchPartition{HighWatermark: tt.end, Records: []*kgo.Record{{Value: rawFlowMessage(now.Add(-tt.age), "x")}}}
 		fetches := kgo.Fetches{{Topics: []kgo.FetchTopic{{Partitions: []kgo.FetchPartition{partition}}}}}
 		var behind bool
 		backlog := NewReader(Config{}, slog.New(slog.DiscardHandler)).deliver(fetches, now, func(_ []decode.Input, b bool) { behind = b })
@@ -395,10 +395,10 @@ func TestBacklogIsOverloadButAClockIsNot(t *testing.T) {
 	}
 }
 
-func TestParse(t *testing.T) {
+func TestParseRawFlow(t *testing.T) {
 	at := time.Unix(1.8e9, 0)
-	good := message(at, "datagram")
-	in, err := parseRawFlow(&kgo.Record{Value: number(number(bytes.Clone(good), 4, 1), 99, 7), Timestamp: at.Add(time.Hour)})
+	good := rawFlowMessage(at, "datagram")
+	in, err := parseRawFlow(&kgo.Record{Value: appendVarintField(appendVarintField(bytes.Clone(good), 4, 1), 99, 7), Timestamp: at.Add(time.Hour)})
 	if err != nil || string(in.Data) != "datagram" || in.From.Addr() != router || !in.At.Equal(at) || !in.SenderIsExporter || !in.Unordered {
 		t.Errorf(`parseRawFlow = %+v, %v; want "datagram" from %s at %s, with SenderIsExporter and Unordered`, in, err, router, at)
 	}
@@ -410,7 +410,7 @@ func TestParse(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	f.Add(message(time.Unix(1.8e9, 0), "datagram"))
+	f.Add(rawFlowMessage(time.Unix(1.8e9, 0), "datagram"))
 	f.Add([]byte(`{"SrcAddr": "192.0.2.9"}`))
 	f.Fuzz(func(t *testing.T, value []byte) {
 		in, err := parseRawFlow(&kgo.Record{Value: value})
@@ -421,9 +421,9 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-func TestLagIsMarked(t *testing.T) {
+func TestDeliverMarksLateDatagrams(t *testing.T) {
 	at := time.Unix(1e9, 0)
-	partition := kgo.FetchPartition{Records: []*kgo.Record{{Value: message(at, "datagram")}}}
+	partition := kgo.FetchPartition{Records: []*kgo.Record{{Value: rawFlowMessage(at, "datagram")}}}
 	fetches := kgo.Fetches{{Topics: []kgo.FetchTopic{{Partitions: []kgo.FetchPartition{partition}}}}}
 	for lag, want := range map[time.Duration]bool{3 * fetchWait: false, behindLag: true} {
 		var got []decode.Input

@@ -23,7 +23,7 @@ import (
 
 func minute(n int) time.Time { return time.Date(2024, 12, 21, 12, n, 0, 0, time.UTC) }
 
-func victim(from, to int) flow.SampleQuery {
+func victimQuery(from, to int) flow.SampleQuery {
 	return flow.SampleQuery{From: minute(from), To: minute(to), Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}, Limit: 10}
 }
 
@@ -51,7 +51,7 @@ type testFlow struct {
 	received         time.Time
 }
 
-func encode(compression uint8, flows ...testFlow) []byte {
+func encodeFile(compression uint8, flows ...testFlow) []byte {
 	var b []byte
 	for _, f := range flows {
 		flags := uint8(2)
@@ -71,7 +71,7 @@ func encode(compression uint8, flows ...testFlow) []byte {
 
 // newTestStore writes the files to a temporary directory and returns a Store for them. The first
 // element of each name is the router's directory.
-func store(t testing.TB, files map[string][]byte) *Store {
+func newTestStore(t testing.TB, files map[string][]byte) *Store {
 	t.Helper()
 	top, cfg := t.TempDir(), Config{Zone: time.UTC}
 	for name, content := range files {
@@ -91,7 +91,7 @@ func TestSum(t *testing.T) {
 	const pe, edge, next = "pe/nfcapd.202412211200", "edge/nfcapd.202412211200", "pe/nfcapd.202412211205"
 	type files = map[string][]byte
 	in, out := testFlow{input: 1}, testFlow{input: 1, egress: true}
-	one := encode(0, in)
+	one := encodeFile(0, in)
 	samples := func(n uint64) []flow.Row {
 		return []flow.Row{{Packets: 1000 * n, Bytes: 100_000 * n, Samples: n, Rate: 1000}}
 	}
@@ -102,18 +102,18 @@ func TestSum(t *testing.T) {
 		want     flow.SumResult
 	}{
 		{"packets, not records", files{pe: one}, 0, 5, flow.SumResult{Rows: samples(10)}},
-		{"zstd", files{pe: encode(zstdCompressed, in)}, 0, 5, flow.SumResult{Rows: samples(10)}},
-		{"before the sampling rate is known", files{pe: encode(0, testFlow{unscaled: true})}, 0, 5, flow.SumResult{Rows: []flow.Row{{Packets: 1e4, Bytes: 1e6, Samples: 1e4}}}},
-		{"ingress and egress", files{pe: encode(0, out, in)}, 0, 5, flow.SumResult{Rows: samples(10), Duplicates: []string{"pe"}}},
-		{"egress only", files{pe: encode(0, out, testFlow{input: 2})}, 0, 5, flow.SumResult{Rows: samples(20)}},
+		{"zstd", files{pe: encodeFile(zstdCompressed, in)}, 0, 5, flow.SumResult{Rows: samples(10)}},
+		{"before the sampling rate is known", files{pe: encodeFile(0, testFlow{unscaled: true})}, 0, 5, flow.SumResult{Rows: []flow.Row{{Packets: 1e4, Bytes: 1e6, Samples: 1e4}}}},
+		{"ingress and egress", files{pe: encodeFile(0, out, in)}, 0, 5, flow.SumResult{Rows: samples(10), Duplicates: []string{"pe"}}},
+		{"egress only", files{pe: encodeFile(0, out, testFlow{input: 2})}, 0, 5, flow.SumResult{Rows: samples(20)}},
 		{"routers in series", files{pe: one, edge: one}, 0, 5, flow.SumResult{Rows: samples(10), Duplicates: []string{"pe"}}},
-		{"routers in parallel", files{pe: one, edge: encode(0, testFlow{port: 9})}, 0, 5, flow.SumResult{Rows: samples(20)}},
-		{"by time of receipt", files{pe: encode(0, testFlow{received: minute(1)}, testFlow{received: minute(4)})}, 4, 5, flow.SumResult{Rows: samples(10)}},
+		{"routers in parallel", files{pe: one, edge: encodeFile(0, testFlow{port: 9})}, 0, 5, flow.SumResult{Rows: samples(20)}},
+		{"by time of receipt", files{pe: encodeFile(0, testFlow{received: minute(1)}, testFlow{received: minute(4)})}, 4, 5, flow.SumResult{Rows: samples(10)}},
 		{"parts of files", files{pe: one, next: one}, 3, 6, flow.SumResult{Rows: samples(6), Spread: 5 * time.Minute}},
 		{"first file after a pause", files{"pe/nfcapd.202412211100": one, pe: one}, 0, 6, flow.SumResult{Rows: samples(1), Spread: time.Hour}},
 		{"nfcapd started late", files{pe: one, next: one}, -5, 10, flow.SumResult{Rows: samples(20), Missing: 5 * time.Minute}},
-		{"nfcapd started within a file", files{pe: encode(0, testFlow{received: minute(3)})}, 0, 5, flow.SumResult{Rows: samples(10), Missing: 3 * time.Minute}},
-		{"a router lags", files{pe: one, next: one, edge: encode(0)}, 0, 10, flow.SumResult{Rows: samples(10), Until: minute(5)}},
+		{"nfcapd started within a file", files{pe: encodeFile(0, testFlow{received: minute(3)})}, 0, 5, flow.SumResult{Rows: samples(10), Missing: 3 * time.Minute}},
+		{"a router lags", files{pe: one, next: one, edge: encodeFile(0)}, 0, 10, flow.SumResult{Rows: samples(10), Until: minute(5)}},
 		{"a damaged file of another time", files{pe: one, next: one[:50]}, 0, 5, flow.SumResult{Rows: samples(10)}},
 		{"names with seconds", files{"pe/x/nfcapd.20241221120000": one, "pe/x/nfcapd.20241221120030": one, "pe/nfcapd.current.1": nil}, 0, 1, flow.SumResult{Rows: samples(20)}},
 		{"subdirectories", files{
@@ -123,7 +123,7 @@ func TestSum(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			got, err := store(t, tt.files).Sum(t.Context(), victim(tt.from, tt.to).AsQuestion())
+			got, err := newTestStore(t, tt.files).Sum(t.Context(), victimQuery(tt.from, tt.to).AsQuestion())
 			if diff := cmp.Diff(&tt.want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); err != nil || diff != "" {
 				t.Errorf("Sum (error: %v) (-want +got):\n%s", err, diff)
 			}
@@ -131,9 +131,9 @@ func TestSum(t *testing.T) {
 	}
 }
 
-func TestFilter(t *testing.T) {
+func TestSumAppliesWhereFilter(t *testing.T) {
 	t.Parallel()
-	s := store(t, map[string][]byte{"pe/nfcapd.202412211200": encode(0, testFlow{})})
+	s := newTestStore(t, map[string][]byte{"pe/nfcapd.202412211200": encodeFile(0, testFlow{})})
 	for text, want := range map[string]int{ // number of minutes with matching traffic
 		"ipv4 dscp 46": 5, "ipv4 dscp 0": 0, "ipv4 tcp-flags syn&!ack": 5, "ipv4 tcp-flags ack": 0, "ipv4 frag is-fragment": 0, "src 0.0.0.0/0": 5, "dst ::/0": 0,
 	} {
@@ -148,12 +148,12 @@ func TestFilter(t *testing.T) {
 	}
 }
 
-func TestErrors(t *testing.T) {
+func TestSumAndCheckReportErrors(t *testing.T) {
 	t.Parallel()
-	s := store(t, map[string][]byte{"pe/nfcapd.202412211200": encode(0), "pe/nfcapd.202412211205": encode(0)[:60], "pe/nfcapd.202412211210": encode(0)})
+	s := newTestStore(t, map[string][]byte{"pe/nfcapd.202412211200": encodeFile(0), "pe/nfcapd.202412211205": encodeFile(0)[:60], "pe/nfcapd.202412211210": encodeFile(0)})
 	expect := func(ctx context.Context, from int, want string) {
 		t.Helper()
-		if _, err := s.Sum(ctx, victim(from, from+5).AsQuestion()); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := s.Sum(ctx, victimQuery(from, from+5).AsQuestion()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Sum from minute %d: error = %v, want one containing %q", from, err, want)
 		}
 	}
@@ -178,7 +178,7 @@ func TestErrors(t *testing.T) {
 // last byte.
 func FuzzDecode(f *testing.F) {
 	for compression := range uint8(zstdCompressed + 1) {
-		f.Add(encode(compression, testFlow{}))
+		f.Add(encodeFile(compression, testFlow{}))
 	}
 	d := newDecoder()
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -195,11 +195,11 @@ func FuzzDecode(f *testing.F) {
 // BenchmarkSum reads a million flows from ten minutes of 20 routers. None of them matches the
 // queried address.
 func BenchmarkSum(b *testing.B) {
-	files, content := map[string][]byte{}, encode(0, make([]testFlow, 25_000)...)
+	files, content := map[string][]byte{}, encodeFile(0, make([]testFlow, 25_000)...)
 	for i := range 40 {
 		files[fmt.Sprintf("pe%d/nfcapd.2024122112%02d", i/2, i%2*5)] = content
 	}
-	s, q := store(b, files), victim(0, 10)
+	s, q := newTestStore(b, files), victimQuery(0, 10)
 	q.Targets[0] = netip.MustParsePrefix("192.0.2.2/32")
 	for b.Loop() {
 		if _, err := s.Sum(b.Context(), q.AsQuestion()); err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-func TestStream(t *testing.T) {
-	whole := encode(0, testFlow{port: 1, received: minute(1)}, testFlow{port: 2, received: minute(2)})
+func TestStreamReadsWholeAndTruncatedFiles(t *testing.T) {
+	whole := encodeFile(0, testFlow{port: 1, received: minute(1)}, testFlow{port: 2, received: minute(2)})
 	truncated := append([]byte{}, whole...)
 	binary.NativeEndian.PutUint32(truncated[36:], 2) // announce a second block that is missing
 	for name, data := range map[string][]byte{"whole": whole, "truncated": truncated} {
@@ -39,7 +39,7 @@ func TestStream(t *testing.T) {
 }
 
 func FuzzPeriod(f *testing.F) {
-	file := encode(0, testFlow{port: 1, received: minute(1)})
+	file := encodeFile(0, testFlow{port: 1, received: minute(1)})
 	binary.NativeEndian.PutUint64(file[24:], uint64(len(file)))
 	const flowEnd = fileHeaderSize + blockHeaderSize + flowHeaderSize + 12
 	binary.NativeEndian.PutUint64(file[flowEnd:], uint64(minute(1).UnixMilli()))

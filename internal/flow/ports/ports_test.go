@@ -45,7 +45,7 @@ func newMeter(interfaces ...string) (*Meter, *[]congestion.Reading) {
 
 // TestMeterReadingFromTwoCounterSamples checks which pairs of counter samples yield a reading, and
 // that the meter recovers after an unusable pair.
-func TestSecondSample(t *testing.T) {
+func TestMeterReadingFromTwoCounterSamples(t *testing.T) {
 	right := []congestion.Reading{{Speed: 1e9, Load: 800e6, Discards: 0.2, Counted: true}}
 	unchanged := func(*decode.Counters) {}
 	for _, row := range []struct {
@@ -88,7 +88,7 @@ func TestSecondSample(t *testing.T) {
 	}
 }
 
-func TestLineNeedsAllOfItsPorts(t *testing.T) {
+func TestMeterNeedsSamplesFromAllPorts(t *testing.T) {
 	m, got := newMeter("swp1", "1", "2")
 	wantProblem := func(second uint32, want string) {
 		t.Helper()
