@@ -39,7 +39,7 @@ func TestStream(t *testing.T) {
 			return errors.Join(err, full)
 		})
 		if !errors.Is(err, full) {
-			t.Errorf("error %v, want the writer's", err)
+			t.Errorf("Stream() with a failing writer = %v, want %v", err, full)
 		}
 		wantOnly(t, path, "old")
 

@@ -38,7 +38,7 @@ func connectAs(t *testing.T, r *Router, routerID string, seconds byte, kept bool
 	in := bufio.NewReader(conn)
 	for _, want := range []byte{typeOpen, typeKeepalive} {
 		if kind, _, err := readMessage(in, maxMessageLength); err != nil || kind != want {
-			t.Fatalf("message of type %d, %v; want %d", kind, err, want)
+			t.Fatalf("readMessage() = type %d, %v; want type %d", kind, err, want)
 		}
 		n.write(typeKeepalive, nil)
 	}
@@ -83,24 +83,24 @@ func TestGracefulRestart(t *testing.T) {
 	}
 	broken := func(_ Table, s []Session) bool { return !s[0].Down.IsZero() }
 
-	t.Run("back with all", func(t *testing.T) {
+	t.Run("peer returns with forwarding state", func(t *testing.T) {
 		r, n := begin(t, 60)
 		n.breakOff()
 		wait(t, r, broken)
 		if s := r.Sessions()[0]; r.Table().Len() != 2 || s.KeptUntil.IsZero() {
-			t.Fatalf("%d rules are left, kept until %v: want 2, for a minute", r.Table().Len(), s.KeptUntil)
+			t.Fatalf("after the disconnect: got %d rules, KeptUntil = %v; want 2 rules and a non-zero time", r.Table().Len(), s.KeptUntil)
 		}
 		n = connect(t, r, 60, true)
 		n.announce(200, a)
 		wait(t, r, func(tab Table, _ []Session) bool { best, _ := tab.Best(a.Match.Key()); return best.MED == 200 })
 		if !r.Table().Has(b.Match.Key()) {
-			t.Error("a rule is gone before the neighbour has said all")
+			t.Error("a stale rule was removed before End-of-RIB, want it retained")
 		}
 		n.write(typeUpdate, updateBody([]byte{0x80, attrUnreach, 3, 0, 1, flowspec.SAFI}))
 		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 1 && len(tab.Paths(a.Match.Key())) == 1 })
 		n.breakOff()
 	})
-	t.Run("back with nothing kept", func(t *testing.T) {
+	t.Run("peer returns without forwarding state", func(t *testing.T) {
 		r, n := begin(t, 60)
 		n.breakOff()
 		wait(t, r, broken)
@@ -108,12 +108,12 @@ func TestGracefulRestart(t *testing.T) {
 		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 0 })
 		n.breakOff()
 	})
-	t.Run("never back", func(t *testing.T) {
+	t.Run("peer never returns", func(t *testing.T) {
 		r, n := begin(t, 1)
 		n.breakOff()
 		wait(t, r, broken)
-		if r.Table().Len() != 2 {
-			t.Error("nothing is kept")
+		if got := r.Table().Len(); got != 2 {
+			t.Errorf("after the disconnect: got %d rules, want 2", got)
 		}
 		wait(t, r, func(tab Table, s []Session) bool { return tab.Len() == 0 && s[0].KeptUntil.IsZero() })
 	})
@@ -139,12 +139,12 @@ func TestGracefulRestart(t *testing.T) {
 		n.breakOff()
 		other.breakOff()
 	})
-	t.Run("a farewell", func(t *testing.T) {
+	t.Run("peer sends Cease", func(t *testing.T) {
 		r, n := begin(t, 60)
 		n.write(typeNotification, []byte{6, 2})
 		wait(t, r, broken)
-		if r.Table().Len() != 0 {
-			t.Error("rules outlive a session that was closed in order")
+		if got := r.Table().Len(); got != 0 {
+			t.Errorf("after a Cease notification: got %d rules, want 0", got)
 		}
 		n.breakOff()
 	})

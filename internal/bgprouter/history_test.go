@@ -23,18 +23,18 @@ func TestAbsent(t *testing.T) {
 		changes []Change
 		want    []Interval
 	}{
-		{"never there", 9, nil, nil},
-		{"there", 9, []Change{up(1, 1), up(2, 1)}, nil},
-		{"one of two goes", 9, []Change{up(1, 1), up(2, 2), down(3, 1)}, nil},
-		{"back again", 9, []Change{up(1, 1), down(2, 1), up(5, 2)}, []Interval{{at(2), at(5)}}},
-		{"gone", 9, []Change{up(1, 1), up(2, 2), down(3, 1), down(4, 2)}, []Interval{{Start: at(4)}}},
-		{"lost twice", 9, []Change{up(1, 1), down(2, 1), down(3, 1)}, []Interval{{Start: at(2)}}},
+		{"never announced", 9, nil, nil},
+		{"still announced", 9, []Change{up(1, 1), up(2, 1)}, nil},
+		{"one of two sessions withdraws", 9, []Change{up(1, 1), up(2, 2), down(3, 1)}, nil},
+		{"withdrawn and announced again", 9, []Change{up(1, 1), down(2, 1), up(5, 2)}, []Interval{{at(2), at(5)}}},
+		{"both sessions withdraw", 9, []Change{up(1, 1), up(2, 2), down(3, 1), down(4, 2)}, []Interval{{Start: at(4)}}},
+		{"withdrawn twice", 9, []Change{up(1, 1), down(2, 1), down(3, 1)}, []Interval{{Start: at(2)}}},
 
-		{"one of two goes, the announcements are forgotten", 1, []Change{up(1, 1), up(2, 2), down(3, 1)}, nil},
-		{"the other goes too", 1, []Change{up(1, 1), up(2, 2), down(3, 1), down(4, 2)}, []Interval{{Start: at(4)}}},
-		{"the loss is forgotten, not the return", 1, []Change{up(1, 1), down(2, 1), up(5, 2)}, []Interval{{at(2), at(5)}}},
-		{"the gap is forgotten", 1, []Change{up(1, 1), down(2, 1), up(5, 2), up(6, 2)}, nil},
-		{"the first of two gaps is forgotten", 2, []Change{up(1, 1), down(2, 1), up(3, 1), down(4, 1), up(5, 1)}, []Interval{{at(4), at(5)}}},
+		{"one of two withdraws, announcements evicted", 1, []Change{up(1, 1), up(2, 2), down(3, 1)}, nil},
+		{"both withdraw, announcements evicted", 1, []Change{up(1, 1), up(2, 2), down(3, 1), down(4, 2)}, []Interval{{Start: at(4)}}},
+		{"withdrawal evicted, new announcement kept", 1, []Change{up(1, 1), down(2, 1), up(5, 2)}, []Interval{{at(2), at(5)}}},
+		{"whole gap evicted", 1, []Change{up(1, 1), down(2, 1), up(5, 2), up(6, 2)}, nil},
+		{"first of two gaps evicted", 2, []Change{up(1, 1), down(2, 1), up(3, 1), down(4, 1), up(5, 1)}, []Interval{{at(4), at(5)}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			h := newHistory(c.limit)
@@ -83,11 +83,11 @@ func TestHistoryLimit(t *testing.T) {
 			checked += len(want)
 		}
 		if kept != min(i, limit) || len(bounded.order) > 2*limit+2 {
-			t.Fatalf("change %d: %d are kept, and %d in order", i, kept, len(bounded.order))
+			t.Fatalf("after change %d: %d changes kept, len(order) = %d; want %d and at most %d", i, kept, len(bounded.order), min(i, limit), 2*limit+2)
 		}
 	}
 	if checked < 1000 {
-		t.Errorf("only %d gaps were compared", checked)
+		t.Errorf("compared %d gaps, want at least 1000", checked)
 	}
 
 	// Keys that come and go leave nothing behind.
@@ -98,10 +98,10 @@ func TestHistoryLimit(t *testing.T) {
 	}
 	for k, l := range bounded.byKey {
 		if len(l.changes) == 0 && len(l.before.announcers) == 0 {
-			t.Errorf("an empty life of key %q is left", k)
+			t.Errorf("key %q has an empty history, want it deleted", k)
 		}
 	}
 	if n := len(bounded.byKey); n > limit+keys {
-		t.Errorf("%d lives are left", n)
+		t.Errorf("history has %d keys, want at most %d", n, limit+keys)
 	}
 }

@@ -80,11 +80,11 @@ func TestRouters(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := len(r.Table().Paths(six.Match.Key())); n != 1 {
-		t.Errorf("%d paths for IPv6, want 1: b does not speak it", n)
+		t.Errorf("got %d paths for the IPv6 rule, want 1 because b does not offer IPv6", n)
 	}
 	best, _ := r.Table().Best(key)
 	if best.From != id("192.0.2.3") || best.MED != 100 || !best.External || !cmp.Equal(best.ASPath, []flowspec.ASN{65001}) {
-		t.Errorf("best path %+v, want the one of the lowest MED", best)
+		t.Errorf("Best() = %+v, want the eBGP path from 192.0.2.3 with MED 100 and AS path 65001", best)
 	}
 
 	if err := b.Withdraw(rule.Match); err != nil {
@@ -94,7 +94,7 @@ func TestRouters(t *testing.T) {
 		t.Fatal(err)
 	}
 	if gaps := r.Absent(key); len(gaps) != 0 {
-		t.Errorf("absent %v while one session announces it", gaps)
+		t.Errorf("Absent() = %v, want no intervals while one session announces the rule", gaps)
 	}
 	s, err := r.WaitSession(within(t), id("192.0.2.2"))
 	if err != nil {
@@ -107,19 +107,19 @@ func TestRouters(t *testing.T) {
 		t.Fatal(err)
 	}
 	if gaps := r.Absent(key); len(gaps) != 1 || !gaps[0].End.IsZero() {
-		t.Errorf("absent %v, want one interval without end", gaps)
+		t.Errorf("after the reset: Absent() = %v, want one open interval", gaps)
 	}
 	if err := r.Reset(s.ID, Notification{6, 4}); !errors.Is(err, ErrNoSession) {
-		t.Errorf("Reset of a past session = %v", err)
+		t.Errorf("Reset(ended session) = %v, want ErrNoSession", err)
 	}
 	if err := a.Wait(within(t), func(_ Table, s []Session) bool { return len(s) == 1 && s[0].Why != "" }); err != nil {
 		t.Fatal(err)
 	}
 	if got := a.Sessions()[0].Why; got != "received\nnotification 6/4" {
-		t.Errorf("a's session ended with %q", got)
+		t.Errorf("a's session ended with %q, want \"received\\nnotification 6/4\"", got)
 	}
 	if announced, withdrawn := r.Counts(); announced != 3 || withdrawn != 1 || len(r.Updates()) != 4 {
-		t.Errorf("%d announced, %d withdrawn, %d updates", announced, withdrawn, len(r.Updates()))
+		t.Errorf("got %d announced, %d withdrawn, %d updates; want 3, 1, 4", announced, withdrawn, len(r.Updates()))
 	}
 }
 
@@ -142,14 +142,14 @@ func TestStopReading(t *testing.T) {
 	}
 	// One message may have been on its way through when reading stopped.
 	if n := r.Table().Len(); n > 1 {
-		t.Errorf("%d rules are heard by a router that does not read", n)
+		t.Errorf("after StopReading: got %d rules, want at most 1", n)
 	}
 	r.StartReading()
 	if err := r.WaitRoutes(within(t), func(t Table) bool { return t.Len() == 2 }); err != nil {
 		t.Fatal(err)
 	}
 	if best, _ := r.Table().Best(first.Match.Key()); best.External || best.LocalPref != 100 || len(best.ASPath) != 0 {
-		t.Errorf("route over iBGP: %+v", best)
+		t.Errorf("Best() = %+v, want an iBGP route with LOCAL_PREF 100 and an empty AS path", best)
 	}
 }
 
@@ -176,7 +176,7 @@ func TestBestPath(t *testing.T) {
 			c.better(&better)
 			c.worse(&worse)
 			if comparePaths(better, worse) >= 0 || comparePaths(worse, better) <= 0 {
-				t.Errorf("compare = %d and %d", comparePaths(better, worse), comparePaths(worse, better))
+				t.Errorf("comparePaths(better, worse) = %d, reversed = %d; want negative and positive", comparePaths(better, worse), comparePaths(worse, better))
 			}
 		})
 	}
@@ -201,17 +201,17 @@ func TestMessages(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(u.routes) != 1 || u.routes[0].MED != 7 || u.routes[0].Key != rule.Match.Key() || !u.routes[0].Rule.Equal(rule) {
-		t.Errorf("UPDATE gives %+v", u.routes)
+		t.Errorf("parseUpdate() routes = %+v, want one route for %q with MED 7", u.routes, rule)
 	}
 	if body, err = marshalWithdrawal(rule.Match); err != nil {
 		t.Fatal(err)
 	}
 	if u, err = parseUpdate(body, false); err != nil || !slices.Equal(u.withdrawn, []flowspec.Key{rule.Match.Key()}) {
-		t.Errorf("withdrawal gives %+v, %v", u, err)
+		t.Errorf("parseUpdate(withdrawal) = %+v, %v; want %q withdrawn", u, err, rule.Match)
 	}
 	for n := range body {
 		if _, err := parseUpdate(body[:n], false); err == nil {
-			t.Errorf("the first %d octets of an UPDATE are taken for one", n)
+			t.Errorf("parseUpdate(first %d octets of an UPDATE) succeeded, want an error", n)
 		}
 	}
 }
@@ -228,15 +228,15 @@ func TestActionMessages(t *testing.T) {
 	}
 	u, err := parseUpdate(body, false)
 	if err != nil || len(u.routes) != 1 {
-		t.Fatalf("%d routes, %v", len(u.routes), err)
+		t.Fatalf("parseUpdate() = %d routes, %v; want 1 route", len(u.routes), err)
 	}
 	got := u.routes[0]
 	if !got.Rule.Equal(rule) || len(got.Extended) != 2 || len(got.Extended6) != 1 {
-		t.Errorf("UPDATE gives %q with %x and %x", got.Rule, got.Extended, got.Extended6)
+		t.Errorf("got rule %q with communities %x and IPv6 communities %x, want %q with 2 and 1", got.Rule, got.Extended, got.Extended6, rule)
 	}
 	// 19 octets are no community of attribute 25.
 	if _, err := parseUpdate(append([]byte{0, 0, 0, 22, 0xc0, 25, 19}, make([]byte, 19)...), false); err == nil {
-		t.Error("a short community passes")
+		t.Error("parseUpdate(IPv6 extended community of 19 octets) succeeded, want an error")
 	}
 }
 
@@ -298,7 +298,7 @@ func TestUnicastMessages(t *testing.T) {
 				t.Errorf("routes (-want +got):\n%s", diff)
 			}
 			if u, err = parseUpdate(c.retract, false); err != nil || !slices.Equal(u.withdrawn, []flowspec.Key{want.Key}) || u.endOfRIB != 0 {
-				t.Errorf("withdrawal gives %+v, %v", u, err)
+				t.Errorf("parseUpdate(withdrawal) = %+v, %v; want %s withdrawn and no End-of-RIB", u, err, want.Prefix)
 			}
 		})
 	}
@@ -311,7 +311,7 @@ func TestUnicastMessages(t *testing.T) {
 		{0, 0, 0, 8, 0x80, 14, 5, 0, 1, 2, 0, 0}, // multicast
 	} {
 		if u, err := parseUpdate(b, false); err == nil {
-			t.Errorf("%x is taken for %+v", b, u)
+			t.Errorf("parseUpdate(%x) = %+v, want an error", b, u)
 		}
 	}
 }
@@ -335,14 +335,14 @@ func TestUnicastSession(t *testing.T) {
 	}
 	s := r.Sessions()[0]
 	if r.Table().Len() != 1 || len(s.Families) != 0 || !slices.Equal(s.Unicast, []flowspec.Family{flowspec.IPv4}) {
-		t.Errorf("%d routes, session %+v", r.Table().Len(), s)
+		t.Errorf("got %d routes and session %+v, want 1 route and IPv4 unicast as the only family", r.Table().Len(), s)
 	}
 	r.Table().Matching(&flowspec.Packet{Dst: route.Prefix.Addr()}, func(got Route) bool {
-		t.Errorf("a packet matches the unicast route %+v", got)
+		t.Errorf("Matching returned the unicast route %+v, want it skipped", got)
 		return true
 	})
 	if err := a.Announce(Route{Unicast: true}); err == nil {
-		t.Error("a route without a prefix is announced")
+		t.Error("Announce(unicast route without a prefix) succeeded, want an error")
 	}
 }
 
@@ -350,14 +350,14 @@ func FuzzParseUpdate(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		u, err := parseUpdate(b, false)
 		if cut, cerr := parseUpdate(b, true); err == nil && (cerr != nil || len(cut.keys)+len(cut.routes) != len(u.routes)) {
-			t.Fatalf("%d routes, but without decoding %d keys and %d routes: %v", len(u.routes), len(cut.keys), len(cut.routes), cerr)
+			t.Fatalf("parseUpdate returned %d routes, but with keysOnly %d keys, %d routes and error %v; want the same total", len(u.routes), len(cut.keys), len(cut.routes), cerr)
 		}
 		if err != nil {
 			return
 		}
 		for _, r := range u.routes {
 			if want := r.Rule.Match.Key(); !r.Unicast && r.Key != want || r.Unicast && r.Key != unicastKey(r.Prefix) {
-				t.Errorf("route %q has key %s", r.Rule, r.Key)
+				t.Errorf("route %q has key %s, want the key of its match or unicast prefix", r.Rule, r.Key)
 			}
 		}
 	})
@@ -370,7 +370,7 @@ func FuzzParseOpen(f *testing.F) {
 			return
 		}
 		if !o.routerID.Is4() || o.routerID.IsUnspecified() || o.holdTime == time.Second || o.holdTime == 2*time.Second {
-			t.Errorf("taken for an OPEN: %+v", o)
+			t.Errorf("parseOpen accepted %+v, want a non-zero IPv4 router ID and a hold time other than 1 or 2 s", o)
 		}
 	})
 }
@@ -382,7 +382,7 @@ func FuzzReadMessage(f *testing.F) {
 			return
 		}
 		if got := marshalMessage(kind, body); !bytes.Equal(got, b[:len(got)]) || len(got) > maxMessageLength {
-			t.Errorf("message %x of %x", got, b)
+			t.Errorf("re-encoded message = %x, want a prefix of the input %x of at most %d octets", got, b, maxMessageLength)
 		}
 	})
 }
@@ -416,9 +416,9 @@ func TestSend(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := a.Sessions()[0].Why; got != "received\nnotification 3/0" {
-		t.Errorf("the session ended with %q", got)
+		t.Errorf("the session ended with %q, want \"received\\nnotification 3/0\"", got)
 	}
 	if err := a.Send(s.ID, body); !errors.Is(err, ErrNoSession) {
-		t.Errorf("Send to a past session = %v", err)
+		t.Errorf("Send(ended session) = %v, want ErrNoSession", err)
 	}
 }

@@ -13,7 +13,7 @@ func TestPassword(t *testing.T) {
 		stranger := run(t, Config{ASN: 65001, RouterID: id("192.0.2.2"), Password: password})
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		if err := stranger.Dial(ctx, r.Addr()); err == nil {
-			t.Errorf("with the password %q there is a connection", password)
+			t.Errorf("Dial with password %q succeeded, want an error", password)
 		}
 		cancel()
 	}

@@ -42,46 +42,46 @@ func TestJudge(t *testing.T) {
 		state     congestion.State
 		source    congestion.Source
 	}{
-		"no witness":                             {w{}, congestion.Unknown, ""},
-		"a stated capacity proves no room":       {w{Stated: 1e10}, congestion.Unknown, ""},
-		"a load above it":                        {w{Stated: 5e8}, congestion.Congested, congestion.ByInventory},
-		"the usual traffic outranks it":          {w{Stated: 5e8, Usual: congestion.Well}, congestion.Clear, congestion.ByUsualTraffic},
-		"clean probes":                           {w{Probes: clean}, congestion.Clear, congestion.ByProbes},
-		"too few of them":                        {w{Probes: signs(".", 7)}, congestion.Unknown, ""},
-		"a link's steady loss":                   {w{Probes: signs("...................x", 2)}, congestion.Clear, congestion.ByProbes},
-		"bursts":                                 {w{Probes: signs("dd...", 8)}, congestion.Clear, congestion.ByProbes},
-		"loss alone":                             {w{Probes: lossy}, congestion.Unknown, ""},
-		"loss and delay":                         {w{Probes: signs("ddddx", 8)}, congestion.Congested, congestion.ByProbes},
-		"loss and a fall":                        {w{Probes: lossy, Usual: congestion.Fallen}, congestion.Congested, congestion.ByProbes},
-		"loss and load":                          {w{Probes: lossy, Stated: 5e8}, congestion.Congested, congestion.ByProbes},
-		"delay alone":                            {w{Probes: signs("d", 40)}, congestion.Unknown, ""},
-		"delay under a surge":                    {w{Probes: signs("d", 4), Load: 2e9}, congestion.Congested, congestion.ByProbes},
-		"no reply":                               {w{Probes: signs("x", 40)}, congestion.Down, congestion.ByProbes},
-		"no reply from a working line":           {w{Probes: signs("x", 40), Usual: congestion.Well}, congestion.Clear, congestion.ByUsualTraffic},
-		"the node has lost its network":          {w{Probes: signs("b", 40)}, congestion.Unknown, ""},
-		"a lossy path to our router":             {w{Probes: signs(".xc.b", 8), Stated: 5e8}, congestion.Congested, congestion.ByInventory},
-		"our router polices its replies":         {w{Probes: signs(".c", 20)}, congestion.Clear, congestion.ByProbes},
-		"clean probes beside a fall":             {w{Probes: clean, Usual: congestion.Fallen}, congestion.Unknown, ""},
-		"clean probes beside a collapse":         {w{Probes: clean, Usual: congestion.Collapsed}, congestion.Congested, congestion.ByUsualTraffic},
-		"clean probes beside discards":           {w{Probes: clean, Port: port(congestion.Reading{Discards: 0.1})}, congestion.Congested, congestion.ByCounters},
-		"a collapse below a carried load":        {w{Usual: congestion.Collapsed, Carried: 2e9}, congestion.Unknown, ""},
-		"measured congestion below it":           {w{Probes: signs("ddddx", 8), Carried: 2e9}, congestion.Congested, congestion.ByProbes},
-		"a port that sends all":                  {w{Port: port(congestion.Reading{Load: 9e8})}, congestion.Clear, congestion.ByCounters},
-		"a shaper that counts no discards":       {w{Port: port(congestion.Reading{Speed: 1e10, Load: 3e8})}, congestion.Unknown, ""},
-		"discards from before the event":         {w{Port: port(steady, steady, steady)}, congestion.Unknown, ""},
-		"discards that have grown":               {w{Port: port(steady, steady, congestion.Reading{Discards: 0.2})}, congestion.Congested, congestion.ByCounters},
-		"a port at its speed":                    {w{Port: port(congestion.Reading{Speed: 5e8, Load: 5e8})}, congestion.Congested, congestion.ByCounters},
-		"a speed that a load has disproved":      {w{Port: port(congestion.Reading{Speed: 1e8, Load: 3e8}, congestion.Reading{Speed: 1e8, Load: 1e8})}, congestion.Unknown, ""},
-		"a backup carries the traffic":           {w{Port: port(congestion.Reading{Down: true}), Usual: congestion.Well}, congestion.Clear, congestion.ByUsualTraffic},
-		"the backup is flooded":                  {w{Port: port(congestion.Reading{Down: true}), Usual: congestion.Collapsed}, congestion.Congested, congestion.ByUsualTraffic},
-		"the customer blocks ICMP":               {w{Probes: signs("x", 40), Port: port(congestion.Reading{Load: 9e8})}, congestion.Unknown, ""},
-		"clean probes beside a surge and a fall": {w{Probes: clean, Usual: congestion.Fallen, Load: 2e9}, congestion.Congested, congestion.ByUsualTraffic},
-		"a port that is down":                    {w{Port: port(congestion.Reading{Down: true})}, congestion.Down, congestion.ByCounters},
+		"no evidence":                                    {w{}, congestion.Unknown, ""},
+		"load below the stated capacity":                 {w{Stated: 1e10}, congestion.Unknown, ""},
+		"load above the stated capacity":                 {w{Stated: 5e8}, congestion.Congested, congestion.ByInventory},
+		"healthy baseline overrules the stated capacity": {w{Stated: 5e8, Usual: congestion.Well}, congestion.Clear, congestion.ByUsualTraffic},
+		"clean probes":                                   {w{Probes: clean}, congestion.Clear, congestion.ByProbes},
+		"too few probes":                                 {w{Probes: signs(".", 7)}, congestion.Unknown, ""},
+		"a link's steady loss":                           {w{Probes: signs("...................x", 2)}, congestion.Clear, congestion.ByProbes},
+		"bursts":                                         {w{Probes: signs("dd...", 8)}, congestion.Clear, congestion.ByProbes},
+		"loss alone":                                     {w{Probes: lossy}, congestion.Unknown, ""},
+		"loss and delay":                                 {w{Probes: signs("ddddx", 8)}, congestion.Congested, congestion.ByProbes},
+		"loss and a fall":                                {w{Probes: lossy, Usual: congestion.Fallen}, congestion.Congested, congestion.ByProbes},
+		"loss and load":                                  {w{Probes: lossy, Stated: 5e8}, congestion.Congested, congestion.ByProbes},
+		"delay alone":                                    {w{Probes: signs("d", 40)}, congestion.Unknown, ""},
+		"delay under a surge":                            {w{Probes: signs("d", 4), Load: 2e9}, congestion.Congested, congestion.ByProbes},
+		"no reply":                                       {w{Probes: signs("x", 40)}, congestion.Down, congestion.ByProbes},
+		"no reply from a working line":                   {w{Probes: signs("x", 40), Usual: congestion.Well}, congestion.Clear, congestion.ByUsualTraffic},
+		"the node has lost its network":                  {w{Probes: signs("b", 40)}, congestion.Unknown, ""},
+		"a lossy path to our router":                     {w{Probes: signs(".xc.b", 8), Stated: 5e8}, congestion.Congested, congestion.ByInventory},
+		"our router polices its replies":                 {w{Probes: signs(".c", 20)}, congestion.Clear, congestion.ByProbes},
+		"clean probes beside a fall":                     {w{Probes: clean, Usual: congestion.Fallen}, congestion.Unknown, ""},
+		"clean probes beside a collapse":                 {w{Probes: clean, Usual: congestion.Collapsed}, congestion.Congested, congestion.ByUsualTraffic},
+		"clean probes beside discards":                   {w{Probes: clean, Port: port(congestion.Reading{Discards: 0.1})}, congestion.Congested, congestion.ByCounters},
+		"a collapse below a carried load":                {w{Usual: congestion.Collapsed, Carried: 2e9}, congestion.Unknown, ""},
+		"measured congestion below a carried load":       {w{Probes: signs("ddddx", 8), Carried: 2e9}, congestion.Congested, congestion.ByProbes},
+		"a port without discards":                        {w{Port: port(congestion.Reading{Load: 9e8})}, congestion.Clear, congestion.ByCounters},
+		"a shaper that counts no discards":               {w{Port: port(congestion.Reading{Speed: 1e10, Load: 3e8})}, congestion.Unknown, ""},
+		"discards from before the event":                 {w{Port: port(steady, steady, steady)}, congestion.Unknown, ""},
+		"discards that have grown":                       {w{Port: port(steady, steady, congestion.Reading{Discards: 0.2})}, congestion.Congested, congestion.ByCounters},
+		"a port at its speed":                            {w{Port: port(congestion.Reading{Speed: 5e8, Load: 5e8})}, congestion.Congested, congestion.ByCounters},
+		"a speed that a load has disproved":              {w{Port: port(congestion.Reading{Speed: 1e8, Load: 3e8}, congestion.Reading{Speed: 1e8, Load: 1e8})}, congestion.Unknown, ""},
+		"a backup carries the traffic":                   {w{Port: port(congestion.Reading{Down: true}), Usual: congestion.Well}, congestion.Clear, congestion.ByUsualTraffic},
+		"the backup is flooded":                          {w{Port: port(congestion.Reading{Down: true}), Usual: congestion.Collapsed}, congestion.Congested, congestion.ByUsualTraffic},
+		"the customer blocks ICMP":                       {w{Probes: signs("x", 40), Port: port(congestion.Reading{Load: 9e8})}, congestion.Unknown, ""},
+		"clean probes beside a surge and a fall":         {w{Probes: clean, Usual: congestion.Fallen, Load: 2e9}, congestion.Congested, congestion.ByUsualTraffic},
+		"a port that is down":                            {w{Port: port(congestion.Reading{Down: true})}, congestion.Down, congestion.ByCounters},
 	} {
 		tt.witnesses.UsualLoad = 4e8
 		tt.witnesses.Load = max(tt.witnesses.Load, 9e8)
 		if got := congestion.Judge(tt.witnesses); got.State != tt.state || got.Source != tt.source {
-			t.Errorf("%s: %s by %q, want %s by %q", name, got.State, got.Source, tt.state, tt.source)
+			t.Errorf("%s: Assess() = %s by %q, want %s by %q", name, got.State, got.Source, tt.state, tt.source)
 		}
 	}
 }
@@ -91,7 +91,7 @@ func TestCapacityByItsBestSource(t *testing.T) {
 	want := func(bits float64, source congestion.Source) {
 		t.Helper()
 		if got := congestion.Judge(w).Capacity; got != (congestion.Capacity{Bits: bits, Source: source}) {
-			t.Errorf("got %v, want %v by %q", got, bits, source)
+			t.Errorf("Capacity = %v, want %v by %q", got, bits, source)
 		}
 	}
 	want(0, "")
@@ -114,12 +114,12 @@ func TestPortRemembersItsShaperWhileTheExcessLasts(t *testing.T) {
 		"a limit ends the congestion":    {1000, 190, congestion.Surging, 200},
 		"a member of the bundle returns": {2000, 190, congestion.Surging, 0},
 		"the port carries more":          {1000, 230, congestion.Surging, 0},
-		"the excess is over":             {1000, 50, congestion.Mixed, 0},
+		"the surge has ended":            {1000, 50, congestion.Mixed, 0},
 	} {
 		p := port(congestion.Reading{Speed: 1000, Load: 200, Discards: 0.3})
 		p.Add(congestion.Reading{Speed: tt.speed, Load: tt.load}, tt.interval)
 		if p.Saturated != tt.want {
-			t.Errorf("%s: got %v, want %v", name, p.Saturated, tt.want)
+			t.Errorf("%s: Saturated = %v, want %v", name, p.Saturated, tt.want)
 		}
 	}
 }
@@ -137,14 +137,14 @@ func TestBlames(t *testing.T) {
 		"a burst":                         {congestion.Evidence{Probes: queue, Load: 2e9, Brief: true}, 3},
 		"a lasting queue":                 {congestion.Evidence{Probes: queue, Load: 2e9}, 4},
 		"most probes are lost":            {congestion.Evidence{Probes: signs("dxxx", 10), Load: 2e9}, 6},
-		"half of them are":                {congestion.Evidence{Probes: signs("ddxxx", 8), Load: 2e9}, 5},
+		"60% of the probes are lost":      {congestion.Evidence{Probes: signs("ddxxx", 8), Load: 2e9}, 5},
 		"a busy router on a healthy line": {congestion.Evidence{Probes: signs(".x", 20), Load: 2e9, Usual: congestion.Well}, 0},
 	} {
 		tt.UsualLoad = 4e8
 		account := congestion.Judge(tt.Evidence)
 		got := slices.DeleteFunc(slices.Clone(all), func(kind congestion.Traffic) bool { return !account.Blames(kind) })
 		if !slices.Equal(got, all[:tt.blamed]) {
-			t.Errorf("%s: blames %v", name, got)
+			t.Errorf("%s: Blames is true for %v, want %v", name, got, all[:tt.blamed])
 		}
 	}
 }
@@ -162,7 +162,7 @@ func TestSearchFindsAnyCapacity(t *testing.T) {
 				}
 			}
 			if !s.Found || s.Bits > capacity || s.Bits*congestion.Step < capacity {
-				t.Errorf("usual %v, flood %v: %+v", usual, flood, s)
+				t.Errorf("baseline %v, flood %v: Search = %+v, want Found within 14 steps and Bits at most one Step below %v", usual, flood, s, capacity)
 			}
 		}
 	}

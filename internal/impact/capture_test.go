@@ -91,11 +91,11 @@ func TestPreviewCapture(t *testing.T) {
 			}
 			near := func(got, want float64) bool { return math.Abs(got-want) <= want/100 }
 			if !near(got.GetArriving(), row.arriving) || !near(got.GetTaken().GetLow(), row.least) || !near(got.GetTaken().GetHigh(), row.most) {
-				t.Errorf("%v", got)
+				t.Errorf("PreviewCapture() = %v, want %g bit/s arriving and %g to %g taken, within 1%%", got, row.arriving, row.least, row.most)
 			}
 			if row.wantedLeast == none {
 				if got.GetWantedUnknown() == "" {
-					t.Errorf("%v", got)
+					t.Errorf("PreviewCapture() = %v, want WantedUnknown to be set", got)
 				}
 				return
 			}
@@ -105,10 +105,10 @@ func TestPreviewCapture(t *testing.T) {
 	}
 	q := query(t, time.Time{}, "=> discard")
 	if got, err := impact.PreviewCapture(q, fileOf(t, newWire().b)); err != nil || got.GetUnknown() == "" {
-		t.Errorf("an empty capture: %v, %v", got, err)
+		t.Errorf("PreviewCapture(empty capture) = %v, %v; want Unknown to be set", got, err)
 	}
 	if _, err := impact.PreviewCapture(q, fileOf(t, []byte("no capture"))); !errors.Is(err, capture.ErrFormat) {
-		t.Errorf("no capture: %v", err)
+		t.Errorf("PreviewCapture(text file) error = %v, want capture.ErrFormat", err)
 	}
 }
 
@@ -133,10 +133,10 @@ func TestCaptureRate(t *testing.T) {
 		}
 		got, err := impact.PreviewCapture(query(t, row.reported, "=> discard"), fileOf(t, w.b))
 		if err != nil || math.Abs(got.GetArriving()*row.flood.Seconds()/1e7-1) > 0.01 {
-			t.Errorf("%s: %v, %v", name, got, err)
+			t.Errorf("%s: PreviewCapture() = %v, %v; want %g bit/s arriving, within 1%%", name, got, err, 1e7/row.flood.Seconds())
 		}
 		if most := got.GetMost(); row.quiet > 0 && (len(most) != 1 || most[0].GetService() != "tcp/443") {
-			t.Errorf("%s: the legitimate traffic is %v", name, most)
+			t.Errorf("%s: most affected services = %v, want only tcp/443", name, most)
 		}
 	}
 }

@@ -22,7 +22,7 @@ func TestGrowthWithFewRecords(t *testing.T) {
 		c := v.newClassifier(&Baseline{Records: slices.Repeat(record, row.usual), Duration: healthPeriod})
 		grown := c.newTrafficShares(v, &flow.Samples{From: now, To: now.Add(healthPeriod), Records: slices.Repeat(record, row.current)})
 		if (len(grown) > 0) != row.grown {
-			t.Errorf("%+v: got %v", row, grown)
+			t.Errorf("%d baseline and %d current records: newTrafficShares() = %v, want growth: %t", row.usual, row.current, grown, row.grown)
 		}
 	}
 }
@@ -40,7 +40,7 @@ func TestFewRecordsOfQUICCountAsADownload(t *testing.T) {
 			})
 		}
 		if got := new(Session).computeHealth(v, &Baseline{}, current, Rules{}).Transfer; got != want {
-			t.Errorf("%d records without a recurring flow are a transfer: %t", records, got)
+			t.Errorf("%d records without a recurring flow: Transfer = %t, want %t", records, got, want)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func TestTopSourcesAreTheAttackers(t *testing.T) {
 	}
 	for _, dimension := range []string{"source", "source_network"} {
 		if part := top[dimension]; part.GetShare() == 0 || part.GetUsualShare() != 0 {
-			t.Errorf("the first %s is %v", dimension, part)
+			t.Errorf("first part of %s = %v, want one with a current share and no baseline share", dimension, part)
 		}
 	}
 }

@@ -46,11 +46,11 @@ func TestLoadNamesWhatFillsTheLine(t *testing.T) {
 		top[b.GetDimension()] = b.GetParts()[0].GetValue()
 	}
 	if top["host"] != "203.0.113.9" || top["service"] != "udp/33001" || top["source_as"] != "AS64500" {
-		t.Errorf("the largest parts are %v", top)
+		t.Errorf("largest parts = %v, want host 203.0.113.9, service udp/33001 and source_as AS64500", top)
 	}
 	points := got.GetTraffic().GetPoints()
 	if len(points) != 36 || points[0].Arrives != nil || points[29].GetArrives() > 1e9 || points[30].GetArrives() < 1e9 {
-		t.Errorf("want a gap, the usual traffic, and a minute of the transfer: %v", points)
+		t.Errorf("points = %v, want 36: a gap, the baseline traffic, and the transfer from index 30", points)
 	}
 }
 
@@ -63,7 +63,7 @@ func TestSilentExportersAreNoLowLoad(t *testing.T) {
 		return nil
 	}
 	if got, err := impact.DescribeLoad(t.Context(), s, host, time.Hour, at(30)); !errors.Is(err, flow.ErrNoFlows) {
-		t.Errorf("got %g bit/s, %v", got.GetBitsPerSecond(), err)
+		t.Errorf("DescribeLoad() = %g bit/s, %v; want flow.ErrNoFlows", got.GetBitsPerSecond(), err)
 	}
 }
 
@@ -75,7 +75,7 @@ func TestMatchingCountsOnlyFewSenders(t *testing.T) {
 	for senders, want := range map[uint64]int{3: 3, 5000: 0, 0: 0} {
 		got, err := impact.MeasureMatching(t.Context(), attacked(-10, transfer(senders)), host, []flowspec.Match{match}, at(60))
 		if err != nil || got.Sources != want || math.Abs(got.Rate.Bits-1.2e9) > 0.15e9 {
-			t.Errorf("%d senders: got %+v, %v", senders, got, err)
+			t.Errorf("%d senders: MeasureMatching() = %+v, %v; want Sources = %d and about 1.2 Gbit/s", senders, got, err, want)
 		}
 	}
 }

@@ -17,12 +17,12 @@ func TestFewLargeRecordsNeedALongerPeriod(t *testing.T) {
 		want    bool
 	}{
 		"six flows, exported every five seconds": {slices.Concat(records(12, 200, 5*time.Second), records(400, 1, 0)), true},
-		"the same beside a larger flood":         {slices.Concat(records(12, 200, 5*time.Second), records(4000, 1, 0)), false},
+		"six flows beside a larger flood":        {slices.Concat(records(12, 200, 5*time.Second), records(4000, 1, 0)), false},
 		"hundreds of such flows":                 {records(600, 200, 5*time.Second), false},
 		"six flows, exported every second":       {records(40, 200, time.Second), false},
 	} {
 		if got := hasFewLargeRecords(&flow.Samples{Records: tt.records}, 10*time.Second); got != tt.want {
-			t.Errorf("%s: got %v, want %v", name, got, tt.want)
+			t.Errorf("%s: hasFewLargeRecords() = %v, want %v", name, got, tt.want)
 		}
 	}
 }

@@ -66,7 +66,7 @@ func query(t testing.TB, reported time.Time, texts ...string) *impact.Query {
 func holds(t *testing.T, name string, i *pb.Interval, value, width float64) {
 	t.Helper()
 	if i == nil || i.GetLow() > value || i.GetHigh() < value*0.9999 || i.GetHigh()-i.GetLow() > width {
-		t.Errorf("%s is %v, want %g within %g", name, i, value, width)
+		t.Errorf("%s = %v, want an interval that contains %g and is at most %g wide", name, i, value, width)
 	}
 }
 
@@ -96,12 +96,12 @@ func TestPreview(t *testing.T) {
 				t.Fatal(err)
 			}
 			if math.Abs(got.GetArriving()/2.165e9-1) > 0.1 {
-				t.Errorf("%g bit/s arrive", got.GetArriving())
+				t.Errorf("Arriving = %g bit/s, want 2.165e9 within 10%%", got.GetArriving())
 			}
 			holds(t, "the attack's share", got.GetAttackPercent(), row.attack.value, row.attack.width)
 			holds(t, "the legitimate share", got.GetWantedPercent(), row.wanted.value, row.wanted.width)
 			if got.GetService() != row.service && row.service != "any" {
-				t.Errorf("the worst-hit service is %q", got.GetService())
+				t.Errorf("worst-hit service = %q, want %q", got.GetService(), row.service)
 			}
 		})
 	}
@@ -122,7 +122,7 @@ func TestOneEstimator(t *testing.T) {
 		}
 		collateral, why, err := impact.Collateral(t.Context(), s, q, at(60))
 		if err != nil || why != "" {
-			t.Fatal(why, err)
+			t.Fatalf("history of %d s: Collateral() reason = %q, error = %v; want neither", -since, why, err)
 		}
 		rules := impact.Rules{Rules: []signature.Rule{impact.RuleOf(q.Rules[0], 1, 2)}}
 		effect, err := impact.NewSession(s).Measure(t.Context(), &q.Victim, rules, at(60))
@@ -130,14 +130,14 @@ func TestOneEstimator(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !preview.GetWantedFrom().AsTime().Equal(suggested.BaselineFrom) || !preview.GetWantedTo().AsTime().Equal(suggested.BaselineTo) {
-			t.Errorf("history of %d s: the suggestion's baseline ends at %s, and the preview is %v", -since, suggested.BaselineTo, preview)
+			t.Errorf("history of %d s: preview = %v, want the suggestion's baseline period, %s to %s", -since, preview, suggested.BaselineFrom, suggested.BaselineTo)
 		}
 		if preview.GetArriving() != effect.Total.Bits || preview.GetServiceLostShare().GetValue() != effect.Worst.Share || effect.Worst.Share != 1 {
-			t.Errorf("history of %d s: the preview is %v, and the effect %+v", -since, preview, effect.Effect)
+			t.Errorf("history of %d s: preview = %v, measured effect = %+v; want the same total rate and a worst service loss of 1 in both", -since, preview, effect.Effect)
 		}
 		holds(t, "the lost traffic", preview.GetWanted(), effect.Lost.Bits, 2*effect.Lost.Bits)
 		if collateral != preview.GetWantedPercent().GetHigh() {
-			t.Errorf("max_collateral sees %g %%, and the preview %v", collateral, preview.GetWantedPercent())
+			t.Errorf("Collateral() = %g%%, want the upper end of the preview's %v", collateral, preview.GetWantedPercent())
 		}
 	}
 }
@@ -160,31 +160,31 @@ func TestPreviewOfPoorFlows(t *testing.T) {
 
 	got, err := preview(-120, each(func(r *flow.Record) { r.TCPFlags, r.Unknown = 0, missingfields.TCPFlags }), resets)
 	if err != nil || got.GetTaken().GetLow() != 0 || got.ServiceLostShare != nil {
-		t.Errorf("without TCP flags: %v, %v", got, err)
+		t.Errorf("without TCP flags: Preview() = %v, %v; want Taken.Low = 0 and no ServiceLostShare", got, err)
 	}
 	holds(t, "the legitimate share without TCP flags", got.GetWantedPercent(), 23, 40) // all of the host's TCP may be hit
 
 	got, err = preview(-120, each(func(r *flow.Record) { r.Packets, r.Bytes, r.Rate = 100, 100*600, 20 }), "proto tcp len 1500 => discard")
 	if err != nil || got.GetWantedPercent().GetLow() != 0 || got.GetWantedPercent().GetHigh() < 15 {
-		t.Errorf("with mean lengths: %v, %v", got, err)
+		t.Errorf("with mean lengths: Preview() = %v, %v; want WantedPercent from 0 to at least 15", got, err)
 	}
 
 	got, err = preview(-120, each(func(r *flow.Record) { r.SourcePort = 1024 + r.SourcePort%10000 }), "sport 1024-6023 => discard")
 	if err != nil || got.GetWantedPercent().GetHigh() < 25 { // half of the host's traffic
-		t.Errorf("with clients that use few ports: %v, %v", got, err)
+		t.Errorf("with clients that use few ports: Preview() = %v, %v; want WantedPercent.High >= 25", got, err)
 	}
 
 	_, err = preview(-120, each(func(r *flow.Record) { r.Rate = 0 }), resets)
 	if !errors.Is(err, impact.ErrUnknownRate) {
-		t.Errorf("without a sampling rate: %v", err)
+		t.Errorf("without a sampling rate: Preview() error = %v, want ErrUnknownRate", err)
 	}
 
 	got, err = preview(0, nil, resets)
 	if err != nil || got.GetWantedUnknown() == "" || got.GetWantedPercent() != nil || got.GetTaken().GetLow() < 100e6 {
-		t.Errorf("without a baseline: %v, %v", got, err)
+		t.Errorf("without a baseline: Preview() = %v, %v; want WantedUnknown instead of WantedPercent, and Taken.Low >= 100e6", got, err)
 	}
 	if percent, why, _ := impact.Collateral(t.Context(), attacked(0), query(t, at(2), resets), at(30)); percent != 100 || why == "" {
-		t.Errorf("max_collateral without a baseline sees %g %%", percent)
+		t.Errorf("without a baseline: Collateral() = %g, %q; want 100 and a reason", percent, why)
 	}
 
 	got, err = preview(-120, func(s *flow.Samples) error {
@@ -192,12 +192,12 @@ func TestPreviewOfPoorFlows(t *testing.T) {
 		return nil
 	}, resets)
 	if err != nil || got.GetUnknown() == "" {
-		t.Errorf("without flows: %v, %v", got, err)
+		t.Errorf("without flows: Preview() = %v, %v; want Unknown to be set", got, err)
 	}
 
 	got, err = preview(-120, func(s *flow.Samples) error { s.Duplicates = []string{"pe1"}; return nil }, resets)
 	if err != nil || !strings.Contains(strings.Join(got.GetNotes(), " "), "pe1") {
-		t.Errorf("with duplicates: %v, %v", got, err)
+		t.Errorf("with duplicates: Preview() = %v, %v; want a note about pe1", got, err)
 	}
 }
 
@@ -213,17 +213,17 @@ func TestDelivery(t *testing.T) {
 	all := got.GetDelivered()
 	worst := got.GetServices()[0]
 	if all.GetWithRules() < 0.97 || math.Abs(all.GetWithoutRules()-1/2.25) > 0.05 {
-		t.Errorf("all services get %v", all)
+		t.Errorf("Delivered = %v, want at least 0.97 with the rules and about 1/2.25 without", all)
 	}
 	if worst.GetService() != "udp/53 replies" || worst.GetWithRules() != 0 || worst.GetWithoutRules() != all.GetWithoutRules() {
-		t.Errorf("the worst-hit service gets %v", worst)
+		t.Errorf("worst-hit service = %v, want udp/53 replies, with 0 delivered with the rules and the overall share without", worst)
 	}
 	clean := impact.RuleOf(query(t, at(2), "proto udp sport 53 len >=1000 => discard").Rules[0], 1, 1)
 	q.Before = []signature.Rule{clean}
 	q.Beside = q.Before
 	got, err = impact.NewSession(attacked(-300, answers)).Preview(t.Context(), q, at(30))
 	if all := got.GetDelivered(); err != nil || all.GetWithoutRules() < 0.99 || all.GetWithRules() >= all.GetWithoutRules() {
-		t.Errorf("beside a rule that stops the flood: %v, %v", all, err)
+		t.Errorf("beside a rule that stops the flood: Delivered = %v, %v; want at least 0.99 without the new rule and less with it", all, err)
 	}
 }
 
@@ -233,7 +233,7 @@ func TestDoubt(t *testing.T) {
 	for rule, want := range map[string]float64{"proto 50 => discard": 200e6, "proto udp sport 19 => discard": 0, "proto 50 => mark 8": 0} {
 		got, err := impact.NewSession(attacked(-300, tunnels, sim.Reflection())).Preview(t.Context(), query(t, at(2), rule), at(30))
 		if err != nil || math.Abs(got.GetDoubtfulBitsPerSecond()-want) > want/4 {
-			t.Errorf("%s: %g bit/s may be legitimate, want %g; %v", rule, got.GetDoubtfulBitsPerSecond(), want, err)
+			t.Errorf("%s: DoubtfulBitsPerSecond = %g, want %g; error: %v", rule, got.GetDoubtfulBitsPerSecond(), want, err)
 		}
 	}
 }
@@ -255,11 +255,11 @@ func TestLearnedBaseline(t *testing.T) {
 	rules := impact.Rules{Rules: []signature.Rule{impact.RuleOf(q.Rules[0], 1, 1)}}
 	got, err := impact.NewSession(s).Measure(t.Context(), &q.Victim, rules, at(100))
 	if err != nil || math.Abs(got.Usual.Bits/85e6-1) > 0.15 || got.Matched < 0.99 {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("Measure() = %+v, %v; want a baseline of about 85 Mbit/s and Matched >= 0.99", got, err)
 	}
 	suggested, err := impact.NewSession(s).Derive(t.Context(), &impact.Request{Victim: q.Victim}, at(100))
 	if err != nil || suggested.Verdict != signature.Separable {
-		t.Errorf("%+v, %v", suggested, err)
+		t.Errorf("Derive() = %+v, %v; want verdict Separable", suggested, err)
 	}
 }
 
@@ -272,7 +272,7 @@ func TestLullIsNoOnset(t *testing.T) {
 	}
 	got, err := impact.NewSession(s).Preview(t.Context(), query(t, time.Time{}, "=> discard"), at(0))
 	if err != nil || got.GetWantedTo().AsTime().Sub(got.GetWantedFrom().AsTime()) != impact.BaselinePeriod {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("Preview() = %v, %v; want a baseline period of %s", got, err, impact.BaselinePeriod)
 	}
 }
 
@@ -291,7 +291,7 @@ func TestBaselineAcrossSilence(t *testing.T) {
 	rules := impact.Rules{Rules: []signature.Rule{impact.RuleOf(q.Rules[0], 1, 1)}}
 	got, err := impact.NewSession(s).Measure(t.Context(), &q.Victim, rules, at(60))
 	if err != nil || math.Abs(got.Usual.Bits/85e6-1) > 0.15 || got.PassedShare > 0.005 {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("Measure() = %+v, %v; want a baseline of about 85 Mbit/s and PassedShare <= 0.005", got, err)
 	}
 }
 
@@ -352,6 +352,6 @@ func TestPropertyInterval(t *testing.T) {
 	}
 	slices.Sort(widths)
 	if median := widths[len(widths)/2]; held < cases*9/10 || median > 3.5 {
-		t.Errorf("the interval holds the value in %d of %d cases, and its ends differ by a factor of %.1f (median)", held, cases, median)
+		t.Errorf("the interval contains the true value in %d of %d cases, median high/low ratio %.1f; want at least %d cases and a ratio of at most 3.5", held, cases, median, cases*9/10)
 	}
 }

@@ -22,7 +22,7 @@ func TestAccessListInPlaceOfALimit(t *testing.T) {
 		_, part := r.LinkProto(victim())
 		text := filter.PrintAttack(filter.IOSXR, part)
 		if strings.Contains(text, "deny") != separable || strings.Contains(text, "WARNING: the list discards") != separable {
-			t.Errorf("separable is %t:\n%s", separable, text)
+			t.Errorf("Separable = %t: want a deny entry and a warning exactly if it is true, got\n%s", separable, text)
 		}
 	}
 }

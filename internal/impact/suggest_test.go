@@ -42,11 +42,11 @@ func wantDefended(t *testing.T, r *impact.Suggestion, err error, packets float64
 	}
 	flood, target := sim.Reflection(), victim().Targets[0]
 	if flood.Matched(target, r.Matches()) < 0.95 || math.Abs(r.Excess.Packets/packets-1) > 0.15 {
-		t.Errorf("the attack is not stopped, or its rate is wrong: %+v", r)
+		t.Errorf("suggestion = %+v, want matches for at least 0.95 of the flood and an excess of about %g pps", r, packets)
 	}
 	for _, s := range sim.Office() {
 		if s.Matched(target, r.Matches()) > 0.05 {
-			t.Errorf("%v hits %s", r.Matches(), s.Name)
+			t.Errorf("%v matches more than 0.05 of the legitimate stream %s, want it spared", r.Matches(), s.Name)
 		}
 	}
 }
@@ -95,14 +95,14 @@ func TestNoRuleWithoutEvidence(t *testing.T) {
 		store := &sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), sim.Stream{PPS: 50e3, Protocol: 17, To: sim.Values{{5000}}, Size: sim.Values{{900}}})}
 		r, err := impact.NewSession(store).Derive(t.Context(), victim(), at(100))
 		if err != nil || r.Verdict != want {
-			t.Errorf("the store began %d s into the attack: %+v, %v", since, r, err)
+			t.Errorf("history begins %d s into the attack: Derive() = %+v, %v; want verdict %s", since, r, err, want)
 		}
 	}
 	unscaled := samplerFunc(func(_ context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 		return &flow.Samples{From: q.From, To: q.To, Records: []flow.Record{{Time: q.From, Packets: 1e6, Bytes: 1e9, Weight: 1}}}, nil
 	})
 	if _, err := impact.NewSession(unscaled).Derive(t.Context(), victim(), at(0)); !errors.Is(err, impact.ErrUnknownRate) {
-		t.Errorf("without a sampling rate: %v", err)
+		t.Errorf("without a sampling rate: Derive() error = %v, want ErrUnknownRate", err)
 	}
 }
 
@@ -144,7 +144,7 @@ func TestFromCapture(t *testing.T) {
 		r, err := impact.SuggestFromCapture(victim(), row.path, row.baseline)
 		wantDefended(t, r, err, 175)
 		if slices.ContainsFunc(r.Notes, func(n string) bool { return strings.Contains(n, "--baseline") }) != row.warns {
-			t.Errorf("%+v: notes %q", row, r.Notes)
+			t.Errorf("SuggestFromCapture(%q, %q) notes = %q, want a note about --baseline: %t", row.path, row.baseline, r.Notes, row.warns)
 		}
 	}
 	for path, want := range map[string]string{captureOf(t, 0, 2, 178): "link type 178", captureOf(t, 0, 1, 1): "same timestamp", flood + "x": "no such file"} {
@@ -164,7 +164,7 @@ func TestDoubtfulTraffic(t *testing.T) {
 	}
 	got := r.Proto(victim().Targets)
 	if tunnels.Matched(victim().Targets[0], r.Matches()) < 0.95 || got.GetVerdict() != "doubtful" || len(got.GetCommands()) == 0 {
-		t.Errorf("%v", got)
+		t.Errorf("suggestion = %v, want verdict doubtful, commands, and matches for at least 0.95 of the tunnels", got)
 	}
 }
 
@@ -176,7 +176,7 @@ func TestLink(t *testing.T) {
 	wantDefended(t, r, err, 350e3)
 	got, part := r.LinkProto(req)
 	if len(got.GetCommands())+len(got.GetOptions()) > 0 || len(got.GetLegitimate()) == 0 || filter.PrintAttack(filter.Junos, part) == "" {
-		t.Errorf("%v with %v", part, got)
+		t.Errorf("LinkProto() = access list %v, suggestion %v; want an access list and legitimate traffic, but no commands or options", part, got)
 	}
 }
 
@@ -201,7 +201,7 @@ func TestSuggestionForAnIdleAddressHasRules(t *testing.T) {
 			}
 			got := r.Proto(v.Targets)
 			if len(got.GetRules()) == 0 || got.GetRules()[0].GetAttackShare() < 0.9 || len(got.GetCommands()) == 0 {
-				t.Errorf("no rule stops the flood: %v", got)
+				t.Errorf("suggestion = %v, want commands and a first rule with an attack share of at least 0.9", got)
 			}
 		})
 	}

@@ -30,7 +30,7 @@ func TestSharedCircuitBoundsTheCapacity(t *testing.T) {
 		}
 		v, err := impact.VictimOf(s, host)
 		if err != nil || v.Capacity != tc.want {
-			t.Errorf("%+v, %v: want a capacity of %g", v, err, tc.want)
+			t.Errorf("VictimOf() = %+v, %v; want a capacity of %g", v, err, tc.want)
 		}
 	}
 }

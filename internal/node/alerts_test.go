@@ -15,15 +15,15 @@ func TestReadAlerts(t *testing.T) {
 		want       Alerts
 		problem    string
 	}{
-		{"both kinds", "  alertmanager: [\"http://127.0.0.1:9093\", \"https://am.example.net/alerts/\"]\n  token: am\n  webhooks: [{url: \"https://ops.example.net/x?y=1\", secret: ops}]\n", Alerts{
+		{"Alertmanager and webhook", "  alertmanager: [\"http://127.0.0.1:9093\", \"https://am.example.net/alerts/\"]\n  token: am\n  webhooks: [{url: \"https://ops.example.net/x?y=1\", secret: ops}]\n", Alerts{
 			Alertmanagers: []string{"http://127.0.0.1:9093", "https://am.example.net/alerts/"}, Token: "am", Webhooks: []AlertWebhook{{"https://ops.example.net/x?y=1", "ops"}}, MaxThrough: 5, MaxLoss: 10,
 		}, ""},
-		{"more may get through", "  alertmanager: [\"http://127.0.0.1:9093\"]\n  max_through_percent: 12.5\n", Alerts{Alertmanagers: []string{"http://127.0.0.1:9093"}, MaxThrough: 12.5, MaxLoss: 10}, ""},
-		{"more than all is lost", "  alertmanager: [\"http://am\"]\n  max_loss_percent: 101\n", Alerts{}, "alerts.max_loss_percent: is 101"},
-		{"nothing may", "  alertmanager: [\"http://127.0.0.1:9093\"]\n  max_through_percent: 0\n", Alerts{}, "alerts.max_through_percent: is 0; write a number above 0, up to 100"},
+		{"higher max_through_percent", "  alertmanager: [\"http://127.0.0.1:9093\"]\n  max_through_percent: 12.5\n", Alerts{Alertmanagers: []string{"http://127.0.0.1:9093"}, MaxThrough: 12.5, MaxLoss: 10}, ""},
+		{"max_loss_percent above 100", "  alertmanager: [\"http://am\"]\n  max_loss_percent: 101\n", Alerts{}, "alerts.max_loss_percent: is 101"},
+		{"max_through_percent of 0", "  alertmanager: [\"http://127.0.0.1:9093\"]\n  max_through_percent: 0\n", Alerts{}, "alerts.max_through_percent: is 0; write a number above 0, up to 100"},
 		{"basic authentication", "  alertmanager: [\"http://am\"]\n  user: u\n  secret: am\n", Alerts{Alertmanagers: []string{"http://am"}, User: "u", Secret: "am", MaxThrough: 5, MaxLoss: 10}, ""},
 		{"a user and a token", "  user: u\n  secret: am\n  token: am\n", Alerts{}, "alerts.token: cannot be combined"},
-		{"nobody", "  token: am\n", Alerts{}, "alerts.alertmanager: is missing"},
+		{"no receiver", "  token: am\n", Alerts{}, "alerts.alertmanager: is missing"},
 		{"only mail", "  mail: [a@example.net, a@example.net]\n  mail_severity: page\nmail: {server: \"localhost:25\", from: b@example.net}\n", Alerts{
 			MailTo: []string{"a@example.net"}, MailSeverity: "page", MaxThrough: 5, MaxLoss: 10,
 		}, ""},
@@ -42,10 +42,10 @@ func TestReadAlerts(t *testing.T) {
 			case row.problem == "" && err != nil:
 				t.Fatal(err)
 			case row.problem != "" && (err == nil || !strings.Contains(err.Error(), row.problem) || strings.Contains(err.Error(), "pa55")):
-				t.Fatalf("error %v, want %q", err, row.problem)
+				t.Fatalf("ParseConfig() error = %v, want one containing %q and no password", err, row.problem)
 			}
 			if diff := cmp.Diff(row.want, cfg.Alerts); diff != "" {
-				t.Errorf("(-want +got)\n%s", diff)
+				t.Errorf("Alerts (-want +got):\n%s", diff)
 			}
 		})
 	}

@@ -76,7 +76,7 @@ func TestParseConfig(t *testing.T) {
 			Limits: api.Limits{Detectors: 500, People: 50, Streams: 7},
 			Log:    Log{Level: slog.LevelDebug, Format: "json"},
 		}},
-		{"as little as possible", "node: solo\ndata_dir: /var/lib/tidegate\nbgp: {asn: 65001, local_address: 192.0.2.7}\n", Config{
+		{"minimal", "node: solo\ndata_dir: /var/lib/tidegate\nbgp: {asn: 65001, local_address: 192.0.2.7}\n", Config{
 			Node: "solo", DataDir: "/var/lib/tidegate", API: DefaultAPI, HTTP: DefaultHTTP,
 			BGP:     BGP{ASN: 65001, RouterID: netip.MustParseAddr("192.0.2.7"), LocalAddress: netip.MustParseAddr("192.0.2.7")},
 			Speaker: Speaker{Process: Supervised},
@@ -187,7 +187,7 @@ func TestParseConfigRefuses(t *testing.T) {
 func TestReadConfigMissingFile(t *testing.T) {
 	_, err := ReadConfig(filepath.Join(t.TempDir(), "nope.yaml"))
 	if err == nil || !strings.Contains(err.Error(), "there is no such file") {
-		t.Errorf("got %v, want it to say that there is no such file", err)
+		t.Errorf("ReadConfig(missing file) error = %v, want one containing \"there is no such file\"", err)
 	}
 }
 
@@ -219,7 +219,7 @@ func FuzzParseConfig(f *testing.F) {
 			return
 		}
 		if c.Node == "" || c.DataDir == "" || c.BGP.ASN == 0 || !c.BGP.RouterID.Is4() {
-			t.Fatalf("accepted without what a node needs: %+v", c)
+			t.Fatalf("ParseConfig accepted %+v, want a node name, a data directory, an ASN and an IPv4 router ID", c)
 		}
 	})
 }

@@ -30,7 +30,7 @@ counters:
 		{Name: "e3", Via: "rr1", Reader: iosxrGNMI, Address: netip.MustParseAddrPort("[2001:db8::3]:57400"), GNMI: GNMI{User: "u", PasswordSecret: "a", CA: "/etc/ca.pem"}},
 	}}
 	if diff := cmp.Diff(want, c.Counters, cmpopts.EquateComparable(netip.AddrPort{})); err != nil || diff != "" {
-		t.Errorf("%v (-want +got)\n%s", err, diff)
+		t.Errorf("ParseConfig() error = %v, want nil; Counters (-want +got):\n%s", err, diff)
 	}
 }
 
@@ -54,7 +54,7 @@ func TestCountersConfigRefused(t *testing.T) {
 		"routers: [{" + xr + ", gnmi: {user: u, password_secret: a, ca: c.pem, plaintext: true}}]":           "excludes",
 	} {
 		if _, err := ParseConfig("n1.yaml", "/etc", []byte(countersTop+"counters: {"+section+"}\n")); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
-			t.Errorf("%s: error %v, want %q", section, err, want)
+			t.Errorf("ParseConfig(counters: {%s}) error = %v, want one containing %q and no password", section, err, want)
 		}
 	}
 }
@@ -81,7 +81,7 @@ func TestCheckCounters(t *testing.T) {
 		}
 		c := &checker{cfg: cfg}
 		if c.checkPolledRouters(); len(c.findings) != 1 || c.findings[0].Grade != want.Grade || !strings.Contains(c.findings[0].Text, want.Text) || strings.Contains(c.findings[0].Text, "nter2") {
-			t.Errorf("%s: %+v, want %+v", keys, c.findings, want)
+			t.Errorf("password_secret: %s: findings = %+v, want one like %+v without the password", keys, c.findings, want)
 		}
 	}
 }

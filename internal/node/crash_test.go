@@ -54,7 +54,7 @@ func crashReport(t *testing.T, how string) []byte {
 	c.Env = append(os.Environ(), "TIDEGATE_TEST_CRASH="+how, "TIDEGATE_TEST_CRASH_DIR="+dir)
 	var failed *exec.ExitError
 	if err := c.Run(); !errors.As(err, &failed) {
-		t.Fatalf("it did not crash: %v", err)
+		t.Fatalf("child process returned %v, want a crash with an exit error", err)
 	}
 	text, err := os.ReadFile(crashFile(dir))
 	if err != nil {
@@ -69,13 +69,13 @@ func TestParseCrash(t *testing.T) {
 			text := crashReport(t, how)
 			what, engine := parseCrash(text)
 			if !strings.HasPrefix(what, "panic: runtime error: invalid memory address") || engine != want {
-				t.Errorf("%q of engine %q, want %q, in\n%s", what, engine, want, text)
+				t.Errorf("parseCrash() = %q, engine %q; want a nil dereference panic, engine %q; report:\n%s", what, engine, want, text)
 			}
 		})
 	}
 	for _, text := range []string{"", "panic: x", "panic: x\n\ngoroutine 1 [running, labels:{\"tidegate-engine\": \"9\"}]:", "\ngoroutine "} {
 		if _, engine := parseCrash([]byte(text)); engine != "" {
-			t.Errorf("%q is of engine %q", text, engine)
+			t.Errorf("parseCrash(%q) engine = %q, want none", text, engine)
 		}
 	}
 }
@@ -109,30 +109,30 @@ func TestCrashWatch(t *testing.T) {
 	}
 	life(edge1, reading)
 	if q := life(edge1, sending); len(q) > 0 {
-		t.Errorf("after one crash: %v", q)
+		t.Errorf("after one crash: quarantined %v, want none", q)
 	}
 	if q := life(edge2, reading); len(q) > 0 {
-		t.Errorf("after one crash and one of our own: %v", q)
+		t.Errorf("after one crash while reading and one while sending: quarantined %v, want none", q)
 	}
 	if q := life(edge1, reading); len(q) > 0 {
-		t.Errorf("after one crash of each: %v", q)
+		t.Errorf("after one crash by each router: quarantined %v, want none", q)
 	}
 	q := life(edge2, nil)
 	if why := q[edge1]; len(q) != 1 || !strings.Contains(why, "crashed the speaker 2 times") || !strings.Contains(why, "tidegate speaker unquarantine edge-192.0.2.1") {
-		t.Errorf("after two crashes of one: %v", q)
+		t.Errorf("after two crashes by edge1: quarantined %v, want only edge1, with the crash count and the unquarantine command", q)
 	}
 	if q := life(edge2, nil); len(q) != 1 {
-		t.Errorf("after an orderly end: %v", q)
+		t.Errorf("after a clean exit: quarantined %v, want one router", q)
 	}
 	if last, err := os.ReadFile(lastCrashFile(dir)); err != nil || !bytes.Equal(last, reading) {
-		t.Errorf("the last crash is not kept: %v, %d octets", err, len(last))
+		t.Errorf("last crash file: error %v, %d bytes; want the last report of %d bytes", err, len(last), len(reading))
 	}
 	now = now.Add(crashRetention + time.Second)
 	if q := life(edge2, nil); len(q) > 0 {
-		t.Errorf("a day later: %v", q)
+		t.Errorf("after the retention period: quarantined %v, want none", q)
 	}
 	if !strings.Contains(log.String(), "crashed while it read a message of a router") {
-		t.Errorf("log: %s", log.String())
+		t.Errorf("log = %q, want it to contain \"crashed while it read a message of a router\"", log.String())
 	}
 	if !t.Run("released", func(t *testing.T) { testRelease(t, t.TempDir(), reading) }) {
 		return
@@ -143,7 +143,7 @@ func TestCrashWatch(t *testing.T) {
 		}
 	}
 	if q := life(edge1, reading); len(q) > 0 {
-		t.Errorf("with damaged files: %v", q)
+		t.Errorf("with damaged files: quarantined %v, want none", q)
 	}
 }
 
@@ -172,29 +172,29 @@ func testRelease(t *testing.T, dir string, crash []byte) {
 	}
 	w := crashes(2)
 	if w.quarantineReason(edge) == "" {
-		t.Fatal("two crashes, and it is dialled")
+		t.Fatal("after two crashes: the router is not quarantined, want it quarantined")
 	}
 	if known, was, err := w.releaseRouter("edge2"); known != "" || was || err != nil {
-		t.Errorf("another router: %q, %t, %v", known, was, err)
+		t.Errorf("releaseRouter(edge2) = %q, %t, %v; want an empty description, false, nil", known, was, err)
 	}
 	if known, was, err := w.releaseRouter("edge1"); !strings.Contains(known, "crashed the speaker 2 times") || !was || err != nil {
-		t.Errorf("released: %q, %t, %v", known, was, err)
+		t.Errorf("releaseRouter(edge1) = %q, %t, %v; want a description of 2 crashes, true, nil", known, was, err)
 	}
 	if why := w.quarantineReason(edge); why != "" {
-		t.Errorf("after its release: %s", why)
+		t.Errorf("after the release: quarantineReason() = %q, want none", why)
 	}
 	w.close()
 	w = crashes(1)
 	if why := w.quarantineReason(edge); why != "" {
-		t.Errorf("after one crash since: %s", why)
+		t.Errorf("one crash after the release: quarantineReason() = %q, want none", why)
 	}
 	w.close()
 	w = crashes(1)
 	if w.quarantineReason(edge) == "" {
-		t.Error("two crashes since its release, and it is dialled")
+		t.Error("two crashes after the release: the router is not quarantined, want it quarantined")
 	}
 	if _, was, err := w.releaseRouter(edge.String()); !was || err != nil || w.quarantineReason(edge) != "" {
-		t.Errorf("released by its address: %t, %v, %q", was, err, w.quarantineReason(edge))
+		t.Errorf("releaseRouter(address) = %t, %v, then quarantineReason() = %q; want true, nil and no reason", was, err, w.quarantineReason(edge))
 	}
 	w.close()
 }

@@ -51,7 +51,7 @@ func TestDeskByLink(t *testing.T) {
 	defer page.Body.Close()
 	text, err := io.ReadAll(page.Body)
 	if err != nil || page.StatusCode != http.StatusOK || page.Request.URL.Path != "/" || !strings.Contains(string(text), "operator") {
-		t.Errorf("%s: %s %v\n%s", page.Request.URL, page.Status, err, text)
+		t.Errorf("sign-in ended at %s with status %s, error %v; want / with 200 and a page that names the operator:\n%s", page.Request.URL, page.Status, err, text)
 	}
 	if err := stop(); err != nil {
 		t.Error(err)
@@ -70,7 +70,7 @@ func TestReadOIDC(t *testing.T) {
 		Issuer: "https://login.test", ClientID: "desk", Scopes: []string{"profile"}, Name: "email", Groups: "teams",
 		Roles: map[string]auth.Role{"noc": auth.Operator, "/all": auth.Viewer}, Customer: "org", Customers: map[string]string{"uni-a.example": "uni-a"},
 	}}, got.Desk.OIDC); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("Desk.OIDC (-want +got):\n%s", diff)
 	}
 	for text, want := range map[string][]string{
 		"{}": {"desk.oidc.issuer", "desk.oidc.client_id", "desk.oidc.roles"},
@@ -83,12 +83,12 @@ func TestReadOIDC(t *testing.T) {
 	} {
 		_, err := ParseConfig("node.yaml", "/", []byte(head+text+"}\n"))
 		if err == nil || strings.Contains(err.Error(), "hush") || strings.Count(err.Error(), "desk.oidc") != len(want) {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("ParseConfig(oidc: %s) error = %v, want one problem for each of %q and no secret", text, err, want)
 			continue
 		}
 		for _, key := range want {
 			if !strings.Contains(err.Error(), key+": ") {
-				t.Errorf("%s: %v does not name %s", text, err, key)
+				t.Errorf("ParseConfig(oidc: %s) error = %v, want it to name %s", text, err, key)
 			}
 		}
 	}

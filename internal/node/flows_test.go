@@ -23,7 +23,7 @@ func TestReadFlows(t *testing.T) {
 			Flows{ClickHouse: ClickHouse{URL: "http://127.0.0.1:8123", User: "tidegate", PasswordSecret: "ch", Database: "d", Table: "t"}},
 			"",
 		},
-		{"the least of ClickHouse", `{clickhouse: {url: "http://127.0.0.1:8123"}}`, Flows{ClickHouse: ClickHouse{URL: "http://127.0.0.1:8123"}}, ""},
+		{"minimal ClickHouse", `{clickhouse: {url: "http://127.0.0.1:8123"}}`, Flows{ClickHouse: ClickHouse{URL: "http://127.0.0.1:8123"}}, ""},
 		{
 			"directories of nfcapd", `{nfdump: {directories: [/var/cache/nfdump/pe1, flows/pe2/], time_zone: UTC}}`,
 			Flows{Nfdump: Nfdump{Directories: []string{"/var/cache/nfdump/pe1", "/etc/tidegate/flows/pe2"}, Zone: time.UTC}},
@@ -46,7 +46,7 @@ func TestReadFlows(t *testing.T) {
 			c, err := ParseConfig("n1.yaml", "/etc/tidegate", []byte(top+"flows: "+row.section+"\n"))
 			if row.wrong != "" {
 				if err == nil || !strings.Contains(err.Error(), row.wrong) || strings.Contains(err.Error(), "hunter2") {
-					t.Errorf("error %v, want %q", err, row.wrong)
+					t.Errorf("ParseConfig() error = %v, want one containing %q and no password", err, row.wrong)
 				}
 				return
 			}
@@ -54,10 +54,10 @@ func TestReadFlows(t *testing.T) {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(row.want, c.Flows, cmp.Comparer(func(a, b *time.Location) bool { return a == b })); diff != "" {
-				t.Errorf("(-want +got)\n%s", diff)
+				t.Errorf("Flows (-want +got):\n%s", diff)
 			}
 			if (&wiring{n: &Node{cfg: c}}).flowStore() == nil {
-				t.Error("no store")
+				t.Error("flowStore() = nil, want a store")
 			}
 		})
 	}

@@ -22,7 +22,7 @@ func TestHistoryConfig(t *testing.T) {
 	} {
 		cfg, err := ParseConfig("n.yaml", "/etc/x", []byte(head+text))
 		if cfg.History != row.want || (err == nil) != (row.problem == "") || err != nil && !strings.Contains(err.Error(), row.problem) {
-			t.Errorf("%s: %+v, %v", text, cfg.History, err)
+			t.Errorf("ParseConfig(history: %s) = %+v, %v; want %+v and problem %q", text, cfg.History, err, row.want, row.problem)
 		}
 	}
 }

@@ -12,7 +12,7 @@ func TestReadMail(t *testing.T) {
 	const top = "node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\nsecrets: {smtp: smtp}\n"
 	for _, row := range []struct{ name, section, want string }{
 		{"all", `{server: "smtp.example.net:587", from: noc@example.net, reply_to: x@example.net, user: u, secret: smtp, templates: t, language: fr, time_zone: Europe/Paris}`, ""},
-		{"the least", `{server: "127.0.0.1:25", from: noc@example.net}`, ""},
+		{"minimal", `{server: "127.0.0.1:25", from: noc@example.net}`, ""},
 		{"OAuth", `{server: "h:587", from: a@b.example, ehlo: n1.example.net, user: u, secret: smtp, oauth: {token_url: "https://login.test/t", client_id: c}}`, ""},
 		{"OAuth without TLS", `{oauth: {token_url: "http://login.test/t", client_id: c}}`, "mail.oauth.token_url: is not an HTTPS URL"},
 		{"two words in EHLO", `{ehlo: "a b"}`, "mail.ehlo: "},
@@ -32,7 +32,7 @@ func TestReadMail(t *testing.T) {
 			c, err := ParseConfig("n1.yaml", "/etc/tidegate", []byte(top+"mail: "+row.section+"\n"))
 			if row.want != "" {
 				if err == nil || !strings.Contains(err.Error(), row.want) {
-					t.Errorf("error %v, want %q", err, row.want)
+					t.Errorf("ParseConfig() error = %v, want one containing %q", err, row.want)
 				}
 				return
 			}
@@ -41,7 +41,7 @@ func TestReadMail(t *testing.T) {
 			}
 			if c.Mail.Templates != "" {
 				if diff := cmp.Diff([]string{"/etc/tidegate/t", "Europe/Paris"}, []string{c.Mail.Templates, c.Mail.Zone.String()}); diff != "" {
-					t.Errorf("(-want +got)\n%s", diff)
+					t.Errorf("Templates and Zone (-want +got):\n%s", diff)
 				}
 			}
 		})
@@ -54,12 +54,12 @@ func TestBrokenTemplates(t *testing.T) {
 	m := Mail{Server: "127.0.0.1:25", From: "noc@example.net", Templates: t.TempDir()}
 	texts, err := m.loadTemplates()
 	if texts == nil || err == nil {
-		t.Errorf("texts %v, error %v", texts, err)
+		t.Errorf("loadTemplates() = %v, %v; want the built-in templates and an error", texts, err)
 	}
 	c := &checker{cfg: Config{Mail: m}}
 	c.checkMail()
 	if len(c.findings) != 1 || c.findings[0].Grade != Caution || !strings.Contains(c.findings[0].Text, "there is no template such as en.tmpl") {
-		t.Errorf("%+v", c.findings)
+		t.Errorf("findings = %+v, want one caution about the missing en.tmpl", c.findings)
 	}
 }
 
@@ -76,7 +76,7 @@ func TestMailForStaffOnly(t *testing.T) {
 		notices := w.customerMailConfig().Server != ""
 		letters := w.linkMailTemplates() != nil
 		if !staff || notices != toCustomers || letters != toCustomers {
-			t.Errorf("with %q: mail to staff %t, notices %t, letters about links %t", setting, staff, notices, letters)
+			t.Errorf("with %q: staff mail %t, customer notices %t, link emails %t; want true, %t, %t", setting, staff, notices, letters, toCustomers, toCustomers)
 		}
 	}
 }

@@ -90,13 +90,13 @@ func TestSingleNode(t *testing.T) {
 	cfg := solo(t)
 	at, stop := run(t, cfg)
 	if got := get(t, "http://"+at.HTTP+"/readyz", http.StatusOK); got != "ready\n" {
-		t.Errorf("readyz: %q", got)
+		t.Errorf("GET /readyz = %q, want \"ready\\n\"", got)
 	}
 	if got := get(t, "http://"+at.HTTP+"/livez", http.StatusOK); got != "alive\n" {
-		t.Errorf("livez: %q", got)
+		t.Errorf("GET /livez = %q, want \"alive\\n\"", got)
 	}
 	if got := get(t, "http://"+at.HTTP+"/metrics", http.StatusOK); !strings.Contains(got, "tidegate_applied_index") || !strings.Contains(got, "go_goroutines") {
-		t.Errorf("metrics lack what they must have:\n%s", got)
+		t.Errorf("GET /metrics =\n%s\nwant tidegate_applied_index and go_goroutines", got)
 	}
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -147,7 +147,7 @@ func TestSingleNode(t *testing.T) {
 func TestREST(t *testing.T) {
 	cfg := solo(t)
 	if at, stop := run(t, cfg); at.REST != "" {
-		t.Errorf("listens on %s without being told", at.REST)
+		t.Errorf("without rest.listen: the gateway listens on %s, want no listener", at.REST)
 	} else if err := stop(); err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +170,7 @@ func TestREST(t *testing.T) {
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	if err != nil || resp.StatusCode != http.StatusOK || !strings.Contains(string(body), `"cluster":"tidegate"`) {
-		t.Errorf("got %d %s, %v", resp.StatusCode, body, err)
+		t.Errorf("GET /v1/cluster = %d %s, %v; want 200 with the cluster name tidegate", resp.StatusCode, body, err)
 	}
 	if err := stop(); err != nil {
 		t.Errorf("stopping: %v", err)
@@ -202,10 +202,10 @@ func TestStaysOut(t *testing.T) {
 	defer c.Close()
 	st, err := c.Status(t.Context(), &speakerv1.StatusRequest{})
 	if err != nil || !strings.Contains(st.GetSpeaker().GetOut().GetTrouble(), "damaged") {
-		t.Errorf("status: %v, %v", st, err)
+		t.Errorf("Status() = %v, %v; want a drain whose trouble mentions \"damaged\"", st, err)
 	}
 	if got := get(t, "http://"+at.HTTP+"/readyz", http.StatusServiceUnavailable); !strings.Contains(got, "out: everything is withdrawn") {
-		t.Errorf("readyz: %q", got)
+		t.Errorf("GET /readyz = %q, want it to contain \"out: everything is withdrawn\"", got)
 	}
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -213,7 +213,7 @@ func TestStaysOut(t *testing.T) {
 		<-tick.C
 	}
 	if r, err := c.Resume(t.Context(), &speakerv1.ResumeRequest{}); err != nil || r.GetEnded() == nil {
-		t.Errorf("resume: %v, %v", r, err)
+		t.Errorf("Resume() = %v, %v; want the ended drain", r, err)
 	}
 	get(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
 	if err := stop(); err != nil {
@@ -221,7 +221,7 @@ func TestStaysOut(t *testing.T) {
 	}
 	for _, path := range []string{cfg.drainFile(), cfg.SpeakerSocket()} {
 		if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("%s is left: %v", path, err)
+			t.Errorf("after the node stopped: Stat(%s) = %v, want ErrNotExist", path, err)
 		}
 	}
 }
@@ -333,7 +333,7 @@ func TestRunParts(t *testing.T) {
 func TestRunPartsEndingByItselfIsAFailure(t *testing.T) {
 	err := runComponents(t.Context(), []component{{"a", func(context.Context) error { return nil }}})
 	if err == nil || err.Error() != "a ended by itself" {
-		t.Errorf("got %v, want that a ended by itself", err)
+		t.Errorf("runComponents() = %v, want the error \"a ended by itself\"", err)
 	}
 }
 
@@ -360,10 +360,10 @@ func TestUnready(t *testing.T) {
 		{"no leader", fakeCluster{false, good}, nil, []string{"no leader is known"}},
 		{"behind", fakeCluster{true, controller.Status{Serving: true}}, nil, []string{"not caught up with a leader since the start"}},
 		{"stopped", fakeCluster{true, controller.Status{CaughtUp: true, StoppedBecause: "entry 7 is unknown"}}, nil, []string{"not serving: entry 7 is unknown"}},
-		{"out", fakeCluster{true, good}, &wanted.Out{By: "root", Reason: "wrong rule", Since: at}, []string{
+		{"drained", fakeCluster{true, good}, &wanted.Out{By: "root", Reason: "wrong rule", Since: at}, []string{
 			"out: everything is withdrawn from this node's sessions until tidegate speaker resume is run there; requested by root at 2026-11-24T03:00:00Z: wrong rule",
 		}},
-		{"out, and nobody knows why", fakeCluster{true, good}, &wanted.Out{Trouble: "it is damaged"}, []string{
+		{"drained with a damaged record", fakeCluster{true, good}, &wanted.Out{Trouble: "it is damaged"}, []string{
 			"out: everything is withdrawn from this node's sessions until tidegate speaker resume is run there: it is damaged",
 		}},
 	}
@@ -397,9 +397,9 @@ func TestCheck(t *testing.T) {
 		what   string
 		want   Grade
 	}{
-		{"good certificates to come", func(*Config) {}, "tls", Good},
+		{"certificates not yet generated", func(*Config) {}, "tls", Good},
 		{"certificates that are not there", func(c *Config) { c.TLS = TLSFiles{CA: "/nope", Cert: "/nope", Key: "/nope"} }, "tls", Bad},
-		{"a data directory to come", func(*Config) {}, "data_dir", Good},
+		{"a data directory not yet created", func(*Config) {}, "data_dir", Good},
 		{"a data directory that is a file", func(c *Config) { c.DataDir = secret }, "data_dir", Bad},
 		{"an address of another machine", func(c *Config) { c.API = "192.0.2.1:7400" }, "api", Bad},
 		{"a local address of another machine", func(c *Config) { c.BGP.LocalAddress = netip.MustParseAddr("192.0.2.1") }, "bgp.local_address", Bad},
@@ -416,7 +416,7 @@ func TestCheck(t *testing.T) {
 				t.Errorf("%s: got %q, want %q, in %v", r.what, got, r.want, found)
 			}
 			if info, err := os.Stat(cfg.DataDir); err == nil && info.IsDir() {
-				t.Error("the check made the data directory")
+				t.Error("Check created the data directory, want it left absent")
 			}
 		})
 	}

@@ -70,7 +70,7 @@ func TestRevocationEndsAccess(t *testing.T) {
 		return r.Request.URL.Path == "/"
 	}
 	if action, secret := filepath.Split(link.GetUrl()); !signedIn(browser.PostForm(action, url.Values{"link": {secret}})) {
-		t.Fatal("not signed in")
+		t.Fatal("before the revocation: the sign-in link did not sign in, want a web session")
 	}
 	admin, _ := dialAs(t, at, cfg.OwnPKI().Admin)
 	_, err = pb.NewCertificateServiceClient(admin).RevokeCertificates(ctx, &pb.RevokeCertificatesRequest{
@@ -80,16 +80,16 @@ func TestRevocationEndsAccess(t *testing.T) {
 		t.Fatal(err)
 	}
 	if signedIn(browser.Get("https://" + at.Desk + "/")) {
-		t.Error("still signed in")
+		t.Error("after the revocation: the web session still works, want it ended")
 	}
 	for err == nil {
 		_, err = stream.Recv()
 	}
 	if ctx.Err() != nil {
-		t.Error("the stream stayed open")
+		t.Error("after the revocation: the stream stayed open until the timeout, want it closed")
 	}
 	if _, err := pb.NewClusterServiceClient(conn).Status(ctx, &pb.StatusRequest{}); err == nil {
-		t.Error("a new call was answered")
+		t.Error("after the revocation: Status() succeeded, want an error")
 	}
 }
 
@@ -134,13 +134,13 @@ func TestExpiredCertificatePages(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := conn.Read(make([]byte, 1)); err == nil {
-			t.Errorf("%s accepts an expired certificate", name)
+			t.Errorf("the %s listener accepted an expired certificate, want a handshake error", name)
 		}
 		_ = conn.Close()
 	}
 	select {
 	case <-paged:
 	case <-time.After(time.Minute):
-		t.Error("nobody was paged")
+		t.Error("timed out after a minute, want pages for detector/api and detector/rest")
 	}
 }

@@ -108,7 +108,7 @@ func TestStreams(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			if err := r.call(); (err == nil) != r.ok {
-				t.Errorf("got %v, want success: %v", err, r.ok)
+				t.Errorf("dial and echo: error %v, want success: %v", err, r.ok)
 			}
 		})
 	}

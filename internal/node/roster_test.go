@@ -17,7 +17,7 @@ func TestRoster(t *testing.T) {
 	cfg.Cluster.Members = []Member{{"n4", "192.0.2.4:7500", "192.0.2.4:7400"}}
 	r := newRoster(cfg)
 	if r.trialDelay() != 0 || r.otherMembers() != nil {
-		t.Errorf("before it joined: turn after %s, others %v", r.trialDelay(), r.otherMembers())
+		t.Errorf("before joining: trialDelay() = %s, otherMembers() = %v; want 0s, nil", r.trialDelay(), r.otherMembers())
 	}
 	if err := newRoster(cfg).save([]Member{{"n1", "192.0.2.1:7500", "192.0.2.1:7400"}, cfg.Cluster.Members[0], {"n5", "192.0.2.5:7500", "192.0.2.5:7400"}}); err != nil {
 		t.Fatal(err)
@@ -27,12 +27,12 @@ func TestRoster(t *testing.T) {
 		t.Errorf("others (-want +got):\n%s", diff)
 	}
 	if r.trialDelay() != 10*time.Second {
-		t.Errorf("turn after %s", r.trialDelay())
+		t.Errorf("trialDelay() = %s, want 10s", r.trialDelay())
 	}
 	if err := os.WriteFile(cfg.rosterFile(), []byte("[{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if r.load(); len(r.otherMembers()) != 2 {
-		t.Errorf("after a file that was cut short: %v", r.otherMembers())
+		t.Errorf("after loading a truncated file: otherMembers() = %v, want the previous 2", r.otherMembers())
 	}
 }

@@ -93,7 +93,7 @@ func TestSecretsStayOut(t *testing.T) {
 		}
 	}
 	if codes["right/v1/webhooks/am"] == codes["wrong/v1/webhooks/am"] {
-		t.Errorf("the secret made no difference, so this test shows nothing: %v", codes)
+		t.Errorf("status codes = %v, want the webhook to treat the right and the wrong secret differently", codes)
 	}
 	token, answers := useSecrets(t, cfg, at)
 	metrics := get(t, "http://"+at.HTTP+"/metrics", http.StatusOK)
@@ -114,11 +114,11 @@ func TestSecretsStayOut(t *testing.T) {
 	}
 	for where, text := range map[string]string{"log": log.b.String(), "metrics": metrics, "audit file": string(trail), "API": answers} {
 		if text == "" {
-			t.Errorf("the %s is empty", where)
+			t.Errorf("the %s output is empty, want some text to search", where)
 		}
 		for what, secret := range secrets {
 			if strings.Contains(text, secret) {
-				t.Errorf("the %s holds %s", where, what)
+				t.Errorf("the %s output contains %s, want no secrets", where, what)
 			}
 		}
 	}

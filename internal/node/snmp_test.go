@@ -33,7 +33,7 @@ func TestReadSNMP(t *testing.T) {
 			c, err := ParseConfig("n1.yaml", "/etc/tidegate", []byte(top+"snmp: "+row.section+"\n"))
 			if row.wrong != "" {
 				if err == nil || !strings.Contains(err.Error(), row.wrong) || strings.Contains(err.Error(), "hunter2") {
-					t.Errorf("error %v, want %q", err, row.wrong)
+					t.Errorf("ParseConfig() error = %v, want one containing %q and no secret", err, row.wrong)
 				}
 				return
 			}
@@ -41,7 +41,7 @@ func TestReadSNMP(t *testing.T) {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(row.want, c.SNMP); diff != "" {
-				t.Errorf("(-want +got)\n%s", diff)
+				t.Errorf("SNMP (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -58,7 +58,7 @@ func TestCheckSNMP(t *testing.T) {
 		c := &checker{cfg: Config{Secrets: map[string]string{"a": file}, SNMP: SNMP{User: "tidegate", PasswordSecret: "a", PrivacySecret: "a"}}}
 		c.checkSNMP()
 		if len(c.findings) != 1 || c.findings[0].Grade != want || c.findings[0].What != "snmp" {
-			t.Errorf("%s: %+v", password, c.findings)
+			t.Errorf("password %q: findings = %+v, want one snmp finding with grade %v", password, c.findings, want)
 		}
 	}
 }

@@ -75,12 +75,12 @@ func TestStrangers(t *testing.T) {
 				err = stream.RecvMsg(&emptypb.Empty{})
 			}
 			if end(); status.Code(err) != codes.Unauthenticated {
-				t.Errorf("%s: %v", method, err)
+				t.Errorf("%s without credentials: error %v, want Unauthenticated", method, err)
 			}
 		}
 	}
 	if lines := strings.Count(log.String(), "\n") - before; lines > 5 {
-		t.Errorf("%d lines in the log", lines)
+		t.Errorf("the rejected calls added %d log lines, want at most 5", lines)
 	}
 	cancel()
 	if err := <-ended; err != nil {
@@ -92,7 +92,7 @@ func TestStrangers(t *testing.T) {
 		}
 		info, err := d.Info()
 		if err == nil && info.Mode().Perm()&0o077 != 0 {
-			t.Errorf("%s is open to others: %v", path, info.Mode())
+			t.Errorf("%s has mode %v, want no permissions for group or others", path, info.Mode())
 		}
 		if d.IsDir() {
 			return fs.SkipDir // what lies in it is as closed as it

@@ -66,16 +66,16 @@ func TestFollower(t *testing.T) {
 	}{
 		{name: "the controller is dead", n2: says(12, "a"), n3: says(12, "a"), want: 1},
 		{name: "one of the others is dead too", n3: says(12, "a"), want: 1},
-		{name: "one of the others does not follow either", n2: says(10, "a", "b"), n3: says(12, "a"), want: 1},
+		{name: "one of the others lags too", n2: says(10, "a", "b"), n3: says(12, "a"), want: 1},
 		{name: "the controller follows a moment later", n2: says(12, "a"), want: 2, between: func(n *remote.Narrowed) {
 			if err := n.Set(t.Context(), wanted.Set{Revision: 12, Routes: routes("a", "c")}); err != nil {
 				t.Error(err)
 			}
 		}},
 		{name: "nothing is newer", n2: says(10), n3: says(9), want: 2},
-		{name: "nobody answers", want: 2},
+		{name: "no other node responds", want: 2},
 		{name: "the node was removed", n2: &pb.WantedRoutesResponse{Revision: 12, Removed: true}, removed: true},
-		{name: "a node that is behind takes it for removed", n2: &pb.WantedRoutesResponse{Revision: 9, Removed: true}, want: 2},
+		{name: "a lagging node reports this node as removed", n2: &pb.WantedRoutesResponse{Revision: 9, Removed: true}, want: 2},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := &sets{}
@@ -94,7 +94,7 @@ func TestFollower(t *testing.T) {
 			}
 			f.syncAndConfirm(t.Context())
 			if s.routes != 2 && !tt.removed {
-				t.Errorf("%d routes after the first question: the controller may be about to follow", s.routes)
+				t.Errorf("after the first poll: got %d routes, want 2 because the controller may still catch up", s.routes)
 			}
 			now += wanted.Instant(followInterval)
 			if tt.between != nil {
@@ -116,10 +116,10 @@ func TestSlowControllerIsWaitedFor(t *testing.T) {
 		told   func(question uint64) uint64 // the others are at 100 times the question
 		want   uint64                       // the first question after which the speaker follows them; 0: none
 	}{
-		{"two questions late", 1, func(q uint64) uint64 { return 100*q - 200 }, 0},
-		{"stands still", 1, func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 6},
-		{"stands still with many routes", 10_000, func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 7},
-		{"creeps", 1, func(q uint64) uint64 { return q }, 8},
+		{"two polls late", 1, func(q uint64) uint64 { return 100*q - 200 }, 0},
+		{"stalled", 1, func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 6},
+		{"stalled with many routes", 10_000, func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 7},
+		{"advances too slowly", 1, func(q uint64) uint64 { return q }, 8},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s, say := &sets{}, &pb.WantedRoutesResponse{}
@@ -139,7 +139,7 @@ func TestSlowControllerIsWaitedFor(t *testing.T) {
 				}
 			}
 			if got != tt.want {
-				t.Errorf("it follows the others after question %d, want %d", got, tt.want)
+				t.Errorf("the speaker follows the other nodes after poll %d, want %d (0 means never)", got, tt.want)
 			}
 		})
 	}

@@ -30,6 +30,6 @@ func TestEstimateIsThatOfObserveMode(t *testing.T) {
 	s := p.Cluster.State()
 	listed := p.Incidents.Rows(s, "", p.Cluster.Now())[0].Proto(s).GetSignatureEffect().GetLegitimateShare()
 	if replayed := *list.attacks[0].Estimate.LegitimateMatched; replayed != 0.08 || listed != 0.08 {
-		t.Errorf("replay says %g, and the list %g", replayed, listed)
+		t.Errorf("legitimate share = %g in the replay and %g in the incident list, want 0.08 in both", replayed, listed)
 	}
 }

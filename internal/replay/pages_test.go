@@ -77,17 +77,17 @@ func TestPages(t *testing.T) {
 			}
 			t.Log(text.String())
 			if status := result.Attacks[0].Status; status != []string{"protected", "needs_you"}[row.pages] {
-				t.Errorf("the status is %q with %d pages", status, row.pages)
+				t.Errorf("status = %q, want %q with %d pages", status, []string{"protected", "needs_you"}[row.pages], row.pages)
 			}
 			perWeek := float64(row.pages) * 7 * traffic.Day / lastSecond
 			if len(result.Pages) != row.pages || result.UncertainPages != row.uncertain || math.Abs(result.PagesPerWeek-perWeek) > 1 {
-				t.Errorf("%+v; want %d pages, %d of them uncertain", result.Paging, row.pages, row.uncertain)
+				t.Errorf("Paging = %+v, want %d pages, %d of them uncertain, and %.0f per week", result.Paging, row.pages, row.uncertain, perWeek)
 			}
 			if slices.ContainsFunc(result.Pages, func(p *replay.Page) bool { return p.Customer != "school" || p.Start.Sub(noon) < floodStart*time.Second }) {
-				t.Error("a page is not about the flood")
+				t.Errorf("Pages = %+v, want only pages for the customer school that start during the flood", result.Pages)
 			}
 			if !strings.Contains(text.String(), row.printed) || !strings.Contains(text.String(), "no probes") {
-				t.Errorf("the text lacks %q, or does not mention probes", row.printed)
+				t.Errorf("the report logged above lacks expected text, want both %q and \"no probes\"", row.printed)
 			}
 		})
 	}

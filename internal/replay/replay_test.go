@@ -178,7 +178,7 @@ func TestCaptures(t *testing.T) {
 				most += all / 10 // repeated datagrams are found in a small hash table, which misses a few
 			}
 			if unique := result.Flows - result.Duplicates; unique < row.flows || unique > most {
-				t.Errorf("%d flows, want %d", unique, row.flows)
+				t.Errorf("got %d unique flows, want %d to %d", unique, row.flows, most)
 			}
 			notes := slices.DeleteFunc(result.Notes, func(note string) bool { return strings.Contains(note, "customers") })
 			if (len(notes) == 0) != (row.note == "") || !strings.Contains(strings.Join(notes, ""), row.note) {
@@ -198,10 +198,10 @@ func checkFlood(t *testing.T, result *replay.Result) {
 	delay := a.Start.Sub(noon).Seconds() - floodStart
 	endError := a.End.Sub(noon).Seconds() - floodEnd
 	if a.Customer != "c7" || a.Verdict != "mitigated" || delay < 0 || delay > 10 || math.Abs(endError) > 30 {
-		t.Errorf("%+v", a)
+		t.Errorf("attack = %+v, want customer c7, verdict mitigated, a start within 10 s after the flood's and an end within 30 s of it", a)
 	}
 	if a.PeakBits < 1e9 || a.PeakBits > 3e9 || a.Estimate == (replay.Estimate{}) {
-		t.Errorf("peak %v, estimate %+v", a.PeakBits, a.Estimate)
+		t.Errorf("PeakBits = %v, Estimate = %+v; want 1e9 to 3e9 and a non-zero estimate", a.PeakBits, a.Estimate)
 	}
 	flood := flowspec.Packet{Src: router, Dst: victim, Protocol: 17, HasPorts: true, SrcPort: 123, DstPort: 5000, Length: 468}
 	checkRules(t, a.Rules, &flood)
@@ -213,7 +213,7 @@ func checkRules(t *testing.T, rules []string, flood *flowspec.Packet) {
 		rule, err := flowspec.ParseRule(text)
 		return err == nil && rule.Match.Matches(flood)
 	}) {
-		t.Errorf("none of %q matches the flood", rules)
+		t.Errorf("got rules %q, want one that matches the flood packet %+v", rules, *flood)
 	}
 }
 
@@ -234,7 +234,7 @@ func TestStoredFlowsAreMarked(t *testing.T) {
 	o.Decode.Sampling = map[netip.Prefix]uint64{netip.PrefixFrom(router, 24): 8000}
 	var result replay.Result
 	if err := replay.Run(t.Context(), o, []replay.Source{{Start: noon, Size: 1, Read: read}}, &result); err != nil || len(result.Attacks) != 1 {
-		t.Fatalf("%d attacks, %v", len(result.Attacks), err)
+		t.Fatalf("Run() = %d attacks, %v; want 1 attack", len(result.Attacks), err)
 	}
 	syn := flowspec.Packet{Src: netip.MustParseAddr("20.4.0.1"), Dst: victim, Protocol: 6, HasPorts: true, SrcPort: 5000, DstPort: 443, TCPFlags: 2, Length: 40}
 	checkRules(t, result.Attacks[0].Rules, &syn)
@@ -246,12 +246,12 @@ func TestPeriod(t *testing.T) {
 	o.Until = noon.Add(110 * time.Second)
 	result, err := replayFiles(t, o, pcap(exported(t)))
 	if err != nil || result.Flows != 500 || len(result.Attacks) != 0 {
-		t.Errorf("%+v, %v; want 500 flows and no attack", result, err)
+		t.Errorf("Run() = %+v, %v; want 500 flows and no attack", result, err)
 	}
 	o.Since = noon.Add(time.Hour)
 	o.Until = time.Time{}
 	if _, err := replayFiles(t, o, pcap(exported(t))); !errors.Is(err, replay.ErrNoFlows) {
-		t.Errorf("an empty period gives %v", err)
+		t.Errorf("Run(period without flows) = %v, want ErrNoFlows", err)
 	}
 }
 
@@ -270,12 +270,12 @@ func TestSavedBaselines(t *testing.T) {
 	}
 	fresh.Add(noon.Add(time.Hour), &decode.Flow{Exporter: router, Source: router, Destination: victim, Packets: 1, Bytes: 100, Rate: 1})
 	if reports := fresh.Tick(noon.Add(time.Hour)); len(reports) > 0 {
-		t.Errorf("the new detector reports %+v", reports)
+		t.Errorf("the new detector reports %+v, want no attacks", reports)
 	}
 	if !slices.ContainsFunc(fresh.Status().Customers, func(c detect.CustomerStatus) bool {
 		return c.ID == "c7" && c.State == detect.Watched && c.Usual.Bits > 40e6 && c.Usual.Bits < 120e6
 	}) {
-		t.Errorf("%+v; want c7 watched, at 80 Mbps", fresh.Status().Customers)
+		t.Errorf("customers = %+v, want c7 watched with a baseline of 40 to 120 Mbps", fresh.Status().Customers)
 	}
 }
 
@@ -289,7 +289,7 @@ func TestGapIsSkipped(t *testing.T) {
 	o.Progress = func(*replay.Result, float64) { seconds++ }
 	result, err := replayFiles(t, o, pcap(packets))
 	if err != nil || result.Flows != 100 || seconds > 1000 {
-		t.Errorf("%d flows in %d steps, %v", result.Flows, seconds, err)
+		t.Errorf("Run() = %d flows in %d progress steps, %v; want 100 flows in at most 1000 steps", result.Flows, seconds, err)
 	}
 }
 
@@ -299,7 +299,7 @@ func FuzzCapture(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		result, err := replayFiles(t, o, data)
 		if (err == nil) != (result.Flows > 0) {
-			t.Errorf("%d flows, and error %v", result.Flows, err)
+			t.Errorf("Run() = %d flows, error %v; want an error exactly if there are no flows", result.Flows, err)
 		}
 	})
 }
@@ -351,6 +351,6 @@ func benchmarkReplay(b *testing.B, seconds, flowsPerSecond, customers int) {
 	b.ReportMetric(b.Elapsed().Minutes()/float64(b.N)*traffic.Day/float64(seconds), "min/day")
 	b.ReportMetric(float64(memory.HeapAlloc>>20), "MiB-live")
 	if result.Flows != uint64(seconds*flowsPerSecond) || len(result.Attacks) > 0 {
-		b.Errorf("%d flows, %d attacks", result.Flows, len(result.Attacks))
+		b.Errorf("got %d flows and %d attacks, want %d and 0", result.Flows, len(result.Attacks), seconds*flowsPerSecond)
 	}
 }

@@ -24,12 +24,12 @@ func TestSortedMergesItsRuns(t *testing.T) {
 		return e.Flow.Packets == next-1
 	})
 	if next != events {
-		t.Errorf("the order ends at event %d", next)
+		t.Errorf("read %d events until the end or the first one out of order, want all %d in order", next, events)
 	}
 	t.Setenv("TMPDIR", t.TempDir()+"/missing")
 	var result Result
 	shuffled.sorted(70).Read(t.Context(), result.Note, nil)
 	if len(result.Notes) != 1 {
-		t.Errorf("without a disk, the notes are %q", result.Notes)
+		t.Errorf("without a temporary directory: Notes = %q, want one note", result.Notes)
 	}
 }

@@ -22,7 +22,7 @@ import (
 func wantNote(t *testing.T, result *replay.Result, words string) {
 	t.Helper()
 	if !strings.Contains(strings.Join(result.Notes, "\n"), words) {
-		t.Errorf("no note says %q: %q", words, result.Notes)
+		t.Errorf("Notes = %q, want one containing %q", result.Notes, words)
 	}
 }
 
@@ -66,7 +66,7 @@ func TestTemplatesFromBeforeThePeriod(t *testing.T) {
 	o.Since = noon.Add(29 * time.Minute)
 	result, err := replayFiles(t, o, pcap([]packet{{noon, inUDP(definitions(noon, 1000))}}), pcap([]packet{{o.Since, inUDP(reflected(o.Since))}}))
 	if err != nil || result.Flows != 50 || !result.From.Equal(o.Since) {
-		t.Errorf("%+v, %v", result, err)
+		t.Errorf("Run() = %+v, %v; want 50 flows and From equal to Since", result, err)
 	}
 }
 
@@ -84,7 +84,7 @@ func TestTwoRoutersBehindOneAddress(t *testing.T) {
 	}
 	result, err := replayFiles(t, options(t, 8), pcap(packets))
 	if err != nil || len(result.Attacks) != 1 || result.Attacks[0].PeakBits < 1.5e9 {
-		t.Errorf("%+v, %v", result, err)
+		t.Errorf("Run() = %+v, %v; want one attack with a peak of at least 1.5 Gbps", result, err)
 	}
 	wantNote(t, replayEvents(t, withoutPorts), "share its address")
 }
@@ -111,7 +111,7 @@ func TestStoreWithoutTimesAndFlags(t *testing.T) {
 	}
 	result := replayEvents(t, events)
 	if len(result.Attacks) != 1 || result.Attacks[0].PeakBits > 3.5e9 {
-		t.Errorf("attacks: %+v", result.Attacks)
+		t.Errorf("Attacks = %+v, want one with a peak of at most 3.5 Gbps", result.Attacks)
 	}
 	wantNote(t, result, "lack TCP flags")
 	wantNote(t, result, "no usable start and end")
@@ -126,7 +126,7 @@ func TestConcatenatedCapturesInventNoAttack(t *testing.T) {
 	}
 	result, err := replayFiles(t, options(t, 8), pcap(append(calm, other...)))
 	if err != nil || len(result.Attacks) > 0 {
-		t.Errorf("%+v, %v", result, err)
+		t.Errorf("Run() = %+v, %v; want no attacks", result, err)
 	}
 	wantNote(t, result, "reordercap")
 }
@@ -156,7 +156,7 @@ func TestSymbolicLinks(t *testing.T) {
 	var result replay.Result
 	sources, err := replay.Files(t.Context(), []string{top}, time.Time{}, time.Time{}, result.Note)
 	if err != nil || len(sources) != 1 || len(result.Notes) != 1 {
-		t.Errorf("%d sources, notes %q, %v", len(sources), result.Notes, err)
+		t.Errorf("Files() = %d sources, notes %q, error %v; want one source and one note", len(sources), result.Notes, err)
 	}
 }
 
@@ -183,12 +183,12 @@ func TestFloodOfThinnedTraffic(t *testing.T) {
 		o.Detect.Settings.Learn = 10 * time.Second
 		var result replay.Result
 		if err := replay.Run(t.Context(), o, []replay.Source{{Read: read}}, &result); err != nil || len(result.Attacks) != 1 {
-			t.Fatalf("%s: %d attacks, %v", name, len(result.Attacks), err)
+			t.Fatalf("%s: Run() = %d attacks, %v; want 1 attack", name, len(result.Attacks), err)
 		}
 		a := result.Attacks[0]
 		kept := result.Detector.Status().Exporters[0].Samples
 		if kept > result.Flows*2/3 || len(a.Rules) == 0 || a.Start.Sub(noon).Seconds() > onset+5 || a.PeakBits < 3e9 || a.PeakBits > 3.7e9 {
-			t.Errorf("%s: with %d of %d flows kept: %+v", name, kept, result.Flows, a)
+			t.Errorf("%s: kept %d of %d flows, attack = %+v; want at most 2/3 kept, and rules, a start within 5 s and a peak of 3 to 3.7 Gbps", name, kept, result.Flows, a)
 		}
 	}
 }

@@ -87,20 +87,20 @@ func TestCautions(t *testing.T) {
 		document inventory.Document
 		want     string
 	}{
-		"an import":                {customer(3, ""), ""},
-		"an unchanged mode":        {customer(2, observe), ""},
-		"another kind of detector": {detector("fastnetmon", ""), ""},
-		"a mode is lost":           {customer(2, ""), "removes detection.mode from Customer/c2"},
-		"a command overrides it":   {customer(3, observe), "Customer/c3 has no effect"},
-		"a new mode":               {customer(1, observe), "Customer/c1 becomes observe"},
-		"a flag overrides it":      {customer(1, live), "no effect for c1 on collector site0"},
-		"or that of the network":   {detector("flows", live), "no effect for c1 on collector site0"},
-		"a customer stays live":    {detector("flows", observe), "gave them: c3"},
-		"a collector's name":       {detector("site0", observe), "certificate: flows"},
+		"an import":                            {customer(3, ""), ""},
+		"an unchanged mode":                    {customer(2, observe), ""},
+		"another kind of detector":             {detector("fastnetmon", ""), ""},
+		"a mode is lost":                       {customer(2, ""), "removes detection.mode from Customer/c2"},
+		"a command overrides it":               {customer(3, observe), "Customer/c3 has no effect"},
+		"a new mode":                           {customer(1, observe), "Customer/c1 becomes observe"},
+		"a flag overrides it":                  {customer(1, live), "no effect for c1 on collector site0"},
+		"a flag overrides the detector's mode": {detector("flows", live), "no effect for c1 on collector site0"},
+		"a customer stays live":                {detector("flows", observe), "gave them: c3"},
+		"a collector's name":                   {detector("site0", observe), "certificate: flows"},
 	} {
 		got := strings.Join(rollout.Cautions(network(t), collectors(t, collectorhealth.AlwaysObserves), []inventory.Document{tt.document}, nil), "\n")
 		if !strings.Contains(got, tt.want) || (tt.want == "") != (got == "") {
-			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+			t.Errorf("%s: Cautions() = %q, want substring %q", name, got, tt.want)
 		}
 	}
 }
@@ -120,7 +120,7 @@ func TestTrial(t *testing.T) {
 	}, []string{"c1"})
 	tally := &pb.TrialTally{Attacks: 1, OnProtected: 1, FalseAlarms: 1, Harmless: 1}
 	if !proto.Equal(got.GetTally(), tally) || !proto.Equal(got.GetCustomers()[0].GetTally(), tally) {
-		t.Errorf("got %v, want %v", got, tally)
+		t.Errorf("Trial() = %v, want the tally %v overall and for c1", got, tally)
 	}
 	want := []string{"no_policy", "no_alert_receiver", "unqualified_routers bad", "no_capacity c1", "not_watched c1"}
 	if diff := cmp.Diff(want, kinds(got.GetMissing())); diff != "" {
@@ -153,7 +153,7 @@ func TestAdviceAfterFinalize(t *testing.T) {
 		}
 		s = apply(t, s, &policy.DeleteDocument{Ref: tt.policy.Ref()}, put(&tt.policy))
 		if slices.Contains(kinds(rollout.Advice(s, nil)), legacy) {
-			t.Errorf("%s: a new policy inherits the mark of a deleted one", name)
+			t.Errorf("%s: after deleting and recreating the policy: got legacy_confidence advice, want none", name)
 		}
 	}
 }
@@ -165,7 +165,7 @@ func TestTrialNamesCustomersWithoutAnActingPolicy(t *testing.T) {
 		put(&inventory.Policy{Name: "acts", Customers: []inventory.CustomerID{"c1", "c2"}}))
 	got := kinds(rollout.Trial(rollout.Facts{State: s, Collectors: collectors(t, collectorhealth.ObservesUntilLive)}, nil).GetMissing())
 	if !slices.Contains(got, "no_policy c2 c3") {
-		t.Errorf("missing: %q", got)
+		t.Errorf("Trial() missing = %q, want it to include \"no_policy c2 c3\"", got)
 	}
 }
 
@@ -187,13 +187,13 @@ func TestOneLiveCustomerAmongShards(t *testing.T) {
 		report(2)
 		for _, problem := range r.Problems(network(t)) {
 			if problem.GetKind() == collectorhealth.ShardUnserved {
-				t.Error(problem)
+				t.Errorf("with both shards running: got problem %v, want no unserved shard", problem)
 			}
 		}
 		now = now.Add(time.Hour)
 		report(survivor)
 		if got := collectorhealth.LiveText(r.Summary(network(t))); got != "1 of 3 live" {
-			t.Errorf("with only shard %d running: %s", survivor, got)
+			t.Errorf("with only shard %d running: LiveText() = %q, want \"1 of 3 live\"", survivor, got)
 		}
 	}
 }
@@ -206,7 +206,7 @@ func TestTrialNamesMissedHarmAndObservingDocuments(t *testing.T) {
 	}}
 	got := kinds(rollout.Trial(facts, nil).GetMissing())
 	if !slices.Contains(got, "missed_harm I1") || !slices.Contains(got, "observed_by_document c2") {
-		t.Errorf("missing: %q", got)
+		t.Errorf("Trial() missing = %q, want it to include \"missed_harm I1\" and \"observed_by_document c2\"", got)
 	}
 }
 
@@ -217,6 +217,6 @@ func TestNewSpaceIsOutsideTheProvidersFilter(t *testing.T) {
 	got := rollout.Cautions(s, collectors(t), []inventory.Document{customer(1, ""), dualStack}, nil)
 	want := []string{"The provider's filter on transit may reject rules for 198.18.9.0/24, 2001:db8:9::/48; send it the new output of tidegate router setup transit"}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("(-want +got)\n%s", diff)
+		t.Errorf("Cautions() (-want +got):\n%s", diff)
 	}
 }

@@ -58,12 +58,12 @@ func TestTimes(t *testing.T) {
 	} {
 		got, err := fields[row.field](row.text)
 		if err != nil || got.At.Format("2006-01-02 15:04") != row.want || !says(got.Doubt, row.doubt) {
-			t.Errorf("%+v: got %s, %q, %v", row, got.At, got.Doubt, err)
+			t.Errorf("%s %q = %s, warning %q, error %v; want %s, warning %q", row.field, row.text, got.At, got.Doubt, err, row.want, row.doubt)
 		}
 	}
 	for _, text := range []string{"", "2200", "24:30", "10:00 PM", "10:00 IST", "01/02/2027", "2027-02-30", "02-29 10:00", "2027-01-01 10:00+01 EST"} {
 		if got, err := c.Time(text); err == nil {
-			t.Errorf("%q is read as %s", text, got.At)
+			t.Errorf("Time(%q) = %s, want an error", text, got.At)
 		}
 	}
 }
@@ -97,7 +97,7 @@ func TestPropertyPrintedTimes(t *testing.T) {
 				same := got.At.Format(layout) == text && (coarse || at.Sub(got.At).Abs() < time.Minute)
 				questioned := got.Doubt != "" && layout != Layout
 				if err != nil || !same && !questioned {
-					t.Errorf("%s at %s: %q is read as %s, %v", name, c.Now, text, got.At, err)
+					t.Errorf("zone %s, now %s: Time(%q) = %s, %v; want %s at the layout's precision", name, c.Now, text, got.At, err, at)
 				}
 			}
 		}

@@ -29,7 +29,7 @@ func TestMatchDoubt(t *testing.T) {
 		"":                                     "",
 	} {
 		if got := MatchDoubt(text); !says(got, want) {
-			t.Errorf("%q: %q, want %q", text, got, want)
+			t.Errorf("MatchWarning(%q) = %q, want substring %q", text, got, want)
 		}
 	}
 }
@@ -39,7 +39,7 @@ func TestRateDoubt(t *testing.T) {
 		"8000": "write 8000Mbps", "8.000 Mbps": "write 8000 Mbps", "8 GB": "64Gbps", "8G": "", "8GB/s": "", "8000000000": "", "0": "", "fast": "",
 	} {
 		if got := RateDoubt(text, spelling.Bits); !says(got, want) {
-			t.Errorf("%q: %q, want %q", text, got, want)
+			t.Errorf("RateWarning(%q) = %q, want substring %q", text, got, want)
 		}
 	}
 }
@@ -47,7 +47,7 @@ func TestRateDoubt(t *testing.T) {
 func TestContacts(t *testing.T) {
 	got := Contacts([]string{`"Müller, A." <a@example.net>`, "b@example.net; NOC <c@example.net>", "+49 30 1234567", "d@example.net, 112"})
 	if want := []string{"a@example.net", "b@example.net", "c@example.net", "+49 30 1234567", "d@example.net, 112"}; !slices.Equal(got, want) {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("Contacts() = %q, want %q", got, want)
 	}
 }
 
@@ -59,16 +59,16 @@ func FuzzTyped(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		got, err := c.Time(text)
 		if old, errOld := spelling.Time(text, c.Now.Location()); errOld == nil && (err != nil || !got.At.Equal(old)) {
-			t.Errorf("%s, %v; in a file it is %s", got.At, err, old)
+			t.Errorf("Time(%q) = %s, %v; want %s, as from spelling.Time", text, got.At, err, old)
 		}
 		if MatchDoubt(text) != "" && MatchDoubt(strings.Join(trimmedMatches(text), "; or ")) != "" {
-			t.Error("the suggested spelling is doubted too")
+			t.Errorf("MatchWarning(%q) also warns about the spelling that it suggests, want no warning for that", text)
 		}
 		if _, _, err := spelling.Rate(strings.TrimSpace(text), spelling.Bits); RateDoubt(text, spelling.Bits) != "" && err != nil {
-			t.Error("an invalid rate has a reading")
+			t.Errorf("RateWarning(%q) is not empty, want no warning for an invalid rate (%v)", text, err)
 		}
 		if list := MailAddresses(text); strings.ContainsAny(strings.Join(list, ""), "\r\n<>") {
-			t.Errorf("%q are not bare addresses", list)
+			t.Errorf("MailAddresses(%q) = %q, want addresses without line breaks or angle brackets", text, list)
 		}
 	})
 }

@@ -122,7 +122,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 	docs, err := Parse("out.yaml", first.Bytes())
 	if err != nil {
-		t.Fatalf("cannot read what was written: %v\n%s", err, first.String())
+		t.Fatalf("Parse(Write(documents)) error = %v, want nil; text:\n%s", err, first.String())
 	}
 	if diff := cmp.Diff(want, Protos(docs), protocmp.Transform()); diff != "" {
 		t.Errorf("parse(write(x)) is not x (-want +got):\n%s", diff)
@@ -146,12 +146,12 @@ func TestRoundTripOfAwkwardText(t *testing.T) {
 		}}}
 		var b bytes.Buffer
 		if err := Write(&b, doc); err != nil {
-			t.Errorf("%q: %v", s, err)
+			t.Errorf("Write(note %q) = %v, want nil", s, err)
 			continue
 		}
 		docs, err := Parse("x", b.Bytes())
 		if err != nil {
-			t.Errorf("%q: cannot read %q: %v", s, b.String(), err)
+			t.Errorf("note %q: Parse(%q) error = %v, want nil", s, b.String(), err)
 			continue
 		}
 		if diff := cmp.Diff(doc, docs[0].Proto, protocmp.Transform()); diff != "" {
@@ -227,14 +227,14 @@ func TestParseRefusesAliasBomb(t *testing.T) {
 	}
 	_, err := Parse("f", []byte(b.String()))
 	if err == nil || !strings.Contains(err.Error(), "stands for too much") || len(err.Error()) > 10_000 {
-		t.Errorf("Parse() = %.2000v", err)
+		t.Errorf("Parse() error = %.2000v, want one of at most 10,000 bytes containing \"stands for too much\"", err)
 	}
 }
 
 func TestParseRefusesDepth(t *testing.T) {
 	in := "kind: Customer\nid: a\nofficial: " + strings.Repeat("[", 100_000) + strings.Repeat("]", 100_000)
 	if _, err := Parse("f", []byte(in)); err == nil {
-		t.Error("100,000 nested lists were accepted")
+		t.Error("Parse(100,000 nested lists) succeeded, want an error")
 	}
 }
 
@@ -280,7 +280,7 @@ func TestLoad(t *testing.T) {
 		}
 	}
 	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "no file in the directory that ends in .yaml") {
-		t.Errorf("Load(empty directory) = %v", err)
+		t.Errorf("Load(empty directory) error = %v, want one about the lack of .yaml files", err)
 	}
 	write("b.yaml", "kind: Customer\nid: b\n")
 	write("sub/a.yml", "kind: Customer\nid: a\n")
@@ -297,24 +297,24 @@ func TestLoad(t *testing.T) {
 		t.Errorf("documents (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff([]string{filepath.Join(dir, "notes.txt")}, passed); diff != "" {
-		t.Errorf("not read (-want +got):\n%s", diff)
+		t.Errorf("skipped files (-want +got):\n%s", diff)
 	}
 	write("z.yaml", "kind: Customer\nid: a\n")
 	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "z.yaml:1:1: Customer/a stands twice, first at "+filepath.Join(dir, "sub/a.yml")+":1:1") {
-		t.Errorf("Load(twice) = %v", err)
+		t.Errorf("Load(duplicate document) error = %v, want one that names both positions of Customer/a", err)
 	}
 	if err := os.Truncate(filepath.Join(dir, "z.yaml"), 1<<30); err != nil { // refused by its size, nothing is read
 		t.Fatal(err)
 	}
 	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "this is longer than 128 MiB; split it") {
-		t.Errorf("Load(1 GiB) = %.200v", err)
+		t.Errorf("Load(1 GiB file) error = %.200v, want one about the limit of 128 MiB", err)
 	}
 	if _, _, err := Load(filepath.Join(dir, "missing"), nil); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("Load(missing) = %v", err)
+		t.Errorf("Load(missing path) error = %v, want os.ErrNotExist", err)
 	}
 	docs, _, err = Load("-", strings.NewReader("kind: Customer\nid: in\n"))
 	if err != nil || docs[0].Ref() != "Customer/in" {
-		t.Errorf("Load(-) = %v, %v", docs, err)
+		t.Errorf("Load(-) = %v, %v; want Customer/in", docs, err)
 	}
 }
 
@@ -323,7 +323,7 @@ func TestNoFieldIsCalledKind(t *testing.T) {
 	kinds := (&pb.Document{}).ProtoReflect().Descriptor().Oneofs().Get(0).Fields()
 	for i := range kinds.Len() {
 		if kinds.Get(i).Message().Fields().ByName(kindKey) != nil {
-			t.Errorf("%s has a field %q", kinds.Get(i).Message().Name(), kindKey)
+			t.Errorf("message %s has a field %q, want that name reserved for the document type", kinds.Get(i).Message().Name(), kindKey)
 		}
 	}
 }
@@ -367,17 +367,17 @@ func FuzzParse(f *testing.F) {
 		docs, err := Parse("f", data)
 		if err != nil {
 			if docs != nil || err.Error() == "" {
-				t.Fatalf("Parse() = %v, %q", docs, err)
+				t.Fatalf("Parse() = %v, %q; want no documents and a non-empty error", docs, err)
 			}
 			return
 		}
 		var b bytes.Buffer
 		if err := Write(&b, Protos(docs)...); err != nil {
-			t.Fatalf("cannot write what was read: %v", err)
+			t.Fatalf("Write(parsed documents) = %v, want nil", err)
 		}
 		again, err := Parse("f", b.Bytes())
 		if err != nil {
-			t.Fatalf("cannot read what was written: %v\n%s", err, b.String())
+			t.Fatalf("Parse(Write(documents)) error = %v, want nil; text:\n%s", err, b.String())
 		}
 		if diff := cmp.Diff(Protos(docs), Protos(again), protocmp.Transform()); diff != "" {
 			t.Fatalf("parse(write(x)) is not x (-want +got):\n%s\n%s", diff, b.String())
@@ -431,7 +431,7 @@ func TestParseActions(t *testing.T) {
 	} {
 		docs, err := Parse("f", []byte("kind: Policy\nname: p\naction: "+row.in+"\n"))
 		if err != nil {
-			t.Errorf("%s: %v", row.in, err)
+			t.Errorf("Parse(action: %s) error = %v, want nil", row.in, err)
 			continue
 		}
 		want := []*pb.Document{{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "p", Action: row.want}}}}
@@ -443,7 +443,7 @@ func TestParseActions(t *testing.T) {
 			t.Fatal(err)
 		}
 		if again, err := Parse("f", b.Bytes()); err != nil || !proto.Equal(Protos(again)[0], want[0]) {
-			t.Errorf("%s: written as %s, read as %v, %v", row.in, b.String(), again, err)
+			t.Errorf("action %s was written as %s and parsed as %v, %v; want the same action", row.in, b.String(), again, err)
 		}
 	}
 	for in, want := range map[string]string{
@@ -452,7 +452,7 @@ func TestParseActions(t *testing.T) {
 		"{rtbh: maybe}":                   `f:3:16: action.rtbh: "maybe" is neither true nor false`,
 	} {
 		if _, err := Parse("f", []byte("kind: Policy\nname: p\naction: "+in+"\n")); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %s", in, err, want)
+			t.Errorf("Parse(action: %s) error = %v, want one containing %q", in, err, want)
 		}
 	}
 }
@@ -475,7 +475,7 @@ func TestUTF16(t *testing.T) {
 				t.Errorf("Parse() = %v, %v; want %v", got, err, want)
 			}
 			if _, err := Parse("f", data[:len(data)-1]); err == nil {
-				t.Error("half a character at the end is taken")
+				t.Error("Parse(UTF-16 without its last byte) succeeded, want an error")
 			}
 		})
 	}
@@ -522,7 +522,7 @@ func TestNoDocuments(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			if docs, err := Parse("f", []byte(row.in)); err == nil || !strings.Contains(err.Error(), row.want) {
-				t.Errorf("Parse() = %v, %v; want %s", docs, err, row.want)
+				t.Errorf("Parse() = %v, %v; want an error containing %q", docs, err, row.want)
 			}
 		})
 	}
@@ -546,7 +546,7 @@ func TestLongFile(t *testing.T) {
 	}
 	for i := 0; i < many; i += many / 10 {
 		if got, want := docs[i].problemAt("official", "").Place(), fmt.Sprintf("all.yaml:%d:1", 7*i+7); got != want {
-			t.Errorf("document %d has its space at %s, want %s", i, got, want)
+			t.Errorf("document %d: the key official is at %s, want %s", i, got, want)
 		}
 	}
 	for _, tt := range []struct{ name, text, want string }{
@@ -556,7 +556,7 @@ func TestLongFile(t *testing.T) {
 		{"no text", "---\nkind: Customer\nid: \x00\n", "all.yaml:17503:5: there is a control character (U+0000), as in no text; remove it, or save the file as text"},
 	} {
 		if _, err := Parse("all.yaml", []byte(text.String()+tt.text)); err == nil || !strings.HasPrefix(err.Error(), tt.want) {
-			t.Errorf("%s: %v, want %s", tt.name, err, tt.want)
+			t.Errorf("%s: Parse() error = %v, want prefix %q", tt.name, err, tt.want)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func TestAmbiguousRates(t *testing.T) {
 		}
 		got := strings.Join(docs[0].AmbiguousRates(), "\n")
 		if !strings.Contains(got, want) || (want == "" && got != "") {
-			t.Errorf("%s: got %q, want %q", fields, got, want)
+			t.Errorf("AmbiguousRates(%s) = %q, want substring %q", fields, got, want)
 		}
 	}
 }

@@ -45,10 +45,10 @@ func TestSample(t *testing.T) {
 		}
 		s := ParseSample(files, size)
 		if got := float64(len(s.Documents)) / s.Share; s.Share > 0.2 || math.Abs(got/n-1) > 0.02 || math.IsNaN(got) {
-			t.Errorf("%s: %d documents are %.4f of the text, so it has %.0f; want %d", name, len(s.Documents), s.Share, got, n)
+			t.Errorf("%s: got %d documents in a share of %.4f, an estimate of %.0f; want about %d from a share of at most 0.2", name, len(s.Documents), s.Share, got, n)
 		}
 	}
 	if s := ParseSample([]strict.File{{}}, size); len(s.Documents) != 0 || s.Share != 0 {
-		t.Errorf("of an empty file: %+v", s)
+		t.Errorf("ParseSample(empty file) = %+v, want no documents and Share = 0", s)
 	}
 }

@@ -28,7 +28,7 @@ func TestTextForms(t *testing.T) {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(tt.want, got.String()); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("Write(Parse(text)) (-want +got):\n%s", diff)
 			}
 		})
 	}

@@ -18,6 +18,6 @@ func TestPath(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := Path(dir, "~/data"); got != dir+"/~/data" {
-		t.Errorf("existing data is abandoned for %q", got)
+		t.Errorf("with an existing directory named ~: Path(\"~/data\") = %q, want %q", got, dir+"/~/data")
 	}
 }

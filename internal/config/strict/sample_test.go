@@ -13,7 +13,7 @@ func FuzzHead(f *testing.F) {
 	f.Add([]byte("- a\n- b\n"), uint16(5))
 	f.Fuzz(func(t *testing.T, text []byte, n uint16) {
 		if got := truncateText(text, int(n)); json.Valid(text) && looksLikeJSON(text) && len(got) > 0 && !json.Valid(got) {
-			t.Errorf("head(%q, %d) = %q", text, n, got)
+			t.Errorf("truncateText(%q, %d) = %q, want valid JSON", text, n, got)
 		}
 	})
 }

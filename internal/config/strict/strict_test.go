@@ -47,13 +47,13 @@ func TestRead(t *testing.T) {
 		passed[i] = strings.TrimPrefix(passed[i], dir+"/")
 	}
 	if diff := cmp.Diff([]string{"._a.yaml", ".g.yaml", ".generated", "README", "a.yaml~", "h.csv"}, passed); diff != "" {
-		t.Errorf("not read (-want +got):\n%s", diff)
+		t.Errorf("skipped (-want +got):\n%s", diff)
 	}
 	if err := os.Symlink("nowhere", filepath.Join(dir, "lost.yaml")); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := strict.Read(dir, nil); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a link to a document that is not there: %v", err)
+		t.Errorf("Read(directory with a dangling .yaml link) error = %v, want os.ErrNotExist", err)
 	}
 }
 
@@ -78,10 +78,10 @@ func TestLongLine(t *testing.T) {
 	r, began := strict.NewReader("f"), time.Now()
 	docs := r.Documents([]byte(data))
 	if err := r.Err(); err != nil || len(docs) != 1 || len(docs[0].Content) != count+1 {
-		t.Fatalf("%d documents, %v", len(docs), err)
+		t.Fatalf("Documents() = %d documents, error %v; want one list of %d entries", len(docs), err, count+1)
 	}
 	if took := time.Since(began); took > 20*time.Second { // a part of a second, but minutes if each key searches the line for its begin
-		t.Errorf("%d octets took %s", len(data), took)
+		t.Errorf("reading %d bytes took %s, want at most 20s", len(data), took)
 	}
 	last := docs[0].Content[count]
 	if want := 2 + count*len([]rune(entry+",")); last.Line != 1 || last.Column != want {
@@ -105,7 +105,7 @@ func FuzzLoad(f *testing.F) {
 		}
 		err := strict.Load("f", data, &out)
 		if wrong, ok := errors.AsType[*strict.Error](err); err != nil && (!ok || len(wrong.Problems) == 0 || len(wrong.Problems) > 100) {
-			t.Errorf("%v", err)
+			t.Errorf("Load() error = %v, want a *strict.Error with 1 to 100 problems", err)
 		}
 	})
 }

@@ -18,7 +18,7 @@ func TestText(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			got, assumed := Text([]byte(row.in))
 			if diff := cmp.Diff(row.want, string(got)); diff != "" || assumed != row.assumed {
-				t.Errorf("assumed %v; text (-want +got):\n%s", assumed, diff)
+				t.Errorf("Text(%q): assumed = %t, want %t; text (-want +got):\n%s", row.in, assumed, row.assumed, diff)
 			}
 		})
 	}

@@ -80,7 +80,7 @@ func TestStates(t *testing.T) {
 			}
 			e := node.Status(policy.NewState(), "").GetCollectors()[0].GetExporters()[0]
 			if e.GetState() != tc.want || len(e.GetAdvice()) != tc.advice {
-				t.Errorf("state %s with advice %q, want %s with %d", e.GetState(), e.GetAdvice(), tc.want, tc.advice)
+				t.Errorf("exporter state = %s with advice %q, want %s with %d advice messages", e.GetState(), e.GetAdvice(), tc.want, tc.advice)
 			}
 		})
 	}

@@ -18,12 +18,12 @@ func TestDiscardCostsConnections(t *testing.T) {
 		needed := length == 1500
 		r := signature.Derive(signature.Input{Baseline: baseline, Current: current, Line: line(1e9)})
 		if limited := len(r.Proposals) == 1 && r.Proposals[0].Limit > 0; limited != needed || (r.Signatures == nil) != needed {
-			t.Errorf("%s: got %+v", text, r)
+			t.Errorf("%s: Derive() = %+v, want a rate limit instead of signatures: %t", text, r, needed)
 		}
 		rules := []signature.Rule{{Match: match(t, "proto tcp dport 443 "+text), Owner: 1}}
 		e := signature.Measure(signature.NewLegitimate(baseline, hosts[0].Addr()), current, signature.Window{}, rules)
 		if (e.Worst.Share > 0.4) != needed || (e.Outcome(line(1e9)).With < 0.6) != needed {
-			t.Errorf("%s: the estimated loss is %+v", text, e.Worst)
+			t.Errorf("%s: worst loss %+v, delivered share %.2f; want a loss above 0.4 and a share below 0.6: %t", text, e.Worst, e.Outcome(line(1e9)).With, needed)
 		}
 	}
 }
@@ -34,7 +34,7 @@ func TestManyConnectionsAreNeverDiscarded(t *testing.T) {
 		in := input(0, farm)
 		in.Line = line(capacity)
 		if r := signature.Derive(in); r.Verdict != want || (r.Proposals != nil && r.Proposals[0].Limit == 0) {
-			t.Errorf("capacity %g: got %+v", capacity, r)
+			t.Errorf("capacity %g: Derive() = %+v, want verdict %s and no discard proposal", capacity, r, want)
 		}
 	}
 }
@@ -43,7 +43,7 @@ func TestLimitIsSharedByTraffic(t *testing.T) {
 	in := input(0, stream{PPS: 400e3, Protocol: 47, Size: values{{900}}, Sources: 3000})
 	in.Destinations = []netip.Prefix{netip.MustParsePrefix("203.0.113.8/30"), netip.MustParsePrefix("203.0.113.128/25")}
 	if p := signature.Derive(in).Proposals; len(p) != 1 || len(p[0].Shares) != 2 || p[0].Shares[0].Share < 0.95 {
-		t.Errorf("got %+v, want nearly all for the piece with the traffic", p)
+		t.Errorf("Proposals = %+v, want one with two shares, at least 0.95 of it for the destination with the traffic", p)
 	}
 }
 
@@ -51,7 +51,7 @@ func TestFewAmplifiersAreNoTransfer(t *testing.T) {
 	in := input(0, stream{PPS: 350e3, Protocol: udp, From: values{{123}}, Size: values{{468}}, Crowd: 20, Sources: 3, Flows: 3})
 	in.Health = signature.Healthy
 	if r := signature.Derive(in); r.Verdict != signature.Inseparable || len(r.Proposals) != 1 {
-		t.Errorf("got %+v, want a limit", r)
+		t.Errorf("Derive() = %+v, want Inseparable with one proposal", r)
 	}
 }
 
@@ -76,7 +76,7 @@ func TestUnresponsiveFloodNeedsNoMeasuredHarm(t *testing.T) {
 		r := signature.Derive(in)
 		limited := r.Verdict == signature.Inseparable && len(r.Proposals) == 1 && r.Proposals[0].Limit > 0
 		if limited != tt.limited || r.Signatures != nil {
-			t.Errorf("%s: got %+v", name, r)
+			t.Errorf("%s: Derive() = %+v, want no signatures, and a rate limit: %t", name, r, tt.limited)
 		}
 	}
 }
@@ -95,7 +95,7 @@ func TestLimitOnACrowdMatchesItsNextClients(t *testing.T) {
 		in.Health = signature.Collapsed
 		p := signature.Derive(in).Proposals
 		if len(p) != 1 || p[0].Limit == 0 || web.Matched(hosts[0], p[0].Matches) < 1 || backup.Matched(hosts[0], p[0].Matches) > 0 {
-			t.Errorf("%d clients: got %+v, want a limit on all clients of the service", clients, p)
+			t.Errorf("%d clients: Proposals = %+v, want one limit that matches all web clients and not the backup", clients, p)
 		}
 	}
 }
@@ -120,7 +120,7 @@ func TestDownloadsAreNoLeak(t *testing.T) {
 		legitimate := signature.NewLegitimate(window(0, 90, usual), hosts[0].Addr())
 		e := signature.Measure(legitimate, window(1, 3, usual, flood, other), signature.Window{}, rules)
 		if e.EscapesMoreThan(0.2) != tt.leaks {
-			t.Errorf("%s: %.2f escapes", name, e.Escaped)
+			t.Errorf("%s: Escaped = %.2f, want EscapesMoreThan(0.2) = %t", name, e.Escaped, tt.leaks)
 		}
 	}
 }

@@ -77,22 +77,22 @@ func TestADiscardNeedsAReason(t *testing.T) {
 		confidence float64
 	}{
 		"amplifier answers on a line with room": {polls, nil, signature.Separable, signature.ConfidenceUnwanted},
-		"the same to a declared service": {polls, func(in *signature.Input) {
+		"amplifier answers to a declared service": {polls, func(in *signature.Input) {
 			in.Services = []flowspec.Match{match(t, "proto udp dport 5000")}
 		}, signature.Doubtful, signature.ConfidenceDoubtful},
-		"the same when the host asks for them": {polls, func(in *signature.Input) {
+		"amplifier answers that the host requested": {polls, func(in *signature.Input) {
 			in.Outbound = reversed(polls)
 		}, signature.Doubtful, signature.ConfidenceDoubtful},
 		"SYNs without options": {
 			stream{PPS: 60e3, Protocol: tcp, To: values{{587}}, Size: values{{40}}, Flags: values{{2}}},
 			nil, signature.Separable, signature.ConfidenceUnwanted,
 		},
-		"tunnels that fit":               {esp(50e3), nil, signature.Doubtful, signature.ConfidenceDoubtful},
-		"tunnels that just fill it":      {esp(95e3), nil, signature.Doubtful, signature.ConfidenceDoubtful},
-		"tunnels at three times it":      {esp(300e3), nil, signature.Inseparable, signature.ConfidenceOverload},
-		"the same without a capacity":    {esp(300e3), func(in *signature.Input) { in.Line = line(0) }, signature.Doubtful, signature.ConfidenceDoubtful},
-		"the answers of a port survey":   {synAcks(100e3), nil, signature.Doubtful, signature.ConfidenceDoubtful},
-		"above the assumed packet limit": {synAcks(900e3), nil, signature.Inseparable, signature.ConfidenceOverload},
+		"tunnels that fit":                      {esp(50e3), nil, signature.Doubtful, signature.ConfidenceDoubtful},
+		"tunnels that just fill the line":       {esp(95e3), nil, signature.Doubtful, signature.ConfidenceDoubtful},
+		"tunnels at three times the capacity":   {esp(300e3), nil, signature.Inseparable, signature.ConfidenceOverload},
+		"tunnels on a line of unknown capacity": {esp(300e3), func(in *signature.Input) { in.Line = line(0) }, signature.Doubtful, signature.ConfidenceDoubtful},
+		"the answers of a port survey":          {synAcks(100e3), nil, signature.Doubtful, signature.ConfidenceDoubtful},
+		"above the assumed packet limit":        {synAcks(900e3), nil, signature.Inseparable, signature.ConfidenceOverload},
 		"below a stated packet capacity": {synAcks(900e3), func(in *signature.Input) {
 			in.Line.Capacity.Packets = 2e6
 		}, signature.Doubtful, signature.ConfidenceDoubtful},
@@ -102,10 +102,10 @@ func TestADiscardNeedsAReason(t *testing.T) {
 		"a shared circuit is overloaded": {esp(60e3), func(in *signature.Input) {
 			in.Circuits = []signature.Bottleneck{line(2e8)}
 		}, signature.Inseparable, signature.ConfidenceOverload},
-		"somebody else overloads the line": {esp(30e3), func(in *signature.Input) {
+		"traffic to other hosts overloads the line": {esp(30e3), func(in *signature.Input) {
 			in.Line.Elsewhere = signature.Rate{Bits: 5e9, Packets: 5e5}
 		}, signature.Doubtful, signature.ConfidenceDoubtful},
-		"pooled evidence against what the host asks for": {polls, func(in *signature.Input) {
+		"pooled evidence against requested answers": {polls, func(in *signature.Input) {
 			in.Pooled = []flowspec.Match{match(t, "proto udp sport 161")}
 			in.Outbound = reversed(polls)
 		}, signature.Doubtful, signature.ConfidenceDoubtful},
@@ -115,7 +115,7 @@ func TestADiscardNeedsAReason(t *testing.T) {
 			in.BothDirections = true
 			in.Outbound = reversed(answers)
 		}, signature.Doubtful, signature.ConfidenceDoubtful},
-		"DNS answers that nobody asked for": {answers, func(in *signature.Input) {
+		"unsolicited DNS answers": {answers, func(in *signature.Input) {
 			roomy(in)
 			in.BothDirections = true
 			in.Outbound = reversed(sim.Office()...)
@@ -138,10 +138,10 @@ func TestADiscardNeedsAReason(t *testing.T) {
 				t.Errorf("got %+v, want a rate limit", r.Proposals)
 			}
 			if unwanted := strings.Contains(r.Explanation, "Nobody asks"); unwanted != (r.Confidence == signature.ConfidenceUnwanted) {
-				t.Errorf("the explanation gives the wrong reason: %s", r.Explanation)
+				t.Errorf("confidence %v, Explanation = %q; want \"Nobody asks\" in it exactly for ConfidenceUnwanted", r.Confidence, r.Explanation)
 			}
 			if stopped := tt.event.Matched(hosts[0], matches); stopped < 0.95 {
-				t.Errorf("%v matches %.2f of the event", matches, stopped)
+				t.Errorf("%v matches %.2f of the event, want at least 0.95", matches, stopped)
 			}
 		})
 	}
@@ -154,7 +154,7 @@ func TestPropertyAFullLineIsNoOverload(t *testing.T) {
 	for seed := range cases(400) {
 		r := signature.Derive(signature.Input{Baseline: baseline, Current: window(seed, 4, download), Line: line(2e8)})
 		if r.Overloaded || r.Verdict == signature.Separable || r.Verdict == signature.Inseparable {
-			t.Fatalf("seed %d: %s at %.0f Mbps", seed, r.Verdict, r.Excess.Bits/1e6)
+			t.Fatalf("seed %d: verdict %s, Overloaded = %t at %.0f Mbps; want no overload and neither separable nor inseparable", seed, r.Verdict, r.Overloaded, r.Excess.Bits/1e6)
 		}
 	}
 }
@@ -195,20 +195,20 @@ func TestReliefDeliversMoreThanNoRule(t *testing.T) {
 			}
 			r := signature.Derive(in)
 			if r.Verdict != signature.Inseparable || len(r.Proposals) == 0 {
-				t.Fatalf("got %s with %d proposals: %s", r.Verdict, len(r.Proposals), r.Explanation)
+				t.Fatalf("got %s with %d proposals, want inseparable with at least one: %s", r.Verdict, len(r.Proposals), r.Explanation)
 			}
 			p := r.Proposals[0]
 			if (p.Limit > 0) != tt.limit || p.With < tt.least || p.Without > 0.4 || len(p.Matches) < tt.fewest || len(p.Matches) > tt.most {
-				t.Errorf("got %+v", p)
+				t.Errorf("proposal = %+v, want a limit: %t, With >= %v, Without <= 0.4 and %d to %d matches", p, tt.limit, tt.least, tt.fewest, tt.most)
 			}
 			if tt.limit && (p.Limit < 6e8 || p.Limit > 8e8) {
-				t.Errorf("the limit is %.0f Mbps, want what is free of 800", p.Limit/1e6)
+				t.Errorf("Limit = %.0f Mbps, want the free capacity, between 600 and 800", p.Limit/1e6)
 			}
 			in.Proposed = r.Proposals
 			in.Current = input(2, tt.flood).Current
 			again := signature.Derive(in).Proposals
 			if len(again) == 0 || again[0].Limit != p.Limit || !slices.EqualFunc(again[0].Matches, p.Matches, flowspec.Match.Equal) {
-				t.Errorf("new samples changed %+v to %+v", p, again)
+				t.Errorf("new samples changed the proposal %+v to %+v, want the same limit and matches", p, again)
 			}
 		})
 	}
@@ -219,7 +219,7 @@ func TestNothingHelpsTheOnlyService(t *testing.T) {
 	mail.PPS = 20e3
 	r := signature.Derive(signature.Input{Baseline: window(0, 90, mail), Current: window(1, 3, mail, mail.Imitation(900e3)), Line: line(8e8)})
 	if r.Verdict != signature.Inseparable || len(r.Proposals) > 0 {
-		t.Errorf("got %s, %+v", r.Verdict, r.Proposals)
+		t.Errorf("got %s with proposals %+v, want inseparable without proposals", r.Verdict, r.Proposals)
 	}
 }
 
@@ -246,11 +246,11 @@ func TestRulesStayWithinTheRouters(t *testing.T) {
 				checkSpared(t, 0, result)
 				rules, entries := r.Cost(matches)
 				if rules != len(flood) || entries > thrifty {
-					t.Errorf("%v takes %d rules and %d entries", matches, rules, entries)
+					t.Errorf("Cost(%v) = %d rules, %d entries; want %d rules and at most %d entries", matches, rules, entries, len(flood), thrifty)
 				}
 				for _, vector := range flood {
 					if stopped := vector.Matched(hosts[0], matches); stopped < 0.95 {
-						t.Errorf("%v stops %.2f", matches, stopped)
+						t.Errorf("%v matches %.2f of a flood vector, want at least 0.95", matches, stopped)
 					}
 				}
 			})
@@ -326,7 +326,7 @@ func TestRulesUseOnlyWhatWasMeasured(t *testing.T) {
 			checkSpared(t, tt.seed, r)
 			for _, actual := range tt.actual {
 				if stopped := actual.Matched(hosts[tt.seed], r.Matches()); stopped < 0.95 {
-					t.Errorf("%s, %v matches %.2f of the real packets", r.Verdict, r.Matches(), stopped)
+					t.Errorf("verdict %s: %v matches %.2f of the real packets, want at least 0.95", r.Verdict, r.Matches(), stopped)
 				}
 			}
 		})
@@ -367,7 +367,7 @@ func TestAProbeIsNoService(t *testing.T) {
 		in.Baseline.Samples = append(in.Baseline.Samples, planted...)
 		r := signature.Derive(in)
 		if r.Verdict != tt.want || (r.Verdict == signature.Inseparable && len(r.Proposals) == 0) {
-			t.Errorf("%s: got %s with %d proposals, want %s", name, r.Verdict, len(r.Proposals), tt.want)
+			t.Errorf("%s: got %s with %d proposals, want %s, with a proposal if inseparable", name, r.Verdict, len(r.Proposals), tt.want)
 		}
 	}
 }
@@ -396,7 +396,7 @@ func TestOutcome(t *testing.T) {
 		}
 		for protocol, want := range map[uint8]float64{0: tt.all, tcp: tt.mail, udp: tt.tunnel} {
 			if math.Abs(got[protocol]-want) > 0.04 {
-				t.Errorf("%s: protocol %d gets %.2f, want %.2f", name, protocol, got[protocol], want)
+				t.Errorf("%s: delivered share of protocol %d (0 means all) = %.2f, want %.2f", name, protocol, got[protocol], want)
 			}
 		}
 	}
@@ -411,7 +411,7 @@ func TestNoRuleBetweenClientPorts(t *testing.T) {
 	for low := 33000; low+width < 61000; low += 500 {
 		m := match(t, fmt.Sprintf("proto tcp dport %d-%d tcp-flags syn", low, low+width))
 		if signature.Spares(baseline, nil, []flowspec.Match{m}) {
-			t.Errorf("%s passes for clean with %d samples", m, len(baseline.Samples))
+			t.Errorf("Spares(%s) = true with %d baseline samples, want false", m, len(baseline.Samples))
 		}
 	}
 }
@@ -422,7 +422,7 @@ func TestLaterFragmentsGoWithTheFirst(t *testing.T) {
 	later := stream{PPS: 100e3, Protocol: udp, Size: values{{100, 400}}, Fragment: flowspec.IsFragment, Sources: 400}
 	r := signature.Derive(input(0, first, later))
 	if stopped := later.Matched(hosts[0], r.Matches()); stopped < 0.95 || r.Rest != nil {
-		t.Errorf("%v stops %.2f of the later fragments, and leaves %+v", r.Matches(), stopped, r.Rest)
+		t.Errorf("%v matches %.2f of the later fragments, Rest = %+v; want at least 0.95 and nil", r.Matches(), stopped, r.Rest)
 	}
 }
 
@@ -460,10 +460,10 @@ func TestFloodThatLooksLikeATransfer(t *testing.T) {
 		}
 		r := signature.Derive(in)
 		if len(r.Proposals) > 0 && !tt.reviews {
-			t.Errorf("%s: a transfer has the proposals %+v", name, r.Proposals)
+			t.Errorf("%s: Proposals = %+v, want none for a transfer", name, r.Proposals)
 		}
 		if r.Verdict != want || r.ListOnly != tt.listed || r.NeedsPerson() != tt.reviews {
-			t.Errorf("%s: %s, needs a person: %v: %s", name, r.Verdict, r.NeedsPerson(), r.Explanation)
+			t.Errorf("%s: verdict %s, ListOnly = %t, NeedsOperator() = %t; want %s, %t, %t: %s", name, r.Verdict, r.ListOnly, r.NeedsPerson(), want, tt.listed, tt.reviews, r.Explanation)
 		}
 	}
 }

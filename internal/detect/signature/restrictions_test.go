@@ -30,7 +30,7 @@ func TestSignaturesAvoidExcludedFeatures(t *testing.T) {
 				}
 				rules, _ := restricted.Cost(matches)
 				if len(matches) == 0 || (rules > 0) != (r == restricted) {
-					t.Errorf("%s gets %v, which are %d rules without the feature", r.Profile.Name, matches, rules)
+					t.Errorf("profile %s: matches %v cost %d rules on the restricted router; want matches, enforceable there: %t", r.Profile.Name, matches, rules, r == restricted)
 				}
 			}
 		})

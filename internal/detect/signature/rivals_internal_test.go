@@ -8,17 +8,17 @@ func TestRoomForUnlimitedExcess(t *testing.T) {
 		excess, want float64
 		separable    bool
 	}{
-		"it fits":                              {300, 300, false},
-		"beside a limit that cuts a service":   {700, 375, false},
-		"beside one that spares all services":  {700, 700, true},
-		"it does not fit, and will be limited": {900, 187.5, true},
+		"the other excess fits":                             {300, 300, false},
+		"beside a limit that hits a service":                {700, 375, false},
+		"beside a limit that spares all services":           {700, 700, true},
+		"the other excess does not fit and will be limited": {900, 187.5, true},
 	} {
 		r := reliefPlanner{derivation: &derivation{usual: Rate{Bits: 200}}, busyFactor: 1}
 		r.Proposed = []Proposal{{Separable: tt.separable}}
 		r.line = Bottleneck{Capacity: Rate{Bits: 1000}, Usual: r.usual, Unlimited: Rate{Bits: tt.excess}, RivalsOffered: tt.excess}
 		r.reserveForOtherVictims(Rate{Bits: 2700})
 		if got := r.line.Elsewhere.Bits; got != tt.want {
-			t.Errorf("%s: it gets %v, want %v", name, got, tt.want)
+			t.Errorf("%s: Elsewhere.Bits = %v, want %v", name, got, tt.want)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func checkSpared(t *testing.T, seed uint64, r signature.Result) {
 	t.Helper()
 	for _, s := range sim.Office() {
 		if lost := s.Matched(hosts[seed%2], r.Matches()); lost > 0.05 {
-			t.Errorf("seed %d: %v matches %.0f %% of %s", seed, r.Matches(), 100*lost, s.Name)
+			t.Errorf("seed %d: %v matches %.0f%% of %s, want at most 5%%", seed, r.Matches(), 100*lost, s.Name)
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestPropertySeparable(t *testing.T) {
 				later[0].Flows *= 2
 				in.Current, in.Previous = input(seed+100, later...).Current, r.Matches()
 				if again := signature.Derive(in); !slices.EqualFunc(again.Matches(), in.Previous, flowspec.Match.Equal) {
-					t.Errorf("seed %d: new samples changed %v to %v", seed, in.Previous, again.Matches())
+					t.Errorf("seed %d: new samples changed the matches %v to %v, want them unchanged", seed, in.Previous, again.Matches())
 				}
 			}
 		})
@@ -87,7 +87,7 @@ func TestPropertyImitationIsNeverDiscarded(t *testing.T) {
 	for _, s := range sim.Office() {
 		for seed := range cases(16) {
 			if r := signature.Derive(input(seed, s.Imitation(700e3))); r.Verdict != signature.Inseparable || r.Signatures != nil {
-				t.Errorf("%s, seed %d: %s, %v", s.Name, seed, r.Verdict, r.Matches())
+				t.Errorf("imitation of %s, seed %d: got %s with matches %v, want inseparable without signatures", s.Name, seed, r.Verdict, r.Matches())
 			}
 		}
 	}
@@ -148,7 +148,7 @@ func TestVerdictsWithoutSignatures(t *testing.T) {
 		}), signature.TooFewSamples},
 	} {
 		if r := signature.Derive(tt.in); r.Verdict != tt.want || r.Signatures != nil || r.Explanation == "" {
-			t.Errorf("%s: got %s, %v, %q; want %s", name, r.Verdict, r.Matches(), r.Explanation, tt.want)
+			t.Errorf("%s: got %s, matches %v, explanation %q; want %s with an explanation and no signatures", name, r.Verdict, r.Matches(), r.Explanation, tt.want)
 		}
 	}
 }
@@ -156,10 +156,10 @@ func TestVerdictsWithoutSignatures(t *testing.T) {
 func TestFigures(t *testing.T) {
 	r := signature.Derive(input(0, stream{PPS: 250e3, Protocol: 17, From: values{{53}}, Size: values{{1000}}, Sources: 50}))
 	if math.Abs(r.Excess.Bits/2e9-1) > 0.15 || math.Abs(r.Baseline.Packets/17370-1) > 0.1 || r.Coverage < 0.99 || r.Vector != "dns_amplification" {
-		t.Errorf("got %+v", r)
+		t.Errorf("Derive() = %+v, want an excess of about 2 Gbps, a baseline of about 17370 pps, Coverage >= 0.99 and dns_amplification", r)
 	}
 	if !regexp.MustCompile(`^DNS answers, [\d.]+Gbps from 50 sampled sources; usually \d+kbps\. It overloads the customer\.$`).MatchString(r.Explanation) {
-		t.Errorf("explanation: %s", r.Explanation)
+		t.Errorf("Explanation = %q, want DNS answers with their rate, 50 sources, the baseline rate and the overload", r.Explanation)
 	}
 }
 
@@ -171,7 +171,7 @@ func TestIdleSignaturesMakeRoom(t *testing.T) {
 		in.Previous = previous
 		r := signature.Derive(in)
 		if previous = r.Matches(); len(previous) != min(i+1, signature.MaxSignatures) || flood.Matched(hosts[0], previous) < 0.99 {
-			t.Fatalf("vector %d: %v", i, previous)
+			t.Fatalf("after vector %d: matches = %v, want %d that cover the current flood", i, previous, min(i+1, signature.MaxSignatures))
 		}
 	}
 }
@@ -193,7 +193,7 @@ func FuzzDerive(f *testing.F) {
 		r := signature.Derive(in)
 		for i, s := range r.Signatures {
 			if err := flowspec.CheckSafe(s.Match); err != nil || i >= signature.MaxSignatures || !(s.Share >= 0 && s.Share <= 1) {
-				t.Fatalf("signature %d: %+v: %v", i, s, err)
+				t.Fatalf("signature %d = %+v, CheckSafe error %v; want at most MaxSignatures safe matches with a Share in [0, 1]", i, s, err)
 			}
 		}
 	})

@@ -39,7 +39,7 @@ func TestFloodFromTheClientsNetworksGetsNoSourceRules(t *testing.T) {
 	for seed := range uint64(3) {
 		r := Derive(synsLikeClients(seed, 1e9))
 		if len(r.Proposals) != 1 || slices.ContainsFunc(r.Proposals[0].Matches, hasSourcePrefix) {
-			t.Fatalf("seed %d: want one limit for all sources: %s", seed, r.Explanation)
+			t.Fatalf("seed %d: Proposals = %+v, want one without source prefixes: %s", seed, r.Proposals, r.Explanation)
 		}
 	}
 }
@@ -49,7 +49,7 @@ func TestAssumedCapacityAloneCutsNoService(t *testing.T) {
 		in := synsLikeClients(1, 10e9)
 		in.Health = health
 		if r := Derive(in); (len(r.Proposals) > 0) != wantLimit || r.NeedsPerson() == wantLimit {
-			t.Errorf("with health %d: %s", health, r.Explanation)
+			t.Errorf("health %d: got %d proposals, NeedsOperator() = %t; want proposals: %t, NeedsOperator() = %t: %s", health, len(r.Proposals), r.NeedsPerson(), wantLimit, !wantLimit, r.Explanation)
 		}
 	}
 }
@@ -68,7 +68,7 @@ func TestSeparableFloodKeepsItsLimitWhereCostlyOnesAreRefused(t *testing.T) {
 		in.CostlyRefused = refused
 		r := Derive(in)
 		if len(r.Proposals) != 1 || r.Proposals[0].Separable != refused {
-			t.Fatalf("refused %t: %+v", refused, r.Proposals)
+			t.Fatalf("CostlyRefused = %t: Proposals = %+v, want one with Separable = %t", refused, r.Proposals, refused)
 		}
 		in.Proposed = r.Proposals
 	}

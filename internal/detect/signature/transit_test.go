@@ -13,15 +13,15 @@ func TestTransitVictims(t *testing.T) {
 		excess []float64
 		want   []bool
 	}{
-		"a quarter of the largest":          {0, []float64{60, 15, 14}, []bool{true, true, false}},
-		"a tenth of the capacity together":  {0, []float64{5, 5}, []bool{true, true}},
-		"less than that":                    {0, []float64{5, 4}, []bool{false, false}},
-		"half of the rise":                  {80, []float64{40}, []bool{true}},
-		"less than half of it":              {80, []float64{39}, []bool{false}},
-		"a transfer elsewhere hides nobody": {0, []float64{80, 400}, []bool{true, true}},
+		"a quarter of the largest":                   {0, []float64{60, 15, 14}, []bool{true, true, false}},
+		"a tenth of the capacity together":           {0, []float64{5, 5}, []bool{true, true}},
+		"less than a tenth of the capacity together": {0, []float64{5, 4}, []bool{false, false}},
+		"half of the rise":                           {80, []float64{40}, []bool{true}},
+		"less than half of the rise":                 {80, []float64{39}, []bool{false}},
+		"a larger transfer does not hide a victim":   {0, []float64{80, 400}, []bool{true, true}},
 	} {
 		if got := signature.TransitVictims(100, tt.rise, tt.excess); !slices.Equal(got, tt.want) {
-			t.Errorf("%s: got %v, want %v", name, got, tt.want)
+			t.Errorf("%s: TransitVictims() = %v, want %v", name, got, tt.want)
 		}
 	}
 }

@@ -27,11 +27,11 @@ func TestScreen(t *testing.T) {
 	s.printHeading("A %s", "flood")
 	s.printFact("something was measured")
 	if err := s.check(true, "it held"); err != nil {
-		t.Errorf("an expectation that held: %v", err)
+		t.Errorf("check(true) = %v, want nil", err)
 	}
 	err := s.check(false, "it did not hold, and that takes more than one line of the screen to say")
 	if _, ok := errors.AsType[*expectationError](err); !ok {
-		t.Errorf("an expectation that did not hold: got %v, want an *expectationError", err)
+		t.Errorf("check(false) = %v, want an *expectationError", err)
 	}
 	lines := strings.Split(b.String(), "\n")
 	for i, want := range []string{"", "1. A flood", "something was measured", " ok    it held", " FAIL  it did not hold"} {
@@ -41,11 +41,11 @@ func TestScreen(t *testing.T) {
 	}
 	for _, l := range lines {
 		if len(l) > 60 {
-			t.Errorf("%d columns: %q", len(l), l)
+			t.Errorf("line has %d columns, want at most 60: %q", len(l), l)
 		}
 	}
 	if s.passedChecks != 1 {
-		t.Errorf("%d expectations held, want 1", s.passedChecks)
+		t.Errorf("passedChecks = %d, want 1", s.passedChecks)
 	}
 }
 
@@ -93,12 +93,12 @@ func TestLabFiles(t *testing.T) {
 		}
 		for _, f := range node.Check(cfg, time.Now()) {
 			if f.Grade != node.Good {
-				t.Errorf("%s: %s %s: %s", m.ID, f.Grade, f.What, f.Text)
+				t.Errorf("%s: node.Check returned grade %s for %s, want Good: %s", m.ID, f.Grade, f.What, f.Text)
 			}
 		}
 	}
 	if err := l.start(&l.members[0].process); err == nil {
-		t.Error("a program that does not exist was started")
+		t.Error("starting a nonexistent program succeeded, want an error")
 	}
 	if err := l.close(true); err != nil {
 		t.Fatal(err)
@@ -109,14 +109,14 @@ func TestLabFiles(t *testing.T) {
 	}
 	for _, e := range left {
 		if ext := filepath.Ext(e.Name()); ext != ".log" && ext != ".yaml" {
-			t.Errorf("%s is left after a failure", e.Name())
+			t.Errorf("close(true) left %s, want only .log and .yaml files", e.Name())
 		}
 	}
 	if err := l.close(false); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(l.dir); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the directory is left: %v", err)
+		t.Errorf("after close(false): Stat(lab directory) = %v, want ErrNotExist", err)
 	}
 }
 
@@ -129,14 +129,14 @@ func TestDiedChild(t *testing.T) {
 	dir := t.TempDir()
 	err := Run(t.Context(), Config{Out: &out, Width: 100, Executable: "/bin/false", TempDir: dir})
 	if err == nil || !strings.Contains(err.Error(), "ended by itself") {
-		t.Fatalf("got %v, want that a node ended by itself", err)
+		t.Fatalf("Run() = %v, want an error containing \"ended by itself\"", err)
 	}
 	if !strings.Contains(out.String(), "The demo failed.") || !strings.Contains(out.String(), dir) {
-		t.Errorf("it is not said where the logs are:\n%s", out.String())
+		t.Errorf("output:\n%s\nwant \"The demo failed.\" and the directory of the logs", out.String())
 	}
 	logs, err := filepath.Glob(filepath.Join(dir, "tidegate-demo-*", "*.log"))
 	if err != nil || len(logs) == 0 {
-		t.Errorf("no logs are kept: %v", err)
+		t.Errorf("found no log files (error %v), want at least one", err)
 	}
 }
 
@@ -196,24 +196,24 @@ func TestWitnessSees(t *testing.T) {
 	d, keys, stopPeer := witnessOf(t, text)
 	m := &pb.Mitigation{Id: "M1", Rules: []string{text}}
 	if err := d.compareRules(m, keys); err != nil {
-		t.Errorf("the same rules: %v", err)
+		t.Errorf("compareRules(identical rules) = %v, want nil", err)
 	}
 	m.Rules[0] = "dst 203.0.113.0/30 proto udp sport 123 => rate 10Mbps"
 	if err := d.compareRules(m, keys); err == nil {
-		t.Error("a rule with another action was not seen")
+		t.Error("compareRules(rule with another action) = nil, want an error")
 	}
 	if d.allHaveNoExport(keys) {
-		t.Error("a path without NO_EXPORT was not seen")
+		t.Error("allHaveNoExport() = true for a path without NO_EXPORT, want false")
 	}
 	packet := flowspec.Packet{Src: netip.MustParseAddr("192.0.2.250"), Protocol: 17, HasPorts: true, SrcPort: 123, DstPort: 40000, Length: 468}
 	if acted, spared := d.countMatchedAddresses(netip.MustParsePrefix("203.0.113.0/29"), packet); acted != 4 || len(spared) != 4 {
-		t.Errorf("acted on %d and spared %v, want 4 of each", acted, spared)
+		t.Errorf("countMatchedAddresses() = %d matched, unmatched %v; want 4 of each", acted, spared)
 	}
 	if n, sum := d.ruleGaps(keys, began); n != 0 || sum != 0 {
-		t.Errorf("%d absences, %s in sum, before anything was lost", n, sum)
+		t.Errorf("before the peer stopped: ruleGaps() = %d, %s; want 0, 0s", n, sum)
 	}
 	if low := d.minSessions(keys[0], time.Now()); low != 1 {
-		t.Errorf("at least %d sessions, want 1", low)
+		t.Errorf("before the peer stopped: minSessions() = %d, want 1", low)
 	}
 	from := time.Now()
 	stopPeer() // the only session goes, and the rule with it
@@ -221,13 +221,13 @@ func TestWitnessSees(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n, sum := d.ruleGaps(keys, from); n != 1 || sum <= 0 {
-		t.Errorf("%d absences, %s in sum, after the loss of the rule; want 1", n, sum)
+		t.Errorf("after the peer stopped: ruleGaps() = %d, %s; want 1 and a positive duration", n, sum)
 	}
 	if low := d.minSessions(keys[0], from); low != 0 {
-		t.Errorf("at least %d sessions, want 0", low)
+		t.Errorf("after the peer stopped: minSessions() = %d, want 0", low)
 	}
 	if err := d.checkNoGaps(keys, nil, from); err == nil {
-		t.Error("a gap was not seen")
+		t.Error("after the peer stopped: checkNoGaps() = nil, want an error")
 	}
 }
 
@@ -241,7 +241,7 @@ func TestAudienceGone(t *testing.T) {
 	}
 	left, err := os.ReadDir(dir)
 	if err != nil || len(left) != 0 {
-		t.Errorf("left behind: %v, %v", left, err)
+		t.Errorf("ReadDir(temporary directory) = %v, %v; want it empty", left, err)
 	}
 }
 

@@ -47,7 +47,7 @@ func TestEffectCheck(t *testing.T) {
 		{"no rules", nil, 0, 1},
 		{"a signature", []string{large + " => discard", fragments}, 1, 1},
 		{"fragments leak", []string{large + " => discard"}, 0.83, 1},
-		{"a rate limit stops nothing for certain", []string{large + " => rate 10Mbps", fragments}, 0.17, 1},
+		{"a rate limit does not count as stopping", []string{large + " => rate 10Mbps", fragments}, 0.17, 1},
 		{"a port filter", []string{"dst " + resolver + " proto udp sport 53 => discard", fragments}, 1, 0},
 		{"a rule on the link", []string{large + " => discard", fragments, "dst " + natAddress + " proto tcp => rate 1Mbps"}, 1, 0},
 	} {
@@ -63,11 +63,11 @@ func TestEffectCheck(t *testing.T) {
 			}
 			d := &demo{screen: &screen{w: io.Discard}}
 			if err := d.checkEffect(e.measured(), "The rules"); (err == nil) != (tt.stopped == 1 && tt.kept == 1) {
-				t.Errorf("check: %v", err)
+				t.Errorf("checkEffect() = %v, want success: %t", err, tt.stopped == 1 && tt.kept == 1)
 			}
 			e.resetMeasurement()
 			if d.checkEffect(e.measured(), "The rules") == nil {
-				t.Error("the check passes without traffic")
+				t.Error("checkEffect() without traffic = nil, want an error")
 			}
 		})
 	}
@@ -98,7 +98,7 @@ func TestCorrectionCheck(t *testing.T) {
 			d.corrected.counted = d.surveyCounts()
 			e.export(tt.seconds, ruleSet(t, tt.rules...))
 			if err := d.checkCorrected(tt.again); (err == nil) != tt.holds {
-				t.Errorf("check: %v", err)
+				t.Errorf("checkCorrected() = %v, want success: %t", err, tt.holds)
 			}
 		})
 	}
@@ -119,7 +119,7 @@ func TestCompositionCheck(t *testing.T) {
 		"none": nil, "another port": composition("udp/123", new(0.0)), "no baseline": composition("udp/53", nil), "a usual size": composition("udp/53", new(0.5)),
 	} {
 		if d.checkComposition(wrong) == nil {
-			t.Errorf("%s: the check holds", name)
+			t.Errorf("%s: checkComposition() = nil, want an error", name)
 		}
 	}
 }
@@ -163,12 +163,12 @@ func TestTrafficIsDetected(t *testing.T) {
 					e.resetMeasurement()
 				}
 				if len(r.Targets) != 1 || fmt.Sprint(rules) != fmt.Sprint(first) {
-					t.Errorf("seed %d, second %d: %v on %v, after %v", seed, second, rules, r.Targets, first)
+					t.Errorf("seed %d, second %d: got rules %v for targets %v, want one target and the first rules %v", seed, second, rules, r.Targets, first)
 				}
 			}
 		}
 		if stopped, kept := e.measured().effect(); !(stopped >= requiredShare && kept >= requiredShare) {
-			t.Errorf("seed %d: %v stopped %.3f and kept %.3f", seed, first, stopped, kept)
+			t.Errorf("seed %d: %v stopped %.3f of the attack and kept %.3f of the legitimate traffic, want at least %v of each", seed, first, stopped, kept, requiredShare)
 		}
 	}
 }

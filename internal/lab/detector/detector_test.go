@@ -35,7 +35,7 @@ func packets(t *testing.T, vector attack.Vector, to string, datagrams int) []tra
 	for _, b := range all {
 		p, ok := traffic.Parse(b)
 		if !ok {
-			t.Fatalf("% x", b)
+			t.Fatalf("traffic.Parse(% x) failed, want a packet", b)
 		}
 		out = append(out, p)
 	}
@@ -71,7 +71,7 @@ func TestNames(t *testing.T) {
 					got = append(got, c.vector)
 				}
 				if diff := cmp.Diff([]attack.Vector{want}, got); diff != "" {
-					t.Errorf("(-want +got):\n%s", diff)
+					t.Errorf("vectors (-want +got):\n%s", diff)
 				}
 			})
 		}
@@ -86,8 +86,8 @@ func TestService(t *testing.T) {
 		want string
 	}{
 		{"one port", func(int) uint16 { return 443 }, "443-443"},
-		{"one port, and somebody else", func(n int) uint16 { return []uint16{80, 443, 443, 443, 443, 443, 443, 443, 443, 443}[n%10] }, "443-443"},
-		{"begun among others", func(n int) uint16 {
+		{"one port and a little other traffic", func(n int) uint16 { return []uint16{80, 443, 443, 443, 443, 443, 443, 443, 443, 443}[n%10] }, "443-443"},
+		{"one port after mixed first packets", func(n int) uint16 {
 			if n < 10 {
 				return uint16(80 + n%2)
 			}
@@ -191,26 +191,26 @@ func TestReports(t *testing.T) {
 		pass(time.Second, 5)
 		expect("below the threshold")
 		pass(time.Second, 50)
-		expect("it begins", "START 1 syn_flood 203.0.113.10 1153")
+		expect("at the start", "START 1 syn_flood 203.0.113.10 1153")
 		pass(10*time.Second, 50)
-		expect("it lasts", "UPDATE 2 syn_flood 203.0.113.10 5000")
+		expect("during the attack", "UPDATE 2 syn_flood 203.0.113.10 5000")
 		pass(4*time.Second, 0)
 		expect("a pause")
 		pass(time.Second, 50)
 		pass(6*time.Second, 0)
-		expect("it is over", "END 3   0")
+		expect("after the end", "END 3   0")
 		c.leave(true)
 		pass(13*time.Second, 50)
 		c.leave(false)
 		pass(3*time.Second, 50)
-		expect("while the cluster was away it began, and lasted", "START 8 syn_flood 203.0.113.10 5000")
+		expect("after an attack began while the cluster was unreachable", "START 8 syn_flood 203.0.113.10 5000")
 		cancel()
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
 		var first LogRecord
 		if err := json.NewDecoder(&out).Decode(&first); err != nil || first.Kind != "start" || first.Verdict != "mitigated" || first.Target != "203.0.113.10" {
-			t.Errorf("%+v, %v", first, err)
+			t.Errorf("first log record = %+v, %v; want kind start, verdict mitigated and target 203.0.113.10", first, err)
 		}
 	})
 }
@@ -220,7 +220,7 @@ func TestConfigRefuses(t *testing.T) {
 		"window 1ms": {Window: time.Millisecond}, "quiet -1s": {Quiet: -time.Second}, "threshold 0.5": {Threshold: 0.5}, "confidence 2": {Confidence: 2},
 	} {
 		if _, err := cfg.withDefaults(); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+			t.Errorf("withDefaults(%+v) error = %v, want one containing %q", cfg, err, want)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func TestSideBySide(t *testing.T) {
 	})
 	for {
 		if err := netns.RemoveLeftovers(); err != nil {
-			t.Fatal(errors.Join(errors.New("a lab cannot start"), err))
+			t.Fatal(errors.Join(errors.New("RemoveLeftovers failed during a concurrent Close"), err))
 		}
 		select {
 		case <-ended:

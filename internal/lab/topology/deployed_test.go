@@ -89,7 +89,7 @@ func TestDeployedLabs(t *testing.T) {
 			found, err := Deployed(t.Context(), tt.lab, "")
 			if tt.want != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.want) {
-					t.Errorf("%v, want %q", err, tt.want)
+					t.Errorf("Deployed() error = %v, want one containing %q", err, tt.want)
 				}
 				return
 			}

@@ -42,7 +42,7 @@ func TestLoadShipped(t *testing.T) {
 				continue
 			}
 			if _, err := os.Stat(b.Source); err != nil {
-				t.Errorf("%s binds what is not there: %v", n.Name, err)
+				t.Errorf("node %s: Stat(bind source) = %v, want it to exist", n.Name, err)
 			}
 		}
 	}
@@ -133,7 +133,7 @@ func TestLoadMistakes(t *testing.T) {
 			}
 			for _, p := range wrong.Problems {
 				if p.Line == 0 {
-					t.Errorf("%s: no line", p)
+					t.Errorf("problem %s has Line = 0, want a line number", p)
 				}
 			}
 		})
@@ -164,7 +164,7 @@ func FuzzLoad(f *testing.F) {
 		for _, l := range lab.Links { // what is accepted can be plugged in
 			for _, e := range []Endpoint{l.A, l.B} {
 				if e.Interface == "" || len(e.Interface) > 15 || strings.ContainsAny(e.Interface, " \n") {
-					t.Errorf("interface %q", e.Interface)
+					t.Errorf("accepted the interface name %q, want 1 to 15 bytes without spaces or newlines", e.Interface)
 				}
 			}
 		}
@@ -180,7 +180,7 @@ func TestExampleInDocs(t *testing.T) {
 	_, rest, found := strings.Cut(string(page), "```yaml topology\n")
 	text, _, closed := strings.Cut(rest, "```")
 	if !found || !closed {
-		t.Fatal("the page has no topology")
+		t.Fatal("lab.md has no complete code block marked \"yaml topology\", want one")
 	}
 	if _, err := parse("lab.md", "/", []byte(text)); err != nil {
 		t.Error(err)
@@ -220,14 +220,14 @@ func TestSchema(t *testing.T) {
 	for name, n := range file.Topology.Nodes {
 		for _, p := range n.Ports {
 			if !port.MatchString(p) {
-				t.Errorf("%s: port %q", name, p)
+				t.Errorf("node %s has port %q, want ADDRESS:PORT:PORT", name, p)
 			}
 		}
 	}
 	for _, l := range file.Topology.Links {
 		for _, e := range l.Endpoints {
 			if !regexp.MustCompile(`^\S+:\S+$`).MatchString(e) {
-				t.Errorf("endpoint %q", e)
+				t.Errorf("got endpoint %q, want NODE:INTERFACE", e)
 			}
 		}
 	}

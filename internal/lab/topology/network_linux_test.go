@@ -52,7 +52,7 @@ const patience = 30 * time.Second
 // until tries until it works.
 func until(t *testing.T, what string, try func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("waited in vain: "+what))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out waiting until: "+what))
 	defer cancel()
 	if err := routers.Until(ctx, 50*time.Millisecond, try); err != nil {
 		t.Fatal(err)
@@ -93,11 +93,11 @@ func nothingLeft(t *testing.T, n *Network) {
 	t.Helper()
 	for _, node := range n.Nodes() {
 		if _, err := os.Stat(node.ns.Path()); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("namespace %s is still there: %v", node.ns.Name(), err)
+			t.Errorf("after Close: Stat(namespace %s) = %v, want ErrNotExist", node.ns.Name(), err)
 		}
 	}
 	if _, err := os.Stat(n.Dir()); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("%s is still there: %v", n.Dir(), err)
+		t.Errorf("after Close: Stat(%s) = %v, want ErrNotExist", n.Dir(), err)
 	}
 }
 
@@ -152,7 +152,7 @@ func testAddresses(t *testing.T, n *Network) {
 				return err
 			})
 			if seen.String() != tt.seen {
-				t.Errorf("%s saw %s, want %s", tt.to, seen, tt.seen)
+				t.Errorf("%s saw the source address %s, want %s", tt.to, seen, tt.seen)
 			}
 		})
 	}
@@ -189,7 +189,7 @@ func testCopies(t *testing.T, n *Network) {
 		for frame := make([]byte, 2000); ; {
 			size, err := file.Read(frame)
 			if err != nil {
-				t.Fatalf("%s: %v", port, err)
+				t.Fatalf("waiting for the mirrored packet on %s: %v", port, err)
 			}
 			const protocol, udp = 14 + 9, 17 // the customer's ICMP error has the word too
 			if size > protocol && frame[protocol] == udp && strings.Contains(string(frame[:size]), word) {
@@ -235,16 +235,16 @@ func testLimit(t *testing.T, n *Network) {
 		t.Fatal(err)
 	}
 	if got := arrived(); got > packets*size/2 || got < 10*size {
-		t.Errorf("%d octets of %d pass a link that is limited", got, packets*size)
+		t.Errorf("with a limit: %d of %d bytes arrived, want %d to %d", got, packets*size, 10*size, packets*size/2)
 	}
 	if err := n.Limit(t.Context(), "upstream", "edge1", 0); err != nil {
 		t.Fatal(err)
 	}
 	if got := arrived(); got < packets*size {
-		t.Errorf("%d octets of %d pass a link that is not limited any more", got, packets*size)
+		t.Errorf("after removing the limit: %d bytes arrived, want at least %d", got, packets*size)
 	}
 	if err := n.Limit(t.Context(), "edge1", "attacker", 1_000_000); err == nil {
-		t.Error("a link that is not there can be limited")
+		t.Error("Limit(nonexistent link) succeeded, want an error")
 	}
 }
 
@@ -257,14 +257,14 @@ func testCut(t *testing.T, n *Network) {
 		t.Fatal(err)
 	}
 	if err := reach(t.Context()); err == nil {
-		t.Error("the customer is reached over a link that is cut")
+		t.Error("after Cut: connecting to the customer succeeded, want an error")
 	}
 	if err := n.Join("edge1", "customer1"); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "the link works again", reach)
 	if err := n.Cut("customer1", "customer2"); err == nil {
-		t.Error("a link that is not there can be cut")
+		t.Error("Cut(nonexistent link) succeeded, want an error")
 	}
 
 	meet := func(to string) error {
@@ -275,10 +275,10 @@ func testCut(t *testing.T, n *Network) {
 		t.Fatal(err)
 	}
 	if err := meet("visitor"); err == nil {
-		t.Error("two that are parted meet")
+		t.Error("after Partition(attacker, visitor): connecting to visitor succeeded, want an error")
 	}
 	if err := meet("detector"); err != nil {
-		t.Errorf("a third node is not reached: %v", err)
+		t.Errorf("after Partition(attacker, visitor): connecting to detector = %v, want success", err)
 	}
 	if err := n.Partition("attacker", "detector"); err != nil {
 		t.Fatal(err)
@@ -287,10 +287,10 @@ func testCut(t *testing.T, n *Network) {
 		t.Fatal(err)
 	}
 	if err := meet("visitor"); err != nil {
-		t.Errorf("they do not meet again: %v", err)
+		t.Errorf("after Heal(visitor, attacker): connecting to visitor = %v, want success", err)
 	}
 	if err := meet("detector"); err == nil {
-		t.Error("to heal one partition ends another one")
+		t.Error("after Heal(visitor, attacker): connecting to detector succeeded, want its partition to remain")
 	}
 	if err := n.Heal("attacker", "detector"); err != nil {
 		t.Fatal(err)
@@ -299,7 +299,7 @@ func testCut(t *testing.T, n *Network) {
 		t.Fatal(err)
 	}
 	if err := meet("detector"); err == nil {
-		t.Error("a node is reached without its cable")
+		t.Error("after cutting detector from the management LAN: connecting succeeded, want an error")
 	}
 	if err := n.Join("detector", ManagementLAN); err != nil {
 		t.Fatal(err)
@@ -312,7 +312,7 @@ func testEdges(t *testing.T, n *Network) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the inventory is taken", func(ctx context.Context) error {
+	until(t, "the inventory is applied", func(ctx context.Context) error {
 		out, err := n.Node("witness").Command(ctx, "/tidegate", "apply", "-f", inventory, "--reason", "test",
 			"--server", "10.250.0.1:7400", "--tls-dir", n.TLSDir("admin")).CombinedOutput()
 		if err != nil {
@@ -350,7 +350,7 @@ func testCluster(t *testing.T, n *Network) {
 	}
 	until(t, "two nodes serve", ask("2"))
 	if n3.Running() {
-		t.Error("a node runs after it was killed")
+		t.Error("after Kill: Running() = true, want false")
 	}
 	if err := n3.Start(); err != nil {
 		t.Fatal(err)
@@ -359,11 +359,11 @@ func testCluster(t *testing.T, n *Network) {
 	if err := n3.Pause(); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "a paused node is missed", ask("2"))
+	until(t, "two nodes serve while one is paused", ask("2"))
 	if err := n3.Resume(); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "it goes on", ask("3"))
+	until(t, "the resumed node serves", ask("3"))
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	if err := n3.Stop(ctx); err != nil {
@@ -397,7 +397,7 @@ func TestLabOfCommand(t *testing.T) {
 				return cmd, text.String()
 			}
 		}
-		t.Fatalf("the lab does not come up: %v\n%s", cmd.Wait(), text.String())
+		t.Fatalf("lab up exited before it was ready: %v\n%s", cmd.Wait(), text.String())
 		return nil, ""
 	}
 	ours := func(cmd *exec.Cmd) []string {
@@ -411,19 +411,19 @@ func TestLabOfCommand(t *testing.T) {
 
 	cmd, text := up()
 	if !strings.Contains(text, "export TIDEGATE_SERVER=127.0.0.1:17401,127.0.0.1:17402,127.0.0.1:17403\n") {
-		t.Errorf("it does not say how to talk to the cluster:\n%s", text)
+		t.Errorf("lab up printed:\n%s\nwant an export TIDEGATE_SERVER line with the three nodes", text)
 	}
 	if out, err := exec.CommandContext(ctx, program, "lab", "up", shipped).CombinedOutput(); err == nil || !strings.Contains(string(out), "another lab") {
-		t.Errorf("a second lab at the same ports: %v\n%s", err, out)
+		t.Errorf("second lab up on the same ports: error %v, want a failure that mentions \"another lab\":\n%s", err, out)
 	}
 	if err := cmd.Process.Signal(syscall.SIGINT); err != nil {
 		t.Fatal(err)
 	}
 	if err := cmd.Wait(); err != nil {
-		t.Errorf("after Ctrl-C: %v", err)
+		t.Errorf("after Ctrl-C: Wait() = %v, want nil", err)
 	}
 	if left := ours(cmd); len(left) > 0 {
-		t.Errorf("Ctrl-C leaves %s", left)
+		t.Errorf("after Ctrl-C: found leftovers %s, want none", left)
 	}
 
 	cmd, _ = up()
@@ -432,12 +432,12 @@ func TestLabOfCommand(t *testing.T) {
 	}
 	_ = cmd.Wait() // it was killed
 	if len(ours(cmd)) == 0 {
-		t.Error("a killed lab leaves nothing: this test tries nothing")
+		t.Error("after SIGKILL: found no leftovers, want some for lab down to remove")
 	}
 	if out, err := exec.CommandContext(ctx, program, "lab", "down").CombinedOutput(); err != nil {
 		t.Errorf("lab down: %v\n%s", err, out)
 	}
 	if left := ours(cmd); len(left) > 0 {
-		t.Errorf("lab down leaves %s", left)
+		t.Errorf("after lab down: found leftovers %s, want none", left)
 	}
 }

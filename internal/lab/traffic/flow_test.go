@@ -38,12 +38,12 @@ func matches(t *testing.T, docs []*pb.Document, s *pb.Signal) []flowspec.Match {
 	t.Helper()
 	r, wrong, text := api.NewRehearsal(docs)
 	if len(wrong) > 0 || text != "" {
-		t.Fatalf("%v %s", wrong, text)
+		t.Fatalf("NewRehearsal() problems = %v, %q; want none", wrong, text)
 	}
 	s.AttackId, s.Seq, s.Kind, s.Confidence = "attack", 1, pb.SignalKind_SIGNAL_KIND_START, 0.9
 	v, m := r.Judge("detector", s, nil)
 	if v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
-		t.Fatalf("the default policies do not answer: %v", v)
+		t.Fatalf("verdict = %v, want MITIGATED", v)
 	}
 	var out []flowspec.Match
 	for _, text := range m.GetRules() {
@@ -75,10 +75,10 @@ func TestVectorsMeetTheirRules(t *testing.T) {
 				for _, size := range sizes {
 					for _, p := range captured(t, Flow{Class: "attack", Vector: vector, Size: size}, target, 100) {
 						if !slices.ContainsFunc(rules, func(m flowspec.Match) bool { return m.Matches(&p.Packet) }) {
-							t.Fatalf("a packet of size %d gets through: %+v", size, p)
+							t.Fatalf("size %d: packet %+v matches none of %v, want a match", size, p, rules)
 						}
 						if p.Mark != classMark("attack") {
-							t.Fatalf("a packet without its mark: %+v", p)
+							t.Fatalf("packet %+v lacks the mark of the class attack", p)
 						}
 					}
 				}
@@ -103,11 +103,11 @@ func captured(t *testing.T, f Flow, target string, datagrams int) []Packet {
 	var out []Packet
 	for _, b := range packets {
 		if len(b) > mtu {
-			t.Fatalf("a packet of %d octets", len(b))
+			t.Fatalf("generated a packet of %d bytes, want at most %d", len(b), mtu)
 		}
 		p, ok := Parse(b[:min(len(b), snapLength)])
 		if !ok || !to.Contains(p.Dst) || int(p.Length) != len(b) {
-			t.Fatalf("read as %+v, %t: % x", p, ok, b)
+			t.Fatalf("Parse(% x) = %+v, %t; want a packet of %d bytes to %s", b, p, ok, len(b), target)
 		}
 		out = append(out, p)
 	}
@@ -125,7 +125,7 @@ func TestCarpet(t *testing.T) {
 	for range 10 {
 		p, ok := Parse(m.appendNext(nil)[0])
 		if !ok || !slices.ContainsFunc(f.Sources, func(s Prefix) bool { return s.Contains(p.Src) }) {
-			t.Fatalf("%+v, %t", p, ok)
+			t.Fatalf("Parse() = %+v, %t; want a packet from one of %v", p, ok, f.Sources)
 		}
 		got = append(got, p.Dst.String())
 	}

@@ -33,24 +33,24 @@ func TestClientHelloNeedsTwoSegments(t *testing.T) {
 	_, err = io.ReadFull(conn, header)
 	const segment = 1448 // with TCP timestamps
 	if length := len(header) + int(binary.BigEndian.Uint16(header[3:])); err != nil || length <= segment {
-		t.Errorf("the ClientHello has %d bytes, %v", length, err)
+		t.Errorf("ClientHello has %d bytes, error %v; want more than %d", length, err, segment)
 	}
 	if from := netip.MustParseAddrPort(conn.RemoteAddr().String()); !clients.Contains(from.Addr()) {
-		t.Errorf("it comes from %s", from)
+		t.Errorf("connection from %s, want a source in %s", from, clients)
 	}
 }
 
 func TestTransfersAreChecked(t *testing.T) {
 	for name, trip := range map[string]Trip{
-		"an upload by ping":  {Kind: Ping, Upload: 1},
-		"a negative size":    {Kind: HTTPS, Download: -1},
-		"too fast":           {Kind: Bulk, Upload: 2_000_000},
-		"an unknown control": {Kind: HTTPS, Congestion: "fast"},
-		"another family":     {Kind: HTTPS, Sources: []Prefix{{netip.MustParsePrefix("2001:db8::/32")}}},
+		"an upload by ping":             {Kind: Ping, Upload: 1},
+		"a negative size":               {Kind: HTTPS, Download: -1},
+		"too fast":                      {Kind: Bulk, Upload: 2_000_000},
+		"an unknown congestion control": {Kind: HTTPS, Congestion: "fast"},
+		"another family":                {Kind: HTTPS, Sources: []Prefix{{netip.MustParsePrefix("2001:db8::/32")}}},
 	} {
 		trip.To = netip.MustParseAddr("203.0.113.1")
 		if trip.checkTransfer() == nil {
-			t.Errorf("%s is accepted", name)
+			t.Errorf("%s: checkTransfer() = nil, want an error", name)
 		}
 	}
 }
@@ -61,11 +61,11 @@ func TestLateBulkRequestIsLostButNotAborted(t *testing.T) {
 	ask := (&Trip{Patience: MaxDuration}).serialize(func(transfer context.Context) error {
 		expire()
 		if transfer.Err() != nil {
-			t.Error("the transfer is aborted")
+			t.Error("the transfer's context ended with the request's, want the transfer to continue")
 		}
 		return nil
 	})
 	if ask(ctx) == nil {
-		t.Error("the request counts as answered")
+		t.Error("the late request returned nil, want an error so that it counts as lost")
 	}
 }

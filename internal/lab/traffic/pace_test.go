@@ -19,7 +19,7 @@ func TestSchedule(t *testing.T) {
 	}{
 		{"steady", Flow{PPS: 1000, Start: 100 * ms, Duration: 100 * ms}, []at{{0, 0}, {100 * ms, 0}, {110 * ms, 10}, {150 * ms, 40}, {200 * ms, 50}, {time.Hour, 0}}},
 		{"pulsing", Flow{PPS: 1000, Duration: time.Hour, Pulse: &Pulse{On: 20 * ms, Off: 80 * ms}}, []at{{10 * ms, 10}, {50 * ms, 10}, {99 * ms, 0}, {110 * ms, 10}, {150 * ms, 10}}},
-		{"a machine that slept makes up for little", Flow{PPS: 1000, Duration: time.Hour}, []at{{10 * ms, 10}, {10 * time.Second, 200}, {10*time.Second + 10*ms, 10}}},
+		{"catching up after a stall is bounded", Flow{PPS: 1000, Duration: time.Hour}, []at{{10 * ms, 10}, {10 * time.Second, 200}, {10*time.Second + 10*ms, 10}}},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -50,10 +50,10 @@ func TestGate(t *testing.T) {
 			}
 		}
 		if sum > MaxPacketsPerSecond {
-			t.Fatalf("%d packets in the second before %s", sum, now)
+			t.Fatalf("%d packets in the second before %s, want at most %d", sum, now, MaxPacketsPerSecond)
 		}
 	}
-	if g.remaining(time.Hour) != MaxPacketsPerSecond {
-		t.Error("after a pause there is no room")
+	if got := g.remaining(time.Hour); got != MaxPacketsPerSecond {
+		t.Errorf("after a pause: remaining() = %d, want %d", got, MaxPacketsPerSecond)
 	}
 }

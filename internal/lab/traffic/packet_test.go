@@ -72,7 +72,7 @@ func TestPackets(t *testing.T) {
 					t.Errorf("packet %d:\n got %s\nwant %s", i+1, strings.TrimRight(text, "0"), r.want[i])
 				}
 				if read, ok := Parse(p); !ok || read.Mark != r.d.mark || read.Protocol != r.d.protocol || int(read.Length) != len(p) {
-					t.Errorf("packet %d is read as %+v", i+1, read)
+					t.Errorf("Parse(packet %d) = %+v, %t; want mark %#x, protocol %d and length %d", i+1, read, ok, r.d.mark, r.d.protocol, len(p))
 				}
 			}
 		})
@@ -114,7 +114,7 @@ func TestReplacedDestination(t *testing.T) {
 			}
 			d := sample(other, protoUDP, 100, 0)
 			if rec.rewriteAddresses(d.appendPackets(nil)[0]) {
-				t.Error("a packet of the other family was redirected")
+				t.Error("rewriteAddresses(packet of the other family) = true, want false")
 			}
 		})
 	}
@@ -143,7 +143,7 @@ func FuzzParse(f *testing.F) {
 		b = bytes.Clone(b)
 		r := Recording{To: to}
 		if again, ok := Parse(b); !r.rewriteAddresses(b) || !ok || again.Protocol != p.Protocol {
-			t.Errorf("%+v became %+v", p, again)
+			t.Errorf("packet %+v parsed again as %+v, want the same protocol and a successful rewriteAddresses", p, again)
 		}
 	})
 }

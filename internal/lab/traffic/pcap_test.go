@@ -43,7 +43,7 @@ func TestPcap(t *testing.T) {
 		want int
 	}{
 		{"Ethernet", recorded(le, 0xa1b2c3d4, 1, 500_000, ethernet, arp, tagged), 2},
-		{"nanoseconds, the other way round", recorded(be, 0xa1b23c4d, 101, 500_000_000, packet, packet), 2},
+		{"nanoseconds, big endian", recorded(be, 0xa1b23c4d, 101, 500_000_000, packet, packet), 2},
 		{"Linux cooked", recorded(le, 0xa1b2c3d4, 113, 500_000, slices.Concat(make([]byte, 14), []byte{8, 0}, packet)), 1},
 		{"Linux cooked 2", recorded(le, 0xa1b2c3d4, 276, 500_000, slices.Concat([]byte{8, 0}, make([]byte, 18), packet)), 1},
 	}
@@ -56,11 +56,11 @@ func TestPcap(t *testing.T) {
 			for range r.want {
 				at, b, err := p.next()
 				if diff := cmp.Diff(packet, b); err != nil || diff != "" || at.Nanosecond() != int(500*time.Millisecond) {
-					t.Fatalf("%s, %v (-want +got):\n%s", at, err, diff)
+					t.Fatalf("next() time = %s, error = %v; want half a second past and nil; packet (-want +got):\n%s", at, err, diff)
 				}
 			}
 			if _, _, err := p.next(); !errors.Is(err, io.EOF) {
-				t.Errorf("at the end: %v", err)
+				t.Errorf("next() at the end = %v, want io.EOF", err)
 			}
 		})
 	}
@@ -81,8 +81,8 @@ func TestPcapRefuses(t *testing.T) {
 		{"pcapng", binary.LittleEndian.AppendUint32(nil, 0x0a0d0d0a), "cut off"},
 		{"pcapng without a byte order", append([]byte{0x0a, 0x0d, 0x0d, 0x0a}, make([]byte, 40)...), "no capture"},
 		{"WLAN", recorded(binary.LittleEndian, 0xa1b2c3d4, 105, 0, whole), "link type 105"},
-		{"a part", whole[:60], "breaks off"},
-		{"a length beyond measure", long, "damaged"},
+		{"a truncated packet", whole[:60], "breaks off"},
+		{"an excessive length", long, "damaged"},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -91,7 +91,7 @@ func TestPcapRefuses(t *testing.T) {
 				_, _, err = p.next()
 			}
 			if err == nil || !strings.Contains(err.Error(), r.want) {
-				t.Errorf("%v, want %q", err, r.want)
+				t.Errorf("got error %v, want one containing %q", err, r.want)
 			}
 		})
 	}
@@ -107,7 +107,7 @@ func FuzzPcap(f *testing.F) {
 		for err == nil {
 			var b []byte
 			if _, b, err = p.next(); err == nil && len(b) < ipv4Header {
-				t.Fatalf("a packet of %d octets", len(b))
+				t.Fatalf("next() returned a packet of %d bytes, want at least %d", len(b), ipv4Header)
 			}
 		}
 	})

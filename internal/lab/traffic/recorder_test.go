@@ -37,7 +37,7 @@ func TestLedger(t *testing.T) {
 {"at":"2000-01-01T00:00:00Z","class":"web","event":"sent","packets":1,"bytes":0,"total":true}
 `
 		if diff := cmp.Diff(want, out.String()); err != nil || diff != "" {
-			t.Errorf("%v (-want +got):\n%s", err, diff)
+			t.Errorf("writeWhileRunning() = %v, want nil; output (-want +got):\n%s", err, diff)
 		}
 	})
 }
@@ -59,7 +59,7 @@ func TestLedgerEnds(t *testing.T) {
 			return nil
 		})
 		if !errors.Is(err, errClosed) {
-			t.Errorf("got %v", err)
+			t.Errorf("writeWhileRunning() = %v, want errClosed", err)
 		}
 	})
 }

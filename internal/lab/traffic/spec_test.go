@@ -74,7 +74,7 @@ func TestLoad(t *testing.T) {
 	}
 	same := cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}, netip.AddrPort{})
 	if diff := cmp.Diff(want, got, same); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("Load() (-want +got):\n%s", diff)
 	}
 
 	text, err := yaml.Dump(got)
@@ -83,7 +83,7 @@ func TestLoad(t *testing.T) {
 	}
 	again, err := Load("written.yaml", text)
 	if diff := cmp.Diff(want, again, same); err != nil || diff != "" {
-		t.Errorf("written and read again: %v (-want +got):\n%s\n%s", err, diff, text)
+		t.Errorf("Load(Dump(spec)) error = %v, want nil; spec (-want +got):\n%s\n%s", err, diff, text)
 	}
 }
 
@@ -127,7 +127,7 @@ func TestLoadRefuses(t *testing.T) {
 		t.Run(r.name, func(t *testing.T) {
 			_, err := Load("spec.yaml", []byte(r.text))
 			if err == nil || !strings.Contains(err.Error(), r.want) || !strings.Contains(err.Error(), "spec.yaml") {
-				t.Errorf("%v, want %q", err, r.want)
+				t.Errorf("Load() error = %v, want one containing spec.yaml and %q", err, r.want)
 			}
 		})
 	}

@@ -129,7 +129,7 @@ func BenchmarkEdge(b *testing.B) {
 			b.ReportMetric(1e6*benchBatch/float64(m.Nanoseconds()), "kpps-10000-rules")
 			b.ReportMetric(ratio, "ratio")
 			if ratio < leastRatio {
-				b.Errorf("10,000 rules discard at %.2f of the rate of one, want %.2f", ratio, leastRatio)
+				b.Errorf("10,000 rules discard at %.2f times the rate of one rule, want at least %.2f", ratio, leastRatio)
 			}
 		})
 	}
@@ -162,7 +162,7 @@ func BenchmarkHandWritten(b *testing.B) {
 			b.ReportMetric(float64(undisturbed(turns[ours]))/batch, "ns/op")
 			b.ReportMetric(ratio, "ratio")
 			if ratio > mostRatio {
-				b.Errorf("a packet costs %.2f times as much as with a hand-written rule, want %.1f", ratio, mostRatio)
+				b.Errorf("a packet costs %.2f times as much as with a hand-written rule, want at most %.1f", ratio, mostRatio)
 			}
 		})
 	}

@@ -202,7 +202,7 @@ func TestEdgeEnforces(t *testing.T) {
 	for i := range packets {
 		_, ok := through[uint64(i)]
 		if link := i >= 4; ok != link {
-			t.Errorf("a packet to %s came through: %t, want %t", packets[i].Dst, ok, link)
+			t.Errorf("packet to %s: forwarded = %t, want %t", packets[i].Dst, ok, link)
 		}
 	}
 	s.untilProven("hitting", "4")
@@ -210,11 +210,11 @@ func TestEdgeEnforces(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	if code, err := router.Stop(ctx); err != nil || code != 0 {
-		t.Errorf("the edge router ended with code %d, %v", code, err)
+		t.Errorf("stopping the edge router: exit code %d, error %v; want 0, nil", code, err)
 	}
 	left, err := s.router.Run(ctx, nil, "nft", "list", "tables")
 	if err != nil || strings.Contains(left.Stdout, "tidegate") {
-		t.Errorf("tables are left: %q, %v", left.Stdout, err)
+		t.Errorf("after the edge router stopped: nft list tables = %q, %v; want no tidegate table", left.Stdout, err)
 	}
 }
 

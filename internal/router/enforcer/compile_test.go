@@ -39,10 +39,10 @@ func run(t *testing.T, plan *enforcer.TableSpec, packet []byte) *machine {
 func (m *machine) chain(name string) bool {
 	lines, ok := m.chains[name]
 	if !ok {
-		m.t.Fatalf("there is no chain %q", name)
+		m.t.Fatalf("the table refers to chain %q, which does not exist", name)
 	}
 	if m.depth++; m.depth > 15 {
-		m.t.Fatalf("chain %q is too deep for the kernel", name)
+		m.t.Fatalf("chain %q is nested more than 15 levels deep, which is too deep for the kernel", name)
 	}
 	defer func() { m.depth-- }()
 	for i := range lines {
@@ -80,7 +80,7 @@ func (m *machine) chain(name string) bool {
 				m.logs++
 			case enforcer.SetDSCP, enforcer.SetDSCP6:
 				if (s.Do == enforcer.SetDSCP) != (m.p[0]>>4 == 4) {
-					m.t.Fatal("the DSCP of the other family is set")
+					m.t.Fatalf("verb %v sets the DSCP of an IPv%d packet, want the verb of the packet's family", s.Do, m.p[0]>>4)
 				}
 				m.dscp = int(s.Value)
 			case enforcer.SetMark:
@@ -178,7 +178,7 @@ func TestPropertyPlan(t *testing.T) {
 	}
 	for _, what := range []string{"discarded", "marked", "sampled", "two rules", "accepted by a rule"} {
 		if seen[what] < 1000 {
-			t.Errorf("%s: %d packets; the test sees too few", what, seen[what])
+			t.Errorf("outcome %q occurred for %d packets, want at least 1000 for sufficient coverage", what, seen[what])
 		}
 	}
 	t.Log(seen)
@@ -202,7 +202,7 @@ func TestPropertyCrowd(t *testing.T) {
 		}
 	}
 	if lookedUp < 5000 || seen["two rules"] < 1000 || seen["discarded"] < 1000 {
-		t.Errorf("%d values are looked up, %v: the test sees too few", lookedUp, seen)
+		t.Errorf("got %d lookup cases and outcomes %v, want at least 5000 cases and 1000 each of two rules and discarded", lookedUp, seen)
 	}
 	t.Log(lookedUp, seen)
 }

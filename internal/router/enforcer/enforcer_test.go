@@ -22,12 +22,12 @@ func TestLoad(t *testing.T) {
 		want       enforcer.Config
 		err        string // part of it
 	}{
-		{name: "least", text: "asn: 65010\nrouter_id: 10.250.0.11\n", want: enforcer.Config{
+		{name: "minimal", text: "asn: 65010\nrouter_id: 10.250.0.11\n", want: enforcer.Config{
 			Listen: netip.MustParseAddrPort("0.0.0.0:179"), ASN: 65010, RouterID: netip.MustParseAddr("10.250.0.11"),
 			HoldTime: enforcer.Duration(9 * time.Second), Table: "tidegate", Socket: socket,
 		}},
 		{
-			name: "all", text: `
+			name: "all keys", text: `
 listen: 10.250.0.11:1790
 asn: 65010
 router_id: 10.250.0.11
@@ -59,7 +59,7 @@ report: {servers: ["10.250.0.1:7400"], tls_dir: /etc/tls, further: [blackholes]}
 			got, err := enforcer.Load(file)
 			if tt.err != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.err) {
-					t.Fatalf("error %v, want one with %q", err, tt.err)
+					t.Fatalf("Load() error = %v, want one containing %q", err, tt.err)
 				}
 				return
 			}

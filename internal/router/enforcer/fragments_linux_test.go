@@ -117,7 +117,7 @@ func TestFragmentedFloodSparesOthers(t *testing.T) {
 					must(t, err)
 					must(t, receiver.SetReadDeadline(time.Now().Add(5*time.Second)))
 					if _, err := receiver.Read(datagram); err != nil {
-						t.Fatalf("%s the flood, a datagram to %s: %v", when, to, err)
+						t.Fatalf("%s the flood: a fragmented datagram to %s did not arrive: %v", when, to, err)
 					}
 				}
 			}
@@ -191,7 +191,7 @@ func TestFragmentsDoNotEvadeTheFirewall(t *testing.T) {
 				send(sender, fragmented)
 				send(sender, small)
 				if passed := receive() == fragmented; passed != tt.passes {
-					t.Errorf("the fragments passed: %t, want %t", passed, tt.passes)
+					t.Errorf("fragmented datagram delivered = %t, want %t", passed, tt.passes)
 				}
 			})
 		}

@@ -36,13 +36,13 @@ func TestStackedInterfaces(t *testing.T) {
 		address.LinkIndex = tt.addressed
 		bypass, doubt := all.checkStacking(&tt.cfg, []netlink.Addr{*address})
 		if (bypass != "") != tt.bypass || (doubt != "") != tt.doubt {
-			t.Errorf("%s: bypass %q, doubt %q", name, bypass, doubt)
+			t.Errorf("%s: checkStacking() = %q, %q; want certain bypass %t, possible bypass %t", name, bypass, doubt, tt.bypass, tt.doubt)
 		}
 	}
 	for device, want := range map[string]bool{"br0": true, "eth0": true, "vlan1": false, "eth1": false} {
 		flowtable := &nftables.Flowtable{Name: "fast", Table: &nftables.Table{Name: "filter"}, Devices: []string{device}}
 		if got := all.withLowerDevices([]string{"br0"}).checkFlowtables([]*nftables.Flowtable{flowtable}); (got != "") != want {
-			t.Errorf("a flowtable on %s: %q", device, got)
+			t.Errorf("checkFlowtables(flowtable on %s) = %q, want a message: %t", device, got, want)
 		}
 	}
 }

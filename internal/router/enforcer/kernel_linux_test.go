@@ -49,7 +49,7 @@ func TestEdgeKernel(t *testing.T) {
 				wantDSCP = int(p.DSCP)
 			}
 			if through == want.Discarded || through && dscp != wantDSCP {
-				t.Fatalf("packet %+v: came through %t with DSCP %d, want %+v\nrules:\n%s", *p, through, dscp, want, enforcertest.Text(set))
+				t.Fatalf("packet %+v: forwarded %t with DSCP %d, want %+v\nrules:\n%s", *p, through, dscp, want, enforcertest.Text(set))
 			}
 			if through {
 				passed++
@@ -68,7 +68,7 @@ func TestEdgeKernel(t *testing.T) {
 		}
 	}
 	if passed < 1000 || discarded < 1000 {
-		t.Errorf("%d packets came through and %d were discarded: the test sees too few", passed, discarded)
+		t.Errorf("%d packets were forwarded and %d discarded, want at least 1000 of each for sufficient coverage", passed, discarded)
 	}
 	inRouter(t, c, table.Close)
 }

@@ -52,7 +52,7 @@ func TestCommitsLeakNoPacket(t *testing.T) {
 			}
 		}
 		if err := <-done; err != nil || leaked > 0 {
-			t.Errorf("%s: %d packets passed; %v", name, leaked, err)
+			t.Errorf("during %s: %d packets passed, error %v; want 0, nil", name, leaked, err)
 		}
 	}
 }
@@ -67,10 +67,10 @@ func TestFreshLeaseIsNotRenewed(t *testing.T) {
 	before := list()
 	inRouter(t, c, table.Maintain)
 	if after := list(); after != before {
-		t.Errorf("the lease was renewed:\n%s", after)
+		t.Errorf("lease chain after Maintain:\n%s\nwant it unchanged:\n%s", after, before)
 	}
 	inRouter(t, c, table.Renew)
 	if list() == before {
-		t.Error("a renewal does not show")
+		t.Error("the lease chain is unchanged after Renew, want it to change")
 	}
 }

@@ -97,7 +97,7 @@ func TestSavedRulesetLoads(t *testing.T) {
 		after := c.passing(t, packets...)
 		for i := range before {
 			if _, passes := after[i]; !passes {
-				t.Errorf("the saved copy drops %+v", packets[i])
+				t.Errorf("round %d: the reloaded ruleset drops %+v, want it forwarded as by the original", round, packets[i])
 			}
 		}
 	}
@@ -115,7 +115,7 @@ func TestOldCopyIsNotLeased(t *testing.T) {
 		c.load(t, ruleset)
 		inRouter(t, c, func() error {
 			if got := table.Leased(); got != want {
-				t.Errorf("leased: %t, with\n%s", got, ruleset)
+				t.Errorf("Leased() = %t, want %t, with ruleset\n%s", got, want, ruleset)
 			}
 			return nil
 		})

@@ -49,7 +49,7 @@ func TestRulesThatCannotBeExact(t *testing.T) {
 		got, _ := c.compileRule(r, r.Match.Key())
 		says := func(text, part string) bool { return (text == "") == (part == "") && strings.Contains(text, part) }
 		if !says(got.Refused, tt.refused) || !says(got.Inexact, tt.inexact) {
-			t.Errorf("%s with %+v: refused %q, inexact %q", tt.rule, tt.offload, got.Refused, got.Inexact)
+			t.Errorf("compileRule(%q) with %+v: Refused = %q, Inexact = %q; want substrings %q and %q", tt.rule, tt.offload, got.Refused, got.Inexact, tt.refused, tt.inexact)
 		}
 	}
 }

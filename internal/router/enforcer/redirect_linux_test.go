@@ -50,14 +50,14 @@ func TestRedirect(t *testing.T) {
 	}
 	for i, p := range packets {
 		if _, arrived := got[uint64(i)]; arrived != (i < 3) {
-			t.Errorf("packet to %s reaches the next hop: %t", p.Dst, arrived)
+			t.Errorf("packet to %s: forwarded = %t, want %t", p.Dst, arrived, i < 3)
 		}
 	}
 	inRouter(t, c, table.Close)
 	for _, list := range []string{"-4 rule", "-6 rule"} {
 		argv := ip(list)
 		if out, err := exec.CommandContext(t.Context(), argv[0], argv[1:]...).Output(); err != nil || strings.Contains(string(out), "fwmark") {
-			t.Errorf("ip %s: %v\n%s", list, err, out)
+			t.Errorf("after Close: ip %s: error %v, want no error and no fwmark rule in\n%s", list, err, out)
 		}
 	}
 }

@@ -95,7 +95,7 @@ func start(t *testing.T, k *kernel, options ...func(*enforcer.Config)) (listen n
 			t.Errorf("Run: %v", err)
 		}
 		if !k.closed {
-			t.Error("the table is still there")
+			t.Error("Run returned without closing the kernel table")
 		}
 	})
 	return listen, socket
@@ -118,7 +118,7 @@ func until(t *testing.T, socket string, cond func(*enforcer.Status) bool) enforc
 		select {
 		case <-again.C:
 		case <-ctx.Done():
-			t.Fatalf("the status does not become what it should; it is %+v", last)
+			t.Fatalf("timed out waiting for the expected status; last status: %+v", last)
 		}
 	}
 }
@@ -169,7 +169,7 @@ func TestControllers(t *testing.T) {
 	announce(t, n2, 100, fast)
 	s := until(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].Rule == fast.String() && len(s.Rules[0].From) == 2 })
 	if got := s.Rules[0]; got.From[0] != netip.MustParseAddr("192.0.2.2") || got.MED != 100 || got.Packets != 7 {
-		t.Errorf("rule %+v, want that of 192.0.2.2, with its 7 packets", got)
+		t.Errorf("got rule %+v, want the route from 192.0.2.2 with MED 100 and 7 packets", got)
 	}
 	for _, c := range []*bgprouter.Router{n2, n1} {
 		if err := c.Withdraw(fast.Match); err != nil {

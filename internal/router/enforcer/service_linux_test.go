@@ -117,7 +117,7 @@ func (s *service) command(argv ...string) {
 	s.t.Helper()
 	r, err := s.router.Run(s.t.Context(), nil, argv...)
 	if err != nil || r.Code != 0 {
-		s.t.Fatalf("%v: %v %s", argv, err, r.Stderr)
+		s.t.Fatalf("running %v: error %v, exit code %d; want nil, 0\n%s", argv, err, r.Code, r.Stderr)
 	}
 }
 
@@ -147,7 +147,7 @@ func TestServiceRepairsItsTable(t *testing.T) {
 func TestServiceChecksNeighboursAndInterfaces(t *testing.T) {
 	s := newService(t, "1m")
 	if answer, _ := s.exchange("127.0.0.9", "127.0.0.1:1790", ""); answer != "" {
-		t.Errorf("an unknown neighbour was sent %q", answer)
+		t.Errorf("an unknown neighbour received %q, want nothing", answer)
 	}
 	s.untilMetric("rejected_connections_total 1")
 
@@ -157,7 +157,7 @@ func TestServiceChecksNeighboursAndInterfaces(t *testing.T) {
 	} {
 		_, err := s.admin(t.Context(), "router", "enforce", "--config", s.write("second.yaml", file))
 		if err == nil || !strings.Contains(err.Error(), want) || !s.drops() {
-			t.Errorf("got %v, want %q and an untouched table", err, want)
+			t.Errorf("starting a second service: error %v, want one containing %q and the first service still dropping", err, want)
 		}
 	}
 	s.untilMetric("healthy 1")
@@ -171,13 +171,13 @@ func TestServiceFiltersAcrossRestarts(t *testing.T) {
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
 		s.stop(signal)
 		if !s.drops() {
-			t.Fatalf("after signal %d a packet passed while the service is down", signal)
+			t.Fatalf("after signal %d: a packet passed while the service was down, want it dropped", signal)
 		}
 		s.run()
 		sent := 0
 		for began := time.Now(); s.hasMetric("sessions 1") != nil; sent++ {
 			if !s.drops() || time.Since(began) > patience {
-				t.Fatalf("after signal %d, packet %d passed or the session is still down", signal, sent)
+				t.Fatalf("after signal %d: packet %d passed or the session is still down after %s; want all packets dropped until it is up", signal, sent, patience)
 			}
 		}
 		t.Logf("signal %d: all %d packets were dropped until the session was back", signal, sent)
@@ -193,7 +193,7 @@ func TestServiceRulesExpire(t *testing.T) {
 	s := newService(t, "4s")
 	for began := time.Now(); time.Since(began) < 6*time.Second; {
 		if !s.drops() {
-			t.Fatal("a packet passed while the service renews its lease")
+			t.Fatal("a packet passed while the service was renewing its lease, want it dropped")
 		}
 	}
 	s.stop(syscall.SIGKILL)
@@ -201,7 +201,7 @@ func TestServiceRulesExpire(t *testing.T) {
 	s.untilDropping(false)
 	s.load(t, saved)
 	if s.drops() {
-		t.Error("a saved copy drops packets after its lease")
+		t.Error("a reloaded ruleset with an expired lease drops a packet, want it forwarded")
 	}
 
 	s.run()

@@ -22,7 +22,7 @@ func TestLoadService(t *testing.T) {
 	}
 	c, err := load(complete)
 	if err != nil || !c.Listen.Addr().IsLoopback() || !c.outlivesProcess() {
-		t.Errorf("defaults: %+v, %v", c, err)
+		t.Errorf("LoadService() with defaults = %+v, %v; want a loopback listen address and a table that outlives the process", c, err)
 	}
 	for text, want := range map[string]string{
 		"interfaces: [eth1]":                        "neighbours: there are none",
@@ -36,7 +36,7 @@ func TestLoadService(t *testing.T) {
 		complete + "listen: 192.0.2.11:0":           "the port is 0",
 	} {
 		if _, err := load(text); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: got %v, want %q", text, err, want)
+			t.Errorf("LoadService(%q) error = %v, want one containing %q", text, err, want)
 		}
 	}
 }
@@ -64,7 +64,7 @@ func FuzzParseSaved(f *testing.F) {
 		routes, _ := parseSaved(data, latest)
 		for _, r := range routes {
 			if r.until.After(latest) {
-				t.Errorf("%+v outlives the limit", r)
+				t.Errorf("parseSaved returned %+v, want an expiry no later than %v", r, latest)
 			}
 		}
 	})

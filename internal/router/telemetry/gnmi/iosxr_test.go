@@ -53,7 +53,7 @@ func TestNotations(t *testing.T) {
 		got := named(name, parseNotation)
 		want, err := flowspec.ParseMatch(text)
 		if (got.Problem != "") != (text == "") || text != "" && (err != nil || !got.Match.Inside(want) || !want.Inside(got.Match)) {
-			t.Errorf("%q is %q (%s), want %q (%v)", name, got.Match, got.Problem, text, err)
+			t.Errorf("parseNotation(%q) = %q (problem %q), want %q (ParseMatch error: %v)", name, got.Match, got.Problem, text, err)
 		}
 	}
 }
@@ -71,7 +71,7 @@ func FuzzIOSXRName(f *testing.F) {
 			}
 			components, err := parseNLRI(r.Match.Family, r.Match.Key().String()[2:])
 			if again := telemetry.Named("", r.Match.Family, components, err); again.Match.Key() != r.Match.Key() {
-				t.Errorf("%q is %q, and its NLRI is %q (%s)", name, r.Match, again.Match, again.Problem)
+				t.Errorf("name %q parses to %q, but its NLRI parses to %q (problem %q); want the same match", name, r.Match, again.Match, again.Problem)
 			}
 		}
 	})
@@ -87,7 +87,7 @@ func FuzzAnswer(f *testing.F) {
 		}
 		for _, r := range a.toTable(a, parseNLRI).Rules {
 			if err := r.Match.Validate(); r.Problem == "" && err != nil {
-				t.Errorf("%+v: %v", r, err)
+				t.Errorf("rule %+v has no Problem, but Match.Validate() = %v, want nil", r, err)
 			}
 		}
 	})
@@ -228,13 +228,13 @@ func TestIOSXR(t *testing.T) {
 				got += fmt.Sprintf("%s %v %v%s%s", r.Match, r.Matched, r.Dropped, r.Problem, r.Disabled)
 			}
 			if diff := cmp.Diff(row.want, got); diff != "" {
-				t.Errorf("(-want +got)\n%s", diff)
+				t.Errorf("rules (-want +got):\n%s", diff)
 			}
 			if !strings.Contains(table.Incomplete, row.incomplete) || (table.Incomplete == "") != (row.incomplete == "") {
-				t.Errorf("incomplete %q, want %q", table.Incomplete, row.incomplete)
+				t.Errorf("Incomplete = %q, want substring %q", table.Incomplete, row.incomplete)
 			}
 			if six, _ := flowspec.ParseMatch("dst 2001:db8::/32"); table.Omits(six) == "" {
-				t.Error("a family without a summary counts as listed")
+				t.Errorf("Omits(%s) is empty, want a reason because the router sent no IPv6 summary", six)
 			}
 		})
 	}
@@ -262,7 +262,7 @@ func TestSignIn(t *testing.T) {
 			x := serve(t, issued, Config{User: "u", Password: row.password, ServerName: row.serverName, Trusted: []*x509.Certificate{row.trusted.Leaf}}, paths)
 			err := telemetry.Record(t.Context(), x, &text)
 			if all := fmt.Sprint(text.String(), err); !strings.Contains(all, row.want) || strings.Contains(all, "s3cret") {
-				t.Errorf("want %q and no password in\n%s", row.want, all)
+				t.Errorf("Record() output and error:\n%s\nwant %q and no password", all, row.want)
 			}
 		})
 	}

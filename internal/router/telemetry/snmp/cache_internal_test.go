@@ -29,7 +29,7 @@ func TestCachedCounters(t *testing.T) {
 				switch expired := after%refresh >= maxRateWindow; {
 				case after < 3*refresh:
 				case expired && !strings.Contains(why, "caches the counters"), !expired && math.Abs(float64(l.Rate)/1e8-1) > 0.05:
-					t.Fatalf("cached for %s, after %s: %s, %q", refresh, after, l.Rate, why)
+					t.Fatalf("counters cached for %s, after %s (expired: %t): Load() = %s, %q; want 800 Mbps within 5%%, or a reason that mentions the cache if expired", refresh, after, expired, l.Rate, why)
 				}
 			}
 		})

@@ -63,7 +63,7 @@ func parsed(name string) telemetry.Rule {
 func TestJunosNames(t *testing.T) {
 	for name, want := range junosNames {
 		if got := parsed(name); (got.Problem != "") != (want == "") || want != "" && !sameMeaning(got.Match, mustMatch(t, want)) {
-			t.Errorf("%q is %q (%s), want %q", name, got.Match, got.Problem, want)
+			t.Errorf("parseJunosName(%q) = %q (problem %q), want %q", name, got.Match, got.Problem, want)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func FuzzJunosName(f *testing.F) {
 			return // a name cannot say "longer than 65535"
 		}
 		if again.Problem != "" || !sameMeaning(r.Match, again.Match) {
-			t.Errorf("%q is %q, whose name %q is %q (%s)", name, r.Match, junosName(r.Match), again.Match, again.Problem)
+			t.Errorf("name %q parses to %q, but its name %q parses to %q (problem %q); want an equivalent match", name, r.Match, junosName(r.Match), again.Match, again.Problem)
 		}
 	})
 }
@@ -172,7 +172,7 @@ func TestJunosCountersAndPolicers(t *testing.T) {
 		"dst 203.0.113.3/32 {5 0} {5 0} 1 the router lists the rule's policer without its counter", "dst 2001:db8::7/128 {7 700} {0 0} 0 ",
 	}
 	if diff := cmp.Diff(want, got); diff != "" || table.Incomplete != "" {
-		t.Errorf("incomplete %q (-want +got)\n%s", table.Incomplete, diff)
+		t.Errorf("Incomplete = %q, want empty; rules (-want +got):\n%s", table.Incomplete, diff)
 	}
 }
 
@@ -202,7 +202,7 @@ func TestJunosHalfAWalk(t *testing.T) {
 				return m.get(oids...)
 			})
 			if table.Incomplete == "" || len(table.Rules) != good*jnxRowsPerPacket {
-				t.Errorf("%s after %d answers: %d rules, incomplete %q", name, good, len(table.Rules), table.Incomplete)
+				t.Errorf("%s after %d responses: got %d rules, Incomplete = %q; want %d rules and a reason", name, good, len(table.Rules), table.Incomplete, good*jnxRowsPerPacket)
 			}
 		}
 	}
@@ -216,11 +216,11 @@ func TestJunosShortAnswers(t *testing.T) {
 		return answer[:2+random.IntN(len(answer)-1)], err
 	})
 	if len(table.Rules) != 100 || table.Incomplete != "" {
-		t.Fatalf("%d rules, incomplete %q", len(table.Rules), table.Incomplete)
+		t.Fatalf("got %d rules, Incomplete = %q; want 100 rules and a complete table", len(table.Rules), table.Incomplete)
 	}
 	for _, r := range table.Rules {
 		if n := uint64(r.Destination.Addr().As4()[3]); r.Problem != "" || r.Matched != (telemetry.Count{Packets: n, Bytes: 100 * n}) {
-			t.Errorf("%+v", r)
+			t.Errorf("got rule %+v, want no problem, %d packets and %d bytes", r, n, 100*n)
 		}
 	}
 }
@@ -236,10 +236,10 @@ func TestJunosLongNames(t *testing.T) {
 	m.add(inet6, long[:86], jnxCounter, 1, 100)
 	table := readMIB(t, m.get)
 	if table.Incomplete == "" || table.Rules[len(table.Rules)-1].Name != long+"1000,=2000" {
-		t.Errorf("the walk does not go on after long names, or is taken for complete: %+v", table)
+		t.Errorf("got table %+v, want it incomplete with %q as the last rule", table, long+"1000,=2000")
 	}
 	if fits, cut := table.Rules[0], table.Rules[1]; fits.Problem != "" || !strings.Contains(cut.Problem, "truncated") || len(cut.Match.Components) > 0 || !cut.Destination.IsValid() {
-		t.Errorf("a name that fits is %+v, and one that fills the OID is %+v", fits, cut)
+		t.Errorf("name that fits: got %+v, want no problem; name that fills the OID: got %+v, want a truncated rule with only a destination", fits, cut)
 	}
 }
 
@@ -255,7 +255,7 @@ func TestJunosOmits(t *testing.T) {
 		"dst 203.0.113.8/32 proto udp dport >=1024 sport 19|53|123|389|1900|11211 len 400-1500": "too long",
 	} {
 		if got := omits(mustMatch(t, match)); !strings.Contains(got, want) || (got == "") != (want == "") {
-			t.Errorf("%s: %q, want %q", match, got, want)
+			t.Errorf("Omits(%s) = %q, want substring %q", match, got, want)
 		}
 	}
 }
@@ -301,7 +301,7 @@ func TestJunosRecording(t *testing.T) {
 		var text strings.Builder
 		err := telemetry.Record(t.Context(), NewJunos(Config{Community: secret}, at, ""), &text)
 		if all := fmt.Sprint(text.String(), err); !strings.Contains(all, want) || strings.Contains(all, "s3cret") || strings.Contains(all, fmt.Sprintf("%x", "s3cret")) {
-			t.Errorf("want %q and no secret in\n%s", want, all)
+			t.Errorf("Record() output and error:\n%s\nwant %q and no community", all, want)
 		}
 	}
 }
@@ -310,6 +310,6 @@ func TestJunosCancelled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	at := serveUDP(t, func([]byte) []byte { cancel(); return nil })
 	if table, err := NewJunos(Config{Community: "c"}, at, "").Read(ctx, nil); err == nil || !strings.Contains(err.Error(), "timed out") {
-		t.Errorf("%+v, %v", table, err)
+		t.Errorf("Read() = %+v, %v; want an error containing \"timed out\"", table, err)
 	}
 }

@@ -135,13 +135,13 @@ func TestLoad(t *testing.T) {
 		{name: "by an ifIndex that is another interface after a restart", router: router{restarts: 50 * time.Second}, iface: "2", within: 25 * time.Second, why: "2 is now ae20.0"},
 		{name: "a bundle over two line cards", router: router{refresh: 15 * time.Second, bundle: true}, within: 62 * time.Second},
 		{name: "the port is down", router: router{idle: true, down: true}, within: 5 * time.Second},
-		{name: "counters stand still", router: router{idle: true}, why: "has not refreshed the counters of ae20"},
-		{name: "another interface is sought in vain", router: router{broken: true}, within: 35 * time.Second},
+		{name: "counters never change", router: router{idle: true}, why: "has not refreshed the counters of ae20"},
+		{name: "the search for another interface fails", router: router{broken: true}, within: 35 * time.Second},
 		{name: "the list of interfaces breaks off", router: router{broken: true}, iface: "ae21", why: "does not tell all its interfaces"},
 		{name: "no such interface", iface: "ae21", why: "has no interface ae21: write it"},
 		{name: "32-bit counters", router: router{narrow: true}, why: "has no 64-bit counters for ae20"},
 		{name: "silent from the beginning", router: router{lost: every(1)}, why: "does not answer SNMP at 192.0.2.1:161"},
-		{name: "silent from then on", router: router{lost: func(after time.Duration) bool { return after > time.Minute }}, within: 25 * time.Second, why: "does not answer SNMP"},
+		{name: "silent after a minute", router: router{lost: func(after time.Duration) bool { return after > time.Minute }}, within: 25 * time.Second, why: "does not answer SNMP"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -174,7 +174,7 @@ func TestLoad(t *testing.T) {
 						continue
 					}
 					if l.Name != "ae20" {
-						t.Errorf("the interface is %q", l.Name)
+						t.Errorf("Load().Name = %q, want ae20", l.Name)
 					}
 					if known == 0 {
 						known = time.Since(row.router.begin)
@@ -184,10 +184,10 @@ func TestLoad(t *testing.T) {
 					}
 				}
 				if known > row.within || (known == 0) != (row.within == 0) {
-					t.Errorf("known after %s, want %s", known, row.within)
+					t.Errorf("first rate after %s, want within %s (0s means never)", known, row.within)
 				}
 				if !strings.Contains(why, row.why) || (why == "") != (row.why == "") {
-					t.Errorf("in the end %q, want %q", why, row.why)
+					t.Errorf("final reason = %q, want substring %q", why, row.why)
 				}
 			})
 		})
@@ -217,7 +217,7 @@ func TestSilentAddress(t *testing.T) {
 				m.Ask(t.Context(), []Port{port})
 				m.Close()
 				if _, why := m.Load(port, time.Now()); !strings.Contains(why, row.want) {
-					t.Errorf("%q, want %q", why, row.want)
+					t.Errorf("Load() reason = %q, want substring %q", why, row.want)
 				}
 			})
 		}
@@ -235,7 +235,7 @@ func TestExactNameWins(t *testing.T) {
 	new(agent).matchColumn(ports, ifName, rows, map[string]label{})
 	for _, p := range ports {
 		if p.value != p.name {
-			t.Errorf("%q is polled for %q", p.value, p.name)
+			t.Errorf("matchColumn selected interface %q, want the exact match %q", p.value, p.name)
 		}
 	}
 }
