@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/internal/atomicfile"
 )
 
-// wantOnly checks that path is the only file of its directory, is private, and has the content.
+// wantOnly checks that path is the only file in its directory, has mode 0600 and has the given
+// content.
 func wantOnly(t *testing.T, path, content string) {
 	t.Helper()
 	if got, err := os.ReadFile(path); err != nil || string(got) != content {
@@ -25,6 +26,8 @@ func wantOnly(t *testing.T, path, content string) {
 	}
 }
 
+// TestStream checks that a failed write keeps the old content and leaves no temporary file, and
+// that a temporary file from a crash does not prevent the next write.
 func TestStream(t *testing.T) {
 	for _, durability := range []atomicfile.Durability{atomicfile.Sync, atomicfile.NoSync} {
 		path := filepath.Join(t.TempDir(), "state")

@@ -9,13 +9,15 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// restarter is a neighbour that asks for graceful restart, by hand: a Router never restarts so itself.
+// restartingPeer is a hand-written BGP peer that requests graceful restart. A Router cannot play
+// this part, because it never restarts gracefully itself.
 type restarter struct {
 	net.Conn
 	t *testing.T
 }
 
-// connect opens a session. With kept the neighbour says that its routes are still good.
+// connect opens a session with the given restart time. If kept is true, the peer sets the
+// Forwarding State flag.
 func connect(t *testing.T, r *Router, seconds byte, kept bool) *restarter {
 	t.Helper()
 	return connectAs(t, r, "192.0.2.2", seconds, kept)
@@ -29,7 +31,7 @@ func connectAs(t *testing.T, r *Router, routerID string, seconds byte, kept bool
 	}
 	n := &restarter{conn, t}
 	o := openMessage{asn: 65001, holdTime: 90 * time.Second, routerID: id(routerID), families: []flowspec.Family{flowspec.IPv4}, offersRestart: true}
-	b := o.marshal() // ends with the capability: time in two octets, AFI in two, SAFI, flags
+	b := o.marshal() // ends with the capability: time (2 octets), AFI (2), SAFI, flags
 	b[len(b)-5] = seconds
 	if kept {
 		b[len(b)-1] = forwardingStateFlag
@@ -70,7 +72,8 @@ func (n *restarter) breakOff() {
 	}
 }
 
-// TestGracefulRestart: RFC 4724 section 4.2, as far as there is something to wait for.
+// TestGracefulRestart checks how long a Router retains the routes of a peer whose session has ended
+// (RFC 4724 section 4.2).
 func TestGracefulRestart(t *testing.T) {
 	a, b := discard(t, "203.0.113.1/32"), discard(t, "203.0.113.2/32")
 	begin := func(t *testing.T, seconds byte) (*Router, *restarter) {
@@ -121,7 +124,7 @@ func TestGracefulRestart(t *testing.T) {
 		r, n := begin(t, 60)
 		n.write(typeNotification, []byte{4, 0})
 		wait(t, r, broken)
-		late := connectAs(t, r, "192.0.2.3", 60, true) // the first that is back after the outage
+		late := connectAs(t, r, "192.0.2.3", 60, true) // the first peer to connect after the outage
 		late.announce(100, discard(t, "203.0.113.3/32"))
 		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 3 })
 		n.breakOff()

@@ -48,8 +48,9 @@ func TestAbsent(t *testing.T) {
 	}
 }
 
-// Whatever is forgotten, a history never keeps more than it may, and says of each key what one without a limit says
-// of the gaps that had not ended when the oldest Change that is kept came.
+// TestHistoryLimit checks that a history never keeps more changes than its limit. For each key, it
+// must report the same gaps as an unlimited history, except those that ended before the oldest
+// retained Change.
 func TestHistoryLimit(t *testing.T) {
 	const keys, limit = 5, 12
 	rng := rand.New(rand.NewPCG(5, 6))
@@ -62,7 +63,7 @@ func TestHistoryLimit(t *testing.T) {
 		all.add(k, c)
 		for k := range all.byKey {
 			if bounded.byKey[k] == nil {
-				delete(all.byKey, k) // as if it had never been heard
+				delete(all.byKey, k) // as if it had never been received
 			}
 		}
 		kept := 0
@@ -90,7 +91,7 @@ func TestHistoryLimit(t *testing.T) {
 		t.Errorf("compared %d gaps, want at least 1000", checked)
 	}
 
-	// Keys that come and go leave nothing behind.
+	// Keys that are announced and then withdrawn must not accumulate.
 	for i := range 1000 {
 		k := flowspec.Key(fmt.Sprintf("new %d", i))
 		bounded.add(k, Change{At: second(i), Session: 1, Announce: true})

@@ -55,7 +55,8 @@ func within(t *testing.T) context.Context {
 
 func id(s string) netip.Addr { return netip.MustParseAddr(s) }
 
-// Two speakers and a router, all of this package: sessions, table, history, best path, withdrawal, loss.
+// TestRouters connects two speakers to a router, all from this package. It checks the table, best
+// path selection, withdrawal, the history and a session reset.
 func TestRouters(t *testing.T) {
 	r := run(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), KeepUpdates: true})
 	a := run(t, Config{ASN: 65001, RouterID: id("192.0.2.2")})
@@ -123,7 +124,8 @@ func TestRouters(t *testing.T) {
 	}
 }
 
-// A router that does not read keeps the session up and hears everything later.
+// TestStopReading checks that a router that stops reading keeps its session, and receives all
+// updates after StartReading.
 func TestStopReading(t *testing.T) {
 	r := run(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), HoldTime: 3 * time.Second})
 	a := run(t, Config{ASN: 65010, RouterID: id("192.0.2.2")})
@@ -140,7 +142,7 @@ func TestStopReading(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// One message may have been on its way through when reading stopped.
+	// One message may still be read if a read was in progress when StopReading was called.
 	if n := r.Table().Len(); n > 1 {
 		t.Errorf("after StopReading: got %d rules, want at most 1", n)
 	}
@@ -153,7 +155,8 @@ func TestStopReading(t *testing.T) {
 	}
 }
 
-// Each row differs from the next in one step of RFC 4271 section 9.1.2.2 only; the first of a pair is better.
+// TestBestPath checks the order of the steps of best path selection (RFC 4271 section 9.1.2.2). In
+// each row, the named step decides between the two routes.
 func TestBestPath(t *testing.T) {
 	from := id("192.0.2.9")
 	base := Route{ASPath: []flowspec.ASN{1}, MED: 10, From: from, Session: 5}
@@ -216,7 +219,8 @@ func TestMessages(t *testing.T) {
 	}
 }
 
-// The actions of a rule stand in two path attributes, and come back in order of type.
+// TestActionCommunitiesRoundTrip checks that a rule's actions are encoded in two path attributes
+// (extended and IPv6 extended communities), and are decoded in the order of their types.
 func TestActionMessages(t *testing.T) {
 	rule := discard(t, "2001:db8::/48")
 	rule.Actions = []flowspec.Action{
@@ -234,18 +238,19 @@ func TestActionMessages(t *testing.T) {
 	if !got.Rule.Equal(rule) || len(got.Extended) != 2 || len(got.Extended6) != 1 {
 		t.Errorf("got rule %q with communities %x and IPv6 communities %x, want %q with 2 and 1", got.Rule, got.Extended, got.Extended6, rule)
 	}
-	// 19 octets are no community of attribute 25.
+	// A community in attribute 25 has 20 octets, so 19 are invalid.
 	if _, err := parseUpdate(append([]byte{0, 0, 0, 22, 0xc0, 25, 19}, make([]byte, 19)...), false); err == nil {
 		t.Error("parseUpdate(IPv6 extended community of 19 octets) succeeded, want an error")
 	}
 }
 
-// A unicast route of each family goes out as the RFCs say and comes back, and so does its withdrawal.
+// TestUnicastMessages checks the wire encoding of a unicast route of each family, the parsing of
+// announcements and withdrawals, and the rejection of malformed ones.
 func TestUnicastMessages(t *testing.T) {
 	for _, c := range []struct {
 		name              string
 		route             Route
-		announce, retract []byte // UPDATE bodies without and with the withdrawal
+		announce, retract []byte // UPDATE bodies that announce and withdraw the route
 	}{
 		{
 			"IPv4 in the fields of RFC 4271",
@@ -316,7 +321,8 @@ func TestUnicastMessages(t *testing.T) {
 	}
 }
 
-// Both kinds on one session of the witness: it carries what both sides offer, and Matching passes unicast over.
+// TestUnicastSession checks that a session carries only the FlowSpec and unicast families that both
+// sides offer, and that Matching skips unicast routes.
 func TestUnicastSession(t *testing.T) {
 	r := run(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), Families: []flowspec.Family{flowspec.IPv4}, Unicast: []flowspec.Family{flowspec.IPv4, flowspec.IPv6}})
 	a := run(t, Config{ASN: 65010, RouterID: id("192.0.2.2"), Unicast: []flowspec.Family{flowspec.IPv4}})
@@ -387,7 +393,8 @@ func FuzzReadMessage(f *testing.F) {
 	})
 }
 
-// A body goes out as it is: a good one arrives, and of a bad one the other side says what is wrong.
+// TestSend checks that Send transmits an UPDATE body unchanged. The peer accepts a valid body and
+// answers a truncated one with a NOTIFICATION.
 func TestSend(t *testing.T) {
 	r := run(t, Config{ASN: 65010, RouterID: id("192.0.2.1")})
 	a := run(t, Config{ASN: 65001, RouterID: id("192.0.2.2")})

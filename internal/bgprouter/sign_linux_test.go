@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// TestPassword: who has the router's password comes in, and nobody else.
+// TestDialRequiresMatchingPassword checks that only a peer with the router's TCP MD5 password can
+// connect.
 func TestPassword(t *testing.T) {
 	r := run(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), Password: "gannet-71"})
 	for _, password := range []string{"", "petrel-72"} {

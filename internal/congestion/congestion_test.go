@@ -9,7 +9,9 @@ import (
 	"github.com/tidegate/tidegate/internal/congestion"
 )
 
-// signs evaluates echoes that are written as: . prompt, d delayed, x lost, c only the control lost, b both lost.
+// probeStats returns the statistics of the pattern echoes, repeated the given number of times. Each
+// character is one probe: '.' is a prompt reply, 'd' a delayed one, 'x' a lost probe, 'c' a lost
+// control probe, and 'b' means that both are lost.
 func signs(echoes string, times int) congestion.ProbeStats {
 	p := congestion.Probes{SteadyLoss: 0.03}
 	for _, c := range strings.Repeat(echoes, times) {
@@ -18,7 +20,8 @@ func signs(echoes string, times int) congestion.ProbeStats {
 	return p.Last(time.Minute)
 }
 
-// port takes calm readings, and then the last one twice during an event.
+// portWithReadings returns a Port that has received all readings but the last in calm intervals,
+// and then the last one twice during a surge.
 func port(readings ...congestion.Reading) (p congestion.Port) {
 	for i, r := range append(readings, readings[len(readings)-1]) {
 		r.Counted = true
@@ -31,7 +34,8 @@ func port(readings ...congestion.Reading) (p congestion.Port) {
 	return p
 }
 
-// The usual load is 400 Mbit/s, and the present one 900 unless a row states it.
+// TestJudge checks the state and the source that Assess derives from each combination of evidence.
+// The baseline load is 400 Mbit/s, and the current load is 900 Mbit/s unless a row sets it.
 func TestJudge(t *testing.T) {
 	type w = congestion.Evidence
 	clean := signs(".", 40)
@@ -129,7 +133,7 @@ func TestBlames(t *testing.T) {
 	queue := signs("dddddddddx", 4)
 	for name, tt := range map[string]struct {
 		congestion.Evidence
-		blamed int // so many of all
+		blamed int // number of leading elements of all that are blamed
 	}{
 		"a clear line":                    {congestion.Evidence{Probes: signs(".", 40), Load: 2e9}, 0},
 		"a busy router":                   {congestion.Evidence{Probes: signs(".x", 20), Load: 2e9}, 1},

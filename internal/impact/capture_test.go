@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/internal/impact"
 )
 
-// wire is a capture that a test writes.
+// pcapBuilder builds a pcap file of raw IP packets.
 type wire struct{ b []byte }
 
 func newWire() *wire {
@@ -26,7 +26,8 @@ func newWire() *wire {
 	return w
 }
 
-// send adds a packet with the head of an IPv4 and a TCP or UDP header, of which a part was captured.
+// addPacket appends an IPv4 packet of the given length with TCP or UDP ports. Only its first
+// captured bytes are stored.
 func (w *wire) send(at time.Time, to string, protocol uint8, from, port uint16, length, captured uint32) {
 	p := make([]byte, 40)
 	p[0] = 0x45
@@ -53,7 +54,8 @@ func fileOf(t *testing.T, content []byte) string {
 }
 
 func TestPreviewCapture(t *testing.T) {
-	// Each second the customer gets 1,000 bytes of DNS answers, 3,000 to its web server and 6,000 elsewhere. The flood adds 100,000 of answers.
+	// Each second, the customer receives 1,000 bytes of DNS answers, 3,000 bytes to its web server
+	// and 6,000 bytes to another host. From second 0, the flood adds 100,000 bytes of DNS answers.
 	traffic := func(from, to int, captured uint32) []byte {
 		w := newWire()
 		for second := from; second < to; second++ {
@@ -112,7 +114,8 @@ func TestPreviewCapture(t *testing.T) {
 	}
 }
 
-// The rate is that of the flood, however short the capture is, and however long it was quiet before.
+// TestPreviewCaptureMeasuresFloodRate checks that the arriving rate is that of the flood, however
+// short the capture is and however long the quiet period before the flood.
 func TestCaptureRate(t *testing.T) {
 	began := at(0).Add(time.Second / 2)
 	for name, row := range map[string]struct {

@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// Beside large floods, the store keeps only a few records of a small customer.
+// TestNewTrafficSharesNeedSignificantGrowth checks by how many records a class must grow to count
+// as new traffic. During large floods, the store keeps only a few records of a small customer.
 func TestGrowthWithFewRecords(t *testing.T) {
 	host := netip.MustParsePrefix("192.0.2.1/32")
 	v := &Victim{Targets: []netip.Prefix{host}}

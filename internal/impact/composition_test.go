@@ -9,7 +9,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestTopSourcesAreTheAttackers: each of many attackers sends less than a usual client, and they are listed first all the same.
+// TestTopSourcesAreTheAttackers checks that attackers are listed first among the sources, even if
+// each of them sends less than a regular client.
 func TestTopSourcesAreTheAttackers(t *testing.T) {
 	target := netip.MustParsePrefix("203.0.113.9/32")
 	from := func(network, n int, packets uint64) []flow.Record {

@@ -20,7 +20,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// transfer is 1.2 Gbit/s from so many senders; 0 is a new one for each packet.
+// transfer returns a stream of 1.2 Gbit/s from the given number of sources. If sources is 0, each
+// packet has a new source.
 func transfer(sources uint64) sim.Stream {
 	return sim.Stream{PPS: 100e3, Protocol: 17, From: sim.Values{{10000, 30000}}, To: sim.Values{{33001}}, Size: sim.Values{{1500}}, Sources: sources}
 }
@@ -80,7 +81,8 @@ func TestMatchingCountsOnlyFewSenders(t *testing.T) {
 	}
 }
 
-// A nested customer and its link lie in the same /24 as the outer customer, and both share a circuit.
+// TestFullestLines checks the load and order of lines when a nested customer and its link lie in
+// the outer customer's /24, and both customers share a circuit.
 func TestFullestLines(t *testing.T) {
 	circuit := inventory.Circuit{Name: "metro", Capacity: 2e9 / 8}
 	outer := &inventory.Customer{ID: "uni", Official: official, Capacity: 10e9 / 8, Circuit: circuit}
@@ -100,7 +102,7 @@ func TestFullestLines(t *testing.T) {
 	sums := &flowstest.Store{}
 	for address, megabits := range map[string]uint64{"203.0.113.9": 900, "203.0.113.200": 400, "203.0.113.1": 200, "2001:db8:5::1": 5000, "198.18.0.1": 1} {
 		to := netip.MustParseAddr(address)
-		packets := megabits * 1000 // in 10 s, of 1,250 octets on the wire
+		packets := megabits * 1000 // in 10 s, at 1,250 bytes on the wire each
 		sums.Add(flow.Row{Time: at(55), Source: to, Destination: to, Packets: packets, Bytes: packets * 1212, Rate: 1000})
 	}
 	samples := attacked(0)

@@ -27,10 +27,11 @@ var (
 
 func at(second int) time.Time { return time.Date(2026, 12, 21, 3, 0, second, 0, time.UTC) }
 
-// store has an office on the host, and as much again on its neighbours. Some floods hit the host from second 0.
+// store simulates an office's traffic to the host, and the same amount to its neighbours. Floods
+// hit only the host, from second 0.
 type store struct {
 	sim.Store
-	export func(*flow.Samples) error // may be nil
+	export func(*flow.Samples) error // if not nil, modifies the samples or fails the query
 }
 
 func attacked(since int, floods ...sim.Stream) *store {
@@ -62,7 +63,7 @@ func query(t testing.TB, reported time.Time, texts ...string) *impact.Query {
 	return q
 }
 
-// holds checks that an interval has a value, and is no wider than a width.
+// checkInterval checks that i contains value and is no wider than width.
 func holds(t *testing.T, name string, i *pb.Interval, value, width float64) {
 	t.Helper()
 	if i == nil || i.GetLow() > value || i.GetHigh() < value*0.9999 || i.GetHigh()-i.GetLow() > width {
@@ -71,7 +72,8 @@ func holds(t *testing.T, name string, i *pb.Interval, value, width float64) {
 }
 
 func TestPreview(t *testing.T) {
-	// The office receives 85 Mbit/s, of which 0.49 are DNS answers and 0.056 open connections.
+	// The office receives 85 Mbit/s, of which 0.49 Mbit/s are DNS answers and 0.056 Mbit/s are
+	// packets that open connections.
 	long := sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900} // 2.08 Gbit/s
 	type span struct{ value, width float64 }
 	for _, row := range []struct {
@@ -107,7 +109,8 @@ func TestPreview(t *testing.T) {
 	}
 }
 
-// A suggestion, its preview, max_collateral and the effect of the announced rule agree, however short the history is.
+// TestPreviewAgreesWithDeriveAndMeasure checks that a suggestion, its preview, max_collateral and
+// the measured effect of the announced rule agree, however short the flow history is.
 func TestOneEstimator(t *testing.T) {
 	for _, since := range []int{-20, -90, -900} {
 		s := attacked(since, sim.Reflection())
@@ -201,7 +204,8 @@ func TestPreviewOfPoorFlows(t *testing.T) {
 	}
 }
 
-// Under overload, a preview says what each service gets through the line, and counts the rules in force.
+// TestPreviewDeliveredSharesUnderOverload checks that a preview estimates the share of each service
+// that gets through an overloaded line, and that it accounts for the rules already in force.
 func TestDelivery(t *testing.T) {
 	answers := sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}
 	q := query(t, at(2), "proto udp sport 53 => discard")
@@ -227,7 +231,9 @@ func TestDelivery(t *testing.T) {
 	}
 }
 
-// A rule against new tunnels may be a false alarm, and one against CharGen answers is none.
+// TestPreviewReportsPossiblyLegitimateRate checks that a discard of new ESP tunnels is reported as
+// dropping possibly legitimate traffic, and that a discard of CharGen answers or a DSCP mark is
+// not.
 func TestDoubt(t *testing.T) {
 	tunnels := sim.Stream{PPS: 20e3, Protocol: 50, Size: sim.Values{{1250}}, Sources: 30}
 	for rule, want := range map[string]float64{"proto 50 => discard": 200e6, "proto udp sport 19 => discard": 0, "proto 50 => mark 8": 0} {
@@ -238,7 +244,8 @@ func TestDoubt(t *testing.T) {
 	}
 }
 
-// restarted is a collector that began during the attack, and whose detector has kept its baseline.
+// restartedCollector is a collector that started during the attack, but whose detector has kept its
+// baseline.
 type restarted struct{ *store }
 
 func (restarted) Learned(_ context.Context, targets []netip.Prefix) (*flow.Samples, error) {
@@ -263,7 +270,8 @@ func TestLearnedBaseline(t *testing.T) {
 	}
 }
 
-// A history that begins with a lull shows no attack's start, so the baseline is the usual one.
+// TestInitialLullIsNotTakenForAttackStart checks that the rise after a lull at the beginning of the
+// history does not count as the start of an attack, so the baseline has its full length.
 func TestLullIsNoOnset(t *testing.T) {
 	s := attacked(-900)
 	s.export = func(s *flow.Samples) error {
@@ -276,7 +284,9 @@ func TestLullIsNoOnset(t *testing.T) {
 	}
 }
 
-// The time in which an exporter was silent does not make the usual traffic look smaller, so none of it counts as a leak.
+// TestBaselineExcludesExporterSilence checks that a period in which an exporter was silent does not
+// lower the baseline rate. Otherwise legitimate traffic would count as attack traffic that passes
+// the rules.
 func TestBaselineAcrossSilence(t *testing.T) {
 	s := attacked(-900, sim.Reflection())
 	silent := func(when time.Time) bool { return !when.Before(at(-600)) && when.Before(at(-150)) }
@@ -295,8 +305,10 @@ func TestBaselineAcrossSilence(t *testing.T) {
 	}
 }
 
-// TestPropertyInterval generates customers whose legitimate traffic is known and changes by the minute, and samples it. The interval must
-// hold what a rule takes of it during the attack in nine of ten cases, and be narrow enough to be of use.
+// TestPropertyIntervalContainsTrueLoss generates customers whose legitimate traffic is known and
+// varies by the minute, and samples it. In nine of ten cases, the estimated interval must contain
+// the share of that traffic that a rule drops during the attack. The interval must also be narrow
+// enough to be useful.
 func TestPropertyInterval(t *testing.T) {
 	const (
 		cases  = 300
@@ -311,7 +323,7 @@ func TestPropertyInterval(t *testing.T) {
 		baseline := &impact.Baseline{From: at(-60 * (before + gap)), To: at(-60 * gap), Duration: before * time.Minute}
 		var lost, all float64
 		for service := range 3 + r.IntN(5) {
-			samples := math.Exp(r.Float64() * 4) // a minute
+			samples := math.Exp(r.Float64() * 4) // per minute
 			small := r.Float64()
 			changes := r.Float64() * 0.4
 			memory := r.Float64() * 0.9

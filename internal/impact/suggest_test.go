@@ -24,7 +24,8 @@ func victim() *impact.Request {
 	return &impact.Request{Victim: impact.Victim{Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}, Capacity: 1e9}}
 }
 
-// attacked returns a store in which a reflection begins at second 0.
+// reflectionStore returns a store whose history begins at second since, and in which a reflection
+// flood begins at second 0.
 func flooded(since int) *sim.Store {
 	return &sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), sim.Reflection())}
 }
@@ -106,7 +107,8 @@ func TestNoRuleWithoutEvidence(t *testing.T) {
 	}
 }
 
-// captureOf writes the samples of some seconds as a pcap file.
+// captureOf writes the samples between the seconds from and to into a pcap file with the given link
+// type, and returns its path.
 func captureOf(t *testing.T, from, to int, link uint32) string {
 	t.Helper()
 	s, err := flooded(-900).Sample(t.Context(), flow.SampleQuery{From: at(from), To: at(to), Targets: victim().Targets, Limit: flow.MaxSamples})
@@ -154,7 +156,9 @@ func TestFromCapture(t *testing.T) {
 	}
 }
 
-// Traffic that may be legitimate, and fits the line, gets rules too: somebody has asked for them. The verdict says that it is doubtful.
+// TestSuggestionHasRulesForDoubtfulTraffic checks that traffic that may be legitimate and fits the
+// line also gets suggested rules, because an operator has asked for them. The verdict must be
+// "doubtful".
 func TestDoubtfulTraffic(t *testing.T) {
 	tunnels := sim.Stream{PPS: 30e3, Protocol: 47, Size: sim.Values{{900, 1400}}, Sources: 300}
 	store := &sim.Store{Since: at(-300), Streams: sim.OfficeWith(at(0), tunnels)}
@@ -168,7 +172,8 @@ func TestDoubtfulTraffic(t *testing.T) {
 	}
 }
 
-// For a link there are access lists and the traffic that they spare, and nothing that would start a rule.
+// TestLink checks that the suggestion for an attack on a link address has an access list and lists
+// the legitimate traffic, but has no command or option that would start a mitigation.
 func TestLink(t *testing.T) {
 	req := victim()
 	req.Without = filter.Lacking()

@@ -104,7 +104,7 @@ func TestParseConfigRefuses(t *testing.T) {
 	}
 	rows := []struct {
 		name, text string
-		want       []string // how the lines of the error begin
+		want       []string // expected prefix of each line of the error
 	}{
 		{"an unknown key, with a guess", good + "data-dir: x\n", []string{`n.yaml:4: data-dir: unknown key; did you mean "data_dir"?`}},
 		{"an unknown key like nothing else", good + "zzzzzzzz: x\n", []string{"n.yaml:4: zzzzzzzz: unknown key; known here: node, data_dir, api"}},

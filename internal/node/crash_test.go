@@ -17,14 +17,16 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// fsmHandler stands for GoBGP's, in whose method of this name messages are read.
+// fsmHandler imitates the GoBGP type of the same name, whose recvMessageloop method reads BGP
+// messages. Its methods panic with a nil dereference.
 type fsmHandler struct{ nothing *int }
 
 func (h *fsmHandler) recvMessageloop() { *h.nothing = 1 }
 
 func (h *fsmHandler) sendMessageloop() { *h.nothing = 1 }
 
-// TestMain crashes when it is told to: a crash report is best had from a crash.
+// TestMain crashes the process if TIDEGATE_TEST_CRASH is set, so that the tests get real crash
+// reports.
 func TestMain(m *testing.M) {
 	crash := os.Getenv("TIDEGATE_TEST_CRASH")
 	if crash == "" {
@@ -43,10 +45,11 @@ func TestMain(m *testing.M) {
 		}
 		h.recvMessageloop()
 	}()
-	select {} // until it crashes
+	select {} // block until the goroutine crashes the process
 }
 
-// crashReport is what the runtime writes of a crash.
+// crashReport crashes a child process in the given way and returns the report that the Go runtime
+// wrote.
 func crashReport(t *testing.T, how string) []byte {
 	t.Helper()
 	dir := t.TempDir()
@@ -80,14 +83,18 @@ func TestParseCrash(t *testing.T) {
 	}
 }
 
-// TestCrashWatch: the second crash by messages of one router within a day quarantines it, and nothing else does.
+// TestCrashTrackerQuarantinesAfterSecondCrash checks that a router is quarantined when its messages
+// crash the speaker twice within a day. Crashes while sending and crashes caused by other routers
+// do not count.
 func TestCrashWatch(t *testing.T) {
 	dir := t.TempDir()
 	reading, sending := crashReport(t, "reading"), crashReport(t, "sending")
 	now := time.Date(2026, 11, 24, 3, 0, 0, 0, time.UTC)
 	edge1, edge2 := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
 	var log bytes.Buffer
-	// life is one process: what it knows at its start, whom engine 3 talks to, and how it ends.
+	// runProcess simulates one run of the speaker, in which engine 3 connects to talksTo and which
+	// ends with the given crash report. It returns the routers that were quarantined at the start,
+	// with the reasons.
 	life := func(talksTo netip.Addr, crash []byte) map[netip.Addr]string {
 		t.Helper()
 		w, err := newCrashTracker(dir, slog.New(slog.NewTextHandler(&log, nil)), func() time.Time { return now })
@@ -147,8 +154,8 @@ func TestCrashWatch(t *testing.T) {
 	}
 }
 
-// testRelease: a router that is released is dialled at once, by this process and by the next; two crashes more quarantine
-// it again.
+// testRelease checks that releaseRouter ends a quarantine in this process and in later ones, and
+// that two further crashes quarantine the router again.
 func testRelease(t *testing.T, dir string, crash []byte) {
 	edge := netip.MustParseAddr("192.0.2.1")
 	open := func() *crashTracker {

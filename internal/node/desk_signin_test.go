@@ -18,7 +18,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestDeskByLink: a link that a node makes signs in at its pages.
+// TestDeskSignInLink checks that a link from CreateLink signs the operator in to the node's web UI.
 func TestDeskByLink(t *testing.T) {
 	cfg := solo(t)
 	cfg.Desk.Listen = "127.0.0.1:0"
@@ -58,7 +58,8 @@ func TestDeskByLink(t *testing.T) {
 	}
 }
 
-// TestReadOIDC: what is wrong is named by its key, and a secret is never repeated.
+// TestReadOIDC checks that desk.oidc is parsed, that errors name the invalid keys, and that they
+// never repeat a secret.
 func TestReadOIDC(t *testing.T) {
 	const head = "node: solo\ndata_dir: /d\nbgp: {asn: 65001, router_id: 192.0.2.1}\nsecrets: {oidc: /s}\ndesk: {oidc: "
 	whole := `issuer: "https://login.test", client_id: desk, scopes: [profile], name: email, groups: teams, roles: {noc: operator, /all: viewer}`

@@ -63,7 +63,7 @@ func TestReadFlows(t *testing.T) {
 	}
 }
 
-// TestCheckFlows: what is missing on this machine is said before it is needed.
+// TestCheckFlows checks that CheckFlows warns about each kind of flow store when it is unusable.
 func TestCheckFlows(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.NotFoundHandler())

@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/internal/docstest"
 )
 
-// TestMetricsInDocs: docs/reference/metrics.md lists the metrics in the words of /metrics, which has those with labels only with a value.
+// TestMetricsInDocs checks that docs/reference/metrics.md lists the node's metrics with their help
+// texts. That includes labelled metrics, which appear in /metrics only once they have a value.
 func TestMetricsInDocs(t *testing.T) {
 	cfg := solo(t)
 	cfg.REST.Listen = "127.0.0.1:0"
@@ -34,7 +35,8 @@ func TestMetricsInDocs(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- w.localSpeaker.Run(ctx) }() // which tells its metrics while it runs
+	// The speaker exposes its metrics only while it runs.
+	go func() { ended <- w.localSpeaker.Run(ctx) }()
 	defer func() {
 		cancel()
 		if err := <-ended; err != nil && !errors.Is(err, context.Canceled) { // it may still be starting

@@ -34,7 +34,8 @@ func solo(t *testing.T) Config {
 	}
 }
 
-// run starts a node and returns its addresses, a function that stops it, and what Run returned.
+// startNode starts a node. It returns the node's addresses and a function that stops the node and
+// returns the result of Run.
 func run(t *testing.T, cfg Config) (Addresses, func() error) {
 	t.Helper()
 	up := make(chan Addresses, 1)
@@ -60,7 +61,8 @@ func run(t *testing.T, cfg Config) (Addresses, func() error) {
 	}
 }
 
-// get asks until the answer has the status, or the test's time is over.
+// getUntilStatus requests url until the response has the given status code, and returns the body.
+// It has no timeout of its own.
 func get(t *testing.T, url string, status int) string {
 	t.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)
@@ -100,7 +102,8 @@ func TestSingleNode(t *testing.T) {
 	}
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	for kept := newRoster(cfg); kept.current.Load() == nil; kept.load() { // for its speaker
+	for kept := newRoster(cfg); kept.current.Load() == nil; kept.load() {
+		// The node saves the roster for its speaker.
 		<-tick.C
 	}
 	dirs := cfg.OwnPKI()
@@ -143,7 +146,8 @@ func TestSingleNode(t *testing.T) {
 	})
 }
 
-// The gateway of a node is off unless its file says otherwise; then a certificate of the node's own authority opens it.
+// TestRESTGatewayIsOffUnlessConfigured checks that the REST gateway listens only if rest.listen is
+// set, and that it then accepts a client certificate from the node's own CA.
 func TestREST(t *testing.T) {
 	cfg := solo(t)
 	if at, stop := run(t, cfg); at.REST != "" {
@@ -177,8 +181,9 @@ func TestREST(t *testing.T) {
 	}
 }
 
-// A node on which somebody ordered everything withdrawn is out when it starts again, however damaged the record, and shows
-// it; a socket that was left behind is in nobody's way.
+// TestNodeStaysDrainedWithDamagedDrainFile checks that a node starts drained if the drain file
+// exists, even if it is damaged, and reports that in its status, readiness and metrics until
+// Resume. A stale speaker socket must not prevent the start.
 func TestStaysOut(t *testing.T) {
 	cfg := solo(t)
 	if err := os.MkdirAll(cfg.DataDir, 0o700); err != nil {
@@ -209,7 +214,8 @@ func TestStaysOut(t *testing.T) {
 	}
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	for !strings.Contains(get(t, "http://"+at.HTTP+"/metrics", http.StatusOK), "tidegate_bgp_out 1") { // the speaker has metrics once it runs
+	for !strings.Contains(get(t, "http://"+at.HTTP+"/metrics", http.StatusOK), "tidegate_bgp_out 1") {
+		// The speaker exposes its metrics only once it runs.
 		<-tick.C
 	}
 	if r, err := c.Resume(t.Context(), &speakerv1.ResumeRequest{}); err != nil || r.GetEnded() == nil {
@@ -292,7 +298,7 @@ func TestRunParts(t *testing.T) {
 	failure := errors.New("disk on fire")
 	rows := []struct {
 		name string
-		fail string // the part that fails; empty: ctx ends
+		fail string // name of the failing component; if empty, ctx is cancelled
 		err  error
 		want error
 	}{
@@ -304,7 +310,8 @@ func TestRunParts(t *testing.T) {
 		t.Run(r.name, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			var stopped []string // parts stop one after the other: no lock is needed, and -race would tell
+			// Components stop one at a time, so no lock is needed; -race verifies that.
+			var stopped []string
 			make1 := func(name string) component {
 				return component{name, func(ctx context.Context) error {
 					if name == r.fail {

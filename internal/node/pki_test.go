@@ -37,7 +37,8 @@ func dialAs(t *testing.T, at Addresses, dir string) (*grpc.ClientConn, *tls.Conf
 	return conn, keys
 }
 
-// TestRevocationEndsAccess: the open stream, the web sign-in and new calls all end.
+// TestRevocationEndsAccess checks that revoking a certificate ends its open streams and its web
+// session, and that new calls are rejected.
 func TestRevocationEndsAccess(t *testing.T) {
 	cfg := solo(t)
 	cfg.Desk.Listen = "127.0.0.1:0"
@@ -93,13 +94,15 @@ func TestRevocationEndsAccess(t *testing.T) {
 	}
 }
 
-// TestExpiredCertificatePages covers gRPC and HTTPS, which report a failed handshake differently.
+// TestExpiredClientCertificateRaisesPage checks that a detector with an expired certificate is
+// rejected and causes an alert of severity page. It covers gRPC and HTTPS, which report a failed
+// handshake differently.
 func TestExpiredCertificatePages(t *testing.T) {
 	paged := make(chan struct{})
 	done := sync.OnceFunc(func() { close(paged) })
 	alertmanager := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		var alerts []notify.Alert
-		_ = json.NewDecoder(r.Body).Decode(&alerts) // a stopping node may cut it short
+		_ = json.NewDecoder(r.Body).Decode(&alerts) // a stopping node may truncate the body
 		severity := map[string]string{}
 		for _, a := range alerts {
 			severity[a.Labels["identity"]] = a.Labels["severity"]
@@ -117,7 +120,8 @@ func TestExpiredCertificatePages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ca.Cert.NotAfter = time.Now().Add(-time.Minute) // caps what it issues
+	// Issued certificates expire no later than the CA.
+	ca.Cert.NotAfter = time.Now().Add(-time.Minute)
 	for name, address := range map[string]string{"api": at.API, "rest": at.REST} {
 		b, err := ca.Issue(auth.Detector, name)
 		if err != nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/controller"
 )
 
-// member makes the streams of one node, with the other nodes' raft addresses as given.
+// memberStreams returns the raft streams of the node id, with a certificate from ca and the given
+// cluster members.
 func memberStreams(t *testing.T, ca *pki.CA, id string, members ...Member) *raftStreams {
 	t.Helper()
 	b, err := ca.Issue(auth.Member, id, "127.0.0.1")
@@ -50,14 +51,15 @@ func TestStreams(t *testing.T) {
 	n1 := Member{ID: "n1", Raft: l.Addr().String()}
 	server := memberStreams(t, ca, "n1", n1)
 	accepted := make(chan error, 1)
-	go func() { // Accept waits for the port, then echoes one octet for each caller whom it lets in
+	go func() { // Accept blocks until open; then echo one byte on each connection
 		for {
 			c, err := server.Accept()
 			if err != nil {
 				accepted <- err
 				return
 			}
-			_, _ = io.CopyN(c, c, 1) // a stranger's handshake fails here; the caller's side is what is judged
+			// A rejected handshake fails here; the test checks the client's side.
+			_, _ = io.CopyN(c, c, 1)
 			c.Close()
 		}
 	}()
@@ -101,7 +103,8 @@ func TestStreams(t *testing.T) {
 		}, false},
 		{"a member that was removed", func() error { return call(memberStreams(t, ca, "n8", n1).Dial(to, time.Minute)) }, false},
 		{"an operator", func() error {
-			cfg := &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13} // the server is not on trial here
+			// Only the client's certificate is under test.
+			cfg := &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13}
 			return call(tls.Dial("tcp", n1.Raft, cfg))
 		}, false},
 	}

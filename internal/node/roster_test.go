@@ -10,7 +10,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/remote"
 )
 
-// TestRoster: the speaker of a node that joined knows the others, whom the node's file does not name, and has a turn of its own.
+// TestRosterLoadsSavedMembers checks that the speaker of a node that joined later learns the other
+// members from the roster file, although its configuration lists only itself, and derives its trial
+// delay from them. A truncated file must not change the roster.
 func TestRoster(t *testing.T) {
 	cfg := solo(t)
 	cfg.Node, cfg.DataDir = "n4", t.TempDir()

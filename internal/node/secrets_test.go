@@ -27,7 +27,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// lines is a log that several goroutines write.
+// syncBuffer is a log buffer that is safe for concurrent use.
 type lines struct {
 	mu sync.Mutex // guards the field below
 	b  bytes.Buffer
@@ -39,8 +39,8 @@ func (l *lines) Write(p []byte) (int, error) {
 	return l.b.Write(p)
 }
 
-// TestSecretsStayOut runs a node that logs all it can, has it meet right and wrong secrets, and looks for them in what it
-// logged, showed in its metrics and wrote beside its log.
+// TestSecretsStayOut runs a node at debug level and has it use correct and wrong secrets. It checks
+// that no secret appears in the log, the metrics, the audit file or API responses.
 func TestSecretsStayOut(t *testing.T) {
 	const right, wrong, md5 = "right-4f1c9b2e7a6d5038", "wrong-8e7d6c5b4a392817", "md5-2b7e151628aed2a6"
 	cfg := solo(t)
@@ -124,8 +124,9 @@ func TestSecretsStayOut(t *testing.T) {
 	}
 }
 
-// useSecrets has the node dial a router with the password "edge", and be called with a bearer token. It returns the secret part
-// of the token, and all that the API says of routers, tokens, the cluster and the inventory.
+// useSecrets makes the node dial a router with the password in the secret "edge", and calls the API
+// with a bearer token. It returns the secret part of the token, and the API's responses about
+// peers, the cluster, tokens, the router's document and the audit log.
 func useSecrets(t *testing.T, cfg Config, at Addresses) (secret, answers string) {
 	t.Helper()
 	admin, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKI().Admin))
@@ -170,7 +171,8 @@ func useSecrets(t *testing.T, cfg Config, at Addresses) (secret, answers string)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if len(peers.GetPeers()) == 1 && peers.GetPeers()[0].GetLastError() != "" { // it has dialled, with the password
+		if len(peers.GetPeers()) == 1 && peers.GetPeers()[0].GetLastError() != "" {
+			// The speaker has dialled with the password.
 			answers += prototext.Format(peers)
 			break
 		}
@@ -203,7 +205,7 @@ func useSecrets(t *testing.T, cfg Config, at Addresses) (secret, answers string)
 	return token[strings.LastIndex(token, "~")+1:], answers
 }
 
-// String returns what was written.
+// String returns everything that has been written.
 func (l *lines) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

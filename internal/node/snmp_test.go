@@ -47,7 +47,8 @@ func TestReadSNMP(t *testing.T) {
 	}
 }
 
-// TestCheckSNMP: a password that no router takes is said before somebody looks for it there.
+// TestCheckSNMP checks that an SNMPv3 password of fewer than eight characters, which routers
+// reject, causes a caution.
 func TestCheckSNMP(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "a")

@@ -24,9 +24,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestStrangers: once there is a token, callers without a certificate reach the interceptors. Without a token of their own they are
-// turned away from every service before they have sent a message, and leave no line in the log. And what the node writes is its
-// user's alone, in a directory that was there and open to all.
+// TestStrangers checks how the node treats unauthenticated clients. Once a token exists, clients
+// without a certificate reach the interceptors. Without a token, every method must reject them
+// before they send a message, and the calls must not flood the log.
+//
+// It also checks that only the node's user can access the files that the node creates, even in an
+// existing world-readable data directory.
 func TestStrangers(t *testing.T) {
 	cfg := solo(t)
 	if err := os.Mkdir(cfg.DataDir, 0o755); err != nil {
@@ -95,7 +98,7 @@ func TestStrangers(t *testing.T) {
 			t.Errorf("%s has mode %v, want no permissions for group or others", path, info.Mode())
 		}
 		if d.IsDir() {
-			return fs.SkipDir // what lies in it is as closed as it
+			return fs.SkipDir // a private directory also protects its contents
 		}
 		return err
 	})

@@ -22,7 +22,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// sets is a speaker that remembers how many routes it was told.
+// fakeSpeaker records the number of routes in the last Set call.
 type sets struct{ routes int }
 
 func (s *sets) Set(_ context.Context, w wanted.Set) error { s.routes = len(w.Routes); return nil }
@@ -30,7 +30,8 @@ func (*sets) Report(wanted.Part) wanted.Status            { return wanted.Status
 func (*sets) Out() (wanted.Out, bool)                     { return wanted.Out{}, false }
 func (*sets) OwnQuarantined() []wanted.Withheld           { return nil }
 
-// answers is a connection to a node that answers like that; nil: it does not.
+// fakeNodeConn is a connection to a node that returns response. If response is nil, calls fail with
+// Unavailable.
 type answers struct {
 	grpc.ClientConnInterface
 	say *pb.WantedRoutesResponse
@@ -48,7 +49,8 @@ func (a answers) Invoke(_ context.Context, _ string, req, resp any, _ ...grpc.Ca
 	return nil
 }
 
-// TestFollower: a speaker withdraws what the others want no more when its controller does not, and not before.
+// TestFollowerWithdrawsWhenControllerLags checks that the speaker withdraws routes that the other
+// nodes no longer want, but only after its own controller has had one interval to do so.
 func TestFollower(t *testing.T) {
 	says := func(revision uint64, keys ...string) *pb.WantedRoutesResponse {
 		out := &pb.WantedRoutesResponse{Revision: revision}
@@ -60,7 +62,7 @@ func TestFollower(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		n2, n3  *pb.WantedRoutesResponse
-		between func(*remote.Narrowed) // two questions
+		between func(*remote.Narrowed) // runs between the two polls
 		want    int
 		removed bool
 	}{
@@ -108,13 +110,16 @@ func TestFollower(t *testing.T) {
 	}
 }
 
-// TestSlowControllerIsWaitedFor: the others are asked for all routes when the controller stands still or is seconds behind, not when it is a little late.
+// TestFollowerWaitsForSlightlyLateController checks that the speaker follows the other nodes if its
+// controller has stalled or lags by seconds, but not if it is only slightly late.
 func TestSlowControllerIsWaitedFor(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		routes int
-		told   func(question uint64) uint64 // the others are at 100 times the question
-		want   uint64                       // the first question after which the speaker follows them; 0: none
+		// Local revision at a poll; the others are at 100 times the poll number.
+		told func(question uint64) uint64
+		// First poll after which the speaker follows the others, or 0 for never.
+		want uint64
 	}{
 		{"two polls late", 1, func(q uint64) uint64 { return 100*q - 200 }, 0},
 		{"stalled", 1, func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 6},
@@ -145,7 +150,9 @@ func TestSlowControllerIsWaitedFor(t *testing.T) {
 	}
 }
 
-// TestViewOf: what another node wants arrives as it stands there, blackholes and what upstreams are asked too; one of an older version does not say the end, or only the key.
+// TestViewFromResponse checks that another node's FlowSpec, RTBH and upstream routes and its
+// withheld routes are converted without loss. It includes routes as older versions send them,
+// without a lifetime or with only a key.
 func TestViewOf(t *testing.T) {
 	rule, err := flowspec.ParseRule("dst 203.0.113.9/32 proto udp => rate 10Mbps")
 	if err != nil {

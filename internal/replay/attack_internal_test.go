@@ -10,7 +10,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Replay and observe mode price the same rules alike: two signatures may both hit the same service.
+// TestReplayEstimateEqualsObserveMode checks that a replay and observe mode estimate the same share
+// of matched legitimate traffic. The shares of two signatures are added, because both may hit the
+// same service.
 func TestEstimateIsThatOfObserveMode(t *testing.T) {
 	p, err := NewPipeline(Config{Documents: []*pb.Document{{
 		Document: &pb.Document_Customer{Customer: &pb.Customer{Id: "uni-a", Official: []string{"203.0.113.0/24"}}},

@@ -16,7 +16,9 @@ import (
 	"github.com/tidegate/tidegate/internal/replay"
 )
 
-// recording is web traffic, and a lasting NTP reflection of 1.9 Gbps. The router reports that it forwarded all of it.
+// recording returns a source with web traffic to server and a lasting NTP reflection of 1.9 Gbps to
+// target. If collapses is true, the web traffic drops to a tenth during the flood. The router marks
+// all flows as forwarded.
 func recording(server, target netip.Addr, collapses bool) replay.Source {
 	const webSamples, floodSamples = 10, 50
 	read := func(_ context.Context, _ replay.Note, each func(*replay.Event) bool) {

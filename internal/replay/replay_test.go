@@ -68,7 +68,8 @@ func anybody(random *traffic.Random) netip.Addr {
 	return netip.AddrFrom4([4]byte{byte(20 + random.Below(60)), byte(random.Below(256)), byte(random.Below(256)), 1})
 }
 
-// exported returns five minutes of web traffic with an NTP reflection of 1.9 Gbps in them, as sFlow in raw IP packets.
+// sflowPackets returns raw IP packets with sFlow datagrams. They describe five minutes of web
+// traffic, with an NTP reflection of 1.9 Gbps from floodStart to floodEnd.
 func exported(t testing.TB) (packets []packet) {
 	t.Helper()
 	encoder, err := export.New("sflow", router, 10_000)
@@ -157,7 +158,7 @@ func TestCaptures(t *testing.T) {
 		name  string
 		files [][]byte
 		flows uint64
-		note  string // a word of the one note about the input
+		note  string // substring of the notes about the input; empty if there must be none
 	}{
 		{"whole", [][]byte{whole}, all, ""},
 		{"gzip", [][]byte{zipped.Bytes()}, all, ""},
@@ -175,7 +176,8 @@ func TestCaptures(t *testing.T) {
 			}
 			most := row.flows
 			if row.name == "captured twice" {
-				most += all / 10 // repeated datagrams are found in a small hash table, which misses a few
+				// Duplicates are detected with a small hash table, which misses a few.
+				most += all / 10
 			}
 			if unique := result.Flows - result.Duplicates; unique < row.flows || unique > most {
 				t.Errorf("got %d unique flows, want %d to %d", unique, row.flows, most)
@@ -217,7 +219,9 @@ func checkRules(t *testing.T, rules []string, flood *flowspec.Packet) {
 	}
 }
 
-// A store may count the link layer, and Ethernet pads a SYN of 40 octets to a frame of 60.
+// TestRulesFromStoredFlowsTolerateFrameLength checks that the rules for a flood of stored 60-byte
+// SYNs also match SYNs of 40 bytes. A flow store may count the link layer, and Ethernet pads a SYN
+// of 40 bytes to a frame of 60.
 func TestStoredFlowsAreMarked(t *testing.T) {
 	read := func(_ context.Context, _ replay.Note, each func(*replay.Event) bool) {
 		for i := range 10 * 500 {
@@ -255,7 +259,8 @@ func TestPeriod(t *testing.T) {
 	}
 }
 
-// Saved baselines let a new detector watch its customer at once, and hold no attack that was running.
+// TestSavedBaselines checks that the baselines saved by a replay let a new detector watch the
+// customer immediately, and that they do not include the attack that was in progress.
 func TestSavedBaselines(t *testing.T) {
 	o := options(t, 8)
 	o.Until = noon.Add(floodEnd * time.Second)
@@ -304,11 +309,12 @@ func FuzzCapture(f *testing.F) {
 	})
 }
 
-// BenchmarkDay replays an hour of sFlow at 5,000 flows/s to 1,000 customers, and reports what a day would take.
-// The time includes making the datagrams.
+// BenchmarkDay replays an hour of sFlow at 5,000 flows/s to 1,000 customers, and reports how long a
+// day would take. The time includes generating the datagrams.
 func BenchmarkDay(b *testing.B) { benchmarkReplay(b, 3600, 5000, 1000) }
 
-// BenchmarkPeriod shows that a day costs the same in a short and in a long replay. The baselines are full after 20 minutes.
+// BenchmarkPeriod shows that a day costs the same in a short and in a long replay. The baselines
+// are full after 20 minutes.
 func BenchmarkPeriod(b *testing.B) {
 	for _, hours := range []int{1, 10} {
 		b.Run(fmt.Sprint(hours, "h"), func(b *testing.B) { benchmarkReplay(b, 3600*hours, 1000, 200) })

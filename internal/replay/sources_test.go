@@ -42,14 +42,15 @@ func replayEvents(t *testing.T, events []replay.Event) *replay.Result {
 	return &result
 }
 
-// definitions is an IPFIX message with a template and a sampling rate.
+// ipfixTemplates returns an IPFIX message with a flow template and a sampling rate.
 func definitions(at time.Time, rate uint32) []byte {
 	return sim.IPFIX(at, 1, sim.Set(2, sim.Template(256, sim.FlowFields(false)...)),
 		sim.Set(3, sim.Options(257, sim.Field{Element: 149, Length: 4}, sim.Field{Element: 34, Length: 4})),
 		sim.Set(257, binary.BigEndian.AppendUint32([]byte{0, 0, 0, 1}, rate)))
 }
 
-// reflected is an IPFIX message with 50 NTP answers: 1.9 Gbps at 1:10,000.
+// ipfixReflection returns an IPFIX message with 50 NTP responses. One message per second is 1.9
+// Gbps at a sampling rate of 1:10,000.
 func reflected(at time.Time) []byte {
 	var records [][]byte
 	for i := range uint32(50) {
@@ -70,6 +71,9 @@ func TestTemplatesFromBeforeThePeriod(t *testing.T) {
 	}
 }
 
+// TestTwoRoutersBehindOneAddress checks that two exporters with the same address and different
+// sampling rates are distinguished by their source ports. Without ports, the replay must note the
+// conflict.
 func TestTwoRoutersBehindOneAddress(t *testing.T) {
 	var packets []packet
 	var withoutPorts []replay.Event
@@ -77,7 +81,7 @@ func TestTwoRoutersBehindOneAddress(t *testing.T) {
 		at := noon.Add(time.Duration(second) * time.Second)
 		for i, datagram := range [][]byte{definitions(at, 10_000), definitions(at, 100), reflected(at)} {
 			data := inUDP(datagram)
-			data[21] = byte(i % 2) // of the source port
+			data[21] = byte(i % 2) // low byte of the UDP source port
 			packets = append(packets, packet{at, data})
 			withoutPorts = append(withoutPorts, replay.Event{At: at, From: netip.AddrPortFrom(router, 0), Datagram: datagram})
 		}
@@ -89,7 +93,9 @@ func TestTwoRoutersBehindOneAddress(t *testing.T) {
 	wantNote(t, replayEvents(t, withoutPorts), "share its address")
 }
 
-// ClickHouse has no times of flows, and by default no TCP flags. Fifty flows of 3.4 Gbps together are exported twice, 10 s apart.
+// TestStoreWithoutTimesAndFlags replays flows as ClickHouse stores them, without start and end
+// times and, by default, without TCP flags. Fifty flows of 3.4 Gbps in total are exported twice, 10
+// s apart. The peak must not be overestimated, and notes must name the missing fields.
 func TestStoreWithoutTimesAndFlags(t *testing.T) {
 	var events []replay.Event
 	for second := range 160 {
@@ -122,7 +128,7 @@ func TestConcatenatedCapturesInventNoAttack(t *testing.T) {
 	other := slices.Clone(calm)
 	for i := range other {
 		other[i].data = slices.Clone(other[i].data)
-		other[i].data[28+11]++ // the agent
+		other[i].data[28+11]++ // change the sFlow agent address
 	}
 	result, err := replayFiles(t, options(t, 8), pcap(append(calm, other...)))
 	if err != nil || len(result.Attacks) > 0 {
@@ -160,7 +166,9 @@ func TestSymbolicLinks(t *testing.T) {
 	}
 }
 
-// At 16,000 flows a second the victim's downloads are thinned. Then a flood of 3.4 Gbps imitates them.
+// TestFloodIsDetectedInDownsampledTraffic replays 16,000 flows per second, so that the victim's
+// downloads are downsampled. A flood of 3.4 Gbps that imitates them must still be detected in time
+// and at its true rate.
 func TestFloodOfThinnedTraffic(t *testing.T) {
 	const seconds, onset, calmFlows, floodFlows = 34, 24, 16_000, 3000
 	for name, kind := range map[string]decode.Flow{"ACK": {Protocol: 6, TCPFlags: 16}, "QUIC": {Protocol: 17}} {

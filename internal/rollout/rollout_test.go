@@ -38,7 +38,8 @@ func customer(n byte, mode inventory.DetectionMode) *inventory.Customer {
 	return &inventory.Customer{ID: inventory.CustomerID(fmt.Sprint("c", n)), Official: []netip.Prefix{prefix}, Detection: inventory.Detection{Mode: mode}}
 }
 
-// network has c1 without a mode, c2 in observe mode by its document, and c3 live by a command that overrides its document.
+// stateWithThreeCustomers returns a state in which c1 has no detection mode, c2 is in observe mode
+// by its document, and c3 is live because a command overrides its document.
 func network(t *testing.T) *policy.State {
 	t.Helper()
 	s := apply(t, policy.NewState(), put(customer(1, "")), put(customer(2, observe)), put(customer(3, observe)))
@@ -128,6 +129,8 @@ func TestTrial(t *testing.T) {
 	}
 }
 
+// TestAdviceAfterFinalize checks the advice about a policy's confidence threshold after the cluster
+// level is finalized. It depends on the level at which the policy was written.
 func TestAdviceAfterFinalize(t *testing.T) {
 	const noProposal, legacy = "no_proposal_policy p", "legacy_confidence Policy/p"
 	for name, tt := range map[string]struct {

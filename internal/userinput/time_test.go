@@ -22,7 +22,7 @@ func TestTimes(t *testing.T) {
 	fields := map[string]func(string) (Time, error){
 		"since": c.TimeOrDuration,
 		"start": c.Start,
-		"end": func(text string) (Time, error) { // of what starts at 22:10
+		"end": func(text string) (Time, error) { // the end of a period that starts at 22:10
 			end, err := Clock{Now: c.Now, From: c.Now.Add(10 * time.Hour)}.TimeOrDuration(text)
 			return end.AsEnd(text), err
 		},
@@ -68,7 +68,9 @@ func TestTimes(t *testing.T) {
 	}
 }
 
-// TestPropertyPrintedTimes reads back the layouts of the command line, web pages, mail and reports, also around changes of clocks.
+// TestPropertyPrintedTimes checks that times in the layouts of the command line, web pages, mail
+// and reports parse back to the same time, also around daylight saving changes. Except with Layout,
+// a different time is acceptable if it comes with a warning.
 func TestPropertyPrintedTimes(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	within := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }

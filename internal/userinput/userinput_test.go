@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// says reports whether a doubt has the wanted part, and is empty if none is wanted.
+// warningMatches reports whether the warning doubt contains want. If want is empty, the warning
+// must be empty too.
 func says(doubt, want string) bool {
 	return strings.Contains(doubt, want) && (doubt == "") == (want == "")
 }

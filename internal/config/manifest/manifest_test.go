@@ -135,7 +135,8 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// Words that YAML would read as something other than text must come back as the text they were.
+// TestRoundTripOfAwkwardText checks that strings which YAML would read as another type or as syntax
+// survive Write and Parse unchanged.
 func TestRoundTripOfAwkwardText(t *testing.T) {
 	for _, s := range []string{
 		"yes", "no", "null", "~", "true", "010", "1e3", "0x10", "2024-01-01", "- x", "a: b", "#x", "", " lead", "trail ",
@@ -218,7 +219,8 @@ func TestParseRefuses(t *testing.T) {
 	}
 }
 
-// A billion laughs: no alias is ever followed, so the text costs what it is long.
+// TestParseRefusesAliasBomb checks that a "billion laughs" document is rejected with a short error
+// instead of being expanded.
 func TestParseRefusesAliasBomb(t *testing.T) {
 	var b strings.Builder
 	b.WriteString("kind: Customer\nid: a\nofficial:\n  - &a0 [x, x, x, x, x, x, x, x, x]\n")
@@ -303,7 +305,8 @@ func TestLoad(t *testing.T) {
 	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "z.yaml:1:1: Customer/a stands twice, first at "+filepath.Join(dir, "sub/a.yml")+":1:1") {
 		t.Errorf("Load(duplicate document) error = %v, want one that names both positions of Customer/a", err)
 	}
-	if err := os.Truncate(filepath.Join(dir, "z.yaml"), 1<<30); err != nil { // refused by its size, nothing is read
+	if err := os.Truncate(filepath.Join(dir, "z.yaml"), 1<<30); err != nil {
+		// Rejected by its size, without being read.
 		t.Fatal(err)
 	}
 	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "this is longer than 128 MiB; split it") {
@@ -318,7 +321,8 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// The key kind selects the document, so no document may have a field of that name.
+// TestNoFieldIsCalledKind checks that no document message has a field named "kind", because that
+// key selects the type of the document.
 func TestNoFieldIsCalledKind(t *testing.T) {
 	kinds := (&pb.Document{}).ProtoReflect().Descriptor().Oneofs().Get(0).Fields()
 	for i := range kinds.Len() {
@@ -385,7 +389,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// JSON says what Print says.
+// TestJSON checks that JSON uses the same keys and value formats as Print.
 func TestJSON(t *testing.T) {
 	got, err := JSON(&pb.ListResponse{
 		Mitigations: []*pb.Mitigation{{
@@ -408,7 +412,8 @@ func TestJSON(t *testing.T) {
 	}
 }
 
-// Actions stand in a file as an engineer would write them: a DSCP and a route target need no quotes.
+// TestParseActions checks that actions can be written as an engineer would write them. For example,
+// a DSCP and a route target need no quotes.
 func TestParseActions(t *testing.T) {
 	for _, row := range []struct {
 		in   string
@@ -416,7 +421,7 @@ func TestParseActions(t *testing.T) {
 	}{
 		{"{rate: 5kpps, sample: true}", &pb.Action{Rate: "5kpps", Sample: true}},
 		{"{redirect: 65001:666}", &pb.Action{Redirect: "65001:666"}},
-		{"{redirect: 65001:59}", &pb.Action{Redirect: "65001:59"}}, // sixty to the minute in YAML 1.1
+		{"{redirect: 65001:59}", &pb.Action{Redirect: "65001:59"}}, // a base-60 number in YAML 1.1
 		{"{redirect: 192.0.2.1:666}", &pb.Action{Redirect: "192.0.2.1:666"}},
 		{`{redirect: "[2001:db8::1]:666"}`, &pb.Action{Redirect: "[2001:db8::1]:666"}},
 		{"{redirect_ip: 2001:db8::1, copy: true}", &pb.Action{RedirectIp: "2001:db8::1", Copy: true}},
@@ -457,7 +462,8 @@ func TestParseActions(t *testing.T) {
 	}
 }
 
-// TestUTF16 reads what Windows PowerShell writes, in both byte orders, like the same text in UTF-8.
+// TestUTF16 checks that UTF-16, as Windows PowerShell writes it, parses like the same text in
+// UTF-8, in both byte orders.
 func TestUTF16(t *testing.T) {
 	const text = "kind: Customer\nid: uni-a\nname: Universität 𝔸\n"
 	want, err := Parse("f", []byte(text))
@@ -481,7 +487,8 @@ func TestUTF16(t *testing.T) {
 	}
 }
 
-// TestSameDocument: what has one meaning is taken. Each text is the same customer.
+// TestParseAcceptsEquivalentSyntaxes checks that several unambiguous YAML and JSON spellings all
+// parse to the same customer.
 func TestSameDocument(t *testing.T) {
 	const plain = "kind: Customer\nid: \"17\"\nname: \"\u00c5 \U00020BB7\"\nofficial: [203.0.113.0/24]\nmax_mitigations: 10\nmitigation: manual\n"
 	want, err := Parse("plain.yaml", []byte(plain))
@@ -510,7 +517,8 @@ func TestSameDocument(t *testing.T) {
 	}
 }
 
-// TestNoDocuments: a text that cannot be meant names the cause and the remedy.
+// TestParseExplainsUnparsableText checks that the error for text that is not a valid document names
+// the cause or the remedy.
 func TestNoDocuments(t *testing.T) {
 	for _, row := range []struct{ name, in, want string }{
 		{"a table", "id;name;official\nuni-a;Uni A;203.0.113.0/24\n", "f: this is a table, as spreadsheets save them (CSV)"},
@@ -528,7 +536,8 @@ func TestNoDocuments(t *testing.T) {
 	}
 }
 
-// TestLongFile: a long file is read in several parts at a time, and nobody can tell.
+// TestParseLongFileKeepsOrderAndPositions checks that a long file, which is parsed in parallel
+// chunks, yields its documents in order and with correct line numbers, also in errors.
 func TestLongFile(t *testing.T) {
 	var text strings.Builder
 	const many = 2500

@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// TestSample: a sample tells how many documents there are, in each layout.
+// TestParseSampleEstimatesDocumentCount checks, for each file layout, that ParseSample reads at
+// most a fifth of the text and that the sample predicts the number of documents within 2%.
 func TestSample(t *testing.T) {
 	const n, size = 40_000, 128 << 10
 	each := func(format string) []string {

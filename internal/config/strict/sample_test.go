@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// FuzzHead: JSON that is cut anywhere is still JSON.
+// FuzzTruncateText checks that valid JSON remains valid wherever truncateText cuts it.
 func FuzzHead(f *testing.F) {
 	for n := range uint16(50) {
 		f.Add([]byte(`{"documents": [{"a}": "}\"]\\"}, {"b": [{}, "\\}"]}]}`), n)

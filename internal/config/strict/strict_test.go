@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// TestRead: of a directory every file that was meant is read once, and what else may have been meant is named.
+// TestRead checks that Read reads each YAML and JSON file under a directory once, despite symbolic
+// links, and lists the skipped entries that the user may have expected it to read.
 func TestRead(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{
@@ -57,7 +58,8 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// TestSecret: what an editor or PowerShell adds is no part of a secret, and what is no text stays as it is.
+// TestSecret checks that Secret removes the line endings, byte-order marks and UTF-16 encoding that
+// editors and PowerShell add, and does not convert binary secrets.
 func TestSecret(t *testing.T) {
 	for in, want := range map[string]string{
 		"key\n": "key", "key\r\n": "key", " key ": " key ", "\xef\xbb\xbfkey\r\n": "key", "\xff\xfek\x00e\x00y\x00\n\x00": "key", "\xfe\xff\x00k\x00e\x00y": "key",
@@ -70,7 +72,8 @@ func TestSecret(t *testing.T) {
 	}
 }
 
-// TestLongLine: JSON without line ends takes no more time than other files, and its columns are characters.
+// TestDocumentsReadsLongJSONLineQuickly checks that JSON on a single long line does not take
+// quadratic time, and that columns count characters instead of bytes.
 func TestLongLine(t *testing.T) {
 	const count = 30_000
 	entry := `{"a":"` + strings.Repeat("é", 50) + `"}`
@@ -80,7 +83,8 @@ func TestLongLine(t *testing.T) {
 	if err := r.Err(); err != nil || len(docs) != 1 || len(docs[0].Content) != count+1 {
 		t.Fatalf("Documents() = %d documents, error %v; want one list of %d entries", len(docs), err, count+1)
 	}
-	if took := time.Since(began); took > 20*time.Second { // a part of a second, but minutes if each key searches the line for its begin
+	if took := time.Since(began); took > 20*time.Second {
+		// Normally under a second; minutes if each key rescans the line.
 		t.Errorf("reading %d bytes took %s, want at most 20s", len(data), took)
 	}
 	last := docs[0].Content[count]
@@ -89,7 +93,7 @@ func TestLongLine(t *testing.T) {
 	}
 }
 
-// FuzzLoad: a file is read whole, or what is wrong is said with few words.
+// FuzzLoad checks that Load either succeeds or returns a *strict.Error with 1 to 100 problems.
 func FuzzLoad(f *testing.F) {
 	for _, s := range []string{"a: 1\nb: [x, y]\nc: 3h20\n", "{\"a\": 1, \"d\": {\"e\": true}}", "b: &x [*x]\n", "<<: {a: 2}\n", "a:\u00a01\n", "\xff\xfea\x00", "[[[[", "a: 1\n---\na: 2\n", "d: null\nb:\n"} {
 		f.Add([]byte(s))

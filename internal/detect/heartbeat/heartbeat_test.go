@@ -13,12 +13,13 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// TestStates plays a minute of reports, and has a node judge the last one.
+// TestExporterStateFromReports sends a minute of heartbeat reports to a node's registry, and checks
+// the state and the number of advice messages that the node derives for the exporter.
 func TestStates(t *testing.T) {
 	for _, tc := range []struct {
 		name                           string
-		samples, forCustomers, ignored uint64 // in each report
-		outbound                       uint64 // of forCustomers
+		samples, forCustomers, ignored uint64 // increase per report
+		outbound                       uint64 // outbound part of forCustomers
 		inboundElsewhere               uint64
 		noTemplate, noFlows, shedding  bool
 		lost                           func(report int) float64

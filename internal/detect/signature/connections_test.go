@@ -7,7 +7,10 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// A file server's samples show only acknowledgements, but each connection begins with a full segment.
+// TestDiscardOfFullSegmentsBreaksConnections uses a file server whose samples show only
+// acknowledgements, although each connection begins with a full-sized segment. A flood of 1500-byte
+// packets must therefore be limited instead of discarded, and Measure must estimate a high loss for
+// a discard. A flood of 700-byte packets can be discarded.
 func TestDiscardCostsConnections(t *testing.T) {
 	acks := stream{PPS: 20e3, Protocol: tcp, To: values{{443}}, Size: values{{52}}, Flags: values{{16}}, Sources: 500, Flows: 500}
 	baseline := window(0, 90, acks)
@@ -55,6 +58,9 @@ func TestFewAmplifiersAreNoTransfer(t *testing.T) {
 	}
 }
 
+// TestUnresponsiveFloodIsLimitedDespiteHealth checks that a large overload without congestion
+// control gets a rate limit even while the baseline traffic is healthy, unless the port's counters
+// disprove the overload.
 func TestUnresponsiveFloodNeedsNoMeasuredHarm(t *testing.T) {
 	for name, tt := range map[string]struct {
 		traffic              stream

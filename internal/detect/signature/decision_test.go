@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The figures in this file pin the thresholds of detection.
+// The numbers in this file pin the detection thresholds.
 
 func TestHarmMargins(t *testing.T) {
 	for name, tt := range map[string]struct {

@@ -21,7 +21,7 @@ const (
 	udp = 17
 )
 
-// window samples streams toward the IPv4 host at 1:1500.
+// window samples streams toward the IPv4 host at a sampling rate of 1:1500.
 func window(seed uint64, seconds float64, streams ...stream) signature.Window {
 	w := signature.Window{Seconds: seconds}
 	for _, record := range sim.Sample(rand.New(rand.NewPCG(seed, 3)), hosts[0], 1500, seconds, streams...) {
@@ -30,7 +30,7 @@ func window(seed uint64, seconds float64, streams ...stream) signature.Window {
 	return w
 }
 
-// reversed returns what the host sends to the sources of some streams.
+// reversed returns a window of outbound traffic from the host to the sources of streams.
 func reversed(streams ...stream) signature.Window {
 	w := window(7, 3, streams...)
 	for i := range w.Samples {
@@ -59,7 +59,9 @@ func router(t *testing.T, name string) signature.Router {
 	return signature.Router{Profile: p}
 }
 
-// The office has a line of 800 Mbps, and uses 70.
+// TestDeriveVerdictAndConfidence checks that Derive returns signatures to discard only for traffic
+// that is provably unsolicited or that causes a proven overload. The simulated office has a line of
+// 800 Mbps and uses about 70 Mbps.
 func TestADiscardNeedsAReason(t *testing.T) {
 	esp := func(pps float64) stream {
 		return stream{PPS: pps, Protocol: 50, Size: values{{1000}}, Sources: 3000, Flows: 3000}
@@ -147,7 +149,8 @@ func TestADiscardNeedsAReason(t *testing.T) {
 	}
 }
 
-// A download at 97 % of the line looks like 130 % in some windows of 40 samples.
+// TestPropertyNearlyFullLineIsNotOverloaded checks that sampling noise is not mistaken for an
+// overload. A download at 97% of the line's capacity looks like 130% in some windows of 40 samples.
 func TestPropertyAFullLineIsNoOverload(t *testing.T) {
 	download := stream{PPS: 16e3, Protocol: udp, To: values{{9000}}, Size: values{{1500}}, Sources: 2000, Flows: 2000}
 	baseline := window(0, 90, sim.Office()[2])
@@ -168,8 +171,8 @@ func TestReliefDeliversMoreThanNoRule(t *testing.T) {
 		flood        stream
 		change       func(*signature.Input)
 		limit        bool
-		least        float64 // of the legitimate traffic that must arrive
-		fewest, most int     // matches
+		least        float64 // minimum share of the legitimate traffic that is delivered
+		fewest, most int     // bounds for the number of matches
 	}{
 		"an imitation is limited, for the other services": {flood: mail.Imitation(600e3), limit: true, least: 0.5, fewest: 1, most: 1},
 		"forty bots are discarded by their addresses":     {flood: bots, least: 0.95, fewest: 38, most: 40},
@@ -273,7 +276,8 @@ func TestNoConditionThatSparesNothing(t *testing.T) {
 	}
 }
 
-// Each flood is exported wrongly in some way. The rules must match its real packets.
+// TestSignaturesTolerateInexactFlowExports distorts the flow records of each flood as some
+// exporters do. The signatures must still match the flood's real packets.
 func TestRulesUseOnlyWhatWasMeasured(t *testing.T) {
 	acks := stream{PPS: 600e3, Protocol: tcp, To: values{{8080}}, Size: values{{1000}}, Flags: values{{16}}}
 	oneSize := stream{PPS: 300e3, Protocol: udp, Size: values{{1028}}}
@@ -333,6 +337,9 @@ func TestRulesUseOnlyWhatWasMeasured(t *testing.T) {
 	}
 }
 
+// TestPlantedBaselineTrafficIsNotAService adds traffic that resembles the later flood to the
+// baseline. It checks which such traffic counts as a service that must be spared, making the flood
+// inseparable, and which is ignored as an attacker's probe.
 func TestAProbeIsNoService(t *testing.T) {
 	ntp := stream{Protocol: udp, From: values{{123}}, Size: values{{468}}}
 	game := stream{Protocol: udp, To: values{{7777}}, Size: values{{468}}}
@@ -402,7 +409,9 @@ func TestOutcome(t *testing.T) {
 	}
 }
 
-// A thirteenth of the client ports is as much of the new connections, although it may hold none of their few samples.
+// TestSparesRejectsRangeOfClientPorts checks that a match on a range of ephemeral ports does not
+// count as harmless. A thirteenth of the client ports carries a thirteenth of the new connections,
+// although the range may contain none of their few samples.
 func TestNoRuleBetweenClientPorts(t *testing.T) {
 	own := stream{PPS: 400, Protocol: tcp, From: values{{443}}, To: values{{32768, 60999}}, Size: values{{60}}, Flags: values{{18}}, Sources: 60}
 	busy := stream{PPS: 100e3, Protocol: udp, To: values{{443}}, Size: values{{1200}}}
@@ -416,7 +425,8 @@ func TestNoRuleBetweenClientPorts(t *testing.T) {
 	}
 }
 
-// The first fragments overload the line, and the later ones alone would not.
+// TestSignaturesAlsoMatchLaterFragments uses a flood whose first fragments overload the line. The
+// signatures must also match the later fragments, although those alone would not overload it.
 func TestLaterFragmentsGoWithTheFirst(t *testing.T) {
 	first := stream{PPS: 250e3, Protocol: udp, From: values{{7001}}, Size: values{{1500}}, Fragment: flowspec.FirstFragment}
 	later := stream{PPS: 100e3, Protocol: udp, Size: values{{100, 400}}, Fragment: flowspec.IsFragment, Sources: 400}
@@ -426,7 +436,9 @@ func TestLaterFragmentsGoWithTheFirst(t *testing.T) {
 	}
 }
 
-// Four senders fill the line with full-size segments. They never get a rule.
+// TestTransferLikeFloodIsAtMostListed uses four senders that fill the line with full-sized TCP
+// segments. They must never get an automatic rule. The traffic is listed if it harms the baseline,
+// and needs an operator only if the host does not acknowledge it.
 func TestFloodThatLooksLikeATransfer(t *testing.T) {
 	segments := stream{PPS: 250e3, Protocol: tcp, To: sim.Values{{80}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 7, Sources: 4, Flows: 16}
 	resets := segments

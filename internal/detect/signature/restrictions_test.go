@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// The best rule for each flood uses a feature. Without it the detector must find another rule, not give up.
+// TestSignaturesAvoidExcludedFeatures uses floods whose best rule needs a certain router feature.
+// If the profile excludes that feature, Derive must find another rule.
 func TestSignaturesAvoidExcludedFeatures(t *testing.T) {
 	for feature, flood := range map[profile.Feature]stream{
 		profile.ShortLengths:     {PPS: 60e3, Protocol: tcp, To: values{{587}}, Size: values{{40}}, Flags: values{{2}}},

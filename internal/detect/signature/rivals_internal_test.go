@@ -2,7 +2,9 @@ package signature
 
 import "testing"
 
-// The line takes 1000, of which the usual traffic leaves 750. The flood has 2700.
+// TestReserveForOtherVictims checks how much capacity is reserved for the excess toward other
+// victims that has no rate limit yet. The line has a capacity of 1000, of which the baseline
+// traffic leaves 750 free. The flood has a rate of 2700.
 func TestRoomForUnlimitedExcess(t *testing.T) {
 	for name, tt := range map[string]struct {
 		excess, want float64

@@ -20,7 +20,8 @@ type (
 
 var hosts = []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32"), netip.MustParsePrefix("2001:db8::9/128")}
 
-// input samples the office before and during an event. Odd seeds use IPv6.
+// input returns samples of the simulated office's traffic before and during an event. Odd seeds use
+// IPv6.
 func input(seed uint64, event ...stream) signature.Input {
 	r := rand.New(rand.NewPCG(seed, 1))
 	window := func(seconds float64, streams []stream) signature.Window {
@@ -42,6 +43,8 @@ func checkSpared(t *testing.T, seed uint64, r signature.Result) {
 	}
 }
 
+// TestPropertySeparable checks that the signatures for each flood match at least 95% of it, spare
+// the office's traffic, and do not change with new samples.
 func TestPropertySeparable(t *testing.T) {
 	few := sim.Office()[0].Imitation(900e3)
 	few.Sources, few.Crowd = 5, 8
@@ -93,7 +96,8 @@ func TestPropertyImitationIsNeverDiscarded(t *testing.T) {
 	}
 }
 
-// Floods that partly overlap the services may be stopped in part, but never at the services' cost.
+// TestPropertyOverlapSparesServices checks that the signatures for a flood that partly overlaps a
+// service never hit the services, even if part of the flood then passes.
 func TestPropertyOverlapSparesServices(t *testing.T) {
 	for seed := range cases(150) {
 		r := rand.New(rand.NewPCG(seed, 2))
@@ -203,14 +207,15 @@ func line(bits float64) signature.Bottleneck {
 	return signature.Bottleneck{Capacity: signature.Rate{Bits: bits}}
 }
 
-// resets returns more resets than a customer without a packet capacity is assumed to take.
+// resets returns a RST flood whose packet rate exceeds the capacity that is assumed for a customer
+// without a stated one.
 func resets() stream {
 	s := sim.Resets()
 	s.PPS = 2e6
 	return s
 }
 
-// cases returns how many seeds a property gets: a quarter of them under -short.
+// seedCount returns the number of seeds for a property test: n, or a quarter of n with -short.
 func cases(n uint64) uint64 {
 	if testing.Short() {
 		return n / 4

@@ -21,7 +21,8 @@ func webPackets(random *rand.Rand, n int, flags uint16, length uint32, weight fl
 	return out
 }
 
-// synsLikeClients is a flood of 1.7 Mpps on a server of whose own SYNs only a few were sampled.
+// clientLikeSYNFlood returns the input for a SYN flood of 1.7 Mpps that resembles the server's
+// clients. The baseline contains only 12 legitimate SYNs.
 func synsLikeClients(seed uint64, capacity float64) Input {
 	random := rand.New(rand.NewPCG(seed, 0))
 	usual := slices.Concat(webPackets(random, 12, flowspec.SYN, 60, 1000), webPackets(random, 200, flowspec.ACK, 52, 1000))

@@ -49,7 +49,8 @@ func TestScreen(t *testing.T) {
 	}
 }
 
-// TestSample: the embedded files are documents, and the nodes' files are such that a node accepts them.
+// TestInventoryDocuments checks that the embedded inventory parses into the expected kinds of
+// documents, and that its router has the port of the running test router.
 func TestSample(t *testing.T) {
 	router, err := bgprouter.NewRouter(bgprouter.Config{ASN: routerASN})
 	if err != nil {
@@ -120,7 +121,8 @@ func TestLabFiles(t *testing.T) {
 	}
 }
 
-// TestDiedChild: a node that ends by itself ends the demo, which says so and keeps the logs.
+// TestRunFailsAndKeepsLogsWhenNodeExits checks that the demo fails when a node exits unexpectedly,
+// keeps the logs and prints their location.
 func TestDiedChild(t *testing.T) {
 	if _, err := os.Stat("/bin/false"); err != nil {
 		t.Fatal("this test needs /bin/false")
@@ -140,7 +142,8 @@ func TestDiedChild(t *testing.T) {
 	}
 }
 
-// witnessOf is a demo whose router heard rules from sessions of two peers.
+// demoWithRules returns a demo whose router has received the rules from one peer, the keys of the
+// rules, and a function that stops the peer.
 func witnessOf(t *testing.T, rules ...string) (*demo, []flowspec.Key, func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -189,7 +192,8 @@ func witnessOf(t *testing.T, rules ...string) (*demo, []flowspec.Key, func()) {
 	return d, keys, stopPeer
 }
 
-// TestWitnessSees: the checks of the demo fail when what they look at is not so.
+// TestRouterChecksDetectWrongRulesAndGaps checks that the demo's checks of the router detect a
+// different action, a missing NO_EXPORT community and a period without the rule.
 func TestWitnessSees(t *testing.T) {
 	const text = "dst 203.0.113.0/30 proto udp sport 123 => discard"
 	began := time.Now()
@@ -216,7 +220,7 @@ func TestWitnessSees(t *testing.T) {
 		t.Errorf("before the peer stopped: minSessions() = %d, want 1", low)
 	}
 	from := time.Now()
-	stopPeer() // the only session goes, and the rule with it
+	stopPeer() // ends the only session, which removes the rule
 	if err := d.waitWithdrawn(t.Context(), keys); err != nil {
 		t.Fatal(err)
 	}
@@ -231,8 +235,8 @@ func TestWitnessSees(t *testing.T) {
 	}
 }
 
-// TestAudienceGone: when nobody reads any more the demo ends, leaves nothing behind, and does not call that a failure of
-// the nodes.
+// TestRunCleansUpWhenOutputIsClosed checks that, when its output pipe is closed, the demo returns
+// EPIPE instead of a node failure and leaves no files behind.
 func TestAudienceGone(t *testing.T) {
 	dir := t.TempDir()
 	err := Run(t.Context(), Config{Out: closedPipe{}, Executable: "/bin/false", TempDir: dir})

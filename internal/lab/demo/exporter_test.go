@@ -33,7 +33,8 @@ func ruleSet(t *testing.T, texts ...string) flowspec.RuleSet {
 	return set
 }
 
-// TestEffectCheck: the check fails for rules that leak or harm.
+// TestCheckEffect checks that the demo's checkEffect fails for rules that let attack traffic
+// through or affect legitimate traffic, and when there is no traffic.
 func TestEffectCheck(t *testing.T) {
 	const (
 		large     = "dst " + resolver + " proto udp sport 53 len 1000-1500"
@@ -73,7 +74,8 @@ func TestEffectCheck(t *testing.T) {
 	}
 }
 
-// TestCorrectionCheck: the check fails if the survey is reported again, if a rule touches it, or if it has no traffic.
+// TestCheckCorrected checks that checkCorrected fails if the NTP survey is reported again, if a
+// rule affects it, or if it has no traffic.
 func TestCorrectionCheck(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
@@ -128,8 +130,9 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
-// TestTrafficIsDetected plays the exporter's datagrams to the decoder and the detector, with the irregular intervals of a busy machine.
-// The first signature must pass the demo's check, and must not change while the demo runs.
+// TestTrafficIsDetected feeds the exporter's datagrams to the decoder and the detector, at
+// irregular intervals like those on a busy machine. The first signature must pass the demo's check,
+// and must not change while the demo runs.
 func TestTrafficIsDetected(t *testing.T) {
 	for seed := range uint64(3) {
 		log, now := slog.New(slog.DiscardHandler), time.Unix(1e9, 0)

@@ -20,7 +20,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// packets are those of a flow, as a capture shows them.
+// packets generates the given number of datagrams of an attack and returns their parsed packets.
 func packets(t *testing.T, vector attack.Vector, to string, datagrams int) []traffic.Packet {
 	t.Helper()
 	f := traffic.Flow{Class: "attack", Vector: vector, PPS: 1, Duration: time.Second, Destinations: make([]traffic.Prefix, 1)}
@@ -51,7 +51,8 @@ func defaults(t *testing.T, c Config) Config {
 	return c
 }
 
-// TestNames: the detector gives each attack the name under which it was made, fragments included.
+// TestMeterClassifiesEachVector checks that the detector classifies the generated packets of each
+// vector, including fragments, as that vector.
 func TestNames(t *testing.T) {
 	for _, vector := range traffic.Vectors() {
 		for _, to := range []string{"203.0.113.10", "2001:db8:a::10"} {
@@ -64,7 +65,8 @@ func TestNames(t *testing.T) {
 				}
 				want := vector
 				if vector == attack.VectorCarpetBombing || vector == attack.VectorUnknown {
-					want = attack.VectorUDPFlood // what they are made of here, to one address
+					// To a single address, these vectors are plain UDP floods.
+					want = attack.VectorUDPFlood
 				}
 				var got []attack.Vector
 				for _, c := range m.evaluate(now.Add(100 * time.Millisecond)) {
@@ -78,7 +80,9 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestService: a flood of one service is told with its port although others are in use too, and one of many ports without.
+// TestSignalNamesDominantDestinationPort checks that a signal names the destination port if the
+// flood targets one service, even if other ports are in use too, and names none if the flood
+// targets several ports.
 func TestService(t *testing.T) {
 	for _, row := range []struct {
 		name string
@@ -119,9 +123,10 @@ func TestService(t *testing.T) {
 	}
 }
 
-// cluster answers like one, and notes what it was told.
+// fakeCluster records the signals that it receives and answers each with the verdict "mitigated".
+// While it is unreachable, Report blocks until its context ends.
 type cluster struct {
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards the fields below
 	got  []string
 	away bool
 }
@@ -158,8 +163,8 @@ func (c *cluster) leave(away bool) {
 	c.away = away
 }
 
-// TestReports: an attack is reported when it begins, while it lasts, and when it is over; a cluster that was away hears
-// the latest.
+// TestReportQueueSendsStartUpdateAndEnd checks that an attack is reported when it starts, while it
+// lasts and when it ends. A cluster that was unreachable must receive only the latest state.
 func TestReports(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cfg := defaults(t, Config{Inside: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}})
@@ -170,7 +175,7 @@ func TestReports(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- q.run(ctx) }()
 		attack, elsewhere := packets(t, attack.VectorSYNFlood, "203.0.113.10", 1)[0], packets(t, attack.VectorSYNFlood, "198.51.100.1", 1)[0]
-		// pass lets time go by with so many packets every 10 ms.
+		// pass advances the time by d and adds each packets per destination every 10 ms.
 		pass := func(d time.Duration, each int) {
 			for range d / evaluationInterval {
 				for range each {

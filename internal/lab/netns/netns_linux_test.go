@@ -11,8 +11,8 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/netns"
 )
 
-// TestSideBySide: a lab that starts, and so looks for what killed ones have left, is not disturbed by one that ends in the
-// same moment.
+// TestRemoveLeftoversWhileNamespacesClose checks that RemoveLeftovers, which a starting lab calls
+// to clean up after killed labs, does not fail while another lab creates and closes namespaces.
 //
 //suite:root
 func TestSideBySide(t *testing.T) {

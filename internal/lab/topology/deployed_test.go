@@ -13,7 +13,7 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// small is a lab of two nodes, one of them a router with a container for each card.
+// smallTopology is a lab of two nodes. One of them is a router that has a container for each card.
 const small = `name: small
 mgmt: {network: small, ipv4-subnet: 10.250.1.0/24, ipv4-gw: 10.250.1.254}
 topology:
@@ -22,7 +22,8 @@ topology:
     right: {kind: nokia_srsim, image: "nokia_srsim:25.7.R1"}
 `
 
-// TestDeployedLabs: what is asked of Docker's command line, and what people read when there is no such lab.
+// TestDeployedLabs uses a fake docker command to check that Deployed finds a lab's containers, and
+// that its errors explain why a lab cannot be used.
 //
 //suite:root
 func TestDeployedLabs(t *testing.T) {
@@ -49,9 +50,9 @@ func TestDeployedLabs(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		lab  string
-		ps   string // what docker ps does; empty: there is no docker
+		ps   string // shell code for "docker ps"; if empty, there is no docker command
 		have []map[string]any
-		want string // of the error; empty: there is none
+		want string // substring of the expected error; empty for success
 	}{
 		{"deployed", "small", "echo 1", append(cards, left, tool), ""},
 		{"no docker", "small", "", nil, "this machine has no docker command"},

@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// shipped is the lab of the drills.
+// shippedTopology is the path of the lab topology that the drills use.
 const shipped = "../../../integration/lab/tidegate.clab.yml"
 
 func TestLoadShipped(t *testing.T) {
@@ -95,7 +95,8 @@ topology:
 	}
 }
 
-// TestLoadMistakes breaks the shipped file in one place at a time: the error names line, key and fix.
+// TestLoadExplainsInvalidTopology introduces one mistake at a time into the shipped file. The error
+// must name the line, the key and the remedy.
 func TestLoadMistakes(t *testing.T) {
 	data, err := os.ReadFile(shipped)
 	if err != nil {
@@ -140,7 +141,7 @@ func TestLoadMistakes(t *testing.T) {
 	}
 }
 
-// parse is Load of a text.
+// parse is like Load, but reads the topology from data.
 func parse(file, dir string, data []byte) (*Topology, error) {
 	t := &Topology{Dir: dir}
 	if err := t.read(file, data); err != nil {
@@ -161,7 +162,7 @@ func FuzzLoad(f *testing.F) {
 		if err != nil {
 			return
 		}
-		for _, l := range lab.Links { // what is accepted can be plugged in
+		for _, l := range lab.Links { // accepted links must have usable interface names
 			for _, e := range []Endpoint{l.A, l.B} {
 				if e.Interface == "" || len(e.Interface) > 15 || strings.ContainsAny(e.Interface, " \n") {
 					t.Errorf("accepted the interface name %q, want 1 to 15 bytes without spaces or newlines", e.Interface)
@@ -171,7 +172,7 @@ func FuzzLoad(f *testing.F) {
 	})
 }
 
-// TestExampleInDocs reads the topology that the page about labs shows.
+// TestExampleInDocs checks that the topology in docs/contributing/lab.md parses.
 func TestExampleInDocs(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/contributing/lab.md")
 	if err != nil {
@@ -187,8 +188,9 @@ func TestExampleInDocs(t *testing.T) {
 	}
 }
 
-// TestSchema holds the shipped file to the part of containerlab's schema that it touches (schemas/clab.schema.json in
-// srl-labs/containerlab, and core/types for what is newer): the types of values, and the forms of ports and endpoints.
+// TestShippedTopologyMatchesContainerlabSchema checks the shipped file against the relevant part of
+// containerlab's schema: the types of values and the formats of ports and endpoints. The schema is
+// schemas/clab.schema.json in srl-labs/containerlab, and core/types for newer keys.
 func TestSchema(t *testing.T) {
 	data, err := os.ReadFile(shipped)
 	if err != nil {
@@ -233,7 +235,7 @@ func TestSchema(t *testing.T) {
 	}
 }
 
-// schemaNode is a node as the schema types it, of the keys that we use.
+// schemaNode has the node keys that the shipped file uses, with their types from the schema.
 type schemaNode struct {
 	Kind       string            `yaml:"kind"`
 	Image      string            `yaml:"image"`

@@ -20,7 +20,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/netns"
 )
 
-// binary is the program under test: $TIDEGATE_BIN, or one that is built for the test.
+// tidegateBinary returns the path in $TIDEGATE_BIN, or builds tidegate if the variable is not set.
 func binary(t *testing.T) string {
 	t.Helper()
 	if path := os.Getenv("TIDEGATE_BIN"); path != "" {
@@ -35,7 +35,7 @@ func binary(t *testing.T) string {
 	return path
 }
 
-// require skips, or fails in CI, where no lab can be.
+// requireLab skips the test if this machine cannot run a lab. In CI, it fails the test instead.
 func require(t *testing.T) {
 	t.Helper()
 	if missing := missingRequirements(); len(missing) > 0 {
@@ -46,10 +46,10 @@ func require(t *testing.T) {
 	}
 }
 
-// patience is far beyond what anything here takes.
+// waitTimeout is far longer than any step of these tests takes.
 const patience = 30 * time.Second
 
-// until tries until it works.
+// waitFor calls try until it succeeds, and fails the test after waitTimeout.
 func until(t *testing.T, what string, try func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out waiting until: "+what))
@@ -59,7 +59,8 @@ func until(t *testing.T, what string, try func(context.Context) error) {
 	}
 }
 
-// TestLab has the shipped topology at work, and everything that a drill does to it.
+// TestShippedLabInNamespaces starts the shipped topology and exercises every operation that a drill
+// applies to it.
 //
 //suite:root
 func TestLab(t *testing.T) {
@@ -88,7 +89,7 @@ func TestLab(t *testing.T) {
 	t.Run("cluster", func(t *testing.T) { testCluster(t, n) })
 }
 
-// nothingLeft looks for namespaces and files of a lab that has ended.
+// checkLabRemoved checks that the namespaces and the directory of a closed lab no longer exist.
 func nothingLeft(t *testing.T, n *Network) {
 	t.Helper()
 	for _, node := range n.Nodes() {
@@ -101,11 +102,13 @@ func nothingLeft(t *testing.T, n *Network) {
 	}
 }
 
-// greet connects from one node to an address of another, and returns which source the other one saw.
+// connectAndGetSource opens a TCP connection from the node from to an address of the node at. It
+// returns the source address that at sees.
 func greet(ctx context.Context, from, at *Node, address string) (netip.Addr, error) {
 	var l net.Listener
 	err := at.Do(func() (err error) {
-		l, err = net.Listen("tcp", ":0") // a prefix is answered for without being an address to listen at
+		// Wildcard, because a node answers for whole prefixes that it cannot bind to.
+		l, err = net.Listen("tcp", ":0")
 		return err
 	})
 	if err != nil {
@@ -158,7 +161,7 @@ func testAddresses(t *testing.T, n *Network) {
 	}
 }
 
-// testCopies wants the detector to see a packet that nobody sent to it.
+// testMirroring checks that the detector receives a copy of a packet that is sent to a customer.
 func testCopies(t *testing.T, n *Network) {
 	for port, customer := range map[string]string{"eth1": "203.0.113.99", "eth2": "198.51.100.99"} {
 		const word = "a packet of the attacker"
@@ -191,7 +194,7 @@ func testCopies(t *testing.T, n *Network) {
 			if err != nil {
 				t.Fatalf("waiting for the mirrored packet on %s: %v", port, err)
 			}
-			const protocol, udp = 14 + 9, 17 // the customer's ICMP error has the word too
+			const protocol, udp = 14 + 9, 17 // the customer's ICMP error quotes the payload too
 			if size > protocol && frame[protocol] == udp && strings.Contains(string(frame[:size]), word) {
 				break
 			}
@@ -199,10 +202,12 @@ func testCopies(t *testing.T, n *Network) {
 	}
 }
 
-// testLimit sends more than a limited link carries in that time.
+// testLimit checks that a rate-limited link drops most of a burst, and none of it once the limit is
+// removed.
 func testLimit(t *testing.T, n *Network) {
 	const packets, size = 200, 1000
-	// arrived is how many octets come over the link of a burst. What follows the burst is behind it in the queue.
+	// arrived sends a burst and returns the number of bytes that crossed the link. A later
+	// connection is queued behind the burst, so its success shows that the queue is empty.
 	arrived := func() uint64 {
 		count := func() (octets uint64) {
 			err := n.Node("edge1").Do(func() (err error) {
@@ -306,7 +311,8 @@ func testCut(t *testing.T, n *Network) {
 	}
 }
 
-// testEdges wants sessions of all three controllers at both edge routers, once the inventory names them.
+// testEdges applies the inventory and checks that both edge routers get a session with each of the
+// three controllers.
 func testEdges(t *testing.T, n *Network) {
 	inventory, err := filepath.Abs("../../../integration/lab/inventory")
 	if err != nil {
@@ -331,7 +337,8 @@ func testEdges(t *testing.T, n *Network) {
 	}
 }
 
-// testCluster asks the cluster from a node, and kills, stops and pauses one of its members.
+// testCluster checks the cluster status while one member is killed, restarted, paused and resumed,
+// and then stops that member.
 func testCluster(t *testing.T, n *Network) {
 	ask := func(words string) func(context.Context) error {
 		return func(ctx context.Context) error {
@@ -371,7 +378,8 @@ func testCluster(t *testing.T, n *Network) {
 	}
 }
 
-// TestLabOfCommand starts the lab as a person does: Ctrl-C removes it, and after SIGKILL the next command does.
+// TestLabUpAndDownCommands starts the lab with "tidegate lab up". It checks that Ctrl-C removes the
+// lab, and that "tidegate lab down" removes what is left after SIGKILL.
 //
 //suite:root
 func TestLabOfCommand(t *testing.T) {
@@ -381,7 +389,8 @@ func TestLabOfCommand(t *testing.T) {
 	defer cancel()
 	up := func() (*exec.Cmd, string) {
 		cmd := exec.CommandContext(ctx, program, "lab", "up", shipped)
-		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) } // so that it removes its namespaces
+		// So that the command removes its namespaces.
+		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) }
 		cmd.WaitDelay = patience
 		out, err := cmd.StdoutPipe()
 		if err == nil {

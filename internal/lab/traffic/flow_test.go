@@ -15,7 +15,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// defaults is the inventory that the default policies are tested with, and those policies.
+// defaultDocuments returns the example inventory and the default policies.
 func defaults(t *testing.T) []*pb.Document {
 	t.Helper()
 	var out []*pb.Document
@@ -33,7 +33,8 @@ func defaults(t *testing.T) []*pb.Document {
 	return out
 }
 
-// matches are those of the rules that the default policies make of an attack.
+// defaultPolicyMatches returns the matches of the rules that the policies in docs create for the
+// signal s.
 func matches(t *testing.T, docs []*pb.Document, s *pb.Signal) []flowspec.Match {
 	t.Helper()
 	r, wrong, text := api.NewRehearsal(docs)
@@ -56,8 +57,9 @@ func matches(t *testing.T, docs []*pb.Document, s *pb.Signal) []flowspec.Match {
 	return out
 }
 
-// TestVectorsMeetTheirRules: each vector that the product knows can be sent, in both families, and every packet of it is
-// one on which the rules act that the default policies make for it. One word is one thing, for who attacks and who defends.
+// TestDefaultPoliciesMatchEveryVector checks that every known vector can be generated in both
+// families, and that all its packets match the rules that the default policies create for it. The
+// generator and the policies thus agree on the meaning of each vector.
 func TestVectorsMeetTheirRules(t *testing.T) {
 	docs := defaults(t)
 	for _, vector := range Vectors() {
@@ -70,7 +72,8 @@ func TestVectorsMeetTheirRules(t *testing.T) {
 				rules := matches(t, docs, signal)
 				sizes := []int{0}
 				if vectorInfo(vector).Fragments {
-					sizes = append(sizes, 4000) // whatever is usual, long answers come in fragments
+					// Long responses are fragmented, whatever the default size.
+					sizes = append(sizes, 4000)
 				}
 				for _, size := range sizes {
 					for _, p := range captured(t, Flow{Class: "attack", Vector: vector, Size: size}, target, 100) {
@@ -87,7 +90,8 @@ func TestVectorsMeetTheirRules(t *testing.T) {
 	}
 }
 
-// captured makes the packets of so many datagrams, and reads them as a capture does.
+// generateAndParse generates the given number of datagrams of f, and parses the packets as a
+// capture would, truncated to snapLength.
 func captured(t *testing.T, f Flow, target string, datagrams int) []Packet {
 	t.Helper()
 	f.PPS, f.Duration = 1, time.Second

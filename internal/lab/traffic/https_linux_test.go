@@ -21,7 +21,7 @@ func TestClientHelloNeedsTwoSegments(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go func() {
-		_ = ask(ctx) // it gets no answer
+		_ = ask(ctx) // the listener never responds
 		_ = listener.Close()
 	}()
 	conn, err := listener.Accept()

@@ -35,7 +35,8 @@ func TestSchedule(t *testing.T) {
 	}
 }
 
-// TestGate: in no second more than the bound leaves, whatever is asked for.
+// TestRateLimiterBoundsPacketsPerSecond checks that no more than MaxPacketsPerSecond packets are
+// allowed in any second, even if more are requested.
 func TestGate(t *testing.T) {
 	var g rateLimiter
 	left := map[time.Duration]int{}

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// sample is one datagram of a protocol and a size, always with the same addresses, ports and marks.
+// sampleDatagram returns a datagram with the given protocol and size, and fixed addresses, ports
+// and mark.
 func sample(family, protocol uint8, size int, flags uint8) datagram {
 	d := datagram{
 		src: netip.MustParseAddr("198.18.0.7"), dst: netip.MustParseAddr("203.0.113.10"),
@@ -20,8 +21,9 @@ func sample(family, protocol uint8, size int, flags uint8) datagram {
 	return d
 }
 
-// TestPackets holds the octets of packets, as tshark 4.0 has read them: every checksum is good, and the fragments make a
-// whole again. Zeros at the end are left out.
+// TestAppendPacketsWireFormat compares generated packets with bytes that were verified with tshark
+// 4.0: all checksums are correct and the fragments reassemble. The expected values omit trailing
+// zeros.
 func TestPackets(t *testing.T) {
 	const (
 		from4to4 = "c6120007" + "cb00710a"
@@ -35,13 +37,17 @@ func TestPackets(t *testing.T) {
 		want []string
 	}{
 		{"UDP", sample(4, protoUDP, 36, 0), []string{
-			"45000024" + "11110000" + "4011" + "6794" + from4to4 + // version, length, id, offset, life, protocol, checksum
+			// Version, length, ID, offset, TTL, protocol, checksum.
+			"45000024" + "11110000" + "4011" + "6794" + from4to4 +
 				ports + "0010" + "ca20" + mark,
 		}},
 		{"UDP in fragments", sample(4, protoUDP, 3000, 0), []string{
-			"450005dc" + "11112000" + "4011" + "41dc" + from4to4 + ports + "0ba4" + "70b8" + mark, // more follow; the length is that of the whole
-			"450005dc" + "111120b9" + "4011" + "4123" + from4to4 + mark,                           // from 185 × 8 octets on
-			"45000028" + "11110172" + "4011" + "661e" + from4to4 + mark,                           // the last, from 370 × 8 on
+			// More fragments; the UDP length is that of the whole datagram.
+			"450005dc" + "11112000" + "4011" + "41dc" + from4to4 + ports + "0ba4" + "70b8" + mark,
+			// Offset 185 × 8.
+			"450005dc" + "111120b9" + "4011" + "4123" + from4to4 + mark,
+			// Last fragment, offset 370 × 8.
+			"45000028" + "11110172" + "4011" + "661e" + from4to4 + mark,
 		}},
 		{"SYN", sample(4, protoTCP, 40, 2), []string{
 			"45000028" + "11110000" + "4006" + "679b" + from4to4 + ports + mark + // the mark is the sequence and acknowledgement number
@@ -56,7 +62,8 @@ func TestPackets(t *testing.T) {
 		{"a protocol without a header", sample(4, 253, 28, 0), []string{"4500001c" + "11110000" + "40fd" + "66b0" + from4to4 + mark}},
 		{"UDP in fragments over IPv6", sample(6, protoUDP, 1501, 0), []string{
 			"60000000" + "05b0" + "2c40" + from6to6 + "1100" + "0001" + "00001111" + ports + "05b5" + "51fe" + mark,
-			"60000000" + "0015" + "2c40" + from6to6 + "1100" + "05a8" + "00001111" + mark, // from 1,448 on
+			// Offset 1,448.
+			"60000000" + "0015" + "2c40" + from6to6 + "1100" + "05a8" + "00001111" + mark,
 		}},
 		{"SYN and ACK over IPv6", sample(6, protoTCP, 60, 18), []string{"60000000" + "0014" + "0640" + from6to6 + ports + mark + "5012" + "ffff" + "2e6d"}},
 		{"ping over IPv6", sample(6, protoICMPv6, 56, 0), []string{"60000000" + "0010" + "3a40" + from6to6 + "8000" + "fe4e" + ports + mark}},
@@ -79,7 +86,8 @@ func TestPackets(t *testing.T) {
 	}
 }
 
-// TestReplacedDestination: a packet whose destination was replaced is the one that would have been made for it, checksums included.
+// TestRewriteAddresses checks that a packet with rewritten addresses equals the packet that would
+// have been generated for these addresses, including its checksums.
 func TestReplacedDestination(t *testing.T) {
 	rows := []struct{ name, to, want string }{
 		{"to an address", "192.0.2.200", "192.0.2.200"},
@@ -102,7 +110,7 @@ func TestReplacedDestination(t *testing.T) {
 				d := sample(family, protocol, 3001, 2)
 				got := d.appendPackets(nil)
 				d.dst = netip.MustParseAddr(r.want)
-				if protocol != protoGRE { // and with another source
+				if protocol != protoGRE { // also rewrite the source
 					rec.From = Prefix{netip.PrefixFrom(d.dst, d.dst.BitLen())}
 					d.src = d.dst
 				}
@@ -120,7 +128,8 @@ func TestReplacedDestination(t *testing.T) {
 	}
 }
 
-// FuzzParse: whatever a capture holds is read without a panic, and a redirected packet is still one.
+// FuzzParse checks that Parse does not panic on any input, and that rewriteAddresses accepts every
+// packet that parses.
 func FuzzParse(f *testing.F) {
 	for _, family := range []uint8{4, 6} {
 		for _, protocol := range []uint8{protoUDP, protoTCP, protoICMP, protoICMPv6, protoGRE} {
@@ -130,7 +139,7 @@ func FuzzParse(f *testing.F) {
 			}
 		}
 	}
-	f.Add([]byte{0x60, 0, 0, 0, 0, 8, 0, 64, 39: 0, 47: 0}) // hop by hop, again and again
+	f.Add([]byte{0x60, 0, 0, 0, 0, 8, 0, 64, 39: 0, 47: 0}) // a chain of hop-by-hop headers
 	f.Fuzz(func(t *testing.T, b []byte) {
 		p, ok := Parse(b)
 		if !ok {

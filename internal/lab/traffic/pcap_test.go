@@ -13,7 +13,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// recorded writes a capture of frames, a second and a half apart.
+// buildPcap returns a pcap file with the frames, one second apart. The value half is the fractional
+// part of each timestamp.
 func recorded(order binary.AppendByteOrder, magic, link, half uint32, frames ...[]byte) []byte {
 	b := order.AppendUint32(nil, magic)
 	b = order.AppendUint16(order.AppendUint16(b, 2), 4)

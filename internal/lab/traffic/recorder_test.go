@@ -12,8 +12,9 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// TestLedger holds the lines as others read them: one for each bucket, class and event, and the summary at the end. What
-// became of a question comes later, under the time at which it was asked.
+// TestRecorderOutput pins the output format: one line for each time bucket, class and event,
+// followed by the totals. The outcome of a request is written later, under the time at which the
+// request was sent.
 func TestLedger(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		l := newRecorder(false)
@@ -42,14 +43,15 @@ func TestLedger(t *testing.T) {
 	})
 }
 
-// closed is a pipe without a reader.
+// closedWriter fails every write, like a pipe without a reader.
 type closed struct{}
 
 var errClosed = errors.New("closed")
 
 func (closed) Write([]byte) (int, error) { return 0, errClosed }
 
-// TestLedgerEnds: without a reader nothing goes on.
+// TestRecorderStopsOnWriteError checks that a failed write cancels the running function and is
+// returned.
 func TestLedgerEnds(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		l := newRecorder(false)

@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// whole has every key of a Spec.
+// fullSpec is a Spec with flows, trips, answers and watches.
 const whole = `
 duration: 30s
 interfaces: [eth1]
@@ -87,7 +87,8 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// TestLoadRefuses: what cannot be used is said with its place and what to write instead.
+// TestLoadRefuses checks that Load rejects invalid specs with an error that names the file, the
+// problem and, where possible, the remedy.
 func TestLoadRefuses(t *testing.T) {
 	flow := func(more string) string {
 		return "flows: [{class: attack, vector: udp_flood, destinations: [203.0.113.10], pps: 10, duration: 1s" + more + "}]"

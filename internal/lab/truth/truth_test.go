@@ -7,7 +7,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestUntruths plants each false status for the longest time that is allowed, and for one second more.
+// TestUntruthsReportsFalseStatusPastLimit builds a timeline with each kind of false status.
+// Untruths must accept it exactly at the time limit and report it one second beyond.
 func TestUntruths(t *testing.T) {
 	const delay = 3
 	repeat := func(at Moment, seconds int) []Moment { return slices.Repeat([]Moment{at}, seconds) }

@@ -17,13 +17,15 @@ import (
 )
 
 const (
-	benchTurns  = 400
-	benchBatch  = 1000 // packets of a turn: so short that many turns are not disturbed by what else the machine does
-	leastRatio  = 0.6  // of the rate with one rule
-	benchFrames = 4096 // different packets
+	benchTurns = 400
+	// Packets per round; few, so that many rounds run undisturbed by other processes.
+	benchBatch  = 1000
+	leastRatio  = 0.6  // relative to the rate with one rule
+	benchFrames = 4096 // number of distinct packets
 )
 
-// spread returns rules that discard UDP to so many destinations, so many for each, by source port.
+// discardRules returns rules that discard UDP to the given number of destinations. Every
+// destination has each rules, which differ in the source port.
 func spread(b *testing.B, destinations, each int) flowspec.RuleSet {
 	b.Helper()
 	var rules []flowspec.Rule
@@ -44,7 +46,7 @@ func spread(b *testing.B, destinations, each int) flowspec.RuleSet {
 	return set
 }
 
-// framesFor are packets that the rules discard, each drawn from all of them.
+// matchingFrames returns benchFrames Ethernet frames with packets for randomly chosen rules of set.
 func framesFor(set flowspec.RuleSet) [][]byte {
 	r := rand.New(rand.NewPCG(1, 1))
 	var out [][]byte
@@ -56,8 +58,9 @@ func framesFor(set flowspec.RuleSet) [][]byte {
 	return out
 }
 
-// flood sends a turn's packets in at an interface and returns how long they took, from the sender to where it is discarded:
-// a virtual wire does that in the sender's own time.
+// flood sends count frames to the named router interface, starting at index from, and returns the
+// elapsed time. The time includes the router's processing, because a veth pair delivers packets
+// synchronously in the sender's context.
 func (c *course) flood(name string, frames [][]byte, from, count int) (time.Duration, error) {
 	var took time.Duration
 	err := c.world.Namespace().Do(func() error {
@@ -73,20 +76,23 @@ func (c *course) flood(name string, frames [][]byte, from, count int) (time.Dura
 	return took, err
 }
 
-// undisturbed is what a turn takes when nothing else runs: the tenth part of all turns was quicker.
+// tenthPercentile returns the 10th percentile of turns, which estimates the duration of a round
+// when nothing else runs. It sorts turns.
 func undisturbed(turns []time.Duration) time.Duration {
 	slices.Sort(turns)
 	return turns[len(turns)/10]
 }
 
-// BenchmarkEdge is the figure of the lab's edge router: 10,000 rules discard at 0.6 times the rate of one rule or more, all
-// for one host as well as for thousands. Both are loaded at once, on a wire each, and take turns, so that whatever else the
-// machine does hits both.
+// BenchmarkEdge checks that 10,000 rules discard packets at no less than 0.6 times the rate of one
+// rule, whether they are for one host or for thousands. Both rule sets are loaded at once, on
+// separate interfaces, and are measured alternately, so that other load on the machine affects
+// both.
 //
-// The rate is that at which one processor takes packets from a wire and discards them, which a virtual wire does in the
-// sender's time; so his work is in it, as that of a network card's driver would be. What the kernel does behind it is shown
-// besides, as ns-one and ns-many. It is more for many rules even if only one is tried: one rule is in the processor's cache,
-// and of thousands that packets meet at random most are not.
+// The rate is that at which one CPU receives and discards packets. A veth pair does this in the
+// sender's context, so the rate includes the sender's work, as it would include that of a NIC
+// driver. The cost without the sender is reported as ns-one and ns-many. It is higher for many
+// rules even if only one is evaluated: a single rule stays in the CPU cache, but most of thousands
+// of randomly matched rules do not.
 func BenchmarkEdge(b *testing.B) {
 	for _, shape := range []struct{ destinations, each int }{{1, 10000}, {1000, 10}, {10000, 1}} {
 		b.Run(fmt.Sprintf("%dx%d", shape.destinations, shape.each), func(b *testing.B) {
@@ -102,7 +108,8 @@ func BenchmarkEdge(b *testing.B) {
 					b.ReportMetric(float64(time.Since(start).Milliseconds()), "ms-to-load")
 				}
 			}
-			// What comes for another station is thrown away where it arrives.
+			// A frame for another MAC address is dropped on arrival, so it measures the sender
+			// alone.
 			other := slices.Clone(frames["in"][0])
 			binary.BigEndian.PutUint16(other[4:], 0xffff)
 			var alone, one, many []time.Duration
@@ -135,7 +142,8 @@ func BenchmarkEdge(b *testing.B) {
 	}
 }
 
-// BenchmarkHandWritten compares the service's table with one nftables rule, in turns and including the sender.
+// BenchmarkHandWritten compares the per-packet cost of the service's table with that of one
+// hand-written nftables rule. The two are measured alternately, and both include the sender's work.
 func BenchmarkHandWritten(b *testing.B) {
 	const mostRatio = 1.3
 	const batch = 200 // fits a time slice on a busy machine

@@ -38,7 +38,7 @@ interfaces: [in]
 report: {servers: ["127.0.0.1:7400"], tls_dir: edge1}
 `
 
-// The customer's link lies inside of its official space.
+// inventory has a customer whose link lies inside its official prefix, and one router.
 const inventory = `kind: Customer
 id: uni-a
 name: University A
@@ -58,7 +58,7 @@ profile: gobgp
 max_prefix: 3000
 `
 
-// program returns the program under test: $TIDEGATE_BIN, or one that is built.
+// tidegateBinary returns the path in $TIDEGATE_BIN, or builds tidegate if the variable is not set.
 func program(t *testing.T) string {
 	t.Helper()
 	if path := os.Getenv("TIDEGATE_BIN"); path != "" {
@@ -77,7 +77,8 @@ func program(t *testing.T) string {
 	return path
 }
 
-// site is a node and the edge router that it feeds, both on the router of a course.
+// clusterLab runs a node and the edge router that it announces rules to. Both run in the router
+// namespace of a testbed.
 type site struct {
 	*course
 	t      *testing.T
@@ -93,7 +94,8 @@ func (s *site) write(name, text string) string {
 	return path
 }
 
-// admin runs the command line of the node's first admin.
+// runAsAdmin runs tidegate with the certificate of the node's first admin and returns its standard
+// output.
 func (s *site) admin(ctx context.Context, args ...string) (string, error) {
 	env := []string{"TIDEGATE_SERVER=" + apiAt, "TIDEGATE_TLS_DIR=" + filepath.Join(s.router.Dir(), "n1/pki/admin")}
 	r, err := s.router.Run(ctx, env, append([]string{s.binary}, args...)...)
@@ -112,7 +114,7 @@ func (s *site) until(what string, cond func(context.Context) error) {
 	}
 }
 
-// shown is what the test reads of tidegate rules -o json.
+// rulesOutput is the part of the output of "tidegate rules -o json" that the tests read.
 type shown struct {
 	Rules []struct {
 		Rule     string `json:"rule"`
@@ -125,7 +127,8 @@ type shown struct {
 	} `json:"rules"`
 }
 
-// untilProven waits until every rule has that state and so many packets on edge1.
+// waitForEvidence waits until there is exactly one rule, and edge1 reports the given state and
+// number of matched and discarded packets for it.
 func (s *site) untilProven(state string, packets json.Number) {
 	s.t.Helper()
 	s.until("the rules are "+state, func(ctx context.Context) error {
@@ -147,7 +150,7 @@ func (s *site) untilProven(state string, packets json.Number) {
 	})
 }
 
-// start starts tidegate with these arguments; what it says is shown if the test fails.
+// start starts tidegate with args. The end of its output is logged if the test fails.
 func (s *site) start(name string, args ...string) *routers.Process {
 	s.t.Helper()
 	p, err := s.router.Start(name, append([]string{s.binary}, args...)...)
@@ -162,13 +165,14 @@ func (s *site) start(name string, args ...string) *routers.Process {
 	return p
 }
 
-// do runs a command as soon as the node takes it.
+// retryAsAdmin runs a tidegate command repeatedly until it succeeds.
 func (s *site) do(args ...string) {
 	s.t.Helper()
 	s.until(strings.Join(args, " "), func(ctx context.Context) error { _, err := s.admin(ctx, args...); return err })
 }
 
-// begin starts the node with its inventory, and the edge router with certificates for its names, which it returns.
+// startNodeAndEdge starts the node, applies the inventory and issues a router certificate for each
+// name. It then starts the edge router with the configuration in file and returns its process.
 func (s *site) begin(inventory, file string, names ...string) *routers.Process {
 	s.t.Helper()
 	s.start("n1", "serve", "--config", s.write("n1.yaml", nodeFile))
@@ -179,15 +183,16 @@ func (s *site) begin(inventory, file string, names ...string) *routers.Process {
 	return s.start("edge1", "lab", "edge", "--config", s.write("edge1.yaml", file))
 }
 
-// TestEdgeEnforces: an order on a node becomes discarded packets on the edge router, the address of the customer's link is
-// left alone, and the router proves it to the node.
+// TestEdgeEnforcesMitigationAndSparesLink checks that a mitigation started on a node makes the edge
+// router discard packets, except those to the customer's link addresses, and that the router
+// reports its counters to the node.
 //
 //suite:root
 func TestEdgeEnforces(t *testing.T) {
 	s := &site{course: newCourse(t), t: t, binary: program(t)}
 	router := s.begin(inventory, edgeFile, "edge1")
 	s.do("mitigation", "start", "--target", "203.0.113.0/29", "--discard", "--reason", "a test", "--request-id", "one")
-	s.untilProven("installed", "") // 0 is left out
+	s.untilProven("installed", "") // a count of 0 is omitted from the JSON
 
 	var packets []flowspec.Packet
 	for host := range byte(8) {
@@ -218,8 +223,8 @@ func TestEdgeEnforces(t *testing.T) {
 	}
 }
 
-// TestEdgeProvesBlackholes: a router has a document and a name of its own for its session with blackhole routes, and proves
-// those under that name.
+// TestEdgeReportsBlackholesUnderSecondName checks that a router whose RTBH session has a separate
+// Router document reports its blackhole routes under the name of that document.
 //
 //suite:root
 func TestEdgeProvesBlackholes(t *testing.T) {

@@ -13,17 +13,17 @@ import (
 	"github.com/tidegate/tidegate/internal/router/enforcer/enforcertest"
 )
 
-// machine does to a packet what the kernel does by a plan: the same lines, in Go.
+// interpreter evaluates a TableSpec for one packet in Go, as the kernel would.
 type machine struct {
 	t       *testing.T
 	chains  map[string][]enforcer.NftRule
 	p       []byte
 	mark    uint32
-	dscp    int // that the packet got, -1: its own
+	dscp    int // DSCP that a rule has set, or -1 if unchanged
 	counts  map[string]int
 	logs    int
 	depth   int
-	verdict enforcer.Verb // Drop or Accept, when it has ended
+	verdict enforcer.Verb // Drop or Accept once evaluation has ended
 }
 
 func run(t *testing.T, plan *enforcer.TableSpec, packet []byte) *machine {
@@ -35,7 +35,8 @@ func run(t *testing.T, plan *enforcer.TableSpec, packet []byte) *machine {
 	return m
 }
 
-// chain runs a chain and those that it goes to, and reports whether the packet came back.
+// runChain evaluates the named chain and the chains that it jumps to. It reports whether evaluation
+// returns to the caller.
 func (m *machine) chain(name string) bool {
 	lines, ok := m.chains[name]
 	if !ok {
@@ -74,7 +75,7 @@ func (m *machine) chain(name string) bool {
 			switch s.Do {
 			case enforcer.Count:
 				m.counts[s.Name]++
-			case enforcer.OverLimit: // no packet of these tests does
+			case enforcer.OverLimit: // no packet in these tests exceeds a limit
 				goto next
 			case enforcer.Log:
 				m.logs++
@@ -108,7 +109,8 @@ func (m *machine) destination() netip.Addr {
 	return netip.AddrFrom16([16]byte(m.p[24:40]))
 }
 
-// headers finds what follows the IP header: the protocol, the transport header if there is one, and the fragment header.
+// headers returns the packet's protocol, transport header and IPv6 fragment header. A header that
+// is absent is nil.
 func (m *machine) headers() (protocol byte, transport, fragment []byte) {
 	if m.p[0]>>4 == 4 {
 		if binary.BigEndian.Uint16(m.p[6:])&0x1fff == 0 {
@@ -128,7 +130,7 @@ func (m *machine) headers() (protocol byte, transport, fragment []byte) {
 func (m *machine) passes(t *enforcer.Condition) bool {
 	protocol, transport, fragment := m.headers()
 	if transport == nil && t.Field == enforcer.Transport {
-		transport = m.p[20:] // the kernel takes anything for it
+		transport = m.p[20:] // the kernel treats the payload as a transport header
 	}
 	var from []byte
 	switch t.Field {
@@ -163,8 +165,9 @@ func (m *machine) passes(t *enforcer.Condition) bool {
 	return slices.ContainsFunc(t.In, func(r flowspec.Range) bool { return r.Lo <= n && n <= r.Hi }) != t.Not
 }
 
-// TestPropertyPlan: what a plan does to a packet is what RuleSet.Evaluate says, for random rules and packets that are made
-// to meet them. The kernel is held against the same in integration.
+// TestPropertyCompileMatchesEvaluate checks that a compiled table treats packets as
+// RuleSet.Evaluate does, for random rules and packets that are generated to match them.
+// TestKernelTableMatchesEvaluate checks the same in the kernel.
 func TestPropertyPlan(t *testing.T) {
 	r := flowspectest.New(1)
 	seen := map[string]int{}
@@ -184,7 +187,8 @@ func TestPropertyPlan(t *testing.T) {
 	t.Log(seen)
 }
 
-// TestPropertyCrowd is TestPropertyPlan for many rules of one host, which the kernel looks up by their values.
+// TestPropertyValueLookupsMatchEvaluate is like TestPropertyCompileMatchesEvaluate, but with many
+// rules for one host, which are compiled to lookups by value.
 func TestPropertyCrowd(t *testing.T) {
 	r := flowspectest.New(1)
 	seen, lookedUp := map[string]int{}, 0
@@ -207,6 +211,8 @@ func TestPropertyCrowd(t *testing.T) {
 	t.Log(lookedUp, seen)
 }
 
+// checkAgainstEvaluate checks that plan gives p the verdict, DSCP, sampling and rule counts that
+// set specifies. It counts the outcomes in seen.
 func check(t *testing.T, set flowspec.RuleSet, plan *enforcer.TableSpec, p *flowspec.Packet, seen map[string]int) {
 	t.Helper()
 	want := enforcertest.Expect(set, p)

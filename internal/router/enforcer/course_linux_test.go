@@ -14,11 +14,12 @@ import (
 	"github.com/tidegate/tidegate/internal/router/enforcer/enforcertest"
 )
 
-// course is a router with a wire on either side, both of which end in one other namespace: what is sent in at "in" is
-// forwarded to "out", unless the router's kernel discards it. "beside" is a way around the rules.
+// testbed consists of a router namespace and a "world" namespace, connected by veth pairs. The
+// router forwards packets that arrive on "in" to "out", unless its kernel discards them. Packets
+// that arrive on "beside" bypass the rules for "in".
 type course struct {
 	router, world *routers.Lab
-	send          map[string]int // sockets in the world, by the router's interface
+	send          map[string]int // packet sockets in the world namespace, by router interface
 	receive       int
 }
 
@@ -28,7 +29,7 @@ const (
 	routerMAC    = "02:00:00:00:00:02"
 )
 
-// newCourse needs root and iproute2. It ends with the test.
+// newTestbed returns a testbed that is removed when the test ends. It requires root and iproute2.
 func newCourse(t testing.TB) *course {
 	t.Helper()
 	routers.Require(t)
@@ -63,7 +64,7 @@ func newCourse(t testing.TB) *course {
 		command(t, append([]string{"ip", "netns", "exec", r}, argv...)...)
 	}
 	err := c.world.Namespace().Do(func() error {
-		// One processor has one queue of packets, so that what is sent first is seen first.
+		// Pin the thread to one CPU. A CPU has a single packet queue, so packets arrive in order.
 		var one unix.CPUSet
 		one.Set(0)
 		if err := unix.SchedSetaffinity(0, &one); err != nil {
@@ -100,7 +101,8 @@ func command(t testing.TB, argv ...string) {
 	}
 }
 
-// packetSocket opens a socket for whole frames of an interface.
+// packetSocket opens an AF_PACKET socket that sends and receives whole frames on the named
+// interface.
 func packetSocket(name string, protocol uint16) (int, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(protocol<<8|protocol>>8))
 	if err != nil {
@@ -122,7 +124,7 @@ func packetSocket(name string, protocol uint16) (int, error) {
 	return fd, unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: protocol<<8 | protocol>>8, Ifindex: int(ifreq.Uint32())})
 }
 
-// frame puts an IP packet on its way to the router.
+// ethernetFrame wraps an IP packet in an Ethernet frame addressed to the router.
 func frame(packet []byte) []byte {
 	kind := uint16(unix.ETH_P_IP)
 	if packet[0]>>4 == 6 {
@@ -132,10 +134,11 @@ func frame(packet []byte) []byte {
 	return append(b, packet...)
 }
 
-// last marks the packet after which nothing comes.
+// endMarkerTag is the tag of the packet that ends a batch.
 const last = 1<<64 - 1
 
-// pass sends packets in, numbered from 0, and returns the DSCP of each that came out.
+// sendPackets sends packets to the interface "in", tagged with their indexes. It returns the DSCP
+// of each forwarded packet by tag.
 func (c *course) pass(packets []flowspec.Packet) (map[uint64]int, error) {
 	out := map[uint64]int{}
 	err := c.world.Namespace().Do(func() error {

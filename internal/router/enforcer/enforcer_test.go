@@ -20,7 +20,7 @@ func TestLoad(t *testing.T) {
 	tests := []struct {
 		name, text string
 		want       enforcer.Config
-		err        string // part of it
+		err        string // substring of the expected error
 	}{
 		{name: "minimal", text: "asn: 65010\nrouter_id: 10.250.0.11\n", want: enforcer.Config{
 			Listen: netip.MustParseAddrPort("0.0.0.0:179"), ASN: 65010, RouterID: netip.MustParseAddr("10.250.0.11"),

@@ -36,7 +36,7 @@ func ruleSet(t testing.TB, texts ...string) flowspec.RuleSet {
 	return set
 }
 
-// border is a production router between two hosts with ordinary sockets.
+// firewallLab is a router with the production firewall between two hosts that use ordinary sockets.
 type border struct {
 	t                          *testing.T
 	internet, router, customer *netns.Namespace
@@ -76,8 +76,9 @@ func (b *border) socket(ns *netns.Namespace, port int) (conn *net.UDPConn) {
 	return conn
 }
 
-// A flood of 16 MB loses some fragments of each datagram. Fragments still reach a host whose rules cannot drop them,
-// and through NAT a host with an idle rule.
+// TestFragmentFloodSparesOtherHosts sends a 16 MB flood in which a rule drops some fragments of
+// each datagram. It checks that fragmented datagrams still reach a host whose rules cannot drop
+// them, and, through NAT, a host whose rule matches no traffic.
 //
 //suite:root
 func TestFragmentedFloodSparesOthers(t *testing.T) {
@@ -127,13 +128,14 @@ func TestFragmentedFloodSparesOthers(t *testing.T) {
 			for range 4000 {
 				_, err := attacker.WriteToUDPAddrPort(datagram, netip.AddrPortFrom(victim, 9))
 				must(t, err)
-				for range 4 { // so that it covers a /18
+				for range 4 { // advance by 4, so that 4000 datagrams cover a /18
 					if victims.Contains(victim.Next()) {
 						victim = victim.Next()
 					}
 				}
 			}
-			if victims.Bits() < 19 { // the manual states this cost of more than 32 networks
+			if victims.Bits() < 19 {
+				// The manual documents this limitation for more than 32 networks.
 				others = others[:1]
 			}
 			wantArrival("after")
@@ -141,7 +143,8 @@ func TestFragmentedFloodSparesOthers(t *testing.T) {
 	}
 }
 
-// After a rule has dropped a fragment, the victim's other fragments pass only if that opens no hole in the firewall.
+// TestFragmentsDoNotEvadeTheFirewall checks that, after a rule has dropped a fragment, other
+// fragments to the victim pass only if that does not bypass the firewall.
 //
 //suite:root
 func TestFragmentsDoNotEvadeTheFirewall(t *testing.T) {

@@ -10,13 +10,13 @@ import (
 	"github.com/tidegate/tidegate/internal/router/enforcer/enforcertest"
 )
 
-// TestEdgeKernel: what the kernel does to packets by the lab edge's table is what flowspec.RuleSet.Evaluate says, for
-// random rules and packets, and the counters say which rules did it.
+// TestKernelTableMatchesEvaluate checks that the kernel treats packets as flowspec.RuleSet.Evaluate
+// does, for random rules and packets, and that the counters of exactly the matching rules increase.
 //
 //suite:slow
 func TestEdgeKernel(t *testing.T) {
 	c := newCourse(t)
-	// The world's own neighbour discovery would be counted as well.
+	// Disable IPv6 on the sending interfaces, or their neighbour discovery would be counted too.
 	command(t, "ip", "netns", "exec", c.world.Namespace().Name(), "sysctl", "-qw", "net.ipv6.conf.in.disable_ipv6=1", "net.ipv6.conf.beside.disable_ipv6=1")
 	table := enforcer.NewTable("tidegate", []string{"in"})
 	r := flowspectest.New(uint64(time.Now().UnixNano()))

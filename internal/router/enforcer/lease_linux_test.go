@@ -10,7 +10,9 @@ import (
 	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
-// A packet that meets a commit can miss a set element that is being replaced.
+// TestNftablesCommitsLeakNoPackets checks that a discard rule stays in effect during lease renewals
+// and restarts. A packet that arrives during a commit can miss a set element that is being
+// replaced.
 //
 //suite:slow
 func TestCommitsLeakNoPacket(t *testing.T) {
@@ -57,7 +59,8 @@ func TestCommitsLeakNoPacket(t *testing.T) {
 	}
 }
 
-// Each commit makes a running nft list ruleset start again.
+// TestFreshLeaseIsNotRenewed checks that Maintain does not renew a lease before renewal is due,
+// because each commit makes a running "nft list ruleset" start again.
 //
 //suite:root
 func TestFreshLeaseIsNotRenewed(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/internal/router/enforcer/enforcertest"
 )
 
-// nft runs nft on the router, and returns what it prints.
+// nft runs nft in the router namespace and returns its standard output.
 func (c *course) nft(t testing.TB, args ...string) string {
 	t.Helper()
 	r, err := c.router.Run(t.Context(), nil, append([]string{"nft"}, args...)...)
@@ -26,7 +26,7 @@ func (c *course) nft(t testing.TB, args ...string) string {
 	return r.Stdout
 }
 
-// load replaces the router's ruleset, as a boot does.
+// loadRuleset replaces the router's whole ruleset, as happens at boot.
 func (c *course) load(t testing.TB, ruleset string) {
 	t.Helper()
 	file := filepath.Join(c.router.Dir(), "saved.nft")
@@ -48,7 +48,7 @@ func (c *course) enforce(t testing.TB, set flowspec.RuleSet, lease time.Duration
 	return table
 }
 
-// passing returns the DSCP of each packet that passes, by its index.
+// forwardedPackets sends packets and returns the DSCP of each forwarded packet by its index.
 func (c *course) passing(t testing.TB, packets ...flowspec.Packet) map[uint64]int {
 	t.Helper()
 	through, err := c.pass(packets)
@@ -59,7 +59,8 @@ func (c *course) passing(t testing.TB, packets ...flowspec.Packet) map[uint64]in
 	return through
 }
 
-// A ruleset that is saved during an attack loads, and drops nothing that the original lets pass.
+// TestSavedRulesetLoads checks that nft can load a ruleset that was saved during an attack, and
+// that the copy drops no packet that the original forwards.
 //
 //suite:root
 func TestSavedRulesetLoads(t *testing.T) {
@@ -103,7 +104,9 @@ func TestSavedRulesetLoads(t *testing.T) {
 	}
 }
 
-// A service that starts beside such a copy would otherwise restore the rules of its last run, however old they are.
+// TestExpiredSavedRulesetIsNotLeased checks that Leased reports false for a reloaded ruleset whose
+// deadline has passed. Otherwise a service that starts with such a ruleset would restore the rules
+// of its last run, however old they are.
 //
 //suite:root
 func TestOldCopyIsNotLeased(t *testing.T) {

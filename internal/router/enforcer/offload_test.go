@@ -7,6 +7,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
+// TestCompileRuleReportsRefusedAndInexactRules checks which rules are refused or marked as inexact,
+// because receive offload (GRO) merges packets or because the rate is too high.
 func TestRulesThatCannotBeExact(t *testing.T) {
 	gro := offload{disableCommand: "ethtool"}
 	for _, tt := range []struct {

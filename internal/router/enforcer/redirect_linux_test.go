@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
-// TestRedirect: matching packets leave toward the next hop instead of by the default route, and nothing stays behind.
+// TestRedirect checks that matching packets are routed to the redirect's next hop, and that Close
+// removes the policy routing rules.
 //
 //suite:root
 func TestRedirect(t *testing.T) {
@@ -18,7 +19,8 @@ func TestRedirect(t *testing.T) {
 	ip := func(argv string) []string {
 		return append([]string{"ip", "-n", c.router.Namespace().Name()}, strings.Fields(argv)...)
 	}
-	// The next hops are on "out", where the course receives. Without a redirect the packets have no way there.
+	// The next hops are on "out", where the testbed receives packets. The blackhole routes drop any
+	// packet to these prefixes that is not redirected.
 	command(t, ip("route add blackhole 203.0.113.0/24")...)
 	command(t, ip("route add blackhole 2001:db8:113::/48")...)
 	var rules []flowspec.Rule
@@ -35,7 +37,7 @@ func TestRedirect(t *testing.T) {
 	}
 	var packets []flowspec.Packet
 	for _, way := range [][2]string{
-		{"198.51.100.1", "198.18.0.7"}, // by the default route, which the course's end marker needs
+		{"198.51.100.1", "198.18.0.7"}, // uses the default route, which the end marker needs
 		{"198.51.100.1", "203.0.113.7"}, {"2001:db8:1::1", "2001:db8:113::7"}, {"198.51.100.1", "203.0.113.8"}, {"2001:db8:1::1", "2001:db8:113::8"},
 	} {
 		packets = append(packets, flowspec.Packet{Src: netip.MustParseAddr(way[0]), Dst: netip.MustParseAddr(way[1]), Protocol: 17, HasPorts: true, Length: 200})

@@ -18,14 +18,15 @@ import (
 	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
-// kernel takes every plan and counts what it is told to.
+// fakeKernel is a kernel that records the last TableSpec and returns the counters that the test
+// sets.
 type kernel struct {
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	plan   enforcer.TableSpec
 	fails  bool
 	counts map[string]enforcer.Counts
 	closed bool
-	table  func(*enforcer.TableSpec) error // programs a real table; it may be nil
+	table  func(*enforcer.TableSpec) error // if not nil, programs a real table
 }
 
 func (k *kernel) Program(p *enforcer.TableSpec) (bool, error) {
@@ -54,7 +55,7 @@ func (k *kernel) Close() error {
 	return nil
 }
 
-// hit makes every rule in the kernel meet packets.
+// hit sets the match counter of every programmed rule.
 func (k *kernel) hit(packets, bytes uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -64,10 +65,11 @@ func (k *kernel) hit(packets, bytes uint64) {
 	}
 }
 
-// start runs an edge router until the test ends, and returns where it listens and its socket.
+// startEnforcer runs an Enforcer until the test ends. It returns the BGP listen address and the
+// path of the status socket.
 func start(t *testing.T, k *kernel, options ...func(*enforcer.Config)) (listen netip.AddrPort, socket string) {
 	t.Helper()
-	free, err := bgprouter.NewRouter(bgprouter.Config{}) // finds a port
+	free, err := bgprouter.NewRouter(bgprouter.Config{}) // only to find a free port
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +103,7 @@ func start(t *testing.T, k *kernel, options ...func(*enforcer.Config)) (listen n
 	return listen, socket
 }
 
-// until asks for the status until it is as cond wants it.
+// waitForStatus polls the status socket until cond returns true, and returns that status.
 func until(t *testing.T, socket string, cond func(*enforcer.Status) bool) enforcer.Status {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -123,7 +125,8 @@ func until(t *testing.T, socket string, cond func(*enforcer.Status) bool) enforc
 	}
 }
 
-// controller is a speaker that announces rules.
+// dialSpeaker starts a BGP speaker, which plays the part of a node, and connects it to the address
+// to.
 func controller(t *testing.T, to netip.AddrPort, routerID string) *bgprouter.Router {
 	t.Helper()
 	c, err := bgprouter.NewRouter(bgprouter.Config{ASN: 65001, RouterID: netip.MustParseAddr(routerID), Unicast: []flowspec.Family{flowspec.IPv4}, Families: []flowspec.Family{flowspec.IPv4}})
@@ -156,7 +159,8 @@ func announce(t *testing.T, c *bgprouter.Router, med uint32, r flowspec.Rule) {
 	}
 }
 
-// TestControllers: the lowest MED is what counts, and a rule leaves when the last controller has withdrawn it.
+// TestLowestMEDWinsUntilAllSpeakersWithdraw checks that the route with the lowest MED is enforced,
+// and that a rule is removed only when the last speaker has withdrawn it.
 func TestControllers(t *testing.T) {
 	k := &kernel{}
 	listen, socket := start(t, k)
@@ -182,7 +186,9 @@ func TestControllers(t *testing.T) {
 	until(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 0 })
 }
 
-// TestRefusals: what the router cannot do it says, and a route is a blackhole only with the community.
+// TestStatusExplainsRefusedRoutes checks that the status gives the reason for an unsupported
+// action, and that a unicast route is installed as a blackhole only if it has the BLACKHOLE
+// community.
 func TestRefusals(t *testing.T) {
 	listen, socket := start(t, &kernel{})
 	c := controller(t, listen, "192.0.2.1")
@@ -208,7 +214,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestKernelFails: a rule that is not in the kernel is not called installed, and the router tries again.
+// TestKernelErrorIsReportedAndRetried checks that a rule is not reported as installed while
+// programming the kernel fails, and that the enforcer retries.
 func TestKernelFails(t *testing.T) {
 	k := &kernel{}
 	listen, socket := start(t, k)

@@ -27,7 +27,8 @@ untracked: [203.0.113.240/28, "2001:db8:ffff::/124"]
 metrics: 127.0.0.1:7495
 `
 
-// service is router enforce on a production router, with a node that has it discard the traffic to 203.0.113.9.
+// service runs "tidegate router enforce" on a router with the production configuration, and a node
+// that announces a rule to discard traffic to 203.0.113.9.
 type service struct {
 	*site
 	file          string
@@ -53,7 +54,7 @@ func newService(t *testing.T, expiry string) *service {
 
 func (s *service) run() { s.process = s.start("enforce", "router", "enforce", "--config", s.file) }
 
-// stop ends the process with a signal, and waits for that.
+// stop sends a signal to the process and waits for it to exit.
 func (s *service) stop(signal syscall.Signal) {
 	s.process.Signal(signal)
 	<-s.process.Ended()
@@ -81,7 +82,8 @@ func (s *service) untilDropping(want bool) {
 	})
 }
 
-// exchange sends a text from one loopback address of the router to another, and returns the whole answer.
+// exchange opens a TCP connection between two loopback addresses of the router, sends text and
+// returns the whole response.
 func (s *service) exchange(from, to, text string) (answer string, err error) {
 	err = s.router.Namespace().Do(func() error {
 		dialer := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.MustParseAddrPort(from + ":0"))}
@@ -139,7 +141,7 @@ func TestServiceRepairsItsTable(t *testing.T) {
 		s.untilDropping(true)
 		s.untilMetric("healthy 1") // the handover table drops packets before the repair is complete
 	}
-	s.untilMetric("repairs_total 5") // a lease is only renewed
+	s.untilMetric("repairs_total 5") // a flushed lease is renewed, which is not counted as a repair
 	s.command("nft", "list chain inet filter mine")
 }
 
@@ -213,7 +215,8 @@ func TestServiceRulesExpire(t *testing.T) {
 	s.untilDropping(false) // no node confirms the restored rule
 }
 
-// untilSaid waits until a command prints a text.
+// waitForOutput runs a tidegate command repeatedly until its output contains text. Runs of white
+// space in the output count as one space.
 func (s *service) untilSaid(text string, args ...string) {
 	s.t.Helper()
 	s.until(text, func(ctx context.Context) error {

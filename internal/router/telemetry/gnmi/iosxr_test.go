@@ -26,7 +26,8 @@ import (
 	"github.com/tidegate/tidegate/internal/router/telemetry"
 )
 
-// notations has names and what they mean; empty: they cannot be parsed.
+// notations maps IOS XR rule names to the equivalent match. The match is empty for names that must
+// be rejected.
 var notations = map[string]string{
 	"Dest:203.0.113.7/32,Proto:=17,SPort:=123":                            "dst 203.0.113.7/32 proto udp sport 123",
 	"Dest:203.0.113.0/24,Source:198.51.100.0/25,DPort:=53|>=100&<=200":    "dst 203.0.113.0/24 src 198.51.100.0/25 dport 53|100-200",
@@ -58,7 +59,8 @@ func TestNotations(t *testing.T) {
 	}
 }
 
-// FuzzIOSXRName: a name is refused, or is a match that its own NLRI leads back to.
+// FuzzIOSXRName checks that a rule name is either rejected or yields a match that survives a round
+// trip through its NLRI.
 func FuzzIOSXRName(f *testing.F) {
 	for name := range notations {
 		f.Add(name)
@@ -77,7 +79,8 @@ func FuzzIOSXRName(f *testing.F) {
 	})
 }
 
-// FuzzAnswer: whatever JSON a router sends, a rule without a problem has a valid match.
+// FuzzSubscriptionResult checks that, for any JSON from a router, every rule without a Problem has
+// a valid match.
 func FuzzAnswer(f *testing.F) {
 	f.Add(wholeTree)
 	f.Fuzz(func(t *testing.T, text string) {
@@ -101,7 +104,8 @@ const (
 	wholeTree  = `{"Cisco-IOS-XR-flowspec-oper:vrfs":{"vrf":[{"vrf-name":"default","afs":{"af":[{"af-name":"IPv4","nlris":{"nlri":[{"nlri-bytes":"` + dns + `",` + statistics + `}]}}]}}]}}`
 )
 
-// update has a path of elements NAME or NAME,KEY,VALUE, and a value that is JSON or a number.
+// update returns a notification with one update. The path consists of space-separated elements of
+// the form NAME or NAME,KEY,VALUE. The value is an int or JSON text.
 func update(path string, value any) *pb.Notification {
 	var elems []*pb.PathElem
 	for _, text := range strings.Fields(path) {
@@ -117,7 +121,8 @@ func update(path string, value any) *pb.Notification {
 	return &pb.Notification{Prefix: &pb.Path{Elem: elems[:1]}, Update: []*pb.Update{u}}
 }
 
-// router answers a subscription, by the last name of its path, with notifications; an error ends the stream.
+// fakeRouter is a gNMI server. It answers a subscription with the notifications that paths lists
+// for the last element of the subscribed path. An error in the list ends the stream.
 type router struct {
 	pb.UnimplementedGNMIServer
 	paths map[string][]any
@@ -150,7 +155,8 @@ func (r *router) Subscribe(stream pb.GNMI_SubscribeServer) error {
 	return stream.Send(&pb.SubscribeResponse{Response: &pb.SubscribeResponse_SyncResponse{SyncResponse: true}})
 }
 
-// certificate is issued by parent, or by itself if that is nil.
+// certificate returns a certificate issued by parent, or a self-signed CA certificate if parent is
+// nil.
 func certificate(t *testing.T, parent *tls.Certificate, names ...string) tls.Certificate {
 	t.Helper()
 	public, key, _ := ed25519.GenerateKey(nil)
@@ -240,7 +246,8 @@ func TestIOSXR(t *testing.T) {
 	}
 }
 
-// TestSignIn: the router is verified, and no recording or error has the password, even if the router repeats it.
+// TestRecordVerifiesRouterAndHidesPassword checks that the router's certificate is verified, and
+// that neither the recording nor the error contains the password, even if the router echoes it.
 func TestSignIn(t *testing.T) {
 	ca, stranger := certificate(t, nil), certificate(t, nil)
 	issued := certificate(t, &ca, "edge1.example")

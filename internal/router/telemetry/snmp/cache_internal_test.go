@@ -11,7 +11,9 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// TestCachedCounters: after three refreshes a port's load is right, and known without gaps unless it is over 90 seconds old.
+// TestOutboundLoadWithCachedCounters checks the load of a port whose router caches its counters.
+// After three refreshes, every poll must return the correct load, unless the counters are 90
+// seconds old or older; then the reason must mention the cache.
 func TestCachedCounters(t *testing.T) {
 	for _, seconds := range []time.Duration{30, 46, 50, 60, 120, 300} {
 		refresh := seconds * time.Second

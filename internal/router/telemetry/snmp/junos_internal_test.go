@@ -29,7 +29,8 @@ func mustMatch(t testing.TB, text string) flowspec.Match {
 
 func sameMeaning(a, b flowspec.Match) bool { return a.Inside(b) && b.Inside(a) }
 
-// junosNames has names and what they mean; empty: they cannot be parsed.
+// junosNames maps Junos counter names to the equivalent match. The match is empty for names that
+// must be rejected.
 var junosNames = map[string]string{
 	"203.0.113.7,*":                                        "dst 203.0.113.7/32",
 	"203.0.113/24,198.51/16,proto=6,=17":                   "dst 203.0.113.0/24 src 198.51.0.0/16 proto tcp|udp",
@@ -68,7 +69,8 @@ func TestJunosNames(t *testing.T) {
 	}
 }
 
-// FuzzJunosName: a name is refused, or is a valid match whose own name means the same.
+// FuzzJunosName checks that a name is either rejected or yields a match that keeps its meaning in a
+// round trip through junosName.
 func FuzzJunosName(f *testing.F) {
 	for name := range junosNames {
 		f.Add(name)
@@ -81,7 +83,7 @@ func FuzzJunosName(f *testing.F) {
 		components, err := parseJunosName(r.Match.Family, junosName(r.Match))
 		again := telemetry.Named("", r.Match.Family, components, err)
 		if _, hasLength := r.Match.Component(flowspec.PacketLength); hasLength && r.Match.Family == flowspec.IPv6 {
-			return // a name cannot say "longer than 65535"
+			return // a name cannot express "longer than 65535"
 		}
 		if again.Problem != "" || !sameMeaning(r.Match, again.Match) {
 			t.Errorf("name %q parses to %q, but its name %q parses to %q (problem %q); want an equivalent match", name, r.Match, junosName(r.Match), again.Match, again.Problem)
@@ -91,7 +93,7 @@ func FuzzJunosName(f *testing.F) {
 
 const inet, inet6 = "__flowspec_default_inet__", "__flowspec_default_inet6__"
 
-// mib is a router's objects, in order.
+// mib is a router's list of SNMP objects, sorted by OID.
 type mib []object
 
 type object struct {
@@ -120,7 +122,7 @@ func (m *mib) put(oid string, value any) {
 
 func compareOID(o object, oid []uint32) int { return slices.Compare(o.oid, oid) }
 
-// get answers GetBulk. Like gosnmp, it refuses an OID that is too long.
+// get answers a GetBulk request. Like gosnmp, it rejects an OID that is too long.
 func (m mib) get(oids ...string) (out []gosnmp.SnmpPDU, err error) {
 	for n := range jnxRowsPerPacket {
 		for _, oid := range oids {
@@ -183,7 +185,8 @@ func hosts(n int) (m mib) {
 	return m
 }
 
-// TestJunosHalfAWalk: wherever and however a walk ends early, it is not complete.
+// TestJunosInterruptedWalkIsIncomplete checks that a walk that ends early is marked as incomplete
+// and keeps the rows read so far, wherever and however it ends.
 func TestJunosHalfAWalk(t *testing.T) {
 	m := hosts(23)
 	for name, broken := range map[string]getBulk{
@@ -208,7 +211,8 @@ func TestJunosHalfAWalk(t *testing.T) {
 	}
 }
 
-// TestJunosShortAnswers: an agent may send fewer objects than it was asked for (RFC 3416 section 4.2.3).
+// TestJunosWalkAcceptsShortResponses checks that a walk is complete when the agent returns fewer
+// objects than requested (RFC 3416 section 4.2.3).
 func TestJunosShortAnswers(t *testing.T) {
 	m, random := hosts(100), rand.New(rand.NewPCG(1, 2))
 	table := readMIB(t, func(oids ...string) ([]gosnmp.SnmpPDU, error) {
@@ -228,7 +232,7 @@ func TestJunosShortAnswers(t *testing.T) {
 func TestJunosLongNames(t *testing.T) {
 	const long = "2001:db8:1111:2222:3333:4444:5555:6666/128,*,proto=17,dstport>=1024&<=65535,srcport=53,len="
 	var m mib
-	for i := range 12 { // they differ beyond the longest OID
+	for i := range 12 { // these names differ only beyond the maximum OID length
 		m.add(inet6, fmt.Sprint(long, 100+i), jnxCounter, 1, 100)
 	}
 	m.add(inet6, long+"1000,=2000", jnxCounter, 1, 100)
@@ -260,7 +264,8 @@ func TestJunosOmits(t *testing.T) {
 	}
 }
 
-// serveUDP answers SNMPv2c with reply until the test ends.
+// serveUDP answers each UDP request with the result of reply until the test ends. It sends nothing
+// if reply returns nil.
 func serveUDP(t *testing.T, reply func(request []byte) []byte) netip.AddrPort {
 	t.Helper()
 	conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort("127.0.0.1:0")))
@@ -275,14 +280,15 @@ func serveUDP(t *testing.T, reply func(request []byte) []byte) netip.AddrPort {
 				return
 			}
 			if answer := reply(buf[:n]); answer != nil {
-				_, _ = conn.WriteToUDPAddrPort(answer, from) // a loss is a retry
+				_, _ = conn.WriteToUDPAddrPort(answer, from) // the client retries after a loss
 			}
 		}
 	}()
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort()
 }
 
-// TestJunosRecording: a recording has the rows, and neither it nor an error has the community, even if the router sends it.
+// TestJunosRecordingHidesCommunity checks that a recording contains the counters, and that neither
+// the recording nor the error contains the community, even if the router returns it.
 func TestJunosRecording(t *testing.T) {
 	const community = "s3cret-community"
 	m := hosts(2)

@@ -15,17 +15,22 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// router is an agent in memory, at which a gigabyte and a million packets arrive by ae20 each second, and little by ae20.0 and xe-0/0/1.
+// fakeAgent is an in-memory SNMP agent. Its interface ae20 receives 1 GB and a million packets per
+// second. The interfaces ae20.0 and xe-0/0/1 receive a thousandth of that.
 type router struct {
-	begin        time.Time
-	refresh      time.Duration                  // of its counters; 0: they are live
-	demand       bool                           // it refreshes them when it is asked after that time
-	lost         func(after time.Duration) bool // whether an answer is lost
-	restarts     time.Duration                  // its counters begin again then, and its indexes change
-	bundle       bool                           // a quarter arrives by a second line card, which refreshes its counters 9 s later
-	idle, narrow bool                           // its counters stand still; it has no 64-bit counters
-	down         bool                           // the ports are
-	broken       bool                           // it never ends the list of ifDescr
+	begin time.Time
+	// refresh interval of the counters, or 0 for live counters.
+	refresh time.Duration
+	// Refresh only on the first request after the interval.
+	demand   bool
+	lost     func(after time.Duration) bool // reports whether a response is lost
+	restarts time.Duration                  // when the counters reset and the indexes change
+	// A quarter of the traffic uses a second line card, which refreshes 9 s later.
+	bundle bool
+	// The counters never change; there are no 64-bit counters.
+	idle, narrow bool
+	down         bool // all ports are down
+	broken       bool // a walk of ifDescr times out
 
 	copied time.Duration
 }
@@ -108,7 +113,9 @@ func (r *router) walk(column string) ([]gosnmp.SnmpPDU, error) {
 
 func (r *router) close() {}
 
-// TestLoad: whatever a router does with its counters, what is told is right, and nothing is told before that.
+// TestMeterLoad checks, for many kinds of router behaviour, that Load reports a rate in time, that
+// every reported rate is within about 5% of the true rate, and that Load otherwise returns a
+// reason.
 func TestLoad(t *testing.T) {
 	t.Parallel()
 	every := func(n int) func(time.Duration) bool {
@@ -118,8 +125,8 @@ func TestLoad(t *testing.T) {
 		name   string
 		router router
 		iface  string        // default: ae20
-		within time.Duration // the load is known; 0: never
-		why    string        // it is not known at the end
+		within time.Duration // deadline for the first rate, or 0 if there must be none
+		why    string        // substring of the reason why the rate is unknown at the end
 	}{
 		{name: "live counters", within: 25 * time.Second},
 		{name: "refreshed every 1.3 s", router: router{refresh: 1300 * time.Millisecond}, within: 25 * time.Second},
@@ -160,7 +167,8 @@ func TestLoad(t *testing.T) {
 				}
 				defer m.Close()
 				port := Port{netip.MustParseAddrPort("192.0.2.1:161"), row.iface}
-				want := 1.02e9 // with 20 bytes of each packet that no counter has
+				// Includes 20 bytes of Ethernet overhead per packet, which the counters omit.
+				want := 1.02e9
 				if row.router.idle {
 					want = 0
 				}
@@ -194,7 +202,8 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// TestSilentAddress: over a real socket, a router that does not answer, and one that does not listen.
+// TestMeterExplainsUnreachableAgent uses real sockets to check the reasons that Load returns for an
+// agent that does not respond and for a closed port.
 func TestSilentAddress(t *testing.T) {
 	t.Parallel()
 	mute, err := net.ListenPacket("udp", "127.0.0.1:0")
