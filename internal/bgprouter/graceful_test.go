@@ -11,25 +11,25 @@ import (
 
 // restartingPeer is a hand-written BGP peer that requests graceful restart. A Router cannot play
 // this part, because it never restarts gracefully itself.
-type restarter struct {
+type restartingPeer struct {
 	net.Conn
 	t *testing.T
 }
 
 // connect opens a session with the given restart time. If kept is true, the peer sets the
 // Forwarding State flag.
-func connect(t *testing.T, r *Router, seconds byte, kept bool) *restarter {
+func connect(t *testing.T, r *Router, seconds byte, kept bool) *restartingPeer {
 	t.Helper()
 	return connectAs(t, r, "192.0.2.2", seconds, kept)
 }
 
-func connectAs(t *testing.T, r *Router, routerID string, seconds byte, kept bool) *restarter {
+func connectAs(t *testing.T, r *Router, routerID string, seconds byte, kept bool) *restartingPeer {
 	t.Helper()
 	conn, err := net.Dial("tcp", r.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &restarter{conn, t}
+	n := &restartingPeer{conn, t}
 	o := openMessage{asn: 65001, holdTime: 90 * time.Second, routerID: id(routerID), families: []flowspec.Family{flowspec.IPv4}, offersRestart: true}
 	b := o.marshal() // ends with the capability: time (2 octets), AFI (2), SAFI, flags
 	b[len(b)-5] = seconds
@@ -47,14 +47,14 @@ func connectAs(t *testing.T, r *Router, routerID string, seconds byte, kept bool
 	return n
 }
 
-func (n *restarter) write(kind byte, body []byte) {
+func (n *restartingPeer) write(kind byte, body []byte) {
 	n.t.Helper()
 	if _, err := n.Write(marshalMessage(kind, body)); err != nil {
 		n.t.Fatal(err)
 	}
 }
 
-func (n *restarter) announce(med uint32, rules ...flowspec.Rule) {
+func (n *restartingPeer) announce(med uint32, rules ...flowspec.Rule) {
 	n.t.Helper()
 	for _, rule := range rules {
 		b, err := marshalAnnouncement(Route{Rule: rule, MED: med, HasMED: true}, 65001, true)
@@ -65,7 +65,7 @@ func (n *restarter) announce(med uint32, rules ...flowspec.Rule) {
 	}
 }
 
-func (n *restarter) breakOff() {
+func (n *restartingPeer) disconnect() {
 	n.t.Helper()
 	if err := n.Close(); err != nil {
 		n.t.Fatal(err)
@@ -76,9 +76,9 @@ func (n *restarter) breakOff() {
 // (RFC 4724 section 4.2).
 func TestGracefulRestart(t *testing.T) {
 	a, b := discard(t, "203.0.113.1/32"), discard(t, "203.0.113.2/32")
-	begin := func(t *testing.T, seconds byte) (*Router, *restarter) {
+	begin := func(t *testing.T, seconds byte) (*Router, *restartingPeer) {
 		t.Helper()
-		r := run(t, Config{ASN: 65010, Restart: time.Minute})
+		r := startRouter(t, Config{ASN: 65010, Restart: time.Minute})
 		n := connect(t, r, seconds, true)
 		n.announce(100, a, b)
 		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 2 })
@@ -88,7 +88,7 @@ func TestGracefulRestart(t *testing.T) {
 
 	t.Run("peer returns with forwarding state", func(t *testing.T) {
 		r, n := begin(t, 60)
-		n.breakOff()
+		n.disconnect()
 		wait(t, r, broken)
 		if s := r.Sessions()[0]; r.Table().Len() != 2 || s.KeptUntil.IsZero() {
 			t.Fatalf("after the disconnect: got %d rules, KeptUntil = %v; want 2 rules and a non-zero time", r.Table().Len(), s.KeptUntil)
@@ -101,19 +101,19 @@ func TestGracefulRestart(t *testing.T) {
 		}
 		n.write(typeUpdate, updateBody([]byte{0x80, attrUnreach, 3, 0, 1, flowspec.SAFI}))
 		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 1 && len(tab.Paths(a.Match.Key())) == 1 })
-		n.breakOff()
+		n.disconnect()
 	})
 	t.Run("peer returns without forwarding state", func(t *testing.T) {
 		r, n := begin(t, 60)
-		n.breakOff()
+		n.disconnect()
 		wait(t, r, broken)
 		n = connect(t, r, 60, false)
 		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 0 })
-		n.breakOff()
+		n.disconnect()
 	})
 	t.Run("peer never returns", func(t *testing.T) {
 		r, n := begin(t, 1)
-		n.breakOff()
+		n.disconnect()
 		wait(t, r, broken)
 		if got := r.Table().Len(); got != 2 {
 			t.Errorf("after the disconnect: got %d rules, want 2", got)
@@ -127,8 +127,8 @@ func TestGracefulRestart(t *testing.T) {
 		late := connectAs(t, r, "192.0.2.3", 60, true) // the first peer to connect after the outage
 		late.announce(100, discard(t, "203.0.113.3/32"))
 		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 3 })
-		n.breakOff()
-		late.breakOff()
+		n.disconnect()
+		late.disconnect()
 	})
 	t.Run("only one neighbour times out", func(t *testing.T) {
 		r, n := begin(t, 60)
@@ -139,8 +139,8 @@ func TestGracefulRestart(t *testing.T) {
 		wait(t, r, broken)
 		other.write(typeKeepalive, nil)
 		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 1 })
-		n.breakOff()
-		other.breakOff()
+		n.disconnect()
+		other.disconnect()
 	})
 	t.Run("peer sends Cease", func(t *testing.T) {
 		r, n := begin(t, 60)
@@ -149,13 +149,13 @@ func TestGracefulRestart(t *testing.T) {
 		if got := r.Table().Len(); got != 0 {
 			t.Errorf("after a Cease notification: got %d rules, want 0", got)
 		}
-		n.breakOff()
+		n.disconnect()
 	})
 }
 
 func wait(t *testing.T, r *Router, cond func(Table, []Session) bool) {
 	t.Helper()
-	if err := r.Wait(within(t), cond); err != nil {
+	if err := r.Wait(timeoutContext(t), cond); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 func second(s int) time.Time { return time.Unix(int64(s), 0) }
 
-func TestAbsent(t *testing.T) {
+func TestAbsentIntervals(t *testing.T) {
 	at := second
 	up := func(s int, id SessionID) Change { return Change{At: at(s), Session: id, Announce: true} }
 	down := func(s int, id SessionID) Change { return Change{At: at(s), Session: id} }

@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-func run(t *testing.T, cfg Config) *Router {
+func startRouter(t *testing.T, cfg Config) *Router {
 	t.Helper()
 	r, err := NewRouter(cfg)
 	if err != nil {
@@ -46,7 +46,7 @@ func discard(t *testing.T, text string) flowspec.Rule {
 	return flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}}
 }
 
-func within(t *testing.T) context.Context {
+func timeoutContext(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	t.Cleanup(cancel)
@@ -58,9 +58,9 @@ func id(s string) netip.Addr { return netip.MustParseAddr(s) }
 // TestRouters connects two speakers to a router, all from this package. It checks the table, best
 // path selection, withdrawal, the history and a session reset.
 func TestRouters(t *testing.T) {
-	r := run(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), KeepUpdates: true})
-	a := run(t, Config{ASN: 65001, RouterID: id("192.0.2.2")})
-	b := run(t, Config{ASN: 65001, RouterID: id("192.0.2.3"), Families: []flowspec.Family{flowspec.IPv4}})
+	r := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), KeepUpdates: true})
+	a := startRouter(t, Config{ASN: 65001, RouterID: id("192.0.2.2")})
+	b := startRouter(t, Config{ASN: 65001, RouterID: id("192.0.2.3"), Families: []flowspec.Family{flowspec.IPv4}})
 	rule := discard(t, "203.0.113.0/24")
 	six := discard(t, "2001:db8::/48")
 	key := rule.Match.Key()
@@ -73,11 +73,11 @@ func TestRouters(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := s.Dial(within(t), r.Addr()); err != nil {
+		if err := s.Dial(timeoutContext(t), r.Addr()); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := r.WaitRoutes(within(t), func(t Table) bool { return len(t.Paths(key)) == 2 && t.Has(six.Match.Key()) }); err != nil {
+	if err := r.WaitRoutes(timeoutContext(t), func(t Table) bool { return len(t.Paths(key)) == 2 && t.Has(six.Match.Key()) }); err != nil {
 		t.Fatal(err)
 	}
 	if n := len(r.Table().Paths(six.Match.Key())); n != 1 {
@@ -91,20 +91,20 @@ func TestRouters(t *testing.T) {
 	if err := b.Withdraw(rule.Match); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.WaitRoutes(within(t), func(t Table) bool { return len(t.Paths(key)) == 1 }); err != nil {
+	if err := r.WaitRoutes(timeoutContext(t), func(t Table) bool { return len(t.Paths(key)) == 1 }); err != nil {
 		t.Fatal(err)
 	}
 	if gaps := r.Absent(key); len(gaps) != 0 {
 		t.Errorf("Absent() = %v, want no intervals while one session announces the rule", gaps)
 	}
-	s, err := r.WaitSession(within(t), id("192.0.2.2"))
+	s, err := r.WaitSession(timeoutContext(t), id("192.0.2.2"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := r.Reset(s.ID, Notification{6, 4}); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.WaitRoutes(within(t), func(t Table) bool { return !t.Has(key) }); err != nil {
+	if err := r.WaitRoutes(timeoutContext(t), func(t Table) bool { return !t.Has(key) }); err != nil {
 		t.Fatal(err)
 	}
 	if gaps := r.Absent(key); len(gaps) != 1 || !gaps[0].End.IsZero() {
@@ -113,7 +113,7 @@ func TestRouters(t *testing.T) {
 	if err := r.Reset(s.ID, Notification{6, 4}); !errors.Is(err, ErrNoSession) {
 		t.Errorf("Reset(ended session) = %v, want ErrNoSession", err)
 	}
-	if err := a.Wait(within(t), func(_ Table, s []Session) bool { return len(s) == 1 && s[0].Why != "" }); err != nil {
+	if err := a.Wait(timeoutContext(t), func(_ Table, s []Session) bool { return len(s) == 1 && s[0].Why != "" }); err != nil {
 		t.Fatal(err)
 	}
 	if got := a.Sessions()[0].Why; got != "received\nnotification 6/4" {
@@ -127,12 +127,12 @@ func TestRouters(t *testing.T) {
 // TestStopReading checks that a router that stops reading keeps its session, and receives all
 // updates after StartReading.
 func TestStopReading(t *testing.T) {
-	r := run(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), HoldTime: 3 * time.Second})
-	a := run(t, Config{ASN: 65010, RouterID: id("192.0.2.2")})
-	if err := a.Dial(within(t), r.Addr()); err != nil {
+	r := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), HoldTime: 3 * time.Second})
+	a := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.2")})
+	if err := a.Dial(timeoutContext(t), r.Addr()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := r.WaitSession(within(t), id("192.0.2.2")); err != nil {
+	if _, err := r.WaitSession(timeoutContext(t), id("192.0.2.2")); err != nil {
 		t.Fatal(err)
 	}
 	first := discard(t, "203.0.113.0/25")
@@ -147,7 +147,7 @@ func TestStopReading(t *testing.T) {
 		t.Errorf("after StopReading: got %d rules, want at most 1", n)
 	}
 	r.StartReading()
-	if err := r.WaitRoutes(within(t), func(t Table) bool { return t.Len() == 2 }); err != nil {
+	if err := r.WaitRoutes(timeoutContext(t), func(t Table) bool { return t.Len() == 2 }); err != nil {
 		t.Fatal(err)
 	}
 	if best, _ := r.Table().Best(first.Match.Key()); best.External || best.LocalPref != 100 || len(best.ASPath) != 0 {
@@ -185,7 +185,7 @@ func TestBestPath(t *testing.T) {
 	}
 }
 
-func TestMessages(t *testing.T) {
+func TestOpenAndUpdateRoundTrip(t *testing.T) {
 	o := openMessage{asn: 4_200_000_000, holdTime: 90 * time.Second, routerID: id("192.0.2.7"), families: []flowspec.Family{1, 2}, unicast: []flowspec.Family{2}, extended: true}
 	got, err := parseOpen(o.marshal())
 	if err != nil {
@@ -221,7 +221,7 @@ func TestMessages(t *testing.T) {
 
 // TestActionCommunitiesRoundTrip checks that a rule's actions are encoded in two path attributes
 // (extended and IPv6 extended communities), and are decoded in the order of their types.
-func TestActionMessages(t *testing.T) {
+func TestActionCommunitiesRoundTrip(t *testing.T) {
 	rule := discard(t, "2001:db8::/48")
 	rule.Actions = []flowspec.Action{
 		flowspec.RateLimit(1000), flowspec.Redirect(flowspec.RouteTargetAddress(id("2001:db8::1"), 9)), flowspec.Mark(8),
@@ -324,8 +324,8 @@ func TestUnicastMessages(t *testing.T) {
 // TestUnicastSession checks that a session carries only the FlowSpec and unicast families that both
 // sides offer, and that Matching skips unicast routes.
 func TestUnicastSession(t *testing.T) {
-	r := run(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), Families: []flowspec.Family{flowspec.IPv4}, Unicast: []flowspec.Family{flowspec.IPv4, flowspec.IPv6}})
-	a := run(t, Config{ASN: 65010, RouterID: id("192.0.2.2"), Unicast: []flowspec.Family{flowspec.IPv4}})
+	r := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), Families: []flowspec.Family{flowspec.IPv4}, Unicast: []flowspec.Family{flowspec.IPv4, flowspec.IPv6}})
+	a := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.2"), Unicast: []flowspec.Family{flowspec.IPv4}})
 	route := Route{Unicast: true, Prefix: netip.MustParsePrefix("203.0.113.7/32"), NextHop: id("192.0.2.66")}
 	six := Route{Unicast: true, Prefix: netip.MustParsePrefix("2001:db8::1/128"), NextHop: id("100::1")}
 	for _, route := range []Route{six, {Rule: discard(t, "203.0.113.7/32")}, route} {
@@ -333,10 +333,10 @@ func TestUnicastSession(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := a.Dial(within(t), r.Addr()); err != nil {
+	if err := a.Dial(timeoutContext(t), r.Addr()); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.WaitRoutes(within(t), func(t Table) bool { return t.Has(unicastKey(route.Prefix)) }); err != nil {
+	if err := r.WaitRoutes(timeoutContext(t), func(t Table) bool { return t.Has(unicastKey(route.Prefix)) }); err != nil {
 		t.Fatal(err)
 	}
 	s := r.Sessions()[0]
@@ -396,12 +396,12 @@ func FuzzReadMessage(f *testing.F) {
 // TestSend checks that Send transmits an UPDATE body unchanged. The peer accepts a valid body and
 // answers a truncated one with a NOTIFICATION.
 func TestSend(t *testing.T) {
-	r := run(t, Config{ASN: 65010, RouterID: id("192.0.2.1")})
-	a := run(t, Config{ASN: 65001, RouterID: id("192.0.2.2")})
-	if err := a.Dial(within(t), r.Addr()); err != nil {
+	r := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.1")})
+	a := startRouter(t, Config{ASN: 65001, RouterID: id("192.0.2.2")})
+	if err := a.Dial(timeoutContext(t), r.Addr()); err != nil {
 		t.Fatal(err)
 	}
-	s, err := a.WaitSession(within(t), id("192.0.2.1"))
+	s, err := a.WaitSession(timeoutContext(t), id("192.0.2.1"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -413,13 +413,13 @@ func TestSend(t *testing.T) {
 	if err := a.Send(s.ID, body); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.WaitRoutes(within(t), func(t Table) bool { return t.Has(rule.Match.Key()) }); err != nil {
+	if err := r.WaitRoutes(timeoutContext(t), func(t Table) bool { return t.Has(rule.Match.Key()) }); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.Send(s.ID, body[:len(body)-1]); err != nil {
 		t.Fatal(err)
 	}
-	if err := a.Wait(within(t), func(_ Table, s []Session) bool { return s[0].Why != "" }); err != nil {
+	if err := a.Wait(timeoutContext(t), func(_ Table, s []Session) bool { return s[0].Why != "" }); err != nil {
 		t.Fatal(err)
 	}
 	if got := a.Sessions()[0].Why; got != "received\nnotification 3/0" {

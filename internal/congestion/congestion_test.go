@@ -12,7 +12,7 @@ import (
 // probeStats returns the statistics of the pattern echoes, repeated the given number of times. Each
 // character is one probe: '.' is a prompt reply, 'd' a delayed one, 'x' a lost probe, 'c' a lost
 // control probe, and 'b' means that both are lost.
-func signs(echoes string, times int) congestion.ProbeStats {
+func probeStats(echoes string, times int) congestion.ProbeStats {
 	p := congestion.Probes{SteadyLoss: 0.03}
 	for _, c := range strings.Repeat(echoes, times) {
 		p.Echoes = append(p.Echoes, congestion.Echo{Lost: c == 'x' || c == 'b', Late: c == 'd', ControlLost: c == 'c' || c == 'b'})
@@ -22,7 +22,7 @@ func signs(echoes string, times int) congestion.ProbeStats {
 
 // portWithReadings returns a Port that has received all readings but the last in calm intervals,
 // and then the last one twice during a surge.
-func port(readings ...congestion.Reading) (p congestion.Port) {
+func portWithReadings(readings ...congestion.Reading) (p congestion.Port) {
 	for i, r := range append(readings, readings[len(readings)-1]) {
 		r.Counted = true
 		interval := congestion.Calm
@@ -38,8 +38,8 @@ func port(readings ...congestion.Reading) (p congestion.Port) {
 // The baseline load is 400 Mbit/s, and the current load is 900 Mbit/s unless a row sets it.
 func TestJudge(t *testing.T) {
 	type w = congestion.Evidence
-	clean := signs(".", 40)
-	lossy := signs("..x.x", 8)
+	clean := probeStats(".", 40)
+	lossy := probeStats("..x.x", 8)
 	steady := congestion.Reading{Load: 4e8, Discards: 0.03}
 	for name, tt := range map[string]struct {
 		witnesses w
@@ -51,36 +51,36 @@ func TestJudge(t *testing.T) {
 		"load above the stated capacity":                 {w{Stated: 5e8}, congestion.Congested, congestion.ByInventory},
 		"healthy baseline overrules the stated capacity": {w{Stated: 5e8, Usual: congestion.Well}, congestion.Clear, congestion.ByUsualTraffic},
 		"clean probes":                                   {w{Probes: clean}, congestion.Clear, congestion.ByProbes},
-		"too few probes":                                 {w{Probes: signs(".", 7)}, congestion.Unknown, ""},
-		"a link's steady loss":                           {w{Probes: signs("...................x", 2)}, congestion.Clear, congestion.ByProbes},
-		"bursts":                                         {w{Probes: signs("dd...", 8)}, congestion.Clear, congestion.ByProbes},
+		"too few probes":                                 {w{Probes: probeStats(".", 7)}, congestion.Unknown, ""},
+		"a link's steady loss":                           {w{Probes: probeStats("...................x", 2)}, congestion.Clear, congestion.ByProbes},
+		"bursts":                                         {w{Probes: probeStats("dd...", 8)}, congestion.Clear, congestion.ByProbes},
 		"loss alone":                                     {w{Probes: lossy}, congestion.Unknown, ""},
-		"loss and delay":                                 {w{Probes: signs("ddddx", 8)}, congestion.Congested, congestion.ByProbes},
+		"loss and delay":                                 {w{Probes: probeStats("ddddx", 8)}, congestion.Congested, congestion.ByProbes},
 		"loss and a fall":                                {w{Probes: lossy, Usual: congestion.Fallen}, congestion.Congested, congestion.ByProbes},
 		"loss and load":                                  {w{Probes: lossy, Stated: 5e8}, congestion.Congested, congestion.ByProbes},
-		"delay alone":                                    {w{Probes: signs("d", 40)}, congestion.Unknown, ""},
-		"delay under a surge":                            {w{Probes: signs("d", 4), Load: 2e9}, congestion.Congested, congestion.ByProbes},
-		"no reply":                                       {w{Probes: signs("x", 40)}, congestion.Down, congestion.ByProbes},
-		"no reply from a working line":                   {w{Probes: signs("x", 40), Usual: congestion.Well}, congestion.Clear, congestion.ByUsualTraffic},
-		"the node has lost its network":                  {w{Probes: signs("b", 40)}, congestion.Unknown, ""},
-		"a lossy path to our router":                     {w{Probes: signs(".xc.b", 8), Stated: 5e8}, congestion.Congested, congestion.ByInventory},
-		"our router polices its replies":                 {w{Probes: signs(".c", 20)}, congestion.Clear, congestion.ByProbes},
+		"delay alone":                                    {w{Probes: probeStats("d", 40)}, congestion.Unknown, ""},
+		"delay under a surge":                            {w{Probes: probeStats("d", 4), Load: 2e9}, congestion.Congested, congestion.ByProbes},
+		"no reply":                                       {w{Probes: probeStats("x", 40)}, congestion.Down, congestion.ByProbes},
+		"no reply from a working line":                   {w{Probes: probeStats("x", 40), Usual: congestion.Well}, congestion.Clear, congestion.ByUsualTraffic},
+		"the node has lost its network":                  {w{Probes: probeStats("b", 40)}, congestion.Unknown, ""},
+		"a lossy path to our router":                     {w{Probes: probeStats(".xc.b", 8), Stated: 5e8}, congestion.Congested, congestion.ByInventory},
+		"our router polices its replies":                 {w{Probes: probeStats(".c", 20)}, congestion.Clear, congestion.ByProbes},
 		"clean probes beside a fall":                     {w{Probes: clean, Usual: congestion.Fallen}, congestion.Unknown, ""},
 		"clean probes beside a collapse":                 {w{Probes: clean, Usual: congestion.Collapsed}, congestion.Congested, congestion.ByUsualTraffic},
-		"clean probes beside discards":                   {w{Probes: clean, Port: port(congestion.Reading{Discards: 0.1})}, congestion.Congested, congestion.ByCounters},
+		"clean probes beside discards":                   {w{Probes: clean, Port: portWithReadings(congestion.Reading{Discards: 0.1})}, congestion.Congested, congestion.ByCounters},
 		"a collapse below a carried load":                {w{Usual: congestion.Collapsed, Carried: 2e9}, congestion.Unknown, ""},
-		"measured congestion below a carried load":       {w{Probes: signs("ddddx", 8), Carried: 2e9}, congestion.Congested, congestion.ByProbes},
-		"a port without discards":                        {w{Port: port(congestion.Reading{Load: 9e8})}, congestion.Clear, congestion.ByCounters},
-		"a shaper that counts no discards":               {w{Port: port(congestion.Reading{Speed: 1e10, Load: 3e8})}, congestion.Unknown, ""},
-		"discards from before the event":                 {w{Port: port(steady, steady, steady)}, congestion.Unknown, ""},
-		"discards that have grown":                       {w{Port: port(steady, steady, congestion.Reading{Discards: 0.2})}, congestion.Congested, congestion.ByCounters},
-		"a port at its speed":                            {w{Port: port(congestion.Reading{Speed: 5e8, Load: 5e8})}, congestion.Congested, congestion.ByCounters},
-		"a speed that a load has disproved":              {w{Port: port(congestion.Reading{Speed: 1e8, Load: 3e8}, congestion.Reading{Speed: 1e8, Load: 1e8})}, congestion.Unknown, ""},
-		"a backup carries the traffic":                   {w{Port: port(congestion.Reading{Down: true}), Usual: congestion.Well}, congestion.Clear, congestion.ByUsualTraffic},
-		"the backup is flooded":                          {w{Port: port(congestion.Reading{Down: true}), Usual: congestion.Collapsed}, congestion.Congested, congestion.ByUsualTraffic},
-		"the customer blocks ICMP":                       {w{Probes: signs("x", 40), Port: port(congestion.Reading{Load: 9e8})}, congestion.Unknown, ""},
+		"measured congestion below a carried load":       {w{Probes: probeStats("ddddx", 8), Carried: 2e9}, congestion.Congested, congestion.ByProbes},
+		"a port without discards":                        {w{Port: portWithReadings(congestion.Reading{Load: 9e8})}, congestion.Clear, congestion.ByCounters},
+		"a shaper that counts no discards":               {w{Port: portWithReadings(congestion.Reading{Speed: 1e10, Load: 3e8})}, congestion.Unknown, ""},
+		"discards from before the event":                 {w{Port: portWithReadings(steady, steady, steady)}, congestion.Unknown, ""},
+		"discards that have grown":                       {w{Port: portWithReadings(steady, steady, congestion.Reading{Discards: 0.2})}, congestion.Congested, congestion.ByCounters},
+		"a port at its speed":                            {w{Port: portWithReadings(congestion.Reading{Speed: 5e8, Load: 5e8})}, congestion.Congested, congestion.ByCounters},
+		"a speed that a load has disproved":              {w{Port: portWithReadings(congestion.Reading{Speed: 1e8, Load: 3e8}, congestion.Reading{Speed: 1e8, Load: 1e8})}, congestion.Unknown, ""},
+		"a backup carries the traffic":                   {w{Port: portWithReadings(congestion.Reading{Down: true}), Usual: congestion.Well}, congestion.Clear, congestion.ByUsualTraffic},
+		"the backup is flooded":                          {w{Port: portWithReadings(congestion.Reading{Down: true}), Usual: congestion.Collapsed}, congestion.Congested, congestion.ByUsualTraffic},
+		"the customer blocks ICMP":                       {w{Probes: probeStats("x", 40), Port: portWithReadings(congestion.Reading{Load: 9e8})}, congestion.Unknown, ""},
 		"clean probes beside a surge and a fall":         {w{Probes: clean, Usual: congestion.Fallen, Load: 2e9}, congestion.Congested, congestion.ByUsualTraffic},
-		"a port that is down":                            {w{Port: port(congestion.Reading{Down: true})}, congestion.Down, congestion.ByCounters},
+		"a port that is down":                            {w{Port: portWithReadings(congestion.Reading{Down: true})}, congestion.Down, congestion.ByCounters},
 	} {
 		tt.witnesses.UsualLoad = 4e8
 		tt.witnesses.Load = max(tt.witnesses.Load, 9e8)
@@ -90,7 +90,7 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-func TestCapacityByItsBestSource(t *testing.T) {
+func TestCapacityComesFromMostReliableSource(t *testing.T) {
 	var w congestion.Evidence
 	want := func(bits float64, source congestion.Source) {
 		t.Helper()
@@ -99,17 +99,17 @@ func TestCapacityByItsBestSource(t *testing.T) {
 		}
 	}
 	want(0, "")
-	w.Port = port(congestion.Reading{Speed: 1000})
+	w.Port = portWithReadings(congestion.Reading{Speed: 1000})
 	want(1000, congestion.ByPortSpeed)
 	w.Stated = 500
 	want(500, congestion.ByInventory)
 	w.Measured = congestion.Capacity{Bits: 300, Source: congestion.ByProbes}
 	want(300, congestion.ByProbes)
-	w.Port = port(congestion.Reading{Speed: 1000, Load: 200, Discards: 0.3})
+	w.Port = portWithReadings(congestion.Reading{Speed: 1000, Load: 200, Discards: 0.3})
 	want(200, congestion.ByCounters)
 }
 
-func TestPortRemembersItsShaperWhileTheExcessLasts(t *testing.T) {
+func TestPortKeepsSaturatedRateDuringSurge(t *testing.T) {
 	for name, tt := range map[string]struct {
 		speed, load float64
 		interval    congestion.Interval
@@ -120,7 +120,7 @@ func TestPortRemembersItsShaperWhileTheExcessLasts(t *testing.T) {
 		"the port carries more":          {1000, 230, congestion.Surging, 0},
 		"the surge has ended":            {1000, 50, congestion.Mixed, 0},
 	} {
-		p := port(congestion.Reading{Speed: 1000, Load: 200, Discards: 0.3})
+		p := portWithReadings(congestion.Reading{Speed: 1000, Load: 200, Discards: 0.3})
 		p.Add(congestion.Reading{Speed: tt.speed, Load: tt.load}, tt.interval)
 		if p.Saturated != tt.want {
 			t.Errorf("%s: Saturated = %v, want %v", name, p.Saturated, tt.want)
@@ -130,19 +130,19 @@ func TestPortRemembersItsShaperWhileTheExcessLasts(t *testing.T) {
 
 func TestBlames(t *testing.T) {
 	all := []congestion.Traffic{congestion.Spoofed, congestion.Unresponsive, congestion.Bots, congestion.Crowd, congestion.Tunnel, congestion.Stream, congestion.Transfer}
-	queue := signs("dddddddddx", 4)
+	queue := probeStats("dddddddddx", 4)
 	for name, tt := range map[string]struct {
 		congestion.Evidence
 		blamed int // number of leading elements of all that are blamed
 	}{
-		"a clear line":                    {congestion.Evidence{Probes: signs(".", 40), Load: 2e9}, 0},
-		"a busy router":                   {congestion.Evidence{Probes: signs(".x", 20), Load: 2e9}, 1},
+		"a clear line":                    {congestion.Evidence{Probes: probeStats(".", 40), Load: 2e9}, 0},
+		"a busy router":                   {congestion.Evidence{Probes: probeStats(".x", 20), Load: 2e9}, 1},
 		"a full outbound direction":       {congestion.Evidence{Probes: queue, Load: 8e8, Usual: congestion.Well}, 2},
 		"a burst":                         {congestion.Evidence{Probes: queue, Load: 2e9, Brief: true}, 3},
 		"a lasting queue":                 {congestion.Evidence{Probes: queue, Load: 2e9}, 4},
-		"most probes are lost":            {congestion.Evidence{Probes: signs("dxxx", 10), Load: 2e9}, 6},
-		"60% of the probes are lost":      {congestion.Evidence{Probes: signs("ddxxx", 8), Load: 2e9}, 5},
-		"a busy router on a healthy line": {congestion.Evidence{Probes: signs(".x", 20), Load: 2e9, Usual: congestion.Well}, 0},
+		"most probes are lost":            {congestion.Evidence{Probes: probeStats("dxxx", 10), Load: 2e9}, 6},
+		"60% of the probes are lost":      {congestion.Evidence{Probes: probeStats("ddxxx", 8), Load: 2e9}, 5},
+		"a busy router on a healthy line": {congestion.Evidence{Probes: probeStats(".x", 20), Load: 2e9, Usual: congestion.Well}, 0},
 	} {
 		tt.UsualLoad = 4e8
 		account := congestion.Judge(tt.Evidence)

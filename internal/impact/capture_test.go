@@ -15,11 +15,11 @@ import (
 )
 
 // pcapBuilder builds a pcap file of raw IP packets.
-type wire struct{ b []byte }
+type pcapBuilder struct{ b []byte }
 
-func newWire() *wire {
+func newPcapBuilder() *pcapBuilder {
 	le := binary.LittleEndian
-	w := &wire{le.AppendUint32(nil, 0xa1b2c3d4)}
+	w := &pcapBuilder{le.AppendUint32(nil, 0xa1b2c3d4)}
 	for _, v := range []uint32{4<<16 | 2, 0, 0, 65535, 101} {
 		w.b = le.AppendUint32(w.b, v)
 	}
@@ -28,7 +28,7 @@ func newWire() *wire {
 
 // addPacket appends an IPv4 packet of the given length with TCP or UDP ports. Only its first
 // captured bytes are stored.
-func (w *wire) send(at time.Time, to string, protocol uint8, from, port uint16, length, captured uint32) {
+func (w *pcapBuilder) addPacket(at time.Time, to string, protocol uint8, from, port uint16, length, captured uint32) {
 	p := make([]byte, 40)
 	p[0] = 0x45
 	p[8] = 64
@@ -44,7 +44,7 @@ func (w *wire) send(at time.Time, to string, protocol uint8, from, port uint16, 
 	w.b = append(w.b, p[:captured]...)
 }
 
-func fileOf(t *testing.T, content []byte) string {
+func writeCaptureFile(t *testing.T, content []byte) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "test.pcap")
 	if err := os.WriteFile(path, content, 0o600); err != nil {
@@ -57,14 +57,14 @@ func TestPreviewCapture(t *testing.T) {
 	// Each second, the customer receives 1,000 bytes of DNS answers, 3,000 bytes to its web server
 	// and 6,000 bytes to another host. From second 0, the flood adds 100,000 bytes of DNS answers.
 	traffic := func(from, to int, captured uint32) []byte {
-		w := newWire()
+		w := newPcapBuilder()
 		for second := from; second < to; second++ {
-			w.send(at(second), "203.0.113.9", 17, 53, 4000, 1000, captured)
-			w.send(at(second), "203.0.113.9", 6, 50000, 443, 3000, 40)
-			w.send(at(second), "203.0.113.77", 6, 443, 50000, 6000, 40)
-			w.send(at(second), "198.51.100.1", 17, 53, 4000, 60000, 40)
+			w.addPacket(at(second), "203.0.113.9", 17, 53, 4000, 1000, captured)
+			w.addPacket(at(second), "203.0.113.9", 6, 50000, 443, 3000, 40)
+			w.addPacket(at(second), "203.0.113.77", 6, 443, 50000, 6000, 40)
+			w.addPacket(at(second), "198.51.100.1", 17, 53, 4000, 60000, 40)
 			for i := 0; i < 100 && second >= 0; i++ {
-				w.send(at(second), "203.0.113.9", 17, 53, 4000, 1000, 40)
+				w.addPacket(at(second), "203.0.113.9", 17, 53, 4000, 1000, 40)
 			}
 		}
 		return w.b
@@ -87,7 +87,7 @@ func TestPreviewCapture(t *testing.T) {
 		{"captured too short", time.Time{}, traffic(-100, 0, 20), 32e3, 0, 8e3, 0, 10},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			got, err := impact.PreviewCapture(query(t, row.reported, "proto udp sport 53 => discard"), fileOf(t, row.file))
+			got, err := impact.PreviewCapture(query(t, row.reported, "proto udp sport 53 => discard"), writeCaptureFile(t, row.file))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -101,22 +101,22 @@ func TestPreviewCapture(t *testing.T) {
 				}
 				return
 			}
-			holds(t, "the legitimate share", got.GetWantedPercent(), row.wantedLeast, 15)
-			holds(t, "the legitimate share", got.GetWantedPercent(), row.wantedAtWorst, 15)
+			checkInterval(t, "the legitimate share", got.GetWantedPercent(), row.wantedLeast, 15)
+			checkInterval(t, "the legitimate share", got.GetWantedPercent(), row.wantedAtWorst, 15)
 		})
 	}
 	q := query(t, time.Time{}, "=> discard")
-	if got, err := impact.PreviewCapture(q, fileOf(t, newWire().b)); err != nil || got.GetUnknown() == "" {
+	if got, err := impact.PreviewCapture(q, writeCaptureFile(t, newPcapBuilder().b)); err != nil || got.GetUnknown() == "" {
 		t.Errorf("PreviewCapture(empty capture) = %v, %v; want Unknown to be set", got, err)
 	}
-	if _, err := impact.PreviewCapture(q, fileOf(t, []byte("no capture"))); !errors.Is(err, capture.ErrFormat) {
+	if _, err := impact.PreviewCapture(q, writeCaptureFile(t, []byte("no capture"))); !errors.Is(err, capture.ErrFormat) {
 		t.Errorf("PreviewCapture(text file) error = %v, want capture.ErrFormat", err)
 	}
 }
 
 // TestPreviewCaptureMeasuresFloodRate checks that the arriving rate is that of the flood, however
 // short the capture is and however long the quiet period before the flood.
-func TestCaptureRate(t *testing.T) {
+func TestPreviewCaptureMeasuresFloodRate(t *testing.T) {
 	began := at(0).Add(time.Second / 2)
 	for name, row := range map[string]struct {
 		quiet, flood time.Duration
@@ -127,14 +127,14 @@ func TestCaptureRate(t *testing.T) {
 		"from before the attack": {90 * time.Second, 30 * time.Second, began.Add(4 * time.Second)},
 		"the same, not reported": {90 * time.Second, 30 * time.Second, time.Time{}},
 	} {
-		w := newWire()
+		w := newPcapBuilder()
 		for d := row.quiet; d > 0; d -= time.Second {
-			w.send(began.Add(-d), "203.0.113.9", 6, 40000, 443, 500, 40)
+			w.addPacket(began.Add(-d), "203.0.113.9", 6, 40000, 443, 500, 40)
 		}
 		for i := range time.Duration(1000) {
-			w.send(began.Add(i*row.flood/1000), "203.0.113.9", 17, 53, 4000, 1250, 40)
+			w.addPacket(began.Add(i*row.flood/1000), "203.0.113.9", 17, 53, 4000, 1250, 40)
 		}
-		got, err := impact.PreviewCapture(query(t, row.reported, "=> discard"), fileOf(t, w.b))
+		got, err := impact.PreviewCapture(query(t, row.reported, "=> discard"), writeCaptureFile(t, w.b))
 		if err != nil || math.Abs(got.GetArriving()*row.flood.Seconds()/1e7-1) > 0.01 {
 			t.Errorf("%s: PreviewCapture() = %v, %v; want %g bit/s arriving, within 1%%", name, got, err, 1e7/row.flood.Seconds())
 		}

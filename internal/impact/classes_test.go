@@ -11,7 +11,7 @@ import (
 
 // TestNewTrafficSharesNeedSignificantGrowth checks by how many records a class must grow to count
 // as new traffic. During large floods, the store keeps only a few records of a small customer.
-func TestGrowthWithFewRecords(t *testing.T) {
+func TestNewTrafficSharesNeedSignificantGrowth(t *testing.T) {
 	host := netip.MustParsePrefix("192.0.2.1/32")
 	v := &Victim{Targets: []netip.Prefix{host}}
 	record := []flow.Record{{Destination: host.Addr(), Protocol: 17, Packets: 1, Bytes: 1400, Rate: 16384, Weight: 5}}

@@ -26,8 +26,8 @@ func transfer(sources uint64) sim.Stream {
 	return sim.Stream{PPS: 100e3, Protocol: 17, From: sim.Values{{10000, 30000}}, To: sim.Values{{33001}}, Size: sim.Values{{1500}}, Sources: sources}
 }
 
-func TestLoadNamesWhatFillsTheLine(t *testing.T) {
-	s := attacked(-300, transfer(1))
+func TestDescribeLoadNamesLargestTraffic(t *testing.T) {
+	s := attackedStore(-300, transfer(1))
 	s.export = func(samples *flow.Samples) error {
 		samples.Records = slices.DeleteFunc(samples.Records, func(r flow.Record) bool { return r.Time.Before(at(-290)) })
 		for i := range samples.Records {
@@ -55,8 +55,8 @@ func TestLoadNamesWhatFillsTheLine(t *testing.T) {
 	}
 }
 
-func TestSilentExportersAreNoLowLoad(t *testing.T) {
-	s := attacked(-300)
+func TestDescribeLoadFailsWhenExportersAreSilent(t *testing.T) {
+	s := attackedStore(-300)
 	s.export = func(samples *flow.Samples) error {
 		if samples.From.After(at(0)) {
 			return flow.ErrNoFlows
@@ -68,13 +68,13 @@ func TestSilentExportersAreNoLowLoad(t *testing.T) {
 	}
 }
 
-func TestMatchingCountsOnlyFewSenders(t *testing.T) {
+func TestMeasureMatchingCountsSourcesOnlyIfFew(t *testing.T) {
 	match, err := flowspec.ParseMatch("ipv4 proto udp dport 33001")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for senders, want := range map[uint64]int{3: 3, 5000: 0, 0: 0} {
-		got, err := impact.MeasureMatching(t.Context(), attacked(-10, transfer(senders)), host, []flowspec.Match{match}, at(60))
+		got, err := impact.MeasureMatching(t.Context(), attackedStore(-10, transfer(senders)), host, []flowspec.Match{match}, at(60))
 		if err != nil || got.Sources != want || math.Abs(got.Rate.Bits-1.2e9) > 0.15e9 {
 			t.Errorf("%d senders: MeasureMatching() = %+v, %v; want Sources = %d and about 1.2 Gbit/s", senders, got, err, want)
 		}
@@ -105,7 +105,7 @@ func TestFullestLines(t *testing.T) {
 		packets := megabits * 1000 // in 10 s, at 1,250 bytes on the wire each
 		sums.Add(flow.Row{Time: at(55), Source: to, Destination: to, Packets: packets, Bytes: packets * 1212, Rate: 1000})
 	}
-	samples := attacked(0)
+	samples := attackedStore(0)
 	got, err := impact.FullestLines(t.Context(), struct {
 		flow.Store
 		flow.Sampler

@@ -8,7 +8,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-func TestFewLargeRecordsNeedALongerPeriod(t *testing.T) {
+func TestHasFewLargeRecords(t *testing.T) {
 	records := func(n int, packets uint64, duration time.Duration) []flow.Record {
 		return slices.Repeat([]flow.Record{{Packets: packets, Bytes: 1400 * packets, Rate: 1000, Weight: 1, Duration: duration}}, n)
 	}

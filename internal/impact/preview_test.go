@@ -34,7 +34,7 @@ type store struct {
 	export func(*flow.Samples) error // if not nil, modifies the samples or fails the query
 }
 
-func attacked(since int, floods ...sim.Stream) *store {
+func attackedStore(since int, floods ...sim.Stream) *store {
 	return &store{Store: sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), floods...)}}
 }
 
@@ -64,7 +64,7 @@ func query(t testing.TB, reported time.Time, texts ...string) *impact.Query {
 }
 
 // checkInterval checks that i contains value and is no wider than width.
-func holds(t *testing.T, name string, i *pb.Interval, value, width float64) {
+func checkInterval(t *testing.T, name string, i *pb.Interval, value, width float64) {
 	t.Helper()
 	if i == nil || i.GetLow() > value || i.GetHigh() < value*0.9999 || i.GetHigh()-i.GetLow() > width {
 		t.Errorf("%s = %v, want an interval that contains %g and is at most %g wide", name, i, value, width)
@@ -93,15 +93,15 @@ func TestPreview(t *testing.T) {
 		{"a redirect takes all", "proto udp sport 53 => redirect 65001:666", 30, span{100, 3}, span{0.29, 0.5}, "udp/53 replies"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			got, err := impact.NewSession(attacked(-600, long)).Preview(t.Context(), query(t, at(2), row.rule), at(row.age))
+			got, err := impact.NewSession(attackedStore(-600, long)).Preview(t.Context(), query(t, at(2), row.rule), at(row.age))
 			if err != nil {
 				t.Fatal(err)
 			}
 			if math.Abs(got.GetArriving()/2.165e9-1) > 0.1 {
 				t.Errorf("Arriving = %g bit/s, want 2.165e9 within 10%%", got.GetArriving())
 			}
-			holds(t, "the attack's share", got.GetAttackPercent(), row.attack.value, row.attack.width)
-			holds(t, "the legitimate share", got.GetWantedPercent(), row.wanted.value, row.wanted.width)
+			checkInterval(t, "the attack's share", got.GetAttackPercent(), row.attack.value, row.attack.width)
+			checkInterval(t, "the legitimate share", got.GetWantedPercent(), row.wanted.value, row.wanted.width)
 			if got.GetService() != row.service && row.service != "any" {
 				t.Errorf("worst-hit service = %q, want %q", got.GetService(), row.service)
 			}
@@ -111,9 +111,9 @@ func TestPreview(t *testing.T) {
 
 // TestPreviewAgreesWithDeriveAndMeasure checks that a suggestion, its preview, max_collateral and
 // the measured effect of the announced rule agree, however short the flow history is.
-func TestOneEstimator(t *testing.T) {
+func TestPreviewAgreesWithDeriveAndMeasure(t *testing.T) {
 	for _, since := range []int{-20, -90, -900} {
-		s := attacked(since, sim.Reflection())
+		s := attackedStore(since, sim.Reflection())
 		q := query(t, at(2), "proto udp => discard")
 		suggested, err := impact.NewSession(s).Derive(t.Context(), &impact.Request{Victim: q.Victim}, at(60))
 		if err != nil {
@@ -138,14 +138,14 @@ func TestOneEstimator(t *testing.T) {
 		if preview.GetArriving() != effect.Total.Bits || preview.GetServiceLostShare().GetValue() != effect.Worst.Share || effect.Worst.Share != 1 {
 			t.Errorf("history of %d s: preview = %v, measured effect = %+v; want the same total rate and a worst service loss of 1 in both", -since, preview, effect.Effect)
 		}
-		holds(t, "the lost traffic", preview.GetWanted(), effect.Lost.Bits, 2*effect.Lost.Bits)
+		checkInterval(t, "the lost traffic", preview.GetWanted(), effect.Lost.Bits, 2*effect.Lost.Bits)
 		if collateral != preview.GetWantedPercent().GetHigh() {
 			t.Errorf("Collateral() = %g%%, want the upper end of the preview's %v", collateral, preview.GetWantedPercent())
 		}
 	}
 }
 
-func TestPreviewOfPoorFlows(t *testing.T) {
+func TestPreviewWithIncompleteFlowData(t *testing.T) {
 	each := func(change func(*flow.Record)) func(*flow.Samples) error {
 		return func(s *flow.Samples) error {
 			for i := range s.Records {
@@ -155,7 +155,7 @@ func TestPreviewOfPoorFlows(t *testing.T) {
 		}
 	}
 	preview := func(since int, export func(*flow.Samples) error, rule string) (*pb.Impact, error) {
-		s := attacked(since, sim.Resets())
+		s := attackedStore(since, sim.Resets())
 		s.export = export
 		return impact.NewSession(s).Preview(t.Context(), query(t, at(2), rule), at(30))
 	}
@@ -165,7 +165,7 @@ func TestPreviewOfPoorFlows(t *testing.T) {
 	if err != nil || got.GetTaken().GetLow() != 0 || got.ServiceLostShare != nil {
 		t.Errorf("without TCP flags: Preview() = %v, %v; want Taken.Low = 0 and no ServiceLostShare", got, err)
 	}
-	holds(t, "the legitimate share without TCP flags", got.GetWantedPercent(), 23, 40) // all of the host's TCP may be hit
+	checkInterval(t, "the legitimate share without TCP flags", got.GetWantedPercent(), 23, 40) // all of the host's TCP may be hit
 
 	got, err = preview(-120, each(func(r *flow.Record) { r.Packets, r.Bytes, r.Rate = 100, 100*600, 20 }), "proto tcp len 1500 => discard")
 	if err != nil || got.GetWantedPercent().GetLow() != 0 || got.GetWantedPercent().GetHigh() < 15 {
@@ -186,7 +186,7 @@ func TestPreviewOfPoorFlows(t *testing.T) {
 	if err != nil || got.GetWantedUnknown() == "" || got.GetWantedPercent() != nil || got.GetTaken().GetLow() < 100e6 {
 		t.Errorf("without a baseline: Preview() = %v, %v; want WantedUnknown instead of WantedPercent, and Taken.Low >= 100e6", got, err)
 	}
-	if percent, why, _ := impact.Collateral(t.Context(), attacked(0), query(t, at(2), resets), at(30)); percent != 100 || why == "" {
+	if percent, why, _ := impact.Collateral(t.Context(), attackedStore(0), query(t, at(2), resets), at(30)); percent != 100 || why == "" {
 		t.Errorf("without a baseline: Collateral() = %g, %q; want 100 and a reason", percent, why)
 	}
 
@@ -206,11 +206,11 @@ func TestPreviewOfPoorFlows(t *testing.T) {
 
 // TestPreviewDeliveredSharesUnderOverload checks that a preview estimates the share of each service
 // that gets through an overloaded line, and that it accounts for the rules already in force.
-func TestDelivery(t *testing.T) {
+func TestPreviewDeliveredSharesUnderOverload(t *testing.T) {
 	answers := sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}
 	q := query(t, at(2), "proto udp sport 53 => discard")
 	q.Capacity = 1e9
-	got, err := impact.NewSession(attacked(-300, answers)).Preview(t.Context(), q, at(30))
+	got, err := impact.NewSession(attackedStore(-300, answers)).Preview(t.Context(), q, at(30))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -225,7 +225,7 @@ func TestDelivery(t *testing.T) {
 	clean := impact.RuleOf(query(t, at(2), "proto udp sport 53 len >=1000 => discard").Rules[0], 1, 1)
 	q.Before = []signature.Rule{clean}
 	q.Beside = q.Before
-	got, err = impact.NewSession(attacked(-300, answers)).Preview(t.Context(), q, at(30))
+	got, err = impact.NewSession(attackedStore(-300, answers)).Preview(t.Context(), q, at(30))
 	if all := got.GetDelivered(); err != nil || all.GetWithoutRules() < 0.99 || all.GetWithRules() >= all.GetWithoutRules() {
 		t.Errorf("beside a rule that stops the flood: Delivered = %v, %v; want at least 0.99 without the new rule and less with it", all, err)
 	}
@@ -234,10 +234,10 @@ func TestDelivery(t *testing.T) {
 // TestPreviewReportsPossiblyLegitimateRate checks that a discard of new ESP tunnels is reported as
 // dropping possibly legitimate traffic, and that a discard of CharGen answers or a DSCP mark is
 // not.
-func TestDoubt(t *testing.T) {
+func TestPreviewReportsPossiblyLegitimateRate(t *testing.T) {
 	tunnels := sim.Stream{PPS: 20e3, Protocol: 50, Size: sim.Values{{1250}}, Sources: 30}
 	for rule, want := range map[string]float64{"proto 50 => discard": 200e6, "proto udp sport 19 => discard": 0, "proto 50 => mark 8": 0} {
-		got, err := impact.NewSession(attacked(-300, tunnels, sim.Reflection())).Preview(t.Context(), query(t, at(2), rule), at(30))
+		got, err := impact.NewSession(attackedStore(-300, tunnels, sim.Reflection())).Preview(t.Context(), query(t, at(2), rule), at(30))
 		if err != nil || math.Abs(got.GetDoubtfulBitsPerSecond()-want) > want/4 {
 			t.Errorf("%s: DoubtfulBitsPerSecond = %g, want %g; error: %v", rule, got.GetDoubtfulBitsPerSecond(), want, err)
 		}
@@ -246,9 +246,9 @@ func TestDoubt(t *testing.T) {
 
 // restartedCollector is a collector that started during the attack, but whose detector has kept its
 // baseline.
-type restarted struct{ *store }
+type restartedCollector struct{ *store }
 
-func (restarted) Learned(_ context.Context, targets []netip.Prefix) (*flow.Samples, error) {
+func (restartedCollector) Learned(_ context.Context, targets []netip.Prefix) (*flow.Samples, error) {
 	w := signature.Window{Seconds: 300}
 	for _, r := range sim.Sample(rand.New(rand.NewPCG(1, 1)), targets[0], 2000, w.Seconds, sim.Office()...) {
 		w.Samples = append(w.Samples, signature.FromRecord(r))
@@ -256,8 +256,8 @@ func (restarted) Learned(_ context.Context, targets []netip.Prefix) (*flow.Sampl
 	return impact.SamplesOf(w, at(100))
 }
 
-func TestLearnedBaseline(t *testing.T) {
-	s := restarted{attacked(60, sim.Reflection())}
+func TestSessionUsesDetectorBaselineAfterRestart(t *testing.T) {
+	s := restartedCollector{attackedStore(60, sim.Reflection())}
 	q := query(t, at(2), "proto udp sport 19 => discard")
 	rules := impact.Rules{Rules: []signature.Rule{impact.RuleOf(q.Rules[0], 1, 1)}}
 	got, err := impact.NewSession(s).Measure(t.Context(), &q.Victim, rules, at(100))
@@ -272,8 +272,8 @@ func TestLearnedBaseline(t *testing.T) {
 
 // TestInitialLullIsNotTakenForAttackStart checks that the rise after a lull at the beginning of the
 // history does not count as the start of an attack, so the baseline has its full length.
-func TestLullIsNoOnset(t *testing.T) {
-	s := attacked(-900)
+func TestInitialLullIsNotTakenForAttackStart(t *testing.T) {
+	s := attackedStore(-900)
 	s.export = func(s *flow.Samples) error {
 		s.Records = slices.DeleteFunc(s.Records, func(r flow.Record) bool { return r.Time.Before(at(-897)) })
 		return nil
@@ -287,8 +287,8 @@ func TestLullIsNoOnset(t *testing.T) {
 // TestBaselineExcludesExporterSilence checks that a period in which an exporter was silent does not
 // lower the baseline rate. Otherwise legitimate traffic would count as attack traffic that passes
 // the rules.
-func TestBaselineAcrossSilence(t *testing.T) {
-	s := attacked(-900, sim.Reflection())
+func TestBaselineExcludesExporterSilence(t *testing.T) {
+	s := attackedStore(-900, sim.Reflection())
 	silent := func(when time.Time) bool { return !when.Before(at(-600)) && when.Before(at(-150)) }
 	s.export = func(s *flow.Samples) error {
 		if silent(s.From) && silent(s.To.Add(-time.Second)) {
@@ -309,7 +309,7 @@ func TestBaselineAcrossSilence(t *testing.T) {
 // varies by the minute, and samples it. In nine of ten cases, the estimated interval must contain
 // the share of that traffic that a rule drops during the attack. The interval must also be narrow
 // enough to be useful.
-func TestPropertyInterval(t *testing.T) {
+func TestPropertyIntervalContainsTrueLoss(t *testing.T) {
 	const (
 		cases  = 300
 		before = 10

@@ -26,7 +26,7 @@ func victim() *impact.Request {
 
 // reflectionStore returns a store whose history begins at second since, and in which a reflection
 // flood begins at second 0.
-func flooded(since int) *sim.Store {
+func reflectionStore(since int) *sim.Store {
 	return &sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), sim.Reflection())}
 }
 
@@ -36,7 +36,7 @@ func (f samplerFunc) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samp
 	return f(ctx, q)
 }
 
-func wantDefended(t *testing.T, r *impact.Suggestion, err error, packets float64) {
+func checkStopsFloodOnly(t *testing.T, r *impact.Suggestion, err error, packets float64) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +54,7 @@ func wantDefended(t *testing.T, r *impact.Suggestion, err error, packets float64
 
 func TestDerive(t *testing.T) {
 	during := func(floods func(second float64) bool) *sim.Store {
-		s := flooded(-900)
+		s := reflectionStore(-900)
 		s.Streams = func(t time.Time) []sim.Stream {
 			if floods(t.Sub(at(0)).Seconds()) {
 				return append(sim.Office(), sim.Reflection())
@@ -67,17 +67,17 @@ func TestDerive(t *testing.T) {
 		if q.To.After(at(30)) {
 			q.To = at(30)
 		}
-		return flooded(-600).Sample(ctx, q)
+		return reflectionStore(-600).Sample(ctx, q)
 	})
 	for name, row := range map[string]struct {
 		store         flow.Sampler
 		reported, now time.Time
 		packets       float64
 	}{
-		"seconds into the attack":       {flooded(-120), at(3), at(3), 350e3},
-		"reported five minutes late":    {flooded(-900), at(300), at(300), 350e3},
-		"not reported":                  {flooded(-900), time.Time{}, at(90), 350e3},
-		"running for hours":             {flooded(-900), at(5), at(9000), 350e3},
+		"seconds into the attack":       {reflectionStore(-120), at(3), at(3), 350e3},
+		"reported five minutes late":    {reflectionStore(-900), at(300), at(300), 350e3},
+		"not reported":                  {reflectionStore(-900), time.Time{}, at(90), 350e3},
+		"running for hours":             {reflectionStore(-900), at(5), at(9000), 350e3},
 		"the store lags":                {lagging, at(5), at(280), 350e3},
 		"an earlier flood":              {during(func(s float64) bool { return s >= 0 || s > -400 && s < -300 }), at(2), at(20), 350e3},
 		"in a pause between two pulses": {during(func(s float64) bool { return s >= 0 && s < 20 }), at(2), at(40), 175e3},
@@ -86,12 +86,12 @@ func TestDerive(t *testing.T) {
 			v := victim()
 			v.Reported = row.reported
 			r, err := impact.NewSession(row.store).Derive(t.Context(), v, row.now)
-			wantDefended(t, r, err, row.packets)
+			checkStopsFloodOnly(t, r, err, row.packets)
 		})
 	}
 }
 
-func TestNoRuleWithoutEvidence(t *testing.T) {
+func TestDeriveWithoutBaselineOrSamplingRate(t *testing.T) {
 	for since, want := range map[int]signature.Classification{95: signature.NoBaseline, 20: signature.NoExcess} {
 		store := &sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), sim.Stream{PPS: 50e3, Protocol: 17, To: sim.Values{{5000}}, Size: sim.Values{{900}}})}
 		r, err := impact.NewSession(store).Derive(t.Context(), victim(), at(100))
@@ -111,7 +111,7 @@ func TestNoRuleWithoutEvidence(t *testing.T) {
 // type, and returns its path.
 func captureOf(t *testing.T, from, to int, link uint32) string {
 	t.Helper()
-	s, err := flooded(-900).Sample(t.Context(), flow.SampleQuery{From: at(from), To: at(to), Targets: victim().Targets, Limit: flow.MaxSamples})
+	s, err := reflectionStore(-900).Sample(t.Context(), flow.SampleQuery{From: at(from), To: at(to), Targets: victim().Targets, Limit: flow.MaxSamples})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,14 +137,14 @@ func captureOf(t *testing.T, from, to int, link uint32) string {
 	return path
 }
 
-func TestFromCapture(t *testing.T) {
+func TestSuggestFromCapture(t *testing.T) {
 	flood := captureOf(t, 0, 10, 1)
 	for _, row := range []struct {
 		path, baseline string
 		warns          bool
 	}{{captureOf(t, -120, 10, 1), "", false}, {flood, captureOf(t, -200, -80, 1), false}, {flood, "", true}} {
 		r, err := impact.SuggestFromCapture(victim(), row.path, row.baseline)
-		wantDefended(t, r, err, 175)
+		checkStopsFloodOnly(t, r, err, 175)
 		if slices.ContainsFunc(r.Notes, func(n string) bool { return strings.Contains(n, "--baseline") }) != row.warns {
 			t.Errorf("SuggestFromCapture(%q, %q) notes = %q, want a note about --baseline: %t", row.path, row.baseline, r.Notes, row.warns)
 		}
@@ -159,7 +159,7 @@ func TestFromCapture(t *testing.T) {
 // TestSuggestionHasRulesForDoubtfulTraffic checks that traffic that may be legitimate and fits the
 // line also gets suggested rules, because an operator has asked for them. The verdict must be
 // "doubtful".
-func TestDoubtfulTraffic(t *testing.T) {
+func TestSuggestionHasRulesForDoubtfulTraffic(t *testing.T) {
 	tunnels := sim.Stream{PPS: 30e3, Protocol: 47, Size: sim.Values{{900, 1400}}, Sources: 300}
 	store := &sim.Store{Since: at(-300), Streams: sim.OfficeWith(at(0), tunnels)}
 	r, err := impact.NewSession(store).Derive(t.Context(), victim(), at(30))
@@ -177,8 +177,8 @@ func TestDoubtfulTraffic(t *testing.T) {
 func TestLink(t *testing.T) {
 	req := victim()
 	req.Without = filter.Lacking()
-	r, err := impact.NewSession(flooded(-300)).Derive(t.Context(), req, at(30))
-	wantDefended(t, r, err, 350e3)
+	r, err := impact.NewSession(reflectionStore(-300)).Derive(t.Context(), req, at(30))
+	checkStopsFloodOnly(t, r, err, 350e3)
 	got, part := r.LinkProto(req)
 	if len(got.GetCommands())+len(got.GetOptions()) > 0 || len(got.GetLegitimate()) == 0 || filter.PrintAttack(filter.Junos, part) == "" {
 		t.Errorf("LinkProto() = access list %v, suggestion %v; want an access list and legitimate traffic, but no commands or options", part, got)

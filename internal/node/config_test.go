@@ -20,7 +20,7 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-const whole = `node: n1
+const fullConfig = `node: n1
 data_dir: data
 api: 0.0.0.0:7400
 http: "[::1]:7401"
@@ -50,7 +50,7 @@ func TestParseConfig(t *testing.T) {
 		name, text string
 		want       Config
 	}{
-		{"everything", whole, Config{
+		{"everything", fullConfig, Config{
 			Node: "n1", DataDir: "/etc/x/data", API: "0.0.0.0:7400", HTTP: "[::1]:7401",
 			REST: REST{Listen: "0.0.0.0:7480", Webhooks: []Webhook{
 				{Hook: webhook.Hook{Name: "am", Kind: webhook.Alertmanager, Source: "prometheus", Proof: webhook.Bearer, PerSecond: 2.5}, SecretName: "edge1-md5"},
@@ -207,7 +207,7 @@ func TestReadConfigRelativeToFile(t *testing.T) {
 }
 
 func FuzzParseConfig(f *testing.F) {
-	f.Add([]byte(whole))
+	f.Add([]byte(fullConfig))
 	f.Add([]byte("node: n1\nnode: n2\n? [a]\n: b\n"))
 	f.Add([]byte("cluster: {members: [1, {}]}\nsecrets: []\n"))
 	f.Fuzz(func(t *testing.T, data []byte) {

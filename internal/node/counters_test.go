@@ -12,11 +12,11 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-const countersTop = "node: n1\ndata_dir: d\nspeaker: {socket: /run/s}\nbgp: {asn: 65001, router_id: 192.0.2.1}\nsecrets: {a: a, b: b}\n"
+const countersConfigHeader = "node: n1\ndata_dir: d\nspeaker: {socket: /run/s}\nbgp: {asn: 65001, router_id: 192.0.2.1}\nsecrets: {a: a, b: b}\n"
 
 func TestCountersConfig(t *testing.T) {
 	t.Parallel()
-	c, err := ParseConfig("n1.yaml", "/etc", []byte(countersTop+`snmp: {community_secret: a}
+	c, err := ParseConfig("n1.yaml", "/etc", []byte(countersConfigHeader+`snmp: {community_secret: a}
 gnmi: {user: u, password_secret: a, ca: ca.pem}
 counters:
   routers:
@@ -53,7 +53,7 @@ func TestCountersConfigRefused(t *testing.T) {
 		"routers: [{" + xr + ", gnmi: {cert: c.pem}}]":                                                       "and key are both needed",
 		"routers: [{" + xr + ", gnmi: {user: u, password_secret: a, ca: c.pem, plaintext: true}}]":           "excludes",
 	} {
-		if _, err := ParseConfig("n1.yaml", "/etc", []byte(countersTop+"counters: {"+section+"}\n")); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
+		if _, err := ParseConfig("n1.yaml", "/etc", []byte(countersConfigHeader+"counters: {"+section+"}\n")); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("ParseConfig(counters: {%s}) error = %v, want one containing %q and no password", section, err, want)
 		}
 	}
@@ -75,7 +75,7 @@ func TestCheckCounters(t *testing.T) {
 		"a, cert: a, key: a": {Grade: Bad, Text: "cannot use gnmi.cert"},
 		"b":                  {Grade: Bad, Text: "printable ASCII"},
 	} {
-		cfg, err := ParseConfig("n1.yaml", dir, []byte(countersTop+"gnmi: {user: u, password_secret: "+keys+"}\ncounters: {routers: [{name: e1, reader: iosxr-gnmi, address: 192.0.2.11}]}\n"))
+		cfg, err := ParseConfig("n1.yaml", dir, []byte(countersConfigHeader+"gnmi: {user: u, password_secret: "+keys+"}\ncounters: {routers: [{name: e1, reader: iosxr-gnmi, address: 192.0.2.11}]}\n"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -86,7 +86,7 @@ func TestParseCrash(t *testing.T) {
 // TestCrashTrackerQuarantinesAfterSecondCrash checks that a router is quarantined when its messages
 // crash the speaker twice within a day. Crashes while sending and crashes caused by other routers
 // do not count.
-func TestCrashWatch(t *testing.T) {
+func TestCrashTrackerQuarantinesAfterSecondCrash(t *testing.T) {
 	dir := t.TempDir()
 	reading, sending := crashReport(t, "reading"), crashReport(t, "sending")
 	now := time.Date(2026, 11, 24, 3, 0, 0, 0, time.UTC)
@@ -95,7 +95,7 @@ func TestCrashWatch(t *testing.T) {
 	// runProcess simulates one run of the speaker, in which engine 3 connects to talksTo and which
 	// ends with the given crash report. It returns the routers that were quarantined at the start,
 	// with the reasons.
-	life := func(talksTo netip.Addr, crash []byte) map[netip.Addr]string {
+	runProcess := func(talksTo netip.Addr, crash []byte) map[netip.Addr]string {
 		t.Helper()
 		w, err := newCrashTracker(dir, slog.New(slog.NewTextHandler(&log, nil)), func() time.Time { return now })
 		if err != nil {
@@ -114,28 +114,28 @@ func TestCrashWatch(t *testing.T) {
 		}
 		return out
 	}
-	life(edge1, reading)
-	if q := life(edge1, sending); len(q) > 0 {
+	runProcess(edge1, reading)
+	if q := runProcess(edge1, sending); len(q) > 0 {
 		t.Errorf("after one crash: quarantined %v, want none", q)
 	}
-	if q := life(edge2, reading); len(q) > 0 {
+	if q := runProcess(edge2, reading); len(q) > 0 {
 		t.Errorf("after one crash while reading and one while sending: quarantined %v, want none", q)
 	}
-	if q := life(edge1, reading); len(q) > 0 {
+	if q := runProcess(edge1, reading); len(q) > 0 {
 		t.Errorf("after one crash by each router: quarantined %v, want none", q)
 	}
-	q := life(edge2, nil)
+	q := runProcess(edge2, nil)
 	if why := q[edge1]; len(q) != 1 || !strings.Contains(why, "crashed the speaker 2 times") || !strings.Contains(why, "tidegate speaker unquarantine edge-192.0.2.1") {
 		t.Errorf("after two crashes by edge1: quarantined %v, want only edge1, with the crash count and the unquarantine command", q)
 	}
-	if q := life(edge2, nil); len(q) != 1 {
+	if q := runProcess(edge2, nil); len(q) != 1 {
 		t.Errorf("after a clean exit: quarantined %v, want one router", q)
 	}
 	if last, err := os.ReadFile(lastCrashFile(dir)); err != nil || !bytes.Equal(last, reading) {
 		t.Errorf("last crash file: error %v, %d bytes; want the last report of %d bytes", err, len(last), len(reading))
 	}
 	now = now.Add(crashRetention + time.Second)
-	if q := life(edge2, nil); len(q) > 0 {
+	if q := runProcess(edge2, nil); len(q) > 0 {
 		t.Errorf("after the retention period: quarantined %v, want none", q)
 	}
 	if !strings.Contains(log.String(), "crashed while it read a message of a router") {
@@ -149,7 +149,7 @@ func TestCrashWatch(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if q := life(edge1, reading); len(q) > 0 {
+	if q := runProcess(edge1, reading); len(q) > 0 {
 		t.Errorf("with damaged files: quarantined %v, want none", q)
 	}
 }

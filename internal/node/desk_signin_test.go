@@ -19,11 +19,11 @@ import (
 )
 
 // TestDeskSignInLink checks that a link from CreateLink signs the operator in to the node's web UI.
-func TestDeskByLink(t *testing.T) {
-	cfg := solo(t)
+func TestDeskSignInLink(t *testing.T) {
+	cfg := singleNodeConfig(t)
 	cfg.Desk.Listen = "127.0.0.1:0"
-	at, stop := run(t, cfg)
-	get(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
+	at, stop := startNode(t, cfg)
+	getUntilStatus(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
 	keys, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKI().Operator))
 	if err != nil {
 		t.Fatal(err)

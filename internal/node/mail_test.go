@@ -51,7 +51,7 @@ func TestReadMail(t *testing.T) {
 // TestBrokenMailTemplatesAreOnlyAWarning checks that, if the template directory is unusable,
 // loadTemplates still returns templates so that the node can start, and "tidegate check" reports a
 // caution.
-func TestBrokenTemplates(t *testing.T) {
+func TestBrokenMailTemplatesAreOnlyAWarning(t *testing.T) {
 	t.Parallel()
 	m := Mail{Server: "127.0.0.1:25", From: "noc@example.net", Templates: t.TempDir()}
 	texts, err := m.loadTemplates()

@@ -15,7 +15,7 @@ import (
 // TestMetricsInDocs checks that docs/reference/metrics.md lists the node's metrics with their help
 // texts. That includes labelled metrics, which appear in /metrics only once they have a value.
 func TestMetricsInDocs(t *testing.T) {
-	cfg := solo(t)
+	cfg := singleNodeConfig(t)
 	cfg.REST.Listen = "127.0.0.1:0"
 	n, err := New(cfg, Deps{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {

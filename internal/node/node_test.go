@@ -26,7 +26,7 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-func solo(t *testing.T) Config {
+func singleNodeConfig(t *testing.T) Config {
 	t.Helper()
 	return Config{
 		Node: "solo", DataDir: filepath.Join(t.TempDir(), "data"), API: "127.0.0.1:0", HTTP: "127.0.0.1:0",
@@ -36,7 +36,7 @@ func solo(t *testing.T) Config {
 
 // startNode starts a node. It returns the node's addresses and a function that stops the node and
 // returns the result of Run.
-func run(t *testing.T, cfg Config) (Addresses, func() error) {
+func startNode(t *testing.T, cfg Config) (Addresses, func() error) {
 	t.Helper()
 	up := make(chan Addresses, 1)
 	n, err := New(cfg, Deps{Logger: slog.New(slog.DiscardHandler), Version: "test", Listening: func(a Addresses) { up <- a }})
@@ -63,7 +63,7 @@ func run(t *testing.T, cfg Config) (Addresses, func() error) {
 
 // getUntilStatus requests url until the response has the given status code, and returns the body.
 // It has no timeout of its own.
-func get(t *testing.T, url string, status int) string {
+func getUntilStatus(t *testing.T, url string, status int) string {
 	t.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -89,15 +89,15 @@ func get(t *testing.T, url string, status int) string {
 }
 
 func TestSingleNode(t *testing.T) {
-	cfg := solo(t)
-	at, stop := run(t, cfg)
-	if got := get(t, "http://"+at.HTTP+"/readyz", http.StatusOK); got != "ready\n" {
+	cfg := singleNodeConfig(t)
+	at, stop := startNode(t, cfg)
+	if got := getUntilStatus(t, "http://"+at.HTTP+"/readyz", http.StatusOK); got != "ready\n" {
 		t.Errorf("GET /readyz = %q, want \"ready\\n\"", got)
 	}
-	if got := get(t, "http://"+at.HTTP+"/livez", http.StatusOK); got != "alive\n" {
+	if got := getUntilStatus(t, "http://"+at.HTTP+"/livez", http.StatusOK); got != "alive\n" {
 		t.Errorf("GET /livez = %q, want \"alive\\n\"", got)
 	}
-	if got := get(t, "http://"+at.HTTP+"/metrics", http.StatusOK); !strings.Contains(got, "tidegate_applied_index") || !strings.Contains(got, "go_goroutines") {
+	if got := getUntilStatus(t, "http://"+at.HTTP+"/metrics", http.StatusOK); !strings.Contains(got, "tidegate_applied_index") || !strings.Contains(got, "go_goroutines") {
 		t.Errorf("GET /metrics =\n%s\nwant tidegate_applied_index and go_goroutines", got)
 	}
 	tick := time.NewTicker(10 * time.Millisecond)
@@ -132,7 +132,7 @@ func TestSingleNode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, stop := run(t, cfg)
+		_, stop := startNode(t, cfg)
 		if err := stop(); err != nil {
 			t.Fatal(err)
 		}
@@ -148,15 +148,15 @@ func TestSingleNode(t *testing.T) {
 
 // TestRESTGatewayIsOffUnlessConfigured checks that the REST gateway listens only if rest.listen is
 // set, and that it then accepts a client certificate from the node's own CA.
-func TestREST(t *testing.T) {
-	cfg := solo(t)
-	if at, stop := run(t, cfg); at.REST != "" {
+func TestRESTGatewayIsOffUnlessConfigured(t *testing.T) {
+	cfg := singleNodeConfig(t)
+	if at, stop := startNode(t, cfg); at.REST != "" {
 		t.Errorf("without rest.listen: the gateway listens on %s, want no listener", at.REST)
 	} else if err := stop(); err != nil {
 		t.Fatal(err)
 	}
 	cfg.REST.Listen = "127.0.0.1:0"
-	at, stop := run(t, cfg)
+	at, stop := startNode(t, cfg)
 	client, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKI().Operator))
 	if err != nil {
 		t.Fatal(err)
@@ -184,8 +184,8 @@ func TestREST(t *testing.T) {
 // TestNodeStaysDrainedWithDamagedDrainFile checks that a node starts drained if the drain file
 // exists, even if it is damaged, and reports that in its status, readiness and metrics until
 // Resume. A stale speaker socket must not prevent the start.
-func TestStaysOut(t *testing.T) {
-	cfg := solo(t)
+func TestNodeStaysDrainedWithDamagedDrainFile(t *testing.T) {
+	cfg := singleNodeConfig(t)
 	if err := os.MkdirAll(cfg.DataDir, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -199,7 +199,7 @@ func TestStaysOut(t *testing.T) {
 	l.SetUnlinkOnClose(false)
 	l.Close()
 
-	at, stop := run(t, cfg)
+	at, stop := startNode(t, cfg)
 	c, err := remote.Dial(t.Context(), cfg.SpeakerSocket())
 	if err != nil {
 		t.Fatal(err)
@@ -209,19 +209,19 @@ func TestStaysOut(t *testing.T) {
 	if err != nil || !strings.Contains(st.GetSpeaker().GetOut().GetTrouble(), "damaged") {
 		t.Errorf("Status() = %v, %v; want a drain whose trouble mentions \"damaged\"", st, err)
 	}
-	if got := get(t, "http://"+at.HTTP+"/readyz", http.StatusServiceUnavailable); !strings.Contains(got, "out: everything is withdrawn") {
+	if got := getUntilStatus(t, "http://"+at.HTTP+"/readyz", http.StatusServiceUnavailable); !strings.Contains(got, "out: everything is withdrawn") {
 		t.Errorf("GET /readyz = %q, want it to contain \"out: everything is withdrawn\"", got)
 	}
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	for !strings.Contains(get(t, "http://"+at.HTTP+"/metrics", http.StatusOK), "tidegate_bgp_out 1") {
+	for !strings.Contains(getUntilStatus(t, "http://"+at.HTTP+"/metrics", http.StatusOK), "tidegate_bgp_out 1") {
 		// The speaker exposes its metrics only once it runs.
 		<-tick.C
 	}
 	if r, err := c.Resume(t.Context(), &speakerv1.ResumeRequest{}); err != nil || r.GetEnded() == nil {
 		t.Errorf("Resume() = %v, %v; want the ended drain", r, err)
 	}
-	get(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
+	getUntilStatus(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
 	if err := stop(); err != nil {
 		t.Fatal(err)
 	}
@@ -233,7 +233,7 @@ func TestStaysOut(t *testing.T) {
 }
 
 func TestRunTwice(t *testing.T) {
-	n, err := New(solo(t), Deps{Logger: slog.New(slog.DiscardHandler)})
+	n, err := New(singleNodeConfig(t), Deps{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -283,7 +283,7 @@ func TestNewRefuses(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			cfg := solo(t)
+			cfg := singleNodeConfig(t)
 			cfg.Cluster.Name = "demo"
 			r.change(&cfg)
 			_, err := New(cfg, Deps{Logger: slog.New(slog.DiscardHandler)})
@@ -294,7 +294,7 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-func TestRunParts(t *testing.T) {
+func TestRunComponentsStopsInReverseOrder(t *testing.T) {
 	failure := errors.New("disk on fire")
 	rows := []struct {
 		name string
@@ -312,7 +312,7 @@ func TestRunParts(t *testing.T) {
 			defer cancel()
 			// Components stop one at a time, so no lock is needed; -race verifies that.
 			var stopped []string
-			make1 := func(name string) component {
+			newComponent := func(name string) component {
 				return component{name, func(ctx context.Context) error {
 					if name == r.fail {
 						return r.err
@@ -325,7 +325,7 @@ func TestRunParts(t *testing.T) {
 			if r.fail == "" {
 				cancel()
 			}
-			err := runComponents(ctx, []component{make1("a"), make1("b"), make1("c")})
+			err := runComponents(ctx, []component{newComponent("a"), newComponent("b"), newComponent("c")})
 			if !errors.Is(err, r.want) || (err == nil) != (r.want == nil) {
 				t.Errorf("got %v, want %v", err, r.want)
 			}
@@ -337,7 +337,7 @@ func TestRunParts(t *testing.T) {
 	}
 }
 
-func TestRunPartsEndingByItselfIsAFailure(t *testing.T) {
+func TestRunComponentsFailsIfOneReturnsEarly(t *testing.T) {
 	err := runComponents(t.Context(), []component{{"a", func(context.Context) error { return nil }}})
 	if err == nil || err.Error() != "a ended by itself" {
 		t.Errorf("runComponents() = %v, want the error \"a ended by itself\"", err)
@@ -416,7 +416,7 @@ func TestCheck(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			cfg := solo(t)
+			cfg := singleNodeConfig(t)
 			r.change(&cfg)
 			found := Check(cfg, time.Now())
 			if got := grades(found)[r.what]; got != r.want {

@@ -40,11 +40,11 @@ func dialAs(t *testing.T, at Addresses, dir string) (*grpc.ClientConn, *tls.Conf
 // TestRevocationEndsAccess checks that revoking a certificate ends its open streams and its web
 // session, and that new calls are rejected.
 func TestRevocationEndsAccess(t *testing.T) {
-	cfg := solo(t)
+	cfg := singleNodeConfig(t)
 	cfg.Desk.Listen = "127.0.0.1:0"
-	at, stop := run(t, cfg)
+	at, stop := startNode(t, cfg)
 	defer func() { _ = stop() }()
-	get(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
+	getUntilStatus(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	conn, keys := dialAs(t, at, cfg.OwnPKI().Operator)
@@ -97,7 +97,7 @@ func TestRevocationEndsAccess(t *testing.T) {
 // TestExpiredClientCertificateRaisesPage checks that a detector with an expired certificate is
 // rejected and causes an alert of severity page. It covers gRPC and HTTPS, which report a failed
 // handshake differently.
-func TestExpiredCertificatePages(t *testing.T) {
+func TestExpiredClientCertificateRaisesPage(t *testing.T) {
 	paged := make(chan struct{})
 	done := sync.OnceFunc(func() { close(paged) })
 	alertmanager := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -112,9 +112,9 @@ func TestExpiredCertificatePages(t *testing.T) {
 		}
 	}))
 	defer alertmanager.Close()
-	cfg := solo(t)
+	cfg := singleNodeConfig(t)
 	cfg.REST.Listen, cfg.Alerts.Alertmanagers = "127.0.0.1:0", []string{alertmanager.URL}
-	at, stop := run(t, cfg)
+	at, stop := startNode(t, cfg)
 	defer func() { _ = stop() }()
 	ca, err := pki.ReadCA(cfg.OwnPKI().Authority)
 	if err != nil {

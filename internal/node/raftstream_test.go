@@ -42,7 +42,7 @@ func listen(t *testing.T) net.Listener {
 	return l
 }
 
-func TestStreams(t *testing.T) {
+func TestRaftStreamsAcceptOnlyMembers(t *testing.T) {
 	ca, err := pki.NewCA("demo")
 	if err != nil {
 		t.Fatal(err)
@@ -123,7 +123,7 @@ func TestStreams(t *testing.T) {
 	}
 }
 
-func TestStreamsCloseBeforeOpen(t *testing.T) {
+func TestRaftStreamsCloseBeforeOpen(t *testing.T) {
 	ca, err := pki.NewCA("demo")
 	if err != nil {
 		t.Fatal(err)

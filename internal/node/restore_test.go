@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-func TestPartWaitsForTheState(t *testing.T) {
+func TestAfterRestoreWaitsForRestoreOrStop(t *testing.T) {
 	for name, stops := range map[string]bool{"the state is restored": false, "the node stops": true} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {

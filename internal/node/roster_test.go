@@ -13,8 +13,8 @@ import (
 // TestRosterLoadsSavedMembers checks that the speaker of a node that joined later learns the other
 // members from the roster file, although its configuration lists only itself, and derives its trial
 // delay from them. A truncated file must not change the roster.
-func TestRoster(t *testing.T) {
-	cfg := solo(t)
+func TestRosterLoadsSavedMembers(t *testing.T) {
+	cfg := singleNodeConfig(t)
 	cfg.Node, cfg.DataDir = "n4", t.TempDir()
 	cfg.Cluster.Members = []Member{{"n4", "192.0.2.4:7500", "192.0.2.4:7400"}}
 	r := newRoster(cfg)

@@ -28,12 +28,12 @@ import (
 )
 
 // syncBuffer is a log buffer that is safe for concurrent use.
-type lines struct {
+type syncBuffer struct {
 	mu sync.Mutex // guards the field below
 	b  bytes.Buffer
 }
 
-func (l *lines) Write(p []byte) (int, error) {
+func (l *syncBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.Write(p)
@@ -43,7 +43,7 @@ func (l *lines) Write(p []byte) (int, error) {
 // that no secret appears in the log, the metrics, the audit file or API responses.
 func TestSecretsStayOut(t *testing.T) {
 	const right, wrong, md5 = "right-4f1c9b2e7a6d5038", "wrong-8e7d6c5b4a392817", "md5-2b7e151628aed2a6"
-	cfg := solo(t)
+	cfg := singleNodeConfig(t)
 	file := filepath.Join(t.TempDir(), "hook")
 	if err := os.WriteFile(file, []byte(right+"\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -56,7 +56,7 @@ func TestSecretsStayOut(t *testing.T) {
 	cfg.REST = REST{Listen: "127.0.0.1:0", Webhooks: []Webhook{{
 		Hook: webhook.Hook{Name: "am", Kind: webhook.Alertmanager, Source: "prometheus", Proof: webhook.Bearer}, SecretName: "hook",
 	}}}
-	log, up := &lines{}, make(chan Addresses, 1)
+	log, up := &syncBuffer{}, make(chan Addresses, 1)
 	n, err := New(cfg, Deps{
 		Logger:    slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})),
 		Listening: func(a Addresses) { up <- a },
@@ -68,7 +68,7 @@ func TestSecretsStayOut(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- n.Run(ctx) }()
 	at := <-up
-	get(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
+	getUntilStatus(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
 	client, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKI().Operator))
 	if err != nil {
 		t.Fatal(err)
@@ -96,7 +96,7 @@ func TestSecretsStayOut(t *testing.T) {
 		t.Errorf("status codes = %v, want the webhook to treat the right and the wrong secret differently", codes)
 	}
 	token, answers := useSecrets(t, cfg, at)
-	metrics := get(t, "http://"+at.HTTP+"/metrics", http.StatusOK)
+	metrics := getUntilStatus(t, "http://"+at.HTTP+"/metrics", http.StatusOK)
 	cancel()
 	if err := <-ended; err != nil {
 		t.Fatal(err)
@@ -206,7 +206,7 @@ func useSecrets(t *testing.T, cfg Config, at Addresses) (secret, answers string)
 }
 
 // String returns everything that has been written.
-func (l *lines) String() string {
+func (l *syncBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.String()

@@ -31,11 +31,11 @@ import (
 // It also checks that only the node's user can access the files that the node creates, even in an
 // existing world-readable data directory.
 func TestStrangers(t *testing.T) {
-	cfg := solo(t)
+	cfg := singleNodeConfig(t)
 	if err := os.Mkdir(cfg.DataDir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	log, up := &lines{}, make(chan Addresses, 1)
+	log, up := &syncBuffer{}, make(chan Addresses, 1)
 	n, err := New(cfg, Deps{Logger: slog.New(slog.NewTextHandler(log, nil)), Listening: func(a Addresses) { up <- a }})
 	if err != nil {
 		t.Fatal(err)
@@ -44,7 +44,7 @@ func TestStrangers(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- n.Run(ctx) }()
 	at := <-up
-	get(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
+	getUntilStatus(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
 	admin, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKI().Admin))
 	if err != nil {
 		t.Fatal(err)

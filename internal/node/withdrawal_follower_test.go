@@ -23,25 +23,28 @@ import (
 )
 
 // fakeSpeaker records the number of routes in the last Set call.
-type sets struct{ routes int }
+type fakeSpeaker struct{ routes int }
 
-func (s *sets) Set(_ context.Context, w wanted.Set) error { s.routes = len(w.Routes); return nil }
-func (*sets) Report(wanted.Part) wanted.Status            { return wanted.Status{} }
-func (*sets) Out() (wanted.Out, bool)                     { return wanted.Out{}, false }
-func (*sets) OwnQuarantined() []wanted.Withheld           { return nil }
+func (s *fakeSpeaker) Set(_ context.Context, w wanted.Set) error {
+	s.routes = len(w.Routes)
+	return nil
+}
+func (*fakeSpeaker) Report(wanted.Part) wanted.Status  { return wanted.Status{} }
+func (*fakeSpeaker) Out() (wanted.Out, bool)           { return wanted.Out{}, false }
+func (*fakeSpeaker) OwnQuarantined() []wanted.Withheld { return nil }
 
 // fakeNodeConn is a connection to a node that returns response. If response is nil, calls fail with
 // Unavailable.
-type answers struct {
+type fakeNodeConn struct {
 	grpc.ClientConnInterface
-	say *pb.WantedRoutesResponse
+	response *pb.WantedRoutesResponse
 }
 
-func (a answers) Invoke(_ context.Context, _ string, req, resp any, _ ...grpc.CallOption) error {
-	if a.say == nil {
+func (a fakeNodeConn) Invoke(_ context.Context, _ string, req, resp any, _ ...grpc.CallOption) error {
+	if a.response == nil {
 		return status.Error(codes.Unavailable, "gone")
 	}
-	out := proto.CloneOf(a.say)
+	out := proto.CloneOf(a.response)
 	if !req.(*pb.WantedRoutesRequest).GetWithRoutes() {
 		out.Routes = nil
 	}
@@ -51,8 +54,8 @@ func (a answers) Invoke(_ context.Context, _ string, req, resp any, _ ...grpc.Ca
 
 // TestFollowerWithdrawsWhenControllerLags checks that the speaker withdraws routes that the other
 // nodes no longer want, but only after its own controller has had one interval to do so.
-func TestFollower(t *testing.T) {
-	says := func(revision uint64, keys ...string) *pb.WantedRoutesResponse {
+func TestFollowerWithdrawsWhenControllerLags(t *testing.T) {
+	response := func(revision uint64, keys ...string) *pb.WantedRoutesResponse {
 		out := &pb.WantedRoutesResponse{Revision: revision}
 		for _, k := range keys {
 			out.Routes = append(out.Routes, &pb.WantedRoute{Key: []byte(k)})
@@ -66,21 +69,21 @@ func TestFollower(t *testing.T) {
 		want    int
 		removed bool
 	}{
-		{name: "the controller is dead", n2: says(12, "a"), n3: says(12, "a"), want: 1},
-		{name: "one of the others is dead too", n3: says(12, "a"), want: 1},
-		{name: "one of the others lags too", n2: says(10, "a", "b"), n3: says(12, "a"), want: 1},
-		{name: "the controller follows a moment later", n2: says(12, "a"), want: 2, between: func(n *remote.Narrowed) {
+		{name: "the controller is dead", n2: response(12, "a"), n3: response(12, "a"), want: 1},
+		{name: "one of the others is dead too", n3: response(12, "a"), want: 1},
+		{name: "one of the others lags too", n2: response(10, "a", "b"), n3: response(12, "a"), want: 1},
+		{name: "the controller follows a moment later", n2: response(12, "a"), want: 2, between: func(n *remote.Narrowed) {
 			if err := n.Set(t.Context(), wanted.Set{Revision: 12, Routes: routes("a", "c")}); err != nil {
 				t.Error(err)
 			}
 		}},
-		{name: "nothing is newer", n2: says(10), n3: says(9), want: 2},
+		{name: "nothing is newer", n2: response(10), n3: response(9), want: 2},
 		{name: "no other node responds", want: 2},
 		{name: "the node was removed", n2: &pb.WantedRoutesResponse{Revision: 12, Removed: true}, removed: true},
 		{name: "a lagging node reports this node as removed", n2: &pb.WantedRoutesResponse{Revision: 9, Removed: true}, want: 2},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := &sets{}
+			s := &fakeSpeaker{}
 			now := wanted.Instant(100)
 			narrowed := &remote.Narrowed{Announcer: s, Elapsed: func() wanted.Instant { return now }}
 			removed := false
@@ -88,7 +91,7 @@ func TestFollower(t *testing.T) {
 				speaker: narrowed, self: "n1", log: slog.New(slog.DiscardHandler), onRemoved: func() { removed = true },
 				members: func() []Member { return []Member{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}} },
 				dial: func(m controller.Member) (grpc.ClientConnInterface, error) {
-					return answers{say: map[string]*pb.WantedRoutesResponse{"n2": tt.n2, "n3": tt.n3}[m.ID]}, nil
+					return fakeNodeConn{response: map[string]*pb.WantedRoutesResponse{"n2": tt.n2, "n3": tt.n3}[m.ID]}, nil
 				},
 			}
 			if err := narrowed.Set(t.Context(), wanted.Set{Revision: 10, Routes: routes("a", "b")}); err != nil {
@@ -112,7 +115,7 @@ func TestFollower(t *testing.T) {
 
 // TestFollowerWaitsForSlightlyLateController checks that the speaker follows the other nodes if its
 // controller has stalled or lags by seconds, but not if it is only slightly late.
-func TestSlowControllerIsWaitedFor(t *testing.T) {
+func TestFollowerWaitsForSlightlyLateController(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		routes int
@@ -127,12 +130,12 @@ func TestSlowControllerIsWaitedFor(t *testing.T) {
 		{"advances too slowly", 1, func(q uint64) uint64 { return q }, 8},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s, say := &sets{}, &pb.WantedRoutesResponse{}
+			s, say := &fakeSpeaker{}, &pb.WantedRoutesResponse{}
 			q, got := uint64(3), uint64(0)
 			narrowed := &remote.Narrowed{Announcer: s, Elapsed: func() wanted.Instant { return wanted.Instant(q) * wanted.Instant(followInterval) }}
 			f := &withdrawalFollower{
 				speaker: narrowed, log: slog.New(slog.DiscardHandler), members: func() []Member { return []Member{{ID: "n2"}} },
-				dial: func(controller.Member) (grpc.ClientConnInterface, error) { return answers{say: say}, nil },
+				dial: func(controller.Member) (grpc.ClientConnInterface, error) { return fakeNodeConn{response: say}, nil },
 			}
 			for ; q < 50 && got == 0; q++ {
 				say.Revision = 100 * q
@@ -153,7 +156,7 @@ func TestSlowControllerIsWaitedFor(t *testing.T) {
 // TestViewFromResponse checks that another node's FlowSpec, RTBH and upstream routes and its
 // withheld routes are converted without loss. It includes routes as older versions send them,
 // without a lifetime or with only a key.
-func TestViewOf(t *testing.T) {
+func TestViewFromResponse(t *testing.T) {
 	rule, err := flowspec.ParseRule("dst 203.0.113.9/32 proto udp => rate 10Mbps")
 	if err != nil {
 		t.Fatal(err)

@@ -27,7 +27,7 @@ func recording(server, target netip.Addr, collapses bool) replay.Source {
 			flooded := second >= floodStart
 			for i := range webSamples + floodSamples {
 				f := decode.Flow{
-					Exporter: router, Source: anybody(&random), Destination: server, Protocol: traffic.TCP, TCPFlags: traffic.ACK,
+					Exporter: router, Source: randomSource(&random), Destination: server, Protocol: traffic.TCP, TCPFlags: traffic.ACK,
 					SourcePort: uint16(30000 + random.Below(9000)), DestinationPort: 443, Packets: 1, Bytes: 468, Rate: 10_000, Forwarded: true,
 				}
 				sent := i == 0 || !flooded || !collapses
@@ -48,7 +48,7 @@ func recording(server, target netip.Addr, collapses bool) replay.Source {
 	return replay.Source{Start: noon, Size: 1, Read: read}
 }
 
-func TestPages(t *testing.T) {
+func TestReplayCountsPagesToOperators(t *testing.T) {
 	server := netip.MustParseAddr("10.9.0.7")
 	link := netip.MustParseAddr("198.18.0.1")
 	const customer = "{kind: Customer, id: school, official: [10.9.0.0/24], links: [{prefix: 198.18.0.0/31}], capacity: 1Gbps}"

@@ -64,13 +64,13 @@ type packet struct {
 	data []byte
 }
 
-func anybody(random *traffic.Random) netip.Addr {
+func randomSource(random *traffic.Random) netip.Addr {
 	return netip.AddrFrom4([4]byte{byte(20 + random.Below(60)), byte(random.Below(256)), byte(random.Below(256)), 1})
 }
 
 // sflowPackets returns raw IP packets with sFlow datagrams. They describe five minutes of web
 // traffic, with an NTP reflection of 1.9 Gbps from floodStart to floodEnd.
-func exported(t testing.TB) (packets []packet) {
+func sflowPackets(t testing.TB) (packets []packet) {
 	t.Helper()
 	encoder, err := export.New("sflow", router, 10_000)
 	if err != nil {
@@ -81,13 +81,13 @@ func exported(t testing.TB) (packets []packet) {
 		var samples []traffic.Packet
 		for range 5 {
 			samples = append(samples, traffic.Packet{
-				Source: anybody(&random), Destination: victim, Protocol: traffic.TCP, Flags: traffic.ACK,
+				Source: randomSource(&random), Destination: victim, Protocol: traffic.TCP, Flags: traffic.ACK,
 				SourcePort: uint16(30000 + random.Below(9000)), DestinationPort: 443, Length: 200,
 			})
 		}
 		for len(samples) < 55 && floodStart <= second && second < floodEnd {
 			samples = append(samples, traffic.Packet{
-				Source: anybody(&random), Destination: victim, Protocol: traffic.UDP,
+				Source: randomSource(&random), Destination: victim, Protocol: traffic.UDP,
 				SourcePort: 123, DestinationPort: uint16(1024 + random.Below(60000)), Length: 468,
 			})
 		}
@@ -139,9 +139,9 @@ func replayFiles(t testing.TB, o replay.Options, files ...[]byte) (*replay.Resul
 	return &result, replay.Run(t.Context(), o, sources, &result)
 }
 
-func TestCaptures(t *testing.T) {
+func TestReplayFindsFloodInImperfectCaptures(t *testing.T) {
 	const all = 5*lastSecond + 50*(floodEnd-floodStart)
-	packets := exported(t)
+	packets := sflowPackets(t)
 	whole := pcap(packets)
 	changed := func(change func(p *packet)) []byte {
 		copied := slices.Clone(packets)
@@ -222,7 +222,7 @@ func checkRules(t *testing.T, rules []string, flood *flowspec.Packet) {
 // TestRulesFromStoredFlowsTolerateFrameLength checks that the rules for a flood of stored 60-byte
 // SYNs also match SYNs of 40 bytes. A flow store may count the link layer, and Ethernet pads a SYN
 // of 40 bytes to a frame of 60.
-func TestStoredFlowsAreMarked(t *testing.T) {
+func TestRulesFromStoredFlowsTolerateFrameLength(t *testing.T) {
 	read := func(_ context.Context, _ replay.Note, each func(*replay.Event) bool) {
 		for i := range 10 * 500 {
 			f := decode.Flow{
@@ -244,17 +244,17 @@ func TestStoredFlowsAreMarked(t *testing.T) {
 	checkRules(t, result.Attacks[0].Rules, &syn)
 }
 
-func TestPeriod(t *testing.T) {
+func TestSinceAndUntilLimitReplay(t *testing.T) {
 	o := options(t, 8)
 	o.Since = noon.Add(10 * time.Second)
 	o.Until = noon.Add(110 * time.Second)
-	result, err := replayFiles(t, o, pcap(exported(t)))
+	result, err := replayFiles(t, o, pcap(sflowPackets(t)))
 	if err != nil || result.Flows != 500 || len(result.Attacks) != 0 {
 		t.Errorf("Run() = %+v, %v; want 500 flows and no attack", result, err)
 	}
 	o.Since = noon.Add(time.Hour)
 	o.Until = time.Time{}
-	if _, err := replayFiles(t, o, pcap(exported(t))); !errors.Is(err, replay.ErrNoFlows) {
+	if _, err := replayFiles(t, o, pcap(sflowPackets(t))); !errors.Is(err, replay.ErrNoFlows) {
 		t.Errorf("Run(period without flows) = %v, want ErrNoFlows", err)
 	}
 }
@@ -264,7 +264,7 @@ func TestPeriod(t *testing.T) {
 func TestSavedBaselines(t *testing.T) {
 	o := options(t, 8)
 	o.Until = noon.Add(floodEnd * time.Second)
-	result, err := replayFiles(t, o, pcap(exported(t)))
+	result, err := replayFiles(t, o, pcap(sflowPackets(t)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -284,8 +284,8 @@ func TestSavedBaselines(t *testing.T) {
 	}
 }
 
-func TestGapIsSkipped(t *testing.T) {
-	packets := exported(t)[:20]
+func TestReplaySkipsLongGapInCapture(t *testing.T) {
+	packets := sflowPackets(t)[:20]
 	for i := 10; i < len(packets); i++ {
 		packets[i].at = packets[i].at.AddDate(1, 0, 0)
 	}
@@ -299,7 +299,7 @@ func TestGapIsSkipped(t *testing.T) {
 }
 
 func FuzzCapture(f *testing.F) {
-	f.Add(pcap(exported(f)[:3]))
+	f.Add(pcap(sflowPackets(f)[:3]))
 	o := options(f, 1)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		result, err := replayFiles(t, o, data)
@@ -331,7 +331,7 @@ func benchmarkReplay(b *testing.B, seconds, flowsPerSecond, customers int) {
 			for i := range samples {
 				customer := random.Below(customers)
 				samples[i] = traffic.Packet{
-					Source: anybody(&random), Destination: netip.AddrFrom4([4]byte{10, byte(customer / 256), byte(customer), byte(random.Below(8))}),
+					Source: randomSource(&random), Destination: netip.AddrFrom4([4]byte{10, byte(customer / 256), byte(customer), byte(random.Below(8))}),
 					Protocol: traffic.TCP, Flags: traffic.ACK, SourcePort: 443, DestinationPort: uint16(32768 + random.Below(28000)),
 					Length: uint16(52 + random.Below(1448)),
 				}

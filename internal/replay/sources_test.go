@@ -43,7 +43,7 @@ func replayEvents(t *testing.T, events []replay.Event) *replay.Result {
 }
 
 // ipfixTemplates returns an IPFIX message with a flow template and a sampling rate.
-func definitions(at time.Time, rate uint32) []byte {
+func ipfixTemplates(at time.Time, rate uint32) []byte {
 	return sim.IPFIX(at, 1, sim.Set(2, sim.Template(256, sim.FlowFields(false)...)),
 		sim.Set(3, sim.Options(257, sim.Field{Element: 149, Length: 4}, sim.Field{Element: 34, Length: 4})),
 		sim.Set(257, binary.BigEndian.AppendUint32([]byte{0, 0, 0, 1}, rate)))
@@ -51,7 +51,7 @@ func definitions(at time.Time, rate uint32) []byte {
 
 // ipfixReflection returns an IPFIX message with 50 NTP responses. One message per second is 1.9
 // Gbps at a sampling rate of 1:10,000.
-func reflected(at time.Time) []byte {
+func ipfixReflection(at time.Time) []byte {
 	var records [][]byte
 	for i := range uint32(50) {
 		n := (uint32(at.Unix())*50 + i) * 2654435761
@@ -65,7 +65,7 @@ func reflected(at time.Time) []byte {
 func TestTemplatesFromBeforeThePeriod(t *testing.T) {
 	o := options(t, 8)
 	o.Since = noon.Add(29 * time.Minute)
-	result, err := replayFiles(t, o, pcap([]packet{{noon, inUDP(definitions(noon, 1000))}}), pcap([]packet{{o.Since, inUDP(reflected(o.Since))}}))
+	result, err := replayFiles(t, o, pcap([]packet{{noon, inUDP(ipfixTemplates(noon, 1000))}}), pcap([]packet{{o.Since, inUDP(ipfixReflection(o.Since))}}))
 	if err != nil || result.Flows != 50 || !result.From.Equal(o.Since) {
 		t.Errorf("Run() = %+v, %v; want 50 flows and From equal to Since", result, err)
 	}
@@ -79,7 +79,7 @@ func TestTwoRoutersBehindOneAddress(t *testing.T) {
 	var withoutPorts []replay.Event
 	for second := range 20 {
 		at := noon.Add(time.Duration(second) * time.Second)
-		for i, datagram := range [][]byte{definitions(at, 10_000), definitions(at, 100), reflected(at)} {
+		for i, datagram := range [][]byte{ipfixTemplates(at, 10_000), ipfixTemplates(at, 100), ipfixReflection(at)} {
 			data := inUDP(datagram)
 			data[21] = byte(i % 2) // low byte of the UDP source port
 			packets = append(packets, packet{at, data})
@@ -124,7 +124,7 @@ func TestStoreWithoutTimesAndFlags(t *testing.T) {
 }
 
 func TestConcatenatedCapturesInventNoAttack(t *testing.T) {
-	calm := exported(t)[:floodStart-1]
+	calm := sflowPackets(t)[:floodStart-1]
 	other := slices.Clone(calm)
 	for i := range other {
 		other[i].data = slices.Clone(other[i].data)
@@ -137,21 +137,21 @@ func TestConcatenatedCapturesInventNoAttack(t *testing.T) {
 	wantNote(t, result, "reordercap")
 }
 
-func TestUnknownCustomerInTheSettings(t *testing.T) {
+func TestUnknownCustomerInSettingsIsNoted(t *testing.T) {
 	o := options(t, 8)
 	var err error
 	o.Detect.Settings, err = detect.ParseSettings("detect.yaml", []byte("customers: [{id: mistyped}]"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	result, _ := replayFiles(t, o, pcap(exported(t)[:3]))
+	result, _ := replayFiles(t, o, pcap(sflowPackets(t)[:3]))
 	wantNote(t, result, "mistyped")
 }
 
-func TestSymbolicLinks(t *testing.T) {
+func TestFilesFollowsSymlinksOnce(t *testing.T) {
 	top := t.TempDir()
 	elsewhere := t.TempDir()
-	if err := os.WriteFile(filepath.Join(elsewhere, "flows"), pcap(exported(t)[:3]), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(elsewhere, "flows"), pcap(sflowPackets(t)[:3]), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for name, target := range map[string]string{"router": elsewhere, "again": elsewhere, "loop": top, "dangling": "nowhere"} {
@@ -169,7 +169,7 @@ func TestSymbolicLinks(t *testing.T) {
 // TestFloodIsDetectedInDownsampledTraffic replays 16,000 flows per second, so that the victim's
 // downloads are downsampled. A flood of 3.4 Gbps that imitates them must still be detected in time
 // and at its true rate.
-func TestFloodOfThinnedTraffic(t *testing.T) {
+func TestFloodIsDetectedInDownsampledTraffic(t *testing.T) {
 	const seconds, onset, calmFlows, floodFlows = 34, 24, 16_000, 3000
 	for name, kind := range map[string]decode.Flow{"ACK": {Protocol: 6, TCPFlags: 16}, "QUIC": {Protocol: 17}} {
 		read := func(_ context.Context, _ replay.Note, each func(*replay.Event) bool) {

@@ -40,7 +40,7 @@ func customer(n byte, mode inventory.DetectionMode) *inventory.Customer {
 
 // stateWithThreeCustomers returns a state in which c1 has no detection mode, c2 is in observe mode
 // by its document, and c3 is live because a command overrides its document.
-func network(t *testing.T) *policy.State {
+func stateWithThreeCustomers(t *testing.T) *policy.State {
 	t.Helper()
 	s := apply(t, policy.NewState(), put(customer(1, "")), put(customer(2, observe)), put(customer(3, observe)))
 	return apply(t, s, &policy.PutDetectionMode{For: customer(3, "").Ref(), Mode: live})
@@ -65,7 +65,7 @@ func kinds(all []*pb.Advice) (out []string) {
 	return out
 }
 
-func TestLiveCount(t *testing.T) {
+func TestSummaryCountsLiveCustomers(t *testing.T) {
 	for name, tt := range map[string]struct{ collectors, want []string }{
 		"no flag":            {[]string{collectorhealth.FollowsCluster}, []string{"2 of 3 live"}},
 		"until live":         {[]string{collectorhealth.ObservesUntilLive}, []string{"1 of 3 live"}},
@@ -73,7 +73,7 @@ func TestLiveCount(t *testing.T) {
 		"an older collector": {[]string{""}, []string{"mode_overridden c3", "0 of 3 live"}},
 		"one lacks the flag": {[]string{collectorhealth.ObservesUntilLive, collectorhealth.FollowsCluster}, []string{"modes_differ site1", "2 of 3 live"}},
 	} {
-		summary := collectors(t, tt.collectors...).Summary(network(t))
+		summary := collectors(t, tt.collectors...).Summary(stateWithThreeCustomers(t))
 		if diff := cmp.Diff(tt.want, append(kinds(summary.GetWarnings()), collectorhealth.LiveText(summary))); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
 		}
@@ -99,7 +99,7 @@ func TestCautions(t *testing.T) {
 		"a customer stays live":                {detector("flows", observe), "gave them: c3"},
 		"a collector's name":                   {detector("site0", observe), "certificate: flows"},
 	} {
-		got := strings.Join(rollout.Cautions(network(t), collectors(t, collectorhealth.AlwaysObserves), []inventory.Document{tt.document}, nil), "\n")
+		got := strings.Join(rollout.Cautions(stateWithThreeCustomers(t), collectors(t, collectorhealth.AlwaysObserves), []inventory.Document{tt.document}, nil), "\n")
 		if !strings.Contains(got, tt.want) || (tt.want == "") != (got == "") {
 			t.Errorf("%s: Cautions() = %q, want substring %q", name, got, tt.want)
 		}
@@ -108,7 +108,7 @@ func TestCautions(t *testing.T) {
 
 func TestTrial(t *testing.T) {
 	got := rollout.Trial(rollout.Facts{
-		State: network(t), Collectors: collectors(t, collectorhealth.ObservesUntilLive),
+		State: stateWithThreeCustomers(t), Collectors: collectors(t, collectorhealth.ObservesUntilLive),
 		Routers: []*pb.Qualification{{Router: "good", State: "qualified"}, {Router: "bad", State: "failed"}},
 		Incidents: []*pb.Incident{
 			{Customer: "c1", ObserveMode: true},
@@ -164,7 +164,7 @@ func TestAdviceAfterFinalize(t *testing.T) {
 func TestTrialNamesCustomersWithoutAnActingPolicy(t *testing.T) {
 	manual := customer(2, observe)
 	manual.Mitigation = inventory.ConsentManual
-	s := apply(t, network(t), put(manual), put(&inventory.Policy{Name: "observes", Mode: inventory.ModeObserve}),
+	s := apply(t, stateWithThreeCustomers(t), put(manual), put(&inventory.Policy{Name: "observes", Mode: inventory.ModeObserve}),
 		put(&inventory.Policy{Name: "acts", Customers: []inventory.CustomerID{"c1", "c2"}}))
 	got := kinds(rollout.Trial(rollout.Facts{State: s, Collectors: collectors(t, collectorhealth.ObservesUntilLive)}, nil).GetMissing())
 	if !slices.Contains(got, "no_policy c2 c3") {
@@ -188,21 +188,21 @@ func TestOneLiveCustomerAmongShards(t *testing.T) {
 		now = now.Add(time.Hour)
 		report(1)
 		report(2)
-		for _, problem := range r.Problems(network(t)) {
+		for _, problem := range r.Problems(stateWithThreeCustomers(t)) {
 			if problem.GetKind() == collectorhealth.ShardUnserved {
 				t.Errorf("with both shards running: got problem %v, want no unserved shard", problem)
 			}
 		}
 		now = now.Add(time.Hour)
 		report(survivor)
-		if got := collectorhealth.LiveText(r.Summary(network(t))); got != "1 of 3 live" {
+		if got := collectorhealth.LiveText(r.Summary(stateWithThreeCustomers(t))); got != "1 of 3 live" {
 			t.Errorf("with only shard %d running: LiveText() = %q, want \"1 of 3 live\"", survivor, got)
 		}
 	}
 }
 
 func TestTrialNamesMissedHarmAndObservingDocuments(t *testing.T) {
-	facts := rollout.Facts{State: network(t), Collectors: collectors(t, ""), Incidents: []*pb.Incident{
+	facts := rollout.Facts{State: stateWithThreeCustomers(t), Collectors: collectors(t, ""), Incidents: []*pb.Incident{
 		{Id: "I1", Harm: &pb.Harm{}},
 		{Id: "I2", Harm: &pb.Harm{}, ObserveMode: true},
 		{Id: "I3", Harm: &pb.Harm{}, Mitigations: []string{"M1"}},
@@ -213,8 +213,8 @@ func TestTrialNamesMissedHarmAndObservingDocuments(t *testing.T) {
 	}
 }
 
-func TestNewSpaceIsOutsideTheProvidersFilter(t *testing.T) {
-	s := apply(t, network(t), put(&inventory.Router{Name: "transit", Address: netip.MustParseAddr("192.0.2.9"), Provider: true}))
+func TestCautionsWarnOfProviderFilterForNewPrefix(t *testing.T) {
+	s := apply(t, stateWithThreeCustomers(t), put(&inventory.Router{Name: "transit", Address: netip.MustParseAddr("192.0.2.9"), Provider: true}))
 	dualStack := customer(9, "")
 	dualStack.Official = append(dualStack.Official, netip.MustParsePrefix("2001:db8:9::/48"))
 	got := rollout.Cautions(s, collectors(t), []inventory.Document{customer(1, ""), dualStack}, nil)

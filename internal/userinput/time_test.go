@@ -17,7 +17,7 @@ func zone(tb testing.TB, name string) *time.Location {
 	return z
 }
 
-func TestTimes(t *testing.T) {
+func TestClockParsesTimesAndWarns(t *testing.T) {
 	c := Clock{Now: time.Date(2027, 1, 15, 12, 10, 0, 0, zone(t, "Europe/Brussels"))}
 	fields := map[string]func(string) (Time, error){
 		"since": c.TimeOrDuration,
@@ -57,7 +57,7 @@ func TestTimes(t *testing.T) {
 		{"end", "2027-02-01", "2027-02-01 00:00", ""},
 	} {
 		got, err := fields[row.field](row.text)
-		if err != nil || got.At.Format("2006-01-02 15:04") != row.want || !says(got.Doubt, row.doubt) {
+		if err != nil || got.At.Format("2006-01-02 15:04") != row.want || !warningMatches(got.Doubt, row.doubt) {
 			t.Errorf("%s %q = %s, warning %q, error %v; want %s, warning %q", row.field, row.text, got.At, got.Doubt, err, row.want, row.doubt)
 		}
 	}

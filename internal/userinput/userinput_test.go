@@ -11,11 +11,11 @@ import (
 
 // warningMatches reports whether the warning doubt contains want. If want is empty, the warning
 // must be empty too.
-func says(doubt, want string) bool {
+func warningMatches(doubt, want string) bool {
 	return strings.Contains(doubt, want) && (doubt == "") == (want == "")
 }
 
-func TestMatchDoubt(t *testing.T) {
+func TestMatchWarning(t *testing.T) {
 	for text, want := range map[string]string{
 		"proto 17; sport 123":                  `write "proto 17 sport 123". For separate rules, write "proto 17; or sport 123"`,
 		"protocol udp;\n source-port =123;\n":  `"protocol udp source-port =123"`,
@@ -29,17 +29,17 @@ func TestMatchDoubt(t *testing.T) {
 		"proto udp;":                           "",
 		"":                                     "",
 	} {
-		if got := MatchDoubt(text); !says(got, want) {
+		if got := MatchDoubt(text); !warningMatches(got, want) {
 			t.Errorf("MatchWarning(%q) = %q, want substring %q", text, got, want)
 		}
 	}
 }
 
-func TestRateDoubt(t *testing.T) {
+func TestRateWarning(t *testing.T) {
 	for text, want := range map[string]string{
 		"8000": "write 8000Mbps", "8.000 Mbps": "write 8000 Mbps", "8 GB": "64Gbps", "8G": "", "8GB/s": "", "8000000000": "", "0": "", "fast": "",
 	} {
-		if got := RateDoubt(text, spelling.Bits); !says(got, want) {
+		if got := RateDoubt(text, spelling.Bits); !warningMatches(got, want) {
 			t.Errorf("RateWarning(%q) = %q, want substring %q", text, got, want)
 		}
 	}
@@ -52,7 +52,7 @@ func TestContacts(t *testing.T) {
 	}
 }
 
-func FuzzTyped(f *testing.F) {
+func FuzzUserInput(f *testing.F) {
 	for _, seed := range []string{"proto 17; sport 123", "yesterday 22:00 CET", "2026-12-21 04:03 +01:00", "8.000 Mbps", "NOC <a@b>, c@d"} {
 		f.Add(seed)
 	}

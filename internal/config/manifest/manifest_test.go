@@ -489,7 +489,7 @@ func TestUTF16(t *testing.T) {
 
 // TestParseAcceptsEquivalentSyntaxes checks that several unambiguous YAML and JSON spellings all
 // parse to the same customer.
-func TestSameDocument(t *testing.T) {
+func TestParseAcceptsEquivalentSyntaxes(t *testing.T) {
 	const plain = "kind: Customer\nid: \"17\"\nname: \"\u00c5 \U00020BB7\"\nofficial: [203.0.113.0/24]\nmax_mitigations: 10\nmitigation: manual\n"
 	want, err := Parse("plain.yaml", []byte(plain))
 	if err != nil {
@@ -519,7 +519,7 @@ func TestSameDocument(t *testing.T) {
 
 // TestParseExplainsUnparsableText checks that the error for text that is not a valid document names
 // the cause or the remedy.
-func TestNoDocuments(t *testing.T) {
+func TestParseExplainsUnparsableText(t *testing.T) {
 	for _, row := range []struct{ name, in, want string }{
 		{"a table", "id;name;official\nuni-a;Uni A;203.0.113.0/24\n", "f: this is a table, as spreadsheets save them (CSV)"},
 		{"a no-break space behind a colon", "kind: Customer\nid:\u00a0a\nofficial: []\n", "f:2:3: this is not valid YAML: "},
@@ -538,7 +538,7 @@ func TestNoDocuments(t *testing.T) {
 
 // TestParseLongFileKeepsOrderAndPositions checks that a long file, which is parsed in parallel
 // chunks, yields its documents in order and with correct line numbers, also in errors.
-func TestLongFile(t *testing.T) {
+func TestParseLongFileKeepsOrderAndPositions(t *testing.T) {
 	var text strings.Builder
 	const many = 2500
 	for i := range many {

@@ -13,7 +13,7 @@ import (
 
 // TestParseSampleEstimatesDocumentCount checks, for each file layout, that ParseSample reads at
 // most a fifth of the text and that the sample predicts the number of documents within 2%.
-func TestSample(t *testing.T) {
+func TestParseSampleEstimatesDocumentCount(t *testing.T) {
 	const n, size = 40_000, 128 << 10
 	each := func(format string) []string {
 		out := make([]string, n)

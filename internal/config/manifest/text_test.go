@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestTextForms(t *testing.T) {
+func TestParseAndWriteNormalizeText(t *testing.T) {
 	const block = "kind: ProtectedBlock\nname: a\n"
 	for _, tt := range []struct{ name, in, want string }{
 		{"folded", block + "note: >\n  one\n  two\n", block + "note: one two\n"},

@@ -6,7 +6,7 @@ import (
 )
 
 // FuzzTruncateText checks that valid JSON remains valid wherever truncateText cuts it.
-func FuzzHead(f *testing.F) {
+func FuzzTruncateText(f *testing.F) {
 	for n := range uint16(50) {
 		f.Add([]byte(`{"documents": [{"a}": "}\"]\\"}, {"b": [{}, "\\}"]}]}`), n)
 	}

@@ -74,7 +74,7 @@ func TestSecret(t *testing.T) {
 
 // TestDocumentsReadsLongJSONLineQuickly checks that JSON on a single long line does not take
 // quadratic time, and that columns count characters instead of bytes.
-func TestLongLine(t *testing.T) {
+func TestDocumentsReadsLongJSONLineQuickly(t *testing.T) {
 	const count = 30_000
 	entry := `{"a":"` + strings.Repeat("é", 50) + `"}`
 	data := "[" + strings.Repeat(entry+",", count) + entry + "]"

@@ -15,7 +15,7 @@ import (
 
 // TestExporterStateFromReports sends a minute of heartbeat reports to a node's registry, and checks
 // the state and the number of advice messages that the node derives for the exporter.
-func TestStates(t *testing.T) {
+func TestExporterStateFromReports(t *testing.T) {
 	for _, tc := range []struct {
 		name                           string
 		samples, forCustomers, ignored uint64 // increase per report

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestCustomersAreSpreadAndStay(t *testing.T) {
+func TestShardsAreBalancedAndStable(t *testing.T) {
 	const customers = 4000
 	counts := map[uint32]int{}
 	var first []uint32

@@ -11,7 +11,7 @@ import (
 // acknowledgements, although each connection begins with a full-sized segment. A flood of 1500-byte
 // packets must therefore be limited instead of discarded, and Measure must estimate a high loss for
 // a discard. A flood of 700-byte packets can be discarded.
-func TestDiscardCostsConnections(t *testing.T) {
+func TestDiscardOfFullSegmentsBreaksConnections(t *testing.T) {
 	acks := stream{PPS: 20e3, Protocol: tcp, To: values{{443}}, Size: values{{52}}, Flags: values{{16}}, Sources: 500, Flows: 500}
 	baseline := window(0, 90, acks)
 	for text, length := range map[string]int{"len 1500": 1500, "len 700": 700} {
@@ -42,7 +42,7 @@ func TestManyConnectionsAreNeverDiscarded(t *testing.T) {
 	}
 }
 
-func TestLimitIsSharedByTraffic(t *testing.T) {
+func TestLimitIsSplitByTrafficPerDestination(t *testing.T) {
 	in := input(0, stream{PPS: 400e3, Protocol: 47, Size: values{{900}}, Sources: 3000})
 	in.Destinations = []netip.Prefix{netip.MustParsePrefix("203.0.113.8/30"), netip.MustParsePrefix("203.0.113.128/25")}
 	if p := signature.Derive(in).Proposals; len(p) != 1 || len(p[0].Shares) != 2 || p[0].Shares[0].Share < 0.95 {
@@ -50,7 +50,7 @@ func TestLimitIsSharedByTraffic(t *testing.T) {
 	}
 }
 
-func TestFewAmplifiersAreNoTransfer(t *testing.T) {
+func TestFloodFromFewAmplifiersIsLimited(t *testing.T) {
 	in := input(0, stream{PPS: 350e3, Protocol: udp, From: values{{123}}, Size: values{{468}}, Crowd: 20, Sources: 3, Flows: 3})
 	in.Health = signature.Healthy
 	if r := signature.Derive(in); r.Verdict != signature.Inseparable || len(r.Proposals) != 1 {
@@ -61,7 +61,7 @@ func TestFewAmplifiersAreNoTransfer(t *testing.T) {
 // TestUnresponsiveFloodIsLimitedDespiteHealth checks that a large overload without congestion
 // control gets a rate limit even while the baseline traffic is healthy, unless the port's counters
 // disprove the overload.
-func TestUnresponsiveFloodNeedsNoMeasuredHarm(t *testing.T) {
+func TestUnresponsiveFloodIsLimitedDespiteHealth(t *testing.T) {
 	for name, tt := range map[string]struct {
 		traffic              stream
 		portHasRoom, limited bool
@@ -87,7 +87,7 @@ func TestUnresponsiveFloodNeedsNoMeasuredHarm(t *testing.T) {
 	}
 }
 
-func TestLimitOnACrowdMatchesItsNextClients(t *testing.T) {
+func TestLimitOnFlashCrowdCoversAllClients(t *testing.T) {
 	web := stream{PPS: 5e3, Protocol: tcp, To: values{{443}}, Size: values{{1500}}, Flags: values{{16}}, Sources: 500, Flows: 500}
 	backup := stream{PPS: 30e3, Protocol: tcp, To: values{{8443}}, Size: values{{1500}}, Flags: values{{16}}, Sources: 1, Flows: 1}
 	for _, clients := range []uint64{9, 25, 50} {
@@ -106,7 +106,7 @@ func TestLimitOnACrowdMatchesItsNextClients(t *testing.T) {
 	}
 }
 
-func TestDownloadsAreNoLeak(t *testing.T) {
+func TestDownloadsDoNotCountAsEscapedTraffic(t *testing.T) {
 	usual := stream{PPS: 20e3, Protocol: tcp, To: values{{443}}, Size: values{{52}}, Flags: values{{16}}, Sources: 500, Flows: 500}
 	flood := stream{PPS: 50e3, Protocol: 17, From: values{{123}}, Size: values{{468}}, Sources: 3000}
 	rules := []signature.Rule{{Match: match(t, "proto udp sport 123"), Owner: 1}}

@@ -7,7 +7,7 @@ import (
 
 // The numbers in this file pin the detection thresholds.
 
-func TestHarmMargins(t *testing.T) {
+func TestIsHarmfulThresholds(t *testing.T) {
 	for name, tt := range map[string]struct {
 		who    Senders
 		health Health
@@ -56,7 +56,7 @@ func TestOnlyProvenFlowlessHarmIsDiscarded(t *testing.T) {
 	}
 }
 
-func TestDocumentedFigures(t *testing.T) {
+func TestBoundsAndCapacitiesMatchDocumentation(t *testing.T) {
 	gigabit := Bottleneck{Capacity: Rate{Bits: 1e9}}
 	large := Bottleneck{Capacity: Rate{Bits: 100e9}}
 	busy := Bottleneck{Usual: Rate{Bits: 2e9, Packets: 2e5}}

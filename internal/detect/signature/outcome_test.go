@@ -62,7 +62,7 @@ func router(t *testing.T, name string) signature.Router {
 // TestDeriveVerdictAndConfidence checks that Derive returns signatures to discard only for traffic
 // that is provably unsolicited or that causes a proven overload. The simulated office has a line of
 // 800 Mbps and uses about 70 Mbps.
-func TestADiscardNeedsAReason(t *testing.T) {
+func TestDeriveVerdictAndConfidence(t *testing.T) {
 	esp := func(pps float64) stream {
 		return stream{PPS: pps, Protocol: 50, Size: values{{1000}}, Sources: 3000, Flows: 3000}
 	}
@@ -151,10 +151,10 @@ func TestADiscardNeedsAReason(t *testing.T) {
 
 // TestPropertyNearlyFullLineIsNotOverloaded checks that sampling noise is not mistaken for an
 // overload. A download at 97% of the line's capacity looks like 130% in some windows of 40 samples.
-func TestPropertyAFullLineIsNoOverload(t *testing.T) {
+func TestPropertyNearlyFullLineIsNotOverloaded(t *testing.T) {
 	download := stream{PPS: 16e3, Protocol: udp, To: values{{9000}}, Size: values{{1500}}, Sources: 2000, Flows: 2000}
 	baseline := window(0, 90, sim.Office()[2])
-	for seed := range cases(400) {
+	for seed := range seedCount(400) {
 		r := signature.Derive(signature.Input{Baseline: baseline, Current: window(seed, 4, download), Line: line(2e8)})
 		if r.Overloaded || r.Verdict == signature.Separable || r.Verdict == signature.Inseparable {
 			t.Fatalf("seed %d: verdict %s, Overloaded = %t at %.0f Mbps; want no overload and neither separable nor inseparable", seed, r.Verdict, r.Overloaded, r.Excess.Bits/1e6)
@@ -217,7 +217,7 @@ func TestReliefDeliversMoreThanNoRule(t *testing.T) {
 	}
 }
 
-func TestNothingHelpsTheOnlyService(t *testing.T) {
+func TestNoProposalWhenFloodImitatesOnlyService(t *testing.T) {
 	mail := sim.Office()[0]
 	mail.PPS = 20e3
 	r := signature.Derive(signature.Input{Baseline: window(0, 90, mail), Current: window(1, 3, mail, mail.Imitation(900e3)), Line: line(8e8)})
@@ -226,7 +226,7 @@ func TestNothingHelpsTheOnlyService(t *testing.T) {
 	}
 }
 
-func TestRulesStayWithinTheRouters(t *testing.T) {
+func TestRulesFitRouterEntryBudget(t *testing.T) {
 	floods := map[string][]stream{
 		"SYNs":         {{PPS: 600e3, Protocol: tcp, To: values{{587}}, Size: values{{40}}, Flags: values{{2}}}},
 		"ACKs":         {{PPS: 600e3, Protocol: tcp, To: values{{587}}, Size: values{{1234}}, Flags: values{{16}}}},
@@ -246,7 +246,7 @@ func TestRulesStayWithinTheRouters(t *testing.T) {
 				in.Routers = []signature.Router{r}
 				result := signature.Derive(in)
 				matches := result.Matches()
-				checkSpared(t, 0, result)
+				checkOfficeTrafficSpared(t, 0, result)
 				rules, entries := r.Cost(matches)
 				if rules != len(flood) || entries > thrifty {
 					t.Errorf("Cost(%v) = %d rules, %d entries; want %d rules and at most %d entries", matches, rules, entries, len(flood), thrifty)
@@ -261,7 +261,7 @@ func TestRulesStayWithinTheRouters(t *testing.T) {
 	}
 }
 
-func TestNoConditionThatSparesNothing(t *testing.T) {
+func TestSignaturesOmitNeedlessConditions(t *testing.T) {
 	for want, flood := range map[string]stream{
 		"proto udp sport 19":               sim.Reflection(),
 		"proto udp sport 123 len 468":      {PPS: 100e3, Protocol: udp, From: values{{123}}, Size: values{{468}}},
@@ -278,7 +278,7 @@ func TestNoConditionThatSparesNothing(t *testing.T) {
 
 // TestSignaturesTolerateInexactFlowExports distorts the flow records of each flood as some
 // exporters do. The signatures must still match the flood's real packets.
-func TestRulesUseOnlyWhatWasMeasured(t *testing.T) {
+func TestSignaturesTolerateInexactFlowExports(t *testing.T) {
 	acks := stream{PPS: 600e3, Protocol: tcp, To: values{{8080}}, Size: values{{1000}}, Flags: values{{16}}}
 	oneSize := stream{PPS: 300e3, Protocol: udp, Size: values{{1028}}}
 	first := stream{PPS: 100e3, Protocol: udp, From: values{{53}}, Size: values{{1500}}, Fragment: flowspec.FirstFragment}
@@ -327,7 +327,7 @@ func TestRulesUseOnlyWhatWasMeasured(t *testing.T) {
 			in := signature.Input{Baseline: exported(90, sim.Office()...), Line: line(8e8)}
 			in.Current = exported(3, append(sim.Office(), tt.exported)...)
 			r := signature.Derive(in)
-			checkSpared(t, tt.seed, r)
+			checkOfficeTrafficSpared(t, tt.seed, r)
 			for _, actual := range tt.actual {
 				if stopped := actual.Matched(hosts[tt.seed], r.Matches()); stopped < 0.95 {
 					t.Errorf("verdict %s: %v matches %.2f of the real packets, want at least 0.95", r.Verdict, r.Matches(), stopped)
@@ -340,7 +340,7 @@ func TestRulesUseOnlyWhatWasMeasured(t *testing.T) {
 // TestPlantedBaselineTrafficIsNotAService adds traffic that resembles the later flood to the
 // baseline. It checks which such traffic counts as a service that must be spared, making the flood
 // inseparable, and which is ignored as an attacker's probe.
-func TestAProbeIsNoService(t *testing.T) {
+func TestPlantedBaselineTrafficIsNotAService(t *testing.T) {
 	ntp := stream{Protocol: udp, From: values{{123}}, Size: values{{468}}}
 	game := stream{Protocol: udp, To: values{{7777}}, Size: values{{468}}}
 	for name, tt := range map[string]struct {
@@ -412,7 +412,7 @@ func TestOutcome(t *testing.T) {
 // TestSparesRejectsRangeOfClientPorts checks that a match on a range of ephemeral ports does not
 // count as harmless. A thirteenth of the client ports carries a thirteenth of the new connections,
 // although the range may contain none of their few samples.
-func TestNoRuleBetweenClientPorts(t *testing.T) {
+func TestSparesRejectsRangeOfClientPorts(t *testing.T) {
 	own := stream{PPS: 400, Protocol: tcp, From: values{{443}}, To: values{{32768, 60999}}, Size: values{{60}}, Flags: values{{18}}, Sources: 60}
 	busy := stream{PPS: 100e3, Protocol: udp, To: values{{443}}, Size: values{{1200}}}
 	baseline := window(1, 90, own, busy)
@@ -427,7 +427,7 @@ func TestNoRuleBetweenClientPorts(t *testing.T) {
 
 // TestSignaturesAlsoMatchLaterFragments uses a flood whose first fragments overload the line. The
 // signatures must also match the later fragments, although those alone would not overload it.
-func TestLaterFragmentsGoWithTheFirst(t *testing.T) {
+func TestSignaturesAlsoMatchLaterFragments(t *testing.T) {
 	first := stream{PPS: 250e3, Protocol: udp, From: values{{7001}}, Size: values{{1500}}, Fragment: flowspec.FirstFragment}
 	later := stream{PPS: 100e3, Protocol: udp, Size: values{{100, 400}}, Fragment: flowspec.IsFragment, Sources: 400}
 	r := signature.Derive(input(0, first, later))
@@ -439,7 +439,7 @@ func TestLaterFragmentsGoWithTheFirst(t *testing.T) {
 // TestTransferLikeFloodIsAtMostListed uses four senders that fill the line with full-sized TCP
 // segments. They must never get an automatic rule. The traffic is listed if it harms the baseline,
 // and needs an operator only if the host does not acknowledge it.
-func TestFloodThatLooksLikeATransfer(t *testing.T) {
+func TestTransferLikeFloodIsAtMostListed(t *testing.T) {
 	segments := stream{PPS: 250e3, Protocol: tcp, To: sim.Values{{80}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 7, Sources: 4, Flows: 16}
 	resets := segments
 	resets.Flags = sim.Values{{4}}

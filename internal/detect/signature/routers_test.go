@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/profile"
 )
 
-func TestPlannerSeesThePolicersOfASplitLimit(t *testing.T) {
+func TestRouterRulesSplitLimitAcrossPolicers(t *testing.T) {
 	m, err := flowspec.ParseMatch("ipv4 proto udp dport 443|4500")
 	if err != nil {
 		t.Fatal(err)

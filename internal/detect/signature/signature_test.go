@@ -34,7 +34,7 @@ func input(seed uint64, event ...stream) signature.Input {
 	return signature.Input{Baseline: window(90, sim.Office()), Current: window(3, append(sim.Office(), event...)), Line: line(8e8)}
 }
 
-func checkSpared(t *testing.T, seed uint64, r signature.Result) {
+func checkOfficeTrafficSpared(t *testing.T, seed uint64, r signature.Result) {
 	t.Helper()
 	for _, s := range sim.Office() {
 		if lost := s.Matched(hosts[seed%2], r.Matches()); lost > 0.05 {
@@ -66,10 +66,10 @@ func TestPropertySeparable(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for seed := range cases(8) {
+			for seed := range seedCount(8) {
 				in := input(seed, tt.vectors...)
 				r := signature.Derive(in)
-				checkSpared(t, seed, r)
+				checkOfficeTrafficSpared(t, seed, r)
 				for _, v := range tt.vectors {
 					if stopped := v.Matched(hosts[seed%2], r.Matches()); stopped < 0.95 || len(r.Signatures) > tt.rules {
 						t.Errorf("seed %d: %s, %v stops %.0f %%; want 95 %% with at most %d rules", seed, r.Verdict, r.Matches(), 100*stopped, tt.rules)
@@ -88,7 +88,7 @@ func TestPropertySeparable(t *testing.T) {
 
 func TestPropertyImitationIsNeverDiscarded(t *testing.T) {
 	for _, s := range sim.Office() {
-		for seed := range cases(16) {
+		for seed := range seedCount(16) {
 			if r := signature.Derive(input(seed, s.Imitation(700e3))); r.Verdict != signature.Inseparable || r.Signatures != nil {
 				t.Errorf("imitation of %s, seed %d: got %s with matches %v, want inseparable without signatures", s.Name, seed, r.Verdict, r.Matches())
 			}
@@ -99,14 +99,14 @@ func TestPropertyImitationIsNeverDiscarded(t *testing.T) {
 // TestPropertyOverlapSparesServices checks that the signatures for a flood that partly overlaps a
 // service never hit the services, even if part of the flood then passes.
 func TestPropertyOverlapSparesServices(t *testing.T) {
-	for seed := range cases(150) {
+	for seed := range seedCount(150) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		flood, low := sim.Office()[seed%5].Imitation(400e3), 40+r.IntN(500)
 		flood.Size = values{{low, low + r.IntN(900)}}
 		if r.IntN(3) == 0 {
 			flood.To = values{{1, 2000 + r.IntN(60000)}}
 		}
-		checkSpared(t, seed, signature.Derive(input(seed, flood)))
+		checkOfficeTrafficSpared(t, seed, signature.Derive(input(seed, flood)))
 	}
 }
 
@@ -157,7 +157,7 @@ func TestVerdictsWithoutSignatures(t *testing.T) {
 	}
 }
 
-func TestFigures(t *testing.T) {
+func TestDeriveReportsRatesAndExplanation(t *testing.T) {
 	r := signature.Derive(input(0, stream{PPS: 250e3, Protocol: 17, From: values{{53}}, Size: values{{1000}}, Sources: 50}))
 	if math.Abs(r.Excess.Bits/2e9-1) > 0.15 || math.Abs(r.Baseline.Packets/17370-1) > 0.1 || r.Coverage < 0.99 || r.Vector != "dns_amplification" {
 		t.Errorf("Derive() = %+v, want an excess of about 2 Gbps, a baseline of about 17370 pps, Coverage >= 0.99 and dns_amplification", r)
@@ -167,7 +167,7 @@ func TestFigures(t *testing.T) {
 	}
 }
 
-func TestIdleSignaturesMakeRoom(t *testing.T) {
+func TestNewSignatureReplacesIdleOneAtLimit(t *testing.T) {
 	var previous []flowspec.Match
 	for i := range 12 {
 		flood := stream{PPS: 200e3, Protocol: 17, From: values{{7000 + i}}, Size: values{{900}}}
@@ -216,7 +216,7 @@ func resets() stream {
 }
 
 // seedCount returns the number of seeds for a property test: n, or a quarter of n with -short.
-func cases(n uint64) uint64 {
+func seedCount(n uint64) uint64 {
 	if testing.Short() {
 		return n / 4
 	}

@@ -23,7 +23,7 @@ func webPackets(random *rand.Rand, n int, flags uint16, length uint32, weight fl
 
 // clientLikeSYNFlood returns the input for a SYN flood of 1.7 Mpps that resembles the server's
 // clients. The baseline contains only 12 legitimate SYNs.
-func synsLikeClients(seed uint64, capacity float64) Input {
+func clientLikeSYNFlood(seed uint64, capacity float64) Input {
 	random := rand.New(rand.NewPCG(seed, 0))
 	usual := slices.Concat(webPackets(random, 12, flowspec.SYN, 60, 1000), webPackets(random, 200, flowspec.ACK, 52, 1000))
 	for i := range 12 { // by chance, the sampled SYNs come from networks that send little of the flood
@@ -38,16 +38,16 @@ func synsLikeClients(seed uint64, capacity float64) Input {
 
 func TestFloodFromTheClientsNetworksGetsNoSourceRules(t *testing.T) {
 	for seed := range uint64(3) {
-		r := Derive(synsLikeClients(seed, 1e9))
+		r := Derive(clientLikeSYNFlood(seed, 1e9))
 		if len(r.Proposals) != 1 || slices.ContainsFunc(r.Proposals[0].Matches, hasSourcePrefix) {
 			t.Fatalf("seed %d: Proposals = %+v, want one without source prefixes: %s", seed, r.Proposals, r.Explanation)
 		}
 	}
 }
 
-func TestAssumedCapacityAloneCutsNoService(t *testing.T) {
+func TestLimitAtAssumedCapacityNeedsMeasuredHarm(t *testing.T) {
 	for health, wantLimit := range map[Health]bool{Healthy: false, Unmeasured: false, Impaired: true} {
-		in := synsLikeClients(1, 10e9)
+		in := clientLikeSYNFlood(1, 10e9)
 		in.Health = health
 		if r := Derive(in); (len(r.Proposals) > 0) != wantLimit || r.NeedsPerson() == wantLimit {
 			t.Errorf("health %d: got %d proposals, NeedsOperator() = %t; want proposals: %t, NeedsOperator() = %t: %s", health, len(r.Proposals), r.NeedsPerson(), wantLimit, !wantLimit, r.Explanation)
@@ -55,8 +55,8 @@ func TestAssumedCapacityAloneCutsNoService(t *testing.T) {
 	}
 }
 
-func TestSeparableFloodKeepsItsLimitWhereCostlyOnesAreRefused(t *testing.T) {
-	in := synsLikeClients(1, 1e9)
+func TestCostlyRefusedProposesOnlySeparableLimit(t *testing.T) {
+	in := clientLikeSYNFlood(1, 1e9)
 	for i, s := range webPackets(rand.New(rand.NewPCG(2, 0)), 1000, 0, 1400, 1000) {
 		s.Protocol = 50 // ESP
 		s.HasPorts = false

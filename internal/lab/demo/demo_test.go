@@ -51,7 +51,7 @@ func TestScreen(t *testing.T) {
 
 // TestInventoryDocuments checks that the embedded inventory parses into the expected kinds of
 // documents, and that its router has the port of the running test router.
-func TestSample(t *testing.T) {
+func TestInventoryDocuments(t *testing.T) {
 	router, err := bgprouter.NewRouter(bgprouter.Config{ASN: routerASN})
 	if err != nil {
 		t.Fatal(err)
@@ -82,7 +82,7 @@ func TestSample(t *testing.T) {
 	}
 }
 
-func TestLabFiles(t *testing.T) {
+func TestLabWritesValidConfigsAndCleansUp(t *testing.T) {
 	l, err := newLab(t.TempDir(), "/nope", func(*process) {})
 	if err != nil {
 		t.Fatal(err)
@@ -123,7 +123,7 @@ func TestLabFiles(t *testing.T) {
 
 // TestRunFailsAndKeepsLogsWhenNodeExits checks that the demo fails when a node exits unexpectedly,
 // keeps the logs and prints their location.
-func TestDiedChild(t *testing.T) {
+func TestRunFailsAndKeepsLogsWhenNodeExits(t *testing.T) {
 	if _, err := os.Stat("/bin/false"); err != nil {
 		t.Fatal("this test needs /bin/false")
 	}
@@ -144,7 +144,7 @@ func TestDiedChild(t *testing.T) {
 
 // demoWithRules returns a demo whose router has received the rules from one peer, the keys of the
 // rules, and a function that stops the peer.
-func witnessOf(t *testing.T, rules ...string) (*demo, []flowspec.Key, func()) {
+func demoWithRules(t *testing.T, rules ...string) (*demo, []flowspec.Key, func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	edge, err := bgprouter.NewRouter(bgprouter.Config{ASN: routerASN, KeepUpdates: true})
@@ -194,10 +194,10 @@ func witnessOf(t *testing.T, rules ...string) (*demo, []flowspec.Key, func()) {
 
 // TestRouterChecksDetectWrongRulesAndGaps checks that the demo's checks of the router detect a
 // different action, a missing NO_EXPORT community and a period without the rule.
-func TestWitnessSees(t *testing.T) {
+func TestRouterChecksDetectWrongRulesAndGaps(t *testing.T) {
 	const text = "dst 203.0.113.0/30 proto udp sport 123 => discard"
 	began := time.Now()
-	d, keys, stopPeer := witnessOf(t, text)
+	d, keys, stopPeer := demoWithRules(t, text)
 	m := &pb.Mitigation{Id: "M1", Rules: []string{text}}
 	if err := d.compareRules(m, keys); err != nil {
 		t.Errorf("compareRules(identical rules) = %v, want nil", err)
@@ -237,7 +237,7 @@ func TestWitnessSees(t *testing.T) {
 
 // TestRunCleansUpWhenOutputIsClosed checks that, when its output pipe is closed, the demo returns
 // EPIPE instead of a node failure and leaves no files behind.
-func TestAudienceGone(t *testing.T) {
+func TestRunCleansUpWhenOutputIsClosed(t *testing.T) {
 	dir := t.TempDir()
 	err := Run(t.Context(), Config{Out: closedPipe{}, Executable: "/bin/false", TempDir: dir})
 	if !errors.Is(err, syscall.EPIPE) {

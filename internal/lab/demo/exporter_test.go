@@ -35,7 +35,7 @@ func ruleSet(t *testing.T, texts ...string) flowspec.RuleSet {
 
 // TestCheckEffect checks that the demo's checkEffect fails for rules that let attack traffic
 // through or affect legitimate traffic, and when there is no traffic.
-func TestEffectCheck(t *testing.T) {
+func TestCheckEffect(t *testing.T) {
 	const (
 		large     = "dst " + resolver + " proto udp sport 53 len 1000-1500"
 		fragments = "dst " + resolver + " proto udp frag any:is-fragment => discard"
@@ -76,7 +76,7 @@ func TestEffectCheck(t *testing.T) {
 
 // TestCheckCorrected checks that checkCorrected fails if the NTP survey is reported again, if a
 // rule affects it, or if it has no traffic.
-func TestCorrectionCheck(t *testing.T) {
+func TestCheckCorrected(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		seconds time.Duration
@@ -106,7 +106,7 @@ func TestCorrectionCheck(t *testing.T) {
 	}
 }
 
-func TestCompositionCheck(t *testing.T) {
+func TestCheckComposition(t *testing.T) {
 	composition := func(port string, usualSize *float64) []*pb.Breakdown {
 		return []*pb.Breakdown{
 			{Dimension: "source_port", Parts: []*pb.TrafficPart{{Value: port, UsualShare: new(1.0)}}},

@@ -53,7 +53,7 @@ func defaults(t *testing.T, c Config) Config {
 
 // TestMeterClassifiesEachVector checks that the detector classifies the generated packets of each
 // vector, including fragments, as that vector.
-func TestNames(t *testing.T) {
+func TestMeterClassifiesEachVector(t *testing.T) {
 	for _, vector := range traffic.Vectors() {
 		for _, to := range []string{"203.0.113.10", "2001:db8:a::10"} {
 			t.Run(fmt.Sprint(vector, " ", to), func(t *testing.T) {
@@ -83,7 +83,7 @@ func TestNames(t *testing.T) {
 // TestSignalNamesDominantDestinationPort checks that a signal names the destination port if the
 // flood targets one service, even if other ports are in use too, and names none if the flood
 // targets several ports.
-func TestService(t *testing.T) {
+func TestSignalNamesDominantDestinationPort(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		port func(packet int) uint16
@@ -125,15 +125,15 @@ func TestService(t *testing.T) {
 
 // fakeCluster records the signals that it receives and answers each with the verdict "mitigated".
 // While it is unreachable, Report blocks until its context ends.
-type cluster struct {
-	mu   sync.Mutex // guards the fields below
-	got  []string
-	away bool
+type fakeCluster struct {
+	mu          sync.Mutex // guards the fields below
+	got         []string
+	unreachable bool
 }
 
-func (c *cluster) Report(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error) {
+func (c *fakeCluster) Report(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error) {
 	c.mu.Lock()
-	away := c.away
+	away := c.unreachable
 	c.mu.Unlock()
 	if away {
 		<-ctx.Done()
@@ -149,7 +149,7 @@ func (c *cluster) Report(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verd
 	return out, nil
 }
 
-func (c *cluster) heard() []string {
+func (c *fakeCluster) popSignals() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	out := c.got
@@ -157,18 +157,18 @@ func (c *cluster) heard() []string {
 	return out
 }
 
-func (c *cluster) leave(away bool) {
+func (c *fakeCluster) setUnreachable(away bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.away = away
+	c.unreachable = away
 }
 
 // TestReportQueueSendsStartUpdateAndEnd checks that an attack is reported when it starts, while it
 // lasts and when it ends. A cluster that was unreachable must receive only the latest state.
-func TestReports(t *testing.T) {
+func TestReportQueueSendsStartUpdateAndEnd(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cfg := defaults(t, Config{Inside: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}})
-		var c cluster
+		var c fakeCluster
 		var out bytes.Buffer
 		m, q := newMeter(cfg), newReportQueue(cfg, &c, &out)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -189,7 +189,7 @@ func TestReports(t *testing.T) {
 		}
 		expect := func(what string, want ...string) {
 			t.Helper()
-			if diff := cmp.Diff(want, c.heard()); diff != "" {
+			if diff := cmp.Diff(want, c.popSignals()); diff != "" {
 				t.Errorf("%s (-want +got):\n%s", what, diff)
 			}
 		}
@@ -204,9 +204,9 @@ func TestReports(t *testing.T) {
 		pass(time.Second, 50)
 		pass(6*time.Second, 0)
 		expect("after the end", "END 3   0")
-		c.leave(true)
+		c.setUnreachable(true)
 		pass(13*time.Second, 50)
-		c.leave(false)
+		c.setUnreachable(false)
 		pass(3*time.Second, 50)
 		expect("after an attack began while the cluster was unreachable", "START 8 syn_flood 203.0.113.10 5000")
 		cancel()

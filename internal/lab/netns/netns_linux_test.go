@@ -15,7 +15,7 @@ import (
 // to clean up after killed labs, does not fail while another lab creates and closes namespaces.
 //
 //suite:root
-func TestSideBySide(t *testing.T) {
+func TestRemoveLeftoversWhileNamespacesClose(t *testing.T) {
 	if _, err := exec.LookPath("ip"); err != nil || os.Geteuid() != 0 {
 		routers.Missing(t, "root", "the Debian package iproute2")
 	}

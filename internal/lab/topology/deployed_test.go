@@ -14,7 +14,7 @@ import (
 )
 
 // smallTopology is a lab of two nodes. One of them is a router that has a container for each card.
-const small = `name: small
+const smallTopology = `name: small
 mgmt: {network: small, ipv4-subnet: 10.250.1.0/24, ipv4-gw: 10.250.1.254}
 topology:
   nodes:
@@ -31,7 +31,7 @@ func TestDeployedLabs(t *testing.T) {
 		routers.Missing(t, missing...)
 	}
 	file := filepath.Join(t.TempDir(), "small.clab.yml")
-	if err := os.WriteFile(file, []byte(small), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(smallTopology), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	type labels map[string]string

@@ -17,10 +17,10 @@ import (
 )
 
 // shippedTopology is the path of the lab topology that the drills use.
-const shipped = "../../../integration/lab/tidegate.clab.yml"
+const shippedTopology = "../../../integration/lab/tidegate.clab.yml"
 
 func TestLoadShipped(t *testing.T) {
-	lab, err := Load(shipped)
+	lab, err := Load(shippedTopology)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,12 +97,12 @@ topology:
 
 // TestLoadExplainsInvalidTopology introduces one mistake at a time into the shipped file. The error
 // must name the line, the key and the remedy.
-func TestLoadMistakes(t *testing.T) {
-	data, err := os.ReadFile(shipped)
+func TestLoadExplainsInvalidTopology(t *testing.T) {
+	data, err := os.ReadFile(shippedTopology)
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := filepath.Dir(shipped)
+	dir := filepath.Dir(shippedTopology)
 	for _, tt := range []struct{ name, old, now, want string }{
 		{"an unknown key", "restart-policy:", "restart-polcy:", `: topology.kinds.linux.restart-polcy: unknown key; did you mean "restart-policy"?`},
 		{"an unknown key of a node", "      mgmt-ipv4: 10.250.0.43\n", "      mgmt-ipv4: 10.250.0.43\n      network-mode: host\n", ": topology.nodes.office.network-mode: unknown key; known here: "},
@@ -151,7 +151,7 @@ func parse(file, dir string, data []byte) (*Topology, error) {
 }
 
 func FuzzLoad(f *testing.F) {
-	data, err := os.ReadFile(shipped)
+	data, err := os.ReadFile(shippedTopology)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -191,8 +191,8 @@ func TestExampleInDocs(t *testing.T) {
 // TestShippedTopologyMatchesContainerlabSchema checks the shipped file against the relevant part of
 // containerlab's schema: the types of values and the formats of ports and endpoints. The schema is
 // schemas/clab.schema.json in srl-labs/containerlab, and core/types for newer keys.
-func TestSchema(t *testing.T) {
-	data, err := os.ReadFile(shipped)
+func TestShippedTopologyMatchesContainerlabSchema(t *testing.T) {
+	data, err := os.ReadFile(shippedTopology)
 	if err != nil {
 		t.Fatal(err)
 	}

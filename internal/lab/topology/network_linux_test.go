@@ -21,7 +21,7 @@ import (
 )
 
 // tidegateBinary returns the path in $TIDEGATE_BIN, or builds tidegate if the variable is not set.
-func binary(t *testing.T) string {
+func tidegateBinary(t *testing.T) string {
 	t.Helper()
 	if path := os.Getenv("TIDEGATE_BIN"); path != "" {
 		return path
@@ -36,7 +36,7 @@ func binary(t *testing.T) string {
 }
 
 // requireLab skips the test if this machine cannot run a lab. In CI, it fails the test instead.
-func require(t *testing.T) {
+func requireLab(t *testing.T) {
 	t.Helper()
 	if missing := missingRequirements(); len(missing) > 0 {
 		routers.Missing(t, missing...)
@@ -47,12 +47,12 @@ func require(t *testing.T) {
 }
 
 // waitTimeout is far longer than any step of these tests takes.
-const patience = 30 * time.Second
+const waitTimeout = 30 * time.Second
 
 // waitFor calls try until it succeeds, and fails the test after waitTimeout.
-func until(t *testing.T, what string, try func(context.Context) error) {
+func waitFor(t *testing.T, what string, try func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out waiting until: "+what))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out waiting until: "+what))
 	defer cancel()
 	if err := routers.Until(ctx, 50*time.Millisecond, try); err != nil {
 		t.Fatal(err)
@@ -63,14 +63,14 @@ func until(t *testing.T, what string, try func(context.Context) error) {
 // applies to it.
 //
 //suite:root
-func TestLab(t *testing.T) {
-	require(t)
-	shape, err := Load(shipped)
+func TestShippedLabInNamespaces(t *testing.T) {
+	requireLab(t)
+	shape, err := Load(shippedTopology)
 	if err != nil {
 		t.Fatal(err)
 	}
 	start := time.Now()
-	n, err := Up(t.Context(), shape, Options{Binary: binary(t)})
+	n, err := Up(t.Context(), shape, Options{Binary: tidegateBinary(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,10 +79,10 @@ func TestLab(t *testing.T) {
 		if err := n.Close(); err != nil {
 			t.Error(err)
 		}
-		nothingLeft(t, n)
+		checkLabRemoved(t, n)
 	}()
 	t.Run("addresses", func(t *testing.T) { testAddresses(t, n) })
-	t.Run("copies", func(t *testing.T) { testCopies(t, n) })
+	t.Run("copies", func(t *testing.T) { testMirroring(t, n) })
 	t.Run("cut", func(t *testing.T) { testCut(t, n) })
 	t.Run("limit", func(t *testing.T) { testLimit(t, n) })
 	t.Run("edge routers", func(t *testing.T) { testEdges(t, n) })
@@ -90,7 +90,7 @@ func TestLab(t *testing.T) {
 }
 
 // checkLabRemoved checks that the namespaces and the directory of a closed lab no longer exist.
-func nothingLeft(t *testing.T, n *Network) {
+func checkLabRemoved(t *testing.T, n *Network) {
 	t.Helper()
 	for _, node := range n.Nodes() {
 		if _, err := os.Stat(node.ns.Path()); !errors.Is(err, os.ErrNotExist) {
@@ -104,7 +104,7 @@ func nothingLeft(t *testing.T, n *Network) {
 
 // connectAndGetSource opens a TCP connection from the node from to an address of the node at. It
 // returns the source address that at sees.
-func greet(ctx context.Context, from, at *Node, address string) (netip.Addr, error) {
+func connectAndGetSource(ctx context.Context, from, at *Node, address string) (netip.Addr, error) {
 	var l net.Listener
 	err := at.Do(func() (err error) {
 		// Wildcard, because a node answers for whole prefixes that it cannot bind to.
@@ -150,8 +150,8 @@ func testAddresses(t *testing.T, n *Network) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var seen netip.Addr
-			until(t, tt.name, func(ctx context.Context) (err error) {
-				seen, err = greet(ctx, n.Node(tt.from), n.Node(tt.to), tt.address)
+			waitFor(t, tt.name, func(ctx context.Context) (err error) {
+				seen, err = connectAndGetSource(ctx, n.Node(tt.from), n.Node(tt.to), tt.address)
 				return err
 			})
 			if seen.String() != tt.seen {
@@ -162,7 +162,7 @@ func testAddresses(t *testing.T, n *Network) {
 }
 
 // testMirroring checks that the detector receives a copy of a packet that is sent to a customer.
-func testCopies(t *testing.T, n *Network) {
+func testMirroring(t *testing.T, n *Network) {
 	for port, customer := range map[string]string{"eth1": "203.0.113.99", "eth2": "198.51.100.99"} {
 		const word = "a packet of the attacker"
 		var sniffer int
@@ -186,7 +186,7 @@ func testCopies(t *testing.T, n *Network) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := file.SetReadDeadline(time.Now().Add(patience / 6)); err != nil {
+		if err := file.SetReadDeadline(time.Now().Add(waitTimeout / 6)); err != nil {
 			t.Fatal(err)
 		}
 		for frame := make([]byte, 2000); ; {
@@ -230,8 +230,8 @@ func testLimit(t *testing.T, n *Network) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		until(t, "the queue is empty", func(ctx context.Context) error {
-			_, err := greet(ctx, n.Node("visitor"), n.Node("customer1"), "203.0.113.10")
+		waitFor(t, "the queue is empty", func(ctx context.Context) error {
+			_, err := connectAndGetSource(ctx, n.Node("visitor"), n.Node("customer1"), "203.0.113.10")
 			return err
 		})
 		return count() - before
@@ -255,7 +255,7 @@ func testLimit(t *testing.T, n *Network) {
 
 func testCut(t *testing.T, n *Network) {
 	reach := func(ctx context.Context) error {
-		_, err := greet(ctx, n.Node("visitor"), n.Node("customer1"), "203.0.113.10")
+		_, err := connectAndGetSource(ctx, n.Node("visitor"), n.Node("customer1"), "203.0.113.10")
 		return err
 	}
 	if err := n.Cut("customer1", "edge1"); err != nil {
@@ -267,13 +267,13 @@ func testCut(t *testing.T, n *Network) {
 	if err := n.Join("edge1", "customer1"); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the link works again", reach)
+	waitFor(t, "the link works again", reach)
 	if err := n.Cut("customer1", "customer2"); err == nil {
 		t.Error("Cut(nonexistent link) succeeded, want an error")
 	}
 
 	meet := func(to string) error {
-		_, err := greet(t.Context(), n.Node("attacker"), n.Node(to), n.Node(to).Address().String())
+		_, err := connectAndGetSource(t.Context(), n.Node("attacker"), n.Node(to), n.Node(to).Address().String())
 		return err
 	}
 	if err := n.Partition("attacker", "visitor"); err != nil {
@@ -318,7 +318,7 @@ func testEdges(t *testing.T, n *Network) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the inventory is applied", func(ctx context.Context) error {
+	waitFor(t, "the inventory is applied", func(ctx context.Context) error {
 		out, err := n.Node("witness").Command(ctx, "/tidegate", "apply", "-f", inventory, "--reason", "test",
 			"--server", "10.250.0.1:7400", "--tls-dir", n.TLSDir("admin")).CombinedOutput()
 		if err != nil {
@@ -327,7 +327,7 @@ func testEdges(t *testing.T, n *Network) {
 		return nil
 	})
 	for _, name := range []string{"edge1", "edge2"} {
-		until(t, name+" has three sessions", func(ctx context.Context) error {
+		waitFor(t, name+" has three sessions", func(ctx context.Context) error {
 			out, err := n.Node(name).Command(ctx, "/tidegate", "lab", "edge", "status", "--config", "/lab/edge.yaml").Output()
 			if got := strings.Count(string(out), `"remote"`); err != nil || got != 3 {
 				return fmt.Errorf("%d sessions (%w): %s", got, err, out)
@@ -350,28 +350,28 @@ func testCluster(t *testing.T, n *Network) {
 			return nil
 		}
 	}
-	until(t, "three nodes serve", ask("3"))
+	waitFor(t, "three nodes serve", ask("3"))
 	n3 := n.Node("n3")
 	if err := n3.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "two nodes serve", ask("2"))
+	waitFor(t, "two nodes serve", ask("2"))
 	if n3.Running() {
 		t.Error("after Kill: Running() = true, want false")
 	}
 	if err := n3.Start(); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the node is back", ask("3"))
+	waitFor(t, "the node is back", ask("3"))
 	if err := n3.Pause(); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "two nodes serve while one is paused", ask("2"))
+	waitFor(t, "two nodes serve while one is paused", ask("2"))
 	if err := n3.Resume(); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the resumed node serves", ask("3"))
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	waitFor(t, "the resumed node serves", ask("3"))
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	if err := n3.Stop(ctx); err != nil {
 		t.Fatal(err)
@@ -382,16 +382,16 @@ func testCluster(t *testing.T, n *Network) {
 // lab, and that "tidegate lab down" removes what is left after SIGKILL.
 //
 //suite:root
-func TestLabOfCommand(t *testing.T) {
-	require(t)
-	program := binary(t)
+func TestLabUpAndDownCommands(t *testing.T) {
+	requireLab(t)
+	program := tidegateBinary(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	up := func() (*exec.Cmd, string) {
-		cmd := exec.CommandContext(ctx, program, "lab", "up", shipped)
+		cmd := exec.CommandContext(ctx, program, "lab", "up", shippedTopology)
 		// So that the command removes its namespaces.
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) }
-		cmd.WaitDelay = patience
+		cmd.WaitDelay = waitTimeout
 		out, err := cmd.StdoutPipe()
 		if err == nil {
 			err = cmd.Start()
@@ -422,7 +422,7 @@ func TestLabOfCommand(t *testing.T) {
 	if !strings.Contains(text, "export TIDEGATE_SERVER=127.0.0.1:17401,127.0.0.1:17402,127.0.0.1:17403\n") {
 		t.Errorf("lab up printed:\n%s\nwant an export TIDEGATE_SERVER line with the three nodes", text)
 	}
-	if out, err := exec.CommandContext(ctx, program, "lab", "up", shipped).CombinedOutput(); err == nil || !strings.Contains(string(out), "another lab") {
+	if out, err := exec.CommandContext(ctx, program, "lab", "up", shippedTopology).CombinedOutput(); err == nil || !strings.Contains(string(out), "another lab") {
 		t.Errorf("second lab up on the same ports: error %v, want a failure that mentions \"another lab\":\n%s", err, out)
 	}
 	if err := cmd.Process.Signal(syscall.SIGINT); err != nil {

@@ -16,7 +16,7 @@ import (
 )
 
 // defaultDocuments returns the example inventory and the default policies.
-func defaults(t *testing.T) []*pb.Document {
+func defaultDocuments(t *testing.T) []*pb.Document {
 	t.Helper()
 	var out []*pb.Document
 	for _, name := range []string{"example.yaml", "policies.yaml"} {
@@ -35,7 +35,7 @@ func defaults(t *testing.T) []*pb.Document {
 
 // defaultPolicyMatches returns the matches of the rules that the policies in docs create for the
 // signal s.
-func matches(t *testing.T, docs []*pb.Document, s *pb.Signal) []flowspec.Match {
+func defaultPolicyMatches(t *testing.T, docs []*pb.Document, s *pb.Signal) []flowspec.Match {
 	t.Helper()
 	r, wrong, text := api.NewRehearsal(docs)
 	if len(wrong) > 0 || text != "" {
@@ -60,8 +60,8 @@ func matches(t *testing.T, docs []*pb.Document, s *pb.Signal) []flowspec.Match {
 // TestDefaultPoliciesMatchEveryVector checks that every known vector can be generated in both
 // families, and that all its packets match the rules that the default policies create for it. The
 // generator and the policies thus agree on the meaning of each vector.
-func TestVectorsMeetTheirRules(t *testing.T) {
-	docs := defaults(t)
+func TestDefaultPoliciesMatchEveryVector(t *testing.T) {
+	docs := defaultDocuments(t)
 	for _, vector := range Vectors() {
 		for _, target := range []string{"203.0.113.10", "2001:db8:a::10"} {
 			t.Run(fmt.Sprint(vector, " ", target), func(t *testing.T) {
@@ -69,14 +69,14 @@ func TestVectorsMeetTheirRules(t *testing.T) {
 				if len(vectorInfo(vector).Protocols) == 0 {
 					signal.Protocols = []uint32{protoUDP}
 				}
-				rules := matches(t, docs, signal)
+				rules := defaultPolicyMatches(t, docs, signal)
 				sizes := []int{0}
 				if vectorInfo(vector).Fragments {
 					// Long responses are fragmented, whatever the default size.
 					sizes = append(sizes, 4000)
 				}
 				for _, size := range sizes {
-					for _, p := range captured(t, Flow{Class: "attack", Vector: vector, Size: size}, target, 100) {
+					for _, p := range generateAndParse(t, Flow{Class: "attack", Vector: vector, Size: size}, target, 100) {
 						if !slices.ContainsFunc(rules, func(m flowspec.Match) bool { return m.Matches(&p.Packet) }) {
 							t.Fatalf("size %d: packet %+v matches none of %v, want a match", size, p, rules)
 						}
@@ -92,7 +92,7 @@ func TestVectorsMeetTheirRules(t *testing.T) {
 
 // generateAndParse generates the given number of datagrams of f, and parses the packets as a
 // capture would, truncated to snapLength.
-func captured(t *testing.T, f Flow, target string, datagrams int) []Packet {
+func generateAndParse(t *testing.T, f Flow, target string, datagrams int) []Packet {
 	t.Helper()
 	f.PPS, f.Duration = 1, time.Second
 	var to Prefix
@@ -118,7 +118,7 @@ func captured(t *testing.T, f Flow, target string, datagrams int) []Packet {
 	return out
 }
 
-func TestCarpet(t *testing.T) {
+func TestCarpetBombingCyclesThroughDestinations(t *testing.T) {
 	f := Flow{
 		Class: "attack", Vector: attack.VectorCarpetBombing,
 		Destinations: []Prefix{{netip.MustParsePrefix("203.0.113.0/30")}, {netip.MustParsePrefix("2001:db8:a::/48")}},

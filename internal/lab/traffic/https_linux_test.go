@@ -40,7 +40,7 @@ func TestClientHelloNeedsTwoSegments(t *testing.T) {
 	}
 }
 
-func TestTransfersAreChecked(t *testing.T) {
+func TestCheckTransferRejectsInvalidTrips(t *testing.T) {
 	for name, trip := range map[string]Trip{
 		"an upload by ping":             {Kind: Ping, Upload: 1},
 		"a negative size":               {Kind: HTTPS, Download: -1},

@@ -37,7 +37,7 @@ func TestSchedule(t *testing.T) {
 
 // TestRateLimiterBoundsPacketsPerSecond checks that no more than MaxPacketsPerSecond packets are
 // allowed in any second, even if more are requested.
-func TestGate(t *testing.T) {
+func TestRateLimiterBoundsPacketsPerSecond(t *testing.T) {
 	var g rateLimiter
 	left := map[time.Duration]int{}
 	for now := time.Duration(0); now < 5*time.Second; now += 3 * ms {

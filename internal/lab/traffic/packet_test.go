@@ -10,7 +10,7 @@ import (
 
 // sampleDatagram returns a datagram with the given protocol and size, and fixed addresses, ports
 // and mark.
-func sample(family, protocol uint8, size int, flags uint8) datagram {
+func sampleDatagram(family, protocol uint8, size int, flags uint8) datagram {
 	d := datagram{
 		src: netip.MustParseAddr("198.18.0.7"), dst: netip.MustParseAddr("203.0.113.10"),
 		protocol: protocol, srcPort: 53, dstPort: 4660, flags: flags, mark: 0xa1a2a3a4, id: 0x1111, size: size,
@@ -24,7 +24,7 @@ func sample(family, protocol uint8, size int, flags uint8) datagram {
 // TestAppendPacketsWireFormat compares generated packets with bytes that were verified with tshark
 // 4.0: all checksums are correct and the fragments reassemble. The expected values omit trailing
 // zeros.
-func TestPackets(t *testing.T) {
+func TestAppendPacketsWireFormat(t *testing.T) {
 	const (
 		from4to4 = "c6120007" + "cb00710a"
 		from6to6 = "20010002000000000000000000000007" + "20010db8000a00000000000000000010"
@@ -36,12 +36,12 @@ func TestPackets(t *testing.T) {
 		d    datagram
 		want []string
 	}{
-		{"UDP", sample(4, protoUDP, 36, 0), []string{
+		{"UDP", sampleDatagram(4, protoUDP, 36, 0), []string{
 			// Version, length, ID, offset, TTL, protocol, checksum.
 			"45000024" + "11110000" + "4011" + "6794" + from4to4 +
 				ports + "0010" + "ca20" + mark,
 		}},
-		{"UDP in fragments", sample(4, protoUDP, 3000, 0), []string{
+		{"UDP in fragments", sampleDatagram(4, protoUDP, 3000, 0), []string{
 			// More fragments; the UDP length is that of the whole datagram.
 			"450005dc" + "11112000" + "4011" + "41dc" + from4to4 + ports + "0ba4" + "70b8" + mark,
 			// Offset 185 × 8.
@@ -49,24 +49,24 @@ func TestPackets(t *testing.T) {
 			// Last fragment, offset 370 × 8.
 			"45000028" + "11110172" + "4011" + "661e" + from4to4 + mark,
 		}},
-		{"SYN", sample(4, protoTCP, 40, 2), []string{
+		{"SYN", sampleDatagram(4, protoTCP, 40, 2), []string{
 			"45000028" + "11110000" + "4006" + "679b" + from4to4 + ports + mark + // the mark is the sequence and acknowledgement number
 				"5002" + "ffff" + "7a35", // 20 octets of header, SYN, window, checksum
 		}},
-		{"ping", sample(4, protoICMP, 36, 0), []string{"45000024" + "11110000" + "4001" + "67a4" + from4to4 + "0800" + "c476" + ports + mark}},
-		{"GRE", sample(4, protoGRE, 60, 0), []string{
+		{"ping", sampleDatagram(4, protoICMP, 36, 0), []string{"45000024" + "11110000" + "4001" + "67a4" + from4to4 + "0800" + "c476" + ports + mark}},
+		{"GRE", sampleDatagram(4, protoGRE, 60, 0), []string{
 			"4500003c" + "11110000" + "402f" + "675e" + from4to4 + "00000800" +
 				"45000024" + "00000000" + "4011" + "eea1" + "c6120001" + "c6120002" + ports + "0010" + "401d" + mark,
 		}},
-		{"ESP", sample(4, protoESP, 36, 0), []string{"45000024" + "11110000" + "4032" + "6773" + from4to4 + "a1a2a3a4" + "00001111" + mark}},
-		{"a protocol without a header", sample(4, 253, 28, 0), []string{"4500001c" + "11110000" + "40fd" + "66b0" + from4to4 + mark}},
-		{"UDP in fragments over IPv6", sample(6, protoUDP, 1501, 0), []string{
+		{"ESP", sampleDatagram(4, protoESP, 36, 0), []string{"45000024" + "11110000" + "4032" + "6773" + from4to4 + "a1a2a3a4" + "00001111" + mark}},
+		{"a protocol without a header", sampleDatagram(4, 253, 28, 0), []string{"4500001c" + "11110000" + "40fd" + "66b0" + from4to4 + mark}},
+		{"UDP in fragments over IPv6", sampleDatagram(6, protoUDP, 1501, 0), []string{
 			"60000000" + "05b0" + "2c40" + from6to6 + "1100" + "0001" + "00001111" + ports + "05b5" + "51fe" + mark,
 			// Offset 1,448.
 			"60000000" + "0015" + "2c40" + from6to6 + "1100" + "05a8" + "00001111" + mark,
 		}},
-		{"SYN and ACK over IPv6", sample(6, protoTCP, 60, 18), []string{"60000000" + "0014" + "0640" + from6to6 + ports + mark + "5012" + "ffff" + "2e6d"}},
-		{"ping over IPv6", sample(6, protoICMPv6, 56, 0), []string{"60000000" + "0010" + "3a40" + from6to6 + "8000" + "fe4e" + ports + mark}},
+		{"SYN and ACK over IPv6", sampleDatagram(6, protoTCP, 60, 18), []string{"60000000" + "0014" + "0640" + from6to6 + ports + mark + "5012" + "ffff" + "2e6d"}},
+		{"ping over IPv6", sampleDatagram(6, protoICMPv6, 56, 0), []string{"60000000" + "0010" + "3a40" + from6to6 + "8000" + "fe4e" + ports + mark}},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -88,7 +88,7 @@ func TestPackets(t *testing.T) {
 
 // TestRewriteAddresses checks that a packet with rewritten addresses equals the packet that would
 // have been generated for these addresses, including its checksums.
-func TestReplacedDestination(t *testing.T) {
+func TestRewriteAddresses(t *testing.T) {
 	rows := []struct{ name, to, want string }{
 		{"to an address", "192.0.2.200", "192.0.2.200"},
 		{"into a prefix", "10.20.0.0/16", "10.20.113.10"},
@@ -107,7 +107,7 @@ func TestReplacedDestination(t *testing.T) {
 			}
 			rec := Recording{To: to}
 			for _, protocol := range []uint8{protoGRE, protoUDP, protoTCP, ping, 253} {
-				d := sample(family, protocol, 3001, 2)
+				d := sampleDatagram(family, protocol, 3001, 2)
 				got := d.appendPackets(nil)
 				d.dst = netip.MustParseAddr(r.want)
 				if protocol != protoGRE { // also rewrite the source
@@ -120,7 +120,7 @@ func TestReplacedDestination(t *testing.T) {
 					}
 				}
 			}
-			d := sample(other, protoUDP, 100, 0)
+			d := sampleDatagram(other, protoUDP, 100, 0)
 			if rec.rewriteAddresses(d.appendPackets(nil)[0]) {
 				t.Error("rewriteAddresses(packet of the other family) = true, want false")
 			}
@@ -133,7 +133,7 @@ func TestReplacedDestination(t *testing.T) {
 func FuzzParse(f *testing.F) {
 	for _, family := range []uint8{4, 6} {
 		for _, protocol := range []uint8{protoUDP, protoTCP, protoICMP, protoICMPv6, protoGRE} {
-			d := sample(family, protocol, 1600, 0)
+			d := sampleDatagram(family, protocol, 1600, 0)
 			for _, p := range d.appendPackets(nil) {
 				f.Add(p[:min(len(p), snapLength)])
 			}

@@ -15,7 +15,7 @@ import (
 
 // buildPcap returns a pcap file with the frames, one second apart. The value half is the fractional
 // part of each timestamp.
-func recorded(order binary.AppendByteOrder, magic, link, half uint32, frames ...[]byte) []byte {
+func buildPcap(order binary.AppendByteOrder, magic, link, half uint32, frames ...[]byte) []byte {
 	b := order.AppendUint32(nil, magic)
 	b = order.AppendUint16(order.AppendUint16(b, 2), 4)
 	for _, n := range []uint32{0, 0, 65535, link} {
@@ -31,7 +31,7 @@ func recorded(order binary.AppendByteOrder, magic, link, half uint32, frames ...
 }
 
 func TestPcap(t *testing.T) {
-	d := sample(4, protoUDP, 100, 0)
+	d := sampleDatagram(4, protoUDP, 100, 0)
 	packet := d.appendPackets(nil)[0]
 	mac := make([]byte, 12)
 	ethernet := slices.Concat(mac, []byte{8, 0}, packet, make([]byte, 6)) // with padding
@@ -43,10 +43,10 @@ func TestPcap(t *testing.T) {
 		file []byte
 		want int
 	}{
-		{"Ethernet", recorded(le, 0xa1b2c3d4, 1, 500_000, ethernet, arp, tagged), 2},
-		{"nanoseconds, big endian", recorded(be, 0xa1b23c4d, 101, 500_000_000, packet, packet), 2},
-		{"Linux cooked", recorded(le, 0xa1b2c3d4, 113, 500_000, slices.Concat(make([]byte, 14), []byte{8, 0}, packet)), 1},
-		{"Linux cooked 2", recorded(le, 0xa1b2c3d4, 276, 500_000, slices.Concat([]byte{8, 0}, make([]byte, 18), packet)), 1},
+		{"Ethernet", buildPcap(le, 0xa1b2c3d4, 1, 500_000, ethernet, arp, tagged), 2},
+		{"nanoseconds, big endian", buildPcap(be, 0xa1b23c4d, 101, 500_000_000, packet, packet), 2},
+		{"Linux cooked", buildPcap(le, 0xa1b2c3d4, 113, 500_000, slices.Concat(make([]byte, 14), []byte{8, 0}, packet)), 1},
+		{"Linux cooked 2", buildPcap(le, 0xa1b2c3d4, 276, 500_000, slices.Concat([]byte{8, 0}, make([]byte, 18), packet)), 1},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -68,8 +68,8 @@ func TestPcap(t *testing.T) {
 }
 
 func TestPcapRefuses(t *testing.T) {
-	d := sample(4, protoUDP, 100, 0)
-	whole := recorded(binary.LittleEndian, 0xa1b2c3d4, 101, 0, d.appendPackets(nil)[0])
+	d := sampleDatagram(4, protoUDP, 100, 0)
+	whole := buildPcap(binary.LittleEndian, 0xa1b2c3d4, 101, 0, d.appendPackets(nil)[0])
 	long := slices.Clone(whole)
 	long[24+11] = 0x7f
 	rows := []struct {
@@ -81,7 +81,7 @@ func TestPcapRefuses(t *testing.T) {
 		{"a text", []byte("this is no capture, but a line of text"), "no capture"},
 		{"pcapng", binary.LittleEndian.AppendUint32(nil, 0x0a0d0d0a), "cut off"},
 		{"pcapng without a byte order", append([]byte{0x0a, 0x0d, 0x0d, 0x0a}, make([]byte, 40)...), "no capture"},
-		{"WLAN", recorded(binary.LittleEndian, 0xa1b2c3d4, 105, 0, whole), "link type 105"},
+		{"WLAN", buildPcap(binary.LittleEndian, 0xa1b2c3d4, 105, 0, whole), "link type 105"},
 		{"a truncated packet", whole[:60], "breaks off"},
 		{"an excessive length", long, "damaged"},
 	}
@@ -99,9 +99,9 @@ func TestPcapRefuses(t *testing.T) {
 }
 
 func FuzzPcap(f *testing.F) {
-	d := sample(6, protoUDP, 100, 0)
+	d := sampleDatagram(6, protoUDP, 100, 0)
 	for _, link := range []uint32{1, 101, 113, 276} {
-		f.Add(recorded(binary.LittleEndian, 0xa1b2c3d4, link, 0, d.appendPackets(nil)[0]))
+		f.Add(buildPcap(binary.LittleEndian, 0xa1b2c3d4, link, 0, d.appendPackets(nil)[0]))
 	}
 	f.Fuzz(func(t *testing.T, file []byte) {
 		p, err := newPcapReader(bytes.NewReader(file))

@@ -15,7 +15,7 @@ import (
 // TestRecorderOutput pins the output format: one line for each time bucket, class and event,
 // followed by the totals. The outcome of a request is written later, under the time at which the
 // request was sent.
-func TestLedger(t *testing.T) {
+func TestRecorderOutput(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		l := newRecorder(false)
 		var out bytes.Buffer
@@ -44,18 +44,18 @@ func TestLedger(t *testing.T) {
 }
 
 // closedWriter fails every write, like a pipe without a reader.
-type closed struct{}
+type closedWriter struct{}
 
 var errClosed = errors.New("closed")
 
-func (closed) Write([]byte) (int, error) { return 0, errClosed }
+func (closedWriter) Write([]byte) (int, error) { return 0, errClosed }
 
 // TestRecorderStopsOnWriteError checks that a failed write cancels the running function and is
 // returned.
-func TestLedgerEnds(t *testing.T) {
+func TestRecorderStopsOnWriteError(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		l := newRecorder(false)
-		err := l.writeWhileRunning(t.Context(), closed{}, func(ctx context.Context) error {
+		err := l.writeWhileRunning(t.Context(), closedWriter{}, func(ctx context.Context) error {
 			l.add(time.Now(), "attack", Sent, 1, 40)
 			<-ctx.Done()
 			return nil

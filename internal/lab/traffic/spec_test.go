@@ -15,7 +15,7 @@ import (
 )
 
 // fullSpec is a Spec with flows, trips, answers and watches.
-const whole = `
+const fullSpec = `
 duration: 30s
 interfaces: [eth1]
 flows:
@@ -42,7 +42,7 @@ watches:
 `
 
 func TestLoad(t *testing.T) {
-	got, err := Load("spec.yaml", []byte(whole))
+	got, err := Load("spec.yaml", []byte(fullSpec))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 
 // TestUntruthsReportsFalseStatusPastLimit builds a timeline with each kind of false status.
 // Untruths must accept it exactly at the time limit and report it one second beyond.
-func TestUntruths(t *testing.T) {
+func TestUntruthsReportsFalseStatusPastLimit(t *testing.T) {
 	const delay = 3
 	repeat := func(at Moment, seconds int) []Moment { return slices.Repeat([]Moment{at}, seconds) }
 	for fault, plant := range map[string]func(beyond int) []Moment{

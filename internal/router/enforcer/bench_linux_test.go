@@ -17,16 +17,16 @@ import (
 )
 
 const (
-	benchTurns = 400
+	benchRounds = 400
 	// Packets per round; few, so that many rounds run undisturbed by other processes.
-	benchBatch  = 1000
-	leastRatio  = 0.6  // relative to the rate with one rule
-	benchFrames = 4096 // number of distinct packets
+	benchBatch   = 1000
+	minRateRatio = 0.6  // relative to the rate with one rule
+	benchFrames  = 4096 // number of distinct packets
 )
 
 // discardRules returns rules that discard UDP to the given number of destinations. Every
 // destination has each rules, which differ in the source port.
-func spread(b *testing.B, destinations, each int) flowspec.RuleSet {
+func discardRules(b *testing.B, destinations, each int) flowspec.RuleSet {
 	b.Helper()
 	var rules []flowspec.Rule
 	for d := range destinations {
@@ -47,13 +47,13 @@ func spread(b *testing.B, destinations, each int) flowspec.RuleSet {
 }
 
 // matchingFrames returns benchFrames Ethernet frames with packets for randomly chosen rules of set.
-func framesFor(set flowspec.RuleSet) [][]byte {
+func matchingFrames(set flowspec.RuleSet) [][]byte {
 	r := rand.New(rand.NewPCG(1, 1))
 	var out [][]byte
 	for range benchFrames {
 		p := enforcertest.Packet(r, set)
 		p.Length, p.Fragment = 60, 0
-		out = append(out, frame(enforcertest.Bytes(&p, 0)))
+		out = append(out, ethernetFrame(enforcertest.Bytes(&p, 0)))
 	}
 	return out
 }
@@ -61,7 +61,7 @@ func framesFor(set flowspec.RuleSet) [][]byte {
 // flood sends count frames to the named router interface, starting at index from, and returns the
 // elapsed time. The time includes the router's processing, because a veth pair delivers packets
 // synchronously in the sender's context.
-func (c *course) flood(name string, frames [][]byte, from, count int) (time.Duration, error) {
+func (c *testbed) flood(name string, frames [][]byte, from, count int) (time.Duration, error) {
 	var took time.Duration
 	err := c.world.Namespace().Do(func() error {
 		start := time.Now()
@@ -78,7 +78,7 @@ func (c *course) flood(name string, frames [][]byte, from, count int) (time.Dura
 
 // tenthPercentile returns the 10th percentile of turns, which estimates the duration of a round
 // when nothing else runs. It sorts turns.
-func undisturbed(turns []time.Duration) time.Duration {
+func tenthPercentile(turns []time.Duration) time.Duration {
 	slices.Sort(turns)
 	return turns[len(turns)/10]
 }
@@ -96,11 +96,11 @@ func undisturbed(turns []time.Duration) time.Duration {
 func BenchmarkEdge(b *testing.B) {
 	for _, shape := range []struct{ destinations, each int }{{1, 10000}, {1000, 10}, {10000, 1}} {
 		b.Run(fmt.Sprintf("%dx%d", shape.destinations, shape.each), func(b *testing.B) {
-			c := newCourse(b)
-			sets := map[string]flowspec.RuleSet{"in": spread(b, 1, 1), "beside": spread(b, shape.destinations, shape.each)}
+			c := newTestbed(b)
+			sets := map[string]flowspec.RuleSet{"in": discardRules(b, 1, 1), "beside": discardRules(b, shape.destinations, shape.each)}
 			frames := map[string][][]byte{}
 			for name, set := range sets {
-				frames[name] = framesFor(set)
+				frames[name] = matchingFrames(set)
 				table, plan := enforcer.NewTable("tidegate_"+name, []string{name}), enforcer.Compile(set, nil)
 				start := time.Now()
 				inRouter(b, c, func() error { _, err := table.Program(&plan); return err })
@@ -113,7 +113,7 @@ func BenchmarkEdge(b *testing.B) {
 			other := slices.Clone(frames["in"][0])
 			binary.BigEndian.PutUint16(other[4:], 0xffff)
 			var alone, one, many []time.Duration
-			for n := range benchTurns {
+			for n := range benchRounds {
 				for _, turn := range []struct {
 					name   string
 					frames [][]byte
@@ -126,7 +126,7 @@ func BenchmarkEdge(b *testing.B) {
 					*turn.to = append(*turn.to, took)
 				}
 			}
-			a, o, m := undisturbed(alone), undisturbed(one), undisturbed(many)
+			a, o, m := tenthPercentile(alone), tenthPercentile(one), tenthPercentile(many)
 			ratio := float64(o) / float64(m)
 			b.ReportMetric(0, "ns/op")
 			b.ReportMetric(float64(a)/benchBatch, "ns-sender")
@@ -135,8 +135,8 @@ func BenchmarkEdge(b *testing.B) {
 			b.ReportMetric(1e6*benchBatch/float64(o.Nanoseconds()), "kpps-one-rule")
 			b.ReportMetric(1e6*benchBatch/float64(m.Nanoseconds()), "kpps-10000-rules")
 			b.ReportMetric(ratio, "ratio")
-			if ratio < leastRatio {
-				b.Errorf("10,000 rules discard at %.2f times the rate of one rule, want at least %.2f", ratio, leastRatio)
+			if ratio < minRateRatio {
+				b.Errorf("10,000 rules discard at %.2f times the rate of one rule, want at least %.2f", ratio, minRateRatio)
 			}
 		})
 	}
@@ -145,7 +145,7 @@ func BenchmarkEdge(b *testing.B) {
 // BenchmarkHandWritten compares the per-packet cost of the service's table with that of one
 // hand-written nftables rule. The two are measured alternately, and both include the sender's work.
 func BenchmarkHandWritten(b *testing.B) {
-	const mostRatio = 1.3
+	const maxRatio = 1.3
 	const batch = 200 // fits a time slice on a busy machine
 	dropped := flowspec.Packet{
 		Src: netip.MustParseAddr("198.51.100.7"), Dst: netip.MustParseAddr("203.0.0.0"), Protocol: 17, HasPorts: true, SrcPort: 1000, Length: 60,
@@ -156,21 +156,21 @@ func BenchmarkHandWritten(b *testing.B) {
 	forwarded.Dst = netip.MustParseAddr("203.1.0.0")
 	for name, p := range map[string]flowspec.Packet{"dropped": dropped, "fragment": fragment, "forwarded": forwarded} {
 		b.Run(name, func(b *testing.B) {
-			ours := newCourse(b)
-			ours.enforce(b, spread(b, 2000, 1), time.Hour)
-			theirs := newCourse(b)
-			theirs.load(b, "table inet t { chain c { type filter hook prerouting priority -450; ip daddr 203.0.0.0 udp sport 1000 counter drop; }; }\n")
-			turns := map[*course][]time.Duration{}
-			for _, c := range slices.Repeat([]*course{ours, theirs}, benchTurns) {
-				took, err := c.flood("in", [][]byte{frame(enforcertest.Bytes(&p, 0))}, 0, batch)
+			ours := newTestbed(b)
+			ours.enforce(b, discardRules(b, 2000, 1), time.Hour)
+			theirs := newTestbed(b)
+			theirs.loadRuleset(b, "table inet t { chain c { type filter hook prerouting priority -450; ip daddr 203.0.0.0 udp sport 1000 counter drop; }; }\n")
+			turns := map[*testbed][]time.Duration{}
+			for _, c := range slices.Repeat([]*testbed{ours, theirs}, benchRounds) {
+				took, err := c.flood("in", [][]byte{ethernetFrame(enforcertest.Bytes(&p, 0))}, 0, batch)
 				must(b, err)
 				turns[c] = append(turns[c], took)
 			}
-			ratio := float64(undisturbed(turns[ours])) / float64(undisturbed(turns[theirs]))
-			b.ReportMetric(float64(undisturbed(turns[ours]))/batch, "ns/op")
+			ratio := float64(tenthPercentile(turns[ours])) / float64(tenthPercentile(turns[theirs]))
+			b.ReportMetric(float64(tenthPercentile(turns[ours]))/batch, "ns/op")
 			b.ReportMetric(ratio, "ratio")
-			if ratio > mostRatio {
-				b.Errorf("a packet costs %.2f times as much as with a hand-written rule, want at most %.1f", ratio, mostRatio)
+			if ratio > maxRatio {
+				b.Errorf("a packet costs %.2f times as much as with a hand-written rule, want at most %.1f", ratio, maxRatio)
 			}
 		})
 	}

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	patience = 30 * time.Second
-	look     = 50 * time.Millisecond
-	apiAt    = "127.0.0.1:7400"
+	waitTimeout  = 30 * time.Second
+	pollInterval = 50 * time.Millisecond
+	apiAddr      = "127.0.0.1:7400"
 )
 
 const nodeFile = `node: n1
@@ -59,7 +59,7 @@ max_prefix: 3000
 `
 
 // tidegateBinary returns the path in $TIDEGATE_BIN, or builds tidegate if the variable is not set.
-func program(t *testing.T) string {
+func tidegateBinary(t *testing.T) string {
 	t.Helper()
 	if path := os.Getenv("TIDEGATE_BIN"); path != "" {
 		abs, err := filepath.Abs(path)
@@ -79,13 +79,13 @@ func program(t *testing.T) string {
 
 // clusterLab runs a node and the edge router that it announces rules to. Both run in the router
 // namespace of a testbed.
-type site struct {
-	*course
+type clusterLab struct {
+	*testbed
 	t      *testing.T
 	binary string
 }
 
-func (s *site) write(name, text string) string {
+func (s *clusterLab) writeFile(name, text string) string {
 	s.t.Helper()
 	path := filepath.Join(s.router.Dir(), name)
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -96,8 +96,8 @@ func (s *site) write(name, text string) string {
 
 // runAsAdmin runs tidegate with the certificate of the node's first admin and returns its standard
 // output.
-func (s *site) admin(ctx context.Context, args ...string) (string, error) {
-	env := []string{"TIDEGATE_SERVER=" + apiAt, "TIDEGATE_TLS_DIR=" + filepath.Join(s.router.Dir(), "n1/pki/admin")}
+func (s *clusterLab) runAsAdmin(ctx context.Context, args ...string) (string, error) {
+	env := []string{"TIDEGATE_SERVER=" + apiAddr, "TIDEGATE_TLS_DIR=" + filepath.Join(s.router.Dir(), "n1/pki/admin")}
 	r, err := s.router.Run(ctx, env, append([]string{s.binary}, args...)...)
 	if err == nil && r.Code != 0 {
 		err = fmt.Errorf("tidegate %s: exit code %d: %s%s", strings.Join(args, " "), r.Code, r.Stderr, r.Stdout)
@@ -105,17 +105,17 @@ func (s *site) admin(ctx context.Context, args ...string) (string, error) {
 	return r.Stdout, err
 }
 
-func (s *site) until(what string, cond func(context.Context) error) {
+func (s *clusterLab) waitFor(what string, cond func(context.Context) error) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeoutCause(s.t.Context(), patience, errors.New("not in time: "+what))
+	ctx, cancel := context.WithTimeoutCause(s.t.Context(), waitTimeout, errors.New("not in time: "+what))
 	defer cancel()
-	if err := routers.Until(ctx, look, cond); err != nil {
+	if err := routers.Until(ctx, pollInterval, cond); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
 // rulesOutput is the part of the output of "tidegate rules -o json" that the tests read.
-type shown struct {
+type rulesOutput struct {
 	Rules []struct {
 		Rule     string `json:"rule"`
 		Evidence []struct {
@@ -129,14 +129,14 @@ type shown struct {
 
 // waitForEvidence waits until there is exactly one rule, and edge1 reports the given state and
 // number of matched and discarded packets for it.
-func (s *site) untilProven(state string, packets json.Number) {
+func (s *clusterLab) waitForEvidence(state string, packets json.Number) {
 	s.t.Helper()
-	s.until("the rules are "+state, func(ctx context.Context) error {
-		out, err := s.admin(ctx, "rules", "-o", "json")
+	s.waitFor("the rules are "+state, func(ctx context.Context) error {
+		out, err := s.runAsAdmin(ctx, "rules", "-o", "json")
 		if err != nil {
 			return err
 		}
-		var r shown
+		var r rulesOutput
 		if err := json.Unmarshal([]byte(out), &r); err != nil {
 			return err
 		}
@@ -151,7 +151,7 @@ func (s *site) untilProven(state string, packets json.Number) {
 }
 
 // start starts tidegate with args. The end of its output is logged if the test fails.
-func (s *site) start(name string, args ...string) *routers.Process {
+func (s *clusterLab) start(name string, args ...string) *routers.Process {
 	s.t.Helper()
 	p, err := s.router.Start(name, append([]string{s.binary}, args...)...)
 	if err != nil {
@@ -166,21 +166,21 @@ func (s *site) start(name string, args ...string) *routers.Process {
 }
 
 // retryAsAdmin runs a tidegate command repeatedly until it succeeds.
-func (s *site) do(args ...string) {
+func (s *clusterLab) retryAsAdmin(args ...string) {
 	s.t.Helper()
-	s.until(strings.Join(args, " "), func(ctx context.Context) error { _, err := s.admin(ctx, args...); return err })
+	s.waitFor(strings.Join(args, " "), func(ctx context.Context) error { _, err := s.runAsAdmin(ctx, args...); return err })
 }
 
 // startNodeAndEdge starts the node, applies the inventory and issues a router certificate for each
 // name. It then starts the edge router with the configuration in file and returns its process.
-func (s *site) begin(inventory, file string, names ...string) *routers.Process {
+func (s *clusterLab) startNodeAndEdge(inventory, file string, names ...string) *routers.Process {
 	s.t.Helper()
-	s.start("n1", "serve", "--config", s.write("n1.yaml", nodeFile))
-	s.do("apply", "-f", s.write("inventory.yaml", inventory), "--reason", "first inventory")
+	s.start("n1", "serve", "--config", s.writeFile("n1.yaml", nodeFile))
+	s.retryAsAdmin("apply", "-f", s.writeFile("inventory.yaml", inventory), "--reason", "first inventory")
 	for _, name := range names {
-		s.do("pki", "issue", "router/"+name, "--dir", filepath.Join(s.router.Dir(), "n1/pki/authority"), "--out", filepath.Join(s.router.Dir(), name))
+		s.retryAsAdmin("pki", "issue", "router/"+name, "--dir", filepath.Join(s.router.Dir(), "n1/pki/authority"), "--out", filepath.Join(s.router.Dir(), name))
 	}
-	return s.start("edge1", "lab", "edge", "--config", s.write("edge1.yaml", file))
+	return s.start("edge1", "lab", "edge", "--config", s.writeFile("edge1.yaml", file))
 }
 
 // TestEdgeEnforcesMitigationAndSparesLink checks that a mitigation started on a node makes the edge
@@ -188,11 +188,11 @@ func (s *site) begin(inventory, file string, names ...string) *routers.Process {
 // reports its counters to the node.
 //
 //suite:root
-func TestEdgeEnforces(t *testing.T) {
-	s := &site{course: newCourse(t), t: t, binary: program(t)}
-	router := s.begin(inventory, edgeFile, "edge1")
-	s.do("mitigation", "start", "--target", "203.0.113.0/29", "--discard", "--reason", "a test", "--request-id", "one")
-	s.untilProven("installed", "") // a count of 0 is omitted from the JSON
+func TestEdgeEnforcesMitigationAndSparesLink(t *testing.T) {
+	s := &clusterLab{testbed: newTestbed(t), t: t, binary: tidegateBinary(t)}
+	router := s.startNodeAndEdge(inventory, edgeFile, "edge1")
+	s.retryAsAdmin("mitigation", "start", "--target", "203.0.113.0/29", "--discard", "--reason", "a test", "--request-id", "one")
+	s.waitForEvidence("installed", "") // a count of 0 is omitted from the JSON
 
 	var packets []flowspec.Packet
 	for host := range byte(8) {
@@ -200,7 +200,7 @@ func TestEdgeEnforces(t *testing.T) {
 			Src: netip.MustParseAddr("198.51.100.7"), Dst: netip.AddrFrom4([4]byte{203, 0, 113, host}), Protocol: 17, HasPorts: true, SrcPort: 53, DstPort: 4242, Length: 100,
 		})
 	}
-	through, err := s.pass(packets)
+	through, err := s.sendPackets(packets)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -210,9 +210,9 @@ func TestEdgeEnforces(t *testing.T) {
 			t.Errorf("packet to %s: forwarded = %t, want %t", packets[i].Dst, ok, link)
 		}
 	}
-	s.untilProven("hitting", "4")
+	s.waitForEvidence("hitting", "4")
 
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	if code, err := router.Stop(ctx); err != nil || code != 0 {
 		t.Errorf("stopping the edge router: exit code %d, error %v; want 0, nil", code, err)
@@ -227,9 +227,9 @@ func TestEdgeEnforces(t *testing.T) {
 // Router document reports its blackhole routes under the name of that document.
 //
 //suite:root
-func TestEdgeProvesBlackholes(t *testing.T) {
-	s := &site{course: newCourse(t), t: t, binary: program(t)}
-	s.begin(inventory+`---
+func TestEdgeReportsBlackholesUnderSecondName(t *testing.T) {
+	s := &clusterLab{testbed: newTestbed(t), t: t, binary: tidegateBinary(t)}
+	s.startNodeAndEdge(inventory+`---
 kind: Router
 name: edge1-blackholes
 address: 127.0.0.2
@@ -240,13 +240,13 @@ carries: rtbh
 discard_ipv4: 192.0.2.66
 max_prefix: 100
 `, strings.NewReplacer("127.0.0.1:1790", "0.0.0.0:1790", "tls_dir: edge1", "tls_dir: edge1, further: [edge1-blackholes]").Replace(edgeFile), "edge1", "edge1-blackholes")
-	s.do("mitigation", "start", "--target", "203.0.113.9", "--rtbh", "--reason", "a test", "--request-id", "one")
-	s.until("the blackhole route is proven", func(ctx context.Context) error {
-		out, err := s.admin(ctx, "rules", "-o", "json")
+	s.retryAsAdmin("mitigation", "start", "--target", "203.0.113.9", "--rtbh", "--reason", "a test", "--request-id", "one")
+	s.waitFor("the blackhole route is proven", func(ctx context.Context) error {
+		out, err := s.runAsAdmin(ctx, "rules", "-o", "json")
 		if err != nil {
 			return err
 		}
-		var r shown
+		var r rulesOutput
 		if err := json.Unmarshal([]byte(out), &r); err != nil {
 			return err
 		}

@@ -14,10 +14,10 @@ import (
 )
 
 // interpreter evaluates a TableSpec for one packet in Go, as the kernel would.
-type machine struct {
+type interpreter struct {
 	t       *testing.T
 	chains  map[string][]enforcer.NftRule
-	p       []byte
+	packet  []byte
 	mark    uint32
 	dscp    int // DSCP that a rule has set, or -1 if unchanged
 	counts  map[string]int
@@ -26,18 +26,18 @@ type machine struct {
 	verdict enforcer.Verb // Drop or Accept once evaluation has ended
 }
 
-func run(t *testing.T, plan *enforcer.TableSpec, packet []byte) *machine {
-	m := &machine{t: t, chains: map[string][]enforcer.NftRule{}, p: packet, dscp: -1, counts: map[string]int{}, verdict: enforcer.Count}
+func interpret(t *testing.T, plan *enforcer.TableSpec, packet []byte) *interpreter {
+	m := &interpreter{t: t, chains: map[string][]enforcer.NftRule{}, packet: packet, dscp: -1, counts: map[string]int{}, verdict: enforcer.Count}
 	for _, c := range plan.Chains {
 		m.chains[c.Name] = c.Lines
 	}
-	m.chain(enforcer.BaseChain)
+	m.runChain(enforcer.BaseChain)
 	return m
 }
 
 // runChain evaluates the named chain and the chains that it jumps to. It reports whether evaluation
 // returns to the caller.
-func (m *machine) chain(name string) bool {
+func (m *interpreter) runChain(name string) bool {
 	lines, ok := m.chains[name]
 	if !ok {
 		m.t.Fatalf("the table refers to chain %q, which does not exist", name)
@@ -48,12 +48,12 @@ func (m *machine) chain(name string) bool {
 	defer func() { m.depth-- }()
 	for i := range lines {
 		l := &lines[i]
-		if slices.ContainsFunc(l.Tests, func(t enforcer.Condition) bool { return !m.passes(&t) }) {
+		if slices.ContainsFunc(l.Tests, func(t enforcer.Condition) bool { return !m.matches(&t) }) {
 			continue
 		}
 		for _, w := range l.Map {
 			if d := m.destination(); d.Compare(w.First) >= 0 && d.Compare(w.Last) <= 0 {
-				if back := m.chain(w.Chain); !l.Back || !back {
+				if back := m.runChain(w.Chain); !l.Back || !back {
 					return false
 				}
 				break
@@ -63,8 +63,8 @@ func (m *machine) chain(name string) bool {
 			for _, c := range l.Cases {
 				by := *l.By
 				by.In = []flowspec.Range{c.Values}
-				if m.passes(&by) {
-					if !m.chain(c.Chain) {
+				if m.matches(&by) {
+					if !m.runChain(c.Chain) {
 						return false
 					}
 					break
@@ -80,8 +80,8 @@ func (m *machine) chain(name string) bool {
 			case enforcer.Log:
 				m.logs++
 			case enforcer.SetDSCP, enforcer.SetDSCP6:
-				if (s.Do == enforcer.SetDSCP) != (m.p[0]>>4 == 4) {
-					m.t.Fatalf("verb %v sets the DSCP of an IPv%d packet, want the verb of the packet's family", s.Do, m.p[0]>>4)
+				if (s.Do == enforcer.SetDSCP) != (m.packet[0]>>4 == 4) {
+					m.t.Fatalf("verb %v sets the DSCP of an IPv%d packet, want the verb of the packet's family", s.Do, m.packet[0]>>4)
 				}
 				m.dscp = int(s.Value)
 			case enforcer.SetMark:
@@ -92,7 +92,7 @@ func (m *machine) chain(name string) bool {
 				m.verdict = s.Do
 				return false
 			case enforcer.GoTo:
-				return m.chain(s.Name)
+				return m.runChain(s.Name)
 			case enforcer.ReturnToBase:
 				return true
 			}
@@ -102,46 +102,46 @@ func (m *machine) chain(name string) bool {
 	return true
 }
 
-func (m *machine) destination() netip.Addr {
-	if m.p[0]>>4 == 4 {
-		return netip.AddrFrom4([4]byte(m.p[16:20]))
+func (m *interpreter) destination() netip.Addr {
+	if m.packet[0]>>4 == 4 {
+		return netip.AddrFrom4([4]byte(m.packet[16:20]))
 	}
-	return netip.AddrFrom16([16]byte(m.p[24:40]))
+	return netip.AddrFrom16([16]byte(m.packet[24:40]))
 }
 
 // headers returns the packet's protocol, transport header and IPv6 fragment header. A header that
 // is absent is nil.
-func (m *machine) headers() (protocol byte, transport, fragment []byte) {
-	if m.p[0]>>4 == 4 {
-		if binary.BigEndian.Uint16(m.p[6:])&0x1fff == 0 {
-			transport = m.p[20:]
+func (m *interpreter) headers() (protocol byte, transport, fragment []byte) {
+	if m.packet[0]>>4 == 4 {
+		if binary.BigEndian.Uint16(m.packet[6:])&0x1fff == 0 {
+			transport = m.packet[20:]
 		}
-		return m.p[9], transport, nil
+		return m.packet[9], transport, nil
 	}
-	if m.p[6] != 44 {
-		return m.p[6], m.p[40:], nil
+	if m.packet[6] != 44 {
+		return m.packet[6], m.packet[40:], nil
 	}
-	if fragment = m.p[40:48]; binary.BigEndian.Uint16(fragment[2:])&0xfff8 == 0 {
-		transport = m.p[48:]
+	if fragment = m.packet[40:48]; binary.BigEndian.Uint16(fragment[2:])&0xfff8 == 0 {
+		transport = m.packet[48:]
 	}
 	return fragment[0], transport, fragment
 }
 
-func (m *machine) passes(t *enforcer.Condition) bool {
+func (m *interpreter) matches(t *enforcer.Condition) bool {
 	protocol, transport, fragment := m.headers()
 	if transport == nil && t.Field == enforcer.Transport {
-		transport = m.p[20:] // the kernel treats the payload as a transport header
+		transport = m.packet[20:] // the kernel treats the payload as a transport header
 	}
 	var from []byte
 	switch t.Field {
 	case enforcer.Network:
-		from = m.p
+		from = m.packet
 	case enforcer.Transport:
 		from = transport
 	case enforcer.Protocol:
 		from = []byte{protocol}
 	case enforcer.IPVersion:
-		from = []byte{m.p[0] >> 4}
+		from = []byte{m.packet[0] >> 4}
 	case enforcer.FragmentHeader:
 		from = fragment
 	case enforcer.NoFragment:
@@ -168,7 +168,7 @@ func (m *machine) passes(t *enforcer.Condition) bool {
 // TestPropertyCompileMatchesEvaluate checks that a compiled table treats packets as
 // RuleSet.Evaluate does, for random rules and packets that are generated to match them.
 // TestKernelTableMatchesEvaluate checks the same in the kernel.
-func TestPropertyPlan(t *testing.T) {
+func TestPropertyCompileMatchesEvaluate(t *testing.T) {
 	r := flowspectest.New(1)
 	seen := map[string]int{}
 	for range 1500 {
@@ -176,7 +176,7 @@ func TestPropertyPlan(t *testing.T) {
 		plan := enforcer.Compile(set, nil)
 		for range 60 {
 			p := enforcertest.Packet(r, set)
-			check(t, set, &plan, &p, seen)
+			checkAgainstEvaluate(t, set, &plan, &p, seen)
 		}
 	}
 	for _, what := range []string{"discarded", "marked", "sampled", "two rules", "accepted by a rule"} {
@@ -189,7 +189,7 @@ func TestPropertyPlan(t *testing.T) {
 
 // TestPropertyValueLookupsMatchEvaluate is like TestPropertyCompileMatchesEvaluate, but with many
 // rules for one host, which are compiled to lookups by value.
-func TestPropertyCrowd(t *testing.T) {
+func TestPropertyValueLookupsMatchEvaluate(t *testing.T) {
 	r := flowspectest.New(1)
 	seen, lookedUp := map[string]int{}, 0
 	for range 1000 {
@@ -202,7 +202,7 @@ func TestPropertyCrowd(t *testing.T) {
 		}
 		for range 100 {
 			p := enforcertest.Packet(r, set)
-			check(t, set, &plan, &p, seen)
+			checkAgainstEvaluate(t, set, &plan, &p, seen)
 		}
 	}
 	if lookedUp < 5000 || seen["two rules"] < 1000 || seen["discarded"] < 1000 {
@@ -213,10 +213,10 @@ func TestPropertyCrowd(t *testing.T) {
 
 // checkAgainstEvaluate checks that plan gives p the verdict, DSCP, sampling and rule counts that
 // set specifies. It counts the outcomes in seen.
-func check(t *testing.T, set flowspec.RuleSet, plan *enforcer.TableSpec, p *flowspec.Packet, seen map[string]int) {
+func checkAgainstEvaluate(t *testing.T, set flowspec.RuleSet, plan *enforcer.TableSpec, p *flowspec.Packet, seen map[string]int) {
 	t.Helper()
 	want := enforcertest.Expect(set, p)
-	got := run(t, plan, enforcertest.Bytes(p, 0))
+	got := interpret(t, plan, enforcertest.Bytes(p, 0))
 	discarded := got.verdict == enforcer.Drop
 	logs := 0
 	if want.Sampled {

@@ -17,7 +17,7 @@ import (
 // testbed consists of a router namespace and a "world" namespace, connected by veth pairs. The
 // router forwards packets that arrive on "in" to "out", unless its kernel discards them. Packets
 // that arrive on "beside" bypass the rules for "in".
-type course struct {
+type testbed struct {
 	router, world *routers.Lab
 	send          map[string]int // packet sockets in the world namespace, by router interface
 	receive       int
@@ -30,10 +30,10 @@ const (
 )
 
 // newTestbed returns a testbed that is removed when the test ends. It requires root and iproute2.
-func newCourse(t testing.TB) *course {
+func newTestbed(t testing.TB) *testbed {
 	t.Helper()
 	routers.Require(t)
-	c := &course{send: map[string]int{}}
+	c := &testbed{send: map[string]int{}}
 	for _, l := range []**routers.Lab{&c.router, &c.world} {
 		made, err := routers.New(routers.Config{})
 		if err != nil {
@@ -48,9 +48,9 @@ func newCourse(t testing.TB) *course {
 	}
 	r, w := c.router.Namespace().Name(), c.world.Namespace().Name()
 	for _, name := range []string{"in", "beside", "out"} {
-		command(t, "ip", "-n", r, "link", "add", name, "address", routerMAC, "mtu", "65535", "type", "veth", "peer", "name", name, "address", worldMAC, "mtu", "65535", "netns", w)
-		command(t, "ip", "-n", r, "link", "set", name, "up")
-		command(t, "ip", "-n", w, "link", "set", name, "up")
+		mustRun(t, "ip", "-n", r, "link", "add", name, "address", routerMAC, "mtu", "65535", "type", "veth", "peer", "name", name, "address", worldMAC, "mtu", "65535", "netns", w)
+		mustRun(t, "ip", "-n", r, "link", "set", name, "up")
+		mustRun(t, "ip", "-n", w, "link", "set", name, "up")
 	}
 	for _, argv := range [][]string{
 		{"sysctl", "-qw", "net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1", "net.ipv4.conf.all.rp_filter=0", "net.ipv4.conf.default.rp_filter=0", "net.ipv4.conf.in.rp_filter=0", "net.ipv4.conf.beside.rp_filter=0"},
@@ -61,7 +61,7 @@ func newCourse(t testing.TB) *course {
 		{"ip", "route", "add", "default", "via", "192.0.2.2"},
 		{"ip", "-6", "route", "add", "default", "via", "2001:db8:ffff::2"},
 	} {
-		command(t, append([]string{"ip", "netns", "exec", r}, argv...)...)
+		mustRun(t, append([]string{"ip", "netns", "exec", r}, argv...)...)
 	}
 	err := c.world.Namespace().Do(func() error {
 		// Pin the thread to one CPU. A CPU has a single packet queue, so packets arrive in order.
@@ -94,7 +94,7 @@ func newCourse(t testing.TB) *course {
 	return c
 }
 
-func command(t testing.TB, argv ...string) {
+func mustRun(t testing.TB, argv ...string) {
 	t.Helper()
 	if out, err := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput(); err != nil {
 		t.Fatalf("cannot run %s: %v: %s", strings.Join(argv, " "), err, out)
@@ -125,7 +125,7 @@ func packetSocket(name string, protocol uint16) (int, error) {
 }
 
 // ethernetFrame wraps an IP packet in an Ethernet frame addressed to the router.
-func frame(packet []byte) []byte {
+func ethernetFrame(packet []byte) []byte {
 	kind := uint16(unix.ETH_P_IP)
 	if packet[0]>>4 == 6 {
 		kind = unix.ETH_P_IPV6
@@ -135,21 +135,21 @@ func frame(packet []byte) []byte {
 }
 
 // endMarkerTag is the tag of the packet that ends a batch.
-const last = 1<<64 - 1
+const endMarkerTag = 1<<64 - 1
 
 // sendPackets sends packets to the interface "in", tagged with their indexes. It returns the DSCP
 // of each forwarded packet by tag.
-func (c *course) pass(packets []flowspec.Packet) (map[uint64]int, error) {
+func (c *testbed) sendPackets(packets []flowspec.Packet) (map[uint64]int, error) {
 	out := map[uint64]int{}
 	err := c.world.Namespace().Do(func() error {
 		for i := range packets {
-			if _, err := unix.Write(c.send["in"], frame(enforcertest.Bytes(&packets[i], uint64(i)))); err != nil {
+			if _, err := unix.Write(c.send["in"], ethernetFrame(enforcertest.Bytes(&packets[i], uint64(i)))); err != nil {
 				return fmt.Errorf("packet %+v: %w", packets[i], err)
 			}
 		}
 		end := packets[0]
 		end.Fragment, end.Length = 0, 200
-		if _, err := unix.Write(c.send["beside"], frame(enforcertest.Bytes(&end, last))); err != nil {
+		if _, err := unix.Write(c.send["beside"], ethernetFrame(enforcertest.Bytes(&end, endMarkerTag))); err != nil {
 			return err
 		}
 		buffer := make([]byte, largestFrame)
@@ -163,7 +163,7 @@ func (c *course) pass(packets []flowspec.Packet) (map[uint64]int, error) {
 			}
 			p := buffer[14:n]
 			tag := binary.BigEndian.Uint64(p[len(p)-8:])
-			if tag == last {
+			if tag == endMarkerTag {
 				return nil
 			}
 			if dscp := int(p[1] >> 2); p[0]>>4 == 4 {

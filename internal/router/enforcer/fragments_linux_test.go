@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/internal/router/qualify/qualifytest"
 )
 
-const production = "../../../integration/routers/testdata/production"
+const productionFiles = "../../../integration/routers/testdata/production"
 
 func must(t testing.TB, err error) {
 	t.Helper()
@@ -37,13 +37,13 @@ func ruleSet(t testing.TB, texts ...string) flowspec.RuleSet {
 }
 
 // firewallLab is a router with the production firewall between two hosts that use ordinary sockets.
-type border struct {
+type firewallLab struct {
 	t                          *testing.T
 	internet, router, customer *netns.Namespace
 	table                      *enforcer.Table
 }
 
-func newBorder(t *testing.T, rules ...string) *border {
+func newFirewallLab(t *testing.T, rules ...string) *firewallLab {
 	t.Helper()
 	routers.Require(t)
 	open := func() *netns.Namespace {
@@ -53,9 +53,9 @@ func newBorder(t *testing.T, rules ...string) *border {
 		return ns
 	}
 	untracked := []netip.Prefix{netip.MustParsePrefix("198.18.90.0/24"), netip.MustParsePrefix("2001:db8:90::/48")}
-	b := &border{t, open(), open(), open(), enforcer.NewLeasedTable("tidegate", []string{"front"}, time.Minute, untracked...)}
+	b := &firewallLab{t, open(), open(), open(), enforcer.NewLeasedTable("tidegate", []string{"front"}, time.Minute, untracked...)}
 	qualifytest.Connect(t, b.internet, b.router, b.customer)
-	command(t, "ip", "netns", "exec", b.router.Name(), production+".sh", "front", "100")
+	mustRun(t, "ip", "netns", "exec", b.router.Name(), productionFiles+".sh", "front", "100")
 	must(t, b.internet.Batch("route add 198.18.0.0/16 via "+qualifytest.Router, "route add 2001:db8::/32 via 2001:db8:1::1"))
 	must(t, b.router.Batch("route add 198.18.0.0/16 via 198.51.100.2", "route add 2001:db8::/32 via 2001:db8:2::2"))
 	plan := enforcer.Compile(ruleSet(t, rules...), nil)
@@ -66,7 +66,7 @@ func newBorder(t *testing.T, rules ...string) *border {
 	return b
 }
 
-func (b *border) socket(ns *netns.Namespace, port int) (conn *net.UDPConn) {
+func (b *firewallLab) socket(ns *netns.Namespace, port int) (conn *net.UDPConn) {
 	b.t.Helper()
 	must(b.t, ns.Do(func() (err error) {
 		conn, err = net.ListenUDP("udp", &net.UDPAddr{Port: port})
@@ -81,7 +81,7 @@ func (b *border) socket(ns *netns.Namespace, port int) (conn *net.UDPConn) {
 // them, and, through NAT, a host whose rule matches no traffic.
 //
 //suite:root
-func TestFragmentedFloodSparesOthers(t *testing.T) {
+func TestFragmentFloodSparesOtherHosts(t *testing.T) {
 	for name, tt := range map[string]struct{ victims, rule string }{
 		"first fragments":      {"198.18.0.1/32", "proto udp sport 53 => discard"},
 		"nothing is tracked":   {"198.18.0.1/32", "proto udp sport 53 => discard"},
@@ -99,13 +99,13 @@ func TestFragmentedFloodSparesOthers(t *testing.T) {
 			if victims.Addr().Is6() {
 				others = []string{"2001:db8:2::2", "2001:db8:80::1"}
 			}
-			b := newBorder(t, "dst "+tt.victims+" "+tt.rule, "dst "+others[1]+" proto udp sport 123 => discard",
+			b := newFirewallLab(t, "dst "+tt.victims+" "+tt.rule, "dst "+others[1]+" proto udp sport 123 => discard",
 				"dst "+others[0]+" proto tcp => discard", "dst "+others[0]+" proto udp => mark 8")
 			if name == "nothing is tracked" {
 				const raw = "table inet raw { chain pre { type filter hook prerouting priority raw; notrack; }; " +
 					"chain out { type filter hook output priority raw; notrack; }; }"
-				command(t, "ip", "netns", "exec", b.router.Name(), "nft", raw)
-				command(t, "ip", "netns", "exec", b.router.Name(), "nft", "add rule inet firewall forward ct state untracked accept")
+				mustRun(t, "ip", "netns", "exec", b.router.Name(), "nft", raw)
+				mustRun(t, "ip", "netns", "exec", b.router.Name(), "nft", "add rule inet firewall forward ct state untracked accept")
 				others = others[:1] // NAT needs tracking
 			}
 			attacker := b.socket(b.internet, 53)
@@ -167,11 +167,11 @@ func TestFragmentsDoNotEvadeTheFirewall(t *testing.T) {
 	} {
 		for _, victim := range tt.victims {
 			t.Run(name+" "+victim, func(t *testing.T) {
-				b := newBorder(t, "dst "+victim+" proto udp sport 53 => discard")
+				b := newFirewallLab(t, "dst "+victim+" proto udp sport 53 => discard")
 				must(t, b.customer.Batch("address add "+victim+" dev lo"))
-				command(t, "ip", "netns", "exec", b.router.Name(), "nft", "delete table inet firewall")
+				mustRun(t, "ip", "netns", "exec", b.router.Name(), "nft", "delete table inet firewall")
 				must(t, b.router.Do(b.table.Maintain))
-				command(t, "ip", "netns", "exec", b.router.Name(), "nft", "table inet firewall { "+tt.firewall+"; }")
+				mustRun(t, "ip", "netns", "exec", b.router.Name(), "nft", "table inet firewall { "+tt.firewall+"; }")
 				attacker := b.socket(b.internet, 53)
 				sender := b.socket(b.internet, 4500)
 				receiver := b.socket(b.customer, 4500)

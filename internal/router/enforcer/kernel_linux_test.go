@@ -14,10 +14,10 @@ import (
 // does, for random rules and packets, and that the counters of exactly the matching rules increase.
 //
 //suite:slow
-func TestEdgeKernel(t *testing.T) {
-	c := newCourse(t)
+func TestKernelTableMatchesEvaluate(t *testing.T) {
+	c := newTestbed(t)
 	// Disable IPv6 on the sending interfaces, or their neighbour discovery would be counted too.
-	command(t, "ip", "netns", "exec", c.world.Namespace().Name(), "sysctl", "-qw", "net.ipv6.conf.in.disable_ipv6=1", "net.ipv6.conf.beside.disable_ipv6=1")
+	mustRun(t, "ip", "netns", "exec", c.world.Namespace().Name(), "sysctl", "-qw", "net.ipv6.conf.in.disable_ipv6=1", "net.ipv6.conf.beside.disable_ipv6=1")
 	table := enforcer.NewTable("tidegate", []string{"in"})
 	r := flowspectest.New(uint64(time.Now().UnixNano()))
 	passed, discarded := 0, 0
@@ -35,7 +35,7 @@ func TestEdgeKernel(t *testing.T) {
 				packets[i] = enforcertest.Packet(r, set)
 			}
 		}
-		got, err := c.pass(packets)
+		got, err := c.sendPackets(packets)
 		if err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}
@@ -73,14 +73,14 @@ func TestEdgeKernel(t *testing.T) {
 	inRouter(t, c, table.Close)
 }
 
-func inRouter(t testing.TB, c *course, f func() error) {
+func inRouter(t testing.TB, c *testbed, f func() error) {
 	t.Helper()
 	if err := c.router.Namespace().Do(f); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func counters(t testing.TB, c *course, table *enforcer.Table) (out map[string]enforcer.Counts) {
+func counters(t testing.TB, c *testbed, table *enforcer.Table) (out map[string]enforcer.Counts) {
 	t.Helper()
 	inRouter(t, c, func() (err error) { out, err = table.Counters(); return err })
 	return out

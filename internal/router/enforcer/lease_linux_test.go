@@ -15,9 +15,9 @@ import (
 // replaced.
 //
 //suite:slow
-func TestCommitsLeakNoPacket(t *testing.T) {
-	c := newCourse(t)
-	set, err := flowspec.NewRuleSet([]flowspec.Rule{rule(t, "dst 203.0.113.9/32 => discard")})
+func TestNftablesCommitsLeakNoPackets(t *testing.T) {
+	c := newTestbed(t)
+	set, err := flowspec.NewRuleSet([]flowspec.Rule{mustParseRule(t, "dst 203.0.113.9/32 => discard")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +43,7 @@ func TestCommitsLeakNoPacket(t *testing.T) {
 		}()
 		leaked := 0
 		for len(done) == 0 {
-			through, err := c.pass(packets)
+			through, err := c.sendPackets(packets)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -64,7 +64,7 @@ func TestCommitsLeakNoPacket(t *testing.T) {
 //
 //suite:root
 func TestFreshLeaseIsNotRenewed(t *testing.T) {
-	c := newCourse(t)
+	c := newTestbed(t)
 	table := c.enforce(t, flowspec.RuleSet{}, time.Minute)
 	list := func() string { return c.nft(t, "--handle", "list", "chain", "inet", "tidegate", "lease") }
 	before := list()

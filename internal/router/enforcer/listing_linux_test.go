@@ -17,7 +17,7 @@ import (
 )
 
 // nft runs nft in the router namespace and returns its standard output.
-func (c *course) nft(t testing.TB, args ...string) string {
+func (c *testbed) nft(t testing.TB, args ...string) string {
 	t.Helper()
 	r, err := c.router.Run(t.Context(), nil, append([]string{"nft"}, args...)...)
 	if err != nil || r.Code != 0 || r.Stderr != "" {
@@ -27,7 +27,7 @@ func (c *course) nft(t testing.TB, args ...string) string {
 }
 
 // loadRuleset replaces the router's whole ruleset, as happens at boot.
-func (c *course) load(t testing.TB, ruleset string) {
+func (c *testbed) loadRuleset(t testing.TB, ruleset string) {
 	t.Helper()
 	file := filepath.Join(c.router.Dir(), "saved.nft")
 	if err := os.WriteFile(file, []byte("flush ruleset\n"+ruleset), 0o600); err != nil {
@@ -37,7 +37,7 @@ func (c *course) load(t testing.TB, ruleset string) {
 }
 
 // enforce programs a new table for the interface "in".
-func (c *course) enforce(t testing.TB, set flowspec.RuleSet, lease time.Duration) *enforcer.Table {
+func (c *testbed) enforce(t testing.TB, set flowspec.RuleSet, lease time.Duration) *enforcer.Table {
 	t.Helper()
 	table := enforcer.NewLeasedTable("tidegate", []string{"in"}, lease, netip.MustParsePrefix("198.18.90.0/24"), netip.MustParsePrefix("2001:db8:90::/48"))
 	plan := enforcer.Compile(set, nil)
@@ -49,9 +49,9 @@ func (c *course) enforce(t testing.TB, set flowspec.RuleSet, lease time.Duration
 }
 
 // forwardedPackets sends packets and returns the DSCP of each forwarded packet by its index.
-func (c *course) passing(t testing.TB, packets ...flowspec.Packet) map[uint64]int {
+func (c *testbed) forwardedPackets(t testing.TB, packets ...flowspec.Packet) map[uint64]int {
 	t.Helper()
-	through, err := c.pass(packets)
+	through, err := c.sendPackets(packets)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +64,7 @@ func (c *course) passing(t testing.TB, packets ...flowspec.Packet) map[uint64]in
 //
 //suite:root
 func TestSavedRulesetLoads(t *testing.T) {
-	c := newCourse(t)
+	c := newTestbed(t)
 	r := flowspectest.New(1)
 	rounds := 150
 	if testing.Short() {
@@ -92,10 +92,10 @@ func TestSavedRulesetLoads(t *testing.T) {
 			}
 		}
 		c.enforce(t, set, time.Minute)
-		before := c.passing(t, packets...)
+		before := c.forwardedPackets(t, packets...)
 		saved := c.nft(t, "list", "ruleset")
-		c.load(t, saved)
-		after := c.passing(t, packets...)
+		c.loadRuleset(t, saved)
+		after := c.forwardedPackets(t, packets...)
 		for i := range before {
 			if _, passes := after[i]; !passes {
 				t.Errorf("round %d: the reloaded ruleset drops %+v, want it forwarded as by the original", round, packets[i])
@@ -109,13 +109,13 @@ func TestSavedRulesetLoads(t *testing.T) {
 // of its last run, however old they are.
 //
 //suite:root
-func TestOldCopyIsNotLeased(t *testing.T) {
-	c := newCourse(t)
+func TestExpiredSavedRulesetIsNotLeased(t *testing.T) {
+	c := newTestbed(t)
 	table := c.enforce(t, flowspec.RuleSet{}, time.Minute)
 	saved := c.nft(t, "list", "ruleset")
 	old := regexp.MustCompile(`meta time > "[^"]*"`).ReplaceAllString(saved, `meta time > "2020-01-01 00:00:00"`)
 	for want, ruleset := range map[bool]string{true: saved, false: old} {
-		c.load(t, ruleset)
+		c.loadRuleset(t, ruleset)
 		inRouter(t, c, func() error {
 			if got := table.Leased(); got != want {
 				t.Errorf("Leased() = %t, want %t, with ruleset\n%s", got, want, ruleset)

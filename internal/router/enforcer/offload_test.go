@@ -9,7 +9,7 @@ import (
 
 // TestCompileRuleReportsRefusedAndInexactRules checks which rules are refused or marked as inexact,
 // because receive offload (GRO) merges packets or because the rate is too high.
-func TestRulesThatCannotBeExact(t *testing.T) {
+func TestCompileRuleReportsRefusedAndInexactRules(t *testing.T) {
 	gro := offload{disableCommand: "ethtool"}
 	for _, tt := range []struct {
 		rule             string
@@ -49,8 +49,8 @@ func TestRulesThatCannotBeExact(t *testing.T) {
 		}
 		c := compiler{offload: tt.offload}
 		got, _ := c.compileRule(r, r.Match.Key())
-		says := func(text, part string) bool { return (text == "") == (part == "") && strings.Contains(text, part) }
-		if !says(got.Refused, tt.refused) || !says(got.Inexact, tt.inexact) {
+		matches := func(text, part string) bool { return (text == "") == (part == "") && strings.Contains(text, part) }
+		if !matches(got.Refused, tt.refused) || !matches(got.Inexact, tt.inexact) {
 			t.Errorf("compileRule(%q) with %+v: Refused = %q, Inexact = %q; want substrings %q and %q", tt.rule, tt.offload, got.Refused, got.Inexact, tt.refused, tt.inexact)
 		}
 	}

@@ -15,14 +15,14 @@ import (
 //
 //suite:root
 func TestRedirect(t *testing.T) {
-	c := newCourse(t)
+	c := newTestbed(t)
 	ip := func(argv string) []string {
 		return append([]string{"ip", "-n", c.router.Namespace().Name()}, strings.Fields(argv)...)
 	}
 	// The next hops are on "out", where the testbed receives packets. The blackhole routes drop any
 	// packet to these prefixes that is not redirected.
-	command(t, ip("route add blackhole 203.0.113.0/24")...)
-	command(t, ip("route add blackhole 2001:db8:113::/48")...)
+	mustRun(t, ip("route add blackhole 203.0.113.0/24")...)
+	mustRun(t, ip("route add blackhole 2001:db8:113::/48")...)
 	var rules []flowspec.Rule
 	for _, text := range []string{"dst 203.0.113.7/32 => redirect-ip 192.0.2.2", "dst 2001:db8:113::7/128 => redirect-ip 2001:db8:ffff::2"} {
 		r, err := flowspec.ParseRule(text)
@@ -46,7 +46,7 @@ func TestRedirect(t *testing.T) {
 	for range 2 {
 		inRouter(t, c, func() error { _, err := table.Program(&plan); return err })
 	}
-	got, err := c.pass(packets)
+	got, err := c.sendPackets(packets)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,23 +66,23 @@ func TestRedirect(t *testing.T) {
 
 //suite:root
 func TestFailedRedirectLeavesOtherRules(t *testing.T) {
-	router := newCourse(t).router.Namespace()
+	router := newTestbed(t).router.Namespace()
 	// The kernel refuses this gateway in a route without the onlink flag.
-	command(t, "ip", "-n", router.Name(), "route", "add", "198.18.0.1", "via", "198.18.9.9", "dev", "out", "onlink")
+	mustRun(t, "ip", "-n", router.Name(), "route", "add", "198.18.0.1", "via", "198.18.9.9", "dev", "out", "onlink")
 	table := enforcer.NewTable("tidegate", []string{"in"})
-	listen, socket := start(t, &kernel{table: func(p *enforcer.TableSpec) error {
+	listen, socket := startEnforcer(t, &fakeKernel{table: func(p *enforcer.TableSpec) error {
 		return router.Do(func() error {
 			_, err := table.Program(p)
 			return err
 		})
 	}})
-	node := controller(t, listen, "192.0.2.1")
-	announce(t, node, 100, rule(t, "dst 203.0.113.7/32 => redirect-ip 198.18.0.1"))
-	announce(t, node, 100, rule(t, "dst 203.0.113.8/32 => discard"))
-	s := until(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 2 && s.Rules[1].State == enforcer.Installed })
+	node := dialSpeaker(t, listen, "192.0.2.1")
+	announce(t, node, 100, mustParseRule(t, "dst 203.0.113.7/32 => redirect-ip 198.18.0.1"))
+	announce(t, node, 100, mustParseRule(t, "dst 203.0.113.8/32 => discard"))
+	s := waitForStatus(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 2 && s.Rules[1].State == enforcer.Installed })
 	if s.Trouble != "" || !strings.Contains(s.Rules[0].Reason, "cannot redirect to 198.18.0.1") {
 		t.Errorf("got %+v, want a refused redirect and no trouble, which would stop lease renewals", s)
 	}
-	command(t, "ip", "-n", router.Name(), "route", "delete", "198.18.0.1")
-	until(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].State == enforcer.Installed })
+	mustRun(t, "ip", "-n", router.Name(), "route", "delete", "198.18.0.1")
+	waitForStatus(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].State == enforcer.Installed })
 }

@@ -20,7 +20,7 @@ import (
 
 // fakeKernel is a kernel that records the last TableSpec and returns the counters that the test
 // sets.
-type kernel struct {
+type fakeKernel struct {
 	mu     sync.Mutex // guards the fields below
 	plan   enforcer.TableSpec
 	fails  bool
@@ -29,7 +29,7 @@ type kernel struct {
 	table  func(*enforcer.TableSpec) error // if not nil, programs a real table
 }
 
-func (k *kernel) Program(p *enforcer.TableSpec) (bool, error) {
+func (k *fakeKernel) Program(p *enforcer.TableSpec) (bool, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.fails {
@@ -42,13 +42,13 @@ func (k *kernel) Program(p *enforcer.TableSpec) (bool, error) {
 	return true, nil
 }
 
-func (k *kernel) Counters() (map[string]enforcer.Counts, error) {
+func (k *fakeKernel) Counters() (map[string]enforcer.Counts, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.counts, nil
 }
 
-func (k *kernel) Close() error {
+func (k *fakeKernel) Close() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.closed = true
@@ -56,7 +56,7 @@ func (k *kernel) Close() error {
 }
 
 // hit sets the match counter of every programmed rule.
-func (k *kernel) hit(packets, bytes uint64) {
+func (k *fakeKernel) hit(packets, bytes uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.counts = map[string]enforcer.Counts{}
@@ -67,7 +67,7 @@ func (k *kernel) hit(packets, bytes uint64) {
 
 // startEnforcer runs an Enforcer until the test ends. It returns the BGP listen address and the
 // path of the status socket.
-func start(t *testing.T, k *kernel, options ...func(*enforcer.Config)) (listen netip.AddrPort, socket string) {
+func startEnforcer(t *testing.T, k *fakeKernel, options ...func(*enforcer.Config)) (listen netip.AddrPort, socket string) {
 	t.Helper()
 	free, err := bgprouter.NewRouter(bgprouter.Config{}) // only to find a free port
 	if err != nil {
@@ -104,7 +104,7 @@ func start(t *testing.T, k *kernel, options ...func(*enforcer.Config)) (listen n
 }
 
 // waitForStatus polls the status socket until cond returns true, and returns that status.
-func until(t *testing.T, socket string, cond func(*enforcer.Status) bool) enforcer.Status {
+func waitForStatus(t *testing.T, socket string, cond func(*enforcer.Status) bool) enforcer.Status {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
@@ -127,7 +127,7 @@ func until(t *testing.T, socket string, cond func(*enforcer.Status) bool) enforc
 
 // dialSpeaker starts a BGP speaker, which plays the part of a node, and connects it to the address
 // to.
-func controller(t *testing.T, to netip.AddrPort, routerID string) *bgprouter.Router {
+func dialSpeaker(t *testing.T, to netip.AddrPort, routerID string) *bgprouter.Router {
 	t.Helper()
 	c, err := bgprouter.NewRouter(bgprouter.Config{ASN: 65001, RouterID: netip.MustParseAddr(routerID), Unicast: []flowspec.Family{flowspec.IPv4}, Families: []flowspec.Family{flowspec.IPv4}})
 	if err != nil {
@@ -143,7 +143,7 @@ func controller(t *testing.T, to netip.AddrPort, routerID string) *bgprouter.Rou
 	return c
 }
 
-func rule(t *testing.T, text string) flowspec.Rule {
+func mustParseRule(t *testing.T, text string) flowspec.Rule {
 	t.Helper()
 	r, err := flowspec.ParseRule(text)
 	if err != nil {
@@ -161,17 +161,17 @@ func announce(t *testing.T, c *bgprouter.Router, med uint32, r flowspec.Rule) {
 
 // TestLowestMEDWinsUntilAllSpeakersWithdraw checks that the route with the lowest MED is enforced,
 // and that a rule is removed only when the last speaker has withdrawn it.
-func TestControllers(t *testing.T) {
-	k := &kernel{}
-	listen, socket := start(t, k)
-	n1, n2 := controller(t, listen, "192.0.2.1"), controller(t, listen, "192.0.2.2")
-	slow, fast := rule(t, "dst 203.0.113.7/32 proto udp => rate 1Mbps"), rule(t, "dst 203.0.113.7/32 proto udp => discard")
+func TestLowestMEDWinsUntilAllSpeakersWithdraw(t *testing.T) {
+	k := &fakeKernel{}
+	listen, socket := startEnforcer(t, k)
+	n1, n2 := dialSpeaker(t, listen, "192.0.2.1"), dialSpeaker(t, listen, "192.0.2.2")
+	slow, fast := mustParseRule(t, "dst 203.0.113.7/32 proto udp => rate 1Mbps"), mustParseRule(t, "dst 203.0.113.7/32 proto udp => discard")
 	announce(t, n1, 200, slow)
-	until(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 1 && s.Rules[0].State == enforcer.Installed })
+	waitForStatus(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 1 && s.Rules[0].State == enforcer.Installed })
 	k.hit(7, 700)
-	until(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].State == enforcer.Hitting })
+	waitForStatus(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].State == enforcer.Hitting })
 	announce(t, n2, 100, fast)
-	s := until(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].Rule == fast.String() && len(s.Rules[0].From) == 2 })
+	s := waitForStatus(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].Rule == fast.String() && len(s.Rules[0].From) == 2 })
 	if got := s.Rules[0]; got.From[0] != netip.MustParseAddr("192.0.2.2") || got.MED != 100 || got.Packets != 7 {
 		t.Errorf("got rule %+v, want the route from 192.0.2.2 with MED 100 and 7 packets", got)
 	}
@@ -180,26 +180,26 @@ func TestControllers(t *testing.T) {
 			t.Fatal(err)
 		}
 		if c == n2 {
-			until(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 1 && s.Rules[0].Rule == slow.String() })
+			waitForStatus(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 1 && s.Rules[0].Rule == slow.String() })
 		}
 	}
-	until(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 0 })
+	waitForStatus(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 0 })
 }
 
 // TestStatusExplainsRefusedRoutes checks that the status gives the reason for an unsupported
 // action, and that a unicast route is installed as a blackhole only if it has the BLACKHOLE
 // community.
-func TestRefusals(t *testing.T) {
-	listen, socket := start(t, &kernel{})
-	c := controller(t, listen, "192.0.2.1")
-	announce(t, c, 1, rule(t, "dst 203.0.113.7/32 => redirect 65001:7"))
+func TestStatusExplainsRefusedRoutes(t *testing.T) {
+	listen, socket := startEnforcer(t, &fakeKernel{})
+	c := dialSpeaker(t, listen, "192.0.2.1")
+	announce(t, c, 1, mustParseRule(t, "dst 203.0.113.7/32 => redirect 65001:7"))
 	hop := netip.MustParseAddr("192.0.2.9")
 	for prefix, communities := range map[string][]uint32{"203.0.113.8/32": {65535<<16 | 666}, "203.0.113.9/32": nil} {
 		if err := c.Announce(bgprouter.Route{Unicast: true, Prefix: netip.MustParsePrefix(prefix), NextHop: hop, Communities: communities}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	s := until(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 3 })
+	s := waitForStatus(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 3 })
 	got := map[string]string{}
 	for _, r := range s.Rules {
 		got[r.Rule] = string(r.State) + ": " + r.Reason
@@ -216,31 +216,31 @@ func TestRefusals(t *testing.T) {
 
 // TestKernelErrorIsReportedAndRetried checks that a rule is not reported as installed while
 // programming the kernel fails, and that the enforcer retries.
-func TestKernelFails(t *testing.T) {
-	k := &kernel{}
-	listen, socket := start(t, k)
-	until(t, socket, func(*enforcer.Status) bool { return true })
+func TestKernelErrorIsReportedAndRetried(t *testing.T) {
+	k := &fakeKernel{}
+	listen, socket := startEnforcer(t, k)
+	waitForStatus(t, socket, func(*enforcer.Status) bool { return true })
 	k.mu.Lock()
 	k.fails = true
 	k.mu.Unlock()
-	announce(t, controller(t, listen, "192.0.2.1"), 1, rule(t, "dst 203.0.113.7/32 => discard"))
-	until(t, socket, func(s *enforcer.Status) bool {
+	announce(t, dialSpeaker(t, listen, "192.0.2.1"), 1, mustParseRule(t, "dst 203.0.113.7/32 => discard"))
+	waitForStatus(t, socket, func(s *enforcer.Status) bool {
 		return len(s.Rules) == 1 && s.Rules[0].State == enforcer.Accepted && s.Trouble != ""
 	})
 	k.mu.Lock()
 	k.fails = false
 	k.mu.Unlock()
-	until(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].State == enforcer.Installed && s.Trouble == "" })
+	waitForStatus(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].State == enforcer.Installed && s.Trouble == "" })
 }
 
-func TestTakenMetricsPort(t *testing.T) {
+func TestEnforcerRunsWhenMetricsPortIsInUse(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer taken.Close()
-	listen, socket := start(t, &kernel{}, func(c *enforcer.Config) { c.Metrics = netip.MustParseAddrPort(taken.Addr().String()) })
-	until(t, socket, func(*enforcer.Status) bool { return true })
-	announce(t, controller(t, listen, "192.0.2.1"), 100, rule(t, "dst 203.0.113.7/32 => discard"))
-	until(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 1 && s.Rules[0].State == enforcer.Installed })
+	listen, socket := startEnforcer(t, &fakeKernel{}, func(c *enforcer.Config) { c.Metrics = netip.MustParseAddrPort(taken.Addr().String()) })
+	waitForStatus(t, socket, func(*enforcer.Status) bool { return true })
+	announce(t, dialSpeaker(t, listen, "192.0.2.1"), 100, mustParseRule(t, "dst 203.0.113.7/32 => discard"))
+	waitForStatus(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 1 && s.Rules[0].State == enforcer.Installed })
 }

@@ -30,25 +30,25 @@ metrics: 127.0.0.1:7495
 // service runs "tidegate router enforce" on a router with the production configuration, and a node
 // that announces a rule to discard traffic to 203.0.113.9.
 type service struct {
-	*site
+	*clusterLab
 	file          string
 	node, process *routers.Process
 }
 
 func newService(t *testing.T, expiry string) *service {
 	t.Helper()
-	s := &service{site: &site{course: newCourse(t), t: t, binary: program(t)}}
-	s.file = s.write("enforce.yaml", serviceFile+"expire_after: "+expiry+"\n")
-	files, err := filepath.Abs(production)
+	s := &service{clusterLab: &clusterLab{testbed: newTestbed(t), t: t, binary: tidegateBinary(t)}}
+	s.file = s.writeFile("enforce.yaml", serviceFile+"expire_after: "+expiry+"\n")
+	files, err := filepath.Abs(productionFiles)
 	must(t, err)
 	s.command(files+".sh", "in")
 	_, err = s.router.Start("bird", "bird", "-f", "-c", files+".conf", "-s", "bird.ctl")
 	must(t, err)
 	s.run()
-	s.node = s.start("n1", "serve", "--config", s.write("n1.yaml", nodeFile))
-	s.do("apply", "-f", s.write("inventory.yaml", inventory), "--reason", "first inventory")
-	s.do("mitigation", "start", "--target", "203.0.113.9", "--discard", "--reason", "a test", "--request-id", "one")
-	s.untilDropping(true)
+	s.node = s.start("n1", "serve", "--config", s.writeFile("n1.yaml", nodeFile))
+	s.retryAsAdmin("apply", "-f", s.writeFile("inventory.yaml", inventory), "--reason", "first inventory")
+	s.retryAsAdmin("mitigation", "start", "--target", "203.0.113.9", "--discard", "--reason", "a test", "--request-id", "one")
+	s.waitForDropping(true)
 	return s
 }
 
@@ -62,7 +62,7 @@ func (s *service) stop(signal syscall.Signal) {
 
 func (s *service) drops() bool {
 	s.t.Helper()
-	through, err := s.pass([]flowspec.Packet{{
+	through, err := s.sendPackets([]flowspec.Packet{{
 		Src: netip.MustParseAddr("198.51.100.7"), Dst: netip.MustParseAddr("203.0.113.9"), Protocol: 17, HasPorts: true, SrcPort: 53, DstPort: 4242, Length: 100,
 	}})
 	if err != nil {
@@ -72,9 +72,9 @@ func (s *service) drops() bool {
 	return !passed
 }
 
-func (s *service) untilDropping(want bool) {
+func (s *service) waitForDropping(want bool) {
 	s.t.Helper()
-	s.until(fmt.Sprint("dropping is ", want), func(context.Context) error {
+	s.waitFor(fmt.Sprint("dropping is ", want), func(context.Context) error {
 		if s.drops() != want {
 			return errors.New("not yet")
 		}
@@ -102,7 +102,7 @@ func (s *service) exchange(from, to, text string) (answer string, err error) {
 	return answer, err
 }
 
-func (s *service) hasMetric(line string) error {
+func (s *service) checkMetric(line string) error {
 	text, err := s.exchange("127.0.0.1", "127.0.0.1:7495", "GET /metrics HTTP/1.0\r\n\r\n")
 	if !strings.Contains(text, "\ntidegate_enforce_"+line+"\n") {
 		return errors.Join(err, fmt.Errorf("no %q in:\n%s", line, text))
@@ -110,9 +110,9 @@ func (s *service) hasMetric(line string) error {
 	return nil
 }
 
-func (s *service) untilMetric(line string) {
+func (s *service) waitForMetric(line string) {
 	s.t.Helper()
-	s.until(line, func(context.Context) error { return s.hasMetric(line) })
+	s.waitFor(line, func(context.Context) error { return s.checkMetric(line) })
 }
 
 func (s *service) command(argv ...string) {
@@ -126,8 +126,8 @@ func (s *service) command(argv ...string) {
 //suite:root
 func TestServiceRepairsItsTable(t *testing.T) {
 	s := newService(t, "1m")
-	s.untilMetric("discarded_packets_total 1")
-	s.untilSaid(`of table "firewall" sees forwarded packets`, "router", "enforce", "status", "--config", s.file)
+	s.waitForMetric("discarded_packets_total 1")
+	s.waitForOutput(`of table "firewall" sees forwarded packets`, "router", "enforce", "status", "--config", s.file)
 	damages := []string{
 		"flush ruleset; add table inet filter; add chain inet filter mine",
 		"flush table inet tidegate",
@@ -138,10 +138,10 @@ func TestServiceRepairsItsTable(t *testing.T) {
 	}
 	for _, damage := range damages {
 		s.command("nft", damage)
-		s.untilDropping(true)
-		s.untilMetric("healthy 1") // the handover table drops packets before the repair is complete
+		s.waitForDropping(true)
+		s.waitForMetric("healthy 1") // the handover table drops packets before the repair is complete
 	}
-	s.untilMetric("repairs_total 5") // a flushed lease is renewed, which is not counted as a repair
+	s.waitForMetric("repairs_total 5") // a flushed lease is renewed, which is not counted as a repair
 	s.command("nft", "list chain inet filter mine")
 }
 
@@ -151,20 +151,20 @@ func TestServiceChecksNeighboursAndInterfaces(t *testing.T) {
 	if answer, _ := s.exchange("127.0.0.9", "127.0.0.1:1790", ""); answer != "" {
 		t.Errorf("an unknown neighbour received %q, want nothing", answer)
 	}
-	s.untilMetric("rejected_connections_total 1")
+	s.waitForMetric("rejected_connections_total 1")
 
 	for want, file := range map[string]string{
 		`"inn"`:        strings.Replace(serviceFile, "[in]", "[inn]", 1),
 		"enforce.sock": strings.Replace(serviceFile, ":1790", ":1791", 1),
 	} {
-		_, err := s.admin(t.Context(), "router", "enforce", "--config", s.write("second.yaml", file))
+		_, err := s.runAsAdmin(t.Context(), "router", "enforce", "--config", s.writeFile("second.yaml", file))
 		if err == nil || !strings.Contains(err.Error(), want) || !s.drops() {
 			t.Errorf("starting a second service: error %v, want one containing %q and the first service still dropping", err, want)
 		}
 	}
-	s.untilMetric("healthy 1")
+	s.waitForMetric("healthy 1")
 	s.command("ip", "link", "delete", "in")
-	s.untilMetric("healthy 0")
+	s.waitForMetric("healthy 0")
 }
 
 //suite:slow
@@ -177,17 +177,17 @@ func TestServiceFiltersAcrossRestarts(t *testing.T) {
 		}
 		s.run()
 		sent := 0
-		for began := time.Now(); s.hasMetric("sessions 1") != nil; sent++ {
-			if !s.drops() || time.Since(began) > patience {
-				t.Fatalf("after signal %d: packet %d passed or the session is still down after %s; want all packets dropped until it is up", signal, sent, patience)
+		for began := time.Now(); s.checkMetric("sessions 1") != nil; sent++ {
+			if !s.drops() || time.Since(began) > waitTimeout {
+				t.Fatalf("after signal %d: packet %d passed or the session is still down after %s; want all packets dropped until it is up", signal, sent, waitTimeout)
 			}
 		}
 		t.Logf("signal %d: all %d packets were dropped until the session was back", signal, sent)
 	}
 	s.stop(syscall.SIGKILL)
-	s.do("mitigation", "withdraw", "M1", "--reason", "while the service is down")
+	s.retryAsAdmin("mitigation", "withdraw", "M1", "--reason", "while the service is down")
 	s.run()
-	s.untilDropping(false)
+	s.waitForDropping(false)
 }
 
 //suite:slow
@@ -200,27 +200,27 @@ func TestServiceRulesExpire(t *testing.T) {
 	}
 	s.stop(syscall.SIGKILL)
 	saved := s.nft(t, "list", "ruleset")
-	s.untilDropping(false)
-	s.load(t, saved)
+	s.waitForDropping(false)
+	s.loadRuleset(t, saved)
 	if s.drops() {
 		t.Error("a reloaded ruleset with an expired lease drops a packet, want it forwarded")
 	}
 
 	s.run()
-	s.untilDropping(true)
+	s.waitForDropping(true)
 	s.stop(syscall.SIGTERM)
 	s.node.Kill()
 	s.run()
-	s.untilMetric("installed_rules 1")
-	s.untilDropping(false) // no node confirms the restored rule
+	s.waitForMetric("installed_rules 1")
+	s.waitForDropping(false) // no node confirms the restored rule
 }
 
 // waitForOutput runs a tidegate command repeatedly until its output contains text. Runs of white
 // space in the output count as one space.
-func (s *service) untilSaid(text string, args ...string) {
+func (s *service) waitForOutput(text string, args ...string) {
 	s.t.Helper()
-	s.until(text, func(ctx context.Context) error {
-		said, err := s.admin(ctx, args...)
+	s.waitFor(text, func(ctx context.Context) error {
+		said, err := s.runAsAdmin(ctx, args...)
 		if !strings.Contains(strings.Join(strings.Fields(said), " "), text) {
 			return errors.Join(err, errors.New(said))
 		}
@@ -229,13 +229,13 @@ func (s *service) untilSaid(text string, args ...string) {
 }
 
 //suite:slow
-func TestNodesLearnWhatIsNotEnforced(t *testing.T) {
+func TestServiceReportsUnenforcedRulesToNode(t *testing.T) {
 	s := newService(t, "1m")
-	s.do("pki", "issue", "router/edge1", "--dir", "n1/pki/authority", "--out", "edge1")
+	s.retryAsAdmin("pki", "issue", "router/edge1", "--dir", "n1/pki/authority", "--out", "edge1")
 	s.stop(syscall.SIGTERM)
-	s.write("enforce.yaml", serviceFile+`report: {servers: ["127.0.0.1:7400"], tls_dir: edge1}`)
+	s.writeFile("enforce.yaml", serviceFile+`report: {servers: ["127.0.0.1:7400"], tls_dir: edge1}`)
 	s.run()
-	s.untilMetric("sessions 1")
+	s.waitForMetric("sessions 1")
 	for _, tt := range []struct{ change, undo, said string }{
 		{"ip link add br0 type bridge; ip link set dev in master br0", "ip link delete br0", "port of a bridge"},
 		{"ip link set dev in down; ip link set dev in name wan", "ip link set dev wan name in; ip link set dev in up", "cannot find"},
@@ -245,15 +245,15 @@ func TestNodesLearnWhatIsNotEnforced(t *testing.T) {
 		},
 	} {
 		s.command("sh", "-ec", tt.change)
-		s.untilSaid("edge1 enforces 0 of 1", "mitigation", "show", "M1")
-		s.untilSaid(tt.said, "router", "counters")
+		s.waitForOutput("edge1 enforces 0 of 1", "mitigation", "show", "M1")
+		s.waitForOutput(tt.said, "router", "counters")
 		s.command("sh", "-ec", tt.undo)
-		s.untilSaid("edge1 enforces 1 of 1", "mitigation", "show", "M1")
+		s.waitForOutput("edge1 enforces 1 of 1", "mitigation", "show", "M1")
 	}
-	s.do("mitigation", "start", "--target", "203.0.113.10", "--match", "proto tcp len >=1000", "--discard", "--reason", "a test")
-	s.untilSaid("run ethtool -K port gro off", "mitigation", "show", "M2")
-	s.untilMetric("healthy 0")
+	s.retryAsAdmin("mitigation", "start", "--target", "203.0.113.10", "--match", "proto tcp len >=1000", "--discard", "--reason", "a test")
+	s.waitForOutput("run ethtool -K port gro off", "mitigation", "show", "M2")
+	s.waitForMetric("healthy 0")
 	s.command("ethtool", "-K", "port", "gro", "off")
-	s.untilSaid("edge1 enforces 1 of 1", "mitigation", "show", "M2")
-	s.untilMetric("healthy 1")
+	s.waitForOutput("edge1 enforces 1 of 1", "mitigation", "show", "M2")
+	s.waitForMetric("healthy 1")
 }

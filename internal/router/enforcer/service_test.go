@@ -41,7 +41,7 @@ func TestLoadService(t *testing.T) {
 	}
 }
 
-func TestEndOfRIBEndsOnlyItsOwnFamily(t *testing.T) {
+func TestEndOfRIBDropsRestoredRulesOfItsFamily(t *testing.T) {
 	saved := `[{"rule":"dst 203.0.113.9/32 => discard"},{"rule":"dst 2001:db8::1/128 => discard"},{"blackhole":"203.0.113.8/32"}]`
 	routes, err := parseSaved([]byte(saved), time.Unix(1e9, 0))
 	if err != nil {

@@ -40,7 +40,7 @@ var notations = map[string]string{
 	"Dest:203.0.113.7/32,TCPFlags:=0x1": "", "Dest:203.0.113.7/32,DPort:=1|": "", "Dest:203.0.113.7/32,Colour:=1": "",
 }
 
-func named(name string, parse func(flowspec.Family, string) ([]flowspec.Component, error)) telemetry.Rule {
+func parseRuleName(name string, parse func(flowspec.Family, string) ([]flowspec.Component, error)) telemetry.Rule {
 	f := flowspec.IPv4
 	if strings.Contains(name, "::") {
 		f = flowspec.IPv6
@@ -49,9 +49,9 @@ func named(name string, parse func(flowspec.Family, string) ([]flowspec.Componen
 	return telemetry.Named(name, f, components, err)
 }
 
-func TestNotations(t *testing.T) {
+func TestParseNotation(t *testing.T) {
 	for name, text := range notations {
-		got := named(name, parseNotation)
+		got := parseRuleName(name, parseNotation)
 		want, err := flowspec.ParseMatch(text)
 		if (got.Problem != "") != (text == "") || text != "" && (err != nil || !got.Match.Inside(want) || !want.Inside(got.Match)) {
 			t.Errorf("parseNotation(%q) = %q (problem %q), want %q (ParseMatch error: %v)", name, got.Match, got.Problem, text, err)
@@ -67,7 +67,7 @@ func FuzzIOSXRName(f *testing.F) {
 	}
 	f.Add("0x0120CB007107038111068135")
 	f.Fuzz(func(t *testing.T, name string) {
-		for _, r := range []telemetry.Rule{named(name, parseNotation), named(name, parseNLRI)} {
+		for _, r := range []telemetry.Rule{parseRuleName(name, parseNotation), parseRuleName(name, parseNLRI)} {
 			if r.Problem != "" {
 				continue
 			}
@@ -81,7 +81,7 @@ func FuzzIOSXRName(f *testing.F) {
 
 // FuzzSubscriptionResult checks that, for any JSON from a router, every rule without a Problem has
 // a valid match.
-func FuzzAnswer(f *testing.F) {
+func FuzzSubscriptionResult(f *testing.F) {
 	f.Add(wholeTree)
 	f.Fuzz(func(t *testing.T, text string) {
 		a := &subscriptionResult{vrf: "default", entries: map[entryKey]*entry{}}
@@ -123,12 +123,12 @@ func update(path string, value any) *pb.Notification {
 
 // fakeRouter is a gNMI server. It answers a subscription with the notifications that paths lists
 // for the last element of the subscribed path. An error in the list ends the stream.
-type router struct {
+type fakeRouter struct {
 	pb.UnimplementedGNMIServer
 	paths map[string][]any
 }
 
-func (r *router) Subscribe(stream pb.GNMI_SubscribeServer) error {
+func (r *fakeRouter) Subscribe(stream pb.GNMI_SubscribeServer) error {
 	if got := metadata.ValueFromIncomingContext(stream.Context(), "password"); len(got) != 1 || got[0] != password {
 		return status.Errorf(codes.Unauthenticated, "wrong password %q", got)
 	}
@@ -182,7 +182,7 @@ func serve(t *testing.T, cert tls.Certificate, c Config, paths map[string][]any)
 		t.Fatal(err)
 	}
 	g := grpc.NewServer(grpc.Creds(credentials.NewServerTLSFromCert(&cert)))
-	pb.RegisterGNMIServer(g, &router{paths: paths})
+	pb.RegisterGNMIServer(g, &fakeRouter{paths: paths})
 	go func() { _ = g.Serve(l) }() // it ends with Stop
 	x := NewIOSXR(c, netip.MustParseAddrPort(l.Addr().String()), "")
 	t.Cleanup(func() { x.Close(); g.Stop() })
@@ -193,7 +193,7 @@ func summary(total int, install bool) []any {
 	return []any{update(ipv4+"table-summary", fmt.Sprintf(`{"total-flows":%d,"local-install-enabled":%t}`, total, install))}
 }
 
-func TestIOSXR(t *testing.T) {
+func TestIOSXRRead(t *testing.T) {
 	const rule, leaf = "dst 203.0.113.7/32 proto udp sport 53 {10 1000} {4 400}", ipv4 + "nlris nlri,nlri-bytes," + dns + " flow-statistics "
 	nlri := update(ipv4+"nlris nlri,nlri-bytes,"+dns, "{"+statistics+"}")
 	flow := update(ipv4+"flows flow,flow-notation,Dest:203.0.113.7/32,Proto:=17,SPort:=53", "{"+statistics+"}")
@@ -248,7 +248,7 @@ func TestIOSXR(t *testing.T) {
 
 // TestRecordVerifiesRouterAndHidesPassword checks that the router's certificate is verified, and
 // that neither the recording nor the error contains the password, even if the router echoes it.
-func TestSignIn(t *testing.T) {
+func TestRecordVerifiesRouterAndHidesPassword(t *testing.T) {
 	ca, stranger := certificate(t, nil), certificate(t, nil)
 	issued := certificate(t, &ca, "edge1.example")
 	paths := map[string][]any{"table-summary": append(summary(0, true), update(ipv4+"note", `"`+password[:6]+`\"word"`)), "nlri": {}}

@@ -14,11 +14,11 @@ import (
 // TestOutboundLoadWithCachedCounters checks the load of a port whose router caches its counters.
 // After three refreshes, every poll must return the correct load, unless the counters are 90
 // seconds old or older; then the reason must mention the cache.
-func TestCachedCounters(t *testing.T) {
+func TestOutboundLoadWithCachedCounters(t *testing.T) {
 	for _, seconds := range []time.Duration{30, 46, 50, 60, 120, 300} {
 		refresh := seconds * time.Second
 		faketime.Test(t, func(t *testing.T) {
-			r := &router{begin: time.Now(), refresh: refresh}
+			r := &fakeAgent{begin: time.Now(), refresh: refresh}
 			m := NewOutbound(Config{})
 			m.open = func(context.Context, netip.AddrPort) (session, error) { return r, nil }
 			defer m.Close()

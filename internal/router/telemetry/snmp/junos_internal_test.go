@@ -56,14 +56,14 @@ func familyOf(name string) flowspec.Family {
 	return flowspec.IPv4
 }
 
-func parsed(name string) telemetry.Rule {
+func parseRuleName(name string) telemetry.Rule {
 	components, err := parseJunosName(familyOf(name), name)
 	return telemetry.Named(name, familyOf(name), components, err)
 }
 
-func TestJunosNames(t *testing.T) {
+func TestParseJunosName(t *testing.T) {
 	for name, want := range junosNames {
-		if got := parsed(name); (got.Problem != "") != (want == "") || want != "" && !sameMeaning(got.Match, mustMatch(t, want)) {
+		if got := parseRuleName(name); (got.Problem != "") != (want == "") || want != "" && !sameMeaning(got.Match, mustMatch(t, want)) {
 			t.Errorf("parseJunosName(%q) = %q (problem %q), want %q", name, got.Match, got.Problem, want)
 		}
 	}
@@ -76,7 +76,7 @@ func FuzzJunosName(f *testing.F) {
 		f.Add(name)
 	}
 	f.Fuzz(func(t *testing.T, name string) {
-		r := parsed(name)
+		r := parseRuleName(name)
 		if r.Problem != "" || r.Match.Empty() {
 			return
 		}
@@ -178,7 +178,7 @@ func TestJunosCountersAndPolicers(t *testing.T) {
 	}
 }
 
-func hosts(n int) (m mib) {
+func mibWithHostRules(n int) (m mib) {
 	for i := range n {
 		m.add(inet, fmt.Sprintf("203.0.113.%d,*,proto=17", i), jnxCounter, uint64(i), uint64(100*i))
 	}
@@ -187,8 +187,8 @@ func hosts(n int) (m mib) {
 
 // TestJunosInterruptedWalkIsIncomplete checks that a walk that ends early is marked as incomplete
 // and keeps the rows read so far, wherever and however it ends.
-func TestJunosHalfAWalk(t *testing.T) {
-	m := hosts(23)
+func TestJunosInterruptedWalkIsIncomplete(t *testing.T) {
+	m := mibWithHostRules(23)
 	for name, broken := range map[string]getBulk{
 		"timeout":                 func(...string) ([]gosnmp.SnmpPDU, error) { return nil, errors.New("timeout") },
 		"the end of the MIB view": mib{}.get,
@@ -213,8 +213,8 @@ func TestJunosHalfAWalk(t *testing.T) {
 
 // TestJunosWalkAcceptsShortResponses checks that a walk is complete when the agent returns fewer
 // objects than requested (RFC 3416 section 4.2.3).
-func TestJunosShortAnswers(t *testing.T) {
-	m, random := hosts(100), rand.New(rand.NewPCG(1, 2))
+func TestJunosWalkAcceptsShortResponses(t *testing.T) {
+	m, random := mibWithHostRules(100), rand.New(rand.NewPCG(1, 2))
 	table := readMIB(t, func(oids ...string) ([]gosnmp.SnmpPDU, error) {
 		answer, err := m.get(oids...)
 		return answer[:2+random.IntN(len(answer)-1)], err
@@ -229,7 +229,7 @@ func TestJunosShortAnswers(t *testing.T) {
 	}
 }
 
-func TestJunosLongNames(t *testing.T) {
+func TestJunosWalkContinuesPastTruncatedNames(t *testing.T) {
 	const long = "2001:db8:1111:2222:3333:4444:5555:6666/128,*,proto=17,dstport>=1024&<=65535,srcport=53,len="
 	var m mib
 	for i := range 12 { // these names differ only beyond the maximum OID length
@@ -289,9 +289,9 @@ func serveUDP(t *testing.T, reply func(request []byte) []byte) netip.AddrPort {
 
 // TestJunosRecordingHidesCommunity checks that a recording contains the counters, and that neither
 // the recording nor the error contains the community, even if the router returns it.
-func TestJunosRecording(t *testing.T) {
+func TestJunosRecordingHidesCommunity(t *testing.T) {
 	const community = "s3cret-community"
-	m := hosts(2)
+	m := mibWithHostRules(2)
 	m.put(".1.3.6.1.6.3.18.1.1.1.2.1", community)
 	at := serveUDP(t, func(request []byte) []byte {
 		p, err := (&gosnmp.GoSNMP{Version: gosnmp.Version2c}).SnmpDecodePacket(request)
@@ -312,7 +312,7 @@ func TestJunosRecording(t *testing.T) {
 	}
 }
 
-func TestJunosCancelled(t *testing.T) {
+func TestJunosReadFailsWhenCancelled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	at := serveUDP(t, func([]byte) []byte { cancel(); return nil })
 	if table, err := NewJunos(Config{Community: "c"}, at, "").Read(ctx, nil); err == nil || !strings.Contains(err.Error(), "timed out") {

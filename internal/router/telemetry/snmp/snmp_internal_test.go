@@ -17,46 +17,46 @@ import (
 
 // fakeAgent is an in-memory SNMP agent. Its interface ae20 receives 1 GB and a million packets per
 // second. The interfaces ae20.0 and xe-0/0/1 receive a thousandth of that.
-type router struct {
+type fakeAgent struct {
 	begin time.Time
 	// refresh interval of the counters, or 0 for live counters.
 	refresh time.Duration
 	// Refresh only on the first request after the interval.
-	demand   bool
-	lost     func(after time.Duration) bool // reports whether a response is lost
-	restarts time.Duration                  // when the counters reset and the indexes change
+	onDemand  bool
+	lost      func(after time.Duration) bool // reports whether a response is lost
+	restartAt time.Duration                  // when the counters reset and the indexes change
 	// A quarter of the traffic uses a second line card, which refreshes 9 s later.
 	bundle bool
 	// The counters never change; there are no 64-bit counters.
-	idle, narrow bool
-	down         bool // all ports are down
-	broken       bool // a walk of ifDescr times out
+	idle, only32Bit bool
+	down            bool // all ports are down
+	descrWalkFails  bool // a walk of ifDescr times out
 
-	copied time.Duration
+	refreshedAt time.Duration
 }
 
-func (r *router) names(after time.Duration) []string {
-	if r.restarts > 0 && after > r.restarts {
+func (r *fakeAgent) names(after time.Duration) []string {
+	if r.restartAt > 0 && after > r.restartAt {
 		return []string{"xe-0/0/1", "ae20.0", "ae20"}
 	}
 	return []string{"ae20.0", "ae20", "xe-0/0/1"}
 }
 
-func (r *router) get(oids []string) (out []gosnmp.SnmpPDU, err error) {
+func (r *fakeAgent) get(oids []string) (out []gosnmp.SnmpPDU, err error) {
 	after := time.Since(r.begin)
 	if r.lost != nil && r.lost(after) {
 		time.Sleep(responseTimeout)
 		return nil, gosnmp.ErrMaxRetriesExceeded
 	}
 	switch {
-	case r.refresh == 0 || r.demand && after-r.copied >= r.refresh:
-		r.copied = after
-	case !r.demand:
-		r.copied = after.Truncate(r.refresh)
+	case r.refresh == 0 || r.onDemand && after-r.refreshedAt >= r.refresh:
+		r.refreshedAt = after
+	case !r.onDemand:
+		r.refreshedAt = after.Truncate(r.refresh)
 	}
-	counted := r.copied + time.Hour
-	if r.restarts > 0 && after > r.restarts {
-		counted = max(0, r.copied-r.restarts)
+	counted := r.refreshedAt + time.Hour
+	if r.restartAt > 0 && after > r.restartAt {
+		counted = max(0, r.refreshedAt-r.restartAt)
 	}
 	for _, oid := range oids {
 		dot := strings.LastIndex(oid, ".") + 1
@@ -68,7 +68,7 @@ func (r *router) get(oids []string) (out []gosnmp.SnmpPDU, err error) {
 		busy := counted.Seconds()
 		if r.bundle {
 			late := (after - 9*time.Second).Truncate(r.refresh) + 9*time.Second
-			busy += (late - r.copied).Seconds() / 4
+			busy += (late - r.refreshedAt).Seconds() / 4
 		}
 		if name != "ae20" {
 			busy /= 1000
@@ -82,7 +82,7 @@ func (r *router) get(oids []string) (out []gosnmp.SnmpPDU, err error) {
 			v.Value = 2
 		case column == ifOperStatus:
 			v.Value = 1
-		case r.narrow || column == ifDescr:
+		case r.only32Bit || column == ifDescr:
 		case r.idle:
 			v.Value = uint64(5)
 		case column == ifHCInOctets:
@@ -103,52 +103,52 @@ func (r *router) get(oids []string) (out []gosnmp.SnmpPDU, err error) {
 	return out, nil
 }
 
-func (r *router) walk(column string) ([]gosnmp.SnmpPDU, error) {
-	if r.broken && column == ifDescr {
+func (r *fakeAgent) walk(column string) ([]gosnmp.SnmpPDU, error) {
+	if r.descrWalkFails && column == ifDescr {
 		time.Sleep(3 * responseTimeout)
 		return nil, gosnmp.ErrMaxRetriesExceeded
 	}
 	return r.get([]string{column + "1", column + "2", column + "3"})
 }
 
-func (r *router) close() {}
+func (r *fakeAgent) close() {}
 
 // TestMeterLoad checks, for many kinds of router behaviour, that Load reports a rate in time, that
 // every reported rate is within about 5% of the true rate, and that Load otherwise returns a
 // reason.
-func TestLoad(t *testing.T) {
+func TestMeterLoad(t *testing.T) {
 	t.Parallel()
 	every := func(n int) func(time.Duration) bool {
 		return func(after time.Duration) bool { return int(after/time.Second)%n == n-1 }
 	}
 	for _, row := range []struct {
 		name   string
-		router router
+		router fakeAgent
 		iface  string        // default: ae20
 		within time.Duration // deadline for the first rate, or 0 if there must be none
 		why    string        // substring of the reason why the rate is unknown at the end
 	}{
 		{name: "live counters", within: 25 * time.Second},
-		{name: "refreshed every 1.3 s", router: router{refresh: 1300 * time.Millisecond}, within: 25 * time.Second},
-		{name: "refreshed every 4.9 s", router: router{refresh: 4900 * time.Millisecond}, within: 32 * time.Second},
-		{name: "refreshed every 30 s", router: router{refresh: 30 * time.Second}, within: 92 * time.Second},
-		{name: "refreshed on demand", router: router{refresh: 15 * time.Second, demand: true}, within: 77 * time.Second},
-		{name: "answers are lost", router: router{lost: every(4)}, within: 60 * time.Second},
-		{name: "answers are lost, and counters refreshed every 5 s", router: router{lost: every(7), refresh: 5 * time.Second}, within: 60 * time.Second},
-		{name: "a restart", router: router{restarts: 50 * time.Second}, within: 25 * time.Second},
+		{name: "refreshed every 1.3 s", router: fakeAgent{refresh: 1300 * time.Millisecond}, within: 25 * time.Second},
+		{name: "refreshed every 4.9 s", router: fakeAgent{refresh: 4900 * time.Millisecond}, within: 32 * time.Second},
+		{name: "refreshed every 30 s", router: fakeAgent{refresh: 30 * time.Second}, within: 92 * time.Second},
+		{name: "refreshed on demand", router: fakeAgent{refresh: 15 * time.Second, onDemand: true}, within: 77 * time.Second},
+		{name: "answers are lost", router: fakeAgent{lost: every(4)}, within: 60 * time.Second},
+		{name: "answers are lost, and counters refreshed every 5 s", router: fakeAgent{lost: every(7), refresh: 5 * time.Second}, within: 60 * time.Second},
+		{name: "a restart", router: fakeAgent{restartAt: 50 * time.Second}, within: 25 * time.Second},
 		{name: "in uppercase", iface: "AE20", within: 25 * time.Second},
 		{name: "with the router's name in a flow store", iface: "core7 ae20", within: 25 * time.Second},
 		{name: "by ifIndex", iface: "2", within: 25 * time.Second},
-		{name: "by an ifIndex that is another interface after a restart", router: router{restarts: 50 * time.Second}, iface: "2", within: 25 * time.Second, why: "2 is now ae20.0"},
-		{name: "a bundle over two line cards", router: router{refresh: 15 * time.Second, bundle: true}, within: 62 * time.Second},
-		{name: "the port is down", router: router{idle: true, down: true}, within: 5 * time.Second},
-		{name: "counters never change", router: router{idle: true}, why: "has not refreshed the counters of ae20"},
-		{name: "the search for another interface fails", router: router{broken: true}, within: 35 * time.Second},
-		{name: "the list of interfaces breaks off", router: router{broken: true}, iface: "ae21", why: "does not tell all its interfaces"},
+		{name: "by an ifIndex that is another interface after a restart", router: fakeAgent{restartAt: 50 * time.Second}, iface: "2", within: 25 * time.Second, why: "2 is now ae20.0"},
+		{name: "a bundle over two line cards", router: fakeAgent{refresh: 15 * time.Second, bundle: true}, within: 62 * time.Second},
+		{name: "the port is down", router: fakeAgent{idle: true, down: true}, within: 5 * time.Second},
+		{name: "counters never change", router: fakeAgent{idle: true}, why: "has not refreshed the counters of ae20"},
+		{name: "the search for another interface fails", router: fakeAgent{descrWalkFails: true}, within: 35 * time.Second},
+		{name: "the list of interfaces breaks off", router: fakeAgent{descrWalkFails: true}, iface: "ae21", why: "does not tell all its interfaces"},
 		{name: "no such interface", iface: "ae21", why: "has no interface ae21: write it"},
-		{name: "32-bit counters", router: router{narrow: true}, why: "has no 64-bit counters for ae20"},
-		{name: "silent from the beginning", router: router{lost: every(1)}, why: "does not answer SNMP at 192.0.2.1:161"},
-		{name: "silent after a minute", router: router{lost: func(after time.Duration) bool { return after > time.Minute }}, within: 25 * time.Second, why: "does not answer SNMP"},
+		{name: "32-bit counters", router: fakeAgent{only32Bit: true}, why: "has no 64-bit counters for ae20"},
+		{name: "silent from the beginning", router: fakeAgent{lost: every(1)}, why: "does not answer SNMP at 192.0.2.1:161"},
+		{name: "silent after a minute", router: fakeAgent{lost: func(after time.Duration) bool { return after > time.Minute }}, within: 25 * time.Second, why: "does not answer SNMP"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -157,7 +157,7 @@ func TestLoad(t *testing.T) {
 				if row.iface == "" {
 					row.iface = "ae20"
 				}
-				silent := &router{begin: time.Now(), lost: every(1)}
+				silent := &fakeAgent{begin: time.Now(), lost: every(1)}
 				m := New(Config{})
 				m.open = func(_ context.Context, at netip.AddrPort) (session, error) {
 					if at.Addr() == netip.MustParseAddr("192.0.2.2") {
@@ -204,7 +204,7 @@ func TestLoad(t *testing.T) {
 
 // TestMeterExplainsUnreachableAgent uses real sockets to check the reasons that Load returns for an
 // agent that does not respond and for a closed port.
-func TestSilentAddress(t *testing.T) {
+func TestMeterExplainsUnreachableAgent(t *testing.T) {
 	t.Parallel()
 	mute, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -233,7 +233,7 @@ func TestSilentAddress(t *testing.T) {
 	}
 }
 
-func TestExactNameWins(t *testing.T) {
+func TestMatchColumnPrefersExactName(t *testing.T) {
 	t.Parallel()
 	names := []string{"to-core1", "to-provider1", "ae1", "ae1.0", "et1", "eth1", "Ethernet1", "transit", "to transit"}
 	var rows []gosnmp.SnmpPDU
@@ -253,7 +253,7 @@ func TestOutboundLoad(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		m := NewOutbound(Config{})
 		defer m.Close()
-		m.open = func(context.Context, netip.AddrPort) (session, error) { return &router{begin: time.Now()}, nil }
+		m.open = func(context.Context, netip.AddrPort) (session, error) { return &fakeAgent{begin: time.Now()}, nil }
 		p := Port{Agent: netip.MustParseAddrPort("192.0.2.1:161"), Interface: "ae20"}
 		for range 25 {
 			m.Ask(t.Context(), []Port{p})
