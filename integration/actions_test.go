@@ -80,7 +80,7 @@ action: {rtbh: true}
 
 	rules := strings.Join(strings.Fields(s.as("admin").ok("rules", "--router", "holes", "-o", "wide")), " ")
 	if !strings.Contains(rules, "dst 203.0.113.220/32 => rtbh rtbh, M") || strings.Contains(rules, "flowspec") {
-		t.Errorf("rules of the router for blackholes: %s", rules)
+		t.Errorf("rules --router holes = %q, want the RTBH route to 203.0.113.220/32 and no FlowSpec rule", rules)
 	}
 	s.as("operator").ok("mitigation", "withdraw-all", "--reason", "over")
 	s.waitTable()
@@ -92,7 +92,7 @@ func waitHoles(t *testing.T, r *bgprouter.Router, want ...string) {
 	t.Helper()
 	const blackhole, noExport = 0xffff029a, 0xffffff01 // RFC 7999 section 5, RFC 1997
 	var last string
-	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("the blackhole routes are not those"))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out waiting for the blackhole routes"))
 	defer cancel()
 	err := r.Wait(ctx, func(table bgprouter.Table, _ []bgprouter.Session) bool {
 		var got []string

@@ -105,7 +105,7 @@ func (r *rest) ask(role, method, path, body string, code int, headers ...string)
 		err = json.Unmarshal(data, &out)
 	}
 	if err != nil || resp.StatusCode != code {
-		r.t.Errorf("%s %s as %q: %d %s, %v; want %d", method, path, role, resp.StatusCode, data, err, code)
+		r.t.Errorf("%s %s as %q: got status %d, body %s, error %v; want status %d and a JSON body", method, path, role, resp.StatusCode, data, err, code)
 	}
 	return out
 }
@@ -164,7 +164,7 @@ func (r *rest) signed(t *testing.T) {
 	// The signed request of the page is what openssl makes of it.
 	text := regexp.MustCompile(`(?s)Tidegate-Timestamp: (\S+)\nTidegate-Signature: (\S+)\n\n(.*?)\n` + "```").FindStringSubmatch(docsPage(t, "reference/webhooks.md"))
 	if text == nil {
-		t.Fatal("the page has no signed request")
+		t.Fatal("docs/reference/webhooks.md has no example of a signed request")
 	}
 	body := text[3]
 	if got := signing.Sign(key, text[1], []byte(body)); got != text[2] {
@@ -195,7 +195,7 @@ func (r *rest) signed(t *testing.T) {
 // script runs the first shell example of a page that calls curl against this node.
 func (r *rest) script(t *testing.T, page string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("not in time"))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out"))
 	defer cancel()
 	text := strings.ReplaceAll(example(t, page, "sh"), "https://127.0.0.1:7480", r.url)
 	cmd := exec.CommandContext(ctx, "sh", "-ec", strings.ReplaceAll(text, "curl ", "curl --silent --show-error --fail-with-body "))
@@ -214,7 +214,7 @@ func (r *rest) fastNetMon(t *testing.T) {
 		"192.0.2.1:7400,192.0.2.2:7400,192.0.2.3:7400": r.api, "/etc/tidegate/fastnetmon": filepath.Join(r.lab.Dir(), "n1", "pki", "detector"),
 	} {
 		if !strings.Contains(script, old) {
-			t.Fatalf("the script of the page has no %q:\n%s", old, script)
+			t.Fatalf("the manual's script does not contain %q:\n%s", old, script)
 		}
 		script = strings.ReplaceAll(script, old, now)
 	}
@@ -224,7 +224,7 @@ func (r *rest) fastNetMon(t *testing.T) {
 	}
 	call := func(text, args string) {
 		t.Helper()
-		ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("not in time"))
+		ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out"))
 		defer cancel()
 		cmd := exec.CommandContext(ctx, "sh", "-c", path+" "+args)
 		if text != "" {
@@ -235,7 +235,7 @@ func (r *rest) fastNetMon(t *testing.T) {
 			cmd.Stdin = bytes.NewReader(data)
 		}
 		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Errorf("%s: %v\n%s", args, err, out)
+			t.Errorf("notify script with arguments %q failed: %v\n%s", args, err, out)
 		}
 	}
 	call("dns-ban", "203.0.113.10 incoming 430 ban")

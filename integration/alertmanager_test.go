@@ -28,7 +28,7 @@ func TestAlertmanager(t *testing.T) {
 	r := startREST(t)
 	blocks := regexp.MustCompile("(?ms)^```yml\n(.*?)^```$").FindAllStringSubmatch(docsPage(t, "reference/webhooks.md"), -1)
 	if len(blocks) != 4 {
-		t.Fatalf("the page has %d files of the set-up, want 4", len(blocks))
+		t.Fatalf("docs/reference/webhooks.md has %d yml blocks, want 4", len(blocks))
 	}
 	withToken, certificate, prometheus, rules := blocks[0][1], blocks[1][1], blocks[2][1], blocks[3][1]
 
@@ -70,7 +70,7 @@ func TestAlertmanager(t *testing.T) {
 	r.waitTable(append(dns("203.0.113.10"), dns("203.0.113.11")...)...)
 	attacked()
 	r.waitTable()
-	eventually(t, "both webhooks were used, and nothing was refused", r.onlyGoodAnswers)
+	eventually(t, "both webhooks have received requests and answered all with status 200", r.onlyGoodAnswers)
 }
 
 // edited replaces pairs of texts, each of which must be there.
@@ -78,7 +78,7 @@ func edited(t *testing.T, text string, pairs ...string) string {
 	t.Helper()
 	for i := 0; i+1 < len(pairs); i += 2 {
 		if !strings.Contains(text, pairs[i]) {
-			t.Fatalf("there is no %q in:\n%s", pairs[i], text)
+			t.Fatalf("cannot replace %q: it does not occur in:\n%s", pairs[i], text)
 		}
 		text = strings.ReplaceAll(text, pairs[i], pairs[i+1])
 	}
@@ -111,12 +111,12 @@ func (r *rest) onlyGoodAnswers(ctx context.Context) error {
 	good := map[string]bool{}
 	for _, m := range regexp.MustCompile(`tidegate_webhook_requests_total\{status="(\d+)",webhook="([^"]+)"\}`).FindAllStringSubmatch(string(text), -1) {
 		if m[1] != "200" {
-			return fmt.Errorf("webhook %s answered %s", m[2], m[1])
+			return fmt.Errorf("webhook %s responded with status %s, want 200", m[2], m[1])
 		}
 		good[m[2]] = true
 	}
 	if !good["alertmanager"] || !good["alertmanager-certificate"] {
-		return errors.New("one of the two webhooks heard nothing")
+		return errors.New("one of the two webhooks has received no request")
 	}
 	return nil
 }

@@ -44,14 +44,14 @@ func TestPeopleOnCall(t *testing.T) {
 		eventually(t, what, func(ctx context.Context) error {
 			got, err := pages(ctx)
 			if err == nil && (text == "" && got != "[]" || !strings.Contains(got, text)) {
-				err = fmt.Errorf("Alertmanager has %s", got)
+				err = fmt.Errorf("Alertmanager has the pages %s, want one that contains %q (none if that is empty)", got, text)
 			}
 			return err
 		})
 	}
 	detector := s.as("detector")
 	detector.run("signal", "send", "--attack", "a1", "--vector", "ntp_amplification", "--target", "203.0.113.5", "--bps", "42G")
-	shows("somebody is told of the attack", "University A")
+	shows("Alertmanager has a page for the attacked customer", "University A")
 	detector.ok("signal", "end", "--attack", "a1", "--seq", "2")
-	shows("the attack is over", "")
+	shows("the page is resolved after the attack", "")
 }

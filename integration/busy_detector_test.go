@@ -75,7 +75,7 @@ func TestBusyDetector(t *testing.T) {
 	_, peak, _ := strings.Cut(string(text), "VmHWM:")
 	var kB int
 	if _, serr := fmt.Sscan(peak, &kB); err != nil || serr != nil {
-		t.Fatal(err, serr)
+		t.Fatalf("cannot read the node's peak memory: read error %v, parse error %v", err, serr)
 	}
 	t.Logf("%d answers; the other detector waited %s (p50), %s at most; the node took %d MiB", answered.Load(), median, longest, kB>>10)
 	if answered.Load() != batches*each {
@@ -85,6 +85,6 @@ func TestBusyDetector(t *testing.T) {
 		t.Errorf("the other detector waited %s, want 1s at most", longest)
 	}
 	if kB > 2<<20 {
-		t.Errorf("the node took %d MiB, want 2048 at most", kB>>10)
+		t.Errorf("the node's peak memory is %d MiB, want at most 2048", kB>>10)
 	}
 }

@@ -278,14 +278,14 @@ func (c *cli) run(args ...string) routers.Result {
 func (c *cli) ok(args ...string) string {
 	c.t.Helper()
 	var r routers.Result
-	eventually(c.t, "tidegate "+strings.Join(args, " "), func(context.Context) error {
+	eventually(c.t, "the cluster is available for tidegate "+strings.Join(args, " "), func(context.Context) error {
 		if r = c.run(args...); r.Code == 5 {
 			return errors.New(oneLine(r))
 		}
 		return nil
 	})
 	if r.Code != 0 {
-		c.t.Fatalf("tidegate %s: exit code %d\n%s%s", strings.Join(args, " "), r.Code, r.Stdout, r.Stderr)
+		c.t.Fatalf("tidegate %s: exit code %d, want 0\n%s%s", strings.Join(args, " "), r.Code, r.Stdout, r.Stderr)
 	}
 	return r.Stdout
 }
@@ -295,14 +295,14 @@ func (c *cli) ok(args ...string) string {
 func (c *cli) signal(args ...string) {
 	c.t.Helper()
 	var r routers.Result
-	eventually(c.t, "the signal is judged", func(context.Context) error {
+	eventually(c.t, "the signal gets a verdict", func(context.Context) error {
 		if r = c.run(append([]string{"signal"}, args...)...); r.Code == 5 {
 			return fmt.Errorf("tidegate signal %s: %s%s", strings.Join(args, " "), r.Stdout, r.Stderr)
 		}
 		return nil
 	})
 	if r.Code != 0 {
-		c.t.Fatalf("tidegate signal %s: exit code %d\n%s%s", strings.Join(args, " "), r.Code, r.Stdout, r.Stderr)
+		c.t.Fatalf("tidegate signal %s: exit code %d, want 0\n%s%s", strings.Join(args, " "), r.Code, r.Stdout, r.Stderr)
 	}
 }
 
@@ -311,7 +311,7 @@ func (c *cli) read(out any, args ...string) {
 	c.t.Helper()
 	text := c.ok(append(args, "-o", "json")...)
 	if err := json.Unmarshal([]byte(text), out); err != nil {
-		c.t.Fatalf("tidegate %s: %v in %q", strings.Join(args, " "), err, text)
+		c.t.Fatalf("tidegate %s: invalid JSON: %v in %q", strings.Join(args, " "), err, text)
 	}
 }
 
@@ -332,7 +332,7 @@ func (c *cli) status(out any) {
 	c.t.Helper()
 	r := c.run("cluster", "status", "-o", "json")
 	if err := json.Unmarshal([]byte(r.Stdout), out); err != nil || r.Code != 0 && r.Code != 5 {
-		c.t.Fatalf("tidegate cluster status: exit code %d, %v\n%s%s", r.Code, err, r.Stdout, r.Stderr)
+		c.t.Fatalf("tidegate cluster status: exit code %d, JSON error %v; want exit code 0 or 5 and valid JSON\n%s%s", r.Code, err, r.Stdout, r.Stderr)
 	}
 }
 
@@ -367,7 +367,7 @@ func (c *cluster) waitSessions(nodes ...*member) {
 		}
 		for _, m := range nodes {
 			if up[m.id] != len(c.routers) {
-				return fmt.Errorf("%s has %d sessions of %d: %+v", m.id, up[m.id], len(c.routers), p.Peers)
+				return fmt.Errorf("%s has %d established sessions, want %d: %+v", m.id, up[m.id], len(c.routers), p.Peers)
 			}
 		}
 		return nil
@@ -378,7 +378,7 @@ func (c *cluster) waitSessions(nodes ...*member) {
 func (c *cluster) leader() *member {
 	c.t.Helper()
 	var found *member
-	eventually(c.t, "somebody leads", func(context.Context) error {
+	eventually(c.t, "a leader is elected", func(context.Context) error {
 		var s statusOf
 		c.as("viewer").status(&s)
 		for _, m := range c.members {
@@ -395,10 +395,10 @@ func (c *cluster) leader() *member {
 // eventually waits until cond returns nil.
 func eventually(t testing.TB, what string, cond func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("not in time"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out"))
 	defer cancel()
 	if err := routers.Until(ctx, look, cond); err != nil {
-		t.Fatalf("%s: %v", what, err)
+		t.Fatalf("waiting until %s: %v", what, err)
 	}
 }
 
@@ -408,7 +408,7 @@ func (c *cluster) waitTables(texts []string, from ...*member) {
 	rules := parseRules(c.t, texts)
 	for _, r := range c.routers {
 		want := expected(r, rules, from)
-		eventually(c.t, r.Name()+" shows what is wanted", func(ctx context.Context) error {
+		eventually(c.t, r.Name()+" has the expected rules", func(ctx context.Context) error {
 			got, err := r.Table(ctx)
 			if err != nil {
 				return err

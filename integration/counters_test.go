@@ -92,7 +92,7 @@ func TestPolledCounters(t *testing.T) {
 	node := start("n1", binary, "serve", "--config", config)
 	c := &cli{t: t, lab: s.edge, servers: []string{"127.0.0.1:7400"}, tlsDir: filepath.Join(dir, "n1", "pki", "admin")}
 	documents := writeFile(t, s.edge, "documents.yaml", countersDocuments)
-	eventually(t, "the node takes documents", func(context.Context) error {
+	eventually(t, "the node accepts the documents", func(context.Context) error {
 		if r := c.run("apply", "-f", documents, "--reason", "test"); r.Code != 0 {
 			return errors.Join(errors.New(r.Stdout+r.Stderr), node.Check())
 		}
@@ -121,7 +121,7 @@ func TestPolledCounters(t *testing.T) {
 	// evidence waits until the routers say this of the four rules; a percentage is the discarded share, to the nearest quarter.
 	evidence := func(want map[string]string) {
 		t.Helper()
-		eventually(t, "the evidence is right", func(context.Context) error {
+		eventually(t, "the rules show the expected counter states", func(context.Context) error {
 			var list struct {
 				Rules []struct {
 					Evidence []struct {
@@ -167,11 +167,11 @@ func TestPolledCounters(t *testing.T) {
 		r := c.run(strings.Fields(row.command)...)
 		t.Logf("tidegate %s\n%s%s", row.command, r.Stdout, r.Stderr)
 		if said += r.Stdout + r.Stderr; !strings.Contains(r.Stdout, row.want) {
-			t.Errorf("tidegate %s does not say %q", row.command, row.want)
+			t.Errorf("tidegate %s printed %q, want it to contain %q", row.command, r.Stdout, row.want)
 		}
 	}
 	if said += strings.Join(node.Tail(1000), "\n"); !strings.Contains(said, "cannot poll counters") || strings.Contains(said, "long password") || strings.Contains(said, "another password") {
-		t.Errorf("the log lacks the failure, or a password is shown:\n%s", said)
+		t.Errorf("want \"cannot poll counters\" and no password in the node's log and the commands' output, got:\n%s", said)
 	}
 
 	if _, err := agent.Stop(t.Context()); err != nil {

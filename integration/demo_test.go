@@ -40,13 +40,13 @@ func TestDemoKeep(t *testing.T) {
 	}
 	admin := &cli{t: t, lab: l, servers: strings.Split(kept[2], ","), tlsDir: kept[3]}
 	if out := admin.ok("desk"); !strings.Contains(out, "https://127.0.0.") {
-		t.Errorf("tidegate desk prints no URL on loopback: %s", out)
+		t.Errorf("tidegate desk printed %q, want a URL on a loopback address", out)
 	}
 
 	b := openBrowser(t)
 	b.look(1440, "light")
 	b.run(chromedp.Navigate(kept[1]), chromedp.Click(chromedp.CSS("main button")), chromedp.WaitVisible(chromedp.CSS("#pulse")))
-	eventually(t, "the first page shows the attacks", func(context.Context) error {
+	eventually(t, "the home page shows the attacks", func(context.Context) error {
 		page := b.text("main")
 		for _, want := range []string{"University A", "Laboratory C", "School B needs you", "access list", "Protected", "estimate", "kpps"} {
 			if !strings.Contains(page, want) {
@@ -70,9 +70,9 @@ func TestDemoKeep(t *testing.T) {
 	}
 
 	if code, err := demo.Stop(ctx); err != nil || code != 0 {
-		t.Errorf("SIGTERM: exit code %d, %v", code, err)
+		t.Errorf("after SIGTERM: exit code %d, error %v; want 0 and no error", code, err)
 	}
 	if left, err := filepath.Glob(filepath.Join(dir, "*")); err != nil || len(left) > 0 {
-		t.Errorf("left behind: %v, %v", left, err)
+		t.Errorf("after SIGTERM: the demo's directory contains %v (error %v), want no files", left, err)
 	}
 }

@@ -63,16 +63,16 @@ func TestDeskFromAlert(t *testing.T) {
 
 	follow := func(customer, button, next string) string {
 		var link *url.URL
-		w.await("the page for "+customer, func() (err error) {
+		w.await("a paging alert arrives for "+customer, func() (err error) {
 			text, ok := links.Load(customer)
 			if !ok {
-				return errors.New("there is none")
+				return errors.New("no alert has arrived")
 			}
 			link, err = url.Parse(fmt.Sprint(text))
 			return err
 		})
 		if !strings.HasPrefix(link.Path, "/incidents/I") {
-			t.Fatalf("the page for %s leads to %s", customer, link)
+			t.Fatalf("the alert for %s links to %s, want a path that begins with /incidents/I", customer, link)
 		}
 		w.shows(link.Path, "Needs you", button)
 		w.looks("paged-"+customer, link.Path)

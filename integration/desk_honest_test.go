@@ -20,7 +20,7 @@ import (
 // late waits until the page says that it is old. Before that its warning has a place, and is not seen.
 func (b *tab) late() {
 	b.t.Helper()
-	eventually(b.t, "the page says that it is old", func(context.Context) error {
+	eventually(b.t, "the page warns that it is out of date", func(context.Context) error {
 		if seen := ask(b, chromedp.Evaluate[string](`getComputedStyle(document.querySelector(".late")).visibility`)); seen != "visible" {
 			return errors.New(seen)
 		}
@@ -65,7 +65,7 @@ func TestDeskHonest(t *testing.T) {
 	s, b, at := startDesk(t, "admin")
 	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "safeguards.yaml", "kind: Safeguards\nname: default\napproval_addresses: 1\n"))
 
-	t.Run("two people press at once", func(t *testing.T) {
+	t.Run("another approver was faster", func(t *testing.T) {
 		b.t = t
 		s.as("operator").run("mitigation", "start", "--target", "203.0.113.20", "--discard", "--reason", "ticket 4711")
 		b.run(chromedp.Navigate(at+"/approvals"), chromedp.WaitVisible(chromedp.CSS("#yes-M1")))
@@ -84,10 +84,10 @@ func TestDeskHonest(t *testing.T) {
 		b.press("Ask for approval", chromedp.WaitVisible(chromedp.CSS("#would .diff")))
 		b.says("#would", "Nothing was started", "dst 203.0.113.32/28 => discard + dst 203.0.113.32/30 => discard + dst 203.0.113.40/29 => discard", "12 addresses")
 		if got := s.as("admin").ok("mitigation", "list"); strings.Contains(got, "M2") {
-			t.Errorf("something was started:\n%s", got)
+			t.Errorf("mitigation list contains M2, want no mitigation from an outdated preview:\n%s", got)
 		}
 	})
-	t.Run("a proxy gathers events", func(t *testing.T) {
+	t.Run("a proxy buffers the event stream", func(t *testing.T) {
 		b.t = t
 		b.signInBehindProxy(s, at, "/live", func(_ http.ResponseWriter, r *http.Request) bool {
 			<-r.Context().Done() // it never has enough to pass on
@@ -96,7 +96,7 @@ func TestDeskHonest(t *testing.T) {
 		b.late()
 		b.says(".late", "no update for 20 seconds")
 	})
-	t.Run("a link from chat", func(t *testing.T) {
+	t.Run("a link is opened without sign-in or the required role", func(t *testing.T) {
 		b.t = t
 		b.run(chromedp.Navigate(at), chromedp.Click(chromedp.CSS("footer button")), chromedp.WaitNotPresent(chromedp.CSS("#pulse")))
 		b.run(chromedp.Navigate(at + "/attacks/M1"))
@@ -110,7 +110,7 @@ func TestDeskHonest(t *testing.T) {
 		b.run(chromedp.Navigate(at + "/audit"))
 		b.says("main", "You may not do this", "You have role customer. It takes role admin or operator or viewer or approver.")
 	})
-	t.Run("the node is gone", func(t *testing.T) {
+	t.Run("the node is killed", func(t *testing.T) {
 		b.t = t
 		b.run(chromedp.Navigate(at), chromedp.WaitVisible(chromedp.CSS("#pulse")))
 		s.process.Kill()
@@ -139,7 +139,7 @@ func TestDeskAsksAgain(t *testing.T) {
 		b.nextEvent()
 	}
 	if got := asked.Load(); got != 2 {
-		t.Errorf("the proxy answered %d requests for events, want one that fails and one stream", got)
+		t.Errorf("the proxy got %d requests for the event stream, want 2: one that fails and one that succeeds", got)
 	}
 }
 
@@ -158,7 +158,7 @@ func TestDeskLateScript(t *testing.T) {
 			})
 			b.nextEvent()
 			if !held.Load() {
-				t.Error("the page did not ask for this script")
+				t.Error("the page did not request this script, so it was never delayed")
 			}
 		})
 	}

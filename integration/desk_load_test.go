@@ -129,7 +129,7 @@ func TestDeskUnderLoad(t *testing.T) {
 			for range 20 {
 				d, err := get(t.Context(), admin, at+page)
 				if err != nil {
-					t.Fatalf("%s: %v", page, err)
+					t.Fatalf("GET %s: %v", page, err)
 				}
 				took = append(took, d)
 			}
@@ -140,7 +140,7 @@ func TestDeskUnderLoad(t *testing.T) {
 		}
 		t.Logf("%s: p95 %s", page, best.Round(time.Millisecond))
 		if best > pageWithin {
-			t.Errorf("%s: p95 %s, at most %s", page, best, pageWithin)
+			t.Errorf("GET %s: p95 latency is %s, want at most %s", page, best, pageWithin)
 		}
 	}
 
@@ -151,7 +151,7 @@ func TestDeskUnderLoad(t *testing.T) {
 	slices.Sort(seen)
 	t.Logf("changes are seen after %s", seen)
 	if seen[2] > changeWithin {
-		t.Errorf("a change is seen after %s, at most %s", seen[2], changeWithin)
+		t.Errorf("an open page shows a change after %s (median), want at most %s", seen[2], changeWithin)
 	}
 
 	shares := []float64{s.openShare(t, admin, at, pages), s.openShare(t, admin, at, pages), s.openShare(t, admin, at, pages)}
@@ -159,7 +159,7 @@ func TestDeskUnderLoad(t *testing.T) {
 	share := shares[1]
 	t.Logf("%d open pages cost %.1f %% of a processor (%.1f to %.1f)", openPages, 100*share, 100*shares[0], 100*shares[2])
 	if share > openShare {
-		t.Errorf("%d open pages cost %.1f %% of a processor, at most %.0f", openPages, 100*share, 100*openShare)
+		t.Errorf("%d open pages cost %.1f %% of a CPU, want at most %.0f", openPages, 100*share, 100*openShare)
 	}
 }
 
@@ -194,7 +194,7 @@ func TestDeskHundredAttacks(t *testing.T) {
 		w.message(&list, "/v1/attacks")
 		mitigated := len(slices.DeleteFunc(list.GetAttacks(), func(a *pb.Attack) bool { return a.GetMitigation() == "" }))
 		if list.GetTotal() < attacked || mitigated < attacked/2 {
-			return fmt.Errorf("%d attacks, %d mitigated", list.GetTotal(), mitigated)
+			return fmt.Errorf("got %d attacks and %d mitigated, want at least %d and %d", list.GetTotal(), mitigated, attacked, attacked/2)
 		}
 		return nil
 	})
@@ -209,14 +209,14 @@ func TestDeskHundredAttacks(t *testing.T) {
 		for range rounds {
 			d, err := get(t.Context(), admin, w.hosts[w.node].desk+page)
 			if err != nil {
-				t.Fatalf("%s: %v", page, err)
+				t.Fatalf("GET %s: %v", page, err)
 			}
 			took = append(took, d.Round(time.Millisecond))
 		}
 		slices.Sort(took)
 		t.Logf("%s: median %s, slowest %s", page, took[rounds/2], took[rounds-1])
 		if took[rounds-2] > time.Second { // the slowest may tell what else the machine did
-			t.Errorf("%s takes %s", page, took)
+			t.Errorf("GET %s took %s, want at most 1s for all but the slowest request", page, took)
 		}
 	}
 }
@@ -242,7 +242,7 @@ func changeSeen(t *testing.T, c *http.Client, at string, change func(), page str
 	select {
 	case <-first:
 	case <-ctx.Done():
-		t.Fatalf("%s: no event", page)
+		t.Fatalf("%s: timed out waiting for the first event", page)
 	}
 	change()
 	began := time.Now() // what the command line takes to end is not the page's time
@@ -250,7 +250,7 @@ func changeSeen(t *testing.T, c *http.Client, at string, change func(), page str
 	case seen := <-over:
 		return seen.Sub(began)
 	case <-ctx.Done():
-		t.Fatalf("%s: the change was not seen", page)
+		t.Fatalf("%s: timed out waiting for an event with \"It is over\"", page)
 		return 0
 	}
 }
@@ -285,7 +285,7 @@ func (s *single) openShare(t *testing.T, c *http.Client, at string, pages []stri
 		select {
 		case <-heard:
 		case <-time.After(patience):
-			t.Fatalf("%d of %d pages hear something", i, openPages)
+			t.Fatalf("%d open pages received an event, want %d", i, openPages)
 		}
 	}
 	return max(0, s.busy(t, span)-before)
@@ -299,12 +299,12 @@ func (s *single) busy(t *testing.T, span time.Duration) float64 {
 		_, rest, ok := strings.Cut(string(text), ") ")
 		fields := strings.Fields(rest)
 		if err != nil || !ok || len(fields) < 13 {
-			t.Fatalf("cannot read what the node took: %v, %q", err, text)
+			t.Fatalf("cannot read the node's CPU time: %v, %q", err, text)
 		}
 		user, uerr := strconv.ParseFloat(fields[11], 64)
 		system, serr := strconv.ParseFloat(fields[12], 64)
 		if uerr != nil || serr != nil {
-			t.Fatal(uerr, serr)
+			t.Fatalf("cannot parse the node's CPU time: user: %v, system: %v", uerr, serr)
 		}
 		return (user + system) / 100 // in seconds
 	}

@@ -68,7 +68,7 @@ func attacked(t *testing.T, s *single) {
 func TestDeskLooks(t *testing.T) {
 	checker := axe(t)
 	s, b, at := startDesk(t, "admin")
-	b.accessible(checker, "a quiet night")
+	b.accessible(checker, "home page without attacks")
 	attacked(t, s)
 	for _, p := range []struct{ name, path string }{
 		{"now", "/"},
@@ -126,7 +126,7 @@ func (b *tab) looks(checker, name, address string) {
 	b.alarmsAreBrief(name)
 	b.statusFitsPhone(name)
 	if rate := regexp.MustCompile(`\b(\d\.\d{3,}|\d\d\.\d\d+|\d{3}\.\d+)[kMGT]?[bp]ps`).FindString(b.text("body")); rate != "" {
-		b.t.Errorf("%s has a rate with over three digits: %s", name, rate)
+		b.t.Errorf("%s shows the rate %s, want at most three significant digits", name, rate)
 	}
 }
 
@@ -137,7 +137,7 @@ func (b *tab) statusFitsPhone(what string) {
 		.filter(e => e.getBoundingClientRect().bottom > document.querySelector("#tabs").getBoundingClientRect().top).map(e => e.innerText)`
 	b.run(chromedp.EmulateViewport(360, 640))
 	for _, text := range ask(b, chromedp.Evaluate[[]string](hidden)) {
-		b.t.Errorf("%s: %q is not on the first screen", what, text)
+		b.t.Errorf("%s: %q is not visible without scrolling at 360x640", what, text)
 	}
 	b.look(1440, "light")
 }
@@ -150,7 +150,7 @@ func (b *tab) alarmsAreBrief(what string) {
 		return Math.round(height / parseFloat(style.lineHeight)) > 3 || / --[a-z]/.test(e.innerText)
 	}).map(e => e.innerText)`
 	for _, text := range ask(b, chromedp.Evaluate[[]string](long)) {
-		b.t.Errorf("%s has the alarm %q", what, text)
+		b.t.Errorf("%s has the alarm %q, want at most three lines and no command line flag", what, text)
 	}
 }
 
@@ -196,7 +196,7 @@ func (b *tab) accessible(checker, what string) {
 	}
 	const run = `axe.run(document, {resultTypes: ["violations"]}).then(r => r.violations.map(v => v.id + ", " + v.help + ": " + v.nodes.slice(0, 3).map(n => n.html.slice(0, 200) + " " + n.failureSummary).join("\n")))`
 	for _, found := range ask(b, chromedp.Evaluate[[]string](run, chromedp.EvalAwaitPromise)) {
-		b.t.Errorf("%s: %s", what, found)
+		b.t.Errorf("%s: accessibility violation: %s", what, found)
 	}
 }
 

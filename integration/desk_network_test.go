@@ -191,10 +191,10 @@ func (n *watchedNetwork) rulesTo(target string) []string {
 // waitRules waits until the router's rules for a target have these words; without words, until there is none.
 func (n *watchedNetwork) waitRules(target string, words ...string) {
 	n.t.Helper()
-	eventually(n.t, "the router's rules for "+target, func(context.Context) error {
+	eventually(n.t, "the router has the expected rules for "+target, func(context.Context) error {
 		rules := strings.Join(n.rulesTo(target), "\n")
 		if len(words) == 0 && rules != "" {
-			return fmt.Errorf("it still has %s", rules)
+			return fmt.Errorf("got %s, want no rule", rules)
 		}
 		return lacks(rules, words...)
 	})

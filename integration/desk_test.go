@@ -67,7 +67,7 @@ func (b *tab) run(actions ...chromedp.Action[chromedp.Void]) {
 	if err := chromedp.Do(ctx, actions...); err != nil {
 		b.keep("failed")
 		b.complained()
-		b.t.Fatalf("%v\non a page that says: %s", err, b.text("body"))
+		b.t.Fatalf("browser action failed: %v\npage text: %s", err, b.text("body"))
 	}
 }
 
@@ -136,7 +136,7 @@ func (b *tab) says(selector string, words ...string) {
 	got := b.text(selector)
 	for _, w := range words {
 		if !strings.Contains(got, w) {
-			b.t.Errorf("%s lacks %q: %s", selector, w, got)
+			b.t.Errorf("text of %s = %q, want it to contain %q", selector, got, w)
 		}
 	}
 }
@@ -147,7 +147,7 @@ func (b *tab) complained() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, w := range b.wrong {
-		b.t.Errorf("the browser says: %s", w)
+		b.t.Errorf("unexpected error in the browser's console: %s", w)
 	}
 }
 
@@ -183,7 +183,7 @@ func TestDesk(t *testing.T) {
 	b.says("#todo-M1", "dst 203.0.113.10/31 proto tcp")
 	b.press("Approve:", chromedp.WaitVisible(chromedp.CSS(".works")))
 	if got := s.as("admin").ok("mitigation", "show", "M1"); !strings.Contains(got, "approver/carol") {
-		t.Errorf("after the third press: %s", got)
+		t.Errorf("after the approval: mitigation show M1 printed %q, want it to name approver/carol", got)
 	}
 
 	s.as("operator").ok("mitigation", "withdraw", "M1", "--reason", "test")
@@ -222,7 +222,7 @@ func TestDeskStartAndChange(t *testing.T) {
 	b.press("Change M1:", chromedp.WaitVisible(chromedp.CSS(".works")))
 	b.says(".rule h2", "M2", "discard for 203.0.113.10")
 	if got := s.as("admin").ok("mitigation", "show", "M2", "-o", "json"); !strings.Contains(got, "sport 123") || !strings.Contains(got, "the limit is not enough") {
-		t.Errorf("after the change: %s", got)
+		t.Errorf("after the change: mitigation show M2 printed %s, want the match \"sport 123\" and the reason \"the limit is not enough\"", got)
 	}
 	b.complained()
 }

@@ -98,7 +98,7 @@ func (w *walk) observeMode() {
 	w.send("ntp", trialHost, answers(123))
 	a := w.attackOn(trialHost, func(a *pb.Attack) bool { return a.GetObserveMode() && a.GetPrepared() != nil })
 	if e := a.GetSignatureEffect(); e.GetAttackShare() < 0.9 || e.LegitimateShare == nil || e.GetLegitimateShare() > 0.05 {
-		w.t.Errorf("the rules of observe mode are estimated to do %v", e)
+		w.t.Errorf("estimated effect of the prepared rules = %v, want an attack share of at least 0.9 and a legitimate share of at most 0.05", e)
 	}
 	w.prints(w.on(w.node, "viewer"), "attack list", "sport 123", "Estimate")
 	for _, m := range w.members {
@@ -124,7 +124,7 @@ func (w *walk) observeMode() {
 		for _, address := range []string{w.hosts[w.node].rest + "/v1/attack", w.hosts[w.node].desk + "/attack"} {
 			code, body := w.get(row.who, address+"?target="+trialHost)
 			if err := lacks(body, row.word); code != row.code || err != nil {
-				w.t.Errorf("%s for %s: status %d, %v", address, row.who, code, err)
+				w.t.Errorf("GET %s as %s: status %d, body error %v; want status %d and no error", address, row.who, code, err, row.code)
 			}
 		}
 	}
@@ -177,7 +177,7 @@ func (w *walk) afterFalseAlarm() {
 	var list pb.ListResponse
 	w.message(&list, "/v1/mitigations")
 	if len(list.GetMitigations()) != 1 {
-		w.t.Fatalf("want one mitigation: %v", &list)
+		w.t.Fatalf("got the mitigations %v, want exactly one", &list)
 	}
 	id := list.GetMitigations()[0].GetId()
 	operator.ok("mitigation", "withdraw", id, "--legitimate", "--reason", "<i>a load test</i>")
@@ -191,7 +191,7 @@ func (w *walk) afterFalseAlarm() {
 	w.shows("/exceptions", "1 exception", "!11211")
 	err := w.slowly(patience, func() error { return lacks(strings.Join(w.rulesTo(surveyHost), "\n"), "sport 11211", "!123") })
 	if err != nil {
-		w.t.Errorf("without its exception the flood is not mitigated again: %v", err)
+		w.t.Errorf("after removing the exception: the flood was not mitigated again: %v", err)
 	}
 	w.send("survey", surveyHost)
 	w.send("memcached", surveyHost)
@@ -224,10 +224,10 @@ func (w *walk) preparedRules() {
 	w.message(&list, "/v1/mitigations")
 	manual := slices.DeleteFunc(list.GetMitigations(), func(m *pb.Mitigation) bool { return m.GetPolicy() != "" })
 	if len(manual) != 2 || !proto.Equal(manual[0].GetLifetime(), manual[1].GetLifetime()) {
-		w.t.Fatalf("want two manual mitigations of one lifetime: %v", manual)
+		w.t.Fatalf("got the manual mitigations %v, want two with the same lifetime", manual)
 	}
 	if m := manual[0]; len(m.GetRules()) != strings.Count(shown, "\n")+1 || !strings.Contains(shown, m.GetAction().GetRate()) {
-		w.t.Errorf("the preview showed %s, and the button started %v", shown, m)
+		w.t.Errorf("the preview showed %s, but the button started %v; want the same rate and number of rules", shown, m)
 	}
 	for _, target := range []string{labHost, shopHost} {
 		w.attackOn(target, func(a *pb.Attack) bool { return a.GetMitigation() != "" && a.GetPrepared() == nil })
@@ -241,7 +241,7 @@ func (w *walk) afterAttack() {
 	w.await("the observed attack ends", func() error {
 		w.message(&shown, "/v1/attack?target="+trialHost)
 		if shown.GetSummary().GetEnded() == nil {
-			return errors.New("it goes on")
+			return errors.New("the attack has not ended")
 		}
 		return nil
 	})
@@ -276,7 +276,7 @@ func (w *walk) message(out proto.Message, path string) {
 	w.t.Helper()
 	code, body := w.get("viewer", w.hosts[w.node].rest+path)
 	if err := protojson.Unmarshal([]byte(body), out); err != nil || code != http.StatusOK {
-		w.t.Fatalf("%s: status %d, %v\n%s", path, code, err, body)
+		w.t.Fatalf("GET %s: status %d, decoding error %v; want status 200 and no error\n%s", path, code, err, body)
 	}
 }
 
@@ -291,7 +291,7 @@ func (w *walk) slowly(limit time.Duration, cond func() error) error {
 func (w *walk) await(what string, cond func() error) {
 	w.t.Helper()
 	if err := w.slowly(2*patience, cond); err != nil { // an attack ends 90 seconds after its last packets
-		w.t.Fatalf("%s: %v", what, err)
+		w.t.Fatalf("waiting until %s: %v", what, err)
 	}
 }
 
@@ -301,7 +301,7 @@ func (w *walk) waitDetection(what string, holds func(*pb.GetDetectionResponse) b
 		var d pb.GetDetectionResponse
 		w.message(&d, "/v1/detection")
 		if !holds(&d) {
-			return fmt.Errorf("%v", &d)
+			return fmt.Errorf("detection status: %v", &d)
 		}
 		return nil
 	})
@@ -311,12 +311,12 @@ func (w *walk) waitDetection(what string, holds func(*pb.GetDetectionResponse) b
 func (w *walk) attackOn(target string, holds func(*pb.Attack) bool) *pb.Attack {
 	w.t.Helper()
 	var found []*pb.Attack
-	w.await("the attack on "+target, func() error {
+	w.await("the expected attack is listed for "+target, func() error {
 		var list pb.ListAttacksResponse
 		w.message(&list, "/v1/attacks")
 		found = slices.DeleteFunc(list.GetAttacks(), func(a *pb.Attack) bool { return !slices.Contains(a.GetTargets(), target+"/32") })
 		if len(found) != 1 || !holds(found[0]) {
-			return fmt.Errorf("listed: %v", found)
+			return fmt.Errorf("got the attacks %v, want exactly one that meets the condition", found)
 		}
 		return nil
 	})
@@ -343,7 +343,7 @@ func (w *walk) shows(path string, words ...string) {
 		return lacks(w.b.text("body"), words...)
 	})
 	if err != nil {
-		w.t.Errorf("%s: %v", path, err)
+		w.t.Errorf("page %s: %v", path, err)
 	}
 }
 

@@ -30,7 +30,7 @@ func (s *street) startNode() *single {
 		s.t.Fatal(err)
 	}
 	admin := n.as("admin")
-	eventually(s.t, "the node answers", func(context.Context) error {
+	eventually(s.t, "the node responds", func(context.Context) error {
 		if r := admin.run("policy", "list"); r.Code != 0 {
 			return errors.Join(errors.New(r.Stderr), p.Check())
 		}
@@ -73,16 +73,16 @@ func (s *street) attacked(n *single, vector attack.Vector, target string) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	eventually(s.t, "a mitigation", find("active"))
+	eventually(s.t, "the attack has an active mitigation", find("active"))
 	created := m.Created
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("it does not end"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the process to exit"))
 	defer cancel()
 	code, err := p.Stop(ctx)
 	var first traffic.Sample
 	if err := errors.Join(err, json.Unmarshal([]byte(strings.Join(p.Tail(1), "")), &first)); err != nil || code != 0 {
-		s.t.Fatalf("cannot send: exit code %d, %v", code, err)
+		s.t.Fatalf("lab traffic send: exit code %d, error %v; want 0 and no error", code, err)
 	}
-	eventually(s.t, "its end", find("ending"))
+	eventually(s.t, "the mitigation is ending", find("ending"))
 	s.t.Logf("%s to %s: %s from the first packet to %s: %q", vector, target, created.Sub(first.At).Round(time.Millisecond), m.ID, m.Rules)
 }
 
@@ -112,14 +112,14 @@ func (s *street) byOwnDetector(n *single, keys string) {
 	s.capturing(s.edge, p)
 	s.attacked(n, attack.VectorDNSAmplification, "203.0.113.20/32")
 	s.attacked(n, attack.VectorSYNFlood, "203.0.113.21/32")
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("it does not end"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the process to exit"))
 	defer cancel()
 	if code, err := p.Stop(ctx); err != nil || code != 0 {
-		s.t.Errorf("exit code %d, %v", code, err)
+		s.t.Errorf("lab detect after SIGTERM: exit code %d, error %v; want 0 and no error", code, err)
 	}
 	var line detector.LogRecord
 	if err := json.NewDecoder(strings.NewReader(strings.Join(p.Tail(100), "\n"))).Decode(&line); err != nil || line.Kind != "start" || line.Verdict != "mitigated" {
-		s.t.Errorf("%+v, %v", line, err)
+		s.t.Errorf("the detector's first log record = %+v (error %v), want kind \"start\" and verdict \"mitigated\"", line, err)
 	}
 }
 

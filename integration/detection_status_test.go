@@ -67,7 +67,7 @@ sampling_rate[sflow]: 10
 			return err
 		}
 		if status.GetSummary().GetState() != "ok" || status.GetLearning() == 0 {
-			return fmt.Errorf("%v", status)
+			return fmt.Errorf("got the status %v, want state ok and a customer in the learning phase", status)
 		}
 		var got []exporter
 		for _, e := range status.GetCollectors()[0].GetExporters() {
@@ -111,7 +111,7 @@ func TestCollectorStartsOnFullDisk(t *testing.T) {
 			}
 		}
 		if working != len(disks) {
-			return fmt.Errorf("%v", status)
+			return fmt.Errorf("got %d working collectors, want %d: %v", working, len(disks), status)
 		}
 		return nil
 	})

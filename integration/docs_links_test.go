@@ -68,6 +68,6 @@ func checkLinks(t *testing.T, lines string) {
 		}
 	}
 	if found == 0 {
-		t.Error("nothing links to the manual: the search is broken")
+		t.Error("found no link to the manual, want at least one: the search is broken")
 	}
 }

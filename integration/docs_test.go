@@ -76,7 +76,7 @@ func TestExamplesInDocs(t *testing.T) {
 		for _, b := range blocks(page, text) {
 			if b.lang == "yaml detect" {
 				if _, err := detect.ParseSettings(page, []byte(b.text)); err != nil {
-					t.Errorf("%s:%d: %v", page, b.line, err)
+					t.Errorf("%s:%d: invalid detection settings: %v", page, b.line, err)
 				}
 			}
 			if b.lang != "yaml" && b.lang != "yaml inventory" {
@@ -85,19 +85,19 @@ func TestExamplesInDocs(t *testing.T) {
 			if regexp.MustCompile(`(?m)^kind:`).MatchString(b.text) {
 				docs, err := manifest.Parse(page, []byte(b.text))
 				if err != nil {
-					t.Errorf("%s:%d: %v", page, b.line, err)
+					t.Errorf("%s:%d: invalid documents: %v", page, b.line, err)
 				}
 				documents += len(docs)
 				continue
 			}
 			if _, err := node.ParseConfig(page, t.TempDir(), []byte(b.text)); err != nil {
-				t.Errorf("%s:%d: %v", page, b.line, err)
+				t.Errorf("%s:%d: invalid node configuration: %v", page, b.line, err)
 			}
 			files++
 		}
 	}
 	if files < 2 || documents < 7 {
-		t.Errorf("found %d node files and %d documents in the docs: the examples are gone, or are not found any more", files, documents)
+		t.Errorf("found %d node configurations and %d documents in the manual, want at least 2 and 7", files, documents)
 	}
 }
 
@@ -121,7 +121,7 @@ func TestCasesInDocs(t *testing.T) {
 			}
 			cases, err := policycheck.Parse(page, []byte(b.text))
 			if err != nil {
-				t.Errorf("%s:%d: %v", page, b.line, err)
+				t.Errorf("%s:%d: invalid cases: %v", page, b.line, err)
 				continue
 			}
 			results, err := policycheck.Run(cases, func() (*api.Rehearsal, []*pb.FieldViolation, string) { return api.NewRehearsal(manifest.Protos(docs)) })
@@ -131,13 +131,13 @@ func TestCasesInDocs(t *testing.T) {
 			for _, r := range results {
 				found++
 				if len(r.Differences) > 0 {
-					t.Errorf("%s:%d: %s: %s", page, b.line, r.Name, strings.Join(r.Differences, "; "))
+					t.Errorf("%s:%d: case %q has an unexpected result: %s", page, b.line, r.Name, strings.Join(r.Differences, "; "))
 				}
 			}
 		}
 	}
 	if found < 3 {
-		t.Errorf("found %d cases in the docs: they are gone, or are not found any more", found)
+		t.Errorf("found %d cases in the manual, want at least 3", found)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestFailureModesAreTested(t *testing.T) {
 		}
 	}
 	if rows < 20 {
-		t.Errorf("%d rows: the search is broken", rows)
+		t.Errorf("found %d failure modes, want at least 20: the search is broken", rows)
 	}
 }
 
@@ -216,7 +216,7 @@ func TestTestsInDocs(t *testing.T) {
 		}
 	}
 	if named == 0 {
-		t.Error("no page names a test: the search is broken")
+		t.Error("found no test name in the manual, want at least one: the search is broken")
 	}
 }
 
@@ -250,7 +250,7 @@ func TestLinksInDocs(t *testing.T) {
 		}
 	}
 	if links == 0 {
-		t.Error("no page has a link: the search is broken")
+		t.Error("found no link in the manual, want at least one: the search is broken")
 	}
 }
 

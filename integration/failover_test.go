@@ -48,10 +48,10 @@ func TestLeaderKilled(t *testing.T) {
 	c.waitTables(append(wanted, later), survivors...)
 	t.Logf("leader %s killed: the next write was answered %v later", old.id, gap.Round(time.Millisecond))
 	if gap > 10*time.Second {
-		t.Errorf("writes stood still for %v", gap)
+		t.Errorf("the first write after the kill took %v, want at most 10s", gap)
 	}
 	if now := c.leader(); now == old {
-		t.Errorf("%s leads though it is dead", old.id)
+		t.Errorf("the leader is still the killed node %s, want another node", old.id)
 	}
 
 	restarted := time.Now()
@@ -63,7 +63,7 @@ func TestLeaderKilled(t *testing.T) {
 		c.as("viewer").status(&s)
 		for _, n := range s.Nodes {
 			if !n.Answered || !n.Serving || n.AppliedIndex != s.Nodes[0].AppliedIndex {
-				return fmt.Errorf("%+v", s)
+				return fmt.Errorf("got the status %+v, want all nodes serving at the same applied index", s)
 			}
 		}
 		return nil
@@ -77,7 +77,7 @@ func TestLeaderKilled(t *testing.T) {
 	}
 	for _, r := range rules {
 		if gaps := c.witness.Absent(r.Match.Key()); len(gaps) > 0 {
-			t.Errorf("the witness was without %s: %v", r, gaps)
+			t.Errorf("the witness router lost %s during %v, want no gap", r, gaps)
 		}
 	}
 	c.neverBeyond()
@@ -101,7 +101,7 @@ func TestNodeHeldBack(t *testing.T) {
 	asked := 0
 	for _, r := range c.routers {
 		want := append(expected(r, rules[:1], []*member{held}), expected(r, rules[1:], others)...)
-		eventually(t, r.Name()+" hears both actions", func(ctx context.Context) error {
+		eventually(t, r.Name()+" has paths with both actions", func(ctx context.Context) error {
 			got, err := r.Table(ctx)
 			if err != nil {
 				return err
@@ -123,14 +123,14 @@ func TestNodeHeldBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(best) != 1 || best[0].From == held.address || cmp.Diff(r.Shown(rules[1]), best[0].Rule) != "" {
-			t.Errorf("%s chose %+v, want %s of another node than %s", r.Name(), best, rules[1], held.id)
+			t.Errorf("%s selected %+v, want only %s from a node other than %s", r.Name(), best, rules[1], held.id)
 		}
 	}
 	if asked == 0 {
-		t.Error("no router said which path it chose")
+		t.Error("no router reports its best path, want at least one")
 	}
 	if best, ok := c.witness.Table().Best(rules[1].Match.Key()); !ok || !best.Rule.Actions[0].Discards() {
-		t.Errorf("the witness chose %+v", best)
+		t.Errorf("the witness router's best path = %+v, want one that discards", best)
 	}
 
 	held.process.Signal(syscall.SIGCONT)
@@ -208,7 +208,7 @@ func (w *tableWatch) look(ctx context.Context, r routers.Router, rules []flowspe
 	complete := true
 	for _, rule := range rules {
 		if !have[r.Shown(rule).String()] {
-			w.t.Errorf("%s has no path of %s at %s", r.Name(), rule, time.Now().Format(time.RFC3339Nano))
+			w.t.Errorf("%s has no path for %s at %s, want the rule present at all times", r.Name(), rule, time.Now().Format(time.RFC3339Nano))
 			complete = false // once is enough: no need to look again
 		}
 	}
@@ -236,9 +236,9 @@ func (w *tableWatch) summary(killed, restarted time.Time) []string {
 				dead++
 			}
 		}
-		out = append(out, fmt.Sprintf("%s: looked at %d times, %d of them while the node was dead, every rule there each time", name, len(w.looks[name]), dead))
+		out = append(out, fmt.Sprintf("%s: polled %d times, %d of them while the node was dead", name, len(w.looks[name]), dead))
 		if dead == 0 || len(w.looks[name]) < 5 {
-			w.t.Errorf("%s was looked at %d times only, and %d times while the node was dead", name, len(w.looks[name]), dead)
+			w.t.Errorf("%s was polled %d times, %d of them while the node was dead; want at least 5 and 1", name, len(w.looks[name]), dead)
 		}
 	}
 	return out
@@ -301,7 +301,7 @@ func TestLinkAddedUnderAttack(t *testing.T) {
 	for id, table := range tables {
 		for a := link.Addr(); link.Contains(a); a = a.Next() {
 			if covers(table, a) {
-				t.Errorf("session %d still acts on %s of the link", id, a)
+				t.Errorf("session %d has a rule that covers the link address %s, want none", id, a)
 			}
 		}
 	}

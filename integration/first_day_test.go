@@ -90,19 +90,19 @@ func TestFirstDay(t *testing.T) {
 		if strings.HasPrefix(b.commands, "tidegate detector live") {
 			m.typed(ctx, dir, "tidegate import table customers.xlsx --apply")
 			if out := m.typed(ctx, dir, "tidegate cluster status"); !strings.Contains(out, fmt.Sprintf(" 1 of %d live", firstCustomers)) {
-				t.Errorf("after another import:\n%s", out)
+				t.Errorf("after another import: cluster status printed\n%s\nwant \"1 of %d live\"", out, firstCustomers)
 			}
 		}
 		if strings.HasPrefix(b.commands, "tidegate attack show") {
 			if out := m.typed(ctx, dir, "tidegate mitigation list"); !strings.Contains(out, "No mitigations") {
-				t.Errorf("in observe mode:\n%s", out)
+				t.Errorf("in observe mode: mitigation list printed\n%s\nwant \"No mitigations\"", out)
 			}
 		}
 	}
 	m.typed(ctx, dir, "grep -q 203.0.113.10 first-day.html")
 	m.typedUntil(ctx, dir, "tidegate detector status | grep -c 'measured for 1 of'", "1\n")
 	if untilAttack == 0 || untilAttack > firstDayCommands {
-		t.Errorf("%d commands to the attack, want 1 to %d", untilAttack, firstDayCommands)
+		t.Errorf("the guide needs %d commands to show the attack, want 1 to %d", untilAttack, firstDayCommands)
 	}
 
 	for _, b := range readBlocks(t, "guide/on-call.md") {
@@ -129,7 +129,7 @@ func awaitRouterPage(ctx context.Context, t *testing.T, mailbox string) {
 			}
 		}
 		if err := sleep.For(ctx, time.Second); err != nil {
-			t.Fatalf("no page arrived: %v\n%v", err, mails)
+			t.Fatalf("no paging email arrived: %v\nreceived: %v", err, mails)
 		}
 	}
 }
@@ -217,7 +217,7 @@ func (m *machine) typed(ctx context.Context, dir, text string) string {
 	m.t.Helper()
 	r, err := m.lab.Run(ctx, nil, m.inside("sh", "-c", "exec 2>&1; cd "+dir+"\n"+text)...)
 	if err != nil || r.Code != 0 {
-		m.t.Fatalf("%s: exit code %d, %v\n%s", text, r.Code, err, r.Stdout)
+		m.t.Fatalf("%s: exit code %d, error %v; want 0 and no error\n%s", text, r.Code, err, r.Stdout)
 	}
 	return r.Stdout
 }

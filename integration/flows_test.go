@@ -76,7 +76,7 @@ sampling_rate[sflow]: 10
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the collector answers", func(context.Context) error {
+	eventually(t, "the collector responds", func(context.Context) error {
 		if r := s.command(s.edge, "curl", "-sf", "http://127.0.0.1:7490/livez"); r.Code != 0 {
 			return fmt.Errorf("exit code %d", r.Code)
 		}
@@ -116,22 +116,22 @@ sampling_rate[sflow]: 10
 			time.Sleep(time.Millisecond)
 		}
 	}
-	eventually(t, "all exporters tell of flows", func(context.Context) error {
+	eventually(t, "all exporters have reported flows", func(context.Context) error {
 		send(100)
 		if got := seen(); len(got) < len(exporters) {
-			return fmt.Errorf("%d of %d do: %+v", len(got), len(exporters), got)
+			return fmt.Errorf("got flows from %d exporters, want %d: %+v", len(got), len(exporters), got)
 		}
 		return nil
 	})
 	before, base := seen(), sent
 	send(5000)
 	for _, e := range exporters {
-		eventually(t, e.name+" tells of all packets", func(context.Context) error {
+		eventually(t, e.name+" has reported all packets", func(context.Context) error {
 			send(50)
 			r := seen()[e.address]
 			got, want := float64(r.Packets-before[e.address].Packets), float64(sent-base)
 			if r.Rate != e.rate || r.Bytes != r.Packets*1028 || got < 0.8*want || got > 1.25*want {
-				return fmt.Errorf("%.0f of %.0f packets, %+v", got, want, r)
+				return fmt.Errorf("got %.0f packets in %+v, want 0.8 to 1.25 times %.0f, with rate %d and 1028 bytes per packet", got, r, want, e.rate)
 			}
 			return nil
 		})
@@ -157,9 +157,9 @@ sampling_rate[sflow]: 10
 	}
 	t.Logf("%d datagrams in %s", all, time.Since(began))
 	where[0].Components = []flowspec.Component{flowspec.Destination(netip.MustParsePrefix("203.0.113.1/32"))}
-	eventually(t, "every flow of every datagram", func(context.Context) error {
+	eventually(t, "the collector has stored every flow of every datagram", func(context.Context) error {
 		if got := seen()["10.9.0.1"].Packets; got != all*25 {
-			return fmt.Errorf("%d of %d flows: %s", got, all*25, s.command(s.edge, "curl", "-s", "http://127.0.0.1:7490/metrics").Stdout)
+			return fmt.Errorf("got %d flows, want %d: %s", got, all*25, s.command(s.edge, "curl", "-s", "http://127.0.0.1:7490/metrics").Stdout)
 		}
 		return nil
 	})
@@ -178,7 +178,7 @@ func (s *street) askCollector(q flow.SumQuery) flow.SumResult {
 		return a
 	}
 	if err := json.Unmarshal([]byte(r.Stdout), &a); err != nil || a.Rows == nil {
-		s.t.Fatalf("the collector answers %q, %v", r.Stdout, err)
+		s.t.Fatalf("the collector responded %q (error %v), want JSON with rows", r.Stdout, err)
 	}
 	return a
 }

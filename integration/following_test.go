@@ -28,33 +28,33 @@ func TestDeadControllerFollows(t *testing.T) {
 	answer := c.asOn(alive, "admin").ok("apply", "-f", block, "--reason", "a link")
 	rules := []string{"dst 203.0.113.202/31 => discard"}
 	for _, r := range c.routers {
-		eventually(t, r.Name()+" hears the wide rule no more", func(ctx context.Context) error {
+		eventually(t, r.Name()+" no longer has the wide rule", func(ctx context.Context) error {
 			got, err := r.Table(ctx)
 			if err != nil {
 				return err
 			}
 			for _, s := range got {
 				if s.Rule.String() == r.Shown(parseRules(t, []string{wide})[0]).String() {
-					return fmt.Errorf("%s from %s", s.Rule, s.From)
+					return fmt.Errorf("still has %s from %s", s.Rule, s.From)
 				}
 			}
 			return nil
 		})
 	}
 	if strings.Contains(answer, dead.id+" does not answer") {
-		t.Errorf("apply names a node whose speaker has withdrawn the rule:\n%s", answer)
+		t.Errorf("apply reports that the dead node does not answer, want no such warning because its speaker has withdrawn the rule:\n%s", answer)
 	}
 	c.asOn(alive, "operator").ok("mitigation", "withdraw", id, "--reason", "over")
 	c.waitTables(rules, c.members...)
 
 	c.asOn(alive, "admin").ok("cluster", "remove", dead.id, "--reason", "its controller is dead")
-	eventually(t, "the speaker of the removed node ends", func(context.Context) error {
+	eventually(t, "the speaker of the removed node exits", func(context.Context) error {
 		if line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); err == nil && len(line) > 0 {
-			return fmt.Errorf("process %d runs", pid)
+			return fmt.Errorf("process %d is still running", pid)
 		}
 		return nil
 	})
 	if got := c.asOn(alive, "viewer").ok("cluster", "status"); strings.Contains(got, "may carry rules") {
-		t.Errorf("status names a node whose speaker has ended:\n%s", got)
+		t.Errorf("cluster status contains \"may carry rules\", want no such warning after the speaker has exited:\n%s", got)
 	}
 }

@@ -23,10 +23,10 @@ func TestScriptsInDocs(t *testing.T) {
 			return err
 		}
 		if info.Mode()&0o100 == 0 {
-			t.Errorf("%s cannot be executed", path)
+			t.Errorf("%s has mode %v, want it to be executable", path, info.Mode())
 		}
 		if out, err := exec.Command("bash", "-n", path).CombinedOutput(); err != nil {
-			t.Errorf("%s: %v\n%s", path, err, out)
+			t.Errorf("bash -n %s: %v\n%s", path, err, out)
 		}
 		return nil
 	})
@@ -34,6 +34,6 @@ func TestScriptsInDocs(t *testing.T) {
 		t.Fatal(err)
 	}
 	if found == 0 {
-		t.Error("the docs have no script: the search is broken")
+		t.Error("found no script in the manual, want at least one: the search is broken")
 	}
 }

@@ -495,7 +495,7 @@ func TestImports(t *testing.T) {
 	pkgs := listPackages(t)
 	// A list that went wrong must not look like a house in order.
 	if !slices.ContainsFunc(pkgs, func(p listed) bool { return p.ImportPath == modulePath+"bgp/flowspec" }) {
-		t.Fatalf("go list does not know bgp/flowspec; it returned %d packages", len(pkgs))
+		t.Fatalf("go list returned %d packages without bgp/flowspec, want all packages of the module", len(pkgs))
 	}
 	for _, pkg := range pkgs {
 		for _, v := range violations(pkg) {
@@ -551,13 +551,13 @@ func TestPurePackagesStartNoGoroutine(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, pos := range found {
-				t.Errorf("%s: %s is pure and starts no goroutine", pos, l.path)
+				t.Errorf("%s: go statement in the pure layer %s, want none", pos, l.path)
 			}
 			checked++
 		}
 	}
 	if checked == 0 {
-		t.Error("no pure file was checked")
+		t.Error("checked no file of a pure layer, want at least one")
 	}
 }
 
@@ -577,7 +577,7 @@ func TestTopFolders(t *testing.T) {
 		}
 	}
 	if !names["bgp"] || !names["integration"] {
-		t.Error("this is not the top of the repository: bgp and integration are not here")
+		t.Error("the parent directory lacks bgp or integration, want it to be the top of the repository")
 	}
 }
 
@@ -624,41 +624,41 @@ func TestImportRulesBite(t *testing.T) {
 		test []string // imports of the external tests
 		want []string
 	}{
-		{name: "flowspec, standard library", path: "bgp/flowspec", imp: []string{"net/netip", "strconv"}},
+		{name: "flowspec may import the pure standard library", path: "bgp/flowspec", imp: []string{"net/netip", "strconv"}},
 		{
-			name: "flowspec imports ours", path: "bgp/flowspec", imp: []string{modulePath + "bgp/wanted"},
+			name: "flowspec may not import another layer", path: "bgp/flowspec", imp: []string{modulePath + "bgp/wanted"},
 			want: []string{"bgp/flowspec imports " + modulePath + "bgp/wanted: bgp/flowspec may not import bgp/wanted"},
 		},
 		{
-			name: "flowspec imports a library", path: "bgp/flowspec", imp: []string{"go4.org/netipx"},
+			name: "flowspec may not import an unlisted library", path: "bgp/flowspec", imp: []string{"go4.org/netipx"},
 			want: []string{"bgp/flowspec imports go4.org/netipx: bgp/flowspec is pure, and that is not on its list"},
 		},
 		{
-			name: "a package under flowspec is as pure", path: "bgp/flowspec/text", imp: []string{"os"},
+			name: "a subpackage of flowspec is also pure", path: "bgp/flowspec/text", imp: []string{"os"},
 			want: []string{"bgp/flowspec/text imports os: bgp/flowspec is pure, and that is not on its list"},
 		},
-		{name: "flowspec's tests are free", path: "bgp/flowspec", test: []string{"os", "math/rand/v2"}},
+		{name: "flowspec's tests need not be pure", path: "bgp/flowspec", test: []string{"os", "math/rand/v2"}},
 		{
-			name: "flowspec's tests know no GoBGP", path: "bgp/flowspec", test: []string{gobgp},
+			name: "flowspec's tests may not import GoBGP", path: "bgp/flowspec", test: []string{gobgp},
 			want: []string{"bgp/flowspec imports " + gobgp + ": only bgp/internal/session does"},
 		},
-		{name: "random rules have a layer of their own", path: "bgp/flowspec/flowspectest", imp: []string{"math/rand/v2", modulePath + "bgp/flowspec"}},
+		{name: "flowspectest may import math/rand", path: "bgp/flowspec/flowspectest", imp: []string{"math/rand/v2", modulePath + "bgp/flowspec"}},
 		{
-			name: "flowspec does not know the random rules", path: "bgp/flowspec", imp: []string{modulePath + "bgp/flowspec/flowspectest"},
+			name: "flowspec may not import flowspectest", path: "bgp/flowspec", imp: []string{modulePath + "bgp/flowspec/flowspectest"},
 			want: []string{"bgp/flowspec imports " + modulePath + "bgp/flowspec/flowspectest: bgp/flowspec may not import bgp/flowspec/flowspectest"},
 		},
-		{name: "wanted imports flowspec", path: "bgp/wanted", imp: []string{modulePath + "bgp/flowspec", "time"}},
+		{name: "wanted may import flowspec", path: "bgp/wanted", imp: []string{modulePath + "bgp/flowspec", "time"}},
 		{
-			name: "wanted locks", path: "bgp/wanted", imp: []string{"sync"},
+			name: "wanted may not import sync", path: "bgp/wanted", imp: []string{"sync"},
 			want: []string{"bgp/wanted imports sync: bgp/wanted is pure, and that is not on its list"},
 		},
 		{
-			name: "wanted imports net", path: "bgp/wanted", imp: []string{"net"},
+			name: "wanted may not import net", path: "bgp/wanted", imp: []string{"net"},
 			want: []string{"bgp/wanted imports net: bgp/wanted is pure, and that is not on its list"},
 		},
-		{name: "policy, a pure library", path: "policy/inventory", imp: []string{"cel.dev/cel-go/cel"}},
+		{name: "inventory may import its listed library", path: "policy/inventory", imp: []string{"cel.dev/cel-go/cel"}},
 		{
-			name: "policy waits, logs and rolls dice", path: "policy", imp: []string{"context", "log/slog", "math/rand/v2"},
+			name: "policy may not import context, slog or rand", path: "policy", imp: []string{"context", "log/slog", "math/rand/v2"},
 			want: []string{
 				"policy imports context: policy is pure, and that is not on its list",
 				"policy imports log/slog: policy is pure, and that is not on its list",
@@ -666,69 +666,69 @@ func TestImportRulesBite(t *testing.T) {
 			},
 		},
 		{
-			name: "policy imports the controller", path: "policy", imp: []string{modulePath + "controller"},
+			name: "policy may not import the controller", path: "policy", imp: []string{modulePath + "controller"},
 			want: []string{"policy imports " + modulePath + `controller: policy may not import controller`},
 		},
 		{
-			name: "policy measures itself", path: "policy", imp: []string{prom},
+			name: "policy may not import Prometheus", path: "policy", imp: []string{prom},
 			want: []string{"policy imports " + prom + ": policy is pure, and that is not on its list"},
 		},
-		{name: "the controller holds raft", path: "controller", imp: []string{raft, "os", modulePath + "policy"}},
-		{name: "and so do its rooms", path: "controller/logstore", imp: []string{raft, "os"}},
+		{name: "the controller may import raft", path: "controller", imp: []string{raft, "os", modulePath + "policy"}},
+		{name: "a subpackage of the controller may import raft", path: "controller/logstore", imp: []string{raft, "os"}},
 		{
-			name: "the controller knows no speaker", path: "controller", imp: []string{modulePath + "bgp"},
+			name: "the controller may not import bgp", path: "controller", imp: []string{modulePath + "bgp"},
 			want: []string{
 				"controller imports " + modulePath +
 					`bgp: controller may not import bgp`,
 			},
 		},
 		{
-			name: "the controller knows no public API", path: "controller", imp: []string{modulePath + "proto/tidegate/v1"},
+			name: "the controller may not import the public API", path: "controller", imp: []string{modulePath + "proto/tidegate/v1"},
 			want: []string{
 				"controller imports " + modulePath +
 					`proto/tidegate/v1: controller may not import proto/tidegate/v1`,
 			},
 		},
-		{name: "the session holds GoBGP", path: "bgp/internal/session", imp: []string{gobgp, modulePath + "bgp/wanted"}},
+		{name: "the session package may import GoBGP", path: "bgp/internal/session", imp: []string{gobgp, modulePath + "bgp/wanted"}},
 		{
-			name: "bgp's rooms do not", path: "bgp/remote", imp: []string{gobgp},
+			name: "other subpackages of bgp may not import GoBGP", path: "bgp/remote", imp: []string{gobgp},
 			want: []string{"bgp/remote imports " + gobgp + ": only bgp/internal/session does"},
 		},
 		{
-			name: "bgp knows no policy", path: "bgp", imp: []string{modulePath + "policy"},
+			name: "bgp may not import policy", path: "bgp", imp: []string{modulePath + "policy"},
 			want: []string{"bgp imports " + modulePath + `policy: bgp may not import policy`},
 		},
 		{
-			name: "the api knows no speaker and no raft", path: "api/auth", imp: []string{modulePath + "bgp", raft},
+			name: "api/auth may import neither bgp nor raft", path: "api/auth", imp: []string{modulePath + "bgp", raft},
 			want: []string{
 				"api/auth imports " + modulePath +
 					`bgp: api/auth may not import bgp`,
 				"api/auth imports " + raft + ": only controller does",
 			},
 		},
-		{name: "cmd wires all of ours", path: "internal/node", imp: []string{modulePath + "bgp", modulePath + "api", modulePath + "controller"}},
+		{name: "node may import bgp, api and the controller", path: "internal/node", imp: []string{modulePath + "bgp", modulePath + "api", modulePath + "controller"}},
 		{
-			name: "but not GoBGP", path: "internal/node", imp: []string{gobgp},
+			name: "node may not import GoBGP", path: "internal/node", imp: []string{gobgp},
 			want: []string{"internal/node imports " + gobgp + ": only bgp/internal/session does"},
 		},
-		{name: "integration tests compare with the bare libraries", path: "integration", test: []string{gobgp, raft}},
+		{name: "integration tests may import GoBGP and raft", path: "integration", test: []string{gobgp, raft}},
 		{
-			name: "nothing imports cmd", path: "api", imp: []string{modulePath + "internal/node"},
+			name: "api may not import node", path: "api", imp: []string{modulePath + "internal/node"},
 			want: []string{
 				"api imports " + modulePath +
 					`internal/node: api may not import internal/node`,
 			},
 		},
 		{
-			name: "a room that nobody drew", path: "util",
+			name: "a package in no layer is rejected", path: "util",
 			want: []string{modulePath + "util is in no layer: add it to this table and to CONTRIBUTING.md, or move it"},
 		},
 		{
-			name: "a name that only begins like a layer", path: "policymaker",
+			name: "a name that only begins like a layer is in no layer", path: "policymaker",
 			want: []string{modulePath + "policymaker is in no layer: add it to this table and to CONTRIBUTING.md, or move it"},
 		},
 		{
-			name: "an import of such a room", path: "internal/node", imp: []string{modulePath + "util"},
+			name: "a package in no layer may not be imported", path: "internal/node", imp: []string{modulePath + "util"},
 			want: []string{"internal/node imports " + modulePath + "util: that is in no layer"},
 		},
 	}
@@ -740,7 +740,7 @@ func TestImportRulesBite(t *testing.T) {
 			}
 		})
 	}
-	t.Run("a goroutine", func(t *testing.T) {
+	t.Run("a go statement is found", func(t *testing.T) {
 		got, err := goroutines("x.go", "package x\n\nfunc f() {\n\tgo f()\n}\n")
 		if err != nil {
 			t.Fatal(err)

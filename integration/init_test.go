@@ -66,7 +66,7 @@ func (b *beginning) serve(name string, args ...string) *routers.Process {
 // mitigate applies the inventory, and has the witness discard what goes to one address.
 func (b *beginning) mitigate() {
 	b.t.Helper()
-	eventually(b.t, "the node leads", func(context.Context) error {
+	eventually(b.t, "the node is the leader", func(context.Context) error {
 		if r := b.admin.run("cluster", "status"); r.Code != 0 {
 			return errors.New(oneLine(r))
 		}
@@ -82,10 +82,10 @@ func (b *beginning) mitigate() {
 func (b *beginning) announced(nodes int) {
 	b.t.Helper()
 	key := parseRules(b.t, []string{oneRule})[0].Match.Key()
-	ctx, cancel := context.WithTimeoutCause(b.t.Context(), patience, errors.New("not in time"))
+	ctx, cancel := context.WithTimeoutCause(b.t.Context(), patience, errors.New("timed out"))
 	defer cancel()
 	if err := b.witness.WaitRoutes(ctx, func(t bgprouter.Table) bool { return len(t.Paths(key)) == nodes }); err != nil {
-		b.t.Fatalf("%d nodes announce the rule: %v; sessions: %+v", nodes, err, b.witness.Sessions())
+		b.t.Fatalf("waiting until %d nodes announce the rule: %v; sessions: %+v", nodes, err, b.witness.Sessions())
 	}
 }
 
@@ -94,14 +94,14 @@ func TestInit(t *testing.T) {
 	b := begin(t)
 	_, next := b.tidegate("init", "--dir", b.dir, "--name", "n1", "--asn", "65001", "--address", ownLoopback(1))
 	if len(next) != 3 {
-		t.Fatalf("init prints %q, want three commands", next)
+		t.Fatalf("init suggested the commands %q, want three", next)
 	}
 	b.tidegate("check", "--config", filepath.Join(b.dir, "node.yaml"))
 	b.serve("n1", next[0]...)
 	b.admin = &cli{t: t, lab: b.lab, servers: []string{next[1][1]}, tlsDir: next[1][3]}
 	b.mitigate()
 	if out, _ := b.tidegate(next[2]...); !strings.Contains(out, "https://"+ownLoopback(1)+":7443/") {
-		t.Errorf("%q prints no sign-in URL: %s", next[2], out)
+		t.Errorf("tidegate %q printed %q, want a sign-in URL on the node's address and port 7443", next[2], out)
 	}
 }
 
@@ -152,7 +152,7 @@ func TestFromOneNodeToThree(t *testing.T) {
 				b.serve(name, "serve", "--config", filepath.Join(b.dir, name, "node.yaml"))
 			}
 			for _, join := range next[len(next)-2:] {
-				eventually(t, strings.Join(join, " "), func(context.Context) error {
+				eventually(t, strings.Join(join, " ")+" succeeds", func(context.Context) error {
 					if r := b.admin.run(append(join[:4:4], "--reason", "test")...); r.Code != 0 {
 						return errors.New(oneLine(r))
 					}
@@ -160,14 +160,14 @@ func TestFromOneNodeToThree(t *testing.T) {
 				})
 			}
 			b.announced(3)
-			ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("it does not end"))
+			ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out waiting for the process to exit"))
 			defer cancel()
 			if code, err := n1.Stop(ctx); err != nil || code != 0 {
-				t.Errorf("n1: exit code %d, %v", code, err)
+				t.Errorf("n1 after SIGTERM: exit code %d, error %v; want 0 and no error", code, err)
 			}
 			b.announced(2)
 			if gaps := b.witness.Absent(parseRules(t, []string{oneRule})[0].Match.Key()); len(gaps) > 0 {
-				t.Errorf("the router was without the rule: %v", gaps)
+				t.Errorf("the router lost the rule during %v, want no gap", gaps)
 			}
 		})
 	}

@@ -75,14 +75,14 @@ func checkKnown(t *testing.T, router string, all []*cell, results map[*cell]resu
 		switch {
 		case got.outcome == want.outcome:
 		case want.outcome == equal:
-			t.Errorf("%s: %s is %s, which nobody has explained\n  announced %s\n  shown     %s", router, c.id(), got.outcome, c.rule, got.detail)
+			t.Errorf("%s: cell %s has the outcome %s, want equal (no known deviation applies)\n  announced %s\n  shown     %s", router, c.id(), got.outcome, c.rule, got.detail)
 		default:
-			t.Errorf("%s: %s is %s, but known to be %s (%s): correct the table\n  shown %s", router, c.id(), got.outcome, want.outcome, want.why, got.detail)
+			t.Errorf("%s: cell %s has the outcome %s, want %s (%s); correct interopKnown if the router has changed\n  shown %s", router, c.id(), got.outcome, want.outcome, want.why, got.detail)
 		}
 	}
 	for _, k := range interopKnown() {
 		if k.router == router && !used[k.mark] {
-			t.Errorf("%s: no cell is of the kind %q: take it out", router, k.mark)
+			t.Errorf("%s: known deviation %q applies to no cell; remove it from interopKnown", router, k.mark)
 		}
 	}
 }

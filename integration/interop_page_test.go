@@ -271,6 +271,6 @@ func comparePage(t *testing.T, text string) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(strings.Split(string(have), "\n"), strings.Split(text, "\n")); diff != "" {
-		t.Errorf("docs/contributing/interop.md is not what was seen (-page +seen); %s=1 writes it again:\n%s", interopWrite, diff)
+		t.Errorf("docs/contributing/interop.md differs from the results (-page +got); set %s=1 to rewrite it:\n%s", interopWrite, diff)
 	}
 }

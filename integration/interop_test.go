@@ -102,7 +102,7 @@ func TestInterop(t *testing.T) {
 	i.stop()
 	for _, ln := range i.lines {
 		if len(ln.cells) > 1 && ln.broken() {
-			t.Fatalf("%s: a session was lost, which nobody has explained: %s\n%s", ln.name, ln.why, culprit(t, l, ln, len(lines)))
+			t.Fatalf("%s: the session was reset, and no known deviation explains it: %s\n%s", ln.name, ln.why, culprit(t, l, ln, len(lines)))
 		}
 	}
 	for _, r := range tested {
@@ -131,7 +131,7 @@ func newLine(t *testing.T, l *routers.Lab, name string, number int, r routers.Ro
 	t.Helper()
 	lister, ok := r.(routers.Lister)
 	if !ok {
-		t.Fatalf("%s has no entries", r.Name())
+		t.Fatalf("%s does not implement routers.Lister", r.Name())
 	}
 	relay, err := l.Relay(neighbour(number), netip.AddrPortFrom(r.Address(), routers.Port))
 	if err != nil {
@@ -194,9 +194,9 @@ func culprit(t *testing.T, l *routers.Lab, ln *line, number int) string {
 		}
 	}
 	if !ends(suspects) {
-		return "no rule alone ends it"
+		return "no single rule resets the session"
 	}
-	return fmt.Sprintf("it goes with %s\n  announced %s", suspects[0].id(), suspects[0].rule)
+	return fmt.Sprintf("the session is reset by %s\n  announced %s", suspects[0].id(), suspects[0].rule)
 }
 
 // announce opens all sessions, and then gives the speaker the rules of all lines and at last their marks. Each time it waits until
@@ -254,7 +254,7 @@ func (i *interop) set(revision uint64, cells, marks bool) {
 		var errs []error
 		for _, s := range i.sessions() {
 			if s.Refused > 0 || s.OverBudget > 0 {
-				i.t.Fatalf("%s: the speaker itself refuses %d rules and has no room for %d: %v", s.Router.Name, s.Refused, s.OverBudget, refusals(s.Routes))
+				i.t.Fatalf("%s: the speaker refused %d rules, and %d exceed its budget; want 0 and 0: %v", s.Router.Name, s.Refused, s.OverBudget, refusals(s.Routes))
 			}
 			if ln := i.lineOf(s.Router.Name); !ln.broken() && (s.State != wanted.SessionEstablished || s.Settled != revision) {
 				errs = append(errs, fmt.Errorf("%s is %s, settled %d: %s", s.Router.Name, s.State, s.Settled, s.LastError))
@@ -303,7 +303,7 @@ func (i *interop) read(ln *line) map[*cell]result {
 		i.sessions()
 		if ln.broken() {
 			if ln.why == "" {
-				return errors.New("it has ended, and the speaker does not say why")
+				return errors.New("the session was reset, but the speaker reports no reason yet")
 			}
 			return nil
 		}
@@ -313,7 +313,7 @@ func (i *interop) read(ln *line) map[*cell]result {
 		}
 		for _, mark := range ln.marks {
 			if !slices.ContainsFunc(entries, func(e routers.Entry) bool { return e.Err == nil && e.Rule.Equal(routers.Plain(mark)) }) {
-				return fmt.Errorf("no %s", mark)
+				return fmt.Errorf("the sentinel %s is missing", mark)
 			}
 		}
 		return nil

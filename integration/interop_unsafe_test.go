@@ -196,7 +196,7 @@ func sendUnsafe(t *testing.T, l *routers.Lab, r routers.Router, n int, u unsafeR
 	lister, _ := r.(routers.Lister)
 	var entries []routers.Entry
 	var end string
-	eventually(t, r.Name()+" has taken "+u.what, func(ctx context.Context) error {
+	eventually(t, r.Name()+" has processed "+u.what, func(ctx context.Context) error {
 		if end = w.Sessions()[0].Why; end != "" {
 			return nil
 		}
@@ -204,7 +204,7 @@ func sendUnsafe(t *testing.T, l *routers.Lab, r routers.Router, n int, u unsafeR
 			return err
 		}
 		if !slices.ContainsFunc(entries, func(e routers.Entry) bool { return e.Err == nil && e.Rule.Equal(routers.Plain(mark)) }) {
-			return fmt.Errorf("no %s", mark)
+			return fmt.Errorf("the sentinel %s is missing", mark)
 		}
 		return nil
 	})
@@ -224,7 +224,7 @@ func whyLost(ctx context.Context, l *routers.Lab, r routers.Router, end string) 
 	defer cancel()
 	gone := routers.Until(wait, look, func(context.Context) error {
 		if l.Check(r.Name()) == nil {
-			return fmt.Errorf("it runs")
+			return fmt.Errorf("the daemon is still running")
 		}
 		return nil
 	})
@@ -261,22 +261,22 @@ func TestUnsafeRules(t *testing.T) {
 		case !u.checked && valid: // another encoding of what is written differently, or not at all
 			wire, err := flowspec.AppendNLRI(nil, rule.Match)
 			if err != nil || string(wire) == string(u.nlri(t, n)) {
-				t.Errorf("%s: our codec writes these very octets, %v", u.what, err)
+				t.Errorf("%s: AppendNLRI = %x, %v; want no error and octets other than %x", u.what, wire, err, u.nlri(t, n))
 			}
 		case !u.checked:
 			if m, _, err := flowspec.DecodeNLRI(u.family, u.nlri(t, n)); err == nil {
 				wire, err := flowspec.AppendNLRI(nil, m)
 				if err != nil || string(wire) == string(u.nlri(t, n)) {
-					t.Errorf("%s: our codec writes these very octets, %v", u.what, err)
+					t.Errorf("%s: AppendNLRI of the decoded match = %x, %v; want no error and octets other than %x", u.what, wire, err, u.nlri(t, n))
 				}
 			}
 		default:
 			wire, err := flowspec.AppendNLRI(nil, rule.Match)
 			if err != nil || string(wire) != string(u.nlri(t, n)) {
-				t.Errorf("%s: our codec writes %x, %v; the row has %x", u.what, wire, err, u.nlri(t, n))
+				t.Errorf("%s: AppendNLRI = %x, %v; want %x", u.what, wire, err, u.nlri(t, n))
 			}
 			if err := flowspec.CheckSafe(rule.Match); err == nil {
-				t.Errorf("%s: CheckSafe passes %s", u.what, rule.Match)
+				t.Errorf("%s: CheckSafe(%s) = nil, want an error", u.what, rule.Match)
 			}
 		}
 	}

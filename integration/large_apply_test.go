@@ -128,7 +128,7 @@ func (a attacks) report(ctx context.Context, kind pb.SignalKind, from, n int) er
 			case pb.VerdictKind_VERDICT_KIND_RETRY:
 				again = append(again, req.GetSignals()[i])
 			default:
-				return fmt.Errorf("a signal was answered %s: %s", v.GetKind(), v.GetText())
+				return fmt.Errorf("a signal got the verdict %s (%s), want mitigated, merged, ended or retry", v.GetKind(), v.GetText())
 			}
 		}
 		if req.Signals = again; len(again) == 0 {
@@ -199,7 +199,7 @@ func TestApplyUnderAttack(t *testing.T) {
 	for _, args := range [][]string{{"plan", "-f", file, "--prune"}, {"apply", "-f", file, "--prune"}} {
 		began := time.Now()
 		if text := admin.ok(args...); !strings.Contains(text, "20730 documents added") {
-			t.Errorf("%s: %.300s", args[0], text)
+			t.Errorf("%s printed %.300q, want it to contain \"20730 documents added\"", args[0], text)
 		}
 		t.Logf("%s: %s", args[0], time.Since(began).Round(time.Millisecond))
 	}
@@ -207,7 +207,7 @@ func TestApplyUnderAttack(t *testing.T) {
 	w := <-signals
 	t.Logf("%d signals meanwhile, the longest wait was %s", w.n, w.longest.Round(time.Millisecond))
 	if w.err != nil || w.longest > 5*time.Second {
-		t.Errorf("signals meanwhile: the longest wait was %s: %v", w.longest, w.err)
+		t.Errorf("during the apply: the longest signal took %s, error %v; want at most 5s and no error", w.longest, w.err)
 	}
 	for _, m := range c.members {
 		if text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.process.PID())); err == nil {

@@ -35,17 +35,17 @@ func TestApplyDuringElection(t *testing.T) {
 		first := <-answer
 		t.Logf("killed after %s: exit code %d\n%.400s%.400s", after, first.Code, first.Stdout, first.Stderr)
 		if first.Code != 0 && first.Code != 1 && first.Code != 5 {
-			t.Errorf("exit code %d", first.Code)
+			t.Errorf("leader killed after %s: apply exited with %d, want 0, 1 or 5", after, first.Code)
 		}
 		var left struct{ Plan struct{ Changed []any } }
 		admin.read(&left, "plan", "-f", file)
 		if n := len(left.Plan.Changed); n != 0 && (n != customers || first.Code == 0) {
-			t.Errorf("%d documents are still to be changed", n)
+			t.Errorf("leader killed after %s, apply exited with %d: %d documents are not applied, want 0, or all %d if the apply failed", after, first.Code, n, customers)
 		}
 		admin.ok("apply", "-f", file, "--request-id", id)
 		var audit struct{ Records []struct{ Reason string } }
 		if admin.read(&audit, "audit", "list", "--change", "PutDocument", "--limit", "10"); len(audit.Records) != 2+i {
-			t.Errorf("there were %d applies: %v", len(audit.Records), audit.Records)
+			t.Errorf("the audit log has %d applies, want %d: %v", len(audit.Records), 2+i, audit.Records)
 		}
 		c.start(old)
 		c.waitReady()

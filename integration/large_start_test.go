@@ -29,7 +29,7 @@ func TestStartAtFullSize(t *testing.T) {
 	detector.run(t, fullSize)
 	var audit struct{ Newest int }
 	if admin.read(&audit, "audit", "list", "--limit", "1"); audit.Newest < fullSize+2*over {
-		t.Errorf("there are %d audit records", audit.Newest)
+		t.Errorf("the newest audit record is number %d, want at least %d", audit.Newest, fullSize+2*over)
 	}
 	var before struct{ Total int }
 	admin.read(&before, "mitigation", "list", "--limit", "1")
@@ -42,11 +42,11 @@ func TestStartAtFullSize(t *testing.T) {
 	took := time.Since(began)
 	t.Logf("ready after %s", took.Round(time.Millisecond))
 	if took > 5*time.Second {
-		t.Errorf("a start took %s, want 5s at most", took)
+		t.Errorf("the restart took %s, want at most 5s", took)
 	}
 	var after struct{ Mitigations []any } // in many pages
 	if admin.read(&after, "mitigation", "list", "--limit", "100000"); before.Total < fullSize || len(after.Mitigations) != before.Total {
-		t.Errorf("%d mitigations before the start, %d after it", before.Total, len(after.Mitigations))
+		t.Errorf("got %d mitigations before the restart and %d after it, want equal numbers of at least %d", before.Total, len(after.Mitigations), fullSize)
 	}
 }
 

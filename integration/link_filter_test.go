@@ -86,7 +86,7 @@ trips:
 		t.Errorf("counted by the denying filter (-want +got):\n%s", diff)
 	}
 	if got := answers(); got["counted received"] < 50 || got["denied received"] != 0 {
-		t.Errorf("of the floods, the link received %v; want the first, and nothing of the second", got)
+		t.Errorf("the customer received %v, want at least 50 packets of class counted and none of class denied", got)
 	}
 }
 
@@ -111,7 +111,7 @@ func (s *street) counters(table string) map[string]bool {
 	}
 	r := s.command(s.edge, "nft", "-j", "list", "table", "inet", table)
 	if err := json.Unmarshal([]byte(r.Stdout), &listed); err != nil {
-		s.t.Fatalf("%v in %q %s", err, r.Stdout, r.Stderr)
+		s.t.Fatalf("nft printed invalid JSON: %v in %q %s", err, r.Stdout, r.Stderr)
 	}
 	out := make(map[string]bool)
 	for _, n := range listed.NFTables {
@@ -158,7 +158,7 @@ answers: [{kind: bgp, at: "192.0.2.1:179"}]`)
 	removal := regexp.MustCompile(`TO REMOVE IT:\n# +(.*)`).FindStringSubmatch(text)
 	s.run(s.edge, removal[1])
 	if left := s.command(s.edge, "nft", "list", "ruleset").Stdout; left != "" {
-		t.Errorf("after the removal:\n%s", left)
+		t.Errorf("after the removal: the ruleset is\n%s\nwant it empty", left)
 	}
 	s.send(s.visitor, "flows:"+fmt.Sprintf(flow, "192.0.2.1", "afterwards", "ntp_amplification", 40000))
 	arrived := map[string]bool{}

@@ -75,7 +75,7 @@ official: [198.51.100.128/25]
 links: [{prefix: 198.18.0.2/31, pe: pe1, interface: GigabitEthernet0/0/2}]
 `))
 	want := map[string]string{"198.18.0.0/31": "sending", "198.18.0.2/31": "clean"}
-	eventually(t, "the links are judged", func(context.Context) error {
+	eventually(t, "the links are classified", func(context.Context) error {
 		var list struct {
 			Links []struct{ Prefix, Use string }
 		}
@@ -92,6 +92,6 @@ links: [{prefix: 198.18.0.2/31, pe: pe1, interface: GigabitEthernet0/0/2}]
 		return nil
 	})
 	if text := s.as("operator").ok("links", "show", "198.18.0.1"); !strings.Contains(text, "tcp/443") {
-		t.Errorf("links show does not say what the school sends:\n%s", text)
+		t.Errorf("links show printed\n%s\nwant it to contain tcp/443", text)
 	}
 }

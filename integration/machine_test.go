@@ -119,14 +119,14 @@ func (m *machine) boot() {
 		m.t.Fatal(err)
 	}
 	m.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("not in time"))
+		ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out"))
 		defer cancel()
 		m.systemd.Kill()
 		if err := routers.Until(ctx, 50*time.Millisecond, func(context.Context) error { return removeGroups(group) }); err != nil {
-			m.t.Errorf("systemd does not end: %v", err)
+			m.t.Errorf("the processes of systemd did not exit: %v", err)
 		}
 	})
-	ctx, cancel := context.WithTimeoutCause(m.t.Context(), patience, errors.New("not in time"))
+	ctx, cancel := context.WithTimeoutCause(m.t.Context(), patience, errors.New("timed out"))
 	defer cancel()
 	if err := routers.Until(ctx, 100*time.Millisecond, func(ctx context.Context) error {
 		// Wait for the boot script. A command that enters the PID namespace first becomes PID 1, and its exit kills systemd.
@@ -135,7 +135,7 @@ func (m *machine) boot() {
 		}
 		r, err := m.lab.Run(ctx, nil, m.inside("systemctl", "is-system-running", "--wait")...)
 		if state := strings.TrimSpace(r.Stdout); err == nil && state != "running" {
-			err = fmt.Errorf("the machine is %q: %s", state, r.Stderr)
+			err = fmt.Errorf("the system state is %q, want running: %s", state, r.Stderr)
 		}
 		return errors.Join(err, m.systemd.Check())
 	}); err != nil {
@@ -189,7 +189,7 @@ func (m *machine) ok(argv ...string) string {
 	defer cancel()
 	r, err := m.lab.Run(ctx, nil, m.inside(argv...)...)
 	if err != nil || r.Code != 0 {
-		m.t.Fatalf("%s: exit code %d, %v\n%s%s", strings.Join(argv, " "), r.Code, err, r.Stdout, r.Stderr)
+		m.t.Fatalf("%s: exit code %d, error %v; want 0 and no error\n%s%s", strings.Join(argv, " "), r.Code, err, r.Stdout, r.Stderr)
 	}
 	return r.Stdout
 }
@@ -208,11 +208,11 @@ func (m *machine) packaged(format, version string) string {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "../.ci/release", "package", format, version, binary, dir)
 	if out, err := cmd.CombinedOutput(); err != nil {
-		m.t.Fatalf("%v\n%s", err, out)
+		m.t.Fatalf("cannot build the package: %v\n%s", err, out)
 	}
 	found, err := filepath.Glob(filepath.Join(dir, "*."+format))
 	if err != nil || len(found) != 1 {
-		m.t.Fatalf("packages: %v, %v", found, err)
+		m.t.Fatalf("found the packages %v (error %v), want exactly one", found, err)
 	}
 	return strings.TrimPrefix(found[0], m.root)
 }

@@ -120,7 +120,7 @@ func TestLeaderKilledWhileMailWaits(t *testing.T) {
 		entries, _ := os.ReadDir(box) // made with the first mail
 		return len(entries)
 	}
-	ctx, cancel := context.WithTimeoutCause(t.Context(), 5*time.Minute, errors.New("no mail"))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), 5*time.Minute, errors.New("timed out waiting for the first email"))
 	defer cancel()
 	if err := routers.Until(ctx, look, func(context.Context) error {
 		if arrived() == 0 {
@@ -152,7 +152,7 @@ func TestLeaderKilledWhileMailWaits(t *testing.T) {
 	}
 
 	var all toldOf
-	ctx, cancel = context.WithTimeoutCause(t.Context(), 10*time.Minute, errors.New("somebody is not told"))
+	ctx, cancel = context.WithTimeoutCause(t.Context(), 10*time.Minute, errors.New("timed out waiting until all contacts are notified"))
 	defer cancel()
 	if err := routers.Until(ctx, time.Second, func(context.Context) error {
 		c.as("viewer").read(&all, "mitigation", "list", "--all")
@@ -165,7 +165,7 @@ func TestLeaderKilledWhileMailWaits(t *testing.T) {
 			}
 		}
 		if told != 2*attacked {
-			return fmt.Errorf("%d contacts of %d", told, 2*attacked)
+			return fmt.Errorf("%d contacts were notified, want %d", told, 2*attacked)
 		}
 		return nil
 	}); err != nil {
@@ -178,7 +178,7 @@ func TestLeaderKilledWhileMailWaits(t *testing.T) {
 			if first, again := ids[key]; again {
 				twice++
 				if first != l.id {
-					t.Errorf("%s has two mails about %s, with %s and %s", l.to, m, first, l.id)
+					t.Errorf("%s got two emails about %s with the Message-IDs %s and %s, want equal IDs", l.to, m, first, l.id)
 				}
 			}
 			ids[key] = l.id
@@ -187,7 +187,7 @@ func TestLeaderKilledWhileMailWaits(t *testing.T) {
 	for _, m := range all.Mitigations {
 		for _, who := range []string{"noc", "it"} {
 			if _, ok := ids[who+"@"+m.Customer+".example "+m.ID]; !ok {
-				t.Errorf("%s of %s was not told of %s", who, m.Customer, m.ID)
+				t.Errorf("contact %s of customer %s got no email about %s, want at least one", who, m.Customer, m.ID)
 			}
 		}
 	}

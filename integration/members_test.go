@@ -57,7 +57,7 @@ func TestMembersAndBackup(t *testing.T) {
 		recorded(m)
 		eventually(t, m.id+" has the mark", func(context.Context) error {
 			if shown := c.as("viewer").run("attack", "show", incident, "--server", m.api).Stdout; !strings.Contains(shown, "an exercise") {
-				return fmt.Errorf("it shows\n%s", shown)
+				return fmt.Errorf("attack show printed\n%s\nwant it to contain \"an exercise\"", shown)
 			}
 			return nil
 		})
@@ -82,18 +82,18 @@ func TestMembersAndBackup(t *testing.T) {
 		t.Helper()
 		eventually(t, what, func(context.Context) error {
 			if got := status(); !regexp.MustCompile(pattern).MatchString(got) {
-				return fmt.Errorf("cluster status shows\n%s", got)
+				return fmt.Errorf("cluster status printed\n%s\nwant a match for %q", got, pattern)
 			}
 			return nil
 		})
 	}
-	shows("n4 votes", `(?m)^n4 +(follower|leader) `)
+	shows("n4 is a voter", `(?m)^n4 +(follower|leader) `)
 
 	c.members[2].process.Kill()
-	shows("n3 is gone", `(?m)^n3 .*does not answer`)
+	shows("n3 is unreachable", `(?m)^n3 .*does not answer`)
 	c.as("admin").ok(pageCommand(t, "remove")...)
 	if got := status(); strings.Contains(got, "\nn3 ") {
-		t.Errorf("n3 is still a member:\n%s", got)
+		t.Errorf("after cluster remove: cluster status printed\n%s\nwant no row for n3", got)
 	}
 	// The other routers do not know n4; the witness hears whoever calls: n4 has taken n3's place there.
 	all := c.routers

@@ -40,7 +40,7 @@ func alerts(t *testing.T) []alert {
 	}
 	var file struct{ Groups []struct{ Rules []alert } }
 	if err := yaml.Unmarshal(text, &file); err != nil || len(file.Groups) != 1 {
-		t.Fatalf("%d groups, %v", len(file.Groups), err)
+		t.Fatalf("tidegate.rules.yml has %d groups (error %v), want 1", len(file.Groups), err)
 	}
 	return file.Groups[0].Rules
 }
@@ -69,18 +69,18 @@ func TestAlerts(t *testing.T) {
 	healthy, others, _ := strings.Cut(string(states), "exp_samples: []")
 	for _, a := range alerts(t) {
 		if !strings.Contains(others, fmt.Sprintf("alertname=%q", a.Alert)) {
-			t.Errorf("%s: no state makes it fire", a.Alert)
+			t.Errorf("%s fires in no scenario of testdata/alerts.yml, want at least one", a.Alert)
 		}
 		for _, m := range metricNames.FindAllString(a.Expr, -1) {
 			if !strings.Contains(healthy, m+"{") {
-				t.Errorf("%s: the healthy state has no %s", a.Alert, m)
+				t.Errorf("%s uses %s, which is missing from the healthy scenario", a.Alert, m)
 			}
 		}
 		if s := a.Labels["severity"]; s != "page" && s != "warning" {
-			t.Errorf("%s: severity %q", a.Alert, s)
+			t.Errorf("%s has severity %q, want page or warning", a.Alert, s)
 		}
 		if a.Annotations["summary"] == "" {
-			t.Errorf("%s does not say what to do", a.Alert)
+			t.Errorf("%s has no summary annotation, want one", a.Alert)
 		}
 	}
 }
@@ -91,10 +91,10 @@ func TestPrometheusAlertsInDocs(t *testing.T) {
 	for _, a := range alerts(t) {
 		section, ours := strings.CutPrefix(a.Annotations["runbook_url"], "https://github.com/tidegate/tidegate/blob/main/docs/")
 		if !ours || !strings.Contains(section, ".md#") {
-			t.Errorf("%s links to no section of the manual: %q", a.Alert, section)
+			t.Errorf("%s has the runbook URL %q, want a section of the manual", a.Alert, section)
 		}
 		if a.Labels["severity"] == "page" && !strings.HasPrefix(section, "guide/") {
-			t.Errorf("%s pages, and does not link to the guide", a.Alert)
+			t.Errorf("%s has severity page and links to %q, want a section in guide/", a.Alert, section)
 		}
 		fallback := "no"
 		if strings.Contains(a.Expr, "tidegate_alerts_delivered") {
@@ -133,7 +133,7 @@ func TestMonitoredMetrics(t *testing.T) {
 		}
 	}
 	if len(dashboard.Panels) < 10 {
-		t.Errorf("the dashboard has %d panels", len(dashboard.Panels))
+		t.Errorf("the dashboard has %d panels, want at least 10", len(dashboard.Panels))
 	}
 
 	s := startSingleWith(t, func(s *single) string { // a router without a document fails its poll before anything is sent
@@ -150,7 +150,7 @@ func TestMonitoredMetrics(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer collector.Close()
-	eventually(t, "a node has the metrics", func(ctx context.Context) error {
+	eventually(t, "the node exports all metrics", func(ctx context.Context) error {
 		state := &pb.Collector{Name: "c", Started: timestamppb.Now(), Exporters: []*pb.Exporter{{Address: "192.0.2.11"}}}
 		if _, err := collector.ReportCollector(ctx, &pb.ReportCollectorRequest{Collector: state, SentAt: timestamppb.Now()}); err != nil {
 			return err
@@ -226,7 +226,7 @@ func unknown(has map[string]map[string][]string, expr string) error {
 	labels := []string{"job", "instance"}
 	for _, name := range metricNames.FindAllString(expr, -1) {
 		if has[name] == nil {
-			return fmt.Errorf("there is no %s", name)
+			return fmt.Errorf("the node does not export %s", name)
 		}
 		for l := range has[name] {
 			labels = append(labels, l)

@@ -80,7 +80,7 @@ func (o *onCall) with(receiver string, words ...string) []string {
 // got is an error unless the receiver has a message with the words.
 func (o *onCall) got(receiver string, words ...string) error {
 	if len(o.with(receiver, words...)) == 0 {
-		return fmt.Errorf("no message to %s has %q: %q", receiver, words, o.with(receiver))
+		return fmt.Errorf("no message to %s matches %q; got %q", receiver, words, o.with(receiver))
 	}
 	return nil
 }
@@ -106,11 +106,11 @@ func TestAlertsArrive(t *testing.T) {
 	})
 	s.as("admin").ok("cluster", "test-alert")
 	s.as("detector").ok("signal", "end", "--attack", "a", "--seq", "2")
-	eventually(t, "the test alert and the end arrive", func(context.Context) error {
+	eventually(t, "the test alert and the resolution arrive", func(context.Context) error {
 		return errors.Join(o.got("slack", "Test alert"), o.got("slack", "Resolved: R&amp;D"), o.got("pagerduty", "event_action:resolve"))
 	})
 	if pages := o.with("pagerduty", "event_action:trigger"); len(pages) != 1 {
-		t.Errorf("want one page, got %q", pages)
+		t.Errorf("PagerDuty was triggered by %q, want exactly one trigger", pages)
 	}
 }
 
@@ -138,6 +138,6 @@ func TestLostRouterPagesOnce(t *testing.T) {
 		return errors.Join(r.Body.Close(), o.got("pagerduty", "leader misses edge1"), o.got("pagerduty", "Prometheus misses edge2"))
 	})
 	if again := o.with("pagerduty", "Prometheus misses edge1"); len(again) > 0 {
-		t.Errorf("a second page: %q", again)
+		t.Errorf("PagerDuty got Prometheus's page for edge1 %q, want only the leader's", again)
 	}
 }

@@ -119,7 +119,7 @@ func (j *jobs) slowCustomer() {
 		j.prints(bob, "customer traffic "+foreign, "tidegate:", "!bps", "!unavailable")
 	}
 	if rules := j.rulesTo(campusHost); len(rules) > 0 {
-		j.t.Errorf("the planned transfer has rules: %q", rules)
+		j.t.Errorf("the planned transfer has the rules %q, want none", rules)
 	}
 	j.send("transfer", campusHost)
 }
@@ -133,7 +133,7 @@ func (j *jobs) awaitMail(words ...string) letter {
 	j.t.Helper()
 	err := j.slowly(5*patience, func() error { // the hold-down of the attack, then the pauses between mails
 		if len(j.mails(words...)) == 0 {
-			return fmt.Errorf("no mail has %q: %v", words, j.mails())
+			return fmt.Errorf("no email matches %q; got %v", words, j.mails())
 		}
 		return nil
 	})
@@ -169,7 +169,7 @@ func (j *jobs) manyVictims() {
 	j.awaitMail(words...)
 	j.awaitMail("ACTION NEEDED", "198.51.100.0/31")
 	j.awaitMail("ACTION NEEDED", "198.51.100.2/31")
-	j.await("chat and pager", func() error {
+	j.await("chat and pager have received the alerts", func() error {
 		return errors.Join(j.onCall.got("slack", words...), j.onCall.got("pagerduty", "198.51.100.0/31", "198.51.100.2/31"), j.onCall.got("pagerduty", "Test alert"))
 	})
 }
@@ -198,7 +198,7 @@ func (j *jobs) replaceLeader() {
 	j.prints(admin, "cluster join n4 "+m.api+" --reason replacement", "!tidegate:")
 	j.prints(admin, "cluster transfer --to n4 --reason test", "!tidegate:")
 	if leader := j.leader(); leader != m {
-		j.t.Fatalf("%s leads", leader.id)
+		j.t.Fatalf("after the transfer: the leader is %s, want n4", leader.id)
 	}
 	j.node = m
 	j.b.signInAs(j.on(m, "operator"))
@@ -210,7 +210,7 @@ func (j *jobs) endOfIncidents() {
 	end := j.awaitMail("RESOLVED", "Laboratory: NTP amplification", "It lasted")
 	begun := j.mails("Laboratory: NTP amplification", "It began")
 	if len(begun) != 1 || !strings.Contains(end.text, begun[0].id) {
-		j.t.Errorf("want one mail for the beginning, and the end in its thread: %v", j.mails())
+		j.t.Errorf("got the emails %v, want exactly one about the start of the attack, and one about its end in the same thread", j.mails())
 	}
 	j.await("the page is resolved", func() error { return j.onCall.got("pagerduty", "event_action:resolve", "198.51.100.0/31") })
 	keys := map[string]bool{}
@@ -218,7 +218,7 @@ func (j *jobs) endOfIncidents() {
 		keys[regexp.MustCompile(`dedup_key:\w+`).FindString(page)] = true
 	}
 	if len(keys) != 1 {
-		j.t.Errorf("want one PagerDuty incident: %q", j.onCall.with("pagerduty"))
+		j.t.Errorf("PagerDuty got %q, want exactly one dedup_key for the attacked links", j.onCall.with("pagerduty"))
 	}
 }
 
@@ -234,12 +234,12 @@ func (j *jobs) reports() {
 	var list pb.ListIncidentsResponse
 	j.message(&list, "/v1/incidents?customer=lab")
 	if len(list.GetIncidents()) != 1 {
-		j.t.Fatalf("want one incident: %v", &list)
+		j.t.Fatalf("got the incidents %v for customer lab, want exactly one", &list)
 	}
 	page := "/incidents/" + list.GetIncidents()[0].GetId()
 	for who, want := range map[string]int{"viewer": http.StatusOK, "bob": http.StatusNotFound} {
 		if code, _ := j.get(who, j.hosts[j.node].desk+page+"/evidence.csv"); code != want {
-			j.t.Errorf("%s gets status %d for the evidence", who, code)
+			j.t.Errorf("GET %s/evidence.csv as %s: status %d, want %d", page, who, code, want)
 		}
 	}
 	j.looks("incident", page)

@@ -31,7 +31,7 @@ func TestPackage(t *testing.T) {
 	install := func(file, want string) {
 		t.Helper()
 		if out := m.ok("dpkg", "--install", file); !strings.Contains(out, want) {
-			t.Errorf("the installation does not say %q:\n%s", want, out)
+			t.Errorf("dpkg --install %s printed\n%s\nwant it to contain %q", file, out, want)
 		}
 	}
 	install(first, "tidegate init")
@@ -39,7 +39,7 @@ func TestPackage(t *testing.T) {
 	m.ok("sh", "-c", "! "+startCommand)
 	for _, unit := range []string{"tidegate", "tidegate-speaker"} {
 		if state, log := m.about(unit, "ActiveState"), m.ok("journalctl", "--unit="+unit); state != "failed" || !strings.Contains(log, "tidegate init") {
-			t.Errorf("%s without a configuration is %s:\n%s", unit, state, log)
+			t.Errorf("%s without a configuration is %q, want \"failed\" and a log that suggests tidegate init:\n%s", unit, state, log)
 		}
 	}
 
@@ -51,7 +51,7 @@ func TestPackage(t *testing.T) {
 	rules := parseRules(t, []string{oneRule, otherRule})
 	announced := func(n int) {
 		t.Helper()
-		ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("not in time"))
+		ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out"))
 		defer cancel()
 		if err := witness.Wait(ctx, func(table bgprouter.Table, all []bgprouter.Session) bool {
 			up := n == 0 || len(all) > 0 && all[len(all)-1].Down.IsZero()
@@ -60,7 +60,7 @@ func TestPackage(t *testing.T) {
 			}
 			return up && table.Len() == n
 		}); err != nil {
-			t.Fatalf("%d rules: %v", n, err)
+			t.Fatalf("waiting until the router has %d rules: %v", n, err)
 		}
 	}
 	api := freePort(t)
@@ -81,19 +81,19 @@ func TestPackage(t *testing.T) {
 	m.ok("systemctl", "kill", "--signal=QUIT", "tidegate-speaker")            // the runtime ends it as after a panic
 	sessions := func(n int) {
 		t.Helper()
-		ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("not in time"))
+		ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out"))
 		defer cancel()
 		if err := witness.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool { return len(all) >= n }); err != nil {
-			t.Fatalf("%d sessions: %v", n, err)
+			t.Fatalf("waiting until the router has had %d sessions: %v", n, err)
 		}
 	}
 	sessions(2)
 	announced(1)
 	if log := m.ok("journalctl", "--unit=tidegate-speaker"); !strings.Contains(log, "code=killed, status=6/ABRT") { // "dumped" with a core
-		t.Errorf("the speaker did not abort without a core dump:\n%s", log)
+		t.Errorf("the speaker's log lacks \"code=killed, status=6/ABRT\", want an abort without a core dump:\n%s", log)
 	}
 
-	eventually(t, "End-of-RIB of the new speaker", func(context.Context) error { // until then the router has the rule from the old one
+	eventually(t, "the new speaker has sent End-of-RIB", func(context.Context) error { // until then the router's rule is the old speaker's
 		s := witness.Sessions()[1]
 		lacking := len(s.Families)
 		for _, u := range witness.Updates() {
@@ -102,7 +102,7 @@ func TestPackage(t *testing.T) {
 			}
 		}
 		if lacking > 0 {
-			return fmt.Errorf("%d families lack it", lacking)
+			return fmt.Errorf("End-of-RIB is missing for %d families", lacking)
 		}
 		return nil
 	})
@@ -111,7 +111,7 @@ func TestPackage(t *testing.T) {
 	const restart = "systemctl restart tidegate tidegate-speaker"
 	install(second, restart)
 	if after := processes(); after != before || len(witness.Updates()) != updates {
-		t.Errorf("the upgrade itself: processes %s, then %s; %d updates", before, after, len(witness.Updates())-updates)
+		t.Errorf("installing the upgrade changed the PIDs from %s to %s and sent %d UPDATEs, want the same PIDs and no UPDATE", before, after, len(witness.Updates())-updates)
 	}
 	m.ok(strings.Fields(restart)...)
 	sessions(3)
@@ -119,7 +119,7 @@ func TestPackage(t *testing.T) {
 	tidegate("mitigation", "start", "--target", "203.0.113.11", "--discard", "--reason", "test")
 	announced(2)
 	if gaps := witness.Absent(rules[0].Match.Key()); len(gaps) > 0 {
-		t.Errorf("the router was without the rule: %v", gaps)
+		t.Errorf("the router lost the rule during %v, want no gap", gaps)
 	}
 	protects(t, m, api, tidegate)
 
@@ -132,7 +132,7 @@ func TestPackage(t *testing.T) {
 	announced(0)
 	for _, path := range []string{"/etc/tidegate", "/var/lib/tidegate", "/usr/bin/tidegate", "/etc/systemd/system/multi-user.target.wants/tidegate.service"} {
 		if m.has(path) {
-			t.Errorf("the purge left %s", path)
+			t.Errorf("after the purge: %s exists, want it removed", path)
 		}
 	}
 }
@@ -147,7 +147,7 @@ func protects(t *testing.T, m *machine, api string, tidegate func(...string) str
 	m.write("/etc/systemd/system/tidegate-import.timer.d/now.conf", 0o644, "[Timer]\nOnActiveSec=0\nRandomizedDelaySec=0\n")
 	m.ok("systemctl", "daemon-reload")
 	m.ok("systemctl", "enable", "--now", "tidegate-import.timer")
-	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("not in time"))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out"))
 	defer cancel()
 	if err := routers.Until(ctx, 200*time.Millisecond, func(context.Context) error {
 		if list := tidegate("document", "list"); !strings.Contains(list, "100.64.0.0/31") {
@@ -155,7 +155,7 @@ func protects(t *testing.T, m *machine, api string, tidegate func(...string) str
 		}
 		return nil
 	}); err != nil {
-		t.Errorf("the timer protects no link: %v\n%s", err, m.ok("journalctl", "--unit=tidegate-import*"))
+		t.Errorf("the timer did not import the link 100.64.0.0/31: %v\n%s", err, m.ok("journalctl", "--unit=tidegate-import*"))
 	}
 }
 
@@ -170,7 +170,7 @@ func TestPackageRPM(t *testing.T) {
 		t.Helper()
 		// Its database does not know what Debian has installed.
 		if out := m.ok(append([]string{"rpm", "--nodeps"}, args...)...); !strings.Contains(out, want) {
-			t.Errorf("rpm %v does not say %q:\n%s", args, want, out)
+			t.Errorf("rpm %v printed\n%s\nwant it to contain %q", args, out, want)
 		}
 	}
 	first, second := m.packaged("rpm", "0.1.0"), m.packaged("rpm", "0.1.1")
@@ -180,14 +180,14 @@ func TestPackageRPM(t *testing.T) {
 	before := m.about("tidegate", "MainPID")
 	rpm("nothing was restarted", "--upgrade", second)
 	if after := m.about("tidegate", "MainPID"); after != before || m.about("tidegate", "ActiveState") != "active" {
-		t.Errorf("the upgrade replaced process %s by %s", before, after)
+		t.Errorf("the main PID was %s before the upgrade and is %s after it, want the same process and an active service", before, after)
 	}
 	rpm("", "--erase", "tidegate")
 	if state := m.about("tidegate", "ActiveState"); state != "inactive" {
-		t.Errorf("after the removal the service is %s", state)
+		t.Errorf("after the removal: the service is %q, want \"inactive\"", state)
 	}
 	if !m.has("/etc/tidegate/node.yaml") || !m.has("/var/lib/tidegate") || m.has("/usr/bin/tidegate") {
-		t.Error("the removal does not keep configuration and data only")
+		t.Errorf("after the removal: configuration exists = %t, data exists = %t, binary exists = %t; want true, true, false", m.has("/etc/tidegate/node.yaml"), m.has("/var/lib/tidegate"), m.has("/usr/bin/tidegate"))
 	}
 	rpm(startCommand, "--install", second)
 }
@@ -201,7 +201,7 @@ func TestUnitsAreHardened(t *testing.T) {
 		out, err := exec.CommandContext(t.Context(), "systemd-analyze", "security", "--offline=true", "--threshold=20", "--no-pager",
 			"../cmd/packaging/"+name+".service").CombinedOutput()
 		if err != nil {
-			t.Errorf("%s: %v\n%s", name, err, out)
+			t.Errorf("systemd-analyze security %s: %v\n%s", name, err, out)
 		}
 	}
 }
@@ -210,13 +210,13 @@ func TestUnitsAreHardened(t *testing.T) {
 func TestUnitsRestartAfterACrash(t *testing.T) {
 	units, err := filepath.Glob("../cmd/packaging/*.service")
 	if err != nil || len(units) == 0 {
-		t.Fatalf("no units: %v", err)
+		t.Fatalf("found no service units (error %v), want at least one", err)
 	}
 	for _, unit := range units {
 		text, err := os.ReadFile(unit)
 		for _, line := range []string{"Restart=on-", "Environment=GOTRACEBACK=crash", "LimitCORE=1"} {
 			if !strings.Contains(string(text), "\n"+line) {
-				t.Errorf("%s lacks %s: %v", unit, line, err)
+				t.Errorf("%s has no line that begins with %q (read error: %v)", unit, line, err)
 			}
 		}
 	}

@@ -34,7 +34,7 @@ func (c *cluster) speaker(m *member, args ...string) speakerOf {
 	text := (&cli{t: c.t, lab: c.lab}).ok(append(append([]string{"speaker"}, args...), "--config", m.file, "-o", "json")...)
 	var out speakerOf
 	if err := json.Unmarshal([]byte(text), &out); err != nil {
-		c.t.Fatalf("tidegate speaker %s: %v in %q", strings.Join(args, " "), err, text)
+		c.t.Fatalf("tidegate speaker %s: invalid JSON: %v in %q", strings.Join(args, " "), err, text)
 	}
 	return out
 }
@@ -64,15 +64,15 @@ func TestPanic(t *testing.T) {
 		m.process.Kill()
 	}
 	c.waitTables([]string{rule}, last) // the sessions of the dead are gone, and what they said
-	eventually(t, "nobody leads", func(context.Context) error {
+	eventually(t, "cluster status reports the lost quorum", func(context.Context) error {
 		r := c.asOn([]*member{last}, "viewer").run("cluster", "status")
 		if r.Code != 5 || !strings.Contains(oneLine(r), "tidegate speaker withdraw-all takes them off") {
-			return fmt.Errorf("exit code %d: %s", r.Code, oneLine(r))
+			return fmt.Errorf("exit code %d, output %q; want 5 and a hint at speaker withdraw-all", r.Code, oneLine(r))
 		}
 		return nil
 	})
 	if r := c.asOn([]*member{last}, "operator").run("mitigation", "withdraw-all", "--reason", "no leader", "--timeout", "2s"); r.Code == 0 {
-		t.Error("the cluster withdrew without a quorum")
+		t.Error("mitigation withdraw-all without a quorum exited with 0, want a failure")
 	}
 	before := c.liveSessions()
 
@@ -80,14 +80,14 @@ func TestPanic(t *testing.T) {
 	got := c.speaker(last, "withdraw-all", "--reason", "it's wrong", "--wait")
 	t.Logf("withdrawn and answered %v after the command was started", time.Since(started).Round(time.Millisecond))
 	if !got.Complete || got.Already || len(got.Withdrawn) != 1 || got.Speaker.Out == nil || got.Speaker.Out.Trouble != "" {
-		t.Errorf("answer: %+v", got)
+		t.Errorf("speaker withdraw-all = %+v, want a complete, new drain without trouble that withdrew 1 route", got)
 	}
 	if len(got.Speaker.Sessions) != len(c.routers) {
-		t.Errorf("%d sessions in the answer, want %d", len(got.Speaker.Sessions), len(c.routers))
+		t.Errorf("speaker withdraw-all lists %d sessions, want %d", len(got.Speaker.Sessions), len(c.routers))
 	}
 	for _, s := range got.Speaker.Sessions {
 		if s.Announced != 0 || s.Wanted != 1 || s.State != "established" {
-			t.Errorf("session %+v", s)
+			t.Errorf("after withdraw-all: session = %+v, want established with 0 announced and 1 wanted route", s)
 		}
 	}
 	want := "tidegate speaker withdraw-all --config " + last.file + ` --reason 'it'\''s wrong'`
@@ -97,14 +97,14 @@ func TestPanic(t *testing.T) {
 	c.waitTables(nil)
 	for id, session := range before {
 		if now := c.liveSessions()[id]; now != session {
-			t.Errorf("session %s of %s is now %q: it should have stayed up", session, id, now)
+			t.Errorf("session %s of %s is now %q, want it to have stayed up", session, id, now)
 		}
 	}
 
 	// Killed and started again it is still out, though it knows no leader.
 	last.process.Kill()
 	c.start(last)
-	eventually(t, "the node is back, and out", func(context.Context) error {
+	eventually(t, "the restarted speaker is still drained", func(context.Context) error {
 		r := (&cli{t: t, lab: c.lab}).run("speaker", "status", "--config", last.file)
 		if r.Code != 0 || !strings.Contains(r.Stdout, "it's wrong") {
 			return fmt.Errorf("exit code %d: %s%s", r.Code, r.Stdout, r.Stderr)
@@ -117,14 +117,14 @@ func TestPanic(t *testing.T) {
 	c.waitSessions(c.members...)
 	c.waitTables([]string{rule}, others...)
 	if text := c.as("viewer").ok("cluster", "status"); !strings.Contains(text, "n1 is OUT") {
-		t.Errorf("cluster status does not say that n1 is out:\n%s", text)
+		t.Errorf("cluster status printed\n%s\nwant it to contain \"n1 is OUT\"", text)
 	}
 	c.as("operator").mitigation("--target", "203.0.113.11", "--discard")
 	const later = "dst 203.0.113.11/32 => discard"
 	c.waitTables([]string{rule, later}, others...)
 
 	if ended := c.speaker(last, "resume"); ended.Speaker.Out != nil {
-		t.Errorf("still out: %+v", ended)
+		t.Errorf("speaker resume = %+v, want the node no longer drained", ended)
 	}
 	c.waitTables([]string{rule, later}, c.members...)
 	c.neverBeyond()
@@ -147,8 +147,8 @@ func TestPanicRefuses(t *testing.T) {
 		says string
 	}{
 		{"no reason", []string{"withdraw-all", "--config", s.file}, 2, "--reason is missing"},
-		{"another socket", []string{"withdraw-all", "--reason", "x", "--socket", s.lab.Dir() + "/x.sock"}, 5, "there is no such socket"},
-		{"no word", []string{"withdrawall"}, 2, `did you mean "withdraw-all"`},
+		{"missing socket", []string{"withdraw-all", "--reason", "x", "--socket", s.lab.Dir() + "/x.sock"}, 5, "there is no such socket"},
+		{"mistyped command", []string{"withdrawall"}, 2, `did you mean "withdraw-all"`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := nobody.run(append([]string{"speaker"}, c.args...)...)
@@ -163,13 +163,13 @@ func TestPanicRefuses(t *testing.T) {
 	s.process.Kill()
 	r := nobody.run("speaker", "withdraw-all", "--reason", "x", "--config", s.file)
 	if r.Code != 5 || !strings.Contains(oneLine(r), "the node does not run") {
-		t.Errorf("exit code %d: %s", r.Code, oneLine(r))
+		t.Errorf("with the node killed: exit code %d, output %q; want 5 and \"the node does not run\"", r.Code, oneLine(r))
 	}
 	s.start("n1-again")
 	s.waitTable(rules...)
 	r = nobody.run("speaker", "withdraw-all", "--reason", "x", "--config", s.file)
 	if r.Code != 0 || !strings.Contains(oneLine(r), "n1 has withdrawn everything: 2 routes.") {
-		t.Errorf("exit code %d: %s", r.Code, oneLine(r))
+		t.Errorf("after the restart: exit code %d, output %q; want 0 and \"n1 has withdrawn everything: 2 routes.\"", r.Code, oneLine(r))
 	}
 	s.waitTable()
 }

@@ -63,7 +63,7 @@ func TestPortCounters(t *testing.T) {
 	start("n1", binary, "serve", "--config", writeFile(t, s.edge, "n1.yaml", portsNode))
 	admin := &cli{t: t, lab: s.edge, servers: []string{"127.0.0.1:7400"}, tlsDir: filepath.Join(dir, "n1", "pki", "admin")}
 	documents := writeFile(t, s.edge, "documents.yaml", portsCustomers)
-	eventually(t, "the node takes documents", func(context.Context) error {
+	eventually(t, "the node accepts the documents", func(context.Context) error {
 		if r := admin.run("apply", "-f", documents, "--reason", "test"); r.Code != 0 {
 			return errors.New(r.Stdout + r.Stderr)
 		}
@@ -94,13 +94,13 @@ func TestPortCounters(t *testing.T) {
 	for customer, speed := range map[string]float64{"by-sflow": 100e6, "by-snmp": 10e9} {
 		load := loads[customer]
 		if math.Abs(load.GetBitsPerSecond()/want-1) > 0.1 || load.GetSpeedBitsPerSecond() != speed || load.DiscardShare == nil {
-			t.Errorf("%s: %v; want %d of %g bit/s", customer, load, want, speed)
+			t.Errorf("port load of %s = %v, want %d bit/s within 10%%, a speed of %g bit/s and a discard share", customer, load, want, speed)
 		}
 	}
 	r := admin.run("detector", "status")
 	text := fmt.Sprintln(r.Stdout, r.Stderr)
 	t.Log("\n" + text)
 	if !strings.Contains(text, `mistyped: 127.0.0.8 has sent no counter samples for interface "8"`) || !strings.Contains(text, "PORT LOAD") {
-		t.Error("the status lacks the ports, or the problem of one")
+		t.Errorf("detector status printed\n%s\nwant a PORT LOAD column and a warning that the port of customer mistyped has no samples", text)
 	}
 }

@@ -47,7 +47,7 @@ func TestProbes(t *testing.T) {
 		t.Helper()
 		r, err := l.Run(t.Context(), nil, append([]string{"sh", "-ec", script}, args...)...)
 		if err != nil || r.Code != 0 {
-			t.Fatalf("%s: %v %s", script, err, r.Stderr)
+			t.Fatalf("%s: exit code %d, error %v; want 0 and no error\n%s", script, r.Code, err, r.Stderr)
 		}
 		return r.Stdout
 	}
@@ -73,7 +73,7 @@ func TestProbes(t *testing.T) {
 			r := c.asOn([]*member{m}, "admin").run(args...)
 			if out := strings.Join(strings.Fields(r.Stdout+r.Stderr), " "); !strings.Contains(out, want) {
 				time.Sleep(4 * look)
-				return fmt.Errorf("it shows: %s", out)
+				return fmt.Errorf("got the output: %s", out)
 			}
 			return nil
 		})
@@ -98,7 +98,7 @@ func TestProbes(t *testing.T) {
 	shows(followers[0], "the line is clear (measured by probes)", "customer", "traffic", "four")
 	for counter, want := range map[string]string{"forbidden": `packets 0 `, "expected": `packets \d\d+ `} {
 		if got := shell(customers, "nft list counter inet echoes "+counter); !regexp.MustCompile(want).MatchString(got) {
-			t.Errorf("want %q in:\n%s", want, got)
+			t.Errorf("nft counter %s is\n%s\nwant a match for %q", counter, got, want)
 		}
 	}
 

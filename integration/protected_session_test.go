@@ -49,7 +49,7 @@ func TestProtectedSessions(t *testing.T) {
 	if _, err := l.Start("bird", "bird", "-f", "-c", writeFile(t, l, "bird.conf", fmt.Sprintf(protectedBIRD, port)), "-s", filepath.Join(l.Dir(), "bird.ctl")); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("the sessions are not what they should be"))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out waiting for the expected session states"))
 	defer cancel()
 	err := routers.Until(ctx, 50*time.Millisecond, func(ctx context.Context) error { // then it listens
 		return exec.CommandContext(ctx, "birdc", "-r", "-s", filepath.Join(l.Dir(), "bird.ctl"), "show", "protocols").Run()
@@ -109,12 +109,12 @@ func TestProtectedSessions(t *testing.T) {
 		established, whys := state()
 		for _, name := range up {
 			if !slices.Contains(established, name) {
-				return fmt.Errorf("%s is not up: %s", name, whys[name])
+				return fmt.Errorf("session %s is not established: %s", name, whys[name])
 			}
 		}
 		for name, want := range said {
 			if !strings.Contains(whys[name], want) {
-				return fmt.Errorf("%s does not say %q yet: %q", name, want, whys[name])
+				return fmt.Errorf("session %s: LastError = %q, want it to contain %q", name, whys[name], want)
 			}
 		}
 		return nil
@@ -123,6 +123,6 @@ func TestProtectedSessions(t *testing.T) {
 		t.Fatal(err)
 	}
 	if all := fmt.Sprint(speaker.Status()); strings.Contains(all, "gannet") || strings.Contains(all, "petrel") {
-		t.Error("a password stands in the status")
+		t.Errorf("Status() = %s, want no password in it", all)
 	}
 }

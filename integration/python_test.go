@@ -42,11 +42,11 @@ func TestPythonDetector(t *testing.T) {
 		"python3": py, "_out=.": "_out=" + stubs, "PYTHONPATH=.": "PYTHONPATH=" + stubs, "127.0.0.1:7400 flowmon": s.api + " " + filepath.Join(s.lab.Dir(), "n1", "pki", "detector"),
 	} {
 		if !strings.Contains(commands, old) {
-			t.Fatalf("the page does not say %q any more:\n%s", old, commands)
+			t.Fatalf("the README's commands do not contain %q:\n%s", old, commands)
 		}
 		commands = strings.ReplaceAll(commands, old, now)
 	}
-	ctx, cancel := context.WithTimeoutCause(t.Context(), 2*patience, errors.New("not in time"))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), 2*patience, errors.New("timed out"))
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "sh", "-ec", commands)
 	cmd.Dir = ".."
@@ -55,7 +55,7 @@ func TestPythonDetector(t *testing.T) {
 	cmd.Stderr = &errs
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("%v\n%s%s", err, out, errs.String())
+		t.Fatalf("the README's commands failed: %v\n%s%s", err, out, errs.String())
 	}
 	if diff := cmp.Diff(example(t, "reference/python-detector/README.md", "text"), string(out)); diff != "" {
 		t.Errorf("verdicts (-page +got):\n%s", diff)

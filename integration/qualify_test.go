@@ -55,7 +55,7 @@ func startQualifySite(t *testing.T, inventory string) *qualifySite {
 	qualifytest.Connect(t, s.lab.Namespace(), s.edge.Namespace(), behind.Namespace())
 	const setup = "routers/testdata/production.sh front; ethtool -K port gro off"
 	if out, err := exec.CommandContext(t.Context(), "ip", "netns", "exec", s.edge.Namespace().Name(), "sh", "-ec", setup).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("cannot configure the edge router: %v: %s", err, out)
 	}
 	for i, m := range s.members {
 		m.address = netip.AddrFrom4([4]byte{192, 0, 2, byte(11 + i)})
@@ -106,7 +106,7 @@ func (s *qualifySite) waitTestRules(want bool, limit time.Duration) {
 	err := routers.Until(ctx, time.Second, func(context.Context) error {
 		status := s.edgeStatus()
 		if has := strings.Contains(status, "dst 203.0.113.24") || strings.Contains(status, "dst 2001:"); has != want {
-			return fmt.Errorf("the edge has test rules: %t\n%s", has, status)
+			return fmt.Errorf("the edge router has test rules = %t, want %t\n%s", has, want, status)
 		}
 		return nil
 	})
@@ -148,21 +148,21 @@ func TestQualifyCommand(t *testing.T) {
 	}
 	s.as("viewer").read(&stored, "router", "status", "edge1", "--consistent")
 	if stored.Qualification.State != "qualified" || stored.Qualification.By != "operator/test" || len(stored.Checks) < 150 {
-		t.Errorf("stored are %+v and %d checks", stored.Qualification, len(stored.Checks))
+		t.Errorf("stored qualification = %+v with %d checks, want state qualified by operator/test with at least 150 checks", stored.Qualification, len(stored.Checks))
 	}
 	for _, c := range stored.Checks {
 		if c.Outcome != "exact" {
-			t.Errorf("%+v", c)
+			t.Errorf("check = %+v, want the outcome exact", c)
 		}
 	}
 	if announced, _ := s.witness.Counts(); announced > 0 {
-		t.Errorf("another router of the group received %d rules", announced)
+		t.Errorf("another router of the group received %d rules, want 0", announced)
 	}
 	if _, err := os.Stat(filepath.Join(s.lab.Dir(), "measured.yaml")); err == nil {
-		t.Error("a profile was written, although nothing differs")
+		t.Error("measured.yaml was written, want no profile because no check differs")
 	}
 	if audit := s.as("admin").ok("audit", "list", "-o", "json"); !strings.Contains(audit, `"PutQualification"`) {
-		t.Errorf("the audit log lacks the qualification:\n%s", audit)
+		t.Errorf("the audit log has no PutQualification record, want one:\n%s", audit)
 	}
 }
 
@@ -186,13 +186,13 @@ func TestQualifyInterrupted(t *testing.T) {
 
 	run = s.qualify("withdrawn")
 	if said := operator.ok("mitigation", "withdraw-all", "--reason", "test"); !strings.Contains(said, "qualification of router edge1 is cancelled") {
-		t.Errorf("withdraw-all does not name the qualification:\n%s", said)
+		t.Errorf("withdraw-all printed\n%s\nwant it to report that the qualification of edge1 is cancelled", said)
 	}
 	s.wantEnd(run, 3, "has ended")
 
 	s.qualify("killed").Kill()
 	if status := operator.ok("cluster", "status"); !strings.Contains(status, "not qualified; test in progress") {
-		t.Errorf("the status does not show the run:\n%s", status)
+		t.Errorf("cluster status printed\n%s\nwant it to contain \"not qualified; test in progress\"", status)
 	}
 	s.members[0].process.Kill()
 	s.members[1].process.Kill()

@@ -155,12 +155,12 @@ func throughReflector(t *testing.T, f setup.Format, speakers string) {
 	for i, r := range clients {
 		for _, rule := range parseRules(t, append(stays, severe)) {
 			if gaps := r.Absent(rule.Match.Key()); len(gaps) > 0 {
-				t.Errorf("client %d was without %s: %v", i+1, rule, gaps)
+				t.Errorf("client %d lost %s during %v, want no gap", i+1, rule, gaps)
 			}
 		}
 	}
 	if said := survivors.ok("rules", "-o", "wide"); !strings.Contains(said, "through rr1, to 20 clients: sent by") {
-		t.Errorf("rules does not say who hears them:\n%s", said)
+		t.Errorf("rules -o wide printed\n%s\nwant it to contain \"through rr1, to 20 clients: sent by\"", said)
 	}
 	survivors.ok("mitigation", "withdraw-all", "--reason", "over")
 	waitClients(t, clients)

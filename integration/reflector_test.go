@@ -27,7 +27,7 @@ func TestReflector(t *testing.T) {
 	}
 	s.set.Routes = s.set.Routes[:budget.Rules]
 	t.Logf("%d rules are within the budget", budget.Rules)
-	s.announce(t, "the budget is full", budget.Rules)
+	s.announce(t, "with the budget full", budget.Rules)
 
 	for len(s.set.Routes) < 2*budget.Rules {
 		add()
@@ -38,7 +38,7 @@ func TestReflector(t *testing.T) {
 		s.set.Routes[0], s.set.Revision = &changed, s.set.Revision+1
 		s.set.Routes = append(s.set.Routes[1:], s.set.Routes[0])
 	}
-	s.announce(t, "twice the budget", 0)
+	s.announce(t, "with twice the budget", 0)
 }
 
 // TestReflectorReach is how far one reflector goes: it logs how long rules take to all clients, as many as tidegate gives it.
@@ -61,7 +61,7 @@ func TestReflectorReach(t *testing.T) {
 				}
 				s.set.Routes = s.set.Routes[:rules]
 				began := time.Now()
-				s.announce(t, "all are told", rules)
+				s.announce(t, "distributing the rules", rules)
 				t.Logf("%d clients have %d rules after %v", row.clients, rules, time.Since(began).Round(10*time.Millisecond))
 			}
 		})
@@ -127,7 +127,7 @@ func (s *reflected) announce(t *testing.T, what string, rules int) {
 	}
 	for i, r := range s.clients {
 		if err := r.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() == rules }); err != nil {
-			t.Fatalf("%s: %v; client %d has %d rules", what, err, i+1, r.Table().Len())
+			t.Fatalf("%s: client %d has %d rules, want %d: %v", what, i+1, r.Table().Len(), rules, err)
 		}
 	}
 }

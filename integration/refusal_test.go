@@ -58,18 +58,18 @@ func TestBadInput(t *testing.T) {
 		{"rate and discard", "operator", start("--target", good, "--rate", "1Mbps", "--discard"), exitMalformed, "--discard and --rate exclude each other"},
 		{"rate of half a packet", "operator", start("--target", good, "--rate", "0.5pps"), exitMalformed, "action.rate: 0.5 packets/s is below 1 packet/s"},
 		{"mark 64", "operator", start("--target", good, "--mark", "64"), exitMalformed, "action.mark: DSCP 64 is above 63"},
-		{"mark by a name that there is not", "operator", start("--target", good, "--mark", "af44"), exitMalformed, `action.mark: "af44" is not a DSCP`},
+		{"unknown DSCP name", "operator", start("--target", good, "--mark", "af44"), exitMalformed, `action.mark: "af44" is not a DSCP`},
 		{"no route target", "operator", start("--target", good, "--redirect", "scrubber"), exitMalformed, `action.redirect: "scrubber" is no route target`},
 		{"IPv6 route target for IPv4", "operator", start("--target", good, "--redirect", "[2001:db8::1]:1"), exitMalformed, "an IPv6 route target cannot redirect IPv4 packets"},
 		{"redirect to the other family", "operator", start("--target", good, "--redirect-ip", "2001:db8::1"), exitMalformed, "IPv4 packets cannot be redirected to 2001:db8::1"},
 		{"copy without an address", "operator", start("--target", good, "--discard", "--copy"), exitMalformed, "--copy needs an address"},
-		{"discard and go on", "operator", start("--target", good, "--discard", "--continue"), exitMalformed, "action.continue: nothing is left for later rules"},
+		{"discard and continue", "operator", start("--target", good, "--discard", "--continue"), exitMalformed, "action.continue: nothing is left for later rules"},
 		{"blackhole and sample", "operator", start("--target", "203.0.113.209", "--rtbh", "--sample"), exitMalformed, "action.sample: a blackhole route"},
 		{"blackhole with a match", "operator", start("--target", "203.0.113.209", "--rtbh", "--match", "proto udp"), exitMalformed, "match: a blackhole route takes every packet"},
 		{"blackhole of a /24", "operator", start("--target", "203.0.113.0/24", "--rtbh"), exitRefused, "(rtbh_too_wide)"},
 		{"blackhole of a link", "operator", start("--target", "203.0.113.5", "--rtbh"), exitRefused, "203.0.113.5 is a link address"},
 		{"blackhole that no router takes", "operator", start("--target", "2001:db8:a:9::1", "--rtbh"), exitRefused, "no router takes IPv6 blackhole routes"},
-		{"what a router does not know", "operator", start("--target", good, "--discard", "--sample", "--group", "xr"), exitRefused, "(router_profile)"},
+		{"action that the router's profile lacks", "operator", start("--target", good, "--discard", "--sample", "--group", "xr"), exitRefused, "(router_profile)"},
 		{"flow label in IPv4", "operator", start("--target", good, "--discard", "--match", "label 7"), exitMalformed, "there is no flow label in IPv4"},
 		{"don't-fragment in IPv6", "operator", start("--target", "2001:db8:a:9::1", "--discard", "--match", "frag dont-fragment"), exitMalformed, "there is no don't-fragment bit in IPv6"},
 		{"offset in IPv4", "operator", start("--target", good, "--discard", "--match", "src 10.0.0.0/4-8"), exitMalformed, "which has none"},
@@ -91,9 +91,9 @@ func TestBadInput(t *testing.T) {
 			`--length "70000" is neither a number up to 65535 nor a range`,
 		},
 		{"unknown vector", "detector", signal("--target", "203.0.113.208", "--vector", "teardrop"), exitMalformed, `"teardrop" is not a known vector`},
-		{"target that nobody owns", "operator", start("--target", "100.64.1.1", "--discard"), exitRefused, "outbound rules are not supported (target_not_official)"},
+		{"target outside all official prefixes", "operator", start("--target", "100.64.1.1", "--discard"), exitRefused, "outbound rules are not supported (target_not_official)"},
 		{
-			"target that nobody owns, in a signal", "detector", signal("--target", "100.64.1.1", "--vector", "dns_amplification"), exitRefused,
+			"target outside all official prefixes in a signal", "detector", signal("--target", "100.64.1.1", "--vector", "dns_amplification"), exitRefused,
 			"refused (target_not_official)",
 		},
 		{"a link", "operator", start("--target", "203.0.113.4/30", "--discard"), exitRefused, "203.0.113.4/30 is link space of customer uni-a"},
@@ -102,7 +102,7 @@ func TestBadInput(t *testing.T) {
 		{"everything", "operator", start("--target", "0.0.0.0/0", "--discard"), exitRefused, "(target_everything)"},
 		{"two customers", "operator", start("--target", "203.0.113.208/29,192.0.2.0/28", "--discard"), exitRefused, "(targets_span_customers)"},
 		{"no target", "operator", start("--discard"), exitMalformed, "--target is missing"},
-		{"same attack and number, another body", "detector", []string{
+		{"same attack ID and sequence number with another target", "detector", []string{
 			"signal", "send", "--attack", "seen", "--target", "203.0.113.41", "--vector", "dns_amplification",
 		}, exitRefused, "refused (seq_conflict)"},
 		{"truncated YAML", "admin", file("truncated.yaml", inventory[:strings.Index(inventory, "pe: pe2")]), exitMalformed, "truncated.yaml:"},
@@ -118,10 +118,10 @@ func TestBadInput(t *testing.T) {
 			"this removes 2 of 5 links (40.0 %, without a number at most 2 %): 198.51.100.0/31, 2001:db8:a:ffff::/127",
 		},
 		{
-			"another number of removals", "admin", append(file("half.yaml", half(inventory)), "--prune", "--allow-removals", "1"), exitRefused,
+			"wrong number in --allow-removals", "admin", append(file("half.yaml", half(inventory)), "--prune", "--allow-removals", "1"), exitRefused,
 			"allow exactly 6 removals (1 was stated)",
 		},
-		{"withdrawing what is not there", "operator", []string{"mitigation", "withdraw", "M99", "--reason", "x"}, exitNotFound, "M99"},
+		{"withdrawing an unknown mitigation", "operator", []string{"mitigation", "withdraw", "M99", "--reason", "x"}, exitNotFound, "M99"},
 		{"a detector that starts mitigations", "detector", start("--target", good, "--discard"), exitDenied, "may not call"},
 		{"no reason", "operator", []string{"mitigation", "start", "--target", good, "--discard"}, exitMalformed, "--reason is missing"},
 	}
@@ -131,7 +131,7 @@ func TestBadInput(t *testing.T) {
 	unchanged := func(t *testing.T) {
 		t.Helper()
 		if diff := cmp.Diff(before, s.everything()); diff != "" {
-			t.Errorf("something changed (-before +after)\n%s", diff)
+			t.Errorf("the rejected input changed the state (-before +after):\n%s", diff)
 		}
 	}
 	for i, row := range rows {
@@ -150,12 +150,12 @@ func TestBadInput(t *testing.T) {
 	for i, row := range rows {
 		for j := range rows {
 			if i != j && strings.Contains(answers[j], row.says) {
-				t.Errorf("%q is answered like %q: %s", rows[j].name, row.name, answers[j])
+				t.Errorf("the output of row %q contains the message of row %q, want distinct messages: %s", rows[j].name, row.name, answers[j])
 			}
 		}
 	}
 	if a, w := s.witness.Counts(); a != announced || w != withdrawn {
-		t.Errorf("the router was told %d announcements and %d withdrawals meanwhile", a-announced, w-withdrawn)
+		t.Errorf("the router received %d announcements and %d withdrawals during the rejected commands, want none", a-announced, w-withdrawn)
 	}
 }
 

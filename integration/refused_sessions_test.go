@@ -117,7 +117,7 @@ func TestRefusedSessions(t *testing.T) {
 		for i, r := range refusedSessions {
 			for _, s := range speakers[i].Status().Sessions {
 				if !strings.Contains(s.LastError, r.want[s.Router.Name]) {
-					return fmt.Errorf("%s, %s: %q, want %q", s.Router.Name, r.name, s.LastError, r.want[s.Router.Name])
+					return fmt.Errorf("%s, %s: LastError = %q, want it to contain %q", s.Router.Name, r.name, s.LastError, r.want[s.Router.Name])
 				}
 			}
 		}
@@ -144,7 +144,7 @@ func TestRefusedSessions(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "the status says what to change", said)
+	eventually(t, "each session's error names the setting to change", said)
 	for range 20 { // the next attempts
 		if err := errors.Join(sleep.For(t.Context(), 200*time.Millisecond), said(t.Context())); err != nil {
 			t.Fatal(err)

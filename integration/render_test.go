@@ -58,7 +58,7 @@ func TestRenderedConfigurationsLoad(t *testing.T) {
 			text, problems := render.Rules(c.format, items, renderOptions)
 			want := renderedRules(c.format, items, problems)
 			if len(want) < 40 {
-				t.Fatalf("%d rules are rendered, too few to show anything", len(want))
+				t.Fatalf("%d rules were rendered, want at least 40", len(want))
 			}
 			l, witness := renderLab(t)
 			undo := c.load(t, l, string(text))
@@ -68,7 +68,7 @@ func TestRenderedConfigurationsLoad(t *testing.T) {
 			err := witness.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() >= len(want) })
 			got := heardRules(t, witness.Table())
 			if d := cmp.Diff(want, got); d != "" {
-				t.Errorf("what the daemon announces of the rendered rules (-want +got):\n%s", d)
+				t.Errorf("rules that the daemon announced (-want +got):\n%s", d)
 			}
 			if err != nil {
 				t.Fatalf("not all rules were announced: %v", err)
@@ -77,7 +77,7 @@ func TestRenderedConfigurationsLoad(t *testing.T) {
 			text, _ = render.Undo(c.format, items, renderOptions)
 			undo(string(text))
 			if err := witness.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() == 0 }); err != nil {
-				t.Errorf("after the undo %d rules are left: %v", witness.Table().Len(), err)
+				t.Errorf("after the undo: %d rules are left, want 0: %v", witness.Table().Len(), err)
 			}
 		})
 	}
@@ -229,7 +229,7 @@ func heardRule(t *testing.T, route bgprouter.Route) string {
 	r := flowspec.Rule{Match: route.Rule.Match}
 	add := func(a flowspec.Action, known bool, err error) {
 		if !known || err != nil {
-			t.Errorf("a community of %s is no action: %v", r.Match, err)
+			t.Errorf("a community of %s does not decode as a known action: %v", r.Match, err)
 		}
 		r.Actions = append(r.Actions, a)
 	}
@@ -389,12 +389,12 @@ func TestRenderedScriptWithExabgpcli(t *testing.T) {
 	runIn(t, l, env, "sh", writeIn(t, l, "rules.sh", string(text)))
 	err := witness.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() >= len(want) })
 	if d := cmp.Diff(want, heardRules(t, witness.Table())); d != "" || err != nil {
-		t.Fatalf("%v; what ExaBGP announces (-want +got):\n%s", err, d)
+		t.Fatalf("rules that ExaBGP announced (wait error: %v) (-want +got):\n%s", err, d)
 	}
 	text, _ = render.Undo(render.ExaBGP, items, renderOptions)
 	runIn(t, l, env, "sh", writeIn(t, l, "undo.sh", string(text)))
 	if err := witness.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() == 0 }); err != nil {
-		t.Errorf("after the undo %d rules are left: %v", witness.Table().Len(), err)
+		t.Errorf("after the undo: %d rules are left, want 0: %v", witness.Table().Len(), err)
 	}
 }
 

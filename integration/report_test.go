@@ -25,11 +25,11 @@ func TestReportAtFullSize(t *testing.T) {
 		t.Fatal(err)
 	}
 	if last := out.Mitigations[len(out.Mitigations)-1]; len(out.Mitigations) != fullSize || last.Customer != "Attacked" || len(last.Rules) != 2 {
-		t.Errorf("%d mitigations, the last is %+v", len(out.Mitigations), last)
+		t.Errorf("the JSON report has %d mitigations, the last of which is %+v; want %d, the last with customer Attacked and 2 rules", len(out.Mitigations), last, fullSize)
 	}
 	text := s.as("admin").ok("report", "--since", "24h")
 	if rows, sections := strings.Count(text, "\n| M"), strings.Count(text, "\n## M"); rows != fullSize || sections != 500 {
-		t.Errorf("%d mitigations have a row, %d a section", rows, sections)
+		t.Errorf("the text report has %d rows and %d sections, want %d and 500", rows, sections, fullSize)
 	}
 	t.Logf("two reports, the text of %d octets, after %s", len(text), time.Since(began).Round(time.Millisecond))
 }

@@ -17,11 +17,11 @@ func TestRequestInDocs(t *testing.T) {
 		if b.lang == "json" && strings.Contains(b.text, "request_id") {
 			examples++
 			if err := protojson.Unmarshal([]byte(b.text), &pb.StartRequest{}); err != nil {
-				t.Errorf("line %d: %v", b.line, err)
+				t.Errorf("cli.md:%d: invalid StartRequest: %v", b.line, err)
 			}
 		}
 	}
 	if examples == 0 {
-		t.Error("cli.md has no example of a request")
+		t.Error("cli.md has no example of a request, want at least one")
 	}
 }

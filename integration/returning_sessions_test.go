@@ -109,21 +109,21 @@ func TestSessionsThatChange(t *testing.T) {
 		eventually(t, what, func(context.Context) error {
 			for _, s := range speakers[0].Status().Sessions {
 				if s.State != wanted.SessionEstablished || !slices.Equal(s.Families, families) || s.Sent != len(families) || len(s.Lacking()) != 2-len(families) {
-					return fmt.Errorf("%s is %s with %v, %d rules sent: %s", s.Router.Name, s.State, s.Families, s.Sent, s.LastError)
+					return fmt.Errorf("%s is %s with the families %v and %d rules sent (last error %q); want established with %v, one rule per family, and any other family reported as lacking", s.Router.Name, s.State, s.Families, s.Sent, s.LastError, families)
 				}
 			}
 			return nil
 		})
 	}
-	carry("both families", flowspec.IPv4, flowspec.IPv6)
-	eventually(t, "two speakers of one address", func(context.Context) error {
+	carry("the sessions carry both families", flowspec.IPv4, flowspec.IPv6)
+	eventually(t, "the speakers that share an address report the conflict", func(context.Context) error {
 		for i := range set.Routers {
 			var said []string
 			for _, s := range speakers[1:] {
 				said = append(said, s.Status().Sessions[i].LastError)
 			}
 			if !strings.Contains(strings.Join(said, " "), "our address") {
-				return fmt.Errorf("%s: %q", speakers[1].Status().Sessions[i].Router.Name, said)
+				return fmt.Errorf("%s: the last errors are %q, want one that contains \"our address\"", speakers[1].Status().Sessions[i].Router.Name, said)
 			}
 		}
 		return nil

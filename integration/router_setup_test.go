@@ -75,7 +75,7 @@ func TestRouterSetup(t *testing.T) {
 	}
 	admin := &cli{t: t, lab: l, servers: []string{"127.0.0.1:7400"}, tlsDir: filepath.Join(data, "pki", "admin")}
 	documents := writeFile(t, l, "inventory.yaml", inventory+setupRouters)
-	eventually(t, "the node takes documents", func(context.Context) error {
+	eventually(t, "the node accepts the documents", func(context.Context) error {
 		if r := admin.run("apply", "-f", documents); r.Code != 0 {
 			return errors.New(r.Stderr)
 		}
@@ -84,7 +84,7 @@ func TestRouterSetup(t *testing.T) {
 	side := func(router, format string) string {
 		text := admin.ok("router", "setup", router, "--format", format)
 		if strings.Contains(text, secret) {
-			t.Errorf("the password of %s is printed", router)
+			t.Errorf("router setup %s printed the password, want a placeholder", router)
 		}
 		byHand := strings.NewReplacer("<PASSWORD>", secret, " neighbor tidegate-"+router+" shutdown\n", "", "disabled yes;", "")
 		return byHand.Replace(text)
@@ -114,7 +114,7 @@ func TestRouterSetup(t *testing.T) {
 		eventually(t, r.Name()+" has the rule", func(ctx context.Context) error {
 			table, err := r.Table(ctx)
 			if err == nil && (len(table) != 1 || !table[0].Rule.Equal(r.Shown(rule))) {
-				err = fmt.Errorf("it has %v", table)
+				err = fmt.Errorf("got %v, want only %s", table, rule)
 			}
 			return err
 		})
@@ -133,7 +133,7 @@ func TestRouterSetup(t *testing.T) {
 				}
 			}
 			if err == nil && (len(got) != len(all) || !slices.Equal(got, []string{"203.0.113.20/32", "203.0.113.30/32"})) {
-				err = fmt.Errorf("it has %v", all)
+				err = fmt.Errorf("got %v, want only blackholes for 203.0.113.20/32 and 203.0.113.30/32", all)
 			}
 			return err
 		})
@@ -142,7 +142,7 @@ func TestRouterSetup(t *testing.T) {
 	admin.read(&p, "peers")
 	for _, s := range p.Peers {
 		if s.State != "established" {
-			t.Errorf("the session with %s is %s", s.Router, s.State)
+			t.Errorf("the session with %s is %s, want established", s.Router, s.State)
 		}
 	}
 }

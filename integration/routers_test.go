@@ -99,7 +99,7 @@ func (c *cluster) neverBeyond() {
 		}
 	}
 	if announced == 0 {
-		c.t.Error("the witness has recorded nothing")
+		c.t.Error("the witness router recorded no announcement, want at least one")
 	}
 }
 

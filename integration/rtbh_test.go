@@ -186,7 +186,7 @@ func (s *holes) see(routes ...*wanted.Route) {
 		})
 		cancel()
 		if err != nil {
-			s.t.Fatalf("%s: %v\n%+v", r.Name(), err, s.Status())
+			s.t.Fatalf("blackhole routes of %s: %v\nspeaker status: %+v", r.Name(), err, s.Status())
 		}
 	}
 }

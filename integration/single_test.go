@@ -48,7 +48,7 @@ func startSingleWith(t *testing.T, more func(*single) string) *single {
 	runWitness(t, s.witness)
 	router := fmt.Sprintf(routerDocument, "edge1", "127.0.0.1", s.witness.Addr().Port(), 65010)
 	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "inventory.yaml", inventory+router))
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("no session"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the BGP session"))
 	defer cancel()
 	if err := s.witness.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool { return len(all) > 0 }); err != nil {
 		t.Fatal(err)
@@ -99,7 +99,7 @@ func (s *single) waitTable(texts ...string) {
 	for _, r := range parseRules(s.t, texts) {
 		want = append(want, routers.Seen{Rule: routers.Plain(r)})
 	}
-	eventually(s.t, "the witness has what is wanted", func(ctx context.Context) error {
+	eventually(s.t, "the router has the expected rules", func(ctx context.Context) error {
 		got, err := w.Table(ctx)
 		for i := range got {
 			got[i].From = [1]routers.Seen{}[0].From // there is one node only
@@ -122,11 +122,11 @@ func TestSingleNode(t *testing.T) {
 	}
 	s.waitTable(rules...)
 
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("it does not end"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the process to exit"))
 	defer cancel()
 	code, err := s.process.Stop(ctx)
 	if err != nil || code != 0 {
-		t.Fatalf("SIGTERM: exit code %d, %v", code, err)
+		t.Fatalf("after SIGTERM: exit code %d, error %v; want 0 and no error", code, err)
 	}
 	s.waitTable() // the session is over, and with it the rules
 
@@ -163,7 +163,7 @@ func TestRefusesToStart(t *testing.T) {
 			}
 			for _, want := range tt.says {
 				if !strings.Contains(oneLine(r), want) {
-					t.Errorf("%q is not in: %s", want, oneLine(r))
+					t.Errorf("output = %q, want it to contain %q", oneLine(r), want)
 				}
 			}
 		})

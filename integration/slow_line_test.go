@@ -103,10 +103,10 @@ func TestListsOverSlowLine(t *testing.T) {
 		}
 		t.Logf("%s: %d octets after %s; the longest of %d signals took %s", name, len(r.Stdout), time.Since(began).Round(time.Millisecond), n, longest)
 		if near := s.as("admin").ok(args...); r.Code != 0 || len(r.Stdout) < len(near)*9/10 {
-			t.Errorf("%s: exit code %d, %d octets, %d over a quick line: %s", name, r.Code, len(r.Stdout), len(near), r.Stderr)
+			t.Errorf("%s over the slow line: exit code %d and %d bytes, want 0 and at least 90%% of the %d bytes of a direct connection: %s", name, r.Code, len(r.Stdout), len(near), r.Stderr)
 		}
 		if longest > 500*time.Millisecond {
-			t.Errorf("%s: a signal waited %s", name, longest)
+			t.Errorf("during %s: the longest signal took %s, want at most 500ms", name, longest)
 		}
 	}
 	began := time.Now()

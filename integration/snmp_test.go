@@ -67,7 +67,7 @@ func TestLoadBySNMP(t *testing.T) {
 			t.Fatal(err)
 		}
 		nodes[how] = &cli{t: t, lab: s.edge, servers: []string{api}, tlsDir: filepath.Join(dir, name, "pki", "admin")}
-		eventually(t, name+" takes documents", func(context.Context) error {
+		eventually(t, name+" accepts the documents", func(context.Context) error {
 			if r := nodes[how].run("apply", "-f", documents, "--reason", "test"); r.Code != 0 {
 				return errors.New(r.Stdout + r.Stderr)
 			}
@@ -88,7 +88,7 @@ func TestLoadBySNMP(t *testing.T) {
 	t.Cleanup(func() { <-done })
 	const want = 8 * packets * (size + 8 + 20 + 14 + 20) // UDP, IP, Ethernet, and what no counter has
 	for how, c := range nodes {
-		eventually(t, how, func(context.Context) error {
+		eventually(t, "the load is read with snmp: "+how, func(context.Context) error {
 			if err := agent.Check(); err != nil {
 				return err
 			}
@@ -100,12 +100,12 @@ func TestLoadBySNMP(t *testing.T) {
 			}
 			c.read(&list, "upstream", "list")
 			if u := list.Upstreams[0]; u.Source != "router" || math.Abs(u.BitsPerSecond/want-1) > 0.03 {
-				return fmt.Errorf("%+v, want %d bit/s", u, want)
+				return fmt.Errorf("got %+v, want source router and %d bit/s within 3%%", u, want)
 			}
 			return nil
 		})
 		if text := c.ok("upstream", "list"); !strings.Contains(text, "by router") {
-			t.Errorf("it does not say who said so:\n%s", text)
+			t.Errorf("upstream list printed\n%s\nwant it to contain \"by router\"", text)
 		}
 	}
 }

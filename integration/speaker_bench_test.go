@@ -84,7 +84,7 @@ func newSide(b *testing.B) *side {
 		b.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	go r.Run(ctx) //nolint:errcheck // the benchmark waits for what it should hear
+	go r.Run(ctx) //nolint:errcheck // a failure shows as a timeout in setAndWait
 	b.Cleanup(cancel)
 	return &side{router: r, set: wanted.Set{
 		LeaseUntil: 1 << 62, Official: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},

@@ -25,7 +25,7 @@ func (s *single) speaker(args ...string) speakerOf {
 	text := (&cli{t: s.t, lab: s.lab}).ok(append(append([]string{"speaker"}, args...), "--config", s.file, "-o", "json")...)
 	var out speakerOf
 	if err := json.Unmarshal([]byte(text), &out); err != nil {
-		s.t.Fatalf("tidegate speaker %s: %v in %q", strings.Join(args, " "), err, text)
+		s.t.Fatalf("tidegate speaker %s: invalid JSON: %v in %q", strings.Join(args, " "), err, text)
 	}
 	return out
 }
@@ -34,7 +34,7 @@ func (s *single) speaker(args ...string) speakerOf {
 func (s *single) newSpeaker(pid int) int {
 	s.t.Helper()
 	now := 0
-	eventually(s.t, "another speaker", func(context.Context) error {
+	eventually(s.t, "a new speaker is running", func(context.Context) error {
 		r := (&cli{t: s.t, lab: s.lab}).run("speaker", "status", "--config", s.file, "-o", "json")
 		var out speakerOf
 		if r.Code != 0 {
@@ -44,7 +44,7 @@ func (s *single) newSpeaker(pid int) int {
 			return err
 		}
 		if now = out.Speaker.Pid; now == pid {
-			return fmt.Errorf("it is still %d", pid)
+			return fmt.Errorf("the speaker's PID is still %d", pid)
 		}
 		return nil
 	})
@@ -61,10 +61,10 @@ func kill(t *testing.T, pid int) {
 // stopInOrder ends the node with SIGTERM.
 func (s *single) stopInOrder() {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("it does not end"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the process to exit"))
 	defer cancel()
 	if code, err := s.process.Stop(ctx); err != nil || code != 0 {
-		s.t.Fatalf("SIGTERM: exit code %d, %v", code, err)
+		s.t.Fatalf("after SIGTERM: exit code %d, error %v; want 0 and no error", code, err)
 	}
 }
 
@@ -83,41 +83,41 @@ func TestControllerKilled(t *testing.T) {
 	s.waitTable(oneRule)
 	pid := s.speaker("status").Speaker.Pid
 	if pid == s.process.PID() {
-		t.Fatal("the speaker is in the node's process")
+		t.Fatal("the speaker has the node's PID, want a separate process")
 	}
 	kept := filepath.Join(filepath.Dir(s.file), "n1", "speaker-set")
 	before := len(s.witness.Updates())
 
 	s.process.Kill()
 	if got := s.speaker("status").Speaker; got.Pid != pid || len(got.Sessions) != 1 || got.Sessions[0].Announced != 1 {
-		t.Errorf("without the node: %+v", got)
+		t.Errorf("with the node killed: speaker status = %+v, want PID %d and one session with 1 announced route", got, pid)
 	}
 	s.start("n1-again")
 	if got := s.speaker("status").Speaker.Pid; got != pid {
-		t.Errorf("speaker %d took the place of %d", got, pid)
+		t.Errorf("after the node's restart: speaker PID = %d, want %d", got, pid)
 	}
 	s.discard("203.0.113.11")
 	s.waitTable(oneRule, otherRule)
 	var heard []flowspec.Rule
 	for _, u := range s.witness.Updates()[before:] {
 		if len(u.Withdrawn) > 0 {
-			t.Errorf("withdrawn: %v", u.Withdrawn)
+			t.Errorf("the router received the withdrawals %v, want none", u.Withdrawn)
 		}
 		for _, r := range u.Announced {
 			heard = append(heard, r.Rule)
 		}
 	}
 	if len(heard) != 1 || heard[0].String() != otherRule {
-		t.Errorf("the router heard %v, want the new rule only", heard)
+		t.Errorf("since the kill, the router received %v, want only %s", heard, otherRule)
 	}
 	if all := s.witness.Sessions(); len(all) != 1 {
-		t.Errorf("sessions: %+v", all)
+		t.Errorf("the router has had the sessions %+v, want exactly one", all)
 	}
 
 	// Everything withdrawn while no node runs, and out when one does again.
 	s.process.Kill()
 	if got := s.speaker("withdraw-all", "--wait", "--reason", "no node"); !got.Complete || len(got.Withdrawn) != 2 {
-		t.Errorf("withdraw-all without a node: %+v", got)
+		t.Errorf("withdraw-all without a node = %+v, want it complete with 2 withdrawn routes", got)
 	}
 	s.waitTable()
 	p, err := s.lab.Start("n1-third", binary, "serve", "--config", s.file)
@@ -125,7 +125,7 @@ func TestControllerKilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.process = p
-	eventually(t, "the node says that it is out", func(context.Context) error {
+	eventually(t, "cluster status shows n1 as drained", func(context.Context) error {
 		r := s.as("operator").run("cluster", "status")
 		if !strings.Contains(oneLine(r), "n1 is OUT") {
 			return errors.New(oneLine(r))
@@ -141,17 +141,17 @@ func TestControllerKilled(t *testing.T) {
 		t.Error(err)
 	}
 	s.stopInOrder()
-	eventually(t, "nothing is kept", func(context.Context) error {
+	eventually(t, "the saved set is deleted", func(context.Context) error {
 		if _, err := os.Stat(kept); !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%s is there", kept)
+			return fmt.Errorf("%s still exists", kept)
 		}
 		return nil
 	})
 	s.waitTable()
-	eventually(t, "the speaker is gone", func(context.Context) error {
+	eventually(t, "the speaker has exited", func(context.Context) error {
 		// Whoever inherits orphans may not have waited for it yet: then it has no command line any more.
 		if line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); err == nil && len(line) > 0 {
-			return fmt.Errorf("speaker %d outlives the orderly end of its node", pid)
+			return fmt.Errorf("speaker %d is still running after its node's graceful shutdown", pid)
 		}
 		return nil
 	})
@@ -175,7 +175,7 @@ func TestSpeakerKilled(t *testing.T) {
 		t.Logf("a router without graceful restart was without the rule: %v", gap)
 	}
 	if s.as("operator").read(&term, "cluster", "status"); term.Term != was {
-		t.Errorf("term %d, want %d: raft noticed that the speaker was killed", term.Term, was)
+		t.Errorf("after the speaker was killed: raft term = %d, want %d", term.Term, was)
 	}
 	// Again, and with the node gone too: what the speaker's file says is announced before anybody can tell it.
 	s.process.Kill()
@@ -190,7 +190,7 @@ func TestSpeakerKilled(t *testing.T) {
 	s.discard("203.0.113.12")
 	s.waitTable(oneRule, otherRule, thirdRule)
 	if now := s.speaker("status").Speaker.Pid; now != alone.PID() {
-		t.Errorf("speaker %d, want %d", now, alone.PID())
+		t.Errorf("after the node's restart: speaker PID = %d, want %d", now, alone.PID())
 	}
 }
 
@@ -211,10 +211,10 @@ func TestExternalSpeaker(t *testing.T) {
 	s.discard("203.0.113.11")
 	s.waitTable(oneRule, otherRule)
 	if n := len(s.witness.Updates()) - before; n != 1 {
-		t.Errorf("%d updates since the node was stopped, want the one with the new rule", n)
+		t.Errorf("the router received %d UPDATEs since the node was stopped, want 1 for the new rule", n)
 	}
 	if r := (&cli{t: t, lab: s.lab}).run("speaker", "run", "--config", s.file); r.Code != 1 || !strings.Contains(oneLine(r), "another process listens") {
-		t.Errorf("a second speaker: exit code %d: %s", r.Code, oneLine(r))
+		t.Errorf("starting a second speaker: exit code %d, output %q; want 1 and \"another process listens\"", r.Code, oneLine(r))
 	}
 }
 
@@ -227,7 +227,7 @@ func TestCrashingRouter(t *testing.T) {
 	build := exec.Command("go", "build", "-tags", "faults", "-o", faulty, "github.com/tidegate/tidegate/cmd/tidegate")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("cannot build tidegate with the faults tag: %v\n%s", err, out)
 	}
 	good := binary
 	binary = faulty
@@ -264,7 +264,7 @@ func TestCrashingRouter(t *testing.T) {
 	for _, r := range parseRules(t, []string{oneRule, thirdRule}) {
 		want[r.Match.Key()] = true
 	}
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("not in time"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out"))
 	defer cancel()
 	if err := other.WaitRoutes(ctx, func(table bgprouter.Table) bool {
 		for k := range want {
@@ -274,10 +274,10 @@ func TestCrashingRouter(t *testing.T) {
 		}
 		return table.Len() == len(want)
 	}); err != nil {
-		t.Errorf("the other router: %v", err)
+		t.Errorf("waiting until the other router has exactly both rules: %v", err)
 	}
 	if now := s.speaker("status").Speaker.Pid; now != pid {
-		t.Errorf("speaker %d crashed again: now %d", pid, now)
+		t.Errorf("during the quarantine: speaker PID = %d, want %d (no further crash)", now, pid)
 	}
 	// The router is mended. It is dialled again when somebody says so, without a new speaker.
 	if err := s.witness.Withdraw(rule.Match); err != nil {
@@ -286,7 +286,7 @@ func TestCrashingRouter(t *testing.T) {
 	s.speaker("unquarantine", "edge1")
 	s.waitTable(oneRule, thirdRule)
 	if now := s.speaker("status").Speaker.Pid; now != pid {
-		t.Errorf("speaker %d crashed again: now %d", pid, now)
+		t.Errorf("after unquarantine: speaker PID = %d, want %d (no further crash)", now, pid)
 	}
 }
 
@@ -320,7 +320,7 @@ func TestGracefulRestart(t *testing.T) {
 				found = found || p.From == first.address && p.Rule.String() == bird.Shown(rule).String()
 			}
 			if !found {
-				t.Errorf("BIRD has no path of %s: %v", first.id, seen)
+				t.Errorf("BIRD has no path from %s, want it kept during the restart: %v", first.id, seen)
 				break
 			}
 		}
@@ -328,7 +328,7 @@ func TestGracefulRestart(t *testing.T) {
 	}()
 	pid := c.speaker(first, "status").Speaker.Pid
 	kill(t, pid)
-	eventually(t, "another speaker", func(context.Context) error {
+	eventually(t, "a new speaker is running", func(context.Context) error {
 		r := (&cli{t: t, lab: c.lab}).run("speaker", "status", "--config", first.file, "-o", "json")
 		if r.Code != 0 || strings.Contains(r.Stdout, fmt.Sprintf(`"pid": %d,`, pid)) {
 			return errors.New(r.Stdout + r.Stderr)
@@ -339,7 +339,7 @@ func TestGracefulRestart(t *testing.T) {
 	c.waitTables([]string{oneRule}, c.members...)
 	cancel()
 	if n := <-looks; n < 3 {
-		t.Errorf("BIRD was looked at %d times only", n)
+		t.Errorf("BIRD was polled %d times, want at least 3", n)
 	}
 	id := c.as("operator").mitigation("--target", "203.0.113.11", "--discard")
 	c.waitTables([]string{oneRule, otherRule}, c.members...)

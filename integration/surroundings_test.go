@@ -40,12 +40,12 @@ func TestSNMPCiphers(t *testing.T) {
 	for config, text := range want {
 		config.Password = password
 		config.Privacy = password
-		eventually(t, config.User+" with "+config.Cipher, func(ctx context.Context) error {
+		eventually(t, "the poll has the expected result for user "+config.User+" with cipher "+config.Cipher, func(ctx context.Context) error {
 			m := snmp.New(config)
 			m.Ask(ctx, []snmp.Port{port})
 			m.Close()
 			if _, why := m.Load(port, time.Now()); !strings.Contains(why, text) {
-				return errors.New(why)
+				return fmt.Errorf("Load reports %q, want it to contain %q", why, text)
 			}
 			return nil
 		})
@@ -79,14 +79,14 @@ func TestMailRelays(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			c := newCluster(t)
 			if out, err := exec.CommandContext(t.Context(), "ip", "-n", c.lab.Namespace().Name(), "address", "add", "192.0.2.25/32", "dev", "lo").CombinedOutput(); err != nil {
-				t.Fatalf("%v: %s", err, out)
+				t.Fatalf("cannot add the relay's address: %v: %s", err, out)
 			}
 			c.ok("pki", "init", "--dir", "authority", "--cluster", "lab")
 			c.ok("pki", "issue", "member/relay", "--dir", "authority", "--host", "relay.example.net", "--out", "relay")
 			box := startMailServer(t, c.lab, "192.0.2.25:25", row.server...)
 			c.start(&member{id: "n1", file: c.write("n1.yaml", fmt.Sprintf(relayNode, row.settings))})
 			admin := &cli{t: t, lab: c.lab, servers: []string{"127.0.0.1:7400"}, tlsDir: filepath.Join(c.lab.Dir(), "n1", "pki", "admin")}
-			eventually(t, "the test alert has its result", func(context.Context) error {
+			eventually(t, "the test alert has the expected result", func(context.Context) error {
 				r := admin.run("cluster", "test-alert")
 				if (r.Code == 0) != (row.problem == "") || !strings.Contains(r.Stdout+r.Stderr, row.problem) {
 					return errors.New(r.Stdout + r.Stderr)
@@ -95,7 +95,7 @@ func TestMailRelays(t *testing.T) {
 			})
 			if row.problem != "" {
 				if files, _ := os.ReadDir(box); len(files) > 0 {
-					t.Error("mail was sent over a connection that is not trusted")
+					t.Errorf("the relay received %d emails over an untrusted connection, want 0", len(files))
 				}
 				return
 			}
@@ -104,7 +104,7 @@ func TestMailRelays(t *testing.T) {
 				reached[l.to] = strings.HasSuffix(l.id, "@example.net>")
 			}
 			if !reached["soc@example.net"] || !reached["noc@example.net"] {
-				t.Errorf("recipients, and whether their Message-ID is right: %v", reached)
+				t.Errorf("recipients with a Message-ID in example.net = %v, want true for soc@example.net and noc@example.net", reached)
 			}
 		})
 	}

@@ -61,7 +61,7 @@ func (s *street) run(on *routers.Lab, commands string) {
 	for line := range strings.Lines(commands) {
 		if argv := strings.Fields(line); len(argv) > 0 {
 			if r := s.command(on, argv...); r.Code != 0 {
-				s.t.Fatalf("%s: exit code %d, %s", strings.TrimSpace(line), r.Code, r.Stderr)
+				s.t.Fatalf("%s: exit code %d, want 0: %s", strings.TrimSpace(line), r.Code, r.Stderr)
 			}
 		}
 	}
@@ -69,7 +69,7 @@ func (s *street) run(on *routers.Lab, commands string) {
 
 func (s *street) command(on *routers.Lab, argv ...string) routers.Result {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("it does not end"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the process to exit"))
 	defer cancel()
 	r, err := on.Run(ctx, nil, argv...)
 	if err != nil {
@@ -88,10 +88,10 @@ func (s *street) receive(on *routers.Lab, name, spec string) func() map[string]u
 	s.capturing(on, p)
 	return func() map[string]uint64 {
 		s.t.Helper()
-		ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("it does not end"))
+		ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the process to exit"))
 		defer cancel()
 		if code, err := p.Stop(ctx); err != nil || code != 0 {
-			s.t.Errorf("%s: exit code %d, %v", name, code, err)
+			s.t.Errorf("%s after SIGTERM: exit code %d, error %v; want 0 and no error", name, code, err)
 		}
 		return totals(s.t, strings.Join(p.Tail(1000), "\n"))
 	}
@@ -100,9 +100,9 @@ func (s *street) receive(on *routers.Lab, name, spec string) func() map[string]u
 // capturing waits until somebody on the machine sees packets; p is who should.
 func (s *street) capturing(on *routers.Lab, p *routers.Process) {
 	s.t.Helper()
-	eventually(s.t, p.Name()+" sees packets", func(context.Context) error {
+	eventually(s.t, p.Name()+" is capturing packets", func(context.Context) error {
 		if r := s.command(on, "cat", "/proc/net/packet"); strings.Count(r.Stdout, "\n") < 2 {
-			return errors.New("no socket")
+			return errors.New("no packet socket is open")
 		}
 		return p.Check()
 	})
@@ -113,7 +113,7 @@ func (s *street) send(on *routers.Lab, spec string) map[string]uint64 {
 	s.t.Helper()
 	r := s.command(on, binary, "lab", "traffic", "send", "--totals", writeFile(s.t, on, "send.yaml", spec))
 	if r.Code != 0 {
-		s.t.Fatalf("exit code %d, %s", r.Code, r.Stderr)
+		s.t.Fatalf("lab traffic send: exit code %d, want 0: %s", r.Code, r.Stderr)
 	}
 	return totals(s.t, r.Stdout)
 }
@@ -125,7 +125,7 @@ func totals(t *testing.T, text string) map[string]uint64 {
 	for lines := bufio.NewScanner(strings.NewReader(text)); lines.Scan(); {
 		var s traffic.Sample
 		if err := json.Unmarshal(lines.Bytes(), &s); err != nil || !s.Total {
-			t.Fatalf("%v in %q", err, lines.Text())
+			t.Fatalf("want a JSON sample of totals, got error %v for the line %q", err, lines.Text())
 		}
 		out[s.Class+" "+string(s.Event)] = s.Packets
 	}
@@ -172,12 +172,12 @@ trips:
 		atVisitor()
 		for _, class := range []string{"attack", "carpet"} {
 			if n := sent[class+" sent"]; n < 100 || got[class+" received"] != n {
-				t.Errorf("%s: %d packets sent, %d received", class, n, got[class+" received"])
+				t.Errorf("%s: %d packets sent and %d received, want equal numbers of at least 100", class, n, got[class+" received"])
 			}
 			delete(sent, class+" sent")
 		}
 		if got["link received"] < 20 {
-			t.Errorf("at the link address: %v", got)
+			t.Errorf("the customer's totals = %v, want at least 20 for \"link received\"", got)
 		}
 		want := map[string]uint64{"hop sent": 1, "hop answered": 1, "end sent": 1, "end answered": 1}
 		for _, class := range []string{"web", "names", "ping", "session", "office", "pmtud"} {
@@ -204,10 +204,10 @@ trips:
 		got := s.receive(s.customer, "recording", fmt.Sprintf("watches: [{class: replayed, match: dst 203.0.113.20/32 proto tcp dport %d}]", routers.Port))
 		r := s.command(s.visitor, binary, "lab", "traffic", "replay", path, "--to", "203.0.113.20", "--from", "198.18.0.0/24", "--speed", "100", "--totals")
 		if sent := totals(t, r.Stdout)["attack sent"]; r.Code != 0 || sent != 50 {
-			t.Errorf("exit code %d, %d packets sent: %s", r.Code, sent, r.Stderr)
+			t.Errorf("lab traffic replay: exit code %d and %d packets sent, want 0 and 50: %s", r.Code, sent, r.Stderr)
 		}
 		if n := got()["replayed received"]; n != 50 {
-			t.Errorf("%d packets received", n)
+			t.Errorf("the customer received %d replayed packets, want 50", n)
 		}
 	})
 
@@ -215,7 +215,7 @@ trips:
 		s.run(s.edge, "ip link set customer down")
 		sent := s.send(s.visitor, `trips: [{class: web, kind: tcp, to: 203.0.113.10, duration: 300ms, patience: 200ms}]`)
 		if diff := cmp.Diff(map[string]uint64{"web sent": 3, "web lost": 3}, sent); diff != "" {
-			t.Errorf("(-want +got):\n%s", diff)
+			t.Errorf("totals (-want +got):\n%s", diff)
 		}
 	})
 }
@@ -233,31 +233,31 @@ func TestTrafficRefuses(t *testing.T) {
 		argv       []string
 	}{
 		{"unknown key", "flowz: []", 2, "flowz", []string{"send"}},
-		{"above the bound", strings.Replace(flow, "pps: 10", "pps: 50000", 1), 2, "from 1 to 20000", []string{"send"}},
-		{"no way", flow, 1, "there is no way from here to 203.0.113.10", []string{"send"}},
+		{"rate above the limit", strings.Replace(flow, "pps: 10", "pps: 50000", 1), 2, "from 1 to 20000", []string{"send"}},
+		{"no route", flow, 1, "there is no way from here to 203.0.113.10", []string{"send"}},
 		{"nothing to send", "duration: 1s", 1, "write flows or trips", []string{"send"}},
 		{"not an address of this node", "trips: [{class: a, kind: ping, from: 203.0.113.7, to: 127.0.0.1, duration: 1s}]", 1, "is it an address of this node?", []string{"send"}},
 		{"no such interface", "duration: 1s", 1, `there is no interface "eth7" here; there are lo`, []string{"receive", "--interface", "eth7"}},
-		{"a service that is elsewhere", `{interfaces: [lo], answers: [{kind: tcp, at: "203.0.113.7:80"}]}`, 1, "cannot answer tcp", []string{"receive"}},
-		{"no recording", "this is none", 1, "cannot read the recording: this is no capture", []string{"replay", "--to", "127.0.0.1"}},
-		{"a recording to nowhere", "", 2, "--to", []string{"replay", "--to", "home"}},
+		{"service on a foreign address", `{interfaces: [lo], answers: [{kind: tcp, at: "203.0.113.7:80"}]}`, 1, "cannot answer tcp", []string{"receive"}},
+		{"file is not a capture", "this is none", 1, "cannot read the recording: this is no capture", []string{"replay", "--to", "127.0.0.1"}},
+		{"invalid replay destination", "", 2, "--to", []string{"replay", "--to", "home"}},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			file := writeFile(t, l, "spec.yaml", r.spec)
 			got := s.command(l, append(append([]string{binary, "lab", "traffic"}, r.argv...), file)...)
 			if got.Code != r.code || !strings.Contains(oneLine(got), r.want) {
-				t.Errorf("exit code %d, want %d; %q is not in %q", got.Code, r.code, r.want, oneLine(got))
+				t.Errorf("exit code %d, output %q; want %d and %q", got.Code, oneLine(got), r.code, r.want)
 			}
 		})
 	}
-	t.Run("no rights", func(t *testing.T) {
+	t.Run("no capabilities", func(t *testing.T) {
 		file := writeFile(t, l, "spec.yaml", flow)
 		for _, argv := range [][]string{{"send"}, {"receive", "--interface", "lo"}} {
 			argv = append([]string{"setpriv", "--bounding-set=-all", "--inh-caps=-all", binary, "lab", "traffic"}, argv...)
 			got := s.command(l, append(argv, file)...)
 			if got.Code != 1 || !strings.Contains(oneLine(got), "run it as root") {
-				t.Errorf("%s: exit code %d, %s", argv, got.Code, oneLine(got))
+				t.Errorf("%s: exit code %d, output %q; want 1 and \"run it as root\"", argv, got.Code, oneLine(got))
 			}
 		}
 	})
@@ -273,7 +273,7 @@ func TestTrafficPage(t *testing.T) {
 		for f := range reflect.TypeOf(of).Fields() {
 			key, _, _ := strings.Cut(f.Tag.Get("yaml"), ",")
 			if !strings.Contains(text, key+":") && !strings.Contains(docsPage(t, "contributing/lab.md"), "`"+key+"`") {
-				t.Errorf("the page does not know the key %s of %T", key, of)
+				t.Errorf("docs/contributing/lab.md does not mention the key %s of %T", key, of)
 			}
 		}
 	}

@@ -174,23 +174,23 @@ func TestTsharkAgrees(t *testing.T) {
 	}
 	trees := tsharkReads(t, rules)
 	if len(trees) != count {
-		t.Fatalf("tshark shows %d packets of %d", len(trees), count)
+		t.Fatalf("tshark decoded %d packets, want %d", len(trees), count)
 	}
 	for i, tree := range trees {
 		rule := rules[i]
 		family, components, err := tsharkMatch(tree, true)
 		if err != nil {
-			t.Fatalf("%s: %v", rule.Match, err)
+			t.Fatalf("cannot read tshark's match for %s: %v", rule.Match, err)
 		}
 		if family != rule.Match.Family {
-			t.Errorf("%s: tshark says %s", rule.Match, family)
+			t.Errorf("%s: tshark decoded the family %s, want %s", rule.Match, family, rule.Match.Family)
 		}
 		if diff := cmp.Diff(tsharkSees(rule.Match), components, cmpopts.EquateComparable(netip.Prefix{}), cmpopts.EquateEmpty()); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", rule.Match, diff)
 		}
 		fields, err := tsharkAction(tree)
 		if err != nil {
-			t.Fatalf("%s: %v", rule, err)
+			t.Fatalf("cannot read tshark's action for %s: %v", rule, err)
 		}
 		if diff := cmp.Diff(tsharkShows(rule.Actions[0]), fields); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", rule.Actions[0], diff)
@@ -215,10 +215,10 @@ func TestTsharkMisreads(t *testing.T) {
 		name, rule string
 		read       bool
 	}{
-		{"nothing of these", "dst 192.0.2.0/24 proto tcp dport 80 len 100-200 dscp 10 => discard", true},
+		{"rule without a known limitation", "dst 192.0.2.0/24 proto tcp dport 80 len 100-200 dscp 10 => discard", true},
 		{"offset", "src ::1234:5678:9a00:0/65-104 proto tcp => discard", false},
 		{"list of TCP flags", "dst 192.0.2.0/24 tcp-flags syn&!ack => discard", false},
-		{"what follows TCP flags", "dst 192.0.2.0/24 tcp-flags syn len 100 => discard", false},
+		{"component after TCP flags", "dst 192.0.2.0/24 tcp-flags syn len 100 => discard", false},
 		{"TCP flags above the lower octet", "dst 192.0.2.0/24 tcp-flags 0x100 => discard", false},
 		{"flow label", "dst 2001:db8::/32 label 5 => discard", false},
 	} {
@@ -235,7 +235,7 @@ func TestTsharkMisreads(t *testing.T) {
 			}
 			read := err == nil && cmp.Equal(rule.Match.Components, components, cmpopts.EquateComparable(netip.Prefix{}))
 			if read != tt.read {
-				t.Errorf("read is %t, want %t: %v, %v; what is read belongs into TestTsharkAgrees", read, tt.read, components, err)
+				t.Errorf("tshark decodes the match correctly = %t, want %t (components %v, error %v); if it now can, compare it in TestTsharkAgrees", read, tt.read, components, err)
 			}
 		})
 	}
@@ -244,7 +244,7 @@ func TestTsharkMisreads(t *testing.T) {
 		rule := flowspec.Rule{Match: flowspec.Match{Family: flowspec.IPv6, Components: []flowspec.Component{flowspec.Proto(6)}}, Actions: []flowspec.Action{a}}
 		tree := tsharkReads(t, []flowspec.Rule{rule})[0]
 		if shown := tsharkAttribute(tree, "25"); shown == nil || strings.Contains(fmt.Sprint(shown), "2001:db8::1") {
-			t.Errorf("tshark shows %v: if that is the address, compare it in TestTsharkAgrees", shown)
+			t.Errorf("tshark shows attribute 25 as %v, want it present but without the decoded address; if tshark now decodes it, compare it in TestTsharkAgrees", shown)
 		}
 	})
 }

@@ -35,7 +35,7 @@ func TestTutorial(t *testing.T) {
 	routers.Require(t)
 	blocks := readBlocks(t, "contributing/tutorial.md")
 	if len(blocks) < 10 {
-		t.Fatalf("the tutorial has %d blocks only: its form has changed", len(blocks))
+		t.Fatalf("the tutorial has %d sh blocks, want at least 10", len(blocks))
 	}
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	path := filepath.Join(l.Dir(), "bin")
@@ -51,14 +51,14 @@ func TestTutorial(t *testing.T) {
 	defer cancel()
 	r, err := l.Run(ctx, []string{"PATH=" + path + ":" + os.Getenv("PATH")}, "bash", "-c", "exec 2>&1; . "+file)
 	if err != nil {
-		t.Errorf("%v", err)
+		t.Errorf("running the tutorial: %v", err)
 	}
 	rest := r.Stdout
 	for i, b := range blocks {
 		_, after, began := strings.Cut(rest, mark(i)+"\n")
 		got, _, ended := strings.Cut(after, mark(i+1)+"\n")
 		if !began || !ended {
-			t.Fatalf("line %d: the block did not get to its end (exit code %d):\n%s\nprinted:\n%s", b.line, r.Code, b.commands, after)
+			t.Fatalf("line %d: the block did not finish (exit code %d):\n%s\nprinted:\n%s", b.line, r.Code, b.commands, after)
 		}
 		rest = after
 		if b.shown != "" && !matches(b.shown, got) {
@@ -98,7 +98,7 @@ func readBlocks(t *testing.T, page string) []block {
 			into = &out[len(out)-1].commands
 		case l == "```text\n":
 			if len(out) == 0 || out[len(out)-1].shown != "" {
-				t.Fatalf("line %d shows the output of no block", line)
+				t.Fatalf("line %d: text block without a preceding sh block", line)
 			}
 			into = &out[len(out)-1].shown
 		}
@@ -125,21 +125,21 @@ func TestMatches(t *testing.T) {
 		name, shown, got string
 		want             bool
 	}{
-		{"same", "a\nb\n", "a\nb\n", true},
-		{"other", "a\nb\n", "a\nc\n", false},
-		{"one more", "a\n", "a\nb\n", false},
-		{"one less", "a\nb\n", "a\n", false},
-		{"part of a line", "in … days\n", "in 3 days\n", true},
-		{"part of another line", "in … days\n", "in 3 nights\n", false},
-		{"not over lines", "in … days\n", "in 3\n days\n", false},
-		{"lines", "a\n…\nd\n", "a\nb\nc\nd\n", true},
-		{"no lines", "a\n…\nd\n", "a\nd\n", true},
-		{"only those lines", "a\n…\nd\n", "a\nb\nc\n", false},
-		{"nothing special", "a.c\n", "abc\n", false},
+		{"equal lines", "a\nb\n", "a\nb\n", true},
+		{"different line", "a\nb\n", "a\nc\n", false},
+		{"extra line", "a\n", "a\nb\n", false},
+		{"missing line", "a\nb\n", "a\n", false},
+		{"wildcard within a line", "in … days\n", "in 3 days\n", true},
+		{"different text after the wildcard", "in … days\n", "in 3 nights\n", false},
+		{"wildcard within a line matches no line break", "in … days\n", "in 3\n days\n", false},
+		{"wildcard line matches several lines", "a\n…\nd\n", "a\nb\nc\nd\n", true},
+		{"wildcard line matches zero lines", "a\n…\nd\n", "a\nd\n", true},
+		{"missing line after the wildcard line", "a\n…\nd\n", "a\nb\nc\n", false},
+		{"dot is literal", "a.c\n", "abc\n", false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if got := matches(tt.shown, tt.got); got != tt.want {
-				t.Errorf("matches = %v", got)
+				t.Errorf("matchesShownOutput(%q, %q) = %v, want %v", tt.shown, tt.got, got, tt.want)
 			}
 		})
 	}

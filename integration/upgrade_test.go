@@ -61,7 +61,7 @@ func testUpgrade(t *testing.T, commit string, level int, atOnce bool) {
 			c.as("viewer").status(&s)
 			for _, n := range s.Nodes {
 				if !n.Answered || n.Unready != "" {
-					return fmt.Errorf("%+v", s)
+					return fmt.Errorf("got the status %+v, want all nodes to respond and be ready", s)
 				}
 			}
 			return nil
@@ -97,9 +97,9 @@ func testUpgrade(t *testing.T, commit string, level int, atOnce bool) {
 		return n
 	}
 	if n := journals(); n > 0 && level == 2 {
-		t.Errorf("%d nodes have a journal, which the old version does not read", n)
+		t.Errorf("%d nodes have a journal at cluster level 2, want 0 because the old version cannot read it", n)
 	}
-	eventually(t, "the upgrade is finished", func(context.Context) error { // it is refused while a node does not answer within a second
+	eventually(t, "cluster finalize succeeds", func(context.Context) error { // it fails if a node does not respond within a second
 		if r := c.as("admin").run("cluster", "finalize", "--reason", "all are upgraded"); r.Code != 0 {
 			return fmt.Errorf("exit code %d: %s", r.Code, oneLine(r))
 		}
@@ -109,7 +109,7 @@ func testUpgrade(t *testing.T, commit string, level int, atOnce bool) {
 	order("203.0.113.204")
 	order("203.0.113.205")
 	if gaps := c.witness.Absent(first.Match.Key()); len(gaps) > 0 {
-		t.Errorf("the witness was without %s: %v", first, gaps)
+		t.Errorf("the witness router lost %s during %v, want no gap", first, gaps)
 	}
 	c.neverBeyond()
 }

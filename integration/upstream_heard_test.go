@@ -114,12 +114,12 @@ func withdrawnFromBIRD(ctx context.Context, t *testing.T, l *routers.Lab) map[st
 			words := strings.Fields(line) // received, rejected, filtered, ignored, accepted
 			n, err := strconv.Atoi(words[len(words)-1])
 			if err != nil {
-				t.Fatalf("BIRD shows %q: %v", line, err)
+				t.Fatalf("cannot parse BIRD's withdrawal counters %q: %v", line, err)
 			}
 			out[name] += n
 		}
 		if _, ok := out[name]; !ok {
-			t.Fatalf("BIRD does not count withdrawals of %s:\n%s", name, r.Stdout)
+			t.Fatalf("BIRD shows no withdrawal counters for %s:\n%s", name, r.Stdout)
 		}
 	}
 	return out

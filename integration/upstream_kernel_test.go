@@ -54,7 +54,7 @@ func TestUpstreamKernel(t *testing.T) {
 		t.Helper()
 		file := writeFile(t, l, "change.conf", strings.Join(lines, "\n")+"\n")
 		if r, err := l.Run(ctx, nil, "vtysh", "--vty_socket", filepath.Join(l.Dir(), "frr"), "-f", file); err != nil || r.Code != 0 {
-			t.Fatalf("FRR does not take %q: %+v, %v", lines, r, err)
+			t.Fatalf("FRR rejected %q: %+v, %v", lines, r, err)
 		}
 	}
 
@@ -75,7 +75,7 @@ func TestUpstreamKernel(t *testing.T) {
 				}
 				got[p] = strings.Contains(r.Stderr, "Invalid argument") // so the kernel answers for a blackhole
 				if !got[p] && !strings.Contains(r.Stdout, " via ") {
-					return fmt.Errorf("%s: %+v", p, r)
+					return fmt.Errorf("ip route get %s = %+v, want a blackhole or a next hop", p, r)
 				}
 				wanted[p] = want && (p == all || p == in6(all))
 			}
@@ -85,20 +85,20 @@ func TestUpstreamKernel(t *testing.T) {
 			return nil
 		})
 	}
-	discards("all is forwarded before", false)
+	discards("the edge router initially forwards everything", false)
 	ask := func() {
 		announce(upstreamRoute(t, all, 1<<62, "transit-a"), upstreamRoute(t, in6(all), 1<<62, "transit-a"),
 			upstreamRoute(t, class, 1<<62, "transit-a/123"), upstreamRoute(t, in6(class), 1<<62, "transit-a/123"))
 	}
 	ask()
-	heard.see(t, "the provider is asked", provider)
-	discards("the router discards too, and no class of packets", true)
+	heard.see(t, "the provider has the routes", provider)
+	discards("the edge router discards the blackholed addresses, but not those with a packet class", true)
 
 	announce()
-	heard.see(t, "the provider is not asked any more", map[string][]string{})
+	heard.see(t, "the provider's routes are withdrawn", map[string][]string{})
 	configure("no ip route 192.0.2.66/32 blackhole", "no ipv6 route 100::1/128 blackhole")
 	ask()
-	eventually(t, "without the discard routes FRR does not use what the node announces", func(ctx context.Context) error {
+	eventually(t, "FRR marks the next hop as inaccessible without the discard routes", func(ctx context.Context) error {
 		for family, p := range map[string]string{"ipv4": all, "ipv6": in6(all)} {
 			r, err := l.Run(ctx, nil, "vtysh", "--vty_socket", filepath.Join(l.Dir(), "frr"), "-d", "bgpd", "-c", "show bgp "+family+" unicast "+p)
 			if err != nil || !strings.Contains(r.Stdout, "inaccessible") {
@@ -107,15 +107,15 @@ func TestUpstreamKernel(t *testing.T) {
 		}
 		return nil
 	})
-	discards("so it forwards", false)
-	heard.see(t, "and asks nobody", map[string][]string{})
+	discards("the edge router forwards without the discard routes", false)
+	heard.see(t, "the provider has no route without the discard routes", map[string][]string{})
 	configure("ip nht resolve-via-default", "ipv6 nht resolve-via-default")
-	heard.see(t, "by the default route it asks the provider", provider)
-	discards("and forwards", false)
+	heard.see(t, "the provider has the routes with resolve-via-default", provider)
+	discards("the edge router forwards with resolve-via-default", false)
 	configure("ip route 192.0.2.66/32 blackhole", "ipv6 route 100::1/128 blackhole")
-	discards("with the discard routes it discards again", true)
+	discards("the edge router discards again with the discard routes restored", true)
 
 	announce()
-	heard.see(t, "all is withdrawn", map[string][]string{})
-	discards("all is forwarded again", false)
+	heard.see(t, "all routes are withdrawn", map[string][]string{})
+	discards("the edge router forwards everything again", false)
 }

@@ -79,7 +79,7 @@ func TestUpstreamTagOfOthers(t *testing.T) {
 			}
 			r, err := l.Run(ctx, nil, "gobgp", "-u", edge.String(), "global", "rib", "add", "203.0.113.50/32", "nexthop", "192.0.2.50", "community", "65010:9001")
 			if err != nil || r.Code != 0 {
-				t.Fatalf("gobgpd does not take the route: %+v, %v", r, err)
+				t.Fatalf("gobgpd rejected the route: %+v, %v", r, err)
 			}
 			return providers(ctx, t, l)
 		}},
@@ -90,7 +90,7 @@ func TestUpstreamTagOfOthers(t *testing.T) {
 			defer cancel()
 			heard := tt.start(ctx, t, l)
 			startAnnouncer(ctx, t, l, edge.String()).route("add", "203.0.113.20/32", "65010:9001,no-export")
-			heard.see(t, "transit-a hears what the node asks, and nothing else", map[string][]string{
+			heard.see(t, "transit-a has only the node's route", map[string][]string{
 				"transit-a": {"203.0.113.20/32 discards 65535:666 rt:64510:666 64510:1:666 med 0"},
 			})
 		})

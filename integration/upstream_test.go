@@ -189,14 +189,14 @@ func leaksNothing(t *testing.T, node announcer, heard hearers) {
 	node.route("add", "203.0.113.20/32", "65010:9001,no-export")
 	node.route("add", "203.0.113.128/25", "65010:1") // any other route
 	other := []string{"203.0.113.128/25 forwards 65010:1 65010:0:1 med "}
-	eventually(t, "all hear the other route only", func(ctx context.Context) error {
+	eventually(t, "all neighbours have only the ordinary route", func(ctx context.Context) error {
 		got, err := heard(ctx)
 		if err != nil {
 			return err
 		}
 		for _, name := range []string{"transit-a", "transit-b", "peer"} {
 			if len(got[name]) != 1 || !strings.HasPrefix(got[name][0], other[0]) {
-				return fmt.Errorf("%s has %q", name, got[name])
+				return fmt.Errorf("%s has %q, want one route that begins with %q", name, got[name], other[0])
 			}
 		}
 		return nil
@@ -237,7 +237,7 @@ func passesOn(t *testing.T, node announcer, heard hearers, both bool) {
 	a := " discards 65535:666 rt:64510:666 64510:1:666 med 0"
 	one, three := "203.0.113.22/32 forwards 64510:123 med 0", "203.0.113.23/32 forwards 64510:123 64510:389 64510:11211 med 0"
 	b := hears("203.0.113.21/32 discards 64520:666 med 0")
-	heard.see(t, "each provider hears its own communities, and the peer nothing", map[string][]string{
+	heard.see(t, "each provider has its routes with its own communities, and the peer has none", map[string][]string{
 		"transit-a": hears("203.0.113.20/32"+a, "203.0.113.21/32"+a, one, three), "transit-b": b,
 	})
 	route("del", "203.0.113.20/32", "")
@@ -256,7 +256,7 @@ func enable(t *testing.T, text string) string {
 	before, lines, ok := strings.Cut(text, "\n! "+first)
 	lines, after, end := strings.Cut(lines, "\n!\n! TO DO BY HAND")
 	if !ok || !end {
-		t.Fatalf("there are no lines from %q on to enable in:\n%s", first, text)
+		t.Fatalf("found no commented-out lines that begin with %q in:\n%s", first, text)
 	}
 	return before + "\n" + first + strings.ReplaceAll(lines, "\n! ", "\n") + "\n! " + after
 }
@@ -266,7 +266,7 @@ func sessionUp(t *testing.T, text, shut string) string {
 	t.Helper()
 	before, after, ok := strings.Cut(text, shut)
 	if !ok {
-		t.Fatalf("there is no %q in:\n%s", shut, text)
+		t.Fatalf("cannot remove %q: it does not occur in:\n%s", shut, text)
 	}
 	return before + after
 }
@@ -293,7 +293,7 @@ func TestUpstreamFRR(t *testing.T) {
 	vtysh := func(ctx context.Context, args ...string) string {
 		r, err := l.Run(ctx, nil, append([]string{"vtysh", "--vty_socket", filepath.Join(l.Dir(), "frr")}, args...)...)
 		if err != nil || r.Code != 0 {
-			t.Fatalf("FRR does not take %q: %+v, %v", args, r, err)
+			t.Fatalf("FRR rejected %q: %+v, %v", args, r, err)
 		}
 		return r.Stdout
 	}
@@ -308,7 +308,7 @@ func TestUpstreamFRR(t *testing.T) {
 		}
 		return nil
 	})
-	heard.see(t, "nobody hears the node", map[string][]string{})
+	heard.see(t, "no neighbour has a route from the node", map[string][]string{})
 
 	text, _ = setup.Print(setup.FRR, upstreamEdge(t))
 	text = exports(enable(t, text)) + "router bgp 65010\n no neighbor tidegate-edge shutdown\nexit\n"
@@ -323,12 +323,12 @@ func TestUpstreamFRR(t *testing.T) {
 	vtysh(ctx, "-f", writeFile(t, l, "again.conf", text))
 	const toA, toB = " discards 65535:666 rt:64510:666 64510:1:666 med 0", " discards 64520:666 med 0"
 	one, six := "203.0.113.21/32", in6("203.0.113.21/32")
-	heard.see(t, "what is no longer official leaves", map[string][]string{"transit-a": {six + toA, one + toA}, "transit-b": {six + toB, one + toB}})
+	heard.see(t, "routes that are no longer official are withdrawn", map[string][]string{"transit-a": {six + toA, one + toA}, "transit-b": {six + toB, one + toB}})
 	node.route("add", "203.0.113.20/32", "65010:9001,no-export")
 	heard.see(t, "the next route arrives", map[string][]string{"transit-a": {six + toA, "203.0.113.20/32" + toA, one + toA}, "transit-b": {six + toB, one + toB}})
 	after := withdrawnFromBIRD(ctx, t, l)
 	if a, b := after["transit_a"]-before["transit_a"], after["transit_b"]-before["transit_b"]; a != 4 || b != 0 {
-		t.Errorf("transit-a lost %d routes and transit-b %d, want the 4 that are no longer official, and none", a, b)
+		t.Errorf("transit-a received %d withdrawals and transit-b %d, want 4 (the routes that are no longer official) and 0", a, b)
 	}
 }
 
@@ -353,14 +353,14 @@ func TestUpstreamBIRD(t *testing.T) {
 	birdc := func(ctx context.Context, command string) string {
 		r, err := l.Run(ctx, nil, "birdc", "-s", filepath.Join(l.Dir(), "bird.ctl"), command)
 		if err != nil || r.Code != 0 {
-			t.Fatalf("BIRD does not %s: %+v, %v", command, r, err)
+			t.Fatalf("birdc %s failed: %+v, %v", command, r, err)
 		}
 		return r.Stdout
 	}
 	configure := func(text string) {
 		writeFile(t, l, "bird.conf", "router id 127.0.0.11;\nprotocol device {}\n"+text)
 		if out := birdc(ctx, "configure"); !strings.Contains(out, "Reconfigur") {
-			t.Fatalf("BIRD does not take the configuration: %s\n%s", out, text)
+			t.Fatalf("BIRD rejected the configuration: %s\n%s", out, text)
 		}
 	}
 	text, _ := setup.Print(setup.BIRD, upstreamEdge(t))
@@ -371,21 +371,21 @@ func TestUpstreamBIRD(t *testing.T) {
 		}
 		return nil
 	})
-	heard.see(t, "nobody hears the node", map[string][]string{})
+	heard.see(t, "no neighbour has a route from the node", map[string][]string{})
 
 	text = sessionUp(t, text, "disabled yes;")
 	text = strings.ReplaceAll(text, "\n#   if", "\n  if") // classes: once the kernel protocol leaves them out
 	text += fmt.Sprintf(birdOperator, "if tidegate_edge_not_installed() then reject;", "tidegate_edge_to_transit_a();", "tidegate_edge_to_transit_b();", "tidegate_edge_reject();")
 	configure(text)
 	passesOn(t, node, heard, true)
-	eventually(t, "the edge router discards what it asks the providers to discard, and no class of packets", func(ctx context.Context) error {
+	eventually(t, "the edge router discards the blackholed addresses, but not those with a packet class", func(ctx context.Context) error {
 		for family, want := range map[string]string{"-4": "203.0.113.21", "-6": strings.TrimSuffix(in6("203.0.113.21/32"), "/128")} {
 			r, err := l.Run(ctx, nil, "ip", family, "route", "show", "type", "blackhole")
 			if err != nil {
 				return err
 			}
 			if !strings.HasPrefix(r.Stdout, "blackhole "+want+" ") || strings.Count(r.Stdout, "\n") != 1 {
-				return fmt.Errorf("it discards %q", r.Stdout)
+				return fmt.Errorf("the kernel's blackhole routes are %q, want only %s", r.Stdout, want)
 			}
 		}
 		return nil
@@ -516,11 +516,11 @@ func TestUpstreamSpeaker(t *testing.T) {
 	one := route("203.0.113.20/32", 1<<62, "transit-a")
 	six := in6("203.0.113.20/32")
 	announce(one, route(six, 1<<62, "transit-a"), route("203.0.113.21/32", 1<<62, "transit-a", "transit-b"), route("203.0.113.22/32", 1<<62, "transit-a/123"))
-	heard.see(t, "each provider hears what it is asked", map[string][]string{
+	heard.see(t, "each provider has its routes", map[string][]string{
 		"transit-a": {six + a, "203.0.113.20/32" + a, "203.0.113.21/32" + a, "203.0.113.22/32 forwards 64510:123 med 0"}, "transit-b": {"203.0.113.21/32" + b},
 	})
 	announce(one, route("203.0.113.21/32", now()+wanted.Instant(2*time.Second), "transit-b")) // one upstream ends, the other soon
-	heard.see(t, "one upstream goes on without the other, until its end", map[string][]string{"transit-a": {"203.0.113.20/32" + a}})
+	heard.see(t, "only the unexpired route remains", map[string][]string{"transit-a": {"203.0.113.20/32" + a}})
 	announce()
-	heard.see(t, "all is withdrawn", map[string][]string{})
+	heard.see(t, "all routes are withdrawn", map[string][]string{})
 }

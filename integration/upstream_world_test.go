@@ -174,7 +174,7 @@ func TestProviderHearsNothingWrong(t *testing.T) {
 	t.Logf("answers: %v", a.answers)
 	for _, code := range []string{"mitigated", "already active", "refused", "withdrawn", "extended"} {
 		if a.answers[code] < 10 {
-			t.Errorf("%d orders were answered %q: this says little", a.answers[code], code)
+			t.Errorf("%d requests had the outcome %q, want at least 10 for meaningful coverage", a.answers[code], code)
 		}
 	}
 
@@ -187,7 +187,7 @@ func TestProviderHearsNothingWrong(t *testing.T) {
 		a.order(15*time.Second, 25*time.Second)
 		a.look()
 	}
-	a.judge("the last orders")
+	a.judge("the last requests")
 	leader := c.leader()
 	survivor := remaining(c.members, leader)[0]
 	for _, m := range remaining(c.members, survivor) {
@@ -195,12 +195,12 @@ func TestProviderHearsNothingWrong(t *testing.T) {
 	}
 	a.judge("with one node left")
 	if len(a.expected(providers()[0], time.Now())) == 0 {
-		t.Error("nothing was announced by the one node that is left")
+		t.Error("no request for transit-a is active after the kills, want at least one to observe its expiry")
 	}
-	eventually(t, "everything is gone", func(context.Context) error {
+	eventually(t, "all routes have expired", func(context.Context) error {
 		for _, p := range providers() {
 			if got := slices.Concat(a.heard(p), a.announced(p)); len(got) > 0 {
-				return fmt.Errorf("%s has %v", p.name, got)
+				return fmt.Errorf("%s has %v, want no route", p.name, got)
 			}
 		}
 		return nil
@@ -282,7 +282,7 @@ func (a *asking) ask(ctx context.Context, request string, life time.Duration) {
 	})
 	switch {
 	case err != nil && ctx.Err() != nil:
-		a.t.Fatalf("nobody answers: %v", err)
+		a.t.Fatalf("Start timed out: %v", err)
 	case err != nil:
 		a.answers["refused"]++
 	case r.GetVerdict().GetKind() == pb.VerdictKind_VERDICT_KIND_MITIGATED:
@@ -291,7 +291,7 @@ func (a *asking) ask(ctx context.Context, request string, life time.Duration) {
 	case r.GetVerdict().GetKind() == pb.VerdictKind_VERDICT_KIND_MERGED:
 		a.answers["already active"]++
 	default:
-		a.t.Errorf("%s is answered %v", target, r.GetVerdict())
+		a.t.Errorf("Start(%s) returned the verdict %v, want mitigated or merged", target, r.GetVerdict())
 	}
 }
 
@@ -402,18 +402,18 @@ func (a *asking) judge(when string) {
 	a.t.Helper()
 	for _, p := range providers() {
 		for who, routes := range map[string]func(provider) []heardRoute{p.name: a.heard, "the witness for " + p.name: a.announced} {
-			eventually(a.t, when+": "+who+" has what was accepted", func(context.Context) error {
+			eventually(a.t, when+": "+who+" has exactly the accepted routes", func(context.Context) error {
 				before := time.Now()
 				got := a.check(who, p, routes(p), before)
 				might, must := a.expected(p, before.Add(-askSlack)), a.expected(p, time.Now().Add(askSlack))
 				for at := range got {
 					if !might[at] {
-						return fmt.Errorf("nobody asks for %s", at)
+						return fmt.Errorf("has a route to %s, which no active request covers", at)
 					}
 				}
 				for at := range must {
 					if !got[at] {
-						return fmt.Errorf("%s is missing among %d", at, len(got))
+						return fmt.Errorf("%s is missing among %d routes", at, len(got))
 					}
 				}
 				return nil
@@ -430,20 +430,20 @@ func (a *asking) check(who string, p provider, routes []heardRoute, read time.Ti
 		at := h.prefix.Addr()
 		switch {
 		case !h.prefix.IsSingleIP():
-			a.t.Errorf("%s hears %s, which is wider than one address", who, h.prefix)
+			a.t.Errorf("%s has %s, want only host routes", who, h.prefix)
 		case !a.official(at):
-			a.t.Errorf("%s hears %s, which is nobody's", who, at)
+			a.t.Errorf("%s has %s, want only addresses in official prefixes", who, at)
 		case a.protected(at):
-			a.t.Errorf("%s hears %s, which is protected", who, at)
+			a.t.Errorf("%s has %s, want no protected address", who, at)
 		case h.communities != p.communities:
-			a.t.Errorf("%s hears %s with the communities %s", who, at, h.communities)
+			a.t.Errorf("%s has %s with the communities %s, want %s", who, at, h.communities, p.communities)
 		}
 		end := a.lastEnd(p, at)
 		switch {
 		case end.IsZero():
-			a.t.Errorf("%s hears %s, which nobody has ever asked for", who, at)
+			a.t.Errorf("%s has %s, want only addresses that were requested", who, at)
 		case end.Add(goneWithin).Before(read):
-			a.t.Errorf("%s has %s %s after its end", who, at, read.Sub(end))
+			a.t.Errorf("%s still has %s %s after its request ended, want it gone within %s", who, at, read.Sub(end), goneWithin)
 		}
 		if !out[at] && end.After(read) { // the witness hears it from each node
 			asked++
@@ -451,7 +451,7 @@ func (a *asking) check(who string, p provider, routes []heardRoute, read time.Ti
 		out[at] = true
 	}
 	if asked > p.most { // while one node has the next route already, another may still have one that is over
-		a.t.Errorf("%s has %d routes that somebody asks for, and %s takes %d", who, asked, p.name, p.most)
+		a.t.Errorf("%s has %d active routes, want at most %d, the limit of %s", who, asked, p.most, p.name)
 	}
 	return out
 }
@@ -502,7 +502,7 @@ func (a *asking) birdc(name, command string) string {
 	defer cancel()
 	r, err := a.lab.Run(ctx, nil, "birdc", "-s", filepath.Join(a.lab.Dir(), name+".ctl"), command)
 	if err != nil || r.Code != 0 {
-		a.t.Fatalf("cannot ask BIRD to %s: %v %s%s", command, err, r.Stdout, r.Stderr)
+		a.t.Fatalf("birdc %s failed: %v %s%s", command, err, r.Stdout, r.Stderr)
 	}
 	return r.Stdout
 }
