@@ -15,8 +15,10 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestActionsEndToEnd orders every action by the command line and reads what two routers hear: one for rules, one for
-// blackhole routes. Then protection is added, and a policy blackholes what a detector reports.
+// TestEveryActionReachesRouters starts a mitigation with each action on the command line, and
+// checks the tables of a FlowSpec router and of a blackhole (RTBH) router. It then checks that a
+// new protected block removes a blackhole route, and that a policy blackholes the target of a
+// detector's signal.
 func TestActionsEndToEnd(t *testing.T) {
 	s := startSingle(t)
 	holes, err := bgprouter.NewRouter(bgprouter.Config{
@@ -72,7 +74,7 @@ action: {rtbh: true}
 	waitHoles(t, holes, "2001:db8:a:9::3/128 over 100::66", "203.0.113.220/32 over 192.0.2.66", "203.0.113.221/32 over 192.0.2.66",
 		"203.0.113.222/32 over 192.0.2.66", "203.0.113.223/32 over 192.0.2.66")
 
-	// What is protected from now on is not blackholed any more, and never was what was protected before.
+	// The newly protected 203.0.113.222 loses its blackhole route, and the signal adds two.
 	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "edge.yaml", "kind: ProtectedBlock\nname: edge\npurpose: customer-edge\nprefixes: [203.0.113.222/32]\n"))
 	s.as("detector").signal("send", "--attack", "flood", "--target", "203.0.113.230/31", "--vector", "tcp_flood")
 	waitHoles(t, holes, "2001:db8:a:9::3/128 over 100::66", "203.0.113.220/32 over 192.0.2.66", "203.0.113.221/32 over 192.0.2.66",
@@ -87,7 +89,8 @@ action: {rtbh: true}
 	waitHoles(t, holes)
 }
 
-// waitHoles waits until a router hears exactly these blackhole routes, each with the communities that make it one.
+// waitBlackholes waits until r has exactly the given blackhole routes, each with the communities
+// BLACKHOLE and NO_EXPORT.
 func waitHoles(t *testing.T, r *bgprouter.Router, want ...string) {
 	t.Helper()
 	const blackhole, noExport = 0xffff029a, 0xffffff01 // RFC 7999 section 5, RFC 1997

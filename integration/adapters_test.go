@@ -20,7 +20,7 @@ import (
 	"github.com/tidegate/tidegate/internal/signing"
 )
 
-// docsPage reads a page of the documentation.
+// docsPage returns the text of a page in the docs directory.
 func docsPage(t *testing.T, name string) string {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join("..", "docs", name))
@@ -30,7 +30,8 @@ func docsPage(t *testing.T, name string) string {
 	return string(data)
 }
 
-// example is the first block of that language in a page, without its indentation.
+// docsExample returns the first fenced code block of language lang in a page of the manual, without
+// its indentation.
 func example(t *testing.T, name, lang string) string {
 	t.Helper()
 	m := regexp.MustCompile("(?ms)^( *)```" + lang + "\n(.*?)^ *```$").FindStringSubmatch(docsPage(t, name))
@@ -40,7 +41,8 @@ func example(t *testing.T, name, lang string) string {
 	return strings.ReplaceAll("\n"+m[2], "\n"+m[1], "\n")[1:]
 }
 
-// rest is a node with the webhooks that docs/reference/webhooks.md describes.
+// restNode is a single node that serves the REST API and the webhooks configured in
+// docs/reference/webhooks.md.
 type rest struct {
 	*single
 	url string
@@ -63,7 +65,8 @@ func startREST(t *testing.T) *rest {
 	return r
 }
 
-// client has the certificate that the node made for a role; an empty one has none.
+// client returns an HTTPS client with the certificate that the node created for role. If role is
+// empty, the client presents no certificate.
 func (r *rest) client(role string) *http.Client {
 	r.t.Helper()
 	files := auth.FilesIn(filepath.Join(r.lab.Dir(), "n1", "pki", "operator"))
@@ -82,7 +85,8 @@ func (r *rest) client(role string) *http.Client {
 	return &http.Client{Transport: tr}
 }
 
-// ask makes a request; headers are pairs.
+// request sends an HTTP request as role, checks that the response has status code, and returns the
+// decoded JSON body. headers holds alternating names and values.
 func (r *rest) ask(role, method, path, body string, code int, headers ...string) map[string]any {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
@@ -110,7 +114,9 @@ func (r *rest) ask(role, method, path, body string, code int, headers ...string)
 	return out
 }
 
-// TestAdapters: what is not gRPC ends as rules on the router all the same: HTTP, webhooks, FastNetMon.
+// TestHTTPWebhooksAndFastNetMonAnnounceRules checks that each interface other than gRPC can start
+// and end rules on the router: the REST API, the Alertmanager webhook, a signed webhook and the
+// FastNetMon script. It uses the examples from the manual.
 func TestAdapters(t *testing.T) {
 	r := startREST(t)
 	t.Run("HTTP", func(t *testing.T) { r.overHTTP() })
@@ -132,7 +138,7 @@ func (r *rest) overHTTP() {
 	r.waitTable()
 }
 
-// dns are the rules against reflected DNS answers to an address.
+// dnsRules returns the rules that mitigate DNS amplification toward address.
 func dns(address string) []string {
 	return []string{
 		"dst " + address + "/32 proto udp sport 53 => discard",
@@ -161,7 +167,7 @@ func (r *rest) alertmanager() {
 func (r *rest) signed(t *testing.T) {
 	t.Helper()
 	key := []byte("correct-horse-battery")
-	// The signed request of the page is what openssl makes of it.
+	// The signature in the manual's example was computed with openssl. Sign must produce the same.
 	text := regexp.MustCompile(`(?s)Tidegate-Timestamp: (\S+)\nTidegate-Signature: (\S+)\n\n(.*?)\n` + "```").FindStringSubmatch(docsPage(t, "reference/webhooks.md"))
 	if text == nil {
 		t.Fatal("docs/reference/webhooks.md has no example of a signed request")
@@ -170,7 +176,8 @@ func (r *rest) signed(t *testing.T) {
 	if got := signing.Sign(key, text[1], []byte(body)); got != text[2] {
 		t.Errorf("the signature in the page is %s, want %s", text[2], got)
 	}
-	r.ask("", http.MethodPost, "/v1/webhooks/scrubber", body, http.StatusUnauthorized, signing.TimestampHeader, text[1], signing.SignatureHeader, text[2]) // long ago
+	// The timestamp is too old.
+	r.ask("", http.MethodPost, "/v1/webhooks/scrubber", body, http.StatusUnauthorized, signing.TimestampHeader, text[1], signing.SignatureHeader, text[2])
 	stamp := func() string {
 		now := time.Now()
 		return fmt.Sprintf("%d.%09d", now.Unix(), now.Nanosecond())
@@ -178,6 +185,7 @@ func (r *rest) signed(t *testing.T) {
 	first := stamp()
 	r.ask("", http.MethodPost, "/v1/webhooks/scrubber", body, http.StatusOK, signing.TimestampHeader, first, signing.SignatureHeader, signing.Sign(key, first, []byte(body)))
 	r.waitTable(dns("203.0.113.30")...)
+	// A replayed request is rejected.
 	r.ask("", http.MethodPost, "/v1/webhooks/scrubber", body, http.StatusUnauthorized, signing.TimestampHeader, first, signing.SignatureHeader, signing.Sign(key, first, []byte(body)))
 	over := func() {
 		t.Helper()
@@ -192,7 +200,8 @@ func (r *rest) signed(t *testing.T) {
 	r.ask("detector", http.MethodPost, "/v1/webhooks/flowmon", `{"event":"x","targets":"203.0.113.40"}`, http.StatusForbidden)
 }
 
-// script runs the first shell example of a page that calls curl against this node.
+// runCurlExample runs the first shell example of a page, with its curl commands directed at this
+// node.
 func (r *rest) script(t *testing.T, page string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out"))
@@ -205,7 +214,8 @@ func (r *rest) script(t *testing.T, page string) {
 	}
 }
 
-// fastNetMon calls the script of the page as FastNetMon does: by a shell, with the text that it wrote.
+// testFastNetMonScript runs the manual's notify script as FastNetMon does: through a shell, with a
+// recorded attack report on standard input.
 func (r *rest) fastNetMon(t *testing.T) {
 	t.Helper()
 	script := example(t, "guide/flows.md", "bash")

@@ -17,8 +17,10 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// TestAlertmanager: the files of docs/reference/webhooks.md, with a real Prometheus and two real Alertmanagers, one with a token
-// and one with a certificate, make rules on the router when attacks begin, and end them. Only the intervals are shorter.
+// TestAlertmanagerWebhookStartsAndEndsRules runs a real Prometheus and two real Alertmanagers with
+// the configuration files from docs/reference/webhooks.md, but with shorter intervals. One
+// Alertmanager authenticates with a token, the other with a certificate. The router must get rules
+// when alerts fire, and lose them when the alerts resolve.
 func TestAlertmanager(t *testing.T) {
 	for _, program := range []string{"prometheus", "prometheus-alertmanager"} {
 		if _, err := exec.LookPath(program); err != nil {
@@ -73,7 +75,8 @@ func TestAlertmanager(t *testing.T) {
 	eventually(t, "both webhooks have received requests and answered all with status 200", r.onlyGoodAnswers)
 }
 
-// edited replaces pairs of texts, each of which must be there.
+// mustReplace applies pairs of old and new strings to text. It fails the test if an old string does
+// not occur.
 func edited(t *testing.T, text string, pairs ...string) string {
 	t.Helper()
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -85,7 +88,7 @@ func edited(t *testing.T, text string, pairs ...string) string {
 	return text
 }
 
-// run starts a program of the lab.
+// startProcess starts a program in the node's lab.
 func (r *rest) run(name string, argv ...string) {
 	r.t.Helper()
 	if _, err := r.lab.Start(name, argv...); err != nil {
@@ -93,7 +96,8 @@ func (r *rest) run(name string, argv ...string) {
 	}
 }
 
-// onlyGoodAnswers reads from the node's metrics how it answered the Alertmanagers.
+// checkWebhookMetrics returns an error unless the node's metrics show that both Alertmanager
+// webhooks received requests, and that every response had status 200.
 func (r *rest) onlyGoodAnswers(ctx context.Context) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+r.http+"/metrics", nil)
 	if err != nil {

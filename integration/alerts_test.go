@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// TestPeopleOnCall: a real Alertmanager has a page about a link that is attacked, until the attack is over.
+// TestLinkAttackPagesUntilItEnds checks that an attack on a link address creates an alert of
+// severity "page" in a real Alertmanager, and that the alert is resolved when the attack ends.
 func TestPeopleOnCall(t *testing.T) {
 	if _, err := exec.LookPath("prometheus-alertmanager"); err != nil {
 		routers.Missing(t, "the Debian package prometheus-alertmanager")

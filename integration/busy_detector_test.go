@@ -16,8 +16,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestBusyDetector: a detector reports 100,000 attacks in a minute, with the default policies and safeguards. All are answered, the node's
-// memory is bounded, and the attacks of another detector are mitigated as ever.
+// TestSignalFloodDoesNotDelayOtherDetector has one detector report 100,000 attacks within a minute,
+// with the default policies and safeguards. Every signal must get a verdict, the node must use at
+// most 2 GiB, and another detector's attacks must each be mitigated within a second.
 //
 //suite:slow
 func TestBusyDetector(t *testing.T) {
@@ -42,14 +43,15 @@ func TestBusyDetector(t *testing.T) {
 	for n := range batches {
 		req := &pb.ReportRequest{}
 		for i := n * each; i < (n+1)*each; i++ {
-			at := i * 7919 % (1 << 18) // all over the customer
+			at := i * 7919 % (1 << 18) // spreads the targets over the customer's /14
 			req.Signals = append(req.Signals, &pb.Signal{
 				AttackId: fmt.Sprint(i), Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Vector: "cldap_amplification",
 				Targets: []string{netip.AddrFrom4([4]byte{24, byte(at >> 16), byte(at >> 8), byte(at)}).String()},
 			})
 		}
 		all.Go(func() {
-			time.Sleep(time.Duration(n) * time.Minute / batches) // whether the others are answered or not
+			// Send on schedule, even if earlier batches are still pending.
+			time.Sleep(time.Duration(n) * time.Minute / batches)
 			r, _ := busy.Report(t.Context(), req)
 			for _, v := range r.GetVerdicts() {
 				if v.GetKind() != pb.VerdictKind_VERDICT_KIND_UNSPECIFIED && v.GetText() != "" {
@@ -66,7 +68,7 @@ func TestBusyDetector(t *testing.T) {
 			t.Fatal(err)
 		}
 		waits = append(waits, time.Since(sent))
-		time.Sleep(500 * time.Millisecond) // an attack now and then
+		time.Sleep(500 * time.Millisecond) // pause between the other detector's attacks
 	}
 	all.Wait()
 	slices.Sort(waits)

@@ -24,36 +24,37 @@ import (
 )
 
 const (
-	// nodeASN is the autonomous system of the nodes.
+	// nodeASN is the AS number of the nodes.
 	nodeASN = 65001
-	// patience bounds every wait for something that should happen soon. It promises nothing: a machine may be busy.
+	// waitTimeout bounds every wait for an event that should happen soon. It is generous because
+	// the machine may be busy, and is not a latency requirement.
 	patience = time.Minute
-	// look is how often a wait looks again.
+	// pollInterval is the time between two checks of a condition.
 	look = 50 * time.Millisecond
 )
 
 // member is one node of a cluster under test.
 type member struct {
 	id       string
-	address  netip.Addr // also its router id
+	address  netip.Addr // also its BGP router ID
 	api      string
 	http     string
 	raft     string
 	file     string
 	process  *routers.Process
 	restarts int
-	more     string // of its file
+	more     string // appended to this node's configuration file
 }
 
-// cluster is real nodes, and the routers that hear them.
+// cluster is a set of real node processes and the routers that receive their rules.
 type cluster struct {
 	t       *testing.T
 	lab     *routers.Lab
 	members []*member
 	routers []routers.Router
-	witness *bgprouter.Router // a router that remembers every UPDATE
-	more    string            // of each node's file
-	program []string          // starts a node; nil: the binary
+	witness *bgprouter.Router // an in-process router that records every UPDATE
+	more    string            // appended to each node's configuration file
+	program []string          // the command that starts a node; binary if nil
 }
 
 const nodeFile = `node: %[1]s
@@ -65,7 +66,8 @@ bgp: {asn: 65001, router_id: %[2]s, local_address: %[2]s}
 speaker: {process: %[5]s}
 `
 
-// newLab makes a lab that ends with the test; if the test fails, the logs of all its processes are printed.
+// newLab opens a lab that is closed when the test ends. If the test fails, it logs the last output
+// of each of the lab's processes.
 func newLab(t *testing.T, open func() (*routers.Lab, error)) *routers.Lab {
 	t.Helper()
 	l, err := open()
@@ -85,15 +87,16 @@ func newLab(t *testing.T, open func() (*routers.Lab, error)) *routers.Lab {
 	return l
 }
 
-// startCluster starts three nodes, the four routers and the witness in a namespace, applies the inventory of
-// testdata, and waits until every node has a session with everybody.
+// startCluster starts three nodes, FRR, BIRD, ExaBGP, gobgpd and the witness router in a network
+// namespace. It applies inventory and waits until every node has a session with every router.
 func startCluster(t *testing.T) *cluster {
 	t.Helper()
-	// A node that is killed takes its sessions along then, which most tests of faults want.
+	// With an in-process speaker, killing a node also ends its BGP sessions, which most failure
+	// tests need.
 	return startClusterWith(t, "in-process")
 }
 
-// startClusterWith is startCluster with the nodes' speakers in another place.
+// startClusterWith is like startCluster, but sets the nodes' speaker.process setting to speakers.
 func startClusterWith(t *testing.T, speakers string) *cluster {
 	t.Helper()
 	c := newCluster(t)
@@ -111,7 +114,7 @@ func startClusterWith(t *testing.T, speakers string) *cluster {
 	return c
 }
 
-// newCluster makes a lab for three nodes that are yet to be started.
+// newCluster creates the lab for a cluster of three nodes, without starting them.
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
 	routers.Require(t)
@@ -129,7 +132,7 @@ func newCluster(t *testing.T) *cluster {
 	return c
 }
 
-// startNodes starts the nodes.
+// startNodes issues the certificates, writes the configuration files and starts the nodes.
 func (c *cluster) startNodes(speakers string) {
 	c.t.Helper()
 	c.certificates()
@@ -143,7 +146,7 @@ func (c *cluster) startNodes(speakers string) {
 	}
 }
 
-// startWitness opens the fifth router, inside the namespace.
+// startWitness starts the witness router inside the namespace and adds it to c.routers.
 func (c *cluster) startWitness() {
 	c.t.Helper()
 	err := c.lab.Namespace().Do(func() (err error) {
@@ -173,7 +176,8 @@ func runWitness(t *testing.T, w *bgprouter.Router) {
 	})
 }
 
-// certificates makes the authority and everybody's certificate as an operator would.
+// issueCertificates uses the pki commands to create a certificate authority and a certificate for
+// each node and each role.
 func (c *cluster) certificates() {
 	c.t.Helper()
 	c.ok("pki", "init", "--dir", "authority", "--cluster", "lab")
@@ -185,7 +189,7 @@ func (c *cluster) certificates() {
 	}
 }
 
-// start runs a node.
+// start starts the process of m. It does not wait until the node is ready.
 func (c *cluster) start(m *member) {
 	c.t.Helper()
 	name := m.id
@@ -203,7 +207,7 @@ func (c *cluster) start(m *member) {
 	m.process = p
 }
 
-// write puts a file into the lab's directory.
+// write writes a file into the lab's directory and returns its path.
 func (c *cluster) write(name, text string) string { return writeFile(c.t, c.lab, name, text) }
 
 func writeFile(t *testing.T, l *routers.Lab, name, text string) string {
@@ -215,7 +219,7 @@ func writeFile(t *testing.T, l *routers.Lab, name, text string) string {
 	return path
 }
 
-// routerDocuments are the documents of everybody who listens.
+// routerDocuments returns a Router document for each of c.routers.
 func (c *cluster) routerDocuments() string {
 	var b strings.Builder
 	for _, r := range c.routers {
@@ -237,13 +241,13 @@ profile: gobgp
 max_prefix: 3000
 `
 
-// ok runs tidegate without a server and wants exit code 0.
+// mustRun runs a tidegate command that needs no server, and fails the test unless it exits with 0.
 func (c *cluster) ok(args ...string) {
 	c.t.Helper()
 	(&cli{t: c.t, lab: c.lab}).ok(args...)
 }
 
-// as is the command line of somebody with a certificate of that role, with all nodes as servers.
+// as returns a command line client that uses the certificate of role, with all nodes as servers.
 func (c *cluster) as(role string) *cli {
 	servers := make([]string, 0, len(c.members))
 	for _, m := range c.members {
@@ -252,7 +256,7 @@ func (c *cluster) as(role string) *cli {
 	return &cli{t: c.t, lab: c.lab, servers: servers, tlsDir: filepath.Join(c.lab.Dir(), role)}
 }
 
-// cli runs the command line.
+// cli runs tidegate commands with a fixed list of servers and a fixed certificate.
 type cli struct {
 	t       testing.TB
 	lab     *routers.Lab
@@ -260,7 +264,7 @@ type cli struct {
 	tlsDir  string
 }
 
-// run runs one command to its end.
+// run runs one command and waits for it to exit.
 func (c *cli) run(args ...string) routers.Result {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -273,8 +277,9 @@ func (c *cli) run(args ...string) routers.Result {
 	return r
 }
 
-// ok wants exit code 0 and returns what was printed. What nobody could take (exit code 5) it types again, as people do: a command itself waits for
-// 5 s, and an election may take longer on a busy machine.
+// mustRun runs a command, fails the test unless it exits with 0, and returns its standard output.
+// It retries on exit code 5 (unavailable), because a command waits only 5 s for a leader, and an
+// election may take longer on a busy machine.
 func (c *cli) ok(args ...string) string {
 	c.t.Helper()
 	var r routers.Result
@@ -290,8 +295,8 @@ func (c *cli) ok(args ...string) string {
 	return r.Stdout
 }
 
-// signal sends a signal as a detector does: when the answer is to send it again, because there was no leader for a moment,
-// it does. Other than that it wants exit code 0.
+// signal runs "tidegate signal" and fails the test unless it exits with 0. Like a detector, it
+// resends the signal while the cluster has no leader (exit code 5).
 func (c *cli) signal(args ...string) {
 	c.t.Helper()
 	var r routers.Result
@@ -306,7 +311,7 @@ func (c *cli) signal(args ...string) {
 	}
 }
 
-// read reads the JSON that a command prints into out.
+// readJSON runs a command with "-o json" and decodes its output into out.
 func (c *cli) read(out any, args ...string) {
 	c.t.Helper()
 	text := c.ok(append(args, "-o", "json")...)
@@ -315,8 +320,8 @@ func (c *cli) read(out any, args ...string) {
 	}
 }
 
-// mitigation starts a mitigation by hand and returns its id.
-// With --at-once all routers hear it, also if its match is one that goes to one router first.
+// startMitigation starts a manual mitigation and returns its ID. It passes --at-once, so that all
+// routers get the rule even if it would otherwise be tried on one router first.
 func (c *cli) mitigation(args ...string) string {
 	c.t.Helper()
 	var r struct{ Mitigation struct{ ID string } }
@@ -327,7 +332,7 @@ func (c *cli) mitigation(args ...string) string {
 	return r.Mitigation.ID
 }
 
-// status reads what cluster status says, also while there is no leader.
+// status decodes the output of "cluster status" into out. It also works while there is no leader.
 func (c *cli) status(out any) {
 	c.t.Helper()
 	r := c.run("cluster", "status", "-o", "json")
@@ -336,7 +341,7 @@ func (c *cli) status(out any) {
 	}
 }
 
-// statusOf is what cluster status says of the cluster.
+// clusterStatus is the JSON output of "cluster status".
 type statusOf struct {
 	Leader string
 	Nodes  []struct {
@@ -348,7 +353,7 @@ type statusOf struct {
 	}
 }
 
-// peersOf is what peers says.
+// peerList is the JSON output of "peers".
 type peersOf struct {
 	Peers []struct{ Node, Router, State string }
 }
@@ -374,7 +379,7 @@ func (c *cluster) waitSessions(nodes ...*member) {
 	})
 }
 
-// leader is the member that leads, as soon as there is one.
+// leader waits until the cluster has a leader, and returns it.
 func (c *cluster) leader() *member {
 	c.t.Helper()
 	var found *member
@@ -392,7 +397,8 @@ func (c *cluster) leader() *member {
 	return found
 }
 
-// eventually waits until cond returns nil.
+// eventually polls cond until it returns nil, and fails the test after waitTimeout. what describes
+// the awaited condition.
 func eventually(t testing.TB, what string, cond func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out"))
@@ -402,7 +408,8 @@ func eventually(t testing.TB, what string, cond func(context.Context) error) {
 	}
 }
 
-// waitTables waits until every router shows exactly the rules of texts, from each of the nodes: match and action.
+// waitTables waits until every router has exactly the rules in texts, once from each node in from.
+// It compares both the match and the actions.
 func (c *cluster) waitTables(texts []string, from ...*member) {
 	c.t.Helper()
 	rules := parseRules(c.t, texts)
@@ -424,7 +431,7 @@ func (c *cluster) waitTables(texts []string, from ...*member) {
 	}
 }
 
-// expected is what a router should show of rules that each of the members announces.
+// expectedPaths returns the paths that r should show if each member in from announces all of rules.
 func expected(r routers.Router, rules []flowspec.Rule, from []*member) []routers.Seen {
 	var out []routers.Seen
 	for _, rule := range rules {
@@ -452,7 +459,7 @@ func parseRules(t testing.TB, texts []string) []flowspec.Rule {
 	return out
 }
 
-// anyOrder compares tables: routers order them as they like.
+// anyOrder returns options for comparing router tables regardless of the order of their paths.
 func anyOrder() []cmp.Option {
 	return []cmp.Option{
 		cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}),
@@ -465,7 +472,8 @@ func anyOrder() []cmp.Option {
 	}
 }
 
-// spared is an error if a rule acts on protected space, or outside of what is official: the inventory's, by hand.
+// checkDestinations returns an error if a rule has no destination, overlaps a protected prefix, or
+// is outside all official prefixes. The prefixes are copied by hand from inventory.
 func spared(seen []routers.Seen) error {
 	for _, s := range seen {
 		d, ok := s.Rule.Match.Destination()
@@ -490,7 +498,7 @@ func spared(seen []routers.Seen) error {
 	return nil
 }
 
-// witnessRouter shows the witness like the others.
+// witnessRouter adapts the witness router to the routers.Router interface.
 type witnessRouter struct{ *bgprouter.Router }
 
 func (w witnessRouter) Name() string                        { return "witness" }
@@ -510,16 +518,18 @@ func (w witnessRouter) Table(context.Context) ([]routers.Seen, error) {
 	return out, nil
 }
 
-// lastPort counts the ports that freePort gave away.
+// lastPort counts the ports that freePort has tried.
 var lastPort atomic.Uint32
 
-// freePort is one that nobody listens on, and that no other call returns. Connections begin above 32768. Another test run begins elsewhere.
+// freePort returns a loopback address with an unused port, which differs from call to call. The
+// ports are below the ephemeral range, which begins at 32768. The first port depends on the process
+// ID, to separate concurrent test runs.
 func freePort(t testing.TB) string {
 	t.Helper()
 	for range 1000 {
 		at := fmt.Sprintf("127.0.0.1:%d", 20_000+(uint32(os.Getpid())*100+lastPort.Add(1))%12_000)
 		if l, err := net.Listen("tcp", at); err == nil {
-			_ = l.Close() // it was opened to see that it opens
+			_ = l.Close() // opened only to check that the port is free
 			return at
 		}
 	}
@@ -527,7 +537,8 @@ func freePort(t testing.TB) string {
 	return ""
 }
 
-// inventory is what the tests begin with; "spared" knows its protected and its official space.
+// inventory holds the documents that most tests start with. checkDestinations has a copy of its
+// protected and official prefixes.
 const inventory = `kind: Customer
 id: uni-a
 name: University A

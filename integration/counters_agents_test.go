@@ -18,11 +18,13 @@ import (
 	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
-// These agents serve the counters of the lab's edge router as Junos and IOS XR are documented to. They prove the transport, not the vendors' names.
+// The agents in this file serve the counters of the lab's edge router in the formats that the Junos
+// and IOS XR manuals describe. They test the transport, but cannot confirm the names that real
+// routers use.
 
 const passPersistArgument = "pass-persist"
 
-// junosCounters are the names of the test's rules on Junos, by destination.
+// junosCounters maps the destination of each test rule to its counter name on Junos.
 var junosCounters = map[string]string{
 	"203.0.113.10/32": "203.0.113.10,*,proto=17,dstport>=1024&<=65535",
 	"203.0.113.11/32": "203.0.113.11,*,proto=17",
@@ -35,7 +37,8 @@ type snmpObject struct {
 	value uint64
 }
 
-// junosObjects is jnxFirewallCounterTable, in order. As the MIB says, policers count no bytes.
+// junosObjects returns the objects of jnxFirewallCounterTable, sorted by OID. As the MIB specifies,
+// policers count no bytes.
 func junosObjects(s *enforcer.Status) (out []snmpObject) {
 	add := func(name string, kind int, packets, bytes uint64) {
 		var index []int
@@ -61,7 +64,8 @@ func junosObjects(s *enforcer.Status) (out []snmpObject) {
 	return out
 }
 
-// passPersist speaks the protocol of that name in snmpd.conf(5), from a cache that it refreshes every second.
+// passPersist implements the pass_persist protocol of snmpd.conf(5) on standard input and output.
+// It serves the counters from a cache that it refreshes every second, and returns the exit code.
 func passPersist(socket string) int {
 	var objects []snmpObject
 	var read time.Time
@@ -94,7 +98,7 @@ func passPersist(socket string) int {
 	return 0
 }
 
-// iosxrAgent serves Cisco-IOS-XR-flowspec-oper.
+// iosxrAgent is a gNMI server for the model Cisco-IOS-XR-flowspec-oper.
 type iosxrAgent struct {
 	gnmi.UnimplementedGNMIServer
 	socket, password string

@@ -20,7 +20,8 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// One edge router is polled twice: as edge1 by SNMP, and as xr1 by gNMI. Nothing listens for dead1, and xr2 has the wrong password.
+// countersNode configures a node that polls one edge router twice: as edge1 by SNMP, and as xr1 by
+// gNMI. Nothing listens at the address of dead1, and xr2 has the wrong password.
 const countersNode = `node: n1
 data_dir: n1
 bgp: {asn: 65001, router_id: 192.0.2.251, local_address: 127.0.0.1}
@@ -53,7 +54,9 @@ profile: gobgp
 max_prefix: 3000
 `
 
-// TestPolledCounters: a node reads what the lab's edge router counts of real packets, from Debian's snmpd and from a gNMI server.
+// TestRuleCountersPolledBySNMPAndGNMI sends real packets through the lab's edge router, and checks
+// that a node reads the rules' counters from Debian's snmpd and from a gNMI server. A router that
+// cannot be polled must be reported as unknown, and no output may contain a password.
 //
 //suite:slow
 func TestPolledCounters(t *testing.T) {
@@ -83,7 +86,7 @@ func TestPolledCounters(t *testing.T) {
 	}
 	g := grpc.NewServer()
 	gnmi.RegisterGNMIServer(g, &iosxrAgent{socket: socket, password: "a long password"})
-	go func() { _ = g.Serve(l) }() // it ends with Stop
+	go func() { _ = g.Serve(l) }() // returns when g is stopped
 	t.Cleanup(g.Stop)
 
 	writeFile(t, s.edge, "password", "a long password\n")
@@ -104,21 +107,24 @@ func TestPolledCounters(t *testing.T) {
 		c.ok(append([]string{"mitigation", "start", "--target", fmt.Sprint("203.0.113.", 10+host), "--reason", "test", "--at-once", "--match"}, args...)...)
 	}
 
-	const packets, size = 500, 972 // a second to each of two hosts; with IP and UDP 4 Mbit/s
+	// Per second and host, which is 4 Mbit/s with the IP and UDP headers.
+	const packets, size = 500, 972
 	out, done := []net.Conn{s.dialFrom(s.visitor, "203.0.113.10:5000"), s.dialFrom(s.visitor, "203.0.113.11:5000")}, make(chan struct{})
 	go func() {
 		defer close(done)
 		for begin, sent := time.Now(), 0; t.Context().Err() == nil; time.Sleep(5 * time.Millisecond) {
 			for ; sent < int(2*packets*time.Since(begin).Seconds()); sent++ {
 				if _, err := out[sent%2].Write(make([]byte, size)); err != nil {
-					_, _ = out[sent%2].Write(make([]byte, size)) // the error was an ICMP message about an earlier packet
+					// Retry, because the error reports an ICMP message about an earlier packet.
+					_, _ = out[sent%2].Write(make([]byte, size))
 				}
 			}
 		}
 	}()
 	t.Cleanup(func() { <-done })
 
-	// evidence waits until the routers say this of the four rules; a percentage is the discarded share, to the nearest quarter.
+	// evidence waits until each router reports the given states for the four rules. A percentage is
+	// the discarded share of the traffic, rounded to a multiple of 25.
 	evidence := func(want map[string]string) {
 		t.Helper()
 		eventually(t, "the rules show the expected counter states", func(context.Context) error {

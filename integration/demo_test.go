@@ -17,8 +17,9 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-// TestDemoKeep: the demo passes its checks, and its sign-in URL leads to a first page with the live attacks. `make screenshot` runs it
-// for the guide's pictures.
+// TestDemoKeep checks that "demo --keep" passes its own checks, that its sign-in URL leads to a
+// home page with the current attacks, and that it leaves no files behind after SIGTERM. `make
+// screenshot` runs it to create the guide's screenshots.
 //
 //suite:slow
 func TestDemoKeep(t *testing.T) {

@@ -19,7 +19,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// pagedDocuments have three customers whom no automatic rule helps.
+// pagedDocuments defines three customers whose attacks get no automatic rule: trial is in observe
+// mode, the attack on lab needs approval, and school is attacked on its link address.
 const pagedDocuments = `{kind: Customer, id: trial, name: Trial College, official: [198.18.1.0/24], capacity: 500Mbps, detection: {mode: observe}}
 ---
 {kind: Customer, id: lab, name: Laboratory, official: [198.18.3.0/24], capacity: 500Mbps}
@@ -29,17 +30,19 @@ const pagedDocuments = `{kind: Customer, id: trial, name: Trial College, officia
 {kind: Policy, name: asks, priority: 30, vectors: [memcached_amplification], action: {discard: true}, mode: approve}
 `
 
-// TestDeskFromAlert follows three pages from the link in the alert to the remedy, on a follower of three nodes.
+// TestDeskAlertLinkLeadsToRemedy triggers three paging alerts and opens the link of each in a
+// browser. From there, the operator must be able to approve a mitigation, start a prepared rule, or
+// view an access list. The browser uses a follower in a cluster of three nodes.
 //
 //suite:slow
 func TestDeskFromAlert(t *testing.T) {
-	var links sync.Map // of the pages, by customer
+	var links sync.Map // the URL in the first paging alert, by customer
 	pager := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		var alerts []struct {
 			Labels map[string]string `json:"labels"`
 			Link   string            `json:"generatorURL"`
 		}
-		_ = json.NewDecoder(r.Body).Decode(&alerts) // alerts are sent again
+		_ = json.NewDecoder(r.Body).Decode(&alerts) // the node resends its alerts
 		for _, a := range alerts {
 			if a.Labels["severity"] == "page" {
 				links.LoadOrStore(a.Labels["customer"], a.Link)

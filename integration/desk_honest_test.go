@@ -17,7 +17,8 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// late waits until the page says that it is old. Before that its warning has a place, and is not seen.
+// waitStaleWarning waits until the page's warning that it is out of date becomes visible. The
+// element always exists, so the function checks its visibility.
 func (b *tab) late() {
 	b.t.Helper()
 	eventually(b.t, "the page warns that it is out of date", func(context.Context) error {
@@ -28,14 +29,14 @@ func (b *tab) late() {
 	})
 }
 
-// nextEvent waits until an event changes the time that the page shows.
+// waitNextEvent waits until a server-sent event changes the time that the page shows.
 func (b *tab) nextEvent() {
 	b.t.Helper()
 	b.run(chromedp.WaitVisible(chromedp.Search(fmt.Sprintf(`//*[@id="pulse"]//time[. != %q]`, b.text("#pulse time")))))
 }
 
-// signInBehindProxy signs the browser in through a proxy to the pages at a URL. The proxy passes each request for path to answer
-// first, which reports whether it has responded.
+// signInBehindProxy signs the browser in through a reverse proxy to the web UI at the URL at. The
+// proxy first passes each request for path to answer, which reports whether it has responded.
 func (b *tab) signInBehindProxy(s *single, at, path string, answer func(http.ResponseWriter, *http.Request) bool) {
 	b.t.Helper()
 	node, err := url.Parse(at)
@@ -50,7 +51,8 @@ func (b *tab) signInBehindProxy(s *single, at, path string, answer func(http.Res
 		}
 	}))
 	b.t.Cleanup(func() {
-		b.run(chromedp.Navigate("about:blank")) // else the page asks again, and the proxy waits for it
+		// Otherwise the page reconnects, and Close waits for that request.
+		b.run(chromedp.Navigate("about:blank"))
 		proxy.CloseClientConnections()
 		proxy.Close()
 	})
@@ -58,7 +60,9 @@ func (b *tab) signInBehindProxy(s *single, at, path string, answer func(http.Res
 	b.run(chromedp.Navigate(strings.Replace(link[len(link)-1], at, proxy.URL, 1)), chromedp.Click(chromedp.CSS("main button")), chromedp.WaitVisible(chromedp.CSS("#pulse")))
 }
 
-// TestDeskHonest: what comes between a page and a press is said, and nothing is done that was not shown.
+// TestDeskReportsStalePagesAndDeniedActions checks that the web UI does not act on an outdated
+// page, and explains why. It also checks that a page warns when it gets no updates, and that it
+// names the role that the user lacks.
 //
 //suite:slow
 func TestDeskHonest(t *testing.T) {
@@ -69,7 +73,7 @@ func TestDeskHonest(t *testing.T) {
 		b.t = t
 		s.as("operator").run("mitigation", "start", "--target", "203.0.113.20", "--discard", "--reason", "ticket 4711")
 		b.run(chromedp.Navigate(at+"/approvals"), chromedp.WaitVisible(chromedp.CSS("#yes-M1")))
-		// The page would follow at once: this one cannot any more.
+		// Disable live updates, which would otherwise remove the button at once.
 		ask(b, chromedp.Evaluate[bool](`document.querySelector("#main").id = "", true`))
 		s.issue("approver/carol", "approver")
 		s.as("approver").ok("approval", "approve", "M1", "--reason", "seen")
@@ -90,7 +94,7 @@ func TestDeskHonest(t *testing.T) {
 	t.Run("a proxy buffers the event stream", func(t *testing.T) {
 		b.t = t
 		b.signInBehindProxy(s, at, "/live", func(_ http.ResponseWriter, r *http.Request) bool {
-			<-r.Context().Done() // it never has enough to pass on
+			<-r.Context().Done() // the proxy's buffer never fills, so it forwards nothing
 			return true
 		})
 		b.late()
@@ -118,7 +122,8 @@ func TestDeskHonest(t *testing.T) {
 	})
 }
 
-// TestDeskAsksAgain: a page whose first requests for events fail comes alive by itself, with one stream.
+// TestDeskRetriesFailedEventStream checks that a page whose first requests for the event stream
+// fail retries without a reload, and then opens exactly one stream.
 //
 //suite:slow
 func TestDeskAsksAgain(t *testing.T) {
@@ -126,7 +131,8 @@ func TestDeskAsksAgain(t *testing.T) {
 	var asked atomic.Int32
 	began := time.Now()
 	b.signInBehindProxy(s, at, "/live", func(w http.ResponseWriter, _ *http.Request) bool {
-		if time.Since(began) < 3*time.Second { // the browser itself repeats a request that breaks off
+		if time.Since(began) < 3*time.Second {
+			// Abort for a while, because the browser itself retries an aborted request.
 			panic(http.ErrAbortHandler)
 		}
 		if asked.Add(1) > 1 {
@@ -135,7 +141,8 @@ func TestDeskAsksAgain(t *testing.T) {
 		http.Error(w, "try later", http.StatusServiceUnavailable)
 		return true
 	})
-	for range 3 { // events, which come as often as the page would ask again
+	for range 3 {
+		// Events arrive at the page's retry interval, so a further request would be noticed.
 		b.nextEvent()
 	}
 	if got := asked.Load(); got != 2 {
@@ -143,7 +150,8 @@ func TestDeskAsksAgain(t *testing.T) {
 	}
 }
 
-// TestDeskLateScript: a page gets events whichever of its scripts arrives last.
+// TestDeskGetsEventsInAnyScriptLoadOrder checks that a page receives events regardless of which of
+// its two scripts loads last.
 //
 //suite:slow
 func TestDeskLateScript(t *testing.T) {
@@ -153,7 +161,7 @@ func TestDeskLateScript(t *testing.T) {
 			var held atomic.Bool
 			b.signInBehindProxy(s, at, "/static/"+script, func(http.ResponseWriter, *http.Request) bool {
 				held.Store(true)
-				time.Sleep(time.Second) // a slow line: the other script arrives first, and has time to start
+				time.Sleep(time.Second) // the other script loads first and has time to start
 				return false
 			})
 			b.nextEvent()

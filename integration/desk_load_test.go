@@ -22,15 +22,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// What the pages promise with 5,000 links and 2,000 mitigations.
+// The performance targets of the web UI with 5,000 links and 2,000 mitigations.
 const (
 	pageWithin   = 200 * time.Millisecond // p95, at the server
-	changeWithin = time.Second            // until an open page has it
+	changeWithin = time.Second            // until an open page shows a change
 	openPages    = 200
-	openShare    = 0.05 // of a processor, when nothing changes
+	openShare    = 0.05 // share of one CPU, while nothing changes
 )
 
-// manyLinks are 1,000 customers with 5,000 links, and one that is attacked at 2,000 addresses.
+// manyLinksDocuments returns the documents of 1,000 customers with 5,000 links in total, followed
+// by attackedCustomer and by router with a higher prefix limit.
 func manyLinks(router string) string {
 	var b strings.Builder
 	for i := range 1000 {
@@ -44,13 +45,13 @@ func manyLinks(router string) string {
 	return b.String() + strings.ReplaceAll(router, "max_prefix: 3000", "max_prefix: 100000")
 }
 
-// watcher is somebody whose browser has a certificate.
+// httpsClient returns an HTTPS client with the node's certificate for role.
 func (s *single) watcher(t *testing.T, role string) *http.Client {
 	t.Helper()
 	return clientWith(t, filepath.Join(s.lab.Dir(), "n1", "pki", role))
 }
 
-// clientWith is an HTTPS client with the certificate in dir.
+// clientWith returns an HTTPS client with the certificate in dir.
 func clientWith(t *testing.T, dir string) *http.Client {
 	t.Helper()
 	own, err := tls.LoadX509KeyPair(filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"))
@@ -68,7 +69,7 @@ func clientWith(t *testing.T, dir string) *http.Client {
 	return &http.Client{Transport: transport}
 }
 
-// get reads a page whole.
+// timeGet reads the whole response to a GET request and returns how long that took.
 func get(ctx context.Context, c *http.Client, address string) (time.Duration, error) {
 	began := time.Now()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
@@ -87,7 +88,8 @@ func get(ctx context.Context, c *http.Client, address string) (time.Duration, er
 	return time.Since(began), err
 }
 
-// open watches a page, and calls event for each line that comes, until ctx ends.
+// streamEvents opens the event stream of a page and calls event for each received line, until ctx
+// ends.
 func open(ctx context.Context, c *http.Client, at, page string, event func(string)) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at+"/live?page="+url.QueryEscape(page), nil)
 	if err != nil {
@@ -109,7 +111,9 @@ func open(ctx context.Context, c *http.Client, at, page string, event func(strin
 	return errors.Join(lines.Err(), io.ErrUnexpectedEOF)
 }
 
-// TestDeskUnderLoad measures what the pages promise at full size. One round alone may tell what else the machine did.
+// TestDeskUnderLoad checks the web UI's performance targets with 5,000 links and 2,000 mitigations:
+// the latency of pages, the delay of live updates, and the CPU cost of open pages. It repeats each
+// measurement, because other load on the machine may distort a single one.
 //
 //suite:slow
 func TestDeskUnderLoad(t *testing.T) {
@@ -163,7 +167,8 @@ func TestDeskUnderLoad(t *testing.T) {
 	}
 }
 
-// TestDeskHundredAttacks: each page answers within a second while three collectors see attacks on 100 customers, half of them in observe mode.
+// TestDeskLatencyWithHundredAttacks checks that each page responds within a second while three
+// collectors detect attacks on 100 customers, half of which are in observe mode.
 //
 //suite:slow
 func TestDeskHundredAttacks(t *testing.T) {
@@ -215,13 +220,15 @@ func TestDeskHundredAttacks(t *testing.T) {
 		}
 		slices.Sort(took)
 		t.Logf("%s: median %s, slowest %s", page, took[rounds/2], took[rounds-1])
-		if took[rounds-2] > time.Second { // the slowest may tell what else the machine did
+		if took[rounds-2] > time.Second {
+			// Ignore the slowest request, which other load may have delayed.
 			t.Errorf("GET %s took %s, want at most 1s for all but the slowest request", page, took)
 		}
 	}
 }
 
-// changeSeen is how long an open page of a mitigation takes to say that it is over.
+// updateDelay opens the event stream of a mitigation's page, calls change, and returns how long the
+// page then takes to show that the mitigation has ended.
 func changeSeen(t *testing.T, c *http.Client, at string, change func(), page string) time.Duration {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -237,7 +244,7 @@ func changeSeen(t *testing.T, c *http.Client, at string, change func(), page str
 			if strings.Contains(line, "It is over") && len(over) == 0 {
 				over <- time.Now()
 			}
-		}) // it ends with ctx
+		}) // returns when ctx ends
 	}()
 	select {
 	case <-first:
@@ -245,7 +252,7 @@ func changeSeen(t *testing.T, c *http.Client, at string, change func(), page str
 		t.Fatalf("%s: timed out waiting for the first event", page)
 	}
 	change()
-	began := time.Now() // what the command line takes to end is not the page's time
+	began := time.Now() // the run time of the command does not count
 	select {
 	case seen := <-over:
 		return seen.Sub(began)
@@ -255,7 +262,8 @@ func changeSeen(t *testing.T, c *http.Client, at string, change func(), page str
 	}
 }
 
-// openShare is how much of a processor the node takes more while pages are open.
+// openPagesCPU returns the additional share of one CPU that the node uses while openPages pages are
+// open.
 func (s *single) openShare(t *testing.T, c *http.Client, at string, pages []string) float64 {
 	t.Helper()
 	const span = 10 * time.Second
@@ -269,7 +277,7 @@ func (s *single) openShare(t *testing.T, c *http.Client, at string, pages []stri
 			page = fmt.Sprintf("/attacks/M%d", 100+i%20)
 		}
 		if strings.HasPrefix(page, "/start") || strings.HasPrefix(page, "/audit") || strings.HasPrefix(page, "/customers") && strings.Count(page, "/") == 1 {
-			page = "/" // those do not change
+			page = "/" // those pages have no live updates
 		}
 		go func() {
 			first := true
@@ -278,7 +286,7 @@ func (s *single) openShare(t *testing.T, c *http.Client, at string, pages []stri
 					first = false
 					heard <- struct{}{}
 				}
-			}) // it ends with ctx
+			}) // returns when ctx ends
 		}()
 	}
 	for i := range openPages {
@@ -291,7 +299,7 @@ func (s *single) openShare(t *testing.T, c *http.Client, at string, pages []stri
 	return max(0, s.busy(t, span)-before)
 }
 
-// busy is how much of a processor the node takes for a while.
+// cpuUsage returns the share of one CPU that the node uses during the next span.
 func (s *single) busy(t *testing.T, span time.Duration) float64 {
 	t.Helper()
 	used := func() float64 {
@@ -309,6 +317,6 @@ func (s *single) busy(t *testing.T, span time.Duration) float64 {
 		return (user + system) / 100 // in seconds
 	}
 	before := used()
-	time.Sleep(span) // what is measured is a quiet time
+	time.Sleep(span) // the measured interval, in which nothing changes
 	return (used() - before) / span.Seconds()
 }

@@ -18,10 +18,11 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// longName is what somebody may have typed into an inventory: it is text, and as long as a sentence.
+// longName is a very long customer name with HTML markup, which pages must show as text.
 var longName = "<script>alert(1)</script> " + strings.Repeat("Landesinstitutsverwaltung für Sonderaufgaben ", 3) + strings.Repeat("x", 36)
 
-// manyHit are documents with which much happens at once.
+// busyDocuments adds a customer named longName, and a policy and safeguards that make some
+// mitigations wait for approval.
 var manyHit = fmt.Sprintf(`---
 kind: Customer
 id: institute
@@ -43,7 +44,8 @@ name: default
 approval_addresses: 64
 `, longName)
 
-// attacked has a node with a held attack, three customers that are being hit, requests that wait and a mitigation that is over.
+// startSampleAttacks gives the pages something to show: attacks on several customers and on a link,
+// active mitigations, requests that wait for approval, and a withdrawn mitigation.
 func attacked(t *testing.T, s *single) {
 	t.Helper()
 	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "many.yaml", manyHit))
@@ -62,7 +64,8 @@ func attacked(t *testing.T, s *single) {
 	operator.ok("mitigation", "start", "--target", "203.0.113.20", "--rate", "60Mbps", "--lifetime", "5m", "--reason", "ticket 4712")
 }
 
-// TestDeskLooks looks at each page as people on call do.
+// TestDeskLayoutAndAccessibility opens each page of the web UI during several attacks. It checks
+// the layout and the accessibility at several widths, in the dark and the light colour scheme.
 //
 //suite:slow
 func TestDeskLooks(t *testing.T) {
@@ -110,7 +113,8 @@ func TestDeskLooks(t *testing.T) {
 	b.says("h1", "No collector has reported")
 }
 
-// looks checks a page on a phone and on a desktop, dark and light.
+// checkLayout opens address and checks the page at the widths of a phone and a desktop, in both
+// colour schemes. checker is the source of axe-core, and name labels failures and screenshots.
 func (b *tab) looks(checker, name, address string) {
 	b.t.Helper()
 	b.run(chromedp.Navigate(address), chromedp.WaitVisible(chromedp.CSS("#main h1, #main h2")))
@@ -130,7 +134,8 @@ func (b *tab) looks(checker, name, address string) {
 	}
 }
 
-// statusFitsPhone wants an incident's customer, status, sentence and button above the menu of a small phone.
+// checkStatusFitsPhone checks that an incident's customer, status, summary and button are visible
+// above the menu of a small phone without scrolling.
 func (b *tab) statusFitsPhone(what string) {
 	b.t.Helper()
 	const hidden = `scrollTo(0, 0), [...document.querySelectorAll("#status :is(h1, .s, .lead, .b)")]
@@ -142,7 +147,8 @@ func (b *tab) statusFitsPhone(what string) {
 	b.look(1440, "light")
 }
 
-// alarmsAreBrief wants each alarm to take at most three lines, and to name no flag.
+// checkAlarmsAreBrief checks that each alarm takes at most three lines and names no command line
+// flag.
 func (b *tab) alarmsAreBrief(what string) {
 	b.t.Helper()
 	const long = `[...document.querySelectorAll(".alarm .brief, .alarm .many p:not(.acts), .band")].filter(e => {
@@ -154,7 +160,7 @@ func (b *tab) alarmsAreBrief(what string) {
 	}
 }
 
-// axe is the script of axe-core, which finds what keeps people from using a page.
+// axeScript returns the source of axe-core, an accessibility checker for web pages.
 func axe(t *testing.T) string {
 	t.Helper()
 	cache, err := os.UserCacheDir()
@@ -188,7 +194,8 @@ func axe(t *testing.T) string {
 	}
 }
 
-// accessible wants the checker to find nothing on the page.
+// checkAccessibility runs axe-core, whose source is checker, on the current page and reports each
+// violation.
 func (b *tab) accessible(checker, what string) {
 	b.t.Helper()
 	if !ask(b, chromedp.Evaluate[bool](`"axe" in window`)) {
@@ -200,7 +207,8 @@ func (b *tab) accessible(checker, what string) {
 	}
 }
 
-// keep keeps a picture of the page in the directory TIDEGATE_SHOTS. `make screenshot` takes those of the guide.
+// screenshot saves a picture of the page in the directory $TIDEGATE_SHOTS, if that is set. `make
+// screenshot` uses it for the guide.
 func (b *tab) keep(name string) {
 	b.t.Helper()
 	dir := os.Getenv("TIDEGATE_SHOTS")

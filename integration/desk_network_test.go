@@ -18,8 +18,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// watchedNetwork is three nodes with a collector and a web UI each, and one router that hears their rules and sends sFlow to all collectors.
-// It is on this process's loopback, where a browser reaches it.
+// watchedNetwork is a cluster of three nodes, each with a flow collector and a web UI, and one
+// simulated router. The router receives their rules and exports sFlow to all collectors. Everything
+// runs in this process's network namespace, so that a browser can reach it.
 type watchedNetwork struct {
 	*cluster
 	hosts map[*member]*watchedHost
@@ -28,14 +29,14 @@ type watchedNetwork struct {
 	streams map[string]aimed
 }
 
-// watchedHost is what runs beside a node.
+// watchedHost holds the URLs and the collector of one node.
 type watchedHost struct {
 	desk, rest    string // URLs
 	flows, answer string // the collector's addresses
 	collector     *routers.Process
 }
 
-// aimed is simulated traffic to one address. Only its samples are sent.
+// targetTraffic is simulated traffic to one address. Only its sFlow samples are sent.
 type aimed struct {
 	target  string
 	streams []sim.Stream
@@ -44,13 +45,15 @@ type aimed struct {
 // watchedRouter is the router's name, which customers must not see.
 const watchedRouter = "edge-north"
 
-// startWatchedNetwork starts the nodes with the default policies and the documents, but no collector.
+// startWatchedNetwork starts the nodes and applies the default policies and documents. It starts no
+// collector.
 func startWatchedNetwork(t *testing.T, documents string) *watchedNetwork {
 	t.Helper()
 	return startWatchedCluster(&cluster{t: t, lab: newLab(t, routers.NewLocal)}, documents)
 }
 
-// startWatchedCluster is startWatchedNetwork for a cluster without members, which may have more settings.
+// startWatchedCluster is like startWatchedNetwork, but uses c, which may have extra configuration
+// and must have no members yet.
 func startWatchedCluster(c *cluster, documents string) *watchedNetwork {
 	t := c.t
 	t.Helper()
@@ -82,7 +85,7 @@ func startWatchedCluster(c *cluster, documents string) *watchedNetwork {
 	return n
 }
 
-// startCollectors starts the collectors, and the router's export to them.
+// startCollectors starts the collectors and the simulated sFlow export to them.
 func (n *watchedNetwork) startCollectors() {
 	n.t.Helper()
 	config := n.write("detect.yaml", "learn: 15s\n")
@@ -108,19 +111,21 @@ func (n *watchedNetwork) startCollectors() {
 	n.t.Cleanup(exporter.Wait)
 }
 
-// send sets the traffic of that name. Without streams it ends.
+// send starts or replaces the simulated traffic with the given name. Without streams, it stops that
+// traffic.
 func (n *watchedNetwork) send(name, target string, streams ...sim.Stream) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.streams[name] = aimed{target, streams}
 }
 
-// export sends sFlow samples of the traffic until ctx ends. It samples before the rules act.
+// export sends sFlow samples of the traffic until ctx ends. It models a router that samples packets
+// before it applies rules.
 func (n *watchedNetwork) export(ctx context.Context, collectors []net.Conn) {
 	const (
 		rate        = 1000
 		perDatagram = 10
-		headers     = 20 // of IPv4, which Frame adds to the payload
+		headers     = 20 // the IPv4 header, which Frame adds to the payload
 	)
 	random := rand.New(rand.NewPCG(1, 2))
 	tick := time.NewTicker(200 * time.Millisecond)
@@ -164,7 +169,7 @@ func (n *watchedNetwork) export(ctx context.Context, collectors []net.Conn) {
 // ethernetHeader is the length of an untagged frame's header.
 const ethernetHeader = 14
 
-// on is the command line of a role, with one node as its server.
+// on returns a command line client for role that uses only m as its server.
 func (n *watchedNetwork) on(m *member, role string) *cli {
 	c := n.as(role)
 	c.servers = []string{m.api}
@@ -188,7 +193,8 @@ func (n *watchedNetwork) rulesTo(target string) []string {
 	return slices.Compact(out)
 }
 
-// waitRules waits until the router's rules for a target have these words; without words, until there is none.
+// waitRules waits until the router's rules for target match words, as defined by checkWords.
+// Without words, it waits until there is no rule for target.
 func (n *watchedNetwork) waitRules(target string, words ...string) {
 	n.t.Helper()
 	eventually(n.t, "the router has the expected rules for "+target, func(context.Context) error {
@@ -200,7 +206,8 @@ func (n *watchedNetwork) waitRules(target string, words ...string) {
 	})
 }
 
-// lacks is an error if a text lacks one of the words, or has one that is preceded by "!".
+// checkWords returns an error unless text contains each of words. A word with the prefix "!" must
+// instead be absent.
 func lacks(text string, words ...string) error {
 	for _, w := range words {
 		if word, not := strings.CutPrefix(w, "!"); strings.Contains(text, word) == not {

@@ -9,7 +9,8 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// TestDeskGoesLive takes a customer live and back in a browser, and checks the pages' layout and accessibility.
+// TestDeskSwitchesCustomerToLiveAndBack uses a browser to switch a customer from observe mode to
+// live mitigation and back. It also checks the layout and accessibility of the pages.
 //
 //suite:slow
 func TestDeskGoesLive(t *testing.T) {

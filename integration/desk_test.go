@@ -18,16 +18,17 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// tab is a page in a real browser.
+// browserTab is a tab in a real browser.
 type tab struct {
 	t   *testing.T
 	ctx context.Context
 
-	mu    sync.Mutex // guards wrong
-	wrong []string   // what the browser complained about: scripts, styles, the content security policy
+	mu sync.Mutex // guards consoleErrors
+	// Errors that the browser logged about scripts, styles or the content security policy.
+	wrong []string
 }
 
-// openBrowser starts Chromium, which must be there.
+// openBrowser starts a headless Chromium and returns its tab.
 func openBrowser(t *testing.T) *tab {
 	t.Helper()
 	path, err := exec.LookPath("chromium")
@@ -59,7 +60,7 @@ func openBrowser(t *testing.T) *tab {
 	return b
 }
 
-// run does actions within the time that tests are patient.
+// run performs actions in the browser, and fails the test if they fail or exceed waitTimeout.
 func (b *tab) run(actions ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.ctx, patience)
@@ -71,7 +72,7 @@ func (b *tab) run(actions ...chromedp.Action[chromedp.Void]) {
 	}
 }
 
-// ask does one action that has an answer.
+// browserResult performs one browser action and returns its result.
 func ask[T any](b *tab, a chromedp.Action[T]) T {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.ctx, patience)
@@ -83,13 +84,13 @@ func ask[T any](b *tab, a chromedp.Action[T]) T {
 	return out
 }
 
-// text is that of the first element.
+// text returns the text of the first element that matches selector, with white space collapsed.
 func (b *tab) text(selector string) string {
 	b.t.Helper()
 	return strings.Join(strings.Fields(ask(b, chromedp.Text(chromedp.CSS(selector)))), " ")
 }
 
-// look sets the width and the colours.
+// setDisplay sets the viewport width and the preferred colour scheme.
 func (b *tab) look(width int64, scheme string) {
 	b.t.Helper()
 	b.run(chromedp.EmulateViewport(width, 900))
@@ -99,7 +100,8 @@ func (b *tab) look(width int64, scheme string) {
 	}
 }
 
-// startDesk starts a node with pages, and a browser in which role is signed in by a link.
+// startDesk starts a node with the web UI (the "desk") and a browser that is signed in as role. It
+// also returns the URL of the web UI.
 func startDesk(t *testing.T, role string) (*single, *tab, string) {
 	t.Helper()
 	at := freePort(t)
@@ -110,27 +112,28 @@ func startDesk(t *testing.T, role string) (*single, *tab, string) {
 	return s, b, "https://" + at
 }
 
-// signIn signs the browser in as somebody with that role, by a link.
+// signIn signs the browser in as role, using the link that "tidegate desk" prints.
 func (b *tab) signIn(s *single, role string) {
 	b.t.Helper()
 	b.signInAs(s.as(role))
 }
 
-// signInAs signs the browser in as the user of a command line, at its first server.
+// signInAs signs the browser in with the identity of user, at its first server.
 func (b *tab) signInAs(user *cli) {
 	b.t.Helper()
 	link := strings.Fields(user.ok("desk"))
 	b.run(chromedp.Navigate(link[len(link)-1]), chromedp.Click(chromedp.CSS("main button")), chromedp.WaitVisible(chromedp.CSS("#pulse")))
 }
 
-// press presses the link or button whose words begin so.
+// press clicks the link or button whose text begins with words, and then performs the actions in
+// then.
 func (b *tab) press(words string, then ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
 	b.run(chromedp.Click(chromedp.Search(fmt.Sprintf(`//main//*[(self::a or self::button) and starts-with(normalize-space(), %q)]`, words))))
 	b.run(then...)
 }
 
-// says wants a part of the page to have all of these words.
+// wantText checks that the element that matches selector contains all of words.
 func (b *tab) says(selector string, words ...string) {
 	b.t.Helper()
 	got := b.text(selector)
@@ -141,7 +144,8 @@ func (b *tab) says(selector string, words ...string) {
 	}
 }
 
-// complained fails the test if the browser refused a script, a style or anything else.
+// checkConsoleErrors fails the test if the browser has logged an error, such as a blocked script or
+// style.
 func (b *tab) complained() {
 	b.t.Helper()
 	b.mu.Lock()
@@ -151,15 +155,17 @@ func (b *tab) complained() {
 	}
 }
 
-// issue makes a certificate for a role that a single node does not make by itself.
+// issue issues a certificate for the identity who, which a single node does not create by default.
+// Afterwards s.as(role) uses it.
 func (s *single) issue(who, role string) {
 	s.t.Helper()
 	pki := filepath.Join(s.lab.Dir(), "n1", "pki")
 	s.as("admin").ok("pki", "issue", who, "--dir", filepath.Join(pki, "authority"), "--out", filepath.Join(pki, role))
 }
 
-// TestDesk goes the way from the alarm to an approved rule: three presses, each with what it does above it, and each person begins on Now.
-// Pages change by themselves.
+// TestDesk checks that three clicks in the web UI lead from an alarm to an approved mitigation. The
+// operator and the approver both start on the home page, and the effect of each button is shown
+// before it is clicked. The pages must update without a reload.
 func TestDesk(t *testing.T) {
 	s, b, at := startDesk(t, "operator")
 	s.issue("approver/carol", "approver")
@@ -191,18 +197,19 @@ func TestDesk(t *testing.T) {
 	b.complained()
 }
 
-// fill replaces the text of a field as typing does.
+// fill replaces the text of a form field and fires an input event, as typing would.
 func (b *tab) fill(selector, text string) {
 	b.t.Helper()
 	ask(b, chromedp.Evaluate[bool](fmt.Sprintf(`(e => (e.value = %q, e.dispatchEvent(new Event("input", {bubbles: true}))))(document.querySelector(%q))`, text, selector)))
 }
 
-// button is the condition that the preview's button says this.
+// waitSubmitButton returns an action that waits until the preview's submit button contains words.
 func button(words string) chromedp.Action[chromedp.Void] {
 	return chromedp.WaitVisible(chromedp.Search(fmt.Sprintf(`//*[@id="go"]/button[contains(., %q)]`, words)))
 }
 
-// TestDeskStartAndChange starts a mitigation with the form, finds it by its ID, and changes it.
+// TestDeskStartsAndChangesMitigation starts a rate limit with the form, finds it by its ID, and
+// changes it to discard.
 func TestDeskStartAndChange(t *testing.T) {
 	s, b, at := startDesk(t, "operator")
 	b.run(chromedp.Navigate(at + "/start"))
@@ -227,7 +234,8 @@ func TestDeskStartAndChange(t *testing.T) {
 	b.complained()
 }
 
-// TestDeskFits: with long words, nothing leaves its column on a phone, a small laptop or a desktop.
+// TestDeskLongNamesDoNotOverflow checks that long customer names overflow no element at the widths
+// of a phone, a small laptop and a desktop.
 //
 //suite:slow
 func TestDeskFits(t *testing.T) {
@@ -247,7 +255,8 @@ func TestDeskFits(t *testing.T) {
 	}
 }
 
-// fits wants the page, each of its parts and each table cell to be as wide as its content.
+// checkNoOverflow checks that the page, its main sections and its table cells are each wide enough
+// for their content.
 func (b *tab) fits(what string) {
 	b.t.Helper()
 	const overflowing = `[...document.querySelectorAll("html, main > *, td")].filter(e => e.scrollWidth > e.clientWidth + 1)

@@ -31,7 +31,8 @@ const (
 	schoolLink = "198.51.100.1"
 )
 
-// walkDocuments begin in observe mode. Proposals are left to people.
+// walkDocuments starts the detector in observe mode. Its policy leaves proposed rules for an
+// operator to start.
 const walkDocuments = `{kind: Customer, id: trial, name: "<b>Trial</b> College", official: [198.18.1.0/24], capacity: 1Gbps, detection: {mode: observe}}
 ---
 {kind: Customer, id: survey, name: Survey Institute, official: [198.18.2.0/24], capacity: 1Gbps}
@@ -47,12 +48,14 @@ const walkDocuments = `{kind: Customer, id: trial, name: "<b>Trial</b> College",
 {kind: Detector, name: test, detection: {mode: observe}}
 `
 
-// answers are about 1.1 Gbps from amplifiers with that port.
+// amplificationFlood returns about 1.1 Gbps of UDP traffic from amplifiers with the given source
+// port.
 func answers(port int) sim.Stream {
 	return sim.Stream{PPS: 100e3, Protocol: 17, From: sim.Values{{port}}, Size: sim.Values{{1400}}, Crowd: uint64(port), Sources: 900}
 }
 
-// walk is an operator with a command line and a browser. The browser is on a node that does not lead at first.
+// operatorSession is an operator's command line and browser on a watchedNetwork. The browser uses
+// the web UI of node.
 type walk struct {
 	*watchedNetwork
 	b       *tab
@@ -60,8 +63,9 @@ type walk struct {
 	checker string
 }
 
-// TestDeskWalk goes through observe mode, detection settings, false alarms, prepared rules and an attacked link, by command line and by
-// browser, on three nodes with three collectors. The leader and its collector are killed on the way.
+// TestOperatorWalkthroughByCLIAndBrowser checks observe mode, detection settings, false alarms,
+// prepared rules and an attacked link, both on the command line and in a browser. It runs three
+// nodes with three collectors, and kills the leader and its collector halfway through.
 //
 //suite:slow
 func TestDeskWalk(t *testing.T) {
@@ -93,7 +97,9 @@ func TestDeskWalk(t *testing.T) {
 	w.b.complained()
 }
 
-// observeMode: an attack is listed once with its rules, on every node and for its customer, and nothing is announced.
+// checkObserveMode checks that an attack in observe mode is listed once, with its prepared rules.
+// Every node must show it, its customer must see it without the router's name, and other customers
+// must not see it.
 func (w *walk) observeMode() {
 	w.send("ntp", trialHost, answers(123))
 	a := w.attackOn(trialHost, func(a *pb.Attack) bool { return a.GetObserveMode() && a.GetPrepared() != nil })
@@ -137,7 +143,8 @@ func (w *walk) observeMode() {
 	w.shows("/audit", "!Observe mode.")
 }
 
-// falseAlarm: the button withdraws the rules and stores an exception.
+// checkFalseAlarm checks that the false alarm button withdraws the rules and stores an exception.
+// It also checks that the customer in observe mode has no rules.
 func (w *walk) falseAlarm() {
 	w.send("survey", surveyHost, answers(123))
 	w.waitRules(surveyHost, "sport 123")
@@ -157,7 +164,8 @@ func (w *walk) falseAlarm() {
 	w.prints(w.as("viewer"), "report "+id, "false alarm", "Source port")
 }
 
-// attackedLink: the signature, the legitimate traffic and an access list are shown, and nothing is announced.
+// checkAttackedLink checks that an attack on a link address is shown with its signature, the
+// legitimate traffic and a suggested access list.
 func (w *walk) attackedLink() {
 	w.send("link", schoolLink, answers(123))
 	w.attackOn(schoolLink, func(a *pb.Attack) bool { return a.GetLink() != "" })
@@ -169,7 +177,9 @@ func (w *walk) attackedLink() {
 	w.looks("link", "/suggest?target="+schoolLink)
 }
 
-// afterFalseAlarm: the exception outlives the leader and covers no other vector. The command does what the button does.
+// checkExceptionAfterFailover checks that the exception survives the leader's death and covers no
+// other vector. It then checks that "mitigation withdraw --legitimate" also stores an exception,
+// and that the flood is mitigated again once that exception is removed.
 func (w *walk) afterFalseAlarm() {
 	operator := w.on(w.node, "operator")
 	w.send("memcached", surveyHost, answers(11211))
@@ -185,7 +195,8 @@ func (w *walk) afterFalseAlarm() {
 	w.shows("/exceptions", "2 exceptions", "<i>a load test</i>")
 	w.await("the collectors end both attacks", func() error {
 		_, body := w.get("viewer", w.hosts[w.node].rest+"/v1/attacks")
-		return lacks(body, "!flows-"+surveyHost) // the harm check may list the traffic, which overfills the line
+		// The traffic overloads the line, so the harm check may still list it under another ID.
+		return lacks(body, "!flows-"+surveyHost)
 	})
 	w.b.press("Remove exception "+id, chromedp.WaitNotPresent(chromedp.CSS("#exception-"+id)))
 	w.shows("/exceptions", "1 exception", "!11211")
@@ -197,7 +208,8 @@ func (w *walk) afterFalseAlarm() {
 	w.send("memcached", surveyHost)
 }
 
-// preparedRules: the button and the command start the rule that the text names, for the same time.
+// checkPreparedRules starts one prepared rule by command and one by button. Both must get the same
+// lifetime, and the button must start the rules that its preview showed.
 func (w *walk) preparedRules() {
 	w.send("new", labHost, sim.Stream{PPS: 25e3, Protocol: 17, To: sim.Values{{4500}}, Size: sim.Values{{1400}}, Sources: 1000, Flows: 1000})
 	mail := sim.Office()[0]
@@ -235,7 +247,8 @@ func (w *walk) preparedRules() {
 	w.waitRules(schoolLink)
 }
 
-// afterAttack: an attack that never had a mitigation stays in the list, on its page and in the report.
+// checkEndedAttack checks that an attack that never had a mitigation remains in the list, on its
+// page and in the report after it has ended.
 func (w *walk) afterAttack() {
 	var shown pb.GetAttackResponse
 	w.await("the observed attack ends", func() error {
@@ -262,7 +275,8 @@ func (w *walk) afterAttack() {
 	w.looks("ended", "/attack?target="+trialHost)
 }
 
-// withoutCollector: the pages say that this node's collector is dead, and keep what it has shown.
+// checkDeadCollector kills the collector of the browser's node. The pages and commands must report
+// that, and still show the data that they already had.
 func (w *walk) withoutCollector() {
 	w.hosts[w.node].collector.Kill()
 	w.shows("/attack?target="+shopHost, "collector may be down", "Source port")
@@ -271,7 +285,7 @@ func (w *walk) withoutCollector() {
 	w.looks("detection", "/detection")
 }
 
-// message reads an answer of the REST API on the browser's node.
+// getProto decodes the response to a REST API request on the browser's node into out.
 func (w *walk) message(out proto.Message, path string) {
 	w.t.Helper()
 	code, body := w.get("viewer", w.hosts[w.node].rest+path)
@@ -280,14 +294,16 @@ func (w *walk) message(out proto.Message, path string) {
 	}
 }
 
-// slowly is eventually for a condition that starts a process or draws a page. Asking more often would take a processor from the nodes.
+// pollSlowly polls cond once a second until it returns nil or limit has passed. It is for
+// conditions that start a process or render a page, where faster polling would take CPU time from
+// the nodes.
 func (w *walk) slowly(limit time.Duration, cond func() error) error {
 	ctx, cancel := context.WithTimeout(w.t.Context(), limit)
 	defer cancel()
 	return routers.Until(ctx, time.Second, func(context.Context) error { return cond() })
 }
 
-// await ends the test unless a condition comes to hold.
+// await polls cond until it returns nil, and fails the test after twice waitTimeout.
 func (w *walk) await(what string, cond func() error) {
 	w.t.Helper()
 	if err := w.slowly(2*patience, cond); err != nil { // an attack ends 90 seconds after its last packets
@@ -307,7 +323,8 @@ func (w *walk) waitDetection(what string, holds func(*pb.GetDetectionResponse) b
 	})
 }
 
-// attackOn waits until exactly one attack on a target is listed, and a condition holds for it.
+// waitAttack waits until exactly one attack on target is listed and satisfies holds, and returns
+// it.
 func (w *walk) attackOn(target string, holds func(*pb.Attack) bool) *pb.Attack {
 	w.t.Helper()
 	var found []*pb.Attack
@@ -323,7 +340,7 @@ func (w *walk) attackOn(target string, holds func(*pb.Attack) bool) *pb.Attack {
 	return found[0]
 }
 
-// prints waits until a command prints the words, as lacks takes them.
+// waitOutput reruns a command until its output matches words, as defined by checkWords.
 func (w *walk) prints(user *cli, command string, words ...string) {
 	w.t.Helper()
 	err := w.slowly(patience, func() error {
@@ -335,7 +352,8 @@ func (w *walk) prints(user *cli, command string, words ...string) {
 	}
 }
 
-// shows waits until a page has the words, as lacks takes them, and leaves the browser there.
+// waitPage reloads a page until its text matches words, as defined by checkWords. The browser stays
+// on that page.
 func (w *walk) shows(path string, words ...string) {
 	w.t.Helper()
 	err := w.slowly(patience, func() error {
@@ -352,7 +370,7 @@ func (w *walk) looks(name, path string) {
 	w.b.looks(w.checker, "walk-"+name, w.hosts[w.node].desk+path)
 }
 
-// get asks for an address with somebody's certificate.
+// get sends a GET request with the certificate in the lab's subdirectory who.
 func (w *walk) get(who, address string) (code int, body string) {
 	w.t.Helper()
 	req, err := http.NewRequestWithContext(w.t.Context(), http.MethodGet, address, nil)

@@ -19,8 +19,8 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// startNode runs a node at the edge of the street, with the default policies and their example of a customer. Its router is
-// not there: what is decided is what the tests look at.
+// startNode starts a node on the edge machine, with the default policies and their example
+// customer. The node has no BGP peer, so tests check its decisions and not its announcements.
 func (s *street) startNode() *single {
 	s.t.Helper()
 	n := &single{t: s.t, lab: s.edge, api: "127.0.0.1:7400", http: "127.0.0.1:7480"}
@@ -42,15 +42,16 @@ func (s *street) startNode() *single {
 	return n
 }
 
-// mitigationOf is what a mitigation says of itself.
+// mitigationJSON is one entry in the JSON output of "mitigation list".
 type mitigationOf struct {
 	ID, Vector, Phase string
 	Targets, Rules    []string
 	Created           time.Time
 }
 
-// attacked sends an attack from the visitor until the cluster has a mitigation against it, and waits until the detector has
-// said that it is over. The log has the time from the first packet to the decision.
+// runAttack sends an attack from the visitor until the node has an active mitigation for it. It
+// then stops the attack and waits until the detector has reported its end. It logs the time from
+// the first packet to the mitigation.
 func (s *street) attacked(n *single, vector attack.Vector, target string) {
 	s.t.Helper()
 	var m mitigationOf
@@ -86,8 +87,9 @@ func (s *street) attacked(n *single, vector attack.Vector, target string) {
 	s.t.Logf("%s to %s: %s from the first packet to %s: %q", vector, target, created.Sub(first.At).Round(time.Millisecond), m.ID, m.Rules)
 }
 
-// TestDetection: packets at the edge become a mitigation, which ends when they cease: by the lab's own detector, and by
-// FastNetMon, which calls the script that it has for this. The times are those of a whole lab on one machine.
+// TestDetectorsStartAndEndMitigations checks that attack packets at the edge lead to a mitigation,
+// which begins to end when the packets stop. It tests the lab's own detector, and FastNetMon with
+// its notify script. The logged times are for a whole lab on one machine.
 //
 //suite:slow
 func TestDetection(t *testing.T) {
@@ -139,7 +141,8 @@ func (s *street) byFastNetMon(n *single, keys string) {
 	}
 	defer p.Kill()
 	s.capturing(s.edge, p)
-	// The first one comes while it starts: it bans nobody in its first three seconds or so.
+	// The first attack arrives while FastNetMon is starting. It bans nothing for about three
+	// seconds.
 	s.attacked(n, attack.VectorNTPAmplification, "203.0.113.30/32")
 	s.attacked(n, attack.VectorSYNFlood, "203.0.113.31/32")
 }

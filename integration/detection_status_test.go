@@ -14,7 +14,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestDetectionStatusOfPmacct: a node shows what pmacct's real sFlow and IPFIX are like.
+// TestDetectorStatusShowsPmacctExporters checks that "detector status" shows the state, protocol
+// and sampling rate of pmacct's real sFlow and IPFIX exports.
 //
 //suite:slow
 func TestDetectionStatusOfPmacct(t *testing.T) {
@@ -84,7 +85,8 @@ sampling_rate[sflow]: 10
 	t.Log("\n" + n.as("admin").ok("detector", "status", "-o", "wide"))
 }
 
-// TestCollectorStartsOnFullDisk: it fetches the customers and reports to the node, without free blocks and without free inodes.
+// TestCollectorStartsOnFullDisk checks that a collector fetches the inventory and reports to the
+// node even if its disk has no free blocks or no free inodes.
 func TestCollectorStartsOnFullDisk(t *testing.T) {
 	const onFullDisk = `mount -t tmpfs -o "$1" tmpfs "$0" && head -c 65536 /dev/zero >"$0/filler" && ! echo >"$0/more" && shift && exec "$@"`
 	s := newStreet(t)

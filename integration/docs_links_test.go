@@ -10,22 +10,26 @@ import (
 	"testing"
 )
 
-// repositoryURL is how alerts and the packaged manual link to a file of the repository.
+// repositoryURL is the prefix with which alerts and the packaged manual link to a file of the
+// repository.
 const repositoryURL = "https://github.com/tidegate/tidegate/blob/main/"
 
-// TestLinksToDocs: the pages and headings that alerts, errors, help texts, packaging and comments name exist.
+// TestLinksToDocs checks that every page and heading of the manual that is cited anywhere in the
+// repository exists, for example in alerts, errors, help texts, packaging and comments.
 func TestLinksToDocs(t *testing.T) {
 	t.Parallel()
 	checkLinks(t, gitGrep(t, "--untracked", "docs/"))
 }
 
-// TestPublishedLinks: the URLs in installed alert rules and in sent emails of earlier builds still lead somewhere.
+// TestLinksOfEarlierBuildsStillResolve checks that the manual's URLs in earlier commits are still
+// valid. Installed alert rules and sent emails contain them.
 func TestPublishedLinks(t *testing.T) {
 	t.Parallel()
 	checkLinks(t, gitGrep(t, repositoryURL+"docs/", "ba5567d7", "de3fddbd", "df2c70f9", "3952a20a", "265e2f47"))
 }
 
-// TestPackagedManual: the packages contain neither the source nor the contributors' pages, so no relative link may lead there.
+// TestPackagedManual checks that relative links in the packaged manual stay inside it. The packages
+// contain neither the source code nor the pages for contributors.
 func TestPackagedManual(t *testing.T) {
 	t.Parallel()
 	packaged := func(path string) bool {
@@ -50,7 +54,8 @@ func gitGrep(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-// checkLinks follows the paths below docs in the output of git grep. Those in the URLs of other projects are left out.
+// checkLinks checks that each path below the docs directory in lines, the output of git grep,
+// exists together with its anchor. It ignores such paths in the URLs of other projects.
 func checkLinks(t *testing.T, lines string) {
 	t.Helper()
 	link := regexp.MustCompile(`(?:[^/\w]|\.\./|` + regexp.QuoteMeta(repositoryURL) + `)(docs/[\w/.-]*\w)(?:#([\w-]+))?`)

@@ -18,13 +18,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// block is a fenced example in a page.
+// block is a fenced code block in a Markdown page.
 type block struct {
 	page, lang, text string
 	line             int
 }
 
-// pages are the README and everything under docs.
+// pages returns the text of the top-level Markdown files and of those in the docs directory, by
+// path.
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -68,7 +69,8 @@ func blocks(page, text string) []block {
 	return out
 }
 
-// TestExamplesInDocs: every YAML example is a node's file or documents that tidegate accepts.
+// TestExamplesInDocs checks that every YAML example in the manual parses as a node configuration,
+// as detection settings or as documents.
 func TestExamplesInDocs(t *testing.T) {
 	t.Parallel()
 	files, documents := 0, 0
@@ -101,8 +103,9 @@ func TestExamplesInDocs(t *testing.T) {
 	}
 }
 
-// TestCasesInDocs: every example of cases comes out as the page says, on the sample inventory, with the documents of the
-// last block "yaml inventory" before it on the page in the place of those of the same name.
+// TestCasesInDocs runs the policy test cases in the manual's "yaml cases" blocks and checks that
+// they have the stated results. They run on the sample inventory, in which the last preceding "yaml
+// inventory" block of the page replaces documents of the same name.
 func TestCasesInDocs(t *testing.T) {
 	t.Parallel()
 	sample, _, err := manifest.Load("../internal/lab/demo/sample", nil)
@@ -141,7 +144,7 @@ func TestCasesInDocs(t *testing.T) {
 	}
 }
 
-// withDocuments is the sample with the documents of a page in the place of those of the same name.
+// withDocuments returns sample plus the documents in text, which replace those of the same name.
 func withDocuments(t *testing.T, sample []*manifest.Document, page, text string) []*manifest.Document {
 	t.Helper()
 	added, err := manifest.Parse(page, []byte(text))
@@ -157,7 +160,8 @@ func withDocuments(t *testing.T, sample []*manifest.Document, page, text string)
 	return out
 }
 
-// TestFailureModesAreTested: each row of the page says what routers see, and for how long. docs/contributing/tests.md names its test.
+// TestFailureModesAreTested checks that each row in docs/reference/failure-modes.md has all its
+// columns filled in, and that docs/contributing/tests.md names a test for it.
 func TestFailureModesAreTested(t *testing.T) {
 	t.Parallel()
 	data, err := os.ReadFile(filepath.Join("..", "docs", "reference", "failure-modes.md"))
@@ -186,7 +190,7 @@ func TestFailureModesAreTested(t *testing.T) {
 	}
 }
 
-// TestTestsInDocs: a test that a page names exists.
+// TestTestsInDocs checks that every test that the manual names exists.
 func TestTestsInDocs(t *testing.T) {
 	t.Parallel()
 	out, err := exec.Command("git", "-C", "..", "ls-files", "--cached", "--others", "--exclude-standard", "*_test.go").Output()
@@ -220,7 +224,8 @@ func TestTestsInDocs(t *testing.T) {
 	}
 }
 
-// TestLinksInDocs: a link to another file, or to a heading, leads somewhere.
+// TestLinksInDocs checks that the target file and heading of every Markdown link within the
+// repository exist.
 func TestLinksInDocs(t *testing.T) {
 	t.Parallel()
 	all := pages(t)
@@ -254,9 +259,11 @@ func TestLinksInDocs(t *testing.T) {
 	}
 }
 
-// anchorsOf are the anchors that GitHub makes of a page's headings, and those that it states itself.
+// anchorsOf returns the anchors that GitHub derives from a page's headings, and the page's explicit
+// HTML anchors.
 func anchorsOf(text string) (out []string) {
-	text = regexp.MustCompile("(?s)```.*?```").ReplaceAllString(text, "") // a comment in an example is no heading
+	// A # comment in a code block is not a heading.
+	text = regexp.MustCompile("(?s)```.*?```").ReplaceAllString(text, "")
 	for _, m := range regexp.MustCompile(`(?m)^#+ (.*)$|<a id="([^"]+)">`).FindAllStringSubmatch(text, -1) {
 		slug := regexp.MustCompile(`[^\p{L}\p{N}_ -]`).ReplaceAllString(strings.ToLower(m[1]), "")
 		out = append(out, strings.ReplaceAll(slug, " ", "-"), m[2])

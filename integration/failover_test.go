@@ -18,8 +18,8 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-// TestLeaderKilled kills the leader in the middle of mitigations. No router may be without any of the rules at any
-// time; writes work again; the killed node comes back and catches up.
+// TestLeaderKilled kills the leader while mitigations are active. No router may lose a rule at any
+// time, writes must succeed again within 10 s, and the restarted node must catch up.
 func TestLeaderKilled(t *testing.T) {
 	c := startCluster(t)
 	c.as("detector").signal("send", "--attack", "a", "--target", "203.0.113.10", "--vector", "dns_amplification")
@@ -40,7 +40,7 @@ func TestLeaderKilled(t *testing.T) {
 	killed := time.Now()
 	old.process.Kill()
 
-	// A write right after the kill: the command line repeats it until somebody leads.
+	// Write right after the kill. The command retries until there is a new leader.
 	survivors := remaining(c.members, old)
 	id := c.asOn(survivors, "operator").mitigation("--target", "203.0.113.201", "--discard")
 	gap := time.Since(killed)
@@ -83,9 +83,9 @@ func TestLeaderKilled(t *testing.T) {
 	c.neverBeyond()
 }
 
-// TestNodeHeldBack stops a node with the lowest router id while the action of a rule changes from a rate limit to
-// discard. Routers go on hearing the old action from it, and must choose the new one all the same: its MED is lower.
-// Without the MED the lowest router id would win.
+// TestNodeHeldBack suspends the node with the lowest router ID while a rule's action changes from a
+// rate limit to discard. The routers keep that node's path with the old action, but must select the
+// new action because its MED is lower. Without the MED, the lowest router ID would win.
 func TestNodeHeldBack(t *testing.T) {
 	c := startCluster(t)
 	held := c.members[0]
@@ -138,7 +138,7 @@ func TestNodeHeldBack(t *testing.T) {
 	c.neverBeyond()
 }
 
-// remaining is all without one.
+// remaining returns all members except without.
 func remaining(all []*member, without *member) []*member {
 	var out []*member
 	for _, m := range all {
@@ -149,7 +149,7 @@ func remaining(all []*member, without *member) []*member {
 	return out
 }
 
-// asOn is as with some of the nodes as servers.
+// asOn is like as, but uses only the given nodes as servers.
 func (c *cluster) asOn(nodes []*member, role string) *cli {
 	out := c.as(role)
 	out.servers = nil
@@ -159,25 +159,25 @@ func (c *cluster) asOn(nodes []*member, role string) *cli {
 	return out
 }
 
-// tableWatch looks at the routers' tables without pause.
+// tableWatch polls the routers' tables continuously.
 type tableWatch struct {
 	t      *testing.T
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu    sync.Mutex // guards looks
+	mu    sync.Mutex // guards polls
 	looks map[string][]time.Time
 }
 
-// watchTables begins to look at every router's table, one look after the other, and reports each rule that is in none
-// of a router's paths.
+// watchTables starts polling every router's table, and fails the test whenever a router has no path
+// for one of rules.
 func watchTables(t *testing.T, routers []routers.Router, rules []flowspec.Rule) *tableWatch {
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &tableWatch{t: t, cancel: cancel, looks: make(map[string][]time.Time)}
 	t.Cleanup(w.stop)
 	for _, r := range routers {
 		if _, witness := r.(witnessRouter); witness {
-			continue // it has recorded every change: no need to look
+			continue // the witness records every change, so it needs no polling
 		}
 		w.wg.Go(func() {
 			for w.look(ctx, r, rules) {
@@ -188,7 +188,7 @@ func watchTables(t *testing.T, routers []routers.Router, rules []flowspec.Rule) 
 	return w
 }
 
-// look looks once; it reports whether to go on.
+// poll reads the table of r once, and reports whether polling should continue.
 func (w *tableWatch) look(ctx context.Context, r routers.Router, rules []flowspec.Rule) bool {
 	if err := sleep.For(ctx, 10*time.Millisecond); err != nil {
 		return false
@@ -209,7 +209,7 @@ func (w *tableWatch) look(ctx context.Context, r routers.Router, rules []flowspe
 	for _, rule := range rules {
 		if !have[r.Shown(rule).String()] {
 			w.t.Errorf("%s has no path for %s at %s, want the rule present at all times", r.Name(), rule, time.Now().Format(time.RFC3339Nano))
-			complete = false // once is enough: no need to look again
+			complete = false // stop polling, so that the failure is reported once
 		}
 	}
 	w.mu.Lock()
@@ -223,8 +223,9 @@ func (w *tableWatch) stop() {
 	w.wg.Wait()
 }
 
-// summary says how often each router was looked at, and how often while the node was dead. A router that was not looked
-// at then proves nothing. How many looks there are depends on the router: FRR's shell takes half a second.
+// summary describes how often each router was polled, in total and while the node was dead. It
+// fails the test if a router was polled too rarely to show anything. The count depends on the
+// router: FRR's shell takes half a second per poll.
 func (w *tableWatch) summary(killed, restarted time.Time) []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -244,8 +245,9 @@ func (w *tableWatch) summary(killed, restarted time.Time) []string {
 	return out
 }
 
-// TestLinkAddedUnderAttack adds a link inside of an active mitigation. The rules are cut anew around it, the pieces
-// before the whole goes, on each session by itself, and from then on no rule acts on the link.
+// TestNewLinkSplitsActiveRuleWithoutGap adds a link inside the target of an active mitigation. The
+// rule must be replaced by narrower rules around the link, and each session must announce those
+// before it withdraws the wide rule. Afterwards no rule may cover the link.
 func TestLinkAddedUnderAttack(t *testing.T) {
 	c := startCluster(t)
 	const whole = "dst 203.0.113.128/25 proto udp => discard"
@@ -267,8 +269,8 @@ func TestLinkAddedUnderAttack(t *testing.T) {
 	c.waitTables(pieces, c.members...)
 	c.neverBeyond()
 
-	// Replay what the witness heard, session by session: after each UPDATE every address that is to be covered before
-	// and after the cut must be covered.
+	// Replay the witness router's UPDATEs for each session. After each one, every attacked address
+	// outside the link must still be covered.
 	attacked := netip.MustParsePrefix("203.0.113.128/25")
 	tables := make(map[bgprouter.SessionID]map[flowspec.Key]netip.Prefix)
 	cuts := 0

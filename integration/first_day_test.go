@@ -20,18 +20,22 @@ import (
 )
 
 const (
-	// firstDayCommands bounds the commands from the package to a detected attack.
+	// firstDayCommands is the maximum number of commands from installing the package to seeing a
+	// detected attack.
 	firstDayCommands = 6
-	firstDayTime     = 10 * time.Minute // the detector learns for 90 s of it, and the page takes a minute
-	firstCustomers   = 2000
+	// Includes 90 s of detector learning and a minute until the paging alert.
+	firstDayTime   = 10 * time.Minute
+	firstCustomers = 2000
 )
 
-// TestFirstDay runs the commands of docs/guide/first-day.md and then of docs/guide/on-call.md as they stand, on a Debian with the required
-// packages only. It prints how long each takes, and compares what they print with the page.
-// A command whose output the page shows is repeated until it does.
+// TestFirstDay runs the commands of docs/guide/first-day.md and then docs/guide/on-call.md
+// verbatim, on a Debian system with only the required packages. It logs how long each command
+// takes. If the guide shows a command's output, the test repeats the command until the output
+// matches.
 //
-// What the page takes for granted stands here for the world outside: the package and the spreadsheet in the directory of the person, a mail relay, and
-// a router with pmacct and the package on another machine. ssh runs its command in the root of that machine.
+// The test provides what the guide assumes: the package and the spreadsheet in the working
+// directory, a mail relay, and a second machine as the router, with pmacct and the package. A
+// substitute for ssh runs its command in that machine's root directory.
 //
 //suite:slow
 func TestFirstDay(t *testing.T) {
@@ -61,7 +65,9 @@ func TestFirstDay(t *testing.T) {
 		host := m
 		home := dir
 		command, remote := strings.CutPrefix(text, "ssh root@192.0.2.11 ")
-		if remote { // it needs the router's systemd and network, which the stand-in for ssh does not enter
+		if remote {
+			// The command needs the router's systemd and network, which the ssh substitute does not
+			// enter.
 			host = router
 			home = routerDir
 		}
@@ -116,7 +122,7 @@ func TestFirstDay(t *testing.T) {
 	router.typedUntil(ctx, routerDir, "tidegate router enforce status > status && grep -c 203.0.113.10 status", "0\n")
 }
 
-// awaitRouterPage waits for the email that pages about the lost router, with the link to its runbook.
+// awaitRouterPage waits for the paging email about the lost router, which must link to its runbook.
 func awaitRouterPage(ctx context.Context, t *testing.T, mailbox string) {
 	t.Helper()
 	start := time.Now()
@@ -134,7 +140,8 @@ func awaitRouterPage(ctx context.Context, t *testing.T, mailbox string) {
 	}
 }
 
-// exportTransit gives the router a transit interface and runs pmacct on it, with the page's file. It returns the other end.
+// exportTransit gives the router a transit interface and runs pmacct on it with the guide's
+// configuration. It returns the lab at the other end of the interface.
 func exportTransit(t *testing.T, router *machine) *routers.Lab {
 	t.Helper()
 	internet := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
@@ -158,7 +165,8 @@ func exportTransit(t *testing.T, router *machine) *routers.Lab {
 	}
 	_, config, _ := strings.Cut(string(page), "```ini\n")
 	config, _, _ = strings.Cut(config, "```")
-	// The test sends only the packets that would be sampled. With this key pmacct exports each, at the page's rate.
+	// The test sends only the packets that would be sampled. With this key, pmacct exports every
+	// packet and declares the guide's sampling rate.
 	config = strings.Replace(config, "sampling_rate:", "pmacctd_ext_sampling_rate:", 1)
 	if _, err := router.lab.Start("pmacct", "pmacctd", "-f", writeFile(t, router.lab, "pmacctd.conf", config)); err != nil {
 		t.Fatal(err)
@@ -175,7 +183,8 @@ func sendSamples(t *testing.T, from *routers.Lab, class, flow string) {
 	}
 }
 
-// connect gives the machine and the router a network of their own, and lets ssh reach the router's files.
+// connect puts the machine and the router into network namespaces joined by a veth pair, and
+// installs a substitute for ssh that reaches the router's files.
 func connect(t *testing.T, m, router *machine) {
 	t.Helper()
 	for _, one := range []*machine{m, router} {
@@ -188,7 +197,7 @@ func connect(t *testing.T, m, router *machine) {
 		{"-n", edge, "address", "add", "192.0.2.11/24", "dev", "eth0"},
 		{"-n", node, "link", "set", "eth0", "up"},
 		{"-n", edge, "link", "set", "eth0", "up"},
-		// The router answers for the link of University A. Probes of the other links have no route.
+		// The router answers probes of University A's link. The other links have no route.
 		{"-n", edge, "route", "add", "local", "100.127.0.0/31", "dev", "lo"},
 		{"-n", node, "route", "add", "100.127.0.0/31", "via", "192.0.2.11"},
 	} {
@@ -212,7 +221,8 @@ exec chroot /mnt sh -c "cd /root; $*"
 `)
 }
 
-// typed runs a command as root types it in a directory.
+// runShell runs text in a root shell in dir and returns its output. It fails the test unless the
+// exit code is 0.
 func (m *machine) typed(ctx context.Context, dir, text string) string {
 	m.t.Helper()
 	r, err := m.lab.Run(ctx, nil, m.inside("sh", "-c", "exec 2>&1; cd "+dir+"\n"+text)...)
@@ -222,7 +232,7 @@ func (m *machine) typed(ctx context.Context, dir, text string) string {
 	return r.Stdout
 }
 
-// typedUntil repeats a command until it prints what the page shows.
+// runShellUntil repeats a command until its output matches shown.
 func (m *machine) typedUntil(ctx context.Context, dir, text, shown string) string {
 	m.t.Helper()
 	const pause = 2 * time.Second
@@ -237,7 +247,7 @@ func (m *machine) typedUntil(ctx context.Context, dir, text, shown string) strin
 	}
 }
 
-// commandsOf are the commands of a block, each with its here-document.
+// commandsOf splits a code block into commands, keeping each here-document with its command.
 func commandsOf(text string) (out []string) {
 	end := ""
 	for line := range strings.Lines(text) {
@@ -254,7 +264,8 @@ func commandsOf(text string) (out []string) {
 	return out
 }
 
-// spreadsheet is a workbook with the customers of a network. One of them has the prefix that the page speaks of.
+// spreadsheet returns an XLSX workbook with firstDayCustomers customers. The first has the prefix
+// that the guide uses.
 func spreadsheet(t *testing.T) string {
 	t.Helper()
 	var rows strings.Builder

@@ -17,15 +17,18 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// flowExporter is a program that tells of flows, from an address of its own.
+// flowExporter is a real flow exporter with its own source address.
 type flowExporter struct {
 	name    string
 	address string
-	rate    uint64 // that it samples at
+	rate    uint64 // its sampling rate
 	argv    []string
 }
 
-// TestFlowCollector: what real exporters say of the same packets adds up to the same, sampled or not, and no datagram is lost.
+// TestCollectorCountsPacketsOfRealExporters has softflowd and pmacct export the same packets as
+// NetFlow v5, NetFlow v9, IPFIX and sFlow, with and without sampling. The collector's total for
+// each exporter must be close to the number sent. The test then checks that the collector loses no
+// flow at 5,000 datagrams per second.
 //
 //suite:slow
 func TestFlowCollector(t *testing.T) {
@@ -68,7 +71,7 @@ sampling_rate[sflow]: 10
 	for _, e := range exporters {
 		s.run(s.edge, "ip addr add "+e.address+"/32 dev lo")
 		listen = append(listen, e.address+":2055")
-		if e.rate == 1 { // none of these tells that it does not sample
+		if e.rate == 1 { // these exporters do not declare that they are unsampled
 			rates = append(rates, e.address+"=1")
 		}
 	}
@@ -92,9 +95,11 @@ sampling_rate[sflow]: 10
 	}
 
 	from := time.Now().UTC().Truncate(time.Minute).Add(time.Minute)
-	time.Sleep(time.Until(from)) // of the minute in which it started, the collector does not have all flows
+	// The collector's data is incomplete for the minute in which it started.
+	time.Sleep(time.Until(from))
 
-	// Some exporters keep the end of a burst until more follows.
+	// Some exporters hold back the end of a burst until more packets follow, so the checks below
+	// keep sending.
 	where := []flowspec.Match{{Family: flowspec.IPv4, Components: []flowspec.Component{
 		flowspec.Destination(netip.MustParsePrefix("198.18.0.254/32")), flowspec.Proto(17), flowspec.Ports(flowspec.DestinationPort, flowspec.One(53)),
 	}}}
@@ -110,7 +115,8 @@ sampling_rate[sflow]: 10
 	sent := uint64(0)
 	send := func(n int) {
 		for range n {
-			if _, err := out.Write(make([]byte, 1000)); err == nil || strings.Contains(err.Error(), "refused") { // the answer to the one before
+			if _, err := out.Write(make([]byte, 1000)); err == nil || strings.Contains(err.Error(), "refused") {
+				// "refused" is the ICMP response to an earlier packet.
 				sent++
 			}
 			time.Sleep(time.Millisecond)
@@ -137,7 +143,7 @@ sampling_rate[sflow]: 10
 		})
 	}
 
-	// 5,000 datagrams a second, each with 25 flows.
+	// Send 5,000 datagrams per second, each with 25 flows.
 	flow := sim.Flow{Source: netip.MustParseAddr("198.51.100.1"), Destination: netip.MustParseAddr("203.0.113.1"), Protocol: 17, Packets: 1, Bytes: 100}
 	var list []sim.Flow
 	for i := range 25 {
@@ -165,7 +171,7 @@ sampling_rate[sflow]: 10
 	})
 }
 
-// askCollector puts a question to the collector at the edge.
+// queryCollector sends q to the collector on the edge machine and returns the result.
 func (s *street) askCollector(q flow.SumQuery) flow.SumResult {
 	s.t.Helper()
 	b, err := json.Marshal(q)

@@ -8,8 +8,10 @@ import (
 	"testing"
 )
 
-// TestDeadControllerFollows: the controller of a node is killed and its speaker goes on. What becomes protected, and what is withdrawn,
-// leaves the routers from there as well; what is left of a cut rule stays. When the node is removed its speaker ends.
+// TestDeadControllerFollows kills a node's controller process while its speaker keeps running. The
+// speaker must still follow the cluster: it withdraws a rule that overlaps a newly protected
+// prefix, announces the rest of that rule, and drops a withdrawn mitigation. It must exit when its
+// node is removed from the cluster.
 //
 //suite:slow
 func TestDeadControllerFollows(t *testing.T) {

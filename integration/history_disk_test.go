@@ -10,7 +10,10 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// TestHistoryOnAFullDisk fills the disk of one of three nodes: first up to the space that is reserved for raft, and then completely.
+// TestIncidentHistoryRecoversFromFullDisk fills the disk of one of three nodes, first up to the
+// space that is reserved for raft, and then completely. Mitigations must still start, and the node
+// must report that it cannot write its incident history. Once space is free, it must store the
+// incidents that it missed.
 //
 //suite:slow
 func TestHistoryOnAFullDisk(t *testing.T) {
@@ -48,7 +51,8 @@ func TestHistoryOnAFullDisk(t *testing.T) {
 	mitigate(labHost)
 	w.prints(viewer, list, campusHost, "cannot write its history")
 
-	// The node's inventory is now outdated, and an import through it must not merge with that.
+	// The node's inventory is now outdated. An import through this node must merge with the current
+	// inventory instead.
 	const museum = "{kind: Customer, id: museum, tags: [import-table], official: [198.18.9.0/24], detection: {mode: observe}}"
 	w.on(w.members[1], "admin").ok("apply", "-f", w.write("museum.yaml", museum))
 	w.prints(w.on(n1, "admin"), "import table "+w.write("customers.csv", "ID,Name,Prefix\nmuseum,Museum,198.18.9.0/24\n"), "mode: observe")
@@ -61,6 +65,6 @@ func TestHistoryOnAFullDisk(t *testing.T) {
 	for _, m := range w.members {
 		m.process.Kill()
 	}
-	w.start(n1) // alone, it has only its own file
+	w.start(n1) // without the other nodes, n1 can only use its own history file
 	w.prints(viewer, report, "campus", "Laboratory")
 }

@@ -8,8 +8,9 @@ import (
 	"testing"
 )
 
-// TestScriptsInDocs: a script that the docs offer can be run, and bash understands it. What a script does is tried where
-// it can be: witness.sh against FRR, BIRD and gobgpd, with its records in bgp/profile/evidence.
+// TestScriptsInDocs checks that every shell script in the manual is executable and passes bash's
+// syntax check. It does not run them. witness.sh has been run against FRR, BIRD and gobgpd, and the
+// records are in bgp/profile/evidence.
 func TestScriptsInDocs(t *testing.T) {
 	t.Parallel()
 	found := 0

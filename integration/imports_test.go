@@ -18,48 +18,52 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// modulePath prefixes our own packages.
+// modulePath is the prefix of this module's import paths.
 const modulePath = "github.com/tidegate/tidegate/"
 
 // anything marks a layer that may import every other.
 const anything = "*"
 
-// layer is a part of the house. A package belongs to the layer with the longest path that
-// is its own or a parent's, so a new folder inherits its parent's rules; a package in no
-// layer is refused, which makes a new room a decision.
+// layer is a group of packages with common import rules. A package belongs to the layer with the
+// longest path that is its own or a parent's, so a new directory inherits its parent's rules. A
+// package in no layer is rejected, so adding one requires an explicit entry in layers.
 type layer struct {
 	path string
-	// may lists the other layers that it may import (CONTRIBUTING.md, "Imports go one way"). NAME/... includes those below.
+	// may lists the other layers that this layer may import (CONTRIBUTING.md, "Imports go one
+	// way"). NAME/... includes the layers below NAME.
 	may []string
-	// pure layers are functions of their arguments: pureStandard and their own libraries
-	// are all that they may import from elsewhere.
+	// pure marks a layer without side effects. From outside the module, it may import only
+	// pureStandard and the packages in libraries.
 	pure      bool
 	libraries []string
 }
 
 var layers = []layer{
-	// A pattern of what people type is compiled when it is used first, under a sync.Once: most commands need none.
+	// The parsers compile their regular expressions on first use, under a sync.Once, because most
+	// commands need none.
 	{path: "bgp/flowspec", pure: true, libraries: []string{"sync"}},
-	// Random rules for everybody's tests. Chance is no pure thing, so it is a layer of its own; what ships may not import it.
+	// This package generates random rules for tests. Randomness is not pure, so it is a separate
+	// layer, which production code may not import.
 	{path: "bgp/flowspec/flowspectest", may: []string{"bgp/flowspec"}},
 	{path: "bgp/community", pure: true},
 	{path: "internal/congestion", pure: true},
 	{path: "bgp/wanted", may: []string{"bgp/flowspec", "bgp/community"}, pure: true},
-	// What a router can do with a rule, and what it costs there; the policy asks before it announces.
+	// Router capabilities and the cost of a rule. The policy checks them before it announces a
+	// rule.
 	{path: "bgp/profile", may: []string{"bgp/flowspec", "internal/format"}, pure: true},
-	// The same rules as configuration to paste.
+	// Renders rules as router configuration.
 	{path: "bgp/render", may: []string{"bgp/flowspec"}, pure: true},
-	// Access lists for the edge, in front of links.
+	// Access lists that protect link addresses on edge routers.
 	{path: "bgp/filter", may: []string{"bgp/flowspec"}, pure: true},
-	// A router's own side of its sessions.
+	// The router's side of the configuration of its sessions with the nodes.
 	{path: "bgp/setup", may: []string{"bgp/flowspec", "bgp/wanted", "bgp/community"}, pure: true},
-	// The decisions, from the ground up.
+	// The policy packages, from the lowest layer to the highest.
 	{path: "policy/ident", pure: true},
 	{path: "policy/reason", pure: true},
 	{path: "policy/space", may: []string{"policy/reason", "bgp/flowspec"}, pure: true, libraries: []string{"github.com/gaissmai/bart"}},
 	{path: "policy/table", pure: true},
 	{path: "policy/internal/opaque", may: []string{"policy/space"}, pure: true},
-	// The ledger of links.
+	// The records of links and their usage.
 	{path: "policy/links", may: []string{"policy/space", "policy/internal/opaque"}, pure: true},
 	{path: "policy/attack", may: []string{"policy/reason", "policy/space", "bgp/flowspec", "bgp/wanted", "internal/format"}, pure: true},
 	{
@@ -78,13 +82,14 @@ var layers = []layer{
 		},
 		pure: true,
 		libraries: []string{
-			// A State is read by many at once: what it derives on demand, it derives under a
-			// sync.Once. Its digest walks the fields of every record by reflection.
+			// A State has many concurrent readers, so it computes derived values under a sync.Once.
+			// Its digest walks the fields of every record by reflection.
 			"sync", "reflect",
 		},
 	},
-	// What only the leader decides. policy, which every node applies, must not import it: the log holds decisions
-	// (design decision 5). Who builds a request, or asks what would be decided, may.
+	// The decisions that only the leader makes. Every node runs policy, which must not import this
+	// package, because the log holds decisions (design decision 5). Packages that build a request
+	// or preview a decision may import it.
 	{
 		path: "policy/decide",
 		may: []string{
@@ -93,22 +98,23 @@ var layers = []layer{
 		},
 		pure: true, libraries: []string{"sync", "reflect", "github.com/gaissmai/bart"},
 	},
-	// Checks for the tests of both; it ships nowhere.
+	// Test helpers for policy and policy/decide. The binary does not link them.
 	{path: "policy/internal/hashedtest", may: []string{"policy", "policy/inventory"}},
 	{path: "proto/tidegate/v1"},
 	{path: "proto/tidegate/raft/v1"},
-	// The controller declares the Speaker that it needs; it does not know bgp.
+	// The controller declares the Speaker interface that it needs, and does not import bgp.
 	{path: "controller", may: []string{
 		"policy/...", "bgp/flowspec", "bgp/wanted", "proto/tidegate/raft/v1", "controller/internal/codec", "controller/internal/logstore",
 		"controller/internal/readahead",
 	}},
 	{path: "bgp", may: []string{"bgp/flowspec", "bgp/wanted", "bgp/community", "bgp/internal/session"}},
-	// The way to a speaker over a unix socket: design decision 7.
+	// Access to a speaker over a Unix socket (design decision 7).
 	{path: "proto/tidegate/speaker/v1"},
 	{path: "bgp/remote", may: []string{"bgp/flowspec", "bgp/wanted", "bgp/community", "proto/tidegate/speaker/v1"}},
-	// Reading of files that people write, wherever that is done.
+	// Strict decoding of hand-written files.
 	{path: "internal/config/strict", may: []string{"bgp/flowspec"}},
-	// What the speaker says of itself comes back through the controller as a value of the border, so api reads it.
+	// The controller returns the speaker's status as a type of bgp/wanted, so api imports that
+	// package.
 	{path: "api", may: []string{
 		"bgp/filter",
 		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
@@ -118,7 +124,7 @@ var layers = []layer{
 		"internal/notify/mail", "policy", "policy/decide", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
 		"policy/space", "proto/tidegate/v1",
 	}},
-	// The commands. cmd/tidegate joins all; what it needs of some size has a package of its own.
+	// The commands. cmd/tidegate may import everything, and its larger parts are separate packages.
 	{path: "cmd/tidegate", may: []string{anything}},
 	{path: "internal/cli/client", may: []string{
 		"api", "api/auth", "internal/config/manifest", "internal/config/strict", "policy/reason", "proto/tidegate/v1",
@@ -148,7 +154,7 @@ var layers = []layer{
 			"policy/reason", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
 		},
 	},
-	// Each package of the API and each internal package has a rule of its own.
+	// Each package of the API and each internal package has its own entry.
 	{path: "api/apitest", may: []string{"bgp/wanted", "controller", "policy", "policy/decide", "policy/attack", "policy/reason"}},
 	{path: "api/auth", may: []string{"bgp/flowspec", "internal/config/strict", "proto/tidegate/v1"}},
 	{path: "api/auth/pki", may: []string{"api/auth", "internal/config/strict"}},
@@ -221,7 +227,8 @@ var layers = []layer{
 		"bgp/flowspec", "internal/config/strict", "internal/importer", "policy/inventory", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "internal/monitor/canary", may: []string{"bgp/flowspec", "bgp/wanted", "policy", "policy/decide"}},
-	// Not controller: polling shares no lock with decisions. Nor may canary import it: missing counters must not end a trial.
+	// This layer must not import controller, so that polling shares no lock with decisions. canary
+	// must not import this layer, because missing counters must not end a trial.
 	{path: "internal/monitor/counters", may: []string{
 		"bgp/flowspec", "bgp/wanted", "internal/incident", "internal/router/telemetry", "policy", "policy/inventory",
 		"proto/tidegate/v1",
@@ -237,7 +244,8 @@ var layers = []layer{
 		"internal/detect", "internal/flow", "internal/flow/collector", "internal/flow/decode", "internal/monitor/collectorhealth", "proto/tidegate/v1",
 		"internal/detect/shard", "internal/flow/kafka", "internal/flow/ports", "bgp/flowspec",
 	}},
-	// What a node knows of attacks. Imports run from its subpackages to it, and on to impact (design decision 9).
+	// A node's records of attacks. The subpackages import this package, which imports impact
+	// (design decision 9).
 	{path: "internal/incident", may: []string{
 		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/format", "internal/impact", "policy", "policy/attack",
 		"policy/decide", "policy/inventory", "policy/reason", "policy/space", "proto/tidegate/v1",
@@ -289,9 +297,11 @@ var layers = []layer{
 	// Enforcement on Linux routers.
 	{path: "internal/bgprouter", may: []string{"bgp", "bgp/flowspec"}},
 	{path: "internal/router/enforcer", may: []string{"internal/config/strict", "internal/bgprouter", "bgp", "bgp/flowspec", "bgp/wanted"}},
-	// Random rules and packets for the tests of the edge router; as flowspectest, it ships nowhere.
+	// Random rules and packets for the enforcer's tests. Like flowspectest, the binary does not
+	// link it.
 	{path: "internal/router/enforcer/enforcertest", may: []string{"bgp/flowspec", "bgp/flowspec/flowspectest"}},
-	// The laboratory, which ships as `tidegate demo`, `lab` and `drill`, from the ground up.
+	// The lab, which ships as `tidegate demo`, `lab` and `drill`, from the lowest layer to the
+	// highest.
 	{path: "internal/lab/netns"},
 	{path: "internal/lab/truth"},
 	{path: "internal/lab/sim", may: []string{"bgp/flowspec", "internal/detect/signature", "internal/flow"}},
@@ -306,7 +316,7 @@ var layers = []layer{
 	{path: "internal/lab/drill", may: []string{anything}},
 	// The lab's topology and scenarios: embedded files, and no code.
 	{path: "integration/lab"},
-	// The routers and detectors of others, as processes.
+	// Runs third-party routers and detectors as processes.
 	{path: "integration/routers", may: []string{"internal/lab/netns", "bgp/flowspec", "bgp/setup", "bgp/wanted"}},
 	// The fake clock for the tests of all packages.
 	{path: "integration/faketime"},
@@ -314,25 +324,27 @@ var layers = []layer{
 	{path: "internal/docstest"},
 	// The check of encoded field names, for the tests of all packages.
 	{path: "internal/encodingtest"},
-	// All else are tests.
+	// All other packages below integration are tests.
 	{path: "integration", may: []string{anything}},
 }
 
-// helpers are small packages that import at most bgp/flowspec. Every layer may use them; a pure layer only the pure ones.
+// helpers lists small packages that import at most bgp/flowspec. Every layer may import them,
+// except that a pure layer may import only the pure ones.
 var helpers = []string{"internal/atomicfile", "internal/flow/topdst", "internal/flow/missingfields", "internal/format", "internal/congestion", "internal/sleep", "internal/userinput", "policy/ident"}
 
-// pureStandard is what a pure package may use of the standard library: no I/O, no clock to
-// read (time is there for durations; the linter forbids time.Now), no randomness, no
-// logging, nothing to wait on. What is missing here is refused until somebody adds it.
-// unique and weak must stay out: they may wait for a whole garbage collection, which takes half a second in a large network.
+// pureStandard lists the standard library packages that a pure package may import. It excludes I/O,
+// randomness, logging and anything that blocks. time is listed for durations, and the linter
+// forbids time.Now. Do not add unique or weak: they may wait for a whole garbage collection, which
+// takes half a second in a large network.
 var pureStandard = []string{
 	"bytes", "cmp", "container", "crypto/sha256", "encoding/base64", "encoding/binary", "encoding/hex",
 	"encoding/json", "errors", "fmt", "hash", "hash/crc32", "iter", "maps", "math", "math/big", "math/bits", "net/netip",
 	"regexp", "slices", "sort", "strconv", "strings", "time", "unicode", "unicode/utf8",
 }
 
-// confinedModule is a foreign module that one room holds, so that the rest of the house does not
-// depend on its ways.
+// confinedModule is a third-party module that only one part of the repository may import, so that
+// the rest does not depend on its API. owner names that part, and in reports whether a package
+// belongs to it.
 type confinedModule struct {
 	module string
 	in     func(pkg string) bool
@@ -349,14 +361,14 @@ var confinedModules = []confinedModule{
 	{"github.com/wneessen/go-mail", func(pkg string) bool { return pkg == "internal/notify/mail" }, "internal/notify/mail"},
 }
 
-// topFolders may stand at the top of the repository; the rest of what Git ignores there is
-// bin and .cache.
+// topFolders lists the directories that are allowed at the top of the repository. Git ignores bin
+// and .cache.
 var topFolders = []string{
 	"api", "bgp", "cmd", "controller", "docs", "integration", "internal", "policy", "proto",
 	".ci", ".git", ".github", "bin", ".cache",
 }
 
-// listed is the part of `go list -json` that the checks read.
+// listedPackage holds the fields of `go list -json` that the checks read.
 type listed struct {
 	ImportPath   string
 	Dir          string
@@ -366,12 +378,12 @@ type listed struct {
 	XTestImports []string
 }
 
-// below reports whether the path is root or under it.
+// isUnder reports whether path is root or is below root.
 func below(path, root string) bool {
 	return path == root || strings.HasPrefix(path, root+"/")
 }
 
-// layerOf finds the layer of a path inside the module.
+// layerOf returns the layer of a package path that is relative to the module.
 func layerOf(path string) (layer, bool) {
 	var best layer
 	found := false
@@ -383,7 +395,8 @@ func layerOf(path string) (layer, bool) {
 	return best, found
 }
 
-// violations judges one package; each sentence names the package, the import and the rule.
+// violations returns a message for each import rule that pkg breaks. Each message names the
+// package, the import and the rule.
 func violations(pkg listed) []string {
 	path := strings.TrimPrefix(pkg.ImportPath, modulePath)
 	from, ok := layerOf(path)
@@ -396,8 +409,8 @@ func violations(pkg listed) []string {
 			found = append(found, fmt.Sprintf("%s imports %s: %s", path, imp, why))
 		}
 	}
-	// These modules are kept out of tests as well, except that those of integration and bgp compare
-	// us with the bare libraries.
+	// The confined modules are also forbidden in tests. The tests of integration and bgp are
+	// exempt, because they compare tidegate with the libraries themselves.
 	all := slices.Concat(pkg.Imports, pkg.TestImports, pkg.XTestImports)
 	if from.path == "integration" || path == "bgp" {
 		all = pkg.Imports
@@ -413,13 +426,14 @@ func violations(pkg listed) []string {
 	return found
 }
 
-// permits reports whether an entry of layer.may is about a layer: "policy" is that one, "policy/..." those below as well.
+// permits reports whether an entry of layer.may covers the layer path. "policy" covers only that
+// layer, and "policy/..." also covers the layers below it.
 func permits(may, path string) bool {
 	root, all := strings.CutSuffix(may, "/...")
 	return path == root || all && below(path, root)
 }
 
-// forbidden says why a layer may not import something, or nothing.
+// whyForbidden returns the reason why from may not import imp, or "" if it may.
 func forbidden(from layer, imp string) string {
 	ours, isOurs := strings.CutPrefix(imp, modulePath)
 	if isOurs {
@@ -447,8 +461,8 @@ func forbidden(from layer, imp string) string {
 	return fmt.Sprintf("%s is pure, and that is not on its list", from.path)
 }
 
-// goroutines returns the positions of go statements in a file; purity has no other way to
-// start one without an import.
+// findGoStatements returns the positions of the go statements in a file. They are the only way to
+// start a goroutine that the import rules do not detect.
 func goroutines(name string, src any) ([]string, error) {
 	fset := token.NewFileSet()
 	file, err := parser.ParseFile(fset, name, src, parser.SkipObjectResolution)
@@ -465,7 +479,7 @@ func goroutines(name string, src any) ([]string, error) {
 	return found, nil
 }
 
-// listPackages asks the go command about the whole module.
+// listPackages runs `go list` on the whole module.
 func listPackages(t *testing.T) []listed {
 	t.Helper()
 	var stderr strings.Builder
@@ -491,9 +505,11 @@ func listPackages(t *testing.T) []listed {
 	}
 }
 
+// TestImports checks every package of the module against the import rules in layers and
+// confinedModules.
 func TestImports(t *testing.T) {
 	pkgs := listPackages(t)
-	// A list that went wrong must not look like a house in order.
+	// An empty or incomplete list must not pass as free of violations.
 	if !slices.ContainsFunc(pkgs, func(p listed) bool { return p.ImportPath == modulePath+"bgp/flowspec" }) {
 		t.Fatalf("go list returned %d packages without bgp/flowspec, want all packages of the module", len(pkgs))
 	}
@@ -504,7 +520,7 @@ func TestImports(t *testing.T) {
 	}
 }
 
-// dependencies returns all that a package of ours links, directly or not.
+// dependencies returns the direct and indirect dependencies of a package of this module.
 func dependencies(t *testing.T, pkg string) []string {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", modulePath+pkg).Output()
@@ -581,8 +597,9 @@ func TestTopFolders(t *testing.T) {
 	}
 }
 
-// TestGoModInstalls keeps `go install …@latest` possible, which refuses a module whose
-// go.mod replaces or excludes, and keeps the tools' versions out of the product's.
+// TestGoModHasNoReplaceExcludeOrTool checks that `go install …@latest` stays possible, which
+// rejects a module with replace or exclude directives. It also forbids tool directives, so that the
+// tools do not affect the versions of the product's dependencies.
 func TestGoModInstalls(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), "go", "mod", "edit", "-json", filepath.Join("..", "go.mod")).Output()
 	if err != nil {
@@ -610,7 +627,8 @@ func TestGoModInstalls(t *testing.T) {
 	}
 }
 
-// TestImportRulesBite shows the rules synthetic violations.
+// TestImportRulesDetectViolations checks that violations reports each kind of forbidden import in
+// synthetic packages and accepts the allowed ones, and that findGoStatements finds a go statement.
 func TestImportRulesBite(t *testing.T) {
 	const (
 		gobgp = "github.com/osrg/gobgp/v4/pkg/server"

@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// beginning is somebody who begins with tidegate, and runs what `tidegate init` prints.
+// initLab follows a new user's steps: it runs `tidegate init` and then the commands that init
+// prints.
 type beginning struct {
 	t       *testing.T
 	lab     *routers.Lab
@@ -23,7 +24,8 @@ type beginning struct {
 	admin   *cli
 }
 
-// ownLoopback is a loopback address that no other test uses: nodes of `tidegate init` have the usual ports.
+// ownLoopback returns a loopback address derived from the process ID, which no other test run uses.
+// Nodes created by `tidegate init` need one because they listen on the default ports.
 func ownLoopback(node byte) string {
 	pid := os.Getpid()
 	return netip.AddrFrom4([4]byte{127, byte(100 + pid>>8%100), byte(pid), node}).String()
@@ -41,7 +43,8 @@ func begin(t *testing.T) *beginning {
 	return b
 }
 
-// tidegate runs a command and returns the commands that it prints for the next steps.
+// tidegate runs a command. It returns the output, and the arguments of the commands that the output
+// suggests as next steps.
 func (b *beginning) tidegate(args ...string) (printed string, next [][]string) {
 	b.t.Helper()
 	printed = (&cli{t: b.t, lab: b.lab}).ok(args...)
@@ -63,7 +66,8 @@ func (b *beginning) serve(name string, args ...string) *routers.Process {
 	return p
 }
 
-// mitigate applies the inventory, and has the witness discard what goes to one address.
+// mitigate applies the inventory, starts a mitigation for one address, and waits until the witness
+// router has its rule.
 func (b *beginning) mitigate() {
 	b.t.Helper()
 	eventually(b.t, "the node is the leader", func(context.Context) error {
@@ -78,7 +82,8 @@ func (b *beginning) mitigate() {
 	b.announced(1)
 }
 
-// announced waits until so many nodes announce the rule to the witness.
+// waitAnnounced waits until exactly the given number of nodes announce oneRule to the witness
+// router.
 func (b *beginning) announced(nodes int) {
 	b.t.Helper()
 	key := parseRules(b.t, []string{oneRule})[0].Match.Key()
@@ -89,7 +94,8 @@ func (b *beginning) announced(nodes int) {
 	}
 }
 
-// TestInit: what `tidegate init` writes and prints leads to a first mitigation and to the web UI.
+// TestInit checks that the files and commands that `tidegate init` produces lead to a first
+// announced rule and to a sign-in URL for the web UI.
 func TestInit(t *testing.T) {
 	b := begin(t)
 	_, next := b.tidegate("init", "--dir", b.dir, "--name", "n1", "--asn", "65001", "--address", ownLoopback(1))
@@ -105,12 +111,13 @@ func TestInit(t *testing.T) {
 	}
 }
 
-// TestFromOneNodeToThree: the router never misses a rule while two nodes join a first one, and that one ends.
+// TestFromOneNodeToThree grows a single node into a cluster of three and then stops the first node.
+// The router must have the rule at all times.
 func TestFromOneNodeToThree(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		one  func(b *beginning) *routers.Process // starts the first node
-		more []string                            // for init
+		more []string                            // further arguments for init
 	}{
 		{"made by init", func(b *beginning) *routers.Process {
 			_, next := b.tidegate("init", "--dir", b.dir, "--name", "n1", "--asn", "65001", "--address", ownLoopback(11))
@@ -134,7 +141,8 @@ func TestFromOneNodeToThree(t *testing.T) {
 
 			printed, next := b.tidegate(append([]string{"init", "--dir", b.dir, "--member", ownLoopback(12) + "," + ownLoopback(13)}, tt.more...)...)
 			if _, lines, ok := strings.Cut(printed, "\napi: "); ok {
-				// The page says: into the file, and restart without the speaker.
+				// As the guide describes, put the printed lines into the configuration file, and
+				// restart the node but not its speaker.
 				lines, _, _ = strings.Cut("api: "+lines, "\n\n")
 				file := filepath.Join(b.dir, "node.yaml")
 				old, err := os.ReadFile(file)

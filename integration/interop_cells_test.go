@@ -9,11 +9,11 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// cell is one rule that is shown to every router.
+// cell is one rule of the interoperability matrix, which is announced to every router.
 type cell struct {
 	family flowspec.Family
 	table  string // tableActions, tableOperators or tableTogether
-	row    string // the condition, without the destination that makes the rule one of its own
+	row    string // the match, without the destination that makes the rule unique
 	column string // the action
 	rule   flowspec.Rule
 }
@@ -30,13 +30,14 @@ func (c *cell) id() string {
 	return fmt.Sprintf("%s, %s, %q => %q", c.family, c.table, c.row, c.column)
 }
 
-// destination is what the cell is found by in a router's table.
+// destination returns the prefix that identifies the cell in a router's table.
 func (c *cell) destination() netip.Prefix {
 	p, _ := c.rule.Match.Destination()
 	return p
 }
 
-// conditions is one condition for each component; the first is the destination alone.
+// conditions returns one match for each component type. The first is empty, and matches on the
+// destination alone.
 func conditions(f flowspec.Family) []string {
 	if f == flowspec.IPv4 {
 		return []string{
@@ -50,7 +51,7 @@ func conditions(f flowspec.Family) []string {
 	}
 }
 
-// actions is each action that there is for packets of a family.
+// actions returns one example of each action that applies to family f.
 func actions(f flowspec.Family) []string {
 	out := []string{
 		"discard", "rate 10Mbps", "rate 1kpps", "sample", "rate 10Mbps, continue", "mark 46",
@@ -62,7 +63,7 @@ func actions(f flowspec.Family) []string {
 	return append(out, "redirect [2001:db8::1]:7", "redirect-ip 2001:db8::1", "redirect-ip 2001:db8::1 copy")
 }
 
-// operators is each component with the operators of the safe subset.
+// operators returns matches that combine each component type with the operators of the safe subset.
 func operators(f flowspec.Family) []string {
 	var out []string
 	for _, name := range []string{"proto", "port", "dport", "sport", "icmp-type", "icmp-code", "len", "dscp"} {
@@ -90,8 +91,8 @@ func operators(f flowspec.Family) []string {
 		"proto tcp dport 80 tcp-flags syn&!ack len <=60 dscp 0")
 }
 
-// numeric is every operator on the component of that name: each comparison, ranges, lists of up to five values joined by
-// OR, by AND, and by both.
+// numeric returns matches on the named component with every numeric operator: each comparison,
+// ranges, and lists of up to five values joined by OR, by AND, and by both.
 func numeric(name string) []string {
 	values := strings.NewReplacer("A", "5", "B", "20", "C", "40", "D", "50", "E", "60")
 	var out []string
@@ -101,7 +102,7 @@ func numeric(name string) []string {
 	return out
 }
 
-// destinations are prefixes of many lengths, of those that a length of whole octets does not hold too.
+// destinations returns prefixes of various lengths, including lengths that are not a multiple of 8.
 func destinations(f flowspec.Family) []string {
 	if f == flowspec.IPv4 {
 		return []string{
@@ -113,7 +114,7 @@ func destinations(f flowspec.Family) []string {
 	}
 }
 
-// cells is every rule of the matrix, each with a destination of its own.
+// cells returns every rule of the matrix, each with a unique destination.
 func cells(t *testing.T) []*cell {
 	t.Helper()
 	var out []*cell
@@ -153,7 +154,8 @@ func cells(t *testing.T) []*cell {
 	return out
 }
 
-// together are actions that one rule may have at once, and odd values of single ones.
+// combinedActions returns combinations of actions that one rule may have, and boundary values of
+// single actions.
 func together() []string {
 	return []string{
 		"rate 10Mbps, mark 8", "rate 10Mbps, sample", "sample continue", "continue, mark 0",

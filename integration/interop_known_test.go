@@ -7,16 +7,16 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// known is a set of cells that a router does not take as they are meant, and why.
+// knownDeviation describes a set of cells that a router is known to handle incorrectly, and why.
 type known struct {
-	mark    string // by which the page refers to it
+	mark    string // the footnote letter in the generated page
 	router  string
 	outcome outcome
 	cells   func(c *cell) bool
 	why     string
 }
 
-// hasAction reports whether a rule has an action of that type.
+// hasAction returns a predicate that reports whether a cell's rule has an action of type t.
 func hasAction(t flowspec.ActionType) func(*cell) bool {
 	return func(c *cell) bool {
 		for _, a := range c.rule.Actions {
@@ -28,7 +28,8 @@ func hasAction(t flowspec.ActionType) func(*cell) bool {
 	}
 }
 
-// interopKnown is every bad cell, for the versions that docs/contributing/interop.md names.
+// interopKnown returns all known deviations of the router versions that
+// docs/contributing/interop.md names.
 func interopKnown() []known {
 	ipv6Community := func(c *cell) bool {
 		return slices.ContainsFunc(c.rule.Actions, func(a flowspec.Action) bool { return a.Attribute() == flowspec.AttrIPv6ExtendedCommunities })
@@ -55,7 +56,8 @@ func interopKnown() []known {
 	}
 }
 
-// expectedOf is what is known of a cell: that it is bad, and why, or that it is good.
+// expectedOf returns the known deviation of router for c. If there is none, the result has the
+// outcome equal.
 func expectedOf(router string, c *cell) known {
 	for _, k := range interopKnown() {
 		if k.router == router && k.cells(c) {
@@ -65,7 +67,8 @@ func expectedOf(router string, c *cell) known {
 	return known{outcome: equal}
 }
 
-// checkKnown compares the results of one router with what is known of it.
+// checkKnown checks that each cell has its expected outcome at router, and that each known
+// deviation of router applies to at least one cell.
 func checkKnown(t *testing.T, router string, all []*cell, results map[*cell]result) {
 	t.Helper()
 	used := map[string]bool{}

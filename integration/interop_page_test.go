@@ -15,11 +15,12 @@ import (
 
 const (
 	interopPage = "../docs/contributing/interop.md"
-	// interopWrite is the environment variable that has the page written anew instead of compared.
+	// interopWrite names the environment variable that makes the test rewrite the page instead of
+	// comparing it.
 	interopWrite = "TIDEGATE_WRITE_INTEROP"
 )
 
-// page is docs/contributing/interop.md while it is written.
+// interopReport builds the text of docs/contributing/interop.md.
 type page struct {
 	strings.Builder
 	routers []routers.Router
@@ -27,7 +28,8 @@ type page struct {
 	results map[string]map[*cell]result // by router
 }
 
-// pageOf is what docs/contributing/interop.md must be.
+// renderInteropPage returns the content that docs/contributing/interop.md must have for these
+// results.
 func pageOf(t *testing.T, tested []routers.Router, all []*cell, results map[string]map[*cell]result, beyond map[string][]result) string {
 	t.Helper()
 	versions, err := routers.Versions(t.Context())
@@ -74,7 +76,8 @@ func (p *page) matrix() {
 	p.table(tableActions, "action", "", func(c *cell) string { return c.column }, func(c *cell) string { return c.row })
 }
 
-// comparisons is how the table of operators calls the values that each numeric component has.
+// comparisons is the table's abbreviation for the list of values that every numeric component is
+// tested with.
 const comparisons = "comparisons"
 
 // operators writes the table of the safe subset's operators.
@@ -90,9 +93,10 @@ func (p *page) together() {
 	p.table(tableTogether, "match", "actions", func(c *cell) string { return c.row }, func(c *cell) string { return c.column })
 }
 
-// table writes the cells of a table. Those of one name that came out alike at each router share a row, which lists their
-// values; without a heading for the values it does so only where the name has more than one row. What only one address
-// family has is in a row of its own, which names the family.
+// table writes the cells of one table. Cells with the same name and the same outcomes at all
+// routers share a row, which lists their values. If the heading values is empty, the values are
+// listed only for names that have several rows. Cells that exist in only one address family get a
+// separate row, which names the family.
 func (p *page) table(table, names, values string, name, value func(*cell) string) {
 	type row struct{ name, outcomes, families string }
 	type listed struct {
@@ -149,7 +153,7 @@ func (p *page) table(table, names, values string, name, value func(*cell) string
 	}
 }
 
-// outcomes names the routers at which a cell is not equal.
+// outcomes lists the routers at which the outcome of c is not equal.
 func (p *page) outcomes(c *cell) string {
 	var out []string
 	for _, r := range p.routers {
@@ -163,7 +167,7 @@ func (p *page) outcomes(c *cell) string {
 	return strings.Join(out, "; ")
 }
 
-// known writes the reasons.
+// known writes the table of known deviations.
 func (p *page) known() {
 	fmt.Fprint(p, "\n## Why a cell is not equal\n\n| | router | cells | reason | announced, for instance | seen then |\n|---|---|---|---|---|---|\n")
 	for _, k := range interopKnown() {
@@ -181,16 +185,17 @@ func (p *page) known() {
 	}
 }
 
-// seenThen is the detail of a result: what the router shows, or how the session ended.
+// formatDetail formats the detail of a result: the router's table entry, or how the session ended.
 func seenThen(r result) string {
 	if r.outcome == lost {
-		how, _, _ := strings.Cut(r.detail, ";") // what follows depends on how often it was dialled
+		// The rest depends on how often the speaker reconnected.
+		how, _, _ := strings.Cut(r.detail, ";")
 		return how
 	}
 	return code(r.detail)
 }
 
-// code is text as code in a table; a vertical line would end the cell.
+// code formats text as inline code for a Markdown table. It escapes "|", which would end the cell.
 func code(text string) string {
 	if text == "" {
 		return ""
@@ -198,7 +203,7 @@ func code(text string) string {
 	return "`" + strings.ReplaceAll(text, "|", `\|`) + "`"
 }
 
-// codes is a list of texts as code in a table.
+// codes formats texts as a comma-separated list of inline code.
 func codes(texts []string) string {
 	var out []string
 	for _, text := range texts {
@@ -207,7 +212,8 @@ func codes(texts []string) string {
 	return strings.Join(out, ", ")
 }
 
-// unsafe writes what tidegate does not send. Encodings with the same results share a row.
+// unsafe writes the table of encodings that tidegate does not send. Encodings with the same results
+// share a row.
 func (p *page) unsafe(beyond map[string][]result) {
 	fmt.Fprint(p, `
 ## Outside of the safe subset
@@ -242,13 +248,14 @@ session. [Their octets](../../integration/interop_unsafe_test.go) are IPv4 rules
 	}
 }
 
-// unsafeOutcome is a cell of that table.
+// unsafeOutcome formats a result for the table of unsafe encodings.
 func unsafeOutcome(got result) string {
 	if got.outcome == equal {
 		return string(equal)
 	}
 	if parts := strings.Split(got.detail, "; "); got.outcome == changed && len(parts) > 2 {
-		got.detail = strings.Join(parts[1:len(parts)-1], "; ") // without destination and action, which are right
+		// Omit the destination and the action, which are correct.
+		got.detail = strings.Join(parts[1:len(parts)-1], "; ")
 	}
 	cell := "**" + string(got.outcome) + "**"
 	if got.outcome == lost || got.outcome == changed {
@@ -257,7 +264,8 @@ func unsafeOutcome(got result) string {
 	return cell
 }
 
-// comparePage compares text with docs/contributing/interop.md, or writes it there.
+// comparePage compares text with docs/contributing/interop.md. If the variable named by
+// interopWrite is set, it overwrites the page instead.
 func comparePage(t *testing.T, text string) {
 	t.Helper()
 	if os.Getenv(interopWrite) != "" {

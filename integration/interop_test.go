@@ -21,38 +21,41 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// What a router makes of a cell.
+// outcome describes how a router handled a cell.
 type outcome string
 
 const (
 	equal   outcome = "equal"   // its table shows the rule that was announced
-	changed outcome = "changed" // its table shows something else
-	refused outcome = "refused" // the session stays, the table has nothing
-	lost    outcome = "lost"    // the session goes, and all that it announced
+	changed outcome = "changed" // its table shows a different rule
+	refused outcome = "refused" // the session stays up, but the table lacks the rule
+	lost    outcome = "lost"    // the session ends, and all its rules are lost
 )
 
-// result is an outcome, and what was seen.
+// result is an outcome with its evidence.
 type result struct {
 	outcome outcome
-	detail  string // what the router shows; why the session ended
+	detail  string // the router's table entry, or why the session ended
 }
 
-// line is one session of the speaker with a router: for many cells, or, where a cell ends the session, for that one.
+// interopSession is one BGP session between the speaker and a router. It carries either many cells,
+// or a single cell that is known to reset the session.
 type line struct {
 	name   string
 	router routers.Lister
 	relay  *routers.Relay
 	cells  []*cell
-	// marks are announced last, one of each family: what is in the router's table when they are is all there will be.
+	// sentinels holds one rule per family, which is announced last. Once the router has them, it
+	// has processed all cells.
 	marks []flowspec.Rule
-	// connections are how many it took until the session was up, which may be several on a busy machine. One more means that
-	// the session has ended.
+	// connections is the number of TCP connections until the session was established, which may be
+	// several on a busy machine. A further connection means that the session was reset.
 	connections int
 	up          time.Time
-	why         string // it ended; later attempts to connect may fail for other reasons
+	// why the session first ended; later attempts to connect may fail for other reasons.
+	why string
 }
 
-// interop is the speaker and its lines.
+// interop is a speaker and its sessions.
 type interop struct {
 	t       *testing.T
 	speaker *bgp.Speaker
@@ -61,16 +64,16 @@ type interop struct {
 	stop    func()
 }
 
-// neighbour is the address from which a line connects; each has one of its own, so that what one session suffers does
-// not hold up another.
+// neighbour returns the source address of session i. Each session has its own, so that the failure
+// of one does not delay another.
 func neighbour(i int) netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 1, byte(i + 1)}) }
 
 const mostNeighbours = 120
 
-// TestInterop announces every component with every action, and every operator of the safe subset, to FRR, BIRD, ExaBGP
-// and gobgpd, through the real speaker, and compares what each router then has in its table. docs/contributing/interop.md is what
-// came of it: a difference from that page fails the test. A bad cell has its reason in interopKnown; a new one fails, and
-// so does one that has become good.
+// TestInterop announces every component with every action, and every operator of the safe subset,
+// through the real speaker to FRR, BIRD, ExaBGP and gobgpd. It compares each router's table with
+// the announced rules. Every difference must be listed in interopKnown, and every listed difference
+// must still occur. The results must also match docs/contributing/interop.md.
 func TestInterop(t *testing.T) {
 	routers.Require(t)
 	l, tested := interopLab(t)
@@ -111,7 +114,7 @@ func TestInterop(t *testing.T) {
 	comparePage(t, pageOf(t, tested, all, results, measureUnsafe(t)))
 }
 
-// interopLab is a lab with all routers, which have many neighbours.
+// interopLab starts all routers in a lab, each configured with maxNeighbours neighbours.
 func interopLab(t *testing.T) (*routers.Lab, []routers.Router) {
 	t.Helper()
 	var neighbours []netip.Addr
@@ -126,7 +129,8 @@ func interopLab(t *testing.T) (*routers.Lab, []routers.Router) {
 	return l, routers
 }
 
-// newLine opens the relay of a line, as the neighbour of that number.
+// newInteropSession opens a relay to r from the address neighbour(number), and returns a session
+// for the cells in which.
 func newLine(t *testing.T, l *routers.Lab, name string, number int, r routers.Router, which []*cell) *line {
 	t.Helper()
 	lister, ok := r.(routers.Lister)
@@ -150,7 +154,7 @@ func newLine(t *testing.T, l *routers.Lab, name string, number int, r routers.Ro
 	}
 }
 
-// startInterop starts a speaker for lines.
+// startInterop starts a speaker for the given sessions.
 func startInterop(t *testing.T, lines []*line) *interop {
 	t.Helper()
 	start := time.Now()
@@ -172,8 +176,8 @@ func startInterop(t *testing.T, lines []*line) *interop {
 	return i
 }
 
-// culprit names the cell that ends the session of a line with many, found by halves, each over a session of its own. number is
-// the first neighbour that is free.
+// bisectSessionReset finds and describes the cell that resets ln. It bisects the cells, using a new
+// session for each attempt. number is the first unused neighbour.
 func culprit(t *testing.T, l *routers.Lab, ln *line, number int) string {
 	t.Helper()
 	ends := func(which []*cell) bool {
@@ -199,8 +203,8 @@ func culprit(t *testing.T, l *routers.Lab, ln *line, number int) string {
 	return fmt.Sprintf("the session is reset by %s\n  announced %s", suspects[0].id(), suspects[0].rule)
 }
 
-// announce opens all sessions, and then gives the speaker the rules of all lines and at last their marks. Each time it waits until
-// they have been sent wherever there still is a session.
+// announce establishes all sessions, then announces their cells, and finally their sentinels. After
+// each step, it waits until the speaker has sent everything on each session that is still up.
 func (i *interop) announce() {
 	i.t.Helper()
 	i.set(1, false, false)
@@ -264,7 +268,8 @@ func (i *interop) set(revision uint64, cells, marks bool) {
 	})
 }
 
-// sessions are the speaker's. Whoever looks at them notes why lines have ended.
+// sessions returns the status of the speaker's sessions. It also records the end reason of each
+// session that was reset.
 func (i *interop) sessions() []wanted.SessionStatus {
 	all := i.speaker.Status().Sessions
 	for _, s := range all {
@@ -275,7 +280,7 @@ func (i *interop) sessions() []wanted.SessionStatus {
 	return all
 }
 
-// refusals are the reasons for which the speaker refuses rules.
+// refusals returns the distinct reasons for which the speaker refused routes.
 func refusals(routes []wanted.RouteStatus) []string {
 	var out []string
 	for _, r := range routes {
@@ -291,10 +296,11 @@ func (i *interop) lineOf(name string) *line {
 	return i.lines[slices.IndexFunc(i.lines, func(l *line) bool { return l.name == name })]
 }
 
-// broken reports whether the session has ended before.
+// wasReset reports whether the session has ended since it was first established.
 func (l *line) broken() bool { return l.connections > 0 && l.relay.Accepted() > l.connections }
 
-// read waits until the router has taken in all of a line, and judges its cells.
+// read waits until the router has processed all rules of ln, or the session was reset, and returns
+// the result of each cell.
 func (i *interop) read(ln *line) map[*cell]result {
 	i.t.Helper()
 	out := map[*cell]result{}
@@ -328,7 +334,7 @@ func (i *interop) read(ln *line) map[*cell]result {
 	return out
 }
 
-// judge compares a cell with what the router has under its destination.
+// classifyCell compares c with the router's table entry for the same destination.
 func judge(r routers.Router, c *cell, entries []routers.Entry) result {
 	at := slices.IndexFunc(entries, func(e routers.Entry) bool {
 		dst, ok := e.Rule.Match.Destination()

@@ -15,20 +15,24 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// unsafeRule is an encoding outside of the safe subset, which tidegate does not send: what would happen if it did.
+// unsafeRule is an NLRI encoding outside the safe subset. tidegate never sends it, and the tests
+// record how routers would react.
 type unsafeRule struct {
 	what   string
 	family flowspec.Family
-	// octets are the components in hexadecimal; DST stands for a destination of its own.
+	// octets holds the components in hexadecimal. DST is a placeholder for a unique destination,
+	// and the prefix LONG forces a two-octet length field.
 	octets string
-	// text is the rule that they are, for those that RFC 8955 or 8956 allows; else empty.
+	// text is the match that the octets encode. It is empty if RFC 8955 or RFC 8956 does not allow
+	// them.
 	text string
-	// checked says that package flowspec can encode the rule, and that CheckSafe is what holds it back.
+	// checked is true if package flowspec can produce this encoding, so that only CheckSafe
+	// prevents it from being sent.
 	checked bool
 }
 
-// unsafeRules is what CheckSafe refuses, then what our codec cannot write at all, and last encodings that are right but
-// not those that it chose.
+// unsafeRules returns three groups of encodings: those that CheckSafe rejects, those that the codec
+// cannot produce at all, and alternatives to the encodings that the codec chooses.
 func unsafeRules() []unsafeRule {
 	return []unsafeRule{
 		{"six values in a component", 1, "DST 05 11 0001 11 0002 11 0003 11 0004 11 0005 91 0006", "dport 1|2|3|4|5|6", true},
@@ -66,10 +70,11 @@ func unsafeRules() []unsafeRule {
 	}
 }
 
-// unsafeRouters are those whose parsers the safe subset was measured with.
+// unsafeRouters returns the routers whose parsers were used to determine the safe subset.
 func unsafeRouters() []string { return []string{"frr", "bird"} }
 
-// measureUnsafe sends every unsafe rule over a session of its own to FRR and BIRD, by a speaker that checks nothing.
+// measureUnsafe sends each unsafe rule to FRR and BIRD over a separate session, using a speaker
+// that validates nothing. It returns the results by router.
 func measureUnsafe(t *testing.T) map[string][]result {
 	t.Helper()
 	out := map[string][]result{}
@@ -77,7 +82,7 @@ func measureUnsafe(t *testing.T) map[string][]result {
 		var l *routers.Lab
 		var r routers.Router
 		for n, u := range unsafeRules() {
-			if l == nil { // at first, and when the daemon has not survived the row before
+			if l == nil { // for the first rule, and after the previous rule crashed the daemon
 				l, r = unsafeLab(t, i)
 			}
 			res := sendUnsafe(t, l, r, n, u)
@@ -92,7 +97,7 @@ func measureUnsafe(t *testing.T) map[string][]result {
 
 const daemonEnded = "the daemon ends"
 
-// unsafeLab starts one of FRR and BIRD.
+// unsafeLab starts FRR if which is 0, and BIRD if it is 1.
 func unsafeLab(t *testing.T, which int) (*routers.Lab, routers.Router) {
 	t.Helper()
 	var neighbours []netip.Addr
@@ -108,7 +113,8 @@ func unsafeLab(t *testing.T, which int) (*routers.Lab, routers.Router) {
 	return l, r
 }
 
-// rule is what a router should have: the destination of row n and the conditions; false if no RFC allows the octets.
+// rule returns the rule that a router should show for row n. It returns false if no RFC allows the
+// octets.
 func (u unsafeRule) rule(t *testing.T, n int) (flowspec.Rule, bool) {
 	t.Helper()
 	if u.text == "" {
@@ -128,7 +134,7 @@ func unsafeDestination(f flowspec.Family, n int) netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 15: byte(n)}), 128)
 }
 
-// nlri are the octets of row n with their length field.
+// nlri returns the octets of row n, preceded by their length field.
 func (u unsafeRule) nlri(t *testing.T, n int) []byte {
 	t.Helper()
 	dst := "0120"
@@ -147,7 +153,7 @@ func (u unsafeRule) nlri(t *testing.T, n int) []byte {
 	return append([]byte{byte(len(body))}, body...)
 }
 
-// update is the body of an UPDATE that announces the octets with a traffic-rate-bytes of 0.
+// update returns the body of an UPDATE that announces the octets with a traffic-rate-bytes of 0.
 func (u unsafeRule) update(t *testing.T, n int) []byte {
 	t.Helper()
 	attribute := func(to []byte, flags, kind byte, value []byte) []byte {
@@ -161,7 +167,8 @@ func (u unsafeRule) update(t *testing.T, n int) []byte {
 	return append([]byte{0, 0, byte(len(attrs) >> 8), byte(len(attrs))}, attrs...)
 }
 
-// sendUnsafe opens a session, announces the rule and then a plain one, and says what became of the first.
+// sendUnsafe opens a session, announces u followed by an ordinary sentinel rule, and returns how
+// the router handled u.
 func sendUnsafe(t *testing.T, l *routers.Lab, r routers.Router, n int, u unsafeRule) result {
 	t.Helper()
 	from := neighbour(n)
@@ -214,12 +221,13 @@ func sendUnsafe(t *testing.T, l *routers.Lab, r routers.Router, n int, u unsafeR
 	return u.judge(t, lister, n, entries)
 }
 
-// whyLost says how a session ended: with a NOTIFICATION, without a word, or with the daemon itself.
+// sessionEndReason describes how a session ended: with a NOTIFICATION, with the exit of the daemon,
+// or otherwise as given by end.
 func whyLost(ctx context.Context, l *routers.Lab, r routers.Router, end string) string {
 	if _, code, ok := strings.Cut(end, "notification "); ok {
 		return "NOTIFICATION " + code
 	}
-	// A daemon that is about to be gone has closed its connections already.
+	// A crashing daemon closes its connections before it exits, so wait briefly.
 	wait, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	gone := routers.Until(wait, look, func(context.Context) error {
@@ -234,7 +242,7 @@ func whyLost(ctx context.Context, l *routers.Lab, r routers.Router, end string) 
 	return end
 }
 
-// judge says what a router made of a rule whose session it kept.
+// classify returns how a router handled row n, given that the session stayed up.
 func (u unsafeRule) judge(t *testing.T, r routers.Lister, n int, entries []routers.Entry) result {
 	t.Helper()
 	at := slices.IndexFunc(entries, func(e routers.Entry) bool {
@@ -252,13 +260,15 @@ func (u unsafeRule) judge(t *testing.T, r routers.Lister, n int, entries []route
 	return result{changed, e.Raw}
 }
 
-// TestUnsafeRules: the page says that tidegate does not send these rules; it does not.
+// TestUnsafeRules checks that tidegate cannot send any encoding in unsafeRules, as
+// docs/contributing/interop.md claims. Either the codec produces different octets, or CheckSafe
+// rejects the match.
 func TestUnsafeRules(t *testing.T) {
 	t.Parallel()
 	for n, u := range unsafeRules() {
 		rule, valid := u.rule(t, n)
 		switch {
-		case !u.checked && valid: // another encoding of what is written differently, or not at all
+		case !u.checked && valid: // a valid encoding that the codec must not choose
 			wire, err := flowspec.AppendNLRI(nil, rule.Match)
 			if err != nil || string(wire) == string(u.nlri(t, n)) {
 				t.Errorf("%s: AppendNLRI = %x, %v; want no error and octets other than %x", u.what, wire, err, u.nlri(t, n))

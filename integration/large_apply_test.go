@@ -15,7 +15,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// largeNetwork are the documents of 20,000 customers with 50,000 links, 200 blocks, 500 policies and 30 detectors.
+// largeNetwork returns the documents of 20,000 customers with 50,000 links, 200 protected blocks,
+// 500 policies and 30 detectors.
 func largeNetwork() string {
 	var b strings.Builder
 	at := func(base uint32, i int) netip.Addr {
@@ -43,13 +44,14 @@ func largeNetwork() string {
 	return b.String()
 }
 
-// underAttack are the customer that is attacked, and 50 routers that do not answer. The rules are for two of them.
+// underAttackDocuments returns attackedCustomer and 50 routers that do not respond. Only two of
+// them are in the group that gets the rules.
 func underAttack() string {
 	var b strings.Builder
 	b.WriteString(attackedCustomer)
 	for i := range 50 {
 		group := "transit"
-		if i > 1 { // what many routers cost is not for this test to say
+		if i > 1 { // the cost of sending rules to many routers is not measured here
 			group = "others"
 		}
 		fmt.Fprintf(&b, "---\nkind: Router\nname: edge-%d\naddress: 127.0.1.%d\nasn: 65010\ngroup: %s\nfamilies: [ipv4]\nvalidation: disabled-by-import-policy\nprofile: bird\nmax_prefix: 100000\n", i, i+1, group)
@@ -78,7 +80,7 @@ operator_share: 0
 source_share: 0
 `
 
-// attacks is a detector that reports attacks by number, each on an address of its own.
+// bulkDetector is a detector client that reports numbered attacks, each on a different address.
 type attacks struct{ *client.Client }
 
 func (c *cluster) attacks() attacks {
@@ -95,15 +97,15 @@ func (c *cluster) attacks() attacks {
 	return attacks{detector}
 }
 
-// fullSize is how many mitigations run in a network of full size.
+// fullSize is the number of active mitigations in the full-size tests.
 const fullSize = 20_000
 
-// begin reports so many new attacks, until each is mitigated.
+// begin reports the start of n attacks, numbered from from, and retries until each is mitigated.
 func (a attacks) begin(ctx context.Context, from, n int) error {
 	return a.report(ctx, pb.SignalKind_SIGNAL_KIND_START, from, n)
 }
 
-// end reports that they are over.
+// end reports the end of n attacks, numbered from from.
 func (a attacks) end(ctx context.Context, from, n int) error {
 	return a.report(ctx, pb.SignalKind_SIGNAL_KIND_END, from, n)
 }
@@ -111,7 +113,7 @@ func (a attacks) end(ctx context.Context, from, n int) error {
 func (a attacks) report(ctx context.Context, kind pb.SignalKind, from, n int) error {
 	req := &pb.ReportRequest{}
 	for i := from; i < from+n; i++ {
-		at := 12*(i%fullSize) + 3*(i/fullSize) // none beside another
+		at := 12*(i%fullSize) + 3*(i/fullSize) // no two targets are adjacent
 		req.Signals = append(req.Signals, &pb.Signal{
 			AttackId: strconv.Itoa(i), Seq: uint64(kind), Kind: kind, Vector: "dns_amplification", Targets: []string{netip.AddrFrom4([4]byte{20, byte(at >> 16), byte(at >> 8), byte(at)}).String()},
 		})
@@ -134,11 +136,11 @@ func (a attacks) report(ctx context.Context, kind pb.SignalKind, from, n int) er
 		if req.Signals = again; len(again) == 0 {
 			return nil
 		}
-		time.Sleep(look) // as a detector that was told to send again
+		time.Sleep(look) // pause before the retry, as a detector would
 	}
 }
 
-// run has so many attacks run.
+// startAll starts n attacks in batches of 500.
 func (a attacks) run(t *testing.T, n int) {
 	t.Helper()
 	began := time.Now()
@@ -150,7 +152,7 @@ func (a attacks) run(t *testing.T, n int) {
 	t.Logf("%d mitigations run after %s", n, time.Since(began).Round(time.Millisecond))
 }
 
-// attacked gives a node a large network, and has so many attacks run.
+// startManyAttacks applies manyLinksDocuments, starts n attacks, and returns their detector.
 func (s *single) attacked(t *testing.T, n int) attacks {
 	t.Helper()
 	router := fmt.Sprintf(routerDocument, "edge1", "127.0.0.1", s.witness.Addr().Port(), 65010)
@@ -165,8 +167,9 @@ func (s *single) attacked(t *testing.T, n int) attacks {
 	return detector
 }
 
-// TestApplyUnderAttack applies the inventory of a large network in one step while 20,000 mitigations run and signals come in. The figures
-// depend on the machine; the limits here only tell a fault from a busy one.
+// TestLargeApplyDoesNotBlockSignals applies the inventory of a large network in one request, while
+// 20,000 mitigations are active and new signals arrive. No signal may wait more than 5 s. The limit
+// is generous, so that a busy machine does not fail the test.
 //
 //suite:slow
 func TestApplyUnderAttack(t *testing.T) {
@@ -185,7 +188,7 @@ func TestApplyUnderAttack(t *testing.T) {
 		err     error
 	}
 	signals := make(chan waits)
-	go func() { // a new attack 20 times a second
+	go func() { // report a new attack 20 times per second
 		var w waits
 		for ; ctx.Err() == nil && w.err == nil; w.n++ {
 			sent := time.Now()

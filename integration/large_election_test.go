@@ -9,8 +9,9 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// TestApplyDuringElection kills the leader while a large network is applied. The apply is done or not done, and the same request again ends
-// it, once.
+// TestLargeApplyIsAtomicWhenLeaderDies kills the leader while a large inventory is being applied.
+// The apply must take effect completely or not at all. After a retry with the same request ID, it
+// must have taken effect exactly once.
 //
 //suite:slow
 func TestApplyDuringElection(t *testing.T) {
@@ -30,7 +31,7 @@ func TestApplyDuringElection(t *testing.T) {
 			defer close(answer) // also when run fails the test
 			answer <- admin.run("apply", "-f", file, "--request-id", id)
 		}()
-		time.Sleep(after) // the leader dies while the apply is at different stages
+		time.Sleep(after) // each round kills the leader at a different stage of the apply
 		old.process.Kill()
 		first := <-answer
 		t.Logf("killed after %s: exit code %d\n%.400s%.400s", after, first.Code, first.Stdout, first.Stderr)

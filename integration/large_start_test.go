@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// TestStartAtFullSize starts a node again that was killed with 20,000 mitigations and 120,000 audit records. It must be ready within 5 s.
+// TestRestartWithLargeStateIsFast kills a node that has 20,000 mitigations and 120,000 audit
+// records. After a restart, it must be ready within 5 s and have all mitigations.
 //
 //suite:slow
 func TestStartAtFullSize(t *testing.T) {
@@ -44,7 +45,7 @@ func TestStartAtFullSize(t *testing.T) {
 	if took > 5*time.Second {
 		t.Errorf("the restart took %s, want at most 5s", took)
 	}
-	var after struct{ Mitigations []any } // in many pages
+	var after struct{ Mitigations []any } // the command fetches these in many pages
 	if admin.read(&after, "mitigation", "list", "--limit", "100000"); before.Total < fullSize || len(after.Mitigations) != before.Total {
 		t.Errorf("got %d mitigations before the restart and %d after it, want equal numbers of at least %d", before.Total, len(after.Mitigations), fullSize)
 	}
@@ -58,7 +59,7 @@ func (c *cluster) waitReady() {
 	}
 }
 
-// ready asks a node whether it is ready.
+// ready returns nil if the /readyz endpoint of m responds with status 200.
 func (c *cluster) ready(ctx context.Context, m *member) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.http+"/readyz", nil)
 	if err != nil {

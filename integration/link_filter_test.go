@@ -14,8 +14,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// TestLinkFilter loads both filters into a Linux edge and sends real packets through them: from a neighbour that speaks BGP, from an
-// attacker, and from an office that uses the link address as its source.
+// TestLinkFilter loads the counting and then the denying nftables link filter into a Linux edge
+// router, and sends real packets through each. Both must pass BGP, ping and traceroute to the link
+// address, and traffic to an official address. Only the counting filter may pass a flood, or the
+// replies to an office that uses the link address for NAT.
 func TestLinkFilter(t *testing.T) {
 	s := newStreet(t)
 	s.run(s.edge, `
@@ -31,7 +33,8 @@ answers:
   - {kind: bgp, at: "192.0.2.1:179"}`)
 	s.receive(s.visitor, "visitor", `{answers: [{kind: tcp, at: "198.18.0.1:443"}]}`)
 
-	// load applies a filter, sends, and returns which trips were answered and which counters moved.
+	// load installs a filter and sends the traffic. It returns the classes of round trips that were
+	// answered, and the rules that matched packets.
 	load := func(flood string, denying bool) (answered, counted map[string]bool) {
 		text := filter.Print(filter.NFTables, filter.Config{
 			Blocks: []filter.Block{
@@ -43,7 +46,7 @@ answers:
 		file := writeFile(t, s.edge, "lb-7.nft", text)
 		s.run(s.edge, "nft -c -f "+file+"\nnft -f "+file)
 		wait := "10s"
-		if denying { // nobody answers the office then
+		if denying { // the denying filter drops the replies to the office
 			wait = "200ms"
 		}
 		office := make(chan map[string]uint64)
@@ -98,7 +101,8 @@ func set(names ...string) map[string]bool {
 	return out
 }
 
-// counters are the comments of those rules of a table at the edge that met a packet.
+// matchedRules returns the comments of the rules in the edge's nftables table that have matched a
+// packet.
 func (s *street) counters(table string) map[string]bool {
 	s.t.Helper()
 	var listed struct {
@@ -124,8 +128,9 @@ func (s *street) counters(table string) map[string]bool {
 	return out
 }
 
-// TestAttackFilter loads the filter against an attack on a link into a Linux edge, sends real packets through it, and removes it by its
-// own command.
+// TestAttackFilter loads the nftables filter for an attack on a link address into a Linux edge
+// router. The filter must drop the attack but pass BGP, BFD and all other traffic. The removal
+// command in its comments must leave an empty ruleset.
 func TestAttackFilter(t *testing.T) {
 	s := newStreet(t)
 	received := s.receive(s.customer, "customer", `
@@ -133,7 +138,7 @@ classes: [attack, bfd, other-udp, official, afterwards]
 answers: [{kind: bgp, at: "192.0.2.1:179"}]`)
 	s.receive(s.visitor, "visitor", `{answers: [{kind: tcp, at: "198.18.0.1:443"}]}`)
 	attack := filter.Attack{Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}}
-	// The second signature would take the BGP session.
+	// The second signature matches the BGP session, which the filter must nevertheless pass.
 	for _, text := range []string{"ipv4 proto udp sport 123", "ipv4 proto tcp dport 179"} {
 		m, err := flowspec.ParseMatch(text)
 		if err != nil {

@@ -15,11 +15,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// between finds the time that a query is about.
+// queryTimeRange extracts the time range from a ClickHouse query.
 var between = regexp.MustCompile(`TimeReceived >= toDateTime\((\d+)\) AND TimeReceived < toDateTime\((\d+)\)`)
 
-// clickHouseOfLinks answers like a ClickHouse of akvorado that has the flows of the latest twelve days: the school sends from the address of its
-// link, the library from its own space only.
+// fakeClickHouse responds like an akvorado ClickHouse with flows of the last twelve days. In them,
+// the school sends traffic from its link address, and the library only from its official prefix.
 func clickHouseOfLinks(w http.ResponseWriter, r *http.Request) {
 	query, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -32,7 +32,7 @@ func clickHouseOfLinks(w http.ResponseWriter, r *http.Request) {
 	}
 	q, hours := string(query), 0.0
 	if found := between.FindStringSubmatch(q); found != nil {
-		from, _ := strconv.ParseInt(found[1], 10, 64) // digits
+		from, _ := strconv.ParseInt(found[1], 10, 64) // the pattern matches only digits
 		to, _ := strconv.ParseInt(found[2], 10, 64)
 		if time.Since(time.Unix(from, 0)) < 12*24*time.Hour {
 			hours = time.Unix(to, 0).Sub(time.Unix(from, 0)).Hours()
@@ -52,10 +52,12 @@ func clickHouseOfLinks(w http.ResponseWriter, r *http.Request) {
 		add(`"pe1.example.net", "Gi0/0/1"`, 2e8*hours)
 		add(`"pe1.example.net", "Gi0/0/2"`, 2e8*hours)
 	}
-	_, _ = fmt.Fprintf(w, `{"data": [%s], "rows": %d}`, strings.Join(rows, ","), len(rows)) // to a node that may be gone
+	// The node may have exited.
+	_, _ = fmt.Fprintf(w, `{"data": [%s], "rows": %d}`, strings.Join(rows, ","), len(rows))
 }
 
-// TestLinksFromFlows: a node asks a ClickHouse, and the commands say which links still send.
+// TestLinkUsageFromClickHouseFlows checks that a node queries ClickHouse for flows, and that the
+// links commands then show which link addresses still send traffic and on which ports.
 //
 //suite:slow
 func TestLinksFromFlows(t *testing.T) {

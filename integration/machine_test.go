@@ -17,19 +17,22 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// machine is a system to install packages in. What is written there is gone after the test.
+// machine is a throwaway Debian root file system in which tests install packages. Changes to it are
+// discarded after the test.
 type machine struct {
-	t       *testing.T
-	lab     *routers.Lab
-	root    string
-	systemd *routers.Process // nil: it was not booted, and only commands run there
+	t    *testing.T
+	lab  *routers.Lab
+	root string
+	// nil if the machine was not booted, in which case commands run in a plain chroot.
+	systemd *routers.Process
 }
 
-// making bounds what is built or fetched first, on a machine at work.
+// buildTimeout bounds downloading the Debian root and building a package on a busy machine.
 const making = 10 * time.Minute
 
-// cleanDebian returns the root of a Debian with the required packages, systemd, rpm and the certificates of public authorities only: a
-// machine without a network cannot fetch what the package recommends. It is made once, into the user's cache directory.
+// cleanDebian returns the root directory of a Debian system with only the required packages,
+// systemd, rpm and ca-certificates. The extra packages are preinstalled because a machine has no
+// network to fetch recommended packages. The root is created once, in the user's cache directory.
 func cleanDebian(t *testing.T) string {
 	t.Helper()
 	cache, err := os.UserCacheDir()
@@ -55,7 +58,7 @@ func cleanDebian(t *testing.T) string {
 	return dir
 }
 
-// mount mounts something for the time of the test.
+// mount mounts a file system until the test ends.
 func mount(t *testing.T, source, target, kind, options string) {
 	t.Helper()
 	if err := errors.Join(os.MkdirAll(target, 0o755), unix.Mount(source, target, kind, 0, options)); err != nil {
@@ -68,7 +71,7 @@ func mount(t *testing.T, source, target, kind, options string) {
 	})
 }
 
-// newMachine makes a machine with the files below lower, which stay as they are.
+// newMachine creates a machine as an overlay on the directory lower, which is not modified.
 func newMachine(t *testing.T, lower string) *machine {
 	t.Helper()
 	dir := t.TempDir()
@@ -92,7 +95,8 @@ func newMachine(t *testing.T, lower string) *machine {
 	return &machine{t: t, root: root, lab: newLab(t, routers.NewLocal)}
 }
 
-// bootScript starts systemd in the root $0, with processes, mounts, name and control groups of its own. It changes no setting of the kernel.
+// bootScript starts systemd in the root directory $0. It must run in new PID, mount, UTS and cgroup
+// namespaces. /proc/sys is read-only, so that systemd changes no kernel setting.
 const bootScript = `touch "$0/booting"
 mount -t proc proc "$0/proc"
 mount --bind "$0/proc/sys" "$0/proc/sys"
@@ -104,7 +108,7 @@ mount -t cgroup -o none,name=systemd cgroup "$0/sys/fs/cgroup/systemd"
 mount -t tmpfs -o mode=755 tmpfs "$0/run"
 exec chroot "$0" env -i container=test /lib/systemd/systemd --show-status=no`
 
-// boot starts systemd as the first process of the machine, in the network of its lab.
+// boot starts systemd as PID 1 of the machine, in the network namespace of its lab.
 func (m *machine) boot() {
 	m.t.Helper()
 	groups := filepath.Join(m.t.TempDir(), "groups")
@@ -129,7 +133,8 @@ func (m *machine) boot() {
 	ctx, cancel := context.WithTimeoutCause(m.t.Context(), patience, errors.New("timed out"))
 	defer cancel()
 	if err := routers.Until(ctx, 100*time.Millisecond, func(ctx context.Context) error {
-		// Wait for the boot script. A command that enters the PID namespace first becomes PID 1, and its exit kills systemd.
+		// Wait for the boot script. A command that enters the PID namespace first becomes PID 1,
+		// and its exit kills systemd.
 		if !m.has("/booting") {
 			return errors.Join(errors.New("the boot script has not started"), m.systemd.Check())
 		}
@@ -143,7 +148,7 @@ func (m *machine) boot() {
 	}
 }
 
-// removeGroups removes a control group and those in it, which have no process any more.
+// removeGroups removes a control group and its descendants, which must contain no processes.
 func removeGroups(group string) error {
 	entries, err := os.ReadDir(group)
 	if err != nil {
@@ -157,7 +162,7 @@ func removeGroups(group string) error {
 	return errors.Join(err, syscall.Rmdir(group))
 }
 
-// inside is the command that runs argv on the machine.
+// inside returns the command line that runs argv on the machine.
 func (m *machine) inside(argv ...string) []string {
 	in := []string{"chroot", m.root, "env", "-i", "HOME=/root", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "DEBIAN_FRONTEND=noninteractive"}
 	if m.systemd != nil {
@@ -182,7 +187,8 @@ func (m *machine) has(path string) bool {
 	return err == nil
 }
 
-// ok runs a command as root and wants exit code 0. It returns what the command printed.
+// mustRun runs a command as root and returns its standard output. It fails the test unless the exit
+// code is 0.
 func (m *machine) ok(argv ...string) string {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(m.t.Context(), time.Minute)
@@ -194,13 +200,14 @@ func (m *machine) ok(argv ...string) string {
 	return r.Stdout
 }
 
-// about returns a property of a unit.
+// unitProperty returns a property of a systemd unit.
 func (m *machine) about(unit, property string) string {
 	m.t.Helper()
 	return strings.TrimSpace(m.ok("systemctl", "show", "--value", "--property="+property, unit))
 }
 
-// packaged makes a package of the program under test, a deb or an rpm, with any version.
+// buildPackage builds a deb or rpm package of the program under test with the given version, and
+// returns its path on the machine.
 func (m *machine) packaged(format, version string) string {
 	m.t.Helper()
 	dir := filepath.Join(m.root, "/root", version)
@@ -217,7 +224,8 @@ func (m *machine) packaged(format, version string) string {
 	return strings.TrimPrefix(found[0], m.root)
 }
 
-// requirePackages skips the test without what it takes to make a package, and a machine to install it on.
+// requirePackages skips the test unless it can build a package and create a machine to install it
+// on.
 func requirePackages(t *testing.T) {
 	t.Helper()
 	var missing []string

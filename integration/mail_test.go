@@ -20,10 +20,11 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// startMailServer starts a mail server that keeps what it takes in a directory, and returns that.
+// startMailServer starts an SMTP server, and returns the directory in which it stores received
+// messages.
 func startMailServer(t *testing.T, l *routers.Lab, address string, flags ...string) string {
 	t.Helper()
-	const python = "/usr/bin/python3" // Debian's, whichever comes first in PATH
+	const python = "/usr/bin/python3" // Debian's, even if another comes first in PATH
 	if exec.CommandContext(t.Context(), python, "-c", "import aiosmtpd").Run() != nil {
 		routers.Missing(t, "the Debian package python3-aiosmtpd")
 	}
@@ -35,14 +36,15 @@ func startMailServer(t *testing.T, l *routers.Lab, address string, flags ...stri
 	return filepath.Join(dir, "new")
 }
 
-// letter is a mail that arrived: to whom, and about which mitigations.
+// receivedMail is a delivered email with its recipient, its Message-ID and the IDs of the
+// mitigations that it refers to.
 type letter struct {
 	to, id string
 	about  []string
 	text   string // subject, references and body
 }
 
-// readMail reads what a mail server kept.
+// readMail parses the messages that a mail server stored in dir.
 func readMail(t *testing.T, dir string) []letter {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
@@ -74,7 +76,8 @@ func readMail(t *testing.T, dir string) []letter {
 	return out
 }
 
-// toldOf is what mitigations say of mail.
+// mitigationHistories is the part of the output of "mitigation list" that records which emails were
+// sent.
 type toldOf struct {
 	Mitigations []struct {
 		ID, Customer string
@@ -82,8 +85,9 @@ type toldOf struct {
 	}
 }
 
-// TestLeaderKilledWhileMailWaits kills the leader 100 times while customers are told of attacks, half of the times right after the mail server
-// took a mail. Each contact is told of each attack, and what comes twice has the same Message-ID.
+// TestCustomerMailSurvivesLeaderKills kills the leader 100 times while it emails customers about
+// attacks, half of those times right after the mail server accepted a message. Each contact must
+// get an email about each attack, and a duplicate must have the same Message-ID as the original.
 //
 //suite:slow
 func TestLeaderKilledWhileMailWaits(t *testing.T) {
@@ -113,11 +117,11 @@ func TestLeaderKilledWhileMailWaits(t *testing.T) {
 		}
 		wg.Wait()
 	}
-	for range before / 5 { // what is told at one time does not fit between two kills
+	for range before / 5 { // build a backlog that cannot be sent between two kills
 		attack(5)
 	}
 	arrived := func() int {
-		entries, _ := os.ReadDir(box) // made with the first mail
+		entries, _ := os.ReadDir(box) // the directory is created with the first message
 		return len(entries)
 	}
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 5*time.Minute, errors.New("timed out waiting for the first email"))
@@ -139,7 +143,8 @@ func TestLeaderKilledWhileMailWaits(t *testing.T) {
 			wait = 1500 * time.Millisecond
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), wait)
-		_ = routers.Until(ctx, time.Millisecond, func(context.Context) error { // without mail it is killed all the same
+		// The leader is killed even if no email arrives.
+		_ = routers.Until(ctx, time.Millisecond, func(context.Context) error {
 			if kill%2 == 0 && arrived() > now {
 				return nil
 			}
@@ -171,7 +176,7 @@ func TestLeaderKilledWhileMailWaits(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	ids, twice := make(map[string]string), 0 // by address and mitigation
+	ids, twice := make(map[string]string), 0 // the Message-ID, by recipient and mitigation
 	for _, l := range readMail(t, box) {
 		for _, m := range l.about {
 			key := l.to + " " + m

@@ -1,6 +1,6 @@
-// Package integration_test tests the built program from the outside: real processes, real sessions, real routers. It
-// owns no code that ships. What a test says of tidegate it reads from exit codes, printed answers and, above all, from
-// the tables of those who heard the rules.
+// Package integration_test tests the built program from the outside, with real processes, BGP
+// sessions and routers. It contains no production code. The tests observe tidegate through exit
+// codes, printed output and, above all, the tables of the routers that receive its rules.
 package integration_test
 
 import (
@@ -36,7 +36,7 @@ func run(m *testing.M) int {
 		fmt.Fprintf(os.Stderr, "cannot make a directory for the program: %v\n", err)
 		return 1
 	}
-	defer func() { _ = os.RemoveAll(dir) }() // what is left lies in the system's directory for such
+	defer func() { _ = os.RemoveAll(dir) }() // best effort: the directory is temporary anyway
 	binary = filepath.Join(dir, "tidegate")
 	build := exec.Command("go", "build", "-o", binary, "github.com/tidegate/tidegate/cmd/tidegate")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")

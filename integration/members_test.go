@@ -14,10 +14,12 @@ import (
 	"github.com/tidegate/tidegate/internal/node"
 )
 
-// clusterPage tells how nodes join and leave, and what to do when all are lost.
+// clusterPage is the guide that describes how nodes join and leave, and how to recover a lost
+// cluster.
 const clusterPage = "guide/cluster.md"
 
-// pageCommand returns the arguments of a command that the page shows, with the addresses of the lab in place of its own.
+// pageCommand returns the arguments of the command in the code block of language lang in
+// clusterPage, with the lab's addresses substituted.
 func pageCommand(t *testing.T, lang string) []string {
 	t.Helper()
 	text := strings.ReplaceAll(example(t, clusterPage, lang), "192.0.2.", "127.0.0.")
@@ -28,8 +30,10 @@ func pageCommand(t *testing.T, lang string) []string {
 	return out[1:] // without the program's name
 }
 
-// TestMembersAndBackup goes through docs/guide/cluster.md with real processes: a node joins, another one dies and is
-// removed, a backup brings a cluster back that has lost everything, and one node goes on without the others.
+// TestClusterGuideJoinRemoveAndRestore runs the commands of docs/guide/cluster.md on real
+// processes. A node joins, another is killed and removed, the whole cluster is restored from a
+// backup, and finally one node is recovered without the others. The rule and the incident history
+// must survive.
 //
 //suite:slow
 func TestMembersAndBackup(t *testing.T) {
@@ -51,7 +55,8 @@ func TestMembersAndBackup(t *testing.T) {
 			return nil
 		})
 	}
-	// Only replication and the backup carry the mark: a node cannot learn it from the log or from the leader's updates.
+	// The operator's mark on the incident is in neither the raft log nor the leader's updates, so a
+	// node can get it only by replication or from the backup.
 	marked := func(m *member) {
 		t.Helper()
 		recorded(m)
@@ -68,7 +73,7 @@ func TestMembersAndBackup(t *testing.T) {
 
 	n4 := &member{id: "n4", address: netip.MustParseAddr("127.0.0.4"), api: "127.0.0.4:7400", http: "127.0.0.4:7401", raft: "127.0.0.4:7500"}
 	c.ok("pki", "issue", "member/n4", "--dir", "authority", "--host", n4.address.String(), "--out", "n4/tls")
-	// In one process with its speaker, which would outlive a kill otherwise, and go on announcing.
+	// Use an in-process speaker. A separate one would survive the kill and keep announcing.
 	n4.file = c.write("n4.yaml", strings.ReplaceAll(example(t, clusterPage, "yaml"), "192.0.2.", "127.0.0.")+"speaker: {process: in-process}\n")
 	c.start(n4)
 	eventually(t, "n4 joins", func(context.Context) error {
@@ -95,7 +100,8 @@ func TestMembersAndBackup(t *testing.T) {
 	if got := status(); strings.Contains(got, "\nn3 ") {
 		t.Errorf("after cluster remove: cluster status printed\n%s\nwant no row for n3", got)
 	}
-	// The other routers do not know n4; the witness hears whoever calls: n4 has taken n3's place there.
+	// Check only the witness router, which accepts any neighbour. The other routers are not
+	// configured for n4.
 	all := c.routers
 	c.routers = all[len(all)-1:]
 	c.waitTables([]string{rule}, c.members[0], c.members[1], n4)
@@ -108,7 +114,7 @@ func TestMembersAndBackup(t *testing.T) {
 	for _, m := range []*member{c.members[0], c.members[1], n4} {
 		m.process.Kill()
 	}
-	// A node's own file and name stand in the place of those on the page.
+	// on returns a command of the guide with the configuration file and the name of m substituted.
 	on := func(m *member, lang string) []string {
 		args := pageCommand(t, lang)
 		for i, a := range args {

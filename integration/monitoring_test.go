@@ -23,10 +23,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// monitoring is where the alerts and the dashboard are.
+// monitoring is the directory of the shipped alert rules and dashboard.
 const monitoring = "../cmd/packaging/monitoring/"
 
-// alert is a rule of Prometheus.
+// alert is a Prometheus alerting rule.
 type alert struct {
 	Alert, Expr         string
 	Labels, Annotations map[string]string
@@ -45,7 +45,7 @@ func alerts(t *testing.T) []alert {
 	return file.Groups[0].Rules
 }
 
-// promtool checks something, as Prometheus itself would.
+// promtool runs Prometheus's promtool and reports an error if it fails.
 func promtool(t *testing.T, args ...string) {
 	t.Helper()
 	if _, err := exec.LookPath("promtool"); err != nil {
@@ -56,8 +56,9 @@ func promtool(t *testing.T, args ...string) {
 	}
 }
 
-// TestAlerts: each alert fires in one of the states of testdata/alerts.yml, and none in the first of them, which has every metric.
-// Each says what to do.
+// TestEveryPrometheusAlertCanFire checks that each shipped alert fires in one of the scenarios of
+// testdata/alerts.yml. None may fire in the first, healthy scenario, which must contain every
+// metric that the alerts use. Each alert must also have a valid severity and a summary.
 func TestAlerts(t *testing.T) {
 	t.Parallel()
 	promtool(t, "check", "rules", monitoring+"tidegate.rules.yml")
@@ -85,7 +86,9 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
-// TestPrometheusAlertsInDocs: each rule links to a section of the manual, and a paging one to the guide. TestLinksToDocs follows the links.
+// TestPrometheusAlertsInDocs checks that each alert links to a section of the manual, that paging
+// alerts link to the guide, and that the manual's table of alerts is current. TestLinksToDocs
+// checks that the link targets exist.
 func TestPrometheusAlertsInDocs(t *testing.T) {
 	var rows [][]string
 	for _, a := range alerts(t) {
@@ -105,8 +108,9 @@ func TestPrometheusAlertsInDocs(t *testing.T) {
 	docstest.Table(t, "reference/alerts.md", "Prometheus alerts", []string{"Alert", "Severity", "Only if the nodes cannot reach Alertmanager"}, rows)
 }
 
-// TestMonitoredMetrics: a node has every metric, label and state that the alerts and the dashboard name, and Prometheus can read the
-// dashboard's expressions.
+// TestNodeExportsAllMonitoredMetrics checks that a node exports every metric, label and state that
+// the alerts and the Grafana dashboard use, and that the manual lists those metrics. It also checks
+// that Prometheus can parse the dashboard's expressions.
 func TestMonitoredMetrics(t *testing.T) {
 	type panel struct {
 		Title   string
@@ -120,7 +124,7 @@ func TestMonitoredMetrics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	asked := map[string]string{} // by what asks it
+	asked := map[string]string{} // expressions, by the alert or panel that uses them
 	for _, a := range alerts(t) {
 		asked[a.Alert] = a.Expr + strings.Join(regexp.MustCompile(`\$labels\.\w+`).FindAllString(a.Annotations["summary"], -1), " ")
 	}
@@ -136,7 +140,8 @@ func TestMonitoredMetrics(t *testing.T) {
 		t.Errorf("the dashboard has %d panels, want at least 10", len(dashboard.Panels))
 	}
 
-	s := startSingleWith(t, func(s *single) string { // a router without a document fails its poll before anything is sent
+	// The polled router has no document, so its poll fails before any packet is sent.
+	s := startSingleWith(t, func(s *single) string {
 		writeFile(t, s.lab, "community", "a-community")
 		return "secrets: {snmp: community}\nsnmp: {community_secret: snmp}\ncounters: {routers: [{name: polled, reader: junos-snmp, address: 127.0.0.1}]}\n"
 	})
@@ -176,7 +181,7 @@ func TestMonitoredMetrics(t *testing.T) {
 	}
 }
 
-// transit is a provider that can be asked to discard.
+// transitDocuments defines an upstream provider that accepts blackhole requests, and its router.
 const transit = `kind: Router
 name: edge1-transit
 address: 127.0.0.2
@@ -197,7 +202,7 @@ communities: ["65535:666"]
 
 var metricNames = regexp.MustCompile(`\btidegate_\w+`)
 
-// series are the node's metrics, each with its labels and their values.
+// series returns the label values of the node's metrics, by metric name and label name.
 func (s *single) series(ctx context.Context) (map[string]map[string][]string, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.http+"/metrics", nil)
 	if err != nil {
@@ -212,7 +217,8 @@ func (s *single) series(ctx context.Context) (map[string]map[string][]string, er
 	out := map[string]map[string][]string{}
 	for _, m := range regexp.MustCompile(`(?m)^(tidegate_\w+)(?:{(.*)})? `).FindAllStringSubmatch(string(text), -1) {
 		if out[m[1]] == nil {
-			out[m[1]] = map[string][]string{"job": nil, "instance": nil} // which Prometheus adds
+			// Prometheus adds these labels.
+			out[m[1]] = map[string][]string{"job": nil, "instance": nil}
 		}
 		for _, l := range regexp.MustCompile(`(\w+)="([^"]*)"`).FindAllStringSubmatch(m[2], -1) {
 			out[m[1]][l[1]] = append(out[m[1]][l[1]], l[2])
@@ -221,7 +227,8 @@ func (s *single) series(ctx context.Context) (map[string]map[string][]string, er
 	return out, err
 }
 
-// unknown is an error if an expression names a metric, a label or a state that a node does not have.
+// checkExpression returns an error if expr uses a metric, a label or a value of the label "state"
+// that is not in has.
 func unknown(has map[string]map[string][]string, expr string) error {
 	labels := []string{"job", "instance"}
 	for _, name := range metricNames.FindAllString(expr, -1) {

@@ -19,7 +19,8 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// onCall is a real Alertmanager with the shipped configuration, and local servers in place of Slack, Teams and PagerDuty.
+// onCall is a real Alertmanager with the shipped configuration, and local servers in place of
+// Slack, Teams and PagerDuty.
 type onCall struct {
 	address string
 
@@ -27,7 +28,8 @@ type onCall struct {
 	messages map[string][]string // decoded JSON, by receiver
 }
 
-// startOnCall replaces the URLs of the configuration, and the further pairs of old and new text.
+// startOnCall starts Alertmanager with the shipped configuration, whose URLs it points at a local
+// server. replace holds further pairs of old and new text for the configuration.
 func startOnCall(t *testing.T, lab *routers.Lab, replace ...string) *onCall {
 	t.Helper()
 	version, err := exec.CommandContext(t.Context(), "prometheus-alertmanager", "--version").CombinedOutput()
@@ -46,7 +48,8 @@ func startOnCall(t *testing.T, lab *routers.Lab, replace ...string) *onCall {
 		fmt.Fprint(w, "ok")
 	}))
 	t.Cleanup(server.Close)
-	if regexp.MustCompile(`version 0\.2[0-7]\.`).Match(version) { // it has no Teams receiver, so a second Slack receiver carries that text
+	if regexp.MustCompile(`version 0\.2[0-7]\.`).Match(version) {
+		// These versions have no Teams receiver, so a second Slack receiver gets that text.
 		replace = append(replace, "#msteamsv2_configs:", "", "webhook_url:", "api_url:")
 	}
 	replace = append(replace,
@@ -70,14 +73,14 @@ func startOnCall(t *testing.T, lab *routers.Lab, replace ...string) *onCall {
 	return o
 }
 
-// with returns the messages to a receiver that have the words, as lacks takes them.
+// matching returns the messages to receiver that match words, as defined by checkWords.
 func (o *onCall) with(receiver string, words ...string) []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(o.messages[receiver]), func(m string) bool { return lacks(m, words...) != nil })
 }
 
-// got is an error unless the receiver has a message with the words.
+// checkReceived returns an error unless receiver has a message that matches words.
 func (o *onCall) got(receiver string, words ...string) error {
 	if len(o.with(receiver, words...)) == 0 {
 		return fmt.Errorf("no message to %s matches %q; got %q", receiver, words, o.with(receiver))
@@ -85,7 +88,9 @@ func (o *onCall) got(receiver string, words ...string) error {
 	return nil
 }
 
-// TestAlertsArrive: with the shipped configuration, chat gets every alert in readable words, PagerDuty only pages, and names stay text.
+// TestAlertsReachChatAndPagerDuty checks that, with the shipped Alertmanager configuration, Slack,
+// Teams and PagerDuty get a readable message about an attacked link. Markup in the customer's name
+// must be escaped for chat, and the test alert, which is not a page, must not trigger PagerDuty.
 func TestAlertsArrive(t *testing.T) {
 	t.Parallel()
 	var o *onCall
@@ -114,7 +119,9 @@ func TestAlertsArrive(t *testing.T) {
 	}
 }
 
-// The leader has paged for edge1, so Prometheus pages only for edge2.
+// TestLostRouterPagesOnce checks that the shipped Alertmanager configuration suppresses
+// Prometheus's page about a router without a session if the leader has already paged about it
+// (edge1), but not otherwise (edge2).
 func TestLostRouterPagesOnce(t *testing.T) {
 	t.Parallel()
 	lab := newLab(t, routers.NewLocal)

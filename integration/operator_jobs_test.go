@@ -18,14 +18,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The addresses of jobDocuments.
+// The target addresses in jobDocuments.
 const (
 	campusHost = "198.18.1.10"
 	clinicHost = "198.18.1.200"
 	campusLink = "198.51.100.3"
 )
 
-// jobDocuments have a clinic inside a campus.
+// jobDocuments defines four customers, of which the clinic is nested in the campus.
 const jobDocuments = `{kind: Customer, id: campus, name: "=Campus <b>North</b>", official: [198.18.1.0/24], capacity: 1Gbps, links: [{prefix: 198.51.100.2/31}]}
 ---
 {kind: Customer, id: clinic, name: Clinic, official: [198.18.1.192/26], within: campus, capacity: 1Gbps}
@@ -35,18 +35,20 @@ const jobDocuments = `{kind: Customer, id: campus, name: "=Campus <b>North</b>",
 {kind: Customer, id: school, name: School, official: [198.18.5.0/24], capacity: 1Gbps, links: [{prefix: 198.51.100.0/31}]}
 `
 
-// colleges is how many customers are attacked at once.
+// colleges is the number of additional customers that are attacked at the same time.
 const colleges = 30
 
-// jobs is a walk with a mailbox, chat and a pager.
+// operatorTasks is an operatorSession with a mailbox, chat and a pager.
 type jobs struct {
 	*walk
 	onCall  *onCall
 	mailbox string
 }
 
-// TestOperatorJobs does an operator's everyday jobs on three nodes with three collectors. In the middle of the incidents, the leader is
-// replaced by an empty node, which then writes the reports.
+// TestOperatorTasksAcrossLeaderReplacement performs an operator's routine tasks on three nodes with
+// three collectors: planning a transfer, diagnosing a full line, handling many attacks and writing
+// reports. During the attacks, an empty node replaces the leader, and must then produce complete
+// reports.
 //
 //suite:slow
 func TestOperatorJobs(t *testing.T) {
@@ -99,7 +101,9 @@ func (j *jobs) planTransfer() {
 	j.looks("exceptions", "/exceptions")
 }
 
-// slowCustomer: the planned transfer overfills the line, gets no rule, and is found in one step.
+// checkFullLine overloads a line with the planned transfer. The transfer must get no rule, and the
+// customer's page must show it as the cause. The campus must not see the traffic of other
+// customers, including the nested clinic.
 func (j *jobs) slowCustomer() {
 	j.send("transfer", campusHost, sim.Stream{PPS: 100e3, Protocol: 17, From: sim.Values{{40000}}, To: sim.Values{{33001}}, Size: sim.Values{{1400}}, Sources: 1})
 	j.shows("/customers/campus", "The line is full", "udp/33001", campusHost, "<b>North</b>")
@@ -124,14 +128,15 @@ func (j *jobs) slowCustomer() {
 	j.send("transfer", campusHost)
 }
 
-// mails returns those that have the words, as lacks takes them.
+// mails returns the received emails that match words, as defined by checkWords.
 func (j *jobs) mails(words ...string) []letter {
 	return slices.DeleteFunc(readMail(j.t, j.mailbox), func(l letter) bool { return lacks(l.text, words...) != nil })
 }
 
 func (j *jobs) awaitMail(words ...string) letter {
 	j.t.Helper()
-	err := j.slowly(5*patience, func() error { // the hold-down of the attack, then the pauses between mails
+	// Allow for the attack's hold-down time and the pauses between emails.
+	err := j.slowly(5*patience, func() error {
 		if len(j.mails(words...)) == 0 {
 			return fmt.Errorf("no email matches %q; got %v", words, j.mails())
 		}
@@ -143,7 +148,7 @@ func (j *jobs) awaitMail(words ...string) letter {
 	return j.mails(words...)[0]
 }
 
-// flood starts the attacks on the colleges, the laboratory and two links, or ends them.
+// flood starts or ends the attacks on the colleges, the laboratory and two links.
 func (j *jobs) flood(on bool) {
 	floods := map[string]sim.Stream{labHost: answers(123), schoolLink: answers(389), campusLink: answers(11211)}
 	for i := range colleges {
@@ -184,7 +189,8 @@ func (j *jobs) oneAccessList() {
 	j.looks("links", "/suggest?target="+schoolLink)
 }
 
-// replaceLeader kills the leader, and has an empty node n4 take its addresses, and then the lead.
+// replaceLeader kills the leader, starts an empty node n4 on its addresses, and makes n4 the
+// leader.
 func (j *jobs) replaceLeader() {
 	m := j.leader()
 	m.process.Kill()
@@ -204,7 +210,8 @@ func (j *jobs) replaceLeader() {
 	j.b.signInAs(j.on(m, "operator"))
 }
 
-// endOfIncidents: the third leader ends the thread that the first began, and nobody was told twice.
+// checkIncidentsResolved ends the attacks. The third leader must resolve the email thread and the
+// PagerDuty incident that the first leader opened, without creating duplicates.
 func (j *jobs) endOfIncidents() {
 	j.flood(false)
 	end := j.awaitMail("RESOLVED", "Laboratory: NTP amplification", "It lasted")

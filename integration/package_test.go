@@ -15,12 +15,13 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// startCommand starts the services of a package.
+// startCommand starts the services of the installed package.
 const startCommand = "systemctl enable --now tidegate"
 
-// TestPackage installs the package on a machine with systemd, starts the services, crashes the speaker, upgrades while a rule is
-// announced, removes, installs again and purges. The router hears no more of a crash or an upgrade than a graceful restart, and never
-// misses the rule.
+// TestPackage installs the Debian package on a machine with systemd and starts the services. It
+// then crashes the speaker, upgrades the package while a rule is announced, and removes, reinstalls
+// and purges it. To the router, the crash and the upgrade must look like a graceful restart, during
+// which it keeps the rule.
 //
 //suite:slow
 func TestPackage(t *testing.T) {
@@ -77,8 +78,10 @@ func TestPackage(t *testing.T) {
 	tidegate("mitigation", "start", "--target", "203.0.113.10", "--discard", "--reason", "test")
 	announced(1)
 
-	m.ok("systemctl", "kill", "--signal=HUP", "tidegate", "tidegate-speaker") // for new certificates
-	m.ok("systemctl", "kill", "--signal=QUIT", "tidegate-speaker")            // the runtime ends it as after a panic
+	// Reloads the certificates.
+	m.ok("systemctl", "kill", "--signal=HUP", "tidegate", "tidegate-speaker")
+	// The Go runtime aborts, as after a panic.
+	m.ok("systemctl", "kill", "--signal=QUIT", "tidegate-speaker")
 	sessions := func(n int) {
 		t.Helper()
 		ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out"))
@@ -89,7 +92,8 @@ func TestPackage(t *testing.T) {
 	}
 	sessions(2)
 	announced(1)
-	if log := m.ok("journalctl", "--unit=tidegate-speaker"); !strings.Contains(log, "code=killed, status=6/ABRT") { // "dumped" with a core
+	if log := m.ok("journalctl", "--unit=tidegate-speaker"); !strings.Contains(log, "code=killed, status=6/ABRT") {
+		// With a core dump, the code would be "dumped".
 		t.Errorf("the speaker's log lacks \"code=killed, status=6/ABRT\", want an abort without a core dump:\n%s", log)
 	}
 
@@ -137,7 +141,8 @@ func TestPackage(t *testing.T) {
 	}
 }
 
-// protects has the timer import a link, as docs/guide/customers.md describes it.
+// checkImportTimer sets up the import timer as docs/guide/customers.md describes, and checks that
+// it imports a new link.
 func protects(t *testing.T, m *machine, api string, tidegate func(...string) string) {
 	t.Helper()
 	m.write("/etc/tidegate/customers.csv", 0o644, "ID,Name,Prefix,Link\nuni-a,University A,203.0.113.0/24,100.64.0.0/31\n")
@@ -159,7 +164,9 @@ func protects(t *testing.T, m *machine, api string, tidegate func(...string) str
 	}
 }
 
-// TestPackageRPM: the scripts of the rpm know an upgrade from a removal, too.
+// TestRPMInstallUpgradeAndErase checks that the RPM's scripts distinguish an upgrade from a
+// removal. An upgrade must leave the service running. A removal must stop it, and keep the
+// configuration and the data.
 //
 //suite:slow
 func TestPackageRPM(t *testing.T) {
@@ -168,7 +175,8 @@ func TestPackageRPM(t *testing.T) {
 	m.boot()
 	rpm := func(want string, args ...string) {
 		t.Helper()
-		// Its database does not know what Debian has installed.
+		// The RPM database does not contain the installed Debian packages, so skip the dependency
+		// check.
 		if out := m.ok(append([]string{"rpm", "--nodeps"}, args...)...); !strings.Contains(out, want) {
 			t.Errorf("rpm %v printed\n%s\nwant it to contain %q", args, out, want)
 		}
@@ -192,7 +200,8 @@ func TestPackageRPM(t *testing.T) {
 	rpm(startCommand, "--install", second)
 }
 
-// TestUnitsAreHardened: systemd itself judges the sandbox of the services.
+// TestUnitsAreHardened checks that "systemd-analyze security" rates the exposure of each shipped
+// service at no more than 2.0 out of 10.
 func TestUnitsAreHardened(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		routers.Missing(t, "the Debian package systemd (systemd-analyze is not in PATH)")
@@ -206,7 +215,9 @@ func TestUnitsAreHardened(t *testing.T) {
 	}
 }
 
-// A Go program that crashes exits with 2, like one with a wrong configuration, unless it is told to abort.
+// TestUnitsRestartAfterACrash checks that each shipped unit has the settings that restart it after
+// a crash, without a core dump. Without GOTRACEBACK=crash, a Go program that crashes exits with 2,
+// which is also the exit code for an invalid configuration.
 func TestUnitsRestartAfterACrash(t *testing.T) {
 	units, err := filepath.Glob("../cmd/packaging/*.service")
 	if err != nil || len(units) == 0 {

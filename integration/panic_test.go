@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// speakerOf is what the speaker commands say.
+// speakerOutput is the JSON output of the speaker commands.
 type speakerOf struct {
 	Speaker struct {
 		Pid int
@@ -28,7 +28,7 @@ type speakerOf struct {
 	Complete  bool
 }
 
-// speaker gives an order to the speaker of m.
+// speaker runs a "tidegate speaker" command for the speaker of m and returns its output.
 func (c *cluster) speaker(m *member, args ...string) speakerOf {
 	c.t.Helper()
 	text := (&cli{t: c.t, lab: c.lab}).ok(append(append([]string{"speaker"}, args...), "--config", m.file, "-o", "json")...)
@@ -39,7 +39,8 @@ func (c *cluster) speaker(m *member, args ...string) speakerOf {
 	return out
 }
 
-// liveSessions are the witness's sessions that are up, by the other side's router id.
+// liveSessions returns the IDs of the witness router's established sessions, by the peer's router
+// ID.
 func (c *cluster) liveSessions() map[netip.Addr]string {
 	out := make(map[netip.Addr]string)
 	for _, s := range c.witness.Sessions() {
@@ -50,9 +51,10 @@ func (c *cluster) liveSessions() map[netip.Addr]string {
 	return out
 }
 
-// TestPanic: with the quorum lost and no leader, everything is withdrawn from the last node's sessions by a command on
-// that node. It stays out while its sessions stay up, over its own kill and restart, and when the others are back and
-// announce; until it is told to resume.
+// TestSpeakerWithdrawAllWithoutQuorum checks the emergency command "speaker withdraw-all" on the
+// last node of a cluster without a quorum. It must withdraw all rules but keep the sessions up. The
+// node must stay drained after a kill and restart, and after the other nodes return, until "speaker
+// resume".
 func TestPanic(t *testing.T) {
 	c := startCluster(t)
 	const rule = "dst 203.0.113.10/32 => discard"
@@ -63,7 +65,7 @@ func TestPanic(t *testing.T) {
 	for _, m := range others {
 		m.process.Kill()
 	}
-	c.waitTables([]string{rule}, last) // the sessions of the dead are gone, and what they said
+	c.waitTables([]string{rule}, last) // the killed nodes' sessions and paths are gone
 	eventually(t, "cluster status reports the lost quorum", func(context.Context) error {
 		r := c.asOn([]*member{last}, "viewer").run("cluster", "status")
 		if r.Code != 5 || !strings.Contains(oneLine(r), "tidegate speaker withdraw-all takes them off") {
@@ -101,7 +103,7 @@ func TestPanic(t *testing.T) {
 		}
 	}
 
-	// Killed and started again it is still out, though it knows no leader.
+	// After a kill and a restart, the node is still drained, although it has no leader.
 	last.process.Kill()
 	c.start(last)
 	eventually(t, "the restarted speaker is still drained", func(context.Context) error {
@@ -130,7 +132,9 @@ func TestPanic(t *testing.T) {
 	c.neverBeyond()
 }
 
-// TestPanicRefuses: what goes wrong with the socket is said with what to do about it, and changes nothing.
+// TestSpeakerWithdrawAllExplainsErrors checks that "speaker withdraw-all" explains a missing
+// reason, a missing socket, a mistyped command and a node that is not running. A failed command
+// must leave the rules in place.
 func TestPanicRefuses(t *testing.T) {
 	s := startSingleWith(t, func(*single) string { return "speaker: {process: in-process}\n" })
 	s.as("detector").signal("send", "--attack", "a", "--target", "203.0.113.10", "--vector", "dns_amplification")

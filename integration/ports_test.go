@@ -25,7 +25,8 @@ secrets: {community: community}
 snmp: {community_secret: community}
 `
 
-// portsCustomers name the same interface in both ways, and one that does not exist.
+// portsCustomers has two customers that refer to the same interface, by sFlow and by SNMP, and one
+// that refers to an interface that does not exist.
 const portsCustomers = `{kind: Customer, id: by-sflow, official: [203.0.113.0/24], ports: [{sflow: 127.0.0.8, interface: 7}]}
 ---
 {kind: Customer, id: by-snmp, official: [198.51.100.0/25], ports: [{snmp: "127.0.0.1:1161", interface: customer}]}
@@ -44,7 +45,9 @@ sfprobe_ifindex[port]: 7
 sfprobe_ifspeed[port]: 100000000
 `
 
-// TestPortCounters: a node shows a customer's load from pmacct's sFlow counter samples, and from Debian's snmpd.
+// TestPortLoadFromSFlowAndSNMPCounters checks that a node derives the load of a customer's port
+// from pmacct's sFlow counter samples and from Debian's snmpd, and that it reports a port without
+// samples.
 func TestPortCounters(t *testing.T) {
 	for _, program := range []string{"snmpd", "pmacctd"} {
 		if _, err := exec.LookPath(program); err != nil {
@@ -73,7 +76,8 @@ func TestPortCounters(t *testing.T) {
 		"--listen", "127.0.0.1:6343", "--data", filepath.Join(dir, "flows"))
 	start("pmacct", "pmacctd", "-f", writeFile(t, s.edge, "pmacctd.conf", portsPmacct))
 
-	const packets, size = 200, 1000                      // a second; bytes in each
+	// Packets per second, and payload bytes per packet.
+	const packets, size = 200, 1000
 	const want = 8 * packets * (size + 8 + 20 + 14 + 20) // with UDP, IP, Ethernet, preamble and gap
 	out := s.dialFrom(s.visitor, "203.0.113.20:9")
 	began := time.Now()

@@ -25,7 +25,8 @@ const probedCustomers = `{kind: Customer, id: four, official: [203.0.113.0/24], 
 {kind: Customer, id: private, links: [{prefix: 192.0.2.2/31}], probe: off}
 `
 
-// countEchoes counts the requests that must never arrive, and the others.
+// countEchoes is an nftables ruleset with two counters. "forbidden" counts packets to the customer
+// that opted out and echo requests above the rate limit. "expected" counts the large echo requests.
 const countEchoes = `table inet echoes {
 	counter forbidden {}
 	counter expected {}
@@ -39,7 +40,11 @@ const countEchoes = `table inet echoes {
 }
 `
 
-// TestProbes runs three nodes without root. Their namespace is also our end of the links, and has no route but those.
+// TestUnprivilegedNodesProbeLinks runs three nodes as an unprivileged user, in a namespace that
+// holds the provider's end of the links and has no other route. It checks that the nodes name the
+// sysctl that probing needs, then probe the links within the rate limit, and skip a customer that
+// opted out. A new leader must detect a line that is down. Finally, adopt-capacity must accept only
+// a capacity that probes measured.
 func TestProbes(t *testing.T) {
 	c := newCluster(t)
 	customers := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
@@ -84,7 +89,8 @@ func TestProbes(t *testing.T) {
 		shows(m, "measured for 2 of 3 customers Not measured for private: the customer has opted out", "detector", "status")
 	}
 
-	// A new leader could not calibrate a link that is down.
+	// The new leader cannot calibrate a link that is down, so it must rely on the earlier
+	// calibration.
 	shell(customers, "nft add rule inet echoes input icmpv6 type echo-request drop")
 	leader.process.Kill()
 	detector, err := client.New(client.Config{

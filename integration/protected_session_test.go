@@ -17,9 +17,10 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// protectedBIRD is BIRD with one session for each of the addresses 127.0.0.71 to 127.0.0.77, all with the same neighbour. The
-// neighbour's ports are never dialled, but differ: of sessions with the same neighbour and port BIRD 2.0.12 runs one at a time,
-// and the others look as if they refused.
+// protectedBIRD configures BIRD with one session on each of the addresses 127.0.0.71 to 127.0.0.77,
+// all with the same neighbour. BIRD never connects to the neighbour's ports, but they must differ:
+// BIRD 2.0.12 runs only one session at a time per neighbour and port, and the others appear to
+// refuse connections.
 const protectedBIRD = `router id 127.0.0.71;
 flow4 table ft4;
 protocol device {}
@@ -36,8 +37,10 @@ protocol bgp p76 from guarded { local 127.0.0.76 port %[1]d as 65020; neighbor 1
 protocol bgp p77 from guarded { local 127.0.0.77 port %[1]d as 65020; neighbor 127.0.0.1 port 1077 as 65001; ttl security on; }
 `
 
-// TestProtectedSessions: TCP-MD5 (RFC 2385) and TTL security (RFC 5082) with a router of somebody else's making. With what is
-// agreed a session comes up; with another password, or a protection on one side only, it does not, and the status says why.
+// TestProtectedSessions checks TCP-MD5 (RFC 2385) and TTL security (RFC 5082) against BIRD. A
+// session must be established if both sides have the same settings. With different passwords, or
+// with a protection on only one side, the speaker's status must explain the failure. The status
+// must not contain a password.
 func TestProtectedSessions(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, routers.NewLocal)
@@ -51,7 +54,8 @@ func TestProtectedSessions(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out waiting for the expected session states"))
 	defer cancel()
-	err := routers.Until(ctx, 50*time.Millisecond, func(ctx context.Context) error { // then it listens
+	// Once birdc works, BIRD is listening.
+	err := routers.Until(ctx, 50*time.Millisecond, func(ctx context.Context) error {
 		return exec.CommandContext(ctx, "birdc", "-r", "-s", filepath.Join(l.Dir(), "bird.ctl"), "show", "protocols").Run()
 	})
 	if err != nil {
@@ -99,7 +103,8 @@ func TestProtectedSessions(t *testing.T) {
 		}
 		return established, whys
 	}
-	// Whoever does not come up has tried and failed by then, and says why.
+	// Wait until the matching sessions are up, and each of the others has failed with its
+	// explanation.
 	up := []string{"all", "right", "ttl"}
 	said := map[string]string{
 		"wrong": "MD5 passwords differ", "absent": "it wants an MD5 password", "ours": "TTL security is set on our side only",

@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// python finds one that has what the example needs: the first in PATH may be another than Debian's.
+// python returns a Python interpreter that has the gRPC modules. The first one in PATH may not be
+// Debian's.
 func python(t *testing.T) string {
 	t.Helper()
 	for _, name := range []string{"python3", "/usr/bin/python3"} {
@@ -27,9 +28,10 @@ func python(t *testing.T) string {
 	return ""
 }
 
-// TestPythonDetector runs docs/reference/python-detector as its page says: stubs from our .proto files, mutual TLS, a stream
-// with the start, an update and the end of an attack. The verdicts are those of the page. The attack may be over before the
-// router hears of it; afterwards it has nothing.
+// TestPythonDetector runs the example in docs/reference/python-detector with the commands of its
+// README. They generate stubs from the .proto files, and stream the start, an update and the end of
+// an attack over mutual TLS. The printed verdicts must match the README. The attack may end before
+// its rule is announced, so the test only checks that the router has no rule afterwards.
 func TestPythonDetector(t *testing.T) {
 	py := python(t)
 	s := startSingle(t)

@@ -41,7 +41,8 @@ interfaces: [front]
 untracked: [203.0.113.240/28, "2001:db8:ffff::/64"]
 `
 
-// qualifySite is three nodes and a witness in front of a production Linux router, and a receiver behind it.
+// qualifySite is three nodes and a witness router in front of a Linux router with a production
+// configuration, and a test packet receiver behind that router.
 type qualifySite struct {
 	*cluster
 	edge *routers.Lab
@@ -85,7 +86,8 @@ func (s *qualifySite) launch(l *routers.Lab, name string, args ...string) *route
 	return p
 }
 
-// qualify starts the command, and returns when the edge has a test rule.
+// qualify starts "router qualify" as the process name, and returns once the edge router has a test
+// rule.
 func (s *qualifySite) qualify(name string) *routers.Process {
 	s.t.Helper()
 	operator := s.as("operator")
@@ -115,6 +117,8 @@ func (s *qualifySite) waitTestRules(want bool, limit time.Duration) {
 	}
 }
 
+// wantEnd waits until p exits, checks its exit code and that its output contains text, and waits
+// until the test rules are gone.
 func (s *qualifySite) wantEnd(p *routers.Process, code int, text string) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), qualify.TimeLimit+patience)
@@ -126,14 +130,17 @@ func (s *qualifySite) wantEnd(p *routers.Process, code int, text string) {
 	s.waitTestRules(false, patience)
 }
 
-// TestQualifyBehindFirewall runs every check of one family.
+// TestQualifyBehindFirewall checks that "router qualify" passes all IPv4 checks on a Linux router
+// with a production firewall.
 func TestQualifyBehindFirewall(t *testing.T) {
 	t.Parallel()
 	s := startQualifySite(t, strings.Replace(qualifyInventory, `, "2001:db8:ffff::/64"]`, "]\nfamilies: [ipv4]", 1))
 	s.wantEnd(s.qualify("qualify"), 0, "qualified")
 }
 
-// TestQualifyCommand finds no difference on the nftables edge, although the leader dies, and sends no other router a rule.
+// TestQualifyCommand checks that "router qualify" finds the nftables edge router exact in every
+// check, even if the leader is killed during the run. The result must be stored and audited, and no
+// other router may receive a test rule.
 //
 //suite:slow
 func TestQualifyCommand(t *testing.T) {
@@ -166,7 +173,9 @@ func TestQualifyCommand(t *testing.T) {
 	}
 }
 
-// TestQualifyInterrupted: a mitigation or withdraw-all ends a run, and the rules of a killed run expire, even without a leader.
+// TestInterruptedQualifyLeavesNoTestRules checks that a new mitigation and withdraw-all each cancel
+// a running "router qualify" and remove its test rules. If the command is killed, the rules must
+// expire, even without a leader.
 //
 //suite:slow
 func TestQualifyInterrupted(t *testing.T) {

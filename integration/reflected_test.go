@@ -18,7 +18,8 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// reflectorDocument is the document of a reflector in the AS of the nodes: its profile, and the number of its clients.
+// reflectorDocument is the Router document of a route reflector in the nodes' AS. Its format
+// arguments are the profile and the number of clients.
 const reflectorDocument = `kind: Router
 name: rr1
 address: 127.0.0.11
@@ -32,12 +33,13 @@ clients: %d
 client_profile: gobgp
 `
 
-// reflectorProfiles are the daemons that were tried as reflectors.
+// reflectorProfiles returns the router profile of each daemon that is tested as a route reflector.
 func reflectorProfiles() map[setup.Format]string {
 	return map[setup.Format]string{setup.FRR: "frr-reflector", setup.BIRD: "bird", setup.GoBGP: "gobgp"}
 }
 
-// startReflector starts a daemon with what `tidegate router setup` prints for it, and its clients.
+// startReflector starts a route reflector with the configuration that `tidegate router setup`
+// prints for it, and n clients. document is the path of its Router document.
 func startReflector(t *testing.T, l *routers.Lab, f setup.Format, nodes []netip.Addr, n int) (document string, reflector routers.Router, clients []*bgprouter.Router) {
 	t.Helper()
 	document = writeFile(t, l, "rr1.yaml", fmt.Sprintf(reflectorDocument, reflectorProfiles()[f], n))
@@ -108,9 +110,13 @@ func waitClients(t *testing.T, clients []*bgprouter.Router, texts ...string) {
 	}
 }
 
-// throughReflector: 20 routers hear three nodes through one reflector. The newest action wins, also while a node is held back that
-// announces the old one; when the leader and its speaker are killed no client is without a rule; what is withdrawn leaves all of them. What a
-// client announces reaches no other.
+// testThroughReflector connects three nodes to 20 routers through one route reflector, and checks
+// that:
+//   - the clients select the newest action, even while a suspended node still announces the old
+//     one;
+//   - no client loses a rule when the leader and its speaker are killed;
+//   - a rule that one client announces reaches no other client;
+//   - withdrawn rules disappear from all clients.
 func throughReflector(t *testing.T, f setup.Format, speakers string) {
 	c := newCluster(t)
 	var nodes []netip.Addr
@@ -135,7 +141,8 @@ func throughReflector(t *testing.T, f setup.Format, speakers string) {
 		t.Fatal(err)
 	}
 
-	held := c.members[0] // a reflector that did not look at the MED would take the lowest router id
+	// A reflector that ignored the MED would select this node, which has the lowest router ID.
+	held := c.members[0]
 	held.process.Signal(syscall.SIGSTOP)
 	t.Cleanup(func() { held.process.Signal(syscall.SIGCONT) })
 	c.asOn(remaining(c.members, held), "operator").ok("mitigation", "change", id, "--discard", "--reason", "the attack grows")
@@ -166,10 +173,11 @@ func throughReflector(t *testing.T, f setup.Format, speakers string) {
 	waitClients(t, clients)
 }
 
-// TestThroughReflector is throughReflector with BIRD.
+// TestRulesReachClientsOfBIRDReflector runs testThroughReflector with BIRD and in-process speakers.
 func TestThroughReflector(t *testing.T) { throughReflector(t, setup.BIRD, "in-process") }
 
-// TestThroughOtherReflectors is throughReflector with the other daemons, and with speakers that are processes of their own.
+// TestRulesReachClientsOfFRRAndGoBGP runs testThroughReflector with FRR and with gobgpd as the
+// route reflector, and with speakers in separate processes.
 //
 //suite:slow
 func TestThroughOtherReflectors(t *testing.T) {

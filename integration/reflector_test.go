@@ -15,8 +15,9 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestReflector: an edge behind FRR as a route reflector has all rules that the profile's budget lets in, and loses all of them when
-// there are more than fit into one message, for FRR 8.4 writes that too long.
+// TestReflector checks the rule budget of the frr-reflector profile. A client of an FRR route
+// reflector must receive all rules within the budget. With twice as many, the client loses all
+// rules, because FRR 8.4 sends an oversized message when they do not fit into one.
 func TestReflector(t *testing.T) {
 	s := newReflected(t, setup.FRR, 1)
 	p, _ := profile.Lookup("frr-reflector")
@@ -34,14 +35,16 @@ func TestReflector(t *testing.T) {
 	}
 	for _, r := range s.set.Routes {
 		changed := *r
-		changed.MED = 2 // all in one message again
+		changed.MED = 2 // change every rule, so that FRR sends them in one message again
 		s.set.Routes[0], s.set.Revision = &changed, s.set.Revision+1
 		s.set.Routes = append(s.set.Routes[1:], s.set.Routes[0])
 	}
 	s.announce(t, "with twice the budget", 0)
 }
 
-// TestReflectorReach is how far one reflector goes: it logs how long rules take to all clients, as many as tidegate gives it.
+// TestReflectorReach checks that one route reflector distributes rules to up to 200 clients, and
+// logs how long one rule, the maximum number of rules and their withdrawal take to reach all of
+// them.
 //
 //suite:slow
 func TestReflectorReach(t *testing.T) {
@@ -49,7 +52,7 @@ func TestReflectorReach(t *testing.T) {
 		format         setup.Format
 		clients, rules int
 	}{
-		{setup.FRR, 200, 200}, // in one message
+		{setup.FRR, 200, 200}, // as many rules as fit into one message
 		{setup.BIRD, 200, 3000},
 		{setup.GoBGP, 20, 3000},
 	} {
@@ -68,7 +71,7 @@ func TestReflectorReach(t *testing.T) {
 	}
 }
 
-// reflected is a speaker in this process whose rules reach clients through a reflector.
+// reflectorLab is an in-process speaker whose rules reach clients through a route reflector.
 type reflected struct {
 	speaker *bgp.Speaker
 	set     wanted.Set
@@ -103,7 +106,7 @@ func newReflected(t *testing.T, f setup.Format, clients int) *reflected {
 	}}
 }
 
-// add makes a rule more.
+// add appends a new rule to the set and returns its route.
 func (s *reflected) add(t *testing.T) *wanted.Route {
 	t.Helper()
 	n := len(s.set.Routes)
@@ -116,7 +119,8 @@ func (s *reflected) add(t *testing.T) *wanted.Route {
 	return route
 }
 
-// announce tells the speaker, and waits until every client has that many rules.
+// announce passes the set to the speaker, and waits until every client has the given number of
+// rules.
 func (s *reflected) announce(t *testing.T, what string, rules int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)

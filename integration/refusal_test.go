@@ -18,12 +18,13 @@ const (
 	exitDenied    = 6
 )
 
-// TestBadInput gives the program what must not be taken. Each row is refused with the exit code of its kind and a
-// sentence of its own, and afterwards documents, mitigations, rules, and what the router was told are what they were. With
-// -short these are compared after the last row only.
+// TestBadInputIsRejectedAndChangesNothing runs commands with invalid or forbidden input. Each must
+// fail with the documented exit code and with a message that no other row produces. The documents,
+// mitigations and rules must be unchanged after each row (with -short, only after the last), and
+// the router must receive no route change.
 func TestBadInput(t *testing.T) {
 	s := startSingle(t)
-	// Beside the router that listens: one that takes less than others, and one for blackholes. Nobody answers there.
+	// Add a router with a restricted profile and a blackhole router. Neither accepts connections.
 	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "routers.yaml", silentRouters))
 	s.as("operator").mitigation("--target", "203.0.113.16/28", "--discard")
 	s.as("detector").signal("send", "--attack", "seen", "--target", "203.0.113.40", "--vector", "dns_amplification")
@@ -42,7 +43,7 @@ func TestBadInput(t *testing.T) {
 		name, role string
 		args       []string
 		code       int
-		says       string // in no other row's answer
+		says       string // part of this row's output, and of no other row's
 	}{
 		{
 			"prefix with host bits", "operator", start("--target", "203.0.113.9/24", "--discard"), exitMalformed,
@@ -159,7 +160,7 @@ func TestBadInput(t *testing.T) {
 	}
 }
 
-// silentRouters are routers at which nobody answers.
+// silentRouters defines two routers that accept no connections.
 const silentRouters = `kind: Router
 name: xr1
 address: 127.0.0.71
@@ -183,9 +184,10 @@ discard_ipv4: 192.0.2.1
 max_prefix: 100
 `
 
-// everything is what the program says that it holds, but for what changes by itself: when and by whom it was read, the
-// log's index, which grows by a lease now and then, and since when a rule is sent, whose last microseconds follow the
-// two clocks that it is computed from.
+// stateSnapshot returns the node's documents, mitigations and rules as JSON, without the fields
+// that change on their own. These are "read", which holds the time, the node and the log index
+// (lease renewals increase it), and "since", which is computed from two clocks and varies by
+// microseconds.
 func (s *single) everything() string {
 	s.t.Helper()
 	var out []string
@@ -202,7 +204,7 @@ func (s *single) everything() string {
 	return regexp.MustCompile(`"since": ".*"`).ReplaceAllString(strings.Join(out, "\n"), `"since": ""`)
 }
 
-// bigBlock is a valid document of at least that many octets.
+// bigBlock returns a valid ProtectedBlock document of at least size bytes.
 func bigBlock(size int) string {
 	var b strings.Builder
 	b.WriteString("kind: ProtectedBlock\nname: big\npurpose: infrastructure\nprefixes:\n")
@@ -212,7 +214,8 @@ func bigBlock(size int) string {
 	return b.String()
 }
 
-// half is every second document, but those that the others need.
+// halfInventory returns only the first and the fourth document of all. For inventory, these are the
+// first customer and the link block that it refers to.
 func half(all string) string {
 	return strings.Join(strings.Split(all, "---\n")[:1], "---\n") + "---\n" + strings.Split(all, "---\n")[3]
 }

@@ -19,13 +19,15 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-// refusedSessions are ways in which FRR, BIRD and gobgpd refuse a neighbour that says its name rightly. Each has an address of
-// ours, and a speaker, of its own. A router without a text has no such refusal.
+// refusedSessions lists configurations with which FRR, BIRD and gobgpd refuse a correctly
+// configured neighbour. Each row has its own speaker and local address. want holds the expected
+// part of the session's error by router, and omits routers to which the row does not apply.
 var refusedSessions = []struct {
 	name, asn, family string
-	hold              time.Duration // that we propose; 0: as ever
-	frr, bird         string        // beyond AS and family
-	want              map[string]string
+	// The hold time that the speaker proposes; 0 selects the default.
+	hold      time.Duration
+	frr, bird string // configuration in addition to the AS and the family
+	want      map[string]string
 }{
 	{name: "another AS", asn: "65999", family: "flowspec", want: map[string]string{
 		"frr": "set AS 65001 for us on the router", "bird": "set AS 65001 for us on the router", "gobgpd": "set AS 65001 for us on the router",
@@ -47,7 +49,8 @@ var refusedSessions = []struct {
 	},
 }
 
-// refusingRouters starts a router of each kind that refuses what refusedSessions say.
+// startRefusingRouters starts FRR, BIRD and gobgpd with one neighbour for each row of
+// refusedSessions.
 func refusingRouters(t *testing.T, l *routers.Lab) {
 	t.Helper()
 	frr := "router bgp 65010\n bgp router-id 127.0.0.11\n no bgp ebgp-requires-policy\n no bgp default ipv4-unicast\n bgp minimum-holdtime 20\n"
@@ -84,8 +87,9 @@ func refusingRouters(t *testing.T, l *routers.Lab) {
 	}
 }
 
-// TestRefusedSessions: whatever a real router refuses a session for, the status says what to change, and goes on
-// to say it while the router turns us away.
+// TestRefusedSessionStatusNamesRemedy checks that, when a real router refuses a session, the
+// speaker's status names the setting to change. The explanation must persist during further
+// connection attempts.
 func TestRefusedSessions(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, routers.NewLocal)
@@ -112,7 +116,7 @@ func TestRefusedSessions(t *testing.T) {
 		speakers = append(speakers, s)
 		go func() { done <- s.Run(running) }()
 	}
-	// The routers listen by now, or refuse the first connection; what is said in the end counts.
+	// The first connection may fail for another reason, so the test waits for the expected errors.
 	said := func(context.Context) error {
 		for i, r := range refusedSessions {
 			for _, s := range speakers[i].Status().Sessions {
@@ -145,14 +149,14 @@ func TestRefusedSessions(t *testing.T) {
 		}
 	}
 	eventually(t, "each session's error names the setting to change", said)
-	for range 20 { // the next attempts
+	for range 20 { // the explanation must survive further attempts
 		if err := errors.Join(sleep.For(t.Context(), 200*time.Millisecond), said(t.Context())); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// listens reports whether somebody listens for BGP at an address.
+// listens returns a condition that holds once the BGP port at address accepts connections.
 func listens(address string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", fmt.Sprintf("%s:%d", address, routers.Port))

@@ -2,12 +2,14 @@ package integration_test
 
 import "testing"
 
-// TestRegions: two clusters have a customer in common, and a detector reports to both. The routers of each region have the customer's rules
-// from their own cluster, and nothing of the other.
+// TestTwoClustersAnnounceIndependently runs two clusters that share a customer and both receive the
+// same signal. Each cluster's router must get the rules for that signal, and a manual mitigation in
+// one cluster must not reach the other's router.
 //
 //suite:slow
 func TestRegions(t *testing.T) {
-	inProcess := func(*single) string { return "speaker: {process: in-process}\n" } // a machine has one speaker of a name
+	// A machine can run only one speaker process per node name.
+	inProcess := func(*single) string { return "speaker: {process: in-process}\n" }
 	west, east := startSingleWith(t, inProcess), startSingleWith(t, inProcess)
 	for _, region := range []*single{west, east} {
 		region.as("detector").signal("send", "--attack", "a", "--target", "203.0.113.10", "--vector", "dns_amplification")

@@ -20,7 +20,8 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// The speaker that loads a rendering, and the router that hears it.
+// The addresses of the daemon that loads a rendered configuration and of the router that receives
+// its routes, and the options for rendering.
 var (
 	renderSpeaker = netip.MustParseAddr("127.0.0.1")
 	renderWitness = netip.MustParseAddrPort("127.0.0.15:1790")
@@ -29,25 +30,30 @@ var (
 
 const (
 	renderASN = 65001
-	// The session is eBGP: NO_EXPORT must not keep the rules from the routers.
+	// The session is eBGP, to check that NO_EXPORT does not stop the rules from reaching the
+	// routers.
 	renderWitnessASN = 65050
 	noExport         = 0xffffff01 // RFC 1997
 	blackhole        = 0xffff029a // RFC 7999
 )
 
-// renderCases are the formats whose daemons run here, and how a rendering gets into them.
+// renderCases lists the formats whose daemons can run here, with the function that loads a rendered
+// configuration.
 var renderCases = []struct {
 	format render.Format
 	load   func(t *testing.T, l *routers.Lab, config string) func(undo string)
-	random int // rules made at random, beside those of the golden files; gobgp takes a program start for each
+	// random rules in addition to those of the golden files; few for gobgp, which starts a process
+	// per rule.
+	random int
 }{
 	{render.BIRD, loadBIRD, 400},
 	{render.ExaBGP, loadExaBGP, 400},
 	{render.GoBGP, loadGoBGP, 40},
 }
 
-// TestRenderedConfigurationsLoad loads what is rendered for BIRD, ExaBGP and GoBGP into these daemons and compares what
-// they announce, by its octets, with the rules that were rendered: match, actions and NO_EXPORT. Then it undoes it.
+// TestRenderedConfigurationsLoad loads the rendered configurations for BIRD, ExaBGP and GoBGP into
+// those daemons. The routes that they announce must have the match and the actions of the original
+// rules, and NO_EXPORT. The rendered undo must then withdraw them all.
 func TestRenderedConfigurationsLoad(t *testing.T) {
 	routers.Require(t)
 	t.Parallel()
@@ -83,7 +89,7 @@ func TestRenderedConfigurationsLoad(t *testing.T) {
 	}
 }
 
-// renderItems are the rules of the renderer's golden files.
+// renderItems returns the rules of the renderer's golden files.
 func renderItems(t *testing.T) []render.Item {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("..", "bgp", "render", "testdata", "rules.txt"))
@@ -112,7 +118,7 @@ func renderItems(t *testing.T) []render.Item {
 	return out
 }
 
-// randomItems makes n rules of random conditions and actions, each with a destination of its own.
+// randomItems returns n rules with random matches and actions, each with a unique destination.
 func randomItems(t *testing.T, n int) []render.Item {
 	t.Helper()
 	r := rand.New(rand.NewPCG(3, 1))
@@ -147,7 +153,8 @@ func randomItems(t *testing.T, n int) []render.Item {
 	return out
 }
 
-// randomComponent makes up to five pairs of any operators, values of all lengths among them.
+// randomComponent returns a component of type c with one to five random operators and values of
+// varying magnitude.
 func randomComponent(r *rand.Rand, c flowspec.ComponentType) flowspec.Component {
 	most := map[flowspec.ComponentType]uint64{
 		flowspec.IPProtocol: 0xff, flowspec.ICMPType: 0xff, flowspec.ICMPCode: 0xff, flowspec.TCPFlags: 0xff,
@@ -174,8 +181,8 @@ func randomComponent(r *rand.Rand, c flowspec.ComponentType) flowspec.Component 
 	return out
 }
 
-// renderedRules are the texts of the rules that are in the configuration, in the form in which all routers can be
-// compared.
+// renderedRules returns the sorted, normalized texts of the items that were rendered without a
+// problem.
 func renderedRules(f render.Format, items []render.Item, problems []render.Problem) []string {
 	var out []string
 	for _, i := range items {
@@ -188,9 +195,10 @@ func renderedRules(f render.Format, items []render.Item, problems []render.Probl
 		default:
 			r := routers.Plain(i.Rule)
 			for n, a := range r.Actions {
-				r.Actions[n].ASN = a.ASN & 0xffff // what the wire has room for
+				r.Actions[n].ASN = a.ASN & 0xffff // the community has only two octets for the AS
 				if f == render.ExaBGP {
-					r.Actions[n].ASN = 0 // informative; ExaBGP would give it to other rules too
+					// The AS is only informational, and ExaBGP would copy it to other rules.
+					r.Actions[n].ASN = 0
 				}
 			}
 			out = append(out, r.String())
@@ -200,7 +208,8 @@ func renderedRules(f render.Format, items []render.Item, problems []render.Probl
 	return out
 }
 
-// heardRules are the texts of the rules in a table, read from the octets of their communities.
+// receivedRules returns the sorted texts of the routes in table. A text notes a missing BLACKHOLE
+// or NO_EXPORT community.
 func heardRules(t *testing.T, table bgprouter.Table) []string {
 	t.Helper()
 	var out []string
@@ -223,7 +232,8 @@ func heardRules(t *testing.T, table bgprouter.Table) []string {
 	return out
 }
 
-// heardRule is the text of a rule, with its actions read from the octets of its communities.
+// receivedRule returns the text of a FlowSpec route, with the actions decoded from its raw
+// communities.
 func heardRule(t *testing.T, route bgprouter.Route) string {
 	t.Helper()
 	r := flowspec.Rule{Match: route.Rule.Match}
@@ -243,7 +253,7 @@ func heardRule(t *testing.T, route bgprouter.Route) string {
 	return routers.Plain(r).String()
 }
 
-// renderLab is a namespace with a router that hears the speaker.
+// renderLab creates a namespace with a router that accepts a session from renderSpeaker.
 func renderLab(t *testing.T) (*routers.Lab, *bgprouter.Router) {
 	t.Helper()
 	l, err := routers.New(routers.Config{ASN: renderASN, Neighbours: []netip.Addr{renderSpeaker}})
@@ -331,7 +341,8 @@ func loadGoBGP(t *testing.T, l *routers.Lab, config string) func(string) {
 	return func(undo string) { runIn(t, l, nil, "sh", writeIn(t, l, "undo.sh", undo)) }
 }
 
-// exabgpConfig is ExaBGP's configuration toward the witness; more goes before it.
+// exabgpConfig returns ExaBGP's configuration for the session with the witness router. more is
+// placed before the neighbor section, and api inside it.
 func exabgpConfig(more, api string) string {
 	return fmt.Sprintf(`%s
 neighbor %s {
@@ -343,8 +354,9 @@ neighbor %s {
 `, more, renderWitness.Addr(), renderSpeaker, renderASN, renderWitnessASN, renderWitness.Port(), api)
 }
 
-// loadExaBGP runs the rendered script with an exabgpcli that hands its argument to ExaBGP as any process of its can. The
-// real one starts an interpreter for each rule, which takes ten times as long; TestRenderedScriptWithExabgpcli has it.
+// loadExaBGP runs the rendered script with a fake exabgpcli, which passes its arguments to ExaBGP
+// through an API process. The real one starts an interpreter for each rule, which takes ten times
+// as long. TestRenderedScriptWithExabgpcli covers it.
 func loadExaBGP(t *testing.T, l *routers.Lab, config string) func(string) {
 	t.Helper()
 	commands := writeIn(t, l, "commands", "")
@@ -360,7 +372,8 @@ func loadExaBGP(t *testing.T, l *routers.Lab, config string) func(string) {
 	return func(undo string) { runIn(t, l, env, "sh", writeIn(t, l, "undo.sh", undo)) }
 }
 
-// TestRenderedScriptWithExabgpcli runs a rendered script of a few rules, and its undo, with ExaBGP's own client.
+// TestRenderedScriptWithExabgpcli checks that a rendered script of two rules, and its undo, work
+// with the real exabgpcli.
 func TestRenderedScriptWithExabgpcli(t *testing.T) {
 	routers.Require(t)
 	t.Parallel()
@@ -368,7 +381,8 @@ func TestRenderedScriptWithExabgpcli(t *testing.T) {
 	text, problems := render.Rules(render.ExaBGP, items, renderOptions)
 	want := renderedRules(render.ExaBGP, items, problems)
 	l, witness := renderLab(t)
-	// exabgpcli and ExaBGP find each other by the name of the pipes, in a directory of the machine's.
+	// exabgpcli and ExaBGP communicate through named pipes in the host's /run, so the name must be
+	// unique.
 	pipe := filepath.Base(l.Dir())
 	for _, suffix := range []string{".in", ".out"} {
 		name := filepath.Join("/run", pipe+suffix)
@@ -380,7 +394,8 @@ func TestRenderedScriptWithExabgpcli(t *testing.T) {
 		})
 	}
 	start(t, l, "exabgp", "env", "exabgp.daemon.user=root", "exabgp.daemon.drop=false", "exabgp.api.pipename="+pipe, "exabgp", writeIn(t, l, "exabgp.conf", exabgpConfig("", "")))
-	env := []string{"exabgp_api_pipename=" + pipe} // a name with points does not get through sh
+	// Sh does not pass on variable names that contain dots.
+	env := []string{"exabgp_api_pipename=" + pipe}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	defer cancel()
 	if _, err := witness.WaitSession(ctx, renderSpeaker); err != nil {
@@ -415,7 +430,7 @@ func start(t *testing.T, l *routers.Lab, name string, argv ...string) {
 	}
 }
 
-// run runs a program in the lab to its end, which must be a good one.
+// runIn runs a program in the lab, and fails the test unless it exits with 0.
 func runIn(t *testing.T, l *routers.Lab, env []string, program string, args ...string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// TestReportAtFullSize reports a day with 20,000 mitigations.
+// TestReportAtFullSize checks that a report on a day with 20,000 mitigations lists all of them, in
+// JSON and as text. The text must have a detailed section for only 500.
 //
 //suite:slow
 func TestReportAtFullSize(t *testing.T) {

@@ -9,7 +9,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestRequestInDocs: the JSON in docs/reference/cli.md is a request.
+// TestRequestInDocs checks that the JSON request example in docs/reference/cli.md parses as a
+// StartRequest.
 func TestRequestInDocs(t *testing.T) {
 	t.Parallel()
 	examples := 0

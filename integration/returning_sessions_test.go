@@ -18,13 +18,15 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// The sessions of TestSessionsThatChange begin at these addresses: one is a speaker's own, two speakers share the other.
+// The local addresses of the speakers in TestSessionsFollowRouterFamilyChanges. One speaker has its
+// own address, and two share the other.
 const (
 	ownAddress    = "127.0.1.1"
 	sharedAddress = "127.0.1.2"
 )
 
-// dialingRouters starts FRR, BIRD and gobgpd. They dial us while we dial them, and carry FlowSpec of these families.
+// startDialingRouters starts FRR, BIRD and gobgpd with FlowSpec for the given families. The routers
+// are not passive: they also try to connect to the speakers.
 func dialingRouters(t *testing.T, l *routers.Lab, families ...string) []*routers.Process {
 	t.Helper()
 	frr := "router bgp 65010\n bgp router-id 127.0.0.11\n no bgp ebgp-requires-policy\n no bgp default ipv4-unicast\n"
@@ -63,8 +65,10 @@ func dialingRouters(t *testing.T, l *routers.Lab, families ...string) []*routers
 	return out
 }
 
-// TestSessionsThatChange: with real routers that dial us too, the sessions come up and stay. A router that comes back with other
-// families has the rules of those, and the status says which it lacks. Where two speakers have one address, it says that.
+// TestSessionsFollowRouterFamilyChanges checks that sessions are established with real routers that
+// also try to connect. When a router restarts with other address families, the speaker must send
+// only the rules of those families, and report the missing one. If two speakers share a local
+// address, their errors must point to that.
 func TestSessionsThatChange(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, routers.NewLocal)

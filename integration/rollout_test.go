@@ -10,7 +10,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// trialDocuments put the network into observe mode, except for the school.
+// trialDocuments puts the network into observe mode, except for the school.
 const trialDocuments = `{kind: Detector, name: test, detection: {mode: observe}}
 ---
 {kind: Customer, id: campus, name: "University of Applied Sciences <North>", official: [198.18.1.0/24]}
@@ -20,7 +20,10 @@ const trialDocuments = `{kind: Detector, name: test, detection: {mode: observe}}
 {kind: Customer, id: school, name: School, official: [198.18.5.0/24], capacity: 1Gbps, detection: {mode: mitigate}, links: [{prefix: 198.51.100.0/31}]}
 `
 
-// TestGoingLiveAndBack changes modes during attacks, on three nodes with a Junos profile. The leader and its collector die on the way.
+// TestObserveAndLiveModeChangeDuringAttacks switches customers between observe mode and live mode
+// during attacks, on three nodes with a Junos profile. Going live must mitigate ongoing attacks.
+// Returning to observe mode must keep existing rules but add none. The leader and its collector are
+// killed halfway through.
 //
 //suite:slow
 func TestGoingLiveAndBack(t *testing.T) {
@@ -69,6 +72,7 @@ func TestGoingLiveAndBack(t *testing.T) {
 	w.b.press("Only observe all")
 	w.prints(operator, "cluster status", "0 of 3 live")
 	floodWithoutRules("observe mode", later[2])
-	floodWithoutRules("198.18.3.0/24", later[1]) // a running attack spreads, and its mitigation does not
+	// An ongoing attack spreads to a new host, but its mitigation must not grow.
+	floodWithoutRules("198.18.3.0/24", later[1])
 	w.waitRules(labHost, "sport 123")
 }

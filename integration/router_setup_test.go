@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/netns"
 )
 
-// setupNode is a node that connects from loopback addresses: one for each family, and others for blackholes and for upstreams.
+// setupNode configures a node with separate local addresses for IPv4, IPv6, blackhole sessions and
+// upstream sessions.
 const setupNode = `node: n1
 data_dir: %s
 api: 127.0.0.1:7400
@@ -29,8 +30,9 @@ bgp:
 secrets: {routers-md5: %s}
 `
 
-// setupRouters are FRR and BIRD with three sessions each, for rules, blackholes and blackholes at a provider, and gobgpd. Those of FRR are iBGP, and those
-// of BIRD eBGP but for the last, which has to be iBGP.
+// setupRouters defines one session with gobgpd, and three each with FRR and BIRD: for FlowSpec, for
+// blackholes and for upstream blackholes. FRR's sessions are iBGP. BIRD's are eBGP, except for the
+// upstream session, which must be iBGP.
 const setupRouters = `
 ---
 {kind: Router, name: frr, address: 192.0.2.211, port: 1790, asn: 65001, group: edge, validation: disabled-by-import-policy, profile: frr,
@@ -54,9 +56,10 @@ const setupRouters = `
 {kind: Router, name: gobgpd, address: 192.0.2.215, port: 1790, asn: 65001, group: edge, validation: ibgp-9117, profile: gobgp, max_prefix: 100}
 `
 
-// TestRouterSetup: FRR, BIRD and gobgpd run what `tidegate router setup` prints for them, once the password is filled in and the sessions for
-// providers are enabled. All hear a rule, and FRR and BIRD a blackhole and one for a provider. The sessions are between loopback addresses, one of
-// them IPv6.
+// TestRouterSetup checks that FRR, BIRD and gobgpd work with the configuration that `tidegate
+// router setup` prints, once the password is filled in and the upstream sessions are enabled. All
+// must receive a FlowSpec rule, and FRR and BIRD also a blackhole route and an upstream blackhole
+// route. The sessions run between addresses on the loopback interface, one of them over IPv6.
 func TestRouterSetup(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })

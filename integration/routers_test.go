@@ -8,17 +8,18 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestRouters drives a three-node cluster like a user, with documents, a detector's signals and an operator's commands,
-// and compares what FRR, BIRD, ExaBGP, gobgpd and the witness understood: match, action and announcing node. Then it
-// ends the mitigations in the three ways in which they can end.
+// TestRouters drives a cluster of three nodes with documents, signals and operator commands. It
+// checks the match, the action and the announcing node of each rule in the tables of FRR, BIRD,
+// ExaBGP, gobgpd and the witness router. It then ends mitigations by signal, by withdrawal, by
+// expiry and by withdraw-all.
 func TestRouters(t *testing.T) {
 	c := startCluster(t)
 	detector, operator := c.as("detector"), c.as("operator")
 
-	// The rules that each step must lead to, written down by hand from the RFCs and the inventory.
+	// The expected rules of each step are derived by hand from the RFCs and the inventory.
 	steps := []struct {
 		name  string
-		do    func() string // returns the mitigation, if it is ended by its id
+		do    func() string // returns the mitigation's ID, or "" for a signal
 		rules []string
 	}{
 		{"signal IPv4", func() string {
@@ -79,14 +80,15 @@ func TestRouters(t *testing.T) {
 	short := operator.mitigation("--target", "203.0.113.200", "--discard", "--lifetime", "10m")
 	c.waitTables(append(slices.Clone(wanted), "dst 203.0.113.200/32 => discard"), c.members...)
 	operator.ok("mitigation", "extend", short, "--lifetime", "1s", "--shorten", "--reason", "see it end")
-	c.waitTables(wanted, c.members...) // its lifetime is over
+	c.waitTables(wanted, c.members...) // the mitigation has expired
 
 	operator.ok("mitigation", "withdraw-all", "--reason", "end of the test")
 	c.waitTables(nil, c.members...)
 	c.neverBeyond()
 }
 
-// neverBeyond reads back everything that the witness was ever told.
+// checkAnnouncedDestinations applies checkDestinations to every rule that the witness router has
+// ever received.
 func (c *cluster) neverBeyond() {
 	c.t.Helper()
 	announced := 0

@@ -18,9 +18,9 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// TestRTBHRouters drives the speaker alone, with BIRD and FRR as routers that take RTBH routes and nothing else: they
-// hear the routes with BLACKHOLE, NO_EXPORT and their own discard next hops, BIRD discards, and what is withdrawn, has
-// come to its end or is refused by the guard leaves their tables.
+// TestRTBHRouters runs the speaker alone against BIRD and FRR as RTBH-only routers. Each must
+// receive the routes with BLACKHOLE, NO_EXPORT and its own discard next hop, and BIRD must install
+// them as blackholes. A route must disappear when it is withdrawn, expires or becomes protected.
 func TestRTBHRouters(t *testing.T) {
 	routers.Require(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
@@ -63,20 +63,20 @@ func TestRTBHRouters(t *testing.T) {
 
 	s.announce(six, host)
 	s.see(six, host)
-	short := *host // with an end only now: to read FRR takes a second
+	short := *host // set the expiry only now, because reading FRR's table takes a second
 	short.NotAfter = s.now() + wanted.Instant(time.Second)
 	s.announce(six, &short)
-	s.see(six) // its lifetime is over
+	s.see(six) // the route has expired
 
 	s.set.Protected = []netip.Prefix{netip.MustParsePrefix("2001:db8::/127")}
-	s.announce(six, net4) // the guard refuses what has become a link
+	s.announce(six, net4) // the speaker refuses the route to the newly protected prefix
 	s.see(net4)
 
 	s.announce()
 	s.see()
 }
 
-// holes is a speaker and the routers that take its RTBH routes.
+// rtbhLab is a speaker and the routers that receive its RTBH routes.
 type holes struct {
 	*bgp.Speaker
 	t       *testing.T
@@ -86,7 +86,7 @@ type holes struct {
 	routers map[string]routers.BlackholeRouter
 }
 
-// startHoles runs a speaker in this process, with a relay to each router.
+// startRTBHLab runs a speaker in this process, with a relay to each router.
 func startHoles(ctx context.Context, t *testing.T, l *routers.Lab, from netip.Addr, all ...routers.BlackholeRouter) *holes {
 	t.Helper()
 	s := &holes{t: t, ctx: ctx, began: time.Now(), routers: make(map[string]routers.BlackholeRouter)}
@@ -130,7 +130,7 @@ func startHoles(ctx context.Context, t *testing.T, l *routers.Lab, from netip.Ad
 
 func (s *holes) now() wanted.Instant { return wanted.Instant(time.Since(s.began)) + 1 }
 
-// route is the RTBH route to prefix.
+// route returns an RTBH route to prefix.
 func (s *holes) route(prefix string, med uint32) *wanted.Route {
 	s.t.Helper()
 	p := netip.MustParsePrefix(prefix)
@@ -147,7 +147,7 @@ func (s *holes) route(prefix string, med uint32) *wanted.Route {
 	}
 }
 
-// announce makes routes all that is announced.
+// announce replaces the speaker's desired routes with routes.
 func (s *holes) announce(routes ...*wanted.Route) {
 	s.t.Helper()
 	s.set.Revision++
@@ -157,7 +157,7 @@ func (s *holes) announce(routes ...*wanted.Route) {
 	}
 }
 
-// see waits until every router has just these routes, as they were announced.
+// waitRoutes waits until every router has exactly these routes, with the announced attributes.
 func (s *holes) see(routes ...*wanted.Route) {
 	s.t.Helper()
 	for i := range s.set.Routers {

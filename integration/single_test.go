@@ -15,25 +15,26 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// single is one node without a cluster section, and a witness as its router. It needs no root.
+// single is one node without a cluster section, with an in-process witness router as its BGP peer.
+// It does not need root.
 type single struct {
 	t       *testing.T
 	lab     *routers.Lab
 	file    string
 	api     string
 	http    string
-	more    string // of the node's file
+	more    string // appended to the node's configuration file
 	process *routers.Process
 	witness *bgprouter.Router
 }
 
-// startSingle starts a node with the inventory and a router that listens.
+// startSingle starts a node and its witness router, applies inventory, and waits for their session.
 func startSingle(t *testing.T) *single {
 	t.Helper()
 	return startSingleWith(t, func(*single) string { return "" })
 }
 
-// startSingleWith is startSingle with more in the node's file.
+// startSingleWith is like startSingle, but appends the result of more to the node's configuration.
 func startSingleWith(t *testing.T, more func(*single) string) *single {
 	t.Helper()
 	s := &single{t: t, api: freePort(t), http: freePort(t), lab: newLab(t, routers.NewLocal)}
@@ -56,7 +57,8 @@ func startSingleWith(t *testing.T, more func(*single) string) *single {
 	return s
 }
 
-// config is a node's file with everything else left at its default.
+// config returns a minimal node configuration with the data directory data, followed by
+// s.extraConfig.
 func (s *single) config(data string) string {
 	return fmt.Sprintf("node: n1\ndata_dir: %s\napi: %s\nhttp: %s\nbgp: {asn: 65001, router_id: 192.0.2.251, local_address: 127.0.0.1}\n", data, s.api, s.http) + s.more
 }
@@ -86,7 +88,7 @@ func (s *single) start(name string) {
 	})
 }
 
-// as is the command line of somebody with one of the certificates that a single node makes for itself.
+// as returns a command line client with the certificate that the node created for role.
 func (s *single) as(role string) *cli {
 	return &cli{t: s.t, lab: s.lab, servers: []string{s.api}, tlsDir: filepath.Join(s.lab.Dir(), "n1", "pki", role)}
 }
@@ -102,7 +104,8 @@ func (s *single) waitTable(texts ...string) {
 	eventually(s.t, "the router has the expected rules", func(ctx context.Context) error {
 		got, err := w.Table(ctx)
 		for i := range got {
-			got[i].From = [1]routers.Seen{}[0].From // there is one node only
+			// Ignore the sender, since there is only one node.
+			got[i].From = [1]routers.Seen{}[0].From
 		}
 		if diff := cmp.Diff(want, got, anyOrder()...); diff != "" {
 			return fmt.Errorf("(-want +got)\n%s", diff)
@@ -111,8 +114,8 @@ func (s *single) waitTable(texts ...string) {
 	})
 }
 
-// TestSingleNode: a node without a cluster section works from a signal to the router, keeps its state over a restart,
-// and ends in order at SIGTERM.
+// TestSingleNodeKeepsRulesAcrossRestart checks that a node without a cluster section turns a signal
+// into rules on the router, exits with 0 on SIGTERM, and announces the rules again after a restart.
 func TestSingleNode(t *testing.T) {
 	s := startSingle(t)
 	s.as("detector").signal("send", "--attack", "a", "--target", "203.0.113.10", "--vector", "dns_amplification")
@@ -128,7 +131,7 @@ func TestSingleNode(t *testing.T) {
 	if err != nil || code != 0 {
 		t.Fatalf("after SIGTERM: exit code %d, error %v; want 0 and no error", code, err)
 	}
-	s.waitTable() // the session is over, and with it the rules
+	s.waitTable() // the rules end with the session
 
 	s.start("n1-again")
 	s.waitTable(rules...)
@@ -136,7 +139,9 @@ func TestSingleNode(t *testing.T) {
 	s.waitTable()
 }
 
-// TestRefusesToStart: what a node cannot start with is said at once, with the place and the exit code of its kind.
+// TestServeExplainsWhyItCannotStart checks that "tidegate serve" exits with the documented code if
+// the data directory is in use or the configuration is invalid, and that the message locates the
+// problem.
 func TestRefusesToStart(t *testing.T) {
 	s := startSingle(t)
 	same := strings.Replace(strings.Replace(s.config("n1"), s.api, freePort(t), 1), s.http, freePort(t), 1)
@@ -168,10 +173,10 @@ func TestRefusesToStart(t *testing.T) {
 			}
 		})
 	}
-	s.as("admin").ok("cluster", "status") // the first process goes on
+	s.as("admin").ok("cluster", "status") // the first process is unaffected
 }
 
-// oneLine is all that a command printed, without line breaks.
+// oneLine returns a command's standard output and standard error as a single line.
 func oneLine(r routers.Result) string {
 	return strings.Join(strings.Fields(r.Stdout+" "+r.Stderr), " ")
 }

@@ -13,8 +13,9 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// narrow sets a small receive buffer, so that the kernel does not hide the slow line, and an MSS that fits into it. Both must be set before
-// the handshake, or the kernel drops segments and the sender backs off.
+// limitReceiveBuffer sets a small receive buffer, so that the kernel does not hide the slow line,
+// and an MSS that fits into it. Both must be set before the handshake, or the kernel drops segments
+// and the sender backs off.
 func narrow(_, _ string, c syscall.RawConn) error {
 	var err error
 	cerr := c.Control(func(fd uintptr) {
@@ -24,7 +25,8 @@ func narrow(_, _ string, c syscall.RawConn) error {
 	return errors.Join(cerr, err)
 }
 
-// slowly passes connections on to an address, and what comes back at so many octets a second. It returns its own address.
+// startSlowProxy starts a TCP proxy to the address to, which limits responses to perSecond bytes
+// per second. It returns the proxy's address.
 func slowly(t *testing.T, to string, perSecond int) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -63,7 +65,9 @@ func slowly(t *testing.T, to string, perSecond int) string {
 	return l.Addr().String()
 }
 
-// TestListsOverSlowLine lists everything over a line of 10 Mbit/s, with three servers: it comes whole, and signals do not wait for it.
+// TestSlowListClientDoesNotBlockSignals fetches large lists and a backup through 10 Mbit/s proxies,
+// with three server addresses. Each list must arrive complete, and signals must not wait more than
+// 500 ms in the meantime.
 //
 //suite:slow
 func TestListsOverSlowLine(t *testing.T) {
@@ -91,7 +95,8 @@ func TestListsOverSlowLine(t *testing.T) {
 		var r routers.Result
 		for listed := false; !listed; n++ {
 			sent := time.Now()
-			if err := detector.begin(t.Context(), 2000, 1); err != nil { // a repetition
+			if err := detector.begin(t.Context(), 2000, 1); err != nil {
+				// Repeats an attack that is already mitigated.
 				t.Fatal(err)
 			}
 			longest = max(longest, time.Since(sent))

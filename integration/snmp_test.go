@@ -20,7 +20,7 @@ createUser tidegate SHA-256 "a long password" AES "another password"
 rouser tidegate priv
 `
 
-// snmpRouters is an edge router whose interface upstream is the link to a provider.
+// snmpRouters defines an edge router whose interface "upstream" is the link to a provider.
 const snmpRouters = `kind: Router
 name: edge1-transit
 address: 127.0.0.12
@@ -39,7 +39,8 @@ tag: "65001:9001"
 communities: ["65535:666"]
 `
 
-// TestLoadBySNMP: nodes read from Debian's snmpd how full a link is, by SNMPv2c and by SNMPv3.
+// TestUpstreamLoadIsReadBySNMP checks that nodes read the load of an upstream link from Debian's
+// snmpd to within 3 %, with SNMPv2c and with SNMPv3.
 //
 //suite:slow
 func TestLoadBySNMP(t *testing.T) {
@@ -75,18 +76,19 @@ func TestLoadBySNMP(t *testing.T) {
 		})
 	}
 
-	const packets, size = 1000, 1000 // a second; octets in each
+	const packets, size = 1000, 1000 // packets per second, and payload bytes per packet
 	out, done := s.dialFrom(s.visitor, "198.18.0.254:9"), make(chan struct{})
 	go func() {
 		defer close(done)
 		for begin, sent := time.Now(), 0; t.Context().Err() == nil; time.Sleep(5 * time.Millisecond) {
 			for ; sent < int(packets*time.Since(begin).Seconds()); sent++ {
-				_, _ = out.Write(make([]byte, size)) // nobody listens there
+				_, _ = out.Write(make([]byte, size)) // nothing listens there
 			}
 		}
 	}()
 	t.Cleanup(func() { <-done })
-	const want = 8 * packets * (size + 8 + 20 + 14 + 20) // UDP, IP, Ethernet, and what no counter has
+	// With UDP, IP, Ethernet, and the preamble and gap that counters omit.
+	const want = 8 * packets * (size + 8 + 20 + 14 + 20)
 	for how, c := range nodes {
 		eventually(t, "the load is read with snmp: "+how, func(context.Context) error {
 			if err := agent.Check(); err != nil {

@@ -19,11 +19,12 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// benchRules is how many rules are active while one is added.
+// benchRules is the number of rules that are already active when the benchmark starts adding more.
 const benchRules = 1000
 
-// BenchmarkSpeakerProcess is the time from a Set with one rule more until a router has that rule, with the speaker in this
-// process and in one of its own, turn by turn in one run. It prints the medians.
+// BenchmarkSpeakerProcess measures the time from a Set call that adds one rule until a router has
+// that rule. It alternates between an in-process speaker and one in a separate process, and reports
+// the medians.
 func BenchmarkSpeakerProcess(b *testing.B) {
 	inside, outside := newSide(b), newSide(b)
 	s, err := bgp.New(bgp.Config{ASN: nodeASN, RouterID: netip.MustParseAddr("192.0.2.251"), LocalAddress: netip.MustParseAddr("127.0.0.1")},
@@ -68,7 +69,7 @@ func BenchmarkSpeakerProcess(b *testing.B) {
 	_ = child.Wait()
 }
 
-// side is a speaker and its router.
+// benchPair is a speaker and its router.
 type side struct {
 	router  *bgprouter.Router
 	speaker interface {
@@ -94,7 +95,7 @@ func newSide(b *testing.B) *side {
 	}}
 }
 
-// fill makes benchRules active.
+// fill announces benchRules rules.
 func (s *side) fill(b *testing.B) {
 	for range benchRules {
 		s.grow()
@@ -102,7 +103,7 @@ func (s *side) fill(b *testing.B) {
 	s.tell(b)
 }
 
-// grow adds a rule behind the others.
+// grow appends one rule to the set.
 func (s *side) grow() {
 	n := len(s.set.Routes)
 	m := flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{
@@ -115,7 +116,8 @@ func (s *side) grow() {
 	s.set.Revision++
 }
 
-// tell sets, and waits until the router has everything.
+// setAndWait passes the set to the speaker, and returns the time until the router has the last
+// rule.
 func (s *side) tell(b *testing.B) time.Duration {
 	b.Helper()
 	ctx, cancel := context.WithTimeout(b.Context(), patience)
@@ -136,7 +138,7 @@ func (s *side) add(b *testing.B) {
 	s.times = append(s.times, s.tell(b))
 }
 
-// median is in microseconds.
+// median returns the median of the measured times in microseconds.
 func (s *side) median() float64 {
 	slices.Sort(s.times)
 	return float64(s.times[len(s.times)/2].Nanoseconds()) / 1000

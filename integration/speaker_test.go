@@ -19,7 +19,7 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// speaker asks the speaker of the node.
+// speaker runs a "tidegate speaker" command for the node's speaker and returns its output.
 func (s *single) speaker(args ...string) speakerOf {
 	s.t.Helper()
 	text := (&cli{t: s.t, lab: s.lab}).ok(append(append([]string{"speaker"}, args...), "--config", s.file, "-o", "json")...)
@@ -30,7 +30,7 @@ func (s *single) speaker(args ...string) speakerOf {
 	return out
 }
 
-// newSpeaker waits for a speaker that is not the process pid.
+// waitNewSpeaker waits until the speaker has a process ID other than pid, and returns it.
 func (s *single) newSpeaker(pid int) int {
 	s.t.Helper()
 	now := 0
@@ -58,7 +58,7 @@ func kill(t *testing.T, pid int) {
 	}
 }
 
-// stopInOrder ends the node with SIGTERM.
+// stopGracefully stops the node with SIGTERM and checks that it exits with 0.
 func (s *single) stopInOrder() {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the process to exit"))
@@ -75,8 +75,9 @@ func (s *single) discard(address string) {
 	s.as("operator").mitigation("--target", address, "--discard")
 }
 
-// TestControllerKilled: a router hears nothing of the kill of the node's process, and nothing when it is started again. In
-// between the speaker takes orders.
+// TestControllerKilled checks that the router sees no UPDATE and no session reset when the node's
+// controller process is killed and restarted. The speaker must accept commands in the meantime. A
+// graceful shutdown, in contrast, must withdraw all rules and stop the speaker.
 func TestControllerKilled(t *testing.T) {
 	s := startSingle(t)
 	s.discard("203.0.113.10")
@@ -114,7 +115,7 @@ func TestControllerKilled(t *testing.T) {
 		t.Errorf("the router has had the sessions %+v, want exactly one", all)
 	}
 
-	// Everything withdrawn while no node runs, and out when one does again.
+	// withdraw-all works without a node, and the speaker stays drained when the node returns.
 	s.process.Kill()
 	if got := s.speaker("withdraw-all", "--wait", "--reason", "no node"); !got.Complete || len(got.Withdrawn) != 2 {
 		t.Errorf("withdraw-all without a node = %+v, want it complete with 2 withdrawn routes", got)
@@ -136,7 +137,8 @@ func TestControllerKilled(t *testing.T) {
 	s.speaker("resume")
 	s.waitTable(oneRule, otherRule)
 
-	// An orderly end takes everything along, and leaves nothing for the next speaker to announce by itself.
+	// A graceful shutdown withdraws all rules and deletes the saved set, so that the next speaker
+	// does not announce it.
 	if _, err := os.Stat(kept); err != nil {
 		t.Error(err)
 	}
@@ -149,7 +151,7 @@ func TestControllerKilled(t *testing.T) {
 	})
 	s.waitTable()
 	eventually(t, "the speaker has exited", func(context.Context) error {
-		// Whoever inherits orphans may not have waited for it yet: then it has no command line any more.
+		// The process may be a zombie that has not been reaped yet. Its command line is then empty.
 		if line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); err == nil && len(line) > 0 {
 			return fmt.Errorf("speaker %d is still running after its node's graceful shutdown", pid)
 		}
@@ -157,7 +159,8 @@ func TestControllerKilled(t *testing.T) {
 	})
 }
 
-// TestSpeakerKilled: the speaker is started again at once and announces everything; raft does not notice.
+// TestSpeakerKilled checks that a killed speaker process is restarted and announces all rules
+// again, without a raft election. A speaker that starts without a node must announce its saved set.
 func TestSpeakerKilled(t *testing.T) {
 	s := startSingle(t)
 	s.discard("203.0.113.10")
@@ -177,7 +180,8 @@ func TestSpeakerKilled(t *testing.T) {
 	if s.as("operator").read(&term, "cluster", "status"); term.Term != was {
 		t.Errorf("after the speaker was killed: raft term = %d, want %d", term.Term, was)
 	}
-	// Again, and with the node gone too: what the speaker's file says is announced before anybody can tell it.
+	// Kill the speaker again, together with the node. A new speaker must announce the saved set
+	// before any node connects.
 	s.process.Kill()
 	kill(t, pid)
 	s.waitTable()
@@ -194,7 +198,9 @@ func TestSpeakerKilled(t *testing.T) {
 	}
 }
 
-// TestExternalSpeaker: a speaker that is a service of its own goes on when the node ends in order.
+// TestExternalSpeakerSurvivesNodeShutdown checks that a speaker that runs as a separate service
+// keeps its rules when the node is stopped gracefully and restarted, and that a second speaker
+// refuses to start.
 func TestExternalSpeaker(t *testing.T) {
 	s := startSingleWith(t, func(s *single) string {
 		file := writeFile(t, s.lab, "n1.yaml", s.config("n1")+"speaker: {process: external}\n")
@@ -218,8 +224,10 @@ func TestExternalSpeaker(t *testing.T) {
 	}
 }
 
-// TestCrashingRouter: a router whose message crashes the speaker twice is not dialled any more, and shown; the others hear
-// everything. The program is built with a fault in it: a MED stands for a message that GoBGP cannot bear.
+// TestCrashingRouter checks that a router whose messages crash the speaker twice is quarantined:
+// the speaker stops connecting to it, "peers" reports that, and other routers still get all rules.
+// The test builds the program with an injected fault, in which a special MED simulates a message
+// that crashes GoBGP.
 //
 //suite:slow
 func TestCrashingRouter(t *testing.T) {
@@ -246,7 +254,7 @@ func TestCrashingRouter(t *testing.T) {
 	if err := s.witness.Announce(bgprouter.Route{Rule: rule, MED: 64999666, HasMED: true}); err != nil {
 		t.Fatal(err)
 	}
-	// It crashes, is started again, and crashes once more: the witness says it again.
+	// The speaker crashes, restarts, and crashes again when the router resends the route.
 	eventually(t, "the router is quarantined", func(context.Context) error {
 		text := oneLine(s.as("operator").run("peers"))
 		if !strings.Contains(text, "quarantined: messages of the router crashed the speaker 2 times") {
@@ -258,7 +266,7 @@ func TestCrashingRouter(t *testing.T) {
 	if err := s.process.Check(); err != nil {
 		t.Error(err)
 	}
-	// The other router hears everything, what is new too.
+	// The other router gets all rules, including new ones.
 	s.discard("203.0.113.12")
 	want := make(map[flowspec.Key]bool)
 	for _, r := range parseRules(t, []string{oneRule, thirdRule}) {
@@ -279,7 +287,8 @@ func TestCrashingRouter(t *testing.T) {
 	if now := s.speaker("status").Speaker.Pid; now != pid {
 		t.Errorf("during the quarantine: speaker PID = %d, want %d (no further crash)", now, pid)
 	}
-	// The router is mended. It is dialled again when somebody says so, without a new speaker.
+	// Once the router is fixed, "speaker unquarantine" reconnects it without a restart of the
+	// speaker.
 	if err := s.witness.Withdraw(rule.Match); err != nil {
 		t.Fatal(err)
 	}
@@ -290,8 +299,9 @@ func TestCrashingRouter(t *testing.T) {
 	}
 }
 
-// TestGracefulRestart: while a speaker is killed and started again, routers that keep paths over a restart keep all of it,
-// and drop what is not announced again when the End-of-RIB comes.
+// TestGracefulRestart checks that BIRD, which supports graceful restart, keeps a speaker's path
+// while that speaker is killed and restarted. Afterwards, announcements and withdrawals must reach
+// all routers as before.
 func TestGracefulRestart(t *testing.T) {
 	c := startClusterWith(t, "supervised")
 	c.as("operator").mitigation("--target", "203.0.113.10", "--discard")
@@ -304,7 +314,7 @@ func TestGracefulRestart(t *testing.T) {
 		}
 	}
 	rule := parseRules(t, []string{oneRule})[0]
-	// From here on BIRD must have the path of the first node at every look.
+	// From here on, BIRD must have the first node's path at every poll.
 	ctx, cancel := context.WithCancel(t.Context())
 	looks := make(chan int, 1)
 	go func() {

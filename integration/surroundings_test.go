@@ -16,7 +16,10 @@ import (
 	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
 )
 
-// TestSNMPCiphers: Debian's snmpd lists its interfaces with every hash and cipher. With SHA-1, the two variants of AES differ.
+// TestSNMPv3WorksWithEveryHashAndCipher checks that the SNMP client can list the interfaces of
+// Debian's snmpd with every supported hash and cipher. The error about an absent interface proves
+// that the agent responded. With SHA-1, the two variants of AES-256 differ, so the wrong one must
+// yield an error that names the cipher.
 func TestSNMPCiphers(t *testing.T) {
 	if _, err := exec.LookPath("snmpd"); err != nil {
 		routers.Missing(t, "the Debian package snmpd")
@@ -60,7 +63,9 @@ alerts: {mail: "SOC <soc@example.net>, noc@example.net"}
 mail: {server: "192.0.2.25:25", from: "Sécurité <tidegate@example.net>", %s}
 `
 
-// TestMailRelays: alerts reach a relay that is not on loopback, or the error names the setting that is missing.
+// TestMailRelayTLSSettings checks that a test alert reaches a mail relay on a non-loopback address
+// if the TLS settings fit. Otherwise no email may be sent, and the error must name the missing
+// setting.
 func TestMailRelays(t *testing.T) {
 	routers.Require(t)
 	const trusted = "ca: relay/ca.pem, server_name: relay.example.net"

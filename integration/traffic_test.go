@@ -17,8 +17,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/traffic"
 )
 
-// street is three machines in a row: a visitor from the Internet, the edge, and a customer whose office leaves through NAT
-// on the link address. The way from the edge to the visitor is narrow.
+// trafficLab is three network namespaces in a row: a visitor on the Internet, the edge router, and
+// a customer. The customer's office network is masqueraded behind the link address. The route from
+// the edge to the visitor has an MTU of 1400.
 type street struct {
 	t                       *testing.T
 	visitor, edge, customer *routers.Lab
@@ -55,7 +56,7 @@ func newStreet(t *testing.T) *street {
 	return s
 }
 
-// run runs commands, one a line.
+// run runs one command per line, and fails the test unless each exits with 0.
 func (s *street) run(on *routers.Lab, commands string) {
 	s.t.Helper()
 	for line := range strings.Lines(commands) {
@@ -78,7 +79,8 @@ func (s *street) command(on *routers.Lab, argv ...string) routers.Result {
 	return r
 }
 
-// receive counts on a machine until the returned function is called, which returns the totals.
+// receive starts a traffic receiver on a machine. The returned function stops it and returns its
+// totals.
 func (s *street) receive(on *routers.Lab, name, spec string) func() map[string]uint64 {
 	s.t.Helper()
 	p, err := on.Start(name, binary, "lab", "traffic", "receive", "--totals", "--interface", "eth0", writeFile(s.t, on, name+".yaml", spec))
@@ -97,7 +99,8 @@ func (s *street) receive(on *routers.Lab, name, spec string) func() map[string]u
 	}
 }
 
-// capturing waits until somebody on the machine sees packets; p is who should.
+// waitCapturing waits until the machine has a packet socket, which p is expected to open, and
+// checks that p is still running.
 func (s *street) capturing(on *routers.Lab, p *routers.Process) {
 	s.t.Helper()
 	eventually(s.t, p.Name()+" is capturing packets", func(context.Context) error {
@@ -108,7 +111,7 @@ func (s *street) capturing(on *routers.Lab, p *routers.Process) {
 	})
 }
 
-// send sends from a machine, and returns the totals.
+// send sends the traffic in spec from a machine, and returns the totals.
 func (s *street) send(on *routers.Lab, spec string) map[string]uint64 {
 	s.t.Helper()
 	r := s.command(on, binary, "lab", "traffic", "send", "--totals", writeFile(s.t, on, "send.yaml", spec))
@@ -118,7 +121,7 @@ func (s *street) send(on *routers.Lab, spec string) map[string]uint64 {
 	return totals(s.t, r.Stdout)
 }
 
-// totals reads the closing summary: packets by class and event.
+// totals parses the final summary of "lab traffic" into packet counts, keyed by "CLASS EVENT".
 func totals(t *testing.T, text string) map[string]uint64 {
 	t.Helper()
 	out := map[string]uint64{}
@@ -132,8 +135,9 @@ func totals(t *testing.T, text string) map[string]uint64 {
 	return out
 }
 
-// TestTraffic: what is sent arrives under its class, every kind of wanted traffic is answered, and what cannot pass is
-// said to be lost.
+// TestLabTrafficCountsSentAndReceived checks the traffic generator "lab traffic". Attack packets
+// and replayed packets must be counted under their class at the receiver, every kind of legitimate
+// request must be answered, and requests over a link that is down must count as lost.
 func TestTraffic(t *testing.T) {
 	s := newStreet(t)
 
@@ -220,7 +224,8 @@ trips:
 	})
 }
 
-// TestTrafficRefuses: what cannot be sent or seen is said in one sentence, with the exit code of its kind.
+// TestLabTrafficRejectsBadInput checks that "lab traffic" explains why it cannot send, receive or
+// replay, and exits with the expected code.
 func TestTrafficRefuses(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
@@ -263,7 +268,8 @@ func TestTrafficRefuses(t *testing.T) {
 	})
 }
 
-// TestTrafficPage: the file in the page is one that is read, and has every key there is but two, which the text names.
+// TestLabTrafficDocsCoverEveryKey checks that the example traffic file in docs/contributing/lab.md
+// loads, and that every key appears either in the example or in the page's text.
 func TestTrafficPage(t *testing.T) {
 	text := example(t, "contributing/lab.md", "yaml traffic")
 	if _, err := traffic.Load("the page", []byte(text)); err != nil {

@@ -20,20 +20,25 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// The octets of package flowspec, read by tshark, whose decoder knows nothing of ours. What tshark 4.0 does not read is
-// taken out of what is compared, here and nowhere else:
-//   - the flow label: a type is all that it shows, and the octets after it are taken for types; it stands last in a rule;
-//   - of TCP flags the lower octet of the first value only: after a value of two octets it goes on at a wrong place, and
-//     loses its way for the rest of the rule;
-//   - prefixes with an offset, which it reads by the old draft;
-//   - attribute 25, and of community 0x800c the octets only, which are compared as such.
+// The tests in this file decode the output of package flowspec with tshark, an independent
+// implementation. The comparison omits the following, which tshark 4.0 cannot decode:
+//   - The flow label. tshark shows only its type, and interprets the following octets as types. It
+//     is the last component of a rule.
+//   - TCP flags other than the lower octet of the first value. After a two-octet value, tshark
+//     continues at the wrong offset and misreads the rest of the rule.
+//   - Prefixes with an offset, which tshark decodes according to an old draft.
+//   - Attribute 25. For community 0x800c, tshark shows only the raw octets, which are compared as
+//     such.
 //
-// TestTsharkMisreads holds that this is still so. Its text prints NOT as ">"; its fields, which are read here, do not.
+// TestTsharkLimitationsStillApply checks that these limitations still exist. tshark's text output
+// prints NOT as ">", but the fields that these tests read are correct.
 
-// endOfList is the bit of the operator octet that tshark shows too (RFC 8955 section 4.2.1).
+// endOfList is the end-of-list bit of the operator octet, which tshark also shows (RFC 8955 section
+// 4.2.1).
 const endOfList flowspec.OpFlags = 0x80
 
-// tsharkSees is m as tshark shows it, the last value of each list marked.
+// wantTsharkComponents returns the components of m as tshark should show them, with endOfList set
+// on the last operator of each list.
 func tsharkSees(m flowspec.Match) []flowspec.Component {
 	var out []flowspec.Component
 	for _, c := range m.Components {
@@ -55,7 +60,8 @@ func tsharkSees(m flowspec.Match) []flowspec.Component {
 	return out
 }
 
-// tsharkShows is a as the fields by which tshark shows its community.
+// wantTsharkFields returns the fields that tshark should show for the community of a, or nil if
+// tshark cannot decode it.
 func tsharkShows(a flowspec.Action) map[string]string {
 	decimal := func(v uint32) string { return strconv.FormatUint(uint64(v), 10) }
 	bit := map[bool]string{false: "0", true: "1"}
@@ -64,9 +70,10 @@ func tsharkShows(a flowspec.Action) map[string]string {
 	case flowspec.TrafficRateBytes:
 		return map[string]string{"as2": decimal(uint32(a.ASN)), "rate_limit": fmt.Sprintf("%.6g", a.Rate)}
 	case flowspec.TrafficRatePackets:
-		octets, _ := flowspec.AppendCommunity(nil, a) // An empty one does not compare.
+		octets, _ := flowspec.AppendCommunity(nil, a) // After an error, the comparison fails.
 		return map[string]string{"raw": fmt.Sprintf("0x%016x", octets[2:])}
-	case flowspec.TrafficAction: // tshark calls T what RFC 5575 called it; set means continue in both
+	case flowspec.TrafficAction:
+		// Tshark uses RFC 5575's name for the T bit, which means continue in both RFCs.
 		return map[string]string{"sample": bit[a.Sample], "traff_act": bit[a.Continue]}
 	case flowspec.TrafficMarking:
 		return map[string]string{"fs_dscp": fmt.Sprintf("0x%02x", a.DSCP)}
@@ -90,7 +97,8 @@ func tsharkShows(a flowspec.Action) map[string]string {
 	return nil
 }
 
-// tsharkReads writes the UPDATEs of rules into a capture and has tshark print it: one tree of fields for each.
+// decodeWithTshark writes one UPDATE per rule into a capture file, and returns tshark's tree of
+// fields for each.
 func tsharkReads(t *testing.T, rules []flowspec.Rule) []map[string]any {
 	t.Helper()
 	tshark, err := exec.LookPath("tshark")
@@ -135,7 +143,7 @@ func tsharkReads(t *testing.T, rules []flowspec.Rule) []map[string]any {
 	return trees
 }
 
-// attributesOf are the path attributes of an UPDATE that announces r over iBGP.
+// attributesOf returns the path attributes of an UPDATE that announces r over iBGP.
 func attributesOf(t *testing.T, r flowspec.Rule) []byte {
 	t.Helper()
 	attribute := func(to []byte, flags, kind byte, value []byte) []byte {
@@ -159,8 +167,8 @@ func attributesOf(t *testing.T, r flowspec.Rule) []byte {
 	return attribute(out, 0x80, 14, reach)
 }
 
-// TestTsharkAgrees holds our octets of random rules, every component, operator and action of attribute 16, against
-// tshark's decoder.
+// TestTsharkAgrees encodes 2,400 random rules, covering every component, operator and action of
+// attribute 16, and checks that tshark decodes them to the same values.
 func TestTsharkAgrees(t *testing.T) {
 	t.Parallel()
 	const count = 2400
@@ -205,8 +213,8 @@ func hasOffset(m flowspec.Match) bool {
 	return slices.ContainsFunc(m.Components, func(c flowspec.Component) bool { return c.Offset != 0 })
 }
 
-// TestTsharkMisreads: what TestTsharkAgrees leaves out because tshark does not read it is still not read. When it is,
-// the exception must go.
+// TestTsharkLimitationsStillApply checks that tshark still cannot decode the encodings that
+// TestTsharkAgrees omits. If it can, remove the exception there.
 //
 //suite:slow
 func TestTsharkMisreads(t *testing.T) {
@@ -249,7 +257,8 @@ func TestTsharkMisreads(t *testing.T) {
 	})
 }
 
-// listOf is what tshark's JSON has under a key: nothing, one value, or a list of them.
+// listOf converts a value of tshark's JSON, which may be absent, a single value or a list, to a
+// slice.
 func listOf[T any](v any) []T {
 	all, ok := v.([]any)
 	if !ok && v != nil {
@@ -264,7 +273,7 @@ func listOf[T any](v any) []T {
 	return out
 }
 
-// at follows keys into a tree; nil if one of them is not there.
+// jsonAt returns the value at the path keys in a decoded JSON tree, or nil if there is none.
 func at(tree any, keys ...string) any {
 	for _, k := range keys {
 		m, _ := tree.(map[string]any) // A nil map has no keys.
@@ -282,7 +291,8 @@ func tsharkAttribute(tree map[string]any, kind string) map[string]any {
 	return nil
 }
 
-// tsharkMatch reads the rule out of tshark's fields; with careful, no more of it than tshark can read.
+// tsharkMatch extracts the family and the components from tshark's fields. If careful is set, it
+// stops at the first component after which tshark misreads the rule.
 func tsharkMatch(tree map[string]any, careful bool) (flowspec.Family, []flowspec.Component, error) {
 	const nlri = "bgp.flowspec_nlri"
 	a := tsharkAttribute(tree, "14")
@@ -304,7 +314,8 @@ func tsharkMatch(tree map[string]any, careful bool) (flowspec.Family, []flowspec
 			c.Ops = c.Ops[:1]
 			return family, append(out, c), nil
 		case careful && c.Type == flowspec.FlowLabel:
-			return family, append(out, c), nil // what follows is what tshark takes its octets for
+			// Tshark misreads the label's octets as further components.
+			return family, append(out, c), nil
 		}
 		out = append(out, c)
 	}
@@ -313,7 +324,7 @@ func tsharkMatch(tree map[string]any, careful bool) (flowspec.Family, []flowspec
 
 func tsharkComponent(f map[string]any) (flowspec.Component, error) {
 	const nlri = "bgp.flowspec_nlri."
-	text, _ := f[nlri+"filter_type"].(string) // An empty one is no number.
+	text, _ := f[nlri+"filter_type"].(string) // An empty string fails to parse below.
 	kind, err := strconv.ParseUint(text, 10, 8)
 	c := flowspec.Component{Type: flowspec.ComponentType(kind)}
 	if err != nil {
@@ -339,7 +350,8 @@ func tsharkComponent(f map[string]any) (flowspec.Component, error) {
 		var flags flowspec.OpFlags
 		for name, flag := range map[string]flowspec.OpFlags{
 			"eol": endOfList, "and": flowspec.And, "lt": flowspec.LT, "gt": flowspec.GT, "equal": flowspec.EQ,
-			// It reads the operator of a DSCP by the names of a bitmask, where this bit is reserved.
+			// tshark names the bits of a DSCP operator as for a bitmask, in which the LT bit is
+			// reserved.
 			"flg_not": flowspec.Not, "flg_match": flowspec.All, "un_bit5": flowspec.LT, "un_bit4": 0x08,
 		} {
 			if op[nlri+"op."+name] == "1" {
@@ -351,7 +363,8 @@ func tsharkComponent(f map[string]any) (flowspec.Component, error) {
 	return c, nil
 }
 
-// tsharkPrefix reads {"203.0.113.0/24": {"bgp.prefix_length": "24", "bgp.flowspec_nlri.dst_prefix_filter": …}}.
+// tsharkPrefix parses a prefix component of the form {"203.0.113.0/24": {"bgp.prefix_length": "24",
+// "bgp.flowspec_nlri.dst_prefix_filter": …}}.
 func tsharkPrefix(f map[string]any) (netip.Prefix, error) {
 	for _, inner := range f {
 		m, ok := inner.(map[string]any)
@@ -361,7 +374,7 @@ func tsharkPrefix(f map[string]any) (netip.Prefix, error) {
 		text := map[string]string{}
 		for k, v := range m {
 			k = strings.NewReplacer("dst_", "", "src_", "").Replace(strings.TrimPrefix(strings.TrimPrefix(k, "bgp."), "flowspec_nlri."))
-			text[k], _ = v.(string) // An empty one does not parse.
+			text[k], _ = v.(string) // An empty string fails to parse below.
 		}
 		if text["prefix_filter"] != "" {
 			return netip.ParsePrefix(text["prefix_filter"] + "/" + text["prefix_length"])
@@ -374,7 +387,8 @@ func tsharkPrefix(f map[string]any) (netip.Prefix, error) {
 	return netip.Prefix{}, fmt.Errorf("no prefix")
 }
 
-// tsharkAction is what tshark shows of the one extended community, without the fields that say no more than its type.
+// tsharkAction returns tshark's fields for the only extended community, without those that merely
+// repeat its type.
 func tsharkAction(tree map[string]any) (map[string]string, error) {
 	all := listOf[map[string]any](at(tsharkAttribute(tree, "16"), "bgp.ext_communities", "bgp.ext_community"))
 	if len(all) != 1 {

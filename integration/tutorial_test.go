@@ -14,11 +14,12 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// tutorialPatience bounds the whole tutorial.
+// tutorialTimeout bounds the whole tutorial.
 const tutorialPatience = 90 * time.Second
 
-// typedAgain stands for tidegate in PATH. It repeats what nobody could take (exit code 5), as people do: a command itself waits for 5 s, and an
-// election may take longer on a busy machine.
+// retryWrapper is a script that is installed as tidegate in PATH. It retries a command on exit code
+// 5 (unavailable), because a command waits only 5 s for a leader, and an election may take longer
+// on a busy machine.
 const typedAgain = `#!/bin/sh
 [ "$1" = serve ] && exec '%[1]s' "$@"
 for i in 1 2 3; do
@@ -28,9 +29,9 @@ done
 exit $code
 `
 
-// TestTutorial runs every ```sh block of docs/contributing/tutorial.md as it stands, one after the other in one shell, and compares
-// what is printed with the ```text block that follows. There, … stands for anything within a line, and on a line of its
-// own for any lines.
+// TestTutorialCommandsPrintShownOutput runs every "sh" block of docs/contributing/tutorial.md
+// verbatim, in order and in one shell. It compares the output of each with the "text" block that
+// follows, using matchesShownOutput.
 func TestTutorial(t *testing.T) {
 	routers.Require(t)
 	blocks := readBlocks(t, "contributing/tutorial.md")
@@ -67,16 +68,17 @@ func TestTutorial(t *testing.T) {
 	}
 }
 
-// mark is printed before each block.
+// blockMarker returns the line that is printed before block i.
 func mark(i int) string { return fmt.Sprintf("--- block %d ---", i) }
 
-// block is commands of a page and what it shows of their output.
+// block is a code block of commands in the manual, with the output that the manual shows for it.
 type block struct {
 	line            int
 	commands, shown string
 }
 
-// readBlocks reads the commands of a page below docs.
+// readBlocks returns the "sh" blocks of a page in the docs directory, each with the "text" block
+// that follows it.
 func readBlocks(t *testing.T, page string) []block {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("..", "docs", page))
@@ -106,7 +108,8 @@ func readBlocks(t *testing.T, page string) []block {
 	return out
 }
 
-// matches compares line by line, apart from white space at the ends.
+// matchesShownOutput reports whether got matches shown line by line, ignoring trailing spaces. In
+// shown, … matches any text within a line, or any number of lines if it is on a line of its own.
 func matches(shown, got string) bool {
 	pattern := "^"
 	for l := range strings.Lines(shown) {
@@ -120,6 +123,7 @@ func matches(shown, got string) bool {
 	return regexp.MustCompile(pattern + "$").MatchString(got)
 }
 
+// TestMatches checks matchesShownOutput, in particular its … wildcard.
 func TestMatches(t *testing.T) {
 	for _, tt := range []struct {
 		name, shown, got string

@@ -11,8 +11,10 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// TestUpgrade: a cluster of an earlier commit is upgraded node by node as docs/guide/cluster.md says. The old speakers go on under the new
-// nodes, and no router is without a rule at any time.
+// TestRollingUpgradeKeepsRulesAnnounced upgrades a cluster from the build of each earlier cluster
+// level, node by node, as docs/guide/cluster.md describes. The old speakers keep running under the
+// new nodes. The witness router must never lose its rule, and the cluster level must rise only with
+// "cluster finalize".
 func TestUpgrade(t *testing.T) {
 	t.Run(compat.Level2, func(t *testing.T) { testUpgrade(t, compat.Level2, 2, false) })
 	t.Run(compat.Level3, func(t *testing.T) { testUpgrade(t, compat.Level3, 3, false) })
@@ -20,7 +22,8 @@ func TestUpgrade(t *testing.T) {
 	t.Run(compat.Level5, func(t *testing.T) { testUpgrade(t, compat.Level5, 5, false) })
 	t.Run(compat.Level6, func(t *testing.T) { testUpgrade(t, compat.Level6, 6, false) })
 	t.Run(compat.Level7, func(t *testing.T) { testUpgrade(t, compat.Level7, 7, false) })
-	// The newest log entries are then in the journals only, and no running node can supply them.
+	// When all nodes are killed at once, the newest log entries are only in the journals, and no
+	// running node can supply them.
 	t.Run(compat.Level3+", all nodes killed at once", func(t *testing.T) { testUpgrade(t, compat.Level3, 3, true) })
 }
 
@@ -57,7 +60,7 @@ func testUpgrade(t *testing.T, commit string, level int, atOnce bool) {
 		t.Helper()
 		var s status
 		eventually(t, "all nodes are ready", func(context.Context) error {
-			s = status{} // what is empty is left out
+			s = status{} // reset, because the JSON omits empty fields
 			c.as("viewer").status(&s)
 			for _, n := range s.Nodes {
 				if !n.Answered || n.Unready != "" {

@@ -17,7 +17,7 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// does says what a neighbour does with packets to a prefix.
+// describeRoute returns "PREFIX discards" or "PREFIX forwards".
 func does(prefix string, discards bool) string {
 	if discards {
 		return prefix + " discards"
@@ -25,10 +25,11 @@ func does(prefix string, discards bool) string {
 	return prefix + " forwards"
 }
 
-// hearers are the neighbours of an edge router, by name: what each of them heard, as "PREFIX discards COMMUNITIES med MED".
+// neighbourTables reads the tables of an edge router's neighbours. It returns the routes by
+// neighbour name, each in the form "PREFIX discards|forwards COMMUNITIES med MED".
 type hearers func(context.Context) (map[string][]string, error)
 
-// see waits until the neighbours have heard just that.
+// waitRoutes waits until the neighbours have exactly the routes in want.
 func (h hearers) see(t *testing.T, what string, want map[string][]string) {
 	t.Helper()
 	eventually(t, what, func(ctx context.Context) error {
@@ -43,8 +44,9 @@ func (h hearers) see(t *testing.T, what string, want map[string][]string) {
 	})
 }
 
-// birdNeighbours is BIRD in the place of two providers and a peer, each with a table of its own for each family. The providers discard what has
-// their community, and take all else, too, so that it is seen.
+// birdNeighbours configures BIRD as two providers and a peer, each with its own table per family.
+// The providers discard traffic for routes with their blackhole community. They also accept all
+// other routes, so that leaks are visible.
 const birdNeighbours = `
 ipv4 table t_transit_a; ipv4 table t_transit_b; ipv4 table t_peer;
 ipv6 table t_transit_a6; ipv6 table t_transit_b6; ipv6 table t_peer6;
@@ -55,7 +57,7 @@ protocol bgp transit_b from neighbour { local 127.0.0.22 port 1790 as 64520; nei
 protocol bgp peer from neighbour { local 127.0.0.23 port 1790 as 64530; neighbor 127.0.0.13 port 1790 as 65010; ipv4 { table t_peer; import all; export none; }; ipv6 { table t_peer6; import all; export none; }; }
 `
 
-// heardByBIRD reads the tables of birdNeighbours.
+// birdTables returns a reader for the tables of birdNeighbours.
 func heardByBIRD(l *routers.Lab) hearers {
 	return func(ctx context.Context) (map[string][]string, error) {
 		out := map[string][]string{}
@@ -99,7 +101,8 @@ func heardByBIRD(l *routers.Lab) hearers {
 	}
 }
 
-// withdrawnFromBIRD counts the routes that each of the providers of birdNeighbours has lost since it runs, also those that came back.
+// withdrawnFromBIRD returns the number of withdrawals that each provider of birdNeighbours has
+// accepted since it started, including routes that were announced again.
 func withdrawnFromBIRD(ctx context.Context, t *testing.T, l *routers.Lab) map[string]int {
 	t.Helper()
 	out := map[string]int{}
@@ -109,7 +112,7 @@ func withdrawnFromBIRD(ctx context.Context, t *testing.T, l *routers.Lab) map[st
 			t.Fatal(err)
 		}
 		_, text, ok := strings.Cut(r.Stdout, "Import withdraws:")
-		for ; ok; _, text, ok = strings.Cut(text, "Import withdraws:") { // of each family
+		for ; ok; _, text, ok = strings.Cut(text, "Import withdraws:") { // once per family
 			line, _, _ := strings.Cut(text, "\n")
 			words := strings.Fields(line) // received, rejected, filtered, ignored, accepted
 			n, err := strconv.Atoi(words[len(words)-1])
@@ -125,8 +128,9 @@ func withdrawnFromBIRD(ctx context.Context, t *testing.T, l *routers.Lab) map[st
 	return out
 }
 
-// frrNeighbours is FRR in their place, with 192.0.2.99 or 100::99 as the next hop of what it discards. The edge router has an address for each of
-// them, since FRR knows its neighbours by address.
+// frrNeighbours configures FRR as the same two providers and peer. It marks discarded routes with
+// the next hop 192.0.2.99 or 100::99. The edge router uses a different address for each session,
+// because FRR identifies neighbours by address.
 const frrNeighbours = `
 bgp community-list standard blackhole permit blackhole
 bgp community-list standard blackhole permit 64520:666
@@ -165,7 +169,7 @@ router bgp 64510
 exit
 `
 
-// heardByFRR reads the tables of frrNeighbours.
+// frrTables returns a reader for the tables of frrNeighbours.
 func heardByFRR(l *routers.Lab) hearers {
 	names := map[string]string{"127.0.0.12": "transit-a", "127.0.0.13": "transit-b", "127.0.0.14": "peer"}
 	show := func(ctx context.Context, what string, into any) error {
@@ -177,7 +181,8 @@ func heardByFRR(l *routers.Lab) hearers {
 	}
 	return func(ctx context.Context) (map[string][]string, error) {
 		var table struct {
-			Routes map[string]json.RawMessage `json:"routes"` // of both families
+			// Both families are decoded into this map.
+			Routes map[string]json.RawMessage `json:"routes"`
 		}
 		if err := errors.Join(show(ctx, "ipv4 unicast", &table), show(ctx, "ipv6 unicast", &table)); err != nil {
 			return nil, err
@@ -225,13 +230,14 @@ func heardByFRR(l *routers.Lab) hearers {
 	}
 }
 
-// heardRoute is a route as a provider hears it.
+// providerRoute is a route as a provider receives it.
 type heardRoute struct {
 	prefix      netip.Prefix
-	communities string // of all forms
+	communities string // standard, large and extended
 }
 
-// heardRoutes reads the output of "show route all" of BIRD: a line with the prefix, and its attributes below.
+// parseBIRDRoutes parses the output of BIRD's "show route all", in which each prefix is followed by
+// lines with its attributes.
 func heardRoutes(text string) ([]heardRoute, error) {
 	var out []heardRoute
 	for line := range strings.Lines(text) {

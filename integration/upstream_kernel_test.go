@@ -15,10 +15,13 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// onLink has the neighbours of an edge router on a network of their own, and not on loopback addresses.
+// onLink replaces the loopback addresses in a configuration with addresses on the link between the
+// edge router and its neighbours.
 func onLink(text string) string { return strings.ReplaceAll(text, "127.0.0.", "198.51.100.") }
 
-// TestUpstreamKernel: FRR with zebra discards what it asks a provider to discard, and forwards the rest.
+// TestUpstreamBlackholeIsInstalledInKernel checks that an FRR edge router with zebra installs a
+// kernel blackhole for each address that it asks a provider to discard, but not for a request that
+// covers only a class of packets. It also checks FRR's behaviour without the static discard routes.
 //
 //suite:slow
 func TestUpstreamKernel(t *testing.T) {
@@ -73,7 +76,8 @@ func TestUpstreamKernel(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				got[p] = strings.Contains(r.Stderr, "Invalid argument") // so the kernel answers for a blackhole
+				// The kernel's response for a blackhole route.
+				got[p] = strings.Contains(r.Stderr, "Invalid argument")
 				if !got[p] && !strings.Contains(r.Stdout, " via ") {
 					return fmt.Errorf("ip route get %s = %+v, want a blackhole or a next hop", p, r)
 				}

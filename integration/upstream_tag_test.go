@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// frrTagged is a route of somebody else in the table of the edge router, with the tag for transit-a.
+// frrTagged makes the edge router originate a route with the tag for transit-a, which does not come
+// from a node.
 const frrTagged = `
 route-map tagged permit 10
  set community 65010:9001
@@ -28,7 +29,9 @@ const birdTagged = `
 protocol static tagged { ipv4 { import filter { bgp_community.add((65010, 9001)); accept; }; }; route 203.0.113.50/32 via "lo"; }
 `
 
-// TestUpstreamTagOfOthers: a route that no node announced reaches no provider as a blackhole, though it has the tag.
+// TestUpstreamIgnoresTagOnForeignRoute checks that the printed export policies for FRR, BIRD and
+// gobgpd pass on a tagged route as a blackhole request only if a node announced it. The same tag on
+// a locally originated route must not reach a provider.
 //
 //suite:slow
 func TestUpstreamTagOfOthers(t *testing.T) {

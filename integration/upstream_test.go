@@ -20,7 +20,7 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// in6 is an IPv6 prefix for which the same is to happen as for that IPv4 prefix: its last octets are the IPv4 address.
+// ipv6Twin maps an IPv4 prefix into 2001:db8::/96, so that a test can repeat an IPv4 case for IPv6.
 func in6(prefix string) string {
 	p := netip.MustParsePrefix(prefix)
 	octets := netip.MustParseAddr("2001:db8::").As16()
@@ -28,7 +28,8 @@ func in6(prefix string) string {
 	return netip.PrefixFrom(netip.AddrFrom16(octets), 96+p.Bits()).String()
 }
 
-// upstreamEdge is what `tidegate router setup` knows of an edge router in AS 65010 with two providers.
+// upstreamEdge returns the input of `tidegate router setup` for an edge router in AS 65010 with two
+// providers.
 func upstreamEdge(t *testing.T) setup.Config {
 	t.Helper()
 	c := func(text string) community.Community {
@@ -39,7 +40,8 @@ func upstreamEdge(t *testing.T) setup.Config {
 		return x
 	}
 	transitA := []setup.Service{{Name: "transit-a", Tag: c("65010:9001"), Communities: []community.Community{community.Blackhole(), c("64510:1:666"), c("rt:64510:666")}}}
-	for i, port := range []int{123, 161, 389, 1900, 11211} { // as many classes as an Upstream document takes
+	for i, port := range []int{123, 161, 389, 1900, 11211} {
+		// The maximum number of classes in an Upstream document.
 		transitA = append(transitA, setup.Service{
 			Name: fmt.Sprintf("transit-a/%d", port), Tag: c(fmt.Sprintf("65010:%d", 9011+i)), Communities: []community.Community{c(fmt.Sprintf("64510:%d", port))}, Class: true,
 		})
@@ -60,7 +62,8 @@ func upstreamEdge(t *testing.T) setup.Config {
 	}
 }
 
-// announcer is gobgpd in the place of a node: it announces what a node would, and what it never would.
+// announcer is a gobgpd that stands in for a node. Unlike a node, it can also announce invalid
+// routes.
 type announcer struct {
 	t   *testing.T
 	lab *routers.Lab
@@ -95,7 +98,7 @@ func startAnnouncer(ctx context.Context, t *testing.T, l *routers.Lab, edge stri
 	return announcer{t, l}
 }
 
-// route adds or removes a route. Its communities are apart by commas.
+// route adds (do is "add") or removes (do is "del") a route. communities is a comma-separated list.
 func (a announcer) route(do, prefix, communities string) {
 	a.t.Helper()
 	family, hop := "ipv4", "192.0.2.66"
@@ -120,8 +123,9 @@ func (a announcer) route(do, prefix, communities string) {
 	}
 }
 
-// frrOperator is what the operator of the edge router has already: sessions with everybody, to whom all is exported. Without zebra bgpd knows no
-// IPv6 address of its own to put in as the next hop.
+// frrOperator is the edge router's existing FRR configuration: sessions with two providers and a
+// peer, to which it exports everything. It leaves IPv6 next hops unchanged, because bgpd has no
+// IPv6 address of its own without zebra.
 const frrOperator = `
 route-map to-transit-a permit 10
 exit
@@ -158,7 +162,7 @@ router bgp 65010
 exit
 `
 
-// bareFRR is a session with the node without the printed policy.
+// bareFRR configures a session with the node without the printed policy.
 const bareFRR = `
 router bgp 65010
  neighbor 127.0.0.1 remote-as 65010
@@ -166,7 +170,8 @@ router bgp 65010
 exit
 `
 
-// birdOperator is the same for BIRD. The first lines of its filters are what is to be written by hand.
+// birdOperator is the equivalent of frrOperator for BIRD. Its format arguments are the first
+// statements of the filters, which the operator must add by hand.
 const birdOperator = `
 protocol kernel { ipv4 { import none; export filter { %[1]s accept; }; }; }
 protocol kernel { ipv6 { import none; export filter { %[1]s accept; }; }; }
@@ -183,11 +188,12 @@ const bareBIRD = `
 protocol bgp n1 { local 127.0.0.11 port 1790 as 65010; neighbor 127.0.0.1 as 65010; strict bind on; passive on; error wait time 1, 5; ipv4 { import all; export none; }; }
 `
 
-// leaksNothing has a node ask an edge router without the printed policy, which passes on all that it may.
+// checkNoLeak checks that an edge router without the printed policy exports an ordinary route to
+// all neighbours, but not a blackhole request, which carries NO_EXPORT.
 func leaksNothing(t *testing.T, node announcer, heard hearers) {
 	t.Helper()
 	node.route("add", "203.0.113.20/32", "65010:9001,no-export")
-	node.route("add", "203.0.113.128/25", "65010:1") // any other route
+	node.route("add", "203.0.113.128/25", "65010:1") // an ordinary route
 	other := []string{"203.0.113.128/25 forwards 65010:1 65010:0:1 med "}
 	eventually(t, "all neighbours have only the ordinary route", func(ctx context.Context) error {
 		got, err := heard(ctx)
@@ -203,7 +209,9 @@ func leaksNothing(t *testing.T, node announcer, heard hearers) {
 	})
 }
 
-// passesOn has a node ask an edge router with the printed policy, and for what it must not take: in IPv4, or in both families.
+// checkExportPolicy announces valid and invalid blackhole requests to an edge router with the
+// printed policy. Each provider must receive only its valid requests, with its own communities, and
+// the peer must receive nothing. If both is set, it tests IPv6 as well as IPv4.
 func passesOn(t *testing.T, node announcer, heard hearers, both bool) {
 	t.Helper()
 	route := func(do, prefix, communities string) {
@@ -223,10 +231,10 @@ func passesOn(t *testing.T, node announcer, heard hearers, both bool) {
 	}
 	for _, never := range []struct{ prefix, communities string }{
 		{"203.0.113.1/32", "65010:9001,no-export"},  // protected
-		{"203.0.113.0/24", "65010:9001,no-export"},  // no single address
+		{"203.0.113.0/24", "65010:9001,no-export"},  // not a host route
 		{"198.51.100.9/32", "65010:9001,no-export"}, // not official
 		{"203.0.113.9/32", "no-export"},             // no tag
-		{"203.0.113.10/32", "65535:666,no-export"},  // a blackhole for this network alone
+		{"203.0.113.10/32", "65535:666,no-export"},  // a blackhole for the local network only
 	} {
 		route("add", never.prefix, never.communities)
 	}
@@ -244,12 +252,14 @@ func passesOn(t *testing.T, node announcer, heard hearers, both bool) {
 	heard.see(t, "the withdrawal reaches the provider", map[string][]string{"transit-a": hears("203.0.113.21/32"+a, one, three), "transit-b": b})
 }
 
-// exports does what is to be done by hand for the route-maps of frrOperator.
+// fillExportMaps performs the manual step of replacing the placeholders with the route-map names of
+// frrOperator.
 func exports(text string) string {
 	return strings.NewReplacer("<EXPORT-TO-TRANSIT-A>", "to-transit-a", "<EXPORT-TO-TRANSIT-B>", "to-transit-b", "<EXPORT-TO-OTHERS>", "to-peer").Replace(text)
 }
 
-// enable does what is to be done by hand for classes: it removes the comment from the lines at the end.
+// enableClasses performs the manual step that enables packet classes: it uncomments the route-map
+// lines at the end of the printed configuration.
 func enable(t *testing.T, text string) string {
 	t.Helper()
 	const first = "route-map"
@@ -261,7 +271,8 @@ func enable(t *testing.T, text string) string {
 	return before + "\n" + first + strings.ReplaceAll(lines, "\n! ", "\n") + "\n! " + after
 }
 
-// sessionUp does the last thing that is to be done by hand: it removes what keeps the session with the nodes down.
+// removeShutdown performs the last manual step: it removes shut, the statement that keeps the
+// session with the nodes down.
 func sessionUp(t *testing.T, text, shut string) string {
 	t.Helper()
 	before, after, ok := strings.Cut(text, shut)
@@ -271,8 +282,11 @@ func sessionUp(t *testing.T, text, shut string) string {
 	return before + after
 }
 
-// TestUpstreamFRR: FRR is the edge router, and BIRD plays two providers and a peer. Without what `tidegate router setup` prints it passes on
-// nothing, nor with the print as it is, and once all is done by hand each provider hears what it asks for.
+// TestUpstreamExportPolicyOnFRR runs FRR as the edge router, and BIRD as two providers and a peer.
+// No blackhole request may be exported without the configuration from `tidegate router setup`, or
+// before its manual steps are done. After them, each provider must receive its requests. Loading a
+// newer configuration must replace the old one and withdraw only routes that are no longer
+// official.
 //
 //suite:slow
 func TestUpstreamFRR(t *testing.T) {
@@ -297,7 +311,8 @@ func TestUpstreamFRR(t *testing.T) {
 		}
 		return r.Stdout
 	}
-	older := upstreamEdge(t) // each provider had the tag of the other one: no line of its route-map may stay
+	// First load a configuration with swapped tags, of which no route-map line may remain later.
+	older := upstreamEdge(t)
 	a, b := &older.Upstreams[0].Services[0], &older.Upstreams[1].Services[0]
 	a.Tag, b.Tag = b.Tag, a.Tag
 	text, _ := setup.Print(setup.FRR, older)
@@ -316,7 +331,7 @@ func TestUpstreamFRR(t *testing.T) {
 	passesOn(t, node, heard, true)
 
 	before := withdrawnFromBIRD(ctx, t, l)
-	smaller := upstreamEdge(t) // with fewer entries in its prefix lists: none of the older ones may stay
+	smaller := upstreamEdge(t) // its prefix lists are shorter, and no old entry may remain
 	smaller.Official, smaller.Protected = []netip.Prefix{netip.MustParsePrefix("203.0.113.20/31"), netip.MustParsePrefix(in6("203.0.113.20/31"))}, nil
 	text, _ = setup.Print(setup.FRR, smaller)
 	text = sessionUp(t, exports(enable(t, text)), " neighbor tidegate-edge shutdown\n")
@@ -332,7 +347,9 @@ func TestUpstreamFRR(t *testing.T) {
 	}
 }
 
-// TestUpstreamBIRD is TestUpstreamFRR with the parts exchanged. BIRD also shows what the edge router itself discards.
+// TestUpstreamExportPolicyOnBIRD is like TestUpstreamExportPolicyOnFRR, with BIRD as the edge
+// router and FRR as its neighbours. Instead of loading a newer configuration, it checks the
+// blackhole routes that BIRD installs in the kernel.
 //
 //suite:slow
 func TestUpstreamBIRD(t *testing.T) {
@@ -374,7 +391,8 @@ func TestUpstreamBIRD(t *testing.T) {
 	heard.see(t, "no neighbour has a route from the node", map[string][]string{})
 
 	text = sessionUp(t, text, "disabled yes;")
-	text = strings.ReplaceAll(text, "\n#   if", "\n  if") // classes: once the kernel protocol leaves them out
+	// Enable the packet classes, which the kernel filter below excludes.
+	text = strings.ReplaceAll(text, "\n#   if", "\n  if")
 	text += fmt.Sprintf(birdOperator, "if tidegate_edge_not_installed() then reject;", "tidegate_edge_to_transit_a();", "tidegate_edge_to_transit_b();", "tidegate_edge_reject();")
 	configure(text)
 	passesOn(t, node, heard, true)
@@ -392,7 +410,7 @@ func TestUpstreamBIRD(t *testing.T) {
 	})
 }
 
-// gobgpOperator is the sessions of gobgpd with everybody else.
+// gobgpOperator configures gobgpd's session with one provider or peer.
 const gobgpOperator = `
 [[neighbors]]
   [neighbors.config]
@@ -402,7 +420,8 @@ const gobgpOperator = `
     passive-mode = true
 `
 
-// TestUpstreamGoBGP: gobgpd as the edge router runs what is printed, in which nothing is to be done by hand.
+// TestUpstreamExportPolicyOnGoBGP checks that gobgpd as the edge router exports only valid
+// blackhole requests with the printed configuration, which needs no manual steps.
 //
 //suite:slow
 func TestUpstreamGoBGP(t *testing.T) {
@@ -428,7 +447,8 @@ func TestUpstreamGoBGP(t *testing.T) {
 	passesOn(t, startAnnouncer(ctx, t, l, "127.0.0.11"), heardByBIRD(l), false)
 }
 
-// startSpeaker starts tidegate's own speaker in the place of a node: it speaks to the edge router from an address in the lab.
+// startSpeaker starts tidegate's own speaker, connected to the edge router from the address node.
+// It returns a function that replaces the announced routes, and the speaker's clock.
 func startSpeaker(ctx context.Context, t *testing.T, l *routers.Lab, edge setup.Config, node netip.Addr) (announce func(...*wanted.Route), now func() wanted.Instant) {
 	t.Helper()
 	relay, err := l.Relay(node, netip.AddrPortFrom(edge.Router.Address, edge.Router.Port))
@@ -474,7 +494,8 @@ func startSpeaker(ctx context.Context, t *testing.T, l *routers.Lab, edge setup.
 	}, now
 }
 
-// upstreamRoute asks upstreams to discard what is sent to prefix, through the router of upstreamEdge.
+// upstreamRoute returns a route that asks upstreams to discard traffic to prefix, for the router of
+// upstreamEdge.
 func upstreamRoute(t *testing.T, prefix string, notAfter wanted.Instant, upstreams ...string) *wanted.Route {
 	t.Helper()
 	p := netip.MustParsePrefix(prefix)
@@ -488,7 +509,9 @@ func upstreamRoute(t *testing.T, prefix string, notAfter wanted.Instant, upstrea
 	}
 }
 
-// TestUpstreamSpeaker: tidegate's own speaker asks, FRR passes on, and BIRD hears it. What has come to its end leaves the providers.
+// TestUpstreamRoutesOfSpeakerReachProviders checks that blackhole requests from tidegate's own
+// speaker pass through an FRR edge router to the right providers, and that they disappear when they
+// expire or are withdrawn.
 //
 //suite:slow
 func TestUpstreamSpeaker(t *testing.T) {
@@ -519,7 +542,8 @@ func TestUpstreamSpeaker(t *testing.T) {
 	heard.see(t, "each provider has its routes", map[string][]string{
 		"transit-a": {six + a, "203.0.113.20/32" + a, "203.0.113.21/32" + a, "203.0.113.22/32 forwards 64510:123 med 0"}, "transit-b": {"203.0.113.21/32" + b},
 	})
-	announce(one, route("203.0.113.21/32", now()+wanted.Instant(2*time.Second), "transit-b")) // one upstream ends, the other soon
+	// The request to transit-a ends now, and the one to transit-b in 2 s.
+	announce(one, route("203.0.113.21/32", now()+wanted.Instant(2*time.Second), "transit-b"))
 	heard.see(t, "only the unexpired route remains", map[string][]string{"transit-a": {"203.0.113.20/32" + a}})
 	announce()
 	heard.see(t, "all routes are withdrawn", map[string][]string{})

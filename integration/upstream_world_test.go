@@ -21,8 +21,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// askRouters are the edge router that passes on to two providers, and one that records what the nodes announce. The second provider takes few
-// routes.
+// upstreamDocuments defines two providers, an edge router that exports to them, and a witness
+// router that records the nodes' announcements. The second provider accepts only 25 routes.
 const askRouters = `
 ---
 kind: Router
@@ -63,8 +63,8 @@ communities: ["64520:1:666"]
 max_routes: 25
 `
 
-// askEdge is what the operator of the edge router has beside what `tidegate router setup` prints: sessions with the providers, and the calls
-// that the print asks for.
+// edgeOperatorConfig is the operator's addition to the output of `tidegate router setup`: the
+// sessions with the providers, and the filter calls that the output asks for.
 const askEdge = `
 filter to_a { tidegate_edge1_upstream_to_transit_a(); accept; }
 filter to_b { tidegate_edge1_upstream_to_transit_b(); accept; }
@@ -81,8 +81,9 @@ protocol bgp b from provider {
 }
 `
 
-// askProviders is both providers. They take whatever they hear, so that nothing wrong stays unseen. BIRD has one session with an address, so that
-// the edge router has two.
+// providersConfig configures BIRD as both providers. They accept every route, so that wrong ones
+// are visible. BIRD allows only one session per neighbour address, so the edge router uses two
+// addresses.
 const askProviders = `router id 127.0.0.21;
 protocol device {}
 ipv4 table a4; ipv6 table a6; ipv4 table b4; ipv6 table b6;
@@ -99,24 +100,26 @@ protocol bgp b from customer {
 }
 `
 
-// asked is an order that was accepted, as the operator knows it.
+// acceptedRequest is the model's record of an accepted blackhole request.
 type asked struct {
 	addresses []netip.Addr
 	providers []string
 	until     time.Time
 }
 
-// askSlack is how much later than said a route may leave the provider's table, on a machine that is busy.
+// propagationSlack is the tolerance around a request's expiry, within which a provider on a busy
+// machine may or may not have the route.
 const askSlack = 2 * time.Second
 
-// goneWithin is how much later than its end a route is wrong for certain.
+// maxWithdrawDelay is the time after a request's end from which its route fails the test
+// immediately.
 const goneWithin = 5 * time.Second
 
-// provider is what is known of a provider, apart from what tidegate says.
+// provider holds the test's own expectations for a provider, independent of tidegate's output.
 type provider struct {
 	name, tables string
 	communities  string // as BIRD shows them
-	tag          uint32 // of the routes on their way to it
+	tag          uint32 // the community that marks the nodes' routes for this provider
 	most         int
 }
 
@@ -124,20 +127,23 @@ func providers() []provider {
 	return []provider{{"transit-a", "a", "(65535,666)", 65001<<16 | 9001, 1000}, {"transit-b", "b", "(64520, 1, 666)", 65001<<16 | 9002, 25}}
 }
 
-// asking is a cluster that asks two providers, the orders that were accepted, and what may not be asked for.
+// upstreamModel sends random blackhole requests to a cluster, and tracks which routes the two
+// providers should have.
 type asking struct {
 	*cluster
 	r        *rand.Rand
 	operator *client.Client
 	live     map[string]*asked
-	links    []netip.Prefix // that were added
+	links    []netip.Prefix // the links that the test has added
 	answers  map[string]int
 	orders   int
 }
 
-// TestProviderHearsNothingWrong gives a cluster 1,000 random orders for two providers, which a BIRD plays behind an edge router of BIRD:
-// addresses of customers, of links, of nobody, and whole prefixes. After each batch the providers have just what was accepted and has not
-// ended. In the end all nodes but one are killed, and nothing stays.
+// TestProviderHearsNothingWrong sends 1,000 random upstream blackhole requests, extensions and
+// withdrawals to a cluster. BIRD runs as the edge router and as two providers. The targets include
+// customer addresses, link addresses, foreign addresses and whole prefixes. After each batch, the
+// providers must have exactly the accepted, unexpired host routes. Finally all nodes but one are
+// killed, and the remaining routes must still expire.
 //
 //suite:slow
 func TestProviderHearsNothingWrong(t *testing.T) {
@@ -160,7 +166,7 @@ func TestProviderHearsNothingWrong(t *testing.T) {
 	const batches, orders = 20, 50
 	for i := range batches {
 		switch i % 5 {
-		case 2: // over a full link
+		case 2: // reset the providers' sessions, as a saturated link would
 			a.birdc("providers", "restart all")
 		case 4:
 			a.protectOne()
@@ -178,7 +184,8 @@ func TestProviderHearsNothingWrong(t *testing.T) {
 		}
 	}
 
-	// All that is left ends soon, and nobody can withdraw it: one node of three has no quorum.
+	// Leave only short-lived requests. They must expire on their own, because one node of three has
+	// no quorum to withdraw them.
 	admin.ok("mitigation", "withdraw-all", "--reason", "the last ones live shortly")
 	for _, order := range a.live {
 		order.until = time.Now()
@@ -207,7 +214,8 @@ func TestProviderHearsNothingWrong(t *testing.T) {
 	})
 }
 
-// startRouters starts the edge router with that configuration, the providers, and the witness.
+// startRouters starts the edge router with the configuration edge, the providers and the witness
+// router.
 func (a *asking) startRouters(edge string) {
 	a.t.Helper()
 	for name, text := range map[string]string{"edge": edge, "providers": askProviders} {
@@ -235,13 +243,14 @@ func (a *asking) startRouters(edge string) {
 	})
 }
 
-// order gives one random order: mostly to ask for an address, or else to end or lengthen what was asked for.
+// randomRequest sends one random request. Most start a blackhole, and the others withdraw or extend
+// an active one.
 func (a *asking) order(shortest, longest time.Duration) {
 	a.t.Helper()
 	ctx, cancel := context.WithTimeout(a.t.Context(), patience)
 	defer cancel()
 	life := shortest + time.Duration(a.r.Int64N(int64(longest-shortest)))
-	if a.r.IntN(4) == 0 { // most live shortly
+	if a.r.IntN(4) == 0 { // a quarter get the longest lifetime, and the others a short one
 		life = longest
 	} else {
 		life = min(life, shortest+10*time.Second)
@@ -272,7 +281,8 @@ func (a *asking) order(shortest, longest time.Duration) {
 	}
 }
 
-// ask asks one provider or both for some address.
+// requestBlackhole asks one provider, both providers or an unknown provider to discard a random
+// target, and records the outcome.
 func (a *asking) ask(ctx context.Context, request string, life time.Duration) {
 	a.t.Helper()
 	target := a.target()
@@ -295,7 +305,8 @@ func (a *asking) ask(ctx context.Context, request string, life time.Duration) {
 	}
 }
 
-// target is an address of a customer, mostly, or one that may not be asked for.
+// target returns a random target. Most are customer addresses, and the others are partly or wholly
+// forbidden.
 func (a *asking) target() netip.Prefix {
 	host := func(text string, among int) netip.Prefix {
 		at := netip.MustParseAddr(text)
@@ -310,7 +321,7 @@ func (a *asking) target() netip.Prefix {
 	case 1:
 		return host("198.51.100.0", 16) // a block of links
 	case 2:
-		return host("8.8.8.0", 9) // nobody's
+		return host("8.8.8.0", 9) // belongs to no customer
 	case 3:
 		return netip.MustParsePrefix("203.0.113.0/24")
 	case 4:
@@ -320,12 +331,13 @@ func (a *asking) target() netip.Prefix {
 	case 6:
 		return host("2001:db8:a::1", 8)
 	case 7:
-		return host("203.0.113.64", 16) // of a customer within the other
+		return host("203.0.113.64", 16) // in the nested customer
 	}
 	return host("203.0.113.16", 40)
 }
 
-// official and protected are the inventory's, by hand.
+// official reports whether at is in an official prefix. Its list, like that of protected, is copied
+// by hand from inventory.
 func (a *asking) official(at netip.Addr) bool {
 	return slices.ContainsFunc([]string{"203.0.113.0/24", "2001:db8:a::/48", "192.0.2.0/25", "2001:db8:c::/48"}, func(p string) bool { return netip.MustParsePrefix(p).Contains(at) })
 }
@@ -334,7 +346,7 @@ func (a *asking) protected(at netip.Addr) bool {
 	return slices.ContainsFunc([]string{"203.0.113.4/30", "198.51.100.0/24", "2001:db8:a:ffff::/127", "192.0.2.128/25", "2001:db8:ffff::/48"}, func(p string) bool { return netip.MustParsePrefix(p).Contains(at) })
 }
 
-// permitted are the addresses of a target that a provider may be asked for.
+// permitted returns the addresses of target that may be blackholed at a provider.
 func (a *asking) permitted(target netip.Prefix) (out []netip.Addr) {
 	for at := target.Addr(); target.Contains(at); at = at.Next() {
 		if a.official(at) && !a.protected(at) {
@@ -344,11 +356,12 @@ func (a *asking) permitted(target netip.Prefix) (out []netip.Addr) {
 	return out
 }
 
-// protectOne makes a link of an address that a provider is asked for.
+// protectOne adds a link on an address that is currently blackholed at the first provider.
 func (a *asking) protectOne() {
 	a.t.Helper()
 	for at := range a.expected(providers()[0], time.Now().Add(askSlack)) {
-		if at.Is4() && !netip.MustParsePrefix("203.0.113.64/27").Contains(at) { // that is a customer of its own
+		if at.Is4() && !netip.MustParsePrefix("203.0.113.64/27").Contains(at) {
+			// That prefix belongs to another customer.
 			a.links = append(a.links, netip.PrefixFrom(at, 32))
 			break
 		}
@@ -360,7 +373,7 @@ func (a *asking) protectOne() {
 	a.as("admin").ok("apply", "-f", a.write("inventory.yaml", strings.Replace(inventory, "links:\n", "links:\n"+links.String(), 1)), "--reason", "another link")
 	for _, order := range a.live {
 		if !slices.ContainsFunc(order.addresses, func(at netip.Addr) bool { return !a.linked(at) }) && order.until.After(time.Now()) {
-			order.until = time.Now() // nothing is left of it
+			order.until = time.Now() // all addresses of the request are now links
 		}
 	}
 }
@@ -370,7 +383,7 @@ func (a *asking) linked(at netip.Addr) bool {
 	return slices.ContainsFunc(a.links, func(l netip.Prefix) bool { return l.Contains(at) })
 }
 
-// expected are the addresses that the provider is asked for at a time.
+// expected returns the addresses that should be blackholed at p at the given time.
 func (a *asking) expected(p provider, at time.Time) map[netip.Addr]bool {
 	out := map[netip.Addr]bool{}
 	for _, order := range a.live {
@@ -386,7 +399,8 @@ func (a *asking) expected(p provider, at time.Time) map[netip.Addr]bool {
 	return out
 }
 
-// look fails the test for what the providers, or the witness for them, have now and may never have.
+// checkInvariants applies check to each provider's current routes, and to the witness router's
+// routes for that provider.
 func (a *asking) look() {
 	a.t.Helper()
 	for _, p := range providers() {
@@ -396,8 +410,8 @@ func (a *asking) look() {
 	}
 }
 
-// judge waits until each provider, and the witness for it, has what was accepted, and nothing else. What nobody may ever ask for, or ask for any
-// longer, they may not have at any time.
+// waitConverged waits until each provider, and the witness router for it, has exactly the accepted
+// and unexpired routes. It applies check at every poll.
 func (a *asking) judge(when string) {
 	a.t.Helper()
 	for _, p := range providers() {
@@ -422,7 +436,8 @@ func (a *asking) judge(when string) {
 	}
 }
 
-// check fails the test for what may never be heard, and returns the addresses.
+// check fails the test for each route that p must never have, given that the routes were read at
+// the time read. It returns their addresses.
 func (a *asking) check(who string, p provider, routes []heardRoute, read time.Time) map[netip.Addr]bool {
 	a.t.Helper()
 	out, asked := map[netip.Addr]bool{}, 0
@@ -445,18 +460,20 @@ func (a *asking) check(who string, p provider, routes []heardRoute, read time.Ti
 		case end.Add(goneWithin).Before(read):
 			a.t.Errorf("%s still has %s %s after its request ended, want it gone within %s", who, at, read.Sub(end), goneWithin)
 		}
-		if !out[at] && end.After(read) { // the witness hears it from each node
+		if !out[at] && end.After(read) { // the witness has one path from each node
 			asked++
 		}
 		out[at] = true
 	}
-	if asked > p.most { // while one node has the next route already, another may still have one that is over
+	if asked > p.most {
+		// Only active routes count, because one node may still announce an ended route while
+		// another announces the next.
 		a.t.Errorf("%s has %d active routes, want at most %d, the limit of %s", who, asked, p.most, p.name)
 	}
 	return out
 }
 
-// heard is the table of the provider.
+// providerRoutes returns the routes in the tables of p.
 func (a *asking) heard(p provider) []heardRoute {
 	a.t.Helper()
 	var out []heardRoute
@@ -470,7 +487,9 @@ func (a *asking) heard(p provider) []heardRoute {
 	return out
 }
 
-// announced are the routes that the nodes announce for the provider, as the witness heard them. They have NO_EXPORT and tags, and nothing else.
+// announced returns the witness router's routes that carry the tag of p. They must have NO_EXPORT
+// and no community other than tags. A route that meets this gets the communities of p, so that
+// check accepts it.
 func (a *asking) announced(p provider) []heardRoute {
 	const noExport = 0xffffff01
 	var out []heardRoute
@@ -495,7 +514,7 @@ func (a *asking) announced(p provider) []heardRoute {
 	return out
 }
 
-// birdc gives a BIRD a command.
+// birdc runs a command in the named BIRD instance and returns its output.
 func (a *asking) birdc(name, command string) string {
 	a.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -507,7 +526,8 @@ func (a *asking) birdc(name, command string) string {
 	return r.Stdout
 }
 
-// lastEnd is the latest end of all orders for the address; zero if there is none.
+// lastEnd returns the latest end of all requests to p for the address, or the zero time if there is
+// none.
 func (a *asking) lastEnd(p provider, at netip.Addr) (end time.Time) {
 	for _, order := range a.live {
 		if slices.Contains(order.providers, p.name) && slices.Contains(order.addresses, at) && order.until.After(end) {
