@@ -19,7 +19,7 @@ import (
 // checks the tables of a FlowSpec router and of a blackhole (RTBH) router. It then checks that a
 // new protected block removes a blackhole route, and that a policy blackholes the target of a
 // detector's signal.
-func TestActionsEndToEnd(t *testing.T) {
+func TestEveryActionReachesRouters(t *testing.T) {
 	s := startSingle(t)
 	holes, err := bgprouter.NewRouter(bgprouter.Config{
 		Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 2}), 0), ASN: 65020, Unicast: []flowspec.Family{flowspec.IPv4, flowspec.IPv6},
@@ -28,7 +28,7 @@ func TestActionsEndToEnd(t *testing.T) {
 		t.Fatal(err)
 	}
 	runWitness(t, holes)
-	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "holes.yaml", fmt.Sprintf(`kind: Router
+	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "holes.yaml", fmt.Sprintf(`kind: Router
 name: holes
 address: 127.0.0.2
 port: %d
@@ -46,7 +46,7 @@ vectors: [tcp_flood]
 action: {rtbh: true}
 `, holes.Addr().Port())))
 
-	order := func(args ...string) { s.as("operator").mitigation(args...) }
+	order := func(args ...string) { s.as("operator").startMitigation(args...) }
 	order("--target", "203.0.113.209", "--discard", "--sample")
 	order("--target", "203.0.113.210", "--match", "proto udp", "--rate", "8Mbps")
 	order("--target", "203.0.113.212/31", "--rate", "5kpps", "--continue")
@@ -71,31 +71,31 @@ action: {rtbh: true}
 		"dst 2001:db8:a:9::2/128 => redirect-ip 2001:db8::7",
 		"dst 203.0.113.218/32 => mark 26",
 	)
-	waitHoles(t, holes, "2001:db8:a:9::3/128 over 100::66", "203.0.113.220/32 over 192.0.2.66", "203.0.113.221/32 over 192.0.2.66",
+	waitBlackholes(t, holes, "2001:db8:a:9::3/128 over 100::66", "203.0.113.220/32 over 192.0.2.66", "203.0.113.221/32 over 192.0.2.66",
 		"203.0.113.222/32 over 192.0.2.66", "203.0.113.223/32 over 192.0.2.66")
 
 	// The newly protected 203.0.113.222 loses its blackhole route, and the signal adds two.
-	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "edge.yaml", "kind: ProtectedBlock\nname: edge\npurpose: customer-edge\nprefixes: [203.0.113.222/32]\n"))
+	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "edge.yaml", "kind: ProtectedBlock\nname: edge\npurpose: customer-edge\nprefixes: [203.0.113.222/32]\n"))
 	s.as("detector").signal("send", "--attack", "flood", "--target", "203.0.113.230/31", "--vector", "tcp_flood")
-	waitHoles(t, holes, "2001:db8:a:9::3/128 over 100::66", "203.0.113.220/32 over 192.0.2.66", "203.0.113.221/32 over 192.0.2.66",
+	waitBlackholes(t, holes, "2001:db8:a:9::3/128 over 100::66", "203.0.113.220/32 over 192.0.2.66", "203.0.113.221/32 over 192.0.2.66",
 		"203.0.113.223/32 over 192.0.2.66", "203.0.113.230/32 over 192.0.2.66", "203.0.113.231/32 over 192.0.2.66")
 
-	rules := strings.Join(strings.Fields(s.as("admin").ok("rules", "--router", "holes", "-o", "wide")), " ")
+	rules := strings.Join(strings.Fields(s.as("admin").mustRun("rules", "--router", "holes", "-o", "wide")), " ")
 	if !strings.Contains(rules, "dst 203.0.113.220/32 => rtbh rtbh, M") || strings.Contains(rules, "flowspec") {
 		t.Errorf("rules --router holes = %q, want the RTBH route to 203.0.113.220/32 and no FlowSpec rule", rules)
 	}
-	s.as("operator").ok("mitigation", "withdraw-all", "--reason", "over")
+	s.as("operator").mustRun("mitigation", "withdraw-all", "--reason", "over")
 	s.waitTable()
-	waitHoles(t, holes)
+	waitBlackholes(t, holes)
 }
 
 // waitBlackholes waits until r has exactly the given blackhole routes, each with the communities
 // BLACKHOLE and NO_EXPORT.
-func waitHoles(t *testing.T, r *bgprouter.Router, want ...string) {
+func waitBlackholes(t *testing.T, r *bgprouter.Router, want ...string) {
 	t.Helper()
 	const blackhole, noExport = 0xffff029a, 0xffffff01 // RFC 7999 section 5, RFC 1997
 	var last string
-	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out waiting for the blackhole routes"))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out waiting for the blackhole routes"))
 	defer cancel()
 	err := r.Wait(ctx, func(table bgprouter.Table, _ []bgprouter.Session) bool {
 		var got []string

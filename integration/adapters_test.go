@@ -32,7 +32,7 @@ func docsPage(t *testing.T, name string) string {
 
 // docsExample returns the first fenced code block of language lang in a page of the manual, without
 // its indentation.
-func example(t *testing.T, name, lang string) string {
+func docsExample(t *testing.T, name, lang string) string {
 	t.Helper()
 	m := regexp.MustCompile("(?ms)^( *)```" + lang + "\n(.*?)^ *```$").FindStringSubmatch(docsPage(t, name))
 	if m == nil {
@@ -43,14 +43,14 @@ func example(t *testing.T, name, lang string) string {
 
 // restNode is a single node that serves the REST API and the webhooks configured in
 // docs/reference/webhooks.md.
-type rest struct {
+type restNode struct {
 	*single
 	url string
 }
 
-func startREST(t *testing.T) *rest {
+func startREST(t *testing.T) *restNode {
 	t.Helper()
-	r := &rest{}
+	r := &restNode{}
 	r.single = startSingleWith(t, func(s *single) string {
 		if err := os.Mkdir(filepath.Join(s.lab.Dir(), "secrets"), 0o700); err != nil {
 			t.Fatal(err)
@@ -59,7 +59,7 @@ func startREST(t *testing.T) *rest {
 		writeFile(t, s.lab, "secrets/scrubber", "correct-horse-battery\n")
 		listen := freePort(t)
 		r.url = "https://" + listen
-		file := example(t, "reference/webhooks.md", "yaml")
+		file := docsExample(t, "reference/webhooks.md", "yaml")
 		return strings.Replace(file[strings.Index(file, "secrets:"):], "127.0.0.1:7480", listen, 1)
 	})
 	return r
@@ -67,7 +67,7 @@ func startREST(t *testing.T) *rest {
 
 // client returns an HTTPS client with the certificate that the node created for role. If role is
 // empty, the client presents no certificate.
-func (r *rest) client(role string) *http.Client {
+func (r *restNode) client(role string) *http.Client {
 	r.t.Helper()
 	files := auth.FilesIn(filepath.Join(r.lab.Dir(), "n1", "pki", "operator"))
 	if role != "" {
@@ -87,9 +87,9 @@ func (r *rest) client(role string) *http.Client {
 
 // request sends an HTTP request as role, checks that the response has status code, and returns the
 // decoded JSON body. headers holds alternating names and values.
-func (r *rest) ask(role, method, path, body string, code int, headers ...string) map[string]any {
+func (r *restNode) request(role, method, path, body string, code int, headers ...string) map[string]any {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(r.t.Context(), waitTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, method, r.url+path, strings.NewReader(body))
 	if err != nil {
@@ -117,36 +117,36 @@ func (r *rest) ask(role, method, path, body string, code int, headers ...string)
 // TestHTTPWebhooksAndFastNetMonAnnounceRules checks that each interface other than gRPC can start
 // and end rules on the router: the REST API, the Alertmanager webhook, a signed webhook and the
 // FastNetMon script. It uses the examples from the manual.
-func TestAdapters(t *testing.T) {
+func TestHTTPWebhooksAndFastNetMonAnnounceRules(t *testing.T) {
 	r := startREST(t)
-	t.Run("HTTP", func(t *testing.T) { r.overHTTP() })
-	t.Run("Alertmanager", func(t *testing.T) { r.alertmanager() })
-	t.Run("a signed webhook", func(t *testing.T) { r.signed(t) })
-	t.Run("FastNetMon", func(t *testing.T) { r.fastNetMon(t) })
+	t.Run("HTTP", func(t *testing.T) { r.testRESTAPI() })
+	t.Run("Alertmanager", func(t *testing.T) { r.testAlertmanagerWebhook() })
+	t.Run("a signed webhook", func(t *testing.T) { r.testSignedWebhook(t) })
+	t.Run("FastNetMon", func(t *testing.T) { r.testFastNetMonScript(t) })
 }
 
-func (r *rest) overHTTP() {
+func (r *restNode) testRESTAPI() {
 	r.t.Helper()
-	r.ask("", http.MethodGet, "/v1/cluster", "", http.StatusUnauthorized)
-	r.ask("", http.MethodGet, "/openapi.json", "", http.StatusOK)
-	start := example(r.t, "reference/cli.md", "json")
-	r.ask("detector", http.MethodPost, "/v1/mitigations", start, http.StatusForbidden)
-	started := r.ask("operator", http.MethodPost, "/v1/mitigations", start, http.StatusOK)
+	r.request("", http.MethodGet, "/v1/cluster", "", http.StatusUnauthorized)
+	r.request("", http.MethodGet, "/openapi.json", "", http.StatusOK)
+	start := docsExample(r.t, "reference/cli.md", "json")
+	r.request("detector", http.MethodPost, "/v1/mitigations", start, http.StatusForbidden)
+	started := r.request("operator", http.MethodPost, "/v1/mitigations", start, http.StatusOK)
 	m, _ := started["mitigation"].(map[string]any)
 	r.waitTable("dst 203.0.113.10/32 proto udp sport 53 => rate 10Mbps")
-	r.ask("operator", http.MethodPost, fmt.Sprintf("/v1/mitigations/%s:withdraw", m["id"]), `{"request_id":"w","reason":"over"}`, http.StatusOK)
+	r.request("operator", http.MethodPost, fmt.Sprintf("/v1/mitigations/%s:withdraw", m["id"]), `{"request_id":"w","reason":"over"}`, http.StatusOK)
 	r.waitTable()
 }
 
 // dnsRules returns the rules that mitigate DNS amplification toward address.
-func dns(address string) []string {
+func dnsRules(address string) []string {
 	return []string{
 		"dst " + address + "/32 proto udp sport 53 => discard",
 		"dst " + address + "/32 proto udp frag any:is-fragment => discard",
 	}
 }
 
-func (r *rest) alertmanager() {
+func (r *restNode) testAlertmanagerWebhook() {
 	r.t.Helper()
 	now := time.Now().UTC()
 	post := func(status string, ends time.Time, token string, code int) {
@@ -154,17 +154,17 @@ func (r *rest) alertmanager() {
 		body := fmt.Sprintf(`{"version":"4","status":%[1]q,"alerts":[{"status":%[1]q,"labels":{"alertname":"DDoS","target":"203.0.113.11","vector":"dns_amplification"},
 			"annotations":{"bits_per_second":"4e9"},"startsAt":%[2]q,"endsAt":%[3]q,"fingerprint":"c0ffee"}]}`,
 			status, now.Format(time.RFC3339Nano), ends.Format(time.RFC3339Nano))
-		r.ask("", http.MethodPost, "/v1/webhooks/alertmanager", body, code, "Authorization", "Bearer "+token)
+		r.request("", http.MethodPost, "/v1/webhooks/alertmanager", body, code, "Authorization", "Bearer "+token)
 	}
 	post("firing", time.Time{}, "token-of-somebody-else", http.StatusUnauthorized)
 	post("firing", time.Time{}, "token-of-the-alertmanager", http.StatusOK)
-	r.waitTable(dns("203.0.113.11")...)
+	r.waitTable(dnsRules("203.0.113.11")...)
 	post("firing", time.Time{}, "token-of-the-alertmanager", http.StatusOK)
 	post("resolved", now.Add(time.Minute), "token-of-the-alertmanager", http.StatusOK)
 	r.waitTable()
 }
 
-func (r *rest) signed(t *testing.T) {
+func (r *restNode) testSignedWebhook(t *testing.T) {
 	t.Helper()
 	key := []byte("correct-horse-battery")
 	// The signature in the manual's example was computed with openssl. Sign must produce the same.
@@ -177,36 +177,36 @@ func (r *rest) signed(t *testing.T) {
 		t.Errorf("the signature in the page is %s, want %s", text[2], got)
 	}
 	// The timestamp is too old.
-	r.ask("", http.MethodPost, "/v1/webhooks/scrubber", body, http.StatusUnauthorized, signing.TimestampHeader, text[1], signing.SignatureHeader, text[2])
+	r.request("", http.MethodPost, "/v1/webhooks/scrubber", body, http.StatusUnauthorized, signing.TimestampHeader, text[1], signing.SignatureHeader, text[2])
 	stamp := func() string {
 		now := time.Now()
 		return fmt.Sprintf("%d.%09d", now.Unix(), now.Nanosecond())
 	}
 	first := stamp()
-	r.ask("", http.MethodPost, "/v1/webhooks/scrubber", body, http.StatusOK, signing.TimestampHeader, first, signing.SignatureHeader, signing.Sign(key, first, []byte(body)))
-	r.waitTable(dns("203.0.113.30")...)
+	r.request("", http.MethodPost, "/v1/webhooks/scrubber", body, http.StatusOK, signing.TimestampHeader, first, signing.SignatureHeader, signing.Sign(key, first, []byte(body)))
+	r.waitTable(dnsRules("203.0.113.30")...)
 	// A replayed request is rejected.
-	r.ask("", http.MethodPost, "/v1/webhooks/scrubber", body, http.StatusUnauthorized, signing.TimestampHeader, first, signing.SignatureHeader, signing.Sign(key, first, []byte(body)))
+	r.request("", http.MethodPost, "/v1/webhooks/scrubber", body, http.StatusUnauthorized, signing.TimestampHeader, first, signing.SignatureHeader, signing.Sign(key, first, []byte(body)))
 	over := func() {
 		t.Helper()
 		end, last := `{"events":[{"id":"e-17","state":"end"}]}`, stamp()
-		r.ask("", http.MethodPost, "/v1/webhooks/scrubber", end, http.StatusOK, signing.TimestampHeader, last, signing.SignatureHeader, signing.Sign(key, last, []byte(end)))
+		r.request("", http.MethodPost, "/v1/webhooks/scrubber", end, http.StatusOK, signing.TimestampHeader, last, signing.SignatureHeader, signing.Sign(key, last, []byte(end)))
 		r.waitTable()
 	}
 	over()
-	r.script(t, "reference/webhooks.md")
-	r.waitTable(dns("203.0.113.30")...)
+	r.runCurlExample(t, "reference/webhooks.md")
+	r.waitTable(dnsRules("203.0.113.30")...)
 	over()
-	r.ask("detector", http.MethodPost, "/v1/webhooks/flowmon", `{"event":"x","targets":"203.0.113.40"}`, http.StatusForbidden)
+	r.request("detector", http.MethodPost, "/v1/webhooks/flowmon", `{"event":"x","targets":"203.0.113.40"}`, http.StatusForbidden)
 }
 
 // runCurlExample runs the first shell example of a page, with its curl commands directed at this
 // node.
-func (r *rest) script(t *testing.T, page string) {
+func (r *restNode) runCurlExample(t *testing.T, page string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out"))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out"))
 	defer cancel()
-	text := strings.ReplaceAll(example(t, page, "sh"), "https://127.0.0.1:7480", r.url)
+	text := strings.ReplaceAll(docsExample(t, page, "sh"), "https://127.0.0.1:7480", r.url)
 	cmd := exec.CommandContext(ctx, "sh", "-ec", strings.ReplaceAll(text, "curl ", "curl --silent --show-error --fail-with-body "))
 	cmd.Dir = filepath.Join(r.lab.Dir(), "n1", "pki", "operator")
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -216,9 +216,9 @@ func (r *rest) script(t *testing.T, page string) {
 
 // testFastNetMonScript runs the manual's notify script as FastNetMon does: through a shell, with a
 // recorded attack report on standard input.
-func (r *rest) fastNetMon(t *testing.T) {
+func (r *restNode) testFastNetMonScript(t *testing.T) {
 	t.Helper()
-	script := example(t, "guide/flows.md", "bash")
+	script := docsExample(t, "guide/flows.md", "bash")
 	for old, now := range map[string]string{
 		"exec tidegate ": "exec " + binary + " ", "/var/lib/tidegate-fastnetmon": filepath.Join(r.lab.Dir(), "fastnetmon"),
 		"192.0.2.1:7400,192.0.2.2:7400,192.0.2.3:7400": r.api, "/etc/tidegate/fastnetmon": filepath.Join(r.lab.Dir(), "n1", "pki", "detector"),
@@ -234,7 +234,7 @@ func (r *rest) fastNetMon(t *testing.T) {
 	}
 	call := func(text, args string) {
 		t.Helper()
-		ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out"))
+		ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out"))
 		defer cancel()
 		cmd := exec.CommandContext(ctx, "sh", "-c", path+" "+args)
 		if text != "" {
@@ -249,7 +249,7 @@ func (r *rest) fastNetMon(t *testing.T) {
 		}
 	}
 	call("dns-ban", "203.0.113.10 incoming 430 ban")
-	r.waitTable(dns("203.0.113.10")...)
+	r.waitTable(dnsRules("203.0.113.10")...)
 	call("dns-attack_details", "203.0.113.10 incoming 430 attack_details")
 	call("", "203.0.113.10 incoming 430 unban")
 	r.waitTable()

@@ -21,7 +21,7 @@ import (
 // the configuration files from docs/reference/webhooks.md, but with shorter intervals. One
 // Alertmanager authenticates with a token, the other with a certificate. The router must get rules
 // when alerts fire, and lose them when the alerts resolve.
-func TestAlertmanager(t *testing.T) {
+func TestAlertmanagerWebhookStartsAndEndsRules(t *testing.T) {
 	for _, program := range []string{"prometheus", "prometheus-alertmanager"} {
 		if _, err := exec.LookPath(program); err != nil {
 			routers.Missing(t, "the Debian package "+program)
@@ -48,36 +48,36 @@ func TestAlertmanager(t *testing.T) {
 		metrics.Store(lines.String())
 	}
 
-	r.as("admin").ok("pki", "issue", "detector/prometheus", "--dir", filepath.Join(r.lab.Dir(), "n1", "pki", "authority"), "--out", filepath.Join(r.lab.Dir(), "tidegate"))
+	r.as("admin").mustRun("pki", "issue", "detector/prometheus", "--dir", filepath.Join(r.lab.Dir(), "n1", "pki", "authority"), "--out", filepath.Join(r.lab.Dir(), "tidegate"))
 	operator := filepath.Join(r.lab.Dir(), "n1", "pki", "operator")
-	withToken = edited(t, withToken, "https://n1.example.net:7480", r.url, "group_interval: 5s", "group_interval: 1s",
+	withToken = mustReplace(t, withToken, "https://n1.example.net:7480", r.url, "group_interval: 5s", "group_interval: 1s",
 		"/etc/alertmanager/tidegate-token", filepath.Join(r.lab.Dir(), "secrets", "alertmanager"), "/etc/alertmanager/tidegate-ca.pem", filepath.Join(operator, "ca.pem"))
 	head, _, _ := strings.Cut(withToken, "        http_config:\n")
-	withCertificate := edited(t, head+certificate, "/webhooks/alertmanager", "/webhooks/alertmanager-certificate", "/etc/alertmanager/tidegate/", filepath.Join(r.lab.Dir(), "tidegate")+"/")
+	withCertificate := mustReplace(t, head+certificate, "/webhooks/alertmanager", "/webhooks/alertmanager-certificate", "/etc/alertmanager/tidegate/", filepath.Join(r.lab.Dir(), "tidegate")+"/")
 	ports := []string{freePort(t), freePort(t)}
 	for i, file := range []string{withToken, withCertificate} {
 		name := fmt.Sprintf("alertmanager%d", i)
-		r.run(name, "prometheus-alertmanager", "--config.file="+writeFile(t, r.lab, name+".yml", file), "--storage.path="+filepath.Join(r.lab.Dir(), name),
+		r.startProcess(name, "prometheus-alertmanager", "--config.file="+writeFile(t, r.lab, name+".yml", file), "--storage.path="+filepath.Join(r.lab.Dir(), name),
 			"--web.listen-address="+ports[i], "--cluster.listen-address=")
 	}
 	writeFile(t, r.lab, "attacks.rules.yml", rules)
-	prometheus = edited(t, prometheus, "scrape_interval: 5s, evaluation_interval: 5s", "scrape_interval: 1s, evaluation_interval: 1s",
+	prometheus = mustReplace(t, prometheus, "scrape_interval: 5s, evaluation_interval: 5s", "scrape_interval: 1s, evaluation_interval: 1s",
 		"127.0.0.1:9100", strings.TrimPrefix(exporter.URL, "http://"), `"127.0.0.1:9093"`, fmt.Sprintf("%q, %q", ports[0], ports[1]))
-	r.run("prometheus", "prometheus", "--config.file="+writeFile(t, r.lab, "prometheus.yml", prometheus), "--storage.tsdb.path="+filepath.Join(r.lab.Dir(), "prometheus"),
+	r.startProcess("prometheus", "prometheus", "--config.file="+writeFile(t, r.lab, "prometheus.yml", prometheus), "--storage.tsdb.path="+filepath.Join(r.lab.Dir(), "prometheus"),
 		"--web.listen-address="+freePort(t))
 
 	attacked("203.0.113.10")
-	r.waitTable(dns("203.0.113.10")...)
+	r.waitTable(dnsRules("203.0.113.10")...)
 	attacked("203.0.113.10", "203.0.113.11")
-	r.waitTable(append(dns("203.0.113.10"), dns("203.0.113.11")...)...)
+	r.waitTable(append(dnsRules("203.0.113.10"), dnsRules("203.0.113.11")...)...)
 	attacked()
 	r.waitTable()
-	eventually(t, "both webhooks have received requests and answered all with status 200", r.onlyGoodAnswers)
+	eventually(t, "both webhooks have received requests and answered all with status 200", r.checkWebhookMetrics)
 }
 
 // mustReplace applies pairs of old and new strings to text. It fails the test if an old string does
 // not occur.
-func edited(t *testing.T, text string, pairs ...string) string {
+func mustReplace(t *testing.T, text string, pairs ...string) string {
 	t.Helper()
 	for i := 0; i+1 < len(pairs); i += 2 {
 		if !strings.Contains(text, pairs[i]) {
@@ -89,7 +89,7 @@ func edited(t *testing.T, text string, pairs ...string) string {
 }
 
 // startProcess starts a program in the node's lab.
-func (r *rest) run(name string, argv ...string) {
+func (r *restNode) startProcess(name string, argv ...string) {
 	r.t.Helper()
 	if _, err := r.lab.Start(name, argv...); err != nil {
 		r.t.Fatal(err)
@@ -98,7 +98,7 @@ func (r *rest) run(name string, argv ...string) {
 
 // checkWebhookMetrics returns an error unless the node's metrics show that both Alertmanager
 // webhooks received requests, and that every response had status 200.
-func (r *rest) onlyGoodAnswers(ctx context.Context) error {
+func (r *restNode) checkWebhookMetrics(ctx context.Context) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+r.http+"/metrics", nil)
 	if err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 
 // TestLinkAttackPagesUntilItEnds checks that an attack on a link address creates an alert of
 // severity "page" in a real Alertmanager, and that the alert is resolved when the attack ends.
-func TestPeopleOnCall(t *testing.T) {
+func TestLinkAttackPagesUntilItEnds(t *testing.T) {
 	if _, err := exec.LookPath("prometheus-alertmanager"); err != nil {
 		routers.Missing(t, "the Debian package prometheus-alertmanager")
 	}
@@ -53,6 +53,6 @@ func TestPeopleOnCall(t *testing.T) {
 	detector := s.as("detector")
 	detector.run("signal", "send", "--attack", "a1", "--vector", "ntp_amplification", "--target", "203.0.113.5", "--bps", "42G")
 	shows("Alertmanager has a page for the attacked customer", "University A")
-	detector.ok("signal", "end", "--attack", "a1", "--seq", "2")
+	detector.mustRun("signal", "end", "--attack", "a1", "--seq", "2")
 	shows("the page is resolved after the attack", "")
 }

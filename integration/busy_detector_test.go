@@ -21,19 +21,19 @@ import (
 // most 2 GiB, and another detector's attacks must each be mitigated within a second.
 //
 //suite:slow
-func TestBusyDetector(t *testing.T) {
+func TestSignalFloodDoesNotDelayOtherDetector(t *testing.T) {
 	s := startSingle(t)
 	s.issue("detector/busy", "busy")
 	admin := s.as("admin")
-	admin.ok("apply", "-f", writeFile(t, s.lab, "defaults.yaml", admin.ok("policy", "defaults")))
-	admin.ok("apply", "-f", writeFile(t, s.lab, "two.yaml", "kind: Customer\nid: other\nofficial: [20.0.0.0/14]\n---\nkind: Customer\nid: busy\nofficial: [24.0.0.0/14]\n"))
-	as := func(name string) attacks {
-		c, err := client.New(client.Config{Servers: []string{s.api}, TLSDir: filepath.Join(s.lab.Dir(), "n1", "pki", name), Patience: patience})
+	admin.mustRun("apply", "-f", writeFile(t, s.lab, "defaults.yaml", admin.mustRun("policy", "defaults")))
+	admin.mustRun("apply", "-f", writeFile(t, s.lab, "two.yaml", "kind: Customer\nid: other\nofficial: [20.0.0.0/14]\n---\nkind: Customer\nid: busy\nofficial: [24.0.0.0/14]\n"))
+	as := func(name string) bulkDetector {
+		c, err := client.New(client.Config{Servers: []string{s.api}, TLSDir: filepath.Join(s.lab.Dir(), "n1", "pki", name), Patience: waitTimeout})
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = c.Close() })
-		return attacks{c}
+		return bulkDetector{c}
 	}
 	busy, other := as("busy"), as("detector")
 

@@ -28,33 +28,33 @@ const (
 	nodeASN = 65001
 	// waitTimeout bounds every wait for an event that should happen soon. It is generous because
 	// the machine may be busy, and is not a latency requirement.
-	patience = time.Minute
+	waitTimeout = time.Minute
 	// pollInterval is the time between two checks of a condition.
-	look = 50 * time.Millisecond
+	pollInterval = 50 * time.Millisecond
 )
 
 // member is one node of a cluster under test.
 type member struct {
-	id       string
-	address  netip.Addr // also its BGP router ID
-	api      string
-	http     string
-	raft     string
-	file     string
-	process  *routers.Process
-	restarts int
-	more     string // appended to this node's configuration file
+	id          string
+	address     netip.Addr // also its BGP router ID
+	api         string
+	http        string
+	raft        string
+	file        string
+	process     *routers.Process
+	restarts    int
+	extraConfig string // appended to this node's configuration file
 }
 
 // cluster is a set of real node processes and the routers that receive their rules.
 type cluster struct {
-	t       *testing.T
-	lab     *routers.Lab
-	members []*member
-	routers []routers.Router
-	witness *bgprouter.Router // an in-process router that records every UPDATE
-	more    string            // appended to each node's configuration file
-	program []string          // the command that starts a node; binary if nil
+	t           *testing.T
+	lab         *routers.Lab
+	members     []*member
+	routers     []routers.Router
+	witness     *bgprouter.Router // an in-process router that records every UPDATE
+	extraConfig string            // appended to each node's configuration file
+	program     []string          // the command that starts a node; binary if nil
 }
 
 const nodeFile = `node: %[1]s
@@ -100,7 +100,7 @@ func startCluster(t *testing.T) *cluster {
 func startClusterWith(t *testing.T, speakers string) *cluster {
 	t.Helper()
 	c := newCluster(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	var err error
 	if c.routers, err = c.lab.StartRouters(ctx); err != nil {
@@ -108,8 +108,8 @@ func startClusterWith(t *testing.T, speakers string) *cluster {
 	}
 	c.startWitness()
 	c.startNodes(speakers)
-	c.as("admin").ok("apply", "-f", c.write("inventory.yaml", inventory), "--reason", "first inventory")
-	c.as("admin").ok("apply", "-f", c.write("routers.yaml", c.routerDocuments()), "--reason", "routers")
+	c.as("admin").mustRun("apply", "-f", c.write("inventory.yaml", inventory), "--reason", "first inventory")
+	c.as("admin").mustRun("apply", "-f", c.write("routers.yaml", c.routerDocuments()), "--reason", "routers")
 	c.waitSessions(c.members...)
 	return c
 }
@@ -135,13 +135,13 @@ func newCluster(t *testing.T) *cluster {
 // startNodes issues the certificates, writes the configuration files and starts the nodes.
 func (c *cluster) startNodes(speakers string) {
 	c.t.Helper()
-	c.certificates()
+	c.issueCertificates()
 	section := "cluster:\n  name: lab\n  raft: %s\n  members:\n"
 	for _, m := range c.members {
 		section += fmt.Sprintf("    - {id: %s, raft: %q, api: %q}\n", m.id, m.raft, m.api)
 	}
 	for _, m := range c.members {
-		m.file = c.write(m.id+".yaml", fmt.Sprintf(nodeFile, m.id, m.address, m.api, m.http, speakers)+fmt.Sprintf(section, m.raft)+c.more+m.more)
+		m.file = c.write(m.id+".yaml", fmt.Sprintf(nodeFile, m.id, m.address, m.api, m.http, speakers)+fmt.Sprintf(section, m.raft)+c.extraConfig+m.extraConfig)
 		c.start(m)
 	}
 }
@@ -178,14 +178,14 @@ func runWitness(t *testing.T, w *bgprouter.Router) {
 
 // issueCertificates uses the pki commands to create a certificate authority and a certificate for
 // each node and each role.
-func (c *cluster) certificates() {
+func (c *cluster) issueCertificates() {
 	c.t.Helper()
-	c.ok("pki", "init", "--dir", "authority", "--cluster", "lab")
+	c.mustRun("pki", "init", "--dir", "authority", "--cluster", "lab")
 	for _, m := range c.members {
-		c.ok("pki", "issue", "member/"+m.id, "--dir", "authority", "--host", m.address.String(), "--out", m.id+"/tls")
+		c.mustRun("pki", "issue", "member/"+m.id, "--dir", "authority", "--host", m.address.String(), "--out", m.id+"/tls")
 	}
 	for _, role := range []string{"admin", "operator", "detector", "viewer"} {
-		c.ok("pki", "issue", role+"/test", "--dir", "authority", "--out", role)
+		c.mustRun("pki", "issue", role+"/test", "--dir", "authority", "--out", role)
 	}
 }
 
@@ -242,9 +242,9 @@ max_prefix: 3000
 `
 
 // mustRun runs a tidegate command that needs no server, and fails the test unless it exits with 0.
-func (c *cluster) ok(args ...string) {
+func (c *cluster) mustRun(args ...string) {
 	c.t.Helper()
-	(&cli{t: c.t, lab: c.lab}).ok(args...)
+	(&cli{t: c.t, lab: c.lab}).mustRun(args...)
 }
 
 // as returns a command line client that uses the certificate of role, with all nodes as servers.
@@ -267,7 +267,7 @@ type cli struct {
 // run runs one command and waits for it to exit.
 func (c *cli) run(args ...string) routers.Result {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	r, err := c.lab.Run(ctx, []string{"TIDEGATE_SERVER=" + strings.Join(c.servers, ","), "TIDEGATE_TLS_DIR=" + c.tlsDir},
 		append([]string{binary}, args...)...)
@@ -280,7 +280,7 @@ func (c *cli) run(args ...string) routers.Result {
 // mustRun runs a command, fails the test unless it exits with 0, and returns its standard output.
 // It retries on exit code 5 (unavailable), because a command waits only 5 s for a leader, and an
 // election may take longer on a busy machine.
-func (c *cli) ok(args ...string) string {
+func (c *cli) mustRun(args ...string) string {
 	c.t.Helper()
 	var r routers.Result
 	eventually(c.t, "the cluster is available for tidegate "+strings.Join(args, " "), func(context.Context) error {
@@ -312,9 +312,9 @@ func (c *cli) signal(args ...string) {
 }
 
 // readJSON runs a command with "-o json" and decodes its output into out.
-func (c *cli) read(out any, args ...string) {
+func (c *cli) readJSON(out any, args ...string) {
 	c.t.Helper()
-	text := c.ok(append(args, "-o", "json")...)
+	text := c.mustRun(append(args, "-o", "json")...)
 	if err := json.Unmarshal([]byte(text), out); err != nil {
 		c.t.Fatalf("tidegate %s: invalid JSON: %v in %q", strings.Join(args, " "), err, text)
 	}
@@ -322,10 +322,10 @@ func (c *cli) read(out any, args ...string) {
 
 // startMitigation starts a manual mitigation and returns its ID. It passes --at-once, so that all
 // routers get the rule even if it would otherwise be tried on one router first.
-func (c *cli) mitigation(args ...string) string {
+func (c *cli) startMitigation(args ...string) string {
 	c.t.Helper()
 	var r struct{ Mitigation struct{ ID string } }
-	c.read(&r, append([]string{"mitigation", "start", "--reason", "test", "--at-once"}, args...)...)
+	c.readJSON(&r, append([]string{"mitigation", "start", "--reason", "test", "--at-once"}, args...)...)
 	if r.Mitigation.ID == "" {
 		c.t.Fatalf("mitigation start %q printed no id", args)
 	}
@@ -342,7 +342,7 @@ func (c *cli) status(out any) {
 }
 
 // clusterStatus is the JSON output of "cluster status".
-type statusOf struct {
+type clusterStatus struct {
 	Leader string
 	Nodes  []struct {
 		ID           string
@@ -354,7 +354,7 @@ type statusOf struct {
 }
 
 // peerList is the JSON output of "peers".
-type peersOf struct {
+type peerList struct {
 	Peers []struct{ Node, Router, State string }
 }
 
@@ -362,8 +362,8 @@ type peersOf struct {
 func (c *cluster) waitSessions(nodes ...*member) {
 	c.t.Helper()
 	eventually(c.t, "all sessions established", func(context.Context) error {
-		var p peersOf
-		c.as("viewer").read(&p, "peers")
+		var p peerList
+		c.as("viewer").readJSON(&p, "peers")
 		up := make(map[string]int)
 		for _, s := range p.Peers {
 			if s.State == "established" {
@@ -384,7 +384,7 @@ func (c *cluster) leader() *member {
 	c.t.Helper()
 	var found *member
 	eventually(c.t, "a leader is elected", func(context.Context) error {
-		var s statusOf
+		var s clusterStatus
 		c.as("viewer").status(&s)
 		for _, m := range c.members {
 			if m.id == s.Leader {
@@ -401,9 +401,9 @@ func (c *cluster) leader() *member {
 // the awaited condition.
 func eventually(t testing.TB, what string, cond func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), waitTimeout, errors.New("timed out"))
 	defer cancel()
-	if err := routers.Until(ctx, look, cond); err != nil {
+	if err := routers.Until(ctx, pollInterval, cond); err != nil {
 		t.Fatalf("waiting until %s: %v", what, err)
 	}
 }
@@ -414,13 +414,13 @@ func (c *cluster) waitTables(texts []string, from ...*member) {
 	c.t.Helper()
 	rules := parseRules(c.t, texts)
 	for _, r := range c.routers {
-		want := expected(r, rules, from)
+		want := expectedPaths(r, rules, from)
 		eventually(c.t, r.Name()+" has the expected rules", func(ctx context.Context) error {
 			got, err := r.Table(ctx)
 			if err != nil {
 				return err
 			}
-			if err := spared(got); err != nil {
+			if err := checkDestinations(got); err != nil {
 				c.t.Errorf("%s: %v", r.Name(), err)
 			}
 			if diff := cmp.Diff(want, got, anyOrder()...); diff != "" {
@@ -432,7 +432,7 @@ func (c *cluster) waitTables(texts []string, from ...*member) {
 }
 
 // expectedPaths returns the paths that r should show if each member in from announces all of rules.
-func expected(r routers.Router, rules []flowspec.Rule, from []*member) []routers.Seen {
+func expectedPaths(r routers.Router, rules []flowspec.Rule, from []*member) []routers.Seen {
 	var out []routers.Seen
 	for _, rule := range rules {
 		for _, m := range from {
@@ -474,7 +474,7 @@ func anyOrder() []cmp.Option {
 
 // checkDestinations returns an error if a rule has no destination, overlaps a protected prefix, or
 // is outside all official prefixes. The prefixes are copied by hand from inventory.
-func spared(seen []routers.Seen) error {
+func checkDestinations(seen []routers.Seen) error {
 	for _, s := range seen {
 		d, ok := s.Rule.Match.Destination()
 		if !ok {

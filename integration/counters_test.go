@@ -59,11 +59,11 @@ max_prefix: 3000
 // cannot be polled must be reported as unknown, and no output may contain a password.
 //
 //suite:slow
-func TestPolledCounters(t *testing.T) {
+func TestRuleCountersPolledBySNMPAndGNMI(t *testing.T) {
 	if _, err := exec.LookPath("snmpd"); err != nil {
 		routers.Missing(t, "the Debian package snmpd")
 	}
-	s := newStreet(t)
+	s := newTrafficLab(t)
 	start := func(name string, argv ...string) *routers.Process {
 		p, err := s.edge.Start(name, argv...)
 		if err != nil {
@@ -104,7 +104,7 @@ func TestPolledCounters(t *testing.T) {
 	for host, args := range [][]string{
 		{"proto udp dport >=1024", "--discard"}, {"proto udp", "--rate", "1Mbps"}, {"proto udp", "--discard"}, {"proto udp dport 5000", "--discard"},
 	} {
-		c.ok(append([]string{"mitigation", "start", "--target", fmt.Sprint("203.0.113.", 10+host), "--reason", "test", "--at-once", "--match"}, args...)...)
+		c.mustRun(append([]string{"mitigation", "start", "--target", fmt.Sprint("203.0.113.", 10+host), "--reason", "test", "--at-once", "--match"}, args...)...)
 	}
 
 	// Per second and host, which is 4 Mbit/s with the IP and UDP headers.
@@ -139,7 +139,7 @@ func TestPolledCounters(t *testing.T) {
 					}
 				}
 			}
-			c.read(&list, "rules")
+			c.readJSON(&list, "rules")
 			got := map[string]string{}
 			for _, r := range list.Rules {
 				for _, e := range r.Evidence {
@@ -149,7 +149,7 @@ func TestPolledCounters(t *testing.T) {
 				}
 			}
 			if diff := cmp.Diff(want, got); diff != "" {
-				return fmt.Errorf("(-want +got)\n%s%s", diff, c.ok("router", "counters"))
+				return fmt.Errorf("(-want +got)\n%s%s", diff, c.mustRun("router", "counters"))
 			}
 			return nil
 		})

@@ -28,24 +28,24 @@ func TestDemoKeep(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeoutCause(t.Context(), 10*patience, errors.New("the demo takes too long"))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), 10*waitTimeout, errors.New("the demo takes too long"))
 	defer cancel()
 	var kept []string
 	instructions := regexp.MustCompile(`(?s)checks passed.*(https://\S+).*TIDEGATE_SERVER=(\S+).*TIDEGATE_TLS_DIR=(\S+).*Ctrl-C`)
 	for kept == nil {
 		printed := strings.Join(demo.Tail(200), "\n")
-		if err := errors.Join(demo.Check(), sleep.For(ctx, look)); err != nil {
+		if err := errors.Join(demo.Check(), sleep.For(ctx, pollInterval)); err != nil {
 			t.Fatalf("%v\n%s", err, printed)
 		}
 		kept = instructions.FindStringSubmatch(printed)
 	}
 	admin := &cli{t: t, lab: l, servers: strings.Split(kept[2], ","), tlsDir: kept[3]}
-	if out := admin.ok("desk"); !strings.Contains(out, "https://127.0.0.") {
+	if out := admin.mustRun("desk"); !strings.Contains(out, "https://127.0.0.") {
 		t.Errorf("tidegate desk printed %q, want a URL on a loopback address", out)
 	}
 
 	b := openBrowser(t)
-	b.look(1440, "light")
+	b.setDisplay(1440, "light")
 	b.run(chromedp.Navigate(kept[1]), chromedp.Click(chromedp.CSS("main button")), chromedp.WaitVisible(chromedp.CSS("#pulse")))
 	eventually(t, "the home page shows the attacks", func(context.Context) error {
 		page := b.text("main")
@@ -61,13 +61,13 @@ func TestDemoKeep(t *testing.T) {
 		if err := sleep.For(ctx, untilCurvesShow); err != nil {
 			t.Fatal(err)
 		}
-		b.keep("web-ui")
+		b.screenshot("web-ui")
 		b.run(chromedp.Click(chromedp.Search(`//a[contains(., "DNS amplification")]`)), chromedp.WaitVisible(chromedp.CSS("#ask-mark")))
-		b.keep("incident")
+		b.screenshot("incident")
 		report := filepath.Join(l.Dir(), "report.html")
-		admin.ok("report", "--since", "1h", "--overview", "-f", report)
+		admin.mustRun("report", "--since", "1h", "--overview", "-f", report)
 		b.run(chromedp.Navigate("file://" + report))
-		b.keep("report")
+		b.screenshot("report")
 	}
 
 	if code, err := demo.Stop(ctx); err != nil || code != 0 {

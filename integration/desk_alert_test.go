@@ -35,7 +35,7 @@ const pagedDocuments = `{kind: Customer, id: trial, name: Trial College, officia
 // view an access list. The browser uses a follower in a cluster of three nodes.
 //
 //suite:slow
-func TestDeskFromAlert(t *testing.T) {
+func TestDeskAlertLinkLeadsToRemedy(t *testing.T) {
 	var links sync.Map // the URL in the first paging alert, by customer
 	pager := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		var alerts []struct {
@@ -50,8 +50,8 @@ func TestDeskFromAlert(t *testing.T) {
 		}
 	}))
 	t.Cleanup(pager.Close)
-	c := &cluster{t: t, lab: newLab(t, routers.NewLocal), more: fmt.Sprintf("alerts: {alertmanager: [%q]}\n", pager.URL)}
-	w := &walk{checker: axe(t), b: openBrowser(t), watchedNetwork: startWatchedCluster(c, pagedDocuments)}
+	c := &cluster{t: t, lab: newLab(t, routers.NewLocal), extraConfig: fmt.Sprintf("alerts: {alertmanager: [%q]}\n", pager.URL)}
+	w := &operatorSession{axeScript: axeScript(t), b: openBrowser(t), watchedNetwork: startWatchedCluster(c, pagedDocuments)}
 	w.node = w.members[(slices.Index(w.members, w.leader())+1)%len(w.members)]
 	w.b.signInAs(w.on(w.node, "admin"))
 	floods := map[string]int{trialHost: 123, labHost: 11211, schoolLink: 389}
@@ -61,7 +61,7 @@ func TestDeskFromAlert(t *testing.T) {
 	w.startCollectors()
 	w.waitDetection("the customers are watched", func(d *pb.GetDetectionResponse) bool { return d.GetWatched() == 3 })
 	for target, port := range floods {
-		w.send("flood "+target, target, answers(port))
+		w.send("flood "+target, target, amplificationFlood(port))
 	}
 
 	follow := func(customer, button, next string) string {
@@ -77,8 +77,8 @@ func TestDeskFromAlert(t *testing.T) {
 		if !strings.HasPrefix(link.Path, "/incidents/I") {
 			t.Fatalf("the alert for %s links to %s, want a path that begins with /incidents/I", customer, link)
 		}
-		w.shows(link.Path, "Needs you", button)
-		w.looks("paged-"+customer, link.Path)
+		w.waitPage(link.Path, "Needs you", button)
+		w.checkLayout("paged-"+customer, link.Path)
 		w.b.run(chromedp.Click(chromedp.CSS("#status .b")), chromedp.WaitVisible(chromedp.CSS(next)))
 		return link.Path
 	}
@@ -91,10 +91,10 @@ func TestDeskFromAlert(t *testing.T) {
 	w.waitRules(trialHost, "sport 123")
 
 	follow("school", "Signature and access list", "#suggested")
-	w.b.says("main", "sport 389", "Access list for")
+	w.b.wantText("main", "sport 389", "Access list for")
 
-	w.attackOn(trialHost, func(a *pb.Attack) bool { return a.GetStatus() == "protected" })
-	w.shows(trial, "Protected", "Withdraw M", "Offered: NTP amplification", "All traffic that reaches the line")
-	w.looks("protected", trial+"?range=5m")
-	w.b.complained()
+	w.waitAttack(trialHost, func(a *pb.Attack) bool { return a.GetStatus() == "protected" })
+	w.waitPage(trial, "Protected", "Withdraw M", "Offered: NTP amplification", "All traffic that reaches the line")
+	w.checkLayout("protected", trial+"?range=5m")
+	w.b.checkConsoleErrors()
 }

@@ -19,10 +19,10 @@ import (
 
 // waitStaleWarning waits until the page's warning that it is out of date becomes visible. The
 // element always exists, so the function checks its visibility.
-func (b *tab) late() {
+func (b *browserTab) waitStaleWarning() {
 	b.t.Helper()
 	eventually(b.t, "the page warns that it is out of date", func(context.Context) error {
-		if seen := ask(b, chromedp.Evaluate[string](`getComputedStyle(document.querySelector(".late")).visibility`)); seen != "visible" {
+		if seen := browserResult(b, chromedp.Evaluate[string](`getComputedStyle(document.querySelector(".late")).visibility`)); seen != "visible" {
 			return errors.New(seen)
 		}
 		return nil
@@ -30,14 +30,14 @@ func (b *tab) late() {
 }
 
 // waitNextEvent waits until a server-sent event changes the time that the page shows.
-func (b *tab) nextEvent() {
+func (b *browserTab) waitNextEvent() {
 	b.t.Helper()
 	b.run(chromedp.WaitVisible(chromedp.Search(fmt.Sprintf(`//*[@id="pulse"]//time[. != %q]`, b.text("#pulse time")))))
 }
 
 // signInBehindProxy signs the browser in through a reverse proxy to the web UI at the URL at. The
 // proxy first passes each request for path to answer, which reports whether it has responded.
-func (b *tab) signInBehindProxy(s *single, at, path string, answer func(http.ResponseWriter, *http.Request) bool) {
+func (b *browserTab) signInBehindProxy(s *single, at, path string, answer func(http.ResponseWriter, *http.Request) bool) {
 	b.t.Helper()
 	node, err := url.Parse(at)
 	if err != nil {
@@ -56,7 +56,7 @@ func (b *tab) signInBehindProxy(s *single, at, path string, answer func(http.Res
 		proxy.CloseClientConnections()
 		proxy.Close()
 	})
-	link := strings.Fields(s.as("admin").ok("desk"))
+	link := strings.Fields(s.as("admin").mustRun("desk"))
 	b.run(chromedp.Navigate(strings.Replace(link[len(link)-1], at, proxy.URL, 1)), chromedp.Click(chromedp.CSS("main button")), chromedp.WaitVisible(chromedp.CSS("#pulse")))
 }
 
@@ -65,29 +65,29 @@ func (b *tab) signInBehindProxy(s *single, at, path string, answer func(http.Res
 // names the role that the user lacks.
 //
 //suite:slow
-func TestDeskHonest(t *testing.T) {
+func TestDeskReportsStalePagesAndDeniedActions(t *testing.T) {
 	s, b, at := startDesk(t, "admin")
-	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "safeguards.yaml", "kind: Safeguards\nname: default\napproval_addresses: 1\n"))
+	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "safeguards.yaml", "kind: Safeguards\nname: default\napproval_addresses: 1\n"))
 
 	t.Run("another approver was faster", func(t *testing.T) {
 		b.t = t
 		s.as("operator").run("mitigation", "start", "--target", "203.0.113.20", "--discard", "--reason", "ticket 4711")
 		b.run(chromedp.Navigate(at+"/approvals"), chromedp.WaitVisible(chromedp.CSS("#yes-M1")))
 		// Disable live updates, which would otherwise remove the button at once.
-		ask(b, chromedp.Evaluate[bool](`document.querySelector("#main").id = "", true`))
+		browserResult(b, chromedp.Evaluate[bool](`document.querySelector("#main").id = "", true`))
 		s.issue("approver/carol", "approver")
-		s.as("approver").ok("approval", "approve", "M1", "--reason", "seen")
+		s.as("approver").mustRun("approval", "approve", "M1", "--reason", "seen")
 		b.press("Approve:", chromedp.WaitVisible(chromedp.CSS("main .lead")))
-		b.says("main", "This was not done", "approver/carol approved it")
+		b.wantText("main", "This was not done", "approver/carol approved it")
 	})
 	t.Run("the preview is out of date", func(t *testing.T) {
 		b.t = t
 		b.run(chromedp.Navigate(at+"/start?target=203.0.113.32/28&do=discard&reason=ticket"), chromedp.WaitVisible(chromedp.CSS("#go")))
 		link := strings.Replace(strings.Split(inventory, "---")[0], "links:", "links:\n  - {prefix: 203.0.113.36/30, pe: pe1, interface: xe-0/0/3, state: in-use}", 1)
-		s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "link.yaml", link))
+		s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "link.yaml", link))
 		b.press("Ask for approval", chromedp.WaitVisible(chromedp.CSS("#would .diff")))
-		b.says("#would", "Nothing was started", "dst 203.0.113.32/28 => discard + dst 203.0.113.32/30 => discard + dst 203.0.113.40/29 => discard", "12 addresses")
-		if got := s.as("admin").ok("mitigation", "list"); strings.Contains(got, "M2") {
+		b.wantText("#would", "Nothing was started", "dst 203.0.113.32/28 => discard + dst 203.0.113.32/30 => discard + dst 203.0.113.40/29 => discard", "12 addresses")
+		if got := s.as("admin").mustRun("mitigation", "list"); strings.Contains(got, "M2") {
 			t.Errorf("mitigation list contains M2, want no mitigation from an outdated preview:\n%s", got)
 		}
 	})
@@ -97,28 +97,28 @@ func TestDeskHonest(t *testing.T) {
 			<-r.Context().Done() // the proxy's buffer never fills, so it forwards nothing
 			return true
 		})
-		b.late()
-		b.says(".late", "no update for 20 seconds")
+		b.waitStaleWarning()
+		b.wantText(".late", "no update for 20 seconds")
 	})
 	t.Run("a link is opened without sign-in or the required role", func(t *testing.T) {
 		b.t = t
 		b.run(chromedp.Navigate(at), chromedp.Click(chromedp.CSS("footer button")), chromedp.WaitNotPresent(chromedp.CSS("#pulse")))
 		b.run(chromedp.Navigate(at + "/attacks/M1"))
-		b.says("main", "Sign in")
+		b.wantText("main", "Sign in")
 		s.issue("viewer/eve", "viewer")
 		b.signIn(s, "viewer")
 		b.run(chromedp.Navigate(at + "/start?target=203.0.113.10"))
-		b.says("#would", "Role admin or operator can start it.")
+		b.wantText("#would", "Role admin or operator can start it.")
 		s.issue("customer/uni-a/bob", "customer")
 		b.signIn(s, "customer")
 		b.run(chromedp.Navigate(at + "/audit"))
-		b.says("main", "You may not do this", "You have role customer. It takes role admin or operator or viewer or approver.")
+		b.wantText("main", "You may not do this", "You have role customer. It takes role admin or operator or viewer or approver.")
 	})
 	t.Run("the node is killed", func(t *testing.T) {
 		b.t = t
 		b.run(chromedp.Navigate(at), chromedp.WaitVisible(chromedp.CSS("#pulse")))
 		s.process.Kill()
-		b.late()
+		b.waitStaleWarning()
 	})
 }
 
@@ -126,7 +126,7 @@ func TestDeskHonest(t *testing.T) {
 // fail retries without a reload, and then opens exactly one stream.
 //
 //suite:slow
-func TestDeskAsksAgain(t *testing.T) {
+func TestDeskRetriesFailedEventStream(t *testing.T) {
 	s, b, at := startDesk(t, "admin")
 	var asked atomic.Int32
 	began := time.Now()
@@ -143,7 +143,7 @@ func TestDeskAsksAgain(t *testing.T) {
 	})
 	for range 3 {
 		// Events arrive at the page's retry interval, so a further request would be noticed.
-		b.nextEvent()
+		b.waitNextEvent()
 	}
 	if got := asked.Load(); got != 2 {
 		t.Errorf("the proxy got %d requests for the event stream, want 2: one that fails and one that succeeds", got)
@@ -154,7 +154,7 @@ func TestDeskAsksAgain(t *testing.T) {
 // its two scripts loads last.
 //
 //suite:slow
-func TestDeskLateScript(t *testing.T) {
+func TestDeskGetsEventsInAnyScriptLoadOrder(t *testing.T) {
 	for _, script := range []string{"htmx.min.js", "hx-sse.min.js"} {
 		t.Run(script, func(t *testing.T) {
 			s, b, at := startDesk(t, "admin")
@@ -164,7 +164,7 @@ func TestDeskLateScript(t *testing.T) {
 				time.Sleep(time.Second) // the other script loads first and has time to start
 				return false
 			})
-			b.nextEvent()
+			b.waitNextEvent()
 			if !held.Load() {
 				t.Error("the page did not request this script, so it was never delayed")
 			}

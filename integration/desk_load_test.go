@@ -24,15 +24,15 @@ import (
 
 // The performance targets of the web UI with 5,000 links and 2,000 mitigations.
 const (
-	pageWithin   = 200 * time.Millisecond // p95, at the server
-	changeWithin = time.Second            // until an open page shows a change
-	openPages    = 200
-	openShare    = 0.05 // share of one CPU, while nothing changes
+	maxPageLatency  = 200 * time.Millisecond // p95, at the server
+	maxUpdateDelay  = time.Second            // until an open page shows a change
+	openPages       = 200
+	maxOpenPagesCPU = 0.05 // share of one CPU, while nothing changes
 )
 
 // manyLinksDocuments returns the documents of 1,000 customers with 5,000 links in total, followed
 // by attackedCustomer and by router with a higher prefix limit.
-func manyLinks(router string) string {
+func manyLinksDocuments(router string) string {
 	var b strings.Builder
 	for i := range 1000 {
 		fmt.Fprintf(&b, "kind: Customer\nid: institute-%d\nname: Institute %d\nofficial: [21.%d.%d.0/24]\ncontacts: [noc@institute-%d.example]\nlinks:\n", i, i, i>>8, i&255, i)
@@ -46,7 +46,7 @@ func manyLinks(router string) string {
 }
 
 // httpsClient returns an HTTPS client with the node's certificate for role.
-func (s *single) watcher(t *testing.T, role string) *http.Client {
+func (s *single) httpsClient(t *testing.T, role string) *http.Client {
 	t.Helper()
 	return clientWith(t, filepath.Join(s.lab.Dir(), "n1", "pki", role))
 }
@@ -70,7 +70,7 @@ func clientWith(t *testing.T, dir string) *http.Client {
 }
 
 // timeGet reads the whole response to a GET request and returns how long that took.
-func get(ctx context.Context, c *http.Client, address string) (time.Duration, error) {
+func timeGet(ctx context.Context, c *http.Client, address string) (time.Duration, error) {
 	began := time.Now()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
@@ -90,7 +90,7 @@ func get(ctx context.Context, c *http.Client, address string) (time.Duration, er
 
 // streamEvents opens the event stream of a page and calls event for each received line, until ctx
 // ends.
-func open(ctx context.Context, c *http.Client, at, page string, event func(string)) error {
+func streamEvents(ctx context.Context, c *http.Client, at, page string, event func(string)) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at+"/live?page="+url.QueryEscape(page), nil)
 	if err != nil {
 		return err
@@ -120,8 +120,8 @@ func TestDeskUnderLoad(t *testing.T) {
 	at := freePort(t)
 	s := startSingleWith(t, func(*single) string { return fmt.Sprintf("desk: {listen: %q}\n", at) })
 	at = "https://" + at
-	s.attacked(t, 2000)
-	admin := s.watcher(t, "admin")
+	s.startManyAttacks(t, 2000)
+	admin := s.httpsClient(t, "admin")
 	pages := []string{
 		"/", "/attacks/M1", "/attacks/M1/story", "/approvals", "/customers", "/customers?q=21.0.7.1", "/customers/institute-7", "/customers/attacked", "/routers", "/audit",
 		"/start?target=20.0.0.128/25&do=discard",
@@ -131,39 +131,41 @@ func TestDeskUnderLoad(t *testing.T) {
 		for range 3 {
 			var took []time.Duration
 			for range 20 {
-				d, err := get(t.Context(), admin, at+page)
+				d, err := timeGet(t.Context(), admin, at+page)
 				if err != nil {
 					t.Fatalf("GET %s: %v", page, err)
 				}
 				took = append(took, d)
 			}
 			slices.Sort(took)
-			if best = min(best, took[18]); best < pageWithin/2 {
+			if best = min(best, took[18]); best < maxPageLatency/2 {
 				break
 			}
 		}
 		t.Logf("%s: p95 %s", page, best.Round(time.Millisecond))
-		if best > pageWithin {
-			t.Errorf("GET %s: p95 latency is %s, want at most %s", page, best, pageWithin)
+		if best > maxPageLatency {
+			t.Errorf("GET %s: p95 latency is %s, want at most %s", page, best, maxPageLatency)
 		}
 	}
 
 	var seen []time.Duration
 	for i := range 5 {
-		seen = append(seen, changeSeen(t, admin, at, func() { s.as("operator").ok("mitigation", "withdraw", fmt.Sprintf("M%d", i+1), "--reason", "over") }, fmt.Sprintf("/attacks/M%d", i+1)))
+		seen = append(seen, updateDelay(t, admin, at, func() {
+			s.as("operator").mustRun("mitigation", "withdraw", fmt.Sprintf("M%d", i+1), "--reason", "over")
+		}, fmt.Sprintf("/attacks/M%d", i+1)))
 	}
 	slices.Sort(seen)
 	t.Logf("changes are seen after %s", seen)
-	if seen[2] > changeWithin {
-		t.Errorf("an open page shows a change after %s (median), want at most %s", seen[2], changeWithin)
+	if seen[2] > maxUpdateDelay {
+		t.Errorf("an open page shows a change after %s (median), want at most %s", seen[2], maxUpdateDelay)
 	}
 
-	shares := []float64{s.openShare(t, admin, at, pages), s.openShare(t, admin, at, pages), s.openShare(t, admin, at, pages)}
+	shares := []float64{s.openPagesCPU(t, admin, at, pages), s.openPagesCPU(t, admin, at, pages), s.openPagesCPU(t, admin, at, pages)}
 	slices.Sort(shares)
 	share := shares[1]
 	t.Logf("%d open pages cost %.1f %% of a processor (%.1f to %.1f)", openPages, 100*share, 100*shares[0], 100*shares[2])
-	if share > openShare {
-		t.Errorf("%d open pages cost %.1f %% of a CPU, want at most %.0f", openPages, 100*share, 100*openShare)
+	if share > maxOpenPagesCPU {
+		t.Errorf("%d open pages cost %.1f %% of a CPU, want at most %.0f", openPages, 100*share, 100*maxOpenPagesCPU)
 	}
 }
 
@@ -171,7 +173,7 @@ func TestDeskUnderLoad(t *testing.T) {
 // collectors detect attacks on 100 customers, half of which are in observe mode.
 //
 //suite:slow
-func TestDeskHundredAttacks(t *testing.T) {
+func TestDeskLatencyWithHundredAttacks(t *testing.T) {
 	const (
 		attacked = 100
 		rounds   = 10
@@ -182,28 +184,28 @@ func TestDeskHundredAttacks(t *testing.T) {
 		documents += fmt.Sprintf("---\n{kind: Customer, id: c%[1]d, name: Institute %[1]d, official: [198.18.%[1]d.0/24], capacity: 200Mbps, detection: {mode: %s}}\n",
 			i, []string{"mitigate", "observe"}[i%2])
 	}
-	w := &walk{watchedNetwork: startWatchedNetwork(t, documents)}
+	w := &operatorSession{watchedNetwork: startWatchedNetwork(t, documents)}
 	w.node = w.leader()
 	for i := range attacked {
 		w.send(host(i), host(i), sim.Office()[0])
 	}
 	w.startCollectors()
 	w.waitDetection("all customers are watched", func(d *pb.GetDetectionResponse) bool { return d.GetWatched() == attacked })
-	flood := answers(123)
+	flood := amplificationFlood(123)
 	flood.PPS = 25e3
 	for i := range attacked {
 		w.send("flood to "+host(i), host(i), flood)
 	}
 	w.await("all attacks are listed, and half of them mitigated", func() error {
 		var list pb.ListAttacksResponse
-		w.message(&list, "/v1/attacks")
+		w.getProto(&list, "/v1/attacks")
 		mitigated := len(slices.DeleteFunc(list.GetAttacks(), func(a *pb.Attack) bool { return a.GetMitigation() == "" }))
 		if list.GetTotal() < attacked || mitigated < attacked/2 {
 			return fmt.Errorf("got %d attacks and %d mitigated, want at least %d and %d", list.GetTotal(), mitigated, attacked, attacked/2)
 		}
 		return nil
 	})
-	w.prints(w.on(w.node, "viewer"), "attack show "+host(0), "Source port")
+	w.waitOutput(w.on(w.node, "viewer"), "attack show "+host(0), "Source port")
 
 	admin := clientWith(t, filepath.Join(w.lab.Dir(), "admin"))
 	for _, page := range []string{
@@ -212,7 +214,7 @@ func TestDeskHundredAttacks(t *testing.T) {
 	} {
 		var took []time.Duration
 		for range rounds {
-			d, err := get(t.Context(), admin, w.hosts[w.node].desk+page)
+			d, err := timeGet(t.Context(), admin, w.hosts[w.node].desk+page)
 			if err != nil {
 				t.Fatalf("GET %s: %v", page, err)
 			}
@@ -229,14 +231,14 @@ func TestDeskHundredAttacks(t *testing.T) {
 
 // updateDelay opens the event stream of a mitigation's page, calls change, and returns how long the
 // page then takes to show that the mitigation has ended.
-func changeSeen(t *testing.T, c *http.Client, at string, change func(), page string) time.Duration {
+func updateDelay(t *testing.T, c *http.Client, at string, change func(), page string) time.Duration {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	first, over := make(chan struct{}), make(chan time.Time, 1)
 	go func() {
 		heard := false
-		_ = open(ctx, c, at, page, func(line string) {
+		_ = streamEvents(ctx, c, at, page, func(line string) {
 			if !heard {
 				heard = true
 				close(first)
@@ -264,10 +266,10 @@ func changeSeen(t *testing.T, c *http.Client, at string, change func(), page str
 
 // openPagesCPU returns the additional share of one CPU that the node uses while openPages pages are
 // open.
-func (s *single) openShare(t *testing.T, c *http.Client, at string, pages []string) float64 {
+func (s *single) openPagesCPU(t *testing.T, c *http.Client, at string, pages []string) float64 {
 	t.Helper()
 	const span = 10 * time.Second
-	before := s.busy(t, span)
+	before := s.cpuUsage(t, span)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	heard := make(chan struct{}, openPages)
@@ -281,7 +283,7 @@ func (s *single) openShare(t *testing.T, c *http.Client, at string, pages []stri
 		}
 		go func() {
 			first := true
-			_ = open(ctx, c, at, page, func(string) {
+			_ = streamEvents(ctx, c, at, page, func(string) {
 				if first {
 					first = false
 					heard <- struct{}{}
@@ -292,15 +294,15 @@ func (s *single) openShare(t *testing.T, c *http.Client, at string, pages []stri
 	for i := range openPages {
 		select {
 		case <-heard:
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			t.Fatalf("%d open pages received an event, want %d", i, openPages)
 		}
 	}
-	return max(0, s.busy(t, span)-before)
+	return max(0, s.cpuUsage(t, span)-before)
 }
 
 // cpuUsage returns the share of one CPU that the node uses during the next span.
-func (s *single) busy(t *testing.T, span time.Duration) float64 {
+func (s *single) cpuUsage(t *testing.T, span time.Duration) float64 {
 	t.Helper()
 	used := func() float64 {
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", s.process.PID()))

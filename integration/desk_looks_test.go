@@ -23,7 +23,7 @@ var longName = "<script>alert(1)</script> " + strings.Repeat("Landesinstitutsver
 
 // busyDocuments adds a customer named longName, and a policy and safeguards that make some
 // mitigations wait for approval.
-var manyHit = fmt.Sprintf(`---
+var busyDocuments = fmt.Sprintf(`---
 kind: Customer
 id: institute
 name: %q
@@ -46,33 +46,33 @@ approval_addresses: 64
 
 // startSampleAttacks gives the pages something to show: attacks on several customers and on a link,
 // active mitigations, requests that wait for approval, and a withdrawn mitigation.
-func attacked(t *testing.T, s *single) {
+func startSampleAttacks(t *testing.T, s *single) {
 	t.Helper()
-	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "many.yaml", manyHit))
+	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "many.yaml", busyDocuments))
 	detector, operator := s.as("detector"), s.as("operator")
-	detector.ok("signal", "send", "--attack", "over", "--target", "203.0.113.9", "--vector", "ntp_amplification", "--bps", "900M")
-	operator.ok("mitigation", "withdraw", "M1", "--reason", "a false alarm, says their network team")
+	detector.mustRun("signal", "send", "--attack", "over", "--target", "203.0.113.9", "--vector", "ntp_amplification", "--bps", "900M")
+	operator.mustRun("mitigation", "withdraw", "M1", "--reason", "a false alarm, says their network team")
 	var many []string
 	for i := range 40 {
 		many = append(many, fmt.Sprintf("203.0.113.%d", 130+2*i))
 	}
-	detector.ok("signal", "send", "--attack", "dns", "--target", strings.Join(many, ","), "--vector", "dns_amplification", "--bps", "42G", "--pps", "4M")
+	detector.mustRun("signal", "send", "--attack", "dns", "--target", strings.Join(many, ","), "--vector", "dns_amplification", "--bps", "42G", "--pps", "4M")
 	detector.run("signal", "send", "--attack", "asks", "--target", "192.0.3.77", "--vector", "memcached_amplification", "--bps", "18.4G")
 	detector.run("signal", "send", "--attack", "link", "--target", "198.51.100.4", "--vector", "udp_flood", "--bps", "2G")
 	detector.run("signal", "send", "--attack", "syn", "--target", "203.0.113.70", "--vector", "syn_flood", "--bps", "600M")
 	operator.run("mitigation", "start", "--target", "203.0.113.0/24", "--match", "proto udp sport 123", "--discard", "--reason", "ticket 4711")
-	operator.ok("mitigation", "start", "--target", "203.0.113.20", "--rate", "60Mbps", "--lifetime", "5m", "--reason", "ticket 4712")
+	operator.mustRun("mitigation", "start", "--target", "203.0.113.20", "--rate", "60Mbps", "--lifetime", "5m", "--reason", "ticket 4712")
 }
 
 // TestDeskLayoutAndAccessibility opens each page of the web UI during several attacks. It checks
 // the layout and the accessibility at several widths, in the dark and the light colour scheme.
 //
 //suite:slow
-func TestDeskLooks(t *testing.T) {
-	checker := axe(t)
+func TestDeskLayoutAndAccessibility(t *testing.T) {
+	checker := axeScript(t)
 	s, b, at := startDesk(t, "admin")
-	b.accessible(checker, "home page without attacks")
-	attacked(t, s)
+	b.checkAccessibility(checker, "home page without attacks")
+	startSampleAttacks(t, s)
 	for _, p := range []struct{ name, path string }{
 		{"now", "/"},
 		{"attack", "/attacks/M2"},
@@ -103,32 +103,32 @@ func TestDeskLooks(t *testing.T) {
 		{"missing", "/attacks/M99"},
 		{"sign-in", "/sign-in/"},
 	} {
-		b.looks(checker, p.name, at+p.path)
-		b.look(2560, "light")
-		b.fits(p.path + " at 2560 px")
+		b.checkLayout(checker, p.name, at+p.path)
+		b.setDisplay(2560, "light")
+		b.checkNoOverflow(p.path + " at 2560 px")
 	}
 	b.run(chromedp.Navigate(at + "/attack?mitigation=M2"))
-	b.says("main", "no flow store")
+	b.wantText("main", "no flow store")
 	b.run(chromedp.Navigate(at + "/detection"))
-	b.says("h1", "No collector has reported")
+	b.wantText("h1", "No collector has reported")
 }
 
 // checkLayout opens address and checks the page at the widths of a phone and a desktop, in both
 // colour schemes. checker is the source of axe-core, and name labels failures and screenshots.
-func (b *tab) looks(checker, name, address string) {
+func (b *browserTab) checkLayout(checker, name, address string) {
 	b.t.Helper()
 	b.run(chromedp.Navigate(address), chromedp.WaitVisible(chromedp.CSS("#main h1, #main h2")))
 	for _, width := range []int64{360, 1440} {
 		for _, scheme := range []string{"dark", "light"} {
 			what := fmt.Sprintf("%s-%d-%s", name, width, scheme)
-			b.look(width, scheme)
-			b.fits(what)
-			b.accessible(checker, what)
-			b.keep(what)
+			b.setDisplay(width, scheme)
+			b.checkNoOverflow(what)
+			b.checkAccessibility(checker, what)
+			b.screenshot(what)
 		}
 	}
-	b.alarmsAreBrief(name)
-	b.statusFitsPhone(name)
+	b.checkAlarmsAreBrief(name)
+	b.checkStatusFitsPhone(name)
 	if rate := regexp.MustCompile(`\b(\d\.\d{3,}|\d\d\.\d\d+|\d{3}\.\d+)[kMGT]?[bp]ps`).FindString(b.text("body")); rate != "" {
 		b.t.Errorf("%s shows the rate %s, want at most three significant digits", name, rate)
 	}
@@ -136,32 +136,32 @@ func (b *tab) looks(checker, name, address string) {
 
 // checkStatusFitsPhone checks that an incident's customer, status, summary and button are visible
 // above the menu of a small phone without scrolling.
-func (b *tab) statusFitsPhone(what string) {
+func (b *browserTab) checkStatusFitsPhone(what string) {
 	b.t.Helper()
 	const hidden = `scrollTo(0, 0), [...document.querySelectorAll("#status :is(h1, .s, .lead, .b)")]
 		.filter(e => e.getBoundingClientRect().bottom > document.querySelector("#tabs").getBoundingClientRect().top).map(e => e.innerText)`
 	b.run(chromedp.EmulateViewport(360, 640))
-	for _, text := range ask(b, chromedp.Evaluate[[]string](hidden)) {
+	for _, text := range browserResult(b, chromedp.Evaluate[[]string](hidden)) {
 		b.t.Errorf("%s: %q is not visible without scrolling at 360x640", what, text)
 	}
-	b.look(1440, "light")
+	b.setDisplay(1440, "light")
 }
 
 // checkAlarmsAreBrief checks that each alarm takes at most three lines and names no command line
 // flag.
-func (b *tab) alarmsAreBrief(what string) {
+func (b *browserTab) checkAlarmsAreBrief(what string) {
 	b.t.Helper()
 	const long = `[...document.querySelectorAll(".alarm .brief, .alarm .many p:not(.acts), .band")].filter(e => {
 		const style = getComputedStyle(e), height = e.clientHeight - parseFloat(style.paddingTop) - parseFloat(style.paddingBottom)
 		return Math.round(height / parseFloat(style.lineHeight)) > 3 || / --[a-z]/.test(e.innerText)
 	}).map(e => e.innerText)`
-	for _, text := range ask(b, chromedp.Evaluate[[]string](long)) {
+	for _, text := range browserResult(b, chromedp.Evaluate[[]string](long)) {
 		b.t.Errorf("%s has the alarm %q, want at most three lines and no command line flag", what, text)
 	}
 }
 
 // axeScript returns the source of axe-core, an accessibility checker for web pages.
-func axe(t *testing.T) string {
+func axeScript(t *testing.T) string {
 	t.Helper()
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -196,26 +196,26 @@ func axe(t *testing.T) string {
 
 // checkAccessibility runs axe-core, whose source is checker, on the current page and reports each
 // violation.
-func (b *tab) accessible(checker, what string) {
+func (b *browserTab) checkAccessibility(checker, what string) {
 	b.t.Helper()
-	if !ask(b, chromedp.Evaluate[bool](`"axe" in window`)) {
-		ask(b, chromedp.Evaluate[bool](checker+"; true"))
+	if !browserResult(b, chromedp.Evaluate[bool](`"axe" in window`)) {
+		browserResult(b, chromedp.Evaluate[bool](checker+"; true"))
 	}
 	const run = `axe.run(document, {resultTypes: ["violations"]}).then(r => r.violations.map(v => v.id + ", " + v.help + ": " + v.nodes.slice(0, 3).map(n => n.html.slice(0, 200) + " " + n.failureSummary).join("\n")))`
-	for _, found := range ask(b, chromedp.Evaluate[[]string](run, chromedp.EvalAwaitPromise)) {
+	for _, found := range browserResult(b, chromedp.Evaluate[[]string](run, chromedp.EvalAwaitPromise)) {
 		b.t.Errorf("%s: accessibility violation: %s", what, found)
 	}
 }
 
 // screenshot saves a picture of the page in the directory $TIDEGATE_SHOTS, if that is set. `make
 // screenshot` uses it for the guide.
-func (b *tab) keep(name string) {
+func (b *browserTab) screenshot(name string) {
 	b.t.Helper()
 	dir := os.Getenv("TIDEGATE_SHOTS")
 	if dir == "" {
 		return
 	}
-	if err := os.WriteFile(filepath.Join(dir, name+".png"), ask(b, chromedp.FullScreenshot(100)), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, name+".png"), browserResult(b, chromedp.FullScreenshot(100)), 0o600); err != nil {
 		b.t.Fatal(err)
 	}
 }

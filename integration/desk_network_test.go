@@ -26,7 +26,7 @@ type watchedNetwork struct {
 	hosts map[*member]*watchedHost
 
 	mu      sync.Mutex // guards streams
-	streams map[string]aimed
+	streams map[string]targetTraffic
 }
 
 // watchedHost holds the URLs and the collector of one node.
@@ -37,7 +37,7 @@ type watchedHost struct {
 }
 
 // targetTraffic is simulated traffic to one address. Only its sFlow samples are sent.
-type aimed struct {
+type targetTraffic struct {
 	target  string
 	streams []sim.Stream
 }
@@ -57,7 +57,7 @@ func startWatchedNetwork(t *testing.T, documents string) *watchedNetwork {
 func startWatchedCluster(c *cluster, documents string) *watchedNetwork {
 	t := c.t
 	t.Helper()
-	n := &watchedNetwork{cluster: c, hosts: map[*member]*watchedHost{}, streams: map[string]aimed{}}
+	n := &watchedNetwork{cluster: c, hosts: map[*member]*watchedHost{}, streams: map[string]targetTraffic{}}
 	for i := range 3 {
 		m := &member{id: fmt.Sprintf("n%d", i+1), address: netip.AddrFrom4([4]byte{127, 0, 0, byte(i + 1)})}
 		port := func() string { return strings.Replace(freePort(t), "127.0.0.1", m.address.String(), 1) }
@@ -67,7 +67,7 @@ func startWatchedCluster(c *cluster, documents string) *watchedNetwork {
 		desk := port()
 		rest := port()
 		host := &watchedHost{desk: "https://" + desk, rest: "https://" + rest, flows: freePort(t), answer: freePort(t)}
-		m.more = fmt.Sprintf("desk: {listen: %q}\nrest: {listen: %q}\nflows: {collector: {url: %q}}\n", desk, rest, "http://"+host.answer)
+		m.extraConfig = fmt.Sprintf("desk: {listen: %q}\nrest: {listen: %q}\nflows: {collector: {url: %q}}\n", desk, rest, "http://"+host.answer)
 		n.members = append(n.members, m)
 		n.hosts[m] = host
 	}
@@ -80,8 +80,8 @@ func startWatchedCluster(c *cluster, documents string) *watchedNetwork {
 	runWitness(t, n.witness)
 	admin := n.as("admin")
 	router := fmt.Sprintf(routerDocument, watchedRouter, "127.0.0.1", n.witness.Addr().Port(), 65010)
-	admin.ok("apply", "-f", n.write("defaults.yaml", admin.ok("policy", "defaults")))
-	admin.ok("apply", "-f", n.write("documents.yaml", documents+router))
+	admin.mustRun("apply", "-f", n.write("defaults.yaml", admin.mustRun("policy", "defaults")))
+	admin.mustRun("apply", "-f", n.write("documents.yaml", documents+router))
 	return n
 }
 
@@ -116,7 +116,7 @@ func (n *watchedNetwork) startCollectors() {
 func (n *watchedNetwork) send(name, target string, streams ...sim.Stream) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.streams[name] = aimed{target, streams}
+	n.streams[name] = targetTraffic{target, streams}
 }
 
 // export sends sFlow samples of the traffic until ctx ends. It models a router that samples packets
@@ -202,13 +202,13 @@ func (n *watchedNetwork) waitRules(target string, words ...string) {
 		if len(words) == 0 && rules != "" {
 			return fmt.Errorf("got %s, want no rule", rules)
 		}
-		return lacks(rules, words...)
+		return checkWords(rules, words...)
 	})
 }
 
 // checkWords returns an error unless text contains each of words. A word with the prefix "!" must
 // instead be absent.
-func lacks(text string, words ...string) error {
+func checkWords(text string, words ...string) error {
 	for _, w := range words {
 		if word, not := strings.CutPrefix(w, "!"); strings.Contains(text, word) == not {
 			return fmt.Errorf("want %q in:\n%s", w, text)

@@ -19,17 +19,17 @@ import (
 )
 
 // browserTab is a tab in a real browser.
-type tab struct {
+type browserTab struct {
 	t   *testing.T
 	ctx context.Context
 
 	mu sync.Mutex // guards consoleErrors
 	// Errors that the browser logged about scripts, styles or the content security policy.
-	wrong []string
+	consoleErrors []string
 }
 
 // openBrowser starts a headless Chromium and returns its tab.
-func openBrowser(t *testing.T) *tab {
+func openBrowser(t *testing.T) *browserTab {
 	t.Helper()
 	path, err := exec.LookPath("chromium")
 	if err != nil {
@@ -39,7 +39,7 @@ func openBrowser(t *testing.T) *tab {
 		chromedp.Flag("disable-background-networking", true), chromedp.Flag("disable-component-update", true),
 		chromedp.DisableGPU, chromedp.NoFirstRun, chromedp.Flag("disable-quic", true), chromedp.Flag("disable-sync", true))
 	t.Cleanup(cancel)
-	b := &tab{t: t}
+	b := &browserTab{t: t}
 	b.ctx, cancel = chromedp.NewContext(ctx)
 	t.Cleanup(cancel)
 	if err := chromedp.Do(b.ctx, chromedp.Navigate("about:blank")); err != nil {
@@ -49,7 +49,7 @@ func openBrowser(t *testing.T) *tab {
 		if e, ok := event.(*cdplog.EventEntryAdded); ok && e.Entry.Level == cdplog.EntryLevelError {
 			b.mu.Lock()
 			defer b.mu.Unlock()
-			b.wrong = append(b.wrong, e.Entry.Text+" "+e.Entry.URL)
+			b.consoleErrors = append(b.consoleErrors, e.Entry.Text+" "+e.Entry.URL)
 		}
 	}); err != nil {
 		t.Fatal(err)
@@ -61,21 +61,21 @@ func openBrowser(t *testing.T) *tab {
 }
 
 // run performs actions in the browser, and fails the test if they fail or exceed waitTimeout.
-func (b *tab) run(actions ...chromedp.Action[chromedp.Void]) {
+func (b *browserTab) run(actions ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	ctx, cancel := context.WithTimeout(b.ctx, waitTimeout)
 	defer cancel()
 	if err := chromedp.Do(ctx, actions...); err != nil {
-		b.keep("failed")
-		b.complained()
+		b.screenshot("failed")
+		b.checkConsoleErrors()
 		b.t.Fatalf("browser action failed: %v\npage text: %s", err, b.text("body"))
 	}
 }
 
 // browserResult performs one browser action and returns its result.
-func ask[T any](b *tab, a chromedp.Action[T]) T {
+func browserResult[T any](b *browserTab, a chromedp.Action[T]) T {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	ctx, cancel := context.WithTimeout(b.ctx, waitTimeout)
 	defer cancel()
 	out, err := chromedp.Run(ctx, a)
 	if err != nil {
@@ -85,13 +85,13 @@ func ask[T any](b *tab, a chromedp.Action[T]) T {
 }
 
 // text returns the text of the first element that matches selector, with white space collapsed.
-func (b *tab) text(selector string) string {
+func (b *browserTab) text(selector string) string {
 	b.t.Helper()
-	return strings.Join(strings.Fields(ask(b, chromedp.Text(chromedp.CSS(selector)))), " ")
+	return strings.Join(strings.Fields(browserResult(b, chromedp.Text(chromedp.CSS(selector)))), " ")
 }
 
 // setDisplay sets the viewport width and the preferred colour scheme.
-func (b *tab) look(width int64, scheme string) {
+func (b *browserTab) setDisplay(width int64, scheme string) {
 	b.t.Helper()
 	b.run(chromedp.EmulateViewport(width, 900))
 	media := emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}}
@@ -102,39 +102,39 @@ func (b *tab) look(width int64, scheme string) {
 
 // startDesk starts a node with the web UI (the "desk") and a browser that is signed in as role. It
 // also returns the URL of the web UI.
-func startDesk(t *testing.T, role string) (*single, *tab, string) {
+func startDesk(t *testing.T, role string) (*single, *browserTab, string) {
 	t.Helper()
 	at := freePort(t)
 	s := startSingleWith(t, func(*single) string { return fmt.Sprintf("desk: {listen: %q}\n", at) })
 	b := openBrowser(t)
-	b.look(1440, "light")
+	b.setDisplay(1440, "light")
 	b.signIn(s, role)
 	return s, b, "https://" + at
 }
 
 // signIn signs the browser in as role, using the link that "tidegate desk" prints.
-func (b *tab) signIn(s *single, role string) {
+func (b *browserTab) signIn(s *single, role string) {
 	b.t.Helper()
 	b.signInAs(s.as(role))
 }
 
 // signInAs signs the browser in with the identity of user, at its first server.
-func (b *tab) signInAs(user *cli) {
+func (b *browserTab) signInAs(user *cli) {
 	b.t.Helper()
-	link := strings.Fields(user.ok("desk"))
+	link := strings.Fields(user.mustRun("desk"))
 	b.run(chromedp.Navigate(link[len(link)-1]), chromedp.Click(chromedp.CSS("main button")), chromedp.WaitVisible(chromedp.CSS("#pulse")))
 }
 
 // press clicks the link or button whose text begins with words, and then performs the actions in
 // then.
-func (b *tab) press(words string, then ...chromedp.Action[chromedp.Void]) {
+func (b *browserTab) press(words string, then ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
 	b.run(chromedp.Click(chromedp.Search(fmt.Sprintf(`//main//*[(self::a or self::button) and starts-with(normalize-space(), %q)]`, words))))
 	b.run(then...)
 }
 
 // wantText checks that the element that matches selector contains all of words.
-func (b *tab) says(selector string, words ...string) {
+func (b *browserTab) wantText(selector string, words ...string) {
 	b.t.Helper()
 	got := b.text(selector)
 	for _, w := range words {
@@ -146,11 +146,11 @@ func (b *tab) says(selector string, words ...string) {
 
 // checkConsoleErrors fails the test if the browser has logged an error, such as a blocked script or
 // style.
-func (b *tab) complained() {
+func (b *browserTab) checkConsoleErrors() {
 	b.t.Helper()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, w := range b.wrong {
+	for _, w := range b.consoleErrors {
 		b.t.Errorf("unexpected error in the browser's console: %s", w)
 	}
 }
@@ -160,7 +160,7 @@ func (b *tab) complained() {
 func (s *single) issue(who, role string) {
 	s.t.Helper()
 	pki := filepath.Join(s.lab.Dir(), "n1", "pki")
-	s.as("admin").ok("pki", "issue", who, "--dir", filepath.Join(pki, "authority"), "--out", filepath.Join(pki, role))
+	s.as("admin").mustRun("pki", "issue", who, "--dir", filepath.Join(pki, "authority"), "--out", filepath.Join(pki, role))
 }
 
 // TestDesk checks that three clicks in the web UI lead from an alarm to an approved mitigation. The
@@ -169,79 +169,79 @@ func (s *single) issue(who, role string) {
 func TestDesk(t *testing.T) {
 	s, b, at := startDesk(t, "operator")
 	s.issue("approver/carol", "approver")
-	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "safeguards.yaml", "kind: Safeguards\nname: default\napproval_addresses: 1\n"))
-	b.says("h1", "All quiet")
+	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "safeguards.yaml", "kind: Safeguards\nname: default\napproval_addresses: 1\n"))
+	b.wantText("h1", "All quiet")
 	s.as("detector").run("signal", "send", "--attack", "syn", "--target", "203.0.113.10,203.0.113.11", "--vector", "syn_flood", "--bps", "2G")
 	b.run(chromedp.WaitVisible(chromedp.CSS(".alarm"))) // without a reload
-	b.says("h1", "University A needs you")
-	b.keep("alarm")
+	b.wantText("h1", "University A needs you")
+	b.screenshot("alarm")
 
 	b.press("Preview a mitigation", chromedp.WaitVisible(chromedp.CSS("#go")))
-	b.says("#would", "This would act on 2 addresses of University A")
+	b.wantText("#would", "This would act on 2 addresses of University A")
 	b.press("Ask for approval", chromedp.WaitVisible(chromedp.CSS("#M1")))
-	b.says("#M1", "You asked for this", "University A needs you", "dst 203.0.113.10/31 proto tcp")
+	b.wantText("#M1", "You asked for this", "University A needs you", "dst 203.0.113.10/31 proto tcp")
 	b.signIn(s, "approver")
 	b.run(chromedp.Navigate(at+"/approvals#M1"), chromedp.WaitVisible(chromedp.CSS("#M1")))
-	b.says("#M1", "University A needs you", "dst 203.0.113.10/31 proto tcp")
-	b.keep("approve")
+	b.wantText("#M1", "University A needs you", "dst 203.0.113.10/31 proto tcp")
+	b.screenshot("approve")
 	b.run(chromedp.Navigate(at), chromedp.WaitVisible(chromedp.CSS("#yes-M1")))
-	b.says(".alarm", "University A needs you")
-	b.says("#todo-M1", "dst 203.0.113.10/31 proto tcp")
+	b.wantText(".alarm", "University A needs you")
+	b.wantText("#todo-M1", "dst 203.0.113.10/31 proto tcp")
 	b.press("Approve:", chromedp.WaitVisible(chromedp.CSS(".works")))
-	if got := s.as("admin").ok("mitigation", "show", "M1"); !strings.Contains(got, "approver/carol") {
+	if got := s.as("admin").mustRun("mitigation", "show", "M1"); !strings.Contains(got, "approver/carol") {
 		t.Errorf("after the approval: mitigation show M1 printed %q, want it to name approver/carol", got)
 	}
 
-	s.as("operator").ok("mitigation", "withdraw", "M1", "--reason", "test")
+	s.as("operator").mustRun("mitigation", "withdraw", "M1", "--reason", "test")
 	b.run(chromedp.WaitVisible(chromedp.Search(`//p[contains(., "It is over")]`))) // without a reload
-	b.complained()
+	b.checkConsoleErrors()
 }
 
 // fill replaces the text of a form field and fires an input event, as typing would.
-func (b *tab) fill(selector, text string) {
+func (b *browserTab) fill(selector, text string) {
 	b.t.Helper()
-	ask(b, chromedp.Evaluate[bool](fmt.Sprintf(`(e => (e.value = %q, e.dispatchEvent(new Event("input", {bubbles: true}))))(document.querySelector(%q))`, text, selector)))
+	browserResult(b, chromedp.Evaluate[bool](fmt.Sprintf(`(e => (e.value = %q, e.dispatchEvent(new Event("input", {bubbles: true}))))(document.querySelector(%q))`, text, selector)))
 }
 
 // waitSubmitButton returns an action that waits until the preview's submit button contains words.
-func button(words string) chromedp.Action[chromedp.Void] {
+func waitSubmitButton(words string) chromedp.Action[chromedp.Void] {
 	return chromedp.WaitVisible(chromedp.Search(fmt.Sprintf(`//*[@id="go"]/button[contains(., %q)]`, words)))
 }
 
 // TestDeskStartsAndChangesMitigation starts a rate limit with the form, finds it by its ID, and
 // changes it to discard.
-func TestDeskStartAndChange(t *testing.T) {
+func TestDeskStartsAndChangesMitigation(t *testing.T) {
 	s, b, at := startDesk(t, "operator")
 	b.run(chromedp.Navigate(at + "/start"))
 	b.fill("#target", "203.0.113.10")
 	b.fill("#vector", "ntp_amplification")
 	b.fill("[name=rate]", "50Mbps")
 	b.fill("#life", "95m")
-	b.run(button("Limit to 50Mbps, vector ntp_amplification to 203.0.113.10 for 1 h 35 min"))
+	b.run(waitSubmitButton("Limit to 50Mbps, vector ntp_amplification to 203.0.113.10 for 1 h 35 min"))
 	b.fill("#reason", "ticket 4711")
 	b.press("Limit to", chromedp.WaitVisible(chromedp.CSS(".works")))
 
 	b.run(chromedp.SendKeys(chromedp.CSS(".find input"), "m1\r"), chromedp.WaitVisible(chromedp.CSS("#mit")))
 	b.press("M1,", chromedp.WaitVisible(chromedp.CSS(".works")))
-	b.press("Change M1", chromedp.WaitVisible(chromedp.CSS("#order")), chromedp.Click(chromedp.CSS("[value=discard]")), button("Change M1: discard"))
-	b.says("#would .diff", "rate 50Mbps", "sport 123 => discard")
+	b.press("Change M1", chromedp.WaitVisible(chromedp.CSS("#order")), chromedp.Click(chromedp.CSS("[value=discard]")), waitSubmitButton("Change M1: discard"))
+	b.wantText("#would .diff", "rate 50Mbps", "sport 123 => discard")
 	b.fill("#reason", "the limit is not enough")
 	b.press("Change M1:", chromedp.WaitVisible(chromedp.CSS(".works")))
-	b.says(".rule h2", "M2", "discard for 203.0.113.10")
-	if got := s.as("admin").ok("mitigation", "show", "M2", "-o", "json"); !strings.Contains(got, "sport 123") || !strings.Contains(got, "the limit is not enough") {
+	b.wantText(".rule h2", "M2", "discard for 203.0.113.10")
+	if got := s.as("admin").mustRun("mitigation", "show", "M2", "-o", "json"); !strings.Contains(got, "sport 123") || !strings.Contains(got, "the limit is not enough") {
 		t.Errorf("after the change: mitigation show M2 printed %s, want the match \"sport 123\" and the reason \"the limit is not enough\"", got)
 	}
-	b.complained()
+	b.checkConsoleErrors()
 }
 
 // TestDeskLongNamesDoNotOverflow checks that long customer names overflow no element at the widths
 // of a phone, a small laptop and a desktop.
 //
 //suite:slow
-func TestDeskFits(t *testing.T) {
+func TestDeskLongNamesDoNotOverflow(t *testing.T) {
 	s, b, at := startDesk(t, "admin")
-	attacked(t, s)
-	s.as("detector").ok("signal", "send", "--attack", "long", "--target", "192.0.3.78", "--vector", "ntp_amplification", "--bps", "11G")
+	startSampleAttacks(t, s)
+	s.as("detector").mustRun("signal", "send", "--attack", "long", "--target", "192.0.3.78", "--vector", "ntp_amplification", "--bps", "11G")
 	for _, path := range []string{
 		"/", "/attacks", "/attacks/M2", "/attacks/M2/change?do=rate", "/start?target=192.0.3.0/24&vector=syn_flood&do=discard", "/approvals",
 		"/customers", "/customers/institute", "/routers", "/policies", "/audit",
@@ -249,19 +249,19 @@ func TestDeskFits(t *testing.T) {
 		b.run(chromedp.Navigate(at+path), chromedp.WaitVisible(chromedp.CSS("#pulse")))
 		for _, width := range []int64{360, 1024, 1440} {
 			b.run(chromedp.EmulateViewport(width, 900))
-			b.fits(fmt.Sprintf("%s at %d px", path, width))
-			b.keep(fmt.Sprintf("fits%s-%d", strings.ReplaceAll(strings.Split(path, "?")[0], "/", "-"), width))
+			b.checkNoOverflow(fmt.Sprintf("%s at %d px", path, width))
+			b.screenshot(fmt.Sprintf("fits%s-%d", strings.ReplaceAll(strings.Split(path, "?")[0], "/", "-"), width))
 		}
 	}
 }
 
 // checkNoOverflow checks that the page, its main sections and its table cells are each wide enough
 // for their content.
-func (b *tab) fits(what string) {
+func (b *browserTab) checkNoOverflow(what string) {
 	b.t.Helper()
 	const overflowing = `[...document.querySelectorAll("html, main > *, td")].filter(e => e.scrollWidth > e.clientWidth + 1)
 		.map(e => (e.scrollWidth - e.clientWidth) + " px in " + e.outerHTML.slice(0, 120))`
-	for _, found := range ask(b, chromedp.Evaluate[[]string](overflowing)) {
+	for _, found := range browserResult(b, chromedp.Evaluate[[]string](overflowing)) {
 		b.t.Errorf("%s overflows by %s", what, found)
 	}
 }

@@ -50,17 +50,17 @@ const walkDocuments = `{kind: Customer, id: trial, name: "<b>Trial</b> College",
 
 // amplificationFlood returns about 1.1 Gbps of UDP traffic from amplifiers with the given source
 // port.
-func answers(port int) sim.Stream {
+func amplificationFlood(port int) sim.Stream {
 	return sim.Stream{PPS: 100e3, Protocol: 17, From: sim.Values{{port}}, Size: sim.Values{{1400}}, Crowd: uint64(port), Sources: 900}
 }
 
 // operatorSession is an operator's command line and browser on a watchedNetwork. The browser uses
 // the web UI of node.
-type walk struct {
+type operatorSession struct {
 	*watchedNetwork
-	b       *tab
-	node    *member
-	checker string
+	b         *browserTab
+	node      *member
+	axeScript string
 }
 
 // TestOperatorWalkthroughByCLIAndBrowser checks observe mode, detection settings, false alarms,
@@ -68,13 +68,13 @@ type walk struct {
 // nodes with three collectors, and kills the leader and its collector halfway through.
 //
 //suite:slow
-func TestDeskWalk(t *testing.T) {
-	w := &walk{checker: axe(t), b: openBrowser(t), watchedNetwork: startWatchedNetwork(t, walkDocuments)}
+func TestOperatorWalkthroughByCLIAndBrowser(t *testing.T) {
+	w := &operatorSession{axeScript: axeScript(t), b: openBrowser(t), watchedNetwork: startWatchedNetwork(t, walkDocuments)}
 	leader := w.leader()
 	w.node = w.members[(slices.Index(w.members, leader)+1)%len(w.members)]
-	w.b.look(1440, "light")
+	w.b.setDisplay(1440, "light")
 	w.b.signInAs(w.on(w.node, "operator"))
-	w.shows("/detection", "No collector has reported")
+	w.waitPage("/detection", "No collector has reported")
 
 	for _, target := range []string{trialHost, surveyHost, labHost, shopHost} {
 		w.send(target, target, sim.Office()...)
@@ -85,43 +85,43 @@ func TestDeskWalk(t *testing.T) {
 		return d.GetSummary().GetCollectorsWorking() == 3 && d.GetSummary().GetObserve() && d.GetWatched() == 5
 	})
 
-	w.observeMode()
-	w.falseAlarm()
-	w.attackedLink()
+	w.checkObserveMode()
+	w.checkFalseAlarm()
+	w.checkAttackedLink()
 	leader.process.Kill()
 	w.hosts[leader].collector.Kill()
-	w.afterFalseAlarm()
-	w.preparedRules()
-	w.afterAttack()
-	w.withoutCollector()
-	w.b.complained()
+	w.checkExceptionAfterFailover()
+	w.checkPreparedRules()
+	w.checkEndedAttack()
+	w.checkDeadCollector()
+	w.b.checkConsoleErrors()
 }
 
 // checkObserveMode checks that an attack in observe mode is listed once, with its prepared rules.
 // Every node must show it, its customer must see it without the router's name, and other customers
 // must not see it.
-func (w *walk) observeMode() {
-	w.send("ntp", trialHost, answers(123))
-	a := w.attackOn(trialHost, func(a *pb.Attack) bool { return a.GetObserveMode() && a.GetPrepared() != nil })
+func (w *operatorSession) checkObserveMode() {
+	w.send("ntp", trialHost, amplificationFlood(123))
+	a := w.waitAttack(trialHost, func(a *pb.Attack) bool { return a.GetObserveMode() && a.GetPrepared() != nil })
 	if e := a.GetSignatureEffect(); e.GetAttackShare() < 0.9 || e.LegitimateShare == nil || e.GetLegitimateShare() > 0.05 {
 		w.t.Errorf("estimated effect of the prepared rules = %v, want an attack share of at least 0.9 and a legitimate share of at most 0.05", e)
 	}
-	w.prints(w.on(w.node, "viewer"), "attack list", "sport 123", "Estimate")
+	w.waitOutput(w.on(w.node, "viewer"), "attack list", "sport 123", "Estimate")
 	for _, m := range w.members {
-		w.prints(w.on(m, "viewer"), "attack show "+trialHost, "sport 123", watchedRouter, "tcp/587")
+		w.waitOutput(w.on(m, "viewer"), "attack show "+trialHost, "sport 123", watchedRouter, "tcp/587")
 	}
 	for _, path := range []string{"/audit", "/customers", "/attacks"} {
-		w.shows(path, "Observe mode.")
+		w.waitPage(path, "Observe mode.")
 	}
-	w.shows("/attacks", "1 current attack", "<b>Trial</b> College", "sport 123", "Estimate")
-	w.shows("/attack?target="+trialHost, "Source network", watchedRouter, "Start the prepared rule")
-	w.b.nextEvent()
-	w.looks("observed", "/attack?target="+trialHost)
-	w.looks("observed-now", "/")
+	w.waitPage("/attacks", "1 current attack", "<b>Trial</b> College", "sport 123", "Estimate")
+	w.waitPage("/attack?target="+trialHost, "Source network", watchedRouter, "Start the prepared rule")
+	w.b.waitNextEvent()
+	w.checkLayout("observed", "/attack?target="+trialHost)
+	w.checkLayout("observed-now", "/")
 
-	w.ok("pki", "issue", "customer/trial/bob", "--dir", "authority", "--out", "bob")
-	w.ok("pki", "issue", "customer/lab/eve", "--dir", "authority", "--out", "eve")
-	w.prints(w.on(w.node, "bob"), "attack show "+trialHost, "Source port", "!"+watchedRouter)
+	w.mustRun("pki", "issue", "customer/trial/bob", "--dir", "authority", "--out", "bob")
+	w.mustRun("pki", "issue", "customer/lab/eve", "--dir", "authority", "--out", "eve")
+	w.waitOutput(w.on(w.node, "bob"), "attack show "+trialHost, "Source port", "!"+watchedRouter)
 	for _, row := range []struct {
 		who  string
 		code int
@@ -129,78 +129,78 @@ func (w *walk) observeMode() {
 	}{{"viewer", http.StatusOK, watchedRouter}, {"bob", http.StatusOK, "!" + watchedRouter}, {"eve", http.StatusNotFound, "!source_port"}} {
 		for _, address := range []string{w.hosts[w.node].rest + "/v1/attack", w.hosts[w.node].desk + "/attack"} {
 			code, body := w.get(row.who, address+"?target="+trialHost)
-			if err := lacks(body, row.word); code != row.code || err != nil {
+			if err := checkWords(body, row.word); code != row.code || err != nil {
 				w.t.Errorf("GET %s as %s: status %d, body error %v; want status %d and no error", address, row.who, code, err, row.code)
 			}
 		}
 	}
 
 	// The network leaves observe mode without a restart, and one customer stays in it.
-	w.as("admin").ok("apply", "-f", w.write("mitigate.yaml", "{kind: Detector, name: test, detection: {mode: mitigate}}"))
+	w.as("admin").mustRun("apply", "-f", w.write("mitigate.yaml", "{kind: Detector, name: test, detection: {mode: mitigate}}"))
 	w.waitDetection("observe mode ends", func(d *pb.GetDetectionResponse) bool {
 		return !slices.ContainsFunc(d.GetCollectors(), (*pb.Collector).GetObserve)
 	})
-	w.shows("/audit", "!Observe mode.")
+	w.waitPage("/audit", "!Observe mode.")
 }
 
 // checkFalseAlarm checks that the false alarm button withdraws the rules and stores an exception.
 // It also checks that the customer in observe mode has no rules.
-func (w *walk) falseAlarm() {
-	w.send("survey", surveyHost, answers(123))
+func (w *operatorSession) checkFalseAlarm() {
+	w.send("survey", surveyHost, amplificationFlood(123))
 	w.waitRules(surveyHost, "sport 123")
 	w.waitRules(trialHost)
 	w.send("ntp", trialHost)
-	id := w.attackOn(surveyHost, func(a *pb.Attack) bool { return a.GetMitigation() != "" }).GetMitigation()
-	w.shows("/attack?mitigation="+id, "With our rules", "tcp/587", "Withdraw "+id)
-	w.looks("mitigated", "/attack?mitigation="+id)
+	id := w.waitAttack(surveyHost, func(a *pb.Attack) bool { return a.GetMitigation() != "" }).GetMitigation()
+	w.waitPage("/attack?mitigation="+id, "With our rules", "tcp/587", "Withdraw "+id)
+	w.checkLayout("mitigated", "/attack?mitigation="+id)
 	w.b.run(chromedp.Click(chromedp.CSS("#ask-mark summary")))
 	w.b.fill("#what", "a survey")
-	w.b.keep("not-an-attack")
+	w.b.screenshot("not-an-attack")
 	w.b.press("Withdraw as a false alarm", chromedp.WaitVisible(chromedp.Search(`//b[contains(., "false alarm")]`)))
 	w.waitRules(surveyHost)
-	w.shows("/exceptions", "1 exception", "sport 123", "operator/test")
-	w.looks("exceptions", "/exceptions")
-	w.looks("story", "/attacks/"+id+"/story")
-	w.prints(w.as("viewer"), "report "+id, "false alarm", "Source port")
+	w.waitPage("/exceptions", "1 exception", "sport 123", "operator/test")
+	w.checkLayout("exceptions", "/exceptions")
+	w.checkLayout("story", "/attacks/"+id+"/story")
+	w.waitOutput(w.as("viewer"), "report "+id, "false alarm", "Source port")
 }
 
 // checkAttackedLink checks that an attack on a link address is shown with its signature, the
 // legitimate traffic and a suggested access list.
-func (w *walk) attackedLink() {
-	w.send("link", schoolLink, answers(123))
-	w.attackOn(schoolLink, func(a *pb.Attack) bool { return a.GetLink() != "" })
-	w.prints(w.on(w.node, "operator"), "mitigation suggest "+schoolLink, "sport 123", "tcp/443")
-	w.prints(w.on(w.node, "operator"), "mitigation suggest --format junos "+schoolLink, "source-port", "123", "discard")
-	w.shows("/attack?target="+schoolLink, "Source port", "Needs you")
+func (w *operatorSession) checkAttackedLink() {
+	w.send("link", schoolLink, amplificationFlood(123))
+	w.waitAttack(schoolLink, func(a *pb.Attack) bool { return a.GetLink() != "" })
+	w.waitOutput(w.on(w.node, "operator"), "mitigation suggest "+schoolLink, "sport 123", "tcp/443")
+	w.waitOutput(w.on(w.node, "operator"), "mitigation suggest --format junos "+schoolLink, "source-port", "123", "discard")
+	w.waitPage("/attack?target="+schoolLink, "Source port", "Needs you")
 	w.b.press("Signature and access list", chromedp.WaitVisible(chromedp.CSS("#suggested")))
-	w.b.says("main", "sport 123", "tcp/443", "Access list for")
-	w.looks("link", "/suggest?target="+schoolLink)
+	w.b.wantText("main", "sport 123", "tcp/443", "Access list for")
+	w.checkLayout("link", "/suggest?target="+schoolLink)
 }
 
 // checkExceptionAfterFailover checks that the exception survives the leader's death and covers no
 // other vector. It then checks that "mitigation withdraw --legitimate" also stores an exception,
 // and that the flood is mitigated again once that exception is removed.
-func (w *walk) afterFalseAlarm() {
+func (w *operatorSession) checkExceptionAfterFailover() {
 	operator := w.on(w.node, "operator")
-	w.send("memcached", surveyHost, answers(11211))
+	w.send("memcached", surveyHost, amplificationFlood(11211))
 	w.waitRules(surveyHost, "sport 11211", "!123")
 	var list pb.ListResponse
-	w.message(&list, "/v1/mitigations")
+	w.getProto(&list, "/v1/mitigations")
 	if len(list.GetMitigations()) != 1 {
 		w.t.Fatalf("got the mitigations %v, want exactly one", &list)
 	}
 	id := list.GetMitigations()[0].GetId()
-	operator.ok("mitigation", "withdraw", id, "--legitimate", "--reason", "<i>a load test</i>")
+	operator.mustRun("mitigation", "withdraw", id, "--legitimate", "--reason", "<i>a load test</i>")
 	w.waitRules(surveyHost)
-	w.shows("/exceptions", "2 exceptions", "<i>a load test</i>")
+	w.waitPage("/exceptions", "2 exceptions", "<i>a load test</i>")
 	w.await("the collectors end both attacks", func() error {
 		_, body := w.get("viewer", w.hosts[w.node].rest+"/v1/attacks")
 		// The traffic overloads the line, so the harm check may still list it under another ID.
-		return lacks(body, "!flows-"+surveyHost)
+		return checkWords(body, "!flows-"+surveyHost)
 	})
 	w.b.press("Remove exception "+id, chromedp.WaitNotPresent(chromedp.CSS("#exception-"+id)))
-	w.shows("/exceptions", "1 exception", "!11211")
-	err := w.slowly(patience, func() error { return lacks(strings.Join(w.rulesTo(surveyHost), "\n"), "sport 11211", "!123") })
+	w.waitPage("/exceptions", "1 exception", "!11211")
+	err := w.pollSlowly(waitTimeout, func() error { return checkWords(strings.Join(w.rulesTo(surveyHost), "\n"), "sport 11211", "!123") })
 	if err != nil {
 		w.t.Errorf("after removing the exception: the flood was not mitigated again: %v", err)
 	}
@@ -210,30 +210,30 @@ func (w *walk) afterFalseAlarm() {
 
 // checkPreparedRules starts one prepared rule by command and one by button. Both must get the same
 // lifetime, and the button must start the rules that its preview showed.
-func (w *walk) preparedRules() {
+func (w *operatorSession) checkPreparedRules() {
 	w.send("new", labHost, sim.Stream{PPS: 25e3, Protocol: 17, To: sim.Values{{4500}}, Size: sim.Values{{1400}}, Sources: 1000, Flows: 1000})
 	mail := sim.Office()[0]
 	w.send("imitation", shopHost, mail.Imitation(200e3))
-	doubtful := w.attackOn(labHost, func(a *pb.Attack) bool { return a.GetDoubtful() && a.GetPrepared() != nil })
-	w.attackOn(shopHost, func(a *pb.Attack) bool { return a.GetHit() && a.GetPrepared() != nil })
-	w.prints(w.on(w.node, "viewer"), "attack show "+labHost, "prepared rule", "4500", "Source port")
-	w.shows("/attack?target="+labHost, "Prepared rule", "Source port")
-	w.looks("doubtful", "/attack?target="+labHost)
-	w.looks("alarms", "/")
-	w.looks("list", "/attacks")
+	doubtful := w.waitAttack(labHost, func(a *pb.Attack) bool { return a.GetDoubtful() && a.GetPrepared() != nil })
+	w.waitAttack(shopHost, func(a *pb.Attack) bool { return a.GetHit() && a.GetPrepared() != nil })
+	w.waitOutput(w.on(w.node, "viewer"), "attack show "+labHost, "prepared rule", "4500", "Source port")
+	w.waitPage("/attack?target="+labHost, "Prepared rule", "Source port")
+	w.checkLayout("doubtful", "/attack?target="+labHost)
+	w.checkLayout("alarms", "/")
+	w.checkLayout("list", "/attacks")
 
-	w.on(w.node, "operator").ok("mitigation", "start", "--prepared", doubtful.GetAttackId(), "--reason", "prepared rule", "--at-once")
+	w.on(w.node, "operator").mustRun("mitigation", "start", "--prepared", doubtful.GetAttackId(), "--reason", "prepared rule", "--at-once")
 	w.waitRules(labHost, "4500")
-	w.shows("/attack?target="+shopHost, "Prepared rule")
+	w.waitPage("/attack?target="+shopHost, "Prepared rule")
 	w.b.press("Start the prepared rule", chromedp.WaitVisible(chromedp.CSS("#go")))
-	w.b.keep("prepared")
-	w.b.says("#cost", "Estimate")
-	shown := ask(w.b, chromedp.Evaluate[string](`document.querySelector("#go [name=rules]").value`))
+	w.b.screenshot("prepared")
+	w.b.wantText("#cost", "Estimate")
+	shown := browserResult(w.b, chromedp.Evaluate[string](`document.querySelector("#go [name=rules]").value`))
 	w.b.run(chromedp.Click(chromedp.CSS("#go button")), chromedp.WaitVisible(chromedp.CSS(".works")))
 	w.waitRules(shopHost, "dst "+shopHost)
 
 	var list pb.ListResponse
-	w.message(&list, "/v1/mitigations")
+	w.getProto(&list, "/v1/mitigations")
 	manual := slices.DeleteFunc(list.GetMitigations(), func(m *pb.Mitigation) bool { return m.GetPolicy() != "" })
 	if len(manual) != 2 || !proto.Equal(manual[0].GetLifetime(), manual[1].GetLifetime()) {
 		w.t.Fatalf("got the manual mitigations %v, want two with the same lifetime", manual)
@@ -242,17 +242,17 @@ func (w *walk) preparedRules() {
 		w.t.Errorf("the preview showed %s, but the button started %v; want the same rate and number of rules", shown, m)
 	}
 	for _, target := range []string{labHost, shopHost} {
-		w.attackOn(target, func(a *pb.Attack) bool { return a.GetMitigation() != "" && a.GetPrepared() == nil })
+		w.waitAttack(target, func(a *pb.Attack) bool { return a.GetMitigation() != "" && a.GetPrepared() == nil })
 	}
 	w.waitRules(schoolLink)
 }
 
 // checkEndedAttack checks that an attack that never had a mitigation remains in the list, on its
 // page and in the report after it has ended.
-func (w *walk) afterAttack() {
+func (w *operatorSession) checkEndedAttack() {
 	var shown pb.GetAttackResponse
 	w.await("the observed attack ends", func() error {
-		w.message(&shown, "/v1/attack?target="+trialHost)
+		w.getProto(&shown, "/v1/attack?target="+trialHost)
 		if shown.GetSummary().GetEnded() == nil {
 			return errors.New("the attack has not ended")
 		}
@@ -260,33 +260,33 @@ func (w *walk) afterAttack() {
 	})
 	peak := format.Rate(shown.GetSummary().GetAttack().GetPeakBitsPerSecond())
 	viewer := w.on(w.node, "viewer")
-	w.prints(viewer, "attack show "+trialHost, "Ended", "Source port", peak)
-	w.prints(viewer, "attack list --since 1h", trialHost, peak)
-	w.prints(viewer, "report --since 1h", trialHost, "sport 123", peak)
-	w.prints(w.on(w.node, "bob"), "report --since 1h", trialHost, "Source port", "!"+watchedRouter, "!"+surveyHost)
-	w.shows("/attacks", "ended in the last 7 days", peak)
-	w.looks("past", "/attacks")
+	w.waitOutput(viewer, "attack show "+trialHost, "Ended", "Source port", peak)
+	w.waitOutput(viewer, "attack list --since 1h", trialHost, peak)
+	w.waitOutput(viewer, "report --since 1h", trialHost, "sport 123", peak)
+	w.waitOutput(w.on(w.node, "bob"), "report --since 1h", trialHost, "Source port", "!"+watchedRouter, "!"+surveyHost)
+	w.waitPage("/attacks", "ended in the last 7 days", peak)
+	w.checkLayout("past", "/attacks")
 	incident := shown.GetIncident().GetId()
-	w.prints(viewer, "attack show "+incident, "Timeline", "observe mode", peak)
-	w.shows("/incidents/"+incident, "<b>Trial</b> College", "Timeline", peak)
-	w.looks("incident", "/incidents/"+incident)
-	w.looks("incidents", "/incidents")
-	w.shows("/attack?target="+trialHost, "Over", "sport 123", "Source port", "!Start the prepared rule")
-	w.looks("ended", "/attack?target="+trialHost)
+	w.waitOutput(viewer, "attack show "+incident, "Timeline", "observe mode", peak)
+	w.waitPage("/incidents/"+incident, "<b>Trial</b> College", "Timeline", peak)
+	w.checkLayout("incident", "/incidents/"+incident)
+	w.checkLayout("incidents", "/incidents")
+	w.waitPage("/attack?target="+trialHost, "Over", "sport 123", "Source port", "!Start the prepared rule")
+	w.checkLayout("ended", "/attack?target="+trialHost)
 }
 
 // checkDeadCollector kills the collector of the browser's node. The pages and commands must report
 // that, and still show the data that they already had.
-func (w *walk) withoutCollector() {
+func (w *operatorSession) checkDeadCollector() {
 	w.hosts[w.node].collector.Kill()
-	w.shows("/attack?target="+shopHost, "collector may be down", "Source port")
-	w.prints(w.on(w.node, "viewer"), "attack show "+shopHost, "collector may be down", "Source port")
-	w.shows("/detection", "1 of 3 collectors working")
-	w.looks("detection", "/detection")
+	w.waitPage("/attack?target="+shopHost, "collector may be down", "Source port")
+	w.waitOutput(w.on(w.node, "viewer"), "attack show "+shopHost, "collector may be down", "Source port")
+	w.waitPage("/detection", "1 of 3 collectors working")
+	w.checkLayout("detection", "/detection")
 }
 
 // getProto decodes the response to a REST API request on the browser's node into out.
-func (w *walk) message(out proto.Message, path string) {
+func (w *operatorSession) getProto(out proto.Message, path string) {
 	w.t.Helper()
 	code, body := w.get("viewer", w.hosts[w.node].rest+path)
 	if err := protojson.Unmarshal([]byte(body), out); err != nil || code != http.StatusOK {
@@ -297,25 +297,25 @@ func (w *walk) message(out proto.Message, path string) {
 // pollSlowly polls cond once a second until it returns nil or limit has passed. It is for
 // conditions that start a process or render a page, where faster polling would take CPU time from
 // the nodes.
-func (w *walk) slowly(limit time.Duration, cond func() error) error {
+func (w *operatorSession) pollSlowly(limit time.Duration, cond func() error) error {
 	ctx, cancel := context.WithTimeout(w.t.Context(), limit)
 	defer cancel()
 	return routers.Until(ctx, time.Second, func(context.Context) error { return cond() })
 }
 
 // await polls cond until it returns nil, and fails the test after twice waitTimeout.
-func (w *walk) await(what string, cond func() error) {
+func (w *operatorSession) await(what string, cond func() error) {
 	w.t.Helper()
-	if err := w.slowly(2*patience, cond); err != nil { // an attack ends 90 seconds after its last packets
+	if err := w.pollSlowly(2*waitTimeout, cond); err != nil { // an attack ends 90 seconds after its last packets
 		w.t.Fatalf("waiting until %s: %v", what, err)
 	}
 }
 
-func (w *walk) waitDetection(what string, holds func(*pb.GetDetectionResponse) bool) {
+func (w *operatorSession) waitDetection(what string, holds func(*pb.GetDetectionResponse) bool) {
 	w.t.Helper()
 	w.await(what, func() error {
 		var d pb.GetDetectionResponse
-		w.message(&d, "/v1/detection")
+		w.getProto(&d, "/v1/detection")
 		if !holds(&d) {
 			return fmt.Errorf("detection status: %v", &d)
 		}
@@ -325,12 +325,12 @@ func (w *walk) waitDetection(what string, holds func(*pb.GetDetectionResponse) b
 
 // waitAttack waits until exactly one attack on target is listed and satisfies holds, and returns
 // it.
-func (w *walk) attackOn(target string, holds func(*pb.Attack) bool) *pb.Attack {
+func (w *operatorSession) waitAttack(target string, holds func(*pb.Attack) bool) *pb.Attack {
 	w.t.Helper()
 	var found []*pb.Attack
 	w.await("the expected attack is listed for "+target, func() error {
 		var list pb.ListAttacksResponse
-		w.message(&list, "/v1/attacks")
+		w.getProto(&list, "/v1/attacks")
 		found = slices.DeleteFunc(list.GetAttacks(), func(a *pb.Attack) bool { return !slices.Contains(a.GetTargets(), target+"/32") })
 		if len(found) != 1 || !holds(found[0]) {
 			return fmt.Errorf("got the attacks %v, want exactly one that meets the condition", found)
@@ -341,11 +341,11 @@ func (w *walk) attackOn(target string, holds func(*pb.Attack) bool) *pb.Attack {
 }
 
 // waitOutput reruns a command until its output matches words, as defined by checkWords.
-func (w *walk) prints(user *cli, command string, words ...string) {
+func (w *operatorSession) waitOutput(user *cli, command string, words ...string) {
 	w.t.Helper()
-	err := w.slowly(patience, func() error {
+	err := w.pollSlowly(waitTimeout, func() error {
 		r := user.run(strings.Fields(command)...)
-		return lacks(r.Stdout+r.Stderr, words...)
+		return checkWords(r.Stdout+r.Stderr, words...)
 	})
 	if err != nil {
 		w.t.Errorf("tidegate %s: %v", command, err)
@@ -354,24 +354,24 @@ func (w *walk) prints(user *cli, command string, words ...string) {
 
 // waitPage reloads a page until its text matches words, as defined by checkWords. The browser stays
 // on that page.
-func (w *walk) shows(path string, words ...string) {
+func (w *operatorSession) waitPage(path string, words ...string) {
 	w.t.Helper()
-	err := w.slowly(patience, func() error {
+	err := w.pollSlowly(waitTimeout, func() error {
 		w.b.run(chromedp.Navigate(w.hosts[w.node].desk + path))
-		return lacks(w.b.text("body"), words...)
+		return checkWords(w.b.text("body"), words...)
 	})
 	if err != nil {
 		w.t.Errorf("page %s: %v", path, err)
 	}
 }
 
-func (w *walk) looks(name, path string) {
+func (w *operatorSession) checkLayout(name, path string) {
 	w.t.Helper()
-	w.b.looks(w.checker, "walk-"+name, w.hosts[w.node].desk+path)
+	w.b.checkLayout(w.axeScript, "walk-"+name, w.hosts[w.node].desk+path)
 }
 
 // get sends a GET request with the certificate in the lab's subdirectory who.
-func (w *walk) get(who, address string) (code int, body string) {
+func (w *operatorSession) get(who, address string) (code int, body string) {
 	w.t.Helper()
 	req, err := http.NewRequestWithContext(w.t.Context(), http.MethodGet, address, nil)
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 
 // startNode starts a node on the edge machine, with the default policies and their example
 // customer. The node has no BGP peer, so tests check its decisions and not its announcements.
-func (s *street) startNode() *single {
+func (s *trafficLab) startNode() *single {
 	s.t.Helper()
 	n := &single{t: s.t, lab: s.edge, api: "127.0.0.1:7400", http: "127.0.0.1:7480"}
 	n.file = writeFile(s.t, s.edge, "n1.yaml", n.config("n1"))
@@ -37,13 +37,13 @@ func (s *street) startNode() *single {
 		return nil
 	})
 	for _, flag := range []string{"--example=true", "--example=false"} {
-		admin.ok("apply", "-f", writeFile(s.t, s.edge, "documents.yaml", admin.ok("policy", "defaults", flag)))
+		admin.mustRun("apply", "-f", writeFile(s.t, s.edge, "documents.yaml", admin.mustRun("policy", "defaults", flag)))
 	}
 	return n
 }
 
 // mitigationJSON is one entry in the JSON output of "mitigation list".
-type mitigationOf struct {
+type mitigationJSON struct {
 	ID, Vector, Phase string
 	Targets, Rules    []string
 	Created           time.Time
@@ -52,14 +52,14 @@ type mitigationOf struct {
 // runAttack sends an attack from the visitor until the node has an active mitigation for it. It
 // then stops the attack and waits until the detector has reported its end. It logs the time from
 // the first packet to the mitigation.
-func (s *street) attacked(n *single, vector attack.Vector, target string) {
+func (s *trafficLab) runAttack(n *single, vector attack.Vector, target string) {
 	s.t.Helper()
-	var m mitigationOf
+	var m mitigationJSON
 	find := func(phase string) func(context.Context) error {
 		return func(context.Context) error {
-			var list struct{ Mitigations []mitigationOf }
-			n.as("operator").read(&list, "mitigation", "list")
-			i := slices.IndexFunc(list.Mitigations, func(m mitigationOf) bool {
+			var list struct{ Mitigations []mitigationJSON }
+			n.as("operator").readJSON(&list, "mitigation", "list")
+			i := slices.IndexFunc(list.Mitigations, func(m mitigationJSON) bool {
 				return m.Vector == string(vector) && m.Phase == phase && slices.Contains(m.Targets, target)
 			})
 			if i < 0 {
@@ -76,7 +76,7 @@ func (s *street) attacked(n *single, vector attack.Vector, target string) {
 	}
 	eventually(s.t, "the attack has an active mitigation", find("active"))
 	created := m.Created
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the process to exit"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), waitTimeout, errors.New("timed out waiting for the process to exit"))
 	defer cancel()
 	code, err := p.Stop(ctx)
 	var first traffic.Sample
@@ -92,29 +92,29 @@ func (s *street) attacked(n *single, vector attack.Vector, target string) {
 // its notify script. The logged times are for a whole lab on one machine.
 //
 //suite:slow
-func TestDetection(t *testing.T) {
-	s := newStreet(t)
+func TestDetectorsStartAndEndMitigations(t *testing.T) {
+	s := newTrafficLab(t)
 	if _, err := exec.LookPath("fastnetmon"); err != nil {
 		routers.Missing(t, "the Debian package fastnetmon")
 	}
 	n := s.startNode()
 	keys := filepath.Join(s.edge.Dir(), "n1", "pki", "detector")
 
-	s.byOwnDetector(n, keys)
-	s.byFastNetMon(n, keys)
+	s.testLabDetector(n, keys)
+	s.testFastNetMon(n, keys)
 }
 
-func (s *street) byOwnDetector(n *single, keys string) {
+func (s *trafficLab) testLabDetector(n *single, keys string) {
 	s.t.Helper()
 	p, err := s.edge.Start("detect", binary, "lab", "detect", "--interface", "upstream", "--inside", "203.0.113.0/24", "--threshold", "500",
 		"--quiet", "1s", "--server", n.api, "--tls-dir", keys)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.capturing(s.edge, p)
-	s.attacked(n, attack.VectorDNSAmplification, "203.0.113.20/32")
-	s.attacked(n, attack.VectorSYNFlood, "203.0.113.21/32")
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the process to exit"))
+	s.waitCapturing(s.edge, p)
+	s.runAttack(n, attack.VectorDNSAmplification, "203.0.113.20/32")
+	s.runAttack(n, attack.VectorSYNFlood, "203.0.113.21/32")
+	ctx, cancel := context.WithTimeoutCause(context.Background(), waitTimeout, errors.New("timed out waiting for the process to exit"))
 	defer cancel()
 	if code, err := p.Stop(ctx); err != nil || code != 0 {
 		s.t.Errorf("lab detect after SIGTERM: exit code %d, error %v; want 0 and no error", code, err)
@@ -125,7 +125,7 @@ func (s *street) byOwnDetector(n *single, keys string) {
 	}
 }
 
-func (s *street) byFastNetMon(n *single, keys string) {
+func (s *trafficLab) testFastNetMon(n *single, keys string) {
 	s.t.Helper()
 	f := detector.FastNetMon{
 		Dir: filepath.Join(s.edge.Dir(), "fastnetmon"), Interfaces: []string{"upstream"}, Inside: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")},
@@ -140,9 +140,9 @@ func (s *street) byFastNetMon(n *single, keys string) {
 		s.t.Fatal(err)
 	}
 	defer p.Kill()
-	s.capturing(s.edge, p)
+	s.waitCapturing(s.edge, p)
 	// The first attack arrives while FastNetMon is starting. It bans nothing for about three
 	// seconds.
-	s.attacked(n, attack.VectorNTPAmplification, "203.0.113.30/32")
-	s.attacked(n, attack.VectorSYNFlood, "203.0.113.31/32")
+	s.runAttack(n, attack.VectorNTPAmplification, "203.0.113.30/32")
+	s.runAttack(n, attack.VectorSYNFlood, "203.0.113.31/32")
 }

@@ -18,11 +18,11 @@ import (
 // and sampling rate of pmacct's real sFlow and IPFIX exports.
 //
 //suite:slow
-func TestDetectionStatusOfPmacct(t *testing.T) {
+func TestDetectorStatusShowsPmacctExporters(t *testing.T) {
 	if _, err := exec.LookPath("pmacctd"); err != nil {
 		routers.Missing(t, "the Debian package pmacct")
 	}
-	s := newStreet(t)
+	s := newTrafficLab(t)
 	n := s.startNode()
 	s.run(s.edge, "ip addr add 10.9.0.7/32 dev lo")
 	s.run(s.edge, "ip addr add 10.9.0.8/32 dev lo")
@@ -64,7 +64,7 @@ sampling_rate[sflow]: 10
 			_, _ = out.Write(make([]byte, 1000)) // nothing listens there
 		}
 		status := &pb.GetDetectionResponse{}
-		if err := protojson.Unmarshal([]byte(n.as("admin").ok("detector", "status", "-o", "json")), status); err != nil {
+		if err := protojson.Unmarshal([]byte(n.as("admin").mustRun("detector", "status", "-o", "json")), status); err != nil {
 			return err
 		}
 		if status.GetSummary().GetState() != "ok" || status.GetLearning() == 0 {
@@ -82,14 +82,14 @@ sampling_rate[sflow]: 10
 		}
 		return nil
 	})
-	t.Log("\n" + n.as("admin").ok("detector", "status", "-o", "wide"))
+	t.Log("\n" + n.as("admin").mustRun("detector", "status", "-o", "wide"))
 }
 
 // TestCollectorStartsOnFullDisk checks that a collector fetches the inventory and reports to the
 // node even if its disk has no free blocks or no free inodes.
 func TestCollectorStartsOnFullDisk(t *testing.T) {
 	const onFullDisk = `mount -t tmpfs -o "$1" tmpfs "$0" && head -c 65536 /dev/zero >"$0/filler" && ! echo >"$0/more" && shift && exec "$@"`
-	s := newStreet(t)
+	s := newTrafficLab(t)
 	n := s.startNode()
 	disks := []string{"size=64k", "nr_inodes=2"}
 	for i, options := range disks {
@@ -103,7 +103,7 @@ func TestCollectorStartsOnFullDisk(t *testing.T) {
 	}
 	eventually(t, "both collectors work", func(context.Context) error {
 		status := &pb.GetDetectionResponse{}
-		if err := protojson.Unmarshal([]byte(n.as("admin").ok("detector", "status", "-o", "json")), status); err != nil {
+		if err := protojson.Unmarshal([]byte(n.as("admin").mustRun("detector", "status", "-o", "json")), status); err != nil {
 			return err
 		}
 		working := 0

@@ -23,7 +23,7 @@ func TestLinksToDocs(t *testing.T) {
 
 // TestLinksOfEarlierBuildsStillResolve checks that the manual's URLs in earlier commits are still
 // valid. Installed alert rules and sent emails contain them.
-func TestPublishedLinks(t *testing.T) {
+func TestLinksOfEarlierBuildsStillResolve(t *testing.T) {
 	t.Parallel()
 	checkLinks(t, gitGrep(t, repositoryURL+"docs/", "ba5567d7", "de3fddbd", "df2c70f9", "3952a20a", "265e2f47"))
 }

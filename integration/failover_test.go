@@ -24,8 +24,8 @@ func TestLeaderKilled(t *testing.T) {
 	c := startCluster(t)
 	c.as("detector").signal("send", "--attack", "a", "--target", "203.0.113.10", "--vector", "dns_amplification")
 	operator := c.as("operator")
-	operator.mitigation("--target", "203.0.113.0/29", "--discard")
-	operator.mitigation("--target", "2001:db8:a:2::/64", "--match", "proto udp len 1000-1500", "--rate", "8Mbps")
+	operator.startMitigation("--target", "203.0.113.0/29", "--discard")
+	operator.startMitigation("--target", "2001:db8:a:2::/64", "--match", "proto udp len 1000-1500", "--rate", "8Mbps")
 	wanted := []string{
 		"dst 203.0.113.10/32 proto udp sport 53 => discard",
 		"dst 203.0.113.10/32 proto udp frag any:is-fragment => discard",
@@ -42,7 +42,7 @@ func TestLeaderKilled(t *testing.T) {
 
 	// Write right after the kill. The command retries until there is a new leader.
 	survivors := remaining(c.members, old)
-	id := c.asOn(survivors, "operator").mitigation("--target", "203.0.113.201", "--discard")
+	id := c.asOn(survivors, "operator").startMitigation("--target", "203.0.113.201", "--discard")
 	gap := time.Since(killed)
 	const later = "dst 203.0.113.201/32 => discard"
 	c.waitTables(append(wanted, later), survivors...)
@@ -59,7 +59,7 @@ func TestLeaderKilled(t *testing.T) {
 	c.waitSessions(c.members...)
 	c.waitTables(append(wanted, later), c.members...)
 	eventually(t, "the killed node has caught up", func(context.Context) error {
-		var s statusOf
+		var s clusterStatus
 		c.as("viewer").status(&s)
 		for _, n := range s.Nodes {
 			if !n.Answered || !n.Serving || n.AppliedIndex != s.Nodes[0].AppliedIndex {
@@ -68,7 +68,7 @@ func TestLeaderKilled(t *testing.T) {
 		}
 		return nil
 	})
-	c.asOn([]*member{old}, "operator").ok("mitigation", "withdraw", id, "--reason", "through the node that was killed")
+	c.asOn([]*member{old}, "operator").mustRun("mitigation", "withdraw", id, "--reason", "through the node that was killed")
 	c.waitTables(wanted, c.members...)
 
 	w.stop()
@@ -80,7 +80,7 @@ func TestLeaderKilled(t *testing.T) {
 			t.Errorf("the witness router lost %s during %v, want no gap", r, gaps)
 		}
 	}
-	c.neverBeyond()
+	c.checkAnnouncedDestinations()
 }
 
 // TestNodeHeldBack suspends the node with the lowest router ID while a rule's action changes from a
@@ -91,16 +91,16 @@ func TestNodeHeldBack(t *testing.T) {
 	held := c.members[0]
 	others := remaining(c.members, held)
 	const match, mild, severe = "proto udp dport 4500", "dst 203.0.113.10/32 proto udp dport 4500 => rate 8Mbps", "dst 203.0.113.10/32 proto udp dport 4500 => discard"
-	c.as("operator").mitigation("--target", "203.0.113.10", "--match", match, "--rate", "8Mbps")
+	c.as("operator").startMitigation("--target", "203.0.113.10", "--match", match, "--rate", "8Mbps")
 	c.waitTables([]string{mild}, c.members...)
 
 	held.process.Signal(syscall.SIGSTOP)
 	t.Cleanup(func() { held.process.Signal(syscall.SIGCONT) })
-	c.asOn(others, "operator").mitigation("--target", "203.0.113.10", "--match", match, "--discard")
+	c.asOn(others, "operator").startMitigation("--target", "203.0.113.10", "--match", match, "--discard")
 	rules := parseRules(t, []string{mild, severe})
 	asked := 0
 	for _, r := range c.routers {
-		want := append(expected(r, rules[:1], []*member{held}), expected(r, rules[1:], others)...)
+		want := append(expectedPaths(r, rules[:1], []*member{held}), expectedPaths(r, rules[1:], others)...)
 		eventually(t, r.Name()+" has paths with both actions", func(ctx context.Context) error {
 			got, err := r.Table(ctx)
 			if err != nil {
@@ -135,7 +135,7 @@ func TestNodeHeldBack(t *testing.T) {
 
 	held.process.Signal(syscall.SIGCONT)
 	c.waitTables([]string{severe}, c.members...)
-	c.neverBeyond()
+	c.checkAnnouncedDestinations()
 }
 
 // remaining returns all members except without.
@@ -166,21 +166,21 @@ type tableWatch struct {
 	wg     sync.WaitGroup
 
 	mu    sync.Mutex // guards polls
-	looks map[string][]time.Time
+	polls map[string][]time.Time
 }
 
 // watchTables starts polling every router's table, and fails the test whenever a router has no path
 // for one of rules.
 func watchTables(t *testing.T, routers []routers.Router, rules []flowspec.Rule) *tableWatch {
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &tableWatch{t: t, cancel: cancel, looks: make(map[string][]time.Time)}
+	w := &tableWatch{t: t, cancel: cancel, polls: make(map[string][]time.Time)}
 	t.Cleanup(w.stop)
 	for _, r := range routers {
 		if _, witness := r.(witnessRouter); witness {
 			continue // the witness records every change, so it needs no polling
 		}
 		w.wg.Go(func() {
-			for w.look(ctx, r, rules) {
+			for w.poll(ctx, r, rules) {
 				continue
 			}
 		})
@@ -189,7 +189,7 @@ func watchTables(t *testing.T, routers []routers.Router, rules []flowspec.Rule) 
 }
 
 // poll reads the table of r once, and reports whether polling should continue.
-func (w *tableWatch) look(ctx context.Context, r routers.Router, rules []flowspec.Rule) bool {
+func (w *tableWatch) poll(ctx context.Context, r routers.Router, rules []flowspec.Rule) bool {
 	if err := sleep.For(ctx, 10*time.Millisecond); err != nil {
 		return false
 	}
@@ -213,7 +213,7 @@ func (w *tableWatch) look(ctx context.Context, r routers.Router, rules []flowspe
 		}
 	}
 	w.mu.Lock()
-	w.looks[r.Name()] = append(w.looks[r.Name()], time.Now())
+	w.polls[r.Name()] = append(w.polls[r.Name()], time.Now())
 	w.mu.Unlock()
 	return complete
 }
@@ -232,14 +232,14 @@ func (w *tableWatch) summary(killed, restarted time.Time) []string {
 	var out []string
 	for _, name := range []string{"frr", "bird", "exabgp", "gobgpd"} {
 		dead := 0
-		for _, at := range w.looks[name] {
+		for _, at := range w.polls[name] {
 			if at.After(killed) && at.Before(restarted) {
 				dead++
 			}
 		}
-		out = append(out, fmt.Sprintf("%s: polled %d times, %d of them while the node was dead", name, len(w.looks[name]), dead))
-		if dead == 0 || len(w.looks[name]) < 5 {
-			w.t.Errorf("%s was polled %d times, %d of them while the node was dead; want at least 5 and 1", name, len(w.looks[name]), dead)
+		out = append(out, fmt.Sprintf("%s: polled %d times, %d of them while the node was dead", name, len(w.polls[name]), dead))
+		if dead == 0 || len(w.polls[name]) < 5 {
+			w.t.Errorf("%s was polled %d times, %d of them while the node was dead; want at least 5 and 1", name, len(w.polls[name]), dead)
 		}
 	}
 	return out
@@ -248,17 +248,17 @@ func (w *tableWatch) summary(killed, restarted time.Time) []string {
 // TestNewLinkSplitsActiveRuleWithoutGap adds a link inside the target of an active mitigation. The
 // rule must be replaced by narrower rules around the link, and each session must announce those
 // before it withdraws the wide rule. Afterwards no rule may cover the link.
-func TestLinkAddedUnderAttack(t *testing.T) {
+func TestNewLinkSplitsActiveRuleWithoutGap(t *testing.T) {
 	c := startCluster(t)
 	const whole = "dst 203.0.113.128/25 proto udp => discard"
-	c.as("operator").mitigation("--target", "203.0.113.128/25", "--match", "proto udp", "--discard")
+	c.as("operator").startMitigation("--target", "203.0.113.128/25", "--match", "proto udp", "--discard")
 	c.waitTables([]string{whole}, c.members...)
 	before := len(c.witness.Updates())
 
 	const state = "state: in-use}\n"
 	link := netip.MustParsePrefix("203.0.113.200/30")
 	changed := strings.Replace(inventory, state, state+"  - {prefix: 203.0.113.200/30, pe: pe1, interface: xe-0/0/9, "+state, 1)
-	c.as("admin").ok("apply", "-f", c.write("inventory.yaml", changed), "--reason", "a new link")
+	c.as("admin").mustRun("apply", "-f", c.write("inventory.yaml", changed), "--reason", "a new link")
 	pieces := []string{
 		"dst 203.0.113.128/26 proto udp => discard",
 		"dst 203.0.113.192/29 proto udp => discard",
@@ -267,7 +267,7 @@ func TestLinkAddedUnderAttack(t *testing.T) {
 		"dst 203.0.113.224/27 proto udp => discard",
 	}
 	c.waitTables(pieces, c.members...)
-	c.neverBeyond()
+	c.checkAnnouncedDestinations()
 
 	// Replay the witness router's UPDATEs for each session. After each one, every attacked address
 	// outside the link must still be covered.

@@ -24,8 +24,8 @@ const (
 	// detected attack.
 	firstDayCommands = 6
 	// Includes 90 s of detector learning and a minute until the paging alert.
-	firstDayTime   = 10 * time.Minute
-	firstCustomers = 2000
+	firstDayTime      = 10 * time.Minute
+	firstDayCustomers = 2000
 )
 
 // TestFirstDay runs the commands of docs/guide/first-day.md and then docs/guide/on-call.md
@@ -50,9 +50,9 @@ func TestFirstDay(t *testing.T) {
 	m.boot()
 	router.boot()
 	// This sysctl belongs to the machine's own network namespace, so its service may write it.
-	m.ok("sh", "-ec", `mount --bind "$0" "$0"; mount -o remount,bind,rw "$0"`, "/proc/sys/net/ipv4/ping_group_range")
-	routerDir := filepath.Dir(router.packaged("deb", "0.1.0"))
-	dir := filepath.Dir(m.packaged("deb", "0.1.0"))
+	m.mustRun("sh", "-ec", `mount --bind "$0" "$0"; mount -o remount,bind,rw "$0"`, "/proc/sys/net/ipv4/ping_group_range")
+	routerDir := filepath.Dir(router.buildPackage("deb", "0.1.0"))
+	dir := filepath.Dir(m.buildPackage("deb", "0.1.0"))
 	m.write(filepath.Join(dir, "customers.xlsx"), 0o644, spreadsheet(t))
 	mailbox := startMailServer(t, m.lab, "127.0.0.1:25")
 	internet := exportTransit(t, router)
@@ -72,9 +72,9 @@ func TestFirstDay(t *testing.T) {
 			home = routerDir
 		}
 		if shown == "" {
-			t.Log("\n" + host.typed(ctx, home, command))
+			t.Log("\n" + host.runShell(ctx, home, command))
 		} else {
-			t.Log("\n" + host.typedUntil(ctx, home, command, shown))
+			t.Log("\n" + host.runShellUntil(ctx, home, command, shown))
 		}
 		first, _, _ := strings.Cut(text, "\n")
 		t.Logf("%5.1f s  %s", time.Since(start).Seconds(), first)
@@ -94,19 +94,19 @@ func TestFirstDay(t *testing.T) {
 			awaitRouterPage(ctx, t, mailbox)
 		}
 		if strings.HasPrefix(b.commands, "tidegate detector live") {
-			m.typed(ctx, dir, "tidegate import table customers.xlsx --apply")
-			if out := m.typed(ctx, dir, "tidegate cluster status"); !strings.Contains(out, fmt.Sprintf(" 1 of %d live", firstCustomers)) {
-				t.Errorf("after another import: cluster status printed\n%s\nwant \"1 of %d live\"", out, firstCustomers)
+			m.runShell(ctx, dir, "tidegate import table customers.xlsx --apply")
+			if out := m.runShell(ctx, dir, "tidegate cluster status"); !strings.Contains(out, fmt.Sprintf(" 1 of %d live", firstDayCustomers)) {
+				t.Errorf("after another import: cluster status printed\n%s\nwant \"1 of %d live\"", out, firstDayCustomers)
 			}
 		}
 		if strings.HasPrefix(b.commands, "tidegate attack show") {
-			if out := m.typed(ctx, dir, "tidegate mitigation list"); !strings.Contains(out, "No mitigations") {
+			if out := m.runShell(ctx, dir, "tidegate mitigation list"); !strings.Contains(out, "No mitigations") {
 				t.Errorf("in observe mode: mitigation list printed\n%s\nwant \"No mitigations\"", out)
 			}
 		}
 	}
-	m.typed(ctx, dir, "grep -q 203.0.113.10 first-day.html")
-	m.typedUntil(ctx, dir, "tidegate detector status | grep -c 'measured for 1 of'", "1\n")
+	m.runShell(ctx, dir, "grep -q 203.0.113.10 first-day.html")
+	m.runShellUntil(ctx, dir, "tidegate detector status | grep -c 'measured for 1 of'", "1\n")
 	if untilAttack == 0 || untilAttack > firstDayCommands {
 		t.Errorf("the guide needs %d commands to show the attack, want 1 to %d", untilAttack, firstDayCommands)
 	}
@@ -117,9 +117,9 @@ func TestFirstDay(t *testing.T) {
 		}
 	}
 	for _, file := range []string{"m2.html", "uni-a.html", "sources.csv"} {
-		m.typed(ctx, dir, "grep -q 203.0.113.10 "+file)
+		m.runShell(ctx, dir, "grep -q 203.0.113.10 "+file)
 	}
-	router.typedUntil(ctx, routerDir, "tidegate router enforce status > status && grep -c 203.0.113.10 status", "0\n")
+	router.runShellUntil(ctx, routerDir, "tidegate router enforce status > status && grep -c 203.0.113.10 status", "0\n")
 }
 
 // awaitRouterPage waits for the paging email about the lost router, which must link to its runbook.
@@ -223,7 +223,7 @@ exec chroot /mnt sh -c "cd /root; $*"
 
 // runShell runs text in a root shell in dir and returns its output. It fails the test unless the
 // exit code is 0.
-func (m *machine) typed(ctx context.Context, dir, text string) string {
+func (m *machine) runShell(ctx context.Context, dir, text string) string {
 	m.t.Helper()
 	r, err := m.lab.Run(ctx, nil, m.inside("sh", "-c", "exec 2>&1; cd "+dir+"\n"+text)...)
 	if err != nil || r.Code != 0 {
@@ -233,12 +233,12 @@ func (m *machine) typed(ctx context.Context, dir, text string) string {
 }
 
 // runShellUntil repeats a command until its output matches shown.
-func (m *machine) typedUntil(ctx context.Context, dir, text, shown string) string {
+func (m *machine) runShellUntil(ctx context.Context, dir, text, shown string) string {
 	m.t.Helper()
 	const pause = 2 * time.Second
 	for {
-		out := m.typed(ctx, dir, strings.TrimSpace(text)+" || true")
-		if matches(shown, out) {
+		out := m.runShell(ctx, dir, strings.TrimSpace(text)+" || true")
+		if matchesShownOutput(shown, out) {
 			return out
 		}
 		if err := sleep.For(ctx, pause); err != nil {
@@ -278,7 +278,7 @@ func spreadsheet(t *testing.T) string {
 	}
 	row("ID", "Name", "Prefix", "Link", "PE", "Interface", "Capacity")
 	row("uni-a", "University A", "203.0.113.0/24", "100.127.0.0/31", "pe1", "xe-0/0/1", "1Gbps")
-	for i := 1; i < firstCustomers; i++ {
+	for i := 1; i < firstDayCustomers; i++ {
 		row(fmt.Sprintf("c%d", i), fmt.Sprintf("Customer %d", i), fmt.Sprintf("198.18.%d.%d/28", i/16, i%16*16),
 			fmt.Sprintf("100.64.%d.%d/31", i/128, i%128*2), fmt.Sprintf("pe%d", i%20), fmt.Sprintf("xe-0/0/%d", i/20))
 	}

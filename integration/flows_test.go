@@ -31,13 +31,13 @@ type flowExporter struct {
 // flow at 5,000 datagrams per second.
 //
 //suite:slow
-func TestFlowCollector(t *testing.T) {
+func TestCollectorCountsPacketsOfRealExporters(t *testing.T) {
 	for _, name := range []string{"softflowd", "pmacctd"} {
 		if _, err := exec.LookPath(name); err != nil {
 			routers.Missing(t, "the Debian packages softflowd and pmacct ("+name+" is not in PATH)")
 		}
 	}
-	s := newStreet(t)
+	s := newTrafficLab(t)
 	soft := func(i int, more ...string) []string {
 		return append([]string{
 			"softflowd", "-d", "-i", "upstream", "-t", "maxlife=2", "-t", "udp=1", "-t", "general=1", "-t", "expint=1", "-n", fmt.Sprintf("10.9.0.%d:2055", i),
@@ -106,7 +106,7 @@ sampling_rate[sflow]: 10
 	seen := func() map[string]flow.Row {
 		out := map[string]flow.Row{}
 		q := flow.SumQuery{From: from, To: time.Now().Add(time.Minute), Where: where, By: []flow.Column{flow.Exporter}}
-		for _, r := range s.askCollector(q).Rows {
+		for _, r := range s.queryCollector(q).Rows {
 			out[r.Exporter] = r
 		}
 		return out
@@ -172,7 +172,7 @@ sampling_rate[sflow]: 10
 }
 
 // queryCollector sends q to the collector on the edge machine and returns the result.
-func (s *street) askCollector(q flow.SumQuery) flow.SumResult {
+func (s *trafficLab) queryCollector(q flow.SumQuery) flow.SumResult {
 	s.t.Helper()
 	b, err := json.Marshal(q)
 	if err != nil {
@@ -190,7 +190,7 @@ func (s *street) askCollector(q flow.SumQuery) flow.SumResult {
 }
 
 // dialFrom opens a UDP socket on one of the machines.
-func (s *street) dialFrom(on *routers.Lab, address string) (c net.Conn) {
+func (s *trafficLab) dialFrom(on *routers.Lab, address string) (c net.Conn) {
 	s.t.Helper()
 	err := on.Namespace().Do(func() (err error) {
 		c, err = net.Dial("udp", address)

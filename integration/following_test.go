@@ -17,8 +17,8 @@ import (
 func TestDeadControllerFollows(t *testing.T) {
 	c := startClusterWith(t, "supervised")
 	const wide, kept = "dst 203.0.113.200/30 => discard", "dst 203.0.113.10/32 => discard"
-	c.as("operator").mitigation("--target", "203.0.113.200/30", "--discard")
-	id := c.as("operator").mitigation("--target", "203.0.113.10", "--discard")
+	c.as("operator").startMitigation("--target", "203.0.113.200/30", "--discard")
+	id := c.as("operator").startMitigation("--target", "203.0.113.10", "--discard")
 	c.waitTables([]string{wide, kept}, c.members...)
 	leader := c.leader()
 	dead := remaining(c.members, leader)[0]
@@ -27,7 +27,7 @@ func TestDeadControllerFollows(t *testing.T) {
 	dead.process.Kill()
 
 	block := c.write("block.yaml", "kind: ProtectedBlock\nname: late\npurpose: infrastructure\nprefixes: [203.0.113.200/31]\n")
-	answer := c.asOn(alive, "admin").ok("apply", "-f", block, "--reason", "a link")
+	answer := c.asOn(alive, "admin").mustRun("apply", "-f", block, "--reason", "a link")
 	rules := []string{"dst 203.0.113.202/31 => discard"}
 	for _, r := range c.routers {
 		eventually(t, r.Name()+" no longer has the wide rule", func(ctx context.Context) error {
@@ -46,17 +46,17 @@ func TestDeadControllerFollows(t *testing.T) {
 	if strings.Contains(answer, dead.id+" does not answer") {
 		t.Errorf("apply reports that the dead node does not answer, want no such warning because its speaker has withdrawn the rule:\n%s", answer)
 	}
-	c.asOn(alive, "operator").ok("mitigation", "withdraw", id, "--reason", "over")
+	c.asOn(alive, "operator").mustRun("mitigation", "withdraw", id, "--reason", "over")
 	c.waitTables(rules, c.members...)
 
-	c.asOn(alive, "admin").ok("cluster", "remove", dead.id, "--reason", "its controller is dead")
+	c.asOn(alive, "admin").mustRun("cluster", "remove", dead.id, "--reason", "its controller is dead")
 	eventually(t, "the speaker of the removed node exits", func(context.Context) error {
 		if line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); err == nil && len(line) > 0 {
 			return fmt.Errorf("process %d is still running", pid)
 		}
 		return nil
 	})
-	if got := c.asOn(alive, "viewer").ok("cluster", "status"); strings.Contains(got, "may carry rules") {
+	if got := c.asOn(alive, "viewer").mustRun("cluster", "status"); strings.Contains(got, "may carry rules") {
 		t.Errorf("cluster status contains \"may carry rules\", want no such warning after the speaker has exited:\n%s", got)
 	}
 }

@@ -16,7 +16,7 @@ import (
 // incidents that it missed.
 //
 //suite:slow
-func TestHistoryOnAFullDisk(t *testing.T) {
+func TestIncidentHistoryRecoversFromFullDisk(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("mounting a file system needs root")
 	}
@@ -24,7 +24,7 @@ func TestHistoryOnAFullDisk(t *testing.T) {
 	c := &cluster{t: t, lab: newLab(t, routers.NewLocal)}
 	disk := filepath.Join(c.lab.Dir(), "n1", "data")
 	mount(t, "tmpfs", disk, "tmpfs", "size=64m,mode=700")
-	w := &walk{watchedNetwork: startWatchedCluster(c, jobDocuments)}
+	w := &operatorSession{watchedNetwork: startWatchedCluster(c, jobDocuments)}
 	n1 := w.members[0]
 	viewer := w.on(n1, "viewer")
 	fill := func(megabytes int) {
@@ -40,31 +40,31 @@ func TestHistoryOnAFullDisk(t *testing.T) {
 	const list = "attack list --since 1h"
 
 	fill(52)
-	w.prints(viewer, "cluster status", "n1 cannot write its incident history")
+	w.waitOutput(viewer, "cluster status", "n1 cannot write its incident history")
 	if w.leader() != n1 {
-		w.prints(w.as("admin"), "cluster transfer --to n1 --reason test", "!tidegate:")
+		w.waitOutput(w.as("admin"), "cluster transfer --to n1 --reason test", "!tidegate:")
 	}
 	mitigate(campusHost)
-	w.prints(viewer, list, campusHost, "cannot write its history")
+	w.waitOutput(viewer, list, campusHost, "cannot write its history")
 
 	fill(64)
 	mitigate(labHost)
-	w.prints(viewer, list, campusHost, "cannot write its history")
+	w.waitOutput(viewer, list, campusHost, "cannot write its history")
 
 	// The node's inventory is now outdated. An import through this node must merge with the current
 	// inventory instead.
 	const museum = "{kind: Customer, id: museum, tags: [import-table], official: [198.18.9.0/24], detection: {mode: observe}}"
-	w.on(w.members[1], "admin").ok("apply", "-f", w.write("museum.yaml", museum))
-	w.prints(w.on(n1, "admin"), "import table "+w.write("customers.csv", "ID,Name,Prefix\nmuseum,Museum,198.18.9.0/24\n"), "mode: observe")
+	w.on(w.members[1], "admin").mustRun("apply", "-f", w.write("museum.yaml", museum))
+	w.waitOutput(w.on(n1, "admin"), "import table "+w.write("customers.csv", "ID,Name,Prefix\nmuseum,Museum,198.18.9.0/24\n"), "mode: observe")
 
 	const report = "report --since 1h --overview --format csv"
-	w.prints(viewer, report, "Laboratory") // the list shows an attack before it has an incident
+	w.waitOutput(viewer, report, "Laboratory") // the list shows an attack before it has an incident
 	fill(0)
-	w.prints(viewer, list, campusHost, labHost, "!cannot write", "!not yet copied")
-	w.prints(viewer, "cluster status", "n1", "!cannot write")
+	w.waitOutput(viewer, list, campusHost, labHost, "!cannot write", "!not yet copied")
+	w.waitOutput(viewer, "cluster status", "n1", "!cannot write")
 	for _, m := range w.members {
 		m.process.Kill()
 	}
 	w.start(n1) // without the other nodes, n1 can only use its own history file
-	w.prints(viewer, report, "campus", "Laboratory")
+	w.waitOutput(viewer, report, "campus", "Laboratory")
 }

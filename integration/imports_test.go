@@ -348,14 +348,14 @@ var pureStandard = []string{
 type confinedModule struct {
 	module string
 	in     func(pkg string) bool
-	room   string
+	owner  string
 }
 
 var confinedModules = []confinedModule{
 	{"github.com/osrg/gobgp", func(pkg string) bool { return pkg == "bgp/internal/session" }, "bgp/internal/session"},
-	{"github.com/hashicorp/raft", func(pkg string) bool { return below(pkg, "controller") }, "controller"},
-	{"github.com/hashicorp/raft-boltdb", func(pkg string) bool { return below(pkg, "controller") }, "controller"},
-	{"github.com/hashicorp/raft-wal", func(pkg string) bool { return below(pkg, "controller") }, "controller"},
+	{"github.com/hashicorp/raft", func(pkg string) bool { return isUnder(pkg, "controller") }, "controller"},
+	{"github.com/hashicorp/raft-boltdb", func(pkg string) bool { return isUnder(pkg, "controller") }, "controller"},
+	{"github.com/hashicorp/raft-wal", func(pkg string) bool { return isUnder(pkg, "controller") }, "controller"},
 	{"github.com/gosnmp/gosnmp", func(pkg string) bool { return pkg == "internal/router/telemetry/snmp" }, "internal/router/telemetry/snmp"},
 	{"github.com/openconfig/gnmi", func(pkg string) bool { return pkg == "internal/router/telemetry/gnmi" }, "internal/router/telemetry/gnmi"},
 	{"github.com/wneessen/go-mail", func(pkg string) bool { return pkg == "internal/notify/mail" }, "internal/notify/mail"},
@@ -369,7 +369,7 @@ var topFolders = []string{
 }
 
 // listedPackage holds the fields of `go list -json` that the checks read.
-type listed struct {
+type listedPackage struct {
 	ImportPath   string
 	Dir          string
 	GoFiles      []string
@@ -379,7 +379,7 @@ type listed struct {
 }
 
 // isUnder reports whether path is root or is below root.
-func below(path, root string) bool {
+func isUnder(path, root string) bool {
 	return path == root || strings.HasPrefix(path, root+"/")
 }
 
@@ -388,7 +388,7 @@ func layerOf(path string) (layer, bool) {
 	var best layer
 	found := false
 	for _, l := range layers {
-		if below(path, l.path) && len(l.path) > len(best.path) {
+		if isUnder(path, l.path) && len(l.path) > len(best.path) {
 			best, found = l, true
 		}
 	}
@@ -397,7 +397,7 @@ func layerOf(path string) (layer, bool) {
 
 // violations returns a message for each import rule that pkg breaks. Each message names the
 // package, the import and the rule.
-func violations(pkg listed) []string {
+func violations(pkg listedPackage) []string {
 	path := strings.TrimPrefix(pkg.ImportPath, modulePath)
 	from, ok := layerOf(path)
 	if !ok {
@@ -405,7 +405,7 @@ func violations(pkg listed) []string {
 	}
 	var found []string
 	for _, imp := range pkg.Imports {
-		if why := forbidden(from, imp); why != "" {
+		if why := whyForbidden(from, imp); why != "" {
 			found = append(found, fmt.Sprintf("%s imports %s: %s", path, imp, why))
 		}
 	}
@@ -418,8 +418,8 @@ func violations(pkg listed) []string {
 	slices.Sort(all)
 	for _, imp := range slices.Compact(all) {
 		for _, g := range confinedModules {
-			if below(imp, g.module) && !g.in(path) {
-				found = append(found, fmt.Sprintf("%s imports %s: only %s does", path, imp, g.room))
+			if isUnder(imp, g.module) && !g.in(path) {
+				found = append(found, fmt.Sprintf("%s imports %s: only %s does", path, imp, g.owner))
 			}
 		}
 	}
@@ -430,11 +430,11 @@ func violations(pkg listed) []string {
 // layer, and "policy/..." also covers the layers below it.
 func permits(may, path string) bool {
 	root, all := strings.CutSuffix(may, "/...")
-	return path == root || all && below(path, root)
+	return path == root || all && isUnder(path, root)
 }
 
 // whyForbidden returns the reason why from may not import imp, or "" if it may.
-func forbidden(from layer, imp string) string {
+func whyForbidden(from layer, imp string) string {
 	ours, isOurs := strings.CutPrefix(imp, modulePath)
 	if isOurs {
 		to, ok := layerOf(ours)
@@ -455,7 +455,7 @@ func forbidden(from layer, imp string) string {
 	if slices.Contains(pureStandard, imp) {
 		return ""
 	}
-	if slices.ContainsFunc(from.libraries, func(module string) bool { return below(imp, module) }) {
+	if slices.ContainsFunc(from.libraries, func(module string) bool { return isUnder(imp, module) }) {
 		return ""
 	}
 	return fmt.Sprintf("%s is pure, and that is not on its list", from.path)
@@ -463,7 +463,7 @@ func forbidden(from layer, imp string) string {
 
 // findGoStatements returns the positions of the go statements in a file. They are the only way to
 // start a goroutine that the import rules do not detect.
-func goroutines(name string, src any) ([]string, error) {
+func findGoStatements(name string, src any) ([]string, error) {
 	fset := token.NewFileSet()
 	file, err := parser.ParseFile(fset, name, src, parser.SkipObjectResolution)
 	if err != nil {
@@ -480,7 +480,7 @@ func goroutines(name string, src any) ([]string, error) {
 }
 
 // listPackages runs `go list` on the whole module.
-func listPackages(t *testing.T) []listed {
+func listPackages(t *testing.T) []listedPackage {
 	t.Helper()
 	var stderr strings.Builder
 	cmd := exec.CommandContext(t.Context(), "go", "list",
@@ -490,10 +490,10 @@ func listPackages(t *testing.T) []listed {
 	if err != nil {
 		t.Fatalf("cannot list packages: %v\n%s", err, stderr.String())
 	}
-	var pkgs []listed
+	var pkgs []listedPackage
 	dec := json.NewDecoder(strings.NewReader(string(out)))
 	for {
-		var pkg listed
+		var pkg listedPackage
 		err := dec.Decode(&pkg)
 		if errors.Is(err, io.EOF) {
 			return pkgs
@@ -510,7 +510,7 @@ func listPackages(t *testing.T) []listed {
 func TestImports(t *testing.T) {
 	pkgs := listPackages(t)
 	// An empty or incomplete list must not pass as free of violations.
-	if !slices.ContainsFunc(pkgs, func(p listed) bool { return p.ImportPath == modulePath+"bgp/flowspec" }) {
+	if !slices.ContainsFunc(pkgs, func(p listedPackage) bool { return p.ImportPath == modulePath+"bgp/flowspec" }) {
 		t.Fatalf("go list returned %d packages without bgp/flowspec, want all packages of the module", len(pkgs))
 	}
 	for _, pkg := range pkgs {
@@ -538,7 +538,7 @@ func TestBinaryLinksNoTestCode(t *testing.T) {
 	embeddedFiles := []string{"integration/lab", "integration/lab/scenarios"}
 	for _, dependency := range dependencies(t, "cmd/tidegate") {
 		path, ours := strings.CutPrefix(dependency, modulePath)
-		forTests := below(path, "integration") || strings.HasSuffix(path, "test")
+		forTests := isUnder(path, "integration") || strings.HasSuffix(path, "test")
 		if ours && forTests && !slices.Contains(embeddedFiles, path) {
 			t.Errorf("the binary links %s, which is for tests", path)
 		}
@@ -547,8 +547,8 @@ func TestBinaryLinksNoTestCode(t *testing.T) {
 
 func TestClientLinksNoPolicyEngine(t *testing.T) {
 	for _, dependency := range dependencies(t, "api/client") {
-		engine := below(dependency, modulePath+"policy") && dependency != modulePath+"policy/ident"
-		if engine || below(dependency, "cel.dev") {
+		engine := isUnder(dependency, modulePath+"policy") && dependency != modulePath+"policy/ident"
+		if engine || isUnder(dependency, "cel.dev") {
 			t.Errorf("api/client links %s, and so does every detector that uses it", dependency)
 		}
 	}
@@ -562,7 +562,7 @@ func TestPurePackagesStartNoGoroutine(t *testing.T) {
 			continue
 		}
 		for _, file := range pkg.GoFiles {
-			found, err := goroutines(filepath.Join(pkg.Dir, file), nil)
+			found, err := findGoStatements(filepath.Join(pkg.Dir, file), nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -577,7 +577,7 @@ func TestPurePackagesStartNoGoroutine(t *testing.T) {
 	}
 }
 
-func TestTopFolders(t *testing.T) {
+func TestOnlyAllowedTopLevelFoldersExist(t *testing.T) {
 	entries, err := os.ReadDir("..")
 	if err != nil {
 		t.Fatal(err)
@@ -600,7 +600,7 @@ func TestTopFolders(t *testing.T) {
 // TestGoModHasNoReplaceExcludeOrTool checks that `go install …@latest` stays possible, which
 // rejects a module with replace or exclude directives. It also forbids tool directives, so that the
 // tools do not affect the versions of the product's dependencies.
-func TestGoModInstalls(t *testing.T) {
+func TestGoModHasNoReplaceExcludeOrTool(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), "go", "mod", "edit", "-json", filepath.Join("..", "go.mod")).Output()
 	if err != nil {
 		t.Fatalf("cannot read go.mod: %v", err)
@@ -629,7 +629,7 @@ func TestGoModInstalls(t *testing.T) {
 
 // TestImportRulesDetectViolations checks that violations reports each kind of forbidden import in
 // synthetic packages and accepts the allowed ones, and that findGoStatements finds a go statement.
-func TestImportRulesBite(t *testing.T) {
+func TestImportRulesDetectViolations(t *testing.T) {
 	const (
 		gobgp = "github.com/osrg/gobgp/v4/pkg/server"
 		raft  = "github.com/hashicorp/raft"
@@ -752,14 +752,14 @@ func TestImportRulesBite(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got := violations(listed{ImportPath: modulePath + tt.path, Imports: tt.imp, XTestImports: tt.test})
+			got := violations(listedPackage{ImportPath: modulePath + tt.path, Imports: tt.imp, XTestImports: tt.test})
 			if diff := cmp.Diff(tt.want, got); diff != "" {
 				t.Errorf("violations (-want +got):\n%s", diff)
 			}
 		})
 	}
 	t.Run("a go statement is found", func(t *testing.T) {
-		got, err := goroutines("x.go", "package x\n\nfunc f() {\n\tgo f()\n}\n")
+		got, err := findGoStatements("x.go", "package x\n\nfunc f() {\n\tgo f()\n}\n")
 		if err != nil {
 			t.Fatal(err)
 		}

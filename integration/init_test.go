@@ -16,7 +16,7 @@ import (
 
 // initLab follows a new user's steps: it runs `tidegate init` and then the commands that init
 // prints.
-type beginning struct {
+type initLab struct {
 	t       *testing.T
 	lab     *routers.Lab
 	witness *bgprouter.Router
@@ -31,9 +31,9 @@ func ownLoopback(node byte) string {
 	return netip.AddrFrom4([4]byte{127, byte(100 + pid>>8%100), byte(pid), node}).String()
 }
 
-func begin(t *testing.T) *beginning {
+func newInitLab(t *testing.T) *initLab {
 	t.Helper()
-	b := &beginning{t: t, lab: newLab(t, routers.NewLocal)}
+	b := &initLab{t: t, lab: newLab(t, routers.NewLocal)}
 	b.dir = filepath.Join(b.lab.Dir(), "tidegate")
 	var err error
 	if b.witness, err = bgprouter.NewRouter(bgprouter.Config{ASN: 65010, ExtendedMessages: true}); err != nil {
@@ -45,9 +45,9 @@ func begin(t *testing.T) *beginning {
 
 // tidegate runs a command. It returns the output, and the arguments of the commands that the output
 // suggests as next steps.
-func (b *beginning) tidegate(args ...string) (printed string, next [][]string) {
+func (b *initLab) tidegate(args ...string) (printed string, next [][]string) {
 	b.t.Helper()
-	printed = (&cli{t: b.t, lab: b.lab}).ok(args...)
+	printed = (&cli{t: b.t, lab: b.lab}).mustRun(args...)
 	for line := range strings.Lines(printed) {
 		if words, ok := strings.CutPrefix(line, "  tidegate "); ok {
 			next = append(next, strings.Fields(words))
@@ -57,7 +57,7 @@ func (b *beginning) tidegate(args ...string) (printed string, next [][]string) {
 }
 
 // serve starts a node in the background.
-func (b *beginning) serve(name string, args ...string) *routers.Process {
+func (b *initLab) serve(name string, args ...string) *routers.Process {
 	b.t.Helper()
 	p, err := b.lab.Start(name, append([]string{binary}, args...)...)
 	if err != nil {
@@ -68,7 +68,7 @@ func (b *beginning) serve(name string, args ...string) *routers.Process {
 
 // mitigate applies the inventory, starts a mitigation for one address, and waits until the witness
 // router has its rule.
-func (b *beginning) mitigate() {
+func (b *initLab) mitigate() {
 	b.t.Helper()
 	eventually(b.t, "the node is the leader", func(context.Context) error {
 		if r := b.admin.run("cluster", "status"); r.Code != 0 {
@@ -77,17 +77,17 @@ func (b *beginning) mitigate() {
 		return nil
 	})
 	router := fmt.Sprintf(routerDocument, "edge1", "127.0.0.1", b.witness.Addr().Port(), 65010)
-	b.admin.ok("apply", "-f", writeFile(b.t, b.lab, "inventory.yaml", inventory+router))
-	b.admin.mitigation("--target", "203.0.113.10", "--discard")
-	b.announced(1)
+	b.admin.mustRun("apply", "-f", writeFile(b.t, b.lab, "inventory.yaml", inventory+router))
+	b.admin.startMitigation("--target", "203.0.113.10", "--discard")
+	b.waitAnnounced(1)
 }
 
 // waitAnnounced waits until exactly the given number of nodes announce oneRule to the witness
 // router.
-func (b *beginning) announced(nodes int) {
+func (b *initLab) waitAnnounced(nodes int) {
 	b.t.Helper()
 	key := parseRules(b.t, []string{oneRule})[0].Match.Key()
-	ctx, cancel := context.WithTimeoutCause(b.t.Context(), patience, errors.New("timed out"))
+	ctx, cancel := context.WithTimeoutCause(b.t.Context(), waitTimeout, errors.New("timed out"))
 	defer cancel()
 	if err := b.witness.WaitRoutes(ctx, func(t bgprouter.Table) bool { return len(t.Paths(key)) == nodes }); err != nil {
 		b.t.Fatalf("waiting until %d nodes announce the rule: %v; sessions: %+v", nodes, err, b.witness.Sessions())
@@ -97,7 +97,7 @@ func (b *beginning) announced(nodes int) {
 // TestInit checks that the files and commands that `tidegate init` produces lead to a first
 // announced rule and to a sign-in URL for the web UI.
 func TestInit(t *testing.T) {
-	b := begin(t)
+	b := newInitLab(t)
 	_, next := b.tidegate("init", "--dir", b.dir, "--name", "n1", "--asn", "65001", "--address", ownLoopback(1))
 	if len(next) != 3 {
 		t.Fatalf("init suggested the commands %q, want three", next)
@@ -116,15 +116,15 @@ func TestInit(t *testing.T) {
 func TestFromOneNodeToThree(t *testing.T) {
 	for _, tt := range []struct {
 		name string
-		one  func(b *beginning) *routers.Process // starts the first node
-		more []string                            // further arguments for init
+		one  func(b *initLab) *routers.Process // starts the first node
+		more []string                          // further arguments for init
 	}{
-		{"made by init", func(b *beginning) *routers.Process {
+		{"made by init", func(b *initLab) *routers.Process {
 			_, next := b.tidegate("init", "--dir", b.dir, "--name", "n1", "--asn", "65001", "--address", ownLoopback(11))
 			b.admin = &cli{t: b.t, lab: b.lab, servers: []string{next[1][1]}, tlsDir: next[1][3]}
 			return b.serve("n1", next[0]...)
 		}, nil},
-		{"a file without a cluster section", func(b *beginning) *routers.Process {
+		{"a file without a cluster section", func(b *initLab) *routers.Process {
 			file := filepath.Join(b.dir, "node.yaml")
 			text := fmt.Sprintf("node: n1\ndata_dir: data\nhttp: %s:7401\nbgp: {asn: 65001, router_id: 192.0.2.251, local_address: 127.0.0.1}\n", ownLoopback(11))
 			if err := errors.Join(os.Mkdir(b.dir, 0o700), os.WriteFile(file, []byte(text+"api: "+ownLoopback(11)+":7400\n"), 0o600)); err != nil {
@@ -135,7 +135,7 @@ func TestFromOneNodeToThree(t *testing.T) {
 		}, []string{"--address", ownLoopback(11)}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := begin(t)
+			b := newInitLab(t)
 			n1 := tt.one(b)
 			b.mitigate()
 
@@ -167,13 +167,13 @@ func TestFromOneNodeToThree(t *testing.T) {
 					return nil
 				})
 			}
-			b.announced(3)
-			ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out waiting for the process to exit"))
+			b.waitAnnounced(3)
+			ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out waiting for the process to exit"))
 			defer cancel()
 			if code, err := n1.Stop(ctx); err != nil || code != 0 {
 				t.Errorf("n1 after SIGTERM: exit code %d, error %v; want 0 and no error", code, err)
 			}
-			b.announced(2)
+			b.waitAnnounced(2)
 			if gaps := b.witness.Absent(parseRules(t, []string{oneRule})[0].Match.Key()); len(gaps) > 0 {
 				t.Errorf("the router lost the rule during %v, want no gap", gaps)
 			}

@@ -147,7 +147,7 @@ func cells(t *testing.T) []*cell {
 		for _, row := range operators(f) {
 			add(f, tableOperators, "", row, "discard")
 		}
-		for _, column := range together() {
+		for _, column := range combinedActions() {
 			add(f, tableTogether, "", "proto udp", column)
 		}
 	}
@@ -156,7 +156,7 @@ func cells(t *testing.T) []*cell {
 
 // combinedActions returns combinations of actions that one rule may have, and boundary values of
 // single actions.
-func together() []string {
+func combinedActions() []string {
 	return []string{
 		"rate 10Mbps, mark 8", "rate 10Mbps, sample", "sample continue", "continue, mark 0",
 		"redirect 65000:5, sample, mark 46", "rate 10Mbps, redirect 65000:5",

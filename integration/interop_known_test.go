@@ -8,7 +8,7 @@ import (
 )
 
 // knownDeviation describes a set of cells that a router is known to handle incorrectly, and why.
-type known struct {
+type knownDeviation struct {
 	mark    string // the footnote letter in the generated page
 	router  string
 	outcome outcome
@@ -30,11 +30,11 @@ func hasAction(t flowspec.ActionType) func(*cell) bool {
 
 // interopKnown returns all known deviations of the router versions that
 // docs/contributing/interop.md names.
-func interopKnown() []known {
+func interopKnown() []knownDeviation {
 	ipv6Community := func(c *cell) bool {
 		return slices.ContainsFunc(c.rule.Actions, func(a flowspec.Action) bool { return a.Attribute() == flowspec.AttrIPv6ExtendedCommunities })
 	}
-	return []known{
+	return []knownDeviation{
 		{
 			mark: "a", router: "frr", outcome: changed, cells: hasAction(flowspec.TrafficRatePackets),
 			why: "FRR does not know community 0x800c (RFC 8955 section 7.2) and shows it as unknown.",
@@ -58,13 +58,13 @@ func interopKnown() []known {
 
 // expectedOf returns the known deviation of router for c. If there is none, the result has the
 // outcome equal.
-func expectedOf(router string, c *cell) known {
+func expectedOf(router string, c *cell) knownDeviation {
 	for _, k := range interopKnown() {
 		if k.router == router && k.cells(c) {
 			return k
 		}
 	}
-	return known{outcome: equal}
+	return knownDeviation{outcome: equal}
 }
 
 // checkKnown checks that each cell has its expected outcome at router, and that each known

@@ -21,7 +21,7 @@ const (
 )
 
 // interopReport builds the text of docs/contributing/interop.md.
-type page struct {
+type interopReport struct {
 	strings.Builder
 	routers []routers.Router
 	cells   []*cell
@@ -30,13 +30,13 @@ type page struct {
 
 // renderInteropPage returns the content that docs/contributing/interop.md must have for these
 // results.
-func pageOf(t *testing.T, tested []routers.Router, all []*cell, results map[string]map[*cell]result, beyond map[string][]result) string {
+func renderInteropPage(t *testing.T, tested []routers.Router, all []*cell, results map[string]map[*cell]result, beyond map[string][]result) string {
 	t.Helper()
 	versions, err := routers.Versions(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &page{routers: tested, cells: all, results: results}
+	p := &interopReport{routers: tested, cells: all, results: results}
 	p.head(versions)
 	p.matrix()
 	p.known()
@@ -46,7 +46,7 @@ func pageOf(t *testing.T, tested []routers.Router, all []*cell, results map[stri
 	return p.String()
 }
 
-func (p *page) head(versions map[string]string) {
+func (p *interopReport) head(versions map[string]string) {
 	var names []string
 	for _, r := range p.routers {
 		names = append(names, r.Name()+" "+versions[r.Name()])
@@ -71,7 +71,7 @@ None of the four forwards packets here. FRR shows neither whether numbers are jo
 }
 
 // matrix writes the table of component and action.
-func (p *page) matrix() {
+func (p *interopReport) matrix() {
 	fmt.Fprint(p, "\n## Component and action\n\nEach action with the destination alone and with each other component.\n")
 	p.table(tableActions, "action", "", func(c *cell) string { return c.column }, func(c *cell) string { return c.row })
 }
@@ -81,14 +81,14 @@ func (p *page) matrix() {
 const comparisons = "comparisons"
 
 // operators writes the table of the safe subset's operators.
-func (p *page) operators() {
+func (p *interopReport) operators() {
 	fmt.Fprintf(p, "\n## Operators\n\nEvery operator of the safe subset on every component, and the odd values, with `discard`. The %s are %s.\n", comparisons, codes(numeric("")))
 	name := func(c *cell) string { word, _, _ := strings.Cut(c.row, " "); return word }
 	p.table(tableOperators, "component", "values", name, func(c *cell) string { return strings.TrimPrefix(c.row, name(c)+" ") })
 }
 
 // together writes the table of rules with several actions.
-func (p *page) together() {
+func (p *interopReport) together() {
 	fmt.Fprint(p, "\n## Actions together\n\nActions of one rule, and odd values of single ones.\n")
 	p.table(tableTogether, "match", "actions", func(c *cell) string { return c.row }, func(c *cell) string { return c.column })
 }
@@ -97,7 +97,7 @@ func (p *page) together() {
 // routers share a row, which lists their values. If the heading values is empty, the values are
 // listed only for names that have several rows. Cells that exist in only one address family get a
 // separate row, which names the family.
-func (p *page) table(table, names, values string, name, value func(*cell) string) {
+func (p *interopReport) table(table, names, values string, name, value func(*cell) string) {
 	type row struct{ name, outcomes, families string }
 	type listed struct {
 		row
@@ -154,7 +154,7 @@ func (p *page) table(table, names, values string, name, value func(*cell) string
 }
 
 // outcomes lists the routers at which the outcome of c is not equal.
-func (p *page) outcomes(c *cell) string {
+func (p *interopReport) outcomes(c *cell) string {
 	var out []string
 	for _, r := range p.routers {
 		if got := p.results[r.Name()][c]; got.outcome != equal {
@@ -168,7 +168,7 @@ func (p *page) outcomes(c *cell) string {
 }
 
 // known writes the table of known deviations.
-func (p *page) known() {
+func (p *interopReport) known() {
 	fmt.Fprint(p, "\n## Why a cell is not equal\n\n| | router | cells | reason | announced, for instance | seen then |\n|---|---|---|---|---|---|\n")
 	for _, k := range interopKnown() {
 		var first *cell
@@ -181,12 +181,12 @@ func (p *page) known() {
 			}
 		}
 		fmt.Fprintf(p, "| %s | %s | %d %s | %s | %s | %s |\n", k.mark, k.router, n, k.outcome, k.why, code(first.rule.String()),
-			seenThen(p.results[k.router][first]))
+			formatDetail(p.results[k.router][first]))
 	}
 }
 
 // formatDetail formats the detail of a result: the router's table entry, or how the session ended.
-func seenThen(r result) string {
+func formatDetail(r result) string {
 	if r.outcome == lost {
 		// The rest depends on how often the speaker reconnected.
 		how, _, _ := strings.Cut(r.detail, ";")
@@ -214,7 +214,7 @@ func codes(texts []string) string {
 
 // unsafe writes the table of encodings that tidegate does not send. Encodings with the same results
 // share a row.
-func (p *page) unsafe(beyond map[string][]result) {
+func (p *interopReport) unsafe(beyond map[string][]result) {
 	fmt.Fprint(p, `
 ## Outside of the safe subset
 
@@ -259,7 +259,7 @@ func unsafeOutcome(got result) string {
 	}
 	cell := "**" + string(got.outcome) + "**"
 	if got.outcome == lost || got.outcome == changed {
-		cell += ": " + seenThen(got)
+		cell += ": " + formatDetail(got)
 	}
 	return cell
 }

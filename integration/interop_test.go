@@ -39,20 +39,20 @@ type result struct {
 
 // interopSession is one BGP session between the speaker and a router. It carries either many cells,
 // or a single cell that is known to reset the session.
-type line struct {
+type interopSession struct {
 	name   string
 	router routers.Lister
 	relay  *routers.Relay
 	cells  []*cell
 	// sentinels holds one rule per family, which is announced last. Once the router has them, it
 	// has processed all cells.
-	marks []flowspec.Rule
+	sentinels []flowspec.Rule
 	// connections is the number of TCP connections until the session was established, which may be
 	// several on a busy machine. A further connection means that the session was reset.
 	connections int
 	up          time.Time
-	// why the session first ended; later attempts to connect may fail for other reasons.
-	why string
+	// endReason the session first ended; later attempts to connect may fail for other reasons.
+	endReason string
 }
 
 // interop is a speaker and its sessions.
@@ -60,7 +60,7 @@ type interop struct {
 	t       *testing.T
 	speaker *bgp.Speaker
 	elapsed func() wanted.Instant
-	lines   []*line
+	lines   []*interopSession
 	stop    func()
 }
 
@@ -68,7 +68,7 @@ type interop struct {
 // of one does not delay another.
 func neighbour(i int) netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 1, byte(i + 1)}) }
 
-const mostNeighbours = 120
+const maxNeighbours = 120
 
 // TestInterop announces every component with every action, and every operator of the safe subset,
 // through the real speaker to FRR, BIRD, ExaBGP and gobgpd. It compares each router's table with
@@ -78,9 +78,9 @@ func TestInterop(t *testing.T) {
 	routers.Require(t)
 	l, tested := interopLab(t)
 	all := cells(t)
-	var lines []*line
+	var lines []*interopSession
 	add := func(name string, r routers.Router, which []*cell) {
-		lines = append(lines, newLine(t, l, name, len(lines), r, which))
+		lines = append(lines, newInteropSession(t, l, name, len(lines), r, which))
 	}
 	for _, r := range tested {
 		batch := slices.DeleteFunc(slices.Clone(all), func(c *cell) bool { return expectedOf(r.Name(), c).outcome == lost })
@@ -104,21 +104,21 @@ func TestInterop(t *testing.T) {
 	}
 	i.stop()
 	for _, ln := range i.lines {
-		if len(ln.cells) > 1 && ln.broken() {
-			t.Fatalf("%s: the session was reset, and no known deviation explains it: %s\n%s", ln.name, ln.why, culprit(t, l, ln, len(lines)))
+		if len(ln.cells) > 1 && ln.wasReset() {
+			t.Fatalf("%s: the session was reset, and no known deviation explains it: %s\n%s", ln.name, ln.endReason, bisectSessionReset(t, l, ln, len(lines)))
 		}
 	}
 	for _, r := range tested {
 		checkKnown(t, r.Name(), all, results[r.Name()])
 	}
-	comparePage(t, pageOf(t, tested, all, results, measureUnsafe(t)))
+	comparePage(t, renderInteropPage(t, tested, all, results, measureUnsafe(t)))
 }
 
 // interopLab starts all routers in a lab, each configured with maxNeighbours neighbours.
 func interopLab(t *testing.T) (*routers.Lab, []routers.Router) {
 	t.Helper()
 	var neighbours []netip.Addr
-	for i := range mostNeighbours {
+	for i := range maxNeighbours {
 		neighbours = append(neighbours, neighbour(i))
 	}
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{Neighbours: neighbours, ASN: nodeASN}) })
@@ -131,7 +131,7 @@ func interopLab(t *testing.T) (*routers.Lab, []routers.Router) {
 
 // newInteropSession opens a relay to r from the address neighbour(number), and returns a session
 // for the cells in which.
-func newLine(t *testing.T, l *routers.Lab, name string, number int, r routers.Router, which []*cell) *line {
+func newInteropSession(t *testing.T, l *routers.Lab, name string, number int, r routers.Router, which []*cell) *interopSession {
 	t.Helper()
 	lister, ok := r.(routers.Lister)
 	if !ok {
@@ -146,16 +146,16 @@ func newLine(t *testing.T, l *routers.Lab, name string, number int, r routers.Ro
 			t.Errorf("cannot close relay: %v", err)
 		}
 	})
-	return &line{
+	return &interopSession{
 		name: name, router: lister, relay: relay, cells: which,
-		marks: parseRules(t, []string{
+		sentinels: parseRules(t, []string{
 			fmt.Sprintf("dst 203.0.255.%d/32 => discard", number), fmt.Sprintf("dst 2001:db8:ffff::%x/128 => discard", number),
 		}),
 	}
 }
 
 // startInterop starts a speaker for the given sessions.
-func startInterop(t *testing.T, lines []*line) *interop {
+func startInterop(t *testing.T, lines []*interopSession) *interop {
 	t.Helper()
 	start := time.Now()
 	i := &interop{t: t, lines: lines, elapsed: func() wanted.Instant { return wanted.Instant(time.Since(start)) + 1 }}
@@ -178,16 +178,16 @@ func startInterop(t *testing.T, lines []*line) *interop {
 
 // bisectSessionReset finds and describes the cell that resets ln. It bisects the cells, using a new
 // session for each attempt. number is the first unused neighbour.
-func culprit(t *testing.T, l *routers.Lab, ln *line, number int) string {
+func bisectSessionReset(t *testing.T, l *routers.Lab, ln *interopSession, number int) string {
 	t.Helper()
 	ends := func(which []*cell) bool {
-		try := newLine(t, l, "some", number, ln.router, which)
+		try := newInteropSession(t, l, "some", number, ln.router, which)
 		number++
-		i := startInterop(t, []*line{try})
+		i := startInterop(t, []*interopSession{try})
 		defer i.stop()
 		i.announce()
 		i.read(try)
-		return try.broken()
+		return try.wasReset()
 	}
 	suspects := ln.cells
 	for len(suspects) > 1 {
@@ -237,7 +237,7 @@ func (i *interop) set(revision uint64, cells, marks bool) {
 			}
 		}
 		if marks {
-			rules = append(rules, ln.marks...)
+			rules = append(rules, ln.sentinels...)
 		}
 		for _, rule := range rules {
 			key := rule.Match.Key()
@@ -260,7 +260,7 @@ func (i *interop) set(revision uint64, cells, marks bool) {
 			if s.Refused > 0 || s.OverBudget > 0 {
 				i.t.Fatalf("%s: the speaker refused %d rules, and %d exceed its budget; want 0 and 0: %v", s.Router.Name, s.Refused, s.OverBudget, refusals(s.Routes))
 			}
-			if ln := i.lineOf(s.Router.Name); !ln.broken() && (s.State != wanted.SessionEstablished || s.Settled != revision) {
+			if ln := i.sessionByName(s.Router.Name); !ln.wasReset() && (s.State != wanted.SessionEstablished || s.Settled != revision) {
 				errs = append(errs, fmt.Errorf("%s is %s, settled %d: %s", s.Router.Name, s.State, s.Settled, s.LastError))
 			}
 		}
@@ -273,8 +273,8 @@ func (i *interop) set(revision uint64, cells, marks bool) {
 func (i *interop) sessions() []wanted.SessionStatus {
 	all := i.speaker.Status().Sessions
 	for _, s := range all {
-		if ln := i.lineOf(s.Router.Name); ln.broken() && ln.why == "" && s.LastErrorAt.After(ln.up) {
-			ln.why = s.LastError
+		if ln := i.sessionByName(s.Router.Name); ln.wasReset() && ln.endReason == "" && s.LastErrorAt.After(ln.up) {
+			ln.endReason = s.LastError
 		}
 	}
 	return all
@@ -292,23 +292,25 @@ func refusals(routes []wanted.RouteStatus) []string {
 	return slices.Compact(out)
 }
 
-func (i *interop) lineOf(name string) *line {
-	return i.lines[slices.IndexFunc(i.lines, func(l *line) bool { return l.name == name })]
+func (i *interop) sessionByName(name string) *interopSession {
+	return i.lines[slices.IndexFunc(i.lines, func(l *interopSession) bool { return l.name == name })]
 }
 
 // wasReset reports whether the session has ended since it was first established.
-func (l *line) broken() bool { return l.connections > 0 && l.relay.Accepted() > l.connections }
+func (l *interopSession) wasReset() bool {
+	return l.connections > 0 && l.relay.Accepted() > l.connections
+}
 
 // read waits until the router has processed all rules of ln, or the session was reset, and returns
 // the result of each cell.
-func (i *interop) read(ln *line) map[*cell]result {
+func (i *interop) read(ln *interopSession) map[*cell]result {
 	i.t.Helper()
 	out := map[*cell]result{}
 	var entries []routers.Entry
 	eventually(i.t, ln.name+" has all rules", func(ctx context.Context) error {
 		i.sessions()
-		if ln.broken() {
-			if ln.why == "" {
+		if ln.wasReset() {
+			if ln.endReason == "" {
 				return errors.New("the session was reset, but the speaker reports no reason yet")
 			}
 			return nil
@@ -317,7 +319,7 @@ func (i *interop) read(ln *line) map[*cell]result {
 		if entries, err = ln.router.Entries(ctx); err != nil {
 			return err
 		}
-		for _, mark := range ln.marks {
+		for _, mark := range ln.sentinels {
 			if !slices.ContainsFunc(entries, func(e routers.Entry) bool { return e.Err == nil && e.Rule.Equal(routers.Plain(mark)) }) {
 				return fmt.Errorf("the sentinel %s is missing", mark)
 			}
@@ -325,17 +327,17 @@ func (i *interop) read(ln *line) map[*cell]result {
 		return nil
 	})
 	for _, c := range ln.cells {
-		if ln.broken() {
-			out[c] = result{lost, ln.why}
+		if ln.wasReset() {
+			out[c] = result{lost, ln.endReason}
 			continue
 		}
-		out[c] = judge(ln.router, c, entries)
+		out[c] = classifyCell(ln.router, c, entries)
 	}
 	return out
 }
 
 // classifyCell compares c with the router's table entry for the same destination.
-func judge(r routers.Router, c *cell, entries []routers.Entry) result {
+func classifyCell(r routers.Router, c *cell, entries []routers.Entry) result {
 	at := slices.IndexFunc(entries, func(e routers.Entry) bool {
 		dst, ok := e.Rule.Match.Destination()
 		return ok && dst == c.destination()

@@ -176,7 +176,7 @@ func sendUnsafe(t *testing.T, l *routers.Lab, r routers.Router, n int, u unsafeR
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	done := make(chan error, 1)
 	go func() { done <- w.Run(ctx) }()
 	defer func() {
@@ -216,21 +216,21 @@ func sendUnsafe(t *testing.T, l *routers.Lab, r routers.Router, n int, u unsafeR
 		return nil
 	})
 	if end != "" {
-		return result{lost, whyLost(ctx, l, r, end)}
+		return result{lost, sessionEndReason(ctx, l, r, end)}
 	}
-	return u.judge(t, lister, n, entries)
+	return u.classify(t, lister, n, entries)
 }
 
 // sessionEndReason describes how a session ended: with a NOTIFICATION, with the exit of the daemon,
 // or otherwise as given by end.
-func whyLost(ctx context.Context, l *routers.Lab, r routers.Router, end string) string {
+func sessionEndReason(ctx context.Context, l *routers.Lab, r routers.Router, end string) string {
 	if _, code, ok := strings.Cut(end, "notification "); ok {
 		return "NOTIFICATION " + code
 	}
 	// A crashing daemon closes its connections before it exits, so wait briefly.
 	wait, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	gone := routers.Until(wait, look, func(context.Context) error {
+	gone := routers.Until(wait, pollInterval, func(context.Context) error {
 		if l.Check(r.Name()) == nil {
 			return fmt.Errorf("the daemon is still running")
 		}
@@ -243,7 +243,7 @@ func whyLost(ctx context.Context, l *routers.Lab, r routers.Router, end string) 
 }
 
 // classify returns how a router handled row n, given that the session stayed up.
-func (u unsafeRule) judge(t *testing.T, r routers.Lister, n int, entries []routers.Entry) result {
+func (u unsafeRule) classify(t *testing.T, r routers.Lister, n int, entries []routers.Entry) result {
 	t.Helper()
 	at := slices.IndexFunc(entries, func(e routers.Entry) bool {
 		dst, ok := e.Rule.Match.Destination()

@@ -46,7 +46,7 @@ func largeNetwork() string {
 
 // underAttackDocuments returns attackedCustomer and 50 routers that do not respond. Only two of
 // them are in the group that gets the rules.
-func underAttack() string {
+func underAttackDocuments() string {
 	var b strings.Builder
 	b.WriteString(attackedCustomer)
 	for i := range 50 {
@@ -81,36 +81,36 @@ source_share: 0
 `
 
 // bulkDetector is a detector client that reports numbered attacks, each on a different address.
-type attacks struct{ *client.Client }
+type bulkDetector struct{ *client.Client }
 
-func (c *cluster) attacks() attacks {
+func (c *cluster) newBulkDetector() bulkDetector {
 	c.t.Helper()
 	var servers []string
 	for _, m := range c.members {
 		servers = append(servers, m.api)
 	}
-	detector, err := client.New(client.Config{Servers: servers, TLSDir: filepath.Join(c.lab.Dir(), "detector"), Patience: patience, Dial: c.lab.Namespace().Dial})
+	detector, err := client.New(client.Config{Servers: servers, TLSDir: filepath.Join(c.lab.Dir(), "detector"), Patience: waitTimeout, Dial: c.lab.Namespace().Dial})
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	c.t.Cleanup(func() { _ = detector.Close() })
-	return attacks{detector}
+	return bulkDetector{detector}
 }
 
 // fullSize is the number of active mitigations in the full-size tests.
 const fullSize = 20_000
 
 // begin reports the start of n attacks, numbered from from, and retries until each is mitigated.
-func (a attacks) begin(ctx context.Context, from, n int) error {
+func (a bulkDetector) begin(ctx context.Context, from, n int) error {
 	return a.report(ctx, pb.SignalKind_SIGNAL_KIND_START, from, n)
 }
 
 // end reports the end of n attacks, numbered from from.
-func (a attacks) end(ctx context.Context, from, n int) error {
+func (a bulkDetector) end(ctx context.Context, from, n int) error {
 	return a.report(ctx, pb.SignalKind_SIGNAL_KIND_END, from, n)
 }
 
-func (a attacks) report(ctx context.Context, kind pb.SignalKind, from, n int) error {
+func (a bulkDetector) report(ctx context.Context, kind pb.SignalKind, from, n int) error {
 	req := &pb.ReportRequest{}
 	for i := from; i < from+n; i++ {
 		at := 12*(i%fullSize) + 3*(i/fullSize) // no two targets are adjacent
@@ -136,12 +136,12 @@ func (a attacks) report(ctx context.Context, kind pb.SignalKind, from, n int) er
 		if req.Signals = again; len(again) == 0 {
 			return nil
 		}
-		time.Sleep(look) // pause before the retry, as a detector would
+		time.Sleep(pollInterval) // pause before the retry, as a detector would
 	}
 }
 
 // startAll starts n attacks in batches of 500.
-func (a attacks) run(t *testing.T, n int) {
+func (a bulkDetector) startAll(t *testing.T, n int) {
 	t.Helper()
 	began := time.Now()
 	for i := 0; i < n; i += 500 {
@@ -153,17 +153,17 @@ func (a attacks) run(t *testing.T, n int) {
 }
 
 // startManyAttacks applies manyLinksDocuments, starts n attacks, and returns their detector.
-func (s *single) attacked(t *testing.T, n int) attacks {
+func (s *single) startManyAttacks(t *testing.T, n int) bulkDetector {
 	t.Helper()
 	router := fmt.Sprintf(routerDocument, "edge1", "127.0.0.1", s.witness.Addr().Port(), 65010)
-	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "many.yaml", manyLinks(router)))
-	c, err := client.New(client.Config{Servers: []string{s.api}, TLSDir: filepath.Join(s.lab.Dir(), "n1", "pki", "detector"), Patience: patience})
+	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "many.yaml", manyLinksDocuments(router)))
+	c, err := client.New(client.Config{Servers: []string{s.api}, TLSDir: filepath.Join(s.lab.Dir(), "n1", "pki", "detector"), Patience: waitTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close() })
-	detector := attacks{c}
-	detector.run(t, n)
+	detector := bulkDetector{c}
+	detector.startAll(t, n)
 	return detector
 }
 
@@ -172,14 +172,14 @@ func (s *single) attacked(t *testing.T, n int) attacks {
 // is generous, so that a busy machine does not fail the test.
 //
 //suite:slow
-func TestApplyUnderAttack(t *testing.T) {
+func TestLargeApplyDoesNotBlockSignals(t *testing.T) {
 	c := newCluster(t)
 	c.startNodes("in-process")
 	c.waitReady()
 	admin := c.as("admin")
-	admin.ok("apply", "-f", c.write("attacked.yaml", underAttack()))
-	detector := c.attacks()
-	detector.run(t, fullSize)
+	admin.mustRun("apply", "-f", c.write("attacked.yaml", underAttackDocuments()))
+	detector := c.newBulkDetector()
+	detector.startAll(t, fullSize)
 
 	ctx, stop := context.WithCancel(t.Context())
 	type waits struct {
@@ -198,10 +198,10 @@ func TestApplyUnderAttack(t *testing.T) {
 		}
 		signals <- w
 	}()
-	file := c.write("network.yaml", largeNetwork()+"---\n"+underAttack())
+	file := c.write("network.yaml", largeNetwork()+"---\n"+underAttackDocuments())
 	for _, args := range [][]string{{"plan", "-f", file, "--prune"}, {"apply", "-f", file, "--prune"}} {
 		began := time.Now()
-		if text := admin.ok(args...); !strings.Contains(text, "20730 documents added") {
+		if text := admin.mustRun(args...); !strings.Contains(text, "20730 documents added") {
 			t.Errorf("%s printed %.300q, want it to contain \"20730 documents added\"", args[0], text)
 		}
 		t.Logf("%s: %s", args[0], time.Since(began).Round(time.Millisecond))

@@ -14,13 +14,13 @@ import (
 // must have taken effect exactly once.
 //
 //suite:slow
-func TestApplyDuringElection(t *testing.T) {
+func TestLargeApplyIsAtomicWhenLeaderDies(t *testing.T) {
 	c := newCluster(t)
 	c.startNodes("in-process")
 	c.waitReady()
 	admin := c.as("admin")
 	network := largeNetwork()
-	admin.ok("apply", "-f", c.write("network.yaml", network))
+	admin.mustRun("apply", "-f", c.write("network.yaml", network))
 	const customers = 20_000
 	for i, after := range []time.Duration{200 * time.Millisecond, time.Second, 2 * time.Second, 3 * time.Second} {
 		id := fmt.Sprint("round-", i)
@@ -39,13 +39,13 @@ func TestApplyDuringElection(t *testing.T) {
 			t.Errorf("leader killed after %s: apply exited with %d, want 0, 1 or 5", after, first.Code)
 		}
 		var left struct{ Plan struct{ Changed []any } }
-		admin.read(&left, "plan", "-f", file)
+		admin.readJSON(&left, "plan", "-f", file)
 		if n := len(left.Plan.Changed); n != 0 && (n != customers || first.Code == 0) {
 			t.Errorf("leader killed after %s, apply exited with %d: %d documents are not applied, want 0, or all %d if the apply failed", after, first.Code, n, customers)
 		}
-		admin.ok("apply", "-f", file, "--request-id", id)
+		admin.mustRun("apply", "-f", file, "--request-id", id)
 		var audit struct{ Records []struct{ Reason string } }
-		if admin.read(&audit, "audit", "list", "--change", "PutDocument", "--limit", "10"); len(audit.Records) != 2+i {
+		if admin.readJSON(&audit, "audit", "list", "--change", "PutDocument", "--limit", "10"); len(audit.Records) != 2+i {
 			t.Errorf("the audit log has %d applies, want %d: %v", len(audit.Records), 2+i, audit.Records)
 		}
 		c.start(old)

@@ -13,27 +13,27 @@ import (
 // records. After a restart, it must be ready within 5 s and have all mitigations.
 //
 //suite:slow
-func TestStartAtFullSize(t *testing.T) {
+func TestRestartWithLargeStateIsFast(t *testing.T) {
 	c := newCluster(t)
 	c.members = c.members[:1]
 	c.startNodes("in-process")
 	c.waitReady()
 	admin := c.as("admin")
-	admin.ok("apply", "-f", c.write("attacked.yaml", underAttack()))
-	detector := c.attacks()
+	admin.mustRun("apply", "-f", c.write("attacked.yaml", underAttackDocuments()))
+	detector := c.newBulkDetector()
 	const over = 50_000
 	for i := fullSize; i < fullSize+over; i += 500 {
 		if err := errors.Join(detector.begin(t.Context(), i, 500), detector.end(t.Context(), i, 500)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	detector.run(t, fullSize)
+	detector.startAll(t, fullSize)
 	var audit struct{ Newest int }
-	if admin.read(&audit, "audit", "list", "--limit", "1"); audit.Newest < fullSize+2*over {
+	if admin.readJSON(&audit, "audit", "list", "--limit", "1"); audit.Newest < fullSize+2*over {
 		t.Errorf("the newest audit record is number %d, want at least %d", audit.Newest, fullSize+2*over)
 	}
 	var before struct{ Total int }
-	admin.read(&before, "mitigation", "list", "--limit", "1")
+	admin.readJSON(&before, "mitigation", "list", "--limit", "1")
 
 	node := c.members[0]
 	node.process.Kill()
@@ -46,7 +46,7 @@ func TestStartAtFullSize(t *testing.T) {
 		t.Errorf("the restart took %s, want at most 5s", took)
 	}
 	var after struct{ Mitigations []any } // the command fetches these in many pages
-	if admin.read(&after, "mitigation", "list", "--limit", "100000"); before.Total < fullSize || len(after.Mitigations) != before.Total {
+	if admin.readJSON(&after, "mitigation", "list", "--limit", "100000"); before.Total < fullSize || len(after.Mitigations) != before.Total {
 		t.Errorf("got %d mitigations before the restart and %d after it, want equal numbers of at least %d", before.Total, len(after.Mitigations), fullSize)
 	}
 }

@@ -19,7 +19,7 @@ import (
 // address, and traffic to an official address. Only the counting filter may pass a flood, or the
 // replies to an office that uses the link address for NAT.
 func TestLinkFilter(t *testing.T) {
-	s := newStreet(t)
+	s := newTrafficLab(t)
 	s.run(s.edge, `
 		ip addr add 2001:db8:1::254/64 dev upstream nodad
 		ip addr add 2001:db8:ff::/127 dev customer nodad`)
@@ -71,7 +71,7 @@ trips:
 				answered[name] = true
 			}
 		}
-		return answered, s.counters("tidegate_all")
+		return answered, s.matchedRules("tidegate_all")
 	}
 	answered, counted := load("counted", false)
 	if diff := cmp.Diff(set("official", "session", "ping", "ping6", "path", "office"), answered); diff != "" {
@@ -103,7 +103,7 @@ func set(names ...string) map[string]bool {
 
 // matchedRules returns the comments of the rules in the edge's nftables table that have matched a
 // packet.
-func (s *street) counters(table string) map[string]bool {
+func (s *trafficLab) matchedRules(table string) map[string]bool {
 	s.t.Helper()
 	var listed struct {
 		NFTables []struct {
@@ -132,7 +132,7 @@ func (s *street) counters(table string) map[string]bool {
 // router. The filter must drop the attack but pass BGP, BFD and all other traffic. The removal
 // command in its comments must leave an empty ruleset.
 func TestAttackFilter(t *testing.T) {
-	s := newStreet(t)
+	s := newTrafficLab(t)
 	received := s.receive(s.customer, "customer", `
 classes: [attack, bfd, other-udp, official, afterwards]
 answers: [{kind: bgp, at: "192.0.2.1:179"}]`)

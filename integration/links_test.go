@@ -16,11 +16,11 @@ import (
 )
 
 // queryTimeRange extracts the time range from a ClickHouse query.
-var between = regexp.MustCompile(`TimeReceived >= toDateTime\((\d+)\) AND TimeReceived < toDateTime\((\d+)\)`)
+var queryTimeRange = regexp.MustCompile(`TimeReceived >= toDateTime\((\d+)\) AND TimeReceived < toDateTime\((\d+)\)`)
 
 // fakeClickHouse responds like an akvorado ClickHouse with flows of the last twelve days. In them,
 // the school sends traffic from its link address, and the library only from its official prefix.
-func clickHouseOfLinks(w http.ResponseWriter, r *http.Request) {
+func fakeClickHouse(w http.ResponseWriter, r *http.Request) {
 	query, err := io.ReadAll(r.Body)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
@@ -31,7 +31,7 @@ func clickHouseOfLinks(w http.ResponseWriter, r *http.Request) {
 		rows = append(rows, fmt.Sprintf(`[%s, "%.0f", "%.0f", "%.0f", "1000"]`, keys, octets/500, octets, octets/500_000))
 	}
 	q, hours := string(query), 0.0
-	if found := between.FindStringSubmatch(q); found != nil {
+	if found := queryTimeRange.FindStringSubmatch(q); found != nil {
 		from, _ := strconv.ParseInt(found[1], 10, 64) // the pattern matches only digits
 		to, _ := strconv.ParseInt(found[2], 10, 64)
 		if time.Since(time.Unix(from, 0)) < 12*24*time.Hour {
@@ -60,11 +60,11 @@ func clickHouseOfLinks(w http.ResponseWriter, r *http.Request) {
 // links commands then show which link addresses still send traffic and on which ports.
 //
 //suite:slow
-func TestLinksFromFlows(t *testing.T) {
-	store := httptest.NewServer(http.HandlerFunc(clickHouseOfLinks))
+func TestLinkUsageFromClickHouseFlows(t *testing.T) {
+	store := httptest.NewServer(http.HandlerFunc(fakeClickHouse))
 	defer store.Close()
 	s := startSingleWith(t, func(*single) string { return fmt.Sprintf("flows: {clickhouse: {url: %q}}\n", store.URL) })
-	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "links.yaml", `kind: Customer
+	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "links.yaml", `kind: Customer
 id: school
 name: School
 official: [198.51.100.0/25]
@@ -81,7 +81,7 @@ links: [{prefix: 198.18.0.2/31, pe: pe1, interface: GigabitEthernet0/0/2}]
 		var list struct {
 			Links []struct{ Prefix, Use string }
 		}
-		s.as("operator").read(&list, "links", "list")
+		s.as("operator").readJSON(&list, "links", "list")
 		got := map[string]string{}
 		for _, l := range list.Links {
 			if _, ours := want[l.Prefix]; ours {
@@ -93,7 +93,7 @@ links: [{prefix: 198.18.0.2/31, pe: pe1, interface: GigabitEthernet0/0/2}]
 		}
 		return nil
 	})
-	if text := s.as("operator").ok("links", "show", "198.18.0.1"); !strings.Contains(text, "tcp/443") {
+	if text := s.as("operator").mustRun("links", "show", "198.18.0.1"); !strings.Contains(text, "tcp/443") {
 		t.Errorf("links show printed\n%s\nwant it to contain tcp/443", text)
 	}
 }

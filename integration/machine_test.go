@@ -28,7 +28,7 @@ type machine struct {
 }
 
 // buildTimeout bounds downloading the Debian root and building a package on a busy machine.
-const making = 10 * time.Minute
+const buildTimeout = 10 * time.Minute
 
 // cleanDebian returns the root directory of a Debian system with only the required packages,
 // systemd, rpm and ca-certificates. The extra packages are preinstalled because a machine has no
@@ -47,7 +47,7 @@ func cleanDebian(t *testing.T) string {
 	if err := errors.Join(os.RemoveAll(made), os.MkdirAll(made, 0o755)); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), making)
+	ctx, cancel := context.WithTimeout(t.Context(), buildTimeout)
 	defer cancel()
 	if out, err := exec.CommandContext(ctx, "debootstrap", "--variant=minbase", "--include=systemd,rpm,ca-certificates", "bookworm", made).CombinedOutput(); err != nil {
 		t.Fatalf("cannot make a root of Debian: %v\n%s", err, out)
@@ -123,14 +123,14 @@ func (m *machine) boot() {
 		m.t.Fatal(err)
 	}
 	m.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out"))
+		ctx, cancel := context.WithTimeoutCause(context.Background(), waitTimeout, errors.New("timed out"))
 		defer cancel()
 		m.systemd.Kill()
 		if err := routers.Until(ctx, 50*time.Millisecond, func(context.Context) error { return removeGroups(group) }); err != nil {
 			m.t.Errorf("the processes of systemd did not exit: %v", err)
 		}
 	})
-	ctx, cancel := context.WithTimeoutCause(m.t.Context(), patience, errors.New("timed out"))
+	ctx, cancel := context.WithTimeoutCause(m.t.Context(), waitTimeout, errors.New("timed out"))
 	defer cancel()
 	if err := routers.Until(ctx, 100*time.Millisecond, func(ctx context.Context) error {
 		// Wait for the boot script. A command that enters the PID namespace first becomes PID 1,
@@ -189,7 +189,7 @@ func (m *machine) has(path string) bool {
 
 // mustRun runs a command as root and returns its standard output. It fails the test unless the exit
 // code is 0.
-func (m *machine) ok(argv ...string) string {
+func (m *machine) mustRun(argv ...string) string {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(m.t.Context(), time.Minute)
 	defer cancel()
@@ -201,17 +201,17 @@ func (m *machine) ok(argv ...string) string {
 }
 
 // unitProperty returns a property of a systemd unit.
-func (m *machine) about(unit, property string) string {
+func (m *machine) unitProperty(unit, property string) string {
 	m.t.Helper()
-	return strings.TrimSpace(m.ok("systemctl", "show", "--value", "--property="+property, unit))
+	return strings.TrimSpace(m.mustRun("systemctl", "show", "--value", "--property="+property, unit))
 }
 
 // buildPackage builds a deb or rpm package of the program under test with the given version, and
 // returns its path on the machine.
-func (m *machine) packaged(format, version string) string {
+func (m *machine) buildPackage(format, version string) string {
 	m.t.Helper()
 	dir := filepath.Join(m.root, "/root", version)
-	ctx, cancel := context.WithTimeout(m.t.Context(), making)
+	ctx, cancel := context.WithTimeout(m.t.Context(), buildTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "../.ci/release", "package", format, version, binary, dir)
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -38,21 +38,21 @@ func startMailServer(t *testing.T, l *routers.Lab, address string, flags ...stri
 
 // receivedMail is a delivered email with its recipient, its Message-ID and the IDs of the
 // mitigations that it refers to.
-type letter struct {
+type receivedMail struct {
 	to, id string
 	about  []string
 	text   string // subject, references and body
 }
 
 // readMail parses the messages that a mail server stored in dir.
-func readMail(t *testing.T, dir string) []letter {
+func readMail(t *testing.T, dir string) []receivedMail {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	reference := regexp.MustCompile(`reference: +(M\d+)`)
-	var out []letter
+	var out []receivedMail
 	for _, e := range entries {
 		f, err := os.Open(filepath.Join(dir, e.Name()))
 		if err != nil {
@@ -66,7 +66,7 @@ func readMail(t *testing.T, dir string) []letter {
 		if err := errors.Join(err, f.Close()); err != nil {
 			t.Fatal(err)
 		}
-		l := letter{to: strings.Trim(m.Header.Get("To"), "<>"), id: m.Header.Get("Message-ID")}
+		l := receivedMail{to: strings.Trim(m.Header.Get("To"), "<>"), id: m.Header.Get("Message-ID")}
 		l.text = m.Header.Get("Subject") + "\n" + m.Header.Get("References") + "\n" + string(body)
 		for _, found := range reference.FindAllStringSubmatch(string(body), -1) {
 			l.about = append(l.about, found[1])
@@ -78,7 +78,7 @@ func readMail(t *testing.T, dir string) []letter {
 
 // mitigationHistories is the part of the output of "mitigation list" that records which emails were
 // sent.
-type toldOf struct {
+type mitigationHistories struct {
 	Mitigations []struct {
 		ID, Customer string
 		History      []struct{ What, Text string }
@@ -90,19 +90,19 @@ type toldOf struct {
 // get an email about each attack, and a duplicate must have the same Message-ID as the original.
 //
 //suite:slow
-func TestLeaderKilledWhileMailWaits(t *testing.T) {
+func TestCustomerMailSurvivesLeaderKills(t *testing.T) {
 	const kills, perKill, before = 100, 3, 100
 	c := newCluster(t)
 	const server = "127.0.0.25:25"
 	box := startMailServer(t, c.lab, server)
-	c.more = fmt.Sprintf("mail: {server: %q, from: noc@example.net}\n", server)
+	c.extraConfig = fmt.Sprintf("mail: {server: %q, from: noc@example.net}\n", server)
 	c.startWitness()
 	c.startNodes("in-process")
 	documents := "kind: Policy\nname: reflected\nvectors: [dns_amplification]\naction: {discard: true}\nlifetime: 12h\n"
 	for i := range before + kills*perKill {
 		documents += fmt.Sprintf("---\nkind: Customer\nid: c%[1]d\nname: Customer %[1]d\nofficial: [20.%[2]d.%[3]d.0/24]\ncontacts: [noc@c%[1]d.example, it@c%[1]d.example]\n", i, i/256, i%256)
 	}
-	c.as("admin").ok("apply", "-f", c.write("inventory.yaml", documents+c.routerDocuments()), "--reason", "first inventory")
+	c.as("admin").mustRun("apply", "-f", c.write("inventory.yaml", documents+c.routerDocuments()), "--reason", "first inventory")
 	c.waitSessions(c.members...)
 
 	attacked := 0
@@ -126,7 +126,7 @@ func TestLeaderKilledWhileMailWaits(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 5*time.Minute, errors.New("timed out waiting for the first email"))
 	defer cancel()
-	if err := routers.Until(ctx, look, func(context.Context) error {
+	if err := routers.Until(ctx, pollInterval, func(context.Context) error {
 		if arrived() == 0 {
 			return errors.New("none yet")
 		}
@@ -156,11 +156,11 @@ func TestLeaderKilledWhileMailWaits(t *testing.T) {
 		attack(perKill)
 	}
 
-	var all toldOf
+	var all mitigationHistories
 	ctx, cancel = context.WithTimeoutCause(t.Context(), 10*time.Minute, errors.New("timed out waiting until all contacts are notified"))
 	defer cancel()
 	if err := routers.Until(ctx, time.Second, func(context.Context) error {
-		c.as("viewer").read(&all, "mitigation", "list", "--all")
+		c.as("viewer").readJSON(&all, "mitigation", "list", "--all")
 		told := 0
 		for _, m := range all.Mitigations {
 			for _, ev := range m.History {

@@ -22,7 +22,7 @@ const clusterPage = "guide/cluster.md"
 // clusterPage, with the lab's addresses substituted.
 func pageCommand(t *testing.T, lang string) []string {
 	t.Helper()
-	text := strings.ReplaceAll(example(t, clusterPage, lang), "192.0.2.", "127.0.0.")
+	text := strings.ReplaceAll(docsExample(t, clusterPage, lang), "192.0.2.", "127.0.0.")
 	var out []string
 	for _, w := range regexp.MustCompile(`"[^"]*"|\S+`).FindAllString(text, -1) {
 		out = append(out, strings.Trim(w, `"`))
@@ -36,10 +36,10 @@ func pageCommand(t *testing.T, lang string) []string {
 // must survive.
 //
 //suite:slow
-func TestMembersAndBackup(t *testing.T) {
+func TestClusterGuideJoinRemoveAndRestore(t *testing.T) {
 	c := startCluster(t)
 	const rule = "dst 203.0.113.10/32 => discard"
-	c.as("operator").mitigation("--target", "203.0.113.10", "--discard")
+	c.as("operator").startMitigation("--target", "203.0.113.10", "--discard")
 	c.waitTables([]string{rule}, c.members...)
 
 	var incident string
@@ -68,13 +68,13 @@ func TestMembersAndBackup(t *testing.T) {
 		})
 	}
 	recorded(c.members[2])
-	c.as("operator").ok("attack", "mark", incident, "--reason", "an exercise", "--server", c.members[2].api)
+	c.as("operator").mustRun("attack", "mark", incident, "--reason", "an exercise", "--server", c.members[2].api)
 	marked(c.members[0])
 
 	n4 := &member{id: "n4", address: netip.MustParseAddr("127.0.0.4"), api: "127.0.0.4:7400", http: "127.0.0.4:7401", raft: "127.0.0.4:7500"}
-	c.ok("pki", "issue", "member/n4", "--dir", "authority", "--host", n4.address.String(), "--out", "n4/tls")
+	c.mustRun("pki", "issue", "member/n4", "--dir", "authority", "--host", n4.address.String(), "--out", "n4/tls")
 	// Use an in-process speaker. A separate one would survive the kill and keep announcing.
-	n4.file = c.write("n4.yaml", strings.ReplaceAll(example(t, clusterPage, "yaml"), "192.0.2.", "127.0.0.")+"speaker: {process: in-process}\n")
+	n4.file = c.write("n4.yaml", strings.ReplaceAll(docsExample(t, clusterPage, "yaml"), "192.0.2.", "127.0.0.")+"speaker: {process: in-process}\n")
 	c.start(n4)
 	eventually(t, "n4 joins", func(context.Context) error {
 		if r := c.as("admin").run(pageCommand(t, "join")...); r.Code != 0 {
@@ -96,7 +96,7 @@ func TestMembersAndBackup(t *testing.T) {
 
 	c.members[2].process.Kill()
 	shows("n3 is unreachable", `(?m)^n3 .*does not answer`)
-	c.as("admin").ok(pageCommand(t, "remove")...)
+	c.as("admin").mustRun(pageCommand(t, "remove")...)
 	if got := status(); strings.Contains(got, "\nn3 ") {
 		t.Errorf("after cluster remove: cluster status printed\n%s\nwant no row for n3", got)
 	}
@@ -107,9 +107,9 @@ func TestMembersAndBackup(t *testing.T) {
 	c.waitTables([]string{rule}, c.members[0], c.members[1], n4)
 	c.routers = all
 	marked(n4)
-	c.as("admin").ok(pageCommand(t, "transfer")...)
-	c.as("admin").ok(pageCommand(t, "finalize")...)
-	c.as("admin").ok(pageCommand(t, "backup")...)
+	c.as("admin").mustRun(pageCommand(t, "transfer")...)
+	c.as("admin").mustRun(pageCommand(t, "finalize")...)
+	c.as("admin").mustRun(pageCommand(t, "backup")...)
 
 	for _, m := range []*member{c.members[0], c.members[1], n4} {
 		m.process.Kill()
@@ -135,7 +135,7 @@ func TestMembersAndBackup(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.ok(on(m, "restore")...)
+		c.mustRun(on(m, "restore")...)
 	}
 	for _, m := range c.members {
 		c.start(m)
@@ -148,8 +148,8 @@ func TestMembersAndBackup(t *testing.T) {
 		m.process.Kill()
 	}
 	survivor := c.members[1]
-	c.ok(on(survivor, "recover")...)
+	c.mustRun(on(survivor, "recover")...)
 	c.start(survivor)
 	c.waitTables([]string{rule}, survivor)
-	c.as("operator").mitigation("--target", "203.0.113.11", "--discard")
+	c.as("operator").startMitigation("--target", "203.0.113.11", "--discard")
 }

@@ -59,7 +59,7 @@ func promtool(t *testing.T, args ...string) {
 // TestEveryPrometheusAlertCanFire checks that each shipped alert fires in one of the scenarios of
 // testdata/alerts.yml. None may fire in the first, healthy scenario, which must contain every
 // metric that the alerts use. Each alert must also have a valid severity and a summary.
-func TestAlerts(t *testing.T) {
+func TestEveryPrometheusAlertCanFire(t *testing.T) {
 	t.Parallel()
 	promtool(t, "check", "rules", monitoring+"tidegate.rules.yml")
 	promtool(t, "test", "rules", "testdata/alerts.yml")
@@ -111,7 +111,7 @@ func TestPrometheusAlertsInDocs(t *testing.T) {
 // TestNodeExportsAllMonitoredMetrics checks that a node exports every metric, label and state that
 // the alerts and the Grafana dashboard use, and that the manual lists those metrics. It also checks
 // that Prometheus can parse the dashboard's expressions.
-func TestMonitoredMetrics(t *testing.T) {
+func TestNodeExportsAllMonitoredMetrics(t *testing.T) {
 	type panel struct {
 		Title   string
 		Targets []struct{ Expr, LegendFormat string }
@@ -146,9 +146,9 @@ func TestMonitoredMetrics(t *testing.T) {
 		return "secrets: {snmp: community}\nsnmp: {community_secret: snmp}\ncounters: {routers: [{name: polled, reader: junos-snmp, address: 127.0.0.1}]}\n"
 	})
 	s.as("detector").signal("send", "--attack", "a", "--target", "203.0.113.10", "--vector", "dns_amplification")
-	s.as("admin").ok("token", "create", "portal", "--role", "viewer", "--lifetime", "24h", "--out", filepath.Join(s.lab.Dir(), "portal"), "--reason", "test")
-	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "upstream.yaml", transit))
-	s.as("admin").ok("upstream", "load", "transit-a", "40Gbps")
+	s.as("admin").mustRun("token", "create", "portal", "--role", "viewer", "--lifetime", "24h", "--out", filepath.Join(s.lab.Dir(), "portal"), "--reason", "test")
+	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "upstream.yaml", transitDocuments))
+	s.as("admin").mustRun("upstream", "load", "transit-a", "40Gbps")
 	promtool(t, "check", "rules", writeFile(t, s.lab, "dashboard.yml", records.String()))
 	collector, err := apiclient.New(apiclient.Config{Servers: []string{s.api}, TLSDir: s.as("detector").tlsDir})
 	if err != nil {
@@ -165,7 +165,7 @@ func TestMonitoredMetrics(t *testing.T) {
 			return err
 		}
 		for who, expr := range asked {
-			if err := unknown(has, expr); err != nil {
+			if err := checkExpression(has, expr); err != nil {
 				return fmt.Errorf("%s: %w", who, err)
 			}
 		}
@@ -182,7 +182,7 @@ func TestMonitoredMetrics(t *testing.T) {
 }
 
 // transitDocuments defines an upstream provider that accepts blackhole requests, and its router.
-const transit = `kind: Router
+const transitDocuments = `kind: Router
 name: edge1-transit
 address: 127.0.0.2
 asn: 65010
@@ -229,7 +229,7 @@ func (s *single) series(ctx context.Context) (map[string]map[string][]string, er
 
 // checkExpression returns an error if expr uses a metric, a label or a value of the label "state"
 // that is not in has.
-func unknown(has map[string]map[string][]string, expr string) error {
+func checkExpression(has map[string]map[string][]string, expr string) error {
 	labels := []string{"job", "instance"}
 	for _, name := range metricNames.FindAllString(expr, -1) {
 		if has[name] == nil {

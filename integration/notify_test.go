@@ -61,7 +61,7 @@ func startOnCall(t *testing.T, lab *routers.Lab, replace ...string) *onCall {
 	config, errConfig := os.ReadFile(monitoring + "alertmanager.yml")
 	templates, errTemplates := os.ReadFile(monitoring + "tidegate.tmpl")
 	local := strings.NewReplacer(replace...).Replace(string(config))
-	if err := errors.Join(errConfig, errTemplates, lacks(local, "!https://", server.URL+"/pagerduty")); err != nil {
+	if err := errors.Join(errConfig, errTemplates, checkWords(local, "!https://", server.URL+"/pagerduty")); err != nil {
 		t.Fatal(err)
 	}
 	writeFile(t, lab, "tidegate.tmpl", string(templates))
@@ -74,16 +74,16 @@ func startOnCall(t *testing.T, lab *routers.Lab, replace ...string) *onCall {
 }
 
 // matching returns the messages to receiver that match words, as defined by checkWords.
-func (o *onCall) with(receiver string, words ...string) []string {
+func (o *onCall) matching(receiver string, words ...string) []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(o.messages[receiver]), func(m string) bool { return lacks(m, words...) != nil })
+	return slices.DeleteFunc(slices.Clone(o.messages[receiver]), func(m string) bool { return checkWords(m, words...) != nil })
 }
 
 // checkReceived returns an error unless receiver has a message that matches words.
-func (o *onCall) got(receiver string, words ...string) error {
-	if len(o.with(receiver, words...)) == 0 {
-		return fmt.Errorf("no message to %s matches %q; got %q", receiver, words, o.with(receiver))
+func (o *onCall) checkReceived(receiver string, words ...string) error {
+	if len(o.matching(receiver, words...)) == 0 {
+		return fmt.Errorf("no message to %s matches %q; got %q", receiver, words, o.matching(receiver))
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func (o *onCall) got(receiver string, words ...string) error {
 // TestAlertsReachChatAndPagerDuty checks that, with the shipped Alertmanager configuration, Slack,
 // Teams and PagerDuty get a readable message about an attacked link. Markup in the customer's name
 // must be escaped for chat, and the test alert, which is not a page, must not trigger PagerDuty.
-func TestAlertsArrive(t *testing.T) {
+func TestAlertsReachChatAndPagerDuty(t *testing.T) {
 	t.Parallel()
 	var o *onCall
 	s := startSingleWith(t, func(s *single) string {
@@ -99,22 +99,22 @@ func TestAlertsArrive(t *testing.T) {
 		return fmt.Sprintf("alerts: {alertmanager: [%q]}\ndesk: {listen: %q, url: \"https://desk.example\"}\n", "http://"+o.address, freePort(t))
 	})
 	const customer = `{kind: Customer, id: odd, name: "R&D <!here> [a](b)", official: [198.18.7.0/24], links: [{prefix: 198.18.8.0/31}]}`
-	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "odd.yaml", customer))
+	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "odd.yaml", customer))
 	s.as("detector").run("signal", "send", "--attack", "a", "--target", "198.18.8.1", "--vector", "udp_flood", "--bps", "2G")
 	const attacked = ": its link 198.18.8.0/31 is attacked, UDP flood 2Gbps. Filter it on the routers."
 	eventually(t, "all receivers have the attack", func(context.Context) error {
 		return errors.Join(
-			o.got("slack", "ACTION NEEDED: R&amp;D &lt;!here&gt; [a](b)"+attacked, "<https://desk.example/incidents/I", "peak 2Gbps", "!<!here>"),
-			o.got("teams", `R&D \<!here\> \[a\](b)`+attacked, "[Open](https://desk.example/incidents/I"),
-			o.got("pagerduty", "summary:R&D <!here> [a](b)"+attacked, "severity:critical", "client_url:https://desk.example/incidents/I"),
+			o.checkReceived("slack", "ACTION NEEDED: R&amp;D &lt;!here&gt; [a](b)"+attacked, "<https://desk.example/incidents/I", "peak 2Gbps", "!<!here>"),
+			o.checkReceived("teams", `R&D \<!here\> \[a\](b)`+attacked, "[Open](https://desk.example/incidents/I"),
+			o.checkReceived("pagerduty", "summary:R&D <!here> [a](b)"+attacked, "severity:critical", "client_url:https://desk.example/incidents/I"),
 		)
 	})
-	s.as("admin").ok("cluster", "test-alert")
-	s.as("detector").ok("signal", "end", "--attack", "a", "--seq", "2")
+	s.as("admin").mustRun("cluster", "test-alert")
+	s.as("detector").mustRun("signal", "end", "--attack", "a", "--seq", "2")
 	eventually(t, "the test alert and the resolution arrive", func(context.Context) error {
-		return errors.Join(o.got("slack", "Test alert"), o.got("slack", "Resolved: R&amp;D"), o.got("pagerduty", "event_action:resolve"))
+		return errors.Join(o.checkReceived("slack", "Test alert"), o.checkReceived("slack", "Resolved: R&amp;D"), o.checkReceived("pagerduty", "event_action:resolve"))
 	})
-	if pages := o.with("pagerduty", "event_action:trigger"); len(pages) != 1 {
+	if pages := o.matching("pagerduty", "event_action:trigger"); len(pages) != 1 {
 		t.Errorf("PagerDuty was triggered by %q, want exactly one trigger", pages)
 	}
 }
@@ -142,9 +142,9 @@ func TestLostRouterPagesOnce(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		return errors.Join(r.Body.Close(), o.got("pagerduty", "leader misses edge1"), o.got("pagerduty", "Prometheus misses edge2"))
+		return errors.Join(r.Body.Close(), o.checkReceived("pagerduty", "leader misses edge1"), o.checkReceived("pagerduty", "Prometheus misses edge2"))
 	})
-	if again := o.with("pagerduty", "Prometheus misses edge1"); len(again) > 0 {
+	if again := o.matching("pagerduty", "Prometheus misses edge1"); len(again) > 0 {
 		t.Errorf("PagerDuty got Prometheus's page for edge1 %q, want only the leader's", again)
 	}
 }

@@ -39,8 +39,8 @@ const jobDocuments = `{kind: Customer, id: campus, name: "=Campus <b>North</b>",
 const colleges = 30
 
 // operatorTasks is an operatorSession with a mailbox, chat and a pager.
-type jobs struct {
-	*walk
+type operatorTasks struct {
+	*operatorSession
 	onCall  *onCall
 	mailbox string
 }
@@ -51,21 +51,21 @@ type jobs struct {
 // reports.
 //
 //suite:slow
-func TestOperatorJobs(t *testing.T) {
+func TestOperatorTasksAcrossLeaderReplacement(t *testing.T) {
 	c := &cluster{t: t, lab: newLab(t, routers.NewLocal)}
 	smtp := freePort(t)
-	j := &jobs{onCall: startOnCall(t, c.lab), mailbox: startMailServer(t, c.lab, smtp)}
-	c.more = fmt.Sprintf("mail: {server: %q, from: noc@example.net}\nalerts: {alertmanager: [%q], mail: [soc@example.net]}\n", smtp, "http://"+j.onCall.address)
+	j := &operatorTasks{onCall: startOnCall(t, c.lab), mailbox: startMailServer(t, c.lab, smtp)}
+	c.extraConfig = fmt.Sprintf("mail: {server: %q, from: noc@example.net}\nalerts: {alertmanager: [%q], mail: [soc@example.net]}\n", smtp, "http://"+j.onCall.address)
 	documents := jobDocuments
 	for i := range colleges {
 		documents += fmt.Sprintf("---\n{kind: Customer, id: c%d, name: College %[1]d, official: [198.19.%[1]d.0/24], detection: {mode: observe}}\n", i)
 	}
-	j.walk = &walk{checker: axe(t), b: openBrowser(t), watchedNetwork: startWatchedCluster(c, documents)}
+	j.operatorSession = &operatorSession{axeScript: axeScript(t), b: openBrowser(t), watchedNetwork: startWatchedCluster(c, documents)}
 	j.node = j.members[(slices.Index(j.members, j.leader())+1)%len(j.members)]
-	j.b.look(1440, "light")
+	j.b.setDisplay(1440, "light")
 	j.b.signInAs(j.on(j.node, "operator"))
-	j.shows("/customers/campus", "Inbound traffic is unknown")
-	j.prints(j.on(j.node, "operator"), "cluster test-alert --severity page", "alertmanager", "soc@example.net", "!FAILED")
+	j.waitPage("/customers/campus", "Inbound traffic is unknown")
+	j.waitOutput(j.on(j.node, "operator"), "cluster test-alert --severity page", "alertmanager", "soc@example.net", "!FAILED")
 
 	for _, target := range []string{campusHost, labHost} {
 		j.send(target, target, sim.Office()...)
@@ -78,49 +78,49 @@ func TestOperatorJobs(t *testing.T) {
 	j.waitDetection("the customers are watched", func(d *pb.GetDetectionResponse) bool {
 		return d.GetSummary().GetCollectorsWorking() == 3 && d.GetWatched() >= 4
 	})
-	j.slowCustomer()
-	j.manyVictims()
-	j.oneAccessList()
+	j.checkFullLine()
+	j.checkManyVictims()
+	j.checkCombinedAccessList()
 	j.replaceLeader()
-	j.endOfIncidents()
-	j.reports()
-	j.b.complained()
+	j.checkIncidentsResolved()
+	j.checkReports()
+	j.b.checkConsoleErrors()
 }
 
-func (j *jobs) planTransfer() {
-	j.shows("/exceptions", "Plan a transfer")
+func (j *operatorTasks) planTransfer() {
+	j.waitPage("/exceptions", "Plan a transfer")
 	end := time.Now().UTC().Add(time.Hour).Format("2006-01-02T15:04")
 	for field, text := range map[string]string{"#target": campusHost, "#match": "proto udp dport 33001", "#rate": "2Gbps", "#end": end, "#reason": "telescope"} {
 		j.b.fill(field, text)
 	}
 	j.b.press("Add the exception", chromedp.WaitVisible(chromedp.CSS("#main table")))
 	operator := j.on(j.node, "operator")
-	operator.ok("mitigation", "exception", "add", "--target", labHost, "--match", "proto udp sport 123", "--max-rate", "9G",
+	operator.mustRun("mitigation", "exception", "add", "--target", labHost, "--match", "proto udp sport 123", "--max-rate", "9G",
 		"--start", end+"Z", "--end", "2h", "--reason", "it has not started when the laboratory is attacked")
-	j.prints(operator, "mitigation exception list -o wide", "up to 2Gbps", "up to 9Gbps")
-	j.looks("exceptions", "/exceptions")
+	j.waitOutput(operator, "mitigation exception list -o wide", "up to 2Gbps", "up to 9Gbps")
+	j.checkLayout("exceptions", "/exceptions")
 }
 
 // checkFullLine overloads a line with the planned transfer. The transfer must get no rule, and the
 // customer's page must show it as the cause. The campus must not see the traffic of other
 // customers, including the nested clinic.
-func (j *jobs) slowCustomer() {
+func (j *operatorTasks) checkFullLine() {
 	j.send("transfer", campusHost, sim.Stream{PPS: 100e3, Protocol: 17, From: sim.Values{{40000}}, To: sim.Values{{33001}}, Size: sim.Values{{1400}}, Sources: 1})
-	j.shows("/customers/campus", "The line is full", "udp/33001", campusHost, "<b>North</b>")
-	j.looks("slow", "/customers/campus")
-	j.shows("/", "A line is full", "Clinic")
-	j.looks("lines", "/")
-	j.shows("/customers?q="+clinicHost, "tcp/11112")
-	j.looks("address", "/customers?q="+clinicHost)
-	j.prints(j.on(j.node, "viewer"), "customer traffic", "campus", "clinic")
+	j.waitPage("/customers/campus", "The line is full", "udp/33001", campusHost, "<b>North</b>")
+	j.checkLayout("slow", "/customers/campus")
+	j.waitPage("/", "A line is full", "Clinic")
+	j.checkLayout("lines", "/")
+	j.waitPage("/customers?q="+clinicHost, "tcp/11112")
+	j.checkLayout("address", "/customers?q="+clinicHost)
+	j.waitOutput(j.on(j.node, "viewer"), "customer traffic", "campus", "clinic")
 
-	j.ok("pki", "issue", "customer/campus/bob", "--dir", "authority", "--out", "bob")
+	j.mustRun("pki", "issue", "customer/campus/bob", "--dir", "authority", "--out", "bob")
 	bob := j.on(j.node, "bob")
 	for _, own := range []string{"campus", "198.18.1.0/24", "0.0.0.0/0"} {
-		j.prints(bob, "customer traffic "+own, "udp/33001", "!"+clinicHost, "!11112", "!"+labHost)
+		j.waitOutput(bob, "customer traffic "+own, "udp/33001", "!"+clinicHost, "!11112", "!"+labHost)
 	}
 	for _, foreign := range []string{"", "clinic", clinicHost} {
-		j.prints(bob, "customer traffic "+foreign, "tidegate:", "!bps", "!unavailable")
+		j.waitOutput(bob, "customer traffic "+foreign, "tidegate:", "!bps", "!unavailable")
 	}
 	if rules := j.rulesTo(campusHost); len(rules) > 0 {
 		j.t.Errorf("the planned transfer has the rules %q, want none", rules)
@@ -129,14 +129,14 @@ func (j *jobs) slowCustomer() {
 }
 
 // mails returns the received emails that match words, as defined by checkWords.
-func (j *jobs) mails(words ...string) []letter {
-	return slices.DeleteFunc(readMail(j.t, j.mailbox), func(l letter) bool { return lacks(l.text, words...) != nil })
+func (j *operatorTasks) mails(words ...string) []receivedMail {
+	return slices.DeleteFunc(readMail(j.t, j.mailbox), func(l receivedMail) bool { return checkWords(l.text, words...) != nil })
 }
 
-func (j *jobs) awaitMail(words ...string) letter {
+func (j *operatorTasks) awaitMail(words ...string) receivedMail {
 	j.t.Helper()
 	// Allow for the attack's hold-down time and the pauses between emails.
-	err := j.slowly(5*patience, func() error {
+	err := j.pollSlowly(5*waitTimeout, func() error {
 		if len(j.mails(words...)) == 0 {
 			return fmt.Errorf("no email matches %q; got %v", words, j.mails())
 		}
@@ -149,10 +149,10 @@ func (j *jobs) awaitMail(words ...string) letter {
 }
 
 // flood starts or ends the attacks on the colleges, the laboratory and two links.
-func (j *jobs) flood(on bool) {
-	floods := map[string]sim.Stream{labHost: answers(123), schoolLink: answers(389), campusLink: answers(11211)}
+func (j *operatorTasks) flood(on bool) {
+	floods := map[string]sim.Stream{labHost: amplificationFlood(123), schoolLink: amplificationFlood(389), campusLink: amplificationFlood(11211)}
 	for i := range colleges {
-		small := answers(1900)
+		small := amplificationFlood(1900)
 		small.PPS /= 4
 		floods[fmt.Sprintf("198.19.%d.1", i)] = small
 	}
@@ -164,7 +164,7 @@ func (j *jobs) flood(on bool) {
 	}
 }
 
-func (j *jobs) manyVictims() {
+func (j *operatorTasks) checkManyVictims() {
 	j.flood(true)
 	j.waitRules(labHost, "sport 123")
 	words := []string{"Laboratory: NTP amplification", "Rules were announced", "observe mode", "/incidents/I"}
@@ -175,34 +175,34 @@ func (j *jobs) manyVictims() {
 	j.awaitMail("ACTION NEEDED", "198.51.100.0/31")
 	j.awaitMail("ACTION NEEDED", "198.51.100.2/31")
 	j.await("chat and pager have received the alerts", func() error {
-		return errors.Join(j.onCall.got("slack", words...), j.onCall.got("pagerduty", "198.51.100.0/31", "198.51.100.2/31"), j.onCall.got("pagerduty", "Test alert"))
+		return errors.Join(j.onCall.checkReceived("slack", words...), j.onCall.checkReceived("pagerduty", "198.51.100.0/31", "198.51.100.2/31"), j.onCall.checkReceived("pagerduty", "Test alert"))
 	})
 }
 
-func (j *jobs) oneAccessList() {
+func (j *operatorTasks) checkCombinedAccessList() {
 	both := []string{"deny udp any eq 389 " + schoolLink, "deny udp any eq 11211 " + campusLink, "!eq 389 " + campusLink}
 	viewer := j.on(j.node, "viewer")
-	j.prints(viewer, "mitigation suggest --format iosxr "+schoolLink+" "+campusLink, both...)
-	j.prints(viewer, "attack show --format iosxr "+schoolLink, both...)
-	j.prints(viewer, "mitigation suggest --format iosxr "+schoolLink, "--all-links", "!"+campusLink)
-	j.shows("/suggest?target="+schoolLink, "One access list for 2 links")
-	j.looks("links", "/suggest?target="+schoolLink)
+	j.waitOutput(viewer, "mitigation suggest --format iosxr "+schoolLink+" "+campusLink, both...)
+	j.waitOutput(viewer, "attack show --format iosxr "+schoolLink, both...)
+	j.waitOutput(viewer, "mitigation suggest --format iosxr "+schoolLink, "--all-links", "!"+campusLink)
+	j.waitPage("/suggest?target="+schoolLink, "One access list for 2 links")
+	j.checkLayout("links", "/suggest?target="+schoolLink)
 }
 
 // replaceLeader kills the leader, starts an empty node n4 on its addresses, and makes n4 the
 // leader.
-func (j *jobs) replaceLeader() {
+func (j *operatorTasks) replaceLeader() {
 	m := j.leader()
 	m.process.Kill()
 	admin := j.as("admin")
-	j.prints(admin, "cluster remove "+m.id+" --reason broken", "!tidegate:")
+	j.waitOutput(admin, "cluster remove "+m.id+" --reason broken", "!tidegate:")
 	m.id = "n4"
-	j.ok("pki", "issue", "member/n4", "--dir", "authority", "--host", m.address.String(), "--out", "n4/tls")
+	j.mustRun("pki", "issue", "member/n4", "--dir", "authority", "--host", m.address.String(), "--out", "n4/tls")
 	section := fmt.Sprintf("cluster: {name: lab, raft: %q, join: true, members: [{id: n4, raft: %[1]q, api: %q}]}\n", m.raft, m.api)
-	m.file = j.write("n4.yaml", fmt.Sprintf(nodeFile, m.id, m.address, m.api, m.http, "in-process")+section+j.more+m.more)
+	m.file = j.write("n4.yaml", fmt.Sprintf(nodeFile, m.id, m.address, m.api, m.http, "in-process")+section+j.extraConfig+m.extraConfig)
 	j.start(m)
-	j.prints(admin, "cluster join n4 "+m.api+" --reason replacement", "!tidegate:")
-	j.prints(admin, "cluster transfer --to n4 --reason test", "!tidegate:")
+	j.waitOutput(admin, "cluster join n4 "+m.api+" --reason replacement", "!tidegate:")
+	j.waitOutput(admin, "cluster transfer --to n4 --reason test", "!tidegate:")
 	if leader := j.leader(); leader != m {
 		j.t.Fatalf("after the transfer: the leader is %s, want n4", leader.id)
 	}
@@ -212,34 +212,34 @@ func (j *jobs) replaceLeader() {
 
 // checkIncidentsResolved ends the attacks. The third leader must resolve the email thread and the
 // PagerDuty incident that the first leader opened, without creating duplicates.
-func (j *jobs) endOfIncidents() {
+func (j *operatorTasks) checkIncidentsResolved() {
 	j.flood(false)
 	end := j.awaitMail("RESOLVED", "Laboratory: NTP amplification", "It lasted")
 	begun := j.mails("Laboratory: NTP amplification", "It began")
 	if len(begun) != 1 || !strings.Contains(end.text, begun[0].id) {
 		j.t.Errorf("got the emails %v, want exactly one about the start of the attack, and one about its end in the same thread", j.mails())
 	}
-	j.await("the page is resolved", func() error { return j.onCall.got("pagerduty", "event_action:resolve", "198.51.100.0/31") })
+	j.await("the page is resolved", func() error { return j.onCall.checkReceived("pagerduty", "event_action:resolve", "198.51.100.0/31") })
 	keys := map[string]bool{}
-	for _, page := range j.onCall.with("pagerduty", "198.51.100.") {
+	for _, page := range j.onCall.matching("pagerduty", "198.51.100.") {
 		keys[regexp.MustCompile(`dedup_key:\w+`).FindString(page)] = true
 	}
 	if len(keys) != 1 {
-		j.t.Errorf("PagerDuty got %q, want exactly one dedup_key for the attacked links", j.onCall.with("pagerduty"))
+		j.t.Errorf("PagerDuty got %q, want exactly one dedup_key for the attacked links", j.onCall.matching("pagerduty"))
 	}
 }
 
-func (j *jobs) reports() {
+func (j *operatorTasks) checkReports() {
 	viewer := j.on(j.node, "viewer")
-	j.prints(viewer, "report --since 30d --overview", "Time to mitigate", "| SSDP amplification | 30 |", "2 on link addresses", "!in detail")
-	j.prints(viewer, "report --since 30d --until 1d", "Incidents: **0**", "!Laboratory")
-	j.prints(viewer, "report --since 365d --overview --format csv", "'=Campus", "link address")
-	j.prints(j.on(j.node, "bob"), "report --since 30d", "198.51.100.2/31", "!Laboratory", "!College")
-	j.prints(viewer, "attack evidence "+labHost, ",17,123,"+labHost, ",1000,", "reflector")
-	j.prints(viewer, "attack evidence --format json "+schoolLink, `"source_port": 389`, "spoofed")
+	j.waitOutput(viewer, "report --since 30d --overview", "Time to mitigate", "| SSDP amplification | 30 |", "2 on link addresses", "!in detail")
+	j.waitOutput(viewer, "report --since 30d --until 1d", "Incidents: **0**", "!Laboratory")
+	j.waitOutput(viewer, "report --since 365d --overview --format csv", "'=Campus", "link address")
+	j.waitOutput(j.on(j.node, "bob"), "report --since 30d", "198.51.100.2/31", "!Laboratory", "!College")
+	j.waitOutput(viewer, "attack evidence "+labHost, ",17,123,"+labHost, ",1000,", "reflector")
+	j.waitOutput(viewer, "attack evidence --format json "+schoolLink, `"source_port": 389`, "spoofed")
 
 	var list pb.ListIncidentsResponse
-	j.message(&list, "/v1/incidents?customer=lab")
+	j.getProto(&list, "/v1/incidents?customer=lab")
 	if len(list.GetIncidents()) != 1 {
 		j.t.Fatalf("got the incidents %v for customer lab, want exactly one", &list)
 	}
@@ -249,11 +249,11 @@ func (j *jobs) reports() {
 			j.t.Errorf("GET %s/evidence.csv as %s: status %d, want %d", page, who, code, want)
 		}
 	}
-	j.looks("incident", page)
-	j.looks("incidents", "/incidents?customer=lab")
-	j.shows("/reports", "Report on a period")
+	j.checkLayout("incident", page)
+	j.checkLayout("incidents", "/incidents?customer=lab")
+	j.waitPage("/reports", "Report on a period")
 	j.b.press("Write the report", chromedp.WaitVisible(chromedp.CSS(".bars")))
 	file := filepath.Join(j.lab.Dir(), "month.html") // the web UI serves reports in a sandbox, in which axe cannot run
-	viewer.ok("report", "--since", "30d", "--overview", "-f", file)
-	j.b.looks(j.checker, "walk-report", "file://"+file)
+	viewer.mustRun("report", "--since", "30d", "--overview", "-f", file)
+	j.b.checkLayout(j.axeScript, "walk-report", "file://"+file)
 }

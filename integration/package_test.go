@@ -28,18 +28,18 @@ func TestPackage(t *testing.T) {
 	requirePackages(t)
 	m := newMachine(t, cleanDebian(t))
 	m.boot()
-	first, second := m.packaged("deb", "0.1.0"), m.packaged("deb", "0.1.1")
+	first, second := m.buildPackage("deb", "0.1.0"), m.buildPackage("deb", "0.1.1")
 	install := func(file, want string) {
 		t.Helper()
-		if out := m.ok("dpkg", "--install", file); !strings.Contains(out, want) {
+		if out := m.mustRun("dpkg", "--install", file); !strings.Contains(out, want) {
 			t.Errorf("dpkg --install %s printed\n%s\nwant it to contain %q", file, out, want)
 		}
 	}
 	install(first, "tidegate init")
-	m.ok("perl", "-e", `do "/etc/needrestart/conf.d/tidegate.conf"; for (keys %{$nrconf{override_rc}}) { exit if "tidegate-speaker.service" =~ $_ } die`)
-	m.ok("sh", "-c", "! "+startCommand)
+	m.mustRun("perl", "-e", `do "/etc/needrestart/conf.d/tidegate.conf"; for (keys %{$nrconf{override_rc}}) { exit if "tidegate-speaker.service" =~ $_ } die`)
+	m.mustRun("sh", "-c", "! "+startCommand)
 	for _, unit := range []string{"tidegate", "tidegate-speaker"} {
-		if state, log := m.about(unit, "ActiveState"), m.ok("journalctl", "--unit="+unit); state != "failed" || !strings.Contains(log, "tidegate init") {
+		if state, log := m.unitProperty(unit, "ActiveState"), m.mustRun("journalctl", "--unit="+unit); state != "failed" || !strings.Contains(log, "tidegate init") {
 			t.Errorf("%s without a configuration is %q, want \"failed\" and a log that suggests tidegate init:\n%s", unit, state, log)
 		}
 	}
@@ -52,7 +52,7 @@ func TestPackage(t *testing.T) {
 	rules := parseRules(t, []string{oneRule, otherRule})
 	announced := func(n int) {
 		t.Helper()
-		ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out"))
+		ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out"))
 		defer cancel()
 		if err := witness.Wait(ctx, func(table bgprouter.Table, all []bgprouter.Session) bool {
 			up := n == 0 || len(all) > 0 && all[len(all)-1].Down.IsZero()
@@ -71,20 +71,20 @@ func TestPackage(t *testing.T) {
 	m.write("/root/inventory.yaml", 0o644, inventory+fmt.Sprintf(routerDocument, "edge1", "127.0.0.1", witness.Addr().Port(), 65010)+"password_secret: edge1\n")
 	tidegate := func(args ...string) string {
 		t.Helper()
-		return m.ok(append([]string{"tidegate", "--server", api, "--tls-dir", "/var/lib/tidegate/pki/admin"}, args...)...)
+		return m.mustRun(append([]string{"tidegate", "--server", api, "--tls-dir", "/var/lib/tidegate/pki/admin"}, args...)...)
 	}
-	m.ok(strings.Fields(startCommand)...)
+	m.mustRun(strings.Fields(startCommand)...)
 	tidegate("apply", "-f", "/root/inventory.yaml")
 	tidegate("mitigation", "start", "--target", "203.0.113.10", "--discard", "--reason", "test")
 	announced(1)
 
 	// Reloads the certificates.
-	m.ok("systemctl", "kill", "--signal=HUP", "tidegate", "tidegate-speaker")
+	m.mustRun("systemctl", "kill", "--signal=HUP", "tidegate", "tidegate-speaker")
 	// The Go runtime aborts, as after a panic.
-	m.ok("systemctl", "kill", "--signal=QUIT", "tidegate-speaker")
+	m.mustRun("systemctl", "kill", "--signal=QUIT", "tidegate-speaker")
 	sessions := func(n int) {
 		t.Helper()
-		ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out"))
+		ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out"))
 		defer cancel()
 		if err := witness.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool { return len(all) >= n }); err != nil {
 			t.Fatalf("waiting until the router has had %d sessions: %v", n, err)
@@ -92,7 +92,7 @@ func TestPackage(t *testing.T) {
 	}
 	sessions(2)
 	announced(1)
-	if log := m.ok("journalctl", "--unit=tidegate-speaker"); !strings.Contains(log, "code=killed, status=6/ABRT") {
+	if log := m.mustRun("journalctl", "--unit=tidegate-speaker"); !strings.Contains(log, "code=killed, status=6/ABRT") {
 		// With a core dump, the code would be "dumped".
 		t.Errorf("the speaker's log lacks \"code=killed, status=6/ABRT\", want an abort without a core dump:\n%s", log)
 	}
@@ -110,14 +110,16 @@ func TestPackage(t *testing.T) {
 		}
 		return nil
 	})
-	processes := func() string { return m.about("tidegate", "MainPID") + " " + m.about("tidegate-speaker", "MainPID") }
+	processes := func() string {
+		return m.unitProperty("tidegate", "MainPID") + " " + m.unitProperty("tidegate-speaker", "MainPID")
+	}
 	before, updates := processes(), len(witness.Updates())
 	const restart = "systemctl restart tidegate tidegate-speaker"
 	install(second, restart)
 	if after := processes(); after != before || len(witness.Updates()) != updates {
 		t.Errorf("installing the upgrade changed the PIDs from %s to %s and sent %d UPDATEs, want the same PIDs and no UPDATE", before, after, len(witness.Updates())-updates)
 	}
-	m.ok(strings.Fields(restart)...)
+	m.mustRun(strings.Fields(restart)...)
 	sessions(3)
 	announced(1)
 	tidegate("mitigation", "start", "--target", "203.0.113.11", "--discard", "--reason", "test")
@@ -125,14 +127,14 @@ func TestPackage(t *testing.T) {
 	if gaps := witness.Absent(rules[0].Match.Key()); len(gaps) > 0 {
 		t.Errorf("the router lost the rule during %v, want no gap", gaps)
 	}
-	protects(t, m, api, tidegate)
+	checkImportTimer(t, m, api, tidegate)
 
-	m.ok("dpkg", "--remove", "tidegate")
+	m.mustRun("dpkg", "--remove", "tidegate")
 	announced(0)
 	install(second, startCommand)
-	m.ok(strings.Fields(startCommand)...)
+	m.mustRun(strings.Fields(startCommand)...)
 	announced(2)
-	m.ok("dpkg", "--purge", "tidegate")
+	m.mustRun("dpkg", "--purge", "tidegate")
 	announced(0)
 	for _, path := range []string{"/etc/tidegate", "/var/lib/tidegate", "/usr/bin/tidegate", "/etc/systemd/system/multi-user.target.wants/tidegate.service"} {
 		if m.has(path) {
@@ -143,16 +145,16 @@ func TestPackage(t *testing.T) {
 
 // checkImportTimer sets up the import timer as docs/guide/customers.md describes, and checks that
 // it imports a new link.
-func protects(t *testing.T, m *machine, api string, tidegate func(...string) string) {
+func checkImportTimer(t *testing.T, m *machine, api string, tidegate func(...string) string) {
 	t.Helper()
 	m.write("/etc/tidegate/customers.csv", 0o644, "ID,Name,Prefix,Link\nuni-a,University A,203.0.113.0/24,100.64.0.0/31\n")
 	m.write("/etc/tidegate/import.env", 0o600, "SOURCE=table /etc/tidegate/customers.csv\nTIDEGATE_SERVER="+api+"\nTIDEGATE_TLS_DIR=/etc/tidegate/import\n")
-	m.ok("tidegate", "pki", "issue", "admin/import", "--dir", "/var/lib/tidegate/pki/authority", "--out", "/etc/tidegate/import")
-	m.ok("chown", "-R", "tidegate", "/etc/tidegate/import")
+	m.mustRun("tidegate", "pki", "issue", "admin/import", "--dir", "/var/lib/tidegate/pki/authority", "--out", "/etc/tidegate/import")
+	m.mustRun("chown", "-R", "tidegate", "/etc/tidegate/import")
 	m.write("/etc/systemd/system/tidegate-import.timer.d/now.conf", 0o644, "[Timer]\nOnActiveSec=0\nRandomizedDelaySec=0\n")
-	m.ok("systemctl", "daemon-reload")
-	m.ok("systemctl", "enable", "--now", "tidegate-import.timer")
-	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out"))
+	m.mustRun("systemctl", "daemon-reload")
+	m.mustRun("systemctl", "enable", "--now", "tidegate-import.timer")
+	ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out"))
 	defer cancel()
 	if err := routers.Until(ctx, 200*time.Millisecond, func(context.Context) error {
 		if list := tidegate("document", "list"); !strings.Contains(list, "100.64.0.0/31") {
@@ -160,7 +162,7 @@ func protects(t *testing.T, m *machine, api string, tidegate func(...string) str
 		}
 		return nil
 	}); err != nil {
-		t.Errorf("the timer did not import the link 100.64.0.0/31: %v\n%s", err, m.ok("journalctl", "--unit=tidegate-import*"))
+		t.Errorf("the timer did not import the link 100.64.0.0/31: %v\n%s", err, m.mustRun("journalctl", "--unit=tidegate-import*"))
 	}
 }
 
@@ -169,7 +171,7 @@ func protects(t *testing.T, m *machine, api string, tidegate func(...string) str
 // configuration and the data.
 //
 //suite:slow
-func TestPackageRPM(t *testing.T) {
+func TestRPMInstallUpgradeAndErase(t *testing.T) {
 	requirePackages(t)
 	m := newMachine(t, cleanDebian(t))
 	m.boot()
@@ -177,21 +179,21 @@ func TestPackageRPM(t *testing.T) {
 		t.Helper()
 		// The RPM database does not contain the installed Debian packages, so skip the dependency
 		// check.
-		if out := m.ok(append([]string{"rpm", "--nodeps"}, args...)...); !strings.Contains(out, want) {
+		if out := m.mustRun(append([]string{"rpm", "--nodeps"}, args...)...); !strings.Contains(out, want) {
 			t.Errorf("rpm %v printed\n%s\nwant it to contain %q", args, out, want)
 		}
 	}
-	first, second := m.packaged("rpm", "0.1.0"), m.packaged("rpm", "0.1.1")
+	first, second := m.buildPackage("rpm", "0.1.0"), m.buildPackage("rpm", "0.1.1")
 	rpm("tidegate init", "--install", first)
-	m.ok("tidegate", "init", "--name", "n1", "--asn", "65001", "--address", "127.0.0.1", "--port", strings.TrimPrefix(freePort(t), "127.0.0.1:"))
-	m.ok(strings.Fields(startCommand)...)
-	before := m.about("tidegate", "MainPID")
+	m.mustRun("tidegate", "init", "--name", "n1", "--asn", "65001", "--address", "127.0.0.1", "--port", strings.TrimPrefix(freePort(t), "127.0.0.1:"))
+	m.mustRun(strings.Fields(startCommand)...)
+	before := m.unitProperty("tidegate", "MainPID")
 	rpm("nothing was restarted", "--upgrade", second)
-	if after := m.about("tidegate", "MainPID"); after != before || m.about("tidegate", "ActiveState") != "active" {
+	if after := m.unitProperty("tidegate", "MainPID"); after != before || m.unitProperty("tidegate", "ActiveState") != "active" {
 		t.Errorf("the main PID was %s before the upgrade and is %s after it, want the same process and an active service", before, after)
 	}
 	rpm("", "--erase", "tidegate")
-	if state := m.about("tidegate", "ActiveState"); state != "inactive" {
+	if state := m.unitProperty("tidegate", "ActiveState"); state != "inactive" {
 		t.Errorf("after the removal: the service is %q, want \"inactive\"", state)
 	}
 	if !m.has("/etc/tidegate/node.yaml") || !m.has("/var/lib/tidegate") || m.has("/usr/bin/tidegate") {

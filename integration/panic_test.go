@@ -11,7 +11,7 @@ import (
 )
 
 // speakerOutput is the JSON output of the speaker commands.
-type speakerOf struct {
+type speakerOutput struct {
 	Speaker struct {
 		Pid int
 		Out *struct {
@@ -29,10 +29,10 @@ type speakerOf struct {
 }
 
 // speaker runs a "tidegate speaker" command for the speaker of m and returns its output.
-func (c *cluster) speaker(m *member, args ...string) speakerOf {
+func (c *cluster) speaker(m *member, args ...string) speakerOutput {
 	c.t.Helper()
-	text := (&cli{t: c.t, lab: c.lab}).ok(append(append([]string{"speaker"}, args...), "--config", m.file, "-o", "json")...)
-	var out speakerOf
+	text := (&cli{t: c.t, lab: c.lab}).mustRun(append(append([]string{"speaker"}, args...), "--config", m.file, "-o", "json")...)
+	var out speakerOutput
 	if err := json.Unmarshal([]byte(text), &out); err != nil {
 		c.t.Fatalf("tidegate speaker %s: invalid JSON: %v in %q", strings.Join(args, " "), err, text)
 	}
@@ -55,10 +55,10 @@ func (c *cluster) liveSessions() map[netip.Addr]string {
 // last node of a cluster without a quorum. It must withdraw all rules but keep the sessions up. The
 // node must stay drained after a kill and restart, and after the other nodes return, until "speaker
 // resume".
-func TestPanic(t *testing.T) {
+func TestSpeakerWithdrawAllWithoutQuorum(t *testing.T) {
 	c := startCluster(t)
 	const rule = "dst 203.0.113.10/32 => discard"
-	c.as("operator").mitigation("--target", "203.0.113.10", "--discard")
+	c.as("operator").startMitigation("--target", "203.0.113.10", "--discard")
 	c.waitTables([]string{rule}, c.members...)
 
 	last, others := c.members[0], c.members[1:]
@@ -118,10 +118,10 @@ func TestPanic(t *testing.T) {
 	}
 	c.waitSessions(c.members...)
 	c.waitTables([]string{rule}, others...)
-	if text := c.as("viewer").ok("cluster", "status"); !strings.Contains(text, "n1 is OUT") {
+	if text := c.as("viewer").mustRun("cluster", "status"); !strings.Contains(text, "n1 is OUT") {
 		t.Errorf("cluster status printed\n%s\nwant it to contain \"n1 is OUT\"", text)
 	}
-	c.as("operator").mitigation("--target", "203.0.113.11", "--discard")
+	c.as("operator").startMitigation("--target", "203.0.113.11", "--discard")
 	const later = "dst 203.0.113.11/32 => discard"
 	c.waitTables([]string{rule, later}, others...)
 
@@ -129,13 +129,13 @@ func TestPanic(t *testing.T) {
 		t.Errorf("speaker resume = %+v, want the node no longer drained", ended)
 	}
 	c.waitTables([]string{rule, later}, c.members...)
-	c.neverBeyond()
+	c.checkAnnouncedDestinations()
 }
 
 // TestSpeakerWithdrawAllExplainsErrors checks that "speaker withdraw-all" explains a missing
 // reason, a missing socket, a mistyped command and a node that is not running. A failed command
 // must leave the rules in place.
-func TestPanicRefuses(t *testing.T) {
+func TestSpeakerWithdrawAllExplainsErrors(t *testing.T) {
 	s := startSingleWith(t, func(*single) string { return "speaker: {process: in-process}\n" })
 	s.as("detector").signal("send", "--attack", "a", "--target", "203.0.113.10", "--vector", "dns_amplification")
 	rules := []string{

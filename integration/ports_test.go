@@ -48,13 +48,13 @@ sfprobe_ifspeed[port]: 100000000
 // TestPortLoadFromSFlowAndSNMPCounters checks that a node derives the load of a customer's port
 // from pmacct's sFlow counter samples and from Debian's snmpd, and that it reports a port without
 // samples.
-func TestPortCounters(t *testing.T) {
+func TestPortLoadFromSFlowAndSNMPCounters(t *testing.T) {
 	for _, program := range []string{"snmpd", "pmacctd"} {
 		if _, err := exec.LookPath(program); err != nil {
 			routers.Missing(t, program)
 		}
 	}
-	s := newStreet(t)
+	s := newTrafficLab(t)
 	dir := s.edge.Dir()
 	start := func(name string, argv ...string) {
 		if _, err := s.edge.Start(name, argv...); err != nil {
@@ -88,7 +88,7 @@ func TestPortCounters(t *testing.T) {
 	}
 
 	status := &pb.GetDetectionResponse{}
-	if err := protojson.Unmarshal([]byte(admin.ok("detector", "status", "-o", "json")), status); err != nil {
+	if err := protojson.Unmarshal([]byte(admin.mustRun("detector", "status", "-o", "json")), status); err != nil {
 		t.Fatal(err)
 	}
 	loads := map[string]*pb.PortLoad{}

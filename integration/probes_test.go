@@ -45,7 +45,7 @@ const countEchoes = `table inet echoes {
 // sysctl that probing needs, then probe the links within the rate limit, and skip a customer that
 // opted out. A new leader must detect a line that is down. Finally, adopt-capacity must accept only
 // a capacity that probes measured.
-func TestProbes(t *testing.T) {
+func TestUnprivilegedNodesProbeLinks(t *testing.T) {
 	c := newCluster(t)
 	customers := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	shell := func(l *routers.Lab, script string, args ...string) string {
@@ -66,10 +66,10 @@ func TestProbes(t *testing.T) {
 
 	shell(c.lab, `cp "$0" "$1/tidegate"`, binary, c.lab.Dir())
 	c.program = []string{"sh", "-c", `chown -fR nobody "$0"; exec setpriv --reuid nobody --regid nogroup --clear-groups "$0/tidegate" "$@"`, c.lab.Dir()}
-	c.more = "probes: {enabled: true}\n"
+	c.extraConfig = "probes: {enabled: true}\n"
 	c.startNodes("in-process")
 	c.waitReady()
-	c.as("admin").ok("apply", "-f", c.write("customers.yaml", probedCustomers))
+	c.as("admin").mustRun("apply", "-f", c.write("customers.yaml", probedCustomers))
 	leader := c.leader()
 	followers := slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return m == leader })
 	shows := func(m *member, want string, args ...string) {
@@ -77,7 +77,7 @@ func TestProbes(t *testing.T) {
 		eventually(t, m.id+" shows "+want, func(context.Context) error {
 			r := c.asOn([]*member{m}, "admin").run(args...)
 			if out := strings.Join(strings.Fields(r.Stdout+r.Stderr), " "); !strings.Contains(out, want) {
-				time.Sleep(4 * look)
+				time.Sleep(4 * pollInterval)
 				return fmt.Errorf("got the output: %s", out)
 			}
 			return nil
@@ -94,7 +94,7 @@ func TestProbes(t *testing.T) {
 	shell(customers, "nft add rule inet echoes input icmpv6 type echo-request drop")
 	leader.process.Kill()
 	detector, err := client.New(client.Config{
-		Servers: []string{followers[0].api}, TLSDir: filepath.Join(c.lab.Dir(), "detector"), Patience: patience, Dial: c.lab.Namespace().Dial,
+		Servers: []string{followers[0].api}, TLSDir: filepath.Join(c.lab.Dir(), "detector"), Patience: waitTimeout, Dial: c.lab.Namespace().Dial,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -120,5 +120,5 @@ func TestProbes(t *testing.T) {
 	shows(followers[0], "1 changed", "customer", "adopt-capacity", "four")
 	shows(followers[0], "no working collector has measured it", "customer", "adopt-capacity", "six")
 	shows(followers[1], "940Mbps", "customer", "show", "four")
-	t.Log("\n" + c.asOn(followers[:1], "admin").ok("detector", "status"))
+	t.Log("\n" + c.asOn(followers[:1], "admin").mustRun("detector", "status"))
 }

@@ -52,7 +52,7 @@ func TestProtectedSessions(t *testing.T) {
 	if _, err := l.Start("bird", "bird", "-f", "-c", writeFile(t, l, "bird.conf", fmt.Sprintf(protectedBIRD, port)), "-s", filepath.Join(l.Dir(), "bird.ctl")); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("timed out waiting for the expected session states"))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out waiting for the expected session states"))
 	defer cancel()
 	// Once birdc works, BIRD is listening.
 	err := routers.Until(ctx, 50*time.Millisecond, func(ctx context.Context) error {

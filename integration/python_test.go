@@ -35,7 +35,7 @@ func python(t *testing.T) string {
 func TestPythonDetector(t *testing.T) {
 	py := python(t)
 	s := startSingle(t)
-	commands := example(t, "reference/python-detector/README.md", "sh")
+	commands := docsExample(t, "reference/python-detector/README.md", "sh")
 	stubs := filepath.Join(s.lab.Dir(), "stubs")
 	if err := os.Mkdir(stubs, 0o700); err != nil {
 		t.Fatal(err)
@@ -48,7 +48,7 @@ func TestPythonDetector(t *testing.T) {
 		}
 		commands = strings.ReplaceAll(commands, old, now)
 	}
-	ctx, cancel := context.WithTimeoutCause(t.Context(), 2*patience, errors.New("timed out"))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), 2*waitTimeout, errors.New("timed out"))
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "sh", "-ec", commands)
 	cmd.Dir = ".."
@@ -59,7 +59,7 @@ func TestPythonDetector(t *testing.T) {
 	if err != nil {
 		t.Fatalf("the README's commands failed: %v\n%s%s", err, out, errs.String())
 	}
-	if diff := cmp.Diff(example(t, "reference/python-detector/README.md", "text"), string(out)); diff != "" {
+	if diff := cmp.Diff(docsExample(t, "reference/python-detector/README.md", "text"), string(out)); diff != "" {
 		t.Errorf("verdicts (-page +got):\n%s", diff)
 	}
 	s.waitTable()

@@ -67,9 +67,9 @@ func startQualifySite(t *testing.T, inventory string) *qualifySite {
 	s.launch(behind, "receiver", "router", "receiver", "--listen", qualifytest.Receiver, "--prefix", qualifytest.IPv4+","+qualifytest.IPv6)
 	s.startWitness()
 	s.startNodes("supervised")
-	s.as("admin").ok("apply", "-f", s.write("inventory.yaml", inventory+s.routerDocuments()), "--reason", "test")
+	s.as("admin").mustRun("apply", "-f", s.write("inventory.yaml", inventory+s.routerDocuments()), "--reason", "test")
 	eventually(t, "each node has both sessions", func(context.Context) error {
-		if peers := s.as("viewer").ok("peers", "-o", "json"); strings.Count(peers, `"established"`) != 6 {
+		if peers := s.as("viewer").mustRun("peers", "-o", "json"); strings.Count(peers, `"established"`) != 6 {
 			return errors.New(peers)
 		}
 		return nil
@@ -93,12 +93,12 @@ func (s *qualifySite) qualify(name string) *routers.Process {
 	operator := s.as("operator")
 	p := s.launch(s.lab, name, "router", "qualify", "edge1", "--receiver", qualifytest.Receiver, "--reason", "test", "--out", "measured.yaml",
 		"--server", strings.Join(operator.servers, ","), "--tls-dir", operator.tlsDir)
-	s.waitTestRules(true, patience)
+	s.waitTestRules(true, waitTimeout)
 	return p
 }
 
 func (s *qualifySite) edgeStatus() string {
-	return (&cli{t: s.t, lab: s.edge}).ok("lab", "edge", "status", "--config", "edge.yaml", "-o", "json")
+	return (&cli{t: s.t, lab: s.edge}).mustRun("lab", "edge", "status", "--config", "edge.yaml", "-o", "json")
 }
 
 func (s *qualifySite) waitTestRules(want bool, limit time.Duration) {
@@ -121,13 +121,13 @@ func (s *qualifySite) waitTestRules(want bool, limit time.Duration) {
 // until the test rules are gone.
 func (s *qualifySite) wantEnd(p *routers.Process, code int, text string) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), qualify.TimeLimit+patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), qualify.TimeLimit+waitTimeout)
 	defer cancel()
 	got, err := p.Wait(ctx)
 	if said := strings.Join(p.Tail(500), "\n"); err != nil || got != code || !strings.Contains(said, text) {
 		s.t.Fatalf("exit code %d, %v; want %d and %q in\n%s", got, err, code, text, said)
 	}
-	s.waitTestRules(false, patience)
+	s.waitTestRules(false, waitTimeout)
 }
 
 // TestQualifyBehindFirewall checks that "router qualify" passes all IPv4 checks on a Linux router
@@ -153,7 +153,7 @@ func TestQualifyCommand(t *testing.T) {
 		Qualification struct{ State, By string }
 		Checks        []struct{ Name, Outcome, Detail string }
 	}
-	s.as("viewer").read(&stored, "router", "status", "edge1", "--consistent")
+	s.as("viewer").readJSON(&stored, "router", "status", "edge1", "--consistent")
 	if stored.Qualification.State != "qualified" || stored.Qualification.By != "operator/test" || len(stored.Checks) < 150 {
 		t.Errorf("stored qualification = %+v with %d checks, want state qualified by operator/test with at least 150 checks", stored.Qualification, len(stored.Checks))
 	}
@@ -168,7 +168,7 @@ func TestQualifyCommand(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(s.lab.Dir(), "measured.yaml")); err == nil {
 		t.Error("measured.yaml was written, want no profile because no check differs")
 	}
-	if audit := s.as("admin").ok("audit", "list", "-o", "json"); !strings.Contains(audit, `"PutQualification"`) {
+	if audit := s.as("admin").mustRun("audit", "list", "-o", "json"); !strings.Contains(audit, `"PutQualification"`) {
 		t.Errorf("the audit log has no PutQualification record, want one:\n%s", audit)
 	}
 }
@@ -178,12 +178,12 @@ func TestQualifyCommand(t *testing.T) {
 // expire, even without a leader.
 //
 //suite:slow
-func TestQualifyInterrupted(t *testing.T) {
+func TestInterruptedQualifyLeavesNoTestRules(t *testing.T) {
 	t.Parallel()
 	s := startQualifySite(t, qualifyInventory)
 	operator := s.as("operator")
 	run := s.qualify("interrupted")
-	id := operator.mitigation("--target", "203.0.113.7", "--match", "proto udp sport 53", "--discard")
+	id := operator.startMitigation("--target", "203.0.113.7", "--match", "proto udp sport 53", "--discard")
 	s.wantEnd(run, 3, "carries mitigations")
 	eventually(t, "the edge has the mitigation", func(context.Context) error {
 		if status := s.edgeStatus(); !strings.Contains(status, "203.0.113.7/32") {
@@ -191,20 +191,20 @@ func TestQualifyInterrupted(t *testing.T) {
 		}
 		return nil
 	})
-	operator.ok("mitigation", "withdraw", id, "--reason", "test")
+	operator.mustRun("mitigation", "withdraw", id, "--reason", "test")
 
 	run = s.qualify("withdrawn")
-	if said := operator.ok("mitigation", "withdraw-all", "--reason", "test"); !strings.Contains(said, "qualification of router edge1 is cancelled") {
+	if said := operator.mustRun("mitigation", "withdraw-all", "--reason", "test"); !strings.Contains(said, "qualification of router edge1 is cancelled") {
 		t.Errorf("withdraw-all printed\n%s\nwant it to report that the qualification of edge1 is cancelled", said)
 	}
 	s.wantEnd(run, 3, "has ended")
 
 	s.qualify("killed").Kill()
-	if status := operator.ok("cluster", "status"); !strings.Contains(status, "not qualified; test in progress") {
+	if status := operator.mustRun("cluster", "status"); !strings.Contains(status, "not qualified; test in progress") {
 		t.Errorf("cluster status printed\n%s\nwant it to contain \"not qualified; test in progress\"", status)
 	}
 	s.members[0].process.Kill()
 	s.members[1].process.Kill()
-	s.waitTestRules(true, patience)
-	s.waitTestRules(false, policy.TestRuleLifetime+patience/4)
+	s.waitTestRules(true, waitTimeout)
+	s.waitTestRules(false, policy.TestRuleLifetime+waitTimeout/4)
 }

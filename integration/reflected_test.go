@@ -52,10 +52,10 @@ func startReflector(t *testing.T, l *routers.Lab, f setup.Format, nodes []netip.
 		addresses = append(addresses, netip.AddrFrom4([4]byte{127, 0, 1, byte(i + 1)}))
 		args = append(args, "--client", addresses[i].String())
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	at := netip.AddrFrom4([4]byte{127, 0, 0, 11})
-	reflector, err := l.StartReflector(ctx, f, (&cli{t: t, lab: l}).ok(args...), nodeASN, at)
+	reflector, err := l.StartReflector(ctx, f, (&cli{t: t, lab: l}).mustRun(args...), nodeASN, at)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,7 @@ func waitClients(t *testing.T, clients []*bgprouter.Router, texts ...string) {
 		want = append(want, routers.Plain(r).String())
 	}
 	slices.Sort(want)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience) // a reflector may keep the rules of a dead speaker for 60 s
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout) // a reflector may keep the rules of a dead speaker for 60 s
 	defer cancel()
 	for i, r := range clients {
 		var got []string
@@ -117,7 +117,7 @@ func waitClients(t *testing.T, clients []*bgprouter.Router, texts ...string) {
 //   - no client loses a rule when the leader and its speaker are killed;
 //   - a rule that one client announces reaches no other client;
 //   - withdrawn rules disappear from all clients.
-func throughReflector(t *testing.T, f setup.Format, speakers string) {
+func testThroughReflector(t *testing.T, f setup.Format, speakers string) {
 	c := newCluster(t)
 	var nodes []netip.Addr
 	for _, m := range c.members {
@@ -126,16 +126,16 @@ func throughReflector(t *testing.T, f setup.Format, speakers string) {
 	c.startNodes(speakers)
 	document, reflector, clients := startReflector(t, c.lab, f, nodes, 20)
 	c.routers = []routers.Router{reflector}
-	c.as("admin").ok("apply", "-f", c.write("inventory.yaml", inventory), "-f", document, "--reason", "first inventory")
+	c.as("admin").mustRun("apply", "-f", c.write("inventory.yaml", inventory), "-f", document, "--reason", "first inventory")
 	c.waitSessions(c.members...)
 
 	const match = "proto udp dport 4500"
 	mild, severe := "dst 203.0.113.10/32 "+match+" => rate 8Mbps", "dst 203.0.113.10/32 "+match+" => discard"
 	stays := []string{"dst 203.0.113.20/32 proto udp len 1000-1500 => discard", "dst 2001:db8:a:2::/64 => rate 1000pps"}
 	operator := c.as("operator")
-	id := operator.mitigation("--target", "203.0.113.10", "--match", match, "--rate", "8Mbps")
-	operator.mitigation("--target", "203.0.113.20", "--match", "proto udp len 1000-1500", "--discard")
-	operator.mitigation("--target", "2001:db8:a:2::/64", "--rate", "1000pps")
+	id := operator.startMitigation("--target", "203.0.113.10", "--match", match, "--rate", "8Mbps")
+	operator.startMitigation("--target", "203.0.113.20", "--match", "proto udp len 1000-1500", "--discard")
+	operator.startMitigation("--target", "2001:db8:a:2::/64", "--rate", "1000pps")
 	waitClients(t, clients, append(stays, mild)...)
 	if err := clients[0].Announce(bgprouter.Route{Rule: parseRules(t, []string{"dst 203.0.113.99/32 => discard"})[0]}); err != nil {
 		t.Fatal(err)
@@ -145,7 +145,7 @@ func throughReflector(t *testing.T, f setup.Format, speakers string) {
 	held := c.members[0]
 	held.process.Signal(syscall.SIGSTOP)
 	t.Cleanup(func() { held.process.Signal(syscall.SIGCONT) })
-	c.asOn(remaining(c.members, held), "operator").ok("mitigation", "change", id, "--discard", "--reason", "the attack grows")
+	c.asOn(remaining(c.members, held), "operator").mustRun("mitigation", "change", id, "--discard", "--reason", "the attack grows")
 	waitClients(t, clients, append(stays, severe)...)
 	held.process.Signal(syscall.SIGCONT)
 
@@ -157,7 +157,7 @@ func throughReflector(t *testing.T, f setup.Format, speakers string) {
 	}
 	later := "dst 203.0.113.201/32 => discard"
 	survivors := c.asOn(remaining(c.members, killed), "operator")
-	survivors.mitigation("--target", "203.0.113.201", "--discard")
+	survivors.startMitigation("--target", "203.0.113.201", "--discard")
 	waitClients(t, clients, append(stays, severe, later)...)
 	for i, r := range clients {
 		for _, rule := range parseRules(t, append(stays, severe)) {
@@ -166,22 +166,24 @@ func throughReflector(t *testing.T, f setup.Format, speakers string) {
 			}
 		}
 	}
-	if said := survivors.ok("rules", "-o", "wide"); !strings.Contains(said, "through rr1, to 20 clients: sent by") {
+	if said := survivors.mustRun("rules", "-o", "wide"); !strings.Contains(said, "through rr1, to 20 clients: sent by") {
 		t.Errorf("rules -o wide printed\n%s\nwant it to contain \"through rr1, to 20 clients: sent by\"", said)
 	}
-	survivors.ok("mitigation", "withdraw-all", "--reason", "over")
+	survivors.mustRun("mitigation", "withdraw-all", "--reason", "over")
 	waitClients(t, clients)
 }
 
 // TestRulesReachClientsOfBIRDReflector runs testThroughReflector with BIRD and in-process speakers.
-func TestThroughReflector(t *testing.T) { throughReflector(t, setup.BIRD, "in-process") }
+func TestRulesReachClientsOfBIRDReflector(t *testing.T) {
+	testThroughReflector(t, setup.BIRD, "in-process")
+}
 
 // TestRulesReachClientsOfFRRAndGoBGP runs testThroughReflector with FRR and with gobgpd as the
 // route reflector, and with speakers in separate processes.
 //
 //suite:slow
-func TestThroughOtherReflectors(t *testing.T) {
+func TestRulesReachClientsOfFRRAndGoBGP(t *testing.T) {
 	for _, f := range []setup.Format{setup.FRR, setup.GoBGP} {
-		t.Run(string(f), func(t *testing.T) { throughReflector(t, f, "supervised") })
+		t.Run(string(f), func(t *testing.T) { testThroughReflector(t, f, "supervised") })
 	}
 }

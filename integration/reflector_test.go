@@ -19,7 +19,7 @@ import (
 // reflector must receive all rules within the budget. With twice as many, the client loses all
 // rules, because FRR 8.4 sends an oversized message when they do not fit into one.
 func TestReflector(t *testing.T) {
-	s := newReflected(t, setup.FRR, 1)
+	s := newReflectorLab(t, setup.FRR, 1)
 	p, _ := profile.Lookup("frr-reflector")
 	budget := p.Empty(3000, 0)
 	add := func() profile.Price { return p.Price(s.add(t).Rule) }
@@ -57,7 +57,7 @@ func TestReflectorReach(t *testing.T) {
 		{setup.GoBGP, 20, 3000},
 	} {
 		t.Run(string(row.format), func(t *testing.T) {
-			s := newReflected(t, row.format, row.clients)
+			s := newReflectorLab(t, row.format, row.clients)
 			for _, rules := range []int{1, row.rules, 0} {
 				for len(s.set.Routes) < rules {
 					s.add(t)
@@ -72,13 +72,13 @@ func TestReflectorReach(t *testing.T) {
 }
 
 // reflectorLab is an in-process speaker whose rules reach clients through a route reflector.
-type reflected struct {
+type reflectorLab struct {
 	speaker *bgp.Speaker
 	set     wanted.Set
 	clients []*bgprouter.Router
 }
 
-func newReflected(t *testing.T, f setup.Format, clients int) *reflected {
+func newReflectorLab(t *testing.T, f setup.Format, clients int) *reflectorLab {
 	t.Helper()
 	routers.Require(t)
 	l := newLab(t, routers.NewLocal)
@@ -98,7 +98,7 @@ func newReflected(t *testing.T, f setup.Format, clients int) *reflected {
 			t.Error(err)
 		}
 	})
-	return &reflected{speaker: speaker, clients: edges, set: wanted.Set{
+	return &reflectorLab{speaker: speaker, clients: edges, set: wanted.Set{
 		Revision: 1, LeaseUntil: 1 << 62, Official: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
 		Routers: []wanted.Router{{
 			Name: "rr1", Address: reflector.Address(), Port: routers.Port, ASN: nodeASN, Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: 1 << 20,
@@ -107,7 +107,7 @@ func newReflected(t *testing.T, f setup.Format, clients int) *reflected {
 }
 
 // add appends a new rule to the set and returns its route.
-func (s *reflected) add(t *testing.T) *wanted.Route {
+func (s *reflectorLab) add(t *testing.T) *wanted.Route {
 	t.Helper()
 	n := len(s.set.Routes)
 	r, err := flowspec.ParseRule("dst " + netip.AddrFrom4([4]byte{10, 0, byte(n >> 8), byte(n)}).String() + "/32 proto udp sport 53 => discard")
@@ -121,9 +121,9 @@ func (s *reflected) add(t *testing.T) *wanted.Route {
 
 // announce passes the set to the speaker, and waits until every client has the given number of
 // rules.
-func (s *reflected) announce(t *testing.T, what string, rules int) {
+func (s *reflectorLab) announce(t *testing.T, what string, rules int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	s.set.Revision++
 	if err := s.speaker.Set(ctx, s.set); err != nil {

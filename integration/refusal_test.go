@@ -22,11 +22,11 @@ const (
 // fail with the documented exit code and with a message that no other row produces. The documents,
 // mitigations and rules must be unchanged after each row (with -short, only after the last), and
 // the router must receive no route change.
-func TestBadInput(t *testing.T) {
+func TestBadInputIsRejectedAndChangesNothing(t *testing.T) {
 	s := startSingle(t)
 	// Add a router with a restricted profile and a blackhole router. Neither accepts connections.
-	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "routers.yaml", silentRouters))
-	s.as("operator").mitigation("--target", "203.0.113.16/28", "--discard")
+	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "routers.yaml", silentRouters))
+	s.as("operator").startMitigation("--target", "203.0.113.16/28", "--discard")
 	s.as("detector").signal("send", "--attack", "seen", "--target", "203.0.113.40", "--vector", "dns_amplification")
 	s.waitTable("dst 203.0.113.16/28 => discard", "dst 203.0.113.40/32 proto udp sport 53 => discard",
 		"dst 203.0.113.40/32 proto udp frag any:is-fragment => discard")
@@ -113,25 +113,25 @@ func TestBadInput(t *testing.T) {
 			"a prefix with host bits in a document", "admin", file("bits.yaml", strings.Replace(inventory, "203.0.113.64/27", "203.0.113.65/27", 1)), exitMalformed,
 			`bits.yaml:15:12: official[0]: 203.0.113.65/27 has host bits`,
 		},
-		{"inventory cut in half", "admin", append(file("half.yaml", half(inventory)), "--prune"), exitRefused, "allow exactly 6 removals (removals_need_number)"},
+		{"inventory cut in half", "admin", append(file("half.yaml", halfInventory(inventory)), "--prune"), exitRefused, "allow exactly 6 removals (removals_need_number)"},
 		{
 			"a customer whose links are cut off", "admin", file("links.yaml", inventory[:strings.Index(inventory, "  - {prefix: 198.51.100.0/31")]), exitRefused,
 			"this removes 2 of 5 links (40.0 %, without a number at most 2 %): 198.51.100.0/31, 2001:db8:a:ffff::/127",
 		},
 		{
-			"wrong number in --allow-removals", "admin", append(file("half.yaml", half(inventory)), "--prune", "--allow-removals", "1"), exitRefused,
+			"wrong number in --allow-removals", "admin", append(file("half.yaml", halfInventory(inventory)), "--prune", "--allow-removals", "1"), exitRefused,
 			"allow exactly 6 removals (1 was stated)",
 		},
 		{"withdrawing an unknown mitigation", "operator", []string{"mitigation", "withdraw", "M99", "--reason", "x"}, exitNotFound, "M99"},
 		{"a detector that starts mitigations", "detector", start("--target", good, "--discard"), exitDenied, "may not call"},
 		{"no reason", "operator", []string{"mitigation", "start", "--target", good, "--discard"}, exitMalformed, "--reason is missing"},
 	}
-	before := s.everything()
+	before := s.stateSnapshot()
 	announced, withdrawn := s.witness.Counts()
 	answers := make([]string, len(rows))
 	unchanged := func(t *testing.T) {
 		t.Helper()
-		if diff := cmp.Diff(before, s.everything()); diff != "" {
+		if diff := cmp.Diff(before, s.stateSnapshot()); diff != "" {
 			t.Errorf("the rejected input changed the state (-before +after):\n%s", diff)
 		}
 	}
@@ -188,12 +188,12 @@ max_prefix: 100
 // that change on their own. These are "read", which holds the time, the node and the log index
 // (lease renewals increase it), and "since", which is computed from two clocks and varies by
 // microseconds.
-func (s *single) everything() string {
+func (s *single) stateSnapshot() string {
 	s.t.Helper()
 	var out []string
 	for _, args := range [][]string{{"document", "list"}, {"mitigation", "list", "--all"}, {"rules"}} {
 		var v map[string]json.RawMessage
-		s.as("admin").read(&v, args...)
+		s.as("admin").readJSON(&v, args...)
 		delete(v, "read")
 		b, err := json.MarshalIndent(v, "", " ")
 		if err != nil {
@@ -216,6 +216,6 @@ func bigBlock(size int) string {
 
 // halfInventory returns only the first and the fourth document of all. For inventory, these are the
 // first customer and the link block that it refers to.
-func half(all string) string {
+func halfInventory(all string) string {
 	return strings.Join(strings.Split(all, "---\n")[:1], "---\n") + "---\n" + strings.Split(all, "---\n")[3]
 }

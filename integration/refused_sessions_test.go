@@ -51,7 +51,7 @@ var refusedSessions = []struct {
 
 // startRefusingRouters starts FRR, BIRD and gobgpd with one neighbour for each row of
 // refusedSessions.
-func refusingRouters(t *testing.T, l *routers.Lab) {
+func startRefusingRouters(t *testing.T, l *routers.Lab) {
 	t.Helper()
 	frr := "router bgp 65010\n bgp router-id 127.0.0.11\n no bgp ebgp-requires-policy\n no bgp default ipv4-unicast\n bgp minimum-holdtime 20\n"
 	bird := "router id 127.0.0.12;\nflow4 table ft4;\nprotocol device {}\n"
@@ -90,10 +90,10 @@ func refusingRouters(t *testing.T, l *routers.Lab) {
 // TestRefusedSessionStatusNamesRemedy checks that, when a real router refuses a session, the
 // speaker's status names the setting to change. The explanation must persist during further
 // connection attempts.
-func TestRefusedSessions(t *testing.T) {
+func TestRefusedSessionStatusNamesRemedy(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, routers.NewLocal)
-	refusingRouters(t, l)
+	startRefusingRouters(t, l)
 	start := time.Now()
 	running, stop := context.WithCancel(context.Background())
 	done := make(chan error, len(refusedSessions))
@@ -127,7 +127,7 @@ func TestRefusedSessions(t *testing.T) {
 		}
 		return nil
 	}
-	ready, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("the routers do not listen"))
+	ready, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("the routers do not listen"))
 	defer cancel()
 	for _, address := range []string{"127.0.0.11", "127.0.0.12", "127.0.0.14"} {
 		if err := routers.Until(ready, 50*time.Millisecond, listens(address)); err != nil {

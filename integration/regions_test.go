@@ -7,7 +7,7 @@ import "testing"
 // one cluster must not reach the other's router.
 //
 //suite:slow
-func TestRegions(t *testing.T) {
+func TestTwoClustersAnnounceIndependently(t *testing.T) {
 	// A machine can run only one speaker process per node name.
 	inProcess := func(*single) string { return "speaker: {process: in-process}\n" }
 	west, east := startSingleWith(t, inProcess), startSingleWith(t, inProcess)

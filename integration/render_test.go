@@ -69,10 +69,10 @@ func TestRenderedConfigurationsLoad(t *testing.T) {
 			l, witness := renderLab(t)
 			undo := c.load(t, l, string(text))
 
-			ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+			ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 			defer cancel()
 			err := witness.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() >= len(want) })
-			got := heardRules(t, witness.Table())
+			got := receivedRules(t, witness.Table())
 			if d := cmp.Diff(want, got); d != "" {
 				t.Errorf("rules that the daemon announced (-want +got):\n%s", d)
 			}
@@ -210,7 +210,7 @@ func renderedRules(f render.Format, items []render.Item, problems []render.Probl
 
 // receivedRules returns the sorted texts of the routes in table. A text notes a missing BLACKHOLE
 // or NO_EXPORT community.
-func heardRules(t *testing.T, table bgprouter.Table) []string {
+func receivedRules(t *testing.T, table bgprouter.Table) []string {
 	t.Helper()
 	var out []string
 	for _, key := range table.Keys() {
@@ -221,7 +221,7 @@ func heardRules(t *testing.T, table bgprouter.Table) []string {
 				text += " without BLACKHOLE"
 			}
 		} else {
-			text = heardRule(t, route)
+			text = receivedRule(t, route)
 		}
 		if !slices.Contains(route.Communities, uint32(noExport)) {
 			text += " without NO_EXPORT"
@@ -234,7 +234,7 @@ func heardRules(t *testing.T, table bgprouter.Table) []string {
 
 // receivedRule returns the text of a FlowSpec route, with the actions decoded from its raw
 // communities.
-func heardRule(t *testing.T, route bgprouter.Route) string {
+func receivedRule(t *testing.T, route bgprouter.Route) string {
 	t.Helper()
 	r := flowspec.Rule{Match: route.Rule.Match}
 	add := func(a flowspec.Action, known bool, err error) {
@@ -396,14 +396,14 @@ func TestRenderedScriptWithExabgpcli(t *testing.T) {
 	start(t, l, "exabgp", "env", "exabgp.daemon.user=root", "exabgp.daemon.drop=false", "exabgp.api.pipename="+pipe, "exabgp", writeIn(t, l, "exabgp.conf", exabgpConfig("", "")))
 	// Sh does not pass on variable names that contain dots.
 	env := []string{"exabgp_api_pipename=" + pipe}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	if _, err := witness.WaitSession(ctx, renderSpeaker); err != nil {
 		t.Fatal(err)
 	}
 	runIn(t, l, env, "sh", writeIn(t, l, "rules.sh", string(text)))
 	err := witness.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() >= len(want) })
-	if d := cmp.Diff(want, heardRules(t, witness.Table())); d != "" || err != nil {
+	if d := cmp.Diff(want, receivedRules(t, witness.Table())); d != "" || err != nil {
 		t.Fatalf("rules that ExaBGP announced (wait error: %v) (-want +got):\n%s", err, d)
 	}
 	text, _ = render.Undo(render.ExaBGP, items, renderOptions)
@@ -449,7 +449,7 @@ func succeeds(r routers.Result, err error) error {
 
 func until(t *testing.T, cond func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	if err := routers.Until(ctx, 50*time.Millisecond, cond); err != nil {
 		t.Fatal(err)

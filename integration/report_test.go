@@ -13,7 +13,7 @@ import (
 //suite:slow
 func TestReportAtFullSize(t *testing.T) {
 	s := startSingle(t)
-	s.attacked(t, fullSize)
+	s.startManyAttacks(t, fullSize)
 
 	began := time.Now()
 	var out struct {
@@ -22,13 +22,13 @@ func TestReportAtFullSize(t *testing.T) {
 			Rules        []string
 		}
 	}
-	if err := json.Unmarshal([]byte(s.as("admin").ok("report", "--since", "24h", "--format", "json")), &out); err != nil {
+	if err := json.Unmarshal([]byte(s.as("admin").mustRun("report", "--since", "24h", "--format", "json")), &out); err != nil {
 		t.Fatal(err)
 	}
 	if last := out.Mitigations[len(out.Mitigations)-1]; len(out.Mitigations) != fullSize || last.Customer != "Attacked" || len(last.Rules) != 2 {
 		t.Errorf("the JSON report has %d mitigations, the last of which is %+v; want %d, the last with customer Attacked and 2 rules", len(out.Mitigations), last, fullSize)
 	}
-	text := s.as("admin").ok("report", "--since", "24h")
+	text := s.as("admin").mustRun("report", "--since", "24h")
 	if rows, sections := strings.Count(text, "\n| M"), strings.Count(text, "\n## M"); rows != fullSize || sections != 500 {
 		t.Errorf("the text report has %d rows and %d sections, want %d and 500", rows, sections, fullSize)
 	}

@@ -27,7 +27,7 @@ const (
 
 // startDialingRouters starts FRR, BIRD and gobgpd with FlowSpec for the given families. The routers
 // are not passive: they also try to connect to the speakers.
-func dialingRouters(t *testing.T, l *routers.Lab, families ...string) []*routers.Process {
+func startDialingRouters(t *testing.T, l *routers.Lab, families ...string) []*routers.Process {
 	t.Helper()
 	frr := "router bgp 65010\n bgp router-id 127.0.0.11\n no bgp ebgp-requires-policy\n no bgp default ipv4-unicast\n"
 	bird := "router id 127.0.0.12;\nflow4 table ft4;\nflow6 table ft6;\nprotocol device {}\n"
@@ -69,10 +69,10 @@ func dialingRouters(t *testing.T, l *routers.Lab, families ...string) []*routers
 // also try to connect. When a router restarts with other address families, the speaker must send
 // only the rules of those families, and report the missing one. If two speakers share a local
 // address, their errors must point to that.
-func TestSessionsThatChange(t *testing.T) {
+func TestSessionsFollowRouterFamilyChanges(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, routers.NewLocal)
-	all := dialingRouters(t, l, "ipv4", "ipv6")
+	all := startDialingRouters(t, l, "ipv4", "ipv6")
 	start := time.Now()
 	running, stop := context.WithCancel(context.Background())
 	done := make(chan error, 3)
@@ -140,7 +140,7 @@ func TestSessionsThatChange(t *testing.T) {
 		for _, p := range all {
 			p.Kill()
 		}
-		all = dialingRouters(t, l, names...)
+		all = startDialingRouters(t, l, names...)
 		carry("the routers come back with "+strings.Join(names, " and "), families...)
 	}
 }

@@ -26,10 +26,10 @@ const trialDocuments = `{kind: Detector, name: test, detection: {mode: observe}}
 // killed halfway through.
 //
 //suite:slow
-func TestGoingLiveAndBack(t *testing.T) {
-	w := &walk{checker: axe(t), b: openBrowser(t), watchedNetwork: startWatchedNetwork(t, trialDocuments)}
+func TestObserveAndLiveModeChangeDuringAttacks(t *testing.T) {
+	w := &operatorSession{axeScript: axeScript(t), b: openBrowser(t), watchedNetwork: startWatchedNetwork(t, trialDocuments)}
 	router := fmt.Sprintf(routerDocument, watchedRouter, "127.0.0.1", w.witness.Addr().Port(), 65010)
-	w.as("admin").ok("apply", "--accept-untested", "-f", w.write("junos.yaml", strings.Replace(router, "gobgp", "junos-mx", 1)))
+	w.as("admin").mustRun("apply", "--accept-untested", "-f", w.write("junos.yaml", strings.Replace(router, "gobgp", "junos-mx", 1)))
 	leader := w.leader()
 	w.node = w.members[(slices.Index(w.members, leader)+1)%len(w.members)]
 	operator := w.on(w.node, "operator")
@@ -43,34 +43,34 @@ func TestGoingLiveAndBack(t *testing.T) {
 	floodWithoutRules := func(state string, hosts ...string) {
 		t.Helper()
 		for _, host := range hosts {
-			w.send("flood "+host, host, answers(123))
+			w.send("flood "+host, host, amplificationFlood(123))
 		}
 		for _, host := range hosts {
-			w.prints(operator, "attack show "+host, state)
+			w.waitOutput(operator, "attack show "+host, state)
 			w.waitRules(host)
 		}
 	}
-	w.prints(operator, "detector live lab typo --reason pilot", `no customer "typo"`)
-	w.prints(operator, "detector observe school typo --reason pilot", "no mode was changed")
-	w.prints(operator, "detector live lab --all --reason pilot", "name the customers")
-	w.prints(w.as("viewer"), "detector live --all --reason pilot", "tidegate:", "operator")
+	w.waitOutput(operator, "detector live lab typo --reason pilot", `no customer "typo"`)
+	w.waitOutput(operator, "detector observe school typo --reason pilot", "no mode was changed")
+	w.waitOutput(operator, "detector live lab --all --reason pilot", "name the customers")
+	w.waitOutput(w.as("viewer"), "detector live --all --reason pilot", "tidegate:", "operator")
 	floodWithoutRules("observe mode", campusHost, labHost)
-	w.send("link", schoolLink, answers(389))
-	w.prints(operator, "attack list --customer school", "198.51.100.0/31", "!observe mode")
+	w.send("link", schoolLink, amplificationFlood(389))
+	w.waitOutput(operator, "attack list --customer school", "198.51.100.0/31", "!observe mode")
 
-	w.prints(operator, "detector live lab --reason pilot", "not qualified", "2 of 3 live")
+	w.waitOutput(operator, "detector live lab --reason pilot", "not qualified", "2 of 3 live")
 	w.waitRules(labHost, "sport 123")
 	w.waitRules(campusHost)
-	w.looks("go-live", "/go-live")
+	w.checkLayout("go-live", "/go-live")
 
 	leader.process.Kill()
 	w.hosts[leader].collector.Kill()
-	w.prints(operator, "detector live --all --reason done", "3 of 3 live", "!tidegate:")
+	w.waitOutput(operator, "detector live --all --reason done", "3 of 3 live", "!tidegate:")
 	w.waitRules(campusHost, "sport 123")
-	w.shows("/go-live", "3 of 3 live")
+	w.waitPage("/go-live", "3 of 3 live")
 	w.b.fill("#reason", "false alarms")
 	w.b.press("Only observe all")
-	w.prints(operator, "cluster status", "0 of 3 live")
+	w.waitOutput(operator, "cluster status", "0 of 3 live")
 	floodWithoutRules("observe mode", later[2])
 	// An ongoing attack spreads to a new host, but its mitigation must not grow.
 	floodWithoutRules("198.18.3.0/24", later[1])

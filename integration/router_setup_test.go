@@ -85,7 +85,7 @@ func TestRouterSetup(t *testing.T) {
 		return nil
 	})
 	side := func(router, format string) string {
-		text := admin.ok("router", "setup", router, "--format", format)
+		text := admin.mustRun("router", "setup", router, "--format", format)
 		if strings.Contains(text, secret) {
 			t.Errorf("router setup %s printed the password, want a placeholder", router)
 		}
@@ -93,7 +93,7 @@ func TestRouterSetup(t *testing.T) {
 		return byHand.Replace(text)
 	}
 
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	address := netip.MustParseAddr
 	frr, err := l.StartFRRWith(ctx, side("frr", "frr")+side("frr-blackholes", "frr")+side("frr-upstream", "frr"), 65001,
@@ -109,9 +109,9 @@ func TestRouterSetup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	admin.mitigation("--target", "203.0.113.10", "--match", "proto udp", "--discard")
-	admin.mitigation("--target", "203.0.113.20", "--rtbh")
-	admin.mitigation("--target", "203.0.113.30", "--upstream", "transit-a")
+	admin.startMitigation("--target", "203.0.113.10", "--match", "proto udp", "--discard")
+	admin.startMitigation("--target", "203.0.113.20", "--rtbh")
+	admin.startMitigation("--target", "203.0.113.30", "--upstream", "transit-a")
 	rule := routers.Plain(parseRules(t, []string{"dst 203.0.113.10/32 proto udp => discard"})[0])
 	for _, r := range []routers.Router{frr, bird, gobgpd} {
 		eventually(t, r.Name()+" has the rule", func(ctx context.Context) error {
@@ -141,8 +141,8 @@ func TestRouterSetup(t *testing.T) {
 			return err
 		})
 	}
-	var p peersOf
-	admin.read(&p, "peers")
+	var p peerList
+	admin.readJSON(&p, "peers")
 	for _, s := range p.Peers {
 		if s.State != "established" {
 			t.Errorf("the session with %s is %s, want established", s.Router, s.State)

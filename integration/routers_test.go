@@ -37,25 +37,25 @@ func TestRouters(t *testing.T) {
 			"dst 2001:db8:a:1::1/128 proto udp frag any:is-fragment => discard",
 		}},
 		{"destination only IPv4, around the link", func() string {
-			return operator.mitigation("--target", "203.0.113.0/29", "--discard", "--lifetime", "10m")
+			return operator.startMitigation("--target", "203.0.113.0/29", "--discard", "--lifetime", "10m")
 		}, []string{"dst 203.0.113.0/30 => discard"}},
 		{"destination only IPv6", func() string {
-			return operator.mitigation("--target", "2001:db8:a:2::/64", "--discard", "--lifetime", "10m")
+			return operator.startMitigation("--target", "2001:db8:a:2::/64", "--discard", "--lifetime", "10m")
 		}, []string{"dst 2001:db8:a:2::/64 => discard"}},
 		{"rate shared by the pieces around the nested customer", func() string {
-			return operator.mitigation("--target", "203.0.113.64/26", "--match", "proto udp", "--rate", "10Mbps", "--lifetime", "10m")
+			return operator.startMitigation("--target", "203.0.113.64/26", "--match", "proto udp", "--rate", "10Mbps", "--lifetime", "10m")
 		}, []string{"dst 203.0.113.96/27 proto udp => rate 10Mbps"}},
 		{"rate shared by two pieces", func() string {
-			return operator.mitigation("--target", "203.0.113.16/28,203.0.113.48/28", "--match", "proto gre", "--rate", "10Mbps", "--lifetime", "10m")
+			return operator.startMitigation("--target", "203.0.113.16/28,203.0.113.48/28", "--match", "proto gre", "--rate", "10Mbps", "--lifetime", "10m")
 		}, []string{"dst 203.0.113.16/28 proto gre => rate 5Mbps", "dst 203.0.113.48/28 proto gre => rate 5Mbps"}},
 		{"ports and lengths IPv4", func() string {
-			return operator.mitigation("--target", "192.0.2.0/28", "--match", "proto tcp|udp dport 80|443|8000-8080 len 1000-1500", "--rate", "3Mbps", "--lifetime", "10m")
+			return operator.startMitigation("--target", "192.0.2.0/28", "--match", "proto tcp|udp dport 80|443|8000-8080 len 1000-1500", "--rate", "3Mbps", "--lifetime", "10m")
 		}, []string{"dst 192.0.2.0/28 proto tcp|udp dport 80|443|8000-8080 len 1000-1500 => rate 3Mbps"}},
 		{"ports and lengths IPv6", func() string {
-			return operator.mitigation("--target", "2001:db8:c:3::/64", "--match", "proto udp dport 443 len 1200-1500", "--rate", "8Mbps", "--lifetime", "10m")
+			return operator.startMitigation("--target", "2001:db8:c:3::/64", "--match", "proto udp dport 443 len 1200-1500", "--rate", "8Mbps", "--lifetime", "10m")
 		}, []string{"dst 2001:db8:c:3::/64 proto udp dport 443 len 1200-1500 => rate 8Mbps"}},
 		{"flags, IPv4", func() string {
-			return operator.mitigation("--target", "192.0.2.16/28", "--match", "src 100.64.0.0/10 proto tcp tcp-flags syn&!ack", "--discard", "--lifetime", "10m")
+			return operator.startMitigation("--target", "192.0.2.16/28", "--match", "src 100.64.0.0/10 proto tcp tcp-flags syn&!ack", "--discard", "--lifetime", "10m")
 		}, []string{"dst 192.0.2.16/28 src 100.64.0.0/10 proto tcp tcp-flags syn&!ack => discard"}},
 	}
 	var wanted []string
@@ -73,29 +73,29 @@ func TestRouters(t *testing.T) {
 	without(steps[0].rules)
 	c.waitTables(wanted, c.members...)
 
-	operator.ok("mitigation", "withdraw", ids[2], "--reason", "over")
+	operator.mustRun("mitigation", "withdraw", ids[2], "--reason", "over")
 	without(steps[2].rules)
 	c.waitTables(wanted, c.members...)
 
-	short := operator.mitigation("--target", "203.0.113.200", "--discard", "--lifetime", "10m")
+	short := operator.startMitigation("--target", "203.0.113.200", "--discard", "--lifetime", "10m")
 	c.waitTables(append(slices.Clone(wanted), "dst 203.0.113.200/32 => discard"), c.members...)
-	operator.ok("mitigation", "extend", short, "--lifetime", "1s", "--shorten", "--reason", "see it end")
+	operator.mustRun("mitigation", "extend", short, "--lifetime", "1s", "--shorten", "--reason", "see it end")
 	c.waitTables(wanted, c.members...) // the mitigation has expired
 
-	operator.ok("mitigation", "withdraw-all", "--reason", "end of the test")
+	operator.mustRun("mitigation", "withdraw-all", "--reason", "end of the test")
 	c.waitTables(nil, c.members...)
-	c.neverBeyond()
+	c.checkAnnouncedDestinations()
 }
 
 // checkAnnouncedDestinations applies checkDestinations to every rule that the witness router has
 // ever received.
-func (c *cluster) neverBeyond() {
+func (c *cluster) checkAnnouncedDestinations() {
 	c.t.Helper()
 	announced := 0
 	for _, u := range c.witness.Updates() {
 		for _, r := range u.Announced {
 			announced++
-			if err := spared(seenOf(r)); err != nil {
+			if err := checkDestinations(seenOf(r)); err != nil {
 				c.t.Errorf("update %d: %v", u.Seq, err)
 			}
 		}

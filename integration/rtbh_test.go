@@ -46,38 +46,38 @@ func TestRTBHRouters(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := startHoles(ctx, t, l, inside, bird, frr)
+	s := startRTBHLab(ctx, t, l, inside, bird, frr)
 
 	host, six := s.route("203.0.113.7/32", 1000), s.route("2001:db8::1/128", 1001)
 	net4, net6 := s.route("203.0.113.128/25", 1002), s.route("2001:db8:1::/48", 1003)
 	s.announce(host, six, net4, net6)
-	s.see(host, six, net4, net6)
+	s.waitRoutes(host, six, net4, net6)
 
 	s.announce(six, net4) // withdrawn
-	s.see(six, net4)
+	s.waitRoutes(six, net4)
 
 	newer := *net4
 	newer.MED = 900
 	s.announce(six, &newer) // replaced
-	s.see(six, &newer)
+	s.waitRoutes(six, &newer)
 
 	s.announce(six, host)
-	s.see(six, host)
+	s.waitRoutes(six, host)
 	short := *host // set the expiry only now, because reading FRR's table takes a second
 	short.NotAfter = s.now() + wanted.Instant(time.Second)
 	s.announce(six, &short)
-	s.see(six) // the route has expired
+	s.waitRoutes(six) // the route has expired
 
 	s.set.Protected = []netip.Prefix{netip.MustParsePrefix("2001:db8::/127")}
 	s.announce(six, net4) // the speaker refuses the route to the newly protected prefix
-	s.see(net4)
+	s.waitRoutes(net4)
 
 	s.announce()
-	s.see()
+	s.waitRoutes()
 }
 
 // rtbhLab is a speaker and the routers that receive its RTBH routes.
-type holes struct {
+type rtbhLab struct {
 	*bgp.Speaker
 	t       *testing.T
 	ctx     context.Context
@@ -87,9 +87,9 @@ type holes struct {
 }
 
 // startRTBHLab runs a speaker in this process, with a relay to each router.
-func startHoles(ctx context.Context, t *testing.T, l *routers.Lab, from netip.Addr, all ...routers.BlackholeRouter) *holes {
+func startRTBHLab(ctx context.Context, t *testing.T, l *routers.Lab, from netip.Addr, all ...routers.BlackholeRouter) *rtbhLab {
 	t.Helper()
-	s := &holes{t: t, ctx: ctx, began: time.Now(), routers: make(map[string]routers.BlackholeRouter)}
+	s := &rtbhLab{t: t, ctx: ctx, began: time.Now(), routers: make(map[string]routers.BlackholeRouter)}
 	s.set = wanted.Set{
 		LeaseUntil: 1 << 62, ShortestRTBH: wanted.Lengths{IPv4: 25, IPv6: 48},
 		Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24"), netip.MustParsePrefix("2001:db8::/32")},
@@ -128,10 +128,10 @@ func startHoles(ctx context.Context, t *testing.T, l *routers.Lab, from netip.Ad
 	return s
 }
 
-func (s *holes) now() wanted.Instant { return wanted.Instant(time.Since(s.began)) + 1 }
+func (s *rtbhLab) now() wanted.Instant { return wanted.Instant(time.Since(s.began)) + 1 }
 
 // route returns an RTBH route to prefix.
-func (s *holes) route(prefix string, med uint32) *wanted.Route {
+func (s *rtbhLab) route(prefix string, med uint32) *wanted.Route {
 	s.t.Helper()
 	p := netip.MustParsePrefix(prefix)
 	f := flowspec.IPv6
@@ -148,7 +148,7 @@ func (s *holes) route(prefix string, med uint32) *wanted.Route {
 }
 
 // announce replaces the speaker's desired routes with routes.
-func (s *holes) announce(routes ...*wanted.Route) {
+func (s *rtbhLab) announce(routes ...*wanted.Route) {
 	s.t.Helper()
 	s.set.Revision++
 	s.set.Routes = routes
@@ -158,7 +158,7 @@ func (s *holes) announce(routes ...*wanted.Route) {
 }
 
 // waitRoutes waits until every router has exactly these routes, with the announced attributes.
-func (s *holes) see(routes ...*wanted.Route) {
+func (s *rtbhLab) waitRoutes(routes ...*wanted.Route) {
 	s.t.Helper()
 	for i := range s.set.Routers {
 		to := &s.set.Routers[i]

@@ -18,14 +18,14 @@ import (
 // single is one node without a cluster section, with an in-process witness router as its BGP peer.
 // It does not need root.
 type single struct {
-	t       *testing.T
-	lab     *routers.Lab
-	file    string
-	api     string
-	http    string
-	more    string // appended to the node's configuration file
-	process *routers.Process
-	witness *bgprouter.Router
+	t           *testing.T
+	lab         *routers.Lab
+	file        string
+	api         string
+	http        string
+	extraConfig string // appended to the node's configuration file
+	process     *routers.Process
+	witness     *bgprouter.Router
 }
 
 // startSingle starts a node and its witness router, applies inventory, and waits for their session.
@@ -38,7 +38,7 @@ func startSingle(t *testing.T) *single {
 func startSingleWith(t *testing.T, more func(*single) string) *single {
 	t.Helper()
 	s := &single{t: t, api: freePort(t), http: freePort(t), lab: newLab(t, routers.NewLocal)}
-	s.more = more(s)
+	s.extraConfig = more(s)
 	s.file = writeFile(t, s.lab, "n1.yaml", s.config("n1"))
 	s.start("n1")
 	var err error
@@ -48,8 +48,8 @@ func startSingleWith(t *testing.T, more func(*single) string) *single {
 	}
 	runWitness(t, s.witness)
 	router := fmt.Sprintf(routerDocument, "edge1", "127.0.0.1", s.witness.Addr().Port(), 65010)
-	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "inventory.yaml", inventory+router))
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the BGP session"))
+	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "inventory.yaml", inventory+router))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), waitTimeout, errors.New("timed out waiting for the BGP session"))
 	defer cancel()
 	if err := s.witness.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool { return len(all) > 0 }); err != nil {
 		t.Fatal(err)
@@ -60,7 +60,7 @@ func startSingleWith(t *testing.T, more func(*single) string) *single {
 // config returns a minimal node configuration with the data directory data, followed by
 // s.extraConfig.
 func (s *single) config(data string) string {
-	return fmt.Sprintf("node: n1\ndata_dir: %s\napi: %s\nhttp: %s\nbgp: {asn: 65001, router_id: 192.0.2.251, local_address: 127.0.0.1}\n", data, s.api, s.http) + s.more
+	return fmt.Sprintf("node: n1\ndata_dir: %s\napi: %s\nhttp: %s\nbgp: {asn: 65001, router_id: 192.0.2.251, local_address: 127.0.0.1}\n", data, s.api, s.http) + s.extraConfig
 }
 
 // start runs the node and waits until it is ready.
@@ -116,7 +116,7 @@ func (s *single) waitTable(texts ...string) {
 
 // TestSingleNodeKeepsRulesAcrossRestart checks that a node without a cluster section turns a signal
 // into rules on the router, exits with 0 on SIGTERM, and announces the rules again after a restart.
-func TestSingleNode(t *testing.T) {
+func TestSingleNodeKeepsRulesAcrossRestart(t *testing.T) {
 	s := startSingle(t)
 	s.as("detector").signal("send", "--attack", "a", "--target", "203.0.113.10", "--vector", "dns_amplification")
 	rules := []string{
@@ -125,7 +125,7 @@ func TestSingleNode(t *testing.T) {
 	}
 	s.waitTable(rules...)
 
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the process to exit"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), waitTimeout, errors.New("timed out waiting for the process to exit"))
 	defer cancel()
 	code, err := s.process.Stop(ctx)
 	if err != nil || code != 0 {
@@ -142,7 +142,7 @@ func TestSingleNode(t *testing.T) {
 // TestServeExplainsWhyItCannotStart checks that "tidegate serve" exits with the documented code if
 // the data directory is in use or the configuration is invalid, and that the message locates the
 // problem.
-func TestRefusesToStart(t *testing.T) {
+func TestServeExplainsWhyItCannotStart(t *testing.T) {
 	s := startSingle(t)
 	same := strings.Replace(strings.Replace(s.config("n1"), s.api, freePort(t), 1), s.http, freePort(t), 1)
 	for _, tt := range []struct {
@@ -173,7 +173,7 @@ func TestRefusesToStart(t *testing.T) {
 			}
 		})
 	}
-	s.as("admin").ok("cluster", "status") // the first process is unaffected
+	s.as("admin").mustRun("cluster", "status") // the first process is unaffected
 }
 
 // oneLine returns a command's standard output and standard error as a single line.

@@ -16,7 +16,7 @@ import (
 // limitReceiveBuffer sets a small receive buffer, so that the kernel does not hide the slow line,
 // and an MSS that fits into it. Both must be set before the handshake, or the kernel drops segments
 // and the sender backs off.
-func narrow(_, _ string, c syscall.RawConn) error {
+func limitReceiveBuffer(_, _ string, c syscall.RawConn) error {
 	var err error
 	cerr := c.Control(func(fd uintptr) {
 		err = errors.Join(syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF, 16<<10),
@@ -27,7 +27,7 @@ func narrow(_, _ string, c syscall.RawConn) error {
 
 // startSlowProxy starts a TCP proxy to the address to, which limits responses to perSecond bytes
 // per second. It returns the proxy's address.
-func slowly(t *testing.T, to string, perSecond int) string {
+func startSlowProxy(t *testing.T, to string, perSecond int) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -37,7 +37,7 @@ func slowly(t *testing.T, to string, perSecond int) string {
 	const step = 50 * time.Millisecond
 	serve := func(near net.Conn) {
 		defer near.Close()
-		far, err := (&net.Dialer{Control: narrow}).Dial("tcp", to)
+		far, err := (&net.Dialer{Control: limitReceiveBuffer}).Dial("tcp", to)
 		if err != nil {
 			return
 		}
@@ -70,13 +70,13 @@ func slowly(t *testing.T, to string, perSecond int) string {
 // 500 ms in the meantime.
 //
 //suite:slow
-func TestListsOverSlowLine(t *testing.T) {
+func TestSlowListClientDoesNotBlockSignals(t *testing.T) {
 	s := startSingle(t)
-	detector := s.attacked(t, fullSize)
-	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "network.yaml", largeNetwork()))
+	detector := s.startManyAttacks(t, fullSize)
+	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "network.yaml", largeNetwork()))
 
 	far := s.as("admin")
-	far.servers = []string{slowly(t, s.api, 1e7/8), slowly(t, s.api, 1e7/8), slowly(t, s.api, 1e7/8)}
+	far.servers = []string{startSlowProxy(t, s.api, 1e7/8), startSlowProxy(t, s.api, 1e7/8), startSlowProxy(t, s.api, 1e7/8)}
 	for _, args := range [][]string{
 		{"mitigation", "list", "-o", "json"},
 		{"rules", "-o", "json"},
@@ -107,7 +107,7 @@ func TestListsOverSlowLine(t *testing.T) {
 			}
 		}
 		t.Logf("%s: %d octets after %s; the longest of %d signals took %s", name, len(r.Stdout), time.Since(began).Round(time.Millisecond), n, longest)
-		if near := s.as("admin").ok(args...); r.Code != 0 || len(r.Stdout) < len(near)*9/10 {
+		if near := s.as("admin").mustRun(args...); r.Code != 0 || len(r.Stdout) < len(near)*9/10 {
 			t.Errorf("%s over the slow line: exit code %d and %d bytes, want 0 and at least 90%% of the %d bytes of a direct connection: %s", name, r.Code, len(r.Stdout), len(near), r.Stderr)
 		}
 		if longest > 500*time.Millisecond {
@@ -115,6 +115,6 @@ func TestListsOverSlowLine(t *testing.T) {
 		}
 	}
 	began := time.Now()
-	far.ok("cluster", "backup", filepath.Join(s.lab.Dir(), "backup"), "--timeout", "3s")
+	far.mustRun("cluster", "backup", filepath.Join(s.lab.Dir(), "backup"), "--timeout", "3s")
 	t.Logf("backup: after %s", time.Since(began).Round(time.Millisecond))
 }

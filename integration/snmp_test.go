@@ -43,11 +43,11 @@ communities: ["65535:666"]
 // snmpd to within 3 %, with SNMPv2c and with SNMPv3.
 //
 //suite:slow
-func TestLoadBySNMP(t *testing.T) {
+func TestUpstreamLoadIsReadBySNMP(t *testing.T) {
 	if _, err := exec.LookPath("snmpd"); err != nil {
 		routers.Missing(t, "the Debian package snmpd")
 	}
-	s := newStreet(t)
+	s := newTrafficLab(t)
 	dir := s.edge.Dir()
 	agent, err := s.edge.Start("snmpd", "env", "SNMP_PERSISTENT_DIR="+dir, "snmpd", "-f", "-Lo", "-C", "-c", writeFile(t, s.edge, "snmpd.conf", snmpd), "-p", filepath.Join(dir, "snmpd.pid"))
 	if err != nil {
@@ -100,13 +100,13 @@ func TestLoadBySNMP(t *testing.T) {
 					Source, Caution string
 				}
 			}
-			c.read(&list, "upstream", "list")
+			c.readJSON(&list, "upstream", "list")
 			if u := list.Upstreams[0]; u.Source != "router" || math.Abs(u.BitsPerSecond/want-1) > 0.03 {
 				return fmt.Errorf("got %+v, want source router and %d bit/s within 3%%", u, want)
 			}
 			return nil
 		})
-		if text := c.ok("upstream", "list"); !strings.Contains(text, "by router") {
+		if text := c.mustRun("upstream", "list"); !strings.Contains(text, "by router") {
 			t.Errorf("upstream list printed\n%s\nwant it to contain \"by router\"", text)
 		}
 	}

@@ -26,7 +26,7 @@ const benchRules = 1000
 // that rule. It alternates between an in-process speaker and one in a separate process, and reports
 // the medians.
 func BenchmarkSpeakerProcess(b *testing.B) {
-	inside, outside := newSide(b), newSide(b)
+	inside, outside := newBenchPair(b), newBenchPair(b)
 	s, err := bgp.New(bgp.Config{ASN: nodeASN, RouterID: netip.MustParseAddr("192.0.2.251"), LocalAddress: netip.MustParseAddr("127.0.0.1")},
 		bgp.Deps{Elapsed: func() wanted.Instant { return 1 }})
 	if err != nil {
@@ -70,7 +70,7 @@ func BenchmarkSpeakerProcess(b *testing.B) {
 }
 
 // benchPair is a speaker and its router.
-type side struct {
+type benchPair struct {
 	router  *bgprouter.Router
 	speaker interface {
 		Set(context.Context, wanted.Set) error
@@ -79,7 +79,7 @@ type side struct {
 	times []time.Duration
 }
 
-func newSide(b *testing.B) *side {
+func newBenchPair(b *testing.B) *benchPair {
 	r, err := bgprouter.NewRouter(bgprouter.Config{ASN: 65010, ExtendedMessages: true})
 	if err != nil {
 		b.Fatal(err)
@@ -87,7 +87,7 @@ func newSide(b *testing.B) *side {
 	ctx, cancel := context.WithCancel(context.Background())
 	go r.Run(ctx) //nolint:errcheck // a failure shows as a timeout in setAndWait
 	b.Cleanup(cancel)
-	return &side{router: r, set: wanted.Set{
+	return &benchPair{router: r, set: wanted.Set{
 		LeaseUntil: 1 << 62, Official: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
 		Routers: []wanted.Router{{
 			Name: "r", Address: r.Addr().Addr(), Port: r.Addr().Port(), ASN: 65010, Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: 1 << 20,
@@ -96,15 +96,15 @@ func newSide(b *testing.B) *side {
 }
 
 // fill announces benchRules rules.
-func (s *side) fill(b *testing.B) {
+func (s *benchPair) fill(b *testing.B) {
 	for range benchRules {
 		s.grow()
 	}
-	s.tell(b)
+	s.setAndWait(b)
 }
 
 // grow appends one rule to the set.
-func (s *side) grow() {
+func (s *benchPair) grow() {
 	n := len(s.set.Routes)
 	m := flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{
 		flowspec.Destination(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(n >> 16), byte(n >> 8), byte(n)}), 32)),
@@ -118,9 +118,9 @@ func (s *side) grow() {
 
 // setAndWait passes the set to the speaker, and returns the time until the router has the last
 // rule.
-func (s *side) tell(b *testing.B) time.Duration {
+func (s *benchPair) setAndWait(b *testing.B) time.Duration {
 	b.Helper()
-	ctx, cancel := context.WithTimeout(b.Context(), patience)
+	ctx, cancel := context.WithTimeout(b.Context(), waitTimeout)
 	defer cancel()
 	last := s.set.Routes[len(s.set.Routes)-1].Key
 	began := time.Now()
@@ -133,13 +133,13 @@ func (s *side) tell(b *testing.B) time.Duration {
 	return time.Since(began)
 }
 
-func (s *side) add(b *testing.B) {
+func (s *benchPair) add(b *testing.B) {
 	s.grow()
-	s.times = append(s.times, s.tell(b))
+	s.times = append(s.times, s.setAndWait(b))
 }
 
 // median returns the median of the measured times in microseconds.
-func (s *side) median() float64 {
+func (s *benchPair) median() float64 {
 	slices.Sort(s.times)
 	return float64(s.times[len(s.times)/2].Nanoseconds()) / 1000
 }

@@ -20,10 +20,10 @@ import (
 )
 
 // speaker runs a "tidegate speaker" command for the node's speaker and returns its output.
-func (s *single) speaker(args ...string) speakerOf {
+func (s *single) speaker(args ...string) speakerOutput {
 	s.t.Helper()
-	text := (&cli{t: s.t, lab: s.lab}).ok(append(append([]string{"speaker"}, args...), "--config", s.file, "-o", "json")...)
-	var out speakerOf
+	text := (&cli{t: s.t, lab: s.lab}).mustRun(append(append([]string{"speaker"}, args...), "--config", s.file, "-o", "json")...)
+	var out speakerOutput
 	if err := json.Unmarshal([]byte(text), &out); err != nil {
 		s.t.Fatalf("tidegate speaker %s: invalid JSON: %v in %q", strings.Join(args, " "), err, text)
 	}
@@ -31,12 +31,12 @@ func (s *single) speaker(args ...string) speakerOf {
 }
 
 // waitNewSpeaker waits until the speaker has a process ID other than pid, and returns it.
-func (s *single) newSpeaker(pid int) int {
+func (s *single) waitNewSpeaker(pid int) int {
 	s.t.Helper()
 	now := 0
 	eventually(s.t, "a new speaker is running", func(context.Context) error {
 		r := (&cli{t: s.t, lab: s.lab}).run("speaker", "status", "--config", s.file, "-o", "json")
-		var out speakerOf
+		var out speakerOutput
 		if r.Code != 0 {
 			return errors.New(r.Stderr)
 		}
@@ -59,9 +59,9 @@ func kill(t *testing.T, pid int) {
 }
 
 // stopGracefully stops the node with SIGTERM and checks that it exits with 0.
-func (s *single) stopInOrder() {
+func (s *single) stopGracefully() {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the process to exit"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), waitTimeout, errors.New("timed out waiting for the process to exit"))
 	defer cancel()
 	if code, err := s.process.Stop(ctx); err != nil || code != 0 {
 		s.t.Fatalf("after SIGTERM: exit code %d, error %v; want 0 and no error", code, err)
@@ -72,7 +72,7 @@ const oneRule, otherRule, thirdRule = "dst 203.0.113.10/32 => discard", "dst 203
 
 func (s *single) discard(address string) {
 	s.t.Helper()
-	s.as("operator").mitigation("--target", address, "--discard")
+	s.as("operator").startMitigation("--target", address, "--discard")
 }
 
 // TestControllerKilled checks that the router sees no UPDATE and no session reset when the node's
@@ -142,7 +142,7 @@ func TestControllerKilled(t *testing.T) {
 	if _, err := os.Stat(kept); err != nil {
 		t.Error(err)
 	}
-	s.stopInOrder()
+	s.stopGracefully()
 	eventually(t, "the saved set is deleted", func(context.Context) error {
 		if _, err := os.Stat(kept); !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%s still exists", kept)
@@ -167,17 +167,17 @@ func TestSpeakerKilled(t *testing.T) {
 	s.waitTable(oneRule)
 	pid := s.speaker("status").Speaker.Pid
 	var term struct{ Term uint64 }
-	s.as("operator").read(&term, "cluster", "status")
+	s.as("operator").readJSON(&term, "cluster", "status")
 	was := term.Term
 
 	kill(t, pid)
-	pid = s.newSpeaker(pid)
+	pid = s.waitNewSpeaker(pid)
 	s.discard("203.0.113.11")
 	s.waitTable(oneRule, otherRule)
 	for _, gap := range s.witness.Absent(parseRules(t, []string{oneRule})[0].Match.Key()) {
 		t.Logf("a router without graceful restart was without the rule: %v", gap)
 	}
-	if s.as("operator").read(&term, "cluster", "status"); term.Term != was {
+	if s.as("operator").readJSON(&term, "cluster", "status"); term.Term != was {
 		t.Errorf("after the speaker was killed: raft term = %d, want %d", term.Term, was)
 	}
 	// Kill the speaker again, together with the node. A new speaker must announce the saved set
@@ -201,7 +201,7 @@ func TestSpeakerKilled(t *testing.T) {
 // TestExternalSpeakerSurvivesNodeShutdown checks that a speaker that runs as a separate service
 // keeps its rules when the node is stopped gracefully and restarted, and that a second speaker
 // refuses to start.
-func TestExternalSpeaker(t *testing.T) {
+func TestExternalSpeakerSurvivesNodeShutdown(t *testing.T) {
 	s := startSingleWith(t, func(s *single) string {
 		file := writeFile(t, s.lab, "n1.yaml", s.config("n1")+"speaker: {process: external}\n")
 		if _, err := s.lab.Start("speaker", binary, "speaker", "run", "--config", file); err != nil {
@@ -212,7 +212,7 @@ func TestExternalSpeaker(t *testing.T) {
 	s.discard("203.0.113.10")
 	s.waitTable(oneRule)
 	before := len(s.witness.Updates())
-	s.stopInOrder()
+	s.stopGracefully()
 	s.start("n1-again")
 	s.discard("203.0.113.11")
 	s.waitTable(oneRule, otherRule)
@@ -247,7 +247,7 @@ func TestCrashingRouter(t *testing.T) {
 	}
 	runWitness(t, other)
 	router := fmt.Sprintf(routerDocument, "edge2", "127.0.0.2", other.Addr().Port(), 65011)
-	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "edge2.yaml", router), "--reason", "another router")
+	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "edge2.yaml", router), "--reason", "another router")
 	s.discard("203.0.113.10")
 	s.waitTable(oneRule)
 	rule := parseRules(t, []string{otherRule})[0]
@@ -272,7 +272,7 @@ func TestCrashingRouter(t *testing.T) {
 	for _, r := range parseRules(t, []string{oneRule, thirdRule}) {
 		want[r.Match.Key()] = true
 	}
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), waitTimeout, errors.New("timed out"))
 	defer cancel()
 	if err := other.WaitRoutes(ctx, func(table bgprouter.Table) bool {
 		for k := range want {
@@ -304,7 +304,7 @@ func TestCrashingRouter(t *testing.T) {
 // all routers as before.
 func TestGracefulRestart(t *testing.T) {
 	c := startClusterWith(t, "supervised")
-	c.as("operator").mitigation("--target", "203.0.113.10", "--discard")
+	c.as("operator").startMitigation("--target", "203.0.113.10", "--discard")
 	c.waitTables([]string{oneRule}, c.members...)
 	first := c.members[0]
 	var bird routers.Router
@@ -351,9 +351,9 @@ func TestGracefulRestart(t *testing.T) {
 	if n := <-looks; n < 3 {
 		t.Errorf("BIRD was polled %d times, want at least 3", n)
 	}
-	id := c.as("operator").mitigation("--target", "203.0.113.11", "--discard")
+	id := c.as("operator").startMitigation("--target", "203.0.113.11", "--discard")
 	c.waitTables([]string{oneRule, otherRule}, c.members...)
-	c.as("operator").ok("mitigation", "withdraw", id, "--reason", "over")
+	c.as("operator").mustRun("mitigation", "withdraw", id, "--reason", "over")
 	c.waitTables([]string{oneRule}, c.members...)
-	c.neverBeyond()
+	c.checkAnnouncedDestinations()
 }

@@ -20,7 +20,7 @@ import (
 // Debian's snmpd with every supported hash and cipher. The error about an absent interface proves
 // that the agent responded. With SHA-1, the two variants of AES-256 differ, so the wrong one must
 // yield an error that names the cipher.
-func TestSNMPCiphers(t *testing.T) {
+func TestSNMPv3WorksWithEveryHashAndCipher(t *testing.T) {
 	if _, err := exec.LookPath("snmpd"); err != nil {
 		routers.Missing(t, "the Debian package snmpd")
 	}
@@ -66,7 +66,7 @@ mail: {server: "192.0.2.25:25", from: "Sécurité <tidegate@example.net>", %s}
 // TestMailRelayTLSSettings checks that a test alert reaches a mail relay on a non-loopback address
 // if the TLS settings fit. Otherwise no email may be sent, and the error must name the missing
 // setting.
-func TestMailRelays(t *testing.T) {
+func TestMailRelayTLSSettings(t *testing.T) {
 	routers.Require(t)
 	const trusted = "ca: relay/ca.pem, server_name: relay.example.net"
 	startTLS := []string{"--tlscert", "relay/cert.pem", "--tlskey", "relay/key.pem"}
@@ -86,8 +86,8 @@ func TestMailRelays(t *testing.T) {
 			if out, err := exec.CommandContext(t.Context(), "ip", "-n", c.lab.Namespace().Name(), "address", "add", "192.0.2.25/32", "dev", "lo").CombinedOutput(); err != nil {
 				t.Fatalf("cannot add the relay's address: %v: %s", err, out)
 			}
-			c.ok("pki", "init", "--dir", "authority", "--cluster", "lab")
-			c.ok("pki", "issue", "member/relay", "--dir", "authority", "--host", "relay.example.net", "--out", "relay")
+			c.mustRun("pki", "init", "--dir", "authority", "--cluster", "lab")
+			c.mustRun("pki", "issue", "member/relay", "--dir", "authority", "--host", "relay.example.net", "--out", "relay")
 			box := startMailServer(t, c.lab, "192.0.2.25:25", row.server...)
 			c.start(&member{id: "n1", file: c.write("n1.yaml", fmt.Sprintf(relayNode, row.settings))})
 			admin := &cli{t: t, lab: c.lab, servers: []string{"127.0.0.1:7400"}, tlsDir: filepath.Join(c.lab.Dir(), "n1", "pki", "admin")}

@@ -20,16 +20,16 @@ import (
 // trafficLab is three network namespaces in a row: a visitor on the Internet, the edge router, and
 // a customer. The customer's office network is masqueraded behind the link address. The route from
 // the edge to the visitor has an MTU of 1400.
-type street struct {
+type trafficLab struct {
 	t                       *testing.T
 	visitor, edge, customer *routers.Lab
 }
 
-func newStreet(t *testing.T) *street {
+func newTrafficLab(t *testing.T) *trafficLab {
 	t.Helper()
 	routers.Require(t)
 	open := func() (*routers.Lab, error) { return routers.New(routers.Config{}) }
-	s := &street{t: t, visitor: newLab(t, open), edge: newLab(t, open), customer: newLab(t, open)}
+	s := &trafficLab{t: t, visitor: newLab(t, open), edge: newLab(t, open), customer: newLab(t, open)}
 	v, c := s.visitor.Namespace().Name(), s.customer.Namespace().Name()
 	s.run(s.edge, fmt.Sprintf(`
 		ip link add upstream type veth peer name eth0 netns %[1]s
@@ -57,7 +57,7 @@ func newStreet(t *testing.T) *street {
 }
 
 // run runs one command per line, and fails the test unless each exits with 0.
-func (s *street) run(on *routers.Lab, commands string) {
+func (s *trafficLab) run(on *routers.Lab, commands string) {
 	s.t.Helper()
 	for line := range strings.Lines(commands) {
 		if argv := strings.Fields(line); len(argv) > 0 {
@@ -68,9 +68,9 @@ func (s *street) run(on *routers.Lab, commands string) {
 	}
 }
 
-func (s *street) command(on *routers.Lab, argv ...string) routers.Result {
+func (s *trafficLab) command(on *routers.Lab, argv ...string) routers.Result {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the process to exit"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), waitTimeout, errors.New("timed out waiting for the process to exit"))
 	defer cancel()
 	r, err := on.Run(ctx, nil, argv...)
 	if err != nil {
@@ -81,16 +81,16 @@ func (s *street) command(on *routers.Lab, argv ...string) routers.Result {
 
 // receive starts a traffic receiver on a machine. The returned function stops it and returns its
 // totals.
-func (s *street) receive(on *routers.Lab, name, spec string) func() map[string]uint64 {
+func (s *trafficLab) receive(on *routers.Lab, name, spec string) func() map[string]uint64 {
 	s.t.Helper()
 	p, err := on.Start(name, binary, "lab", "traffic", "receive", "--totals", "--interface", "eth0", writeFile(s.t, on, name+".yaml", spec))
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.capturing(on, p)
+	s.waitCapturing(on, p)
 	return func() map[string]uint64 {
 		s.t.Helper()
-		ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("timed out waiting for the process to exit"))
+		ctx, cancel := context.WithTimeoutCause(context.Background(), waitTimeout, errors.New("timed out waiting for the process to exit"))
 		defer cancel()
 		if code, err := p.Stop(ctx); err != nil || code != 0 {
 			s.t.Errorf("%s after SIGTERM: exit code %d, error %v; want 0 and no error", name, code, err)
@@ -101,7 +101,7 @@ func (s *street) receive(on *routers.Lab, name, spec string) func() map[string]u
 
 // waitCapturing waits until the machine has a packet socket, which p is expected to open, and
 // checks that p is still running.
-func (s *street) capturing(on *routers.Lab, p *routers.Process) {
+func (s *trafficLab) waitCapturing(on *routers.Lab, p *routers.Process) {
 	s.t.Helper()
 	eventually(s.t, p.Name()+" is capturing packets", func(context.Context) error {
 		if r := s.command(on, "cat", "/proc/net/packet"); strings.Count(r.Stdout, "\n") < 2 {
@@ -112,7 +112,7 @@ func (s *street) capturing(on *routers.Lab, p *routers.Process) {
 }
 
 // send sends the traffic in spec from a machine, and returns the totals.
-func (s *street) send(on *routers.Lab, spec string) map[string]uint64 {
+func (s *trafficLab) send(on *routers.Lab, spec string) map[string]uint64 {
 	s.t.Helper()
 	r := s.command(on, binary, "lab", "traffic", "send", "--totals", writeFile(s.t, on, "send.yaml", spec))
 	if r.Code != 0 {
@@ -138,8 +138,8 @@ func totals(t *testing.T, text string) map[string]uint64 {
 // TestLabTrafficCountsSentAndReceived checks the traffic generator "lab traffic". Attack packets
 // and replayed packets must be counted under their class at the receiver, every kind of legitimate
 // request must be answered, and requests over a link that is down must count as lost.
-func TestTraffic(t *testing.T) {
-	s := newStreet(t)
+func TestLabTrafficCountsSentAndReceived(t *testing.T) {
+	s := newTrafficLab(t)
 
 	t.Run("attacks and legitimate traffic", func(t *testing.T) {
 		atCustomer := s.receive(s.customer, "customer", `
@@ -226,10 +226,10 @@ trips:
 
 // TestLabTrafficRejectsBadInput checks that "lab traffic" explains why it cannot send, receive or
 // replay, and exits with the expected code.
-func TestTrafficRefuses(t *testing.T) {
+func TestLabTrafficRejectsBadInput(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
-	s := &street{t: t}
+	s := &trafficLab{t: t}
 	flow := "flows: [{class: attack, vector: udp_flood, destinations: [203.0.113.10], pps: 10, duration: 1s}]"
 	rows := []struct {
 		name, spec string
@@ -270,8 +270,8 @@ func TestTrafficRefuses(t *testing.T) {
 
 // TestLabTrafficDocsCoverEveryKey checks that the example traffic file in docs/contributing/lab.md
 // loads, and that every key appears either in the example or in the page's text.
-func TestTrafficPage(t *testing.T) {
-	text := example(t, "contributing/lab.md", "yaml traffic")
+func TestLabTrafficDocsCoverEveryKey(t *testing.T) {
+	text := docsExample(t, "contributing/lab.md", "yaml traffic")
 	if _, err := traffic.Load("the page", []byte(text)); err != nil {
 		t.Error(err)
 	}

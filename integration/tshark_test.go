@@ -39,7 +39,7 @@ const endOfList flowspec.OpFlags = 0x80
 
 // wantTsharkComponents returns the components of m as tshark should show them, with endOfList set
 // on the last operator of each list.
-func tsharkSees(m flowspec.Match) []flowspec.Component {
+func wantTsharkComponents(m flowspec.Match) []flowspec.Component {
 	var out []flowspec.Component
 	for _, c := range m.Components {
 		c.Ops = slices.Clone(c.Ops)
@@ -62,7 +62,7 @@ func tsharkSees(m flowspec.Match) []flowspec.Component {
 
 // wantTsharkFields returns the fields that tshark should show for the community of a, or nil if
 // tshark cannot decode it.
-func tsharkShows(a flowspec.Action) map[string]string {
+func wantTsharkFields(a flowspec.Action) map[string]string {
 	decimal := func(v uint32) string { return strconv.FormatUint(uint64(v), 10) }
 	bit := map[bool]string{false: "0", true: "1"}
 	target := a.Target
@@ -99,7 +99,7 @@ func tsharkShows(a flowspec.Action) map[string]string {
 
 // decodeWithTshark writes one UPDATE per rule into a capture file, and returns tshark's tree of
 // fields for each.
-func tsharkReads(t *testing.T, rules []flowspec.Rule) []map[string]any {
+func decodeWithTshark(t *testing.T, rules []flowspec.Rule) []map[string]any {
 	t.Helper()
 	tshark, err := exec.LookPath("tshark")
 	if err != nil {
@@ -176,11 +176,11 @@ func TestTsharkAgrees(t *testing.T) {
 	var rules []flowspec.Rule
 	for i := 0; len(rules) < count; i++ {
 		rule := flowspec.Rule{Match: flowspectest.Match(r), Actions: []flowspec.Action{flowspectest.Action(r, i%flowspectest.Forms)}}
-		if !hasOffset(rule.Match) && tsharkShows(rule.Actions[0]) != nil && rule.Actions[0].Attribute() == flowspec.AttrExtendedCommunities {
+		if !hasOffset(rule.Match) && wantTsharkFields(rule.Actions[0]) != nil && rule.Actions[0].Attribute() == flowspec.AttrExtendedCommunities {
 			rules = append(rules, rule)
 		}
 	}
-	trees := tsharkReads(t, rules)
+	trees := decodeWithTshark(t, rules)
 	if len(trees) != count {
 		t.Fatalf("tshark decoded %d packets, want %d", len(trees), count)
 	}
@@ -193,14 +193,14 @@ func TestTsharkAgrees(t *testing.T) {
 		if family != rule.Match.Family {
 			t.Errorf("%s: tshark decoded the family %s, want %s", rule.Match, family, rule.Match.Family)
 		}
-		if diff := cmp.Diff(tsharkSees(rule.Match), components, cmpopts.EquateComparable(netip.Prefix{}), cmpopts.EquateEmpty()); diff != "" {
+		if diff := cmp.Diff(wantTsharkComponents(rule.Match), components, cmpopts.EquateComparable(netip.Prefix{}), cmpopts.EquateEmpty()); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", rule.Match, diff)
 		}
 		fields, err := tsharkAction(tree)
 		if err != nil {
 			t.Fatalf("cannot read tshark's action for %s: %v", rule, err)
 		}
-		if diff := cmp.Diff(tsharkShows(rule.Actions[0]), fields); diff != "" {
+		if diff := cmp.Diff(wantTsharkFields(rule.Actions[0]), fields); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", rule.Actions[0], diff)
 		}
 		if t.Failed() {
@@ -217,7 +217,7 @@ func hasOffset(m flowspec.Match) bool {
 // TestTsharkAgrees omits. If it can, remove the exception there.
 //
 //suite:slow
-func TestTsharkMisreads(t *testing.T) {
+func TestTsharkLimitationsStillApply(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name, rule string
@@ -235,7 +235,7 @@ func TestTsharkMisreads(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, components, err := tsharkMatch(tsharkReads(t, []flowspec.Rule{rule})[0], false)
+			_, components, err := tsharkMatch(decodeWithTshark(t, []flowspec.Rule{rule})[0], false)
 			for i, c := range components {
 				if n := len(c.Ops); n > 0 {
 					components[i].Ops[n-1].Flags &^= endOfList
@@ -250,7 +250,7 @@ func TestTsharkMisreads(t *testing.T) {
 	t.Run("attribute 25", func(t *testing.T) {
 		a := flowspec.RedirectIP(netip.MustParseAddr("2001:db8::1"), false)
 		rule := flowspec.Rule{Match: flowspec.Match{Family: flowspec.IPv6, Components: []flowspec.Component{flowspec.Proto(6)}}, Actions: []flowspec.Action{a}}
-		tree := tsharkReads(t, []flowspec.Rule{rule})[0]
+		tree := decodeWithTshark(t, []flowspec.Rule{rule})[0]
 		if shown := tsharkAttribute(tree, "25"); shown == nil || strings.Contains(fmt.Sprint(shown), "2001:db8::1") {
 			t.Errorf("tshark shows attribute 25 as %v, want it present but without the decoded address; if tshark now decodes it, compare it in TestTsharkAgrees", shown)
 		}
@@ -274,7 +274,7 @@ func listOf[T any](v any) []T {
 }
 
 // jsonAt returns the value at the path keys in a decoded JSON tree, or nil if there is none.
-func at(tree any, keys ...string) any {
+func jsonAt(tree any, keys ...string) any {
 	for _, k := range keys {
 		m, _ := tree.(map[string]any) // A nil map has no keys.
 		tree = m[k]
@@ -283,7 +283,7 @@ func at(tree any, keys ...string) any {
 }
 
 func tsharkAttribute(tree map[string]any, kind string) map[string]any {
-	for _, a := range listOf[map[string]any](at(tree, "bgp.update.path_attributes", "bgp.update.path_attribute")) {
+	for _, a := range listOf[map[string]any](jsonAt(tree, "bgp.update.path_attributes", "bgp.update.path_attribute")) {
 		if a["bgp.update.path_attribute.type_code"] == kind {
 			return a
 		}
@@ -304,7 +304,7 @@ func tsharkMatch(tree map[string]any, careful bool) (flowspec.Family, []flowspec
 		family = flowspec.IPv6
 	}
 	var out []flowspec.Component
-	for _, f := range listOf[map[string]any](at(a, "bgp.update.path_attribute.mp_reach_nlri", nlri+"_tree", nlri+".filter")) {
+	for _, f := range listOf[map[string]any](jsonAt(a, "bgp.update.path_attribute.mp_reach_nlri", nlri+"_tree", nlri+".filter")) {
 		c, err := tsharkComponent(f)
 		if err != nil {
 			return family, out, fmt.Errorf("cannot read %v of tshark: %w", f, err)
@@ -390,7 +390,7 @@ func tsharkPrefix(f map[string]any) (netip.Prefix, error) {
 // tsharkAction returns tshark's fields for the only extended community, without those that merely
 // repeat its type.
 func tsharkAction(tree map[string]any) (map[string]string, error) {
-	all := listOf[map[string]any](at(tsharkAttribute(tree, "16"), "bgp.ext_communities", "bgp.ext_community"))
+	all := listOf[map[string]any](jsonAt(tsharkAttribute(tree, "16"), "bgp.ext_communities", "bgp.ext_community"))
 	if len(all) != 1 {
 		return nil, fmt.Errorf("%d communities in %v", len(all), tree)
 	}

@@ -15,12 +15,12 @@ import (
 )
 
 // tutorialTimeout bounds the whole tutorial.
-const tutorialPatience = 90 * time.Second
+const tutorialTimeout = 90 * time.Second
 
 // retryWrapper is a script that is installed as tidegate in PATH. It retries a command on exit code
 // 5 (unavailable), because a command waits only 5 s for a leader, and an election may take longer
 // on a busy machine.
-const typedAgain = `#!/bin/sh
+const retryWrapper = `#!/bin/sh
 [ "$1" = serve ] && exec '%[1]s' "$@"
 for i in 1 2 3; do
   '%[1]s' "$@"; code=$?
@@ -32,7 +32,7 @@ exit $code
 // TestTutorialCommandsPrintShownOutput runs every "sh" block of docs/contributing/tutorial.md
 // verbatim, in order and in one shell. It compares the output of each with the "text" block that
 // follows, using matchesShownOutput.
-func TestTutorial(t *testing.T) {
+func TestTutorialCommandsPrintShownOutput(t *testing.T) {
 	routers.Require(t)
 	blocks := readBlocks(t, "contributing/tutorial.md")
 	if len(blocks) < 10 {
@@ -40,15 +40,15 @@ func TestTutorial(t *testing.T) {
 	}
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	path := filepath.Join(l.Dir(), "bin")
-	if err := errors.Join(os.Mkdir(path, 0o700), os.WriteFile(filepath.Join(path, "tidegate"), fmt.Appendf(nil, typedAgain, binary), 0o700)); err != nil {
+	if err := errors.Join(os.Mkdir(path, 0o700), os.WriteFile(filepath.Join(path, "tidegate"), fmt.Appendf(nil, retryWrapper, binary), 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	script := "set -e\n"
 	for i, b := range blocks {
-		script += fmt.Sprintf("echo %q\n%s", mark(i), b.commands)
+		script += fmt.Sprintf("echo %q\n%s", blockMarker(i), b.commands)
 	}
-	file := writeFile(t, l, "tutorial.sh", script+fmt.Sprintf("echo %q\n", mark(len(blocks))))
-	ctx, cancel := context.WithTimeoutCause(context.Background(), tutorialPatience, errors.New("the tutorial takes too long"))
+	file := writeFile(t, l, "tutorial.sh", script+fmt.Sprintf("echo %q\n", blockMarker(len(blocks))))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), tutorialTimeout, errors.New("the tutorial takes too long"))
 	defer cancel()
 	r, err := l.Run(ctx, []string{"PATH=" + path + ":" + os.Getenv("PATH")}, "bash", "-c", "exec 2>&1; . "+file)
 	if err != nil {
@@ -56,20 +56,20 @@ func TestTutorial(t *testing.T) {
 	}
 	rest := r.Stdout
 	for i, b := range blocks {
-		_, after, began := strings.Cut(rest, mark(i)+"\n")
-		got, _, ended := strings.Cut(after, mark(i+1)+"\n")
+		_, after, began := strings.Cut(rest, blockMarker(i)+"\n")
+		got, _, ended := strings.Cut(after, blockMarker(i+1)+"\n")
 		if !began || !ended {
 			t.Fatalf("line %d: the block did not finish (exit code %d):\n%s\nprinted:\n%s", b.line, r.Code, b.commands, after)
 		}
 		rest = after
-		if b.shown != "" && !matches(b.shown, got) {
+		if b.shown != "" && !matchesShownOutput(b.shown, got) {
 			t.Errorf("line %d:\n%s\nprinted:\n%s\nthe tutorial shows:\n%s", b.line, b.commands, got, b.shown)
 		}
 	}
 }
 
 // blockMarker returns the line that is printed before block i.
-func mark(i int) string { return fmt.Sprintf("--- block %d ---", i) }
+func blockMarker(i int) string { return fmt.Sprintf("--- block %d ---", i) }
 
 // block is a code block of commands in the manual, with the output that the manual shows for it.
 type block struct {
@@ -110,7 +110,7 @@ func readBlocks(t *testing.T, page string) []block {
 
 // matchesShownOutput reports whether got matches shown line by line, ignoring trailing spaces. In
 // shown, … matches any text within a line, or any number of lines if it is on a line of its own.
-func matches(shown, got string) bool {
+func matchesShownOutput(shown, got string) bool {
 	pattern := "^"
 	for l := range strings.Lines(shown) {
 		l = strings.TrimRight(l, " \n")
@@ -142,7 +142,7 @@ func TestMatches(t *testing.T) {
 		{"dot is literal", "a.c\n", "abc\n", false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := matches(tt.shown, tt.got); got != tt.want {
+			if got := matchesShownOutput(tt.shown, tt.got); got != tt.want {
 				t.Errorf("matchesShownOutput(%q, %q) = %v, want %v", tt.shown, tt.got, got, tt.want)
 			}
 		})

@@ -15,7 +15,7 @@ import (
 // level, node by node, as docs/guide/cluster.md describes. The old speakers keep running under the
 // new nodes. The witness router must never lose its rule, and the cluster level must rise only with
 // "cluster finalize".
-func TestUpgrade(t *testing.T) {
+func TestRollingUpgradeKeepsRulesAnnounced(t *testing.T) {
 	t.Run(compat.Level2, func(t *testing.T) { testUpgrade(t, compat.Level2, 2, false) })
 	t.Run(compat.Level3, func(t *testing.T) { testUpgrade(t, compat.Level3, 3, false) })
 	t.Run(compat.Level4, func(t *testing.T) { testUpgrade(t, compat.Level4, 4, false) })
@@ -36,7 +36,7 @@ func testUpgrade(t *testing.T, commit string, level int, atOnce bool) {
 	binary = old.Tidegate
 	t.Cleanup(func() { binary = present })
 	c := startClusterWith(t, "supervised")
-	c.as("operator").mitigation("--target", "203.0.113.200", "--discard")
+	c.as("operator").startMitigation("--target", "203.0.113.200", "--discard")
 	wanted := []string{"dst 203.0.113.200/32 => discard"}
 	c.waitTables(wanted, c.members...)
 	first := parseRules(t, wanted)[0]
@@ -44,7 +44,7 @@ func testUpgrade(t *testing.T, commit string, level int, atOnce bool) {
 	binary = present
 	order := func(address string) {
 		t.Helper()
-		c.as("operator").mitigation("--target", address, "--discard")
+		c.as("operator").startMitigation("--target", address, "--discard")
 		wanted = append(wanted, "dst "+address+"/32 => discard")
 		c.waitTables(wanted, c.members...)
 	}
@@ -114,5 +114,5 @@ func testUpgrade(t *testing.T, commit string, level int, atOnce bool) {
 	if gaps := c.witness.Absent(first.Match.Key()); len(gaps) > 0 {
 		t.Errorf("the witness router lost %s during %v, want no gap", first, gaps)
 	}
-	c.neverBeyond()
+	c.checkAnnouncedDestinations()
 }

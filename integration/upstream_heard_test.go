@@ -18,7 +18,7 @@ import (
 )
 
 // describeRoute returns "PREFIX discards" or "PREFIX forwards".
-func does(prefix string, discards bool) string {
+func describeRoute(prefix string, discards bool) string {
 	if discards {
 		return prefix + " discards"
 	}
@@ -27,10 +27,10 @@ func does(prefix string, discards bool) string {
 
 // neighbourTables reads the tables of an edge router's neighbours. It returns the routes by
 // neighbour name, each in the form "PREFIX discards|forwards COMMUNITIES med MED".
-type hearers func(context.Context) (map[string][]string, error)
+type neighbourTables func(context.Context) (map[string][]string, error)
 
 // waitRoutes waits until the neighbours have exactly the routes in want.
-func (h hearers) see(t *testing.T, what string, want map[string][]string) {
+func (h neighbourTables) waitRoutes(t *testing.T, what string, want map[string][]string) {
 	t.Helper()
 	eventually(t, what, func(ctx context.Context) error {
 		got, err := h(ctx)
@@ -58,7 +58,7 @@ protocol bgp peer from neighbour { local 127.0.0.23 port 1790 as 64530; neighbor
 `
 
 // birdTables returns a reader for the tables of birdNeighbours.
-func heardByBIRD(l *routers.Lab) hearers {
+func birdTables(l *routers.Lab) neighbourTables {
 	return func(ctx context.Context) (map[string][]string, error) {
 		out := map[string][]string{}
 		for _, name := range []string{"transit-a", "transit-b", "peer"} {
@@ -84,7 +84,7 @@ func heardByBIRD(l *routers.Lab) hearers {
 				}
 				if p, err := netip.ParsePrefix(words[0]); err == nil {
 					flush()
-					prefix = does(p.String(), words[1] == "blackhole")
+					prefix = describeRoute(p.String(), words[1] == "blackhole")
 				}
 				switch words[0] {
 				case "BGP.med:":
@@ -170,7 +170,7 @@ exit
 `
 
 // frrTables returns a reader for the tables of frrNeighbours.
-func heardByFRR(l *routers.Lab) hearers {
+func frrTables(l *routers.Lab) neighbourTables {
 	names := map[string]string{"127.0.0.12": "transit-a", "127.0.0.13": "transit-b", "127.0.0.14": "peer"}
 	show := func(ctx context.Context, what string, into any) error {
 		r, err := l.Run(ctx, nil, "vtysh", "--vty_socket", filepath.Join(l.Dir(), "frr"), "-d", "bgpd", "-c", "show bgp "+what+" json")
@@ -214,7 +214,7 @@ func heardByFRR(l *routers.Lab) hearers {
 				return nil, err
 			}
 			for _, p := range route.Paths {
-				all := does(prefix, len(p.NextHops) == 1 && slices.Contains([]string{"192.0.2.99", "100::99"}, p.NextHops[0].IP))
+				all := describeRoute(prefix, len(p.NextHops) == 1 && slices.Contains([]string{"192.0.2.99", "100::99"}, p.NextHops[0].IP))
 				standard := strings.Replace(p.Community.Text, "blackhole no-export", "65535:666", 1) // FRR adds NO_EXPORT to BLACKHOLE
 				for _, c := range strings.Fields(strings.Join([]string{standard, p.Extended.Text, p.Large.Text}, " ")) {
 					all += " " + strings.Replace(c, "RT:", "rt:", 1)
@@ -231,18 +231,18 @@ func heardByFRR(l *routers.Lab) hearers {
 }
 
 // providerRoute is a route as a provider receives it.
-type heardRoute struct {
+type providerRoute struct {
 	prefix      netip.Prefix
 	communities string // standard, large and extended
 }
 
 // parseBIRDRoutes parses the output of BIRD's "show route all", in which each prefix is followed by
 // lines with its attributes.
-func heardRoutes(text string) ([]heardRoute, error) {
-	var out []heardRoute
+func parseBIRDRoutes(text string) ([]providerRoute, error) {
+	var out []providerRoute
 	for line := range strings.Lines(text) {
 		if p, err := netip.ParsePrefix(strings.Fields(line + " -")[0]); err == nil {
-			out = append(out, heardRoute{prefix: p})
+			out = append(out, providerRoute{prefix: p})
 			continue
 		}
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")

@@ -24,9 +24,9 @@ func onLink(text string) string { return strings.ReplaceAll(text, "127.0.0.", "1
 // covers only a class of packets. It also checks FRR's behaviour without the static discard routes.
 //
 //suite:slow
-func TestUpstreamKernel(t *testing.T) {
+func TestUpstreamBlackholeIsInstalledInKernel(t *testing.T) {
 	routers.Require(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	others := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
@@ -45,7 +45,7 @@ func TestUpstreamKernel(t *testing.T) {
 	edge := upstreamEdge(t)
 	edge.Router.Address, edge.Nodes[0].Address = address("198.51.100.11"), address("198.51.100.1")
 	text, _ := setup.Print(setup.FRR, edge)
-	text = exports(enable(t, sessionUp(t, text, " neighbor tidegate-edge shutdown\n")))
+	text = fillExportMaps(enableClasses(t, removeShutdown(t, text, " neighbor tidegate-edge shutdown\n")))
 	if _, err := l.StartForwardingFRR(ctx, onLink(frrOperator)+text, 65010, edge.Router.Address, address("198.51.100.12"), address("198.51.100.13")); err != nil {
 		t.Fatal(err)
 	}
@@ -62,16 +62,16 @@ func TestUpstreamKernel(t *testing.T) {
 	}
 
 	const all, class, other = "203.0.113.20/32", "203.0.113.22/32", "203.0.113.24/32"
-	heard := heardByBIRD(others)
+	heard := birdTables(others)
 	provider := map[string][]string{"transit-a": {
-		in6(all) + " discards 65535:666 rt:64510:666 64510:1:666 med 0", in6(class) + " forwards 64510:123 med 0",
+		ipv6Twin(all) + " discards 65535:666 rt:64510:666 64510:1:666 med 0", ipv6Twin(class) + " forwards 64510:123 med 0",
 		all + " discards 65535:666 rt:64510:666 64510:1:666 med 0", class + " forwards 64510:123 med 0",
 	}}
 	discards := func(what string, want bool) {
 		t.Helper()
 		eventually(t, what, func(ctx context.Context) error {
 			got, wanted := map[string]bool{}, map[string]bool{}
-			for _, p := range []string{all, class, other, in6(all), in6(class), in6(other)} {
+			for _, p := range []string{all, class, other, ipv6Twin(all), ipv6Twin(class), ipv6Twin(other)} {
 				r, err := l.Run(ctx, nil, "ip", "route", "get", netip.MustParsePrefix(p).Addr().String())
 				if err != nil {
 					return err
@@ -81,7 +81,7 @@ func TestUpstreamKernel(t *testing.T) {
 				if !got[p] && !strings.Contains(r.Stdout, " via ") {
 					return fmt.Errorf("ip route get %s = %+v, want a blackhole or a next hop", p, r)
 				}
-				wanted[p] = want && (p == all || p == in6(all))
+				wanted[p] = want && (p == all || p == ipv6Twin(all))
 			}
 			if d := cmp.Diff(wanted, got); d != "" {
 				return fmt.Errorf("discarded (-want +got):\n%s", d)
@@ -91,19 +91,19 @@ func TestUpstreamKernel(t *testing.T) {
 	}
 	discards("the edge router initially forwards everything", false)
 	ask := func() {
-		announce(upstreamRoute(t, all, 1<<62, "transit-a"), upstreamRoute(t, in6(all), 1<<62, "transit-a"),
-			upstreamRoute(t, class, 1<<62, "transit-a/123"), upstreamRoute(t, in6(class), 1<<62, "transit-a/123"))
+		announce(upstreamRoute(t, all, 1<<62, "transit-a"), upstreamRoute(t, ipv6Twin(all), 1<<62, "transit-a"),
+			upstreamRoute(t, class, 1<<62, "transit-a/123"), upstreamRoute(t, ipv6Twin(class), 1<<62, "transit-a/123"))
 	}
 	ask()
-	heard.see(t, "the provider has the routes", provider)
+	heard.waitRoutes(t, "the provider has the routes", provider)
 	discards("the edge router discards the blackholed addresses, but not those with a packet class", true)
 
 	announce()
-	heard.see(t, "the provider's routes are withdrawn", map[string][]string{})
+	heard.waitRoutes(t, "the provider's routes are withdrawn", map[string][]string{})
 	configure("no ip route 192.0.2.66/32 blackhole", "no ipv6 route 100::1/128 blackhole")
 	ask()
 	eventually(t, "FRR marks the next hop as inaccessible without the discard routes", func(ctx context.Context) error {
-		for family, p := range map[string]string{"ipv4": all, "ipv6": in6(all)} {
+		for family, p := range map[string]string{"ipv4": all, "ipv6": ipv6Twin(all)} {
 			r, err := l.Run(ctx, nil, "vtysh", "--vty_socket", filepath.Join(l.Dir(), "frr"), "-d", "bgpd", "-c", "show bgp "+family+" unicast "+p)
 			if err != nil || !strings.Contains(r.Stdout, "inaccessible") {
 				return fmt.Errorf("%s: %+v, %w", p, r, err)
@@ -112,14 +112,14 @@ func TestUpstreamKernel(t *testing.T) {
 		return nil
 	})
 	discards("the edge router forwards without the discard routes", false)
-	heard.see(t, "the provider has no route without the discard routes", map[string][]string{})
+	heard.waitRoutes(t, "the provider has no route without the discard routes", map[string][]string{})
 	configure("ip nht resolve-via-default", "ipv6 nht resolve-via-default")
-	heard.see(t, "the provider has the routes with resolve-via-default", provider)
+	heard.waitRoutes(t, "the provider has the routes with resolve-via-default", provider)
 	discards("the edge router forwards with resolve-via-default", false)
 	configure("ip route 192.0.2.66/32 blackhole", "ipv6 route 100::1/128 blackhole")
 	discards("the edge router discards again with the discard routes restored", true)
 
 	announce()
-	heard.see(t, "all routes are withdrawn", map[string][]string{})
+	heard.waitRoutes(t, "all routes are withdrawn", map[string][]string{})
 	discards("the edge router forwards everything again", false)
 }

@@ -34,40 +34,40 @@ protocol static tagged { ipv4 { import filter { bgp_community.add((65010, 9001))
 // a locally originated route must not reach a provider.
 //
 //suite:slow
-func TestUpstreamTagOfOthers(t *testing.T) {
+func TestUpstreamIgnoresTagOnForeignRoute(t *testing.T) {
 	routers.Require(t)
 	edge := netip.MustParseAddr("127.0.0.11")
-	providers := func(ctx context.Context, t *testing.T, l *routers.Lab) hearers {
+	providers := func(ctx context.Context, t *testing.T, l *routers.Lab) neighbourTables {
 		if _, err := l.StartBIRDWith(ctx, birdNeighbours, 64510, netip.MustParseAddr("127.0.0.21")); err != nil {
 			t.Fatal(err)
 		}
-		return heardByBIRD(l)
+		return birdTables(l)
 	}
 	for _, tt := range []struct {
 		format setup.Format
-		start  func(ctx context.Context, t *testing.T, l *routers.Lab) hearers
+		start  func(ctx context.Context, t *testing.T, l *routers.Lab) neighbourTables
 	}{
-		{setup.FRR, func(ctx context.Context, t *testing.T, l *routers.Lab) hearers {
+		{setup.FRR, func(ctx context.Context, t *testing.T, l *routers.Lab) neighbourTables {
 			text, _ := setup.Print(setup.FRR, upstreamEdge(t))
-			text = frrOperator + frrTagged + exports(sessionUp(t, text, " neighbor tidegate-edge shutdown\n"))
+			text = frrOperator + frrTagged + fillExportMaps(removeShutdown(t, text, " neighbor tidegate-edge shutdown\n"))
 			if _, err := l.StartFRRWith(ctx, text, 65010, edge, netip.MustParseAddr("127.0.0.12"), netip.MustParseAddr("127.0.0.13")); err != nil {
 				t.Fatal(err)
 			}
 			return providers(ctx, t, l)
 		}},
-		{setup.BIRD, func(ctx context.Context, t *testing.T, l *routers.Lab) hearers {
+		{setup.BIRD, func(ctx context.Context, t *testing.T, l *routers.Lab) neighbourTables {
 			if _, err := l.StartFRRWith(ctx, frrNeighbours, 64510, netip.MustParseAddr("127.0.0.21"), netip.MustParseAddr("127.0.0.22"), netip.MustParseAddr("127.0.0.23")); err != nil {
 				t.Fatal(err)
 			}
 			text, _ := setup.Print(setup.BIRD, upstreamEdge(t))
-			text = sessionUp(t, text, "disabled yes;") + birdTagged +
+			text = removeShutdown(t, text, "disabled yes;") + birdTagged +
 				fmt.Sprintf(birdOperator, "", "tidegate_edge_to_transit_a();", "tidegate_edge_to_transit_b();", "tidegate_edge_reject();")
 			if _, err := l.StartBIRDWith(ctx, text, 65010, edge); err != nil {
 				t.Fatal(err)
 			}
-			return heardByFRR(l)
+			return frrTables(l)
 		}},
-		{setup.GoBGP, func(ctx context.Context, t *testing.T, l *routers.Lab) hearers {
+		{setup.GoBGP, func(ctx context.Context, t *testing.T, l *routers.Lab) neighbourTables {
 			c := upstreamEdge(t)
 			for i := range c.Upstreams {
 				c.Upstreams[i].Neighbours = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, byte(21 + i)})}
@@ -89,11 +89,11 @@ func TestUpstreamTagOfOthers(t *testing.T) {
 	} {
 		t.Run(string(tt.format), func(t *testing.T) {
 			l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 			defer cancel()
 			heard := tt.start(ctx, t, l)
 			startAnnouncer(ctx, t, l, edge.String()).route("add", "203.0.113.20/32", "65010:9001,no-export")
-			heard.see(t, "transit-a has only the node's route", map[string][]string{
+			heard.waitRoutes(t, "transit-a has only the node's route", map[string][]string{
 				"transit-a": {"203.0.113.20/32 discards 65535:666 rt:64510:666 64510:1:666 med 0"},
 			})
 		})

@@ -21,7 +21,7 @@ import (
 )
 
 // ipv6Twin maps an IPv4 prefix into 2001:db8::/96, so that a test can repeat an IPv4 case for IPv6.
-func in6(prefix string) string {
+func ipv6Twin(prefix string) string {
 	p := netip.MustParsePrefix(prefix)
 	octets := netip.MustParseAddr("2001:db8::").As16()
 	copy(octets[12:], p.Addr().AsSlice())
@@ -53,8 +53,8 @@ func upstreamEdge(t *testing.T) setup.Config {
 			DiscardIPv4: address("192.0.2.66"), DiscardIPv6: address("100::1"),
 		},
 		MaxPrefix: 100, NodeASN: 65010, Nodes: []setup.Node{{Name: "n1", Address: address("127.0.0.1")}},
-		Official:  []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24"), netip.MustParsePrefix(in6("203.0.113.0/24"))},
-		Protected: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/30"), netip.MustParsePrefix(in6("203.0.113.0/30"))},
+		Official:  []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24"), netip.MustParsePrefix(ipv6Twin("203.0.113.0/24"))},
+		Protected: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/30"), netip.MustParsePrefix(ipv6Twin("203.0.113.0/30"))},
 		Upstreams: []setup.Upstream{
 			{Name: "transit-a", ASN: 64510, Services: transitA},
 			{Name: "transit-b", ASN: 64520, Services: []setup.Service{{Name: "transit-b", Tag: c("65010:1:9003"), Communities: []community.Community{c("64520:666")}}}},
@@ -190,7 +190,7 @@ protocol bgp n1 { local 127.0.0.11 port 1790 as 65010; neighbor 127.0.0.1 as 650
 
 // checkNoLeak checks that an edge router without the printed policy exports an ordinary route to
 // all neighbours, but not a blackhole request, which carries NO_EXPORT.
-func leaksNothing(t *testing.T, node announcer, heard hearers) {
+func checkNoLeak(t *testing.T, node announcer, heard neighbourTables) {
 	t.Helper()
 	node.route("add", "203.0.113.20/32", "65010:9001,no-export")
 	node.route("add", "203.0.113.128/25", "65010:1") // an ordinary route
@@ -212,18 +212,18 @@ func leaksNothing(t *testing.T, node announcer, heard hearers) {
 // checkExportPolicy announces valid and invalid blackhole requests to an edge router with the
 // printed policy. Each provider must receive only its valid requests, with its own communities, and
 // the peer must receive nothing. If both is set, it tests IPv6 as well as IPv4.
-func passesOn(t *testing.T, node announcer, heard hearers, both bool) {
+func checkExportPolicy(t *testing.T, node announcer, heard neighbourTables, both bool) {
 	t.Helper()
 	route := func(do, prefix, communities string) {
 		node.route(do, prefix, communities)
 		if both {
-			node.route(do, in6(prefix), communities)
+			node.route(do, ipv6Twin(prefix), communities)
 		}
 	}
 	hears := func(routes ...string) []string {
 		for _, r := range routes {
 			if prefix, rest, _ := strings.Cut(r, " "); both {
-				routes = append(routes, in6(prefix)+" "+rest)
+				routes = append(routes, ipv6Twin(prefix)+" "+rest)
 			}
 		}
 		slices.Sort(routes)
@@ -245,22 +245,22 @@ func passesOn(t *testing.T, node announcer, heard hearers, both bool) {
 	a := " discards 65535:666 rt:64510:666 64510:1:666 med 0"
 	one, three := "203.0.113.22/32 forwards 64510:123 med 0", "203.0.113.23/32 forwards 64510:123 64510:389 64510:11211 med 0"
 	b := hears("203.0.113.21/32 discards 64520:666 med 0")
-	heard.see(t, "each provider has its routes with its own communities, and the peer has none", map[string][]string{
+	heard.waitRoutes(t, "each provider has its routes with its own communities, and the peer has none", map[string][]string{
 		"transit-a": hears("203.0.113.20/32"+a, "203.0.113.21/32"+a, one, three), "transit-b": b,
 	})
 	route("del", "203.0.113.20/32", "")
-	heard.see(t, "the withdrawal reaches the provider", map[string][]string{"transit-a": hears("203.0.113.21/32"+a, one, three), "transit-b": b})
+	heard.waitRoutes(t, "the withdrawal reaches the provider", map[string][]string{"transit-a": hears("203.0.113.21/32"+a, one, three), "transit-b": b})
 }
 
 // fillExportMaps performs the manual step of replacing the placeholders with the route-map names of
 // frrOperator.
-func exports(text string) string {
+func fillExportMaps(text string) string {
 	return strings.NewReplacer("<EXPORT-TO-TRANSIT-A>", "to-transit-a", "<EXPORT-TO-TRANSIT-B>", "to-transit-b", "<EXPORT-TO-OTHERS>", "to-peer").Replace(text)
 }
 
 // enableClasses performs the manual step that enables packet classes: it uncomments the route-map
 // lines at the end of the printed configuration.
-func enable(t *testing.T, text string) string {
+func enableClasses(t *testing.T, text string) string {
 	t.Helper()
 	const first = "route-map"
 	before, lines, ok := strings.Cut(text, "\n! "+first)
@@ -273,7 +273,7 @@ func enable(t *testing.T, text string) string {
 
 // removeShutdown performs the last manual step: it removes shut, the statement that keeps the
 // session with the nodes down.
-func sessionUp(t *testing.T, text, shut string) string {
+func removeShutdown(t *testing.T, text, shut string) string {
 	t.Helper()
 	before, after, ok := strings.Cut(text, shut)
 	if !ok {
@@ -289,10 +289,10 @@ func sessionUp(t *testing.T, text, shut string) string {
 // official.
 //
 //suite:slow
-func TestUpstreamFRR(t *testing.T) {
+func TestUpstreamExportPolicyOnFRR(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	address := netip.MustParseAddr
 	if _, err := l.StartFRRWith(ctx, frrOperator+bareFRR, 65010, address("127.0.0.11"), address("127.0.0.12"), address("127.0.0.13")); err != nil {
@@ -301,8 +301,8 @@ func TestUpstreamFRR(t *testing.T) {
 	if _, err := l.StartBIRDWith(ctx, birdNeighbours, 64510, address("127.0.0.21")); err != nil {
 		t.Fatal(err)
 	}
-	node, heard := startAnnouncer(ctx, t, l, "127.0.0.11"), heardByBIRD(l)
-	leaksNothing(t, node, heard)
+	node, heard := startAnnouncer(ctx, t, l, "127.0.0.11"), birdTables(l)
+	checkNoLeak(t, node, heard)
 
 	vtysh := func(ctx context.Context, args ...string) string {
 		r, err := l.Run(ctx, nil, append([]string{"vtysh", "--vty_socket", filepath.Join(l.Dir(), "frr")}, args...)...)
@@ -316,31 +316,31 @@ func TestUpstreamFRR(t *testing.T) {
 	a, b := &older.Upstreams[0].Services[0], &older.Upstreams[1].Services[0]
 	a.Tag, b.Tag = b.Tag, a.Tag
 	text, _ := setup.Print(setup.FRR, older)
-	vtysh(ctx, "-f", writeFile(t, l, "printed.conf", "router bgp 65010\n no neighbor 127.0.0.1\nexit\n"+exports(text)))
+	vtysh(ctx, "-f", writeFile(t, l, "printed.conf", "router bgp 65010\n no neighbor 127.0.0.1\nexit\n"+fillExportMaps(text)))
 	eventually(t, "the session is shut down", func(ctx context.Context) error {
 		if out := vtysh(ctx, "-d", "bgpd", "-c", "show bgp summary"); !strings.Contains(out, "Idle (Admin)") {
 			return errors.New(out)
 		}
 		return nil
 	})
-	heard.see(t, "no neighbour has a route from the node", map[string][]string{})
+	heard.waitRoutes(t, "no neighbour has a route from the node", map[string][]string{})
 
 	text, _ = setup.Print(setup.FRR, upstreamEdge(t))
-	text = exports(enable(t, text)) + "router bgp 65010\n no neighbor tidegate-edge shutdown\nexit\n"
+	text = fillExportMaps(enableClasses(t, text)) + "router bgp 65010\n no neighbor tidegate-edge shutdown\nexit\n"
 	vtysh(ctx, "-f", writeFile(t, l, "upstream.conf", text))
-	passesOn(t, node, heard, true)
+	checkExportPolicy(t, node, heard, true)
 
 	before := withdrawnFromBIRD(ctx, t, l)
 	smaller := upstreamEdge(t) // its prefix lists are shorter, and no old entry may remain
-	smaller.Official, smaller.Protected = []netip.Prefix{netip.MustParsePrefix("203.0.113.20/31"), netip.MustParsePrefix(in6("203.0.113.20/31"))}, nil
+	smaller.Official, smaller.Protected = []netip.Prefix{netip.MustParsePrefix("203.0.113.20/31"), netip.MustParsePrefix(ipv6Twin("203.0.113.20/31"))}, nil
 	text, _ = setup.Print(setup.FRR, smaller)
-	text = sessionUp(t, exports(enable(t, text)), " neighbor tidegate-edge shutdown\n")
+	text = removeShutdown(t, fillExportMaps(enableClasses(t, text)), " neighbor tidegate-edge shutdown\n")
 	vtysh(ctx, "-f", writeFile(t, l, "again.conf", text))
 	const toA, toB = " discards 65535:666 rt:64510:666 64510:1:666 med 0", " discards 64520:666 med 0"
-	one, six := "203.0.113.21/32", in6("203.0.113.21/32")
-	heard.see(t, "routes that are no longer official are withdrawn", map[string][]string{"transit-a": {six + toA, one + toA}, "transit-b": {six + toB, one + toB}})
+	one, six := "203.0.113.21/32", ipv6Twin("203.0.113.21/32")
+	heard.waitRoutes(t, "routes that are no longer official are withdrawn", map[string][]string{"transit-a": {six + toA, one + toA}, "transit-b": {six + toB, one + toB}})
 	node.route("add", "203.0.113.20/32", "65010:9001,no-export")
-	heard.see(t, "the next route arrives", map[string][]string{"transit-a": {six + toA, "203.0.113.20/32" + toA, one + toA}, "transit-b": {six + toB, one + toB}})
+	heard.waitRoutes(t, "the next route arrives", map[string][]string{"transit-a": {six + toA, "203.0.113.20/32" + toA, one + toA}, "transit-b": {six + toB, one + toB}})
 	after := withdrawnFromBIRD(ctx, t, l)
 	if a, b := after["transit_a"]-before["transit_a"], after["transit_b"]-before["transit_b"]; a != 4 || b != 0 {
 		t.Errorf("transit-a received %d withdrawals and transit-b %d, want 4 (the routes that are no longer official) and 0", a, b)
@@ -352,10 +352,10 @@ func TestUpstreamFRR(t *testing.T) {
 // blackhole routes that BIRD installs in the kernel.
 //
 //suite:slow
-func TestUpstreamBIRD(t *testing.T) {
+func TestUpstreamExportPolicyOnBIRD(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	address := netip.MustParseAddr
 	if _, err := l.StartFRRWith(ctx, frrNeighbours, 64510, address("127.0.0.21"), address("127.0.0.22"), address("127.0.0.23")); err != nil {
@@ -364,8 +364,8 @@ func TestUpstreamBIRD(t *testing.T) {
 	if _, err := l.StartBIRDWith(ctx, fmt.Sprintf(birdOperator, "", "", "", "")+bareBIRD, 65010, address("127.0.0.11")); err != nil {
 		t.Fatal(err)
 	}
-	node, heard := startAnnouncer(ctx, t, l, "127.0.0.11"), heardByFRR(l)
-	leaksNothing(t, node, heard)
+	node, heard := startAnnouncer(ctx, t, l, "127.0.0.11"), frrTables(l)
+	checkNoLeak(t, node, heard)
 
 	birdc := func(ctx context.Context, command string) string {
 		r, err := l.Run(ctx, nil, "birdc", "-s", filepath.Join(l.Dir(), "bird.ctl"), command)
@@ -388,16 +388,16 @@ func TestUpstreamBIRD(t *testing.T) {
 		}
 		return nil
 	})
-	heard.see(t, "no neighbour has a route from the node", map[string][]string{})
+	heard.waitRoutes(t, "no neighbour has a route from the node", map[string][]string{})
 
-	text = sessionUp(t, text, "disabled yes;")
+	text = removeShutdown(t, text, "disabled yes;")
 	// Enable the packet classes, which the kernel filter below excludes.
 	text = strings.ReplaceAll(text, "\n#   if", "\n  if")
 	text += fmt.Sprintf(birdOperator, "if tidegate_edge_not_installed() then reject;", "tidegate_edge_to_transit_a();", "tidegate_edge_to_transit_b();", "tidegate_edge_reject();")
 	configure(text)
-	passesOn(t, node, heard, true)
+	checkExportPolicy(t, node, heard, true)
 	eventually(t, "the edge router discards the blackholed addresses, but not those with a packet class", func(ctx context.Context) error {
-		for family, want := range map[string]string{"-4": "203.0.113.21", "-6": strings.TrimSuffix(in6("203.0.113.21/32"), "/128")} {
+		for family, want := range map[string]string{"-4": "203.0.113.21", "-6": strings.TrimSuffix(ipv6Twin("203.0.113.21/32"), "/128")} {
 			r, err := l.Run(ctx, nil, "ip", family, "route", "show", "type", "blackhole")
 			if err != nil {
 				return err
@@ -424,10 +424,10 @@ const gobgpOperator = `
 // blackhole requests with the printed configuration, which needs no manual steps.
 //
 //suite:slow
-func TestUpstreamGoBGP(t *testing.T) {
+func TestUpstreamExportPolicyOnGoBGP(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	c := upstreamEdge(t)
 	for i := range c.Upstreams {
@@ -444,7 +444,7 @@ func TestUpstreamGoBGP(t *testing.T) {
 	if _, err := l.StartBIRDWith(ctx, birdNeighbours, 64510, netip.MustParseAddr("127.0.0.21")); err != nil {
 		t.Fatal(err)
 	}
-	passesOn(t, startAnnouncer(ctx, t, l, "127.0.0.11"), heardByBIRD(l), false)
+	checkExportPolicy(t, startAnnouncer(ctx, t, l, "127.0.0.11"), birdTables(l), false)
 }
 
 // startSpeaker starts tidegate's own speaker, connected to the edge router from the address node.
@@ -514,16 +514,16 @@ func upstreamRoute(t *testing.T, prefix string, notAfter wanted.Instant, upstrea
 // expire or are withdrawn.
 //
 //suite:slow
-func TestUpstreamSpeaker(t *testing.T) {
+func TestUpstreamRoutesOfSpeakerReachProviders(t *testing.T) {
 	routers.Require(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	address := netip.MustParseAddr
 	node := address("127.0.0.1")
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	edge := upstreamEdge(t)
 	text, _ := setup.Print(setup.FRR, edge)
-	text = exports(enable(t, sessionUp(t, text, " neighbor tidegate-edge shutdown\n")))
+	text = fillExportMaps(enableClasses(t, removeShutdown(t, text, " neighbor tidegate-edge shutdown\n")))
 	if _, err := l.StartFRRWith(ctx, frrOperator+text, 65010, address("127.0.0.11"), address("127.0.0.12"), address("127.0.0.13")); err != nil {
 		t.Fatal(err)
 	}
@@ -534,17 +534,17 @@ func TestUpstreamSpeaker(t *testing.T) {
 	route := func(prefix string, notAfter wanted.Instant, upstreams ...string) *wanted.Route {
 		return upstreamRoute(t, prefix, notAfter, upstreams...)
 	}
-	heard := heardByBIRD(l)
+	heard := birdTables(l)
 	const a, b = " discards 65535:666 rt:64510:666 64510:1:666 med 0", " discards 64520:666 med 0"
 	one := route("203.0.113.20/32", 1<<62, "transit-a")
-	six := in6("203.0.113.20/32")
+	six := ipv6Twin("203.0.113.20/32")
 	announce(one, route(six, 1<<62, "transit-a"), route("203.0.113.21/32", 1<<62, "transit-a", "transit-b"), route("203.0.113.22/32", 1<<62, "transit-a/123"))
-	heard.see(t, "each provider has its routes", map[string][]string{
+	heard.waitRoutes(t, "each provider has its routes", map[string][]string{
 		"transit-a": {six + a, "203.0.113.20/32" + a, "203.0.113.21/32" + a, "203.0.113.22/32 forwards 64510:123 med 0"}, "transit-b": {"203.0.113.21/32" + b},
 	})
 	// The request to transit-a ends now, and the one to transit-b in 2 s.
 	announce(one, route("203.0.113.21/32", now()+wanted.Instant(2*time.Second), "transit-b"))
-	heard.see(t, "only the unexpired route remains", map[string][]string{"transit-a": {"203.0.113.20/32" + a}})
+	heard.waitRoutes(t, "only the unexpired route remains", map[string][]string{"transit-a": {"203.0.113.20/32" + a}})
 	announce()
-	heard.see(t, "all routes are withdrawn", map[string][]string{})
+	heard.waitRoutes(t, "all routes are withdrawn", map[string][]string{})
 }

@@ -23,7 +23,7 @@ import (
 
 // upstreamDocuments defines two providers, an edge router that exports to them, and a witness
 // router that records the nodes' announcements. The second provider accepts only 25 routes.
-const askRouters = `
+const upstreamDocuments = `
 ---
 kind: Router
 name: edge1-upstream
@@ -65,7 +65,7 @@ max_routes: 25
 
 // edgeOperatorConfig is the operator's addition to the output of `tidegate router setup`: the
 // sessions with the providers, and the filter calls that the output asks for.
-const askEdge = `
+const edgeOperatorConfig = `
 filter to_a { tidegate_edge1_upstream_to_transit_a(); accept; }
 filter to_b { tidegate_edge1_upstream_to_transit_b(); accept; }
 template bgp provider { strict bind on; multihop; connect delay time 1; connect retry time 1; error wait time 1, 5; }
@@ -84,7 +84,7 @@ protocol bgp b from provider {
 // providersConfig configures BIRD as both providers. They accept every route, so that wrong ones
 // are visible. BIRD allows only one session per neighbour address, so the edge router uses two
 // addresses.
-const askProviders = `router id 127.0.0.21;
+const providersConfig = `router id 127.0.0.21;
 protocol device {}
 ipv4 table a4; ipv6 table a6; ipv4 table b4; ipv6 table b6;
 template bgp customer { strict bind on; passive on; multihop; error wait time 1, 5; }
@@ -101,7 +101,7 @@ protocol bgp b from customer {
 `
 
 // acceptedRequest is the model's record of an accepted blackhole request.
-type asked struct {
+type acceptedRequest struct {
 	addresses []netip.Addr
 	providers []string
 	until     time.Time
@@ -109,18 +109,18 @@ type asked struct {
 
 // propagationSlack is the tolerance around a request's expiry, within which a provider on a busy
 // machine may or may not have the route.
-const askSlack = 2 * time.Second
+const propagationSlack = 2 * time.Second
 
 // maxWithdrawDelay is the time after a request's end from which its route fails the test
 // immediately.
-const goneWithin = 5 * time.Second
+const maxWithdrawDelay = 5 * time.Second
 
 // provider holds the test's own expectations for a provider, independent of tidegate's output.
 type provider struct {
 	name, tables string
 	communities  string // as BIRD shows them
 	tag          uint32 // the community that marks the nodes' routes for this provider
-	most         int
+	maxRoutes    int
 }
 
 func providers() []provider {
@@ -129,14 +129,14 @@ func providers() []provider {
 
 // upstreamModel sends random blackhole requests to a cluster, and tracks which routes the two
 // providers should have.
-type asking struct {
+type upstreamModel struct {
 	*cluster
 	r        *rand.Rand
 	operator *client.Client
-	live     map[string]*asked
+	live     map[string]*acceptedRequest
 	links    []netip.Prefix // the links that the test has added
-	answers  map[string]int
-	orders   int
+	outcomes map[string]int
+	requests int
 }
 
 // TestProviderHearsNothingWrong sends 1,000 random upstream blackhole requests, extensions and
@@ -148,15 +148,15 @@ type asking struct {
 //suite:slow
 func TestProviderHearsNothingWrong(t *testing.T) {
 	c := newCluster(t)
-	a := &asking{cluster: c, r: rand.New(rand.NewPCG(9, 20261221)), live: map[string]*asked{}, answers: map[string]int{}}
+	a := &upstreamModel{cluster: c, r: rand.New(rand.NewPCG(9, 20261221)), live: map[string]*acceptedRequest{}, outcomes: map[string]int{}}
 	c.startNodes("in-process")
 	admin := c.as("admin")
-	admin.ok("apply", "-f", c.write("inventory.yaml", inventory+askRouters), "--reason", "first inventory")
-	printed := sessionUp(t, admin.ok("router", "setup", "edge1-upstream", "--format", "bird"), "disabled yes;")
-	a.startRouters("router id 127.0.0.12;\nprotocol device {}\n" + printed + askEdge)
+	admin.mustRun("apply", "-f", c.write("inventory.yaml", inventory+upstreamDocuments), "--reason", "first inventory")
+	printed := removeShutdown(t, admin.mustRun("router", "setup", "edge1-upstream", "--format", "bird"), "disabled yes;")
+	a.startRouters("router id 127.0.0.12;\nprotocol device {}\n" + printed + edgeOperatorConfig)
 	var err error
 	a.operator, err = client.New(client.Config{
-		Servers: []string{c.members[0].api, c.members[1].api, c.members[2].api}, TLSDir: filepath.Join(c.lab.Dir(), "operator"), Patience: patience, Dial: c.lab.Namespace().Dial,
+		Servers: []string{c.members[0].api, c.members[1].api, c.members[2].api}, TLSDir: filepath.Join(c.lab.Dir(), "operator"), Patience: waitTimeout, Dial: c.lab.Namespace().Dial,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -172,41 +172,41 @@ func TestProviderHearsNothingWrong(t *testing.T) {
 			a.protectOne()
 		}
 		for range orders {
-			a.order(10*time.Second, time.Hour)
-			a.look()
+			a.randomRequest(10*time.Second, time.Hour)
+			a.checkInvariants()
 		}
-		a.judge(fmt.Sprintf("batch %d", i+1))
+		a.waitConverged(fmt.Sprintf("batch %d", i+1))
 	}
-	t.Logf("answers: %v", a.answers)
+	t.Logf("answers: %v", a.outcomes)
 	for _, code := range []string{"mitigated", "already active", "refused", "withdrawn", "extended"} {
-		if a.answers[code] < 10 {
-			t.Errorf("%d requests had the outcome %q, want at least 10 for meaningful coverage", a.answers[code], code)
+		if a.outcomes[code] < 10 {
+			t.Errorf("%d requests had the outcome %q, want at least 10 for meaningful coverage", a.outcomes[code], code)
 		}
 	}
 
 	// Leave only short-lived requests. They must expire on their own, because one node of three has
 	// no quorum to withdraw them.
-	admin.ok("mitigation", "withdraw-all", "--reason", "the last ones live shortly")
+	admin.mustRun("mitigation", "withdraw-all", "--reason", "the last ones live shortly")
 	for _, order := range a.live {
 		order.until = time.Now()
 	}
 	for range orders {
-		a.order(15*time.Second, 25*time.Second)
-		a.look()
+		a.randomRequest(15*time.Second, 25*time.Second)
+		a.checkInvariants()
 	}
-	a.judge("the last requests")
+	a.waitConverged("the last requests")
 	leader := c.leader()
 	survivor := remaining(c.members, leader)[0]
 	for _, m := range remaining(c.members, survivor) {
 		m.process.Kill()
 	}
-	a.judge("with one node left")
+	a.waitConverged("with one node left")
 	if len(a.expected(providers()[0], time.Now())) == 0 {
 		t.Error("no request for transit-a is active after the kills, want at least one to observe its expiry")
 	}
 	eventually(t, "all routes have expired", func(context.Context) error {
 		for _, p := range providers() {
-			if got := slices.Concat(a.heard(p), a.announced(p)); len(got) > 0 {
+			if got := slices.Concat(a.providerRoutes(p), a.announced(p)); len(got) > 0 {
 				return fmt.Errorf("%s has %v, want no route", p.name, got)
 			}
 		}
@@ -216,9 +216,9 @@ func TestProviderHearsNothingWrong(t *testing.T) {
 
 // startRouters starts the edge router with the configuration edge, the providers and the witness
 // router.
-func (a *asking) startRouters(edge string) {
+func (a *upstreamModel) startRouters(edge string) {
 	a.t.Helper()
-	for name, text := range map[string]string{"edge": edge, "providers": askProviders} {
+	for name, text := range map[string]string{"edge": edge, "providers": providersConfig} {
 		if _, err := a.lab.Start(name, "bird", "-f", "-c", a.write(name+".conf", text), "-s", filepath.Join(a.lab.Dir(), name+".ctl")); err != nil {
 			a.t.Fatal(err)
 		}
@@ -245,9 +245,9 @@ func (a *asking) startRouters(edge string) {
 
 // randomRequest sends one random request. Most start a blackhole, and the others withdraw or extend
 // an active one.
-func (a *asking) order(shortest, longest time.Duration) {
+func (a *upstreamModel) randomRequest(shortest, longest time.Duration) {
 	a.t.Helper()
-	ctx, cancel := context.WithTimeout(a.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(a.t.Context(), waitTimeout)
 	defer cancel()
 	life := shortest + time.Duration(a.r.Int64N(int64(longest-shortest)))
 	if a.r.IntN(4) == 0 { // a quarter get the longest lifetime, and the others a short one
@@ -255,10 +255,10 @@ func (a *asking) order(shortest, longest time.Duration) {
 	} else {
 		life = min(life, shortest+10*time.Second)
 	}
-	a.orders++
-	request, id := fmt.Sprint("order-", a.orders), ""
+	a.requests++
+	request, id := fmt.Sprint("order-", a.requests), ""
 	for _, one := range slices.Sorted(maps.Keys(a.live)) {
-		if a.live[one].until.After(time.Now().Add(askSlack)) && a.r.IntN(4) == 0 {
+		if a.live[one].until.After(time.Now().Add(propagationSlack)) && a.r.IntN(4) == 0 {
 			id = one
 		}
 	}
@@ -268,22 +268,22 @@ func (a *asking) order(shortest, longest time.Duration) {
 			a.t.Fatalf("cannot withdraw %s: %v", id, err)
 		}
 		a.live[id].until = time.Now()
-		a.answers["withdrawn"]++
+		a.outcomes["withdrawn"]++
 	case n == 1 && id != "":
 		r, err := a.operator.Mitigations.Extend(ctx, &pb.ExtendRequest{Id: id, Lifetime: durationpb.New(life), Reason: "test", RequestId: request})
 		if err != nil {
 			a.t.Fatalf("cannot extend %s: %v", id, err)
 		}
 		a.live[id].until = r.GetMitigation().GetExpires().AsTime()
-		a.answers["extended"]++
+		a.outcomes["extended"]++
 	default:
-		a.ask(ctx, request, life)
+		a.requestBlackhole(ctx, request, life)
 	}
 }
 
 // requestBlackhole asks one provider, both providers or an unknown provider to discard a random
 // target, and records the outcome.
-func (a *asking) ask(ctx context.Context, request string, life time.Duration) {
+func (a *upstreamModel) requestBlackhole(ctx context.Context, request string, life time.Duration) {
 	a.t.Helper()
 	target := a.target()
 	from := [][]string{{"transit-a"}, {"transit-a"}, {"transit-b"}, {"transit-a", "transit-b"}, {"transit-z"}}[a.r.IntN(5)]
@@ -294,12 +294,12 @@ func (a *asking) ask(ctx context.Context, request string, life time.Duration) {
 	case err != nil && ctx.Err() != nil:
 		a.t.Fatalf("Start timed out: %v", err)
 	case err != nil:
-		a.answers["refused"]++
+		a.outcomes["refused"]++
 	case r.GetVerdict().GetKind() == pb.VerdictKind_VERDICT_KIND_MITIGATED:
-		a.answers["mitigated"]++
-		a.live[r.GetMitigation().GetId()] = &asked{addresses: a.permitted(target), providers: from, until: r.GetMitigation().GetExpires().AsTime()}
+		a.outcomes["mitigated"]++
+		a.live[r.GetMitigation().GetId()] = &acceptedRequest{addresses: a.permitted(target), providers: from, until: r.GetMitigation().GetExpires().AsTime()}
 	case r.GetVerdict().GetKind() == pb.VerdictKind_VERDICT_KIND_MERGED:
-		a.answers["already active"]++
+		a.outcomes["already active"]++
 	default:
 		a.t.Errorf("Start(%s) returned the verdict %v, want mitigated or merged", target, r.GetVerdict())
 	}
@@ -307,7 +307,7 @@ func (a *asking) ask(ctx context.Context, request string, life time.Duration) {
 
 // target returns a random target. Most are customer addresses, and the others are partly or wholly
 // forbidden.
-func (a *asking) target() netip.Prefix {
+func (a *upstreamModel) target() netip.Prefix {
 	host := func(text string, among int) netip.Prefix {
 		at := netip.MustParseAddr(text)
 		for range a.r.IntN(among) {
@@ -338,16 +338,16 @@ func (a *asking) target() netip.Prefix {
 
 // official reports whether at is in an official prefix. Its list, like that of protected, is copied
 // by hand from inventory.
-func (a *asking) official(at netip.Addr) bool {
+func (a *upstreamModel) official(at netip.Addr) bool {
 	return slices.ContainsFunc([]string{"203.0.113.0/24", "2001:db8:a::/48", "192.0.2.0/25", "2001:db8:c::/48"}, func(p string) bool { return netip.MustParsePrefix(p).Contains(at) })
 }
 
-func (a *asking) protected(at netip.Addr) bool {
+func (a *upstreamModel) protected(at netip.Addr) bool {
 	return slices.ContainsFunc([]string{"203.0.113.4/30", "198.51.100.0/24", "2001:db8:a:ffff::/127", "192.0.2.128/25", "2001:db8:ffff::/48"}, func(p string) bool { return netip.MustParsePrefix(p).Contains(at) })
 }
 
 // permitted returns the addresses of target that may be blackholed at a provider.
-func (a *asking) permitted(target netip.Prefix) (out []netip.Addr) {
+func (a *upstreamModel) permitted(target netip.Prefix) (out []netip.Addr) {
 	for at := target.Addr(); target.Contains(at); at = at.Next() {
 		if a.official(at) && !a.protected(at) {
 			out = append(out, at)
@@ -357,9 +357,9 @@ func (a *asking) permitted(target netip.Prefix) (out []netip.Addr) {
 }
 
 // protectOne adds a link on an address that is currently blackholed at the first provider.
-func (a *asking) protectOne() {
+func (a *upstreamModel) protectOne() {
 	a.t.Helper()
-	for at := range a.expected(providers()[0], time.Now().Add(askSlack)) {
+	for at := range a.expected(providers()[0], time.Now().Add(propagationSlack)) {
 		if at.Is4() && !netip.MustParsePrefix("203.0.113.64/27").Contains(at) {
 			// That prefix belongs to another customer.
 			a.links = append(a.links, netip.PrefixFrom(at, 32))
@@ -370,7 +370,7 @@ func (a *asking) protectOne() {
 	for _, p := range a.links {
 		fmt.Fprintf(&links, "  - {prefix: %s}\n", p)
 	}
-	a.as("admin").ok("apply", "-f", a.write("inventory.yaml", strings.Replace(inventory, "links:\n", "links:\n"+links.String(), 1)), "--reason", "another link")
+	a.as("admin").mustRun("apply", "-f", a.write("inventory.yaml", strings.Replace(inventory, "links:\n", "links:\n"+links.String(), 1)), "--reason", "another link")
 	for _, order := range a.live {
 		if !slices.ContainsFunc(order.addresses, func(at netip.Addr) bool { return !a.linked(at) }) && order.until.After(time.Now()) {
 			order.until = time.Now() // all addresses of the request are now links
@@ -379,12 +379,12 @@ func (a *asking) protectOne() {
 }
 
 // linked reports whether a link was added for the address.
-func (a *asking) linked(at netip.Addr) bool {
+func (a *upstreamModel) linked(at netip.Addr) bool {
 	return slices.ContainsFunc(a.links, func(l netip.Prefix) bool { return l.Contains(at) })
 }
 
 // expected returns the addresses that should be blackholed at p at the given time.
-func (a *asking) expected(p provider, at time.Time) map[netip.Addr]bool {
+func (a *upstreamModel) expected(p provider, at time.Time) map[netip.Addr]bool {
 	out := map[netip.Addr]bool{}
 	for _, order := range a.live {
 		if !slices.Contains(order.providers, p.name) || !order.until.After(at) {
@@ -401,25 +401,25 @@ func (a *asking) expected(p provider, at time.Time) map[netip.Addr]bool {
 
 // checkInvariants applies check to each provider's current routes, and to the witness router's
 // routes for that provider.
-func (a *asking) look() {
+func (a *upstreamModel) checkInvariants() {
 	a.t.Helper()
 	for _, p := range providers() {
 		now := time.Now()
-		a.check(p.name, p, a.heard(p), now)
+		a.check(p.name, p, a.providerRoutes(p), now)
 		a.check("the witness for "+p.name, p, a.announced(p), now)
 	}
 }
 
 // waitConverged waits until each provider, and the witness router for it, has exactly the accepted
 // and unexpired routes. It applies check at every poll.
-func (a *asking) judge(when string) {
+func (a *upstreamModel) waitConverged(when string) {
 	a.t.Helper()
 	for _, p := range providers() {
-		for who, routes := range map[string]func(provider) []heardRoute{p.name: a.heard, "the witness for " + p.name: a.announced} {
+		for who, routes := range map[string]func(provider) []providerRoute{p.name: a.providerRoutes, "the witness for " + p.name: a.announced} {
 			eventually(a.t, when+": "+who+" has exactly the accepted routes", func(context.Context) error {
 				before := time.Now()
 				got := a.check(who, p, routes(p), before)
-				might, must := a.expected(p, before.Add(-askSlack)), a.expected(p, time.Now().Add(askSlack))
+				might, must := a.expected(p, before.Add(-propagationSlack)), a.expected(p, time.Now().Add(propagationSlack))
 				for at := range got {
 					if !might[at] {
 						return fmt.Errorf("has a route to %s, which no active request covers", at)
@@ -438,7 +438,7 @@ func (a *asking) judge(when string) {
 
 // check fails the test for each route that p must never have, given that the routes were read at
 // the time read. It returns their addresses.
-func (a *asking) check(who string, p provider, routes []heardRoute, read time.Time) map[netip.Addr]bool {
+func (a *upstreamModel) check(who string, p provider, routes []providerRoute, read time.Time) map[netip.Addr]bool {
 	a.t.Helper()
 	out, asked := map[netip.Addr]bool{}, 0
 	for _, h := range routes {
@@ -457,28 +457,28 @@ func (a *asking) check(who string, p provider, routes []heardRoute, read time.Ti
 		switch {
 		case end.IsZero():
 			a.t.Errorf("%s has %s, want only addresses that were requested", who, at)
-		case end.Add(goneWithin).Before(read):
-			a.t.Errorf("%s still has %s %s after its request ended, want it gone within %s", who, at, read.Sub(end), goneWithin)
+		case end.Add(maxWithdrawDelay).Before(read):
+			a.t.Errorf("%s still has %s %s after its request ended, want it gone within %s", who, at, read.Sub(end), maxWithdrawDelay)
 		}
 		if !out[at] && end.After(read) { // the witness has one path from each node
 			asked++
 		}
 		out[at] = true
 	}
-	if asked > p.most {
+	if asked > p.maxRoutes {
 		// Only active routes count, because one node may still announce an ended route while
 		// another announces the next.
-		a.t.Errorf("%s has %d active routes, want at most %d, the limit of %s", who, asked, p.most, p.name)
+		a.t.Errorf("%s has %d active routes, want at most %d, the limit of %s", who, asked, p.maxRoutes, p.name)
 	}
 	return out
 }
 
 // providerRoutes returns the routes in the tables of p.
-func (a *asking) heard(p provider) []heardRoute {
+func (a *upstreamModel) providerRoutes(p provider) []providerRoute {
 	a.t.Helper()
-	var out []heardRoute
+	var out []providerRoute
 	for _, family := range []string{"4", "6"} {
-		routes, err := heardRoutes(a.birdc("providers", "show route table "+p.tables+family+" all"))
+		routes, err := parseBIRDRoutes(a.birdc("providers", "show route table "+p.tables+family+" all"))
 		if err != nil {
 			a.t.Fatal(err)
 		}
@@ -490,16 +490,16 @@ func (a *asking) heard(p provider) []heardRoute {
 // announced returns the witness router's routes that carry the tag of p. They must have NO_EXPORT
 // and no community other than tags. A route that meets this gets the communities of p, so that
 // check accepts it.
-func (a *asking) announced(p provider) []heardRoute {
+func (a *upstreamModel) announced(p provider) []providerRoute {
 	const noExport = 0xffffff01
-	var out []heardRoute
+	var out []providerRoute
 	t := a.witness.Table()
 	for _, k := range t.Keys() {
 		for _, path := range t.Paths(k) {
 			if !slices.Contains(path.Communities, p.tag) {
 				continue
 			}
-			h := heardRoute{path.Prefix, p.communities}
+			h := providerRoute{path.Prefix, p.communities}
 			for _, c := range path.Communities {
 				if c != noExport && c>>16 != nodeASN {
 					h.communities = fmt.Sprintf("%d:%d", c>>16, c&0xffff)
@@ -515,9 +515,9 @@ func (a *asking) announced(p provider) []heardRoute {
 }
 
 // birdc runs a command in the named BIRD instance and returns its output.
-func (a *asking) birdc(name, command string) string {
+func (a *upstreamModel) birdc(name, command string) string {
 	a.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	r, err := a.lab.Run(ctx, nil, "birdc", "-s", filepath.Join(a.lab.Dir(), name+".ctl"), command)
 	if err != nil || r.Code != 0 {
@@ -528,7 +528,7 @@ func (a *asking) birdc(name, command string) string {
 
 // lastEnd returns the latest end of all requests to p for the address, or the zero time if there is
 // none.
-func (a *asking) lastEnd(p provider, at netip.Addr) (end time.Time) {
+func (a *upstreamModel) lastEnd(p provider, at netip.Addr) (end time.Time) {
 	for _, order := range a.live {
 		if slices.Contains(order.providers, p.name) && slices.Contains(order.addresses, at) && order.until.After(end) {
 			end = order.until
