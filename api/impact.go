@@ -44,7 +44,10 @@ type keptImpact struct {
 // impact is what the rules of m would take of recent traffic; nil if there is no rule, or no flow store.
 func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigation) *pb.Impact {
 	store, ok := s.deps.Flows.(flow.Sampler)
-	if !ok || m == nil || len(m.Rules) == 0 || m.Phase == policy.Over {
+	if !ok || m == nil {
+		return nil
+	}
+	if len(m.Rules) == 0 || m.Phase == policy.Over {
 		return nil
 	}
 	first := s.firstReport(st, m)

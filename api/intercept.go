@@ -87,7 +87,9 @@ func (s *Server) guarded(ctx context.Context, req any, next grpc.UnaryHandler, m
 func (s *Server) StreamInterceptor(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	ctx, elsewhere := withElsewhere(ss.Context())
 	caller, err := s.auth.Authorize(ctx, info.FullMethod)
-	if asked, bad := asksConsistency(ss.Context()); err == nil && (asked || bad != nil) && !comesInParts(info.FullMethod) {
+	asked, bad := asksConsistency(ss.Context())
+	hasConsistencyHeader := asked || bad != nil
+	if err == nil && hasConsistencyHeader && !comesInParts(info.FullMethod) {
 		err = WithReason(codes.InvalidArgument, ReasonStreamed, "a stream shows changes as this node receives them: leave out "+auth.Consistency).Err()
 	}
 	if err == nil {

@@ -3,7 +3,9 @@ package api
 // HeavyJSON reports whether a text is JSON that would take too much memory once it is read, by the estimate that holds for
 // gRPC messages, or that is nested deeper than anything that is meant. It does not say whether the text is JSON.
 func HeavyJSON(text []byte) bool {
-	sum, nesting, quoted := 0, 0, false
+	sum := 0
+	nesting := 0
+	quoted := false
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
 		case quoted:

@@ -61,7 +61,9 @@ func (s *inventoryService) ListDocuments(ctx context.Context, req *pb.ListDocume
 		}
 		return out, nil
 	}
-	paged, size, octets := told || req.GetPageSize() > 0, pageSize(req.GetPageSize()), 0
+	paged := told || req.GetPageSize() > 0
+	size := pageSize(req.GetPageSize())
+	octets := 0
 	var last inventory.DocumentRef
 	search := parseSearch(req.GetSearch())
 	for _, k := range kinds {

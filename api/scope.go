@@ -525,7 +525,9 @@ func (o *owner) lookup(in *pb.LookupResponse) *pb.LookupResponse {
 		out.Text = fmt.Sprintf("The address is not in an official prefix of customer %s.", o.id)
 		return out
 	case in.GetCustomer() == string(o.id):
-		out.Customer, out.CustomerName, out.Official = in.GetCustomer(), in.GetCustomerName(), in.GetOfficial()
+		out.Customer = in.GetCustomer()
+		out.CustomerName = in.GetCustomerName()
+		out.Official = in.GetOfficial()
 		out.Text = fmt.Sprintf("The address lies in %s of customer %s.", in.GetOfficial(), o.id)
 	}
 	if !in.GetProtected() {
@@ -534,7 +536,8 @@ func (o *owner) lookup(in *pb.LookupResponse) *pb.LookupResponse {
 	out.Protected = true
 	out.Text = fmt.Sprintf("No rule ever acts on packets to the address: it is protected, and customer %s has it in %s.", o.id, in.GetOfficial())
 	if ownLink {
-		out.Link, out.LinkCustomer = &pb.Link{Prefix: in.GetLink().GetPrefix(), Pe: in.GetLink().GetPe(), Interface: in.GetLink().GetInterface(), State: in.GetLink().GetState()}, in.GetLinkCustomer()
+		out.Link = &pb.Link{Prefix: in.GetLink().GetPrefix(), Pe: in.GetLink().GetPe(), Interface: in.GetLink().GetInterface(), State: in.GetLink().GetState()}
+		out.LinkCustomer = in.GetLinkCustomer()
 		out.Text = fmt.Sprintf("No rule ever acts on packets to the address: it lies in link %s of customer %s.", in.GetLink().GetPrefix(), o.id)
 	}
 	if len(in.GetStillCarried()) > 0 {

@@ -144,7 +144,13 @@ func ofMitigation(f history.Filter, st *policy.State, id policy.MitigationID) hi
 // recordedMitigation returns a mitigation that a record names; nil if it is forgotten, or its ID was used again after a restore.
 func recordedMitigation(st *policy.State, id, customer string, ended *timestamppb.Timestamp) *policy.Mitigation {
 	m, ok := st.Mitigation((&convert.Violations{}).MitigationID("mitigation", id))
-	if !ok || string(m.Customer) != customer || ended != nil && m.Created.Sub(ended.AsTime()) > clockSlack {
+	if !ok {
+		return nil
+	}
+	// After a restore, the ID may belong to a different mitigation.
+	otherCustomer := string(m.Customer) != customer
+	createdAfterEnd := ended != nil && m.Created.Sub(ended.AsTime()) > clockSlack
+	if otherCustomer || createdAfterEnd {
 		return nil
 	}
 	return m

@@ -64,7 +64,9 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 		out.Leader = leader.ID
 	}
 	for _, n := range nodes {
-		if !known && n.leader != "" && n.term >= out.GetTerm() && n.leader != s.ctrl.Status().NodeID { // only this node has lost the leader
+		// If this node knows no leader, use the one that another node reports.
+		reportsOtherLeader := n.leader != "" && n.leader != s.ctrl.Status().NodeID
+		if !known && reportsOtherLeader && n.term >= out.GetTerm() {
 			out.Leader, out.Term = n.leader, n.term
 		}
 		node := n.node
@@ -72,7 +74,9 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 			node = &pb.Node{Voter: !slices.Contains(s.ctrl.Status().Nonvoters, n.member.ID), Detail: n.silence()}
 		}
 		// Identity and addresses are those of the members' list, whoever answers.
-		node.Id, node.RaftAddress, node.ApiAddress = n.member.ID, n.member.RaftAddress, n.member.APIAddress
+		node.Id = n.member.ID
+		node.RaftAddress = n.member.RaftAddress
+		node.ApiAddress = n.member.APIAddress
 		node.Answered = n.node != nil
 		out.Nodes = append(out.Nodes, node)
 	}
@@ -157,7 +161,9 @@ func (s *Server) local(p wanted.Part) *pb.LocalStatusResponse {
 	}
 	node.Unready = strings.Join(Unready(s.ctrl, &speaker), "; ")
 	node.Out = outProto(st.NodeID, speaker.Out)
-	node.Level, node.Joining, node.Removed = uint32(policy.LevelMax), st.Joining, st.Removed
+	node.Level = uint32(policy.LevelMax)
+	node.Joining = st.Joining
+	node.Removed = st.Removed
 	node.Asn, node.RouterId = uint32(s.cfg.ASN), addressText(s.cfg.RouterID)
 	node.BgpAddress, node.BgpAddressIpv6 = addressText(s.cfg.BGPAddress), addressText(s.cfg.BGPIPv6)
 	node.RtbhAddress, node.RtbhAddressIpv6 = addressText(s.cfg.RTBHAddress), addressText(s.cfg.RTBHIPv6)

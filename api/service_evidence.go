@@ -92,7 +92,9 @@ func prove(nodes []nodeAnswer, now time.Time) *proof {
 	for _, n := range nodes {
 		for _, r := range n.evidence {
 			age, maxAge := r.GetAge().AsDuration(), cmp.Or(r.GetMaxAge().AsDuration(), counters.MaxAge)
-			if old, ok := p.reports[r.GetRouter()]; ok && old.age <= age || age < 0 || age > maxAge {
+			old, ok := p.reports[r.GetRouter()]
+			superseded := ok && old.age <= age
+			if superseded || age < 0 || age > maxAge {
 				continue
 			}
 			rules := make(map[string]*pb.RuleEvidence, len(r.GetRules()))
@@ -126,8 +128,13 @@ func (p *proof) of(router, key string) *pb.RouterEvidence {
 		}
 		return out
 	}
-	out.State, out.Detail, out.Rates = said.GetState(), said.GetDetail(), said.GetRates()
-	out.Packets, out.Bytes, out.DiscardedPackets, out.DiscardedBytes = said.GetPackets(), said.GetBytes(), said.GetDiscardedPackets(), said.GetDiscardedBytes()
+	out.State = said.GetState()
+	out.Detail = said.GetDetail()
+	out.Rates = said.GetRates()
+	out.Packets = said.GetPackets()
+	out.Bytes = said.GetBytes()
+	out.DiscardedPackets = said.GetDiscardedPackets()
+	out.DiscardedBytes = said.GetDiscardedBytes()
 	if d := said.GetSinceHit(); d != nil {
 		out.LastHit = convert.TimeProto(reported.Add(-d.AsDuration()))
 	}
@@ -171,8 +178,10 @@ func counterSources(nodes []nodeAnswer) []*pb.CounterSource {
 	for _, n := range nodes {
 		for _, s := range n.counters {
 			old := best[s.GetRouter()]
-			if old == nil || old.GetState() == counters.Waiting && (s.GetState() != counters.Waiting || n.node.GetLeader()) ||
-				s.GetLastAnswer().AsTime().After(old.GetLastAnswer().AsTime()) {
+			preferred := s.GetState() != counters.Waiting || n.node.GetLeader()
+			replacesWaiting := old.GetState() == counters.Waiting && preferred
+			newer := s.GetLastAnswer().AsTime().After(old.GetLastAnswer().AsTime())
+			if old == nil || replacesWaiting || newer {
 				best[s.GetRouter()] = s
 			}
 		}

@@ -107,7 +107,8 @@ func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb
 			return nil, err
 		}
 		apply := applyRequest(v, req.GetDocuments(), req.GetDeletes(), req.GetPrune(), req.GetAllowRemovals())
-		apply.BreakGlass, cmd.Request = req.GetBreakGlass(), apply
+		apply.BreakGlass = req.GetBreakGlass()
+		cmd.Request = apply
 		if err := v.Err(); err != nil {
 			return nil, err
 		}
@@ -244,7 +245,9 @@ func lookupProto(st *policy.State, a netip.Addr, read *pb.ReadInfo) *pb.LookupRe
 	l := st.Lookup(a)
 	out := &pb.LookupResponse{Protected: l.Protected, Read: read}
 	if l.Customer != nil {
-		out.Customer, out.CustomerName, out.Official = string(l.Customer.ID), l.Customer.Name, l.Official.String()
+		out.Customer = string(l.Customer.ID)
+		out.CustomerName = l.Customer.Name
+		out.Official = l.Official.String()
 	}
 	if l.Protected {
 		out.Protection = convert.ExemptionProto(l.Protection)

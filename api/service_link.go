@@ -142,7 +142,8 @@ func (b *blockSum) add(l *policy.Link) {
 	if l.Finding.Stage == links.StageSending {
 		b.sends[l.Customer.ID] += l.Finding.Last.Bytes
 	}
-	b.since, b.open = max(b.since, l.Finding.Since), b.open || l.Finding.Stage != links.StageClean
+	b.since = max(b.since, l.Finding.Since)
+	b.open = b.open || l.Finding.Stage != links.StageClean
 }
 
 func (b *blockSum) proto(recorded *links.Block) *pb.LinkBlock {
@@ -190,7 +191,9 @@ func (s *linkService) ListLinks(_ context.Context, req *pb.ListLinksRequest) (*p
 	}
 	var all []*policy.Link
 	for l := range st.Links(of) {
-		if (req.GetBlock() == "" || l.Block == req.GetBlock()) && (len(req.GetUses()) == 0 || slices.Contains(req.GetUses(), useProto(l.Stage))) {
+		inBlock := req.GetBlock() == "" || l.Block == req.GetBlock()
+		hasUse := len(req.GetUses()) == 0 || slices.Contains(req.GetUses(), useProto(l.Stage))
+		if inBlock && hasUse {
 			all = append(all, l)
 		}
 	}

@@ -357,7 +357,8 @@ func (s *mitigationService) Withdraw(ctx context.Context, req *pb.WithdrawReques
 		}
 		if m := decided(s.ctrl.State(), out.Decision); m != nil && !m.NeverAnnounced() {
 			until := s.ctrl.GoneAtLatest(m)
-			resp.GoneAtLatest, resp.StillCarried = convert.TimeProto(until), s.stillCarried(ctx, s.rulesOf([]*policy.Mitigation{m}), out.Index)
+			resp.GoneAtLatest = convert.TimeProto(until)
+			resp.StillCarried = s.stillCarried(ctx, s.rulesOf([]*policy.Mitigation{m}), out.Index)
 		}
 		return resp, nil
 	})

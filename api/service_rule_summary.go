@@ -24,7 +24,8 @@ func summaries(st *policy.State, sessions []*pb.RuleOnSession) []*pb.SessionSumm
 			i--
 		}
 		if i < 0 || each[i].GetRouters()[0] != s.GetRouter() {
-			i, each = len(each), append(each, one)
+			i = len(each)
+			each = append(each, one)
 		}
 		each[i].Nodes = append(each[i].Nodes, s.GetNode())
 	}
@@ -41,7 +42,8 @@ func summaries(st *policy.State, sessions []*pb.RuleOnSession) []*pb.SessionSumm
 	}
 	for _, o := range out {
 		_, clients := st.Enforcing(o.GetRouters())
-		o.ClientCount, o.Routers = uint32(clients), o.GetRouters()[:min(len(o.GetRouters()), namedRouters)]
+		o.ClientCount = uint32(clients)
+		o.Routers = o.GetRouters()[:min(len(o.GetRouters()), namedRouters)]
 	}
 	return out
 }

@@ -57,7 +57,9 @@ func (s *memberService) WantedRoutes(ctx context.Context, req *pb.WantedRoutesRe
 	if err != nil {
 		return nil, err
 	}
-	if st := s.ctrl.Status(); !st.Serving || !st.CaughtUp || st.Differs || st.Removed != "" {
+	nodeState := s.ctrl.Status()
+	following := nodeState.Serving && nodeState.CaughtUp && !nodeState.Differs
+	if !following || nodeState.Removed != "" {
 		return nil, WithReason(codes.FailedPrecondition, ReasonStopped, "this node does not follow the cluster: ask another one").Err()
 	}
 	s.speakers.note(c.Name, withdrawn{policy.Index(req.GetRevision()), req.GetAnnounced(), s.deps.Elapsed(), req.GetUnconfirmed()})
@@ -96,7 +98,10 @@ func wantedRoutes(st *policy.State, now time.Time, req *pb.WantedRoutesRequest) 
 	for _, r := range set.Routes {
 		w := &pb.WantedRoute{Key: []byte(r.Key), Groups: r.Groups, Upstreams: r.Upstreams}
 		if off := withheld[r.Key]; len(off) == 0 || req.GetWithWithheld() {
-			w.Rule, w.Med, w.Remaining, w.Withheld = r.Rule.String(), r.MED, durationpb.New(time.Duration(r.NotAfter)), off
+			w.Rule = r.Rule.String()
+			w.Med = r.MED
+			w.Remaining = durationpb.New(time.Duration(r.NotAfter))
+			w.Withheld = off
 		}
 		out = append(out, w)
 	}

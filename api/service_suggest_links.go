@@ -61,7 +61,8 @@ func groupByLink(st *policy.State, targets []netip.Prefix) (found []attackedLink
 // harm, or that was marked as not an attack, is filtered only if the user names its link: those links are returned as skipped.
 func (s *Server) attackedLinkTargets(st *policy.State) (targets, skipped []netip.Prefix) {
 	for _, row := range s.deps.Traffic.AllRows(st, "", s.deps.Now()) {
-		mayBeLegitimate := row.Harmless || (row.Doubtful && !row.Harmful && !row.Hit)
+		doubtfulWithoutHarm := row.Doubtful && !row.Harmful && !row.Hit
+		mayBeLegitimate := row.Harmless || doubtfulWithoutHarm
 		if !row.Link.IsValid() {
 			continue
 		}

@@ -49,7 +49,9 @@ func (s *trafficService) ListAttacks(_ context.Context, req *pb.ListAttacksReque
 		}
 	}
 	for _, m := range s.deps.Traffic.Unreported(st, s.deps.Traffic.List(st, customer, now)) {
-		if (customer == "" || m.Customer == customer) && (mitigation == 0 || m.ID == mitigation) {
+		customerSelected := customer == "" || m.Customer == customer
+		mitigationSelected := mitigation == 0 || m.ID == mitigation
+		if customerSelected && mitigationSelected {
 			out.Unreported = append(out.Unreported, &pb.MitigationEffect{
 				Mitigation: convert.FormatID(m.ID), Customer: string(m.Customer), Targets: convert.PrefixText(m.Targets[:min(len(m.Targets), incident.MaxTargets)]),
 				Effect: s.deps.Traffic.Effects().OfMitigation(m.ID).Proto(),

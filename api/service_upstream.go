@@ -141,7 +141,9 @@ func (s *upstreamService) upstreams(ctx context.Context, loads []policy.LinkLoad
 			cautions = append(cautions, s.unmeasured(u.Name))
 		}
 		if known {
-			one.BitsPerSecond, one.Source, one.Reported = new(8*float64(load.Rate)), load.Source, convert.TimeProto(load.At)
+			one.BitsPerSecond = new(8 * float64(load.Rate))
+			one.Source = load.Source
+			one.Reported = convert.TimeProto(load.At)
 			one.Full = st.Fills(load)
 			if why := st.Unrelieved(load); one.GetFull() && why.Code != "" {
 				cautions = append(cautions, format.RoundRates(why.Text))

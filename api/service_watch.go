@@ -92,7 +92,8 @@ func (w *watcher) due(st *policy.State) []policy.MitigationID {
 		}
 	}
 	clear(w.ahead)
-	w.looked, w.index = true, st.Index()
+	w.looked = true
+	w.index = st.Index()
 	slices.SortFunc(out, cmp.Compare[policy.MitigationID])
 	return out
 }

@@ -121,7 +121,8 @@ func (s *sessions) receive(routers []string, family string) (up, all bool) {
 	for _, name := range routers {
 		for _, p := range s.of[name] {
 			if client.Hears(p, family) {
-				up, all = true, all || p.GetOverBudget()+p.GetRefused() == 0
+				up = true
+				all = all || p.GetOverBudget()+p.GetRefused() == 0
 			}
 		}
 	}

@@ -77,8 +77,9 @@ func (s *Server) unreached(st *policy.State, m *policy.Mitigation) string {
 		return ""
 	}
 	own, family := s.hearers.own.Load(), convert.FamilyWord(m.Family())
+	ownIsNewer := own != nil && own.asked > h.asked
 	missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		return h.receives(name, family) || own != nil && own.asked > h.asked && own.receives(name, family)
+		return h.receives(name, family) || ownIsNewer && own.receives(name, family)
 	})
 	if len(missing) == 0 {
 		return ""
@@ -109,7 +110,9 @@ func (s *Server) hearing() (*sessionReport, time.Duration) {
 		h.asks.Go(func() { s.askHearing(now) })
 	}
 	last := h.last
-	if own := h.own.Load(); own != nil && (last == nil || own.asked > last.asked) && len(s.others()) == 0 {
+	own := h.own.Load()
+	ownIsNewer := own != nil && (last == nil || own.asked > last.asked)
+	if ownIsNewer && len(s.others()) == 0 {
 		last = own // there is nobody else to ask
 	}
 	if last == nil || now-last.asked >= hearingOld {
@@ -124,5 +127,6 @@ func (s *Server) askHearing(now time.Duration) {
 	h := &s.hearers
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.last, h.asking = last, false
+	h.last = last
+	h.asking = false
 }

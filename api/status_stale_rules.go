@@ -104,7 +104,8 @@ func (s *Server) eachCarrier(ctx context.Context, rules staleRules, check func(c
 // awaitEntry polls a member until its speaker has the entry and no selected session is about to confirm it, or until ctx ends.
 func (s *Server) awaitEntry(ctx context.Context, m controller.Member, entry policy.Index, rules staleRules, selects sessionFilter) []*pb.Carrier {
 	inTransit := func(u *pb.UnconfirmedSession) bool {
-		return selects(u) && !u.GetOverdue() && policy.Index(u.GetRevision()) < entry && slices.Contains(rules.routers, u.GetRouter())
+		pending := !u.GetOverdue() && policy.Index(u.GetRevision()) < entry
+		return pending && selects(u) && slices.Contains(rules.routers, u.GetRouter())
 	}
 	last, self := nodeAnswer{member: m}, m.ID == s.ctrl.Status().NodeID
 	for pause := time.Millisecond; ; pause = min(4*pause, followAgain) {
@@ -204,7 +205,8 @@ func (s *Server) sessionCarriers(node string, sessions []*pb.UnconfirmedSession,
 		}
 		i := slices.IndexFunc(out, func(c *pb.Carrier) bool { return c.GetDetail() == detail })
 		if i < 0 {
-			i, out = len(out), append(out, &pb.Carrier{Node: node, Detail: detail})
+			i = len(out)
+			out = append(out, &pb.Carrier{Node: node, Detail: detail})
 		}
 		out[i].Routers = append(out[i].Routers, u.GetRouter())
 		out[i].Until = convert.TimeProto(maxTime(out[i].GetUntil().AsTime(), now.Add(u.GetRemaining().AsDuration())))

@@ -228,7 +228,10 @@ func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[pb.ShareT
 		return err
 	}
 	st := s.ctrl.State()
-	if leader, self, known := s.ctrl.Leader(); !self && known && leader.ID == from.Name && !update.At.IsZero() { // else it leads no more, and does not know it yet
+	// Ignore an update from a former leader that has not noticed its replacement yet.
+	leader, self, known := s.ctrl.Leader()
+	fromLeader := !self && known && leader.ID == from.Name
+	if fromLeader && !update.At.IsZero() {
 		s.deps.Traffic.Apply(st, update)
 	}
 	out := &pb.ShareTrafficResponse{}

@@ -70,7 +70,9 @@ func (u *upload) Read(p []byte) (int, error) {
 // linger reads what an HTTP/1 client still sends after an answer that states its length: most read nothing before they have
 // written all, and lose the answer if the connection is closed meanwhile.
 func linger(w http.ResponseWriter, r *http.Request, sent *upload) {
-	if r.ProtoMajor != 1 || r.ContentLength == 0 || sent.ended.Load() || r.Header.Get("Expect") != "" || w.Header().Get("Content-Length") == "" {
+	hasUnreadBody := r.ContentLength != 0 && !sent.ended.Load()
+	clientStillSends := r.ProtoMajor == 1 && hasUnreadBody && r.Header.Get("Expect") == ""
+	if !clientStillSends || w.Header().Get("Content-Length") == "" {
 		return
 	}
 	rc := http.NewResponseController(w)

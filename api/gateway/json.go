@@ -81,7 +81,8 @@ func respell(data []byte, msg proto.Message, refused error) error {
 		return nil
 	}
 	wrong, ok := errors.AsType[*strict.Error](err)
-	if !ok || wrong.Problems[0].Key == "" || strings.Contains(refused.Error(), "unknown field") || strings.Contains(refused.Error(), "duplicate field") {
+	badKey := strings.Contains(refused.Error(), "unknown field") || strings.Contains(refused.Error(), "duplicate field")
+	if !ok || wrong.Problems[0].Key == "" || badKey {
 		return refused
 	}
 	return fmt.Errorf("parsing field %q: %s", wrong.Problems[0].Key, wrong.Problems[0].Text)

@@ -398,9 +398,15 @@ func FamilyWord(f flowspec.Family) string {
 
 func safeguardsProto(x *inventory.Safeguards) *pb.Safeguards {
 	v4, v6 := uint32(x.WidestIPv4), uint32(x.WidestIPv6)
-	pieces, most, percent := uint32(x.MaxPieces), uint32(x.MaxMitigations), x.MaxRemovedLinksPercent
-	rtbh4, rtbh6, routes := uint32(x.ShortestRTBH(flowspec.IPv4)), uint32(x.ShortestRTBH(flowspec.IPv6)), uint32(x.RTBHRoutes())
-	addresses, withdrawals, removals := uint32(x.ApprovalAddresses), uint32(x.ApprovalWithdrawals), uint32(x.UnapprovedRemovals())
+	pieces := uint32(x.MaxPieces)
+	most := uint32(x.MaxMitigations)
+	percent := x.MaxRemovedLinksPercent
+	rtbh4 := uint32(x.ShortestRTBH(flowspec.IPv4))
+	rtbh6 := uint32(x.ShortestRTBH(flowspec.IPv6))
+	routes := uint32(x.RTBHRoutes())
+	addresses := uint32(x.ApprovalAddresses)
+	withdrawals := uint32(x.ApprovalWithdrawals)
+	removals := uint32(x.UnapprovedRemovals())
 	out := &pb.Safeguards{
 		Name: x.Name, WidestIpv4: &v4, WidestIpv6: &v6, MaxPieces: &pieces, MaxMitigations: &most,
 		DefaultLifetime: DurationProto(x.DefaultLifetime), MaxLifetime: DurationProto(x.MaxLifetime),

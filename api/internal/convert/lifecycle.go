@@ -73,7 +73,9 @@ func life(out *pb.Mitigation, s *policy.State, m *policy.Mitigation) {
 		out.Step, out.StepSince = uint32(m.Step)+1, TimeProto(m.StepSince)
 	}
 	next, refused := decide.NextStep(m, s)
-	out.NextStep, out.BlockedCode, out.Blocked = TimeProto(next), string(refused.Code), refused.Text
+	out.NextStep = TimeProto(next)
+	out.BlockedCode = string(refused.Code)
+	out.Blocked = refused.Text
 	if !next.IsZero() {
 		out.Next = uint32(m.Next())
 	}

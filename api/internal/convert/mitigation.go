@@ -222,7 +222,10 @@ func overriding(s *policy.State, m *policy.Mitigation, r *flowspec.Rule) policy.
 		}
 	}
 	route, ok := s.Route(m.Action.Key(r))
-	if !ok || m.ID == 0 || !slices.Contains(route.Owners, m.ID) || route.Owners[0] == m.ID || slices.Equal(route.Rule.Actions, r.Actions) {
+	if !ok || m.ID == 0 || !slices.Contains(route.Owners, m.ID) {
+		return 0
+	}
+	if route.Owners[0] == m.ID || slices.Equal(route.Rule.Actions, r.Actions) {
 		return 0
 	}
 	return route.Owners[0]

@@ -86,7 +86,8 @@ func policyProto(x *inventory.Policy) *pb.Policy {
 	if len(x.Ladder) == 0 && x.Require != inventory.RequireProposal {
 		out.Action = actionProto(x.Action)
 	}
-	out.Relax, out.Aggregate = string(x.Relax), aggregateProto(x.Aggregate)
+	out.Relax = string(x.Relax)
+	out.Aggregate = aggregateProto(x.Aggregate)
 	if x.Quiet != 0 {
 		out.Quiet = DurationProto(x.Quiet)
 	}

@@ -144,6 +144,8 @@ func aggregateProto(a inventory.Aggregate) *pb.Aggregate {
 	if a == (inventory.Aggregate{}) {
 		return nil
 	}
-	targets, v4, v6 := uint32(a.MinTargets), uint32(a.WidestIPv4), uint32(a.WidestIPv6)
+	targets := uint32(a.MinTargets)
+	v4 := uint32(a.WidestIPv4)
+	v6 := uint32(a.WidestIPv6)
 	return &pb.Aggregate{MinTargets: &targets, MinShare: &a.MinShare, WidestIpv4: &v4, WidestIpv6: &v6}
 }
