@@ -1,20 +1,27 @@
-// Package api is the gRPC border of a node: it turns requests into the domain's words and decisions into answers. It
-// owns the services (service_*.go), the mapping of errors to codes, the one-hop
-// forward to the leader, the collection of every node's status, the limits of a connection, and the gRPC server with
-// its interceptors. It decides nothing: what may be done stands in auth's role table, what is done in policy.
+// Package api implements the gRPC API of a tidegate node. It converts requests into commands for
+// the controller, and the controller's decisions into responses. It contains the services
+// (service_*.go), the mapping of errors to gRPC codes, forwarding to the leader, the collection of
+// status from all nodes, per-caller limits, and the gRPC server with its interceptors. Permissions
+// are defined by the role table of package auth, and decisions are made by package policy/decide.
 //
-// Refusals. Malformed input is INVALID_ARGUMENT with google.rpc.BadRequest and, for clients that want to point at a
-// line of a file, one tidegate.v1.FieldViolation detail per violation. A refusal of an operator's request is
-// FAILED_PRECONDITION with google.rpc.ErrorInfo{reason: code, domain: "tidegate"} and the sentence as message.
-// A refusal of a signal is a verdict, and the batch goes on.
+// A [Server] serves the API on top of a [Controller], and uses a [Dialer] to reach other nodes.
+// Package internal/node runs the Server. The REST gateway, the webhooks and the command line use
+// this package's error helpers, [DialOptions], [Invoke] and [Rehearsal].
 //
-// Forwarding. A write, a signal or a preview that reaches a follower is made once more, by the follower with its own
-// certificate, at the leader, on behalf of the caller; the leader judges the caller's role again. A call that was
-// forwarded is never forwarded again.
+// Errors: Malformed input returns INVALID_ARGUMENT with a google.rpc.BadRequest, and one
+// tidegate.v1.FieldViolation detail per violation so that clients can point to the line of a file.
+// A refused operator request normally returns FAILED_PRECONDITION, with the explanation as the
+// message and the reason code in a google.rpc.ErrorInfo of the domain "tidegate". A refused signal
+// is not an error: it gets a verdict, and the rest of its batch is still evaluated.
 //
-// Use: New(Config, Deps) is inert. Serve(ctx, listener, tls) runs the server until ctx ends; GRPC(tls) gives the
-// *grpc.Server to somebody who wants to run it. SetServing says what the health service answers. Inside is the way in
-// for the REST gateway (api/gateway), which calls what Serve runs.
+// Forwarding: A follower forwards writes, signals and previews to the leader. It authenticates with
+// its own certificate and acts on behalf of the caller, whose role the leader checks again. A call
+// is forwarded at most once.
+//
+// Usage: [New] starts nothing. [Server.Serve] runs the server until its context ends;
+// alternatively, [Server.GRPC] returns a *grpc.Server for the caller to run. [Server.SetServing]
+// sets the status of the health service. The REST gateway (api/gateway) connects to the running
+// server in-process through [Server.Inside].
 package api
 
 import (
@@ -52,70 +59,78 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Limits of what a caller may send.
+// Limits on requests and responses, and their defaults.
 const (
-	MaxMessage       = 8 << 20 // octets of one request
-	MaxBatch         = 1000    // signals of one batch
-	MaxReason        = 1000    // characters of a reason
-	MaxRequestID     = 128     // octets of a request id
-	MaxListed        = 10000   // mitigations of one List
-	defaultListed    = 1000
-	maxReplyMessage  = 64 << 20 // octets that a client of ours takes from a node, see DialOptions
+	MaxMessage    = 8 << 20 // bytes per request message
+	MaxBatch      = 1000    // signals per batch
+	MaxReason     = 1000    // characters in a reason
+	MaxRequestID  = 128     // bytes in a request ID
+	MaxListed     = 10000   // items per list response
+	defaultListed = 1000
+	// maxResponseSize is the size in bytes of the largest response that tidegate's own clients
+	// accept; see DialOptions.
+	maxReplyMessage  = 64 << 20
 	defaultStatusFor = time.Second
 )
 
-// Decider is where decisions are made. Report and Write work on the leader only and return
-// *controller.NotLeaderError elsewhere.
+// Decider evaluates signals and operator commands. Report and Write work only on the leader, and
+// return *controller.NotLeaderError on other nodes.
 type Decider interface {
 	Report(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error)
 	Write(ctx context.Context, c controller.Command) (controller.Outcome, error)
 	Preview(ctx context.Context, c controller.Command) (decide.Decision, policy.Index, error)
-	// Transfer hands leadership over to the member of that name, or to any member.
+	// Transfer transfers leadership to the named member, or to any member if to is empty.
 	Transfer(ctx context.Context, to string) error
 }
 
-// View is what a node knows.
+// View provides access to a node's replicated state, cluster membership and raft status.
 type View interface {
 	State() *policy.State
 	Updated() <-chan struct{}
 	Leader() (m controller.Member, self, known bool)
 	Members() []controller.Member
-	// Barrier returns once State is at least as new as every write that was acknowledged before, on the leader only.
+	// Barrier waits until State includes every write that was acknowledged before the call. It
+	// succeeds only on the leader.
 	Barrier(ctx context.Context) error
-	// Checkpoints are the digests of this node's last checkpoints, HeardCheckpoints takes those of another one.
+	// Checkpoints returns the state digests of this node's latest checkpoints. HeardCheckpoints
+	// records the checkpoints received from another node.
 	Checkpoints() []controller.Checkpoint
 	HeardCheckpoints(node string, theirs []controller.Checkpoint)
-	// Backup writes the node's state.
+	// Backup writes a backup of the node's state to w.
 	Backup(w io.Writer) (controller.BackupHead, error)
-	// Belongs reports whether a member's certificate of that name is one of a member.
+	// Belongs reports whether a member certificate with the given name belongs to a current member.
 	Belongs(name string) bool
 	Status() controller.Status
 }
 
-// Announcer is what a node's speaker knows.
+// Announcer reports the status of a node's BGP speaker, and the latest times by which the routes of
+// a partitioned node are withdrawn.
 type Announcer interface {
 	SpeakerStatus(routes wanted.Part) wanted.Status
 	GoneAtLatest(m *policy.Mitigation) time.Time
 	SilentAtLatest() time.Time
 }
 
-// Loads is how full the links to upstreams are. Only the leader knows: it keeps what was reported in its term.
+// Loads records and returns the load of the transit circuits to upstreams. Only the leader has this
+// data: it keeps the loads that were reported during its term.
 type Loads interface {
 	ReportLoad(l policy.LinkLoad)
 	Loads() []policy.LinkLoad
 }
 
-// Certificate is what a node knows of its own certificate; *auth.Keys is one.
+// Certificate describes the node's own TLS certificate. *auth.Keys implements it.
 type Certificate interface {
-	// Expires returns when the certificate that is used ends.
+	// Expires returns the expiry time of the certificate in use.
 	Expires() time.Time
-	// Serial returns its serial number, in hexadecimal.
+	// Serial returns the serial number of the certificate in use, in hexadecimal.
 	Serial() string
-	// Problem says why the files as they are now are not used; empty: they are.
+	// Problem returns the reason why the current certificate files are not in use, or "" if they
+	// are.
 	Problem() string
 }
 
-// Controller is what the services stand on; *controller.Controller is one.
+// Controller combines the interfaces that the services need from the node's controller.
+// *controller.Controller implements it.
 type Controller interface {
 	Decider
 	View
@@ -123,86 +138,106 @@ type Controller interface {
 	Loads
 }
 
-// Config is what the node's file says. Zero values are the defaults.
+// Config holds the API's settings, most of which come from the node's config file. Zero values
+// select the defaults.
 type Config struct {
-	Cluster  string       // as it stands in certificates; mandatory
-	Version  string       // shown by ClusterService.Status
-	ASN      flowspec.ASN // of the cluster; 0: not known, and nothing is said of what routers drop for it
-	RouterID netip.Addr   // of this node
-	// BGPAddress and BGPIPv6 are the sources of this node's sessions, the others of those for blackholes and for upstreams, all as in
-	// bgp.Config; zero when the kernel chooses.
+	// Cluster is the cluster name as it appears in certificates. It is required.
+	Cluster string
+	Version string // shown by ClusterService.Status
+	// ASN is the cluster's AS number. If it is 0 (unknown), responses omit the warnings about
+	// routers that depend on it.
+	ASN      flowspec.ASN
+	RouterID netip.Addr // this node's BGP router ID
+	// BGPAddress and BGPIPv6 are the source addresses of this node's BGP sessions. The RTBH and
+	// Upstream fields are the source addresses of blackhole and upstream sessions. All have the
+	// same meaning as in bgp.Config, and are zero if no address is configured.
 	BGPAddress, BGPIPv6, RTBHAddress, RTBHIPv6, UpstreamAddress, UpstreamIPv6 netip.Addr
-	// StatusTimeout bounds how long the other nodes may take to answer for themselves; 1 s.
+	// StatusTimeout is how long to wait for other nodes to return their status. The default is 1 s.
 	StatusTimeout time.Duration
-	// ListenEvery is how often the other nodes are asked for a sign of life; 2 s.
+	// ListenEvery is the interval between health checks of the other nodes. The default is 2 s.
 	ListenEvery time.Duration
-	// ForwardTimeout bounds a forwarded call that has no earlier deadline; 10 s, but for documents of a large network.
+	// ForwardTimeout is the timeout of a forwarded call that has no earlier deadline. The default
+	// is 10 s. A request that is sent in parts gets at least PartsTimeout.
 	ForwardTimeout time.Duration
-	// LeaderWait is how long signals wait for a leader before they are answered with Retry; 2 s, longer than most elections: a
-	// detector that is told to come again comes a second late.
+	// LeaderWait is how long signals wait for a leader before they get a Retry verdict. The default
+	// of 2 s is longer than most elections, because a detector that has to retry loses about a
+	// second.
 	LeaderWait time.Duration
-	// StopTimeout bounds how long calls in flight may take when the server stops; 3 s.
+	// StopTimeout is how long calls in flight may continue when the server stops. The default is 3
+	// s.
 	StopTimeout time.Duration
-	// MaxStreams bounds the calls in flight on one connection; 128.
+	// MaxStreams is the maximum number of concurrent calls on one connection. The default is 128.
 	MaxStreams uint32
-	// Limits bound what one principal may ask.
+	// Limits holds the rate and resource limits per principal.
 	Limits Limits
-	// NoRefinement leaves signals as reported, although there is a flow store.
+	// NoRefinement disables the refinement of signals with data from the flow store.
 	NoRefinement bool
 }
 
-// Deps are the server's neighbours.
+// Deps holds the server's dependencies. Controller and Logger are required.
 type Deps struct {
 	Controller Controller
 	Logger     *slog.Logger
-	// Dial returns a connection to another node that is kept by whoever made it; (*Dialer).Dial is one. It may be nil
-	// on a single node.
+	// Dial returns a connection to another node, as (*Dialer).Dial does. The Server does not close
+	// the connection. Dial may be nil in a single-node cluster.
 	Dial func(controller.Member) (grpc.ClientConnInterface, error)
-	// AuditFiles keeps the audit chain on this node; nil: nothing does.
+	// AuditFiles reports on this node's audit log files. It is nil if the node writes none.
 	AuditFiles AuditFiles
-	// Refused counts a call that this node refused, by who made it and the code of the refusal; nil: nobody counts.
+	// Refused is called with the caller's identity and the reason code for each call or signal that
+	// this node refuses. It may be nil.
 	Refused func(by, code string)
-	// Traffic knows the attacks that detectors report; nil: one of its own.
+	// Traffic stores the attacks that detectors report. If it is nil, New creates a store.
 	Traffic *incident.Store
-	// History has the past incidents of Traffic; nil: only those in memory are shown.
+	// History stores the past incidents of Traffic. If it is nil, only the incidents in memory are
+	// available.
 	History *history.History
-	// Scheduler runs the background queries of Flows, and must not run yet; nil: one of its own, which Serve runs.
+	// Scheduler runs the background queries against Flows, and must not be running when New is
+	// called. If it is nil, New creates a scheduler, and Serve runs it if signals are refined.
 	Scheduler *analyzer.Scheduler
-	// Collectors knows the states of collectors; nil: one of its own.
+	// Collectors tracks the states of flow collectors. If it is nil, New creates a registry.
 	Collectors *collectorhealth.Registry
-	// Probes measures customers' lines; nil: probes are off.
+	// Probes measures customers' lines. If it is nil, probing is disabled.
 	Probes *probes.Prober
-	// Counters has what routers count, on the clock Elapsed; nil: a store of its own.
+	// Counters stores the routers' rule counters, with timestamps from the Elapsed clock. If it is
+	// nil, New creates a store.
 	Counters *counters.Store
-	// Certificate is the node's own, for ClusterService.Status; nil: nothing is said of it.
+	// Certificate describes the node's own certificate for ClusterService.Status. If it is nil, the
+	// status omits the certificate.
 	Certificate Certificate
-	// Clients tracks the certificates of this node's clients; nil: nothing is said of them.
+	// Clients tracks the certificates of this node's clients. If it is nil, responses omit them.
 	Clients *certwatch.Watcher
-	// OwnQuarantined returns the rules that this node's speaker quarantined by itself, since a router does not accept them; nil: none.
+	// OwnQuarantined returns the rules that this node's speaker has quarantined locally because a
+	// router does not accept them. If it is nil, the node reports neither such rules nor canary
+	// results to the leader.
 	OwnQuarantined func() []wanted.Withheld
-	// Flows is the flow store that is asked what rules would take of real traffic; nil: there is none.
+	// Flows is the flow store, which is queried to estimate the traffic that rules would match. It
+	// is nil if the node has none.
 	Flows flow.Store
-	// FlowsProblem says why the ledger of links is not being updated, as far as this node knows; nil: nothing is known.
+	// FlowsProblem returns the reason why the link usage ledger is not being updated, or "" if this
+	// node knows of no problem. It may be nil.
 	FlowsProblem func() string
-	// LoadProblem says why neither the routers nor the store of flows tell how full the links to an upstream are; nil: nothing is known.
+	// LoadProblem returns the reason why neither the routers nor the flow store provide the load of
+	// an upstream's transit circuits. It may be nil.
 	LoadProblem func(upstream string) string
-	// Links signs people in to the pages of this node; nil: it has none.
+	// Links creates sign-in links for this node's web UI. It is nil if the node serves no web UI.
 	Links Links
-	// Letters writes letters to customers about their links; nil: this node sends no mail.
+	// Letters renders the emails to customers about their links. It is nil if this node sends no
+	// mail.
 	Letters *mail.Texts
-	// TestAlert sends a test alert to this node's receivers; nil: it has none.
+	// TestAlert sends a test alert to this node's alert receivers. It is nil if the node has none.
 	TestAlert func(ctx context.Context, severity, by string) []*pb.AlertDelivery
-	// HasAlertReceiver reports that this node sends alerts somewhere.
+	// HasAlertReceiver is true if this node has at least one alert receiver.
 	HasAlertReceiver bool
-	// Registerer takes the metrics; nil: none are registered.
+	// Registerer registers the API's metrics. If it is nil, they are not registered.
 	Registerer prometheus.Registerer
-	// Now is the wall clock, for what people read; nil: time.Now.
+	// Now returns the wall-clock time, which is used for timestamps. The default is time.Now.
 	Now func() time.Time
-	// Elapsed is a clock that never steps, for how long something took and how long ago it was; nil: since New.
+	// Elapsed is a monotonic clock, which is used for durations and ages. The default is the time
+	// since the call to New.
 	Elapsed func() time.Duration
 }
 
-// Server is the API of one node.
+// Server implements the gRPC API of one node.
 type Server struct {
 	cfg     Config
 	deps    Deps
@@ -214,30 +249,39 @@ type Server struct {
 	inside  *auth.Inside
 	limiter *limiter
 
-	turns map[string]chan struct{} // of long requests, by method
+	// largeRequestSlots holds one slot each for Plan and Apply, by method name. A large request
+	// holds its method's slot while it is processed.
+	turns map[string]chan struct{}
 
-	loads         *loadCache[pb.GetLoadResponse]
-	customerLoads *loadCache[pb.GetLoadResponse] // apart, so that customers cannot keep staff waiting
+	loads *loadCache[pb.GetLoadResponse]
+	// customerLoadCache is separate from loadCache so that customers' queries cannot delay those of
+	// staff.
+	customerLoads *loadCache[pb.GetLoadResponse]
 	lines         *loadCache[pb.ListLinesResponse]
 
 	drainOnce sync.Once
-	drained   chan struct{} // closed when streams have to end
+	drained   chan struct{} // closed when all streams must end
 
 	heard    heard
 	hearers  hearers
 	speakers speakers
 	evidence *counters.Store
 	impacts  *impacts
-	starts   *analyzer.Limiter // for signals, which wait for less
+	// collateralLimiter limits the flow store queries made for signals, which have a shorter
+	// timeout than previews.
+	starts *analyzer.Limiter
 
-	refusedMatches atomic.Pointer[map[policy.MitigationID]bool] // on the leader, as of its last look
+	// refusedMatches is true for the mitigations whose length or TCP flag matches a router refused
+	// at the leader's last check; see recordRefusedMatches.
+	refusedMatches atomic.Pointer[map[policy.MitigationID]bool]
 
 	scheduler   *analyzer.Scheduler
 	suggestions *analyzer.Limiter
-	refiner     *analyzer.Refiner // nil: signals are not refined
+	refiner     *analyzer.Refiner // nil if signals are not refined
 }
 
-// New returns the API of a node. Nothing runs yet. It fails when cfg or deps are incomplete.
+// New returns a Server that is not running yet. It returns an error if cfg.Cluster is invalid, a
+// required dependency is missing, or the metrics cannot be registered.
 func New(cfg Config, deps Deps) (*Server, error) {
 	if err := auth.CheckName(cfg.Cluster); err != nil {
 		return nil, fmt.Errorf("cannot use cluster name %q: %w", cfg.Cluster, err)

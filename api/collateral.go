@@ -17,17 +17,20 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// collateralTimeout is how long a signal waits for the flow store if it would start a mitigation of a policy with max_collateral. Without an
-// answer a second person is asked. Other signals do not wait.
+// collateralTimeout is how long a signal waits for the flow store if it would start a mitigation
+// under a policy with max_collateral. If no estimate arrives in time, the mitigation needs
+// approval. Other signals do not wait.
 const collateralTimeout = 300 * time.Millisecond
 
-// report has signals judged. Those that must wait for the flow store come last, with all further signals of their attacks.
+// reportWithCollateral submits signals to the controller and returns their verdicts in the same
+// order. Signals that need a collateral estimate from the flow store are submitted last, together
+// with all later signals of the same attacks, so that they do not delay the others.
 func (s *signalService) report(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error) {
 	if _, leads, _ := s.ctrl.Leader(); !leads || !decide.LimitsCollateral(s.ctrl.State()) {
 		return s.ctrl.Report(ctx, by, signals)
 	}
 	var now, later []int
-	waits := map[string]bool{} // by attack
+	waits := map[string]bool{} // keyed by attack ID
 	for i := range signals {
 		if id := signals[i].AttackID; waits[id] || decide.LimitsCollateralOf(s.ctrl.State(), &signals[i], s.deps.Now()) {
 			waits[id], later = true, append(later, i)
@@ -66,14 +69,17 @@ func (s *signalService) report(ctx context.Context, by policy.Principal, signals
 	return verdicts, judge(later)
 }
 
-// limited is the mitigation that a signal would start if its policy bounds how much wanted traffic the rules take; else nil.
+// mitigationNeedingEstimate returns the new mitigation that sig would request if its policy limits
+// collateral damage (max_collateral) and the mitigation would need approval without an estimate.
+// Otherwise it returns nil.
 func (s *signalService) limited(ctx context.Context, by policy.Principal, sig *attack.Signal) *policy.Mitigation {
 	st := s.ctrl.State()
 	if !decide.LimitsCollateralOf(st, sig, s.deps.Now()) {
 		return nil
 	}
 	meant := *sig
-	meant.Drill = false // it is answered with what would happen
+	// A drill's verdict only describes the outcome, so preview the signal as a real one.
+	meant.Drill = false
 	d, _, err := s.ctrl.Preview(ctx, controller.Command{By: by, Request: &decide.SignalRequest{Signal: meant}})
 	if err != nil || d.Verdict.Kind != policy.AwaitsApproval {
 		return nil
@@ -82,13 +88,14 @@ func (s *signalService) limited(ctx context.Context, by policy.Principal, sig *a
 	if m == nil || m.Awaits.Kind != policy.AskStart {
 		return nil
 	}
-	if _, there := st.Mitigation(m.ID); there { // it waits already
+	if _, there := st.Mitigation(m.ID); there { // The mitigation is already awaiting approval.
 		return nil
 	}
 	return m
 }
 
-// estimate notes in the signal how much wanted traffic the rules of m take.
+// estimateCollateral sets sig.Estimate to the share of legitimate traffic that the rules of m would
+// match, or to the reason why that share is unknown.
 func (s *signalService) estimate(ctx context.Context, m *policy.Mitigation, sig *attack.Signal) {
 	e := &attack.Estimate{}
 	for _, r := range m.Rules {
@@ -119,8 +126,9 @@ func (s *signalService) estimate(ctx context.Context, m *policy.Mitigation, sig 
 	}
 }
 
-// widest is the query for the most that the steps of m take without a second person: all that its rules match, and if one of them is a
-// blackhole everything to its destinations.
+// worstCaseImpactQuery returns the query for the most traffic that the escalation steps of m could
+// drop without approval. It treats every rule as a discard rule. If a step that needs no approval
+// is a blackhole, it covers all traffic to the destinations of m.
 func widest(st *policy.State, m *policy.Mitigation, reported time.Time) *impact.Query {
 	q := queryOf(st, m, reported)
 	q.Rules = slices.Clone(q.Rules)

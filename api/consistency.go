@@ -17,11 +17,13 @@ import (
 	"github.com/tidegate/tidegate/controller"
 )
 
-// linearizable is what a call asks for with auth.Consistency that must see every write that was acknowledged before it. Without
-// it a read is answered by the node that was asked, from what it has, with the index and the age of that.
+// linearizable is the value of the auth.Consistency header that makes a call see every write
+// acknowledged before it. Without the header, a node serves reads from its local state, and reports
+// the index and age of that state.
 const linearizable = "linearizable"
 
-// asksConsistency reports whether the call in ctx must see every earlier write.
+// wantsLinearizable reports whether the call in ctx requests linearizable consistency. It returns
+// an error if the consistency header has any other value.
 func asksConsistency(ctx context.Context) (bool, error) {
 	switch want := metadata.ValueFromIncomingContext(ctx, auth.Consistency); {
 	case len(want) == 0:
@@ -34,8 +36,9 @@ func asksConsistency(ctx context.Context) (bool, error) {
 	return false, v.Err()
 }
 
-// consistent has a call that asks for it answered by a leader that has made sure that it leads still, whatever the call is: by
-// this node, or once more at the one that leads. A leader that was cut off refuses, since others may have decided meanwhile.
+// withConsistency wraps next so that a linearizable call of any method is served by a leader that
+// has just confirmed its leadership. A follower forwards the call. A partitioned leader returns an
+// error, because the other nodes may have committed writes in the meantime.
 func (s *Server) consistent(method string, next grpc.UnaryHandler) grpc.UnaryHandler {
 	return func(ctx context.Context, req any) (any, error) {
 		asked, err := asksConsistency(ctx)
@@ -62,7 +65,7 @@ func (s *Server) consistent(method string, next grpc.UnaryHandler) grpc.UnaryHan
 	}
 }
 
-// replyOf returns an empty answer of the method.
+// newResponseFor returns an empty response message for a full gRPC method name.
 func replyOf(method string) (proto.Message, error) {
 	service, name, err := splitMethod(method)
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// noteRefusedMatches records the mitigations that match on lengths or TCP flags and that a router refuses, as Linux does while GRO is on.
+// recordRefusedMatches records which of ms match on lengths or TCP flags and are refused by a
+// router, as they are by Linux while GRO is enabled.
 func (s *Server) noteRefusedMatches(ctx context.Context, st *policy.State, ms []*policy.Mitigation) {
 	isDoubtful := func(r flowspec.Rule) bool {
 		return impact.HasCondition(r.Match, impact.DoubtfulConditions(false))
@@ -27,8 +28,10 @@ func (s *Server) noteRefusedMatches(ctx context.Context, st *policy.State, ms []
 	s.refusedMatches.Store(&refused)
 }
 
-// contradicted returns the matches of a signal's own signatures and proposal that its detector should derive again, because routers
-// refuse them or contradict the estimate of their effect. Sent is the signal as the detector wrote it.
+// contradictedMatches returns the matches on lengths or TCP flags in a signal's signatures and
+// proposal that the detector should derive again, because routers refuse them or their counters
+// contradict the estimated effect. The matches are returned as written in sent, the detector's
+// original message.
 func (s *Server) contradicted(sig *attack.Signal, sent *pb.Signal, v policy.Verdict) (matches []string) {
 	effect := s.deps.Traffic.Effects().Attacks[incident.Key{Source: sig.Source, ID: sig.AttackID}]
 	misses := effect != nil && effect.Contradiction != "" && !effect.Overblocks
@@ -53,8 +56,9 @@ func (s *Server) contradicted(sig *attack.Signal, sent *pb.Signal, v policy.Verd
 	return slices.Compact(matches)
 }
 
-// overreaching returns all matches of a signal if routers drop far more at its mitigation than it should match. Counters are summed
-// for each mitigation, so they do not tell which match is to blame.
+// overblockingMatches returns all matches of a signal if routers drop far more traffic for its
+// mitigation than the mitigation should match. Counters are summed per mitigation, so they cannot
+// identify the responsible match.
 func (s *Server) overreaching(sig *attack.Signal, sent *pb.Signal, v policy.Verdict) (matches []string) {
 	effect := s.deps.Traffic.Effects().Attacks[incident.Key{Source: sig.Source, ID: sig.AttackID}]
 	if effect == nil || !effect.Overblocks || effect.HarmedBy != v.Mitigation {

@@ -16,8 +16,8 @@ import (
 	"github.com/tidegate/tidegate/controller"
 )
 
-// DialOptions returns the options of a client of the API: TLS as in auth.ClientTLS, answers of up to 64 MiB, a
-// keepalive that the server permits, and quick reconnection.
+// DialOptions returns the gRPC options for a client of the API: TLS with cfg (see auth.ClientTLS),
+// responses of up to 64 MiB, a keepalive interval that the server permits, and fast reconnection.
 func DialOptions(cfg *tls.Config) []grpc.DialOption { return dialOptions(auth.Renewing(cfg.Clone)) }
 
 func dialOptions(creds credentials.TransportCredentials) []grpc.DialOption {
@@ -33,7 +33,8 @@ func dialOptions(creds credentials.TransportCredentials) []grpc.DialOption {
 	}
 }
 
-// Dialer keeps one connection per member, made when first asked for. It is safe for concurrent use.
+// Dialer maintains one gRPC connection per cluster member, which it creates on first use. It is
+// safe for concurrent use.
 type Dialer struct {
 	config  func() *tls.Config
 	cluster string
@@ -44,14 +45,14 @@ type Dialer struct {
 	closed bool
 }
 
-// NewDialer returns a Dialer that calls with the member's certificate in what config returns at each connection, which
-// is the client's part of auth.MemberTLS; (*auth.Keys).Client is one.
+// NewDialer returns a Dialer that calls config for each new connection. The function must return
+// the client side of auth.MemberTLS, with this member's certificate, as (*auth.Keys).Client does.
 func NewDialer(config func() *tls.Config, cluster string) *Dialer {
 	return &Dialer{config: config, cluster: cluster, conns: make(map[controller.Member]*grpc.ClientConn)}
 }
 
-// Dial returns the connection to m at its APIAddress. It does not wait for the connection to stand. The other end
-// must show the certificate of the member with m's ID.
+// Dial returns the connection to m at its APIAddress, without waiting until the connection is
+// established. The server must present the member certificate for m.ID.
 func (d *Dialer) Dial(m controller.Member) (grpc.ClientConnInterface, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -71,7 +72,7 @@ func (d *Dialer) Dial(m controller.Member) (grpc.ClientConnInterface, error) {
 	return c, nil
 }
 
-// Close closes every connection.
+// Close closes all connections. Later calls to Dial fail.
 func (d *Dialer) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

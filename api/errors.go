@@ -23,29 +23,47 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Domain is the domain of the ErrorInfo of every refusal.
+// Domain is the domain in the google.rpc.ErrorInfo of this API's errors.
 const Domain = "tidegate"
 
-// The reasons in an ErrorInfo that are not a policy.ReasonCode.
+// Reason codes that the API puts into an ErrorInfo in addition to those of package reason.
 const (
-	ReasonNotFound       = "not_found"        // the document or mitigation that was asked for does not exist
-	ReasonNoLeader       = "no_leader"        // there is no leader at the moment, or it cannot be reached
-	ReasonOutcomeUnknown = "outcome_unknown"  // repeat with the same request id
-	ReasonNotApplied     = "not_applied"      // certainly not done; try again
-	ReasonOverloaded     = "overloaded"       // too much is waiting; try again
-	ReasonStopped        = "stopped"          // the node does not decide any more; ask another one
-	ReasonTooLarge       = "too_large"        // more than one request, or one entry of the log, may have
-	ReasonAnswerTooLarge = "answer_too_large" // the answer does not fit into one message: ask in pages
-	ReasonRateLimited    = "rate_limited"     // more calls a second than one principal may make
-	ReasonStreamed       = "streamed"         // a stream cannot be linearizable
-	ReasonNoDesk         = "no_desk"          // this node serves no pages
-	ReasonNoMail         = "no_mail"          // the leader sends no mail
-	ReasonNoProof        = "no_proof"         // the caller is known by what another node or a page says
-	ReasonLockout        = "lockout"          // a revocation would disconnect the caller or a node
-	ReasonTooManyStreams = "too_many_streams" // more streams than one principal may have open
+	// ReasonNotFound means that the requested object does not exist.
+	ReasonNotFound = "not_found"
+	// ReasonNoLeader means that there is currently no leader, or that it is unreachable.
+	ReasonNoLeader = "no_leader"
+	// ReasonOutcomeUnknown means that the write may or may not have been applied. Retry with the
+	// same request ID.
+	ReasonOutcomeUnknown = "outcome_unknown"
+	// ReasonNotApplied means that the write was definitely not applied and can be retried.
+	ReasonNotApplied = "not_applied"
+	// ReasonOverloaded means that too many requests are waiting. Retry later.
+	ReasonOverloaded = "overloaded"
+	// ReasonStopped means that this node no longer serves requests. Try another node.
+	ReasonStopped = "stopped"
+	// ReasonTooLarge means that the input exceeds the limit of a request or of a raft log entry.
+	ReasonTooLarge = "too_large"
+	// ReasonAnswerTooLarge means that the response does not fit into one message. Use pagination.
+	ReasonAnswerTooLarge = "answer_too_large"
+	// ReasonRateLimited means that the principal has exceeded its call rate or concurrency limit.
+	ReasonRateLimited = "rate_limited"
+	// ReasonStreamed means that linearizable consistency was requested for a stream.
+	ReasonStreamed = "streamed"
+	// ReasonNoDesk means that this node serves no web UI.
+	ReasonNoDesk = "no_desk"
+	// ReasonNoMail means that the leader is not configured to send mail to customers.
+	ReasonNoMail = "no_mail"
+	// ReasonNoProof means that the caller presented no credentials to this node itself: the call
+	// came through another node or the web UI.
+	ReasonNoProof = "no_proof"
+	// ReasonLockout means that a revocation would disconnect the caller or a node.
+	ReasonLockout = "lockout"
+	// ReasonTooManyStreams means that the principal has reached its limit of open streams.
+	ReasonTooManyStreams = "too_many_streams"
 )
 
-// Reasons describes the reasons that reason.All does not have, in the order of `tidegate help reason-codes`.
+// Reasons describes the API's reason codes that are not in reason.All, in the order in which
+// `tidegate help reason-codes` lists them.
 func Reasons() []reason.Info {
 	return []reason.Info{
 		{Code: ReasonNotFound, Meaning: "no such document or router"},
@@ -68,31 +86,33 @@ func Reasons() []reason.Info {
 	}
 }
 
-// retrySoon is when a caller may try again what failed for want of a leader: elections take about a second.
+// defaultRetryDelay is the retry delay suggested to callers after a temporary failure. A leader
+// election takes about this long.
 const retrySoon = time.Second
 
-// refusedError is an operator's order that was judged and refused.
+// refusedError reports that an operator's request was evaluated and refused.
 type refusedError struct {
 	verdict policy.Verdict
-	details []protoadapt.MessageV1 // what helps to understand, e.g. the plan
+	details []protoadapt.MessageV1 // extra status details, such as a plan
 }
 
 func (e *refusedError) Error() string { return e.verdict.Reason.Text }
 
-// notFoundError is a name that nothing has.
+// notFoundError reports that a request names an object that does not exist.
 type notFoundError struct {
 	what string
-	code reason.Code // empty: ReasonNotFound
+	code reason.Code // ReasonNotFound if empty
 }
 
 func (e *notFoundError) Error() string { return e.what }
 
-// noMitigation is the answer to the number of a mitigation that there is not: the same for reads and for writes.
+// mitigationNotFound returns the error for an unknown mitigation ID. It has the same reason code as
+// a refused write to an unknown mitigation.
 func noMitigation(id policy.MitigationID) error {
 	return &notFoundError{what: "there is no mitigation " + convert.FormatID(id), code: reason.UnknownMitigation}
 }
 
-// noCustomer is the answer to a customer that there is not.
+// customerNotFound returns the error for an unknown customer. The message lists known customers.
 func noCustomer(st *policy.State, id string) error {
 	var known []string
 	for c := range st.Customers() {
@@ -101,10 +121,11 @@ func noCustomer(st *policy.State, id string) error {
 	return &notFoundError{what: fmt.Sprintf("there is no customer %s; %s", convert.Quote(id), thereIs("customer", known)), code: reason.UnknownCustomer}
 }
 
-// shownNames is how many names an answer lists that names something else.
+// maxListedNames is the maximum number of names or prefixes listed in one message.
 const shownNames = 10
 
-// thereIs lists what there is instead.
+// describeKnownNames returns a clause for a not-found error that lists the existing names, up to
+// maxListedNames of them. The noun is the singular kind of object, such as "router".
 func thereIs(what string, names []string) string {
 	switch n := len(names); {
 	case n == 0:
@@ -116,18 +137,18 @@ func thereIs(what string, names []string) string {
 	}
 }
 
-// BodyTooLong is the answer to a body of more bytes than are read.
+// BodyTooLong returns the status for an HTTP body that exceeds the limit of most bytes.
 func BodyTooLong(most int64) *status.Status {
 	return WithReason(codes.InvalidArgument, ReasonTooLarge, fmt.Sprintf("the body is longer than %d bytes; send it in several parts", most))
 }
 
-// Malformed is the answer to input of which one field is wrong.
+// Malformed returns an InvalidArgument status for a single invalid field.
 func Malformed(field, problem, fix string) *status.Status {
 	return malformedStatus(&convert.MalformedError{Violations: []reason.Violation{{Field: field, Problem: problem, Fix: fix}}})
 }
 
-// statusOf is the one table that turns errors into gRPC codes. An error that is not in it is Internal and says
-// nothing; known is then false, and whoever asked logs it.
+// statusOf maps an error to its gRPC status. An unrecognised error becomes Internal with a generic
+// message; known is then false, and the caller should log the error.
 func statusOf(err error) (st *status.Status, known bool) {
 	var (
 		malformed *convert.MalformedError
@@ -161,7 +182,8 @@ func statusOf(err error) (st *status.Status, known bool) {
 	case errors.Is(err, context.DeadlineExceeded):
 		return status.New(codes.DeadlineExceeded, "no answer in time; the outcome is unknown: send the same request with the same request_id again"), true
 	}
-	// Somebody else's status, that of the leader above all, is passed on as it is; a wrapped one is an error of ours.
+	// A status error, typically from the leader, is passed on unchanged. A wrapped status error
+	// counts as an internal error of this node.
 	if s, ok := err.(interface{ GRPCStatus() *status.Status }); ok {
 		return s.GRPCStatus(), true
 	}
@@ -213,7 +235,8 @@ func WithReason(code codes.Code, reason, text string) *status.Status {
 	return WithDetails(status.New(code, text), &errdetails.ErrorInfo{Reason: reason, Domain: Domain})
 }
 
-// WithDetails adds details; one that cannot be encoded is left out rather than the answer.
+// WithDetails returns st with details attached. If a detail cannot be encoded, it returns st
+// unchanged.
 func WithDetails(st *status.Status, details ...protoadapt.MessageV1) *status.Status {
 	if with, err := st.WithDetails(details...); err == nil {
 		return with
@@ -229,7 +252,8 @@ func noLeaderText(e *controller.NotLeaderError) string {
 	return fmt.Sprintf("this node is not the leader any more, that is %s; try again", e.Leader.ID)
 }
 
-// refusal turns a decision that refuses into an error; nil when it does not.
+// refusalError returns the error for a decision whose verdict is Refused or Retry, and nil for any
+// other decision.
 func refusal(d decide.Decision, details ...protoadapt.MessageV1) error {
 	if d.Verdict.Kind != policy.Refused && d.Verdict.Kind != policy.Retry {
 		return nil
@@ -240,7 +264,7 @@ func refusal(d decide.Decision, details ...protoadapt.MessageV1) error {
 	return &refusedError{verdict: d.Verdict, details: details}
 }
 
-// FieldViolations returns the violations that a status error of this API carries, for clients.
+// FieldViolations returns the field violations in a status error of this API.
 func FieldViolations(err error) []*pb.FieldViolation {
 	var out []*pb.FieldViolation
 	for _, d := range status.Convert(err).Details() {
@@ -251,7 +275,7 @@ func FieldViolations(err error) []*pb.FieldViolation {
 	return out
 }
 
-// ErrorReason returns the reason code that a status error of this API carries; empty when it carries none.
+// ErrorReason returns the reason code in a status error of this API, or "" if it has none.
 func ErrorReason(err error) string {
 	for _, d := range status.Convert(err).Details() {
 		if i, ok := d.(*errdetails.ErrorInfo); ok && i.GetDomain() == Domain {

@@ -13,15 +13,18 @@ import (
 )
 
 const (
-	// rateMargin is how many times the observed rate an exception covers. Legitimate traffic varies from one day to the next.
+	// rateMargin is the multiple of the observed rate that an exception covers, because legitimate
+	// traffic varies from day to day.
 	rateMargin = 2
-	// sourceMargin is the same for the number of senders, which varies more, and minSourceBound leaves room for a small server farm.
+	// sourceMargin is the multiple of the observed number of senders that an exception covers. That
+	// number varies more than the rate. minSourceBound leaves room for a small server farm.
 	sourceMargin   = 4
 	minSourceBound = 16
 )
 
-// observedBounds returns the bounds of an exception for the traffic of a mitigation. They follow from the detectors' reports
-// and from flow samples. If neither gives a rate, the bound is the customer's capacity.
+// observedExceptionBounds returns the bounds of an exception for the traffic of m, derived from
+// detector reports and flow samples. If neither provides a rate, the rate bound is the customer's
+// capacity.
 func (s *Server) observedBounds(ctx context.Context, m *policy.Mitigation) policy.ExceptionBounds {
 	st := s.ctrl.State()
 	seen := s.matchingTraffic(ctx, m.Targets, m.AttackMatches())
@@ -43,7 +46,9 @@ func (s *Server) observedBounds(ctx context.Context, m *policy.Mitigation) polic
 	return bounds
 }
 
-// matchingTraffic is zero if the flow store does not answer quickly: the withdrawal of a wrong rule waits for it.
+// measureMatchingTraffic queries the flow store for the traffic to targets that satisfies matches.
+// It returns the zero value if there is no result within impactTimeout, because the withdrawal of a
+// wrong rule is waiting for it.
 func (s *Server) matchingTraffic(ctx context.Context, targets []netip.Prefix, matches []flowspec.Match) impact.Matching {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok {
@@ -51,7 +56,8 @@ func (s *Server) matchingTraffic(ctx context.Context, targets []netip.Prefix, ma
 	}
 	ctx, cancel := context.WithTimeout(ctx, impactTimeout)
 	defer cancel()
-	// Withdrawals are rare, so each has a limiter of its own, and is tried even if other queries have just failed.
+	// Withdrawals are rare, so each gets a new limiter. The query is then attempted even if other
+	// queries have just failed.
 	seen, unknown := analyzer.Ask(ctx, analyzer.NewLimiter(s.deps.Now, s.log), func() (*impact.Matching, error) {
 		return impact.MeasureMatching(ctx, store, targets, matches, s.deps.Now())
 	})

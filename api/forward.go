@@ -19,13 +19,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// message is a pointer to a response.
+// responsePointer constrains a type parameter to a pointer to the response type T.
 type message[T any] interface {
 	*T
 }
 
-// onLeader answers with local and, when that says that another node leads, with that node's answer to the same
-// request. A call that was forwarded already is not forwarded again: the caller gets Unavailable and tries anew.
+// runOrForward calls local and returns its result. If local returns a *controller.NotLeaderError,
+// it forwards req to the leader and returns the leader's response. A call that was already
+// forwarded is not forwarded again: the client gets Unavailable and retries.
 func onLeader[T any, P message[T]](ctx context.Context, s *Server, method string, req any, local func(context.Context) (P, error)) (P, error) {
 	resp, err := local(ctx)
 	var follower *controller.NotLeaderError
@@ -42,16 +43,19 @@ func onLeader[T any, P message[T]](ctx context.Context, s *Server, method string
 	return out, nil
 }
 
-// followFor bounds how long an answer to a forwarded write is held back until this node has the write too.
+// maxApplyWait is how long a follower delays the response to a forwarded write while it waits to
+// apply that write itself.
 const followFor = time.Second
 
-// follow waits until this node has applied the entry, so that who wrote through it reads here what was written. A node
-// that lags behind further than followFor answers all the same: the write is done.
+// waitForIndex waits until this node has applied the log entry at index, so that a client can read
+// its own writes from this node. It gives up after maxApplyWait, because the write has succeeded
+// even if this node lags behind.
 func (s *Server) follow(ctx context.Context, index policy.Index) {
 	t := time.NewTimer(followFor)
 	defer t.Stop()
 	for {
-		updated := s.ctrl.Updated() // before the look, or an update between the two is missed
+		// Get the channel before reading the state, or an update in between would be missed.
+		updated := s.ctrl.Updated()
 		if s.ctrl.State().Index() >= index {
 			return
 		}
@@ -65,7 +69,8 @@ func (s *Server) follow(ctx context.Context, index policy.Index) {
 	}
 }
 
-// onLeaderFirst is onLeader for what local would also do on a follower, from an older state: previews.
+// runOnLeader is like runOrForward, but calls local only if this node is the leader. It is for
+// calls such as previews, which would otherwise succeed on a follower with stale state.
 func onLeaderFirst[T any, P message[T]](ctx context.Context, s *Server, method string, req any, local func(context.Context) (P, error)) (P, error) {
 	return onLeader(ctx, s, method, req, func(ctx context.Context) (P, error) {
 		if leader, self, known := s.ctrl.Leader(); !self {
@@ -75,7 +80,8 @@ func onLeaderFirst[T any, P message[T]](ctx context.Context, s *Server, method s
 	})
 }
 
-// forward makes the call at the leader, on behalf of the caller in ctx.
+// forward sends req to the leader on behalf of the caller in ctx, and stores the response in resp.
+// It returns the error to if the call was already forwarded or no usable leader is known.
 func (s *Server) forward(ctx context.Context, to *controller.NotLeaderError, method string, req, resp any) error {
 	caller, ok := auth.CallerFrom(ctx)
 	if !ok {
@@ -86,9 +92,11 @@ func (s *Server) forward(ctx context.Context, to *controller.NotLeaderError, met
 	}
 	switch self := s.ctrl.Status().NodeID; {
 	case to.Leader.ID == self:
-		return to // elected a moment ago, and not ready
+		return to // This node has just been elected and is not ready yet.
 	case !s.ctrl.Belongs(self):
-		return to // the leader would not listen to this node, and the caller would take that for an answer to itself
+		// The leader would reject this non-member, and the client would mistake that for a
+		// rejection of its own credentials.
+		return to
 	}
 	conn, err := s.dial(to.Leader)
 	if err != nil {
@@ -113,7 +121,8 @@ func (s *Server) forward(ctx context.Context, to *controller.NotLeaderError, met
 	case err == nil:
 		return nil
 	case cause == errForwardTimeout, cause == errDeposed, status.Code(err) == codes.Unavailable && ErrorReason(err) == "": //nolint:errorlint // the very value
-		// The leader did not say that itself: it is gone or cut off, and may or may not have done the work.
+		// The error did not come from the leader, which is down or partitioned. It may or may not
+		// have processed the request.
 		return retryStatus(ReasonNoLeader, fmt.Sprintf("the leader %s cannot be reached from this node; send the same request again", to.Leader.ID)).Err()
 	default:
 		return err
@@ -125,8 +134,9 @@ var (
 	errDeposed        = errors.New("another node leads by now")
 )
 
-// lastAnswerTime is how long a leader that was replaced may take to answer what it was sent before. Signals get a shorter wait: they are
-// urgent, and this node sends them to the new leader by itself.
+// formerLeaderGrace returns how long a replaced leader may take to respond to a call that was
+// already forwarded to it. Signals get less time because they are urgent, and this node resends
+// them to the new leader itself.
 func lastAnswerTime(method string) time.Duration {
 	if method == pb.SignalService_Report_FullMethodName {
 		return lookForLeader
@@ -134,8 +144,9 @@ func lastAnswerTime(method string) time.Duration {
 	return 500 * time.Millisecond
 }
 
-// whileLeading ends a forwarded call when another node leads: one whose machine stands still keeps its connections, and would hold up
-// the caller long after the election.
+// cancelOnLeaderChange cancels a forwarded call by calling end once a different node has been the
+// leader for the grace period. A frozen leader keeps its connections open, and would otherwise
+// block the caller long after the election.
 func (s *Server) whileLeading(ctx context.Context, leader string, grace time.Duration, end context.CancelCauseFunc) {
 	t := time.NewTicker(grace)
 	defer t.Stop()
@@ -161,7 +172,8 @@ func (s *Server) dial(m controller.Member) (grpc.ClientConnInterface, error) {
 	return s.deps.Dial(m)
 }
 
-// caller returns who makes the call; the interceptors have seen to it that there is one.
+// authenticatedCaller returns the caller that the interceptors stored in ctx, or an Unauthenticated
+// error if there is none.
 func caller(ctx context.Context) (auth.Caller, error) {
 	c, ok := auth.CallerFrom(ctx)
 	if !ok {
@@ -170,7 +182,8 @@ func caller(ctx context.Context) (auth.Caller, error) {
 	return c, nil
 }
 
-// command makes a write's command, with the checks that every write shares.
+// newCommand returns the command for a write request, without its Request field. It adds a
+// violation to v if the request ID or the reason is invalid.
 func command(ctx context.Context, v *convert.Violations, w write) (controller.Command, error) {
 	c, err := caller(ctx)
 	if err != nil {
@@ -183,7 +196,8 @@ func command(ctx context.Context, v *convert.Violations, w write) (controller.Co
 	return controller.Command{By: c.Principal(), Reason: w.GetReason(), RequestID: policy.RequestID(w.GetRequestId())}, nil
 }
 
-// carryOut has the leader decide a write, unless v has violations already. A refusal is an error.
+// submitRequest submits req to the controller on behalf of the caller, unless validation has added
+// violations to v. It returns a refusal as an error.
 func (s *Server) carryOut(ctx context.Context, v *convert.Violations, w write, req decide.Request) (controller.Outcome, error) {
 	cmd, err := command(ctx, v, w)
 	if err != nil {
@@ -200,12 +214,13 @@ func (s *Server) carryOut(ctx context.Context, v *convert.Violations, w write, r
 	return out, refusal(out.Decision)
 }
 
-// readInfo says what an answer from the state s was made from.
+// readInfo returns the metadata of a read from st: the log index, the node, and the age of the
+// state.
 func (s *Server) readInfo(st *policy.State) *pb.ReadInfo {
 	now := s.ctrl.Status()
 	age := now.SinceLeaderContact
 	info := &pb.ReadInfo{Index: uint64(st.Index()), Node: now.NodeID}
-	// Never heard of a leader: as old as the process.
+	// A node that has had no contact with a leader reports its uptime as the age.
 	if age < 0 {
 		info.NoLeaderSinceStart = !now.Leader
 		age = max(0, s.deps.Now().Sub(now.Started))
@@ -218,8 +233,9 @@ func (s *Server) readInfo(st *policy.State) *pb.ReadInfo {
 	return info
 }
 
-// writeInfo says what a write did to the log. A decision without changes has no entry: the index of its outcome is that
-// of the state that it was judged on.
+// writeInfo returns the metadata of a write. It omits the log index of a new decision without
+// changes: such a decision has no log entry, and out.Index refers to the state on which it was
+// evaluated.
 func writeInfo(out controller.Outcome) *pb.WriteInfo {
 	info := &pb.WriteInfo{RepeatedRequest: out.Repeated}
 	if out.Repeated || len(out.Decision.Changes) > 0 {

@@ -22,17 +22,19 @@ import (
 const (
 	// impactTimeout is how long a preview waits for the flow store.
 	impactTimeout = time.Second
-	// diskTimeout is the same for a store on disk, whose queries take longer and follow each other.
+	// diskImpactTimeout replaces impactTimeout for a flow store on disk, whose queries are slower
+	// and run sequentially.
 	diskTimeout = 3 * time.Second
-	// impactKept is how long an answer is used again, since pages ask whenever something changes.
+	// impactCacheTTL is how long an impact estimate is reused, because the web UI requests it again
+	// after every change.
 	impactKept = 30 * time.Second
 )
 
-// impacts is what the flow store said lately.
+// impactCache caches the recent impact estimates from the flow store.
 type impacts struct {
 	limiter *analyzer.Limiter
 
-	mu   sync.Mutex // guards the field below
+	mu   sync.Mutex // guards entries
 	kept map[string]keptImpact
 }
 
@@ -41,7 +43,8 @@ type keptImpact struct {
 	until time.Time
 }
 
-// impact is what the rules of m would take of recent traffic; nil if there is no rule, or no flow store.
+// estimateImpact estimates the effect of the rules of m on recent traffic. It returns nil if m is
+// nil, has ended or has no rules, or if the flow store is missing or provides no samples.
 func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigation) *pb.Impact {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok || m == nil {
@@ -74,19 +77,23 @@ func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigat
 			out.CustomerName = c.Name
 		}
 	}
-	if cause != incident.StoreSilent { // a refusal is kept, too: "too many flows" is the most expensive answer
+	if cause != incident.StoreSilent {
+		// Cache failures other than an unresponsive store too, because a query that ends in "too
+		// many flows" is the most expensive kind.
 		s.impacts.keep(key, out, now)
 	}
 	return out
 }
 
-// queryOf is what is asked about the rules of m, against an attack that was first reported at a time.
+// impactQuery returns the query for the impact of the rules of m on an attack that was first
+// reported at the given time.
 func queryOf(st *policy.State, m *policy.Mitigation, reported time.Time) *impact.Query {
 	routers, clients := st.Enforcing(st.Receivers(m))
 	q := &impact.Query{Victim: impact.Victim{Targets: m.Targets}, Rules: m.Rules, Routers: routers + clients}
 	if v, err := impact.VictimOf(st, m.Targets); err == nil {
 		q.Victim = *v
-	} else if c, ok := st.Customer(m.Customer); ok { // the targets span several prefixes or families
+	} else if c, ok := st.Customer(m.Customer); ok {
+		// The targets span several prefixes or families.
 		q.Space = c.Official
 		q.Foreign = impact.CustomerVictim(st, c).Foreign
 	}
@@ -94,7 +101,8 @@ func queryOf(st *policy.State, m *policy.Mitigation, reported time.Time) *impact
 	return q
 }
 
-// inForce returns the rules on a customer's space now, and those of them that stay once m is announced.
+// activeRulesAround returns the rules that are currently announced for the address space of m's
+// customer (before), and those among them that remain once m is announced (beside).
 func inForce(st *policy.State, m *policy.Mitigation, space []netip.Prefix) (before, beside []signature.Rule) {
 	all := slices.DeleteFunc(slices.Collect(st.ActiveOf(m.Customer)), func(o *policy.Mitigation) bool { return !o.Announced() })
 	before = impact.InForce(st, all, space)
@@ -102,7 +110,8 @@ func inForce(st *policy.State, m *policy.Mitigation, space []netip.Prefix) (befo
 	return before, impact.InForce(st, all, space)
 }
 
-// firstReport is when an attack on the targets of m was reported first; zero if none is.
+// firstReportTime returns the time of the earliest report of an attack on the targets of m, or the
+// zero time if there is none.
 func (s *Server) firstReport(st *policy.State, m *policy.Mitigation) (first time.Time) {
 	add := func(t time.Time) {
 		if first.IsZero() || t.Before(first) {
@@ -123,6 +132,7 @@ func (s *Server) firstReport(st *policy.State, m *policy.Mitigation) (first time
 	return first
 }
 
+// get returns the cached estimate for key, or nil if it is missing or has expired.
 func (i *impacts) known(key string, now time.Time) *pb.Impact {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -132,6 +142,7 @@ func (i *impacts) known(key string, now time.Time) *pb.Impact {
 	return nil
 }
 
+// put caches v for impactCacheTTL, and evicts expired entries.
 func (i *impacts) keep(key string, v *pb.Impact, now time.Time) {
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -15,14 +15,16 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 )
 
-// write is what every request has that changes something.
+// writeRequest is implemented by request messages that change state, which carry a request ID and a
+// reason.
 type write interface {
 	GetRequestId() string
 	GetReason() string
 }
 
-// UnaryInterceptor tells who calls, asks the role table, recovers from panics, turns errors into codes, counts, and
-// logs writes.
+// UnaryInterceptor authenticates and authorizes a unary call, enforces the caller's limits, and
+// restricts customers to their own data. It also recovers from panics, maps errors to gRPC codes,
+// updates the metrics and logs writes.
 func (s *Server) UnaryInterceptor(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	start := s.deps.Elapsed()
 	ctx, elsewhere := withElsewhere(ctx)
@@ -73,7 +75,7 @@ func (s *Server) UnaryInterceptor(ctx context.Context, req any, info *grpc.Unary
 	return resp, nil
 }
 
-// guarded calls next and turns a panic into an error that says nothing.
+// callWithRecovery calls next, and converts a panic into an Internal error that reveals no details.
 func (s *Server) guarded(ctx context.Context, req any, next grpc.UnaryHandler, method string) (resp any, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -83,7 +85,8 @@ func (s *Server) guarded(ctx context.Context, req any, next grpc.UnaryHandler, m
 	return next(ctx, req)
 }
 
-// StreamInterceptor is UnaryInterceptor for streams, which it also ends when the server drains.
+// StreamInterceptor is the counterpart of UnaryInterceptor for streams. It also ends a stream when
+// the server drains or the caller's token becomes invalid.
 func (s *Server) StreamInterceptor(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	ctx, elsewhere := withElsewhere(ss.Context())
 	caller, err := s.auth.Authorize(ctx, info.FullMethod)
@@ -114,6 +117,8 @@ func (s *Server) StreamInterceptor(srv any, ss grpc.ServerStream, info *grpc.Str
 	return scopedError(caller, st)
 }
 
+// runStreamHandler calls next with a context that is cancelled when the server drains or the
+// caller's token becomes invalid. It converts these cancellations and panics into status errors.
 func (s *Server) streamed(ctx context.Context, srv any, ss grpc.ServerStream, method string, caller auth.Caller, next grpc.StreamHandler) (err error) {
 	ctx, cancel := context.WithCancelCause(auth.WithCaller(ctx, caller))
 	defer cancel(nil)
@@ -132,13 +137,16 @@ func (s *Server) streamed(ctx context.Context, srv any, ss grpc.ServerStream, me
 	return next(srv, &callStream{ServerStream: ss, ctx: ctx})
 }
 
-// ends ends a stream when the server stops, or the token does by which the caller is known, until stop is closed.
+// cancelOnDrainOrTokenEnd calls cancel when the server drains, or when the caller's token expires
+// or is revoked. It returns without cancelling when stop is closed.
 func (s *Server) ends(c auth.Caller, cancel context.CancelCauseFunc, stop <-chan struct{}) {
 	for {
 		var updated <-chan struct{}
 		wait := time.Hour
 		if c.Token != "" {
-			updated = s.ctrl.Updated() // before the look
+			// Get the channel before checking the token, or a revocation in between would be
+			// missed.
+			updated = s.ctrl.Updated()
 			at, ended := s.auth.Ends(c.Identity)
 			if ended {
 				cancel(errTokenEnded)
@@ -162,10 +170,11 @@ func (s *Server) ends(c auth.Caller, cancel context.CancelCauseFunc, stop <-chan
 	}
 }
 
-// errDraining is why streams end when the server stops.
+// errDraining is the cancellation cause of streams when the server stops.
 var errDraining = fmt.Errorf("draining: %w", context.Canceled)
 
-// callStream is a stream whose context knows the caller and ends with the server.
+// callStream is a server stream whose context carries the caller and is cancelled when the server
+// drains.
 type callStream struct {
 	grpc.ServerStream
 	ctx context.Context
@@ -174,7 +183,7 @@ type callStream struct {
 // Context returns the context of the call.
 func (c *callStream) Context() context.Context { return c.ctx }
 
-// RecvMsg refuses what is too heavy to be decoded.
+// RecvMsg receives a message, and returns an error if decoding it would exceed the memory limit.
 func (c *callStream) RecvMsg(m any) error {
 	err := c.ServerStream.RecvMsg(m)
 	if err == nil && isHeavy(m) {
@@ -183,13 +192,15 @@ func (c *callStream) RecvMsg(m any) error {
 	return err
 }
 
+// reportPanic logs and counts a recovered panic, and returns the generic error for the client.
 func (s *Server) panicked(ctx context.Context, method string, p any) error {
 	s.metrics.panics.Inc()
 	s.log.ErrorContext(ctx, "call panicked", slog.String("method", methodLabel(method)), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
 	return status.Error(codes.Internal, "internal error; the node's log says more")
 }
 
-// finish maps err, counts it, and logs what the caller is not told.
+// finishCall converts err into a gRPC status and counts the call in the metrics. It logs
+// unrecognised errors, whose text the client does not receive.
 func (s *Server) finish(ctx context.Context, method string, caller auth.Caller, err error) *status.Status {
 	st, known := statusOf(err)
 	if !known {
@@ -199,8 +210,8 @@ func (s *Server) finish(ctx context.Context, method string, caller auth.Caller, 
 	return st
 }
 
-// logWrite leaves a line about who changed what. It holds no body: documents may be long, and a secret pasted into a
-// wrong field must not reach a log.
+// logWrite logs the caller, method and result of a write. It omits the request body, because
+// documents may be long and a secret pasted into the wrong field must not reach the log.
 func (s *Server) logWrite(ctx context.Context, method string, c auth.Caller, w write, st *status.Status, took time.Duration) {
 	level := slog.LevelInfo
 	if st.Code() != codes.OK {
@@ -213,7 +224,8 @@ func (s *Server) logWrite(ctx context.Context, method string, c auth.Caller, w w
 	attrs := []slog.Attr{
 		slog.String("method", methodLabel(method)), slog.String("by", who), slog.String("code", st.Code().String()), slog.Duration("took", took),
 	}
-	if st.Code() != codes.InvalidArgument { // nobody has looked at it yet
+	if st.Code() != codes.InvalidArgument {
+		// In a malformed request, the request ID may not have been validated.
 		attrs = append(attrs, slog.String("request_id", clip(w.GetRequestId(), MaxRequestID)))
 	}
 	if c.Via != "" {
@@ -225,7 +237,8 @@ func (s *Server) logWrite(ctx context.Context, method string, c auth.Caller, w w
 	s.log.LogAttrs(ctx, level, "write", attrs...)
 }
 
-// why says in a log why something was refused: of malformed input only which fields, since the answer names documents too.
+// errorLogAttr returns the log attribute that explains a failed call. For malformed input it lists
+// only the first five field names, because the full message also names documents.
 func why(st *status.Status) slog.Attr {
 	var fields []string
 	for _, f := range FieldViolations(st.Err()) {
@@ -239,9 +252,11 @@ func why(st *status.Status) slog.Attr {
 	return slog.String("answer", clip(WithoutValues(st.Message()), 300))
 }
 
-// methodLabel is a full method name as a label, and in the log. Only methods that exist reach an interceptor.
+// methodLabel returns a full method name in the form used by metrics and logs. The set of labels is
+// bounded, because only existing methods reach an interceptor.
 func methodLabel(full string) string { return strings.TrimPrefix(full, "/") }
 
+// truncate shortens s to at most the given number of bytes, and appends an ellipsis if it does so.
 func clip(s string, most int) string {
 	if len(s) > most {
 		return strings.ToValidUTF8(s[:most], "") + "…"

@@ -1,4 +1,4 @@
-// This file holds the texts that package api shares with other versions.
+// This file holds the texts that package api shares with other versions of tidegate.
 //
 // WithoutValues must keep recognising values in Go's double-quoted syntax. The messages that it
 // cleans may come from a leader of another version or from a stored verdict, and only their text is
@@ -18,7 +18,8 @@ const (
 	peerStateNoLeader = "waiting for a leader"
 )
 
-// WithoutValues returns an error's text without what it quotes of the request: that may be a secret in the wrong field.
+// WithoutValues replaces each double-quoted value in an error text with an ellipsis. Such values
+// come from the request, and may be secrets pasted into the wrong field.
 func WithoutValues(text string) string {
 	return regexp.MustCompile(`"(?:[^"\\]|\\.)*("|$)`).ReplaceAllString(text, `"…"`)
 }

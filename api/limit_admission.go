@@ -14,14 +14,18 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// admittedKey marks a call that admit has counted.
+// admittedKey is the context key that marks a call which admitCall has already counted against the
+// rate limit.
 type admittedKey struct{}
 
-// admit judges a call by its headers, before its message is read: who calls, whether the role may, whether it is too often.
+// admitCall authenticates, authorizes and rate-limits a call based on its headers, before gRPC
+// reads the request message.
 func (s *Server) admit(ctx context.Context, info *tap.Info) (context.Context, error) {
 	method := info.FullMethodName
 	if _, known := s.auth.Rights[method]; !known {
-		return ctx, nil // gRPC answers that there is no such method, or the interceptors that no role may call it
+		// Either gRPC rejects the method as unknown, or the interceptors reject it because no role
+		// may call it.
+		return ctx, nil
 	}
 	caller, err := s.auth.Authorize(ctx, method)
 	if err == nil {
@@ -38,7 +42,8 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (context.Context, er
 	return context.WithValue(ctx, admittedKey{}, true), nil
 }
 
-// count counts a call that did not pass admit.
+// rateLimitUnlessAdmitted counts a call against the caller's rate limit, unless admitCall has
+// already done so.
 func (s *Server) count(ctx context.Context, c auth.Caller) error {
 	if admitted, _ := ctx.Value(admittedKey{}).(bool); admitted {
 		return nil
@@ -46,8 +51,10 @@ func (s *Server) count(ctx context.Context, c auth.Caller) error {
 	return s.limiter.take(c)
 }
 
-// admits is admit for the REST gateway, which asks before it reads a body. It counts no call: that comes from inside then, and
-// passes admit. The ctx is that of the request. A long body of Plan or Apply is admitted once more, as one of PlanParts or ApplyParts.
+// admitRESTCall checks a call for the REST gateway before the gateway reads the request body. It
+// consumes no rate limit token, because the resulting in-process gRPC call passes through
+// admitCall. The concurrency slots that it acquires are held until ctx ends. The gateway calls it a
+// second time for a large Plan or Apply body, with the method PlanParts or ApplyParts.
 func (s *Server) admits(ctx context.Context, who credentials.AuthInfo, authorization []string, method string) error {
 	ctx = peer.NewContext(ctx, &peer.Peer{AuthInfo: who})
 	if len(authorization) > 0 {
@@ -81,17 +88,19 @@ func (s *Server) admits(ctx context.Context, who credentials.AuthInfo, authoriza
 	return scopedError(caller, st)
 }
 
-// takesDocuments reports whether the requests of a method are long: the documents of a whole network.
+// carriesDocuments reports whether the requests of a method carry inventory documents, and can
+// therefore be very large.
 func takesDocuments(method string) bool {
 	return method == pb.InventoryService_Apply_FullMethodName || method == pb.InventoryService_Plan_FullMethodName || comesInParts(method)
 }
 
-// comesInParts reports whether a method takes one request, though in several messages.
+// isMultipartMethod reports whether a method receives a single request as a stream of several
+// messages.
 func comesInParts(method string) bool {
 	return method == pb.InventoryService_ApplyParts_FullMethodName || method == pb.InventoryService_PlanParts_FullMethodName
 }
 
-// tooHeavy is the answer to a message that would take too much memory.
+// decodeLimitError returns the error for a message whose decoded form would need too much memory.
 func tooHeavy() error {
 	return WithReason(codes.InvalidArgument, ReasonTooLarge, "the request has too many parts to be read at once; send it in several requests, and documents by PlanParts and ApplyParts").Err()
 }

@@ -15,18 +15,24 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// A plan or an apply with many documents takes much memory, from when it is decoded until it is answered. So there is one at a time for
-// each principal, and one at a time of each method, whether it comes whole or in parts, over gRPC or REST. Who has a turn never waits for
-// another request of the principal on the same node. Two nodes that each take the other one for the leader could wait for each other's
-// turns: whileLeading ends that.
+// A Plan or Apply request with many documents uses a lot of memory from decoding until the response
+// is sent. A node therefore processes only one such large request at a time per principal, and one
+// per method, whether it arrives whole or in parts, over gRPC or REST. A request acquires the
+// principal's slot first, so the holder of a method's slot never waits for another request of its
+// principal on the same node. Two nodes that each consider the other the leader could wait for each
+// other's slots; cancelOnLeaderChange breaks that deadlock.
 
-// longWeight is the memory, as weigh estimates it, from which a plan or an apply of few octets counts as long.
+// largeRequestWeight is the estimated decoded size in bytes above which a Plan or Apply request
+// counts as large, even if its encoded form is small.
 const longWeight = maxWeight / 10
 
-// undecoded stands before the octets of a long request in its unknown fields. No message that was decoded has it there: 0 is no field.
+// undecodedMarker precedes the raw bytes of a large request in the message's unknown fields. A
+// decoded message cannot have it there, because 0 is not a valid field number.
 const undecoded = 0
 
-// waits reports whether a message is to be decoded by Server.decode.
+// shouldDeferDecoding reports whether m is a large Plan or Apply request, which the codec leaves to
+// Server.decodeDeferred. The size is that of the encoded message, and the weight is its estimated
+// decoded size.
 func waits(m proto.Message, size, weight int) bool {
 	switch m.(type) {
 	case *pb.PlanRequest, *pb.ApplyRequest:
@@ -36,7 +42,9 @@ func waits(m proto.Message, size, weight int) bool {
 	}
 }
 
-// decode decodes a request that the codec left as it came, when it has its turn. Done ends that.
+// decodeDeferred decodes a request that the codec left undecoded, after acquiring the slots of the
+// principal and the method. It does nothing for other requests. The caller must call done to
+// release the slots.
 func (s *Server) decode(ctx context.Context, c auth.Caller, method string, req any) (done func(), err error) {
 	m, ok := req.(proto.Message)
 	if !ok {
@@ -58,12 +66,14 @@ func (s *Server) decode(ctx context.Context, c auth.Caller, method string, req a
 	done = func() { end(); release() }
 	if err := proto.Unmarshal(data[1:], m); err != nil {
 		done()
-		return nil, status.Errorf(codes.Internal, "grpc: error unmarshalling request: %v", err) // as gRPC says it of a short one
+		// This is the error that gRPC returns for a small request that it cannot decode.
+		return nil, status.Errorf(codes.Internal, "grpc: error unmarshalling request: %v", err)
 	}
 	return done, nil
 }
 
-// alone waits until the principal has no other long request under way. The REST gateway has waited already, before it read the body.
+// acquirePrincipalSlot waits until the principal has no other large request in progress. It returns
+// at once for a REST call, because the gateway acquired the slot before it read the body.
 func (s *Server) alone(ctx context.Context, c auth.Caller) (release func(), err error) {
 	if p, ok := peer.FromContext(ctx); ok {
 		if c, ok := p.AuthInfo.(auth.Connection); ok && c.REST {
@@ -75,7 +85,8 @@ func (s *Server) alone(ctx context.Context, c auth.Caller) (release func(), err 
 
 func longRequests(b *bucket) *semaphore.Weighted { return b.long }
 
-// turn waits until no other long request of the method is answered.
+// acquireMethodSlot waits up to maxPartTime until no other large request of the method is in
+// progress. The caller must call end to release the slot.
 func (s *Server) turn(ctx context.Context, method string) (end func(), err error) {
 	turn := s.turns[method]
 	select {
@@ -88,7 +99,8 @@ func (s *Server) turn(ctx context.Context, method string) (end func(), err error
 	}
 }
 
-// leave puts a request into m as it came.
+// storeUndecoded stores the raw bytes of a request in the unknown fields of m, after
+// undecodedMarker.
 func leave(data []byte, m proto.Message) {
 	m.ProtoReflect().SetUnknown(slices.Concat([]byte{undecoded}, data))
 }

@@ -12,7 +12,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The refusals of an apply past its limits.
+// Errors for an apply that exceeds a size limit.
 var (
 	ErrApplyTooLong      = pastLimit(MaxParts, "uncompressed")
 	errCompressedTooLong = pastLimit(controller.MaxEntry, "compressed")
@@ -24,31 +24,34 @@ func pastLimit(most int, how string) error {
 	return fmt.Errorf("this is more than one apply may have, %d MiB %s; apply the documents in several steps, without --prune", most>>20, how)
 }
 
-// ApplySize measures an apply or a plan while its files or parts come in. One past the limits is then refused without the seconds
-// that parsing and validation take. The exact size of the entry is checked by the controller.
+// ApplySize tracks the size of an apply or plan request while its files or parts arrive. An
+// oversized request can then be rejected without spending seconds on parsing and validation. The
+// controller later checks the exact size of the log entry.
 type ApplySize struct {
 	plain, weight int
 	compressed    counter
 	compressor    *zstd.Encoder
-	pending       []byte // parts that are not compressed yet
+	pending       []byte // parts not yet compressed
 }
 
-// NewApplySize returns one that has counted nothing. It has no goroutine, and need not be closed.
+// NewApplySize returns an empty ApplySize. It starts no goroutine and does not need to be closed.
 func NewApplySize() *ApplySize {
 	s := &ApplySize{}
-	s.compressor, _ = zstd.NewWriter(&s.compressed, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20)) // fails only for a wrong option
+	// NewWriter fails only for an invalid option.
+	s.compressor, _ = zstd.NewWriter(&s.compressed, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20))
 	return s
 }
 
-// Add counts a file, and fails when all that was added is too much.
+// Add counts the contents of a file, and returns an error if the total exceeds a limit.
 func (s *ApplySize) Add(b []byte) error {
 	if s.plain += len(b); s.plain <= MaxParts {
-		_, _ = s.compressor.Write(b) // a counter takes everything
+		_, _ = s.compressor.Write(b) // Writes to a byteCounter cannot fail.
 	}
 	return s.within(maxPartsWeightAdmin)
 }
 
-// addPart counts a part of a request. Compression starts only once the plain size exceeds the compressed limit.
+// addPart counts one part of a request. It starts compressing only once the uncompressed size
+// exceeds the limit on the compressed size.
 func (s *ApplySize) addPart(part proto.Message) error {
 	b, err := proto.Marshal(part)
 	s.plain += len(b)
@@ -61,11 +64,12 @@ func (s *ApplySize) addPart(part proto.Message) error {
 }
 
 func (s *ApplySize) compressPending() {
-	_, _ = s.compressor.Write(s.pending) // a counter takes everything
+	_, _ = s.compressor.Write(s.pending) // Writes to a byteCounter cannot fail.
 	s.pending = nil
 }
 
-// within fails if what was counted is past a limit.
+// checkLimits returns an error if the uncompressed size, the compressed size or the estimated
+// decoded size exceeds its limit. The limit on the decoded size is mostWeight bytes.
 func (s *ApplySize) within(mostWeight int) error {
 	switch {
 	case s.plain > MaxParts:
@@ -78,14 +82,16 @@ func (s *ApplySize) within(mostWeight int) error {
 	return nil
 }
 
-// Estimate fails if the documents in the files that were added are past the limits, judged by a sample. The size of the files does not
-// tell: compressed, the same documents can take a fifth more in a request, and short ones take much memory.
+// Estimate extrapolates from a sample of the documents in the added files, and returns an error if
+// the resulting request would exceed a limit. The file sizes alone are not sufficient: after
+// compression, the same documents can be a fifth larger in a request, and short documents need a
+// lot of memory.
 func (s *ApplySize) Estimate(sample manifest.Sample) error {
 	if len(sample.Documents) == 0 {
 		return nil
 	}
 	text, request := NewApplySize(), NewApplySize()
-	_, _ = text.compressor.Write(sample.Text) // a counter takes everything
+	_, _ = text.compressor.Write(sample.Text) // Writes to a byteCounter cannot fail.
 	for part := range partsOf((&pb.PlanRequest{Documents: sample.Documents}).ProtoReflect()) {
 		if err := request.addPart(part.Interface()); err != nil {
 			return err
@@ -95,7 +101,7 @@ func (s *ApplySize) Estimate(sample manifest.Sample) error {
 	if err := errors.Join(s.compressor.Flush(), text.compressor.Flush(), request.compressor.Flush()); err != nil {
 		return err
 	}
-	const margin = 1.05 // for the error of the estimate
+	const margin = 1.05 // allowance for estimation error
 	whole := ApplySize{
 		plain:      int(margin * float64(request.plain) / sample.Share),
 		weight:     int(margin * float64(request.weight) / sample.Share),
@@ -107,7 +113,7 @@ func (s *ApplySize) Estimate(sample manifest.Sample) error {
 	return nil
 }
 
-// counter counts the octets that are written.
+// byteCounter is an io.Writer that counts and discards the bytes written to it.
 type counter int
 
 // Write implements io.Writer.

@@ -2,25 +2,28 @@ package api
 
 import (
 	"google.golang.org/grpc/encoding"
-	_ "google.golang.org/grpc/encoding/proto" // the codec that ours stands before
+	_ "google.golang.org/grpc/encoding/proto" // registers the codec that ours wraps
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// A message of a few octets for each part takes a hundred times its size once it is decoded. So what a message will take is
-// estimated before.
+// A message with many tiny submessages can grow a hundredfold when it is decoded. These constants
+// are used to estimate its decoded size, called its weight, before decoding.
 const (
-	maxWeight     = 40 << 20 // octets of memory
-	messageWeight = 256      // of a message within another one
-	fieldWeight   = 32       // of a field
-	// lightMessage has so few octets that it cannot be heavy.
+	maxWeight     = 40 << 20 // limit on the decoded size, in bytes
+	messageWeight = 256      // estimated bytes per submessage
+	fieldWeight   = 32       // estimated bytes per field
+	// maxUncheckedSize is the encoded size in bytes up to which a message is too small to exceed
+	// maxWeight.
 	lightMessage = 64 << 10
 	maxNesting   = 64
 )
 
-// codec is gRPC's own for protobuf, but it leaves undecoded what is too heavy, see isHeavy, and what has to wait, see Server.decode.
+// codec wraps gRPC's protobuf codec. It does not decode messages that would exceed the memory limit
+// (see exceedsDecodeLimit), and it defers the decoding of large Plan and Apply requests (see
+// Server.decodeDeferred).
 type codec struct{ encoding.CodecV2 }
 
 func newCodec() codec { return codec{encoding.GetCodecV2("proto")} }
@@ -45,19 +48,22 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 	}
 }
 
-// heavyMark is an unknown field that stands for a message that was not decoded. Its number is one that no message may have.
+// decodeLimitMarker returns the unknown field that marks a message as too large to decode. It uses
+// a reserved field number, which no message can define.
 func heavyMark() protoreflect.RawFields {
 	return protowire.AppendTag(nil, protowire.FirstReservedNumber, protowire.VarintType)
 }
 
-// isHeavy reports whether a request was not decoded because it is too heavy.
+// exceedsDecodeLimit reports whether the codec left req undecoded because it would need too much
+// memory.
 func isHeavy(req any) bool {
 	m, ok := req.(proto.Message)
 	return ok && string(m.ProtoReflect().GetUnknown()) == string(heavyMark())
 }
 
-// weigh estimates the memory that the message in b takes once it is decoded. What cannot be read weighs nothing: the decoder
-// says what is wrong.
+// estimateDecodedSize estimates how many bytes of memory the encoded message b needs once it is
+// decoded. It stops at malformed data, which the decoder reports later. If the message is nested
+// too deeply, the result exceeds maxWeight.
 func weigh(b []byte, d protoreflect.MessageDescriptor, nesting int) int {
 	if nesting == 0 {
 		return maxWeight + 1
@@ -84,7 +90,7 @@ func weigh(b []byte, d protoreflect.MessageDescriptor, nesting int) int {
 		case protoreflect.MessageKind:
 			sum += messageWeight + weigh(value, f.Message(), nesting-1)
 		case protoreflect.StringKind, protoreflect.BytesKind:
-		default: // numbers in a packed list, of one octet each or more
+		default: // This is a packed list of numbers, each encoded in at least one byte.
 			sum += 8 * len(value)
 		}
 	}

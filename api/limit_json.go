@@ -1,7 +1,8 @@
 package api
 
-// HeavyJSON reports whether a text is JSON that would take too much memory once it is read, by the estimate that holds for
-// gRPC messages, or that is nested deeper than anything that is meant. It does not say whether the text is JSON.
+// HeavyJSON reports whether decoding text as JSON would need too much memory, using the same
+// estimate as for gRPC messages, or whether text is nested more deeply than any valid request. It
+// does not check that text is valid JSON.
 func HeavyJSON(text []byte) bool {
 	sum := 0
 	nesting := 0

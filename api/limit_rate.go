@@ -15,17 +15,20 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// Limits bound what one principal may ask of one node. Zero values are the defaults.
+// Limits holds the limits that one node applies to each principal. Zero values select the defaults.
 type Limits struct {
-	// Detectors and People are calls per second of a detector and of everybody else, members left out; as many as two
-	// seconds of them may come at once. 10,000 and 1,000. The opening of a stream is a call, what comes on it is bounded
-	// by the queue of signals.
+	// Detectors and People are the calls per second allowed for each detector and for each other
+	// principal except customers. Cluster members are exempt. The defaults are 10,000 and 1,000,
+	// and a burst may use two seconds' worth of calls. Opening a stream counts as one call; the
+	// messages on it are limited by the signal queue.
 	Detectors, People float64
-	// Customers are calls per second of one principal of a customer; 20.
+	// Customers is the calls per second allowed for each principal of a customer. The default
+	// is 20.
 	Customers float64
-	// Streams are the streams that one principal may have open; 128.
+	// Streams is the number of streams that one principal may have open. The default is 128.
 	Streams int
-	// Unread are the octets of long answers that may wait for one principal to read them; 64 MiB.
+	// Unread is the total size in bytes of the large responses that may wait to be read by one
+	// principal. The default is 64 MiB.
 	Unread int64
 }
 
@@ -48,41 +51,46 @@ func (l Limits) withDefaults() Limits {
 	return l
 }
 
-// maxBuckets is the number of principals above which those that ask for nothing are forgotten.
+// maxBuckets is the number of tracked principals at which the buckets of idle principals are
+// evicted.
 const maxBuckets = 1024
 
-// limiter counts the calls and streams of each principal. A call that was forwarded counts for whom it was made, on
-// both nodes, so that asking several nodes does not multiply what reaches the leader.
+// principalLimiter enforces Limits for each principal. A forwarded call counts against its original
+// caller on both nodes, so that calling several nodes does not multiply the load on the leader.
 type limiter struct {
 	Limits
 	elapsed func() time.Duration
 
-	mu      sync.Mutex // guards the field below
+	mu      sync.Mutex // guards buckets
 	buckets map[policy.Principal]*bucket
 }
 
-// bucket holds the calls that a principal may make at once.
+// bucket holds one principal's token bucket and concurrency counters.
 type bucket struct {
 	calls   float64
 	at      time.Duration
 	rate    float64
 	streams int
 
-	documents, restDocuments int // requests that are open
+	// documents and restDocuments count the open gRPC and REST requests that carry documents.
+	documents, restDocuments int
 
-	lists, restLists, unread *semaphore.Weighted // see limit_admission.go
+	lists, restLists, unread *semaphore.Weighted // see limit_response_memory.go
 	long                     *semaphore.Weighted // see limit_apply_concurrency.go
-	waiting                  int                 // of calls that use one of them
+	// semaphoreUsers counts the calls that hold or wait for one of the semaphores.
+	waiting int
 }
 
 func newLimiter(l Limits, elapsed func() time.Duration) *limiter {
 	return &limiter{Limits: l.withDefaults(), elapsed: elapsed, buckets: map[policy.Principal]*bucket{}}
 }
 
-// take counts a call; an error says when to try again.
+// consumeToken counts one call against the caller's rate limit. If the limit is exceeded, it
+// returns an error with a retry delay.
 func (l *limiter) take(c auth.Caller) error { return l.spend(c, 1) }
 
-// spend counts calls, or with 0 only says whether there may be one now.
+// consumeTokens consumes the given number of rate limit tokens, or returns an error if the caller
+// has none left. With calls set to 0, it only checks the limit.
 func (l *limiter) spend(c auth.Caller, calls float64) error {
 	if c.Role == auth.Member {
 		return nil
@@ -98,14 +106,16 @@ func (l *limiter) spend(c auth.Caller, calls float64) error {
 	return nil
 }
 
-// How many requests with documents one principal may have open, most of them waiting: each may have megabytes. Viewers only plan.
+// Limits on the open requests with documents per principal. Most of these requests are waiting, and
+// each may hold megabytes. The limit for viewers is lower because they can only plan.
 const (
 	maxDocuments       = 16
 	maxDocumentsViewer = 4
 )
 
-// document counts a request with documents until ctx ends; those of the REST gateway apart, since they come from inside once
-// more.
+// admitDocumentRequest counts a request with documents as open until ctx ends, or returns an error
+// if the caller has too many. REST requests have a separate counter, because each is counted again
+// as an in-process gRPC call.
 func (l *limiter) document(ctx context.Context, c auth.Caller, rest bool) error {
 	if c.Role == auth.Member {
 		return nil
@@ -133,7 +143,8 @@ func (l *limiter) document(ctx context.Context, c auth.Caller, rest bool) error 
 	return nil
 }
 
-// open counts a stream until close is called; an error says that there are too many.
+// admitStream counts a stream as open until the returned function is called, or returns an error if
+// the caller has too many open streams.
 func (l *limiter) open(c auth.Caller) (closed func(), err error) {
 	if c.Role == auth.Member {
 		return func() {}, nil
@@ -152,14 +163,15 @@ func (l *limiter) open(c auth.Caller) (closed func(), err error) {
 	}, nil
 }
 
-// openStreams is how many streams the principal has open; 1 at least.
+// openStreamCount returns the number of streams that the caller has open, but at least 1.
 func (l *limiter) openStreams(c auth.Caller) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return max(1, l.bucket(c).streams)
 }
 
-// bucket returns the principal's bucket as of now; mu is held.
+// refilledBucket returns the caller's bucket, after creating it or refilling its tokens. l.mu must
+// be held.
 func (l *limiter) bucket(c auth.Caller) *bucket {
 	now := l.elapsed()
 	b := l.buckets[c.Principal()]
@@ -191,7 +203,8 @@ func (l *limiter) bucket(c auth.Caller) *bucket {
 	return b
 }
 
-// forget drops the buckets that would be full; mu is held. They come back as they went.
+// evictIdleBuckets deletes the buckets that are full and not in use. No state is lost, because a
+// new bucket starts full. l.mu must be held.
 func (l *limiter) forget(now time.Duration) {
 	for p, b := range l.buckets {
 		if b.streams+b.documents+b.restDocuments+b.waiting == 0 && b.calls+(now-b.at).Seconds()*b.rate >= 2*b.rate {

@@ -14,17 +14,21 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// What the answers to one principal may take of a node's memory. Whoever asks for more waits for its own answers, and nobody else does.
+// These constants limit the memory used by the responses to one principal. A principal that reaches
+// a limit waits for its own responses, and does not delay other principals.
 const (
-	// maxLists is how many lists are put together at once. Of those that the REST gateway turns into JSON as many wait for their readers.
+	// maxLists is the number of list responses that a node builds concurrently for one principal.
+	// The REST gateway has a separate limit of the same size, in which a long response counts until
+	// its JSON has been written.
 	maxLists = 2
-	// smallAnswer is the size up to which an answer is not counted.
+	// maxUncountedResponse is the size in bytes up to which a response does not count against
+	// Limits.Unread.
 	smallAnswer = 256 << 10
-	// listTime is how long a call waits for the principal's other ones.
+	// maxAcquireWait is how long a call waits for one of its principal's semaphores.
 	listTime = 10 * time.Second
 )
 
-// Lists reports whether the answers of a method may be long, or take much to put together.
+// Lists reports whether the responses of a method can be large or expensive to build.
 func Lists(method string) bool {
 	switch method {
 	case pb.MitigationService_List_FullMethodName, pb.TrafficService_ListAttacks_FullMethodName, pb.RuleService_ListRules_FullMethodName,
@@ -36,7 +40,9 @@ func Lists(method string) bool {
 	}
 }
 
-// share takes n of what which chooses of a principal's, and waits until there is as much. The error says that there was not.
+// acquire acquires n units of the caller's semaphore that selectSemaphore picks. It returns a
+// ResourceExhausted error if they are not available within maxAcquireWait. Cluster members are
+// exempt.
 func (l *limiter) share(ctx context.Context, c auth.Caller, n int64, which func(*bucket) *semaphore.Weighted) (release func(), err error) {
 	if c.Role == auth.Member {
 		return func() {}, nil
@@ -59,7 +65,8 @@ func (l *limiter) share(ctx context.Context, c auth.Caller, n int64, which func(
 	return func() { which(b).Release(n); done() }, nil
 }
 
-// list lets a principal's lists be put together one after the other.
+// acquireListSlot waits until the caller has fewer than maxLists list responses under construction.
+// It does nothing if method is not a list method; see Lists.
 func (l *limiter) list(ctx context.Context, c auth.Caller, method string) (release func(), err error) {
 	if !Lists(method) {
 		return func() {}, nil
@@ -67,13 +74,16 @@ func (l *limiter) list(ctx context.Context, c auth.Caller, method string) (relea
 	return l.share(ctx, c, 1, func(b *bucket) *semaphore.Weighted { return b.lists })
 }
 
-// unreadAnswer is a long answer, which counts until it has left this node.
+// reservedResponse wraps a large response that counts against Limits.Unread until release is
+// called, which happens once the response has been sent.
 type unreadAnswer struct {
 	proto.Message
 	left func()
 }
 
-// count has an answer count if it is long.
+// reserveResponseMemory counts a large response against the caller's Limits.Unread, waiting if
+// necessary, and returns it wrapped in a reservedResponse. It returns small responses and responses
+// to members unchanged.
 func (l *limiter) count(ctx context.Context, c auth.Caller, resp any) (any, error) {
 	m, ok := resp.(proto.Message)
 	if !ok {
@@ -90,8 +100,10 @@ func (l *limiter) count(ctx context.Context, c auth.Caller, resp any) (any, erro
 	return &unreadAnswer{m, left}, nil
 }
 
-// Marshal implements encoding.CodecV2. gRPC gives the octets of an answer back when they are written, or will never be. If the reader goes
-// just before they are queued, gRPC v1.85.0 drops them without a word (loopyWriter.preprocessData), and the garbage collector finds them.
+// Marshal implements encoding.CodecV2. For a reservedResponse, it releases the reservation when
+// gRPC frees the buffer, which happens once the data has been written or discarded. If the client
+// disconnects just before the data is queued, gRPC v1.85.0 drops the buffer without freeing it
+// (loopyWriter.preprocessData), so a garbage collector cleanup serves as a fallback.
 func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	a, ok := v.(*unreadAnswer)
 	if !ok {
@@ -107,7 +119,8 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.NewBuffer(&data, leaving(left))}, nil
 }
 
-// leaving is a pool that only tells that a buffer is not used any more.
+// releasingPool is a mem.BufferPool that reuses no buffers. It calls the function when gRPC frees a
+// buffer.
 type leaving func()
 
 // Get implements mem.BufferPool.

@@ -15,20 +15,23 @@ import (
 )
 
 const (
-	// judgedLasts is how long the harm check's account of a line is shown: three of its checks.
+	// maxAssessmentAge is how long the harm check's assessment of a line remains in use. It equals
+	// three check intervals.
 	judgedLasts = 30 * time.Second
-	// namedUnmeasured customers fit on a line beside their reason.
+	// maxNamedUnmeasured is the number of customers named for each reason why lines are not
+	// measured. That many fit on one output line next to the reason.
 	namedUnmeasured = 3
 )
 
-// lineStatus is what this node knows of a customer's line.
+// lineStatus holds this node's assessment of a customer's line, and how the line is measured.
 type lineStatus struct {
 	account  *pb.Line
-	unprobed string // why probes do not measure it
-	measured bool   // by probes or port counters
+	unprobed string // empty if probes measure the line
+	// measured is true if probes or port counters measure the line.
+	measured bool
 }
 
-// lineReader returns a function that judges lines as of now.
+// lineStatusFunc returns a function that assesses the current state of a customer's line.
 func (s *Server) lineReader(st *policy.State) func(*inventory.Customer) lineStatus {
 	witnesses := s.deps.Collectors.Witnesses(st)
 	judged := s.attackedLines(st)
@@ -39,7 +42,8 @@ func (s *Server) lineReader(st *policy.State) func(*inventory.Customer) lineStat
 		w.Probes, out.unprobed = s.deps.Probes.Summary(string(c.ID))
 		out.measured = out.unprobed == "" || w.Port.Counted
 		account := congestion.Judge(w)
-		// The harm check also knows the usual traffic, whose collapse outranks clean probes.
+		// The harm check also sees the customer's normal traffic. A collapse of that traffic
+		// overrides probes that show no problem.
 		if other := judged[c.ID]; other != nil && (account.State == congestion.Unknown || other.GetState() == string(congestion.Congested)) {
 			account.State = congestion.State(other.GetState())
 			account.Source = congestion.Source(other.GetSource())
@@ -49,7 +53,7 @@ func (s *Server) lineReader(st *policy.State) func(*inventory.Customer) lineStat
 	}
 }
 
-// attackedLines returns the harm check's accounts of the customers with attacks.
+// attackedLines returns the harm check's recent assessments of the lines of customers under attack.
 func (s *Server) attackedLines(st *policy.State) map[inventory.CustomerID]*pb.Line {
 	now := s.deps.Now()
 	effects := s.deps.Traffic.Effects()
@@ -62,7 +66,9 @@ func (s *Server) attackedLines(st *policy.State) map[inventory.CustomerID]*pb.Li
 	return out
 }
 
-// addLines adds the lines of the listed customers, and counts those of all customers or of the named one.
+// addLines adds the line status to each customer listed in out. It also counts the measured lines
+// and groups the unmeasured ones by reason, for the customer named by only, or for all customers if
+// only is empty.
 func (s *Server) addLines(out *pb.GetDetectionResponse, st *policy.State, only string) {
 	listed := map[string]*pb.CustomerDetection{}
 	for _, c := range out.GetCustomers() {
@@ -99,7 +105,8 @@ func (s *Server) addLines(out *pb.GetDetectionResponse, st *policy.State, only s
 	slices.SortStableFunc(out.GetUnmeasured(), func(a, b *pb.UnmeasuredLines) int { return cmp.Compare(b.GetCount(), a.GetCount()) })
 }
 
-// lineMetrics has series only for the customers whose lines are measured.
+// lineMetrics is a Prometheus collector for the state of customers' lines. It exports per-customer
+// series only for measured lines.
 type lineMetrics struct {
 	server                                  *Server
 	customers, state, capacity, loss, delay *prometheus.Desc
@@ -119,14 +126,14 @@ func newLineMetrics(s *Server) *lineMetrics {
 	}
 }
 
-// Describe is part of prometheus.Collector.
+// Describe implements prometheus.Collector.
 func (m *lineMetrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{m.customers, m.state, m.capacity, m.loss, m.delay} {
 		ch <- d
 	}
 }
 
-// Collect is part of prometheus.Collector.
+// Collect implements prometheus.Collector.
 func (m *lineMetrics) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(desc *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, v, labels...)

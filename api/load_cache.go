@@ -11,18 +11,21 @@ import (
 )
 
 const (
-	// loadTimeout bounds one round of queries.
+	// loadTimeout is the timeout for the queries of one cache refresh.
 	loadTimeout = 20 * time.Second
-	// liveLoadFresh is how long an answer of a collector is used again: the length of the period that it describes.
+	// liveLoadTTL is how long a result from a collector is reused. It equals the period that the
+	// result describes.
 	liveLoadFresh = 10 * time.Second
-	// diskLoadFresh is the same for a store on disk, whose queries cost more.
+	// diskLoadTTL replaces liveLoadTTL for a flow store on disk, whose queries are more expensive.
 	diskLoadFresh = 30 * time.Second
-	// maxCachedLoads bounds the memory of the cache, and the queries that wait.
+	// maxCachedLoads limits the entries of a loadCache, and with them its memory and its waiting
+	// queries.
 	maxCachedLoads = 64
 )
 
-// loadCache shares the answers of the flow store between callers, and refreshes them in the background, so that live pages neither
-// multiply the queries nor wait for them. It runs one round of queries at a time, because detection needs the store more.
+// loadCache shares flow store results between callers and refreshes them in the background, so that
+// live pages of the web UI neither multiply the queries nor wait for them. It runs one refresh at a
+// time, to leave the flow store's capacity to attack detection.
 type loadCache[T any] struct {
 	limiter  *analyzer.Limiter
 	querying sync.Mutex
@@ -32,17 +35,20 @@ type loadCache[T any] struct {
 }
 
 type cachedLoad[T any] struct {
-	value     *T
-	unknown   string // why value is nil
-	at        time.Time
-	refreshed chan struct{} // closed when the running query ends; nil if none runs
+	value   *T
+	unknown string // why value is nil
+	at      time.Time
+	// refreshed is closed when the running refresh ends. It is nil if no refresh is running.
+	refreshed chan struct{}
 }
 
 func newLoadCache[T any](deps *Deps) *loadCache[T] {
 	return &loadCache[T]{limiter: analyzer.NewLimiter(deps.Now, deps.Logger), entries: map[string]*cachedLoad[T]{}}
 }
 
-// get returns a recent answer, which the caller must not change, or why there is none. It waits for a first answer until ctx ends.
+// get returns the cached result for key, or nil and the reason why there is none. It starts a
+// background refresh if the result is older than its TTL. If the result is missing or more than
+// twice that old, get waits for the refresh until ctx ends. The caller must not modify the result.
 func (c *loadCache[T]) get(ctx context.Context, s *Server, key string, query func(context.Context) (*T, error)) (*T, string) {
 	fresh := diskLoadFresh
 	if _, live := s.deps.Flows.(flow.Live); live {

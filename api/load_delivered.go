@@ -11,7 +11,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// passing estimates what a customer's rules leave of the offered load. It is not known before the harm check has seen them.
+// estimateDeliveredLoad estimates how many bits per second of the offered load pass the customer's
+// active rules. The result known is false if rules drop traffic but the harm check has not
+// estimated the remaining load yet.
 func (s *loadService) passing(st *policy.State, customer string, offered float64) (bits float64, known bool) {
 	known = true
 	for m := range st.ActiveOf(inventory.CustomerID(customer)) {
@@ -24,7 +26,8 @@ func (s *loadService) passing(st *policy.State, customer string, offered float64
 	return offered, known
 }
 
-// withDelivered returns copies of lines with the load that reaches each, the fullest first.
+// withDeliveredLoad returns copies of lines with the delivered load filled in, sorted by descending
+// utilisation.
 func (s *loadService) withDelivered(st *policy.State, lines []*pb.LineLoad) (out []*pb.LineLoad) {
 	circuits := map[string]float64{}
 	unknown := map[string]bool{}

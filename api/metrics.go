@@ -7,7 +7,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// metrics counts what the API does. Labels take few values: methods of the services, codes, roles, verdicts.
+// metrics holds the API's Prometheus metrics. Their labels have few values: methods, codes, roles
+// and verdicts.
 type metrics struct {
 	requests *prometheus.CounterVec
 	seconds  *prometheus.HistogramVec
@@ -17,7 +18,7 @@ type metrics struct {
 	panics   prometheus.Counter
 }
 
-// newMetrics makes the metrics and registers them with r, if there is one.
+// newMetrics creates the metrics, and registers them with r unless r is nil.
 func newMetrics(r prometheus.Registerer) (*metrics, error) {
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{

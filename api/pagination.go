@@ -16,13 +16,15 @@ import (
 )
 
 const (
-	// MaxPage is how many things a page has at most.
+	// MaxPage is the maximum number of items on a page.
 	MaxPage = 10_000
-	// pageOctets is the size at which a page ends before it has as many.
+	// maxPageBytes is the encoded size above which a page ends, even if it has fewer items than
+	// requested.
 	pageOctets = 1 << 20
 )
 
-// pageSize is how many things to put on a page.
+// pageSize returns the requested page size capped at MaxPage, or defaultPageSize if the request
+// is 0.
 func pageSize(asked uint32) int {
 	if asked == 0 {
 		return defaultListed
@@ -30,12 +32,14 @@ func pageSize(asked uint32) int {
 	return min(int(asked), MaxPage)
 }
 
-// answerTooLarge refuses what does not fit into one message. It is nothing that another try could mend.
+// answerTooLarge returns the error for a response that does not fit into one message. The code is
+// FailedPrecondition, because retrying the same request cannot succeed.
 func answerTooLarge(what, how string) error {
 	return WithReason(codes.FailedPrecondition, ReasonAnswerTooLarge, fmt.Sprintf("%s do not fit into one answer of %d MiB: ask with %s", what, maxReplyMessage>>20, how)).Err()
 }
 
-// ListDocuments shows the documents of one kind, or all: a page of them, or the whole if nothing is said of pages.
+// ListDocuments returns the documents of one kind, or of all kinds. It paginates only if the
+// request has a page size or a page token.
 func (s *inventoryService) ListDocuments(ctx context.Context, req *pb.ListDocumentsRequest) (*pb.ListDocumentsResponse, error) {
 	kinds := convert.DocumentKinds()
 	v := &convert.Violations{}
@@ -51,10 +55,11 @@ func (s *inventoryService) ListDocuments(ctx context.Context, req *pb.ListDocume
 	}
 	st := s.ctrl.State()
 	out := &pb.ListDocumentsResponse{Read: s.readInfo(st)}
-	if c, _ := auth.CallerFrom(ctx); c.Role == auth.Customer { // the others are not for it, and need not be put together
+	if c, _ := auth.CallerFrom(ctx); c.Role == auth.Customer {
+		// A customer may see only its own document, so do not convert the others.
 		if d, ok := st.Customer(c.CustomerID()); ok {
 			visible := *d
-			visible.Tags = nil // they are the operator's, and a search would reveal them
+			visible.Tags = nil // Tags are internal to the operator, and a search would reveal them.
 			if parseSearch(req.GetSearch()).finds(&visible) {
 				out.Documents = append(out.Documents, convert.DocumentProto(d))
 			}
@@ -85,7 +90,7 @@ func (s *inventoryService) ListDocuments(ctx context.Context, req *pb.ListDocume
 			}
 			out.Documents, last = append(out.Documents, one), ref
 		}
-		told = false // the kinds after it from their first document on
+		told = false // Later kinds are listed from their first document.
 	}
 	return out, nil
 }

@@ -12,15 +12,18 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Rehearsal judges signals against documents without a cluster: by the very functions that read and judge them there. It
-// announces nothing and keeps nothing. It is for one goroutine.
+// Rehearsal evaluates signals against a set of documents without a cluster, using the same parsing
+// and decision code as a cluster. It announces no routes and persists nothing. It is not safe for
+// concurrent use.
 type Rehearsal struct{ cluster *offline.Cluster }
 
-// rehearsed is the entry time at which a rehearsal begins. Nothing depends on it but what is printed.
+// rehearsalStart returns the simulated time at which a Rehearsal begins. The value affects only
+// printed timestamps.
 func rehearsed() time.Time { return time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC) }
 
-// NewRehearsal makes one with the documents as the whole inventory. What is wrong with them is returned as violations;
-// the sentence is set if they are sound one by one but not together.
+// NewRehearsal returns a Rehearsal whose entire inventory is docs. If individual documents are
+// invalid, it returns their violations instead. If the documents are valid individually but not in
+// combination, it returns an error message as the third result.
 func NewRehearsal(docs []*pb.Document) (*Rehearsal, []*pb.FieldViolation, string) {
 	cluster, err := offline.New(docs, rehearsed())
 	if invalid, ok := errors.AsType[*offline.InvalidError](err); ok {
@@ -32,7 +35,8 @@ func NewRehearsal(docs []*pb.Document) (*Rehearsal, []*pb.FieldViolation, string
 	return &Rehearsal{cluster}, nil, ""
 }
 
-// Fill has the links to these upstreams be full from now on, and no others. A step that asks an upstream waits for that.
+// Fill marks the transit circuits to the given upstreams as full, and all others as not full. An
+// escalation step that requests help from an upstream waits until its circuits are full.
 func (r *Rehearsal) Fill(upstreams []string) error {
 	var full []policy.LinkLoad
 	for _, name := range upstreams {
@@ -51,19 +55,21 @@ func (r *Rehearsal) Fill(upstreams []string) error {
 	return nil
 }
 
-// rehearsalTick is how often a rehearsal looks at what is due, while time passes.
+// rehearsalTick is the increment in which a Rehearsal advances its simulated time.
 const rehearsalTick = 10 * time.Second
 
-// Pass lets time go by: what is past its lifetime or quiet time ends or goes a step down, and what is due takes a step.
+// Pass advances the simulated time by d. Mitigations end or de-escalate when their lifetime or
+// quiet time has passed, and escalate when their next step is due.
 func (r *Rehearsal) Pass(d time.Duration) {
 	for left := d; left > 0; left -= rehearsalTick {
 		r.cluster.Advance(r.Now().Add(min(left, rehearsalTick)))
 	}
 }
 
-// Judge judges a signal of a detector as the leader would, lets it take a step that is due by that, and returns the
-// mitigation that the verdict names as it is then, nil for none. A later call sees what earlier ones did. Collateral is how much of the
-// customer's wanted traffic the rules take, in percent; nil: that is not known.
+// Judge evaluates a detector's signal as the leader would, and applies any escalation step that
+// becomes due. It returns the verdict and the resulting state of the verdict's mitigation, which is
+// nil if the verdict names none. Later calls see the effects of earlier ones. The collateral is the
+// percentage of the customer's legitimate traffic that the rules match, or nil if that is unknown.
 func (r *Rehearsal) Judge(source string, in *pb.Signal, collateral *float64) (*pb.Verdict, *pb.Mitigation) {
 	var estimate *attack.Estimate
 	if collateral != nil {
@@ -74,8 +80,9 @@ func (r *Rehearsal) Judge(source string, in *pb.Signal, collateral *float64) (*p
 	return verdict, r.Mitigation(verdict.GetMitigation())
 }
 
-// Mitigation returns a mitigation as it is now, nil if there is none with that id.
+// Mitigation returns the current state of the mitigation with the given ID, or nil if there is
+// none.
 func (r *Rehearsal) Mitigation(id string) *pb.Mitigation { return r.cluster.Mitigation(id) }
 
-// Now is the time of the rehearsal.
+// Now returns the simulated time.
 func (r *Rehearsal) Now() time.Time { return r.cluster.Now() }

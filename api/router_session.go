@@ -7,8 +7,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// RouterSession is the BGP session that a Router document describes, for those who work with one outside of a cluster. What is
-// wrong with the document comes back as violations.
+// RouterSession returns the BGP session that a Router document describes, and the document's
+// violations. It is for tools that run without a cluster.
 func RouterSession(in *pb.Router) (wanted.Router, []*pb.FieldViolation) {
 	docs, list := convert.DocumentsFrom([]*pb.Document{{Document: &pb.Document_Router{Router: in}}})
 	var out wanted.Router
@@ -20,7 +20,8 @@ func RouterSession(in *pb.Router) (wanted.Router, []*pb.FieldViolation) {
 	return out, convert.ViolationsProto(list)
 }
 
-// CheckDocuments reports what is wrong with documents by themselves, for those who work with them outside of a cluster.
+// CheckDocuments validates each document on its own and returns the violations. It is for tools
+// that run without a cluster.
 func CheckDocuments(in []*pb.Document) []*pb.FieldViolation {
 	_, list := convert.DocumentsFrom(in)
 	return convert.ViolationsProto(list)

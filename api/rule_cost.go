@@ -8,7 +8,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// pricedProto is mitigationProto with what the rules cost on each router.
+// mitigationProtoWithCost converts m like convert.MitigationProto. For an active or pending
+// FlowSpec mitigation, it adds the cost of the rules for each router profile, and the table usage
+// of each receiving router.
 func pricedProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 	out := convert.MitigationProto(s, m)
 	if m.Phase != policy.Active && m.Phase != policy.Pending || m.Action.RouteKind() != wanted.FlowSpec {
@@ -37,7 +39,8 @@ func pricedProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 	return out
 }
 
-// priceProto is what the rules cost on a router of this profile.
+// ruleCostProto returns the number of table entries that the rules of m use on a router with the
+// profile of r.
 func priceProto(s *policy.State, m *policy.Mitigation, r *inventory.Router) *pb.Price {
 	out := &pb.Price{Profile: r.Profile}
 	p := s.Profile(r)

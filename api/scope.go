@@ -25,17 +25,21 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// What a customer may see. The interceptors narrow what a customer asks for to what is its own (scope), and hold back of
-// the answer what is not (scoped): both by a list of what passes, so that what is new does not pass before somebody has
-// thought about it. Whether a customer may do something is for policy to say.
+// This file restricts the data that customers can see. The interceptors limit a customer's request
+// to its own data (scopeRequest), and remove other data from the response (scopeResponse). Both use
+// allowlists, so that a new message or field stays hidden until it is explicitly added here.
+// Whether a customer may perform an action is decided by package policy/decide.
 
-// ReasonAskOperator is a refusal to a customer for a reason that lies with the operator, or with other customers.
+// ReasonAskOperator is the reason code that a customer receives instead of one that concerns the
+// operator or other customers.
 const ReasonAskOperator = "ask_operator"
 
-// askOperator is what a customer is told in place of a reason that concerns others too.
+// askOperatorText is the message that accompanies ReasonAskOperator.
 const askOperator = "the reason is not shown to customers: ask the operator"
 
-// scope narrows the request of a customer to what is its own, or refuses it.
+// scopeRequest restricts a customer's request to the customer's own data, modifying req if
+// necessary. It returns an error if the request names other data. It ignores the requests of other
+// roles.
 func (s *Server) scope(c auth.Caller, req any) error {
 	if c.Role != auth.Customer {
 		return nil
@@ -72,7 +76,7 @@ func (s *Server) scope(c auth.Caller, req any) error {
 	case *pb.GetLoadRequest:
 		return narrowToOwn(&r.Customer, own)
 	case *pb.ListLinksRequest:
-		r.Block = "" // blocks are the operator's business
+		r.Block = "" // Protected blocks are internal to the operator.
 		return narrowToOwn(&r.Customer, own)
 	case *pb.GetLinkRequest:
 		return s.scopeLink(own, r.GetLink())
@@ -88,7 +92,9 @@ func (s *Server) scope(c auth.Caller, req any) error {
 		r.Kind = string(inventory.KindCustomer)
 		return nil
 	case *pb.StartRequest, *pb.PreviewRequest, *pb.ExtendRequest, *pb.WithdrawRequest, *pb.LookupRequest:
-		return nil // policy judges the first four, and scoped what is told of an address
+		// Policy checks the ownership for the first four, and scopeResponse filters the result of a
+		// lookup.
+		return nil
 	}
 	if _, link := req.(*pb.CreateLinkRequest); link || isHealth(req) {
 		return nil
@@ -96,7 +102,8 @@ func (s *Server) scope(c auth.Caller, req any) error {
 	return errUnscoped(req)
 }
 
-// narrowToOwn sets a request's customer field to the caller, and refuses a request that names another customer.
+// restrictToCustomer sets a request's customer field to own. It returns an error if the field names
+// another customer.
 func narrowToOwn(field *string, own inventory.CustomerID) error {
 	if *field != "" && *field != string(own) {
 		return notOwn(fmt.Sprintf("there is no customer %s for you, only %s", convert.Quote(*field), own))
@@ -105,13 +112,15 @@ func narrowToOwn(field *string, own inventory.CustomerID) error {
 	return nil
 }
 
-// isHealth reports whether m is of the health service, which says nothing of anybody.
+// isHealthMessage reports whether m belongs to the gRPC health service, which reveals no customer
+// data.
 func isHealth(m any) bool {
 	p, ok := m.(proto.Message)
 	return ok && p.ProtoReflect().Descriptor().FullName().Parent() == "grpc.health.v1"
 }
 
-// scopeGet refuses what is somebody else's in the words for what does not exist.
+// checkOwnsMitigation returns an error unless idText names a mitigation of the customer own.
+// Another customer's mitigation produces the same error as an unknown one.
 func (s *Server) scopeGet(own inventory.CustomerID, of, field string) error {
 	v := &convert.Violations{}
 	id := v.MitigationID(field, of)
@@ -124,7 +133,8 @@ func (s *Server) scopeGet(own inventory.CustomerID, of, field string) error {
 	return nil
 }
 
-// scopeLink does the same for links.
+// checkOwnsLink returns an error if link belongs to a customer other than own. The error is the
+// same as for an unknown link. Malformed and unknown links are left to the handler.
 func (s *Server) scopeLink(own inventory.CustomerID, link string) error {
 	p, err := spelling.Prefix(link)
 	if err != nil {
@@ -138,12 +148,14 @@ func (s *Server) scopeLink(own inventory.CustomerID, link string) error {
 
 func notOwn(text string) error { return &notFoundError{what: text, code: reason.NotYours} }
 
-// errUnscoped fails closed: nobody has said what a customer may see of such a message.
+// unscopedMessageError returns the error for a message type that has no customer filter, so that
+// scoping fails closed.
 func errUnscoped(m any) error {
 	return fmt.Errorf("cannot show a %T to a customer: it is not said what of it is the customer's own", m)
 }
 
-// scoped holds back what of an answer is not the customer's own.
+// scopeResponse returns resp reduced to the data that a customer may see. It returns the responses
+// to other roles unchanged.
 func (s *Server) scoped(c auth.Caller, resp any) (any, error) {
 	if c.Role != auth.Customer || isHealth(resp) {
 		return resp, nil
@@ -154,7 +166,7 @@ func (s *Server) scoped(c auth.Caller, resp any) (any, error) {
 		return &pb.StartResponse{Verdict: o.verdict(r.GetVerdict()), Mitigation: o.mitigation(r.GetMitigation()), Write: r.GetWrite()}, nil
 	case *pb.PreviewResponse:
 		out := &pb.PreviewResponse{Verdict: o.verdict(r.GetVerdict()), Mitigation: o.mitigation(r.GetMitigation()), Read: r.GetRead()}
-		if out.GetMitigation() != nil { // it is about the customer's own traffic
+		if out.GetMitigation() != nil { // The impact estimate covers the customer's own traffic.
 			out.Impact = r.GetImpact()
 		}
 		return out, nil
@@ -174,13 +186,15 @@ func (s *Server) scoped(c auth.Caller, resp any) (any, error) {
 		return out, nil
 	case *pb.WatchResponse:
 		return &pb.WatchResponse{Mitigation: o.mitigation(r.GetMitigation()), Read: r.GetRead()}, nil
-	case *pb.GetTrafficResponse, *pb.CreateLinkResponse: // of what the request was narrowed to, or of the caller
+	case *pb.GetTrafficResponse, *pb.CreateLinkResponse:
+		// The request was already restricted to the customer, or concerns only the caller.
 		return r, nil
 	}
 	return o.attacks(resp)
 }
 
-// inventory is scoped for what is told of documents and addresses.
+// filterInventoryResponse implements scopeResponse for responses about links, load, documents and
+// addresses. It returns an error for any other type.
 func (o *owner) inventory(resp any) (any, error) {
 	switch r := resp.(type) {
 	case *pb.ListLinksResponse:
@@ -195,7 +209,8 @@ func (o *owner) inventory(resp any) (any, error) {
 			out.Plan = &pb.LinkPlan{Customer: p.GetCustomer(), Deadline: p.GetDeadline(), MovesTo: p.GetMovesTo()}
 		}
 		return out, nil
-	case *pb.GetLoadResponse: // the request was narrowed to the customer, and no router is named
+	case *pb.GetLoadResponse:
+		// The request was already restricted to the customer, and the response names no router.
 		return r, nil
 	case *pb.GetDocumentResponse:
 		return &pb.GetDocumentResponse{Document: o.document(r.GetDocument()), Read: r.GetRead()}, nil
@@ -213,9 +228,10 @@ func (o *owner) inventory(resp any) (any, error) {
 	return nil, errUnscoped(resp)
 }
 
-// sourcesNear refuses a customer's rule on sources near protected space; the zero Decision: there are none. Policy refuses one
-// on that space exactly, and whoever asks often would find out where the links of others are. So a customer is told the same of
-// a whole /16, or /32 of IPv6.
+// refuseSourceNearProtected returns a refusal if the caller is a customer and the source prefix of
+// m, widened to at least a /16 (IPv4) or /32 (IPv6), overlaps protected space. Otherwise it returns
+// the zero Decision. Policy refuses only sources in protected space itself, so without this wider
+// check a customer could locate other customers' links by repeated requests.
 func (s *Server) sourcesNear(c auth.Caller, m flowspec.Match) decide.Decision {
 	src, ok := m.Component(flowspec.SourcePrefix)
 	if c.Role != auth.Customer || !ok {
@@ -232,7 +248,8 @@ func (s *Server) sourcesNear(c auth.Caller, m flowspec.Match) decide.Decision {
 	return decide.Decision{Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{Code: reason.SourceProtected, Text: "there is protected space near source " + src.Prefix.String()}}}
 }
 
-// scopedStream narrows what comes in on a stream of a customer, and holds back of what goes out.
+// scopedStream applies scopeRequest to the messages received on a stream, and scopeResponse to the
+// messages sent.
 type scopedStream struct {
 	grpc.ServerStream
 	server *Server
@@ -256,8 +273,8 @@ func (c *scopedStream) SendMsg(m any) error {
 	return c.ServerStream.SendMsg(out)
 }
 
-// ownReasons are the reasons whose sentences concern the customer's own space and orders only, and those that say nothing
-// of anybody.
+// customerVisibleReasons returns the reason codes whose messages a customer may see, because they
+// concern only the customer's own address space and requests, or no customer at all.
 func ownReasons() []string {
 	out := []string{
 		ReasonNotFound, ReasonNoLeader, ReasonOutcomeUnknown, ReasonNotApplied, ReasonOverloaded, ReasonStopped, ReasonRateLimited, ReasonAnswerTooLarge, ReasonTooManyStreams,
@@ -274,7 +291,8 @@ func ownReasons() []string {
 	return out
 }
 
-// scopedError is an error as its caller is told it. Logs, metrics and counts have it as it was.
+// errorForCaller returns st as the error to send to the caller. For a customer, it replaces reasons
+// and messages that could reveal other parties' data. Logs and metrics use the original status.
 func scopedError(c auth.Caller, st *status.Status) error {
 	if c.Role != auth.Customer {
 		return st.Err()
@@ -291,13 +309,14 @@ func scopedError(c auth.Caller, st *status.Status) error {
 	return WithReason(st.Code(), ReasonAskOperator, askOperator).Err()
 }
 
-// owner shows what is a customer's own.
+// customerScope filters responses down to the data that one customer may see.
 type owner struct {
 	id    inventory.CustomerID
 	state *policy.State
 }
 
-// by is who did something, as a customer is told it: its own people by name, of others the role.
+// visiblePrincipal returns a principal as the customer may see it: the full name for the customer's
+// own users, and only the role for all others.
 func (o *owner) by(by string) string {
 	if by == "" {
 		return ""
@@ -316,6 +335,8 @@ func (o *owner) isOwn(by string) bool {
 	return scoped && id == o.id
 }
 
+// filterVerdict returns the customer's view of a verdict, with any text that could concern other
+// parties replaced.
 func (o *owner) verdict(in *pb.Verdict) *pb.Verdict {
 	if in == nil {
 		return nil
@@ -335,8 +356,9 @@ func (o *owner) verdict(in *pb.Verdict) *pb.Verdict {
 	return out
 }
 
-// mitigation is what a customer sees of one of its own; nil for another's. What the operator's network is like, what
-// detectors there are, and why exactly a decision fell does not pass.
+// filterMitigation returns the customer's view of a mitigation, or nil if the mitigation belongs to
+// another customer. It omits details of the operator's network, the detectors, and the detailed
+// reasons for decisions.
 func (o *owner) mitigation(in *pb.Mitigation) *pb.Mitigation {
 	if in == nil || in.GetCustomer() != string(o.id) {
 		return nil
@@ -379,10 +401,11 @@ func (o *owner) mitigation(in *pb.Mitigation) *pb.Mitigation {
 	return withoutScrubbers(out)
 }
 
-// hiddenScrubber is what a customer sees in place of the name of a scrubber.
+// hiddenScrubber replaces the name of a scrubber in responses to customers.
 const hiddenScrubber = "(undisclosed)"
 
-// withoutScrubbers hides the names and targets of scrubbers, like those of routers.
+// withoutScrubbers returns a copy of m in which the names and redirect targets of scrubbers are
+// hidden. Like routers, scrubbers are not disclosed to customers.
 func withoutScrubbers(m *pb.Mitigation) *pb.Mitigation {
 	m = proto.CloneOf(m)
 	if m.GetAction().GetScrubber() != "" {
@@ -403,8 +426,9 @@ func withoutScrubbers(m *pb.Mitigation) *pb.Mitigation {
 	return m
 }
 
-// describeAwaited describes the request of m that awaits approval, without the name of a scrubber.
-// It does not edit the description in m, so no wording of that description can disclose a name.
+// describePendingApproval describes the request of m that awaits approval, without naming a
+// scrubber. If the existing description names one, it builds a new description instead of editing
+// the text, so that no wording can disclose the name.
 func (o *owner) describeAwaited(m *pb.Mitigation) string {
 	what := m.GetAwaits().GetWhat()
 	if !namesScrubber(what, m) {
@@ -444,8 +468,9 @@ func namesScrubber(text string, m *pb.Mitigation) bool {
 	})
 }
 
-// attack is what a customer sees of an attack on it; nil for one on another. Which detector reports it, and why exactly nothing holds
-// it, does not pass.
+// filterAttack returns the customer's view of an attack, or nil if the attack targets another
+// customer. It omits the reporting detector, and the detailed reason why the attack is not
+// mitigated.
 func (o *owner) attack(in *pb.Attack) *pb.Attack {
 	if in.GetCustomer() != string(o.id) {
 		return nil
@@ -460,10 +485,12 @@ func (o *owner) attack(in *pb.Attack) *pb.Attack {
 		Incident: in.GetIncident(), Harmless: in.GetHarmless(), Status: in.GetStatus(),
 	}
 	out.Targets = slices.DeleteFunc(slices.Clone(out.GetTargets()), func(t string) bool { return !o.owns(t) })
-	if len(out.GetTargets()) < len(in.GetTargets()) { // it goes to others, too, and they are not counted here
+	if len(out.GetTargets()) < len(in.GetTargets()) {
+		// The attack also targets other customers' addresses, which must not be counted.
 		out.TargetCount = uint32(len(out.GetTargets()))
 	}
-	about := []string{string(incident.HeldCode), string(incident.GetsThroughCode), string(incident.UnprovenCode), string(incident.HarmsCode)} // the customer's own mitigation
+	// These codes concern the customer's own mitigation.
+	about := []string{string(incident.HeldCode), string(incident.GetsThroughCode), string(incident.UnprovenCode), string(incident.HarmsCode)}
 	switch {
 	case in.GetState() == pb.AttackState_ATTACK_STATE_AWAITING:
 		out.Why = in.GetMitigation() + " awaits approval by the operator"
@@ -473,7 +500,7 @@ func (o *owner) attack(in *pb.Attack) *pb.Attack {
 	return out
 }
 
-// owns reports whether a prefix lies in official space or a link of the customer.
+// ownsPrefix reports whether prefix lies within an official prefix or a link of the customer.
 func (o *owner) owns(prefix string) bool {
 	p, err := netip.ParsePrefix(prefix)
 	if err != nil {
@@ -486,7 +513,8 @@ func (o *owner) owns(prefix string) bool {
 	return ok && c.ID == o.id
 }
 
-// link is what the ledger knows of a link of the customer; nil for any other.
+// filterLink returns the customer's view of a link's usage record, or nil if the link belongs to
+// another customer.
 func (o *owner) link(l *pb.LinkRecord) *pb.LinkRecord {
 	if l.GetCustomer() != string(o.id) {
 		return nil
@@ -498,7 +526,8 @@ func (o *owner) link(l *pb.LinkRecord) *pb.LinkRecord {
 	}
 }
 
-// document is the customer's own document; nil for any other.
+// filterDocument returns the customer's view of its own Customer document, or nil for any other
+// document.
 func (o *owner) document(in *pb.Document) *pb.Document {
 	c := in.GetCustomer()
 	if c == nil || c.GetId() != string(o.id) {
@@ -515,8 +544,9 @@ func (o *owner) document(in *pb.Document) *pb.Document {
 	return &pb.Document{Document: &pb.Document_Customer{Customer: own}}
 }
 
-// lookup is what a customer is told of an address: whether it is its own, and whether it is protected there. An address of
-// somebody else, protected or not, looks like one of nobody.
+// filterLookup returns the customer's view of an address lookup: whether the address is the
+// customer's own, and if so whether it is protected. Any other address, protected or not, looks
+// like an unassigned one.
 func (o *owner) lookup(in *pb.LookupResponse) *pb.LookupResponse {
 	out := &pb.LookupResponse{Read: in.GetRead()}
 	ownLink := in.GetLink() != nil && in.GetLinkCustomer() == string(o.id)

@@ -8,8 +8,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// incident is what a customer sees of an incident: no detector, no verdict, no person, and nothing of other customers' addresses.
-// It returns nil for another customer's.
+// filterIncident returns the customer's view of an incident, or nil if the incident belongs to
+// another customer. It omits detectors, verdicts, people, and all data about other customers'
+// addresses.
 func (o *owner) incident(in *pb.Incident) *pb.Incident {
 	if in.GetCustomer() != string(o.id) {
 		return nil
@@ -28,7 +29,8 @@ func (o *owner) incident(in *pb.Incident) *pb.Incident {
 	}
 	if mark := in.GetMark(); mark != nil {
 		out.Mark = &pb.IncidentMark{NotAnAttack: mark.GetNotAnAttack(), At: mark.GetAt()}
-		if incident.EndsFalseAlarm(mark) { // reports count a false alarm for it
+		if incident.EndsFalseAlarm(mark) {
+			// Reports need these two fields to count the false alarm.
 			out.Mark.By = incident.Automatic
 			out.Mark.Reason = incident.NewAttack + " after a false alarm"
 		}
@@ -48,7 +50,7 @@ func (o *owner) incident(in *pb.Incident) *pb.Incident {
 	return out
 }
 
-// incidents is incident for a list.
+// filterIncidents applies filterIncident to a list, and drops the incidents of other customers.
 func (o *owner) incidents(all []*pb.Incident) []*pb.Incident {
 	var out []*pb.Incident
 	for _, in := range all {
@@ -59,12 +61,13 @@ func (o *owner) incidents(all []*pb.Incident) []*pb.Incident {
 	return out
 }
 
-// attacks is scoped for what is told of attacks and incidents.
+// filterAttackResponse implements scopeResponse for responses about attacks and incidents. It
+// passes other types to filterInventoryResponse.
 func (o *owner) attacks(resp any) (any, error) {
 	switch r := resp.(type) {
 	case *pb.ListAttacksResponse:
 		out := &pb.ListAttacksResponse{Total: r.GetTotal(), TotalOpen: r.GetTotalOpen(), AsOf: r.GetAsOf(), Read: r.GetRead(), TotalHit: r.GetTotalHit()}
-		out.Unreported = r.GetUnreported() // the request was narrowed to the customer
+		out.Unreported = r.GetUnreported() // The request was already restricted to the customer.
 		for _, a := range r.GetAttacks() {
 			if own := o.attack(a); own != nil {
 				out.Attacks = append(out.Attacks, own)
@@ -75,7 +78,7 @@ func (o *owner) attacks(resp any) (any, error) {
 		out.HiddenHarmless = r.GetHiddenHarmless()
 		out.Missing = r.GetMissing()
 		return out, nil
-	case *pb.GetAttackResponse: // the request was narrowed to the customer
+	case *pb.GetAttackResponse: // The request was already restricted to the customer.
 		return &pb.GetAttackResponse{
 			Summary: o.summary(r.GetSummary()), Incident: o.incident(r.GetIncident()), Earlier: r.GetEarlier(), Missing: r.GetMissing(), Read: r.GetRead(),
 		}, nil

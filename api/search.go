@@ -13,13 +13,14 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// search is a query for documents. A document must match every term.
+// searchQuery is a parsed document search. A document must match every term.
 type search []searchTerm
 
 type searchTerm struct {
-	text    string       // folded
-	prefix  netip.Prefix // the addresses that the text stands for; invalid: none
-	partial bool         // the text is the start of an address
+	text string // lowercase and without accents
+	// prefix is the address range that text denotes. It is invalid if text denotes none.
+	prefix  netip.Prefix
+	partial bool // text may be the start of an address
 }
 
 func parseSearch(query string) search {
@@ -36,7 +37,8 @@ func parseSearch(query string) search {
 	return out
 }
 
-// partialAddress reads the leading octets or groups of an address as a prefix: 203.0.113 is 203.0.113.0/24. It is invalid for other text.
+// parsePartialAddress parses the leading octets or groups of an address as a prefix, so that
+// "203.0.113" becomes 203.0.113.0/24. It returns an invalid prefix for any other text.
 func partialAddress(text string) netip.Prefix {
 	var p netip.Prefix
 	text = strings.TrimRight(text, ".:*")
@@ -70,7 +72,8 @@ func (t searchTerm) meets(p netip.Prefix) bool {
 	return t.prefix.Overlaps(p) || t.partial && strings.HasPrefix(p.String(), t.text)
 }
 
-// withoutSeparators is a phone number as it is dialled.
+// withoutSeparators removes spaces, hyphens, slashes and parentheses from text, so that phone
+// numbers can be searched by their digits.
 func withoutSeparators(text string) string {
 	return strings.Map(func(r rune) rune {
 		if strings.ContainsRune(" -/()", r) {
@@ -80,7 +83,7 @@ func withoutSeparators(text string) string {
 	}, text)
 }
 
-// fold returns text in lowercase and without accents.
+// foldCaseAndAccents returns text in lowercase and without accents.
 func fold(text string) string {
 	text = strings.ToLower(text)
 	if !strings.ContainsFunc(text, func(r rune) bool { return r >= utf8.RuneSelf }) {

@@ -20,7 +20,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Services returns the names of the services that the health service answers for, besides "" for the whole node.
+// Services returns the names of the services whose status the health service reports. The empty
+// name, which stands for the whole node, is not included.
 func Services() []string {
 	return []string{
 		pb.SignalService_ServiceDesc.ServiceName,
@@ -51,7 +52,7 @@ func Services() []string {
 	}
 }
 
-// SetServing says what the health service answers, for the node and for each service.
+// SetServing sets the status that the health service reports for the node and for each service.
 func (s *Server) SetServing(serving bool) {
 	st := healthpb.HealthCheckResponse_NOT_SERVING
 	if serving {
@@ -63,7 +64,8 @@ func (s *Server) SetServing(serving bool) {
 	}
 }
 
-// Register registers tidegate's own services with r. The interceptors have to be r's own, see Options.
+// Register registers tidegate's services with r, which must have been created with the server's
+// interceptors; see Options.
 func (s *Server) Register(r grpc.ServiceRegistrar) {
 	pb.RegisterSignalServiceServer(r, &signalService{Server: s})
 	pb.RegisterMitigationServiceServer(r, &mitigationService{Server: s})
@@ -92,18 +94,20 @@ func (s *Server) Register(r grpc.ServiceRegistrar) {
 	pb.RegisterHistoryServiceServer(r, &historyService{Server: s})
 }
 
-// The windows of HTTP/2 flow control, in octets: how much of one stream, and of one connection, may have arrived and
-// wait to be read. By itself gRPC widens each stream's to 16 MiB for a sender that is faster than we judge, which is
-// our memory: a gigabyte for 64 streams. A message that is longer than the window still gets through.
+// The HTTP/2 flow control windows, in bytes, limit the data that one stream and one connection can
+// have buffered. By default, gRPC grows a stream's window to 16 MiB if the sender is faster than
+// the handler, which would cost a gigabyte for 64 streams. A message larger than the window is
+// still delivered.
 const (
 	streamWindow = 256 << 10
 	connWindow   = 4 << 20
 )
 
-// maxConns bounds the connections that stand.
+// maxConns is the maximum number of open connections.
 const maxConns = 2048
 
-// Options returns the options of a gRPC server that carries the services: interceptors, limits, keepalive.
+// Options returns the interceptors, limits and keepalive settings for a gRPC server that hosts the
+// services.
 func (s *Server) Options() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.InTapHandle(s.admit),
@@ -116,14 +120,17 @@ func (s *Server) Options() []grpc.ServerOption {
 		grpc.MaxConcurrentStreams(s.cfg.MaxStreams),
 		grpc.ConnectionTimeout(10 * time.Second),
 		grpc.MaxHeaderListSize(64 << 10),
-		// A client may ask every 10 s whether we are alive, even without a call; one that asks more often is cut off.
+		// A client may send a keepalive ping every 10 s, even without an active call. A client that
+		// pings more often is disconnected.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
-		// A peer that vanished without a word must not hold its streams for ever.
+		// Keepalive pings release the streams of a peer that disappeared without closing its
+		// connection.
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}),
 	}
 }
 
-// GRPC returns a gRPC server with the services, health and reflection, ready for Serve. See auth.ServerTLS for cfg.
+// GRPC returns a gRPC server with the services, health and reflection, ready for Serve. See
+// auth.ServerTLS for cfg.
 func (s *Server) GRPC(cfg *tls.Config) *grpc.Server {
 	g := grpc.NewServer(append(s.Options(), grpc.Creds(auth.Credentials(credentials.NewTLS(cfg))))...)
 	s.Register(g)
@@ -132,25 +139,28 @@ func (s *Server) GRPC(cfg *tls.Config) *grpc.Server {
 	return g
 }
 
-// Inside returns the way into the server from this process. It leads somewhere while Serve runs.
+// Inside returns the in-process listener and dialer of the server. Connections through it work
+// while Serve runs.
 func (s *Server) Inside() *auth.Inside { return s.inside }
 
-// Serve answers calls on l and from inside until ctx ends, then lets calls in flight end, within Config.StopTimeout, and
-// ends streams. It closes l. It returns nil when ctx ended, else why the listener failed.
+// Serve accepts calls on l and through Inside, and runs the server's background tasks, until ctx
+// ends. It then ends all streams, waits up to Config.StopTimeout for calls in flight, and closes l.
+// It returns nil after ctx has ended, or the listener's error if that fails first.
 func (s *Server) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) error {
 	g := s.GRPC(cfg)
 	failed := make(chan error, 1)
 	go func() { failed <- g.Serve(auth.Bound(l, maxConns)) }()
 	listening, stop := context.WithCancel(ctx)
 	var loops sync.WaitGroup
-	loops.Go(func() { _ = g.Serve(s.inside) }) // a listener in memory ends with the server and not before
+	// The in-process listener fails only when the server stops.
+	loops.Go(func() { _ = g.Serve(s.inside) })
 	loops.Go(func() { s.listen(listening) })
 	loops.Go(func() { s.shareTraffic(listening) })
 	loops.Go(func() { replication.Replicate(listening, s.deps.History, s.otherHistories) })
 	loops.Go(func() { s.reportRules(listening) })
 	loops.Go(func() { s.syncCollectors(listening) })
 	if s.deps.Scheduler == nil && s.refiner != nil {
-		loops.Go(func() { _ = s.scheduler.Run(listening) }) // it never fails
+		loops.Go(func() { _ = s.scheduler.Run(listening) }) // Run never fails.
 	}
 	defer func() {
 		stop()
@@ -171,7 +181,8 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) err
 	return nil
 }
 
-// stop ends g: streams at once, calls within the bound.
+// stopGracefully ends all streams immediately, waits up to StopTimeout for other calls to finish,
+// and stops g.
 func (s *Server) stop(g *grpc.Server) {
 	s.health.Shutdown()
 	s.Drain()
@@ -190,5 +201,6 @@ func (s *Server) stop(g *grpc.Server) {
 	}
 }
 
-// Drain ends every stream with Unavailable, so that a graceful stop does not wait for watchers. It is final.
+// Drain ends every stream with Unavailable, so that a graceful stop does not wait for watchers. It
+// cannot be undone.
 func (s *Server) Drain() { s.drainOnce.Do(func() { close(s.drained) }) }

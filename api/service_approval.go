@@ -19,11 +19,13 @@ type approvalService struct {
 	*Server
 }
 
-// somebody stands for a second person who has not been found yet: what approving would do does not depend on who it is. It is no
-// name that a person can have, and reads well in the story of what would be.
+// placeholderApprover is the principal used to preview an approval, whose outcome does not depend
+// on who approves. The value cannot be the name of a real user, and it reads naturally in the
+// previewed history.
 const somebody policy.Principal = "whoever approves it"
 
-// ListApprovals lists the requests that await approval, the first to lapse first, and then decided ones, the last first.
+// ListApprovals returns the requests that await approval, sorted by their expiry time. If decided
+// requests are included, they follow with the newest first.
 func (s *approvalService) ListApprovals(_ context.Context, req *pb.ListApprovalsRequest) (*pb.ListApprovalsResponse, error) {
 	st := s.ctrl.State()
 	out := &pb.ListApprovalsResponse{Read: s.readInfo(st)}
@@ -50,7 +52,7 @@ func (s *approvalService) ListApprovals(_ context.Context, req *pb.ListApprovals
 	return out, nil
 }
 
-// mitigationApproval is what of m awaits a second person.
+// mitigationApproval converts the request of m that awaits approval.
 func mitigationApproval(m *policy.Mitigation) *pb.Approval {
 	out := &pb.Approval{
 		Id: convert.FormatID(m.ID), Kind: string(m.Awaits.Kind), Status: string(policy.OrderPending), Customer: string(m.Customer), What: m.Asked(),
@@ -73,7 +75,7 @@ func orderApproval(o *policy.PendingRequest) *pb.Approval {
 	}
 }
 
-// GetApproval shows one of them, and judges what approving it would do now.
+// GetApproval returns one approval request, with a preview of the effect of approving it now.
 func (s *approvalService) GetApproval(ctx context.Context, req *pb.GetApprovalRequest) (*pb.GetApprovalResponse, error) {
 	v := &convert.Violations{}
 	id, order := v.ApprovalID("id", req.GetId())
@@ -109,7 +111,8 @@ func (s *approvalService) GetApproval(ctx context.Context, req *pb.GetApprovalRe
 	})
 }
 
-// decide carries out what a second person, or nobody, decided.
+// submitDecision parses the approval ID id, and submits the approval, rejection or break-glass
+// command that request builds from it. It returns a refusal as an error.
 func (s *approvalService) decide(ctx context.Context, w write, request func(m policy.MitigationID, o policy.ApprovalID) decide.Request, id string) (controller.Outcome, error) {
 	v := &convert.Violations{}
 	cmd, err := command(ctx, v, w)
@@ -128,7 +131,7 @@ func (s *approvalService) decide(ctx context.Context, w write, request func(m po
 	return out, refusal(out.Decision)
 }
 
-// subject is the mitigation that a decision is about; nil for an order.
+// affectedMitigation returns the mitigation that the verdict in out names, or nil if it names none.
 func (s *approvalService) subject(out controller.Outcome) *pb.Mitigation {
 	st := s.ctrl.State()
 	if m, ok := st.Mitigation(out.Decision.Verdict.Mitigation); ok {
@@ -137,7 +140,8 @@ func (s *approvalService) subject(out controller.Outcome) *pb.Mitigation {
 	return nil
 }
 
-// touched are the mitigations that an order changed.
+// changedMitigationIDs returns the IDs of the mitigations changed by an approved operator request.
+// It returns nil if the verdict has no approval ID.
 func touched(out controller.Outcome) []string {
 	if out.Decision.Verdict.Approval == 0 {
 		return nil
@@ -149,7 +153,7 @@ func touched(out controller.Outcome) []string {
 	return ids
 }
 
-// Approve carries out what somebody else requested.
+// Approve approves and applies a request that another principal made.
 func (s *approvalService) Approve(ctx context.Context, req *pb.ApproveRequest) (*pb.ApproveResponse, error) {
 	return onLeader(ctx, s.Server, pb.ApprovalService_Approve_FullMethodName, req, func(ctx context.Context) (*pb.ApproveResponse, error) {
 		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
@@ -165,7 +169,7 @@ func (s *approvalService) Approve(ctx context.Context, req *pb.ApproveRequest) (
 	})
 }
 
-// Reject says no.
+// Reject rejects a request that awaits approval.
 func (s *approvalService) Reject(ctx context.Context, req *pb.RejectRequest) (*pb.RejectResponse, error) {
 	return onLeader(ctx, s.Server, pb.ApprovalService_Reject_FullMethodName, req, func(ctx context.Context) (*pb.RejectResponse, error) {
 		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
@@ -178,7 +182,7 @@ func (s *approvalService) Reject(ctx context.Context, req *pb.RejectRequest) (*p
 	})
 }
 
-// BreakGlass carries out a request without approval.
+// BreakGlass applies a pending request without approval.
 func (s *approvalService) BreakGlass(ctx context.Context, req *pb.BreakGlassRequest) (*pb.BreakGlassResponse, error) {
 	return onLeader(ctx, s.Server, pb.ApprovalService_BreakGlass_FullMethodName, req, func(ctx context.Context) (*pb.BreakGlassResponse, error) {
 		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {

@@ -18,10 +18,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxEarlier is how many earlier attacks fit into a line of links.
+// maxEarlierAttacks is the number of earlier attacks that GetAttack lists. That many hyperlinks fit
+// on one line.
 const maxEarlier = 10
 
-// GetAttack shows an attack as this node has recorded it.
+// GetAttack returns one attack from this node's records.
 func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) (*pb.GetAttackResponse, error) {
 	st := s.ctrl.State()
 	f, err := attackFilter(st, req)
@@ -53,13 +54,16 @@ func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) 
 	return out, nil
 }
 
-// selectsRow converts only the rows that come into question: there may be 20,000.
+// filterSelectsAttack reports whether f selects a current attack. It checks the customer and
+// targets before converting the attack, because there may be 20,000 attacks.
 func selectsRow(f history.Filter, st *policy.State, row *incident.MergedAttack) bool {
 	candidate := string(row.Customer) == f.Customer || slices.ContainsFunc(row.Targets, f.Target.Overlaps)
 	return candidate && f.SelectsAttack(&pb.AttackSummary{Attack: row.Proto(st)})
 }
 
-// recorded returns the latest selected attack with its incident. Without a time in the filter, one that goes on comes first.
+// latestRecordedAttack returns the latest recorded attack that f selects, together with its
+// incident. If f has no end time, an ongoing attack takes precedence over later ones that have
+// ended.
 func (s *trafficService) recorded(f history.Filter) *pb.GetAttackResponse {
 	out := &pb.GetAttackResponse{}
 	var found []*pb.AttackSummary
@@ -86,7 +90,8 @@ func (s *trafficService) recorded(f history.Filter) *pb.GetAttackResponse {
 	return out
 }
 
-// latestFirst puts an attack before the harmless surge that it began as.
+// compareLatestFirst orders attacks by their first report, latest first. For equal times, an attack
+// sorts before the harmless surge from which it developed.
 func latestFirst(a, b *pb.AttackSummary) int {
 	order := b.GetAttack().GetFirstReported().AsTime().Compare(a.GetAttack().GetFirstReported().AsTime())
 	switch {
@@ -99,7 +104,8 @@ func latestFirst(a, b *pb.AttackSummary) int {
 	}
 }
 
-// briefAttack is a summary for a list: without traffic, estimate or prepared rule.
+// briefAttack returns a copy of s for use in lists, without traffic data, estimates or prepared
+// rules.
 func briefAttack(s *pb.AttackSummary) *pb.AttackSummary {
 	a := proto.CloneOf(cmp.Or(s.GetAttack(), &pb.Attack{}))
 	a.Effect = nil
@@ -111,6 +117,7 @@ func briefAttack(s *pb.AttackSummary) *pb.AttackSummary {
 	return &pb.AttackSummary{Attack: a, Ended: s.GetEnded()}
 }
 
+// attackFilter validates req and returns the history filter for the requested attack.
 func attackFilter(st *policy.State, req *pb.GetAttackRequest) (history.Filter, error) {
 	v := &convert.Violations{}
 	f := history.Filter{Customer: req.GetCustomer()}
@@ -126,10 +133,13 @@ func attackFilter(st *policy.State, req *pb.GetAttackRequest) (history.Filter, e
 	return ofMitigation(f, st, mitigation), err
 }
 
-// clockSlack allows for the clocks of the leader, which dates a mitigation, and of the node that recorded its attack.
+// clockSlack is the allowed clock skew between the leader, which timestamps a mitigation, and the
+// node that recorded its attack.
 const clockSlack = 2 * time.Second
 
-// ofMitigation narrows a filter to a mitigation, if there is one. After a restore its ID may also stand in earlier records.
+// narrowToMitigation restricts f to the mitigation with the given ID, if it exists. It also
+// excludes the time before the mitigation was created, because after a restore older records may
+// use the same ID.
 func ofMitigation(f history.Filter, st *policy.State, id policy.MitigationID) history.Filter {
 	if m, ok := st.Mitigation(id); ok {
 		f.Mitigation = convert.FormatID(id)
@@ -141,7 +151,8 @@ func ofMitigation(f history.Filter, st *policy.State, id policy.MitigationID) hi
 	return f
 }
 
-// recordedMitigation returns a mitigation that a record names; nil if it is forgotten, or its ID was used again after a restore.
+// recordedMitigation returns the mitigation that an incident record refers to. It returns nil if
+// the mitigation is no longer stored, or if its ID was reused after a restore.
 func recordedMitigation(st *policy.State, id, customer string, ended *timestamppb.Timestamp) *policy.Mitigation {
 	m, ok := st.Mitigation((&convert.Violations{}).MitigationID("mitigation", id))
 	if !ok {
@@ -156,7 +167,8 @@ func recordedMitigation(st *policy.State, id, customer string, ended *timestampp
 	return m
 }
 
-// actionsAgainst returns when the rules of an attack's mitigations changed.
+// actionsAgainst returns, in chronological order, the events that requested, started, changed or
+// ended the mitigations of an attack.
 func actionsAgainst(st *policy.State, s *pb.AttackSummary) []*pb.AttackAction {
 	var out []*pb.AttackAction
 	for _, id := range s.GetAttack().GetMitigations() {
@@ -175,7 +187,9 @@ func actionsAgainst(st *policy.State, s *pb.AttackSummary) []*pb.AttackAction {
 	return out
 }
 
-// summary is what a customer sees of an attack on it: no router, and no traffic if some of it goes to the addresses of others.
+// filterSummary returns the customer's view of an attack summary, or nil if the attack targets
+// another customer. It omits routers and interfaces, and omits the traffic data if that may include
+// traffic to other customers' addresses.
 func (o *owner) summary(in *pb.AttackSummary) *pb.AttackSummary {
 	a := o.attack(in.GetAttack())
 	if a == nil {
@@ -201,7 +215,8 @@ func (o *owner) summary(in *pb.AttackSummary) *pb.AttackSummary {
 	return out
 }
 
-// mayShowNested reports whether an attack was recorded by an older version, which also sampled the customers inside its targets.
+// mayIncludeNestedCustomers reports whether the samples of an attack may include traffic to other
+// customers inside its targets. Older versions recorded attacks that way.
 func (o *owner) mayShowNested(a *pb.Attack) bool {
 	c, ok := o.state.Customer(o.id)
 	if migrated := len(a.GetAttackIds()) == 0; !migrated || !ok {
@@ -214,7 +229,7 @@ func (o *owner) mayShowNested(a *pb.Attack) bool {
 	return !space.Covered(space.Fewest(sampled), impact.OwnSpace(o.state, c))
 }
 
-// summaries is summary for a list.
+// filterSummaries applies filterSummary to a list, and drops the attacks on other customers.
 func (o *owner) summaries(all []*pb.AttackSummary) []*pb.AttackSummary {
 	var out []*pb.AttackSummary
 	for _, one := range all {

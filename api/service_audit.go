@@ -20,16 +20,19 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxAudited bounds the records of one answer, defaultAudited is what an answer has unless told.
+// maxAuditRecords and defaultAuditRecords are the maximum and the default number of audit records
+// in one response.
 const (
 	maxAudited     = 10_000
 	defaultAudited = 100
-	auditedOctets  = 8 << 20 // an answer ends there, too, and says that there is more
+	// maxAuditResponseBytes is the size above which a response ends early and sets its More field.
+	auditedOctets = 8 << 20
 )
 
-// AuditFiles is what keeps the audit chain in files on this node.
+// AuditFiles reports the progress of writing the audit chain to files on this node.
 type AuditFiles interface {
-	// Written returns the sequence number of the last record in the files, and what keeps more from being written.
+	// Written returns the sequence number of the last record in the files, and the error that
+	// prevents further writes, if any.
 	Written() (seq uint64, failure string)
 }
 
@@ -38,7 +41,7 @@ type auditService struct {
 	*Server
 }
 
-// List shows records of the chain.
+// List returns the audit records that match the request.
 func (s *auditService) List(_ context.Context, req *pb.AuditServiceListRequest) (*pb.AuditServiceListResponse, error) {
 	v := &convert.Violations{}
 	limit := int(req.GetLimit())
@@ -77,7 +80,7 @@ func oldestAudit(st *policy.State) uint64 {
 	return 0
 }
 
-// audited yields the records that were asked for, in the order that was asked for.
+// selectAuditRecords yields the audit records that match req, in the requested order.
 func audited(st *policy.State, req *pb.AuditServiceListRequest) iter.Seq[*policy.AuditRecord] {
 	all := st.AuditFrom(req.GetAfter() + 1)
 	if req.GetNewestFirst() {
@@ -123,7 +126,8 @@ func auditProto(r *policy.AuditRecord) *pb.AuditRecord {
 	return out
 }
 
-// AuditRecordFrom is the record that the API shows as in. It fails for what no node sends.
+// AuditRecordFrom converts an audit record from its API form. It returns an error if one of the
+// hashes is malformed.
 func AuditRecordFrom(in *pb.AuditRecord) (*policy.AuditRecord, error) {
 	out := &policy.AuditRecord{
 		Seq: in.GetSeq(), Index: policy.Index(in.GetIndex()), At: in.GetAt().AsTime(), By: policy.Principal(in.GetBy()),
@@ -149,7 +153,8 @@ func AuditRecordFrom(in *pb.AuditRecord) (*policy.AuditRecord, error) {
 	return out, nil
 }
 
-// Verify checks the records that the node holds, and compares one with the caller's.
+// Verify checks the hash chain of the audit records on this node. If the request has a sequence
+// number, it also compares that record's hash with the one in the request.
 func (s *auditService) Verify(_ context.Context, req *pb.VerifyRequest) (*pb.VerifyResponse, error) {
 	st := s.ctrl.State()
 	head, _ := st.AuditHead()
@@ -172,6 +177,8 @@ func (s *auditService) Verify(_ context.Context, req *pb.VerifyRequest) (*pb.Ver
 	return out, nil
 }
 
+// compareAuditHash compares the hash in req with that of the stored audit record with the same
+// sequence number.
 func matchAudit(st *policy.State, req *pb.VerifyRequest, head *policy.AuditRecord) pb.AuditMatch {
 	if head == nil || req.GetSeq() > head.Seq {
 		return pb.AuditMatch_AUDIT_MATCH_AHEAD
@@ -188,9 +195,12 @@ func matchAudit(st *policy.State, req *pb.VerifyRequest, head *policy.AuditRecor
 	return pb.AuditMatch_AUDIT_MATCH_OTHER
 }
 
-// elsewhere marks a call whose answer is another node's: that node counts what it refuses.
+// delegatedKey is the context key of a flag that is set when a call is delegated to the leader or
+// to a nested UnaryInterceptor call. The delegate counts any refusal, so the outer interceptor must
+// not count it again.
 type elsewhereKey struct{}
 
+// withDelegatedFlag returns a context with a new flag that markDelegated sets; see delegatedKey.
 func withElsewhere(ctx context.Context) (context.Context, *atomic.Bool) {
 	b := new(atomic.Bool)
 	return context.WithValue(ctx, elsewhereKey{}, b), b
@@ -202,7 +212,8 @@ func markElsewhere(ctx context.Context) {
 	}
 }
 
-// noteRefusal counts a call that was refused, by its code alone: nothing of what was asked for is kept.
+// countIfRefused counts a call as refused if its status code indicates a client error. It records
+// only the caller and the reason code, and nothing from the request.
 func (s *Server) noteRefusal(c auth.Caller, st *status.Status) {
 	if s.deps.Refused == nil {
 		return

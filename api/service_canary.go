@@ -14,6 +14,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// sendCanaryResult reports to the leader whether the canary router accepted a mitigation's rules.
+// It logs a failure.
 func (s *Server) tellCanary(ctx context.Context, result decide.CanaryRequest) {
 	req := &pb.ReportCanaryRequest{Id: convert.FormatID(result.ID), Router: result.Router, Borne: result.Accepted, Said: result.Said}
 	err := s.atLeader(ctx, func(ctx context.Context, c pb.MemberServiceClient) error {
@@ -28,7 +30,8 @@ func (s *Server) tellCanary(ctx context.Context, result decide.CanaryRequest) {
 	}
 }
 
-// ReportCanary records whether the canary accepted a mitigation's rules. Only the leader can.
+// ReportCanary records whether the canary router accepted a mitigation's rules. It succeeds only on
+// the leader.
 func (s *memberService) ReportCanary(ctx context.Context, req *pb.ReportCanaryRequest) (*pb.ReportCanaryResponse, error) {
 	c, err := caller(ctx)
 	if err != nil {
@@ -49,8 +52,10 @@ func (s *memberService) ReportCanary(ctx context.Context, req *pb.ReportCanaryRe
 	return &pb.ReportCanaryResponse{Text: out.Decision.Verdict.Reason.Text}, refusal(out.Decision)
 }
 
-// atOnce says why an order with an unusual match goes to all routers at once: an operator asked for that, or a node may still run a
-// version that cannot read the record of a canary. Empty: it does not, or its match is not unusual.
+// skipCanaryReason returns the reason why a request with an unusual match goes to all routers at
+// once instead of a canary router first. Either an operator requested that, or a node may still run
+// a version that cannot read canary records. It returns "" if the match is not unusual or the
+// canary is not skipped.
 func (s *Server) atOnce(ctx context.Context, asked bool, match *flowspec.Match, action attack.Action) string {
 	if match == nil || !decide.Unusual(match, action) {
 		return ""

@@ -22,7 +22,8 @@ type certificateService struct {
 	*Server
 }
 
-// ListCertificates returns the certificates in use at all nodes that answer, and the revocation list.
+// ListCertificates returns the client certificates in use on all reachable nodes, followed by the
+// revoked certificates.
 func (s *certificateService) ListCertificates(ctx context.Context, _ *pb.ListCertificatesRequest) (*pb.ListCertificatesResponse, error) {
 	by, err := caller(ctx)
 	if err != nil {
@@ -37,7 +38,7 @@ func (s *certificateService) ListCertificates(ctx context.Context, _ *pb.ListCer
 			})
 		}
 	}
-	if by.Via == "" { // else another node collects the lists
+	if by.Via == "" { // If the call was forwarded, the forwarding node merges the lists.
 		out.Certificates = mergeUses(st, append(out.Certificates, s.usedElsewhere(ctx, by)...))
 	}
 	for r := range st.RevokedCertificates() {
@@ -48,7 +49,7 @@ func (s *certificateService) ListCertificates(ctx context.Context, _ *pb.ListCer
 	return out, nil
 }
 
-// usedElsewhere returns the certificates that the other nodes list within StatusTimeout.
+// certificatesOnOtherNodes returns the certificates that the other nodes list within StatusTimeout.
 func (s *certificateService) usedElsewhere(ctx context.Context, by auth.Caller) []*pb.Certificate {
 	ctx, cancel := context.WithTimeout(auth.Forward(ctx, by), s.cfg.StatusTimeout)
 	defer cancel()
@@ -72,7 +73,8 @@ func (s *certificateService) usedElsewhere(ctx context.Context, by auth.Caller) 
 	return slices.Concat(lists...)
 }
 
-// mergeUses sorts the certificates that are not revoked by identity and expiry, and keeps the latest use of each.
+// mergeCertificateUses removes revoked certificates from list, sorts the rest by identity and
+// expiry, and keeps only the latest use of each certificate.
 func mergeUses(st *policy.State, list []*pb.Certificate) []*pb.Certificate {
 	list = slices.DeleteFunc(list, func(c *pb.Certificate) bool {
 		return st.CertificateRevoked(policy.Principal(c.GetIdentity()), c.GetSerial())
@@ -106,8 +108,8 @@ func (s *certificateService) RevokeCertificates(ctx context.Context, req *pb.Rev
 	})
 }
 
-// checkLockout refuses to revoke the certificate of a running node, which could cost the quorum, or that of the caller,
-// who would get no answer.
+// checkLockout returns an error if req would revoke the certificate of a running node, which could
+// cost the quorum, or the caller's own certificate, in which case the caller would get no response.
 func (s *certificateService) checkLockout(ctx context.Context, req *pb.RevokeCertificatesRequest) error {
 	named := func(identity, serial string) bool {
 		return identity == req.GetIdentity() && slices.ContainsFunc(req.GetSerials(), func(text string) bool {
@@ -129,7 +131,8 @@ func (s *certificateService) checkLockout(ctx context.Context, req *pb.RevokeCer
 	return nil
 }
 
-// certificateWarnings are the sentences about this node's clients for the cluster's status.
+// certificateWarnings returns the warnings about this node's client certificates for the cluster
+// status.
 func (s *Server) certificateWarnings() []string {
 	if s.deps.Clients == nil {
 		return nil
@@ -141,7 +144,7 @@ func (s *Server) certificateWarnings() []string {
 	return out
 }
 
-// revoked reports whether a certificate is on the revocation list.
+// isRevoked reports whether a certificate is on the revocation list.
 func (b book) revoked(c auth.Certificate) bool {
 	return b.State().CertificateRevoked(c.Identity, c.Serial)
 }

@@ -33,7 +33,8 @@ type memberService struct {
 	*Server
 }
 
-// Status shows the cluster as this node and its neighbours see it.
+// Status returns the status of the cluster, combining this node's state with the status of every
+// member.
 func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	nodes := s.askAll(ctx, wanted.Part{})
 	tellApart(nodes)
@@ -51,7 +52,8 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 	if summary := s.deps.Collectors.Summary(st); summary.GetCollectors() > 0 {
 		out.Detection = summary
 	}
-	if out.GetDetection() != nil || st.Level() == policy.LevelDefence { // the collectors of that level do not report
+	if out.GetDetection() != nil || st.Level() == policy.LevelDefence {
+		// Collectors of that cluster level send no reports.
 		out.Advice = rollout.Advice(st, s.deps.Collectors.Detectors())
 	}
 	if s.deps.History.Failing() {
@@ -73,7 +75,7 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 		if node == nil {
 			node = &pb.Node{Voter: !slices.Contains(s.ctrl.Status().Nonvoters, n.member.ID), Detail: n.silence()}
 		}
-		// Identity and addresses are those of the members' list, whoever answers.
+		// The ID and addresses come from the membership list, regardless of the node's response.
 		node.Id = n.member.ID
 		node.RaftAddress = n.member.RaftAddress
 		node.ApiAddress = n.member.APIAddress
@@ -83,14 +85,14 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 	return out, nil
 }
 
-// LocalStatus is what this node alone knows.
+// LocalStatus returns the status of this node and its speaker, without contacting other nodes.
 func (s *memberService) LocalStatus(_ context.Context, req *pb.LocalStatusRequest) (*pb.LocalStatusResponse, error) {
 	return s.local(partOf(req)), nil
 }
 
-// Unready says why a node should not be sent work: one sentence for each reason, none when it is ready. A node whose
-// speaker is out, or lost, decides as well as any other, and does not do what it is there for. Of speaker only these two
-// count.
+// Unready returns the reasons why a node should not receive requests, or nil if it is ready. A node
+// whose speaker is drained or lost can still make decisions, but counts as unready because it does
+// not announce rules. Unready reads only the Out and Lost fields of speaker.
 func Unready(c interface {
 	Leader() (m controller.Member, self, known bool)
 	Status() controller.Status
@@ -124,7 +126,7 @@ func Unready(c interface {
 	return why
 }
 
-// partOf are the rules that another node asks for.
+// routeSelectionFrom returns the selection of routes that a LocalStatus request asks for.
 func partOf(req *pb.LocalStatusRequest) wanted.Part {
 	if !req.GetWithRules() {
 		return wanted.Part{}
@@ -134,12 +136,13 @@ func partOf(req *pb.LocalStatusRequest) wanted.Part {
 		p.Keys = append(p.Keys, flowspec.Key(k))
 	}
 	if p.Most == 0 {
-		p.Most = math.MaxInt // as nodes ask that are older than parts
+		p.Most = math.MaxInt // Nodes that predate pagination send no limit and expect all routes.
 	}
 	return p
 }
 
-// requestFor is the inverse of partOf.
+// localStatusRequestFor returns the LocalStatus request for the routes that p selects. It is the
+// inverse of routeSelectionFrom.
 func requestFor(p wanted.Part) *pb.LocalStatusRequest {
 	out := &pb.LocalStatusRequest{
 		WithRules: p.Most > 0, After: []byte(p.After), Until: []byte(p.Until), Most: uint32(min(p.Most, math.MaxUint32)), Router: p.Router,
@@ -150,7 +153,8 @@ func requestFor(p wanted.Part) *pb.LocalStatusRequest {
 	return out
 }
 
-// local is this node and its speaker, with the rules of p.
+// localStatus returns the status of this node and its speaker, including the routes that p selects.
+// It also stores the speaker's sessions in the receiver cache.
 func (s *Server) local(p wanted.Part) *pb.LocalStatusResponse {
 	st, speaker := s.ctrl.Status(), s.ctrl.SpeakerStatus(p)
 	node := &pb.Node{
@@ -180,7 +184,8 @@ func (s *Server) local(p wanted.Part) *pb.LocalStatusResponse {
 	if s.deps.AuditFiles != nil {
 		_, node.AuditFile = s.deps.AuditFiles.Written()
 	}
-	if st.SinceLeaderContact >= 0 { // else it never heard of one
+	if st.SinceLeaderContact >= 0 {
+		// A negative value means that the node has had no contact with a leader.
 		node.SinceLeaderContact = convert.DurationProto(st.SinceLeaderContact)
 	}
 	out := &pb.SpeakerStatus{Node: st.NodeID, Revision: speaker.Revision, LeaseRemaining: convert.DurationProto(st.LeaseRemaining), Out: node.GetOut()}
@@ -237,7 +242,8 @@ func peerProto(node string, in *wanted.SessionStatus) *pb.Peer {
 	return out
 }
 
-// waitingText says what a speaker of an older version than the node does not do; empty for nothing.
+// ignoredSettingsText returns a warning that the speaker is older than the node and ignores the
+// given settings. It returns "" if there are no such settings.
 func waitingText(settings []string) string {
 	if len(settings) == 0 {
 		return ""
@@ -245,7 +251,8 @@ func waitingText(settings []string) string {
 	return "the speaker is of an older version and leaves out " + strings.Join(settings, ", ") + ": end and start this node when the others announce its rules"
 }
 
-// lackingText says which families a session should carry and does not, and what to do; empty for none.
+// missingFamiliesText returns a warning, with a remedy, about the address families that a session
+// should carry but the router does not offer. It returns "" if none is missing.
 func lackingText(s *wanted.SessionStatus) string {
 	var names, words []string
 	for _, f := range s.Lacking() {
@@ -262,7 +269,7 @@ func lackingText(s *wanted.SessionStatus) string {
 		strings.Join(names, " and "), kind, strings.Join(words, " and "))
 }
 
-// outText says that a node stays out, in a sentence without its end.
+// drainText describes the drain of a node, without a final period.
 func outText(o *wanted.Out) string {
 	text := "out: everything is withdrawn from this node's sessions until tidegate speaker resume is run there"
 	if o.By != "" {
@@ -271,7 +278,7 @@ func outText(o *wanted.Out) string {
 	return withReason(text, o.Trouble)
 }
 
-// outProto says who requested that a node stays out; nil: it is not out.
+// drainProto converts the drain request of a node. It returns nil if the node is not drained.
 func outProto(node string, o *wanted.Out) *pb.SpeakerOut {
 	if o == nil {
 		return nil
@@ -279,7 +286,8 @@ func outProto(node string, o *wanted.Out) *pb.SpeakerOut {
 	return &pb.SpeakerOut{Node: node, Since: convert.TimeProto(o.Since), By: o.By, Reason: o.Reason, Trouble: o.Trouble}
 }
 
-// ruleState is the state of a rule on a session, and what there is to say about it beyond that.
+// ruleState converts the speaker's state of a route on one session into the API's rule state and an
+// optional explanation.
 func ruleState(r *wanted.RouteStatus) (state pb.RuleState, detail string) {
 	switch r.State {
 	case wanted.RouteQueued, wanted.RoutePaced, wanted.RouteSending:
@@ -307,7 +315,8 @@ func ruleState(r *wanted.RouteStatus) (state pb.RuleState, detail string) {
 	}
 }
 
-// waitingDetail says why a rule is not sent yet; nothing when it is about to be.
+// unsentRuleDetail explains why a rule has not been sent yet. It returns "" if the rule is about to
+// be sent.
 func waitingDetail(r *wanted.RouteStatus) string {
 	switch {
 	case !r.Since.IsZero():
@@ -319,6 +328,7 @@ func waitingDetail(r *wanted.RouteStatus) string {
 	}
 }
 
+// appendReason returns "text: why", or text alone if why is empty.
 func withReason(what, why string) string {
 	if why == "" {
 		return what
@@ -326,19 +336,26 @@ func withReason(what, why string) string {
 	return what + ": " + why
 }
 
-// nodeAnswer is what one node said of itself; node and speaker are nil when it said nothing.
+// nodeStatus holds one member's response to a LocalStatus call. The fields node and speaker are nil
+// if the member did not respond.
 type nodeAnswer struct {
 	member  controller.Member
 	node    *pb.Node
 	speaker *pb.SpeakerStatus
-	// evidence is what routers have reported to the node.
+	// evidence holds the rule reports that the member has received from routers.
 	evidence []*pb.RouterReport
 	counters []*pb.CounterSource
-	cut      flowspec.Key // the last key that it was asked for and told, if there are more; else empty
-	since    time.Time    // when it last answered; zero: not since this node started
-	detail   string
-	leader   string // that it knows; empty for none
-	term     uint64
+	// truncatedAfter is the last route key in the response if more routes follow. Otherwise it is
+	// empty.
+	cut flowspec.Key
+	// lastResponse is when an unreachable member last responded. It is zero if the member has not
+	// responded since this node started.
+	since time.Time
+	// detail describes why the member did not respond.
+	detail string
+	// leader is the ID of the leader that the member knows, or empty if it knows none.
+	leader string
+	term   uint64
 }
 
 func answerOf(m controller.Member, l *pb.LocalStatusResponse) nodeAnswer {
@@ -348,7 +365,8 @@ func answerOf(m controller.Member, l *pb.LocalStatusResponse) nodeAnswer {
 	}
 }
 
-// silence is for people: how the node is silent, and when it last was not.
+// describeUnreachable returns a message that states why the member did not respond, and when it
+// last did.
 func (n *nodeAnswer) silence() string {
 	if n.since.IsZero() {
 		return "does not answer (" + n.detail + "), and has not answered since this node started"
@@ -356,14 +374,16 @@ func (n *nodeAnswer) silence() string {
 	return "does not answer (" + n.detail + "); it last answered at " + n.since.UTC().Format(time.RFC3339)
 }
 
-// askAll asks every member for its status, all at once, and takes what has come when the time is up. The order is
-// that of the members. This node answers for itself. The answers have the rules of p.
+// queryAllNodes queries the status of all members concurrently, including the routes that p
+// selects, and waits up to StatusTimeout. It returns one result per member, in membership order.
+// This node's own status is read locally and is always included.
 func (s *Server) askAll(caller context.Context, p wanted.Part) []nodeAnswer {
 	ctx, cancel := context.WithTimeout(caller, s.cfg.StatusTimeout)
 	defer cancel()
 	members, self := s.ctrl.Members(), s.ctrl.Status().NodeID
 	if !slices.ContainsFunc(members, func(m controller.Member) bool { return m.ID == self }) {
-		members = append(members, controller.Member{ID: self}) // it was removed, and says so
+		// This node is not a member, and its status reports why.
+		members = append(members, controller.Member{ID: self})
 	}
 	out := make([]nodeAnswer, len(members))
 	var all sync.WaitGroup
@@ -371,14 +391,15 @@ func (s *Server) askAll(caller context.Context, p wanted.Part) []nodeAnswer {
 		if m.ID != self {
 			all.Go(func() {
 				out[i] = s.ask(ctx, m, p)
-				if out[i].speaker == nil && caller.Err() == nil { // else it was not given the time
+				if out[i].speaker == nil && caller.Err() == nil {
+					// If the caller gave up early, the member is not at fault.
 					s.heard.nothing(m.ID, out[i].detail, s.deps.Elapsed())
 				}
 			})
 		}
 	}
 	defer all.Wait()
-	// Not in a goroutine of its own: a panic there would be nobody's to recover.
+	// Read the local status on this goroutine, where the interceptor can recover from a panic.
 	for i, m := range members {
 		if m.ID == self {
 			out[i] = answerOf(m, s.local(p))
@@ -387,13 +408,15 @@ func (s *Server) askAll(caller context.Context, p wanted.Part) []nodeAnswer {
 	return out
 }
 
+// queryNode queries the status of another member, and records when the member responds.
 func (s *Server) ask(ctx context.Context, m controller.Member, p wanted.Part) nodeAnswer {
 	if detail, silent := s.heard.silent(m.ID, s.deps.Elapsed()); silent && p.After != "" {
-		return nodeAnswer{member: m, since: s.heard.last(m.ID), detail: detail} // nobody waits for it at every page
+		// The member failed a moment ago, so do not wait for it again on every page.
+		return nodeAnswer{member: m, since: s.heard.last(m.ID), detail: detail}
 	}
 	l, err := s.askOther(ctx, m, p)
 	if err != nil {
-		// The text of the transport may be long and says little to a reader; the code says enough.
+		// The transport error is long and unhelpful to users, so it is only logged.
 		s.log.DebugContext(ctx, "member does not answer", "node", m.ID, "error", err)
 		return nodeAnswer{member: m, since: s.heard.last(m.ID), detail: silence(ctx, err)}
 	}
@@ -413,7 +436,7 @@ func (s *Server) askOther(ctx context.Context, m controller.Member, p wanted.Par
 	return l, err
 }
 
-// addressText is empty for no address.
+// addressText returns the text form of a, or "" if a is the zero address.
 func addressText(a netip.Addr) string {
 	if !a.IsValid() {
 		return ""
@@ -421,7 +444,7 @@ func addressText(a netip.Addr) string {
 	return a.String()
 }
 
-// silent lists the nodes that said nothing.
+// unreachableNodes returns the members in nodes that did not respond.
 func silent(nodes []nodeAnswer) []*pb.SilentNode {
 	var out []*pb.SilentNode
 	for _, n := range nodes {

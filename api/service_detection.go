@@ -23,7 +23,8 @@ type detectionService struct {
 	*Server
 }
 
-// GetDetection shows collectors, exporters and customers as this node knows them.
+// GetDetection returns this node's view of the collectors, the exporters, and the detection state
+// of customers.
 func (s *detectionService) GetDetection(_ context.Context, req *pb.GetDetectionRequest) (*pb.GetDetectionResponse, error) {
 	if req.GetLimit() > MaxListed {
 		v := &convert.Violations{}
@@ -42,7 +43,7 @@ func (s *detectionService) GetDetection(_ context.Context, req *pb.GetDetectionR
 	return out, nil
 }
 
-// ReportCollector takes the state of one of the caller's collectors.
+// ReportCollector records the state of one of the calling detector's collectors.
 func (s *detectionService) ReportCollector(ctx context.Context, req *pb.ReportCollectorRequest) (*pb.ReportCollectorResponse, error) {
 	from, err := caller(ctx)
 	if err != nil {
@@ -59,8 +60,9 @@ func (s *detectionService) ReportCollector(ctx context.Context, req *pb.ReportCo
 	return answer, nil
 }
 
-// ForgetCollector forgets a collector or an exporter here and on the leader, which audits it. The other nodes follow
-// with their next exchange.
+// ForgetCollector removes a collector or exporter from the registries of this node and the leader,
+// which records the removal in the audit log. The other nodes learn of it at their next
+// synchronisation.
 func (s *detectionService) ForgetCollector(ctx context.Context, req *pb.ForgetCollectorRequest) (*pb.ForgetCollectorResponse, error) {
 	from, err := caller(ctx)
 	if err != nil {
@@ -92,7 +94,8 @@ func (s *detectionService) ForgetCollector(ctx context.Context, req *pb.ForgetCo
 	return resp, nil
 }
 
-// SyncCollectors answers another node.
+// SyncCollectors returns the collector states that are newer than those of the calling node. The
+// leader also returns its probe state.
 func (s *memberService) SyncCollectors(_ context.Context, req *pb.SyncCollectorsRequest) (*pb.SyncCollectorsResponse, error) {
 	out := &pb.SyncCollectorsResponse{Newer: s.deps.Collectors.Newer(req.GetKnown())}
 	if _, leads, _ := s.ctrl.Leader(); leads {
@@ -101,7 +104,7 @@ func (s *memberService) SyncCollectors(_ context.Context, req *pb.SyncCollectors
 	return out, nil
 }
 
-// syncCollectors asks the other members about collectors until ctx ends.
+// syncCollectors periodically fetches collector states from the other members until ctx ends.
 func (s *Server) syncCollectors(ctx context.Context) {
 	for sleep.For(ctx, collectorhealth.ReportEvery) == nil {
 		var calls sync.WaitGroup
@@ -112,7 +115,8 @@ func (s *Server) syncCollectors(ctx context.Context) {
 	}
 }
 
-// syncWith learns nothing from a member that is down, or too old to know the call.
+// syncCollectorsWith fetches and merges the newer collector states and the probe state of m. It
+// ignores errors, because m may be down or too old to support the call.
 func (s *Server) syncWith(ctx context.Context, m controller.Member) {
 	ctx, cancel := context.WithTimeout(ctx, collectorhealth.SyncTimeout)
 	defer cancel()

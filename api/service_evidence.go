@@ -25,8 +25,8 @@ type evidenceService struct {
 	*Server
 }
 
-// ReportEvidence keeps what the calling router says of its rules. Nobody else is asked whether it is true: a router knows
-// what it did, and is told about in its own name only.
+// ReportEvidence stores the calling router's report on its rules. The report is not verified,
+// because a router is the authority on its own rules and can report only under its own name.
 func (s *evidenceService) ReportEvidence(ctx context.Context, req *pb.ReportEvidenceRequest) (*pb.ReportEvidenceResponse, error) {
 	caller, _ := auth.CallerFrom(ctx)
 	if err := s.knownRouter(caller.Name); err != nil {
@@ -46,7 +46,7 @@ func (s *evidenceService) ReportEvidence(ctx context.Context, req *pb.ReportEvid
 	return &pb.ReportEvidenceResponse{}, nil
 }
 
-// validateEvidence checks a router's report on one rule.
+// validateEvidence validates a router's report on one rule, and adds any violations to v.
 func validateEvidence(v *convert.Violations, field string, r *pb.RuleEvidence) {
 	if raw, err := hex.DecodeString(r.GetKey()); err != nil || len(raw) == 0 || keyText(flowspec.Key(raw)) != r.GetKey() {
 		v.Add(field+".key", convert.Quote(r.GetKey())+" is no key of a rule", "write its bytes in lower-case hex, as Rule.key has them")
@@ -61,7 +61,8 @@ func validateEvidence(v *convert.Violations, field string, r *pb.RuleEvidence) {
 	v.TooLong(field+".detail", r.GetDetail(), MaxReason)
 }
 
-// knownRouter refuses a router that has no document: nobody would ever ask for what it says.
+// checkRouterExists returns a not-found error if the router has no document, since its reports
+// would never be read.
 func (s *evidenceService) knownRouter(name string) error {
 	var known []string
 	for r := range s.ctrl.State().Routers() {
@@ -73,11 +74,13 @@ func (s *evidenceService) knownRouter(name string) error {
 	return &notFoundError{what: fmt.Sprintf("there is no router %s; %s", convert.Quote(name), thereIs("router", known))}
 }
 
-// proof is the newest report of each router, over all nodes, ready to be looked up.
+// evidenceIndex holds the newest report of each router across all nodes, indexed by router name and
+// rule key.
 type proof struct {
 	now     time.Time
 	reports map[string]routerReport
-	clients map[string][]string // the polled routers behind each route reflector, by name
+	// clients maps each route reflector to the names of its polled clients.
+	clients map[string][]string
 }
 
 type routerReport struct {
@@ -86,7 +89,8 @@ type routerReport struct {
 	rules           map[string]*pb.RuleEvidence
 }
 
-// prove merges what the nodes were told. A router reports to one node at a time, so that the youngest report is the last.
+// newEvidenceIndex indexes the router reports from nodes, and skips expired ones. A router reports
+// to one node at a time, so the report with the lowest age is its latest.
 func prove(nodes []nodeAnswer, now time.Time) *proof {
 	p := &proof{now: now, reports: make(map[string]routerReport), clients: make(map[string][]string)}
 	for _, n := range nodes {
@@ -112,7 +116,8 @@ func prove(nodes []nodeAnswer, now time.Time) *proof {
 	return p
 }
 
-// of is what a router says of a rule.
+// lookup returns a router's evidence for the rule with the given key. The state is unknown if the
+// router has not reported, and absent if its report is complete but lacks the rule.
 func (p *proof) of(router, key string) *pb.RouterEvidence {
 	out := &pb.RouterEvidence{Router: router, State: pb.EvidenceState_EVIDENCE_STATE_UNKNOWN}
 	r, ok := p.reports[router]
@@ -141,7 +146,8 @@ func (p *proof) of(router, key string) *pb.RouterEvidence {
 	return out
 }
 
-// add gives a rule what the routers on its sessions and their clients say of it, in their order, and the same in words.
+// annotateRule adds the evidence of the routers on the rule's sessions and of their route reflector
+// clients to rule, in session order. It also sets the textual summary RouterEvidence.
 func (p *proof) add(rule *pb.Rule) {
 	var routers, words []string
 	for _, s := range rule.GetSessions() {
@@ -172,7 +178,8 @@ func hasRouterReport(rule *pb.Rule) bool {
 	})
 }
 
-// counterSources merges the nodes' sources, one for each router: that of the node that polls it, or that it reported to last.
+// mergeCounterSources returns one counter source per router, sorted by name. It uses the source
+// from the node that polls the router, or to which the router reported last.
 func counterSources(nodes []nodeAnswer) []*pb.CounterSource {
 	best := make(map[string]*pb.CounterSource)
 	for _, n := range nodes {

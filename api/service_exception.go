@@ -8,7 +8,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ListExceptions lists the exceptions that hold, or start later.
+// ListExceptions returns the exceptions that are in effect or start in the future.
 func (s *mitigationService) ListExceptions(context.Context, *pb.ListExceptionsRequest) (*pb.ListExceptionsResponse, error) {
 	st := s.ctrl.State()
 	out := &pb.ListExceptionsResponse{Read: s.readInfo(st)}

@@ -10,7 +10,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Freeze stops policies.
+// Freeze suspends automatic mitigation by policies.
 func (s *clusterService) Freeze(ctx context.Context, req *pb.FreezeRequest) (*pb.FreezeResponse, error) {
 	return onLeader(ctx, s.Server, pb.ClusterService_Freeze_FullMethodName, req, func(ctx context.Context) (*pb.FreezeResponse, error) {
 		v := &convert.Violations{}
@@ -22,7 +22,7 @@ func (s *clusterService) Freeze(ctx context.Context, req *pb.FreezeRequest) (*pb
 	})
 }
 
-// Unfreeze lets policies decide again.
+// Unfreeze resumes automatic mitigation by policies.
 func (s *clusterService) Unfreeze(ctx context.Context, req *pb.UnfreezeRequest) (*pb.UnfreezeResponse, error) {
 	return onLeader(ctx, s.Server, pb.ClusterService_Unfreeze_FullMethodName, req, func(ctx context.Context) (*pb.UnfreezeResponse, error) {
 		out, err := s.carryOut(ctx, &convert.Violations{}, req, &decide.UnfreezeRequest{})
@@ -33,7 +33,7 @@ func (s *clusterService) Unfreeze(ctx context.Context, req *pb.UnfreezeRequest) 
 	})
 }
 
-// QuarantineDetector has a detector's signals observed only.
+// QuarantineDetector quarantines a detector, so that its signals are observed but not acted on.
 func (s *clusterService) QuarantineDetector(ctx context.Context, req *pb.QuarantineDetectorRequest) (*pb.QuarantineDetectorResponse, error) {
 	const method = pb.ClusterService_QuarantineDetector_FullMethodName
 	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.QuarantineDetectorResponse, error) {
@@ -61,7 +61,8 @@ func (s *clusterService) ReleaseDetector(ctx context.Context, req *pb.ReleaseDet
 	})
 }
 
-// ListDetectors shows the detectors that started what is active, and those in quarantine.
+// ListDetectors returns the detectors that started active mitigations or are quarantined, sorted by
+// name.
 func (s *clusterService) ListDetectors(context.Context, *pb.ListDetectorsRequest) (*pb.ListDetectorsResponse, error) {
 	st := s.ctrl.State()
 	out := &pb.ListDetectorsResponse{Read: s.readInfo(st)}

@@ -25,7 +25,7 @@ type incidentService struct {
 	*Server
 }
 
-// ListIncidents lists a page of this node's history.
+// ListIncidents returns one page of this node's incident history.
 func (s *incidentService) ListIncidents(_ context.Context, req *pb.ListIncidentsRequest) (*pb.ListIncidentsResponse, error) {
 	v := &convert.Violations{}
 	f := history.Filter{
@@ -57,7 +57,8 @@ func (s *incidentService) ListIncidents(_ context.Context, req *pb.ListIncidents
 	return out, nil
 }
 
-// everKnown reports whether a customer is in the inventory, or has left an incident or a mitigation.
+// isCurrentOrPastCustomer reports whether a customer is in the inventory, or appears in a stored
+// mitigation or incident.
 func (s *Server) everKnown(customer string) bool {
 	st := s.ctrl.State()
 	if _, ok := st.Customer(inventory.CustomerID(customer)); ok {
@@ -71,7 +72,8 @@ func (s *Server) everKnown(customer string) bool {
 	return len(s.deps.History.List(history.Filter{Customer: customer}, 1)) > 0
 }
 
-// optionalTarget returns the invalid prefix for an empty text.
+// optionalTarget parses text as an address or prefix. It returns the zero prefix if text is empty,
+// or if text is invalid, in which case it also adds a violation to v.
 func optionalTarget(v *convert.Violations, text string) netip.Prefix {
 	if text != "" {
 		if targets := v.Prefixes("target", []string{text}); len(targets) > 0 {
@@ -93,7 +95,8 @@ func (s *incidentService) GetIncident(_ context.Context, req *pb.GetIncidentRequ
 	}, nil
 }
 
-// find refuses another customer's incident in the words for one that does not exist.
+// findIncident returns the requested incident. If req names a customer, another customer's incident
+// produces the same error as an unknown one.
 func (s *incidentService) find(req *pb.GetIncidentRequest) (*pb.Incident, error) {
 	if !incident.IsID(req.GetId()) {
 		v := &convert.Violations{}
@@ -107,13 +110,15 @@ func (s *incidentService) find(req *pb.GetIncidentRequest) (*pb.Incident, error)
 	return in, nil
 }
 
-// notRecorded also says what the history lacks.
+// notRecordedError returns a not-found error for subject. The message also lists the gaps in this
+// node's history.
 func (s *Server) notRecorded(what string) error {
 	clauses := append([]string{"this node has no record of " + what}, s.deps.History.Missing(time.Time{})...)
 	return WithReason(codes.NotFound, ReasonNotFound, strings.Join(clauses, "; ")).Err()
 }
 
-// MarkIncident records a judgement in this node's history, from which the other nodes take it.
+// MarkIncident records whether an operator considers an incident an attack. The mark is stored in
+// this node's history, from which the other nodes replicate it.
 func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncidentRequest) (*pb.MarkIncidentResponse, error) {
 	by, err := caller(ctx)
 	if err != nil {
@@ -150,8 +155,9 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 	return out, nil
 }
 
-// awaitCopy waits until another node has stored this one's history: nobody else could record a person's mark again. It gives up
-// soon, so that a node without its peers stays usable, and then returns false.
+// waitForHistoryCopy waits until another node has replicated this node's history, because a lost
+// manual mark could not be reconstructed. It returns false after a few seconds, so that a node
+// stays usable while its peers are down. In a single-node cluster it returns true at once.
 func (s *incidentService) awaitCopy(ctx context.Context) bool {
 	const patience = 4 * time.Second // two rounds of replication
 	if len(s.others()) == 0 {
@@ -171,7 +177,7 @@ type historyService struct {
 	*Server
 }
 
-// SyncHistory answers another node.
+// SyncHistory serves another node's request to replicate this node's incident history.
 func (s *historyService) SyncHistory(_ context.Context, req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
 	out, err := s.deps.History.Serve(req)
 	if err != nil {
@@ -180,7 +186,7 @@ func (s *historyService) SyncHistory(_ context.Context, req *pb.SyncHistoryReque
 	return out, nil
 }
 
-// otherHistories returns a client for each other member.
+// historyClients returns a HistoryService client for each other member, keyed by member ID.
 func (s *Server) otherHistories() map[string]pb.HistoryServiceClient {
 	out := map[string]pb.HistoryServiceClient{}
 	for _, m := range s.others() {

@@ -25,7 +25,8 @@ type inventoryService struct {
 	*Server
 }
 
-// applyRequest reads the documents of a plan or an apply.
+// parseApplyRequest converts the documents and deletions of a plan or apply request, and adds any
+// violations to v.
 func applyRequest(v *convert.Violations, docs []*pb.Document, deletes []*pb.DocumentRef, prune bool, allow uint32) *decide.ApplyRequest {
 	if len(docs)+len(deletes) == 0 {
 		v.Add("documents", "there is none", "send at least one document, or name one in deletes")
@@ -39,7 +40,8 @@ func applyRequest(v *convert.Violations, docs []*pb.Document, deletes []*pb.Docu
 	return r
 }
 
-// planProto is the plan with what is to be said of the documents' routers and detection settings.
+// planProto converts an apply plan, and adds cautions about the routers and detection settings in
+// docs. It returns nil if p is nil.
 func (s *inventoryService) planProto(before *policy.State, p *decide.ApplyPlan, docs []inventory.Document) *pb.Plan {
 	out := convert.PlanProto(p)
 	if out == nil {
@@ -56,7 +58,8 @@ func (s *inventoryService) planProto(before *policy.State, p *decide.ApplyPlan, 
 	return out
 }
 
-// Plan says what Apply would do. A refusal is a verdict here: it is what was asked for, and the plan explains it.
+// Plan performs a dry run of Apply. It returns a refusal as a verdict instead of an error, because
+// the caller asked for the outcome and the plan explains it.
 func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.PlanResponse, error) {
 	kept := s.keepUnknownFields(ctx, req.GetDocuments())
 	by, err := caller(ctx)
@@ -84,8 +87,8 @@ func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.P
 	return answer, err
 }
 
-// planVerdict is the verdict on documents. What is not refused is neither mitigated nor any other kind of verdict: those
-// are about attacks.
+// planVerdict converts the verdict on a plan. Kinds other than refused, retry and pending become
+// unspecified, because they are meaningful only for attacks.
 func planVerdict(in policy.Verdict) *pb.Verdict {
 	out := convert.VerdictProto(in)
 	if in.Kind != policy.Refused && in.Kind != policy.Retry && in.Kind != policy.AwaitsApproval {
@@ -94,7 +97,7 @@ func planVerdict(in policy.Verdict) *pb.Verdict {
 	return out
 }
 
-// Apply changes documents.
+// Apply adds, changes and deletes inventory documents.
 func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb.ApplyResponse, error) {
 	if err := s.refuseOlderCLIIfBehind(ctx); err != nil {
 		return nil, err
@@ -141,12 +144,13 @@ func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb
 	return answer, err
 }
 
-// protects reports whether a document can exempt addresses from rules.
+// canProtectAddresses reports whether a document can exempt addresses from rules.
 func protects(d inventory.Document) bool {
 	return d.Ref().Kind == inventory.KindCustomer || d.Ref().Kind == inventory.KindProtectedBlock
 }
 
-// recut describes the earlier rules of the mitigations that a plan narrows or ends.
+// staleRulesOfPlan describes the previously announced rules of the mitigations that a plan narrows
+// or ends.
 func (s *Server) recut(p *pb.Plan) staleRules {
 	var ms []*policy.Mitigation
 	st := s.ctrl.State()
@@ -165,7 +169,8 @@ func maxTime(a, b time.Time) time.Time {
 	return b
 }
 
-// shortened is a plan that fits into the header of a refusal: the numbers, and the first of each list.
+// truncatePlan returns a copy of p that fits into the status details of a refusal. It keeps the
+// counts and the first convert.MaxDetails entries of each list, and drops the differences.
 func shortened(p *pb.Plan) *pb.Plan {
 	return &pb.Plan{
 		Added: first(p.GetAdded()), Changed: first(p.GetChanged()), Removed: first(p.GetRemoved()), Unchanged: p.GetUnchanged(),
@@ -178,7 +183,7 @@ func shortened(p *pb.Plan) *pb.Plan {
 
 func first[T any](list []T) []T { return list[:min(len(list), convert.MaxDetails)] }
 
-// GetDocument shows one document.
+// GetDocument returns one document.
 func (s *inventoryService) GetDocument(_ context.Context, req *pb.GetDocumentRequest) (*pb.GetDocumentResponse, error) {
 	v := &convert.Violations{Prefix: "ref."}
 	kind := documentKind(v, req.GetRef().GetKind())
@@ -191,7 +196,8 @@ func (s *inventoryService) GetDocument(_ context.Context, req *pb.GetDocumentReq
 	}
 	st := s.ctrl.State()
 	d, ok := st.Document(inventory.DocumentRef{Kind: kind, Name: name})
-	if kind == inventory.KindSafeguards && name == inventory.SafeguardsName { // without a document the defaults are in effect
+	if kind == inventory.KindSafeguards && name == inventory.SafeguardsName {
+		// Without a Safeguards document, the defaults are in effect.
 		d, ok = st.Safeguards(), true
 	}
 	if !ok {
@@ -214,7 +220,7 @@ func documentKind(v *convert.Violations, s string) inventory.DocumentKind {
 	return ""
 }
 
-// Lookup says whose an address is, and whether it is protected.
+// Lookup returns the customer that owns an address, and whether the address is protected.
 func (s *inventoryService) Lookup(ctx context.Context, req *pb.LookupRequest) (*pb.LookupResponse, error) {
 	v := &convert.Violations{}
 	p := v.Address("address", req.GetAddress())
@@ -232,7 +238,8 @@ func (s *inventoryService) Lookup(ctx context.Context, req *pb.LookupRequest) (*
 	return out, nil
 }
 
-// earlierRules says that rules from before an address was protected may still act on it.
+// staleRulesWarning returns a warning that the given nodes may still announce a rule from before an
+// address was protected.
 func earlierRules(nodes []*pb.Carrier) string {
 	var names []string
 	for _, n := range nodes {
@@ -259,7 +266,8 @@ func lookupProto(st *policy.State, a netip.Addr, read *pb.ReadInfo) *pb.LookupRe
 	return out
 }
 
-// linkAt is the link that protects an address, and whose it is: the exemption of a link carries the customer's name.
+// linkAt returns the link that protects a looked-up address, and the ID of the link's customer. The
+// Name of a link's exemption is that customer ID.
 func linkAt(st *policy.State, l inventory.Lookup) (*pb.Link, string) {
 	c, ok := st.Customer(inventory.CustomerID(l.Protection.Name))
 	if !ok {

@@ -16,11 +16,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// An apply replaces whole documents, so an older command line would erase the fields that it does not know. The node that gets its call
-// fills them in. A later field of an existing kind of document belongs here too.
+// An apply replaces whole documents, so an older CLI would erase the fields that it does not know.
+// The node that receives its call therefore fills them in from the stored documents. A field that
+// is added to an existing kind of document must also be handled in this file.
 
-// callerLevel returns the level of a command line that calls directly, and LevelMax for any other caller.
-// Those of level 5 and below name no level in their user agent.
+// callerLevel returns the cluster level supported by a CLI that calls this node directly, and
+// LevelMax for any other caller. CLIs of level 5 and below state no level in their user agent, and
+// count as level 5.
 func callerLevel(ctx context.Context) policy.Level {
 	if by, err := caller(ctx); err != nil || by.Via != "" {
 		return policy.LevelMax
@@ -36,7 +38,9 @@ func callerLevel(ctx context.Context) policy.Level {
 	return level
 }
 
-// refuseOlderCLIIfBehind sends an older command line to another node if this one would fill in outdated fields.
+// refuseOlderCLIIfBehind returns a NotLeaderError if the caller is an older CLI and this node lags
+// behind. The CLI then tries another node, instead of having its documents filled in from outdated
+// state.
 func (s *inventoryService) refuseOlderCLIIfBehind(ctx context.Context) error {
 	leader, leads, known := s.ctrl.Leader()
 	status := s.ctrl.Status()
@@ -47,8 +51,9 @@ func (s *inventoryService) refuseOlderCLIIfBehind(ctx context.Context) error {
 	return &controller.NotLeaderError{Leader: leader, Known: known}
 }
 
-// keepUnknownFields copies the stored fields that an older command line cannot have meant to remove into its documents.
-// It returns the customers with kept fields that a command line of level 5 may have meant to remove.
+// keepUnknownFields copies stored values into docs for the fields that the calling CLI is too old
+// to know. It returns the IDs of the customers whose kept fields a CLI of level 5 may have intended
+// to remove.
 func (s *inventoryService) keepUnknownFields(ctx context.Context, docs []*pb.Document) (ambiguous []string) {
 	level := callerLevel(ctx)
 	if level >= policy.LevelMax {
@@ -87,7 +92,8 @@ func (s *inventoryService) keepUnknownFields(ctx context.Context, docs []*pb.Doc
 	return ambiguous
 }
 
-// warnOfKeptFields adds a caution about the customers that keepUnknownFields returned. The plan may be nil.
+// warnOfKeptFields adds a caution about the customers that keepUnknownFields returned. The plan may
+// be nil.
 func warnOfKeptFields(plan *pb.Plan, customers []string) {
 	const named = 5 // an import may have thousands
 	if plan == nil || len(customers) == 0 {
@@ -97,8 +103,10 @@ func warnOfKeptFields(plan *pb.Plan, customers []string) {
 		" are kept, because this older command line may not know these fields. To remove them, use the current command line")
 }
 
-// keepCustomerFields keeps those of level 5 only for imported customers. Nothing else tells the command lines of levels 4 and 5 apart,
-// and the latter removes a field by leaving it out of a file.
+// keepCustomerFields copies the fields that an older CLI may not know from stored to c. It copies
+// the fields of level 5 only for imported customers, and only if the request uses none of these
+// fields. CLIs of levels 4 and 5 are otherwise indistinguishable, and a level 5 CLI removes a field
+// by omitting it.
 func keepCustomerFields(c, stored *pb.Customer, knowsLevel5 bool) {
 	c.Ports = stored.GetPorts()
 	imported := slices.ContainsFunc(c.GetTags(), func(tag string) bool { return strings.HasPrefix(tag, "import-") })

@@ -19,25 +19,30 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The documents of a large network do not fit into one message. PlanParts and ApplyParts take a request in parts, and then go the way
-// of Plan and Apply.
+// The documents of a large network do not fit into one message. PlanParts and ApplyParts receive a
+// request in parts, and then process it like Plan and Apply.
 const (
-	// PartSize is up to how many octets a request of ours goes in one message, and how many a part has, but for a longer document.
+	// PartSize is the size in bytes above which Invoke splits a request into parts. It also limits
+	// the documents in each part, unless a single document is larger.
 	PartSize = 512 << 10
-	// MaxParts bounds all parts of a request, in octets: what one entry of the log may take.
+	// MaxParts is the maximum total size in bytes of the parts of one request. It equals the
+	// maximum uncompressed size of a raft log entry.
 	MaxParts = 64 << 20
-	// maxPartsWeight bounds the memory that they take once they are decoded; that of administrators is ten times the largest network
-	// that tidegate is made for, that of all others is twice.
+	// maxPartsWeight and maxPartsWeightAdmin limit the estimated decoded size in bytes of all
+	// parts. The limit for administrators is ten times the largest network that tidegate is
+	// designed for, and the limit for other callers is twice that network.
 	maxPartsWeight, maxPartsWeightAdmin = 80 << 20, 400 << 20
-	// maxPartTime is how long a caller may take to send a part, and how long its request may wait for another one's to be done.
+	// maxPartTime is how long a caller may take to send one part, and how long a large request
+	// waits for its method's slot.
 	maxPartTime = 30 * time.Second
-	// maxPartsTime is how long it may take to send all of them.
+	// maxPartsTime is how long a caller may take to send all parts of a request.
 	maxPartsTime = 10 * time.Minute
-	// PartsTimeout is how long callers wait for the answer, unless they are told otherwise.
+	// PartsTimeout is the default timeout for a request that is sent in parts.
 	PartsTimeout = time.Minute
 )
 
-// GoesInParts reports whether a request has so many documents that Invoke sends it in parts. Its answer takes seconds.
+// GoesInParts reports whether a request has so many documents that Invoke sends it in parts. Such a
+// request takes seconds to process.
 func GoesInParts(method string, req any) bool {
 	m, ok := req.(proto.Message)
 	if !ok || !takesDocuments(method) {
@@ -45,7 +50,8 @@ func GoesInParts(method string, req any) bool {
 	}
 	if r, ok := req.(interface{ GetDocuments() []*pb.Document }); ok {
 		size := 0
-		for _, d := range r.GetDocuments() { // the first ones tell, and to measure all takes long
+		for _, d := range r.GetDocuments() {
+			// Stop as soon as the limit is exceeded, because measuring all documents is slow.
 			if size += proto.Size(d); size > PartSize {
 				return true
 			}
@@ -54,8 +60,8 @@ func GoesInParts(method string, req any) bool {
 	return proto.Size(m) > PartSize
 }
 
-// Invoke makes a call to a node. A plan or an apply with more documents than belong into one message goes in parts, if the node
-// takes them: older ones do not.
+// Invoke performs a unary call on cc. It sends a plan or apply request that is larger than PartSize
+// in parts, and falls back to a single message if the node is too old to support parts.
 func Invoke(ctx context.Context, cc grpc.ClientConnInterface, method string, req, resp any, opts ...grpc.CallOption) error {
 	m, ok := req.(proto.Message)
 	if !ok || !GoesInParts(method, req) {
@@ -92,12 +98,13 @@ func Invoke(ctx context.Context, cc grpc.ClientConnInterface, method string, req
 	return err
 }
 
-// documentsFit refuses a document that fits into no part.
+// checkDocumentSizes returns a status error if a document of the request is too large for one part.
 func documentsFit(whole protoreflect.Message) error {
 	v := &convert.Violations{}
 	docs := whole.Get(whole.Descriptor().Fields().ByName("documents")).List()
 	for i := range docs.Len() {
-		if proto.Size(docs.Get(i).Message().Interface()) > MaxMessage-PartSize { // the first part has the rest of the request, too
+		if proto.Size(docs.Get(i).Message().Interface()) > MaxMessage-PartSize {
+			// The first part also holds the other fields of the request.
 			v.Add(fmt.Sprintf("documents[%d]", i), fmt.Sprintf("the document is longer than %d MiB", (MaxMessage-PartSize)>>20), "divide it into several")
 		}
 	}
@@ -108,7 +115,8 @@ func documentsFit(whole protoreflect.Message) error {
 	return st.Err()
 }
 
-// send sends a request in parts and returns the answer.
+// sendInParts sends whole on stream in parts, and returns the response. If err, the result of
+// opening the stream, is not nil, it returns err instead.
 func send[M proto.Message, Part, Answer any](stream grpc.ClientStreamingClient[Part, Answer], err error, whole M, wrap func(M) *Part) (*Answer, error) {
 	if err != nil {
 		return nil, err
@@ -121,7 +129,8 @@ func send[M proto.Message, Part, Answer any](stream grpc.ClientStreamingClient[P
 	return stream.CloseAndRecv()
 }
 
-// partsOf yields messages that add up to whole. The first has all but the documents.
+// splitIntoParts yields the parts of a plan or apply request. The documents are spread over the
+// parts, and the first part also holds all other fields.
 func partsOf(whole protoreflect.Message) iter.Seq[protoreflect.Message] {
 	return func(yield func(protoreflect.Message) bool) {
 		field := whole.Descriptor().Fields().ByName("documents")
@@ -148,7 +157,8 @@ func partsOf(whole protoreflect.Message) iter.Seq[protoreflect.Message] {
 	}
 }
 
-// add puts the fields of part into whole, and its lists behind those that are there. Both share what is in them.
+// mergePart sets the singular fields of part in whole, and appends the lists of part to those of
+// whole. The values are shared, not copied.
 func add(whole, part protoreflect.Message) {
 	part.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		if !f.IsList() {
@@ -163,7 +173,7 @@ func add(whole, part protoreflect.Message) {
 	})
 }
 
-// PlanParts is Plan for a request in parts.
+// PlanParts is like Plan, but receives the request in parts.
 func (s *inventoryService) PlanParts(stream grpc.ClientStreamingServer[pb.PlanPartsRequest, pb.PlanPartsResponse]) error {
 	resp, err := receive(stream.Context(), s.Server, pb.InventoryService_Plan_FullMethodName, s.Plan, func() (*pb.PlanRequest, error) {
 		part, err := stream.Recv()
@@ -175,7 +185,7 @@ func (s *inventoryService) PlanParts(stream grpc.ClientStreamingServer[pb.PlanPa
 	return stream.SendAndClose(&pb.PlanPartsResponse{Response: resp})
 }
 
-// ApplyParts is Apply for a request in parts.
+// ApplyParts is like Apply, but receives the request in parts.
 func (s *inventoryService) ApplyParts(stream grpc.ClientStreamingServer[pb.ApplyPartsRequest, pb.ApplyPartsResponse]) error {
 	resp, err := receive(stream.Context(), s.Server, pb.InventoryService_Apply_FullMethodName, s.Apply, func() (*pb.ApplyRequest, error) {
 		part, err := stream.Recv()
@@ -187,8 +197,9 @@ func (s *inventoryService) ApplyParts(stream grpc.ClientStreamingServer[pb.Apply
 	return stream.SendAndClose(&pb.ApplyPartsResponse{Response: resp})
 }
 
-// receive puts a request together and has it answered as if it had come whole. It has its turn only once all of it is there, so that a
-// slow sender keeps nobody else waiting.
+// handleMultipartRequest assembles a request from the parts that next returns, and passes it
+// through UnaryInterceptor to answer as if it had arrived whole. It acquires the method's slot only
+// after the last part has arrived, so that a slow sender does not block other principals.
 func receive[Req proto.Message, Resp any](
 	ctx context.Context, s *Server, method string, answer func(context.Context, Req) (Resp, error), next func() (Req, error),
 ) (resp Resp, err error) {
@@ -214,21 +225,24 @@ func receive[Req proto.Message, Resp any](
 		return resp, err
 	}
 	defer end()
-	markElsewhere(ctx) // a refusal is counted there
+	markElsewhere(ctx) // The nested UnaryInterceptor call counts any refusal.
 	out, err := s.UnaryInterceptor(ctx, req, &grpc.UnaryServerInfo{FullMethod: method}, func(ctx context.Context, _ any) (any, error) {
 		return answer(ctx, req)
 	})
 	if err != nil {
 		return resp, err
 	}
-	if long, ok := out.(*unreadAnswer); ok { // there is one at a time: it need not count
+	if long, ok := out.(*unreadAnswer); ok {
+		// Only one multipart request runs at a time, so its response needs no memory reservation.
 		long.left()
 		out = long.Message
 	}
 	return out.(Resp), nil //nolint:errcheck // It is what answer returned.
 }
 
-// inTime returns next, which then fails when a part, or all of them, take too long. The ctx ends with the call.
+// withPartTimeouts wraps next so that it fails if one part takes longer than maxPartTime, or all
+// parts together take longer than maxPartsTime. It starts a goroutine, so ctx must end when the
+// call ends.
 func inTime[Req any](ctx context.Context, next func() (Req, error)) func() (Req, error) {
 	type part struct {
 		req Req
@@ -253,7 +267,7 @@ func inTime[Req any](ctx context.Context, next func() (Req, error)) func() (Req,
 		select {
 		case p := <-parts:
 			return p.req, p.err
-		case <-ctx.Done(): // the caller is gone, or the node stops: no part comes any more
+		case <-ctx.Done(): // The client has disconnected or the node is stopping.
 			return req, ctx.Err()
 		case <-time.After(maxPartTime):
 			return req, status.Errorf(codes.DeadlineExceeded, "the next part of the request did not come within %s; nothing was done", maxPartTime)
@@ -263,7 +277,8 @@ func inTime[Req any](ctx context.Context, next func() (Req, error)) func() (Req,
 	}
 }
 
-// gather puts the parts of a request together until io.EOF. Most is their weight.
+// assembleParts merges the parts that next returns until io.EOF. It returns an error if they exceed
+// a size limit, or if their estimated decoded size exceeds weightLimit bytes.
 func gather[Req proto.Message](next func() (Req, error), most int) (whole Req, err error) {
 	whole = whole.ProtoReflect().New().Interface().(Req) //nolint:errcheck // It is of its own type.
 	size := NewApplySize()

@@ -26,13 +26,15 @@ type linkService struct {
 	*Server
 }
 
-// maxHeldBack is how many customers are named that hold a block back.
+// maxListedSenders is the maximum number of customers and stray addresses listed as still sending
+// from a block.
 const maxHeldBack = 10
 
-// staleDays is how old the last day that was judged may be: the running day is not over, and the one before is judged in its course.
+// maxLedgerAgeDays is the normal maximum age of the last evaluated day in the link usage ledger.
+// The current day is incomplete, and the previous day is evaluated during the current one.
 const staleDays = 2
 
-// GetLinkSummary counts links by state, in all and for each block.
+// GetLinkSummary returns the number of links in each state, in total and per protected block.
 func (s *linkService) GetLinkSummary(context.Context, *pb.GetLinkSummaryRequest) (*pb.GetLinkSummaryResponse, error) {
 	st := s.ctrl.State()
 	out := &pb.GetLinkSummaryResponse{
@@ -59,7 +61,7 @@ func (s *linkService) GetLinkSummary(context.Context, *pb.GetLinkSummaryRequest)
 	}
 	for _, stray := range st.Ledger().Strays() {
 		if l := st.Lookup(stray.Prefix.Addr()); l.Protection.Kind == space.ExemptLink {
-			continue // it has got its link
+			continue // The address has since been assigned to a link.
 		}
 		for _, b := range blocks {
 			if slices.ContainsFunc(b.block.Prefixes, func(p netip.Prefix) bool { return space.Inside(stray.Prefix, p) }) {
@@ -71,13 +73,15 @@ func (s *linkService) GetLinkSummary(context.Context, *pb.GetLinkSummaryRequest)
 		out.Blocks = append(out.Blocks, b.proto(st.LinkBlock(b.block.Name)))
 	}
 	slices.SortFunc(out.Blocks, func(a, b *pb.LinkBlock) int {
-		due := func(b *pb.LinkBlock) string { return cmp.Or(b.GetDue(), "~") } // those without a date behind the others
+		// Blocks without a due date sort last.
+		due := func(b *pb.LinkBlock) string { return cmp.Or(b.GetDue(), "~") }
 		return cmp.Or(compareBool(isFree(a), isFree(b)), cmp.Compare(due(a), due(b)), cmp.Compare(a.GetName(), b.GetName()))
 	})
 	return out, nil
 }
 
-// linkProblem says why the ledger of links is not being updated; empty: it is.
+// linkProblem returns the reason why the link usage ledger is not being updated, or "" if it is up
+// to date.
 func (s *linkService) linkProblem(st *policy.State) string {
 	if s.deps.FlowsProblem != nil {
 		if text := s.deps.FlowsProblem(); text != "" {
@@ -103,7 +107,8 @@ func compareBool(a, b bool) int {
 	return 1
 }
 
-// isFree reports whether no link sends, as far as that is known of each. Behind a filter some still may.
+// isBlockUnused reports whether no customer sends from a block, and none of its links is in the
+// sending, agreed or unknown state.
 func isFree(b *pb.LinkBlock) bool {
 	n := b.GetLinks()
 	return b.GetHeldBack() == 0 && n.GetSending()+n.GetAgreed()+n.GetUnknown() == 0
@@ -127,14 +132,18 @@ func countLink(n *pb.LinkCounts, l *policy.Link) {
 	}
 }
 
-// blockSum adds up the links of a block.
+// blockSummary aggregates the usage of the links in one protected block.
 type blockSum struct {
-	block  *inventory.ProtectedBlock
-	links  pb.LinkCounts
-	sends  map[inventory.CustomerID]uint64 // what customers sent on the last day on which they did
-	since  links.Day                       // the first day on which all were clean, as far as they are
-	open   bool                            // one is not
-	strays []string                        // addresses that send and belong to no link
+	block *inventory.ProtectedBlock
+	links pb.LinkCounts
+	// bytesByCustomer holds the bytes that each customer's sending links sent on their last active
+	// day.
+	sends map[inventory.CustomerID]uint64
+	// cleanSince is the first day on which all links were clean. It is meaningful only if
+	// hasUncleanLink is false.
+	since  links.Day
+	open   bool
+	strays []string // sending addresses outside any link
 }
 
 func (b *blockSum) add(l *policy.Link) {
@@ -170,7 +179,8 @@ func (b *blockSum) proto(recorded *links.Block) *pb.LinkBlock {
 	return out
 }
 
-// ListLinks shows the links that are asked for, those that send the most first.
+// ListLinks returns one page of the matching links, sorted by the traffic that they send, highest
+// first.
 func (s *linkService) ListLinks(_ context.Context, req *pb.ListLinksRequest) (*pb.ListLinksResponse, error) {
 	from := 0
 	if req.GetPageToken() != "" {
@@ -218,7 +228,7 @@ func (s *linkService) ListLinks(_ context.Context, req *pb.ListLinksRequest) (*p
 	return out, nil
 }
 
-// GetLink shows one link.
+// GetLink returns one link with its daily usage, its events and its renumbering plan.
 func (s *linkService) GetLink(_ context.Context, req *pb.GetLinkRequest) (*pb.GetLinkResponse, error) {
 	v := &convert.Violations{}
 	p, err := spelling.Prefix(req.GetLink())
@@ -242,7 +252,8 @@ func noLink(p netip.Prefix) error {
 	return &notFoundError{what: fmt.Sprintf("%s lies in no link of a customer", space.Text(p))}
 }
 
-// PlanLinks records what was agreed with a customer, or when a block has to be free.
+// PlanLinks records a renumbering agreement with a customer, or the date by which a block must be
+// free of customer traffic.
 func (s *linkService) PlanLinks(ctx context.Context, req *pb.PlanLinksRequest) (*pb.PlanLinksResponse, error) {
 	return onLeader(ctx, s.Server, pb.LinkService_PlanLinks_FullMethodName, req, func(ctx context.Context) (*pb.PlanLinksResponse, error) {
 		v := &convert.Violations{}
@@ -261,7 +272,7 @@ func (s *linkService) PlanLinks(ctx context.Context, req *pb.PlanLinksRequest) (
 	})
 }
 
-// FilterLinks records what filter stands at the edge for a block.
+// FilterLinks records which kind of filter is installed at the network edge for a block.
 func (s *linkService) FilterLinks(ctx context.Context, req *pb.FilterLinksRequest) (*pb.FilterLinksResponse, error) {
 	return onLeader(ctx, s.Server, pb.LinkService_FilterLinks_FullMethodName, req, func(ctx context.Context) (*pb.FilterLinksResponse, error) {
 		v := &convert.Violations{}
@@ -271,7 +282,7 @@ func (s *linkService) FilterLinks(ctx context.Context, req *pb.FilterLinksReques
 			filter = links.NoFilter
 		case links.NoFilter:
 			v.Add("filter", "it is missing", "write none, counting or denying")
-		case links.Counting, links.Denying: // policy refuses other words
+		case links.Counting, links.Denying: // Policy rejects any other value.
 		}
 		out, err := s.carryOut(ctx, v, req, &decide.FilterLinksRequest{Block: req.GetBlock(), Filter: filter})
 		if err != nil {

@@ -16,10 +16,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxLetterTexts is how many letters a preview has whole.
+// maxLetterTexts is the number of customer emails whose full text a preview includes.
 const maxLetterTexts = 20
 
-// NotifyLinks queues letters to customers, which the leader sends, or says what they would be.
+// NotifyLinks queues emails to customers about their links, for the leader to send. In preview
+// mode, it only returns the emails.
 func (s *linkService) NotifyLinks(ctx context.Context, req *pb.NotifyLinksRequest) (*pb.NotifyLinksResponse, error) {
 	return onLeader(ctx, s.Server, pb.LinkService_NotifyLinks_FullMethodName, req, func(ctx context.Context) (*pb.NotifyLinksResponse, error) {
 		st := s.ctrl.State()
@@ -56,7 +57,8 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *pb.NotifyLinksReques
 	})
 }
 
-// writeLetters adds the text of the first letters.
+// addLetterTexts renders the subject and body of the first maxLetterTexts emails in due, and stores
+// them in letters.
 func (s *linkService) writeLetters(st *policy.State, due []decide.LetterDue, letters []*pb.LinkLetter) error {
 	texts := s.deps.Letters
 	if texts == nil {

@@ -56,7 +56,8 @@ func linkRecordProto(st *policy.State, l *policy.Link) *pb.LinkRecord {
 		if letter.Failed != "" || !letter.Queued.IsZero() {
 			continue
 		}
-		if letter.Day != last.Day || letter.Kind != last.Kind { // else it is the same to another address
+		if letter.Day != last.Day || letter.Kind != last.Kind {
+			// Entries with the same day and kind are copies of one email to several addresses.
 			out.Letters++
 		}
 		last = *letter
@@ -65,7 +66,8 @@ func linkRecordProto(st *policy.State, l *policy.Link) *pb.LinkRecord {
 	return out
 }
 
-// linkNote says why nothing is known of a link lately, or what a clean one may have sent unseen.
+// linkNote returns a remark that qualifies a link's usage record: for example, why its recent usage
+// is unknown, or how much a clean link could have sent undetected.
 func linkNote(st *policy.State, l *policy.Link) string {
 	switch {
 	case l.Record != nil && l.Record.Gone != 0:
@@ -86,7 +88,8 @@ func linkNote(st *policy.State, l *policy.Link) string {
 	return ""
 }
 
-// whyUnknown says in words why nothing can be said of a link for a day.
+// describeUnknownReason returns a readable explanation of the reason code that records why a link's
+// usage on a day is unknown. It returns an unrecognised code unchanged.
 func whyUnknown(why string) string {
 	code, seenAt := linkusage.SplitReason(why)
 	if seenAt != "" {
@@ -115,7 +118,8 @@ func whyUnknown(why string) string {
 	return why
 }
 
-// linkDays are the latest days on which a link sent, or of which nothing is known.
+// linkDays returns the latest days on which a link sent traffic or its usage is unknown, in
+// chronological order.
 func linkDays(r *links.Record) []*pb.LinkDay {
 	if r == nil {
 		return nil
@@ -134,7 +138,8 @@ func linkDays(r *links.Record) []*pb.LinkDay {
 	return out[max(0, len(out)-links.Kept):]
 }
 
-// linkEvents are what flows and people say of a link, the latest last.
+// linkEvents returns the timeline of a link in chronological order: changes in its observed usage,
+// operator actions, and emails to the customer.
 func linkEvents(st *policy.State, l *policy.Link) []*pb.LinkEvent {
 	var out []*pb.LinkEvent
 	add := func(at time.Time, by, text, why string) {

@@ -22,13 +22,15 @@ import (
 )
 
 const (
-	// A chart covers an hour by default. The shortest has 30 steps, and the longest is what a collector keeps.
+	// A load chart covers an hour by default. The shortest chart has 30 steps, and the longest
+	// covers the period that a collector retains.
 	defaultLoadChart = time.Hour
 	minLoadChart     = 5 * time.Minute
 	maxLoadChart     = 12 * time.Hour
-	// defaultLines fit on a screen.
+	// defaultLines is the default number of lines that ListLines returns. That many fit on one
+	// screen.
 	defaultLines = 10
-	// noticeableDiscards is the packet loss from which TCP slows down markedly.
+	// noticeableDiscards is the packet loss ratio at which TCP slows down markedly.
 	noticeableDiscards = 0.001
 
 	noFlowStore = "this node has no flow store"
@@ -39,7 +41,7 @@ type loadService struct {
 	*Server
 }
 
-// GetLoad shows the traffic to a customer or an address, whether or not it is attacked.
+// GetLoad returns the traffic to a customer or an address, whether or not it is under attack.
 func (s *loadService) GetLoad(ctx context.Context, req *pb.GetLoadRequest) (*pb.GetLoadResponse, error) {
 	v := &convert.Violations{}
 	last := cmp.Or(v.Duration("last", req.GetLast(), false), defaultLoadChart)
@@ -88,7 +90,9 @@ func (s *loadService) GetLoad(ctx context.Context, req *pb.GetLoadRequest) (*pb.
 	return out, nil
 }
 
-// congestionBeside returns the signs of congestion that the customer's own flows do not show. They say nothing about single neighbours.
+// congestionWarnings returns the signs of congestion that the customer's own flows do not show:
+// discards on its port, and a full shared circuit. The warnings reveal nothing about individual
+// other customers.
 func (s *loadService) congestionBeside(ctx context.Context, c *inventory.Customer) []string {
 	var out []string
 	if discards := s.deps.Collectors.Port(string(c.ID)).GetDiscardShare(); discards >= noticeableDiscards {
@@ -111,7 +115,8 @@ func (s *loadService) congestionBeside(ctx context.Context, c *inventory.Custome
 	return out
 }
 
-// ownerOfTarget returns the customer whose link or official prefix holds the whole target, if there is one.
+// ownerOfTarget returns the ID of the customer whose link or official prefix contains the first
+// target, or "" if there is none.
 func ownerOfTarget(st *policy.State, targets []netip.Prefix) string {
 	if len(targets) == 0 {
 		return ""
@@ -125,7 +130,8 @@ func ownerOfTarget(st *policy.State, targets []netip.Prefix) string {
 	return ""
 }
 
-// measuredLoad returns the fields of the response that come from the flow store.
+// measuredLoad returns the fields of a GetLoad response that come from the flow store. The result
+// may be cached, so the caller must not modify it.
 func (s *loadService) measuredLoad(ctx context.Context, targets []netip.Prefix, last time.Duration) *pb.GetLoadResponse {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok {
@@ -149,7 +155,7 @@ func (s *loadService) measuredLoad(ctx context.Context, targets []netip.Prefix, 
 	return load
 }
 
-// ListLines shows the fullest lines.
+// ListLines returns the most heavily utilised lines.
 func (s *loadService) ListLines(ctx context.Context, req *pb.ListLinesRequest) (*pb.ListLinesResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
 	defer cancel()
@@ -158,7 +164,8 @@ func (s *loadService) ListLines(ctx context.Context, req *pb.ListLinesRequest) (
 	return &pb.ListLinesResponse{Lines: s.withDelivered(s.ctrl.State(), all.GetLines())[:shown], Unknown: all.GetUnknown(), Sampled: all.GetSampled(), Read: s.readInfo(s.ctrl.State())}, nil
 }
 
-// allLines returns an answer that the caller must not change.
+// cachedLineLoads returns the loads of the lines from the cached flow store query. The caller must
+// not modify the result.
 func (s *loadService) allLines(ctx context.Context) *pb.ListLinesResponse {
 	if s.deps.Flows == nil {
 		return &pb.ListLinesResponse{Unknown: noFlowStore}

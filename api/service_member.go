@@ -24,16 +24,20 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The reasons for which nobody joins and nothing is finalized.
+// Reason codes for a refused cluster join or level upgrade.
 const (
-	ReasonLevelTooEarly = "level_too_early" // not every node is known to run a version that knows the level
-	ReasonNotJoining    = "not_joining"     // the node that was named does not wait to be made a member, or is somebody else
+	// ReasonLevelTooEarly means that not every node is known to support the new cluster level.
+	ReasonLevelTooEarly = "level_too_early"
+	// ReasonNotJoining means that the named node is not waiting to join, is unreachable, or has a
+	// different identity.
+	ReasonNotJoining = "not_joining"
 )
 
-// askNewcomer bounds how long a node that shall join may take to answer.
+// joinCheckTimeout is how long a joining node may take to return its status.
 const askNewcomer = 5 * time.Second
 
-// Join makes a node a member that says itself, with a member's certificate in its name, that it waits for that.
+// Join adds a node to the cluster. The node must present a member certificate with its name, and
+// report that it is waiting to join.
 func (s *clusterService) Join(ctx context.Context, req *pb.JoinRequest) (*pb.JoinResponse, error) {
 	return onLeaderFirst(ctx, s.Server, pb.ClusterService_Join_FullMethodName, req, func(ctx context.Context) (*pb.JoinResponse, error) {
 		v := &convert.Violations{}
@@ -63,7 +67,8 @@ func (s *clusterService) Join(ctx context.Context, req *pb.JoinRequest) (*pb.Joi
 	})
 }
 
-// askNewMember asks the node that shall join, and returns where its raft is.
+// validateJoiningNode queries the node m, checks that it can join the cluster, and returns its raft
+// address.
 func (s *Server) askNewMember(ctx context.Context, m controller.Member) (raftAddress string, err error) {
 	refuse := func(format string, args ...any) (string, error) {
 		return "", WithReason(codes.FailedPrecondition, ReasonNotJoining, fmt.Sprintf(format, args...)).Err()
@@ -102,7 +107,8 @@ func (s *Server) askNewMember(ctx context.Context, m controller.Member) (raftAdd
 	return m.RaftAddress, nil
 }
 
-// CheckCalled says what is wrong with an address at which other nodes shall call one.
+// CheckCalled returns an error unless address is a host:port that other nodes can connect to. It
+// checks the form of the address and makes no connection.
 func CheckCalled(address string) error {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || host == "" {
@@ -117,10 +123,12 @@ func CheckCalled(address string) error {
 	return nil
 }
 
-// called is a node at one of its addresses.
+// memberAddress pairs the name of a member with its raft or API address.
 type called struct{ name, address string }
 
-// apart finds a node that is called on the loopback interface, where one that is called elsewhere cannot reach it.
+// findLoopbackMismatch returns one loopback address and one other address of the members, and
+// reports whether both kinds occur. If they do, a member on another machine could not reach the
+// loopback address.
 func apart(members []controller.Member) (local, other called, found bool) {
 	for _, m := range members {
 		for _, a := range []string{m.RaftAddress, m.APIAddress} {
@@ -140,7 +148,7 @@ func isLoopback(address string) bool {
 	return host == "localhost" || err == nil && ip.IsLoopback()
 }
 
-// Remove ends a membership.
+// Remove removes a member from the cluster.
 func (s *clusterService) Remove(ctx context.Context, req *pb.RemoveRequest) (*pb.RemoveResponse, error) {
 	return onLeader(ctx, s.Server, pb.ClusterService_Remove_FullMethodName, req, func(ctx context.Context) (*pb.RemoveResponse, error) {
 		v := &convert.Violations{}
@@ -167,7 +175,8 @@ func (s *clusterService) Remove(ctx context.Context, req *pb.RemoveRequest) (*pb
 	})
 }
 
-// TransferLeader hands leadership over. The request is committed first.
+// TransferLeader transfers raft leadership to another member. It commits the request to the log
+// before it starts the transfer.
 func (s *clusterService) TransferLeader(ctx context.Context, req *pb.TransferLeaderRequest) (*pb.TransferLeaderResponse, error) {
 	const method = pb.ClusterService_TransferLeader_FullMethodName
 	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.TransferLeaderResponse, error) {
@@ -192,7 +201,8 @@ func (s *clusterService) TransferLeader(ctx context.Context, req *pb.TransferLea
 			ctx, cancel := context.WithTimeout(ctx, s.cfg.ForwardTimeout)
 			defer cancel()
 			if err := s.ctrl.Transfer(ctx, req.GetTo()); err != nil {
-				// Not Unavailable: clients repeat that by themselves, and the request id is taken already.
+				// The code must not be Unavailable: clients would retry automatically, and the
+				// request ID has already been used.
 				return nil, WithReason(codes.FailedPrecondition, ReasonNotApplied, fmt.Sprintf("the leader could not hand over (%v): see who leads, and try again", err)).Err()
 			}
 		}
@@ -204,7 +214,8 @@ func (s *clusterService) TransferLeader(ctx context.Context, req *pb.TransferLea
 	})
 }
 
-// FinalizeLevel raises the cluster to the newest level that this node knows, when every other one knows it too.
+// FinalizeLevel raises the cluster level to the highest that this node supports, provided that all
+// other members support it too.
 func (s *clusterService) FinalizeLevel(ctx context.Context, req *pb.FinalizeLevelRequest) (*pb.FinalizeLevelResponse, error) {
 	const method = pb.ClusterService_FinalizeLevel_FullMethodName
 	return onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*pb.FinalizeLevelResponse, error) {
@@ -234,7 +245,8 @@ func (s *clusterService) FinalizeLevel(ctx context.Context, req *pb.FinalizeLeve
 	})
 }
 
-// allKnow refuses as long as a node may run a version that would stop at what a level brings.
+// checkAllNodesSupport returns an error unless every member responds and supports the cluster
+// level. An older node would stop at the first log entry that uses the level.
 func (s *Server) allKnow(ctx context.Context, level policy.Level) error {
 	var not []string
 	for _, n := range s.askAll(ctx, wanted.Part{}) {
@@ -252,7 +264,7 @@ func (s *Server) allKnow(ctx context.Context, level policy.Level) error {
 		"and not every node is known to run one that knows level %d: %s; upgrade or start them first", level, strings.Join(not, ", "))).Err()
 }
 
-// written carries out a write; a refusal is an error.
+// submitCommand submits a write to the controller, and returns a refusal as an error.
 func (s *Server) written(ctx context.Context, cmd controller.Command) (controller.Outcome, error) {
 	out, err := s.ctrl.Write(ctx, cmd)
 	if err != nil {
@@ -261,10 +273,11 @@ func (s *Server) written(ctx context.Context, cmd controller.Command) (controlle
 	return out, refusal(out.Decision)
 }
 
-// backupPart is how many octets of a backup go into one message: so few that even a slow line brings one every few seconds.
+// backupChunkSize is the size in bytes of the buffer for backup messages. It is small enough that
+// even a slow connection delivers a message every few seconds.
 const backupPart = 32 << 10
 
-// partWriter sends what is written to it.
+// backupStreamWriter is an io.Writer that sends each write as one message on a Backup stream.
 type partWriter struct {
 	stream pb.ClusterService_BackupServer
 }
@@ -274,7 +287,8 @@ func (w partWriter) Write(b []byte) (int, error) {
 	return len(b), w.stream.Send(&pb.BackupResponse{Part: b})
 }
 
-// Backup sends the state of this node, whoever leads: a backup is wanted most when nobody does.
+// Backup streams a backup of this node's own state. It is not forwarded to the leader, because a
+// backup is needed most when there is no leader.
 func (s *clusterService) Backup(_ *pb.BackupRequest, stream pb.ClusterService_BackupServer) error {
 	out := bufio.NewWriterSize(partWriter{stream}, backupPart)
 	if _, err := s.backup(out); err != nil {
@@ -283,7 +297,8 @@ func (s *clusterService) Backup(_ *pb.BackupRequest, stream pb.ClusterService_Ba
 	return out.Flush()
 }
 
-// backup adds the incident history if the controller can carry it. Other implementations of View need not.
+// writeBackup writes a backup to w. It includes the incident history if the controller has a
+// BackupWithHistory method, which View does not require.
 func (s *clusterService) backup(w io.Writer) (controller.BackupHead, error) {
 	carrier, ok := s.ctrl.(interface {
 		BackupWithHistory(w io.Writer, history func(io.Writer) error) (controller.BackupHead, error)

@@ -28,7 +28,7 @@ type mitigationService struct {
 	*Server
 }
 
-// Start starts a mitigation by hand.
+// Start starts a manual mitigation.
 func (s *mitigationService) Start(ctx context.Context, req *pb.StartRequest) (*pb.StartResponse, error) {
 	return onLeader(ctx, s.Server, pb.MitigationService_Start_FullMethodName, req, func(ctx context.Context) (*pb.StartResponse, error) {
 		v := &convert.Violations{}
@@ -52,7 +52,7 @@ func (s *mitigationService) Start(ctx context.Context, req *pb.StartRequest) (*p
 	})
 }
 
-// Change has another mitigation take the place of a running one.
+// Change replaces a running mitigation with a modified one.
 func (s *mitigationService) Change(ctx context.Context, req *pb.ChangeRequest) (*pb.ChangeResponse, error) {
 	return onLeader(ctx, s.Server, pb.MitigationService_Change_FullMethodName, req, func(ctx context.Context) (*pb.ChangeResponse, error) {
 		v := &convert.Violations{}
@@ -71,7 +71,8 @@ func (s *mitigationService) Change(ctx context.Context, req *pb.ChangeRequest) (
 	})
 }
 
-// orderVerdict is the verdict on an order, with what must not be overlooked of what it starts.
+// verdictWithCautions converts the verdict on an operator request. It adds cautions if the
+// mitigation would block legitimate traffic, or if the match text in matches is ambiguous.
 func orderVerdict(st *policy.State, d decide.Decision, matches string) *pb.Verdict {
 	out := convert.VerdictProto(d.Verdict)
 	if m := decided(st, d); m != nil && d.Verdict.Kind != policy.Refused {
@@ -83,7 +84,8 @@ func orderVerdict(st *policy.State, d decide.Decision, matches string) *pb.Verdi
 	return out
 }
 
-// write carries out a command about one mitigation. A refusal is an error.
+// submitMitigationCommand submits cmd unless v has violations, and returns the outcome and the
+// affected mitigation. It returns a refusal as an error.
 func (s *mitigationService) write(ctx context.Context, v *convert.Violations, cmd controller.Command) (controller.Outcome, *pb.Mitigation, error) {
 	if err := v.Err(); err != nil {
 		return controller.Outcome{}, nil, err
@@ -104,7 +106,8 @@ func (s *mitigationService) write(ctx context.Context, v *convert.Violations, cm
 	return out, shown, nil
 }
 
-// decided is the mitigation that a decision is about: the one its verdict names, else its first.
+// mitigationOfDecision returns the mitigation that the verdict of d names, or else the first
+// mitigation in d. It returns nil if there is neither.
 func decided(st *policy.State, d decide.Decision) *policy.Mitigation {
 	for _, m := range d.Mitigations {
 		if m.ID == d.Verdict.Mitigation {
@@ -120,13 +123,15 @@ func decided(st *policy.State, d decide.Decision) *policy.Mitigation {
 	return nil
 }
 
-// Preview is the decision that Start or Change would take. A refusal is a verdict here: it is what was asked for.
+// Preview returns the decision that Start or Change would make. It returns a refusal as a verdict
+// instead of an error, because the caller asked for the outcome.
 func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest) (*pb.PreviewResponse, error) {
 	by, err := caller(ctx)
 	if err != nil {
 		return nil, err
 	}
-	v := &convert.Violations{} // fields are named as in Start, and as policy names them
+	// Violations have no field prefix, so that they match those of Start and of policy.
+	v := &convert.Violations{}
 	var order decide.Request
 	switch {
 	case req.GetChange() == nil:
@@ -167,7 +172,8 @@ func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest)
 	})
 }
 
-// Get shows one mitigation.
+// Get returns one mitigation. On request, it adds the routers' evidence for its rules, unless the
+// caller is a customer.
 func (s *mitigationService) Get(ctx context.Context, req *pb.GetRequest) (*pb.GetResponse, error) {
 	v := &convert.Violations{}
 	id := v.MitigationID("id", req.GetId())
@@ -193,7 +199,7 @@ func (s *mitigationService) Get(ctx context.Context, req *pb.GetRequest) (*pb.Ge
 	return out, nil
 }
 
-// List shows mitigations, newest first.
+// List returns mitigations, newest first.
 func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.ListResponse, error) {
 	if req.GetPageSize() > 0 || req.GetPageToken() != "" {
 		return s.listPage(req)
@@ -225,7 +231,9 @@ func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.Li
 	return out, nil
 }
 
-// newest are the most mitigations that a request selects and that began last before one, newest first, and how many it selects in all.
+// newestMitigations returns up to most of the mitigations that req selects, newest first, and the
+// total number that req selects. If before is not 0, the list contains only mitigations with lower
+// IDs.
 func newest(st *policy.State, req *pb.ListRequest, before policy.MitigationID, most int) (list []*policy.Mitigation, all int, err error) {
 	c := inventory.CustomerID(req.GetCustomer())
 	if c == "" {
@@ -243,7 +251,8 @@ func newest(st *policy.State, req *pb.ListRequest, before policy.MitigationID, m
 	return list[:min(most, len(list))], all, nil
 }
 
-// listPage shows the mitigations that began before those of the last page.
+// listPage returns one page of mitigations, newest first. The page token is the ID of the last
+// mitigation on the previous page.
 func (s *mitigationService) listPage(req *pb.ListRequest) (*pb.ListResponse, error) {
 	v := &convert.Violations{}
 	var before policy.MitigationID
@@ -272,7 +281,9 @@ func (s *mitigationService) listPage(req *pb.ListRequest) (*pb.ListResponse, err
 	return out, nil
 }
 
-// selected are the mitigations that are not over, active ones first, or all.
+// selectMitigations yields the active and then the pending mitigations of a customer, or of all
+// customers if customer is empty. If includeEnded is true, it yields the stored mitigations of
+// every phase instead.
 func selected(st *policy.State, customer inventory.CustomerID, over bool) iter.Seq[*policy.Mitigation] {
 	if over {
 		return func(yield func(*policy.Mitigation) bool) {
@@ -301,7 +312,7 @@ func concat(lists ...iter.Seq[*policy.Mitigation]) iter.Seq[*policy.Mitigation] 
 	}
 }
 
-// Extend sets the remaining lifetime.
+// Extend changes the remaining lifetime of a mitigation.
 func (s *mitigationService) Extend(ctx context.Context, req *pb.ExtendRequest) (*pb.ExtendResponse, error) {
 	return onLeader(ctx, s.Server, pb.MitigationService_Extend_FullMethodName, req, func(ctx context.Context) (*pb.ExtendResponse, error) {
 		v := &convert.Violations{}
@@ -318,7 +329,8 @@ func (s *mitigationService) Extend(ctx context.Context, req *pb.ExtendRequest) (
 			return nil, err
 		}
 		resp := &pb.ExtendResponse{Mitigation: m, Write: writeInfo(out)}
-		if before != nil && !out.Repeated { // a repeated one may be forgotten by now
+		if before != nil && !out.Repeated {
+			// For a repeated request, the mitigation may no longer be stored.
 			if sooner := before.Expires.Sub(m.GetExpires().AsTime()); sooner >= time.Second {
 				resp.Caution = fmt.Sprintf("%s ends %s sooner than before", m.GetId(), reason.Span(sooner.Truncate(time.Second)))
 				resp.StillCarried = s.stillCarried(ctx, s.rulesOf([]*policy.Mitigation{before}), out.Index)

@@ -14,7 +14,7 @@ type probeService struct {
 	*Server
 }
 
-// PollProbes returns the leader's latest echoes.
+// PollProbes returns the leader's latest probe results for the requested customers.
 func (s *probeService) PollProbes(ctx context.Context, req *pb.PollProbesRequest) (*pb.PollProbesResponse, error) {
 	if n := len(req.GetCustomers()); n > probes.MaxPolled {
 		v := &convert.Violations{}

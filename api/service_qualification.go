@@ -49,7 +49,8 @@ func (s *qualificationService) FinishQualification(ctx context.Context, req *pb.
 	})
 }
 
-// GetQualification answers from the replicated state, so any node can.
+// GetQualification returns a router's qualification results. It reads the replicated state, so any
+// node can serve it.
 func (s *qualificationService) GetQualification(_ context.Context, req *pb.GetQualificationRequest) (*pb.GetQualificationResponse, error) {
 	st := s.ctrl.State()
 	r, ok := st.Router(req.GetRouter())

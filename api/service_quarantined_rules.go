@@ -21,14 +21,17 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// reportEvery is how often the speaker is asked for such rules. A node that the leader refuses tries again less often.
+// ruleReportInterval is how often the speaker is polled for quarantined rules and canary results.
+// After a quarantine could not be reported to the leader, the next poll waits for
+// ruleReportRetryInterval instead.
 const (
 	reportEvery  = 500 * time.Millisecond
 	refusedEvery = 10 * time.Second
 )
 
-// reportRules tells the leader which rules routers did not accept from this node's speaker, and how canaries do, until ctx ends. Until the
-// quarantine of a rule is in the log, it holds on this node alone.
+// runRuleReporter reports canary results, and the rules that routers rejected from this node's
+// speaker, to the leader until ctx ends. Until the quarantine of a rule is committed to the log, it
+// applies only on this node.
 func (s *Server) reportRules(ctx context.Context) {
 	if s.deps.OwnQuarantined == nil {
 		return
@@ -49,7 +52,9 @@ func (s *Server) reportRules(ctx context.Context) {
 		for _, k := range s.deps.OwnQuarantined() {
 			st := s.ctrl.State()
 			if _, wanted := st.Route(k.Key); !wanted || st.IsQuarantined(k.Router, k.Key) || !policy.BlamesRule(k.Why) {
-				continue // the speaker is about to learn of it, or is one of an earlier version that blames rules for a Cease
+				// The speaker is about to learn of the withdrawal or quarantine, or it is an older
+				// version that blames rules for a Cease notification.
+				continue
 			}
 			if err := s.quarantineRule(ctx, k); err != nil && ctx.Err() == nil {
 				s.log.WarnContext(ctx, "a rule is quarantined at a router by this node alone", "router", k.Router, "rule", k.Key.String(), "error", err)
@@ -60,7 +65,7 @@ func (s *Server) reportRules(ctx context.Context) {
 	}
 }
 
-// quarantineRule has the leader quarantine a rule that a router does not accept.
+// quarantineRule asks the leader to quarantine a rule that a router does not accept.
 func (s *Server) quarantineRule(ctx context.Context, k wanted.Withheld) error {
 	req := &pb.ConvictRuleRequest{Router: k.Router, Key: keyText(k.Key), Said: k.Why}
 	return s.atLeader(ctx, func(ctx context.Context, c pb.MemberServiceClient) error {
@@ -72,7 +77,8 @@ func (s *Server) quarantineRule(ctx context.Context, k wanted.Withheld) error {
 	})
 }
 
-// atLeader makes a call of this node at the leader, by local if that is this node itself.
+// callLeaderAsMember calls the leader's MemberService with this node's own identity. It uses local
+// if this node is the leader, and remote otherwise.
 func (s *Server) atLeader(ctx context.Context, remote func(context.Context, pb.MemberServiceClient) error, local func(context.Context, *memberService) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.ForwardTimeout)
 	defer cancel()
@@ -91,7 +97,7 @@ func (s *Server) atLeader(ctx context.Context, remote func(context.Context, pb.M
 	return remote(ctx, pb.NewMemberServiceClient(conn))
 }
 
-// ConvictRule quarantines a rule that a router does not accept. Only the leader can.
+// ConvictRule quarantines a rule that a router does not accept. It succeeds only on the leader.
 func (s *memberService) ConvictRule(ctx context.Context, req *pb.ConvictRuleRequest) (*pb.ConvictRuleResponse, error) {
 	c, err := caller(ctx)
 	if err != nil {
@@ -141,7 +147,8 @@ func (s *ruleService) ReleaseRules(ctx context.Context, req *pb.ReleaseRulesRequ
 	})
 }
 
-// withheld are the routers at which a rule is quarantined.
+// quarantinesByRule returns, for each quarantined rule key, the routers at which the rule is
+// quarantined.
 func withheld(st *policy.State) map[flowspec.Key][]*pb.KeptOff {
 	if st.QuarantinedRuleCount() == 0 {
 		return nil

@@ -16,9 +16,11 @@ import (
 )
 
 const (
-	// defaultTrial is longer than most trials, which take a week or two.
+	// defaultTrial is the period that GetTrial covers by default. It is longer than most trials,
+	// which last a week or two.
 	defaultTrial = 30 * 24 * time.Hour
-	// maxTrialIncidents bounds the memory that one tally takes.
+	// maxTrialIncidents limits the incidents that one GetTrial call evaluates, to bound its memory
+	// use.
 	maxTrialIncidents = 50_000
 )
 
@@ -27,7 +29,8 @@ type rolloutService struct {
 	*Server
 }
 
-// GetTrial answers from this node's history, also without a leader.
+// GetTrial returns the results of a trial in observe mode. It reads this node's incident history,
+// so it works without a leader.
 func (s *rolloutService) GetTrial(_ context.Context, req *pb.GetTrialRequest) (*pb.GetTrialResponse, error) {
 	v := &convert.Violations{}
 	if req.GetLimit() > MaxListed {
@@ -69,7 +72,7 @@ func (s *rolloutService) GetTrial(_ context.Context, req *pb.GetTrialRequest) (*
 	return out, nil
 }
 
-// SetMode takes customers live, or back to observe mode.
+// SetMode switches customers to live mode or back to observe mode.
 func (s *rolloutService) SetMode(ctx context.Context, req *pb.SetModeRequest) (*pb.SetModeResponse, error) {
 	const method = pb.RolloutService_SetMode_FullMethodName
 	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.SetModeResponse, error) {
@@ -91,7 +94,8 @@ func (s *rolloutService) SetMode(ctx context.Context, req *pb.SetModeRequest) (*
 	})
 }
 
-// automaticMitigations returns the announced mitigations that collectors have started for the customers of an order.
+// automaticMitigations returns the IDs of the announced mitigations that collectors started for the
+// customers selected by order.
 func (s *rolloutService) automaticMitigations(st *policy.State, order *decide.SetModeRequest) (ids []string) {
 	detectors := s.deps.Collectors.Detectors()
 	for m := range st.Active() {

@@ -15,7 +15,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// noEvidence is what is known of what a router made of a rule.
+// noEvidence is the RouterEvidence text of a rule for which no router has reported counters.
 const noEvidence = "unknown: routers give no evidence over FlowSpec sessions"
 
 type ruleService struct {
@@ -23,7 +23,7 @@ type ruleService struct {
 	*Server
 }
 
-// ListPeers shows every node's sessions.
+// ListPeers returns the BGP sessions of every node.
 func (s *ruleService) ListPeers(ctx context.Context, _ *pb.ListPeersRequest) (*pb.ListPeersResponse, error) {
 	nodes := s.askAll(ctx, wanted.Part{})
 	tellApart(nodes)
@@ -42,8 +42,8 @@ func (s *ruleService) ListPeers(ctx context.Context, _ *pb.ListPeersRequest) (*p
 			out.Peers = append(out.Peers, peers...)
 			continue
 		}
-		// What a silent node's sessions do is not known; that it should have them is. A node that has not heard from a
-		// leader opens none.
+		// The node is unreachable, or opens no sessions because it has had no contact with a
+		// leader. List the sessions that it should have.
 		for r := range st.Routers() {
 			out.Peers = append(out.Peers, &pb.Peer{
 				Node: n.member.ID, Router: r.Name, Address: r.Address.String(), Asn: uint32(r.ASN), State: state,
@@ -54,7 +54,7 @@ func (s *ruleService) ListPeers(ctx context.Context, _ *pb.ListPeersRequest) (*p
 	return out, nil
 }
 
-// reflectors are the routers that pass rules on.
+// routeReflectors returns the routers that have route reflector clients.
 func reflectors(st *policy.State) []*pb.Reflector {
 	var out []*pb.Reflector
 	for r := range st.Routers() {
@@ -65,10 +65,11 @@ func reflectors(st *policy.State) []*pb.Reflector {
 	return out
 }
 
-// onSession names a session.
+// sessionKey identifies the BGP session between a node and a router.
 type onSession struct{ node, router string }
 
-// indexSessions sorts what the nodes said of their sessions by key, as far as it is in p: older nodes tell all.
+// indexSessions indexes the rule states that nodes reported by rule key and session. It drops the
+// keys outside p, because older nodes report all their rules.
 func indexSessions(nodes []nodeAnswer, p wanted.Part) map[flowspec.Key]map[onSession]*pb.RuleOnSession {
 	out := make(map[flowspec.Key]map[onSession]*pb.RuleOnSession)
 	for _, n := range nodes {
@@ -90,7 +91,8 @@ func indexSessions(nodes []nodeAnswer, p wanted.Part) map[flowspec.Key]map[onSes
 	return out
 }
 
-// ruleProto is one rule on all sessions that should carry it; nil when the router that was asked for does not.
+// ruleProto converts a rule, with its state on every session that should carry it. If router is not
+// empty, it includes only that router's sessions, and returns nil if there are none.
 func ruleProto(st *policy.State, k flowspec.Key, r *policy.RouteState, nodes []nodeAnswer, known map[onSession]*pb.RuleOnSession, router string) *pb.Rule {
 	action := routeAction(st, k, r.Kind, router)
 	out := &pb.Rule{
@@ -108,7 +110,8 @@ func ruleProto(st *policy.State, k flowspec.Key, r *policy.RouteState, nodes []n
 			continue
 		}
 		if heard, ok := st.Heard(k, to.Group); ok && router != "" {
-			out.Rule, out.Actions = convert.RuleText(action, &heard), convert.ActionTexts(action, &heard) // groups may hear different owners
+			// Router groups may receive the rules of different mitigations for the same key.
+			out.Rule, out.Actions = convert.RuleText(action, &heard), convert.ActionTexts(action, &heard)
 		}
 		for _, n := range nodes {
 			out.Sessions = append(out.Sessions, sessionRow(n, to.Name, known))
@@ -121,8 +124,9 @@ func ruleProto(st *policy.State, k flowspec.Key, r *policy.RouteState, nodes []n
 	return out
 }
 
-// routeAction is what a route without actions of its own asks of a router, on behalf of all its owners; zero for a rule. An empty router stands for
-// all together.
+// routeAction returns the action that an RTBH or upstream route requests on behalf of all its
+// mitigations, or the zero Action for a FlowSpec rule. An empty router selects the requests of all
+// routers.
 func routeAction(st *policy.State, k flowspec.Key, kind wanted.Kind, router string) attack.Action {
 	switch kind {
 	case wanted.RTBH:
@@ -134,7 +138,8 @@ func routeAction(st *policy.State, k flowspec.Key, kind wanted.Kind, router stri
 	return attack.Action{}
 }
 
-// sessionRow is how far a rule is known to have come on one session.
+// ruleStateOnSession returns the state of a rule on the session between node n and a router. If
+// known has no entry for that session, the result explains why.
 func sessionRow(n nodeAnswer, router string, known map[onSession]*pb.RuleOnSession) *pb.RuleOnSession {
 	row := &pb.RuleOnSession{Node: n.member.ID, Router: router}
 	if n.speaker == nil {
@@ -155,8 +160,8 @@ func sessionRow(n nodeAnswer, router string, known map[onSession]*pb.RuleOnSessi
 	return row
 }
 
-// leftovers are rules that nodes still announce although no mitigation asks for them any more: they are on their way
-// out, or the node is cut off from the others.
+// leftoverRules converts the rules that nodes still announce although no mitigation requires them.
+// Such rules are being withdrawn, or their node is partitioned.
 func leftovers(sessions map[flowspec.Key]map[onSession]*pb.RuleOnSession, router string) []*pb.Rule {
 	var out []*pb.Rule
 	for k, rows := range sessions {

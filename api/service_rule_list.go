@@ -20,20 +20,25 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// rowsAtOnce is how many sessions of rules are looked at for one page.
+// maxRowsPerPage limits the combinations of rule and session that are examined for one page of
+// rules.
 const rowsAtOnce = 20_000
 
-// ruleQuery is what a request asks for.
+// ruleQuery is a parsed ListRules request.
 type ruleQuery struct {
 	router string
-	hears  bool           // the router has a document
-	most   int            // routers of a rule that are told one by one
-	after  flowspec.Key   // the last key of the page before
-	chosen bool           // only the rules of some mitigations:
-	keys   []flowspec.Key // these, in order
+	hears  bool // the router has a document
+	// maxRouters is the number of routers up to which a rule's sessions are listed individually
+	// instead of summarised.
+	most  int
+	after flowspec.Key // last key of the previous page
+	// filtered is true if the request selects the rules of one mitigation or customer.
+	chosen bool
+	keys   []flowspec.Key // sorted keys, set if filtered
 }
 
-// ListRules shows rules, and how far they have come on every session: a page of them, or all if nothing is said of pages.
+// ListRules returns rules with their state on every session. It paginates only if the request has a
+// page size or a page token.
 func (s *ruleService) ListRules(ctx context.Context, req *pb.ListRulesRequest) (*pb.ListRulesResponse, error) {
 	q, err := s.ruleQuery(req)
 	if err != nil {
@@ -99,7 +104,7 @@ func (s *ruleService) ruleQuery(req *pb.ListRulesRequest) (ruleQuery, error) {
 	return q, nil
 }
 
-// rules yields the rules after the last page.
+// rules yields the selected rules whose keys follow the previous page, in key order.
 func (q *ruleQuery) rules(st *policy.State) iter.Seq2[flowspec.Key, *policy.RouteState] {
 	if !q.chosen {
 		return st.RoutesAfter(q.after)
@@ -113,18 +118,23 @@ func (q *ruleQuery) rules(st *policy.State) iter.Seq2[flowspec.Key, *policy.Rout
 	}
 }
 
-// part is what the nodes are asked for: the rules of the next page.
+// nextPageSelection returns the routes to request from the nodes for the next page. It reduces size
+// if necessary to respect maxRowsPerPage.
 func (q *ruleQuery) part(st *policy.State, size, nodes int) wanted.Part {
 	p := wanted.Part{After: q.after, Router: q.router, Keys: q.keys, Most: size}
 	switch routers := slices.Collect(st.Routers()); {
 	case q.chosen && len(q.keys) == 0:
-		return wanted.Part{} // no keys would be all
+		// An empty key list would select all routes, so select none explicitly.
+		return wanted.Part{}
 	case q.router != "" && !q.hears:
-		p.Most = math.MaxInt // it may still have what is on its way out
+		// A router without a document may still have rules that are being withdrawn.
+		p.Most = math.MaxInt
 		return p
 	case q.router != "":
 		p.Most = min(size, rowsAtOnce)
-	case len(routers) > q.most: // each node looks at as many, and the answer does not grow with them
+	case len(routers) > q.most:
+		// The sessions are summarised, so the response does not grow with the number of nodes.
+		// Limit only the rows that each node examines.
 		p.Most = min(size, max(1, rowsAtOnce/max(1, len(routers))))
 	default:
 		p.Most = min(size, max(1, rowsAtOnce/max(1, len(routers)*nodes)))
@@ -141,17 +151,20 @@ func (q *ruleQuery) part(st *policy.State, size, nodes int) wanted.Part {
 	return p
 }
 
-// rulePage shows the next rules, size of them at most.
+// rulePage returns the next page, with at most size rules.
 func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*pb.ListRulesResponse, error) {
-	size = min(size, max(1, rowsAtOnce/max(1, s.evidence.Len()))) // polled clients of reflectors have rows, but no documents
+	// Polled route reflector clients add rows although they have no documents.
+	size = min(size, max(1, rowsAtOnce/max(1, s.evidence.Len())))
 	part := q.part(s.ctrl.State(), size, len(s.ctrl.Members()))
 	nodes := s.askAll(ctx, part)
-	for _, n := range nodes { // a node may have more rules than there are, and then does not tell all
+	for _, n := range nodes {
+		// A node that still holds withdrawn rules may have truncated its response. End the page at
+		// the earliest truncation.
 		if n.cut != "" && (part.Until == "" || n.cut < part.Until) {
 			part.Until = n.cut
 		}
 	}
-	st := s.ctrl.State() // as new as the answers
+	st := s.ctrl.State() // Read the state again, so that it is as recent as the responses.
 	out := &pb.ListRulesResponse{
 		Silent: silent(nodes), Read: s.readInfo(st), StillCarried: s.knownCarriers(nodes), NextPageToken: keyText(part.Until),
 		Reflectors: reflectors(st),
@@ -188,7 +201,8 @@ func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*pb
 	return out, nil
 }
 
-// summarise puts summaries in the place of what grows with the routers.
+// summariseRule replaces the per-session and per-router lists of rule with summaries, whose size
+// does not grow with the number of routers.
 func summarise(st *policy.State, rule *pb.Rule) {
 	rule.Summaries = summaries(st, rule.GetSessions())
 	if hasRouterReport(rule) {
@@ -209,7 +223,7 @@ func summarise(st *policy.State, rule *pb.Rule) {
 	rule.Sessions, rule.Evidence = nil, nil
 }
 
-// evidenceStates are all, the best first.
+// evidenceStates returns all evidence states, with the strongest evidence first.
 func evidenceStates() []pb.EvidenceState {
 	var out []pb.EvidenceState
 	for n := range pb.EvidenceState_name {
@@ -220,9 +234,10 @@ func evidenceStates() []pb.EvidenceState {
 	return out
 }
 
-// fits reports whether all rules may fit into one answer once they are sent.
+// fitsInOneResponse estimates whether the session states of all selected rules fit into one
+// response.
 func (q *ruleQuery) fits(st *policy.State, nodes []controller.Member) bool {
-	const state = 20 // octets of where a rule stands on a session, without the names
+	const state = 20 // bytes per session state, without names
 	octets := 0
 	for _, r := range q.rules(st) {
 		routers := convert.Hearing(st, r.Kind, r.Groups, r.Rule.Match.Family)
@@ -244,7 +259,7 @@ func (q *ruleQuery) fits(st *policy.State, nodes []controller.Member) bool {
 	return true
 }
 
-// allRules shows all rules in one answer, for programs that know nothing of pages.
+// allRules returns all selected rules in one response, for clients that do not paginate.
 func (s *ruleService) allRules(ctx context.Context, q *ruleQuery) (*pb.ListRulesResponse, error) {
 	tooMany := func() error {
 		return answerTooLarge(fmt.Sprintf("%d rules with all of their sessions", s.ctrl.State().RuleCount()), "page_size, or for one mitigation, customer or router")
@@ -272,7 +287,8 @@ func (s *ruleService) allRules(ctx context.Context, q *ruleQuery) (*pb.ListRules
 			out.NextPageToken = ""
 			return out, nil
 		}
-		after, _ := hex.DecodeString(page.GetNextPageToken()) // made just now
+		// The token was just generated, so it is valid.
+		after, _ := hex.DecodeString(page.GetNextPageToken())
 		q.after = flowspec.Key(after)
 	}
 }

@@ -7,11 +7,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// namedRouters is how many routers a summary names.
+// maxNamedRouters is the maximum number of routers that a session summary names.
 const namedRouters = 8
 
-// summaries puts the sessions of one rule together that are in the same state for the same reason: first the nodes of each router, whose
-// sessions follow each other, then the routers.
+// summariseSessions groups the sessions of one rule by state and detail. It first merges the nodes
+// of each router, whose sessions must be adjacent in the list, and then merges the routers that
+// have the same nodes.
 func summaries(st *policy.State, sessions []*pb.RuleOnSession) []*pb.SessionSummary {
 	var each, out []*pb.SessionSummary
 	same := func(a, b *pb.SessionSummary) bool {

@@ -12,7 +12,8 @@ type scrubberService struct {
 	*Server
 }
 
-// ListScrubbers answers from the replicated state, so any node can.
+// ListScrubbers returns the status of all scrubbers. It reads the replicated state, so any node can
+// serve it.
 func (s *scrubberService) ListScrubbers(context.Context, *pb.ListScrubbersRequest) (*pb.ListScrubbersResponse, error) {
 	st := s.ctrl.State()
 	out := &pb.ListScrubbersResponse{Read: s.readInfo(st)}

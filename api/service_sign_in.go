@@ -13,9 +13,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Links makes links that sign somebody in to the pages of this node.
+// Links creates sign-in links for this node's web UI.
 type Links interface {
-	// Link returns one for whoever was authenticated as id, by cert; zero: by a token.
+	// Link returns a sign-in URL and its expiry time for the identity id, which authenticated with
+	// cert. The certificate is zero if the identity used a token.
 	Link(id auth.Identity, cert auth.Certificate) (url string, expires time.Time)
 }
 
@@ -24,7 +25,8 @@ type deskService struct {
 	*Server
 }
 
-// CreateLink makes a link for the caller. It leads to this node, whose memory knows it, so another one cannot answer.
+// CreateLink returns a link that signs the caller in to this node's web UI. The link is stored only
+// in this node's memory, so the call is not forwarded.
 func (s *deskService) CreateLink(ctx context.Context, _ *pb.CreateLinkRequest) (*pb.CreateLinkResponse, error) {
 	c, err := caller(ctx)
 	if err != nil {
@@ -33,14 +35,15 @@ func (s *deskService) CreateLink(ctx context.Context, _ *pb.CreateLinkRequest) (
 	if s.deps.Links == nil {
 		return nil, WithReason(codes.FailedPrecondition, ReasonNoDesk, "this node serves no web UI: add a desk section to its config file, or ask another node").Err()
 	}
-	if _, ok := auth.CertificateEnds(ctx); !ok { // else somebody who is signed in could stay so for ever
+	if _, ok := auth.CertificateEnds(ctx); !ok {
+		// Without this check, a signed-in user could stay signed in for ever by creating new links.
 		return nil, WithReason(codes.FailedPrecondition, ReasonNoProof, "a link is for whoever shows this node a certificate or a token: ask the node itself").Err()
 	}
 	url, expires := s.deps.Links.Link(c.Identity, auth.PeerCertificate(ctx))
 	return &pb.CreateLinkResponse{Url: url, Expires: timestamppb.New(expires)}, nil
 }
 
-// RevokeSignIns signs somebody out on all nodes.
+// RevokeSignIns ends a user's web UI sessions on all nodes.
 func (s *deskService) RevokeSignIns(ctx context.Context, req *pb.RevokeSignInsRequest) (*pb.RevokeSignInsResponse, error) {
 	return onLeader(ctx, s.Server, pb.DeskService_RevokeSignIns_FullMethodName, req, func(ctx context.Context) (*pb.RevokeSignInsResponse, error) {
 		out, err := s.carryOut(ctx, &convert.Violations{}, req, &decide.RevokeSignInsRequest{Name: req.GetName()})

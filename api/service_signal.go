@@ -25,7 +25,7 @@ type signalService struct {
 	*Server
 }
 
-// Report judges a batch.
+// Report evaluates a batch of signals and returns one verdict per signal.
 func (s *signalService) Report(ctx context.Context, req *pb.ReportRequest) (*pb.ReportResponse, error) {
 	verdicts, err := s.judge(ctx, req.GetSignals())
 	if err != nil {
@@ -34,8 +34,10 @@ func (s *signalService) Report(ctx context.Context, req *pb.ReportRequest) (*pb.
 	return &pb.ReportResponse{Verdicts: verdicts}, nil
 }
 
-// judge answers every signal of a batch. Its errors end a stream, so there are few: a batch that is too long, a
-// caller who is not allowed, a call that its maker gave up.
+// evaluateBatch returns a verdict for every signal in a batch, waiting up to LeaderWait for a
+// leader. An error would end a detector's stream, so most failures become Retry verdicts. It
+// returns an error if the batch is too large, the caller is not authorized, the call was cancelled,
+// or a forwarded call fails.
 func (s *signalService) judge(ctx context.Context, in []*pb.Signal) ([]*pb.Verdict, error) {
 	by, err := caller(ctx)
 	if err != nil {
@@ -61,8 +63,8 @@ func (s *signalService) judge(ctx context.Context, in []*pb.Signal) ([]*pb.Verdi
 		}
 		err = s.decide(ctx, by, in, good, at, out)
 	}
-	// On a call that was forwarded here the verdict is the business of the node that forwarded it: it may know of
-	// another leader.
+	// For a forwarded call, return the error and let the forwarding node choose the verdict,
+	// because it may know of another leader.
 	if err != nil && (by.Via != "" || endsStream(ctx, err)) {
 		return nil, err
 	}
@@ -75,7 +77,8 @@ func (s *signalService) judge(ctx context.Context, in []*pb.Signal) ([]*pb.Verdi
 	return out, nil
 }
 
-// parse reads signals. Those that are malformed are answered in out; good are the others, at their places in the batch.
+// parseSignals converts a batch of signals. It stores a verdict in out for each malformed signal,
+// and returns the valid signals with their indexes in the batch.
 func (s *signalService) parse(by auth.Caller, in []*pb.Signal, out []*pb.Verdict) (good []attack.Signal, at []int) {
 	good, at = make([]attack.Signal, 0, len(in)), make([]int, 0, len(in))
 	for i, p := range in {
@@ -91,7 +94,9 @@ func (s *signalService) parse(by auth.Caller, in []*pb.Signal, out []*pb.Verdict
 	return good, at
 }
 
-// decide has the good signals judged, here or at the leader, and puts the verdicts in their places.
+// evaluateOrForward has the valid signals evaluated on this node or on the leader, and stores their
+// verdicts in out at the given indexes. Signals that are evaluated on this node are also added to
+// the traffic store.
 func (s *signalService) decide(ctx context.Context, by auth.Caller, in []*pb.Signal, good []attack.Signal, at []int, out []*pb.Verdict) error {
 	if len(good) == 0 {
 		return nil
@@ -134,7 +139,8 @@ func (s *signalService) refineAndReport(ctx context.Context, by policy.Principal
 	return s.refiner.Report(ctx, by, signals, facts)
 }
 
-// decideThere has the leader judge the signals at the given places.
+// forwardSignals forwards the signals at the given indexes to the leader, and stores their verdicts
+// at the same indexes of out.
 func (s *signalService) decideThere(ctx context.Context, to *controller.NotLeaderError, in []*pb.Signal, at []int, out []*pb.Verdict) error {
 	req := &pb.ReportRequest{Signals: make([]*pb.Signal, len(at))}
 	for i, j := range at {
@@ -154,15 +160,16 @@ func (s *signalService) decideThere(ctx context.Context, to *controller.NotLeade
 }
 
 const (
-	// lookForLeader is how often a waiting signal is tried again.
+	// leaderPollInterval is how often signals that wait for a leader are retried.
 	lookForLeader = 20 * time.Millisecond
-	// answerTime is how long before the caller's deadline a waiting signal is answered.
+	// deadlineMargin is how long before the caller's deadline signals stop waiting for a leader.
 	answerTime = 200 * time.Millisecond
-	// againAfter is when a signal may be sent again that has waited here for a leader: it goes on waiting then.
+	// noLeaderRetryDelay is the retry delay for signals that have waited for a leader in vain. It
+	// is short because a resent signal waits on the node again.
 	againAfter = 100 * time.Millisecond
 )
 
-// waitsUntil is until when signals wait for a leader.
+// leaderWaitDeadline returns the time at which the signals of a call stop waiting for a leader.
 func (s *signalService) waitsUntil(ctx context.Context) time.Time {
 	end := time.Now().Add(s.cfg.LeaderWait)
 	if d, ok := ctx.Deadline(); ok && d.Add(-answerTime).Before(end) {
@@ -179,7 +186,8 @@ func withoutLeader(err error) bool {
 	return ErrorReason(st.Err()) == ReasonNoLeader
 }
 
-// endsStream reports whether err is about the caller and not about the cluster.
+// isCallerError reports whether err is due to the caller, through cancellation, missing permission
+// or invalid input, rather than to the cluster. Such an error ends a signal stream.
 func endsStream(ctx context.Context, err error) bool {
 	if ctx.Err() != nil {
 		return true
@@ -193,8 +201,9 @@ func endsStream(ctx context.Context, err error) bool {
 	}
 }
 
-// retry answers the signals at the given places with: again, later. They were perhaps judged; sending them again is
-// safe, because (source, attack_id, seq) tells.
+// setRetryVerdicts stores a Retry verdict for err at the given indexes of out. The signals may
+// already have been evaluated, but resending them is safe because (source, attack_id, seq)
+// identifies duplicates.
 func (s *signalService) retry(ctx context.Context, err error, at []int, out []*pb.Verdict) {
 	st, known := statusOf(err)
 	text, code := st.Message(), ErrorReason(st.Err())
@@ -239,7 +248,7 @@ func verdictLabel(k pb.VerdictKind) string {
 	}
 }
 
-// Preview judges one signal and changes nothing.
+// Preview evaluates one signal without changing any state.
 func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePreviewRequest) (*pb.SignalServicePreviewResponse, error) {
 	by, err := caller(ctx)
 	if err != nil {
@@ -276,7 +285,8 @@ func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePrevie
 		st := s.ctrl.State()
 		out := &pb.SignalServicePreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfoAt(st, index)}
 		if sig.Drill {
-			// An exercise wants to know the rules too, not only in words. Preview changes nothing, marked or not.
+			// A drill's verdict describes the rules only in text, so preview the signal as a real
+			// one to get them. A preview has no effect in either case.
 			meant := sig
 			meant.Drill = false
 			if d, _, err = s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: &decide.SignalRequest{Signal: meant}}); err != nil {
@@ -291,14 +301,14 @@ func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePrevie
 	})
 }
 
-// readInfoAt is readInfo with the index that the controller states.
+// readInfoAt is like readInfo, but reports the given log index instead of the index of st.
 func (s *Server) readInfoAt(st *policy.State, index policy.Index) *pb.ReadInfo {
 	info := s.readInfo(st)
 	info.Index = uint64(index)
 	return info
 }
 
-// MalformedVerdict answers a signal that cannot be read.
+// MalformedVerdict returns the verdict that refuses a signal because of the given violations.
 func MalformedVerdict(list []reason.Violation) *pb.Verdict {
 	return &pb.Verdict{
 		Kind:       pb.VerdictKind_VERDICT_KIND_REFUSED,

@@ -11,8 +11,10 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// enforceObserveMode returns the signals as a collector with the current inventory would have sent them, and updates their facts.
-// The mode is a setting of the built-in detector, so other detectors are left alone. A follower forwards the original signals.
+// enforceObserveMode returns the signals with Drill set on those whose targets are in observe mode,
+// as a collector with the current inventory would have sent them, and updates facts to match. The
+// mode is a setting of the built-in detector, so other detectors' signals are unchanged. The input
+// slice is not modified, and a follower forwards the original signals.
 func (s *signalService) enforceObserveMode(detector string, signals []attack.Signal, facts []incident.Facts) []attack.Signal {
 	if !s.deps.Collectors.HasDetector(detector) {
 		return signals
@@ -32,7 +34,8 @@ func (s *signalService) enforceObserveMode(detector string, signals []attack.Sig
 	return signals
 }
 
-// detectionMode returns the mode of a target's customer, or else that of the detector; empty if neither has one.
+// detectionMode returns the detection mode of the target's customer, or else that of the detector.
+// It returns "" if neither has a mode.
 func detectionMode(state *policy.State, detector string, target netip.Prefix) inventory.DetectionMode {
 	mode := state.DetectorMode(detector)
 	_, customer, ok := state.Owner(target)

@@ -12,17 +12,18 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// signalStream is the stream of a detector.
+// signalStream is the server side of a detector's StreamSignals call.
 type signalStream = grpc.BidiStreamingServer[pb.StreamSignalsRequest, pb.StreamSignalsResponse]
 
-// StreamSignals answers batch after batch; the end of an attack never overtakes its start. Batches that wait are judged as one:
-// a detector that sends each signal by itself is then not held to one signal for each entry of the log.
+// StreamSignals evaluates batches of signals in order, so the end of an attack never overtakes its
+// start. Queued batches are evaluated together, so that a detector which sends signals individually
+// is not limited to one signal per raft log entry.
 func (s *signalService) StreamSignals(stream signalStream) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	ahead := newReadAhead()
-	// The reader is not waited for: Recv returns when this handler has returned, and not before. It holds nothing but
-	// the stream, and ends with it.
+	// Do not wait for the reader goroutine, because a blocked Recv returns only after this handler
+	// has returned. The goroutine ends with the stream.
 	go ahead.read(ctx, stream.Recv)
 	for {
 		batches, err := ahead.take(ctx)
@@ -50,8 +51,9 @@ func (s *signalService) StreamSignals(stream signalStream) error {
 	}
 }
 
-// readAhead holds the batches that were read while others are judged: one of any size, or as many as make one batch. Beyond that a fast
-// detector waits in its own memory and not in ours.
+// batchQueue holds the batches that are received while earlier ones are being evaluated. It holds
+// either one batch of any size, or several with up to MaxBatch signals in total. Beyond that,
+// backpressure makes a fast detector buffer the signals itself.
 type readAhead struct {
 	room    *semaphore.Weighted
 	batches chan waitingBatch
@@ -60,17 +62,19 @@ type readAhead struct {
 
 type waitingBatch struct {
 	*pb.StreamSignalsRequest
-	weight int64 // in signals
+	weight int64 // number of typical signals
 }
 
-// signalOctets is the size of a usual signal. A larger one counts as several.
+// typicalSignalBytes is the encoded size of a typical signal. A larger signal counts as several
+// against the capacity of a batchQueue.
 const signalOctets = 256
 
 func newReadAhead() *readAhead {
 	return &readAhead{room: semaphore.NewWeighted(MaxBatch), batches: make(chan waitingBatch, MaxBatch)}
 }
 
-// read reads until recv fails or ctx is done.
+// fill queues the batches that recv returns until recv fails or ctx ends, and then closes the
+// queue.
 func (r *readAhead) read(ctx context.Context, recv func() (*pb.StreamSignalsRequest, error)) {
 	defer close(r.batches)
 	for {
@@ -86,7 +90,8 @@ func (r *readAhead) read(ctx context.Context, recv func() (*pb.StreamSignalsRequ
 	}
 }
 
-// take waits for a batch, and returns it with those behind it. After the last one it returns why the reading ended.
+// popAll waits for a batch, and then removes and returns all queued batches. Once the queue is
+// closed and empty, it returns the error that ended fill.
 func (r *readAhead) take(ctx context.Context) ([]waitingBatch, error) {
 	var all []waitingBatch
 	select {

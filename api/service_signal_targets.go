@@ -11,7 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ListTargets returns a page of what the calling detector needs to know.
+// ListTargets returns one page of the inventory data that the calling detector needs. With
+// TransitsOnly, it returns the leader's transit loads instead.
 func (s *signalService) ListTargets(ctx context.Context, req *pb.ListTargetsRequest) (*pb.ListTargetsResponse, error) {
 	by, err := caller(ctx)
 	if err != nil {
@@ -23,7 +24,8 @@ func (s *signalService) ListTargets(ctx context.Context, req *pb.ListTargetsRequ
 			return &pb.ListTargetsResponse{Transits: s.transitLoads(s.ctrl.State())}, nil
 		})
 	}
-	if behind := s.ctrl.Status().Behind; behind != "" { // also collectors that do not know the field stale then ask the next node
+	if behind := s.ctrl.Status().Behind; behind != "" {
+		// An error makes even older collectors, which ignore the Stale field, try the next node.
 		return nil, status.Error(codes.Unavailable, "cannot list targets on this node: "+behind)
 	}
 	state := s.ctrl.State()

@@ -16,22 +16,27 @@ import (
 )
 
 const (
-	// followAgain is how soon a node is asked again that has not applied an entry yet.
+	// maxEntryPollInterval is the longest pause between polls of a node whose speaker has not
+	// confirmed a log entry yet.
 	followAgain = 25 * time.Millisecond
-	// followFresh is how long it holds that a node's speaker follows the cluster: speakers say so twice a second.
+	// maxSpeakerReportAge is how long after its last report a speaker is assumed to be following
+	// the cluster. Speakers report twice a second.
 	followFresh = 5 * time.Second
 )
 
-// speakers remembers up to which entry each node's speaker has withdrawn what is over, as the speakers say themselves.
+// speakerTracker stores the latest report from each node's speaker, as received in WantedRoutes
+// calls.
 type speakers struct {
-	mu sync.Mutex // guards at
+	mu sync.Mutex // guards reports
 	at map[string]withdrawn
 }
 
+// speakerReport describes the progress of a node's speaker. The speaker has withdrawn the routes
+// that had ended by the log entry at index.
 type withdrawn struct {
 	index       policy.Index
-	announced   uint32        // routes that it has left
-	heard       time.Duration // by the elapsed clock
+	announced   uint32        // number of routes still announced
+	heard       time.Duration // time on the Elapsed clock
 	unconfirmed []*pb.UnconfirmedSession
 }
 
@@ -51,7 +56,9 @@ func (s *speakers) last(node string) (withdrawn, bool) {
 	return w, ok
 }
 
-// WantedRoutes tells the speaker of another node which routes are wanted. A node that does not follow the log itself does not say.
+// WantedRoutes records the progress of the calling node's speaker, and returns the desired routes
+// if the speaker requests them and is behind. It fails if this node is not following the raft log
+// itself.
 func (s *memberService) WantedRoutes(ctx context.Context, req *pb.WantedRoutesRequest) (*pb.WantedRoutesResponse, error) {
 	c, err := caller(ctx)
 	if err != nil {
@@ -69,16 +76,18 @@ func (s *memberService) WantedRoutes(ctx context.Context, req *pb.WantedRoutesRe
 		out.Removed = true
 		return out, nil
 	}
-	if req.GetWithRoutes() && out.GetRevision() > req.GetRevision() && s.ctrl.Belongs(c.Name) { // nothing is wanted of somebody else
+	if req.GetWithRoutes() && out.GetRevision() > req.GetRevision() && s.ctrl.Belongs(c.Name) {
+		// A node that is not a member has no desired routes.
 		out.Routes = wantedRoutes(st, maxTime(st.At(), s.deps.Now()), req)
 	}
 	return out, nil
 }
 
-// wantedRoutes are all routes. An older speaker does not ask for the rules, and expects each key once.
+// wantedRoutes returns all desired routes. If req does not ask for rules, it comes from an older
+// speaker that expects each key once, and only keys and groups are returned.
 //
-// Of a rule that some router must not receive only the key is said to an older speaker: it does not ask for those routers, and would
-// announce the rule there.
+// If a rule is withheld from some router and req does not ask for withheld routers, the rule itself
+// is omitted. Such an older speaker would announce it to that router.
 func wantedRoutes(st *policy.State, now time.Time, req *pb.WantedRoutesRequest) []*pb.WantedRoute {
 	var out []*pb.WantedRoute
 	if !req.GetWithRules() {
@@ -89,7 +98,8 @@ func wantedRoutes(st *policy.State, now time.Time, req *pb.WantedRoutesRequest) 
 	}
 	set := st.Wanted(policy.WantedInput{
 		Deadline: func(m *policy.Mitigation) wanted.Instant { return wanted.Instant(m.Left(now)) },
-		Now:      math.MinInt64, // a route is wanted until the log ends it, whatever the clock of this node says
+		// A route stays desired until a log entry ends it, regardless of this node's clock.
+		Now: math.MinInt64,
 	}).Set
 	withheld := make(map[flowspec.Key][]*pb.WantedRoute_Withheld, len(set.Withheld))
 	for _, k := range set.Withheld {

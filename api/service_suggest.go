@@ -28,7 +28,8 @@ func (s *Server) newRefiner() *analyzer.Refiner {
 	return analyzer.NewRefiner(deps, (&signalService{Server: s}).report)
 }
 
-// Suggest derives rules from this node's flow store.
+// Suggest derives mitigation rules for the targets from this node's flow store. If all targets are
+// link addresses, it suggests access lists instead.
 func (s *mitigationService) Suggest(ctx context.Context, req *pb.SuggestRequest) (*pb.SuggestResponse, error) {
 	v := &convert.Violations{}
 	targets := v.Prefixes("targets", req.GetTargets())
@@ -44,7 +45,8 @@ func (s *mitigationService) Suggest(ctx context.Context, req *pb.SuggestRequest)
 	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
 	defer cancel()
 	st := s.ctrl.State()
-	// With inventory_only, a client would print commands that start rules toward the link.
+	// An inventory_only request must fail for links, or the client would print commands that start
+	// rules toward a link.
 	if _, onlyLinks := groupByLink(st, targets); onlyLinks && !req.GetInventoryOnly() {
 		return s.suggestAccessLists(ctx, st, req, targets), nil
 	}
@@ -65,7 +67,7 @@ func (s *mitigationService) Suggest(ctx context.Context, req *pb.SuggestRequest)
 	return out, nil
 }
 
-// suggestionFrame returns the fields of a response that come from the inventory.
+// newSuggestResponse returns a SuggestResponse with the fields that come from the inventory.
 func (s *Server) suggestionFrame(st *policy.State, victim *impact.Request) *pb.SuggestResponse {
 	out := &pb.SuggestResponse{
 		Targets: convert.PrefixText(victim.Targets), Exempt: convert.PrefixText(victim.Exempt), CapacityBitsPerSecond: victim.Capacity, Read: s.readInfo(st),
@@ -82,7 +84,8 @@ func (s *Server) suggestionFrame(st *policy.State, victim *impact.Request) *pb.S
 	return out
 }
 
-// derive analyses the victim's flows, or says why it cannot.
+// deriveSuggestion analyses the victim's flows and returns the suggested rules, or the reason why
+// the analysis is unavailable.
 func (s *Server) derive(ctx context.Context, st *policy.State, req *pb.SuggestRequest, victim *impact.Request) (*impact.Suggestion, string) {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok {
@@ -94,7 +97,8 @@ func (s *Server) derive(ctx context.Context, st *policy.State, req *pb.SuggestRe
 		victim.Reported = now.Add(-since)
 	}
 	return analyzer.Ask(ctx, s.suggestions, func() (*impact.Suggestion, error) {
-		if req.GetSince().AsDuration() > 0 { // the operator asks for another baseline
+		if req.GetSince().AsDuration() > 0 {
+			// The operator chose a different baseline period, so the shared session cannot be used.
 			return impact.NewSession(store).Derive(ctx, victim, now)
 		}
 		return s.scheduler.Session(victim.Targets, victim.Reported).Derive(ctx, victim, now)

@@ -18,10 +18,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxFilteredLinks keeps an access list within the 1,000 entry numbers that it has on SR OS, at about ten entries for each link.
+// maxFilteredLinks keeps an access list within the 1,000 entry numbers that it has on SR OS, at
+// about ten entries for each link.
 const maxFilteredLinks = 100
 
-// parallelLinks leaves one of the four query slots to other operators.
+// parallelLinks is the number of links analysed concurrently. It leaves one of the four query slots
+// free for other operators.
 const parallelLinks = 3
 
 // attackedLink is a link and its attacked addresses.
@@ -30,13 +32,15 @@ type attackedLink struct {
 	targets []netip.Prefix
 }
 
-// linkOf returns the customer's link that holds the whole target.
+// linkContaining returns the customer link that contains the whole target, and reports whether
+// there is one.
 func linkOf(st *policy.State, target netip.Prefix) (space.Exemption, bool) {
 	l := st.Lookup(target.Addr())
 	return l.Protection, l.Protected && l.Protection.Kind == space.ExemptLink && space.Inside(target, l.Protection.Prefix)
 }
 
-// groupByLink returns the links of the targets in the order of their first target, and whether every target is in a link.
+// groupByLink returns the links of the targets in the order of their first target, and whether
+// every target is in a link.
 func groupByLink(st *policy.State, targets []netip.Prefix) (found []attackedLink, onlyLinks bool) {
 	onlyLinks = len(targets) > 0
 	index := map[netip.Prefix]int{}
@@ -57,8 +61,9 @@ func groupByLink(st *policy.State, targets []netip.Prefix) (found []attackedLink
 	return found, onlyLinks
 }
 
-// attackedLinkTargets returns the targets of the current attacks on links, in address order. Traffic that may be legitimate and does no
-// harm, or that was marked as not an attack, is filtered only if the user names its link: those links are returned as skipped.
+// attackedLinkTargets returns the targets of the current attacks on links, in address order. Links
+// whose traffic is harmless and may be legitimate, or was marked as not an attack, are returned in
+// skipped instead. Those are filtered only if the user names them.
 func (s *Server) attackedLinkTargets(st *policy.State) (targets, skipped []netip.Prefix) {
 	for _, row := range s.deps.Traffic.AllRows(st, "", s.deps.Now()) {
 		doubtfulWithoutHarm := row.Doubtful && !row.Harmful && !row.Hit
@@ -76,7 +81,8 @@ func (s *Server) attackedLinkTargets(st *policy.State) (targets, skipped []netip
 	return space.Outermost(targets), space.Outermost(skipped)
 }
 
-// suggestAccessLists derives the signatures of each link from its own traffic, and writes one access list for all links in each format.
+// suggestAccessLists derives attack signatures for each link from that link's traffic, and renders
+// one access list for all links in each supported format.
 func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *pb.SuggestRequest, targets []netip.Prefix) *pb.SuggestResponse {
 	wanted, _ := groupByLink(st, targets)
 	reported, skipped := s.attackedLinkTargets(st)
@@ -121,7 +127,9 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 	for router := range st.RuleTables() {
 		name := router.Profile
 		if p := st.Profile(router); p != nil {
-			name = p.Base() // the vendor decides the format of an access list
+			// The format of an access list depends on the vendor, which the base profile
+			// identifies.
+			name = p.Base()
 		}
 		if !slices.Contains(out.GetProfiles(), name) {
 			out.Profiles = append(out.Profiles, name)
@@ -130,7 +138,8 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 	return out
 }
 
-// suggestForLinks returns each link's part of an access list. A link that cannot be analysed gets a warning, and costs no other its part.
+// suggestForLinks returns each link's suggestion and its part of the access list. A link that
+// cannot be analysed gets a warning, and does not affect the other links.
 func (s *Server) suggestForLinks(ctx context.Context, st *policy.State, req *pb.SuggestRequest, all []attackedLink) ([]*pb.LinkSuggestion, []filter.Attack) {
 	results := make([]*pb.LinkSuggestion, len(all))
 	parts := make([]filter.Attack, len(all))
@@ -151,11 +160,12 @@ func (s *Server) suggestForLinks(ctx context.Context, st *policy.State, req *pb.
 			return nil
 		})
 	}
-	_ = group.Wait() // failures are in the results
+	_ = group.Wait() // Failures are recorded in results.
 	return results, parts
 }
 
-// suggestForLink returns one link's part of an access list, and the reason if that discards nothing.
+// suggestForLink returns one link's suggestion and its part of the access list. If that part would
+// discard nothing, the third result gives the reason.
 func (s *Server) suggestForLink(ctx context.Context, st *policy.State, req *pb.SuggestRequest, link attackedLink) (*pb.Suggestion, filter.Attack, string) {
 	victim, _ := impact.LinkRequest(st, link.targets)
 	result, unknown := s.derive(ctx, st, req, victim)
@@ -163,7 +173,8 @@ func (s *Server) suggestForLink(ctx context.Context, st *policy.State, req *pb.S
 		return nil, filter.Attack{}, unknown
 	}
 	suggestion, part := result.LinkProto(victim)
-	if filter.PrintAttack(filter.NFTables, part) == "" { // all formats can write the same signatures
+	if filter.PrintAttack(filter.NFTables, part) == "" {
+		// All formats support the same signatures, so checking one is enough.
 		return suggestion, part, "the flows show no attack that an access list can separate from legitimate traffic"
 	}
 	return suggestion, part, ""

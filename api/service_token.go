@@ -18,13 +18,13 @@ type tokenService struct {
 	*Server
 }
 
-// book is the tokens of the state that the node has.
+// credentialStore looks up tokens and revoked certificates in the node's current state.
 type book struct{ View }
 
 // Token implements auth.TokenBook.
 func (b book) Token(name string) (policy.Token, bool) { return b.State().Token(name) }
 
-// CreateToken makes a token known by its hash.
+// CreateToken registers a new token. The request contains only the token's SHA-256 hash.
 func (s *tokenService) CreateToken(ctx context.Context, req *pb.CreateTokenRequest) (*pb.CreateTokenResponse, error) {
 	const method = pb.TokenService_CreateToken_FullMethodName
 	return onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*pb.CreateTokenResponse, error) {
@@ -58,7 +58,7 @@ func (s *tokenService) CreateToken(ctx context.Context, req *pb.CreateTokenReque
 	})
 }
 
-// named is a token as it is shown; nil if there is none.
+// tokenProtoByName returns the API form of the named token, or nil if there is no such token.
 func (s *tokenService) named(name string) *pb.Token {
 	t, ok := s.ctrl.State().Token(name)
 	if !ok {
@@ -67,7 +67,7 @@ func (s *tokenService) named(name string) *pb.Token {
 	return s.tokenProto(&t)
 }
 
-// tokenProto is a token without its hash: nobody needs that.
+// tokenProto converts a token. It omits the hash, which clients do not need.
 func (s *tokenService) tokenProto(t *policy.Token) *pb.Token {
 	state := "good"
 	switch {
@@ -83,7 +83,8 @@ func (s *tokenService) tokenProto(t *policy.Token) *pb.Token {
 	}
 }
 
-// ListTokens shows the tokens that are remembered.
+// ListTokens returns all stored tokens, including the expired and revoked ones that are still
+// retained.
 func (s *tokenService) ListTokens(context.Context, *pb.ListTokensRequest) (*pb.ListTokensResponse, error) {
 	st := s.ctrl.State()
 	out := &pb.ListTokensResponse{Read: s.readInfo(st)}
@@ -93,7 +94,7 @@ func (s *tokenService) ListTokens(context.Context, *pb.ListTokensRequest) (*pb.L
 	return out, nil
 }
 
-// RevokeToken ends a token.
+// RevokeToken revokes a token.
 func (s *tokenService) RevokeToken(ctx context.Context, req *pb.RevokeTokenRequest) (*pb.RevokeTokenResponse, error) {
 	return onLeader(ctx, s.Server, pb.TokenService_RevokeToken_FullMethodName, req, func(ctx context.Context) (*pb.RevokeTokenResponse, error) {
 		v := &convert.Violations{}
@@ -119,5 +120,5 @@ func (s *tokenService) RevokeToken(ctx context.Context, req *pb.RevokeTokenReque
 	})
 }
 
-// errTokenEnded is why a stream ends whose token does.
+// errTokenEnded is the cancellation cause of a stream whose token has expired or was revoked.
 var errTokenEnded = errors.New("the token is not valid any more")

@@ -23,7 +23,8 @@ type trafficService struct {
 	*Server
 }
 
-// ListAttacks shows the attacks that detectors report now, as this node knows them.
+// ListAttacks returns this node's view of the attacks that detectors currently report. If the
+// request has a start time, it also returns recorded attacks.
 func (s *trafficService) ListAttacks(_ context.Context, req *pb.ListAttacksRequest) (*pb.ListAttacksResponse, error) {
 	v := &convert.Violations{}
 	if req.GetOverlapping() && req.GetMitigation() == "" {
@@ -38,7 +39,8 @@ func (s *trafficService) ListAttacks(_ context.Context, req *pb.ListAttacksReque
 		return nil, err
 	}
 	out := &pb.ListAttacksResponse{AsOf: convert.TimeProto(s.deps.Traffic.AsOf()), Read: s.readInfo(st)}
-	if _, leads, _ := s.ctrl.Leader(); leads { // it hears of each signal
+	if _, leads, _ := s.ctrl.Leader(); leads {
+		// The leader receives every signal, so its data is current.
 		out.AsOf = convert.TimeProto(now)
 	}
 	s.addCurrent(out, st, req, mitigation)
@@ -66,7 +68,8 @@ func (s *trafficService) ListAttacks(_ context.Context, req *pb.ListAttacksReque
 	return out, nil
 }
 
-// addCurrent adds the selected rows, and counts them.
+// addCurrentAttacks adds the current attacks that req selects to out, up to the requested limit.
+// The totals in out count all selected attacks.
 func (s *trafficService) addCurrent(out *pb.ListAttacksResponse, st *policy.State, req *pb.ListAttacksRequest, mitigation policy.MitigationID) {
 	var around []netip.Prefix
 	if m, ok := st.Mitigation(mitigation); ok && req.GetOverlapping() {
@@ -96,7 +99,8 @@ func (s *trafficService) addCurrent(out *pb.ListAttacksResponse, st *policy.Stat
 	}
 }
 
-// addPrepared adds the rules that an operator can start.
+// addPreparedRules adds the rules that were prepared for an attack to out, with the command that an
+// operator can run to start them.
 func addPrepared(out *pb.Attack, st *policy.State, row *incident.MergedAttack) {
 	if row.Prepared == nil {
 		return
@@ -107,7 +111,7 @@ func addPrepared(out *pb.Attack, st *policy.State, row *incident.MergedAttack) {
 	}
 }
 
-// addRecorded adds the latest incidents and their attacks.
+// addRecordedAttacks adds the latest incidents that f selects, and their attacks, to out.
 func (s *trafficService) addRecorded(out *pb.ListAttacksResponse, f history.Filter) {
 	const maxRecorded = 2000 // about 2 MB
 	out.Incidents = shownIncidents(s.deps.History.List(f, maxRecorded))
@@ -125,7 +129,8 @@ func (s *trafficService) addRecorded(out *pb.ListAttacksResponse, f history.Filt
 	}
 }
 
-// trafficOf reads whose traffic is asked for, and refuses what there is not.
+// parseTrafficSelector returns the optional customer and mitigation that req selects. It returns an
+// error if v has violations, or if either of them does not exist.
 func trafficOf(v *convert.Violations, st *policy.State, req interface {
 	GetCustomer() string
 	GetMitigation() string
@@ -147,7 +152,8 @@ func trafficOf(v *convert.Violations, st *policy.State, req interface {
 	return customer, mitigation, nil
 }
 
-// GetTraffic is traffic over time, as this node knows it.
+// GetTraffic returns a traffic time series from this node's records, optionally for one customer or
+// mitigation.
 func (s *trafficService) GetTraffic(_ context.Context, req *pb.GetTrafficRequest) (*pb.GetTrafficResponse, error) {
 	v, last := &convert.Violations{}, incident.Span
 	if req.GetLast() != nil {

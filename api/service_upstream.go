@@ -20,9 +20,11 @@ import (
 )
 
 const (
-	// shownRoutes bounds the addresses that are listed of an upstream.
+	// maxListedRoutes is the maximum number of routes listed per upstream, and of rules listed per
+	// provider session.
 	shownRoutes = 1000
-	// maxOver is the longest time of which a load may be the average: of a longer one nobody knows whether the links are still full.
+	// maxAveragingPeriod is the longest period over which a reported load may be averaged. A longer
+	// average does not show whether the circuits are still full.
 	maxOver = 5 * time.Minute
 )
 
@@ -31,8 +33,9 @@ type upstreamService struct {
 	*Server
 }
 
-// ReportLoad has the leader note how much arrives from an upstream. Whoever is not to be believed is refused: full links are a reason to give up
-// an address.
+// ReportLoad records on the leader how much traffic arrives from an upstream. It rejects
+// implausible rates and ignores quarantined detectors, because full transit circuits can cause an
+// address to be blackholed.
 func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequest) (*pb.ReportLoadResponse, error) {
 	by, err := caller(ctx)
 	if err != nil {
@@ -83,10 +86,10 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequ
 	})
 }
 
-// noCapacity is what follows for an upstream whose document does not say what its links carry.
+// noCapacityText is the caution for an upstream whose document states no capacity.
 const noCapacity = "its transit circuits never count as full, since its document has no capacity"
 
-// upstreamNamed returns the document of that name, or says which there are.
+// findUpstream returns the named upstream, or a not-found error that lists the known upstreams.
 func upstreamNamed(st *policy.State, name string) (*inventory.Upstream, error) {
 	var known []string
 	for u := range st.Upstreams() {
@@ -98,7 +101,8 @@ func upstreamNamed(st *policy.State, name string) (*inventory.Upstream, error) {
 	return nil, &notFoundError{what: fmt.Sprintf("there is no upstream %s; %s", convert.Quote(name), thereIs("upstream", known))}
 }
 
-// ListUpstreams answers from what the leader knows. Without a leader this node says what it knows itself: everything but the loads.
+// ListUpstreams returns the leader's status of all upstreams. If the leader does not respond, it
+// returns this node's own view, which lacks the loads.
 func (s *upstreamService) ListUpstreams(ctx context.Context, req *pb.ListUpstreamsRequest) (*pb.ListUpstreamsResponse, error) {
 	const method = pb.UpstreamService_ListUpstreams_FullMethodName
 	soon, cancel := context.WithTimeout(ctx, 2*s.cfg.StatusTimeout)
@@ -112,7 +116,8 @@ func (s *upstreamService) ListUpstreams(ctx context.Context, req *pb.ListUpstrea
 	return out, err
 }
 
-// upstreams lists all upstreams. Silent says why nothing is known of loads; empty: loads has what was reported.
+// upstreamStatuses returns the status of all upstreams. If the loads are unavailable, noLoadsReason
+// gives the reason; otherwise it is empty.
 func (s *upstreamService) upstreams(ctx context.Context, loads []policy.LinkLoad, silent string) *pb.ListUpstreamsResponse {
 	st, now := s.ctrl.State(), s.deps.Now()
 	out := &pb.ListUpstreamsResponse{Read: s.readInfo(st)}
@@ -151,7 +156,7 @@ func (s *upstreamService) upstreams(ctx context.Context, loads []policy.LinkLoad
 		}
 		for _, r := range u.Routers {
 			if slices.ContainsFunc(one.GetSessions(), func(s *pb.UpstreamSession) bool { return s.GetRouter() == r.Router }) {
-				continue // it has two sessions with the provider
+				continue // The router is listed once for each of its sessions with the provider.
 			}
 			session := upstreamSession(r.Router, peers.of[r.Router])
 			if len(session.GetNodes()) == 0 {
@@ -173,7 +178,8 @@ func (s *upstreamService) upstreams(ctx context.Context, loads []policy.LinkLoad
 	return out
 }
 
-// transitLoads returns the current load of each upstream that has a capacity, on the leader.
+// transitLoads returns the capacity and current load of each upstream that has a capacity. Only the
+// leader has the loads.
 func (s *Server) transitLoads(st *policy.State) []*pb.TransitLoad {
 	var out []*pb.TransitLoad
 	now := s.deps.Now()
@@ -192,7 +198,8 @@ func (s *Server) transitLoads(st *policy.State) []*pb.TransitLoad {
 	return out
 }
 
-// unmeasured says why nobody knows how full the links to an upstream are, and what follows.
+// missingLoadText explains that an upstream's load is not reported, and gives the consequence and
+// the cause or remedy.
 func (s *upstreamService) unmeasured(name string) string {
 	text := "the load of its transit circuits is not reported, so no policy asks it"
 	if s.deps.LoadProblem != nil {

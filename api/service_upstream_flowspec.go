@@ -13,7 +13,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// upstreamSession lists the nodes that announce to a router.
+// upstreamSession returns the nodes that have an established session with a router and are not
+// drained.
 func upstreamSession(router string, peers []*pb.Peer) *pb.UpstreamSession {
 	session := &pb.UpstreamSession{Router: router}
 	for _, p := range peers {
@@ -24,7 +25,8 @@ func upstreamSession(router string, peers []*pb.Peer) *pb.UpstreamSession {
 	return session
 }
 
-// providerPeer returns the rules for one FlowSpec peer of an upstream, and what is wrong with it.
+// providerPeer returns the session and rules of one FlowSpec peer of an upstream, and any cautions
+// about that peer.
 func providerPeer(st *policy.State, r *inventory.Router, peers []*pb.Peer) (out *pb.ProviderPeer, cautions []string) {
 	out = &pb.ProviderPeer{Session: upstreamSession(r.Name, peers), Quota: uint32(st.Room(r).RoutesStop)}
 	sent := map[flowspec.Key]bool{}
@@ -64,7 +66,8 @@ func providerRuleProto(rule policy.ProviderRule) *pb.ProviderRule {
 	}
 }
 
-// providerRows returns what the speakers say of a rule on their sessions with providers, or with the one router that is named.
+// providerSessionStates returns the states of a rule that speakers report for their sessions with
+// provider routers. If router is not empty, it considers only that router.
 func providerRows(st *policy.State, nodes []nodeAnswer, known map[onSession]*pb.RuleOnSession, router string) []*pb.RuleOnSession {
 	if st.OffloadedCount() == 0 {
 		return nil

@@ -14,26 +14,30 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// watchShare is the part of the time, as a divisor, that all streams of one principal together look for changes.
+// watchPauseFactor is the ratio of the pause after a scan for changes to the duration of that scan,
+// per open stream. It limits all Watch streams of one principal together to about 1/20 of the time.
 const watchShare = 20
 
-// Watch sends the active mitigations, then each one as it changes. A watcher that reads slowly misses states in
-// between, never the last one.
+// Watch streams the active and pending mitigations, and then each mitigation as it changes. A slow
+// reader may miss intermediate states, but receives the latest one.
 func (s *mitigationService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[pb.WatchResponse]) error {
 	ctx := stream.Context()
-	// The headers tell the watcher that it is listened to, even when there is nothing to send yet.
+	// Send the headers at once, so that the client knows that the watch is established even if
+	// there is nothing to send.
 	if err := stream.SendHeader(nil); err != nil {
 		return err
 	}
 	by, _ := auth.CallerFrom(ctx)
 	w := watcher{customer: inventory.CustomerID(req.GetCustomer())}
 	for {
-		updated := s.ctrl.Updated() // before the state, or an update between the two would be missed
+		// Get the channel before reading the state, or an update in between would be missed.
+		updated := s.ctrl.Updated()
 		began := s.deps.Elapsed()
 		due := w.due(s.ctrl.State())
 		pause := time.NewTimer((s.deps.Elapsed() - began) * time.Duration(watchShare*s.limiter.openStreams(by)))
 		for _, id := range due {
-			// From the State as it is by now: one that waits for a slow reader must not keep an old State in memory.
+			// Read the state again for each message, so that a slow reader does not keep an old
+			// State in memory.
 			st := s.ctrl.State()
 			m := w.take(st, id)
 			if m == nil {
@@ -58,17 +62,19 @@ func (s *mitigationService) Watch(req *pb.WatchRequest, stream grpc.ServerStream
 	}
 }
 
-// watcher knows up to which entry somebody was sent what changed.
+// watchCursor tracks the log index up to which changes have been sent on one Watch stream.
 type watcher struct {
 	customer inventory.CustomerID
 	looked   bool
 	index    policy.Index
-	// ahead are those that were sent in a later state than that of index, by their last change.
+	// sentAhead holds the mitigations that were sent with a change later than index, and the log
+	// index of that change.
 	ahead map[policy.MitigationID]policy.Index
 }
 
-// due returns what has changed since the last look, by id; at the first look all that is not over. It costs as much as a walk over the
-// active mitigations.
+// pollChanges returns the sorted IDs of the mitigations that have changed since the previous call,
+// and advances the cursor. The first call returns all active and pending mitigations. The cost is
+// linear in the number of those mitigations.
 func (w *watcher) due(st *policy.State) []policy.MitigationID {
 	if w.looked && st.Index() == w.index {
 		return nil
@@ -98,7 +104,8 @@ func (w *watcher) due(st *policy.State) []policy.MitigationID {
 	return out
 }
 
-// take returns the mitigation as it is to be sent, and remembers that it was; nil if it is forgotten.
+// markSent returns the current version of a mitigation and records that it is being sent. It
+// returns nil if the mitigation is no longer stored.
 func (w *watcher) take(st *policy.State, id policy.MitigationID) *policy.Mitigation {
 	m, ok := st.Mitigation(id)
 	if !ok {

@@ -8,7 +8,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// tellApart adds to what nodes say of themselves that routers cannot tell them apart.
+// warnOfDuplicateBGPIdentities adds a warning to the status and sessions of each node that shares a
+// BGP source address or router ID with another node, because routers cannot distinguish such nodes.
 func tellApart(nodes []nodeAnswer) {
 	for i := range nodes {
 		n := &nodes[i]
@@ -36,10 +37,12 @@ func tellApart(nodes []nodeAnswer) {
 	}
 }
 
-// bgpSource is an address from which a node connects to routers, and its key in the section bgp of the node's file.
+// bgpSource is a source address of a node's BGP sessions, with its key in the bgp section of the
+// node's config file.
 type bgpSource struct{ key, address string }
 
-// shared is a source of a that is one of b, too; zero if there is none.
+// sharedBGPSource returns a BGP source address of node a that node b also uses, or the zero value
+// if there is none.
 func shared(a, b *pb.Node) bgpSource {
 	all := bgpSources(b)
 	for _, s := range bgpSources(a) {

@@ -17,7 +17,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Unreached says which of these mitigations no router receives or enforces, and why. It sums up Deliveries.
+// Unreached returns the announced mitigations in ms that no router receives or enforces, each with
+// the reason. It summarises the per-router results of Deliveries.
 func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.Mitigation) map[policy.MitigationID]incident.Unreached {
 	out := make(map[policy.MitigationID]incident.Unreached)
 	if len(ms) == 0 {
@@ -43,7 +44,8 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.M
 			out[m.ID] = incident.Unreached{Why: fmt.Sprintf("there is no router to receive %s", convert.FormatID(m.ID))}
 		case len(r.routers) == 0:
 			out[m.ID] = incident.Unreached{Why: fmt.Sprintf("the rules of %s are quarantined at %s", convert.FormatID(m.ID), reason.List(r.hearers, strings.Clone))}
-		case !r.known: // the speakers may have sessions, and do not answer
+		case !r.known:
+			// No node reported on these routers, but unreachable speakers may still have sessions.
 		case !r.up:
 			out[m.ID] = incident.Unreached{Since: r.since, Why: peers.why(m, r.routers)}
 		default:
@@ -55,7 +57,8 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.M
 	return out
 }
 
-// whyNone says why no router with a session has a rule of a mitigation; empty if one has or may have.
+// missingRulesReason returns the reason why none of the routers with a working session has any rule
+// of m. It returns "" if one of them has or may have a rule.
 func (s *sessions) whyNone(m *policy.Mitigation, routers []incident.Delivery) (why string) {
 	for _, d := range routers {
 		if up, _ := s.receive([]string{d.Router}, convert.FamilyWord(m.Family())); !up {
@@ -69,13 +72,18 @@ func (s *sessions) whyNone(m *policy.Mitigation, routers []incident.Delivery) (w
 	return why
 }
 
-// reception is how the routers of a mitigation receive it.
+// reception describes whether the routers that are meant to receive a mitigation have working
+// sessions.
 type reception struct {
 	hearers []string
-	routers []string // those of them at which not all of its rules are quarantined
-	up      bool     // see receive
-	since   time.Time
-	known   bool // see since
+	// routers holds the recipients at which at least one rule is not quarantined.
+	routers []string
+	// up is true if at least one of routers has a working session.
+	up    bool
+	since time.Time
+	// known is true if any node reported a session with one of routers. Then since is the result of
+	// lastStateChange.
+	known bool
 }
 
 func (s *sessions) reception(st *policy.State, m *policy.Mitigation, now time.Time) *reception {
@@ -86,7 +94,7 @@ func (s *sessions) reception(st *policy.State, m *policy.Mitigation, now time.Ti
 	return r
 }
 
-// receivers are those of the hearers of a mitigation at which not all of its rules are quarantined.
+// unquarantinedRouters returns the recipients at which at least one rule of m is not quarantined.
 func receivers(st *policy.State, m *policy.Mitigation, hearers []string) []string {
 	if st.QuarantinedRuleCount() == 0 {
 		return hearers
@@ -97,10 +105,10 @@ func receivers(st *policy.State, m *policy.Mitigation, hearers []string) []strin
 	})
 }
 
-// sessions are those of all nodes.
+// clusterSessions holds the BGP sessions that all nodes reported.
 type sessions struct {
-	of     map[string][]*pb.Peer // by router
-	silent []string              // nodes that did not answer
+	of     map[string][]*pb.Peer
+	silent []string // IDs of nodes that did not respond
 }
 
 func sessionsOf(nodes []nodeAnswer) sessions {
@@ -116,7 +124,8 @@ func sessionsOf(nodes []nodeAnswer) sessions {
 	return out
 }
 
-// receive reports whether one of the routers receives rules of a family, and whether one of them receives all that it should.
+// anyRouterReceives reports whether at least one session with one of the routers delivers rules of
+// the family (up), and whether such a session has no refused or over-budget rules (all).
 func (s *sessions) receive(routers []string, family string) (up, all bool) {
 	for _, name := range routers {
 		for _, p := range s.of[name] {
@@ -129,7 +138,10 @@ func (s *sessions) receive(routers []string, family string) (up, all bool) {
 	return up, all
 }
 
-// since is when the last session with one of these routers ended, or now if that cannot be told; not known: no node says anything of them.
+// lastStateChange returns the latest time at which a session with one of the routers changed state.
+// If all sessions are down, this is when the last one ended. It returns now if a session has no
+// timestamp or a node is unreachable. The result known is false if no node reported a session with
+// the routers.
 func (s *sessions) since(routers []string, now time.Time) (last time.Time, known bool) {
 	for _, name := range routers {
 		for _, p := range s.of[name] {
@@ -145,7 +157,7 @@ func (s *sessions) since(routers []string, now time.Time) (last time.Time, known
 	return last, known
 }
 
-// why says why none of the routers receives a mitigation, though they could.
+// noSessionReason explains why no session delivers m to any of the routers.
 func (s *sessions) why(m *policy.Mitigation, routers []string) string {
 	text := "no router has a session"
 	for _, name := range routers {

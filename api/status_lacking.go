@@ -11,7 +11,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// lacking finds the routers that lack the rules of the first mitigations, and whether no router has a session at all.
+// findRoutersLackingRules returns the routers that have none of a mitigation's rules, for the first
+// incident.MaxVictims mitigations in ms. If no router has an established session, disregarding
+// upstream sessions, it also lists the routers under incident.AnyMitigation.
 func (s *Server) lacking(ctx context.Context, st *policy.State, ms []*policy.Mitigation) incident.Lacking {
 	out := incident.Lacking{}
 	routers := slices.Collect(st.Routers())

@@ -14,16 +14,20 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxLookedUp bounds the rules that are looked up one by one. They are those of the first mitigations.
+// maxRuleLookups limits the number of rules whose delivery is checked individually. Earlier
+// mitigations in the list take precedence.
 const maxLookedUp = 1000
 
-// Deliveries says, for each announced mitigation and each router that should have its rules, whether the router really has them.
-// It combines the sessions of all nodes, what the speakers hold back, and what routers report. A route reflector stands for its
-// clients. Mitigations may share a slice, so callers must not change one.
+// Deliveries reports, for each announced mitigation in ms and each router that should have its
+// rules, whether the router actually has them. It combines the sessions of all nodes, the rules
+// that speakers withhold, and the routers' own reports. A route reflector represents its clients.
+// Mitigations may share a slice, so the caller must not modify the slices.
 func (s *Server) Deliveries(ctx context.Context, st *policy.State, ms []*policy.Mitigation) map[policy.MitigationID][]incident.Delivery {
 	return s.deliveries(ctx, st, ms, s.askAll(ctx, wanted.Part{}))
 }
 
+// computeDeliveries implements Deliveries, given the status of all nodes. It queries the nodes
+// again for the rules whose delivery the session states leave in doubt.
 func (s *Server) deliveries(ctx context.Context, st *policy.State, ms []*policy.Mitigation, nodes []nodeAnswer) map[policy.MitigationID][]incident.Delivery {
 	view := deliveryView{state: st, sessions: sessionsOf(nodes), troubled: map[string]bool{}, proof: prove(nil, s.deps.Now())}
 	for _, source := range counterSources(nodes) {
@@ -66,17 +70,21 @@ func (s *Server) deliveries(ctx context.Context, st *policy.State, ms []*policy.
 	return out
 }
 
-// deliveryView is what the nodes have answered about their routers.
+// deliveryView holds the data from all nodes that is needed to determine which routers have which
+// rules.
 type deliveryView struct {
 	state    *policy.State
 	sessions sessions
-	troubled map[string]bool // has each router that reports or is polled: whether it may lack a rule
+	// mayLackRules has an entry for each router that reports counters or is polled. The value is
+	// true if the router's counters have a problem or show an absent rule.
+	troubled map[string]bool
 	proof    *proof
 	rules    map[ruleAtRouter][]*pb.RuleOnSession
 }
 
 type ruleAtRouter struct{ key, router string }
 
+// addRules stores the per-rule session states and the router evidence from nodes.
 func (v *deliveryView) addRules(nodes []nodeAnswer) {
 	v.proof = prove(nodes, v.proof.now)
 	v.rules = map[ruleAtRouter][]*pb.RuleOnSession{}
@@ -88,7 +96,8 @@ func (v *deliveryView) addRules(nodes []nodeAnswer) {
 	}
 }
 
-// bySession judges a router without looking at single rules.
+// deliveryFromSessions determines whether a router has the rules of m from the state of its
+// sessions, without examining individual rules.
 func (v *deliveryView) bySession(m *policy.Mitigation, router string) incident.Delivery {
 	d := incident.Delivery{Router: router}
 	up, all := v.sessions.receive([]string{router}, convert.FamilyWord(m.Family()))
@@ -104,7 +113,8 @@ func (v *deliveryView) bySession(m *policy.Mitigation, router string) incident.D
 	return d
 }
 
-// needsLookup reports whether single rules can tell more than bySession. A router may keep rules without a session.
+// needsLookup reports whether examining individual rules could refine d, the result of
+// deliveryFromSessions. A router may keep its rules after losing its session.
 func (v *deliveryView) needsLookup(m *policy.Mitigation, d incident.Delivery) bool {
 	_, reports := v.troubled[d.Router]
 	if d.Presence == incident.PresenceUnknown || d.Presence == incident.HasNone && reports {
@@ -114,7 +124,7 @@ func (v *deliveryView) needsLookup(m *policy.Mitigation, d incident.Delivery) bo
 	return v.state.QuarantinedRuleCount() > 0 && slices.ContainsFunc(m.Keys(), isQuarantined)
 }
 
-// byRule corrects the result of bySession.
+// deliveryFromRules refines d, the result of deliveryFromSessions, by examining each rule of m.
 func (v *deliveryView) byRule(m *policy.Mitigation, d incident.Delivery) incident.Delivery {
 	var missing []string
 	keys := m.Keys()
@@ -138,7 +148,8 @@ func (v *deliveryView) byRule(m *policy.Mitigation, d incident.Delivery) inciden
 	return d
 }
 
-// whyMissing says why a router lacks one rule; empty if it has the rule or is about to.
+// missingRuleReason returns the reason why the router of d lacks the rule with the given key, or ""
+// if it has the rule or is about to receive it.
 func (v *deliveryView) whyMissing(m *policy.Mitigation, key flowspec.Key, d incident.Delivery) string {
 	id := convert.FormatID(m.ID)
 	why := d.Why
@@ -156,7 +167,9 @@ func (v *deliveryView) whyMissing(m *policy.Mitigation, key flowspec.Key, d inci
 	}
 }
 
-// heldBack says why none of the sessions with one router carries a rule; empty if one does or is about to.
+// withheldReason returns the reason why a rule is over budget or refused on the sessions with one
+// router. It returns "" if any session carries the rule or is about to, or if all sessions are
+// down.
 func heldBack(id string, all []*pb.RuleOnSession) (why string) {
 	for _, s := range all {
 		switch s.GetState() {

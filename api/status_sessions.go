@@ -16,40 +16,45 @@ import (
 )
 
 const (
-	// hearingAgain is how old an answer of the nodes about their sessions may be before they are asked again.
+	// sessionRefreshInterval is the age at which the cached session report is refreshed.
 	hearingAgain = time.Second
-	// hearingOld is the age at which an answer says nothing any more: this node was no leader meanwhile.
+	// maxSessionReportAge is the age at which a session report is no longer used. A leader
+	// refreshes its report regularly, so such a report dates from an earlier leadership.
 	hearingOld = time.Minute
 )
 
-// sessionReport is what the nodes said of their sessions. It never changes.
+// sessionReport is an immutable snapshot of the BGP sessions that nodes reported.
 type sessionReport struct {
 	asked time.Duration
 	sessions
 }
 
-// receives reports whether a router receives rules of a family.
+// receives reports whether a router has a session that delivers rules of the family.
 func (r *sessionReport) receives(router, family string) bool {
 	up, _ := r.receive([]string{router}, family)
 	return up
 }
 
-// hearers remembers which routers receive what is announced, so that no verdict waits for it and many verdicts cost few questions.
-// One question is under way at a time.
+// receiverCache caches which routers receive announced rules, so that verdicts do not wait for the
+// other nodes and many verdicts share one query. At most one refresh runs at a time.
 type hearers struct {
-	mu     sync.Mutex     // guards the fields below it, but for asks
-	last   *sessionReport // nil: there is no answer yet
+	mu     sync.Mutex     // guards last and refreshing
+	last   *sessionReport // nil until the first refresh ends
 	asking bool
 	asks   sync.WaitGroup
-	own    atomic.Pointer[sessionReport] // of this node alone, whenever anybody asks it: often newer than last
+	// own holds the sessions of this node alone. Every call of localStatus updates it, so it is
+	// often newer than last.
+	own atomic.Pointer[sessionReport]
 }
 
-// caution says in the verdicts that name an active mitigation which routers do not receive it: its detector's operator would take the
-// attack for mitigated there. That a verdict has none proves nothing. Only the leader can tell: it has applied what it decided, and a
-// follower that forwards the signal may not have received the mitigation yet.
+// addDeliveryCautions adds a caution to each verdict whose announced mitigation does not reach all
+// its routers, because the detector's operator would otherwise assume that the attack is mitigated
+// there. The absence of a caution does not prove delivery. This must run on the leader, which has
+// applied its own decision; a forwarding follower may not have received the mitigation yet.
 func (s *signalService) caution(verdicts []*pb.Verdict) {
 	st := s.ctrl.State()
-	said := map[string]string{} // by mitigation: many signals of a batch are about one attack
+	// Cache the cautions by mitigation ID, because many signals in a batch concern the same attack.
+	said := map[string]string{}
 	for _, v := range verdicts {
 		if v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED && v.GetKind() != pb.VerdictKind_VERDICT_KIND_MERGED {
 			continue
@@ -66,7 +71,8 @@ func (s *signalService) caution(verdicts []*pb.Verdict) {
 	}
 }
 
-// unreached says which routers of a mitigation do not receive it, by the last answer of the nodes; empty if all do, or if that is not known.
+// deliveryCaution returns a warning that names the routers which do not receive m, according to the
+// cached session report. It returns "" if all routers receive m, or if there is no recent report.
 func (s *Server) unreached(st *policy.State, m *policy.Mitigation) string {
 	names := receivers(st, m, st.Receivers(m))
 	if len(names) == 0 || len(m.Rules) == 0 {
@@ -99,8 +105,9 @@ func (s *Server) unreached(st *policy.State, m *policy.Mitigation) string {
 	return text
 }
 
-// hearing returns what the nodes said of their sessions last, and how long ago they were asked; nil: nothing lately. It does not wait:
-// when that is no longer new they are asked again, for those who want to know later.
+// cachedSessionReport returns the latest session report and its age, or nil if there is no recent
+// report. It does not block. If the report is older than sessionRefreshInterval, it starts a
+// background refresh for later callers.
 func (s *Server) hearing() (*sessionReport, time.Duration) {
 	h, now := &s.hearers, s.deps.Elapsed()
 	h.mu.Lock()
@@ -113,7 +120,7 @@ func (s *Server) hearing() (*sessionReport, time.Duration) {
 	own := h.own.Load()
 	ownIsNewer := own != nil && (last == nil || own.asked > last.asked)
 	if ownIsNewer && len(s.others()) == 0 {
-		last = own // there is nobody else to ask
+		last = own // In a single-node cluster, this node's own report is complete.
 	}
 	if last == nil || now-last.asked >= hearingOld {
 		return nil, 0
@@ -121,7 +128,7 @@ func (s *Server) hearing() (*sessionReport, time.Duration) {
 	return last, now - last.asked
 }
 
-// askHearing asks all nodes for their sessions.
+// refreshSessionReport queries all nodes for their sessions and caches the result.
 func (s *Server) askHearing(now time.Duration) {
 	last := &sessionReport{now, sessionsOf(s.askAll(context.Background(), wanted.Part{}))}
 	h := &s.hearers

@@ -14,16 +14,19 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// A Carrier names a node from which routers may still hold withdrawn rules, those routers, and a deadline. Either the node's speaker is not
-// known to have the change, or a router has not acknowledged it.
+// This file finds stale rules: rules that were withdrawn but that routers may still hold. Each
+// result is a pb.Carrier, which names the announcing node, the affected routers, and the time by
+// which the rules will be gone. A node is a carrier if its speaker is not known to have applied the
+// change, or if a router has not acknowledged the change.
 
 // staleRules describes rules that routers should no longer hold.
 type staleRules struct {
-	routers []string  // that received them
-	until   time.Time // when a speaker that never learns of the change withdraws them
+	routers []string // routers that received the rules
+	// until is the time by which a speaker that never learns of the change withdraws the rules.
+	until time.Time
 }
 
-// rulesOf describes the earlier rules of ms.
+// staleRulesOf describes the previously announced rules of ms.
 func (s *Server) rulesOf(ms []*policy.Mitigation) staleRules {
 	out := staleRules{routers: routersOf(s.ctrl.State(), ms)}
 	for _, m := range ms {
@@ -32,7 +35,8 @@ func (s *Server) rulesOf(ms []*policy.Mitigation) staleRules {
 	return out
 }
 
-// anyRules describes rules of which nothing is known.
+// worstCaseStaleRules describes unknown rules, assuming that every router has received them and
+// that they last as long as a partitioned node keeps announcing.
 func (s *Server) anyRules() staleRules {
 	out := staleRules{until: s.ctrl.SilentAtLatest()}
 	for r := range s.ctrl.State().Routers() {
@@ -41,7 +45,8 @@ func (s *Server) anyRules() staleRules {
 	return out
 }
 
-// pastRules describes the rules of all mitigations, ended ones too: a node that was cut off earlier may advertise any of them.
+// staleRulesOfAllMitigations describes the rules of all mitigations, including ended ones, because
+// a node that was partitioned earlier may still advertise any of them.
 func (s *Server) pastRules() staleRules {
 	st, until := s.ctrl.State(), time.Time{}
 	for m := range st.Mitigations() {
@@ -55,7 +60,8 @@ func (s *Server) pastRules() staleRules {
 	return staleRules{s.anyRules().routers, until}
 }
 
-// carriedAfter is stillCarried for the mitigations that a write ended or replaced, and for the documents that it applied.
+// carriersAfterWrite calls carriersAfterEntry for the mitigations that a write ended or replaced,
+// or for all mitigations if the write applied documents.
 func (s *Server) carriedAfter(ctx context.Context, out *controller.Outcome) []*pb.Carrier {
 	if out.Decision.Plan != nil {
 		return s.stillCarried(ctx, s.pastRules(), out.Index)
@@ -64,7 +70,8 @@ func (s *Server) carriedAfter(ctx context.Context, out *controller.Outcome) []*p
 	return s.stillCarried(ctx, s.rulesOf(ended), out.Index)
 }
 
-// stillCarried waits up to StatusTimeout until the routers have acknowledged a log entry to every node, and names those that have not.
+// carriersAfterEntry waits up to StatusTimeout for every node's speaker to apply a log entry and
+// for the routers to acknowledge it. It returns the nodes and routers that have not done so.
 func (s *Server) stillCarried(ctx context.Context, rules staleRules, entry policy.Index) []*pb.Carrier {
 	unconfirmed := func(u *pb.UnconfirmedSession) bool { return policy.Index(u.GetRevision()) < entry }
 	return s.eachCarrier(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
@@ -72,7 +79,8 @@ func (s *Server) stillCarried(ctx context.Context, rules staleRules, entry polic
 	})
 }
 
-// notFollowing names the nodes whose speakers do not follow the cluster now, and the selected sessions of the others.
+// laggingCarriers returns the nodes whose speakers are not currently following the cluster, and the
+// sessions of the other nodes that the filter selects.
 func (s *Server) notFollowing(ctx context.Context, rules staleRules, selects sessionFilter) []*pb.Carrier {
 	entry := s.ctrl.State().Index()
 	return s.eachCarrier(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
@@ -83,7 +91,8 @@ func (s *Server) notFollowing(ctx context.Context, rules staleRules, selects ses
 	})
 }
 
-// eachCarrier checks all members concurrently, and adds the removed ones.
+// collectCarriers calls check for all members concurrently, and returns the combined results
+// followed by those of removedCarriers. It returns nil if no router received the rules.
 func (s *Server) eachCarrier(ctx context.Context, rules staleRules, check func(context.Context, controller.Member) []*pb.Carrier) []*pb.Carrier {
 	if len(rules.routers) == 0 {
 		return nil
@@ -101,7 +110,9 @@ func (s *Server) eachCarrier(ctx context.Context, rules staleRules, check func(c
 	return slices.Concat(own, slices.Concat(found...), s.removedCarriers())
 }
 
-// awaitEntry polls a member until its speaker has the entry and no selected session is about to confirm it, or until ctx ends.
+// waitForSpeakerEntry polls a member until its speaker has applied entry and no selected session is
+// about to acknowledge it, or until ctx ends. It returns a carrier for the whole node if the
+// speaker lacks the entry, and carriers for the selected sessions otherwise.
 func (s *Server) awaitEntry(ctx context.Context, m controller.Member, entry policy.Index, rules staleRules, selects sessionFilter) []*pb.Carrier {
 	inTransit := func(u *pb.UnconfirmedSession) bool {
 		pending := !u.GetOverdue() && policy.Index(u.GetRevision()) < entry
@@ -111,11 +122,13 @@ func (s *Server) awaitEntry(ctx context.Context, m controller.Member, entry poli
 	for pause := time.Millisecond; ; pause = min(4*pause, followAgain) {
 		if self {
 			last = answerOf(m, s.local(wanted.Part{}))
-		} else if a := s.ask(ctx, m, wanted.Part{}); a.node != nil || last.node == nil { // a timeout says less than the answer before it
+		} else if a := s.ask(ctx, m, wanted.Part{}); a.node != nil || last.node == nil {
+			// An earlier response is more informative than a timeout, so keep it.
 			last = a
 		}
 		sessions, has := last.speaker.GetUnconfirmed(), policy.Index(last.speaker.GetRevision()) >= entry
-		if w, ok := s.speakers.last(m.ID); !has && ok && w.index >= entry { // its controller is down
+		if w, ok := s.speakers.last(m.ID); !has && ok && w.index >= entry {
+			// The member's controller may be down while its speaker still reports to this node.
 			sessions, has = w.unconfirmed, true
 		}
 		if !has || slices.ContainsFunc(sessions, inTransit) {
@@ -134,7 +147,8 @@ func (s *Server) awaitEntry(ctx context.Context, m controller.Member, entry poli
 	}
 }
 
-// knownCarriers names what the answers of the nodes show, without waiting.
+// knownCarriers returns the carriers that are evident from the given node statuses and the
+// speakers' latest reports, without waiting or querying.
 func (s *Server) knownCarriers(nodes []nodeAnswer) []*pb.Carrier {
 	rules := s.anyRules()
 	if len(rules.routers) == 0 {
@@ -150,7 +164,8 @@ func (s *Server) knownCarriers(nodes []nodeAnswer) []*pb.Carrier {
 			out = append(out, s.sessionCarriers(n.member.ID, n.speaker.GetUnconfirmed(), rules, overdue)...)
 		case heard && silentFor <= followFresh:
 			out = append(out, s.sessionCarriers(n.member.ID, w.unconfirmed, rules, overdue)...)
-		case n.node.GetUnready() != "" && n.node.GetLeaseRemaining().AsDuration() > 0, // the controller works, and its speaker does not answer
+		// The controller is running, but its speaker does not respond.
+		case n.node.GetUnready() != "" && n.node.GetLeaseRemaining().AsDuration() > 0,
 			w.announced > 0 && rules.until.Add(-silentFor).After(s.ctrl.State().At()):
 			out = append(out, s.nodeCarrier(n, rules))
 		}
@@ -158,19 +173,22 @@ func (s *Server) knownCarriers(nodes []nodeAnswer) []*pb.Carrier {
 	return append(out, s.removedCarriers()...)
 }
 
-// maxRestartTime and defaultHoldTime are those of the speaker.
+// maxRestartTime and defaultHoldTime mirror the BGP speaker's maximum graceful restart time and
+// default hold time.
 const (
 	maxRestartTime  = time.Minute
 	defaultHoldTime = 30 * time.Second
 )
 
-// nodeCarrier names a node whose speaker is not known to have a change.
+// nodeCarrier returns the carrier for a node whose speaker is not known to have applied a change.
 func (s *Server) nodeCarrier(n *nodeAnswer, rules staleRules) *pb.Carrier {
 	st, detail := s.ctrl.State(), n.silence()
 	if n.node != nil {
 		detail = withReason("has not applied what the cluster decided", n.node.GetUnready())
 	}
-	for r := range st.Routers() { // a speaker that hangs withdraws nothing, so the router's timers count
+	for r := range st.Routers() {
+		// A hung speaker withdraws nothing, so the rules remain until the router's hold and restart
+		// timers expire.
 		if slices.Contains(rules.routers, r.Name) {
 			rules.until = maxTime(rules.until, st.At().Add(cmp.Or(r.HoldTime, defaultHoldTime)+maxRestartTime))
 		}
@@ -180,15 +198,18 @@ func (s *Server) nodeCarrier(n *nodeAnswer, rules staleRules) *pb.Carrier {
 
 type sessionFilter func(*pb.UnconfirmedSession) bool
 
-// overdue selects the sessions whose routers may hold rules that were withdrawn.
+// isOverdue reports whether a session's acknowledgement is overdue, so that its router may still
+// hold withdrawn rules.
 func overdue(u *pb.UnconfirmedSession) bool { return u.GetOverdue() }
 
-// impaired selects the sessions that would not deliver a withdrawal now.
+// isImpaired reports whether a session is overdue or not established, so that it would not deliver
+// a withdrawal now.
 func impaired(u *pb.UnconfirmedSession) bool {
 	return u.GetOverdue() || u.GetState() != string(wanted.SessionEstablished)
 }
 
-// sessionCarriers names the selected sessions of a node, with one Carrier for each cause.
+// sessionCarriers returns the carriers for the selected sessions of a node. Sessions with the same
+// problem share one carrier.
 func (s *Server) sessionCarriers(node string, sessions []*pb.UnconfirmedSession, rules staleRules, selects sessionFilter) []*pb.Carrier {
 	var out []*pb.Carrier
 	now := maxTime(s.ctrl.State().At(), s.deps.Now())
@@ -225,7 +246,8 @@ func UnconfirmedProto(sessions []wanted.Unconfirmed) []*pb.UnconfirmedSession {
 	return out
 }
 
-// removedCarriers are the nodes that were removed and are not known to have withdrawn everything, for as long as they may announce.
+// removedCarriers returns a carrier for each removed member that has not confirmed the withdrawal
+// of all its routes and may still be announcing them.
 func (s *Server) removedCarriers() []*pb.Carrier {
 	st := s.ctrl.State()
 	var out []*pb.Carrier
@@ -244,7 +266,8 @@ func (s *Server) removedCarriers() []*pb.Carrier {
 	return out
 }
 
-// routersOf are the routers that hear one of ms, or an earlier step that it keeps, by name.
+// routersReceiving returns the sorted names of the routers that receive a rule of ms, including the
+// rules of earlier escalation steps that remain in force and those offloaded to providers.
 func routersOf(st *policy.State, ms []*policy.Mitigation) []string {
 	var out []string
 	for _, m := range ms {

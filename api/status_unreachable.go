@@ -16,35 +16,41 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// heard remembers when each node last answered, so that silence has a beginning.
+// lastContact records when each member last responded, so that the status can show since when a
+// member has been unreachable.
 type heard struct {
-	mu     sync.Mutex // guards the fields below
-	at     map[string]time.Time
-	failed map[string]unheard // those that did not answer the last question
+	mu sync.Mutex // guards the fields below
+	at map[string]time.Time
+	// failed holds the members whose latest status query failed.
+	failed map[string]unheard
 }
 
-// unheard is a question without an answer.
+// failedQuery records when and why a status query to a member failed.
 type unheard struct {
-	at     time.Duration // by the elapsed clock
+	at     time.Duration // time on the Elapsed clock
 	detail string
 }
 
-// stillSilent is how long a node that did not answer is taken to be silent where several questions follow each other.
+// unreachableTTL is how long a member is assumed to remain unreachable after a failed query. During
+// that time, queries for further pages skip the member.
 const stillSilent = 5 * time.Second
 
-// nothing notes that the node did not answer.
+// recordFailure records that a member did not respond.
 func (h *heard) nothing(node, detail string, now time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.failed == nil {
 		h.failed = make(map[string]unheard)
 	}
-	if f, ok := h.failed[node]; !ok || now-f.at >= stillSilent { // else it may not have been asked again
+	if f, ok := h.failed[node]; !ok || now-f.at >= stillSilent {
+		// Do not extend a recent failure, because the member may have been skipped instead of
+		// queried.
 		h.failed[node] = unheard{now, detail}
 	}
 }
 
-// silent reports whether the node did not answer a moment ago, and how.
+// recentFailure reports whether a query to the member failed within unreachableTTL, and returns the
+// description of that failure.
 func (h *heard) silent(node string, now time.Duration) (detail string, silent bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -62,15 +68,17 @@ func (h *heard) now(node string, t time.Time) {
 	delete(h.failed, node)
 }
 
-// last is when the node last answered; zero when it has not since this one started.
+// lastResponse returns when the member last responded, or the zero time if it has not responded
+// since this node started.
 func (h *heard) last(node string) time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.at[node]
 }
 
-// listen asks the other members for a sign of life now and then until ctx ends: when somebody wants to know since when
-// a node is silent, it is too late to begin. The question costs the other node nothing but its answer.
+// runMemberProbes checks the health of the other members every ListenEvery until ctx ends. It runs
+// continuously, because the start of an outage cannot be determined afterwards. The check is cheap
+// for the other members.
 func (s *Server) listen(ctx context.Context) {
 	t := time.NewTicker(s.cfg.ListenEvery)
 	defer t.Stop()
@@ -85,13 +93,14 @@ func (s *Server) listen(ctx context.Context) {
 			all.Go(func() { s.listenTo(ctx, m) })
 		}
 		all.Wait()
-		if _, self, _ := s.ctrl.Leader(); self { // verdicts take what is known
+		if _, self, _ := s.ctrl.Leader(); self {
+			// Keep the leader's session report fresh, because verdicts do not wait for it.
 			s.hearing()
 		}
 	}
 }
 
-// others are the members but this one.
+// otherMembers returns all cluster members except this node.
 func (s *Server) others() []controller.Member {
 	var out []controller.Member
 	self := s.ctrl.Status().NodeID
@@ -103,12 +112,14 @@ func (s *Server) others() []controller.Member {
 	return out
 }
 
+// probeMember calls the health service of m. If m responds, it records the contact and compares
+// checkpoints with m.
 func (s *Server) listenTo(ctx context.Context, m controller.Member) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.StatusTimeout)
 	defer cancel()
 	conn, err := s.dial(m)
 	if err != nil {
-		return // whoever asks for the status is told
+		return // A status query reports this error to the user.
 	}
 	if _, err = healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}); err != nil {
 		return
@@ -117,14 +128,15 @@ func (s *Server) listenTo(ctx context.Context, m controller.Member) {
 	s.compare(ctx, pb.NewMemberServiceClient(conn), m.ID)
 }
 
-// compare asks the other node what its state was after certain entries.
+// compareCheckpoints fetches another node's state digests, and passes them to the controller for
+// comparison with this node's.
 func (s *Server) compare(ctx context.Context, c pb.MemberServiceClient, node string) {
 	if len(s.ctrl.Checkpoints()) == 0 {
 		return
 	}
 	resp, err := c.Checkpoints(ctx, &pb.CheckpointsRequest{})
 	if err != nil {
-		return // older than this question, or gone: asked again soon
+		return // The node is down or too old to support the call. The next probe tries again.
 	}
 	var theirs []controller.Checkpoint
 	for _, p := range resp.GetCheckpoints() {
@@ -135,7 +147,7 @@ func (s *Server) compare(ctx context.Context, c pb.MemberServiceClient, node str
 	s.ctrl.HeardCheckpoints(node, theirs)
 }
 
-// Checkpoints says what this node's state was after certain entries.
+// Checkpoints returns the digests of this node's state at its latest checkpoints.
 func (s *memberService) Checkpoints(context.Context, *pb.CheckpointsRequest) (*pb.CheckpointsResponse, error) {
 	out := &pb.CheckpointsResponse{}
 	for _, p := range s.ctrl.Checkpoints() {
@@ -144,7 +156,8 @@ func (s *memberService) Checkpoints(context.Context, *pb.CheckpointsRequest) (*p
 	return out, nil
 }
 
-// silence says how a node kept silent. The text of the transport is long and says little to a reader.
+// describeCallFailure returns a short description of why a call to another node failed. The
+// transport's own error text is long and unhelpful to users.
 func silence(ctx context.Context, err error) string {
 	st := status.Convert(err)
 	switch text := st.Message(); {
@@ -156,7 +169,8 @@ func silence(ctx context.Context, err error) string {
 		return "no answer in time"
 	case strings.Contains(text, "EOF"), strings.Contains(text, "connection reset"), strings.Contains(text, "broken pipe"):
 		return "the connection broke"
-	case strings.Contains(text, "authentication handshake failed"), strings.Contains(text, "remote error: tls"): // for none of the reasons above
+	case strings.Contains(text, "authentication handshake failed"), strings.Contains(text, "remote error: tls"):
+		// The cases above cover handshakes that failed because of the network.
 		return "one of the two certificates was not accepted"
 	case strings.Contains(text, "no route to host"), strings.Contains(text, "unreachable"):
 		return "no route to it"

@@ -21,47 +21,55 @@ import (
 )
 
 const (
-	// sharePause is the least time between two tellings of new attacks.
+	// minShareInterval is the minimum time between two traffic updates to the other members.
 	sharePause = time.Second
-	// askBefore is how long before the end of a step the members are asked what routers count, so that the sums have it.
+	// counterQueryLead is how long before the end of a time step the members' router counters are
+	// fetched, so that the step's totals include them.
 	askBefore = 2 * time.Second
-	// shareTime bounds how long a member may take to hear.
+	// shareTimeout is the timeout for sending one traffic update to a member.
 	shareTime = 5 * time.Second
-	// olderFor is how long a member is left alone that does not know the question, since it runs an older version.
+	// oldVersionBackoff is how long no updates are sent to a member whose version does not support
+	// ShareTraffic.
 	olderFor = 10 * time.Minute
 )
 
-// sharer tells the other members what this node knows of traffic while it leads.
+// trafficSharer replicates the leader's traffic data to the other members, and collects their
+// router counters.
 type sharer struct {
 	*Server
 	calls   sync.WaitGroup
-	members map[string]*sharedWith // by name
-	looks   atomic.Bool            // at what routers receive
+	members map[string]*sharedWith // keyed by member ID
+	looks   atomic.Bool            // true while a delivery check runs
 
 	mu     sync.Mutex // guards counts
 	counts map[string]memberCounts
 }
 
-// sharedWith is a member that is told.
+// shareTarget holds the state of sending traffic updates to one member.
 type sharedWith struct {
-	busy  atomic.Bool
-	later time.Duration // elapsed, before which it is not asked again; whoever made it busy may use it
+	busy atomic.Bool
+	// notBefore is the time on the Elapsed clock before which no update is sent. Only the goroutine
+	// that set busy may access it.
+	later time.Duration
 }
 
-// memberCounts are what the routers count that report to a member.
+// memberCounts holds the counters of the routers that report to one member.
 type memberCounts struct {
-	at time.Duration // elapsed
+	at time.Duration // time on the Elapsed clock
 	of map[policy.MitigationID]incident.Count
 }
 
-// shareTraffic sums up traffic at each step while this node leads, and tells the other members, until ctx ends. New attacks are told at
-// once. With each telling the members say what routers count.
+// runTrafficSharer runs until ctx ends. While this node is the leader, it aggregates the traffic at
+// the end of each time step (incident.Step) and sends the result to the other members. It sends new
+// attacks without waiting for the end of the step. The members respond to each update with their
+// router counters.
 func (s *Server) shareTraffic(ctx context.Context) {
 	sh := &sharer{Server: s, members: make(map[string]*sharedWith), counts: make(map[string]memberCounts)}
 	defer sh.calls.Wait()
 	due, asked := nextStep(s.deps.Now()), false
 	for {
-		changed := s.deps.Traffic.Changed() // before the look
+		// Get the channel before reading the store, or a change in between would be missed.
+		changed := s.deps.Traffic.Changed()
 		next := due
 		if !asked {
 			next = due.Add(-askBefore)
@@ -96,7 +104,9 @@ func (s *Server) shareTraffic(ctx context.Context) {
 	}
 }
 
-// look finds out which mitigations no router receives, for the step that ends soon. Nothing waits for it.
+// startDeliveryCheck determines in the background which announced mitigations do not reach their
+// routers, and records the result for the time step that is about to end. It does nothing if a
+// check is already running.
 func (sh *sharer) look(ctx context.Context) {
 	if !sh.looks.CompareAndSwap(false, true) {
 		return
@@ -108,7 +118,8 @@ func (sh *sharer) look(ctx context.Context) {
 		found := sh.Unreached(ctx, st, announced)
 		lacking := sh.lacking(ctx, st, announced)
 		for id, c := range sh.counted(st) {
-			if c.Met > 0 { // a router may keep rules without a session
+			if c.Met > 0 {
+				// The rules still match traffic: a router may keep them after losing its session.
 				delete(found, id)
 			}
 		}
@@ -122,7 +133,8 @@ func (sh *sharer) look(ctx context.Context) {
 
 func nextStep(now time.Time) time.Time { return now.Truncate(incident.Step).Add(incident.Step) }
 
-// send tells all others what is new, or everything at the end of a step.
+// sendUpdate sends the latest changes to all other members in the background. If stepEnded is true,
+// it completes the time step and sends the full data instead.
 func (sh *sharer) send(ctx context.Context, whole bool) {
 	var update incident.Update
 	if whole {
@@ -144,7 +156,8 @@ func (sh *sharer) send(ctx context.Context, whole bool) {
 			sh.members[m.ID] = to
 		}
 		if !to.busy.CompareAndSwap(false, true) {
-			continue // the next step tells it everything
+			// The previous update is still in flight. The next full update will cover this one.
+			continue
 		}
 		sh.calls.Go(func() {
 			defer to.busy.Store(false)
@@ -154,12 +167,13 @@ func (sh *sharer) send(ctx context.Context, whole bool) {
 			switch err := sh.sendOne(ctx, m, requests); status.Code(err) {
 			case codes.Unimplemented, codes.PermissionDenied:
 				to.later = sh.deps.Elapsed() + olderFor
-			default: // it is gone, or told again soon
+			default: // Other failures need no handling, because the next update follows soon.
 			}
 		})
 	}
 }
 
+// sendToMember streams one traffic update to m, and stores the router counters from its response.
 func (sh *sharer) sendOne(ctx context.Context, m controller.Member, requests []*pb.ShareTrafficRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, shareTime)
 	defer cancel()
@@ -186,7 +200,8 @@ func (sh *sharer) sendOne(ctx context.Context, m controller.Member, requests []*
 	return nil
 }
 
-// counted adds up what the routers count, whichever node they report to.
+// sumRouterCounts returns the router counters per mitigation, summed over the routers that report
+// to any node. It ignores a member's counters once they are older than two time steps.
 func (sh *sharer) counted(st *policy.State) map[policy.MitigationID]incident.Count {
 	now := sh.deps.Elapsed()
 	out := sh.evidence.Rates(st, now)
@@ -203,7 +218,8 @@ func (sh *sharer) counted(st *policy.State) map[policy.MitigationID]incident.Cou
 	return out
 }
 
-// ShareTraffic takes what the leader knows of traffic.
+// ShareTraffic applies a traffic update from the leader, and returns the counters of the routers
+// that report to this node.
 func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[pb.ShareTrafficRequest, pb.ShareTrafficResponse]) error {
 	var update incident.Update
 	for {

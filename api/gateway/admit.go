@@ -13,24 +13,28 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// admit asks whether the caller may call the method of a request. It is called when that is known, and before the body is
-// read: if the caller may not, it never is.
+// admitBeforeBody checks whether the client may call the method of a request. grpc-gateway calls it
+// after routing and before reading the body. A refusal is stored in the body, which then fails
+// every read.
 func (g *Gateway) admit(ctx context.Context, r *http.Request) metadata.MD {
-	if b, ok := r.Body.(*body); ok && b.length != 0 { // else there is nothing to read, and the call itself is judged
+	if b, ok := r.Body.(*body); ok && b.length != 0 {
+		// A request without a body is checked when the gRPC call is made.
 		method, _ := runtime.RPCMethod(ctx)
 		if b.refused = g.admitted(untilAnswered(ctx), r, method); b.refused == nil && b.length > MaxBody {
 			b.refused = bodyTooLong(r).Err()
 		}
 		for _, parts := range g.parts {
 			if b.refused == nil && parts == method+"Parts" && b.long() {
-				b.refused = g.admitted(r.Context(), r, parts) // it waits for the caller's other long requests
+				// This waits for the client's other large requests to finish.
+				b.refused = g.admitted(r.Context(), r, parts)
 			}
 		}
 	}
 	return nil
 }
 
-// admitted asks whether the caller may call a method. What is bounded for each caller counts until ctx ends.
+// checkAdmission asks the API server whether the client may call method. Any concurrency slot that
+// this acquires is held until ctx ends.
 func (g *Gateway) admitted(ctx context.Context, r *http.Request, method string) error {
 	if r.TLS == nil {
 		return errors.New("the request did not come in over TLS")
@@ -38,21 +42,22 @@ func (g *Gateway) admitted(ctx context.Context, r *http.Request, method string) 
 	return g.deps.Inside.Admit(ctx, credentials.TLSInfo{State: *r.TLS}, r.Header.Values("Authorization"), method)
 }
 
-// ForeignPage reports whether a page of another site has a browser send r. The browser adds the certificate of its user. The
-// guard alone lets such a page read.
+// ForeignPage reports whether r is a cross-origin browser request. Such a request is dangerous
+// because the browser attaches its user's client certificate. It checks r as if it were a POST,
+// because guard by itself allows cross-origin reads.
 func ForeignPage(guard *http.CrossOriginProtection, r *http.Request) bool {
 	post := *r
 	post.Method = http.MethodPost
 	return guard.Check(&post) != nil
 }
 
-// How long, and how much, is read of a body that was refused.
+// Limits on the time and the bytes spent on draining an unread request body.
 const (
 	lingerTime = 5 * time.Second
 	lingerSize = 64 << 20
 )
 
-// upload is a body that knows whether it was read to its end.
+// trackedBody is a request body that records whether it was read to its end or to an error.
 type upload struct {
 	io.ReadCloser
 	ended atomic.Bool
@@ -67,8 +72,9 @@ func (u *upload) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// linger reads what an HTTP/1 client still sends after an answer that states its length: most read nothing before they have
-// written all, and lose the answer if the connection is closed meanwhile.
+// drainUnreadBody discards the rest of an HTTP/1 request body after a response with a
+// Content-Length has been written. Most clients read the response only after sending the whole
+// request, and would lose it if the connection were closed earlier.
 func linger(w http.ResponseWriter, r *http.Request, sent *upload) {
 	hasUnreadBody := r.ContentLength != 0 && !sent.ended.Load()
 	clientStillSends := r.ProtoMajor == 1 && hasUnreadBody && r.Header.Get("Expect") == ""
@@ -77,7 +83,8 @@ func linger(w http.ResponseWriter, r *http.Request, sent *upload) {
 	}
 	rc := http.NewResponseController(w)
 	if rc.SetReadDeadline(time.Now().Add(lingerTime)) != nil || rc.Flush() != nil {
-		return // no connection, or none any more
+		return // The connection is closed, or w is not backed by one.
 	}
-	_, _ = io.CopyN(io.Discard, sent, lingerSize) // it ends with the body, or with the connection
+	// An error only means that the body or the connection has ended.
+	_, _ = io.CopyN(io.Discard, sent, lingerSize)
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 )
 
-// callers keeps a connection to the API for each HTTP connection, for as long as that lasts: one client, one
-// certificate, one set of limits.
+// clientRegistry tracks one httpClient per open HTTP connection. Each HTTP connection thus gets its
+// own gRPC connection, with the client's certificate and its own connection limits.
 type callers struct {
 	dial Dialer
 
@@ -26,12 +26,12 @@ type callers struct {
 	all map[net.Conn]*caller
 }
 
-// caller is whoever holds an HTTP connection.
+// httpClient pairs an HTTP connection with the in-process gRPC connection that carries its calls.
 type caller struct {
 	dial Dialer
 	http net.Conn
 
-	// mu guards what is below.
+	// mu guards conn and closed.
 	mu     sync.Mutex
 	conn   *grpc.ClientConn // nil until the first call
 	closed bool
@@ -39,7 +39,8 @@ type caller struct {
 
 type callerKey struct{}
 
-// add implements http.Server.ConnContext.
+// onConnect registers a new HTTP connection, and stores its httpClient in the returned context. It
+// serves as http.Server.ConnContext.
 func (c *callers) add(ctx context.Context, conn net.Conn) context.Context {
 	one := &caller{dial: c.dial, http: conn}
 	c.mu.Lock()
@@ -48,7 +49,8 @@ func (c *callers) add(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, callerKey{}, one)
 }
 
-// state implements http.Server.ConnState.
+// onConnState closes the gRPC connection of an HTTP connection that was closed or hijacked. It
+// serves as http.Server.ConnState.
 func (c *callers) state(conn net.Conn, s http.ConnState) {
 	if s != http.StateClosed && s != http.StateHijacked {
 		return
@@ -77,12 +79,13 @@ func (c *caller) close() {
 	defer c.mu.Unlock()
 	c.closed = true
 	if c.conn != nil {
-		_ = c.conn.Close() // it fails only when it is closed already
+		_ = c.conn.Close() // Close fails only if the connection is already closed.
 		c.conn = nil
 	}
 }
 
-// to returns the connection, made when first asked for: by then the handshake has said who calls.
+// grpcConn returns the client's gRPC connection. It creates the connection on first use, when the
+// TLS handshake has identified the client.
 func (c *caller) to(state *tls.ConnectionState) (*grpc.ClientConn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -92,8 +95,8 @@ func (c *caller) to(state *tls.ConnectionState) (*grpc.ClientConn, error) {
 	if c.conn != nil {
 		return c.conn, nil
 	}
-	// The very type that a gRPC connection over TLS has: who this is, the interceptors read from the chain that was
-	// verified, and if none was, they say so.
+	// Pass the same TLS information as a direct gRPC connection has. The interceptors then identify
+	// the client from the verified chain, and report an error if it has no valid credentials.
 	conn, err := c.dial.Dial(auth.Connection{TLSInfo: credentials.TLSInfo{State: *state}, Conn: c.http, REST: true}, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxReply)))
 	if err != nil {
 		return nil, err
@@ -102,7 +105,8 @@ func (c *caller) to(state *tls.ConnectionState) (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// Known notes that a request proved who sends it by something that the API does not know: a webhook's secret.
+// Known marks the connection of r as authenticated by who; see auth.Known. It is for credentials
+// that the API server does not check, such as a webhook's secret.
 func Known(r *http.Request, who auth.Identity) {
 	if c, ok := r.Context().Value(callerKey{}).(*caller); ok {
 		auth.Known(c.http, who.String)
@@ -111,20 +115,21 @@ func Known(r *http.Request, who auth.Identity) {
 
 type tlsKey struct{}
 
-// withTLS returns r with its TLS state in the context, where perCaller finds it.
+// withTLS returns r with its TLS state stored in the context, where perCallerConn reads it.
 func withTLS(r *http.Request) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), tlsKey{}, r.TLS))
 }
 
-// admitList waits until the caller may have another list. It counts until ctx ends.
+// admitList waits for one of the client's slots for list responses, and holds it until ctx ends.
 func admitList(ctx context.Context, method string) error {
 	one, _ := ctx.Value(callerKey{}).(*caller)
 	state, _ := ctx.Value(tlsKey{}).(*tls.ConnectionState)
 	sent, _ := metadata.FromOutgoingContext(ctx)
-	return one.dial.Admit(ctx, credentials.TLSInfo{State: *state}, sent.Get(auth.Authorization), method) // callerConn has found both
+	// callerConn has already checked that one and state are not nil.
+	return one.dial.Admit(ctx, credentials.TLSInfo{State: *state}, sent.Get(auth.Authorization), method)
 }
 
-// callerConn returns the connection of whoever's request the context is.
+// callerConn returns the gRPC connection of the HTTP client whose request ctx belongs to.
 func callerConn(ctx context.Context) (*grpc.ClientConn, error) {
 	one, _ := ctx.Value(callerKey{}).(*caller)
 	state, _ := ctx.Value(tlsKey{}).(*tls.ConnectionState)

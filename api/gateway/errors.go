@@ -18,8 +18,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// WriteError answers with a google.rpc.Status in JSON. The HTTP status follows from the code, except that a body that is
-// too long is 413; what may be tried again says in Retry-After when.
+// WriteError writes st as a google.rpc.Status in JSON. The HTTP status is derived from the gRPC
+// code, except that an oversized request yields 413. If st has a retry delay, it sets the
+// Retry-After header.
 func WriteError(w http.ResponseWriter, st *status.Status) {
 	h := w.Header()
 	for _, key := range []string{"Trailer", "Transfer-Encoding", "Content-Length"} {
@@ -36,22 +37,24 @@ func WriteError(w http.ResponseWriter, st *status.Status) {
 		}
 	}
 	text := statusJSON(st)
-	h.Set("Content-Length", strconv.Itoa(len(text))) // who still sends knows where the answer ends
+	// With the length, a client that is still sending can tell where the response ends.
+	h.Set("Content-Length", strconv.Itoa(len(text)))
 	w.WriteHeader(code)
-	_, _ = w.Write(text) // who went away does not read
+	_, _ = w.Write(text) // A write error means that the client has disconnected.
 }
 
-// statusJSON is a status as it stands in an answer.
+// statusJSON returns the JSON encoding of st for a response.
 func statusJSON(st *status.Status) []byte {
 	b, err := protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}.Marshal(st.Proto())
 	if err != nil {
-		// A detail of a type that this version does not know.
+		// The status has a detail of a type unknown to this version, so omit the details.
 		b, _ = protojson.Marshal(status.New(st.Code(), st.Message()).Proto())
 	}
 	return b
 }
 
-// explain turns an error of the gateway into the status that the caller gets.
+// statusForError returns the status to send for a failed request. An error recorded while reading
+// the request body takes precedence over err.
 func explain(r *http.Request, err error) *status.Status {
 	if b, ok := r.Body.(*body); ok && b.refused != nil {
 		return status.Convert(b.refused)
@@ -67,18 +70,21 @@ func explain(r *http.Request, err error) *status.Status {
 	return explainText(status.Convert(err))
 }
 
-// The forms in which protojson and the query parser name a field.
+// fieldPattern matches the field name in the errors of protojson and of the query parser.
 const fieldPattern = `(?:unknown field|duplicate field|parsing field|invalid value for [a-z0-9.]+ (?:type|field)) "?([A-Za-z0-9_.\[\]]+)"?`
 
-// goPattern is how the query parser says of a value that it is none for the field: by the function that found out.
+// parseErrorPattern matches the query parser's error for an invalid value, which may name a Go
+// function. The group captures the quoted value.
 const goPattern = `^parsing field "[^"]*": (?:strconv\.\w+: )?parsing (".*"): .*`
 
-// explainText gives malformed input the details that malformed input over gRPC has: which field, and what is wrong.
+// addFieldDetails converts an InvalidArgument status from JSON or query parsing into the form that
+// the gRPC API uses, with the field and the problem as details. It returns any other status
+// unchanged.
 func explainText(st *status.Status) *status.Status {
 	if st.Code() != codes.InvalidArgument || len(st.Details()) > 0 {
 		return st
 	}
-	// protojson spaces its messages differently in each build, lest somebody rely on them.
+	// protojson deliberately varies the spaces in its messages between builds, so normalise them.
 	text := strings.ReplaceAll(st.Message(), "\u00a0", " ")
 	text = strings.TrimPrefix(text, "Failed to decode request: ")
 	if at := strings.Index(text, "proto: "); at >= 0 {
@@ -92,7 +98,7 @@ func explainText(st *status.Status) *status.Status {
 	return api.Malformed(field, text, "see "+OpenAPIPath+" for the fields there are")
 }
 
-// bodyTooLong is the answer to a body of more than MaxBody.
+// bodyTooLongStatus returns the status for a request body larger than MaxBody.
 func bodyTooLong(r *http.Request) *status.Status {
 	if strings.HasPrefix(r.URL.Path, "/v1/documents:") {
 		return api.WithReason(codes.InvalidArgument, api.ReasonTooLarge,
@@ -105,7 +111,8 @@ func errHeavy() *status.Status {
 	return api.WithReason(codes.InvalidArgument, api.ReasonTooLarge, "the body has too many parts, or too deep ones, to be read at once; send it in several requests")
 }
 
-// noRoute is the answer to a path or a method that there is not.
+// routingErrorStatus returns the status for an unknown path, an unsupported HTTP method or a
+// malformed path, depending on the HTTP status code.
 func noRoute(r *http.Request, code int) *status.Status {
 	switch code {
 	case http.StatusNotFound:

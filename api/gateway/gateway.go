@@ -1,22 +1,25 @@
-// Package gateway is the API over HTTPS and JSON: the same RPCs under the paths of proto/tidegate/v1/rest.yaml, and the
-// webhooks of api/webhook beside them. It owns the HTTP listener, its TLS and its limits, the JSON form, and how an
-// error looks; it decides nothing and knows no roles.
+// Package gateway serves the API as JSON over HTTPS. It exposes the RPCs under the paths defined in
+// proto/tidegate/v1/rest.yaml, and mounts the webhooks of api/webhook next to them. It handles the
+// HTTP listener with its TLS and limits, the JSON encoding, and the format of errors. Package
+// internal/node runs the [Gateway], and api/webhook uses [WriteError] and [Known].
 //
-// Each call goes through the node's own gRPC server, from inside the process (auth.Inside), on a connection that bears
-// the caller's verified certificate, or with its bearer token. So authentication, the role table, limits, the log of writes and the forward to the
-// leader are those of gRPC, and no header but Authorization says who somebody is: of a request's headers only that and
-// Grpc-Timeout go further than this package.
+// The gateway makes no authorization decisions. It sends each call to the node's own gRPC server
+// through an in-process [Dialer] (auth.Inside), with the client's verified certificate or bearer
+// token. Authentication, roles, limits, the logging of writes and forwarding to the leader
+// therefore work as they do for gRPC. Of a request's headers, only Authorization, Grpc-Timeout and
+// auth.Consistency reach the gRPC server, so no other header can influence the caller's identity.
 //
-// JSON has the field names of the .proto files. What is unknown, in a body or a query, is an error. Errors are
-// google.rpc.Status; streams are one object a line: {"result": …}, and at last perhaps {"error": …}.
+// JSON uses the field names of the .proto files. An unknown field in a body or query is an error.
+// Errors are encoded as google.rpc.Status. A stream has one object per line, {"result": …}, and may
+// end with {"error": …}.
 //
-// Use: New(Config, Deps) is inert, Serve(ctx, listener, tls) works until ctx ends.
+// [New] starts nothing. [Gateway.Serve] serves requests until its context ends.
 package gateway
 
 import (
 	"context"
 	"crypto/tls"
-	_ "embed" // the OpenAPI document
+	_ "embed" // embeds the OpenAPI document
 	"errors"
 	"fmt"
 	"log/slog"
@@ -38,66 +41,78 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Limits of what a caller may send and hold.
+// Limits on the requests, connections and responses of clients.
 const (
-	MaxBody        = 8 << 20  // octets of a request, and of a line of a stream: what gRPC takes
-	maxHeaders     = 32 << 10 // octets
-	maxConns       = 512
-	maxStreams     = 64       // requests in flight on one HTTP/2 connection
-	maxReply       = 64 << 20 // octets of an answer that is turned into JSON
+	// MaxBody is the maximum size in bytes of a request body, and of one line of a stream. It
+	// equals the gRPC message limit.
+	MaxBody    = 8 << 20
+	maxHeaders = 32 << 10 // bytes
+	maxConns   = 512
+	// maxStreams is the maximum number of concurrent requests on one HTTP/2 connection.
+	maxStreams = 64
+	// maxResponseSize is the maximum size in bytes of a gRPC response that is converted to JSON.
+	maxReply       = 64 << 20
 	headerTimeout  = 5 * time.Second
 	idleTimeout    = time.Minute
 	defaultTimeout = 15 * time.Second
-	shortList      = 64 << 10 // octets of a list that need not be waited for
-	// A reader that does not take slowPiece octets within slowReader is cut off.
+	// maxUncountedList is the size in bytes up to which a list response releases its slot before it
+	// is written.
+	shortList = 64 << 10
+	// A client that does not read writeChunkSize bytes within chunkWriteTimeout is disconnected.
 	slowReader = 30 * time.Second
 	slowPiece  = 64 << 10
 )
 
-// Paths that are not those of an RPC.
+// Paths that do not belong to an RPC.
 const (
 	OpenAPIPath = "/openapi.json"
-	WebhookPath = "/v1/webhooks/" // and the name of one
+	WebhookPath = "/v1/webhooks/" // followed by the webhook's name
 )
 
-// OpenAPI is the description of the API that a node serves at OpenAPIPath.
+// OpenAPI is the OpenAPI document that a node serves at OpenAPIPath.
 //
 //go:embed openapi.swagger.json
 var OpenAPI []byte
 
-// Config is what the node's file says. Zero values are the defaults.
+// Config holds the gateway's settings. Zero values select the defaults.
 type Config struct {
-	// Timeout bounds a call that is not a stream, from its last header to its answer; 15 s.
+	// Timeout limits a non-streaming call, from the end of its headers until its response is ready.
+	// The default is 15 s.
 	Timeout time.Duration
 }
 
-// Dialer makes connections to the node's own gRPC server; *auth.Inside is one.
+// Dialer creates connections to the node's own gRPC server. *auth.Inside implements it.
 type Dialer interface {
 	Dial(who credentials.AuthInfo, opts ...grpc.DialOption) (*grpc.ClientConn, error)
-	// Admit says whether who may call a method now.
+	// Admit returns an error unless the client identified by who and authorization may call method
+	// now.
 	Admit(ctx context.Context, who credentials.AuthInfo, authorization []string, method string) error
 }
 
-// Deps are the gateway's neighbours.
+// Deps holds the gateway's dependencies. Inside and Logger are required.
 type Deps struct {
 	Inside Dialer
 	Logger *slog.Logger
-	// Webhooks answers requests below WebhookPath; nil: there are none.
+	// Webhooks handles the requests below WebhookPath. It is nil if there are no webhooks.
 	Webhooks http.Handler
 }
 
-// Gateway is the API of one node over HTTP.
+// Gateway serves the API of one node over HTTP.
 type Gateway struct {
-	cfg     Config
-	deps    Deps
-	log     *slog.Logger
-	mux     *runtime.ServeMux
-	streams map[string]bool   // paths, by method and path, whose answers do not end by themselves
-	parts   map[string]string // those whose requests come in parts, and their RPCs
-	guard   *http.CrossOriginProtection
+	cfg  Config
+	deps Deps
+	log  *slog.Logger
+	mux  *runtime.ServeMux
+	// streamRoutes is the set of routes with streaming responses, each written as "METHOD /path".
+	streams map[string]bool
+	// multipartMethods maps the routes whose requests arrive in parts to their full gRPC method
+	// names.
+	parts map[string]string
+	guard *http.CrossOriginProtection
 }
 
-// New returns a gateway that does not listen yet. It fails when deps are incomplete.
+// New returns a Gateway that is not listening yet. It returns an error if a required dependency is
+// missing.
 func New(cfg Config, deps Deps) (*Gateway, error) {
 	if deps.Inside == nil || deps.Logger == nil {
 		return nil, errors.New("cannot make the gateway without a way to the API and a logger")
@@ -129,15 +144,17 @@ func New(cfg Config, deps Deps) (*Gateway, error) {
 	return g, g.register()
 }
 
-// consistency lets through what a read must have seen, and no other header.
+// matchConsistencyHeader is a header matcher that passes only the auth.Consistency header on as
+// gRPC metadata.
 func consistency(key string) (string, bool) {
 	return auth.Consistency, strings.EqualFold(key, auth.Consistency)
 }
 
-// nothing lets no header through.
+// matchNoHeader is a header matcher that passes no header on.
 func nothing(string) (string, bool) { return "", false }
 
-// register binds the services that the mapping names to the connection of whoever calls.
+// registerServices registers the REST handlers of the services, which make their calls on the
+// requesting client's connection.
 func (g *Gateway) register() error {
 	conn, ctx := perCaller{}, context.Background()
 	err := errors.Join(
@@ -171,7 +188,8 @@ func (g *Gateway) register() error {
 	return nil
 }
 
-// perCaller is the connection of the caller whose request the context is.
+// perCallerConn is a grpc.ClientConnInterface that sends each call on the gRPC connection of the
+// HTTP client found in the call's context.
 type perCaller struct{}
 
 // Invoke implements grpc.ClientConnInterface.
@@ -183,7 +201,8 @@ func (perCaller) Invoke(ctx context.Context, method string, args, reply any, opt
 	if !api.Lists(method) {
 		return conn.Invoke(ctx, method, args, reply, opts...)
 	}
-	// A list counts for its reader until the JSON is written, unless it is short.
+	// A list response holds one of the client's slots until its JSON has been written, unless it is
+	// small.
 	counted, release := context.WithCancel(context.WithoutCancel(ctx))
 	context.AfterFunc(untilAnswered(ctx), release)
 	if err := admitList(counted, method); err != nil {
@@ -206,7 +225,8 @@ func (perCaller) NewStream(ctx context.Context, desc *grpc.StreamDesc, method st
 	return conn.NewStream(ctx, desc, method, opts...)
 }
 
-// ServeHTTP answers one request that came in over TLS, to a server that Serve made.
+// ServeHTTP handles one request. The request must have arrived over TLS on a server started by
+// Serve.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -215,12 +235,12 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	r.Body = sent
 	defer linger(w, r, sent)
 	switch {
-	// A browser sends its certificate to whom a foreign page tells it to.
+	// Reject cross-origin requests, because a browser attaches its client certificate to them.
 	case ForeignPage(g.guard, r):
 		WriteError(w, status.New(codes.PermissionDenied, "requests from another site's pages are not answered"))
 	case r.URL.Path == OpenAPIPath && (r.Method == http.MethodGet || r.Method == http.MethodHead):
 		h.Set("Content-Type", "application/json")
-		_, _ = w.Write(OpenAPI) // who went away does not read
+		_, _ = w.Write(OpenAPI) // A write error means that the client has disconnected.
 	case strings.HasPrefix(r.URL.Path, WebhookPath) && g.deps.Webhooks != nil:
 		g.bounded(w, r, g.cfg.Timeout, g.deps.Webhooks.ServeHTTP)
 	case g.parts[r.Method+" "+r.URL.Path] != "":
@@ -232,25 +252,29 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// bounded lets next read and make its answer within the time limit. A long answer may take longer to write: see patientWriter.
+// serveWithTimeout calls next with limit as the timeout for reading the request and producing the
+// response. Writing a large response may take longer; see deadlineWriter.
 func (g *Gateway) bounded(w http.ResponseWriter, r *http.Request, limit time.Duration, next http.HandlerFunc) {
-	// HTTP/1 ends the request's own context at the deadline for reading.
+	// With HTTP/1, the request's own context ends at the read deadline. Use a separate context that
+	// lasts until the response has been written.
 	whole, answered := context.WithCancel(context.WithoutCancel(r.Context()))
 	defer answered()
 	ctx, cancel := context.WithTimeout(context.WithValue(r.Context(), answeredKey{}, whole), limit)
 	defer cancel()
 	rc := http.NewResponseController(w)
 	at := time.Now()
-	// What cannot set deadlines is no connection: a test's recorder.
+	// Setting a deadline fails if w is not backed by a connection, as with a test recorder.
 	_ = rc.SetReadDeadline(at.Add(limit + headerTimeout))
 	_ = rc.SetWriteDeadline(at.Add(limit + slowReader))
 	next(w, r.WithContext(ctx))
 }
 
-// answeredKey is the context's key for a context that ends when the answer is written.
+// responseContextKey is the context key under which serveWithTimeout stores the context that
+// responseContext returns.
 type answeredKey struct{}
 
-// untilAnswered returns a context that ends when the answer to the request of ctx is written, or cannot be. Ctx may end before.
+// responseContext returns a context that ends once the response to the request of ctx has been
+// written or has failed. It may outlive ctx.
 func untilAnswered(ctx context.Context) context.Context {
 	if whole, ok := ctx.Value(answeredKey{}).(context.Context); ok {
 		return whole
@@ -258,7 +282,7 @@ func untilAnswered(ctx context.Context) context.Context {
 	return ctx
 }
 
-// unary answers a call with one request and one answer.
+// serveUnary handles a call with one request and one response.
 func (g *Gateway) unary(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.URL.RawQuery != "" {
 		WriteError(w, api.Malformed("query", "a "+r.Method+" takes its fields in the body", "leave out what follows the question mark"))
@@ -268,7 +292,8 @@ func (g *Gateway) unary(w http.ResponseWriter, r *http.Request) {
 	g.mux.ServeHTTP(newPatientWriter(w), withTLS(inner(r)))
 }
 
-// inner returns r with the headers that may go further.
+// withAllowedHeaders returns a copy of r that has only the headers which may be passed to
+// grpc-gateway, each with its first value.
 func inner(r *http.Request) *http.Request {
 	out := r.WithContext(r.Context())
 	out.Header = http.Header{}
@@ -281,8 +306,9 @@ func inner(r *http.Request) *http.Request {
 	return out
 }
 
-// Serve answers requests on l until ctx ends; then streams end at once and calls in flight within a second. It closes l.
-// It returns nil when ctx ended, else why the listener failed. For cfg see auth.GatewayTLS.
+// Serve serves requests on l until ctx ends. It then ends streams immediately, gives calls in
+// flight a second to finish, and closes l. It returns nil after ctx has ended, or the listener's
+// error if that fails first. See auth.GatewayTLS for cfg.
 func (g *Gateway) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) error {
 	callers := &callers{dial: g.deps.Inside, all: map[net.Conn]*caller{}}
 	streams, end := context.WithCancel(context.Background())
@@ -290,7 +316,7 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) er
 	s := &http.Server{
 		Handler: g, TLSConfig: cfg.Clone(), ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaders,
 		HTTP2: &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReceiveBufferPerConnection: 1 << 20, MaxReceiveBufferPerStream: 256 << 10},
-		// Strangers cause these lines.
+		// Unauthenticated clients can trigger these messages, so log them at debug level.
 		ErrorLog: slog.NewLogLogger(g.log.Handler(), slog.LevelDebug),
 		BaseContext: func(net.Listener) context.Context {
 			return context.WithValue(context.Background(), drainKey{}, streams)
@@ -305,5 +331,6 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) er
 	return nil
 }
 
-// drainKey is the context's key for a context that ends when streams have to.
+// drainKey is the context key for a context that is cancelled when streams must end because the
+// server stops.
 type drainKey struct{}

@@ -22,15 +22,17 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// marshaler is the JSON form: proto names, every field, nothing unknown, nothing behind the end.
+// marshaler defines the gateway's JSON encoding. It uses the field names of the .proto files, emits
+// unpopulated fields, and rejects unknown fields and trailing data.
 type marshaler struct{ runtime.JSONPb }
 
 func newMarshaler() *marshaler {
 	return &marshaler{runtime.JSONPb{MarshalOptions: protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}}}
 }
 
-// NewDecoder implements runtime.Marshaler. It reads a line at a time from lines, and everything from other readers:
-// a body is bounded before it comes here.
+// NewDecoder implements runtime.Marshaler. The decoder reads one message per line from a
+// lineReader. It reads any other reader to its end, so the caller must have limited the size of the
+// body.
 func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	next := func() ([]byte, error) {
 		var data bytes.Buffer
@@ -40,7 +42,7 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 		}
 		_, err := data.ReadFrom(r)
 		if err == nil && len(bytes.TrimSpace(data.Bytes())) == 0 {
-			err = io.EOF // an empty body is an empty request
+			err = io.EOF // grpc-gateway treats io.EOF as an empty request.
 		}
 		if err == nil && whole && api.HeavyJSON(data.Bytes()) {
 			b.refused = errHeavy().Err()
@@ -61,7 +63,7 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 		if !ok {
 			return fmt.Errorf("cannot read JSON into a %T", v)
 		}
-		// Not JSONPb's own: that ignores what follows the first object.
+		// JSONPb's own decoder is not used, because it ignores data after the first object.
 		err = (protojson.UnmarshalOptions{}).Unmarshal(data, msg)
 		if err != nil {
 			err = respell(data, msg, err)
@@ -73,8 +75,9 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	})
 }
 
-// respell reads JSON in which values are spelled as in files, such as 30m for 1800s. What protojson says of a key or of the form of
-// the whole stands; of a value the readers of values say more.
+// unmarshalFileSyntax decodes JSON that protojson rejected with protoErr, and accepts values in the
+// syntax of document files, such as 30m for 1800s. If that fails too, it returns protoErr for an
+// error in a key or in the structure, and the more specific error of the value parser otherwise.
 func respell(data []byte, msg proto.Message, refused error) error {
 	err := manifest.Unmarshal(data, msg)
 	if err == nil {
@@ -91,12 +94,13 @@ func respell(data []byte, msg proto.Message, refused error) error {
 // StreamContentType implements runtime.StreamContentType.
 func (m *marshaler) StreamContentType(any) string { return "application/x-ndjson" }
 
-// body is a request's, and remembers why it is not taken.
+// unaryBody is the body of a unary request. It records why the body was rejected, so that
+// statusForError can report it.
 type body struct {
 	io.ReadCloser
-	length   int64 // as the caller states it; -1: it does not
+	length   int64 // Content-Length, or -1 if unknown
 	tooLarge bool
-	refused  error // a status
+	refused  error // status error returned by every Read
 }
 
 // Read implements io.Reader.
@@ -111,13 +115,14 @@ func (b *body) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// long reports whether a body of documents has more than belongs into one part. If its length is not stated, it is read as far.
+// isLargerThanPart reports whether the body is larger than api.PartSize. If the length is unknown,
+// it buffers enough of the body to find out.
 func (b *body) long() bool {
 	if b.length >= 0 {
 		return b.length > api.PartSize
 	}
 	r := bufio.NewReaderSize(b.ReadCloser, api.PartSize+1)
-	start, _ := r.Peek(api.PartSize + 1) // who reads on gets the error
+	start, _ := r.Peek(api.PartSize + 1) // A read error is left for later reads to return.
 	b.ReadCloser = struct {
 		io.Reader
 		io.Closer
@@ -125,15 +130,18 @@ func (b *body) long() bool {
 	return len(start) > api.PartSize
 }
 
-// errLine is a line that does not end in time.
+// errLineTooLong reports that a line of a streamed request exceeds MaxBody.
 var errLine = fmt.Errorf("a line is longer than %d bytes", MaxBody)
 
-// lines is the body of a stream: one message a line. The gateway reads it in a goroutine of its own and keeps to itself
-// what was wrong with a line, so it is remembered here.
+// lineReader reads a streamed request body with one JSON message per line. It records the error of
+// an invalid line, because grpc-gateway reads the body in its own goroutine and does not pass such
+// errors on.
 type lines struct {
 	io.Closer
-	r     *bufio.Reader
-	whole bool // the lines are one request, which is nothing without the one that is wrong
+	r *bufio.Reader
+	// singleRequest is true if the lines are the parts of one request, so that an invalid line must
+	// fail the whole request.
+	whole bool
 
 	mu  sync.Mutex // guards err
 	err error
@@ -143,12 +151,13 @@ func newLines(b io.ReadCloser) *lines {
 	return &lines{Closer: b, r: bufio.NewReaderSize(b, 64<<10)}
 }
 
-// Read implements io.Reader; nobody calls it.
+// Read always fails. It exists so that a lineReader can be used as a request body; the decoder
+// calls nextLine instead.
 func (l *lines) Read([]byte) (int, error) {
 	return 0, errors.New("cannot read a stream but by the line")
 }
 
-// next returns the next line that is not empty; io.EOF at the end.
+// nextLine returns the next non-blank line, or io.EOF at the end of the body.
 func (l *lines) next() ([]byte, error) {
 	for {
 		var line []byte
@@ -174,7 +183,8 @@ func (l *lines) next() ([]byte, error) {
 	}
 }
 
-// fail remembers what was wrong, and ends the stream there.
+// fail records err as the error of an invalid line. It returns err if the lines form a single
+// request, and otherwise io.EOF, which ends the stream after the preceding lines.
 func (l *lines) fail(err error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -191,7 +201,8 @@ func (l *lines) failed() error {
 	return l.err
 }
 
-// strictQuery reads a query as grpc-gateway does, and refuses what is not a field.
+// strictQuery parses query parameters like grpc-gateway's default parser, but rejects unknown
+// fields.
 type strictQuery struct{ runtime.DefaultQueryParser }
 
 // Parse implements runtime.QueryParameterParser.
@@ -204,7 +215,8 @@ func (q strictQuery) Parse(msg proto.Message, values url.Values, filter *utiliti
 	return q.DefaultQueryParser.Parse(msg, values, filter)
 }
 
-// hasField reports whether a path of names leads to a field.
+// hasField reports whether path, a sequence of proto or JSON field names, identifies a field of the
+// message d.
 func hasField(d protoreflect.MessageDescriptor, path []string) bool {
 	for _, name := range path {
 		if d == nil {

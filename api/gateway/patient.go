@@ -6,7 +6,9 @@ import (
 	"time"
 )
 
-// patientWriter gives a reader a while for each piece of an answer, however long the whole takes, and notes whether there was one.
+// deadlineWriter writes a response in chunks and renews the write deadline for each chunk, so that
+// a slow but steady client can read a response of any size. It also records whether anything was
+// written.
 type patientWriter struct {
 	http.ResponseWriter
 	rc    *http.ResponseController
@@ -17,7 +19,7 @@ func newPatientWriter(w http.ResponseWriter) *patientWriter {
 	return &patientWriter{ResponseWriter: w, rc: http.NewResponseController(w)}
 }
 
-// Unwrap is for http.ResponseController.
+// Unwrap returns the underlying writer, for use by http.ResponseController.
 func (p *patientWriter) Unwrap() http.ResponseWriter { return p.ResponseWriter }
 
 // WriteHeader implements http.ResponseWriter.
@@ -30,7 +32,8 @@ func (p *patientWriter) WriteHeader(code int) {
 func (p *patientWriter) Write(b []byte) (written int, err error) {
 	p.wrote = true
 	for piece := range slices.Chunk(b, slowPiece) {
-		_ = p.rc.SetWriteDeadline(time.Now().Add(slowReader)) // what has no deadlines is no connection
+		// This fails if the writer is not backed by a connection.
+		_ = p.rc.SetWriteDeadline(time.Now().Add(slowReader))
 		n, err := p.ResponseWriter.Write(piece)
 		if written += n; err != nil {
 			return written, err

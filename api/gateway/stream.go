@@ -12,7 +12,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// stream answers a call whose answer goes on until one of both ends it.
+// serveStream handles a streaming call, which has no timeout and continues until the client or the
+// server ends it.
 func (g *Gateway) stream(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
@@ -33,8 +34,9 @@ func (g *Gateway) stream(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, status.Convert(err))
 		return
 	}
-	// Verdicts go out while batches come in; HTTP/1 has to be told.
-	_ = out.rc.EnableFullDuplex() // HTTP/2 needs no telling
+	// Verdicts are sent while batches are still arriving, which HTTP/1 allows only in full-duplex
+	// mode.
+	_ = out.rc.EnableFullDuplex() // HTTP/2 is always full duplex.
 	in := newLines(r.Body)
 	r.Body = in
 	g.mux.ServeHTTP(out, withTLS(r))
@@ -44,11 +46,12 @@ func (g *Gateway) stream(w http.ResponseWriter, r *http.Request) {
 			WriteError(w, st)
 			return
 		}
-		_, _ = out.Write(append([]byte(`{"error":`), append(statusJSON(st), "}\n"...)...)) // who went away does not read
+		// A write error means that the client has disconnected.
+		_, _ = out.Write(append([]byte(`{"error":`), append(statusJSON(st), "}\n"...)...))
 	}
 }
 
-// inParts answers a call whose request comes in parts, one a line.
+// serveMultipart handles a call whose request arrives in parts, one per line.
 func (g *Gateway) inParts(w http.ResponseWriter, r *http.Request) {
 	if r.URL.RawQuery != "" {
 		WriteError(w, api.Malformed("query", "a POST takes its fields in the body", "leave out what follows the question mark"))
@@ -57,7 +60,8 @@ func (g *Gateway) inParts(w http.ResponseWriter, r *http.Request) {
 	parts := g.parts[r.Method+" "+r.URL.Path]
 	err := g.admitted(untilAnswered(r.Context()), r, strings.TrimSuffix(parts, "Parts"))
 	if err == nil {
-		err = g.admitted(r.Context(), r, parts) // it waits for the caller's other long requests
+		// This waits for the client's other large requests to finish.
+		err = g.admitted(r.Context(), r, parts)
 	}
 	if err != nil {
 		WriteError(w, status.Convert(err))

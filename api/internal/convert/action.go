@@ -16,10 +16,11 @@ import (
 
 const actionExample = "write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, or upstream or scrubber with the name of one"
 
-// action reads an action: exactly one of discard, rate, redirect, redirect_ip, mark, rtbh, upstream and scrubber. Whether it can be done to
-// the targets is for policy to say.
+// parseAction converts an action, which must set exactly one of discard, rate, redirect,
+// redirect_ip, mark, rtbh, upstream and scrubber. Policy later checks whether the action is allowed
+// for the targets.
 func (v *Violations) action(a *pb.Action) attack.Action {
-	const field = "action" // of a policy and of an order alike
+	const field = "action" // Policies and operator requests use the same field name.
 	var said []string
 	for _, main := range []struct {
 		name string
@@ -56,7 +57,7 @@ func (v *Violations) action(a *pb.Action) attack.Action {
 	return out
 }
 
-// mainAction reads the one that is said.
+// parseMainAction converts the one action field that is set in a, ignoring sample and continue.
 func (v *Violations) mainAction(field string, a *pb.Action) attack.Action {
 	switch {
 	case a.GetDiscard():
@@ -105,7 +106,7 @@ func (v *Violations) routeTarget(field, s string) (flowspec.RouteTarget, bool) {
 }
 
 // resemblesRouteTarget reports whether the first word of s contains a colon. Only then can the
-// parser say which part of a route target is wrong.
+// parser identify which part of a route target is invalid.
 func resemblesRouteTarget(s string) bool {
 	s = strings.TrimLeft(s, " \t")
 	end := strings.IndexAny(s, ": \t,")
@@ -120,8 +121,8 @@ func (v *Violations) redirectAddress(field, s string) (netip.Addr, bool) {
 	return addr, err == nil
 }
 
-// upstreams reads names of upstreams with a comma between them, each perhaps with a slash and the name of a class behind it. Which there
-// are is for policy to say.
+// parseUpstreamAction parses a comma-separated list of upstreams, each written as NAME or
+// NAME/CLASS. Policy later checks that they exist.
 func (v *Violations) upstreams(field, s string) attack.Action {
 	names := strings.Split(s, ",")
 	for i := range names {
@@ -135,7 +136,7 @@ func (v *Violations) upstreams(field, s string) attack.Action {
 	return attack.AskUpstream(names...)
 }
 
-// rateAction reads a rate of bits, bytes or packets; the unit tells which.
+// parseRateAction parses a rate limit. Its unit determines whether it limits bytes or packets.
 func (v *Violations) rateAction(field, s string) attack.Action {
 	bytes, packets, ok := v.Limit(field, s)
 	switch {
@@ -150,7 +151,8 @@ func (v *Violations) rateAction(field, s string) attack.Action {
 	return attack.Action{}
 }
 
-// Limit reads a rate with its unit. One of the two is 0.
+// ParseRate parses a rate with a unit of bits, bytes or packets per second. At most one of bytes
+// and packets is nonzero. If s is invalid, it adds a violation and ok is false.
 func (v *Violations) Limit(field, s string) (bytes flowspec.BytesPerSecond, packets flowspec.PacketsPerSecond, ok bool) {
 	_, unit, err := spelling.Rate(s, spelling.Anything)
 	if !v.Read(field, err) {
@@ -167,8 +169,9 @@ func (v *Violations) Limit(field, s string) (bytes flowspec.BytesPerSecond, pack
 	return bytes, packets, err == nil
 }
 
-// parseDSCP reads a DSCP by number or by the name of its per-hop behaviour: RFC 2474 (cs), 2597 (af), 3246 (ef), 5865 (va),
-// 8622 (le). Policy says what is above 63.
+// parseDSCP parses a DSCP given as a number or as the name of its per-hop behaviour: RFC 2474 (cs),
+// 2597 (af), 3246 (ef), 5865 (va), 8622 (le). It accepts numbers up to 255; policy rejects those
+// above 63.
 func parseDSCP(s string) (uint8, bool) {
 	name := strings.ToLower(s)
 	switch name {
@@ -198,7 +201,7 @@ func parseDSCP(s string) (uint8, bool) {
 	return uint8(n), true
 }
 
-// actionProto is an action in the API's form: what it reads again as the same action.
+// actionProto converts an action to its API form. It is the inverse of parseAction.
 func actionProto(a attack.Action) *pb.Action {
 	out := &pb.Action{Sample: a.Sample, Continue: a.Continue, Copy: a.Copy}
 	if a.Scrubber != "" {
@@ -224,7 +227,8 @@ func actionProto(a attack.Action) *pb.Action {
 	return out
 }
 
-// RuleText is a route in text form. What a blackhole does is not said by its rule, which has no action.
+// RuleText returns the text form of a route. For a blackhole or upstream route, whose rule has no
+// actions, it shows the action a.
 func RuleText(a attack.Action, r *flowspec.Rule) string {
 	if a.RouteKind() != wanted.FlowSpec {
 		return r.Match.String() + " => " + a.String()
@@ -232,7 +236,8 @@ func RuleText(a attack.Action, r *flowspec.Rule) string {
 	return r.String()
 }
 
-// ActionTexts are the actions of a route, one by one.
+// ActionTexts returns the text of each action of a route. For a blackhole or upstream route, it
+// returns the text of a.
 func ActionTexts(a attack.Action, r *flowspec.Rule) []string {
 	if a.RouteKind() != wanted.FlowSpec {
 		return []string{a.String()}

@@ -9,7 +9,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// approvals fills in what a second person has to do with m.
+// setApprovalFields copies the approval and break-glass state of m to out.
 func approvals(out *pb.Mitigation, m *policy.Mitigation) {
 	out.Awaits = awaitingProto(m)
 	out.ApprovedBy, out.ApprovedAt = string(m.ApprovedBy), TimeProto(m.ApprovedAt)
@@ -17,7 +17,8 @@ func approvals(out *pb.Mitigation, m *policy.Mitigation) {
 	out.Capped = m.Capped.Text
 }
 
-// approvalBounds reads what safeguards say of a second person.
+// parseApprovalLimits copies the approval, break-glass and canary settings of a Safeguards document
+// from in to out.
 func approvalBounds(v *Violations, out *inventory.Safeguards, in *pb.Safeguards) {
 	if in.ApprovalAddresses != nil {
 		out.ApprovalAddresses = int(in.GetApprovalAddresses())
@@ -38,7 +39,8 @@ func approvalBounds(v *Violations, out *inventory.Safeguards, in *pb.Safeguards)
 		out.BreakGlassLifetime = v.Duration("break_glass_lifetime", in.GetBreakGlassLifetime(), false)
 	}
 	if in.GetCanaryTime() != nil {
-		// The default is stored as nothing: nodes that do not know the field yet can read safeguards that say no more than it.
+		// Store the default as zero, so that older nodes that do not know the field can still read
+		// the safeguards.
 		if t := v.Duration("canary_time", in.GetCanaryTime(), false); t != new(inventory.Safeguards).CanaryFor() {
 			out.CanaryTime = t
 		}
@@ -46,7 +48,8 @@ func approvalBounds(v *Violations, out *inventory.Safeguards, in *pb.Safeguards)
 	out.CanaryRouter = in.GetCanaryRouter()
 }
 
-// approvalOf is what of a verdict a second person decides.
+// approvalIDText returns the ID under which a verdict's request is approved, such as A3 or M17. It
+// returns "" if the verdict involves no approval.
 func approvalOf(v policy.Verdict) string {
 	switch {
 	case v.Approval != 0:
@@ -57,7 +60,8 @@ func approvalOf(v policy.Verdict) string {
 	return ""
 }
 
-// awaitingProto is what of m awaits a second person; nil if nothing does.
+// awaitingProto converts the request of m that awaits approval. It returns nil if there is none, or
+// if m has ended.
 func awaitingProto(m *policy.Mitigation) *pb.Awaiting {
 	if m.Awaits.Kind == "" || m.Phase == policy.Over {
 		return nil
@@ -68,7 +72,7 @@ func awaitingProto(m *policy.Mitigation) *pb.Awaiting {
 	}
 }
 
-// FormatApproval formats an approval id, such as A3.
+// FormatApproval formats an approval ID, such as A3. It returns "" for 0.
 func FormatApproval(id policy.ApprovalID) string {
 	if id == 0 {
 		return ""

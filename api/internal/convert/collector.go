@@ -14,16 +14,19 @@ import (
 )
 
 const (
-	// MaxCollectorName has room for a host name and an IPv6 address with a port.
+	// MaxCollectorName is the maximum length of a collector's name. It is enough for a host name
+	// and an IPv6 address with a port.
 	MaxCollectorName = 320
-	// maxExporterTexts and maxExporterText are several times what a collector says about an exporter.
+	// maxExporterTexts and maxExporterText limit the number and length of the texts about one
+	// exporter. Both are several times as large as a collector needs.
 	maxExporterTexts = 32
 	maxExporterText  = 1000
 	// maxServiceBytes is twice the largest page of services that a collector sends.
 	maxServiceBytes = 1 << 20
 )
 
-// CheckCollector refuses a report that could not be shown or judged.
+// CheckCollector returns an error if a collector's report could not be displayed or evaluated. It
+// also normalises the exporter addresses and customer states in req.
 func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 	v := &Violations{}
 	c := req.GetCollector()
@@ -72,7 +75,8 @@ func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 	}
 	for _, one := range c.GetCustomers() {
 		if !slices.Contains([]string{"learning", "watched", "unseen"}, one.GetState()) {
-			one.State = "unseen" // a newer collector may know more states
+			// A newer collector may report states that this version does not know.
+			one.State = "unseen"
 		}
 		figures = append(figures, one.GetUsualBitsPerSecond(), one.GetUsualPacketsPerSecond(), one.GetSampledBitsPerSecond())
 		figures = append(figures, one.GetLine().GetCapacityBitsPerSecond())

@@ -16,7 +16,8 @@ func (v *Violations) detection(in *pb.DetectionSettings) inventory.Detection {
 	}
 }
 
-// minPackets reads a packet rate that needs no unit, as in a collector's file.
+// parseMinPackets parses an optional packet rate. As in a collector's config file, the unit may be
+// omitted.
 func (v *Violations) minPackets(field, text string) flowspec.PacketsPerSecond {
 	if text == "" {
 		return 0
@@ -26,7 +27,7 @@ func (v *Violations) minPackets(field, text string) flowspec.PacketsPerSecond {
 	return flowspec.PacketsPerSecond(packets)
 }
 
-// detectionProto converts detection settings; nil if they override nothing.
+// detectionProto converts detection settings. It returns nil if they override no default.
 func detectionProto(d *inventory.Detection) *pb.DetectionSettings {
 	if d.IsZero() {
 		return nil

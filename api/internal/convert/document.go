@@ -23,10 +23,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// DocumentsFrom reads documents. It collects the violations of all of them, those that policy finds in each document
-// by itself included, so that a whole inventory is mended in one go.
+// DocumentsFrom converts documents from their API form, and validates each one on its own. It
+// collects the violations of all documents, so that a whole inventory can be fixed in one pass.
 func DocumentsFrom(in []*pb.Document) ([]inventory.Document, []reason.Violation) {
-	const size = 1000 // of a part; several are read at a time
+	const size = 1000 // Chunks of this many documents are converted in parallel.
 	parts := slices.Collect(slices.Chunk(in, size))
 	docs, lists := make([][]inventory.Document, len(parts)), make([][]reason.Violation, len(parts))
 	var noted atomic.Int64
@@ -38,7 +38,7 @@ func DocumentsFrom(in []*pb.Document) ([]inventory.Document, []reason.Violation)
 			return nil
 		})
 	}
-	_ = g.Wait() // what is wrong is in the lists
+	_ = g.Wait() // Errors are recorded in lists.
 	out, list := slices.Concat(docs...), slices.Concat(lists...)
 	seen := make(map[inventory.DocumentRef]bool, len(out))
 	for _, doc := range out {
@@ -51,7 +51,8 @@ func DocumentsFrom(in []*pb.Document) ([]inventory.Document, []reason.Violation)
 	return out, list
 }
 
-// partFrom reads the documents from the first one on, until maxNoted violations are noted in all parts together.
+// convertDocumentChunk converts and validates a chunk of documents that starts at index first of
+// the request. It stops once violationCount, which all chunks share, reaches maxViolations.
 func partFrom(in []*pb.Document, first int, noted *atomic.Int64) (out []inventory.Document, list []reason.Violation) {
 	for i, d := range in {
 		if noted.Load() >= maxNoted {
@@ -72,7 +73,7 @@ func partFrom(in []*pb.Document, first int, noted *atomic.Int64) (out []inventor
 	return out, list
 }
 
-// documentFrom reads one document; nil when there is none in it.
+// documentFrom converts one document. It returns nil if d is empty.
 func documentFrom(v *Violations, d *pb.Document) inventory.Document {
 	name := func(k inventory.DocumentKind, s string) {
 		v.document = inventory.DocumentRef{Kind: k, Name: s}.String()
@@ -136,10 +137,12 @@ func customerFrom(v *Violations, in *pb.Customer) *inventory.Customer {
 		out.Ports = append(out.Ports, inventory.Port{SFlow: p.GetSflow(), SNMP: p.GetSnmp(), Interface: p.GetInterface()})
 	}
 	for _, s := range in.GetManualVectors() {
-		out.ManualVectors = append(out.ManualVectors, attack.Vector(s)) // which there are is for policy to say
+		// Policy validates the vector names.
+		out.ManualVectors = append(out.ManualVectors, attack.Vector(s))
 	}
 	for _, s := range in.GetSelfService() {
-		out.SelfService = append(out.SelfService, inventory.SelfService(s)) // the same
+		// Policy validates these values.
+		out.SelfService = append(out.SelfService, inventory.SelfService(s))
 	}
 	out.Official = v.networks("official", in.GetOfficial())
 	out.Services = v.services(in.GetServices())
@@ -191,16 +194,18 @@ func routerFrom(v *Violations, in *pb.Router) *inventory.Router {
 		DiscardIPv6:    v.nextHop("discard_ipv6", in.GetDiscardIpv6()),
 	}
 	switch s := in.GetCarries(); s {
-	case "", wanted.FlowSpec.String(): // the default, as if it were left out
+	case "", wanted.FlowSpec.String(): // FlowSpec is the default, and is stored as the zero value.
 	case wanted.RTBH.String():
 		out.Carries = wanted.RTBH
 	case wanted.Upstream.String():
 		out.Carries = wanted.Upstream
-		out.Group = cmp.Or(out.Group, out.Name) // it has none, and policy refuses another one
+		// An upstream session forms its own group. Policy rejects any other group name.
+		out.Group = cmp.Or(out.Group, out.Name)
 	default:
 		v.Add("carries", Quote(s)+" is not what a session can carry", "write flowspec, rtbh or upstream")
 	}
-	// A zone or a mapped address parses, and policy has a sentence for each.
+	// Addresses with a zone and IPv4-mapped addresses are accepted here. Policy rejects them with
+	// specific messages.
 	if a, err := netip.ParseAddr(in.GetAddress()); err == nil {
 		out.Address = a
 	} else if in.GetAddress() != "" {
@@ -229,7 +234,8 @@ func routerFrom(v *Violations, in *pb.Router) *inventory.Router {
 	return out
 }
 
-// nextHop reads an address that may be missing. What it may be is for policy to say.
+// parseNextHop parses an optional discard next hop. Policy later checks whether the address is
+// allowed.
 func (v *Violations) nextHop(field, s string) netip.Addr {
 	if s == "" {
 		return netip.Addr{}
@@ -280,6 +286,7 @@ func safeguardsFrom(v *Violations, in *pb.Safeguards) *inventory.Safeguards {
 	return &out
 }
 
+// toUint8 converts n. If n exceeds 255, it adds a violation that suggests example and returns 0.
 func (v *Violations) octet(field string, n uint32, what string) uint8 {
 	if n > math.MaxUint8 {
 		v.Add(field, fmt.Sprintf("%d is too great", n), "write "+what)
@@ -288,7 +295,7 @@ func (v *Violations) octet(field string, n uint32, what string) uint8 {
 	return uint8(n)
 }
 
-// DocumentProto is a document in the API's form.
+// DocumentProto converts a document to its API form.
 func DocumentProto(d inventory.Document) *pb.Document {
 	switch x := d.(type) {
 	case *inventory.Customer:
@@ -353,7 +360,7 @@ func customerProto(x *inventory.Customer) *pb.Customer {
 func LinkProto(l inventory.Link) *pb.Link {
 	state := string(l.State)
 	if l.State == inventory.LinkUnstated {
-		state = "" // the default, as it was left out
+		state = "" // The default state is omitted from the API form.
 	}
 	return &pb.Link{Prefix: l.Prefix.String(), Pe: l.PE, Interface: l.Interface, Block: l.Block, State: state}
 }
@@ -388,7 +395,7 @@ func routerProto(x *inventory.Router) *pb.Router {
 	return out
 }
 
-// FamilyWord is the name of an address family in the API.
+// FamilyName returns the API name of an address family: "ipv4" or "ipv6".
 func FamilyWord(f flowspec.Family) string {
 	if f == flowspec.IPv6 {
 		return "ipv6"
@@ -463,10 +470,10 @@ func PlanProto(p *decide.ApplyPlan) *pb.Plan {
 	}
 }
 
-// DocumentKinds are the kinds, in the order in which they are listed.
+// DocumentKinds returns all document kinds, in the order in which documents are listed.
 func DocumentKinds() []inventory.DocumentKind {
 	return []inventory.DocumentKind{inventory.KindSafeguards, inventory.KindProtectedBlock, inventory.KindCustomer, inventory.KindRouter, inventory.KindUpstream, inventory.KindScrubber, inventory.KindPolicy, inventory.KindDetector, inventory.KindProfile}
 }
 
-// KindNames are the kinds for a sentence.
+// KindNames lists the document kinds for use in error messages.
 const KindNames = "Customer, ProtectedBlock, Router, Profile, Upstream, Scrubber, Policy, Safeguards or Detector"

@@ -16,7 +16,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ExceptionLifetime reads how long a withdrawal's exception holds; 0 if it asks for none.
+// ExceptionLifetime returns the lifetime of the exception that a withdrawal requests, or 0 if it
+// requests none.
 func (v *Violations) ExceptionLifetime(in *pb.WithdrawRequest) time.Duration {
 	lifetime := v.Duration("legitimate_for", in.GetLegitimateFor(), false)
 	if in.GetLegitimate() {
@@ -50,7 +51,8 @@ func ExceptionProto(x *policy.Exception) *pb.Exception {
 	return out
 }
 
-// AddExceptionRequest reads a planned exception. Each sender becomes the source of one match.
+// AddExceptionRequest converts a request for a planned exception. Each of its sources becomes the
+// source prefix of one match.
 func AddExceptionRequest(v *Violations, in *pb.AddExceptionRequest) *decide.AddExceptionRequest {
 	out := &decide.AddExceptionRequest{
 		Targets:  v.Prefixes("targets", in.GetTargets()),
@@ -84,7 +86,8 @@ func AddExceptionRequest(v *Violations, in *pb.AddExceptionRequest) *decide.AddE
 	return out
 }
 
-// RemoveExceptionRequest reads the ID of an exception, such as M17 or E204.
+// RemoveExceptionRequest returns the request to remove the exception with the given ID, such as M17
+// or E204.
 func RemoveExceptionRequest(v *Violations, id string) *decide.RemoveExceptionRequest {
 	if letter, number, err := spelling.ID(id, "ME"); err == nil && letter == 'E' {
 		return &decide.RemoveExceptionRequest{Number: number}
@@ -92,7 +95,8 @@ func RemoveExceptionRequest(v *Violations, id string) *decide.RemoveExceptionReq
 	return &decide.RemoveExceptionRequest{ID: v.MitigationID("id", id)}
 }
 
-// Time reads an optional time; unset is zero.
+// Time converts an optional timestamp. It returns the zero time if t is nil, and adds a violation
+// if t is invalid.
 func (v *Violations) Time(field string, t *timestamppb.Timestamp) time.Time {
 	if t == nil {
 		return time.Time{}

@@ -14,7 +14,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// policyAction reads what a policy does: an action, or else a ladder. With both it is for policy to say so.
+// parsePolicyAction converts the action of a policy. The action may be omitted if the policy has
+// escalation steps or requires a proposal. Policy later rejects a document with both an action and
+// steps.
 func (v *Violations) policyAction(in *pb.Policy) attack.Action {
 	statedElsewhere := len(in.GetLadder()) > 0 || in.GetRequire() == string(inventory.RequireProposal)
 	if in.GetAction() == nil && statedElsewhere {
@@ -23,7 +25,7 @@ func (v *Violations) policyAction(in *pb.Policy) attack.Action {
 	return v.action(in.GetAction())
 }
 
-// ladder reads the steps of a policy.
+// parseSteps converts the escalation steps (the ladder) of a policy.
 func (v *Violations) ladder(in []*pb.Step) []inventory.Step {
 	if v.tooMany("ladder", len(in), inventory.MaxSteps) {
 		return nil
@@ -38,7 +40,7 @@ func (v *Violations) ladder(in []*pb.Step) []inventory.Step {
 	return out
 }
 
-// pause reads a duration that may be missing or zero.
+// durationOrZero is like Duration for an optional field, but also accepts an explicit zero.
 func (v *Violations) pause(field string, d *durationpb.Duration) time.Duration {
 	if d == nil || d.CheckValid() == nil && d.AsDuration() == 0 {
 		return 0
@@ -46,7 +48,8 @@ func (v *Violations) pause(field string, d *durationpb.Duration) time.Duration {
 	return v.Duration(field, d, false)
 }
 
-// relax reads how a mitigation relaxes; never is the default, as if nothing was written.
+// parseRelax converts a policy's relax setting. "never" is the default, and is stored like an
+// omitted value.
 func relax(s string) inventory.Relax {
 	if s == "never" {
 		return inventory.RelaxNever
@@ -66,7 +69,7 @@ func laddersProto(in []inventory.Step) []*pb.Step {
 	return out
 }
 
-// life fills in where m stands in its life, and how it came there.
+// setLifecycleFields sets the escalation state, the timers and the event history of m in out.
 func life(out *pb.Mitigation, s *policy.State, m *policy.Mitigation) {
 	out.Ladder = laddersProto(m.Ladder)
 	if len(m.Ladder) > 0 {
@@ -92,7 +95,8 @@ func life(out *pb.Mitigation, s *policy.State, m *policy.Mitigation) {
 	out.History = history(m)
 }
 
-// history tells the story of m from its start to its end.
+// historyProto returns the events of m in chronological order, including its start and, if it has
+// ended, its end.
 func history(m *policy.Mitigation) []*pb.Event {
 	out := []*pb.Event{{
 		At: TimeProto(m.Created), What: beginning(m), By: string(m.By), Code: string(m.Reason.Code), Text: begun(m),
@@ -112,7 +116,8 @@ func history(m *policy.Mitigation) []*pb.Event {
 	return out
 }
 
-// beginning is what the first event of a mitigation is: it was started, or asked for.
+// firstEventKind returns the kind of a mitigation's first event: "requested" if it initially
+// awaited approval, and "started" otherwise.
 func beginning(m *policy.Mitigation) string {
 	if len(m.History) > 0 && m.History[0].What == policy.EventAsked && m.History[0].At.Equal(m.Created) {
 		return "requested"
@@ -120,7 +125,8 @@ func beginning(m *policy.Mitigation) string {
 	return "started"
 }
 
-// mode reads a mode; auto is the default, as if nothing was written. What else it may be is for policy to say.
+// parseMode converts the mode of a policy or step. "auto" is the default, and is stored like an
+// omitted value. Policy validates other values.
 func mode(s string) inventory.Mode {
 	if s == modeAuto {
 		return inventory.ModeAuto
@@ -128,15 +134,17 @@ func mode(s string) inventory.Mode {
 	return inventory.Mode(s)
 }
 
-// begun is how a mitigation began, in one line.
+// firstEventText returns a one-line description of a mitigation's initial action and its reason.
 func begun(m *policy.Mitigation) string {
 	action := m.Action
 	if len(m.Ladder) > 0 {
 		action = m.Ladder[0].Action
-	} else if m.Diversion.Scrubber != "" { // it may have fallen back since
+	} else if m.Diversion.Scrubber != "" {
+		// The mitigation may have fallen back to another action since it started.
 		action = attack.Scrub(m.Diversion.Scrubber)
 	}
-	text := action.String() // not the lifetime: it may have been extended since
+	// The lifetime is omitted, because it may have been extended since the start.
+	text := action.String()
 	if len(m.Ladder) > 0 {
 		text = fmt.Sprintf("step 1 of %d, %s", len(m.Ladder), text)
 	}

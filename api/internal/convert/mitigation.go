@@ -23,7 +23,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// StartRequest reads an operator's order. Which values it may have is for policy to say.
+// StartRequest converts an operator's request to start a mitigation. It adds parse errors and the
+// violations that decide.CheckStart finds to v.
 func StartRequest(v *Violations, in *pb.StartRequest) *decide.StartRequest {
 	out := &decide.StartRequest{
 		Targets:    v.Prefixes("targets", in.GetTargets()),
@@ -47,19 +48,21 @@ func StartRequest(v *Violations, in *pb.StartRequest) *decide.StartRequest {
 			out.Others = append(out.Others, v.match("match", text, family))
 		}
 	}
-	if out.Vector == "" || proto.Size(in.GetAction()) > 0 { // else the policy says it
+	if out.Vector == "" || proto.Size(in.GetAction()) > 0 {
+		// A request for a vector may omit the action, which then comes from the policy.
 		out.Action = v.action(in.GetAction())
 	}
 	v.judged(decide.CheckStart(out))
 	return out
 }
 
-// PreparedProto writes the request for prepared rules.
+// PreparedProto returns the StartRequest that would start prepared rules.
 func PreparedProto(targets []netip.Prefix, match string, action attack.Action) *pb.StartRequest {
 	return &pb.StartRequest{Targets: PrefixText(targets), Match: match, Action: actionProto(action)}
 }
 
-// ChangeRequest reads what a mitigation is to become. Policy judges it together with what the mitigation is.
+// ChangeRequest converts a request to change a mitigation. Policy later validates it against the
+// existing mitigation.
 func ChangeRequest(v *Violations, st *policy.State, in *pb.ChangeRequest) *decide.ChangeRequest {
 	out := &decide.ChangeRequest{
 		ID:         v.MitigationID("id", in.GetId()),
@@ -81,11 +84,12 @@ func ChangeRequest(v *Violations, st *policy.State, in *pb.ChangeRequest) *decid
 	return out
 }
 
-// vectorWord begins a match that names a vector. It stands in the text, so that a node of a version that does not know it refuses the
-// request, and does not take every packet.
+// vectorKeyword starts a match text that names an attack vector. It is part of the text instead of
+// a separate field, so that an older node rejects the request instead of matching every packet.
 const vectorWord = "vector"
 
-// whichPackets reads which packets an order is about: those of a vector, or of a match alone.
+// parseVectorAndMatch parses the match text of an operator request, which may start with "vector
+// NAME". The conditions are parsed only if family is known.
 func (v *Violations) whichPackets(match string, family flowspec.Family) (vector attack.Vector, m flowspec.Match) {
 	if words := strings.Fields(match); len(words) > 0 && words[0] == vectorWord {
 		if len(words) == 1 {
@@ -100,7 +104,8 @@ func (v *Violations) whichPackets(match string, family flowspec.Family) (vector 
 	return vector, m
 }
 
-// match reads the text of a match, which need not say its family: it is that of the targets.
+// parseMatch parses a match expression. If the text does not state an address family, the given
+// family of the targets applies.
 func (v *Violations) match(field, s string, family flowspec.Family) flowspec.Match {
 	s = strings.TrimSpace(s)
 	if s == "" {
@@ -121,12 +126,13 @@ func (v *Violations) match(field, s string, family flowspec.Family) flowspec.Mat
 		}
 		v.Add(field, problem, fix)
 	}
-	// A source of /0 restricts nothing, so the safeguards must judge the rule like one without a source.
+	// A source prefix of /0 restricts nothing, so the safeguards must treat the rule like one
+	// without a source.
 	m.Components = slices.DeleteFunc(m.Components, func(c flowspec.Component) bool { return c.Type == flowspec.SourcePrefix && c.Prefix.Bits() == 0 })
 	return m
 }
 
-// PrefixText and durationProto are the usual forms.
+// PrefixText returns the text form of each prefix in list.
 func PrefixText(list []netip.Prefix) []string {
 	out := make([]string, len(list))
 	for i, p := range list {
@@ -138,7 +144,7 @@ func PrefixText(list []netip.Prefix) []string {
 // DurationProto converts a duration.
 func DurationProto(d time.Duration) *durationpb.Duration { return durationpb.New(d) }
 
-// TimeProto converts a time; the zero time is nil.
+// TimeProto converts a time. It returns nil for the zero time.
 func TimeProto(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
@@ -151,7 +157,8 @@ func ExemptionProto(e space.Exemption) *pb.Exemption {
 	return &pb.Exemption{Prefix: e.Prefix.String(), Kind: string(e.Kind), Name: e.Name}
 }
 
-// MitigationProto is m with what follows for the routers of s.
+// MitigationProto converts m. It uses s to add the receiving routers, the total rate limit, and the
+// rules that other mitigations override.
 func MitigationProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 	out := &pb.Mitigation{
 		Id:          FormatID(m.ID),
@@ -198,7 +205,8 @@ func MitigationProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 	for _, c := range m.Causes {
 		out.Causes = append(out.Causes, &pb.Cause{Source: c.Source, AttackId: c.AttackID, Since: TimeProto(c.Since)})
 	}
-	if m.Announced() || m.Phase == policy.Pending { // those that would hear it
+	if m.Announced() || m.Phase == policy.Pending {
+		// For a pending mitigation, list the routers that would receive it.
 		out.Routers = s.Receivers(m)
 	}
 	routers, clients := s.Enforcing(out.GetRouters())
@@ -213,8 +221,9 @@ func MitigationProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 	return out
 }
 
-// overriding is the mitigation whose action is announced instead of that of m for the rule's key; 0: none, or the action
-// is the same.
+// overridingMitigation returns the ID of the mitigation that overrides rule r of m, either by
+// covering it or by having different actions announced for the same key. It returns 0 if there is
+// none.
 func overriding(s *policy.State, m *policy.Mitigation, r *flowspec.Rule) policy.MitigationID {
 	for _, o := range m.Overlaps {
 		if o.Kind == policy.OverlapCovered && m.Announced() && o.Rule.Equal(*r) {
@@ -231,7 +240,8 @@ func overriding(s *policy.State, m *policy.Mitigation, r *flowspec.Rule) policy.
 	return route.Owners[0]
 }
 
-// rates says what the rate comes to: for one rule, and for all rules on so many routers together.
+// setRateFields sets the highest rate limit of any rule of m in out, and the sum of all rate limits
+// across the given number of routers.
 func rates(out *pb.Mitigation, m *policy.Mitigation, routers int) {
 	var sum, most float64
 	for _, r := range m.Rules {
@@ -253,7 +263,8 @@ func rates(out *pb.Mitigation, m *policy.Mitigation, routers int) {
 	}
 }
 
-// Hearing are the routers that hear routes of a kind and family that are for these groups (empty: all).
+// ReceivingRouters returns the routers that receive routes of kind k and family f for the given
+// router groups. An empty list of groups selects all groups.
 func Hearing(s *policy.State, k wanted.Kind, groups []string, f flowspec.Family) []*inventory.Router {
 	var out []*inventory.Router
 	for r := range s.Routers() {
@@ -275,7 +286,7 @@ func originText(o policy.Origin) string {
 	}
 }
 
-// PhaseText is the name of a phase in the API.
+// PhaseText returns the API name of a mitigation phase.
 func PhaseText(p policy.Phase) string {
 	switch p {
 	case policy.Active:

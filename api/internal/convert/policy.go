@@ -10,7 +10,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// modeAuto is the word for the mode that a policy has if it says nothing.
+// modeAuto is the API name of a policy's default mode.
 const modeAuto = "auto"
 
 func policyFrom(v *Violations, in *pb.Policy) *inventory.Policy {
@@ -52,7 +52,8 @@ func policyFrom(v *Violations, in *pb.Policy) *inventory.Policy {
 	return out
 }
 
-// threshold reads a rate of bits that may be missing, which asks for nothing.
+// parseOptionalBitRate parses a rate in bits or bytes per second, and adds a violation for a packet
+// rate. It returns 0 if s is empty.
 func (v *Violations) threshold(field, s string) flowspec.BytesPerSecond {
 	if s == "" {
 		return 0
@@ -64,7 +65,8 @@ func (v *Violations) threshold(field, s string) flowspec.BytesPerSecond {
 	return r
 }
 
-// packets is threshold for packets per second.
+// parseOptionalPacketRate parses a rate in packets per second, and adds a violation for any other
+// unit. It returns 0 if s is empty.
 func (v *Violations) packets(field, s string) flowspec.PacketsPerSecond {
 	if s == "" {
 		return 0

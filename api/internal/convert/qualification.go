@@ -13,15 +13,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxTestRuleText is several times the text of the longest rule that a qualification announces.
+// maxTestRuleText is the maximum length in bytes of a test rule. It is several times the length of
+// the longest rule that a qualification announces.
 const maxTestRuleText = 1024
 
-// TestRulesRequest reads the test rules of a qualification.
+// TestRulesRequest converts a request to set the test rules of a router qualification.
 func TestRulesRequest(v *Violations, in *pb.SetTestRulesRequest) *decide.TestRulesRequest {
 	return &decide.TestRulesRequest{Router: in.GetRouter(), Run: in.GetRun(), Start: in.GetStart(), Rules: v.testRules("rules", in.GetRules())}
 }
 
-// FinishQualificationRequest reads the results of a qualification.
+// FinishQualificationRequest converts a request with the results of a router qualification.
 func FinishQualificationRequest(v *Violations, in *pb.FinishQualificationRequest) *decide.FinishQualificationRequest {
 	out := &decide.FinishQualificationRequest{Router: in.GetRouter(), Run: in.GetRun(), InstallTime: v.pause("install_time", in.GetInstallTime())}
 	if v.tooMany("checks", len(in.GetChecks()), decide.MaxCheckedRules) {
@@ -62,7 +63,8 @@ func (v *Violations) testRules(field string, texts []string) (rules []flowspec.R
 	return rules
 }
 
-// Qualifications returns the qualification of each of the network's routers with a FlowSpec session.
+// Qualifications returns the qualification of each of the network's routers with a FlowSpec
+// session.
 func Qualifications(st *policy.State, now time.Time) (out []*pb.Qualification) {
 	for r := range st.Routers() {
 		if r.Hears(wanted.FlowSpec, nil, flowspec.IPv4) || r.Hears(wanted.FlowSpec, nil, flowspec.IPv6) {
@@ -72,7 +74,8 @@ func Qualifications(st *policy.State, now time.Time) (out []*pb.Qualification) {
 	return out
 }
 
-// QualificationProto says whether and when a router was qualified.
+// QualificationProto returns a router's qualification status, including when it was last qualified
+// and whether a run is in progress.
 func QualificationProto(st *policy.State, r *inventory.Router, now time.Time) *pb.Qualification {
 	status := st.QualificationStatus(r)
 	out := &pb.Qualification{

@@ -6,17 +6,18 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// consentAuto is the word for the consent that a customer has given who says nothing.
+// consentAuto is the API name of a customer's default consent to mitigation.
 const consentAuto = "auto"
 
 func consent(s string) inventory.Consent {
 	if s == consentAuto {
 		return inventory.ConsentAuto
 	}
-	return inventory.Consent(s) // what it may be is for policy to say
+	return inventory.Consent(s) // Policy validates the value.
 }
 
-// bounds reads what the safeguards bound by action, by share and by time, into what holds without it.
+// parseSafeguardLimits copies the per-action limits, shares, rate limits and quarantine thresholds
+// from in to out, which must already hold the defaults.
 func (v *Violations) bounds(out *inventory.Safeguards, in *pb.Safeguards) {
 	out.Widest = inventory.WidestByAction{
 		Discard:  v.widths("widest.discard", in.GetWidest().GetDiscard()),
@@ -56,7 +57,8 @@ func (v *Violations) bounds(out *inventory.Safeguards, in *pb.Safeguards) {
 		}
 	}
 	if in.MaxStartsPerMinutePerSource == nil && out.MaxStartsPerMinute > 0 {
-		// Who lowers the one and is silent about the other does not mean that one detector may do more than all.
+		// If only the overall limit is set, cap the default per-detector limit at half of it, so
+		// that one detector's limit cannot exceed the overall limit.
 		out.MaxStartsPerMinutePerSource = min(out.MaxStartsPerMinutePerSource, max(1, out.MaxStartsPerMinute/2))
 	}
 	if q.GetDuration() != nil {
@@ -71,7 +73,7 @@ func (v *Violations) widths(field string, in *pb.Widths) inventory.Widths {
 	}
 }
 
-// boundsProto is the way back of bounds.
+// setSafeguardLimits copies the limits of x to out. It is the inverse of parseSafeguardLimits.
 func boundsProto(out *pb.Safeguards, x *inventory.Safeguards) {
 	w := &x.Widest
 	out.Widest = &pb.WidestByAction{
@@ -102,7 +104,7 @@ func widthsProto(w inventory.Widths) *pb.Widths {
 	return &pb.Widths{Ipv4: uint32(w.IPv4), Ipv6: uint32(w.IPv6)}
 }
 
-// FreezeProto is the freeze of s; nil if there is none.
+// FreezeProto converts the freeze in s. It returns nil if the cluster is not frozen.
 func FreezeProto(s *policy.State) *pb.Freeze {
 	f, frozen := s.Frozen()
 	if !frozen {

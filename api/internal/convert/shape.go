@@ -13,10 +13,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The protocols that a service may be named by.
+// The protocols that are shown by name instead of by number.
 const tcp, udp = "tcp", "udp"
 
-// services reads the services of a customer.
+// parseServices converts the services of a customer.
 func (v *Violations) services(in []*pb.Service) []attack.Service {
 	var out []attack.Service
 	for i, s := range in {
@@ -31,7 +31,7 @@ func (v *Violations) services(in []*pb.Service) []attack.Service {
 	return out
 }
 
-// protocol reads a protocol by its name or its number.
+// parseProtocol parses a required IP protocol name or number.
 func (v *Violations) protocol(field, s string) uint8 {
 	if s == "" {
 		v.Add(field, "it is missing", "write tcp, udp or an IP protocol number from 0 to 255")
@@ -50,7 +50,7 @@ func (v *Violations) portList(field string, list []string) []flowspec.Range {
 	return out
 }
 
-// ports reads a port or a range of ports.
+// parsePortRange parses a single port or a range of ports.
 func (v *Violations) ports(field, s string) flowspec.Range {
 	low, high, err := spelling.Ports(s)
 	if !v.Read(field, err) {
@@ -85,7 +85,7 @@ func portTexts(list []flowspec.Range) []string {
 	return out
 }
 
-// ServicesText names services in a sentence.
+// ServicesText returns a comma-separated list of services for use in messages.
 func ServicesText(list []attack.Service) string {
 	var words []string
 	for _, s := range list {
@@ -107,7 +107,8 @@ func detectorProto(x *inventory.Detector) *pb.Detector {
 	return &pb.Detector{Name: x.Name, Trust: &trust, Note: x.Note, Detection: detectionProto(&x.Detection)}
 }
 
-// shapeOf says what the rules leave alone, and how sure the detectors are.
+// setCollateralFields sets the exempted services, the detectors' confidence, and the mitigated
+// addresses that were not reported as targets in out.
 func shapeOf(out *pb.Mitigation, m *policy.Mitigation) {
 	for _, s := range m.Services {
 		out.Spared = append(out.Spared, s.Text())
@@ -119,7 +120,8 @@ func shapeOf(out *pb.Mitigation, m *policy.Mitigation) {
 	}
 }
 
-// aggregate reads when a policy aggregates; what is left out keeps its default, and nothing at all says nothing.
+// parseAggregate converts a policy's settings for aggregating targets. Omitted fields get their
+// defaults, and a nil message yields the zero value.
 func (v *Violations) aggregate(in *pb.Aggregate) inventory.Aggregate {
 	if in == nil {
 		return inventory.Aggregate{}

@@ -15,14 +15,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Signal reads a signal of the source. It refuses what an attack.Signal cannot hold; which values it may have is for policy to say. With
-// violations the signal means nothing.
+// Signal converts a signal from the detector named source. It adds violations for values that an
+// attack.Signal cannot represent, and for those that decide.CheckSignal rejects. The result is
+// meaningless if there are violations.
 func (v *Violations) Signal(source string, in *pb.Signal) attack.Signal {
 	out := attack.Signal{
-		Source:           source,
-		AttackID:         in.GetAttackId(),
-		Seq:              in.GetSeq(),
-		Kind:             attack.SignalKind(min(uint32(in.GetKind()), math.MaxUint8)), // the numbers are the same
+		Source:   source,
+		AttackID: in.GetAttackId(),
+		Seq:      in.GetSeq(),
+		// The two enums use the same numbers.
+		Kind:             attack.SignalKind(min(uint32(in.GetKind()), math.MaxUint8)),
 		Targets:          v.Prefixes("targets", in.GetTargets()),
 		Vector:           attack.Vector(in.GetVector()),
 		SourcePorts:      ranges(in.GetSourcePorts()),
@@ -74,7 +76,8 @@ func (v *Violations) Signal(source string, in *pb.Signal) attack.Signal {
 	return out
 }
 
-// proposal reads a proposal, which may be missing. One match beyond the limit is enough for policy to refuse it.
+// parseProposal converts an optional proposal. It keeps at most one match and one share beyond
+// their limits, which is enough for policy to reject the proposal.
 func (v *Violations) proposal(in *pb.Proposal, family flowspec.Family) *attack.Proposal {
 	if in == nil {
 		return nil
@@ -89,7 +92,8 @@ func (v *Violations) proposal(in *pb.Proposal, family flowspec.Family) *attack.P
 		MayBeLegitimate:    in.GetMayBeLegitimate(),
 	}
 	for _, share := range in.GetShares()[:min(len(in.GetShares()), attack.MaxLimitShares+1)] {
-		prefix, _ := netip.ParsePrefix(share.GetPrefix()) // policy refuses the zero prefix
+		// Policy rejects the zero prefix that results from an error.
+		prefix, _ := netip.ParsePrefix(share.GetPrefix())
 		out.Shares = append(out.Shares, attack.LimitShare{Prefix: prefix.Masked(), Share: share.GetShare()})
 	}
 	for i, text := range in.GetMatches()[:min(len(in.GetMatches()), attack.MaxProposed+1)] {
@@ -98,7 +102,7 @@ func (v *Violations) proposal(in *pb.Proposal, family flowspec.Family) *attack.P
 	return out
 }
 
-// ranges reads ranges; a high end of 0 stands for that of one number.
+// rangesFrom converts ranges. A range whose high end is 0 contains only its low value.
 func ranges(list []*pb.Range) []flowspec.Range {
 	var out []flowspec.Range
 	for _, r := range list {

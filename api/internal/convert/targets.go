@@ -14,18 +14,20 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// A page of targets ends at whichever comes first. Both are far below the largest gRPC message.
+// A page of targets ends when it reaches either of these limits. Both keep it far below the maximum
+// gRPC message size.
 const (
 	targetsPerPage    = 10_000
 	targetBytesOfPage = 1 << 20
 )
 
-// exceptionLead is how long before its start collectors get an exception. It covers their polling interval, and is no longer because
-// older collectors apply an exception at once.
+// exceptionLead is how long before its start an exception is sent to collectors. It covers their
+// polling interval, and is kept short because older collectors apply an exception immediately.
 const exceptionLead = time.Minute
 
-// Targets returns a page of what the detector named source needs to know: the customers' prefixes and capacities, and on the
-// first page the routers' limits and the protected space. Detectors see nothing else of the inventory.
+// Targets returns one page of the inventory data for the detector named source: the customers'
+// prefixes, capacities, detection settings and exceptions. The first page also has the routers'
+// limits and the protected space. Detectors see no other part of the inventory.
 func Targets(st *policy.State, source, pageToken string) *pb.ListTargetsResponse {
 	out := &pb.ListTargetsResponse{
 		UnsupportedIpv4: componentNumbers(st.UnsupportedComponents(flowspec.IPv4)),
@@ -104,7 +106,9 @@ func targetProto(c *inventory.Customer, mode inventory.DetectionMode) *pb.Detect
 	return out
 }
 
-// protectedSpace returns the prefixes of the network's own protected blocks, and the other protected prefixes but for links.
+// protectedSpace returns the prefixes of the protected blocks that hold the network's
+// infrastructure, and those of the other blocks and the built-in protected space. Individual
+// customer links are not included.
 func protectedSpace(st *policy.State) (infrastructure, others []string) {
 	for doc := range st.Documents(inventory.KindProtectedBlock) {
 		block, ok := doc.(*inventory.ProtectedBlock)
@@ -130,7 +134,7 @@ func routerLimitsProto(st *policy.State, in decide.RouterLimits) *pb.RouterLimit
 		Ipv6:            in.Router.Speaks(flowspec.IPv6),
 	}
 	if document := ProfileRestrictions(st, in.Router.Profile); document != nil {
-		out.Profile = document.GetBase() // which is all that an older collector knows
+		out.Profile = document.GetBase() // Older collectors know only the built-in base profiles.
 		out.Restrictions = document
 	}
 	if in.Rules != decide.NoLimit {

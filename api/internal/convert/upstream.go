@@ -11,7 +11,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The words for what an upstream does if its document says nothing.
+// The API names of an upstream's default effect and default RPKI handling.
 const effectFull, rpkiExempt = "full", "exempt"
 
 func upstreamFrom(v *Violations, in *pb.Upstream) *inventory.Upstream {
@@ -44,7 +44,7 @@ func upstreamFrom(v *Violations, in *pb.Upstream) *inventory.Upstream {
 			Name: k.GetName(), Tag: communityText(k.GetTag()), Communities: communityTexts(k.GetCommunities()),
 			SourcePorts: v.portList(at+".source_ports", k.GetSourcePorts()), DestinationPorts: v.portList(at+".destination_ports", k.GetDestinationPorts()),
 		}
-		if k.GetProtocol() != "" { // else policy says that it is missing
+		if k.GetProtocol() != "" { // Policy reports a missing protocol.
 			one.Protocol = v.protocol(at+".protocol", k.GetProtocol())
 		}
 		out.Classes = append(out.Classes, one)
@@ -52,7 +52,7 @@ func upstreamFrom(v *Violations, in *pb.Upstream) *inventory.Upstream {
 	return out
 }
 
-// capacity reads what a link carries; what has no unit is bits per second.
+// parseCapacity parses an optional capacity. A number without a unit is in bits per second.
 func (v *Violations) capacity(field, s string) flowspec.BytesPerSecond {
 	if s == "" {
 		return 0
@@ -62,7 +62,8 @@ func (v *Violations) capacity(field, s string) flowspec.BytesPerSecond {
 	return flowspec.BytesPerSecond(bits / 8)
 }
 
-// agentText is where a router answers SNMP, in the one way in which it is stored. What is none stays as it is, for policy to say so.
+// canonicalSNMPAgent returns the address of an SNMP agent in its canonical form, which omits the
+// default port. It returns invalid input unchanged, so that policy can report it.
 func agentText(s string) string {
 	at, err := inventory.ParseAgent(s)
 	switch {
@@ -74,7 +75,8 @@ func agentText(s string) string {
 	return at.String()
 }
 
-// communityText is a community in the one way in which it is stored. What is none stays as it is, for policy to say so.
+// canonicalCommunity returns a BGP community in its canonical form. It returns invalid input
+// unchanged, so that policy can report it.
 func communityText(s string) string {
 	if c, err := community.Parse(s); err == nil {
 		return c.String()

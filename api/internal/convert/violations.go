@@ -1,5 +1,9 @@
-// Package convert translates between the messages of proto/tidegate/v1 and the types of package policy, and collects what is malformed
-// in a request. Package api is its only caller.
+// Package convert translates between the API messages of proto/tidegate/v1 and the types of package
+// policy and its subpackages. Conversions from the API record malformed fields in a [Violations],
+// so that one response can report all of them. Most conversions to the API are named after their
+// result and end in Proto.
+//
+// Package api and its offline evaluator, api/offline, use this package.
 package convert
 
 import (
@@ -24,20 +28,26 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Violations collects what is malformed in one request, document or signal, field by field.
+// Violations collects the validation errors of one request, document or signal. Its methods parse
+// or check one field each, and add a violation if the field is invalid.
 type Violations struct {
-	document string // "Customer/uni-a"; empty for a request
-	Prefix   string // put before every field, e.g. "start."
-	List     []reason.Violation
+	// document names the document being converted, such as "Customer/uni-a". It is empty for a
+	// request.
+	document string
+	// Prefix is prepended to every field name, for example "start.".
+	Prefix string
+	List   []reason.Violation
 }
 
-// maxNoted is how many violations of one request are noted: somebody who sends a million has use for none.
+// maxViolations limits the violations collected for one request. A longer list would be of no use
+// to the client.
 const maxNoted = 10_000
 
-// full reports whether no more are noted, and there is no use in looking for them.
+// isFull reports whether maxViolations has been reached, so that further validation can be skipped.
 func (v *Violations) full() bool { return len(v.List) >= maxNoted }
 
-// Add notes a violation. Problem says what is wrong, fix how to mend it; neither repeats the field.
+// Add records a violation of field, unless the list is full. The problem describes the error and
+// fix suggests a remedy; neither should repeat the field name.
 func (v *Violations) Add(field, problem, fix string) {
 	if v.full() {
 		return
@@ -45,7 +55,8 @@ func (v *Violations) Add(field, problem, fix string) {
 	v.List = append(v.List, reason.Violation{Document: v.document, Field: v.Prefix + field, Problem: problem, Fix: fix})
 }
 
-// judged adds what policy says of what was read. What could not be read, or a part of it, has no value to judge.
+// addPolicyViolations adds the violations that policy validation found in the converted values. It
+// skips fields that failed to parse, wholly or in part, because their values are meaningless.
 func (v *Violations) judged(list []reason.Violation) {
 	if len(list) == 0 {
 		return
@@ -67,7 +78,7 @@ func (v *Violations) judged(list []reason.Violation) {
 	}
 }
 
-// Err returns the violations as an error, if there are any.
+// Err returns the violations as a *MalformedError, or nil if there are none.
 func (v *Violations) Err() error {
 	if len(v.List) == 0 {
 		return nil
@@ -77,10 +88,10 @@ func (v *Violations) Err() error {
 
 func item(field string, i int) string { return field + "[" + strconv.Itoa(i) + "]" }
 
-// Quote quotes what a caller wrote, shortened.
+// Quote returns a caller's input in double quotes for an error message, shortened if it is long.
 func Quote(s string) string { return strconv.Quote(spelling.Short(s)) }
 
-// Read notes what a reader of values says, and reports whether there was nothing wrong.
+// Read records a parse error as a violation of field. It reports whether err is nil.
 func (v *Violations) Read(field string, err error) bool {
 	if err == nil {
 		return true
@@ -93,7 +104,8 @@ func (v *Violations) Read(field string, err error) bool {
 	return false
 }
 
-// network reads a prefix with its length. The zero prefix means that a violation was noted.
+// parseCIDR parses a prefix that must have an explicit length. If s is invalid, it adds a violation
+// and returns the zero prefix.
 func (v *Violations) network(field, s string) netip.Prefix {
 	p, err := spelling.Prefix(s)
 	switch {
@@ -106,7 +118,8 @@ func (v *Violations) network(field, s string) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// Address reads one address. A prefix of full length is one, too. The zero address means that a violation was noted.
+// Address parses a single address, or a prefix of full length. If s is invalid, it adds a violation
+// and returns the zero address.
 func (v *Violations) Address(field, s string) netip.Addr {
 	const example = "write one address such as 203.0.113.5 or 2001:db8::5"
 	p, err := spelling.Prefix(s)
@@ -122,7 +135,7 @@ func (v *Violations) Address(field, s string) netip.Addr {
 	return netip.Addr{}
 }
 
-// networks reads a list of prefixes with their lengths.
+// parseCIDRs applies parseCIDR to each element of list.
 func (v *Violations) networks(field string, list []string) []netip.Prefix {
 	var out []netip.Prefix
 	for i, s := range list {
@@ -134,7 +147,8 @@ func (v *Violations) networks(field string, list []string) []netip.Prefix {
 	return out
 }
 
-// Prefixes reads a list of prefixes and addresses; one that is neither is noted, and is the zero prefix.
+// Prefixes parses a list of prefixes and addresses. An invalid element adds a violation, and yields
+// the zero prefix.
 func (v *Violations) Prefixes(field string, list []string) []netip.Prefix {
 	var out []netip.Prefix
 	for i, s := range list {
@@ -150,7 +164,7 @@ func (v *Violations) Prefixes(field string, list []string) []netip.Prefix {
 	return out
 }
 
-// tooMany notes a list that is longer than it may be, and reports whether it is.
+// rejectIfTooMany adds a violation if the list length n exceeds most, and reports whether it does.
 func (v *Violations) tooMany(field string, n, most int) bool {
 	if n > most {
 		v.Add(field, fmt.Sprintf("the list has %d entries", n), fmt.Sprintf("send at most %d", most))
@@ -158,7 +172,8 @@ func (v *Violations) tooMany(field string, n, most int) bool {
 	return n > most
 }
 
-// Duration reads a duration; unset is 0 and fine unless it is required, and a zero that is written means nothing.
+// Duration converts a duration, and returns 0 if d is nil. It adds a violation if d is invalid,
+// explicitly zero, or missing although it is required.
 func (v *Violations) Duration(field string, d *durationpb.Duration, required bool) time.Duration {
 	const example = "write a duration such as 30m or 2h"
 	if d == nil {
@@ -177,13 +192,14 @@ func (v *Violations) Duration(field string, d *durationpb.Duration, required boo
 	return d.AsDuration()
 }
 
-// cause returns the text of the error that err wraps, or of err itself if it wraps none. The
+// causeText returns the text of the error that err wraps, or of err itself if it wraps none. The
 // parsers of package flowspec wrap the problem in an error that repeats the input.
 func cause(err error) string {
 	return cmp.Or(errors.Unwrap(err), err).Error()
 }
 
-// bare is the text of an error without that of the innermost error that it wraps.
+// textWithoutRootCause returns the text of err without the trailing text of the innermost error
+// that it wraps.
 func bare(err error) string {
 	inner := err
 	for next := errors.Unwrap(inner); next != nil; next = errors.Unwrap(inner) {
@@ -192,7 +208,7 @@ func bare(err error) string {
 	return strings.TrimSuffix(err.Error(), ": "+inner.Error())
 }
 
-// TooLong notes a text of more octets than it may have, and reports whether it does.
+// RejectIfTooLong adds a violation if s is longer than most bytes, and reports whether it is.
 func (v *Violations) TooLong(field, s string, most int) bool {
 	if len(s) > most {
 		v.Add(field, fmt.Sprintf("it has %d bytes", len(s)), fmt.Sprintf("use at most %d", most))
@@ -200,7 +216,8 @@ func (v *Violations) TooLong(field, s string, most int) bool {
 	return len(s) > most
 }
 
-// Text checks a line for people.
+// Text adds a violation unless s is one non-blank line of valid UTF-8 with at most the given number
+// of characters. The argument missing is the remedy to suggest if s is blank.
 func (v *Violations) Text(field, s string, most int, missing string) {
 	switch {
 	case strings.TrimSpace(s) == "":
@@ -214,7 +231,9 @@ func (v *Violations) Text(field, s string, most int, missing string) {
 	}
 }
 
-// matchProblem is why the text of a match was refused, with the column in what the caller wrote, and how to mend it.
+// matchProblem returns the problem and the remedy for an error from flowspec.ParseMatch. It
+// subtracts shift, the length of any text prepended before parsing, so that the column refers to
+// the caller's input.
 func matchProblem(err error, shift int) (problem, fix string) {
 	const example = `write conditions such as "proto udp sport 53", without a destination`
 	var syntax *flowspec.SyntaxError
@@ -231,7 +250,7 @@ func matchProblem(err error, shift int) (problem, fix string) {
 	return problem + bare(syntax.Err), cmp.Or(syntax.Fix, example)
 }
 
-// MitigationID reads an id such as M17.
+// MitigationID parses a required mitigation ID, such as M17.
 func (v *Violations) MitigationID(field, s string) policy.MitigationID {
 	if s == "" {
 		v.Add(field, "it is missing", "write an id as the list shows it, such as M17")
@@ -242,7 +261,7 @@ func (v *Violations) MitigationID(field, s string) policy.MitigationID {
 	return policy.MitigationID(n)
 }
 
-// FormatID formats a mitigation id, such as M17; 0 is empty.
+// FormatID formats a mitigation ID, such as M17. It returns "" for 0.
 func FormatID(id policy.MitigationID) string {
 	if id == 0 {
 		return ""
@@ -250,12 +269,13 @@ func FormatID(id policy.MitigationID) string {
 	return "M" + strconv.FormatUint(uint64(id), 10)
 }
 
-// PageToken notes an invalid page token.
+// AddInvalidPageToken adds a violation for an invalid page_token field.
 func (v *Violations) PageToken() {
 	v.Add("page_token", "it is none that an answer has given", "write the next_page_token of the answer before, or leave it out")
 }
 
-// ApprovalID reads an id such as M17 or A3. One of the two is not zero if it could be read.
+// ApprovalID parses the ID of a mitigation or of an approval request, such as M17 or A3. If s is
+// valid, exactly one of the results is nonzero.
 func (v *Violations) ApprovalID(field, s string) (m policy.MitigationID, o policy.ApprovalID) {
 	letter, n, err := spelling.ID(s, "MA")
 	if !v.Read(field, err) || letter == 'M' {
@@ -264,14 +284,14 @@ func (v *Violations) ApprovalID(field, s string) (m policy.MitigationID, o polic
 	return 0, policy.ApprovalID(n)
 }
 
-// Detector checks the name of a detector.
+// Detector adds a violation if name is not a valid detector name.
 func (v *Violations) Detector(name string) {
 	if err := auth.CheckName(name); err != nil {
 		v.Add("detector", err.Error(), "name a detector as in its certificate")
 	}
 }
 
-// Day reads a calendar day; 0 if there is none.
+// Day parses an optional date such as 2026-12-21. It returns 0 if text is empty.
 func (v *Violations) Day(field, text string) links.Day {
 	if text == "" {
 		return 0
@@ -283,14 +303,15 @@ func (v *Violations) Day(field, text string) links.Day {
 	return d
 }
 
-// Member checks the name of a node.
+// Member adds a violation if name is not a valid node name.
 func (v *Violations) Member(field, name string) {
 	if err := auth.CheckName(name); err != nil {
 		v.Add(field, err.Error(), "name a node as in its certificate")
 	}
 }
 
-// ViolationsProto are violations as they are sent, no more than a response header may hold.
+// ViolationsProto converts the first MaxDetails violations in list. More might not fit into the
+// headers of a response.
 func ViolationsProto(list []reason.Violation) []*pb.FieldViolation {
 	var out []*pb.FieldViolation
 	for _, v := range list[:min(len(list), MaxDetails)] {
@@ -299,10 +320,10 @@ func ViolationsProto(list []reason.Violation) []*pb.FieldViolation {
 	return out
 }
 
-// MalformedError is input that cannot be meant.
+// MalformedError reports the violations of malformed input.
 type MalformedError struct{ Violations []reason.Violation }
 
 func (e *MalformedError) Error() string { return reason.Sentence(e.Violations) }
 
-// MaxDetails is the number of violations in one answer; the rest is counted.
+// MaxDetails is the maximum number of violations that one response lists in detail.
 const MaxDetails = 100
