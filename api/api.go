@@ -61,16 +61,16 @@ import (
 
 // Limits on requests and responses, and their defaults.
 const (
-	MaxMessage    = 8 << 20 // bytes per request message
-	MaxBatch      = 1000    // signals per batch
-	MaxReason     = 1000    // characters in a reason
-	MaxRequestID  = 128     // bytes in a request ID
-	MaxListed     = 10000   // items per list response
-	defaultListed = 1000
+	MaxMessage      = 8 << 20 // bytes per request message
+	MaxBatch        = 1000    // signals per batch
+	MaxReason       = 1000    // characters in a reason
+	MaxRequestID    = 128     // bytes in a request ID
+	MaxListed       = 10000   // items per list response
+	defaultPageSize = 1000
 	// maxResponseSize is the size in bytes of the largest response that tidegate's own clients
 	// accept; see DialOptions.
-	maxReplyMessage  = 64 << 20
-	defaultStatusFor = time.Second
+	maxResponseSize      = 64 << 20
+	defaultStatusTimeout = time.Second
 )
 
 // Decider evaluates signals and operator commands. Report and Write work only on the leader, and
@@ -247,37 +247,37 @@ type Server struct {
 	health  *health.Server
 	metrics *metrics
 	inside  *auth.Inside
-	limiter *limiter
+	limiter *principalLimiter
 
 	// largeRequestSlots holds one slot each for Plan and Apply, by method name. A large request
 	// holds its method's slot while it is processed.
-	turns map[string]chan struct{}
+	largeRequestSlots map[string]chan struct{}
 
-	loads *loadCache[pb.GetLoadResponse]
+	loadCache *loadCache[pb.GetLoadResponse]
 	// customerLoadCache is separate from loadCache so that customers' queries cannot delay those of
 	// staff.
-	customerLoads *loadCache[pb.GetLoadResponse]
-	lines         *loadCache[pb.ListLinesResponse]
+	customerLoadCache *loadCache[pb.GetLoadResponse]
+	lineCache         *loadCache[pb.ListLinesResponse]
 
 	drainOnce sync.Once
 	drained   chan struct{} // closed when all streams must end
 
-	heard    heard
-	hearers  hearers
-	speakers speakers
-	evidence *counters.Store
-	impacts  *impacts
+	lastContact    lastContact
+	receivers      receiverCache
+	speakers       speakerTracker
+	routerCounters *counters.Store
+	impactCache    *impactCache
 	// collateralLimiter limits the flow store queries made for signals, which have a shorter
 	// timeout than previews.
-	starts *analyzer.Limiter
+	collateralLimiter *analyzer.Limiter
 
 	// refusedMatches is true for the mitigations whose length or TCP flag matches a router refused
 	// at the leader's last check; see recordRefusedMatches.
 	refusedMatches atomic.Pointer[map[policy.MitigationID]bool]
 
-	scheduler   *analyzer.Scheduler
-	suggestions *analyzer.Limiter
-	refiner     *analyzer.Refiner // nil if signals are not refined
+	scheduler      *analyzer.Scheduler
+	suggestLimiter *analyzer.Limiter
+	refiner        *analyzer.Refiner // nil if signals are not refined
 }
 
 // New returns a Server that is not running yet. It returns an error if cfg.Cluster is invalid, a
@@ -316,30 +316,30 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg:           cfg.withDefaults(),
-		deps:          deps,
-		log:           deps.Logger,
-		ctrl:          deps.Controller,
-		auth:          auth.Authenticator{Cluster: cfg.Cluster, Rights: auth.Table(), Tokens: book{deps.Controller}, Now: deps.Now, Belongs: deps.Controller.Belongs, Revoked: book{deps.Controller}.revoked},
-		health:        health.NewServer(),
-		loads:         newLoadCache[pb.GetLoadResponse](&deps),
-		customerLoads: newLoadCache[pb.GetLoadResponse](&deps),
-		lines:         newLoadCache[pb.ListLinesResponse](&deps),
-		metrics:       m,
-		limiter:       newLimiter(cfg.Limits, deps.Elapsed),
-		drained:       make(chan struct{}),
-		impacts:       &impacts{limiter: analyzer.NewLimiter(deps.Now, deps.Logger), kept: map[string]keptImpact{}},
-		starts:        analyzer.NewLimiter(deps.Now, deps.Logger),
-		turns: map[string]chan struct{}{
+		cfg:               cfg.withDefaults(),
+		deps:              deps,
+		log:               deps.Logger,
+		ctrl:              deps.Controller,
+		auth:              auth.Authenticator{Cluster: cfg.Cluster, Rights: auth.Table(), Tokens: credentialStore{deps.Controller}, Now: deps.Now, Belongs: deps.Controller.Belongs, Revoked: credentialStore{deps.Controller}.isRevoked},
+		health:            health.NewServer(),
+		loadCache:         newLoadCache[pb.GetLoadResponse](&deps),
+		customerLoadCache: newLoadCache[pb.GetLoadResponse](&deps),
+		lineCache:         newLoadCache[pb.ListLinesResponse](&deps),
+		metrics:           m,
+		limiter:           newPrincipalLimiter(cfg.Limits, deps.Elapsed),
+		drained:           make(chan struct{}),
+		impactCache:       &impactCache{limiter: analyzer.NewLimiter(deps.Now, deps.Logger), entries: map[string]cachedImpact{}},
+		collateralLimiter: analyzer.NewLimiter(deps.Now, deps.Logger),
+		largeRequestSlots: map[string]chan struct{}{
 			pb.InventoryService_Plan_FullMethodName: make(chan struct{}, 1), pb.InventoryService_Apply_FullMethodName: make(chan struct{}, 1),
 		},
 	}
 	sampler, _ := deps.Flows.(flow.Sampler)
 	s.scheduler = cmp.Or(deps.Scheduler, analyzer.NewScheduler(sampler, deps.Now))
-	s.suggestions = analyzer.NewLimiter(deps.Now, deps.Logger)
+	s.suggestLimiter = analyzer.NewLimiter(deps.Now, deps.Logger)
 	s.refiner = s.newRefiner()
-	s.evidence = deps.Counters
-	s.inside = auth.NewInside(s.admits)
+	s.routerCounters = deps.Counters
+	s.inside = auth.NewInside(s.admitRESTCall)
 	s.SetServing(false)
 	if deps.Registerer != nil {
 		if err := deps.Registerer.Register(newLineMetrics(s)); err != nil {
@@ -351,7 +351,7 @@ func New(cfg Config, deps Deps) (*Server, error) {
 
 func (c Config) withDefaults() Config {
 	if c.StatusTimeout <= 0 {
-		c.StatusTimeout = defaultStatusFor
+		c.StatusTimeout = defaultStatusTimeout
 	}
 	if c.ListenEvery <= 0 {
 		c.ListenEvery = 2 * time.Second

@@ -25,21 +25,21 @@ const collateralTimeout = 300 * time.Millisecond
 // reportWithCollateral submits signals to the controller and returns their verdicts in the same
 // order. Signals that need a collateral estimate from the flow store are submitted last, together
 // with all later signals of the same attacks, so that they do not delay the others.
-func (s *signalService) report(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error) {
+func (s *signalService) reportWithCollateral(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error) {
 	if _, leads, _ := s.ctrl.Leader(); !leads || !decide.LimitsCollateral(s.ctrl.State()) {
 		return s.ctrl.Report(ctx, by, signals)
 	}
-	var now, later []int
+	var immediate, deferred []int
 	waits := map[string]bool{} // keyed by attack ID
 	for i := range signals {
 		if id := signals[i].AttackID; waits[id] || decide.LimitsCollateralOf(s.ctrl.State(), &signals[i], s.deps.Now()) {
-			waits[id], later = true, append(later, i)
+			waits[id], deferred = true, append(deferred, i)
 		} else {
-			now = append(now, i)
+			immediate = append(immediate, i)
 		}
 	}
 	verdicts := make([]policy.Verdict, len(signals))
-	judge := func(which []int) error {
+	reportSubset := func(which []int) error {
 		if len(which) == 0 {
 			return nil
 		}
@@ -56,39 +56,39 @@ func (s *signalService) report(ctx context.Context, by policy.Principal, signals
 		}
 		return nil
 	}
-	if err := judge(now); err != nil {
+	if err := reportSubset(immediate); err != nil {
 		return nil, err
 	}
 	var all sync.WaitGroup
-	for _, i := range later {
-		if m := s.limited(ctx, by, &signals[i]); m != nil {
-			all.Go(func() { s.estimate(ctx, m, &signals[i]) })
+	for _, i := range deferred {
+		if m := s.mitigationNeedingEstimate(ctx, by, &signals[i]); m != nil {
+			all.Go(func() { s.estimateCollateral(ctx, m, &signals[i]) })
 		}
 	}
 	all.Wait()
-	return verdicts, judge(later)
+	return verdicts, reportSubset(deferred)
 }
 
 // mitigationNeedingEstimate returns the new mitigation that sig would request if its policy limits
 // collateral damage (max_collateral) and the mitigation would need approval without an estimate.
 // Otherwise it returns nil.
-func (s *signalService) limited(ctx context.Context, by policy.Principal, sig *attack.Signal) *policy.Mitigation {
+func (s *signalService) mitigationNeedingEstimate(ctx context.Context, by policy.Principal, sig *attack.Signal) *policy.Mitigation {
 	st := s.ctrl.State()
 	if !decide.LimitsCollateralOf(st, sig, s.deps.Now()) {
 		return nil
 	}
-	meant := *sig
+	withoutDrill := *sig
 	// A drill's verdict only describes the outcome, so preview the signal as a real one.
-	meant.Drill = false
-	d, _, err := s.ctrl.Preview(ctx, controller.Command{By: by, Request: &decide.SignalRequest{Signal: meant}})
+	withoutDrill.Drill = false
+	d, _, err := s.ctrl.Preview(ctx, controller.Command{By: by, Request: &decide.SignalRequest{Signal: withoutDrill}})
 	if err != nil || d.Verdict.Kind != policy.AwaitsApproval {
 		return nil
 	}
-	m := decided(st, d)
+	m := mitigationOfDecision(st, d)
 	if m == nil || m.Awaits.Kind != policy.AskStart {
 		return nil
 	}
-	if _, there := st.Mitigation(m.ID); there { // The mitigation is already awaiting approval.
+	if _, exists := st.Mitigation(m.ID); exists { // The mitigation is already awaiting approval.
 		return nil
 	}
 	return m
@@ -96,7 +96,7 @@ func (s *signalService) limited(ctx context.Context, by policy.Principal, sig *a
 
 // estimateCollateral sets sig.Estimate to the share of legitimate traffic that the rules of m would
 // match, or to the reason why that share is unknown.
-func (s *signalService) estimate(ctx context.Context, m *policy.Mitigation, sig *attack.Signal) {
+func (s *signalService) estimateCollateral(ctx context.Context, m *policy.Mitigation, sig *attack.Signal) {
 	e := &attack.Estimate{}
 	for _, r := range m.Rules {
 		e.Matches = append(e.Matches, r.Match)
@@ -110,12 +110,12 @@ func (s *signalService) estimate(ctx context.Context, m *policy.Mitigation, sig 
 	ctx, cancel := context.WithTimeout(ctx, collateralTimeout)
 	defer cancel()
 	st, now := s.ctrl.State(), s.deps.Now()
-	first := s.firstReport(st, m)
+	first := s.firstReportTime(st, m)
 	if first.IsZero() || first.After(now) {
 		first = now
 	}
-	q := widest(st, m, first)
-	got, unknown := analyzer.Ask(ctx, s.starts, func() (*attack.Estimate, error) {
+	q := worstCaseImpactQuery(st, m, first)
+	got, unknown := analyzer.Ask(ctx, s.collateralLimiter, func() (*attack.Estimate, error) {
 		percent, why, err := impact.Collateral(ctx, store, q, now)
 		return &attack.Estimate{Percent: percent, Unknown: why}, err
 	})
@@ -129,8 +129,8 @@ func (s *signalService) estimate(ctx context.Context, m *policy.Mitigation, sig 
 // worstCaseImpactQuery returns the query for the most traffic that the escalation steps of m could
 // drop without approval. It treats every rule as a discard rule. If a step that needs no approval
 // is a blackhole, it covers all traffic to the destinations of m.
-func widest(st *policy.State, m *policy.Mitigation, reported time.Time) *impact.Query {
-	q := queryOf(st, m, reported)
+func worstCaseImpactQuery(st *policy.State, m *policy.Mitigation, reported time.Time) *impact.Query {
+	q := impactQuery(st, m, reported)
 	q.Rules = slices.Clone(q.Rules)
 	for i := range q.Rules {
 		q.Rules[i].Actions = []flowspec.Action{flowspec.Discard()}

@@ -24,7 +24,7 @@ const linearizable = "linearizable"
 
 // wantsLinearizable reports whether the call in ctx requests linearizable consistency. It returns
 // an error if the consistency header has any other value.
-func asksConsistency(ctx context.Context) (bool, error) {
+func wantsLinearizable(ctx context.Context) (bool, error) {
 	switch want := metadata.ValueFromIncomingContext(ctx, auth.Consistency); {
 	case len(want) == 0:
 		return false, nil
@@ -39,9 +39,9 @@ func asksConsistency(ctx context.Context) (bool, error) {
 // withConsistency wraps next so that a linearizable call of any method is served by a leader that
 // has just confirmed its leadership. A follower forwards the call. A partitioned leader returns an
 // error, because the other nodes may have committed writes in the meantime.
-func (s *Server) consistent(method string, next grpc.UnaryHandler) grpc.UnaryHandler {
+func (s *Server) withConsistency(method string, next grpc.UnaryHandler) grpc.UnaryHandler {
 	return func(ctx context.Context, req any) (any, error) {
-		asked, err := asksConsistency(ctx)
+		asked, err := wantsLinearizable(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -54,7 +54,7 @@ func (s *Server) consistent(method string, next grpc.UnaryHandler) grpc.UnaryHan
 		} else if !errors.As(err, &follower) {
 			return nil, err
 		}
-		out, err := replyOf(method)
+		out, err := newResponseFor(method)
 		if err != nil {
 			return nil, err
 		}
@@ -66,7 +66,7 @@ func (s *Server) consistent(method string, next grpc.UnaryHandler) grpc.UnaryHan
 }
 
 // newResponseFor returns an empty response message for a full gRPC method name.
-func replyOf(method string) (proto.Message, error) {
+func newResponseFor(method string) (proto.Message, error) {
 	service, name, err := splitMethod(method)
 	if err != nil {
 		return nil, err

@@ -14,7 +14,7 @@ import (
 
 // recordRefusedMatches records which of ms match on lengths or TCP flags and are refused by a
 // router, as they are by Linux while GRO is enabled.
-func (s *Server) noteRefusedMatches(ctx context.Context, st *policy.State, ms []*policy.Mitigation) {
+func (s *Server) recordRefusedMatches(ctx context.Context, st *policy.State, ms []*policy.Mitigation) {
 	isDoubtful := func(r flowspec.Rule) bool {
 		return impact.HasCondition(r.Match, impact.DoubtfulConditions(false))
 	}
@@ -32,7 +32,7 @@ func (s *Server) noteRefusedMatches(ctx context.Context, st *policy.State, ms []
 // proposal that the detector should derive again, because routers refuse them or their counters
 // contradict the estimated effect. The matches are returned as written in sent, the detector's
 // original message.
-func (s *Server) contradicted(sig *attack.Signal, sent *pb.Signal, v policy.Verdict) (matches []string) {
+func (s *Server) contradictedMatches(sig *attack.Signal, sent *pb.Signal, v policy.Verdict) (matches []string) {
 	effect := s.deps.Traffic.Effects().Attacks[incident.Key{Source: sig.Source, ID: sig.AttackID}]
 	misses := effect != nil && effect.Contradiction != "" && !effect.Overblocks
 	if refused := s.refusedMatches.Load(); refused != nil && (*refused)[v.Mitigation] {
@@ -59,7 +59,7 @@ func (s *Server) contradicted(sig *attack.Signal, sent *pb.Signal, v policy.Verd
 // overblockingMatches returns all matches of a signal if routers drop far more traffic for its
 // mitigation than the mitigation should match. Counters are summed per mitigation, so they cannot
 // identify the responsible match.
-func (s *Server) overreaching(sig *attack.Signal, sent *pb.Signal, v policy.Verdict) (matches []string) {
+func (s *Server) overblockingMatches(sig *attack.Signal, sent *pb.Signal, v policy.Verdict) (matches []string) {
 	effect := s.deps.Traffic.Effects().Attacks[incident.Key{Source: sig.Source, ID: sig.AttackID}]
 	if effect == nil || !effect.Overblocks || effect.HarmedBy != v.Mitigation {
 		return nil

@@ -88,7 +88,7 @@ func Reasons() []reason.Info {
 
 // defaultRetryDelay is the retry delay suggested to callers after a temporary failure. A leader
 // election takes about this long.
-const retrySoon = time.Second
+const defaultRetryDelay = time.Second
 
 // refusedError reports that an operator's request was evaluated and refused.
 type refusedError struct {
@@ -100,38 +100,38 @@ func (e *refusedError) Error() string { return e.verdict.Reason.Text }
 
 // notFoundError reports that a request names an object that does not exist.
 type notFoundError struct {
-	what string
-	code reason.Code // ReasonNotFound if empty
+	message string
+	code    reason.Code // ReasonNotFound if empty
 }
 
-func (e *notFoundError) Error() string { return e.what }
+func (e *notFoundError) Error() string { return e.message }
 
 // mitigationNotFound returns the error for an unknown mitigation ID. It has the same reason code as
 // a refused write to an unknown mitigation.
-func noMitigation(id policy.MitigationID) error {
-	return &notFoundError{what: "there is no mitigation " + convert.FormatID(id), code: reason.UnknownMitigation}
+func mitigationNotFound(id policy.MitigationID) error {
+	return &notFoundError{message: "there is no mitigation " + convert.FormatID(id), code: reason.UnknownMitigation}
 }
 
 // customerNotFound returns the error for an unknown customer. The message lists known customers.
-func noCustomer(st *policy.State, id string) error {
+func customerNotFound(st *policy.State, id string) error {
 	var known []string
 	for c := range st.Customers() {
 		known = append(known, string(c.ID))
 	}
-	return &notFoundError{what: fmt.Sprintf("there is no customer %s; %s", convert.Quote(id), thereIs("customer", known)), code: reason.UnknownCustomer}
+	return &notFoundError{message: fmt.Sprintf("there is no customer %s; %s", convert.Quote(id), describeKnownNames("customer", known)), code: reason.UnknownCustomer}
 }
 
 // maxListedNames is the maximum number of names or prefixes listed in one message.
-const shownNames = 10
+const maxListedNames = 10
 
 // describeKnownNames returns a clause for a not-found error that lists the existing names, up to
 // maxListedNames of them. The noun is the singular kind of object, such as "router".
-func thereIs(what string, names []string) string {
+func describeKnownNames(noun string, names []string) string {
 	switch n := len(names); {
 	case n == 0:
 		return "there is none"
-	case n > shownNames:
-		return fmt.Sprintf("there are %d %ss: %s and %d more", n, what, strings.Join(names[:shownNames], ", "), n-shownNames)
+	case n > maxListedNames:
+		return fmt.Sprintf("there are %d %ss: %s and %d more", n, noun, strings.Join(names[:maxListedNames], ", "), n-maxListedNames)
 	default:
 		return "there is " + strings.Join(names, ", ")
 	}
@@ -164,7 +164,7 @@ func statusOf(err error) (st *status.Status, known bool) {
 	case errors.As(err, &refused):
 		return refusedStatus(refused), true
 	case errors.As(err, &missing):
-		return WithReason(codes.NotFound, cmp.Or(string(missing.code), ReasonNotFound), missing.what), true
+		return WithReason(codes.NotFound, cmp.Or(string(missing.code), ReasonNotFound), missing.message), true
 	case errors.As(err, &follower):
 		return retryStatus(ReasonNoLeader, noLeaderText(follower)), true
 	case errors.Is(err, controller.ErrOutcomeUnknown):
@@ -227,7 +227,7 @@ func refusedStatus(e *refusedError) *status.Status {
 }
 
 func retryStatus(reason, text string) *status.Status {
-	return WithDetails(WithReason(codes.Unavailable, reason, text), &errdetails.RetryInfo{RetryDelay: durationpb.New(retrySoon)})
+	return WithDetails(WithReason(codes.Unavailable, reason, text), &errdetails.RetryInfo{RetryDelay: durationpb.New(defaultRetryDelay)})
 }
 
 // WithReason returns a status with a reason code in its ErrorInfo.
@@ -254,7 +254,7 @@ func noLeaderText(e *controller.NotLeaderError) string {
 
 // refusalError returns the error for a decision whose verdict is Refused or Retry, and nil for any
 // other decision.
-func refusal(d decide.Decision, details ...protoadapt.MessageV1) error {
+func refusalError(d decide.Decision, details ...protoadapt.MessageV1) error {
 	if d.Verdict.Kind != policy.Refused && d.Verdict.Kind != policy.Retry {
 		return nil
 	}

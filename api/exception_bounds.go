@@ -25,9 +25,9 @@ const (
 // observedExceptionBounds returns the bounds of an exception for the traffic of m, derived from
 // detector reports and flow samples. If neither provides a rate, the rate bound is the customer's
 // capacity.
-func (s *Server) observedBounds(ctx context.Context, m *policy.Mitigation) policy.ExceptionBounds {
+func (s *Server) observedExceptionBounds(ctx context.Context, m *policy.Mitigation) policy.ExceptionBounds {
 	st := s.ctrl.State()
-	seen := s.matchingTraffic(ctx, m.Targets, m.AttackMatches())
+	seen := s.measureMatchingTraffic(ctx, m.Targets, m.AttackMatches())
 	for _, a := range s.deps.Traffic.Attacks(st, s.deps.Now()) {
 		if a.Verdict.Mitigation == m.ID && a.Peak > seen.Rate.Bits {
 			seen.Rate = signature.Rate{Bits: a.Peak}
@@ -49,7 +49,7 @@ func (s *Server) observedBounds(ctx context.Context, m *policy.Mitigation) polic
 // measureMatchingTraffic queries the flow store for the traffic to targets that satisfies matches.
 // It returns the zero value if there is no result within impactTimeout, because the withdrawal of a
 // wrong rule is waiting for it.
-func (s *Server) matchingTraffic(ctx context.Context, targets []netip.Prefix, matches []flowspec.Match) impact.Matching {
+func (s *Server) measureMatchingTraffic(ctx context.Context, targets []netip.Prefix, matches []flowspec.Match) impact.Matching {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok {
 		return impact.Matching{}

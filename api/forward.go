@@ -20,14 +20,14 @@ import (
 )
 
 // responsePointer constrains a type parameter to a pointer to the response type T.
-type message[T any] interface {
+type responsePointer[T any] interface {
 	*T
 }
 
 // runOrForward calls local and returns its result. If local returns a *controller.NotLeaderError,
 // it forwards req to the leader and returns the leader's response. A call that was already
 // forwarded is not forwarded again: the client gets Unavailable and retries.
-func onLeader[T any, P message[T]](ctx context.Context, s *Server, method string, req any, local func(context.Context) (P, error)) (P, error) {
+func runOrForward[T any, P responsePointer[T]](ctx context.Context, s *Server, method string, req any, local func(context.Context) (P, error)) (P, error) {
 	resp, err := local(ctx)
 	var follower *controller.NotLeaderError
 	if err == nil || !errors.As(err, &follower) {
@@ -38,20 +38,20 @@ func onLeader[T any, P message[T]](ctx context.Context, s *Server, method string
 		return nil, err
 	}
 	if w, ok := any(out).(interface{ GetWrite() *pb.WriteInfo }); ok {
-		s.follow(ctx, policy.Index(w.GetWrite().GetIndex()))
+		s.waitForIndex(ctx, policy.Index(w.GetWrite().GetIndex()))
 	}
 	return out, nil
 }
 
 // maxApplyWait is how long a follower delays the response to a forwarded write while it waits to
 // apply that write itself.
-const followFor = time.Second
+const maxApplyWait = time.Second
 
 // waitForIndex waits until this node has applied the log entry at index, so that a client can read
 // its own writes from this node. It gives up after maxApplyWait, because the write has succeeded
 // even if this node lags behind.
-func (s *Server) follow(ctx context.Context, index policy.Index) {
-	t := time.NewTimer(followFor)
+func (s *Server) waitForIndex(ctx context.Context, index policy.Index) {
+	t := time.NewTimer(maxApplyWait)
 	defer t.Stop()
 	for {
 		// Get the channel before reading the state, or an update in between would be missed.
@@ -71,8 +71,8 @@ func (s *Server) follow(ctx context.Context, index policy.Index) {
 
 // runOnLeader is like runOrForward, but calls local only if this node is the leader. It is for
 // calls such as previews, which would otherwise succeed on a follower with stale state.
-func onLeaderFirst[T any, P message[T]](ctx context.Context, s *Server, method string, req any, local func(context.Context) (P, error)) (P, error) {
-	return onLeader(ctx, s, method, req, func(ctx context.Context) (P, error) {
+func runOnLeader[T any, P responsePointer[T]](ctx context.Context, s *Server, method string, req any, local func(context.Context) (P, error)) (P, error) {
+	return runOrForward(ctx, s, method, req, func(ctx context.Context) (P, error) {
 		if leader, self, known := s.ctrl.Leader(); !self {
 			return nil, &controller.NotLeaderError{Leader: leader, Known: known}
 		}
@@ -102,7 +102,7 @@ func (s *Server) forward(ctx context.Context, to *controller.NotLeaderError, met
 	if err != nil {
 		return err
 	}
-	markElsewhere(ctx)
+	markDelegated(ctx)
 	timeout := s.cfg.ForwardTimeout
 	if GoesInParts(method, req) {
 		timeout = max(timeout, PartsTimeout)
@@ -113,14 +113,14 @@ func (s *Server) forward(ctx context.Context, to *controller.NotLeaderError, met
 	var watch sync.WaitGroup
 	defer watch.Wait()
 	defer end(nil)
-	watch.Go(func() { s.whileLeading(ctx, to.Leader.ID, lastAnswerTime(method), end) })
-	err = Invoke(auth.Forward(ctx, caller), conn, method, req, resp, grpc.MaxCallRecvMsgSize(maxReplyMessage))
+	watch.Go(func() { s.cancelOnLeaderChange(ctx, to.Leader.ID, formerLeaderGrace(method), end) })
+	err = Invoke(auth.Forward(ctx, caller), conn, method, req, resp, grpc.MaxCallRecvMsgSize(maxResponseSize))
 	s.metrics.forwards.WithLabelValues(status.Code(err).String()).Inc()
 	cause := context.Cause(ctx)
 	switch {
 	case err == nil:
 		return nil
-	case cause == errForwardTimeout, cause == errDeposed, status.Code(err) == codes.Unavailable && ErrorReason(err) == "": //nolint:errorlint // the very value
+	case cause == errForwardTimeout, cause == errLeaderChanged, status.Code(err) == codes.Unavailable && ErrorReason(err) == "": //nolint:errorlint // the very value
 		// The error did not come from the leader, which is down or partitioned. It may or may not
 		// have processed the request.
 		return retryStatus(ReasonNoLeader, fmt.Sprintf("the leader %s cannot be reached from this node; send the same request again", to.Leader.ID)).Err()
@@ -131,15 +131,15 @@ func (s *Server) forward(ctx context.Context, to *controller.NotLeaderError, met
 
 var (
 	errForwardTimeout = errors.New("the leader did not answer in time")
-	errDeposed        = errors.New("another node leads by now")
+	errLeaderChanged  = errors.New("another node leads by now")
 )
 
 // formerLeaderGrace returns how long a replaced leader may take to respond to a call that was
 // already forwarded to it. Signals get less time because they are urgent, and this node resends
 // them to the new leader itself.
-func lastAnswerTime(method string) time.Duration {
+func formerLeaderGrace(method string) time.Duration {
 	if method == pb.SignalService_Report_FullMethodName {
-		return lookForLeader
+		return leaderPollInterval
 	}
 	return 500 * time.Millisecond
 }
@@ -147,7 +147,7 @@ func lastAnswerTime(method string) time.Duration {
 // cancelOnLeaderChange cancels a forwarded call by calling end once a different node has been the
 // leader for the grace period. A frozen leader keeps its connections open, and would otherwise
 // block the caller long after the election.
-func (s *Server) whileLeading(ctx context.Context, leader string, grace time.Duration, end context.CancelCauseFunc) {
+func (s *Server) cancelOnLeaderChange(ctx context.Context, leader string, grace time.Duration, end context.CancelCauseFunc) {
 	t := time.NewTicker(grace)
 	defer t.Stop()
 	for replaced := false; ; {
@@ -158,7 +158,7 @@ func (s *Server) whileLeading(ctx context.Context, leader string, grace time.Dur
 		}
 		now, _, known := s.ctrl.Leader()
 		if replaced && known && now.ID != leader {
-			end(errDeposed)
+			end(errLeaderChanged)
 			return
 		}
 		replaced = known && now.ID != leader
@@ -174,7 +174,7 @@ func (s *Server) dial(m controller.Member) (grpc.ClientConnInterface, error) {
 
 // authenticatedCaller returns the caller that the interceptors stored in ctx, or an Unauthenticated
 // error if there is none.
-func caller(ctx context.Context) (auth.Caller, error) {
+func authenticatedCaller(ctx context.Context) (auth.Caller, error) {
 	c, ok := auth.CallerFrom(ctx)
 	if !ok {
 		return c, status.Error(codes.Unauthenticated, "nobody was authenticated")
@@ -184,8 +184,8 @@ func caller(ctx context.Context) (auth.Caller, error) {
 
 // newCommand returns the command for a write request, without its Request field. It adds a
 // violation to v if the request ID or the reason is invalid.
-func command(ctx context.Context, v *convert.Violations, w write) (controller.Command, error) {
-	c, err := caller(ctx)
+func newCommand(ctx context.Context, v *convert.Violations, w writeRequest) (controller.Command, error) {
+	c, err := authenticatedCaller(ctx)
 	if err != nil {
 		return controller.Command{}, err
 	}
@@ -198,8 +198,8 @@ func command(ctx context.Context, v *convert.Violations, w write) (controller.Co
 
 // submitRequest submits req to the controller on behalf of the caller, unless validation has added
 // violations to v. It returns a refusal as an error.
-func (s *Server) carryOut(ctx context.Context, v *convert.Violations, w write, req decide.Request) (controller.Outcome, error) {
-	cmd, err := command(ctx, v, w)
+func (s *Server) submitRequest(ctx context.Context, v *convert.Violations, w writeRequest, req decide.Request) (controller.Outcome, error) {
+	cmd, err := newCommand(ctx, v, w)
 	if err != nil {
 		return controller.Outcome{}, err
 	}
@@ -211,7 +211,7 @@ func (s *Server) carryOut(ctx context.Context, v *convert.Violations, w write, r
 	if err != nil {
 		return controller.Outcome{}, err
 	}
-	return out, refusal(out.Decision)
+	return out, refusalError(out.Decision)
 }
 
 // readInfo returns the metadata of a read from st: the log index, the node, and the age of the

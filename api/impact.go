@@ -24,28 +24,28 @@ const (
 	impactTimeout = time.Second
 	// diskImpactTimeout replaces impactTimeout for a flow store on disk, whose queries are slower
 	// and run sequentially.
-	diskTimeout = 3 * time.Second
+	diskImpactTimeout = 3 * time.Second
 	// impactCacheTTL is how long an impact estimate is reused, because the web UI requests it again
 	// after every change.
-	impactKept = 30 * time.Second
+	impactCacheTTL = 30 * time.Second
 )
 
 // impactCache caches the recent impact estimates from the flow store.
-type impacts struct {
+type impactCache struct {
 	limiter *analyzer.Limiter
 
-	mu   sync.Mutex // guards entries
-	kept map[string]keptImpact
+	mu      sync.Mutex // guards entries
+	entries map[string]cachedImpact
 }
 
-type keptImpact struct {
+type cachedImpact struct {
 	*pb.Impact
 	until time.Time
 }
 
 // estimateImpact estimates the effect of the rules of m on recent traffic. It returns nil if m is
 // nil, has ended or has no rules, or if the flow store is missing or provides no samples.
-func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigation) *pb.Impact {
+func (s *Server) estimateImpact(ctx context.Context, st *policy.State, m *policy.Mitigation) *pb.Impact {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok || m == nil {
 		return nil
@@ -53,21 +53,21 @@ func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigat
 	if len(m.Rules) == 0 || m.Phase == policy.Over {
 		return nil
 	}
-	first := s.firstReport(st, m)
+	first := s.firstReportTime(st, m)
 	key := strings.Join(append(convert.MitigationProto(st, m).GetRules(), string(m.Customer), first.String()), "\n")
 	now := s.deps.Now()
-	if known := s.impacts.known(key, now); known != nil {
+	if known := s.impactCache.get(key, now); known != nil {
 		return known
 	}
-	timeout := diskTimeout
+	timeout := diskImpactTimeout
 	if _, live := store.(flow.Live); live {
 		timeout = impactTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	q := queryOf(st, m, first)
-	q.Before, q.Beside = inForce(st, m, q.Space)
-	out, cause, unknown := analyzer.AskWithCause(ctx, s.impacts.limiter, func() (*pb.Impact, error) {
+	q := impactQuery(st, m, first)
+	q.Before, q.Beside = activeRulesAround(st, m, q.Space)
+	out, cause, unknown := analyzer.AskWithCause(ctx, s.impactCache.limiter, func() (*pb.Impact, error) {
 		return s.scheduler.Session(m.Targets, first).Preview(ctx, q, now)
 	})
 	if unknown != "" {
@@ -80,14 +80,14 @@ func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigat
 	if cause != incident.StoreSilent {
 		// Cache failures other than an unresponsive store too, because a query that ends in "too
 		// many flows" is the most expensive kind.
-		s.impacts.keep(key, out, now)
+		s.impactCache.put(key, out, now)
 	}
 	return out
 }
 
 // impactQuery returns the query for the impact of the rules of m on an attack that was first
 // reported at the given time.
-func queryOf(st *policy.State, m *policy.Mitigation, reported time.Time) *impact.Query {
+func impactQuery(st *policy.State, m *policy.Mitigation, reported time.Time) *impact.Query {
 	routers, clients := st.Enforcing(st.Receivers(m))
 	q := &impact.Query{Victim: impact.Victim{Targets: m.Targets}, Rules: m.Rules, Routers: routers + clients}
 	if v, err := impact.VictimOf(st, m.Targets); err == nil {
@@ -103,7 +103,7 @@ func queryOf(st *policy.State, m *policy.Mitigation, reported time.Time) *impact
 
 // activeRulesAround returns the rules that are currently announced for the address space of m's
 // customer (before), and those among them that remain once m is announced (beside).
-func inForce(st *policy.State, m *policy.Mitigation, space []netip.Prefix) (before, beside []signature.Rule) {
+func activeRulesAround(st *policy.State, m *policy.Mitigation, space []netip.Prefix) (before, beside []signature.Rule) {
 	all := slices.DeleteFunc(slices.Collect(st.ActiveOf(m.Customer)), func(o *policy.Mitigation) bool { return !o.Announced() })
 	before = impact.InForce(st, all, space)
 	all = slices.DeleteFunc(all, func(o *policy.Mitigation) bool { return o.ID == m.ID || o.ID == m.Replaces })
@@ -112,7 +112,7 @@ func inForce(st *policy.State, m *policy.Mitigation, space []netip.Prefix) (befo
 
 // firstReportTime returns the time of the earliest report of an attack on the targets of m, or the
 // zero time if there is none.
-func (s *Server) firstReport(st *policy.State, m *policy.Mitigation) (first time.Time) {
+func (s *Server) firstReportTime(st *policy.State, m *policy.Mitigation) (first time.Time) {
 	add := func(t time.Time) {
 		if first.IsZero() || t.Before(first) {
 			first = t
@@ -133,19 +133,19 @@ func (s *Server) firstReport(st *policy.State, m *policy.Mitigation) (first time
 }
 
 // get returns the cached estimate for key, or nil if it is missing or has expired.
-func (i *impacts) known(key string, now time.Time) *pb.Impact {
+func (i *impactCache) get(key string, now time.Time) *pb.Impact {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if k := i.kept[key]; now.Before(k.until) {
+	if k := i.entries[key]; now.Before(k.until) {
 		return k.Impact
 	}
 	return nil
 }
 
 // put caches v for impactCacheTTL, and evicts expired entries.
-func (i *impacts) keep(key string, v *pb.Impact, now time.Time) {
+func (i *impactCache) put(key string, v *pb.Impact, now time.Time) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	maps.DeleteFunc(i.kept, func(_ string, k keptImpact) bool { return !now.Before(k.until) })
-	i.kept[key] = keptImpact{v, now.Add(impactKept)}
+	maps.DeleteFunc(i.entries, func(_ string, k cachedImpact) bool { return !now.Before(k.until) })
+	i.entries[key] = cachedImpact{v, now.Add(impactCacheTTL)}
 }

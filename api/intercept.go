@@ -17,7 +17,7 @@ import (
 
 // writeRequest is implemented by request messages that change state, which carry a request ID and a
 // reason.
-type write interface {
+type writeRequest interface {
 	GetRequestId() string
 	GetReason() string
 }
@@ -27,59 +27,59 @@ type write interface {
 // updates the metrics and logs writes.
 func (s *Server) UnaryInterceptor(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	start := s.deps.Elapsed()
-	ctx, elsewhere := withElsewhere(ctx)
+	ctx, delegated := withDelegatedFlag(ctx)
 	caller, err := s.auth.Authorize(ctx, info.FullMethod)
 	if err == nil {
-		err = s.count(ctx, caller)
+		err = s.rateLimitUnlessAdmitted(ctx, caller)
 	}
-	if err == nil && isHeavy(req) {
-		err = tooHeavy()
+	if err == nil && exceedsDecodeLimit(req) {
+		err = decodeLimitError()
 	}
 	if err == nil {
 		var done func()
-		if done, err = s.decode(ctx, caller, info.FullMethod, req); err == nil {
+		if done, err = s.decodeDeferred(ctx, caller, info.FullMethod, req); err == nil {
 			defer done()
 		}
 	}
 	var resp any
 	if err == nil {
-		err = s.scope(caller, req)
+		err = s.scopeRequest(caller, req)
 	}
 	if err == nil {
 		var release func()
-		if release, err = s.limiter.list(ctx, caller, info.FullMethod); err == nil {
+		if release, err = s.limiter.acquireListSlot(ctx, caller, info.FullMethod); err == nil {
 			defer release()
 		}
 	}
 	if err == nil {
-		resp, err = s.guarded(auth.WithCaller(ctx, caller), req, s.consistent(info.FullMethod, next), info.FullMethod)
+		resp, err = s.callWithRecovery(auth.WithCaller(ctx, caller), req, s.withConsistency(info.FullMethod, next), info.FullMethod)
 	}
 	if err == nil {
-		resp, err = s.scoped(caller, resp)
+		resp, err = s.scopeResponse(caller, resp)
 	}
 	if err == nil {
-		resp, err = s.limiter.count(ctx, caller, resp)
+		resp, err = s.limiter.reserveResponseMemory(ctx, caller, resp)
 	}
-	st := s.finish(ctx, info.FullMethod, caller, err)
-	if !elsewhere.Load() {
-		s.noteRefusal(caller, st)
+	st := s.finishCall(ctx, info.FullMethod, caller, err)
+	if !delegated.Load() {
+		s.countIfRefused(caller, st)
 	}
 	took := s.deps.Elapsed() - start
 	s.metrics.seconds.WithLabelValues(methodLabel(info.FullMethod)).Observe(took.Seconds())
-	if w, ok := req.(write); ok {
+	if w, ok := req.(writeRequest); ok {
 		s.logWrite(ctx, info.FullMethod, caller, w, st, took)
 	}
 	if st.Code() != codes.OK {
-		return nil, scopedError(caller, st)
+		return nil, errorForCaller(caller, st)
 	}
 	return resp, nil
 }
 
 // callWithRecovery calls next, and converts a panic into an Internal error that reveals no details.
-func (s *Server) guarded(ctx context.Context, req any, next grpc.UnaryHandler, method string) (resp any, err error) {
+func (s *Server) callWithRecovery(ctx context.Context, req any, next grpc.UnaryHandler, method string) (resp any, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			resp, err = nil, s.panicked(ctx, method, p)
+			resp, err = nil, s.reportPanic(ctx, method, p)
 		}
 	}()
 	return next(ctx, req)
@@ -88,46 +88,46 @@ func (s *Server) guarded(ctx context.Context, req any, next grpc.UnaryHandler, m
 // StreamInterceptor is the counterpart of UnaryInterceptor for streams. It also ends a stream when
 // the server drains or the caller's token becomes invalid.
 func (s *Server) StreamInterceptor(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	ctx, elsewhere := withElsewhere(ss.Context())
+	ctx, delegated := withDelegatedFlag(ss.Context())
 	caller, err := s.auth.Authorize(ctx, info.FullMethod)
-	asked, bad := asksConsistency(ss.Context())
+	asked, bad := wantsLinearizable(ss.Context())
 	hasConsistencyHeader := asked || bad != nil
-	if err == nil && hasConsistencyHeader && !comesInParts(info.FullMethod) {
+	if err == nil && hasConsistencyHeader && !isMultipartMethod(info.FullMethod) {
 		err = WithReason(codes.InvalidArgument, ReasonStreamed, "a stream shows changes as this node receives them: leave out "+auth.Consistency).Err()
 	}
 	if err == nil {
-		err = s.count(ss.Context(), caller)
+		err = s.rateLimitUnlessAdmitted(ss.Context(), caller)
 	}
 	if err == nil {
 		var closed func()
-		if closed, err = s.limiter.open(caller); err == nil {
+		if closed, err = s.limiter.admitStream(caller); err == nil {
 			defer closed()
 		}
 	}
 	if err == nil {
 		open := s.metrics.streams.WithLabelValues(methodLabel(info.FullMethod))
 		open.Inc()
-		err = s.streamed(ctx, srv, &scopedStream{ServerStream: ss, server: s, caller: caller}, info.FullMethod, caller, next)
+		err = s.runStreamHandler(ctx, srv, &scopedStream{ServerStream: ss, server: s, caller: caller}, info.FullMethod, caller, next)
 		open.Dec()
 	}
-	st := s.finish(ss.Context(), info.FullMethod, caller, err)
-	if !elsewhere.Load() {
-		s.noteRefusal(caller, st)
+	st := s.finishCall(ss.Context(), info.FullMethod, caller, err)
+	if !delegated.Load() {
+		s.countIfRefused(caller, st)
 	}
-	return scopedError(caller, st)
+	return errorForCaller(caller, st)
 }
 
 // runStreamHandler calls next with a context that is cancelled when the server drains or the
 // caller's token becomes invalid. It converts these cancellations and panics into status errors.
-func (s *Server) streamed(ctx context.Context, srv any, ss grpc.ServerStream, method string, caller auth.Caller, next grpc.StreamHandler) (err error) {
+func (s *Server) runStreamHandler(ctx context.Context, srv any, ss grpc.ServerStream, method string, caller auth.Caller, next grpc.StreamHandler) (err error) {
 	ctx, cancel := context.WithCancelCause(auth.WithCaller(ctx, caller))
 	defer cancel(nil)
 	stop := make(chan struct{})
 	defer close(stop)
-	go s.ends(caller, cancel, stop)
+	go s.cancelOnDrainOrTokenEnd(caller, cancel, stop)
 	defer func() {
 		if p := recover(); p != nil {
-			err = s.panicked(ctx, method, p)
+			err = s.reportPanic(ctx, method, p)
 		} else if err != nil && context.Cause(ctx) == errDraining { //nolint:errorlint // the very value that cancel was given
 			err = status.Error(codes.Unavailable, "the node is stopping; ask another one")
 		} else if err != nil && context.Cause(ctx) == errTokenEnded { //nolint:errorlint // the same
@@ -139,7 +139,7 @@ func (s *Server) streamed(ctx context.Context, srv any, ss grpc.ServerStream, me
 
 // cancelOnDrainOrTokenEnd calls cancel when the server drains, or when the caller's token expires
 // or is revoked. It returns without cancelling when stop is closed.
-func (s *Server) ends(c auth.Caller, cancel context.CancelCauseFunc, stop <-chan struct{}) {
+func (s *Server) cancelOnDrainOrTokenEnd(c auth.Caller, cancel context.CancelCauseFunc, stop <-chan struct{}) {
 	for {
 		var updated <-chan struct{}
 		wait := time.Hour
@@ -186,14 +186,14 @@ func (c *callStream) Context() context.Context { return c.ctx }
 // RecvMsg receives a message, and returns an error if decoding it would exceed the memory limit.
 func (c *callStream) RecvMsg(m any) error {
 	err := c.ServerStream.RecvMsg(m)
-	if err == nil && isHeavy(m) {
-		return tooHeavy()
+	if err == nil && exceedsDecodeLimit(m) {
+		return decodeLimitError()
 	}
 	return err
 }
 
 // reportPanic logs and counts a recovered panic, and returns the generic error for the client.
-func (s *Server) panicked(ctx context.Context, method string, p any) error {
+func (s *Server) reportPanic(ctx context.Context, method string, p any) error {
 	s.metrics.panics.Inc()
 	s.log.ErrorContext(ctx, "call panicked", slog.String("method", methodLabel(method)), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
 	return status.Error(codes.Internal, "internal error; the node's log says more")
@@ -201,7 +201,7 @@ func (s *Server) panicked(ctx context.Context, method string, p any) error {
 
 // finishCall converts err into a gRPC status and counts the call in the metrics. It logs
 // unrecognised errors, whose text the client does not receive.
-func (s *Server) finish(ctx context.Context, method string, caller auth.Caller, err error) *status.Status {
+func (s *Server) finishCall(ctx context.Context, method string, caller auth.Caller, err error) *status.Status {
 	st, known := statusOf(err)
 	if !known {
 		s.log.ErrorContext(ctx, "call failed", slog.String("method", methodLabel(method)), slog.String("by", caller.String()), slog.Any("error", err))
@@ -212,7 +212,7 @@ func (s *Server) finish(ctx context.Context, method string, caller auth.Caller, 
 
 // logWrite logs the caller, method and result of a write. It omits the request body, because
 // documents may be long and a secret pasted into the wrong field must not reach the log.
-func (s *Server) logWrite(ctx context.Context, method string, c auth.Caller, w write, st *status.Status, took time.Duration) {
+func (s *Server) logWrite(ctx context.Context, method string, c auth.Caller, w writeRequest, st *status.Status, took time.Duration) {
 	level := slog.LevelInfo
 	if st.Code() != codes.OK {
 		level = slog.LevelWarn
@@ -226,20 +226,20 @@ func (s *Server) logWrite(ctx context.Context, method string, c auth.Caller, w w
 	}
 	if st.Code() != codes.InvalidArgument {
 		// In a malformed request, the request ID may not have been validated.
-		attrs = append(attrs, slog.String("request_id", clip(w.GetRequestId(), MaxRequestID)))
+		attrs = append(attrs, slog.String("request_id", truncate(w.GetRequestId(), MaxRequestID)))
 	}
 	if c.Via != "" {
 		attrs = append(attrs, slog.String("via", c.Via))
 	}
 	if st.Code() != codes.OK {
-		attrs = append(attrs, why(st))
+		attrs = append(attrs, errorLogAttr(st))
 	}
 	s.log.LogAttrs(ctx, level, "write", attrs...)
 }
 
 // errorLogAttr returns the log attribute that explains a failed call. For malformed input it lists
 // only the first five field names, because the full message also names documents.
-func why(st *status.Status) slog.Attr {
+func errorLogAttr(st *status.Status) slog.Attr {
 	var fields []string
 	for _, f := range FieldViolations(st.Err()) {
 		if fields = append(fields, f.GetField()); len(fields) == 5 {
@@ -249,7 +249,7 @@ func why(st *status.Status) slog.Attr {
 	if len(fields) > 0 {
 		return slog.String("fields", strings.Join(fields, ", "))
 	}
-	return slog.String("answer", clip(WithoutValues(st.Message()), 300))
+	return slog.String("answer", truncate(WithoutValues(st.Message()), 300))
 }
 
 // methodLabel returns a full method name in the form used by metrics and logs. The set of labels is
@@ -257,7 +257,7 @@ func why(st *status.Status) slog.Attr {
 func methodLabel(full string) string { return strings.TrimPrefix(full, "/") }
 
 // truncate shortens s to at most the given number of bytes, and appends an ellipsis if it does so.
-func clip(s string, most int) string {
+func truncate(s string, most int) string {
 	if len(s) > most {
 		return strings.ToValidUTF8(s[:most], "") + "…"
 	}

@@ -20,7 +20,7 @@ type admittedKey struct{}
 
 // admitCall authenticates, authorizes and rate-limits a call based on its headers, before gRPC
 // reads the request message.
-func (s *Server) admit(ctx context.Context, info *tap.Info) (context.Context, error) {
+func (s *Server) admitCall(ctx context.Context, info *tap.Info) (context.Context, error) {
 	method := info.FullMethodName
 	if _, known := s.auth.Rights[method]; !known {
 		// Either gRPC rejects the method as unknown, or the interceptors reject it because no role
@@ -29,78 +29,78 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (context.Context, er
 	}
 	caller, err := s.auth.Authorize(ctx, method)
 	if err == nil {
-		err = s.limiter.take(caller)
+		err = s.limiter.consumeToken(caller)
 	}
-	if err == nil && takesDocuments(method) {
-		err = s.limiter.document(ctx, caller, false)
+	if err == nil && carriesDocuments(method) {
+		err = s.limiter.admitDocumentRequest(ctx, caller, false)
 	}
 	if err != nil {
-		st := s.finish(ctx, method, caller, err)
-		s.noteRefusal(caller, st)
-		return ctx, scopedError(caller, st)
+		st := s.finishCall(ctx, method, caller, err)
+		s.countIfRefused(caller, st)
+		return ctx, errorForCaller(caller, st)
 	}
 	return context.WithValue(ctx, admittedKey{}, true), nil
 }
 
 // rateLimitUnlessAdmitted counts a call against the caller's rate limit, unless admitCall has
 // already done so.
-func (s *Server) count(ctx context.Context, c auth.Caller) error {
+func (s *Server) rateLimitUnlessAdmitted(ctx context.Context, c auth.Caller) error {
 	if admitted, _ := ctx.Value(admittedKey{}).(bool); admitted {
 		return nil
 	}
-	return s.limiter.take(c)
+	return s.limiter.consumeToken(c)
 }
 
 // admitRESTCall checks a call for the REST gateway before the gateway reads the request body. It
 // consumes no rate limit token, because the resulting in-process gRPC call passes through
 // admitCall. The concurrency slots that it acquires are held until ctx ends. The gateway calls it a
 // second time for a large Plan or Apply body, with the method PlanParts or ApplyParts.
-func (s *Server) admits(ctx context.Context, who credentials.AuthInfo, authorization []string, method string) error {
+func (s *Server) admitRESTCall(ctx context.Context, who credentials.AuthInfo, authorization []string, method string) error {
 	ctx = peer.NewContext(ctx, &peer.Peer{AuthInfo: who})
 	if len(authorization) > 0 {
 		ctx = metadata.NewIncomingContext(ctx, metadata.MD{auth.Authorization: authorization})
 	}
 	caller, err := s.auth.Authorize(ctx, method)
 	if err == nil {
-		err = s.limiter.spend(caller, 0)
+		err = s.limiter.consumeTokens(caller, 0)
 	}
-	var one func(*bucket) *semaphore.Weighted
+	var selectSemaphore func(*bucket) *semaphore.Weighted
 	switch {
 	case err != nil:
-	case comesInParts(method):
-		one = longRequests
-	case takesDocuments(method):
-		err = s.limiter.document(ctx, caller, true)
+	case isMultipartMethod(method):
+		selectSemaphore = largeRequestSemaphore
+	case carriesDocuments(method):
+		err = s.limiter.admitDocumentRequest(ctx, caller, true)
 	case Lists(method):
-		one = func(b *bucket) *semaphore.Weighted { return b.restLists }
+		selectSemaphore = func(b *bucket) *semaphore.Weighted { return b.restLists }
 	}
-	if one != nil {
+	if selectSemaphore != nil {
 		var release func()
-		if release, err = s.limiter.share(ctx, caller, 1, one); err == nil {
+		if release, err = s.limiter.acquire(ctx, caller, 1, selectSemaphore); err == nil {
 			context.AfterFunc(ctx, release)
 		}
 	}
 	if err == nil {
 		return nil
 	}
-	st := s.finish(ctx, method, caller, err)
-	s.noteRefusal(caller, st)
-	return scopedError(caller, st)
+	st := s.finishCall(ctx, method, caller, err)
+	s.countIfRefused(caller, st)
+	return errorForCaller(caller, st)
 }
 
 // carriesDocuments reports whether the requests of a method carry inventory documents, and can
 // therefore be very large.
-func takesDocuments(method string) bool {
-	return method == pb.InventoryService_Apply_FullMethodName || method == pb.InventoryService_Plan_FullMethodName || comesInParts(method)
+func carriesDocuments(method string) bool {
+	return method == pb.InventoryService_Apply_FullMethodName || method == pb.InventoryService_Plan_FullMethodName || isMultipartMethod(method)
 }
 
 // isMultipartMethod reports whether a method receives a single request as a stream of several
 // messages.
-func comesInParts(method string) bool {
+func isMultipartMethod(method string) bool {
 	return method == pb.InventoryService_ApplyParts_FullMethodName || method == pb.InventoryService_PlanParts_FullMethodName
 }
 
 // decodeLimitError returns the error for a message whose decoded form would need too much memory.
-func tooHeavy() error {
+func decodeLimitError() error {
 	return WithReason(codes.InvalidArgument, ReasonTooLarge, "the request has too many parts to be read at once; send it in several requests, and documents by PlanParts and ApplyParts").Err()
 }

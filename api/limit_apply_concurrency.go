@@ -24,19 +24,19 @@ import (
 
 // largeRequestWeight is the estimated decoded size in bytes above which a Plan or Apply request
 // counts as large, even if its encoded form is small.
-const longWeight = maxWeight / 10
+const largeRequestWeight = maxWeight / 10
 
 // undecodedMarker precedes the raw bytes of a large request in the message's unknown fields. A
 // decoded message cannot have it there, because 0 is not a valid field number.
-const undecoded = 0
+const undecodedMarker = 0
 
 // shouldDeferDecoding reports whether m is a large Plan or Apply request, which the codec leaves to
 // Server.decodeDeferred. The size is that of the encoded message, and the weight is its estimated
 // decoded size.
-func waits(m proto.Message, size, weight int) bool {
+func shouldDeferDecoding(m proto.Message, size, weight int) bool {
 	switch m.(type) {
 	case *pb.PlanRequest, *pb.ApplyRequest:
-		return size > PartSize || weight > longWeight
+		return size > PartSize || weight > largeRequestWeight
 	default:
 		return false
 	}
@@ -45,20 +45,20 @@ func waits(m proto.Message, size, weight int) bool {
 // decodeDeferred decodes a request that the codec left undecoded, after acquiring the slots of the
 // principal and the method. It does nothing for other requests. The caller must call done to
 // release the slots.
-func (s *Server) decode(ctx context.Context, c auth.Caller, method string, req any) (done func(), err error) {
+func (s *Server) decodeDeferred(ctx context.Context, c auth.Caller, method string, req any) (done func(), err error) {
 	m, ok := req.(proto.Message)
 	if !ok {
 		return func() {}, nil
 	}
 	data := m.ProtoReflect().GetUnknown()
-	if len(data) == 0 || data[0] != undecoded {
+	if len(data) == 0 || data[0] != undecodedMarker {
 		return func() {}, nil
 	}
-	release, err := s.alone(ctx, c)
+	release, err := s.acquirePrincipalSlot(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	end, err := s.turn(ctx, method)
+	end, err := s.acquireMethodSlot(ctx, method)
 	if err != nil {
 		release()
 		return nil, err
@@ -74,21 +74,21 @@ func (s *Server) decode(ctx context.Context, c auth.Caller, method string, req a
 
 // acquirePrincipalSlot waits until the principal has no other large request in progress. It returns
 // at once for a REST call, because the gateway acquired the slot before it read the body.
-func (s *Server) alone(ctx context.Context, c auth.Caller) (release func(), err error) {
+func (s *Server) acquirePrincipalSlot(ctx context.Context, c auth.Caller) (release func(), err error) {
 	if p, ok := peer.FromContext(ctx); ok {
 		if c, ok := p.AuthInfo.(auth.Connection); ok && c.REST {
 			return func() {}, nil
 		}
 	}
-	return s.limiter.share(ctx, c, 1, longRequests)
+	return s.limiter.acquire(ctx, c, 1, largeRequestSemaphore)
 }
 
-func longRequests(b *bucket) *semaphore.Weighted { return b.long }
+func largeRequestSemaphore(b *bucket) *semaphore.Weighted { return b.largeRequests }
 
 // acquireMethodSlot waits up to maxPartTime until no other large request of the method is in
 // progress. The caller must call end to release the slot.
-func (s *Server) turn(ctx context.Context, method string) (end func(), err error) {
-	turn := s.turns[method]
+func (s *Server) acquireMethodSlot(ctx context.Context, method string) (end func(), err error) {
+	turn := s.largeRequestSlots[method]
 	select {
 	case turn <- struct{}{}:
 		return func() { <-turn }, nil
@@ -101,6 +101,6 @@ func (s *Server) turn(ctx context.Context, method string) (end func(), err error
 
 // storeUndecoded stores the raw bytes of a request in the unknown fields of m, after
 // undecodedMarker.
-func leave(data []byte, m proto.Message) {
-	m.ProtoReflect().SetUnknown(slices.Concat([]byte{undecoded}, data))
+func storeUndecoded(data []byte, m proto.Message) {
+	m.ProtoReflect().SetUnknown(slices.Concat([]byte{undecodedMarker}, data))
 }

@@ -14,13 +14,13 @@ import (
 
 // Errors for an apply that exceeds a size limit.
 var (
-	ErrApplyTooLong      = pastLimit(MaxParts, "uncompressed")
-	errCompressedTooLong = pastLimit(controller.MaxEntry, "compressed")
-	errTooHeavy          = fmt.Errorf("these documents take more memory than one request may: %d MiB, and %d MiB from an administrator; "+
+	ErrApplyTooLong      = applyLimitError(MaxParts, "uncompressed")
+	errCompressedTooLong = applyLimitError(controller.MaxEntry, "compressed")
+	errApplyMemoryLimit  = fmt.Errorf("these documents take more memory than one request may: %d MiB, and %d MiB from an administrator; "+
 		"apply them in several steps, without --prune", maxPartsWeight>>20, maxPartsWeightAdmin>>20)
 )
 
-func pastLimit(most int, how string) error {
+func applyLimitError(most int, how string) error {
 	return fmt.Errorf("this is more than one apply may have, %d MiB %s; apply the documents in several steps, without --prune", most>>20, how)
 }
 
@@ -28,10 +28,10 @@ func pastLimit(most int, how string) error {
 // oversized request can then be rejected without spending seconds on parsing and validation. The
 // controller later checks the exact size of the log entry.
 type ApplySize struct {
-	plain, weight int
-	compressed    counter
-	compressor    *zstd.Encoder
-	pending       []byte // parts not yet compressed
+	uncompressed, weight int
+	compressed           byteCounter
+	compressor           *zstd.Encoder
+	pending              []byte // parts not yet compressed
 }
 
 // NewApplySize returns an empty ApplySize. It starts no goroutine and does not need to be closed.
@@ -44,20 +44,20 @@ func NewApplySize() *ApplySize {
 
 // Add counts the contents of a file, and returns an error if the total exceeds a limit.
 func (s *ApplySize) Add(b []byte) error {
-	if s.plain += len(b); s.plain <= MaxParts {
+	if s.uncompressed += len(b); s.uncompressed <= MaxParts {
 		_, _ = s.compressor.Write(b) // Writes to a byteCounter cannot fail.
 	}
-	return s.within(maxPartsWeightAdmin)
+	return s.checkLimits(maxPartsWeightAdmin)
 }
 
 // addPart counts one part of a request. It starts compressing only once the uncompressed size
 // exceeds the limit on the compressed size.
 func (s *ApplySize) addPart(part proto.Message) error {
 	b, err := proto.Marshal(part)
-	s.plain += len(b)
-	s.weight += weigh(b, part.ProtoReflect().Descriptor(), maxNesting)
+	s.uncompressed += len(b)
+	s.weight += estimateDecodedSize(b, part.ProtoReflect().Descriptor(), maxNesting)
 	s.pending = append(s.pending, b...)
-	if s.plain > controller.MaxEntry {
+	if s.uncompressed > controller.MaxEntry {
 		s.compressPending()
 	}
 	return err
@@ -70,14 +70,14 @@ func (s *ApplySize) compressPending() {
 
 // checkLimits returns an error if the uncompressed size, the compressed size or the estimated
 // decoded size exceeds its limit. The limit on the decoded size is mostWeight bytes.
-func (s *ApplySize) within(mostWeight int) error {
+func (s *ApplySize) checkLimits(mostWeight int) error {
 	switch {
-	case s.plain > MaxParts:
+	case s.uncompressed > MaxParts:
 		return ErrApplyTooLong
 	case s.compressed > controller.MaxEntry:
 		return errCompressedTooLong
 	case s.weight > mostWeight:
-		return errTooHeavy
+		return errApplyMemoryLimit
 	}
 	return nil
 }
@@ -92,7 +92,7 @@ func (s *ApplySize) Estimate(sample manifest.Sample) error {
 	}
 	text, request := NewApplySize(), NewApplySize()
 	_, _ = text.compressor.Write(sample.Text) // Writes to a byteCounter cannot fail.
-	for part := range partsOf((&pb.PlanRequest{Documents: sample.Documents}).ProtoReflect()) {
+	for part := range splitIntoParts((&pb.PlanRequest{Documents: sample.Documents}).ProtoReflect()) {
 		if err := request.addPart(part.Interface()); err != nil {
 			return err
 		}
@@ -103,21 +103,21 @@ func (s *ApplySize) Estimate(sample manifest.Sample) error {
 	}
 	const margin = 1.05 // allowance for estimation error
 	whole := ApplySize{
-		plain:      int(margin * float64(request.plain) / sample.Share),
-		weight:     int(margin * float64(request.weight) / sample.Share),
-		compressed: counter(margin * float64(request.compressed) / float64(text.compressed) * float64(s.compressed)),
+		uncompressed: int(margin * float64(request.uncompressed) / sample.Share),
+		weight:       int(margin * float64(request.weight) / sample.Share),
+		compressed:   byteCounter(margin * float64(request.compressed) / float64(text.compressed) * float64(s.compressed)),
 	}
-	if err := whole.within(maxPartsWeightAdmin); err != nil {
+	if err := whole.checkLimits(maxPartsWeightAdmin); err != nil {
 		return fmt.Errorf("estimated from a sample, %w", err)
 	}
 	return nil
 }
 
 // byteCounter is an io.Writer that counts and discards the bytes written to it.
-type counter int
+type byteCounter int
 
 // Write implements io.Writer.
-func (n *counter) Write(b []byte) (int, error) {
-	*n += counter(len(b))
+func (n *byteCounter) Write(b []byte) (int, error) {
+	*n += byteCounter(len(b))
 	return len(b), nil
 }

@@ -17,8 +17,8 @@ const (
 	fieldWeight   = 32       // estimated bytes per field
 	// maxUncheckedSize is the encoded size in bytes up to which a message is too small to exceed
 	// maxWeight.
-	lightMessage = 64 << 10
-	maxNesting   = 64
+	maxUncheckedSize = 64 << 10
+	maxNesting       = 64
 )
 
 // codec wraps gRPC's protobuf codec. It does not decode messages that would exceed the memory limit
@@ -31,17 +31,17 @@ func newCodec() codec { return codec{encoding.GetCodecV2("proto")} }
 // Unmarshal implements encoding.CodecV2.
 func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 	m, ok := v.(proto.Message)
-	if !ok || data.Len() <= lightMessage {
+	if !ok || data.Len() <= maxUncheckedSize {
 		return c.CodecV2.Unmarshal(data, v)
 	}
 	buf := data.MaterializeToBuffer(mem.DefaultBufferPool())
 	defer buf.Free()
-	switch weight := weigh(buf.ReadOnlyData(), m.ProtoReflect().Descriptor(), maxNesting); {
+	switch weight := estimateDecodedSize(buf.ReadOnlyData(), m.ProtoReflect().Descriptor(), maxNesting); {
 	case weight > maxWeight:
-		m.ProtoReflect().SetUnknown(heavyMark())
+		m.ProtoReflect().SetUnknown(decodeLimitMarker())
 		return nil
-	case waits(m, data.Len(), weight):
-		leave(buf.ReadOnlyData(), m)
+	case shouldDeferDecoding(m, data.Len(), weight):
+		storeUndecoded(buf.ReadOnlyData(), m)
 		return nil
 	default:
 		return proto.Unmarshal(buf.ReadOnlyData(), m)
@@ -50,21 +50,21 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 
 // decodeLimitMarker returns the unknown field that marks a message as too large to decode. It uses
 // a reserved field number, which no message can define.
-func heavyMark() protoreflect.RawFields {
+func decodeLimitMarker() protoreflect.RawFields {
 	return protowire.AppendTag(nil, protowire.FirstReservedNumber, protowire.VarintType)
 }
 
 // exceedsDecodeLimit reports whether the codec left req undecoded because it would need too much
 // memory.
-func isHeavy(req any) bool {
+func exceedsDecodeLimit(req any) bool {
 	m, ok := req.(proto.Message)
-	return ok && string(m.ProtoReflect().GetUnknown()) == string(heavyMark())
+	return ok && string(m.ProtoReflect().GetUnknown()) == string(decodeLimitMarker())
 }
 
 // estimateDecodedSize estimates how many bytes of memory the encoded message b needs once it is
 // decoded. It stops at malformed data, which the decoder reports later. If the message is nested
 // too deeply, the result exceeds maxWeight.
-func weigh(b []byte, d protoreflect.MessageDescriptor, nesting int) int {
+func estimateDecodedSize(b []byte, d protoreflect.MessageDescriptor, nesting int) int {
 	if nesting == 0 {
 		return maxWeight + 1
 	}
@@ -88,7 +88,7 @@ func weigh(b []byte, d protoreflect.MessageDescriptor, nesting int) int {
 		value, _ = protowire.ConsumeBytes(value)
 		switch f.Kind() {
 		case protoreflect.MessageKind:
-			sum += messageWeight + weigh(value, f.Message(), nesting-1)
+			sum += messageWeight + estimateDecodedSize(value, f.Message(), nesting-1)
 		case protoreflect.StringKind, protoreflect.BytesKind:
 		default: // This is a packed list of numbers, each encoded in at least one byte.
 			sum += 8 * len(value)

@@ -46,7 +46,7 @@ func (l Limits) withDefaults() Limits {
 		l.Streams = 128
 	}
 	if l.Unread <= 0 {
-		l.Unread = maxReplyMessage
+		l.Unread = maxResponseSize
 	}
 	return l
 }
@@ -57,7 +57,7 @@ const maxBuckets = 1024
 
 // principalLimiter enforces Limits for each principal. A forwarded call counts against its original
 // caller on both nodes, so that calling several nodes does not multiply the load on the leader.
-type limiter struct {
+type principalLimiter struct {
 	Limits
 	elapsed func() time.Duration
 
@@ -67,42 +67,42 @@ type limiter struct {
 
 // bucket holds one principal's token bucket and concurrency counters.
 type bucket struct {
-	calls   float64
-	at      time.Duration
-	rate    float64
-	streams int
+	tokens     float64
+	refilledAt time.Duration
+	rate       float64
+	streams    int
 
 	// documents and restDocuments count the open gRPC and REST requests that carry documents.
 	documents, restDocuments int
 
 	lists, restLists, unread *semaphore.Weighted // see limit_response_memory.go
-	long                     *semaphore.Weighted // see limit_apply_concurrency.go
+	largeRequests            *semaphore.Weighted // see limit_apply_concurrency.go
 	// semaphoreUsers counts the calls that hold or wait for one of the semaphores.
-	waiting int
+	semaphoreUsers int
 }
 
-func newLimiter(l Limits, elapsed func() time.Duration) *limiter {
-	return &limiter{Limits: l.withDefaults(), elapsed: elapsed, buckets: map[policy.Principal]*bucket{}}
+func newPrincipalLimiter(l Limits, elapsed func() time.Duration) *principalLimiter {
+	return &principalLimiter{Limits: l.withDefaults(), elapsed: elapsed, buckets: map[policy.Principal]*bucket{}}
 }
 
 // consumeToken counts one call against the caller's rate limit. If the limit is exceeded, it
 // returns an error with a retry delay.
-func (l *limiter) take(c auth.Caller) error { return l.spend(c, 1) }
+func (l *principalLimiter) consumeToken(c auth.Caller) error { return l.consumeTokens(c, 1) }
 
 // consumeTokens consumes the given number of rate limit tokens, or returns an error if the caller
 // has none left. With calls set to 0, it only checks the limit.
-func (l *limiter) spend(c auth.Caller, calls float64) error {
+func (l *principalLimiter) consumeTokens(c auth.Caller, calls float64) error {
 	if c.Role == auth.Member {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	b := l.bucket(c)
-	if b.calls < 1 {
-		wait := time.Duration((1 - b.calls) / b.rate * float64(time.Second))
-		return limited(ReasonRateLimited, wait, "%s makes more than %g calls a second on this node; try again in %s", c.Identity, b.rate, wait.Round(time.Millisecond))
+	b := l.refilledBucket(c)
+	if b.tokens < 1 {
+		wait := time.Duration((1 - b.tokens) / b.rate * float64(time.Second))
+		return resourceExhaustedError(ReasonRateLimited, wait, "%s makes more than %g calls a second on this node; try again in %s", c.Identity, b.rate, wait.Round(time.Millisecond))
 	}
-	b.calls -= calls
+	b.tokens -= calls
 	return nil
 }
 
@@ -116,13 +116,13 @@ const (
 // admitDocumentRequest counts a request with documents as open until ctx ends, or returns an error
 // if the caller has too many. REST requests have a separate counter, because each is counted again
 // as an in-process gRPC call.
-func (l *limiter) document(ctx context.Context, c auth.Caller, rest bool) error {
+func (l *principalLimiter) admitDocumentRequest(ctx context.Context, c auth.Caller, rest bool) error {
 	if c.Role == auth.Member {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	b := l.bucket(c)
+	b := l.refilledBucket(c)
 	n := &b.documents
 	if rest {
 		n = &b.restDocuments
@@ -132,7 +132,7 @@ func (l *limiter) document(ctx context.Context, c auth.Caller, rest bool) error 
 		most = maxDocumentsViewer
 	}
 	if *n >= most {
-		return limited(ReasonRateLimited, retrySoon, "%s has %d requests with documents open on this node, and may have no more; wait for their answers", c.Identity, *n)
+		return resourceExhaustedError(ReasonRateLimited, defaultRetryDelay, "%s has %d requests with documents open on this node, and may have no more; wait for their answers", c.Identity, *n)
 	}
 	*n++
 	context.AfterFunc(ctx, func() {
@@ -145,15 +145,15 @@ func (l *limiter) document(ctx context.Context, c auth.Caller, rest bool) error 
 
 // admitStream counts a stream as open until the returned function is called, or returns an error if
 // the caller has too many open streams.
-func (l *limiter) open(c auth.Caller) (closed func(), err error) {
+func (l *principalLimiter) admitStream(c auth.Caller) (closed func(), err error) {
 	if c.Role == auth.Member {
 		return func() {}, nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	b := l.bucket(c)
+	b := l.refilledBucket(c)
 	if b.streams >= l.Streams {
-		return nil, limited(ReasonTooManyStreams, retrySoon, "%s has %d streams open on this node and may have %d; close one first", c.Identity, b.streams, l.Streams)
+		return nil, resourceExhaustedError(ReasonTooManyStreams, defaultRetryDelay, "%s has %d streams open on this node and may have %d; close one first", c.Identity, b.streams, l.Streams)
 	}
 	b.streams++
 	return func() {
@@ -164,20 +164,20 @@ func (l *limiter) open(c auth.Caller) (closed func(), err error) {
 }
 
 // openStreamCount returns the number of streams that the caller has open, but at least 1.
-func (l *limiter) openStreams(c auth.Caller) int {
+func (l *principalLimiter) openStreamCount(c auth.Caller) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return max(1, l.bucket(c).streams)
+	return max(1, l.refilledBucket(c).streams)
 }
 
 // refilledBucket returns the caller's bucket, after creating it or refilling its tokens. l.mu must
 // be held.
-func (l *limiter) bucket(c auth.Caller) *bucket {
+func (l *principalLimiter) refilledBucket(c auth.Caller) *bucket {
 	now := l.elapsed()
 	b := l.buckets[c.Principal()]
 	if b == nil {
 		if len(l.buckets) >= maxBuckets {
-			l.forget(now)
+			l.evictIdleBuckets(now)
 		}
 		rate := l.People
 		switch c.Role {
@@ -191,29 +191,29 @@ func (l *limiter) bucket(c auth.Caller) *bucket {
 			rate = float64(c.PerSecond)
 		}
 		b = &bucket{
-			rate: rate, calls: 2 * rate, at: now,
+			rate: rate, tokens: 2 * rate, refilledAt: now,
 			lists: semaphore.NewWeighted(maxLists), restLists: semaphore.NewWeighted(maxLists), unread: semaphore.NewWeighted(l.Unread),
-			long: semaphore.NewWeighted(1),
+			largeRequests: semaphore.NewWeighted(1),
 		}
 		l.buckets[c.Principal()] = b
 		return b
 	}
-	b.calls = min(b.calls+(now-b.at).Seconds()*b.rate, 2*b.rate)
-	b.at = now
+	b.tokens = min(b.tokens+(now-b.refilledAt).Seconds()*b.rate, 2*b.rate)
+	b.refilledAt = now
 	return b
 }
 
 // evictIdleBuckets deletes the buckets that are full and not in use. No state is lost, because a
 // new bucket starts full. l.mu must be held.
-func (l *limiter) forget(now time.Duration) {
+func (l *principalLimiter) evictIdleBuckets(now time.Duration) {
 	for p, b := range l.buckets {
-		if b.streams+b.documents+b.restDocuments+b.waiting == 0 && b.calls+(now-b.at).Seconds()*b.rate >= 2*b.rate {
+		if b.streams+b.documents+b.restDocuments+b.semaphoreUsers == 0 && b.tokens+(now-b.refilledAt).Seconds()*b.rate >= 2*b.rate {
 			delete(l.buckets, p)
 		}
 	}
 }
 
-func limited(reason string, wait time.Duration, format string, args ...any) error {
+func resourceExhaustedError(reason string, wait time.Duration, format string, args ...any) error {
 	return WithDetails(WithReason(codes.ResourceExhausted, reason, fmt.Sprintf(format, args...)),
 		&errdetails.RetryInfo{RetryDelay: durationpb.New(max(wait, time.Millisecond))}).Err()
 }

@@ -19,9 +19,9 @@ func by(role auth.Role, name string) auth.Caller {
 // TestLimiter: a principal has its rate and two seconds of it at once; nobody pays for another; members are not counted.
 func TestLimiter(t *testing.T) {
 	var now time.Duration
-	l := newLimiter(Limits{Detectors: 20, People: 10, Streams: 2}, func() time.Duration { return now })
+	l := newPrincipalLimiter(Limits{Detectors: 20, People: 10, Streams: 2}, func() time.Duration { return now })
 	taken := func(c auth.Caller) (n int) {
-		for l.take(c) == nil && n < 1000 {
+		for l.consumeToken(c) == nil && n < 1000 {
 			n++
 		}
 		return n
@@ -46,7 +46,7 @@ func TestLimiter(t *testing.T) {
 			t.Errorf("%s: %d calls, want %d", row.name, got, row.want)
 		}
 	}
-	err := l.take(by(auth.Viewer, "v"))
+	err := l.consumeToken(by(auth.Viewer, "v"))
 	if status.Code(err) != codes.ResourceExhausted || ErrorReason(err) != ReasonRateLimited || !strings.Contains(err.Error(), "viewer/v makes more than 10 calls a second on this node; try again in 100ms") {
 		t.Errorf("refused with %v", err)
 	}
@@ -54,23 +54,23 @@ func TestLimiter(t *testing.T) {
 
 // TestLimiterStreams: streams are counted while they are open.
 func TestLimiterStreams(t *testing.T) {
-	l := newLimiter(Limits{Streams: 2}, func() time.Duration { return 0 })
+	l := newPrincipalLimiter(Limits{Streams: 2}, func() time.Duration { return 0 })
 	d := by(auth.Detector, "d")
-	first, err := l.open(d)
+	first, err := l.admitStream(d)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.open(d); err != nil {
+	if _, err := l.admitStream(d); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.open(d); ErrorReason(err) != ReasonTooManyStreams {
+	if _, err := l.admitStream(d); ErrorReason(err) != ReasonTooManyStreams {
 		t.Errorf("a third stream: %v", err)
 	}
-	if _, err := l.open(by(auth.Detector, "e")); err != nil {
+	if _, err := l.admitStream(by(auth.Detector, "e")); err != nil {
 		t.Errorf("another detector: %v", err)
 	}
 	first()
-	if _, err := l.open(d); err != nil {
+	if _, err := l.admitStream(d); err != nil {
 		t.Errorf("after one was closed: %v", err)
 	}
 }
@@ -78,20 +78,20 @@ func TestLimiterStreams(t *testing.T) {
 // TestLimiterIsBounded: who asks for nothing is forgotten, and who was held back is not.
 func TestLimiterIsBounded(t *testing.T) {
 	var now time.Duration
-	l := newLimiter(Limits{People: 1}, func() time.Duration { return now })
+	l := newPrincipalLimiter(Limits{People: 1}, func() time.Duration { return now })
 	busy := by(auth.Viewer, "busy")
 	for i := range 10 * maxBuckets {
 		now += time.Millisecond
-		for l.take(busy) == nil {
+		for l.consumeToken(busy) == nil {
 		}
-		if err := l.take(by(auth.Viewer, fmt.Sprint("v", i))); err != nil {
+		if err := l.consumeToken(by(auth.Viewer, fmt.Sprint("v", i))); err != nil {
 			t.Fatal(err)
 		}
 		if len(l.buckets) > 3*maxBuckets {
 			t.Fatalf("%d principals are remembered", len(l.buckets))
 		}
 	}
-	if l.take(busy) == nil {
+	if l.consumeToken(busy) == nil {
 		t.Error("who was held back was forgotten")
 	}
 }

@@ -23,9 +23,9 @@ const (
 	maxLists = 2
 	// maxUncountedResponse is the size in bytes up to which a response does not count against
 	// Limits.Unread.
-	smallAnswer = 256 << 10
+	maxUncountedResponse = 256 << 10
 	// maxAcquireWait is how long a call waits for one of its principal's semaphores.
-	listTime = 10 * time.Second
+	maxAcquireWait = 10 * time.Second
 )
 
 // Lists reports whether the responses of a method can be large or expensive to build.
@@ -43,61 +43,61 @@ func Lists(method string) bool {
 // acquire acquires n units of the caller's semaphore that selectSemaphore picks. It returns a
 // ResourceExhausted error if they are not available within maxAcquireWait. Cluster members are
 // exempt.
-func (l *limiter) share(ctx context.Context, c auth.Caller, n int64, which func(*bucket) *semaphore.Weighted) (release func(), err error) {
+func (l *principalLimiter) acquire(ctx context.Context, c auth.Caller, n int64, selectSemaphore func(*bucket) *semaphore.Weighted) (release func(), err error) {
 	if c.Role == auth.Member {
 		return func() {}, nil
 	}
 	l.mu.Lock()
-	b := l.bucket(c)
-	b.waiting++
+	b := l.refilledBucket(c)
+	b.semaphoreUsers++
 	l.mu.Unlock()
 	done := func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		b.waiting--
+		b.semaphoreUsers--
 	}
-	waits, cancel := context.WithTimeout(ctx, listTime)
+	waits, cancel := context.WithTimeout(ctx, maxAcquireWait)
 	defer cancel()
-	if which(b).Acquire(waits, n) != nil {
+	if selectSemaphore(b).Acquire(waits, n) != nil {
 		done()
-		return nil, limited(ReasonRateLimited, retrySoon, "%s has too many long requests or answers under way on this node: wait for them, or ask for less at a time", c.Identity)
+		return nil, resourceExhaustedError(ReasonRateLimited, defaultRetryDelay, "%s has too many long requests or answers under way on this node: wait for them, or ask for less at a time", c.Identity)
 	}
-	return func() { which(b).Release(n); done() }, nil
+	return func() { selectSemaphore(b).Release(n); done() }, nil
 }
 
 // acquireListSlot waits until the caller has fewer than maxLists list responses under construction.
 // It does nothing if method is not a list method; see Lists.
-func (l *limiter) list(ctx context.Context, c auth.Caller, method string) (release func(), err error) {
+func (l *principalLimiter) acquireListSlot(ctx context.Context, c auth.Caller, method string) (release func(), err error) {
 	if !Lists(method) {
 		return func() {}, nil
 	}
-	return l.share(ctx, c, 1, func(b *bucket) *semaphore.Weighted { return b.lists })
+	return l.acquire(ctx, c, 1, func(b *bucket) *semaphore.Weighted { return b.lists })
 }
 
 // reservedResponse wraps a large response that counts against Limits.Unread until release is
 // called, which happens once the response has been sent.
-type unreadAnswer struct {
+type reservedResponse struct {
 	proto.Message
-	left func()
+	release func()
 }
 
 // reserveResponseMemory counts a large response against the caller's Limits.Unread, waiting if
 // necessary, and returns it wrapped in a reservedResponse. It returns small responses and responses
 // to members unchanged.
-func (l *limiter) count(ctx context.Context, c auth.Caller, resp any) (any, error) {
+func (l *principalLimiter) reserveResponseMemory(ctx context.Context, c auth.Caller, resp any) (any, error) {
 	m, ok := resp.(proto.Message)
 	if !ok {
 		return resp, nil
 	}
 	size := proto.Size(m)
-	if size <= smallAnswer || c.Role == auth.Member {
+	if size <= maxUncountedResponse || c.Role == auth.Member {
 		return resp, nil
 	}
-	left, err := l.share(ctx, c, min(int64(size), l.Unread), func(b *bucket) *semaphore.Weighted { return b.unread })
+	left, err := l.acquire(ctx, c, min(int64(size), l.Unread), func(b *bucket) *semaphore.Weighted { return b.unread })
 	if err != nil {
 		return nil, err
 	}
-	return &unreadAnswer{m, left}, nil
+	return &reservedResponse{m, left}, nil
 }
 
 // Marshal implements encoding.CodecV2. For a reservedResponse, it releases the reservation when
@@ -105,29 +105,29 @@ func (l *limiter) count(ctx context.Context, c auth.Caller, resp any) (any, erro
 // disconnects just before the data is queued, gRPC v1.85.0 drops the buffer without freeing it
 // (loopyWriter.preprocessData), so a garbage collector cleanup serves as a fallback.
 func (c codec) Marshal(v any) (mem.BufferSlice, error) {
-	a, ok := v.(*unreadAnswer)
+	a, ok := v.(*reservedResponse)
 	if !ok {
 		return c.CodecV2.Marshal(v)
 	}
 	data, err := proto.Marshal(a.Message)
 	if err != nil {
-		a.left()
+		a.release()
 		return nil, err
 	}
-	left := sync.OnceFunc(a.left)
+	left := sync.OnceFunc(a.release)
 	runtime.AddCleanup(&data, func(f func()) { f() }, left)
-	return mem.BufferSlice{mem.NewBuffer(&data, leaving(left))}, nil
+	return mem.BufferSlice{mem.NewBuffer(&data, releasingPool(left))}, nil
 }
 
 // releasingPool is a mem.BufferPool that reuses no buffers. It calls the function when gRPC frees a
 // buffer.
-type leaving func()
+type releasingPool func()
 
 // Get implements mem.BufferPool.
-func (leaving) Get(n int) *[]byte {
+func (releasingPool) Get(n int) *[]byte {
 	b := make([]byte, n)
 	return &b
 }
 
 // Put implements mem.BufferPool.
-func (f leaving) Put(*[]byte) { f() }
+func (f releasingPool) Put(*[]byte) { f() }

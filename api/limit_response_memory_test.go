@@ -25,9 +25,9 @@ func longAnswer(n int) *pb.ListResponse {
 // Who does not read its long answers gets no more of them, and others do.
 func TestUnreadAnswersAreBounded(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		l := newLimiter(Limits{Unread: 1 << 20}, func() time.Duration { return 0 })
+		l := newPrincipalLimiter(Limits{Unread: 1 << 20}, func() time.Duration { return 0 })
 		greedy, other := by(auth.Viewer, "greedy"), by(auth.Viewer, "other")
-		count := func(c auth.Caller, n int) (any, error) { return l.count(t.Context(), c, longAnswer(n)) }
+		count := func(c auth.Caller, n int) (any, error) { return l.reserveResponseMemory(t.Context(), c, longAnswer(n)) }
 		first, err := count(greedy, 600_000)
 		if err != nil {
 			t.Fatal(err)
@@ -59,7 +59,7 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 func TestAnswersLeave(t *testing.T) {
 	left := make(chan struct{}, 2)
 	g := grpc.NewServer(grpc.ForceServerCodecV2(newCodec()), grpc.UnaryInterceptor(func(context.Context, any, *grpc.UnaryServerInfo, grpc.UnaryHandler) (any, error) {
-		return &unreadAnswer{longAnswer(1 << 20), func() { left <- struct{}{} }}, nil
+		return &reservedResponse{longAnswer(1 << 20), func() { left <- struct{}{} }}, nil
 	}))
 	pb.RegisterMitigationServiceServer(g, pb.UnimplementedMitigationServiceServer{})
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -110,7 +110,7 @@ func TestAnswersLeave(t *testing.T) {
 func TestDroppedAnswerLeaves(t *testing.T) {
 	t.Parallel()
 	left := make(chan struct{}, 2)
-	if _, err := newCodec().Marshal(&unreadAnswer{longAnswer(1 << 20), func() { left <- struct{}{} }}); err != nil {
+	if _, err := newCodec().Marshal(&reservedResponse{longAnswer(1 << 20), func() { left <- struct{}{} }}); err != nil {
 		t.Fatal(err)
 	}
 	awaitCollected(t, left)

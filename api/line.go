@@ -17,38 +17,38 @@ import (
 const (
 	// maxAssessmentAge is how long the harm check's assessment of a line remains in use. It equals
 	// three check intervals.
-	judgedLasts = 30 * time.Second
+	maxAssessmentAge = 30 * time.Second
 	// maxNamedUnmeasured is the number of customers named for each reason why lines are not
 	// measured. That many fit on one output line next to the reason.
-	namedUnmeasured = 3
+	maxNamedUnmeasured = 3
 )
 
 // lineStatus holds this node's assessment of a customer's line, and how the line is measured.
 type lineStatus struct {
-	account  *pb.Line
-	unprobed string // empty if probes measure the line
+	assessment     *pb.Line
+	unprobedReason string // empty if probes measure the line
 	// measured is true if probes or port counters measure the line.
 	measured bool
 }
 
 // lineStatusFunc returns a function that assesses the current state of a customer's line.
-func (s *Server) lineReader(st *policy.State) func(*inventory.Customer) lineStatus {
-	witnesses := s.deps.Collectors.Witnesses(st)
-	judged := s.attackedLines(st)
+func (s *Server) lineStatusFunc(st *policy.State) func(*inventory.Customer) lineStatus {
+	evidence := s.deps.Collectors.Witnesses(st)
+	attacked := s.attackedLines(st)
 	return func(c *inventory.Customer) lineStatus {
 		var out lineStatus
-		w := witnesses[string(c.ID)]
+		w := evidence[string(c.ID)]
 		w.Stated = 8 * float64(c.Bottleneck())
-		w.Probes, out.unprobed = s.deps.Probes.Summary(string(c.ID))
-		out.measured = out.unprobed == "" || w.Port.Counted
-		account := congestion.Judge(w)
+		w.Probes, out.unprobedReason = s.deps.Probes.Summary(string(c.ID))
+		out.measured = out.unprobedReason == "" || w.Port.Counted
+		assessment := congestion.Judge(w)
 		// The harm check also sees the customer's normal traffic. A collapse of that traffic
 		// overrides probes that show no problem.
-		if other := judged[c.ID]; other != nil && (account.State == congestion.Unknown || other.GetState() == string(congestion.Congested)) {
-			account.State = congestion.State(other.GetState())
-			account.Source = congestion.Source(other.GetSource())
+		if other := attacked[c.ID]; other != nil && (assessment.State == congestion.Unknown || other.GetState() == string(congestion.Congested)) {
+			assessment.State = congestion.State(other.GetState())
+			assessment.Source = congestion.Source(other.GetSource())
 		}
-		out.account = incident.LineProto(account)
+		out.assessment = incident.LineProto(assessment)
 		return out
 	}
 }
@@ -59,7 +59,7 @@ func (s *Server) attackedLines(st *policy.State) map[inventory.CustomerID]*pb.Li
 	effects := s.deps.Traffic.Effects()
 	out := map[inventory.CustomerID]*pb.Line{}
 	for _, attack := range s.deps.Traffic.Attacks(st, now) {
-		if e := effects.Attacks[attack.Key]; e != nil && e.Line != nil && now.Sub(e.At) < judgedLasts {
+		if e := effects.Attacks[attack.Key]; e != nil && e.Line != nil && now.Sub(e.At) < maxAssessmentAge {
 			out[attack.Customer] = e.Line
 		}
 	}
@@ -74,7 +74,7 @@ func (s *Server) addLines(out *pb.GetDetectionResponse, st *policy.State, only s
 	for _, c := range out.GetCustomers() {
 		listed[c.GetCustomer()] = c
 	}
-	lineOf := s.lineReader(st)
+	lineOf := s.lineStatusFunc(st)
 	groups := map[string]*pb.UnmeasuredLines{}
 	var measured uint32
 	for c := range st.Customers() {
@@ -83,21 +83,21 @@ func (s *Server) addLines(out *pb.GetDetectionResponse, st *policy.State, only s
 		}
 		status := lineOf(c)
 		if row := listed[string(c.ID)]; row != nil {
-			row.Line = status.account
-			row.Unprobed = status.unprobed
+			row.Line = status.assessment
+			row.Unprobed = status.unprobedReason
 		}
 		if status.measured {
 			measured++
 			continue
 		}
-		group := groups[status.unprobed]
+		group := groups[status.unprobedReason]
 		if group == nil {
-			group = &pb.UnmeasuredLines{Reason: status.unprobed}
-			groups[status.unprobed] = group
+			group = &pb.UnmeasuredLines{Reason: status.unprobedReason}
+			groups[status.unprobedReason] = group
 			out.Unmeasured = append(out.Unmeasured, group)
 		}
 		group.Count++
-		if len(group.GetCustomers()) < namedUnmeasured {
+		if len(group.GetCustomers()) < maxNamedUnmeasured {
 			group.Customers = append(group.Customers, string(c.ID))
 		}
 	}
@@ -139,7 +139,7 @@ func (m *lineMetrics) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, v, labels...)
 	}
 	st := m.server.ctrl.State()
-	lineOf := m.server.lineReader(st)
+	lineOf := m.server.lineStatusFunc(st)
 	measured := 0.0
 	for c := range st.Customers() {
 		status := lineOf(c)
@@ -148,7 +148,7 @@ func (m *lineMetrics) Collect(ch chan<- prometheus.Metric) {
 		}
 		measured++
 		id := string(c.ID)
-		l := status.account
+		l := status.assessment
 		gauge(m.state, 1, id, l.GetSource(), l.GetState())
 		if bits := l.GetCapacityBitsPerSecond(); bits > 0 {
 			gauge(m.capacity, bits/8, id, l.GetCapacitySource())

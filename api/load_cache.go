@@ -15,9 +15,9 @@ const (
 	loadTimeout = 20 * time.Second
 	// liveLoadTTL is how long a result from a collector is reused. It equals the period that the
 	// result describes.
-	liveLoadFresh = 10 * time.Second
+	liveLoadTTL = 10 * time.Second
 	// diskLoadTTL replaces liveLoadTTL for a flow store on disk, whose queries are more expensive.
-	diskLoadFresh = 30 * time.Second
+	diskLoadTTL = 30 * time.Second
 	// maxCachedLoads limits the entries of a loadCache, and with them its memory and its waiting
 	// queries.
 	maxCachedLoads = 64
@@ -50,9 +50,9 @@ func newLoadCache[T any](deps *Deps) *loadCache[T] {
 // background refresh if the result is older than its TTL. If the result is missing or more than
 // twice that old, get waits for the refresh until ctx ends. The caller must not modify the result.
 func (c *loadCache[T]) get(ctx context.Context, s *Server, key string, query func(context.Context) (*T, error)) (*T, string) {
-	fresh := diskLoadFresh
+	fresh := diskLoadTTL
 	if _, live := s.deps.Flows.(flow.Live); live {
-		fresh = liveLoadFresh
+		fresh = liveLoadTTL
 	}
 	now := s.deps.Now()
 	outdated := func(e *cachedLoad[T]) bool { return now.Sub(e.at).Abs() > 2*fresh }

@@ -14,7 +14,7 @@ import (
 // estimateDeliveredLoad estimates how many bits per second of the offered load pass the customer's
 // active rules. The result known is false if rules drop traffic but the harm check has not
 // estimated the remaining load yet.
-func (s *loadService) passing(st *policy.State, customer string, offered float64) (bits float64, known bool) {
+func (s *loadService) estimateDeliveredLoad(st *policy.State, customer string, offered float64) (bits float64, known bool) {
 	known = true
 	for m := range st.ActiveOf(inventory.CustomerID(customer)) {
 		e := s.deps.Traffic.Effects().OfMitigation(m.ID)
@@ -28,12 +28,12 @@ func (s *loadService) passing(st *policy.State, customer string, offered float64
 
 // withDeliveredLoad returns copies of lines with the delivered load filled in, sorted by descending
 // utilisation.
-func (s *loadService) withDelivered(st *policy.State, lines []*pb.LineLoad) (out []*pb.LineLoad) {
+func (s *loadService) withDeliveredLoad(st *policy.State, lines []*pb.LineLoad) (out []*pb.LineLoad) {
 	circuits := map[string]float64{}
 	unknown := map[string]bool{}
 	for _, l := range lines {
 		if c, ok := st.Customer(inventory.CustomerID(l.GetCustomer())); ok && l.GetCircuit() == "" {
-			bits, known := s.passing(st, l.GetCustomer(), l.GetBitsPerSecond())
+			bits, known := s.estimateDeliveredLoad(st, l.GetCustomer(), l.GetBitsPerSecond())
 			circuits[c.Circuit.Name] += bits
 			unknown[c.Circuit.Name] = unknown[c.Circuit.Name] || !known
 		}
@@ -41,7 +41,7 @@ func (s *loadService) withDelivered(st *policy.State, lines []*pb.LineLoad) (out
 	used := map[*pb.LineLoad]float64{}
 	for _, cached := range lines {
 		l := proto.CloneOf(cached)
-		bits, known := s.passing(st, l.GetCustomer(), l.GetBitsPerSecond())
+		bits, known := s.estimateDeliveredLoad(st, l.GetCustomer(), l.GetBitsPerSecond())
 		if name := l.GetCircuit(); name != "" {
 			bits = circuits[name]
 			known = !unknown[name]

@@ -49,7 +49,7 @@ func TestNextStep(t *testing.T) {
 			}
 			s := policy.NewState()
 			got := convert.MitigationProto(s, m)
-			told := (&owner{id: "uni-a", state: s}).mitigation(got)
+			told := (&customerScope{id: "uni-a", state: s}).filterMitigation(got)
 			if got.GetNext() != row.want || told.GetNext() != row.want || (got.GetNextStep() == nil) != (row.want == 0) {
 				t.Errorf("next is %d at %v, the customer is told %d, want %d", got.GetNext(), got.GetNextStep(), told.GetNext(), row.want)
 			}

@@ -20,14 +20,14 @@ const (
 	MaxPage = 10_000
 	// maxPageBytes is the encoded size above which a page ends, even if it has fewer items than
 	// requested.
-	pageOctets = 1 << 20
+	maxPageBytes = 1 << 20
 )
 
 // pageSize returns the requested page size capped at MaxPage, or defaultPageSize if the request
 // is 0.
 func pageSize(asked uint32) int {
 	if asked == 0 {
-		return defaultListed
+		return defaultPageSize
 	}
 	return min(int(asked), MaxPage)
 }
@@ -35,7 +35,7 @@ func pageSize(asked uint32) int {
 // answerTooLarge returns the error for a response that does not fit into one message. The code is
 // FailedPrecondition, because retrying the same request cannot succeed.
 func answerTooLarge(what, how string) error {
-	return WithReason(codes.FailedPrecondition, ReasonAnswerTooLarge, fmt.Sprintf("%s do not fit into one answer of %d MiB: ask with %s", what, maxReplyMessage>>20, how)).Err()
+	return WithReason(codes.FailedPrecondition, ReasonAnswerTooLarge, fmt.Sprintf("%s do not fit into one answer of %d MiB: ask with %s", what, maxResponseSize>>20, how)).Err()
 }
 
 // ListDocuments returns the documents of one kind, or of all kinds. It paginates only if the
@@ -44,10 +44,10 @@ func (s *inventoryService) ListDocuments(ctx context.Context, req *pb.ListDocume
 	kinds := convert.DocumentKinds()
 	v := &convert.Violations{}
 	if req.GetKind() != "" {
-		kinds = []inventory.DocumentKind{documentKind(v, req.GetKind())}
+		kinds = []inventory.DocumentKind{parseDocumentKind(v, req.GetKind())}
 	}
-	after, name, told := strings.Cut(req.GetPageToken(), "/")
-	if !told && after != "" {
+	after, name, resuming := strings.Cut(req.GetPageToken(), "/")
+	if !resuming && after != "" {
 		v.PageToken()
 	}
 	if err := v.Err(); err != nil {
@@ -60,37 +60,37 @@ func (s *inventoryService) ListDocuments(ctx context.Context, req *pb.ListDocume
 		if d, ok := st.Customer(c.CustomerID()); ok {
 			visible := *d
 			visible.Tags = nil // Tags are internal to the operator, and a search would reveal them.
-			if parseSearch(req.GetSearch()).finds(&visible) {
+			if parseSearch(req.GetSearch()).matches(&visible) {
 				out.Documents = append(out.Documents, convert.DocumentProto(d))
 			}
 		}
 		return out, nil
 	}
-	paged := told || req.GetPageSize() > 0
+	paged := resuming || req.GetPageSize() > 0
 	size := pageSize(req.GetPageSize())
 	octets := 0
 	var last inventory.DocumentRef
 	search := parseSearch(req.GetSearch())
 	for _, k := range kinds {
-		if told && string(k) != after {
+		if resuming && string(k) != after {
 			continue
 		}
 		for d := range st.Documents(k) {
 			ref := d.Ref()
-			if told && ref.Name <= name || !search.finds(d) {
+			if resuming && ref.Name <= name || !search.matches(d) {
 				continue
 			}
-			if paged && (len(out.GetDocuments()) == size || octets > pageOctets) {
+			if paged && (len(out.GetDocuments()) == size || octets > maxPageBytes) {
 				out.NextPageToken = string(last.Kind) + "/" + last.Name
 				return out, nil
 			}
 			one := convert.DocumentProto(d)
-			if octets += proto.Size(one); octets > maxReplyMessage {
+			if octets += proto.Size(one); octets > maxResponseSize {
 				return nil, answerTooLarge(format.Plural(st.CustomerCount(), "customer")+" and the other documents", "page_size, or for one kind")
 			}
 			out.Documents, last = append(out.Documents, one), ref
 		}
-		told = false // Later kinds are listed from their first document.
+		resuming = false // Later kinds are listed from their first document.
 	}
 	return out, nil
 }

@@ -39,7 +39,7 @@ func TestReflectorClients(t *testing.T) {
 		t.Fatal(err)
 	}
 	active, _ := s.Mitigation(1)
-	got := pricedProto(s, active)
+	got := mitigationProtoWithCost(s, active)
 	if got.GetRouterCount() != 31 || got.GetRateTotal() != "248Mbps" {
 		t.Errorf("%d routers let %s pass, want 31 and 248Mbps", got.GetRouterCount(), got.GetRateTotal())
 	}
@@ -60,11 +60,11 @@ func TestReflectorClients(t *testing.T) {
 	for _, r := range []string{"edge1", "rr1", "rr2", "rr3"} {
 		sessions = append(sessions, &pb.RuleOnSession{Node: "n1", Router: r})
 	}
-	if all := summaries(s, sessions); len(all) != 1 || all[0].GetRouterCount() != 4 || all[0].GetClientCount() != 30 {
+	if all := summariseSessions(s, sessions); len(all) != 1 || all[0].GetRouterCount() != 4 || all[0].GetClientCount() != 30 {
 		t.Errorf("summaries: %v, want one of 4 routers with 30 clients", all)
 	}
 	want := []*pb.Reflector{{Router: "rr1", Clients: 20}, {Router: "rr2", Clients: 18}, {Router: "rr3", Clients: 10}}
-	if diff := cmp.Diff(want, reflectors(s), protocmp.Transform()); diff != "" {
+	if diff := cmp.Diff(want, routeReflectors(s), protocmp.Transform()); diff != "" {
 		t.Errorf("reflectors (-want +got):\n%s", diff)
 	}
 }

@@ -19,13 +19,13 @@ type Rehearsal struct{ cluster *offline.Cluster }
 
 // rehearsalStart returns the simulated time at which a Rehearsal begins. The value affects only
 // printed timestamps.
-func rehearsed() time.Time { return time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC) }
+func rehearsalStart() time.Time { return time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC) }
 
 // NewRehearsal returns a Rehearsal whose entire inventory is docs. If individual documents are
 // invalid, it returns their violations instead. If the documents are valid individually but not in
 // combination, it returns an error message as the third result.
 func NewRehearsal(docs []*pb.Document) (*Rehearsal, []*pb.FieldViolation, string) {
-	cluster, err := offline.New(docs, rehearsed())
+	cluster, err := offline.New(docs, rehearsalStart())
 	if invalid, ok := errors.AsType[*offline.InvalidError](err); ok {
 		return nil, invalid.Violations, ""
 	}

@@ -207,7 +207,7 @@ func TestRolesOverREST(t *testing.T) {
 			t.Run(string(role)+method, func(t *testing.T) {
 				r := routes[method]
 				path := strings.NewReplacer("{id}", "M99", "{name}", "nobody", "{ref.kind}", "Customer", "{ref.name}", "nobody").Replace(r.path)
-				code, text := first(t, client, r.method, url+path, streams[method])
+				code, text := truncateList(t, client, r.method, url+path, streams[method])
 				if allowed := golden[method][i] != '.'; (code != http.StatusForbidden && code != http.StatusUnauthorized) != allowed {
 					t.Errorf("%s may %s %s: got %d (%s), want %v", role, r.method, path, code, text, allowed)
 				}
@@ -224,15 +224,15 @@ func TestRolesOverREST(t *testing.T) {
 		client := l.web("", "x")
 		for _, method := range want {
 			r := routes[method]
-			if code, text := first(t, client, r.method, url+r.path, streams[method]); code != http.StatusUnauthorized || !strings.Contains(text, "no verified client certificate") {
+			if code, text := truncateList(t, client, r.method, url+r.path, streams[method]); code != http.StatusUnauthorized || !strings.Contains(text, "no verified client certificate") {
 				t.Errorf("%s without a certificate: %d %s", method, code, text)
 			}
 		}
 	})
 }
 
-// first makes a request with an empty body and returns its status and what of the answer comes without waiting.
-func first(t *testing.T, c *http.Client, method, url string, stream bool) (int, string) {
+// truncateList makes a request with an empty body and returns its status and what of the answer comes without waiting.
+func truncateList(t *testing.T, c *http.Client, method, url string, stream bool) (int, string) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -11,7 +11,7 @@ import (
 // mitigationProtoWithCost converts m like convert.MitigationProto. For an active or pending
 // FlowSpec mitigation, it adds the cost of the rules for each router profile, and the table usage
 // of each receiving router.
-func pricedProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
+func mitigationProtoWithCost(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 	out := convert.MitigationProto(s, m)
 	if m.Phase != policy.Active && m.Phase != policy.Pending || m.Action.RouteKind() != wanted.FlowSpec {
 		return out
@@ -20,7 +20,7 @@ func pricedProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 	add := func(r *inventory.Router, name string, clients int) {
 		price := byProfile[r.Profile]
 		if price == nil {
-			price = priceProto(s, m, r)
+			price = ruleCostProto(s, m, r)
 			byProfile[r.Profile] = price
 			out.Prices = append(out.Prices, price)
 		}
@@ -41,7 +41,7 @@ func pricedProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 
 // ruleCostProto returns the number of table entries that the rules of m use on a router with the
 // profile of r.
-func priceProto(s *policy.State, m *policy.Mitigation, r *inventory.Router) *pb.Price {
+func ruleCostProto(s *policy.State, m *policy.Mitigation, r *inventory.Router) *pb.Price {
 	out := &pb.Price{Profile: r.Profile}
 	p := s.Profile(r)
 	if p == nil {

@@ -35,59 +35,59 @@ import (
 const ReasonAskOperator = "ask_operator"
 
 // askOperatorText is the message that accompanies ReasonAskOperator.
-const askOperator = "the reason is not shown to customers: ask the operator"
+const askOperatorText = "the reason is not shown to customers: ask the operator"
 
 // scopeRequest restricts a customer's request to the customer's own data, modifying req if
 // necessary. It returns an error if the request names other data. It ignores the requests of other
 // roles.
-func (s *Server) scope(c auth.Caller, req any) error {
+func (s *Server) scopeRequest(c auth.Caller, req any) error {
 	if c.Role != auth.Customer {
 		return nil
 	}
 	own := c.CustomerID()
 	narrowAttacks := func(mitigation string, customer *string) error {
 		if mitigation != "" {
-			if err := s.scopeGet(own, mitigation, "mitigation"); err != nil {
+			if err := s.checkOwnsMitigation(own, mitigation, "mitigation"); err != nil {
 				return err
 			}
 		}
-		return narrowToOwn(customer, own)
+		return restrictToCustomer(customer, own)
 	}
 	switch r := req.(type) {
 	case *pb.ListRequest:
-		return narrowToOwn(&r.Customer, own)
+		return restrictToCustomer(&r.Customer, own)
 	case *pb.WatchRequest:
-		return narrowToOwn(&r.Customer, own)
+		return restrictToCustomer(&r.Customer, own)
 	case *pb.GetRequest:
-		return s.scopeGet(own, r.GetId(), "id")
+		return s.checkOwnsMitigation(own, r.GetId(), "id")
 	case *pb.ListAttacksRequest:
 		return narrowAttacks(r.GetMitigation(), &r.Customer)
 	case *pb.GetAttackRequest:
 		return narrowAttacks(r.GetMitigation(), &r.Customer)
 	case *pb.ListIncidentsRequest:
-		return narrowToOwn(&r.Customer, own)
+		return restrictToCustomer(&r.Customer, own)
 	case *pb.GetIncidentRequest:
-		return narrowToOwn(&r.Customer, own)
+		return restrictToCustomer(&r.Customer, own)
 	case *pb.GetTrafficRequest:
 		if r.GetMitigation() != "" {
-			return s.scopeGet(own, r.GetMitigation(), "mitigation")
+			return s.checkOwnsMitigation(own, r.GetMitigation(), "mitigation")
 		}
-		return narrowToOwn(&r.Customer, own)
+		return restrictToCustomer(&r.Customer, own)
 	case *pb.GetLoadRequest:
-		return narrowToOwn(&r.Customer, own)
+		return restrictToCustomer(&r.Customer, own)
 	case *pb.ListLinksRequest:
 		r.Block = "" // Protected blocks are internal to the operator.
-		return narrowToOwn(&r.Customer, own)
+		return restrictToCustomer(&r.Customer, own)
 	case *pb.GetLinkRequest:
-		return s.scopeLink(own, r.GetLink())
+		return s.checkOwnsLink(own, r.GetLink())
 	case *pb.GetDocumentRequest:
 		if k := r.GetRef().GetKind(); k != string(inventory.KindCustomer) || r.GetRef().GetName() != string(own) {
-			return notOwn(fmt.Sprintf("there is no %s named %s for you, only Customer %s", convert.Quote(k), convert.Quote(r.GetRef().GetName()), own))
+			return notYoursError(fmt.Sprintf("there is no %s named %s for you, only Customer %s", convert.Quote(k), convert.Quote(r.GetRef().GetName()), own))
 		}
 		return nil
 	case *pb.ListDocumentsRequest:
 		if r.GetKind() != "" && r.GetKind() != string(inventory.KindCustomer) {
-			return notOwn(fmt.Sprintf("there is no document of kind %s for you, only Customer %s", convert.Quote(r.GetKind()), own))
+			return notYoursError(fmt.Sprintf("there is no document of kind %s for you, only Customer %s", convert.Quote(r.GetKind()), own))
 		}
 		r.Kind = string(inventory.KindCustomer)
 		return nil
@@ -96,17 +96,17 @@ func (s *Server) scope(c auth.Caller, req any) error {
 		// lookup.
 		return nil
 	}
-	if _, link := req.(*pb.CreateLinkRequest); link || isHealth(req) {
+	if _, link := req.(*pb.CreateLinkRequest); link || isHealthMessage(req) {
 		return nil
 	}
-	return errUnscoped(req)
+	return unscopedMessageError(req)
 }
 
 // restrictToCustomer sets a request's customer field to own. It returns an error if the field names
 // another customer.
-func narrowToOwn(field *string, own inventory.CustomerID) error {
+func restrictToCustomer(field *string, own inventory.CustomerID) error {
 	if *field != "" && *field != string(own) {
-		return notOwn(fmt.Sprintf("there is no customer %s for you, only %s", convert.Quote(*field), own))
+		return notYoursError(fmt.Sprintf("there is no customer %s for you, only %s", convert.Quote(*field), own))
 	}
 	*field = string(own)
 	return nil
@@ -114,97 +114,97 @@ func narrowToOwn(field *string, own inventory.CustomerID) error {
 
 // isHealthMessage reports whether m belongs to the gRPC health service, which reveals no customer
 // data.
-func isHealth(m any) bool {
+func isHealthMessage(m any) bool {
 	p, ok := m.(proto.Message)
 	return ok && p.ProtoReflect().Descriptor().FullName().Parent() == "grpc.health.v1"
 }
 
 // checkOwnsMitigation returns an error unless idText names a mitigation of the customer own.
 // Another customer's mitigation produces the same error as an unknown one.
-func (s *Server) scopeGet(own inventory.CustomerID, of, field string) error {
+func (s *Server) checkOwnsMitigation(own inventory.CustomerID, idText, field string) error {
 	v := &convert.Violations{}
-	id := v.MitigationID(field, of)
+	id := v.MitigationID(field, idText)
 	if err := v.Err(); err != nil {
 		return err
 	}
 	if m, ok := s.ctrl.State().Mitigation(id); !ok || m.Customer != own {
-		return noMitigation(id)
+		return mitigationNotFound(id)
 	}
 	return nil
 }
 
 // checkOwnsLink returns an error if link belongs to a customer other than own. The error is the
 // same as for an unknown link. Malformed and unknown links are left to the handler.
-func (s *Server) scopeLink(own inventory.CustomerID, link string) error {
+func (s *Server) checkOwnsLink(own inventory.CustomerID, link string) error {
 	p, err := spelling.Prefix(link)
 	if err != nil {
 		return nil
 	}
 	if l, ok := s.ctrl.State().Link(p); ok && l.Customer.ID != own {
-		return noLink(p)
+		return linkNotFound(p)
 	}
 	return nil
 }
 
-func notOwn(text string) error { return &notFoundError{what: text, code: reason.NotYours} }
+func notYoursError(text string) error { return &notFoundError{message: text, code: reason.NotYours} }
 
 // unscopedMessageError returns the error for a message type that has no customer filter, so that
 // scoping fails closed.
-func errUnscoped(m any) error {
+func unscopedMessageError(m any) error {
 	return fmt.Errorf("cannot show a %T to a customer: it is not said what of it is the customer's own", m)
 }
 
 // scopeResponse returns resp reduced to the data that a customer may see. It returns the responses
 // to other roles unchanged.
-func (s *Server) scoped(c auth.Caller, resp any) (any, error) {
-	if c.Role != auth.Customer || isHealth(resp) {
+func (s *Server) scopeResponse(c auth.Caller, resp any) (any, error) {
+	if c.Role != auth.Customer || isHealthMessage(resp) {
 		return resp, nil
 	}
-	o := &owner{id: c.CustomerID(), state: s.ctrl.State()}
+	o := &customerScope{id: c.CustomerID(), state: s.ctrl.State()}
 	switch r := resp.(type) {
 	case *pb.StartResponse:
-		return &pb.StartResponse{Verdict: o.verdict(r.GetVerdict()), Mitigation: o.mitigation(r.GetMitigation()), Write: r.GetWrite()}, nil
+		return &pb.StartResponse{Verdict: o.filterVerdict(r.GetVerdict()), Mitigation: o.filterMitigation(r.GetMitigation()), Write: r.GetWrite()}, nil
 	case *pb.PreviewResponse:
-		out := &pb.PreviewResponse{Verdict: o.verdict(r.GetVerdict()), Mitigation: o.mitigation(r.GetMitigation()), Read: r.GetRead()}
+		out := &pb.PreviewResponse{Verdict: o.filterVerdict(r.GetVerdict()), Mitigation: o.filterMitigation(r.GetMitigation()), Read: r.GetRead()}
 		if out.GetMitigation() != nil { // The impact estimate covers the customer's own traffic.
 			out.Impact = r.GetImpact()
 		}
 		return out, nil
 	case *pb.ExtendResponse:
-		return &pb.ExtendResponse{Verdict: o.verdict(r.GetVerdict()), Mitigation: o.mitigation(r.GetMitigation()), Write: r.GetWrite(), Caution: r.GetCaution()}, nil
+		return &pb.ExtendResponse{Verdict: o.filterVerdict(r.GetVerdict()), Mitigation: o.filterMitigation(r.GetMitigation()), Write: r.GetWrite(), Caution: r.GetCaution()}, nil
 	case *pb.WithdrawResponse:
-		return &pb.WithdrawResponse{Mitigation: o.mitigation(r.GetMitigation()), Write: r.GetWrite(), GoneAtLatest: r.GetGoneAtLatest()}, nil
+		return &pb.WithdrawResponse{Mitigation: o.filterMitigation(r.GetMitigation()), Write: r.GetWrite(), GoneAtLatest: r.GetGoneAtLatest()}, nil
 	case *pb.GetResponse:
-		return &pb.GetResponse{Mitigation: o.mitigation(r.GetMitigation()), Read: r.GetRead()}, nil
+		return &pb.GetResponse{Mitigation: o.filterMitigation(r.GetMitigation()), Read: r.GetRead()}, nil
 	case *pb.ListResponse:
 		out := &pb.ListResponse{Read: r.GetRead(), Total: r.GetTotal(), NextPageToken: r.GetNextPageToken()}
 		for _, m := range r.GetMitigations() {
-			if own := o.mitigation(m); own != nil {
+			if own := o.filterMitigation(m); own != nil {
 				out.Mitigations = append(out.Mitigations, own)
 			}
 		}
 		return out, nil
 	case *pb.WatchResponse:
-		return &pb.WatchResponse{Mitigation: o.mitigation(r.GetMitigation()), Read: r.GetRead()}, nil
+		return &pb.WatchResponse{Mitigation: o.filterMitigation(r.GetMitigation()), Read: r.GetRead()}, nil
 	case *pb.GetTrafficResponse, *pb.CreateLinkResponse:
 		// The request was already restricted to the customer, or concerns only the caller.
 		return r, nil
 	}
-	return o.attacks(resp)
+	return o.filterAttackResponse(resp)
 }
 
 // filterInventoryResponse implements scopeResponse for responses about links, load, documents and
 // addresses. It returns an error for any other type.
-func (o *owner) inventory(resp any) (any, error) {
+func (o *customerScope) filterInventoryResponse(resp any) (any, error) {
 	switch r := resp.(type) {
 	case *pb.ListLinksResponse:
 		out := &pb.ListLinksResponse{Total: r.GetTotal(), NextPageToken: r.GetNextPageToken(), Read: r.GetRead()}
 		for _, l := range r.GetLinks() {
-			out.Links = append(out.Links, o.link(l))
+			out.Links = append(out.Links, o.filterLink(l))
 		}
 		return out, nil
 	case *pb.GetLinkResponse:
-		out := &pb.GetLinkResponse{Link: o.link(r.GetLink()), Days: r.GetDays(), Read: r.GetRead()}
+		out := &pb.GetLinkResponse{Link: o.filterLink(r.GetLink()), Days: r.GetDays(), Read: r.GetRead()}
 		if p := r.GetPlan(); p != nil {
 			out.Plan = &pb.LinkPlan{Customer: p.GetCustomer(), Deadline: p.GetDeadline(), MovesTo: p.GetMovesTo()}
 		}
@@ -213,26 +213,26 @@ func (o *owner) inventory(resp any) (any, error) {
 		// The request was already restricted to the customer, and the response names no router.
 		return r, nil
 	case *pb.GetDocumentResponse:
-		return &pb.GetDocumentResponse{Document: o.document(r.GetDocument()), Read: r.GetRead()}, nil
+		return &pb.GetDocumentResponse{Document: o.filterDocument(r.GetDocument()), Read: r.GetRead()}, nil
 	case *pb.ListDocumentsResponse:
 		out := &pb.ListDocumentsResponse{Read: r.GetRead()}
 		for _, d := range r.GetDocuments() {
-			if own := o.document(d); own != nil {
+			if own := o.filterDocument(d); own != nil {
 				out.Documents = append(out.Documents, own)
 			}
 		}
 		return out, nil
 	case *pb.LookupResponse:
-		return o.lookup(r), nil
+		return o.filterLookup(r), nil
 	}
-	return nil, errUnscoped(resp)
+	return nil, unscopedMessageError(resp)
 }
 
 // refuseSourceNearProtected returns a refusal if the caller is a customer and the source prefix of
 // m, widened to at least a /16 (IPv4) or /32 (IPv6), overlaps protected space. Otherwise it returns
 // the zero Decision. Policy refuses only sources in protected space itself, so without this wider
 // check a customer could locate other customers' links by repeated requests.
-func (s *Server) sourcesNear(c auth.Caller, m flowspec.Match) decide.Decision {
+func (s *Server) refuseSourceNearProtected(c auth.Caller, m flowspec.Match) decide.Decision {
 	src, ok := m.Component(flowspec.SourcePrefix)
 	if c.Role != auth.Customer || !ok {
 		return decide.Decision{}
@@ -261,12 +261,12 @@ func (c *scopedStream) RecvMsg(m any) error {
 	if err := c.ServerStream.RecvMsg(m); err != nil {
 		return err
 	}
-	return c.server.scope(c.caller, m)
+	return c.server.scopeRequest(c.caller, m)
 }
 
 // SendMsg implements grpc.ServerStream.
 func (c *scopedStream) SendMsg(m any) error {
-	out, err := c.server.scoped(c.caller, m)
+	out, err := c.server.scopeResponse(c.caller, m)
 	if err != nil {
 		return err
 	}
@@ -275,7 +275,7 @@ func (c *scopedStream) SendMsg(m any) error {
 
 // customerVisibleReasons returns the reason codes whose messages a customer may see, because they
 // concern only the customer's own address space and requests, or no customer at all.
-func ownReasons() []string {
+func customerVisibleReasons() []string {
 	out := []string{
 		ReasonNotFound, ReasonNoLeader, ReasonOutcomeUnknown, ReasonNotApplied, ReasonOverloaded, ReasonStopped, ReasonRateLimited, ReasonAnswerTooLarge, ReasonTooManyStreams,
 		ReasonAskOperator, ReasonNoDesk, ReasonNoProof,
@@ -293,31 +293,31 @@ func ownReasons() []string {
 
 // errorForCaller returns st as the error to send to the caller. For a customer, it replaces reasons
 // and messages that could reveal other parties' data. Logs and metrics use the original status.
-func scopedError(c auth.Caller, st *status.Status) error {
+func errorForCaller(c auth.Caller, st *status.Status) error {
 	if c.Role != auth.Customer {
 		return st.Err()
 	}
-	why := ErrorReason(st.Err())
+	code := ErrorReason(st.Err())
 	switch {
-	case why == string(reason.UnknownCustomer):
+	case code == string(reason.UnknownCustomer):
 		return WithReason(st.Code(), string(reason.NotYours), fmt.Sprintf("there is no customer %s: ask the operator", convert.Quote(string(c.CustomerID())))).Err()
-	case why == string(reason.RequestIDReused):
-		return WithReason(st.Code(), why, "the request id was used before, for another request: choose a new one").Err()
-	case why == "" && st.Code() != codes.FailedPrecondition, slices.Contains(ownReasons(), why):
+	case code == string(reason.RequestIDReused):
+		return WithReason(st.Code(), code, "the request id was used before, for another request: choose a new one").Err()
+	case code == "" && st.Code() != codes.FailedPrecondition, slices.Contains(customerVisibleReasons(), code):
 		return st.Err()
 	}
-	return WithReason(st.Code(), ReasonAskOperator, askOperator).Err()
+	return WithReason(st.Code(), ReasonAskOperator, askOperatorText).Err()
 }
 
 // customerScope filters responses down to the data that one customer may see.
-type owner struct {
+type customerScope struct {
 	id    inventory.CustomerID
 	state *policy.State
 }
 
 // visiblePrincipal returns a principal as the customer may see it: the full name for the customer's
 // own users, and only the role for all others.
-func (o *owner) by(by string) string {
+func (o *customerScope) visiblePrincipal(by string) string {
 	if by == "" {
 		return ""
 	}
@@ -330,14 +330,14 @@ func (o *owner) by(by string) string {
 	return string(auth.Operator)
 }
 
-func (o *owner) isOwn(by string) bool {
+func (o *customerScope) isOwnPrincipal(by string) bool {
 	id, scoped := policy.Principal(by).Scope()
 	return scoped && id == o.id
 }
 
 // filterVerdict returns the customer's view of a verdict, with any text that could concern other
 // parties replaced.
-func (o *owner) verdict(in *pb.Verdict) *pb.Verdict {
+func (o *customerScope) filterVerdict(in *pb.Verdict) *pb.Verdict {
 	if in == nil {
 		return nil
 	}
@@ -350,8 +350,8 @@ func (o *owner) verdict(in *pb.Verdict) *pb.Verdict {
 		out.Text = "it awaits approval by the operator"
 	case in.GetCode() == string(reason.AlreadyActive):
 		out.Text = fmt.Sprintf("%s already does exactly this", in.GetMitigation())
-	case !slices.Contains(ownReasons(), in.GetCode()):
-		out.Code, out.Text = ReasonAskOperator, askOperator
+	case !slices.Contains(customerVisibleReasons(), in.GetCode()):
+		out.Code, out.Text = ReasonAskOperator, askOperatorText
 	}
 	return out
 }
@@ -359,24 +359,24 @@ func (o *owner) verdict(in *pb.Verdict) *pb.Verdict {
 // filterMitigation returns the customer's view of a mitigation, or nil if the mitigation belongs to
 // another customer. It omits details of the operator's network, the detectors, and the detailed
 // reasons for decisions.
-func (o *owner) mitigation(in *pb.Mitigation) *pb.Mitigation {
+func (o *customerScope) filterMitigation(in *pb.Mitigation) *pb.Mitigation {
 	if in == nil || in.GetCustomer() != string(o.id) {
 		return nil
 	}
 	out := &pb.Mitigation{
 		Id: in.GetId(), Customer: in.GetCustomer(), Origin: in.GetOrigin(), Policy: in.GetPolicy(), Vector: in.GetVector(), Targets: in.GetTargets(),
 		Action: in.GetAction(), Rules: in.GetRules(), Pieces: in.GetPieces(), Unprotected: in.GetUnprotected(), Rounded: in.GetRounded(),
-		Lifetime: in.GetLifetime(), Created: in.GetCreated(), Expires: in.GetExpires(), By: o.by(in.GetBy()), ReasonCode: in.GetReasonCode(),
-		Phase: in.GetPhase(), End: in.GetEnd(), EndedAt: in.GetEndedAt(), EndedBy: o.by(in.GetEndedBy()), RatePerRule: in.GetRatePerRule(),
+		Lifetime: in.GetLifetime(), Created: in.GetCreated(), Expires: in.GetExpires(), By: o.visiblePrincipal(in.GetBy()), ReasonCode: in.GetReasonCode(),
+		Phase: in.GetPhase(), End: in.GetEnd(), EndedAt: in.GetEndedAt(), EndedBy: o.visiblePrincipal(in.GetEndedBy()), RatePerRule: in.GetRatePerRule(),
 		Ladder: in.GetLadder(), Step: in.GetStep(), StepSince: in.GetStepSince(), NextStep: in.GetNextStep(), Next: in.GetNext(), Pulses: in.GetPulses(),
 		QuietTime: in.GetQuietTime(), EndsAt: in.GetEndsAt(), HeldUntil: in.GetHeldUntil(), ApprovedAt: in.GetApprovedAt(), BreakGlass: in.GetBreakGlass(),
 		BreakGlassUntil: in.GetBreakGlassUntil(), Spared: in.GetSpared(), Confidence: in.GetConfidence(), Collateral: in.GetCollateral(),
 		FalseAlarm: in.GetFalseAlarm(),
 	}
-	if o.isOwn(in.GetBy()) {
+	if o.isOwnPrincipal(in.GetBy()) {
 		out.Reason = in.GetReason()
 	}
-	if o.isOwn(in.GetEndedBy()) {
+	if o.isOwnPrincipal(in.GetEndedBy()) {
 		out.EndNote = in.GetEndNote()
 	}
 	for _, e := range in.GetExempt() {
@@ -386,14 +386,14 @@ func (o *owner) mitigation(in *pb.Mitigation) *pb.Mitigation {
 		out.Exempt = append(out.Exempt, e)
 	}
 	for _, ev := range in.GetHistory() {
-		own := &pb.Event{At: ev.GetAt(), What: ev.GetWhat(), By: o.by(ev.GetBy())}
-		if o.isOwn(ev.GetBy()) && ev.GetWhat() != "asked" {
+		own := &pb.Event{At: ev.GetAt(), What: ev.GetWhat(), By: o.visiblePrincipal(ev.GetBy())}
+		if o.isOwnPrincipal(ev.GetBy()) && ev.GetWhat() != "asked" {
 			own.Text = ev.GetText()
 		}
 		out.History = append(out.History, own)
 	}
 	if a := in.GetAwaits(); a != nil {
-		out.Awaits = &pb.Awaiting{Kind: a.GetKind(), What: o.describeAwaited(in), By: o.by(a.GetBy()), At: a.GetAt(), Until: a.GetUntil()}
+		out.Awaits = &pb.Awaiting{Kind: a.GetKind(), What: o.describePendingApproval(in), By: o.visiblePrincipal(a.GetBy()), At: a.GetAt(), Until: a.GetUntil()}
 	}
 	if in.GetScrubberFallback() != "" {
 		out.ScrubberFallback = "traffic is not being scrubbed: ask the operator"
@@ -429,14 +429,14 @@ func withoutScrubbers(m *pb.Mitigation) *pb.Mitigation {
 // describePendingApproval describes the request of m that awaits approval, without naming a
 // scrubber. If the existing description names one, it builds a new description instead of editing
 // the text, so that no wording can disclose the name.
-func (o *owner) describeAwaited(m *pb.Mitigation) string {
-	what := m.GetAwaits().GetWhat()
-	if !namesScrubber(what, m) {
-		return what
+func (o *customerScope) describePendingApproval(m *pb.Mitigation) string {
+	description := m.GetAwaits().GetWhat()
+	if !namesScrubber(description, m) {
+		return description
 	}
 	id := new(convert.Violations).MitigationID("id", m.GetId())
 	stored, ok := o.state.Mitigation(id)
-	if !ok || stored.Asked() != what {
+	if !ok || stored.Asked() != description {
 		// This node does not have the request, so it cannot describe the request again.
 		return m.GetAwaits().GetKind()
 	}
@@ -471,7 +471,7 @@ func namesScrubber(text string, m *pb.Mitigation) bool {
 // filterAttack returns the customer's view of an attack, or nil if the attack targets another
 // customer. It omits the reporting detector, and the detailed reason why the attack is not
 // mitigated.
-func (o *owner) attack(in *pb.Attack) *pb.Attack {
+func (o *customerScope) filterAttack(in *pb.Attack) *pb.Attack {
 	if in.GetCustomer() != string(o.id) {
 		return nil
 	}
@@ -484,7 +484,7 @@ func (o *owner) attack(in *pb.Attack) *pb.Attack {
 		PeakBitsPerSecond: in.GetPeakBitsPerSecond(), Effect: in.GetEffect(), Mitigations: in.GetMitigations(), Doubtful: in.GetDoubtful(),
 		Incident: in.GetIncident(), Harmless: in.GetHarmless(), Status: in.GetStatus(),
 	}
-	out.Targets = slices.DeleteFunc(slices.Clone(out.GetTargets()), func(t string) bool { return !o.owns(t) })
+	out.Targets = slices.DeleteFunc(slices.Clone(out.GetTargets()), func(t string) bool { return !o.ownsPrefix(t) })
 	if len(out.GetTargets()) < len(in.GetTargets()) {
 		// The attack also targets other customers' addresses, which must not be counted.
 		out.TargetCount = uint32(len(out.GetTargets()))
@@ -494,14 +494,14 @@ func (o *owner) attack(in *pb.Attack) *pb.Attack {
 	switch {
 	case in.GetState() == pb.AttackState_ATTACK_STATE_AWAITING:
 		out.Why = in.GetMitigation() + " awaits approval by the operator"
-	case !slices.Contains(append(about, ownReasons()...), in.GetWhyCode()):
-		out.WhyCode, out.Why = ReasonAskOperator, askOperator
+	case !slices.Contains(append(about, customerVisibleReasons()...), in.GetWhyCode()):
+		out.WhyCode, out.Why = ReasonAskOperator, askOperatorText
 	}
 	return out
 }
 
 // ownsPrefix reports whether prefix lies within an official prefix or a link of the customer.
-func (o *owner) owns(prefix string) bool {
+func (o *customerScope) ownsPrefix(prefix string) bool {
 	p, err := netip.ParsePrefix(prefix)
 	if err != nil {
 		return false
@@ -515,7 +515,7 @@ func (o *owner) owns(prefix string) bool {
 
 // filterLink returns the customer's view of a link's usage record, or nil if the link belongs to
 // another customer.
-func (o *owner) link(l *pb.LinkRecord) *pb.LinkRecord {
+func (o *customerScope) filterLink(l *pb.LinkRecord) *pb.LinkRecord {
 	if l.GetCustomer() != string(o.id) {
 		return nil
 	}
@@ -528,7 +528,7 @@ func (o *owner) link(l *pb.LinkRecord) *pb.LinkRecord {
 
 // filterDocument returns the customer's view of its own Customer document, or nil for any other
 // document.
-func (o *owner) document(in *pb.Document) *pb.Document {
+func (o *customerScope) filterDocument(in *pb.Document) *pb.Document {
 	c := in.GetCustomer()
 	if c == nil || c.GetId() != string(o.id) {
 		return nil
@@ -547,7 +547,7 @@ func (o *owner) document(in *pb.Document) *pb.Document {
 // filterLookup returns the customer's view of an address lookup: whether the address is the
 // customer's own, and if so whether it is protected. Any other address, protected or not, looks
 // like an unassigned one.
-func (o *owner) lookup(in *pb.LookupResponse) *pb.LookupResponse {
+func (o *customerScope) filterLookup(in *pb.LookupResponse) *pb.LookupResponse {
 	out := &pb.LookupResponse{Read: in.GetRead()}
 	ownLink := in.GetLink() != nil && in.GetLinkCustomer() == string(o.id)
 	switch {

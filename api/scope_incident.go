@@ -11,14 +11,14 @@ import (
 // filterIncident returns the customer's view of an incident, or nil if the incident belongs to
 // another customer. It omits detectors, verdicts, people, and all data about other customers'
 // addresses.
-func (o *owner) incident(in *pb.Incident) *pb.Incident {
+func (o *customerScope) filterIncident(in *pb.Incident) *pb.Incident {
 	if in.GetCustomer() != string(o.id) {
 		return nil
 	}
 	out := &pb.Incident{
 		Id: in.GetId(), Kind: in.GetKind(), Customer: in.GetCustomer(), CustomerName: in.GetCustomerName(), Link: in.GetLink(),
 		Began: in.GetBegan(), Ended: in.GetEnded(), Mitigated: in.GetMitigated(), State: in.GetState(), ObserveMode: in.GetObserveMode(),
-		Vectors: in.GetVectors(), Mitigations: in.GetMitigations(), FalseAlarms: in.GetFalseAlarms(), Attacks: o.summaries(in.GetAttacks()),
+		Vectors: in.GetVectors(), Mitigations: in.GetMitigations(), FalseAlarms: in.GetFalseAlarms(), Attacks: o.filterSummaries(in.GetAttacks()),
 		BitsPerSecond: in.GetBitsPerSecond(), PeakBitsPerSecond: in.GetPeakBitsPerSecond(), PeakPacketsPerSecond: in.GetPeakPacketsPerSecond(),
 		FirstReported: in.GetFirstReported(),
 		Status:        in.GetStatus(), QuietSince: in.GetQuietSince(), HarmedFor: in.GetHarmedFor(), UnknownFor: in.GetUnknownFor(), Back: in.GetBack(),
@@ -35,7 +35,7 @@ func (o *owner) incident(in *pb.Incident) *pb.Incident {
 			out.Mark.Reason = incident.NewAttack + " after a false alarm"
 		}
 	}
-	out.Targets = slices.DeleteFunc(slices.Clone(in.GetTargets()), func(t string) bool { return !o.owns(t) })
+	out.Targets = slices.DeleteFunc(slices.Clone(in.GetTargets()), func(t string) bool { return !o.ownsPrefix(t) })
 	if len(out.GetTargets()) < len(in.GetTargets()) {
 		return out
 	}
@@ -51,10 +51,10 @@ func (o *owner) incident(in *pb.Incident) *pb.Incident {
 }
 
 // filterIncidents applies filterIncident to a list, and drops the incidents of other customers.
-func (o *owner) incidents(all []*pb.Incident) []*pb.Incident {
+func (o *customerScope) filterIncidents(all []*pb.Incident) []*pb.Incident {
 	var out []*pb.Incident
 	for _, in := range all {
-		if own := o.incident(in); own != nil {
+		if own := o.filterIncident(in); own != nil {
 			out = append(out, own)
 		}
 	}
@@ -63,31 +63,31 @@ func (o *owner) incidents(all []*pb.Incident) []*pb.Incident {
 
 // filterAttackResponse implements scopeResponse for responses about attacks and incidents. It
 // passes other types to filterInventoryResponse.
-func (o *owner) attacks(resp any) (any, error) {
+func (o *customerScope) filterAttackResponse(resp any) (any, error) {
 	switch r := resp.(type) {
 	case *pb.ListAttacksResponse:
 		out := &pb.ListAttacksResponse{Total: r.GetTotal(), TotalOpen: r.GetTotalOpen(), AsOf: r.GetAsOf(), Read: r.GetRead(), TotalHit: r.GetTotalHit()}
 		out.Unreported = r.GetUnreported() // The request was already restricted to the customer.
 		for _, a := range r.GetAttacks() {
-			if own := o.attack(a); own != nil {
+			if own := o.filterAttack(a); own != nil {
 				out.Attacks = append(out.Attacks, own)
 			}
 		}
-		out.Recorded = o.summaries(r.GetRecorded())
-		out.Incidents = o.incidents(r.GetIncidents())
+		out.Recorded = o.filterSummaries(r.GetRecorded())
+		out.Incidents = o.filterIncidents(r.GetIncidents())
 		out.HiddenHarmless = r.GetHiddenHarmless()
 		out.Missing = r.GetMissing()
 		return out, nil
 	case *pb.GetAttackResponse: // The request was already restricted to the customer.
 		return &pb.GetAttackResponse{
-			Summary: o.summary(r.GetSummary()), Incident: o.incident(r.GetIncident()), Earlier: r.GetEarlier(), Missing: r.GetMissing(), Read: r.GetRead(),
+			Summary: o.filterSummary(r.GetSummary()), Incident: o.filterIncident(r.GetIncident()), Earlier: r.GetEarlier(), Missing: r.GetMissing(), Read: r.GetRead(),
 		}, nil
 	case *pb.ListIncidentsResponse:
 		return &pb.ListIncidentsResponse{
-			Incidents: o.incidents(r.GetIncidents()), NextPageToken: r.GetNextPageToken(), Missing: r.GetMissing(), Read: r.GetRead(),
+			Incidents: o.filterIncidents(r.GetIncidents()), NextPageToken: r.GetNextPageToken(), Missing: r.GetMissing(), Read: r.GetRead(),
 		}, nil
 	case *pb.GetIncidentResponse:
-		return &pb.GetIncidentResponse{Incident: o.incident(r.GetIncident()), Missing: r.GetMissing(), Read: r.GetRead()}, nil
+		return &pb.GetIncidentResponse{Incident: o.filterIncident(r.GetIncident()), Missing: r.GetMissing(), Read: r.GetRead()}, nil
 	}
-	return o.inventory(resp)
+	return o.filterInventoryResponse(resp)
 }

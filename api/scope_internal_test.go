@@ -16,9 +16,9 @@ func TestUnknownRequestHidesScrubberName(t *testing.T) {
 		{"dc1", "step 2 of 2, discard", "step 2 of 2, discard"},
 		{hiddenScrubber, "step 2 of 2, scrubber (undisclosed)", "step 2 of 2, scrubber (undisclosed)"},
 	}
-	o := &owner{id: "uni-a", state: policy.NewState()}
+	o := &customerScope{id: "uni-a", state: policy.NewState()}
 	for _, tt := range tests {
-		got := o.mitigation(&pb.Mitigation{
+		got := o.filterMitigation(&pb.Mitigation{
 			Id:       "M1",
 			Customer: "uni-a",
 			Action:   &pb.Action{Scrubber: tt.scrubber},

@@ -14,7 +14,7 @@ import (
 )
 
 // searchQuery is a parsed document search. A document must match every term.
-type search []searchTerm
+type searchQuery []searchTerm
 
 type searchTerm struct {
 	text string // lowercase and without accents
@@ -23,14 +23,14 @@ type searchTerm struct {
 	partial bool // text may be the start of an address
 }
 
-func parseSearch(query string) search {
-	var out search
-	for word := range strings.FieldsSeq(fold(query)) {
+func parseSearch(query string) searchQuery {
+	var out searchQuery
+	for word := range strings.FieldsSeq(foldCaseAndAccents(query)) {
 		t := searchTerm{text: word}
 		if a, err := netip.ParseAddr(word); err == nil {
 			t.prefix = netip.PrefixFrom(a, a.BitLen())
 		} else if t.prefix, err = netip.ParsePrefix(word); err != nil {
-			t.prefix, t.partial = partialAddress(word), strings.ContainsAny(word, ".:")
+			t.prefix, t.partial = parsePartialAddress(word), strings.ContainsAny(word, ".:")
 		}
 		out = append(out, t)
 	}
@@ -39,7 +39,7 @@ func parseSearch(query string) search {
 
 // parsePartialAddress parses the leading octets or groups of an address as a prefix, so that
 // "203.0.113" becomes 203.0.113.0/24. It returns an invalid prefix for any other text.
-func partialAddress(text string) netip.Prefix {
+func parsePartialAddress(text string) netip.Prefix {
 	var p netip.Prefix
 	text = strings.TrimRight(text, ".:*")
 	if n := strings.Count(text, ".") + 1; n == 2 || n == 3 {
@@ -50,25 +50,29 @@ func partialAddress(text string) netip.Prefix {
 	return p
 }
 
-func (s search) finds(d inventory.Document) bool {
+func (s searchQuery) matches(d inventory.Document) bool {
 	c, _ := d.(*inventory.Customer)
 	for _, t := range s {
-		if !t.in(d.Ref().Name) && (c == nil || !t.findsCustomer(c)) {
+		if !t.matchesText(d.Ref().Name) && (c == nil || !t.matchesCustomer(c)) {
 			return false
 		}
 	}
 	return true
 }
 
-func (t searchTerm) findsCustomer(c *inventory.Customer) bool {
-	return t.in(c.Name) || slices.ContainsFunc(c.Official, t.meets) || slices.ContainsFunc(c.Tags, t.in) ||
-		slices.ContainsFunc(c.Contacts, func(contact string) bool { return t.in(contact) || t.in(withoutSeparators(contact)) }) ||
-		slices.ContainsFunc(c.Links, func(l inventory.Link) bool { return t.meets(l.Prefix) || t.in(l.PE) || t.in(l.Interface) })
+func (t searchTerm) matchesCustomer(c *inventory.Customer) bool {
+	return t.matchesText(c.Name) || slices.ContainsFunc(c.Official, t.matchesPrefix) || slices.ContainsFunc(c.Tags, t.matchesText) ||
+		slices.ContainsFunc(c.Contacts, func(contact string) bool { return t.matchesText(contact) || t.matchesText(withoutSeparators(contact)) }) ||
+		slices.ContainsFunc(c.Links, func(l inventory.Link) bool {
+			return t.matchesPrefix(l.Prefix) || t.matchesText(l.PE) || t.matchesText(l.Interface)
+		})
 }
 
-func (t searchTerm) in(text string) bool { return strings.Contains(fold(text), t.text) }
+func (t searchTerm) matchesText(text string) bool {
+	return strings.Contains(foldCaseAndAccents(text), t.text)
+}
 
-func (t searchTerm) meets(p netip.Prefix) bool {
+func (t searchTerm) matchesPrefix(p netip.Prefix) bool {
 	return t.prefix.Overlaps(p) || t.partial && strings.HasPrefix(p.String(), t.text)
 }
 
@@ -84,7 +88,7 @@ func withoutSeparators(text string) string {
 }
 
 // foldCaseAndAccents returns text in lowercase and without accents.
-func fold(text string) string {
+func foldCaseAndAccents(text string) string {
 	text = strings.ToLower(text)
 	if !strings.ContainsFunc(text, func(r rune) bool { return r >= utf8.RuneSelf }) {
 		return text

@@ -23,7 +23,7 @@ func TestSearchFinds(t *testing.T) {
 		"198.51.100.70": true, "198.51.100.6": false, "198.51.100.0/25": true, "198.51.100.0/26": false, "192.0.2.5": true,
 		"2001:db8": true, "2001:DB8:a": true, "2001:db8:a0:7": true, "2001:db8:b": false, "2001:db8:a0::1": true,
 	} {
-		if got := parseSearch(query).finds(searched()); got != want {
+		if got := parseSearch(query).matches(searched()); got != want {
 			t.Errorf("%q finds it: %t, want %t", query, got, want)
 		}
 	}
@@ -37,7 +37,7 @@ func FuzzSearch(f *testing.F) {
 	f.Fuzz(func(t *testing.T, name string) {
 		c := searched()
 		c.Name = name
-		if !parseSearch(name).finds(c) {
+		if !parseSearch(name).matches(c) {
 			t.Errorf("%q is not found", name)
 		}
 	})

@@ -110,7 +110,7 @@ const maxConns = 2048
 // services.
 func (s *Server) Options() []grpc.ServerOption {
 	return []grpc.ServerOption{
-		grpc.InTapHandle(s.admit),
+		grpc.InTapHandle(s.admitCall),
 		grpc.ForceServerCodecV2(newCodec()),
 		grpc.ChainUnaryInterceptor(s.UnaryInterceptor),
 		grpc.ChainStreamInterceptor(s.StreamInterceptor),
@@ -154,10 +154,10 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) err
 	var loops sync.WaitGroup
 	// The in-process listener fails only when the server stops.
 	loops.Go(func() { _ = g.Serve(s.inside) })
-	loops.Go(func() { s.listen(listening) })
-	loops.Go(func() { s.shareTraffic(listening) })
-	loops.Go(func() { replication.Replicate(listening, s.deps.History, s.otherHistories) })
-	loops.Go(func() { s.reportRules(listening) })
+	loops.Go(func() { s.runMemberProbes(listening) })
+	loops.Go(func() { s.runTrafficSharer(listening) })
+	loops.Go(func() { replication.Replicate(listening, s.deps.History, s.historyClients) })
+	loops.Go(func() { s.runRuleReporter(listening) })
 	loops.Go(func() { s.syncCollectors(listening) })
 	if s.deps.Scheduler == nil && s.refiner != nil {
 		loops.Go(func() { _ = s.scheduler.Run(listening) }) // Run never fails.
@@ -165,14 +165,14 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) err
 	defer func() {
 		stop()
 		loops.Wait()
-		s.hearers.asks.Wait()
+		s.receivers.refreshes.Wait()
 	}()
 	var err error
 	select {
 	case err = <-failed:
-		s.stop(g)
+		s.stopGracefully(g)
 	case <-ctx.Done():
-		s.stop(g)
+		s.stopGracefully(g)
 		err = <-failed
 	}
 	if err != nil && !errors.Is(err, grpc.ErrServerStopped) {
@@ -183,7 +183,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) err
 
 // stopGracefully ends all streams immediately, waits up to StopTimeout for other calls to finish,
 // and stops g.
-func (s *Server) stop(g *grpc.Server) {
+func (s *Server) stopGracefully(g *grpc.Server) {
 	s.health.Shutdown()
 	s.Drain()
 	done := make(chan struct{})

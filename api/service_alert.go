@@ -23,8 +23,8 @@ func (s *alertService) TestAlert(ctx context.Context, req *pb.TestAlertRequest) 
 		v.Add("severity", convert.Quote(severity)+" is not a severity", "write info, warning or page")
 		return nil, v.Err()
 	}
-	return onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*pb.TestAlertResponse, error) {
-		who, err := caller(ctx)
+	return runOnLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.TestAlertResponse, error) {
+		who, err := authenticatedCaller(ctx)
 		if err != nil {
 			return nil, err
 		}

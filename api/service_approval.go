@@ -22,7 +22,7 @@ type approvalService struct {
 // placeholderApprover is the principal used to preview an approval, whose outcome does not depend
 // on who approves. The value cannot be the name of a real user, and it reads naturally in the
 // previewed history.
-const somebody policy.Principal = "whoever approves it"
+const placeholderApprover policy.Principal = "whoever approves it"
 
 // ListApprovals returns the requests that await approval, sorted by their expiry time. If decided
 // requests are included, they follow with the newest first.
@@ -33,7 +33,7 @@ func (s *approvalService) ListApprovals(_ context.Context, req *pb.ListApprovals
 		out.Approvals = append(out.Approvals, mitigationApproval(m))
 	}
 	for o := range st.OpenOrders() {
-		out.Approvals = append(out.Approvals, orderApproval(o))
+		out.Approvals = append(out.Approvals, requestApproval(o))
 	}
 	slices.SortStableFunc(out.GetApprovals(), func(a, b *pb.Approval) int {
 		return a.GetUntil().AsTime().Compare(b.GetUntil().AsTime())
@@ -44,7 +44,7 @@ func (s *approvalService) ListApprovals(_ context.Context, req *pb.ListApprovals
 	var decided []*pb.Approval
 	for o := range st.Orders() {
 		if o.Status != policy.OrderPending {
-			decided = append(decided, orderApproval(o))
+			decided = append(decided, requestApproval(o))
 		}
 	}
 	slices.Reverse(decided)
@@ -61,13 +61,13 @@ func mitigationApproval(m *policy.Mitigation) *pb.Approval {
 	}
 	if m.Awaits.Kind == policy.AskStart {
 		// The web pages of every version parse this format; see desk/legacy_text.go.
-		out.What = m.Action.String() + " for " + strings.Join(convert.PrefixText(m.Targets[:min(len(m.Targets), shownNames)]), ", ") + ": " + out.GetWhat()
+		out.What = m.Action.String() + " for " + strings.Join(convert.PrefixText(m.Targets[:min(len(m.Targets), maxListedNames)]), ", ") + ": " + out.GetWhat()
 		out.Reason = format.Words(string(m.By), m.Reason.Text)
 	}
 	return out
 }
 
-func orderApproval(o *policy.PendingRequest) *pb.Approval {
+func requestApproval(o *policy.PendingRequest) *pb.Approval {
 	return &pb.Approval{
 		Id: convert.FormatApproval(o.ID), Kind: string(o.Kind), Status: string(o.Status), Customer: string(o.Customer), What: o.What(), Why: o.Why.Text,
 		By: string(o.By), Reason: o.Reason, At: convert.TimeProto(o.At), Until: convert.TimeProto(o.Until),
@@ -82,29 +82,29 @@ func (s *approvalService) GetApproval(ctx context.Context, req *pb.GetApprovalRe
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	return onLeaderFirst(ctx, s.Server, pb.ApprovalService_GetApproval_FullMethodName, req, func(ctx context.Context) (*pb.GetApprovalResponse, error) {
-		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: somebody, Request: &decide.ApproveRequest{Mitigation: id, Order: order}})
+	return runOnLeader(ctx, s.Server, pb.ApprovalService_GetApproval_FullMethodName, req, func(ctx context.Context) (*pb.GetApprovalResponse, error) {
+		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: placeholderApprover, Request: &decide.ApproveRequest{Mitigation: id, Order: order}})
 		if err != nil {
 			return nil, err
 		}
 		if d.Verdict.Reason.Code == reason.UnknownApproval {
-			return nil, refusal(d)
+			return nil, refusalError(d)
 		}
 		st := s.ctrl.State()
-		out := &pb.GetApprovalResponse{Verdict: orderVerdict(st, d, ""), Plan: convert.PlanProto(d.Plan), Read: s.readInfoAt(st, index)}
+		out := &pb.GetApprovalResponse{Verdict: verdictWithCautions(st, d, ""), Plan: convert.PlanProto(d.Plan), Read: s.readInfoAt(st, index)}
 		for _, m := range d.Mitigations {
-			out.After = append(out.After, pricedProto(st, m))
+			out.After = append(out.After, mitigationProtoWithCost(st, m))
 		}
 		if o, ok := st.Order(order); ok {
-			out.Approval = orderApproval(o)
+			out.Approval = requestApproval(o)
 		}
 		if m, ok := st.Mitigation(id); ok {
-			out.Mitigation = pricedProto(st, m)
+			out.Mitigation = mitigationProtoWithCost(st, m)
 			if m.Awaits.Kind != "" && m.Phase != policy.Over {
 				out.Approval = mitigationApproval(m)
 			}
 			if req.GetWithImpact() && (m.Awaits.Kind == policy.AskStart || m.Awaits.Kind == policy.AskStep) {
-				out.Impact = s.impact(ctx, st, decided(st, d))
+				out.Impact = s.estimateImpact(ctx, st, mitigationOfDecision(st, d))
 			}
 		}
 		return out, nil
@@ -113,9 +113,9 @@ func (s *approvalService) GetApproval(ctx context.Context, req *pb.GetApprovalRe
 
 // submitDecision parses the approval ID id, and submits the approval, rejection or break-glass
 // command that request builds from it. It returns a refusal as an error.
-func (s *approvalService) decide(ctx context.Context, w write, request func(m policy.MitigationID, o policy.ApprovalID) decide.Request, id string) (controller.Outcome, error) {
+func (s *approvalService) submitDecision(ctx context.Context, w writeRequest, request func(m policy.MitigationID, o policy.ApprovalID) decide.Request, id string) (controller.Outcome, error) {
 	v := &convert.Violations{}
-	cmd, err := command(ctx, v, w)
+	cmd, err := newCommand(ctx, v, w)
 	if err != nil {
 		return controller.Outcome{}, err
 	}
@@ -128,21 +128,21 @@ func (s *approvalService) decide(ctx context.Context, w write, request func(m po
 	if err != nil {
 		return out, err
 	}
-	return out, refusal(out.Decision)
+	return out, refusalError(out.Decision)
 }
 
 // affectedMitigation returns the mitigation that the verdict in out names, or nil if it names none.
-func (s *approvalService) subject(out controller.Outcome) *pb.Mitigation {
+func (s *approvalService) affectedMitigation(out controller.Outcome) *pb.Mitigation {
 	st := s.ctrl.State()
 	if m, ok := st.Mitigation(out.Decision.Verdict.Mitigation); ok {
-		return pricedProto(st, m)
+		return mitigationProtoWithCost(st, m)
 	}
 	return nil
 }
 
 // changedMitigationIDs returns the IDs of the mitigations changed by an approved operator request.
 // It returns nil if the verdict has no approval ID.
-func touched(out controller.Outcome) []string {
+func changedMitigationIDs(out controller.Outcome) []string {
 	if out.Decision.Verdict.Approval == 0 {
 		return nil
 	}
@@ -155,45 +155,45 @@ func touched(out controller.Outcome) []string {
 
 // Approve approves and applies a request that another principal made.
 func (s *approvalService) Approve(ctx context.Context, req *pb.ApproveRequest) (*pb.ApproveResponse, error) {
-	return onLeader(ctx, s.Server, pb.ApprovalService_Approve_FullMethodName, req, func(ctx context.Context) (*pb.ApproveResponse, error) {
-		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
+	return runOrForward(ctx, s.Server, pb.ApprovalService_Approve_FullMethodName, req, func(ctx context.Context) (*pb.ApproveResponse, error) {
+		out, err := s.submitDecision(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
 			return &decide.ApproveRequest{Mitigation: m, Order: o}
 		}, req.GetId())
 		if err != nil {
 			return nil, err
 		}
 		return &pb.ApproveResponse{
-			Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.subject(out), Ids: touched(out), Plan: convert.PlanProto(out.Decision.Plan), Write: writeInfo(out),
-			StillCarried: s.carriedAfter(ctx, &out),
+			Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.affectedMitigation(out), Ids: changedMitigationIDs(out), Plan: convert.PlanProto(out.Decision.Plan), Write: writeInfo(out),
+			StillCarried: s.carriersAfterWrite(ctx, &out),
 		}, nil
 	})
 }
 
 // Reject rejects a request that awaits approval.
 func (s *approvalService) Reject(ctx context.Context, req *pb.RejectRequest) (*pb.RejectResponse, error) {
-	return onLeader(ctx, s.Server, pb.ApprovalService_Reject_FullMethodName, req, func(ctx context.Context) (*pb.RejectResponse, error) {
-		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
+	return runOrForward(ctx, s.Server, pb.ApprovalService_Reject_FullMethodName, req, func(ctx context.Context) (*pb.RejectResponse, error) {
+		out, err := s.submitDecision(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
 			return &decide.RejectRequest{Mitigation: m, Order: o}
 		}, req.GetId())
 		if err != nil {
 			return nil, err
 		}
-		return &pb.RejectResponse{Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.subject(out), Write: writeInfo(out)}, nil
+		return &pb.RejectResponse{Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.affectedMitigation(out), Write: writeInfo(out)}, nil
 	})
 }
 
 // BreakGlass applies a pending request without approval.
 func (s *approvalService) BreakGlass(ctx context.Context, req *pb.BreakGlassRequest) (*pb.BreakGlassResponse, error) {
-	return onLeader(ctx, s.Server, pb.ApprovalService_BreakGlass_FullMethodName, req, func(ctx context.Context) (*pb.BreakGlassResponse, error) {
-		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
+	return runOrForward(ctx, s.Server, pb.ApprovalService_BreakGlass_FullMethodName, req, func(ctx context.Context) (*pb.BreakGlassResponse, error) {
+		out, err := s.submitDecision(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
 			return &decide.ApproveRequest{Mitigation: m, Order: o, BreakGlass: true}
 		}, req.GetId())
 		if err != nil {
 			return nil, err
 		}
 		return &pb.BreakGlassResponse{
-			Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.subject(out), Ids: touched(out), Plan: convert.PlanProto(out.Decision.Plan), Write: writeInfo(out),
-			StillCarried: s.carriedAfter(ctx, &out),
+			Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.affectedMitigation(out), Ids: changedMitigationIDs(out), Plan: convert.PlanProto(out.Decision.Plan), Write: writeInfo(out),
+			StillCarried: s.carriersAfterWrite(ctx, &out),
 		}, nil
 	})
 }

@@ -20,7 +20,7 @@ import (
 
 // maxEarlierAttacks is the number of earlier attacks that GetAttack lists. That many hyperlinks fit
 // on one line.
-const maxEarlier = 10
+const maxEarlierAttacks = 10
 
 // GetAttack returns one attack from this node's records.
 func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) (*pb.GetAttackResponse, error) {
@@ -29,11 +29,11 @@ func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) 
 	if err != nil {
 		return nil, err
 	}
-	out := s.recorded(f)
+	out := s.latestRecordedAttack(f)
 	out.Read = s.readInfo(st)
 	over := out.GetSummary() == nil || out.GetSummary().GetEnded() != nil && f.Until.IsZero()
 	for _, row := range s.deps.Traffic.Rows(st, "", s.deps.Now()) {
-		if over && selectsRow(f, st, &row) {
+		if over && filterSelectsAttack(f, st, &row) {
 			out = &pb.GetAttackResponse{Read: out.GetRead(), Summary: &pb.AttackSummary{
 				Attack:  row.Proto(st),
 				Missing: []string{"its traffic is not recorded yet: it has just begun, or too many attacks are more urgent"},
@@ -41,12 +41,12 @@ func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) 
 		}
 		a := out.GetSummary().GetAttack()
 		if out.GetSummary().GetEnded() == nil && a.GetSource() == row.Source && slices.Contains(a.GetAttackIds(), row.ID) {
-			addPrepared(a, st, &row)
+			addPreparedRules(a, st, &row)
 			break
 		}
 	}
 	if out.GetSummary() == nil {
-		return nil, s.notRecorded("an attack for " + req.GetTarget() + req.GetMitigation())
+		return nil, s.notRecordedError("an attack for " + req.GetTarget() + req.GetMitigation())
 	}
 	out.Missing = s.deps.History.Missing(out.GetSummary().GetAttack().GetFirstReported().AsTime())
 	out.Summary.Actions = actionsAgainst(st, out.GetSummary())
@@ -56,7 +56,7 @@ func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) 
 
 // filterSelectsAttack reports whether f selects a current attack. It checks the customer and
 // targets before converting the attack, because there may be 20,000 attacks.
-func selectsRow(f history.Filter, st *policy.State, row *incident.MergedAttack) bool {
+func filterSelectsAttack(f history.Filter, st *policy.State, row *incident.MergedAttack) bool {
 	candidate := string(row.Customer) == f.Customer || slices.ContainsFunc(row.Targets, f.Target.Overlaps)
 	return candidate && f.SelectsAttack(&pb.AttackSummary{Attack: row.Proto(st)})
 }
@@ -64,23 +64,23 @@ func selectsRow(f history.Filter, st *policy.State, row *incident.MergedAttack) 
 // latestRecordedAttack returns the latest recorded attack that f selects, together with its
 // incident. If f has no end time, an ongoing attack takes precedence over later ones that have
 // ended.
-func (s *trafficService) recorded(f history.Filter) *pb.GetAttackResponse {
+func (s *trafficService) latestRecordedAttack(f history.Filter) *pb.GetAttackResponse {
 	out := &pb.GetAttackResponse{}
 	var found []*pb.AttackSummary
 	incidents := map[*pb.AttackSummary]*pb.Incident{}
-	for summary, in := range s.deps.History.Attacks(s.deps.History.List(f, 1+maxEarlier), f) {
+	for summary, in := range s.deps.History.Attacks(s.deps.History.List(f, 1+maxEarlierAttacks), f) {
 		found = append(found, summary)
 		incidents[summary] = in
 	}
 	if len(found) == 0 {
 		return out
 	}
-	slices.SortStableFunc(found, latestFirst)
+	slices.SortStableFunc(found, compareLatestFirst)
 	if i := slices.IndexFunc(found, func(one *pb.AttackSummary) bool { return one.GetEnded() == nil }); i > 0 && f.Until.IsZero() {
 		found = found[i:]
 	}
 	out.Summary = found[0]
-	for _, one := range found[1:min(len(found), 1+maxEarlier)] {
+	for _, one := range found[1:min(len(found), 1+maxEarlierAttacks)] {
 		out.Earlier = append(out.Earlier, one.GetAttack().GetFirstReported())
 	}
 	out.Incident = incident.Shown(incidents[found[0]])
@@ -92,7 +92,7 @@ func (s *trafficService) recorded(f history.Filter) *pb.GetAttackResponse {
 
 // compareLatestFirst orders attacks by their first report, latest first. For equal times, an attack
 // sorts before the harmless surge from which it developed.
-func latestFirst(a, b *pb.AttackSummary) int {
+func compareLatestFirst(a, b *pb.AttackSummary) int {
 	order := b.GetAttack().GetFirstReported().AsTime().Compare(a.GetAttack().GetFirstReported().AsTime())
 	switch {
 	case order != 0 || a.GetAttack().GetHarmless() == b.GetAttack().GetHarmless():
@@ -129,8 +129,8 @@ func attackFilter(st *policy.State, req *pb.GetAttackRequest) (history.Filter, e
 	if req.GetAt() != nil {
 		f.Until = req.GetAt().AsTime().Truncate(time.Second).Add(time.Second)
 	}
-	_, mitigation, err := trafficOf(v, st, req)
-	return ofMitigation(f, st, mitigation), err
+	_, mitigation, err := parseTrafficSelector(v, st, req)
+	return narrowToMitigation(f, st, mitigation), err
 }
 
 // clockSlack is the allowed clock skew between the leader, which timestamps a mitigation, and the
@@ -140,7 +140,7 @@ const clockSlack = 2 * time.Second
 // narrowToMitigation restricts f to the mitigation with the given ID, if it exists. It also
 // excludes the time before the mitigation was created, because after a restore older records may
 // use the same ID.
-func ofMitigation(f history.Filter, st *policy.State, id policy.MitigationID) history.Filter {
+func narrowToMitigation(f history.Filter, st *policy.State, id policy.MitigationID) history.Filter {
 	if m, ok := st.Mitigation(id); ok {
 		f.Mitigation = convert.FormatID(id)
 		f.Customer = cmp.Or(f.Customer, string(m.Customer))
@@ -190,14 +190,14 @@ func actionsAgainst(st *policy.State, s *pb.AttackSummary) []*pb.AttackAction {
 // filterSummary returns the customer's view of an attack summary, or nil if the attack targets
 // another customer. It omits routers and interfaces, and omits the traffic data if that may include
 // traffic to other customers' addresses.
-func (o *owner) summary(in *pb.AttackSummary) *pb.AttackSummary {
-	a := o.attack(in.GetAttack())
+func (o *customerScope) filterSummary(in *pb.AttackSummary) *pb.AttackSummary {
+	a := o.filterAttack(in.GetAttack())
 	if a == nil {
 		return nil
 	}
 	a.Confidence = in.GetAttack().GetConfidence()
 	out := &pb.AttackSummary{Attack: a, Ended: in.GetEnded(), CapacityBitsPerSecond: in.GetCapacityBitsPerSecond(), Actions: in.GetActions()}
-	if len(a.GetTargets()) < len(in.GetAttack().GetTargets()) || o.mayShowNested(in.GetAttack()) {
+	if len(a.GetTargets()) < len(in.GetAttack().GetTargets()) || o.mayIncludeNestedCustomers(in.GetAttack()) {
 		a.Effect = nil
 		out.Missing = []string{"its traffic is not shown, since some of it goes to other addresses: ask the operator"}
 		return out
@@ -217,7 +217,7 @@ func (o *owner) summary(in *pb.AttackSummary) *pb.AttackSummary {
 
 // mayIncludeNestedCustomers reports whether the samples of an attack may include traffic to other
 // customers inside its targets. Older versions recorded attacks that way.
-func (o *owner) mayShowNested(a *pb.Attack) bool {
+func (o *customerScope) mayIncludeNestedCustomers(a *pb.Attack) bool {
 	c, ok := o.state.Customer(o.id)
 	if migrated := len(a.GetAttackIds()) == 0; !migrated || !ok {
 		return false
@@ -230,10 +230,10 @@ func (o *owner) mayShowNested(a *pb.Attack) bool {
 }
 
 // filterSummaries applies filterSummary to a list, and drops the attacks on other customers.
-func (o *owner) summaries(all []*pb.AttackSummary) []*pb.AttackSummary {
+func (o *customerScope) filterSummaries(all []*pb.AttackSummary) []*pb.AttackSummary {
 	var out []*pb.AttackSummary
 	for _, one := range all {
-		if own := o.summary(one); own != nil {
+		if own := o.filterSummary(one); own != nil {
 			out = append(out, own)
 		}
 	}

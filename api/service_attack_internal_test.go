@@ -24,19 +24,19 @@ func TestCustomerSeesOnlyItsOwnTraffic(t *testing.T) {
 		Traffic:     &pb.GetTrafficResponse{},
 		Composition: []*pb.Breakdown{{Dimension: "router"}, {Dimension: "source"}, {Dimension: "interface"}},
 	}
-	own := &owner{id: "uni-a", state: cluster.State()}
-	got := own.summary(in)
+	own := &customerScope{id: "uni-a", state: cluster.State()}
+	got := own.filterSummary(in)
 	if len(got.GetComposition()) != 1 || got.GetComposition()[0].GetDimension() != "source" {
 		t.Errorf("the customer sees %v", got.GetComposition())
 	}
 	if a := got.GetAttack(); a.GetExplanation() != "" || len(a.GetDetectors()) > 0 {
 		t.Errorf("the customer sees the detector: %v", a)
 	}
-	if got := (&owner{id: "lab-b", state: cluster.State()}).summary(in); got != nil {
+	if got := (&customerScope{id: "lab-b", state: cluster.State()}).filterSummary(in); got != nil {
 		t.Errorf("another customer sees %v", got)
 	}
 	in.Attack.Targets = append(in.Attack.Targets, "198.51.100.9/32")
-	if got := own.summary(in); got.GetTraffic() != nil || len(got.GetComposition()) > 0 {
+	if got := own.filterSummary(in); got.GetTraffic() != nil || len(got.GetComposition()) > 0 {
 		t.Errorf("the customer sees traffic to others: %v", got)
 	}
 }
@@ -50,7 +50,7 @@ func TestMigratedSummaryHidesNestedCustomer(t *testing.T) {
 	if _, err := cluster.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: apply}); err != nil {
 		t.Fatal(err)
 	}
-	own := &owner{id: "uni-a", state: cluster.State()}
+	own := &customerScope{id: "uni-a", state: cluster.State()}
 	for name, row := range map[string]struct {
 		attack *pb.Attack
 		shown  bool
@@ -61,7 +61,7 @@ func TestMigratedSummaryHidesNestedCustomer(t *testing.T) {
 		"not migrated":               {&pb.Attack{Targets: []string{"203.0.113.0/24"}, AttackIds: []string{"a"}}, true},
 	} {
 		row.attack.Customer = "uni-a"
-		got := own.summary(&pb.AttackSummary{Attack: row.attack, Composition: []*pb.Breakdown{{Dimension: "source"}}})
+		got := own.filterSummary(&pb.AttackSummary{Attack: row.attack, Composition: []*pb.Breakdown{{Dimension: "source"}}})
 		if got == nil || (len(got.GetComposition()) > 0) != row.shown {
 			t.Errorf("%s: the customer sees %v", name, got)
 		}

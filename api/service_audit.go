@@ -23,10 +23,10 @@ import (
 // maxAuditRecords and defaultAuditRecords are the maximum and the default number of audit records
 // in one response.
 const (
-	maxAudited     = 10_000
-	defaultAudited = 100
+	maxAuditRecords     = 10_000
+	defaultAuditRecords = 100
 	// maxAuditResponseBytes is the size above which a response ends early and sets its More field.
-	auditedOctets = 8 << 20
+	maxAuditResponseBytes = 8 << 20
 )
 
 // AuditFiles reports the progress of writing the audit chain to files on this node.
@@ -45,23 +45,23 @@ type auditService struct {
 func (s *auditService) List(_ context.Context, req *pb.AuditServiceListRequest) (*pb.AuditServiceListResponse, error) {
 	v := &convert.Violations{}
 	limit := int(req.GetLimit())
-	if limit > maxAudited {
-		v.Add("limit", fmt.Sprintf("%d is more than an answer holds", limit), fmt.Sprintf("ask for at most %d, and go on after the last one", maxAudited))
+	if limit > maxAuditRecords {
+		v.Add("limit", fmt.Sprintf("%d is more than an answer holds", limit), fmt.Sprintf("ask for at most %d, and go on after the last one", maxAuditRecords))
 	}
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
 	if limit == 0 {
-		limit = defaultAudited
+		limit = defaultAuditRecords
 	}
 	st := s.ctrl.State()
 	out := &pb.AuditServiceListResponse{Read: s.readInfo(st)}
 	if head, _ := st.AuditHead(); head != nil {
-		out.Newest, out.Oldest = head.Seq, oldestAudit(st)
+		out.Newest, out.Oldest = head.Seq, oldestAuditSeq(st)
 	}
 	octets := 0
-	for r := range audited(st, req) {
-		if len(out.GetRecords()) == limit || octets > auditedOctets {
+	for r := range selectAuditRecords(st, req) {
+		if len(out.GetRecords()) == limit || octets > maxAuditResponseBytes {
 			out.More = true
 			break
 		}
@@ -73,7 +73,7 @@ func (s *auditService) List(_ context.Context, req *pb.AuditServiceListRequest) 
 	return out, nil
 }
 
-func oldestAudit(st *policy.State) uint64 {
+func oldestAuditSeq(st *policy.State) uint64 {
 	for r := range st.AuditFrom(0) {
 		return r.Seq
 	}
@@ -81,7 +81,7 @@ func oldestAudit(st *policy.State) uint64 {
 }
 
 // selectAuditRecords yields the audit records that match req, in the requested order.
-func audited(st *policy.State, req *pb.AuditServiceListRequest) iter.Seq[*policy.AuditRecord] {
+func selectAuditRecords(st *policy.State, req *pb.AuditServiceListRequest) iter.Seq[*policy.AuditRecord] {
 	all := st.AuditFrom(req.GetAfter() + 1)
 	if req.GetNewestFirst() {
 		list := slices.Collect(all)
@@ -90,14 +90,14 @@ func audited(st *policy.State, req *pb.AuditServiceListRequest) iter.Seq[*policy
 	}
 	return func(yield func(*policy.AuditRecord) bool) {
 		for r := range all {
-			if wantsAudit(req, r) && !yield(r) {
+			if matchesAuditFilter(req, r) && !yield(r) {
 				return
 			}
 		}
 	}
 }
 
-func wantsAudit(req *pb.AuditServiceListRequest, r *policy.AuditRecord) bool {
+func matchesAuditFilter(req *pb.AuditServiceListRequest, r *policy.AuditRecord) bool {
 	role, _, _ := strings.Cut(string(r.By), "/")
 	kind := func(k policy.AuditKind) bool { return k.Kind == req.GetChange() }
 	switch {
@@ -158,7 +158,7 @@ func AuditRecordFrom(in *pb.AuditRecord) (*policy.AuditRecord, error) {
 func (s *auditService) Verify(_ context.Context, req *pb.VerifyRequest) (*pb.VerifyResponse, error) {
 	st := s.ctrl.State()
 	head, _ := st.AuditHead()
-	out := &pb.VerifyResponse{Head: auditProto(head), Oldest: oldestAudit(st), Read: s.readInfo(st)}
+	out := &pb.VerifyResponse{Head: auditProto(head), Oldest: oldestAuditSeq(st), Read: s.readInfo(st)}
 	if s.deps.AuditFiles != nil {
 		out.FileSeq, out.FileProblem = s.deps.AuditFiles.Written()
 	}
@@ -172,14 +172,14 @@ func (s *auditService) Verify(_ context.Context, req *pb.VerifyRequest) (*pb.Ver
 		out.Checked++
 	}
 	if req.GetSeq() != 0 {
-		out.Match = matchAudit(st, req, head)
+		out.Match = compareAuditHash(st, req, head)
 	}
 	return out, nil
 }
 
 // compareAuditHash compares the hash in req with that of the stored audit record with the same
 // sequence number.
-func matchAudit(st *policy.State, req *pb.VerifyRequest, head *policy.AuditRecord) pb.AuditMatch {
+func compareAuditHash(st *policy.State, req *pb.VerifyRequest, head *policy.AuditRecord) pb.AuditMatch {
 	if head == nil || req.GetSeq() > head.Seq {
 		return pb.AuditMatch_AUDIT_MATCH_AHEAD
 	}
@@ -198,23 +198,23 @@ func matchAudit(st *policy.State, req *pb.VerifyRequest, head *policy.AuditRecor
 // delegatedKey is the context key of a flag that is set when a call is delegated to the leader or
 // to a nested UnaryInterceptor call. The delegate counts any refusal, so the outer interceptor must
 // not count it again.
-type elsewhereKey struct{}
+type delegatedKey struct{}
 
 // withDelegatedFlag returns a context with a new flag that markDelegated sets; see delegatedKey.
-func withElsewhere(ctx context.Context) (context.Context, *atomic.Bool) {
+func withDelegatedFlag(ctx context.Context) (context.Context, *atomic.Bool) {
 	b := new(atomic.Bool)
-	return context.WithValue(ctx, elsewhereKey{}, b), b
+	return context.WithValue(ctx, delegatedKey{}, b), b
 }
 
-func markElsewhere(ctx context.Context) {
-	if b, ok := ctx.Value(elsewhereKey{}).(*atomic.Bool); ok {
+func markDelegated(ctx context.Context) {
+	if b, ok := ctx.Value(delegatedKey{}).(*atomic.Bool); ok {
 		b.Store(true)
 	}
 }
 
 // countIfRefused counts a call as refused if its status code indicates a client error. It records
 // only the caller and the reason code, and nothing from the request.
-func (s *Server) noteRefusal(c auth.Caller, st *status.Status) {
+func (s *Server) countIfRefused(c auth.Caller, st *status.Status) {
 	if s.deps.Refused == nil {
 		return
 	}
@@ -227,10 +227,10 @@ func (s *Server) noteRefusal(c auth.Caller, st *status.Status) {
 	if code == "" {
 		code = st.Code().String()
 	}
-	s.refused(c, code)
+	s.countRefusal(c, code)
 }
 
-func (s *Server) refused(c auth.Caller, code string) {
+func (s *Server) countRefusal(c auth.Caller, code string) {
 	if s.deps.Refused == nil {
 		return
 	}

@@ -16,9 +16,9 @@ import (
 
 // sendCanaryResult reports to the leader whether the canary router accepted a mitigation's rules.
 // It logs a failure.
-func (s *Server) tellCanary(ctx context.Context, result decide.CanaryRequest) {
+func (s *Server) sendCanaryResult(ctx context.Context, result decide.CanaryRequest) {
 	req := &pb.ReportCanaryRequest{Id: convert.FormatID(result.ID), Router: result.Router, Borne: result.Accepted, Said: result.Said}
-	err := s.atLeader(ctx, func(ctx context.Context, c pb.MemberServiceClient) error {
+	err := s.callLeaderAsMember(ctx, func(ctx context.Context, c pb.MemberServiceClient) error {
 		_, err := c.ReportCanary(ctx, req)
 		return err
 	}, func(ctx context.Context, m *memberService) error {
@@ -33,7 +33,7 @@ func (s *Server) tellCanary(ctx context.Context, result decide.CanaryRequest) {
 // ReportCanary records whether the canary router accepted a mitigation's rules. It succeeds only on
 // the leader.
 func (s *memberService) ReportCanary(ctx context.Context, req *pb.ReportCanaryRequest) (*pb.ReportCanaryResponse, error) {
-	c, err := caller(ctx)
+	c, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -49,18 +49,18 @@ func (s *memberService) ReportCanary(ctx context.Context, req *pb.ReportCanaryRe
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ReportCanaryResponse{Text: out.Decision.Verdict.Reason.Text}, refusal(out.Decision)
+	return &pb.ReportCanaryResponse{Text: out.Decision.Verdict.Reason.Text}, refusalError(out.Decision)
 }
 
 // skipCanaryReason returns the reason why a request with an unusual match goes to all routers at
 // once instead of a canary router first. Either an operator requested that, or a node may still run
 // a version that cannot read canary records. It returns "" if the match is not unusual or the
 // canary is not skipped.
-func (s *Server) atOnce(ctx context.Context, asked bool, match *flowspec.Match, action attack.Action) string {
+func (s *Server) skipCanaryReason(ctx context.Context, requested bool, match *flowspec.Match, action attack.Action) string {
 	if match == nil || !decide.Unusual(match, action) {
 		return ""
 	}
-	if c, ok := auth.CallerFrom(ctx); ok && asked && c.Role != auth.Customer {
+	if c, ok := auth.CallerFrom(ctx); ok && requested && c.Role != auth.Customer {
 		return "requested by " + string(c.Principal())
 	}
 	if s.ctrl.State().Level() < policy.LevelMembers {

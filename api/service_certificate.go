@@ -25,7 +25,7 @@ type certificateService struct {
 // ListCertificates returns the client certificates in use on all reachable nodes, followed by the
 // revoked certificates.
 func (s *certificateService) ListCertificates(ctx context.Context, _ *pb.ListCertificatesRequest) (*pb.ListCertificatesResponse, error) {
-	by, err := caller(ctx)
+	by, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func (s *certificateService) ListCertificates(ctx context.Context, _ *pb.ListCer
 		}
 	}
 	if by.Via == "" { // If the call was forwarded, the forwarding node merges the lists.
-		out.Certificates = mergeUses(st, append(out.Certificates, s.usedElsewhere(ctx, by)...))
+		out.Certificates = mergeCertificateUses(st, append(out.Certificates, s.certificatesOnOtherNodes(ctx, by)...))
 	}
 	for r := range st.RevokedCertificates() {
 		out.Certificates = append(out.Certificates, &pb.Certificate{
@@ -50,10 +50,10 @@ func (s *certificateService) ListCertificates(ctx context.Context, _ *pb.ListCer
 }
 
 // certificatesOnOtherNodes returns the certificates that the other nodes list within StatusTimeout.
-func (s *certificateService) usedElsewhere(ctx context.Context, by auth.Caller) []*pb.Certificate {
+func (s *certificateService) certificatesOnOtherNodes(ctx context.Context, by auth.Caller) []*pb.Certificate {
 	ctx, cancel := context.WithTimeout(auth.Forward(ctx, by), s.cfg.StatusTimeout)
 	defer cancel()
-	others := s.others()
+	others := s.otherMembers()
 	lists := make([][]*pb.Certificate, len(others))
 	var all sync.WaitGroup
 	for i, m := range others {
@@ -75,7 +75,7 @@ func (s *certificateService) usedElsewhere(ctx context.Context, by auth.Caller) 
 
 // mergeCertificateUses removes revoked certificates from list, sorts the rest by identity and
 // expiry, and keeps only the latest use of each certificate.
-func mergeUses(st *policy.State, list []*pb.Certificate) []*pb.Certificate {
+func mergeCertificateUses(st *policy.State, list []*pb.Certificate) []*pb.Certificate {
 	list = slices.DeleteFunc(list, func(c *pb.Certificate) bool {
 		return st.CertificateRevoked(policy.Principal(c.GetIdentity()), c.GetSerial())
 	})
@@ -94,13 +94,13 @@ func (s *certificateService) RevokeCertificates(ctx context.Context, req *pb.Rev
 		return nil, err
 	}
 	const method = pb.CertificateService_RevokeCertificates_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.RevokeCertificatesResponse, error) {
+	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.RevokeCertificatesResponse, error) {
 		v := &convert.Violations{}
 		id, err := auth.ParseIdentity(req.GetIdentity())
 		if err != nil || id.Token != "" || id.Account != "" {
 			v.Add("identity", "it is not the identity of a certificate", "write ROLE/NAME, e.g. operator/alice")
 		}
-		out, err := s.carryOut(ctx, v, req, &decide.RevokeCertificatesRequest{Identity: id.Principal(), Serials: req.GetSerials()})
+		out, err := s.submitRequest(ctx, v, req, &decide.RevokeCertificatesRequest{Identity: id.Principal(), Serials: req.GetSerials()})
 		if err != nil {
 			return nil, err
 		}
@@ -118,7 +118,7 @@ func (s *certificateService) checkLockout(ctx context.Context, req *pb.RevokeCer
 		})
 	}
 	if strings.HasPrefix(req.GetIdentity(), "member/") {
-		for _, n := range s.askAll(ctx, wanted.Part{}) {
+		for _, n := range s.queryAllNodes(ctx, wanted.Part{}) {
 			if named("member/"+n.member.ID, n.node.GetCertificateSerial()) {
 				return WithReason(codes.FailedPrecondition, ReasonLockout,
 					"node "+n.member.ID+" uses this certificate: renew it and revoke the old serial number, or remove the node first").Err()
@@ -145,6 +145,6 @@ func (s *Server) certificateWarnings() []string {
 }
 
 // isRevoked reports whether a certificate is on the revocation list.
-func (b book) revoked(c auth.Certificate) bool {
+func (b credentialStore) isRevoked(c auth.Certificate) bool {
 	return b.State().CertificateRevoked(c.Identity, c.Serial)
 }

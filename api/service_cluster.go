@@ -36,8 +36,8 @@ type memberService struct {
 // Status returns the status of the cluster, combining this node's state with the status of every
 // member.
 func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
-	nodes := s.askAll(ctx, wanted.Part{})
-	tellApart(nodes)
+	nodes := s.queryAllNodes(ctx, wanted.Part{})
+	warnOfDuplicateBGPIdentities(nodes)
 	st := s.ctrl.State()
 	out := &pb.StatusResponse{
 		Cluster: s.cfg.Cluster, Term: s.ctrl.Status().Term, ActiveMitigations: uint32(st.ActiveCount()),
@@ -73,7 +73,7 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 		}
 		node := n.node
 		if node == nil {
-			node = &pb.Node{Voter: !slices.Contains(s.ctrl.Status().Nonvoters, n.member.ID), Detail: n.silence()}
+			node = &pb.Node{Voter: !slices.Contains(s.ctrl.Status().Nonvoters, n.member.ID), Detail: n.describeUnreachable()}
 		}
 		// The ID and addresses come from the membership list, regardless of the node's response.
 		node.Id = n.member.ID
@@ -87,7 +87,7 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 
 // LocalStatus returns the status of this node and its speaker, without contacting other nodes.
 func (s *memberService) LocalStatus(_ context.Context, req *pb.LocalStatusRequest) (*pb.LocalStatusResponse, error) {
-	return s.local(partOf(req)), nil
+	return s.localStatus(routeSelectionFrom(req)), nil
 }
 
 // Unready returns the reasons why a node should not receive requests, or nil if it is ready. A node
@@ -98,36 +98,36 @@ func Unready(c interface {
 	Status() controller.Status
 }, speaker *wanted.Status,
 ) []string {
-	var why []string
+	var reasons []string
 	st := c.Status()
 	if !st.Serving {
-		why = append(why, "not serving: "+st.StoppedBecause)
+		reasons = append(reasons, "not serving: "+st.StoppedBecause)
 	}
 	switch _, _, known := c.Leader(); {
 	case st.Removed != "":
-		return append(why, st.Removed)
+		return append(reasons, st.Removed)
 	case st.Joining:
-		return append(why, "waits to be made a member: run tidegate cluster join")
+		return append(reasons, "waits to be made a member: run tidegate cluster join")
 	case !known:
-		why = append(why, "no leader is known")
+		reasons = append(reasons, "no leader is known")
 	}
 	if !st.CaughtUp {
-		why = append(why, "not caught up with a leader since the start")
+		reasons = append(reasons, "not caught up with a leader since the start")
 	}
 	if st.Behind != "" {
-		why = append(why, st.Behind)
+		reasons = append(reasons, st.Behind)
 	}
 	if speaker.Out != nil {
-		why = append(why, outText(speaker.Out))
+		reasons = append(reasons, drainText(speaker.Out))
 	}
 	if speaker.Lost != "" {
-		why = append(why, speaker.Lost)
+		reasons = append(reasons, speaker.Lost)
 	}
-	return why
+	return reasons
 }
 
 // routeSelectionFrom returns the selection of routes that a LocalStatus request asks for.
-func partOf(req *pb.LocalStatusRequest) wanted.Part {
+func routeSelectionFrom(req *pb.LocalStatusRequest) wanted.Part {
 	if !req.GetWithRules() {
 		return wanted.Part{}
 	}
@@ -143,7 +143,7 @@ func partOf(req *pb.LocalStatusRequest) wanted.Part {
 
 // localStatusRequestFor returns the LocalStatus request for the routes that p selects. It is the
 // inverse of routeSelectionFrom.
-func requestFor(p wanted.Part) *pb.LocalStatusRequest {
+func localStatusRequestFor(p wanted.Part) *pb.LocalStatusRequest {
 	out := &pb.LocalStatusRequest{
 		WithRules: p.Most > 0, After: []byte(p.After), Until: []byte(p.Until), Most: uint32(min(p.Most, math.MaxUint32)), Router: p.Router,
 	}
@@ -155,16 +155,16 @@ func requestFor(p wanted.Part) *pb.LocalStatusRequest {
 
 // localStatus returns the status of this node and its speaker, including the routes that p selects.
 // It also stores the speaker's sessions in the receiver cache.
-func (s *Server) local(p wanted.Part) *pb.LocalStatusResponse {
+func (s *Server) localStatus(p wanted.Part) *pb.LocalStatusResponse {
 	st, speaker := s.ctrl.Status(), s.ctrl.SpeakerStatus(p)
 	node := &pb.Node{
-		Id: st.NodeID, Leader: st.Leader, Voter: st.Voter, Answered: true, Detail: cmp.Or(st.StoppedBecause, st.Detail, speaker.Late, waitingText(speaker.Waiting)),
+		Id: st.NodeID, Leader: st.Leader, Voter: st.Voter, Answered: true, Detail: cmp.Or(st.StoppedBecause, st.Detail, speaker.Late, ignoredSettingsText(speaker.Waiting)),
 		AppliedIndex: uint64(st.AppliedIndex), CommitIndex: uint64(st.CommitIndex),
 		LeaseRemaining: convert.DurationProto(st.LeaseRemaining),
 		Version:        s.cfg.Version, Serving: st.Serving, Started: convert.TimeProto(st.Started), SessionsWanted: uint32(len(speaker.Sessions)),
 	}
 	node.Unready = strings.Join(Unready(s.ctrl, &speaker), "; ")
-	node.Out = outProto(st.NodeID, speaker.Out)
+	node.Out = drainProto(st.NodeID, speaker.Out)
 	node.Level = uint32(policy.LevelMax)
 	node.Joining = st.Joining
 	node.Removed = st.Removed
@@ -210,7 +210,7 @@ func (s *Server) local(p wanted.Part) *pb.LocalStatusResponse {
 			}})
 		}
 	}
-	s.hearers.own.Store(&sessionReport{s.deps.Elapsed(), sessionsOf([]nodeAnswer{{speaker: out}})})
+	s.receivers.own.Store(&sessionReport{s.deps.Elapsed(), collectSessions([]nodeStatus{{speaker: out}})})
 	answer := &pb.LocalStatusResponse{Node: node, Speaker: out, Cut: []byte(speaker.Cut), Term: st.Term}
 	if leader, _, known := s.ctrl.Leader(); known {
 		answer.Leader = leader.ID
@@ -219,9 +219,9 @@ func (s *Server) local(p wanted.Part) *pb.LocalStatusResponse {
 		if speaker.Cut != "" {
 			p.Until = speaker.Cut
 		}
-		answer.Evidence, answer.IncompleteEvidence = s.evidence.Reports(s.deps.Elapsed(), p)
+		answer.Evidence, answer.IncompleteEvidence = s.routerCounters.Reports(s.deps.Elapsed(), p)
 	}
-	answer.CounterSources = s.evidence.Sources(st.NodeID, s.deps.Elapsed(), s.deps.Now())
+	answer.CounterSources = s.routerCounters.Sources(st.NodeID, s.deps.Elapsed(), s.deps.Now())
 	return answer
 }
 
@@ -235,7 +235,7 @@ func peerProto(node string, in *wanted.SessionStatus) *pb.Peer {
 	for _, f := range in.Families {
 		out.Families = append(out.Families, convert.FamilyWord(f))
 	}
-	out.Caution = lackingText(in)
+	out.Caution = missingFamiliesText(in)
 	if in.Limited != "" {
 		out.Caution = strings.TrimPrefix(out.GetCaution()+"; "+in.Limited, "; ")
 	}
@@ -244,7 +244,7 @@ func peerProto(node string, in *wanted.SessionStatus) *pb.Peer {
 
 // ignoredSettingsText returns a warning that the speaker is older than the node and ignores the
 // given settings. It returns "" if there are no such settings.
-func waitingText(settings []string) string {
+func ignoredSettingsText(settings []string) string {
 	if len(settings) == 0 {
 		return ""
 	}
@@ -253,7 +253,7 @@ func waitingText(settings []string) string {
 
 // missingFamiliesText returns a warning, with a remedy, about the address families that a session
 // should carry but the router does not offer. It returns "" if none is missing.
-func lackingText(s *wanted.SessionStatus) string {
+func missingFamiliesText(s *wanted.SessionStatus) string {
 	var names, words []string
 	for _, f := range s.Lacking() {
 		names, words = append(names, f.String()), append(words, convert.FamilyWord(f))
@@ -270,16 +270,16 @@ func lackingText(s *wanted.SessionStatus) string {
 }
 
 // drainText describes the drain of a node, without a final period.
-func outText(o *wanted.Out) string {
+func drainText(o *wanted.Out) string {
 	text := "out: everything is withdrawn from this node's sessions until tidegate speaker resume is run there"
 	if o.By != "" {
 		text += fmt.Sprintf("; requested by %s at %s: %s", o.By, o.Since.UTC().Format(time.RFC3339), o.Reason)
 	}
-	return withReason(text, o.Trouble)
+	return appendReason(text, o.Trouble)
 }
 
 // drainProto converts the drain request of a node. It returns nil if the node is not drained.
-func outProto(node string, o *wanted.Out) *pb.SpeakerOut {
+func drainProto(node string, o *wanted.Out) *pb.SpeakerOut {
 	if o == nil {
 		return nil
 	}
@@ -291,13 +291,13 @@ func outProto(node string, o *wanted.Out) *pb.SpeakerOut {
 func ruleState(r *wanted.RouteStatus) (state pb.RuleState, detail string) {
 	switch r.State {
 	case wanted.RouteQueued, wanted.RoutePaced, wanted.RouteSending:
-		return pb.RuleState_RULE_STATE_COMMITTED, waitingDetail(r)
+		return pb.RuleState_RULE_STATE_COMMITTED, unsentRuleDetail(r)
 	case wanted.RouteSent:
 		return pb.RuleState_RULE_STATE_SENT, ""
 	case wanted.RouteSuperseded:
-		return pb.RuleState_RULE_STATE_SENT, withReason("being replaced", r.Detail)
+		return pb.RuleState_RULE_STATE_SENT, appendReason("being replaced", r.Detail)
 	case wanted.RouteWithdrawing:
-		return pb.RuleState_RULE_STATE_SENT, withReason("being withdrawn", r.Detail)
+		return pb.RuleState_RULE_STATE_SENT, appendReason("being withdrawn", r.Detail)
 	case wanted.RouteRefused:
 		return pb.RuleState_RULE_STATE_REFUSED, r.Detail
 	case wanted.RouteOverBudget:
@@ -317,7 +317,7 @@ func ruleState(r *wanted.RouteStatus) (state pb.RuleState, detail string) {
 
 // unsentRuleDetail explains why a rule has not been sent yet. It returns "" if the rule is about to
 // be sent.
-func waitingDetail(r *wanted.RouteStatus) string {
+func unsentRuleDetail(r *wanted.RouteStatus) string {
 	switch {
 	case !r.Since.IsZero():
 		return "its earlier action is announced until then"
@@ -329,16 +329,16 @@ func waitingDetail(r *wanted.RouteStatus) string {
 }
 
 // appendReason returns "text: why", or text alone if why is empty.
-func withReason(what, why string) string {
+func appendReason(text, why string) string {
 	if why == "" {
-		return what
+		return text
 	}
-	return what + ": " + why
+	return text + ": " + why
 }
 
 // nodeStatus holds one member's response to a LocalStatus call. The fields node and speaker are nil
 // if the member did not respond.
-type nodeAnswer struct {
+type nodeStatus struct {
 	member  controller.Member
 	node    *pb.Node
 	speaker *pb.SpeakerStatus
@@ -347,10 +347,10 @@ type nodeAnswer struct {
 	counters []*pb.CounterSource
 	// truncatedAfter is the last route key in the response if more routes follow. Otherwise it is
 	// empty.
-	cut flowspec.Key
+	truncatedAfter flowspec.Key
 	// lastResponse is when an unreachable member last responded. It is zero if the member has not
 	// responded since this node started.
-	since time.Time
+	lastResponse time.Time
 	// detail describes why the member did not respond.
 	detail string
 	// leader is the ID of the leader that the member knows, or empty if it knows none.
@@ -358,26 +358,26 @@ type nodeAnswer struct {
 	term   uint64
 }
 
-func answerOf(m controller.Member, l *pb.LocalStatusResponse) nodeAnswer {
-	return nodeAnswer{
-		member: m, node: l.GetNode(), speaker: l.GetSpeaker(), cut: flowspec.Key(l.GetCut()), leader: l.GetLeader(), term: l.GetTerm(),
+func newNodeStatus(m controller.Member, l *pb.LocalStatusResponse) nodeStatus {
+	return nodeStatus{
+		member: m, node: l.GetNode(), speaker: l.GetSpeaker(), truncatedAfter: flowspec.Key(l.GetCut()), leader: l.GetLeader(), term: l.GetTerm(),
 		evidence: slices.Concat(l.GetEvidence(), l.GetIncompleteEvidence()), counters: l.GetCounterSources(),
 	}
 }
 
 // describeUnreachable returns a message that states why the member did not respond, and when it
 // last did.
-func (n *nodeAnswer) silence() string {
-	if n.since.IsZero() {
+func (n *nodeStatus) describeUnreachable() string {
+	if n.lastResponse.IsZero() {
 		return "does not answer (" + n.detail + "), and has not answered since this node started"
 	}
-	return "does not answer (" + n.detail + "); it last answered at " + n.since.UTC().Format(time.RFC3339)
+	return "does not answer (" + n.detail + "); it last answered at " + n.lastResponse.UTC().Format(time.RFC3339)
 }
 
 // queryAllNodes queries the status of all members concurrently, including the routes that p
 // selects, and waits up to StatusTimeout. It returns one result per member, in membership order.
 // This node's own status is read locally and is always included.
-func (s *Server) askAll(caller context.Context, p wanted.Part) []nodeAnswer {
+func (s *Server) queryAllNodes(caller context.Context, p wanted.Part) []nodeStatus {
 	ctx, cancel := context.WithTimeout(caller, s.cfg.StatusTimeout)
 	defer cancel()
 	members, self := s.ctrl.Members(), s.ctrl.Status().NodeID
@@ -385,15 +385,15 @@ func (s *Server) askAll(caller context.Context, p wanted.Part) []nodeAnswer {
 		// This node is not a member, and its status reports why.
 		members = append(members, controller.Member{ID: self})
 	}
-	out := make([]nodeAnswer, len(members))
+	out := make([]nodeStatus, len(members))
 	var all sync.WaitGroup
 	for i, m := range members {
 		if m.ID != self {
 			all.Go(func() {
-				out[i] = s.ask(ctx, m, p)
+				out[i] = s.queryNode(ctx, m, p)
 				if out[i].speaker == nil && caller.Err() == nil {
 					// If the caller gave up early, the member is not at fault.
-					s.heard.nothing(m.ID, out[i].detail, s.deps.Elapsed())
+					s.lastContact.recordFailure(m.ID, out[i].detail, s.deps.Elapsed())
 				}
 			})
 		}
@@ -402,34 +402,34 @@ func (s *Server) askAll(caller context.Context, p wanted.Part) []nodeAnswer {
 	// Read the local status on this goroutine, where the interceptor can recover from a panic.
 	for i, m := range members {
 		if m.ID == self {
-			out[i] = answerOf(m, s.local(p))
+			out[i] = newNodeStatus(m, s.localStatus(p))
 		}
 	}
 	return out
 }
 
 // queryNode queries the status of another member, and records when the member responds.
-func (s *Server) ask(ctx context.Context, m controller.Member, p wanted.Part) nodeAnswer {
-	if detail, silent := s.heard.silent(m.ID, s.deps.Elapsed()); silent && p.After != "" {
+func (s *Server) queryNode(ctx context.Context, m controller.Member, p wanted.Part) nodeStatus {
+	if detail, silent := s.lastContact.recentFailure(m.ID, s.deps.Elapsed()); silent && p.After != "" {
 		// The member failed a moment ago, so do not wait for it again on every page.
-		return nodeAnswer{member: m, since: s.heard.last(m.ID), detail: detail}
+		return nodeStatus{member: m, lastResponse: s.lastContact.lastResponse(m.ID), detail: detail}
 	}
-	l, err := s.askOther(ctx, m, p)
+	l, err := s.callLocalStatus(ctx, m, p)
 	if err != nil {
 		// The transport error is long and unhelpful to users, so it is only logged.
 		s.log.DebugContext(ctx, "member does not answer", "node", m.ID, "error", err)
-		return nodeAnswer{member: m, since: s.heard.last(m.ID), detail: silence(ctx, err)}
+		return nodeStatus{member: m, lastResponse: s.lastContact.lastResponse(m.ID), detail: describeCallFailure(ctx, err)}
 	}
-	s.heard.now(m.ID, s.deps.Now())
-	return answerOf(m, l)
+	s.lastContact.recordResponse(m.ID, s.deps.Now())
+	return newNodeStatus(m, l)
 }
 
-func (s *Server) askOther(ctx context.Context, m controller.Member, p wanted.Part) (*pb.LocalStatusResponse, error) {
+func (s *Server) callLocalStatus(ctx context.Context, m controller.Member, p wanted.Part) (*pb.LocalStatusResponse, error) {
 	conn, err := s.dial(m)
 	if err != nil {
 		return nil, err
 	}
-	l, err := pb.NewMemberServiceClient(conn).LocalStatus(ctx, requestFor(p))
+	l, err := pb.NewMemberServiceClient(conn).LocalStatus(ctx, localStatusRequestFor(p))
 	if err == nil && (l.GetNode() == nil || l.GetSpeaker() == nil) {
 		return nil, status.Error(status.Code(err), "the answer is empty")
 	}
@@ -445,11 +445,11 @@ func addressText(a netip.Addr) string {
 }
 
 // unreachableNodes returns the members in nodes that did not respond.
-func silent(nodes []nodeAnswer) []*pb.SilentNode {
+func unreachableNodes(nodes []nodeStatus) []*pb.SilentNode {
 	var out []*pb.SilentNode
 	for _, n := range nodes {
 		if n.speaker == nil {
-			out = append(out, &pb.SilentNode{Node: n.member.ID, Since: convert.TimeProto(n.since), Detail: n.detail})
+			out = append(out, &pb.SilentNode{Node: n.member.ID, Since: convert.TimeProto(n.lastResponse), Detail: n.detail})
 		}
 	}
 	return out

@@ -33,7 +33,7 @@ func (s *detectionService) GetDetection(_ context.Context, req *pb.GetDetectionR
 	}
 	st := s.ctrl.State()
 	if _, known := st.Customer(inventory.CustomerID(req.GetCustomer())); req.GetCustomer() != "" && !known {
-		return nil, noCustomer(st, req.GetCustomer())
+		return nil, customerNotFound(st, req.GetCustomer())
 	}
 	out := s.deps.Collectors.Status(st, req.GetCustomer())
 	rest := out.GetCustomers()[min(req.GetOffset(), uint32(len(out.GetCustomers()))):]
@@ -45,7 +45,7 @@ func (s *detectionService) GetDetection(_ context.Context, req *pb.GetDetectionR
 
 // ReportCollector records the state of one of the calling detector's collectors.
 func (s *detectionService) ReportCollector(ctx context.Context, req *pb.ReportCollectorRequest) (*pb.ReportCollectorResponse, error) {
-	from, err := caller(ctx)
+	from, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func (s *detectionService) ReportCollector(ctx context.Context, req *pb.ReportCo
 // which records the removal in the audit log. The other nodes learn of it at their next
 // synchronisation.
 func (s *detectionService) ForgetCollector(ctx context.Context, req *pb.ForgetCollectorRequest) (*pb.ForgetCollectorResponse, error) {
-	from, err := caller(ctx)
+	from, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +78,7 @@ func (s *detectionService) ForgetCollector(ctx context.Context, req *pb.ForgetCo
 		name = address.String()
 	}
 	const method = pb.DetectionService_ForgetCollector_FullMethodName
-	resp, err := onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*pb.ForgetCollectorResponse, error) {
+	resp, err := runOnLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.ForgetCollectorResponse, error) {
 		if !s.deps.Collectors.Knows(name) {
 			return nil, WithReason(codes.NotFound, ReasonNotFound,
 				fmt.Sprintf("there is no collector or exporter %s; tidegate detector status lists them", convert.Quote(name))).Err()
@@ -108,8 +108,8 @@ func (s *memberService) SyncCollectors(_ context.Context, req *pb.SyncCollectors
 func (s *Server) syncCollectors(ctx context.Context) {
 	for sleep.For(ctx, collectorhealth.ReportEvery) == nil {
 		var calls sync.WaitGroup
-		for _, m := range s.others() {
-			calls.Go(func() { s.syncWith(ctx, m) })
+		for _, m := range s.otherMembers() {
+			calls.Go(func() { s.syncCollectorsWith(ctx, m) })
 		}
 		calls.Wait()
 	}
@@ -117,7 +117,7 @@ func (s *Server) syncCollectors(ctx context.Context) {
 
 // syncCollectorsWith fetches and merges the newer collector states and the probe state of m. It
 // ignores errors, because m may be down or too old to support the call.
-func (s *Server) syncWith(ctx context.Context, m controller.Member) {
+func (s *Server) syncCollectorsWith(ctx context.Context, m controller.Member) {
 	ctx, cancel := context.WithTimeout(ctx, collectorhealth.SyncTimeout)
 	defer cancel()
 	conn, err := s.dial(m)

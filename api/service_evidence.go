@@ -29,7 +29,7 @@ type evidenceService struct {
 // because a router is the authority on its own rules and can report only under its own name.
 func (s *evidenceService) ReportEvidence(ctx context.Context, req *pb.ReportEvidenceRequest) (*pb.ReportEvidenceResponse, error) {
 	caller, _ := auth.CallerFrom(ctx)
-	if err := s.knownRouter(caller.Name); err != nil {
+	if err := s.checkRouterExists(caller.Name); err != nil {
 		return nil, err
 	}
 	v := &convert.Violations{}
@@ -40,7 +40,7 @@ func (s *evidenceService) ReportEvidence(ctx context.Context, req *pb.ReportEvid
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	if err := s.evidence.Put(caller.Name, req, s.deps.Elapsed()); err != nil {
+	if err := s.routerCounters.Put(caller.Name, req, s.deps.Elapsed()); err != nil {
 		return nil, status.Errorf(codes.FailedPrecondition, "cannot take the report of %s: %v; remove it from counters in the config file", caller.Name, err)
 	}
 	return &pb.ReportEvidenceResponse{}, nil
@@ -63,7 +63,7 @@ func validateEvidence(v *convert.Violations, field string, r *pb.RuleEvidence) {
 
 // checkRouterExists returns a not-found error if the router has no document, since its reports
 // would never be read.
-func (s *evidenceService) knownRouter(name string) error {
+func (s *evidenceService) checkRouterExists(name string) error {
 	var known []string
 	for r := range s.ctrl.State().Routers() {
 		if r.Name == name {
@@ -71,12 +71,12 @@ func (s *evidenceService) knownRouter(name string) error {
 		}
 		known = append(known, r.Name)
 	}
-	return &notFoundError{what: fmt.Sprintf("there is no router %s; %s", convert.Quote(name), thereIs("router", known))}
+	return &notFoundError{message: fmt.Sprintf("there is no router %s; %s", convert.Quote(name), describeKnownNames("router", known))}
 }
 
 // evidenceIndex holds the newest report of each router across all nodes, indexed by router name and
 // rule key.
-type proof struct {
+type evidenceIndex struct {
 	now     time.Time
 	reports map[string]routerReport
 	// clients maps each route reflector to the names of its polled clients.
@@ -91,8 +91,8 @@ type routerReport struct {
 
 // newEvidenceIndex indexes the router reports from nodes, and skips expired ones. A router reports
 // to one node at a time, so the report with the lowest age is its latest.
-func prove(nodes []nodeAnswer, now time.Time) *proof {
-	p := &proof{now: now, reports: make(map[string]routerReport), clients: make(map[string][]string)}
+func newEvidenceIndex(nodes []nodeStatus, now time.Time) *evidenceIndex {
+	p := &evidenceIndex{now: now, reports: make(map[string]routerReport), clients: make(map[string][]string)}
 	for _, n := range nodes {
 		for _, r := range n.evidence {
 			age, maxAge := r.GetAge().AsDuration(), cmp.Or(r.GetMaxAge().AsDuration(), counters.MaxAge)
@@ -118,7 +118,7 @@ func prove(nodes []nodeAnswer, now time.Time) *proof {
 
 // lookup returns a router's evidence for the rule with the given key. The state is unknown if the
 // router has not reported, and absent if its report is complete but lacks the rule.
-func (p *proof) of(router, key string) *pb.RouterEvidence {
+func (p *evidenceIndex) lookup(router, key string) *pb.RouterEvidence {
 	out := &pb.RouterEvidence{Router: router, State: pb.EvidenceState_EVIDENCE_STATE_UNKNOWN}
 	r, ok := p.reports[router]
 	if !ok {
@@ -126,21 +126,21 @@ func (p *proof) of(router, key string) *pb.RouterEvidence {
 	}
 	reported := p.now.Add(-r.age)
 	out.Reported = convert.TimeProto(reported)
-	said := r.rules[key]
-	if said == nil {
+	evidence := r.rules[key]
+	if evidence == nil {
 		if out.Detail = r.incomplete; r.incomplete == "" {
 			out.State = pb.EvidenceState_EVIDENCE_STATE_ABSENT
 		}
 		return out
 	}
-	out.State = said.GetState()
-	out.Detail = said.GetDetail()
-	out.Rates = said.GetRates()
-	out.Packets = said.GetPackets()
-	out.Bytes = said.GetBytes()
-	out.DiscardedPackets = said.GetDiscardedPackets()
-	out.DiscardedBytes = said.GetDiscardedBytes()
-	if d := said.GetSinceHit(); d != nil {
+	out.State = evidence.GetState()
+	out.Detail = evidence.GetDetail()
+	out.Rates = evidence.GetRates()
+	out.Packets = evidence.GetPackets()
+	out.Bytes = evidence.GetBytes()
+	out.DiscardedPackets = evidence.GetDiscardedPackets()
+	out.DiscardedBytes = evidence.GetDiscardedBytes()
+	if d := evidence.GetSinceHit(); d != nil {
 		out.LastHit = convert.TimeProto(reported.Add(-d.AsDuration()))
 	}
 	return out
@@ -148,7 +148,7 @@ func (p *proof) of(router, key string) *pb.RouterEvidence {
 
 // annotateRule adds the evidence of the routers on the rule's sessions and of their route reflector
 // clients to rule, in session order. It also sets the textual summary RouterEvidence.
-func (p *proof) add(rule *pb.Rule) {
+func (p *evidenceIndex) annotateRule(rule *pb.Rule) {
 	var routers, words []string
 	for _, s := range rule.GetSessions() {
 		if slices.Contains(routers, s.GetRouter()) {
@@ -162,9 +162,9 @@ func (p *proof) add(rule *pb.Rule) {
 		}
 	}
 	for _, router := range routers {
-		e := p.of(router, rule.GetKey())
+		e := p.lookup(router, rule.GetKey())
 		rule.Evidence = append(rule.Evidence, e)
-		words = append(words, router+" "+evidenceWord(e.GetState()))
+		words = append(words, router+" "+evidenceStateName(e.GetState()))
 	}
 	if rule.RouterEvidence = noEvidence; hasRouterReport(rule) {
 		rule.RouterEvidence = strings.Join(words, ", ")
@@ -180,7 +180,7 @@ func hasRouterReport(rule *pb.Rule) bool {
 
 // mergeCounterSources returns one counter source per router, sorted by name. It uses the source
 // from the node that polls the router, or to which the router reported last.
-func counterSources(nodes []nodeAnswer) []*pb.CounterSource {
+func mergeCounterSources(nodes []nodeStatus) []*pb.CounterSource {
 	best := make(map[string]*pb.CounterSource)
 	for _, n := range nodes {
 		for _, s := range n.counters {
@@ -196,6 +196,6 @@ func counterSources(nodes []nodeAnswer) []*pb.CounterSource {
 	return slices.SortedFunc(maps.Values(best), func(a, b *pb.CounterSource) int { return cmp.Compare(a.GetRouter(), b.GetRouter()) })
 }
 
-func evidenceWord(s pb.EvidenceState) string {
+func evidenceStateName(s pb.EvidenceState) string {
 	return strings.ToLower(strings.TrimPrefix(s.String(), "EVIDENCE_STATE_"))
 }

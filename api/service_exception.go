@@ -21,9 +21,9 @@ func (s *mitigationService) ListExceptions(context.Context, *pb.ListExceptionsRe
 // RemoveException ends an exception before it expires.
 func (s *mitigationService) RemoveException(ctx context.Context, req *pb.RemoveExceptionRequest) (*pb.RemoveExceptionResponse, error) {
 	const method = pb.MitigationService_RemoveException_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.RemoveExceptionResponse, error) {
+	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.RemoveExceptionResponse, error) {
 		v := &convert.Violations{}
-		out, err := s.carryOut(ctx, v, req, convert.RemoveExceptionRequest(v, req.GetId()))
+		out, err := s.submitRequest(ctx, v, req, convert.RemoveExceptionRequest(v, req.GetId()))
 		if err != nil {
 			return nil, err
 		}
@@ -39,9 +39,9 @@ type exceptionService struct {
 // AddException stores an exception for planned traffic.
 func (s *exceptionService) AddException(ctx context.Context, req *pb.AddExceptionRequest) (*pb.AddExceptionResponse, error) {
 	const method = pb.ExceptionService_AddException_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.AddExceptionResponse, error) {
+	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.AddExceptionResponse, error) {
 		v := &convert.Violations{}
-		out, err := s.carryOut(ctx, v, req, convert.AddExceptionRequest(v, req))
+		out, err := s.submitRequest(ctx, v, req, convert.AddExceptionRequest(v, req))
 		if err != nil {
 			return nil, err
 		}

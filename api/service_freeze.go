@@ -12,9 +12,9 @@ import (
 
 // Freeze suspends automatic mitigation by policies.
 func (s *clusterService) Freeze(ctx context.Context, req *pb.FreezeRequest) (*pb.FreezeResponse, error) {
-	return onLeader(ctx, s.Server, pb.ClusterService_Freeze_FullMethodName, req, func(ctx context.Context) (*pb.FreezeResponse, error) {
+	return runOrForward(ctx, s.Server, pb.ClusterService_Freeze_FullMethodName, req, func(ctx context.Context) (*pb.FreezeResponse, error) {
 		v := &convert.Violations{}
-		out, err := s.carryOut(ctx, v, req, &decide.FreezeRequest{Duration: v.Duration("duration", req.GetDuration(), false)})
+		out, err := s.submitRequest(ctx, v, req, &decide.FreezeRequest{Duration: v.Duration("duration", req.GetDuration(), false)})
 		if err != nil {
 			return nil, err
 		}
@@ -24,8 +24,8 @@ func (s *clusterService) Freeze(ctx context.Context, req *pb.FreezeRequest) (*pb
 
 // Unfreeze resumes automatic mitigation by policies.
 func (s *clusterService) Unfreeze(ctx context.Context, req *pb.UnfreezeRequest) (*pb.UnfreezeResponse, error) {
-	return onLeader(ctx, s.Server, pb.ClusterService_Unfreeze_FullMethodName, req, func(ctx context.Context) (*pb.UnfreezeResponse, error) {
-		out, err := s.carryOut(ctx, &convert.Violations{}, req, &decide.UnfreezeRequest{})
+	return runOrForward(ctx, s.Server, pb.ClusterService_Unfreeze_FullMethodName, req, func(ctx context.Context) (*pb.UnfreezeResponse, error) {
+		out, err := s.submitRequest(ctx, &convert.Violations{}, req, &decide.UnfreezeRequest{})
 		if err != nil {
 			return nil, err
 		}
@@ -36,10 +36,10 @@ func (s *clusterService) Unfreeze(ctx context.Context, req *pb.UnfreezeRequest) 
 // QuarantineDetector quarantines a detector, so that its signals are observed but not acted on.
 func (s *clusterService) QuarantineDetector(ctx context.Context, req *pb.QuarantineDetectorRequest) (*pb.QuarantineDetectorResponse, error) {
 	const method = pb.ClusterService_QuarantineDetector_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.QuarantineDetectorResponse, error) {
+	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.QuarantineDetectorResponse, error) {
 		v := &convert.Violations{}
 		v.Detector(req.GetDetector())
-		out, err := s.carryOut(ctx, v, req, &decide.QuarantineRequest{Source: req.GetDetector(), Duration: v.Duration("duration", req.GetDuration(), false)})
+		out, err := s.submitRequest(ctx, v, req, &decide.QuarantineRequest{Source: req.GetDetector(), Duration: v.Duration("duration", req.GetDuration(), false)})
 		if err != nil {
 			return nil, err
 		}
@@ -50,10 +50,10 @@ func (s *clusterService) QuarantineDetector(ctx context.Context, req *pb.Quarant
 // ReleaseDetector ends the quarantine of a detector.
 func (s *clusterService) ReleaseDetector(ctx context.Context, req *pb.ReleaseDetectorRequest) (*pb.ReleaseDetectorResponse, error) {
 	const method = pb.ClusterService_ReleaseDetector_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.ReleaseDetectorResponse, error) {
+	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.ReleaseDetectorResponse, error) {
 		v := &convert.Violations{}
 		v.Detector(req.GetDetector())
-		out, err := s.carryOut(ctx, v, req, &decide.ReleaseRequest{Source: req.GetDetector()})
+		out, err := s.submitRequest(ctx, v, req, &decide.ReleaseRequest{Source: req.GetDetector()})
 		if err != nil {
 			return nil, err
 		}

@@ -44,11 +44,11 @@ func (s *incidentService) ListIncidents(_ context.Context, req *pb.ListIncidents
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	if f.Customer != "" && !s.everKnown(f.Customer) {
-		return nil, noCustomer(s.ctrl.State(), f.Customer)
+	if f.Customer != "" && !s.isCurrentOrPastCustomer(f.Customer) {
+		return nil, customerNotFound(s.ctrl.State(), f.Customer)
 	}
 	size := pageSize(req.GetLimit())
-	out := &pb.ListIncidentsResponse{Incidents: shownIncidents(s.deps.History.List(f, size+1)), Read: s.readInfo(s.ctrl.State())}
+	out := &pb.ListIncidentsResponse{Incidents: incidentsForDisplay(s.deps.History.List(f, size+1)), Read: s.readInfo(s.ctrl.State())}
 	out.Missing = s.deps.History.Missing(f.Since)
 	if len(out.GetIncidents()) > size {
 		out.Incidents = out.GetIncidents()[:size]
@@ -59,7 +59,7 @@ func (s *incidentService) ListIncidents(_ context.Context, req *pb.ListIncidents
 
 // isCurrentOrPastCustomer reports whether a customer is in the inventory, or appears in a stored
 // mitigation or incident.
-func (s *Server) everKnown(customer string) bool {
+func (s *Server) isCurrentOrPastCustomer(customer string) bool {
 	st := s.ctrl.State()
 	if _, ok := st.Customer(inventory.CustomerID(customer)); ok {
 		return true
@@ -85,7 +85,7 @@ func optionalTarget(v *convert.Violations, text string) netip.Prefix {
 
 // GetIncident returns one incident.
 func (s *incidentService) GetIncident(_ context.Context, req *pb.GetIncidentRequest) (*pb.GetIncidentResponse, error) {
-	in, err := s.find(req)
+	in, err := s.findIncident(req)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +97,7 @@ func (s *incidentService) GetIncident(_ context.Context, req *pb.GetIncidentRequ
 
 // findIncident returns the requested incident. If req names a customer, another customer's incident
 // produces the same error as an unknown one.
-func (s *incidentService) find(req *pb.GetIncidentRequest) (*pb.Incident, error) {
+func (s *incidentService) findIncident(req *pb.GetIncidentRequest) (*pb.Incident, error) {
 	if !incident.IsID(req.GetId()) {
 		v := &convert.Violations{}
 		v.Add("id", convert.Quote(req.GetId())+" is not the ID of an incident", "take one from tidegate attack list --since 24h")
@@ -105,22 +105,22 @@ func (s *incidentService) find(req *pb.GetIncidentRequest) (*pb.Incident, error)
 	}
 	in := s.deps.History.Incident(req.GetId(), req.GetWithSources())
 	if in == nil || req.GetCustomer() != "" && in.GetCustomer() != req.GetCustomer() {
-		return nil, s.notRecorded("incident " + req.GetId())
+		return nil, s.notRecordedError("incident " + req.GetId())
 	}
 	return in, nil
 }
 
 // notRecordedError returns a not-found error for subject. The message also lists the gaps in this
 // node's history.
-func (s *Server) notRecorded(what string) error {
-	clauses := append([]string{"this node has no record of " + what}, s.deps.History.Missing(time.Time{})...)
+func (s *Server) notRecordedError(subject string) error {
+	clauses := append([]string{"this node has no record of " + subject}, s.deps.History.Missing(time.Time{})...)
 	return WithReason(codes.NotFound, ReasonNotFound, strings.Join(clauses, "; ")).Err()
 }
 
 // MarkIncident records whether an operator considers an incident an attack. The mark is stored in
 // this node's history, from which the other nodes replicate it.
 func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncidentRequest) (*pb.MarkIncidentResponse, error) {
-	by, err := caller(ctx)
+	by, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +130,7 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 		v.Add("reason", "it is missing, too long, or not one line", fmt.Sprintf("say what the traffic was, in at most %d characters", MaxReason))
 		return nil, v.Err()
 	}
-	in, err := s.find(&pb.GetIncidentRequest{Id: req.GetId()})
+	in, err := s.findIncident(&pb.GetIncidentRequest{Id: req.GetId()})
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +143,7 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 	s.log.InfoContext(ctx, "an incident was marked", "incident", in.GetId(), "not_an_attack", req.GetNotAnAttack(), "by", by.Principal(), "reason", why)
 	incident.StripDetails(in)
 	out := &pb.MarkIncidentResponse{Incident: incident.Shown(in)}
-	if !s.awaitCopy(ctx) {
+	if !s.waitForHistoryCopy(ctx) {
 		out.Missing = []string{"no other node has a copy of this mark yet"}
 	}
 	out.Missing = append(out.Missing, s.deps.History.Missing(at)...)
@@ -158,9 +158,9 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 // waitForHistoryCopy waits until another node has replicated this node's history, because a lost
 // manual mark could not be reconstructed. It returns false after a few seconds, so that a node
 // stays usable while its peers are down. In a single-node cluster it returns true at once.
-func (s *incidentService) awaitCopy(ctx context.Context) bool {
+func (s *incidentService) waitForHistoryCopy(ctx context.Context) bool {
 	const patience = 4 * time.Second // two rounds of replication
-	if len(s.others()) == 0 {
+	if len(s.otherMembers()) == 0 {
 		return true
 	}
 	select {
@@ -187,9 +187,9 @@ func (s *historyService) SyncHistory(_ context.Context, req *pb.SyncHistoryReque
 }
 
 // historyClients returns a HistoryService client for each other member, keyed by member ID.
-func (s *Server) otherHistories() map[string]pb.HistoryServiceClient {
+func (s *Server) historyClients() map[string]pb.HistoryServiceClient {
 	out := map[string]pb.HistoryServiceClient{}
-	for _, m := range s.others() {
+	for _, m := range s.otherMembers() {
 		if conn, err := s.dial(m); err == nil {
 			out[m.ID] = pb.NewHistoryServiceClient(conn)
 		}
@@ -197,7 +197,7 @@ func (s *Server) otherHistories() map[string]pb.HistoryServiceClient {
 	return out
 }
 
-func shownIncidents(all []*pb.Incident) (out []*pb.Incident) {
+func incidentsForDisplay(all []*pb.Incident) (out []*pb.Incident) {
 	for _, in := range all {
 		out = append(out, incident.Shown(in))
 	}

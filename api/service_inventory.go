@@ -27,7 +27,7 @@ type inventoryService struct {
 
 // parseApplyRequest converts the documents and deletions of a plan or apply request, and adds any
 // violations to v.
-func applyRequest(v *convert.Violations, docs []*pb.Document, deletes []*pb.DocumentRef, prune bool, allow uint32) *decide.ApplyRequest {
+func parseApplyRequest(v *convert.Violations, docs []*pb.Document, deletes []*pb.DocumentRef, prune bool, allow uint32) *decide.ApplyRequest {
 	if len(docs)+len(deletes) == 0 {
 		v.Add("documents", "there is none", "send at least one document, or name one in deletes")
 	}
@@ -62,25 +62,25 @@ func (s *inventoryService) planProto(before *policy.State, p *decide.ApplyPlan, 
 // the caller asked for the outcome and the plan explains it.
 func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.PlanResponse, error) {
 	kept := s.keepUnknownFields(ctx, req.GetDocuments())
-	by, err := caller(ctx)
+	by, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
 	v := &convert.Violations{}
-	apply := applyRequest(v, req.GetDocuments(), req.GetDeletes(), req.GetPrune(), req.GetAllowRemovals())
+	apply := parseApplyRequest(v, req.GetDocuments(), req.GetDeletes(), req.GetPrune(), req.GetAllowRemovals())
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	answer, err := onLeaderFirst(ctx, s.Server, pb.InventoryService_Plan_FullMethodName, req, func(ctx context.Context) (*pb.PlanResponse, error) {
+	answer, err := runOnLeader(ctx, s.Server, pb.InventoryService_Plan_FullMethodName, req, func(ctx context.Context) (*pb.PlanResponse, error) {
 		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: apply})
 		if err != nil {
 			return nil, err
 		}
 		if len(d.Violations) > 0 {
-			return nil, refusal(d)
+			return nil, refusalError(d)
 		}
 		resp := &pb.PlanResponse{Verdict: planVerdict(d.Verdict), Plan: s.planProto(s.ctrl.State(), d.Plan, apply.Documents), Read: s.readInfoAt(s.ctrl.State(), index)}
-		resp.StillCarried = s.notFollowing(ctx, s.recut(resp.GetPlan()), impaired)
+		resp.StillCarried = s.laggingCarriers(ctx, s.staleRulesOfPlan(resp.GetPlan()), isImpaired)
 		return resp, nil
 	})
 	warnOfKeptFields(answer.GetPlan(), kept)
@@ -103,13 +103,13 @@ func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb
 		return nil, err
 	}
 	kept := s.keepUnknownFields(ctx, req.GetDocuments())
-	answer, err := onLeader(ctx, s.Server, pb.InventoryService_Apply_FullMethodName, req, func(ctx context.Context) (*pb.ApplyResponse, error) {
+	answer, err := runOrForward(ctx, s.Server, pb.InventoryService_Apply_FullMethodName, req, func(ctx context.Context) (*pb.ApplyResponse, error) {
 		v := &convert.Violations{}
-		cmd, err := command(ctx, v, req)
+		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
 			return nil, err
 		}
-		apply := applyRequest(v, req.GetDocuments(), req.GetDeletes(), req.GetPrune(), req.GetAllowRemovals())
+		apply := parseApplyRequest(v, req.GetDocuments(), req.GetDeletes(), req.GetPrune(), req.GetAllowRemovals())
 		apply.BreakGlass = req.GetBreakGlass()
 		cmd.Request = apply
 		if err := v.Err(); err != nil {
@@ -123,9 +123,9 @@ func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb
 		plan := s.planProto(before, out.Decision.Plan, apply.Documents)
 		var details []protoadapt.MessageV1
 		if plan != nil {
-			details = append(details, protoadapt.MessageV1Of(shortened(plan)))
+			details = append(details, protoadapt.MessageV1Of(truncatePlan(plan)))
 		}
-		if err := refusal(out.Decision, details...); err != nil {
+		if err := refusalError(out.Decision, details...); err != nil {
 			return nil, err
 		}
 		resp := &pb.ApplyResponse{Plan: plan, Write: writeInfo(out)}
@@ -133,11 +133,11 @@ func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb
 			resp.Verdict = convert.VerdictProto(out.Decision.Verdict)
 			return resp, nil
 		}
-		rules := s.recut(plan)
-		if out.Repeated || slices.ContainsFunc(apply.Documents, protects) && len(plan.GetAdded())+len(plan.GetChanged()) > 0 {
-			rules = s.pastRules()
+		rules := s.staleRulesOfPlan(plan)
+		if out.Repeated || slices.ContainsFunc(apply.Documents, canProtectAddresses) && len(plan.GetAdded())+len(plan.GetChanged()) > 0 {
+			rules = s.staleRulesOfAllMitigations()
 		}
-		resp.StillCarried = s.stillCarried(ctx, rules, out.Index)
+		resp.StillCarried = s.carriersAfterEntry(ctx, rules, out.Index)
 		return resp, nil
 	})
 	warnOfKeptFields(answer.GetPlan(), kept)
@@ -145,13 +145,13 @@ func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb
 }
 
 // canProtectAddresses reports whether a document can exempt addresses from rules.
-func protects(d inventory.Document) bool {
+func canProtectAddresses(d inventory.Document) bool {
 	return d.Ref().Kind == inventory.KindCustomer || d.Ref().Kind == inventory.KindProtectedBlock
 }
 
 // staleRulesOfPlan describes the previously announced rules of the mitigations that a plan narrows
 // or ends.
-func (s *Server) recut(p *pb.Plan) staleRules {
+func (s *Server) staleRulesOfPlan(p *pb.Plan) staleRules {
 	var ms []*policy.Mitigation
 	st := s.ctrl.State()
 	for _, id := range slices.Concat(p.GetNarrowed(), p.GetEnded()) {
@@ -159,7 +159,7 @@ func (s *Server) recut(p *pb.Plan) staleRules {
 			ms = append(ms, m)
 		}
 	}
-	return s.rulesOf(ms)
+	return s.staleRulesOf(ms)
 }
 
 func maxTime(a, b time.Time) time.Time {
@@ -171,22 +171,22 @@ func maxTime(a, b time.Time) time.Time {
 
 // truncatePlan returns a copy of p that fits into the status details of a refusal. It keeps the
 // counts and the first convert.MaxDetails entries of each list, and drops the differences.
-func shortened(p *pb.Plan) *pb.Plan {
+func truncatePlan(p *pb.Plan) *pb.Plan {
 	return &pb.Plan{
-		Added: first(p.GetAdded()), Changed: first(p.GetChanged()), Removed: first(p.GetRemoved()), Unchanged: p.GetUnchanged(),
+		Added: truncateList(p.GetAdded()), Changed: truncateList(p.GetChanged()), Removed: truncateList(p.GetRemoved()), Unchanged: p.GetUnchanged(),
 		LinksBefore: p.GetLinksBefore(), LinksAfter: p.GetLinksAfter(),
-		LinksRemoved: first(p.GetLinksRemoved()), ProtectedRemoved: first(p.GetProtectedRemoved()),
-		RemovalsToAllow: p.GetRemovalsToAllow(), Narrowed: first(p.GetNarrowed()), Ended: first(p.GetEnded()), Unenforced: first(p.GetUnenforced()),
-		Resets: first(p.GetResets()), GroupsGone: first(p.GetGroupsGone()), GivesUp: first(p.GetGivesUp()), Cautions: first(p.GetCautions()),
+		LinksRemoved: truncateList(p.GetLinksRemoved()), ProtectedRemoved: truncateList(p.GetProtectedRemoved()),
+		RemovalsToAllow: p.GetRemovalsToAllow(), Narrowed: truncateList(p.GetNarrowed()), Ended: truncateList(p.GetEnded()), Unenforced: truncateList(p.GetUnenforced()),
+		Resets: truncateList(p.GetResets()), GroupsGone: truncateList(p.GetGroupsGone()), GivesUp: truncateList(p.GetGivesUp()), Cautions: truncateList(p.GetCautions()),
 	}
 }
 
-func first[T any](list []T) []T { return list[:min(len(list), convert.MaxDetails)] }
+func truncateList[T any](list []T) []T { return list[:min(len(list), convert.MaxDetails)] }
 
 // GetDocument returns one document.
 func (s *inventoryService) GetDocument(_ context.Context, req *pb.GetDocumentRequest) (*pb.GetDocumentResponse, error) {
 	v := &convert.Violations{Prefix: "ref."}
-	kind := documentKind(v, req.GetRef().GetKind())
+	kind := parseDocumentKind(v, req.GetRef().GetKind())
 	name := req.GetRef().GetName()
 	if name == "" {
 		v.Add("name", "it is missing", "name the document")
@@ -201,12 +201,12 @@ func (s *inventoryService) GetDocument(_ context.Context, req *pb.GetDocumentReq
 		d, ok = st.Safeguards(), true
 	}
 	if !ok {
-		return nil, &notFoundError{what: fmt.Sprintf("there is no %s named %s", kind, convert.Quote(name))}
+		return nil, &notFoundError{message: fmt.Sprintf("there is no %s named %s", kind, convert.Quote(name))}
 	}
 	return &pb.GetDocumentResponse{Document: convert.DocumentProto(d), Read: s.readInfo(st)}, nil
 }
 
-func documentKind(v *convert.Violations, s string) inventory.DocumentKind {
+func parseDocumentKind(v *convert.Violations, s string) inventory.DocumentKind {
 	for _, k := range convert.DocumentKinds() {
 		if string(k) == s {
 			return k
@@ -232,15 +232,15 @@ func (s *inventoryService) Lookup(ctx context.Context, req *pb.LookupRequest) (*
 	if !out.GetProtected() {
 		return out, nil
 	}
-	if out.StillCarried = s.notFollowing(ctx, s.anyRules(), overdue); len(out.GetStillCarried()) > 0 {
-		out.Text += " " + earlierRules(out.GetStillCarried())
+	if out.StillCarried = s.laggingCarriers(ctx, s.worstCaseStaleRules(), isOverdue); len(out.GetStillCarried()) > 0 {
+		out.Text += " " + staleRulesWarning(out.GetStillCarried())
 	}
 	return out, nil
 }
 
 // staleRulesWarning returns a warning that the given nodes may still announce a rule from before an
 // address was protected.
-func earlierRules(nodes []*pb.Carrier) string {
+func staleRulesWarning(nodes []*pb.Carrier) string {
 	var names []string
 	for _, n := range nodes {
 		names = append(names, n.GetNode())

@@ -24,7 +24,7 @@ import (
 // LevelMax for any other caller. CLIs of level 5 and below state no level in their user agent, and
 // count as level 5.
 func callerLevel(ctx context.Context) policy.Level {
-	if by, err := caller(ctx); err != nil || by.Via != "" {
+	if by, err := authenticatedCaller(ctx); err != nil || by.Via != "" {
 		return policy.LevelMax
 	}
 	agent := strings.Join(metadata.ValueFromIncomingContext(ctx, "user-agent"), "")

@@ -45,7 +45,7 @@ const (
 // request takes seconds to process.
 func GoesInParts(method string, req any) bool {
 	m, ok := req.(proto.Message)
-	if !ok || !takesDocuments(method) {
+	if !ok || !carriesDocuments(method) {
 		return false
 	}
 	if r, ok := req.(interface{ GetDocuments() []*pb.Document }); ok {
@@ -67,7 +67,7 @@ func Invoke(ctx context.Context, cc grpc.ClientConnInterface, method string, req
 	if !ok || !GoesInParts(method, req) {
 		return cc.Invoke(ctx, method, req, resp, opts...)
 	}
-	if err := documentsFit(m.ProtoReflect()); err != nil {
+	if err := checkDocumentSizes(m.ProtoReflect()); err != nil {
 		return err
 	}
 	client := pb.NewInventoryServiceClient(cc)
@@ -77,14 +77,14 @@ func Invoke(ctx context.Context, cc grpc.ClientConnInterface, method string, req
 	case *pb.PlanRequest:
 		var r *pb.PlanPartsResponse
 		stream, serr := client.PlanParts(ctx, opts...)
-		r, err = send(stream, serr, m, func(part *pb.PlanRequest) *pb.PlanPartsRequest {
+		r, err = sendInParts(stream, serr, m, func(part *pb.PlanRequest) *pb.PlanPartsRequest {
 			return &pb.PlanPartsRequest{Part: part}
 		})
 		answer = r.GetResponse()
 	case *pb.ApplyRequest:
 		var r *pb.ApplyPartsResponse
 		stream, serr := client.ApplyParts(ctx, opts...)
-		r, err = send(stream, serr, m, func(part *pb.ApplyRequest) *pb.ApplyPartsRequest {
+		r, err = sendInParts(stream, serr, m, func(part *pb.ApplyRequest) *pb.ApplyPartsRequest {
 			return &pb.ApplyPartsRequest{Part: part}
 		})
 		answer = r.GetResponse()
@@ -93,13 +93,13 @@ func Invoke(ctx context.Context, cc grpc.ClientConnInterface, method string, req
 		return cc.Invoke(ctx, method, req, resp, opts...)
 	}
 	if out, ok := resp.(proto.Message); ok && err == nil {
-		add(out.ProtoReflect(), answer.ProtoReflect())
+		mergePart(out.ProtoReflect(), answer.ProtoReflect())
 	}
 	return err
 }
 
 // checkDocumentSizes returns a status error if a document of the request is too large for one part.
-func documentsFit(whole protoreflect.Message) error {
+func checkDocumentSizes(whole protoreflect.Message) error {
 	v := &convert.Violations{}
 	docs := whole.Get(whole.Descriptor().Fields().ByName("documents")).List()
 	for i := range docs.Len() {
@@ -117,11 +117,11 @@ func documentsFit(whole protoreflect.Message) error {
 
 // sendInParts sends whole on stream in parts, and returns the response. If err, the result of
 // opening the stream, is not nil, it returns err instead.
-func send[M proto.Message, Part, Answer any](stream grpc.ClientStreamingClient[Part, Answer], err error, whole M, wrap func(M) *Part) (*Answer, error) {
+func sendInParts[M proto.Message, Part, Answer any](stream grpc.ClientStreamingClient[Part, Answer], err error, whole M, wrap func(M) *Part) (*Answer, error) {
 	if err != nil {
 		return nil, err
 	}
-	for part := range partsOf(whole.ProtoReflect()) {
+	for part := range splitIntoParts(whole.ProtoReflect()) {
 		if stream.Send(wrap(part.Interface().(M))) != nil { //nolint:errcheck // It is of the type of whole. The answer says what was wrong.
 			break
 		}
@@ -131,7 +131,7 @@ func send[M proto.Message, Part, Answer any](stream grpc.ClientStreamingClient[P
 
 // splitIntoParts yields the parts of a plan or apply request. The documents are spread over the
 // parts, and the first part also holds all other fields.
-func partsOf(whole protoreflect.Message) iter.Seq[protoreflect.Message] {
+func splitIntoParts(whole protoreflect.Message) iter.Seq[protoreflect.Message] {
 	return func(yield func(protoreflect.Message) bool) {
 		field := whole.Descriptor().Fields().ByName("documents")
 		part, size := whole.New(), 0
@@ -159,7 +159,7 @@ func partsOf(whole protoreflect.Message) iter.Seq[protoreflect.Message] {
 
 // mergePart sets the singular fields of part in whole, and appends the lists of part to those of
 // whole. The values are shared, not copied.
-func add(whole, part protoreflect.Message) {
+func mergePart(whole, part protoreflect.Message) {
 	part.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		if !f.IsList() {
 			whole.Set(f, v)
@@ -175,7 +175,7 @@ func add(whole, part protoreflect.Message) {
 
 // PlanParts is like Plan, but receives the request in parts.
 func (s *inventoryService) PlanParts(stream grpc.ClientStreamingServer[pb.PlanPartsRequest, pb.PlanPartsResponse]) error {
-	resp, err := receive(stream.Context(), s.Server, pb.InventoryService_Plan_FullMethodName, s.Plan, func() (*pb.PlanRequest, error) {
+	resp, err := handleMultipartRequest(stream.Context(), s.Server, pb.InventoryService_Plan_FullMethodName, s.Plan, func() (*pb.PlanRequest, error) {
 		part, err := stream.Recv()
 		return part.GetPart(), err
 	})
@@ -187,7 +187,7 @@ func (s *inventoryService) PlanParts(stream grpc.ClientStreamingServer[pb.PlanPa
 
 // ApplyParts is like Apply, but receives the request in parts.
 func (s *inventoryService) ApplyParts(stream grpc.ClientStreamingServer[pb.ApplyPartsRequest, pb.ApplyPartsResponse]) error {
-	resp, err := receive(stream.Context(), s.Server, pb.InventoryService_Apply_FullMethodName, s.Apply, func() (*pb.ApplyRequest, error) {
+	resp, err := handleMultipartRequest(stream.Context(), s.Server, pb.InventoryService_Apply_FullMethodName, s.Apply, func() (*pb.ApplyRequest, error) {
 		part, err := stream.Recv()
 		return part.GetPart(), err
 	})
@@ -200,14 +200,14 @@ func (s *inventoryService) ApplyParts(stream grpc.ClientStreamingServer[pb.Apply
 // handleMultipartRequest assembles a request from the parts that next returns, and passes it
 // through UnaryInterceptor to answer as if it had arrived whole. It acquires the method's slot only
 // after the last part has arrived, so that a slow sender does not block other principals.
-func receive[Req proto.Message, Resp any](
+func handleMultipartRequest[Req proto.Message, Resp any](
 	ctx context.Context, s *Server, method string, answer func(context.Context, Req) (Resp, error), next func() (Req, error),
 ) (resp Resp, err error) {
-	c, err := caller(ctx)
+	c, err := authenticatedCaller(ctx)
 	if err != nil {
 		return resp, err
 	}
-	done, err := s.alone(ctx, c)
+	done, err := s.acquirePrincipalSlot(ctx, c)
 	if err != nil {
 		return resp, err
 	}
@@ -216,25 +216,25 @@ func receive[Req proto.Message, Resp any](
 	if c.Role == auth.Admin {
 		most = maxPartsWeightAdmin
 	}
-	req, err := gather(inTime(ctx, next), most)
+	req, err := assembleParts(withPartTimeouts(ctx, next), most)
 	if err != nil {
 		return resp, err
 	}
-	end, err := s.turn(ctx, method)
+	end, err := s.acquireMethodSlot(ctx, method)
 	if err != nil {
 		return resp, err
 	}
 	defer end()
-	markElsewhere(ctx) // The nested UnaryInterceptor call counts any refusal.
+	markDelegated(ctx) // The nested UnaryInterceptor call counts any refusal.
 	out, err := s.UnaryInterceptor(ctx, req, &grpc.UnaryServerInfo{FullMethod: method}, func(ctx context.Context, _ any) (any, error) {
 		return answer(ctx, req)
 	})
 	if err != nil {
 		return resp, err
 	}
-	if long, ok := out.(*unreadAnswer); ok {
+	if long, ok := out.(*reservedResponse); ok {
 		// Only one multipart request runs at a time, so its response needs no memory reservation.
-		long.left()
+		long.release()
 		out = long.Message
 	}
 	return out.(Resp), nil //nolint:errcheck // It is what answer returned.
@@ -243,7 +243,7 @@ func receive[Req proto.Message, Resp any](
 // withPartTimeouts wraps next so that it fails if one part takes longer than maxPartTime, or all
 // parts together take longer than maxPartsTime. It starts a goroutine, so ctx must end when the
 // call ends.
-func inTime[Req any](ctx context.Context, next func() (Req, error)) func() (Req, error) {
+func withPartTimeouts[Req any](ctx context.Context, next func() (Req, error)) func() (Req, error) {
 	type part struct {
 		req Req
 		err error
@@ -279,7 +279,7 @@ func inTime[Req any](ctx context.Context, next func() (Req, error)) func() (Req,
 
 // assembleParts merges the parts that next returns until io.EOF. It returns an error if they exceed
 // a size limit, or if their estimated decoded size exceeds weightLimit bytes.
-func gather[Req proto.Message](next func() (Req, error), most int) (whole Req, err error) {
+func assembleParts[Req proto.Message](next func() (Req, error), weightLimit int) (whole Req, err error) {
 	whole = whole.ProtoReflect().New().Interface().(Req) //nolint:errcheck // It is of its own type.
 	size := NewApplySize()
 	for {
@@ -293,9 +293,9 @@ func gather[Req proto.Message](next func() (Req, error), most int) (whole Req, e
 		if err := size.addPart(part); err != nil {
 			return whole, err
 		}
-		if err := size.within(most); err != nil {
+		if err := size.checkLimits(weightLimit); err != nil {
 			return whole, WithReason(codes.InvalidArgument, ReasonTooLarge, err.Error()).Err()
 		}
-		add(whole.ProtoReflect(), part.ProtoReflect())
+		mergePart(whole.ProtoReflect(), part.ProtoReflect())
 	}
 }

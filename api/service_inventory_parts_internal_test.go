@@ -29,7 +29,7 @@ func TestPartsInTime(t *testing.T) {
 				ctx, end := context.WithCancel(t.Context())
 				defer end()
 				sent := 0
-				next := inTime(ctx, func() (int, error) {
+				next := withPartTimeouts(ctx, func() (int, error) {
 					select {
 					case <-time.After(row.every):
 					case <-ctx.Done():
@@ -58,7 +58,7 @@ func TestPartsOfNobody(t *testing.T) {
 		ctx, leave := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		defer close(ended)
-		next := inTime(ctx, func() (int, error) {
+		next := withPartTimeouts(ctx, func() (int, error) {
 			<-ended
 			return 0, io.EOF
 		})

@@ -28,11 +28,11 @@ type linkService struct {
 
 // maxListedSenders is the maximum number of customers and stray addresses listed as still sending
 // from a block.
-const maxHeldBack = 10
+const maxListedSenders = 10
 
 // maxLedgerAgeDays is the normal maximum age of the last evaluated day in the link usage ledger.
 // The current day is incomplete, and the previous day is evaluated during the current one.
-const staleDays = 2
+const maxLedgerAgeDays = 2
 
 // GetLinkSummary returns the number of links in each state, in total and per protected block.
 func (s *linkService) GetLinkSummary(context.Context, *pb.GetLinkSummaryRequest) (*pb.GetLinkSummaryResponse, error) {
@@ -40,10 +40,10 @@ func (s *linkService) GetLinkSummary(context.Context, *pb.GetLinkSummaryRequest)
 	out := &pb.GetLinkSummaryResponse{
 		Links: &pb.LinkCounts{}, Judged: st.Ledger().Last().String(), Problem: s.linkProblem(st), Read: s.readInfo(st),
 	}
-	blocks := map[string]*blockSum{}
+	blocks := map[string]*blockSummary{}
 	for d := range st.Documents(inventory.KindProtectedBlock) {
 		if b, ok := d.(*inventory.ProtectedBlock); ok && b.Kind == inventory.BlockLinks {
-			blocks[b.Name] = &blockSum{block: b, sends: map[inventory.CustomerID]uint64{}}
+			blocks[b.Name] = &blockSummary{block: b, bytesByCustomer: map[inventory.CustomerID]uint64{}}
 		}
 	}
 	unscaled := 0
@@ -70,12 +70,12 @@ func (s *linkService) GetLinkSummary(context.Context, *pb.GetLinkSummaryRequest)
 		}
 	}
 	for _, b := range blocks {
-		out.Blocks = append(out.Blocks, b.proto(st.LinkBlock(b.block.Name)))
+		out.Blocks = append(out.Blocks, b.toProto(st.LinkBlock(b.block.Name)))
 	}
 	slices.SortFunc(out.Blocks, func(a, b *pb.LinkBlock) int {
 		// Blocks without a due date sort last.
 		due := func(b *pb.LinkBlock) string { return cmp.Or(b.GetDue(), "~") }
-		return cmp.Or(compareBool(isFree(a), isFree(b)), cmp.Compare(due(a), due(b)), cmp.Compare(a.GetName(), b.GetName()))
+		return cmp.Or(compareBool(isBlockUnused(a), isBlockUnused(b)), cmp.Compare(due(a), due(b)), cmp.Compare(a.GetName(), b.GetName()))
 	})
 	return out, nil
 }
@@ -91,7 +91,7 @@ func (s *linkService) linkProblem(st *policy.State) string {
 	switch last := st.Ledger().Last(); {
 	case last == 0:
 		return "no flows have been judged yet. With a new flow store, " + linkusage.FirstVerdict(st.At())
-	case links.DayOf(st.At())-last > staleDays:
+	case links.DayOf(st.At())-last > maxLedgerAgeDays:
 		return fmt.Sprintf("no flows have been judged since %s", last)
 	}
 	return ""
@@ -109,7 +109,7 @@ func compareBool(a, b bool) int {
 
 // isBlockUnused reports whether no customer sends from a block, and none of its links is in the
 // sending, agreed or unknown state.
-func isFree(b *pb.LinkBlock) bool {
+func isBlockUnused(b *pb.LinkBlock) bool {
 	n := b.GetLinks()
 	return b.GetHeldBack() == 0 && n.GetSending()+n.GetAgreed()+n.GetUnknown() == 0
 }
@@ -133,45 +133,45 @@ func countLink(n *pb.LinkCounts, l *policy.Link) {
 }
 
 // blockSummary aggregates the usage of the links in one protected block.
-type blockSum struct {
+type blockSummary struct {
 	block *inventory.ProtectedBlock
 	links pb.LinkCounts
 	// bytesByCustomer holds the bytes that each customer's sending links sent on their last active
 	// day.
-	sends map[inventory.CustomerID]uint64
+	bytesByCustomer map[inventory.CustomerID]uint64
 	// cleanSince is the first day on which all links were clean. It is meaningful only if
 	// hasUncleanLink is false.
-	since  links.Day
-	open   bool
-	strays []string // sending addresses outside any link
+	cleanSince     links.Day
+	hasUncleanLink bool
+	strays         []string // sending addresses outside any link
 }
 
-func (b *blockSum) add(l *policy.Link) {
+func (b *blockSummary) add(l *policy.Link) {
 	countLink(&b.links, l)
 	if l.Finding.Stage == links.StageSending {
-		b.sends[l.Customer.ID] += l.Finding.Last.Bytes
+		b.bytesByCustomer[l.Customer.ID] += l.Finding.Last.Bytes
 	}
-	b.since = max(b.since, l.Finding.Since)
-	b.open = b.open || l.Finding.Stage != links.StageClean
+	b.cleanSince = max(b.cleanSince, l.Finding.Since)
+	b.hasUncleanLink = b.hasUncleanLink || l.Finding.Stage != links.StageClean
 }
 
-func (b *blockSum) proto(recorded *links.Block) *pb.LinkBlock {
+func (b *blockSummary) toProto(recorded *links.Block) *pb.LinkBlock {
 	out := &pb.LinkBlock{
-		Name: b.block.Name, Due: recorded.Due.String(), Links: &b.links, HeldBack: uint32(len(b.sends) + len(b.strays)), Filter: string(recorded.Filter),
+		Name: b.block.Name, Due: recorded.Due.String(), Links: &b.links, HeldBack: uint32(len(b.bytesByCustomer) + len(b.strays)), Filter: string(recorded.Filter),
 	}
 	for _, p := range b.block.Prefixes {
 		out.Prefixes = append(out.Prefixes, p.String())
 	}
-	for id := range b.sends {
+	for id := range b.bytesByCustomer {
 		out.HeldBackBy = append(out.HeldBackBy, string(id))
 	}
 	slices.SortFunc(out.HeldBackBy, func(x, y string) int {
-		return cmp.Or(cmp.Compare(b.sends[inventory.CustomerID(y)], b.sends[inventory.CustomerID(x)]), cmp.Compare(x, y))
+		return cmp.Or(cmp.Compare(b.bytesByCustomer[inventory.CustomerID(y)], b.bytesByCustomer[inventory.CustomerID(x)]), cmp.Compare(x, y))
 	})
 	out.HeldBackBy = append(out.HeldBackBy, b.strays...)
-	out.HeldBackBy = out.HeldBackBy[:min(len(out.HeldBackBy), maxHeldBack)]
-	if !b.open && len(b.strays) == 0 {
-		out.CleanSince = b.since.String()
+	out.HeldBackBy = out.HeldBackBy[:min(len(out.HeldBackBy), maxListedSenders)]
+	if !b.hasUncleanLink && len(b.strays) == 0 {
+		out.CleanSince = b.cleanSince.String()
 	}
 	if recorded.Filter != links.NoFilter {
 		out.FilterSince = links.DayOf(recorded.Filtered.At).String()
@@ -194,15 +194,15 @@ func (s *linkService) ListLinks(_ context.Context, req *pb.ListLinksRequest) (*p
 	st := s.ctrl.State()
 	of := inventory.CustomerID(req.GetCustomer())
 	if _, ok := st.Customer(of); of != "" && !ok {
-		return nil, noCustomer(st, string(of))
+		return nil, customerNotFound(st, string(of))
 	}
 	if _, ok := st.Block(req.GetBlock()); req.GetBlock() != "" && !ok {
-		return nil, &notFoundError{what: "there is no protected block " + convert.Quote(req.GetBlock()), code: reason.UnknownBlock}
+		return nil, &notFoundError{message: "there is no protected block " + convert.Quote(req.GetBlock()), code: reason.UnknownBlock}
 	}
 	var all []*policy.Link
 	for l := range st.Links(of) {
 		inBlock := req.GetBlock() == "" || l.Block == req.GetBlock()
-		hasUse := len(req.GetUses()) == 0 || slices.Contains(req.GetUses(), useProto(l.Stage))
+		hasUse := len(req.GetUses()) == 0 || slices.Contains(req.GetUses(), linkUseProto(l.Stage))
 		if inBlock && hasUse {
 			all = append(all, l)
 		}
@@ -239,26 +239,26 @@ func (s *linkService) GetLink(_ context.Context, req *pb.GetLinkRequest) (*pb.Ge
 	st := s.ctrl.State()
 	l, ok := st.Link(p)
 	if !ok {
-		return nil, noLink(p)
+		return nil, linkNotFound(p)
 	}
 	out := &pb.GetLinkResponse{Link: linkRecordProto(st, l), Days: linkDays(l.Record), Events: linkEvents(st, l), Read: s.readInfo(st)}
 	if !l.Plan.Empty() {
-		out.Plan = planOfLinksProto(l.Plan)
+		out.Plan = linkPlanProto(l.Plan)
 	}
 	return out, nil
 }
 
-func noLink(p netip.Prefix) error {
-	return &notFoundError{what: fmt.Sprintf("%s lies in no link of a customer", space.Text(p))}
+func linkNotFound(p netip.Prefix) error {
+	return &notFoundError{message: fmt.Sprintf("%s lies in no link of a customer", space.Text(p))}
 }
 
 // PlanLinks records a renumbering agreement with a customer, or the date by which a block must be
 // free of customer traffic.
 func (s *linkService) PlanLinks(ctx context.Context, req *pb.PlanLinksRequest) (*pb.PlanLinksResponse, error) {
-	return onLeader(ctx, s.Server, pb.LinkService_PlanLinks_FullMethodName, req, func(ctx context.Context) (*pb.PlanLinksResponse, error) {
+	return runOrForward(ctx, s.Server, pb.LinkService_PlanLinks_FullMethodName, req, func(ctx context.Context) (*pb.PlanLinksResponse, error) {
 		v := &convert.Violations{}
 		p := req.GetPlan()
-		out, err := s.carryOut(ctx, v, req, &decide.PlanLinksRequest{
+		out, err := s.submitRequest(ctx, v, req, &decide.PlanLinksRequest{
 			Plan: links.Plan{
 				Customer: p.GetCustomer(), Owner: p.GetOwner(), Deadline: v.Day("plan.deadline", p.GetDeadline()), Notes: p.GetNotes(),
 				MovesTo: v.Prefixes("plan.moves_to", p.GetMovesTo()),
@@ -274,7 +274,7 @@ func (s *linkService) PlanLinks(ctx context.Context, req *pb.PlanLinksRequest) (
 
 // FilterLinks records which kind of filter is installed at the network edge for a block.
 func (s *linkService) FilterLinks(ctx context.Context, req *pb.FilterLinksRequest) (*pb.FilterLinksResponse, error) {
-	return onLeader(ctx, s.Server, pb.LinkService_FilterLinks_FullMethodName, req, func(ctx context.Context) (*pb.FilterLinksResponse, error) {
+	return runOrForward(ctx, s.Server, pb.LinkService_FilterLinks_FullMethodName, req, func(ctx context.Context) (*pb.FilterLinksResponse, error) {
 		v := &convert.Violations{}
 		filter := links.Filter(req.GetFilter())
 		switch filter {
@@ -284,7 +284,7 @@ func (s *linkService) FilterLinks(ctx context.Context, req *pb.FilterLinksReques
 			v.Add("filter", "it is missing", "write none, counting or denying")
 		case links.Counting, links.Denying: // Policy rejects any other value.
 		}
-		out, err := s.carryOut(ctx, v, req, &decide.FilterLinksRequest{Block: req.GetBlock(), Filter: filter})
+		out, err := s.submitRequest(ctx, v, req, &decide.FilterLinksRequest{Block: req.GetBlock(), Filter: filter})
 		if err != nil {
 			return nil, err
 		}

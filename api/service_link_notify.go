@@ -22,16 +22,16 @@ const maxLetterTexts = 20
 // NotifyLinks queues emails to customers about their links, for the leader to send. In preview
 // mode, it only returns the emails.
 func (s *linkService) NotifyLinks(ctx context.Context, req *pb.NotifyLinksRequest) (*pb.NotifyLinksResponse, error) {
-	return onLeader(ctx, s.Server, pb.LinkService_NotifyLinks_FullMethodName, req, func(ctx context.Context) (*pb.NotifyLinksResponse, error) {
+	return runOrForward(ctx, s.Server, pb.LinkService_NotifyLinks_FullMethodName, req, func(ctx context.Context) (*pb.NotifyLinksResponse, error) {
 		st := s.ctrl.State()
 		if _, ok := st.Block(req.GetBlock()); req.GetBlock() != "" && !ok {
-			return nil, &notFoundError{what: "there is no protected block " + convert.Quote(req.GetBlock()), code: reason.UnknownBlock}
+			return nil, &notFoundError{message: "there is no protected block " + convert.Quote(req.GetBlock()), code: reason.UnknownBlock}
 		}
 		queue := &decide.QueueLettersRequest{Block: req.GetBlock(), Again: req.GetAgain(), Most: req.GetLimit()}
 		for _, c := range req.GetCustomers() {
 			id := inventory.CustomerID(c)
 			if _, ok := st.Customer(id); !ok {
-				return nil, noCustomer(st, c)
+				return nil, customerNotFound(st, c)
 			}
 			if !slices.Contains(queue.Customers, id) {
 				queue.Customers = append(queue.Customers, id)
@@ -43,12 +43,12 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *pb.NotifyLinksReques
 			out.Letters = append(out.Letters, &pb.LinkLetter{Customer: string(l.Customer.ID), Kind: l.Kind, To: l.To})
 		}
 		if req.GetPreview() {
-			return out, s.writeLetters(st, due, out.GetLetters())
+			return out, s.addLetterTexts(st, due, out.GetLetters())
 		}
 		if s.deps.Letters == nil {
 			return nil, WithReason(codes.FailedPrecondition, ReasonNoMail, "the leader sends no mail to customers: write a section mail, without staff_only, into the file of every node").Err()
 		}
-		w, err := s.carryOut(ctx, &convert.Violations{}, req, queue)
+		w, err := s.submitRequest(ctx, &convert.Violations{}, req, queue)
 		if err != nil {
 			return nil, err
 		}
@@ -59,7 +59,7 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *pb.NotifyLinksReques
 
 // addLetterTexts renders the subject and body of the first maxLetterTexts emails in due, and stores
 // them in letters.
-func (s *linkService) writeLetters(st *policy.State, due []decide.LetterDue, letters []*pb.LinkLetter) error {
+func (s *linkService) addLetterTexts(st *policy.State, due []decide.LetterDue, letters []*pb.LinkLetter) error {
 	texts := s.deps.Letters
 	if texts == nil {
 		var err error

@@ -15,7 +15,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func useProto(s links.Stage) pb.LinkUse {
+func linkUseProto(s links.Stage) pb.LinkUse {
 	switch s {
 	case links.StageUnknown:
 		return pb.LinkUse_LINK_USE_UNKNOWN
@@ -35,7 +35,7 @@ func linkRecordProto(st *policy.State, l *policy.Link) *pb.LinkRecord {
 	f := &l.Finding
 	out := &pb.LinkRecord{
 		Prefix: l.Prefix.String(), Customer: string(l.Customer.ID), CustomerName: l.Customer.Name, Pe: l.Document.PE, Interface: l.Document.Interface, Block: l.Block,
-		Use: useProto(l.Stage), Since: l.Since.String(), LastSent: f.Last.Day.String(), BitsPerSecond: float64(f.Last.Bytes) * 8 / (24 * time.Hour).Seconds(),
+		Use: linkUseProto(l.Stage), Since: l.Since.String(), LastSent: f.Last.Day.String(), BitsPerSecond: float64(f.Last.Bytes) * 8 / (24 * time.Hour).Seconds(),
 		Agreed: l.Plan.Deadline.String(), CleanDays: uint32(f.CleanDays), Note: linkNote(st, l), Owner: l.Plan.Owner, Due: st.LinkBlock(l.Block).Due.String(),
 		RateBasis: f.Last.Basis,
 	}
@@ -77,7 +77,7 @@ func linkNote(st *policy.State, l *policy.Link) string {
 	case l.Finding.Stage == links.StageSending && l.Finding.Last.Basis == links.Inbound:
 		return "the rate is what it received: its outbound traffic is not sampled"
 	case l.Finding.Why != "":
-		return whyUnknown(l.Finding.Why)
+		return describeUnknownReason(l.Finding.Why)
 	case l.Finding.Stage == links.StageUnknown && l.Finding.CleanDays == 0:
 		return "there is no complete day of flow records for it yet"
 	case l.Finding.Stage == links.StageUnknown && l.Finding.CleanDays < links.CleanDays:
@@ -90,7 +90,7 @@ func linkNote(st *policy.State, l *policy.Link) string {
 
 // describeUnknownReason returns a readable explanation of the reason code that records why a link's
 // usage on a day is unknown. It returns an unrecognised code unchanged.
-func whyUnknown(why string) string {
+func describeUnknownReason(why string) string {
 	code, seenAt := linkusage.SplitReason(why)
 	if seenAt != "" {
 		seenAt = "; seen on " + seenAt + ": if that is the link, set its pe and interface to it"
@@ -188,7 +188,7 @@ func linkEvents(st *policy.State, l *policy.Link) []*pb.LinkEvent {
 	return out
 }
 
-func planOfLinksProto(p *links.Plan) *pb.LinkPlan {
+func linkPlanProto(p *links.Plan) *pb.LinkPlan {
 	out := &pb.LinkPlan{Customer: p.Customer, Owner: p.Owner, Deadline: p.Deadline.String(), Notes: p.Notes}
 	for _, at := range p.MovesTo {
 		out.MovesTo = append(out.MovesTo, at.String())

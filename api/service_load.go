@@ -71,20 +71,20 @@ func (s *loadService) GetLoad(ctx context.Context, req *pb.GetLoadRequest) (*pb.
 			own = space.Intersect(own, targets)
 		}
 		if len(own) == 0 && len(targets) > 0 {
-			return nil, notOwn(fmt.Sprintf("%s is not in the address space of customer %s", space.List(targets), c.ID))
+			return nil, notYoursError(fmt.Sprintf("%s is not in the address space of customer %s", space.List(targets), c.ID))
 		}
 		targets = own
-		out.Missing = s.congestionBeside(ctx, c)
-		status := s.lineReader(st)(c)
-		out.Line = status.account
+		out.Missing = s.congestionWarnings(ctx, c)
+		status := s.lineStatusFunc(st)(c)
+		out.Line = status.assessment
 		if who, _ := auth.CallerFrom(ctx); who.Role != auth.Customer {
-			out.Unprobed = status.unprobed
+			out.Unprobed = status.unprobedReason
 		}
 	}
 	out.Targets = convert.PrefixText(targets)
 	proto.Merge(out, s.measuredLoad(ctx, targets, last))
 	wholeLine := req.GetTarget() == "" && out.BitsPerSecond != nil
-	if bits, known := s.passing(st, out.GetCustomer(), out.GetBitsPerSecond()); known && wholeLine {
+	if bits, known := s.estimateDeliveredLoad(st, out.GetCustomer(), out.GetBitsPerSecond()); known && wholeLine {
 		out.DeliveredBitsPerSecond = new(min(bits, cmp.Or(out.GetCapacityBitsPerSecond(), bits)))
 	}
 	return out, nil
@@ -93,7 +93,7 @@ func (s *loadService) GetLoad(ctx context.Context, req *pb.GetLoadRequest) (*pb.
 // congestionWarnings returns the signs of congestion that the customer's own flows do not show:
 // discards on its port, and a full shared circuit. The warnings reveal nothing about individual
 // other customers.
-func (s *loadService) congestionBeside(ctx context.Context, c *inventory.Customer) []string {
+func (s *loadService) congestionWarnings(ctx context.Context, c *inventory.Customer) []string {
 	var out []string
 	if discards := s.deps.Collectors.Port(string(c.ID)).GetDiscardShare(); discards >= noticeableDiscards {
 		out = append(out, "the customer's port discards "+format.Percent(discards)+" of the packets, by its counters")
@@ -103,11 +103,11 @@ func (s *loadService) congestionBeside(ctx context.Context, c *inventory.Custome
 	}
 	ctx, cancel := context.WithTimeout(ctx, impactTimeout)
 	defer cancel()
-	all := s.allLines(ctx)
+	all := s.cachedLineLoads(ctx)
 	if all.GetUnknown() != "" {
 		out = append(out, "the load of the shared circuit is not fully known")
 	}
-	for _, l := range s.withDelivered(s.ctrl.State(), all.GetLines()) {
+	for _, l := range s.withDeliveredLoad(s.ctrl.State(), all.GetLines()) {
 		if l.GetCircuit() == c.Circuit.Name && impact.Full(cmp.Or(l.GetDeliveredBitsPerSecond(), l.GetBitsPerSecond()), l.GetCapacityBitsPerSecond()) {
 			out = append(out, "the circuit that this customer shares with others is full")
 		}
@@ -121,7 +121,7 @@ func ownerOfTarget(st *policy.State, targets []netip.Prefix) string {
 	if len(targets) == 0 {
 		return ""
 	}
-	if link, ok := linkOf(st, targets[0]); ok {
+	if link, ok := linkContaining(st, targets[0]); ok {
 		return link.Name
 	}
 	if _, c, ok := st.Owner(targets[0]); ok {
@@ -142,9 +142,9 @@ func (s *loadService) measuredLoad(ctx context.Context, targets []netip.Prefix, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
 	defer cancel()
-	cache := s.loads
+	cache := s.loadCache
 	if who, _ := auth.CallerFrom(ctx); who.Role == auth.Customer {
-		cache = s.customerLoads
+		cache = s.customerLoadCache
 	}
 	load, unknown := cache.get(ctx, s.Server, fmt.Sprint(targets, last), func(ctx context.Context) (*pb.GetLoadResponse, error) {
 		return impact.DescribeLoad(ctx, store, targets, last, s.deps.Now())
@@ -159,18 +159,18 @@ func (s *loadService) measuredLoad(ctx context.Context, targets []netip.Prefix, 
 func (s *loadService) ListLines(ctx context.Context, req *pb.ListLinesRequest) (*pb.ListLinesResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
 	defer cancel()
-	all := s.allLines(ctx)
+	all := s.cachedLineLoads(ctx)
 	shown := min(len(all.GetLines()), cmp.Or(int(req.GetLimit()), defaultLines))
-	return &pb.ListLinesResponse{Lines: s.withDelivered(s.ctrl.State(), all.GetLines())[:shown], Unknown: all.GetUnknown(), Sampled: all.GetSampled(), Read: s.readInfo(s.ctrl.State())}, nil
+	return &pb.ListLinesResponse{Lines: s.withDeliveredLoad(s.ctrl.State(), all.GetLines())[:shown], Unknown: all.GetUnknown(), Sampled: all.GetSampled(), Read: s.readInfo(s.ctrl.State())}, nil
 }
 
 // cachedLineLoads returns the loads of the lines from the cached flow store query. The caller must
 // not modify the result.
-func (s *loadService) allLines(ctx context.Context) *pb.ListLinesResponse {
+func (s *loadService) cachedLineLoads(ctx context.Context) *pb.ListLinesResponse {
 	if s.deps.Flows == nil {
 		return &pb.ListLinesResponse{Unknown: noFlowStore}
 	}
-	all, unknown := s.lines.get(ctx, s.Server, "", func(ctx context.Context) (*pb.ListLinesResponse, error) {
+	all, unknown := s.lineCache.get(ctx, s.Server, "", func(ctx context.Context) (*pb.ListLinesResponse, error) {
 		return impact.FullestLines(ctx, s.deps.Flows, s.ctrl.State(), s.deps.Now())
 	})
 	return cmp.Or(all, &pb.ListLinesResponse{Unknown: unknown})

@@ -34,14 +34,14 @@ const (
 )
 
 // joinCheckTimeout is how long a joining node may take to return its status.
-const askNewcomer = 5 * time.Second
+const joinCheckTimeout = 5 * time.Second
 
 // Join adds a node to the cluster. The node must present a member certificate with its name, and
 // report that it is waiting to join.
 func (s *clusterService) Join(ctx context.Context, req *pb.JoinRequest) (*pb.JoinResponse, error) {
-	return onLeaderFirst(ctx, s.Server, pb.ClusterService_Join_FullMethodName, req, func(ctx context.Context) (*pb.JoinResponse, error) {
+	return runOnLeader(ctx, s.Server, pb.ClusterService_Join_FullMethodName, req, func(ctx context.Context) (*pb.JoinResponse, error) {
 		v := &convert.Violations{}
-		cmd, err := command(ctx, v, req)
+		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
 			return nil, err
 		}
@@ -54,12 +54,12 @@ func (s *clusterService) Join(ctx context.Context, req *pb.JoinRequest) (*pb.Joi
 		}
 		m := policy.Member{Name: req.GetName(), APIAddress: req.GetApiAddress()}
 		if _, repeated := s.ctrl.State().Result(cmd.RequestID); !repeated {
-			if m.RaftAddress, err = s.askNewMember(ctx, controller.Member{ID: m.Name, APIAddress: m.APIAddress}); err != nil {
+			if m.RaftAddress, err = s.validateJoiningNode(ctx, controller.Member{ID: m.Name, APIAddress: m.APIAddress}); err != nil {
 				return nil, err
 			}
 		}
 		cmd.Request = &decide.JoinRequest{Member: m}
-		out, err := s.written(ctx, cmd)
+		out, err := s.submitCommand(ctx, cmd)
 		if err != nil {
 			return nil, err
 		}
@@ -69,7 +69,7 @@ func (s *clusterService) Join(ctx context.Context, req *pb.JoinRequest) (*pb.Joi
 
 // validateJoiningNode queries the node m, checks that it can join the cluster, and returns its raft
 // address.
-func (s *Server) askNewMember(ctx context.Context, m controller.Member) (raftAddress string, err error) {
+func (s *Server) validateJoiningNode(ctx context.Context, m controller.Member) (raftAddress string, err error) {
 	refuse := func(format string, args ...any) (string, error) {
 		return "", WithReason(codes.FailedPrecondition, ReasonNotJoining, fmt.Sprintf(format, args...)).Err()
 	}
@@ -81,12 +81,12 @@ func (s *Server) askNewMember(ctx context.Context, m controller.Member) (raftAdd
 	if err != nil {
 		return "", err
 	}
-	ctx, cancel := context.WithTimeout(ctx, askNewcomer)
+	ctx, cancel := context.WithTimeout(ctx, joinCheckTimeout)
 	defer cancel()
 	resp, err := pb.NewMemberServiceClient(conn).LocalStatus(ctx, &pb.LocalStatusRequest{})
 	if err != nil {
 		return refuse("at %s there is no node %s that could join (%s): start it with join: true in the cluster section of its config file; its certificate must name %s",
-			m.APIAddress, m.ID, silence(ctx, err), auth.Identity{Role: auth.Member, Name: m.ID}.URI(s.cfg.Cluster))
+			m.APIAddress, m.ID, describeCallFailure(ctx, err), auth.Identity{Role: auth.Member, Name: m.ID}.URI(s.cfg.Cluster))
 	}
 	node := resp.GetNode()
 	old, known := s.ctrl.State().Member(m.ID)
@@ -100,7 +100,7 @@ func (s *Server) askNewMember(ctx context.Context, m controller.Member) (raftAdd
 		return refuse("the raft address of %s cannot be used: %s; correct it in the cluster section of its config file, and start it again", m.ID, err)
 	}
 	m.RaftAddress = node.GetRaftAddress()
-	if a, b, apart := apart(append(members, m)); apart {
+	if a, b, apart := findLoopbackMismatch(append(members, m)); apart {
 		return refuse("%s is called at %s and %s at %s, so they are on one machine or cannot reach each other: write an address that the others can reach into the cluster section of %[1]s, and start it again",
 			a.name, a.address, b.name, b.address)
 	}
@@ -124,18 +124,18 @@ func CheckCalled(address string) error {
 }
 
 // memberAddress pairs the name of a member with its raft or API address.
-type called struct{ name, address string }
+type memberAddress struct{ name, address string }
 
 // findLoopbackMismatch returns one loopback address and one other address of the members, and
 // reports whether both kinds occur. If they do, a member on another machine could not reach the
 // loopback address.
-func apart(members []controller.Member) (local, other called, found bool) {
+func findLoopbackMismatch(members []controller.Member) (local, other memberAddress, found bool) {
 	for _, m := range members {
 		for _, a := range []string{m.RaftAddress, m.APIAddress} {
 			if isLoopback(a) {
-				local = called{m.ID, a}
+				local = memberAddress{m.ID, a}
 			} else {
-				other = called{m.ID, a}
+				other = memberAddress{m.ID, a}
 			}
 		}
 	}
@@ -150,9 +150,9 @@ func isLoopback(address string) bool {
 
 // Remove removes a member from the cluster.
 func (s *clusterService) Remove(ctx context.Context, req *pb.RemoveRequest) (*pb.RemoveResponse, error) {
-	return onLeader(ctx, s.Server, pb.ClusterService_Remove_FullMethodName, req, func(ctx context.Context) (*pb.RemoveResponse, error) {
+	return runOrForward(ctx, s.Server, pb.ClusterService_Remove_FullMethodName, req, func(ctx context.Context) (*pb.RemoveResponse, error) {
 		v := &convert.Violations{}
-		cmd, err := command(ctx, v, req)
+		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
 			return nil, err
 		}
@@ -162,7 +162,7 @@ func (s *clusterService) Remove(ctx context.Context, req *pb.RemoveRequest) (*pb
 		}
 		cmd.Request = &decide.RemoveRequest{Name: req.GetName()}
 		latest := s.ctrl.SilentAtLatest()
-		out, err := s.written(ctx, cmd)
+		out, err := s.submitCommand(ctx, cmd)
 		if err != nil {
 			return nil, err
 		}
@@ -179,9 +179,9 @@ func (s *clusterService) Remove(ctx context.Context, req *pb.RemoveRequest) (*pb
 // before it starts the transfer.
 func (s *clusterService) TransferLeader(ctx context.Context, req *pb.TransferLeaderRequest) (*pb.TransferLeaderResponse, error) {
 	const method = pb.ClusterService_TransferLeader_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.TransferLeaderResponse, error) {
+	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.TransferLeaderResponse, error) {
 		v := &convert.Violations{}
-		cmd, err := command(ctx, v, req)
+		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
 			return nil, err
 		}
@@ -192,7 +192,7 @@ func (s *clusterService) TransferLeader(ctx context.Context, req *pb.TransferLea
 			return nil, err
 		}
 		cmd.Request = &decide.MoveLeaderRequest{To: req.GetTo()}
-		out, err := s.written(ctx, cmd)
+		out, err := s.submitCommand(ctx, cmd)
 		if err != nil {
 			return nil, err
 		}
@@ -218,9 +218,9 @@ func (s *clusterService) TransferLeader(ctx context.Context, req *pb.TransferLea
 // other members support it too.
 func (s *clusterService) FinalizeLevel(ctx context.Context, req *pb.FinalizeLevelRequest) (*pb.FinalizeLevelResponse, error) {
 	const method = pb.ClusterService_FinalizeLevel_FullMethodName
-	return onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*pb.FinalizeLevelResponse, error) {
+	return runOnLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.FinalizeLevelResponse, error) {
 		v := &convert.Violations{}
-		cmd, err := command(ctx, v, req)
+		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
 			return nil, err
 		}
@@ -228,12 +228,12 @@ func (s *clusterService) FinalizeLevel(ctx context.Context, req *pb.FinalizeLeve
 			return nil, err
 		}
 		if s.ctrl.State().Level() < policy.LevelMax {
-			if err := s.allKnow(ctx, policy.LevelMax); err != nil {
+			if err := s.checkAllNodesSupport(ctx, policy.LevelMax); err != nil {
 				return nil, err
 			}
 		}
 		cmd.Request = &decide.FinalizeRequest{Level: policy.LevelMax}
-		out, err := s.written(ctx, cmd)
+		out, err := s.submitCommand(ctx, cmd)
 		if err != nil {
 			return nil, err
 		}
@@ -247,51 +247,51 @@ func (s *clusterService) FinalizeLevel(ctx context.Context, req *pb.FinalizeLeve
 
 // checkAllNodesSupport returns an error unless every member responds and supports the cluster
 // level. An older node would stop at the first log entry that uses the level.
-func (s *Server) allKnow(ctx context.Context, level policy.Level) error {
-	var not []string
-	for _, n := range s.askAll(ctx, wanted.Part{}) {
+func (s *Server) checkAllNodesSupport(ctx context.Context, level policy.Level) error {
+	var blockers []string
+	for _, n := range s.queryAllNodes(ctx, wanted.Part{}) {
 		switch {
 		case n.node == nil:
-			not = append(not, n.member.ID+" (does not answer)")
+			blockers = append(blockers, n.member.ID+" (does not answer)")
 		case policy.Level(n.node.GetLevel()) < level:
-			not = append(not, n.member.ID+" (version "+n.node.GetVersion()+")")
+			blockers = append(blockers, n.member.ID+" (version "+n.node.GetVersion()+")")
 		}
 	}
-	if len(not) == 0 {
+	if len(blockers) == 0 {
 		return nil
 	}
 	return WithReason(codes.FailedPrecondition, ReasonLevelTooEarly, fmt.Sprintf("an older version stops at a record that it does not know, "+
-		"and not every node is known to run one that knows level %d: %s; upgrade or start them first", level, strings.Join(not, ", "))).Err()
+		"and not every node is known to run one that knows level %d: %s; upgrade or start them first", level, strings.Join(blockers, ", "))).Err()
 }
 
 // submitCommand submits a write to the controller, and returns a refusal as an error.
-func (s *Server) written(ctx context.Context, cmd controller.Command) (controller.Outcome, error) {
+func (s *Server) submitCommand(ctx context.Context, cmd controller.Command) (controller.Outcome, error) {
 	out, err := s.ctrl.Write(ctx, cmd)
 	if err != nil {
 		return out, err
 	}
-	return out, refusal(out.Decision)
+	return out, refusalError(out.Decision)
 }
 
 // backupChunkSize is the size in bytes of the buffer for backup messages. It is small enough that
 // even a slow connection delivers a message every few seconds.
-const backupPart = 32 << 10
+const backupChunkSize = 32 << 10
 
 // backupStreamWriter is an io.Writer that sends each write as one message on a Backup stream.
-type partWriter struct {
+type backupStreamWriter struct {
 	stream pb.ClusterService_BackupServer
 }
 
 // Write implements io.Writer.
-func (w partWriter) Write(b []byte) (int, error) {
+func (w backupStreamWriter) Write(b []byte) (int, error) {
 	return len(b), w.stream.Send(&pb.BackupResponse{Part: b})
 }
 
 // Backup streams a backup of this node's own state. It is not forwarded to the leader, because a
 // backup is needed most when there is no leader.
 func (s *clusterService) Backup(_ *pb.BackupRequest, stream pb.ClusterService_BackupServer) error {
-	out := bufio.NewWriterSize(partWriter{stream}, backupPart)
-	if _, err := s.backup(out); err != nil {
+	out := bufio.NewWriterSize(backupStreamWriter{stream}, backupChunkSize)
+	if _, err := s.writeBackup(out); err != nil {
 		return err
 	}
 	return out.Flush()
@@ -299,7 +299,7 @@ func (s *clusterService) Backup(_ *pb.BackupRequest, stream pb.ClusterService_Ba
 
 // writeBackup writes a backup to w. It includes the incident history if the controller has a
 // BackupWithHistory method, which View does not require.
-func (s *clusterService) backup(w io.Writer) (controller.BackupHead, error) {
+func (s *clusterService) writeBackup(w io.Writer) (controller.BackupHead, error) {
 	carrier, ok := s.ctrl.(interface {
 		BackupWithHistory(w io.Writer, history func(io.Writer) error) (controller.BackupHead, error)
 	})

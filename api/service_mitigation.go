@@ -30,52 +30,52 @@ type mitigationService struct {
 
 // Start starts a manual mitigation.
 func (s *mitigationService) Start(ctx context.Context, req *pb.StartRequest) (*pb.StartResponse, error) {
-	return onLeader(ctx, s.Server, pb.MitigationService_Start_FullMethodName, req, func(ctx context.Context) (*pb.StartResponse, error) {
+	return runOrForward(ctx, s.Server, pb.MitigationService_Start_FullMethodName, req, func(ctx context.Context) (*pb.StartResponse, error) {
 		v := &convert.Violations{}
-		cmd, err := command(ctx, v, req)
+		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
 			return nil, err
 		}
 		r := convert.StartRequest(v, req)
 		if by, _ := auth.CallerFrom(ctx); v.Err() == nil {
-			if err := refusal(s.sourcesNear(by, r.Match)); err != nil {
+			if err := refusalError(s.refuseSourceNearProtected(by, r.Match)); err != nil {
 				return nil, err
 			}
 		}
-		r.AtOnce = s.atOnce(ctx, req.GetAtOnce(), r.CanaryMatch(), r.Action)
+		r.AtOnce = s.skipCanaryReason(ctx, req.GetAtOnce(), r.CanaryMatch(), r.Action)
 		cmd.Request = r
-		out, m, err := s.write(ctx, v, cmd)
+		out, m, err := s.submitMitigationCommand(ctx, v, cmd)
 		if err != nil {
 			return nil, err
 		}
-		return &pb.StartResponse{Verdict: orderVerdict(s.ctrl.State(), out.Decision, req.GetMatch()), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriedAfter(ctx, &out)}, nil
+		return &pb.StartResponse{Verdict: verdictWithCautions(s.ctrl.State(), out.Decision, req.GetMatch()), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriersAfterWrite(ctx, &out)}, nil
 	})
 }
 
 // Change replaces a running mitigation with a modified one.
 func (s *mitigationService) Change(ctx context.Context, req *pb.ChangeRequest) (*pb.ChangeResponse, error) {
-	return onLeader(ctx, s.Server, pb.MitigationService_Change_FullMethodName, req, func(ctx context.Context) (*pb.ChangeResponse, error) {
+	return runOrForward(ctx, s.Server, pb.MitigationService_Change_FullMethodName, req, func(ctx context.Context) (*pb.ChangeResponse, error) {
 		v := &convert.Violations{}
-		cmd, err := command(ctx, v, req)
+		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
 			return nil, err
 		}
 		r := convert.ChangeRequest(v, s.ctrl.State(), req)
-		r.AtOnce = s.atOnce(ctx, req.GetAtOnce(), r.Match, r.Action)
+		r.AtOnce = s.skipCanaryReason(ctx, req.GetAtOnce(), r.Match, r.Action)
 		cmd.Request = r
-		out, m, err := s.write(ctx, v, cmd)
+		out, m, err := s.submitMitigationCommand(ctx, v, cmd)
 		if err != nil {
 			return nil, err
 		}
-		return &pb.ChangeResponse{Verdict: orderVerdict(s.ctrl.State(), out.Decision, ""), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriedAfter(ctx, &out)}, nil
+		return &pb.ChangeResponse{Verdict: verdictWithCautions(s.ctrl.State(), out.Decision, ""), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriersAfterWrite(ctx, &out)}, nil
 	})
 }
 
 // verdictWithCautions converts the verdict on an operator request. It adds cautions if the
 // mitigation would block legitimate traffic, or if the match text in matches is ambiguous.
-func orderVerdict(st *policy.State, d decide.Decision, matches string) *pb.Verdict {
+func verdictWithCautions(st *policy.State, d decide.Decision, matches string) *pb.Verdict {
 	out := convert.VerdictProto(d.Verdict)
-	if m := decided(st, d); m != nil && d.Verdict.Kind != policy.Refused {
+	if m := mitigationOfDecision(st, d); m != nil && d.Verdict.Kind != policy.Refused {
 		out.Caution = st.CutsOff(m)
 	}
 	if doubt := userinput.MatchDoubt(matches); doubt != "" {
@@ -86,7 +86,7 @@ func orderVerdict(st *policy.State, d decide.Decision, matches string) *pb.Verdi
 
 // submitMitigationCommand submits cmd unless v has violations, and returns the outcome and the
 // affected mitigation. It returns a refusal as an error.
-func (s *mitigationService) write(ctx context.Context, v *convert.Violations, cmd controller.Command) (controller.Outcome, *pb.Mitigation, error) {
+func (s *mitigationService) submitMitigationCommand(ctx context.Context, v *convert.Violations, cmd controller.Command) (controller.Outcome, *pb.Mitigation, error) {
 	if err := v.Err(); err != nil {
 		return controller.Outcome{}, nil, err
 	}
@@ -95,12 +95,12 @@ func (s *mitigationService) write(ctx context.Context, v *convert.Violations, cm
 		return out, nil, err
 	}
 	st := s.ctrl.State()
-	m := decided(st, out.Decision)
+	m := mitigationOfDecision(st, out.Decision)
 	var shown *pb.Mitigation
 	if m != nil {
-		shown = pricedProto(st, m)
+		shown = mitigationProtoWithCost(st, m)
 	}
-	if err := refusal(out.Decision); err != nil {
+	if err := refusalError(out.Decision); err != nil {
 		return out, nil, err
 	}
 	return out, shown, nil
@@ -108,7 +108,7 @@ func (s *mitigationService) write(ctx context.Context, v *convert.Violations, cm
 
 // mitigationOfDecision returns the mitigation that the verdict of d names, or else the first
 // mitigation in d. It returns nil if there is neither.
-func decided(st *policy.State, d decide.Decision) *policy.Mitigation {
+func mitigationOfDecision(st *policy.State, d decide.Decision) *policy.Mitigation {
 	for _, m := range d.Mitigations {
 		if m.ID == d.Verdict.Mitigation {
 			return m
@@ -126,7 +126,7 @@ func decided(st *policy.State, d decide.Decision) *policy.Mitigation {
 // Preview returns the decision that Start or Change would make. It returns a refusal as a verdict
 // instead of an error, because the caller asked for the outcome.
 func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest) (*pb.PreviewResponse, error) {
-	by, err := caller(ctx)
+	by, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -136,36 +136,36 @@ func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest)
 	switch {
 	case req.GetChange() == nil:
 		start := convert.StartRequest(v, req.GetStart())
-		if d := s.sourcesNear(by, start.Match); d.Verdict.Kind == policy.Refused && v.Err() == nil {
+		if d := s.refuseSourceNearProtected(by, start.Match); d.Verdict.Kind == policy.Refused && v.Err() == nil {
 			return &pb.PreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfo(s.ctrl.State())}, nil
 		}
-		start.AtOnce = s.atOnce(ctx, req.GetStart().GetAtOnce(), start.CanaryMatch(), start.Action)
+		start.AtOnce = s.skipCanaryReason(ctx, req.GetStart().GetAtOnce(), start.CanaryMatch(), start.Action)
 		order = start
 	case req.GetStart() != nil:
 		v.Add("change", "it stands beside start", "send one of the two")
 	default:
 		change := convert.ChangeRequest(v, s.ctrl.State(), req.GetChange())
-		change.AtOnce = s.atOnce(ctx, req.GetChange().GetAtOnce(), change.Match, change.Action)
+		change.AtOnce = s.skipCanaryReason(ctx, req.GetChange().GetAtOnce(), change.Match, change.Action)
 		order = change
 	}
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	return onLeaderFirst(ctx, s.Server, pb.MitigationService_Preview_FullMethodName, req, func(ctx context.Context) (*pb.PreviewResponse, error) {
+	return runOnLeader(ctx, s.Server, pb.MitigationService_Preview_FullMethodName, req, func(ctx context.Context) (*pb.PreviewResponse, error) {
 		why := cmp.Or(req.GetStart().GetReason(), req.GetChange().GetReason())
 		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Reason: why, Request: order})
 		if err != nil {
 			return nil, err
 		}
 		if len(d.Violations) > 0 {
-			return nil, refusal(d)
+			return nil, refusalError(d)
 		}
 		st := s.ctrl.State()
-		out := &pb.PreviewResponse{Verdict: orderVerdict(st, d, req.GetStart().GetMatch()), Read: s.readInfoAt(st, index)}
-		if m := decided(st, d); m != nil {
-			out.Mitigation = pricedProto(st, m)
+		out := &pb.PreviewResponse{Verdict: verdictWithCautions(st, d, req.GetStart().GetMatch()), Read: s.readInfoAt(st, index)}
+		if m := mitigationOfDecision(st, d); m != nil {
+			out.Mitigation = mitigationProtoWithCost(st, m)
 			if req.GetWithImpact() {
-				out.Impact = s.impact(ctx, st, m)
+				out.Impact = s.estimateImpact(ctx, st, m)
 			}
 		}
 		return out, nil
@@ -183,9 +183,9 @@ func (s *mitigationService) Get(ctx context.Context, req *pb.GetRequest) (*pb.Ge
 	st := s.ctrl.State()
 	m, ok := st.Mitigation(id)
 	if !ok {
-		return nil, noMitigation(id)
+		return nil, mitigationNotFound(id)
 	}
-	out := &pb.GetResponse{Mitigation: pricedProto(st, m), Read: s.readInfo(st)}
+	out := &pb.GetResponse{Mitigation: mitigationProtoWithCost(st, m), Read: s.readInfo(st)}
 	if caller, _ := auth.CallerFrom(ctx); !req.GetWithEvidence() || caller.Role == auth.Customer {
 		return out, nil
 	}
@@ -206,7 +206,7 @@ func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.Li
 	}
 	limit := int(req.GetLimit())
 	if limit == 0 {
-		limit = defaultListed
+		limit = defaultPageSize
 	}
 	if limit > MaxListed {
 		v := &convert.Violations{}
@@ -215,7 +215,7 @@ func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.Li
 	}
 	first := (max(int(req.GetPage()), 1) - 1) * limit
 	st := s.ctrl.State()
-	list, all, err := newest(st, req, 0, first+limit)
+	list, all, err := newestMitigations(st, req, 0, first+limit)
 	if err != nil {
 		return nil, err
 	}
@@ -223,7 +223,7 @@ func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.Li
 	octets := 0
 	for _, m := range list[min(first, len(list)):] {
 		one := convert.MitigationProto(st, m)
-		if octets += proto.Size(one); octets > maxReplyMessage {
+		if octets += proto.Size(one); octets > maxResponseSize {
 			return nil, answerTooLarge(format.Plural(limit, "mitigation"), "a smaller limit, or with page_size")
 		}
 		out.Mitigations = append(out.Mitigations, one)
@@ -234,15 +234,15 @@ func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.Li
 // newestMitigations returns up to most of the mitigations that req selects, newest first, and the
 // total number that req selects. If before is not 0, the list contains only mitigations with lower
 // IDs.
-func newest(st *policy.State, req *pb.ListRequest, before policy.MitigationID, most int) (list []*policy.Mitigation, all int, err error) {
+func newestMitigations(st *policy.State, req *pb.ListRequest, before policy.MitigationID, most int) (list []*policy.Mitigation, all int, err error) {
 	c := inventory.CustomerID(req.GetCustomer())
 	if c == "" {
 		list, all = st.Newest(before, most, req.GetIncludeOver())
 		return list, all, nil
 	}
-	list = slices.SortedFunc(selected(st, c, req.GetIncludeOver()), func(a, b *policy.Mitigation) int { return cmp.Compare(b.ID, a.ID) })
+	list = slices.SortedFunc(selectMitigations(st, c, req.GetIncludeOver()), func(a, b *policy.Mitigation) int { return cmp.Compare(b.ID, a.ID) })
 	if _, ok := st.Customer(c); !ok && len(list) == 0 {
-		return nil, 0, noCustomer(st, string(c))
+		return nil, 0, customerNotFound(st, string(c))
 	}
 	all = len(list)
 	if before != 0 {
@@ -264,13 +264,13 @@ func (s *mitigationService) listPage(req *pb.ListRequest) (*pb.ListResponse, err
 	}
 	st := s.ctrl.State()
 	size, octets := pageSize(req.GetPageSize()), 0
-	list, all, err := newest(st, req, before, size+1)
+	list, all, err := newestMitigations(st, req, before, size+1)
 	if err != nil {
 		return nil, err
 	}
 	out := &pb.ListResponse{Read: s.readInfo(st), Freeze: convert.FreezeProto(st), Total: uint32(all)}
 	for _, m := range list {
-		if n := len(out.GetMitigations()); n == size || octets > pageOctets {
+		if n := len(out.GetMitigations()); n == size || octets > maxPageBytes {
 			out.NextPageToken = out.GetMitigations()[n-1].GetId()
 			break
 		}
@@ -284,8 +284,8 @@ func (s *mitigationService) listPage(req *pb.ListRequest) (*pb.ListResponse, err
 // selectMitigations yields the active and then the pending mitigations of a customer, or of all
 // customers if customer is empty. If includeEnded is true, it yields the stored mitigations of
 // every phase instead.
-func selected(st *policy.State, customer inventory.CustomerID, over bool) iter.Seq[*policy.Mitigation] {
-	if over {
+func selectMitigations(st *policy.State, customer inventory.CustomerID, includeEnded bool) iter.Seq[*policy.Mitigation] {
+	if includeEnded {
 		return func(yield func(*policy.Mitigation) bool) {
 			for m := range st.Mitigations() {
 				if (customer == "" || m.Customer == customer) && !yield(m) {
@@ -295,12 +295,12 @@ func selected(st *policy.State, customer inventory.CustomerID, over bool) iter.S
 		}
 	}
 	if customer != "" {
-		return concat(st.ActiveOf(customer), st.PendingOf(customer))
+		return concatMitigations(st.ActiveOf(customer), st.PendingOf(customer))
 	}
-	return concat(st.Active(), st.Pending())
+	return concatMitigations(st.Active(), st.Pending())
 }
 
-func concat(lists ...iter.Seq[*policy.Mitigation]) iter.Seq[*policy.Mitigation] {
+func concatMitigations(lists ...iter.Seq[*policy.Mitigation]) iter.Seq[*policy.Mitigation] {
 	return func(yield func(*policy.Mitigation) bool) {
 		for _, list := range lists {
 			for m := range list {
@@ -314,9 +314,9 @@ func concat(lists ...iter.Seq[*policy.Mitigation]) iter.Seq[*policy.Mitigation] 
 
 // Extend changes the remaining lifetime of a mitigation.
 func (s *mitigationService) Extend(ctx context.Context, req *pb.ExtendRequest) (*pb.ExtendResponse, error) {
-	return onLeader(ctx, s.Server, pb.MitigationService_Extend_FullMethodName, req, func(ctx context.Context) (*pb.ExtendResponse, error) {
+	return runOrForward(ctx, s.Server, pb.MitigationService_Extend_FullMethodName, req, func(ctx context.Context) (*pb.ExtendResponse, error) {
 		v := &convert.Violations{}
-		cmd, err := command(ctx, v, req)
+		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
 			return nil, err
 		}
@@ -324,7 +324,7 @@ func (s *mitigationService) Extend(ctx context.Context, req *pb.ExtendRequest) (
 		r.Lifetime = v.Duration("lifetime", req.GetLifetime(), req.GetBy() == nil)
 		before, _ := s.ctrl.State().Mitigation(r.ID)
 		cmd.Request = r
-		out, m, err := s.write(ctx, v, cmd)
+		out, m, err := s.submitMitigationCommand(ctx, v, cmd)
 		if err != nil {
 			return nil, err
 		}
@@ -333,7 +333,7 @@ func (s *mitigationService) Extend(ctx context.Context, req *pb.ExtendRequest) (
 			// For a repeated request, the mitigation may no longer be stored.
 			if sooner := before.Expires.Sub(m.GetExpires().AsTime()); sooner >= time.Second {
 				resp.Caution = fmt.Sprintf("%s ends %s sooner than before", m.GetId(), reason.Span(sooner.Truncate(time.Second)))
-				resp.StillCarried = s.stillCarried(ctx, s.rulesOf([]*policy.Mitigation{before}), out.Index)
+				resp.StillCarried = s.carriersAfterEntry(ctx, s.staleRulesOf([]*policy.Mitigation{before}), out.Index)
 			}
 		}
 		if out.Decision.Verdict.Kind == policy.AwaitsApproval {
@@ -345,19 +345,19 @@ func (s *mitigationService) Extend(ctx context.Context, req *pb.ExtendRequest) (
 
 // Withdraw ends one mitigation.
 func (s *mitigationService) Withdraw(ctx context.Context, req *pb.WithdrawRequest) (*pb.WithdrawResponse, error) {
-	return onLeader(ctx, s.Server, pb.MitigationService_Withdraw_FullMethodName, req, func(ctx context.Context) (*pb.WithdrawResponse, error) {
+	return runOrForward(ctx, s.Server, pb.MitigationService_Withdraw_FullMethodName, req, func(ctx context.Context) (*pb.WithdrawResponse, error) {
 		v := &convert.Violations{}
-		cmd, err := command(ctx, v, req)
+		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
 			return nil, err
 		}
 		id := v.MitigationID("id", req.GetId())
 		withdrawal := &decide.WithdrawRequest{ID: id, LegitimateFor: v.ExceptionLifetime(req)}
 		if m, ok := s.ctrl.State().Mitigation(id); ok && req.GetLegitimate() {
-			withdrawal.Bounds = s.observedBounds(ctx, m)
+			withdrawal.Bounds = s.observedExceptionBounds(ctx, m)
 		}
 		cmd.Request = withdrawal
-		out, shown, err := s.write(ctx, v, cmd)
+		out, shown, err := s.submitMitigationCommand(ctx, v, cmd)
 		if err != nil {
 			return nil, err
 		}
@@ -367,10 +367,10 @@ func (s *mitigationService) Withdraw(ctx context.Context, req *pb.WithdrawReques
 				resp.Exception = convert.ExceptionProto(x)
 			}
 		}
-		if m := decided(s.ctrl.State(), out.Decision); m != nil && !m.NeverAnnounced() {
+		if m := mitigationOfDecision(s.ctrl.State(), out.Decision); m != nil && !m.NeverAnnounced() {
 			until := s.ctrl.GoneAtLatest(m)
 			resp.GoneAtLatest = convert.TimeProto(until)
-			resp.StillCarried = s.stillCarried(ctx, s.rulesOf([]*policy.Mitigation{m}), out.Index)
+			resp.StillCarried = s.carriersAfterEntry(ctx, s.staleRulesOf([]*policy.Mitigation{m}), out.Index)
 		}
 		return resp, nil
 	})
@@ -378,9 +378,9 @@ func (s *mitigationService) Withdraw(ctx context.Context, req *pb.WithdrawReques
 
 // WithdrawAll ends all active mitigations, or those of one customer.
 func (s *mitigationService) WithdrawAll(ctx context.Context, req *pb.WithdrawAllRequest) (*pb.WithdrawAllResponse, error) {
-	return onLeader(ctx, s.Server, pb.MitigationService_WithdrawAll_FullMethodName, req, func(ctx context.Context) (*pb.WithdrawAllResponse, error) {
+	return runOrForward(ctx, s.Server, pb.MitigationService_WithdrawAll_FullMethodName, req, func(ctx context.Context) (*pb.WithdrawAllResponse, error) {
 		v := &convert.Violations{}
-		cmd, err := command(ctx, v, req)
+		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
 			return nil, err
 		}
@@ -388,7 +388,7 @@ func (s *mitigationService) WithdrawAll(ctx context.Context, req *pb.WithdrawAll
 			BreakGlass: req.GetBreakGlass(),
 			Customer:   inventory.CustomerID(req.GetCustomer()), Freeze: req.GetFreeze(), FreezeFor: v.Duration("freeze_for", req.GetFreezeFor(), false),
 		}
-		out, _, err := s.write(ctx, v, cmd)
+		out, _, err := s.submitMitigationCommand(ctx, v, cmd)
 		if err != nil {
 			return nil, err
 		}
@@ -412,7 +412,7 @@ func (s *mitigationService) WithdrawAll(ctx context.Context, req *pb.WithdrawAll
 		}
 		resp.GoneAtLatest = convert.TimeProto(latest)
 		if out.Decision.Verdict.Kind != policy.AwaitsApproval {
-			resp.StillCarried = s.stillCarried(ctx, s.rulesOf(announced), out.Index)
+			resp.StillCarried = s.carriersAfterEntry(ctx, s.staleRulesOf(announced), out.Index)
 		}
 		if out.Decision.Verdict.Kind == policy.AwaitsApproval {
 			resp.Verdict = convert.VerdictProto(out.Decision.Verdict)

@@ -22,7 +22,7 @@ func (s *probeService) PollProbes(ctx context.Context, req *pb.PollProbesRequest
 		return nil, v.Err()
 	}
 	const method = pb.ProbeService_PollProbes_FullMethodName
-	return onLeaderFirst(ctx, s.Server, method, req, func(context.Context) (*pb.PollProbesResponse, error) {
+	return runOnLeader(ctx, s.Server, method, req, func(context.Context) (*pb.PollProbesResponse, error) {
 		return s.deps.Probes.Answer(req.GetCustomers()), nil
 	})
 }

@@ -16,9 +16,9 @@ type qualificationService struct {
 // SetTestRules replaces the test rules of one router.
 func (s *qualificationService) SetTestRules(ctx context.Context, req *pb.SetTestRulesRequest) (*pb.SetTestRulesResponse, error) {
 	const method = pb.QualificationService_SetTestRules_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.SetTestRulesResponse, error) {
+	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.SetTestRulesResponse, error) {
 		v := &convert.Violations{}
-		out, err := s.carryOut(ctx, v, req, convert.TestRulesRequest(v, req))
+		out, err := s.submitRequest(ctx, v, req, convert.TestRulesRequest(v, req))
 		if err != nil {
 			return nil, err
 		}
@@ -34,9 +34,9 @@ func (s *qualificationService) SetTestRules(ctx context.Context, req *pb.SetTest
 // FinishQualification withdraws the test rules and stores the results.
 func (s *qualificationService) FinishQualification(ctx context.Context, req *pb.FinishQualificationRequest) (*pb.FinishQualificationResponse, error) {
 	const method = pb.QualificationService_FinishQualification_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.FinishQualificationResponse, error) {
+	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.FinishQualificationResponse, error) {
 		v := &convert.Violations{}
-		out, err := s.carryOut(ctx, v, req, convert.FinishQualificationRequest(v, req))
+		out, err := s.submitRequest(ctx, v, req, convert.FinishQualificationRequest(v, req))
 		if err != nil {
 			return nil, err
 		}
@@ -55,7 +55,7 @@ func (s *qualificationService) GetQualification(_ context.Context, req *pb.GetQu
 	st := s.ctrl.State()
 	r, ok := st.Router(req.GetRouter())
 	if !ok {
-		return nil, &notFoundError{what: "there is no router " + convert.Quote(req.GetRouter())}
+		return nil, &notFoundError{message: "there is no router " + convert.Quote(req.GetRouter())}
 	}
 	return &pb.GetQualificationResponse{
 		Qualification: convert.QualificationProto(st, r, s.deps.Now()),

@@ -25,19 +25,19 @@ import (
 // After a quarantine could not be reported to the leader, the next poll waits for
 // ruleReportRetryInterval instead.
 const (
-	reportEvery  = 500 * time.Millisecond
-	refusedEvery = 10 * time.Second
+	ruleReportInterval      = 500 * time.Millisecond
+	ruleReportRetryInterval = 10 * time.Second
 )
 
 // runRuleReporter reports canary results, and the rules that routers rejected from this node's
 // speaker, to the leader until ctx ends. Until the quarantine of a rule is committed to the log, it
 // applies only on this node.
-func (s *Server) reportRules(ctx context.Context) {
+func (s *Server) runRuleReporter(ctx context.Context) {
 	if s.deps.OwnQuarantined == nil {
 		return
 	}
 	var canaries canary.Monitor
-	t := time.NewTimer(reportEvery)
+	t := time.NewTimer(ruleReportInterval)
 	defer t.Stop()
 	for {
 		select {
@@ -45,9 +45,9 @@ func (s *Server) reportRules(ctx context.Context) {
 			return
 		case <-t.C:
 		}
-		next := reportEvery
+		next := ruleReportInterval
 		for _, result := range canaries.Poll(s.ctrl, s.deps.Now()) {
-			s.tellCanary(ctx, result)
+			s.sendCanaryResult(ctx, result)
 		}
 		for _, k := range s.deps.OwnQuarantined() {
 			st := s.ctrl.State()
@@ -58,7 +58,7 @@ func (s *Server) reportRules(ctx context.Context) {
 			}
 			if err := s.quarantineRule(ctx, k); err != nil && ctx.Err() == nil {
 				s.log.WarnContext(ctx, "a rule is quarantined at a router by this node alone", "router", k.Router, "rule", k.Key.String(), "error", err)
-				next = refusedEvery
+				next = ruleReportRetryInterval
 			}
 		}
 		t.Reset(next)
@@ -68,7 +68,7 @@ func (s *Server) reportRules(ctx context.Context) {
 // quarantineRule asks the leader to quarantine a rule that a router does not accept.
 func (s *Server) quarantineRule(ctx context.Context, k wanted.Withheld) error {
 	req := &pb.ConvictRuleRequest{Router: k.Router, Key: keyText(k.Key), Said: k.Why}
-	return s.atLeader(ctx, func(ctx context.Context, c pb.MemberServiceClient) error {
+	return s.callLeaderAsMember(ctx, func(ctx context.Context, c pb.MemberServiceClient) error {
 		_, err := c.ConvictRule(ctx, req)
 		return err
 	}, func(ctx context.Context, m *memberService) error {
@@ -79,7 +79,7 @@ func (s *Server) quarantineRule(ctx context.Context, k wanted.Withheld) error {
 
 // callLeaderAsMember calls the leader's MemberService with this node's own identity. It uses local
 // if this node is the leader, and remote otherwise.
-func (s *Server) atLeader(ctx context.Context, remote func(context.Context, pb.MemberServiceClient) error, local func(context.Context, *memberService) error) error {
+func (s *Server) callLeaderAsMember(ctx context.Context, remote func(context.Context, pb.MemberServiceClient) error, local func(context.Context, *memberService) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.ForwardTimeout)
 	defer cancel()
 	leader, self, known := s.ctrl.Leader()
@@ -99,7 +99,7 @@ func (s *Server) atLeader(ctx context.Context, remote func(context.Context, pb.M
 
 // ConvictRule quarantines a rule that a router does not accept. It succeeds only on the leader.
 func (s *memberService) ConvictRule(ctx context.Context, req *pb.ConvictRuleRequest) (*pb.ConvictRuleResponse, error) {
-	c, err := caller(ctx)
+	c, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +114,7 @@ func (s *memberService) ConvictRule(ctx context.Context, req *pb.ConvictRuleRequ
 	if err != nil {
 		return nil, err
 	}
-	if err := refusal(out.Decision); err != nil {
+	if err := refusalError(out.Decision); err != nil {
 		return nil, err
 	}
 	return &pb.ConvictRuleResponse{Text: out.Decision.Verdict.Reason.Text}, nil
@@ -122,9 +122,9 @@ func (s *memberService) ConvictRule(ctx context.Context, req *pb.ConvictRuleRequ
 
 // ReleaseRules ends the quarantine of rules at a router, which then receives them again.
 func (s *ruleService) ReleaseRules(ctx context.Context, req *pb.ReleaseRulesRequest) (*pb.ReleaseRulesResponse, error) {
-	return onLeader(ctx, s.Server, pb.RuleService_ReleaseRules_FullMethodName, req, func(ctx context.Context) (*pb.ReleaseRulesResponse, error) {
+	return runOrForward(ctx, s.Server, pb.RuleService_ReleaseRules_FullMethodName, req, func(ctx context.Context) (*pb.ReleaseRulesResponse, error) {
 		v := &convert.Violations{}
-		cmd, err := command(ctx, v, req)
+		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
 			return nil, err
 		}
@@ -140,7 +140,7 @@ func (s *ruleService) ReleaseRules(ctx context.Context, req *pb.ReleaseRulesRequ
 		if err != nil {
 			return nil, err
 		}
-		if err := refusal(out.Decision); err != nil {
+		if err := refusalError(out.Decision); err != nil {
 			return nil, err
 		}
 		return &pb.ReleaseRulesResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
@@ -149,7 +149,7 @@ func (s *ruleService) ReleaseRules(ctx context.Context, req *pb.ReleaseRulesRequ
 
 // quarantinesByRule returns, for each quarantined rule key, the routers at which the rule is
 // quarantined.
-func withheld(st *policy.State) map[flowspec.Key][]*pb.KeptOff {
+func quarantinesByRule(st *policy.State) map[flowspec.Key][]*pb.KeptOff {
 	if st.QuarantinedRuleCount() == 0 {
 		return nil
 	}

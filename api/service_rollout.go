@@ -50,7 +50,7 @@ func (s *rolloutService) GetTrial(_ context.Context, req *pb.GetTrialRequest) (*
 	st := s.ctrl.State()
 	for _, id := range req.GetCustomers() {
 		if _, known := st.Customer(inventory.CustomerID(id)); !known {
-			return nil, noCustomer(st, id)
+			return nil, customerNotFound(st, id)
 		}
 	}
 	facts := rollout.Facts{
@@ -75,9 +75,9 @@ func (s *rolloutService) GetTrial(_ context.Context, req *pb.GetTrialRequest) (*
 // SetMode switches customers to live mode or back to observe mode.
 func (s *rolloutService) SetMode(ctx context.Context, req *pb.SetModeRequest) (*pb.SetModeResponse, error) {
 	const method = pb.RolloutService_SetMode_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.SetModeResponse, error) {
+	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.SetModeResponse, error) {
 		order := &decide.SetModeRequest{Mode: inventory.DetectionMode(req.GetMode()), Customers: req.GetCustomers(), All: req.GetAll()}
-		out, err := s.carryOut(ctx, &convert.Violations{}, req, order)
+		out, err := s.submitRequest(ctx, &convert.Violations{}, req, order)
 		if err != nil {
 			return nil, err
 		}

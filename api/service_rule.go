@@ -25,10 +25,10 @@ type ruleService struct {
 
 // ListPeers returns the BGP sessions of every node.
 func (s *ruleService) ListPeers(ctx context.Context, _ *pb.ListPeersRequest) (*pb.ListPeersResponse, error) {
-	nodes := s.askAll(ctx, wanted.Part{})
-	tellApart(nodes)
+	nodes := s.queryAllNodes(ctx, wanted.Part{})
+	warnOfDuplicateBGPIdentities(nodes)
 	st := s.ctrl.State()
-	out := &pb.ListPeersResponse{Silent: silent(nodes), Read: s.readInfo(st), StillCarried: s.knownCarriers(nodes), CounterSources: counterSources(nodes)}
+	out := &pb.ListPeersResponse{Silent: unreachableNodes(nodes), Read: s.readInfo(st), StillCarried: s.knownCarriers(nodes), CounterSources: mergeCounterSources(nodes)}
 	for _, n := range nodes {
 		if o := n.speaker.GetOut(); o != nil {
 			out.Out = append(out.Out, o)
@@ -47,7 +47,7 @@ func (s *ruleService) ListPeers(ctx context.Context, _ *pb.ListPeersRequest) (*p
 		for r := range st.Routers() {
 			out.Peers = append(out.Peers, &pb.Peer{
 				Node: n.member.ID, Router: r.Name, Address: r.Address.String(), Asn: uint32(r.ASN), State: state,
-				Since: convert.TimeProto(n.since), LastError: why, Carries: r.Kind().String(),
+				Since: convert.TimeProto(n.lastResponse), LastError: why, Carries: r.Kind().String(),
 			})
 		}
 	}
@@ -55,7 +55,7 @@ func (s *ruleService) ListPeers(ctx context.Context, _ *pb.ListPeersRequest) (*p
 }
 
 // routeReflectors returns the routers that have route reflector clients.
-func reflectors(st *policy.State) []*pb.Reflector {
+func routeReflectors(st *policy.State) []*pb.Reflector {
 	var out []*pb.Reflector
 	for r := range st.Routers() {
 		if r.Clients > 0 {
@@ -66,12 +66,12 @@ func reflectors(st *policy.State) []*pb.Reflector {
 }
 
 // sessionKey identifies the BGP session between a node and a router.
-type onSession struct{ node, router string }
+type sessionKey struct{ node, router string }
 
 // indexSessions indexes the rule states that nodes reported by rule key and session. It drops the
 // keys outside p, because older nodes report all their rules.
-func indexSessions(nodes []nodeAnswer, p wanted.Part) map[flowspec.Key]map[onSession]*pb.RuleOnSession {
-	out := make(map[flowspec.Key]map[onSession]*pb.RuleOnSession)
+func indexSessions(nodes []nodeStatus, p wanted.Part) map[flowspec.Key]map[sessionKey]*pb.RuleOnSession {
+	out := make(map[flowspec.Key]map[sessionKey]*pb.RuleOnSession)
 	for _, n := range nodes {
 		for _, r := range n.speaker.GetRules() {
 			raw, err := hex.DecodeString(r.GetKey())
@@ -83,9 +83,9 @@ func indexSessions(nodes []nodeAnswer, p wanted.Part) map[flowspec.Key]map[onSes
 				continue
 			}
 			if out[k] == nil {
-				out[k] = make(map[onSession]*pb.RuleOnSession)
+				out[k] = make(map[sessionKey]*pb.RuleOnSession)
 			}
-			out[k][onSession{n.member.ID, r.GetSession().GetRouter()}] = r.GetSession()
+			out[k][sessionKey{n.member.ID, r.GetSession().GetRouter()}] = r.GetSession()
 		}
 	}
 	return out
@@ -93,7 +93,7 @@ func indexSessions(nodes []nodeAnswer, p wanted.Part) map[flowspec.Key]map[onSes
 
 // ruleProto converts a rule, with its state on every session that should carry it. If router is not
 // empty, it includes only that router's sessions, and returns nil if there are none.
-func ruleProto(st *policy.State, k flowspec.Key, r *policy.RouteState, nodes []nodeAnswer, known map[onSession]*pb.RuleOnSession, router string) *pb.Rule {
+func ruleProto(st *policy.State, k flowspec.Key, r *policy.RouteState, nodes []nodeStatus, known map[sessionKey]*pb.RuleOnSession, router string) *pb.Rule {
 	action := routeAction(st, k, r.Kind, router)
 	out := &pb.Rule{
 		Rule: convert.RuleText(action, &r.Rule), Key: keyText(k), Med: ^uint32(0) - uint32(r.Changed), Expires: convert.TimeProto(r.Expires),
@@ -114,10 +114,10 @@ func ruleProto(st *policy.State, k flowspec.Key, r *policy.RouteState, nodes []n
 			out.Rule, out.Actions = convert.RuleText(action, &heard), convert.ActionTexts(action, &heard)
 		}
 		for _, n := range nodes {
-			out.Sessions = append(out.Sessions, sessionRow(n, to.Name, known))
+			out.Sessions = append(out.Sessions, ruleStateOnSession(n, to.Name, known))
 		}
 	}
-	out.Sessions = append(out.Sessions, providerRows(st, nodes, known, router)...)
+	out.Sessions = append(out.Sessions, providerSessionStates(st, nodes, known, router)...)
 	if router != "" && len(out.Sessions) == 0 {
 		return nil
 	}
@@ -140,14 +140,14 @@ func routeAction(st *policy.State, k flowspec.Key, kind wanted.Kind, router stri
 
 // ruleStateOnSession returns the state of a rule on the session between node n and a router. If
 // known has no entry for that session, the result explains why.
-func sessionRow(n nodeAnswer, router string, known map[onSession]*pb.RuleOnSession) *pb.RuleOnSession {
+func ruleStateOnSession(n nodeStatus, router string, known map[sessionKey]*pb.RuleOnSession) *pb.RuleOnSession {
 	row := &pb.RuleOnSession{Node: n.member.ID, Router: router}
 	if n.speaker == nil {
-		row.State, row.Since = pb.RuleState_RULE_STATE_UNKNOWN, convert.TimeProto(n.since)
+		row.State, row.Since = pb.RuleState_RULE_STATE_UNKNOWN, convert.TimeProto(n.lastResponse)
 		row.Detail = "the node does not answer: " + n.detail
 		return row
 	}
-	if r, ok := known[onSession{n.member.ID, router}]; ok {
+	if r, ok := known[sessionKey{n.member.ID, router}]; ok {
 		return r
 	}
 	row.State = pb.RuleState_RULE_STATE_COMMITTED
@@ -162,7 +162,7 @@ func sessionRow(n nodeAnswer, router string, known map[onSession]*pb.RuleOnSessi
 
 // leftoverRules converts the rules that nodes still announce although no mitigation requires them.
 // Such rules are being withdrawn, or their node is partitioned.
-func leftovers(sessions map[flowspec.Key]map[onSession]*pb.RuleOnSession, router string) []*pb.Rule {
+func leftoverRules(sessions map[flowspec.Key]map[sessionKey]*pb.RuleOnSession, router string) []*pb.Rule {
 	var out []*pb.Rule
 	for k, rows := range sessions {
 		text, kind := "cannot be shown", wanted.FlowSpec

@@ -22,25 +22,25 @@ import (
 
 // maxRowsPerPage limits the combinations of rule and session that are examined for one page of
 // rules.
-const rowsAtOnce = 20_000
+const maxRowsPerPage = 20_000
 
 // ruleQuery is a parsed ListRules request.
 type ruleQuery struct {
-	router string
-	hears  bool // the router has a document
+	router       string
+	routerExists bool // the router has a document
 	// maxRouters is the number of routers up to which a rule's sessions are listed individually
 	// instead of summarised.
-	most  int
-	after flowspec.Key // last key of the previous page
+	maxRouters int
+	after      flowspec.Key // last key of the previous page
 	// filtered is true if the request selects the rules of one mitigation or customer.
-	chosen bool
-	keys   []flowspec.Key // sorted keys, set if filtered
+	filtered bool
+	keys     []flowspec.Key // sorted keys, set if filtered
 }
 
 // ListRules returns rules with their state on every session. It paginates only if the request has a
 // page size or a page token.
 func (s *ruleService) ListRules(ctx context.Context, req *pb.ListRulesRequest) (*pb.ListRulesResponse, error) {
-	q, err := s.ruleQuery(req)
+	q, err := s.parseRuleQuery(req)
 	if err != nil {
 		return nil, err
 	}
@@ -50,10 +50,10 @@ func (s *ruleService) ListRules(ctx context.Context, req *pb.ListRulesRequest) (
 	return s.allRules(ctx, &q)
 }
 
-func (s *ruleService) ruleQuery(req *pb.ListRulesRequest) (ruleQuery, error) {
-	q := ruleQuery{router: req.GetRouter(), most: int(req.GetMostRouters())}
-	if q.most == 0 {
-		q.most = math.MaxInt
+func (s *ruleService) parseRuleQuery(req *pb.ListRulesRequest) (ruleQuery, error) {
+	q := ruleQuery{router: req.GetRouter(), maxRouters: int(req.GetMostRouters())}
+	if q.maxRouters == 0 {
+		q.maxRouters = math.MaxInt
 	}
 	v := &convert.Violations{}
 	var only policy.MitigationID
@@ -70,26 +70,26 @@ func (s *ruleService) ruleQuery(req *pb.ListRulesRequest) (ruleQuery, error) {
 	}
 	st := s.ctrl.State()
 	for r := range st.Routers() {
-		q.hears = q.hears || r.Name == q.router
+		q.routerExists = q.routerExists || r.Name == q.router
 	}
 	var ms []*policy.Mitigation
 	if only != 0 {
 		m, ok := st.Mitigation(only)
 		if !ok {
-			return q, noMitigation(only)
+			return q, mitigationNotFound(only)
 		}
 		ms = append(ms, m)
 	}
 	if c := inventory.CustomerID(req.GetCustomer()); c != "" {
 		if _, ok := st.Customer(c); !ok {
-			return q, noCustomer(st, string(c))
+			return q, customerNotFound(st, string(c))
 		}
 		if only == 0 {
 			ms = slices.Collect(st.ActiveOf(c))
 		}
 		ms = slices.DeleteFunc(ms, func(m *policy.Mitigation) bool { return m.Customer != c })
 	}
-	q.chosen = only != 0 || req.GetCustomer() != ""
+	q.filtered = only != 0 || req.GetCustomer() != ""
 	for _, m := range ms {
 		for step := range m.InForce {
 			for _, k := range step.Keys() {
@@ -106,7 +106,7 @@ func (s *ruleService) ruleQuery(req *pb.ListRulesRequest) (ruleQuery, error) {
 
 // rules yields the selected rules whose keys follow the previous page, in key order.
 func (q *ruleQuery) rules(st *policy.State) iter.Seq2[flowspec.Key, *policy.RouteState] {
-	if !q.chosen {
+	if !q.filtered {
 		return st.RoutesAfter(q.after)
 	}
 	return func(yield func(flowspec.Key, *policy.RouteState) bool) {
@@ -120,24 +120,24 @@ func (q *ruleQuery) rules(st *policy.State) iter.Seq2[flowspec.Key, *policy.Rout
 
 // nextPageSelection returns the routes to request from the nodes for the next page. It reduces size
 // if necessary to respect maxRowsPerPage.
-func (q *ruleQuery) part(st *policy.State, size, nodes int) wanted.Part {
+func (q *ruleQuery) nextPageSelection(st *policy.State, size, nodes int) wanted.Part {
 	p := wanted.Part{After: q.after, Router: q.router, Keys: q.keys, Most: size}
 	switch routers := slices.Collect(st.Routers()); {
-	case q.chosen && len(q.keys) == 0:
+	case q.filtered && len(q.keys) == 0:
 		// An empty key list would select all routes, so select none explicitly.
 		return wanted.Part{}
-	case q.router != "" && !q.hears:
+	case q.router != "" && !q.routerExists:
 		// A router without a document may still have rules that are being withdrawn.
 		p.Most = math.MaxInt
 		return p
 	case q.router != "":
-		p.Most = min(size, rowsAtOnce)
-	case len(routers) > q.most:
+		p.Most = min(size, maxRowsPerPage)
+	case len(routers) > q.maxRouters:
 		// The sessions are summarised, so the response does not grow with the number of nodes.
 		// Limit only the rows that each node examines.
-		p.Most = min(size, max(1, rowsAtOnce/max(1, len(routers))))
+		p.Most = min(size, max(1, maxRowsPerPage/max(1, len(routers))))
 	default:
-		p.Most = min(size, max(1, rowsAtOnce/max(1, len(routers)*nodes)))
+		p.Most = min(size, max(1, maxRowsPerPage/max(1, len(routers)*nodes)))
 	}
 	n := 0
 	var last flowspec.Key
@@ -154,22 +154,22 @@ func (q *ruleQuery) part(st *policy.State, size, nodes int) wanted.Part {
 // rulePage returns the next page, with at most size rules.
 func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*pb.ListRulesResponse, error) {
 	// Polled route reflector clients add rows although they have no documents.
-	size = min(size, max(1, rowsAtOnce/max(1, s.evidence.Len())))
-	part := q.part(s.ctrl.State(), size, len(s.ctrl.Members()))
-	nodes := s.askAll(ctx, part)
+	size = min(size, max(1, maxRowsPerPage/max(1, s.routerCounters.Len())))
+	part := q.nextPageSelection(s.ctrl.State(), size, len(s.ctrl.Members()))
+	nodes := s.queryAllNodes(ctx, part)
 	for _, n := range nodes {
 		// A node that still holds withdrawn rules may have truncated its response. End the page at
 		// the earliest truncation.
-		if n.cut != "" && (part.Until == "" || n.cut < part.Until) {
-			part.Until = n.cut
+		if n.truncatedAfter != "" && (part.Until == "" || n.truncatedAfter < part.Until) {
+			part.Until = n.truncatedAfter
 		}
 	}
 	st := s.ctrl.State() // Read the state again, so that it is as recent as the responses.
 	out := &pb.ListRulesResponse{
-		Silent: silent(nodes), Read: s.readInfo(st), StillCarried: s.knownCarriers(nodes), NextPageToken: keyText(part.Until),
-		Reflectors: reflectors(st),
+		Silent: unreachableNodes(nodes), Read: s.readInfo(st), StillCarried: s.knownCarriers(nodes), NextPageToken: keyText(part.Until),
+		Reflectors: routeReflectors(st),
 	}
-	sessions, without := indexSessions(nodes, part), withheld(st)
+	sessions, without := indexSessions(nodes, part), quarantinesByRule(st)
 	for k, r := range q.rules(st) {
 		if part.Until != "" && k > part.Until {
 			break
@@ -181,30 +181,30 @@ func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*pb
 			out.Rules = append(out.Rules, rule)
 		}
 	}
-	if !q.chosen {
-		out.Rules = append(out.Rules, leftovers(sessions, q.router)...)
+	if !q.filtered {
+		out.Rules = append(out.Rules, leftoverRules(sessions, q.router)...)
 	}
-	proven := prove(nodes, s.deps.Now())
+	proven := newEvidenceIndex(nodes, s.deps.Now())
 	for _, rule := range out.GetRules() {
-		proven.add(rule)
-		if len(rule.GetEvidence()) > q.most {
-			summarise(st, rule)
+		proven.annotateRule(rule)
+		if len(rule.GetEvidence()) > q.maxRouters {
+			summariseRule(st, rule)
 		}
 	}
-	if q.router != "" && !q.hears && len(out.GetRules()) == 0 {
+	if q.router != "" && !q.routerExists && len(out.GetRules()) == 0 {
 		var known []string
 		for r := range st.Routers() {
 			known = append(known, r.Name)
 		}
-		return nil, &notFoundError{what: fmt.Sprintf("there is no router %s; %s", convert.Quote(q.router), thereIs("router", known))}
+		return nil, &notFoundError{message: fmt.Sprintf("there is no router %s; %s", convert.Quote(q.router), describeKnownNames("router", known))}
 	}
 	return out, nil
 }
 
 // summariseRule replaces the per-session and per-router lists of rule with summaries, whose size
 // does not grow with the number of routers.
-func summarise(st *policy.State, rule *pb.Rule) {
-	rule.Summaries = summaries(st, rule.GetSessions())
+func summariseRule(st *policy.State, rule *pb.Rule) {
+	rule.Summaries = summariseSessions(st, rule.GetSessions())
 	if hasRouterReport(rule) {
 		var words []string
 		for _, state := range evidenceStates() {
@@ -215,7 +215,7 @@ func summarise(st *policy.State, rule *pb.Rule) {
 				}
 			}
 			if n > 0 {
-				words = append(words, fmt.Sprintf("%d %s", n, evidenceWord(state)))
+				words = append(words, fmt.Sprintf("%d %s", n, evidenceStateName(state)))
 			}
 		}
 		rule.RouterEvidence = strings.Join(words, ", ")
@@ -236,12 +236,12 @@ func evidenceStates() []pb.EvidenceState {
 
 // fitsInOneResponse estimates whether the session states of all selected rules fit into one
 // response.
-func (q *ruleQuery) fits(st *policy.State, nodes []controller.Member) bool {
+func (q *ruleQuery) fitsInOneResponse(st *policy.State, nodes []controller.Member) bool {
 	const state = 20 // bytes per session state, without names
 	octets := 0
 	for _, r := range q.rules(st) {
 		routers := convert.Hearing(st, r.Kind, r.Groups, r.Rule.Match.Family)
-		if len(routers) > q.most {
+		if len(routers) > q.maxRouters {
 			continue
 		}
 		for _, to := range routers {
@@ -252,7 +252,7 @@ func (q *ruleQuery) fits(st *policy.State, nodes []controller.Member) bool {
 				octets += state + len(to.Name) + len(n.ID)
 			}
 		}
-		if octets > maxReplyMessage {
+		if octets > maxResponseSize {
 			return false
 		}
 	}
@@ -264,7 +264,7 @@ func (s *ruleService) allRules(ctx context.Context, q *ruleQuery) (*pb.ListRules
 	tooMany := func() error {
 		return answerTooLarge(fmt.Sprintf("%d rules with all of their sessions", s.ctrl.State().RuleCount()), "page_size, or for one mitigation, customer or router")
 	}
-	if !q.fits(s.ctrl.State(), s.ctrl.Members()) {
+	if !q.fitsInOneResponse(s.ctrl.State(), s.ctrl.Members()) {
 		return nil, tooMany()
 	}
 	var out *pb.ListRulesResponse
@@ -280,7 +280,7 @@ func (s *ruleService) allRules(ctx context.Context, q *ruleQuery) (*pb.ListRules
 		} else {
 			out.Rules = append(out.Rules, page.GetRules()...)
 		}
-		if octets > maxReplyMessage {
+		if octets > maxResponseSize {
 			return nil, tooMany()
 		}
 		if page.GetNextPageToken() == "" {

@@ -8,12 +8,12 @@ import (
 )
 
 // maxNamedRouters is the maximum number of routers that a session summary names.
-const namedRouters = 8
+const maxNamedRouters = 8
 
 // summariseSessions groups the sessions of one rule by state and detail. It first merges the nodes
 // of each router, whose sessions must be adjacent in the list, and then merges the routers that
 // have the same nodes.
-func summaries(st *policy.State, sessions []*pb.RuleOnSession) []*pb.SessionSummary {
+func summariseSessions(st *policy.State, sessions []*pb.RuleOnSession) []*pb.SessionSummary {
 	var each, out []*pb.SessionSummary
 	same := func(a, b *pb.SessionSummary) bool {
 		return a.GetState() == b.GetState() && a.GetDetail() == b.GetDetail()
@@ -44,7 +44,7 @@ func summaries(st *policy.State, sessions []*pb.RuleOnSession) []*pb.SessionSumm
 	for _, o := range out {
 		_, clients := st.Enforcing(o.GetRouters())
 		o.ClientCount = uint32(clients)
-		o.Routers = o.GetRouters()[:min(len(o.GetRouters()), namedRouters)]
+		o.Routers = o.GetRouters()[:min(len(o.GetRouters()), maxNamedRouters)]
 	}
 	return out
 }

@@ -39,7 +39,7 @@ func TestRuleOfRouter(t *testing.T) {
 	for router, want := range map[string]string{
 		"": "dst 203.0.113.7/32 => discard", "edge1": "dst 203.0.113.7/32 => discard", "core1": "dst 203.0.113.7/32 => rate 8Mbps",
 	} {
-		if got := ruleProto(s, m.Key(), route, []nodeAnswer{{}}, nil, router); got.GetRule() != want || want != "dst 203.0.113.7/32 => "+got.GetActions()[0] {
+		if got := ruleProto(s, m.Key(), route, []nodeStatus{{}}, nil, router); got.GetRule() != want || want != "dst 203.0.113.7/32 => "+got.GetActions()[0] {
 			t.Errorf("asked for %q: %s, actions %q, want %s", router, got.GetRule(), got.GetActions(), want)
 		}
 	}
@@ -69,7 +69,7 @@ func TestUpstreamsOfRouter(t *testing.T) {
 		t.Fatal("no route")
 	}
 	for router, want := range map[string]string{"": "upstream transit-a, transit-b", "edge1": "upstream transit-a", "edge2": "upstream transit-b"} {
-		got := ruleProto(s, k, route, []nodeAnswer{{}}, nil, router)
+		got := ruleProto(s, k, route, []nodeStatus{{}}, nil, router)
 		if got.GetRule() != "dst 203.0.113.7/32 => "+want || got.GetActions()[0] != want {
 			t.Errorf("asked for %q: %s, actions %q, want %s", router, got.GetRule(), got.GetActions(), want)
 		}

@@ -28,7 +28,7 @@ type deskService struct {
 // CreateLink returns a link that signs the caller in to this node's web UI. The link is stored only
 // in this node's memory, so the call is not forwarded.
 func (s *deskService) CreateLink(ctx context.Context, _ *pb.CreateLinkRequest) (*pb.CreateLinkResponse, error) {
-	c, err := caller(ctx)
+	c, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -45,8 +45,8 @@ func (s *deskService) CreateLink(ctx context.Context, _ *pb.CreateLinkRequest) (
 
 // RevokeSignIns ends a user's web UI sessions on all nodes.
 func (s *deskService) RevokeSignIns(ctx context.Context, req *pb.RevokeSignInsRequest) (*pb.RevokeSignInsResponse, error) {
-	return onLeader(ctx, s.Server, pb.DeskService_RevokeSignIns_FullMethodName, req, func(ctx context.Context) (*pb.RevokeSignInsResponse, error) {
-		out, err := s.carryOut(ctx, &convert.Violations{}, req, &decide.RevokeSignInsRequest{Name: req.GetName()})
+	return runOrForward(ctx, s.Server, pb.DeskService_RevokeSignIns_FullMethodName, req, func(ctx context.Context) (*pb.RevokeSignInsResponse, error) {
+		out, err := s.submitRequest(ctx, &convert.Violations{}, req, &decide.RevokeSignInsRequest{Name: req.GetName()})
 		if err != nil {
 			return nil, err
 		}

@@ -27,7 +27,7 @@ type signalService struct {
 
 // Report evaluates a batch of signals and returns one verdict per signal.
 func (s *signalService) Report(ctx context.Context, req *pb.ReportRequest) (*pb.ReportResponse, error) {
-	verdicts, err := s.judge(ctx, req.GetSignals())
+	verdicts, err := s.evaluateBatch(ctx, req.GetSignals())
 	if err != nil {
 		return nil, err
 	}
@@ -38,8 +38,8 @@ func (s *signalService) Report(ctx context.Context, req *pb.ReportRequest) (*pb.
 // leader. An error would end a detector's stream, so most failures become Retry verdicts. It
 // returns an error if the batch is too large, the caller is not authorized, the call was cancelled,
 // or a forwarded call fails.
-func (s *signalService) judge(ctx context.Context, in []*pb.Signal) ([]*pb.Verdict, error) {
-	by, err := caller(ctx)
+func (s *signalService) evaluateBatch(ctx context.Context, in []*pb.Signal) ([]*pb.Verdict, error) {
+	by, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -52,24 +52,24 @@ func (s *signalService) judge(ctx context.Context, in []*pb.Signal) ([]*pb.Verdi
 		return nil, nil
 	}
 	out := make([]*pb.Verdict, len(in))
-	good, at := s.parse(by, in, out)
-	end := s.waitsUntil(ctx)
-	err = s.decide(ctx, by, in, good, at, out)
-	for by.Via == "" && withoutLeader(err) && time.Now().Before(end) {
+	good, at := s.parseSignals(by, in, out)
+	end := s.leaderWaitDeadline(ctx)
+	err = s.evaluateOrForward(ctx, by, in, good, at, out)
+	for by.Via == "" && isNoLeaderError(err) && time.Now().Before(end) {
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		case <-time.After(lookForLeader):
+		case <-time.After(leaderPollInterval):
 		}
-		err = s.decide(ctx, by, in, good, at, out)
+		err = s.evaluateOrForward(ctx, by, in, good, at, out)
 	}
 	// For a forwarded call, return the error and let the forwarding node choose the verdict,
 	// because it may know of another leader.
-	if err != nil && (by.Via != "" || endsStream(ctx, err)) {
+	if err != nil && (by.Via != "" || isCallerError(ctx, err)) {
 		return nil, err
 	}
 	if err != nil {
-		s.retry(ctx, err, at, out)
+		s.setRetryVerdicts(ctx, err, at, out)
 	}
 	for _, v := range out {
 		s.metrics.signals.WithLabelValues(verdictLabel(v.GetKind()), v.GetCode()).Inc()
@@ -79,106 +79,106 @@ func (s *signalService) judge(ctx context.Context, in []*pb.Signal) ([]*pb.Verdi
 
 // parseSignals converts a batch of signals. It stores a verdict in out for each malformed signal,
 // and returns the valid signals with their indexes in the batch.
-func (s *signalService) parse(by auth.Caller, in []*pb.Signal, out []*pb.Verdict) (good []attack.Signal, at []int) {
-	good, at = make([]attack.Signal, 0, len(in)), make([]int, 0, len(in))
+func (s *signalService) parseSignals(by auth.Caller, in []*pb.Signal, out []*pb.Verdict) (valid []attack.Signal, indexes []int) {
+	valid, indexes = make([]attack.Signal, 0, len(in)), make([]int, 0, len(in))
 	for i, p := range in {
 		v := &convert.Violations{}
 		sig := v.Signal(by.Name, p)
 		if len(v.List) > 0 {
 			out[i] = MalformedVerdict(v.List)
-			s.refused(by, out[i].GetCode())
+			s.countRefusal(by, out[i].GetCode())
 			continue
 		}
-		good, at = append(good, sig), append(at, i)
+		valid, indexes = append(valid, sig), append(indexes, i)
 	}
-	return good, at
+	return valid, indexes
 }
 
 // evaluateOrForward has the valid signals evaluated on this node or on the leader, and stores their
 // verdicts in out at the given indexes. Signals that are evaluated on this node are also added to
 // the traffic store.
-func (s *signalService) decide(ctx context.Context, by auth.Caller, in []*pb.Signal, good []attack.Signal, at []int, out []*pb.Verdict) error {
-	if len(good) == 0 {
+func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, in []*pb.Signal, valid []attack.Signal, indexes []int, out []*pb.Verdict) error {
+	if len(valid) == 0 {
 		return nil
 	}
-	facts := make([]incident.Facts, len(good))
-	for i := range good {
-		facts[i] = incident.FactsOf(in[at[i]])
+	facts := make([]incident.Facts, len(valid))
+	for i := range valid {
+		facts[i] = incident.FactsOf(in[indexes[i]])
 	}
-	good = s.enforceObserveMode(by.Name, good, facts)
-	verdicts, err := s.refineAndReport(ctx, by.Principal(), good, facts)
+	valid = s.enforceObserveMode(by.Name, valid, facts)
+	verdicts, err := s.refineAndReport(ctx, by.Principal(), valid, facts)
 	var follower *controller.NotLeaderError
 	if errors.As(err, &follower) {
-		return s.decideThere(ctx, follower, in, at, out)
+		return s.forwardSignals(ctx, follower, in, indexes, out)
 	}
 	if err != nil {
 		return err
 	}
-	if len(verdicts) != len(good) {
-		return fmt.Errorf("cannot answer %d signals with %d verdicts", len(good), len(verdicts))
+	if len(verdicts) != len(valid) {
+		return fmt.Errorf("cannot answer %d signals with %d verdicts", len(valid), len(verdicts))
 	}
-	said := make([]*pb.Verdict, len(verdicts))
+	converted := make([]*pb.Verdict, len(verdicts))
 	for i, v := range verdicts {
-		said[i] = convert.VerdictProto(v)
-		said[i].ContradictedSignatures = s.contradicted(&good[i], in[at[i]], v)
-		said[i].OverreachingSignatures = s.overreaching(&good[i], in[at[i]], v)
-		out[at[i]] = said[i]
+		converted[i] = convert.VerdictProto(v)
+		converted[i].ContradictedSignatures = s.contradictedMatches(&valid[i], in[indexes[i]], v)
+		converted[i].OverreachingSignatures = s.overblockingMatches(&valid[i], in[indexes[i]], v)
+		out[indexes[i]] = converted[i]
 		if v.Kind == policy.Refused {
-			s.refused(by, string(v.Reason.Code))
+			s.countRefusal(by, string(v.Reason.Code))
 		}
-		s.deps.Traffic.Add(s.ctrl.State(), &good[i], v, s.deps.Now(), facts[i])
+		s.deps.Traffic.Add(s.ctrl.State(), &valid[i], v, s.deps.Now(), facts[i])
 	}
-	s.caution(said)
+	s.addDeliveryCautions(converted)
 	return nil
 }
 
 func (s *signalService) refineAndReport(ctx context.Context, by policy.Principal, signals []attack.Signal, facts []incident.Facts) ([]policy.Verdict, error) {
 	if s.refiner == nil {
-		return s.report(ctx, by, signals)
+		return s.reportWithCollateral(ctx, by, signals)
 	}
 	return s.refiner.Report(ctx, by, signals, facts)
 }
 
 // forwardSignals forwards the signals at the given indexes to the leader, and stores their verdicts
 // at the same indexes of out.
-func (s *signalService) decideThere(ctx context.Context, to *controller.NotLeaderError, in []*pb.Signal, at []int, out []*pb.Verdict) error {
-	req := &pb.ReportRequest{Signals: make([]*pb.Signal, len(at))}
-	for i, j := range at {
+func (s *signalService) forwardSignals(ctx context.Context, to *controller.NotLeaderError, in []*pb.Signal, indexes []int, out []*pb.Verdict) error {
+	req := &pb.ReportRequest{Signals: make([]*pb.Signal, len(indexes))}
+	for i, j := range indexes {
 		req.Signals[i] = in[j]
 	}
 	resp := &pb.ReportResponse{}
 	if err := s.forward(ctx, to, pb.SignalService_Report_FullMethodName, req, resp); err != nil {
 		return err
 	}
-	if len(resp.GetVerdicts()) != len(at) {
-		return fmt.Errorf("cannot use the leader's %d verdicts on %d signals", len(resp.GetVerdicts()), len(at))
+	if len(resp.GetVerdicts()) != len(indexes) {
+		return fmt.Errorf("cannot use the leader's %d verdicts on %d signals", len(resp.GetVerdicts()), len(indexes))
 	}
 	for i, v := range resp.GetVerdicts() {
-		out[at[i]] = v
+		out[indexes[i]] = v
 	}
 	return nil
 }
 
 const (
 	// leaderPollInterval is how often signals that wait for a leader are retried.
-	lookForLeader = 20 * time.Millisecond
+	leaderPollInterval = 20 * time.Millisecond
 	// deadlineMargin is how long before the caller's deadline signals stop waiting for a leader.
-	answerTime = 200 * time.Millisecond
+	deadlineMargin = 200 * time.Millisecond
 	// noLeaderRetryDelay is the retry delay for signals that have waited for a leader in vain. It
 	// is short because a resent signal waits on the node again.
-	againAfter = 100 * time.Millisecond
+	noLeaderRetryDelay = 100 * time.Millisecond
 )
 
 // leaderWaitDeadline returns the time at which the signals of a call stop waiting for a leader.
-func (s *signalService) waitsUntil(ctx context.Context) time.Time {
+func (s *signalService) leaderWaitDeadline(ctx context.Context) time.Time {
 	end := time.Now().Add(s.cfg.LeaderWait)
-	if d, ok := ctx.Deadline(); ok && d.Add(-answerTime).Before(end) {
-		return d.Add(-answerTime)
+	if d, ok := ctx.Deadline(); ok && d.Add(-deadlineMargin).Before(end) {
+		return d.Add(-deadlineMargin)
 	}
 	return end
 }
 
-func withoutLeader(err error) bool {
+func isNoLeaderError(err error) bool {
 	if err == nil {
 		return false
 	}
@@ -188,7 +188,7 @@ func withoutLeader(err error) bool {
 
 // isCallerError reports whether err is due to the caller, through cancellation, missing permission
 // or invalid input, rather than to the cluster. Such an error ends a signal stream.
-func endsStream(ctx context.Context, err error) bool {
+func isCallerError(ctx context.Context, err error) bool {
 	if ctx.Err() != nil {
 		return true
 	}
@@ -204,7 +204,7 @@ func endsStream(ctx context.Context, err error) bool {
 // setRetryVerdicts stores a Retry verdict for err at the given indexes of out. The signals may
 // already have been evaluated, but resending them is safe because (source, attack_id, seq)
 // identifies duplicates.
-func (s *signalService) retry(ctx context.Context, err error, at []int, out []*pb.Verdict) {
+func (s *signalService) setRetryVerdicts(ctx context.Context, err error, indexes []int, out []*pb.Verdict) {
 	st, known := statusOf(err)
 	text, code := st.Message(), ErrorReason(st.Err())
 	if !known {
@@ -216,11 +216,11 @@ func (s *signalService) retry(ctx context.Context, err error, at []int, out []*p
 			code = string(reason.Internal)
 		}
 	}
-	after := retrySoon
+	after := defaultRetryDelay
 	if code == ReasonNoLeader {
-		after = againAfter
+		after = noLeaderRetryDelay
 	}
-	for _, i := range at {
+	for _, i := range indexes {
 		out[i] = &pb.Verdict{
 			Kind: pb.VerdictKind_VERDICT_KIND_RETRY, Code: code, Text: text, RetryAfter: convert.DurationProto(after),
 		}
@@ -250,7 +250,7 @@ func verdictLabel(k pb.VerdictKind) string {
 
 // Preview evaluates one signal without changing any state.
 func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePreviewRequest) (*pb.SignalServicePreviewResponse, error) {
-	by, err := caller(ctx)
+	by, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -271,31 +271,31 @@ func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePrevie
 		return nil, err
 	}
 	const method = pb.SignalService_Preview_FullMethodName
-	return onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*pb.SignalServicePreviewResponse, error) {
-		if m := s.limited(ctx, by.Principal(), &sig); m != nil {
-			s.estimate(ctx, m, &sig)
+	return runOnLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.SignalServicePreviewResponse, error) {
+		if m := s.mitigationNeedingEstimate(ctx, by.Principal(), &sig); m != nil {
+			s.estimateCollateral(ctx, m, &sig)
 		}
 		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: &decide.SignalRequest{Signal: sig}})
 		if err != nil {
 			return nil, err
 		}
 		if len(d.Violations) > 0 {
-			return nil, refusal(d)
+			return nil, refusalError(d)
 		}
 		st := s.ctrl.State()
 		out := &pb.SignalServicePreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfoAt(st, index)}
 		if sig.Drill {
 			// A drill's verdict describes the rules only in text, so preview the signal as a real
 			// one to get them. A preview has no effect in either case.
-			meant := sig
-			meant.Drill = false
-			if d, _, err = s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: &decide.SignalRequest{Signal: meant}}); err != nil {
+			withoutDrill := sig
+			withoutDrill.Drill = false
+			if d, _, err = s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: &decide.SignalRequest{Signal: withoutDrill}}); err != nil {
 				return nil, err
 			}
 			out.Would = convert.VerdictProto(d.Verdict)
 		}
 		for _, m := range d.Mitigations {
-			out.Mitigations = append(out.Mitigations, pricedProto(st, m))
+			out.Mitigations = append(out.Mitigations, mitigationProtoWithCost(st, m))
 		}
 		return out, nil
 	})

@@ -39,7 +39,7 @@ func (s *signalService) enforceObserveMode(detector string, signals []attack.Sig
 func detectionMode(state *policy.State, detector string, target netip.Prefix) inventory.DetectionMode {
 	mode := state.DetectorMode(detector)
 	_, customer, ok := state.Owner(target)
-	if link, onLink := linkOf(state, target); onLink {
+	if link, onLink := linkContaining(state, target); onLink {
 		customer, ok = state.Customer(inventory.CustomerID(link.Name))
 	}
 	if ok {

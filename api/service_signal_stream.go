@@ -21,12 +21,12 @@ type signalStream = grpc.BidiStreamingServer[pb.StreamSignalsRequest, pb.StreamS
 func (s *signalService) StreamSignals(stream signalStream) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
-	ahead := newReadAhead()
+	ahead := newBatchQueue()
 	// Do not wait for the reader goroutine, because a blocked Recv returns only after this handler
 	// has returned. The goroutine ends with the stream.
-	go ahead.read(ctx, stream.Recv)
+	go ahead.fill(ctx, stream.Recv)
 	for {
-		batches, err := ahead.take(ctx)
+		batches, err := ahead.popAll(ctx)
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
@@ -37,7 +37,7 @@ func (s *signalService) StreamSignals(stream signalStream) error {
 		for _, b := range batches {
 			signals = append(signals, b.GetSignals()...)
 		}
-		verdicts, err := s.judge(ctx, signals)
+		verdicts, err := s.evaluateBatch(ctx, signals)
 		if err != nil {
 			return err
 		}
@@ -54,36 +54,36 @@ func (s *signalService) StreamSignals(stream signalStream) error {
 // batchQueue holds the batches that are received while earlier ones are being evaluated. It holds
 // either one batch of any size, or several with up to MaxBatch signals in total. Beyond that,
 // backpressure makes a fast detector buffer the signals itself.
-type readAhead struct {
-	room    *semaphore.Weighted
-	batches chan waitingBatch
-	ended   error // set before batches is closed
+type batchQueue struct {
+	capacity *semaphore.Weighted
+	batches  chan queuedBatch
+	readErr  error // set before batches is closed
 }
 
-type waitingBatch struct {
+type queuedBatch struct {
 	*pb.StreamSignalsRequest
 	weight int64 // number of typical signals
 }
 
 // typicalSignalBytes is the encoded size of a typical signal. A larger signal counts as several
 // against the capacity of a batchQueue.
-const signalOctets = 256
+const typicalSignalBytes = 256
 
-func newReadAhead() *readAhead {
-	return &readAhead{room: semaphore.NewWeighted(MaxBatch), batches: make(chan waitingBatch, MaxBatch)}
+func newBatchQueue() *batchQueue {
+	return &batchQueue{capacity: semaphore.NewWeighted(MaxBatch), batches: make(chan queuedBatch, MaxBatch)}
 }
 
 // fill queues the batches that recv returns until recv fails or ctx ends, and then closes the
 // queue.
-func (r *readAhead) read(ctx context.Context, recv func() (*pb.StreamSignalsRequest, error)) {
+func (r *batchQueue) fill(ctx context.Context, recv func() (*pb.StreamSignalsRequest, error)) {
 	defer close(r.batches)
 	for {
-		var b waitingBatch
-		if b.StreamSignalsRequest, r.ended = recv(); r.ended != nil {
+		var b queuedBatch
+		if b.StreamSignalsRequest, r.readErr = recv(); r.readErr != nil {
 			return
 		}
-		b.weight = int64(min(MaxBatch, max(1, len(b.GetSignals()), proto.Size(b.StreamSignalsRequest)/signalOctets)))
-		if r.ended = r.room.Acquire(ctx, b.weight); r.ended != nil {
+		b.weight = int64(min(MaxBatch, max(1, len(b.GetSignals()), proto.Size(b.StreamSignalsRequest)/typicalSignalBytes)))
+		if r.readErr = r.capacity.Acquire(ctx, b.weight); r.readErr != nil {
 			return
 		}
 		r.batches <- b
@@ -92,14 +92,14 @@ func (r *readAhead) read(ctx context.Context, recv func() (*pb.StreamSignalsRequ
 
 // popAll waits for a batch, and then removes and returns all queued batches. Once the queue is
 // closed and empty, it returns the error that ended fill.
-func (r *readAhead) take(ctx context.Context) ([]waitingBatch, error) {
-	var all []waitingBatch
+func (r *batchQueue) popAll(ctx context.Context) ([]queuedBatch, error) {
+	var all []queuedBatch
 	select {
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	case b, open := <-r.batches:
 		if !open {
-			return nil, r.ended
+			return nil, r.readErr
 		}
 		all = append(all, b)
 	}
@@ -107,7 +107,7 @@ func (r *readAhead) take(ctx context.Context) ([]waitingBatch, error) {
 		all = append(all, <-r.batches)
 	}
 	for _, b := range all {
-		r.room.Release(b.weight)
+		r.capacity.Release(b.weight)
 	}
 	return all, nil
 }

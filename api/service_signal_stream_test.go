@@ -19,7 +19,7 @@ func TestReadAhead(t *testing.T) {
 	of := func(signals int) *pb.StreamSignalsRequest {
 		return &pb.StreamSignalsRequest{Signals: slices.Repeat([]*pb.Signal{{}}, signals)}
 	}
-	large := &pb.StreamSignalsRequest{Signals: []*pb.Signal{{AttackId: strings.Repeat("x", MaxBatch*signalOctets)}}}
+	large := &pb.StreamSignalsRequest{Signals: []*pb.Signal{{AttackId: strings.Repeat("x", MaxBatch*typicalSignalBytes)}}}
 	rows := []struct {
 		name string
 		sent []*pb.StreamSignalsRequest
@@ -33,8 +33,8 @@ func TestReadAhead(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				ahead, left := newReadAhead(), row.sent
-				go ahead.read(t.Context(), func() (next *pb.StreamSignalsRequest, _ error) {
+				ahead, left := newBatchQueue(), row.sent
+				go ahead.fill(t.Context(), func() (next *pb.StreamSignalsRequest, _ error) {
 					if len(left) == 0 {
 						return nil, io.EOF
 					}
@@ -44,7 +44,7 @@ func TestReadAhead(t *testing.T) {
 				var got [][]int
 				for {
 					synctest.Wait()
-					batches, err := ahead.take(t.Context())
+					batches, err := ahead.popAll(t.Context())
 					if errors.Is(err, io.EOF) {
 						break
 					}

@@ -14,13 +14,13 @@ import (
 // ListTargets returns one page of the inventory data that the calling detector needs. With
 // TransitsOnly, it returns the leader's transit loads instead.
 func (s *signalService) ListTargets(ctx context.Context, req *pb.ListTargetsRequest) (*pb.ListTargetsResponse, error) {
-	by, err := caller(ctx)
+	by, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if req.GetTransitsOnly() {
 		const method = pb.SignalService_ListTargets_FullMethodName
-		return onLeaderFirst(ctx, s.Server, method, req, func(context.Context) (*pb.ListTargetsResponse, error) {
+		return runOnLeader(ctx, s.Server, method, req, func(context.Context) (*pb.ListTargetsResponse, error) {
 			return &pb.ListTargetsResponse{Transits: s.transitLoads(s.ctrl.State())}, nil
 		})
 	}

@@ -18,41 +18,41 @@ import (
 const (
 	// maxEntryPollInterval is the longest pause between polls of a node whose speaker has not
 	// confirmed a log entry yet.
-	followAgain = 25 * time.Millisecond
+	maxEntryPollInterval = 25 * time.Millisecond
 	// maxSpeakerReportAge is how long after its last report a speaker is assumed to be following
 	// the cluster. Speakers report twice a second.
-	followFresh = 5 * time.Second
+	maxSpeakerReportAge = 5 * time.Second
 )
 
 // speakerTracker stores the latest report from each node's speaker, as received in WantedRoutes
 // calls.
-type speakers struct {
-	mu sync.Mutex // guards reports
-	at map[string]withdrawn
+type speakerTracker struct {
+	mu      sync.Mutex // guards reports
+	reports map[string]speakerReport
 }
 
 // speakerReport describes the progress of a node's speaker. The speaker has withdrawn the routes
 // that had ended by the log entry at index.
-type withdrawn struct {
+type speakerReport struct {
 	index       policy.Index
 	announced   uint32        // number of routes still announced
-	heard       time.Duration // time on the Elapsed clock
+	receivedAt  time.Duration // time on the Elapsed clock
 	unconfirmed []*pb.UnconfirmedSession
 }
 
-func (s *speakers) note(node string, w withdrawn) {
+func (s *speakerTracker) record(node string, w speakerReport) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.at == nil {
-		s.at = make(map[string]withdrawn)
+	if s.reports == nil {
+		s.reports = make(map[string]speakerReport)
 	}
-	s.at[node] = w
+	s.reports[node] = w
 }
 
-func (s *speakers) last(node string) (withdrawn, bool) {
+func (s *speakerTracker) lastReport(node string) (speakerReport, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w, ok := s.at[node]
+	w, ok := s.reports[node]
 	return w, ok
 }
 
@@ -60,7 +60,7 @@ func (s *speakers) last(node string) (withdrawn, bool) {
 // if the speaker requests them and is behind. It fails if this node is not following the raft log
 // itself.
 func (s *memberService) WantedRoutes(ctx context.Context, req *pb.WantedRoutesRequest) (*pb.WantedRoutesResponse, error) {
-	c, err := caller(ctx)
+	c, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (s *memberService) WantedRoutes(ctx context.Context, req *pb.WantedRoutesRe
 	if !following || nodeState.Removed != "" {
 		return nil, WithReason(codes.FailedPrecondition, ReasonStopped, "this node does not follow the cluster: ask another one").Err()
 	}
-	s.speakers.note(c.Name, withdrawn{policy.Index(req.GetRevision()), req.GetAnnounced(), s.deps.Elapsed(), req.GetUnconfirmed()})
+	s.speakers.record(c.Name, speakerReport{policy.Index(req.GetRevision()), req.GetAnnounced(), s.deps.Elapsed(), req.GetUnconfirmed()})
 	st := s.ctrl.State()
 	out := &pb.WantedRoutesResponse{Revision: uint64(st.Index())}
 	if m, ok := st.Member(c.Name); ok && !m.Removed.IsZero() {

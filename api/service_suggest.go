@@ -25,7 +25,7 @@ func (s *Server) newRefiner() *analyzer.Refiner {
 		return self
 	}}
 	deps := analyzer.Deps{Cluster: cluster, Scheduler: s.scheduler, Incidents: s.deps.Traffic, Logger: s.log}
-	return analyzer.NewRefiner(deps, (&signalService{Server: s}).report)
+	return analyzer.NewRefiner(deps, (&signalService{Server: s}).reportWithCollateral)
 }
 
 // Suggest derives mitigation rules for the targets from this node's flow store. If all targets are
@@ -55,11 +55,11 @@ func (s *mitigationService) Suggest(ctx context.Context, req *pb.SuggestRequest)
 		v.Add("targets", err.Error(), "name official addresses of one customer and address family, or only link addresses")
 		return nil, v.Err()
 	}
-	out := s.suggestionFrame(st, victim)
+	out := s.newSuggestResponse(st, victim)
 	if req.GetInventoryOnly() {
 		return out, nil
 	}
-	result, unknown := s.derive(ctx, st, req, victim)
+	result, unknown := s.deriveSuggestion(ctx, st, req, victim)
 	out.Unknown = unknown
 	if unknown == "" {
 		out.Suggestion = result.Proto(victim.Targets)
@@ -68,7 +68,7 @@ func (s *mitigationService) Suggest(ctx context.Context, req *pb.SuggestRequest)
 }
 
 // newSuggestResponse returns a SuggestResponse with the fields that come from the inventory.
-func (s *Server) suggestionFrame(st *policy.State, victim *impact.Request) *pb.SuggestResponse {
+func (s *Server) newSuggestResponse(st *policy.State, victim *impact.Request) *pb.SuggestResponse {
 	out := &pb.SuggestResponse{
 		Targets: convert.PrefixText(victim.Targets), Exempt: convert.PrefixText(victim.Exempt), CapacityBitsPerSecond: victim.Capacity, Read: s.readInfo(st),
 	}
@@ -86,17 +86,17 @@ func (s *Server) suggestionFrame(st *policy.State, victim *impact.Request) *pb.S
 
 // deriveSuggestion analyses the victim's flows and returns the suggested rules, or the reason why
 // the analysis is unavailable.
-func (s *Server) derive(ctx context.Context, st *policy.State, req *pb.SuggestRequest, victim *impact.Request) (*impact.Suggestion, string) {
+func (s *Server) deriveSuggestion(ctx context.Context, st *policy.State, req *pb.SuggestRequest, victim *impact.Request) (*impact.Suggestion, string) {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok {
 		return nil, noFlowStore + ": set flows in its config file, or use a capture (--pcap)"
 	}
 	now := s.deps.Now()
-	victim.Reported = s.firstReport(st, &policy.Mitigation{Targets: victim.Targets})
+	victim.Reported = s.firstReportTime(st, &policy.Mitigation{Targets: victim.Targets})
 	if since := req.GetSince().AsDuration(); since > 0 {
 		victim.Reported = now.Add(-since)
 	}
-	return analyzer.Ask(ctx, s.suggestions, func() (*impact.Suggestion, error) {
+	return analyzer.Ask(ctx, s.suggestLimiter, func() (*impact.Suggestion, error) {
 		if req.GetSince().AsDuration() > 0 {
 			// The operator chose a different baseline period, so the shared session cannot be used.
 			return impact.NewSession(store).Derive(ctx, victim, now)

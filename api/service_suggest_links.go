@@ -34,7 +34,7 @@ type attackedLink struct {
 
 // linkContaining returns the customer link that contains the whole target, and reports whether
 // there is one.
-func linkOf(st *policy.State, target netip.Prefix) (space.Exemption, bool) {
+func linkContaining(st *policy.State, target netip.Prefix) (space.Exemption, bool) {
 	l := st.Lookup(target.Addr())
 	return l.Protection, l.Protected && l.Protection.Kind == space.ExemptLink && space.Inside(target, l.Protection.Prefix)
 }
@@ -45,7 +45,7 @@ func groupByLink(st *policy.State, targets []netip.Prefix) (found []attackedLink
 	onlyLinks = len(targets) > 0
 	index := map[netip.Prefix]int{}
 	for _, target := range targets {
-		link, ok := linkOf(st, target)
+		link, ok := linkContaining(st, target)
 		if !ok {
 			onlyLinks = false
 			continue
@@ -91,7 +91,7 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 		wanted = attacked
 	}
 	first, _ := impact.LinkRequest(st, wanted[0].targets)
-	out := s.suggestionFrame(st, first)
+	out := s.newSuggestResponse(st, first)
 	out.Targets = nil
 	var attacks []filter.Attack
 	out.Links, attacks = s.suggestForLinks(ctx, st, req, wanted)
@@ -168,7 +168,7 @@ func (s *Server) suggestForLinks(ctx context.Context, st *policy.State, req *pb.
 // discard nothing, the third result gives the reason.
 func (s *Server) suggestForLink(ctx context.Context, st *policy.State, req *pb.SuggestRequest, link attackedLink) (*pb.Suggestion, filter.Attack, string) {
 	victim, _ := impact.LinkRequest(st, link.targets)
-	result, unknown := s.derive(ctx, st, req, victim)
+	result, unknown := s.deriveSuggestion(ctx, st, req, victim)
 	if unknown != "" {
 		return nil, filter.Attack{}, unknown
 	}

@@ -19,17 +19,17 @@ type tokenService struct {
 }
 
 // credentialStore looks up tokens and revoked certificates in the node's current state.
-type book struct{ View }
+type credentialStore struct{ View }
 
 // Token implements auth.TokenBook.
-func (b book) Token(name string) (policy.Token, bool) { return b.State().Token(name) }
+func (b credentialStore) Token(name string) (policy.Token, bool) { return b.State().Token(name) }
 
 // CreateToken registers a new token. The request contains only the token's SHA-256 hash.
 func (s *tokenService) CreateToken(ctx context.Context, req *pb.CreateTokenRequest) (*pb.CreateTokenResponse, error) {
 	const method = pb.TokenService_CreateToken_FullMethodName
-	return onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*pb.CreateTokenResponse, error) {
+	return runOnLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.CreateTokenResponse, error) {
 		v := &convert.Violations{}
-		cmd, err := command(ctx, v, req)
+		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
 			return nil, err
 		}
@@ -51,15 +51,15 @@ func (s *tokenService) CreateToken(ctx context.Context, req *pb.CreateTokenReque
 		if err != nil {
 			return nil, err
 		}
-		if err := refusal(out.Decision); err != nil {
+		if err := refusalError(out.Decision); err != nil {
 			return nil, err
 		}
-		return &pb.CreateTokenResponse{Token: s.named(req.GetName()), Write: writeInfo(out)}, nil
+		return &pb.CreateTokenResponse{Token: s.tokenProtoByName(req.GetName()), Write: writeInfo(out)}, nil
 	})
 }
 
 // tokenProtoByName returns the API form of the named token, or nil if there is no such token.
-func (s *tokenService) named(name string) *pb.Token {
+func (s *tokenService) tokenProtoByName(name string) *pb.Token {
 	t, ok := s.ctrl.State().Token(name)
 	if !ok {
 		return nil
@@ -96,9 +96,9 @@ func (s *tokenService) ListTokens(context.Context, *pb.ListTokensRequest) (*pb.L
 
 // RevokeToken revokes a token.
 func (s *tokenService) RevokeToken(ctx context.Context, req *pb.RevokeTokenRequest) (*pb.RevokeTokenResponse, error) {
-	return onLeader(ctx, s.Server, pb.TokenService_RevokeToken_FullMethodName, req, func(ctx context.Context) (*pb.RevokeTokenResponse, error) {
+	return runOrForward(ctx, s.Server, pb.TokenService_RevokeToken_FullMethodName, req, func(ctx context.Context) (*pb.RevokeTokenResponse, error) {
 		v := &convert.Violations{}
-		cmd, err := command(ctx, v, req)
+		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
 			return nil, err
 		}
@@ -113,10 +113,10 @@ func (s *tokenService) RevokeToken(ctx context.Context, req *pb.RevokeTokenReque
 		if err != nil {
 			return nil, err
 		}
-		if err := refusal(out.Decision); err != nil {
+		if err := refusalError(out.Decision); err != nil {
 			return nil, err
 		}
-		return &pb.RevokeTokenResponse{Token: s.named(req.GetName()), Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+		return &pb.RevokeTokenResponse{Token: s.tokenProtoByName(req.GetName()), Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 	})
 }
 

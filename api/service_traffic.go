@@ -34,7 +34,7 @@ func (s *trafficService) ListAttacks(_ context.Context, req *pb.ListAttacksReque
 		v.Add("limit", fmt.Sprintf("%d is too great", req.GetLimit()), fmt.Sprintf("ask for at most %d", MaxListed))
 	}
 	st, now := s.ctrl.State(), s.deps.Now()
-	customer, mitigation, err := trafficOf(v, st, req)
+	customer, mitigation, err := parseTrafficSelector(v, st, req)
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +43,7 @@ func (s *trafficService) ListAttacks(_ context.Context, req *pb.ListAttacksReque
 		// The leader receives every signal, so its data is current.
 		out.AsOf = convert.TimeProto(now)
 	}
-	s.addCurrent(out, st, req, mitigation)
+	s.addCurrentAttacks(out, st, req, mitigation)
 	out.Unchecked = s.deps.Traffic.Unchecked()
 	for _, harm := range s.deps.Traffic.Harms() {
 		if mitigation == 0 && (customer == "" || harm.GetCustomer() == string(customer)) {
@@ -63,14 +63,14 @@ func (s *trafficService) ListAttacks(_ context.Context, req *pb.ListAttacksReque
 	if req.GetSince() != nil {
 		f := history.Filter{Customer: string(customer), Since: req.GetSince().AsTime(), HideHarmless: req.GetHideHarmless()}
 		f.Until = incident.TimeFrom(req.GetUntil())
-		s.addRecorded(out, ofMitigation(f, st, mitigation))
+		s.addRecordedAttacks(out, narrowToMitigation(f, st, mitigation))
 	}
 	return out, nil
 }
 
 // addCurrentAttacks adds the current attacks that req selects to out, up to the requested limit.
 // The totals in out count all selected attacks.
-func (s *trafficService) addCurrent(out *pb.ListAttacksResponse, st *policy.State, req *pb.ListAttacksRequest, mitigation policy.MitigationID) {
+func (s *trafficService) addCurrentAttacks(out *pb.ListAttacksResponse, st *policy.State, req *pb.ListAttacksRequest, mitigation policy.MitigationID) {
 	var around []netip.Prefix
 	if m, ok := st.Mitigation(mitigation); ok && req.GetOverlapping() {
 		around = m.Targets
@@ -93,7 +93,7 @@ func (s *trafficService) addCurrent(out *pb.ListAttacksResponse, st *policy.Stat
 		if len(out.GetAttacks()) < pageSize(req.GetLimit()) {
 			one := row.Proto(st)
 			one.Incident = s.deps.Traffic.IncidentOf(&row)
-			addPrepared(one, st, &row)
+			addPreparedRules(one, st, &row)
 			out.Attacks = append(out.Attacks, one)
 		}
 	}
@@ -101,7 +101,7 @@ func (s *trafficService) addCurrent(out *pb.ListAttacksResponse, st *policy.Stat
 
 // addPreparedRules adds the rules that were prepared for an attack to out, with the command that an
 // operator can run to start them.
-func addPrepared(out *pb.Attack, st *policy.State, row *incident.MergedAttack) {
+func addPreparedRules(out *pb.Attack, st *policy.State, row *incident.MergedAttack) {
 	if row.Prepared == nil {
 		return
 	}
@@ -112,9 +112,9 @@ func addPrepared(out *pb.Attack, st *policy.State, row *incident.MergedAttack) {
 }
 
 // addRecordedAttacks adds the latest incidents that f selects, and their attacks, to out.
-func (s *trafficService) addRecorded(out *pb.ListAttacksResponse, f history.Filter) {
+func (s *trafficService) addRecordedAttacks(out *pb.ListAttacksResponse, f history.Filter) {
 	const maxRecorded = 2000 // about 2 MB
-	out.Incidents = shownIncidents(s.deps.History.List(f, maxRecorded))
+	out.Incidents = incidentsForDisplay(s.deps.History.List(f, maxRecorded))
 	for summary := range s.deps.History.Attacks(out.GetIncidents(), f) {
 		incident.ShowEnd(summary)
 		out.Recorded = append(out.Recorded, briefAttack(summary))
@@ -122,7 +122,7 @@ func (s *trafficService) addRecorded(out *pb.ListAttacksResponse, f history.Filt
 			break
 		}
 	}
-	slices.SortStableFunc(out.GetRecorded(), latestFirst)
+	slices.SortStableFunc(out.GetRecorded(), compareLatestFirst)
 	out.Missing = s.deps.History.Missing(f.Since)
 	if len(out.GetIncidents()) == maxRecorded || len(out.GetRecorded()) == maxRecorded {
 		out.Missing = append(out.Missing, fmt.Sprintf("only the latest %d are listed: ask for one customer, or a shorter period", maxRecorded))
@@ -131,7 +131,7 @@ func (s *trafficService) addRecorded(out *pb.ListAttacksResponse, f history.Filt
 
 // parseTrafficSelector returns the optional customer and mitigation that req selects. It returns an
 // error if v has violations, or if either of them does not exist.
-func trafficOf(v *convert.Violations, st *policy.State, req interface {
+func parseTrafficSelector(v *convert.Violations, st *policy.State, req interface {
 	GetCustomer() string
 	GetMitigation() string
 },
@@ -144,10 +144,10 @@ func trafficOf(v *convert.Violations, st *policy.State, req interface {
 	}
 	customer = inventory.CustomerID(req.GetCustomer())
 	if _, ok := st.Customer(customer); customer != "" && !ok {
-		return "", 0, noCustomer(st, req.GetCustomer())
+		return "", 0, customerNotFound(st, req.GetCustomer())
 	}
 	if _, ok := st.Mitigation(mitigation); mitigation != 0 && !ok {
-		return "", 0, noMitigation(mitigation)
+		return "", 0, mitigationNotFound(mitigation)
 	}
 	return customer, mitigation, nil
 }
@@ -164,7 +164,7 @@ func (s *trafficService) GetTraffic(_ context.Context, req *pb.GetTrafficRequest
 	}
 	st := s.ctrl.State()
 	store := s.deps.Traffic
-	customer, mitigation, err := trafficOf(v, st, req)
+	customer, mitigation, err := parseTrafficSelector(v, st, req)
 	if err != nil {
 		return nil, err
 	}

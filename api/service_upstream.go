@@ -22,10 +22,10 @@ import (
 const (
 	// maxListedRoutes is the maximum number of routes listed per upstream, and of rules listed per
 	// provider session.
-	shownRoutes = 1000
+	maxListedRoutes = 1000
 	// maxAveragingPeriod is the longest period over which a reported load may be averaged. A longer
 	// average does not show whether the circuits are still full.
-	maxOver = 5 * time.Minute
+	maxAveragingPeriod = 5 * time.Minute
 )
 
 type upstreamService struct {
@@ -37,14 +37,14 @@ type upstreamService struct {
 // implausible rates and ignores quarantined detectors, because full transit circuits can cause an
 // address to be blackholed.
 func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequest) (*pb.ReportLoadResponse, error) {
-	by, err := caller(ctx)
+	by, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
 	const method = pb.UpstreamService_ReportLoad_FullMethodName
-	return onLeaderFirst(ctx, s.Server, method, req, func(context.Context) (*pb.ReportLoadResponse, error) {
+	return runOnLeader(ctx, s.Server, method, req, func(context.Context) (*pb.ReportLoadResponse, error) {
 		st := s.ctrl.State()
-		u, err := upstreamNamed(st, req.GetUpstream())
+		u, err := findUpstream(st, req.GetUpstream())
 		if err != nil {
 			return nil, err
 		}
@@ -59,8 +59,8 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequ
 				"write what arrives, in bits such as 97Gbps, or correct the capacity in the document of the upstream")
 		}
 		over := v.Duration("over", req.GetOver(), false)
-		if over < 0 || over > maxOver {
-			v.Add("over", reason.Span(over)+" is not a valid averaging time", "write at most "+reason.Span(maxOver)+", or leave it out")
+		if over < 0 || over > maxAveragingPeriod {
+			v.Add("over", reason.Span(over)+" is not a valid averaging time", "write at most "+reason.Span(maxAveragingPeriod)+", or leave it out")
 		}
 		if err := v.Err(); err != nil {
 			return nil, err
@@ -72,7 +72,7 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequ
 		s.ctrl.ReportLoad(load)
 		arrives := cmp.Or(format.KnownRate(8*float64(rate)), "nothing") + " arrives"
 		if u.Capacity == 0 {
-			return &pb.ReportLoadResponse{Text: fmt.Sprintf("%s from %s; %s", arrives, u.Name, noCapacity)}, nil
+			return &pb.ReportLoadResponse{Text: fmt.Sprintf("%s from %s; %s", arrives, u.Name, noCapacityText)}, nil
 		}
 		full := "not full"
 		if st.Fills(load) {
@@ -87,10 +87,10 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequ
 }
 
 // noCapacityText is the caution for an upstream whose document states no capacity.
-const noCapacity = "its transit circuits never count as full, since its document has no capacity"
+const noCapacityText = "its transit circuits never count as full, since its document has no capacity"
 
 // findUpstream returns the named upstream, or a not-found error that lists the known upstreams.
-func upstreamNamed(st *policy.State, name string) (*inventory.Upstream, error) {
+func findUpstream(st *policy.State, name string) (*inventory.Upstream, error) {
 	var known []string
 	for u := range st.Upstreams() {
 		if u.Name == name {
@@ -98,7 +98,7 @@ func upstreamNamed(st *policy.State, name string) (*inventory.Upstream, error) {
 		}
 		known = append(known, u.Name)
 	}
-	return nil, &notFoundError{what: fmt.Sprintf("there is no upstream %s; %s", convert.Quote(name), thereIs("upstream", known))}
+	return nil, &notFoundError{message: fmt.Sprintf("there is no upstream %s; %s", convert.Quote(name), describeKnownNames("upstream", known))}
 }
 
 // ListUpstreams returns the leader's status of all upstreams. If the leader does not respond, it
@@ -107,25 +107,25 @@ func (s *upstreamService) ListUpstreams(ctx context.Context, req *pb.ListUpstrea
 	const method = pb.UpstreamService_ListUpstreams_FullMethodName
 	soon, cancel := context.WithTimeout(ctx, 2*s.cfg.StatusTimeout)
 	defer cancel()
-	out, err := onLeaderFirst(soon, s.Server, method, req, func(ctx context.Context) (*pb.ListUpstreamsResponse, error) {
-		return s.upstreams(ctx, s.ctrl.Loads(), ""), nil
+	out, err := runOnLeader(soon, s.Server, method, req, func(ctx context.Context) (*pb.ListUpstreamsResponse, error) {
+		return s.upstreamStatuses(ctx, s.ctrl.Loads(), ""), nil
 	})
 	if err != nil && ctx.Err() == nil {
-		return s.upstreams(ctx, nil, "only the leader knows how full its transit circuits are, and it does not answer"), nil
+		return s.upstreamStatuses(ctx, nil, "only the leader knows how full its transit circuits are, and it does not answer"), nil
 	}
 	return out, err
 }
 
 // upstreamStatuses returns the status of all upstreams. If the loads are unavailable, noLoadsReason
 // gives the reason; otherwise it is empty.
-func (s *upstreamService) upstreams(ctx context.Context, loads []policy.LinkLoad, silent string) *pb.ListUpstreamsResponse {
+func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []policy.LinkLoad, noLoadsReason string) *pb.ListUpstreamsResponse {
 	st, now := s.ctrl.State(), s.deps.Now()
 	out := &pb.ListUpstreamsResponse{Read: s.readInfo(st)}
 	all := slices.Collect(st.Upstreams())
 	if len(all) == 0 {
 		return out
 	}
-	asked, peers := upstream.Asked(st), sessionsOf(s.askAll(ctx, wanted.Part{}))
+	asked, peers := upstream.Asked(st), collectSessions(s.queryAllNodes(ctx, wanted.Part{}))
 	for _, u := range all {
 		one := &pb.UpstreamStatus{
 			Name: u.Name, Asn: uint32(u.ASN), CapacityBitsPerSecond: 8 * float64(u.Capacity), Routes: uint32(len(asked[u.Name])),
@@ -138,12 +138,12 @@ func (s *upstreamService) upstreams(ctx context.Context, loads []policy.LinkLoad
 		load, known := upstream.LoadOf(u, loads, now)
 		switch {
 		case u.Capacity == 0:
-			cautions = append(cautions, noCapacity)
+			cautions = append(cautions, noCapacityText)
 		case known:
-		case silent != "":
-			cautions = append(cautions, silent)
+		case noLoadsReason != "":
+			cautions = append(cautions, noLoadsReason)
 		default:
-			cautions = append(cautions, s.unmeasured(u.Name))
+			cautions = append(cautions, s.missingLoadText(u.Name))
 		}
 		if known {
 			one.BitsPerSecond = new(8 * float64(load.Rate))
@@ -158,19 +158,19 @@ func (s *upstreamService) upstreams(ctx context.Context, loads []policy.LinkLoad
 			if slices.ContainsFunc(one.GetSessions(), func(s *pb.UpstreamSession) bool { return s.GetRouter() == r.Router }) {
 				continue // The router is listed once for each of its sessions with the provider.
 			}
-			session := upstreamSession(r.Router, peers.of[r.Router])
+			session := upstreamSession(r.Router, peers.byRouter[r.Router])
 			if len(session.GetNodes()) == 0 {
 				cautions = append(cautions, "no node has a session with "+r.Router+": it passes nothing on")
 			}
 			one.Sessions = append(one.Sessions, session)
 		}
 		for _, r := range st.ProviderRouters(u) {
-			peer, problems := providerPeer(st, r, peers.of[r.Name])
+			peer, problems := providerPeer(st, r, peers.byRouter[r.Name])
 			one.Flowspec = append(one.Flowspec, peer)
 			cautions = append(cautions, problems...)
 		}
 		one.Caution = strings.Join(cautions, "; ")
-		for _, r := range asked[u.Name][:min(len(asked[u.Name]), shownRoutes)] {
+		for _, r := range asked[u.Name][:min(len(asked[u.Name]), maxListedRoutes)] {
 			one.Asked = append(one.Asked, upstreamRouteProto(r))
 		}
 		out.Upstreams = append(out.Upstreams, one)
@@ -200,7 +200,7 @@ func (s *Server) transitLoads(st *policy.State) []*pb.TransitLoad {
 
 // missingLoadText explains that an upstream's load is not reported, and gives the consequence and
 // the cause or remedy.
-func (s *upstreamService) unmeasured(name string) string {
+func (s *upstreamService) missingLoadText(name string) string {
 	text := "the load of its transit circuits is not reported, so no policy asks it"
 	if s.deps.LoadProblem != nil {
 		if why := s.deps.LoadProblem(name); why != "" {

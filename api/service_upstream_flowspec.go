@@ -37,7 +37,7 @@ func providerPeer(st *policy.State, r *inventory.Router, peers []*pb.Peer) (out 
 		} else {
 			omitted++
 		}
-		if len(out.GetRules()) < shownRoutes {
+		if len(out.GetRules()) < maxListedRoutes {
 			out.Rules = append(out.Rules, providerRuleProto(rule))
 		}
 	}
@@ -68,7 +68,7 @@ func providerRuleProto(rule policy.ProviderRule) *pb.ProviderRule {
 
 // providerSessionStates returns the states of a rule that speakers report for their sessions with
 // provider routers. If router is not empty, it considers only that router.
-func providerRows(st *policy.State, nodes []nodeAnswer, known map[onSession]*pb.RuleOnSession, router string) []*pb.RuleOnSession {
+func providerSessionStates(st *policy.State, nodes []nodeStatus, known map[sessionKey]*pb.RuleOnSession, router string) []*pb.RuleOnSession {
 	if st.OffloadedCount() == 0 {
 		return nil
 	}
@@ -78,8 +78,8 @@ func providerRows(st *policy.State, nodes []nodeAnswer, known map[onSession]*pb.
 			continue
 		}
 		for _, n := range nodes {
-			if known[onSession{n.member.ID, r.Name}] != nil {
-				rows = append(rows, sessionRow(n, r.Name, known))
+			if known[sessionKey{n.member.ID, r.Name}] != nil {
+				rows = append(rows, ruleStateOnSession(n, r.Name, known))
 			}
 		}
 	}

@@ -16,7 +16,7 @@ import (
 
 // watchPauseFactor is the ratio of the pause after a scan for changes to the duration of that scan,
 // per open stream. It limits all Watch streams of one principal together to about 1/20 of the time.
-const watchShare = 20
+const watchPauseFactor = 20
 
 // Watch streams the active and pending mitigations, and then each mitigation as it changes. A slow
 // reader may miss intermediate states, but receives the latest one.
@@ -28,18 +28,18 @@ func (s *mitigationService) Watch(req *pb.WatchRequest, stream grpc.ServerStream
 		return err
 	}
 	by, _ := auth.CallerFrom(ctx)
-	w := watcher{customer: inventory.CustomerID(req.GetCustomer())}
+	w := watchCursor{customer: inventory.CustomerID(req.GetCustomer())}
 	for {
 		// Get the channel before reading the state, or an update in between would be missed.
 		updated := s.ctrl.Updated()
 		began := s.deps.Elapsed()
-		due := w.due(s.ctrl.State())
-		pause := time.NewTimer((s.deps.Elapsed() - began) * time.Duration(watchShare*s.limiter.openStreams(by)))
+		due := w.pollChanges(s.ctrl.State())
+		pause := time.NewTimer((s.deps.Elapsed() - began) * time.Duration(watchPauseFactor*s.limiter.openStreamCount(by)))
 		for _, id := range due {
 			// Read the state again for each message, so that a slow reader does not keep an old
 			// State in memory.
 			st := s.ctrl.State()
-			m := w.take(st, id)
+			m := w.markSent(st, id)
 			if m == nil {
 				continue
 			}
@@ -63,42 +63,42 @@ func (s *mitigationService) Watch(req *pb.WatchRequest, stream grpc.ServerStream
 }
 
 // watchCursor tracks the log index up to which changes have been sent on one Watch stream.
-type watcher struct {
+type watchCursor struct {
 	customer inventory.CustomerID
-	looked   bool
+	started  bool
 	index    policy.Index
 	// sentAhead holds the mitigations that were sent with a change later than index, and the log
 	// index of that change.
-	ahead map[policy.MitigationID]policy.Index
+	sentAhead map[policy.MitigationID]policy.Index
 }
 
 // pollChanges returns the sorted IDs of the mitigations that have changed since the previous call,
 // and advances the cursor. The first call returns all active and pending mitigations. The cost is
 // linear in the number of those mitigations.
-func (w *watcher) due(st *policy.State) []policy.MitigationID {
-	if w.looked && st.Index() == w.index {
+func (w *watchCursor) pollChanges(st *policy.State) []policy.MitigationID {
+	if w.started && st.Index() == w.index {
 		return nil
 	}
 	var out []policy.MitigationID
 	add := func(m *policy.Mitigation) {
-		if at, sent := w.ahead[m.ID]; !sent || m.Changed > at {
+		if at, sent := w.sentAhead[m.ID]; !sent || m.Changed > at {
 			out = append(out, m.ID)
 		}
 	}
-	for m := range selected(st, w.customer, false) {
-		if !w.looked || m.Changed > w.index {
+	for m := range selectMitigations(st, w.customer, false) {
+		if !w.started || m.Changed > w.index {
 			add(m)
 		}
 	}
-	if w.looked {
+	if w.started {
 		for m := range st.OverSince(w.index) {
 			if w.customer == "" || m.Customer == w.customer {
 				add(m)
 			}
 		}
 	}
-	clear(w.ahead)
-	w.looked = true
+	clear(w.sentAhead)
+	w.started = true
 	w.index = st.Index()
 	slices.SortFunc(out, cmp.Compare[policy.MitigationID])
 	return out
@@ -106,16 +106,16 @@ func (w *watcher) due(st *policy.State) []policy.MitigationID {
 
 // markSent returns the current version of a mitigation and records that it is being sent. It
 // returns nil if the mitigation is no longer stored.
-func (w *watcher) take(st *policy.State, id policy.MitigationID) *policy.Mitigation {
+func (w *watchCursor) markSent(st *policy.State, id policy.MitigationID) *policy.Mitigation {
 	m, ok := st.Mitigation(id)
 	if !ok {
 		return nil
 	}
 	if m.Changed > w.index {
-		if w.ahead == nil {
-			w.ahead = make(map[policy.MitigationID]policy.Index)
+		if w.sentAhead == nil {
+			w.sentAhead = make(map[policy.MitigationID]policy.Index)
 		}
-		w.ahead[id] = m.Changed
+		w.sentAhead[id] = m.Changed
 	}
 	return m
 }

@@ -39,12 +39,12 @@ func TestWatcherMissesNone(t *testing.T) {
 		m.Phase, m.End, m.EndedAt = policy.Over, policy.EndWithdrawn, time.Unix(5, 0).UTC()
 		return m
 	}
-	all := watcher{}
-	onlyA := watcher{customer: "a"}
-	look := func(w *watcher) string {
+	all := watchCursor{}
+	onlyA := watchCursor{customer: "a"}
+	look := func(w *watchCursor) string {
 		var out []string
-		for _, id := range w.due(s) {
-			out = append(out, convert.FormatID(id)+" "+convert.PhaseText(w.take(s, id).Phase))
+		for _, id := range w.pollChanges(s) {
+			out = append(out, convert.FormatID(id)+" "+convert.PhaseText(w.markSent(s, id).Phase))
 		}
 		return fmt.Sprint(out)
 	}
@@ -71,10 +71,10 @@ func TestWatcherMissesNone(t *testing.T) {
 	step("[]", "[]")
 	// What was sent as it was after the look is not sent again, unless it has changed since.
 	apply(active(6, "a"), active(7, "a"))
-	ids := onlyA.due(s)
+	ids := onlyA.pollChanges(s)
 	apply(over(6, "a"), over(7, "a"))
 	for _, id := range ids {
-		got, want = append(got, convert.FormatID(id)+" "+convert.PhaseText(onlyA.take(s, id).Phase)), append(want, convert.FormatID(id)+" over")
+		got, want = append(got, convert.FormatID(id)+" "+convert.PhaseText(onlyA.markSent(s, id).Phase)), append(want, convert.FormatID(id)+" over")
 	}
 	apply(active(7, "a"))
 	step("[M6 over M7 active]", "[M7 active]")

@@ -10,15 +10,15 @@ import (
 
 // warnOfDuplicateBGPIdentities adds a warning to the status and sessions of each node that shares a
 // BGP source address or router ID with another node, because routers cannot distinguish such nodes.
-func tellApart(nodes []nodeAnswer) {
+func warnOfDuplicateBGPIdentities(nodes []nodeStatus) {
 	for i := range nodes {
 		n := &nodes[i]
 		for j := range nodes {
 			text := ""
 			switch o := &nodes[j]; {
 			case i == j || n.node == nil || o.node == nil:
-			case shared(n.node, o.node).address != "":
-				s := shared(n.node, o.node)
+			case sharedBGPSource(n.node, o.node).address != "":
+				s := sharedBGPSource(n.node, o.node)
 				text = fmt.Sprintf("has the BGP address %s, and so has %s: a router keeps a session with one of them only; give each node a bgp.%s of its own",
 					s.address, o.member.ID, s.key)
 			case n.node.GetRouterId() != "" && n.node.GetRouterId() == o.node.GetRouterId():
@@ -43,7 +43,7 @@ type bgpSource struct{ key, address string }
 
 // sharedBGPSource returns a BGP source address of node a that node b also uses, or the zero value
 // if there is none.
-func shared(a, b *pb.Node) bgpSource {
+func sharedBGPSource(a, b *pb.Node) bgpSource {
 	all := bgpSources(b)
 	for _, s := range bgpSources(a) {
 		if s.address != "" && slices.ContainsFunc(all, func(o bgpSource) bool { return o.address == s.address }) {

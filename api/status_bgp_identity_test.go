@@ -34,12 +34,12 @@ func TestTellApart(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			peer := &pb.Peer{}
-			nodes := []nodeAnswer{
+			nodes := []nodeStatus{
 				{member: controller.Member{ID: "n1"}, node: tt.first, speaker: &pb.SpeakerStatus{Peers: []*pb.Peer{peer}}},
 				{member: controller.Member{ID: "n2"}, node: &pb.Node{BgpAddress: "192.0.2.1", RouterId: "192.0.2.1", UpstreamAddressIpv6: "2001:db8::1"}},
 				{member: controller.Member{ID: "n3"}},
 			}
-			tellApart(nodes)
+			warnOfDuplicateBGPIdentities(nodes)
 			if diff := cmp.Diff(tt.want, nodes[0].node.GetDetail()); diff != "" {
 				t.Errorf("n1 (-want +got):\n%s", diff)
 			}

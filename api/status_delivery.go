@@ -24,32 +24,32 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.M
 	if len(ms) == 0 {
 		return out
 	}
-	nodes := s.askAll(ctx, wanted.Part{})
-	peers := sessionsOf(nodes)
-	deliveries := s.deliveries(ctx, st, ms, nodes)
+	nodes := s.queryAllNodes(ctx, wanted.Part{})
+	peers := collectSessions(nodes)
+	deliveries := s.computeDeliveries(ctx, st, ms, nodes)
 	found := make(map[policy.Audience]*reception)
 	for _, m := range ms {
 		if !m.Announced() {
 			continue
 		}
 		r := found[m.Audience()]
-		if r == nil || len(receivers(st, m, r.hearers)) < len(r.hearers) {
-			r = peers.reception(st, m, s.deps.Now())
-			if len(r.routers) == len(r.hearers) {
+		if r == nil || len(unquarantinedRouters(st, m, r.recipients)) < len(r.recipients) {
+			r = peers.receptionOf(st, m, s.deps.Now())
+			if len(r.routers) == len(r.recipients) {
 				found[m.Audience()] = r
 			}
 		}
 		switch {
-		case len(r.hearers) == 0:
+		case len(r.recipients) == 0:
 			out[m.ID] = incident.Unreached{Why: fmt.Sprintf("there is no router to receive %s", convert.FormatID(m.ID))}
 		case len(r.routers) == 0:
-			out[m.ID] = incident.Unreached{Why: fmt.Sprintf("the rules of %s are quarantined at %s", convert.FormatID(m.ID), reason.List(r.hearers, strings.Clone))}
+			out[m.ID] = incident.Unreached{Why: fmt.Sprintf("the rules of %s are quarantined at %s", convert.FormatID(m.ID), reason.List(r.recipients, strings.Clone))}
 		case !r.known:
 			// No node reported on these routers, but unreachable speakers may still have sessions.
 		case !r.up:
-			out[m.ID] = incident.Unreached{Since: r.since, Why: peers.why(m, r.routers)}
+			out[m.ID] = incident.Unreached{Since: r.since, Why: peers.noSessionReason(m, r.routers)}
 		default:
-			if why := peers.whyNone(m, deliveries[m.ID]); why != "" {
+			if why := peers.missingRulesReason(m, deliveries[m.ID]); why != "" {
 				out[m.ID] = incident.Unreached{Since: s.deps.Now(), Why: why}
 			}
 		}
@@ -59,9 +59,9 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.M
 
 // missingRulesReason returns the reason why none of the routers with a working session has any rule
 // of m. It returns "" if one of them has or may have a rule.
-func (s *sessions) whyNone(m *policy.Mitigation, routers []incident.Delivery) (why string) {
+func (s *clusterSessions) missingRulesReason(m *policy.Mitigation, routers []incident.Delivery) (why string) {
 	for _, d := range routers {
-		if up, _ := s.receive([]string{d.Router}, convert.FamilyWord(m.Family())); !up {
+		if up, _ := s.anyRouterReceives([]string{d.Router}, convert.FamilyWord(m.Family())); !up {
 			continue
 		}
 		if d.Presence != incident.HasNone {
@@ -75,7 +75,7 @@ func (s *sessions) whyNone(m *policy.Mitigation, routers []incident.Delivery) (w
 // reception describes whether the routers that are meant to receive a mitigation have working
 // sessions.
 type reception struct {
-	hearers []string
+	recipients []string
 	// routers holds the recipients at which at least one rule is not quarantined.
 	routers []string
 	// up is true if at least one of routers has a working session.
@@ -86,39 +86,39 @@ type reception struct {
 	known bool
 }
 
-func (s *sessions) reception(st *policy.State, m *policy.Mitigation, now time.Time) *reception {
-	r := &reception{hearers: st.Receivers(m)}
-	r.routers = receivers(st, m, r.hearers)
-	r.up, _ = s.receive(r.routers, convert.FamilyWord(m.Family()))
-	r.since, r.known = s.since(r.routers, now)
+func (s *clusterSessions) receptionOf(st *policy.State, m *policy.Mitigation, now time.Time) *reception {
+	r := &reception{recipients: st.Receivers(m)}
+	r.routers = unquarantinedRouters(st, m, r.recipients)
+	r.up, _ = s.anyRouterReceives(r.routers, convert.FamilyWord(m.Family()))
+	r.since, r.known = s.lastStateChange(r.routers, now)
 	return r
 }
 
 // unquarantinedRouters returns the recipients at which at least one rule of m is not quarantined.
-func receivers(st *policy.State, m *policy.Mitigation, hearers []string) []string {
+func unquarantinedRouters(st *policy.State, m *policy.Mitigation, recipients []string) []string {
 	if st.QuarantinedRuleCount() == 0 {
-		return hearers
+		return recipients
 	}
 	keys := m.Keys()
-	return slices.DeleteFunc(slices.Clone(hearers), func(router string) bool {
+	return slices.DeleteFunc(slices.Clone(recipients), func(router string) bool {
 		return !slices.ContainsFunc(keys, func(k flowspec.Key) bool { return !st.IsQuarantined(router, k) })
 	})
 }
 
 // clusterSessions holds the BGP sessions that all nodes reported.
-type sessions struct {
-	of     map[string][]*pb.Peer
-	silent []string // IDs of nodes that did not respond
+type clusterSessions struct {
+	byRouter    map[string][]*pb.Peer
+	unreachable []string // IDs of nodes that did not respond
 }
 
-func sessionsOf(nodes []nodeAnswer) sessions {
-	out := sessions{of: make(map[string][]*pb.Peer)}
+func collectSessions(nodes []nodeStatus) clusterSessions {
+	out := clusterSessions{byRouter: make(map[string][]*pb.Peer)}
 	for _, n := range nodes {
 		if n.speaker == nil {
-			out.silent = append(out.silent, n.member.ID)
+			out.unreachable = append(out.unreachable, n.member.ID)
 		}
 		for _, p := range n.speaker.GetPeers() {
-			out.of[p.GetRouter()] = append(out.of[p.GetRouter()], p)
+			out.byRouter[p.GetRouter()] = append(out.byRouter[p.GetRouter()], p)
 		}
 	}
 	return out
@@ -126,9 +126,9 @@ func sessionsOf(nodes []nodeAnswer) sessions {
 
 // anyRouterReceives reports whether at least one session with one of the routers delivers rules of
 // the family (up), and whether such a session has no refused or over-budget rules (all).
-func (s *sessions) receive(routers []string, family string) (up, all bool) {
+func (s *clusterSessions) anyRouterReceives(routers []string, family string) (up, all bool) {
 	for _, name := range routers {
-		for _, p := range s.of[name] {
+		for _, p := range s.byRouter[name] {
 			if client.Hears(p, family) {
 				up = true
 				all = all || p.GetOverBudget()+p.GetRefused() == 0
@@ -142,11 +142,11 @@ func (s *sessions) receive(routers []string, family string) (up, all bool) {
 // If all sessions are down, this is when the last one ended. It returns now if a session has no
 // timestamp or a node is unreachable. The result known is false if no node reported a session with
 // the routers.
-func (s *sessions) since(routers []string, now time.Time) (last time.Time, known bool) {
+func (s *clusterSessions) lastStateChange(routers []string, now time.Time) (last time.Time, known bool) {
 	for _, name := range routers {
-		for _, p := range s.of[name] {
+		for _, p := range s.byRouter[name] {
 			known = true
-			if p.GetSince() == nil || len(s.silent) > 0 {
+			if p.GetSince() == nil || len(s.unreachable) > 0 {
 				return now, true
 			}
 			if at := p.GetSince().AsTime(); at.After(last) {
@@ -158,10 +158,10 @@ func (s *sessions) since(routers []string, now time.Time) (last time.Time, known
 }
 
 // noSessionReason explains why no session delivers m to any of the routers.
-func (s *sessions) why(m *policy.Mitigation, routers []string) string {
+func (s *clusterSessions) noSessionReason(m *policy.Mitigation, routers []string) string {
 	text := "no router has a session"
 	for _, name := range routers {
-		for _, p := range s.of[name] {
+		for _, p := range s.byRouter[name] {
 			switch {
 			case p.GetState() != string(wanted.SessionEstablished):
 			case p.GetOut():
@@ -172,8 +172,8 @@ func (s *sessions) why(m *policy.Mitigation, routers []string) string {
 		}
 	}
 	text += fmt.Sprintf(" (%s is for %s", convert.FormatID(m.ID), reason.List(routers, strings.Clone))
-	if len(s.silent) > 0 {
-		text += fmt.Sprintf("; %s did not answer", strings.Join(s.silent, ", "))
+	if len(s.unreachable) > 0 {
+		text += fmt.Sprintf("; %s did not answer", strings.Join(s.unreachable, ", "))
 	}
 	return text + ")"
 }

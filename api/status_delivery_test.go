@@ -107,7 +107,7 @@ func TestUnreached(t *testing.T) {
 		}
 		if row.bypassed {
 			said := &pb.RuleEvidence{Key: keyText(key), State: pb.EvidenceState_EVIDENCE_STATE_REFUSED, Detail: "a flowtable"}
-			if err := s.evidence.Put("edge1", &pb.ReportEvidenceRequest{Rules: []*pb.RuleEvidence{said}}, s.deps.Elapsed()); err != nil {
+			if err := s.routerCounters.Put("edge1", &pb.ReportEvidenceRequest{Rules: []*pb.RuleEvidence{said}}, s.deps.Elapsed()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -147,12 +147,12 @@ func TestUnreached(t *testing.T) {
 		doubtful, _ := c.State().Mitigation(policy.MitigationID(3 + i))
 		for state, want := range map[pb.EvidenceState]int{pb.EvidenceState_EVIDENCE_STATE_REFUSED: 1, pb.EvidenceState_EVIDENCE_STATE_INSTALLED: 0} {
 			said := &pb.RuleEvidence{Key: keyText(doubtful.Keys()[0]), State: state}
-			if err := s.evidence.Put("edge1", &pb.ReportEvidenceRequest{Rules: []*pb.RuleEvidence{said}}, s.deps.Elapsed()); err != nil {
+			if err := s.routerCounters.Put("edge1", &pb.ReportEvidenceRequest{Rules: []*pb.RuleEvidence{said}}, s.deps.Elapsed()); err != nil {
 				t.Fatal(err)
 			}
-			s.noteRefusedMatches(t.Context(), c.State(), []*policy.Mitigation{doubtful})
+			s.recordRefusedMatches(t.Context(), c.State(), []*policy.Mitigation{doubtful})
 			sent := &pb.Signal{Signatures: []*pb.Signature{{Match: match.String()}}}
-			again := s.contradicted(&attack.Signal{Signatures: []attack.Signature{{Match: match}}}, sent, policy.Verdict{Mitigation: doubtful.ID})
+			again := s.contradictedMatches(&attack.Signal{Signatures: []attack.Signature{{Match: match}}}, sent, policy.Verdict{Mitigation: doubtful.ID})
 			if len(again) != want {
 				t.Errorf("%s, %s: the detector is told to derive %q again", text, state, again)
 			}

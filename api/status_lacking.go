@@ -14,15 +14,15 @@ import (
 // findRoutersLackingRules returns the routers that have none of a mitigation's rules, for the first
 // incident.MaxVictims mitigations in ms. If no router has an established session, disregarding
 // upstream sessions, it also lists the routers under incident.AnyMitigation.
-func (s *Server) lacking(ctx context.Context, st *policy.State, ms []*policy.Mitigation) incident.Lacking {
+func (s *Server) findRoutersLackingRules(ctx context.Context, st *policy.State, ms []*policy.Mitigation) incident.Lacking {
 	out := incident.Lacking{}
 	routers := slices.Collect(st.Routers())
 	if len(routers) == 0 {
 		return out
 	}
-	nodes := s.askAll(ctx, wanted.Part{})
-	peers := sessionsOf(nodes)
-	for id, deliveries := range s.deliveries(ctx, st, ms[:min(len(ms), incident.MaxVictims)], nodes) {
+	nodes := s.queryAllNodes(ctx, wanted.Part{})
+	peers := collectSessions(nodes)
+	for id, deliveries := range s.computeDeliveries(ctx, st, ms[:min(len(ms), incident.MaxVictims)], nodes) {
 		for _, d := range deliveries {
 			if d.Presence == incident.HasNone {
 				out.Add(id, d.Router, d.Since)
@@ -31,7 +31,7 @@ func (s *Server) lacking(ctx context.Context, st *policy.State, ms []*policy.Mit
 	}
 	established := func(p *pb.Peer) bool { return p.GetState() == "established" }
 	for _, router := range routers {
-		sessions := peers.of[router.Name]
+		sessions := peers.byRouter[router.Name]
 		switch {
 		case router.Carries == wanted.Upstream || len(sessions) == 0:
 		case slices.ContainsFunc(sessions, established):

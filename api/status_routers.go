@@ -16,22 +16,22 @@ import (
 
 // maxRuleLookups limits the number of rules whose delivery is checked individually. Earlier
 // mitigations in the list take precedence.
-const maxLookedUp = 1000
+const maxRuleLookups = 1000
 
 // Deliveries reports, for each announced mitigation in ms and each router that should have its
 // rules, whether the router actually has them. It combines the sessions of all nodes, the rules
 // that speakers withhold, and the routers' own reports. A route reflector represents its clients.
 // Mitigations may share a slice, so the caller must not modify the slices.
 func (s *Server) Deliveries(ctx context.Context, st *policy.State, ms []*policy.Mitigation) map[policy.MitigationID][]incident.Delivery {
-	return s.deliveries(ctx, st, ms, s.askAll(ctx, wanted.Part{}))
+	return s.computeDeliveries(ctx, st, ms, s.queryAllNodes(ctx, wanted.Part{}))
 }
 
 // computeDeliveries implements Deliveries, given the status of all nodes. It queries the nodes
 // again for the rules whose delivery the session states leave in doubt.
-func (s *Server) deliveries(ctx context.Context, st *policy.State, ms []*policy.Mitigation, nodes []nodeAnswer) map[policy.MitigationID][]incident.Delivery {
-	view := deliveryView{state: st, sessions: sessionsOf(nodes), troubled: map[string]bool{}, proof: prove(nil, s.deps.Now())}
-	for _, source := range counterSources(nodes) {
-		view.troubled[source.GetRouter()] = source.GetProblem() != "" || source.GetRulesAbsent() > 0
+func (s *Server) computeDeliveries(ctx context.Context, st *policy.State, ms []*policy.Mitigation, nodes []nodeStatus) map[policy.MitigationID][]incident.Delivery {
+	view := deliveryView{state: st, sessions: collectSessions(nodes), mayLackRules: map[string]bool{}, evidence: newEvidenceIndex(nil, s.deps.Now())}
+	for _, source := range mergeCounterSources(nodes) {
+		view.mayLackRules[source.GetRouter()] = source.GetProblem() != "" || source.GetRulesAbsent() > 0
 	}
 	out := make(map[policy.MitigationID][]incident.Delivery, len(ms))
 	byAudience := map[policy.Audience][]incident.Delivery{}
@@ -44,13 +44,13 @@ func (s *Server) deliveries(ctx context.Context, st *policy.State, ms []*policy.
 		routers, known := byAudience[m.Audience()]
 		if !known {
 			for _, name := range st.Receivers(m) {
-				routers = append(routers, view.bySession(m, name))
+				routers = append(routers, view.deliveryFromSessions(m, name))
 			}
 			byAudience[m.Audience()] = routers
 		}
 		out[m.ID] = routers
 		inDoubt := slices.ContainsFunc(routers, func(d incident.Delivery) bool { return view.needsLookup(m, d) })
-		if inDoubt && len(keys)+len(m.Rules) <= maxLookedUp {
+		if inDoubt && len(keys)+len(m.Rules) <= maxRuleLookups {
 			doubtful = append(doubtful, m)
 			keys = append(keys, m.Keys()...)
 		}
@@ -60,11 +60,11 @@ func (s *Server) deliveries(ctx context.Context, st *policy.State, ms []*policy.
 	}
 	slices.Sort(keys)
 	keys = slices.Compact(keys)
-	view.addRules(s.askAll(ctx, wanted.Part{Keys: keys, Most: len(keys)}))
+	view.addRules(s.queryAllNodes(ctx, wanted.Part{Keys: keys, Most: len(keys)}))
 	for _, m := range doubtful {
 		out[m.ID] = slices.Clone(out[m.ID])
 		for i, d := range out[m.ID] {
-			out[m.ID][i] = view.byRule(m, d)
+			out[m.ID][i] = view.deliveryFromRules(m, d)
 		}
 	}
 	return out
@@ -74,19 +74,19 @@ func (s *Server) deliveries(ctx context.Context, st *policy.State, ms []*policy.
 // rules.
 type deliveryView struct {
 	state    *policy.State
-	sessions sessions
+	sessions clusterSessions
 	// mayLackRules has an entry for each router that reports counters or is polled. The value is
 	// true if the router's counters have a problem or show an absent rule.
-	troubled map[string]bool
-	proof    *proof
-	rules    map[ruleAtRouter][]*pb.RuleOnSession
+	mayLackRules map[string]bool
+	evidence     *evidenceIndex
+	rules        map[ruleAtRouter][]*pb.RuleOnSession
 }
 
 type ruleAtRouter struct{ key, router string }
 
 // addRules stores the per-rule session states and the router evidence from nodes.
-func (v *deliveryView) addRules(nodes []nodeAnswer) {
-	v.proof = prove(nodes, v.proof.now)
+func (v *deliveryView) addRules(nodes []nodeStatus) {
+	v.evidence = newEvidenceIndex(nodes, v.evidence.now)
 	v.rules = map[ruleAtRouter][]*pb.RuleOnSession{}
 	for _, n := range nodes {
 		for _, r := range n.speaker.GetRules() {
@@ -98,12 +98,12 @@ func (v *deliveryView) addRules(nodes []nodeAnswer) {
 
 // deliveryFromSessions determines whether a router has the rules of m from the state of its
 // sessions, without examining individual rules.
-func (v *deliveryView) bySession(m *policy.Mitigation, router string) incident.Delivery {
+func (v *deliveryView) deliveryFromSessions(m *policy.Mitigation, router string) incident.Delivery {
 	d := incident.Delivery{Router: router}
-	up, all := v.sessions.receive([]string{router}, convert.FamilyWord(m.Family()))
-	since, known := v.sessions.since([]string{router}, v.proof.now)
+	up, all := v.sessions.anyRouterReceives([]string{router}, convert.FamilyWord(m.Family()))
+	since, known := v.sessions.lastStateChange([]string{router}, v.evidence.now)
 	switch {
-	case all && !v.troubled[router]:
+	case all && !v.mayLackRules[router]:
 		d.Presence = incident.HasAll
 	case known && !up:
 		d.Presence = incident.HasNone
@@ -116,7 +116,7 @@ func (v *deliveryView) bySession(m *policy.Mitigation, router string) incident.D
 // needsLookup reports whether examining individual rules could refine d, the result of
 // deliveryFromSessions. A router may keep its rules after losing its session.
 func (v *deliveryView) needsLookup(m *policy.Mitigation, d incident.Delivery) bool {
-	_, reports := v.troubled[d.Router]
+	_, reports := v.mayLackRules[d.Router]
 	if d.Presence == incident.PresenceUnknown || d.Presence == incident.HasNone && reports {
 		return true
 	}
@@ -125,17 +125,17 @@ func (v *deliveryView) needsLookup(m *policy.Mitigation, d incident.Delivery) bo
 }
 
 // deliveryFromRules refines d, the result of deliveryFromSessions, by examining each rule of m.
-func (v *deliveryView) byRule(m *policy.Mitigation, d incident.Delivery) incident.Delivery {
+func (v *deliveryView) deliveryFromRules(m *policy.Mitigation, d incident.Delivery) incident.Delivery {
 	var missing []string
 	keys := m.Keys()
 	for _, key := range keys {
-		if why := v.whyMissing(m, key, d); why != "" {
+		if why := v.missingRuleReason(m, key, d); why != "" {
 			missing = append(missing, why)
-			d.Refuses = d.Refuses || v.proof.of(d.Router, keyText(key)).GetState() == pb.EvidenceState_EVIDENCE_STATE_REFUSED
+			d.Refuses = d.Refuses || v.evidence.lookup(d.Router, keyText(key)).GetState() == pb.EvidenceState_EVIDENCE_STATE_REFUSED
 		}
 	}
 	switch {
-	case len(missing) == 0 && len(v.sessions.of[d.Router]) == 0:
+	case len(missing) == 0 && len(v.sessions.byRouter[d.Router]) == 0:
 		return d
 	case len(missing) == 0:
 		return incident.Delivery{Router: d.Router, Presence: incident.HasAll}
@@ -150,18 +150,18 @@ func (v *deliveryView) byRule(m *policy.Mitigation, d incident.Delivery) inciden
 
 // missingRuleReason returns the reason why the router of d lacks the rule with the given key, or ""
 // if it has the rule or is about to receive it.
-func (v *deliveryView) whyMissing(m *policy.Mitigation, key flowspec.Key, d incident.Delivery) string {
+func (v *deliveryView) missingRuleReason(m *policy.Mitigation, key flowspec.Key, d incident.Delivery) string {
 	id := convert.FormatID(m.ID)
 	why := d.Why
 	if v.state.IsQuarantined(d.Router, key) {
 		why = fmt.Sprintf("a rule of %s is quarantined at %s", id, d.Router)
 	}
-	why = cmp.Or(why, heldBack(id, v.rules[ruleAtRouter{keyText(key), d.Router}]))
-	switch said := v.proof.of(d.Router, keyText(key)); said.GetState() {
+	why = cmp.Or(why, withheldReason(id, v.rules[ruleAtRouter{keyText(key), d.Router}]))
+	switch evidence := v.evidence.lookup(d.Router, keyText(key)); evidence.GetState() {
 	case pb.EvidenceState_EVIDENCE_STATE_INSTALLED, pb.EvidenceState_EVIDENCE_STATE_HITTING:
 		return ""
 	case pb.EvidenceState_EVIDENCE_STATE_REFUSED, pb.EvidenceState_EVIDENCE_STATE_ABSENT:
-		return cmp.Or(why, fmt.Sprintf("%s does not enforce %s: %s", d.Router, id, cmp.Or(said.GetDetail(), "it has not installed the rule")))
+		return cmp.Or(why, fmt.Sprintf("%s does not enforce %s: %s", d.Router, id, cmp.Or(evidence.GetDetail(), "it has not installed the rule")))
 	default:
 		return why
 	}
@@ -170,7 +170,7 @@ func (v *deliveryView) whyMissing(m *policy.Mitigation, key flowspec.Key, d inci
 // withheldReason returns the reason why a rule is over budget or refused on the sessions with one
 // router. It returns "" if any session carries the rule or is about to, or if all sessions are
 // down.
-func heldBack(id string, all []*pb.RuleOnSession) (why string) {
+func withheldReason(id string, all []*pb.RuleOnSession) (why string) {
 	for _, s := range all {
 		switch s.GetState() {
 		case pb.RuleState_RULE_STATE_OVER_BUDGET:

@@ -17,31 +17,31 @@ import (
 
 const (
 	// sessionRefreshInterval is the age at which the cached session report is refreshed.
-	hearingAgain = time.Second
+	sessionRefreshInterval = time.Second
 	// maxSessionReportAge is the age at which a session report is no longer used. A leader
 	// refreshes its report regularly, so such a report dates from an earlier leadership.
-	hearingOld = time.Minute
+	maxSessionReportAge = time.Minute
 )
 
 // sessionReport is an immutable snapshot of the BGP sessions that nodes reported.
 type sessionReport struct {
-	asked time.Duration
-	sessions
+	queriedAt time.Duration
+	clusterSessions
 }
 
 // receives reports whether a router has a session that delivers rules of the family.
 func (r *sessionReport) receives(router, family string) bool {
-	up, _ := r.receive([]string{router}, family)
+	up, _ := r.anyRouterReceives([]string{router}, family)
 	return up
 }
 
 // receiverCache caches which routers receive announced rules, so that verdicts do not wait for the
 // other nodes and many verdicts share one query. At most one refresh runs at a time.
-type hearers struct {
-	mu     sync.Mutex     // guards last and refreshing
-	last   *sessionReport // nil until the first refresh ends
-	asking bool
-	asks   sync.WaitGroup
+type receiverCache struct {
+	mu         sync.Mutex     // guards last and refreshing
+	last       *sessionReport // nil until the first refresh ends
+	refreshing bool
+	refreshes  sync.WaitGroup
 	// own holds the sessions of this node alone. Every call of localStatus updates it, so it is
 	// often newer than last.
 	own atomic.Pointer[sessionReport]
@@ -51,21 +51,21 @@ type hearers struct {
 // its routers, because the detector's operator would otherwise assume that the attack is mitigated
 // there. The absence of a caution does not prove delivery. This must run on the leader, which has
 // applied its own decision; a forwarding follower may not have received the mitigation yet.
-func (s *signalService) caution(verdicts []*pb.Verdict) {
+func (s *signalService) addDeliveryCautions(verdicts []*pb.Verdict) {
 	st := s.ctrl.State()
 	// Cache the cautions by mitigation ID, because many signals in a batch concern the same attack.
-	said := map[string]string{}
+	cautions := map[string]string{}
 	for _, v := range verdicts {
 		if v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED && v.GetKind() != pb.VerdictKind_VERDICT_KIND_MERGED {
 			continue
 		}
-		text, known := said[v.GetMitigation()]
+		text, known := cautions[v.GetMitigation()]
 		if !known {
 			id := (&convert.Violations{}).MitigationID("mitigation", v.GetMitigation())
 			if m, ok := st.Mitigation(id); ok && m.Announced() {
-				text = s.unreached(st, m)
+				text = s.deliveryCaution(st, m)
 			}
-			said[v.GetMitigation()] = text
+			cautions[v.GetMitigation()] = text
 		}
 		v.Caution = text
 	}
@@ -73,17 +73,17 @@ func (s *signalService) caution(verdicts []*pb.Verdict) {
 
 // deliveryCaution returns a warning that names the routers which do not receive m, according to the
 // cached session report. It returns "" if all routers receive m, or if there is no recent report.
-func (s *Server) unreached(st *policy.State, m *policy.Mitigation) string {
-	names := receivers(st, m, st.Receivers(m))
+func (s *Server) deliveryCaution(st *policy.State, m *policy.Mitigation) string {
+	names := unquarantinedRouters(st, m, st.Receivers(m))
 	if len(names) == 0 || len(m.Rules) == 0 {
 		return fmt.Sprintf("%s is committed, but there is no router to receive it", convert.FormatID(m.ID))
 	}
-	h, age := s.hearing()
+	h, age := s.cachedSessionReport()
 	if h == nil {
 		return ""
 	}
-	own, family := s.hearers.own.Load(), convert.FamilyWord(m.Family())
-	ownIsNewer := own != nil && own.asked > h.asked
+	own, family := s.receivers.own.Load(), convert.FamilyWord(m.Family())
+	ownIsNewer := own != nil && own.queriedAt > h.queriedAt
 	missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		return h.receives(name, family) || ownIsNewer && own.receives(name, family)
 	})
@@ -99,8 +99,8 @@ func (s *Server) unreached(st *policy.State, m *policy.Mitigation) string {
 		since = age.Truncate(time.Second).String()
 	}
 	text += fmt.Sprintf(" (as of %s ago)", since)
-	if len(h.silent) > 0 {
-		text += fmt.Sprintf(", as far as is known: %s did not answer", strings.Join(h.silent, ", "))
+	if len(h.unreachable) > 0 {
+		text += fmt.Sprintf(", as far as is known: %s did not answer", strings.Join(h.unreachable, ", "))
 	}
 	return text
 }
@@ -108,32 +108,32 @@ func (s *Server) unreached(st *policy.State, m *policy.Mitigation) string {
 // cachedSessionReport returns the latest session report and its age, or nil if there is no recent
 // report. It does not block. If the report is older than sessionRefreshInterval, it starts a
 // background refresh for later callers.
-func (s *Server) hearing() (*sessionReport, time.Duration) {
-	h, now := &s.hearers, s.deps.Elapsed()
+func (s *Server) cachedSessionReport() (*sessionReport, time.Duration) {
+	h, now := &s.receivers, s.deps.Elapsed()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.asking && (h.last == nil || now-h.last.asked >= hearingAgain) {
-		h.asking = true
-		h.asks.Go(func() { s.askHearing(now) })
+	if !h.refreshing && (h.last == nil || now-h.last.queriedAt >= sessionRefreshInterval) {
+		h.refreshing = true
+		h.refreshes.Go(func() { s.refreshSessionReport(now) })
 	}
 	last := h.last
 	own := h.own.Load()
-	ownIsNewer := own != nil && (last == nil || own.asked > last.asked)
-	if ownIsNewer && len(s.others()) == 0 {
+	ownIsNewer := own != nil && (last == nil || own.queriedAt > last.queriedAt)
+	if ownIsNewer && len(s.otherMembers()) == 0 {
 		last = own // In a single-node cluster, this node's own report is complete.
 	}
-	if last == nil || now-last.asked >= hearingOld {
+	if last == nil || now-last.queriedAt >= maxSessionReportAge {
 		return nil, 0
 	}
-	return last, now - last.asked
+	return last, now - last.queriedAt
 }
 
 // refreshSessionReport queries all nodes for their sessions and caches the result.
-func (s *Server) askHearing(now time.Duration) {
-	last := &sessionReport{now, sessionsOf(s.askAll(context.Background(), wanted.Part{}))}
-	h := &s.hearers
+func (s *Server) refreshSessionReport(now time.Duration) {
+	last := &sessionReport{now, collectSessions(s.queryAllNodes(context.Background(), wanted.Part{}))}
+	h := &s.receivers
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.last = last
-	h.asking = false
+	h.refreshing = false
 }

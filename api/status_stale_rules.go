@@ -27,8 +27,8 @@ type staleRules struct {
 }
 
 // staleRulesOf describes the previously announced rules of ms.
-func (s *Server) rulesOf(ms []*policy.Mitigation) staleRules {
-	out := staleRules{routers: routersOf(s.ctrl.State(), ms)}
+func (s *Server) staleRulesOf(ms []*policy.Mitigation) staleRules {
+	out := staleRules{routers: routersReceiving(s.ctrl.State(), ms)}
 	for _, m := range ms {
 		out.until = maxTime(out.until, s.ctrl.GoneAtLatest(m))
 	}
@@ -37,7 +37,7 @@ func (s *Server) rulesOf(ms []*policy.Mitigation) staleRules {
 
 // worstCaseStaleRules describes unknown rules, assuming that every router has received them and
 // that they last as long as a partitioned node keeps announcing.
-func (s *Server) anyRules() staleRules {
+func (s *Server) worstCaseStaleRules() staleRules {
 	out := staleRules{until: s.ctrl.SilentAtLatest()}
 	for r := range s.ctrl.State().Routers() {
 		out.routers = append(out.routers, r.Name)
@@ -47,7 +47,7 @@ func (s *Server) anyRules() staleRules {
 
 // staleRulesOfAllMitigations describes the rules of all mitigations, including ended ones, because
 // a node that was partitioned earlier may still advertise any of them.
-func (s *Server) pastRules() staleRules {
+func (s *Server) staleRulesOfAllMitigations() staleRules {
 	st, until := s.ctrl.State(), time.Time{}
 	for m := range st.Mitigations() {
 		if !m.NeverAnnounced() {
@@ -57,49 +57,49 @@ func (s *Server) pastRules() staleRules {
 	if !until.After(st.At()) {
 		return staleRules{}
 	}
-	return staleRules{s.anyRules().routers, until}
+	return staleRules{s.worstCaseStaleRules().routers, until}
 }
 
 // carriersAfterWrite calls carriersAfterEntry for the mitigations that a write ended or replaced,
 // or for all mitigations if the write applied documents.
-func (s *Server) carriedAfter(ctx context.Context, out *controller.Outcome) []*pb.Carrier {
+func (s *Server) carriersAfterWrite(ctx context.Context, out *controller.Outcome) []*pb.Carrier {
 	if out.Decision.Plan != nil {
-		return s.stillCarried(ctx, s.pastRules(), out.Index)
+		return s.carriersAfterEntry(ctx, s.staleRulesOfAllMitigations(), out.Index)
 	}
 	ended := slices.DeleteFunc(slices.Clone(out.Decision.Mitigations), func(m *policy.Mitigation) bool { return m.Announced() || m.NeverAnnounced() })
-	return s.stillCarried(ctx, s.rulesOf(ended), out.Index)
+	return s.carriersAfterEntry(ctx, s.staleRulesOf(ended), out.Index)
 }
 
 // carriersAfterEntry waits up to StatusTimeout for every node's speaker to apply a log entry and
 // for the routers to acknowledge it. It returns the nodes and routers that have not done so.
-func (s *Server) stillCarried(ctx context.Context, rules staleRules, entry policy.Index) []*pb.Carrier {
+func (s *Server) carriersAfterEntry(ctx context.Context, rules staleRules, entry policy.Index) []*pb.Carrier {
 	unconfirmed := func(u *pb.UnconfirmedSession) bool { return policy.Index(u.GetRevision()) < entry }
-	return s.eachCarrier(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
-		return s.awaitEntry(ctx, m, entry, rules, unconfirmed)
+	return s.collectCarriers(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
+		return s.waitForSpeakerEntry(ctx, m, entry, rules, unconfirmed)
 	})
 }
 
 // laggingCarriers returns the nodes whose speakers are not currently following the cluster, and the
 // sessions of the other nodes that the filter selects.
-func (s *Server) notFollowing(ctx context.Context, rules staleRules, selects sessionFilter) []*pb.Carrier {
+func (s *Server) laggingCarriers(ctx context.Context, rules staleRules, selects sessionFilter) []*pb.Carrier {
 	entry := s.ctrl.State().Index()
-	return s.eachCarrier(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
-		if w, ok := s.speakers.last(m.ID); ok && s.deps.Elapsed()-w.heard <= followFresh {
+	return s.collectCarriers(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
+		if w, ok := s.speakers.lastReport(m.ID); ok && s.deps.Elapsed()-w.receivedAt <= maxSpeakerReportAge {
 			return s.sessionCarriers(m.ID, w.unconfirmed, rules, selects)
 		}
-		return s.awaitEntry(ctx, m, entry, rules, selects)
+		return s.waitForSpeakerEntry(ctx, m, entry, rules, selects)
 	})
 }
 
 // collectCarriers calls check for all members concurrently, and returns the combined results
 // followed by those of removedCarriers. It returns nil if no router received the rules.
-func (s *Server) eachCarrier(ctx context.Context, rules staleRules, check func(context.Context, controller.Member) []*pb.Carrier) []*pb.Carrier {
+func (s *Server) collectCarriers(ctx context.Context, rules staleRules, check func(context.Context, controller.Member) []*pb.Carrier) []*pb.Carrier {
 	if len(rules.routers) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.StatusTimeout)
 	defer cancel()
-	others := s.others()
+	others := s.otherMembers()
 	found := make([][]*pb.Carrier, len(others))
 	var all sync.WaitGroup
 	for i, m := range others {
@@ -113,21 +113,21 @@ func (s *Server) eachCarrier(ctx context.Context, rules staleRules, check func(c
 // waitForSpeakerEntry polls a member until its speaker has applied entry and no selected session is
 // about to acknowledge it, or until ctx ends. It returns a carrier for the whole node if the
 // speaker lacks the entry, and carriers for the selected sessions otherwise.
-func (s *Server) awaitEntry(ctx context.Context, m controller.Member, entry policy.Index, rules staleRules, selects sessionFilter) []*pb.Carrier {
+func (s *Server) waitForSpeakerEntry(ctx context.Context, m controller.Member, entry policy.Index, rules staleRules, selects sessionFilter) []*pb.Carrier {
 	inTransit := func(u *pb.UnconfirmedSession) bool {
 		pending := !u.GetOverdue() && policy.Index(u.GetRevision()) < entry
 		return pending && selects(u) && slices.Contains(rules.routers, u.GetRouter())
 	}
-	last, self := nodeAnswer{member: m}, m.ID == s.ctrl.Status().NodeID
-	for pause := time.Millisecond; ; pause = min(4*pause, followAgain) {
+	last, self := nodeStatus{member: m}, m.ID == s.ctrl.Status().NodeID
+	for pause := time.Millisecond; ; pause = min(4*pause, maxEntryPollInterval) {
 		if self {
-			last = answerOf(m, s.local(wanted.Part{}))
-		} else if a := s.ask(ctx, m, wanted.Part{}); a.node != nil || last.node == nil {
+			last = newNodeStatus(m, s.localStatus(wanted.Part{}))
+		} else if a := s.queryNode(ctx, m, wanted.Part{}); a.node != nil || last.node == nil {
 			// An earlier response is more informative than a timeout, so keep it.
 			last = a
 		}
 		sessions, has := last.speaker.GetUnconfirmed(), policy.Index(last.speaker.GetRevision()) >= entry
-		if w, ok := s.speakers.last(m.ID); !has && ok && w.index >= entry {
+		if w, ok := s.speakers.lastReport(m.ID); !has && ok && w.index >= entry {
 			// The member's controller may be down while its speaker still reports to this node.
 			sessions, has = w.unconfirmed, true
 		}
@@ -149,21 +149,21 @@ func (s *Server) awaitEntry(ctx context.Context, m controller.Member, entry poli
 
 // knownCarriers returns the carriers that are evident from the given node statuses and the
 // speakers' latest reports, without waiting or querying.
-func (s *Server) knownCarriers(nodes []nodeAnswer) []*pb.Carrier {
-	rules := s.anyRules()
+func (s *Server) knownCarriers(nodes []nodeStatus) []*pb.Carrier {
+	rules := s.worstCaseStaleRules()
 	if len(rules.routers) == 0 {
 		return nil
 	}
 	var out []*pb.Carrier
 	for i := range nodes {
 		n := &nodes[i]
-		w, heard := s.speakers.last(n.member.ID)
-		silentFor := s.deps.Elapsed() - w.heard
+		w, heard := s.speakers.lastReport(n.member.ID)
+		silentFor := s.deps.Elapsed() - w.receivedAt
 		switch {
 		case n.speaker.GetRevision() != 0:
-			out = append(out, s.sessionCarriers(n.member.ID, n.speaker.GetUnconfirmed(), rules, overdue)...)
-		case heard && silentFor <= followFresh:
-			out = append(out, s.sessionCarriers(n.member.ID, w.unconfirmed, rules, overdue)...)
+			out = append(out, s.sessionCarriers(n.member.ID, n.speaker.GetUnconfirmed(), rules, isOverdue)...)
+		case heard && silentFor <= maxSpeakerReportAge:
+			out = append(out, s.sessionCarriers(n.member.ID, w.unconfirmed, rules, isOverdue)...)
 		// The controller is running, but its speaker does not respond.
 		case n.node.GetUnready() != "" && n.node.GetLeaseRemaining().AsDuration() > 0,
 			w.announced > 0 && rules.until.Add(-silentFor).After(s.ctrl.State().At()):
@@ -181,10 +181,10 @@ const (
 )
 
 // nodeCarrier returns the carrier for a node whose speaker is not known to have applied a change.
-func (s *Server) nodeCarrier(n *nodeAnswer, rules staleRules) *pb.Carrier {
-	st, detail := s.ctrl.State(), n.silence()
+func (s *Server) nodeCarrier(n *nodeStatus, rules staleRules) *pb.Carrier {
+	st, detail := s.ctrl.State(), n.describeUnreachable()
 	if n.node != nil {
-		detail = withReason("has not applied what the cluster decided", n.node.GetUnready())
+		detail = appendReason("has not applied what the cluster decided", n.node.GetUnready())
 	}
 	for r := range st.Routers() {
 		// A hung speaker withdraws nothing, so the rules remain until the router's hold and restart
@@ -200,11 +200,11 @@ type sessionFilter func(*pb.UnconfirmedSession) bool
 
 // isOverdue reports whether a session's acknowledgement is overdue, so that its router may still
 // hold withdrawn rules.
-func overdue(u *pb.UnconfirmedSession) bool { return u.GetOverdue() }
+func isOverdue(u *pb.UnconfirmedSession) bool { return u.GetOverdue() }
 
 // isImpaired reports whether a session is overdue or not established, so that it would not deliver
 // a withdrawal now.
-func impaired(u *pb.UnconfirmedSession) bool {
+func isImpaired(u *pb.UnconfirmedSession) bool {
 	return u.GetOverdue() || u.GetState() != string(wanted.SessionEstablished)
 }
 
@@ -253,10 +253,10 @@ func (s *Server) removedCarriers() []*pb.Carrier {
 	var out []*pb.Carrier
 	for m := range st.Removed() {
 		until := m.Removed.Add(s.ctrl.SilentAtLatest().Sub(st.At()))
-		if w, ok := s.speakers.last(m.Name); ok && w.announced == 0 || !st.At().Before(until) {
+		if w, ok := s.speakers.lastReport(m.Name); ok && w.announced == 0 || !st.At().Before(until) {
 			continue
 		}
-		if routers := s.anyRules().routers; len(routers) > 0 {
+		if routers := s.worstCaseStaleRules().routers; len(routers) > 0 {
 			out = append(out, &pb.Carrier{
 				Node: m.Name, Routers: routers, Until: convert.TimeProto(until),
 				Detail: "was removed at " + m.Removed.UTC().Format(time.RFC3339) + " and has not said that it withdrew everything",
@@ -268,7 +268,7 @@ func (s *Server) removedCarriers() []*pb.Carrier {
 
 // routersReceiving returns the sorted names of the routers that receive a rule of ms, including the
 // rules of earlier escalation steps that remain in force and those offloaded to providers.
-func routersOf(st *policy.State, ms []*policy.Mitigation) []string {
+func routersReceiving(st *policy.State, ms []*policy.Mitigation) []string {
 	var out []string
 	for _, m := range ms {
 		for _, name := range m.OffloadedTo() {

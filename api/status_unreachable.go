@@ -18,68 +18,68 @@ import (
 
 // lastContact records when each member last responded, so that the status can show since when a
 // member has been unreachable.
-type heard struct {
-	mu sync.Mutex // guards the fields below
-	at map[string]time.Time
+type lastContact struct {
+	mu          sync.Mutex // guards the fields below
+	respondedAt map[string]time.Time
 	// failed holds the members whose latest status query failed.
-	failed map[string]unheard
+	failed map[string]failedQuery
 }
 
 // failedQuery records when and why a status query to a member failed.
-type unheard struct {
+type failedQuery struct {
 	at     time.Duration // time on the Elapsed clock
 	detail string
 }
 
 // unreachableTTL is how long a member is assumed to remain unreachable after a failed query. During
 // that time, queries for further pages skip the member.
-const stillSilent = 5 * time.Second
+const unreachableTTL = 5 * time.Second
 
 // recordFailure records that a member did not respond.
-func (h *heard) nothing(node, detail string, now time.Duration) {
+func (h *lastContact) recordFailure(node, detail string, now time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.failed == nil {
-		h.failed = make(map[string]unheard)
+		h.failed = make(map[string]failedQuery)
 	}
-	if f, ok := h.failed[node]; !ok || now-f.at >= stillSilent {
+	if f, ok := h.failed[node]; !ok || now-f.at >= unreachableTTL {
 		// Do not extend a recent failure, because the member may have been skipped instead of
 		// queried.
-		h.failed[node] = unheard{now, detail}
+		h.failed[node] = failedQuery{now, detail}
 	}
 }
 
 // recentFailure reports whether a query to the member failed within unreachableTTL, and returns the
 // description of that failure.
-func (h *heard) silent(node string, now time.Duration) (detail string, silent bool) {
+func (h *lastContact) recentFailure(node string, now time.Duration) (detail string, silent bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f, ok := h.failed[node]
-	return f.detail, ok && now-f.at < stillSilent
+	return f.detail, ok && now-f.at < unreachableTTL
 }
 
-func (h *heard) now(node string, t time.Time) {
+func (h *lastContact) recordResponse(node string, t time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.at == nil {
-		h.at = make(map[string]time.Time)
+	if h.respondedAt == nil {
+		h.respondedAt = make(map[string]time.Time)
 	}
-	h.at[node] = t
+	h.respondedAt[node] = t
 	delete(h.failed, node)
 }
 
 // lastResponse returns when the member last responded, or the zero time if it has not responded
 // since this node started.
-func (h *heard) last(node string) time.Time {
+func (h *lastContact) lastResponse(node string) time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.at[node]
+	return h.respondedAt[node]
 }
 
 // runMemberProbes checks the health of the other members every ListenEvery until ctx ends. It runs
 // continuously, because the start of an outage cannot be determined afterwards. The check is cheap
 // for the other members.
-func (s *Server) listen(ctx context.Context) {
+func (s *Server) runMemberProbes(ctx context.Context) {
 	t := time.NewTicker(s.cfg.ListenEvery)
 	defer t.Stop()
 	for {
@@ -89,19 +89,19 @@ func (s *Server) listen(ctx context.Context) {
 		case <-t.C:
 		}
 		var all sync.WaitGroup
-		for _, m := range s.others() {
-			all.Go(func() { s.listenTo(ctx, m) })
+		for _, m := range s.otherMembers() {
+			all.Go(func() { s.probeMember(ctx, m) })
 		}
 		all.Wait()
 		if _, self, _ := s.ctrl.Leader(); self {
 			// Keep the leader's session report fresh, because verdicts do not wait for it.
-			s.hearing()
+			s.cachedSessionReport()
 		}
 	}
 }
 
 // otherMembers returns all cluster members except this node.
-func (s *Server) others() []controller.Member {
+func (s *Server) otherMembers() []controller.Member {
 	var out []controller.Member
 	self := s.ctrl.Status().NodeID
 	for _, m := range s.ctrl.Members() {
@@ -114,7 +114,7 @@ func (s *Server) others() []controller.Member {
 
 // probeMember calls the health service of m. If m responds, it records the contact and compares
 // checkpoints with m.
-func (s *Server) listenTo(ctx context.Context, m controller.Member) {
+func (s *Server) probeMember(ctx context.Context, m controller.Member) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.StatusTimeout)
 	defer cancel()
 	conn, err := s.dial(m)
@@ -124,13 +124,13 @@ func (s *Server) listenTo(ctx context.Context, m controller.Member) {
 	if _, err = healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}); err != nil {
 		return
 	}
-	s.heard.now(m.ID, s.deps.Now())
-	s.compare(ctx, pb.NewMemberServiceClient(conn), m.ID)
+	s.lastContact.recordResponse(m.ID, s.deps.Now())
+	s.compareCheckpoints(ctx, pb.NewMemberServiceClient(conn), m.ID)
 }
 
 // compareCheckpoints fetches another node's state digests, and passes them to the controller for
 // comparison with this node's.
-func (s *Server) compare(ctx context.Context, c pb.MemberServiceClient, node string) {
+func (s *Server) compareCheckpoints(ctx context.Context, c pb.MemberServiceClient, node string) {
 	if len(s.ctrl.Checkpoints()) == 0 {
 		return
 	}
@@ -158,7 +158,7 @@ func (s *memberService) Checkpoints(context.Context, *pb.CheckpointsRequest) (*p
 
 // describeCallFailure returns a short description of why a call to another node failed. The
 // transport's own error text is long and unhelpful to users.
-func silence(ctx context.Context, err error) string {
+func describeCallFailure(ctx context.Context, err error) string {
 	st := status.Convert(err)
 	switch text := st.Message(); {
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded), st.Code() == codes.DeadlineExceeded:

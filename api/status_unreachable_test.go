@@ -55,22 +55,22 @@ func TestSilentSince(t *testing.T) {
 		start := time.Now()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go s.listen(ctx)
+		go s.runMemberProbes(ctx)
 		time.Sleep(5 * time.Second) // of the bubble's clock: two questions
 		synctest.Wait()
 		w.mu.Lock()
 		w.cut = true
 		w.mu.Unlock()
 		time.Sleep(time.Minute)
-		nodes := s.askAll(ctx, wanted.Part{})
-		if got, want := nodes[1].since.Sub(start), 4*time.Second; got != want {
+		nodes := s.queryAllNodes(ctx, wanted.Part{})
+		if got, want := nodes[1].lastResponse.Sub(start), 4*time.Second; got != want {
 			t.Errorf("n2 is silent since %s after the start, want %s", got, want)
 		}
-		if got, want := nodes[1].silence(), "does not answer (the connection was refused); it last answered at "+start.Add(4*time.Second).UTC().Format(time.RFC3339); got != want {
+		if got, want := nodes[1].describeUnreachable(), "does not answer (the connection was refused); it last answered at "+start.Add(4*time.Second).UTC().Format(time.RFC3339); got != want {
 			t.Errorf("n2: %q, want %q", got, want)
 		}
-		if !nodes[2].since.IsZero() {
-			t.Errorf("n3 never answered, and is silent since %s", nodes[2].since)
+		if !nodes[2].lastResponse.IsZero() {
+			t.Errorf("n3 never answered, and is silent since %s", nodes[2].lastResponse)
 		}
 	})
 }
@@ -84,11 +84,11 @@ func TestSilence(t *testing.T) {
 		"connect: no route to host":                        "no route to it",
 		"error reading from server: EOF":                   "the connection broke",
 	} {
-		if got := silence(t.Context(), status.Error(codes.Unavailable, text)); got != want {
+		if got := describeCallFailure(t.Context(), status.Error(codes.Unavailable, text)); got != want {
 			t.Errorf("%s: %q, want %q", text, got, want)
 		}
 	}
-	if got, want := silence(t.Context(), status.Error(codes.Internal, "x")), "the call failed with Internal"; got != want {
+	if got, want := describeCallFailure(t.Context(), status.Error(codes.Internal, "x")), "the call failed with Internal"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

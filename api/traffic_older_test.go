@@ -49,7 +49,7 @@ func TestOlderMember(t *testing.T) {
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), 9*time.Minute+time.Second)
 				defer cancel()
-				s.shareTraffic(ctx)
+				s.runTrafficSharer(ctx)
 				if to.asked != row.asked {
 					t.Errorf("it was asked %d times, want %d", to.asked, row.asked)
 				}

@@ -22,57 +22,57 @@ import (
 
 const (
 	// minShareInterval is the minimum time between two traffic updates to the other members.
-	sharePause = time.Second
+	minShareInterval = time.Second
 	// counterQueryLead is how long before the end of a time step the members' router counters are
 	// fetched, so that the step's totals include them.
-	askBefore = 2 * time.Second
+	counterQueryLead = 2 * time.Second
 	// shareTimeout is the timeout for sending one traffic update to a member.
-	shareTime = 5 * time.Second
+	shareTimeout = 5 * time.Second
 	// oldVersionBackoff is how long no updates are sent to a member whose version does not support
 	// ShareTraffic.
-	olderFor = 10 * time.Minute
+	oldVersionBackoff = 10 * time.Minute
 )
 
 // trafficSharer replicates the leader's traffic data to the other members, and collects their
 // router counters.
-type sharer struct {
+type trafficSharer struct {
 	*Server
-	calls   sync.WaitGroup
-	members map[string]*sharedWith // keyed by member ID
-	looks   atomic.Bool            // true while a delivery check runs
+	calls            sync.WaitGroup
+	members          map[string]*shareTarget // keyed by member ID
+	checkingDelivery atomic.Bool             // true while a delivery check runs
 
 	mu     sync.Mutex // guards counts
 	counts map[string]memberCounts
 }
 
 // shareTarget holds the state of sending traffic updates to one member.
-type sharedWith struct {
+type shareTarget struct {
 	busy atomic.Bool
 	// notBefore is the time on the Elapsed clock before which no update is sent. Only the goroutine
 	// that set busy may access it.
-	later time.Duration
+	notBefore time.Duration
 }
 
 // memberCounts holds the counters of the routers that report to one member.
 type memberCounts struct {
-	at time.Duration // time on the Elapsed clock
-	of map[policy.MitigationID]incident.Count
+	at           time.Duration // time on the Elapsed clock
+	byMitigation map[policy.MitigationID]incident.Count
 }
 
 // runTrafficSharer runs until ctx ends. While this node is the leader, it aggregates the traffic at
 // the end of each time step (incident.Step) and sends the result to the other members. It sends new
 // attacks without waiting for the end of the step. The members respond to each update with their
 // router counters.
-func (s *Server) shareTraffic(ctx context.Context) {
-	sh := &sharer{Server: s, members: make(map[string]*sharedWith), counts: make(map[string]memberCounts)}
+func (s *Server) runTrafficSharer(ctx context.Context) {
+	sh := &trafficSharer{Server: s, members: make(map[string]*shareTarget), counts: make(map[string]memberCounts)}
 	defer sh.calls.Wait()
-	due, asked := nextStep(s.deps.Now()), false
+	due, nearStepEnd := nextStepBoundary(s.deps.Now()), false
 	for {
 		// Get the channel before reading the store, or a change in between would be missed.
 		changed := s.deps.Traffic.Changed()
 		next := due
-		if !asked {
-			next = due.Add(-askBefore)
+		if !nearStepEnd {
+			next = due.Add(-counterQueryLead)
 		}
 		step := time.NewTimer(next.Sub(s.deps.Now()))
 		select {
@@ -82,19 +82,19 @@ func (s *Server) shareTraffic(ctx context.Context) {
 		}
 		step.Stop()
 		now := s.deps.Now()
-		whole := !now.Before(due)
-		looked := asked
-		asked = !whole && !now.Before(due.Add(-askBefore))
-		if whole {
-			due = nextStep(now)
+		stepEnded := !now.Before(due)
+		wasNearStepEnd := nearStepEnd
+		nearStepEnd = !stepEnded && !now.Before(due.Add(-counterQueryLead))
+		if stepEnded {
+			due = nextStepBoundary(now)
 		}
 		if _, leads, _ := s.ctrl.Leader(); leads && ctx.Err() == nil {
-			if asked && !looked {
-				sh.look(ctx)
+			if nearStepEnd && !wasNearStepEnd {
+				sh.startDeliveryCheck(ctx)
 			}
-			sh.send(ctx, whole)
+			sh.sendUpdate(ctx, stepEnded)
 		}
-		pause := time.NewTimer(sharePause)
+		pause := time.NewTimer(minShareInterval)
 		select {
 		case <-ctx.Done():
 			pause.Stop()
@@ -107,17 +107,17 @@ func (s *Server) shareTraffic(ctx context.Context) {
 // startDeliveryCheck determines in the background which announced mitigations do not reach their
 // routers, and records the result for the time step that is about to end. It does nothing if a
 // check is already running.
-func (sh *sharer) look(ctx context.Context) {
-	if !sh.looks.CompareAndSwap(false, true) {
+func (sh *trafficSharer) startDeliveryCheck(ctx context.Context) {
+	if !sh.checkingDelivery.CompareAndSwap(false, true) {
 		return
 	}
 	sh.calls.Go(func() {
-		defer sh.looks.Store(false)
+		defer sh.checkingDelivery.Store(false)
 		st := sh.ctrl.State()
 		announced := sh.deps.Traffic.Announced(st, sh.deps.Now())
 		found := sh.Unreached(ctx, st, announced)
-		lacking := sh.lacking(ctx, st, announced)
-		for id, c := range sh.counted(st) {
+		lacking := sh.findRoutersLackingRules(ctx, st, announced)
+		for id, c := range sh.sumRouterCounts(st) {
 			if c.Met > 0 {
 				// The rules still match traffic: a router may keep them after losing its session.
 				delete(found, id)
@@ -127,24 +127,24 @@ func (sh *sharer) look(ctx context.Context) {
 			sh.deps.Traffic.SetLacking(lacking, sh.deps.Now())
 			sh.deps.Traffic.Reach(found, sh.deps.Now())
 		}
-		sh.noteRefusedMatches(ctx, st, sh.deps.Traffic.Announced(st, sh.deps.Now()))
+		sh.recordRefusedMatches(ctx, st, sh.deps.Traffic.Announced(st, sh.deps.Now()))
 	})
 }
 
-func nextStep(now time.Time) time.Time { return now.Truncate(incident.Step).Add(incident.Step) }
+func nextStepBoundary(now time.Time) time.Time { return now.Truncate(incident.Step).Add(incident.Step) }
 
 // sendUpdate sends the latest changes to all other members in the background. If stepEnded is true,
 // it completes the time step and sends the full data instead.
-func (sh *sharer) send(ctx context.Context, whole bool) {
+func (sh *trafficSharer) sendUpdate(ctx context.Context, stepEnded bool) {
 	var update incident.Update
-	if whole {
+	if stepEnded {
 		st := sh.ctrl.State()
 		sh.deps.Traffic.AttributeTransits(st, sh.transitLoads(st), sh.deps.Now())
-		update = sh.deps.Traffic.Step(st, sh.counted(st), sh.deps.Now())
+		update = sh.deps.Traffic.Step(st, sh.sumRouterCounts(st), sh.deps.Now())
 	} else {
 		update = sh.deps.Traffic.Changes(sh.deps.Now())
 	}
-	others := sh.others()
+	others := sh.otherMembers()
 	if len(others) == 0 {
 		return
 	}
@@ -152,7 +152,7 @@ func (sh *sharer) send(ctx context.Context, whole bool) {
 	for _, m := range others {
 		to := sh.members[m.ID]
 		if to == nil {
-			to = &sharedWith{}
+			to = &shareTarget{}
 			sh.members[m.ID] = to
 		}
 		if !to.busy.CompareAndSwap(false, true) {
@@ -161,12 +161,12 @@ func (sh *sharer) send(ctx context.Context, whole bool) {
 		}
 		sh.calls.Go(func() {
 			defer to.busy.Store(false)
-			if sh.deps.Elapsed() < to.later {
+			if sh.deps.Elapsed() < to.notBefore {
 				return
 			}
-			switch err := sh.sendOne(ctx, m, requests); status.Code(err) {
+			switch err := sh.sendToMember(ctx, m, requests); status.Code(err) {
 			case codes.Unimplemented, codes.PermissionDenied:
-				to.later = sh.deps.Elapsed() + olderFor
+				to.notBefore = sh.deps.Elapsed() + oldVersionBackoff
 			default: // Other failures need no handling, because the next update follows soon.
 			}
 		})
@@ -174,8 +174,8 @@ func (sh *sharer) send(ctx context.Context, whole bool) {
 }
 
 // sendToMember streams one traffic update to m, and stores the router counters from its response.
-func (sh *sharer) sendOne(ctx context.Context, m controller.Member, requests []*pb.ShareTrafficRequest) error {
-	ctx, cancel := context.WithTimeout(ctx, shareTime)
+func (sh *trafficSharer) sendToMember(ctx context.Context, m controller.Member, requests []*pb.ShareTrafficRequest) error {
+	ctx, cancel := context.WithTimeout(ctx, shareTimeout)
 	defer cancel()
 	conn, err := sh.dial(m)
 	if err != nil {
@@ -192,7 +192,7 @@ func (sh *sharer) sendOne(ctx context.Context, m controller.Member, requests []*
 	}
 	counts := memberCounts{sh.deps.Elapsed(), make(map[policy.MitigationID]incident.Count)}
 	for _, c := range resp.GetCounts() {
-		counts.of[policy.MitigationID(c.GetMitigation())] = incident.Count{Met: c.GetMet(), Passed: c.GetPassed(), Routers: int(c.GetRouters())}
+		counts.byMitigation[policy.MitigationID(c.GetMitigation())] = incident.Count{Met: c.GetMet(), Passed: c.GetPassed(), Routers: int(c.GetRouters())}
 	}
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -202,16 +202,16 @@ func (sh *sharer) sendOne(ctx context.Context, m controller.Member, requests []*
 
 // sumRouterCounts returns the router counters per mitigation, summed over the routers that report
 // to any node. It ignores a member's counters once they are older than two time steps.
-func (sh *sharer) counted(st *policy.State) map[policy.MitigationID]incident.Count {
+func (sh *trafficSharer) sumRouterCounts(st *policy.State) map[policy.MitigationID]incident.Count {
 	now := sh.deps.Elapsed()
-	out := sh.evidence.Rates(st, now)
+	out := sh.routerCounters.Rates(st, now)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	for _, m := range sh.counts {
 		if now-m.at > 2*incident.Step {
 			continue
 		}
-		for id, c := range m.of {
+		for id, c := range m.byMitigation {
 			out[id] = out[id].Add(c)
 		}
 	}
@@ -239,7 +239,7 @@ func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[pb.ShareT
 			return err
 		}
 	}
-	from, err := caller(stream.Context())
+	from, err := authenticatedCaller(stream.Context())
 	if err != nil {
 		return err
 	}
@@ -251,7 +251,7 @@ func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[pb.ShareT
 		s.deps.Traffic.Apply(st, update)
 	}
 	out := &pb.ShareTrafficResponse{}
-	for id, c := range s.evidence.Rates(st, s.deps.Elapsed()) {
+	for id, c := range s.routerCounters.Rates(st, s.deps.Elapsed()) {
 		out.Counts = append(out.Counts, &pb.MitigationCount{Mitigation: uint64(id), Met: c.Met, Passed: c.Passed, Routers: uint32(c.Routers)})
 	}
 	return stream.SendAndClose(out)

@@ -16,17 +16,17 @@ import (
 // admitBeforeBody checks whether the client may call the method of a request. grpc-gateway calls it
 // after routing and before reading the body. A refusal is stored in the body, which then fails
 // every read.
-func (g *Gateway) admit(ctx context.Context, r *http.Request) metadata.MD {
-	if b, ok := r.Body.(*body); ok && b.length != 0 {
+func (g *Gateway) admitBeforeBody(ctx context.Context, r *http.Request) metadata.MD {
+	if b, ok := r.Body.(*unaryBody); ok && b.length != 0 {
 		// A request without a body is checked when the gRPC call is made.
 		method, _ := runtime.RPCMethod(ctx)
-		if b.refused = g.admitted(untilAnswered(ctx), r, method); b.refused == nil && b.length > MaxBody {
-			b.refused = bodyTooLong(r).Err()
+		if b.refused = g.checkAdmission(responseContext(ctx), r, method); b.refused == nil && b.length > MaxBody {
+			b.refused = bodyTooLongStatus(r).Err()
 		}
-		for _, parts := range g.parts {
-			if b.refused == nil && parts == method+"Parts" && b.long() {
+		for _, parts := range g.multipartMethods {
+			if b.refused == nil && parts == method+"Parts" && b.isLargerThanPart() {
 				// This waits for the client's other large requests to finish.
-				b.refused = g.admitted(r.Context(), r, parts)
+				b.refused = g.checkAdmission(r.Context(), r, parts)
 			}
 		}
 	}
@@ -35,7 +35,7 @@ func (g *Gateway) admit(ctx context.Context, r *http.Request) metadata.MD {
 
 // checkAdmission asks the API server whether the client may call method. Any concurrency slot that
 // this acquires is held until ctx ends.
-func (g *Gateway) admitted(ctx context.Context, r *http.Request, method string) error {
+func (g *Gateway) checkAdmission(ctx context.Context, r *http.Request, method string) error {
 	if r.TLS == nil {
 		return errors.New("the request did not come in over TLS")
 	}
@@ -58,13 +58,13 @@ const (
 )
 
 // trackedBody is a request body that records whether it was read to its end or to an error.
-type upload struct {
+type trackedBody struct {
 	io.ReadCloser
 	ended atomic.Bool
 }
 
 // Read implements io.Reader.
-func (u *upload) Read(p []byte) (int, error) {
+func (u *trackedBody) Read(p []byte) (int, error) {
 	n, err := u.ReadCloser.Read(p)
 	if err != nil {
 		u.ended.Store(true)
@@ -75,7 +75,7 @@ func (u *upload) Read(p []byte) (int, error) {
 // drainUnreadBody discards the rest of an HTTP/1 request body after a response with a
 // Content-Length has been written. Most clients read the response only after sending the whole
 // request, and would lose it if the connection were closed earlier.
-func linger(w http.ResponseWriter, r *http.Request, sent *upload) {
+func drainUnreadBody(w http.ResponseWriter, r *http.Request, sent *trackedBody) {
 	hasUnreadBody := r.ContentLength != 0 && !sent.ended.Load()
 	clientStillSends := r.ProtoMajor == 1 && hasUnreadBody && r.Header.Get("Expect") == ""
 	if !clientStillSends || w.Header().Get("Content-Length") == "" {

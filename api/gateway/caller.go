@@ -19,15 +19,15 @@ import (
 
 // clientRegistry tracks one httpClient per open HTTP connection. Each HTTP connection thus gets its
 // own gRPC connection, with the client's certificate and its own connection limits.
-type callers struct {
+type clientRegistry struct {
 	dial Dialer
 
 	mu  sync.Mutex // guards all
-	all map[net.Conn]*caller
+	all map[net.Conn]*httpClient
 }
 
 // httpClient pairs an HTTP connection with the in-process gRPC connection that carries its calls.
-type caller struct {
+type httpClient struct {
 	dial Dialer
 	http net.Conn
 
@@ -37,21 +37,21 @@ type caller struct {
 	closed bool
 }
 
-type callerKey struct{}
+type httpClientKey struct{}
 
 // onConnect registers a new HTTP connection, and stores its httpClient in the returned context. It
 // serves as http.Server.ConnContext.
-func (c *callers) add(ctx context.Context, conn net.Conn) context.Context {
-	one := &caller{dial: c.dial, http: conn}
+func (c *clientRegistry) onConnect(ctx context.Context, conn net.Conn) context.Context {
+	one := &httpClient{dial: c.dial, http: conn}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.all[conn] = one
-	return context.WithValue(ctx, callerKey{}, one)
+	return context.WithValue(ctx, httpClientKey{}, one)
 }
 
 // onConnState closes the gRPC connection of an HTTP connection that was closed or hijacked. It
 // serves as http.Server.ConnState.
-func (c *callers) state(conn net.Conn, s http.ConnState) {
+func (c *clientRegistry) onConnState(conn net.Conn, s http.ConnState) {
 	if s != http.StateClosed && s != http.StateHijacked {
 		return
 	}
@@ -62,7 +62,7 @@ func (c *callers) state(conn net.Conn, s http.ConnState) {
 	one.close()
 }
 
-func (c *callers) close() {
+func (c *clientRegistry) closeAll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for conn, one := range c.all {
@@ -71,7 +71,7 @@ func (c *callers) close() {
 	}
 }
 
-func (c *caller) close() {
+func (c *httpClient) close() {
 	if c == nil {
 		return
 	}
@@ -86,7 +86,7 @@ func (c *caller) close() {
 
 // grpcConn returns the client's gRPC connection. It creates the connection on first use, when the
 // TLS handshake has identified the client.
-func (c *caller) to(state *tls.ConnectionState) (*grpc.ClientConn, error) {
+func (c *httpClient) grpcConn(state *tls.ConnectionState) (*grpc.ClientConn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
@@ -97,7 +97,7 @@ func (c *caller) to(state *tls.ConnectionState) (*grpc.ClientConn, error) {
 	}
 	// Pass the same TLS information as a direct gRPC connection has. The interceptors then identify
 	// the client from the verified chain, and report an error if it has no valid credentials.
-	conn, err := c.dial.Dial(auth.Connection{TLSInfo: credentials.TLSInfo{State: *state}, Conn: c.http, REST: true}, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxReply)))
+	conn, err := c.dial.Dial(auth.Connection{TLSInfo: credentials.TLSInfo{State: *state}, Conn: c.http, REST: true}, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseSize)))
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +108,7 @@ func (c *caller) to(state *tls.ConnectionState) (*grpc.ClientConn, error) {
 // Known marks the connection of r as authenticated by who; see auth.Known. It is for credentials
 // that the API server does not check, such as a webhook's secret.
 func Known(r *http.Request, who auth.Identity) {
-	if c, ok := r.Context().Value(callerKey{}).(*caller); ok {
+	if c, ok := r.Context().Value(httpClientKey{}).(*httpClient); ok {
 		auth.Known(c.http, who.String)
 	}
 }
@@ -122,7 +122,7 @@ func withTLS(r *http.Request) *http.Request {
 
 // admitList waits for one of the client's slots for list responses, and holds it until ctx ends.
 func admitList(ctx context.Context, method string) error {
-	one, _ := ctx.Value(callerKey{}).(*caller)
+	one, _ := ctx.Value(httpClientKey{}).(*httpClient)
 	state, _ := ctx.Value(tlsKey{}).(*tls.ConnectionState)
 	sent, _ := metadata.FromOutgoingContext(ctx)
 	// callerConn has already checked that one and state are not nil.
@@ -131,10 +131,10 @@ func admitList(ctx context.Context, method string) error {
 
 // callerConn returns the gRPC connection of the HTTP client whose request ctx belongs to.
 func callerConn(ctx context.Context) (*grpc.ClientConn, error) {
-	one, _ := ctx.Value(callerKey{}).(*caller)
+	one, _ := ctx.Value(httpClientKey{}).(*httpClient)
 	state, _ := ctx.Value(tlsKey{}).(*tls.ConnectionState)
 	if one == nil || state == nil {
 		return nil, errors.New("the request did not come in over TLS")
 	}
-	return one.to(state)
+	return one.grpcConn(state)
 }

@@ -55,19 +55,19 @@ func statusJSON(st *status.Status) []byte {
 
 // statusForError returns the status to send for a failed request. An error recorded while reading
 // the request body takes precedence over err.
-func explain(r *http.Request, err error) *status.Status {
-	if b, ok := r.Body.(*body); ok && b.refused != nil {
+func statusForError(r *http.Request, err error) *status.Status {
+	if b, ok := r.Body.(*unaryBody); ok && b.refused != nil {
 		return status.Convert(b.refused)
 	} else if ok && b.tooLarge {
-		return bodyTooLong(r)
+		return bodyTooLongStatus(r)
 	}
-	if l, ok := r.Body.(*lines); ok && l.failed() != nil {
-		if st, ok := status.FromError(l.failed()); ok {
+	if l, ok := r.Body.(*lineReader); ok && l.lineError() != nil {
+		if st, ok := status.FromError(l.lineError()); ok {
 			return st
 		}
-		return explainText(status.New(codes.InvalidArgument, l.failed().Error()))
+		return addFieldDetails(status.New(codes.InvalidArgument, l.lineError().Error()))
 	}
-	return explainText(status.Convert(err))
+	return addFieldDetails(status.Convert(err))
 }
 
 // fieldPattern matches the field name in the errors of protojson and of the query parser.
@@ -75,12 +75,12 @@ const fieldPattern = `(?:unknown field|duplicate field|parsing field|invalid val
 
 // parseErrorPattern matches the query parser's error for an invalid value, which may name a Go
 // function. The group captures the quoted value.
-const goPattern = `^parsing field "[^"]*": (?:strconv\.\w+: )?parsing (".*"): .*`
+const parseErrorPattern = `^parsing field "[^"]*": (?:strconv\.\w+: )?parsing (".*"): .*`
 
 // addFieldDetails converts an InvalidArgument status from JSON or query parsing into the form that
 // the gRPC API uses, with the field and the problem as details. It returns any other status
 // unchanged.
-func explainText(st *status.Status) *status.Status {
+func addFieldDetails(st *status.Status) *status.Status {
 	if st.Code() != codes.InvalidArgument || len(st.Details()) > 0 {
 		return st
 	}
@@ -94,12 +94,12 @@ func explainText(st *status.Status) *status.Status {
 	if m := regexp.MustCompile(fieldPattern).FindStringSubmatch(text); m != nil {
 		field = m[1]
 	}
-	text = regexp.MustCompile(goPattern).ReplaceAllString(text, "$1 is not a value that it can have")
+	text = regexp.MustCompile(parseErrorPattern).ReplaceAllString(text, "$1 is not a value that it can have")
 	return api.Malformed(field, text, "see "+OpenAPIPath+" for the fields there are")
 }
 
 // bodyTooLongStatus returns the status for a request body larger than MaxBody.
-func bodyTooLong(r *http.Request) *status.Status {
+func bodyTooLongStatus(r *http.Request) *status.Status {
 	if strings.HasPrefix(r.URL.Path, "/v1/documents:") {
 		return api.WithReason(codes.InvalidArgument, api.ReasonTooLarge,
 			fmt.Sprintf("the body is longer than %d bytes; send the documents in parts, one a line, to %s_parts", MaxBody, r.URL.Path))
@@ -107,13 +107,13 @@ func bodyTooLong(r *http.Request) *status.Status {
 	return api.BodyTooLong(MaxBody)
 }
 
-func errHeavy() *status.Status {
+func decodeLimitStatus() *status.Status {
 	return api.WithReason(codes.InvalidArgument, api.ReasonTooLarge, "the body has too many parts, or too deep ones, to be read at once; send it in several requests")
 }
 
 // routingErrorStatus returns the status for an unknown path, an unsupported HTTP method or a
 // malformed path, depending on the HTTP status code.
-func noRoute(r *http.Request, code int) *status.Status {
+func routingErrorStatus(r *http.Request, code int) *status.Status {
 	switch code {
 	case http.StatusNotFound:
 		return status.Newf(codes.NotFound, "there is nothing at %q; %s lists what there is", spelling.Short(r.URL.Path), OpenAPIPath)

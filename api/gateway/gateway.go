@@ -51,16 +51,16 @@ const (
 	// maxStreams is the maximum number of concurrent requests on one HTTP/2 connection.
 	maxStreams = 64
 	// maxResponseSize is the maximum size in bytes of a gRPC response that is converted to JSON.
-	maxReply       = 64 << 20
-	headerTimeout  = 5 * time.Second
-	idleTimeout    = time.Minute
-	defaultTimeout = 15 * time.Second
+	maxResponseSize = 64 << 20
+	headerTimeout   = 5 * time.Second
+	idleTimeout     = time.Minute
+	defaultTimeout  = 15 * time.Second
 	// maxUncountedList is the size in bytes up to which a list response releases its slot before it
 	// is written.
-	shortList = 64 << 10
+	maxUncountedList = 64 << 10
 	// A client that does not read writeChunkSize bytes within chunkWriteTimeout is disconnected.
-	slowReader = 30 * time.Second
-	slowPiece  = 64 << 10
+	chunkWriteTimeout = 30 * time.Second
+	writeChunkSize    = 64 << 10
 )
 
 // Paths that do not belong to an RPC.
@@ -104,11 +104,11 @@ type Gateway struct {
 	log  *slog.Logger
 	mux  *runtime.ServeMux
 	// streamRoutes is the set of routes with streaming responses, each written as "METHOD /path".
-	streams map[string]bool
+	streamRoutes map[string]bool
 	// multipartMethods maps the routes whose requests arrive in parts to their full gRPC method
 	// names.
-	parts map[string]string
-	guard *http.CrossOriginProtection
+	multipartMethods map[string]string
+	guard            *http.CrossOriginProtection
 }
 
 // New returns a Gateway that is not listening yet. It returns an error if a required dependency is
@@ -122,41 +122,41 @@ func New(cfg Config, deps Deps) (*Gateway, error) {
 	}
 	g := &Gateway{
 		cfg: cfg, deps: deps, log: deps.Logger, guard: http.NewCrossOriginProtection(),
-		streams: map[string]bool{"POST /v1/signals:stream": true, "GET /v1/mitigations:watch": true, "GET /v1/cluster:backup": true},
-		parts: map[string]string{
+		streamRoutes: map[string]bool{"POST /v1/signals:stream": true, "GET /v1/mitigations:watch": true, "GET /v1/cluster:backup": true},
+		multipartMethods: map[string]string{
 			"POST /v1/documents:plan_parts":  pb.InventoryService_PlanParts_FullMethodName,
 			"POST /v1/documents:apply_parts": pb.InventoryService_ApplyParts_FullMethodName,
 		},
 	}
 	g.mux = runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, newMarshaler()),
-		runtime.WithIncomingHeaderMatcher(consistency), runtime.WithOutgoingHeaderMatcher(nothing), runtime.WithOutgoingTrailerMatcher(nothing),
+		runtime.WithIncomingHeaderMatcher(matchConsistencyHeader), runtime.WithOutgoingHeaderMatcher(matchNoHeader), runtime.WithOutgoingTrailerMatcher(matchNoHeader),
 		runtime.WithDisableHTTPMethodOverride(), runtime.WithDisablePathLengthFallback(),
 		runtime.SetQueryParameterParser(strictQuery{}),
-		runtime.WithMetadata(g.admit),
+		runtime.WithMetadata(g.admitBeforeBody),
 		runtime.WithErrorHandler(func(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
-			WriteError(w, explain(r, err))
+			WriteError(w, statusForError(r, err))
 		}),
 		runtime.WithRoutingErrorHandler(func(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, r *http.Request, code int) {
-			WriteError(w, noRoute(r, code))
+			WriteError(w, routingErrorStatus(r, code))
 		}),
 	)
-	return g, g.register()
+	return g, g.registerServices()
 }
 
 // matchConsistencyHeader is a header matcher that passes only the auth.Consistency header on as
 // gRPC metadata.
-func consistency(key string) (string, bool) {
+func matchConsistencyHeader(key string) (string, bool) {
 	return auth.Consistency, strings.EqualFold(key, auth.Consistency)
 }
 
 // matchNoHeader is a header matcher that passes no header on.
-func nothing(string) (string, bool) { return "", false }
+func matchNoHeader(string) (string, bool) { return "", false }
 
 // registerServices registers the REST handlers of the services, which make their calls on the
 // requesting client's connection.
-func (g *Gateway) register() error {
-	conn, ctx := perCaller{}, context.Background()
+func (g *Gateway) registerServices() error {
+	conn, ctx := perCallerConn{}, context.Background()
 	err := errors.Join(
 		pb.RegisterSignalServiceHandlerClient(ctx, g.mux, pb.NewSignalServiceClient(conn)),
 		pb.RegisterMitigationServiceHandlerClient(ctx, g.mux, pb.NewMitigationServiceClient(conn)),
@@ -190,10 +190,10 @@ func (g *Gateway) register() error {
 
 // perCallerConn is a grpc.ClientConnInterface that sends each call on the gRPC connection of the
 // HTTP client found in the call's context.
-type perCaller struct{}
+type perCallerConn struct{}
 
 // Invoke implements grpc.ClientConnInterface.
-func (perCaller) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
+func (perCallerConn) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
 	conn, err := callerConn(ctx)
 	if err != nil {
 		return err
@@ -204,20 +204,20 @@ func (perCaller) Invoke(ctx context.Context, method string, args, reply any, opt
 	// A list response holds one of the client's slots until its JSON has been written, unless it is
 	// small.
 	counted, release := context.WithCancel(context.WithoutCancel(ctx))
-	context.AfterFunc(untilAnswered(ctx), release)
+	context.AfterFunc(responseContext(ctx), release)
 	if err := admitList(counted, method); err != nil {
 		release()
 		return err
 	}
 	err = conn.Invoke(ctx, method, args, reply, opts...)
-	if m, ok := reply.(proto.Message); err != nil || ok && proto.Size(m) <= shortList {
+	if m, ok := reply.(proto.Message); err != nil || ok && proto.Size(m) <= maxUncountedList {
 		release()
 	}
 	return err
 }
 
 // NewStream implements grpc.ClientConnInterface.
-func (perCaller) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (perCallerConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	conn, err := callerConn(ctx)
 	if err != nil {
 		return nil, err
@@ -231,9 +231,9 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", "no-store")
-	sent := &upload{ReadCloser: r.Body}
+	sent := &trackedBody{ReadCloser: r.Body}
 	r.Body = sent
-	defer linger(w, r, sent)
+	defer drainUnreadBody(w, r, sent)
 	switch {
 	// Reject cross-origin requests, because a browser attaches its client certificate to them.
 	case ForeignPage(g.guard, r):
@@ -242,59 +242,59 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.Set("Content-Type", "application/json")
 		_, _ = w.Write(OpenAPI) // A write error means that the client has disconnected.
 	case strings.HasPrefix(r.URL.Path, WebhookPath) && g.deps.Webhooks != nil:
-		g.bounded(w, r, g.cfg.Timeout, g.deps.Webhooks.ServeHTTP)
-	case g.parts[r.Method+" "+r.URL.Path] != "":
-		g.bounded(w, r, max(g.cfg.Timeout, api.PartsTimeout), g.inParts)
-	case g.streams[r.Method+" "+r.URL.Path]:
-		g.stream(w, r)
+		g.serveWithTimeout(w, r, g.cfg.Timeout, g.deps.Webhooks.ServeHTTP)
+	case g.multipartMethods[r.Method+" "+r.URL.Path] != "":
+		g.serveWithTimeout(w, r, max(g.cfg.Timeout, api.PartsTimeout), g.serveMultipart)
+	case g.streamRoutes[r.Method+" "+r.URL.Path]:
+		g.serveStream(w, r)
 	default:
-		g.bounded(w, r, g.cfg.Timeout, g.unary)
+		g.serveWithTimeout(w, r, g.cfg.Timeout, g.serveUnary)
 	}
 }
 
 // serveWithTimeout calls next with limit as the timeout for reading the request and producing the
 // response. Writing a large response may take longer; see deadlineWriter.
-func (g *Gateway) bounded(w http.ResponseWriter, r *http.Request, limit time.Duration, next http.HandlerFunc) {
+func (g *Gateway) serveWithTimeout(w http.ResponseWriter, r *http.Request, limit time.Duration, next http.HandlerFunc) {
 	// With HTTP/1, the request's own context ends at the read deadline. Use a separate context that
 	// lasts until the response has been written.
 	whole, answered := context.WithCancel(context.WithoutCancel(r.Context()))
 	defer answered()
-	ctx, cancel := context.WithTimeout(context.WithValue(r.Context(), answeredKey{}, whole), limit)
+	ctx, cancel := context.WithTimeout(context.WithValue(r.Context(), responseContextKey{}, whole), limit)
 	defer cancel()
 	rc := http.NewResponseController(w)
 	at := time.Now()
 	// Setting a deadline fails if w is not backed by a connection, as with a test recorder.
 	_ = rc.SetReadDeadline(at.Add(limit + headerTimeout))
-	_ = rc.SetWriteDeadline(at.Add(limit + slowReader))
+	_ = rc.SetWriteDeadline(at.Add(limit + chunkWriteTimeout))
 	next(w, r.WithContext(ctx))
 }
 
 // responseContextKey is the context key under which serveWithTimeout stores the context that
 // responseContext returns.
-type answeredKey struct{}
+type responseContextKey struct{}
 
 // responseContext returns a context that ends once the response to the request of ctx has been
 // written or has failed. It may outlive ctx.
-func untilAnswered(ctx context.Context) context.Context {
-	if whole, ok := ctx.Value(answeredKey{}).(context.Context); ok {
+func responseContext(ctx context.Context) context.Context {
+	if whole, ok := ctx.Value(responseContextKey{}).(context.Context); ok {
 		return whole
 	}
 	return ctx
 }
 
 // serveUnary handles a call with one request and one response.
-func (g *Gateway) unary(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) serveUnary(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.URL.RawQuery != "" {
 		WriteError(w, api.Malformed("query", "a "+r.Method+" takes its fields in the body", "leave out what follows the question mark"))
 		return
 	}
-	r.Body = &body{ReadCloser: http.MaxBytesReader(w, r.Body, MaxBody), length: r.ContentLength}
-	g.mux.ServeHTTP(newPatientWriter(w), withTLS(inner(r)))
+	r.Body = &unaryBody{ReadCloser: http.MaxBytesReader(w, r.Body, MaxBody), length: r.ContentLength}
+	g.mux.ServeHTTP(newDeadlineWriter(w), withTLS(withAllowedHeaders(r)))
 }
 
 // withAllowedHeaders returns a copy of r that has only the headers which may be passed to
 // grpc-gateway, each with its first value.
-func inner(r *http.Request) *http.Request {
+func withAllowedHeaders(r *http.Request) *http.Request {
 	out := r.WithContext(r.Context())
 	out.Header = http.Header{}
 	for _, key := range []string{"Content-Type", "Accept", "Grpc-Timeout", "Authorization", auth.Consistency} {
@@ -310,7 +310,7 @@ func inner(r *http.Request) *http.Request {
 // flight a second to finish, and closes l. It returns nil after ctx has ended, or the listener's
 // error if that fails first. See auth.GatewayTLS for cfg.
 func (g *Gateway) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) error {
-	callers := &callers{dial: g.deps.Inside, all: map[net.Conn]*caller{}}
+	callers := &clientRegistry{dial: g.deps.Inside, all: map[net.Conn]*httpClient{}}
 	streams, end := context.WithCancel(context.Background())
 	defer end()
 	s := &http.Server{
@@ -321,10 +321,10 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) er
 		BaseContext: func(net.Listener) context.Context {
 			return context.WithValue(context.Background(), drainKey{}, streams)
 		},
-		ConnContext: callers.add, ConnState: callers.state,
+		ConnContext: callers.onConnect, ConnState: callers.onConnState,
 	}
 	err := auth.Serve(ctx, s, l, maxConns, end)
-	callers.close()
+	callers.closeAll()
 	if !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("cannot serve the gateway on %s: %w", l.Addr(), err)
 	}

@@ -36,7 +36,7 @@ func newMarshaler() *marshaler {
 func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	next := func() ([]byte, error) {
 		var data bytes.Buffer
-		b, whole := r.(*body)
+		b, whole := r.(*unaryBody)
 		if whole && b.refused == nil {
 			data.Grow(int(min(max(b.length, 0), MaxBody)) + bytes.MinRead)
 		}
@@ -45,14 +45,14 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 			err = io.EOF // grpc-gateway treats io.EOF as an empty request.
 		}
 		if err == nil && whole && api.HeavyJSON(data.Bytes()) {
-			b.refused = errHeavy().Err()
+			b.refused = decodeLimitStatus().Err()
 			err = b.refused
 		}
 		return data.Bytes(), err
 	}
-	l, stream := r.(*lines)
+	l, stream := r.(*lineReader)
 	if stream {
-		next = l.next
+		next = l.nextLine
 	}
 	return runtime.DecoderFunc(func(v any) error {
 		data, err := next()
@@ -66,7 +66,7 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 		// JSONPb's own decoder is not used, because it ignores data after the first object.
 		err = (protojson.UnmarshalOptions{}).Unmarshal(data, msg)
 		if err != nil {
-			err = respell(data, msg, err)
+			err = unmarshalFileSyntax(data, msg, err)
 		}
 		if err != nil && stream {
 			return l.fail(err)
@@ -78,15 +78,15 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 // unmarshalFileSyntax decodes JSON that protojson rejected with protoErr, and accepts values in the
 // syntax of document files, such as 30m for 1800s. If that fails too, it returns protoErr for an
 // error in a key or in the structure, and the more specific error of the value parser otherwise.
-func respell(data []byte, msg proto.Message, refused error) error {
+func unmarshalFileSyntax(data []byte, msg proto.Message, protoErr error) error {
 	err := manifest.Unmarshal(data, msg)
 	if err == nil {
 		return nil
 	}
 	wrong, ok := errors.AsType[*strict.Error](err)
-	badKey := strings.Contains(refused.Error(), "unknown field") || strings.Contains(refused.Error(), "duplicate field")
+	badKey := strings.Contains(protoErr.Error(), "unknown field") || strings.Contains(protoErr.Error(), "duplicate field")
 	if !ok || wrong.Problems[0].Key == "" || badKey {
-		return refused
+		return protoErr
 	}
 	return fmt.Errorf("parsing field %q: %s", wrong.Problems[0].Key, wrong.Problems[0].Text)
 }
@@ -96,7 +96,7 @@ func (m *marshaler) StreamContentType(any) string { return "application/x-ndjson
 
 // unaryBody is the body of a unary request. It records why the body was rejected, so that
 // statusForError can report it.
-type body struct {
+type unaryBody struct {
 	io.ReadCloser
 	length   int64 // Content-Length, or -1 if unknown
 	tooLarge bool
@@ -104,7 +104,7 @@ type body struct {
 }
 
 // Read implements io.Reader.
-func (b *body) Read(p []byte) (int, error) {
+func (b *unaryBody) Read(p []byte) (int, error) {
 	if b.refused != nil {
 		return 0, b.refused
 	}
@@ -117,7 +117,7 @@ func (b *body) Read(p []byte) (int, error) {
 
 // isLargerThanPart reports whether the body is larger than api.PartSize. If the length is unknown,
 // it buffers enough of the body to find out.
-func (b *body) long() bool {
+func (b *unaryBody) isLargerThanPart() bool {
 	if b.length >= 0 {
 		return b.length > api.PartSize
 	}
@@ -131,40 +131,40 @@ func (b *body) long() bool {
 }
 
 // errLineTooLong reports that a line of a streamed request exceeds MaxBody.
-var errLine = fmt.Errorf("a line is longer than %d bytes", MaxBody)
+var errLineTooLong = fmt.Errorf("a line is longer than %d bytes", MaxBody)
 
 // lineReader reads a streamed request body with one JSON message per line. It records the error of
 // an invalid line, because grpc-gateway reads the body in its own goroutine and does not pass such
 // errors on.
-type lines struct {
+type lineReader struct {
 	io.Closer
 	r *bufio.Reader
 	// singleRequest is true if the lines are the parts of one request, so that an invalid line must
 	// fail the whole request.
-	whole bool
+	singleRequest bool
 
 	mu  sync.Mutex // guards err
 	err error
 }
 
-func newLines(b io.ReadCloser) *lines {
-	return &lines{Closer: b, r: bufio.NewReaderSize(b, 64<<10)}
+func newLineReader(b io.ReadCloser) *lineReader {
+	return &lineReader{Closer: b, r: bufio.NewReaderSize(b, 64<<10)}
 }
 
 // Read always fails. It exists so that a lineReader can be used as a request body; the decoder
 // calls nextLine instead.
-func (l *lines) Read([]byte) (int, error) {
+func (l *lineReader) Read([]byte) (int, error) {
 	return 0, errors.New("cannot read a stream but by the line")
 }
 
 // nextLine returns the next non-blank line, or io.EOF at the end of the body.
-func (l *lines) next() ([]byte, error) {
+func (l *lineReader) nextLine() ([]byte, error) {
 	for {
 		var line []byte
 		for {
 			part, err := l.r.ReadSlice('\n')
 			if len(line)+len(part) > MaxBody {
-				return nil, l.fail(errLine)
+				return nil, l.fail(errLineTooLong)
 			}
 			line = append(line, part...)
 			if err == nil || errors.Is(err, io.EOF) && len(bytes.TrimSpace(line)) > 0 {
@@ -175,7 +175,7 @@ func (l *lines) next() ([]byte, error) {
 			}
 		}
 		if api.HeavyJSON(line) {
-			return nil, l.fail(errHeavy().Err())
+			return nil, l.fail(decodeLimitStatus().Err())
 		}
 		if len(bytes.TrimSpace(line)) > 0 {
 			return line, nil
@@ -185,17 +185,17 @@ func (l *lines) next() ([]byte, error) {
 
 // fail records err as the error of an invalid line. It returns err if the lines form a single
 // request, and otherwise io.EOF, which ends the stream after the preceding lines.
-func (l *lines) fail(err error) error {
+func (l *lineReader) fail(err error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.err = err
-	if l.whole {
+	if l.singleRequest {
 		return err
 	}
 	return io.EOF
 }
 
-func (l *lines) failed() error {
+func (l *lineReader) lineError() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.err

@@ -82,9 +82,9 @@ func TestSlowReader(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				callers := &callers{dial: inside, all: map[net.Conn]*caller{}}
-				defer callers.close()
-				web := &http.Server{ConnContext: callers.add, ReadHeaderTimeout: time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				callers := &clientRegistry{dial: inside, all: map[net.Conn]*httpClient{}}
+				defer callers.closeAll()
+				web := &http.Server{ConnContext: callers.onConnect, ReadHeaderTimeout: time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					r.TLS = &tls.ConnectionState{}
 					g.ServeHTTP(w, r)
 				})}

@@ -14,14 +14,14 @@ import (
 
 // serveStream handles a streaming call, which has no timeout and continues until the client or the
 // server ends it.
-func (g *Gateway) stream(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) serveStream(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	if drain, ok := ctx.Value(drainKey{}).(context.Context); ok {
 		defer context.AfterFunc(drain, cancel)()
 	}
-	out := newPatientWriter(w)
-	r = inner(r.WithContext(ctx))
+	out := newDeadlineWriter(w)
+	r = withAllowedHeaders(r.WithContext(ctx))
 	if r.Method == http.MethodGet {
 		g.mux.ServeHTTP(out, withTLS(r))
 		return
@@ -30,18 +30,18 @@ func (g *Gateway) stream(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, api.Malformed("query", "a stream takes its fields in the body", "leave out what follows the question mark"))
 		return
 	}
-	if err := g.admitted(ctx, r, pb.SignalService_StreamSignals_FullMethodName); err != nil {
+	if err := g.checkAdmission(ctx, r, pb.SignalService_StreamSignals_FullMethodName); err != nil {
 		WriteError(w, status.Convert(err))
 		return
 	}
 	// Verdicts are sent while batches are still arriving, which HTTP/1 allows only in full-duplex
 	// mode.
 	_ = out.rc.EnableFullDuplex() // HTTP/2 is always full duplex.
-	in := newLines(r.Body)
+	in := newLineReader(r.Body)
 	r.Body = in
 	g.mux.ServeHTTP(out, withTLS(r))
-	if err := in.failed(); err != nil && ctx.Err() == nil {
-		st := explainText(status.New(codes.InvalidArgument, err.Error()))
+	if err := in.lineError(); err != nil && ctx.Err() == nil {
+		st := addFieldDetails(status.New(codes.InvalidArgument, err.Error()))
 		if !out.wrote {
 			WriteError(w, st)
 			return
@@ -52,24 +52,24 @@ func (g *Gateway) stream(w http.ResponseWriter, r *http.Request) {
 }
 
 // serveMultipart handles a call whose request arrives in parts, one per line.
-func (g *Gateway) inParts(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) serveMultipart(w http.ResponseWriter, r *http.Request) {
 	if r.URL.RawQuery != "" {
 		WriteError(w, api.Malformed("query", "a POST takes its fields in the body", "leave out what follows the question mark"))
 		return
 	}
-	parts := g.parts[r.Method+" "+r.URL.Path]
-	err := g.admitted(untilAnswered(r.Context()), r, strings.TrimSuffix(parts, "Parts"))
+	parts := g.multipartMethods[r.Method+" "+r.URL.Path]
+	err := g.checkAdmission(responseContext(r.Context()), r, strings.TrimSuffix(parts, "Parts"))
 	if err == nil {
 		// This waits for the client's other large requests to finish.
-		err = g.admitted(r.Context(), r, parts)
+		err = g.checkAdmission(r.Context(), r, parts)
 	}
 	if err != nil {
 		WriteError(w, status.Convert(err))
 		return
 	}
-	in := newLines(r.Body)
-	in.whole = true
-	r = inner(r)
+	in := newLineReader(r.Body)
+	in.singleRequest = true
+	r = withAllowedHeaders(r)
 	r.Body = in
-	g.mux.ServeHTTP(newPatientWriter(w), withTLS(r))
+	g.mux.ServeHTTP(newDeadlineWriter(w), withTLS(r))
 }

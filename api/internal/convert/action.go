@@ -19,9 +19,9 @@ const actionExample = "write discard: true, a rate such as 10Mbps or 5kpps, redi
 // parseAction converts an action, which must set exactly one of discard, rate, redirect,
 // redirect_ip, mark, rtbh, upstream and scrubber. Policy later checks whether the action is allowed
 // for the targets.
-func (v *Violations) action(a *pb.Action) attack.Action {
+func (v *Violations) parseAction(a *pb.Action) attack.Action {
 	const field = "action" // Policies and operator requests use the same field name.
-	var said []string
+	var setFields []string
 	for _, main := range []struct {
 		name string
 		set  bool
@@ -36,36 +36,36 @@ func (v *Violations) action(a *pb.Action) attack.Action {
 		{"scrubber", a.GetScrubber() != ""},
 	} {
 		if main.set {
-			said = append(said, main.name)
+			setFields = append(setFields, main.name)
 		}
 	}
 	switch {
-	case len(said) == 0 && (a.GetSample() || a.GetContinue()):
+	case len(setFields) == 0 && (a.GetSample() || a.GetContinue()):
 		v.Add(field, "sample and continue go with an action, and there is none", actionExample)
 		return attack.Action{}
-	case len(said) == 0:
+	case len(setFields) == 0:
 		v.Add(field, "it is not said what to do", actionExample)
 		return attack.Action{}
-	case len(said) > 1:
-		v.Add(field, strings.Join(said, " and ")+" exclude each other", "leave all but one out")
+	case len(setFields) > 1:
+		v.Add(field, strings.Join(setFields, " and ")+" exclude each other", "leave all but one out")
 		return attack.Action{}
 	case a.GetCopy() && a.GetRedirectIp() == "":
 		v.Add(field+".copy", "there is no address to copy to", "write redirect_ip, or leave copy out")
 	}
-	out := v.mainAction(field, a)
+	out := v.parseMainAction(field, a)
 	out.Sample, out.Continue = a.GetSample(), a.GetContinue()
 	return out
 }
 
 // parseMainAction converts the one action field that is set in a, ignoring sample and continue.
-func (v *Violations) mainAction(field string, a *pb.Action) attack.Action {
+func (v *Violations) parseMainAction(field string, a *pb.Action) attack.Action {
 	switch {
 	case a.GetDiscard():
 		return attack.Action{Kind: attack.Discard}
 	case a.GetRtbh():
 		return attack.Action{Kind: attack.RTBH}
 	case a.GetUpstream() != "":
-		return v.upstreams(field+".upstream", a.GetUpstream())
+		return v.parseUpstreamAction(field+".upstream", a.GetUpstream())
 	case a.GetScrubber() != "":
 		if !inventory.IsName(a.GetScrubber()) {
 			v.Add(field+".scrubber", Quote(a.GetScrubber())+" is not a name", "write the name of a Scrubber document")
@@ -73,14 +73,14 @@ func (v *Violations) mainAction(field string, a *pb.Action) attack.Action {
 		}
 		return attack.Scrub(a.GetScrubber())
 	case a.GetRate() != "":
-		return v.rateAction(field+".rate", a.GetRate())
+		return v.parseRateAction(field+".rate", a.GetRate())
 	case a.GetRedirect() != "":
-		if t, ok := v.routeTarget(field+".redirect", a.GetRedirect()); ok {
+		if t, ok := v.parseRouteTarget(field+".redirect", a.GetRedirect()); ok {
 			return attack.Action{Kind: attack.Redirect, Target: t}
 		}
 		return attack.Action{}
 	case a.GetRedirectIp() != "":
-		if addr, ok := v.redirectAddress(field+".redirect_ip", a.GetRedirectIp()); ok {
+		if addr, ok := v.parseRedirectAddress(field+".redirect_ip", a.GetRedirectIp()); ok {
 			return attack.Action{Kind: attack.RedirectIP, Address: addr, Copy: a.GetCopy()}
 		}
 		return attack.Action{}
@@ -93,12 +93,12 @@ func (v *Violations) mainAction(field string, a *pb.Action) attack.Action {
 	return attack.Action{Kind: attack.Mark, DSCP: n}
 }
 
-func (v *Violations) routeTarget(field, s string) (flowspec.RouteTarget, bool) {
+func (v *Violations) parseRouteTarget(field, s string) (flowspec.RouteTarget, bool) {
 	t, err := flowspec.ParseRouteTarget(s)
 	if err != nil {
 		problem := Quote(s) + " is no route target"
 		if resemblesRouteTarget(s) {
-			problem += ": " + cause(err)
+			problem += ": " + causeText(err)
 		}
 		v.Add(field, problem, "write the VRF's import route target, such as 65001:666, 192.0.2.1:666 or [2001:db8::1]:666")
 	}
@@ -113,7 +113,7 @@ func resemblesRouteTarget(s string) bool {
 	return end >= 0 && s[end] == ':'
 }
 
-func (v *Violations) redirectAddress(field, s string) (netip.Addr, bool) {
+func (v *Violations) parseRedirectAddress(field, s string) (netip.Addr, bool) {
 	addr, err := netip.ParseAddr(s)
 	if err != nil {
 		v.Add(field, Quote(s)+" is not an IP address", "write one address, such as 192.0.2.1 or 2001:db8::1")
@@ -123,7 +123,7 @@ func (v *Violations) redirectAddress(field, s string) (netip.Addr, bool) {
 
 // parseUpstreamAction parses a comma-separated list of upstreams, each written as NAME or
 // NAME/CLASS. Policy later checks that they exist.
-func (v *Violations) upstreams(field, s string) attack.Action {
+func (v *Violations) parseUpstreamAction(field, s string) attack.Action {
 	names := strings.Split(s, ",")
 	for i := range names {
 		names[i] = strings.TrimSpace(names[i])
@@ -137,7 +137,7 @@ func (v *Violations) upstreams(field, s string) attack.Action {
 }
 
 // parseRateAction parses a rate limit. Its unit determines whether it limits bytes or packets.
-func (v *Violations) rateAction(field, s string) attack.Action {
+func (v *Violations) parseRateAction(field, s string) attack.Action {
 	bytes, packets, ok := v.Limit(field, s)
 	switch {
 	case !ok:
@@ -164,7 +164,7 @@ func (v *Violations) Limit(field, s string) (bytes flowspec.BytesPerSecond, pack
 		bytes, err = flowspec.ParseRate(s)
 	}
 	if err != nil {
-		v.Add(field, cause(err), "write a rate with its unit, at least 8bps or 1pps, such as 10Mbps, 125kBps or 5kpps")
+		v.Add(field, causeText(err), "write a rate with its unit, at least 8bps or 1pps, such as 10Mbps, 125kBps or 5kpps")
 	}
 	return bytes, packets, err == nil
 }

@@ -42,7 +42,7 @@ func TestActionBothWays(t *testing.T) {
 			t.Errorf("%+v is said as %s, want %s", row.action, got, row.want)
 		}
 		v := &Violations{}
-		if got := v.action(p); got != row.action || len(v.List) > 0 {
+		if got := v.parseAction(p); got != row.action || len(v.List) > 0 {
 			t.Errorf("%s is read as %+v, %v", p, got, v.List)
 		}
 	}
@@ -78,7 +78,7 @@ func TestBadAction(t *testing.T) {
 		{"DSCP 300", &pb.Action{Mark: "300"}, `action.mark: "300" is not a DSCP`},
 	} {
 		v := &Violations{}
-		v.action(row.action)
+		v.parseAction(row.action)
 		if len(v.List) != 1 {
 			t.Errorf("%s: %d violations", row.name, len(v.List))
 			continue

@@ -10,7 +10,7 @@ import (
 )
 
 // setApprovalFields copies the approval and break-glass state of m to out.
-func approvals(out *pb.Mitigation, m *policy.Mitigation) {
+func setApprovalFields(out *pb.Mitigation, m *policy.Mitigation) {
 	out.Awaits = awaitingProto(m)
 	out.ApprovedBy, out.ApprovedAt = string(m.ApprovedBy), TimeProto(m.ApprovedAt)
 	out.BreakGlass, out.BreakGlassUntil = m.BreakGlass(), TimeProto(m.BreakGlassUntil)
@@ -19,7 +19,7 @@ func approvals(out *pb.Mitigation, m *policy.Mitigation) {
 
 // parseApprovalLimits copies the approval, break-glass and canary settings of a Safeguards document
 // from in to out.
-func approvalBounds(v *Violations, out *inventory.Safeguards, in *pb.Safeguards) {
+func parseApprovalLimits(v *Violations, out *inventory.Safeguards, in *pb.Safeguards) {
 	if in.ApprovalAddresses != nil {
 		out.ApprovalAddresses = int(in.GetApprovalAddresses())
 	}
@@ -50,7 +50,7 @@ func approvalBounds(v *Violations, out *inventory.Safeguards, in *pb.Safeguards)
 
 // approvalIDText returns the ID under which a verdict's request is approved, such as A3 or M17. It
 // returns "" if the verdict involves no approval.
-func approvalOf(v policy.Verdict) string {
+func approvalIDText(v policy.Verdict) string {
 	switch {
 	case v.Approval != 0:
 		return FormatApproval(v.Approval)

@@ -7,18 +7,18 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func (v *Violations) detection(in *pb.DetectionSettings) inventory.Detection {
+func (v *Violations) parseDetection(in *pb.DetectionSettings) inventory.Detection {
 	return inventory.Detection{
 		Mode:       inventory.DetectionMode(in.GetMode()),
-		MinRate:    v.threshold("detection.min_rate", in.GetMinRate()),
-		MinPackets: v.minPackets("detection.min_packets", in.GetMinPackets()),
+		MinRate:    v.parseOptionalBitRate("detection.min_rate", in.GetMinRate()),
+		MinPackets: v.parseMinPackets("detection.min_packets", in.GetMinPackets()),
 		Trusted:    v.Prefixes("detection.trusted", in.GetTrusted()),
 	}
 }
 
 // parseMinPackets parses an optional packet rate. As in a collector's config file, the unit may be
 // omitted.
-func (v *Violations) minPackets(field, text string) flowspec.PacketsPerSecond {
+func (v *Violations) parseMinPackets(field, text string) flowspec.PacketsPerSecond {
 	if text == "" {
 		return 0
 	}

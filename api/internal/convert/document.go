@@ -34,7 +34,7 @@ func DocumentsFrom(in []*pb.Document) ([]inventory.Document, []reason.Violation)
 	g.SetLimit(runtime.GOMAXPROCS(0))
 	for i, part := range parts {
 		g.Go(func() error {
-			docs[i], lists[i] = partFrom(part, i*size, &noted)
+			docs[i], lists[i] = convertDocumentChunk(part, i*size, &noted)
 			return nil
 		})
 	}
@@ -43,7 +43,7 @@ func DocumentsFrom(in []*pb.Document) ([]inventory.Document, []reason.Violation)
 	seen := make(map[inventory.DocumentRef]bool, len(out))
 	for _, doc := range out {
 		ref := doc.Ref()
-		if seen[ref] && len(list) < maxNoted {
+		if seen[ref] && len(list) < maxViolations {
 			list = append(list, reason.Violation{Document: ref.String(), Problem: "the document stands twice in the request", Fix: "remove one of the two"})
 		}
 		seen[ref] = true
@@ -53,21 +53,21 @@ func DocumentsFrom(in []*pb.Document) ([]inventory.Document, []reason.Violation)
 
 // convertDocumentChunk converts and validates a chunk of documents that starts at index first of
 // the request. It stops once violationCount, which all chunks share, reaches maxViolations.
-func partFrom(in []*pb.Document, first int, noted *atomic.Int64) (out []inventory.Document, list []reason.Violation) {
+func convertDocumentChunk(in []*pb.Document, first int, violationCount *atomic.Int64) (out []inventory.Document, list []reason.Violation) {
 	for i, d := range in {
-		if noted.Load() >= maxNoted {
+		if violationCount.Load() >= maxViolations {
 			break
 		}
 		v := &Violations{}
 		if doc := documentFrom(v, d); doc == nil {
-			v.Add(item("documents", first+i), "it is empty", "make it a "+KindNames)
+			v.Add(indexedField("documents", first+i), "it is empty", "make it a "+KindNames)
 		} else {
-			if !v.full() {
-				v.judged(doc.Validate())
+			if !v.isFull() {
+				v.addPolicyViolations(doc.Validate())
 			}
 			out = append(out, doc)
 		}
-		noted.Add(int64(len(v.List)))
+		violationCount.Add(int64(len(v.List)))
 		list = append(list, v.List...)
 	}
 	return out, list
@@ -120,14 +120,14 @@ func customerFrom(v *Violations, in *pb.Customer) *inventory.Customer {
 		Tags:           slices.Clone(in.GetTags()),
 		MaxMitigations: int(in.GetMaxMitigations()),
 		MaxRules:       int(in.GetMaxRules()),
-		Mitigation:     consent(in.GetMitigation()),
-		Capacity:       v.capacity("capacity", in.GetCapacity()),
-		PacketCapacity: v.packets("packet_capacity", in.GetPacketCapacity()),
-		Detection:      v.detection(in.GetDetection()),
+		Mitigation:     parseConsent(in.GetMitigation()),
+		Capacity:       v.parseCapacity("capacity", in.GetCapacity()),
+		PacketCapacity: v.parseOptionalPacketRate("packet_capacity", in.GetPacketCapacity()),
+		Detection:      v.parseDetection(in.GetDetection()),
 		Probe:          in.GetProbe(),
 		Circuit: inventory.Circuit{
 			Name:     in.GetCircuit().GetName(),
-			Capacity: v.capacity("circuit.capacity", in.GetCircuit().GetCapacity()),
+			Capacity: v.parseCapacity("circuit.capacity", in.GetCircuit().GetCapacity()),
 		},
 		Mail: inventory.Mail{
 			To: userinput.Contacts(in.GetMail().GetTo()), Language: in.GetMail().GetLanguage(), QuietHours: in.GetMail().GetQuietHours(),
@@ -144,10 +144,10 @@ func customerFrom(v *Violations, in *pb.Customer) *inventory.Customer {
 		// Policy validates these values.
 		out.SelfService = append(out.SelfService, inventory.SelfService(s))
 	}
-	out.Official = v.networks("official", in.GetOfficial())
-	out.Services = v.services(in.GetServices())
+	out.Official = v.parseCIDRs("official", in.GetOfficial())
+	out.Services = v.parseServices(in.GetServices())
 	for i, l := range in.GetLinks() {
-		if v.full() {
+		if v.isFull() {
 			break
 		}
 		state := inventory.LinkState(l.GetState())
@@ -155,7 +155,7 @@ func customerFrom(v *Violations, in *pb.Customer) *inventory.Customer {
 			state = inventory.LinkUnstated
 		}
 		out.Links = append(out.Links, inventory.Link{
-			Prefix:    v.network(item("links", i)+".prefix", l.GetPrefix()),
+			Prefix:    v.parseCIDR(indexedField("links", i)+".prefix", l.GetPrefix()),
 			PE:        l.GetPe(),
 			Interface: l.GetInterface(),
 			Block:     l.GetBlock(),
@@ -167,7 +167,7 @@ func customerFrom(v *Violations, in *pb.Customer) *inventory.Customer {
 
 func blockFrom(v *Violations, in *pb.ProtectedBlock) *inventory.ProtectedBlock {
 	out := &inventory.ProtectedBlock{Name: in.GetName(), Kind: inventory.BlockKind(in.GetPurpose()), Note: in.GetNote()}
-	out.Prefixes = v.networks("prefixes", in.GetPrefixes())
+	out.Prefixes = v.parseCIDRs("prefixes", in.GetPrefixes())
 	return out
 }
 
@@ -184,14 +184,14 @@ func routerFrom(v *Violations, in *pb.Router) *inventory.Router {
 		TTLSecurity:    in.GetTtlSecurity(),
 		AcceptUntested: in.GetAcceptUntested(),
 		MaxEntries:     int(in.GetMaxEntries()),
-		HoldTime:       v.pause("hold_time", in.GetHoldTime()),
+		HoldTime:       v.durationOrZero("hold_time", in.GetHoldTime()),
 		Clients:        int(in.GetClients()),
 		ClientProfile:  in.GetClientProfile(),
 		ExtraMatches:   profiledoc.Names(profiledoc.Features(in.GetExtraMatches())),
 		Provider:       in.GetProvider(),
-		TestPrefixes:   v.networks("test_prefixes", in.GetTestPrefixes()),
-		DiscardIPv4:    v.nextHop("discard_ipv4", in.GetDiscardIpv4()),
-		DiscardIPv6:    v.nextHop("discard_ipv6", in.GetDiscardIpv6()),
+		TestPrefixes:   v.parseCIDRs("test_prefixes", in.GetTestPrefixes()),
+		DiscardIPv4:    v.parseNextHop("discard_ipv4", in.GetDiscardIpv4()),
+		DiscardIPv6:    v.parseNextHop("discard_ipv6", in.GetDiscardIpv6()),
 	}
 	switch s := in.GetCarries(); s {
 	case "", wanted.FlowSpec.String(): // FlowSpec is the default, and is stored as the zero value.
@@ -228,7 +228,7 @@ func routerFrom(v *Violations, in *pb.Router) *inventory.Router {
 		case "ipv6":
 			out.Families = append(out.Families, flowspec.IPv6)
 		default:
-			v.Add(item("families", i), Quote(s)+" is not an address family", "write ipv4 or ipv6")
+			v.Add(indexedField("families", i), Quote(s)+" is not an address family", "write ipv4 or ipv6")
 		}
 	}
 	return out
@@ -236,7 +236,7 @@ func routerFrom(v *Violations, in *pb.Router) *inventory.Router {
 
 // parseNextHop parses an optional discard next hop. Policy later checks whether the address is
 // allowed.
-func (v *Violations) nextHop(field, s string) netip.Addr {
+func (v *Violations) parseNextHop(field, s string) netip.Addr {
 	if s == "" {
 		return netip.Addr{}
 	}
@@ -251,10 +251,10 @@ func safeguardsFrom(v *Violations, in *pb.Safeguards) *inventory.Safeguards {
 	out := *inventory.DefaultSafeguards()
 	out.Name = in.GetName()
 	if in.WidestIpv4 != nil {
-		out.WidestIPv4 = v.octet("widest_ipv4", in.GetWidestIpv4(), "a prefix length, such as 20")
+		out.WidestIPv4 = v.toUint8("widest_ipv4", in.GetWidestIpv4(), "a prefix length, such as 20")
 	}
 	if in.WidestIpv6 != nil {
-		out.WidestIPv6 = v.octet("widest_ipv6", in.GetWidestIpv6(), "a prefix length, such as 40")
+		out.WidestIPv6 = v.toUint8("widest_ipv6", in.GetWidestIpv6(), "a prefix length, such as 40")
 	}
 	if in.MaxPieces != nil {
 		out.MaxPieces = int(in.GetMaxPieces())
@@ -263,10 +263,10 @@ func safeguardsFrom(v *Violations, in *pb.Safeguards) *inventory.Safeguards {
 		out.MaxMitigations = int(in.GetMaxMitigations())
 	}
 	if in.ShortestRtbhIpv4 != nil {
-		out.ShortestRTBHIPv4 = v.octet("shortest_rtbh_ipv4", in.GetShortestRtbhIpv4(), "a prefix length, such as 32")
+		out.ShortestRTBHIPv4 = v.toUint8("shortest_rtbh_ipv4", in.GetShortestRtbhIpv4(), "a prefix length, such as 32")
 	}
 	if in.ShortestRtbhIpv6 != nil {
-		out.ShortestRTBHIPv6 = v.octet("shortest_rtbh_ipv6", in.GetShortestRtbhIpv6(), "a prefix length, such as 128")
+		out.ShortestRTBHIPv6 = v.toUint8("shortest_rtbh_ipv6", in.GetShortestRtbhIpv6(), "a prefix length, such as 128")
 	}
 	if in.MaxRtbhRoutes != nil {
 		out.MaxRTBHRoutes = int(in.GetMaxRtbhRoutes())
@@ -281,15 +281,15 @@ func safeguardsFrom(v *Violations, in *pb.Safeguards) *inventory.Safeguards {
 		out.MaxLifetime = v.Duration("max_lifetime", in.GetMaxLifetime(), false)
 	}
 	out.MaxOperatorLifetime = v.Duration("max_operator_lifetime", in.GetMaxOperatorLifetime(), false)
-	v.bounds(&out, in)
-	approvalBounds(v, &out, in)
+	v.parseSafeguardLimits(&out, in)
+	parseApprovalLimits(v, &out, in)
 	return &out
 }
 
 // toUint8 converts n. If n exceeds 255, it adds a violation that suggests example and returns 0.
-func (v *Violations) octet(field string, n uint32, what string) uint8 {
+func (v *Violations) toUint8(field string, n uint32, example string) uint8 {
 	if n > math.MaxUint8 {
-		v.Add(field, fmt.Sprintf("%d is too great", n), "write "+what)
+		v.Add(field, fmt.Sprintf("%d is too great", n), "write "+example)
 		return 0
 	}
 	return uint8(n)
@@ -425,7 +425,7 @@ func safeguardsProto(x *inventory.Safeguards) *pb.Safeguards {
 	if x.MaxOperatorLifetime != 0 {
 		out.MaxOperatorLifetime = DurationProto(x.MaxOperatorLifetime)
 	}
-	boundsProto(out, x)
+	setSafeguardLimits(out, x)
 	return out
 }
 

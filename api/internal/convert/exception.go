@@ -65,10 +65,10 @@ func AddExceptionRequest(v *Violations, in *pb.AddExceptionRequest) *decide.AddE
 		v.Add("max_bits_per_second", "it is not a positive rate", "write the highest rate that you expect")
 	}
 	family := space.FamilyOfFirst(out.Targets)
-	if family == 0 || v.tooMany("sources", len(in.GetSources()), decide.MaxExceptionMatches) {
+	if family == 0 || v.rejectIfTooMany("sources", len(in.GetSources()), decide.MaxExceptionMatches) {
 		return out
 	}
-	match := v.match("match", in.GetMatch(), family)
+	match := v.parseMatch("match", in.GetMatch(), family)
 	if len(in.GetSources()) == 0 {
 		out.Matches = []flowspec.Match{match}
 		return out

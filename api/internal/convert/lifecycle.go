@@ -17,23 +17,23 @@ import (
 // parsePolicyAction converts the action of a policy. The action may be omitted if the policy has
 // escalation steps or requires a proposal. Policy later rejects a document with both an action and
 // steps.
-func (v *Violations) policyAction(in *pb.Policy) attack.Action {
+func (v *Violations) parsePolicyAction(in *pb.Policy) attack.Action {
 	statedElsewhere := len(in.GetLadder()) > 0 || in.GetRequire() == string(inventory.RequireProposal)
 	if in.GetAction() == nil && statedElsewhere {
 		return attack.Action{}
 	}
-	return v.action(in.GetAction())
+	return v.parseAction(in.GetAction())
 }
 
 // parseSteps converts the escalation steps (the ladder) of a policy.
-func (v *Violations) ladder(in []*pb.Step) []inventory.Step {
-	if v.tooMany("ladder", len(in), inventory.MaxSteps) {
+func (v *Violations) parseSteps(in []*pb.Step) []inventory.Step {
+	if v.rejectIfTooMany("ladder", len(in), inventory.MaxSteps) {
 		return nil
 	}
 	var out []inventory.Step
 	for i, s := range in {
-		at := &Violations{document: v.document, Prefix: v.Prefix + item("ladder", i) + "."}
-		step := inventory.Step{Action: at.action(s.GetAction()), After: at.pause("after", s.GetAfter()), MinConfidence: s.GetMinConfidence(), Mode: mode(s.GetMode())}
+		at := &Violations{document: v.document, Prefix: v.Prefix + indexedField("ladder", i) + "."}
+		step := inventory.Step{Action: at.parseAction(s.GetAction()), After: at.durationOrZero("after", s.GetAfter()), MinConfidence: s.GetMinConfidence(), Mode: parseMode(s.GetMode())}
 		v.List = append(v.List, at.List...)
 		out = append(out, step)
 	}
@@ -41,7 +41,7 @@ func (v *Violations) ladder(in []*pb.Step) []inventory.Step {
 }
 
 // durationOrZero is like Duration for an optional field, but also accepts an explicit zero.
-func (v *Violations) pause(field string, d *durationpb.Duration) time.Duration {
+func (v *Violations) durationOrZero(field string, d *durationpb.Duration) time.Duration {
 	if d == nil || d.CheckValid() == nil && d.AsDuration() == 0 {
 		return 0
 	}
@@ -50,14 +50,14 @@ func (v *Violations) pause(field string, d *durationpb.Duration) time.Duration {
 
 // parseRelax converts a policy's relax setting. "never" is the default, and is stored like an
 // omitted value.
-func relax(s string) inventory.Relax {
+func parseRelax(s string) inventory.Relax {
 	if s == "never" {
 		return inventory.RelaxNever
 	}
 	return inventory.Relax(s)
 }
 
-func laddersProto(in []inventory.Step) []*pb.Step {
+func stepsProto(in []inventory.Step) []*pb.Step {
 	var out []*pb.Step
 	for _, s := range in {
 		step := &pb.Step{Action: actionProto(s.Action), MinConfidence: s.MinConfidence, Mode: string(s.Mode)}
@@ -70,8 +70,8 @@ func laddersProto(in []inventory.Step) []*pb.Step {
 }
 
 // setLifecycleFields sets the escalation state, the timers and the event history of m in out.
-func life(out *pb.Mitigation, s *policy.State, m *policy.Mitigation) {
-	out.Ladder = laddersProto(m.Ladder)
+func setLifecycleFields(out *pb.Mitigation, s *policy.State, m *policy.Mitigation) {
+	out.Ladder = stepsProto(m.Ladder)
 	if len(m.Ladder) > 0 {
 		out.Step, out.StepSince = uint32(m.Step)+1, TimeProto(m.StepSince)
 	}
@@ -92,14 +92,14 @@ func life(out *pb.Mitigation, s *policy.State, m *policy.Mitigation) {
 	if until, ok := m.HeldUntil(); ok {
 		out.HeldUntil = TimeProto(until)
 	}
-	out.History = history(m)
+	out.History = historyProto(m)
 }
 
 // historyProto returns the events of m in chronological order, including its start and, if it has
 // ended, its end.
-func history(m *policy.Mitigation) []*pb.Event {
+func historyProto(m *policy.Mitigation) []*pb.Event {
 	out := []*pb.Event{{
-		At: TimeProto(m.Created), What: beginning(m), By: string(m.By), Code: string(m.Reason.Code), Text: begun(m),
+		At: TimeProto(m.Created), What: firstEventKind(m), By: string(m.By), Code: string(m.Reason.Code), Text: firstEventText(m),
 	}}
 	for _, ev := range m.History {
 		out = append(out, &pb.Event{
@@ -118,7 +118,7 @@ func history(m *policy.Mitigation) []*pb.Event {
 
 // firstEventKind returns the kind of a mitigation's first event: "requested" if it initially
 // awaited approval, and "started" otherwise.
-func beginning(m *policy.Mitigation) string {
+func firstEventKind(m *policy.Mitigation) string {
 	if len(m.History) > 0 && m.History[0].What == policy.EventAsked && m.History[0].At.Equal(m.Created) {
 		return "requested"
 	}
@@ -127,7 +127,7 @@ func beginning(m *policy.Mitigation) string {
 
 // parseMode converts the mode of a policy or step. "auto" is the default, and is stored like an
 // omitted value. Policy validates other values.
-func mode(s string) inventory.Mode {
+func parseMode(s string) inventory.Mode {
 	if s == modeAuto {
 		return inventory.ModeAuto
 	}
@@ -135,7 +135,7 @@ func mode(s string) inventory.Mode {
 }
 
 // firstEventText returns a one-line description of a mitigation's initial action and its reason.
-func begun(m *policy.Mitigation) string {
+func firstEventText(m *policy.Mitigation) string {
 	action := m.Action
 	if len(m.Ladder) > 0 {
 		action = m.Ladder[0].Action

@@ -42,17 +42,17 @@ func StartRequest(v *Violations, in *pb.StartRequest) *decide.StartRequest {
 		v.Add("match", "there are too many matches", fmt.Sprintf("write at most %d", decide.MaxOrderedMatches))
 		texts = texts[:1]
 	}
-	out.Vector, out.Match = v.whichPackets(texts[0], family)
+	out.Vector, out.Match = v.parseVectorAndMatch(texts[0], family)
 	for _, text := range texts[1:] {
 		if family != 0 {
-			out.Others = append(out.Others, v.match("match", text, family))
+			out.Others = append(out.Others, v.parseMatch("match", text, family))
 		}
 	}
 	if out.Vector == "" || proto.Size(in.GetAction()) > 0 {
 		// A request for a vector may omit the action, which then comes from the policy.
-		out.Action = v.action(in.GetAction())
+		out.Action = v.parseAction(in.GetAction())
 	}
-	v.judged(decide.CheckStart(out))
+	v.addPolicyViolations(decide.CheckStart(out))
 	return out
 }
 
@@ -75,23 +75,23 @@ func ChangeRequest(v *Violations, st *policy.State, in *pb.ChangeRequest) *decid
 		family = m.Family()
 	}
 	if in.Match != nil && family != 0 {
-		vector, match := v.whichPackets(in.GetMatch().GetValue(), family)
+		vector, match := v.parseVectorAndMatch(in.GetMatch().GetValue(), family)
 		out.Vector, out.Match = vector, &match
 	}
 	if proto.Size(in.GetAction()) > 0 {
-		out.Action = v.action(in.GetAction())
+		out.Action = v.parseAction(in.GetAction())
 	}
 	return out
 }
 
 // vectorKeyword starts a match text that names an attack vector. It is part of the text instead of
 // a separate field, so that an older node rejects the request instead of matching every packet.
-const vectorWord = "vector"
+const vectorKeyword = "vector"
 
 // parseVectorAndMatch parses the match text of an operator request, which may start with "vector
 // NAME". The conditions are parsed only if family is known.
-func (v *Violations) whichPackets(match string, family flowspec.Family) (vector attack.Vector, m flowspec.Match) {
-	if words := strings.Fields(match); len(words) > 0 && words[0] == vectorWord {
+func (v *Violations) parseVectorAndMatch(match string, family flowspec.Family) (vector attack.Vector, m flowspec.Match) {
+	if words := strings.Fields(match); len(words) > 0 && words[0] == vectorKeyword {
 		if len(words) == 1 {
 			v.Add("match", "it names no vector", attack.VectorFix("write vector and", ""))
 			return vector, m
@@ -99,14 +99,14 @@ func (v *Violations) whichPackets(match string, family flowspec.Family) (vector 
 		vector, match = attack.Vector(words[1]), strings.Join(words[2:], " ")
 	}
 	if family != 0 {
-		m = v.match("match", match, family)
+		m = v.parseMatch("match", match, family)
 	}
 	return vector, m
 }
 
 // parseMatch parses a match expression. If the text does not state an address family, the given
 // family of the targets applies.
-func (v *Violations) match(field, s string, family flowspec.Family) flowspec.Match {
+func (v *Violations) parseMatch(field, s string, family flowspec.Family) flowspec.Match {
 	s = strings.TrimSpace(s)
 	if s == "" {
 		return flowspec.Match{Family: family}
@@ -195,7 +195,7 @@ func MitigationProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 	}
 	for i, r := range m.Rules {
 		out.Rules[i] = RuleText(m.Action, &r)
-		if by := overriding(s, m, &r); by != 0 {
+		if by := overridingMitigation(s, m, &r); by != 0 {
 			out.Overridden = append(out.Overridden, &pb.Override{Rule: out.Rules[i], By: FormatID(by)})
 		}
 	}
@@ -214,17 +214,17 @@ func MitigationProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 	if acting != len(out.GetRouters()) {
 		out.RouterCount = uint32(acting)
 	}
-	rates(out, m, acting)
-	life(out, s, m)
-	shapeOf(out, m)
-	approvals(out, m)
+	setRateFields(out, m, acting)
+	setLifecycleFields(out, s, m)
+	setCollateralFields(out, m)
+	setApprovalFields(out, m)
 	return out
 }
 
 // overridingMitigation returns the ID of the mitigation that overrides rule r of m, either by
 // covering it or by having different actions announced for the same key. It returns 0 if there is
 // none.
-func overriding(s *policy.State, m *policy.Mitigation, r *flowspec.Rule) policy.MitigationID {
+func overridingMitigation(s *policy.State, m *policy.Mitigation, r *flowspec.Rule) policy.MitigationID {
 	for _, o := range m.Overlaps {
 		if o.Kind == policy.OverlapCovered && m.Announced() && o.Rule.Equal(*r) {
 			return o.With
@@ -242,7 +242,7 @@ func overriding(s *policy.State, m *policy.Mitigation, r *flowspec.Rule) policy.
 
 // setRateFields sets the highest rate limit of any rule of m in out, and the sum of all rate limits
 // across the given number of routers.
-func rates(out *pb.Mitigation, m *policy.Mitigation, routers int) {
+func setRateFields(out *pb.Mitigation, m *policy.Mitigation, routers int) {
 	var sum, most float64
 	for _, r := range m.Rules {
 		for _, a := range r.Actions {

@@ -19,19 +19,19 @@ func policyFrom(v *Violations, in *pb.Policy) *inventory.Policy {
 		Priority:       int(in.GetPriority()),
 		Sources:        slices.Clone(in.GetSources()),
 		Tags:           slices.Clone(in.GetTags()),
-		MinRate:        v.threshold("min_rate", in.GetMinRate()),
-		MinPackets:     v.packets("min_packets", in.GetMinPackets()),
+		MinRate:        v.parseOptionalBitRate("min_rate", in.GetMinRate()),
+		MinPackets:     v.parseOptionalPacketRate("min_packets", in.GetMinPackets()),
 		MinConfidence:  in.GetMinConfidence(),
 		When:           in.GetWhen(),
 		MaxMatches:     int(in.GetMaxMatches()),
 		MaxMitigations: int(in.GetMaxMitigations()),
 		MaxPerHour:     int(in.GetMaxPerHour()),
 		Quorum:         int(in.GetQuorum()),
-		Aggregate:      v.aggregate(in.GetAggregate()),
-		Action:         v.policyAction(in),
-		Ladder:         v.ladder(in.GetLadder()),
-		Quiet:          v.pause("quiet", in.GetQuiet()),
-		Relax:          relax(in.GetRelax()),
+		Aggregate:      v.parseAggregate(in.GetAggregate()),
+		Action:         v.parsePolicyAction(in),
+		Ladder:         v.parseSteps(in.GetLadder()),
+		Quiet:          v.durationOrZero("quiet", in.GetQuiet()),
+		Relax:          parseRelax(in.GetRelax()),
 		Lifetime:       v.Duration("lifetime", in.GetLifetime(), false),
 		Groups:         slices.Clone(in.GetGroups()),
 		MaxCollateral:  in.GetMaxCollateral(),
@@ -39,7 +39,7 @@ func policyFrom(v *Violations, in *pb.Policy) *inventory.Policy {
 		TrustHints:     in.GetTrustHints(),
 		CapacityShare:  in.GetCapacityShare(),
 	}
-	out.Mode = mode(in.GetMode())
+	out.Mode = parseMode(in.GetMode())
 	for _, s := range in.GetVectors() {
 		out.Vectors = append(out.Vectors, attack.Vector(s))
 	}
@@ -54,7 +54,7 @@ func policyFrom(v *Violations, in *pb.Policy) *inventory.Policy {
 
 // parseOptionalBitRate parses a rate in bits or bytes per second, and adds a violation for a packet
 // rate. It returns 0 if s is empty.
-func (v *Violations) threshold(field, s string) flowspec.BytesPerSecond {
+func (v *Violations) parseOptionalBitRate(field, s string) flowspec.BytesPerSecond {
 	if s == "" {
 		return 0
 	}
@@ -67,7 +67,7 @@ func (v *Violations) threshold(field, s string) flowspec.BytesPerSecond {
 
 // parseOptionalPacketRate parses a rate in packets per second, and adds a violation for any other
 // unit. It returns 0 if s is empty.
-func (v *Violations) packets(field, s string) flowspec.PacketsPerSecond {
+func (v *Violations) parseOptionalPacketRate(field, s string) flowspec.PacketsPerSecond {
 	if s == "" {
 		return 0
 	}
@@ -82,7 +82,7 @@ func policyProto(x *inventory.Policy) *pb.Policy {
 	out := &pb.Policy{
 		Name: x.Name, Priority: int32(x.Priority), Sources: x.Sources, Tags: x.Tags, MinConfidence: x.MinConfidence, When: x.When,
 		Mode: string(x.Mode), MaxMatches: uint32(x.MaxMatches), MaxMitigations: uint32(x.MaxMitigations), MaxPerHour: uint32(x.MaxPerHour), Quorum: uint32(x.Quorum),
-		Ladder: laddersProto(x.Ladder), Groups: x.Groups, MaxCollateral: x.MaxCollateral,
+		Ladder: stepsProto(x.Ladder), Groups: x.Groups, MaxCollateral: x.MaxCollateral,
 		Require: string(x.Require), TrustHints: x.TrustHints, CapacityShare: x.CapacityShare,
 	}
 	if len(x.Ladder) == 0 && x.Require != inventory.RequireProposal {

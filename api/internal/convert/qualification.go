@@ -19,19 +19,19 @@ const maxTestRuleText = 1024
 
 // TestRulesRequest converts a request to set the test rules of a router qualification.
 func TestRulesRequest(v *Violations, in *pb.SetTestRulesRequest) *decide.TestRulesRequest {
-	return &decide.TestRulesRequest{Router: in.GetRouter(), Run: in.GetRun(), Start: in.GetStart(), Rules: v.testRules("rules", in.GetRules())}
+	return &decide.TestRulesRequest{Router: in.GetRouter(), Run: in.GetRun(), Start: in.GetStart(), Rules: v.parseTestRules("rules", in.GetRules())}
 }
 
 // FinishQualificationRequest converts a request with the results of a router qualification.
 func FinishQualificationRequest(v *Violations, in *pb.FinishQualificationRequest) *decide.FinishQualificationRequest {
-	out := &decide.FinishQualificationRequest{Router: in.GetRouter(), Run: in.GetRun(), InstallTime: v.pause("install_time", in.GetInstallTime())}
-	if v.tooMany("checks", len(in.GetChecks()), decide.MaxCheckedRules) {
+	out := &decide.FinishQualificationRequest{Router: in.GetRouter(), Run: in.GetRun(), InstallTime: v.durationOrZero("install_time", in.GetInstallTime())}
+	if v.rejectIfTooMany("checks", len(in.GetChecks()), decide.MaxCheckedRules) {
 		return out
 	}
 	for i, c := range in.GetChecks() {
 		result := policy.CheckResult{
 			Name:    c.GetName(),
-			Rules:   v.testRules(item("checks", i)+".rules", c.GetRules()),
+			Rules:   v.parseTestRules(indexedField("checks", i)+".rules", c.GetRules()),
 			Outcome: policy.CheckOutcome(c.GetOutcome()),
 			Detail:  c.GetDetail(),
 			Caveat:  c.GetCaveat(),
@@ -45,17 +45,17 @@ func FinishQualificationRequest(v *Violations, in *pb.FinishQualificationRequest
 	return out
 }
 
-func (v *Violations) testRules(field string, texts []string) (rules []flowspec.Rule) {
-	if v.tooMany(field, len(texts), decide.MaxTestRules) {
+func (v *Violations) parseTestRules(field string, texts []string) (rules []flowspec.Rule) {
+	if v.rejectIfTooMany(field, len(texts), decide.MaxTestRules) {
 		return nil
 	}
 	for i, text := range texts {
-		if v.TooLong(item(field, i), text, maxTestRuleText) {
+		if v.TooLong(indexedField(field, i), text, maxTestRuleText) {
 			continue
 		}
 		rule, err := flowspec.ParseRule(text)
 		if err != nil {
-			v.Add(item(field, i), err.Error(), "")
+			v.Add(indexedField(field, i), err.Error(), "")
 			continue
 		}
 		rules = append(rules, rule)

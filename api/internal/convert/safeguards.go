@@ -9,7 +9,7 @@ import (
 // consentAuto is the API name of a customer's default consent to mitigation.
 const consentAuto = "auto"
 
-func consent(s string) inventory.Consent {
+func parseConsent(s string) inventory.Consent {
 	if s == consentAuto {
 		return inventory.ConsentAuto
 	}
@@ -18,13 +18,13 @@ func consent(s string) inventory.Consent {
 
 // parseSafeguardLimits copies the per-action limits, shares, rate limits and quarantine thresholds
 // from in to out, which must already hold the defaults.
-func (v *Violations) bounds(out *inventory.Safeguards, in *pb.Safeguards) {
+func (v *Violations) parseSafeguardLimits(out *inventory.Safeguards, in *pb.Safeguards) {
 	out.Widest = inventory.WidestByAction{
-		Discard:  v.widths("widest.discard", in.GetWidest().GetDiscard()),
-		Rate:     v.widths("widest.rate", in.GetWidest().GetRate()),
-		Redirect: v.widths("widest.redirect", in.GetWidest().GetRedirect()),
-		RTBH:     v.widths("widest.rtbh", in.GetWidest().GetRtbh()),
-		Mark:     v.widths("widest.mark", in.GetWidest().GetMark()),
+		Discard:  v.parseWidths("widest.discard", in.GetWidest().GetDiscard()),
+		Rate:     v.parseWidths("widest.rate", in.GetWidest().GetRate()),
+		Redirect: v.parseWidths("widest.redirect", in.GetWidest().GetRedirect()),
+		RTBH:     v.parseWidths("widest.rtbh", in.GetWidest().GetRtbh()),
+		Mark:     v.parseWidths("widest.mark", in.GetWidest().GetMark()),
 	}
 	f := in.GetMinConfidence()
 	out.MinConfidence = inventory.ConfidenceByAction{
@@ -66,15 +66,15 @@ func (v *Violations) bounds(out *inventory.Safeguards, in *pb.Safeguards) {
 	}
 }
 
-func (v *Violations) widths(field string, in *pb.Widths) inventory.Widths {
+func (v *Violations) parseWidths(field string, in *pb.Widths) inventory.Widths {
 	return inventory.Widths{
-		IPv4: v.octet(field+".ipv4", in.GetIpv4(), "a prefix length, such as 24"),
-		IPv6: v.octet(field+".ipv6", in.GetIpv6(), "a prefix length, such as 48"),
+		IPv4: v.toUint8(field+".ipv4", in.GetIpv4(), "a prefix length, such as 24"),
+		IPv6: v.toUint8(field+".ipv6", in.GetIpv6(), "a prefix length, such as 48"),
 	}
 }
 
 // setSafeguardLimits copies the limits of x to out. It is the inverse of parseSafeguardLimits.
-func boundsProto(out *pb.Safeguards, x *inventory.Safeguards) {
+func setSafeguardLimits(out *pb.Safeguards, x *inventory.Safeguards) {
 	w := &x.Widest
 	out.Widest = &pb.WidestByAction{
 		Discard: widthsProto(w.Discard), Rate: widthsProto(w.Rate), Redirect: widthsProto(w.Redirect), Rtbh: widthsProto(w.RTBH), Mark: widthsProto(w.Mark),

@@ -10,8 +10,8 @@ import (
 func scrubberFrom(v *Violations, in *pb.Scrubber) *inventory.Scrubber {
 	check := in.GetHealthCheck()
 	return &inventory.Scrubber{
-		Name: in.GetName(), IPv4: v.scrubberTarget("ipv4", in.GetIpv4()), IPv6: v.scrubberTarget("ipv6", in.GetIpv6()),
-		Capacity: v.capacity("capacity", in.GetCapacity()), Disabled: in.GetDisabled(), Note: in.GetNote(),
+		Name: in.GetName(), IPv4: v.parseScrubberTarget("ipv4", in.GetIpv4()), IPv6: v.parseScrubberTarget("ipv6", in.GetIpv6()),
+		Capacity: v.parseCapacity("capacity", in.GetCapacity()), Disabled: in.GetDisabled(), Note: in.GetNote(),
 		HealthCheck: inventory.HealthCheck{
 			URL:      check.GetUrl(),
 			Interval: v.Duration("health_check.interval", check.GetInterval(), false),
@@ -20,12 +20,12 @@ func scrubberFrom(v *Violations, in *pb.Scrubber) *inventory.Scrubber {
 	}
 }
 
-func (v *Violations) scrubberTarget(field string, in *pb.ScrubberTarget) (out inventory.ScrubberTarget) {
+func (v *Violations) parseScrubberTarget(field string, in *pb.ScrubberTarget) (out inventory.ScrubberTarget) {
 	if text := in.GetRouteTarget(); text != "" {
-		out.RouteTarget, _ = v.routeTarget(field+".route_target", text)
+		out.RouteTarget, _ = v.parseRouteTarget(field+".route_target", text)
 	}
 	if text := in.GetNextHop(); text != "" {
-		out.NextHop, _ = v.redirectAddress(field+".next_hop", text)
+		out.NextHop, _ = v.parseRedirectAddress(field+".next_hop", text)
 	}
 	return out
 }

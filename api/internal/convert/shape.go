@@ -17,22 +17,22 @@ import (
 const tcp, udp = "tcp", "udp"
 
 // parseServices converts the services of a customer.
-func (v *Violations) services(in []*pb.Service) []attack.Service {
+func (v *Violations) parseServices(in []*pb.Service) []attack.Service {
 	var out []attack.Service
 	for i, s := range in {
-		at := item("services", i)
-		one := attack.Service{Protocol: v.protocol(at+".protocol", s.GetProtocol()), Note: s.GetNote()}
+		at := indexedField("services", i)
+		one := attack.Service{Protocol: v.parseProtocol(at+".protocol", s.GetProtocol()), Note: s.GetNote()}
 		inner := &Violations{document: v.document, Prefix: v.Prefix + at + "."}
 		one.Prefixes = inner.Prefixes("prefixes", s.GetPrefixes())
 		v.List = append(v.List, inner.List...)
-		one.Ports = v.portList(at+".ports", s.GetPorts())
+		one.Ports = v.parsePortRanges(at+".ports", s.GetPorts())
 		out = append(out, one)
 	}
 	return out
 }
 
 // parseProtocol parses a required IP protocol name or number.
-func (v *Violations) protocol(field, s string) uint8 {
+func (v *Violations) parseProtocol(field, s string) uint8 {
 	if s == "" {
 		v.Add(field, "it is missing", "write tcp, udp or an IP protocol number from 0 to 255")
 		return 0
@@ -42,16 +42,16 @@ func (v *Violations) protocol(field, s string) uint8 {
 	return n
 }
 
-func (v *Violations) portList(field string, list []string) []flowspec.Range {
+func (v *Violations) parsePortRanges(field string, list []string) []flowspec.Range {
 	var out []flowspec.Range
 	for i, text := range list {
-		out = append(out, v.ports(item(field, i), text))
+		out = append(out, v.parsePortRange(indexedField(field, i), text))
 	}
 	return out
 }
 
 // parsePortRange parses a single port or a range of ports.
-func (v *Violations) ports(field, s string) flowspec.Range {
+func (v *Violations) parsePortRange(field, s string) flowspec.Range {
 	low, high, err := spelling.Ports(s)
 	if !v.Read(field, err) {
 		return flowspec.One(math.MaxUint16)
@@ -95,7 +95,7 @@ func ServicesText(list []attack.Service) string {
 }
 
 func detectorFrom(v *Violations, in *pb.Detector) *inventory.Detector {
-	out := &inventory.Detector{Name: in.GetName(), Trust: 1, Note: in.GetNote(), Detection: v.detection(in.GetDetection())}
+	out := &inventory.Detector{Name: in.GetName(), Trust: 1, Note: in.GetNote(), Detection: v.parseDetection(in.GetDetection())}
 	if in.Trust != nil {
 		out.Trust = in.GetTrust()
 	}
@@ -109,7 +109,7 @@ func detectorProto(x *inventory.Detector) *pb.Detector {
 
 // setCollateralFields sets the exempted services, the detectors' confidence, and the mitigated
 // addresses that were not reported as targets in out.
-func shapeOf(out *pb.Mitigation, m *policy.Mitigation) {
+func setCollateralFields(out *pb.Mitigation, m *policy.Mitigation) {
 	for _, s := range m.Services {
 		out.Spared = append(out.Spared, s.Text())
 	}
@@ -122,7 +122,7 @@ func shapeOf(out *pb.Mitigation, m *policy.Mitigation) {
 
 // parseAggregate converts a policy's settings for aggregating targets. Omitted fields get their
 // defaults, and a nil message yields the zero value.
-func (v *Violations) aggregate(in *pb.Aggregate) inventory.Aggregate {
+func (v *Violations) parseAggregate(in *pb.Aggregate) inventory.Aggregate {
 	if in == nil {
 		return inventory.Aggregate{}
 	}
@@ -134,10 +134,10 @@ func (v *Violations) aggregate(in *pb.Aggregate) inventory.Aggregate {
 		out.MinShare = in.GetMinShare()
 	}
 	if in.WidestIpv4 != nil {
-		out.WidestIPv4 = v.octet("aggregate.widest_ipv4", in.GetWidestIpv4(), "a prefix length, such as 22")
+		out.WidestIPv4 = v.toUint8("aggregate.widest_ipv4", in.GetWidestIpv4(), "a prefix length, such as 22")
 	}
 	if in.WidestIpv6 != nil {
-		out.WidestIPv6 = v.octet("aggregate.widest_ipv6", in.GetWidestIpv6(), "a prefix length, such as 48")
+		out.WidestIPv6 = v.toUint8("aggregate.widest_ipv6", in.GetWidestIpv6(), "a prefix length, such as 48")
 	}
 	return out
 }

@@ -27,9 +27,9 @@ func (v *Violations) Signal(source string, in *pb.Signal) attack.Signal {
 		Kind:             attack.SignalKind(min(uint32(in.GetKind()), math.MaxUint8)),
 		Targets:          v.Prefixes("targets", in.GetTargets()),
 		Vector:           attack.Vector(in.GetVector()),
-		SourcePorts:      ranges(in.GetSourcePorts()),
-		DestinationPorts: ranges(in.GetDestinationPorts()),
-		PacketLengths:    ranges(in.GetPacketLengths()),
+		SourcePorts:      rangesFrom(in.GetSourcePorts()),
+		DestinationPorts: rangesFrom(in.GetDestinationPorts()),
+		PacketLengths:    rangesFrom(in.GetPacketLengths()),
 		SourcePrefixes:   v.Prefixes("source_prefixes", in.GetSourcePrefixes()),
 		BitsPerSecond:    in.GetBitsPerSecond(),
 		PacketsPerSecond: in.GetPacketsPerSecond(),
@@ -49,20 +49,20 @@ func (v *Violations) Signal(source string, in *pb.Signal) attack.Signal {
 		out.Surge = true
 		out.RenewOnly = false
 	}
-	if !v.tooMany("exceeded_exceptions", len(in.GetExceededExceptions()), decide.MaxExceptions) {
+	if !v.rejectIfTooMany("exceeded_exceptions", len(in.GetExceededExceptions()), decide.MaxExceptions) {
 		out.ExceededExceptions = in.GetExceededExceptions()
 	}
-	out.Proposal = v.proposal(in.GetProposal(), cmp.Or(space.FamilyOfFirst(out.Targets), flowspec.IPv4))
+	out.Proposal = v.parseProposal(in.GetProposal(), cmp.Or(space.FamilyOfFirst(out.Targets), flowspec.IPv4))
 	for i, g := range in.GetSignatures()[:min(len(in.GetSignatures()), attack.MaxSignatures+1)] {
 		out.Signatures = append(out.Signatures, attack.Signature{
-			Match:       v.match(item("signatures", i)+".match", g.GetMatch(), cmp.Or(space.FamilyOfFirst(out.Targets), flowspec.IPv4)),
+			Match:       v.parseMatch(indexedField("signatures", i)+".match", g.GetMatch(), cmp.Or(space.FamilyOfFirst(out.Targets), flowspec.IPv4)),
 			AttackShare: g.GetAttackShare(), LegitimateBitsPerSecond: g.GetLegitimateBitsPerSecond(),
 			LegitimateShare: g.GetLegitimateShare().GetValue(), Measured: g.GetLegitimateShare() != nil,
 		})
 	}
 	for i, n := range in.GetProtocols() {
 		if n > math.MaxUint8 {
-			v.Add(item("protocols", i), fmt.Sprintf("protocol %d is above 255", n), "write an IP protocol number, such as 17 for UDP")
+			v.Add(indexedField("protocols", i), fmt.Sprintf("protocol %d is above 255", n), "write an IP protocol number, such as 17 for UDP")
 		}
 		out.Protocols = append(out.Protocols, uint8(n))
 	}
@@ -72,13 +72,13 @@ func (v *Violations) Signal(source string, in *pb.Signal) attack.Signal {
 		}
 		out.DetectedAt = at.AsTime()
 	}
-	v.judged(decide.CheckSignal(&out))
+	v.addPolicyViolations(decide.CheckSignal(&out))
 	return out
 }
 
 // parseProposal converts an optional proposal. It keeps at most one match and one share beyond
 // their limits, which is enough for policy to reject the proposal.
-func (v *Violations) proposal(in *pb.Proposal, family flowspec.Family) *attack.Proposal {
+func (v *Violations) parseProposal(in *pb.Proposal, family flowspec.Family) *attack.Proposal {
 	if in == nil {
 		return nil
 	}
@@ -97,13 +97,13 @@ func (v *Violations) proposal(in *pb.Proposal, family flowspec.Family) *attack.P
 		out.Shares = append(out.Shares, attack.LimitShare{Prefix: prefix.Masked(), Share: share.GetShare()})
 	}
 	for i, text := range in.GetMatches()[:min(len(in.GetMatches()), attack.MaxProposed+1)] {
-		out.Matches = append(out.Matches, v.match(item("proposal.matches", i), text, family))
+		out.Matches = append(out.Matches, v.parseMatch(indexedField("proposal.matches", i), text, family))
 	}
 	return out
 }
 
 // rangesFrom converts ranges. A range whose high end is 0 contains only its low value.
-func ranges(list []*pb.Range) []flowspec.Range {
+func rangesFrom(list []*pb.Range) []flowspec.Range {
 	var out []flowspec.Range
 	for _, r := range list {
 		out = append(out, flowspec.Range{Lo: uint64(r.GetLow()), Hi: uint64(cmp.Or(r.GetHigh(), r.GetLow()))})
@@ -118,7 +118,7 @@ func VerdictProto(in policy.Verdict) *pb.Verdict {
 		Text:       format.RoundRates(in.Reason.Text),
 		Mitigation: FormatID(in.Mitigation),
 		Kind:       verdictKind(in.Kind),
-		Approval:   approvalOf(in),
+		Approval:   approvalIDText(in),
 	}
 	if in.Kind == policy.Retry {
 		out.RetryAfter = DurationProto(in.RetryAfter)

@@ -17,8 +17,8 @@ import (
 // A page of targets ends when it reaches either of these limits. Both keep it far below the maximum
 // gRPC message size.
 const (
-	targetsPerPage    = 10_000
-	targetBytesOfPage = 1 << 20
+	targetsPerPage     = 10_000
+	maxTargetPageBytes = 1 << 20
 )
 
 // exceptionLead is how long before its start an exception is sent to collectors. It covers their
@@ -62,7 +62,7 @@ func Targets(st *policy.State, source, pageToken string) *pb.ListTargetsResponse
 		if string(c.ID) < pageToken {
 			continue
 		}
-		if size > targetBytesOfPage || len(out.GetTargets()) == targetsPerPage {
+		if size > maxTargetPageBytes || len(out.GetTargets()) == targetsPerPage {
 			out.NextPageToken = string(c.ID)
 			break
 		}

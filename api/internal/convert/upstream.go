@@ -16,12 +16,12 @@ const effectFull, rpkiExempt = "full", "exempt"
 
 func upstreamFrom(v *Violations, in *pb.Upstream) *inventory.Upstream {
 	out := &inventory.Upstream{
-		Name: in.GetName(), ASN: flowspec.ASN(in.GetAsn()), Capacity: v.capacity("capacity", in.GetCapacity()),
-		Tag: communityText(in.GetTag()), Communities: communityTexts(in.GetCommunities()),
-		ShortestIPv4: v.octet("shortest_ipv4", in.GetShortestIpv4(), "a prefix length, such as 32"),
-		LongestIPv4:  v.octet("longest_ipv4", in.GetLongestIpv4(), "a prefix length, such as 32"),
-		ShortestIPv6: v.octet("shortest_ipv6", in.GetShortestIpv6(), "a prefix length, such as 128"),
-		LongestIPv6:  v.octet("longest_ipv6", in.GetLongestIpv6(), "a prefix length, such as 128"),
+		Name: in.GetName(), ASN: flowspec.ASN(in.GetAsn()), Capacity: v.parseCapacity("capacity", in.GetCapacity()),
+		Tag: canonicalCommunity(in.GetTag()), Communities: canonicalCommunities(in.GetCommunities()),
+		ShortestIPv4: v.toUint8("shortest_ipv4", in.GetShortestIpv4(), "a prefix length, such as 32"),
+		LongestIPv4:  v.toUint8("longest_ipv4", in.GetLongestIpv4(), "a prefix length, such as 32"),
+		ShortestIPv6: v.toUint8("shortest_ipv6", in.GetShortestIpv6(), "a prefix length, such as 128"),
+		LongestIPv6:  v.toUint8("longest_ipv6", in.GetLongestIpv6(), "a prefix length, such as 128"),
 		MaxRoutes:    int(in.GetMaxRoutes()), Effect: inventory.UpstreamEffect(in.GetEffect()), RPKI: inventory.UpstreamRPKI(in.GetRpki()), Note: in.GetNote(),
 		FlowSpec: slices.Clone(in.GetFlowspec()),
 	}
@@ -36,16 +36,16 @@ func upstreamFrom(v *Violations, in *pb.Upstream) *inventory.Upstream {
 		if a, err := netip.ParseAddr(neighbour); err == nil {
 			neighbour = a.String()
 		}
-		out.Routers = append(out.Routers, inventory.UpstreamRouter{Router: r.GetRouter(), Neighbour: neighbour, Interface: r.GetInterface(), SNMP: agentText(r.GetSnmp())})
+		out.Routers = append(out.Routers, inventory.UpstreamRouter{Router: r.GetRouter(), Neighbour: neighbour, Interface: r.GetInterface(), SNMP: canonicalSNMPAgent(r.GetSnmp())})
 	}
 	for i, k := range in.GetClasses() {
-		at := item("classes", i)
+		at := indexedField("classes", i)
 		one := inventory.UpstreamClass{
-			Name: k.GetName(), Tag: communityText(k.GetTag()), Communities: communityTexts(k.GetCommunities()),
-			SourcePorts: v.portList(at+".source_ports", k.GetSourcePorts()), DestinationPorts: v.portList(at+".destination_ports", k.GetDestinationPorts()),
+			Name: k.GetName(), Tag: canonicalCommunity(k.GetTag()), Communities: canonicalCommunities(k.GetCommunities()),
+			SourcePorts: v.parsePortRanges(at+".source_ports", k.GetSourcePorts()), DestinationPorts: v.parsePortRanges(at+".destination_ports", k.GetDestinationPorts()),
 		}
 		if k.GetProtocol() != "" { // Policy reports a missing protocol.
-			one.Protocol = v.protocol(at+".protocol", k.GetProtocol())
+			one.Protocol = v.parseProtocol(at+".protocol", k.GetProtocol())
 		}
 		out.Classes = append(out.Classes, one)
 	}
@@ -53,7 +53,7 @@ func upstreamFrom(v *Violations, in *pb.Upstream) *inventory.Upstream {
 }
 
 // parseCapacity parses an optional capacity. A number without a unit is in bits per second.
-func (v *Violations) capacity(field, s string) flowspec.BytesPerSecond {
+func (v *Violations) parseCapacity(field, s string) flowspec.BytesPerSecond {
 	if s == "" {
 		return 0
 	}
@@ -64,7 +64,7 @@ func (v *Violations) capacity(field, s string) flowspec.BytesPerSecond {
 
 // canonicalSNMPAgent returns the address of an SNMP agent in its canonical form, which omits the
 // default port. It returns invalid input unchanged, so that policy can report it.
-func agentText(s string) string {
+func canonicalSNMPAgent(s string) string {
 	at, err := inventory.ParseAgent(s)
 	switch {
 	case err != nil:
@@ -77,17 +77,17 @@ func agentText(s string) string {
 
 // canonicalCommunity returns a BGP community in its canonical form. It returns invalid input
 // unchanged, so that policy can report it.
-func communityText(s string) string {
+func canonicalCommunity(s string) string {
 	if c, err := community.Parse(s); err == nil {
 		return c.String()
 	}
 	return s
 }
 
-func communityTexts(list []string) []string {
+func canonicalCommunities(list []string) []string {
 	var out []string
 	for _, s := range list {
-		out = append(out, communityText(s))
+		out = append(out, canonicalCommunity(s))
 	}
 	return out
 }

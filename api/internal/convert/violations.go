@@ -41,15 +41,15 @@ type Violations struct {
 
 // maxViolations limits the violations collected for one request. A longer list would be of no use
 // to the client.
-const maxNoted = 10_000
+const maxViolations = 10_000
 
 // isFull reports whether maxViolations has been reached, so that further validation can be skipped.
-func (v *Violations) full() bool { return len(v.List) >= maxNoted }
+func (v *Violations) isFull() bool { return len(v.List) >= maxViolations }
 
 // Add records a violation of field, unless the list is full. The problem describes the error and
 // fix suggests a remedy; neither should repeat the field name.
 func (v *Violations) Add(field, problem, fix string) {
-	if v.full() {
+	if v.isFull() {
 		return
 	}
 	v.List = append(v.List, reason.Violation{Document: v.document, Field: v.Prefix + field, Problem: problem, Fix: fix})
@@ -57,22 +57,22 @@ func (v *Violations) Add(field, problem, fix string) {
 
 // addPolicyViolations adds the violations that policy validation found in the converted values. It
 // skips fields that failed to parse, wholly or in part, because their values are meaningless.
-func (v *Violations) judged(list []reason.Violation) {
+func (v *Violations) addPolicyViolations(list []reason.Violation) {
 	if len(list) == 0 {
 		return
 	}
-	unread := make(map[string]bool)
+	unparsed := make(map[string]bool)
 	for _, f := range v.List {
 		field := strings.TrimPrefix(f.Field, v.Prefix)
 		for i, c := range field {
 			if c == '.' || c == '[' {
-				unread[field[:i]] = true
+				unparsed[field[:i]] = true
 			}
 		}
-		unread[field] = true
+		unparsed[field] = true
 	}
 	for _, p := range list {
-		if !unread[p.Field] {
+		if !unparsed[p.Field] {
 			v.Add(p.Field, p.Problem, p.Fix)
 		}
 	}
@@ -86,7 +86,7 @@ func (v *Violations) Err() error {
 	return &MalformedError{Violations: v.List}
 }
 
-func item(field string, i int) string { return field + "[" + strconv.Itoa(i) + "]" }
+func indexedField(field string, i int) string { return field + "[" + strconv.Itoa(i) + "]" }
 
 // Quote returns a caller's input in double quotes for an error message, shortened if it is long.
 func Quote(s string) string { return strconv.Quote(spelling.Short(s)) }
@@ -106,7 +106,7 @@ func (v *Violations) Read(field string, err error) bool {
 
 // parseCIDR parses a prefix that must have an explicit length. If s is invalid, it adds a violation
 // and returns the zero prefix.
-func (v *Violations) network(field, s string) netip.Prefix {
+func (v *Violations) parseCIDR(field, s string) netip.Prefix {
 	p, err := spelling.Prefix(s)
 	switch {
 	case !v.Read(field, err):
@@ -136,13 +136,13 @@ func (v *Violations) Address(field, s string) netip.Addr {
 }
 
 // parseCIDRs applies parseCIDR to each element of list.
-func (v *Violations) networks(field string, list []string) []netip.Prefix {
+func (v *Violations) parseCIDRs(field string, list []string) []netip.Prefix {
 	var out []netip.Prefix
 	for i, s := range list {
-		if v.full() {
+		if v.isFull() {
 			break
 		}
-		out = append(out, v.network(item(field, i), s))
+		out = append(out, v.parseCIDR(indexedField(field, i), s))
 	}
 	return out
 }
@@ -152,12 +152,12 @@ func (v *Violations) networks(field string, list []string) []netip.Prefix {
 func (v *Violations) Prefixes(field string, list []string) []netip.Prefix {
 	var out []netip.Prefix
 	for i, s := range list {
-		if v.full() {
+		if v.isFull() {
 			break
 		}
 		p, err := spelling.Prefix(s)
 		if err != nil {
-			v.Read(item(field, i), err)
+			v.Read(indexedField(field, i), err)
 		}
 		out = append(out, p)
 	}
@@ -165,7 +165,7 @@ func (v *Violations) Prefixes(field string, list []string) []netip.Prefix {
 }
 
 // rejectIfTooMany adds a violation if the list length n exceeds most, and reports whether it does.
-func (v *Violations) tooMany(field string, n, most int) bool {
+func (v *Violations) rejectIfTooMany(field string, n, most int) bool {
 	if n > most {
 		v.Add(field, fmt.Sprintf("the list has %d entries", n), fmt.Sprintf("send at most %d", most))
 	}
@@ -194,13 +194,13 @@ func (v *Violations) Duration(field string, d *durationpb.Duration, required boo
 
 // causeText returns the text of the error that err wraps, or of err itself if it wraps none. The
 // parsers of package flowspec wrap the problem in an error that repeats the input.
-func cause(err error) string {
+func causeText(err error) string {
 	return cmp.Or(errors.Unwrap(err), err).Error()
 }
 
 // textWithoutRootCause returns the text of err without the trailing text of the innermost error
 // that it wraps.
-func bare(err error) string {
+func textWithoutRootCause(err error) string {
 	inner := err
 	for next := errors.Unwrap(inner); next != nil; next = errors.Unwrap(inner) {
 		inner = next
@@ -247,7 +247,7 @@ func matchProblem(err error, shift int) (problem, fix string) {
 	if syntax.Text == "=>" {
 		return problem + "a match has no action", "give the action separately; accept rules are not supported"
 	}
-	return problem + bare(syntax.Err), cmp.Or(syntax.Fix, example)
+	return problem + textWithoutRootCause(syntax.Err), cmp.Or(syntax.Fix, example)
 }
 
 // MitigationID parses a required mitigation ID, such as M17.

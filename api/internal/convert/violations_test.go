@@ -4,7 +4,7 @@ import "testing"
 
 // TestProblemsFromParsers checks the problems that are derived from errors of other packages.
 func TestProblemsFromParsers(t *testing.T) {
-	target := func(v *Violations, s string) { v.routeTarget("f", s) }
+	target := func(v *Violations, s string) { v.parseRouteTarget("f", s) }
 	rate := func(v *Violations, s string) { v.Limit("f", s) }
 	address := func(v *Violations, s string) { v.Address("f", s) }
 	tests := []struct {
