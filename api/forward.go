@@ -120,7 +120,7 @@ func (s *Server) forward(ctx context.Context, to *controller.NotLeaderError, met
 	switch {
 	case err == nil:
 		return nil
-	case cause == errForwardTimeout, cause == errLeaderChanged, status.Code(err) == codes.Unavailable && ErrorReason(err) == "": //nolint:errorlint // the very value
+	case cause == errForwardTimeout, cause == errLeaderChanged, status.Code(err) == codes.Unavailable && ErrorReason(err) == "": //nolint:errorlint // The cause is an exact sentinel value.
 		// The error did not come from the leader, which is down or partitioned. It may or may not
 		// have processed the request.
 		return retryStatus(ReasonNoLeader, fmt.Sprintf("the leader %s cannot be reached from this node; send the same request again", to.Leader.ID)).Err()

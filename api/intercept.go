@@ -128,9 +128,9 @@ func (s *Server) runStreamHandler(ctx context.Context, srv any, ss grpc.ServerSt
 	defer func() {
 		if p := recover(); p != nil {
 			err = s.reportPanic(ctx, method, p)
-		} else if err != nil && context.Cause(ctx) == errDraining { //nolint:errorlint // the very value that cancel was given
+		} else if err != nil && context.Cause(ctx) == errDraining { //nolint:errorlint // The cause is the exact value passed to cancel.
 			err = status.Error(codes.Unavailable, "the node is stopping; ask another one")
-		} else if err != nil && context.Cause(ctx) == errTokenEnded { //nolint:errorlint // the same
+		} else if err != nil && context.Cause(ctx) == errTokenEnded { //nolint:errorlint // The cause is the exact value passed to cancel.
 			err = status.Error(codes.Unauthenticated, errTokenEnded.Error())
 		}
 	}()

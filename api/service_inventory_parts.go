@@ -122,7 +122,7 @@ func sendInParts[M proto.Message, Part, Answer any](stream grpc.ClientStreamingC
 		return nil, err
 	}
 	for part := range splitIntoParts(whole.ProtoReflect()) {
-		if stream.Send(wrap(part.Interface().(M))) != nil { //nolint:errcheck // It is of the type of whole. The answer says what was wrong.
+		if stream.Send(wrap(part.Interface().(M))) != nil { //nolint:errcheck // A part has the type of whole. CloseAndRecv returns the error.
 			break
 		}
 	}
@@ -237,7 +237,7 @@ func handleMultipartRequest[Req proto.Message, Resp any](
 		long.release()
 		out = long.Message
 	}
-	return out.(Resp), nil //nolint:errcheck // It is what answer returned.
+	return out.(Resp), nil //nolint:errcheck // The value came from answer, so it is a Resp.
 }
 
 // withPartTimeouts wraps next so that it fails if one part takes longer than maxPartTime, or all
@@ -280,7 +280,7 @@ func withPartTimeouts[Req any](ctx context.Context, next func() (Req, error)) fu
 // assembleParts merges the parts that next returns until io.EOF. It returns an error if they exceed
 // a size limit, or if their estimated decoded size exceeds weightLimit bytes.
 func assembleParts[Req proto.Message](next func() (Req, error), weightLimit int) (whole Req, err error) {
-	whole = whole.ProtoReflect().New().Interface().(Req) //nolint:errcheck // It is of its own type.
+	whole = whole.ProtoReflect().New().Interface().(Req) //nolint:errcheck // New returns a message of the same type.
 	size := NewApplySize()
 	for {
 		part, err := next()
