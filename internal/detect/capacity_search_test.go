@@ -57,14 +57,14 @@ func TestProbesSizeALimitAndRememberTheCapacity(t *testing.T) {
 	flood := tunnels(300e3)
 	l.run(3, flood)
 	if len(l.rules) == 0 {
-		t.Error("no rule after three seconds")
+		t.Error("got no rule after 3 s of flood, want at least one")
 	}
 	if overloaded := l.run(70, flood); overloaded > 12 || l.load > 1 || l.load < 0.83 {
-		t.Errorf("the load is %.2f after %d s of overload", l.load, overloaded)
+		t.Errorf("load = %.2f with %d s of overload, want 0.83 to 1 with at most 12 s", l.load, overloaded)
 	}
 	l.restart(t)
 	if got := l.Status().Customers[0].Measured; got.Source != congestion.ByProbes || got.Bits < 0.85e9 || got.Bits > 1.1e9 {
-		t.Errorf("after a restart, the measured capacity is %v", got)
+		t.Errorf("after a restart: measured capacity = %v, want 0.85 to 1.1 Gbps, measured by probes", got)
 	}
 }
 
@@ -78,7 +78,7 @@ func TestHostileLimitLeavesHeadroom(t *testing.T) {
 		}
 	}
 	if l.load > 0.97*highestClear {
-		t.Errorf("the load is %.2f, and the line was clear up to %.2f", l.load, highestClear)
+		t.Errorf("final load = %.2f, want at most 0.97 times %.2f, the highest load without overload", l.load, highestClear)
 	}
 }
 
@@ -95,12 +95,12 @@ func TestBusyLineGetsHeadroom(t *testing.T) {
 	}
 	l.run(80, tunnels(150e3))
 	if l.load > busy+0.02 || l.load < busy/congestion.Step {
-		t.Errorf("the load is %.2f", l.load)
+		t.Errorf("load = %.2f, want %.2f to %.2f", l.load, busy/congestion.Step, busy+0.02)
 	}
 	l.run(400)
 	l.run(5, tunnels(150e3))
 	if overloaded := l.run(30, tunnels(150e3)); overloaded > 0 || l.load > busy+0.02 {
-		t.Errorf("with the remembered capacity, the load is %.2f after %d s of overload", l.load, overloaded)
+		t.Errorf("second attack: load = %.2f with %d s of overload, want at most %.2f and no overload", l.load, overloaded, busy+0.02)
 	}
 }
 
@@ -111,11 +111,11 @@ func TestCrowdKeepsMostOfAnUnknownLine(t *testing.T) {
 	for second := range 60 {
 		l.run(1, uploads)
 		if l.load < 0.7 {
-			t.Fatalf("the load is %.2f after %d s", l.load, second)
+			t.Fatalf("load = %.2f after %d s, want at least 0.7", l.load, second)
 		}
 	}
 	if len(l.rules) == 0 {
-		t.Error("the crowd overloads the line without a limit")
+		t.Error("got no rule for a crowd that overloads the line, want a limit")
 	}
 }
 
@@ -140,7 +140,7 @@ func TestSparedProbesRaiseNoLimit(t *testing.T) {
 	l.answer = func(float64) congestion.Echo { return congestion.Echo{} }
 	l.run(20, tunnels(400e3))
 	if overloaded := l.run(90, tunnels(400e3)); overloaded > 0 {
-		t.Errorf("%d s of overload with %+v", overloaded, l.history)
+		t.Errorf("got %d s of overload, want 0; rule changes: %+v", overloaded, l.history)
 	}
 }
 
@@ -150,11 +150,11 @@ func TestEvadedSignatureIsWidened(t *testing.T) {
 	l.run(20, flood(600))
 	l.run(20, flood(900))
 	if l.passes(flood(1300)) < 1 {
-		t.Errorf("one change has widened the rule: %+v", l.rules)
+		t.Errorf("after one change of length: rules %+v affect an unseen length, want it to pass", l.rules)
 	}
 	l.run(20, flood(750))
 	if l.passes(flood(1300)) > 0 {
-		t.Errorf("a fourth length would pass: %+v", l.rules)
+		t.Errorf("after two changes of length: rules %+v pass an unseen length, want it discarded", l.rules)
 	}
 }
 
@@ -168,7 +168,7 @@ func TestLateRecordsWidenARuleSooner(t *testing.T) {
 		l.run(25, flood(600))
 		l.run(20, flood(900))
 		if l.passes(flood(1300)) > 0 {
-			t.Errorf("a third length would pass: %+v", l.rules)
+			t.Errorf("after one change of length: rules %+v pass an unseen length, want it discarded", l.rules)
 		}
 	})
 	t.Run("another host", func(t *testing.T) {
@@ -183,11 +183,11 @@ func TestLargeSpoofedTrafficNeedsNoProofOfOverload(t *testing.T) {
 	for name, tt := range map[string]struct {
 		from sim.Values
 		rule bool
-	}{"random ports": {rule: true}, "the answers to a survey": {from: sim.Values{{443}}}} {
+	}{"random ports": {rule: true}, "responses from port 443": {from: sim.Values{{443}}}} {
 		l := newLoop(t, 10e9)
 		reports := l.play(15, host, sim.Stream{PPS: 200e3, Protocol: 17, From: tt.from, Size: sim.Values{{800}}})
 		if r := last(t, reports); (len(r.Result.Signatures) > 0) != tt.rule {
-			t.Errorf("%s: %s", name, r.Result.Explanation)
+			t.Errorf("%s: got %d signatures (%s), want any: %t", name, len(r.Result.Signatures), r.Result.Explanation, tt.rule)
 		}
 	}
 }

@@ -90,7 +90,7 @@ func (w *world) play(seconds int, target netip.Prefix, event ...sim.Stream) (rep
 func silent(t *testing.T, reports []AttackUpdate) {
 	t.Helper()
 	if len(reports) > 0 {
-		t.Fatalf("unexpected report: %+v", reports[0])
+		t.Fatalf("got report %+v, want none", reports[0])
 	}
 }
 
@@ -102,7 +102,7 @@ func defended(t *testing.T, reports []AttackUpdate, target netip.Prefix, vectors
 		reports = r[:len(r)-1]
 	}
 	if len(reports) == 0 {
-		t.Fatal("no report")
+		t.Fatal("got no report, want an attack")
 	}
 	r := reports[len(reports)-1]
 	if r.Ended || !slices.Equal(r.Targets, []netip.Prefix{target}) {
@@ -110,7 +110,7 @@ func defended(t *testing.T, reports []AttackUpdate, target netip.Prefix, vectors
 	}
 	for i, s := range append(vectors, sim.Office()...) {
 		if share := s.Matched(target, r.Result.Matches()); i < len(vectors) && share < 0.95 || i >= len(vectors) && share > 0.05 {
-			t.Fatalf("%v matches %.0f %% of %s", r.Result.Matches(), 100*share, s.Name)
+			t.Fatalf("%v matches %.0f %% of %s, want at least 95 %% of an attack vector and at most 5 %% of office traffic", r.Result.Matches(), 100*share, s.Name)
 		}
 	}
 	return r
@@ -150,7 +150,7 @@ func TestReportedRateFollowsTheRamp(t *testing.T) {
 	weak.PPS /= 5
 	defended(t, w.play(3, host, weak), host, weak)
 	if r := defended(t, w.play(5, host, sim.Reflection()), host); r.Result.Excess.Bits < 1.5e9 {
-		t.Errorf("got %s", r.Result.Explanation)
+		t.Errorf("reported excess is too low (%s), want at least 1.5 Gbps", r.Result.Explanation)
 	}
 }
 
@@ -164,7 +164,7 @@ func TestSurgeNextToAnAttack(t *testing.T) {
 		reports = append(reports, w.play(1, host, sim.Reflection())...)
 	}
 	if r := defended(t, reports, host, sim.Reflection()); len(r.Result.Signatures) != 1 {
-		t.Errorf("got %v", r.Result.Matches())
+		t.Errorf("signatures = %v, want exactly one", r.Result.Matches())
 	}
 }
 
@@ -175,10 +175,10 @@ func TestPulsesShiftAndEnd(t *testing.T) {
 		defended(t, reports[:i+1], host, first)
 	}
 	if r := defended(t, w.play(3, host, second), host, first, second); r.ID != reports[0].ID {
-		t.Errorf("the attack %s became %s", reports[0].ID, r.ID)
+		t.Errorf("attack ID changed from %s to %s with the new vector, want the same ID", reports[0].ID, r.ID)
 	}
 	if ended(w.play(40, host, second)) || !ended(w.play(endAfter+30, host)) {
-		t.Fatal("the attack must end after the flood, and not before")
+		t.Fatal("the attack ended during the flood or not at all, want it to end after the flood")
 	}
 	silent(t, w.play(60, host))
 	defended(t, w.play(4, host, first, second), host, first, second) // neither was learned
@@ -189,7 +189,7 @@ func TestAttackOutlastsBlindness(t *testing.T) {
 		w := learned(t, "{}")
 		w.play(4, host, sim.Reflection())
 		if r := defended(t, w.play(hiddenEndAfter, host), host); !strings.Contains(r.Result.Explanation, "may hide") || !ended(w.play(60, host)) {
-			t.Errorf("got %q, want it held and then ended", r.Result.Explanation)
+			t.Errorf("explanation = %q, want it to contain \"may hide\", and the attack to end within 60 s more", r.Result.Explanation)
 		}
 	})
 	t.Run("silent exporter", func(t *testing.T) {
@@ -199,7 +199,7 @@ func TestAttackOutlastsBlindness(t *testing.T) {
 		w.usual = nil
 		r := defended(t, w.play(2*hiddenEndAfter, host), host)
 		if w.usual = sim.Office(); !strings.Contains(r.Result.Explanation, "silent") || !ended(w.play(endAfter, host)) {
-			t.Errorf("got %q, want it held until the exporter is back", r.Result.Explanation)
+			t.Errorf("explanation = %q, want it to contain \"silent\", and the attack to end after the exporter resumes", r.Result.Explanation)
 		}
 	})
 }
@@ -207,7 +207,7 @@ func TestAttackOutlastsBlindness(t *testing.T) {
 func TestImitationIsReportedWithoutSignatures(t *testing.T) {
 	reports := learned(t, "{}").play(12, host, sim.Office()[1].Imitation(900e3))
 	if r := defended(t, reports, host); r.Result.Verdict != signature.Inseparable || r.Result.Signatures != nil {
-		t.Errorf("got %+v", r)
+		t.Errorf("report = %+v, want verdict Inseparable without signatures", r)
 	}
 }
 
@@ -219,11 +219,11 @@ func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
 	}
 	defended(t, []AttackUpdate{last[first.ID]}, host, sim.Reflection())
 	if rest := last[signalID(first.ID, limitSignal)]; rest.Result.Verdict != signature.Inseparable || rest.Result.Vector != "syn_flood" {
-		t.Errorf("got %+v", rest)
+		t.Errorf("limit signal = %+v, want verdict Inseparable and vector syn_flood", rest)
 	}
 	w.play(filterDelay, host, sim.Office()[1].Imitation(3e6)) // long enough to show that the rules do not hide it
 	if !ended(w.play(endAfter+40, host)) {
-		t.Error("the inseparable part did not end")
+		t.Error("got no ended signal after the flood stopped, want the inseparable one to end")
 	}
 }
 
@@ -234,7 +234,7 @@ func TestReflectionAtStartIsNotLearned(t *testing.T) {
 	learned := w.Baseline([]netip.Prefix{host})
 	reflected := func(s signature.Sample) bool { return s.SrcPort == 19 }
 	if len(learned.Samples) < 100 || slices.ContainsFunc(learned.Samples, reflected) {
-		t.Errorf("the baseline has %d samples, want the office's without the reflection", len(learned.Samples))
+		t.Errorf("the baseline has %d samples, want at least 100 and none from source port 19", len(learned.Samples))
 	}
 }
 
@@ -254,7 +254,7 @@ func TestUnreliableFigures(t *testing.T) {
 			w.export = tt.export
 			silent(t, append(w.play(1, host, sim.Reflection()), w.play(10, host)...))
 			if !strings.Contains(w.output.String(), tt.warning) {
-				t.Errorf("no warning with %q in %q", tt.warning, w.output.String())
+				t.Errorf("want a warning with %q, got log %q", tt.warning, w.output.String())
 			}
 		})
 	}
@@ -292,7 +292,7 @@ func FuzzParseSettings(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s, _ := ParseSettings("f", data)
 		if p := s.configFor(customers[0]); !(p.threshold.Bits > 0 && p.threshold.Packets > 0) {
-			t.Errorf("threshold %v", p.threshold)
+			t.Errorf("threshold = %v, want positive bit and packet rates", p.threshold)
 		}
 	})
 }
@@ -310,10 +310,10 @@ func TestRestart(t *testing.T) {
 	w.SetCustomers(customers)
 	reports := w.play(6, host, resets(), sim.Office()[4].Imitation(50e3))
 	if r := defended(t, reports, host, sim.Reflection(), resets()); r.ID != before.ID {
-		t.Errorf("the attack %s became %s", before.ID, r.ID)
+		t.Errorf("attack ID changed from %s to %s across the restart, want the same ID", before.ID, r.ID)
 	}
 	if w.SetCustomers(nil); !ended(w.play(1, host)) {
-		t.Error("the attack outlived its customer")
+		t.Error("the attack continues after its customer was removed, want it ended")
 	}
 
 	good, err := os.ReadFile(file)
@@ -329,7 +329,7 @@ func TestRestart(t *testing.T) {
 		d := New(Config{}, w.log)
 		err := d.Load(file)
 		if kept, _ := os.ReadFile(file + ".bad"); err == nil || len(d.zones) > 0 || !bytes.Equal(kept, bad) {
-			t.Errorf("a damaged file of %d bytes: error %v, %d zones, %d bytes kept", len(bad), err, len(d.zones), len(kept))
+			t.Errorf("Load of a damaged file of %d bytes: error %v, %d zones, %d bytes in the .bad file; want an error, no zones and an exact copy", len(bad), err, len(d.zones), len(kept))
 		}
 	}
 }
@@ -352,7 +352,7 @@ func TestRandomDestinationsStayWithinMemory(t *testing.T) {
 		used += int(unsafe.Sizeof(*z)) + int(unsafe.Sizeof(sample{}))*(cap(z.baseline.Samples)+cap(z.pending[0].Samples)+cap(z.pending[1].Samples))
 	}
 	if used > memory {
-		t.Errorf("%d bytes in use", used)
+		t.Errorf("zones use %d bytes, want at most %d", used, memory)
 	}
 	defended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
 }

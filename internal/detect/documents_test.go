@@ -23,11 +23,11 @@ func TestDocumentsAndFile(t *testing.T) {
 	}{
 		"defaults":                      {"{}", nil, nil, outcome{false, false, 100e6}},
 		"the network observes":          {"observe: false", &document{Mode: "observe"}, nil, outcome{true, false, 100e6}},
-		"but not this customer":         {"{}", &document{Mode: "observe"}, &document{Mode: "mitigate"}, outcome{false, false, 100e6}},
+		"the customer's mode wins":      {"{}", &document{Mode: "observe"}, &document{Mode: "mitigate"}, outcome{false, false, 100e6}},
 		"the file observes":             {"observe: true", &document{Mode: "mitigate"}, &document{Mode: "mitigate"}, outcome{true, false, 100e6}},
 		"the document's threshold wins": {"min_rate: 1Gbps", &document{MinRate: "2Gbps"}, nil, outcome{false, false, 2e9}},
-		"the customer's wins":           {ownRate, &document{MinRate: "2Gbps"}, nil, outcome{false, false, 3e9}},
-		"of those, the document's":      {ownRate, nil, &document{MinRate: "4Gbps"}, outcome{false, false, 4e9}},
+		"the customer's threshold wins": {ownRate, &document{MinRate: "2Gbps"}, nil, outcome{false, false, 3e9}},
+		"the customer's document wins":  {ownRate, nil, &document{MinRate: "4Gbps"}, outcome{false, false, 4e9}},
 		"trusted sources add up": {
 			"trusted: [192.0.2.0/24]", &document{Trusted: []string{"198.51.100.0/24"}}, &document{Trusted: []string{"203.0.113.0/24"}},
 			outcome{false, true, 100e6},
@@ -56,7 +56,7 @@ func TestModeChangesDuringAnAttack(t *testing.T) {
 		w.SetInventory(inventory)
 		r := defended(t, w.play(1, host, sim.Reflection()), host, sim.Reflection())
 		if want := mode == "observe"; r.Observe != want || w.Status().Observe != want {
-			t.Errorf("%s: the report has observe %t, the status %t", mode, r.Observe, w.Status().Observe)
+			t.Errorf("mode %s: Observe = %t in the report and %t in the status, want %t", mode, r.Observe, w.Status().Observe, want)
 		}
 	}
 }
@@ -68,7 +68,7 @@ func TestWideTrustIsLogged(t *testing.T) {
 		"trusted: [10.0.0.0/8]":                   false,
 	} {
 		if got := strings.Contains(newWorld(t, config).output.String(), "trusted="); got != want {
-			t.Errorf("%s: a warning is %t", config, got)
+			t.Errorf("%s: warning logged = %t, want %t", config, got, want)
 		}
 	}
 }
@@ -81,7 +81,7 @@ func TestObserveUntilLive(t *testing.T) {
 		inventory.GetTargets()[0].Detection = &pb.DetectionSettings{Mode: mode}
 		w.SetInventory(inventory)
 		if s := w.customerStates[0]; s.observe != (mode != "mitigate") || s.observeForced {
-			t.Errorf("mode %q: observe is %t, forced is %t", mode, s.observe, s.observeForced)
+			t.Errorf("mode %q: observe = %t, observeForced = %t; want %t, false", mode, s.observe, s.observeForced, mode != "mitigate")
 		}
 	}
 }

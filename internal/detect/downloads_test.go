@@ -23,14 +23,14 @@ func TestHarmlessExcessIsSurveyedAgain(t *testing.T) {
 		half := tickSamples{inbound: make([]sample, tt.samples), seconds: 4}
 		e := &anomaly{age: 8, surveyedAt: 8, batches: []tickSamples{half, half}}
 		if e.checkRecentSurvey(margin, margin) {
-			t.Errorf("%s: the first survey is skipped", name)
+			t.Errorf("%s: first checkRecentSurvey() = true, want false", name)
 		}
 		if tt.doubtful {
 			e.doubtful.recordAndCheck(e, doubtfulReportDelay)
 		}
 		e.age += tt.after
 		if got := e.checkRecentSurvey(margin.Times(1+tt.growth), margin); got != tt.skipped {
-			t.Errorf("%s: skipped is %v", name, got)
+			t.Errorf("%s: second checkRecentSurvey() = %v, want %v", name, got, tt.skipped)
 		}
 	}
 }

@@ -13,7 +13,7 @@ func TestCalm(t *testing.T) {
 	check := func(when, network string, want bool) {
 		t.Helper()
 		if got := w.Calm(prefix(network)); got != want {
-			t.Errorf("%s, %s is calm: %t", when, network, got)
+			t.Errorf("%s: CanDownsample(%s) = %t, want %t", when, network, got, want)
 		}
 	}
 	w.play(5, host)

@@ -51,11 +51,11 @@ func TestExceptionEndsTheAttackAndIsLearned(t *testing.T) {
 				return s.Protocol == traffic.Protocol && s.Length >= 900 && s.SrcPort != 443
 			}
 			if !slices.ContainsFunc(w.Baseline([]netip.Prefix{host}).Samples, isTraffic) {
-				t.Error("the traffic is not in the baseline")
+				t.Error("the baseline has no sample of the excepted traffic, want it learned")
 			}
 			r := defended(t, w.play(5, host, traffic, resets()), host, resets())
 			if share := traffic.Matched(host, allMatches(&r.Result)); share > 0 {
-				t.Errorf("the rules for a new vector match %.2f of the legitimate traffic", share)
+				t.Errorf("the rules for a new vector match %.2f of the excepted traffic, want 0", share)
 			}
 		})
 	}
@@ -91,7 +91,7 @@ func TestRemovedExceptionKeepsEarlierServices(t *testing.T) {
 	w.play(5, host)
 	w.SetInventory(officeInventory())
 	if after := samples(); before == 0 || after < before {
-		t.Errorf("the baseline had %d samples, and has %d", before, after)
+		t.Errorf("baseline samples: %d before the exception and %d after its removal, want some and no decrease", before, after)
 	}
 }
 
@@ -103,7 +103,7 @@ func TestExpiredExceptionStaysLearned(t *testing.T) {
 	w.play(1, host)
 	w.SetInventory(officeInventory())
 	if !slices.ContainsFunc(w.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == 50 }) {
-		t.Error("the traffic is not in the baseline")
+		t.Error("the baseline has no ESP sample after the exception expired, want it to stay learned")
 	}
 }
 
@@ -121,7 +121,7 @@ func TestExceptionIsBounded(t *testing.T) {
 		silent(t, w.play(4, host, sim.Reflection()))
 		defended(t, w.play(5, host, sim.Reflection()), host, sim.Reflection())
 	})
-	t.Run("by its vector, if it takes a whole protocol", func(t *testing.T) {
+	t.Run("by its vector, if it matches a whole protocol", func(t *testing.T) {
 		w := learned(t, "{}")
 		w.except("udp_flood", "ipv4 proto udp")
 		defended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
@@ -134,10 +134,10 @@ func TestExceptedVerdictFetchesTheInventory(t *testing.T) {
 	out := newSender(w.Detector, nil)
 	out.recordVerdict(r, &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED})
 	if len(out.withdrawn) != 0 {
-		t.Error("a mitigation fetches the inventory")
+		t.Error("verdict MITIGATED triggered an inventory fetch, want none")
 	}
 	out.recordVerdict(r, &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_OBSERVED, Code: string(reason.Excepted)})
 	if len(out.withdrawn) != 1 || w.inbox.verdictFor(r.ID).mitigated {
-		t.Error("the exception is not noticed")
+		t.Errorf("after an excepted verdict: %d inventory fetches pending, mitigated = %t; want 1, false", len(out.withdrawn), w.inbox.verdictFor(r.ID).mitigated)
 	}
 }

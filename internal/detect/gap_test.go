@@ -25,13 +25,13 @@ func TestGapsAreNotLearned(t *testing.T) {
 		hung      func(second int) bool
 		restartAt int
 	}{
-		"no gap":                 {silent: [2]func(int) bool{never, never}},
-		"all are silent":         {silent: [2]func(int) bool{during(120, 180), during(120, 180)}},
-		"all, while learning":    {silent: [2]func(int) bool{during(30, 150), during(30, 150)}},
-		"one is silent":          {silent: [2]func(int) bool{never, during(120, 280)}},
-		"one, after a restart":   {silent: [2]func(int) bool{never, during(120, 240)}, restartAt: 120},
-		"the collector hangs":    {silent: [2]func(int) bool{never, never}, hung: during(120, 175)},
-		"a cache's usual pauses": {silent: [2]func(int) bool{never, never}, flush: 5},
+		"no gap":                        {silent: [2]func(int) bool{never, never}},
+		"all are silent":                {silent: [2]func(int) bool{during(120, 180), during(120, 180)}},
+		"all are silent while learning": {silent: [2]func(int) bool{during(30, 150), during(30, 150)}},
+		"one is silent":                 {silent: [2]func(int) bool{never, during(120, 280)}},
+		"one is silent after a restart": {silent: [2]func(int) bool{never, during(120, 240)}, restartAt: 120},
+		"the collector hangs":           {silent: [2]func(int) bool{never, never}, hung: during(120, 175)},
+		"periodic cache flushes":        {silent: [2]func(int) bool{never, never}, flush: 5},
 	} {
 		w := newWorld(t, "{}")
 		for second := range seconds {
@@ -90,7 +90,7 @@ func TestIntermittentExporterDoesNotStopLearning(t *testing.T) {
 		w.Tick(w.clock)
 	}
 	if got := w.zones[0].baseline.Seconds; got < seconds-2*period {
-		t.Errorf("the baseline has %.0f of %d seconds", got, seconds)
+		t.Errorf("the baseline covers %.0f of %d seconds, want at least %d", got, seconds, seconds-2*period)
 	}
 }
 
@@ -107,11 +107,11 @@ func TestBacklogDoesNotAddToCurrentFlows(t *testing.T) {
 		reports := w.play(45, host, flood)
 		for _, r := range reports {
 			if r.Result.Excess.Bits > 1.3*before {
-				t.Errorf("after %d s: %.0f bit/s are reported, and %.0f before", gap, r.Result.Excess.Bits, before)
+				t.Errorf("after a gap of %d s: reported %.0f bit/s, want at most 1.3 times the earlier %.0f", gap, r.Result.Excess.Bits, before)
 			}
 		}
 		if after := defended(t, reports, host, flood).Result.Excess.Bits; after < 0.7*before {
-			t.Errorf("after %d s: %.0f bit/s in the end, and %.0f before", gap, after, before)
+			t.Errorf("after a gap of %d s: last report has %.0f bit/s, want at least 0.7 times the earlier %.0f", gap, after, before)
 		}
 	}
 }
@@ -143,10 +143,10 @@ func TestRetiredExporterIsNotAwaited(t *testing.T) {
 	}
 	r.advance(at, longestGap-1)
 	if r.isDelivering() || !r.isExpectedBack() {
-		t.Errorf("within the hour: %+v", r)
+		t.Errorf("just under an hour of silence: timing = %+v, want not delivering but expected back", r)
 	}
 	r.advance(at, 1)
 	if r.isExpectedBack() {
-		t.Errorf("after the hour: %+v", r)
+		t.Errorf("after an hour of silence: timing = %+v, want not expected back", r)
 	}
 }

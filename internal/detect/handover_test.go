@@ -24,15 +24,15 @@ func TestFormerShardGoesOnDefending(t *testing.T) {
 		return len(w.customerStates) > 0
 	}
 	if !watches() || defended(t, w.play(12, host, sim.Reflection()), host, sim.Reflection()).ID != attack.ID {
-		t.Fatal("the attack did not survive the move")
+		t.Fatal("the former shard dropped the customer or changed the attack ID, want both kept")
 	}
 	w.observedSeconds += baselineTime
 	if !watches() {
-		t.Error("the customer is given up during its attack")
+		t.Error("the former shard dropped the customer during its attack, want it kept")
 	}
 	w.customerStates[0].attacks = nil
 	if watches() {
-		t.Error("the customer is still watched after a day")
+		t.Error("the former shard still monitors the customer after a day without a running attack, want it dropped")
 	}
 }
 
@@ -50,23 +50,23 @@ func TestMergeTakesOverARetiredShard(t *testing.T) {
 		t.Helper()
 		w.shard = as
 		if got, err := w.Merge(file); got != want || err != nil {
-			t.Fatalf("shard %s takes %d customers, want %d: %v", as, got, want, err)
+			t.Fatalf("Merge as shard %s = %d, %v; want %d, nil", as, got, err, want)
 		}
 	}
 	merge(shard.Shard{Index: 3 - shard.Of("office", "", 2).Index, Count: 2}, 0)
 	merge(shard.Shard{}, 1)
 	merge(shard.Shard{}, 0)
 	if got := w.savedTransits(); len(got) != 1 || got[0].Victims["office"] != 1e9 {
-		t.Errorf("the transit circuits are %+v", got)
+		t.Errorf("transits after the merge = %+v, want one with 1e9 for the victim \"office\"", got)
 	}
 	w.clock = retired.clock
 	w.usual = sim.Office()
 	if defended(t, w.play(12, host, sim.Reflection()), host, sim.Reflection()).ID != attack.ID {
-		t.Error("the attack did not survive the merge")
+		t.Error("the attack has a new ID after the merge, want the retired shard's ID")
 	}
 	for target, seconds := range map[netip.Prefix]float64{host: 90, other: 45} {
 		if got := w.Baseline([]netip.Prefix{target}); got.Seconds < seconds || len(got.Samples) == 0 {
-			t.Errorf("the baseline of %s has %d samples of %.0f s", target, len(got.Samples), got.Seconds)
+			t.Errorf("the baseline of %s has %d samples over %.0f s, want some over at least %.0f s", target, len(got.Samples), got.Seconds, seconds)
 		}
 	}
 }
@@ -81,10 +81,10 @@ func TestLateMergeKeepsOwnAttacks(t *testing.T) {
 	w := newWorld(t, "{}")
 	own := last(t, w.play(15, host, sim.Reflection()))
 	if taken, err := w.Merge(file); taken == 0 || err != nil {
-		t.Fatalf("%d customers were taken: %v", taken, err)
+		t.Fatalf("Merge() = %d, %v; want at least one customer and no error", taken, err)
 	}
 	if attacks := w.snapshot().Attacks; len(attacks) != 1 || !strings.HasPrefix(own.ID, attacks[0].ID) {
-		t.Errorf("%s has become %+v", own.ID, attacks)
+		t.Errorf("want only the own attack %s after the merge, got %+v", own.ID, attacks)
 	}
 }
 
@@ -97,7 +97,7 @@ func TestNewShardWaitsForTheFormer(t *testing.T) {
 	w.restore(saved)
 	silent(t, w.play(15, host, sim.Reflection())) // also after a restart
 	if reports := w.play(20, host, sim.Reflection()); !slices.ContainsFunc(reports, func(r AttackUpdate) bool { return !r.Ended }) {
-		t.Error("it does not take over when the former shard is gone")
+		t.Error("got no running attack after the deferral expired, want one")
 	}
 }
 
@@ -112,7 +112,7 @@ func TestStaleInventory(t *testing.T) {
 		w.restore(saved)
 		accepted := w.acceptInventory(&pb.ListTargetsResponse{Index: step.index, Stale: step.stale})
 		if got := w.Status().Inventory; accepted != step.accepted || (got.Index == step.index) != accepted || got.Confirmed.IsZero() != step.stale {
-			t.Errorf("%+v: accepted %t, and it uses %+v", step, accepted, got)
+			t.Errorf("step %+v: accepted = %t, inventory = %+v; want the index only if accepted, and Confirmed only if not stale", step, accepted, got)
 		}
 	}
 }

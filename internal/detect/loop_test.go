@@ -115,7 +115,7 @@ func (l *loop) plant(t *testing.T, text string, flood sim.Stream) {
 	l.reassignAttack(a)
 	l.run(1, flood)
 	if l.passes(flood) > 0 {
-		t.Fatal("the planted rule is not in force")
+		t.Fatal("the flood passes after installDiscard, want it discarded")
 	}
 }
 
@@ -135,14 +135,14 @@ func (l *loop) wantLimit(t *testing.T, flood sim.Stream) {
 	t.Helper()
 	l.run(1, flood)
 	if l.passes(flood) == 0 || l.load > 1.02 || l.load < 0.85 {
-		t.Fatalf("the line's load is %.2f, want a limit at the free capacity: %+v", l.load, l.history)
+		t.Fatalf("load = %.2f, want 0.85 to 1.02 with a rate limit instead of a discard; rule changes: %+v", l.load, l.history)
 	}
 }
 
 func (l *loop) wantRevision(t *testing.T, words string) {
 	t.Helper()
 	if !slices.ContainsFunc(l.history, func(r AttackUpdate) bool { return strings.Contains(r.Revision, words) }) {
-		t.Errorf("no revision says %q: %+v", words, l.history)
+		t.Errorf("want a revision that contains %q, got %+v", words, l.history)
 	}
 }
 
@@ -165,7 +165,7 @@ func TestWrongFirstRuleIsRevised(t *testing.T) {
 			l.wantLimit(t, tt.flood)
 			l.wantRevision(t, tt.reason)
 			if peak > 1.02 {
-				t.Errorf("the load reached %.2f during the revision", peak)
+				t.Errorf("peak load during the revision = %.2f, want at most 1.02", peak)
 			}
 		})
 	}
@@ -183,7 +183,7 @@ func TestRulesAreVerifiedLateInAnAttack(t *testing.T) {
 			wait(t, l)
 			l.run(60, flood)
 			if l.passes(flood) > 0 {
-				t.Fatalf("a harmless discard was revised: %+v", l.history)
+				t.Fatalf("a harmless discard was revised, want it kept; rule changes: %+v", l.history)
 			}
 			l.stalled = func() bool { return l.passes(flood) == 0 }
 			l.run(28, flood)
@@ -197,7 +197,7 @@ func TestTooWideRuleBecomesNarrower(t *testing.T) {
 	l.plant(t, "proto tcp dport 443", ackFlood(700))
 	l.run(28, ackFlood(700))
 	if l.passes(visitors()) < 1 || l.load > 1.02 {
-		t.Errorf("load %.2f with %+v", l.load, l.rules)
+		t.Errorf("load = %.2f with rules %+v, want at most 1.02 with all visitors passing", l.load, l.rules)
 	}
 	l.wantRevision(t, "cuts a legitimate service")
 }
@@ -207,7 +207,7 @@ func TestFakedLossAndPausesGainOnlyTheFreeCapacity(t *testing.T) {
 	flood := ackFlood(700)
 	l.run(40, flood)
 	if l.passes(flood) > 0 || len(l.history) != 1 {
-		t.Fatalf("a discard that works must stay: %+v", l.history)
+		t.Fatalf("rule changes = %+v, want a single discard that stays", l.history)
 	}
 	// The attacker was the server's main client. It stops, and pauses the flood while the rule is revised.
 	l.stalled = func() bool { return true }
@@ -216,12 +216,12 @@ func TestFakedLossAndPausesGainOnlyTheFreeCapacity(t *testing.T) {
 	l.stalled = func() bool { return false }
 	for range 2 {
 		if peak := max(l.run(60), l.run(15, flood)); peak > 1.02 {
-			t.Errorf("the load reached %.2f after a pause", peak)
+			t.Errorf("peak load after a pause = %.2f, want at most 1.02", peak)
 		}
 	}
 	l.wantLimit(t, flood)
 	if len(l.history) > 5 {
-		t.Errorf("%d changes: %+v", len(l.history), l.history)
+		t.Errorf("got %d rule changes, want at most 5: %+v", len(l.history), l.history)
 	}
 }
 
@@ -233,7 +233,7 @@ func TestVectorsCannotTakeTurns(t *testing.T) {
 	l.run(15, esp)
 	l.run(45, gre)
 	if peak := max(l.run(15, esp), l.run(5, esp, gre)); peak > 1.02 {
-		t.Errorf("the load reached %.2f: %+v", peak, l.history)
+		t.Errorf("peak load = %.2f, want at most 1.02; rule changes: %+v", peak, l.history)
 	}
 }
 
@@ -245,7 +245,7 @@ func TestBurstsAddUp(t *testing.T) {
 	silent(t, l.history)
 	l.run(2, flood)
 	if l.passes(flood) > 0.2 {
-		t.Error("the second burst got no rule")
+		t.Error("more than a fifth of the second burst passes, want a rule that stops it")
 	}
 }
 
@@ -254,7 +254,7 @@ func TestFloodOfTheLinesSize(t *testing.T) {
 		l := newLoop(t, 1e9)
 		l.run(20, flood)
 		if l.load > 1.02 || last(t, l.history).Result.Senders == signature.FewNetworks {
-			t.Errorf("%s: load %.2f with %+v", name, l.load, l.history)
+			t.Errorf("%s: load = %.2f, want at most 1.02 and Senders other than FewNetworks; rule changes: %+v", name, l.load, l.history)
 		}
 	}
 }
@@ -264,14 +264,14 @@ func TestWrongCapacity(t *testing.T) {
 		l := newLoop(t, stated)
 		l.run(40, tunnels(400e3))
 		if r := last(t, l.history).Result; l.load > 1.02 || r.Contradiction != signature.CapacityTooHigh || r.NeedsPerson() {
-			t.Errorf("%s: load %.2f with %+v", name, l.load, l.history)
+			t.Errorf("stated capacity %s: load = %.2f, want at most 1.02 and CapacityTooHigh without review; rule changes: %+v", name, l.load, l.history)
 		}
 	}
 	l := newLoop(t, 5e8)
 	transfer := tunnels(75e3)
 	transfer.Sources = 4
 	if r := last(t, l.play(30, host, transfer)).Result; r.Verdict != signature.Doubtful || r.Contradiction != signature.CapacityTooLow {
-		t.Errorf("half: %+v", r)
+		t.Errorf("stated capacity half: result = %+v, want Doubtful with CapacityTooLow", r)
 	}
 }
 
@@ -284,7 +284,7 @@ func TestLimitMakesRoomForFurtherTraffic(t *testing.T) {
 		l.run(15, tunnels(300e3))
 		l.run(15, tunnels(300e3), second)
 		if l.passes(second) < 1 || l.load > 1.05 {
-			t.Errorf("of %v packets a second, %.2f pass, and the line's load is %.2f", pps, l.passes(second), l.load)
+			t.Errorf("additional %v packets a second: %.2f pass at load %.2f, want all to pass at a load of at most 1.05", pps, l.passes(second), l.load)
 		}
 	}
 }
@@ -306,16 +306,16 @@ func TestCorrectedSettingsEndARule(t *testing.T) {
 		edit func(*Customer)
 		ends bool
 	}{
-		"a capacity with room": {func(c *Customer) { c.Capacity = 10e9 }, true},
-		"one without":          {func(c *Customer) { c.Capacity = 1.2e9 }, false},
-		"trusted sources":      {func(c *Customer) { c.Own.Trusted = []netip.Prefix{prefix("0.0.0.0/0")} }, true},
+		"a capacity above the flood": {func(c *Customer) { c.Capacity = 10e9 }, true},
+		"a capacity below the flood": {func(c *Customer) { c.Capacity = 1.2e9 }, false},
+		"trusted sources":            {func(c *Customer) { c.Own.Trusted = []netip.Prefix{prefix("0.0.0.0/0")} }, true},
 	} {
 		l := newLoop(t, 1e9)
 		l.run(10, spoofed(400e3))
 		l.change(tt.edit)
 		l.run(1, spoofed(400e3))
 		if len(l.history) == 0 || (len(l.rules) == 0) != tt.ends {
-			t.Errorf("%s: %+v", name, l.history)
+			t.Errorf("%s: %d rules remain, want a rule that ends: %t; rule changes: %+v", name, len(l.rules), tt.ends, l.history)
 		}
 	}
 }
@@ -344,7 +344,7 @@ func TestServicesAreLearnedBesideASilentExporter(t *testing.T) {
 	w.usual = sim.Office()[2:]
 	w.play(60, host, tunnels(3000))
 	if !slices.ContainsFunc(w.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == 50 }) {
-		t.Error("the new service is not in the baseline")
+		t.Error("the baseline has no sample of the new ESP service, want it learned")
 	}
 }
 
@@ -360,7 +360,7 @@ func TestSteadyPollingStays(t *testing.T) {
 	silent(t, w.play(120, host, snmp))
 	r := defended(t, w.play(5, host, snmp, sim.Reflection()), host, sim.Reflection())
 	if lost := snmp.Matched(host, r.Result.Matches()); lost > 0 {
-		t.Errorf("%v matches %.2f of the answers", r.Result.Matches(), lost)
+		t.Errorf("%v matches %.2f of the SNMP responses, want 0", r.Result.Matches(), lost)
 	}
 }
 
@@ -386,7 +386,7 @@ func TestExceptionBounds(t *testing.T) {
 		x.Starts = tt.bounds.Starts
 		l.run(15, tt.traffic)
 		if (len(l.rules) > 0) != tt.rule || (tt.rule && (len(last(t, l.history).Exceeded) > 0) != tt.exceeded) {
-			t.Errorf("%s: %+v", name, l.history)
+			t.Errorf("%s: rule changes = %+v, want a rule: %t, with exceeded exceptions: %t", name, l.history, tt.rule, tt.exceeded)
 		}
 	}
 }
@@ -401,7 +401,7 @@ func TestExceptedOverloadIsNotBlamedOnANeighbour(t *testing.T) {
 		reports = append(reports, w.play(1, host, tunnels(200e3))...)
 	}
 	if len(reports) == 0 || slices.ContainsFunc(reports, func(r AttackUpdate) bool { return r.Result.Verdict != signature.Doubtful }) {
-		t.Errorf("got %+v, want the answers only listed", reports)
+		t.Errorf("reports = %+v, want at least one, and all Doubtful", reports)
 	}
 }
 
@@ -411,7 +411,7 @@ func TestOlderNodesGetSignatures(t *testing.T) {
 	w.cluster.legacyConfidence = true
 	idle := prefix("10.1.7.7/32")
 	if r := defended(t, w.play(6, idle, tunnels(400e3)), idle, tunnels(400e3)); r.Result.Confidence != 0.9 {
-		t.Errorf("got %+v", r)
+		t.Errorf("report = %+v, want confidence 0.9", r)
 	}
 }
 
@@ -423,7 +423,7 @@ func TestRevisionsSurviveARestart(t *testing.T) {
 	l.wantRevision(t, "make no progress")
 	l.restart(t)
 	if peak := l.run(20, flood); peak > 1.02 || l.passes(flood) == 0 {
-		t.Errorf("load %.2f with %+v", peak, l.rules)
+		t.Errorf("after a restart: peak load = %.2f with rules %+v, want at most 1.02 and no discard", peak, l.rules)
 	}
 }
 
@@ -435,7 +435,7 @@ func TestRuleStaysWhileItsReplacementIsRefused(t *testing.T) {
 		l.run(1, tunnels(300e3))
 	}
 	if ended(l.history) {
-		t.Fatalf("got %+v", l.history)
+		t.Fatalf("rule changes = %+v, want the discard to stay while the cluster refuses the limit", l.history)
 	}
 	l.run(reportInterval+1, tunnels(300e3))
 	l.wantLimit(t, tunnels(300e3))
@@ -447,7 +447,7 @@ func TestOneHeavyFlowHidesNoFlood(t *testing.T) {
 	l := newLoop(t, 1e9)
 	l.run(20, spoofed(105e3), heavy)
 	if len(l.rules) == 0 {
-		t.Error("no rule")
+		t.Error("got no rule for the spoofed flood, want one")
 	}
 }
 
@@ -455,7 +455,7 @@ func TestUsualTrafficDisprovesTheCapacity(t *testing.T) {
 	l := newLoop(t, 1e8)
 	l.run(20)
 	if r := last(t, l.play(20, host, tunnels(50e3))).Result; r.Verdict != signature.Doubtful || r.Contradiction != signature.CapacityTooLow {
-		t.Errorf("got %+v", r)
+		t.Errorf("result = %+v, want Doubtful with CapacityTooLow", r)
 	}
 }
 
@@ -484,7 +484,7 @@ func TestDemotedSourceRuleCoversAllSources(t *testing.T) {
 	attack := a.customer.attacks[0]
 	a.demoteToRateLimit(attack, signatureSignal, []flowspec.Match{named}, stallFault)
 	if got := attack.signals[limitSignal].matches; len(got) != 1 || got[0].String() != "ipv4 proto tcp dport 443 len 700" {
-		t.Errorf("the limit is for %v", got)
+		t.Errorf("limit matches = %v, want only \"ipv4 proto tcp dport 443 len 700\"", got)
 	}
 }
 
@@ -502,7 +502,7 @@ func TestReferenceWithAShortLearningTime(t *testing.T) {
 		w.captureReference(s)
 		w.observedSeconds--
 		if load := max(s.anomaly.reference.load.Bits, s.carriedLoad); load < 200e6 || load > 400e6 {
-			t.Fatalf("the usual 300 Mbps are taken for %.0f", load/1e6)
+			t.Fatalf("reference load = %.0f Mbps, want 200 to 400 (the true load is 300)", load/1e6)
 		}
 		s.anomaly = nil
 	}
@@ -517,7 +517,7 @@ func TestACKFloodWhileLearningDisprovesNoCapacity(t *testing.T) {
 	l.run(15, small)
 	l.run(10, small, flood)
 	if l.passes(flood) > 0.1 {
-		t.Errorf("the flood passes: %+v", l.rules)
+		t.Errorf("more than a tenth of the flood passes, want it stopped; rules: %+v", l.rules)
 	}
 }
 
@@ -530,11 +530,11 @@ func TestUsualTrafficEndsBesideASurge(t *testing.T) {
 	l.usual[0].PPS /= 10
 	reports := l.play(40, host, surge)
 	if len(reports) == 0 {
-		t.Fatal("the surge was not noticed")
+		t.Fatal("got no report of the surge, want a Doubtful one")
 	}
 	for _, r := range reports {
 		if r.Result.Verdict != signature.Doubtful {
-			t.Fatalf("%s: %s", r.Result.Verdict, r.Result.Explanation)
+			t.Fatalf("verdict = %s (%s), want Doubtful", r.Result.Verdict, r.Result.Explanation)
 		}
 	}
 }
@@ -546,7 +546,7 @@ func TestFloodAfterASurgeNarrowsTheLine(t *testing.T) {
 	l.run(20, tunnels(60e3))
 	l.run(40, tunnels(150e3))
 	if l.load > 1.02 {
-		t.Errorf("load %.2f with %+v", l.load, l.history)
+		t.Errorf("load = %.2f, want at most 1.02; rule changes: %+v", l.load, l.history)
 	}
 }
 
@@ -562,14 +562,14 @@ func TestUnacknowledgedFloodKeepsItsReview(t *testing.T) {
 	l.run(30, outbound)
 	l.run(40, outbound, flood)
 	if r := last(t, l.play(reportInterval, host, outbound, flood)); !r.Result.Harmful {
-		t.Errorf("no harm is reported: %+v", r)
+		t.Errorf("report = %+v, want Harmful", r)
 	}
 	flood.PPS = 55e3 // the usual traffic returns
 	l.run(80, outbound, flood)
 	if r := last(t, l.play(reportInterval, host, outbound, flood)); !r.NeedsPerson || r.Ended || len(l.history) > 0 {
-		t.Errorf("got %+v with the rules %+v", r, l.history)
+		t.Errorf("report = %+v, rule changes = %+v; want a running report that needs review, and no rules", r, l.history)
 	} else if s := r.toSignal(1, true); !s.GetListOnly() || !s.GetRenewOnly() {
-		t.Errorf("a policy may act on %v", s)
+		t.Errorf("signal = %v, want ListOnly and RenewOnly", s)
 	}
 }
 
@@ -580,7 +580,7 @@ func TestFallNeedsEnoughMissingSamples(t *testing.T) {
 	for expected, want := range map[int]bool{9: false, 10: true} {
 		before := sampleWindow{slices.Repeat([]sample{download}, 100*expected), 1000}
 		if got := compareWindows(before, sampleWindow{[]sample{other}, 10}, func(*sample) bool { return true }); got.fallen != want {
-			t.Errorf("none of %d expected samples: %+v", expected, got)
+			t.Errorf("with none of %d expected samples: trend = %+v, want fallen = %t", expected, got, want)
 		}
 	}
 }

@@ -21,9 +21,9 @@ func TestHealthMargins(t *testing.T) {
 		want        signature.Health
 	}{
 		"82 % are left":           {50000, 41000, 9, signature.Healthy},
-		"76 %":                    {50000, 38000, 9, signature.Impaired},
-		"42 %":                    {1000, 420, 9, signature.Impaired},
-		"38 %":                    {1000, 380, 9, signature.Collapsed},
+		"76 % are left":           {50000, 38000, 9, signature.Impaired},
+		"42 % are left":           {1000, 420, 9, signature.Impaired},
+		"38 % are left":           {1000, 380, 9, signature.Collapsed},
 		"half of a few samples":   {30, 15, 9, signature.Healthy},
 		"half of some more":       {100, 50, 20, signature.Pending},
 		"too early to tell":       {1000, 1000, 8, signature.Pending},
@@ -48,7 +48,7 @@ func TestPortAgainstFlows(t *testing.T) {
 		"a shaper":                  {reading: congestion.Reading{Load: 500, Discards: 0.3}, surging: 1, contradiction: signature.CapacityTooHigh},
 		"a slower port":             {reading: congestion.Reading{Speed: 100}, contradiction: signature.CapacityTooHigh},
 		"about the capacity":        {reading: congestion.Reading{Load: 1090}},
-		"more":                      {reading: congestion.Reading{Load: 1110}, hasRoom: true, contradiction: signature.CapacityTooLow},
+		"more than the capacity":    {reading: congestion.Reading{Load: 1110}, hasRoom: true, contradiction: signature.CapacityTooLow},
 		"flows show 1.4 times":      {reading: congestion.Reading{Speed: 1000, Load: 500}, sampled: 700},
 		"flows show 1.6 times":      {congestion.Reading{Speed: 1000, Load: 500}, 800, 0, true, signature.WrongSamplingRate},
 		"a shaper without discards": {reading: congestion.Reading{Speed: 10000, Load: 1000}, sampled: 3000, surging: 1},
@@ -61,7 +61,7 @@ func TestPortAgainstFlows(t *testing.T) {
 			p.addReading(portReading{Reading: tt.reading})
 		}
 		if p.disprovesOverload(1000) != tt.hasRoom || p.contradiction(1000).kind != tt.contradiction {
-			t.Errorf("%s: got %v and %+v", name, p.disprovesOverload(1000), p.contradiction(1000))
+			t.Errorf("%s: disprovesOverload = %v, contradiction = %+v; want %v and kind %q", name, p.disprovesOverload(1000), p.contradiction(1000), tt.hasRoom, tt.contradiction)
 		}
 	}
 }
@@ -72,14 +72,14 @@ func TestAftermath(t *testing.T) {
 		discardEffects
 		harmful bool
 	}{
-		"one service has stalled":      {discardEffects{service: collapsed}, true},
-		"it has only slowed down":      {discardEffects{service: trend{remainingShare: 0.5, fallen: true}}, false},
-		"the router is not ready":      {discardEffects{service: collapsed, others: collapsed}, false},
-		"a loss beside unwanted flood": {discardEffects{service: collapsed, unwanted: true}, false},
-		"the router drops too much":    {discardEffects{overreaches: true, unwanted: true}, true},
+		"one service has stalled":          {discardEffects{service: collapsed}, true},
+		"one service has only slowed down": {discardEffects{service: trend{remainingShare: 0.5, fallen: true}}, false},
+		"the router is not ready":          {discardEffects{service: collapsed, others: collapsed}, false},
+		"a loss beside unwanted flood":     {discardEffects{service: collapsed, unwanted: true}, false},
+		"the router drops too much":        {discardEffects{overreaches: true, unwanted: true}, true},
 	} {
 		if got := tt.fault(); (got != noFault) != tt.harmful {
-			t.Errorf("%s: got %q", name, got)
+			t.Errorf("%s: fault() = %q, want a fault: %t", name, got, tt.harmful)
 		}
 	}
 }
@@ -93,7 +93,7 @@ func TestAllRoutersTogetherPassTheLimit(t *testing.T) {
 			passed += min(rate, limit/float64(routers))
 		}
 		if math.Abs(passed-1000) > 1 {
-			t.Errorf("%v: %.0f pass, want 1000", offered, passed)
+			t.Errorf("offered rates %v: the routers pass %.0f in total, want 1000", offered, passed)
 		}
 	}
 }

@@ -36,7 +36,7 @@ func last(t *testing.T, reports []AttackUpdate) AttackUpdate {
 	t.Helper()
 	running := slices.DeleteFunc(slices.Clone(reports), func(r AttackUpdate) bool { return r.Ended })
 	if len(running) == 0 {
-		t.Fatal("no report")
+		t.Fatal("got no report of a running attack, want one")
 	}
 	return running[len(running)-1]
 }
@@ -47,14 +47,14 @@ func TestDoubtfulTrafficIsListedAndThenLearned(t *testing.T) {
 	reports := w.play(60, host, failover)
 	for _, r := range reports {
 		if r.Result.Verdict != signature.Doubtful || failover.Matched(host, r.Result.Proposals[0].Matches) < 0.95 {
-			t.Fatalf("got %+v, want it listed with a prepared rule", r)
+			t.Fatalf("report = %+v, want Doubtful with a proposal that matches the traffic", r)
 		}
 	}
 	if signal := last(t, reports); !signal.toSignal(1, false).GetInseparable() || !signal.toSignal(1, false).GetDoubtful() {
-		t.Error("a doubtful signal must be inseparable too, for older nodes")
+		t.Error("the signal lacks Doubtful or Inseparable, want both (older nodes know only Inseparable)")
 	}
 	if !ended(w.play(usualTime+2*listedEndAfter, host, failover)) {
-		t.Error("traffic that has lasted is still listed")
+		t.Error("lasting doubtful traffic is still reported, want the report to end once it is learned")
 	}
 	silent(t, w.play(60, host, failover))
 }
@@ -64,7 +64,7 @@ func TestDoubtfulTrafficThatEndsIsNotLearned(t *testing.T) {
 	w.play(40, host, tunnels(40e3))
 	w.play(120, host)
 	if slices.ContainsFunc(w.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == 50 }) {
-		t.Error("a probe of 40 seconds is in the baseline")
+		t.Error("the baseline has samples of a 40-second surge, want none")
 	}
 }
 
@@ -78,7 +78,7 @@ func TestFloodAtStartIsLimitedAndNeverLearned(t *testing.T) {
 		}
 	}
 	if state := w.Status().Customers[0]; state.State != Learning || len(w.Baseline([]netip.Prefix{host}).Samples) > 0 {
-		t.Errorf("got %+v, want no baseline", state)
+		t.Errorf("status = %+v, want state Learning and no baseline", state)
 	}
 }
 
@@ -124,10 +124,10 @@ func TestEvidenceIsPooled(t *testing.T) {
 		event   sim.Stream
 		want    int
 	}{
-		"unwanted traffic to many customers":   {0, weak, customers},
-		"doubtful traffic to many customers":   {0, tunnels(8000), 0},
-		"the same on a circuit with room":      {10e9, tunnels(8000), 0},
-		"the same on a circuit that overflows": {1.6e9, spoofed(8000), customers},
+		"unwanted traffic to many customers":               {0, weak, customers},
+		"doubtful traffic to many customers":               {0, tunnels(8000), 0},
+		"doubtful traffic on a circuit with free capacity": {10e9, tunnels(8000), 0},
+		"spoofed traffic on an overloaded circuit":         {1.6e9, spoofed(8000), customers},
 	} {
 		t.Run(name, func(t *testing.T) {
 			play := crowd(t, customers, tt.circuit)
@@ -156,7 +156,7 @@ func TestResultsDoNotDependOnTheProcessors(t *testing.T) {
 	}
 	one := play(1)
 	if diff := cmp.Diff(one, play(4)); diff != "" || len(one) != 6 {
-		t.Errorf("%d attacks; with four processors (-want +got):\n%s", len(one), diff)
+		t.Errorf("got %d attacks, want 6; signals with 1 and 4 processors (-want +got):\n%s", len(one), diff)
 	}
 }
 
@@ -165,7 +165,7 @@ func TestMovingTargetGetsItsBlock(t *testing.T) {
 	first := defended(t, w.play(8, prefix("10.1.3.3/32"), sim.Reflection()), prefix("10.1.3.3/32"), sim.Reflection())
 	second := defended(t, w.play(8, prefix("10.1.9.9/32"), sim.Reflection()), prefix("10.1.0.0/20"), sim.Reflection())
 	if second.ID != first.ID {
-		t.Errorf("the attack %s became %s", first.ID, second.ID)
+		t.Errorf("attack ID changed from %s to %s with the target, want the same ID", first.ID, second.ID)
 	}
 }
 
@@ -183,11 +183,11 @@ func TestCarpetSparesTheZoneThatUsesItsPort(t *testing.T) {
 		reports = append(reports, w.play(1, player, game)...)
 	}
 	if len(reports) == 0 {
-		t.Fatal("no report")
+		t.Fatal("got no report, want an attack")
 	}
 	for _, r := range reports {
 		if anyContains(r.Targets, player.Addr()) && game.Matched(player, r.Result.Matches()) > 0 {
-			t.Fatalf("%v to %v discards the game", r.Result.Matches(), r.Targets)
+			t.Fatalf("rules %v for %v match the game traffic, want it exempt", r.Result.Matches(), r.Targets)
 		}
 	}
 }
@@ -209,7 +209,7 @@ func TestInventoryChangesKeepBaselinesAndAttacks(t *testing.T) {
 			after := defended(t, reports, host, flood, resets())
 			over := slices.ContainsFunc(reports, func(r AttackUpdate) bool { return r.Ended && r.ID == before.ID })
 			if over || after.ID != before.ID || after.Customer != changed[0].ID {
-				t.Errorf("%+v became %+v", before, after)
+				t.Errorf("before: %+v\nafter: %+v\nwant the same attack ID, no end in between, and the current customer ID", before, after)
 			}
 		})
 	}
@@ -240,7 +240,7 @@ func TestLinksAndInfrastructureAreReportedApart(t *testing.T) {
 func TestDeclaredServicesApplyToBothFamilies(t *testing.T) {
 	c := customerFromProto(&pb.DetectionTarget{Services: []string{"proto udp dport 5000", "no such match"}})
 	if len(c.Services) != 2 || c.Services[0].Family == c.Services[1].Family {
-		t.Errorf("got %v", c.Services)
+		t.Errorf("Services = %v, want one match for each address family", c.Services)
 	}
 }
 
@@ -264,7 +264,7 @@ func TestContradictedRuleIsDerivedAgain(t *testing.T) {
 			contradict(w, first)
 			second := defended(t, w.play(filterDelay+15, host, flood), host, flood)
 			if !byLength(first) || byLength(second) {
-				t.Errorf("%v became %v", first.Result.Matches(), second.Result.Matches())
+				t.Errorf("matches changed from %v to %v, want the packet length only in the first", first.Result.Matches(), second.Result.Matches())
 			}
 		})
 	}
@@ -283,7 +283,7 @@ func TestFlowsThatFollowedEachOtherAreNoOverload(t *testing.T) {
 	}
 	for _, r := range w.play(50, host, transfer) {
 		if r.Result.Verdict != signature.Doubtful {
-			t.Fatalf("got %s: %s", r.Result.Verdict, r.Result.Explanation)
+			t.Fatalf("verdict = %s (%s), want Doubtful", r.Result.Verdict, r.Result.Explanation)
 		}
 	}
 }
@@ -302,7 +302,7 @@ func TestAFloodOfRecordsHidesNoOtherAttack(t *testing.T) {
 		}
 	}
 	if got := bits[host] / (large.PPS * 925 * 8); math.Abs(got-1) > 0.25 || bits[small] == 0 {
-		t.Errorf("got %v: the large flood at %.2f of its rate", bits, got)
+		t.Errorf("reported rates = %v, the large flood at %.2f of its true rate; want 0.75 to 1.25, and a report of the small flood", bits, got)
 	}
 }
 
@@ -333,10 +333,10 @@ func TestRestoredAttackNeedsFreshSamples(t *testing.T) {
 			w.cluster.legacy = tt.legacy
 			reports := w.play(15, host)
 			if (len(reports) > 0) != tt.renews || slices.ContainsFunc(reports, func(r AttackUpdate) bool { return !r.RenewOnly }) {
-				t.Fatalf("without samples: %+v", reports)
+				t.Fatalf("without samples: reports = %+v, want only renewals, and any: %t", reports, tt.renews)
 			}
 			if again := defended(t, w.play(3, host, sim.Reflection()), host); again.RenewOnly || again.ID != r.ID {
-				t.Errorf("with samples: %+v", again)
+				t.Errorf("with samples: report = %+v, want ID %s without RenewOnly", again, r.ID)
 			}
 		})
 	}
@@ -418,7 +418,7 @@ func TestOneRetryDelaysNoOtherAttack(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff(map[string]int{"busy": 1, "other": 3}, c.calls); diff != "" || len(s.waiting) != 1 {
-		t.Errorf("%d reports wait; signals (-want +got):\n%s", len(s.waiting), diff)
+		t.Errorf("%d reports are waiting, want 1; signals per attack (-want +got):\n%s", len(s.waiting), diff)
 	}
 }
 
@@ -427,7 +427,7 @@ func TestRulesEndWithTheirReason(t *testing.T) {
 	defended(t, w.play(5, host, spoofed(400e3)), host, spoofed(400e3))
 	reports := w.play(filterDelay+endAfter+20, host, spoofed(20e3))
 	if r := last(t, reports); !ended(reports) || r.Result.Verdict != signature.Doubtful {
-		t.Errorf("at a fifth of the line: %+v", r)
+		t.Errorf("after the flood fell to a fifth of the line: last report = %+v, want the rules ended and verdict Doubtful", r)
 	}
 }
 
@@ -453,7 +453,7 @@ func TestTightLimitIsRaisedAfterTheFlood(t *testing.T) {
 	}
 	during := limit(reports)
 	if after := limit(w.play(60, host)); during == 0 || during > 1e8 || after < 5e8 {
-		t.Errorf("the limit is %.0f Mbps beside the flooded link, and %.0f after it", during/1e6, after/1e6)
+		t.Errorf("limit = %.0f Mbps while the link is flooded and %.0f afterwards, want above 0 up to 100, then at least 500", during/1e6, after/1e6)
 	}
 }
 
@@ -468,7 +468,7 @@ func TestTransferIsNotLimitedForAFloodedLink(t *testing.T) {
 		w.send(prefix("10.1.2.254/32"), onLink)
 		for _, r := range w.play(1, host, transfer) {
 			if !link.Contains(r.Targets[0].Addr()) && r.Result.Verdict != signature.Doubtful {
-				t.Fatalf("got %+v", r)
+				t.Fatalf("report = %+v, want Doubtful for targets outside the link", r)
 			}
 		}
 	}
@@ -500,7 +500,7 @@ func TestScatteredVictimsCountTogether(t *testing.T) {
 			}
 			for i := range tt.hosts {
 				if !stopped[i] {
-					t.Errorf("%s got no rule", victim(i))
+					t.Errorf("%s got no rule, want one for every victim", victim(i))
 				}
 			}
 		})
@@ -521,7 +521,7 @@ func TestSurveyIsNotTakenForUnaskedAtItsStart(t *testing.T) {
 	}
 	for _, r := range slices.Concat(w.play(120, host), w.play(12, host, answers)) {
 		if r.Result.Verdict != signature.Doubtful {
-			t.Fatalf("got %+v", r)
+			t.Fatalf("report = %+v, want Doubtful", r)
 		}
 	}
 }
@@ -558,7 +558,7 @@ func TestDualStackCustomerWithLinks(t *testing.T) {
 			reported[family] = true
 			mixed := slices.ContainsFunc(r.Targets, func(p netip.Prefix) bool { return space.FamilyOf(p) != family })
 			if mixed || slices.ContainsFunc(allMatches(&r.Result), func(m flowspec.Match) bool { return m.Family != family }) {
-				t.Fatalf("a report of two families: %+v", r)
+				t.Fatalf("report = %+v, want targets and matches of one address family", r)
 			}
 		}
 	}

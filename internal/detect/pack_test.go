@@ -75,7 +75,7 @@ func TestSavedBaselinesSurviveARollback(t *testing.T) {
 	dec := gob.NewDecoder(framed)
 	var head struct{ Version int }
 	if err := dec.Decode(&head); err != nil || head.Version != 1 {
-		t.Fatalf("version %d, error %v", head.Version, err)
+		t.Fatalf("decoding the header: version %d, error %v; want version 1", head.Version, err)
 	}
 	samples := 0
 	for _, want := range w.zones {
@@ -85,11 +85,11 @@ func TestSavedBaselinesSurviveARollback(t *testing.T) {
 		}
 		err := dec.Decode(&got)
 		if err != nil || got.Prefix != want.prefix || len(got.Baseline.Samples) != len(want.baseline.Samples) {
-			t.Fatalf("zone %s has %d of %d samples, error %v", got.Prefix, len(got.Baseline.Samples), len(want.baseline.Samples), err)
+			t.Fatalf("decoded zone %s with %d samples, error %v; want %s with %d", got.Prefix, len(got.Baseline.Samples), err, want.prefix, len(want.baseline.Samples))
 		}
 		samples += len(got.Baseline.Samples)
 	}
 	if err := dec.Decode(&savedZone{}); !errors.Is(err, io.EOF) || samples == 0 {
-		t.Errorf("after %d samples: %v", samples, err)
+		t.Errorf("after the last zone: %d samples in total, error %v; want some samples and io.EOF", samples, err)
 	}
 }

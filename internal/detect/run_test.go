@@ -59,7 +59,7 @@ func TestRunAcrossAnOutage(t *testing.T) {
 		}
 		play(120)
 		if _, err := os.Stat(file); err != nil {
-			t.Errorf("nothing was saved after learning: %v", err)
+			t.Errorf("after learning: %v, want a saved state file", err)
 		}
 		c.down.Store(true)
 		play(20, sim.Reflection())
@@ -69,20 +69,20 @@ func TestRunAcrossAnOutage(t *testing.T) {
 		play(endAfter + 30)
 		stop()
 		if err := <-done; err != nil || len(c.signals) < 2 {
-			t.Fatalf("%d signals, error %v", len(c.signals), err)
+			t.Fatalf("Run sent %d signals and returned %v, want at least 2 and nil", len(c.signals), err)
 		}
 		first, last := c.signals[0], c.signals[len(c.signals)-1]
 		if first.GetKind() != pb.SignalKind_SIGNAL_KIND_START || len(first.GetSignatures()) != 2 || first.GetExplanation() == "" {
-			t.Errorf("the first signal must start the attack with both vectors: %v", first)
+			t.Errorf("first signal = %v, want START with two signatures and an explanation", first)
 		}
 		for _, s := range first.GetSignatures() {
 			m, err := flowspec.ParseMatch(s.GetMatch())
 			if _, has := m.Component(flowspec.PacketLength); err != nil || has {
-				t.Errorf("the routers cannot use %q: %v", s.GetMatch(), err)
+				t.Errorf("signature %q (parse error: %v), want a valid match without the packet length, which the routers lack", s.GetMatch(), err)
 			}
 		}
 		if last.GetKind() != pb.SignalKind_SIGNAL_KIND_END || last.GetAttackId() != first.GetAttackId() || last.GetSeq() <= first.GetSeq() {
-			t.Errorf("the last signal must end it: %v", last)
+			t.Errorf("last signal = %v, want END of the same attack with a higher sequence number", last)
 		}
 	})
 }

@@ -11,7 +11,7 @@ func TestSourceHasTheFamilyOfTheDestination(t *testing.T) {
 	for source, destination := range map[string]string{"198.51.100.1": "203.0.113.9", "::ffff:198.51.100.1": "2001:db8::9"} {
 		f := decode.Flow{Source: netip.MustParseAddr(source), Destination: netip.MustParseAddr(destination), Packets: 1}
 		if s := newSample(&f); s.source() != f.Source {
-			t.Errorf("to %s: %s, want %s", destination, s.source(), source)
+			t.Errorf("flow to %s: source() = %s, want %s", destination, s.source(), source)
 		}
 	}
 }
@@ -24,12 +24,12 @@ func TestOutboundSamplesAreNotInbound(t *testing.T) {
 	}
 	w.play(3, host, tunnels(2000))
 	if e := w.Status().Exporters[0]; e.ForCustomers == 0 || e.Inbound != 0 {
-		t.Errorf("only outbound: %+v", e)
+		t.Errorf("after outbound flows only: exporter = %+v, want ForCustomers > 0 and Inbound = 0", e)
 	}
 	w.export = func(*decode.Flow) {}
 	w.play(3, host, tunnels(2000))
 	if e := w.Status().Exporters[0]; e.Inbound == 0 {
-		t.Errorf("inbound too: %+v", e)
+		t.Errorf("after inbound flows: exporter = %+v, want Inbound > 0", e)
 	}
 }
 

@@ -82,7 +82,7 @@ func TestShardsDefendTheSameCustomers(t *testing.T) {
 					}
 				}
 				if e := w.Status().Exporters[0]; e.ForCustomers != e.Samples || e.Inbound != e.Samples {
-					t.Errorf("%s: shard %s does not count all samples as inbound to customers: %+v", name, w.shard, e)
+					t.Errorf("%s: shard %s: exporter = %+v, want ForCustomers and Inbound equal to Samples", name, w.shard, e)
 				}
 			}
 			if !maps.Equal(got, want) {
@@ -120,10 +120,10 @@ func TestWorkersChangeNoResult(t *testing.T) {
 	wantState, wantReports := play(1)
 	gotState, gotReports := play(4)
 	if len(wantReports) < 5 || !reflect.DeepEqual(gotReports, wantReports) {
-		t.Errorf("one processor reports %+v\nfour report %+v", wantReports, gotReports)
+		t.Errorf("reports with one processor: %+v\nwith four: %+v\nwant the same, and at least 5", wantReports, gotReports)
 	}
 	if !reflect.DeepEqual(gotState.zones, wantState.zones) {
-		t.Error("the baselines differ")
+		t.Error("the baselines with one and four processors differ, want them equal")
 	}
 }
 
@@ -148,7 +148,7 @@ func TestGapMakesNoCampaignOfUsualTraffic(t *testing.T) {
 		w.play(600, host)
 		flows(15)
 		if w.networkCampaign.secondsLeft > 0 {
-			t.Errorf("shard %s sees a campaign", s)
+			t.Errorf("shard %s detects a campaign after the gap, want none", s)
 		}
 	}
 }
@@ -163,7 +163,7 @@ func TestForeignNetworksSpareOwnAddresses(t *testing.T) {
 		"10.0.0.1": false, "10.0.1.1": true, "10.0.5.1": true, "10.0.6.200": false, "10.0.7.1": false, "10.0.255.1": true, "10.1.0.1": false, "::1": false,
 	} {
 		if got := set.has(netip.MustParseAddr(text)); got != want {
-			t.Errorf("%s counts as foreign: %t", text, got)
+			t.Errorf("has(%s) = %t, want %t", text, got, want)
 		}
 	}
 }

@@ -70,7 +70,7 @@ func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 		{"over IPv6", "2001:db8::9/128", vpn, udpFlood, 0.95},
 		{"under a carpet", "10.1.2.0/24", vpn, udpFlood, 0.95},
 		{"one tunnel", "10.1.2.9/32", tunnel, udpFlood, 0.95},
-		{"told apart by length", "10.1.2.9/32", game, gameFlood, 0.75},
+		{"distinguished by length", "10.1.2.9/32", game, gameFlood, 0.75},
 		{"over TCP", "10.1.2.9/32", ssh, ackFlood, 0.9},
 		{"an imitation", "10.1.2.9/32", vpn, vpn.Imitation(500e3), 0},
 		{"without ports", "10.1.2.9/32", ipsec, ipsec.Imitation(500e3), 0},
@@ -84,7 +84,7 @@ func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 				lost := tc.service.Matched(target, rules)
 				stopped := tc.flood.Matched(target, rules)
 				if lost > 0.05 || stopped < tc.stopped {
-					t.Errorf("told %s: %v take %.2f of the service and %.2f of the flood", when, rules, lost, stopped)
+					t.Errorf("services shared %s: %v match %.2f of the service and %.2f of the flood, want at most 0.05 and at least %.2f", when, rules, lost, stopped, tc.stopped)
 				}
 			}
 
@@ -95,7 +95,7 @@ func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 			late := partialView(t, target, mail)
 			reports := late.play(6, target, mail, tc.flood)
 			if lost := tc.service.Matched(target, discards(reports)); lost < 0.5 {
-				t.Fatalf("the test shows nothing: without being told, %v take only %.2f of the service", discards(reports), lost)
+				t.Fatalf("invalid test setup: without shared services, %v match only %.2f of the service, want at least 0.5", discards(reports), lost)
 			}
 			tell(knowing, late)
 			check("during the attack", append(reports, late.play(6, target, mail, tc.flood)...))
@@ -112,11 +112,11 @@ func TestSharedServicesDoNotWeakenTheDefence(t *testing.T) {
 		got := discards(told.play(4, host, sim.Reflection(), sim.Resets()))
 		for _, flood := range []sim.Stream{sim.Reflection(), sim.Resets()} {
 			if flood.Matched(host, got) < flood.Matched(host, want) {
-				t.Errorf("%s: got %v, want %v", flood.Name, got, want)
+				t.Errorf("%s: with shared services, rules %v match less of the flood; want as much as %v", flood.Name, got, want)
 			}
 		}
 	})
-	t.Run("a part of the flood that the other learns", func(t *testing.T) {
+	t.Run("the other collector learns part of the flood", func(t *testing.T) {
 		flood := sim.Stream{PPS: 500e3, Protocol: 17, To: sim.Values{{4000}}, Size: sim.Values{{900}}}
 		w := learned(t, "{}")
 		tell(learned(t, "{}"), w)
@@ -124,10 +124,10 @@ func TestSharedServicesDoNotWeakenTheDefence(t *testing.T) {
 		tell(partialView(t, host, flood.Imitation(2000)), w)
 		reports = append(reports, w.play(25, host, flood)...)
 		if stopped := flood.Matched(host, discards(reports)); stopped < 0.95 {
-			t.Errorf("%v stop %.2f of the flood", discards(reports), stopped)
+			t.Errorf("%v match %.2f of the flood, want at least 0.95", discards(reports), stopped)
 		}
 	})
-	t.Run("the same in a zone that was quiet there", func(t *testing.T) {
+	t.Run("it learns part of the flood in a formerly quiet zone", func(t *testing.T) {
 		flood := sim.Stream{PPS: 500e3, Protocol: 17, To: sim.Values{{4000}}, Size: sim.Values{{900}}}
 		elsewhere := partialView(t, prefix("10.1.3.9/32"), sim.Office()[0])
 		w := learned(t, "{}")
@@ -139,7 +139,7 @@ func TestSharedServicesDoNotWeakenTheDefence(t *testing.T) {
 		tell(partialView(t, host, flood.Imitation(2000)), w)
 		reports = append(reports, w.play(10, host, flood)...)
 		if stopped := flood.Matched(host, discards(reports)); stopped < 0.95 {
-			t.Errorf("%v stop %.2f of the flood", discards(reports), stopped)
+			t.Errorf("%v match %.2f of the flood, want at least 0.95", discards(reports), stopped)
 		}
 	})
 }
@@ -162,7 +162,7 @@ func TestTooManySharedServicesAllowNoDiscard(t *testing.T) {
 	likeTheLast := sim.Stream{PPS: 500e3, Protocol: 17, To: sim.Values{{3000 + maxSharedServices}}, Size: sim.Values{{900}}}
 	reports := w.play(6, host, likeTheLast)
 	if rules := discards(reports); len(reports) == 0 || len(rules) > 0 {
-		t.Errorf("%d reports discard %v", len(reports), rules)
+		t.Errorf("got %d reports that discard %v, want at least one report and no discard", len(reports), rules)
 	}
 }
 
@@ -184,11 +184,11 @@ func TestSharedServicesLastUntilTheirCollectorIsDistrusted(t *testing.T) {
 	flood := sim.Stream{PPS: 500e3, Protocol: 17, Size: sim.Values{{900}}}
 	w.Distrust(func(collector string) bool { return collector == "a third" })
 	if rules := discards(w.play(6, host, flood)); len(rules) > 0 {
-		t.Errorf("after a restart, %v is discarded", rules)
+		t.Errorf("after a restart: discards = %v, want none", rules)
 	}
 	w.Distrust(func(collector string) bool { return collector == "other" })
 	if share := flood.Matched(host, discards(w.play(20, host, flood))); share < 0.95 {
-		t.Errorf("without the shared service, %.2f of the flood is discarded", share)
+		t.Errorf("without the shared service: %.2f of the flood is discarded, want at least 0.95", share)
 	}
 }
 
@@ -205,9 +205,9 @@ func TestServicesComeInPages(t *testing.T) {
 	first, next := w.Services(0)
 	rest, end := w.Services(next)
 	if len(first) == 0 || len(rest) == 0 || (end == 0) != (len(first)+len(rest) == zones) {
-		t.Errorf("pages of %d and %d of %d zones, then position %d", len(first), len(rest), zones, end)
+		t.Errorf("got pages of %d and %d of %d zones, then index %d; want two non-empty pages, and index 0 exactly if they hold all zones", len(first), len(rest), zones, end)
 	}
 	if beyond, again := w.Services(2 * zones); len(beyond) > 0 || again != 0 {
-		t.Errorf("beyond the last zone: %d zones, then position %d", len(beyond), again)
+		t.Errorf("Services beyond the last zone = %d zones, index %d; want 0, 0", len(beyond), again)
 	}
 }

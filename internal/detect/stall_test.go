@@ -55,7 +55,7 @@ func TestCollapseIsMeasuredAfterAStall(t *testing.T) {
 			l.loseFlows(0)
 			l.run(20, flood)
 			if l.load > 1.02 {
-				t.Errorf("load %.2f with %+v", l.load, l.history)
+				t.Errorf("load = %.2f, want at most 1.02; rule changes: %+v", l.load, l.history)
 			}
 		})
 	}
@@ -100,11 +100,11 @@ func TestBacklogOfAFreezeProvesNothing(t *testing.T) {
 				freeze(l, flood)
 				reports := l.play(15, host, flood)
 				if len(reports) == 0 {
-					t.Error("the flood is not reported")
+					t.Error("got no report of the flood, want one")
 				}
 				for _, r := range reports {
 					if r.Result.Excess.Packets > 1.3*flood.PPS {
-						t.Errorf("a flood of %.0f packets a second is reported with %.0f", flood.PPS, r.Result.Excess.Packets)
+						t.Errorf("a flood of %.0f packets a second is reported with %.0f, want at most 1.3 times its rate", flood.PPS, r.Result.Excess.Packets)
 					}
 				}
 			})

@@ -29,7 +29,7 @@ func TestBaselinesOfDf2c70f9Load(t *testing.T) {
 			}
 			loaded := d.snapshot()
 			if len(loaded.zones) != 2 || len(loaded.Customers) != 2 || loaded.Customers[0].Capacity != 1e9 {
-				t.Fatalf("%d zones of the customers %+v", len(loaded.zones), loaded.Customers)
+				t.Fatalf("loaded %d zones and customers %+v, want 2 zones and 2 customers, the first with 1 Gbps", len(loaded.zones), loaded.Customers)
 			}
 			for _, z := range loaded.zones {
 				packets := 0.0
@@ -38,7 +38,7 @@ func TestBaselinesOfDf2c70f9Load(t *testing.T) {
 				}
 				samples := z.Baseline.sentTo([]netip.Prefix{z.Prefix}).Samples
 				if packets < 20e3 || packets > 80e3 || len(samples) < 100 || samples[0].DstPort != 443 {
-					t.Errorf("%s has %d samples and %.0f packets a second, want about 40,000 to port 443", z.Prefix, len(samples), packets)
+					t.Errorf("%s has %d samples and %.0f packets a second, want at least 100 samples and about 40,000 packets to port 443", z.Prefix, len(samples), packets)
 				}
 			}
 			var rules []string

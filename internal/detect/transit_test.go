@@ -74,14 +74,14 @@ func TestFullTransit(t *testing.T) {
 		left  float64
 		want  string
 	}{
-		"spoofed flood":               {transitFiller(17, 0), 0.2, discard},
-		"bots":                        {transitFiller(17, 2000), 0.2, escalates},
-		"UDP crowd":                   {transitFiller(17, 2000), 0.65, limit},
-		"TCP crowd":                   {transitFiller(6, 2000), 0.65, none},
-		"TCP crowd that starves all":  {transitFiller(6, 2000), 0.2, limit},
-		"TCP transfer that does so":   {transitFiller(6, 4), 0.2, none},
-		"UDP transfer":                {transitFiller(17, 4), 0.65, none},
-		"UDP transfer that does harm": {transitFiller(17, 4), 0.2, limit},
+		"spoofed flood":                 {transitFiller(17, 0), 0.2, discard},
+		"bots":                          {transitFiller(17, 2000), 0.2, escalates},
+		"UDP crowd":                     {transitFiller(17, 2000), 0.65, limit},
+		"TCP crowd":                     {transitFiller(6, 2000), 0.65, none},
+		"TCP crowd that starves all":    {transitFiller(6, 2000), 0.2, limit},
+		"TCP transfer that starves all": {transitFiller(6, 4), 0.2, none},
+		"UDP transfer":                  {transitFiller(17, 4), 0.65, none},
+		"UDP transfer that does harm":   {transitFiller(17, 4), 0.2, limit},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newTransitLoop(t)
@@ -93,7 +93,7 @@ func TestFullTransit(t *testing.T) {
 			got := none
 			for _, r := range l.history {
 				if r.Customer != "victim" || r.Result.Contradiction != "" || !strings.Contains(r.Result.Explanation, "transit circuit from a") {
-					t.Fatalf("the load is attributed wrongly: %+v", r)
+					t.Fatalf("report = %+v, want it for \"victim\", without a contradiction, and naming the transit circuit", r)
 				}
 				switch {
 				case len(r.Result.Signatures) > 0 || got == discard:
@@ -127,7 +127,7 @@ func TestLimitAtTheProviderKeepsTheTransitFree(t *testing.T) {
 		passing.PPS *= l.passes(flood)
 		l.crossTransit(1, []sim.Stream{passing}, nil)
 		if l.load >= 0.9 || l.load < 0.7 {
-			t.Fatalf("after %d s the circuit's load is %.2f: %+v", second, l.load, l.rules)
+			t.Fatalf("after %d s: transit load = %.2f, want at least 0.7 and below 0.9; rules: %+v", second, l.load, l.rules)
 		}
 	}
 }

@@ -30,12 +30,12 @@ func TestFullBaselinesAreNotRewrittenAtOnce(t *testing.T) {
 			seconds[z] = z.baseline.Seconds
 		}
 		if second >= 20 && rewritten > len(all)/2 {
-			t.Fatalf("second %d rewrites %d of %d baselines", second, rewritten, len(all))
+			t.Fatalf("second %d rewrote %d of %d baselines, want at most half", second, rewritten, len(all))
 		}
 	}
 	for z, learned := range seconds {
 		if learned < 100-4*pendingTime {
-			t.Errorf("%s has learned only %v s", z.prefix, learned)
+			t.Errorf("%s has learned %v s, want at least %v", z.prefix, learned, 100-4*pendingTime)
 		}
 	}
 }

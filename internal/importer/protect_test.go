@@ -46,13 +46,13 @@ func TestProtection(t *testing.T) {
 				t.Errorf("blocks (-want +got):\n%s", diff)
 			}
 			if diff := cmp.Diff(row.not, fmt.Sprint(left)); diff != "" {
-				t.Errorf("left to a person (-want +got):\n%s", diff)
+				t.Errorf("prefixes that need review (-want +got):\n%s", diff)
 			}
 		})
 	}
 	others := parsed(t, `{kind: ProtectedBlock, name: crm-links, purpose: link-block, prefixes: [198.51.100.8/30]}`)
 	c := collect(t, "links", "link a 198.51.100.4/30")
 	if blocks, _, err := c.Protection(c.Documents(others), others); err == nil {
-		t.Errorf("a block of others would be replaced: %v", blocks)
+		t.Errorf("Protection() = %v, nil; want an error, because the import did not create the block crm-links", blocks)
 	}
 }

@@ -26,7 +26,7 @@ func collect(t *testing.T, fields string, lines ...string) *Collection {
 		case "block":
 			c.Block(p)
 		default:
-			t.Fatalf("no such line: %s", line)
+			t.Fatalf("invalid test line %q, want official, link or block", line)
 		}
 	}
 	return c
@@ -64,7 +64,7 @@ func TestPlaces(t *testing.T) {
 		doubt string
 	}{
 		{"one customer", []string{"link a 198.51.100.4/30", "link - 198.51.100.4/30"}, "kind: Customer\nid: a\nlinks:\n- prefix: 198.51.100.4/30\n  pe: pe1\ntags:\n- import-crm\n", ""},
-		{"nobody", []string{"link - 198.51.100.4/30"}, block + "- 198.51.100.4/30\n" + note, ""},
+		{"no customer", []string{"link - 198.51.100.4/30"}, block + "- 198.51.100.4/30\n" + note, ""},
 		{
 			"two customers",
 			[]string{"official a 203.0.113.0/24", "link a 198.51.100.4/30", "link b 198.51.100.4/30"},
@@ -77,7 +77,7 @@ func TestPlaces(t *testing.T) {
 			block + "- 198.51.100.0/24\n" + note + "---\nkind: Customer\nid: a\nlinks:\n- prefix: 198.51.100.4/30\n  pe: pe1\ntags:\n- import-crm\n", "",
 		},
 		{
-			"a link of another one inside",
+			"a link that contains another customer's link",
 			[]string{"link b 198.51.100.0/29", "link a 198.51.100.4/30"},
 			block + "- 198.51.100.0/29\n" + note + "---\nkind: Customer\nid: a\nlinks:\n- prefix: 198.51.100.4/30\n  pe: pe1\ntags:\n- import-crm\n", "contains links of a",
 		},
@@ -90,7 +90,7 @@ func TestPlaces(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			c := collect(t, "official links", row.lines...)
 			if diff := cmp.Diff(row.want, written(t, c.Documents(nil).Documents)); diff != "" || len(c.Wrong) > 0 {
-				t.Errorf("documents (-want +got):\n%s\nwrong: %v", diff, c.Wrong)
+				t.Errorf("documents (-want +got):\n%s\nerrors: %v, want none", diff, c.Wrong)
 			}
 			if len(c.Doubts) > 0 != (row.doubt != "") || len(c.Doubts) > 0 && !strings.Contains(c.Doubts[0].Text, row.doubt) {
 				t.Errorf("doubts %v, want %q", c.Doubts, row.doubt)
@@ -150,7 +150,7 @@ services:
   - '443'
 `
 	if diff := cmp.Diff(want, written(t, r.Documents)); diff != "" || len(c.Wrong) > 0 {
-		t.Errorf("documents (-want +got):\n%s\nwrong: %v", diff, c.Wrong)
+		t.Errorf("documents (-want +got):\n%s\nerrors: %v, want none", diff, c.Wrong)
 	}
 	var gone []string
 	for _, ref := range r.Gone {

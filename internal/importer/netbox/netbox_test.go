@@ -114,7 +114,7 @@ func TestFaults(t *testing.T) {
 				return call%3 == 0
 			}
 		}, ""},
-		{"answers break off", func(f *fake) {
+		{"truncated responses", func(f *fake) {
 			f.before = func(call int, w http.ResponseWriter, _ *http.Request) bool {
 				if call%4 == 0 {
 					w.Write([]byte(`{"count": 3, "results": [{"id":`)) //nolint:errcheck // as the test wants it
@@ -130,7 +130,7 @@ func TestFaults(t *testing.T) {
 				return true
 			}
 		}, "NetBox fails at tenancy/tenants: 503"},
-		{"a prefix goes while pages are read, and another one comes", func(f *fake) {
+		{"one prefix is deleted and one added while pages are read", func(f *fake) {
 			f.objects["ipam/prefixes"] = append([]map[string]any{{"id": 0, "prefix": "198.18.0.0/24", "status": inUse("active")}}, f.objects["ipam/prefixes"]...)
 			first := true
 			f.before = func(_ int, _ http.ResponseWriter, r *http.Request) bool {
@@ -236,7 +236,7 @@ func TestChoice(t *testing.T) {
 	}
 	for _, text := range []string{"", "role", "role=", "colour=red"} {
 		if s, err := ParseSelector(text); err == nil {
-			t.Errorf("%q selects %v", text, s)
+			t.Errorf("ParseSelector(%q) = %v, want an error", text, s)
 		}
 	}
 }
@@ -277,17 +277,19 @@ func TestTokens(t *testing.T) {
 	} {
 		f.token = header
 		if _, err := Read(t.Context(), f.client(t, token), "nb", Choice{}); err != nil {
-			t.Errorf("%q: %v", token, err)
+			t.Errorf("Read with token %q: %v, want no error", token, err)
 		}
 	}
 	if _, err := Read(t.Context(), f.client(t, "wrong"), "nb", Choice{}); err == nil || !strings.Contains(err.Error(), "Invalid v1 token (403 Forbidden); the token must be valid") {
-		t.Errorf("a wrong token: %v", err)
+		t.Errorf("Read with a wrong token: error %v, want NetBox's message followed by \"the token must be valid\"", err)
 	}
 }
 
 // TestRedirectIsNotFollowed: no other host hears of a request.
 func TestRedirectIsNotFollowed(t *testing.T) {
-	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("another host was asked") }))
+	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		t.Error("the redirect's target received a request, want none")
+	}))
 	defer other.Close()
 	f := newFake(t, campus())
 	f.before = func(_ int, w http.ResponseWriter, r *http.Request) bool {
@@ -296,11 +298,11 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 	}
 	_, err := Read(t.Context(), f.client(t, "x"), "nb", Choice{})
 	if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "which is not followed") || f.calls != 1 {
-		t.Errorf("after %d requests: %v", f.calls, err)
+		t.Errorf("got %d requests and error %v, want 1 request and InvalidArgument with \"which is not followed\"", f.calls, err)
 	}
 	for _, address := range []string{"", "ftp://netbox.example.net", "https://", "https://me:secret@netbox.example.net"} {
 		if _, err := New(address, ""); err == nil {
-			t.Errorf("%q is taken for the address of a NetBox", address)
+			t.Errorf("New(%q) succeeded, want an error", address)
 		}
 	}
 }
@@ -359,7 +361,7 @@ func TestWideLinksAndCapacity(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := fmt.Sprint(docs, c.Doubts, "wrong: ", c.Wrong); !strings.Contains(got, tt.want) {
-				t.Errorf("%q is missing in:\n%s", tt.want, got)
+				t.Errorf("want %q in the result, got:\n%s", tt.want, got)
 			}
 		})
 	}

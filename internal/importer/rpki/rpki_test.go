@@ -46,11 +46,11 @@ func FuzzCheck(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		found, err := Check(strings.NewReader(text), all, Operators(all))
 		if err != nil && found != nil {
-			t.Errorf("findings %v beside the error %v", found, err)
+			t.Errorf("Check() = %v, %v; want no findings with an error", found, err)
 		}
 		for _, one := range found {
 			if !strings.HasPrefix(one.Place, "customer ") {
-				t.Errorf("%v names no customer", one)
+				t.Errorf("finding = %v, want a Place that begins with \"customer \"", one)
 			}
 		}
 	})
@@ -87,7 +87,7 @@ func TestCheck(t *testing.T) {
 	}
 	for name, file := range map[string]string{"empty": "", "no VRPs": `{"roas": []}`, "cut off": client[:400], "another file": `{"customers": [1]}`, "a damaged prefix": `{"roas": [{"asn": 1, "prefix": "x"}]}`} {
 		if found, err := Check(strings.NewReader(file), all, nil); err == nil {
-			t.Errorf("%s: taken, with %v", name, found)
+			t.Errorf("%s: Check() = %v, nil; want an error", name, found)
 		}
 	}
 }
@@ -100,6 +100,6 @@ func TestLimits(t *testing.T) {
 	}
 	long := `{"roas": [` + strings.Repeat(`{"asn": 1, "prefix": "192.0.2.0/24", "ta": "`+strings.Repeat("a", 1000)+`"},`, 2000) + `{"asn": 1, "prefix": "::/0"}]}`
 	if _, err := Check(strings.NewReader(long), nil, nil); err != nil {
-		t.Errorf("a list longer than the limit of one value: %v", err)
+		t.Errorf("Check of a list longer than the limit for one value: %v, want no error", err)
 	}
 }

@@ -31,7 +31,7 @@ func TestCapacities(t *testing.T) {
 		text, wrong, doubts := documents(t, []byte(file), nil)
 		got := regexp.MustCompile(`[0-9.]+[kMGT]bps`).FindAllString(text, -1)
 		if strings.Join(got, " ") != row.want || len(got)+strings.Count(doubts, "left out") != len(cells) {
-			t.Errorf("%s, %s: got %q, want %q\n%s%s", row.title, row.cells, got, row.want, wrong, doubts)
+			t.Errorf("column %q, cells %q: got %q, want %q and a warning for each omitted cell\n%s%s", row.title, row.cells, got, row.want, wrong, doubts)
 		}
 	}
 }

@@ -109,7 +109,7 @@ func TestReimport(t *testing.T) {
 			t.Fatal(err)
 		}
 		if known = c.Documents(known).Documents; summary(known) != step.want {
-			t.Errorf("after %q: %s, want %s", step.in, summary(known), step.want)
+			t.Errorf("after importing %q: got %s, want %s", step.in, summary(known), step.want)
 		}
 	}
 }

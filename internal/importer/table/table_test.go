@@ -76,7 +76,7 @@ func TestEncodings(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			got, wrong, _ := documents(t, data, nil)
 			if diff := cmp.Diff(plainDocument, got); diff != "" || wrong != "" {
-				t.Errorf("documents (-want +got):\n%s\nwrong: %s", diff, wrong)
+				t.Errorf("documents (-want +got):\n%s\nerrors: %q, want none", diff, wrong)
 			}
 		})
 	}
@@ -108,7 +108,7 @@ func TestCells(t *testing.T) {
 				got = append(got, d.GetCustomer().GetOfficial()...)
 			}
 			if diff := cmp.Diff(row.want, strings.Join(got, " ")); diff != "" || len(c.Wrong) > 0 {
-				t.Errorf("official prefixes (-want +got):\n%s\nwrong: %v", diff, c.Wrong)
+				t.Errorf("official prefixes (-want +got):\n%s\nerrors: %v, want none", diff, c.Wrong)
 			}
 			if doubts := fmt.Sprint(c.Doubts); !strings.Contains(doubts, row.doubt) || row.doubt == "" && len(c.Doubts) > 0 {
 				t.Errorf("doubts %s, want %q", doubts, row.doubt)
@@ -150,10 +150,10 @@ func TestRefused(t *testing.T) {
 func TestColumns(t *testing.T) {
 	in := strings.NewReplacer("Prefix", "Zuteilung", "Link", "WAN").Replace(plain)
 	if got, wrong, _ := documents(t, []byte(in), map[string]Field{"zuteilung": Official, "D": Link}); got != plainDocument || wrong != "" {
-		t.Errorf("documents:\n%s\nwrong: %s", got, wrong)
+		t.Errorf("got documents:\n%s\nerrors: %q\nwant no errors and:\n%s", got, wrong, plainDocument)
 	}
 	if _, wrong, _ := documents(t, []byte(plain), map[string]Field{"WAN": Link}); !strings.Contains(wrong, `there is no column "WAN" for link`) {
-		t.Errorf("a column that is not there: %s", wrong)
+		t.Errorf("mapping a missing column: errors = %q, want one that there is no column \"WAN\" for link", wrong)
 	}
 }
 
@@ -191,7 +191,7 @@ tags:
 - import-crm
 `
 	if diff := cmp.Diff(want, got); diff != "" || wrong != "" {
-		t.Errorf("documents (-want +got):\n%s\nwrong: %s", diff, wrong)
+		t.Errorf("documents (-want +got):\n%s\nerrors: %q, want none", diff, wrong)
 	}
 	if diff := cmp.Diff(`sheet "S3": not read, since no row has the names of its columns
 sheet "S2", row 2, column D (interface): the spreadsheet took the interface for a date (2003-01-02), and it is left out; format the column as text, and type it again
@@ -256,12 +256,12 @@ func workbook(t testing.TB, merged string, tables ...string) []byte {
 // TestBounds: a small workbook that unpacks to much is refused before memory is full.
 func TestBounds(t *testing.T) {
 	for name, row := range map[string]struct{ cells, want string }{
-		"much text":    {strings.Repeat(" ", MaxSize+1), "unpacks to more than"},
-		"empty cells":  {"<row>" + strings.Repeat("<c/>", maxElements) + "</row>", "XML elements"},
-		"no result":    {`<row r="1"><c r="A1"><f>B1</f><v></v></c></row>`, "cell A1 has a formula without its result"},
-		"far rows":     {`<row r="1048577"><c r="A1048577"><v>1</v></c></row>`, "is out of order"},
-		"far columns":  {`<row r="1"><c r="XFD1"><v>1</v></c></row>`, "is beyond column"},
-		"rows of nine": {strings.Repeat(`<row><c r="AMJ1"><v>1</v></c></row>`, maxCells/1000), "has more than"},
+		"much text":      {strings.Repeat(" ", MaxSize+1), "unpacks to more than"},
+		"empty cells":    {"<row>" + strings.Repeat("<c/>", maxElements) + "</row>", "XML elements"},
+		"no result":      {`<row r="1"><c r="A1"><f>B1</f><v></v></c></row>`, "cell A1 has a formula without its result"},
+		"far rows":       {`<row r="1048577"><c r="A1048577"><v>1</v></c></row>`, "is out of order"},
+		"far columns":    {`<row r="1"><c r="XFD1"><v>1</v></c></row>`, "is beyond column"},
+		"many wide rows": {strings.Repeat(`<row><c r="AMJ1"><v>1</v></c></row>`, maxCells/1000), "has more than"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var b bytes.Buffer
@@ -284,7 +284,7 @@ func TestBounds(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, _, err := readSheets(b.Bytes(), nil); err == nil || !strings.Contains(err.Error(), row.want) {
-				t.Errorf("read: %v, want %q", err, row.want)
+				t.Errorf("readSheets() error = %v, want %q", err, row.want)
 			}
 		})
 	}
@@ -304,7 +304,7 @@ func TestManyCustomers(t *testing.T) {
 				t.Fatal(err)
 			}
 			if r := c.Documents(nil); r.Customers != 2000 || r.Official != 2000 || r.Links != 2000 || len(c.Wrong) > 0 {
-				t.Errorf("%d customers, %d prefixes, %d links; wrong: %v", r.Customers, r.Official, r.Links, c.Wrong)
+				t.Errorf("got %d customers, %d prefixes, %d links and errors %v; want 2000 of each and no errors", r.Customers, r.Official, r.Links, c.Wrong)
 			}
 		})
 	}
@@ -334,7 +334,7 @@ func FuzzRead(f *testing.F) {
 			return
 		}
 		if _, err := manifest.Parse("f", b.Bytes()); err != nil {
-			t.Fatalf("the documents cannot be read: %v\n%s", err, b.String())
+			t.Fatalf("parsing the generated documents: %v, want no error\n%s", err, b.String())
 		}
 	})
 }

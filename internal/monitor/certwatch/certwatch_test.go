@@ -49,7 +49,7 @@ func TestWarnings(t *testing.T) {
 		}}},
 		{"refused, then renewed", func(w *Watcher) { refuse(w); w.Accepted(cert(90)) }, nil},
 		{"refused yesterday", func(w *Watcher) { refuse(w); time.Sleep(day) }, nil},
-		{"strangers", func(w *Watcher) {
+		{"untrusted certificates", func(w *Watcher) {
 			for i := range 100 {
 				w.Refused(auth.Certificate{}, fmt.Sprintf("192.0.2.%d:1", i), errors.New("unknown"))
 			}

@@ -55,7 +55,7 @@ func want(t *testing.T, r *Registry, stateAndProblems ...string) {
 		got = append(got, p.GetKind()+" "+p.GetSeverity())
 	}
 	if diff := cmp.Diff(stateAndProblems, got); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("summary state and problems (-want +got):\n%s", diff)
 	}
 }
 
@@ -160,7 +160,7 @@ func TestNodesAgree(t *testing.T) {
 	want(t, b, Lost, "collector_down page")
 
 	if !b.Knows("a") || !b.Knows("192.0.2.1") || b.Knows("nobody") {
-		t.Error("it does not know which names there are")
+		t.Errorf("Knows = %t for the collector, %t for its exporter, %t for an unknown name; want true, true, false", b.Knows("a"), b.Knows("192.0.2.1"), b.Knows("nobody"))
 	}
 	b.Forget("a")
 	exchange(a, b)
@@ -197,7 +197,7 @@ func TestRestartedNode(t *testing.T) {
 	restart()
 	want(t, r, Lost, "collector_down page")
 	if s, _, err := Saved(path); err != nil || s.GetState() != Lost {
-		t.Errorf("saved state %q, %v", s.GetState(), err)
+		t.Errorf("Saved() = state %q, %v; want %q", s.GetState(), err, Lost)
 	}
 
 	if err := os.WriteFile(path, []byte("\xff damaged"), 0o600); err != nil {
@@ -221,16 +221,16 @@ func TestQuarantinePagesUnlessCovered(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := New(c.now).Summary(s).GetProblems(); len(got) > 0 {
-		t.Errorf("without collectors: %v", got)
+		t.Errorf("without collectors: problems = %v, want none", got)
 	}
 	if got := r.Summary(s).GetState(); got != Lost {
-		t.Errorf("alone: %s", got)
+		t.Errorf("with only the quarantined detector: state = %s, want %s", got, Lost)
 	}
 	if err := r.Report("other", sound("b"), sent); err != nil {
 		t.Fatal(err)
 	}
 	if got := r.Summary(s).GetState(); got != Degraded {
-		t.Errorf("beside another detector: %s", got)
+		t.Errorf("with a second detector: state = %s, want %s", got, Degraded)
 	}
 }
 
@@ -240,7 +240,7 @@ func TestCollectorsAreBounded(t *testing.T) {
 		report(t, r, sound(fmt.Sprint(i)))
 	}
 	if r.Report("flows", sound("more"), sent) == nil || r.Report("other", sound("more"), sent) != nil {
-		t.Error("the bound is not that of one detector")
+		t.Error("after MaxCollectors reports: want a further collector rejected for the same detector and accepted for another")
 	}
 }
 
@@ -258,7 +258,7 @@ func TestLongestDeadCollectorGivesWay(t *testing.T) {
 	exchange(r, other)
 	for _, node := range []*Registry{r, other} {
 		if all := node.sortedCollectors(); len(all) != MaxCollectors || all[0].GetName() != "1" || all[len(all)-1].GetName() != "live" {
-			t.Errorf("%d collectors, from %s to %s", len(all), all[0].GetName(), all[len(all)-1].GetName())
+			t.Errorf("got %d collectors from %q to %q, want %d from \"1\" to \"live\"", len(all), all[0].GetName(), all[len(all)-1].GetName(), MaxCollectors)
 		}
 	}
 }
@@ -296,6 +296,6 @@ func TestPrometheusAlertsWithin90Seconds(t *testing.T) {
 		total += interval
 	}
 	if total > 90*time.Second {
-		t.Errorf("the alert may take %s", total)
+		t.Errorf("worst-case alert delay = %s, want at most 90s", total)
 	}
 }

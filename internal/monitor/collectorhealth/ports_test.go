@@ -69,9 +69,9 @@ func TestCountersContradict(t *testing.T) {
 		{"a slower port", portLoad(100, 40, 0), 40, Capacity},
 		{"one port is down", &pb.PortLoad{SpeedBitsPerSecond: 500e6, PortsDown: 1}, 400, ""},
 		{"just above the capacity", portLoad(10_000, 1190, 0), 1190, ""},
-		{"well above it", portLoad(10_000, 1230, 0), 1230, Capacity},
+		{"well above the capacity", portLoad(10_000, 1230, 0), 1230, Capacity},
 		{"a flood fills the line", portLoad(10_000, 840, 0.8), 5000, ""},
-		{"it fills below the capacity", portLoad(10_000, 810, 0.021), 900, Capacity},
+		{"the line is full below its capacity", portLoad(10_000, 810, 0.021), 900, Capacity},
 		{"microbursts", portLoad(10_000, 400, 0.019), 400, ""},
 		{"samples show somewhat more", portLoad(1000, 100, 0), 145, ""},
 		{"samples show far more", portLoad(1000, 100, 0), 155, SamplingRate},
@@ -90,7 +90,7 @@ func TestCountersContradict(t *testing.T) {
 				want(t, r.Registry, Degraded, row.kind+" warning")
 			}
 			if got := r.Port("a"); (got == nil) != (row.kind == PortCounters) {
-				t.Errorf("the reading is %v", got)
+				t.Errorf("Port(\"a\") = %v, want nil: %t", got, row.kind == PortCounters)
 			}
 		})
 	}
@@ -128,6 +128,6 @@ func TestPolledPorts(t *testing.T) {
 	r.run(t, 20, nil, 0)
 	want(t, r.Registry, OK)
 	if got := r.PolledPorts()["a"]; got.GetBitsPerSecond() != 1e9 || got.GetDiscardShare() != 0.25 {
-		t.Errorf("collectors get %v", got)
+		t.Errorf("PolledPorts()[\"a\"] = %v, want 1 Gbps and a discard share of 0.25", got)
 	}
 }

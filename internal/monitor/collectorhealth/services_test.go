@@ -43,15 +43,15 @@ func TestServicesGoToCollectorsThatLackAnExporter(t *testing.T) {
 
 			toPart := r.Answer(policy.NewState(), "flows", "part")
 			if got := len(toPart.GetServices()) == 1; got != tc.shared || toPart.GetServicesWanted() {
-				t.Errorf("the collector with fewer exporters gets %v", toPart)
+				t.Errorf("response to the collector with fewer exporters = %v, want services: %t, and none requested", toPart, tc.shared)
 			}
 			toFull := r.Answer(policy.NewState(), "flows", "full")
 			if tc.passed == 0 && (toFull.GetServicesWanted() != tc.shared || len(toFull.GetServices()) > 0) {
-				t.Errorf("the collector with all exporters gets %v", toFull)
+				t.Errorf("response to the collector with all exporters = %v, want no services, and ServicesWanted = %t", toFull, tc.shared)
 			}
 			shown := r.evaluate(clock.now(), nil).collectors[0]
 			if advised := len(shown.GetExporters()[1].GetAdvice()) > 0; len(shown.GetServices()) > 0 || (tc.shared && !advised) {
-				t.Errorf("the status shows %v", shown.Collector)
+				t.Errorf("status = %v, want no services, and advice on the second exporter if services are shared", shown.Collector)
 			}
 		})
 	}
@@ -88,11 +88,11 @@ func TestServicesOfUntrustedDetectorsAreIgnored(t *testing.T) {
 
 			got := r.Answer(state, "flows", "part")
 			if (len(got.GetServices()) > 0) != tc.shared || slices.Contains(got.GetUntrustedDetectors(), "tap") == tc.shared {
-				t.Errorf("the answer is %v", got)
+				t.Errorf("Answer() = %v, want services: %t, \"tap\" untrusted: %t", got, tc.shared, !tc.shared)
 			}
 			r.Forget("full")
 			if got := r.Answer(state, "flows", "part").GetForgottenCollectors(); !slices.Equal(got, []string{"full"}) {
-				t.Errorf("forgotten: %v", got)
+				t.Errorf("ForgottenCollectors = %v, want [full]", got)
 			}
 		})
 	}

@@ -63,12 +63,12 @@ func TestUnservedShardNamesItsCustomers(t *testing.T) {
 	report(t, r, part("one", 1))
 	problems := r.Summary(s).GetProblems()
 	if len(problems) != 1 || problems[0].GetSeverity() != Page {
-		t.Fatalf("the problems are %v", problems)
+		t.Fatalf("problems = %v, want one page", problems)
 	}
 	for _, id := range ids {
 		own := shard.Of(id, "", 2)
 		if named := strings.Contains(problems[0].GetText(), id); named != (own.Index == 2) {
-			t.Errorf("%s is in shard %s, and the text is %q", id, own, problems[0].GetText())
+			t.Errorf("%s is in shard %s, and the problem text is %q; want it to name exactly the customers of shard 2", id, own, problems[0].GetText())
 		}
 	}
 }
@@ -99,14 +99,14 @@ func TestNewShardDefersToTheFormer(t *testing.T) {
 		change   func(former *pb.Collector)
 		deferred int
 	}{
-		"it has moved":             {func(*pb.Collector) {}, 1},
-		"a spare of the same":      {func(c *pb.Collector) { c.Shard = index }, 0},
-		"both have learned alike":  {func(c *pb.Collector) { c.Customers[0].WatchedSeconds = 5 }, 0},
-		"it has half a circuit":    {func(c *pb.Collector) { c.Customers = c.GetCustomers()[:1] }, 0},
-		"its inventory is stale":   {func(c *pb.Collector) { c.InventoryConfirmed = ago(61) }, 0},
-		"the former hangs":         {func(c *pb.Collector) { c.LastTick = ago(31) }, 0},
-		"the former only observes": {func(c *pb.Collector) { c.Customers[0].Observe = true }, 0},
-		"it lacks an exporter":     {func(c *pb.Collector) { c.Exporters = c.GetExporters()[:1] }, 0},
+		"the customer has moved":                  {func(*pb.Collector) {}, 1},
+		"the former is a spare of the same shard": {func(c *pb.Collector) { c.Shard = index }, 0},
+		"the former has barely learned longer":    {func(c *pb.Collector) { c.Customers[0].WatchedSeconds = 5 }, 0},
+		"the former has half of the circuit":      {func(c *pb.Collector) { c.Customers = c.GetCustomers()[:1] }, 0},
+		"the former has a stale inventory":        {func(c *pb.Collector) { c.InventoryConfirmed = ago(61) }, 0},
+		"the former hangs":                        {func(c *pb.Collector) { c.LastTick = ago(31) }, 0},
+		"the former only observes":                {func(c *pb.Collector) { c.Customers[0].Observe = true }, 0},
+		"the former lacks an exporter":            {func(c *pb.Collector) { c.Exporters = c.GetExporters()[:1] }, 0},
 	} {
 		r := New(clock.now)
 		former := part("former", 3-index)
@@ -117,7 +117,7 @@ func TestNewShardDefersToTheFormer(t *testing.T) {
 		report(t, r, part("new", index))
 		got := r.Answer(s, "flows", "new").GetDefendedElsewhere()
 		if len(got) != row.deferred || len(r.Answer(s, "flows", "former").GetDefendedElsewhere()) > 0 {
-			t.Errorf("%s: the new shard defers %q", name, got)
+			t.Errorf("%s: the new shard defers %q, want %d customers, and none at the former shard", name, got, row.deferred)
 		}
 	}
 	r := New(clock.now)
@@ -126,7 +126,7 @@ func TestNewShardDefersToTheFormer(t *testing.T) {
 	report(t, r, heir)
 	report(t, r, part("interim", 3-index))
 	if got := r.Answer(s, "flows", "interim").GetDefendedElsewhere(); len(got) != 1 {
-		t.Errorf("a shard that had the customer only briefly defers %q", got)
+		t.Errorf("the shard that had the customer only briefly defers %q, want one customer", got)
 	}
 }
 
@@ -142,7 +142,7 @@ func TestRetiredShardNamesLostBaselines(t *testing.T) {
 		heir.Customers[0].WatchedSeconds = seconds
 		report(t, r, heir)
 		if p := r.Summary(nil).GetProblems()[0]; strings.Contains(p.GetAdvice(), "--merge-baselines") != lost {
-			t.Errorf("with a baseline of %d s: %v", seconds, p)
+			t.Errorf("with a baseline of %d s: problem = %v, want advice to use --merge-baselines: %t", seconds, p, lost)
 		}
 	}
 }
@@ -158,6 +158,6 @@ func TestStaleInventoryWarns(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(NewMetrics(r, policy.NewState))
 	if families, err := registry.Gather(); err != nil || !strings.Contains(fmt.Sprint(families), StaleInventory) {
-		t.Errorf("no metric has that kind of problem: %v", err)
+		t.Errorf("Gather() = %v, %v; want a metric for %q", families, err, StaleInventory)
 	}
 }

@@ -56,7 +56,7 @@ func BenchmarkAtRest(b *testing.B) {
 	b.ReportMetric(8*float64(network.octets)/1e6/b.Elapsed().Seconds(), "Mbit/s")
 	for _, s := range w.Memory().GetCustomers() {
 		if !s.GetClean() {
-			b.Fatalf("not clean: %v", s)
+			b.Fatalf("summary = %v, want Clean", s)
 		}
 	}
 }

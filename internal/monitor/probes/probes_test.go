@@ -72,8 +72,8 @@ func TestOneLink(t *testing.T) {
 		{"our router becomes busy", nothing, congest(ours), "clean", ""},
 		{"the path gets longer", nothing, func(w *world) { w.path *= 10 }, "clean", ""},
 		{"the node loses its network", nothing, cut, "unknown", reasonLostBeforeLine},
-		{"the same without a control", police(ours), cut, "unknown", reasonLostBeforeLine},
-		{"the same with equal hops", tied, cut, "unknown", reasonLostBeforeLine},
+		{"the node loses its network, without a control", police(ours), cut, "unknown", reasonLostBeforeLine},
+		{"the node loses its network, with equal hops", tied, cut, "unknown", reasonLostBeforeLine},
 		{"sending fails", nothing, func(w *world) { w.sendErr = errors.New("no route") }, "unknown", reasonLostBeforeLine},
 		{"denied socket", func(w *world) { w.openErr = errors.New("may not") }, nothing, "unknown", "the leader may not"},
 		{"the socket is permitted later", func(w *world) { w.openErr = errors.New("may not") }, func(w *world) { w.openErr = nil }, "clean", ""},
@@ -173,21 +173,21 @@ func TestTrouble(t *testing.T) {
 	congest(theirs)(w)
 	w.run(2*time.Second, "uni")
 	if got := w.verdict("uni", 2*time.Second); got != "queue" {
-		t.Errorf("after two seconds: %s", got)
+		t.Errorf("after 2 s of congestion: verdict = %s, want queue", got)
 	}
 	w.run(2*time.Hour, "uni")
 	if got := w.Want("uni").Troubled; got < 2*time.Hour {
-		t.Errorf("a long attack was learned as normal: troubled for %s", got)
+		t.Errorf("after 2 h of congestion: Troubled = %s, want at least 2h", got)
 	}
 	*w.host(theirs) = host{hops: 4}
 	w.run(2*time.Second, "uni")
 	if got := w.Want("uni").Troubled; got != 0 {
-		t.Errorf("still troubled for %s", got)
+		t.Errorf("after the congestion ended: Troubled = %s, want 0", got)
 	}
 	lose(theirs, 1)(w)
 	w.run(20 * time.Minute)
 	if _, got := w.Summary("uni"); got != reasonOneEnd {
-		t.Errorf("with a new ICMP filter: %q", got)
+		t.Errorf("with a new ICMP filter: reason = %q, want %q", got, reasonOneEnd)
 	}
 }
 
@@ -225,19 +225,19 @@ func TestTakeover(t *testing.T) {
 			follower := w.newProber(w)
 			follower.Copy(w.Memory())
 			if signs, _ := follower.Summary("uni"); verdictOf(signs) != tc.want {
-				t.Errorf("the follower shows %+v", signs)
+				t.Errorf("follower's Summary = %+v, want verdict %s", signs, tc.want)
 			}
 			w.leads = false
 			w.run(20*time.Second, "uni")
 			if _, why := follower.Summary("uni"); why != reasonNoLeader || w.requests(19*time.Second) > 0 {
-				t.Errorf("without a leader: %q, %d requests", why, w.requests(19*time.Second))
+				t.Errorf("without a leader: reason %q, %d requests; want %q, 0", why, w.requests(19*time.Second), reasonNoLeader)
 			}
 			w.Prober = follower
 			w.leads = true
 			w.path *= 5
 			w.run(4*time.Second, "uni")
 			if got := w.verdict("uni", 5*time.Second); got != tc.want {
-				t.Errorf("the new leader sees %s", got)
+				t.Errorf("new leader's verdict = %s, want %s", got, tc.want)
 			}
 		})
 	}
@@ -258,16 +258,16 @@ func TestBudgets(t *testing.T) {
 			for range 20 {
 				w.run(10 * time.Second)
 				if got := w.requests(10*time.Second) / 10; got > tc.rest+1 {
-					t.Fatalf("%d requests a second at rest", got)
+					t.Fatalf("in the background: %d requests a second, want at most %d", got, tc.rest+1)
 				}
 			}
 			w.run(10*time.Second, ids...)
 			if got := w.requests(9*time.Second) / 9; got > tc.wanted*101/100 || got < tc.wanted*9/10 {
-				t.Errorf("%d requests a second while all are wanted", got)
+				t.Errorf("with priority for all: %d requests a second, want %d to %d", got, tc.wanted*9/10, tc.wanted*101/100)
 			}
 			for _, id := range ids {
 				if probes := w.Want(id); probes.Last(10*time.Second).Sent < 2 {
-					t.Fatalf("%s is starved", id)
+					t.Fatalf("%s got fewer than 2 probes in 10 s, want at least 2", id)
 				}
 			}
 		})
@@ -283,7 +283,7 @@ func TestSilentLinksHoldUpNoOther(t *testing.T) {
 	w.put(last)
 	w.run(2 * time.Minute)
 	if _, why := w.Summary("uni"); why != "" {
-		t.Error(why)
+		t.Errorf("the only responding link is not probed: reason = %q, want none", why)
 	}
 }
 
@@ -295,14 +295,14 @@ func TestCalibrationUnderCongestionProvesNoHealth(t *testing.T) {
 			w.host(theirs).delay = delay
 			w.run(20*time.Second, "uni")
 			if got := w.verdict("uni", 10*time.Second); got != "unknown" {
-				t.Errorf("%d hops, a delay of %s: %s", hops, delay, got)
+				t.Errorf("%d hops, delay %s: verdict = %s, want unknown", hops, delay, got)
 			}
 		}
 		w.run(time.Minute)
 		w.host(theirs).delay = 40 * time.Millisecond
 		w.run(12*time.Second, "uni")
 		if got := w.verdict("uni", 10*time.Second); got != "queue" {
-			t.Errorf("%d hops, after a quiet minute: %s", hops, got)
+			t.Errorf("%d hops, after a quiet minute: verdict = %s, want queue", hops, got)
 		}
 	}
 }
@@ -314,7 +314,7 @@ func TestCalibrationsStarveNoMeasuredLink(t *testing.T) {
 	w.put(customers[1:]...)
 	w.run(10*time.Second, ids...)
 	if probes := w.Want(ids[0]); probes.Last(5*time.Second).Sent < silentEchoes {
-		t.Errorf("got %+v", probes.Last(5*time.Second))
+		t.Errorf("probes of the last 5 s = %+v, want at least %d sent", probes.Last(5*time.Second), silentEchoes)
 	}
 }
 
@@ -342,7 +342,7 @@ func TestPoll(t *testing.T) {
 			d := &pollingDetector{}
 			err := Poll(ctx, d, func(_ context.Context, customers []string) (*pb.PollProbesResponse, error) {
 				if len(customers) != MaxPolled {
-					t.Errorf("asks for %d customers", len(customers))
+					t.Errorf("Poll queried %d customers, want %d", len(customers), MaxPolled)
 				}
 				return tc.answer, status.Error(tc.code, "")
 			})
@@ -358,7 +358,7 @@ func FuzzReplyToken(f *testing.F) {
 	f.Add([]byte{0x4f}, false, true)
 	f.Fuzz(func(t *testing.T, packet []byte, v6, raw bool) {
 		if token, ok := replyToken(packet, v6, raw); ok && !bytes.Contains(packet, token[:]) {
-			t.Errorf("token %x is not in the packet", token)
+			t.Errorf("replyToken() = %x, want a token that occurs in the packet", token)
 		}
 	})
 }

@@ -53,7 +53,7 @@ func newWorld(tb testing.TB, customers ...*inventory.Customer) *world {
 		for to, times := range w.sent {
 			for i := 4; i < len(times); i++ {
 				if span := times[i].Sub(times[i-4]); span <= time.Second {
-					tb.Fatalf("%s got five requests in %s", to, span)
+					tb.Fatalf("%s got five requests in %s, want at most four a second", to, span)
 				}
 			}
 		}

@@ -81,14 +81,14 @@ func TestProbeEndsStalledHandshake(t *testing.T) {
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(time.Minute)) // only reached if the test fails
 	if _, err := conn.Read(make([]byte, 1)); err != nil {
-		t.Fatalf("no ClientHello: %v", err)
+		t.Fatalf("reading the ClientHello: %v", err)
 	}
 	cancel()
 	if err := <-result; err == nil {
-		t.Error("the check succeeded")
+		t.Error("canceled Probe() = nil, want an error")
 	}
 	if _, err := io.Copy(io.Discard, conn); err != nil {
-		t.Errorf("the connection stays open: %v", err)
+		t.Errorf("after the cancellation: read error %v, want the connection closed", err)
 	}
 }
 
@@ -169,7 +169,7 @@ func TestWatcher(t *testing.T) {
 			broken.Store(step.broken)
 			time.Sleep(step.lasts)
 			if got := c.results(); got != step.want {
-				t.Fatalf("%+v: %s", step, got)
+				t.Fatalf("after %s with leads = %t, broken = %t: results = %q, want %q", step.lasts, step.leads, step.broken, got, step.want)
 			}
 		}
 	})

@@ -73,7 +73,7 @@ func TestRouters(t *testing.T) {
 				for _, l := range c.Node("n1").Loads() {
 					got += format.KnownRate(8 * float64(l.Rate))
 					if l.Source != upstream.FromRouters || l.Over != 10*time.Second || time.Since(l.At) != 2500*time.Millisecond {
-						t.Errorf("load %+v", l)
+						t.Errorf("load = %+v, want source FromRouters, Over 10s and age 2.5s", l)
 					}
 				}
 				if got != row.want {
@@ -83,7 +83,7 @@ func TestRouters(t *testing.T) {
 					t.Errorf("problem %q, want %q", why, row.problem)
 				}
 				if ask := row.leader == "n1"; ask != (len(asked.asked) > 0) {
-					t.Errorf("asked %v", asked.asked)
+					t.Errorf("polled ports = %v, want any: %t", asked.asked, ask)
 				}
 			})
 		})

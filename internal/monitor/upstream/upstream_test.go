@@ -64,8 +64,8 @@ func TestLoadOf(t *testing.T) {
 		loads []policy.LinkLoad
 		want  string
 	}{
-		{"nobody says anything", nil, ""},
-		{"of another upstream", []policy.LinkLoad{load("transit-b", "a", 97, 0)}, ""},
+		{"no reports", nil, ""},
+		{"a report for another upstream", []policy.LinkLoad{load("transit-b", "a", 97, 0)}, ""},
 		{"too old", []policy.LinkLoad{load("transit-a", "a", 97, 3*time.Minute)}, ""},
 		{"the greatest of several", []policy.LinkLoad{load("transit-a", "a", 40, 0), load("transit-a", "b", 97, 20*time.Second), load("transit-a", "c", 60, 0)}, "b"},
 		{"a new one before an old one", []policy.LinkLoad{load("transit-a", "a", 97, time.Minute), load("transit-a", "b", 20, 0)}, "b"},
@@ -74,7 +74,7 @@ func TestLoadOf(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			if got, known := upstream.LoadOf(transit("transit-a", ""), row.loads, now); got.Source != row.want || known != (row.want != "") {
-				t.Errorf("got %+v, %v; want that of %q", got, known, row.want)
+				t.Errorf("LoadOf() = %+v, %v; want the load from source %q (none if empty)", got, known, row.want)
 			}
 		})
 	}

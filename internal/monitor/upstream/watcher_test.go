@@ -46,9 +46,9 @@ func TestWatcher(t *testing.T) {
 		},
 		{name: "a router by its address", iface: "ae20", rows: []flow.Row{with(entered(97), func(r *flow.Row) { r.Exporter = "192.0.2.11" })}, want: "97Gbps"},
 		{name: "a router of another name", iface: "core7 512", rows: []flow.Row{with(entered(97), func(r *flow.Row) { r.Exporter, r.Input = "core7", "512" })}, want: "97Gbps"},
-		{name: "nothing by that interface", iface: "ae99", rows: []flow.Row{entered(97)}, problem: "nothing that came in by ae99 of edge1-transit"},
-		{name: "the rate of samples is not told", iface: "ae20", rows: []flow.Row{with(entered(40), func(r *flow.Row) { r.Rate = 0 })}, problem: "edge1-transit does not tell the flow store its sampling rate"},
-		{name: "full all the same", iface: "ae20", rows: []flow.Row{with(entered(91), func(r *flow.Row) { r.Rate = 0 })}, want: "91Gbps"},
+		{name: "no flows on that interface", iface: "ae99", rows: []flow.Row{entered(97)}, problem: "nothing that came in by ae99 of edge1-transit"},
+		{name: "unknown sampling rate", iface: "ae20", rows: []flow.Row{with(entered(40), func(r *flow.Row) { r.Rate = 0 })}, problem: "edge1-transit does not tell the flow store its sampling rate"},
+		{name: "full despite an unknown sampling rate", iface: "ae20", rows: []flow.Row{with(entered(91), func(r *flow.Row) { r.Rate = 0 })}, want: "91Gbps"},
 		{name: "more than the links carry", iface: "ae20", rows: []flow.Row{entered(300)}, problem: "more than twice the capacity of 100Gbps"},
 		{
 			name: "a store that does not know interfaces", iface: "ae20", rows: []flow.Row{entered(40)}, problem: "does not know by which interface",
@@ -80,7 +80,7 @@ func TestWatcher(t *testing.T) {
 				for _, l := range c.Node("n1").Loads() {
 					got += format.KnownRate(8 * float64(l.Rate))
 					if l.Upstream != "transit-a" || l.Source != upstream.FromFlows || l.Over != max(time.Minute, row.spread) || time.Since(l.At) != 20*time.Second {
-						t.Errorf("load %+v", l)
+						t.Errorf("load = %+v, want upstream transit-a, source FromFlows, Over %s and age 20s", l, max(time.Minute, row.spread))
 					}
 				}
 				if got != row.want {
