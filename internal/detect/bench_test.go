@@ -13,8 +13,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// BenchmarkDetect plays 100,000 flows/s from random sources to random addresses of 20,000 customers: two minutes of learning, then a
-// minute in which 100 attacks make up 30 % of the flows. A tenth of the attacks are inseparable. Run it with -cpu 1.
+// BenchmarkDetect feeds 100,000 flows/s from random sources to random addresses of 20,000
+// customers: two minutes of learning, then a minute in which 100 attacks make up 30 % of the flows.
+// A tenth of the attacks are inseparable from the baseline traffic. Run it with -cpu 1.
 func BenchmarkDetect(b *testing.B) {
 	const flows, attacks, calm, seconds = 100_000, 100, 120, 180
 	all := make([]Customer, 20_000)

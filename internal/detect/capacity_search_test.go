@@ -9,11 +9,12 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// probedLoop is a loop whose link is probed.
+// probedLoop is a closedLoop whose link is probed four times a second. The customer has no stated
+// capacity.
 type probedLoop struct {
 	*loop
 	probes congestion.Probes
-	// answer returns the outcome of a request at a load of the line.
+	// echoAt returns the outcome of an echo request at the given load of the line.
 	answer func(load float64) congestion.Echo
 }
 
@@ -26,7 +27,8 @@ func newProbedLoop(t *testing.T) *probedLoop {
 	return l
 }
 
-// run returns for how many of the seconds the line was overloaded.
+// run plays the event for the given number of seconds, and returns the number of seconds in which
+// the line was overloaded.
 func (l *probedLoop) run(seconds int, event ...sim.Stream) (overloaded int) {
 	for range seconds {
 		l.loop.run(1, event...)
@@ -68,7 +70,8 @@ func TestProbesSizeALimitAndRememberTheCapacity(t *testing.T) {
 	}
 }
 
-// A line that is just clear for probes still drops bursts, so a search that went a step too far ends below its last clear step.
+// TestHostileLimitLeavesHeadroom checks that a capacity search that went one step too far settles
+// below its last step without overload. A line that barely passes the probes still drops bursts.
 func TestHostileLimitLeavesHeadroom(t *testing.T) {
 	l := newProbedLoop(t)
 	highestClear := 0.0
@@ -82,6 +85,8 @@ func TestHostileLimitLeavesHeadroom(t *testing.T) {
 	}
 }
 
+// TestBusyLineGetsHeadroom checks that the limit keeps the load below the level at which probes
+// begin to be delayed, and that the next attack reuses the measured capacity.
 func TestBusyLineGetsHeadroom(t *testing.T) {
 	const busy = 0.85
 	l := newProbedLoop(t)
@@ -104,7 +109,9 @@ func TestBusyLineGetsHeadroom(t *testing.T) {
 	}
 }
 
-// Visitors offer little more than the line takes, so a guess that suits a flood would leave half of the line idle.
+// TestFlashCrowdKeepsMostOfUnknownCapacity checks that the limit for a flash crowd keeps a line of
+// unknown capacity at least 70 % used. A crowd sends little more than the line carries, so an
+// initial guess that suits a flood would leave half of the line idle.
 func TestCrowdKeepsMostOfAnUnknownLine(t *testing.T) {
 	l := newProbedLoop(t)
 	uploads := sim.Stream{PPS: 85e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 13, Sources: 250, Flows: 250}
@@ -135,6 +142,8 @@ func TestMisleadingProbesCauseNoRule(t *testing.T) {
 	})
 }
 
+// TestUnaffectedProbesDoNotRaiseLimit checks that the limit does not grow into an overload if the
+// probes always succeed, regardless of the load.
 func TestSparedProbesRaiseNoLimit(t *testing.T) {
 	l := newProbedLoop(t)
 	l.answer = func(float64) congestion.Echo { return congestion.Echo{} }
@@ -144,6 +153,8 @@ func TestSparedProbesRaiseNoLimit(t *testing.T) {
 	}
 }
 
+// TestEvadedSignatureIsWidened checks that a rule also matches unseen packet lengths after the
+// attacker has changed the length twice, but not after the first change.
 func TestEvadedSignatureIsWidened(t *testing.T) {
 	l := newLoop(t, 1e9)
 	flood := func(length int) sim.Stream { return sim.Stream{PPS: 400e3, Protocol: 17, Size: sim.Values{{length}}} }
@@ -158,7 +169,8 @@ func TestEvadedSignatureIsWidened(t *testing.T) {
 	}
 }
 
-// Each evasion costs the export delay, so the first one widens the rule.
+// TestExportDelayWidensRuleSooner checks that the first evasion already widens the rule if flow
+// records arrive late, because each evasion succeeds for the length of the export delay.
 func TestLateRecordsWidenARuleSooner(t *testing.T) {
 	late := func(f *decode.Flow) { f.Age = 10 * time.Second }
 	flood := func(length int) sim.Stream { return sim.Stream{PPS: 400e3, Protocol: 17, Size: sim.Values{{length}}} }

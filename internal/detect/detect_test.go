@@ -32,7 +32,8 @@ func flowOf(r signature.Record) *decode.Flow {
 	}
 }
 
-// world is a detector with a simulated clock and exporter, and a cluster that accepts every report.
+// simulation is a detector with a simulated clock and exporter, and a cluster that accepts every
+// report.
 type world struct {
 	*Detector
 	clock  time.Time
@@ -41,7 +42,8 @@ type world struct {
 	usual  []sim.Stream
 	export func(*decode.Flow)
 
-	onReport func(AttackUpdate) // called for each report of play; may be nil
+	// onReport, if not nil, is called for each report in play.
+	onReport func(AttackUpdate)
 }
 
 func newWorld(t *testing.T, config string) *world {
@@ -56,6 +58,8 @@ func newWorld(t *testing.T, config string) *world {
 	return w
 }
 
+// learnedSimulation returns a simulation that has learned the traffic of sim.Office for two
+// minutes.
 func learned(t *testing.T, config string) *world {
 	t.Helper()
 	w := newWorld(t, config)
@@ -71,6 +75,8 @@ func (w *world) send(target netip.Prefix, streams ...sim.Stream) {
 	}
 }
 
+// play sends the baseline traffic to host and the event to target for the given number of seconds.
+// It returns the detector's reports.
 func (w *world) play(seconds int, target netip.Prefix, event ...sim.Stream) (reports []AttackUpdate) {
 	for range seconds {
 		w.send(host, w.usual...)
@@ -94,10 +100,12 @@ func silent(t *testing.T, reports []AttackUpdate) {
 	}
 }
 
-// defended checks that the last report stops the vectors and spares the office.
+// wantDefended checks that the last report is a running attack on target, whose signatures match at
+// least 95 % of each vector and at most 5 % of each stream of sim.Office. It returns that report.
 func defended(t *testing.T, reports []AttackUpdate, target netip.Prefix, vectors ...sim.Stream) AttackUpdate {
 	t.Helper()
-	// A limit may bridge the time until the samples justify a discard.
+	// Ignore the end of a temporary rate limit, which may apply until the samples justify a
+	// discard.
 	if r := reports; len(r) > 0 && r[len(r)-1].Ended && r[len(r)-1].Revision != "" {
 		reports = r[:len(r)-1]
 	}
@@ -168,6 +176,8 @@ func TestSurgeNextToAnAttack(t *testing.T) {
 	}
 }
 
+// TestPulsesAndNewVectorAreOneAttack checks that an attack keeps its ID and its rules across a
+// pause and a change of vector, and ends only after the flood has stopped.
 func TestPulsesShiftAndEnd(t *testing.T) {
 	w, first, second := learned(t, "{}"), sim.Reflection(), resets()
 	reports := slices.Concat(w.play(8, host, first), w.play(50, host), w.play(8, host, first))
@@ -181,7 +191,8 @@ func TestPulsesShiftAndEnd(t *testing.T) {
 		t.Fatal("the attack ended during the flood or not at all, want it to end after the flood")
 	}
 	silent(t, w.play(60, host))
-	defended(t, w.play(4, host, first, second), host, first, second) // neither was learned
+	// Neither vector was learned as baseline traffic.
+	defended(t, w.play(4, host, first, second), host, first, second)
 }
 
 func TestAttackOutlastsBlindness(t *testing.T) {
@@ -204,6 +215,8 @@ func TestAttackOutlastsBlindness(t *testing.T) {
 	})
 }
 
+// TestImitationIsReportedWithoutSignatures checks that a flood with the same headers as legitimate
+// traffic is reported as inseparable.
 func TestImitationIsReportedWithoutSignatures(t *testing.T) {
 	reports := learned(t, "{}").play(12, host, sim.Office()[1].Imitation(900e3))
 	if r := defended(t, reports, host); r.Result.Verdict != signature.Inseparable || r.Result.Signatures != nil {
@@ -211,6 +224,9 @@ func TestImitationIsReportedWithoutSignatures(t *testing.T) {
 	}
 }
 
+// TestShiftToImitationKeepsRulesAndAlerts checks that an attack keeps its signatures when the flood
+// changes to one that imitates legitimate traffic, and that a second signal reports the new flood
+// as inseparable.
 func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
 	w, last := learned(t, "{}"), map[string]AttackUpdate{}
 	first := defended(t, w.play(3, host, sim.Reflection()), host)
@@ -221,7 +237,8 @@ func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
 	if rest := last[signalID(first.ID, limitSignal)]; rest.Result.Verdict != signature.Inseparable || rest.Result.Vector != "syn_flood" {
 		t.Errorf("limit signal = %+v, want verdict Inseparable and vector syn_flood", rest)
 	}
-	w.play(filterDelay, host, sim.Office()[1].Imitation(3e6)) // long enough to show that the rules do not hide it
+	// This is long enough to show that the rules do not hide the flood from sampling.
+	w.play(filterDelay, host, sim.Office()[1].Imitation(3e6))
 	if !ended(w.play(endAfter+40, host)) {
 		t.Error("got no ended signal after the flood stopped, want the inseparable one to end")
 	}
@@ -297,6 +314,9 @@ func FuzzParseSettings(f *testing.F) {
 	})
 }
 
+// TestSavedStateKeepsAttackAcrossRestart checks that a restored attack keeps its ID and signatures,
+// and ends when its customer is removed. It also checks that Load rejects a damaged file and keeps
+// it with the suffix ".bad".
 func TestRestart(t *testing.T) {
 	w, file := learned(t, "{}"), filepath.Join(t.TempDir(), "baselines")
 	before := defended(t, w.play(3, host, sim.Reflection()), host)
@@ -357,7 +377,7 @@ func TestRandomDestinationsStayWithinMemory(t *testing.T) {
 	defended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
 }
 
-// resets returns more resets than the office's line takes.
+// resetFlood returns a flood of TCP resets that exceeds the capacity of the office's line.
 func resets() sim.Stream {
 	s := sim.Resets()
 	s.PPS = 5e6

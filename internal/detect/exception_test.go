@@ -21,7 +21,7 @@ func officeInventory() *pb.ListTargetsResponse {
 	}
 }
 
-// except stores an exception for the host, for ten minutes.
+// addException stores an exception for host that expires in ten minutes.
 func (w *world) except(vector string, matches ...string) {
 	inventory := officeInventory()
 	inventory.GetTargets()[0].Exceptions = []*pb.Exception{{

@@ -12,7 +12,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// Two exporters carry 10,000 packets a second each. Whatever happens to their flows, the usual rate must be the true one.
+// TestFlowGapsDoNotDistortLearnedRate checks that the detector learns the true packet rate although
+// flows are missing for a while or arrive in bursts. Each of two exporters reports 10,000 packets a
+// second.
 func TestGapsAreNotLearned(t *testing.T) {
 	const seconds, perExporter = 300, 10_000
 	during := func(from, to int) func(int) bool {
@@ -21,7 +23,7 @@ func TestGapsAreNotLearned(t *testing.T) {
 	never := during(0, 0)
 	for name, row := range map[string]struct {
 		silent    [2]func(second int) bool
-		flush     int // seconds between bursts; 0: none
+		flush     int // seconds between bursts, or 0 for steady export
 		hung      func(second int) bool
 		restartAt int
 	}{
@@ -62,7 +64,8 @@ func TestGapsAreNotLearned(t *testing.T) {
 			w.Tick(w.clock)
 		}
 		for what, got := range map[string]float64{"meters": w.customerStates[0].usual.Packets, "baseline": w.zones[0].baselineRate.Packets} {
-			// The baseline goes on learning from the other exporter, and is then the mean of what was seen.
+			// During a long silence of one exporter, the baseline keeps learning from the other, so
+			// its rate is the mean of the traffic that was seen.
 			diluted := what == "baseline" && !row.silent[0](200) && row.silent[1](200)
 			if !diluted && math.Abs(got/(2*perExporter)-1) > 0.05 {
 				t.Errorf("%s: %.0f packets a second in the %s, want %d", name, got, what, 2*perExporter)
@@ -71,7 +74,8 @@ func TestGapsAreNotLearned(t *testing.T) {
 	}
 }
 
-// A standby router that sends a trickle now and then is mostly silent. That must not keep the growth of the traffic from being learned.
+// TestIntermittentExporterDoesNotStopLearning checks that the baseline keeps growing although a
+// standby router exports only occasionally and is otherwise silent.
 func TestIntermittentExporterDoesNotStopLearning(t *testing.T) {
 	const period, burst, seconds = 300, 15, 1500
 	w := newWorld(t, "{}")
@@ -94,7 +98,8 @@ func TestIntermittentExporterDoesNotStopLearning(t *testing.T) {
 	}
 }
 
-// A collector that was stopped finds the flows of that time in its socket.
+// TestBacklogDoesNotAddToCurrentFlows checks that the reported rate stays accurate when a collector
+// that was suspended reads the flows that have queued in its socket.
 func TestBacklogDoesNotAddToCurrentFlows(t *testing.T) {
 	flood := sim.Reflection()
 	for _, gap := range []int{20, 90} {

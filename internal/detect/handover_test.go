@@ -95,7 +95,7 @@ func TestNewShardWaitsForTheFormer(t *testing.T) {
 	saved := w.snapshot()
 	w = newWorld(t, "{}")
 	w.restore(saved)
-	silent(t, w.play(15, host, sim.Reflection())) // also after a restart
+	silent(t, w.play(15, host, sim.Reflection())) // The deferral survives a restart.
 	if reports := w.play(20, host, sim.Reflection()); !slices.ContainsFunc(reports, func(r AttackUpdate) bool { return !r.Ended }) {
 		t.Error("got no running attack after the deferral expired, want one")
 	}

@@ -16,12 +16,13 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// loop is a customer with a line of 1 Gbps, whose downloads (300 Mbps) and web server react to congestion and to the rules.
+// closedLoop simulates a customer with a line of 1 Gbps, whose downloads (300 Mbps) and web server
+// react to congestion and to the detector's rules.
 type loop struct {
 	*world
 	rules   map[string]AttackUpdate
-	history []AttackUpdate // those that changed the rules
-	load    float64        // of the line in the last second, in multiples of its capacity
+	history []AttackUpdate // the reports that changed the rules
+	load    float64        // the line's load in the last second, as a multiple of its capacity
 	stalled func() bool
 }
 
@@ -51,7 +52,8 @@ func (l *loop) change(edit func(*Customer)) {
 	l.SetCustomers([]Customer{c})
 }
 
-// passes returns the share of a stream of one packet length that the rules let pass.
+// passingShare returns the fraction of s that the current rules let pass. All packets of s must
+// have the same length.
 func (l *loop) passes(s sim.Stream) float64 {
 	packet := newSample(flowOf(s.Draw(l.random, host, 1)))
 	share := 1.0
@@ -72,7 +74,7 @@ func rateOfStream(s sim.Stream) signature.Rate {
 	return signature.Rate{Bits: 8 * s.PPS * float64(s.Size[0][0]), Packets: s.PPS}
 }
 
-// run plays an event, and returns the highest load of the line.
+// run plays the event for the given number of seconds, and returns the highest load of the line.
 func (l *loop) run(seconds int, event ...sim.Stream) (peak float64) {
 	for range seconds {
 		l.usual = []sim.Stream{downloads(), visitors()}
@@ -99,7 +101,8 @@ func (l *loop) run(seconds int, event ...sim.Stream) (peak float64) {
 	return peak
 }
 
-// plant starts a discard as if the detector had derived it.
+// installDiscard starts an attack with a discard rule for the match text, as if the detector had
+// derived it from flood.
 func (l *loop) plant(t *testing.T, text string, flood sim.Stream) {
 	t.Helper()
 	m, err := flowspec.ParseMatch("ipv4 " + text)
@@ -202,6 +205,8 @@ func TestTooWideRuleBecomesNarrower(t *testing.T) {
 	l.wantRevision(t, "cuts a legitimate service")
 }
 
+// TestFakedStallAndPausesDoNotOverloadLine checks that an attacker who makes a discard look
+// harmful, or who pauses the flood, gains no more than the line's free capacity.
 func TestFakedLossAndPausesGainOnlyTheFreeCapacity(t *testing.T) {
 	l := newLoop(t, 1e9)
 	flood := ackFlood(700)
@@ -209,7 +214,8 @@ func TestFakedLossAndPausesGainOnlyTheFreeCapacity(t *testing.T) {
 	if l.passes(flood) > 0 || len(l.history) != 1 {
 		t.Fatalf("rule changes = %+v, want a single discard that stays", l.history)
 	}
-	// The attacker was the server's main client. It stops, and pauses the flood while the rule is revised.
+	// The attacker was also the server's main client. It now stops that traffic, and pauses the
+	// flood while the rule is revised.
 	l.stalled = func() bool { return true }
 	l.run(25)
 	l.wantLimit(t, flood)
@@ -275,7 +281,8 @@ func TestWrongCapacity(t *testing.T) {
 	}
 }
 
-// TCP yields to the new traffic, so the offered load alone would leave the line overloaded.
+// TestLimitShrinksForAdditionalTraffic checks that a rate limit is lowered when other traffic joins
+// the flood. TCP backs off for the new traffic, so the measured load alone would hide the overload.
 func TestLimitMakesRoomForFurtherTraffic(t *testing.T) {
 	for _, pps := range []float64{25e3, 60e3} { // a fifth and half of the line
 		l := newLoop(t, 1e9)
@@ -320,6 +327,9 @@ func TestCorrectedSettingsEndARule(t *testing.T) {
 	}
 }
 
+// TestOverreachingRuleIsChangedThenLimited checks the reaction to router counters which show that a
+// rule drops too much. The detector first changes the match, and the second time replaces the
+// discard with a rate limit.
 func TestRouterThatDropsTooMuch(t *testing.T) {
 	l := newLoop(t, 1e9)
 	flood := sim.Stream{PPS: 400e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{1050}}}
@@ -391,6 +401,8 @@ func TestExceptionBounds(t *testing.T) {
 	}
 }
 
+// TestExceptedOverloadIsNotBlamedOnANeighbour checks that DNS responses to another host get no rule
+// while excepted traffic overloads the line.
 func TestExceptedOverloadIsNotBlamedOnANeighbour(t *testing.T) {
 	w := learned(t, "{}")
 	w.except("esp_flood", "ipv4 proto esp")
@@ -488,7 +500,9 @@ func TestDemotedSourceRuleCoversAllSources(t *testing.T) {
 	}
 }
 
-// Real ticks are a little early or late, and with a short learning time only a few seconds of samples are pending.
+// TestReferenceLoadWithShortLearningTime checks the load that captureReference records when only a
+// few seconds of samples are pending, as with a short learning time. The ticks are slightly early
+// or late, like real ones.
 func TestReferenceWithAShortLearningTime(t *testing.T) {
 	w := newWorld(t, "learn: 15s")
 	w.usual = []sim.Stream{downloads()}
@@ -498,7 +512,7 @@ func TestReferenceWithAShortLearningTime(t *testing.T) {
 		w.clock = w.clock.Round(time.Second).Add(time.Duration(w.random.IntN(9)-4) * time.Millisecond)
 		w.play(1, host)
 		w.openAnomaly(s)
-		w.observedSeconds++ // as within a tick
+		w.observedSeconds++ // Tick advances observedSeconds before it captures the reference.
 		w.captureReference(s)
 		w.observedSeconds--
 		if load := max(s.anomaly.reference.load.Bits, s.carriedLoad); load < 200e6 || load > 400e6 {
@@ -521,7 +535,8 @@ func TestACKFloodWhileLearningDisprovesNoCapacity(t *testing.T) {
 	}
 }
 
-// A lesson ends while a new service runs, which the line has carried without harm.
+// TestBaselineDropDuringHarmlessSurgeCausesNoRule checks that a drop in baseline traffic, as when a
+// school lesson ends, is not attributed to a surge that the line has already carried without harm.
 func TestUsualTrafficEndsBesideASurge(t *testing.T) {
 	l := newLoop(t, 1e9)
 	surge := tunnels(75e3)
@@ -539,6 +554,8 @@ func TestUsualTrafficEndsBesideASurge(t *testing.T) {
 	}
 }
 
+// TestFloodAfterHarmlessSurgeIsMitigated checks that a flood is limited to the real capacity, a
+// tenth of the stated one, after a harmless surge and a one-second spike.
 func TestFloodAfterASurgeNarrowsTheLine(t *testing.T) {
 	l := newLoop(t, 10e9)
 	l.run(40, tunnels(60e3))
@@ -550,6 +567,9 @@ func TestFloodAfterASurgeNarrowsTheLine(t *testing.T) {
 	}
 }
 
+// TestUnacknowledgedTCPFloodStillNeedsReview checks that TCP traffic that the customer does not
+// acknowledge and that once did harm stays marked for review by an operator after the harm ends. No
+// policy may act on its signal.
 func TestUnacknowledgedFloodKeepsItsReview(t *testing.T) {
 	l := newLoop(t, 1e9)
 	outbound := sim.Stream{PPS: 20e3, Protocol: 17, To: sim.Values{{9}}, Size: sim.Values{{52}}}
@@ -564,7 +584,7 @@ func TestUnacknowledgedFloodKeepsItsReview(t *testing.T) {
 	if r := last(t, l.play(reportInterval, host, outbound, flood)); !r.Result.Harmful {
 		t.Errorf("report = %+v, want Harmful", r)
 	}
-	flood.PPS = 55e3 // the usual traffic returns
+	flood.PPS = 55e3 // At this rate the baseline traffic recovers.
 	l.run(80, outbound, flood)
 	if r := last(t, l.play(reportInterval, host, outbound, flood)); !r.NeedsPerson || r.Ended || len(l.history) > 0 {
 		t.Errorf("report = %+v, rule changes = %+v; want a running report that needs review, and no rules", r, l.history)

@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// The figures in this file pin the thresholds of detection.
+// The numbers in this file pin the detection thresholds.
 
 func TestHealthMargins(t *testing.T) {
 	segments := func(n int) sampleWindow {

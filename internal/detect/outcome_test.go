@@ -27,11 +27,12 @@ func tunnels(pps float64) sim.Stream {
 	return sim.Stream{PPS: pps, Protocol: 50, Size: sim.Values{{1000}}, Crowd: 5, Sources: 3000, Flows: 3000}
 }
 
-// spoofed returns ESP packets without recurring flows.
+// spoofedESP returns ESP packets from random sources, so no flow recurs.
 func spoofed(pps float64) sim.Stream {
 	return sim.Stream{PPS: pps, Protocol: 50, Size: sim.Values{{1000}}}
 }
 
+// lastRunning returns the last report that does not end an attack.
 func last(t *testing.T, reports []AttackUpdate) AttackUpdate {
 	t.Helper()
 	running := slices.DeleteFunc(slices.Clone(reports), func(r AttackUpdate) bool { return r.Ended })
@@ -88,7 +89,9 @@ func TestNewExporterIsJudged(t *testing.T) {
 	defended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
 }
 
-// crowd learns many small customers, and returns a function that plays some traffic to each.
+// learnSmallCustomers lets a detector learn n small customers that share a circuit of the given
+// capacity. It returns a function that plays an event to every customer and returns each customer's
+// last report.
 func crowd(t *testing.T, n int, circuit float64) func(seconds int, event ...sim.Stream) map[string]AttackUpdate {
 	t.Helper()
 	w := newWorld(t, "learn: 20s")
@@ -270,7 +273,9 @@ func TestContradictedRuleIsDerivedAgain(t *testing.T) {
 	}
 }
 
-// A long download is exported when it ends, together with the short ones that follow it.
+// TestConsecutiveFlowsDoNotAddUpToOverload checks that flows that ran one after the other are not
+// counted as concurrent. A long download is exported when it ends, together with the short ones
+// that follow it.
 func TestFlowsThatFollowedEachOtherAreNoOverload(t *testing.T) {
 	w := learned(t, "{}")
 	transfer := sim.Stream{PPS: 60e3, Protocol: 17, To: sim.Values{{9000}}, Size: sim.Values{{1500}}, Crowd: 8, Sources: 2000, Flows: 2000}
@@ -315,6 +320,8 @@ func restored(t *testing.T, w *world, file string) {
 	w.SetCustomers(customers)
 }
 
+// TestRestoredAttackNeedsFreshSamples checks that, until new samples confirm it, an attack from the
+// state file can at most renew its existing mitigation.
 func TestRestoredAttackNeedsFreshSamples(t *testing.T) {
 	for name, tt := range map[string]struct{ mitigated, legacy, renews bool }{
 		"mitigated":                  {mitigated: true, renews: true},
@@ -342,7 +349,8 @@ func TestRestoredAttackNeedsFreshSamples(t *testing.T) {
 	}
 }
 
-// The file has the office's baseline, and a running reflection.
+// TestBaselinesOfDe3fddbdLoad checks that a detector resumes from a state file that commit de3fddbd
+// wrote. The file has the baseline of sim.Office and a running reflection attack.
 func TestBaselinesOfDe3fddbdLoad(t *testing.T) {
 	data, err := os.ReadFile("testdata/baselines-de3fddbd")
 	if err != nil {
@@ -390,7 +398,7 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-// busyCluster answers the attack "busy" with retry, and counts the signals of each.
+// busyCluster returns a retry verdict for the attack "busy", and counts the signals of each attack.
 type busyCluster struct {
 	cluster
 	calls map[string]int
@@ -507,6 +515,8 @@ func TestScatteredVictimsCountTogether(t *testing.T) {
 	}
 }
 
+// TestSolicitedSNMPResponsesGetNoRule checks that a sudden surge of SNMP responses is at most
+// doubtful, even in its first seconds, if the customer's matching requests are exported too.
 func TestSurveyIsNotTakenForUnaskedAtItsStart(t *testing.T) {
 	w := newWorld(t, "{}")
 	answers := sim.Stream{PPS: 900e3, Protocol: 17, From: sim.Values{{161}}, Size: sim.Values{{80}}}
@@ -526,6 +536,8 @@ func TestSurveyIsNotTakenForUnaskedAtItsStart(t *testing.T) {
 	}
 }
 
+// TestBriefTrafficIsNotLearnedAsService checks that an attacker cannot exempt a later flood by
+// first sending brief, weak traffic of the same kind to a quiet host.
 func TestProbeOnAQuietHostIsNoService(t *testing.T) {
 	w := learned(t, "{}")
 	quiet := prefix("10.1.2.77/32")
@@ -537,7 +549,8 @@ func TestProbeOnAQuietHostIsNoService(t *testing.T) {
 	defended(t, w.play(5, quiet, probe), quiet, probe)
 }
 
-// Floods of any kind hit hosts, prefixes and links of both families, while the inventory changes.
+// TestReportsNeverMixAddressFamilies sends various floods to hosts, prefixes and links of both
+// families while the inventory changes.
 func TestDualStackCustomerWithLinks(t *testing.T) {
 	links := []netip.Prefix{prefix("10.1.2.252/30"), prefix("192.0.2.8/31"), prefix("2001:db8::fc/126"), prefix("2001:db8:f::/127")}
 	whole := Customer{ID: "office", Capacity: 8e8, Links: links, Prefixes: slices.Concat(customers[0].Prefixes, links)}

@@ -14,7 +14,8 @@ import (
 	"testing"
 )
 
-// distinct returns a sample in which each saved field has a value of its own, also one that is added later.
+// distinctSample returns a sample in which every saved field has a different value. It uses
+// reflection, so it also covers fields that are added later.
 func distinct(t *testing.T) sample {
 	t.Helper()
 	s := sample{Src: [16]byte{1, 15: 2}, Dst: [16]byte{3, 15: 4}}
@@ -56,7 +57,8 @@ func TestBaselinesOfBothVersionsAreReadWhole(t *testing.T) {
 	}
 }
 
-// The types here are those of de3fddbd, as far as baselines need them.
+// TestSavedBaselinesSurviveARollback checks that the file that Save writes can be decoded with the
+// types of commit de3fddbd, reduced here to the fields that baselines need.
 func TestSavedBaselinesSurviveARollback(t *testing.T) {
 	w := newWorld(t, "learn: 20s")
 	w.play(30, host)

@@ -70,7 +70,8 @@ var recordedScenarios = map[string]func(t *testing.T, start func(*world)){
 		l := newLoop(t, 1e9)
 		start(l.world)
 		l.run(6, udpFlood())
-		for range 2 { // The first answer changes the match, and the second turns it into a limit.
+		for range 2 {
+			// The first verdict changes the match, and the second turns the discard into a limit.
 			r := last(t, l.history)
 			matches := []string{r.Result.Matches()[0].String()}
 			l.inbox.setVerdict(r.ID, clusterVerdict{known: true, mitigated: true, overreaching: matches})
@@ -85,7 +86,7 @@ func udpFlood() sim.Stream {
 	return sim.Stream{PPS: 400e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{1050}}}
 }
 
-// fillTransit sends the event to the victim, while the given share of the usual traffic arrives.
+// fillTransit sends the event to the victim, while the given share of the baseline traffic arrives.
 func fillTransit(l *loop, seconds int, usualShare float64, event sim.Stream) {
 	for range seconds {
 		l.crossTransit(usualShare, []sim.Stream{event}, nil)

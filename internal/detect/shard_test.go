@@ -24,7 +24,8 @@ func manyCustomers() (all []Customer) {
 	return all
 }
 
-// playShard has a shard learn all customers for 30 s, after which the victims get a reflection of so many packets a second.
+// playShard lets shard s learn its share of manyCustomers for 30 s. It then sends each victim a
+// reflection attack of pps packets a second for 25 s.
 func playShard(t *testing.T, s shard.Shard, victims []Customer, pps float64) (w *world, reports []AttackUpdate) {
 	t.Helper()
 	all := manyCustomers()
@@ -98,7 +99,7 @@ func TestWorkersChangeNoResult(t *testing.T) {
 		runtime.GOMAXPROCS(processors)
 		all := manyCustomers()
 		w := newWorld(t, "learn: 20s")
-		w.maxSamples = 100_000 // so that the baselines are thinned
+		w.maxSamples = 100_000 // This forces the baselines to be downsampled.
 		w.usual = nil
 		w.SetCustomers(all)
 		busy := sim.Office()[0]

@@ -20,7 +20,7 @@ func partialView(t *testing.T, target netip.Prefix, streams ...sim.Stream) *worl
 	return w
 }
 
-// tell passes all services of one detector to another, as the nodes do.
+// shareServices passes the first page of one detector's services to another, as the nodes do.
 func tell(from, to *world) {
 	page, _ := from.Services(0)
 	for i := range page {
@@ -29,7 +29,7 @@ func tell(from, to *world) {
 	to.Share(page)
 }
 
-// discards returns the matches that the latest reports ask to discard.
+// discardMatches returns the matches that the latest report of each signal asks to discard.
 func discards(reports []AttackUpdate) (out []flowspec.Match) {
 	latest := map[string]AttackUpdate{}
 	for _, r := range reports {
@@ -64,7 +64,7 @@ func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 	for _, tc := range []struct {
 		name, target   string
 		service, flood sim.Stream
-		stopped        float64 // the least share of the flood that is discarded
+		stopped        float64 // the minimum share of the flood that must be discarded
 	}{
 		{"a VPN", "10.1.2.9/32", vpn, udpFlood, 0.95},
 		{"over IPv6", "2001:db8::9/128", vpn, udpFlood, 0.95},
@@ -77,7 +77,7 @@ func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			target := prefix(tc.target)
-			knowing := partialView(t, target, tc.service) // it never sees the flood
+			knowing := partialView(t, target, tc.service) // This detector never sees the flood.
 			check := func(when string, reports []AttackUpdate) {
 				t.Helper()
 				rules := discards(reports)

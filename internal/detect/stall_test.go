@@ -73,7 +73,9 @@ func TestLostDatagramsAreNoCollapse(t *testing.T) {
 	silent(t, l.history)
 }
 
-// After a freeze, the flows of its seconds arrive at once, before or after the first tick.
+// TestBacklogAfterFreezeDoesNotInflateRates checks that the flows that queued while the collector
+// was frozen neither cause a rule nor inflate a reported rate. They arrive all at once, before or
+// after the first tick.
 func TestBacklogOfAFreezeProvesNothing(t *testing.T) {
 	queries := sim.Stream{PPS: 100e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{600}}}
 	for _, frozen := range []int{2, 3, 5, 9, 40, 100} {

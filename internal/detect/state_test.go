@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// Both files have two customers with a web server each, and a flood. df2c70f9 wrote one while it ran, and the other when it stopped.
+// TestBaselinesOfDf2c70f9Load checks that Load reads the files that commit df2c70f9 wrote while it
+// ran and when it stopped. Both files have two customers with a web server each, and a flood.
 func TestBaselinesOfDf2c70f9Load(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS("testdata")); err != nil {

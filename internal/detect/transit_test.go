@@ -14,7 +14,8 @@ const transitCapacity = 3e9
 
 var neighbourHost = prefix("10.2.0.9/32")
 
-// newTransitLoop returns two customers with lines of 100 Gbps behind one transit circuit.
+// newTransitLoop returns a closedLoop with two customers, whose 100 Gbps lines are behind one
+// transit circuit.
 func newTransitLoop(t *testing.T) *loop {
 	t.Helper()
 	l := &loop{world: newWorld(t, "{}"), rules: map[string]AttackUpdate{}}
@@ -28,7 +29,8 @@ func newTransitLoop(t *testing.T) *loop {
 	return l
 }
 
-// crossTransit plays one second in which a share of the usual traffic arrives, beside new traffic to each customer.
+// crossTransit plays one second in which the share left of the baseline traffic arrives, along with
+// new traffic to each customer.
 func (l *loop) crossTransit(left float64, toVictim, toNeighbour []sim.Stream) {
 	usual := downloads()
 	usual.PPS *= left
@@ -111,7 +113,9 @@ func TestFullTransit(t *testing.T) {
 	}
 }
 
-// Behind the provider's limit the circuit has room. The limit must stay, and must not grow to the capacity of the customer's line.
+// TestLimitAtTheProviderKeepsTheTransitFree checks that a limit stays in place, and does not grow
+// to the capacity of the customer's line, although the transit circuit has free capacity once the
+// provider applies the limit.
 func TestLimitAtTheProviderKeepsTheTransitFree(t *testing.T) {
 	l := newTransitLoop(t)
 	flood := transitFiller(17, 2000)
@@ -121,7 +125,7 @@ func TestLimitAtTheProviderKeepsTheTransitFree(t *testing.T) {
 	for second := range 200 {
 		if second == 50 {
 			l.restart(t)
-			l.SetTransits(nil) // as from a new leader
+			l.SetTransits(nil) // A new leader reports no transit loads at first.
 		}
 		passing := flood
 		passing.PPS *= l.passes(flood)

@@ -7,7 +7,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// Queries and the saved state keep the old baselines alive, so rewriting all in one tick would double their memory.
+// TestFullBaselinesAreNotRewrittenAtOnce checks that one tick rewrites at most half of the
+// baselines. Queries and the saved state keep the old baselines alive, so rewriting all of them at
+// once would double their memory.
 func TestFullBaselinesAreNotRewrittenAtOnce(t *testing.T) {
 	all := manyCustomers()
 	w := newWorld(t, "learn: 10s")

@@ -10,7 +10,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestProtection: an import that nobody watches adds to the blocks of its source, and changes nothing else.
+// TestProtectionOnlyExtendsOwnBlocks checks that an unattended import adds prefixes to the
+// protected blocks of its own source, and changes nothing else.
 func TestProtection(t *testing.T) {
 	known := parsed(t, `
 {kind: Customer, id: a, official: [203.0.113.0/24], links: [{prefix: 198.51.100.4/30}], tags: [import-crm]}

@@ -11,7 +11,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// collect fills a collection of the source crm with lines: official CUSTOMER PREFIX, link CUSTOMER PREFIX (- for nobody), block PREFIX.
+// collect returns a collection of the source "crm" that is filled from lines. Each line is
+// "official CUSTOMER PREFIX", "link CUSTOMER PREFIX" or "block PREFIX". The customer "-" means a
+// link without a customer.
 func collect(t *testing.T, fields string, lines ...string) *Collection {
 	t.Helper()
 	c := New("crm", strings.Fields(fields)...)
@@ -55,7 +57,8 @@ const (
 	note  = "note: 'import-crm: links without a customer of their own'\n"
 )
 
-// TestPlaces: each link is protected, whoever claims it.
+// TestPrefixesAreAssignedToCustomersOrBlocks checks that every link is protected, either as a
+// customer's link or in a protected block, regardless of which customers claim it.
 func TestPlaces(t *testing.T) {
 	for _, row := range []struct {
 		name  string
@@ -99,7 +102,9 @@ func TestPlaces(t *testing.T) {
 	}
 }
 
-// TestKnown: an import replaces what the same source wrote, keeps what the source does not know, and leaves everything else alone.
+// TestImportMergesWithExistingDocuments checks that an import replaces the data that the same
+// source wrote earlier, keeps the fields that the source does not provide, and leaves all other
+// documents unchanged.
 func TestKnown(t *testing.T) {
 	known := parsed(t, `
 kind: Customer

@@ -14,18 +14,20 @@ import (
 	"testing"
 )
 
-// fake is a NetBox with the lists that are read: it pages by position, wants a token, and names the next page by the address that it believes
-// to have.
+// fakeNetBox serves the NetBox lists that the importer reads. It paginates by offset, requires a
+// token, and links to the next page under its configured host name, which differs from its real
+// address.
 type fake struct {
 	*httptest.Server
-	token string // the whole header
+	token string // the expected value of the Authorization header
 
 	mu      sync.Mutex
-	objects map[string][]map[string]any // by path
+	objects map[string][]map[string]any // keyed by API path
 	calls   int
-	// before is called with the number of the request, from 1; true: it has answered itself.
+	// before, if not nil, is called with the number of each request, starting at 1. It returns true
+	// if it has written the response itself.
 	before func(call int, w http.ResponseWriter, r *http.Request) bool
-	// half is how many of the next pages lack their second half.
+	// halfPages is the number of upcoming pages that lack their second half.
 	half int
 }
 
@@ -104,7 +106,7 @@ func (f *fake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	answer(http.StatusOK, map[string]any{"count": count, "next": next, "previous": nil, "results": append([]map[string]any{}, page...)})
 }
 
-// change changes a prefix; nil removes it.
+// changePrefix sets the given fields of a prefix, or removes the prefix if to is nil.
 func (f *fake) change(prefix string, to map[string]any) {
 	const path = "ipam/prefixes"
 	i := slices.IndexFunc(f.objects[path], func(o map[string]any) bool { return o["prefix"] == prefix })

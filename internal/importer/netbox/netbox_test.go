@@ -25,7 +25,7 @@ func onInterface(device, name string) fields {
 	return fields{"id": 9, "name": name, "device": fields{"id": 3, "name": device}}
 }
 
-// campus is a NetBox with two customers.
+// campus returns the objects of a NetBox with two customers.
 func campus() map[string][]map[string]any {
 	active := inUse("active")
 	return map[string][]map[string]any{
@@ -84,7 +84,7 @@ tags:
 - import-nb
 `
 
-// imported reads the fake as the command does.
+// importYAML imports from f as the command does, and returns the documents as YAML.
 func imported(t *testing.T, f *fake, choice Choice) (string, *importer.Collection, error) {
 	t.Helper()
 	c, err := Read(t.Context(), f.client(t, "0123456789abcdef"), "nb", choice)
@@ -98,12 +98,13 @@ func imported(t *testing.T, f *fake, choice Choice) (string, *importer.Collectio
 	return b.String(), c, nil
 }
 
-// TestFaults: whatever the NetBox does meanwhile, the documents are complete in the end, or there are none.
+// TestReadIsCompleteOrFailsOnServerFaults checks that Read returns either complete documents or an
+// error if NetBox fails or its data changes during the import.
 func TestFaults(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		fault func(f *fake)
-		want  string // of the error; empty: the documents are as ever
+		want  string // part of the error, or empty if the import must succeed
 	}{
 		{"none", func(*fake) {}, ""},
 		{"every third request fails", func(f *fake) {
@@ -183,7 +184,8 @@ func TestFaults(t *testing.T) {
 				t.Fatal(err)
 			}
 			want := campusDocuments
-			if row.name == "the prefix of a link is lost" { // the interface still has it, and nobody is named
+			if row.name == "the prefix of a link is lost" {
+				// The interface still has the address, but no tenant is named.
 				want = strings.Replace(want, "- 198.51.100.0/24\n", "- 198.51.100.0/24\n- 198.51.100.4/30\n", 1)
 				want = strings.Replace(want, "- prefix: 198.51.100.4/30\n  pe: pe1\n  interface: xe-0/0/1\n", "", 1)
 			}
@@ -194,7 +196,8 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// TestChoice selects objects by their properties.
+// TestSelectorsChooseTenantsAndPrefixes checks that selectors choose objects by their properties,
+// and that ParseSelector rejects malformed selectors.
 func TestChoice(t *testing.T) {
 	choose := func(texts ...string) []Selector {
 		var out []Selector
@@ -210,7 +213,7 @@ func TestChoice(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		choice Choice
-		want   string // official space
+		want   string // the official prefixes of each customer
 	}{
 		{"all", Choice{}, "school-b 192.0.2.0/24; uni-a 203.0.113.0/24"},
 		{"a custom field", Choice{Customers: choose("cf.kind=member")}, "uni-a 203.0.113.0/24"},
@@ -241,7 +244,8 @@ func TestChoice(t *testing.T) {
 	}
 }
 
-// TestNarrow: what has room for two routers only is a link, whatever its role, and on a virtual router, too.
+// TestPointToPointSizedPrefixesAreLinks checks that a prefix with only two host addresses is
+// imported as a link, regardless of its role, and also on a virtual router.
 func TestNarrow(t *testing.T) {
 	objects := campus()
 	active := inUse("active")
@@ -268,7 +272,8 @@ func TestNarrow(t *testing.T) {
 	}
 }
 
-// TestTokens: both kinds are sent as NetBox wants them, and a refusal says what the token must be allowed.
+// TestTokens checks that both kinds of NetBox token are sent with the right authorization scheme,
+// and that the error for a rejected token explains the requirements.
 func TestTokens(t *testing.T) {
 	f := newFake(t, campus())
 	for token, header := range map[string]string{
@@ -285,7 +290,8 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-// TestRedirectIsNotFollowed: no other host hears of a request.
+// TestRedirectIsNotFollowed checks that the client sends no request to a redirect's target, and
+// that New rejects invalid addresses.
 func TestRedirectIsNotFollowed(t *testing.T) {
 	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 		t.Error("the redirect's target received a request, want none")
@@ -326,7 +332,8 @@ func TestEndlessPages(t *testing.T) {
 	}
 }
 
-// TestWideLinksAndCapacity has a /64 of a tenant, which only a custom field or its interfaces reveal as a link.
+// TestWideLinksAndCapacity checks that a tenant's /64 is imported as a link only if a custom field
+// or its interfaces identify it as one, and that capacities are read from custom fields.
 func TestWideLinksAndCapacity(t *testing.T) {
 	const link = "- prefix: 2001:db8::/64"
 	for _, tt := range []struct {

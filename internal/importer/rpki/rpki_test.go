@@ -24,7 +24,7 @@ const inventory = `
 {kind: Router, name: edge1, address: 192.0.2.1, asn: 65001, group: edge, validation: ibgp-9117, profile: frr, max_prefix: 100}
 `
 
-// client is a list of VRPs as rpki-client writes it.
+// rpkiClientJSON is a list of VRPs as rpki-client writes it.
 const client = `{"metadata": {"buildtime": "2026-12-21T04:00:00Z", "roas": 6}, "roas": [
 	{"asn": 65010, "prefix": "203.0.113.0/24", "maxLength": 24, "ta": "ripe", "expires": 1797900000},
 	{"asn": 65001, "prefix": "198.51.100.0/24", "maxLength": 24, "ta": "ripe", "expires": 1797900000},
@@ -34,7 +34,8 @@ const client = `{"metadata": {"buildtime": "2026-12-21T04:00:00Z", "roas": 6}, "
 	{"asn": 65002, "prefix": "198.18.0.0/25", "maxLength": 25, "ta": "apnic", "expires": 1797900000}
 	], "bgpsec_keys": []}`
 
-// FuzzCheck has any text checked without a panic. What is found is about customers, and a damaged list finds nothing.
+// FuzzCheck checks that Check does not panic on any input, that every finding names a customer, and
+// that Check returns no findings with an error.
 func FuzzCheck(f *testing.F) {
 	docs, err := manifest.Parse("f", []byte(inventory))
 	if err != nil {

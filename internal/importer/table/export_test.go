@@ -48,7 +48,7 @@ func TestLayouts(t *testing.T) {
 	for _, tt := range []struct {
 		name, in   string
 		mapped     map[string]Field
-		want, says string // want is empty for a refusal
+		want, says string // want is empty if the table is rejected
 	}{
 		{"NetBox", netboxExport, nil, "crm-links 198.51.100.0/24 " + a + " link 198.51.100.4/30 link 198.51.100.8/29", "without a customer: 192.0.2.0/26"},
 		{"NetBox, decorated", "Details,,Owner\nID,Prefix,Tenant\n1,203.0.113.0/24,A\nTotal,,,1\n", nil, a, ""},

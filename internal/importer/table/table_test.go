@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/internal/importer"
 )
 
-// documents reads a table and returns the documents as YAML, then what is wrong, then the doubts.
+// importYAML reads a table, and returns the documents as YAML, the errors and the warnings.
 func documents(t *testing.T, data []byte, mapped map[string]Field) (text, wrong, doubts string) {
 	t.Helper()
 	c, err := Read("crm", data, mapped)
@@ -51,7 +51,8 @@ tags:
 - import-crm
 `
 
-// TestEncodings: each text is the same table.
+// TestEncodingsYieldSameDocuments checks that the same table gives the same documents in every
+// supported encoding and layout.
 func TestEncodings(t *testing.T) {
 	var wide []byte
 	for _, unit := range utf16.Encode([]rune("\ufeff" + strings.ReplaceAll(plain, ";", "\t"))) {
@@ -82,7 +83,8 @@ func TestEncodings(t *testing.T) {
 	}
 }
 
-// TestCells: what has one meaning is taken.
+// TestUnambiguousCellsAreAccepted checks that Read accepts the various notations of a cell as long
+// as they have only one meaning.
 func TestCells(t *testing.T) {
 	for _, row := range []struct{ name, in, want, doubt string }{
 		{"several prefixes", "id;prefix\na;\"203.0.113.0/25, 198.51.100.0/24\n2001:db8::/32\"\n", "198.51.100.0/24 203.0.113.0/25 2001:db8::/32", ""},
@@ -117,7 +119,8 @@ func TestCells(t *testing.T) {
 	}
 }
 
-// TestRefused: what has no meaning, or two, is named with its place and what to write.
+// TestInvalidOrAmbiguousTablesAreRejected checks that the error for invalid or ambiguous input
+// names its location or the correction.
 func TestRefused(t *testing.T) {
 	for _, row := range []struct{ name, in, want string }{
 		{"no prefix", "id;prefix\na;\"x\ny\"\nb;203.0.113.300/24\n", `row 3, column B (prefix): "203.0.113.300/24" is not an IP prefix; write a prefix such as`},
@@ -146,7 +149,8 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestColumns: columns with other names are told by the user.
+// TestUserMappedColumns checks that the user can map columns with unknown titles by title or by
+// letter, and that mapping a missing column is an error.
 func TestColumns(t *testing.T) {
 	in := strings.NewReplacer("Prefix", "Zuteilung", "Link", "WAN").Replace(plain)
 	if got, wrong, _ := documents(t, []byte(in), map[string]Field{"zuteilung": Official, "D": Link}); got != plainDocument || wrong != "" {
@@ -157,7 +161,8 @@ func TestColumns(t *testing.T) {
 	}
 }
 
-// TestSheets: links have a sheet of their own, and name customers by id or by name. Customers stand in merged cells.
+// TestWorkbookWithSeveralSheets checks a workbook in which the links have their own sheet and refer
+// to customers by ID or by name. One customer's ID is in a merged cell.
 func TestSheets(t *testing.T) {
 	got, wrong, doubts := documents(t, workbook(t, "A2:A3",
 		"id;name;prefix\nuni-a;Uni A;203.0.113.0/24\n;;192.0.2.0/24\nuni-b;Uni B;2001:db8::/32\n",
@@ -200,7 +205,9 @@ sheet "S2", row 4: names no customer, and is taken for one more row of uni-b`, d
 	}
 }
 
-// workbook is a workbook as spreadsheets write it, with a sheet for each table. Merged is a range of the first one. A number after # is a date.
+// workbook returns an XLSX file with one sheet for each semicolon-separated table. merged is a
+// range of merged cells in the first sheet, or empty. A cell of the form #N is a date with the
+// serial number N.
 func workbook(t testing.TB, merged string, tables ...string) []byte {
 	t.Helper()
 	files := map[string]string{
@@ -253,7 +260,8 @@ func workbook(t testing.TB, merged string, tables ...string) []byte {
 	return b.Bytes()
 }
 
-// TestBounds: a small workbook that unpacks to much is refused before memory is full.
+// TestOversizedOrMalformedWorkbookIsRejected checks that readSheets rejects malformed sheets, and
+// that it rejects a small file that expands enormously before memory is exhausted.
 func TestBounds(t *testing.T) {
 	for name, row := range map[string]struct{ cells, want string }{
 		"much text":      {strings.Repeat(" ", MaxSize+1), "unpacks to more than"},
@@ -290,7 +298,7 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestManyCustomers: 2,000 customers with a prefix and a link each.
+// TestReadTableOf2000Customers checks the import of 2,000 customers with a prefix and a link each.
 func TestManyCustomers(t *testing.T) {
 	var b strings.Builder
 	b.WriteString("id;name;prefix;link;pe;interface\n")

@@ -18,7 +18,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// sent is the clock of all collectors, which is years away from that of any node.
+// collectorNow is the current time on all collectors. It differs from the nodes' clocks by years.
 var sent = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func ago(seconds int) *timestamppb.Timestamp {
@@ -31,7 +31,7 @@ func newClock() *clock            { return &clock{time.Date(2026, 12, 1, 3, 0, 0
 func (c *clock) now() time.Time   { return c.at }
 func (c *clock) pass(seconds int) { c.at = c.at.Add(time.Duration(seconds) * time.Second) }
 
-// sound returns a collector that hears two exporters.
+// healthyCollector returns a collector that receives flows from two exporters.
 func sound(name string) *pb.Collector {
 	c := &pb.Collector{Name: name, Started: ago(600), LastTick: ago(1), Customers: []*pb.CustomerDetection{{Customer: "a", State: watched}}}
 	for _, address := range []string{"192.0.2.1", "192.0.2.2"} {
@@ -47,6 +47,7 @@ func report(t *testing.T, r *Registry, c *pb.Collector) {
 	}
 }
 
+// wantSummary checks the summary's state, followed by the kind and severity of each problem.
 func want(t *testing.T, r *Registry, stateAndProblems ...string) {
 	t.Helper()
 	s := r.Summary(nil)
@@ -61,6 +62,8 @@ func want(t *testing.T, r *Registry, stateAndProblems ...string) {
 
 func exchange(from, to *Registry) { to.Merge(proto.CloneOf(from.Newer(to.Digest()))) }
 
+// TestFaultsPageUnlessCovered checks that each collector fault pages, but is only a warning if a
+// healthy collector that is not in observe mode covers the same exporters.
 func TestFaultsPageUnlessCovered(t *testing.T) {
 	for _, tc := range []struct {
 		name, kind string
@@ -116,6 +119,8 @@ func TestHalfTheFlowsDoNotCover(t *testing.T) {
 	want(t, r, Lost, "collector_down page")
 }
 
+// TestRestartedCollectorStillMissesAnExporter checks that the nodes keep reporting a silent
+// exporter that a restarted collector no longer lists, until an operator forgets the exporter.
 func TestRestartedCollectorStillMissesAnExporter(t *testing.T) {
 	c := newClock()
 	r := New(c.now)
@@ -148,7 +153,7 @@ func TestNodesAgree(t *testing.T) {
 	report(t, a, sound("a"))
 	exchange(a, b)
 	want(t, b, OK)
-	for range 8 { // slow exchanges must not keep it alive
+	for range 8 { // Slow exchanges must not keep a silent collector alive.
 		for _, pair := range [][2]*Registry{{a, b}, {b, a}} {
 			news := proto.CloneOf(pair[0].Newer(&pb.CollectorMemory{}))
 			first.pass(2)
@@ -175,6 +180,8 @@ func TestNodesAgree(t *testing.T) {
 	want(t, b, OK)
 }
 
+// TestRestartedNode checks that a node remembers its collectors across a restart, gives them time
+// to report before it pages, and starts empty if its file is damaged.
 func TestRestartedNode(t *testing.T) {
 	c := newClock()
 	path := filepath.Join(t.TempDir(), "collectors")
@@ -263,6 +270,9 @@ func TestLongestDeadCollectorGivesWay(t *testing.T) {
 	}
 }
 
+// TestUnusableExporterPagesButIdleOneWarns checks that an exporter that sends datagrams without
+// flows, as a standby router does, only warns. If its datagrams cannot be used, for example for
+// lack of a template, it pages unless another collector covers it.
 func TestMissingTemplateIsNoStandby(t *testing.T) {
 	r := New(newClock().now)
 	c := sound("a")
@@ -276,7 +286,9 @@ func TestMissingTemplateIsNoStandby(t *testing.T) {
 	want(t, r, Degraded, "exporter_unused warning")
 }
 
-// The slowest fault is a silent IPFIX exporter. Its way is a report, an exchange between nodes, a scrape and an evaluation.
+// TestPrometheusAlertsWithin90Seconds adds up the delays for the fault that takes longest to
+// detect, a silent IPFIX exporter: the silence, a report, an exchange between nodes, a scrape and a
+// rule evaluation.
 func TestPrometheusAlertsWithin90Seconds(t *testing.T) {
 	total := silentAfter + 2*ReportEvery
 	for file, key := range map[string]string{

@@ -106,7 +106,8 @@ func TestWrongCapacityIsReportedUntilCorrected(t *testing.T) {
 	want(t, r.Registry, OK)
 }
 
-// fullPort answers once it has been asked.
+// fullPortPoller reports a saturated 1 Gbps port that discards a quarter of its packets, once that
+// port has been polled.
 type fullPort struct{ asked []snmp.Port }
 
 func (f *fullPort) Ask(_ context.Context, ports []snmp.Port) { f.asked = ports }

@@ -14,7 +14,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// part returns a collector that serves one of two shards.
+// shardCollector returns a healthy collector that serves one of two shards.
 func part(name string, index uint32) *pb.Collector {
 	c := sound(name)
 	c.Shard = index

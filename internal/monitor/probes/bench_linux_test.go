@@ -22,8 +22,9 @@ func (n *countingNetwork) Send(to netip.Addr, size int, token Token) error {
 	return n.Network.Send(to, size, token)
 }
 
-// BenchmarkAtRest runs the leader of 2,000 calibrated customers on loopback, with real sockets and the summaries for two followers.
-// The processor time includes the kernel's replies.
+// BenchmarkAtRest measures a leader that probes 2,000 calibrated customers on loopback with real
+// sockets, and encodes the summaries for two followers. The processor time includes the kernel's
+// replies.
 func BenchmarkAtRest(b *testing.B) {
 	customers, _ := crowd(2000, 20)
 	w := newWorld(b, customers...)
@@ -61,7 +62,7 @@ func BenchmarkAtRest(b *testing.B) {
 	}
 }
 
-// shiftedNetwork continues the simulated clock.
+// shiftedNetwork shifts the times of real replies, so that they continue the simulated clock.
 type shiftedNetwork struct {
 	Network
 	shift time.Duration

@@ -167,6 +167,9 @@ func TestOwnRuleOnTheProbeAddress(t *testing.T) {
 	}
 }
 
+// TestTroubledDurationFollowsCongestion checks that two hours of congestion are not learned as
+// normal, that Troubled is reset when the congestion ends, and that a lasting silence is finally
+// attributed to an ICMP filter.
 func TestTrouble(t *testing.T) {
 	w := newWorld(t, linked("uni", uniLink))
 	w.run(time.Minute)
@@ -247,7 +250,7 @@ func TestBudgets(t *testing.T) {
 	for _, tc := range []struct {
 		name               string
 		customers, routers int
-		rest, wanted       int // requests a second
+		rest, wanted       int // requests a second, in the background and with priority
 	}{
 		{"in total", 400, 20, 200, 800},
 		{"one router", 200, 1, 100, 100},
@@ -288,7 +291,7 @@ func TestSilentLinksHoldUpNoOther(t *testing.T) {
 }
 
 func TestCalibrationUnderCongestionProvesNoHealth(t *testing.T) {
-	for _, hops := range []int{3, 4} { // with 4, the ends cannot be told apart
+	for _, hops := range []int{3, 4} { // With 4 hops, the two ends cannot be distinguished.
 		w := newWorld(t, linked("uni", uniLink))
 		w.host(ours).hops = hops
 		for _, delay := range []time.Duration{40 * time.Millisecond, time.Millisecond} {

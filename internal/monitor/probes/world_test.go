@@ -13,19 +13,19 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// host is how an address answers.
+// host describes how a simulated address responds to echo requests.
 type host struct {
 	hops      int
 	delay     time.Duration
-	burstEach int // every nth reply waits 30 ms more
+	burstEach int // every nth reply is delayed by a further 30 ms
 	loseEach  int // every nth request is lost
 	mtu       int
-	policer   time.Duration // the least time between two replies
+	policer   time.Duration // the minimum time between two replies
 
 	lastReply time.Time
 }
 
-// world is a leader on a simulated network and clock.
+// simulation is a leader's Prober on a simulated network and clock.
 type world struct {
 	testing.TB
 	*Prober
@@ -123,7 +123,7 @@ func (w *world) Receive() []Reply {
 	return arrived
 }
 
-// run lets time pass while some customers are wanted.
+// run advances the clock by d, while it requests priority probing for the customers in wanted.
 func (w *world) run(d time.Duration, wanted ...string) {
 	for i := range d / tick {
 		if i%20 == 0 {
@@ -136,7 +136,7 @@ func (w *world) run(d time.Duration, wanted ...string) {
 	}
 }
 
-// requests counts those of the last period.
+// requests returns the number of echo requests that were sent in the last period.
 func (w *world) requests(period time.Duration) (n int) {
 	for _, times := range w.sent {
 		for _, at := range times {
@@ -148,7 +148,8 @@ func (w *world) requests(period time.Duration) (n int) {
 	return n
 }
 
-// verdict words what a collector learns of a customer's last period.
+// verdict returns a one-word summary of the probe results that a collector receives for a
+// customer's last period.
 func (w *world) verdict(id string, period time.Duration) string {
 	probes := probesFromResponse(w.Answer([]string{id}))[id]
 	return verdictOf(probes.Last(period))
@@ -176,7 +177,8 @@ func linked(id string, links ...string) *inventory.Customer {
 	return c
 }
 
-// crowd returns customers with loopback links, spread over routers.
+// manyCustomers returns count customers with loopback links, spread over the given number of
+// routers.
 func crowd(count, routers int) (customers []*inventory.Customer, ids []string) {
 	for i := range count {
 		c := linked(fmt.Sprint("c", i), fmt.Sprintf("127.77.%d.%d/31", i/100, 2+i%100*2))

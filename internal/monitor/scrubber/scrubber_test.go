@@ -62,7 +62,9 @@ func TestProbe(t *testing.T) {
 	}
 }
 
-// TestProbeEndsStalledHandshake: otherwise each check would leak a connection to a scrubber that accepts and then hangs.
+// TestProbeEndsStalledHandshake checks that a canceled Probe closes its connection during the TLS
+// handshake. Otherwise each check would leak a connection to a scrubber that accepts and then
+// hangs.
 func TestProbeEndsStalledHandshake(t *testing.T) {
 	t.Parallel()
 	ln, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -92,7 +94,7 @@ func TestProbeEndsStalledHandshake(t *testing.T) {
 	}
 }
 
-// cluster is a node with a fixed State.
+// fakeCluster is a node with a fixed State.
 type cluster struct {
 	state *policy.State
 	leads atomic.Bool
@@ -135,7 +137,9 @@ func named(name string) policy.Change {
 	return &policy.PutDocument{Document: &inventory.Scrubber{Name: name, Capacity: 10e9 / 8, HealthCheck: inventory.HealthCheck{URL: name}}}
 }
 
-// TestWatcher: only the leader probes, a check that hangs delays no other, and the count of consecutive results resets with a change or a term.
+// TestLeaderCountsConsecutiveScrubberChecks checks that only the leader probes, that a hanging
+// check does not delay the others, and that the count of consecutive results restarts when the
+// result changes or a new term begins.
 func TestWatcher(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		c := &cluster{state: stateOf(t, named("a"), named("hangs"))}

@@ -11,7 +11,9 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// TestMetrics: an upstream without a capacity has no metric of it, so that no alert takes its links for full.
+// TestUpstreamMetricsOmitUnknownValues checks that an upstream without a stated capacity has no
+// capacity metric, so that no alert treats its links as full, and that only the leader exports
+// loads.
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -39,7 +41,8 @@ tidegate_upstream_load_bits_per_second{upstream="transit-b"} 4e+10
 tidegate_upstream_routes{upstream="transit-a"} 1
 tidegate_upstream_routes{upstream="transit-b"} 0
 `
-	for _, row := range []struct{ node, want string }{{"n1", capacity + load + routes}, {"n2", capacity + routes}} { // n1 leads
+	for _, row := range []struct{ node, want string }{{"n1", capacity + load + routes}, {"n2", capacity + routes}} {
+		// n1 is the leader.
 		t.Run(row.node, func(t *testing.T) {
 			t.Parallel()
 			if err := testutil.CollectAndCompare(upstream.NewCollector(c.Node(row.node)), strings.NewReader(row.want)); err != nil {

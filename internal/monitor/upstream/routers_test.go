@@ -16,7 +16,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// routers answer in gigabits by address and interface; what is missing does not answer.
+// fakeRouters returns loads in Gbps by SNMP address and interface. A port that is not in the map
+// does not respond.
 type routers struct {
 	gigabits map[string]float64
 	asked    []snmp.Port
@@ -34,7 +35,8 @@ func (r *routers) Load(p snmp.Port, now time.Time) (snmp.Load, string) {
 
 func (r *routers) Close() {}
 
-// TestRouters: the links are added up, each once. What is not known is never less than full.
+// TestRouters checks that the watcher adds up the SNMP loads of an upstream's links and counts each
+// link once. It reports an incomplete sum only if that sum already shows the links as full.
 func TestRouters(t *testing.T) {
 	t.Parallel()
 	one := inventory.UpstreamRouter{Router: "edge1", Interface: "ae20"}
@@ -45,7 +47,7 @@ func TestRouters(t *testing.T) {
 		links    []inventory.UpstreamRouter
 		gigabits map[string]float64
 		leader   string
-		want     string // empty: no load is told
+		want     string // empty if no load is reported
 		problem  string
 	}{
 		{"two links", []inventory.UpstreamRouter{one, two}, map[string]float64{at1: 30, at2: 20}, "n1", "50Gbps", ""},

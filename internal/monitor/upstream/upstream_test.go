@@ -19,7 +19,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// transit is a provider behind edge1.
+// transit returns an upstream of 100 Gbps that is connected to the interface iface of edge1.
 func transit(name, iface string) *inventory.Upstream {
 	return &inventory.Upstream{
 		Name: name, ASN: 64510, Capacity: 100e9 / 8, Tag: "65001:9001", Communities: []string{"65535:666"},
@@ -27,7 +27,7 @@ func transit(name, iface string) *inventory.Upstream {
 	}
 }
 
-// newCluster is a leader that knows these documents.
+// newCluster returns a cluster of two nodes, led by n1, that stores the given documents.
 func newCluster(t *testing.T, now time.Time, docs ...inventory.Document) *apitest.Cluster {
 	t.Helper()
 	c := apitest.NewCluster(now, controller.Member{ID: "n1"}, controller.Member{ID: "n2"})
@@ -39,7 +39,8 @@ func newCluster(t *testing.T, now time.Time, docs ...inventory.Document) *apites
 	return c
 }
 
-// asks is a mitigation that asks upstreams to discard for an address.
+// upstreamMitigation returns a mitigation that asks the upstreams to discard the traffic to an
+// address.
 func asks(id policy.MitigationID, address string, ends time.Time, upstreams ...string) *policy.PutMitigation {
 	p := netip.MustParsePrefix(address)
 	family := flowspec.IPv4
@@ -80,13 +81,15 @@ func TestLoadOf(t *testing.T) {
 	}
 }
 
-// TestAsked: an address that several mitigations give up is there once for each upstream.
+// TestAskedMergesMitigationsPerAddress checks that an address that several mitigations blackhole is
+// listed once for each upstream.
 func TestAsked(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 	c := newCluster(t, now, transit("transit-a", ""), transit("transit-b", ""))
 	held := asks(5, "203.0.113.5/32", now.Add(2*time.Hour), "transit-a")
-	held.Mitigation.Hold = policy.Hold{For: 30 * time.Minute, Until: now.Add(30 * time.Minute)} // and is lifted then
+	// The route is withdrawn when the hold ends.
+	held.Mitigation.Hold = policy.Hold{For: 30 * time.Minute, Until: now.Add(30 * time.Minute)}
 	if err := c.Put(
 		asks(1, "203.0.113.9/32", now.Add(time.Hour), "transit-a"),
 		asks(2, "203.0.113.9/32", now.Add(2*time.Hour), "transit-a", "transit-b/ntp"),

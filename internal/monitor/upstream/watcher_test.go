@@ -17,10 +17,12 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestWatcher: what entered within the last minute becomes a load. What is not known is never less than full.
+// TestUpstreamLoadFromFlowStore checks that the watcher reports the ingress traffic of the last
+// minute as the upstream's load. It reports a possibly understated load only if that load already
+// shows the links as full.
 func TestWatcher(t *testing.T) {
 	t.Parallel()
-	// entered is a minute of packets of 1,000 bytes at a rate on the wire.
+	// entered returns a row with one minute of 1,000-byte packets at the given rate on the wire.
 	entered := func(gigabits float64) flow.Row {
 		packets := uint64(gigabits * 1e9 / 8 * 60 / 1038)
 		return flow.Row{Exporter: "edge1.example.net", Input: "ae20.0", Packets: packets, Bytes: 1000 * packets, Samples: packets / 1000, Rate: 1000}
@@ -34,8 +36,8 @@ func TestWatcher(t *testing.T) {
 		iface   string
 		rows    []flow.Row
 		setup   func(*flowstest.Store)
-		want    string        // empty: no load is told
-		spread  time.Duration // of the store
+		want    string        // empty if no load is reported
+		spread  time.Duration // the period that one file of the store covers
 		problem string
 	}{
 		{name: "full", iface: "ae20", rows: []flow.Row{entered(97)}, want: "97Gbps"},
@@ -94,23 +96,24 @@ func TestWatcher(t *testing.T) {
 	}
 }
 
-// run has a watcher work until the test ends.
+// startWatcher runs a watcher until the test ends.
 func run(t *testing.T, deps upstream.Deps) *upstream.Watcher {
 	t.Helper()
 	deps.Logger = slog.New(slog.DiscardHandler)
 	w := upstream.NewWatcher(deps)
-	go func() { _ = w.Run(t.Context()) }() // it returns nil
+	go func() { _ = w.Run(t.Context()) }() // Run always returns nil.
 	return w
 }
 
-// TestStoreIsAskedLittle: once a minute, by the leader, and only about upstreams whose interfaces are known.
+// TestLeaderQueriesFlowStoreOnceAMinute checks that only the leader queries the flow store, once a
+// minute, and only for upstreams whose interfaces are known.
 func TestStoreIsAskedLittle(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name, leader, iface string
 		want                int
 	}{
-		{"the leader", "n1", "ae20", 11}, // at its first look, too
+		{"the leader", "n1", "ae20", 11}, // This includes the query at startup.
 		{"another node", "n2", "ae20", 0},
 		{"no interface is known", "n1", "", 0},
 	} {
