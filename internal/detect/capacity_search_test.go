@@ -12,16 +12,16 @@ import (
 // probedLoop is a closedLoop whose link is probed four times a second. The customer has no stated
 // capacity.
 type probedLoop struct {
-	*loop
+	*closedLoop
 	probes congestion.Probes
 	// echoAt returns the outcome of an echo request at the given load of the line.
-	answer func(load float64) congestion.Echo
+	echoAt func(load float64) congestion.Echo
 }
 
 func newProbedLoop(t *testing.T) *probedLoop {
 	t.Helper()
-	l := &probedLoop{loop: newLoop(t, 0), probes: congestion.Probes{SteadyLoss: 0.03}}
-	l.answer = func(load float64) congestion.Echo {
+	l := &probedLoop{closedLoop: newClosedLoop(t, 0), probes: congestion.Probes{SteadyLoss: 0.03}}
+	l.echoAt = func(load float64) congestion.Echo {
 		return congestion.Echo{Lost: l.random.Float64()*load > 1, Late: load > 1}
 	}
 	return l
@@ -31,7 +31,7 @@ func newProbedLoop(t *testing.T) *probedLoop {
 // the line was overloaded.
 func (l *probedLoop) run(seconds int, event ...sim.Stream) (overloaded int) {
 	for range seconds {
-		l.loop.run(1, event...)
+		l.closedLoop.run(1, event...)
 		if l.load > 1 {
 			overloaded++
 		}
@@ -39,7 +39,7 @@ func (l *probedLoop) run(seconds int, event ...sim.Stream) (overloaded int) {
 			for i := range l.probes.Echoes {
 				l.probes.Echoes[i].Age += time.Second / 4
 			}
-			echo := l.answer(l.load)
+			echo := l.echoAt(l.load)
 			echo.Age = time.Second / 4
 			l.probes.Echoes = append(l.probes.Echoes, echo)
 			l.probes.Troubled += time.Second / 4
@@ -54,9 +54,9 @@ func (l *probedLoop) run(seconds int, event ...sim.Stream) (overloaded int) {
 	return overloaded
 }
 
-func TestProbesSizeALimitAndRememberTheCapacity(t *testing.T) {
+func TestProbesSizeLimitAndCapacitySurvivesRestart(t *testing.T) {
 	l := newProbedLoop(t)
-	flood := tunnels(300e3)
+	flood := espTunnels(300e3)
 	l.run(3, flood)
 	if len(l.rules) == 0 {
 		t.Error("got no rule after 3 s of flood, want at least one")
@@ -76,7 +76,7 @@ func TestHostileLimitLeavesHeadroom(t *testing.T) {
 	l := newProbedLoop(t)
 	highestClear := 0.0
 	for range 80 {
-		if l.run(1, tunnels(300e3)) == 0 {
+		if l.run(1, espTunnels(300e3)) == 0 {
 			highestClear = max(highestClear, l.load)
 		}
 	}
@@ -90,21 +90,21 @@ func TestHostileLimitLeavesHeadroom(t *testing.T) {
 func TestBusyLineGetsHeadroom(t *testing.T) {
 	const busy = 0.85
 	l := newProbedLoop(t)
-	overloaded := l.answer
+	overloaded := l.echoAt
 	sent := 0
-	l.answer = func(load float64) congestion.Echo {
+	l.echoAt = func(load float64) congestion.Echo {
 		sent++
 		echo := overloaded(load)
 		echo.Late = echo.Late || (load > busy && sent%3 > 0)
 		return echo
 	}
-	l.run(80, tunnels(150e3))
+	l.run(80, espTunnels(150e3))
 	if l.load > busy+0.02 || l.load < busy/congestion.Step {
 		t.Errorf("load = %.2f, want %.2f to %.2f", l.load, busy/congestion.Step, busy+0.02)
 	}
 	l.run(400)
-	l.run(5, tunnels(150e3))
-	if overloaded := l.run(30, tunnels(150e3)); overloaded > 0 || l.load > busy+0.02 {
+	l.run(5, espTunnels(150e3))
+	if overloaded := l.run(30, espTunnels(150e3)); overloaded > 0 || l.load > busy+0.02 {
 		t.Errorf("second attack: load = %.2f with %d s of overload, want at most %.2f and no overload", l.load, overloaded, busy+0.02)
 	}
 }
@@ -112,7 +112,7 @@ func TestBusyLineGetsHeadroom(t *testing.T) {
 // TestFlashCrowdKeepsMostOfUnknownCapacity checks that the limit for a flash crowd keeps a line of
 // unknown capacity at least 70 % used. A crowd sends little more than the line carries, so an
 // initial guess that suits a flood would leave half of the line idle.
-func TestCrowdKeepsMostOfAnUnknownLine(t *testing.T) {
+func TestFlashCrowdKeepsMostOfUnknownCapacity(t *testing.T) {
 	l := newProbedLoop(t)
 	uploads := sim.Stream{PPS: 85e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 13, Sources: 250, Flows: 250}
 	for second := range 60 {
@@ -129,26 +129,26 @@ func TestCrowdKeepsMostOfAnUnknownLine(t *testing.T) {
 func TestMisleadingProbesCauseNoRule(t *testing.T) {
 	t.Run("a busy router", func(t *testing.T) {
 		l := newProbedLoop(t)
-		l.answer = func(float64) congestion.Echo { return congestion.Echo{Lost: l.random.Float64() < 0.4} }
-		l.run(30, tunnels(60e3))
-		silent(t, l.history)
+		l.echoAt = func(float64) congestion.Echo { return congestion.Echo{Lost: l.random.Float64() < 0.4} }
+		l.run(30, espTunnels(60e3))
+		wantNoReports(t, l.history)
 	})
 	t.Run("a full outbound direction", func(t *testing.T) {
 		l := newProbedLoop(t)
-		l.answer = func(float64) congestion.Echo { return congestion.Echo{Lost: l.random.Float64() < 0.2, Late: true} }
+		l.echoAt = func(float64) congestion.Echo { return congestion.Echo{Lost: l.random.Float64() < 0.2, Late: true} }
 		l.run(20)
-		l.run(30, tunnels(60e3))
-		silent(t, l.history)
+		l.run(30, espTunnels(60e3))
+		wantNoReports(t, l.history)
 	})
 }
 
 // TestUnaffectedProbesDoNotRaiseLimit checks that the limit does not grow into an overload if the
 // probes always succeed, regardless of the load.
-func TestSparedProbesRaiseNoLimit(t *testing.T) {
+func TestUnaffectedProbesDoNotRaiseLimit(t *testing.T) {
 	l := newProbedLoop(t)
-	l.answer = func(float64) congestion.Echo { return congestion.Echo{} }
-	l.run(20, tunnels(400e3))
-	if overloaded := l.run(90, tunnels(400e3)); overloaded > 0 {
+	l.echoAt = func(float64) congestion.Echo { return congestion.Echo{} }
+	l.run(20, espTunnels(400e3))
+	if overloaded := l.run(90, espTunnels(400e3)); overloaded > 0 {
 		t.Errorf("got %d s of overload, want 0; rule changes: %+v", overloaded, l.history)
 	}
 }
@@ -156,38 +156,38 @@ func TestSparedProbesRaiseNoLimit(t *testing.T) {
 // TestEvadedSignatureIsWidened checks that a rule also matches unseen packet lengths after the
 // attacker has changed the length twice, but not after the first change.
 func TestEvadedSignatureIsWidened(t *testing.T) {
-	l := newLoop(t, 1e9)
+	l := newClosedLoop(t, 1e9)
 	flood := func(length int) sim.Stream { return sim.Stream{PPS: 400e3, Protocol: 17, Size: sim.Values{{length}}} }
 	l.run(20, flood(600))
 	l.run(20, flood(900))
-	if l.passes(flood(1300)) < 1 {
+	if l.passingShare(flood(1300)) < 1 {
 		t.Errorf("after one change of length: rules %+v affect an unseen length, want it to pass", l.rules)
 	}
 	l.run(20, flood(750))
-	if l.passes(flood(1300)) > 0 {
+	if l.passingShare(flood(1300)) > 0 {
 		t.Errorf("after two changes of length: rules %+v pass an unseen length, want it discarded", l.rules)
 	}
 }
 
 // TestExportDelayWidensRuleSooner checks that the first evasion already widens the rule if flow
 // records arrive late, because each evasion succeeds for the length of the export delay.
-func TestLateRecordsWidenARuleSooner(t *testing.T) {
+func TestExportDelayWidensRuleSooner(t *testing.T) {
 	late := func(f *decode.Flow) { f.Age = 10 * time.Second }
 	flood := func(length int) sim.Stream { return sim.Stream{PPS: 400e3, Protocol: 17, Size: sim.Values{{length}}} }
 	t.Run("another length", func(t *testing.T) {
-		l := newLoop(t, 1e9)
+		l := newClosedLoop(t, 1e9)
 		l.export = late
 		l.run(25, flood(600))
 		l.run(20, flood(900))
-		if l.passes(flood(1300)) > 0 {
+		if l.passingShare(flood(1300)) > 0 {
 			t.Errorf("after one change of length: rules %+v pass an unseen length, want it discarded", l.rules)
 		}
 	})
 	t.Run("another host", func(t *testing.T) {
-		w := learned(t, "{}")
+		w := learnedSimulation(t, "{}")
 		w.export = late
 		w.play(25, prefix("10.1.3.3/32"), flood(900))
-		defended(t, w.play(20, prefix("10.1.3.9/32"), flood(900)), prefix("10.1.0.0/20"), flood(900))
+		wantDefended(t, w.play(20, prefix("10.1.3.9/32"), flood(900)), prefix("10.1.0.0/20"), flood(900))
 	})
 }
 
@@ -196,9 +196,9 @@ func TestLargeSpoofedTrafficNeedsNoProofOfOverload(t *testing.T) {
 		from sim.Values
 		rule bool
 	}{"random ports": {rule: true}, "responses from port 443": {from: sim.Values{{443}}}} {
-		l := newLoop(t, 10e9)
+		l := newClosedLoop(t, 10e9)
 		reports := l.play(15, host, sim.Stream{PPS: 200e3, Protocol: 17, From: tt.from, Size: sim.Values{{800}}})
-		if r := last(t, reports); (len(r.Result.Signatures) > 0) != tt.rule {
+		if r := lastRunning(t, reports); (len(r.Result.Signatures) > 0) != tt.rule {
 			t.Errorf("%s: got %d signatures (%s), want any: %t", name, len(r.Result.Signatures), r.Result.Explanation, tt.rule)
 		}
 	}

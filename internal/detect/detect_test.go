@@ -34,7 +34,7 @@ func flowOf(r signature.Record) *decode.Flow {
 
 // simulation is a detector with a simulated clock and exporter, and a cluster that accepts every
 // report.
-type world struct {
+type simulation struct {
 	*Detector
 	clock  time.Time
 	random *rand.Rand
@@ -46,13 +46,13 @@ type world struct {
 	onReport func(AttackUpdate)
 }
 
-func newWorld(t *testing.T, config string) *world {
+func newSimulation(t *testing.T, config string) *simulation {
 	t.Helper()
 	settings, err := ParseSettings("detect.yaml", []byte(config))
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &world{clock: time.Unix(1e9, 0), random: rand.New(rand.NewPCG(1, 1)), usual: sim.Office(), export: func(*decode.Flow) {}}
+	w := &simulation{clock: time.Unix(1e9, 0), random: rand.New(rand.NewPCG(1, 1)), usual: sim.Office(), export: func(*decode.Flow) {}}
 	w.Detector = New(Config{Settings: settings, Memory: 32 << 20}, slog.New(slog.NewTextHandler(&w.output, nil)))
 	w.SetCustomers(customers)
 	return w
@@ -60,14 +60,14 @@ func newWorld(t *testing.T, config string) *world {
 
 // learnedSimulation returns a simulation that has learned the traffic of sim.Office for two
 // minutes.
-func learned(t *testing.T, config string) *world {
+func learnedSimulation(t *testing.T, config string) *simulation {
 	t.Helper()
-	w := newWorld(t, config)
-	silent(t, w.play(120, host))
+	w := newSimulation(t, config)
+	wantNoReports(t, w.play(120, host))
 	return w
 }
 
-func (w *world) send(target netip.Prefix, streams ...sim.Stream) {
+func (w *simulation) send(target netip.Prefix, streams ...sim.Stream) {
 	for _, r := range sim.Sample(w.random, target, 2000, 1, streams...) {
 		f := flowOf(r)
 		w.export(f)
@@ -77,7 +77,7 @@ func (w *world) send(target netip.Prefix, streams ...sim.Stream) {
 
 // play sends the baseline traffic to host and the event to target for the given number of seconds.
 // It returns the detector's reports.
-func (w *world) play(seconds int, target netip.Prefix, event ...sim.Stream) (reports []AttackUpdate) {
+func (w *simulation) play(seconds int, target netip.Prefix, event ...sim.Stream) (reports []AttackUpdate) {
 	for range seconds {
 		w.send(host, w.usual...)
 		w.send(target, event...)
@@ -93,7 +93,7 @@ func (w *world) play(seconds int, target netip.Prefix, event ...sim.Stream) (rep
 	return reports
 }
 
-func silent(t *testing.T, reports []AttackUpdate) {
+func wantNoReports(t *testing.T, reports []AttackUpdate) {
 	t.Helper()
 	if len(reports) > 0 {
 		t.Fatalf("got report %+v, want none", reports[0])
@@ -102,7 +102,7 @@ func silent(t *testing.T, reports []AttackUpdate) {
 
 // wantDefended checks that the last report is a running attack on target, whose signatures match at
 // least 95 % of each vector and at most 5 % of each stream of sim.Office. It returns that report.
-func defended(t *testing.T, reports []AttackUpdate, target netip.Prefix, vectors ...sim.Stream) AttackUpdate {
+func wantDefended(t *testing.T, reports []AttackUpdate, target netip.Prefix, vectors ...sim.Stream) AttackUpdate {
 	t.Helper()
 	// Ignore the end of a temporary rate limit, which may apply until the samples justify a
 	// discard.
@@ -124,21 +124,21 @@ func defended(t *testing.T, reports []AttackUpdate, target netip.Prefix, vectors
 	return r
 }
 
-func ended(reports []AttackUpdate) bool {
+func anyEnded(reports []AttackUpdate) bool {
 	return slices.ContainsFunc(reports, func(r AttackUpdate) bool { return r.Ended })
 }
 
-func TestHostsAndCarpets(t *testing.T) {
+func TestHostAndCarpetFloodsGetSignatures(t *testing.T) {
 	for _, target := range []string{"10.1.2.9/32", "10.1.2.8/30", "10.1.2.0/24", "10.1.7.7/32", "2001:db8::9/128", "2001:db8::/120"} {
 		t.Run(target, func(t *testing.T) {
-			defended(t, learned(t, "{}").play(3, prefix(target), sim.Reflection()), prefix(target), sim.Reflection())
+			wantDefended(t, learnedSimulation(t, "{}").play(3, prefix(target), sim.Reflection()), prefix(target), sim.Reflection())
 		})
 	}
-	silent(t, learned(t, "{}").play(5, prefix("198.51.100.1/32"), sim.Reflection()))
+	wantNoReports(t, learnedSimulation(t, "{}").play(5, prefix("198.51.100.1/32"), sim.Reflection()))
 }
 
-func TestCarpetBelowTheThresholdOfEachZone(t *testing.T) {
-	w, flood, targets := learned(t, "{}"), sim.Reflection(), map[netip.Prefix]bool{}
+func TestCarpetBelowZoneThresholdsIsOneAttack(t *testing.T) {
+	w, flood, targets := learnedSimulation(t, "{}"), sim.Reflection(), map[netip.Prefix]bool{}
 	flood.PPS = 8000
 	for range 40 {
 		for i := range byte(16) {
@@ -154,62 +154,62 @@ func TestCarpetBelowTheThresholdOfEachZone(t *testing.T) {
 }
 
 func TestReportedRateFollowsTheRamp(t *testing.T) {
-	w, weak := learned(t, "{}"), sim.Reflection()
+	w, weak := learnedSimulation(t, "{}"), sim.Reflection()
 	weak.PPS /= 5
-	defended(t, w.play(3, host, weak), host, weak)
-	if r := defended(t, w.play(5, host, sim.Reflection()), host); r.Result.Excess.Bits < 1.5e9 {
+	wantDefended(t, w.play(3, host, weak), host, weak)
+	if r := wantDefended(t, w.play(5, host, sim.Reflection()), host); r.Result.Excess.Bits < 1.5e9 {
 		t.Errorf("reported excess is too low (%s), want at least 1.5 Gbps", r.Result.Explanation)
 	}
 }
 
-func TestSurgeNextToAnAttack(t *testing.T) {
-	w := learned(t, "{}")
+func TestSurgeToOtherHostGetsNoSignature(t *testing.T) {
+	w := learnedSimulation(t, "{}")
 	backup := sim.Stream{PPS: 50e3, Protocol: 6, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Sources: 1, Flows: 1}
-	silent(t, w.play(10, prefix("10.1.2.77/32"), backup))
+	wantNoReports(t, w.play(10, prefix("10.1.2.77/32"), backup))
 	var reports []AttackUpdate
 	for range 12 {
 		w.send(prefix("10.1.2.77/32"), backup)
 		reports = append(reports, w.play(1, host, sim.Reflection())...)
 	}
-	if r := defended(t, reports, host, sim.Reflection()); len(r.Result.Signatures) != 1 {
+	if r := wantDefended(t, reports, host, sim.Reflection()); len(r.Result.Signatures) != 1 {
 		t.Errorf("signatures = %v, want exactly one", r.Result.Matches())
 	}
 }
 
 // TestPulsesAndNewVectorAreOneAttack checks that an attack keeps its ID and its rules across a
 // pause and a change of vector, and ends only after the flood has stopped.
-func TestPulsesShiftAndEnd(t *testing.T) {
-	w, first, second := learned(t, "{}"), sim.Reflection(), resets()
+func TestPulsesAndNewVectorAreOneAttack(t *testing.T) {
+	w, first, second := learnedSimulation(t, "{}"), sim.Reflection(), resetFlood()
 	reports := slices.Concat(w.play(8, host, first), w.play(50, host), w.play(8, host, first))
 	for i := range reports {
-		defended(t, reports[:i+1], host, first)
+		wantDefended(t, reports[:i+1], host, first)
 	}
-	if r := defended(t, w.play(3, host, second), host, first, second); r.ID != reports[0].ID {
+	if r := wantDefended(t, w.play(3, host, second), host, first, second); r.ID != reports[0].ID {
 		t.Errorf("attack ID changed from %s to %s with the new vector, want the same ID", reports[0].ID, r.ID)
 	}
-	if ended(w.play(40, host, second)) || !ended(w.play(endAfter+30, host)) {
+	if anyEnded(w.play(40, host, second)) || !anyEnded(w.play(endAfter+30, host)) {
 		t.Fatal("the attack ended during the flood or not at all, want it to end after the flood")
 	}
-	silent(t, w.play(60, host))
+	wantNoReports(t, w.play(60, host))
 	// Neither vector was learned as baseline traffic.
-	defended(t, w.play(4, host, first, second), host, first, second)
+	wantDefended(t, w.play(4, host, first, second), host, first, second)
 }
 
-func TestAttackOutlastsBlindness(t *testing.T) {
+func TestAttackIsHeldWhileSamplesAreMissing(t *testing.T) {
 	t.Run("sampled behind the filter", func(t *testing.T) {
-		w := learned(t, "{}")
+		w := learnedSimulation(t, "{}")
 		w.play(4, host, sim.Reflection())
-		if r := defended(t, w.play(hiddenEndAfter, host), host); !strings.Contains(r.Result.Explanation, "may hide") || !ended(w.play(60, host)) {
+		if r := wantDefended(t, w.play(hiddenEndAfter, host), host); !strings.Contains(r.Result.Explanation, "may hide") || !anyEnded(w.play(60, host)) {
 			t.Errorf("explanation = %q, want it to contain \"may hide\", and the attack to end within 60 s more", r.Result.Explanation)
 		}
 	})
 	t.Run("silent exporter", func(t *testing.T) {
-		w := learned(t, "{}")
+		w := learnedSimulation(t, "{}")
 		w.export = func(f *decode.Flow) { f.Dropped = f.SourcePort == 19 }
 		w.play(6, host, sim.Reflection())
 		w.usual = nil
-		r := defended(t, w.play(2*hiddenEndAfter, host), host)
-		if w.usual = sim.Office(); !strings.Contains(r.Result.Explanation, "silent") || !ended(w.play(endAfter, host)) {
+		r := wantDefended(t, w.play(2*hiddenEndAfter, host), host)
+		if w.usual = sim.Office(); !strings.Contains(r.Result.Explanation, "silent") || !anyEnded(w.play(endAfter, host)) {
 			t.Errorf("explanation = %q, want it to contain \"silent\", and the attack to end after the exporter resumes", r.Result.Explanation)
 		}
 	})
@@ -218,8 +218,8 @@ func TestAttackOutlastsBlindness(t *testing.T) {
 // TestImitationIsReportedWithoutSignatures checks that a flood with the same headers as legitimate
 // traffic is reported as inseparable.
 func TestImitationIsReportedWithoutSignatures(t *testing.T) {
-	reports := learned(t, "{}").play(12, host, sim.Office()[1].Imitation(900e3))
-	if r := defended(t, reports, host); r.Result.Verdict != signature.Inseparable || r.Result.Signatures != nil {
+	reports := learnedSimulation(t, "{}").play(12, host, sim.Office()[1].Imitation(900e3))
+	if r := wantDefended(t, reports, host); r.Result.Verdict != signature.Inseparable || r.Result.Signatures != nil {
 		t.Errorf("report = %+v, want verdict Inseparable without signatures", r)
 	}
 }
@@ -228,26 +228,26 @@ func TestImitationIsReportedWithoutSignatures(t *testing.T) {
 // changes to one that imitates legitimate traffic, and that a second signal reports the new flood
 // as inseparable.
 func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
-	w, last := learned(t, "{}"), map[string]AttackUpdate{}
-	first := defended(t, w.play(3, host, sim.Reflection()), host)
+	w, last := learnedSimulation(t, "{}"), map[string]AttackUpdate{}
+	first := wantDefended(t, w.play(3, host, sim.Reflection()), host)
 	for _, r := range w.play(25, host, sim.Office()[1].Imitation(3e6)) {
 		last[r.ID] = r
 	}
-	defended(t, []AttackUpdate{last[first.ID]}, host, sim.Reflection())
+	wantDefended(t, []AttackUpdate{last[first.ID]}, host, sim.Reflection())
 	if rest := last[signalID(first.ID, limitSignal)]; rest.Result.Verdict != signature.Inseparable || rest.Result.Vector != "syn_flood" {
 		t.Errorf("limit signal = %+v, want verdict Inseparable and vector syn_flood", rest)
 	}
 	// This is long enough to show that the rules do not hide the flood from sampling.
 	w.play(filterDelay, host, sim.Office()[1].Imitation(3e6))
-	if !ended(w.play(endAfter+40, host)) {
+	if !anyEnded(w.play(endAfter+40, host)) {
 		t.Error("got no ended signal after the flood stopped, want the inseparable one to end")
 	}
 }
 
 func TestReflectionAtStartIsNotLearned(t *testing.T) {
-	w := newWorld(t, "{}")
-	defended(t, w.play(5, host, sim.Reflection()), host, sim.Reflection())
-	defended(t, w.play(120, host, sim.Reflection()), host, sim.Reflection())
+	w := newSimulation(t, "{}")
+	wantDefended(t, w.play(5, host, sim.Reflection()), host, sim.Reflection())
+	wantDefended(t, w.play(120, host, sim.Reflection()), host, sim.Reflection())
 	learned := w.Baseline([]netip.Prefix{host})
 	reflected := func(s signature.Sample) bool { return s.SrcPort == 19 }
 	if len(learned.Samples) < 100 || slices.ContainsFunc(learned.Samples, reflected) {
@@ -255,7 +255,7 @@ func TestReflectionAtStartIsNotLearned(t *testing.T) {
 	}
 }
 
-func TestUnreliableFigures(t *testing.T) {
+func TestUnreliableFlowRecordsCauseNoReport(t *testing.T) {
 	for name, tt := range map[string]struct {
 		export  func(*decode.Flow)
 		warning string
@@ -267,9 +267,9 @@ func TestUnreliableFigures(t *testing.T) {
 		"cache flush":           {func(f *decode.Flow) { f.Age = time.Minute }, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := learned(t, "{}")
+			w := learnedSimulation(t, "{}")
 			w.export = tt.export
-			silent(t, append(w.play(1, host, sim.Reflection()), w.play(10, host)...))
+			wantNoReports(t, append(w.play(1, host, sim.Reflection()), w.play(10, host)...))
 			if !strings.Contains(w.output.String(), tt.warning) {
 				t.Errorf("want a warning with %q, got log %q", tt.warning, w.output.String())
 			}
@@ -277,7 +277,7 @@ func TestUnreliableFigures(t *testing.T) {
 	}
 }
 
-func TestSettings(t *testing.T) {
+func TestSettingsAreAppliedAndValidated(t *testing.T) {
 	for config, want := range map[string]string{
 		"trusted: [0.0.0.0/1, 128.0.0.0/1]":                               "ignored",
 		"customers: [{id: office, trusted: [0.0.0.0/0]}]":                 "ignored",
@@ -287,7 +287,7 @@ func TestSettings(t *testing.T) {
 		"{observe: true, customers: [{id: office, observe: false}]}": "mitigated",
 	} {
 		got := "ignored"
-		for _, r := range learned(t, config).play(3, host, sim.Reflection()) {
+		for _, r := range learnedSimulation(t, config).play(3, host, sim.Reflection()) {
 			got = map[bool]string{true: "observed", false: "mitigated"}[r.Observe]
 		}
 		if got != want {
@@ -317,9 +317,9 @@ func FuzzParseSettings(f *testing.F) {
 // TestSavedStateKeepsAttackAcrossRestart checks that a restored attack keeps its ID and signatures,
 // and ends when its customer is removed. It also checks that Load rejects a damaged file and keeps
 // it with the suffix ".bad".
-func TestRestart(t *testing.T) {
-	w, file := learned(t, "{}"), filepath.Join(t.TempDir(), "baselines")
-	before := defended(t, w.play(3, host, sim.Reflection()), host)
+func TestSavedStateKeepsAttackAcrossRestart(t *testing.T) {
+	w, file := learnedSimulation(t, "{}"), filepath.Join(t.TempDir(), "baselines")
+	before := wantDefended(t, w.play(3, host, sim.Reflection()), host)
 	if err := w.snapshot().save(file); err != nil {
 		t.Fatal(err)
 	}
@@ -328,11 +328,11 @@ func TestRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.SetCustomers(customers)
-	reports := w.play(6, host, resets(), sim.Office()[4].Imitation(50e3))
-	if r := defended(t, reports, host, sim.Reflection(), resets()); r.ID != before.ID {
+	reports := w.play(6, host, resetFlood(), sim.Office()[4].Imitation(50e3))
+	if r := wantDefended(t, reports, host, sim.Reflection(), resetFlood()); r.ID != before.ID {
 		t.Errorf("attack ID changed from %s to %s across the restart, want the same ID", before.ID, r.ID)
 	}
-	if w.SetCustomers(nil); !ended(w.play(1, host)) {
+	if w.SetCustomers(nil); !anyEnded(w.play(1, host)) {
 		t.Error("the attack continues after its customer was removed, want it ended")
 	}
 
@@ -356,16 +356,16 @@ func TestRestart(t *testing.T) {
 
 func TestRandomDestinationsStayWithinMemory(t *testing.T) {
 	const memory = 1 << 20
-	w := newWorld(t, "learn: 30s")
+	w := newSimulation(t, "learn: 30s")
 	w.Detector = New(Config{Settings: w.settings, Memory: memory}, w.log)
 	w.SetCustomers([]Customer{{ID: "large", Prefixes: []netip.Prefix{prefix("10.0.0.0/8")}}})
-	scan := resets()
+	scan := resetFlood()
 	for range 60 {
 		w.send(host, w.usual...)
 		for range 500 {
 			w.Add(w.clock, flowOf(scan.Draw(w.random, netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(w.random.Uint32()), byte(w.random.Uint32())}), 24), 100)))
 		}
-		silent(t, w.play(1, host))
+		wantNoReports(t, w.play(1, host))
 	}
 	used := 0
 	for _, z := range w.zones {
@@ -374,11 +374,11 @@ func TestRandomDestinationsStayWithinMemory(t *testing.T) {
 	if used > memory {
 		t.Errorf("zones use %d bytes, want at most %d", used, memory)
 	}
-	defended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
+	wantDefended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
 }
 
 // resetFlood returns a flood of TCP resets that exceeds the capacity of the office's line.
-func resets() sim.Stream {
+func resetFlood() sim.Stream {
 	s := sim.Resets()
 	s.PPS = 5e6
 	return s

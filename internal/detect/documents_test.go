@@ -9,7 +9,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func TestDocumentsAndFile(t *testing.T) {
+func TestPrecedenceOfDocumentAndFileSettings(t *testing.T) {
 	type document = pb.DetectionSettings
 	type outcome struct {
 		observe, trusts bool
@@ -34,7 +34,7 @@ func TestDocumentsAndFile(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, tt.file)
+			w := newSimulation(t, tt.file)
 			inventory := officeInventory()
 			inventory.Detection = tt.network
 			inventory.GetTargets()[0].Detection = tt.own
@@ -48,33 +48,33 @@ func TestDocumentsAndFile(t *testing.T) {
 }
 
 func TestModeChangesDuringAnAttack(t *testing.T) {
-	w := learned(t, "{}")
+	w := learnedSimulation(t, "{}")
 	w.play(5, host, sim.Reflection())
 	for _, mode := range []string{"observe", "mitigate"} {
 		inventory := officeInventory()
 		inventory.Detection = &pb.DetectionSettings{Mode: mode}
 		w.SetInventory(inventory)
-		r := defended(t, w.play(1, host, sim.Reflection()), host, sim.Reflection())
+		r := wantDefended(t, w.play(1, host, sim.Reflection()), host, sim.Reflection())
 		if want := mode == "observe"; r.Observe != want || w.Status().Observe != want {
 			t.Errorf("mode %s: Observe = %t in the report and %t in the status, want %t", mode, r.Observe, w.Status().Observe, want)
 		}
 	}
 }
 
-func TestWideTrustIsLogged(t *testing.T) {
+func TestWideTrustedPrefixLogsWarning(t *testing.T) {
 	for config, want := range map[string]bool{
 		"trusted: [0.0.0.0/0]":                    true,
 		"customers: [{id: a, trusted: ['::/0']}]": true,
 		"trusted: [10.0.0.0/8]":                   false,
 	} {
-		if got := strings.Contains(newWorld(t, config).output.String(), "trusted="); got != want {
+		if got := strings.Contains(newSimulation(t, config).output.String(), "trusted="); got != want {
 			t.Errorf("%s: warning logged = %t, want %t", config, got, want)
 		}
 	}
 }
 
 func TestObserveUntilLive(t *testing.T) {
-	w := newWorld(t, "{}")
+	w := newSimulation(t, "{}")
 	w.settings.ObserveUntilLive()
 	for _, mode := range []string{"", "mitigate", "observe"} {
 		inventory := officeInventory()

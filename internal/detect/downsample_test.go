@@ -7,8 +7,8 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-func TestCalm(t *testing.T) {
-	w := newWorld(t, "{}")
+func TestDownsamplingNeedsOneLearnedQuietCustomer(t *testing.T) {
+	w := newSimulation(t, "{}")
 	w.SetCustomers([]Customer{customers[0], {ID: "tenant", Prefixes: []netip.Prefix{prefix("10.1.3.8/29")}}})
 	check := func(when, network string, want bool) {
 		t.Helper()

@@ -22,7 +22,7 @@ func officeInventory() *pb.ListTargetsResponse {
 }
 
 // addException stores an exception for host that expires in ten minutes.
-func (w *world) except(vector string, matches ...string) {
+func (w *simulation) addException(vector string, matches ...string) {
 	inventory := officeInventory()
 	inventory.GetTargets()[0].Exceptions = []*pb.Exception{{
 		Id: "M1", Vector: vector, Targets: []string{host.String()}, Matches: matches, Expires: timestamppb.New(w.clock.Add(10 * time.Minute)),
@@ -30,30 +30,30 @@ func (w *world) except(vector string, matches ...string) {
 	w.SetInventory(inventory)
 }
 
-func (w *world) exceptReport(r AttackUpdate) {
+func (w *simulation) addExceptionFor(r AttackUpdate) {
 	var matches []string
 	for _, m := range allMatches(&r.Result) {
 		matches = append(matches, m.String())
 	}
-	w.except(string(r.Result.Vector), matches...)
+	w.addException(string(r.Result.Vector), matches...)
 }
 
 func TestExceptionEndsTheAttackAndIsLearned(t *testing.T) {
-	for name, traffic := range map[string]sim.Stream{"an unwanted shape": sim.Reflection(), "above the capacity": tunnels(200e3)} {
+	for name, traffic := range map[string]sim.Stream{"an unwanted shape": sim.Reflection(), "above the capacity": espTunnels(200e3)} {
 		t.Run(name, func(t *testing.T) {
-			w := learned(t, "{}")
-			w.exceptReport(last(t, w.play(12, host, traffic)))
+			w := learnedSimulation(t, "{}")
+			w.addExceptionFor(lastRunning(t, w.play(12, host, traffic)))
 			if reports := w.play(1, host, traffic); len(reports) != 1 || !reports[0].Ended {
 				t.Fatalf("got %+v, want the end at the next tick", reports)
 			}
-			silent(t, w.play(90, host, traffic))
+			wantNoReports(t, w.play(90, host, traffic))
 			isTraffic := func(s signature.Sample) bool {
 				return s.Protocol == traffic.Protocol && s.Length >= 900 && s.SrcPort != 443
 			}
 			if !slices.ContainsFunc(w.Baseline([]netip.Prefix{host}).Samples, isTraffic) {
 				t.Error("the baseline has no sample of the excepted traffic, want it learned")
 			}
-			r := defended(t, w.play(5, host, traffic, resets()), host, resets())
+			r := wantDefended(t, w.play(5, host, traffic, resetFlood()), host, resetFlood())
 			if share := traffic.Matched(host, allMatches(&r.Result)); share > 0 {
 				t.Errorf("the rules for a new vector match %.2f of the excepted traffic, want 0", share)
 			}
@@ -62,32 +62,32 @@ func TestExceptionEndsTheAttackAndIsLearned(t *testing.T) {
 }
 
 func TestExceptionKeepsTheOtherVectorOfAnAttack(t *testing.T) {
-	w := learned(t, "{}")
-	first := last(t, w.play(5, host, sim.Reflection()))
-	w.play(5, host, sim.Reflection(), resets())
-	w.exceptReport(first)
-	reports := w.play(3, host, sim.Reflection(), resets())
-	r := defended(t, reports, host, resets())
+	w := learnedSimulation(t, "{}")
+	first := lastRunning(t, w.play(5, host, sim.Reflection()))
+	w.play(5, host, sim.Reflection(), resetFlood())
+	w.addExceptionFor(first)
+	reports := w.play(3, host, sim.Reflection(), resetFlood())
+	r := wantDefended(t, reports, host, resetFlood())
 	reflection := sim.Reflection()
-	if ended(reports) || reflection.Matched(host, r.Result.Matches()) > 0 {
+	if anyEnded(reports) || reflection.Matched(host, r.Result.Matches()) > 0 {
 		t.Errorf("got %+v, want the attack to go on without the excepted signature", reports)
 	}
 }
 
-func TestRemovedExceptionIsUnlearned(t *testing.T) {
-	w := learned(t, "{}")
-	flood := spoofed(200e3)
-	w.exceptReport(last(t, w.play(12, host, flood)))
+func TestRemovingExceptionUnlearnsItsTraffic(t *testing.T) {
+	w := learnedSimulation(t, "{}")
+	flood := spoofedESP(200e3)
+	w.addExceptionFor(lastRunning(t, w.play(12, host, flood)))
 	w.play(60, host, flood)
 	w.SetInventory(officeInventory())
-	defended(t, w.play(12, host, flood), host, flood)
+	wantDefended(t, w.play(12, host, flood), host, flood)
 }
 
 func TestRemovedExceptionKeepsEarlierServices(t *testing.T) {
-	w := learned(t, "{}")
+	w := learnedSimulation(t, "{}")
 	samples := func() int { return len(w.Baseline([]netip.Prefix{host}).Samples) }
 	before := samples()
-	w.except("tcp_flood", "ipv4 proto tcp", "ipv4 proto udp")
+	w.addException("tcp_flood", "ipv4 proto tcp", "ipv4 proto udp")
 	w.play(5, host)
 	w.SetInventory(officeInventory())
 	if after := samples(); before == 0 || after < before {
@@ -95,10 +95,10 @@ func TestRemovedExceptionKeepsEarlierServices(t *testing.T) {
 	}
 }
 
-func TestExpiredExceptionStaysLearned(t *testing.T) {
-	w := learned(t, "{}")
-	w.except("esp_flood", "ipv4 proto esp")
-	w.play(60, host, tunnels(20e3))
+func TestTrafficOfExpiredExceptionStaysLearned(t *testing.T) {
+	w := learnedSimulation(t, "{}")
+	w.addException("esp_flood", "ipv4 proto esp")
+	w.play(60, host, espTunnels(20e3))
 	w.clock = w.clock.Add(9 * time.Minute)
 	w.play(1, host)
 	w.SetInventory(officeInventory())
@@ -109,28 +109,28 @@ func TestExpiredExceptionStaysLearned(t *testing.T) {
 
 func TestExceptionIsBounded(t *testing.T) {
 	t.Run("by its target", func(t *testing.T) {
-		w := learned(t, "{}")
-		w.except("chargen_amplification", "ipv4 proto udp sport 19")
+		w := learnedSimulation(t, "{}")
+		w.addException("chargen_amplification", "ipv4 proto udp sport 19")
 		other := prefix("10.1.7.7/32")
-		defended(t, w.play(3, other, sim.Reflection()), other, sim.Reflection())
+		wantDefended(t, w.play(3, other, sim.Reflection()), other, sim.Reflection())
 	})
 	t.Run("by its expiry", func(t *testing.T) {
-		w := learned(t, "{}")
-		w.except("chargen_amplification", "ipv4 proto udp sport 19")
+		w := learnedSimulation(t, "{}")
+		w.addException("chargen_amplification", "ipv4 proto udp sport 19")
 		w.play(595, host)
-		silent(t, w.play(4, host, sim.Reflection()))
-		defended(t, w.play(5, host, sim.Reflection()), host, sim.Reflection())
+		wantNoReports(t, w.play(4, host, sim.Reflection()))
+		wantDefended(t, w.play(5, host, sim.Reflection()), host, sim.Reflection())
 	})
 	t.Run("by its vector, if it matches a whole protocol", func(t *testing.T) {
-		w := learned(t, "{}")
-		w.except("udp_flood", "ipv4 proto udp")
-		defended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
+		w := learnedSimulation(t, "{}")
+		w.addException("udp_flood", "ipv4 proto udp")
+		wantDefended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
 	})
 }
 
 func TestExceptedVerdictFetchesTheInventory(t *testing.T) {
-	w := learned(t, "{}")
-	r := last(t, w.play(3, host, sim.Reflection()))
+	w := learnedSimulation(t, "{}")
+	r := lastRunning(t, w.play(3, host, sim.Reflection()))
 	out := newSender(w.Detector, nil)
 	out.recordVerdict(r, &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED})
 	if len(out.withdrawn) != 0 {

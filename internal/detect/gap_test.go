@@ -15,7 +15,7 @@ import (
 // TestFlowGapsDoNotDistortLearnedRate checks that the detector learns the true packet rate although
 // flows are missing for a while or arrive in bursts. Each of two exporters reports 10,000 packets a
 // second.
-func TestGapsAreNotLearned(t *testing.T) {
+func TestFlowGapsDoNotDistortLearnedRate(t *testing.T) {
 	const seconds, perExporter = 300, 10_000
 	during := func(from, to int) func(int) bool {
 		return func(second int) bool { return second >= from && second < to }
@@ -35,7 +35,7 @@ func TestGapsAreNotLearned(t *testing.T) {
 		"the collector hangs":           {silent: [2]func(int) bool{never, never}, hung: during(120, 175)},
 		"periodic cache flushes":        {silent: [2]func(int) bool{never, never}, flush: 5},
 	} {
-		w := newWorld(t, "{}")
+		w := newSimulation(t, "{}")
 		for second := range seconds {
 			w.clock = w.clock.Add(time.Second)
 			if row.hung != nil && row.hung(second) {
@@ -44,7 +44,7 @@ func TestGapsAreNotLearned(t *testing.T) {
 			if second > 0 && second == row.restartAt {
 				file := filepath.Join(t.TempDir(), "baselines")
 				before := w.Detector
-				w.Detector = newWorld(t, "{}").Detector
+				w.Detector = newSimulation(t, "{}").Detector
 				if err := errors.Join(before.Save(file), w.Load(file)); err != nil {
 					t.Fatal(err)
 				}
@@ -78,7 +78,7 @@ func TestGapsAreNotLearned(t *testing.T) {
 // standby router exports only occasionally and is otherwise silent.
 func TestIntermittentExporterDoesNotStopLearning(t *testing.T) {
 	const period, burst, seconds = 300, 15, 1500
-	w := newWorld(t, "{}")
+	w := newSimulation(t, "{}")
 	for second := range seconds {
 		w.clock = w.clock.Add(time.Second)
 		f := decode.Flow{
@@ -103,8 +103,8 @@ func TestIntermittentExporterDoesNotStopLearning(t *testing.T) {
 func TestBacklogDoesNotAddToCurrentFlows(t *testing.T) {
 	flood := sim.Reflection()
 	for _, gap := range []int{20, 90} {
-		w := learned(t, "{}")
-		before := defended(t, w.play(30, host, flood), host, flood).Result.Excess.Bits
+		w := learnedSimulation(t, "{}")
+		before := wantDefended(t, w.play(30, host, flood), host, flood).Result.Excess.Bits
 		w.clock = w.clock.Add(time.Duration(gap) * time.Second)
 		for range min(gap, typicalActiveTimeout) {
 			w.send(host, flood)
@@ -115,14 +115,14 @@ func TestBacklogDoesNotAddToCurrentFlows(t *testing.T) {
 				t.Errorf("after a gap of %d s: reported %.0f bit/s, want at most 1.3 times the earlier %.0f", gap, r.Result.Excess.Bits, before)
 			}
 		}
-		if after := defended(t, reports, host, flood).Result.Excess.Bits; after < 0.7*before {
+		if after := wantDefended(t, reports, host, flood).Result.Excess.Bits; after < 0.7*before {
 			t.Errorf("after a gap of %d s: last report has %.0f bit/s, want at least 0.7 times the earlier %.0f", gap, after, before)
 		}
 	}
 }
 
 func TestCustomerBehindSilentExporterIsUnseen(t *testing.T) {
-	w := learned(t, "{}")
+	w := learnedSimulation(t, "{}")
 	elsewhere := prefix("198.51.100.1/32")
 	w.export = func(f *decode.Flow) { f.Exporter = router.Next() }
 	office := w.usual

@@ -12,10 +12,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func TestFormerShardGoesOnDefending(t *testing.T) {
-	before := learned(t, "{}")
-	attack := defended(t, before.play(3, host, sim.Reflection()), host, sim.Reflection())
-	w := newWorld(t, "{}")
+func TestFormerShardKeepsDefendingMovedCustomer(t *testing.T) {
+	before := learnedSimulation(t, "{}")
+	attack := wantDefended(t, before.play(3, host, sim.Reflection()), host, sim.Reflection())
+	w := newSimulation(t, "{}")
 	w.clock = before.clock
 	w.shard = shard.Shard{Index: 3 - shard.Of("office", "", 2).Index, Count: 2}
 	w.restore(before.snapshot())
@@ -23,7 +23,7 @@ func TestFormerShardGoesOnDefending(t *testing.T) {
 		w.SetCustomers(w.partitionCustomers(customers))
 		return len(w.customerStates) > 0
 	}
-	if !watches() || defended(t, w.play(12, host, sim.Reflection()), host, sim.Reflection()).ID != attack.ID {
+	if !watches() || wantDefended(t, w.play(12, host, sim.Reflection()), host, sim.Reflection()).ID != attack.ID {
 		t.Fatal("the former shard dropped the customer or changed the attack ID, want both kept")
 	}
 	w.observedSeconds += baselineTime
@@ -37,8 +37,8 @@ func TestFormerShardGoesOnDefending(t *testing.T) {
 }
 
 func TestMergeTakesOverARetiredShard(t *testing.T) {
-	retired := learned(t, "{}")
-	attack := defended(t, retired.play(3, host, sim.Reflection()), host, sim.Reflection())
+	retired := learnedSimulation(t, "{}")
+	attack := wantDefended(t, retired.play(3, host, sim.Reflection()), host, sim.Reflection())
 	retired.transits = []*transit{{name: "north", victims: map[string]float64{"office": 1e9}}}
 	file := filepath.Join(t.TempDir(), "baselines")
 	if err := retired.Save(file); err != nil {
@@ -61,7 +61,7 @@ func TestMergeTakesOverARetiredShard(t *testing.T) {
 	}
 	w.clock = retired.clock
 	w.usual = sim.Office()
-	if defended(t, w.play(12, host, sim.Reflection()), host, sim.Reflection()).ID != attack.ID {
+	if wantDefended(t, w.play(12, host, sim.Reflection()), host, sim.Reflection()).ID != attack.ID {
 		t.Error("the attack has a new ID after the merge, want the retired shard's ID")
 	}
 	for target, seconds := range map[netip.Prefix]float64{host: 90, other: 45} {
@@ -72,14 +72,14 @@ func TestMergeTakesOverARetiredShard(t *testing.T) {
 }
 
 func TestLateMergeKeepsOwnAttacks(t *testing.T) {
-	retired := learned(t, "{}")
+	retired := learnedSimulation(t, "{}")
 	retired.play(3, host, sim.Reflection())
 	file := filepath.Join(t.TempDir(), "baselines")
 	if err := retired.Save(file); err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t, "{}")
-	own := last(t, w.play(15, host, sim.Reflection()))
+	w := newSimulation(t, "{}")
+	own := lastRunning(t, w.play(15, host, sim.Reflection()))
 	if taken, err := w.Merge(file); taken == 0 || err != nil {
 		t.Fatalf("Merge() = %d, %v; want at least one customer and no error", taken, err)
 	}
@@ -88,27 +88,27 @@ func TestLateMergeKeepsOwnAttacks(t *testing.T) {
 	}
 }
 
-func TestNewShardWaitsForTheFormer(t *testing.T) {
-	w := newWorld(t, "{}")
+func TestDeferSuppressesReportsUntilItExpires(t *testing.T) {
+	w := newSimulation(t, "{}")
 	w.Defer([]string{"office"})
-	silent(t, w.play(15, host, sim.Reflection()))
+	wantNoReports(t, w.play(15, host, sim.Reflection()))
 	saved := w.snapshot()
-	w = newWorld(t, "{}")
+	w = newSimulation(t, "{}")
 	w.restore(saved)
-	silent(t, w.play(15, host, sim.Reflection())) // The deferral survives a restart.
+	wantNoReports(t, w.play(15, host, sim.Reflection())) // The deferral survives a restart.
 	if reports := w.play(20, host, sim.Reflection()); !slices.ContainsFunc(reports, func(r AttackUpdate) bool { return !r.Ended }) {
 		t.Error("got no running attack after the deferral expired, want one")
 	}
 }
 
-func TestStaleInventory(t *testing.T) {
-	w := newWorld(t, "{}")
+func TestAcceptInventoryRejectsOlderStaleResponse(t *testing.T) {
+	w := newSimulation(t, "{}")
 	for _, step := range []struct {
 		index           uint64
 		stale, accepted bool
 	}{{9, true, true}, {8, true, false}, {3, false, true}} {
 		saved := w.snapshot()
-		w = newWorld(t, "{}")
+		w = newSimulation(t, "{}")
 		w.restore(saved)
 		accepted := w.acceptInventory(&pb.ListTargetsResponse{Index: step.index, Stale: step.stale})
 		if got := w.Status().Inventory; accepted != step.accepted || (got.Index == step.index) != accepted || got.Confirmed.IsZero() != step.stale {

@@ -18,8 +18,8 @@ import (
 
 // closedLoop simulates a customer with a line of 1 Gbps, whose downloads (300 Mbps) and web server
 // react to congestion and to the detector's rules.
-type loop struct {
-	*world
+type closedLoop struct {
+	*simulation
 	rules   map[string]AttackUpdate
 	history []AttackUpdate // the reports that changed the rules
 	load    float64        // the line's load in the last second, as a multiple of its capacity
@@ -38,15 +38,15 @@ func ackFlood(length int) sim.Stream {
 	return sim.Stream{PPS: 700e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{length}}, Flags: sim.Values{{16}}}
 }
 
-func newLoop(t *testing.T, statedCapacity float64) *loop {
+func newClosedLoop(t *testing.T, statedCapacity float64) *closedLoop {
 	t.Helper()
-	l := &loop{world: newWorld(t, "{}"), rules: map[string]AttackUpdate{}, stalled: func() bool { return false }}
-	l.change(func(c *Customer) { c.Capacity = statedCapacity })
+	l := &closedLoop{simulation: newSimulation(t, "{}"), rules: map[string]AttackUpdate{}, stalled: func() bool { return false }}
+	l.editCustomer(func(c *Customer) { c.Capacity = statedCapacity })
 	l.run(100)
 	return l
 }
 
-func (l *loop) change(edit func(*Customer)) {
+func (l *closedLoop) editCustomer(edit func(*Customer)) {
 	c := l.customers[0]
 	edit(&c)
 	l.SetCustomers([]Customer{c})
@@ -54,7 +54,7 @@ func (l *loop) change(edit func(*Customer)) {
 
 // passingShare returns the fraction of s that the current rules let pass. All packets of s must
 // have the same length.
-func (l *loop) passes(s sim.Stream) float64 {
+func (l *closedLoop) passingShare(s sim.Stream) float64 {
 	packet := newSample(flowOf(s.Draw(l.random, host, 1)))
 	share := 1.0
 	for _, r := range l.rules {
@@ -75,13 +75,13 @@ func rateOfStream(s sim.Stream) signature.Rate {
 }
 
 // run plays the event for the given number of seconds, and returns the highest load of the line.
-func (l *loop) run(seconds int, event ...sim.Stream) (peak float64) {
+func (l *closedLoop) run(seconds int, event ...sim.Stream) (peak float64) {
 	for range seconds {
 		l.usual = []sim.Stream{downloads(), visitors()}
 		usual := rateOfStream(downloads()).Plus(rateOfStream(visitors())).Wire() / 1e9
 		l.load = usual
 		for _, s := range event {
-			l.load += l.passes(s) * rateOfStream(s).Wire() / 1e9
+			l.load += l.passingShare(s) * rateOfStream(s).Wire() / 1e9
 		}
 		peak = max(peak, l.load)
 		for i := range l.usual {
@@ -103,7 +103,7 @@ func (l *loop) run(seconds int, event ...sim.Stream) (peak float64) {
 
 // installDiscard starts an attack with a discard rule for the match text, as if the detector had
 // derived it from flood.
-func (l *loop) plant(t *testing.T, text string, flood sim.Stream) {
+func (l *closedLoop) installDiscard(t *testing.T, text string, flood sim.Stream) {
 	t.Helper()
 	m, err := flowspec.ParseMatch("ipv4 " + text)
 	if err != nil {
@@ -117,12 +117,12 @@ func (l *loop) plant(t *testing.T, text string, flood sim.Stream) {
 	})
 	l.reassignAttack(a)
 	l.run(1, flood)
-	if l.passes(flood) > 0 {
+	if l.passingShare(flood) > 0 {
 		t.Fatal("the flood passes after installDiscard, want it discarded")
 	}
 }
 
-func (l *loop) restart(t *testing.T) {
+func (l *closedLoop) restart(t *testing.T) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "baselines")
 	if err := l.Save(file); err != nil {
@@ -134,15 +134,15 @@ func (l *loop) restart(t *testing.T) {
 	}
 }
 
-func (l *loop) wantLimit(t *testing.T, flood sim.Stream) {
+func (l *closedLoop) wantLimit(t *testing.T, flood sim.Stream) {
 	t.Helper()
 	l.run(1, flood)
-	if l.passes(flood) == 0 || l.load > 1.02 || l.load < 0.85 {
+	if l.passingShare(flood) == 0 || l.load > 1.02 || l.load < 0.85 {
 		t.Fatalf("load = %.2f, want 0.85 to 1.02 with a rate limit instead of a discard; rule changes: %+v", l.load, l.history)
 	}
 }
 
-func (l *loop) wantRevision(t *testing.T, words string) {
+func (l *closedLoop) wantRevision(t *testing.T, words string) {
 	t.Helper()
 	if !slices.ContainsFunc(l.history, func(r AttackUpdate) bool { return strings.Contains(r.Revision, words) }) {
 		t.Errorf("want a revision that contains %q, got %+v", words, l.history)
@@ -158,12 +158,12 @@ func TestWrongFirstRuleIsRevised(t *testing.T) {
 	}{
 		"connections need a packet that no sample showed": {"proto tcp dport 443 len 700", ackFlood(700), true, "make no progress"},
 		"connections need a full segment":                 {"proto tcp dport 443 len 1500", ackFlood(1500), false, "cuts a legitimate service"},
-		"the senders may be a crowd":                      {"proto esp", tunnels(300e3), false, "recurring flows"},
+		"the senders may be a crowd":                      {"proto esp", espTunnels(300e3), false, "recurring flows"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLoop(t, 1e9)
-			l.stalled = func() bool { return tt.stalls && l.passes(tt.flood) == 0 }
-			l.plant(t, tt.match, tt.flood)
+			l := newClosedLoop(t, 1e9)
+			l.stalled = func() bool { return tt.stalls && l.passingShare(tt.flood) == 0 }
+			l.installDiscard(t, tt.match, tt.flood)
 			peak := l.run(28, tt.flood)
 			l.wantLimit(t, tt.flood)
 			l.wantRevision(t, tt.reason)
@@ -176,19 +176,19 @@ func TestWrongFirstRuleIsRevised(t *testing.T) {
 
 func TestRulesAreVerifiedLateInAnAttack(t *testing.T) {
 	flood := ackFlood(700)
-	for name, wait := range map[string]func(*testing.T, *loop){
-		"after eleven minutes": func(_ *testing.T, l *loop) { l.run(usualTime, flood) },
-		"after a restart":      func(t *testing.T, l *loop) { l.restart(t) },
+	for name, wait := range map[string]func(*testing.T, *closedLoop){
+		"after eleven minutes": func(_ *testing.T, l *closedLoop) { l.run(usualTime, flood) },
+		"after a restart":      func(t *testing.T, l *closedLoop) { l.restart(t) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLoop(t, 1e9)
-			l.plant(t, "proto tcp dport 443 len 700", flood)
+			l := newClosedLoop(t, 1e9)
+			l.installDiscard(t, "proto tcp dport 443 len 700", flood)
 			wait(t, l)
 			l.run(60, flood)
-			if l.passes(flood) > 0 {
+			if l.passingShare(flood) > 0 {
 				t.Fatalf("a harmless discard was revised, want it kept; rule changes: %+v", l.history)
 			}
-			l.stalled = func() bool { return l.passes(flood) == 0 }
+			l.stalled = func() bool { return l.passingShare(flood) == 0 }
 			l.run(28, flood)
 			l.wantRevision(t, "make no progress")
 		})
@@ -196,10 +196,10 @@ func TestRulesAreVerifiedLateInAnAttack(t *testing.T) {
 }
 
 func TestTooWideRuleBecomesNarrower(t *testing.T) {
-	l := newLoop(t, 1e9)
-	l.plant(t, "proto tcp dport 443", ackFlood(700))
+	l := newClosedLoop(t, 1e9)
+	l.installDiscard(t, "proto tcp dport 443", ackFlood(700))
 	l.run(28, ackFlood(700))
-	if l.passes(visitors()) < 1 || l.load > 1.02 {
+	if l.passingShare(visitors()) < 1 || l.load > 1.02 {
 		t.Errorf("load = %.2f with rules %+v, want at most 1.02 with all visitors passing", l.load, l.rules)
 	}
 	l.wantRevision(t, "cuts a legitimate service")
@@ -207,11 +207,11 @@ func TestTooWideRuleBecomesNarrower(t *testing.T) {
 
 // TestFakedStallAndPausesDoNotOverloadLine checks that an attacker who makes a discard look
 // harmful, or who pauses the flood, gains no more than the line's free capacity.
-func TestFakedLossAndPausesGainOnlyTheFreeCapacity(t *testing.T) {
-	l := newLoop(t, 1e9)
+func TestFakedStallAndPausesDoNotOverloadLine(t *testing.T) {
+	l := newClosedLoop(t, 1e9)
 	flood := ackFlood(700)
 	l.run(40, flood)
-	if l.passes(flood) > 0 || len(l.history) != 1 {
+	if l.passingShare(flood) > 0 || len(l.history) != 1 {
 		t.Fatalf("rule changes = %+v, want a single discard that stays", l.history)
 	}
 	// The attacker was also the server's main client. It now stops that traffic, and pauses the
@@ -231,9 +231,9 @@ func TestFakedLossAndPausesGainOnlyTheFreeCapacity(t *testing.T) {
 	}
 }
 
-func TestVectorsCannotTakeTurns(t *testing.T) {
-	l := newLoop(t, 1e9)
-	esp := tunnels(300e3)
+func TestAlternatingVectorsDoNotOverloadLine(t *testing.T) {
+	l := newClosedLoop(t, 1e9)
+	esp := espTunnels(300e3)
 	gre := esp
 	gre.Protocol = 47
 	l.run(15, esp)
@@ -243,69 +243,69 @@ func TestVectorsCannotTakeTurns(t *testing.T) {
 	}
 }
 
-func TestBurstsAddUp(t *testing.T) {
-	l := newLoop(t, 1e9)
-	flood := spoofed(500e3)
+func TestSecondShortBurstGetsRule(t *testing.T) {
+	l := newClosedLoop(t, 1e9)
+	flood := spoofedESP(500e3)
 	l.run(2, flood)
 	l.run(40)
-	silent(t, l.history)
+	wantNoReports(t, l.history)
 	l.run(2, flood)
-	if l.passes(flood) > 0.2 {
+	if l.passingShare(flood) > 0.2 {
 		t.Error("more than a fifth of the second burst passes, want a rule that stops it")
 	}
 }
 
-func TestFloodOfTheLinesSize(t *testing.T) {
-	for name, flood := range map[string]sim.Stream{"spoofed": spoofed(115e3), "bots": tunnels(125e3)} {
-		l := newLoop(t, 1e9)
+func TestFloodNearLineCapacityIsMitigated(t *testing.T) {
+	for name, flood := range map[string]sim.Stream{"spoofed": spoofedESP(115e3), "bots": espTunnels(125e3)} {
+		l := newClosedLoop(t, 1e9)
 		l.run(20, flood)
-		if l.load > 1.02 || last(t, l.history).Result.Senders == signature.FewNetworks {
+		if l.load > 1.02 || lastRunning(t, l.history).Result.Senders == signature.FewNetworks {
 			t.Errorf("%s: load = %.2f, want at most 1.02 and Senders other than FewNetworks; rule changes: %+v", name, l.load, l.history)
 		}
 	}
 }
 
-func TestWrongCapacity(t *testing.T) {
+func TestWrongStatedCapacityIsContradicted(t *testing.T) {
 	for name, stated := range map[string]float64{"missing": 0, "tenfold": 10e9, "double": 2e9} {
-		l := newLoop(t, stated)
-		l.run(40, tunnels(400e3))
-		if r := last(t, l.history).Result; l.load > 1.02 || r.Contradiction != signature.CapacityTooHigh || r.NeedsPerson() {
+		l := newClosedLoop(t, stated)
+		l.run(40, espTunnels(400e3))
+		if r := lastRunning(t, l.history).Result; l.load > 1.02 || r.Contradiction != signature.CapacityTooHigh || r.NeedsPerson() {
 			t.Errorf("stated capacity %s: load = %.2f, want at most 1.02 and CapacityTooHigh without review; rule changes: %+v", name, l.load, l.history)
 		}
 	}
-	l := newLoop(t, 5e8)
-	transfer := tunnels(75e3)
+	l := newClosedLoop(t, 5e8)
+	transfer := espTunnels(75e3)
 	transfer.Sources = 4
-	if r := last(t, l.play(30, host, transfer)).Result; r.Verdict != signature.Doubtful || r.Contradiction != signature.CapacityTooLow {
+	if r := lastRunning(t, l.play(30, host, transfer)).Result; r.Verdict != signature.Doubtful || r.Contradiction != signature.CapacityTooLow {
 		t.Errorf("stated capacity half: result = %+v, want Doubtful with CapacityTooLow", r)
 	}
 }
 
 // TestLimitShrinksForAdditionalTraffic checks that a rate limit is lowered when other traffic joins
 // the flood. TCP backs off for the new traffic, so the measured load alone would hide the overload.
-func TestLimitMakesRoomForFurtherTraffic(t *testing.T) {
+func TestLimitShrinksForAdditionalTraffic(t *testing.T) {
 	for _, pps := range []float64{25e3, 60e3} { // a fifth and half of the line
-		l := newLoop(t, 1e9)
-		second := tunnels(pps)
+		l := newClosedLoop(t, 1e9)
+		second := espTunnels(pps)
 		second.Protocol = 47
-		l.run(15, tunnels(300e3))
-		l.run(15, tunnels(300e3), second)
-		if l.passes(second) < 1 || l.load > 1.05 {
-			t.Errorf("additional %v packets a second: %.2f pass at load %.2f, want all to pass at a load of at most 1.05", pps, l.passes(second), l.load)
+		l.run(15, espTunnels(300e3))
+		l.run(15, espTunnels(300e3), second)
+		if l.passingShare(second) < 1 || l.load > 1.05 {
+			t.Errorf("additional %v packets a second: %.2f pass at load %.2f, want all to pass at a load of at most 1.05", pps, l.passingShare(second), l.load)
 		}
 	}
 }
 
 func TestPortCountersCorrectTheCapacity(t *testing.T) {
-	l := newLoop(t, 0)
+	l := newClosedLoop(t, 0)
 	l.AddPort("office", l.clock, congestion.Reading{Speed: 1e9, Load: 3.2e8})
-	l.run(8, tunnels(400e3))
-	l.wantLimit(t, tunnels(400e3))
+	l.run(8, espTunnels(400e3))
+	l.wantLimit(t, espTunnels(400e3))
 
-	l = newLoop(t, 5e8)
+	l = newClosedLoop(t, 5e8)
 	l.AddPort("office", l.clock, congestion.Reading{Speed: 1e9, Load: 9e8})
-	l.run(20, tunnels(75e3))
-	silent(t, l.history)
+	l.run(20, espTunnels(75e3))
+	wantNoReports(t, l.history)
 }
 
 func TestCorrectedSettingsEndARule(t *testing.T) {
@@ -317,10 +317,10 @@ func TestCorrectedSettingsEndARule(t *testing.T) {
 		"a capacity below the flood": {func(c *Customer) { c.Capacity = 1.2e9 }, false},
 		"trusted sources":            {func(c *Customer) { c.Own.Trusted = []netip.Prefix{prefix("0.0.0.0/0")} }, true},
 	} {
-		l := newLoop(t, 1e9)
-		l.run(10, spoofed(400e3))
-		l.change(tt.edit)
-		l.run(1, spoofed(400e3))
+		l := newClosedLoop(t, 1e9)
+		l.run(10, spoofedESP(400e3))
+		l.editCustomer(tt.edit)
+		l.run(1, spoofedESP(400e3))
 		if len(l.history) == 0 || (len(l.rules) == 0) != tt.ends {
 			t.Errorf("%s: %d rules remain, want a rule that ends: %t; rule changes: %+v", name, len(l.rules), tt.ends, l.history)
 		}
@@ -330,12 +330,12 @@ func TestCorrectedSettingsEndARule(t *testing.T) {
 // TestOverreachingRuleIsChangedThenLimited checks the reaction to router counters which show that a
 // rule drops too much. The detector first changes the match, and the second time replaces the
 // discard with a rate limit.
-func TestRouterThatDropsTooMuch(t *testing.T) {
-	l := newLoop(t, 1e9)
+func TestOverreachingRuleIsChangedThenLimited(t *testing.T) {
+	l := newClosedLoop(t, 1e9)
 	flood := sim.Stream{PPS: 400e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{1050}}}
 	l.run(6, flood)
 	for _, reason := range []string{"no longer used", "becomes a rate limit"} {
-		r := last(t, l.history)
+		r := lastRunning(t, l.history)
 		l.inbox.setVerdict(r.ID, clusterVerdict{known: true, mitigated: true, overreaching: []string{r.Result.Matches()[0].String()}})
 		l.run(3, flood)
 		l.wantRevision(t, reason)
@@ -344,7 +344,7 @@ func TestRouterThatDropsTooMuch(t *testing.T) {
 }
 
 func TestServicesAreLearnedBesideASilentExporter(t *testing.T) {
-	w := newWorld(t, "{}")
+	w := newSimulation(t, "{}")
 	w.export = func(f *decode.Flow) {
 		if f.Protocol == 6 {
 			f.Exporter = router.Next()
@@ -352,30 +352,30 @@ func TestServicesAreLearnedBesideASilentExporter(t *testing.T) {
 	}
 	w.play(120, host)
 	w.usual = sim.Office()[2:]
-	w.play(60, host, tunnels(3000))
+	w.play(60, host, espTunnels(3000))
 	if !slices.ContainsFunc(w.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == 50 }) {
 		t.Error("the baseline has no sample of the new ESP service, want it learned")
 	}
 }
 
-func TestSlowlyReadBacklogProvesNoRate(t *testing.T) {
-	w := learned(t, "{}")
+func TestSlowlyReadBacklogCausesNoReport(t *testing.T) {
+	w := learnedSimulation(t, "{}")
 	w.clock = w.clock.Add(40 * time.Second)
-	silent(t, slices.Concat(w.play(4, host, spoofed(500e3)), w.play(6, host, spoofed(50e3))))
+	wantNoReports(t, slices.Concat(w.play(4, host, spoofedESP(500e3)), w.play(6, host, spoofedESP(50e3))))
 }
 
-func TestSteadyPollingStays(t *testing.T) {
+func TestLearnedSNMPResponsesAreNotDiscarded(t *testing.T) {
 	snmp := sim.Stream{PPS: 25e3, Protocol: 17, From: sim.Values{{161}}, Size: sim.Values{{90, 300}}, Crowd: 13, Sources: 40}
-	w := newWorld(t, "{}")
-	silent(t, w.play(120, host, snmp))
-	r := defended(t, w.play(5, host, snmp, sim.Reflection()), host, sim.Reflection())
+	w := newSimulation(t, "{}")
+	wantNoReports(t, w.play(120, host, snmp))
+	r := wantDefended(t, w.play(5, host, snmp, sim.Reflection()), host, sim.Reflection())
 	if lost := snmp.Matched(host, r.Result.Matches()); lost > 0 {
 		t.Errorf("%v matches %.2f of the SNMP responses, want 0", r.Result.Matches(), lost)
 	}
 }
 
-func TestExceptionBounds(t *testing.T) {
-	few := tunnels(200e3)
+func TestExceptionAppliesOnlyWithinItsBounds(t *testing.T) {
+	few := espTunnels(200e3)
 	few.Sources = 3
 	for name, tt := range map[string]struct {
 		bounds         Exception
@@ -383,19 +383,19 @@ func TestExceptionBounds(t *testing.T) {
 		rule, exceeded bool
 	}{
 		"within all":      {Exception{MaxRate: signature.Rate{Bits: 2e9}, MaxSources: 6}, few, false, false},
-		"too many bits":   {Exception{MaxRate: signature.Rate{Bits: 2e9}}, spoofed(400e3), true, true},
-		"too many pps":    {Exception{MaxRate: signature.Rate{Packets: 2e5}}, spoofed(400e3), true, true},
-		"other sources":   {Exception{MaxRate: signature.Rate{Bits: 2e9}, MaxSources: 6}, spoofed(200e3), true, true},
-		"before its time": {Exception{Starts: time.Unix(2e9, 0)}, spoofed(200e3), true, false},
+		"too many bits":   {Exception{MaxRate: signature.Rate{Bits: 2e9}}, spoofedESP(400e3), true, true},
+		"too many pps":    {Exception{MaxRate: signature.Rate{Packets: 2e5}}, spoofedESP(400e3), true, true},
+		"other sources":   {Exception{MaxRate: signature.Rate{Bits: 2e9}, MaxSources: 6}, spoofedESP(200e3), true, true},
+		"before its time": {Exception{Starts: time.Unix(2e9, 0)}, spoofedESP(200e3), true, false},
 	} {
-		l := newLoop(t, 1e9)
-		l.except("esp_flood", "ipv4 proto esp")
+		l := newClosedLoop(t, 1e9)
+		l.addException("esp_flood", "ipv4 proto esp")
 		x := &l.customerStates[0].Exceptions[0]
 		x.MaxRate = tt.bounds.MaxRate
 		x.MaxSources = tt.bounds.MaxSources
 		x.Starts = tt.bounds.Starts
 		l.run(15, tt.traffic)
-		if (len(l.rules) > 0) != tt.rule || (tt.rule && (len(last(t, l.history).Exceeded) > 0) != tt.exceeded) {
+		if (len(l.rules) > 0) != tt.rule || (tt.rule && (len(lastRunning(t, l.history).Exceeded) > 0) != tt.exceeded) {
 			t.Errorf("%s: rule changes = %+v, want a rule: %t, with exceeded exceptions: %t", name, l.history, tt.rule, tt.exceeded)
 		}
 	}
@@ -404,13 +404,13 @@ func TestExceptionBounds(t *testing.T) {
 // TestExceptedOverloadIsNotBlamedOnANeighbour checks that DNS responses to another host get no rule
 // while excepted traffic overloads the line.
 func TestExceptedOverloadIsNotBlamedOnANeighbour(t *testing.T) {
-	w := learned(t, "{}")
-	w.except("esp_flood", "ipv4 proto esp")
+	w := learnedSimulation(t, "{}")
+	w.addException("esp_flood", "ipv4 proto esp")
 	answers := sim.Stream{PPS: 60e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{500}}}
 	var reports []AttackUpdate
 	for range 25 {
 		w.send(prefix("10.1.7.7/32"), answers)
-		reports = append(reports, w.play(1, host, tunnels(200e3))...)
+		reports = append(reports, w.play(1, host, espTunnels(200e3))...)
 	}
 	if len(reports) == 0 || slices.ContainsFunc(reports, func(r AttackUpdate) bool { return r.Result.Verdict != signature.Doubtful }) {
 		t.Errorf("reports = %+v, want at least one, and all Doubtful", reports)
@@ -418,66 +418,66 @@ func TestExceptedOverloadIsNotBlamedOnANeighbour(t *testing.T) {
 }
 
 func TestOlderNodesGetSignatures(t *testing.T) {
-	w := learned(t, "{}")
+	w := learnedSimulation(t, "{}")
 	w.cluster.legacy = true
 	w.cluster.legacyConfidence = true
 	idle := prefix("10.1.7.7/32")
-	if r := defended(t, w.play(6, idle, tunnels(400e3)), idle, tunnels(400e3)); r.Result.Confidence != 0.9 {
+	if r := wantDefended(t, w.play(6, idle, espTunnels(400e3)), idle, espTunnels(400e3)); r.Result.Confidence != 0.9 {
 		t.Errorf("report = %+v, want confidence 0.9", r)
 	}
 }
 
 func TestRevisionsSurviveARestart(t *testing.T) {
-	l := newLoop(t, 10e9)
+	l := newClosedLoop(t, 10e9)
 	flood := ackFlood(700)
-	l.stalled = func() bool { return l.passes(flood) == 0 }
+	l.stalled = func() bool { return l.passingShare(flood) == 0 }
 	l.run(40, flood)
 	l.wantRevision(t, "make no progress")
 	l.restart(t)
-	if peak := l.run(20, flood); peak > 1.02 || l.passes(flood) == 0 {
+	if peak := l.run(20, flood); peak > 1.02 || l.passingShare(flood) == 0 {
 		t.Errorf("after a restart: peak load = %.2f with rules %+v, want at most 1.02 and no discard", peak, l.rules)
 	}
 }
 
 func TestRuleStaysWhileItsReplacementIsRefused(t *testing.T) {
-	l := newLoop(t, 1e9)
-	l.plant(t, "proto esp", tunnels(300e3))
+	l := newClosedLoop(t, 1e9)
+	l.installDiscard(t, "proto esp", espTunnels(300e3))
 	for range 30 {
 		l.inbox.setVerdict(signalID("planted", limitSignal), clusterVerdict{known: true})
-		l.run(1, tunnels(300e3))
+		l.run(1, espTunnels(300e3))
 	}
-	if ended(l.history) {
+	if anyEnded(l.history) {
 		t.Fatalf("rule changes = %+v, want the discard to stay while the cluster refuses the limit", l.history)
 	}
-	l.run(reportInterval+1, tunnels(300e3))
-	l.wantLimit(t, tunnels(300e3))
+	l.run(reportInterval+1, espTunnels(300e3))
+	l.wantLimit(t, espTunnels(300e3))
 }
 
-func TestOneHeavyFlowHidesNoFlood(t *testing.T) {
-	heavy := tunnels(20e3)
+func TestOneHeavyFlowDoesNotHideSpoofedFlood(t *testing.T) {
+	heavy := espTunnels(20e3)
 	heavy.Sources = 1
-	l := newLoop(t, 1e9)
-	l.run(20, spoofed(105e3), heavy)
+	l := newClosedLoop(t, 1e9)
+	l.run(20, spoofedESP(105e3), heavy)
 	if len(l.rules) == 0 {
 		t.Error("got no rule for the spoofed flood, want one")
 	}
 }
 
-func TestUsualTrafficDisprovesTheCapacity(t *testing.T) {
-	l := newLoop(t, 1e8)
+func TestBaselineAboveStatedCapacityContradictsIt(t *testing.T) {
+	l := newClosedLoop(t, 1e8)
 	l.run(20)
-	if r := last(t, l.play(20, host, tunnels(50e3))).Result; r.Verdict != signature.Doubtful || r.Contradiction != signature.CapacityTooLow {
+	if r := lastRunning(t, l.play(20, host, espTunnels(50e3))).Result; r.Verdict != signature.Doubtful || r.Contradiction != signature.CapacityTooLow {
 		t.Errorf("result = %+v, want Doubtful with CapacityTooLow", r)
 	}
 }
 
-func TestCrowdKeepsTheFreeCapacity(t *testing.T) {
+func TestFlashCrowdIsLimitedToFreeCapacity(t *testing.T) {
 	uploads := downloads()
 	uploads.From = nil
 	uploads.To = sim.Values{{8443}}
 	uploads.Crowd = 14
 	uploads.PPS = 140e3
-	l := newLoop(t, 1e9)
+	l := newClosedLoop(t, 1e9)
 	l.run(15, uploads)
 	l.stalled = func() bool { return true }
 	l.run(60, uploads)
@@ -485,9 +485,9 @@ func TestCrowdKeepsTheFreeCapacity(t *testing.T) {
 }
 
 func TestDemotedSourceRuleCoversAllSources(t *testing.T) {
-	l := newLoop(t, 1e9)
+	l := newClosedLoop(t, 1e9)
 	flood := ackFlood(700)
-	l.plant(t, "proto tcp dport 443 len 700", flood)
+	l.installDiscard(t, "proto tcp dport 443 len 700", flood)
 	named, err := flowspec.ParseMatch("ipv4 src 20.1.0.0/16 proto tcp dport 443 len 700")
 	if err != nil {
 		t.Fatal(err)
@@ -503,8 +503,8 @@ func TestDemotedSourceRuleCoversAllSources(t *testing.T) {
 // TestReferenceLoadWithShortLearningTime checks the load that captureReference records when only a
 // few seconds of samples are pending, as with a short learning time. The ticks are slightly early
 // or late, like real ones.
-func TestReferenceWithAShortLearningTime(t *testing.T) {
-	w := newWorld(t, "learn: 15s")
+func TestReferenceLoadWithShortLearningTime(t *testing.T) {
+	w := newSimulation(t, "learn: 15s")
 	w.usual = []sim.Stream{downloads()}
 	w.play(30, host)
 	s := w.customerStates[0]
@@ -522,24 +522,24 @@ func TestReferenceWithAShortLearningTime(t *testing.T) {
 	}
 }
 
-func TestACKFloodWhileLearningDisprovesNoCapacity(t *testing.T) {
-	l := &loop{world: newWorld(t, "{}"), rules: map[string]AttackUpdate{}, stalled: func() bool { return false }}
-	l.change(func(c *Customer) { c.Capacity = 1e9 })
+func TestACKFloodWhileLearningIsMitigated(t *testing.T) {
+	l := &closedLoop{simulation: newSimulation(t, "{}"), rules: map[string]AttackUpdate{}, stalled: func() bool { return false }}
+	l.editCustomer(func(c *Customer) { c.Capacity = 1e9 })
 	small := sim.Stream{PPS: 30e3, Protocol: 17, From: sim.Values{{123}}, Size: sim.Values{{468}}}
 	flood := ackFlood(1400)
 	flood.PPS = 2e6
 	l.run(15, small)
 	l.run(10, small, flood)
-	if l.passes(flood) > 0.1 {
+	if l.passingShare(flood) > 0.1 {
 		t.Errorf("more than a tenth of the flood passes, want it stopped; rules: %+v", l.rules)
 	}
 }
 
 // TestBaselineDropDuringHarmlessSurgeCausesNoRule checks that a drop in baseline traffic, as when a
 // school lesson ends, is not attributed to a surge that the line has already carried without harm.
-func TestUsualTrafficEndsBesideASurge(t *testing.T) {
-	l := newLoop(t, 1e9)
-	surge := tunnels(75e3)
+func TestBaselineDropDuringHarmlessSurgeCausesNoRule(t *testing.T) {
+	l := newClosedLoop(t, 1e9)
+	surge := espTunnels(75e3)
 	l.run(60, surge)
 	l.usual = []sim.Stream{visitors()}
 	l.usual[0].PPS /= 10
@@ -556,12 +556,12 @@ func TestUsualTrafficEndsBesideASurge(t *testing.T) {
 
 // TestFloodAfterHarmlessSurgeIsMitigated checks that a flood is limited to the real capacity, a
 // tenth of the stated one, after a harmless surge and a one-second spike.
-func TestFloodAfterASurgeNarrowsTheLine(t *testing.T) {
-	l := newLoop(t, 10e9)
-	l.run(40, tunnels(60e3))
-	l.run(1, tunnels(3e6))
-	l.run(20, tunnels(60e3))
-	l.run(40, tunnels(150e3))
+func TestFloodAfterHarmlessSurgeIsMitigated(t *testing.T) {
+	l := newClosedLoop(t, 10e9)
+	l.run(40, espTunnels(60e3))
+	l.run(1, espTunnels(3e6))
+	l.run(20, espTunnels(60e3))
+	l.run(40, espTunnels(150e3))
 	if l.load > 1.02 {
 		t.Errorf("load = %.2f, want at most 1.02; rule changes: %+v", l.load, l.history)
 	}
@@ -570,8 +570,8 @@ func TestFloodAfterASurgeNarrowsTheLine(t *testing.T) {
 // TestUnacknowledgedTCPFloodStillNeedsReview checks that TCP traffic that the customer does not
 // acknowledge and that once did harm stays marked for review by an operator after the harm ends. No
 // policy may act on its signal.
-func TestUnacknowledgedFloodKeepsItsReview(t *testing.T) {
-	l := newLoop(t, 1e9)
+func TestUnacknowledgedTCPFloodStillNeedsReview(t *testing.T) {
+	l := newClosedLoop(t, 1e9)
 	outbound := sim.Stream{PPS: 20e3, Protocol: 17, To: sim.Values{{9}}, Size: sim.Values{{52}}}
 	l.export = func(f *decode.Flow) {
 		if f.Protocol == 17 {
@@ -581,20 +581,20 @@ func TestUnacknowledgedFloodKeepsItsReview(t *testing.T) {
 	flood := sim.Stream{PPS: 72e3, Protocol: 6, To: sim.Values{{80}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 7, Sources: 4, Flows: 16}
 	l.run(30, outbound)
 	l.run(40, outbound, flood)
-	if r := last(t, l.play(reportInterval, host, outbound, flood)); !r.Result.Harmful {
+	if r := lastRunning(t, l.play(reportInterval, host, outbound, flood)); !r.Result.Harmful {
 		t.Errorf("report = %+v, want Harmful", r)
 	}
 	flood.PPS = 55e3 // At this rate the baseline traffic recovers.
 	l.run(80, outbound, flood)
-	if r := last(t, l.play(reportInterval, host, outbound, flood)); !r.NeedsPerson || r.Ended || len(l.history) > 0 {
+	if r := lastRunning(t, l.play(reportInterval, host, outbound, flood)); !r.NeedsPerson || r.Ended || len(l.history) > 0 {
 		t.Errorf("report = %+v, rule changes = %+v; want a running report that needs review, and no rules", r, l.history)
 	} else if s := r.toSignal(1, true); !s.GetListOnly() || !s.GetRenewOnly() {
 		t.Errorf("signal = %v, want ListOnly and RenewOnly", s)
 	}
 }
 
-func TestFallNeedsEnoughMissingSamples(t *testing.T) {
-	download := newSample(flowOf(new(downloads()).Draw(newWorld(t, "{}").random, host, 1)))
+func TestTrafficDropNeedsTenExpectedSamples(t *testing.T) {
+	download := newSample(flowOf(new(downloads()).Draw(newSimulation(t, "{}").random, host, 1)))
 	other := download
 	other.SrcPort = 22
 	for expected, want := range map[int]bool{9: false, 10: true} {

@@ -11,7 +11,7 @@ import (
 
 // The numbers in this file pin the detection thresholds.
 
-func TestHealthMargins(t *testing.T) {
+func TestHealthOfThresholds(t *testing.T) {
 	segments := func(n int) sampleWindow {
 		return sampleWindow{slices.Repeat([]sample{{Protocol: 6, TCPFlags: 16, SrcPort: 443, DstPort: 50000, Weight: 1000, Count: 1, Length: 1500}}, n), 10}
 	}
@@ -38,7 +38,7 @@ func TestHealthMargins(t *testing.T) {
 	}
 }
 
-func TestPortAgainstFlows(t *testing.T) {
+func TestPortCountersContradictSettings(t *testing.T) {
 	for name, tt := range map[string]struct {
 		reading          congestion.Reading
 		sampled, surging float64
@@ -66,7 +66,7 @@ func TestPortAgainstFlows(t *testing.T) {
 	}
 }
 
-func TestAftermath(t *testing.T) {
+func TestDiscardEffectsFault(t *testing.T) {
 	collapsed := trend{remainingShare: 0.1, fallen: true}
 	for name, tt := range map[string]struct {
 		discardEffects
@@ -84,7 +84,7 @@ func TestAftermath(t *testing.T) {
 	}
 }
 
-func TestAllRoutersTogetherPassTheLimit(t *testing.T) {
+func TestPerRouterLimitsAddUpToTotalLimit(t *testing.T) {
 	for _, offered := range [][]float64{{5000}, {2000, 2000}, {5000, 20, 30}, {6400, 400, 400, 400, 400}} {
 		r := AttackUpdate{RouterShare: fairRouterShare(offered, 1000)}
 		limit, routers := r.limitAndRouters(1000)

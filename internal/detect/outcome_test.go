@@ -23,17 +23,17 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func tunnels(pps float64) sim.Stream {
+func espTunnels(pps float64) sim.Stream {
 	return sim.Stream{PPS: pps, Protocol: 50, Size: sim.Values{{1000}}, Crowd: 5, Sources: 3000, Flows: 3000}
 }
 
 // spoofedESP returns ESP packets from random sources, so no flow recurs.
-func spoofed(pps float64) sim.Stream {
+func spoofedESP(pps float64) sim.Stream {
 	return sim.Stream{PPS: pps, Protocol: 50, Size: sim.Values{{1000}}}
 }
 
 // lastRunning returns the last report that does not end an attack.
-func last(t *testing.T, reports []AttackUpdate) AttackUpdate {
+func lastRunning(t *testing.T, reports []AttackUpdate) AttackUpdate {
 	t.Helper()
 	running := slices.DeleteFunc(slices.Clone(reports), func(r AttackUpdate) bool { return r.Ended })
 	if len(running) == 0 {
@@ -43,26 +43,26 @@ func last(t *testing.T, reports []AttackUpdate) AttackUpdate {
 }
 
 func TestDoubtfulTrafficIsListedAndThenLearned(t *testing.T) {
-	w := learned(t, "{}")
-	failover := tunnels(40e3)
+	w := learnedSimulation(t, "{}")
+	failover := espTunnels(40e3)
 	reports := w.play(60, host, failover)
 	for _, r := range reports {
 		if r.Result.Verdict != signature.Doubtful || failover.Matched(host, r.Result.Proposals[0].Matches) < 0.95 {
 			t.Fatalf("report = %+v, want Doubtful with a proposal that matches the traffic", r)
 		}
 	}
-	if signal := last(t, reports); !signal.toSignal(1, false).GetInseparable() || !signal.toSignal(1, false).GetDoubtful() {
+	if signal := lastRunning(t, reports); !signal.toSignal(1, false).GetInseparable() || !signal.toSignal(1, false).GetDoubtful() {
 		t.Error("the signal lacks Doubtful or Inseparable, want both (older nodes know only Inseparable)")
 	}
-	if !ended(w.play(usualTime+2*listedEndAfter, host, failover)) {
+	if !anyEnded(w.play(usualTime+2*listedEndAfter, host, failover)) {
 		t.Error("lasting doubtful traffic is still reported, want the report to end once it is learned")
 	}
-	silent(t, w.play(60, host, failover))
+	wantNoReports(t, w.play(60, host, failover))
 }
 
 func TestDoubtfulTrafficThatEndsIsNotLearned(t *testing.T) {
-	w := learned(t, "{}")
-	w.play(40, host, tunnels(40e3))
+	w := learnedSimulation(t, "{}")
+	w.play(40, host, espTunnels(40e3))
 	w.play(120, host)
 	if slices.ContainsFunc(w.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == 50 }) {
 		t.Error("the baseline has samples of a 40-second surge, want none")
@@ -70,10 +70,10 @@ func TestDoubtfulTrafficThatEndsIsNotLearned(t *testing.T) {
 }
 
 func TestFloodAtStartIsLimitedAndNeverLearned(t *testing.T) {
-	w := newWorld(t, "learn: 20s")
-	flood := tunnels(400e3)
+	w := newSimulation(t, "learn: 20s")
+	flood := espTunnels(400e3)
 	for _, seconds := range []int{10, 60} {
-		r := last(t, w.play(seconds, host, flood))
+		r := lastRunning(t, w.play(seconds, host, flood))
 		if len(r.Result.Proposals) != 1 || r.Result.Proposals[0].Limit < 6e8 || flood.Matched(host, r.Result.Proposals[0].Matches) < 0.95 {
 			t.Fatalf("got %+v, want a limit at the free capacity", r.Result)
 		}
@@ -83,18 +83,18 @@ func TestFloodAtStartIsLimitedAndNeverLearned(t *testing.T) {
 	}
 }
 
-func TestNewExporterIsJudged(t *testing.T) {
-	w := learned(t, "{}")
+func TestAttackViaNewExporterIsDetected(t *testing.T) {
+	w := learnedSimulation(t, "{}")
 	w.export = func(f *decode.Flow) { f.Exporter = router.Next() }
-	defended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
+	wantDefended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
 }
 
 // learnSmallCustomers lets a detector learn n small customers that share a circuit of the given
 // capacity. It returns a function that plays an event to every customer and returns each customer's
 // last report.
-func crowd(t *testing.T, n int, circuit float64) func(seconds int, event ...sim.Stream) map[string]AttackUpdate {
+func learnSmallCustomers(t *testing.T, n int, circuit float64) func(seconds int, event ...sim.Stream) map[string]AttackUpdate {
 	t.Helper()
-	w := newWorld(t, "learn: 20s")
+	w := newSimulation(t, "learn: 20s")
 	var all []Customer
 	for i := range n {
 		own := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 2, byte(i)}), 24)
@@ -118,7 +118,7 @@ func crowd(t *testing.T, n int, circuit float64) func(seconds int, event ...sim.
 	return play
 }
 
-func TestEvidenceIsPooled(t *testing.T) {
+func TestWeakFloodsArePooledAcrossCustomers(t *testing.T) {
 	const customers = 40
 	weak := sim.Reflection()
 	weak.PPS = 3000 // 22 Mbps, and 1.5 samples a second
@@ -128,12 +128,12 @@ func TestEvidenceIsPooled(t *testing.T) {
 		want    int
 	}{
 		"unwanted traffic to many customers":               {0, weak, customers},
-		"doubtful traffic to many customers":               {0, tunnels(8000), 0},
-		"doubtful traffic on a circuit with free capacity": {10e9, tunnels(8000), 0},
-		"spoofed traffic on an overloaded circuit":         {1.6e9, spoofed(8000), customers},
+		"doubtful traffic to many customers":               {0, espTunnels(8000), 0},
+		"doubtful traffic on a circuit with free capacity": {10e9, espTunnels(8000), 0},
+		"spoofed traffic on an overloaded circuit":         {1.6e9, spoofedESP(8000), customers},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play := crowd(t, customers, tt.circuit)
+			play := learnSmallCustomers(t, customers, tt.circuit)
 			defended := 0
 			for _, r := range play(30, tt.event) {
 				if r.Result.Verdict == signature.Separable && tt.event.Matched(r.Targets[0], r.Result.Matches()) > 0.95 {
@@ -147,12 +147,12 @@ func TestEvidenceIsPooled(t *testing.T) {
 	}
 }
 
-func TestResultsDoNotDependOnTheProcessors(t *testing.T) {
+func TestSignalsDoNotDependOnGOMAXPROCS(t *testing.T) {
 	play := func(processors int) map[string]string {
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(processors))
-		play := crowd(t, 6, 0)
+		play := learnSmallCustomers(t, 6, 0)
 		out := map[string]string{}
-		for customer, r := range play(4, tunnels(200e3), sim.Reflection()) {
+		for customer, r := range play(4, espTunnels(200e3), sim.Reflection()) {
 			out[customer] = r.toSignal(1, false).String()
 		}
 		return out
@@ -163,17 +163,17 @@ func TestResultsDoNotDependOnTheProcessors(t *testing.T) {
 	}
 }
 
-func TestMovingTargetGetsItsBlock(t *testing.T) {
-	w := learned(t, "{}")
-	first := defended(t, w.play(8, prefix("10.1.3.3/32"), sim.Reflection()), prefix("10.1.3.3/32"), sim.Reflection())
-	second := defended(t, w.play(8, prefix("10.1.9.9/32"), sim.Reflection()), prefix("10.1.0.0/20"), sim.Reflection())
+func TestMovingAttackIsWidenedToCustomerPrefix(t *testing.T) {
+	w := learnedSimulation(t, "{}")
+	first := wantDefended(t, w.play(8, prefix("10.1.3.3/32"), sim.Reflection()), prefix("10.1.3.3/32"), sim.Reflection())
+	second := wantDefended(t, w.play(8, prefix("10.1.9.9/32"), sim.Reflection()), prefix("10.1.0.0/20"), sim.Reflection())
 	if second.ID != first.ID {
 		t.Errorf("attack ID changed from %s to %s with the target, want the same ID", first.ID, second.ID)
 	}
 }
 
 func TestCarpetSparesTheZoneThatUsesItsPort(t *testing.T) {
-	w := newWorld(t, "{}")
+	w := newSimulation(t, "{}")
 	game := sim.Stream{PPS: 300, Protocol: 17, From: sim.Values{{28015}}, Size: sim.Values{{900}}, Crowd: 6, Sources: 5, Flows: 9}
 	player := prefix("10.1.5.5/32")
 	w.play(120, player, game)
@@ -204,12 +204,12 @@ func TestInventoryChangesKeepBaselinesAndAttacks(t *testing.T) {
 		"the customer is renamed": {{ID: "agency", Capacity: 8e8, Prefixes: []netip.Prefix{prefix("10.1.0.0/20")}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := learned(t, "{}")
-			flood := spoofed(400e3)
-			before := defended(t, w.play(5, host, flood), host, flood)
+			w := learnedSimulation(t, "{}")
+			flood := spoofedESP(400e3)
+			before := wantDefended(t, w.play(5, host, flood), host, flood)
 			w.SetCustomers(changed)
-			reports := w.play(12, host, flood, resets())
-			after := defended(t, reports, host, flood, resets())
+			reports := w.play(12, host, flood, resetFlood())
+			after := wantDefended(t, reports, host, flood, resetFlood())
 			over := slices.ContainsFunc(reports, func(r AttackUpdate) bool { return r.Ended && r.ID == before.ID })
 			if over || after.ID != before.ID || after.Customer != changed[0].ID {
 				t.Errorf("before: %+v\nafter: %+v\nwant the same attack ID, no end in between, and the current customer ID", before, after)
@@ -218,8 +218,8 @@ func TestInventoryChangesKeepBaselinesAndAttacks(t *testing.T) {
 	}
 }
 
-func TestLinksAndInfrastructureAreReportedApart(t *testing.T) {
-	w := newWorld(t, "{}")
+func TestLinksAndInfrastructureGetSeparateReports(t *testing.T) {
+	w := newSimulation(t, "{}")
 	w.SetInventory(&pb.ListTargetsResponse{
 		Level:          proposalsLevel,
 		Infrastructure: []string{"192.0.2.0/24"},
@@ -255,17 +255,17 @@ func TestContradictedRuleIsDerivedAgain(t *testing.T) {
 			return has
 		})
 	}
-	for name, contradict := range map[string]func(*world, AttackUpdate){
-		"by counters": func(w *world, r AttackUpdate) {
+	for name, contradict := range map[string]func(*simulation, AttackUpdate){
+		"by counters": func(w *simulation, r AttackUpdate) {
 			w.inbox.setVerdict(r.ID, clusterVerdict{known: true, mitigated: true, contradicted: true})
 		},
-		"by forwarding status": func(w *world, _ AttackUpdate) { w.export = func(f *decode.Flow) { f.Forwarded = true } },
+		"by forwarding status": func(w *simulation, _ AttackUpdate) { w.export = func(f *decode.Flow) { f.Forwarded = true } },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := learned(t, "{}")
-			first := defended(t, w.play(5, host, flood), host, flood)
+			w := learnedSimulation(t, "{}")
+			first := wantDefended(t, w.play(5, host, flood), host, flood)
 			contradict(w, first)
-			second := defended(t, w.play(filterDelay+15, host, flood), host, flood)
+			second := wantDefended(t, w.play(filterDelay+15, host, flood), host, flood)
 			if !byLength(first) || byLength(second) {
 				t.Errorf("matches changed from %v to %v, want the packet length only in the first", first.Result.Matches(), second.Result.Matches())
 			}
@@ -276,8 +276,8 @@ func TestContradictedRuleIsDerivedAgain(t *testing.T) {
 // TestConsecutiveFlowsDoNotAddUpToOverload checks that flows that ran one after the other are not
 // counted as concurrent. A long download is exported when it ends, together with the short ones
 // that follow it.
-func TestFlowsThatFollowedEachOtherAreNoOverload(t *testing.T) {
-	w := learned(t, "{}")
+func TestConsecutiveFlowsDoNotAddUpToOverload(t *testing.T) {
+	w := learnedSimulation(t, "{}")
 	transfer := sim.Stream{PPS: 60e3, Protocol: 17, To: sim.Values{{9000}}, Size: sim.Values{{1500}}, Crowd: 8, Sources: 2000, Flows: 2000}
 	for range 500 {
 		f := flowOf(transfer.Draw(w.random, host, 2000))
@@ -293,8 +293,8 @@ func TestFlowsThatFollowedEachOtherAreNoOverload(t *testing.T) {
 	}
 }
 
-func TestAFloodOfRecordsHidesNoOtherAttack(t *testing.T) {
-	w := learned(t, "{}")
+func TestInboxOverflowDoesNotHideSmallerAttack(t *testing.T) {
+	w := learnedSimulation(t, "{}")
 	w.inbox.capacity = 8000
 	large := sim.Reflection()
 	large.PPS = 100e6 // 50,000 records a second
@@ -311,7 +311,7 @@ func TestAFloodOfRecordsHidesNoOtherAttack(t *testing.T) {
 	}
 }
 
-func restored(t *testing.T, w *world, file string) {
+func restartFromFile(t *testing.T, w *simulation, file string) {
 	t.Helper()
 	w.Detector = New(Config{Memory: 32 << 20}, w.log)
 	if err := w.Load(file); err != nil {
@@ -329,20 +329,20 @@ func TestRestoredAttackNeedsFreshSamples(t *testing.T) {
 		"only observed":              {},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := learned(t, "{}")
+			w := learnedSimulation(t, "{}")
 			file := filepath.Join(t.TempDir(), "baselines")
-			r := defended(t, w.play(3, host, sim.Reflection()), host)
+			r := wantDefended(t, w.play(3, host, sim.Reflection()), host)
 			w.inbox.setVerdict(r.ID, clusterVerdict{known: true, mitigated: tt.mitigated})
 			if err := w.Save(file); err != nil {
 				t.Fatal(err)
 			}
-			restored(t, w, file)
+			restartFromFile(t, w, file)
 			w.cluster.legacy = tt.legacy
 			reports := w.play(15, host)
 			if (len(reports) > 0) != tt.renews || slices.ContainsFunc(reports, func(r AttackUpdate) bool { return !r.RenewOnly }) {
 				t.Fatalf("without samples: reports = %+v, want only renewals, and any: %t", reports, tt.renews)
 			}
-			if again := defended(t, w.play(3, host, sim.Reflection()), host); again.RenewOnly || again.ID != r.ID {
+			if again := wantDefended(t, w.play(3, host, sim.Reflection()), host); again.RenewOnly || again.ID != r.ID {
 				t.Errorf("with samples: report = %+v, want ID %s without RenewOnly", again, r.ID)
 			}
 		})
@@ -360,17 +360,17 @@ func TestBaselinesOfDe3fddbdLoad(t *testing.T) {
 	if err := os.WriteFile(file, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t, "{}")
-	restored(t, w, file)
-	if r := defended(t, w.play(1, host), host, sim.Reflection()); !r.RenewOnly {
+	w := newSimulation(t, "{}")
+	restartFromFile(t, w, file)
+	if r := wantDefended(t, w.play(1, host), host, sim.Reflection()); !r.RenewOnly {
 		t.Errorf("got %+v, want the attack renewed", r)
 	}
 	// Without the baseline the flood would only be limited.
-	defended(t, w.play(5, host, spoofed(400e3)), host, sim.Reflection(), spoofed(400e3))
+	wantDefended(t, w.play(5, host, spoofedESP(400e3)), host, sim.Reflection(), spoofedESP(400e3))
 }
 
-func TestStatus(t *testing.T) {
-	w := newWorld(t, "{}")
+func TestStatusShowsCustomerStatesAndExporters(t *testing.T) {
+	w := newSimulation(t, "{}")
 	w.SetCustomers(append(slices.Clone(customers), Customer{ID: "idle", Prefixes: []netip.Prefix{prefix("10.9.0.0/24")}}))
 	states := func() []CustomerState {
 		s := w.Status()
@@ -385,7 +385,7 @@ func TestStatus(t *testing.T) {
 			f.Exporter = router.Next()
 		}
 	}
-	w.play(100, prefix("198.51.100.1/32"), tunnels(2000))
+	w.play(100, prefix("198.51.100.1/32"), espTunnels(2000))
 	if diff := cmp.Diff([]CustomerState{Watched, Unseen}, states()); diff != "" {
 		t.Errorf("after learning (-want +got):\n%s", diff)
 	}
@@ -400,7 +400,7 @@ func TestStatus(t *testing.T) {
 
 // busyCluster returns a retry verdict for the attack "busy", and counts the signals of each attack.
 type busyCluster struct {
-	cluster
+	fakeCluster
 	calls map[string]int
 }
 
@@ -418,7 +418,7 @@ func (c *busyCluster) ReportOnce(_ context.Context, signals ...*pb.Signal) (verd
 
 func TestOneRetryDelaysNoOtherAttack(t *testing.T) {
 	c := &busyCluster{calls: map[string]int{}}
-	s := newSender(newWorld(t, "{}").Detector, c)
+	s := newSender(newSimulation(t, "{}").Detector, c)
 	for range 3 {
 		s.enqueue([]AttackUpdate{{ID: "busy"}, {ID: "other"}})
 		if err := s.send(t.Context(), s.nextBatch()); err != nil {
@@ -430,17 +430,17 @@ func TestOneRetryDelaysNoOtherAttack(t *testing.T) {
 	}
 }
 
-func TestRulesEndWithTheirReason(t *testing.T) {
-	w := learned(t, "{}")
-	defended(t, w.play(5, host, spoofed(400e3)), host, spoofed(400e3))
-	reports := w.play(filterDelay+endAfter+20, host, spoofed(20e3))
-	if r := last(t, reports); !ended(reports) || r.Result.Verdict != signature.Doubtful {
+func TestRulesEndWhenFloodBecomesHarmless(t *testing.T) {
+	w := learnedSimulation(t, "{}")
+	wantDefended(t, w.play(5, host, spoofedESP(400e3)), host, spoofedESP(400e3))
+	reports := w.play(filterDelay+endAfter+20, host, spoofedESP(20e3))
+	if r := lastRunning(t, reports); !anyEnded(reports) || r.Result.Verdict != signature.Doubtful {
 		t.Errorf("after the flood fell to a fifth of the line: last report = %+v, want the rules ended and verdict Doubtful", r)
 	}
 }
 
 func TestTightLimitIsRaisedAfterTheFlood(t *testing.T) {
-	w := learned(t, "{}")
+	w := learnedSimulation(t, "{}")
 	w.SetCustomers([]Customer{{
 		ID: "office", Capacity: 8e8, Prefixes: []netip.Prefix{prefix("10.1.0.0/20"), prefix("10.1.2.252/30")}, Links: []netip.Prefix{prefix("10.1.2.252/30")},
 	}})
@@ -466,7 +466,7 @@ func TestTightLimitIsRaisedAfterTheFlood(t *testing.T) {
 }
 
 func TestTransferIsNotLimitedForAFloodedLink(t *testing.T) {
-	w := learned(t, "{}")
+	w := learnedSimulation(t, "{}")
 	link := prefix("10.1.2.252/30")
 	w.SetCustomers([]Customer{{ID: "office", Capacity: 8e8, Prefixes: []netip.Prefix{prefix("10.1.0.0/20"), link}, Links: []netip.Prefix{link}}})
 	onLink := sim.Reflection()
@@ -482,16 +482,16 @@ func TestTransferIsNotLimitedForAFloodedLink(t *testing.T) {
 	}
 }
 
-func TestScatteredVictimsCountTogether(t *testing.T) {
+func TestWeakFloodsToScatteredHostsAddUp(t *testing.T) {
 	for name, tt := range map[string]struct {
 		hosts int
 		flood sim.Stream
 	}{
 		"unwanted, each below the threshold": {15, sim.Stream{PPS: 7000, Protocol: 17, From: sim.Values{{11211}}, Size: sim.Values{{1400}}}},
-		"doubtful, each below the capacity":  {30, tunnels(9000)},
+		"doubtful, each below the capacity":  {30, espTunnels(9000)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := learned(t, "{}")
+			w := learnedSimulation(t, "{}")
 			victim := func(i int) netip.Prefix {
 				return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 1, byte(i % 16), byte(20 + i)}), 32)
 			}
@@ -517,8 +517,8 @@ func TestScatteredVictimsCountTogether(t *testing.T) {
 
 // TestSolicitedSNMPResponsesGetNoRule checks that a sudden surge of SNMP responses is at most
 // doubtful, even in its first seconds, if the customer's matching requests are exported too.
-func TestSurveyIsNotTakenForUnaskedAtItsStart(t *testing.T) {
-	w := newWorld(t, "{}")
+func TestSolicitedSNMPResponsesGetNoRule(t *testing.T) {
+	w := newSimulation(t, "{}")
 	answers := sim.Stream{PPS: 900e3, Protocol: 17, From: sim.Values{{161}}, Size: sim.Values{{80}}}
 	w.SetCustomers([]Customer{{ID: "office", Capacity: 10e9, PacketCapacity: 5e6, Prefixes: customers[0].Prefixes}})
 	w.export = func(f *decode.Flow) {
@@ -538,20 +538,20 @@ func TestSurveyIsNotTakenForUnaskedAtItsStart(t *testing.T) {
 
 // TestBriefTrafficIsNotLearnedAsService checks that an attacker cannot exempt a later flood by
 // first sending brief, weak traffic of the same kind to a quiet host.
-func TestProbeOnAQuietHostIsNoService(t *testing.T) {
-	w := learned(t, "{}")
+func TestBriefTrafficIsNotLearnedAsService(t *testing.T) {
+	w := learnedSimulation(t, "{}")
 	quiet := prefix("10.1.2.77/32")
 	probe := sim.Stream{PPS: 4000, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{900}}}
 	for range 2 {
-		silent(t, slices.Concat(w.play(15, quiet, probe), w.play(100, host)))
+		wantNoReports(t, slices.Concat(w.play(15, quiet, probe), w.play(100, host)))
 	}
 	probe.PPS = 600e3
-	defended(t, w.play(5, quiet, probe), quiet, probe)
+	wantDefended(t, w.play(5, quiet, probe), quiet, probe)
 }
 
 // TestReportsNeverMixAddressFamilies sends various floods to hosts, prefixes and links of both
 // families while the inventory changes.
-func TestDualStackCustomerWithLinks(t *testing.T) {
+func TestReportsNeverMixAddressFamilies(t *testing.T) {
 	links := []netip.Prefix{prefix("10.1.2.252/30"), prefix("192.0.2.8/31"), prefix("2001:db8::fc/126"), prefix("2001:db8:f::/127")}
 	whole := Customer{ID: "office", Capacity: 8e8, Links: links, Prefixes: slices.Concat(customers[0].Prefixes, links)}
 	split := whole
@@ -559,8 +559,8 @@ func TestDualStackCustomerWithLinks(t *testing.T) {
 	targets := []string{
 		"10.1.2.9/32", "10.1.2.0/24", "10.1.4.7/32", "10.1.2.254/32", "192.0.2.8/31", "2001:db8::9/128", "2001:db8::/120", "2001:db8:f::1/128",
 	}
-	floods := []sim.Stream{sim.Reflection(), tunnels(40e3), tunnels(200e3), sim.Office()[0].Imitation(400e3)}
-	w := newWorld(t, "learn: 20s")
+	floods := []sim.Stream{sim.Reflection(), espTunnels(40e3), espTunnels(200e3), sim.Office()[0].Imitation(400e3)}
+	w := newSimulation(t, "learn: 20s")
 	w.SetCustomers([]Customer{whole})
 	w.play(30, host)
 	reported := map[flowspec.Family]bool{}

@@ -16,7 +16,7 @@ import (
 
 // distinctSample returns a sample in which every saved field has a different value. It uses
 // reflection, so it also covers fields that are added later.
-func distinct(t *testing.T) sample {
+func distinctSample(t *testing.T) sample {
 	t.Helper()
 	s := sample{Src: [16]byte{1, 15: 2}, Dst: [16]byte{3, 15: 4}}
 	v := reflect.ValueOf(&s).Elem()
@@ -36,8 +36,8 @@ func distinct(t *testing.T) sample {
 	return s
 }
 
-func TestBaselinesOfBothVersionsAreReadWhole(t *testing.T) {
-	zone := savedZone{Prefix: host, Baseline: sampleWindow{[]sample{distinct(t), {}, distinct(t)}, 60}}
+func TestReadStateKeepsSampleFieldsInBothVersions(t *testing.T) {
+	zone := savedZone{Prefix: host, Baseline: sampleWindow{[]sample{distinctSample(t), {}, distinctSample(t)}, 60}}
 	var first, second bytes.Buffer
 	framed := gzip.NewWriter(&first)
 	enc := gob.NewEncoder(framed)
@@ -60,7 +60,7 @@ func TestBaselinesOfBothVersionsAreReadWhole(t *testing.T) {
 // TestSavedBaselinesSurviveARollback checks that the file that Save writes can be decoded with the
 // types of commit de3fddbd, reduced here to the fields that baselines need.
 func TestSavedBaselinesSurviveARollback(t *testing.T) {
-	w := newWorld(t, "learn: 20s")
+	w := newSimulation(t, "learn: 20s")
 	w.play(30, host)
 	file := filepath.Join(t.TempDir(), "baselines")
 	if err := w.Save(file); err != nil {

@@ -11,68 +11,68 @@ import (
 // recordedScenarios cover what integration/defence does not simulate: restarts, full transit
 // circuits and rule counters. Each key is the name of a file in testdata/record. A scenario must
 // call start before its event begins.
-var recordedScenarios = map[string]func(t *testing.T, start func(*world)){
-	"restart-discard": func(t *testing.T, start func(*world)) {
-		l := newLoop(t, 1e9)
-		start(l.world)
+var recordedScenarios = map[string]func(t *testing.T, start func(*simulation)){
+	"restart-discard": func(t *testing.T, start func(*simulation)) {
+		l := newClosedLoop(t, 1e9)
+		start(l.simulation)
 		l.run(15, udpFlood())
 		l.restart(t)
 		l.run(15)
 		l.run(45, udpFlood())
 		l.run(130) // This is long enough for the attack to end.
 	},
-	"restart-revised-rule": func(t *testing.T, start func(*world)) {
-		l := newLoop(t, 10e9)
-		start(l.world)
+	"restart-revised-rule": func(t *testing.T, start func(*simulation)) {
+		l := newClosedLoop(t, 10e9)
+		start(l.simulation)
 		flood := ackFlood(700)
-		l.stalled = func() bool { return l.passes(flood) == 0 }
+		l.stalled = func() bool { return l.passingShare(flood) == 0 }
 		l.run(40, flood)
 		l.restart(t)
 		l.run(20, flood)
 	},
-	"restart-capacity-search": func(t *testing.T, start func(*world)) {
+	"restart-capacity-search": func(t *testing.T, start func(*simulation)) {
 		l := newProbedLoop(t)
-		start(l.world)
-		l.run(25, tunnels(300e3))
+		start(l.simulation)
+		l.run(25, espTunnels(300e3))
 		l.restart(t)
-		l.run(45, tunnels(300e3))
+		l.run(45, espTunnels(300e3))
 	},
-	"transit-spoofed": func(t *testing.T, start func(*world)) {
+	"transit-spoofed": func(t *testing.T, start func(*simulation)) {
 		l := newTransitLoop(t)
-		start(l.world)
+		start(l.simulation)
 		fillTransit(l, 30, 0.2, transitFiller(17, 0))
 	},
-	"transit-crowd": func(t *testing.T, start func(*world)) {
+	"transit-crowd": func(t *testing.T, start func(*simulation)) {
 		l := newTransitLoop(t)
-		start(l.world)
+		start(l.simulation)
 		fillTransit(l, 30, 0.65, transitFiller(17, 2000))
 	},
-	"transit-bots-restart": func(t *testing.T, start func(*world)) {
+	"transit-bots-restart": func(t *testing.T, start func(*simulation)) {
 		l := newTransitLoop(t)
-		start(l.world)
+		start(l.simulation)
 		flood := transitFiller(17, 2000)
 		fillTransit(l, 15, 0.2, flood)
 		l.restart(t)
 		for range 30 {
 			limited := flood
-			limited.PPS *= l.passes(flood)
+			limited.PPS *= l.passingShare(flood)
 			fillTransit(l, 1, 1, limited)
 		}
 	},
-	"counters-contradict": func(t *testing.T, start func(*world)) {
-		l := newLoop(t, 1e9)
-		start(l.world)
+	"counters-contradict": func(t *testing.T, start func(*simulation)) {
+		l := newClosedLoop(t, 1e9)
+		start(l.simulation)
 		l.run(6, udpFlood())
-		l.inbox.setVerdict(last(t, l.history).ID, clusterVerdict{known: true, mitigated: true, contradicted: true})
+		l.inbox.setVerdict(lastRunning(t, l.history).ID, clusterVerdict{known: true, mitigated: true, contradicted: true})
 		l.run(45, udpFlood())
 	},
-	"counters-overreach": func(t *testing.T, start func(*world)) {
-		l := newLoop(t, 1e9)
-		start(l.world)
+	"counters-overreach": func(t *testing.T, start func(*simulation)) {
+		l := newClosedLoop(t, 1e9)
+		start(l.simulation)
 		l.run(6, udpFlood())
 		for range 2 {
 			// The first verdict changes the match, and the second turns the discard into a limit.
-			r := last(t, l.history)
+			r := lastRunning(t, l.history)
 			matches := []string{r.Result.Matches()[0].String()}
 			l.inbox.setVerdict(r.ID, clusterVerdict{known: true, mitigated: true, overreaching: matches})
 			l.run(3, udpFlood())
@@ -87,7 +87,7 @@ func udpFlood() sim.Stream {
 }
 
 // fillTransit sends the event to the victim, while the given share of the baseline traffic arrives.
-func fillTransit(l *loop, seconds int, usualShare float64, event sim.Stream) {
+func fillTransit(l *closedLoop, seconds int, usualShare float64, event sim.Stream) {
 	for range seconds {
 		l.crossTransit(usualShare, []sim.Stream{event}, nil)
 	}
@@ -109,7 +109,7 @@ func recordScenarios(t *testing.T) string {
 	t.Helper()
 	decisions := record.New()
 	for name, play := range recordedScenarios {
-		play(t, func(w *world) {
+		play(t, func(w *simulation) {
 			began := w.clock
 			started := map[string]bool{}
 			w.onReport = func(r AttackUpdate) {

@@ -2,7 +2,7 @@ package detect
 
 import "testing"
 
-func TestAllowance(t *testing.T) {
+func TestTableAllowance(t *testing.T) {
 	const size = 300
 	for _, tc := range []struct {
 		name                     string

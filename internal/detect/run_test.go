@@ -15,12 +15,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-type cluster struct {
+type fakeCluster struct {
 	down    atomic.Bool
 	signals []*pb.Signal
 }
 
-func (c *cluster) ReportOnce(ctx context.Context, signals ...*pb.Signal) (verdicts []*pb.Verdict, err error) {
+func (c *fakeCluster) ReportOnce(ctx context.Context, signals ...*pb.Signal) (verdicts []*pb.Verdict, err error) {
 	if c.down.Load() {
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -31,9 +31,9 @@ func (c *cluster) ReportOnce(ctx context.Context, signals ...*pb.Signal) (verdic
 	return verdicts, nil
 }
 
-func (*cluster) Transits(context.Context) ([]*pb.TransitLoad, error) { return nil, nil }
+func (*fakeCluster) Transits(context.Context) ([]*pb.TransitLoad, error) { return nil, nil }
 
-func (c *cluster) Targets(context.Context) (*pb.ListTargetsResponse, error) {
+func (c *fakeCluster) Targets(context.Context) (*pb.ListTargetsResponse, error) {
 	if c.down.Load() {
 		return nil, errors.New("down")
 	}
@@ -44,9 +44,9 @@ func (c *cluster) Targets(context.Context) (*pb.ListTargetsResponse, error) {
 	}, nil
 }
 
-func TestRunAcrossAnOutage(t *testing.T) {
+func TestRunReportsAttackAfterClusterOutage(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w, c, file := newWorld(t, "{}"), &cluster{}, filepath.Join(t.TempDir(), "baselines")
+		w, c, file := newSimulation(t, "{}"), &fakeCluster{}, filepath.Join(t.TempDir(), "baselines")
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- w.Run(ctx, c, file) }()
@@ -63,9 +63,9 @@ func TestRunAcrossAnOutage(t *testing.T) {
 		}
 		c.down.Store(true)
 		play(20, sim.Reflection())
-		play(20, resets())
+		play(20, resetFlood())
 		c.down.Store(false)
-		play(60, resets())
+		play(60, resetFlood())
 		play(endAfter + 30)
 		stop()
 		if err := <-done; err != nil || len(c.signals) < 2 {

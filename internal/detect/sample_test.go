@@ -17,17 +17,17 @@ func TestSourceHasTheFamilyOfTheDestination(t *testing.T) {
 }
 
 func TestOutboundSamplesAreNotInbound(t *testing.T) {
-	w := newWorld(t, "{}")
+	w := newSimulation(t, "{}")
 	w.export = func(f *decode.Flow) {
 		f.Source = host.Addr()
 		f.Destination = netip.MustParseAddr("20.0.0.1")
 	}
-	w.play(3, host, tunnels(2000))
+	w.play(3, host, espTunnels(2000))
 	if e := w.Status().Exporters[0]; e.ForCustomers == 0 || e.Inbound != 0 {
 		t.Errorf("after outbound flows only: exporter = %+v, want ForCustomers > 0 and Inbound = 0", e)
 	}
 	w.export = func(*decode.Flow) {}
-	w.play(3, host, tunnels(2000))
+	w.play(3, host, espTunnels(2000))
 	if e := w.Status().Exporters[0]; e.Inbound == 0 {
 		t.Errorf("after inbound flows: exporter = %+v, want Inbound > 0", e)
 	}

@@ -26,10 +26,10 @@ func manyCustomers() (all []Customer) {
 
 // playShard lets shard s learn its share of manyCustomers for 30 s. It then sends each victim a
 // reflection attack of pps packets a second for 25 s.
-func playShard(t *testing.T, s shard.Shard, victims []Customer, pps float64) (w *world, reports []AttackUpdate) {
+func playShard(t *testing.T, s shard.Shard, victims []Customer, pps float64) (w *simulation, reports []AttackUpdate) {
 	t.Helper()
 	all := manyCustomers()
-	w = newWorld(t, "learn: 20s")
+	w = newSimulation(t, "learn: 20s")
 	w.usual = nil
 	w.shard = s
 	w.SetCustomers(w.partitionCustomers(all))
@@ -93,12 +93,12 @@ func TestShardsDefendTheSameCustomers(t *testing.T) {
 	}
 }
 
-func TestWorkersChangeNoResult(t *testing.T) {
+func TestParallelWorkersDoNotChangeResults(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	play := func(processors int) (*savedState, []AttackUpdate) {
 		runtime.GOMAXPROCS(processors)
 		all := manyCustomers()
-		w := newWorld(t, "learn: 20s")
+		w := newSimulation(t, "learn: 20s")
 		w.maxSamples = 100_000 // This forces the baselines to be downsampled.
 		w.usual = nil
 		w.SetCustomers(all)
@@ -128,12 +128,12 @@ func TestWorkersChangeNoResult(t *testing.T) {
 	}
 }
 
-func TestGapMakesNoCampaignOfUsualTraffic(t *testing.T) {
+func TestTrafficResumingAfterGapIsNoCampaign(t *testing.T) {
 	all := manyCustomers()
 	usual := sim.Reflection()
 	usual.PPS = 4000
 	for _, s := range []shard.Shard{{}, {Index: 1, Count: 3}} {
-		w := newWorld(t, "learn: 20s")
+		w := newSimulation(t, "learn: 20s")
 		w.usual = nil
 		w.shard = s
 		w.SetCustomers(w.partitionCustomers(all))
@@ -154,7 +154,7 @@ func TestGapMakesNoCampaignOfUsualTraffic(t *testing.T) {
 	}
 }
 
-func TestForeignNetworksSpareOwnAddresses(t *testing.T) {
+func TestForeignNetworksExcludeOwnAddresses(t *testing.T) {
 	var owners bart.Table[*allocation]
 	for text, owner := range map[string]*allocation{"10.0.0.0/16": {}, "10.0.0.0/31": nil, "10.0.4.0/22": nil, "10.0.5.0/24": {}, "10.0.6.0/25": {}} {
 		owners.Insert(prefix(text), owner)

@@ -12,16 +12,16 @@ import (
 )
 
 // partialView returns a detector that has learned only some streams toward a target.
-func partialView(t *testing.T, target netip.Prefix, streams ...sim.Stream) *world {
+func partialView(t *testing.T, target netip.Prefix, streams ...sim.Stream) *simulation {
 	t.Helper()
-	w := newWorld(t, "{}")
+	w := newSimulation(t, "{}")
 	w.usual = nil
-	silent(t, w.play(120, target, streams...))
+	wantNoReports(t, w.play(120, target, streams...))
 	return w
 }
 
 // shareServices passes the first page of one detector's services to another, as the nodes do.
-func tell(from, to *world) {
+func shareServices(from, to *simulation) {
 	page, _ := from.Services(0)
 	for i := range page {
 		page[i].Collector = "other"
@@ -30,7 +30,7 @@ func tell(from, to *world) {
 }
 
 // discardMatches returns the matches that the latest report of each signal asks to discard.
-func discards(reports []AttackUpdate) (out []flowspec.Match) {
+func discardMatches(reports []AttackUpdate) (out []flowspec.Match) {
 	latest := map[string]AttackUpdate{}
 	for _, r := range reports {
 		latest[r.ID] = r
@@ -80,7 +80,7 @@ func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 			knowing := partialView(t, target, tc.service) // This detector never sees the flood.
 			check := func(when string, reports []AttackUpdate) {
 				t.Helper()
-				rules := discards(reports)
+				rules := discardMatches(reports)
 				lost := tc.service.Matched(target, rules)
 				stopped := tc.flood.Matched(target, rules)
 				if lost > 0.05 || stopped < tc.stopped {
@@ -89,15 +89,15 @@ func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 			}
 
 			early := partialView(t, target, mail)
-			tell(knowing, early)
+			shareServices(knowing, early)
 			check("before", early.play(6, target, mail, tc.flood))
 
 			late := partialView(t, target, mail)
 			reports := late.play(6, target, mail, tc.flood)
-			if lost := tc.service.Matched(target, discards(reports)); lost < 0.5 {
-				t.Fatalf("invalid test setup: without shared services, %v match only %.2f of the service, want at least 0.5", discards(reports), lost)
+			if lost := tc.service.Matched(target, discardMatches(reports)); lost < 0.5 {
+				t.Fatalf("invalid test setup: without shared services, %v match only %.2f of the service, want at least 0.5", discardMatches(reports), lost)
 			}
-			tell(knowing, late)
+			shareServices(knowing, late)
 			check("during the attack", append(reports, late.play(6, target, mail, tc.flood)...))
 		})
 	}
@@ -105,11 +105,11 @@ func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 
 func TestSharedServicesDoNotWeakenTheDefence(t *testing.T) {
 	t.Run("services that both know", func(t *testing.T) {
-		alone := learned(t, "{}")
-		told := learned(t, "{}")
-		tell(alone, told)
-		want := discards(alone.play(4, host, sim.Reflection(), sim.Resets()))
-		got := discards(told.play(4, host, sim.Reflection(), sim.Resets()))
+		alone := learnedSimulation(t, "{}")
+		told := learnedSimulation(t, "{}")
+		shareServices(alone, told)
+		want := discardMatches(alone.play(4, host, sim.Reflection(), sim.Resets()))
+		got := discardMatches(told.play(4, host, sim.Reflection(), sim.Resets()))
 		for _, flood := range []sim.Stream{sim.Reflection(), sim.Resets()} {
 			if flood.Matched(host, got) < flood.Matched(host, want) {
 				t.Errorf("%s: with shared services, rules %v match less of the flood; want as much as %v", flood.Name, got, want)
@@ -118,34 +118,34 @@ func TestSharedServicesDoNotWeakenTheDefence(t *testing.T) {
 	})
 	t.Run("the other collector learns part of the flood", func(t *testing.T) {
 		flood := sim.Stream{PPS: 500e3, Protocol: 17, To: sim.Values{{4000}}, Size: sim.Values{{900}}}
-		w := learned(t, "{}")
-		tell(learned(t, "{}"), w)
+		w := learnedSimulation(t, "{}")
+		shareServices(learnedSimulation(t, "{}"), w)
 		reports := w.play(4, host, flood)
-		tell(partialView(t, host, flood.Imitation(2000)), w)
+		shareServices(partialView(t, host, flood.Imitation(2000)), w)
 		reports = append(reports, w.play(25, host, flood)...)
-		if stopped := flood.Matched(host, discards(reports)); stopped < 0.95 {
-			t.Errorf("%v match %.2f of the flood, want at least 0.95", discards(reports), stopped)
+		if stopped := flood.Matched(host, discardMatches(reports)); stopped < 0.95 {
+			t.Errorf("%v match %.2f of the flood, want at least 0.95", discardMatches(reports), stopped)
 		}
 	})
 	t.Run("it learns part of the flood in a formerly quiet zone", func(t *testing.T) {
 		flood := sim.Stream{PPS: 500e3, Protocol: 17, To: sim.Values{{4000}}, Size: sim.Values{{900}}}
 		elsewhere := partialView(t, prefix("10.1.3.9/32"), sim.Office()[0])
-		w := learned(t, "{}")
+		w := learnedSimulation(t, "{}")
 		for range 10 {
-			tell(elsewhere, w)
+			shareServices(elsewhere, w)
 			w.play(5, host)
 		}
 		reports := w.play(4, host, flood)
-		tell(partialView(t, host, flood.Imitation(2000)), w)
+		shareServices(partialView(t, host, flood.Imitation(2000)), w)
 		reports = append(reports, w.play(10, host, flood)...)
-		if stopped := flood.Matched(host, discards(reports)); stopped < 0.95 {
-			t.Errorf("%v match %.2f of the flood, want at least 0.95", discards(reports), stopped)
+		if stopped := flood.Matched(host, discardMatches(reports)); stopped < 0.95 {
+			t.Errorf("%v match %.2f of the flood, want at least 0.95", discardMatches(reports), stopped)
 		}
 	})
 }
 
 func TestTooManySharedServicesAllowNoDiscard(t *testing.T) {
-	w := learned(t, "{}")
+	w := learnedSimulation(t, "{}")
 	zone := ZoneServices{Collector: "other", Prefix: prefix("10.1.2.0/24")}
 	for i := range maxSharedServices + 1 {
 		protocol := "tcp"
@@ -161,7 +161,7 @@ func TestTooManySharedServicesAllowNoDiscard(t *testing.T) {
 	w.Share([]ZoneServices{zone})
 	likeTheLast := sim.Stream{PPS: 500e3, Protocol: 17, To: sim.Values{{3000 + maxSharedServices}}, Size: sim.Values{{900}}}
 	reports := w.play(6, host, likeTheLast)
-	if rules := discards(reports); len(reports) == 0 || len(rules) > 0 {
+	if rules := discardMatches(reports); len(reports) == 0 || len(rules) > 0 {
 		t.Errorf("got %d reports that discard %v, want at least one report and no discard", len(reports), rules)
 	}
 }
@@ -171,7 +171,7 @@ func TestSharedServicesLastUntilTheirCollectorIsDistrusted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	before := learned(t, "{}")
+	before := learnedSimulation(t, "{}")
 	before.Share([]ZoneServices{{Collector: "other", Prefix: prefix("10.1.2.0/24"), Services: []flowspec.Match{service}}})
 	before.play(1, host)
 	file := filepath.Join(t.TempDir(), "baselines")
@@ -179,21 +179,21 @@ func TestSharedServicesLastUntilTheirCollectorIsDistrusted(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	w := newWorld(t, "{}")
-	restored(t, w, file)
+	w := newSimulation(t, "{}")
+	restartFromFile(t, w, file)
 	flood := sim.Stream{PPS: 500e3, Protocol: 17, Size: sim.Values{{900}}}
 	w.Distrust(func(collector string) bool { return collector == "a third" })
-	if rules := discards(w.play(6, host, flood)); len(rules) > 0 {
+	if rules := discardMatches(w.play(6, host, flood)); len(rules) > 0 {
 		t.Errorf("after a restart: discards = %v, want none", rules)
 	}
 	w.Distrust(func(collector string) bool { return collector == "other" })
-	if share := flood.Matched(host, discards(w.play(20, host, flood))); share < 0.95 {
+	if share := flood.Matched(host, discardMatches(w.play(20, host, flood))); share < 0.95 {
 		t.Errorf("without the shared service: %.2f of the flood is discarded, want at least 0.95", share)
 	}
 }
 
-func TestServicesComeInPages(t *testing.T) {
-	w := learned(t, "{}")
+func TestSharedServicesArePaginated(t *testing.T) {
+	w := learnedSimulation(t, "{}")
 	v := *w.view.Load()
 	one := v.zones[0]
 	const zones = 200

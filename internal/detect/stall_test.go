@@ -10,7 +10,7 @@ import (
 )
 
 // loseFlows makes a share of the flows unusable, as if they had not arrived.
-func (l *loop) loseFlows(share float64) {
+func (l *closedLoop) loseFlows(share float64) {
 	l.export = func(f *decode.Flow) {
 		if l.random.Float64() < share {
 			f.Rate = 0
@@ -18,7 +18,7 @@ func (l *loop) loseFlows(share float64) {
 	}
 }
 
-func TestMissingFlowsAreNoCollapse(t *testing.T) {
+func TestMissingFlowRecordsCauseNoRule(t *testing.T) {
 	queries := sim.Stream{PPS: 100e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{600}}}
 	for name, tt := range map[string]struct {
 		after, seconds int
@@ -32,14 +32,14 @@ func TestMissingFlowsAreNoCollapse(t *testing.T) {
 		"the collector freezes":          {after: 3, frozen: 8 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLoop(t, 1e9)
+			l := newClosedLoop(t, 1e9)
 			l.run(tt.after, queries)
 			l.clock = l.clock.Add(tt.frozen)
 			l.loseFlows(tt.lost)
 			l.run(tt.seconds, queries)
 			l.loseFlows(0)
 			l.run(30, queries)
-			silent(t, l.history)
+			wantNoReports(t, l.history)
 		})
 	}
 }
@@ -47,8 +47,8 @@ func TestMissingFlowsAreNoCollapse(t *testing.T) {
 func TestCollapseIsMeasuredAfterAStall(t *testing.T) {
 	for _, seconds := range []int{2, 9} {
 		t.Run(fmt.Sprint(seconds), func(t *testing.T) {
-			l := newLoop(t, 10e9)
-			flood := tunnels(400e3)
+			l := newClosedLoop(t, 10e9)
+			flood := espTunnels(400e3)
 			l.run(1, flood)
 			l.loseFlows(1)
 			l.run(seconds, flood)
@@ -61,8 +61,8 @@ func TestCollapseIsMeasuredAfterAStall(t *testing.T) {
 	}
 }
 
-func TestLostDatagramsAreNoCollapse(t *testing.T) {
-	l := newLoop(t, 1e9)
+func TestReportedDatagramLossCausesNoRule(t *testing.T) {
+	l := newClosedLoop(t, 1e9)
 	l.export = func(f *decode.Flow) {
 		f.Lossy = true
 		if l.random.Float64() < 0.75 {
@@ -70,18 +70,18 @@ func TestLostDatagramsAreNoCollapse(t *testing.T) {
 		}
 	}
 	l.run(40, sim.Stream{PPS: 120e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{600}}})
-	silent(t, l.history)
+	wantNoReports(t, l.history)
 }
 
 // TestBacklogAfterFreezeDoesNotInflateRates checks that the flows that queued while the collector
 // was frozen neither cause a rule nor inflate a reported rate. They arrive all at once, before or
 // after the first tick.
-func TestBacklogOfAFreezeProvesNothing(t *testing.T) {
+func TestBacklogAfterFreezeDoesNotInflateRates(t *testing.T) {
 	queries := sim.Stream{PPS: 100e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{600}}}
 	for _, frozen := range []int{2, 3, 5, 9, 40, 100} {
 		for _, tickFirst := range []bool{true, false} {
 			t.Run(fmt.Sprint(frozen, tickFirst), func(t *testing.T) {
-				freeze := func(l *loop, event sim.Stream) {
+				freeze := func(l *closedLoop, event sim.Stream) {
 					l.run(5, event)
 					l.clock = l.clock.Add(time.Duration(frozen) * time.Second)
 					if tickFirst {
@@ -91,12 +91,12 @@ func TestBacklogOfAFreezeProvesNothing(t *testing.T) {
 						l.send(host, downloads(), visitors(), event)
 					}
 				}
-				l := newLoop(t, 1e9)
+				l := newClosedLoop(t, 1e9)
 				for range 3 {
 					freeze(l, queries)
 					l.run(15, queries)
 				}
-				silent(t, l.history)
+				wantNoReports(t, l.history)
 
 				flood := ackFlood(700)
 				freeze(l, flood)

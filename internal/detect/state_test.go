@@ -44,7 +44,7 @@ func TestBaselinesOfDf2c70f9Load(t *testing.T) {
 			}
 			var rules []string
 			for _, a := range loaded.Attacks {
-				for _, m := range discards(a.Parts) {
+				for _, m := range discardMatches(a.Parts) {
 					rules = append(rules, m.String())
 				}
 			}
@@ -65,13 +65,13 @@ func TestBaselinesOf265e2f47Load(t *testing.T) {
 	}
 	for _, name := range []string{"baselines-265e2f47-running", "baselines-265e2f47-stopped"} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, "{}")
-			restored(t, w, filepath.Join(dir, name))
-			if r := defended(t, w.play(1, host), host, sim.Reflection()); !r.RenewOnly {
+			w := newSimulation(t, "{}")
+			restartFromFile(t, w, filepath.Join(dir, name))
+			if r := wantDefended(t, w.play(1, host), host, sim.Reflection()); !r.RenewOnly {
 				t.Errorf("first report after loading %s: got %+v, want a renewal", name, r)
 			}
 			// The detector needs the stored baseline to find a signature for this flood.
-			defended(t, w.play(5, host, spoofed(400e3)), host, sim.Reflection(), spoofed(400e3))
+			wantDefended(t, w.play(5, host, spoofedESP(400e3)), host, sim.Reflection(), spoofedESP(400e3))
 		})
 	}
 }

@@ -16,9 +16,9 @@ var neighbourHost = prefix("10.2.0.9/32")
 
 // newTransitLoop returns a closedLoop with two customers, whose 100 Gbps lines are behind one
 // transit circuit.
-func newTransitLoop(t *testing.T) *loop {
+func newTransitLoop(t *testing.T) *closedLoop {
 	t.Helper()
-	l := &loop{world: newWorld(t, "{}"), rules: map[string]AttackUpdate{}}
+	l := &closedLoop{simulation: newSimulation(t, "{}"), rules: map[string]AttackUpdate{}}
 	l.SetCustomers([]Customer{
 		{ID: "victim", Prefixes: []netip.Prefix{prefix("10.1.2.0/24")}, Capacity: 100e9},
 		{ID: "neighbour", Prefixes: []netip.Prefix{prefix("10.2.0.0/24")}, Capacity: 100e9},
@@ -31,7 +31,7 @@ func newTransitLoop(t *testing.T) *loop {
 
 // crossTransit plays one second in which the share left of the baseline traffic arrives, along with
 // new traffic to each customer.
-func (l *loop) crossTransit(left float64, toVictim, toNeighbour []sim.Stream) {
+func (l *closedLoop) crossTransit(left float64, toVictim, toNeighbour []sim.Stream) {
 	usual := downloads()
 	usual.PPS *= left
 	l.usual = []sim.Stream{usual}
@@ -64,7 +64,7 @@ func transitFiller(protocol uint8, sources uint64) sim.Stream {
 	return s
 }
 
-func TestFullTransit(t *testing.T) {
+func TestFullTransitRuleDependsOnTrafficKind(t *testing.T) {
 	const (
 		none      = "no rule"
 		limit     = "a limit, and never a blackhole"
@@ -128,7 +128,7 @@ func TestLimitAtTheProviderKeepsTheTransitFree(t *testing.T) {
 			l.SetTransits(nil) // A new leader reports no transit loads at first.
 		}
 		passing := flood
-		passing.PPS *= l.passes(flood)
+		passing.PPS *= l.passingShare(flood)
 		l.crossTransit(1, []sim.Stream{passing}, nil)
 		if l.load >= 0.9 || l.load < 0.7 {
 			t.Fatalf("after %d s: transit load = %.2f, want at least 0.7 and below 0.9; rules: %+v", second, l.load, l.rules)

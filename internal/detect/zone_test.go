@@ -12,7 +12,7 @@ import (
 // once would double their memory.
 func TestFullBaselinesAreNotRewrittenAtOnce(t *testing.T) {
 	all := manyCustomers()
-	w := newWorld(t, "learn: 10s")
+	w := newSimulation(t, "learn: 10s")
 	w.maxSamples = 100 * len(all)
 	w.usual = nil
 	w.SetCustomers(all)
@@ -23,7 +23,7 @@ func TestFullBaselinesAreNotRewrittenAtOnce(t *testing.T) {
 		for _, c := range all {
 			w.send(netip.PrefixFrom(c.Prefixes[0].Addr(), 32), busy)
 		}
-		silent(t, w.play(1, host))
+		wantNoReports(t, w.play(1, host))
 		rewritten := 0
 		for _, z := range w.zones {
 			if z.baseline.Seconds != seconds[z] {

@@ -12,8 +12,8 @@ import (
 
 // TestProtectionOnlyExtendsOwnBlocks checks that an unattended import adds prefixes to the
 // protected blocks of its own source, and changes nothing else.
-func TestProtection(t *testing.T) {
-	known := parsed(t, `
+func TestProtectionOnlyExtendsOwnBlocks(t *testing.T) {
+	known := parseDocuments(t, `
 {kind: Customer, id: a, official: [203.0.113.0/24], links: [{prefix: 198.51.100.4/30}], tags: [import-crm]}
 ---
 {kind: ProtectedBlock, name: crm-links, purpose: link-block, prefixes: [198.51.100.8/30], note: "import-crm: links"}
@@ -51,7 +51,7 @@ func TestProtection(t *testing.T) {
 			}
 		})
 	}
-	others := parsed(t, `{kind: ProtectedBlock, name: crm-links, purpose: link-block, prefixes: [198.51.100.8/30]}`)
+	others := parseDocuments(t, `{kind: ProtectedBlock, name: crm-links, purpose: link-block, prefixes: [198.51.100.8/30]}`)
 	c := collect(t, "links", "link a 198.51.100.4/30")
 	if blocks, _, err := c.Protection(c.Documents(others), others); err == nil {
 		t.Errorf("Protection() = %v, nil; want an error, because the import did not create the block crm-links", blocks)

@@ -34,7 +34,7 @@ func collect(t *testing.T, fields string, lines ...string) *Collection {
 	return c
 }
 
-func written(t *testing.T, docs []*pb.Document) string {
+func toYAML(t *testing.T, docs []*pb.Document) string {
 	t.Helper()
 	var b strings.Builder
 	if err := manifest.Write(&b, docs...); err != nil {
@@ -43,7 +43,7 @@ func written(t *testing.T, docs []*pb.Document) string {
 	return b.String()
 }
 
-func parsed(t *testing.T, text string) []*pb.Document {
+func parseDocuments(t *testing.T, text string) []*pb.Document {
 	t.Helper()
 	docs, err := manifest.Parse("known", []byte(text))
 	if err != nil {
@@ -59,7 +59,7 @@ const (
 
 // TestPrefixesAreAssignedToCustomersOrBlocks checks that every link is protected, either as a
 // customer's link or in a protected block, regardless of which customers claim it.
-func TestPlaces(t *testing.T) {
+func TestPrefixesAreAssignedToCustomersOrBlocks(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		lines []string
@@ -92,7 +92,7 @@ func TestPlaces(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			c := collect(t, "official links", row.lines...)
-			if diff := cmp.Diff(row.want, written(t, c.Documents(nil).Documents)); diff != "" || len(c.Wrong) > 0 {
+			if diff := cmp.Diff(row.want, toYAML(t, c.Documents(nil).Documents)); diff != "" || len(c.Wrong) > 0 {
 				t.Errorf("documents (-want +got):\n%s\nerrors: %v, want none", diff, c.Wrong)
 			}
 			if len(c.Doubts) > 0 != (row.doubt != "") || len(c.Doubts) > 0 && !strings.Contains(c.Doubts[0].Text, row.doubt) {
@@ -105,8 +105,8 @@ func TestPlaces(t *testing.T) {
 // TestImportMergesWithExistingDocuments checks that an import replaces the data that the same
 // source wrote earlier, keeps the fields that the source does not provide, and leaves all other
 // documents unchanged.
-func TestKnown(t *testing.T) {
-	known := parsed(t, `
+func TestImportMergesWithExistingDocuments(t *testing.T) {
+	known := parseDocuments(t, `
 kind: Customer
 id: a
 official: [192.0.2.0/24]
@@ -154,7 +154,7 @@ services:
   ports:
   - '443'
 `
-	if diff := cmp.Diff(want, written(t, r.Documents)); diff != "" || len(c.Wrong) > 0 {
+	if diff := cmp.Diff(want, toYAML(t, r.Documents)); diff != "" || len(c.Wrong) > 0 {
 		t.Errorf("documents (-want +got):\n%s\nerrors: %v, want none", diff, c.Wrong)
 	}
 	var gone []string
@@ -165,7 +165,7 @@ services:
 		t.Errorf("gone (-want +got):\n%s", diff)
 	}
 	again := collect(t, "official links", "official a 203.0.113.0/24", "link a 198.51.100.4/30")
-	if diff := cmp.Diff(written(t, r.Documents), written(t, again.Documents(r.Documents).Documents)); diff != "" {
+	if diff := cmp.Diff(toYAML(t, r.Documents), toYAML(t, again.Documents(r.Documents).Documents)); diff != "" {
 		t.Errorf("a second import changes (-first +second):\n%s", diff)
 	}
 }

@@ -17,7 +17,7 @@ import (
 // fakeNetBox serves the NetBox lists that the importer reads. It paginates by offset, requires a
 // token, and links to the next page under its configured host name, which differs from its real
 // address.
-type fake struct {
+type fakeNetBox struct {
 	*httptest.Server
 	token string // the expected value of the Authorization header
 
@@ -28,16 +28,16 @@ type fake struct {
 	// if it has written the response itself.
 	before func(call int, w http.ResponseWriter, r *http.Request) bool
 	// halfPages is the number of upcoming pages that lack their second half.
-	half int
+	halfPages int
 }
 
-func newFake(t *testing.T, objects map[string][]map[string]any) *fake {
+func newFakeNetBox(t *testing.T, objects map[string][]map[string]any) *fakeNetBox {
 	t.Helper()
-	f := &fake{token: "Token 0123456789abcdef", objects: map[string][]map[string]any{}}
+	f := &fakeNetBox{token: "Token 0123456789abcdef", objects: map[string][]map[string]any{}}
 	for path, list := range objects {
 		for i, o := range list {
 			o = maps.Clone(o)
-			o["id"], o["tags"], o["custom_fields"] = i+1, or(o["tags"], []any{}), or(o["custom_fields"], map[string]any{})
+			o["id"], o["tags"], o["custom_fields"] = i+1, orDefault(o["tags"], []any{}), orDefault(o["custom_fields"], map[string]any{})
 			o["url"] = fmt.Sprintf("http://netbox.internal/api/%s/%d/", path, i+1)
 			f.objects[path] = append(f.objects[path], o)
 		}
@@ -47,14 +47,14 @@ func newFake(t *testing.T, objects map[string][]map[string]any) *fake {
 	return f
 }
 
-func or(v, otherwise any) any {
+func orDefault(v, otherwise any) any {
 	if v == nil {
 		return otherwise
 	}
 	return v
 }
 
-func (f *fake) client(t *testing.T, token string) *Client {
+func (f *fakeNetBox) client(t *testing.T, token string) *Client {
 	t.Helper()
 	c, err := New(f.URL, token)
 	if err != nil {
@@ -65,7 +65,7 @@ func (f *fake) client(t *testing.T, token string) *Client {
 }
 
 // ServeHTTP implements http.Handler.
-func (f *fake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (f *fakeNetBox) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.calls++
@@ -99,15 +99,15 @@ func (f *fake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		q.Set("offset", strconv.Itoa(offset+limit))
 		next = (&url.URL{Scheme: "http", Host: "netbox.internal:8000", Path: r.URL.Path, RawQuery: q.Encode()}).String()
 	}
-	if f.half > 0 {
-		f.half--
+	if f.halfPages > 0 {
+		f.halfPages--
 		page = page[:len(page)/2]
 	}
 	answer(http.StatusOK, map[string]any{"count": count, "next": next, "previous": nil, "results": append([]map[string]any{}, page...)})
 }
 
 // changePrefix sets the given fields of a prefix, or removes the prefix if to is nil.
-func (f *fake) change(prefix string, to map[string]any) {
+func (f *fakeNetBox) changePrefix(prefix string, to map[string]any) {
 	const path = "ipam/prefixes"
 	i := slices.IndexFunc(f.objects[path], func(o map[string]any) bool { return o["prefix"] == prefix })
 	if to == nil {

@@ -17,9 +17,9 @@ import (
 
 type fields = map[string]any
 
-func named(slug string) fields { return fields{"id": 1, "name": strings.ToUpper(slug), "slug": slug} }
+func slugRef(slug string) fields { return fields{"id": 1, "name": strings.ToUpper(slug), "slug": slug} }
 
-func inUse(status string) fields { return fields{"value": status, "label": status} }
+func statusField(status string) fields { return fields{"value": status, "label": status} }
 
 func onInterface(device, name string) fields {
 	return fields{"id": 9, "name": name, "device": fields{"id": 3, "name": device}}
@@ -27,27 +27,27 @@ func onInterface(device, name string) fields {
 
 // campus returns the objects of a NetBox with two customers.
 func campus() map[string][]map[string]any {
-	active := inUse("active")
+	active := statusField("active")
 	return map[string][]map[string]any{
 		"tenancy/tenants": {
-			{"name": "Uni A", "slug": "uni-a", "tags": []fields{named("gold")}, "custom_fields": fields{"kind": "member"}, "group": named("members")},
-			{"name": "School B", "slug": "school-b", "group": named("members")},
-			{"name": "Operator", "slug": "operator", "group": named("internal")},
+			{"name": "Uni A", "slug": "uni-a", "tags": []fields{slugRef("gold")}, "custom_fields": fields{"kind": "member"}, "group": slugRef("members")},
+			{"name": "School B", "slug": "school-b", "group": slugRef("members")},
+			{"name": "Operator", "slug": "operator", "group": slugRef("internal")},
 		},
 		"ipam/prefixes": {
-			{"prefix": "203.0.113.0/24", "tenant": named("uni-a"), "role": named("customer"), "status": active},
-			{"prefix": "192.0.2.0/24", "tenant": named("school-b"), "role": named("customer"), "status": active},
-			{"prefix": "198.51.100.0/24", "tenant": nil, "role": named("p2p"), "status": inUse("container")},
-			{"prefix": "198.51.100.4/30", "tenant": named("uni-a"), "role": named("p2p"), "status": active},
-			{"prefix": "10.0.0.0/8", "tenant": named("uni-a"), "role": nil, "status": active, "vrf": fields{"id": 4, "name": "campus", "rd": "65001:4"}},
+			{"prefix": "203.0.113.0/24", "tenant": slugRef("uni-a"), "role": slugRef("customer"), "status": active},
+			{"prefix": "192.0.2.0/24", "tenant": slugRef("school-b"), "role": slugRef("customer"), "status": active},
+			{"prefix": "198.51.100.0/24", "tenant": nil, "role": slugRef("p2p"), "status": statusField("container")},
+			{"prefix": "198.51.100.4/30", "tenant": slugRef("uni-a"), "role": slugRef("p2p"), "status": active},
+			{"prefix": "10.0.0.0/8", "tenant": slugRef("uni-a"), "role": nil, "status": active, "vrf": fields{"id": 4, "name": "campus", "rd": "65001:4"}},
 		},
 		"ipam/ip-addresses": {
 			{"address": "198.51.100.5/30", "tenant": nil, "status": active, "assigned_object_type": "dcim.interface", "assigned_object": onInterface("pe1", "xe-0/0/1")},
 			{"address": "203.0.113.253/30", "tenant": nil, "status": active, "assigned_object_type": "dcim.interface", "assigned_object": onInterface("pe2", "xe-0/0/2")},
 			{"address": "203.0.113.1/24", "tenant": nil, "status": active, "assigned_object_type": "dcim.interface", "assigned_object": onInterface("pe1", "irb.5")},
-			{"address": "192.0.2.9/32", "tenant": named("school-b"), "status": active, "assigned_object_type": "virtualization.vminterface", "assigned_object": fields{"name": "eth0"}},
+			{"address": "192.0.2.9/32", "tenant": slugRef("school-b"), "status": active, "assigned_object_type": "virtualization.vminterface", "assigned_object": fields{"name": "eth0"}},
 		},
-		"ipam/asns": {{"asn": 65010, "tenant": named("uni-a")}},
+		"ipam/asns": {{"asn": 65010, "tenant": slugRef("uni-a")}},
 	}
 }
 
@@ -85,7 +85,7 @@ tags:
 `
 
 // importYAML imports from f as the command does, and returns the documents as YAML.
-func imported(t *testing.T, f *fake, choice Choice) (string, *importer.Collection, error) {
+func importYAML(t *testing.T, f *fakeNetBox, choice Choice) (string, *importer.Collection, error) {
 	t.Helper()
 	c, err := Read(t.Context(), f.client(t, "0123456789abcdef"), "nb", choice)
 	if err != nil {
@@ -100,14 +100,14 @@ func imported(t *testing.T, f *fake, choice Choice) (string, *importer.Collectio
 
 // TestReadIsCompleteOrFailsOnServerFaults checks that Read returns either complete documents or an
 // error if NetBox fails or its data changes during the import.
-func TestFaults(t *testing.T) {
+func TestReadIsCompleteOrFailsOnServerFaults(t *testing.T) {
 	for _, row := range []struct {
 		name  string
-		fault func(f *fake)
+		fault func(f *fakeNetBox)
 		want  string // part of the error, or empty if the import must succeed
 	}{
-		{"none", func(*fake) {}, ""},
-		{"every third request fails", func(f *fake) {
+		{"none", func(*fakeNetBox) {}, ""},
+		{"every third request fails", func(f *fakeNetBox) {
 			f.before = func(call int, w http.ResponseWriter, _ *http.Request) bool {
 				if call%3 == 0 {
 					http.Error(w, "<html>Bad Gateway</html>", http.StatusBadGateway)
@@ -115,7 +115,7 @@ func TestFaults(t *testing.T) {
 				return call%3 == 0
 			}
 		}, ""},
-		{"truncated responses", func(f *fake) {
+		{"truncated responses", func(f *fakeNetBox) {
 			f.before = func(call int, w http.ResponseWriter, _ *http.Request) bool {
 				if call%4 == 0 {
 					w.Write([]byte(`{"count": 3, "results": [{"id":`)) //nolint:errcheck // as the test wants it
@@ -123,47 +123,47 @@ func TestFaults(t *testing.T) {
 				return call%4 == 0
 			}
 		}, ""},
-		{"half pages for a while", func(f *fake) { f.half = 5 }, ""},
-		{"half pages for ever", func(f *fake) { f.half = 1000 }, "cannot read tenancy/tenants in one piece: pages lack objects"},
-		{"down", func(f *fake) {
+		{"half pages for a while", func(f *fakeNetBox) { f.halfPages = 5 }, ""},
+		{"half pages for ever", func(f *fakeNetBox) { f.halfPages = 1000 }, "cannot read tenancy/tenants in one piece: pages lack objects"},
+		{"down", func(f *fakeNetBox) {
 			f.before = func(_ int, w http.ResponseWriter, _ *http.Request) bool {
 				http.Error(w, "", http.StatusServiceUnavailable)
 				return true
 			}
 		}, "NetBox fails at tenancy/tenants: 503"},
-		{"one prefix is deleted and one added while pages are read", func(f *fake) {
-			f.objects["ipam/prefixes"] = append([]map[string]any{{"id": 0, "prefix": "198.18.0.0/24", "status": inUse("active")}}, f.objects["ipam/prefixes"]...)
+		{"one prefix is deleted and one added while pages are read", func(f *fakeNetBox) {
+			f.objects["ipam/prefixes"] = append([]map[string]any{{"id": 0, "prefix": "198.18.0.0/24", "status": statusField("active")}}, f.objects["ipam/prefixes"]...)
 			first := true
 			f.before = func(_ int, _ http.ResponseWriter, r *http.Request) bool {
 				if first && strings.Contains(r.URL.Path, "prefixes") && r.URL.Query().Get("offset") == "2" {
 					first = false
-					f.change("198.18.0.0/24", nil)
-					f.objects["ipam/prefixes"] = append(f.objects["ipam/prefixes"], map[string]any{"id": 99, "prefix": "198.18.1.0/24", "status": inUse("active")})
+					f.changePrefix("198.18.0.0/24", nil)
+					f.objects["ipam/prefixes"] = append(f.objects["ipam/prefixes"], map[string]any{"id": 99, "prefix": "198.18.1.0/24", "status": statusField("active")})
 				}
 				return false
 			}
 		}, ""},
-		{"a link gets its role while pages are read", func(f *fake) {
-			f.change("198.51.100.4/30", fields{"role": named("customer")})
+		{"a link gets its role while pages are read", func(f *fakeNetBox) {
+			f.changePrefix("198.51.100.4/30", fields{"role": slugRef("customer")})
 			first := true
 			f.before = func(_ int, _ http.ResponseWriter, r *http.Request) bool {
 				if first && strings.Contains(r.URL.Path, "prefixes") && r.URL.Query().Get("offset") == "4" {
 					first = false
-					f.change("198.51.100.4/30", fields{"role": named("p2p")})
+					f.changePrefix("198.51.100.4/30", fields{"role": slugRef("p2p")})
 				}
 				return false
 			}
 		}, ""},
-		{"the prefix of a link is lost", func(f *fake) {
-			f.change("198.51.100.4/30", fields{"prefix": "198.18.0.0/15", "tenant": nil, "role": nil})
+		{"the prefix of a link is lost", func(f *fakeNetBox) {
+			f.changePrefix("198.51.100.4/30", fields{"prefix": "198.18.0.0/15", "tenant": nil, "role": nil})
 		}, ""},
-		{"a page leads back", func(f *fake) {
+		{"a page leads back", func(f *fakeNetBox) {
 			f.before = func(_ int, w http.ResponseWriter, r *http.Request) bool {
 				fmt.Fprintf(w, `{"count": 1, "results": [], "next": "http://x%s"}`, r.URL)
 				return true
 			}
 		}, "its pages lead back"},
-		{"another program", func(f *fake) {
+		{"another program", func(f *fakeNetBox) {
 			f.before = func(_ int, w http.ResponseWriter, _ *http.Request) bool {
 				fmt.Fprint(w, "<html>Welcome</html>")
 				return true
@@ -171,9 +171,9 @@ func TestFaults(t *testing.T) {
 		}, "the answer is not that of a NetBox"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			f := newFake(t, campus())
+			f := newFakeNetBox(t, campus())
 			row.fault(f)
-			got, _, err := imported(t, f, Choice{})
+			got, _, err := importYAML(t, f, Choice{})
 			if row.want != "" {
 				if err == nil || !strings.Contains(err.Error(), row.want) {
 					t.Fatalf("error %v, want %q", err, row.want)
@@ -198,7 +198,7 @@ func TestFaults(t *testing.T) {
 
 // TestSelectorsChooseTenantsAndPrefixes checks that selectors choose objects by their properties,
 // and that ParseSelector rejects malformed selectors.
-func TestChoice(t *testing.T) {
+func TestSelectorsChooseTenantsAndPrefixes(t *testing.T) {
 	choose := func(texts ...string) []Selector {
 		var out []Selector
 		for _, text := range texts {
@@ -222,7 +222,7 @@ func TestChoice(t *testing.T) {
 		{"a VRF", Choice{Official: choose("role=customer", "vrf=campus")}, "school-b 192.0.2.0/24; uni-a 10.0.0.0/8 203.0.113.0/24"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			_, c, err := imported(t, newFake(t, campus()), row.choice)
+			_, c, err := importYAML(t, newFakeNetBox(t, campus()), row.choice)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -246,17 +246,17 @@ func TestChoice(t *testing.T) {
 
 // TestPointToPointSizedPrefixesAreLinks checks that a prefix with only two host addresses is
 // imported as a link, regardless of its role, and also on a virtual router.
-func TestNarrow(t *testing.T) {
+func TestPointToPointSizedPrefixesAreLinks(t *testing.T) {
 	objects := campus()
-	active := inUse("active")
+	active := statusField("active")
 	objects["ipam/prefixes"] = append(objects["ipam/prefixes"],
-		fields{"prefix": "198.18.0.0/30", "tenant": named("uni-a"), "role": named("customer-link"), "status": active},
-		fields{"prefix": "198.18.0.4/31", "tenant": named("uni-a"), "role": nil, "status": active})
+		fields{"prefix": "198.18.0.0/30", "tenant": slugRef("uni-a"), "role": slugRef("customer-link"), "status": active},
+		fields{"prefix": "198.18.0.4/31", "tenant": slugRef("uni-a"), "role": nil, "status": active})
 	objects["ipam/ip-addresses"] = append(objects["ipam/ip-addresses"], fields{
-		"address": "198.18.0.9/30", "tenant": named("uni-a"), "status": active, "assigned_object_type": "virtualization.vminterface",
+		"address": "198.18.0.9/30", "tenant": slugRef("uni-a"), "status": active, "assigned_object_type": "virtualization.vminterface",
 		"assigned_object": fields{"name": "ge-0/0/1", "virtual_machine": fields{"id": 1, "name": "vmx1"}},
 	})
-	_, c, err := imported(t, newFake(t, objects), Choice{})
+	_, c, err := importYAML(t, newFakeNetBox(t, objects), Choice{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -275,7 +275,7 @@ func TestNarrow(t *testing.T) {
 // TestTokens checks that both kinds of NetBox token are sent with the right authorization scheme,
 // and that the error for a rejected token explains the requirements.
 func TestTokens(t *testing.T) {
-	f := newFake(t, campus())
+	f := newFakeNetBox(t, campus())
 	for token, header := range map[string]string{
 		"0123456789abcdef": "Token 0123456789abcdef", "Token 0123456789abcdef\n": "Token 0123456789abcdef",
 		"nbt_key.secret": "Bearer nbt_key.secret", "Bearer nbt_key.secret": "Bearer nbt_key.secret",
@@ -297,7 +297,7 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 		t.Error("the redirect's target received a request, want none")
 	}))
 	defer other.Close()
-	f := newFake(t, campus())
+	f := newFakeNetBox(t, campus())
 	f.before = func(_ int, w http.ResponseWriter, r *http.Request) bool {
 		http.Redirect(w, r, other.URL+r.URL.Path, http.StatusFound)
 		return true
@@ -313,20 +313,20 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 	}
 }
 
-func TestEndlessPages(t *testing.T) {
+func TestEndlessPaginationIsRejected(t *testing.T) {
 	for want, body := range map[string]string{
 		"has no new object":               `{"count": 3, "results": [], "next": "/?offset=%d"}`,
 		"more objects than NetBox counts": `{"count": 3, "results": [{"id": %d}], "next": "/?offset=%[1]d"}`,
 		"more than 500000 objects":        `{"count": 500001, "results": [{"id": %d}], "next": "/?offset=%[1]d"}`,
 	} {
-		f := newFake(t, nil)
+		f := newFakeNetBox(t, nil)
 		f.before = func(call int, w http.ResponseWriter, _ *http.Request) bool {
 			if call < 100 {
 				fmt.Fprintf(w, body, call)
 			}
 			return true
 		}
-		if _, _, err := imported(t, f, Choice{}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, _, err := importYAML(t, f, Choice{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
@@ -356,14 +356,14 @@ func TestWideLinksAndCapacity(t *testing.T) {
 			objects := campus()
 			objects["tenancy/tenants"][0]["custom_fields"] = fields{"capacity_mbps": 500, "commit": 2000000}
 			objects["ipam/prefixes"] = append(objects["ipam/prefixes"], fields{
-				"prefix": "2001:db8::/64", "tenant": named("uni-a"), "status": inUse("active"), "custom_fields": fields{"kind": fields{"value": "wan", "label": "WAN link"}},
+				"prefix": "2001:db8::/64", "tenant": slugRef("uni-a"), "status": statusField("active"), "custom_fields": fields{"kind": fields{"value": "wan", "label": "WAN link"}},
 			})
 			for n, device := range tt.devices {
 				objects["ipam/ip-addresses"] = append(objects["ipam/ip-addresses"], fields{
 					"address": fmt.Sprintf("2001:db8::%d/64", n+1), "assigned_object_type": "dcim.interface", "assigned_object": onInterface(device, "wan"),
 				})
 			}
-			docs, c, err := imported(t, newFake(t, objects), tt.choice)
+			docs, c, err := importYAML(t, newFakeNetBox(t, objects), tt.choice)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -25,7 +25,7 @@ const inventory = `
 `
 
 // rpkiClientJSON is a list of VRPs as rpki-client writes it.
-const client = `{"metadata": {"buildtime": "2026-12-21T04:00:00Z", "roas": 6}, "roas": [
+const rpkiClientJSON = `{"metadata": {"buildtime": "2026-12-21T04:00:00Z", "roas": 6}, "roas": [
 	{"asn": 65010, "prefix": "203.0.113.0/24", "maxLength": 24, "ta": "ripe", "expires": 1797900000},
 	{"asn": 65001, "prefix": "198.51.100.0/24", "maxLength": 24, "ta": "ripe", "expires": 1797900000},
 	{"asn": 65001, "prefix": "2001:db8::/32", "maxLength": 48, "ta": "ripe", "expires": 1797900000},
@@ -42,7 +42,7 @@ func FuzzCheck(f *testing.F) {
 		f.Fatal(err)
 	}
 	all := manifest.Protos(docs)
-	f.Add(client)
+	f.Add(rpkiClientJSON)
 	f.Add(`{"roas": [{"asn": "AS0", "prefix": "::/0"}]}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		found, err := Check(strings.NewReader(text), all, Operators(all))
@@ -64,10 +64,10 @@ func TestCheck(t *testing.T) {
 	}
 	all := manifest.Protos(docs)
 	wide := strings.Builder{}
-	for _, c := range []byte(client) {
+	for _, c := range []byte(rpkiClientJSON) {
 		wide.Write([]byte{c, 0})
 	}
-	for name, file := range map[string]string{"rpki-client": client, "a byte-order mark": "\ufeff" + client, "UTF-16": "\xff\xfe" + wide.String(), "Routinator": regexp.MustCompile(`"asn": ([0-9]+)`).ReplaceAllString(client, `"asn": "AS$1"`)} {
+	for name, file := range map[string]string{"rpki-client": rpkiClientJSON, "a byte-order mark": "\ufeff" + rpkiClientJSON, "UTF-16": "\xff\xfe" + wide.String(), "Routinator": regexp.MustCompile(`"asn": ([0-9]+)`).ReplaceAllString(rpkiClientJSON, `"asn": "AS$1"`)} {
 		t.Run(name, func(t *testing.T) {
 			found, err := Check(strings.NewReader(file), all, Operators(all))
 			if err != nil {
@@ -86,14 +86,14 @@ func TestCheck(t *testing.T) {
 			}
 		})
 	}
-	for name, file := range map[string]string{"empty": "", "no VRPs": `{"roas": []}`, "cut off": client[:400], "another file": `{"customers": [1]}`, "a damaged prefix": `{"roas": [{"asn": 1, "prefix": "x"}]}`} {
+	for name, file := range map[string]string{"empty": "", "no VRPs": `{"roas": []}`, "cut off": rpkiClientJSON[:400], "another file": `{"customers": [1]}`, "a damaged prefix": `{"roas": [{"asn": 1, "prefix": "x"}]}`} {
 		if found, err := Check(strings.NewReader(file), all, nil); err == nil {
 			t.Errorf("%s: Check() = %v, nil; want an error", name, found)
 		}
 	}
 }
 
-func TestLimits(t *testing.T) {
+func TestCheckLimitsNestingAndValueSize(t *testing.T) {
 	for want, file := range map[string]string{"levels deep": strings.Repeat("[", 100), "a value of more than": `{"roas": [{"ta": "` + strings.Repeat("a", 2*maxValue)} {
 		if _, err := Check(strings.NewReader(file), nil, nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestCapacities(t *testing.T) {
+func TestCapacityNotations(t *testing.T) {
 	for _, row := range []struct{ title, cells, want string }{
 		{"Capacity (Mbps)", "1.000|1,000|100", "100Mbps"},
 		{"Capacity (Mbps)", "1.000|2,5|2,048", "1Gbps 2.5Mbps 2.048Mbps"},
@@ -28,7 +28,7 @@ func TestCapacities(t *testing.T) {
 		for i, text := range cells {
 			file += fmt.Sprintf("c%d;203.0.113.%d/28;%s\n", i, 16*i, text)
 		}
-		text, wrong, doubts := documents(t, []byte(file), nil)
+		text, wrong, doubts := importYAML(t, []byte(file), nil)
 		got := regexp.MustCompile(`[0-9.]+[kMGT]bps`).FindAllString(text, -1)
 		if strings.Join(got, " ") != row.want || len(got)+strings.Count(doubts, "left out") != len(cells) {
 			t.Errorf("column %q, cells %q: got %q, want %q and a warning for each omitted cell\n%s%s", row.title, row.cells, got, row.want, wrong, doubts)

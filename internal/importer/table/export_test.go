@@ -43,7 +43,7 @@ func summary(docs []*pb.Document) string {
 	return strings.Join(strings.Fields(strings.Join(out, " ")), " ")
 }
 
-func TestLayouts(t *testing.T) {
+func TestReadRecognizesTableLayouts(t *testing.T) {
 	const a = "a 203.0.113.0/24"
 	for _, tt := range []struct {
 		name, in   string
@@ -96,7 +96,7 @@ func TestLayouts(t *testing.T) {
 	}
 }
 
-func TestReimport(t *testing.T) {
+func TestReimportKeepsOmittedCapacityAndLinks(t *testing.T) {
 	var known []*pb.Document
 	for _, step := range []struct{ in, want string }{
 		{"id;link;capacity\na;192.0.2.0/31;1Gbps\n", "a 1Gbps link 192.0.2.0/31"},
@@ -114,7 +114,7 @@ func TestReimport(t *testing.T) {
 	}
 }
 
-func TestLimits(t *testing.T) {
+func TestReadEnforcesTableSizeLimits(t *testing.T) {
 	const head = "id;prefix\n"
 	for want, data := range map[string][]byte{
 		"100000 rows":              []byte(head + strings.Repeat("a\n", maxRows)),
@@ -127,7 +127,7 @@ func TestLimits(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
-	if _, wrong, _ := documents(t, []byte(head+strings.Repeat("a;wrong\n", 1000)), nil); strings.Count(wrong, "\n")+1 != importer.MaxWrong {
+	if _, wrong, _ := importYAML(t, []byte(head+strings.Repeat("a;wrong\n", 1000)), nil); strings.Count(wrong, "\n")+1 != importer.MaxWrong {
 		t.Errorf("%d errors, want %d", strings.Count(wrong, "\n")+1, importer.MaxWrong)
 	}
 }

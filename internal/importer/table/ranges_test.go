@@ -32,7 +32,7 @@ func TestRangeColumns(t *testing.T) {
 		},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			got, wrong, _ := documents(t, []byte(row.in), row.mapped)
+			got, wrong, _ := importYAML(t, []byte(row.in), row.mapped)
 			if !strings.Contains(got, row.want) || !strings.Contains(wrong, row.wrong) || (wrong == "") != (row.wrong == "") {
 				t.Errorf("got documents:\n%s\nerrors: %q\nwant documents with %q and errors with %q", got, wrong, row.want, row.wrong)
 			}

@@ -16,7 +16,7 @@ import (
 )
 
 // importYAML reads a table, and returns the documents as YAML, the errors and the warnings.
-func documents(t *testing.T, data []byte, mapped map[string]Field) (text, wrong, doubts string) {
+func importYAML(t *testing.T, data []byte, mapped map[string]Field) (text, wrong, doubts string) {
 	t.Helper()
 	c, err := Read("crm", data, mapped)
 	if err != nil {
@@ -53,7 +53,7 @@ tags:
 
 // TestEncodingsYieldSameDocuments checks that the same table gives the same documents in every
 // supported encoding and layout.
-func TestEncodings(t *testing.T) {
+func TestEncodingsYieldSameDocuments(t *testing.T) {
 	var wide []byte
 	for _, unit := range utf16.Encode([]rune("\ufeff" + strings.ReplaceAll(plain, ";", "\t"))) {
 		wide = binary.LittleEndian.AppendUint16(wide, unit)
@@ -75,7 +75,7 @@ func TestEncodings(t *testing.T) {
 		"a workbook":                    workbook(t, "", plain),
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, wrong, _ := documents(t, data, nil)
+			got, wrong, _ := importYAML(t, data, nil)
 			if diff := cmp.Diff(plainDocument, got); diff != "" || wrong != "" {
 				t.Errorf("documents (-want +got):\n%s\nerrors: %q, want none", diff, wrong)
 			}
@@ -85,7 +85,7 @@ func TestEncodings(t *testing.T) {
 
 // TestUnambiguousCellsAreAccepted checks that Read accepts the various notations of a cell as long
 // as they have only one meaning.
-func TestCells(t *testing.T) {
+func TestUnambiguousCellsAreAccepted(t *testing.T) {
 	for _, row := range []struct{ name, in, want, doubt string }{
 		{"several prefixes", "id;prefix\na;\"203.0.113.0/25, 198.51.100.0/24\n2001:db8::/32\"\n", "198.51.100.0/24 203.0.113.0/25 2001:db8::/32", ""},
 		{"prefixes between blanks", "id;prefix\na;203.0.113.0/25 198.51.100.0 255.255.255.0 192.0.2.0 /24\n", "192.0.2.0/24 198.51.100.0/24 203.0.113.0/25", ""},
@@ -121,7 +121,7 @@ func TestCells(t *testing.T) {
 
 // TestInvalidOrAmbiguousTablesAreRejected checks that the error for invalid or ambiguous input
 // names its location or the correction.
-func TestRefused(t *testing.T) {
+func TestInvalidOrAmbiguousTablesAreRejected(t *testing.T) {
 	for _, row := range []struct{ name, in, want string }{
 		{"no prefix", "id;prefix\na;\"x\ny\"\nb;203.0.113.300/24\n", `row 3, column B (prefix): "203.0.113.300/24" is not an IP prefix; write a prefix such as`},
 		{"an address as a number", "id;prefix\na;192168100200\n", "write 192.168.100.200 with its length"},
@@ -142,7 +142,7 @@ func TestRefused(t *testing.T) {
 		{"a damaged workbook", "PK\x03\x04abc", "is the file complete?"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			if _, wrong, _ := documents(t, []byte(row.in), nil); !strings.Contains(wrong, row.want) {
+			if _, wrong, _ := importYAML(t, []byte(row.in), nil); !strings.Contains(wrong, row.want) {
 				t.Errorf("refused with %q, want %q", wrong, row.want)
 			}
 		})
@@ -151,20 +151,20 @@ func TestRefused(t *testing.T) {
 
 // TestUserMappedColumns checks that the user can map columns with unknown titles by title or by
 // letter, and that mapping a missing column is an error.
-func TestColumns(t *testing.T) {
+func TestUserMappedColumns(t *testing.T) {
 	in := strings.NewReplacer("Prefix", "Zuteilung", "Link", "WAN").Replace(plain)
-	if got, wrong, _ := documents(t, []byte(in), map[string]Field{"zuteilung": Official, "D": Link}); got != plainDocument || wrong != "" {
+	if got, wrong, _ := importYAML(t, []byte(in), map[string]Field{"zuteilung": Official, "D": Link}); got != plainDocument || wrong != "" {
 		t.Errorf("got documents:\n%s\nerrors: %q\nwant no errors and:\n%s", got, wrong, plainDocument)
 	}
-	if _, wrong, _ := documents(t, []byte(plain), map[string]Field{"WAN": Link}); !strings.Contains(wrong, `there is no column "WAN" for link`) {
+	if _, wrong, _ := importYAML(t, []byte(plain), map[string]Field{"WAN": Link}); !strings.Contains(wrong, `there is no column "WAN" for link`) {
 		t.Errorf("mapping a missing column: errors = %q, want one that there is no column \"WAN\" for link", wrong)
 	}
 }
 
 // TestWorkbookWithSeveralSheets checks a workbook in which the links have their own sheet and refer
 // to customers by ID or by name. One customer's ID is in a merged cell.
-func TestSheets(t *testing.T) {
-	got, wrong, doubts := documents(t, workbook(t, "A2:A3",
+func TestWorkbookWithSeveralSheets(t *testing.T) {
+	got, wrong, doubts := importYAML(t, workbook(t, "A2:A3",
 		"id;name;prefix\nuni-a;Uni A;203.0.113.0/24\n;;192.0.2.0/24\nuni-b;Uni B;2001:db8::/32\n",
 		"customer;link;pe;interface\nUni A;198.51.100.0/31;pe1;#37623\nuni-b;198.51.100.2/31;pe1;xe-0/0/2\n;198.51.101.2/31;pe2;xe-0/0/3\n",
 		"What we agreed\n"), nil)
@@ -262,7 +262,7 @@ func workbook(t testing.TB, merged string, tables ...string) []byte {
 
 // TestOversizedOrMalformedWorkbookIsRejected checks that readSheets rejects malformed sheets, and
 // that it rejects a small file that expands enormously before memory is exhausted.
-func TestBounds(t *testing.T) {
+func TestOversizedOrMalformedWorkbookIsRejected(t *testing.T) {
 	for name, row := range map[string]struct{ cells, want string }{
 		"much text":      {strings.Repeat(" ", MaxSize+1), "unpacks to more than"},
 		"empty cells":    {"<row>" + strings.Repeat("<c/>", maxElements) + "</row>", "XML elements"},
@@ -299,7 +299,7 @@ func TestBounds(t *testing.T) {
 }
 
 // TestReadTableOf2000Customers checks the import of 2,000 customers with a prefix and a link each.
-func TestManyCustomers(t *testing.T) {
+func TestReadTableOf2000Customers(t *testing.T) {
 	var b strings.Builder
 	b.WriteString("id;name;prefix;link;pe;interface\n")
 	for i := range 2000 {

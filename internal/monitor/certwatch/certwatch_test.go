@@ -16,12 +16,12 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-type cluster struct{ state *policy.State }
+type fakeCluster struct{ state *policy.State }
 
-func (c cluster) State() *policy.State   { return c.state }
-func (cluster) Updated() <-chan struct{} { return nil }
+func (c fakeCluster) State() *policy.State   { return c.state }
+func (fakeCluster) Updated() <-chan struct{} { return nil }
 
-func TestWarnings(t *testing.T) {
+func TestWarningsForExpiringAndRefusedCertificates(t *testing.T) {
 	const day = 24 * time.Hour
 	cert := func(days time.Duration) auth.Certificate {
 		return auth.Certificate{Identity: "detector/fnm", Serial: strconv.Itoa(int(days)), Expires: time.Now().Add(days * day)}
@@ -57,7 +57,7 @@ func TestWarnings(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				w := New(filepath.Join(t.TempDir(), "certificates.json"), cluster{policy.NewState()}, slog.New(slog.DiscardHandler))
+				w := New(filepath.Join(t.TempDir(), "certificates.json"), fakeCluster{policy.NewState()}, slog.New(slog.DiscardHandler))
 				row.do(w)
 				if diff := cmp.Diff(row.want, w.Warnings()); diff != "" {
 					t.Errorf("(-want +got):\n%s", diff)

@@ -19,20 +19,20 @@ import (
 )
 
 // collectorNow is the current time on all collectors. It differs from the nodes' clocks by years.
-var sent = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
+var collectorNow = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func ago(seconds int) *timestamppb.Timestamp {
-	return timestamppb.New(sent.Add(-time.Duration(seconds) * time.Second))
+	return timestamppb.New(collectorNow.Add(-time.Duration(seconds) * time.Second))
 }
 
 type clock struct{ at time.Time }
 
-func newClock() *clock            { return &clock{time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)} }
-func (c *clock) now() time.Time   { return c.at }
-func (c *clock) pass(seconds int) { c.at = c.at.Add(time.Duration(seconds) * time.Second) }
+func newClock() *clock               { return &clock{time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)} }
+func (c *clock) now() time.Time      { return c.at }
+func (c *clock) advance(seconds int) { c.at = c.at.Add(time.Duration(seconds) * time.Second) }
 
 // healthyCollector returns a collector that receives flows from two exporters.
-func sound(name string) *pb.Collector {
+func healthyCollector(name string) *pb.Collector {
 	c := &pb.Collector{Name: name, Started: ago(600), LastTick: ago(1), Customers: []*pb.CustomerDetection{{Customer: "a", State: watched}}}
 	for _, address := range []string{"192.0.2.1", "192.0.2.2"} {
 		c.Exporters = append(c.Exporters, &pb.Exporter{Address: address, Protocol: "IPFIX", LastDatagram: ago(1), LastFlow: ago(1)})
@@ -40,15 +40,15 @@ func sound(name string) *pb.Collector {
 	return c
 }
 
-func report(t *testing.T, r *Registry, c *pb.Collector) {
+func mustReport(t *testing.T, r *Registry, c *pb.Collector) {
 	t.Helper()
-	if err := r.Report("flows", c, sent); err != nil {
+	if err := r.Report("flows", c, collectorNow); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // wantSummary checks the summary's state, followed by the kind and severity of each problem.
-func want(t *testing.T, r *Registry, stateAndProblems ...string) {
+func wantSummary(t *testing.T, r *Registry, stateAndProblems ...string) {
 	t.Helper()
 	s := r.Summary(nil)
 	got := []string{s.GetState()}
@@ -80,43 +80,43 @@ func TestFaultsPageUnlessCovered(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			r := New(newClock().now)
-			faulty := sound("a")
+			faulty := healthyCollector("a")
 			tc.fault(faulty)
-			report(t, r, faulty)
-			want(t, r, Lost, tc.kind+" page")
+			mustReport(t, r, faulty)
+			wantSummary(t, r, Lost, tc.kind+" page")
 
-			observer := sound("b")
+			observer := healthyCollector("b")
 			observer.Observe = true
-			report(t, r, observer)
-			want(t, r, Lost, tc.kind+" page")
+			mustReport(t, r, observer)
+			wantSummary(t, r, Lost, tc.kind+" page")
 
-			report(t, r, sound("b"))
-			want(t, r, Degraded, tc.kind+" warning")
+			mustReport(t, r, healthyCollector("b"))
+			wantSummary(t, r, Degraded, tc.kind+" warning")
 		})
 	}
 }
 
-func TestNoFalseAlarm(t *testing.T) {
+func TestNewOrSlowCollectorRaisesNoProblem(t *testing.T) {
 	r := New(newClock().now)
-	want(t, r, None)
-	report(t, r, &pb.Collector{Name: "new", Started: ago(10)})
-	slow := sound("a")
+	wantSummary(t, r, None)
+	mustReport(t, r, &pb.Collector{Name: "new", Started: ago(10)})
+	slow := healthyCollector("a")
 	slow.LossySince = ago(30)
 	slow.Exporters[0].LastDatagram = ago(60)
 	slow.Exporters[0].LastFlow = ago(60)
-	report(t, r, slow)
-	want(t, r, OK)
+	mustReport(t, r, slow)
+	wantSummary(t, r, OK)
 }
 
-func TestHalfTheFlowsDoNotCover(t *testing.T) {
+func TestCollectorMissingAnExporterIsNoSubstitute(t *testing.T) {
 	c := newClock()
 	r := New(c.now)
-	report(t, r, sound("a"))
-	c.pass(31)
-	half := sound("b")
+	mustReport(t, r, healthyCollector("a"))
+	c.advance(31)
+	half := healthyCollector("b")
 	half.Exporters = half.GetExporters()[:1]
-	report(t, r, half)
-	want(t, r, Lost, "collector_down page")
+	mustReport(t, r, half)
+	wantSummary(t, r, Lost, "collector_down page")
 }
 
 // TestRestartedCollectorStillMissesAnExporter checks that the nodes keep reporting a silent
@@ -124,45 +124,45 @@ func TestHalfTheFlowsDoNotCover(t *testing.T) {
 func TestRestartedCollectorStillMissesAnExporter(t *testing.T) {
 	c := newClock()
 	r := New(c.now)
-	report(t, r, sound("a"))
-	c.pass(70)
+	mustReport(t, r, healthyCollector("a"))
+	c.advance(70)
 	restarted := func() *pb.Collector {
-		one := sound("a")
+		one := healthyCollector("a")
 		one.Exporters = one.GetExporters()[:1]
 		return one
 	}
-	report(t, r, restarted())
-	want(t, r, Lost, "exporter_silent page")
+	mustReport(t, r, restarted())
+	wantSummary(t, r, Lost, "exporter_silent page")
 
 	fresh := New(c.now)
-	report(t, fresh, restarted())
+	mustReport(t, fresh, restarted())
 	exchange(r, fresh)
-	want(t, fresh, Lost, "exporter_silent page")
+	wantSummary(t, fresh, Lost, "exporter_silent page")
 
 	fresh.Forget("192.0.2.2")
 	exchange(fresh, r)
-	want(t, r, OK)
+	wantSummary(t, r, OK)
 }
 
-func TestNodesAgree(t *testing.T) {
+func TestRegistriesAgreeDespiteClockSkew(t *testing.T) {
 	first := newClock()
 	second := newClock()
-	second.pass(3600)
+	second.advance(3600)
 	a := New(first.now)
 	b := New(second.now)
-	report(t, a, sound("a"))
+	mustReport(t, a, healthyCollector("a"))
 	exchange(a, b)
-	want(t, b, OK)
+	wantSummary(t, b, OK)
 	for range 8 { // Slow exchanges must not keep a silent collector alive.
 		for _, pair := range [][2]*Registry{{a, b}, {b, a}} {
 			news := proto.CloneOf(pair[0].Newer(&pb.CollectorMemory{}))
-			first.pass(2)
-			second.pass(2)
+			first.advance(2)
+			second.advance(2)
 			pair[1].Merge(news)
 		}
 	}
-	want(t, a, Lost, "collector_down page")
-	want(t, b, Lost, "collector_down page")
+	wantSummary(t, a, Lost, "collector_down page")
+	wantSummary(t, b, Lost, "collector_down page")
 
 	if !b.Knows("a") || !b.Knows("192.0.2.1") || b.Knows("nobody") {
 		t.Errorf("Knows = %t for the collector, %t for its exporter, %t for an unknown name; want true, true, false", b.Knows("a"), b.Knows("192.0.2.1"), b.Knows("nobody"))
@@ -170,14 +170,14 @@ func TestNodesAgree(t *testing.T) {
 	b.Forget("a")
 	exchange(a, b)
 	exchange(b, a)
-	want(t, a, None)
-	want(t, b, None)
+	wantSummary(t, a, None)
+	wantSummary(t, b, None)
 
-	first.pass(5)
-	second.pass(5)
-	report(t, a, sound("a"))
+	first.advance(5)
+	second.advance(5)
+	mustReport(t, a, healthyCollector("a"))
 	exchange(a, b)
-	want(t, b, OK)
+	wantSummary(t, b, OK)
 }
 
 // TestRestartedNode checks that a node remembers its collectors across a restart, gives them time
@@ -192,17 +192,17 @@ func TestRestartedNode(t *testing.T) {
 		if err := file.save(); err != nil {
 			t.Fatal(err)
 		}
-		c.pass(300)
+		c.advance(300)
 		r = New(c.now)
 		file = OpenFile(r, path, log)
 	}
-	report(t, r, sound("a"))
+	mustReport(t, r, healthyCollector("a"))
 	restart()
-	want(t, r, Unknown)
-	c.pass(21)
-	want(t, r, Lost, "collector_down page")
+	wantSummary(t, r, Unknown)
+	c.advance(21)
+	wantSummary(t, r, Lost, "collector_down page")
 	restart()
-	want(t, r, Lost, "collector_down page")
+	wantSummary(t, r, Lost, "collector_down page")
 	if s, _, err := Saved(path); err != nil || s.GetState() != Lost {
 		t.Errorf("Saved() = state %q, %v; want %q", s.GetState(), err, Lost)
 	}
@@ -216,13 +216,13 @@ func TestRestartedNode(t *testing.T) {
 	if err := OpenFile(r, path, log).Run(ctx); err != nil {
 		t.Error(err)
 	}
-	want(t, r, None)
+	wantSummary(t, r, None)
 }
 
 func TestQuarantinePagesUnlessCovered(t *testing.T) {
 	c := newClock()
 	r := New(c.now)
-	report(t, r, sound("a"))
+	mustReport(t, r, healthyCollector("a"))
 	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: c.at}, []policy.Change{&policy.PutQuarantine{Quarantine: policy.Quarantine{Source: "flows"}}})
 	if err != nil {
 		t.Fatal(err)
@@ -233,7 +233,7 @@ func TestQuarantinePagesUnlessCovered(t *testing.T) {
 	if got := r.Summary(s).GetState(); got != Lost {
 		t.Errorf("with only the quarantined detector: state = %s, want %s", got, Lost)
 	}
-	if err := r.Report("other", sound("b"), sent); err != nil {
+	if err := r.Report("other", healthyCollector("b"), collectorNow); err != nil {
 		t.Fatal(err)
 	}
 	if got := r.Summary(s).GetState(); got != Degraded {
@@ -241,26 +241,26 @@ func TestQuarantinePagesUnlessCovered(t *testing.T) {
 	}
 }
 
-func TestCollectorsAreBounded(t *testing.T) {
+func TestCollectorLimitAppliesPerDetector(t *testing.T) {
 	r := New(newClock().now)
 	for i := range MaxCollectors {
-		report(t, r, sound(fmt.Sprint(i)))
+		mustReport(t, r, healthyCollector(fmt.Sprint(i)))
 	}
-	if r.Report("flows", sound("more"), sent) == nil || r.Report("other", sound("more"), sent) != nil {
+	if r.Report("flows", healthyCollector("more"), collectorNow) == nil || r.Report("other", healthyCollector("more"), collectorNow) != nil {
 		t.Error("after MaxCollectors reports: want a further collector rejected for the same detector and accepted for another")
 	}
 }
 
-func TestLongestDeadCollectorGivesWay(t *testing.T) {
+func TestLongestDownCollectorIsEvicted(t *testing.T) {
 	c := newClock()
 	r := New(c.now)
 	for i := range MaxCollectors {
-		report(t, r, sound(fmt.Sprint(i)))
-		c.pass(1)
+		mustReport(t, r, healthyCollector(fmt.Sprint(i)))
+		c.advance(1)
 	}
 	other := New(c.now)
 	exchange(r, other)
-	report(t, r, sound("live"))
+	mustReport(t, r, healthyCollector("live"))
 	exchange(other, r)
 	exchange(r, other)
 	for _, node := range []*Registry{r, other} {
@@ -273,17 +273,17 @@ func TestLongestDeadCollectorGivesWay(t *testing.T) {
 // TestUnusableExporterPagesButIdleOneWarns checks that an exporter that sends datagrams without
 // flows, as a standby router does, only warns. If its datagrams cannot be used, for example for
 // lack of a template, it pages unless another collector covers it.
-func TestMissingTemplateIsNoStandby(t *testing.T) {
+func TestUnusableExporterPagesButIdleOneWarns(t *testing.T) {
 	r := New(newClock().now)
-	c := sound("a")
+	c := healthyCollector("a")
 	c.Exporters[0].LastFlow = nil
-	report(t, r, proto.CloneOf(c))
-	want(t, r, Degraded, "exporter_silent warning")
+	mustReport(t, r, proto.CloneOf(c))
+	wantSummary(t, r, Degraded, "exporter_silent warning")
 	c.Exporters[0].UnusedSince = ago(21)
-	report(t, r, c)
-	want(t, r, Lost, "exporter_unused page")
-	report(t, r, sound("b"))
-	want(t, r, Degraded, "exporter_unused warning")
+	mustReport(t, r, c)
+	wantSummary(t, r, Lost, "exporter_unused page")
+	mustReport(t, r, healthyCollector("b"))
+	wantSummary(t, r, Degraded, "exporter_unused warning")
 }
 
 // TestPrometheusAlertsWithin90Seconds adds up the delays for the fault that takes longest to

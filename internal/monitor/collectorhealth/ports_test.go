@@ -40,14 +40,14 @@ func (r *portRig) run(t *testing.T, seconds int, load *pb.PortLoad, sampledMbps 
 		t.Fatal(err)
 	}
 	for range seconds / 10 {
-		r.clock.pass(10)
-		c := sound("one")
+		r.clock.advance(10)
+		c := healthyCollector("one")
 		if r.port.SFlow != "" {
 			c.Exporters = append(c.Exporters, &pb.Exporter{Address: r.port.SFlow, Protocol: "sFlow v5", LastDatagram: ago(50)})
 		}
 		c.Customers[0].Port = load
 		c.Customers[0].SampledBitsPerSecond = new(sampledMbps * 1e6)
-		report(t, r.Registry, c)
+		mustReport(t, r.Registry, c)
 		r.readPorts(t.Context(), s, r.poller)
 	}
 }
@@ -56,7 +56,7 @@ func portLoad(speedMbps, mbps, discards float64) *pb.PortLoad {
 	return &pb.PortLoad{SpeedBitsPerSecond: speedMbps * 1e6, BitsPerSecond: mbps * 1e6, DiscardShare: &discards}
 }
 
-func TestCountersContradict(t *testing.T) {
+func TestPortCountersRaiseWarnings(t *testing.T) {
 	for _, row := range []struct {
 		name    string
 		load    *pb.PortLoad
@@ -82,12 +82,12 @@ func TestCountersContradict(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			r := newPortRig()
 			r.run(t, 170, row.load, row.sampled)
-			want(t, r.Registry, OK)
+			wantSummary(t, r.Registry, OK)
 			r.run(t, 150, row.load, row.sampled)
 			if row.kind == "" {
-				want(t, r.Registry, OK)
+				wantSummary(t, r.Registry, OK)
 			} else {
-				want(t, r.Registry, Degraded, row.kind+" warning")
+				wantSummary(t, r.Registry, Degraded, row.kind+" warning")
 			}
 			if got := r.Port("a"); (got == nil) != (row.kind == PortCounters) {
 				t.Errorf("Port(\"a\") = %v, want nil: %t", got, row.kind == PortCounters)
@@ -100,34 +100,34 @@ func TestWrongCapacityIsReportedUntilCorrected(t *testing.T) {
 	r := newPortRig()
 	r.run(t, 200, portLoad(10_000, 1900, 0), 1900)
 	r.run(t, 3600, portLoad(10_000, 100, 0), 100)
-	want(t, r.Registry, Degraded, "capacity warning")
+	wantSummary(t, r.Registry, Degraded, "capacity warning")
 	r.mbps = 2000
 	r.run(t, 10, portLoad(10_000, 100, 0), 100)
-	want(t, r.Registry, OK)
+	wantSummary(t, r.Registry, OK)
 }
 
 // fullPortPoller reports a saturated 1 Gbps port that discards a quarter of its packets, once that
 // port has been polled.
-type fullPort struct{ asked []snmp.Port }
+type fullPortPoller struct{ asked []snmp.Port }
 
-func (f *fullPort) Ask(_ context.Context, ports []snmp.Port) { f.asked = ports }
-func (f *fullPort) Close()                                   {}
+func (f *fullPortPoller) Ask(_ context.Context, ports []snmp.Port) { f.asked = ports }
+func (f *fullPortPoller) Close()                                   {}
 
-func (f *fullPort) Load(p snmp.Port, now time.Time) (snmp.Load, string) {
+func (f *fullPortPoller) Load(p snmp.Port, now time.Time) (snmp.Load, string) {
 	if len(f.asked) == 0 || f.asked[0] != p {
 		return snmp.Load{}, "was not asked"
 	}
 	return snmp.Load{At: now, Rate: 125e6, Speed: 125e6, Packets: 75_000, Discards: 25_000, HasDiscards: true}, ""
 }
 
-func TestPolledPorts(t *testing.T) {
+func TestPolledPortLoadIsPassedToCollectors(t *testing.T) {
 	r := newPortRig()
 	r.port = inventory.Port{SNMP: "192.0.2.9", Interface: "7"}
 	r.run(t, 200, nil, 0)
-	want(t, r.Registry, Degraded, "port_counters warning")
-	r.poller = &fullPort{}
+	wantSummary(t, r.Registry, Degraded, "port_counters warning")
+	r.poller = &fullPortPoller{}
 	r.run(t, 20, nil, 0)
-	want(t, r.Registry, OK)
+	wantSummary(t, r.Registry, OK)
 	if got := r.PolledPorts()["a"]; got.GetBitsPerSecond() != 1e9 || got.GetDiscardShare() != 0.25 {
 		t.Errorf("PolledPorts()[\"a\"] = %v, want 1 Gbps and a discard share of 0.25", got)
 	}

@@ -32,14 +32,14 @@ func TestServicesGoToCollectorsThatLackAnExporter(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			clock := newClock()
 			r := New(clock.now)
-			full := sound("full")
-			part := sound("part")
+			full := healthyCollector("full")
+			part := healthyCollector("part")
 			full.Services = []*pb.ZoneServices{{Prefix: "198.51.100.0/24", Services: []string{"ipv4 proto udp dport 51820"}}}
 			part.Services = []*pb.ZoneServices{{Prefix: "198.51.100.0/24", Services: []string{"ipv4 proto tcp dport 443"}}}
 			tc.change(full, part)
-			report(t, r, full)
-			clock.pass(tc.passed)
-			report(t, r, part)
+			mustReport(t, r, full)
+			clock.advance(tc.passed)
+			mustReport(t, r, part)
 
 			toPart := r.Answer(policy.NewState(), "flows", "part")
 			if got := len(toPart.GetServices()) == 1; got != tc.shared || toPart.GetServicesWanted() {
@@ -77,14 +77,14 @@ func TestServicesOfUntrustedDetectorsAreIgnored(t *testing.T) {
 				t.Fatal(err)
 			}
 			r := New(clock.now)
-			full := sound("full")
+			full := healthyCollector("full")
 			full.Services = []*pb.ZoneServices{{Prefix: "198.51.100.0/24", Services: []string{"ipv4 proto udp dport 51820"}}}
-			if err := r.Report("tap", full, sent); err != nil {
+			if err := r.Report("tap", full, collectorNow); err != nil {
 				t.Fatal(err)
 			}
-			part := sound("part")
+			part := healthyCollector("part")
 			part.Exporters = nil
-			report(t, r, part)
+			mustReport(t, r, part)
 
 			got := r.Answer(state, "flows", "part")
 			if (len(got.GetServices()) > 0) != tc.shared || slices.Contains(got.GetUntrustedDetectors(), "tap") == tc.shared {

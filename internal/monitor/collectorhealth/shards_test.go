@@ -15,34 +15,34 @@ import (
 )
 
 // shardCollector returns a healthy collector that serves one of two shards.
-func part(name string, index uint32) *pb.Collector {
-	c := sound(name)
+func shardCollector(name string, index uint32) *pb.Collector {
+	c := healthyCollector(name)
 	c.Shard = index
 	c.Shards = 2
 	return c
 }
 
-func TestShardsDoNotStandInForEachOther(t *testing.T) {
+func TestShardsDoNotSubstituteForEachOther(t *testing.T) {
 	clock := newClock()
 	r := New(clock.now)
-	starting := part("one", 1)
+	starting := shardCollector("one", 1)
 	starting.Started = ago(5)
-	report(t, r, starting)
-	want(t, r, OK)
-	report(t, r, part("one", 1))
-	want(t, r, Lost, "shard_unserved page")
-	report(t, r, part("two", 2))
-	want(t, r, OK)
+	mustReport(t, r, starting)
+	wantSummary(t, r, OK)
+	mustReport(t, r, shardCollector("one", 1))
+	wantSummary(t, r, Lost, "shard_unserved page")
+	mustReport(t, r, shardCollector("two", 2))
+	wantSummary(t, r, OK)
 
-	clock.pass(31)
-	report(t, r, part("one", 1))
-	want(t, r, Lost, "collector_down page", "shard_unserved page")
-	observer := sound("observer")
+	clock.advance(31)
+	mustReport(t, r, shardCollector("one", 1))
+	wantSummary(t, r, Lost, "collector_down page", "shard_unserved page")
+	observer := healthyCollector("observer")
 	observer.Observe = true
-	report(t, r, observer)
-	want(t, r, Lost, "collector_down page", "shard_unserved page")
-	report(t, r, part("spare", 2))
-	want(t, r, Degraded, "collector_down warning")
+	mustReport(t, r, observer)
+	wantSummary(t, r, Lost, "collector_down page", "shard_unserved page")
+	mustReport(t, r, shardCollector("spare", 2))
+	wantSummary(t, r, Degraded, "collector_down warning")
 }
 
 func TestUnservedShardNamesItsCustomers(t *testing.T) {
@@ -60,7 +60,7 @@ func TestUnservedShardNamesItsCustomers(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := New(clock.now)
-	report(t, r, part("one", 1))
+	mustReport(t, r, shardCollector("one", 1))
 	problems := r.Summary(s).GetProblems()
 	if len(problems) != 1 || problems[0].GetSeverity() != Page {
 		t.Fatalf("problems = %v, want one page", problems)
@@ -75,16 +75,16 @@ func TestUnservedShardNamesItsCustomers(t *testing.T) {
 
 func TestKafkaFaultPagesOnce(t *testing.T) {
 	r := New(newClock().now)
-	c := sound("one")
+	c := healthyCollector("one")
 	c.KafkaProblem = "the topic does not exist"
 	c.Exporters[0].LastDatagram = ago(70)
-	report(t, r, c)
-	want(t, r, Lost, "kafka page")
-	report(t, r, sound("two"))
-	want(t, r, Degraded, "kafka warning")
+	mustReport(t, r, c)
+	wantSummary(t, r, Lost, "kafka page")
+	mustReport(t, r, healthyCollector("two"))
+	wantSummary(t, r, Degraded, "kafka warning")
 }
 
-func TestNewShardDefersToTheFormer(t *testing.T) {
+func TestNewShardDefersToFormerShard(t *testing.T) {
 	clock := newClock()
 	var changes []policy.Change
 	for _, id := range []inventory.CustomerID{"a", "b"} {
@@ -109,38 +109,38 @@ func TestNewShardDefersToTheFormer(t *testing.T) {
 		"the former lacks an exporter":            {func(c *pb.Collector) { c.Exporters = c.GetExporters()[:1] }, 0},
 	} {
 		r := New(clock.now)
-		former := part("former", 3-index)
+		former := shardCollector("former", 3-index)
 		former.Customers[0].WatchedSeconds = 3600
 		former.Customers = append(former.Customers, &pb.CustomerDetection{Customer: "b"})
 		row.change(former)
-		report(t, r, former)
-		report(t, r, part("new", index))
+		mustReport(t, r, former)
+		mustReport(t, r, shardCollector("new", index))
 		got := r.Answer(s, "flows", "new").GetDefendedElsewhere()
 		if len(got) != row.deferred || len(r.Answer(s, "flows", "former").GetDefendedElsewhere()) > 0 {
 			t.Errorf("%s: the new shard defers %q, want %d customers, and none at the former shard", name, got, row.deferred)
 		}
 	}
 	r := New(clock.now)
-	heir := part("heir", index)
+	heir := shardCollector("heir", index)
 	heir.Customers = []*pb.CustomerDetection{{Customer: "a", WatchedSeconds: 3600}, {Customer: "b"}}
-	report(t, r, heir)
-	report(t, r, part("interim", 3-index))
+	mustReport(t, r, heir)
+	mustReport(t, r, shardCollector("interim", 3-index))
 	if got := r.Answer(s, "flows", "interim").GetDefendedElsewhere(); len(got) != 1 {
 		t.Errorf("the shard that had the customer only briefly defers %q, want one customer", got)
 	}
 }
 
-func TestRetiredShardNamesLostBaselines(t *testing.T) {
+func TestRetiredShardAdvisesMergingBaselines(t *testing.T) {
 	clock := newClock()
 	r := New(clock.now)
-	retired := part("two", 2)
+	retired := shardCollector("two", 2)
 	retired.Customers[0].WatchedSeconds = 3600
-	report(t, r, retired)
-	clock.pass(31)
+	mustReport(t, r, retired)
+	clock.advance(31)
 	for seconds, lost := range map[uint32]bool{30: true, 3630: false} {
-		heir := sound("one")
+		heir := healthyCollector("one")
 		heir.Customers[0].WatchedSeconds = seconds
-		report(t, r, heir)
+		mustReport(t, r, heir)
 		if p := r.Summary(nil).GetProblems()[0]; strings.Contains(p.GetAdvice(), "--merge-baselines") != lost {
 			t.Errorf("with a baseline of %d s: problem = %v, want advice to use --merge-baselines: %t", seconds, p, lost)
 		}
@@ -150,10 +150,10 @@ func TestRetiredShardNamesLostBaselines(t *testing.T) {
 func TestStaleInventoryWarns(t *testing.T) {
 	r := New(newClock().now)
 	for age, state := range map[int][]string{59: {OK}, 61: {Degraded, "stale_inventory warning"}} {
-		c := sound("one")
+		c := healthyCollector("one")
 		c.InventoryConfirmed = ago(age)
-		report(t, r, c)
-		want(t, r, state...)
+		mustReport(t, r, c)
+		wantSummary(t, r, state...)
 	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(NewMetrics(r, policy.NewState))

@@ -26,8 +26,8 @@ func (n *countingNetwork) Send(to netip.Addr, size int, token Token) error {
 // sockets, and encodes the summaries for two followers. The processor time includes the kernel's
 // replies.
 func BenchmarkAtRest(b *testing.B) {
-	customers, _ := crowd(2000, 20)
-	w := newWorld(b, customers...)
+	customers, _ := manyCustomers(2000, 20)
+	w := newSimulation(b, customers...)
 	w.run(16 * time.Minute)
 	network := &countingNetwork{Network: NewNetwork()}
 	if err := network.Open(false); err != nil {

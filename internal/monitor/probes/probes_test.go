@@ -22,66 +22,66 @@ import (
 )
 
 const (
-	uniLink = "192.0.2.0/31"
-	ours    = "192.0.2.0"
-	theirs  = "192.0.2.1"
+	uniLink      = "192.0.2.0/31"
+	providerAddr = "192.0.2.0"
+	customerAddr = "192.0.2.1"
 )
 
-func congest(address string) func(*world) {
-	return func(w *world) {
+func congest(address string) func(*simulation) {
+	return func(w *simulation) {
 		w.host(address).delay += 10 * time.Millisecond
 		w.host(address).loseEach = 3
 	}
 }
 
-func lose(address string, each int) func(*world) {
-	return func(w *world) { w.host(address).loseEach = each }
+func lose(address string, each int) func(*simulation) {
+	return func(w *simulation) { w.host(address).loseEach = each }
 }
 
-func police(address string) func(*world) {
-	return func(w *world) { w.host(address).policer = 400 * time.Millisecond }
+func police(address string) func(*simulation) {
+	return func(w *simulation) { w.host(address).policer = 400 * time.Millisecond }
 }
 
-func TestOneLink(t *testing.T) {
-	nothing := func(*world) {}
-	cut := func(w *world) { w.cut = true }
-	swapped := func(w *world) { w.host(ours).hops = 5 }
-	tied := func(w *world) { w.host(ours).hops = 4 }
+func TestProbeVerdictForOneLink(t *testing.T) {
+	nothing := func(*simulation) {}
+	cut := func(w *simulation) { w.disconnected = true }
+	swapped := func(w *simulation) { w.host(providerAddr).hops = 5 }
+	tied := func(w *simulation) { w.host(providerAddr).hops = 4 }
 	for _, tc := range []struct {
 		name           string
-		always, event  func(*world)
+		always, event  func(*simulation)
 		want, unprobed string
 	}{
 		{"healthy", nothing, nothing, "clean", ""},
-		{"congested", nothing, congest(theirs), "queue", ""},
-		{"a policed line has no queue", nothing, lose(theirs, 2), "lossy", ""},
-		{"down", nothing, lose(theirs, 1), "silent", ""},
-		{"the customer has the first address", swapped, congest(ours), "queue", ""},
-		{"equal hops, first end", tied, congest(ours), "queue", ""},
-		{"equal hops, second end", tied, congest(theirs), "queue", ""},
-		{"bursts are no queue", nothing, func(w *world) { w.host(theirs).burstEach = 5 }, "clean", ""},
-		{"bursts do not hide a queue", func(w *world) { w.host(theirs).burstEach = 5 }, congest(theirs), "queue", ""},
-		{"steady loss", lose(theirs, 10), nothing, "clean", ""},
-		{"heavy steady loss", lose(theirs, 3), nothing, "unknown", reasonLossy},
-		{"the customer polices ICMP", police(theirs), nothing, "clean", ""},
-		{"small MTU", func(w *world) { w.host(theirs).mtu = 1280 }, congest(theirs), "queue", ""},
-		{"the customer is silent", lose(theirs, 1), nothing, "unknown", reasonOneEnd},
+		{"congested", nothing, congest(customerAddr), "queue", ""},
+		{"a policed line has no queue", nothing, lose(customerAddr, 2), "lossy", ""},
+		{"down", nothing, lose(customerAddr, 1), "silent", ""},
+		{"the customer has the first address", swapped, congest(providerAddr), "queue", ""},
+		{"equal hops, first end", tied, congest(providerAddr), "queue", ""},
+		{"equal hops, second end", tied, congest(customerAddr), "queue", ""},
+		{"bursts are no queue", nothing, func(w *simulation) { w.host(customerAddr).burstEach = 5 }, "clean", ""},
+		{"bursts do not hide a queue", func(w *simulation) { w.host(customerAddr).burstEach = 5 }, congest(customerAddr), "queue", ""},
+		{"steady loss", lose(customerAddr, 10), nothing, "clean", ""},
+		{"heavy steady loss", lose(customerAddr, 3), nothing, "unknown", reasonLossy},
+		{"the customer polices ICMP", police(customerAddr), nothing, "clean", ""},
+		{"small MTU", func(w *simulation) { w.host(customerAddr).mtu = 1280 }, congest(customerAddr), "queue", ""},
+		{"the customer is silent", lose(customerAddr, 1), nothing, "unknown", reasonOneEnd},
 		{"unreachable", cut, nothing, "unknown", reasonSilent},
-		{"our router polices ICMP", police(ours), nothing, "clean", ""},
-		{"our router polices ICMP, congested", police(ours), congest(theirs), "queue", ""},
-		{"our router becomes busy", nothing, congest(ours), "clean", ""},
-		{"the path gets longer", nothing, func(w *world) { w.path *= 10 }, "clean", ""},
+		{"our router polices ICMP", police(providerAddr), nothing, "clean", ""},
+		{"our router polices ICMP, congested", police(providerAddr), congest(customerAddr), "queue", ""},
+		{"our router becomes busy", nothing, congest(providerAddr), "clean", ""},
+		{"the path gets longer", nothing, func(w *simulation) { w.path *= 10 }, "clean", ""},
 		{"the node loses its network", nothing, cut, "unknown", reasonLostBeforeLine},
-		{"the node loses its network, without a control", police(ours), cut, "unknown", reasonLostBeforeLine},
+		{"the node loses its network, without a control", police(providerAddr), cut, "unknown", reasonLostBeforeLine},
 		{"the node loses its network, with equal hops", tied, cut, "unknown", reasonLostBeforeLine},
-		{"sending fails", nothing, func(w *world) { w.sendErr = errors.New("no route") }, "unknown", reasonLostBeforeLine},
-		{"denied socket", func(w *world) { w.openErr = errors.New("may not") }, nothing, "unknown", "the leader may not"},
-		{"the socket is permitted later", func(w *world) { w.openErr = errors.New("may not") }, func(w *world) { w.openErr = nil }, "clean", ""},
-		{"wrong token", func(w *world) { w.forge = func(r *Reply) { r.Token[15]++ } }, nothing, "unknown", reasonSilent},
-		{"wrong source", func(w *world) { w.forge = func(r *Reply) { r.From = r.From.Next() } }, nothing, "unknown", reasonSilent},
+		{"sending fails", nothing, func(w *simulation) { w.sendErr = errors.New("no route") }, "unknown", reasonLostBeforeLine},
+		{"denied socket", func(w *simulation) { w.openErr = errors.New("may not") }, nothing, "unknown", "the leader may not"},
+		{"the socket is permitted later", func(w *simulation) { w.openErr = errors.New("may not") }, func(w *simulation) { w.openErr = nil }, "clean", ""},
+		{"wrong token", func(w *simulation) { w.forge = func(r *Reply) { r.Token[15]++ } }, nothing, "unknown", reasonSilent},
+		{"wrong source", func(w *simulation) { w.forge = func(r *Reply) { r.From = r.From.Next() } }, nothing, "unknown", reasonSilent},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			w := newWorld(t, linked("uni", uniLink))
+			w := newSimulation(t, customerWithLinks("uni", uniLink))
 			tc.always(w)
 			w.run(time.Minute)
 			tc.event(w)
@@ -94,23 +94,23 @@ func TestOneLink(t *testing.T) {
 	}
 }
 
-func TestSeveralLinks(t *testing.T) {
+func TestProbeVerdictForSeveralLinks(t *testing.T) {
 	const backup = "192.0.2.5"
 	for _, tc := range []struct {
 		name, second string
-		events       []func(*world)
+		events       []func(*simulation)
 		want         string
 	}{
 		{"both answer", "192.0.2.4/30", nil, "clean"},
-		{"the second is congested", "192.0.2.4/31", []func(*world){congest(backup)}, "queue"},
-		{"the backup goes down", "192.0.2.4/31", []func(*world){lose(backup, 1)}, "unknown"},
-		{"congested beside a silent backup", "192.0.2.4/31", []func(*world){lose(backup, 1), congest(theirs)}, "queue"},
-		{"both go down", "192.0.2.4/31", []func(*world){lose(backup, 1), lose(theirs, 1)}, "silent"},
+		{"the second is congested", "192.0.2.4/31", []func(*simulation){congest(backup)}, "queue"},
+		{"the backup goes down", "192.0.2.4/31", []func(*simulation){lose(backup, 1)}, "unknown"},
+		{"congested beside a silent backup", "192.0.2.4/31", []func(*simulation){lose(backup, 1), congest(customerAddr)}, "queue"},
+		{"both go down", "192.0.2.4/31", []func(*simulation){lose(backup, 1), lose(customerAddr, 1)}, "silent"},
 		{"the second cannot be probed", "192.0.2.8/29", nil, "unknown"},
 		{"dual stack", "2001:db8::/64", nil, "clean"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			w := newWorld(t, linked("uni", uniLink, tc.second))
+			w := newSimulation(t, customerWithLinks("uni", uniLink, tc.second))
 			w.run(time.Minute)
 			for _, event := range tc.events {
 				event(w)
@@ -131,8 +131,8 @@ func TestProbedAddresses(t *testing.T) {
 		"192.0.2.10":  "[192.0.2.10]",
 		"203.0.113.9": "[203.0.113.9]",
 	} {
-		c := linked("uni", uniLink, "192.0.2.4/30", "192.0.2.8/29", "192.0.2.99/32", "2001:db8::/126", "2001:db8::a/127", "fe80::/127", "224.0.0.0/31")
-		w := newWorld(t, c)
+		c := customerWithLinks("uni", uniLink, "192.0.2.4/30", "192.0.2.8/29", "192.0.2.99/32", "2001:db8::/126", "2001:db8::a/127", "fe80::/127", "224.0.0.0/31")
+		w := newSimulation(t, c)
 		w.run(15 * time.Second)
 		changed := *c
 		changed.Probe = probe
@@ -146,12 +146,12 @@ func TestProbedAddresses(t *testing.T) {
 	}
 }
 
-func TestOwnRuleOnTheProbeAddress(t *testing.T) {
+func TestRuleMatchingICMPPausesProbing(t *testing.T) {
 	for match, want := range map[string]string{"proto udp": "", "proto icmp": reasonFiltered} {
-		c := linked("uni")
+		c := customerWithLinks("uni")
 		c.Official = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
 		c.Probe = "203.0.113.9"
-		w := newWorld(t, c)
+		w := newSimulation(t, c)
 		w.hosts[netip.MustParseAddr(c.Probe)] = &host{hops: 5}
 		rule, err := flowspec.ParseRule("ipv4 dst 203.0.113.0/24 " + match + " => discard")
 		if err != nil {
@@ -170,10 +170,10 @@ func TestOwnRuleOnTheProbeAddress(t *testing.T) {
 // TestTroubledDurationFollowsCongestion checks that two hours of congestion are not learned as
 // normal, that Troubled is reset when the congestion ends, and that a lasting silence is finally
 // attributed to an ICMP filter.
-func TestTrouble(t *testing.T) {
-	w := newWorld(t, linked("uni", uniLink))
+func TestTroubledDurationFollowsCongestion(t *testing.T) {
+	w := newSimulation(t, customerWithLinks("uni", uniLink))
 	w.run(time.Minute)
-	congest(theirs)(w)
+	congest(customerAddr)(w)
 	w.run(2*time.Second, "uni")
 	if got := w.verdict("uni", 2*time.Second); got != "queue" {
 		t.Errorf("after 2 s of congestion: verdict = %s, want queue", got)
@@ -182,22 +182,22 @@ func TestTrouble(t *testing.T) {
 	if got := w.Want("uni").Troubled; got < 2*time.Hour {
 		t.Errorf("after 2 h of congestion: Troubled = %s, want at least 2h", got)
 	}
-	*w.host(theirs) = host{hops: 4}
+	*w.host(customerAddr) = host{hops: 4}
 	w.run(2*time.Second, "uni")
 	if got := w.Want("uni").Troubled; got != 0 {
 		t.Errorf("after the congestion ended: Troubled = %s, want 0", got)
 	}
-	lose(theirs, 1)(w)
+	lose(customerAddr, 1)(w)
 	w.run(20 * time.Minute)
 	if _, got := w.Summary("uni"); got != reasonOneEnd {
 		t.Errorf("with a new ICMP filter: reason = %q, want %q", got, reasonOneEnd)
 	}
 }
 
-func TestLossOnManyLinksOfARouter(t *testing.T) {
+func TestLossOnMostLinksOfRouterIsInconclusive(t *testing.T) {
 	for hit, want := range map[int]string{2: "lossy", 8: "unknown"} {
-		customers, ids := crowd(10, 1)
-		w := newWorld(t, customers...)
+		customers, ids := manyCustomers(10, 1)
+		w := newSimulation(t, customers...)
 		w.run(time.Minute)
 		for _, c := range customers[:hit] {
 			w.hosts[c.Links[0].Ends()[1]].loseEach = 2
@@ -209,18 +209,18 @@ func TestLossOnManyLinksOfARouter(t *testing.T) {
 	}
 }
 
-func TestTakeover(t *testing.T) {
+func TestNewLeaderInheritsProbeCalibration(t *testing.T) {
 	for _, tc := range []struct {
 		name          string
-		always, event func(*world)
+		always, event func(*simulation)
 		want          string
 	}{
-		{"healthy", lose(ours, 0), lose(theirs, 0), "clean"},
-		{"during an attack", lose(ours, 0), congest(theirs), "queue"},
-		{"without a control", police(ours), lose(theirs, 0), "clean"},
+		{"healthy", lose(providerAddr, 0), lose(customerAddr, 0), "clean"},
+		{"during an attack", lose(providerAddr, 0), congest(customerAddr), "queue"},
+		{"without a control", police(providerAddr), lose(customerAddr, 0), "clean"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			w := newWorld(t, linked("uni", uniLink))
+			w := newSimulation(t, customerWithLinks("uni", uniLink))
 			tc.always(w)
 			w.run(time.Minute)
 			tc.event(w)
@@ -246,7 +246,7 @@ func TestTakeover(t *testing.T) {
 	}
 }
 
-func TestBudgets(t *testing.T) {
+func TestProbeRateStaysWithinBudget(t *testing.T) {
 	for _, tc := range []struct {
 		name               string
 		customers, routers int
@@ -256,8 +256,8 @@ func TestBudgets(t *testing.T) {
 		{"one router", 200, 1, 100, 100},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			customers, ids := crowd(tc.customers, tc.routers)
-			w := newWorld(t, customers...)
+			customers, ids := manyCustomers(tc.customers, tc.routers)
+			w := newSimulation(t, customers...)
 			for range 20 {
 				w.run(10 * time.Second)
 				if got := w.requests(10*time.Second) / 10; got > tc.rest+1 {
@@ -277,11 +277,11 @@ func TestBudgets(t *testing.T) {
 	}
 }
 
-func TestSilentLinksHoldUpNoOther(t *testing.T) {
-	customers, _ := crowd(150, 1)
-	w := newWorld(t, customers...)
+func TestSilentLinksDoNotBlockCalibration(t *testing.T) {
+	customers, _ := manyCustomers(150, 1)
+	w := newSimulation(t, customers...)
 	clear(w.hosts)
-	last := linked("uni", uniLink)
+	last := customerWithLinks("uni", uniLink)
 	last.Links[0].PE = customers[0].Links[0].PE
 	w.put(last)
 	w.run(2 * time.Minute)
@@ -290,19 +290,19 @@ func TestSilentLinksHoldUpNoOther(t *testing.T) {
 	}
 }
 
-func TestCalibrationUnderCongestionProvesNoHealth(t *testing.T) {
+func TestCalibrationUnderCongestionIsInconclusive(t *testing.T) {
 	for _, hops := range []int{3, 4} { // With 4 hops, the two ends cannot be distinguished.
-		w := newWorld(t, linked("uni", uniLink))
-		w.host(ours).hops = hops
+		w := newSimulation(t, customerWithLinks("uni", uniLink))
+		w.host(providerAddr).hops = hops
 		for _, delay := range []time.Duration{40 * time.Millisecond, time.Millisecond} {
-			w.host(theirs).delay = delay
+			w.host(customerAddr).delay = delay
 			w.run(20*time.Second, "uni")
 			if got := w.verdict("uni", 10*time.Second); got != "unknown" {
 				t.Errorf("%d hops, delay %s: verdict = %s, want unknown", hops, delay, got)
 			}
 		}
 		w.run(time.Minute)
-		w.host(theirs).delay = 40 * time.Millisecond
+		w.host(customerAddr).delay = 40 * time.Millisecond
 		w.run(12*time.Second, "uni")
 		if got := w.verdict("uni", 10*time.Second); got != "queue" {
 			t.Errorf("%d hops, after a quiet minute: verdict = %s, want queue", hops, got)
@@ -310,9 +310,9 @@ func TestCalibrationUnderCongestionProvesNoHealth(t *testing.T) {
 	}
 }
 
-func TestCalibrationsStarveNoMeasuredLink(t *testing.T) {
-	customers, ids := crowd(150, 1)
-	w := newWorld(t, customers[0])
+func TestCalibrationsDoNotStarveCalibratedLink(t *testing.T) {
+	customers, ids := manyCustomers(150, 1)
+	w := newSimulation(t, customers[0])
 	w.run(time.Minute)
 	w.put(customers[1:]...)
 	w.run(10*time.Second, ids...)

@@ -26,7 +26,7 @@ type host struct {
 }
 
 // simulation is a leader's Prober on a simulated network and clock.
-type world struct {
+type simulation struct {
 	testing.TB
 	*Prober
 	now   time.Time
@@ -35,15 +35,15 @@ type world struct {
 
 	hosts            map[netip.Addr]*host
 	path             time.Duration // added to every round trip
-	cut              bool
+	disconnected     bool
 	openErr, sendErr error
 	forge            func(*Reply)
 	sent             map[netip.Addr][]time.Time
-	flying           []Reply
+	inFlight         []Reply
 }
 
-func newWorld(tb testing.TB, customers ...*inventory.Customer) *world {
-	w := &world{
+func newSimulation(tb testing.TB, customers ...*inventory.Customer) *simulation {
+	w := &simulation{
 		TB: tb, now: time.Now(), state: policy.NewState(), leads: true, path: 5 * time.Millisecond,
 		hosts: map[netip.Addr]*host{}, sent: map[netip.Addr][]time.Time{},
 	}
@@ -61,7 +61,7 @@ func newWorld(tb testing.TB, customers ...*inventory.Customer) *world {
 	return w
 }
 
-func (w *world) newProber(network Network) *Prober {
+func (w *simulation) newProber(network Network) *Prober {
 	return New(Deps{
 		Network: network, State: func() *policy.State { return w.state }, Leads: func() bool { return w.leads },
 		Now: func() time.Time { return w.now }, Logger: slog.New(slog.DiscardHandler),
@@ -69,7 +69,7 @@ func (w *world) newProber(network Network) *Prober {
 }
 
 // put stores customers. The second end of each link is the customer's.
-func (w *world) put(customers ...*inventory.Customer) {
+func (w *simulation) put(customers ...*inventory.Customer) {
 	var changes []policy.Change
 	for _, c := range customers {
 		changes = append(changes, &policy.PutDocument{Document: c})
@@ -82,24 +82,24 @@ func (w *world) put(customers ...*inventory.Customer) {
 	w.apply(changes...)
 }
 
-func (w *world) apply(changes ...policy.Change) {
+func (w *simulation) apply(changes ...policy.Change) {
 	var err error
 	if w.state, err = w.state.Apply(policy.Entry{Index: w.state.Index() + 1}, changes); err != nil {
 		w.Fatal(err)
 	}
 }
 
-func (w *world) host(address string) *host { return w.hosts[netip.MustParseAddr(address)] }
+func (w *simulation) host(address string) *host { return w.hosts[netip.MustParseAddr(address)] }
 
-func (w *world) Open(bool) error { return w.openErr }
+func (w *simulation) Open(bool) error { return w.openErr }
 
-func (w *world) Close() {}
+func (w *simulation) Close() {}
 
-func (w *world) Send(to netip.Addr, size int, token Token) error {
+func (w *simulation) Send(to netip.Addr, size int, token Token) error {
 	w.sent[to] = append(w.sent[to], w.now)
 	nth := func(n int) bool { return n > 0 && len(w.sent[to])%n == 0 }
 	h := w.hosts[to]
-	if h == nil || w.cut || w.sendErr != nil {
+	if h == nil || w.disconnected || w.sendErr != nil {
 		return w.sendErr
 	}
 	if nth(h.loseEach) || (h.mtu > 0 && size > h.mtu) || w.now.Sub(h.lastReply) < h.policer {
@@ -113,18 +113,18 @@ func (w *world) Send(to netip.Addr, size int, token Token) error {
 	if w.forge != nil {
 		w.forge(&reply)
 	}
-	w.flying = append(w.flying, reply)
+	w.inFlight = append(w.inFlight, reply)
 	return nil
 }
 
-func (w *world) Receive() []Reply {
-	arrived := slices.DeleteFunc(slices.Clone(w.flying), func(r Reply) bool { return r.At.After(w.now) })
-	w.flying = slices.DeleteFunc(w.flying, func(r Reply) bool { return !r.At.After(w.now) })
+func (w *simulation) Receive() []Reply {
+	arrived := slices.DeleteFunc(slices.Clone(w.inFlight), func(r Reply) bool { return r.At.After(w.now) })
+	w.inFlight = slices.DeleteFunc(w.inFlight, func(r Reply) bool { return !r.At.After(w.now) })
 	return arrived
 }
 
 // run advances the clock by d, while it requests priority probing for the customers in wanted.
-func (w *world) run(d time.Duration, wanted ...string) {
+func (w *simulation) run(d time.Duration, wanted ...string) {
 	for i := range d / tick {
 		if i%20 == 0 {
 			for _, id := range wanted {
@@ -137,7 +137,7 @@ func (w *world) run(d time.Duration, wanted ...string) {
 }
 
 // requests returns the number of echo requests that were sent in the last period.
-func (w *world) requests(period time.Duration) (n int) {
+func (w *simulation) requests(period time.Duration) (n int) {
 	for _, times := range w.sent {
 		for _, at := range times {
 			if w.now.Sub(at) < period {
@@ -150,7 +150,7 @@ func (w *world) requests(period time.Duration) (n int) {
 
 // verdict returns a one-word summary of the probe results that a collector receives for a
 // customer's last period.
-func (w *world) verdict(id string, period time.Duration) string {
+func (w *simulation) verdict(id string, period time.Duration) string {
 	probes := probesFromResponse(w.Answer([]string{id}))[id]
 	return verdictOf(probes.Last(period))
 }
@@ -169,7 +169,7 @@ func verdictOf(s congestion.ProbeStats) string {
 	return "unknown"
 }
 
-func linked(id string, links ...string) *inventory.Customer {
+func customerWithLinks(id string, links ...string) *inventory.Customer {
 	c := &inventory.Customer{ID: inventory.CustomerID(id)}
 	for _, l := range links {
 		c.Links = append(c.Links, inventory.Link{Prefix: netip.MustParsePrefix(l)})
@@ -179,9 +179,9 @@ func linked(id string, links ...string) *inventory.Customer {
 
 // manyCustomers returns count customers with loopback links, spread over the given number of
 // routers.
-func crowd(count, routers int) (customers []*inventory.Customer, ids []string) {
+func manyCustomers(count, routers int) (customers []*inventory.Customer, ids []string) {
 	for i := range count {
-		c := linked(fmt.Sprint("c", i), fmt.Sprintf("127.77.%d.%d/31", i/100, 2+i%100*2))
+		c := customerWithLinks(fmt.Sprint("c", i), fmt.Sprintf("127.77.%d.%d/31", i/100, 2+i%100*2))
 		c.Links[0].PE = fmt.Sprint("pe", i%routers)
 		customers = append(customers, c)
 		ids = append(ids, string(c.ID))

@@ -95,7 +95,7 @@ func TestProbeEndsStalledHandshake(t *testing.T) {
 }
 
 // fakeCluster is a node with a fixed State.
-type cluster struct {
+type fakeCluster struct {
 	state *policy.State
 	leads atomic.Bool
 
@@ -103,19 +103,19 @@ type cluster struct {
 	checks []policy.ScrubberCheck
 }
 
-func (c *cluster) State() *policy.State { return c.state }
+func (c *fakeCluster) State() *policy.State { return c.state }
 
-func (c *cluster) Leader() (controller.Member, bool, bool) {
+func (c *fakeCluster) Leader() (controller.Member, bool, bool) {
 	return controller.Member{}, c.leads.Load(), true
 }
 
-func (c *cluster) ReportScrubbers(checks []policy.ScrubberCheck, _ []policy.DiversionRate) {
+func (c *fakeCluster) ReportScrubbers(checks []policy.ScrubberCheck, _ []policy.DiversionRate) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.checks = checks
 }
 
-func (c *cluster) results() (out string) {
+func (c *fakeCluster) results() (out string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, check := range c.checks {
@@ -133,16 +133,16 @@ func stateOf(t *testing.T, changes ...policy.Change) *policy.State {
 	return st
 }
 
-func named(name string) policy.Change {
+func putScrubber(name string) policy.Change {
 	return &policy.PutDocument{Document: &inventory.Scrubber{Name: name, Capacity: 10e9 / 8, HealthCheck: inventory.HealthCheck{URL: name}}}
 }
 
 // TestLeaderCountsConsecutiveScrubberChecks checks that only the leader probes, that a hanging
 // check does not delay the others, and that the count of consecutive results restarts when the
 // result changes or a new term begins.
-func TestWatcher(t *testing.T) {
+func TestLeaderCountsConsecutiveScrubberChecks(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		c := &cluster{state: stateOf(t, named("a"), named("hangs"))}
+		c := &fakeCluster{state: stateOf(t, putScrubber("a"), putScrubber("hangs"))}
 		var broken atomic.Bool
 		probe := func(ctx context.Context, check inventory.HealthCheck) error {
 			switch {
@@ -187,11 +187,11 @@ func diversion(id policy.MitigationID, target string, standby reason.Code) *poli
 	}}
 }
 
-func TestRates(t *testing.T) {
+func TestDiversionRates(t *testing.T) {
 	t.Parallel()
 	discard := diversion(5, "203.0.113.1/32", "")
 	discard.Mitigation.Action, discard.Mitigation.Diversion = attack.Action{Kind: attack.Discard}, policy.Diversion{}
-	st := stateOf(t, named("a"), &policy.PutDocument{Document: &inventory.Customer{ID: "uni", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}},
+	st := stateOf(t, putScrubber("a"), &policy.PutDocument{Document: &inventory.Customer{ID: "uni", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}},
 		diversion(1, "203.0.113.0/28", ""), diversion(2, "203.0.113.1/32", ""), diversion(3, "203.0.113.64/32", reason.ScrubberFull), diversion(4, "203.0.113.99/32", ""),
 		discard, &policy.PutAttack{Attack: policy.Attack{Source: "x", AttackID: "discarded", Mitigation: 5}})
 	book := incident.New(incident.Config{})
@@ -221,7 +221,7 @@ func TestRates(t *testing.T) {
 
 func TestUnknownLoadHasNoMetric(t *testing.T) {
 	t.Parallel()
-	st := stateOf(t, named("a"), named("idle"), diversion(1, "203.0.113.1/32", ""))
+	st := stateOf(t, putScrubber("a"), putScrubber("idle"), diversion(1, "203.0.113.1/32", ""))
 	const want = `
 # HELP tidegate_scrubber_load_bits_per_second Reported rate of the attacks diverted to a scrubber; absent if none of them has one.
 # TYPE tidegate_scrubber_load_bits_per_second gauge

@@ -14,13 +14,13 @@ import (
 // TestUpstreamMetricsOmitUnknownValues checks that an upstream without a stated capacity has no
 // capacity metric, so that no alert treats its links as full, and that only the leader exports
 // loads.
-func TestMetrics(t *testing.T) {
+func TestUpstreamMetricsOmitUnknownValues(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	unstated := transit("transit-b", "")
 	unstated.Capacity = 0
 	c := newCluster(t, now, transit("transit-a", ""), unstated)
-	if err := c.Put(asks(1, "203.0.113.9/32", now.Add(time.Hour), "transit-a")); err != nil {
+	if err := c.Put(upstreamMitigation(1, "203.0.113.9/32", now.Add(time.Hour), "transit-a")); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"transit-a", "transit-b"} {

@@ -18,14 +18,14 @@ import (
 
 // fakeRouters returns loads in Gbps by SNMP address and interface. A port that is not in the map
 // does not respond.
-type routers struct {
+type fakeRouters struct {
 	gigabits map[string]float64
 	asked    []snmp.Port
 }
 
-func (r *routers) Ask(_ context.Context, ports []snmp.Port) { r.asked = append(r.asked, ports...) }
+func (r *fakeRouters) Ask(_ context.Context, ports []snmp.Port) { r.asked = append(r.asked, ports...) }
 
-func (r *routers) Load(p snmp.Port, now time.Time) (snmp.Load, string) {
+func (r *fakeRouters) Load(p snmp.Port, now time.Time) (snmp.Load, string) {
 	rate, known := r.gigabits[p.Agent.String()+" "+p.Interface]
 	if !known {
 		return snmp.Load{}, "does not answer"
@@ -33,7 +33,7 @@ func (r *routers) Load(p snmp.Port, now time.Time) (snmp.Load, string) {
 	return snmp.Load{Name: strings.TrimSuffix(p.Interface, ".0"), Rate: flowspec.BytesPerSecond(rate * 1e9 / 8), At: now.Add(-2 * time.Second), Over: 10 * time.Second}, ""
 }
 
-func (r *routers) Close() {}
+func (r *fakeRouters) Close() {}
 
 // TestRouters checks that the watcher adds up the SNMP loads of an upstream's links and counts each
 // link once. It reports an incomplete sum only if that sum already shows the links as full.
@@ -67,8 +67,8 @@ func TestRouters(t *testing.T) {
 				u.Routers = row.links
 				c := newCluster(t, time.Now(), u, &inventory.Router{Name: "edge1", Address: netip.MustParseAddr("192.0.2.11")}, &inventory.Router{Name: "edge2", Address: netip.MustParseAddr("192.0.2.12")})
 				c.Lead(row.leader)
-				asked := &routers{gigabits: row.gigabits}
-				w := run(t, upstream.Deps{Cluster: c.Node("n1"), Routers: asked})
+				asked := &fakeRouters{gigabits: row.gigabits}
+				w := startWatcher(t, upstream.Deps{Cluster: c.Node("n1"), Routers: asked})
 				time.Sleep(1500 * time.Millisecond)
 				synctest.Wait()
 				var got string

@@ -41,7 +41,7 @@ func newCluster(t *testing.T, now time.Time, docs ...inventory.Document) *apites
 
 // upstreamMitigation returns a mitigation that asks the upstreams to discard the traffic to an
 // address.
-func asks(id policy.MitigationID, address string, ends time.Time, upstreams ...string) *policy.PutMitigation {
+func upstreamMitigation(id policy.MitigationID, address string, ends time.Time, upstreams ...string) *policy.PutMitigation {
 	p := netip.MustParsePrefix(address)
 	family := flowspec.IPv4
 	if p.Addr().Is6() {
@@ -83,18 +83,18 @@ func TestLoadOf(t *testing.T) {
 
 // TestAskedMergesMitigationsPerAddress checks that an address that several mitigations blackhole is
 // listed once for each upstream.
-func TestAsked(t *testing.T) {
+func TestAskedMergesMitigationsPerAddress(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 	c := newCluster(t, now, transit("transit-a", ""), transit("transit-b", ""))
-	held := asks(5, "203.0.113.5/32", now.Add(2*time.Hour), "transit-a")
+	held := upstreamMitigation(5, "203.0.113.5/32", now.Add(2*time.Hour), "transit-a")
 	// The route is withdrawn when the hold ends.
 	held.Mitigation.Hold = policy.Hold{For: 30 * time.Minute, Until: now.Add(30 * time.Minute)}
 	if err := c.Put(
-		asks(1, "203.0.113.9/32", now.Add(time.Hour), "transit-a"),
-		asks(2, "203.0.113.9/32", now.Add(2*time.Hour), "transit-a", "transit-b/ntp"),
-		asks(3, "203.0.113.7/32", now.Add(time.Hour), "transit-b/ntp", "transit-b/dns"),
-		asks(4, "2001:db8::7/128", now.Add(time.Hour), "transit-b"),
+		upstreamMitigation(1, "203.0.113.9/32", now.Add(time.Hour), "transit-a"),
+		upstreamMitigation(2, "203.0.113.9/32", now.Add(2*time.Hour), "transit-a", "transit-b/ntp"),
+		upstreamMitigation(3, "203.0.113.7/32", now.Add(time.Hour), "transit-b/ntp", "transit-b/dns"),
+		upstreamMitigation(4, "2001:db8::7/128", now.Add(time.Hour), "transit-b"),
 		held,
 	); err != nil {
 		t.Fatal(err)

@@ -20,7 +20,7 @@ import (
 // TestUpstreamLoadFromFlowStore checks that the watcher reports the ingress traffic of the last
 // minute as the upstream's load. It reports a possibly understated load only if that load already
 // shows the links as full.
-func TestWatcher(t *testing.T) {
+func TestUpstreamLoadFromFlowStore(t *testing.T) {
 	t.Parallel()
 	// entered returns a row with one minute of 1,000-byte packets at the given rate on the wire.
 	entered := func(gigabits float64) flow.Row {
@@ -75,7 +75,7 @@ func TestWatcher(t *testing.T) {
 					row.setup(store)
 				}
 				c := newCluster(t, time.Now(), transit("transit-a", row.iface), &inventory.Router{Name: "edge1", Address: netip.MustParseAddr("192.0.2.11")})
-				w := run(t, upstream.Deps{Cluster: c.Node("n1"), Store: store})
+				w := startWatcher(t, upstream.Deps{Cluster: c.Node("n1"), Store: store})
 				time.Sleep(80 * time.Second)
 				synctest.Wait()
 				var got string
@@ -97,7 +97,7 @@ func TestWatcher(t *testing.T) {
 }
 
 // startWatcher runs a watcher until the test ends.
-func run(t *testing.T, deps upstream.Deps) *upstream.Watcher {
+func startWatcher(t *testing.T, deps upstream.Deps) *upstream.Watcher {
 	t.Helper()
 	deps.Logger = slog.New(slog.DiscardHandler)
 	w := upstream.NewWatcher(deps)
@@ -107,7 +107,7 @@ func run(t *testing.T, deps upstream.Deps) *upstream.Watcher {
 
 // TestLeaderQueriesFlowStoreOnceAMinute checks that only the leader queries the flow store, once a
 // minute, and only for upstreams whose interfaces are known.
-func TestStoreIsAskedLittle(t *testing.T) {
+func TestLeaderQueriesFlowStoreOnceAMinute(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name, leader, iface string
@@ -123,7 +123,7 @@ func TestStoreIsAskedLittle(t *testing.T) {
 				store := &flowstest.Store{}
 				c := newCluster(t, time.Now(), transit("transit-a", row.iface))
 				c.Lead(row.leader)
-				run(t, upstream.Deps{Cluster: c.Node("n1"), Store: store})
+				startWatcher(t, upstream.Deps{Cluster: c.Node("n1"), Store: store})
 				time.Sleep(10*time.Minute - time.Second)
 				synctest.Wait()
 				if got := len(store.Asked()); got != row.want {
