@@ -33,7 +33,8 @@ func incidentOfMitigation(ctx context.Context, api *API, r *http.Request) string
 	current, _ := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Mitigation: m.GetId(), Overlapping: m.GetPhase() != "over", Limit: fewAttacks})
 	for _, a := range current.GetAttacks() {
 		answers := a.GetMitigation() == m.GetId() || at(m.GetCreated()).After(at(a.GetFirstReported()))
-		if answers && a.GetIncident() != "" && a.GetCustomer() == m.GetCustomer() && a.GetLink() == "" {
+		sameVictim := a.GetCustomer() == m.GetCustomer() && a.GetLink() == ""
+		if answers && sameVictim && a.GetIncident() != "" {
 			return "/incidents/" + a.GetIncident() + "?rule=" + m.GetId()
 		}
 	}
@@ -97,7 +98,9 @@ func mitigationView(ctx context.Context, api *API, r *request, id string) (*atta
 	if err != nil {
 		return nil, err
 	}
-	v.Listed, v.ListedAll, v.Stale = first(maxPast, attacks.GetAttacks()), len(attacks.GetAttacks()), stale(attacks, r.Now)
+	v.Listed = first(maxPast, attacks.GetAttacks())
+	v.ListedAll = len(attacks.GetAttacks())
+	v.Stale = stale(attacks, r.Now)
 	v.Now = figuresOf(filter(attacks.GetAttacks(), func(a *pb.Attack) bool { return a.GetMitigation() == m.GetId() })...)
 	var t *pb.GetTrafficResponse
 	if v.Curve, t, err = traffic(ctx, api, &pb.GetTrafficRequest{Mitigation: id, Last: durationpb.New(sparkSpan), History: m.GetPhase() == "over"}); err != nil {
@@ -109,9 +112,10 @@ func mitigationView(ctx context.Context, api *API, r *request, id string) (*atta
 	v.Now = v.Now.of(m.GetId())
 	v.Enforcing = len(filter(v.Routers, enforcer.enforces))
 	v.May.Extend, v.May.Withdraw = api.mayEnd(m)
-	v.May.Except = m.GetPolicy() != "" && m.GetPhase() != "over" && m.GetPhase() != "pending" &&
-		api.May(pb.MitigationService_RemoveException_FullMethodName)
-	v.May.Change, v.Holders = api.May(pb.MitigationService_Change_FullMethodName), holders(pb.MitigationService_Withdraw_FullMethodName)
+	running := m.GetPhase() != "over" && m.GetPhase() != "pending"
+	v.May.Except = m.GetPolicy() != "" && running && api.May(pb.MitigationService_RemoveException_FullMethodName)
+	v.May.Change = api.May(pb.MitigationService_Change_FullMethodName)
+	v.Holders = holders(pb.MitigationService_Withdraw_FullMethodName)
 	if m.GetAction().GetUpstream() == "" && api.May(pb.MitigationService_Start_FullMethodName) {
 		all, err := upstreams(ctx, api)
 		if err != nil {

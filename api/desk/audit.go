@@ -24,7 +24,9 @@ func showAudit(ctx context.Context, api *API, r *request) (any, error) {
 	q := r.URL.Query()
 	v := auditView{By: q.Get("by"), Object: q.Get("object")}
 	l, err := api.Audit.List(ctx, &pb.AuditServiceListRequest{Limit: uint32(r.pageNumber() * pageSize), By: v.By, Object: v.Object, NewestFirst: true, WithoutLeases: true})
-	v.Newest, v.Records, v.Pager = l.GetNewest(), onPage(r, l.GetRecords(), pageSize), r.pager(l.GetMore())
+	v.Newest = l.GetNewest()
+	v.Records = onPage(r, l.GetRecords(), pageSize)
+	v.Pager = r.pager(l.GetMore())
 	return v, err
 }
 

@@ -20,7 +20,11 @@ import (
 
 // May reports whether the user may call a method, by the API's own table: what somebody may not do is no button.
 func (a *API) May(method string) bool {
-	return auth.Table().Allows(method, a.User.Role) && (a.User.CustomerID() == "" || method != pb.MitigationService_Start_FullMethodName || a.self("start"))
+	if !auth.Table().Allows(method, a.User.Role) {
+		return false
+	}
+	isCustomerStart := a.User.CustomerID() != "" && method == pb.MitigationService_Start_FullMethodName
+	return !isCustomerStart || a.self("start")
 }
 
 // self reports whether the document of the user's customer lets it do something by itself.
@@ -31,7 +35,9 @@ func (a *API) mayEnd(m *pb.Mitigation) (extend, withdraw bool) {
 	extend, withdraw = a.May(pb.MitigationService_Extend_FullMethodName), a.May(pb.MitigationService_Withdraw_FullMethodName)
 	if id := a.User.CustomerID(); id != "" {
 		own := strings.HasPrefix(m.GetBy(), "customer/"+string(id)+"/")
-		extend, withdraw = extend && own && a.self("start"), withdraw && (own || m.GetPolicy() != "" && a.self("withdraw"))
+		extend = extend && own && a.self("start")
+		mayWithdrawAutomatic := m.GetPolicy() != "" && a.self("withdraw")
+		withdraw = withdraw && (own || mayWithdrawAutomatic)
 	}
 	return extend, withdraw
 }

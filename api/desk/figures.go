@@ -25,16 +25,21 @@ type figures struct {
 // that several detectors report.
 func figuresOf(attacks ...*pb.Attack) figures {
 	f := figures{Attacks: attacks}
-	passed, worst, known := 0.0, 0.0, len(attacks) > 0
+	passed := 0.0
+	worst := 0.0
+	known := len(attacks) > 0
 	counted := make(map[string]string) // by which detector
 	for _, a := range attacks {
 		e := a.GetEffect()
 		lossUnknown := e != nil && (e.LegitimateLostShare == nil || e.GetDoubtfulBitsPerSecond() > 0)
-		if f.Effect == nil || e.GetServiceLostShare() > f.Effect.GetServiceLostShare() || lossUnknown && f.Effect.GetServiceLostShare() == 0 {
+		losesMore := e.GetServiceLostShare() > f.Effect.GetServiceLostShare()
+		mayLoseMore := lossUnknown && f.Effect.GetServiceLostShare() == 0
+		if f.Effect == nil || losesMore || mayLoseMore {
 			f.Effect = e
 		}
 		f.Estimated = f.Estimated || a.GetEstimated()
-		known, worst = known && a.PassedShare != nil, max(worst, a.GetPassedShare())
+		known = known && a.PassedShare != nil
+		worst = max(worst, a.GetPassedShare())
 		if a.GetStatus() == incident.Over {
 			continue
 		}
@@ -180,7 +185,7 @@ func (f figures) Unknown() []string {
 	if why := f.Effect.GetUnknown(); f.Passed == nil && len(f.Attacks) > 0 && why != "" {
 		out = append(out, why)
 	}
-	if why := f.Effect.GetLegitimateUnknown(); !f.LossKnown() && why != "" && (out == nil || out[0] != why) {
+	if why := f.Effect.GetLegitimateUnknown(); !f.LossKnown() && why != "" && !slices.Contains(out, why) {
 		out = append(out, why)
 	}
 	return out

@@ -34,7 +34,12 @@ func (f *form) reason(byDefault string) string {
 
 // back is the page that the form stands on, or byDefault.
 func (f *form) back(byDefault string) string {
-	if u, err := url.ParseRequestURI(f.PostFormValue("back")); err == nil && u.Host == "" && strings.HasPrefix(u.Path, "/") && !strings.HasPrefix(u.Path, "//") {
+	u, err := url.ParseRequestURI(f.PostFormValue("back"))
+	if err != nil {
+		return byDefault
+	}
+	isLocal := u.Host == "" && strings.HasPrefix(u.Path, "/") && !strings.HasPrefix(u.Path, "//")
+	if isLocal {
 		return u.RequestURI()
 	}
 	return byDefault

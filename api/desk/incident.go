@@ -133,7 +133,8 @@ func (v *incidentView) addCurrent(ctx context.Context, api *API, now time.Time) 
 	v.Step = nextStep(api, v.Lead, current)
 	for _, a := range current {
 		shown := v.Shown.GetAttack()
-		if shown != nil && v.Shown.GetEnded() == nil && a.GetVector() == shown.GetVector() && summaryAt(a) == summaryAt(shown) {
+		shownIsOngoing := shown != nil && v.Shown.GetEnded() == nil
+		if shownIsOngoing && a.GetVector() == shown.GetVector() && summaryAt(a) == summaryAt(shown) {
 			v.Shown.Attack = a
 			v.Start = startStep(api, a)
 		}

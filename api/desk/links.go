@@ -136,7 +136,8 @@ func showLetters(ctx context.Context, api *API, r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	v.Letters, v.Without = l.GetLetters(), l.GetWithout()
+	v.Letters = l.GetLetters()
+	v.Without = l.GetWithout()
 	switch v.To = cmp.Or(v.Block, "all blocks"); {
 	case v.Customer != "":
 		v.To, err = nameOf(ctx, api, v.Customer)
@@ -157,7 +158,8 @@ func lettersOf(get func(string) string, preview bool) *pb.NotifyLinksRequest {
 
 func sendLetters(ctx context.Context, api *API, f *form) (string, error) {
 	req := lettersOf(f.PostFormValue, false)
-	req.RequestId, req.Reason = f.once(), f.reason("sent from the web page")
+	req.RequestId = f.once()
+	req.Reason = f.reason("sent from the web page")
 	_, err := api.Links.NotifyLinks(ctx, req)
 	return "/links", err
 }

@@ -173,8 +173,10 @@ func (d *Desk) play(ctx context.Context, s *show, p *page, r *http.Request) {
 	for {
 		changes, since := d.deps.Changes(), time.Since(made)
 		// What takes long may do so because another node does not answer: the page must go on all the same.
-		if since >= beat || changes != seen && since >= max(settle, min(part*took, beat)) {
-			made, seen = time.Now(), changes
+		minInterval := max(settle, min(part*took, beat))
+		if since >= beat || changes != seen && since >= minInterval {
+			made = time.Now()
+			seen = changes
 			d.make(ctx, s, p, r)
 			took = time.Since(made)
 		}

@@ -88,8 +88,12 @@ type row struct {
 // Renewed reports whether reports of its attack keep the mitigation alive. The leader renews at half of the lifetime: well below that, it has not.
 func (r row) Renewed(now time.Time) bool {
 	m := r.M
-	return len(r.Attacks) > 0 && m.GetPolicy() != "" && m.GetPhase() == "active" && m.GetHeldUntil() == nil && m.GetBreakGlassUntil() == nil &&
-		ending(m).Sub(now) > m.GetLifetime().AsDuration()/3
+	automatic := m.GetPolicy() != "" && m.GetPhase() == "active"
+	timeLimited := m.GetHeldUntil() != nil || m.GetBreakGlassUntil() != nil
+	if len(r.Attacks) == 0 || !automatic || timeLimited {
+		return false
+	}
+	return ending(m).Sub(now) > m.GetLifetime().AsDuration()/3
 }
 
 // todo is something that somebody has to decide until a time.
@@ -127,7 +131,8 @@ func showNow(ctx context.Context, api *API, r *request) (any, error) {
 		if !actedOn(a) && (!needsYou(a) || a.GetCustomer() == "") {
 			v.Left = append(v.Left, a)
 		}
-		if a.GetCustomer() != "" && a.GetLink() == "" && !v.Alarm.blackholed(a) && a.GetInboundBitsPerSecond() > v.Largest.GetInboundBitsPerSecond() {
+		targetsCustomerPrefix := a.GetCustomer() != "" && a.GetLink() == ""
+		if targetsCustomerPrefix && !v.Alarm.blackholed(a) && a.GetInboundBitsPerSecond() > v.Largest.GetInboundBitsPerSecond() {
 			v.Largest = a
 		}
 	}
@@ -278,7 +283,8 @@ func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksRes
 		if attacks[id] == nil && m.GetPhase() != "pending" && !inAlarm {
 			v.All = append(v.All, row{figures: figures{Effect: effects[id]}.of(id), M: m})
 		}
-		if end := ending(m); m.GetPhase() != "pending" && m.GetPolicy() == "" && m.GetExpires() != nil && end.Sub(now) < endsSoon {
+		expiringManual := m.GetPhase() != "pending" && m.GetPolicy() == "" && m.GetExpires() != nil
+		if end := ending(m); expiringManual && end.Sub(now) < endsSoon {
 			extend, _ := api.mayEnd(m)
 			v.Todo = append(v.Todo, todo{Until: end, Ends: m, Reported: attacks[id] != nil, Extend: extend})
 		}

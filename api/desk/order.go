@@ -73,7 +73,8 @@ func orderOf(ctx context.Context, api *API, id string, get func(string) string) 
 	if get("do") == "" { // the form was not sent yet
 		o.Do, o.Vector = keep, cmp.Or(o.Vector, keep)
 	}
-	o.Target, o.Rate = cmp.Or(o.Target, strings.Join(o.Old.GetTargets(), " ")), cmp.Or(o.Rate, o.Old.GetAction().GetRate(), "60Mbps")
+	o.Target = cmp.Or(o.Target, strings.Join(o.Old.GetTargets(), " "))
+	o.Rate = cmp.Or(o.Rate, o.Old.GetAction().GetRate(), "60Mbps")
 	return o, err
 }
 
@@ -117,7 +118,8 @@ func (o order) Empty() bool {
 	if o.Old == nil {
 		return o.Target == ""
 	}
-	return o.KeepsMatch() && o.Do == keep && o.Life == "" && slices.Equal(splitList(o.Target), o.Old.GetTargets())
+	keepsActionAndLifetime := o.Do == keep && o.Life == ""
+	return o.KeepsMatch() && keepsActionAndLifetime && slices.Equal(splitList(o.Target), o.Old.GetTargets())
 }
 
 // action is nil if the policy, or the mitigation that is changed, says what to do.
@@ -180,7 +182,8 @@ func (o order) request(requestID string) (*pb.PreviewRequest, error) {
 		}
 		lifetime = durationpb.New(life)
 	}
-	targets, why := splitList(o.Target), cmp.Or(o.Reason, "preview")
+	targets := splitList(o.Target)
+	why := cmp.Or(o.Reason, "preview")
 	if o.Old == nil {
 		return &pb.PreviewRequest{Start: &pb.StartRequest{
 			RequestId: requestID, Reason: why, Targets: targets, Match: o.Packets(), Action: action, Lifetime: lifetime, Groups: splitList(o.Groups),

@@ -122,7 +122,9 @@ func (d *Desk) render(ctx context.Context, p *page, u signin.User, r *http.Reque
 		}
 		f.Stale = asked.Status.GetStillCarried()
 		f.Detection = asked.Status.GetDetection()
-		f.Leader, f.Approvals, f.Age = asked.Status.GetLeader(), asked.Status.GetPendingApprovals(), asked.Status.GetRead().GetAge().AsDuration()
+		f.Leader = asked.Status.GetLeader()
+		f.Approvals = asked.Status.GetPendingApprovals()
+		f.Age = asked.Status.GetRead().GetAge().AsDuration()
 	}
 	if p.path != "/{$}" { // that page has an alarm of its own
 		if f.Alarm, err = bandOf(ctx, api); err != nil {
@@ -222,7 +224,9 @@ func (d *Desk) fail(w http.ResponseWriter, r *http.Request, u signin.User, err e
 	case c == codes.ResourceExhausted:
 		code, t.Title = http.StatusTooManyRequests, "A limit was reached"
 	case (c == codes.Unavailable || c == codes.DeadlineExceeded) && r.Method == http.MethodPost:
-		code, t.Title, t.Again, t.To = http.StatusServiceUnavailable, "It may have been done", r.PostForm, r.URL.Path
+		code, t.Title = http.StatusServiceUnavailable, "It may have been done"
+		t.Again = r.PostForm
+		t.To = r.URL.Path
 	case c == codes.Unavailable, c == codes.DeadlineExceeded:
 		code, t.Title = http.StatusServiceUnavailable, "This node cannot answer now"
 	default:

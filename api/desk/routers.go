@@ -73,7 +73,8 @@ func showRouters(ctx context.Context, api *API, r *request) (any, error) {
 		if p.GetState() == "established" {
 			one.Up++
 		}
-		one.Rules, one.Caution = max(one.Rules, p.GetRulesSent()), cmp.Or(one.Caution, p.GetCaution())
+		one.Rules = max(one.Rules, p.GetRulesSent())
+		one.Caution = cmp.Or(one.Caution, p.GetCaution())
 	}
 	for _, c := range peers.GetCounterSources() {
 		if one := rows[c.GetRouter()]; one != nil {
@@ -117,7 +118,8 @@ func showRouters(ctx context.Context, api *API, r *request) (any, error) {
 	for _, u := range v.Links {
 		u.Asked = u.GetAsked()[:min(len(u.GetAsked()), maxGivenUp)]
 	}
-	v.May.Freeze, v.May.Withdraw = api.May(pb.ClusterService_Freeze_FullMethodName), api.May(pb.MitigationService_WithdrawAll_FullMethodName)
+	v.May.Freeze = api.May(pb.ClusterService_Freeze_FullMethodName)
+	v.May.Withdraw = api.May(pb.MitigationService_WithdrawAll_FullMethodName)
 	return v, nil
 }
 

@@ -55,7 +55,8 @@ func showSearch(ctx context.Context, api *API, r *request) (any, error) {
 			break
 		}
 	}
-	v.Found, v.Pager = onPage(r, all, pageSize), r.pager(req.GetPageToken() != "")
+	v.Found = onPage(r, all, pageSize)
+	v.Pager = r.pager(req.GetPageToken() != "")
 	v.From, v.To = len(all)-len(v.Found)+1, len(all)
 	if a, err := netip.ParseAddr(place(v.Query)); err == nil {
 		v.Load = loadOf(ctx, api, &pb.GetLoadRequest{Target: a.String()})

@@ -89,8 +89,12 @@ func showStart(ctx context.Context, api *API, r *request) (any, error) {
 		err := v.instead(ctx, api)
 		return v, err
 	}
-	v.Verdict, v.Digest, v.Would, v.Strip = verdict, digest(m, verdict), consequencesOf(m, verdict, p.GetImpact()), stripOf(m)
-	v.Lasts, v.Rules = m.GetLifetime().AsDuration(), difference(shownRules(o.Old), shownRules(m))
+	v.Verdict = verdict
+	v.Digest = digest(m, verdict)
+	v.Would = consequencesOf(m, verdict, p.GetImpact())
+	v.Strip = stripOf(m)
+	v.Lasts = m.GetLifetime().AsDuration()
+	v.Rules = difference(shownRules(o.Old), shownRules(m))
 	if life, err := spelling.Duration(o.Life); err == nil && m.GetId() == o.Old.GetId() { // only its end changes
 		v.Lasts = life
 	}

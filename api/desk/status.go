@@ -105,7 +105,8 @@ func widened(a *pb.Attack, others []*pb.Attack) *pb.Attack {
 	const maxTargets = 256 // they are part of a URL
 	out := proto.CloneOf(a)
 	for _, b := range others {
-		if b != a && b.GetVector() == a.GetVector() && b.GetMitigation()+b.GetLink() == "" && b.GetHit() {
+		unmitigated := b.GetMitigation()+b.GetLink() == "" && b.GetHit()
+		if b != a && b.GetVector() == a.GetVector() && unmitigated {
 			out.Targets = append(out.Targets, b.GetTargets()...)
 			out.TargetCount += b.GetTargetCount()
 		}

@@ -49,7 +49,8 @@ func showStory(ctx context.Context, api *API, r *request) (any, error) {
 	if v.Curve, t, err = traffic(ctx, api, &pb.GetTrafficRequest{Mitigation: v.M.GetId(), History: true}); err != nil {
 		return nil, err
 	}
-	v.Curve.Marks, v.Summary = marks(v.M), t.GetSummary()
+	v.Curve.Marks = marks(v.M)
+	v.Summary = t.GetSummary()
 	for _, e := range v.M.GetHistory() {
 		one := event{Event: e, After: at(e.GetAt()).Sub(at(v.M.GetHistory()[0].GetAt())), No: refused(e.GetWhat())}
 		one.Title, e.Text = format.Heading(e.GetWhat(), e.GetText())

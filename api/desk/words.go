@@ -107,7 +107,9 @@ func firstTarget(a *pb.Attack) string {
 // span is a duration as people say it, with the two largest units: 2 min 42 s.
 func span(d time.Duration) string {
 	d = max(0, d).Round(time.Second)
-	h, m, s := int(d/time.Hour), int(d/time.Minute)%60, int(d/time.Second)%60
+	h := int(d / time.Hour)
+	m := int(d/time.Minute) % 60
+	s := int(d/time.Second) % 60
 	switch {
 	case h >= 48:
 		return fmt.Sprintf("%d days", h/24)

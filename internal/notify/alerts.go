@@ -124,6 +124,7 @@ func ofCluster(s *policy.State, book *incident.Store, now time.Time) []Alert {
 	attacks := book.Rows(s, "", now)
 	for _, a := range attacks {
 		r := reported{a.SignalRecord, a.Status}
+		observedAndHit := r.State == incident.Observed && r.Hit
 		for _, id := range a.Mitigations {
 			if r.largerThan(largest[id]) {
 				largest[id] = r
@@ -135,7 +136,7 @@ func ofCluster(s *policy.State, book *incident.Store, now time.Time) []Alert {
 			if r.Link.IsValid() && r.largerThan(open[p]) {
 				open[p] = r
 			}
-		case r.State == incident.Observed && r.Hit && !r.Effect.Harms && !byChoice(r.Why.Code):
+		case observedAndHit && !r.Effect.Harms && !byChoice(r.Why.Code):
 			if r.largerThan(observed[r.Customer]) {
 				observed[r.Customer] = r
 			}
@@ -182,7 +183,8 @@ func ofCluster(s *policy.State, book *incident.Store, now time.Time) []Alert {
 // withheld reports whether an attack has no alert for now. Only the first evidence is awaited: a notification must not resolve and
 // fire again with each inconclusive check.
 func withheld(v incident.StatusWithReason, wasOnline bool) bool {
-	return v.Status == incident.Over || v.Reason == incident.RecoveringCode || (v.Reason == incident.SettlingCode && !wasOnline)
+	awaitsFirstEvidence := v.Reason == incident.SettlingCode && !wasOnline
+	return v.Status == incident.Over || v.Reason == incident.RecoveringCode || awaitsFirstEvidence
 }
 
 // seenOnline returns the victims that have been seen online during their open incident.
@@ -337,7 +339,8 @@ func fullLinks(s *policy.State, loads []policy.LinkLoad, since map[string]time.T
 // needsCustomerAlert reports whether the attack reaches a customer, and no other alert is about it. Infrastructure has its own, and
 // TidegateUpstreamFull pages once for all victims of a circuit.
 func (r reported) needsCustomerAlert() bool {
-	return r.State == incident.Open && r.Customer != "" && !r.Infrastructure() && r.Why.Code != incident.TransitFullCode
+	coveredElsewhere := r.Infrastructure() || r.Why.Code == incident.TransitFullCode
+	return r.State == incident.Open && r.Customer != "" && !coveredElsewhere
 }
 
 // words is an attack and its size.

@@ -31,7 +31,10 @@ func harmful(s *policy.State, effects incident.Effects) []Alert {
 		if attacked || m.Policy != "" {
 			h.severity = page
 		}
-		if old, known := worst[m.Customer]; !known || h.severity == page && old.severity != page || h.severity == old.severity && e.ServiceLost > old.ServiceLost {
+		old, known := worst[m.Customer]
+		moreSevere := h.severity == page && old.severity != page
+		losesMore := known && h.severity == old.severity && e.ServiceLost > old.ServiceLost
+		if !known || moreSevere || losesMore {
 			worst[m.Customer] = h
 		}
 	}
@@ -58,7 +61,9 @@ func doubtful(s *policy.State, effects incident.Effects) (out []Alert) {
 	for _, id := range slices.Sorted(maps.Keys(effects.Mitigations)) {
 		e := effects.Mitigations[id]
 		m, ok := s.Mitigation(id)
-		if e.Doubtful <= 0 || !e.QuietSince.IsZero() || !ok || !m.Announced() || m.Policy == "" || told[m.Customer] {
+		noDoubtfulTraffic := e.Doubtful <= 0 || !e.QuietSince.IsZero()
+		announcedByPolicy := ok && m.Announced() && m.Policy != ""
+		if noDoubtfulTraffic || !announcedByPolicy || told[m.Customer] {
 			continue
 		}
 		told[m.Customer] = true
@@ -76,8 +81,11 @@ func leakingUnreported(s *policy.State, book *incident.Store, told map[inventory
 		return nil
 	}
 	for _, m := range book.Unreported(s, book.List(s, "", now)) {
-		if e := effects.OfMitigation(m.ID); e.Leaks && !e.Settling && told[m.Customer].SignalRecord == nil && !done[m.Customer] {
-			done[m.Customer], out = true, append(out, leaking(m.Customer, m.Targets[0], fmt.Sprintf("%s: M%d %s.", nameOf(s, m.Customer), m.ID, e.Leak())))
+		e := effects.OfMitigation(m.ID)
+		hasAlert := told[m.Customer].SignalRecord != nil || done[m.Customer]
+		if e.Leaks && !e.Settling && !hasAlert {
+			done[m.Customer] = true
+			out = append(out, leaking(m.Customer, m.Targets[0], fmt.Sprintf("%s: M%d %s.", nameOf(s, m.Customer), m.ID, e.Leak())))
 		}
 	}
 	return out

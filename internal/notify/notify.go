@@ -226,7 +226,8 @@ func (n *Notifier) look(ctx context.Context, now time.Time) {
 	if !changed && len(n.deaf) == 0 && now.Sub(n.at) < resendEvery-settle {
 		return
 	}
-	n.sent, n.at = current, now
+	n.sent = current
+	n.at = now
 	n.send(ctx, out)
 }
 

@@ -242,7 +242,8 @@ func (api API) mitigations(ctx context.Context, q Question) ([]*pb.Mitigation, e
 			}
 		}
 		older := req.GetPageToken() == "" && r.GetNextPageToken() == "" // a node that counts pages, and knows no token
-		if req.PageToken = r.GetNextPageToken(); req.GetPageToken() == "" && (!older || listed >= int(r.GetTotal()) || len(r.GetMitigations()) == 0) {
+		morePages := older && listed < int(r.GetTotal()) && len(r.GetMitigations()) > 0
+		if req.PageToken = r.GetNextPageToken(); req.GetPageToken() == "" && !morePages {
 			slices.Reverse(out)
 			return out, nil
 		}

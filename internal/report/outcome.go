@@ -41,7 +41,8 @@ func outcome(s Source, curve *Traffic) Outcome {
 		}
 	}
 	if now := s.Traffic.GetEffect(); now != nil {
-		o.Matched, o.LegitimateLost = cmp.Or(o.Matched, now.MatchedShare), cmp.Or(o.LegitimateLost, now.LegitimateLostShare)
+		o.Matched = cmp.Or(o.Matched, now.MatchedShare)
+		o.LegitimateLost = cmp.Or(o.LegitimateLost, now.LegitimateLostShare)
 		o.Doubtful = max(o.Doubtful, now.GetDoubtfulBitsPerSecond())
 		if o.Passed == nil && now.PassedShare != nil {
 			o.Passed, o.Estimated = now.PassedShare, true

@@ -117,10 +117,12 @@ func traffic(s Source) *Traffic {
 	if t.curve.Top() == 0 {
 		return nil
 	}
-	t.Start, t.Seconds = t.curve.Start, t.curve.Step.Seconds()
+	t.Start = t.curve.Start
+	t.Seconds = t.curve.Step.Seconds()
 	t.curve.Alt = "Traffic over time, at most " + format.Rate(t.curve.Top())
 	for _, p := range s.Traffic.GetPoints() {
-		t.Arrives, t.Through = append(t.Arrives, p.Arrives), append(t.Through, p.Through)
+		t.Arrives = append(t.Arrives, p.Arrives)
+		t.Through = append(t.Through, p.Through)
 	}
 	return t
 }
@@ -164,7 +166,10 @@ func New(cluster string, made time.Time, sources []Source) *Report {
 		m := s.Mitigation
 		out := common(s)
 		out.Attack = attackOf(s.Attack)
-		out.ID, out.Rules, out.ApprovedBy, out.Notes = m.GetId(), m.GetRules(), m.GetApprovedBy(), m.GetNotes()
+		out.ID = m.GetId()
+		out.Rules = m.GetRules()
+		out.ApprovedBy = m.GetApprovedBy()
+		out.Notes = m.GetNotes()
 		out.End = m.GetEnd()
 		if out.FalseAlarm {
 			out.End += " as a false alarm"
@@ -198,7 +203,8 @@ func ForCustomer(cluster string, c Customer, made time.Time, sources []Source) *
 		}
 		out := common(s)
 		out.Attack = attackOn(c, s.Attack)
-		out.ID, out.End = m.GetId(), endWords(m.GetEnd())
+		out.ID = m.GetId()
+		out.End = endWords(m.GetEnd())
 		if out.FalseAlarm {
 			out.End = "it was a false alarm: the traffic was legitimate"
 		}
@@ -263,7 +269,8 @@ func common(s Source) Mitigation {
 		Began: m.GetCreated().AsTime(), Effect: effects(s.Evidence), Traffic: traffic(s), Timeline: []Event{}, begun: begun(m),
 	}
 	out.Outcome = outcome(s, out.Traffic)
-	out.Manual = strings.HasPrefix(m.GetBy(), "customer/") || m.GetPolicy() == "" && m.GetVector() == "" && len(m.GetCauses()) == 0
+	withoutAttack := m.GetPolicy() == "" && m.GetVector() == "" && len(m.GetCauses()) == 0
+	out.Manual = strings.HasPrefix(m.GetBy(), "customer/") || withoutAttack
 	out.Matches, _ = matches(m.GetRules())
 	out.FalseAlarm = m.GetFalseAlarm()
 	out.CutOff = out.begun && CutsOff(m)
@@ -357,7 +364,8 @@ func effects(rules []*pb.RuleOnRouters) []Effect {
 			}
 			i := slices.IndexFunc(out, func(o Effect) bool { return o.Router == e.GetRouter() })
 			if i < 0 {
-				i, out = len(out), append(out, Effect{Router: e.GetRouter()})
+				i = len(out)
+				out = append(out, Effect{Router: e.GetRouter()})
 			}
 			out[i].add(Effect{Packets: e.GetPackets(), Bytes: e.GetBytes(), DiscardedPackets: e.GetDiscardedPackets(), DiscardedBytes: e.GetDiscardedBytes()})
 		}
@@ -366,8 +374,10 @@ func effects(rules []*pb.RuleOnRouters) []Effect {
 }
 
 func (e *Effect) add(o Effect) {
-	e.Packets, e.Bytes = e.Packets+o.Packets, e.Bytes+o.Bytes
-	e.DiscardedPackets, e.DiscardedBytes = e.DiscardedPackets+o.DiscardedPackets, e.DiscardedBytes+o.DiscardedBytes
+	e.Packets += o.Packets
+	e.Bytes += o.Bytes
+	e.DiscardedPackets += o.DiscardedPackets
+	e.DiscardedBytes += o.DiscardedBytes
 }
 
 func sum(all []Effect) (out Effect) {

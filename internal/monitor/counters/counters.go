@@ -144,7 +144,8 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 		} else {
 			h.addLive(sample)
 		}
-		rule.Rates, after[key] = h.rates, h
+		rule.Rates = h.rates
+		after[key] = h
 		r.count(key, h, req.GetCachedCounters())
 	}
 	if r.source.GetProblem() != "" || r.source.GetRulesUnknown() > 0 {

@@ -40,7 +40,8 @@ func newIndex(st *policy.State, old *index) *index {
 		if m := state.Rule.Match; r == nil {
 			r = &route{key: key, hex: key.String(), match: m, canonical: m.Canonical().Key(), meaning: meaning(m)}
 		}
-		x.routes, x.byKey[key] = append(x.routes, r), r
+		x.routes = append(x.routes, r)
+		x.byKey[key] = r
 		x.byCanonical[r.canonical] = append(x.byCanonical[r.canonical], r)
 		x.byMeaning[r.meaning] = append(x.byMeaning[r.meaning], r)
 	}

@@ -144,7 +144,8 @@ func (p *Poller) follow(ctx context.Context, t *Target, pause time.Duration) {
 			if failures > 0 {
 				p.deps.Logger.InfoContext(ctx, "polling counters again", "router", t.Router)
 			}
-			failures, answered = 0, new(r.at)
+			failures = 0
+			answered = new(r.at)
 		}
 		r.answered = answered
 		p.deps.Store.set(r)
@@ -169,13 +170,16 @@ func (p *Poller) poll(ctx context.Context, t *Target, history *tracker) *report 
 	r.source.PollDuration = durationpb.New(r.at - start)
 	if err != nil {
 		*history = tracker{}
-		r.source.State, r.source.Problem, r.incomplete = Failing, err.Error(), err.Error()
+		r.source.State = Failing
+		r.source.Problem = err.Error()
+		r.incomplete = err.Error()
 		return r
 	}
 	p.matching.Lock()
 	defer p.matching.Unlock()
 	if st := p.deps.State(); p.index == nil || p.index.state != st && r.at-p.indexed >= indexAge {
-		p.index, p.indexed = newIndex(st, p.index), r.at
+		p.index = newIndex(st, p.index)
+		p.indexed = r.at
 	}
 	if history.update(r, p.index, router, table, start); r.source.GetProblem() != "" {
 		r.source.State = Incomplete

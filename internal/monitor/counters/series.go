@@ -57,7 +57,8 @@ func (h *series) advance(s sample) (before sample, ok bool) {
 		return before, false
 	}
 	s.gap = s.at - before.at
-	h.last, h.stalled = s, s.counters() == before.counters()
+	h.last = s
+	h.stalled = s.counters() == before.counters()
 	if !h.stalled {
 		h.hit = new(s.at)
 	}
@@ -113,7 +114,9 @@ func (h *series) hitting() bool {
 
 // idle reports whether counters without rates show that nothing matches the rule.
 func (h *series) idle(cached bool) bool {
-	return h.last.counters() == sample{}.counters() || h.stalled && (!cached || !h.hitting())
+	neverMatched := h.last.counters() == sample{}.counters()
+	stopped := h.stalled && (!cached || !h.hitting())
+	return neverMatched || stopped
 }
 
 // ratesBetween returns nil if no bytes were counted. Where only packets are counted, they are taken to be of the average size.

@@ -84,7 +84,8 @@ func (l listing) doubt(t *telemetry.Table, m flowspec.Match) string {
 func (k *tracker) update(r *report, x *index, router *inventory.Router, t *telemetry.Table, start time.Duration) {
 	l := x.list(t)
 	next := tracker{make(map[flowspec.Key]*tracked, len(k.listed)), make(map[flowspec.Key]time.Duration)}
-	r.rules, r.counts = make(map[flowspec.Key]*pb.RuleEvidence, len(l.rows)), make(map[flowspec.Key]incident.Count, len(l.rows))
+	r.rules = make(map[flowspec.Key]*pb.RuleEvidence, len(l.rows))
+	r.counts = make(map[flowspec.Key]incident.Count, len(l.rows))
 	r.source.Problem = t.Incomplete
 	for _, route := range x.routes {
 		rule, heard := x.state.Heard(route.key, router.Group)
@@ -161,8 +162,10 @@ func (h *tracked) add(row *telemetry.Rule, rule flowspec.Rule, at time.Duration)
 	case row.Policers > 0 && s.droppedBytes == 0:
 		s.unsized = s.droppedPackets
 	}
-	// The sum with the policers would hide a reset of the counter.
-	if h == nil || h.limit != limit || h.policers != row.Policers || row.Policers > 0 && s.packets-s.droppedPackets < h.last.packets-h.last.droppedPackets {
+	// The matched total includes the policers' drops, which would hide a reset of the rule's own
+	// counter, so the passed packets are compared as well.
+	sameLimit := h != nil && h.limit == limit && h.policers == row.Policers
+	if !sameLimit || row.Policers > 0 && s.packets-s.droppedPackets < h.last.packets-h.last.droppedPackets {
 		h = &tracked{limit: limit, policers: row.Policers}
 	}
 	h.addCached(s)
@@ -171,7 +174,11 @@ func (h *tracked) add(row *telemetry.Rule, rule flowspec.Rule, at time.Duration)
 
 // describe fills in the evidence. A router may list a rule that its hardware refused, so only a counter above zero proves that it is installed.
 func (h *tracked) describe(e *pb.RuleEvidence, row *telemetry.Rule, now time.Duration) {
-	e.Packets, e.Bytes, e.DiscardedPackets, e.DiscardedBytes, e.Rates = h.last.packets, h.last.bytes, h.last.droppedPackets, h.last.droppedBytes, h.rates
+	e.Packets = h.last.packets
+	e.Bytes = h.last.bytes
+	e.DiscardedPackets = h.last.droppedPackets
+	e.DiscardedBytes = h.last.droppedBytes
+	e.Rates = h.rates
 	if h.hit != nil {
 		e.SinceHit = durationpb.New(max(0, now-*h.hit))
 	}

@@ -119,7 +119,10 @@ func (a *asker) queries(n *network, d *day, from time.Time, h *hourly) []query {
 
 // learn finds out what entered on a day.
 func (a *asker) learn(ctx context.Context, n *network, of ledger.Day) error {
-	d, h, from, to := newDay(of), hourly{}, of.Time(), (of + 1).Time()
+	d := newDay(of)
+	h := hourly{}
+	from := of.Time()
+	to := (of + 1).Time()
 	var err error
 	if h.volume, err = a.ask(ctx, volume(from, to), &h); err != nil {
 		return err
@@ -145,7 +148,8 @@ func (a *asker) hour(ctx context.Context, n *network, d *day, from, now time.Tim
 		if q.rows == &h.sent && (len(rows) >= maxRows || errors.Is(err, flow.ErrNoFlows)) { // flags multiply rows, and older counters lack them
 			rows, err = a.ask(ctx, sent(from, to, n.space), h)
 		}
-		*q.rows, h.missing = rows, h.missing || err != nil
+		*q.rows = rows
+		h.missing = h.missing || err != nil
 		switch {
 		case err == nil:
 		case errors.Is(err, flow.ErrDamaged):

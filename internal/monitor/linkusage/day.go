@@ -107,7 +107,8 @@ type hourly struct {
 // add adds an hour.
 func (d *day) add(n *network, hour int, h *hourly) {
 	d.hours |= 1 << hour
-	d.missing, d.damage = d.missing || h.missing, cmp.Or(d.damage, h.damage)
+	d.missing = d.missing || h.missing
+	d.damage = cmp.Or(d.damage, h.damage)
 	// Scans reach every address. Rows come largest first, so a small last one shows that only such noise was left out.
 	lostArrivals := len(h.arrived) >= maxRows && h.arrived[maxRows-1].Bytes >= inUse/hoursOfDay
 	d.cut = d.cut || lostArrivals || max(len(h.volume), len(h.sent), len(h.answers)) >= maxRows
@@ -153,7 +154,8 @@ func (d *day) addSent(n *network, r *flow.Row, data map[conversation]sum) {
 	if l == nil {
 		c := classify(r, s, in.packets > 0)
 		heavy := s.purpose() != forLink && r.Bytes >= found/hoursOfDay
-		if (s.purpose() == forCustomer || heavy) && (c == payload || c == acknowledgement) {
+		isData := c == payload || c == acknowledgement
+		if (s.purpose() == forCustomer || heavy) && isData {
 			d.strays[r.Source] += r.Bytes
 		}
 		return
@@ -246,7 +248,8 @@ func (d *day) exit(l *link) (best place) {
 	}
 	most := uint64(0)
 	for at, s := range t.exits {
-		if at.Router == l.place.Router && at.Interface != "" && at.Interface != "0" && d.entered[at] > 0 && s.bytes > most {
+		isNamedOnLinkRouter := at.Router == l.place.Router && at.Interface != "" && at.Interface != "0"
+		if isNamedOnLinkRouter && d.entered[at] > 0 && s.bytes > most {
 			best, most = at, s.bytes
 		}
 	}

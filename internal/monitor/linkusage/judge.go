@@ -83,7 +83,8 @@ type judgement struct {
 func judge(n *network, d *day, u *usual, past func(*link) past) ledger.Report {
 	j := &judgement{day: d, usual: u, past: past}
 	for _, r := range d.routers {
-		j.all.rate, j.all.unrated = max(j.all.rate, r.rate), j.all.unrated || r.unrated
+		j.all.rate = max(j.all.rate, r.rate)
+		j.all.unrated = j.all.unrated || r.unrated
 		j.silent = j.silent || r.silent()
 	}
 	for at := range u.entered {
@@ -116,7 +117,9 @@ func (j *judgement) verdict(l *link) (*ledger.Use, string) {
 	}
 	exit := j.exit(l)
 	ownTally, otherTally, busiest := t.split(l, exit)
-	own, other, in := ownTally.usage(), otherTally.usage(), t.inbound()
+	own := ownTally.usage()
+	other := otherTally.usage()
+	in := t.inbound()
 	if own.active {
 		return own.use(l), ""
 	}
@@ -125,6 +128,7 @@ func (j *judgement) verdict(l *link) (*ledger.Use, string) {
 		answers.sum = answers.plus(s)
 	}
 	blind := !j.seesOwn(l) && exit == place{}
+	receivesTraffic := answers.packets > strayPackets || t.arrived > fewArrive || bits.OnesCount32(t.flooded) >= spreadHours
 	if blind {
 		if use := j.blindUse(l, t, answers, busiest); use != nil {
 			return use, ""
@@ -133,7 +137,7 @@ func (j *judgement) verdict(l *link) (*ledger.Use, string) {
 	switch {
 	case other.active, other.bytes >= inUse/10 && other.samples >= fewestSamples:
 		return nil, detailed(OtherInterface, placeText(busiest))
-	case blind && (answers.packets > strayPackets || t.arrived > fewArrive || bits.OnesCount32(t.flooded) >= spreadHours):
+	case blind && receivesTraffic:
 		return nil, OneWay
 	case own.overLimit, other.overLimit:
 		return nil, ledger.OverLimit
@@ -168,7 +172,8 @@ func (j *judgement) blindUse(l *link, t *traffic, answers usage, busiest place) 
 	if sent := t.sent[busiest]; sent != nil {
 		// Forged packets are short where they provoke replies, and long ones get none.
 		u := sent.usage()
-		if u.active && (sustained || u.bytes > shortPacket*u.packets && t.arrived > max(fewArrive, u.packets/10)) {
+		longAndAnswered := u.bytes > shortPacket*u.packets && t.arrived > max(fewArrive, u.packets/10)
+		if u.active && (sustained || longAndAnswered) {
 			return u.use(l)
 		}
 	}
@@ -248,7 +253,9 @@ func (j *judgement) doubt(l *link) string {
 		return detailed(WrongInterface, before.seenAt)
 	}
 	of, silent := j.all, j.silent // answers may have come in by any router
-	bytes, usually, known := j.received[l.customer.id], uint64(0), false
+	bytes := j.received[l.customer.id]
+	usually := uint64(0)
+	known := false
 	if j.seesOwn(l) {
 		if r := j.routers[l.place.Router]; r != nil {
 			of, silent = *r, r.silent()

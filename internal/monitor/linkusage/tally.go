@@ -30,11 +30,12 @@ func classify(r *flow.Row, s service, answered bool) class {
 	if s.protocol != tcp || r.Bytes > shortPacket*r.Packets || s.purpose() == forLink {
 		return payload
 	}
-	resetSize := [families]uint64{46, 60}[familyOf(r.Source)] // with Ethernet padding
+	resetSize := [families]uint64{46, 60}[familyOf(r.Source)] // includes Ethernet padding
+	isClient := s.port != 0 && !s.onLink
 	switch flags := r.TCPFlags & (fin | syn | rst | psh | ack); {
 	case flags&^ack == rst, flags&^rst == syn|ack:
 		return refusal
-	case s.port != 0 && !s.onLink && (flags != 0 || r.Bytes > resetSize*r.Packets):
+	case isClient && (flags != 0 || r.Bytes > resetSize*r.Packets):
 		return payload
 	case flags&ack != 0, answered:
 		return acknowledgement
@@ -61,14 +62,18 @@ func newTally() *tally { return &tally{rows: make(map[tallyKey]sum)} }
 func (t *tally) add(r *flow.Row, s service, data sum) {
 	answered := data.packets > 0 && data.packets <= maxPerACK*r.Packets
 	k := tallyKey{s, classify(r, s, answered)}
-	t.all, t.rows[k], t.unrated = t.all.plus(sumOf(r)), t.rows[k].plus(sumOf(r)), t.unrated || r.Rate == 0
+	t.all = t.all.plus(sumOf(r))
+	t.rows[k] = t.rows[k].plus(sumOf(r))
+	t.unrated = t.unrated || r.Rate == 0
 	if answered && k.class != refusal && s.purpose() == forCustomer {
 		t.inbound += data.bytes
 	}
 }
 
 func (t *tally) merge(o *tally) {
-	t.all, t.inbound, t.unrated = t.all.plus(o.all), t.inbound+o.inbound, t.unrated || o.unrated
+	t.all = t.all.plus(o.all)
+	t.inbound = t.inbound + o.inbound
+	t.unrated = t.unrated || o.unrated
 	for k, v := range o.rows {
 		t.rows[k] = t.rows[k].plus(v)
 	}
@@ -100,8 +105,11 @@ func (t *tally) usage() usage {
 		overLimit: byPurpose[forLink] >= maxRouting || byClass[refusal] >= found || byClass[shortTCP] >= inUse,
 	}
 	for k, v := range t.rows {
-		if k.class == payload && counts[k.purpose()] || k.class == acknowledgement && transfer {
-			u.sum, u.services[k.service] = u.plus(v), u.services[k.service].plus(v)
+		countedPayload := k.class == payload && counts[k.purpose()]
+		countedACKs := k.class == acknowledgement && transfer
+		if countedPayload || countedACKs {
+			u.sum = u.plus(v)
+			u.services[k.service] = u.services[k.service].plus(v)
 		}
 	}
 	u.active = u.bytes+t.inbound >= inUse && u.samples >= fewestSamples

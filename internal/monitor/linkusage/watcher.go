@@ -112,7 +112,9 @@ func (w *Watcher) Run(ctx context.Context) error {
 func (w *Watcher) look(ctx context.Context) {
 	if _, leads, _ := w.deps.Cluster.Leader(); !leads {
 		clear(w.days) // while others lead they judge
-		w.length, w.until, w.network = 0, time.Time{}, nil
+		w.length = 0
+		w.until = time.Time{}
+		w.network = nil
 		w.say("")
 		return
 	}
@@ -127,7 +129,8 @@ func (w *Watcher) look(ctx context.Context) {
 	switch {
 	case ctx.Err() != nil:
 	case errors.Is(err, errPending):
-		w.length, w.until = 0, time.Now().Add(firstPause)
+		w.length = 0
+		w.until = time.Now().Add(firstPause)
 		w.say(w.damage)
 	case incomplete(err) && w.deps.Cluster.State().Ledger().Last() == 0: // a new store, which may have flows in a minute
 		w.metrics.errors.Inc()
@@ -164,7 +167,8 @@ func (w *Watcher) work(ctx context.Context, now time.Time) (bool, error) {
 	if st.Level() < policy.LevelRelease {
 		return false, errors.New("the ledger of links begins when the upgrade is finished: run tidegate cluster finalize")
 	}
-	if len(w.due(st, now)) == 0 && w.network != nil && w.count == st.LinkCount() && w.backfilled {
+	linksUpToDate := w.network != nil && w.count == st.LinkCount() && w.backfilled
+	if len(w.due(st, now)) == 0 && linksUpToDate {
 		return false, nil
 	}
 	n := networkOf(st)
@@ -202,7 +206,8 @@ func (w *Watcher) register(ctx context.Context, n *network, count int, now time.
 		}
 		w.registered = now
 	}
-	w.network, w.count = n, count
+	w.network = n
+	w.count = count
 	return nil
 }
 
@@ -216,10 +221,12 @@ func (w *Watcher) judgeDay(ctx context.Context, n *network, of ledger.Day, now t
 	intact := d.damage == nil
 	err := w.asker.fill(ctx, n, d, now)
 	if intact && d.damage != nil {
-		w.damage, w.damageUntil = fmt.Sprintf("%s counts as clean for no link: %v", of, d.damage), now.Add(24*time.Hour)
+		w.damage = fmt.Sprintf("%s counts as clean for no link: %v", of, d.damage)
+		w.damageUntil = now.Add(24 * time.Hour)
 		w.deps.Logger.Warn("skipped an hour of flows", "error", d.damage)
 	}
-	if w.asker.hopeless(of) || d.hours == d.told || err != nil && !errors.Is(err, errPending) {
+	failed := err != nil && !errors.Is(err, errPending)
+	if w.asker.hopeless(of) || d.hours == d.told || failed {
 		return err
 	}
 	return cmp.Or(w.tell(ctx, n, d), err)
@@ -368,7 +375,8 @@ func pastOf(st *policy.State, l *link, before ledger.Day) (p past) {
 		d := before - 1 - ledger.Day(p.unseen)
 		sent := slices.ContainsFunc(r.Sent, func(s ledger.Sent) bool { return s.Day == d })
 		other := slices.ContainsFunc(r.Gaps, func(s ledger.Span) bool { return s.From <= d && d <= s.To && s.Why != LowSampling })
-		if sent || other || d < r.Since || !isJudged(st, d) {
+		unclassified := d < r.Since || !isJudged(st, d)
+		if sent || other || unclassified {
 			break
 		}
 	}

@@ -53,7 +53,8 @@ func (c *Config) due(s *policy.State) []*letter {
 		}
 		i := slices.IndexFunc(all, func(l *letter) bool { return l.due.Equal(due) })
 		if i < 0 {
-			i, all = len(all), append(all, &letter{customer: customer, due: due, filtered: s.ActiveCountOf(id) > 0})
+			i = len(all)
+			all = append(all, &letter{customer: customer, due: due, filtered: s.ActiveCountOf(id) > 0})
 		}
 		all[i].notices = append(all[i].notices, w)
 	}

@@ -58,7 +58,8 @@ func attackedLinks(all []*incident.SignalRecord) []links.Attack {
 		}
 		one := links.Attack{Link: a.Link, Began: a.First.UTC(), Vector: string(a.Vector), BitsPerSecond: uint64(min(a.Bits, 1<<62))}
 		if i, ok := index[a.Link]; !ok {
-			index[a.Link], out = len(out), append(out, one)
+			index[a.Link] = len(out)
+			out = append(out, one)
 		} else if one.BitsPerSecond > out[i].BitsPerSecond {
 			out[i] = one
 		}
@@ -79,6 +80,8 @@ func aboutLinkAttack(s *policy.State, l *letter, zone *time.Location) LinkAttack
 func linkAttackSamples() []LinkAttackMail {
 	m := LinkAttackMail{Customer: "University A", Link: "198.51.100.48/31", Began: "2026-12-01 03:02 UTC"}
 	known := m
-	known.Vector, known.Rate, known.Filtered = "udp flood", "2Gbps", true
+	known.Vector = "udp flood"
+	known.Rate = "2Gbps"
+	known.Filtered = true
 	return []LinkAttackMail{m, known}
 }

@@ -56,7 +56,9 @@ func aboutLinks(s *policy.State, c *inventory.Customer, kind string) LinkMail {
 		if sends == (kind == policy.LetterClean) {
 			continue
 		}
-		if d := s.LinkBlock(l.Block).Due; sends && d > today && (due == 0 || d < due) {
+		d := s.LinkBlock(l.Block).Due
+		isEarliest := due == 0 || d < due
+		if sends && d > today && isEarliest {
 			due, m.Due = d, d.String()
 		}
 		if len(m.Links) == maxListed {
@@ -140,7 +142,9 @@ func linkSamples() []LinkMail {
 		Prefix: "198.51.100.48/31", At: "pe2 xe-0/0/8", Rate: "412Mbps", Day: "2026-12-20", Since: "2026-11-02", Opens: []string{"tcp/443", "udp/53"}, Serves: []string{"udp/4500"},
 	}
 	first := LinkMail{Customer: "University A", Kind: policy.LetterFirst, Links: []Link{sends}, Page: linkPage}
-	due, agreed, done := first, first, first
+	due := first
+	agreed := first
+	done := first
 	due.Due, due.More = "2027-03-31", 3
 	agreed.Kind, agreed.Agreed = policy.LetterReminder, "2027-01-31"
 	done.Kind, done.Links = policy.LetterClean, []Link{{Prefix: sends.Prefix, Since: "2026-12-10"}}

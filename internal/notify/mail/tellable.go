@@ -64,7 +64,10 @@ func (s *Sender) noteReached(ctx context.Context) bool {
 func (s *Sender) neverReached(m *policy.Mitigation) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return m.Phase == policy.Over && !m.Has(policy.EventReached) && !m.Has(policy.EventTold) && (s.unreached[m.ID] || m.Has(policy.EventUnreached))
+	if m.Phase != policy.Over || m.Has(policy.EventReached) || m.Has(policy.EventTold) {
+		return false
+	}
+	return s.unreached[m.ID] || m.Has(policy.EventUnreached)
 }
 
 // tellable leaves out what is not true yet: that we act on an attack, while no router receives the rules. Such notices wait. If a mitigation was

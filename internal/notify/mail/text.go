@@ -177,7 +177,8 @@ func write(one *template.Template, m any) (Text, error) {
 	}
 	first, body, _ := strings.Cut(strings.TrimLeft(b.String(), "\n"), "\n")
 	subject, ok := strings.CutPrefix(first, "Subject:")
-	subject, body = clean(subject, 200), strings.Trim(body, "\n")+"\n"
+	subject = clean(subject, 200)
+	body = strings.Trim(body, "\n") + "\n"
 	if !ok || subject == "" || strings.TrimSpace(body) == "" {
 		return Text{}, errors.New("it must begin with a line \"Subject: …\", and then have a text")
 	}
@@ -249,17 +250,30 @@ func samples() []Mail {
 		Matches: []string{"proto udp sport 53", "proto udp frag any:is-fragment"},
 	}
 	over := a
-	over.Ended, over.End, over.Why = "2026-12-01 04:10 UTC", string(policy.EndAttackOver), "the attack was over"
+	over.Ended = "2026-12-01 04:10 UTC"
+	over.End = string(policy.EndAttackOver)
+	over.Why = "the attack was over"
 	out := []Mail{{Attacks: []Attack{a}}, {Attacks: []Attack{over}, Over: true, AttackOver: true}}
 	for _, action := range []string{"discard", "redirect", "mark", "rtbh", "rate"} {
 		withdrawn := over
-		a.Action, a.CutOff, a.Vector, a.More = action, action == "rtbh", "", 3
-		withdrawn.Action, withdrawn.End, withdrawn.Why = action, string(policy.EndWithdrawn), "it was withdrawn"
+		a.Action = action
+		a.CutOff = action == "rtbh"
+		a.Vector = ""
+		a.More = 3
+		withdrawn.Action = action
+		withdrawn.End = string(policy.EndWithdrawn)
+		withdrawn.Why = "it was withdrawn"
 		out = append(out, Mail{Attacks: []Attack{a, withdrawn}, More: 2, CutOff: a.CutOff}, Mail{Attacks: []Attack{withdrawn}, Over: true})
 	}
-	a.Action, a.CutOff, a.Provider = "rtbh", true, "transit-a"
+	a.Action = "rtbh"
+	a.CutOff = true
+	a.Provider = "transit-a"
 	out = append(out, Mail{Attacks: []Attack{a}, CutOff: true})
-	a.Action, a.CutOff, a.Provider, a.Manual, a.Expires = "discard", false, "", true, over.Ended
+	a.Action = "discard"
+	a.CutOff = false
+	a.Provider = ""
+	a.Manual = true
+	a.Expires = over.Ended
 	own := a
 	own.Own = true
 	out = append(out, Mail{Attacks: []Attack{a}}, Mail{Attacks: []Attack{own}})
@@ -364,7 +378,10 @@ func (m *Mail) addStatus(in *pb.Incident, zone *time.Location) {
 // source is as much of a mitigation as a customer is told.
 func source(id string, m *policy.Mitigation) report.Source {
 	out := &pb.Mitigation{Id: id, Customer: string(m.Customer), Vector: string(m.Vector), Created: timestamppb.New(m.Created), Phase: "active", End: string(m.End)}
-	out.Action, out.Policy, out.By, out.Expires = &pb.Action{Upstream: m.Action.Upstreams}, m.Policy, string(m.By), timestamppb.New(m.Expires)
+	out.Action = &pb.Action{Upstream: m.Action.Upstreams}
+	out.Policy = m.Policy
+	out.By = string(m.By)
+	out.Expires = timestamppb.New(m.Expires)
 	out.FalseAlarm = m.FalseAlarm
 	if rate, ok := strings.CutPrefix(m.Action.String(), "rate "); ok {
 		out.Action.Rate = rate

@@ -247,7 +247,9 @@ func (c Curve) Recent(least time.Duration) Curve {
 		return c
 	}
 	n := max(0, min(first-1, len(c.Arrives)-1-int(least/c.Step)))
-	c.Arrives, c.Through, c.Start = c.Arrives[n:], c.Through[n:], c.Start.Add(time.Duration(n)*c.Step)
+	c.Arrives = c.Arrives[n:]
+	c.Through = c.Through[n:]
+	c.Start = c.Start.Add(time.Duration(n) * c.Step)
 	return c
 }
 
