@@ -10,27 +10,40 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// alarm is what makes a page red: the headline of Now, and a band on all others.
+// alarm holds the conditions that need an operator. It supplies the headline of the Now page and
+// the red banner on the other pages.
 type alarm struct {
-	Hit     []*pb.Attack         // the largest on each customer that needs a person
-	Attacks []*pb.Attack         // all that need a person
+	// Hit holds, for each customer, the largest attack that needs an operator. The largest comes
+	// first.
+	Hit []*pb.Attack
+	// Attacks holds all attacks on customers that need an operator.
+	Attacks []*pb.Attack
 	Transit []*pb.UpstreamStatus // all providers
 	Full    []*pb.UpstreamStatus
-	Failed  []*pb.ScrubberStatus // that should take traffic, and cannot
-	Own     *pb.Attack           // the largest on our own infrastructure; nil: none
-	Unowned string               // the rate of unmitigated attacks on no single customer; empty: below largeUnowned
+	// Failed holds the scrubbers that are neither up nor disabled.
+	Failed []*pb.ScrubberStatus
+	// Own is the largest attack on the network's own infrastructure that needs an operator, or nil.
+	Own *pb.Attack
+	// Unowned is the formatted total rate of the unmitigated attacks that belong to no single
+	// customer. It is empty if the rate is below the alarm thresholds.
+	Unowned string
 }
 
-// Attacks on no single customer raise the alarm from one of these rates.
+// Attacks that belong to no single customer raise the alarm when their total reaches one of these
+// rates.
 const (
-	largeUnowned        = 1e9 // bits per second
-	largeUnownedPackets = 2e6 // per second: as much in the shortest frames
+	largeUnowned = 1e9 // bits per second
+	// unownedAlarmPackets is in packets per second. It is roughly unownedAlarmBits in minimum-size
+	// frames.
+	largeUnownedPackets = 2e6
 )
 
-// fewAttacks is how many attacks the band asks for first. Those that hit somebody are listed before the others, which may be thousands.
+// shortAttackLimit is the number of attacks to request when the full list is not needed. The API
+// lists the attacks that affect a customer before the others, of which there may be thousands.
 const fewAttacks = 50
 
-// bandOf is the alarm for a page that does not list all attacks itself.
+// fetchAlarm returns the alarm for a page that does not list all attacks itself. It requests a
+// short list first, and the long list if that lacks an attack that affects a customer.
 func bandOf(ctx context.Context, api *API) (alarm, error) {
 	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: fewAttacks})
 	if err == nil && len(filter(list.GetAttacks(), (*pb.Attack).GetHit)) < int(list.GetTotalHit()) {
@@ -42,6 +55,8 @@ func bandOf(ctx context.Context, api *API) (alarm, error) {
 	return alarmOf(ctx, api, list)
 }
 
+// buildAlarm derives the alarm from a list of attacks, and adds the state of the providers and
+// scrubbers.
 func alarmOf(ctx context.Context, api *API, list *pb.ListAttacksResponse) (alarm, error) {
 	attacks, err := urgent(ctx, api, list, "")
 	if err != nil {
@@ -83,7 +98,9 @@ func scrubberText(s *pb.ScrubberStatus) string {
 	return "scrubber " + s.GetName() + " is " + s.GetState()
 }
 
-// urgent returns the attacks on customers that need a person, and the incidents that do so without a listed attack.
+// urgentAttacks returns the attacks on customers that need an operator. If an open incident needs
+// an operator but list has no such attack for its customer, the incident is included as a synthetic
+// attack.
 func urgent(ctx context.Context, api *API, list *pb.ListAttacksResponse, customer string) ([]*pb.Attack, error) {
 	out := filter(list.GetAttacks(), func(a *pb.Attack) bool { return needsYou(a) && a.GetCustomer() != "" })
 	complete := len(list.GetAttacks()) >= int(list.GetTotal())
@@ -100,7 +117,7 @@ func urgent(ctx context.Context, api *API, list *pb.ListAttacksResponse, custome
 	return out, err
 }
 
-// Headline says the worst in a sentence; empty: there is no alarm.
+// Headline returns a sentence that describes the most serious problem, or "" if there is no alarm.
 func (a alarm) Headline() string {
 	switch {
 	case len(a.Full) == 1:
@@ -118,7 +135,8 @@ func (a alarm) Headline() string {
 	}
 }
 
-// Customers says who needs a person; empty: nobody.
+// Customers returns a sentence that names or counts the customers that need an operator, or "" if
+// there are none.
 func (a alarm) Customers() string {
 	switch len(a.Hit) {
 	case 0:
@@ -130,7 +148,7 @@ func (a alarm) Customers() string {
 	}
 }
 
-// on returns the attacks that hit the customer of one of them.
+// attacksOnCustomerOf returns the alarm's attacks that have the same customer as the given attack.
 func (a alarm) on(one *pb.Attack) []*pb.Attack {
 	return filter(a.Attacks, func(b *pb.Attack) bool { return b.GetCustomer() == one.GetCustomer() })
 }

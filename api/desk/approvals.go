@@ -13,7 +13,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// approvalsPage asks each question with the difference that an answer makes.
+// approvalsPage returns the page that lists the pending approval requests, each with the effect of
+// approving it.
 func approvalsPage() *page {
 	return &page{
 		path: "/approvals", file: "approvals.tmpl", tab: "approvals", personal: true, show: showApprovals,
@@ -21,7 +22,7 @@ func approvalsPage() *page {
 	}
 }
 
-// maxAsked is how many requests are shown whole.
+// maxShownApprovals is the number of requests that the approvals page shows in detail.
 const maxAsked = 20
 
 type approvalsView struct {
@@ -32,19 +33,24 @@ type approvalsView struct {
 	Holders string
 }
 
-// asked is one request, and what would come of it now.
+// approvalPreview holds a pending request and the effect that approving it now would have.
 type asked struct {
 	*pb.Approval
-	Name     string     // of the customer
-	Hit      *pb.Attack // that is not mitigated until somebody answers
-	Rules    diff
-	Would    consequences
-	Verdict  *pb.Verdict
-	Outcome  string // if that is not just what was asked
-	Plan     *pb.Plan
-	State    string // of the request, for its forms
-	Possible bool   // approving it would do something
-	Mine     bool   // the user asked for it
+	Name string // the customer's name
+	// Hit is the attack that affects the customer while the request is pending, or nil.
+	Hit     *pb.Attack
+	Rules   diff
+	Would   consequences
+	Verdict *pb.Verdict
+	// Outcome is the text of the verdict. It is empty if approval would start exactly the requested
+	// rules.
+	Outcome string
+	Plan    *pb.Plan
+	// State identifies the request in its forms (see approvalStateToken).
+	State string
+	// Possible is true if approving the request would take effect now.
+	Possible bool
+	Mine     bool // true if the user made the request
 }
 
 func showApprovals(ctx context.Context, api *API, _ *request) (any, error) {
@@ -77,8 +83,8 @@ func showApprovals(ctx context.Context, api *API, _ *request) (any, error) {
 	return v, nil
 }
 
-// askedOfAll finds what would come of requests now, and leaves out those that were answered meanwhile. Each may wait a second for the flow
-// store, so they run concurrently.
+// previewApprovals returns the preview of each request, and omits requests that were decided in the
+// meantime. Each preview may wait a second for the flow store, so several run concurrently.
 func askedOfAll(ctx context.Context, api *API, all []*pb.Approval) ([]*asked, error) {
 	out, errs := make([]*asked, len(all)), make([]error, len(all))
 	var wg sync.WaitGroup
@@ -94,6 +100,8 @@ func askedOfAll(ctx context.Context, api *API, all []*pb.Approval) ([]*asked, er
 	return filter(out, func(a *asked) bool { return a != nil }), cmp.Or(errs...)
 }
 
+// previewApproval returns the effect of approving a now. It returns nil if the request is no longer
+// pending.
 func askedOf(ctx context.Context, api *API, a *pb.Approval) (*asked, error) {
 	g, err := api.Approvals.GetApproval(ctx, &pb.GetApprovalRequest{Id: a.GetId(), WithImpact: true})
 	if status.Code(err) == codes.NotFound || err == nil && g.GetApproval() == nil {
@@ -109,7 +117,7 @@ func askedOf(ctx context.Context, api *API, a *pb.Approval) (*asked, error) {
 		before = shownRules(about)
 	}
 	for _, m := range g.GetAfter() {
-		if m.GetPhase() == "over" { // it is replaced or withdrawn
+		if m.GetPhase() == "over" { // Approval would replace or withdraw this mitigation.
 			before = append(before, shownRules(m)...)
 			continue
 		}
@@ -127,12 +135,15 @@ func askedOf(ctx context.Context, api *API, a *pb.Approval) (*asked, error) {
 	return one, nil
 }
 
-// stampOf names one request: a mitigation may have several in a row.
+// approvalStateToken identifies one approval request by its ID and time. The ID alone is not
+// enough, because a mitigation may have several requests in succession.
 func stampOf(a *pb.Approval) string {
 	return a.GetId() + "@" + at(a.GetAt()).Format("20060102T150405.000000000")
 }
 
-// stillShown fails if another request has replaced the one that the form was made for. If none waits, the decision says why.
+// checkApprovalUnchanged returns an error if another request has replaced the one for which the
+// form was rendered. It returns nil if no request is pending, because the API then explains the
+// problem when it receives the decision.
 func stillShown(ctx context.Context, api *API, f *form) error {
 	g, err := api.Approvals.GetApproval(ctx, &pb.GetApprovalRequest{Id: f.PathValue("id")})
 	if err != nil && status.Code(err) != codes.NotFound {
@@ -165,7 +176,8 @@ func breakGlass(ctx context.Context, api *API, f *form) (string, error) {
 	return decided(r.GetMitigation()), err
 }
 
-// decided is the page that shows what came of a decision.
+// decisionResultURL returns the URL of the page that shows the result of a decision on an approval
+// request.
 func decided(m *pb.Mitigation) string {
 	if m.GetId() == "" {
 		return "/approvals"

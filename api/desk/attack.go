@@ -15,7 +15,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// attackPage is a mitigation that belongs to no attack's incident, such as a standing rule.
+// attackPage returns the page of a mitigation that belongs to no attack incident, such as a
+// permanent rule. For other mitigations, it redirects to the incident.
 func attackPage() *page {
 	return &page{
 		path: "/attacks/{id}", file: "attack.tmpl", tab: "now", moved: incidentOfMitigation, show: showAttack,
@@ -23,7 +24,9 @@ func attackPage() *page {
 	}
 }
 
-// incidentOfMitigation ignores errors, which the mitigation's own page then shows.
+// incidentURLForMitigation returns the URL of the incident to which the requested mitigation
+// belongs, or "" if there is none. It ignores errors, because the mitigation's own page then shows
+// them.
 func incidentOfMitigation(ctx context.Context, api *API, r *http.Request) string {
 	got, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: r.PathValue("id")})
 	if err != nil {
@@ -45,35 +48,47 @@ func incidentOfMitigation(ctx context.Context, api *API, r *http.Request) string
 	return ""
 }
 
+// attackView holds the data that the templates show for one mitigation.
 type attackView struct {
-	M           *pb.Mitigation
-	At          time.Time
-	Staff       bool // the user is no customer
-	Customer    *pb.Customer
-	Now         figures
-	Would       consequences
-	Summary     *pb.TrafficSummary
-	Curve       plot.Curve
-	Listed      []*pb.Attack // on its targets, whichever mitigation answers them
+	M        *pb.Mitigation
+	At       time.Time
+	Staff    bool // true if the user is not a customer
+	Customer *pb.Customer
+	Now      figures
+	Would    consequences
+	Summary  *pb.TrafficSummary
+	Curve    plot.Curve
+	// Listed holds the first attacks on the mitigation's targets, including those that another
+	// mitigation handles.
+	Listed      []*pb.Attack
 	ListedAll   int
-	Stale       bool // who is attacked is not known
+	Stale       bool // true if the attack list is outdated
 	Routers     []enforcer
 	Enforcing   int
 	Since, Ends time.Time
-	Next        *pb.Step // of its escalation; nil: there is none
-	May         struct{ Change, Extend, Withdraw, Except bool }
-	Holders     string             // roles that may do what the user may not
-	Provider    *pb.UpstreamStatus // that can be asked to discard the attack, with a full circuit if there is one; nil: none
-	Blackholers string             // the providers that discard everything to the targets; empty: none does
-	Asks        string             // the providers that the next step asks once a circuit to one of them is full; empty: it asks none
+	// Next is the next escalation step, or nil.
+	Next *pb.Step
+	May  struct{ Change, Extend, Withdraw, Except bool }
+	// Holders names the staff roles that may withdraw a mitigation.
+	Holders string
+	// Provider is a provider at which the user can blackhole the targets, preferably one whose
+	// circuit is full. It is nil if there is none.
+	Provider *pb.UpstreamStatus
+	// Blackholers names the providers that discard all traffic to the targets. It is empty if none
+	// does.
+	Blackholers string
+	// Asks names the providers that the next escalation step asks to discard traffic once a circuit
+	// to one of them is full. It is empty if the step involves no provider.
+	Asks string
 }
 
-// enforcer is one router that should have the rules.
+// routerEnforcement summarises the state and the counters of a mitigation's rules on one router.
 type enforcer struct {
-	Name      string
-	State     pb.EvidenceState
-	Reports   bool // it has counters
-	Counted   bool // those of some rule are known
+	Name    string
+	State   pb.EvidenceState
+	Reports bool // true if the router reports counters
+	// Counted is true if the counters of at least one rule are known.
+	Counted   bool
 	Detail    string
 	Packets   uint64
 	Discarded uint64
@@ -84,6 +99,8 @@ func showAttack(ctx context.Context, api *API, r *request) (any, error) {
 	return mitigationView(ctx, api, r, r.PathValue("id"))
 }
 
+// buildAttackView collects the data of the mitigation id: its attacks, traffic and routers, and the
+// actions that the user may perform on it.
 func mitigationView(ctx context.Context, api *API, r *request, id string) (*attackView, error) {
 	got, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: id, WithEvidence: api.User.CustomerID() == ""})
 	if err != nil {
@@ -125,7 +142,8 @@ func mitigationView(ctx context.Context, api *API, r *request, id string) (*atta
 			v.Provider = all[0]
 		}
 	}
-	if len(m.GetRules()) > 0 { // else it does nothing for a probe
+	if len(m.GetRules()) > 0 {
+		// A mitigation has no rules while its blackhole is lifted for a probe.
 		all := slices.DeleteFunc(strings.Split(m.GetAction().GetUpstream(), ","), func(name string) bool { return strings.Contains(name, "/") })
 		v.Blackholers = strings.Join(all, ", ")
 	}
@@ -136,7 +154,8 @@ func mitigationView(ctx context.Context, api *API, r *request, id string) (*atta
 	return v, nil
 }
 
-// marks are the moments of a mitigation that a curve shows: when the rules changed.
+// historyMarks returns the plot marks for the last three events that started, escalated, relaxed or
+// ended m.
 func marks(m *pb.Mitigation) []plot.Mark {
 	var out []plot.Mark
 	for _, e := range m.GetHistory() {
@@ -148,12 +167,12 @@ func marks(m *pb.Mitigation) []plot.Mark {
 	return out[max(0, len(out)-3):]
 }
 
-// enforces reports whether the router says that it has the rules.
+// enforces reports whether the router's counters confirm that the rules are installed.
 func (e enforcer) enforces() bool {
 	return e.State == pb.EvidenceState_EVIDENCE_STATE_INSTALLED || e.State == pb.EvidenceState_EVIDENCE_STATE_HITTING
 }
 
-// Badge is what the router says of the rules.
+// Badge returns the badge for the state of the rules on the router.
 func (e enforcer) Badge() badge {
 	switch {
 	case e.enforces():
@@ -171,7 +190,8 @@ func (e enforcer) Badge() badge {
 	}
 }
 
-// Count prints one of the router's counters. While those of a rule are unknown, the sum is a lower bound.
+// Count formats n, one of the router's counters. While the counters of a rule are unknown, the sum
+// is shown as a lower bound, or as unknown if it is zero.
 func (e enforcer) Count(n uint64) string {
 	switch {
 	case e.Counted && e.State != pb.EvidenceState_EVIDENCE_STATE_UNKNOWN:
@@ -183,7 +203,8 @@ func (e enforcer) Count(n uint64) string {
 	}
 }
 
-// enforcers are the routers with what they say of all rules together: of several states the worst.
+// enforcementByRouter returns one entry for each router, sorted by name. An entry has the sum of
+// the counters of all rules, and the worst of their states.
 func enforcers(m *pb.Mitigation, rules []*pb.RuleOnRouters) []enforcer {
 	byName := make(map[string]*enforcer)
 	var out []*enforcer
@@ -222,7 +243,8 @@ func enforcers(m *pb.Mitigation, rules []*pb.RuleOnRouters) []enforcer {
 	return all
 }
 
-// worse reports whether x says less for a rule than y. That one rule was not hit does not speak against the others.
+// isWorseEvidence reports whether x is weaker evidence of enforcement than y. HITTING ranks below
+// INSTALLED, so that a rule without current matches does not hide the matches of other rules.
 func worse(x, y pb.EvidenceState) bool {
 	order := func(s pb.EvidenceState) int {
 		return slices.Index([]pb.EvidenceState{
@@ -233,24 +255,26 @@ func worse(x, y pb.EvidenceState) bool {
 	return order(x) < order(y)
 }
 
-// state names what a form about a mitigation was made for.
+// mitigationStateToken identifies the version of a mitigation for which a form was rendered. The
+// token becomes part of the request ID (see form.requestID).
 func state(m *pb.Mitigation) string {
 	return m.GetId() + "@" + strconv.FormatUint(m.GetChanged(), 10) + "@" + at(m.GetExpires()).Format(time.RFC3339Nano)
 }
 
-// withdraw ends a mitigation.
+// withdraw handles the form that withdraws a mitigation.
 func withdraw(ctx context.Context, api *API, f *form) (string, error) {
 	id := f.PathValue("id")
 	_, err := api.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: f.once(), Reason: f.reason(""), Id: id})
 	return "/attacks/" + id, err
 }
 
-// providers are those that an action asks to discard everything or a class of packets.
+// providerNames returns the providers that an action asks to discard all traffic or a class of
+// packets.
 func providers(a *pb.Action) []string {
 	var out []string
 	for service := range strings.SplitSeq(a.GetUpstream(), ",") {
 		name, _, _ := strings.Cut(service, "/")
 		out = append(out, name)
 	}
-	return slices.Compact(out) // services are sorted
+	return slices.Compact(out) // The services are sorted, so duplicates are adjacent.
 }

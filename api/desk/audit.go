@@ -8,7 +8,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// auditPage is who changed what, the newest first.
+// auditPage returns the page that lists the audit log, newest record first.
 func auditPage() *page {
 	return &page{path: "/audit", file: "audit.tmpl", tab: "audit", still: true, show: showAudit}
 }
@@ -30,9 +30,9 @@ func showAudit(ctx context.Context, api *API, r *request) (any, error) {
 	return v, err
 }
 
-// outcomeText says what became of a mitigation or a request in a record.
+// outcomeText formats the outcome of the mitigations or requests in an audit record for display.
 func outcomeText(outcome string) string {
-	all := strings.Fields(outcome) // a record may be about several
+	all := strings.Fields(outcome) // A record may have several outcomes.
 	for i := range all {
 		all[i] = title(strings.ReplaceAll(format.Happened(all[i]), "_", " "))
 	}

@@ -10,19 +10,21 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// chartPoints is four times what a series has at most, so that its steps are drawn as steps.
+// chartPoints is the number of points in a chart. It is four times the maximum length of a series,
+// so that the steps of the series are drawn as steps rather than slopes.
 const chartPoints = 480
 
-// chart is a curve whose Alt is also its heading.
+// chart is a curve on the incident page. The curve's Alt text is also the chart's heading.
 type chart struct {
 	plot.Curve
-	Note string // where the figures come from, or why there are none
+	// Note names the source of the data, or explains why there is none.
+	Note string
 }
 
-// Ranges are the time ranges on offer. Each ends where the record does.
+// Ranges returns the selectable time ranges. Each range ends at the end of the recorded data.
 func (v *incidentView) Ranges() []string { return []string{"5m", "15m", "1h", "6h", "all"} }
 
-// Range is the selected one.
+// Range returns the time range that the query selects, or "all" by default.
 func (v *incidentView) Range() string {
 	if text := v.query.Get("range"); slices.Contains(v.Ranges(), text) {
 		return text
@@ -30,7 +32,8 @@ func (v *incidentView) Range() string {
 	return "all"
 }
 
-// Charts returns the offered traffic of each vector, the delivered traffic and the probe loss, on one time axis.
+// Charts returns the offered traffic of each vector, the delivered traffic and the probe loss, on
+// one time axis.
 func (v *incidentView) Charts() []chart {
 	var out []chart
 	delivered := chart{Note: "Not recorded: it takes flow samples."}
@@ -80,5 +83,6 @@ func (v *incidentView) Charts() []chart {
 	return out
 }
 
-// AttackCurve is the traffic to the targets of the shown attack, from before it began.
+// AttackCurve returns the traffic to the targets of the shown attack, including the time before the
+// attack began.
 func (v *incidentView) AttackCurve() plot.Curve { return summaryCurve(v.Shown) }

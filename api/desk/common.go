@@ -18,7 +18,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// May reports whether the user may call a method, by the API's own table: what somebody may not do is no button.
+// May reports whether the user may call an API method, according to the API's role table. For a
+// customer, starting a mitigation also requires the self-service permission. Pages use May to hide
+// controls that the API would refuse.
 func (a *API) May(method string) bool {
 	if !auth.Table().Allows(method, a.User.Role) {
 		return false
@@ -27,10 +29,12 @@ func (a *API) May(method string) bool {
 	return !isCustomerStart || a.self("start")
 }
 
-// self reports whether the document of the user's customer lets it do something by itself.
+// allowsSelfService reports whether the document of the user's customer grants a self-service
+// permission ("start" or "withdraw").
 func (a *API) self(what string) bool { return slices.Contains(a.selfService, what) }
 
-// mayEnd reports whether the user may extend and withdraw a mitigation. Customers may not touch what the operator started.
+// mayExtendAndWithdraw reports whether the user may extend m, and whether the user may withdraw it.
+// Customers may do neither with a mitigation that the operator started manually.
 func (a *API) mayEnd(m *pb.Mitigation) (extend, withdraw bool) {
 	extend, withdraw = a.May(pb.MitigationService_Extend_FullMethodName), a.May(pb.MitigationService_Withdraw_FullMethodName)
 	if id := a.User.CustomerID(); id != "" {
@@ -42,7 +46,8 @@ func (a *API) mayEnd(m *pb.Mitigation) (extend, withdraw bool) {
 	return extend, withdraw
 }
 
-// upstreams are the providers that can be asked to discard, those with full links first; none if the user does not see them.
+// listUpstreams returns the providers that can be asked to discard traffic, those with a full
+// circuit first. It returns nil if the user may not list them.
 func upstreams(ctx context.Context, api *API) ([]*pb.UpstreamStatus, error) {
 	if !api.May(pb.UpstreamService_ListUpstreams_FullMethodName) {
 		return nil, nil
@@ -64,7 +69,7 @@ func upstreams(ctx context.Context, api *API) ([]*pb.UpstreamStatus, error) {
 	return all, nil
 }
 
-// scrubbers are the scrubbers; none if the user does not see them.
+// listScrubbers returns the status of the scrubbers, or nil if the user may not list them.
 func scrubbers(ctx context.Context, api *API) ([]*pb.ScrubberStatus, error) {
 	if !api.May(pb.ScrubberService_ListScrubbers_FullMethodName) {
 		return nil, nil
@@ -73,7 +78,8 @@ func scrubbers(ctx context.Context, api *API) ([]*pb.ScrubberStatus, error) {
 	return r.GetScrubbers(), err
 }
 
-// asked is the page that shows a request for approval; a customer sees the mitigation only.
+// approvalURL returns the URL of the page that shows the approval request id. A user who may not
+// list approvals, such as a customer, gets the page of the mitigation.
 func (a *API) asked(id string) string {
 	if a.May(pb.ApprovalService_ListApprovals_FullMethodName) {
 		return "/approvals#" + id
@@ -81,7 +87,9 @@ func (a *API) asked(id string) string {
 	return "/attacks/" + id
 }
 
-// traffic asks for a curve, from when something is known.
+// fetchTrafficCurve requests a traffic series, and returns it as a curve together with the
+// response. The curve omits the time before the first traffic, but covers at least minPlotSpan if
+// the series does.
 func traffic(ctx context.Context, api *API, req *pb.GetTrafficRequest) (plot.Curve, *pb.GetTrafficResponse, error) {
 	t, err := api.Traffic.GetTraffic(ctx, req)
 	c := plot.Of(t).Recent(leastSpan)
@@ -89,12 +97,13 @@ func traffic(ctx context.Context, api *API, req *pb.GetTrafficRequest) (plot.Cur
 	return c, t, err
 }
 
-// filter returns a new list of the elements that keep accepts.
+// filter returns a new slice of the elements for which keep returns true.
 func filter[T any](all []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !keep(v) })
 }
 
-// customerOf is a customer's document; of one that is gone only the id is known.
+// fetchCustomer returns a customer's document, with the ID as the default name. For a deleted
+// customer, it returns a placeholder that has only the ID and that name.
 func customerOf(ctx context.Context, api *API, id string) (*pb.Customer, error) {
 	d, err := api.Inventory.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: id}})
 	if status.Code(err) == codes.NotFound {
@@ -110,20 +119,23 @@ func customerOf(ctx context.Context, api *API, id string) (*pb.Customer, error) 
 	return c, nil
 }
 
-// nameOf is what people call a customer.
+// fetchCustomerName returns a customer's display name.
 func nameOf(ctx context.Context, api *API, id string) (string, error) {
 	c, err := customerOf(ctx, api, id)
 	return c.GetName(), err
 }
 
-// contact is somebody to call or to write to.
+// contact is one of a customer's contacts, prepared for display as a link.
 type contact struct {
 	Text string
-	Href string // empty: it is neither a number nor an address
+	// Href is a tel: or mailto: URL. It is empty if Text is neither a phone number nor an email
+	// address.
+	Href string
 	Call bool
 }
 
-// contactsOf are the contacts of a customer, those that can be called first.
+// contactsOf returns a customer's contacts: phone numbers first, then email addresses, then other
+// text.
 func contactsOf(c *pb.Customer) []contact {
 	var out []contact
 	for _, text := range c.GetContacts() {
@@ -158,19 +170,22 @@ func contactsOf(c *pb.Customer) []contact {
 	return out
 }
 
-// system is whether tidegate itself is well.
+// systemHealth summarises the health of tidegate itself.
 type system struct {
-	Problems    []string
-	Nodes, Up   int
-	Leader      string
-	Sessions    uint32 // that are up, and that are wanted, on all nodes
+	Problems  []string
+	Nodes, Up int
+	Leader    string
+	// Sessions is the number of established BGP sessions on all nodes, and SessionsAll the number
+	// of desired ones.
+	Sessions    uint32
 	SessionsAll uint32
 	Rules       uint32
 	Freeze      *pb.Freeze
-	Detection   *pb.DetectionSummary // nil: there is no collector
+	Detection   *pb.DetectionSummary // nil if there is no collector
 }
 
-// systemOf reads it from the status of the cluster; nil: the user does not see it.
+// systemHealthOf derives the system's health from the cluster status. It returns the zero value if
+// st is nil, which means that the user may not read the status.
 func systemOf(st *pb.StatusResponse) system {
 	if st == nil {
 		return system{}
@@ -209,7 +224,8 @@ func systemOf(st *pb.StatusResponse) system {
 	}
 	s.Detection = st.GetDetection()
 	for _, p := range s.Detection.GetProblems() {
-		if p.GetKind() != "quarantine" { // told below, also without a collector
+		if p.GetKind() != "quarantine" {
+			// Quarantines are added below, because they also exist without a collector.
 			s.Problems = append(s.Problems, p.GetText())
 		}
 	}
@@ -222,7 +238,7 @@ func systemOf(st *pb.StatusResponse) system {
 	return s
 }
 
-// add counts what is wrong around tidegate among its problems.
+// addAlarmProblems adds the alarm's full transit circuits and failed scrubbers to s.Problems.
 func (s *system) add(a alarm) {
 	for _, u := range a.Full {
 		s.Problems = append(s.Problems, "transit circuit "+u.GetName()+" is full")
@@ -232,7 +248,8 @@ func (s *system) add(a alarm) {
 	}
 }
 
-// done is what a mitigation does with the packets.
+// currentActionText describes the action of a mitigation. It returns "suspended" for an active
+// mitigation without rules.
 func done(m *pb.Mitigation) string {
 	if m.GetPhase() == "active" && len(m.GetRules()) == 0 {
 		return "suspended"
@@ -240,7 +257,7 @@ func done(m *pb.Mitigation) string {
 	return actionText(m.GetAction())
 }
 
-// cutsOff reports whether a mitigation discards all traffic to its targets now.
+// discardsAllTraffic reports whether a mitigation currently discards all traffic to its targets.
 func cutsOff(m *pb.Mitigation) bool {
 	return m.GetPhase() != "pending" && len(m.GetRules()) > 0 && report.CutsOff(m)
 }
@@ -261,7 +278,7 @@ func actionText(a *pb.Action) string {
 		return "mark " + a.GetMark()
 	case a.GetRtbh():
 		return "blackhole"
-	case strings.Contains(a.GetUpstream(), "/"): // a class of packets
+	case strings.Contains(a.GetUpstream(), "/"): // The provider discards only a class of packets.
 		return "discard at " + strings.ReplaceAll(a.GetUpstream(), ",", " and ")
 	case a.GetUpstream() != "":
 		return "blackhole at " + strings.ReplaceAll(a.GetUpstream(), ",", " and ")
@@ -270,10 +287,12 @@ func actionText(a *pb.Action) string {
 	}
 }
 
-// ending is when a mitigation ends, as far as that is known.
+// expectedEnd returns the time at which a mitigation is expected to end: the end of its probe or
+// hold-down period, or else its expiry time.
 func ending(m *pb.Mitigation) time.Time {
 	switch {
-	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0: // a probe
+	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:
+		// The blackhole is lifted to probe whether the circuit fills again.
 		return at(m.GetHeldUntil())
 	case m.GetHeldUntil() == nil && m.GetEndsAt() != nil:
 		return at(m.GetEndsAt())
@@ -281,11 +300,11 @@ func ending(m *pb.Mitigation) time.Time {
 	return at(m.GetExpires())
 }
 
-// holders names the roles that may call a method.
+// staffRolesAllowed returns the roles other than customer that may call method, joined by "or".
 func holders(method string) string {
 	var out []string
 	for _, r := range auth.Table().Holders(method) {
-		if r != auth.Customer { // they are nobody whom to ask
+		if r != auth.Customer { // The text shows users whom to ask, and they cannot ask a customer.
 			out = append(out, string(r))
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// API is the node's API as one user.
+// API holds the clients of the node's gRPC services, authenticated as one user.
 type API struct {
 	User        signin.User
 	Mitigations pb.MitigationServiceClient
@@ -27,7 +27,8 @@ type API struct {
 	Audit       pb.AuditServiceClient
 	Traffic     pb.TrafficServiceClient
 	Incidents   pb.IncidentServiceClient
-	selfService []string // what the user's customer may do by itself; set while a page is made
+	// selfService lists the self-service permissions of the user's customer. Desk.render sets it.
+	selfService []string
 	Links       pb.LinkServiceClient
 	Upstreams   pb.UpstreamServiceClient
 	Scrubbers   pb.ScrubberServiceClient
@@ -37,17 +38,18 @@ type API struct {
 	Detection   pb.DetectionServiceClient
 }
 
-// maxReply is how long an answer may be, in octets.
+// maxResponseBytes is the maximum size of an API response.
 const maxReply = 16 << 20
 
-// connLasts is how long a connection serves a user: then what it rests on, a certificate or a role, is judged anew.
+// connLifetime is how long a connection is used for new requests. It is then replaced, so that the
+// user's certificate or role is checked again.
 const connLasts = time.Minute
 
-// conns keeps a connection to the API for each user who asked for a page lately.
+// connPool keeps a connection to the API for each user who recently requested a page.
 type conns struct {
 	dial Dialer
 
-	mu  sync.Mutex // guards all
+	mu  sync.Mutex // guards byUser
 	all map[string]*conn
 }
 
@@ -58,10 +60,13 @@ type conn struct {
 
 func newConns(dial Dialer) *conns { return &conns{dial: dial, all: make(map[string]*conn)} }
 
-// of returns the API as u.
+// apiFor returns API clients that are authenticated as u. It dials a new connection if necessary,
+// and closes expired ones.
 func (c *conns) of(u signin.User) (*API, error) {
 	key := u.Identity.String()
-	if info, ok := u.Proof.(credentials.TLSInfo); ok { // another certificate of the same person may be revoked
+	if info, ok := u.Proof.(credentials.TLSInfo); ok {
+		// Each certificate needs its own connection, because another certificate of the same user
+		// may be revoked.
 		key += " " + auth.Describe(info.State.VerifiedChains).Serial
 	}
 	c.mu.Lock()
@@ -69,11 +74,12 @@ func (c *conns) of(u signin.User) (*API, error) {
 	now := time.Now()
 	for k, old := range c.all {
 		if age := now.Sub(old.made); age > connLasts+pageTimeout {
-			_ = old.Close() // it fails only when it is closed already
+			_ = old.Close() // Close fails only if the connection is already closed.
 			delete(c.all, k)
 		} else if age > connLasts && k == key {
 			delete(c.all, k)
-			c.all[k+"\n"+old.made.String()] = old // calls in flight end
+			// The old connection stays open under another key, so that calls in flight can finish.
+			c.all[k+"\n"+old.made.String()] = old
 		}
 	}
 	one := c.all[key]
@@ -101,7 +107,7 @@ func (c *conns) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for k, one := range c.all {
-		_ = one.Close() // it fails only when it is closed already
+		_ = one.Close() // Close fails only if the connection is already closed.
 		delete(c.all, k)
 	}
 }

@@ -8,12 +8,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// consequences is what somebody must read before a mitigation takes effect. Previews and approvals show the same.
+// consequences holds the warnings and the estimated impact that a user should read before a
+// mitigation takes effect. Previews and approvals show the same information.
 type consequences struct {
 	M        *pb.Mitigation
 	Caution  string
 	Warnings []string
-	Impact   []string // on recent traffic
+	Impact   []string // estimated impact on recent traffic
 }
 
 func consequencesOf(m *pb.Mitigation, v *pb.Verdict, estimate *pb.Impact) consequences {
@@ -21,10 +22,12 @@ func consequencesOf(m *pb.Mitigation, v *pb.Verdict, estimate *pb.Impact) conseq
 	return consequences{M: m, Caution: v.GetCaution(), Warnings: warnings, Impact: impact.Lines(estimate, m)}
 }
 
-// Routers is how many routers get the rules; 0: none, or the user does not see them.
+// Routers returns the number of routers that receive the rules. It returns 0 if there are none, or
+// if the user may not see them.
 func (c consequences) Routers() int { return max(int(c.M.GetRouterCount()), len(c.M.GetRouters())) }
 
-// shownRules returns the rules of a mitigation with its rate limit in place of each rule's share of it.
+// displayRules returns the rules of a mitigation for display. If several rules share a rate limit,
+// each shows the mitigation's total limit instead of its own share.
 func shownRules(m *pb.Mitigation) []string {
 	rules, limit := slices.Clone(m.GetRules()), m.GetAction().GetRate()
 	if limit == "" || len(rules) < 2 {
@@ -37,7 +40,7 @@ func shownRules(m *pb.Mitigation) []string {
 	return rules
 }
 
-// diff is what changes between two lists of rules.
+// ruleDiff holds the rules that were removed and added between two lists.
 type diff struct{ Gone, New []string }
 
 func difference(before, after []string) diff {

@@ -11,12 +11,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// customerPage is one customer: is it being hit, what fills its line, whom to call, its links, services, space and attacks.
+// customerPage returns the page of one customer. It shows the customer's attacks, line load,
+// contacts, links, services and prefixes.
 func customerPage() *page {
 	return &page{path: "/customers/{id}", file: "customer.tmpl", tab: "customers", show: showCustomer}
 }
 
-// maxPast is how many mitigations of a customer are shown, and maxLinks how many of its links.
+// maxRecentRows limits the mitigations on a customer's page and the attacks on a mitigation's page.
+// maxShownLinks limits the links on a customer's page.
 const (
 	maxPast  = 20
 	maxLinks = 100
@@ -28,8 +30,8 @@ type customerView struct {
 	Links    []*pb.Link
 	LinksAll int
 	Alarm    alarm
-	Stale    bool  // who is attacked is not known
-	Step     *step // that can be taken about it
+	Stale    bool  // true if the attack list is outdated
+	Step     *step // next action for the alarm, or nil
 	Attacks  []*pb.Attack
 	Past     []*pb.Mitigation
 	PastAll  int

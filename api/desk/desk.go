@@ -1,10 +1,16 @@
-// Package desk is the pages that people on call look at: who is attacked, is it mitigated, and what to do. Every node serves them.
+// Package desk implements the web UI that every node serves. It shows on-call staff and customers
+// who is attacked, whether the attack is mitigated, and what to do next.
 //
-// It decides nothing and knows no roles: what a page shows and what a button does are calls to the node's own gRPC server as
-// the user who looks (auth.Inside). Pages are HTML made here; they work without script, and with it their parts are replaced
-// as things change (see live.go).
+// Pages read data and submit forms by calling the node's own gRPC server as the signed-in user (see
+// API and auth.Inside), so the server authorizes these calls. The package consults the same role
+// table (auth.Table) to hide pages and controls that the user may not use, and to name the roles
+// that may. It checks access itself for drill reports, which it reads from disk.
 //
-// Use: New(Config, Deps) is inert, Serve(ctx, listener, tls) works until ctx ends. A page is a file of its own: see page.go.
+// Pages are rendered on the server and work without JavaScript. With JavaScript, their regions are
+// replaced through server-sent events when the data changes (see live.go).
+//
+// Package internal/node creates a Desk with New and runs it with Desk.Serve. Each page is described
+// by a value of type page (see page.go).
 package desk
 
 import (
@@ -26,57 +32,63 @@ import (
 	"github.com/tidegate/tidegate/internal/report"
 )
 
-// Limits of what a browser may send and hold.
+// These constants limit the size of requests, the number of connections and their duration.
 const (
-	maxHeaders    = 32 << 10 // octets
-	maxForm       = 64 << 10 // octets
+	maxHeaders    = 32 << 10
+	maxForm       = 64 << 10
 	maxConns      = 1024
-	maxLive       = 1000 // event streams
+	maxLive       = 1000 // open event streams
 	headerTimeout = 5 * time.Second
 	idleTimeout   = 2 * time.Minute
 	pageTimeout   = 15 * time.Second
 )
 
-// Config is what the node's file says.
+// Config holds the web UI's settings from the node's config file.
 type Config struct {
 	Cluster, Node string
-	Drills        string // directory with the reports of drills; empty: none are shown
+	// Drills is the directory that contains the drill reports. If it is empty, no drills are shown.
+	Drills string
 }
 
-// Dialer makes connections to the node's own gRPC server; *auth.Inside is one.
+// Dialer opens connections to the node's own gRPC server on behalf of a user. *auth.Inside
+// implements it.
 type Dialer interface {
 	Dial(who credentials.AuthInfo, opts ...grpc.DialOption) (*grpc.ClientConn, error)
 }
 
-// SignIn knows who a request's user is, and answers everything below signin.Path; *signin.SignIn is one.
+// SignIn identifies the user of a request, and serves the paths below signin.Path. *signin.SignIn
+// implements it.
 type SignIn interface {
 	User(r *http.Request) (signin.User, bool)
 	http.Handler
 }
 
-// Deps are the desk's neighbours.
+// Deps holds the dependencies of a Desk.
 type Deps struct {
 	Inside Dialer
 	SignIn SignIn
 	Logger *slog.Logger
-	// Changes counts what pages may have to show: as long as it is the same, only the time passes.
+	// Changes returns a counter that changes whenever the data on the pages may have changed. While
+	// it stays the same, live pages are refreshed only periodically.
 	Changes func() uint64
-	// Links reports whether there is something to say of links that send from their own address; nil: there is not.
+	// Links reports whether to show the Links tab, which is about links that send traffic from
+	// their own addresses. If Links is nil, the tab is hidden.
 	Links func() bool
 }
 
-// Desk is the pages of one node.
+// Desk serves the web UI of one node.
 type Desk struct {
 	cfg   Config
 	deps  Deps
 	mux   *http.ServeMux
-	pages map[string]*page // by pattern
+	pages map[string]*page // by ServeMux pattern
 	conns *conns
 	live  *live
 	guard *http.CrossOriginProtection
 }
 
-// New returns a desk that does not listen yet. It fails when deps are incomplete.
+// New returns a Desk that does not listen until Serve is called. It returns an error if a required
+// dependency is missing.
 func New(cfg Config, deps Deps) (*Desk, error) {
 	if deps.Inside == nil || deps.SignIn == nil || deps.Logger == nil || deps.Changes == nil {
 		return nil, errors.New("cannot make the web UI without a way to the API, a sign-in, a logger and a count of changes")
@@ -110,7 +122,8 @@ func New(cfg Config, deps Deps) (*Desk, error) {
 	return d, nil
 }
 
-// ServeHTTP answers one request that came in over TLS.
+// ServeHTTP serves one request that arrived over TLS. It sets the security headers, rejects
+// cross-origin requests that could change state, and limits the request's size and duration.
 func (d *Desk) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'")
@@ -123,7 +136,8 @@ func (d *Desk) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if strings.HasPrefix(r.URL.Path, "/static/") {
-		h.Set("Cache-Control", "max-age=300") // a new version of the node may bring others
+		// The cache time is short, because an upgrade of the node may change the files.
+		h.Set("Cache-Control", "max-age=300")
 	}
 	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 	if r.URL.Path == "/live" {
@@ -133,7 +147,8 @@ func (d *Desk) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
 	defer cancel()
 	rc := http.NewResponseController(w)
-	// What cannot set deadlines is no connection: a test's recorder.
+	// The errors are ignored, because a writer without a connection, such as a test's recorder,
+	// does not support deadlines.
 	_ = rc.SetReadDeadline(time.Now().Add(pageTimeout))
 	_ = rc.SetWriteDeadline(time.Now().Add(2 * pageTimeout))
 	if r.Method != http.MethodPost || readForm(w, r) {
@@ -141,13 +156,14 @@ func (d *Desk) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Serve answers requests on l until ctx ends. It closes l. It returns nil when ctx ended, else why the listener failed.
+// Serve serves requests on l until ctx is done, and then closes l. It returns nil if ctx ended, and
+// otherwise the listener's error.
 func (d *Desk) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) error {
 	streams, end := context.WithCancel(context.Background())
 	defer end()
 	s := &http.Server{
 		Handler: d, TLSConfig: cfg.Clone(), ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaders,
-		// Strangers cause these lines.
+		// Unauthenticated clients can cause these messages, so they are logged at debug level.
 		ErrorLog:    slog.NewLogLogger(d.deps.Logger.Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 		BaseContext: func(net.Listener) context.Context {
@@ -163,10 +179,11 @@ func (d *Desk) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) error
 	return nil
 }
 
-// connKey is the context's key for the connection of a request.
+// connKey is the context key for the net.Conn of a request.
 type connKey struct{}
 
-// user returns who sends a request. Its connection then counts as a known caller's.
+// authenticate returns the signed-in user of a request. If there is one, it marks the request's
+// connection as authenticated (see auth.Known).
 func (d *Desk) user(r *http.Request) (signin.User, bool) {
 	u, ok := d.deps.SignIn.User(r)
 	if c, is := r.Context().Value(connKey{}).(net.Conn); ok && is {
@@ -175,5 +192,6 @@ func (d *Desk) user(r *http.Request) (signin.User, bool) {
 	return u, ok
 }
 
-// drainKey is the context's key for a context that ends when event streams have to.
+// drainKey is the context key for a second context, which is cancelled when event streams must end
+// because the server shuts down.
 type drainKey struct{}

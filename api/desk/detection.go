@@ -7,10 +7,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// shownCustomers is how many customers the page of detection lists; it counts the others.
+// maxDetectionCustomers is the number of customers that the detection page lists. It only counts
+// the others.
 const shownCustomers = 50
 
-// detectionPage says whether an attack would be detected.
+// detectionPage returns the page that shows whether attacks would currently be detected.
 func detectionPage() *page {
 	return &page{path: "/detection", file: "detection.tmpl", tab: "detection", show: showDetection}
 }
@@ -25,7 +26,7 @@ func showDetection(ctx context.Context, api *API, r *request) (any, error) {
 	return detectionView{status}, err
 }
 
-// Headline is the state of detection in a sentence.
+// Headline returns a sentence that summarises the state of detection.
 func (v detectionView) Headline() string {
 	switch s := v.GetSummary(); {
 	case s.GetState() == "none":
@@ -43,18 +44,18 @@ func (v detectionView) Headline() string {
 	}
 }
 
-// Customers counts all customers.
+// Customers returns the total number of customers, whether watched, learning or unseen.
 func (v detectionView) Customers() int { return int(v.GetWatched() + v.GetLearning() + v.GetUnseen()) }
 
-// Measured says for how many customers the line is measured.
+// Measured returns a text that states for how many customers the line is measured.
 func (v detectionView) Measured() string { return collectorhealth.MeasuredText(v.GetDetectionResponse) }
 
-// WhyUnmeasured says why some are not.
+// WhyUnmeasured returns a text that explains why a group of lines is not measured.
 func (detectionView) WhyUnmeasured(group *pb.UnmeasuredLines) string {
 	return collectorhealth.UnmeasuredText(group)
 }
 
-// Badge is the state of a collector, an exporter or a customer.
+// Badge returns the badge for the state of a collector, an exporter or a customer.
 func (detectionView) Badge(state string) badge {
 	switch state {
 	case "ok":
@@ -68,7 +69,8 @@ func (detectionView) Badge(state string) badge {
 	}
 }
 
-// Used is a customer's usual traffic as a share of its capacity; empty: unknown.
+// Used returns a customer's baseline traffic as a percentage of its capacity, or "" if either is
+// unknown.
 func (detectionView) Used(c *pb.CustomerDetection) string {
 	if c.GetUsualBitsPerSecond() <= 0 || c.GetCapacityBitsPerSecond() <= 0 {
 		return ""
@@ -76,7 +78,8 @@ func (detectionView) Used(c *pb.CustomerDetection) string {
 	return percent(c.GetUsualBitsPerSecond() / c.GetCapacityBitsPerSecond())
 }
 
-// blindHeadline says that attacks would be missed; empty: they would not.
+// detectionLostHeadline returns a headline that warns that attacks would be missed. It returns ""
+// unless detection is lost.
 func blindHeadline(s *pb.DetectionSummary) string {
 	switch {
 	case s.GetState() != "lost":

@@ -16,7 +16,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// exceptionsPage lists the traffic that was declared legitimate, and has a form for planned traffic.
+// exceptionsPage returns the page that lists the traffic that was declared legitimate. It has a
+// form to add an exception for planned traffic.
 func exceptionsPage() *page {
 	return &page{
 		path: "/exceptions", file: "exceptions.tmpl", tab: "detection", still: true, show: showExceptions,
@@ -28,8 +29,10 @@ type exceptionsView struct {
 	*pb.ListExceptionsResponse
 	MayRemove bool
 	MayAdd    bool
-	Doubts    []string // about the exception that was just added
-	Once      string   // makes a form that is sent twice add one exception
+	// Doubts holds the warnings about ambiguous input in the exception that was just added.
+	Doubts []string
+	// Once is a random token that makes a form that is submitted twice add a single exception.
+	Once string
 }
 
 func showExceptions(ctx context.Context, api *API, r *request) (any, error) {
@@ -76,9 +79,11 @@ func addException(ctx context.Context, api *API, f *form) (string, error) {
 	return "/exceptions", err
 }
 
-// exceptionPeriod reads the fields start and end. An empty start is zero.
+// parseExceptionPeriod parses the form fields "start" and "end". If "start" is empty, start is the
+// zero value.
 func exceptionPeriod(field func(string) string) (start, end userinput.Time, err error) {
-	clock := userinput.Clock{Now: time.Now().UTC().Truncate(time.Minute)} // a double click makes the same request
+	// The time is truncated so that a double click produces the same request.
+	clock := userinput.Clock{Now: time.Now().UTC().Truncate(time.Minute)}
 	if text := field("start"); text != "" {
 		if start, err = clock.Start(text); err != nil {
 			return start, end, err
@@ -89,9 +94,11 @@ func exceptionPeriod(field func(string) string) (start, end userinput.Time, err 
 	return start, end.AsEnd(field("end")), err
 }
 
-// exceptionDoubts says how the ambiguous fields of the form are read.
+// exceptionWarnings returns warnings that explain how an ambiguous rate or end time in the form was
+// interpreted.
 func exceptionDoubts(field func(string) string) []string {
-	_, end, _ := exceptionPeriod(field) // an invalid time has no doubt
+	// An invalid time has no warning, so the error can be ignored.
+	_, end, _ := exceptionPeriod(field)
 	return filter([]string{userinput.RateDoubt(field("rate"), spelling.Bits), end.Doubt}, func(doubt string) bool { return doubt != "" })
 }
 

@@ -10,25 +10,33 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// figures say how large attacks are, whether they are stopped, and what that costs the customer. All pages take them from here.
+// attackStats holds the size of a set of attacks, the share that is stopped, and the loss of
+// legitimate traffic. The pages share this type so that they show consistent numbers.
 type figures struct {
-	Attacks   []*pb.Attack // the largest first
-	Inbound   float64      // bits per second; 0: unknown
-	Packets   float64      // per second; 0: unknown
-	Passed    *float64     // share that reaches the customer; nil: unknown
-	Estimated bool         // Passed comes from flows, not from counters
-	Effect    *pb.Effect   // of the attack whose rules drop the most legitimate traffic
-	LostBy    string       // the mitigation that does so, if it is another one
+	Attacks []*pb.Attack // largest first
+	Inbound float64      // bits per second; 0 if unknown
+	Packets float64      // packets per second; 0 if unknown
+	// Passed is the share of the attack traffic that reaches the customer, or nil if it is unknown.
+	Passed *float64
+	// Estimated is true if Passed is estimated from flows instead of measured by router counters.
+	Estimated bool
+	// Effect is the effect of the attack whose rules drop the most legitimate traffic.
+	Effect *pb.Effect
+	// LostBy is the ID of the mitigation that drops the legitimate traffic, if that is not the
+	// mitigation being shown (see forMitigation).
+	LostBy string
 }
 
-// figuresOf adds up attacks. An estimate covers all traffic to its targets, so it counts once for the attacks that share it. So does an attack
-// that several detectors report.
+// sumAttacks returns the combined statistics of attacks. A flow estimate covers all traffic to its
+// targets, so it is counted once for the attacks that share it. An attack that several detectors
+// report is also counted once.
 func figuresOf(attacks ...*pb.Attack) figures {
 	f := figures{Attacks: attacks}
 	passed := 0.0
 	worst := 0.0
 	known := len(attacks) > 0
-	counted := make(map[string]string) // by which detector
+	// The values are the names of the detectors that reported the counted attacks.
+	counted := make(map[string]string)
 	for _, a := range attacks {
 		e := a.GetEffect()
 		lossUnknown := e != nil && (e.LegitimateLostShare == nil || e.GetDoubtfulBitsPerSecond() > 0)
@@ -64,7 +72,8 @@ func figuresOf(attacks ...*pb.Attack) figures {
 	return f
 }
 
-// of makes them the figures of one mitigation. Several may act on the same targets: only the one that drops the service overblocks.
+// forMitigation returns f as shown for the mitigation id. Several mitigations may act on the same
+// targets, so it sets LostBy if a different one drops the affected service.
 func (f figures) of(id string) figures {
 	if by := f.Effect.GetHarmedBy(); by != id {
 		f.LostBy = by
@@ -74,10 +83,11 @@ func (f figures) of(id string) figures {
 
 const unknown = "unknown"
 
-// percent keeps a number and its sign on one line.
+// percent formats a share as a percentage, with a non-breaking space before the percent sign.
 func percent(share float64) string { return strings.ReplaceAll(format.Percent(share), " ", "\u00a0") }
 
-// Rate is the offered rate.
+// Rate returns the formatted offered bit rate. It returns "none" if the attacks have ended, and
+// "unknown" if the rate is not known.
 func (f figures) Rate() string {
 	if f.Status() == incident.Over {
 		return "none"
@@ -85,7 +95,8 @@ func (f figures) Rate() string {
 	return cmp.Or(format.KnownRate(f.Inbound), unknown)
 }
 
-// Size is the bit rate and the packet rate, as far as they are known: a SYN flood is small in bits.
+// Size returns the formatted bit rate and packet rate, as far as they are known. The packet rate
+// matters because a SYN flood has a low bit rate.
 func (f figures) Size() string {
 	switch {
 	case f.Packets <= 0:
@@ -97,7 +108,8 @@ func (f figures) Size() string {
 	}
 }
 
-// Stopped is the share of the attacks that does not reach the customer.
+// Stopped returns the percentage of the attack traffic that does not reach the customer, or
+// "unknown".
 func (f figures) Stopped() string {
 	if f.Passed == nil {
 		return unknown
@@ -105,7 +117,8 @@ func (f figures) Stopped() string {
 	return percent(1 - *f.Passed)
 }
 
-// Left says how much passes; empty: unknown.
+// Left returns a phrase that states how much attack traffic passes the rules, or "" if that is
+// unknown.
 func (f figures) Left() string {
 	switch {
 	case f.Passed == nil || f.Inbound == 0:
@@ -117,8 +130,9 @@ func (f figures) Left() string {
 	}
 }
 
-// LossKnown reports whether Lost is a figure.
-// While the customer may suffer from a full line, the loss by our rules would understate it.
+// LossKnown reports whether the loss of legitimate traffic can be shown as a number. While the
+// customer's line may be congested, the loss caused by the rules would understate the total, so it
+// counts as known only if the rules harm a service.
 func (f figures) LossKnown() bool {
 	if f.Effect == nil || f.Effect.LegitimateLostShare == nil {
 		return false
@@ -127,7 +141,8 @@ func (f figures) LossKnown() bool {
 	return f.Effect.GetHarms() || !maySuffer
 }
 
-// Status is that of the attack that needs the most attention; empty without an attack.
+// Status returns the status of the attack that needs the most attention, or "" if there are no
+// attacks.
 func (f figures) Status() (worst string) {
 	for _, a := range f.Attacks {
 		if incident.Attention(a.GetStatus()) > incident.Attention(worst) {
@@ -137,7 +152,9 @@ func (f figures) Status() (worst string) {
 	return worst
 }
 
-// Lost is the share of legitimate traffic that the rules drop.
+// Lost returns the percentage of legitimate traffic that the rules drop. It returns "unknown" if
+// there is no usable estimate, and "doubtful" if no known service is affected but the rules drop
+// new traffic that may be legitimate.
 func (f figures) Lost() string {
 	if !f.LossKnown() {
 		return unknown
@@ -148,7 +165,8 @@ func (f figures) Lost() string {
 	return format.Percent(f.Effect.GetLegitimateLostShare())
 }
 
-// Service names the service that loses the most; empty: none does, or it is unknown.
+// Service describes the loss of the most affected service, or else the dropped new traffic that may
+// be legitimate. It returns "" if neither is known to exist.
 func (f figures) Service() string {
 	if f.Effect.GetService() == "" || f.Effect.GetServiceLostShare() == 0 {
 		if doubtful := f.Effect.GetDoubtfulBitsPerSecond(); doubtful > 0 {
@@ -163,7 +181,7 @@ func (f figures) Service() string {
 	return text
 }
 
-// Source says where Stopped comes from; empty: nothing was measured.
+// Source names the data source of Stopped, or returns "" if nothing was measured.
 func (f figures) Source() string {
 	switch {
 	case f.Passed == nil:
@@ -179,7 +197,7 @@ func (f figures) Source() string {
 	}
 }
 
-// Unknown says why figures are missing.
+// Unknown returns the reasons why the passed share or the loss of legitimate traffic is unknown.
 func (f figures) Unknown() []string {
 	var out []string
 	if why := f.Effect.GetUnknown(); f.Passed == nil && len(f.Attacks) > 0 && why != "" {

@@ -13,10 +13,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ownStyle is the policy of documents that bring their own style sheet, and do nothing else.
+// standaloneDocumentCSP is the Content-Security-Policy for self-contained reports. It allows inline
+// styles and data: images, but no scripts or network requests.
 const ownStyle = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; sandbox; frame-ancestors 'none'"
 
-// known returns who asks, or sends them to sign in.
+// requireUser returns the signed-in user. If there is none, it redirects to the sign-in page and
+// returns false.
 func (d *Desk) known(w http.ResponseWriter, r *http.Request) (signin.User, bool) {
 	u, ok := d.user(r)
 	if !ok {
@@ -25,7 +27,7 @@ func (d *Desk) known(w http.ResponseWriter, r *http.Request) (signin.User, bool)
 	return u, ok
 }
 
-// drillsPage lists the drills, the newest first.
+// drillsPage returns the page that lists the drill reports in dir, newest first.
 func drillsPage(dir string) *page {
 	return &page{path: "/drills", file: "drills.tmpl", tab: "drills", still: true, show: func(_ context.Context, api *API, _ *request) (any, error) {
 		if dir == "" || !api.May(pb.ClusterService_Status_FullMethodName) {
@@ -41,7 +43,7 @@ func drillsPage(dir string) *page {
 	}}
 }
 
-// maxDrills is how many drills are listed.
+// maxDrills is the maximum number of drills that the page lists.
 const maxDrills = 50
 
 type drillsView struct {
@@ -49,15 +51,16 @@ type drillsView struct {
 	All    int
 }
 
-// drill is the report of one.
+// drillSummary describes one drill in the list of drills.
 type drill struct {
-	Name   string // of its directory
+	Name   string // name of the drill's directory
 	When   string
-	Result string   // in one line; empty: not known
-	Played []string // scenarios
+	Result string   // one-line result; empty if unknown
+	Played []string // names of the scenarios that ran
 }
 
-// drillOf reads what "tidegate drill" left in a directory. What is missing there is left out.
+// readDrillSummary reads the files that "tidegate drill" wrote to dir. If a file is missing, the
+// corresponding field stays empty.
 func drillOf(dir string) drill {
 	d := drill{Name: filepath.Base(dir)}
 	d.When = d.Name
@@ -67,7 +70,8 @@ func drillOf(dir string) drill {
 	if text, err := os.ReadFile(filepath.Join(dir, "report.md")); err == nil {
 		d.Result = drillHeadline(string(text))
 	}
-	records, _ := filepath.Glob(filepath.Join(dir, "*.record.json")) // the pattern is right
+	// Glob fails only for a malformed pattern.
+	records, _ := filepath.Glob(filepath.Join(dir, "*.record.json"))
 	for _, r := range records {
 		if _, scenario, ok := strings.Cut(strings.TrimSuffix(filepath.Base(r), ".record.json"), "-"); ok && !slices.Contains(d.Played, scenario) {
 			d.Played = append(d.Played, scenario)
@@ -76,10 +80,10 @@ func drillOf(dir string) drill {
 	return d
 }
 
-// drillReport is the name of a drill's report in its directory.
+// drillReportFile is the name of the HTML report in a drill's directory.
 const drillReport = "report.html"
 
-// serveDrill answers with the report of one drill.
+// serveDrill serves the HTML report of one drill to users who may read the cluster status.
 func (d *Desk) serveDrill(w http.ResponseWriter, r *http.Request) {
 	u, ok := d.known(w, r)
 	if !ok {
@@ -90,7 +94,8 @@ func (d *Desk) serveDrill(w http.ResponseWriter, r *http.Request) {
 		d.fail(w, r, u, errNotFound)
 		return
 	}
-	root, err := os.OpenRoot(d.cfg.Drills) // a name leads nowhere else
+	// os.Root prevents the requested name from escaping the directory.
+	root, err := os.OpenRoot(d.cfg.Drills)
 	if err != nil {
 		d.fail(w, r, u, errNotFound)
 		return
@@ -103,5 +108,5 @@ func (d *Desk) serveDrill(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Security-Policy", ownStyle)
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	_, _ = w.Write(text) // who went away does not read
+	_, _ = w.Write(text) // A write error means that the client has disconnected.
 }

@@ -14,25 +14,26 @@ import (
 	"github.com/tidegate/tidegate/api/desk/signin"
 )
 
-// form is what somebody sent with a button.
+// form is a submitted HTML form, together with the user who submitted it.
 type form struct {
 	*http.Request
 	user signin.User
 }
 
-// once is the request id: the same for the same button on the same state of what it is about (its field "state"), so that what is
-// pressed twice is done once.
+// requestID returns the idempotency key for the form's API call. It is derived from the user, the
+// form's path and the "state" field, so that a form that is submitted twice takes effect once.
 func (f *form) once() string {
 	sum := sha256.Sum256([]byte(strings.Join([]string{f.user.String(), f.URL.Path, f.PostFormValue("state")}, "\n")))
 	return "desk-" + hex.EncodeToString(sum[:12])
 }
 
-// reason is why, as the person wrote it, or else byDefault.
+// reason returns the form's "reason" field, or byDefault if the field is empty.
 func (f *form) reason(byDefault string) string {
 	return cmp.Or(strings.TrimSpace(f.PostFormValue("reason")), byDefault)
 }
 
-// back is the page that the form stands on, or byDefault.
+// returnURL returns the URL of the page that contained the form, from the "back" field. It returns
+// byDefault unless the field holds a local path.
 func (f *form) back(byDefault string) string {
 	u, err := url.ParseRequestURI(f.PostFormValue("back"))
 	if err != nil {
@@ -45,7 +46,8 @@ func (f *form) back(byDefault string) string {
 	return byDefault
 }
 
-// readForm parses a posted form. If it is too large or malformed, readForm answers the request and returns false.
+// readForm parses a posted form. If the form is too large or malformed, readForm writes an error
+// response and returns false.
 func readForm(w http.ResponseWriter, r *http.Request) bool {
 	err := r.ParseForm()
 	_, tooLarge := errors.AsType[*http.MaxBytesError](err)

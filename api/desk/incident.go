@@ -17,12 +17,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// incidentsPage lists the history.
+// incidentsPage returns the page that lists current and past incidents.
 func incidentsPage() *page {
 	return &page{path: "/incidents", file: "incidents.tmpl", tab: "incidents", still: true, show: showIncidents}
 }
 
-// incidentPage is one incident: its status and next action, then its rules, charts, attacks and timeline.
+// incidentPage returns the page of one incident. It shows the status and the next action, followed
+// by the rules, charts, attacks and timeline.
 func incidentPage() *page {
 	return &page{
 		path: "/incidents/{id}", file: "incident.tmpl", tab: "incidents", byQuery: true, show: showIncident,
@@ -34,8 +35,8 @@ type incidentsView struct {
 	Incidents []*incidentView
 	Filter    *pb.ListIncidentsRequest
 	Missing   []string
-	Problem   string // with the filter
-	Older     string // the address of the next page; empty: there is none
+	Problem   string // error message for an invalid filter
+	Older     string // URL of the next page, or empty
 }
 
 func showIncidents(ctx context.Context, api *API, r *request) (any, error) {
@@ -60,21 +61,28 @@ func showIncidents(ctx context.Context, api *API, r *request) (any, error) {
 	return v, err
 }
 
-// shownRuleSets is how many mitigations an incident shows in full. Each takes several calls, so a customer, whose calls are limited, gets one.
+// maxShownMitigations is the number of mitigations that an incident page shows in detail. Each
+// needs several API calls, so a customer, whose calls are rate-limited, sees only one.
 const shownRuleSets = 4
 
+// incidentView holds the data of the incident page, or of one row in the list of incidents.
 type incidentView struct {
 	*pb.Incident
-	Lead      *pb.Attack // what the status is about
-	Step      *step      // the one button; nil: nothing is to be done
-	Stale     bool       // the status is not current
+	// Lead is the attack that determines the incident's status.
+	Lead *pb.Attack
+	// Step is the main action button. It is nil if there is nothing to do.
+	Step      *step
+	Stale     bool // true if the status is outdated
 	Rules     []*attackView
-	MoreRules []string          // the IDs of the other mitigations
-	Shown     *pb.AttackSummary // the attack whose details are shown; nil: none is recorded
-	Start     *step             // starts a rule against it, unless Step does
-	Contacts  []contact
-	MayMark   bool
-	Missing   []string
+	MoreRules []string // IDs of the remaining mitigations
+	// Shown is the attack whose details are shown. It is nil if no attack is recorded.
+	Shown *pb.AttackSummary
+	// Start is the button that starts a rule against the shown attack. It is nil if no rule can be
+	// started, or if Step is the same button.
+	Start    *step
+	Contacts []contact
+	MayMark  bool
+	Missing  []string
 
 	query url.Values
 }
@@ -98,7 +106,8 @@ func showIncident(ctx context.Context, api *API, r *request) (any, error) {
 	return v, v.addRules(ctx, api, r)
 }
 
-// selectedAttack is the one that the query names, or else the one that the status is about, or else the latest.
+// selectedAttack returns the attack that the query selects. By default, it returns the ongoing
+// attack that determines the incident's status, or else the latest attack.
 func (v *incidentView) selectedAttack() (out *pb.AttackSummary) {
 	all := v.GetAttacks()
 	if i, err := strconv.Atoi(v.query.Get("attack")); err == nil && i >= 0 && i < len(all) {
@@ -112,17 +121,20 @@ func (v *incidentView) selectedAttack() (out *pb.AttackSummary) {
 	return out
 }
 
-// isAbout reports whether the incident has its status from an attack. For a customer, who sees no assessment, the status alone decides.
+// hasStatusFrom reports whether a is the attack that determines the incident's status. Customers
+// receive no assessments, so for them only the statuses are compared.
 func (v *incidentView) isAbout(a *pb.Attack) bool {
 	ours := v.GetAssessment()
 	its := a.GetAssessment()
 	return a.GetStatus() == v.GetStatus() && its.GetTarget() == ours.GetTarget() && its.GetAction() == ours.GetAction()
 }
 
-// addCurrent adds what the record lacks: the prepared rules, the next step and whom to call.
+// addCurrentState adds the information that the stored incident lacks: the prepared rules, the next
+// action and the customer's contacts.
 func (v *incidentView) addCurrent(ctx context.Context, api *API, now time.Time) error {
 	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: v.GetCustomer(), Limit: maxAttacks})
-	if err != nil && status.Code(err) != codes.NotFound { // the customer may have been deleted
+	if err != nil && status.Code(err) != codes.NotFound {
+		// NotFound means that the customer was deleted.
 		return err
 	}
 	v.Stale = stale(list, now)
@@ -150,7 +162,8 @@ func (v *incidentView) addCurrent(ctx context.Context, api *API, now time.Time) 
 	return err
 }
 
-// addRules adds the mitigations: first the one that the query names, then the one that the status is about, then the latest.
+// addRules adds the incident's mitigations to v: first the one that the query names, then the one
+// in the incident's assessment, then the others from newest to oldest.
 func (v *incidentView) addRules(ctx context.Context, api *API, r *request) error {
 	most := shownRuleSets
 	if api.User.CustomerID() != "" {
@@ -169,13 +182,15 @@ func (v *incidentView) addRules(ctx context.Context, api *API, r *request) error
 		}
 		asked++
 		rule, err := mitigationView(ctx, api, r, id)
-		if code := status.Code(err); code == codes.NotFound || code == codes.InvalidArgument { // incidents are kept longer than mitigations
+		if code := status.Code(err); code == codes.NotFound || code == codes.InvalidArgument {
+			// Incidents are retained longer than mitigations.
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		reusedID := v.GetEnded() != nil && rule.Since.Sub(at(v.GetEnded())) > incident.ResumeWithin && id != v.query.Get("rule") // after a restore
+		// After a restore, the ID may belong to a different, later mitigation.
+		reusedID := v.GetEnded() != nil && rule.Since.Sub(at(v.GetEnded())) > incident.ResumeWithin && id != v.query.Get("rule")
 		if rule.M.GetCustomer() == v.GetCustomer() && !reusedID {
 			v.Rules = append(v.Rules, rule)
 		}
@@ -183,7 +198,9 @@ func (v *incidentView) addRules(ctx context.Context, api *API, r *request) error
 	return nil
 }
 
-// markIncident is "Not an attack". While automatic rules act it withdraws the chosen ones as legitimate, which the history records by itself.
+// markIncident handles the "Not an attack" form. If the form has a "withdraw" field, which it does
+// while automatic rules are active, markIncident withdraws the selected mitigations as legitimate
+// instead of marking the incident. The incident history records such a withdrawal by itself.
 func markIncident(ctx context.Context, api *API, f *form) (string, error) {
 	req := &pb.MarkIncidentRequest{Id: f.PathValue("id"), NotAnAttack: f.PostFormValue("undo") == "", Reason: f.reason("marked in the web UI")}
 	back := "/incidents/" + url.PathEscape(req.GetId())
@@ -203,10 +220,10 @@ func markIncident(ctx context.Context, api *API, f *form) (string, error) {
 	return back, nil
 }
 
-// Victim names whom the incident is about.
+// Victim returns the display name of the attacked customer or infrastructure.
 func (v *incidentView) Victim() string { return customerName(v.Lead) }
 
-// Outcome is what has become of the incident.
+// Outcome returns the incident's outcome as display text.
 func (v *incidentView) Outcome() string { return incident.Outcome(v.Incident) }
 
 // Exceptable returns the shown mitigations that the user can withdraw as legitimate.
@@ -214,7 +231,7 @@ func (v *incidentView) Exceptable() []*attackView {
 	return filter(v.Rules, func(rule *attackView) bool { return rule.May.Except })
 }
 
-// With is the address of the page with one parameter changed.
+// With returns the URL of the incident page with one query parameter changed.
 func (v *incidentView) With(name string, value any) string {
 	query := url.Values{}
 	maps.Copy(query, v.query)

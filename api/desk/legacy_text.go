@@ -1,10 +1,9 @@
-// This file holds the parsing of texts that other versions write. It must keep recognising:
-//
+// This file parses texts that other versions of tidegate write. It must keep recognising:
 //   - "ACTION for TARGET, TARGET: DETAIL" in Approval.what of a start request. The leader, which
-//     may run another version, writes it, and the message has no fields for the parts.
-//   - "# Drill: " at the start of a drill's report.md, because reports stay on disk.
+//     may run another version, writes this text, and the message has no fields for its parts.
+//   - "# Drill: " at the start of a drill's report.md, because old reports stay on disk.
 //
-// The writers are packages api and internal/lab/drill, which this package may not import.
+// The texts are written by packages api and internal/lab/drill, which this package may not import.
 
 package desk
 

@@ -16,23 +16,28 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// linksPage says how many links still send from their own address, which block is due, and whom to write to.
+// linksPage returns the page that shows how many links still send traffic from their own addresses,
+// which link block is due next, and which customers to email.
 func linksPage() *page {
 	return &page{path: "/links", file: "links.tmpl", tab: "links", show: showLinks}
 }
 
-// maxSenders is how many links that send are shown.
+// maxSenders is the number of sending links that the links page lists.
 const maxSenders = 20
 
 type linksView struct {
 	*pb.GetLinkSummaryResponse
-	Send    uint32          // links that still send
-	Open    []*pb.LinkBlock // blocks that are not free, in the order in which they are due
-	Free    []*pb.LinkBlock
-	Cut     []*pb.LinkBlock // those whose filter cuts off customers that still send
-	First   *pb.LinkBlock   // the one that is due next; nil: none has a date
+	Send uint32 // number of links that still send
+	// Open holds the blocks that are not known to be free of sending links, in the order of their
+	// due dates.
+	Open []*pb.LinkBlock
+	Free []*pb.LinkBlock
+	// Cut holds the blocks whose filter cuts off customers that still send.
+	Cut []*pb.LinkBlock
+	// First is the open block with the earliest due date, or nil if none has a date.
+	First   *pb.LinkBlock
 	Senders []*pb.LinkRecord
-	May     bool // write letters
+	May     bool // true if the user may email customers
 }
 
 func showLinks(ctx context.Context, api *API, _ *request) (any, error) {
@@ -63,7 +68,8 @@ func showLinks(ctx context.Context, api *API, _ *request) (any, error) {
 	return v, err
 }
 
-// linkPage is one link: what it sent on which day, what was agreed, what changed.
+// linkPage returns the page of one link. It shows the link's daily traffic, the agreement with the
+// customer, and the link's history.
 func linkPage() *page {
 	return &page{path: "/links/{link}", file: "link.tmpl", tab: "links", show: showLink}
 }
@@ -85,7 +91,8 @@ func showLink(ctx context.Context, api *API, r *request) (any, error) {
 	return linkView{l, daysOf(l.GetDays()), api.May(pb.LinkService_NotifyLinks_FullMethodName)}, nil
 }
 
-// daysOf is a curve of the mean of each day; there is none for a single day.
+// dailyRateCurve returns a curve of each day's mean bit rate. It returns an empty curve if there
+// are fewer than two days, or no traffic.
 func daysOf(days []*pb.LinkDay) plot.Curve {
 	const day = 24 * time.Hour
 	c := plot.Curve{Step: day}
@@ -97,7 +104,8 @@ func daysOf(days []*pb.LinkDay) plot.Curve {
 		if len(c.Arrives) == 0 {
 			c.Start = t
 		}
-		for c.Start.Add(time.Duration(len(c.Arrives)) * day).Before(t) { // days that are left out
+		for c.Start.Add(time.Duration(len(c.Arrives)) * day).Before(t) {
+			// Days that are missing from the list are drawn as zero.
 			c.Arrives = append(c.Arrives, 0)
 		}
 		mean := d.GetBytes() * 8 / day.Seconds()
@@ -113,7 +121,8 @@ func daysOf(days []*pb.LinkDay) plot.Curve {
 	return c
 }
 
-// lettersPage shows the letters to a customer or about a block before they are sent.
+// lettersPage returns the page that previews and sends the emails about links, for one customer,
+// one block or all blocks.
 func lettersPage() *page {
 	return &page{path: "/letters", file: "letters.tmpl", tab: "links", still: true, show: showLetters, actions: map[string]action{"/letters": sendLetters}}
 }
@@ -123,7 +132,7 @@ type lettersView struct {
 	Letters                []*pb.LinkLetter
 	Without                []string
 	Once                   string
-	To                     string // whom the letters go to, in words
+	To                     string // recipients, as display text
 }
 
 func showLetters(ctx context.Context, api *API, r *request) (any, error) {
@@ -147,7 +156,8 @@ func showLetters(ctx context.Context, api *API, r *request) (any, error) {
 	return v, err
 }
 
-// lettersOf is the request for the letters that a page or its form names.
+// notifyLinksRequest builds the request for the emails that a page's query or form selects. get
+// returns the value of a parameter.
 func lettersOf(get func(string) string, preview bool) *pb.NotifyLinksRequest {
 	req := &pb.NotifyLinksRequest{Block: get("block"), Again: get("again") != "", Preview: preview}
 	if c := get("customer"); c != "" {
@@ -164,18 +174,21 @@ func sendLetters(ctx context.Context, api *API, f *form) (string, error) {
 	return "/links", err
 }
 
-// lettersFor is the address of the page with the letters to a customer, or about a block.
+// lettersURL returns the URL of the page that previews the emails about links. parameter is
+// "customer" or "block".
 func lettersFor(what, name string) template.URL {
 	return template.URL("/letters?" + url.Values{what: {name}}.Encode())
 }
 
-// linkAt is the address of a link's page, which one of its addresses names: a prefix has a slash.
+// linkURL returns the URL of a link's page. The URL contains the link's address without the prefix
+// length, because a path segment cannot contain a slash.
 func linkAt(prefix string) string {
 	address, _, _ := strings.Cut(prefix, "/")
 	return "/links/" + address
 }
 
-// due says how far a day such as 2027-01-31 is away.
+// relativeDayText describes a date such as "2027-01-31" relative to now, for example "tomorrow" or
+// "3 days late". It returns "" for an invalid date.
 func due(now time.Time, day string) string {
 	t, err := time.Parse(time.DateOnly, day)
 	if err != nil {
@@ -197,7 +210,8 @@ func due(now time.Time, day string) string {
 	}
 }
 
-// progress draws how far a block is: solid still sends, tinted has agreed on a date, outlined is the rest.
+// progressBar draws the progress of a link block as an SVG bar. The solid part represents links
+// that still send, the tinted part links with an agreed date, and the outlined part the rest.
 func progress(n *pb.LinkCounts) template.HTML {
 	all := float64(n.GetSending() + n.GetAgreed() + n.GetUnknown() + n.GetClean() + n.GetFiltered())
 	if all == 0 {

@@ -19,43 +19,52 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// How often a live page is made anew: at once when something changed, but not more often than settle; else as the time passes. A page that
-// takes long is made less often, so that it takes at most a part of a processor while everything changes.
+// These constants control the refresh of live pages. The change counter is polled every
+// changePollInterval. A page is rendered again when the counter has changed, but at most once per
+// minRefreshInterval, and otherwise every maxRefreshInterval. For a slow page, the minimum interval
+// grows to renderTimeFactor times its render time, which limits its CPU use during constant
+// changes.
 const (
 	look   = 100 * time.Millisecond
 	settle = 500 * time.Millisecond
 	beat   = 5 * time.Second
 	part   = 20
-	// slowReader is how long a browser may take nothing before it is cut off.
+	// streamWriteTimeout is how long a browser may take to accept an event before its stream is
+	// closed.
 	slowReader = 30 * time.Second
 )
 
-// live makes each page that is open once for all who see the same, and sends them the regions that changed.
+// liveHub tracks the open live pages. Each page is rendered once for all users who see the same
+// content, and the regions that changed are sent to their browsers.
 type live struct {
-	mu    sync.Mutex // guards what is below
+	mu    sync.Mutex // guards the fields below
 	shows map[string]*show
 	open  int
-	of    map[string]int // how many of them are whose
+	of    map[string]int // number of open streams per user
 	over  bool
 }
 
 func newLive() *live { return &live{shows: make(map[string]*show), of: make(map[string]int)} }
 
-// show is one page as one kind of user sees it.
+// liveView is a live page, shared by the users who see the same content.
 type show struct {
-	key     string
-	viewers []*signin.User // one for each browser; none: it ends. Guarded by live.mu
+	key string
+	// viewers has one entry for each connected browser. The view ends when the last one leaves. It
+	// is guarded by liveHub.mu.
+	viewers []*signin.User
 	end     context.CancelFunc
 
-	mu      sync.Mutex // guards what is below
+	mu      sync.Mutex // guards the fields below
 	regions []region
 	version int
-	changed chan struct{} // closed when version grows
+	changed chan struct{} // closed when version increases
 }
 
-// region is a part of a page that is replaced as one.
+// region is a part of a page that is replaced as a unit.
 type region struct {
-	data    []byte // HTML with "data: " after each line break; shared by all browsers, never changed
+	// data is the region's HTML, with "data: " after each line break, as server-sent events
+	// require. All browsers share it, so it must not be modified.
+	data    []byte
 	version int
 }
 
@@ -63,13 +72,14 @@ func newRegion(html string) region {
 	return region{data: []byte(strings.NewReplacer("\r\n", "\ndata: ", "\r", "\ndata: ", "\n", "\ndata: ").Replace(html))}
 }
 
-// regionNames are the templates that are sent when they change, and how htmx puts them in place: the pulse anew, so that the clock
-// of its warning starts again; the others by what differs, so that focus, open panels and typed text stay.
+// regionSwapModes returns the name of each template that is sent when its output changes, paired
+// with its htmx swap mode. The "pulse" region is replaced, which restarts the timer of its warning
+// about missing updates. The others are morphed, which preserves focus, open panels and typed text.
 func regionNames() [][2]string {
 	return [][2]string{{"pulse", "innerHTML"}, {"tabs", "outerMorph"}, {"band", "outerMorph"}, {"main", "outerMorph"}}
 }
 
-// serveLive answers with the events of one page: GET /live?page=PATH.
+// serveLive serves the event stream of one page at GET /live?page=PATH.
 func (d *Desk) serveLive(w http.ResponseWriter, r *http.Request) {
 	u, ok := d.user(r)
 	if !ok {
@@ -90,11 +100,14 @@ func (d *Desk) serveLive(w http.ResponseWriter, r *http.Request) {
 	}
 	setPathValues(asked, p.path)
 	key := string(u.Role) + "/" + string(u.CustomerID())
-	// What a token sees ends with it, and must not end for others. Nobody approves what they asked for themselves.
+	// Users with the same role and customer normally share a view. A token gets its own, because
+	// the token's revocation must not end the view for others. Approvers get their own, because
+	// they cannot approve their own requests.
 	if p.personal || u.Token != "" || (&API{User: u}).May(pb.ApprovalService_Approve_FullMethodName) {
 		key = u.String()
 	}
-	if !p.byQuery { // all who see the page share it
+	if !p.byQuery {
+		// The query does not affect the page, so requests with different queries share a view.
 		to.RawQuery = ""
 	}
 	s, ok := d.watch(key+" "+to.RequestURI(), p, &u, asked)
@@ -106,7 +119,8 @@ func (d *Desk) serveLive(w http.ResponseWriter, r *http.Request) {
 	d.send(w, r, s, u)
 }
 
-// setPathValues does what a mux does for the requests that it serves.
+// setPathValues sets the path values of r from the wildcards in pattern, as http.ServeMux does for
+// the requests that it serves.
 func setPathValues(r *http.Request, pattern string) {
 	path := strings.Split(r.URL.EscapedPath(), "/")
 	for i, part := range strings.Split(pattern, "/") {
@@ -120,7 +134,8 @@ func setPathValues(r *http.Request, pattern string) {
 	}
 }
 
-// watch joins the page's show, or begins it.
+// joinView adds u to the live view with the given key, and starts the view if it does not exist. It
+// returns false if the hub is closed, or if the node or the user has too many open streams.
 func (d *Desk) watch(key string, p *page, u *signin.User, r *http.Request) (*show, bool) {
 	l := d.live
 	l.mu.Lock()
@@ -141,6 +156,7 @@ func (d *Desk) watch(key string, p *page, u *signin.User, r *http.Request) (*sho
 	return s, true
 }
 
+// leaveView removes u from s, and ends the view if u was its last viewer.
 func (d *Desk) unwatch(s *show, u *signin.User) {
 	l := d.live
 	l.mu.Lock()
@@ -165,14 +181,16 @@ func (l *live) close() {
 	}
 }
 
-// play makes the page again and again until nobody watches it.
+// refreshLoop renders the view repeatedly until ctx is cancelled, which happens when the last
+// viewer leaves.
 func (d *Desk) play(ctx context.Context, s *show, p *page, r *http.Request) {
 	var made time.Time
 	var took time.Duration
 	var seen uint64
 	for {
 		changes, since := d.deps.Changes(), time.Since(made)
-		// What takes long may do so because another node does not answer: the page must go on all the same.
+		// The interval is capped, because a page may be slow only because another node does not
+		// respond, and it must still be updated.
 		minInterval := max(settle, min(part*took, beat))
 		if since >= beat || changes != seen && since >= minInterval {
 			made = time.Now()
@@ -183,12 +201,15 @@ func (d *Desk) play(ctx context.Context, s *show, p *page, r *http.Request) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(look - time.Duration(time.Now().UnixNano())%look): // all pages wake together: waking costs more than checking
+		case <-time.After(look - time.Duration(time.Now().UnixNano())%look):
+			// The timer is aligned so that all views wake together, because waking costs more than
+			// checking.
 		}
 	}
 }
 
-// make makes the regions once. When that fails nothing is sent, and the page says after a while that it is old.
+// refreshView renders the view's regions once and publishes them. If rendering fails, nothing is
+// sent, and after a while the page warns that it is outdated.
 func (d *Desk) make(ctx context.Context, s *show, p *page, r *http.Request) {
 	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
 	defer cancel()
@@ -214,7 +235,8 @@ func (d *Desk) make(ctx context.Context, s *show, p *page, r *http.Request) {
 	s.put(all)
 }
 
-// renderShared makes the page as the first of its viewers who still has access: one may have been revoked.
+// renderShared renders the page as the first of its viewers who still has access, since the access
+// of others may have been revoked.
 func (d *Desk) renderShared(ctx context.Context, s *show, p *page, r *http.Request) (*frame, error) {
 	d.live.mu.Lock()
 	viewers := slices.Clone(s.viewers)
@@ -231,7 +253,8 @@ func (d *Desk) renderShared(ctx context.Context, s *show, p *page, r *http.Reque
 	return nil, err
 }
 
-// put takes the regions that differ.
+// publish stores newly rendered regions and wakes the view's streams. A region whose content is
+// unchanged keeps its version, so that it is not sent again.
 func (s *show) put(all []region) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -247,7 +270,8 @@ func (s *show) put(all []region) {
 	s.changed = make(chan struct{})
 }
 
-// since returns what changed after a version, the version now, and a channel that is closed at the next.
+// changesSince returns the regions that changed after version, the current version, and a channel
+// that is closed when the next version is published.
 func (s *show) since(version int) (data [][]byte, now int, next <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -259,11 +283,13 @@ func (s *show) since(version int) (data [][]byte, now int, next <-chan struct{})
 	return data, s.version, s.changed
 }
 
-// send writes events until the browser is gone, the session ends or the node stops. A browser that reads slowly gets only the newest.
+// streamEvents writes the view's updates to w until the browser disconnects, the user's session
+// ends or the node stops. A browser that reads slowly receives only the newest version.
 func (d *Desk) send(w http.ResponseWriter, r *http.Request, s *show, u signin.User) {
 	h := w.Header()
 	h.Set("Content-Type", "text/event-stream")
-	h.Set("X-Accel-Buffering", "no") // a proxy that gathers events would make the page look dead
+	// A proxy that buffers events would make the page appear frozen.
+	h.Set("X-Accel-Buffering", "no")
 	drain, ok := r.Context().Value(drainKey{}).(context.Context)
 	if !ok {
 		drain = context.Background()
@@ -272,7 +298,8 @@ func (d *Desk) send(w http.ResponseWriter, r *http.Request, s *show, u signin.Us
 	for version := 0; ; {
 		data, now, next := s.since(version)
 		if len(data) > 0 {
-			_ = rc.SetWriteDeadline(time.Now().Add(slowReader)) // what cannot set it is no connection
+			// A writer without a connection does not support deadlines.
+			_ = rc.SetWriteDeadline(time.Now().Add(slowReader))
 			if err := writeEvent(w, data); err != nil || rc.Flush() != nil {
 				return
 			}
@@ -291,7 +318,7 @@ func (d *Desk) send(w http.ResponseWriter, r *http.Request, s *show, u signin.Us
 	}
 }
 
-// writeEvent writes regions as one event.
+// writeEvent writes the data of several regions as one server-sent event.
 func writeEvent(w http.ResponseWriter, data [][]byte) error {
 	for _, b := range slices.Concat([][]byte{[]byte("data: ")}, data, [][]byte{[]byte("\n\n")}) {
 		if _, err := w.Write(b); err != nil {

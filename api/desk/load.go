@@ -18,20 +18,23 @@ import (
 )
 
 const (
-	// A live page waits only briefly for the flow store. The query goes on, and the page's next update has the answer.
+	// loadTimeout and linesTimeout are short, because a live page should not wait for the flow
+	// store. The query continues, and the page's next update shows the result.
 	loadWait  = 2 * time.Second
 	linesWait = 300 * time.Millisecond
-	// shownLines leave the first page to the attacks.
+	// maxShownLines is the number of lines on the Now page. It is small to leave the space to the
+	// attacks.
 	shownLines = 5
 )
 
-// loadView is the traffic of a customer or an address.
+// loadView holds the traffic of a customer, an address or a prefix.
 type loadView struct {
 	*pb.GetLoadResponse
 	Curve plot.Curve
 }
 
-// loadOf never fails: the rest of a page is useful without the traffic.
+// fetchLoad returns the traffic that req selects. It reports an error in the field Unknown instead
+// of failing, because the rest of a page is useful without the traffic.
 func loadOf(ctx context.Context, api *API, req *pb.GetLoadRequest) *loadView {
 	ctx, cancel := context.WithTimeout(ctx, loadWait)
 	defer cancel()
@@ -44,7 +47,7 @@ func loadOf(ctx context.Context, api *API, req *pb.GetLoadRequest) *loadView {
 	})}
 }
 
-// LineWords is the account of the customer's line.
+// LineWords returns the description of the customer's line for display.
 func (v *loadView) LineWords() collectorhealth.LineWords {
 	return collectorhealth.DescribeLine(v.GetLine())
 }
@@ -54,7 +57,8 @@ func (v *loadView) Full() bool {
 	return impact.Full(v.GetDeliveredBitsPerSecond(), v.GetCapacityBitsPerSecond())
 }
 
-// fullestLines returns nil for a user who may not see them.
+// fullestLines returns the customer lines with the highest load, or nil if the user may not list
+// them.
 func fullestLines(ctx context.Context, api *API) *pb.ListLinesResponse {
 	if !api.May(pb.LoadService_ListLines_FullMethodName) {
 		return nil
@@ -75,20 +79,22 @@ func whyUnknown(err error) string {
 	return status.Convert(err).Message()
 }
 
-// breakdowns are the tables of a composition.
+// breakdowns holds the tables that show the composition of some traffic.
 type breakdowns struct {
-	Period string // the heading of the column beside the usual traffic
+	// Period is the heading of the column next to the baseline traffic.
+	Period string
 	All    []*pb.Breakdown
 }
 
 func breakdownsOf(period string, all []*pb.Breakdown) breakdowns { return breakdowns{period, all} }
 
-// barWidth is the length of the bar for a part of a whole.
+// barWidth returns part as a percentage of whole, at most 100%, for use as the width of a bar.
 func barWidth(part, whole float64) string {
 	return strconv.FormatFloat(100*min(part/whole, 1), 'f', 1, 64) + "%"
 }
 
-// utilization keeps the number and its percent sign on one line. It is empty if the load is unknown.
+// utilization formats a load as a percentage of capacity, with a non-breaking space before the
+// percent sign. It returns "" if the load or the capacity is unknown.
 func utilization(delivered *float64, capacity float64) string {
 	if delivered == nil {
 		return ""

@@ -20,72 +20,90 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// What Now shows at most; it says how many there are.
+// These constants limit the contents of the Now page, which also shows the total counts.
 const (
-	maxAttacks = 5000 // that are looked at
+	maxAttacks = 5000 // attacks requested from the API
 	maxHit     = 10
 	maxRows    = 25
-	maxOwn     = 8 // in place of it for a customer, whose calls are limited
-	maxTodo    = 10
-	maxActive  = 500 // mitigations that are looked at
-	sparkSpan  = 20 * time.Minute
-	leastSpan  = 2 * time.Minute  // of a plot
-	endsSoon   = 10 * time.Minute // a mitigation that reports of its attack do not prolong
-	staleAfter = 30 * time.Second // when a list of attacks says nothing of now
+	// maxCustomerRows replaces maxRows for a customer, whose API calls are rate-limited.
+	maxOwn    = 8
+	maxTodo   = 10
+	maxActive = 500 // mitigations requested from the API
+	sparkSpan = 20 * time.Minute
+	leastSpan = 2 * time.Minute // shortest time range of a plot
+	// expiryWarningPeriod is how long before its end a manual mitigation appears among the pending
+	// decisions. Attack reports do not extend such a mitigation.
+	endsSoon = 10 * time.Minute
+	// staleAfter is the age beyond which a list of attacks is considered outdated.
+	staleAfter = 30 * time.Second
 )
 
-// nowPage says who is attacked, whether it is stopped, what that costs the customer, and what to do.
+// nowPage returns the home page. It shows who is attacked, whether the attacks are stopped, how
+// much legitimate traffic is lost, and what to do next.
 func nowPage() *page {
 	return &page{path: "/{$}", file: "now.tmpl", tab: "now", show: showNow, actions: map[string]action{"/attacks/{id}/extend": extend}}
 }
 
 type nowView struct {
-	Alarm   alarm
-	Stale   bool       // who is attacked is not known
-	Largest *pb.Attack // that a provider could blackhole; nil: none
-	Hit     []hit      // the first of Alarm.Hit
-	All     []row      // the active mitigations, without names and curves
-	Rows    []row      // the first of them
-	Offline []string   // prefixes to which all traffic is discarded
+	Alarm alarm
+	Stale bool // true if the attack list is outdated
+	// Largest is the largest attack that a provider could blackhole, or nil.
+	Largest *pb.Attack
+	Hit     []hit // first entries of Alarm.Hit
+	// All holds the active mitigations, without customer names and curves.
+	All []row
+	// Rows holds the first entries of All, with names and curves.
+	Rows []row
+	// Offline holds the prefixes to which all traffic is discarded.
+	Offline []string
 	Left    []*pb.Attack
-	LeftAll int // attacks that are not mitigated, and raise no alarm
+	// LeftAll is the number of unmitigated attacks that are not in Alarm.Attacks. Left holds the
+	// first of them.
+	LeftAll int
 	Todo    []todo
 	TodoAll int
 	System  system
-	Last    *pb.Mitigation // that ended last; nil: none is remembered
-	Curve   plot.Curve     // of the one customer that is being hit, or else of all attacks
-	MayAct  bool
-	Lines   *pb.ListLinesResponse // nil: the user does not see them
+	// Last is the newest mitigation, if it has ended and nothing is happening now. Otherwise it is
+	// nil.
+	Last *pb.Mitigation
+	// Curve is the traffic of the affected customer if there is exactly one, and otherwise that of
+	// all attacks.
+	Curve  plot.Curve
+	MayAct bool
+	Lines  *pb.ListLinesResponse // nil if the user may not list lines
 
-	api     *API
-	attacks []*pb.Attack // without excepted traffic
+	api *API
+	// attacks holds the current attacks, except those that an exception covers.
+	attacks []*pb.Attack
 }
 
-// NextStep is what to do about an attack that raises no alarm.
+// NextStep returns the action button for an unmitigated attack that raises no alarm, or nil.
 func (v *nowView) NextStep(a *pb.Attack) *step {
 	others := filter(v.attacks, func(b *pb.Attack) bool { return b.GetCustomer() == a.GetCustomer() })
 	return cmp.Or(startStep(v.api, widened(a, others)), nextStep(v.api, a, nil))
 }
 
-// hit is a customer that is being hit.
+// affectedCustomer describes a customer that needs an operator because of an attack.
 type hit struct {
-	*pb.Attack              // the largest
-	More       int          // further attacks that hit it
-	Total      figures      // of all of them
-	Asks       *pb.Approval // what would help awaits approval; nil: nothing does
-	Step       *step
-	Contacts   []contact
+	*pb.Attack         // the customer's largest attack
+	More       int     // number of further attacks
+	Total      figures // statistics of all its attacks
+	// Asks is the pending approval request of the attack's mitigation, or nil.
+	Asks     *pb.Approval
+	Step     *step
+	Contacts []contact
 }
 
-// row is an active mitigation with the attacks that it is about.
+// mitigationRow holds an active mitigation and the statistics of the attacks that it mitigates.
 type row struct {
 	figures
 	M     *pb.Mitigation
-	Name  string // of the customer
+	Name  string // the customer's name
 	Spark plot.Curve
 }
 
-// Renewed reports whether reports of its attack keep the mitigation alive. The leader renews at half of the lifetime: well below that, it has not.
+// Renewed reports whether attack reports keep extending the mitigation. The leader renews a
+// mitigation at half of its lifetime, so less than a third remaining means that it was not renewed.
 func (r row) Renewed(now time.Time) bool {
 	m := r.M
 	automatic := m.GetPolicy() != "" && m.GetPhase() == "active"
@@ -96,15 +114,19 @@ func (r row) Renewed(now time.Time) bool {
 	return ending(m).Sub(now) > m.GetLifetime().AsDuration()/3
 }
 
-// todo is something that somebody has to decide until a time.
+// pendingDecision is a decision with a deadline: an approval request, or a manual mitigation that
+// is about to end.
 type todo struct {
-	Until    time.Time
-	Request  *pb.Approval   // one of the two
-	Answer   *asked         // the request, if the user can approve it here
-	Ends     *pb.Mitigation // no report prolongs it
-	Name     string         // of the customer
-	Reported bool           // its attack goes on
-	Extend   bool           // the user may extend it
+	Until time.Time
+	// Request is the approval request. Either Request or Ends is set.
+	Request *pb.Approval
+	// Answer is the preview of Request if the user can approve it on this page, and otherwise nil.
+	Answer *asked
+	// Ends is the manual mitigation that is about to end.
+	Ends     *pb.Mitigation
+	Name     string // the customer's name
+	Reported bool   // true if the attack is still reported
+	Extend   bool   // true if the user may extend Ends
 }
 
 func showNow(ctx context.Context, api *API, r *request) (any, error) {
@@ -124,7 +146,8 @@ func showNow(ctx context.Context, api *API, r *request) (any, error) {
 	}
 	v.Lines = fullestLines(ctx, api)
 	for _, a := range list.GetAttacks() {
-		if a.GetWhyCode() == string(reason.Excepted) { // nothing is left to decide
+		if a.GetWhyCode() == string(reason.Excepted) {
+			// Traffic under an exception needs no decision.
 			continue
 		}
 		v.attacks = append(v.attacks, a)
@@ -153,36 +176,39 @@ func showNow(ctx context.Context, api *API, r *request) (any, error) {
 	return v, err
 }
 
-// actedOn reports whether rules against an attack are advertised.
+// hasAdvertisedRules reports whether rules that mitigate the attack are advertised.
 func actedOn(a *pb.Attack) bool {
 	switch a.GetState() {
 	case pb.AttackState_ATTACK_STATE_HELD, pb.AttackState_ATTACK_STATE_UNPROVEN:
 		return a.GetMitigation() != ""
-	case pb.AttackState_ATTACK_STATE_OBSERVED: // a mark or a copy stops nothing
+	case pb.AttackState_ATTACK_STATE_OBSERVED:
+		// A rule that marks or copies packets does not stop the attack.
 		return false
 	default:
 		return a.GetMitigation() != "" && slices.Contains([]string{"gets_through", "unreached"}, a.GetWhyCode())
 	}
 }
 
-// blackholed reports whether a provider is already asked to discard for the mitigation of an attack.
+// isBlackholedUpstream reports whether a provider with a full circuit has already been asked to
+// discard the traffic to one of the attack's targets.
 func (a alarm) blackholed(attack *pb.Attack) bool {
 	return slices.ContainsFunc(a.Full, func(u *pb.UpstreamStatus) bool {
 		return slices.ContainsFunc(u.GetAsked(), func(r *pb.UpstreamRoute) bool { return slices.Contains(attack.GetTargets(), r.GetPrefix()) })
 	})
 }
 
-// Blackhole is the address of the preview of a blackhole for the largest attack.
+// Blackhole returns the URL of the preview of a blackhole for the largest attack at provider u.
 func (v *nowView) Blackhole(u *pb.UpstreamStatus) template.URL {
 	return blackholeAt(v.Largest.GetTargets(), u)
 }
 
-// Quiet reports whether nothing happens.
+// Quiet reports whether the attack list is current and there is no alarm, active mitigation or
+// unmitigated attack.
 func (v *nowView) Quiet() bool {
 	return !v.Stale && v.Alarm.Headline() == "" && len(v.All)+v.LeftAll == 0
 }
 
-// Headline is the answer for somebody who reads nothing else.
+// Headline returns the page's heading, which summarises the overall situation in one line.
 func (v *nowView) Headline() string {
 	switch {
 	case v.Alarm.Headline() != "":
@@ -204,17 +230,18 @@ func (v *nowView) Headline() string {
 	return format.Plural(len(attacks), "attack") + ": " + incident.StatusText(worst)
 }
 
-// Status is that of the attack that needs the most attention.
+// Status returns the status of the attack that needs the most attention.
 func (v *nowView) Status() string { return figures{Attacks: v.attacks}.Status() }
 
-// Faulty reports whether a rule without a reported attack leaks or drops a service. It has no status, since that may be intended.
+// Faulty reports whether a mitigation without a reported attack lets too much attack traffic
+// through or harms a service. Such a mitigation has no status, because the effect may be intended.
 func (v *nowView) Faulty() bool { return slices.ContainsFunc(v.All, row.faulty) }
 
 func (r row) faulty() bool {
 	return len(r.Attacks) == 0 && (r.Effect.GetHarms() || r.Effect.GetLeaks())
 }
 
-// Unknown says why figures of the table are missing, each reason once.
+// Unknown returns up to three distinct reasons why values in the table of mitigations are unknown.
 func (v *nowView) Unknown() []string {
 	var out []string
 	for _, r := range v.Rows {
@@ -224,12 +251,13 @@ func (v *nowView) Unknown() []string {
 	return first(3, slices.Compact(out))
 }
 
-// stale reports whether a list is too old to say who is attacked now.
+// isStale reports whether a list of attacks is too old to show who is attacked now.
 func stale(list *pb.ListAttacksResponse, now time.Time) bool {
 	return list.GetAsOf() == nil || now.Sub(at(list.GetAsOf())) > staleAfter
 }
 
-// addHits adds to the customers that are being hit whom to call and what would help.
+// addHits fills v.Hit with the affected customers, each with its phone contacts, next action and
+// pending approval request.
 func (v *nowView) addHits(ctx context.Context, api *API, asks []*pb.Approval) error {
 	for _, a := range first(maxHit, v.Alarm.Hit) {
 		c, err := customerOf(ctx, api, a.GetCustomer())
@@ -250,7 +278,8 @@ func (v *nowView) addHits(ctx context.Context, api *API, asks []*pb.Approval) er
 	return nil
 }
 
-// addRows adds the active mitigations, and those that are about to end.
+// addRows adds the active mitigations to v.All and v.Rows. It also adds manual mitigations that are
+// about to end to v.Todo.
 func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksResponse, now time.Time) error {
 	active, err := api.Mitigations.List(ctx, &pb.ListRequest{Limit: maxActive})
 	if err != nil {
@@ -296,10 +325,11 @@ func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksRes
 	}
 	for _, one := range first(most, v.All) {
 		id := one.M.GetId()
-		if one.M = known[id]; one.M == nil { // there are more than the list has
+		if one.M = known[id]; one.M == nil {
+			// The list of mitigations is limited, so it may lack this one.
 			m, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
 			if status.Code(err) == codes.NotFound {
-				continue // it ended between the two calls
+				continue // The mitigation ended between the two calls.
 			}
 			if err != nil {
 				return err
@@ -320,7 +350,9 @@ func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksRes
 	return nil
 }
 
-// compareRows puts trouble first, then the largest attacks. The order keeps while rates change a little: people point at rows.
+// compareRows orders rows with a problem first, and then by attack size. Sizes are compared by
+// their binary logarithm, so that small changes in rate do not move the rows while a user points at
+// them.
 func compareRows(x, y row) int {
 	rank := func(r row) int {
 		n := int(math.Log2(r.Inbound+1)) + min(len(r.Attacks), 1)
@@ -332,7 +364,8 @@ func compareRows(x, y row) int {
 	return cmp.Or(cmp.Compare(rank(y), rank(x)), cmp.Compare(len(x.M.GetId()), len(y.M.GetId())), cmp.Compare(x.M.GetId(), y.M.GetId()))
 }
 
-// addTodo adds the requests, and what approving each would do.
+// addTodo adds the approval requests to v.Todo, sorts the list by deadline and truncates it. It
+// adds a preview to each request that the user can approve.
 func (v *nowView) addTodo(ctx context.Context, api *API, asks []*pb.Approval) error {
 	var shown []*pb.Approval
 	for _, a := range asks {
@@ -364,6 +397,8 @@ func (v *nowView) addTodo(ctx context.Context, api *API, asks []*pb.Approval) er
 	return err
 }
 
+// addCurve sets v.Curve. If nothing is happening, the curve covers the last 24 hours, and v.Last is
+// set as well.
 func (v *nowView) addCurve(ctx context.Context, api *API) error {
 	req := &pb.GetTrafficRequest{Last: durationpb.New(sparkSpan)}
 	switch {
@@ -384,7 +419,7 @@ func (v *nowView) addCurve(ctx context.Context, api *API) error {
 	return err
 }
 
-// subject is a count with its noun and verb: "1 attack is", "2 attacks are".
+// countWithVerb returns a count with its noun and verb, such as "1 attack is" or "2 attacks are".
 func subject(n int, noun string) string {
 	if n == 1 {
 		return format.Plural(n, noun) + " is"
@@ -392,7 +427,8 @@ func subject(n int, noun string) string {
 	return format.Plural(n, noun) + " are"
 }
 
-// approvals are the requests that await somebody, the soonest first. Customers see none.
+// listApprovals returns the pending approval requests, earliest deadline first. It returns nil for
+// a user who may not list them, such as a customer.
 func approvals(ctx context.Context, api *API) ([]*pb.Approval, error) {
 	if !api.May(pb.ApprovalService_ListApprovals_FullMethodName) {
 		return nil, nil
@@ -401,7 +437,7 @@ func approvals(ctx context.Context, api *API) ([]*pb.Approval, error) {
 	return a.GetApprovals(), err
 }
 
-// extend has a mitigation last an hour longer.
+// extend handles the form that extends a mitigation by one hour.
 func extend(ctx context.Context, api *API, f *form) (string, error) {
 	id := f.PathValue("id")
 	r, err := api.Mitigations.Extend(ctx, &pb.ExtendRequest{RequestId: f.once(), Reason: f.reason("the attack goes on"), Id: id, By: durationpb.New(time.Hour)})
@@ -411,7 +447,7 @@ func extend(ctx context.Context, api *API, f *form) (string, error) {
 	return f.back("/attacks/" + id), err
 }
 
-// attacksPage lists all current attacks, and those that are over.
+// attacksPage returns the page that lists the current attacks and those that ended recently.
 func attacksPage() *page {
 	return &page{path: "/attacks", file: "attacks.tmpl", tab: "now", still: true, show: showAttacks}
 }
@@ -421,11 +457,12 @@ type attacksView struct {
 	All     uint32
 	Stale   bool
 	Pager   pager
-	Past    []*pb.AttackSummary // the latest that are over
+	Past    []*pb.AttackSummary // recent attacks that have ended
 	PastAll int
 }
 
-// pastSpan is how far back the list of attacks goes. The list of incidents has the rest.
+// pastAttacksSpan is how far back the list of attacks reaches. Older attacks appear in the list of
+// incidents.
 const pastSpan = 7 * 24 * time.Hour
 
 func showAttacks(ctx context.Context, api *API, r *request) (any, error) {
@@ -438,7 +475,8 @@ func showAttacks(ctx context.Context, api *API, r *request) (any, error) {
 	}, err
 }
 
-// flowStoreSilent reports whether an attack has no estimate because the flow store did not answer.
+// isFlowStoreSilent reports whether an attack has no estimate because the flow store did not
+// respond.
 func flowStoreSilent(a *pb.Attack) bool {
 	return incident.ParseMissingCause(a.GetEffect().GetUnknown()) == incident.StoreSilent
 }

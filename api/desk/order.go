@@ -18,18 +18,21 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// keep is the choice of vector or action that leaves a changed mitigation as it is.
+// choiceKeep is the form value that leaves the vector or the action of a mitigation unchanged.
 const keep = "keep"
 
-// order is the form that starts a mitigation or changes one.
+// mitigationForm holds the fields of the form that starts or changes a mitigation.
 type order struct {
-	Old                                         *pb.Mitigation // that is changed; nil: it is a start
+	// Old is the mitigation to change. It is nil if the form starts a new one.
+	Old                                         *pb.Mitigation
 	Target, Vector, Match, Life, Groups, Reason string
-	Do, Rate, Upstream, Redirect, Copy, Mark    string // the action, and the argument of each kind
-	Scrubber                                    string
+	// Do selects the kind of action. The fields after it hold the argument for each kind.
+	Do, Rate, Upstream, Redirect, Copy, Mark string
+	Scrubber                                 string
 }
 
-// fields are the order's fields by their names in the form.
+// fields returns pointers to the fields that affect the preview, keyed by their names in the HTML
+// form.
 func (o *order) fields() map[string]*string {
 	return map[string]*string{
 		"target": &o.Target, "vector": &o.Vector, "match": &o.Match, "life": &o.Life, "groups": &o.Groups, "do": &o.Do,
@@ -37,7 +40,7 @@ func (o *order) fields() map[string]*string {
 	}
 }
 
-// Values are the fields that the preview depends on.
+// Values returns the form fields on which the preview depends.
 func (o order) Values() url.Values {
 	out := url.Values{}
 	for name, field := range o.fields() {
@@ -46,7 +49,7 @@ func (o order) Values() url.Values {
 	return out
 }
 
-// Path is the address of the form.
+// Path returns the URL path of the form.
 func (o order) Path() string {
 	if o.Old != nil {
 		return "/attacks/" + o.Old.GetId() + "/change"
@@ -54,13 +57,15 @@ func (o order) Path() string {
 	return "/start"
 }
 
-// orderOf reads the form. With an id it is about that mitigation.
+// parseMitigationForm reads the form fields through get and applies their defaults. If id is not
+// empty, it fetches that mitigation as the one to change.
 func orderOf(ctx context.Context, api *API, id string, get func(string) string) (order, error) {
 	o := order{Reason: strings.TrimSpace(get("reason"))}
 	for name, field := range o.fields() {
 		*field = strings.TrimSpace(get(name))
 	}
-	if words := strings.Fields(o.Match); len(words) > 1 && words[0] == "vector" { // as on the command line
+	if words := strings.Fields(o.Match); len(words) > 1 && words[0] == "vector" {
+		// The match may begin with "vector NAME", as on the command line.
 		o.Vector, o.Match = words[1], strings.Join(words[2:], " ")
 	}
 	if id == "" {
@@ -70,7 +75,7 @@ func orderOf(ctx context.Context, api *API, id string, get func(string) string) 
 	}
 	got, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
 	o.Old = got.GetMitigation()
-	if get("do") == "" { // the form was not sent yet
+	if get("do") == "" { // The form has not been submitted yet.
 		o.Do, o.Vector = keep, cmp.Or(o.Vector, keep)
 	}
 	o.Target = cmp.Or(o.Target, strings.Join(o.Old.GetTargets(), " "))
@@ -78,12 +83,12 @@ func orderOf(ctx context.Context, api *API, id string, get func(string) string) 
 	return o, err
 }
 
-// splitList splits a list that somebody typed.
+// splitList splits user input at commas, spaces and semicolons.
 func splitList(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' || r == ';' })
 }
 
-// Packets is the match as the API takes it.
+// Packets returns the vector and the match as one match expression for the API.
 func (o order) Packets() string {
 	if o.Vector == "" || o.Vector == keep {
 		return o.Match
@@ -91,7 +96,7 @@ func (o order) Packets() string {
 	return strings.TrimSpace("vector " + o.Vector + " " + o.Match)
 }
 
-// Taken says on a button which packets the order is about.
+// Taken returns a short description of the matched packets, for the label of the submit button.
 func (o order) Taken() string {
 	if others := strings.Count(o.Match, ";"); others > 0 {
 		return count(others+1) + " matches"
@@ -99,10 +104,12 @@ func (o order) Taken() string {
 	return cmp.Or(o.Packets(), "every packet")
 }
 
-// MatchDoubt is not empty if the matches read as the conditions of one rule.
+// MatchDoubt returns a warning if the user may have meant separate matches as the conditions of one
+// rule. Otherwise it returns "".
 func (o order) MatchDoubt() string { return userinput.MatchDoubt(o.Match) }
 
-// RateDoubt says how an ambiguous rate limit is read.
+// RateDoubt returns a warning that explains how an ambiguous rate limit is interpreted, or "" if
+// there is no ambiguity.
 func (o order) RateDoubt() string {
 	if o.Do != "rate" {
 		return ""
@@ -110,7 +117,7 @@ func (o order) RateDoubt() string {
 	return userinput.RateDoubt(o.Rate, spelling.Anything)
 }
 
-// KeepsMatch reports whether a change leaves the match as it is.
+// KeepsMatch reports whether the form changes a mitigation without changing its match.
 func (o order) KeepsMatch() bool { return o.Old != nil && o.Vector == keep && o.Match == "" }
 
 // Empty reports whether there is nothing to preview yet.
@@ -122,7 +129,8 @@ func (o order) Empty() bool {
 	return o.KeepsMatch() && keepsActionAndLifetime && slices.Equal(splitList(o.Target), o.Old.GetTargets())
 }
 
-// action is nil if the policy, or the mitigation that is changed, says what to do.
+// action returns the selected action. It returns nil if the vector's policy chooses the action, or
+// if the mitigation keeps its current one.
 func (o order) action() (*pb.Action, error) {
 	missing := func(argument, what string) error {
 		if argument != "" {
@@ -156,7 +164,8 @@ func (o order) action() (*pb.Action, error) {
 		}
 		return nil, missing(o.Vector, "a vector, whose policy says what to do")
 	case keep:
-		if o.Vector != "" && o.Vector != keep { // else the vector's policy would choose
+		if o.Vector != "" && o.Vector != keep {
+			// With a new vector and no action, the vector's policy would choose the action.
 			return o.Old.GetAction(), nil
 		}
 		return nil, nil
@@ -165,7 +174,8 @@ func (o order) action() (*pb.Action, error) {
 	}
 }
 
-// request is the order as the API takes it: a start or a change.
+// request converts the form into a preview request that contains either a start request or a change
+// request.
 func (o order) request(requestID string) (*pb.PreviewRequest, error) {
 	action, err := o.action()
 	if err != nil {
@@ -208,6 +218,7 @@ func (o order) preview(ctx context.Context, api *API, withImpact bool) (*pb.Prev
 	return api.Mitigations.Preview(ctx, req)
 }
 
+// submit starts or changes the mitigation, and returns the verdict.
 func (o order) carryOut(ctx context.Context, api *API, requestID string) (*pb.Verdict, error) {
 	req, err := o.request(requestID)
 	if err != nil {

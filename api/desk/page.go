@@ -22,29 +22,32 @@ import (
 //go:embed pages
 var pageFiles embed.FS
 
-// page is one address. Its template is a file in pages that defines "title" and "main"; main is a <main id="main">, and is
-// replaced as things change. Elements that people may have opened or typed into keep that if they have an id.
+// page describes one page of the web UI. Its template is a file in the directory pages that defines
+// "title" and "main". The "main" template must produce a <main id="main"> element, which live
+// updates replace. Elements that a user can open or type into need an id to keep their state across
+// updates.
 type page struct {
-	path     string // a pattern of http.ServeMux without the method
-	file     string // in pages
-	tab      string // which entry of the navigation is current
-	personal bool   // it depends on who looks, and not only on what the role may see
-	still    bool   // it is not live
-	byQuery  bool   // it is live, and its query says what it shows
-	// show collects what the template shows. Its errors are those of the API, or notFound.
+	path string // http.ServeMux pattern without method
+	file string // template file in the directory pages
+	tab  string // navigation tab to highlight
+	// perUser is true if the content depends on the individual user, and not only on the role.
+	personal bool
+	still    bool // true if there are no live updates
+	byQuery  bool // dependsOnQuery is true if the URL query selects the content of a live page.
+	// show collects the data for the template. It returns the API's errors, or errNotFound.
 	show func(ctx context.Context, api *API, r *request) (any, error)
-	// moved returns the address to redirect to; nil or empty: the page is shown.
+	// redirect returns the URL to redirect to, or "" to show the page. It may be nil.
 	moved func(ctx context.Context, api *API, r *http.Request) string
-	// actions are what its forms do, by path.
+	// actions holds the handlers of the page's forms, by URL path.
 	actions map[string]action
 
 	template *template.Template
 }
 
-// action carries out a form, and returns the address of the page that shows the result.
+// action handles a submitted form, and returns the URL of the page that shows the result.
 type action func(ctx context.Context, api *API, f *form) (next string, err error)
 
-// allPages are the pages of the desk.
+// allPages returns the pages of the web UI, except the drills page, which New adds.
 func allPages() []*page {
 	return []*page{
 		nowPage(), attacksPage(), attackPage(), summaryPage(), storyPage(), mitigationsPage(), startPage(), changePage(), suggestPage(), approvalsPage(),
@@ -63,39 +66,47 @@ func (p *page) parse() error {
 	return nil
 }
 
-// request is what a page is asked for. It is the same for all who share a live page.
+// pageRequest is the input of a page's show function. The users who share a live page share the
+// same request.
 type request struct {
 	*http.Request
-	Now    time.Time
-	Status *pb.StatusResponse // of the cluster; nil: the user does not see it
+	Now time.Time
+	// Status is the cluster status, or nil if the user may not read it.
+	Status *pb.StatusResponse
 }
 
-// frame is what every page has around its own content.
+// frame holds the data of the layout that surrounds every page, and the page's own data.
 type frame struct {
 	Cluster, Node string
 	User          signin.User
 	Tab           string
-	Live          string // address of the page's event stream; empty: it is not live
-	At            time.Time
-	Age           time.Duration // how old the node's knowledge is
-	Leader        string        // empty: there is none
-	Approvals     uint32        // that await somebody
-	Alarm         alarm
-	Detection     *pb.DetectionSummary // nil: there is no collector, or the user does not see it
-	Stale         []*pb.Carrier        // routers that may hold withdrawn rules
-	Drills        bool                 // reports of drills are shown
-	Starts        bool                 // the user may start mitigations
-	Links         bool                 // so is which links still send
-	Page          any                  // the page's own
+	// Live is the URL of the page's event stream. It is empty if the page has no live updates.
+	Live      string
+	At        time.Time
+	Age       time.Duration // age of this node's cluster state
+	Leader    string        // empty if there is no leader
+	Approvals uint32        // number of pending approvals
+	Alarm     alarm
+	// Detection is nil if there is no collector, or if the user may not read the cluster status.
+	Detection *pb.DetectionSummary
+	// Stale holds the nodes whose routers may still have withdrawn rules.
+	Stale  []*pb.Carrier
+	Drills bool // true if the Drills tab is shown
+	// Starts is true if the user may start mitigations.
+	Starts bool
+	Links  bool // true if the Links tab is shown
+	Page   any  // data for the page's own template
 }
 
-// Sees reports whether the user sees the cluster, and not only what is a customer's own.
+// Sees reports whether the user may read the cluster status, unlike a customer, who sees only its
+// own data.
 func (f *frame) Sees() bool { return (&API{User: f.User}).May(pb.ClusterService_Status_FullMethodName) }
 
-// queryEscape is the address of a request as a value in another.
+// escapedRequestURI returns the URI of r, escaped for use as a query value in another URL.
 func queryEscape(r *http.Request) string { return url.QueryEscape(r.URL.RequestURI()) }
 
-// render makes a page.
+// render collects the data of page p and its frame on behalf of u. It does not execute the
+// template.
 func (d *Desk) render(ctx context.Context, p *page, u signin.User, r *http.Request) (*frame, error) {
 	api, err := d.conns.of(u)
 	if err != nil {
@@ -115,7 +126,7 @@ func (d *Desk) render(ctx context.Context, p *page, u signin.User, r *http.Reque
 	}
 	f.Starts = api.May(pb.MitigationService_Start_FullMethodName)
 	asked := &request{Request: r, Now: now}
-	f.Leader = "unknown" // a customer sees no cluster
+	f.Leader = "unknown" // Customers may not read the cluster status.
 	if api.May(pb.ClusterService_Status_FullMethodName) {
 		if asked.Status, err = api.Cluster.Status(ctx, &pb.StatusRequest{}); err != nil {
 			return nil, err
@@ -126,22 +137,22 @@ func (d *Desk) render(ctx context.Context, p *page, u signin.User, r *http.Reque
 		f.Approvals = asked.Status.GetPendingApprovals()
 		f.Age = asked.Status.GetRead().GetAge().AsDuration()
 	}
-	if p.path != "/{$}" { // that page has an alarm of its own
+	if p.path != "/{$}" { // The Now page shows the alarm itself.
 		if f.Alarm, err = bandOf(ctx, api); err != nil {
 			return nil, err
 		}
-		if p.file == "customer.tmpl" { // and so has this, for its customer
+		if p.file == "customer.tmpl" { // The customer page shows the alarm for its own customer.
 			f.Alarm.Hit = filter(f.Alarm.Hit, func(a *pb.Attack) bool { return a.GetCustomer() != r.PathValue("id") })
 		}
 	}
 	f.Page, err = p.show(ctx, api, asked)
-	if v, ok := f.Page.(*incidentView); ok { // its header is the alarm
+	if v, ok := f.Page.(*incidentView); ok { // The incident's header already shows its alarm.
 		f.Alarm.Hit = filter(f.Alarm.Hit, func(a *pb.Attack) bool { return a.GetIncident() != v.GetId() })
 	}
 	return f, err
 }
 
-// servePage answers with the whole page.
+// servePage returns a handler that serves p as a complete HTML document.
 func (d *Desk) servePage(p *page) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		u, ok := d.known(w, r)
@@ -163,7 +174,8 @@ func (d *Desk) servePage(p *page) http.Handler {
 	})
 }
 
-// serveAction carries out a form and sends the browser to the page with the result.
+// serveAction returns a handler that processes a form with do, and redirects the browser to the
+// page that shows the result.
 func (d *Desk) serveAction(do action) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		u, ok := d.user(r)
@@ -184,7 +196,8 @@ func (d *Desk) serveAction(do action) http.Handler {
 	})
 }
 
-// write sends a template that was carried out whole: half a page would look like a whole one.
+// writePage executes t and writes the result. It buffers the output, because a page that was cut
+// off by a template error would look complete.
 func (d *Desk) write(w http.ResponseWriter, code int, t *template.Template, f *frame) {
 	var b bytes.Buffer
 	if err := t.ExecuteTemplate(&b, "frame", f); err != nil {
@@ -194,21 +207,23 @@ func (d *Desk) write(w http.ResponseWriter, code int, t *template.Template, f *f
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(code)
-	_, _ = w.Write(b.Bytes()) // who went away does not read
+	_, _ = w.Write(b.Bytes()) // A write error means that the client has disconnected.
 }
 
-// errNotFound is the error of a page for something that is not there.
+// errNotFound is the error of a page whose subject does not exist, or is hidden from the user.
 var errNotFound = errors.New("there is nothing by that name")
 
-// trouble is what the page about an error shows.
+// errorView holds the data of the error page.
 type trouble struct {
 	Title, Text string
 	Back        string
-	Again       url.Values // what was sent, if it may have been done: sent again it is done once
-	To          string
+	// Again holds the submitted form if the request may have been applied. Submitting it again is
+	// safe, because it has the same request ID.
+	Again url.Values
+	To    string
 }
 
-// fail answers with a page about an error.
+// writeErrorPage writes an error page whose HTTP status and title depend on the gRPC code of err.
 func (d *Desk) fail(w http.ResponseWriter, r *http.Request, u signin.User, err error) {
 	code, t := http.StatusInternalServerError, trouble{Title: "This did not work", Text: status.Convert(err).Message(), Back: cmp.Or(r.Header.Get("Referer"), "/")}
 	switch c := status.Code(err); {

@@ -5,18 +5,19 @@ import (
 	"strconv"
 )
 
-// pageSize is how many rows a page of a list has.
+// pageSize is the number of rows on one page of a list.
 const pageSize = 50
 
-// maxPage bounds the page number, so that a list asks the API for at most 10,000 rows.
+// maxPage limits the page number, so that a list requests at most 10,000 rows from the API.
 const maxPage = 200
 
-// pager is the links to the neighbours of a page; empty: there is none.
+// pager holds the links to the previous and the next page of a list. A link is empty if there is no
+// such page.
 type pager struct{ Previous, Next template.URL }
 
-// pageNumber is the page that is asked for, counted from 1.
+// pageNumber returns the requested page number, between 1 and maxPage.
 func (r *request) pageNumber() int {
-	n, _ := strconv.Atoi(r.URL.Query().Get("page")) // what is no number is the first page
+	n, _ := strconv.Atoi(r.URL.Query().Get("page")) // An invalid number selects the first page.
 	return min(max(n, 1), maxPage)
 }
 
@@ -37,7 +38,7 @@ func (r *request) pager(more bool) pager {
 	return p
 }
 
-// onPage returns the rows of the page that is asked for.
+// currentPageRows returns the rows of all that belong on the requested page.
 func onPage[T any](r *request, all []T, size int) []T {
 	n := r.pageNumber()
 	return all[min(len(all), (n-1)*size):min(len(all), n*size)]

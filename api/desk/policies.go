@@ -12,13 +12,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// policiesPage shows the detectors, the policies that answer their signals, and the safeguards. It changes nothing.
+// policiesPage returns the read-only page that shows the detectors, the policies that handle their
+// signals, and the safeguards.
 func policiesPage() *page {
 	return &page{path: "/policies", file: "policies.tmpl", tab: "policies", still: true, show: showPolicies}
 }
 
 type policiesView struct {
-	Policies   []*pb.Document // of this page
+	Policies   []*pb.Document // policies on the current page
 	All        int
 	Pager      pager
 	Detectors  []*detectorRow
@@ -28,19 +29,21 @@ type policiesView struct {
 
 type detectorRow struct {
 	Name     string
-	Document *pb.Detector // nil: it has none
+	Document *pb.Detector // nil if the detector has no document
 	Status   *pb.DetectorStatus
 	Attacks  int
-	Last     time.Time // of its reports of current attacks
+	// Last is the time of the detector's latest report of a current attack.
+	Last time.Time
 }
 
-// documents returns all documents of a kind, of which there are few.
+// listDocuments returns the documents of one kind. It does not paginate, so it suits only kinds
+// with few documents.
 func documents(ctx context.Context, api *API, kind string) ([]*pb.Document, error) {
 	l, err := api.Inventory.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: kind})
 	return l.GetDocuments(), err
 }
 
-// asYAML is a document as `tidegate apply` takes it.
+// asYAML formats a document as the YAML that `tidegate apply` accepts.
 func asYAML(d *pb.Document) (string, error) {
 	var b strings.Builder
 	err := manifest.Write(&b, d)
@@ -66,7 +69,8 @@ func showPolicies(ctx context.Context, api *API, r *request) (any, error) {
 	return v, err
 }
 
-// detectorsOf lists the detectors that have a document, a mitigation, a quarantine or a current attack.
+// listDetectorRows returns the detectors that have a document, a mitigation, a quarantine or a
+// current attack, sorted by name.
 func detectorsOf(ctx context.Context, api *API) ([]*detectorRow, error) {
 	active, err := api.Cluster.ListDetectors(ctx, &pb.ListDetectorsRequest{})
 	if err != nil {
@@ -100,7 +104,7 @@ func detectorsOf(ctx context.Context, api *API) ([]*detectorRow, error) {
 	return slices.SortedFunc(maps.Values(rows), func(x, y *detectorRow) int { return cmp.Compare(x.Name, y.Name) }), nil
 }
 
-// Trust is from 0 to 1.
+// Trust returns the detector's trust level, from 0 to 1. The default is 1.
 func (d *detectorRow) Trust() float64 {
 	if d.Document == nil || d.Document.Trust == nil {
 		return 1

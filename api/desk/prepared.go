@@ -14,8 +14,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// fillPrepared fills in the start form from the attack that its field "prepared" names, and returns that attack; nil if it names none.
-// The field "target" tells apart the attacks to which two detectors gave one ID.
+// fillFromPreparedRule fills in the start form from the prepared rule of the attack that the field
+// "prepared" identifies, and returns that attack. It returns nil if the field is empty. The field
+// "target" distinguishes attacks to which two detectors gave the same ID.
 func fillPrepared(ctx context.Context, api *API, fields url.Values) (*pb.Attack, error) {
 	id := fields.Get("prepared")
 	if id == "" {
@@ -29,7 +30,9 @@ func fillPrepared(ctx context.Context, api *API, fields url.Values) (*pb.Attack,
 		return a.GetPrepared() != nil && slices.Contains(a.GetTargets(), fields.Get("target"))
 	})
 	i := slices.IndexFunc(candidates, func(a *pb.Attack) bool { return a.GetAttackId() == id })
-	if len(candidates) == 1 { // another collector's report may have given the attack its ID since the button was drawn
+	if len(candidates) == 1 {
+		// Another collector's report may have changed the attack's ID since the button was
+		// rendered.
 		i = 0
 	}
 	if i < 0 {
@@ -48,7 +51,8 @@ func fillPrepared(ctx context.Context, api *API, fields url.Values) (*pb.Attack,
 	return a, nil
 }
 
-// preparedStep leads to the preview of an attack's prepared rule; nil if it has none.
+// preparedRuleButton returns the button that opens the preview of an attack's prepared rule, or nil
+// if the attack has none.
 func preparedStep(a *pb.Attack) *step {
 	if a.GetPrepared() == nil || len(a.GetTargets()) == 0 {
 		return nil
@@ -61,7 +65,8 @@ func preparedAction(a *pb.Attack) string {
 	return format.PreparedAction(a.GetProposal().GetLimitBitsPerSecond(), a.GetPrepared().GetAction().GetRate())
 }
 
-// preparedCost is the detector's estimate for an attack's prepared rule; empty if it states none.
+// preparedCost describes the detector's estimate of the effect of an attack's prepared rule. It
+// returns "" if there is no estimate.
 func preparedCost(a *pb.Attack) string {
 	if p := a.GetProposal(); p != nil {
 		return format.ProposalCost(p.GetDeliveredWith(), p.GetDeliveredWithout(), p.GetLegitimateShare(), a.GetDoubtful())

@@ -16,16 +16,18 @@ import (
 	"github.com/tidegate/tidegate/internal/userinput"
 )
 
-// maxReportDays is the longest retention that a node accepts.
+// maxReportDays is the longest period of a report, in days. It equals the longest retention period
+// that a node accepts.
 const maxReportDays = 3660
 
-// reportsPage asks for the period of a report.
+// reportsPage returns the page with the form for selecting the period of a report.
 func reportsPage() *page {
 	show := func(_ context.Context, _ *API, r *request) (any, error) { return r.URL.Query().Get("customer"), nil }
 	return &page{path: "/reports", file: "reports.tmpl", tab: "reports", still: true, show: show}
 }
 
-// serveReport answers with the report of a mitigation or of a period, which needs no other file and can be kept.
+// serveReport serves the report on a mitigation or a period, as a self-contained HTML document that
+// can be saved, or as CSV.
 func (d *Desk) serveReport(w http.ResponseWriter, r *http.Request) {
 	d.serveDocument(w, r, func(api *API) error {
 		q, err := reportQuestion(r)
@@ -46,13 +48,14 @@ func (d *Desk) serveReport(w http.ResponseWriter, r *http.Request) {
 		}
 		w.Header().Set("Content-Security-Policy", ownStyle)
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
-		_ = doc.Write(w, report.HTML) // who went away does not read
+		_ = doc.Write(w, report.HTML) // A write error means that the client has disconnected.
 		return nil
 	})
 }
 
-// reportQuestion reads a mitigation's ID, ?days=, or the days ?from= and ?to=, both included. ?customer= asks for that customer's
-// version, and ?as=overview or ?as=csv for the incidents without details.
+// parseReportQuery reads the subject of a report from r: a mitigation ID, ?days=, or the inclusive
+// dates ?from= and ?to=. ?customer= selects that customer's version of the report. ?as=overview and
+// ?as=csv select the incidents without details.
 func reportQuestion(r *http.Request) (report.Question, error) {
 	query := r.URL.Query()
 	q := report.Question{Customer: query.Get("customer")}
@@ -80,7 +83,8 @@ func reportQuestion(r *http.Request) (report.Question, error) {
 	return q, nil
 }
 
-// serveEvidence answers with the sources of an incident as a file.
+// serveEvidence returns a handler that serves the sampled traffic sources of an incident as a
+// download in format f.
 func (d *Desk) serveEvidence(f report.Format) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		d.serveDocument(w, r, func(api *API) error {
@@ -93,7 +97,8 @@ func (d *Desk) serveEvidence(f report.Format) http.HandlerFunc {
 	}
 }
 
-// serveDocument calls write with the API of the signed-in user, and shows its error as a page.
+// serveDocument calls write with the API of the signed-in user. If write fails, it shows an error
+// page.
 func (d *Desk) serveDocument(w http.ResponseWriter, r *http.Request, write func(*API) error) {
 	u, ok := d.known(w, r)
 	if !ok {
@@ -115,5 +120,5 @@ func download(w http.ResponseWriter, name string, f report.Format, write func(io
 	}
 	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("Content-Disposition", fmt.Sprintf("attachment; filename=%q", name+"."+string(f)))
-	_ = write(w, f) // who went away does not read
+	_ = write(w, f) // A write error means that the client has disconnected.
 }

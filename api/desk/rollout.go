@@ -13,7 +13,8 @@ import (
 
 const rolloutPath = "/go-live"
 
-// rolloutPage shows the trial and what is missing, and takes customers live and back.
+// rolloutPage returns the go-live page. It shows the results of the trial in observe mode and the
+// missing prerequisites, and has a form that changes the mode of customers.
 func rolloutPage() *page {
 	return &page{
 		path: rolloutPath, file: "rollout.tmpl", tab: "detection", still: true, show: showRollout,
@@ -26,7 +27,8 @@ type rolloutView struct {
 	MaySet bool
 	Pager  pager
 	Back   string
-	Once   string // makes a form that is sent twice act once
+	// Once is a random token that makes a form that is submitted twice take effect once.
+	Once string
 }
 
 func showRollout(ctx context.Context, api *API, r *request) (any, error) {
@@ -44,7 +46,8 @@ func showRollout(ctx context.Context, api *API, r *request) (any, error) {
 	}, err
 }
 
-// setMode carries out a button whose value is a mode, with the suffix "-all" for all customers.
+// setMode handles the form that changes the mode of customers. The button's value is the mode, with
+// the suffix "-all" to select all customers.
 func setMode(ctx context.Context, api *API, f *form) (string, error) {
 	mode, all := strings.CutSuffix(f.PostFormValue("mode"), "-all")
 	req := &pb.SetModeRequest{RequestId: f.once(), Reason: f.reason(""), Mode: mode, All: all}

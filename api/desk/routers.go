@@ -11,7 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// routersPage says who hears the rules, whether the nodes are well, and has the emergency stops.
+// routersPage returns the page that shows the routers' BGP sessions and the health of the nodes. It
+// also has the emergency controls: freeze, unfreeze and withdraw all.
 func routersPage() *page {
 	return &page{
 		path: "/routers", file: "routers.tmpl", tab: "routers", show: showRouters,
@@ -20,32 +21,40 @@ func routersPage() *page {
 }
 
 type routersView struct {
-	Status    *pb.StatusResponse
-	System    system
-	Routers   []routerRow
-	Links     []*pb.UpstreamStatus // to providers
-	Full      int                  // of them
-	Clients   []*pb.CounterSource  // of route reflectors, which have counters and no session
+	Status  *pb.StatusResponse
+	System  system
+	Routers []routerRow
+	Links   []*pb.UpstreamStatus // transit circuits to providers
+	Full    int                  // number of full circuits
+	// Clients holds the clients of route reflectors, which report counters but have no BGP session
+	// with tidegate.
+	Clients   []*pb.CounterSource
 	Scrubbers []*pb.ScrubberStatus
-	Down      int // routers that hear nothing
-	Nodes     []*pb.Node
-	Attacks   float64 // what arrives of all attacks that are mitigated, in bits per second
-	May       struct{ Freeze, Withdraw bool }
-	State     string
+	// Down is the number of routers without an established session.
+	Down  int
+	Nodes []*pb.Node
+	// Attacks is the total inbound rate of the mitigated attacks, in bits per second.
+	Attacks float64
+	May     struct{ Freeze, Withdraw bool }
+	State   string
 }
 
-// maxGivenUp is how many addresses are shown that a provider discards for; the page says how many there are.
+// maxShownUpstreamRoutes is the number of discarded prefixes that the page lists for each provider.
+// The page also shows their total number.
 const maxGivenUp = 10
 
-// routerRow is one router with the sessions of all nodes.
+// routerRow describes one router and its BGP sessions with all nodes.
 type routerRow struct {
-	Name     string
-	Sessions []*pb.Peer // in the order of the nodes; nil: the node did not answer
+	Name string
+	// Sessions has one entry for each node, in the order of routersView.Nodes. An entry is nil if
+	// the node reported no session, for example because it did not respond.
+	Sessions []*pb.Peer
 	Up       int
 	Rules    uint32
 	Caution  string
-	Counters *pb.CounterSource // nil: it reports none
-	// Qualification is nil for a session that carries no FlowSpec rules to the network's own routers.
+	Counters *pb.CounterSource // nil if the router has no counters
+	// Qualification is nil for a session that carries no FlowSpec rules to the network's own
+	// routers.
 	Qualification *pb.Qualification
 }
 
@@ -123,7 +132,7 @@ func showRouters(ctx context.Context, api *API, r *request) (any, error) {
 	return v, nil
 }
 
-// frozenFor is how long policies are stopped from here.
+// freezeDuration is how long a freeze of the policies lasts when it is started from the web UI.
 const frozenFor = 2 * time.Hour
 
 func freeze(ctx context.Context, api *API, f *form) (string, error) {

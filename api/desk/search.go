@@ -14,20 +14,25 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// searchPage lists customers, and finds them, a mitigation, or the owners of an address or prefix.
+// searchPage returns the page that lists customers. Its search finds customers, a mitigation by ID,
+// or the owners of an address or prefix.
 func searchPage() *page {
 	return &page{path: "/customers", file: "customers.tmpl", tab: "customers", still: true, show: showSearch}
 }
 
 type searchView struct {
-	Query       string
-	Headline    string // of an address or prefix
+	Query string
+	// Headline names the owner if the query is an address or a prefix.
+	Headline    string
 	Detail      string
 	Mitigations []*pb.Mitigation
 	Found       []*pb.Customer
-	From, To    int // positions of the first and the last of them
-	Pager       pager
-	Load        *loadView // of an address or prefix
+	// From and To are the positions of the first and the last customer of Found in the whole
+	// result, counted from 1.
+	From, To int
+	Pager    pager
+	// Load is the traffic to the address or prefix in the query. It is nil for other queries.
+	Load *loadView
 }
 
 func showSearch(ctx context.Context, api *API, r *request) (any, error) {
@@ -70,7 +75,7 @@ func showSearch(ctx context.Context, api *API, r *request) (any, error) {
 	return v, nil
 }
 
-// address says whose an address is.
+// describeAddress looks up the owner of address a, and sets v.Headline and v.Detail.
 func (v *searchView) address(ctx context.Context, api *API, a netip.Addr) error {
 	l, err := api.Inventory.Lookup(ctx, &pb.LookupRequest{Address: a.String()})
 	if err != nil {
@@ -89,7 +94,8 @@ func (v *searchView) address(ctx context.Context, api *API, a netip.Addr) error 
 	return err
 }
 
-// ownership says whose a prefix is, given the customers whose prefixes or links overlap it.
+// ownershipText returns a phrase that states who owns prefix p, given the customers whose prefixes
+// or links overlap it. more is true if overlapping is incomplete.
 func ownership(api *API, p netip.Prefix, overlapping []*pb.Customer, more bool) string {
 	around := func(text string) bool {
 		own, err := netip.ParsePrefix(text)
@@ -116,7 +122,8 @@ func ownership(api *API, p netip.Prefix, overlapping []*pb.Customer, more bool) 
 	}
 }
 
-// mitigationsPage lists all mitigations, or those of ?customer=, the newest first.
+// mitigationsPage returns the page that lists all mitigations, or those of the customer in
+// ?customer=, newest first.
 func mitigationsPage() *page {
 	return &page{path: "/mitigations", file: "mitigations.tmpl", tab: "now", still: true, show: showMitigations}
 }

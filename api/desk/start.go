@@ -19,12 +19,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// startPage previews a mitigation, and starts it.
+// startPage returns the page that previews and starts a mitigation.
 func startPage() *page {
 	return &page{path: "/start", file: "start.tmpl", tab: "start", still: true, show: showStart, actions: map[string]action{"/start": start}}
 }
 
-// changePage does the same for a change of a running mitigation.
+// changePage returns the page that previews and applies a change to a running mitigation.
 func changePage() *page {
 	const path = "/attacks/{id}/change"
 	return &page{path: path, file: "start.tmpl", tab: "now", still: true, show: showStart, actions: map[string]action{path: start}}
@@ -32,28 +32,36 @@ func changePage() *page {
 
 type startView struct {
 	order
-	Of        string // how many targets the attack has, if these are not all
-	Lasts     time.Duration
-	Problem   string // why nothing would be done; empty: something would
-	Outdated  bool   // the button was pressed under a preview that no longer holds
-	Was       diff   // between that preview and this one
-	Rules     diff   // that a change makes
-	Verdict   *pb.Verdict
-	Would     consequences
-	Name      string  // of the customer
-	Acts      float64 // addresses
-	Strip     strip
-	Contacts  []contact // of who must be called instead
-	Link      *pb.Exemption
-	Digest    string
-	Once      string
-	May       bool
-	Suggests  bool // the user may see suggested rules
+	// Of is the total number of the attack's targets, if the form contains only some of them.
+	Of    string
+	Lasts time.Duration
+	// Problem explains why the form would have no effect. It is empty if the form can be submitted.
+	Problem string
+	// Outdated is true if the form was submitted with a preview that had become outdated.
+	Outdated bool
+	// Was is the difference between the rules of the outdated preview and those of the current one.
+	Was diff
+	// Rules is the difference between the mitigation's current rules and the previewed ones.
+	Rules   diff
+	Verdict *pb.Verdict
+	Would   consequences
+	Name    string  // the customer's name
+	Acts    float64 // number of affected IPv4 addresses
+	Strip   strip
+	// Contacts holds the contacts to call if the target is a link, on which no rule may act.
+	Contacts []contact
+	Link     *pb.Exemption
+	Digest   string
+	Once     string
+	May      bool
+	// Suggests is true if the page links to the suggested rules for the target.
+	Suggests  bool
 	Holders   string
 	Vectors   []attack.Vector
 	Providers []*pb.UpstreamStatus
 	Scrubbers []*pb.ScrubberStatus
-	Prepared  *pb.Attack // whose prepared rule this is; nil: none
+	// Prepared is the attack whose prepared rule filled in the form, or nil.
+	Prepared *pb.Attack
 }
 
 func showStart(ctx context.Context, api *API, r *request) (any, error) {
@@ -78,8 +86,11 @@ func showStart(ctx context.Context, api *API, r *request) (any, error) {
 	if v.Providers, err = upstreams(ctx, api); err != nil || o.Empty() {
 		return v, err
 	}
-	p, err := o.preview(ctx, api, preparedCost(prepared) == "") // a second estimate would differ from that beside the button
-	if err != nil {                                             // said in its place: the page is still of use
+	// A prepared rule that has an estimate gets no second one, which would differ from the estimate
+	// shown next to its button.
+	p, err := o.preview(ctx, api, preparedCost(prepared) == "")
+	if err != nil {
+		// The error is shown in place of the preview, so that the user can correct the form.
 		v.Problem = status.Convert(err).Message()
 		return v, nil
 	}
@@ -95,7 +106,8 @@ func showStart(ctx context.Context, api *API, r *request) (any, error) {
 	v.Strip = stripOf(m)
 	v.Lasts = m.GetLifetime().AsDuration()
 	v.Rules = difference(shownRules(o.Old), shownRules(m))
-	if life, err := spelling.Duration(o.Life); err == nil && m.GetId() == o.Old.GetId() { // only its end changes
+	if life, err := spelling.Duration(o.Life); err == nil && m.GetId() == o.Old.GetId() {
+		// The mitigation keeps its ID, so only its end time changes.
 		v.Lasts = life
 	}
 	for _, p := range prefixes(m.GetPieces()) {
@@ -108,7 +120,8 @@ func showStart(ctx context.Context, api *API, r *request) (any, error) {
 	return v, err
 }
 
-// instead finds whom to call when the target is a link, on which no rule acts.
+// addLinkContacts sets v.Link and the contacts of the link's customer if the target is a link
+// address. No rule may act on a link, so the user has to call the customer instead.
 func (v *startView) instead(ctx context.Context, api *API) error {
 	address, _, _ := strings.Cut(v.Target, "/")
 	if _, err := netip.ParseAddr(address); err != nil {
@@ -126,13 +139,16 @@ func (v *startView) instead(ctx context.Context, api *API) error {
 	return nil
 }
 
-// digest names what a preview said: a mitigation is started only if it still holds.
+// previewDigest returns a hash of a preview's verdict kind, rules and routers. A form is applied
+// only if a new preview has the same digest.
 func digest(m *pb.Mitigation, v *pb.Verdict) string {
 	sum := sha256.Sum256([]byte(v.GetKind().String() + "\n" + strings.Join(m.GetRules(), "\n") + "\n" + strings.Join(m.GetRouters(), "\n")))
 	return hex.EncodeToString(sum[:])
 }
 
-// start starts or changes what was shown. If something else would be done by now nothing is, and the page shows the difference.
+// startOrChange handles the form that starts or changes a mitigation. If the result would differ
+// from the preview that the user saw, it changes nothing and returns the URL of a new preview that
+// shows the difference.
 func start(ctx context.Context, api *API, f *form) (string, error) {
 	o, err := orderOf(ctx, api, f.PathValue("id"), f.PostFormValue)
 	switch {
@@ -142,7 +158,8 @@ func start(ctx context.Context, api *API, f *form) (string, error) {
 		return "", status.Error(codes.InvalidArgument, "Give a reason for the audit log.")
 	case o.MatchDoubt() != "" && f.PostFormValue("separate") == "":
 		return "", status.Error(codes.InvalidArgument, "Match: "+o.MatchDoubt())
-	case o.Old.GetPhase() == "over": // its page says why: the button may have been pressed twice
+	case o.Old.GetPhase() == "over":
+		// The mitigation's page explains why it ended. The form may have been submitted twice.
 		return "/attacks/" + o.Old.GetId(), nil
 	}
 	p, err := o.preview(ctx, api, false)
@@ -151,7 +168,7 @@ func start(ctx context.Context, api *API, f *form) (string, error) {
 	}
 	m, verdict := p.GetMitigation(), p.GetVerdict()
 	if id := verdict.GetMitigation(); id != "" && verdict.GetCode() == string(reason.AlreadyActive) {
-		return "/attacks/" + id, nil // the button was pressed twice, or somebody else was quicker
+		return "/attacks/" + id, nil // The form was submitted twice, or another user was faster.
 	}
 	if digest(m, verdict) != f.PostFormValue("digest") {
 		again := o.Values()

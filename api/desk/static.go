@@ -15,7 +15,8 @@ import (
 //go:embed static
 var static embed.FS
 
-// staticFiles answers with the script, the style and the icon; compressed, if the browser takes that.
+// newStaticHandler returns a handler that serves the embedded scripts, style sheet and icon. It
+// serves the scripts and the style sheet compressed if the browser accepts gzip.
 func staticFiles() (http.Handler, error) {
 	files, err := fs.Sub(static, "static")
 	if err != nil {
@@ -46,6 +47,6 @@ func staticFiles() (http.Handler, error) {
 		}
 		h.Set("Content-Encoding", "gzip")
 		h.Set("Content-Type", mime.TypeByExtension(path.Ext(r.URL.Path)))
-		_, _ = w.Write(data) // who went away does not read
+		_, _ = w.Write(data) // A write error means that the client has disconnected.
 	}), nil
 }

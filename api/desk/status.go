@@ -13,10 +13,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// badge is a state in words, and the class of its sign.
+// badge is the display form of a state: its text, and the CSS class of its symbol.
 type badge struct{ Class, Text string }
 
-// statusBadge shows a status from the API. Pages derive none of their own.
+// statusBadge returns the badge for a status from the API. Pages do not compute statuses
+// themselves.
 func statusBadge(code string) badge {
 	out := badge{"no", title(incident.StatusText(code))}
 	switch code {
@@ -30,7 +31,8 @@ func statusBadge(code string) badge {
 
 func needsYou(a *pb.Attack) bool { return a.GetStatus() == incident.NeedsYou }
 
-// statusSentence explains the status of an attack. Customers get no assessment, only the decision.
+// statusSentence returns a sentence that explains the status of an attack. Customers receive no
+// assessment, so they see the verdict instead.
 func statusSentence(a *pb.Attack) string {
 	if a.GetAssessment() == nil && a.GetStatus() == incident.Over {
 		return "The traffic has stopped."
@@ -38,10 +40,12 @@ func statusSentence(a *pb.Attack) string {
 	return cmp.Or(a.GetAssessment().GetSentence(), decision(a))
 }
 
-// decision is the verdict on an attack without its options, for which pages have buttons.
+// verdictSentence returns the verdict on an attack as a sentence. It omits the suggested commands,
+// because pages have buttons for them.
 func decision(a *pb.Attack) string { return sentence(format.WithoutOptions(a.GetWhy())) }
 
-// asAttack lets an incident stand where no reported attack has its status.
+// incidentAsAttack converts an incident into a synthetic attack, for use where no reported attack
+// has the incident's status.
 func asAttack(in *pb.Incident) *pb.Attack {
 	return &pb.Attack{
 		Incident: in.GetId(), Customer: in.GetCustomer(), CustomerName: in.GetCustomerName(), Infrastructure: in.GetInfrastructure(),
@@ -50,13 +54,14 @@ func asAttack(in *pb.Incident) *pb.Attack {
 	}
 }
 
-// step leads to the page on which something can be done.
+// actionButton is a button that links to the page on which the user can perform an action.
 type step struct {
 	Href template.URL
 	Text string
 }
 
-// nextStep is the button for the next action on an attack; nil if there is none for this user. Others are the attacks on the same customer.
+// nextActionButton returns the button for the recommended action on attack a, or nil if this user
+// has none. others holds the attacks on the same customer.
 func nextStep(api *API, a *pb.Attack, others []*pb.Attack) *step {
 	next := a.GetAssessment().GetAction()
 	id := a.GetAssessment().GetMitigation()
@@ -85,7 +90,9 @@ func nextStep(api *API, a *pb.Attack, others []*pb.Attack) *step {
 	}
 }
 
-// startStep leads to the preview of a first rule against an attack; nil if it has one, or the user can start none.
+// startButton returns the button that opens the preview of a rule against an attack. It returns nil
+// if the user cannot start one, or if the attack has no prepared rule and is already mitigated or
+// awaits approval.
 func startStep(api *API, a *pb.Attack) *step {
 	takesRules := a.GetCustomer() != "" && a.GetLink() == "" && a.GetStatus() != incident.Over
 	switch {
@@ -100,9 +107,10 @@ func startStep(api *API, a *pb.Attack) *step {
 	}
 }
 
-// widened returns an unmitigated attack with the targets of the others of its vector, so that one mitigation covers carpet bombing.
+// withSameVectorTargets returns a copy of a that also has the targets of the other unmitigated
+// attacks with the same vector, so that one mitigation covers a carpet-bombing attack.
 func widened(a *pb.Attack, others []*pb.Attack) *pb.Attack {
-	const maxTargets = 256 // they are part of a URL
+	const maxTargets = 256 // The targets become part of a URL.
 	out := proto.CloneOf(a)
 	for _, b := range others {
 		unmitigated := b.GetMitigation()+b.GetLink() == "" && b.GetHit()
@@ -119,7 +127,9 @@ func widened(a *pb.Attack, others []*pb.Attack) *pb.Attack {
 	return out
 }
 
-// inLeadFamily returns the targets in the address family that an attack's status is about. A mitigation takes only one family.
+// targetsInLeadFamily returns the targets that have the same address family as the target in the
+// attack's assessment, or else as the attack's first target. A mitigation can cover only one
+// family.
 func inLeadFamily(a *pb.Attack, targets []string) []string {
 	isIPv6 := func(target string) bool { return strings.Contains(target, ":") }
 	lead := cmp.Or(a.GetAssessment().GetTarget(), cmp.Or(a.GetTargets()...))

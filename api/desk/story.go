@@ -9,7 +9,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// storyPage is how a mitigation went: the curve, and each decision with its time, reason and author.
+// storyPage returns the page with the history of a mitigation: its traffic curve, and each event
+// with its time, reason and author.
 func storyPage() *page {
 	return &page{path: "/attacks/{id}/story", file: "story.tmpl", tab: "now", show: showStory}
 }
@@ -23,12 +24,13 @@ type storyView struct {
 	Summary  *pb.TrafficSummary
 }
 
-// event is one line of a story.
+// timelineEvent is one entry in the history of a mitigation.
 type event struct {
 	*pb.Event
-	After time.Duration // since the first
+	After time.Duration // time since the first event
 	Title string
-	No    bool // nothing came of it
+	// No is true if the event is a refused step, or a rejected or expired request.
+	No bool
 }
 
 func showStory(ctx context.Context, api *API, r *request) (any, error) {

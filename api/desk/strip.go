@@ -11,13 +11,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// strip is a part of the address space with what rules act on in it, and what they leave alone.
+// addressStrip is a diagram of an IPv4 range. It shows the prefixes on which rules act (Acts) and
+// the exempt prefixes (Out).
 type strip struct {
-	Whole     netip.Prefix // invalid: there is nothing to draw
+	Whole     netip.Prefix // invalid if there is nothing to draw
 	Acts, Out []netip.Prefix
 }
 
-// stripOf is the strip of a mitigation, if it has more than one address of IPv4 and so something to show.
+// addressStripOf returns the address diagram of a mitigation. The diagram is empty unless the
+// mitigation's prefixes span more than one IPv4 address.
 func stripOf(m *pb.Mitigation) strip {
 	s := strip{Acts: prefixes(m.GetPieces())}
 	for _, e := range m.GetExempt() {
@@ -37,7 +39,8 @@ func prefixes(texts []string) []netip.Prefix {
 	return out
 }
 
-// cover is the smallest prefix around all.
+// coveringPrefix returns the smallest prefix that contains all given prefixes. It returns the zero
+// Prefix if all is empty or covers a single address.
 func cover(all []netip.Prefix) netip.Prefix {
 	if len(all) == 0 {
 		return netip.Prefix{}
@@ -54,7 +57,8 @@ func cover(all []netip.Prefix) netip.Prefix {
 	return out
 }
 
-// draw draws the strip: solid is acted on, outlined is left alone.
+// draw returns the diagram as SVG. Prefixes on which rules act are solid, and exempt prefixes are
+// outlined.
 func (s strip) draw(alt string) template.HTML {
 	if !s.Whole.IsValid() {
 		return ""
@@ -76,7 +80,8 @@ func (s strip) draw(alt string) template.HTML {
 	}
 	last := netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, first+uint32(size-1))))
 	fmt.Fprintf(&b, `<text x="0%%" y="92%%" text-anchor="start">%s</text><text x="100%%" y="92%%" text-anchor="end">%s</text></svg>`, s.Whole.Addr(), last)
-	return template.HTML(b.String()) // made above: words are escaped, the rest is numbers and addresses
+	// The alt text is escaped above, and the rest consists of numbers and addresses.
+	return template.HTML(b.String())
 }
 
 func number(a netip.Addr) uint32 {

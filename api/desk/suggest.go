@@ -11,7 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// suggestPage shows rules derived from flows. It is not live, because each view queries the flow store.
+// suggestPage returns the page that suggests rules derived from flows. It has no live updates,
+// because each view queries the flow store.
 func suggestPage() *page {
 	return &page{path: "/suggest", file: "suggest.tmpl", tab: "start", still: true, show: showSuggestion}
 }
@@ -20,13 +21,13 @@ type suggestView struct {
 	Target     string
 	Problem    string
 	Suggestion *pb.Suggestion
-	Link       string // that the target is in
+	Link       string // link that contains the target
 	Lists      []*pb.AccessList
-	Links      []*pb.LinkSuggestion // that the lists are for
-	profiles   []string             // of our routers
+	Links      []*pb.LinkSuggestion // links that the access lists cover
+	profiles   []string             // profiles of the network's routers
 }
 
-// Ours reports whether one of our routers takes a list.
+// Ours reports whether one of the network's routers uses the format of access list l.
 func (v suggestView) Ours(l *pb.AccessList) bool {
 	return slices.ContainsFunc(v.profiles, func(profile string) bool { return strings.HasPrefix(profile, l.GetFormat()) })
 }

@@ -18,11 +18,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// summaryPage finds an attack by target or mitigation, and leads to its incident. An attack has none during its first second.
+// summaryPage returns the page that finds an attack by target or mitigation, and redirects to its
+// incident. During its first second an attack has no incident, so the page then shows the attack
+// itself.
 func summaryPage() *page {
 	return &page{path: "/attack", file: "incident.tmpl", tab: "incidents", byQuery: true, moved: incidentOfAttack, show: showSummary}
 }
 
+// incidentURLForAttack returns the URL of the requested attack within its incident, or "" if the
+// attack has no incident or cannot be found.
 func incidentOfAttack(ctx context.Context, api *API, r *http.Request) string {
 	got, err := findAttack(ctx, api, r)
 	if err != nil || got.GetIncident() == nil {
@@ -40,7 +44,8 @@ func showSummary(ctx context.Context, api *API, r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if in := got.GetIncident(); in != nil { // it was opened while the page was shown
+	if in := got.GetIncident(); in != nil {
+		// The incident was opened while the live page was displayed.
 		r.SetPathValue("id", in.GetId())
 		return showIncident(ctx, api, r)
 	}
@@ -67,7 +72,7 @@ func findAttack(ctx context.Context, api *API, r *http.Request) (*pb.GetAttackRe
 	return got, err
 }
 
-// summaryCurve is the traffic of an attack from its first known point on.
+// summaryCurve returns the traffic curve of an attack, starting at its first known point.
 func summaryCurve(s *pb.AttackSummary) plot.Curve {
 	c := plot.Of(s.GetTraffic())
 	first := max(slices.IndexFunc(c.Arrives, func(v float64) bool { return !math.IsNaN(v) }), 0)
@@ -81,7 +86,8 @@ func summaryCurve(s *pb.AttackSummary) plot.Curve {
 	return c
 }
 
-// stairWidth is how many points draw one mean. With one, a line would slope from each mean to the next, and a flood look like a ramp.
+// pointsPerMean is the number of curve points that represent one mean value. With a single point,
+// the line would slope from each mean to the next, and a sudden flood would look like a ramp.
 const stairWidth = 10
 
 func stairs(means []float64) []float64 {
@@ -92,7 +98,8 @@ func stairs(means []float64) []float64 {
 	return out
 }
 
-// summaryAt is the address of an attack's page; empty if it has no target.
+// attackURL returns the URL of the page that finds an attack by its first target, or "" if the
+// attack has no target.
 func summaryAt(a *pb.Attack) string {
 	if len(a.GetTargets()) == 0 {
 		return ""
@@ -100,7 +107,8 @@ func summaryAt(a *pb.Attack) string {
 	return "/attack?target=" + url.QueryEscape(a.GetTargets()[0])
 }
 
-// recordAt is the address of the page for this very attack, whatever follows on its targets.
+// recordedAttackURL is like attackURL, but includes the attack's start time, so that the URL still
+// identifies this attack after later attacks on the same target.
 func recordAt(a *pb.Attack) string {
 	if len(a.GetTargets()) == 0 {
 		return ""

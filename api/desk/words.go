@@ -21,7 +21,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// functions are what templates may call.
+// templateFuncs returns the functions that the page templates can call.
 func functions() template.FuncMap {
 	return template.FuncMap{
 		"clock":  clock,
@@ -62,7 +62,7 @@ func functions() template.FuncMap {
 	}
 }
 
-// at is a time, in UTC, as Go or the API has it.
+// utcTime converts a time.Time or a protobuf timestamp to a time in UTC. It panics for other types.
 func at(t any) time.Time {
 	switch t := t.(type) {
 	case time.Time:
@@ -70,11 +70,12 @@ func at(t any) time.Time {
 	case *timestamppb.Timestamp:
 		return t.AsTime()
 	default:
-		panic(fmt.Sprintf("%T is no time", t)) // a template that is wrong: its test sees it
+		// This is a bug in a template, which the page's test detects.
+		panic(fmt.Sprintf("%T is no time", t))
 	}
 }
 
-// clock is a time of day, with its date if it is more than 12 hours away.
+// clockText formats t as a time of day. It includes the date if t is more than 12 hours from now.
 func clock(t any) string {
 	if time.Since(at(t)).Abs() > 12*time.Hour {
 		return at(t).Format("2006-01-02 15:04")
@@ -82,7 +83,7 @@ func clock(t any) string {
 	return at(t).Format(time.TimeOnly)
 }
 
-// targets names the first prefixes of a list, and counts the rest.
+// targetsText lists the first three prefixes, followed by the number of the remaining ones.
 func targets(all []string) string {
 	const shown = 3
 	var out []string
@@ -95,7 +96,8 @@ func targets(all []string) string {
 	return strings.Join(out, ", ")
 }
 
-// firstTarget names the first target of an attack, and counts the rest.
+// firstTargetText returns the first target of an attack, followed by the number of its other
+// targets.
 func firstTarget(a *pb.Attack) string {
 	text := targets(first(1, a.GetTargets()))
 	if others := max(int(a.GetTargetCount()), len(a.GetTargets())) - 1; others > 0 {
@@ -104,7 +106,7 @@ func firstTarget(a *pb.Attack) string {
 	return text
 }
 
-// span is a duration as people say it, with the two largest units: 2 min 42 s.
+// durationText formats a duration with at most two units, such as "2 min 42 s".
 func span(d time.Duration) string {
 	d = max(0, d).Round(time.Second)
 	h := int(d / time.Hour)
@@ -126,7 +128,7 @@ func span(d time.Duration) string {
 	}
 }
 
-// count is a whole number with separators: 2,400.
+// formatCount formats a whole number with thousands separators, such as "2,400".
 func count(n any) string {
 	text := fmt.Sprint(n)
 	if f, ok := n.(float64); ok {
@@ -138,7 +140,7 @@ func count(n any) string {
 	return text
 }
 
-// title is a text with a capital letter in front.
+// capitalize returns s with its first letter in upper case.
 func title(s string) string {
 	first, n := utf8.DecodeRuneInString(s)
 	if n == 0 {
@@ -147,7 +149,7 @@ func title(s string) string {
 	return string(unicode.ToUpper(first)) + s[n:]
 }
 
-// sentence is a text as a sentence of its own.
+// asSentence capitalizes s, and appends a full stop unless s already ends like a sentence.
 func sentence(s string) string {
 	if s = title(strings.TrimSpace(s)); s == "" || strings.ContainsRune(".?!", rune(s[len(s)-1])) {
 		return s
@@ -155,7 +157,8 @@ func sentence(s string) string {
 	return s + "."
 }
 
-// asks says what a request asks for, as short as a button: "discard for 203.0.113.10 and more".
+// approvalSummary describes an approval request briefly enough for a button, such as "discard for
+// 203.0.113.10 and more".
 func asks(a *pb.Approval) string {
 	what := a.GetWhat()
 	switch a.GetKind() {
@@ -168,7 +171,7 @@ func asks(a *pb.Approval) string {
 	}
 }
 
-// place is a prefix as people write it: one address has no length.
+// displayPrefix formats a prefix for display. A host prefix is shown as a plain address.
 func place(prefix string) string {
 	if p, err := netip.ParsePrefix(prefix); err == nil && p.IsSingleIP() {
 		return p.Addr().String()
@@ -176,10 +179,11 @@ func place(prefix string) string {
 	return prefix
 }
 
-// maxName is how much of a name is shown among other words, in characters.
+// maxNameLength is the maximum length of a name within other text, in characters.
 const maxName = 60
 
-// short is a name that does not push everything else off a phone. The customer's own page has it whole, too.
+// truncateName shortens a name to maxNameLength, so that it does not push other content off a
+// phone's screen. The customer's own page also shows the full name.
 func short(name string) string {
 	if r := []rune(name); len(r) > maxName {
 		return strings.TrimSpace(string(r[:maxName-1])) + "…"
@@ -187,19 +191,21 @@ func short(name string) string {
 	return name
 }
 
-// first is the beginning of a long list; the rest is behind a press.
+// firstN returns the first n elements of l, or all of them if there are fewer.
 func first[T any](n int, l []T) []T { return l[:min(n, len(l))] }
 
-// startFor is the address of the page that shows what a mitigation of an attack would do. As a string its query would be escaped again.
+// startPreviewURL returns the URL of the preview of a mitigation for an attack. The result is a
+// template.URL, because a template would escape the query of a plain string again.
 func startFor(a *pb.Attack) template.URL {
 	q := url.Values{"target": {strings.Join(a.GetTargets(), " ")}, "reason": {a.GetSource() + " reports " + attack.Vector(a.GetVector()).Words()}}
 	if n := int(a.GetTargetCount()); n > len(a.GetTargets()) {
 		q.Set("of", strconv.Itoa(n))
 	}
-	if a.GetSource() == "" { // customers see no detectors
+	if a.GetSource() == "" { // The API hides detector names from customers.
 		q.Set("reason", attack.Vector(a.GetVector()).Words())
 	}
-	if info, ok := attack.InfoOf(attack.Vector(a.GetVector())); ok && !info.NeedsProtocol { // else the vector alone makes no match
+	if info, ok := attack.InfoOf(attack.Vector(a.GetVector())); ok && !info.NeedsProtocol {
+		// A vector that needs a protocol does not form a match by itself.
 		q.Set("vector", a.GetVector())
 		if a.GetWhyCode() != string(reason.NoPolicy) {
 			q.Set("do", "policy")
@@ -208,7 +214,7 @@ func startFor(a *pb.Attack) template.URL {
 	return template.URL("/start?" + q.Encode())
 }
 
-// blackholeAt is the address of the preview of a blackhole at a provider.
+// blackholePreviewURL returns the URL of the preview of a blackhole for targets at provider u.
 func blackholeAt(targets []string, u *pb.UpstreamStatus) template.URL {
 	q := url.Values{"target": {strings.Join(targets, " ")}, "do": {"upstream"}, "upstream": {u.GetName()}}
 	if u.GetFull() {
@@ -217,7 +223,8 @@ func blackholeAt(targets []string, u *pb.UpstreamStatus) template.URL {
 	return template.URL("/start?" + q.Encode())
 }
 
-// planned is what a change of documents does, in sentences.
+// planSentences describes a planned change of documents: its first 50 differences, followed by the
+// plan's warnings.
 func planned(p *pb.Plan) []string {
 	var out []string
 	for _, d := range first(50, p.GetDifferences()) {

@@ -5,11 +5,12 @@ import (
 	"strings"
 )
 
-// Confidence says how sure a detector is: "high (0.95)".
+// Confidence formats a detector's confidence, such as "high (0.95)".
 func Confidence(c float64) string {
 	const (
-		high   = 0.8 // the built-in detector's signatures spare every known service
-		medium = 0.6 // from here on, the default policies act
+		// The built-in detector reaches this confidence if its signatures match no known service.
+		high   = 0.8
+		medium = 0.6 // The default policies act from this confidence upward.
 	)
 	switch {
 	case c <= 0:
@@ -23,7 +24,7 @@ func Confidence(c float64) string {
 	}
 }
 
-// Dimension is the heading for a property of traffic: "Source port".
+// Dimension returns the heading for a dimension of a traffic breakdown, such as "Source port".
 func Dimension(name string) string {
 	switch name {
 	case "":
@@ -39,7 +40,8 @@ func Dimension(name string) string {
 	}
 }
 
-// Part is a part of some traffic, by its share of the packets and its bit rate: "97 %, 3.4Gbps". A nil share is unknown.
+// TrafficPart formats a part of some traffic by its share of the packets and its bit rate, such as
+// "97 %, 3.4Gbps". It returns "unknown" if share is nil.
 func Part(share *float64, bits float64) string {
 	switch {
 	case share == nil:
@@ -51,7 +53,8 @@ func Part(share *float64, bits float64) string {
 	}
 }
 
-// Utilization is a load as a share of a capacity, which it may exceed: "130 %". It is empty without a capacity.
+// Utilization formats a load as a percentage of a capacity, which it may exceed, such as "130 %".
+// It returns "" if the capacity is not positive.
 func Utilization(bits, capacity float64) string {
 	if capacity <= 0 {
 		return ""
@@ -62,7 +65,8 @@ func Utilization(bits, capacity float64) string {
 	return fmt.Sprintf("%.0f %%", 100*bits/capacity)
 }
 
-// ExceptionBounds describes how much traffic an exception covers: "up to 4Gbps, 16 sources". Zero is no bound.
+// ExceptionBounds describes how much traffic an exception covers, such as "up to 4Gbps, 16
+// sources". An argument of zero means no limit.
 func ExceptionBounds(bits, packets float64, sources uint32) string {
 	var bounds []string
 	if bits > 0 {

@@ -2,7 +2,8 @@ package format
 
 import "strings"
 
-// Cell makes text one line that a spreadsheet does not take for a formula.
+// SpreadsheetCell collapses text into one line, and prefixes an apostrophe if a spreadsheet would
+// interpret the text as a formula.
 func Cell(text string) string {
 	text = strings.Join(strings.Fields(text), " ")
 	if text != "" && strings.ContainsRune("=+-@", rune(text[0])) {

@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// Event words an entry of a mitigation's history for people. The API calls the events about email "told", "not-told" and "mail-delayed", and
-// begins their text with the kinds of notice.
+// Event returns the display name and the text of an event in a mitigation's history. The API names
+// the email events "told", "not-told" and "mail-delayed". The text of the first two begins with the
+// kinds of notice, which Event moves into the name.
 func Event(what, text string) (string, string) {
 	kinds, text := cutNoticeKinds(what, text)
 	switch what {
@@ -25,7 +26,8 @@ func Event(what, text string) (string, string) {
 	return what + kinds, text
 }
 
-// Change says what a kind of change in the log is: PutMitigation is "mitigation updated".
+// ChangeKind returns the display text for a kind of change in the raft log. For example,
+// "PutMitigation" becomes "mitigation updated".
 func Change(kind string) string {
 	if text, ok := map[string]string{"PutAttack": "attack report", "PutResult": "answer stored", "NoteMailed": "mail sent", "PutLetter": "link email", "NoteDifferences": "differences recorded"}[kind]; ok {
 		return text
@@ -43,13 +45,15 @@ func Change(kind string) string {
 	}
 }
 
-// Heading is Event for the web UI and reports.
+// EventHeading is like Event, but returns the titles that the web UI and reports use (see
+// EventTitle).
 func Heading(what, text string) (string, string) {
 	kinds, text := cutNoticeKinds(what, text)
 	return Happened(what) + kinds, text
 }
 
-// Happened is the heading of an event, or of the end of a mitigation, in the web UI and in reports. Other text is returned as it is.
+// EventTitle returns the title for a kind of event, or for the reason why a mitigation ended, in
+// the web UI and in reports. It returns an unknown kind unchanged.
 func Happened(what string) string {
 	return cmp.Or(map[string]string{
 		"started":      "Started",
@@ -93,7 +97,9 @@ func Happened(what string) string {
 	}[what], what)
 }
 
-// Reason is the reason of an audit record, for display. Those that the leader writes are part of the hash chain, and keep their stored words.
+// AuditReason returns the display text for the reason in an audit record that the principal by
+// wrote. The leader's own reasons are reworded here, because their stored text is part of the hash
+// chain and cannot change.
 func Reason(by, reason string) string {
 	if !strings.HasPrefix(by, "member/") {
 		return Words(by, reason)

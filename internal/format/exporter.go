@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// Sampling prints an exporter's lowest and highest sampling rate: "1:1000", "1:100-2000" or "unknown".
+// Sampling formats the range of an exporter's sampling rates, such as "1:1000", "1:100-2000" or
+// "unknown".
 func Sampling(lowest, highest uint32) string {
 	switch {
 	case highest == 0:
@@ -17,7 +18,8 @@ func Sampling(lowest, highest uint32) string {
 	}
 }
 
-// Timeouts prints an exporter's active and inactive timeout. If it exports none, its longest flow is a lower bound of the active one.
+// Timeouts formats an exporter's active and inactive flow timeouts. If the exporter reports no
+// active timeout, the duration of its longest flow is shown as a lower bound.
 func Timeouts(active, inactive, longestFlow time.Duration) string {
 	switch {
 	case active > 0 && inactive > 0:

@@ -1,5 +1,7 @@
-// Package format prints rates and counts, so that the CLI, the web UI, mail and alerts spell them alike. Rates are spelled as in rules and
-// documents, but rounded.
+// Package format formats rates, counts, shares and event names for display, so that the CLI, the
+// web UI, reports, emails and alerts spell them the same way. Rates use the notation of rules and
+// documents, but are rounded. The package also defines texts that are stored and must keep their
+// wording (see legacy_text.go).
 package format
 
 import (
@@ -8,7 +10,8 @@ import (
 	"strings"
 )
 
-// Scale returns the SI prefix with which a value has at most three integer digits, and its size.
+// Scale returns the SI prefix with which v has at most three integer digits, and the factor of that
+// prefix.
 func Scale(v float64) (prefix string, size float64) {
 	size = 1
 	for _, next := range "kMGTPE" {
@@ -20,7 +23,8 @@ func Scale(v float64) (prefix string, size float64) {
 	return prefix, size
 }
 
-// Rate prints a measured rate in bits per second with three significant digits: "4.25Gbps".
+// Rate formats a measured rate in bits per second with three significant digits, such as
+// "4.25Gbps".
 func Rate(bits float64) string {
 	prefix, size := Scale(bits)
 	if size == 1 {
@@ -29,10 +33,10 @@ func Rate(bits float64) string {
 	return fmt.Sprintf("%.3g%sbps", bits/size, prefix)
 }
 
-// Packets is Rate for packets per second: "120kpps".
+// Packets is like Rate, but for packets per second, such as "120kpps".
 func Packets(perSecond float64) string { return strings.TrimSuffix(Rate(perSecond), "bps") + "pps" }
 
-// KnownRate is Rate for a value whose zero means unknown, which it prints as the empty string.
+// KnownRate is like Rate, but treats a rate of zero or less as unknown and returns "" for it.
 func KnownRate(bits float64) string {
 	if bits <= 0 {
 		return ""
@@ -40,7 +44,8 @@ func KnownRate(bits float64) string {
 	return Rate(bits)
 }
 
-// Plural prints a count with a regular English noun: "1 rule", "2 prefixes", "3 policies".
+// Plural formats a count with a regular English noun, such as "1 rule", "2 prefixes" or "3
+// policies".
 func Plural(n int, noun string) string {
 	ends := func(suffix string) bool { return strings.HasSuffix(noun, suffix) }
 	switch {
@@ -55,7 +60,7 @@ func Plural(n int, noun string) string {
 	return strconv.Itoa(n) + " " + noun
 }
 
-// Some names at most n items of a list, and counts the rest: "a, b and 3 more".
+// ListAtMost joins at most n items of a list and counts the rest, such as "a, b and 3 more".
 func Some(all []string, n int) string {
 	if len(all) <= n {
 		return strings.Join(all, ", ")

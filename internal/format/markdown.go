@@ -2,7 +2,8 @@ package format
 
 import "strings"
 
-// Markdown escapes what has a meaning in Markdown, or in HTML within it.
+// Markdown escapes the characters that are special in Markdown or in embedded HTML, and replaces
+// control characters with spaces.
 func Markdown(s string) string {
 	var b strings.Builder
 	for _, c := range s {

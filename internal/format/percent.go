@@ -2,7 +2,8 @@ package format
 
 import "fmt"
 
-// Percent prints a share from 0 to 1 in whole percent. It never rounds to none or to all: 0.004 is "<1 %" and 0.996 is ">99 %".
+// Percent formats a share from 0 to 1 as a whole percentage. It does not round to 0 % or 100 %:
+// 0.004 becomes "<1 %" and 0.996 becomes ">99 %".
 func Percent(share float64) string {
 	switch {
 	case share > 0 && share < 0.01:

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// ProposalAction says what a prepared rule does: "discard" or "limit to 45Mbps".
+// ProposalAction describes the action of a prepared rule, such as "discard" or "limit to 45Mbps".
 func ProposalAction(limitBits float64) string {
 	if limitBits > 0 {
 		return "limit to " + Rate(limitBits)
@@ -13,7 +13,8 @@ func ProposalAction(limitBits float64) string {
 	return "discard"
 }
 
-// PreparedAction is ProposalAction with the rate that the rules will have, if that is known: "limit to 45Mbps on each router".
+// PreparedAction is like ProposalAction, but shows the limit per router if that is known, such as
+// "limit to 45Mbps on each router".
 func PreparedAction(limitBits float64, routerRate string) string {
 	if routerRate != "" {
 		return "limit to " + routerRate + " on each router"
@@ -21,7 +22,8 @@ func PreparedAction(limitBits float64, routerRate string) string {
 	return ProposalAction(limitBits)
 }
 
-// ProposalOutcome compares the shares of legitimate traffic that arrive with a rule and without. As in Gets, a full line has no figure.
+// ProposalOutcome compares the shares of legitimate traffic that arrive with and without a rule. As
+// in DeliveredShare, it gives no number for a full line.
 func ProposalOutcome(with, without float64) string {
 	text := "up to " + Percent(with) + " of the legitimate traffic arrives with it"
 	if without < 1 {
@@ -30,7 +32,9 @@ func ProposalOutcome(with, without float64) string {
 	return text + ", and all of it without"
 }
 
-// ProposalCost says in a sentence what a prepared rule is estimated to cost. The arguments are shares of legitimate traffic.
+// ProposalCost returns a sentence about the estimated effect of a prepared rule on legitimate
+// traffic. with and without are the shares that arrive with and without the rule, and worstService
+// is the share that the most affected service loses.
 func ProposalCost(with, without, worstService float64, doubtful bool) string {
 	text := fmt.Sprintf("Estimate: %s; the worst-hit service loses %s.", ProposalOutcome(with, without), Percent(worstService))
 	if doubtful {
@@ -39,7 +43,8 @@ func ProposalCost(with, without, worstService float64, doubtful bool) string {
 	return text
 }
 
-// SignatureCost says in a sentence what discarding signatures is estimated to do. A nil worstService was not measured.
+// SignatureCost returns a sentence about the estimated effect of discarding the traffic that
+// matches an attack's signatures. worstService is nil if the loss was not measured.
 func SignatureCost(attack float64, worstService *float64) string {
 	text := "Estimate: it stops " + Percent(attack) + " of the attack; "
 	if worstService == nil {
@@ -48,7 +53,9 @@ func SignatureCost(attack float64, worstService *float64) string {
 	return text + "the worst-hit service loses " + Percent(*worstService) + "."
 }
 
-// Gets words the share of a service that arrives. On an overloaded line there is no figure: TCP yields far more than is dropped.
+// DeliveredShare formats the share of a service's traffic that arrives. For a congested line it
+// returns "line full" instead of a number, because TCP backs off by far more than the share that is
+// dropped.
 func Gets(share float64, congested bool) string {
 	if congested {
 		return "line full"

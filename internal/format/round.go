@@ -5,13 +5,17 @@ import (
 	"strings"
 )
 
-// typedDecimals is the most decimals that somebody gives a rate limit, as in 2.048Mbps. More are the result of a division.
+// maxTypedDecimals is the largest number of decimals that a user is assumed to type in a rate
+// limit, as in 2.048Mbps. More decimals are the result of a division.
 const typedDecimals = 3
 
-// RoundRates gives the rates in a sentence three significant digits. The replicated state has them in full, since members of all
-// versions must write the same text. A rate limit that somebody typed stays exact, so that rules and commands can be copied.
+// RoundRates rounds the rates in a text to three significant digits. The replicated state stores
+// them unrounded, because nodes of all versions must write the same text. A rate limit that a user
+// typed stays exact, so that rules and commands can be copied.
 func RoundRates(text string) string {
-	if !strings.Contains(text, "ps") { // most texts; each signal's verdict passes here
+	if !strings.Contains(text, "ps") {
+		// This fast path covers most texts. It matters because the verdict of every signal passes
+		// through here.
 		return text
 	}
 	return writtenRate.ReplaceAllStringFunc(text, func(written string) string {
@@ -25,14 +29,15 @@ func RoundRates(text string) string {
 		if err != nil {
 			return written
 		}
-		if value < 100 { // Rate prints no fractions of the unit
+		if value < 100 { // Rate does not print fractions of the base unit.
 			return limit + strconv.FormatFloat(value, 'g', 3, 64) + parts[5]
 		}
 		return limit + strings.TrimSuffix(Rate(value), "bps") + parts[5]
 	})
 }
 
-// Words is a text that was stored for a principal: rounded if tidegate wrote it, and unchanged if it may quote a person.
+// RoundRatesUnlessQuoted rounds the rates in a text that was stored for the principal by. If by is
+// a person, the text may quote that person, so it is returned unchanged.
 func Words(by, text string) string {
 	role, _, _ := strings.Cut(by, "/")
 	if role == "operator" || role == "admin" || role == "approver" || role == "customer" {

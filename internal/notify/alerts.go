@@ -19,22 +19,24 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The severities. Only a page wakes somebody up.
+// These are the values of the label "severity". Only severityPage wakes the person on call.
 const (
 	page    = "page"
 	warning = "warning"
 	info    = "info"
-	none    = "none" // of the heartbeat
+	none    = "none" // used by the heartbeat
 )
 
-// Alert is something that is true now, as Alertmanager's API takes it. Its labels stay the same for as long as it is: what
-// changes stands in the annotations. The label incident is the same for all that people look at together.
+// Alert is a firing condition, in the format of Alertmanager's API. Its labels stay the same while
+// it fires, and changing details go into the annotations. Alerts that operators should look at
+// together have the same label "incident".
 type Alert struct {
 	Labels      map[string]string `json:"labels"`
 	Annotations map[string]string `json:"annotations"`
 	StartsAt    time.Time         `json:"startsAt"`
 	EndsAt      time.Time         `json:"endsAt"`
-	// Page is the web page that says what to do; empty: there are none. Alertmanager calls it the source.
+	// Page is the URL of the web UI page that shows what to do, or empty if no web UI is
+	// configured. Alertmanager calls it the source.
 	Page string `json:"generatorURL,omitempty"`
 }
 
@@ -45,19 +47,21 @@ func newAlert(name, severity, incident, summary, description string) Alert {
 	}
 }
 
-// quoting sets a description with a person's words, whose rates stay as they were typed.
+// withVerbatimDescription sets a description that quotes a user. Unlike newAlert, it does not round
+// the rates in the text.
 func (a Alert) quoting(description string) Alert {
 	a.Annotations["description"] = description
 	return a
 }
 
-// with adds a label that tells apart what is to be done about one incident.
+// withLabel sets a label and returns a. Such labels distinguish the alerts that belong to one
+// incident.
 func (a Alert) with(label, value string) Alert {
 	a.Labels[label] = value
 	return a
 }
 
-// path is that of the web page about the alert, which may be about an incident.
+// webPath returns the path of the web UI page for the alert. about is the alert's incident, or nil.
 func (a Alert) path(about *pb.Incident) string {
 	if id := a.Labels["approval"]; id != "" && id != about.GetAssessment().GetMitigation() {
 		return "/approvals#" + id
@@ -74,7 +78,8 @@ func (a Alert) path(about *pb.Incident) string {
 	return "/"
 }
 
-// fingerprint identifies an alert by its labels. The thread is left out, since it is chosen once the alert fires.
+// fingerprint returns a hash of the alert's labels, which identifies the alert. The thread label is
+// excluded, because it is chosen only when the alert starts firing.
 func (a Alert) fingerprint() string {
 	h := sha256.New()
 	for _, name := range slices.Sorted(maps.Keys(a.Labels)) {
@@ -85,41 +90,44 @@ func (a Alert) fingerprint() string {
 	return hex.EncodeToString(h.Sum(nil)[:16])
 }
 
-// IsPage reports whether the alert wakes somebody up.
+// IsPage reports whether the alert has severity "page", which wakes the person on call.
 func (a Alert) IsPage() bool { return a.Labels["severity"] == page }
 
-// local reports whether a node sends the alert whether or not it leads.
+// isNodeLocal reports whether a node sends the alert even if it is not the leader.
 func (a Alert) local() bool { return a.Labels["node"] != "" || a.Labels["alertname"] == leaderUnknown }
 
 const leaderUnknown = "TidegateLeaderUnknown"
 
-// Heartbeat is the name of the alert that is always sent: who does not hear it any more knows that nobody would be told.
+// Heartbeat is the name of the alert that the leader always sends, for use as a dead man's switch.
+// If it stops arriving, other alerts would not arrive either.
 const Heartbeat = "TidegateHeartbeat"
 
-// reported is an attack, and what is done about it.
+// reportedAttack combines a detector's report of an attack with the attack's mitigation status.
 type reported struct {
 	*incident.SignalRecord
 	incident.Status
 }
 
-// heartbeat returns the alert of that name.
+// heartbeatAlert returns the alert named Heartbeat.
 func heartbeat() Alert {
 	return newAlert(Heartbeat, none, "heartbeat", "tidegate can send alerts", "This alert is always sent. Have somebody told when it stops.")
 }
 
-// TrafficAlerts returns the leader's alerts about attacks, harm, mitigations and approvals, live and in replays.
+// TrafficAlerts returns the leader's alerts about attacks, harm, mitigations and approvals. Both
+// the Notifier and replays use it.
 func TrafficAlerts(s *policy.State, book *incident.Store, now time.Time) []Alert {
 	incidents := book.Snapshot()
 	return slices.Concat(pageOnce(ofCluster(s, book, now), incidents, book.AllRows(s, "", now)), incidentAlerts(incidents, now), withoutRouters(book))
 }
 
-// ofCluster are the TrafficAlerts that do not announce an incident.
+// conditionAlerts returns the alerts about individual conditions, such as an unmitigated attack or
+// a pending approval. It does not include the alerts that announce incidents.
 func ofCluster(s *policy.State, book *incident.Store, now time.Time) []Alert {
 	var out []Alert
-	largest := make(map[policy.MitigationID]reported)   // of the attacks that each mitigation is about
-	open := make(map[place]reported)                    // the largest that nothing holds
-	leaks := make(map[inventory.CustomerID]reported)    // the largest of which too much gets through
-	observed := make(map[inventory.CustomerID]reported) // the largest that hits, and is only observed
+	largest := make(map[policy.MitigationID]reported)   // each mitigation's largest attack
+	open := make(map[place]reported)                    // largest unmitigated attack
+	leaks := make(map[inventory.CustomerID]reported)    // largest attack that gets through
+	observed := make(map[inventory.CustomerID]reported) // largest attack that is only observed
 	wasOnline := seenOnline(book.Snapshot())
 	attacks := book.Rows(s, "", now)
 	for _, a := range attacks {
@@ -180,29 +188,33 @@ func ofCluster(s *policy.State, book *incident.Store, now time.Time) []Alert {
 	return out
 }
 
-// withheld reports whether an attack has no alert for now. Only the first evidence is awaited: a notification must not resolve and
-// fire again with each inconclusive check.
+// isAlertSuppressed reports whether an attack should have no alert for now, because it has ended,
+// the victim is recovering, or the first evidence is pending. Once the victim was seen online,
+// pending evidence no longer suppresses the alert, which would otherwise resolve and fire again
+// with each inconclusive check.
 func withheld(v incident.StatusWithReason, wasOnline bool) bool {
 	awaitsFirstEvidence := v.Reason == incident.SettlingCode && !wasOnline
 	return v.Status == incident.Over || v.Reason == incident.RecoveringCode || awaitsFirstEvidence
 }
 
-// seenOnline returns the victims that have been seen online during their open incident.
+// victimsSeenOnline returns the victims that have been seen online during their open incident.
 func seenOnline(incidents []*pb.Incident) map[place]bool {
 	out := map[place]bool{}
 	for _, one := range incidents {
 		if notifiable(one) && one.GetEnded() == nil && one.GetBack() != nil {
-			link, _ := netip.ParsePrefix(one.GetLink()) // invalid without a link
+			// If the incident has no link, the prefix stays invalid.
+			link, _ := netip.ParsePrefix(one.GetLink())
 			out[place{inventory.CustomerID(one.GetCustomer()), link}] = true
 		}
 	}
 	return out
 }
 
-// place is where an attack goes: to a customer's addresses, or to one of its links.
+// victimKey identifies the victim of an attack: a customer's official prefixes, or one of its
+// links.
 type place struct {
 	customer inventory.CustomerID
-	link     netip.Prefix // invalid: none
+	link     netip.Prefix // invalid for official prefixes
 }
 
 func (p place) compare(o place) int {
@@ -225,7 +237,8 @@ func nameOf(s *policy.State, id inventory.CustomerID) string {
 
 func incidentOf(id inventory.CustomerID) string { return "customer " + string(id) }
 
-// awaited is the alert of a mitigation of which something awaits a second person.
+// approvalAlert returns the alert for a mitigation that has a pending approval request. r is the
+// mitigation's largest attack, or the zero value.
 func awaited(s *policy.State, m *policy.Mitigation, r reported) Alert {
 	id, attack := fmt.Sprintf("M%d", m.ID), ""
 	if r.SignalRecord != nil {
@@ -257,7 +270,8 @@ func askWords(m *policy.Mitigation) string {
 	return m.Action.Words().Noun
 }
 
-// notHeld is the alert of what nothing is done about. Of several attacks on one place the largest is told.
+// unmitigatedAlert returns the alert for an attack that is not mitigated. r is the largest such
+// attack on victim p.
 func notHeld(s *policy.State, p place, r reported) Alert {
 	if p.link.IsValid() {
 		return newAlert(linkAttacked, page, incidentOf(p.customer),
@@ -273,7 +287,8 @@ func notHeld(s *policy.State, p place, r reported) Alert {
 	return newAlert("TidegateAttackNotMitigated", page, incidentOf(p.customer), summary+".", why).with("customer", string(p.customer))
 }
 
-// getsThrough is the alert of rules that do not hold an attack. Of several attacks on a customer the largest is told.
+// getsThroughAlert returns the alert for rules that let too much of an attack through. r is the
+// largest such attack on its customer.
 func getsThrough(s *policy.State, r reported) Alert {
 	if r.Estimated {
 		return leaking(r.Customer, r.Targets[0], fmt.Sprintf("%s: %s, %s.", nameOf(s, r.Customer), r.words(), r.Why.Text))
@@ -283,10 +298,12 @@ func getsThrough(s *policy.State, r reported) Alert {
 		fmt.Sprintf("See what each router does with its rules: tidegate mitigation show M%d", r.Status.Mitigation)).with("customer", string(r.Customer))
 }
 
-// takesEffect is how long a link may be full before somebody is told: a policy asks the provider meanwhile, and the link is measured again.
+// upstreamGracePeriod is how long a transit circuit may be full before an alert fires. It gives a
+// policy time to ask the provider to discard traffic, and allows for a new measurement.
 const takesEffect = 30 * time.Second
 
-// fullLinks are the alerts about links to upstreams that stay full. It notes in since from when on each is.
+// fullUpstreamAlerts returns the alerts for transit circuits that stay full. It updates since,
+// which maps each upstream's name to the time since which its circuit has been full.
 func fullLinks(s *policy.State, loads []policy.LinkLoad, since map[string]time.Time, now time.Time) []Alert {
 	all := slices.Collect(s.Upstreams())
 	if len(all) == 0 {
@@ -300,7 +317,7 @@ func fullLinks(s *policy.State, loads []policy.LinkLoad, since map[string]time.T
 			delete(since, u.Name)
 			continue
 		}
-		measured := load.At.Add(-load.Over) // from then on
+		measured := load.At.Add(-load.Over) // start of the measurement period
 		if _, was := since[u.Name]; !was {
 			since[u.Name] = measured
 		}
@@ -336,19 +353,21 @@ func fullLinks(s *policy.State, loads []policy.LinkLoad, since map[string]time.T
 	return out
 }
 
-// needsCustomerAlert reports whether the attack reaches a customer, and no other alert is about it. Infrastructure has its own, and
-// TidegateUpstreamFull pages once for all victims of a circuit.
+// needsCustomerAlert reports whether the attack reaches a customer and no other alert covers it.
+// Attacks on infrastructure have their own alert, and TidegateUpstreamFull pages once for all
+// victims behind a circuit.
 func (r reported) needsCustomerAlert() bool {
 	coveredElsewhere := r.Infrastructure() || r.Why.Code == incident.TransitFullCode
 	return r.State == incident.Open && r.Customer != "" && !coveredElsewhere
 }
 
-// words is an attack and its size.
+// description returns the attack's vector, followed by its rate if that is known.
 func (r reported) words() string {
 	return strings.TrimSpace(r.Vector.Words() + " " + format.KnownRate(r.Inbound))
 }
 
-// largerThan reports whether r is larger than o, which may be none. Of two of a size always the same one is told.
+// largerThan reports whether r is larger than o, or o is the zero value. Ties are broken
+// deterministically, so that alerts keep naming the same attack.
 func (r reported) largerThan(o reported) bool {
 	return o.SignalRecord == nil || cmp.Or(cmp.Compare(r.Inbound, o.Inbound), cmp.Compare(r.Bits, o.Bits), o.First.Compare(r.First), cmp.Compare(o.Source, r.Source), cmp.Compare(o.ID, r.ID)) > 0
 }

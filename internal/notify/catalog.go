@@ -1,13 +1,13 @@
 package notify
 
-// guideURL is the directory of the guide's pages.
+// guideURL is the base URL of the operator's guide.
 const guideURL = "https://github.com/tidegate/tidegate/blob/main/docs/guide/"
 
 // catalogEntry documents an alert.
 type catalogEntry struct {
 	name       string
 	severities string
-	runbook    string // the section of the guide that says what to do
+	runbook    string // guide section with instructions
 	meaning    string
 }
 
@@ -48,8 +48,9 @@ func catalog() []catalogEntry {
 	}
 }
 
-// addRunbook links a page to its instructions. The annotation is not called runbook_url, because installed Alertmanager templates
-// would show that in place of the link to the incident.
+// addRunbook adds the URL of the instructions to an alert with severity "page". The annotation is
+// not called runbook_url, because installed Alertmanager templates would show that URL instead of
+// the link to the incident.
 func (a Alert) addRunbook() {
 	if !a.IsPage() {
 		return

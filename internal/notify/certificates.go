@@ -1,6 +1,7 @@
 package notify
 
-// certificateAlerts are sent by every node, since each sees its own clients.
+// certificateAlerts returns the alerts about expiring and refused certificates. Every node sends
+// them, because each node sees only its own clients.
 func (n *Notifier) certificateAlerts() []Alert {
 	if n.deps.Certificates == nil {
 		return nil

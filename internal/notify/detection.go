@@ -5,10 +5,12 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// detectionIncident groups the alerts about collectors and exporters: one fault often raises several.
+// detectionIncident is the "incident" label of the alerts about collectors and exporters. They are
+// grouped because one fault often raises several.
 const detectionIncident = "detection"
 
-// detectionAlerts page where detection is lost, and warn where it is covered.
+// detectionAlerts returns the alerts about problems with detection. They page if detection is lost,
+// and only warn if it still works.
 func (n *Notifier) detectionAlerts(s *policy.State) []Alert {
 	if n.deps.Collectors == nil {
 		return nil

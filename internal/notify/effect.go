@@ -14,8 +14,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// harmful returns an alert for each customer whose legitimate traffic the rules drop. Without a reported attack, a manual rule pages nobody:
-// it may be meant to block a service.
+// mitigationHarmAlerts returns an alert for each customer whose legitimate traffic is dropped by
+// rules. A manual rule without a reported attack does not page, because it may be meant to block a
+// service.
 func harmful(s *policy.State, effects incident.Effects) []Alert {
 	type harm struct {
 		*incident.Effect
@@ -54,8 +55,8 @@ func harmful(s *policy.State, effects incident.Effects) []Alert {
 	return out
 }
 
-// doubtful returns an alert for each customer whose new traffic a policy's rules drop although it may be legitimate. It pages nobody: most
-// such traffic is an attack.
+// doubtfulTrafficAlerts returns an alert for each customer for which a policy's rules drop new
+// traffic that may be legitimate. The alerts do not page, because most such traffic is an attack.
 func doubtful(s *policy.State, effects incident.Effects) (out []Alert) {
 	told := map[inventory.CustomerID]bool{}
 	for _, id := range slices.Sorted(maps.Keys(effects.Mitigations)) {
@@ -74,7 +75,9 @@ func doubtful(s *policy.State, effects incident.Effects) (out []Alert) {
 	return out
 }
 
-// leakingUnreported returns the alerts of mitigations that leak an attack which no detector reports, for customers without such an alert.
+// unreportedLeakAlerts returns alerts for mitigations that let through an attack that no detector
+// reports. It returns at most one for each customer, and skips the customers in alerted, which
+// already have such an alert.
 func leakingUnreported(s *policy.State, book *incident.Store, told map[inventory.CustomerID]reported, now time.Time) (out []Alert) {
 	effects, done := book.Effects(), map[inventory.CustomerID]bool{}
 	if len(effects.Mitigations) == 0 {
@@ -91,24 +94,29 @@ func leakingUnreported(s *policy.State, book *incident.Store, told map[inventory
 	return out
 }
 
-// leaking is getsThrough by an estimate.
+// estimatedLeakAlert returns the TidegateAttackGetsThrough alert for a leak that is estimated from
+// flows instead of measured by router counters.
 func leaking(c inventory.CustomerID, target netip.Prefix, summary string) Alert {
 	return newAlert("TidegateAttackGetsThrough", page, incidentOf(c), summary,
 		fmt.Sprintf("Derive rules for what is left: tidegate mitigation suggest --target %s", target)).with("customer", string(c))
 }
 
-// byChoice reports whether an attack is observed because an operator ended or rejected its mitigation, or for a probe.
+// isObservedByChoice reports whether an attack is only observed because its mitigation was ended or
+// not approved, or because of a probe.
 func byChoice(why reason.Code) bool {
 	return slices.Contains([]reason.Code{reason.MitigationOver, reason.StaysWithdrawn, reason.NotApproved, reason.Probe}, why)
 }
 
-// largeObserved is the alert of a large attack that is deliberately left alone, which pages nobody.
+// largeObservedAlert returns the alert for a large attack that is deliberately not mitigated. The
+// alert does not page.
 func largeObserved(s *policy.State, r reported) Alert {
 	return newAlert("TidegateLargeAttackObserved", info, incidentOf(r.Customer),
 		fmt.Sprintf("%s: %s, only observed.", nameOf(s, r.Customer), r.words()), "Why: "+r.Why.Text+".").with("customer", string(r.Customer))
 }
 
-// harmed returns a page for each customer that the harm check finds harmed, whatever the mode, the verdict and the exceptions.
+// customerHarmAlerts returns a page for each customer that the harm check finds harmed or cannot
+// verify, unless the customer is recovering. Mode, verdicts and exceptions do not suppress these
+// pages.
 func harmed(s *policy.State, harms []*pb.Harm) (out []Alert) {
 	for _, h := range harms {
 		if h.GetRecovering() {
@@ -131,7 +139,8 @@ func harmed(s *policy.State, harms []*pb.Harm) (out []Alert) {
 	return out
 }
 
-// unchecked warns that the harm check does not work, so that its silence is not taken for health.
+// harmCheckAlerts returns a warning if the harm check has a problem, so that operators do not
+// mistake the absence of harm alerts for health.
 func unchecked(why string) []Alert {
 	if why == "" {
 		return nil

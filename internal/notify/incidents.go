@@ -15,23 +15,29 @@ import (
 )
 
 const (
-	// threadLabel is the same for all alerts that belong into one message: those of incidents that began together.
+	// threadLabel is the label that groups alerts into one notification. The alerts of incidents
+	// that began together have the same value.
 	threadLabel = "thread"
-	// incidentIDLabel names the incident that a TidegateIncident alert announces.
+	// incidentIDLabel is the label that holds the ID of the incident that a TidegateIncident alert
+	// announces.
 	incidentIDLabel = "incident_id"
-	// namedInAlert is how many vectors, targets or mitigations a sentence names.
+	// maxNamedInAlert is the maximum number of vectors, targets or mitigations that an alert lists
+	// by name.
 	namedInAlert = 3
-	// minAnnounced is how long even a short incident is announced. Alertmanager and mail drop an alert that ends while they wait for others.
+	// minAlertDuration is the minimum time for which the alert of an incident fires. Alertmanager
+	// and the staff mailer drop an alert that ends while they wait to batch it with others.
 	minAnnounced = 45 * time.Second
 )
 
-// notifiable reports whether an incident is an attack. Whoever started a manual rule knows of it.
+// isNotifiable reports whether an incident is an attack that was not marked as a false alarm. A
+// manual rule needs no notification, because the user who started it knows about it.
 func notifiable(one *pb.Incident) bool {
 	return one.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && !one.GetMark().GetNotAnAttack()
 }
 
-// onlyTransfers reports whether an incident is TCP traffic that may be legitimate, and has had neither a rule nor a sign of harm.
-// If the harm check cannot judge it, it is announced after a while.
+// isLikelyTransfer reports whether an incident consists of TCP traffic that may be legitimate, with
+// neither a mitigation nor a sign of harm. It returns false once the harm check has been unable to
+// rule out harm for minAlertDuration, so that the incident is announced.
 func onlyTransfers(one *pb.Incident) bool {
 	doubtfulTCP := one.GetWhyCode() == string(reason.Doubtful) && slices.Equal(one.GetVectors(), []string{string(attack.VectorACKFlood)})
 	troubled := one.GetStatus() == incident.NeedsYou || one.GetHarm() != nil || len(one.GetMitigations()) > 0
@@ -39,6 +45,9 @@ func onlyTransfers(one *pb.Incident) bool {
 	return doubtfulTCP && !troubled && unclearFor < minAnnounced
 }
 
+// isCurrent reports whether the alert of an incident should still fire: the incident is open, or
+// began less than minAlertDuration ago. It returns false once the attack has been over for more
+// than incident.LongestPause.
 func isCurrent(one *pb.Incident, now time.Time) bool {
 	if end := incident.End(one); end != nil && now.Sub(end.AsTime()) > incident.LongestPause {
 		return false
@@ -46,7 +55,8 @@ func isCurrent(one *pb.Incident, now time.Time) bool {
 	return one.GetEnded() == nil || now.Sub(incident.FirstReported(one)) < minAnnounced
 }
 
-// incidentAlerts announce each incident for as long as it lasts, in every mode. What needs a person has an alert of its own.
+// incidentAlerts returns an informational alert for each current attack incident, in every mode.
+// Conditions that need an operator have their own alerts.
 func incidentAlerts(all []*pb.Incident, now time.Time) []Alert {
 	var out []Alert
 	for _, one := range all {
@@ -76,7 +86,7 @@ func alertAbout(one *pb.Incident, name, severity, summary, description string) A
 	return a
 }
 
-// victimLabel is the label incident of the alerts about an incident's victim.
+// victimLabel returns the value of the label "incident" for the alerts about an incident's victim.
 func victimLabel(one *pb.Incident) string {
 	switch {
 	case one.GetCustomer() != "":
@@ -88,13 +98,15 @@ func victimLabel(one *pb.Incident) string {
 	}
 }
 
-// incidentsByVictim holds the attack incidents that go on or may resume, by victimLabel, in the order of their IDs.
+// incidentsByVictim holds the attack incidents that are ongoing or may resume, keyed by
+// victimLabel. Each list is sorted by ID, with false alarms last.
 type incidentsByVictim map[string][]*pb.Incident
 
 func groupByVictim(all []*pb.Incident) incidentsByVictim {
 	out := incidentsByVictim{}
 	oldestFirst := slices.SortedFunc(slices.Values(all), func(a, b *pb.Incident) int { return cmp.Compare(a.GetId(), b.GetId()) })
-	for _, marked := range []bool{false, true} { // an alert is about the attack, not about a false alarm beside it
+	for _, marked := range []bool{false, true} {
+		// False alarms come last, so that an alert is linked to a real attack if there is one.
 		for _, one := range oldestFirst {
 			if one.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && one.GetMark().GetNotAnAttack() == marked {
 				out[victimLabel(one)] = append(out[victimLabel(one)], one)
@@ -104,7 +116,7 @@ func groupByVictim(all []*pb.Incident) incidentsByVictim {
 	return out
 }
 
-// of returns the incident that an alert is about, or nil.
+// incidentFor returns the incident to which an alert belongs, or nil.
 func (all incidentsByVictim) of(a Alert) *pb.Incident {
 	candidates := all[a.Labels["incident"]]
 	best := slices.IndexFunc(candidates, func(one *pb.Incident) bool {
@@ -113,7 +125,8 @@ func (all incidentsByVictim) of(a Alert) *pb.Incident {
 		}
 		return one.GetLink() == a.Labels["link"]
 	})
-	if best < 0 && a.Labels["link"] == "" && len(candidates) > 0 { // an attack on a link can harm the whole customer
+	if best < 0 && a.Labels["link"] == "" && len(candidates) > 0 {
+		// An attack on a link can harm the whole customer.
 		best = 0
 	}
 	if best < 0 {
@@ -131,7 +144,8 @@ func victimOf(one *pb.Incident) string {
 	return cmp.Or(one.GetCustomerName(), one.GetCustomer(), "No customer")
 }
 
-// attackWords describes an incident's traffic: "NTP amplification on 192.0.2.1/32, peak 2Gbps".
+// attackDescription describes an incident's traffic, such as "NTP amplification on 192.0.2.1/32,
+// peak 2Gbps".
 func attackWords(one *pb.Incident) string {
 	var vectors []string
 	for _, v := range one.GetVectors() {
@@ -149,7 +163,8 @@ func attackWords(one *pb.Incident) string {
 	return text
 }
 
-// responseWords says what was done about an incident. It is also true after the end, when Alertmanager shows it again.
+// responseDescription returns a sentence that states whether rules were announced for an incident.
+// It uses the past tense, because Alertmanager repeats the text when the alert resolves.
 func responseWords(one *pb.Incident) string {
 	switch {
 	case one.GetUndelivered():
@@ -163,7 +178,7 @@ func responseWords(one *pb.Incident) string {
 	}
 }
 
-// incidentOutcome describes an incident that has ended, or was marked.
+// incidentOutcome describes an incident that has ended or was marked as not an attack.
 func incidentOutcome(one *pb.Incident) string {
 	end := "It was marked as not an attack."
 	if !one.GetMark().GetNotAnAttack() {

@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 )
 
-// attackedInfrastructure is one alert for all attacks on the network's own addresses, which names the largest.
+// infrastructureAlerts returns a single alert for all attacks on the network's own addresses, or
+// nil if there are none. The alert names the largest attack.
 func attackedInfrastructure(attacks []incident.MergedAttack) []Alert {
 	var largest reported
 	count := 0

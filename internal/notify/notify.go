@@ -1,5 +1,13 @@
-// Package notify tells the staff what happens and what needs them. It sends alerts to Alertmanager and webhooks for as long as they
-// are true, and mails their beginning and end. Nothing of it can hold up a mitigation.
+// Package notify alerts the operator's staff about incidents and about conditions that need a
+// person.
+//
+// A Notifier derives the firing Alerts from the cluster state and the incident store. It sends them
+// repeatedly to each Receiver (an Alertmanager or a webhook), and emails the staff when an alert
+// starts or stops firing. The leader sends the alerts about the cluster, and every node sends those
+// about itself. No mitigation waits for a notification.
+//
+// Package internal/node runs the Notifier, and internal/replay calls TrafficAlerts. Email to
+// customers is handled by package mail.
 package notify
 
 import (
@@ -33,38 +41,47 @@ import (
 )
 
 const (
-	// resendEvery is how often each alert is sent while it is true.
+	// resendInterval is how often a firing alert is sent again.
 	resendEvery = 15 * time.Second
-	// endsAfter is when an alert is over of which nothing more is heard: longer than a new leader needs to hear of the attacks that go on.
+	// alertTTL is the time after which a receiver resolves an alert that was not sent again. It is
+	// longer than a new leader needs to learn of the ongoing attacks.
 	endsAfter = 5 * time.Minute
-	// silentAfter is the same for the heartbeat.
+	// heartbeatTTL replaces alertTTL for the heartbeat alert.
 	silentAfter = time.Minute
-	// settle is the least time between two looks at what is true.
+	// minCheckInterval is the minimum time between two evaluations of the alerts.
 	settle = time.Second
-	// patience is how long a node may know no leader, or not be ready, before somebody is told: an election or a start takes seconds.
+	// nodeGracePeriod is how long a node may have no leader, or be unready, before an alert fires.
+	// An election or a start takes a few seconds.
 	patience = 15 * time.Second
-	// retryEvery is how soon alerts are sent again that somebody did not take.
+	// retryInterval is the time until the next evaluation while a receiver fails or an alert waits
+	// for its incident.
 	retryEvery = 2 * time.Second
-	// postTimeout bounds one request.
+	// postTimeout is the timeout of one HTTP request to a receiver.
 	postTimeout = 5 * time.Second
-	// incidentWait is how long a new alert about a victim waits for its incident, which gives it its thread and its page.
+	// incidentWait is how long a new alert about a victim is delayed until its incident exists. The
+	// incident determines the alert's thread and web page.
 	incidentWait = 3 * time.Second
-	// deliveredFor is how long Alertmanager counts as served after it has accepted alerts. It spans a change of leader.
+	// deliveryValidity is how long Delivers returns true after an Alertmanager has accepted alerts.
+	// It is long enough to cover a change of leader.
 	deliveredFor = 3 * resendEvery
 )
 
-// Config says whom to tell.
+// Config specifies where alerts are sent.
 type Config struct {
 	Cluster, Node string
-	Pages         string     // address of the web pages, to which alerts link; empty: there are none
-	Receivers     []Receiver // each gets every alert, as Alertmanager wants it
+	// Pages is the base URL of the web UI, to which alerts link. If it is empty, alerts have no
+	// link.
+	Pages string
+	// Receivers all get every alert, as Alertmanager expects.
+	Receivers []Receiver
 
-	MailTo       []string // staff addresses
-	MailSeverity string   // the lowest that is mailed; empty: info
-	MailDomain   string   // ends message identifiers
+	MailTo []string // staff email addresses
+	// MailSeverity is the lowest severity that is emailed. The default is "info".
+	MailSeverity string
+	MailDomain   string // domain part of Message-IDs
 }
 
-// pageAt is the address of a web page; empty if there are none.
+// webURL returns the URL of a page of the web UI, or "" if no web UI is configured.
 func (c *Config) pageAt(path string) string {
 	if c.Pages == "" {
 		return ""
@@ -72,70 +89,86 @@ func (c *Config) pageAt(path string) string {
 	return strings.TrimSuffix(c.Pages, "/") + path
 }
 
-// Receiver takes alerts in the form of Alertmanager's API.
+// Receiver is an HTTP endpoint that accepts alerts in the format of Alertmanager's API.
 type Receiver struct {
 	URL   string
-	Token string // bearer token; empty: none
-	Key   string // requests are signed with it, as those to our own webhooks; empty: they are not
+	Token string // optional bearer token
+	// Key is the secret with which requests are signed, in the same way as requests to tidegate's
+	// own webhooks. If it is empty, requests are not signed.
+	Key string
 
-	User, Password string // basic authentication; empty: none
+	User, Password string // optional basic authentication
 }
 
-// Alertmanager is a Receiver at the address of one, such as http://127.0.0.1:9093.
+// Alertmanager returns the Receiver for the Alertmanager at address, such as http://127.0.0.1:9093.
 func Alertmanager(address, token string) Receiver {
 	return Receiver{URL: strings.TrimSuffix(address, "/") + "/api/v2/alerts", Token: token}
 }
 
-// isAlertmanager tells it from a webhook, whose requests are always signed.
+// isAlertmanager reports whether r is an Alertmanager rather than a webhook. Webhooks always have a
+// signing key.
 func (r Receiver) isAlertmanager() bool { return r.Key == "" }
 
-// Cluster is what is looked at; *controller.Controller is one.
+// Cluster provides the cluster state from which alerts are derived. *controller.Controller
+// implements it.
 type Cluster interface {
 	mail.Cluster
 	Status() controller.Status
 	Loads() []policy.LinkLoad
 }
 
-// Deps is what a Notifier works with.
+// Deps holds the dependencies of a Notifier.
 type Deps struct {
 	Cluster Cluster
-	Unready func() []string // why this node should not be sent work; empty: it should
-	Traffic *incident.Store // the attacks that detectors report
+	// Unready returns the reasons why this node is not ready, or none if it is ready.
+	Unready func() []string
+	Traffic *incident.Store // reported attacks and incidents
 	Logger  *slog.Logger
-	Client  *http.Client // nil: one that follows no redirect
+	// Client sends the HTTP requests. The default is a client that does not follow redirects.
+	Client *http.Client
 
-	Collectors   *collectorhealth.Registry                 // the states of collectors; nil: none
-	Certificates func() []certwatch.Warning                // of this node and its clients; nil: none
-	MailFailures func() map[inventory.CustomerID][]string  // why mail was not accepted lately; nil: none
-	SendMail     func(context.Context, mail.Message) error // needed with Config.MailTo
+	Collectors *collectorhealth.Registry // collector states; may be nil
+	// Certificates returns the warnings about the certificates of this node and its clients. It may
+	// be nil.
+	Certificates func() []certwatch.Warning
+	// MailFailures returns the recent failures of email to each customer. It may be nil.
+	MailFailures func() map[inventory.CustomerID][]string
+	// SendMail sends one email. It is required if Config.MailTo is set.
+	SendMail func(context.Context, mail.Message) error
 }
 
-// Notifier sends alerts. Make one with New.
+// Notifier evaluates and sends alerts. Create one with New.
 type Notifier struct {
 	cfg  Config
 	deps Deps
 
-	leads bool                 // at the last look
-	ledAt time.Time            // when a leader was known last
-	ready time.Time            // when this node was ready last
-	sent  map[string]Alert     // by fingerprint: what was true when it was sent last
-	at    time.Time            // then
-	deaf  map[string]bool      // the receivers, by URL, that did not take them
-	full  map[string]time.Time // links to upstreams, by the name of the upstream, and from when on
+	leads bool      // leadership at the last evaluation
+	ledAt time.Time // when a leader was last known
+	ready time.Time // when this node was last ready
+	// sent holds the alerts that were firing when alerts were last sent, by fingerprint.
+	sent map[string]Alert
+	at   time.Time // when alerts were last sent
+	// failingReceivers holds the URLs of the receivers that did not accept the last alerts.
+	deaf map[string]bool
+	// upstreamFullSince maps an upstream's name to the time since which its circuit has been full.
+	full map[string]time.Time
 
-	held      map[string]time.Time // new alerts that wait for their incident, by fingerprint, and since when
-	mailers   []*staffMailer
-	firing    atomic.Pointer[firingAlerts] // for the mailers
-	delivered atomic.Pointer[time.Time]    // when an Alertmanager last accepted the cluster's alerts
+	// awaitingIncident maps the fingerprint of each new alert that waits for its incident to the
+	// time when the wait began.
+	held    map[string]time.Time
+	mailers []*staffMailer
+	firing  atomic.Pointer[firingAlerts] // latest alerts, read by the mailers
+	// deliveredAt is the time when an Alertmanager last accepted the cluster's alerts.
+	delivered atomic.Pointer[time.Time]
 }
 
-// firingAlerts is the result of one look. It is not changed afterwards.
+// firingAlerts is the immutable result of one evaluation of the alerts.
 type firingAlerts struct {
-	alerts    map[string]Alert        // by fingerprint
-	incidents map[string]*pb.Incident // by ID, with those that ended lately
+	alerts    map[string]Alert        // keyed by fingerprint
+	incidents map[string]*pb.Incident // by ID, including recently ended ones
 }
 
-// New makes an inert Notifier.
+// New returns a Notifier that sends nothing until Run is called.
 func New(cfg Config, deps Deps) *Notifier {
 	if deps.Client == nil {
 		deps.Client = &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
@@ -148,7 +181,8 @@ func New(cfg Config, deps Deps) *Notifier {
 	return n
 }
 
-// Delivers reports whether an Alertmanager gets the cluster's alerts from this node. Prometheus then leaves out its own copies.
+// Delivers reports whether an Alertmanager has recently accepted the cluster's alerts from this
+// node. If so, the Prometheus rules suppress their own copies of these alerts.
 func (n *Notifier) Delivers() bool {
 	at := n.delivered.Load()
 	return at != nil && time.Since(*at) < deliveredFor
@@ -162,7 +196,9 @@ func (n *Notifier) Run(ctx context.Context) error {
 	}
 	var mailing sync.WaitGroup
 	defer mailing.Wait()
-	for _, m := range n.mailers { // apart, so that a slow mail server delays no alert
+	for _, m := range n.mailers {
+		// Each mailer has its own goroutine, so that a slow mail server does not delay other
+		// alerts.
 		mailing.Go(func() {
 			for sleep.For(ctx, settle) == nil {
 				m.step(ctx, n.firing.Load())
@@ -178,11 +214,13 @@ func (n *Notifier) Run(ctx context.Context) error {
 			return nil
 		case <-pause.C:
 		}
-		updated, attacked := n.deps.Cluster.Updated(), n.deps.Traffic.Changed() // before the look
+		// The channels are obtained before the evaluation, so that no change is missed.
+		updated, attacked := n.deps.Cluster.Updated(), n.deps.Traffic.Changed()
 		n.look(ctx, time.Now())
 		wait := resendEvery
 		if n.deps.Collectors != nil && !n.deps.Collectors.Empty() {
-			wait = collectorhealth.ReportEvery // silence announces itself by no event
+			// No event signals that a collector has stopped reporting, so this must be polled.
+			wait = collectorhealth.ReportEvery
 		}
 		if len(n.deaf)+len(n.held) > 0 {
 			wait = retryEvery
@@ -191,7 +229,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-updated:
-		case <-attacked: // if nothing holds it, no State tells
+		case <-attacked: // An unmitigated attack does not change the replicated state.
 		case <-again.C:
 		}
 		again.Stop()
@@ -199,13 +237,16 @@ func (n *Notifier) Run(ctx context.Context) error {
 	}
 }
 
-// look sends what is true now, if that is other than before, or was sent long ago.
+// evaluateAndSend evaluates the alerts and sends them, together with those that have resolved. It
+// skips sending if the set of alerts is unchanged, was sent recently, and was accepted by all
+// receivers.
 func (n *Notifier) look(ctx context.Context, now time.Time) {
 	_, leads, _ := n.deps.Cluster.Leader()
 	if n.leads && !leads {
-		// The next leader sends what is still true: an end from here would have people paged again. The rest ends by itself.
+		// The next leader sends the alerts that still fire, and the others expire by themselves.
+		// Resolving them here would page the staff a second time.
 		clear(n.sent)
-		clear(n.full) // a link may recover, and fill anew, before this node leads again
+		clear(n.full) // A circuit may recover and fill again before this node is the leader again.
 	}
 	n.leads = leads
 	firing := n.prepare(n.alerts(now), now)
@@ -231,7 +272,8 @@ func (n *Notifier) look(ctx context.Context, now time.Time) {
 	n.send(ctx, out)
 }
 
-// prepare gives alerts their thread, page and times.
+// prepareAlerts adds the thread, links, incident status and times to alerts. It holds back a new
+// alert about a victim for up to incidentWait if its incident does not exist yet.
 func (n *Notifier) prepare(alerts []Alert, now time.Time) *firingAlerts {
 	out := &firingAlerts{alerts: map[string]Alert{}, incidents: map[string]*pb.Incident{}}
 	snapshot := n.deps.Traffic.Snapshot()
@@ -239,7 +281,8 @@ func (n *Notifier) prepare(alerts []Alert, now time.Time) *firingAlerts {
 		out.incidents[one.GetId()] = one
 	}
 	byVictim := groupByVictim(snapshot)
-	if n.deps.Traffic.CatchingUp() { // the wait for incidents begins afterwards
+	if n.deps.Traffic.CatchingUp() {
+		// The wait for incidents starts only after the store has caught up.
 		clear(n.held)
 	}
 	held := map[string]time.Time{}
@@ -260,7 +303,8 @@ func (n *Notifier) prepare(alerts []Alert, now time.Time) *firingAlerts {
 		hasVictim := a.Labels["customer"] != "" || a.Labels["incident"] == "infrastructure"
 		if before, known := n.sent[fingerprint]; known {
 			a.StartsAt = before.StartsAt
-			a.Labels[threadLabel] = before.Labels[threadLabel] // with another label it would page again
+			// A changed label would make it a new alert, which would page again.
+			a.Labels[threadLabel] = before.Labels[threadLabel]
 		} else if hasVictim && about == nil && now.Sub(since) < incidentWait {
 			held[fingerprint] = since
 			continue
@@ -271,11 +315,12 @@ func (n *Notifier) prepare(alerts []Alert, now time.Time) *firingAlerts {
 	return out
 }
 
-// alerts are those that this node has to send.
+// collectAlerts returns the alerts that this node has to send: those about itself and, if it is the
+// leader, those about the cluster.
 func (n *Notifier) alerts(now time.Time) []Alert {
 	s, st := n.deps.Cluster.State(), n.deps.Cluster.Status()
 	if st.Joining || st.Removed != "" {
-		return nil // it is no member
+		return nil // This node is not a member of the cluster.
 	}
 	_, leads, known := n.deps.Cluster.Leader()
 	if known {
@@ -291,7 +336,8 @@ func (n *Notifier) alerts(now time.Time) []Alert {
 		out = append(out, n.unmailedStaff()...)
 		out = append(out, n.detectionAlerts(s)...)
 	case now.Sub(n.ledAt) >= patience:
-		// Every node that finds no leader says so, in the same words: Alertmanager takes that as one alert.
+		// Every node without a leader sends this alert with the same labels, so Alertmanager treats
+		// them as one alert.
 		out = append(out, newAlert(leaderUnknown, page, "no leader", "A node finds no leader of tidegate: new attacks may not be mitigated.",
 			"Rules that are announced stay for now. Start the nodes that are down, and check TCP between their raft addresses. tidegate cluster status"))
 	}
@@ -311,7 +357,7 @@ func (n *Notifier) alerts(now time.Time) []Alert {
 	return out
 }
 
-// send sends alerts to all receivers at once.
+// send posts alerts to all receivers concurrently, and records which of them failed.
 func (n *Notifier) send(ctx context.Context, alerts []Alert) {
 	if len(alerts) == 0 {
 		return
@@ -369,7 +415,7 @@ func (n *Notifier) post(ctx context.Context, to Receiver, body []byte) error {
 	if err != nil {
 		return fmt.Errorf("cannot send alerts: %w", err)
 	}
-	defer func() { _ = resp.Body.Close() }() // read as far as it matters
+	defer func() { _ = resp.Body.Close() }() // The relevant part of the body has been read by then.
 	if resp.StatusCode/100 != 2 {
 		text, err := io.ReadAll(io.LimitReader(resp.Body, 200))
 		return errors.Join(fmt.Errorf("it answered %s: %s", resp.Status, text), err)

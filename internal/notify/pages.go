@@ -14,7 +14,8 @@ const (
 	partlyEnforcedName = "TidegateMitigationPartlyEnforced"
 )
 
-// pageNames are the alerts of which an incident pages with one. If its first need is an approval, that alert is the page.
+// pageAlertNames maps the reason for an incident's page to the name of the alert that pages.
+// Approvals are absent, because the approval alert itself is then the page.
 func pageNames() map[pb.IncidentNeed]string {
 	return map[pb.IncidentNeed]string{
 		pb.IncidentNeed_INCIDENT_NEED_REVIEW:        "TidegateIncidentNeedsReview",
@@ -26,8 +27,9 @@ func pageNames() map[pb.IncidentNeed]string {
 	}
 }
 
-// pageOnce gives each incident that needs a person one page, and makes notifications of its other alerts. The page keeps its name
-// until nobody is needed, so it neither resolves nor fires again when the cause changes.
+// pageOncePerIncident ensures that each incident that needs an operator has one paging alert, and
+// downgrades its other alerts to severity "info". The page keeps its name until no operator is
+// needed, so it does not resolve and fire again when the cause changes.
 func pageOnce(alerts []Alert, incidents []*pb.Incident, rows []incident.MergedAttack) []Alert {
 	names := pageNames()
 	followsStatus := map[string]bool{linkAttacked: true}
@@ -35,7 +37,8 @@ func pageOnce(alerts []Alert, incidents []*pb.Incident, rows []incident.MergedAt
 		followsStatus[name] = true
 	}
 	type victim struct{ customer, link string }
-	urgent := map[victim]bool{} // an incident follows its rows only at the next tick
+	// The rows are checked as well, because an incident is updated from them only at the next tick.
+	urgent := map[victim]bool{}
 	for i := range rows {
 		if row := &rows[i]; row.Judge().Status == incident.NeedsYou {
 			urgent[victim{string(row.Customer), string(row.Link.AppendTo(nil))}] = true
@@ -50,7 +53,8 @@ func pageOnce(alerts []Alert, incidents []*pb.Incident, rows []incident.MergedAt
 		}
 		v := victim{one.GetCustomer(), one.GetLink()}
 		hasPaged := one.GetPagedFor() != pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
-		if one.GetEnded() != nil { // one that was restored with its page resumes at the next tick
+		if one.GetEnded() != nil {
+			// An incident that was restored with its page resumes at the next tick.
 			decided[v] = decided[v] || hasPaged
 			continue
 		}
@@ -59,7 +63,7 @@ func pageOnce(alerts []Alert, incidents []*pb.Incident, rows []incident.MergedAt
 			a := pageOf(one, name)
 			pages = append(pages, a)
 			paged[a.fingerprint()] = true
-			decided[victim{customer: one.GetCustomer()}] = true // a harm has no link label
+			decided[victim{customer: one.GetCustomer()}] = true // Harm alerts have no link label.
 		}
 	}
 	lowerApprovals(alerts, incidents)
@@ -81,7 +85,8 @@ func pageOnce(alerts []Alert, incidents []*pb.Incident, rows []incident.MergedAt
 	return append(alerts, slices.DeleteFunc(pages, func(a Alert) bool { return firing[a.fingerprint()] })...)
 }
 
-// lowerApprovals makes notifications of the approvals of an incident that has a page, which may be its first approval.
+// downgradeApprovals lowers the approval alerts of an incident that already has a page to severity
+// "info". If the incident has no other page, its first approval alert remains one.
 func lowerApprovals(alerts []Alert, incidents []*pb.Incident) {
 	approvals := map[string]Alert{}
 	for _, a := range alerts {
@@ -105,7 +110,8 @@ func lowerApprovals(alerts []Alert, incidents []*pb.Incident) {
 	}
 }
 
-// pageOf words an incident's page by its status.
+// incidentPageAlert returns the paging alert of an incident, with the text of the incident's
+// assessment.
 func pageOf(one *pb.Incident, name string) Alert {
 	why := one.GetAssessment()
 	summary := fmt.Sprintf("%s: %s. %s", victimOf(one), attackWords(one), why.GetSentence())
@@ -116,18 +122,21 @@ func pageOf(one *pb.Incident, name string) Alert {
 	return a
 }
 
-// annotate adds the status of its incident to an alert.
+// addIncidentStatus adds the status and the evidence of the alert's incident as annotations. about
+// may be nil.
 func (a Alert) annotate(about *pb.Incident) {
 	if why := about.GetAssessment(); why != nil {
 		a.Annotations["status"] = about.GetStatus()
 		a.Annotations["evidence"] = why.GetEvidence()
-		if a.Labels["alertname"] == customerHarmed && why.GetAdvice() != "" { // the harm check does not know what helps
+		if a.Labels["alertname"] == customerHarmed && why.GetAdvice() != "" {
+			// The incident's advice is better, because the harm check does not know the remedy.
 			a.Annotations["description"] = why.GetAdvice()
 		}
 	}
 }
 
-// withoutRouters pages while no rule can reach any router, with or without an attack.
+// noRouterAlerts returns a page for each router while no router has a BGP session, whether or not
+// there is an attack.
 func withoutRouters(book *incident.Store) (out []Alert) {
 	for _, router := range book.RoutersWithout(incident.AnyMitigation) {
 		summary := "Attacks cannot be mitigated: no router has a BGP session (" + router + ")."

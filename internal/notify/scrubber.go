@@ -8,13 +8,15 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// scrubbers are the alerts about scrubbers that cannot be used, and about mitigations that have no rules because of that.
+// scrubberAlerts returns the alerts about unusable scrubbers, and about mitigations that have no
+// rules as a result.
 func scrubbers(s *policy.State, now time.Time) []Alert {
 	var out []Alert
 	for d := range s.Scrubbers() {
 		r, name := s.ScrubberReport(d, now), "TidegateScrubberDown"
 		switch {
-		case r.State == policy.ScrubberUp || r.State == policy.ScrubberDisabled || r.Since.IsZero(): // the first check is under way
+		case r.State == policy.ScrubberUp || r.State == policy.ScrubberDisabled || r.Since.IsZero():
+			// Since is zero until the first health check has finished.
 			continue
 		case r.State == policy.ScrubberFull:
 			name = "TidegateScrubberFull"

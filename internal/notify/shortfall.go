@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// partlyEnforced returns one alert for each customer whose overlapping mitigations cannot all be enforced.
+// partlyEnforcedAlerts returns one alert for each customer whose overlapping mitigations cannot all
+// be enforced.
 func partlyEnforced(s *policy.State) []Alert {
 	byCustomer := map[inventory.CustomerID][]*policy.Mitigation{}
 	for m := range s.PartlyEnforced() {
@@ -32,7 +33,9 @@ func partlyEnforced(s *policy.State) []Alert {
 	return out
 }
 
-// needsStaff is false for a customer's own rule, and for that of a policy, whose incident pages if the attack gets through.
+// needsStaff reports whether m is an active manual mitigation that staff started, so that its
+// partial enforcement should page. A policy's mitigation needs no such page, because its incident
+// pages if the attack gets through.
 func needsStaff(m *policy.Mitigation) bool {
 	_, own := m.By.Scope()
 	return !own && m.Policy == "" && m.Phase == policy.Active

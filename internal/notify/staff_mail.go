@@ -18,62 +18,74 @@ import (
 )
 
 const (
-	// A mail waits until its thread has had no news for batchQuiet, but no longer than batchLimit, so that many victims are one message.
+	// batchQuiet and batchLimit control batching. An email waits until its thread has had no change
+	// for batchQuiet, but no longer than batchLimit, so that many victims appear in one message.
 	batchQuiet = 10 * time.Second
 	batchLimit = 30 * time.Second
-	// threadInterval is the least time between two mails of a thread, unless the second one needs a person.
+	// threadInterval is the minimum time between two emails of a thread, unless the second one
+	// contains a page.
 	threadInterval = time.Minute
-	// resolveAfter is how long an alert must be gone before its end is mailed, so that one that flaps is mailed once.
+	// resolveAfter is how long an alert must have stopped firing before its resolution is emailed,
+	// so that a flapping alert is emailed once.
 	resolveAfter = 20 * time.Second
-	// flapGap is how long an alert that waits for its mail may pause.
+	// flapGap is how long an alert may stop firing before its pending email is dropped.
 	flapGap = 5 * time.Second
-	// maxUnmailed is how many alerts may wait for a failing mail server before those that are over are given up.
+	// maxUnmailed is the number of alerts that may wait for a failing mail server. Above it, alerts
+	// that no longer fire are dropped.
 	maxUnmailed = 1000
-	// leaderWarmUp is how long a new leader needs to find again what its predecessor had measured. The harm check takes up to 90 s.
+	// leaderWarmUp is how long a new leader needs to rediscover the conditions that its predecessor
+	// had measured. The harm check takes up to 90 s.
 	leaderWarmUp = 2 * time.Minute
-	// mailRetry is the pause after the mail server has failed for an address.
+	// mailRetry is the delay before the next attempt after an email to an address has failed.
 	mailRetry = 30 * time.Second
-	// recordTimeout and maxRecorded bound one write to the log.
+	// recordTimeout and maxRecorded limit the duration and the number of alerts of one write to the
+	// raft log.
 	recordTimeout = 5 * time.Second
 	maxRecorded   = 500
 )
 
-// staffMailer mails the changes of the firing alerts to one address. The leader records in the log what it has mailed.
+// staffMailer emails the changes of the firing alerts to one staff address. The leader records the
+// emailed alerts in the raft log, so that its successor does not repeat them.
 type staffMailer struct {
 	to   string
 	cfg  Config
 	deps Deps
 
-	ledSince   time.Time                 // zero: this node does not lead
-	mailed     map[string]*mailedAlert   // by fingerprint
-	unmailed   map[string]*unmailedAlert // the same
+	ledSince   time.Time                 // zero if this node is not the leader
+	mailed     map[string]*mailedAlert   // keyed by fingerprint
+	unmailed   map[string]*unmailedAlert // keyed by fingerprint
 	threads    map[string]*mailThread
 	unrecorded []policy.MailedAlert
 	retryAt    time.Time
-	failure    atomic.Pointer[string] // why the last mail failed; nil: it did not
+	failure    atomic.Pointer[string] // error of the last email, or nil
 }
 
 type mailedAlert struct {
 	policy.MailedAlert
-	local      bool // it is this node's own, and not in the log
-	inherited  bool // an earlier leader mailed it, and this one has not seen it fire
+	// local is true for an alert about this node, which is not recorded in the raft log.
+	local bool
+	// inherited is true if an earlier leader emailed the alert, and this node has not yet seen it
+	// fire.
+	inherited  bool
 	lastFiring time.Time
 }
 
 type unmailedAlert struct {
 	Alert
 	lastFiring time.Time
-	delayed    bool // by the mail server, so it is mailed even if it is over by then
+	// delayed is true if a mail server failure has delayed the alert. It is then emailed even if it
+	// has stopped firing.
+	delayed bool
 }
 
-// mailThread is the timing of a thread's next mail.
+// mailThread holds the state that determines when a thread's next email is due.
 type mailThread struct {
-	waiting             int // changes
+	waiting             int // number of changes not yet emailed
 	firstNews, lastNews time.Time
 	lastMail            time.Time
 }
 
-// mailNews is what a thread's next mail says.
+// threadChanges holds the new and the resolved alerts for a thread's next email.
 type mailNews struct {
 	thread   string
 	firing   []Alert
@@ -87,7 +99,7 @@ func newStaffMailer(to string, cfg Config, deps Deps) *staffMailer {
 	}
 }
 
-// step sends the mails that are due.
+// sendDueMails sends the emails that are due, and records them in the raft log.
 func (m *staffMailer) step(ctx context.Context, current *firingAlerts) {
 	m.followLeadership(ctx)
 	all := m.news(current, time.Now())
@@ -108,7 +120,8 @@ func (m *staffMailer) step(ctx context.Context, current *firingAlerts) {
 	m.record(ctx)
 }
 
-// followLeadership takes over the previous leader's records, or leaves them to the next.
+// followLeadership loads the previous leader's records of emailed alerts when this node becomes the
+// leader. While the node is not the leader, it discards the state of all alerts except its own.
 func (m *staffMailer) followLeadership(ctx context.Context) {
 	if _, leads, _ := m.deps.Cluster.Leader(); !leads {
 		m.ledSince = time.Time{}
@@ -125,13 +138,16 @@ func (m *staffMailer) followLeadership(ctx context.Context) {
 		switch {
 		case a.To == m.to:
 			m.mailed[a.Fingerprint] = &mailedAlert{MailedAlert: a, inherited: true, lastFiring: m.ledSince}
-		case m.to == m.cfg.MailTo[0] && !slices.Contains(m.cfg.MailTo, a.To): // the address has left the config file
+		case m.to == m.cfg.MailTo[0] && !slices.Contains(m.cfg.MailTo, a.To):
+			// The address was removed from the config file, so the first mailer deletes its
+			// records.
 			m.unrecorded = append(m.unrecorded, policy.MailedAlert{To: a.To, Fingerprint: a.Fingerprint})
 		}
 	}
 }
 
-// news compares the firing alerts with those that were mailed, by thread.
+// changesByThread compares the firing alerts with those that were already emailed, and returns the
+// new and the resolved alerts of each thread.
 func (m *staffMailer) news(current *firingAlerts, now time.Time) map[string]*mailNews {
 	all := map[string]*mailNews{}
 	of := func(thread string) *mailNews {
@@ -147,7 +163,8 @@ func (m *staffMailer) news(current *firingAlerts, now time.Time) map[string]*mai
 			continue
 		}
 		responsible := a.local() || !m.ledSince.IsZero()
-		ownFailure := a.Labels["address"] == m.to // it is over by the time that it can be mailed
+		// An alert about this address will have resolved by the time it can be emailed.
+		ownFailure := a.Labels["address"] == m.to
 		if responsible && !ownFailure && urgency(a.Labels["severity"]) >= urgency(cmp.Or(m.cfg.MailSeverity, info)) {
 			m.unmailed[fingerprint] = &unmailedAlert{Alert: a, lastFiring: now}
 		}
@@ -164,7 +181,7 @@ func (m *staffMailer) news(current *firingAlerts, now time.Time) map[string]*mai
 	}
 	for _, a := range m.mailed {
 		wait := resolveAfter
-		// An incident that was loaded after a restart has an end, although it may go on.
+		// An incident that was loaded after a restart has an end time, although it may be ongoing.
 		endSeen := current.incidents[a.Incident].GetEnded().AsTime().After(m.ledSince)
 		if a.inherited && !endSeen {
 			wait = leaderWarmUp
@@ -177,7 +194,8 @@ func (m *staffMailer) news(current *firingAlerts, now time.Time) map[string]*mai
 	return all
 }
 
-// due notes the news of a thread, and reports whether its mail has waited long enough.
+// isMailDue updates the thread's batching state with the changes in n, and reports whether its
+// email should be sent now.
 func (m *staffMailer) due(n *mailNews, now time.Time) bool {
 	t := m.threads[n.thread]
 	if t == nil {
@@ -196,6 +214,8 @@ func (m *staffMailer) due(n *mailNews, now time.Time) bool {
 	return complete && spaced && !now.Before(m.retryAt)
 }
 
+// send emails the changes of one thread. On success, it updates the set of emailed alerts. On
+// failure, it delays the next attempt by mailRetry.
 func (m *staffMailer) send(ctx context.Context, n *mailNews, incidents map[string]*pb.Incident) {
 	n.sort()
 	id := rand.Text() + "@" + m.cfg.MailDomain
@@ -204,7 +224,9 @@ func (m *staffMailer) send(ctx context.Context, n *mailNews, incidents map[strin
 		subject = mail.OneLine(n.firing[0].Annotations["summary"])
 	}
 	references := ""
-	if len(n.firing) > 0 && n.firing[0].Labels["incident"] != n.thread { // an incident that resumes returns to its thread
+	if len(n.firing) > 0 && n.firing[0].Labels["incident"] != n.thread {
+		// The reference is derived from the thread's name, so that a resumed incident continues its
+		// email thread.
 		references = mail.ThreadReference(m.cfg.Cluster+" staff "+n.thread, m.cfg.MailDomain)
 	}
 	laterReferences := strings.TrimSpace(references + " <" + id + ">")
@@ -220,7 +242,9 @@ func (m *staffMailer) send(ctx context.Context, n *mailNews, incidents map[strin
 			stillFiring++
 		}
 	}
-	switch { // the pages of one thread may be about different customers
+	// A page keeps its own subject, because the pages of one thread may concern different
+	// customers.
+	switch {
 	case slices.ContainsFunc(n.firing, Alert.IsPage):
 	case len(n.resolved) > 0 && n.resolved[0].Incident == "":
 		subject = n.resolved[0].Summary
@@ -257,7 +281,8 @@ func (m *staffMailer) send(ctx context.Context, n *mailNews, incidents map[strin
 	}
 }
 
-// record writes to the log what was mailed. Mail never waits for that: a repeated alert is better than none.
+// recordMailed writes a batch of the emailed alerts to the raft log. Sending never waits for this,
+// because a repeated alert is better than none.
 func (m *staffMailer) record(ctx context.Context) {
 	if len(m.unrecorded) == 0 || m.deps.Cluster.State().Level() < policy.LevelIncident {
 		m.unrecorded = nil

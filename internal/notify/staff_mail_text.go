@@ -12,13 +12,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxMailed bounds the alerts that one section of a mail lists.
+// maxAlertsPerSection is the maximum number of alerts that one section of an email lists.
 const maxMailed = 100
 
-// urgency orders the severities. That of the heartbeat is the lowest.
+// severityRank returns a number that increases with the severity. The heartbeat's severity has the
+// lowest rank, -1.
 func urgency(severity string) int { return slices.Index([]string{info, warning, page}, severity) }
 
-// severity is the highest among the new alerts; empty if there is none.
+// severity returns the highest severity of the new alerts, or "" if there are none.
 func (n *mailNews) severity() string {
 	highest := ""
 	for _, a := range n.firing {
@@ -34,7 +35,9 @@ func (n *mailNews) sort() {
 	slices.SortFunc(n.resolved, func(a, b *mailedAlert) int { return cmp.Compare(a.Summary, b.Summary) })
 }
 
-// subject names the victims of a thread, the new ones first; empty if it has none. Earlier are the incidents that were mailed before.
+// subject returns an email subject that names a victim of the thread, preferably a new one, and
+// counts the others. It returns "" if the thread has no victim. earlier holds the IDs of the
+// incidents that were already emailed.
 func (n *mailNews) subject(incidents map[string]*pb.Incident, earlier []string) string {
 	var victims []string
 	for _, id := range earlier {
@@ -60,7 +63,8 @@ func (n *mailNews) subject(incidents map[string]*pb.Incident, earlier []string) 
 	}
 }
 
-// tag begins the subject of one mail, for people and for mail filters.
+// subjectTag returns the prefix of the email's subject, such as "[tidegate page]", for readers and
+// for mail filters.
 func (n *mailNews) tag(stillFiring int) string {
 	switch {
 	case len(n.firing) > 0:
@@ -96,7 +100,8 @@ func (n *mailNews) body(cfg Config, incidents map[string]*pb.Incident, stillFiri
 	return text + fmt.Sprintf("Sent by node %s of cluster %s.\n", cfg.Node, cfg.Cluster)
 }
 
-// mailItem is an entry of a list. A line break in a name cannot start another one.
+// mailItem formats one entry of a list in an email. It removes line breaks, so that a name cannot
+// forge another entry.
 func mailItem(summary string, details ...string) string {
 	lines := []string{"* " + mail.OneLine(summary)}
 	for _, detail := range details {

@@ -15,17 +15,20 @@ import (
 )
 
 const (
-	// testLasts is longer than the group_wait of common Alertmanager routes. An alert that ends before is never delivered.
+	// testAlertDuration is how long a test alert fires. It exceeds the group_wait of common
+	// Alertmanager routes, because an alert that ends sooner is never delivered.
 	testLasts = 2 * time.Minute
-	// testTimeout lets the answer arrive before a forwarded call gives up.
+	// testTimeout is short enough for the result to arrive before a forwarded API call times out.
 	testTimeout = 8 * time.Second
 )
 
-// Test sends a test alert to all receivers and staff addresses, and returns which of them accepted it.
+// Test sends a test alert to all receivers and staff addresses, and returns which of them accepted
+// it.
 func (n *Notifier) Test(ctx context.Context, severity, by string) []*pb.AlertDelivery {
 	ctx, cancel := context.WithTimeout(ctx, testTimeout)
 	defer cancel()
-	id := rand.Text() // Alertmanager would take a second test for a repetition of the first
+	// Without a unique label, Alertmanager would treat a second test as a repetition of the first.
+	id := rand.Text()
 	a := newAlert("TidegateTest", severity, "test", fmt.Sprintf("Test alert from %s. No action is needed.", by), "It was sent with: tidegate cluster test-alert").
 		with("cluster", n.cfg.Cluster).with(threadLabel, "test "+id)
 	a.Page = n.cfg.pageAt("/")
@@ -40,7 +43,8 @@ func (n *Notifier) Test(ctx context.Context, severity, by string) []*pb.AlertDel
 		out = append(out, delivery)
 		wg.Go(func() {
 			err := send()
-			if withURL, ok := errors.AsType[*url.Error](err); ok { // the path of a webhook may be a secret
+			if withURL, ok := errors.AsType[*url.Error](err); ok {
+				// The URL is removed from the error, because the path of a webhook may be a secret.
 				err = withURL.Err
 			}
 			if err != nil && ctx.Err() != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// untold are the alerts about customers with a contact whom mail did not reach.
+// customerMailAlerts returns an alert for each customer with a contact to whom email has failed or
+// may arrive late.
 func (n *Notifier) untold(s *policy.State) []Alert {
 	whys := make(map[inventory.CustomerID][]string)
 	for m := range s.Untold() {
@@ -36,7 +37,7 @@ func (n *Notifier) untold(s *policy.State) []Alert {
 	return out
 }
 
-// unmailedStaff are the alerts about staff addresses for which the mail server fails.
+// staffMailAlerts returns an alert for each staff address whose last email failed.
 func (n *Notifier) unmailedStaff() []Alert {
 	var out []Alert
 	for _, m := range n.mailers {

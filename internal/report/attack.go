@@ -7,9 +7,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Attack is what the latest attack of a mitigation consisted of. Its rates and shares are estimated from flow samples.
+// Attack describes the composition of an attack, such as the latest attack of a mitigation. Its
+// rates and shares are estimated from flow samples.
 type Attack struct {
-	Explanation string     `json:"explanation,omitempty"` // the detector's; not in a customer's version
+	// Explanation is the detector's explanation. It is omitted from a customer's version.
+	Explanation string     `json:"explanation,omitempty"`
 	Confidence  float64    `json:"confidence,omitempty"`
 	Sampled     *time.Time `json:"sampled,omitempty"`
 	Composition []Part     `json:"composition,omitempty"`
@@ -17,7 +19,8 @@ type Attack struct {
 	Missing     []string   `json:"missing,omitempty"`
 }
 
-// Part is the traffic with one value of a property. Shares are of all packets to the targets; nil is unknown.
+// Part is the part of the traffic that has one value in one dimension, such as one source port.
+// Shares are fractions of all packets to the targets. A nil baseline value is unknown.
 type Part struct {
 	Dimension  string   `json:"dimension"`
 	Value      string   `json:"value"`
@@ -27,15 +30,17 @@ type Part struct {
 	UsualShare *float64 `json:"usual_share"`
 }
 
-// Service is the share of a legitimate service that got through the customer's line.
+// Service holds the share of a legitimate service's traffic that passed the customer's line, with
+// and without the rules.
 type Service struct {
 	Name         string  `json:"name"`
 	WithRules    float64 `json:"with_rules"`
 	WithoutRules float64 `json:"without_rules"`
-	Congested    bool    `json:"congested,omitempty"` // the line was full despite the rules
+	// Congested is true if the line was full despite the rules.
+	Congested bool `json:"congested,omitempty"`
 }
 
-// attackOf returns nil without a summary.
+// attackOf converts an attack summary into an Attack. It returns nil if s is nil.
 func attackOf(s *pb.AttackSummary) *Attack {
 	if s == nil {
 		return nil
@@ -58,7 +63,9 @@ func attackOf(s *pb.AttackSummary) *Attack {
 	return out
 }
 
-// attackOn is attackOf without the detector's words and the routers. It returns nil if the attack also went to others.
+// attackForCustomer is like attackOf, but omits the detector's explanation and the breakdowns by
+// router and interface. It returns nil if the attack also targeted addresses outside c's official
+// prefixes.
 func attackOn(c Customer, s *pb.AttackSummary) *Attack {
 	for _, target := range s.GetAttack().GetTargets() {
 		if !c.owns(target) {
@@ -80,16 +87,16 @@ func attackOn(c Customer, s *pb.AttackSummary) *Attack {
 	return out
 }
 
-// ConfidenceText is how sure the detector was.
+// ConfidenceText returns the detector's confidence as display text.
 func (a *Attack) ConfidenceText() string { return format.Confidence(a.Confidence) }
 
-// Heading names the part's property.
+// Heading returns the display name of the part's dimension.
 func (p Part) Heading() string { return format.Dimension(p.Dimension) }
 
-// During is the part during the attack.
+// During returns the part's share and rate during the attack, as display text.
 func (p Part) During() string { return format.Part(&p.Share, p.Bits) }
 
-// Usual is the part in the baseline.
+// Usual returns the part's share and rate in the baseline traffic, as display text.
 func (p Part) Usual() string {
 	if p.UsualBits == nil {
 		return unknown
@@ -97,8 +104,9 @@ func (p Part) Usual() string {
 	return format.Part(p.UsualShare, *p.UsualBits)
 }
 
-// With is what the service got with the rules.
+// With returns the share of the service's traffic that arrived with the rules, as display text.
 func (s Service) With() string { return format.Gets(s.WithRules, s.Congested) }
 
-// Without is what it would have got without them.
+// Without returns the share of the service's traffic that would have arrived without the rules, as
+// display text.
 func (s Service) Without() string { return format.Gets(s.WithoutRules, s.WithoutRules < 1) }

@@ -16,31 +16,40 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// API is what a report is made from.
+// API holds the gRPC clients from which a report's data is collected.
 type API struct {
 	Mitigations pb.MitigationServiceClient
 	Inventory   pb.InventoryServiceClient
 	Cluster     pb.ClusterServiceClient
 	Audit       pb.AuditServiceClient
 	Traffic     pb.TrafficServiceClient
-	Links       pb.LinkServiceClient     // nil: attacked links are left out
-	Incidents   pb.IncidentServiceClient // nil: a period has no overview
+	// Links may be nil, in which case attacked links are omitted.
+	Links pb.LinkServiceClient
+	// Incidents may be nil, in which case a report on a period has no overview.
+	Incidents pb.IncidentServiceClient
 }
 
-// Question says what a report is about.
+// Query specifies the subject of a report: either some mitigations or a period.
 type Question struct {
-	IDs      []string  // mitigations
-	Since    time.Time // in place of them: all that were there since then
-	Until    time.Time // and began before then; zero: now
-	Customer string    // id: the version for this customer, of its mitigations only; empty: the operator's
+	IDs []string // mitigation IDs
+	// Since is the start of the period, if IDs is empty. The report covers the mitigations that had
+	// not ended by then.
+	Since time.Time
+	// Until is the exclusive end of the period. The zero value means now.
+	Until time.Time
+	// Customer is the ID of the customer whose version is wanted, which covers only its own
+	// mitigations. If it is empty, the report is the operator's version.
+	Customer string
 
-	OverviewOnly bool // of a period: leave out the details
+	// OverviewOnly omits the details from a report on a period.
+	OverviewOnly bool
 }
 
-// endsBefore reports whether the period is over at a time.
+// hasEndedAt reports whether the period has ended at time t.
 func (q Question) endsBefore(t time.Time) bool { return !q.Until.IsZero() && !t.Before(q.Until) }
 
-// NotOfError says that a mitigation is another customer's.
+// WrongCustomerError is the error for a requested mitigation that belongs to customer Of instead of
+// Customer.
 type NotOfError struct{ ID, Customer, Of string }
 
 // Error implements error.
@@ -48,7 +57,8 @@ func (e *NotOfError) Error() string {
 	return fmt.Sprintf("%s is a mitigation of %s, not of %s", e.ID, e.Of, e.Customer)
 }
 
-// Collect asks for all that a report tells, and makes it. A customer's credentials get that customer's version.
+// Collect fetches the data that q selects from the API, and builds the report. With a customer's
+// credentials, it returns that customer's version.
 func Collect(ctx context.Context, api API, q Question, now time.Time) (*Report, error) {
 	st, err := api.Cluster.Status(ctx, &pb.StatusRequest{})
 	full, pause := inFull, time.Duration(0)
@@ -111,7 +121,8 @@ func Collect(ctx context.Context, api API, q Question, now time.Time) (*Report, 
 	return out, api.addPeriod(ctx, out, q, customers[q.Customer], pause)
 }
 
-// addPeriod adds what only a report on a period has. A customer's version is for c.
+// addPeriod adds the parts that only a report on a period has: incidents, attacked links and
+// unmitigated attacks. c is the customer if q selects a customer's version.
 func (api API) addPeriod(ctx context.Context, r *Report, q Question, c Customer, pause time.Duration) (err error) {
 	r.OverviewOnly = q.OverviewOnly
 	if !q.Until.IsZero() {
@@ -132,13 +143,15 @@ func (api API) addPeriod(ctx context.Context, r *Report, q Question, c Customer,
 	return err
 }
 
-// linkAttacks returns the attacks on links from the day of q.Since on, the oldest first.
+// fetchLinkAttacks returns the attacks on links from the day of q.Since to the end of the period,
+// oldest first.
 func (api API) linkAttacks(ctx context.Context, q Question) ([]LinkAttack, error) {
 	var out []LinkAttack
 	since := q.Since.UTC().Format(time.DateOnly)
 	for req := (&pb.ListLinksRequest{Customer: q.Customer}); ; {
 		r, err := api.Links.ListLinks(ctx, req)
-		if c := status.Code(err); c == codes.Unimplemented || c == codes.NotFound { // an older node; a deleted customer
+		if c := status.Code(err); c == codes.Unimplemented || c == codes.NotFound {
+			// The node runs an older version, or the customer was deleted.
 			return nil, nil
 		} else if err != nil {
 			return nil, err
@@ -160,7 +173,10 @@ func (api API) linkAttacks(ctx context.Context, q Question) ([]LinkAttack, error
 	}
 }
 
-// caller returns the customer that asks, who may not read the cluster's status and sees only its own document. For anybody else it returns denied.
+// callerCustomer returns the ID of the customer that makes the calls. It is used after the cluster
+// status was denied, and recognises a customer by the fact that it sees exactly one customer
+// document. For other callers it returns the error denied. It fails if named is a different
+// customer.
 func (api API) caller(ctx context.Context, named string, denied error) (string, error) {
 	r, err := api.Inventory.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Customer"})
 	if err != nil || len(r.GetDocuments()) != 1 {
@@ -173,17 +189,20 @@ func (api API) caller(ctx context.Context, named string, denied error) (string, 
 	return own, nil
 }
 
-// inFull is how many mitigations of a time are told in full, the newest. Each takes up to three calls, and a node answers a person 1,000 a
-// second.
+// maxDetailed is the number of the newest mitigations that a report on a period describes in
+// detail. Each needs up to three API calls, and a node allows a staff user 1,000 calls per second.
 const inFull = 500
 
-// A node answers a customer 20 calls a second, and each mitigation takes up to three.
+// These constants limit and pace the calls with a customer's credentials. A node allows a customer
+// 20 calls per second, and each mitigation needs up to three.
 const inFullForCustomer, customerPause = 50, 150 * time.Millisecond
 
-// withAttack is how many mitigations, the newest, come with their attack's composition, which fills a page each.
+// maxWithComposition is the number of the newest mitigations, and of the newest unmitigated
+// attacks, for which a report shows the attack's composition. Each composition fills a page.
 const withAttack = 20
 
-// attack adds the summary of the latest attack. A manual mitigation may have none, and an older node has none.
+// addAttack adds the summary of the mitigation's latest attack to s. A manual mitigation may have
+// none, and a node with an older version provides none.
 func (api API) attack(ctx context.Context, s *Source) error {
 	r, err := api.Traffic.GetAttack(ctx, &pb.GetAttackRequest{Mitigation: s.Mitigation.GetId()})
 	if code := status.Code(err); code == codes.NotFound || code == codes.Unimplemented {
@@ -193,8 +212,8 @@ func (api API) attack(ctx context.Context, s *Source) error {
 	return err
 }
 
-// effect adds what routers count, which they do only while they have the rules, and the history of the traffic. Of that, an older node has
-// only the last hour.
+// addEffect adds the traffic history and the router counters to s. Counters exist only while the
+// routers have the rules. A node with an older version has only the last hour of the history.
 func (api API) effect(ctx context.Context, s *Source) error {
 	m := s.Mitigation
 	if p := m.GetPhase(); p == "active" || p == "ending" {
@@ -206,13 +225,14 @@ func (api API) effect(ctx context.Context, s *Source) error {
 	}
 	var err error
 	s.Traffic, err = api.Traffic.GetTraffic(ctx, &pb.GetTrafficRequest{Mitigation: m.GetId(), History: true, Last: durationpb.New(time.Hour)})
-	if status.Code(err) == codes.Unimplemented { // an older node
+	if status.Code(err) == codes.Unimplemented { // The node runs an older version.
 		return nil
 	}
 	return err
 }
 
-// mitigations returns those that are named, or else those that were there after a time, the oldest first.
+// fetchMitigations returns the mitigations that q.IDs names. Without IDs, it returns those that
+// overlap the period, oldest first, or none for an overview.
 func (api API) mitigations(ctx context.Context, q Question) ([]*pb.Mitigation, error) {
 	var out []*pb.Mitigation
 	for _, id := range q.IDs {
@@ -241,7 +261,8 @@ func (api API) mitigations(ctx context.Context, q Question) ([]*pb.Mitigation, e
 				out = append(out, m)
 			}
 		}
-		older := req.GetPageToken() == "" && r.GetNextPageToken() == "" // a node that counts pages, and knows no token
+		// A node with an older version paginates by page number, and returns no token.
+		older := req.GetPageToken() == "" && r.GetNextPageToken() == ""
 		morePages := older && listed < int(r.GetTotal()) && len(r.GetMitigations()) > 0
 		if req.PageToken = r.GetNextPageToken(); req.GetPageToken() == "" && !morePages {
 			slices.Reverse(out)
@@ -250,10 +271,12 @@ func (api API) mitigations(ctx context.Context, q Question) ([]*pb.Mitigation, e
 	}
 }
 
-// defaultListed is how many things are on a page of a list that names no limit.
+// listPageSize is the number of items requested per page. It equals the API's default for a request
+// without a limit.
 const defaultListed = 1000
 
-// records returns the audit records of mitigations by object.
+// fetchAuditRecords returns the audit records of mitigations, keyed by object name, such as
+// "Mitigation/M17".
 func (api API) records(ctx context.Context, mitigations []*pb.Mitigation) (map[string][]*pb.AuditRecord, error) {
 	out := make(map[string][]*pb.AuditRecord, len(mitigations))
 	for _, m := range mitigations {
@@ -278,7 +301,8 @@ func (api API) records(ctx context.Context, mitigations []*pb.Mitigation) (map[s
 	}
 }
 
-// customers returns the customers of mitigations, and the one that the report is for, by id. Of one that is gone only the id is known.
+// fetchCustomers returns the customers of mitigations by ID, together with the customer customerID
+// unless that is empty. A deleted customer has its ID as its name, and no prefixes.
 func (api API) customers(ctx context.Context, whose string, mitigations []*pb.Mitigation) (map[string]Customer, error) {
 	out := map[string]Customer{}
 	if whose != "" {
@@ -287,7 +311,7 @@ func (api API) customers(ctx context.Context, whose string, mitigations []*pb.Mi
 	for _, m := range mitigations {
 		out[m.GetCustomer()] = Customer{ID: m.GetCustomer(), Name: m.GetCustomer()}
 	}
-	if len(out) > inFull { // the list of all is quicker
+	if len(out) > inFull { // Listing all customers is faster than this many single requests.
 		for req := (&pb.ListDocumentsRequest{Kind: "Customer", PageSize: defaultListed}); ; {
 			r, err := api.Inventory.ListDocuments(ctx, req)
 			if err != nil {

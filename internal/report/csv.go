@@ -11,8 +11,9 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// writeCSV writes a row for each mitigation and each attack without one.
-// An empty cell is unknown. Numbers are whole, since the decimal separator depends on the locale; they are rounded toward the worse result.
+// writeCSV writes a row for each mitigation and for each attack without one. An empty cell means
+// that the value is unknown. Numbers are integers, because the decimal separator depends on the
+// locale. Percentages are rounded toward the worse result.
 func (r *Report) writeCSV(w io.Writer) error {
 	rows := [][]string{{
 		"id", "customer", "vector", "targets", "action", "began_utc", "ended_utc", "end", "peak_bits_per_second", "matched_percent_estimate",
@@ -22,7 +23,8 @@ func (r *Report) writeCSV(w io.Writer) error {
 		if v == nil {
 			return ""
 		}
-		return fmt.Sprintf("%.0f", round(float64(float32(*v*100)))) // as a float64, 0.07 × 100 is above 7
+		// The conversion to float32 removes rounding errors: as a float64, 0.07 × 100 is above 7.
+		return fmt.Sprintf("%.0f", round(float64(float32(*v*100))))
 	}
 	for _, m := range r.Mitigations {
 		o := m.Outcome
@@ -72,8 +74,10 @@ func timeCell(t *time.Time) string {
 	return t.UTC().Format(time.DateTime)
 }
 
-// writeRows writes CSV (RFC 4180) without formulas, after a byte order mark by which Excel detects UTF-8.
-// What is missing becomes the title of a last, empty column: programs would count a further row as a record.
+// writeRows writes rows as CSV (RFC 4180), with cells escaped so that spreadsheets do not treat
+// them as formulas. A byte order mark lets Excel detect UTF-8. The descriptions of missing data
+// become the heading of an extra, empty column, because programs would count an extra row as a
+// record.
 func writeRows(w io.Writer, rows [][]string, missing []string) error {
 	if len(missing) > 0 {
 		rows[0] = append(rows[0], "incomplete: "+strings.Join(missing, "; "))

@@ -20,32 +20,37 @@ import (
 const (
 	protocolTCP = 6
 	protocolUDP = 17
-	// minEvidencePeriod is the period that nodes sample at a time. A mean over a shorter one would overstate the rate of a single sample.
+	// minEvidencePeriod is the shortest period over which a rate is averaged. It equals the period
+	// that nodes sample at a time. A shorter one would overstate the rate of a single sample.
 	minEvidencePeriod = 10 * time.Second
-	// minOwnPeriodSamples is how many samples show when a source was sending. With fewer, its rate is a mean over the whole incident.
+	// minOwnPeriodSamples is the number of samples from which a source's rate is averaged over its
+	// own period of activity. With fewer, it is averaged over the sampled period of the whole
+	// incident.
 	minOwnPeriodSamples = 5
 
 	spoofedWarning   = "may be spoofed: flow samples do not prove who sent a packet"
 	reflectorWarning = "probably an abused reflector and not the attacker; the address may also be spoofed"
 )
 
-// Evidence is the sampled sources of an incident, for a CERT or the network that they are in. It names no router and no other customer.
+// Evidence lists the sampled traffic sources of an incident, to be sent to a CERT or to the
+// sources' networks. It names no router and no other customer.
 type Evidence struct {
 	Incident Incident `json:"incident"`
 	Warnings []string `json:"warnings"`
-	// Truncated says that more sources were sampled than are listed.
+	// Truncated is true if more sources were sampled than are listed.
 	Truncated bool             `json:"truncated"`
 	Sources   []EvidenceSource `json:"sources"`
-	// Missing says what the node's history lacks, as clauses.
+	// Missing describes the gaps in the node's incident history, each as a clause.
 	Missing []string `json:"missing,omitempty"`
 }
 
-// EvidenceSource is what one address sent with one protocol. Ports and destination are those of its first sample.
+// EvidenceSource describes the traffic of one source address with one protocol. The ports and the
+// destination are those of its first sample.
 type EvidenceSource struct {
 	Address         string    `json:"source"`
-	AS              *uint32   `json:"source_as"` // nil: the flows do not say
+	AS              *uint32   `json:"source_as"` // nil if the flows have no AS number
 	Protocol        uint32    `json:"protocol"`
-	SourcePort      *uint32   `json:"source_port"` // nil: the protocol has no ports
+	SourcePort      *uint32   `json:"source_port"` // nil unless the protocol is TCP or UDP
 	Destination     string    `json:"destination"`
 	DestinationPort *uint32   `json:"destination_port"`
 	TCPFlags        *uint32   `json:"tcp_flags"`
@@ -55,11 +60,12 @@ type EvidenceSource struct {
 	SamplingRate    uint64    `json:"sampling_rate"`
 	Bits            float64   `json:"bits_per_second_estimate"`
 	Packets         float64   `json:"packets_per_second_estimate"`
-	PeriodSeconds   float64   `json:"period_seconds"` // over which the rates are means
+	PeriodSeconds   float64   `json:"period_seconds"` // averaging period of the rates
 	Warning         string    `json:"warning"`
 }
 
-// CollectEvidence asks for the sources of an incident. Without any it fails with codes.NotFound, since an empty file would not say why.
+// CollectEvidence fetches the sampled sources of an incident. If there are none to show, it returns
+// a codes.NotFound error with the reason, which an empty file could not give.
 func CollectEvidence(ctx context.Context, incidents pb.IncidentServiceClient, id string) (*Evidence, error) {
 	r, err := incidents.GetIncident(ctx, &pb.GetIncidentRequest{Id: id, WithSources: true})
 	if err != nil {
@@ -149,7 +155,8 @@ func sampledPeriod(sources ...*pb.SampledSource) time.Duration {
 	return max(slices.MaxFunc(times, time.Time.Compare).Sub(slices.MinFunc(times, time.Time.Compare)), minEvidencePeriod)
 }
 
-// isReflector reports whether a source sent from the port of one of the incident's amplification vectors.
+// isReflector reports whether a source sent UDP from the source port of one of the incident's
+// amplification vectors.
 func isReflector(s *pb.SampledSource, vectors []string) bool {
 	return s.GetProtocol() == protocolUDP && slices.ContainsFunc(vectors, func(v string) bool {
 		info, _ := attack.InfoOf(attack.Vector(v))
@@ -157,7 +164,8 @@ func isReflector(s *pb.SampledSource, vectors []string) bool {
 	})
 }
 
-// Write writes the evidence as CSV or JSON. Each CSV row stands on its own, so that rows can be sent to different networks.
+// Write writes the evidence as JSON if f is JSON, and otherwise as CSV. Each CSV row is
+// self-contained, so that different rows can be sent to different networks.
 func (e *Evidence) Write(w io.Writer, f Format) error {
 	if f == JSON {
 		return writeJSON(w, e)

@@ -5,12 +5,16 @@ import (
 	"slices"
 )
 
-// Harm is what the incidents of a period did to customers. An incident counts in full in each period that it reaches into.
+// Harm sums up how long the incidents of a period harmed customers. An incident counts in full in
+// each period that it overlaps.
 type Harm struct {
-	Minutes             float64  `json:"minutes"`
-	UnknownMinutes      float64  `json:"unknown_minutes"`
-	MedianSecondsToBack *float64 `json:"median_seconds_to_back"` // nil: no evidence showed a customer online
-	Unrecorded          int      `json:"unrecorded_incidents"`   // from an older version
+	Minutes        float64 `json:"minutes"`
+	UnknownMinutes float64 `json:"unknown_minutes"`
+	// MedianSecondsToBack is the median of the incidents' SecondsToBack. It is nil if no evidence
+	// showed a customer online.
+	MedianSecondsToBack *float64 `json:"median_seconds_to_back"`
+	// Unrecorded is the number of ended incidents that an older version recorded without harm data.
+	Unrecorded int `json:"unrecorded_incidents"`
 }
 
 func harmOf(attacks []Incident) Harm {
@@ -31,7 +35,7 @@ func harmOf(attacks []Incident) Harm {
 	return out
 }
 
-// median sorts its argument. It is nil without values.
+// median returns the median of values, or nil if there are none. It sorts values in place.
 func median(values []float64) *float64 {
 	n := len(values)
 	if n == 0 {
@@ -41,7 +45,8 @@ func median(values []float64) *float64 {
 	return new((values[(n-1)/2] + values[n/2]) / 2)
 }
 
-// harmFigures lead a report, each beside that of the previous period.
+// harmFigures returns the harm statistics with which a report begins, each with the value of the
+// previous period.
 func (o *Overview) harmFigures() []Figure {
 	figure := func(name string, value func(*Harm) string) Figure {
 		previous := "not recorded"

@@ -7,31 +7,34 @@ import (
 	"time"
 )
 
-// maxBars shows two months by day, and still fits on a phone.
+// maxBars is the maximum number of bars in a histogram. It shows two months by day, and still fits
+// on a phone's screen.
 const maxBars = 63
 
-// Histogram is how many incidents began in each hour, day, month or year, in UTC.
+// Histogram holds the number of incidents that began in each hour, day, month or year, in UTC.
 type Histogram struct {
 	Unit string `json:"unit"`
 	Bars []Bar  `json:"bars"`
 }
 
-// Bar is one step of a Histogram.
+// Bar is one interval of a Histogram.
 type Bar struct {
 	Start     time.Time `json:"start"`
 	Incidents int       `json:"incidents"`
 	Label     string    `json:"-"`
 }
 
-// calendarUnit is the width of a bar. Formatting a time with its layout cuts it off at the start of its bar.
+// calendarUnit is the width of a histogram's bars. Formatting a time with layout truncates it to
+// the start of its bar.
 type calendarUnit struct {
 	name, layout string
 	next         func(time.Time) time.Time
 }
 
-// bars returns the empty bars of a period.
+// emptyBars returns the bars that cover a period, with zero counts. It stops after limit+1 bars.
 func (u calendarUnit) bars(from, to time.Time, limit int) []Bar {
-	start, _ := time.Parse(u.layout, from.UTC().Format(u.layout)) // it reads what it wrote
+	// Parsing cannot fail, because the text was formatted with the same layout.
+	start, _ := time.Parse(u.layout, from.UTC().Format(u.layout))
 	out := []Bar{{Start: start, Label: start.Format(u.layout)}}
 	for t := u.next(start); t.Before(to) && len(out) <= limit; t = u.next(t) {
 		out = append(out, Bar{Start: t, Label: t.Format(u.layout)})
@@ -39,7 +42,8 @@ func (u calendarUnit) bars(from, to time.Time, limit int) []Bar {
 	return out
 }
 
-// histogramOf counts sorted incidents in the finest unit that fits. Those from before the period count in its first bar.
+// histogramOf counts incidents, which must be sorted by start time, in the finest unit that needs
+// at most maxBars bars. Incidents that began before the period count in the first bar.
 func histogramOf(all []Incident, from, to time.Time) Histogram {
 	if len(all) == 0 {
 		return Histogram{Bars: []Bar{}}
@@ -69,15 +73,15 @@ func histogramOf(all []Incident, from, to time.Time) Histogram {
 	return h
 }
 
-// Highest is the first bar with the most incidents.
+// Highest returns the first bar with the most incidents.
 func (h Histogram) Highest() Bar {
 	return slices.MaxFunc(h.Bars, func(a, b Bar) int { return cmp.Compare(a.Incidents, b.Incidents) })
 }
 
-// Last is the newest bar.
+// Last returns the newest bar.
 func (h Histogram) Last() Bar { return h.Bars[len(h.Bars)-1] }
 
-// Text draws the bars in one line of block characters, with a dot where there was no incident.
+// Text draws the bars as one line of block characters, with a dot for a bar without incidents.
 func (h Histogram) Text() string {
 	blocks := []rune("·▁▂▃▄▅▆▇█")
 	highest := float64(h.Highest().Incidents)

@@ -19,11 +19,13 @@ import (
 )
 
 const (
-	// incidentsPerPage keeps an answer far below the largest gRPC message.
+	// incidentsPerPage is the page size for listing incidents. It keeps a response far below the
+	// maximum size of a gRPC message.
 	incidentsPerPage = 2000
-	// listedIncidents bounds the table that people read. JSON and CSV have all.
+	// maxListedIncidents limits the table of incidents in HTML and Markdown. JSON and CSV contain
+	// all incidents.
 	listedIncidents = 500
-	// namedPerCell is how many vectors or targets a cell of a table names.
+	// maxNamedPerCell is the maximum number of vectors or targets that a table cell lists by name.
 	namedPerCell = 3
 )
 
@@ -31,29 +33,34 @@ const (
 type Incident struct {
 	ID          string     `json:"id"`
 	CustomerID  string     `json:"customer_id,omitempty"`
-	Customer    string     `json:"customer"` // name
+	Customer    string     `json:"customer"` // the customer's name
 	Vectors     []string   `json:"vectors"`
 	Targets     []string   `json:"targets"`
 	Began       time.Time  `json:"began"`
-	Ended       *time.Time `json:"ended,omitempty"`      // unset: it goes on
-	Peak        *float64   `json:"peak_bits_per_second"` // nil: unknown
+	Ended       *time.Time `json:"ended,omitempty"`      // nil while ongoing
+	Peak        *float64   `json:"peak_bits_per_second"` // nil if unknown
 	PeakPackets *float64   `json:"peak_packets_per_second"`
 	Outcome     string     `json:"outcome"`
 	Mitigations []string   `json:"mitigations,omitempty"`
-	// SecondsToMitigate is from the first report to the first rule; nil if there was no rule, or an older version recorded it.
+	// SecondsToMitigate is the time from the first report to the first rule. It is nil if there was
+	// no rule, or if an older version recorded the incident.
 	SecondsToMitigate *float64 `json:"seconds_to_mitigate"`
 
 	Status string `json:"status,omitempty"`
-	Result string `json:"result"` // the outcome as people read it
-	// The minutes of harm, and those without evidence; nil if an older version recorded the incident.
+	Result string `json:"result"` // detailed outcome, as display text
+	// HarmMinutes is how long the customer was harmed, and UnknownMinutes how long there was no
+	// evidence either way. Both are nil if an older version recorded the incident.
 	HarmMinutes    *float64 `json:"harm_minutes"`
 	UnknownMinutes *float64 `json:"unknown_minutes"`
-	// SecondsToBack is from the beginning until evidence showed the customer online for good; nil if none did.
+	// SecondsToBack is the time from the start of the incident until evidence showed that the
+	// customer stayed online. It is nil if there was no such evidence.
 	SecondsToBack *float64 `json:"seconds_to_back"`
 
-	kind        incident.OutcomeKind
-	hadRules    bool
-	falseAlarms int // beside its real attacks
+	kind     incident.OutcomeKind
+	hadRules bool
+	// falseAlarms is the number of false alarms that the incident had in addition to its real
+	// attacks.
+	falseAlarms int
 }
 
 func incidentOf(in *pb.Incident) Incident {
@@ -101,7 +108,7 @@ func ifStated(rate float64) *float64 {
 	return &rate
 }
 
-// orZero sorts an unknown rate last.
+// orZero returns *rate, or 0 if rate is nil, so that an unknown value sorts as the lowest.
 func orZero(rate *float64) float64 {
 	if rate == nil {
 		return 0
@@ -109,7 +116,7 @@ func orZero(rate *float64) float64 {
 	return *rate
 }
 
-// countedAs returns the value of the field outcome, which is coarser than the result.
+// outcomeCategory returns the value for Incident.Outcome, which is coarser than Incident.Result.
 func countedAs(kind incident.OutcomeKind) string {
 	switch {
 	case isMitigated(kind):
@@ -126,7 +133,8 @@ func isMitigated(kind incident.OutcomeKind) bool {
 	return kind == incident.OutcomeProtected || kind == incident.OutcomeAnnounced
 }
 
-// Harm words the minutes of harm and without evidence, and when the customer was back.
+// Harm describes the minutes of harm, the minutes without evidence, and when the customer was
+// online again.
 func (in Incident) Harm() string {
 	if in.HarmMinutes == nil {
 		return "not recorded"
@@ -138,7 +146,8 @@ func (in Incident) Harm() string {
 	return text
 }
 
-// addIncidents adds the incidents of the period and their overview to a report. A customer's version is for c.
+// addIncidents adds the incidents of the period and their overview to r, together with the harm of
+// the previous period for comparison. c is the customer if q selects a customer's version.
 func (api API) addIncidents(ctx context.Context, r *Report, q Question, c Customer) error {
 	if err := api.addOverview(ctx, r, q, c); err != nil || r.Overview == nil || q.Since.IsZero() {
 		return err
@@ -159,7 +168,8 @@ func (api API) addIncidents(ctx context.Context, r *Report, q Question, c Custom
 	return nil
 }
 
-// previousStart returns the start of the period before one: the calendar month before a month, and otherwise one as long.
+// previousPeriodStart returns the start of the period that precedes the given one. For a calendar
+// month that is the previous month, and otherwise a period of the same length.
 func previousStart(since, until time.Time) time.Time {
 	if since.Day() == 1 && since.AddDate(0, 1, 0).Equal(until) {
 		return since.AddDate(0, -1, 0)
@@ -167,6 +177,7 @@ func previousStart(since, until time.Time) time.Time {
 	return since.Add(-until.Sub(since))
 }
 
+// addOverview fetches the incidents of the period, and sets r.Incidents and r.Overview.
 func (api API) addOverview(ctx context.Context, r *Report, q Question, c Customer) error {
 	req := &pb.ListIncidentsRequest{Customer: q.Customer, Limit: incidentsPerPage}
 	if !q.Since.IsZero() {
@@ -180,7 +191,9 @@ func (api API) addOverview(ctx context.Context, r *Report, q Question, c Custome
 	var missing []string
 	for {
 		page, err := api.Incidents.ListIncidents(ctx, req)
-		if status.Code(err) == codes.Unimplemented && !q.OverviewOnly { // an older node still has the details
+		if status.Code(err) == codes.Unimplemented && !q.OverviewOnly {
+			// A node with an older version has no incident history, but can still provide the
+			// details.
 			return nil
 		}
 		if err != nil {
@@ -195,7 +208,9 @@ func (api API) addOverview(ctx context.Context, r *Report, q Question, c Custome
 			}
 			r.Incidents = append(r.Incidents, one)
 		}
-		if len(page.GetMissing()) >= len(missing) { // a gap that closes meanwhile is still in the earlier pages
+		if len(page.GetMissing()) >= len(missing) {
+			// The longest list is kept, because a gap that closes during pagination still affects
+			// the earlier pages.
 			missing = page.GetMissing()
 		}
 		req.PageToken = page.GetNextPageToken()
@@ -209,7 +224,8 @@ func (api API) addOverview(ctx context.Context, r *Report, q Question, c Custome
 	return nil
 }
 
-// ListedIncidents are the newest incidents, which have a line each.
+// ListedIncidents returns the newest incidents, up to maxListedIncidents, for the table of
+// incidents.
 func (r *Report) ListedIncidents() []Incident {
 	return r.Incidents[max(len(r.Incidents)-listedIncidents, 0):]
 }

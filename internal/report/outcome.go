@@ -9,25 +9,30 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// Outcome is the effect of a mitigation. Shares are from 0 to 1; nil is unknown, never zero.
+// Outcome is the measured or estimated effect of a mitigation. Shares range from 0 to 1. A nil
+// value means unknown, not zero.
 type Outcome struct {
 	Peak   *float64   `json:"peak_bits_per_second"`
 	PeakAt *time.Time `json:"peak_at,omitempty"`
-	// Passed is the share of the attack that reached the customer; by router counters unless Estimated.
+	// Passed is the share of the attack that reached the customer. It comes from router counters,
+	// unless Estimated is true.
 	Passed    *float64 `json:"passed_share"`
 	Estimated bool     `json:"passed_estimated"`
-	// The rest is always estimated from flow samples.
+	// Matched is the share of the attack that the rules match. It and the following fields are
+	// always estimated from flow samples.
 	Matched        *float64 `json:"matched_share"`
 	LegitimateLost *float64 `json:"legitimate_lost_share"`
-	Service        string   `json:"service,omitempty"` // that lost the most
+	Service        string   `json:"service,omitempty"` // the most affected service
 	ServiceLost    *float64 `json:"service_lost_share"`
-	// Doubtful is the highest rate of new traffic that the rules dropped although it may have been legitimate.
+	// Doubtful is the highest rate of new traffic that the rules dropped although it may have been
+	// legitimate.
 	Doubtful      float64 `json:"doubtful_bits_per_second,omitempty"`
 	LeakedSeconds float64 `json:"leaked_seconds,omitempty"`
 	HarmedSeconds float64 `json:"harmed_seconds,omitempty"`
 }
 
-// outcome prefers the figures of the whole life of a mitigation to the current ones.
+// outcomeOf returns the outcome of a mitigation. It uses the statistics of the mitigation's whole
+// lifetime, and falls back to the current estimate where those are missing.
 func outcome(s Source, curve *Traffic) Outcome {
 	var o Outcome
 	if sum := s.Traffic.GetSummary(); sum != nil {
@@ -51,7 +56,7 @@ func outcome(s Source, curve *Traffic) Outcome {
 			o.Service, o.ServiceLost = now.GetService(), now.ServiceLostShare
 		}
 	}
-	if o.Peak == nil && curve != nil { // an older node has no summary
+	if o.Peak == nil && curve != nil { // A node with an older version provides no summary.
 		o.Peak = new(curve.curve.Top())
 	}
 	return o
@@ -59,7 +64,8 @@ func outcome(s Source, curve *Traffic) Outcome {
 
 const unknown = "unknown"
 
-// percent spells the signs out, which Markdown would have to escape.
+// percentText formats a share as a percentage, or returns "unknown" for nil. It spells out "<" and
+// ">", which Markdown would have to escape.
 func percent(share *float64) string {
 	if share == nil {
 		return unknown
@@ -74,7 +80,7 @@ func estimate(text string, estimated bool) string {
 	return text
 }
 
-// PeakText is the highest rate of the attack.
+// PeakText returns the attack's peak rate as display text.
 func (o Outcome) PeakText() string {
 	if o.Peak == nil {
 		return unknown
@@ -82,15 +88,16 @@ func (o Outcome) PeakText() string {
 	return format.Rate(*o.Peak)
 }
 
-// MatchedText is the share of the attack that the rules match.
+// MatchedText returns the share of the attack that the rules match, as display text.
 func (o Outcome) MatchedText() string { return estimate(percent(o.Matched), o.Matched != nil) }
 
-// PassedText is the share of the attack that reached the customer.
+// PassedText returns the share of the attack that reached the customer, as display text.
 func (o Outcome) PassedText() string {
 	return estimate(percent(o.Passed), o.Estimated && o.Passed != nil)
 }
 
-// LostText is the loss of legitimate traffic, in all and of the service that lost the most.
+// LostText describes the loss of legitimate traffic, both overall and for the most affected
+// service.
 func (o Outcome) LostText() string {
 	text := percent(o.LegitimateLost)
 	hasFigure := o.LegitimateLost != nil
@@ -105,7 +112,8 @@ func (o Outcome) LostText() string {
 	return estimate(text, hasFigure)
 }
 
-// worstLoss is the highest known share of legitimate traffic that was lost; 0 if none is known.
+// worstLoss returns the higher of the overall loss and the loss of the most affected service, or 0
+// if neither is known.
 func (o Outcome) worstLoss() float64 {
 	return max(*cmp.Or(o.LegitimateLost, new(0.0)), *cmp.Or(o.ServiceLost, new(0.0)))
 }

@@ -15,54 +15,63 @@ import (
 )
 
 const (
-	// shownGroups and shownLargest make the overview fit on one printed page.
+	// maxShownGroups and maxShownLargest limit the overview's tables so that it fits on one printed
+	// page.
 	shownGroups  = 8
 	shownLargest = 5
 )
 
-// Overview is the first page of a report on a period. False alarms, exceptions and manual rules are counted apart, and are in no other figure.
+// Overview is the first page of a report on a period. False alarms, exceptions and manual rules
+// have their own counts, and are excluded from the other statistics.
 type Overview struct {
-	Harm     Harm  `json:"harm"`
-	Previous *Harm `json:"previous_harm"` // of the period before; nil if the history of that is incomplete
+	Harm Harm `json:"harm"`
+	// Previous is the harm of the preceding period. It is nil if there is no complete history of
+	// that period.
+	Previous *Harm `json:"previous_harm"`
 
 	Incidents int `json:"incidents"`
 	Mitigated int `json:"mitigated"`
-	Failed    int `json:"rules_failed"` // the rules reached no router, or harm was recorded under them
-	OnLinks   int `json:"on_links"`
-	Observed  int `json:"in_observe_mode"`
-	// BeganEarlier is how many incidents were already going on when the period began.
+	// Failed is the number of incidents whose rules reached no router, or during whose rules harm
+	// was recorded.
+	Failed   int `json:"rules_failed"`
+	OnLinks  int `json:"on_links"`
+	Observed int `json:"in_observe_mode"`
+	// BeganEarlier is the number of incidents that were already ongoing when the period began.
 	BeganEarlier         int `json:"began_earlier"`
 	FalseAlarms          int `json:"false_alarms"`
 	FalseAlarmsWithRules int `json:"false_alarms_with_rules"`
 	ManualRules          int `json:"manual_rules"`
 	Excepted             int `json:"under_exceptions"`
 
-	// The times from the first report to the first rule; nil if no incident was mitigated.
+	// MedianSecondsToMitigate and LongestSecondsToMitigate describe the time from the first report
+	// to the first rule. They are nil if no incident was mitigated.
 	MedianSecondsToMitigate  *float64 `json:"median_seconds_to_mitigate"`
 	LongestSecondsToMitigate *float64 `json:"longest_seconds_to_mitigate"`
 
-	ByCustomer Groups     `json:"by_customer"`
-	ByVector   Groups     `json:"by_vector"` // an incident counts for each of its vectors
-	Largest    []Incident `json:"largest"`
-	Chart      Histogram  `json:"chart"`
-	Missing    []string   `json:"missing,omitempty"` // what the history lacks
+	ByCustomer Groups `json:"by_customer"`
+	// ByVector counts an incident once for each of its vectors.
+	ByVector Groups     `json:"by_vector"`
+	Largest  []Incident `json:"largest"`
+	Chart    Histogram  `json:"chart"`
+	Missing  []string   `json:"missing,omitempty"` // gaps in the incident history
 }
 
-// Group is the incidents of one customer or vector.
+// Group sums up the incidents of one customer or one vector.
 type Group struct {
 	Name      string   `json:"name"`
 	Incidents int      `json:"incidents"`
 	Mitigated int      `json:"mitigated"`
-	Peak      *float64 `json:"peak_bits_per_second"` // of the largest incident; nil: unknown
+	Peak      *float64 `json:"peak_bits_per_second"` // highest peak; nil if unknown
 }
 
-// Groups are sorted by their number of incidents, then by their peak.
+// Groups is a list of groups in descending order of their number of incidents, and then of their
+// peak rate.
 type Groups []*Group
 
-// Shown are the groups that the page has room for.
+// Shown returns the groups that fit on the overview page.
 func (g Groups) Shown() Groups { return g[:min(len(g), shownGroups)] }
 
-// More is how many groups are not shown.
+// More returns the number of groups that Shown omits.
 func (g Groups) More() int { return len(g) - len(g.Shown()) }
 
 type groupsByKey map[string]*Group
@@ -72,7 +81,7 @@ func (all groupsByKey) add(key, name string, in *Incident) {
 		all[key] = &Group{}
 	}
 	g := all[key]
-	g.Name = name // the latest, if a customer was renamed
+	g.Name = name // If a customer was renamed, the latest name is used.
 	g.Incidents++
 	if isMitigated(in.kind) {
 		g.Mitigated++
@@ -90,7 +99,8 @@ func (all groupsByKey) sorted() Groups {
 	return out
 }
 
-// overviewOf sums up incidents, which are sorted by their beginning. A zero from is the beginning of the first.
+// overviewOf sums up incidents, which must be sorted by start time. If from is zero, the period
+// starts with the first incident.
 func overviewOf(all []Incident, from, to time.Time) *Overview {
 	o := &Overview{}
 	customers := groupsByKey{}
@@ -124,7 +134,8 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 			o.OnLinks++
 		case incident.OutcomeObserved:
 			o.Observed++
-		case incident.OutcomeNoRule, incident.OutcomeHarmless: // these have no counter of their own
+		case incident.OutcomeNoRule, incident.OutcomeHarmless:
+			// These outcomes have no counter of their own.
 		}
 		if in.Began.Before(from) {
 			o.BeganEarlier++
@@ -149,10 +160,10 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 	return o
 }
 
-// Figure is one of the numbers at the top of the overview.
+// Figure is one of the key statistics at the top of the overview.
 type Figure struct{ Name, Value, Note string }
 
-// Figures are the numbers that readers look for first.
+// Figures returns the key statistics for the top of the overview.
 func (o *Overview) Figures() []Figure {
 	out := append(o.harmFigures(), Figure{"Incidents", strconv.Itoa(o.Incidents), fmt.Sprintf("%d mitigated", o.Mitigated)})
 	if len(o.Largest) > 0 {
@@ -164,7 +175,7 @@ func (o *Overview) Figures() []Figure {
 	return append(out, Figure{"False alarms", strconv.Itoa(o.FalseAlarms), fmt.Sprintf("%d with rules", o.FalseAlarmsWithRules)})
 }
 
-// Notes say what the figures count.
+// Notes returns a paragraph that explains what the overview's statistics include and exclude.
 func (o *Overview) Notes() string {
 	notes := []string{"An incident is all attacks on one victim until ten minutes pass without one. False alarms are not counted as incidents."}
 	if o.MedianSecondsToMitigate != nil {

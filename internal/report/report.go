@@ -1,5 +1,13 @@
-// Package report tells what happened in attacks: what was reported, what was done and why, who decided, and what it did. There are two
-// versions: the operator's own, with everything, and a customer's, which names nobody but that customer.
+// Package report builds reports on attacks: what was detected, which mitigations ran and why, who
+// decided on them, and what effect they had.
+//
+// Collect fetches the data that a Query selects from the API and returns a Report, and Report.Write
+// renders it as HTML, Markdown, JSON or CSV. There are two versions: the operator's is complete,
+// and a customer's names no other customer or person. CollectEvidence lists the traffic sources of
+// an incident.
+//
+// The web UI (api/desk) and the CLI (cmd/tidegate) create reports, and package mail uses
+// ForCustomer for the contents of emails.
 package report
 
 import (
@@ -15,21 +23,24 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Report is what a file holds, in any format. Times are UTC.
+// Report holds the contents of a report, independent of the output format. Times are in UTC.
 type Report struct {
-	Made     time.Time  `json:"made"`
-	Cluster  string     `json:"cluster"`
-	Customer string     `json:"customer,omitempty"` // name; only in a customer's version
+	Made    time.Time `json:"made"`
+	Cluster string    `json:"cluster"`
+	// Customer is the customer's name in a customer's version, and otherwise empty.
+	Customer string     `json:"customer,omitempty"`
 	Since    *time.Time `json:"since,omitempty"`
 	Until    *time.Time `json:"until,omitempty"`
 
-	// Overview and Incidents are only in a report on a period. With OverviewOnly, the fields after them are left empty.
+	// OverviewOnly is true if the fields after Incidents are left empty. Overview and Incidents are
+	// set only in a report on a period.
 	OverviewOnly bool       `json:"overview_only,omitempty"`
 	Overview     *Overview  `json:"overview,omitempty"`
 	Incidents    []Incident `json:"incidents,omitempty"`
 
 	Mitigations []Mitigation `json:"mitigations"`
-	// Older is how many of the mitigations, the first ones, are not told in full: without effect and traffic, and in a line each where people read.
+	// Older is the number of mitigations at the start of Mitigations that are described only
+	// briefly. They have no effect or traffic data, and get one line each in HTML and Markdown.
 	Older       int          `json:"older,omitempty"`
 	LinkAttacks []LinkAttack `json:"link_attacks,omitempty"` // only in a report on a period
 
@@ -38,31 +49,31 @@ type Report struct {
 
 // LinkAttack is an attack on the addresses of a link, which no rule mitigates.
 type LinkAttack struct {
-	Customer string    `json:"customer"` // name
+	Customer string    `json:"customer"` // the customer's name
 	Link     string    `json:"link"`
 	Vector   string    `json:"vector,omitempty"`
 	Began    time.Time `json:"began"`
-	Peak     *float64  `json:"peak_bits_per_second"` // nil: unknown
+	Peak     *float64  `json:"peak_bits_per_second"` // nil if unknown
 }
 
-// InFull are the mitigations that have a section each.
+// InFull returns the mitigations that are described in detail, each in its own section.
 func (r *Report) InFull() []Mitigation { return r.Mitigations[r.Older:] }
 
-// InBrief are those before them, which have a line each.
+// InBrief returns the older mitigations, which are described in one line each.
 func (r *Report) InBrief() []Mitigation { return r.Mitigations[:r.Older] }
 
-// Mitigation is what was done about one attack, or several at once.
+// Mitigation describes one mitigation in a report. It may have handled several attacks.
 type Mitigation struct {
 	ID         string     `json:"id"`
-	Customer   string     `json:"customer"` // name
+	Customer   string     `json:"customer"` // the customer's name
 	Vector     string     `json:"vector,omitempty"`
 	Targets    []string   `json:"targets"`
-	Done       string     `json:"done"` // the action, in words
+	Done       string     `json:"done"` // the action, as display text
 	Began      time.Time  `json:"began"`
-	Ended      *time.Time `json:"ended,omitempty"` // unset: it goes on
+	Ended      *time.Time `json:"ended,omitempty"` // nil until the mitigation ends
 	End        string     `json:"end,omitempty"`
 	Rules      []string   `json:"rules,omitempty"`
-	Exempt     []string   `json:"exempt,omitempty"` // what the rules left alone
+	Exempt     []string   `json:"exempt,omitempty"` // prefixes excluded from the rules
 	Collateral string     `json:"collateral,omitempty"`
 	ApprovedBy string     `json:"approved_by,omitempty"`
 	Notes      []string   `json:"notes,omitempty"`
@@ -70,21 +81,28 @@ type Mitigation struct {
 	Timeline   []Event    `json:"timeline"`
 	Traffic    *Traffic   `json:"traffic,omitempty"`
 	Audit      []Record   `json:"audit,omitempty"`
-	Matches    []string   `json:"matches,omitempty"` // the first ones, without their destinations; none: all packets
-	Manual     bool       `json:"manual,omitempty"`  // a customer requested it, or an operator without naming an attack
-	Expires    *time.Time `json:"expires,omitempty"` // of an active one that no detector renews
-	CutOff     bool       `json:"cut_off,omitempty"` // the targets receive nothing
-	Outcome    Outcome    `json:"outcome"`
-	FalseAlarm bool       `json:"false_alarm,omitempty"` // an operator declared its traffic legitimate
-	Attack     *Attack    `json:"attack,omitempty"`
+	// Matches lists up to maxMatches of the rules' matches, without their destinations. It is empty
+	// if the rules match all packets.
+	Matches []string `json:"matches,omitempty"`
+	// Manual is true if a customer requested the mitigation, or if an operator did without naming
+	// an attack.
+	Manual bool `json:"manual,omitempty"`
+	// Expires is the expiry time of an active manual mitigation, which no detector renews.
+	Expires *time.Time `json:"expires,omitempty"`
+	CutOff  bool       `json:"cut_off,omitempty"` // true if the targets receive nothing
+	Outcome Outcome    `json:"outcome"`
+	// FalseAlarm is true if an operator declared the traffic legitimate.
+	FalseAlarm bool    `json:"false_alarm,omitempty"`
+	Attack     *Attack `json:"attack,omitempty"`
 
 	begun bool
 }
 
-// Label tells the mitigation's tables from those of others, for screen readers.
+// Label returns a name that distinguishes the mitigation's tables from other tables for screen
+// readers.
 func (m Mitigation) Label() string { return m.ID }
 
-// Status is the state of a mitigation that has not ended.
+// Status returns the state of a mitigation that has not ended, as display text.
 func (m Mitigation) Status() string {
 	if !m.begun {
 		return "awaits approval"
@@ -92,16 +110,18 @@ func (m Mitigation) Status() string {
 	return "still active"
 }
 
-// Effect is what a router has counted so far. It is known only while the rules are there.
+// Effect holds a router's counters for the rules of a mitigation. They are known only while the
+// rules are installed.
 type Effect struct {
-	Router           string `json:"router,omitempty"` // empty: all together
+	Router           string `json:"router,omitempty"` // empty for the sum of all routers
 	Packets          uint64 `json:"packets"`
 	Bytes            uint64 `json:"bytes"`
 	DiscardedPackets uint64 `json:"discarded_packets"`
 	DiscardedBytes   uint64 `json:"discarded_bytes"`
 }
 
-// Traffic is what arrived and what got through over time, in steps of the same length. Null is what is not known.
+// Traffic is a time series, in steps of equal length, of the traffic that arrived and the traffic
+// that passed the rules. A nil value is unknown.
 type Traffic struct {
 	Start   time.Time  `json:"start"`
 	Seconds float64    `json:"step_seconds"`
@@ -111,7 +131,7 @@ type Traffic struct {
 	curve plot.Curve
 }
 
-// traffic is that of a mitigation; nil if nothing is known.
+// trafficOf returns the traffic series of a mitigation, or nil if no traffic is known.
 func traffic(s Source) *Traffic {
 	t := &Traffic{curve: plot.Of(s.Traffic)}
 	if t.curve.Top() == 0 {
@@ -127,7 +147,7 @@ func traffic(s Source) *Traffic {
 	return t
 }
 
-// Event is one line of a timeline.
+// Event is one entry in the timeline of a mitigation.
 type Event struct {
 	At   time.Time `json:"at"`
 	What string    `json:"what"`
@@ -135,7 +155,7 @@ type Event struct {
 	Why  string    `json:"why,omitempty"`
 }
 
-// Record is where the hash-chained audit has it.
+// Record is a reference to an entry in the hash-chained audit log.
 type Record struct {
 	Seq  uint64    `json:"seq"`
 	At   time.Time `json:"at"`
@@ -143,23 +163,25 @@ type Record struct {
 	Hash string    `json:"hash"`
 }
 
-// Source is what is known of one mitigation.
+// Source holds the API data from which a report's entry for one mitigation is built.
 type Source struct {
 	Mitigation *pb.Mitigation
 	Evidence   []*pb.RuleOnRouters
 	Audit      []*pb.AuditRecord
-	Customer   string // name
+	Customer   string // the customer's name
 	Traffic    *pb.GetTrafficResponse
-	Attack     *pb.AttackSummary // nil: none is recorded
+	Attack     *pb.AttackSummary // nil if no attack is recorded
 }
 
-// Customer is for whom a version is made.
+// Customer identifies the customer for whom a report is built.
 type Customer struct {
 	ID, Name string
-	Official []netip.Prefix // of its addresses nothing else is told
+	// Official holds the customer's official prefixes. Targets outside them are omitted from the
+	// report.
+	Official []netip.Prefix
 }
 
-// New makes the operator's report.
+// New builds the operator's version of a report.
 func New(cluster string, made time.Time, sources []Source) *Report {
 	r := &Report{Made: made.UTC(), Cluster: cluster, Mitigations: []Mitigation{}}
 	for _, s := range sources {
@@ -183,7 +205,8 @@ func New(cluster string, made time.Time, sources []Source) *Report {
 		for _, e := range m.GetHistory() {
 			out.Timeline = append(out.Timeline, Event{At: e.GetAt().AsTime(), What: e.GetWhat(), By: e.GetBy(), Why: e.GetText()})
 		}
-		slices.SortStableFunc(out.Timeline, func(a, b Event) int { return a.At.Compare(b.At) }) // mail may follow the end
+		// Email events may be later than the end of the mitigation.
+		slices.SortStableFunc(out.Timeline, func(a, b Event) int { return a.At.Compare(b.At) })
 		for _, a := range s.Audit {
 			out.Audit = append(out.Audit, Record{Seq: a.GetSeq(), At: a.GetAt().AsTime(), By: a.GetBy(), Hash: a.GetHash()})
 		}
@@ -192,8 +215,9 @@ func New(cluster string, made time.Time, sources []Source) *Report {
 	return r
 }
 
-// ForCustomer makes the version for a customer, of the sources that are its own. Sentences of detectors, policies and people are left out, since
-// they may name others, and so are addresses that are not its own.
+// ForCustomer builds a customer's version of a report from the sources that belong to c. It omits
+// text that detectors, policies and people wrote, which may name other parties, and addresses that
+// are not the customer's.
 func ForCustomer(cluster string, c Customer, made time.Time, sources []Source) *Report {
 	r := &Report{Made: made.UTC(), Cluster: cluster, Customer: cmp.Or(c.Name, c.ID), Mitigations: []Mitigation{}}
 	for _, s := range sources {
@@ -217,7 +241,7 @@ func ForCustomer(cluster string, c Customer, made time.Time, sources []Source) *
 		if len(out.Effect) > 0 {
 			out.Effect = []Effect{sum(out.Effect)}
 		}
-		if len(out.Targets) == 0 { // what was reported is wider than the customer
+		if len(out.Targets) == 0 { // The reported targets are wider than the customer's prefixes.
 			out.Targets = m.GetPieces()
 		}
 		if begun(m) {
@@ -231,7 +255,8 @@ func ForCustomer(cluster string, c Customer, made time.Time, sources []Source) *
 	return r
 }
 
-// forCustomer is what happened, from when something was done.
+// customerTimeline returns the events of a mitigation that concern the customer, worded for the
+// customer. If the mitigation needed approval, the approval is shown as its start.
 func forCustomer(history []*pb.Event, manual bool) []Event {
 	out := []Event{}
 	for _, e := range history {
@@ -250,18 +275,20 @@ func forCustomer(history []*pb.Event, manual bool) []Event {
 	return out
 }
 
-// owns reports whether all of a target lies in the customer's official space.
+// owns reports whether target lies entirely within one of the customer's official prefixes.
 func (c Customer) owns(target string) bool {
 	t, err := netip.ParsePrefix(target)
 	return err == nil && slices.ContainsFunc(c.Official, func(p netip.Prefix) bool { return p.Bits() <= t.Bits() && p.Contains(t.Addr()) })
 }
 
-// begun reports whether anything was done: a start that awaits approval, or did not get it, has done nothing.
+// wasStarted reports whether a mitigation has taken effect. It returns false if its start awaits
+// approval, or was not approved.
 func begun(m *pb.Mitigation) bool {
 	return m.GetPhase() != "pending" && m.GetEnd() != "not-approved" && m.GetEnd() != "rejected"
 }
 
-// common is what both versions tell.
+// baseMitigation returns the fields of a report entry that the operator's and the customer's
+// version share.
 func common(s Source) Mitigation {
 	m := s.Mitigation
 	out := Mitigation{
@@ -289,7 +316,8 @@ func common(s Source) Mitigation {
 	return out
 }
 
-// CutsOff reports whether the action of a mitigation discards all traffic to its targets.
+// DiscardsAllTraffic reports whether the action of a mitigation discards all traffic to its
+// targets.
 func CutsOff(m *pb.Mitigation) bool {
 	if m.GetAction().GetDiscard() {
 		_, all := matches(m.GetRules())
@@ -308,14 +336,15 @@ func blackholesUpstream(a *pb.Action) bool {
 	return slices.ContainsFunc(strings.Split(a.GetUpstream(), ","), isProvider)
 }
 
-// maxMatches bounds the matches that are listed.
+// maxMatches is the maximum number of matches that are listed for a mitigation.
 const maxMatches = 10
 
-// matches returns the distinct matches of rules without their destinations, or none if one of them matches all packets.
+// distinctMatches returns the distinct matches of rules without their destinations, truncated to
+// maxMatches. If a rule matches all packets to its destination, it returns nil and true.
 func matches(rules []string) (out []string, all bool) {
 	for _, r := range rules {
 		match, _, _ := strings.Cut(r, " => ")
-		words := strings.SplitN(match, " ", 3) // dst PREFIX REST
+		words := strings.SplitN(match, " ", 3) // A match has the form "dst PREFIX REST".
 		if len(words) < 3 {
 			return nil, true
 		}
@@ -329,8 +358,9 @@ func matches(rules []string) (out []string, all bool) {
 	return out, false
 }
 
-// done names the actions of rules, each once, or the providers that discard in place of them. A rate is that of the mitigation: its rules have
-// only their shares.
+// actionText describes the distinct actions of a mitigation's rules, or names the providers that
+// discard the traffic instead. For a rate limit it shows the mitigation's total, because each rule
+// has only a share of it.
 func done(m *pb.Mitigation) string {
 	if rate := m.GetAction().GetRate(); rate != "" {
 		return "rate " + rate
@@ -354,7 +384,8 @@ func done(m *pb.Mitigation) string {
 	return cmp.Or(strings.Join(out, ", "), "nothing")
 }
 
-// effects adds up what each router counted.
+// effectsByRouter returns, for each router with known counters, the sum of the counters of all
+// rules.
 func effects(rules []*pb.RuleOnRouters) []Effect {
 	var out []Effect
 	for _, rule := range rules {
@@ -404,7 +435,8 @@ func endWords(end string) string {
 	}
 }
 
-// eventWords says to a customer what happened; empty: it is no concern of theirs.
+// customerEventText returns the text of an event for a customer's timeline, or "" if the event is
+// not shown to customers.
 func eventWords(what string) string {
 	switch what {
 	case "started":

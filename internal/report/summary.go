@@ -6,10 +6,12 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// namedIDs is how many mitigations a sentence of the summary names before it counts the rest.
+// maxNamedIDs is the number of mitigation IDs that a sentence of the summary lists. The rest are
+// only counted.
 const namedIDs = 5
 
-// Summary is what a report opens with: the totals, then the worst consequences.
+// Summary returns the opening sentences of a report: the totals, followed by the worst
+// consequences.
 func (r *Report) Summary() []string {
 	var active, cutOff, leaked, unmeasured []string
 	var largest, harmful *Mitigation

@@ -18,32 +18,39 @@ import (
 
 // Unmitigated is an attack that had no mitigation.
 type Unmitigated struct {
-	Customer string     `json:"customer"` // name; empty: no customer has the targets
+	// Customer is the customer's name. It is empty if the targets belong to no customer.
+	Customer string     `json:"customer"`
 	Vector   string     `json:"vector,omitempty"`
 	Targets  []string   `json:"targets"`
 	Began    time.Time  `json:"began"`
-	Ended    *time.Time `json:"ended,omitempty"`      // unset: it goes on
-	Peak     *float64   `json:"peak_bits_per_second"` // nil: unknown
-	Doubtful bool       `json:"doubtful,omitempty"`   // the traffic may have been legitimate
-	Why      string     `json:"why,omitempty"`        // not in a customer's version
-	Rules    []string   `json:"rules,omitempty"`      // the matches that observe mode would have discarded; not in a customer's version
-	Attack   *Attack    `json:"attack,omitempty"`     // only of the newest
+	Ended    *time.Time `json:"ended,omitempty"`      // nil while ongoing
+	Peak     *float64   `json:"peak_bits_per_second"` // nil if unknown
+	// Doubtful is true if the traffic may have been legitimate.
+	Doubtful bool `json:"doubtful,omitempty"`
+	// Why explains why there was no mitigation. It is omitted from a customer's version.
+	Why string `json:"why,omitempty"`
+	// Rules lists the matches that would have been discarded outside observe mode. It is omitted
+	// from a customer's version.
+	Rules  []string `json:"rules,omitempty"`
+	Attack *Attack  `json:"attack,omitempty"` // set only for the newest attacks
 }
 
-// Label tells the attack's tables from those of others, for screen readers.
+// Label returns a name that distinguishes the attack's tables from other tables for screen readers.
 func (u Unmitigated) Label() string {
 	return u.Targets[0] + " at " + u.Began.UTC().Format(time.DateTime)
 }
 
-// addUnmitigated adds the attacks of the period that had no mitigation, the oldest first. It leaves out harmless surges, what the
-// table of attacked links has, and traffic that was declared legitimate. A customer's version is for c.
+// addUnmitigated adds the attacks of the period that had no mitigation to r, oldest first. It omits
+// harmless surges, attacks that r.LinkAttacks already lists, and traffic that was declared
+// legitimate. c is the customer if q selects a customer's version.
 func (api API) addUnmitigated(ctx context.Context, r *Report, q Question, c Customer, pause time.Duration) error {
 	req := &pb.ListAttacksRequest{Customer: q.Customer, Limit: 1, Since: timestamppb.New(q.Since), HideHarmless: true}
 	if !q.Until.IsZero() {
 		req.Until = timestamppb.New(q.Until)
 	}
 	list, err := api.Traffic.ListAttacks(ctx, req)
-	if code := status.Code(err); code == codes.Unimplemented || code == codes.NotFound { // an older node; a deleted customer
+	if code := status.Code(err); code == codes.Unimplemented || code == codes.NotFound {
+		// The node runs an older version, or the customer was deleted.
 		return nil
 	}
 	if err != nil {
@@ -99,7 +106,8 @@ func unmitigatedOf(s *pb.AttackSummary) Unmitigated {
 	return out
 }
 
-// summaryOf returns the whole summary of a recorded attack after a pause; nil if the node answers with another attack on that target.
+// fetchSummary waits for pause, and then fetches the full summary of a recorded attack. It returns
+// nil if the node finds no attack, or a different one, on that target.
 func (api API) summaryOf(ctx context.Context, a *pb.Attack, pause time.Duration) (*pb.AttackSummary, error) {
 	select {
 	case <-ctx.Done():
@@ -116,8 +124,9 @@ func (api API) summaryOf(ctx context.Context, a *pb.Attack, pause time.Duration)
 	return r.GetSummary(), nil
 }
 
-// isIn returns a test for whether a row of the table of attacked links is this attack. The ledger of links has one for each day,
-// and none of what was only observed.
+// matchesLinkAttack returns a function that reports whether a LinkAttack is this attack on link. It
+// compares days, because the link ledger has one attack per link and day. The ledger has no entry
+// for an attack that was only observed.
 func (u Unmitigated) isIn(link string) func(LinkAttack) bool {
 	return func(row LinkAttack) bool {
 		return row.Link == link && row.Began.UTC().Format(time.DateOnly) == u.Began.UTC().Format(time.DateOnly)

@@ -14,10 +14,10 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// Format is the form of a file.
+// Format is the output format of a report.
 type Format string
 
-// The formats. JSON is for programs.
+// These are the output formats. JSON is meant for programs.
 const (
 	HTML     Format = "html"
 	Markdown Format = "markdown"
@@ -46,7 +46,7 @@ func functions() map[string]any {
 	}
 }
 
-// Write writes the report. HTML needs no other file, and has no script.
+// Write writes the report in format f. The HTML output is self-contained and has no scripts.
 func (r *Report) Write(w io.Writer, f Format) error {
 	var b bytes.Buffer
 	var err error

@@ -1,5 +1,10 @@
-// Package counters keeps what routers count at each rule, and derives rates from it. Routers report by the API, or the leader polls them
-// through package telemetry. Nothing here is replicated, and no decision waits for it.
+// Package counters holds the routers' packet and byte counters for each FlowSpec rule, and derives
+// rates from them.
+//
+// A Store keeps the latest counters of each router. Routers either report them through the API
+// (Store.Put), or a Poller on the leader reads them through package telemetry. Package
+// internal/node runs the Poller, and package api reads the Store. The data is not replicated, and
+// no decision waits for it.
 package counters
 
 import (
@@ -23,10 +28,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// MaxAge is how long a router's own report is valid: long enough for it to miss several.
+// MaxAge is how long a report that a router sent remains valid. It is long enough for the router to
+// miss several reports.
 const MaxAge = 30 * time.Second
 
-// The states of a pb.CounterSource.
+// These are the states of a pb.CounterSource.
 const (
 	OK         = "ok"
 	Incomplete = "incomplete"
@@ -34,40 +40,53 @@ const (
 	Waiting    = "waiting"
 )
 
-// Reported is the reader of a pb.CounterSource that is not polled.
+// Reported is the value of pb.CounterSource.Reader for a router that sends its own reports instead
+// of being polled.
 const Reported = "report"
 
-// ErrPolled refuses the report of a router that is polled: its traffic would count twice.
+// ErrPolled is the error for a report from a router that is also polled. Accepting the report would
+// count the router's traffic twice.
 var ErrPolled = errors.New("the router is polled")
 
-// Store holds the latest report of each router, in memory. The zero value is ready to use. Times are monotonic offsets.
+// Store holds the latest counters of each router in memory. The zero value is ready to use. Times
+// are offsets on a monotonic clock.
 type Store struct {
-	mu      sync.Mutex // guards reports; held only to copy or replace pointers
+	// mu guards reports. It is held only while pointers are copied or replaced.
+	mu      sync.Mutex
 	reports map[string]*report
 
 	putting sync.Mutex // guards series
 	series  map[string]map[flowspec.Key]*series
 }
 
-// report is what is known of a router. It is not changed after it is stored.
+// routerCounters holds the result of one report or poll of a router. It is not modified after it is
+// stored.
 type report struct {
-	source     *pb.CounterSource // without node and last answer
-	at, maxAge time.Duration     // maxAge is 0 while the router has not been polled
-	answered   *time.Duration    // nil: never
-	standby    bool              // the router is not polled because this node is not the leader
-	incomplete string            // why rules that are not listed are unknown
+	source *pb.CounterSource // Node and LastAnswer are unset
+	// at is the time of the report or poll, and maxAge how long it remains valid. maxAge is 0 until
+	// the router has been polled.
+	at, maxAge time.Duration
+	answered   *time.Duration // time of the last response, or nil
+	// standby is true if the router is not polled because this node is not the leader.
+	standby bool
+	// incomplete explains why the state of unlisted rules is unknown. It is empty if the list of
+	// rules is complete.
+	incomplete string
 	rules      map[flowspec.Key]*pb.RuleEvidence
-	counts     map[flowspec.Key]incident.Count // of the rules whose rates are known, zero if they are idle
+	// counts holds the rates of the rules whose rates are known. An idle rule has a zero entry.
+	counts map[flowspec.Key]incident.Count
 }
 
-// count notes the rates of a listed rule, unless it may carry traffic at an unknown rate.
+// recordRates stores the rates of a listed rule in r.counts, unless the router refused the rule or
+// it may carry traffic at an unknown rate.
 func (r *report) count(key flowspec.Key, h *series, cached bool) {
 	if r.rules[key].GetState() != pb.EvidenceState_EVIDENCE_STATE_REFUSED && (h.rates != nil || h.idle(cached)) {
 		r.counts[key] = incident.Count{Met: h.rates.GetBitsPerSecond(), Passed: h.rates.GetBitsPerSecond() - h.rates.GetDiscardedBitsPerSecond()}
 	}
 }
 
-// noteRefusal makes a rule that the router does not enforce a problem of the router.
+// recordRefusal sets the router's problem text if the router refused a rule and has no other
+// problem.
 func (r *report) noteRefusal(e *pb.RuleEvidence) {
 	if e.GetState() == pb.EvidenceState_EVIDENCE_STATE_REFUSED {
 		r.source.Problem = cmp.Or(r.source.GetProblem(), e.GetDetail(), "the router refuses a rule")
@@ -85,7 +104,8 @@ func (s *Store) set(r *report) {
 	s.reports[r.source.GetRouter()] = r
 }
 
-// all returns the reports by router name, and deletes the expired ones of routers that are not polled.
+// snapshot returns the counters of all routers, sorted by router name. It first deletes the expired
+// entries of routers that are not polled.
 func (s *Store) all(now time.Duration) []*report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,14 +117,15 @@ func (s *Store) all(now time.Duration) []*report {
 	return out
 }
 
-// Len returns how many routers are polled or report.
+// Len returns the number of routers that are polled or send reports.
 func (s *Store) Len() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.reports)
 }
 
-// Put replaces a router's own report, which it keeps and changes. It returns ErrPolled for a router that is polled.
+// Put replaces the counters of a router with those in its own report. It retains and modifies req.
+// It returns ErrPolled if the router is polled.
 func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Duration) error {
 	s.mu.Lock()
 	old := s.reports[router]
@@ -123,7 +144,7 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 	for _, rule := range req.GetRules() {
 		raw, err := hex.DecodeString(rule.GetKey())
 		if err != nil {
-			continue // ReportEvidence has checked it
+			continue // The API's ReportEvidence has already validated the key.
 		}
 		key := flowspec.Key(raw)
 		r.rules[key] = rule
@@ -159,15 +180,17 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 	return nil
 }
 
-// Rates sums the routers' rates by mitigation, and leaves out those of which nothing is known. A count is not Known if a router that is polled or reports should
-// have one of the rules and gives no rate for it: the attack may pass there.
+// Rates returns the sum of the routers' rates for each mitigation, and omits mitigations without
+// any data. A count is not Known if a router that is polled or sends reports should have one of the
+// rules but provides no rate for it, because the attack may pass there.
 func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.MitigationID]incident.Count {
 	out := make(map[policy.MitigationID]incident.Count)
 	reports := slices.DeleteFunc(s.all(now), func(r *report) bool { return r.standby })
 	if len(reports) == 0 {
 		return out
 	}
-	routers := make([]*inventory.Router, len(reports)) // nil: it receives no rules
+	// An entry is nil if the router has no document, and so receives no rules.
+	routers := make([]*inventory.Router, len(reports))
 	for i, r := range reports {
 		doc, _ := st.Document(inventory.DocumentRef{Kind: inventory.KindRouter, Name: cmp.Or(r.source.GetVia(), r.source.GetRouter())})
 		routers[i], _ = doc.(*inventory.Router)
@@ -195,7 +218,8 @@ func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.Mitigation
 	return out
 }
 
-// Reports returns the valid reports, limited to the rules of p: those that list all of a router's rules, and the others.
+// Reports returns the routers' valid reports, limited to the rules that p selects. complete holds
+// the reports that list all of a router's rules, and incomplete the others.
 func (s *Store) Reports(now time.Duration, p wanted.Part) (complete, incomplete []*pb.RouterReport) {
 	for _, r := range s.all(now) {
 		if !r.valid(now) {
@@ -224,7 +248,8 @@ func (s *Store) Reports(now time.Duration, p wanted.Part) (complete, incomplete 
 	return complete, incomplete
 }
 
-// Sources returns the routers that are polled or that report, by name. wall is the time that now stands for.
+// Sources returns the status of each router that is polled or sends reports, sorted by name. wall
+// is the wall-clock time that corresponds to now.
 func (s *Store) Sources(node string, now time.Duration, wall time.Time) []*pb.CounterSource {
 	var out []*pb.CounterSource
 	for _, r := range s.all(now) {

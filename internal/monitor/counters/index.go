@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// route is one of our FlowSpec rules, in the forms by which it is recognised.
+// indexedRule is one of tidegate's FlowSpec rules, with the keys by which it is recognised in a
+// router's table.
 type route struct {
 	key                flowspec.Key
 	hex                string
@@ -17,7 +18,7 @@ type route struct {
 	canonical, meaning flowspec.Key
 }
 
-// index finds the rules of a State by what they match. It is not changed after it is made.
+// ruleIndex finds the FlowSpec rules of a policy.State by their match. It is immutable once built.
 type index struct {
 	state                  *policy.State
 	routes                 []*route
@@ -25,7 +26,8 @@ type index struct {
 	byCanonical, byMeaning map[flowspec.Key][]*route
 }
 
-// newIndex reuses the forms of an earlier index, which may be nil.
+// newRuleIndex builds the index for st. It reuses the entries of the earlier index old, which may
+// be nil.
 func newIndex(st *policy.State, old *index) *index {
 	n := st.RuleCount()
 	x := &index{state: st, byKey: make(map[flowspec.Key]*route, n), byCanonical: make(map[flowspec.Key][]*route, n), byMeaning: make(map[flowspec.Key][]*route, n)}
@@ -48,7 +50,8 @@ func newIndex(st *policy.State, old *index) *index {
 	return x
 }
 
-// find returns the rules that match the same packets as m: those whose form is closest to it.
+// find returns the rules that match the same packets as m. It prefers an identical match, then one
+// with the same canonical form, and then one with the same semanticKey.
 func (x *index) find(m flowspec.Match) []*route {
 	if r := x.byKey[m.Key()]; r != nil {
 		return []*route{r}
@@ -59,7 +62,9 @@ func (x *index) find(m flowspec.Match) []*route {
 	return x.byMeaning[meaning(m)]
 }
 
-// meaning is equal for matches of the same packets. Routers close an open range of lengths at 65535, although an IPv6 packet can be longer.
+// semanticKey returns a key that is equal for matches of the same packets. It ignores an upper
+// bound of 65535 on the packet length, because routers add that bound to an open range, although an
+// IPv6 packet can be longer.
 func meaning(m flowspec.Match) flowspec.Key {
 	m.Components = slices.Clone(m.Components)
 	for i, c := range m.Components {

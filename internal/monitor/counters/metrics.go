@@ -10,7 +10,7 @@ func metrics() (up, duration, rules *prometheus.Desc) {
 		prometheus.NewDesc("tidegate_counters_rules", "Rules that a polled router lists, is known to lack, or leaves unknown.", []string{"router", "state"}, nil)
 }
 
-// Describe is part of prometheus.Collector.
+// Describe implements prometheus.Collector.
 func (p *Poller) Describe(ch chan<- *prometheus.Desc) {
 	up, duration, rules := metrics()
 	ch <- up
@@ -18,7 +18,7 @@ func (p *Poller) Describe(ch chan<- *prometheus.Desc) {
 	ch <- rules
 }
 
-// Collect is part of prometheus.Collector.
+// Collect implements prometheus.Collector.
 func (p *Poller) Collect(ch chan<- prometheus.Metric) {
 	up, duration, rules := metrics()
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {

@@ -18,50 +18,57 @@ import (
 )
 
 const (
-	// TimeoutIntervals is how many intervals a poll may take.
+	// TimeoutIntervals is the timeout of one poll, in poll intervals.
 	TimeoutIntervals = 3
-	// maxPolls bounds the polls in flight. Routers whose last poll failed have maxRetries slots of their own, so they cannot starve the others.
+	// maxPolls limits the number of concurrent polls. Routers whose last poll failed share
+	// maxRetries separate slots, so they cannot starve the others.
 	maxPolls   = 64
 	maxRetries = 16
-	// backoffAfter is after how many failures in a row a router is polled a third as often.
+	// backoffAfter is the number of consecutive failures after which a router is polled a third as
+	// often.
 	backoffAfter = 3
-	// leaderCheck is how often the poller looks whether its node leads.
+	// leaderCheckInterval is how often the Poller checks whether its node is the leader.
 	leaderCheck = 500 * time.Millisecond
-	// indexAge is how long an index is used although the State has changed.
+	// minIndexAge is how long a ruleIndex is reused even if the state has changed.
 	indexAge = time.Second
 )
 
 // Target is a router to poll.
 type Target struct {
-	Router  string
-	Via     string // the Router document of its route reflector; empty: it has a document of its own
-	Kind    string // of the reader
+	Router string
+	// Via names the Router document of the router's route reflector. It is empty if the router has
+	// its own document.
+	Via     string
+	Kind    string // kind of Reader
 	Address string
 	Reader  telemetry.Reader
 }
 
-// Deps are what a Poller needs. It shares no lock with decisions: State returns an immutable snapshot.
+// Deps holds the dependencies of a Poller. The Poller shares no lock with decision making, because
+// State returns an immutable snapshot.
 type Deps struct {
 	Store   *Store
 	State   func() *policy.State
 	Leads   func() bool
-	Elapsed func() time.Duration // the clock of the Store
+	Elapsed func() time.Duration // the Store's monotonic clock
 	Logger  *slog.Logger
 }
 
-// Poller polls routers while its node leads, so that each is polled and counted once.
+// Poller polls the routers' counters while its node is the leader, so that each router is polled
+// and counted only once in the cluster.
 type Poller struct {
 	targets        []Target
 	interval       time.Duration
 	deps           Deps
 	polls, retries chan struct{}
 
-	matching sync.Mutex // limits the matching of tables to one CPU, and guards what follows
+	// matchMu limits the matching of router tables to one CPU, and guards the fields below.
+	matching sync.Mutex
 	index    *index
 	indexed  time.Duration
 }
 
-// NewPoller returns a Poller, and lists its routers in the Store as waiting.
+// NewPoller returns a Poller, and adds its routers to the Store in the state Waiting.
 func NewPoller(targets []Target, interval time.Duration, deps Deps) *Poller {
 	p := &Poller{targets: targets, interval: interval, deps: deps, polls: make(chan struct{}, maxPolls), retries: make(chan struct{}, maxRetries)}
 	p.standBy()
@@ -74,22 +81,22 @@ func (t *Target) source(state, problem string) *pb.CounterSource {
 	return &pb.CounterSource{Router: t.Router, Via: t.Via, Reader: t.Kind, Address: t.Address, State: state, Problem: problem}
 }
 
-// wait discards what is known.
+// markWaiting discards the counters of all targets, and marks them as waiting for their first poll.
 func (p *Poller) wait() {
 	for i := range p.targets {
 		p.deps.Store.set(&report{source: p.targets[i].source(Waiting, "")})
 	}
 }
 
-// standBy discards what is known, and records that this node does not poll because it is not the
-// leader.
+// markStandby discards the counters of all targets, and records that this node does not poll them
+// because it is not the leader.
 func (p *Poller) standBy() {
 	for i := range p.targets {
 		p.deps.Store.set(&report{source: p.targets[i].source(Waiting, notLeader), standby: true})
 	}
 }
 
-// Run polls until ctx ends.
+// Run polls the routers whenever this node is the leader, until ctx is done.
 func (p *Poller) Run(ctx context.Context) error {
 	for p.await(ctx, true) {
 		p.wait()
@@ -106,7 +113,8 @@ func (p *Poller) Run(ctx context.Context) error {
 	return nil
 }
 
-// await waits until this node leads, or until it does not. It returns false when ctx ends.
+// waitForLeadership waits until the node's leadership equals leads. It returns false if ctx is
+// done.
 func (p *Poller) await(ctx context.Context, leads bool) bool {
 	for p.deps.Leads() != leads {
 		if sleep.For(ctx, leaderCheck) != nil {
@@ -116,7 +124,8 @@ func (p *Poller) await(ctx context.Context, leads bool) bool {
 	return ctx.Err() == nil
 }
 
-// follow polls one router until ctx ends, first after a pause that spreads the routers over the interval.
+// pollLoop polls one router until ctx is done. The first poll waits for pause, which spreads the
+// routers over the interval.
 func (p *Poller) follow(ctx context.Context, t *Target, pause time.Duration) {
 	defer t.Reader.Close()
 	var history tracker
@@ -155,7 +164,8 @@ func (p *Poller) follow(ctx context.Context, t *Target, pause time.Duration) {
 	}
 }
 
-// poll reads a router once. No lock is held while it waits.
+// poll reads a router's table once, and returns its counters. It holds no lock while it waits for
+// the router.
 func (p *Poller) poll(ctx context.Context, t *Target, history *tracker) *report {
 	start := p.deps.Elapsed()
 	router, err := routerOf(p.deps.State(), t)
@@ -165,7 +175,7 @@ func (p *Poller) poll(ctx context.Context, t *Target, history *tracker) *report 
 		table, err = t.Reader.Read(limited, nil)
 		cancel()
 	}
-	// Valid until the next poll has timed out, after a backoff.
+	// The result stays valid until the next poll has timed out, even after a backoff.
 	r := &report{source: t.source(OK, ""), at: p.deps.Elapsed(), maxAge: (TimeoutIntervals + 4) * p.interval, incomplete: "the last poll did not cover the rule"}
 	r.source.PollDuration = durationpb.New(r.at - start)
 	if err != nil {
@@ -187,7 +197,7 @@ func (p *Poller) poll(ctx context.Context, t *Target, history *tracker) *report 
 	return r
 }
 
-// routerOf returns the document that says which rules a target receives.
+// routerOf returns the Router document that determines which rules a target receives.
 func routerOf(st *policy.State, t *Target) (*inventory.Router, error) {
 	name, fix := t.Router, "correct the name in the config file, or name its route reflector in via"
 	if t.Via != "" {

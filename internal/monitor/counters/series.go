@@ -9,11 +9,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// minWindow is the shortest time between two samples: routers report at once after a change, too.
+// minWindow is the minimum time between two samples of live counters. It is needed because routers
+// also report immediately after a change.
 const minWindow = 4 * time.Second
 
-// Windows for cached counters, in sampling intervals. A new value is at most one interval old, so a rate over 4 intervals is wrong by a quarter
-// at most. The halves allow for jitter.
+// These are the lengths of the window over which the rates of cached counters are computed, in
+// sampling intervals. A new value is at most one interval old, so a rate over 4 intervals has an
+// error of at most a quarter. The half intervals allow for jitter.
 const (
 	shortestWindow = 3.5
 	usualWindow    = 5.5
@@ -23,11 +25,12 @@ const (
 // sample is one reading of a rule's counters.
 type sample struct {
 	at  time.Duration
-	gap time.Duration // since the reading before
+	gap time.Duration // time since the previous reading
 
 	packets, bytes               uint64
 	droppedPackets, droppedBytes uint64
-	// unsized are the packets that bytes lacks: those of a policer that counts no bytes.
+	// unsized is the number of packets whose size is not included in bytes, because their policer
+	// counts no bytes.
 	unsized uint64
 }
 
@@ -35,17 +38,21 @@ func (s sample) counters() [5]uint64 {
 	return [...]uint64{s.packets, s.bytes, s.droppedPackets, s.droppedBytes, s.unsized}
 }
 
-// series is the recent history of one rule on one router. Its first sample, and the first after a reset, is only a baseline.
+// series is the recent history of one rule's counters on one router. Its first sample, and the
+// first one after a counter reset, serves only as a baseline.
 type series struct {
-	begun   bool
-	last    sample
-	stalled bool     // last equals the sample before
-	changes []sample // the samples with new values, oldest first; cached counters only
+	begun bool
+	last  sample
+	// stalled is true if the counters did not change between the last two samples.
+	stalled bool
+	// changes holds the samples with new values, oldest first. It is used only for cached counters.
+	changes []sample
 	hit     *time.Duration
-	rates   *pb.CounterRates // nil: unknown
+	rates   *pb.CounterRates // nil if unknown
 }
 
-// advance makes s the last sample and returns the one before. It returns false if there is nothing to compare.
+// advance makes s the last sample, and returns the previous one. It returns false, and restarts the
+// series, if s is the first sample or a counter has decreased.
 func (h *series) advance(s sample) (before sample, ok bool) {
 	before = h.last
 	reset := !h.begun
@@ -65,19 +72,21 @@ func (h *series) advance(s sample) (before sample, ok bool) {
 	return before, true
 }
 
-// addLive adds a sample of counters that are current when they are read.
+// addLive adds a sample of counters that are up to date when they are read.
 func (h *series) addLive(s sample) {
 	if h.begun && s.at-h.last.at < minWindow {
 		return
 	}
-	wasStalled := h.stalled // then they may be cached after all, and the change is of an unknown time
+	// After a stall, the counters may be cached after all, so the period of the change is unknown.
+	wasStalled := h.stalled
 	before, ok := h.advance(s)
 	if h.rates = nil; ok && !wasStalled {
 		h.rates = ratesBetween(before, s)
 	}
 }
 
-// addCached adds a sample of counters that the router refreshes at an unknown pace. Rates are measured between changes.
+// addCached adds a sample of counters that the router refreshes at an unknown interval. Rates are
+// therefore measured between samples in which the values changed.
 func (h *series) addCached(s sample) {
 	if h.begun && s.at-h.last.at < minWindow/4 {
 		return
@@ -87,7 +96,9 @@ func (h *series) addCached(s sample) {
 	}
 	s = h.last
 	if h.stalled {
-		var pause time.Duration // the longest between changes; it has stopped if it stalls for longer
+		// pause is the longest time between two changes. A longer stall means that the traffic has
+		// stopped.
+		var pause time.Duration
 		for i := 1; i < len(h.changes); i++ {
 			pause = max(pause, h.changes[i].at-h.changes[i-1].at)
 		}
@@ -107,19 +118,21 @@ func (h *series) addCached(s sample) {
 	}
 }
 
-// hitting reports whether cached counters are moving.
+// isHitting reports whether cached counters have increased recently, which shows that the rule
+// matches traffic.
 func (h *series) hitting() bool {
 	return h.rates != nil || h.hit != nil && h.last.at-*h.hit <= 5*h.last.gap/2
 }
 
-// idle reports whether counters without rates show that nothing matches the rule.
+// isIdle reports whether counters without rates show that no traffic matches the rule.
 func (h *series) idle(cached bool) bool {
 	neverMatched := h.last.counters() == sample{}.counters()
 	stopped := h.stalled && (!cached || !h.hitting())
 	return neverMatched || stopped
 }
 
-// ratesBetween returns nil if no bytes were counted. Where only packets are counted, they are taken to be of the average size.
+// ratesBetween returns the rates between samples a and b, or nil if no bytes were counted. Packets
+// without a byte count are assumed to have the average size.
 func ratesBetween(a, b sample) *pb.CounterRates {
 	packets, bytes := float64(b.packets-a.packets), float64(b.bytes-a.bytes)
 	droppedPackets, droppedBytes := min(float64(b.droppedPackets-a.droppedPackets), packets), float64(b.droppedBytes-a.droppedBytes)

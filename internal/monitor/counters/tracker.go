@@ -16,30 +16,38 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// absentAfter is how long complete polls must lack a rule before it is absent: the router has to install it, and to refresh its table.
+// absentAfter is how long complete polls must lack a rule before it counts as absent. The router
+// needs time to install the rule and to refresh its table.
 const absentAfter = 30 * time.Second
 
-// tracker turns the successive tables of one router into evidence.
+// tracker derives the state and the rates of each rule from the successive tables of one router.
 type tracker struct {
-	listed  map[flowspec.Key]*tracked
-	missing map[flowspec.Key]time.Duration // since when every poll has provably lacked the rule
+	listed map[flowspec.Key]*tracked
+	// missing maps each rule to the time since which every poll has shown that the router lacks it.
+	missing map[flowspec.Key]time.Duration
 }
 
-// tracked is the history of a rule while its counters mean the same.
+// ruleHistory is the counter series of a rule. It restarts when the rule's rate limit or its number
+// of policers changes, because the counters are then no longer comparable.
 type tracked struct {
 	series
 	limit    float32
 	policers int
 }
 
-// listing is a table, sorted by our rules.
+// matchedTable is a router's table whose rows have been matched to tidegate's rules.
 type listing struct {
-	rows map[*route]*telemetry.Rule // nil: several rules and rows mean the same
-	// foreign has the name of a row that is none of our rules, by destination; unreadable that of a row without one. Either may be ours, distorted.
+	// rows maps each rule to its row. The value is nil if several rules or rows match the same
+	// packets.
+	rows map[*route]*telemetry.Rule
+	// foreign holds the names of the rows that match none of tidegate's rules, by destination.
+	// unreadable is a row without a match or a destination. Either may be one of tidegate's rules
+	// that the router shows in a distorted form.
 	foreign    map[netip.Prefix]string
 	unreadable *telemetry.Rule
 }
 
+// matchTable matches the rows of a router's table to the rules in the index.
 func (x *index) list(t *telemetry.Table) listing {
 	l := listing{rows: make(map[*route]*telemetry.Rule, len(t.Rules)), foreign: make(map[netip.Prefix]string)}
 	for i := range t.Rules {
@@ -64,7 +72,8 @@ func (x *index) list(t *telemetry.Table) listing {
 	return l
 }
 
-// doubt says why the router may have a rule that it does not list; empty: it has not.
+// unlistedReason returns the reason why the router may have the rule with match m although it does
+// not list it. It returns "" if the table shows that the router lacks the rule.
 func (l listing) doubt(t *telemetry.Table, m flowspec.Match) string {
 	dst, _ := m.Destination()
 	switch name, similar := l.foreign[dst]; {
@@ -80,7 +89,8 @@ func (l listing) doubt(t *telemetry.Table, m flowspec.Match) string {
 	return ""
 }
 
-// update adds to r the evidence for each rule that the router should have. The poll began at start and ended at r.at.
+// update adds to r the evidence for each rule that the router should have. The poll began at start
+// and ended at r.at.
 func (k *tracker) update(r *report, x *index, router *inventory.Router, t *telemetry.Table, start time.Duration) {
 	l := x.list(t)
 	next := tracker{make(map[flowspec.Key]*tracked, len(k.listed)), make(map[flowspec.Key]time.Duration)}
@@ -131,7 +141,8 @@ func (k *tracker) update(r *report, x *index, router *inventory.Router, t *telem
 	*k = next
 }
 
-// limitOf returns the rate that a rule lets pass; -1: all.
+// rateLimitOf returns the rate limit of a rule, which is 0 for discard, or -1 if the rule has no
+// limit.
 func limitOf(rule flowspec.Rule) float32 {
 	for _, a := range rule.Actions {
 		if a.Type == flowspec.TrafficRateBytes || a.Type == flowspec.TrafficRatePackets {
@@ -141,7 +152,8 @@ func limitOf(rule flowspec.Rule) float32 {
 	return -1
 }
 
-// mismatch says why a row does not tell what the rule dropped; empty: it does.
+// policerMismatch returns an explanation if the policers of a row do not agree with the rule's rate
+// limit, so that the row does not show what the rule dropped. Otherwise it returns "".
 func mismatch(row *telemetry.Rule, rule flowspec.Rule) string {
 	switch limited := limitOf(rule) > 0; {
 	case limited && !row.HasDropped:
@@ -152,7 +164,8 @@ func mismatch(row *telemetry.Rule, rule flowspec.Rule) string {
 	return ""
 }
 
-// add returns the history with a row's counters. h may be nil.
+// add adds a row's counters to the history and returns it. It returns a new history if h is nil or
+// no longer comparable.
 func (h *tracked) add(row *telemetry.Rule, rule flowspec.Rule, at time.Duration) *tracked {
 	limit := limitOf(rule)
 	s := sample{at: at, packets: row.Matched.Packets, bytes: row.Matched.Bytes, droppedPackets: row.Dropped.Packets, droppedBytes: row.Dropped.Bytes}
@@ -172,7 +185,8 @@ func (h *tracked) add(row *telemetry.Rule, rule flowspec.Rule, at time.Duration)
 	return h
 }
 
-// describe fills in the evidence. A router may list a rule that its hardware refused, so only a counter above zero proves that it is installed.
+// fillEvidence copies the counters into e and sets its state. A router may list a rule that its
+// hardware refused, so only a counter above zero proves that the rule is installed.
 func (h *tracked) describe(e *pb.RuleEvidence, row *telemetry.Rule, now time.Duration) {
 	e.Packets = h.last.packets
 	e.Bytes = h.last.bytes

@@ -15,37 +15,40 @@ import (
 )
 
 const (
-	// answerTime bounds one question.
+	// queryTimeout is the timeout of one query to the flow store.
 	answerTime = 2 * time.Minute
-	// patience is how often the questions about a day may fail while the store answers others.
+	// maxDayFailures is how often the queries for one day may fail, while the store otherwise
+	// works, before the day is abandoned.
 	patience = 3
-	// maxGap is how much of an hour may be missing on a clean day.
+	// maxGap is how much of an hour's flows may be missing without preventing the day from counting
+	// as clean.
 	maxGap = 10 * time.Minute
 )
 
-// asker asks a store about hours, and remembers what was usual.
+// hourlyQuerier queries the flow store hour by hour, and keeps the traffic history of earlier days.
 type asker struct {
 	store  flow.Store
 	usual  *usual
 	joins  joins
 	failed map[failure]int
-	probed time.Time // when the store was last found working
+	probed time.Time // when the store last had recent flows
 }
 
-// failure is a day of which something cannot be found out.
+// failureKey identifies the queries of one day for counting their failures.
 type failure struct {
 	day   ledger.Day
-	usual bool // only what was usual
+	usual bool // historyOnly is true for the queries that load the day into the traffic history.
 }
 
 func newAsker(s flow.Store) *asker {
 	return &asker{store: s, usual: newUsual(), joins: make(joins), failed: make(map[failure]int)}
 }
 
-// hopeless reports whether nothing more will be found out about a day.
+// hasGivenUp reports whether day d was abandoned because its queries failed.
 func (a *asker) hopeless(d ledger.Day) bool { return a.failed[failure{day: d}] >= patience }
 
-// fill asks about the hours of a day that are over, and before about what is usual.
+// fillDay queries the finished hours that d still lacks. It first loads the preceding days into the
+// traffic history. It returns errPending if the store may still deliver a recent hour.
 func (a *asker) fill(ctx context.Context, n *network, d *day, now time.Time) error {
 	for earlier := d.day - 1; earlier >= d.day-askedDays; earlier-- {
 		if f := (failure{day: earlier, usual: true}); !a.usual.knows(earlier) && a.failed[f] < patience {
@@ -53,7 +56,8 @@ func (a *asker) fill(ctx context.Context, n *network, d *day, now time.Time) err
 			if err != nil {
 				err = a.blame(ctx, f, now, err)
 			}
-			if err != nil && !errors.As(err, new(dayError)) { // the other days tell what is usual
+			if err != nil && !errors.As(err, new(dayError)) {
+				// A failure of one day is ignored, because the other days provide the baseline.
 				return err
 			}
 		}
@@ -76,7 +80,8 @@ func (a *asker) fill(ctx context.Context, n *network, d *day, now time.Time) err
 	}
 	if d.over() && len(d.entered) == 0 {
 		err := fmt.Errorf("cannot judge %s: %w", d.day, cmp.Or(d.damage, flow.ErrNoFlows))
-		*d = *newDay(d.day) // it is asked about again if the whole store is empty
+		// The day is reset so that it is queried again if the whole store turns out to be empty.
+		*d = *newDay(d.day)
 		return a.blame(ctx, failure{day: d.day}, now, err)
 	}
 	if pending != nil {
@@ -85,7 +90,8 @@ func (a *asker) fill(ctx context.Context, n *network, d *day, now time.Time) err
 	return nil
 }
 
-// register sends the hourly queries for an hour that has not begun. That costs a store nothing, and makes the collector count them from now on.
+// registerQueries sends the hourly queries for the next hour, which has not begun. This is cheap
+// for any store, and makes the collector count the flows for these queries from now on.
 func (a *asker) register(ctx context.Context, n *network, now time.Time) error {
 	from, h := now.Truncate(time.Hour).Add(time.Hour), &hourly{}
 	for _, q := range append(a.queries(n, newDay(0), from, h), query{SumQuery: sent(from, from.Add(time.Hour), n.space)}) {
@@ -96,13 +102,14 @@ func (a *asker) register(ctx context.Context, n *network, now time.Time) error {
 	return nil
 }
 
-// query is a question, and where its rows go.
+// boundQuery is a query together with the destination for its result rows.
 type query struct {
 	flow.SumQuery
 	rows *[]flow.Row
 }
 
-// queries returns the queries about an hour, without that for the volume.
+// hourQueries returns the queries for the hour that starts at from, except the volume query. Their
+// results go into h.
 func (a *asker) queries(n *network, d *day, from time.Time, h *hourly) []query {
 	to := from.Add(time.Hour)
 	out := []query{{withFlags(sent(from, to, n.space)), &h.sent}, {answers(from, to, n.space), &h.answers}, {arrived(from, to, n.space), &h.arrived}}
@@ -117,7 +124,7 @@ func (a *asker) queries(n *network, d *day, from time.Time, h *hourly) []query {
 	return out
 }
 
-// learn finds out what entered on a day.
+// loadHistoryDay queries the traffic volumes of a whole day, and adds them to the traffic history.
 func (a *asker) learn(ctx context.Context, n *network, of ledger.Day) error {
 	d := newDay(of)
 	h := hourly{}
@@ -139,13 +146,16 @@ func (a *asker) learn(ctx context.Context, n *network, of ledger.Day) error {
 	return nil
 }
 
-// hour asks about an hour. What the store still does not have after some time was not recorded.
+// queryHour runs the queries for one hour. If the store still lacks flows maxStoreDelay after the
+// hour has ended, they are assumed not to have been recorded, and the result is marked as missing
+// data.
 func (a *asker) hour(ctx context.Context, n *network, d *day, from, now time.Time) (*hourly, error) {
 	h, to := &hourly{}, from.Add(time.Hour)
 	late := now.After(to.Add(lateStore))
 	for i, q := range append([]query{{volume(from, to), &h.volume}}, a.queries(n, d, from, h)...) {
 		rows, err := a.ask(ctx, q.SumQuery, h)
-		if q.rows == &h.sent && (len(rows) >= maxRows || errors.Is(err, flow.ErrNoFlows)) { // flags multiply rows, and older counters lack them
+		if q.rows == &h.sent && (len(rows) >= maxRows || errors.Is(err, flow.ErrNoFlows)) {
+			// Retry without TCP flags, because they multiply the rows and older counters lack them.
 			rows, err = a.ask(ctx, sent(from, to, n.space), h)
 		}
 		*q.rows = rows
@@ -164,22 +174,25 @@ func (a *asker) hour(ctx context.Context, n *network, d *day, from, now time.Tim
 	return h, nil
 }
 
-// incomplete reports whether the store works, but lacks flows of the queried time.
+// isIncomplete reports whether err means that the store works, but lacks flows of the queried
+// period.
 func incomplete(err error) bool { return errors.Is(err, flow.ErrNoFlows) || errors.Is(err, errNotAll) }
 
-// errPending says that a working store may still deliver a recent hour.
+// errPending indicates that the store works and may still deliver the flows of a recent hour.
 var errPending = errors.New("waiting for the flow store")
 
-// dayError is a failure that does not affect other days.
+// dayError is a failure of one day that does not affect other days.
 type dayError struct{ error }
 
-// errLacking is the error of stores that lack a column.
+// errMissingField indicates that the store does not record a field that the classification needs.
 var errLacking = errors.New("without them nothing can be said of links")
 
-// errNotAll comes with the rows of a store that does not have all of that time yet.
+// errPartialResult is returned together with the rows if the store does not yet have all flows of
+// the queried period.
 var errNotAll = errors.New("the store does not have all flows of that time yet")
 
-// ask puts one question. An answer that does not tell apart what the question is about is none.
+// runQuery runs one query, and records in h whether flows were missing or uncounted. It returns
+// errMissingField if the store cannot filter or group by a required field.
 func (a *asker) ask(ctx context.Context, q flow.SumQuery, h *hourly) ([]flow.Row, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
@@ -195,7 +208,8 @@ func (a *asker) ask(ctx context.Context, q flow.SumQuery, h *hourly) ([]flow.Row
 			return nil, fmt.Errorf("the flow store does not record %s: %w", what, errLacking)
 		}
 	}
-	if !slices.Contains(q.By, flow.DestinationNet) { // official prefixes may contain links
+	if !slices.Contains(q.By, flow.DestinationNet) {
+		// The received query is excluded, because its official prefixes may contain links.
 		h.uncounted = append(h.uncounted, answer.Uncounted...)
 	}
 	h.missing = h.missing || answer.Missing > maxGap
@@ -205,7 +219,8 @@ func (a *asker) ask(ctx context.Context, q flow.SumQuery, h *hourly) ([]flow.Row
 	return answer.Rows, nil
 }
 
-// lacking names what a store must record; empty: it can do without.
+// requiredFieldName returns the name of the field that the store lacks according to u, or "" if the
+// field is not required.
 func lacking(u flow.Unknown) string {
 	switch {
 	case u.Component != 0:
@@ -220,8 +235,9 @@ func lacking(u flow.Unknown) string {
 	return ""
 }
 
-// blame finds out whether a failure is that of a day, and not of the whole store. What the store has no flows of is given up at once, without
-// an error, and other days after some failures.
+// attributeFailure determines whether err affects only the day of f, or the whole store. In the
+// latter case it returns the store's error. A day whose flows are missing or damaged is abandoned
+// at once, without an error. Other failures return a dayError and count toward maxDayFailures.
 func (a *asker) blame(ctx context.Context, f failure, now time.Time, err error) error {
 	if errors.Is(err, errLacking) {
 		return err
@@ -237,7 +253,8 @@ func (a *asker) blame(ctx context.Context, f failure, now time.Time, err error) 
 	return dayError{err}
 }
 
-// probe returns nil if the store has recent flows. A new collector has only the last minute, and nfcapd only finished files.
+// checkStore returns nil if the store has recent flows. It tries several periods, because a new
+// collector has only the last minute, and nfcapd has only finished files.
 func (a *asker) probe(ctx context.Context, now time.Time) error {
 	if now.Equal(a.probed) {
 		return nil
@@ -257,7 +274,8 @@ func (a *asker) probe(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// blind returns the space of the customers whose links are not seen by the interfaces where they end.
+// unsampledCustomerPrefixes returns the official prefixes of the customers whose links all end at
+// one interface for which the store has no flows.
 func (a *asker) blind(n *network, d *day) []netip.Prefix {
 	var out []netip.Prefix
 	j := judgement{day: d, usual: a.usual}

@@ -11,30 +11,37 @@ import (
 	ledger "github.com/tidegate/tidegate/policy/links"
 )
 
-// hoursOfDay is how many times stores are asked about a day.
+// hoursOfDay is the number of hours in a day. Each is queried separately.
 const hoursOfDay = 24
 
-// day is what stores said about a day.
+// dayStats accumulates the query results of one day.
 type day struct {
 	volumes
-	family    [families]volumes
-	day       ledger.Day
-	hours     uint32 // those that were added, a bit each
-	told      uint32 // the hours that the ledger knows of
-	links     map[netip.Prefix]*traffic
-	cut       bool                  // an answer had more rows than were taken: what was not seen may have been there
-	strays    map[netip.Addr]uint64 // octets that addresses of link blocks sent that belong to no link of the inventory
-	missing   bool                  // the store does not have all of the day
-	damage    error                 // a file of the day that cannot be read
-	uncounted bart.Lite             // prefixes that the store did not count all day
+	family [families]volumes
+	day    ledger.Day
+	hours  uint32 // bit mask of the hours added so far
+	// recordedHours is the bit mask of the hours that were already reported to the ledger.
+	told  uint32
+	links map[netip.Prefix]*traffic
+	// truncated is true if a result reached maxRows, so that traffic that was not seen may still
+	// have existed.
+	cut bool
+	// strays holds the bytes sent by each address that lies in a link block but belongs to no link
+	// of the inventory.
+	strays map[netip.Addr]uint64
+	// missing is true if the store lacks some of the day's flows.
+	missing bool
+	damage  error // error of an unreadable flow file
+	// uncounted holds the prefixes that the store did not count for the whole day.
+	uncounted bart.Lite
 }
 
-// volumes is the evidence that traffic was recorded.
+// volumes holds total traffic volumes, which serve as evidence that flows were recorded.
 type volumes struct {
 	routers  map[string]*reports
-	entered  map[place]uint64                // bytes, by interface
-	ofLinks  map[place]uint64                // bytes of entered that links sent
-	received map[inventory.CustomerID]uint64 // bytes
+	entered  map[place]uint64                // bytes, by input interface
+	ofLinks  map[place]uint64                // part of entered with a link source
+	received map[inventory.CustomerID]uint64 // bytes to official prefixes
 }
 
 func newVolumes() volumes {
@@ -57,24 +64,28 @@ func (v volumes) addVolume(n *network, hour int, rows []flow.Row) {
 	}
 }
 
-// other returns the bytes that entered by an interface from other sources than link addresses.
+// nonLinkBytes returns the bytes that entered through an interface from sources other than link
+// addresses.
 func (v volumes) other(at place) uint64 { return v.entered[at] - min(v.entered[at], v.ofLinks[at]) }
 
-// reports is what a router reported.
+// routerSamples summarises the flow samples that one router exported during a day.
 type reports struct {
 	samples [hoursOfDay]uint64
 	rate    uint64 // the largest sampling rate
-	unrated bool   // it did not always say at what rate it samples
+	// unrated is true if the sampling rate of some flows is unknown.
+	unrated bool
 }
 
-// traffic is what a link sent and received.
+// linkTraffic holds the traffic that a link sent and received during a day.
 type traffic struct {
-	sent     map[place]*tally // by input interface
+	sent     map[place]*tally // keyed by input interface
 	exits    map[place]sum    // traffic to the link, by output interface
 	arrived  uint64           // packets to the link, without ICMP
 	answers  map[service]sum
-	answered uint32 // hours with answers, a bit each
-	flooded  uint32 // hours in which so much else came in that answers could not be told from it
+	answered uint32 // bit mask of the hours with answers
+	// flooded is the bit mask of the hours in which so much other traffic arrived that answers
+	// could not be distinguished from it.
+	flooded uint32
 }
 
 type sum struct{ bytes, packets, samples uint64 }
@@ -92,24 +103,25 @@ func newDay(of ledger.Day) *day {
 	}
 }
 
-// over reports whether all hours were added.
+// isComplete reports whether all hours of the day were added.
 func (d *day) over() bool { return d.hours == 1<<hoursOfDay-1 }
 
-// hourly is what a store answered about an hour.
+// hourResults holds the rows that the store returned for the queries of one hour.
 type hourly struct {
 	volume, sent, answers, arrived, received []flow.Row
 	family                                   [families][]flow.Row
-	missing                                  bool // it does not have all of it
+	missing                                  bool // true if the store lacks some flows
 	damage                                   error
 	uncounted                                []netip.Prefix
 }
 
-// add adds an hour.
+// addHour adds the query results of one hour to the day.
 func (d *day) add(n *network, hour int, h *hourly) {
 	d.hours |= 1 << hour
 	d.missing = d.missing || h.missing
 	d.damage = cmp.Or(d.damage, h.damage)
-	// Scans reach every address. Rows come largest first, so a small last one shows that only such noise was left out.
+	// Scans reach every address, so the arrived query can reach maxRows. Rows are sorted largest
+	// first, so a small last row shows that only such noise was omitted.
 	lostArrivals := len(h.arrived) >= maxRows && h.arrived[maxRows-1].Bytes >= inUse/hoursOfDay
 	d.cut = d.cut || lostArrivals || max(len(h.volume), len(h.sent), len(h.answers)) >= maxRows
 	for _, p := range h.uncounted {
@@ -142,12 +154,15 @@ func (d *day) add(n *network, hour int, h *hourly) {
 	}
 }
 
-// conversation pairs the two directions of a service on an address.
+// conversation identifies a service on a link address. It pairs the two directions of the service's
+// traffic.
 type conversation struct {
 	address netip.Addr
 	service service
 }
 
+// addSent adds a row of traffic from a link address. If the source belongs to no link of the
+// inventory, the row may count as a stray. data holds the inbound traffic of the same hour.
 func (d *day) addSent(n *network, r *flow.Row, data map[conversation]sum) {
 	l, s := n.at(r.Source), serviceOf(r.Protocol, r.SourcePort, r.DestinationPort)
 	in := data[conversation{r.Source, s}]
@@ -172,8 +187,9 @@ func (d *day) addSent(n *network, r *flow.Row, data map[conversation]sum) {
 	}
 }
 
-// addAnswers adds what came to links in an hour, and returns it by conversation. While a link is flooded nothing is learned from what comes in:
-// a flood has packets of all kinds.
+// addAnswers adds the inbound traffic of one hour to the links, and returns it by conversation. The
+// inbound traffic of a flooded link does not count as answers, because a flood contains packets of
+// all kinds.
 func (d *day) addAnswers(n *network, hour int, rows []flow.Row) map[conversation]sum {
 	data := make(map[conversation]sum)
 	for i := range rows {
@@ -222,7 +238,7 @@ func (d *day) of(l *link) *traffic {
 	return t
 }
 
-// byRouter returns the traffic to the link that each router saw.
+// byRouter returns the traffic to the link as seen by each router.
 func (t *traffic) byRouter() map[string]sum {
 	routers := make(map[string]sum)
 	for at, s := range t.exits {
@@ -231,7 +247,7 @@ func (t *traffic) byRouter() map[string]sum {
 	return routers
 }
 
-// inbound returns the bytes to the link on the router that saw the most.
+// inboundBytes returns the bytes sent to the link, as counted by the router that saw the most.
 func (t *traffic) inbound() (most uint64) {
 	for _, s := range t.byRouter() {
 		most = max(most, s.bytes)
@@ -239,8 +255,9 @@ func (t *traffic) inbound() (most uint64) {
 	return most
 }
 
-// exit returns the sampled interface through which the link's router forwards the most to it; zero: none is known. Unlike an input
-// interface it follows from routing, and cannot be forged.
+// exitInterface returns the sampled interface through which the link's router forwards the most
+// traffic to the link, or the zero value if none is known. Unlike an input interface, it is
+// determined by routing, so spoofed packets cannot influence it.
 func (d *day) exit(l *link) (best place) {
 	t := d.links[l.prefix]
 	if t == nil {

@@ -2,8 +2,9 @@ package linkusage
 
 import "net/netip"
 
-// joins is where links seem to end. Many routers and stores know interfaces by numbers only, which the inventory does not have. But what a link
-// is for, such as BGP and BFD, comes in by its own interface.
+// interfaceVotes holds, for each link, the interface at which the link appears to end. Many routers
+// and stores identify interfaces only by number, which the inventory does not have. A link's own
+// protocols, such as BGP and BFD, enter through its interface and so reveal it.
 type joins map[netip.Prefix]join
 
 type join struct {
@@ -11,7 +12,8 @@ type join struct {
 	votes uint64
 }
 
-// vote counts packets that were sampled. What wins is the interface by which more than half of them came, whoever forges the rest.
+// vote counts sampled packets of a link for interface at, using the Boyer-Moore majority vote. An
+// interface that received more than half of the packets wins, even if the rest are spoofed.
 func (j joins) vote(link netip.Prefix, at place, samples uint64) {
 	v := j[link]
 	switch {
@@ -25,15 +27,19 @@ func (j joins) vote(link netip.Prefix, at place, samples uint64) {
 	j[link] = v
 }
 
-// fewestVotes make a join, and mostJoined customers are at one interface: by those to other networks many seem to come in.
+// minVotes is the lead that an interface needs to be assigned to a link. maxCustomersPerInterface
+// is the most customers that may be assigned to one interface, because the links of many customers
+// appear to enter through interfaces to other networks.
 const fewestVotes, mostJoined = 10, 3
 
-// join puts links where they seem to end, if no flow names the interface that the inventory has.
+// inferInterfaces assigns each link the interface at which it appears to end, if no flow names the
+// interface that the inventory specifies.
 func (n *network) join(found joins, u *usual, d *day) {
 	n.joins = found
 	named := func(l *link) bool { return u.entered[l.place] != nil || d.entered[l.place] > 0 }
 	for _, l := range n.links {
-		if exit := d.exit(l); exit != (place{}) && d.links[l.prefix].sent[exit] != nil { // both directions agree
+		if exit := d.exit(l); exit != (place{}) && d.links[l.prefix].sent[exit] != nil {
+			// Both directions of the link's traffic use this interface.
 			found[l.prefix] = join{exit, max(found[l.prefix].votes, fewestVotes)}
 		}
 	}

@@ -11,75 +11,114 @@ import (
 	ledger "github.com/tidegate/tidegate/policy/links"
 )
 
-// What counts, in octets a day.
+// These thresholds are in bytes per day.
 const (
-	// inUse is 1 kbit/s on average. A link that sends more for its customer is in use.
+	// inUseBytes corresponds to an average of 1 kbit/s. A link that sends this much on behalf of
+	// its customer is in use.
 	inUse = 1000 / 8 * 86400
-	// found is 10 kbit/s on average. A link that may send as much without being seen is not called clean.
+	// detectableBytes corresponds to an average of 10 kbit/s. A link that could send this much
+	// without being sampled is not classified as clean.
 	found = 10 * inUse
-	// maxRouting is 50 kbit/s on average: the limit for routing protocols and ICMP. BFD with an interval of 20 ms needs about half of it.
+	// maxRoutingBytes corresponds to an average of 50 kbit/s, and is the limit for routing
+	// protocols and ICMP. BFD with an interval of 20 ms needs about half of it.
 	maxRouting = 50 * inUse
-	// floodRate is 1 Mbit/s. Unanswered inbound traffic above it may be a flood.
+	// floodBytes corresponds to an average of 1 Mbit/s. Unanswered inbound traffic above this rate
+	// may be a flood.
 	floodRate = 1000 * inUse
 )
 
 const (
-	// fewestSamples make a use: one sampled packet stands for many, or for one.
+	// minSamples is the number of samples that are needed as evidence of use, because a single
+	// sample may represent many packets or just one.
 	fewestSamples = 3
-	// strayPackets are sent by each address on some days.
+	// strayPackets is the number of packets that even an unused address sends on some days.
 	strayPackets = 100
-	// shortPacket is the most octets that a RST or a SYN-ACK has, with its Ethernet header: what a link gets when others forge its address.
+	// maxShortPacket is the maximum size in bytes of an RST or a SYN-ACK, including its Ethernet
+	// header. A link receives such packets when others spoof its address.
 	shortPacket = 100
-	// longestPacket bounds what packets that were not sampled may hold.
+	// longestPacket is the size in bytes that is assumed for packets that were not sampled.
 	longestPacket = 1500
-	// fewArrive is how many packets a day come to an address that nobody uses. An upload of 10 kbit/s is acknowledged by more.
+	// backgroundPackets is the number of packets per day that an unused address may receive. An
+	// upload of 10 kbit/s causes more acknowledgements than this.
 	fewArrive = 20_000
-	// floodFactor is how much more than answers comes in while a link is flooded.
+	// floodFactor is the ratio of other inbound traffic to answers above which a link counts as
+	// flooded.
 	floodFactor = 10
-	// spreadHours is in how many hours answers come to a link that is in use. Attacks that look like answers are shorter.
+	// minAnswerHours is the number of hours of a day in which a link must receive answers to count
+	// as in use. Attacks that look like answers are shorter.
 	spreadHours = 3
-	// Inbound traffic above floodRate is use only if it lasts sustainedHours of a day, or came on recurringDays before.
+	// Inbound traffic above floodBytes counts as use only if it lasts for sustainedHours of a day,
+	// or if the link was active on recurringDays recent days.
 	sustainedHours, recurringDays = 18, 3
-	// A router that samples so many packets an hour on average, and less than one in silentPart of that in some hour, did not report then.
+	// A router has a gap in its export if it averages at least busyRouterSamples samples per hour,
+	// and some hour has less than 1/gapFactor of that average.
 	busyRouter, silentPart = 20, 50
 	maxServices            = 5
 )
 
-// Why nothing can be said of a link for a day.
+// These are the reasons why the use of a link on a day is unknown.
 const (
-	ExporterSilent  = "exporter_silent"  // its router did not report throughout
-	QuietCustomer   = "quiet_customer"   // the customer sent less than half of its usual traffic over it: a holiday, an idle backup
-	NoFlows         = "no_flows"         // no flow records tell of its customer, or not for long enough to know what is usual
-	LowSampling     = "low_sampling"     // so few packets are sampled that it may have sent 10 kbit/s unseen
-	UnknownSampling = "unknown_sampling" // its router does not say how many packets it samples
-	LittleTraffic   = "little_traffic"   // it sent something, but too little to call it use
-	OtherInterface  = "other_interface"  // it sent by another interface than the inventory has; or others forged its address
-	WrongInterface  = "wrong_interface"  // it did so in the last two weeks, and nothing of it came in by the one that the inventory has
-	OneWay          = "one_way"          // answers came to it, though it was not seen sending
-	SeveralLinks    = "several_links"    // only outside interfaces are sampled, and the customer has other links
-	NoFamily        = "no_family"        // the customer has no other traffic of the link's address family in the store
-	DamagedFile     = "damaged_file"     // a flow file of that day cannot be read
-	TooManyFlows    = "too_many_flows"   // stores had more to say than was read
+	// ExporterSilent means that the link's router did not export flows for the whole day.
+	ExporterSilent = "exporter_silent"
+	// QuietCustomer means that the customer had less than half of its baseline traffic, or almost
+	// none, as on a holiday or on an idle backup line.
+	QuietCustomer = "quiet_customer"
+	// NoFlows means that flows are missing for the day or the customer, or that too few days are
+	// known to compute a baseline.
+	NoFlows = "no_flows"
+	// LowSampling means that so few packets are sampled that the link may have sent 10 kbit/s
+	// without being seen.
+	LowSampling = "low_sampling"
+	// UnknownSampling means that the link's router does not report its sampling rate.
+	UnknownSampling = "unknown_sampling"
+	// LittleTraffic means that the link sent traffic, but too little to count as use.
+	LittleTraffic = "little_traffic"
+	// OtherInterface means that the link's traffic entered through another interface than the
+	// inventory specifies. Its address may also have been spoofed.
+	OtherInterface = "other_interface"
+	// WrongInterface means that the link had OtherInterface in the last two weeks, and that its
+	// traffic was not seen on the inventory's interface on this day.
+	WrongInterface = "wrong_interface"
+	// OneWay means that the link received answers, although it was not seen sending.
+	OneWay = "one_way"
+	// SeveralLinks means that the link's own interface is not sampled, and that the customer has
+	// other links.
+	SeveralLinks = "several_links"
+	// NoFamily means that the store has too little other traffic of the customer in the link's
+	// address family.
+	NoFamily = "no_family"
+	// DamagedFile means that a flow file of the day cannot be read.
+	DamagedFile = "damaged_file"
+	// TooManyFlows means that a query's result was truncated.
+	TooManyFlows = "too_many_flows"
 )
 
-// past is what the ledger knows of a link.
+// linkHistory summarises the ledger's entries for a link on the preceding days.
 type past struct {
-	unseen    int    // on how many days in a row before it may only have sent what sampling missed
-	elsewhere bool   // it sent by another interface lately
-	seenAt    string // that interface
-	inbound   int    // recent days on which it sent, or received what looks like answers
+	// unseen is the number of consecutive preceding days on which the link was clean, or unknown
+	// only because of low sampling.
+	unseen int
+	// elsewhere is true if the link's traffic recently entered through another interface than the
+	// inventory specifies.
+	elsewhere bool
+	seenAt    string // description of that other interface
+	// inbound is the number of recent days on which the link sent traffic or received apparent
+	// answers.
+	inbound int
 }
 
-// judgement is what a day is judged by.
+// dayClassifier holds the data from which the links' use on one day is classified.
 type judgement struct {
 	*day
-	usual  *usual
-	past   func(*link) past
-	all    reports // of all routers together
-	silent bool    // one of them did not report throughout
+	usual *usual
+	past  func(*link) past
+	// all holds the sampling rate of all routers combined.
+	all    reports
+	silent bool // anyGap is true if some router did not export flows for the whole day.
 }
 
-// judge says which links sent on a day.
+// classifyDay returns the ledger report for a day. It lists the links that sent traffic and, once
+// the day is complete, the links whose use is unknown.
 func judge(n *network, d *day, u *usual, past func(*link) past) ledger.Report {
 	j := &judgement{day: d, usual: u, past: past}
 	for _, r := range d.routers {
@@ -109,7 +148,9 @@ func judge(n *network, d *day, u *usual, past func(*link) past) ledger.Report {
 	return r
 }
 
-// verdict judges what was seen of a link: that it is in use, or why it may be. Neither: nothing speaks for it.
+// classifyLink evaluates the traffic that was seen for a link. It returns the link's use if the
+// link is in use, or else the reason why it may be. If both results are empty, the traffic shows no
+// sign of use.
 func (j *judgement) verdict(l *link) (*ledger.Use, string) {
 	t := j.links[l.prefix]
 	if t == nil {
@@ -141,7 +182,8 @@ func (j *judgement) verdict(l *link) (*ledger.Use, string) {
 		return nil, OneWay
 	case own.overLimit, other.overLimit:
 		return nil, ledger.OverLimit
-	case in >= found+2*ownTally.all.bytes, j.sustained(l, t, answers): // exempt traffic between the link's two ends also arrives there
+	case in >= found+2*ownTally.all.bytes, j.sustained(l, t, answers):
+		// Exempt traffic between the link's two ends also counts as inbound, so it is allowed for.
 		return nil, ledger.Receiving
 	case own.packets > strayPackets:
 		return nil, LittleTraffic
@@ -149,7 +191,9 @@ func (j *judgement) verdict(l *link) (*ledger.Use, string) {
 	return nil, ""
 }
 
-// split separates what entered by the customer's interfaces from the rest, whose source may be forged. Busiest is where most of the rest entered.
+// splitByInterface separates the traffic from the link's address that entered through the
+// customer's interfaces or exit from the rest, whose source may be spoofed. busiest is the
+// interface through which most of the rest entered.
 func (t *traffic) split(l *link, exit place) (own, other *tally, busiest place) {
 	own, other = newTally(), newTally()
 	most := uint64(0)
@@ -166,11 +210,12 @@ func (t *traffic) split(l *link, exit place) (own, other *tally, busiest place) 
 	return own, other, busiest
 }
 
-// blindUse finds the use of a link whose interface is not sampled, or not identified; nil: there is none.
+// inferUse infers the use of a link whose interface is not sampled or not identified, from the
+// traffic that was seen elsewhere. It returns nil if there is no evidence of use.
 func (j *judgement) blindUse(l *link, t *traffic, answers usage, busiest place) *ledger.Use {
 	sustained := j.sustained(l, t, answers)
 	if sent := t.sent[busiest]; sent != nil {
-		// Forged packets are short where they provoke replies, and long ones get none.
+		// Spoofed packets are short if they provoke replies, and long ones get no replies.
 		u := sent.usage()
 		longAndAnswered := u.bytes > shortPacket*u.packets && t.arrived > max(fewArrive, u.packets/10)
 		if u.active && (sustained || longAndAnswered) {
@@ -182,7 +227,8 @@ func (j *judgement) blindUse(l *link, t *traffic, answers usage, busiest place) 
 	}
 	use := answers.use(l)
 	if at := t.byRouter()[l.place.Router]; at.bytes > 0 {
-		use.Bytes = min(use.Bytes, at.bytes) // routers before it may have sampled the same packets
+		// Other routers on the path may have sampled the same packets.
+		use.Bytes = min(use.Bytes, at.bytes)
 	}
 	if use.Basis == "" {
 		use.Basis = ledger.Inbound
@@ -190,7 +236,8 @@ func (j *judgement) blindUse(l *link, t *traffic, answers usage, busiest place) 
 	return use
 }
 
-// sustained reports whether answers came to a link in a way that a flood does not explain.
+// hasSustainedAnswers reports whether a link received answers in a pattern that a flood does not
+// explain.
 func (j *judgement) sustained(l *link, t *traffic, answers usage) bool {
 	hours := uint64(bits.OnesCount32(t.answered))
 	if answers.bytes < inUse || answers.samples < fewestSamples || hours < spreadHours {
@@ -199,7 +246,8 @@ func (j *judgement) sustained(l *link, t *traffic, answers usage) bool {
 	return answers.bytes/hours < floodRate/hoursOfDay || hours >= sustainedHours || j.past(l).inbound >= recurringDays
 }
 
-// placeText names an interface for a note. Exporters choose the names, so they are clipped and escaped.
+// interfaceText describes an interface for a note in the ledger. The names come from exporters, so
+// they are truncated and escaped.
 func placeText(at place) string {
 	if at.Interface == "" {
 		return ""
@@ -207,7 +255,8 @@ func placeText(at place) string {
 	return strings.Trim(strconv.QuoteToASCII(fmt.Sprintf("interface %.48s of %.48s", at.Interface, at.Router)), `"`)
 }
 
-// seesOwn reports whether the flows are recorded that enter by the link's own interface.
+// isInterfaceSampled reports whether the store has flows that entered through the link's own
+// interface, on this day or an earlier one.
 func (j *judgement) seesOwn(l *link) bool {
 	if l.place == (place{}) {
 		return false
@@ -216,7 +265,8 @@ func (j *judgement) seesOwn(l *link) bool {
 	return today || j.usual.entered[l.place] != nil
 }
 
-// seesFamily reports whether the link's address family is recorded for its customer. Routers export each family separately, per interface.
+// isFamilyRecorded reports whether the store has traffic of the link's customer in the link's
+// address family. Routers export each family separately for each interface.
 func (j *judgement) seesFamily(l *link) bool {
 	v := j.family[familyOf(l.prefix.Addr())]
 	if !j.seesOwn(l) {
@@ -225,7 +275,8 @@ func (j *judgement) seesFamily(l *link) bool {
 	return v.other(l.place) >= inUse && !v.routers[l.place.Router].silent()
 }
 
-// provesPlace reports whether something of a link, such as its BGP or BFD, came in where the inventory has it.
+// confirmsInterface reports whether traffic from the link, such as BGP or BFD, entered through one
+// of its customer's interfaces.
 func (j *judgement) provesPlace(l *link) bool {
 	samples := uint64(0)
 	if t := j.links[l.prefix]; t != nil {
@@ -238,7 +289,8 @@ func (j *judgement) provesPlace(l *link) bool {
 	return samples >= fewestSamples
 }
 
-// doubt says why a link of which nothing was seen may have been in use all the same. Empty: it was not.
+// unknownReason returns the reason why a link without observed use may still have been in use. It
+// returns "" if the link counts as clean.
 func (j *judgement) doubt(l *link) string {
 	switch {
 	case j.cut:
@@ -252,7 +304,8 @@ func (j *judgement) doubt(l *link) string {
 	if before.elsewhere && !j.provesPlace(l) {
 		return detailed(WrongInterface, before.seenAt)
 	}
-	of, silent := j.all, j.silent // answers may have come in by any router
+	// If the link's interface is not sampled, answers may have entered through any router.
+	of, silent := j.all, j.silent
 	bytes := j.received[l.customer.id]
 	usually := uint64(0)
 	known := false
@@ -281,13 +334,16 @@ func (j *judgement) doubt(l *link) string {
 		return QuietCustomer
 	case !j.seesFamily(l):
 		return NoFamily
-	case 3*of.rate*longestPacket/uint64(1+before.unseen) >= found: // if none is sampled, fewer than 3 times the rate were sent, with 95 %
+	case 3*of.rate*longestPacket/uint64(1+before.unseen) >= found:
+		// If no packet was sampled, then with 95 % confidence fewer than 3 times the sampling rate
+		// were sent.
 		return LowSampling
 	}
 	return ""
 }
 
-// silent reports whether a router did not report throughout the day.
+// hasGap reports whether the router failed to export flows for the whole day or for some hour of
+// it.
 func (r *reports) silent() bool {
 	total := uint64(0)
 	for _, n := range r.samples {
@@ -297,7 +353,8 @@ func (r *reports) silent() bool {
 	return total == 0 || mean >= busyRouter && slices.Min(r.samples[:])*silentPart < mean
 }
 
-// unregistered returns the addresses that send from the blocks of links and belong to no link of the inventory. A filter would cut them off.
+// unregisteredSenders returns the addresses in link blocks that send traffic but belong to no link
+// of the inventory. A filter on the block would cut them off.
 func (d *day) unregistered() []netip.Prefix {
 	var found []netip.Prefix
 	for a, bytes := range d.strays {

@@ -8,7 +8,7 @@ import "strings"
 // detailSeparator separates a reason code from its detail.
 const detailSeparator = ": "
 
-// detailed appends a detail to a reason code.
+// withDetail appends a detail to a reason code.
 func detailed(code, detail string) string {
 	if detail == "" {
 		return code
@@ -16,7 +16,8 @@ func detailed(code, detail string) string {
 	return code + detailSeparator + detail
 }
 
-// SplitReason separates the reason for an unknown day into its code and the interface on which the link was seen, which may be empty.
+// SplitReason separates the reason for an unknown day into its code and the interface on which the
+// link was seen, which may be empty.
 func SplitReason(why string) (code, seenAt string) {
 	code, seenAt, _ = strings.Cut(why, detailSeparator)
 	return code, seenAt

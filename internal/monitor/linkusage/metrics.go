@@ -12,7 +12,7 @@ type metrics struct {
 	errors          prometheus.Counter
 }
 
-// newMetrics makes the metrics and registers them with r, if there is one.
+// newMetrics creates the metrics, and registers them with r unless r is nil.
 func newMetrics(r prometheus.Registerer) (*metrics, error) {
 	m := &metrics{
 		judged: prometheus.NewGauge(prometheus.GaugeOpts{

@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// documents is the inventory; *policy.State has one.
+// inventorySource provides the inventory documents. *policy.State implements it.
 type documents interface {
 	Routers() iter.Seq[*inventory.Router]
 	Customers() iter.Seq[*inventory.Customer]
@@ -21,15 +21,17 @@ type documents interface {
 	OfficialInside(p netip.Prefix) iter.Seq2[netip.Prefix, inventory.CustomerID]
 }
 
-// network is what the inventory says of links.
+// network is an index of the inventory's links and routers.
 type network struct {
 	inv      documents
 	links    []*link // sorted by prefix
 	byPrefix bart.Table[*link]
-	space    []netip.Prefix    // the fewest prefixes that hold all links
-	routers  map[string]string // names, by address
-	joins    joins
-	has      [families]bool // a link of that family
+	// queryPrefixes is the minimal list of prefixes that covers all links and the link blocks that
+	// contain them.
+	space   []netip.Prefix
+	routers map[string]string // router names, by address
+	joins   joins
+	has     [families]bool // hasFamily is true for each address family that has a link.
 }
 
 // family is an address family as an array index.
@@ -49,19 +51,20 @@ func familyOf(a netip.Addr) family {
 }
 
 type link struct {
-	prefix   netip.Prefix
-	place    place // where it ends; zero: the inventory does not say
+	prefix netip.Prefix
+	// iface is the router interface at which the link ends. It is zero if the interface is unknown.
+	place    place
 	customer *customer
 }
 
-// customer is whose links they are.
+// customer is the owner of some links.
 type customer struct {
 	id       inventory.CustomerID
 	official []netip.Prefix
-	places   []place // where its links end, each once
+	places   []place // distinct interfaces of its links
 }
 
-// place is an interface of a router.
+// routerInterface identifies an interface of a router.
 type place = flow.Place
 
 func networkOf(inv documents) *network {
@@ -97,13 +100,14 @@ func networkOf(inv documents) *network {
 	return n
 }
 
-// at returns the link that an address belongs to; nil: none.
+// linkAt returns the link that contains address a, or nil.
 func (n *network) at(a netip.Addr) *link {
 	l, _ := n.byPrefix.Lookup(a)
 	return l
 }
 
-// place is how an interface is called here, whoever names it.
+// interfaceOf returns the canonical form of an interface, so that the names in flows and in the
+// inventory compare equal. router may be a name or an address.
 func (n *network) place(router, iface string) place {
 	if name, known := n.routers[router]; known {
 		router = name
@@ -111,17 +115,18 @@ func (n *network) place(router, iface string) place {
 	return flow.PlaceOf(router, iface)
 }
 
-// end notes where a link of the customer ends.
+// addInterface records that a link of the customer ends at the given interface.
 func (c *customer) end(at place) {
 	if !slices.Contains(c.places, at) {
 		c.places = append(c.places, at)
 	}
 }
 
-// has reports whether a link of the customer ends at the interface.
+// hasInterface reports whether a link of the customer ends at the given interface.
 func (c *customer) has(at place) bool { return at != place{} && slices.Contains(c.places, at) }
 
-// receiver returns whose traffic the traffic to a /24 or /48 is; false: of several.
+// customerOfNet returns the customer that receives the traffic to the /24 or /48 that starts at
+// first. It returns false if that network belongs to no customer or to several.
 func (n *network) receiver(first netip.Addr) (inventory.CustomerID, bool) {
 	bits := 24
 	if first.Is6() {

@@ -1,4 +1,9 @@
-// Package linkusage finds out from flow records which links still send traffic from their own addresses, and tells the ledger.
+// Package linkusage determines from flow records which links still send traffic from their own
+// addresses, and records the result in the link ledger (see policy/links).
+//
+// A Watcher runs on the leader. Its hourlyQuerier collects each day's flows in a dayStats, and
+// classifyDay then finds each link to be sending, clean or unknown. Package internal/node runs the
+// Watcher, and package api explains its results.
 package linkusage
 
 import (
@@ -10,8 +15,9 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// A store is asked about one whole hour at a time, some minutes after it is over, so that a day costs it one reading of the day's flows.
-// These are all questions that there are; a store should answer each of them cheaply:
+// The flow store is queried for one whole hour at a time, some minutes after the hour has ended, so
+// that it reads each day's flows only once. These are all the queries, and a store should answer
+// each of them cheaply:
 //
 //	volume     all flows                                        by Exporter, Input
 //	family     all flows of an address family that links have   by Exporter, Input
@@ -20,19 +26,24 @@ import (
 //	arrived    to a link                                        by Destination, Protocol, Exporter, Output
 //	received   to official prefixes of customers                by DestinationNet
 //
-// The first and the last are also asked about whole days, for what is usual: once for each of the latest two weeks when a node begins to lead.
-// The last is asked only where no flows are recorded that enter by the customers' own interfaces.
+// The volume and received queries are also run for whole days to compute the baseline: once for
+// each day of the last two weeks, when a node becomes the leader. The received query is run only
+// for customers whose own interfaces are not sampled.
 //
-// Prefixes are as few as hold all links: those of the blocks, and the links outside of blocks. There may be thousands.
+// The queries use the minimal list of prefixes that covers all links: the link blocks, and the
+// links outside of blocks. There may be thousands of prefixes.
 
-// maxRows bounds an answer. Forged sources and scans of IPv6 links make rows without end: the largest say enough.
+// maxRows limits the rows of a query's result. Spoofed sources and scans of IPv6 links produce an
+// unbounded number of rows, and the largest rows are sufficient.
 const maxRows = 100_000
 
 func volume(from, to time.Time) flow.SumQuery {
 	return flow.SumQuery{From: from, To: to, By: []flow.Column{flow.Exporter, flow.Input}, Most: maxRows}
 }
 
-// familyVolume selects IPv4 by source and IPv6 by destination: the collector would merge queries that differ only in their prefixes.
+// familyVolumeQuery returns the volume query for one address family. It selects IPv4 by source and
+// IPv6 by destination, because the collector would merge queries that differ only in their
+// prefixes.
 func familyVolume(from, to time.Time, f family) flow.SumQuery {
 	q := volume(from, to)
 	q.Where = matches([]netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}, flowspec.Source)
@@ -71,7 +82,8 @@ func received(from, to time.Time, official []netip.Prefix) flow.SumQuery {
 	return flow.SumQuery{From: from, To: to, Where: matches(official, flowspec.Destination), By: []flow.Column{flow.DestinationNet}, Most: maxRows}
 }
 
-// matches takes the packets from or to each of the prefixes that have the other properties as well.
+// prefixMatches returns one match for each prefix. side makes the prefix the source or the
+// destination, and others are added to every match.
 func matches(prefixes []netip.Prefix, side func(netip.Prefix) flowspec.Component, others ...flowspec.Component) []flowspec.Match {
 	out := make([]flowspec.Match, 0, len(prefixes))
 	for _, p := range prefixes {

@@ -6,19 +6,22 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// service is what traffic from a link is for.
+// service identifies the protocol and the well-known port of a link's traffic.
 type service struct {
 	protocol uint8
-	port     uint16 // 0: none, or none by which services are known
-	onLink   bool   // others use a service on the link's address
+	port     uint16 // 0 if there is no well-known port
+	// onLink is true if the service runs on the link's address, and false if the link is its
+	// client.
+	onLink bool
 }
 
-// The protocols that are named here.
+// These are IP protocol numbers.
 const (
 	icmp, igmp, tcp, udp, rsvp, gre, esp, ah, icmp6, eigrp, ospf, pim, vrrp = 1, 2, 6, 17, 46, 47, 50, 51, 58, 88, 89, 103, 112
 )
 
-// serviceOf finds it by the port on the link's side and the one on the other side; 0: of no known service.
+// serviceOf returns the service of a flow. here is the port on the link's side and there the port
+// on the remote side. A port is 0 if it belongs to no known service.
 func serviceOf(protocol uint8, here, there uint16) service {
 	if there != 0 {
 		return service{protocol: protocol, port: there}
@@ -26,7 +29,8 @@ func serviceOf(protocol uint8, here, there uint16) service {
 	return service{protocol: protocol, port: here, onLink: here != 0}
 }
 
-// String is such as "tcp/443", and "from udp/4500" for a service on the link.
+// String returns a name such as "tcp/443", or "from udp/4500" for a service that runs on the link's
+// address.
 func (s service) String() string {
 	name := strconv.Itoa(int(s.protocol))
 	switch s.protocol {
@@ -50,14 +54,18 @@ func (s service) String() string {
 	return name
 }
 
-// purpose says for whom a link sends.
+// purpose classifies traffic from a link address by whom it serves.
 type purpose uint8
 
 const (
-	forCustomer   purpose = iota // its address stands for others: this is what has to end
-	forLink                      // routing protocols and ICMP
-	forManagement                // monitoring of the router at its end
-	forRouter                    // what that router does for itself; if it is much, then it is for others
+	// forCustomer is traffic that uses the link's address on behalf of the customer's hosts. This
+	// is the use that has to end.
+	forCustomer   purpose = iota
+	forLink               // routing protocols and ICMP
+	forManagement         // monitoring of the customer's router
+	// forRouter is traffic that the customer's router sends for itself, such as DNS and NTP. A
+	// large volume counts as the customer's traffic.
+	forRouter
 	purposes
 )
 
@@ -76,19 +84,22 @@ func (s service) purpose() purpose {
 		switch s.port {
 		case 646, 3784, 3785, 4784, 6784: // LDP, BFD
 			return forLink
-		case 161: // SNMP: the router answers
+		case 161: // SNMP responses from the router
 			return s.unless(!s.onLink, forManagement)
 		case 162, 514, 2055, 4739, 6343, 9995, 9996: // traps, syslog, flow records
 			return s.unless(s.onLink, forManagement)
 		case 53, 1645, 1646, 1812, 1813: // DNS, RADIUS
 			return s.unless(s.onLink, forRouter)
-		case 123, 500: // NTP; IKE, whose tunnel is ESP or udp/4500, and counts
+		case 123, 500:
+			// These are NTP and IKE. An IPsec tunnel itself uses ESP or udp/4500, and counts as
+			// use.
 			return forRouter
 		}
 	}
 	return forCustomer
 }
 
+// purposeUnless returns p, or forCustomer if customer is true.
 func (s service) unless(customer bool, p purpose) purpose {
 	if customer {
 		return forCustomer
@@ -96,15 +107,18 @@ func (s service) unless(customer bool, p purpose) purpose {
 	return p
 }
 
-// telling reports whether data that comes in answers something that the link sent, or is part of a conversation with a service on it.
-// Floods come by UDP from all ports, and the largest from those of DNS, NTP and the like.
+// indicatesUse reports whether inbound data of this service suggests that the link is in use,
+// because it answers the link's requests or belongs to a conversation with a service on the link.
+// Most UDP ports are excluded, because floods come from all of them, and the largest from ports
+// such as DNS and NTP.
 func (s service) telling() bool {
 	switch s.protocol {
 	case tcp:
 		return s.port != 0
 	case udp:
 		switch s.port {
-		case 443, 1194, 3478, 3479, 3480, 3481, 4500, 51820: // QUIC, OpenVPN, calls, IPsec, WireGuard
+		case 443, 1194, 3478, 3479, 3480, 3481, 4500, 51820:
+			// QUIC, OpenVPN, STUN/TURN, IPsec, WireGuard.
 			return true
 		}
 	case gre, esp, ah:

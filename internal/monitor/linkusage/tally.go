@@ -9,23 +9,27 @@ import (
 	ledger "github.com/tidegate/tidegate/policy/links"
 )
 
-// TCP flags.
+// These are the bits of the TCP flags.
 const fin, syn, rst, psh, ack = 1, 2, 4, 8, 16
 
-// maxPerACK is the most data packets that one acknowledgement covers. A flood outnumbers its victim's replies by more.
+// maxPerACK is the maximum number of data packets that one acknowledgement is assumed to cover. A
+// flood outnumbers its victim's replies by more than this.
 const maxPerACK = 100
 
-// class tells replies to scans and floods from a link's own traffic. Both can consist of short TCP packets.
+// packetClass distinguishes a link's own traffic from its replies to scans and floods. Both can
+// consist of short TCP packets.
 type class uint8
 
 const (
 	payload         class = iota
-	acknowledgement       // short TCP packets of an established connection
+	acknowledgement       // short packets of a TCP connection
 	refusal               // lone RSTs and SYN-ACKs
-	shortTCP              // without flags or inbound data that would tell
+	// shortTCP is short TCP packets that neither flags nor inbound data classify further.
+	shortTCP
 )
 
-// classify returns the class of traffic from a link. Answered says that data of the same service came in during that hour.
+// classify returns the class of a row of traffic from a link. answered is true if data of the same
+// service arrived during that hour.
 func classify(r *flow.Row, s service, answered bool) class {
 	if s.protocol != tcp || r.Bytes > shortPacket*r.Packets || s.purpose() == forLink {
 		return payload
@@ -43,12 +47,12 @@ func classify(r *flow.Row, s service, answered bool) class {
 	return shortTCP
 }
 
-// tally is a day's traffic from a link address.
+// tally accumulates a day's traffic from a link's addresses by service and class.
 type tally struct {
 	all     sum
 	rows    map[tallyKey]sum
 	inbound uint64 // bytes received in the same conversations
-	unrated bool   // a sampling rate is unknown
+	unrated bool   // true if a sampling rate is unknown
 }
 
 type tallyKey struct {
@@ -58,7 +62,8 @@ type tallyKey struct {
 
 func newTally() *tally { return &tally{rows: make(map[tallyKey]sum)} }
 
-// add counts a row. Data is what came in for the same service during that hour.
+// add counts a row of traffic from the link. data is the inbound traffic of the same service during
+// that hour.
 func (t *tally) add(r *flow.Row, s service, data sum) {
 	answered := data.packets > 0 && data.packets <= maxPerACK*r.Packets
 	k := tallyKey{s, classify(r, s, answered)}
@@ -79,16 +84,18 @@ func (t *tally) merge(o *tally) {
 	}
 }
 
-// usage is a tally after the exemptions.
+// usage is the part of a tally that counts as use after the exemptions are applied.
 type usage struct {
-	sum       // the customer's traffic
-	services  map[service]sum
-	active    bool // it is enough to call the link in use
-	overLimit bool // exempt traffic exceeds its volume limit
+	sum      // traffic on behalf of the customer
+	services map[service]sum
+	active   bool // true if the link counts as in use
+	// overLimit is true if exempt traffic exceeds its volume limit.
+	overLimit bool
 	unrated   bool
 }
 
-// usage applies the exemptions, each up to its volume limit.
+// usage returns the traffic that counts as use. It exempts routing, management and other expected
+// traffic, each up to its volume limit.
 func (t *tally) usage() usage {
 	var byPurpose [purposes]uint64
 	var byClass [shortTCP + 1]uint64
@@ -99,7 +106,8 @@ func (t *tally) usage() usage {
 		}
 	}
 	counts := [purposes]bool{forCustomer: true, forManagement: byPurpose[forManagement] >= found, forRouter: byPurpose[forRouter] >= inUse}
-	transfer := byClass[acknowledgement]+t.inbound >= inUse // less may be scanners that complete a handshake
+	// Smaller volumes may come from scanners that complete a handshake.
+	transfer := byClass[acknowledgement]+t.inbound >= inUse
 	u := usage{
 		services: make(map[service]sum), unrated: t.unrated,
 		overLimit: byPurpose[forLink] >= maxRouting || byClass[refusal] >= found || byClass[shortTCP] >= inUse,
@@ -116,7 +124,7 @@ func (t *tally) usage() usage {
 	return u
 }
 
-// use returns the ledger entry, with the largest services first.
+// ledgerUse returns the ledger entry for link l, with up to maxServices services, largest first.
 func (u usage) use(l *link) *ledger.Use {
 	out := &ledger.Use{Prefix: l.prefix, Bytes: u.bytes}
 	if u.unrated {

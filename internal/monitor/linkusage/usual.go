@@ -8,15 +8,18 @@ import (
 )
 
 const (
-	// usualDays is how many days are remembered, and askedDays for how many of them stores are asked by a node that begins to lead.
+	// historyDays is the number of days in the traffic history. queriedHistoryDays is the number of
+	// preceding days that are loaded from the store if the history lacks them, as on a new leader.
 	usualDays, askedDays = 28, 14
-	// fewestDays must be known before anything is usual.
+	// minHistoryDays is the number of days that must be known to compute a baseline.
 	fewestDays = 3
 )
 
-// usual is how much customers sent and received on earlier days.
+// trafficHistory holds the traffic volumes of earlier days, in bytes: those that entered through
+// each interface, and those that each customer received.
 type usual struct {
-	days     [usualDays]ledger.Day // in the place of each day: day modulo usualDays
+	// days holds the day that occupies each slot. A day's slot is the day modulo historyDays.
+	days     [usualDays]ledger.Day
 	entered  map[place]*[usualDays]uint64
 	received map[inventory.CustomerID]*[usualDays]uint64
 }
@@ -25,10 +28,10 @@ func newUsual() *usual {
 	return &usual{entered: make(map[place]*[usualDays]uint64), received: make(map[inventory.CustomerID]*[usualDays]uint64)}
 }
 
-// knows reports whether a day was added.
+// hasDay reports whether day d is in the history.
 func (u *usual) knows(d ledger.Day) bool { return u.days[d%usualDays] == d }
 
-// on returns what entered by an interface on a day; 0 as well if that is not known.
+// enteredOn returns the bytes that entered through an interface on day d, or 0 if that is unknown.
 func (u *usual) on(d ledger.Day, at place) uint64 {
 	if of := u.entered[at]; of != nil && u.knows(d) {
 		return of[d%usualDays]
@@ -36,7 +39,7 @@ func (u *usual) on(d ledger.Day, at place) uint64 {
 	return 0
 }
 
-// add remembers a day.
+// add stores the volumes of a day, replacing the day that occupied its slot.
 func (u *usual) add(d *day) {
 	slot := d.day % usualDays
 	u.days[slot] = d.day
@@ -44,6 +47,8 @@ func (u *usual) add(d *day) {
 	remember(u.received, slot, d.received)
 }
 
+// storeDay replaces one slot of each series with the value in today. It deletes series that no
+// longer have any traffic.
 func remember[K comparable](of map[K]*[usualDays]uint64, slot ledger.Day, today map[K]uint64) {
 	for k, v := range of {
 		if v[slot] = 0; *v == [usualDays]uint64{} {
@@ -58,8 +63,10 @@ func remember[K comparable](of map[K]*[usualDays]uint64, slot ledger.Day, today 
 	}
 }
 
-// before returns what was usual before a day: what was reached on a quarter of the days. Weekends do not lower it, and holidays only after
-// three weeks, when a customer without traffic must not pass for one that has stopped to use its links. False: too few days are known.
+// baseline returns the volume that the series of reached on a quarter of the known days before d.
+// Weekends do not lower this value, and holidays lower it only after three weeks, so that an idle
+// customer is not mistaken for one that has stopped using its link addresses. It returns false if
+// too few days are known.
 func (u *usual) before(d ledger.Day, of *[usualDays]uint64) (uint64, bool) {
 	var known []uint64
 	for slot, at := range u.days {

@@ -21,20 +21,24 @@ import (
 )
 
 const (
-	// lookEvery is the time between two looks at whether an hour is over.
+	// checkInterval is the time between two checks for finished hours.
 	lookEvery = 5 * time.Second
-	// settled is how long after its end an hour is asked about: routers report flows late. lateStore is how long a store is waited for that
-	// has nothing of an hour, or not all.
+	// exportDelay is how long after its end an hour is queried, because routers export flows late.
+	// maxStoreDelay is how long after its end the Watcher waits for a store that lacks some or all
+	// of the hour.
 	settled, lateStore = 10 * time.Minute, 2 * time.Hour
-	// After a store failed it is left alone for firstPause, then for ever longer pauses up to lastPause.
+	// After a failure, the store is queried again after initialBackoff, and then with doubling
+	// delays of up to maxBackoff.
 	firstPause, lastPause = time.Minute, 30 * time.Minute
-	// recordTimeout bounds one attempt to record.
+	// recordTimeout is the timeout of one write to the raft log.
 	recordTimeout = 10 * time.Second
-	// missedDays is for how many days stores are asked that nobody judged: most keep flows for two weeks.
+	// maxCatchUpDays is the number of past days that are queried if the ledger lacks them. Most
+	// stores keep flows for two weeks.
 	missedDays = 14
 )
 
-// Cluster has the inventory and the ledger; *controller.Controller is one.
+// Cluster provides the inventory and the ledger, and records reports. *controller.Controller
+// implements it.
 type Cluster interface {
 	State() *policy.State
 	Leader() (m controller.Member, self, known bool)
@@ -42,35 +46,40 @@ type Cluster interface {
 	Write(ctx context.Context, cmd controller.Command) (controller.Outcome, error)
 }
 
-// Deps is what a Watcher works with.
+// Deps holds the dependencies of a Watcher.
 type Deps struct {
 	Node       string
 	Cluster    Cluster
-	Store      flow.Store // nil: none
+	Store      flow.Store // nil if none is configured
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
 }
 
-// Watcher asks a store of flows which links send, while this node leads, and tells the ledger. Nothing waits for it. Make one with New.
+// Watcher queries the flow store for links that send traffic, and records the results in the
+// ledger. It works only while this node is the leader, and no decision waits for it. Create one
+// with New.
 type Watcher struct {
-	deps        Deps
-	metrics     *metrics
-	asker       *asker
-	days        map[ledger.Day]*day // that are not over, or not recorded yet
-	length      time.Duration       // of the pause
-	until       time.Time           // the pause ends
-	network     *network            // as last registered with the store
-	count       int                 // links in the inventory then
-	registered  time.Time
-	backfilled  bool      // all links of network have their history
-	damage      string    // names the last damaged file
-	damageUntil time.Time // until when it is reported
+	deps    Deps
+	metrics *metrics
+	asker   *asker
+	// days holds the days that are incomplete or not yet recorded.
+	days   map[ledger.Day]*day
+	length time.Duration // current delay after failures
+	until  time.Time     // no queries are sent before this time
+	// network holds the links that were last registered with the store.
+	network    *network
+	count      int // number of links at that registration
+	registered time.Time
+	// backfilled is true if the past days of all links in network have been classified.
+	backfilled  bool
+	damage      string    // message about the last damaged file
+	damageUntil time.Time // when the damage message expires
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards problem
 	problem string
 }
 
-// New makes an inert Watcher.
+// New returns a Watcher that does nothing until Run is called.
 func New(deps Deps) (*Watcher, error) {
 	m, err := newMetrics(deps.Registerer)
 	if err != nil {
@@ -79,7 +88,9 @@ func New(deps Deps) (*Watcher, error) {
 	return &Watcher{deps: deps, metrics: m, asker: newAsker(deps.Store), days: make(map[ledger.Day]*day)}, nil
 }
 
-// Problem says why the ledger is not being updated. Empty: all is well, or another node leads.
+// Problem returns the reason why the ledger is not being updated, or a warning about a damaged flow
+// file. It returns "" if there is no problem. On a node that is not the leader, the only problem is
+// a missing store.
 func (w *Watcher) Problem() string {
 	if w.deps.Store == nil {
 		return "no flow store is configured: add a section flows to the file of each node"
@@ -95,7 +106,7 @@ func (w *Watcher) say(problem string) {
 	w.problem = problem
 }
 
-// Run looks until ctx is done.
+// Run checks for finished hours every checkInterval until ctx is done.
 func (w *Watcher) Run(ctx context.Context) error {
 	for ctx.Err() == nil && w.deps.Store != nil {
 		w.look(ctx)
@@ -108,10 +119,11 @@ func (w *Watcher) Run(ctx context.Context) error {
 	return nil
 }
 
-// look does what is due, and pauses after a failure.
+// check processes the days that are due if this node is the leader, and updates the problem text.
+// After a failure, it backs off.
 func (w *Watcher) look(ctx context.Context) {
 	if _, leads, _ := w.deps.Cluster.Leader(); !leads {
-		clear(w.days) // while others lead they judge
+		clear(w.days) // The current leader classifies these days.
 		w.length = 0
 		w.until = time.Time{}
 		w.network = nil
@@ -132,7 +144,8 @@ func (w *Watcher) look(ctx context.Context) {
 		w.length = 0
 		w.until = time.Now().Add(firstPause)
 		w.say(w.damage)
-	case incomplete(err) && w.deps.Cluster.State().Ledger().Last() == 0: // a new store, which may have flows in a minute
+	case incomplete(err) && w.deps.Cluster.State().Ledger().Last() == 0:
+		// The store is new, and may have flows in a minute.
 		w.metrics.errors.Inc()
 		w.until = time.Now().Add(firstPause)
 		w.say("the flow store has no flows of a whole minute yet; if this lasts, run tidegate check. Once flows arrive, " + FirstVerdict(began))
@@ -151,14 +164,16 @@ func (w *Watcher) look(ctx context.Context) {
 	}
 }
 
-// FirstVerdict says when results are due for a flow store without history.
+// FirstVerdictText returns a text that states when the first results are expected from a flow store
+// without history.
 func FirstVerdict(now time.Time) string {
 	tomorrow := ledger.DayOf(now.Add(-settled)) + 1
 	return fmt.Sprintf("links that send are listed after the first full hour. The first daily verdict is due on %s UTC, and the first clean link on %s at the earliest",
 		tomorrow.Time().Add(settled).Format("2006-01-02 at 15:04"), tomorrow+fewestDays+ledger.CleanDays)
 }
 
-// work judges the days that were missed, then the running one. It reports whether there was anything to do.
+// processDueDays classifies the days that the ledger lacks, including the current one, and then
+// backfills new links. It reports whether there was any work to do.
 func (w *Watcher) work(ctx context.Context, now time.Time) (bool, error) {
 	st := w.deps.Cluster.State()
 	if st.LinkCount() == 0 {
@@ -191,14 +206,15 @@ func (w *Watcher) work(ctx context.Context, now time.Time) (bool, error) {
 	return true, cmp.Or(failed, err, pending)
 }
 
-// register tells the store which links to count, every hour and whenever links were added.
+// registerLinks registers the links with the store, so that it counts their traffic. It does so
+// every hour and whenever links were added.
 func (w *Watcher) register(ctx context.Context, n *network, count int, now time.Time) error {
 	added := w.network == nil || slices.ContainsFunc(n.links, func(l *link) bool {
 		_, known := w.network.byPrefix.Get(l.prefix)
 		return !known
 	})
 	if added {
-		clear(w.days) // their hours so far lack the new links
+		clear(w.days) // The hours that were collected so far lack the new links.
 	}
 	if added || now.Sub(w.registered) >= time.Hour {
 		if err := w.asker.register(ctx, n, now); err != nil {
@@ -211,7 +227,7 @@ func (w *Watcher) register(ctx context.Context, n *network, count int, now time.
 	return nil
 }
 
-// judgeDay queries the outstanding hours of a day, and records the result.
+// processDay queries the outstanding hours of a day, and records the result in the ledger.
 func (w *Watcher) judgeDay(ctx context.Context, n *network, of ledger.Day, now time.Time) error {
 	if w.days[of] == nil {
 		w.days[of] = newDay(of)
@@ -232,7 +248,7 @@ func (w *Watcher) judgeDay(ctx context.Context, n *network, of ledger.Day, now t
 	return cmp.Or(w.tell(ctx, n, d), err)
 }
 
-// backfill judges past days for links that were added since.
+// backfill classifies past days for the links that were added after those days were recorded.
 func (w *Watcher) backfill(ctx context.Context, n *network, now time.Time) error {
 	st, today := w.deps.Cluster.State(), ledger.DayOf(now)
 	if st.Level() < policy.LevelDefence {
@@ -262,7 +278,8 @@ func (w *Watcher) backfill(ctx context.Context, n *network, now time.Time) error
 	return nil
 }
 
-// due returns the days of which hours are over that the ledger does not know of.
+// dueDays returns the days that have finished hours which were not yet reported to the ledger. It
+// discards the state of days that are recorded or abandoned.
 func (w *Watcher) due(st *policy.State, now time.Time) []ledger.Day {
 	var out []ledger.Day
 	today := ledger.DayOf(now)
@@ -281,13 +298,15 @@ func (w *Watcher) due(st *policy.State, now time.Time) []ledger.Day {
 	return out
 }
 
-// hoursOver returns the hours of a day that stores can be asked about, a bit each.
+// finishedHours returns the bit mask of the hours of day d that ended at least exportDelay ago, and
+// so can be queried.
 func hoursOver(d ledger.Day, now time.Time) uint32 {
 	n := max(0, now.Add(-settled).Sub(d.Time())/time.Hour)
 	return 1<<min(n, hoursOfDay) - 1
 }
 
-// report judges a day, in the terms that all nodes of the cluster understand.
+// buildReport classifies a day. Below policy.LevelDefence, it removes the values that older nodes
+// do not understand.
 func (w *Watcher) report(n *network, d *day) ledger.Report {
 	st := w.deps.Cluster.State()
 	n.join(w.asker.joins, w.asker.usual, d)
@@ -299,14 +318,15 @@ func (w *Watcher) report(n *network, d *day) ledger.Report {
 		for i := range r.Unknown {
 			u := &r.Unknown[i]
 			if u.Why, _ = SplitReason(u.Why); u.Why == ledger.Receiving || u.Why == ledger.OverLimit {
-				u.Why = OneWay // older nodes would derive another stage from these
+				u.Why = OneWay // Older nodes would derive a different stage from these reasons.
 			}
 		}
 	}
 	return r
 }
 
-// tell writes into the ledger what is known of a day.
+// recordDay writes the report for a day to the ledger, if the day is complete or a link was seen
+// sending. A complete day without missing flows is also added to the traffic history.
 func (w *Watcher) tell(ctx context.Context, n *network, d *day) error {
 	report := w.report(n, d)
 	if len(report.Sending) > 0 || report.Over {
@@ -326,7 +346,8 @@ func (w *Watcher) tell(ctx context.Context, n *network, d *day) error {
 	return nil
 }
 
-// record writes a report into the log. A leader that was replaced without knowing it writes nothing.
+// writeReport writes a report to the raft log. A barrier first ensures that a leader that was
+// deposed without noticing writes nothing.
 func (w *Watcher) record(ctx context.Context, r ledger.Report) error {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
@@ -345,12 +366,12 @@ func (w *Watcher) record(ctx context.Context, r ledger.Report) error {
 	return nil
 }
 
-// isJudged reports whether the ledger has a day.
+// isDayInLedger reports whether the ledger has the final result for day d.
 func isJudged(st *policy.State, d ledger.Day) bool {
 	return slices.ContainsFunc(st.Ledger().Judged(), func(s ledger.Span) bool { return s.From <= d && d <= s.To })
 }
 
-// pastOf returns what the ledger knows of a link from the days before one.
+// linkHistoryOf summarises the ledger's entries for a link on the days that precede a given day.
 func pastOf(st *policy.State, l *link, before ledger.Day) (p past) {
 	r, ok := st.Ledger().Record(l.prefix)
 	if !ok {

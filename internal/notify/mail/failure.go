@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// reportAfter is how long a temporary failure lasts before it is reported.
+	// reportFailureAfter is how long a temporary failure must last before it is reported.
 	reportAfter = 2 * time.Minute
-	// failureKept is how long a failure is reported after the last attempt.
+	// failureRetention is how long a failure is still reported after the last attempt.
 	failureKept = time.Hour
 )
 
@@ -27,11 +27,11 @@ type contact struct {
 
 type failure struct {
 	first, last time.Time
-	text        string // empty: not reported yet
+	text        string // empty until the failure is reported
 }
 
-// Failures returns, by customer, the addresses for which the server has not accepted mail, with its reply.
-// It may be called while Run runs.
+// Failures returns, for each customer, the addresses for which the mail server has recently not
+// accepted email, each with the server's reply. It is safe to call concurrently with Run.
 func (s *Sender) Failures() map[inventory.CustomerID][]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -45,7 +45,8 @@ func (s *Sender) Failures() map[inventory.CustomerID][]string {
 	return out
 }
 
-// noteAttempt notes the result of an attempt that started at began. It returns the text of a failure that is to be reported.
+// recordAttempt records the result of a send attempt that started at began. It returns the text of
+// the failure if the failure should be reported, and otherwise "".
 func (s *Sender) noteAttempt(l *letter, began time.Time, err error) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -65,7 +66,8 @@ func (s *Sender) noteAttempt(l *letter, began time.Time, err error) string {
 	return f.text
 }
 
-// delayed notes a failed attempt that will be retried, in the history of each mitigation at most once.
+// recordDelay records a failed attempt that will be retried. If the failure should be reported, it
+// queues an event for the history of each mitigation that does not have one yet.
 func (s *Sender) delayed(st *policy.State, l *letter, began time.Time, err error) {
 	text := s.noteAttempt(l, began, err)
 	if text == "" || st.Level() < policy.LevelDefence {
@@ -82,7 +84,7 @@ func (s *Sender) delayed(st *policy.State, l *letter, began time.Time, err error
 	}
 }
 
-// permanent reports whether err is a 5xx reply (RFC 5321, section 4.2.1).
+// isPermanentFailure reports whether err is a 5xx reply (RFC 5321, section 4.2.1).
 func permanent(err error) bool {
 	if reply, ok := errors.AsType[*textproto.Error](err); ok {
 		return reply.Code >= 500
@@ -91,8 +93,10 @@ func permanent(err error) bool {
 	return ok && refusal.ErrorCode() >= 500
 }
 
-// noSuchAddress reports whether the recipient's address is wrong (RFC 3463, section 3.2; RFC 7505), so that a retry is useless.
-// The code is read from the text, since servers send it without advertising ENHANCEDSTATUSCODES. 5.1.0 may be about the sender.
+// isInvalidRecipient reports whether the server rejected the recipient's address as invalid (RFC
+// 3463, section 3.2; RFC 7505), so that a retry is useless. The status code is parsed from the
+// text, because servers send it without advertising ENHANCEDSTATUSCODES. Code 5.1.0 is excluded,
+// because it may refer to the sender.
 func noSuchAddress(err *mail.SendError) bool {
 	return err.Reason == mail.ErrSMTPRcptTo && regexp.MustCompile(`^5\d\d #?5\.1\.([12346]|10)\b`).MatchString(why(err))
 }

@@ -13,24 +13,31 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// letter is one mail to one address. Which notices are in it follows from the State and the customer's quiet hours alone, so that a new
-// leader sends the same again, with the same Message-ID, if it was not recorded that the mail was sent.
+// customerMail is one email to one address of a customer. Its notices depend only on the replicated
+// state and the customer's quiet hours. If a leader fails before it records that the email was
+// sent, the next leader therefore sends the same email with the same Message-ID.
 type letter struct {
 	customer *inventory.Customer
 	due      time.Time
 	notices  []*policy.Waiting
-	to       string        // empty: nobody is left to be told
-	id       string        // Message-ID of the complete letter, without its angle brackets
-	filtered bool          // we act on an attack on the customer, whether the letter is about it or not
-	link     *links.Letter // it is about the customer's links; nil: about notices
-	incident *pb.Incident  // whose thread it is in; nil: none
+	to       string // empty if no recipient is left
+	// id is the Message-ID of the email with all its notices, without angle brackets.
+	id string
+	// hasActiveMitigation is true if the customer has an active mitigation, whether or not this
+	// email is about it.
+	filtered bool
+	// link is set if the email is about the customer's links, and nil if it is about notices.
+	link *links.Letter
+	// incident determines the email's thread. It is nil if the email belongs to no thread.
+	incident *pb.Incident
 }
 
-// due returns the letters whose time has come.
+// dueMails returns the emails that are due at the time of s. A customer's notices with the same
+// send time form one email for each recipient.
 func (c *Config) due(s *policy.State) []*letter {
 	var out []*letter
 	var customer *inventory.Customer
-	var all []*letter // of the customer, to nobody yet
+	var all []*letter // all holds the current customer's emails, which have no recipient yet.
 	finish := func() {
 		for _, l := range all {
 			out = append(out, c.addressed(l)...)
@@ -48,7 +55,7 @@ func (c *Config) due(s *policy.State) []*letter {
 			}
 		}
 		due := c.sendAt(customer, w, closing[id])
-		if due.After(s.At()) { // more may come for this letter
+		if due.After(s.At()) { // More notices may still be added to this email.
 			continue
 		}
 		i := slices.IndexFunc(all, func(l *letter) bool { return l.due.Equal(due) })
@@ -67,7 +74,8 @@ func (c *Config) due(s *policy.State) []*letter {
 	return out
 }
 
-// closingTimes returns when the last mail is due for each customer that has no rule left. It need not wait for further changes.
+// closingTimes returns the due time of the final email for each customer that has no active
+// mitigation left. That email need not wait for further changes.
 func closingTimes(s *policy.State) map[inventory.CustomerID]time.Time {
 	out := map[inventory.CustomerID]time.Time{}
 	for w := range s.Notices() {
@@ -80,7 +88,9 @@ func closingTimes(s *policy.State) map[inventory.CustomerID]time.Time {
 	return out
 }
 
-// sendAt is when a notice is sent: when it is due or with the closing mail, or when the customer's quiet hours end, unless it is urgent.
+// sendTime returns the time at which a notice is sent: its due time, or the time of the customer's
+// final email if that is earlier. During the customer's quiet hours, the notice is postponed until
+// they end, unless it reports that addresses are cut off.
 func (c *Config) sendAt(customer *inventory.Customer, w *policy.Waiting, closing time.Time) time.Time {
 	due := w.Due
 	if !closing.IsZero() && closing.Before(due) {
@@ -94,7 +104,8 @@ func (c *Config) sendAt(customer *inventory.Customer, w *policy.Waiting, closing
 	return due
 }
 
-// addressed returns l for each address that it was not sent to.
+// perRecipient returns a copy of l for each of the customer's addresses, with the notices that were
+// not yet sent to that address. If there is no such copy, it returns l without a recipient.
 func (c *Config) addressed(l *letter) []*letter {
 	var out []*letter
 	for _, to := range l.customer.MailTo() {
@@ -110,19 +121,21 @@ func (c *Config) addressed(l *letter) []*letter {
 			out = append(out, &cp)
 		}
 	}
-	if len(out) == 0 { // the customer or its addresses are gone
+	if len(out) == 0 { // The customer or its addresses were removed.
 		return []*letter{l}
 	}
 	return out
 }
 
-// messageID is the same for a mail that is sent again.
+// messageID returns a deterministic Message-ID, so that an email that is sent again has the same
+// ID.
 func (c *Config) messageID(k policy.NoticeKey, to string) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q M%d %s %d %q", c.Cluster, k.Mitigation, k.Kind, k.Due.UnixNano(), to))
 	return hex.EncodeToString(sum[:16]) + "@" + c.Domain()
 }
 
-// kept is how long the letter waits for a leader that sends mail.
+// maxWaitForServer returns how long the email is kept while the leader has no mail server (see
+// noServerWait).
 func (l *letter) kept() time.Duration {
 	if l.customer.Mail.QuietHours != "" {
 		return patience
@@ -138,7 +151,8 @@ func (l *letter) keys() []policy.NoticeKey {
 	return out
 }
 
-// outcome is what became of a letter: link is set if it was about links, Mailed for any other.
+// mailOutcome is the result of an email, to be recorded in the raft log. link is set for an email
+// about links, and Mailed for any other.
 type outcome struct {
 	policy.Mailed
 	link *links.Letter
@@ -158,7 +172,8 @@ func (l *letter) notTold(why string) outcome {
 	return outcome{Mailed: policy.Mailed{Notices: l.keys(), Address: l.to, What: policy.EventNotTold, Text: l.to + ": " + clean(why, 300)}}
 }
 
-// linkDone takes a letter about links out of the queue.
+// linkOutcome returns the outcome that removes an email about links from the queue. failed is the
+// cause of the failure, or "" if the email was sent.
 func (l *letter) linkDone(failed string) outcome {
 	done := *l.link
 	done.Queued, done.Failed = time.Time{}, failed

@@ -15,30 +15,33 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Attacks are those that detectors report; *incident.Store is one.
+// Attacks provides the attacks that detectors report. *incident.Store implements it.
 type Attacks interface {
 	Attacks(s *policy.State, now time.Time) []*incident.SignalRecord
 	Changed() <-chan struct{}
 }
 
-// LinkAttackMail is what templates of mail about an attacked link are given.
+// LinkAttackMail is the data for the templates of emails about an attacked link.
 type LinkAttackMail struct {
-	Customer string // name
-	Link     string // prefix
+	Customer string // the customer's name
+	Link     string // the link's prefix
 	Began    string
-	Vector   string // empty: unknown
-	Rate     string // empty: unknown
-	Filtered bool   // an ACL on the edge routers covers the link
+	Vector   string // empty if unknown
+	Rate     string // empty if unknown
+	// Filtered is true if an ACL on the edge routers covers the link.
+	Filtered bool
 }
 
-// watchLinks records attacks on links while this node leads. It also runs without a mail server, since reports list them.
+// watchLinkAttacks records attacks on links in the raft log while this node is the leader. It also
+// runs without a mail server, because reports list these attacks.
 func (s *Sender) watchLinks(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := s.deps.Attacks.Changed()
 		if _, leads, _ := s.deps.Cluster.Leader(); leads {
 			st := s.deps.Cluster.State()
 			for _, a := range attackedLinks(s.deps.Attacks.Attacks(st, time.Now())) {
-				// One at a time, so that each is checked against the limit for its customer.
+				// Attacks are written one at a time, so that each is checked against the limit for
+				// its customer.
 				if st = s.deps.Cluster.State(); len(st.LinkAttackChanges(a, links.DayOf(st.At()))) > 0 && !s.write(ctx, &decide.MailedRequest{Attack: a}) {
 					break
 				}
@@ -48,7 +51,8 @@ func (s *Sender) watchLinks(ctx context.Context) {
 	}
 }
 
-// attackedLinks returns, for each link, the largest attack that was refused because it targets the link.
+// attackedLinks returns, for each link, the largest current attack whose mitigation was refused
+// because it targets the link.
 func attackedLinks(all []*incident.SignalRecord) []links.Attack {
 	var out []links.Attack
 	index := make(map[netip.Prefix]int)

@@ -14,34 +14,50 @@ import (
 	"github.com/tidegate/tidegate/policy/links"
 )
 
-// linkPage is what customers are told to read: how to send from addresses of their own.
+// linkHowToURL is the URL of the guide that shows customers how to send from their own addresses
+// instead of a link address.
 const linkPage = "https://github.com/tidegate/tidegate/blob/main/docs/how-to/move-off-link-address.md"
 
-// LinkMail is what templates of letters about links are given.
+// LinkMail is the data for the templates of emails about the use of link addresses.
 type LinkMail struct {
-	Customer string // name
-	Kind     string // first, reminder or clean
-	Links    []Link // at most 20, those that send the most first
-	More     int    // links beyond those
-	Agreed   string // the day on which the customer means to be done; empty: nothing is agreed
-	Due      string // the first day to come on which a block of these links has to be free; empty: there is none
-	Stopped  string // the last day on which a link sent, if all have had a clean day since; else empty
-	Page     string // address of a page that says how to change it
+	Customer string // the customer's name
+	Kind     string // "first", "reminder" or "clean"
+	Links    []Link // at most 20, largest sender first
+	More     int    // number of links not listed
+	// Agreed is the date by which the customer has agreed to stop sending. It is empty if there is
+	// no agreement or the date has passed.
+	Agreed string
+	// Due is the earliest future date on which the block of a sending link must be free. It is
+	// empty if there is none.
+	Due string
+	// Stopped is the last date on which one of the links sent traffic, if each has had a clean day
+	// since then. Otherwise it is empty.
+	Stopped string
+	Page    string // URL of the instructions
 }
 
-// Link is a link of the customer. Days are in UTC.
+// Link describes one of the customer's links in a LinkMail. Dates are in UTC.
 type Link struct {
 	Prefix string
-	At     string   // router and interface of the operator
-	Rate   string   // mean of Day, such as "412Mbps"; empty: it does not send any more
-	Basis  string   // "unscaled": Rate is a lower bound; "inbound": it is what the link received
-	Day    string   // the last on which it was seen sending
-	Since  string   // the first day on which it sent, or did not any more
-	Opens  []string // what it opens connections to, such as "tcp/443"
-	Serves []string // services on it, such as "udp/4500"
+	At     string // the operator's router and interface
+	// Rate is the mean rate on Day, such as "412Mbps". It is empty if the link no longer sends.
+	Rate string
+	// Basis is "unscaled" if Rate is a lower bound, and "inbound" if Rate is the traffic that the
+	// link received.
+	Basis string
+	// Day is the last date on which the link was seen sending.
+	Day string
+	// Since is the date on which the link started to send or, if it no longer sends, the date on
+	// which it stopped.
+	Since string
+	// Opens lists the services to which the link opens connections, such as "tcp/443".
+	Opens []string
+	// Serves lists the services that run on the link's address, such as "udp/4500".
+	Serves []string
 }
 
-// aboutLinks is what a letter tells, as the ledger is now.
+// linkMailData returns the template data for an email of the given kind about c's links, from the
+// current ledger.
 func aboutLinks(s *policy.State, c *inventory.Customer, kind string) LinkMail {
 	m := LinkMail{Customer: nameOf(c), Kind: kind, Page: linkPage}
 	today, due := links.DayOf(s.At()), links.Day(0)
@@ -83,7 +99,8 @@ func aboutLinks(s *policy.State, c *inventory.Customer, kind string) LinkMail {
 	return m
 }
 
-// stopped returns the last day on which one of the links sent, or 0 if one may still be sending.
+// lastSendingDay returns the last day on which one of the links sent traffic, or 0 if one of them
+// may still be sending.
 func stopped(all []*policy.Link) (last links.Day) {
 	for _, l := range all {
 		if l.Finding.Stage != links.StageSending {
@@ -97,12 +114,12 @@ func stopped(all []*policy.Link) (last links.Day) {
 	return last
 }
 
-// LinkLetter writes a letter to a customer about its links.
+// LinkLetter renders the email of the given kind about a customer's links.
 func (t *Texts) LinkLetter(s *policy.State, c *inventory.Customer, kind string, log *slog.Logger) Text {
 	return t.links.write(c.Mail.Language, aboutLinks(s, c, kind), log)
 }
 
-// linkLetter is one letter about links to one address.
+// newLinkMail converts a queued letter about links into an email with its due time and Message-ID.
 func (c *Config) linkLetter(s *policy.State, l *links.Letter) *letter {
 	out := &letter{due: l.Queued, link: l, to: l.Address}
 	customer, ok := s.Customer(inventory.CustomerID(l.Customer))
@@ -110,7 +127,8 @@ func (c *Config) linkLetter(s *policy.State, l *links.Letter) *letter {
 		customer, out.to = &inventory.Customer{ID: inventory.CustomerID(l.Customer)}, ""
 	}
 	out.customer = customer
-	if c.Zone != nil && l.Kind != policy.LetterAttack { // an unmitigated attack is urgent
+	if c.Zone != nil && l.Kind != policy.LetterAttack {
+		// An email about an unmitigated attack is urgent, so it ignores quiet hours.
 		if until, quiet := customer.Mail.Quiet(l.Queued.In(c.Zone)); quiet {
 			out.due = until
 		}
@@ -124,7 +142,8 @@ func (c *Config) linkLetter(s *policy.State, l *links.Letter) *letter {
 	return out
 }
 
-// isMoot reports whether a letter is not true any more: it says that links send, and none does by now, or the other way round.
+// isOutdated reports whether a queued email about links is no longer true: it states that links
+// send although none does, or the reverse.
 func isMoot(s *policy.State, l *letter) bool {
 	if l.link.Kind == policy.LetterAttack {
 		return false
@@ -136,7 +155,7 @@ func isMoot(s *policy.State, l *letter) bool {
 	return sends == (l.link.Kind == policy.LetterClean)
 }
 
-// linkSamples are letters of each kind.
+// linkSamples returns sample data of each kind, for validating the templates about links.
 func linkSamples() []LinkMail {
 	sends := Link{
 		Prefix: "198.51.100.48/31", At: "pe2 xe-0/0/8", Rate: "412Mbps", Day: "2026-12-20", Since: "2026-11-02", Opens: []string{"tcp/443", "udp/53"}, Serves: []string{"udp/4500"},

@@ -1,5 +1,12 @@
-// Package mail tells the technical contacts of customers what is done about attacks on them. The notices wait in the replicated State, and
-// the leader sends them. Nothing waits for it: a mail server that hangs or refuses everything lets the notices wait, and no more.
+// Package mail emails the technical contacts of customers about mitigations, about attacks on their
+// links, and about their use of link addresses.
+//
+// Pending notices are stored in the replicated state. On the leader, a Sender renders them with the
+// templates in Texts, sends them over SMTP, and records the outcome in the raft log. No mitigation
+// waits for email: if the mail server hangs or refuses everything, the notices stay queued.
+//
+// Package internal/node runs the Sender. Package notify sends staff alerts as a Message, and
+// packages api and cmd/tidegate use Texts for previews.
 package mail
 
 import (
@@ -23,40 +30,56 @@ import (
 )
 
 const (
-	// settle is the least time between two looks at what is due, and lookEvery the longest.
+	// minCheckInterval and maxCheckInterval are the minimum and the maximum wait between two checks
+	// for due emails.
 	settle, lookEvery = time.Second, 15 * time.Second
-	// A mail that is not taken is tried again after firstPause, then after ever longer pauses up to lastPause, and given up after patience.
+	// An email that the server does not accept is retried after initialBackoff, and then with
+	// doubling delays of up to maxBackoff. It is abandoned after giveUpAfter.
 	firstPause, lastPause = 5 * time.Second, 15 * time.Minute
 	patience              = 24 * time.Hour
-	// unconfigured is how long notices wait for a leader that sends mail, if this one does not: customers are not told of old attacks
-	// when mail is set up. Those of customers with quiet hours wait for patience: this leader does not know when these hours are.
+	// noServerWait is how long notices are kept while the leader has no mail server, in case a
+	// later leader has one. They are then dropped, so that customers receive no email about old
+	// attacks when mail is configured. Notices of customers with quiet hours are kept for
+	// giveUpAfter, because such a leader does not know the time zone of these hours.
 	unconfigured = time.Hour
-	// After so many mails, or so long, it is recorded what became of them. Until then a leader that dies leaves them to be sent again.
+	// Outcomes are recorded after maxBatch emails or after batchTime. If the leader fails before
+	// that, its successor sends these emails again.
 	maxBatch, batchTime = 10, time.Second
-	// lookTime is how long mails are sent before the next look at what is due.
+	// maxSendTime is how long emails are sent over one connection before the next check for due
+	// emails.
 	lookTime = 10 * time.Second
-	// maxNotices bounds what one record names, beyond its first mail.
+	// maxNotices is the maximum number of notices in one write to the raft log. A single email with
+	// more notices is still written whole.
 	maxNotices = 5000
-	// recordTimeout bounds one attempt to record.
+	// recordTimeout is the timeout of one write to the raft log.
 	recordTimeout = 10 * time.Second
 )
 
-// Config is the section mail of a node's file.
+// Config holds the settings of the section "mail" in a node's config file.
 type Config struct {
-	Cluster, Node  string
-	Server         string                         // host:port; empty: no mail is sent
-	From, ReplyTo  string                         // addresses, with or without a name; ReplyTo may be empty
-	TLS            TLSMode                        // empty: by the server's address
-	ServerName     string                         // in the server's certificate; empty: its host
-	Roots          func() (*x509.CertPool, error) // called for each connection; nil: those of the system
-	User, Password string                         // empty: without
-	OAuth          *OAuth                         // if set, Password is the client secret
-	EHLO           string                         // empty: the host name
-	Texts          *Texts
-	Zone           *time.Location // of quiet hours, and of the times in mails
+	Cluster, Node string
+	Server        string // host:port; empty disables email
+	// From and ReplyTo are email addresses, with or without a display name. ReplyTo is optional.
+	From, ReplyTo string
+	// TLS is the encryption mode. If it is empty, the mode is chosen from the server's address.
+	TLS TLSMode
+	// ServerName is the name expected in the server's certificate. The default is the host of
+	// Server.
+	ServerName string
+	// Roots returns the trusted CAs, and is called for each connection. If it is nil, the system's
+	// CAs are used.
+	Roots          func() (*x509.CertPool, error)
+	User, Password string // empty for no authentication
+	// OAuth enables XOAUTH2 if it is set. Password is then the client secret.
+	OAuth *OAuth
+	EHLO  string // defaults to the host name
+	Texts *Texts
+	// Zone is the time zone of quiet hours and of the times in emails.
+	Zone *time.Location
 }
 
-// Cluster is what the notices are taken from; *controller.Controller is one.
+// Cluster provides the pending notices and records their outcomes. *controller.Controller
+// implements it.
 type Cluster interface {
 	State() *policy.State
 	Updated() <-chan struct{}
@@ -65,43 +88,54 @@ type Cluster interface {
 	Write(ctx context.Context, cmd controller.Command) (controller.Outcome, error)
 }
 
-// Resolver looks up where a domain's mail goes; *net.Resolver is one.
+// Resolver looks up the mail servers of a domain. *net.Resolver implements it.
 type Resolver interface {
 	LookupMX(ctx context.Context, name string) ([]*net.MX, error)
 	LookupHost(ctx context.Context, host string) ([]string, error)
 }
 
-// Deps is what a Sender works with.
+// Deps holds the dependencies of a Sender.
 type Deps struct {
 	Cluster  Cluster
 	Resolver Resolver
 	Logger   *slog.Logger
-	Dial     func(ctx context.Context, network, address string) (net.Conn, error) // nil: over the network
-	// Unreached says of which mitigations no router receives the rules, and why; nil: all are received.
+	// Defaults to net.Dialer.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// Unreached returns the mitigations whose rules no router receives, each with the reason. If it
+	// is nil, all rules are assumed to be received.
 	Unreached func(context.Context, *policy.State, []*policy.Mitigation) map[policy.MitigationID]incident.Unreached
-	Attacks   Attacks // nil: attacks on links are not recorded
-	// IncidentOf returns the incident of a mitigation, or nil. Without it, mails are in no thread.
+	// Attacks provides the reported attacks. If it is nil, attacks on links are not recorded.
+	Attacks Attacks
+	// IncidentOf returns the incident of a mitigation, or nil. If IncidentOf is nil, emails are not
+	// threaded.
 	IncidentOf func(*policy.Mitigation) *pb.Incident
 }
 
-// Sender sends mail to customers while this node leads. Make one with New.
+// Sender emails customers while this node is the leader. Create one with New.
 type Sender struct {
 	cfg  Config
 	deps Deps
 
-	server     pause                // of the mail server as a whole
-	tries      map[string]pause     // of single mails, by Message-ID
-	routes     map[string]mailRoute // by domain
-	noDNS      bool                 // a lookup took too long: none is made for the other mails of the same look
-	unrecorded []outcome            // what is done and not in the log yet: nothing else is sent until it is
-	token      *oauth2.Token        // nil: none yet, or the last connection failed
+	server pause                // backoff of the whole mail server
+	tries  map[string]pause     // backoff of each email, by Message-ID
+	routes map[string]mailRoute // cached mail servers, by domain
+	// skipDNS is true after a lookup has timed out. No further lookups are made for the emails of
+	// the same connection.
+	noDNS bool
+	// unrecorded holds the outcomes that are not yet in the raft log. No further batch of emails is
+	// sent until they are.
+	unrecorded []outcome
+	// token is the cached OAuth token. It is nil at first, and after a failed connection attempt.
+	token *oauth2.Token
 
-	mu        sync.Mutex                   // guards the fields below
-	unreached map[policy.MitigationID]bool // seen without a router, while their notices wait
+	mu sync.Mutex // guards the fields below
+	// unreached is true for the mitigations with pending notices whose rules were seen to reach no
+	// router.
+	unreached map[policy.MitigationID]bool
 	failures  map[contact]failure
 }
 
-// New makes an inert Sender.
+// New returns a Sender that sends nothing until Run is called.
 func New(cfg Config, deps Deps) *Sender {
 	if deps.Dial == nil {
 		deps.Dial = (&net.Dialer{}).DialContext
@@ -109,11 +143,11 @@ func New(cfg Config, deps Deps) *Sender {
 	return &Sender{cfg: cfg, deps: deps, tries: make(map[string]pause), routes: make(map[string]mailRoute), failures: make(map[contact]failure)}
 }
 
-// pause is how long something that failed is left alone.
+// backoff is the retry state after a failure of the mail server or of one email.
 type pause struct {
 	until  time.Time
 	length time.Duration
-	err    error // why
+	err    error // the last error
 }
 
 func (p pause) longer(now time.Time, err error) pause {
@@ -121,7 +155,7 @@ func (p pause) longer(now time.Time, err error) pause {
 	return pause{until: now.Add(length), length: length, err: err}
 }
 
-// Run sends mail until ctx is done.
+// Run sends emails until ctx is done.
 func (s *Sender) Run(ctx context.Context) error {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
@@ -132,18 +166,21 @@ func (s *Sender) Run(ctx context.Context) error {
 		watcher.Go(func() { s.watchLinks(ctx) })
 	}
 	for ctx.Err() == nil {
-		updated, wait := s.deps.Cluster.Updated(), lookEvery // before the look
+		// The channel is obtained before the check, so that no update is missed.
+		updated, wait := s.deps.Cluster.Updated(), lookEvery
 		if s.cfg.Server == "" {
 			updated, wait = nil, unconfigured/60
 		}
-		for s.look(ctx) && ctx.Err() == nil { // there may be more
+		for s.look(ctx) && ctx.Err() == nil {
+			// The loop repeats while it makes progress, because more emails may be due.
 		}
 		await(ctx, updated, wait)
 	}
 	return nil
 }
 
-// await waits for an update, at most for wait, and then for further changes to settle.
+// waitForUpdate waits until updated is ready or wait has passed. It then waits for
+// minCheckInterval, so that a burst of changes is handled together.
 func await(ctx context.Context, updated <-chan struct{}, wait time.Duration) {
 	select {
 	case <-ctx.Done():
@@ -156,7 +193,8 @@ func await(ctx context.Context, updated <-chan struct{}, wait time.Duration) {
 	}
 }
 
-// look sends what is due, and records what became of it. It reports whether it did anything.
+// processDueMails sends the due emails and records their outcomes, if this node is the leader. It
+// reports whether it recorded any outcome.
 func (s *Sender) look(ctx context.Context) bool {
 	if _, leads, _ := s.deps.Cluster.Leader(); !leads {
 		s.server = pause{}
@@ -169,7 +207,8 @@ func (s *Sender) look(ctx context.Context) bool {
 	if ended, open := s.sort(s.deps.Cluster.State()); len(ended)+len(open) == 0 {
 		return false
 	}
-	// A leader that was replaced without knowing it would send what another one sends.
+	// Without the barrier, a leader that was deposed without noticing would send the same emails as
+	// its successor.
 	if err := s.deps.Cluster.Barrier(ctx); err != nil {
 		return false
 	}
@@ -182,7 +221,8 @@ func (s *Sender) look(ctx context.Context) bool {
 	return s.record(ctx)
 }
 
-// sort returns what is over without being sent, and what is to be sent now.
+// partitionDueMails returns the outcomes of the due emails that are abandoned, and the emails to
+// send now. Emails that must wait, for example because of a backoff, are in neither result.
 func (s *Sender) sort(st *policy.State) (ended []outcome, open []*letter) {
 	waits, now := make(map[string]pause), time.Now()
 	dropped := make(map[policy.NoticeKey]bool)
@@ -210,20 +250,23 @@ func (s *Sender) sort(st *policy.State) (ended []outcome, open []*letter) {
 			for _, k := range keys {
 				dropped[k] = true
 			}
-			ended = append(ended, outcome{Mailed: policy.Mailed{Notices: keys}}) // of all addresses
+			// An outcome without an address applies to all recipients.
+			ended = append(ended, outcome{Mailed: policy.Mailed{Notices: keys}})
 		case old > patience:
 			ended = append(ended, l.notTold("given up after a day"+s.lastError(p)))
 		case !p.until.After(now) && !s.server.until.After(now):
 			open = append(open, l)
 		}
 	}
-	// A mail at which the server hangs up must not keep back the others.
+	// Emails that have failed come last, so that one that makes the server disconnect does not
+	// block the others.
 	slices.SortStableFunc(open, func(a, b *letter) int { return cmp.Compare(waits[a.id].length, waits[b.id].length) })
-	s.tries = waits // nothing is kept of what waits no more
+	s.tries = waits // This drops the backoffs of emails that are no longer pending.
 	return ended, open
 }
 
-// lastError is why a mail was not taken, as far as this leader knows.
+// lastErrorSuffix returns ": " followed by the last error of an email, or else of the server. It
+// returns "" if this leader has seen no error.
 func (s *Sender) lastError(p pause) string {
 	if p.err == nil {
 		p.err = s.server.err
@@ -234,7 +277,7 @@ func (s *Sender) lastError(p pause) string {
 	return ": " + why(p.err)
 }
 
-// record writes down what became of mails. It reports whether it did.
+// recordOutcomes writes a batch of s.unrecorded to the raft log, and reports whether it wrote any.
 func (s *Sender) record(ctx context.Context) bool {
 	n, notices := 0, 0
 	for n < len(s.unrecorded) && (n == 0 || notices+len(s.unrecorded[n].Notices) <= maxNotices) {
@@ -259,7 +302,7 @@ func (s *Sender) record(ctx context.Context) bool {
 	return true
 }
 
-// write reports whether req is in the log.
+// writeToLog writes req to the raft log, and reports whether it succeeded.
 func (s *Sender) write(ctx context.Context, req *decide.MailedRequest) bool {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()

@@ -11,37 +11,42 @@ import (
 	"github.com/wneessen/go-mail"
 )
 
-// maxLine is how many characters OneLine keeps: enough for any sentence of ours, but not for a name of any length.
+// maxLine is the number of characters that OneLine keeps. It is enough for tidegate's own
+// sentences, but limits text that contains a very long name.
 const maxLine = 600
 
-// Message is a plain text mail to one address.
+// Message is a plain-text email to one address.
 type Message struct {
 	Text
-	To         string
-	ID         string // Message-ID, without angle brackets
-	References string // header (RFC 5322 section 3.6.4); empty: it is in no thread
+	To string
+	ID string // Message-ID, without angle brackets
+	// References is the header of that name (RFC 5322, section 3.6.4). It is empty if the email
+	// belongs to no thread.
+	References string
 }
 
-// OneLine returns a text without line breaks and control characters, and shortens a very long one.
+// OneLine returns text without line breaks and control characters, truncated if it is very long.
 func OneLine(text string) string { return clean(text, maxLine) }
 
-// ThreadReference returns a message identifier for a name. Mail programs show all mails that refer to it as one thread, although
-// no mail has it as its own. So any node can continue a thread without knowing its earlier mails.
+// ThreadReference returns a Message-ID that is derived from name. Mail clients show all emails that
+// reference this ID as one thread, although no email has the ID itself. Any node can therefore
+// continue a thread without knowing its earlier emails.
 func ThreadReference(name, domain string) string {
 	sum := sha256.Sum256([]byte(name))
 	return fmt.Sprintf("<thread.%x@%s>", sum[:16], domain)
 }
 
-// Domain returns the domain of the sender, which ends message identifiers.
+// Domain returns the domain of the sender's address, which is the domain part of Message-IDs. It
+// returns "" if c.From is not a valid address.
 func (c *Config) Domain() string {
 	from, err := netmail.ParseAddress(c.From)
-	if err != nil { // no mail is configured
+	if err != nil { // Email is not configured.
 		return ""
 	}
 	return from.Address[strings.LastIndex(from.Address, "@")+1:]
 }
 
-// Send hands one message to the mail server, over a connection of its own.
+// Send submits one message to the mail server over a new connection.
 func (c *Config) Send(ctx context.Context, m Message) error {
 	msg, err := c.encode(m)
 	if err != nil {
@@ -73,7 +78,8 @@ func (c *Config) encode(m Message) (*mail.Msg, error) {
 		msg.SetGenHeader("In-Reply-To", ancestors[len(ancestors)-1])
 	}
 	msg.SetDate()
-	msg.SetGenHeader("Auto-Submitted", "auto-generated") // RFC 3834: no automatic answers
+	// This header suppresses automatic replies (RFC 3834).
+	msg.SetGenHeader("Auto-Submitted", "auto-generated")
 	msg.Subject(m.Subject)
 	msg.SetBodyString(mail.TypeTextPlain, m.Body)
 	return msg, nil

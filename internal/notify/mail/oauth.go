@@ -15,7 +15,7 @@ const exchangeScope = "https://outlook.office365.com/.default"
 // OAuth configures XOAUTH2 with the client credentials grant (RFC 6749, section 4.4).
 type OAuth struct {
 	TokenURL, ClientID string
-	Scope              string // empty: that of Microsoft 365
+	Scope              string // defaults to Microsoft 365's scope
 }
 
 // accessToken returns the cached token, or requests a new one.

@@ -12,14 +12,16 @@ import (
 )
 
 const (
-	// lookupTimeout bounds the question where a domain's mail goes. Without an answer it is not known.
+	// lookupTimeout is the timeout for resolving the mail servers of one domain. After it, the
+	// servers count as unknown.
 	lookupTimeout = 3 * time.Second
-	// routeKept is for how long the answer is used again, and maxRoutes how many are kept.
+	// routeCacheTTL is how long a domain's mail servers are cached, and maxCachedRoutes is the
+	// maximum number of cached domains.
 	routeKept = 10 * time.Minute
 	maxRoutes = 1000
 )
 
-// mailRoute is where the mail of a domain goes.
+// mailRoute is a cache entry with the mail servers of a domain.
 type mailRoute struct {
 	at      time.Time
 	servers []mailServer
@@ -30,16 +32,20 @@ type mailServer struct {
 	address netip.Addr
 }
 
-// delivered says what became of a mail that our server took. That is all that is known: our server hands it on. If all mail servers of the
-// contact's domain are attacked themselves, it may not arrive before the attack is over.
+// acceptedOutcome returns the outcome of an email that the configured mail server accepted for
+// relaying. Final delivery is unknown. If attacked names a mail server of the recipient (see
+// attackedMailServer), the email counts as failed, because it may not arrive before the attack
+// ends.
 func (s *Sender) delivered(l *letter, attacked string) outcome {
-	if attacked != "" && l.link == nil { // letters about links are not urgent
+	if attacked != "" && l.link == nil { // Emails about links are not urgent.
 		return l.notTold("its mail server " + attacked + " is attacked, so that mail may arrive late")
 	}
 	return l.told("mail server " + s.cfg.Server + " took the mail")
 }
 
-// attacked names a mail server of a contact if all of them lie in space that is under attack; empty: not all do, or it is not known.
+// attackedMailServer returns the name and address of a mail server of the recipient to, if all of
+// its mail servers are covered by active mitigations. It returns "" if one is not, or if they are
+// unknown.
 func (s *Sender) attacked(ctx context.Context, st *policy.State, to string) (server string) {
 	if st.ActiveCount() == 0 {
 		return ""
@@ -54,7 +60,7 @@ func (s *Sender) attacked(ctx context.Context, st *policy.State, to string) (ser
 	return server
 }
 
-// isAttacked reports whether an address lies in space that a mitigation acts on.
+// isAttacked reports whether an active mitigation acts on address a.
 func isAttacked(st *policy.State, a netip.Addr) bool {
 	customer := st.Lookup(a).Customer
 	if customer == nil {
@@ -68,7 +74,8 @@ func isAttacked(st *policy.State, a netip.Addr) bool {
 	return false
 }
 
-// route returns the mail servers of a domain (RFC 5321, section 5.1); none if that cannot be found out.
+// lookupMailServers returns the mail servers of a domain (RFC 5321, section 5.1), from the cache if
+// possible. It returns nil if they cannot be resolved.
 func (s *Sender) route(ctx context.Context, domain string) []mailServer {
 	if r, ok := s.routes[domain]; ok && time.Since(r.at) < routeKept {
 		return r.servers

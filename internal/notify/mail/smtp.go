@@ -17,11 +17,13 @@ import (
 )
 
 const (
-	// smtpTimeout bounds connecting, and then each mail. Servers delay their greeting, and scan a mail before they answer.
+	// smtpTimeout is the timeout for connecting, and for each email. It is long because servers may
+	// delay their greeting, and scan an email before they reply.
 	smtpTimeout = 2 * time.Minute
 )
 
-// send hands mails to the server, and records what became of them.
+// send submits emails to the server over one connection, and records their outcomes in batches. It
+// stops early after maxSendTime, or if the connection or the recording fails.
 func (s *Sender) send(ctx context.Context, st *policy.State, letters []*letter) {
 	began := time.Now()
 	s.noDNS = false
@@ -38,7 +40,8 @@ func (s *Sender) send(ctx context.Context, st *policy.State, letters []*letter) 
 	connected, recorded := time.Now(), time.Now()
 	for _, l := range letters {
 		if len(s.unrecorded) >= maxBatch || time.Since(recorded) > batchTime {
-			if s.record(ctx); len(s.unrecorded) > 0 { // it may lead no more
+			if s.record(ctx); len(s.unrecorded) > 0 {
+				// Recording failed, so this node may no longer be the leader.
 				return
 			}
 			recorded = time.Now()
@@ -48,8 +51,10 @@ func (s *Sender) send(ctx context.Context, st *policy.State, letters []*letter) 
 		}
 		msg, err := s.message(st, l)
 		if err == nil {
-			attacked := s.attacked(ctx, st, l.to)     // before it is sent: what was sent is to be recorded soon
-			if err = c.Send(msg); msg.IsDelivered() { // also if the server fails right afterwards
+			// The lookup comes first, so that it does not delay the recording of a sent email.
+			attacked := s.attacked(ctx, st, l.to)
+			if err = c.Send(msg); msg.IsDelivered() {
+				// The email counts as delivered even if the server fails immediately afterwards.
 				s.unrecorded = append(s.unrecorded, s.delivered(l, attacked))
 				s.noteAttempt(l, began, nil)
 				s.serverWorks()
@@ -58,7 +63,7 @@ func (s *Sender) send(ctx context.Context, st *policy.State, letters []*letter) 
 		}
 		refused, isRefusal := errors.AsType[*mail.SendError](err)
 		switch {
-		case err == nil || isRefusal && refused.ErrorCode() == 0: // the connection is gone
+		case err == nil || isRefusal && refused.ErrorCode() == 0: // The connection was lost.
 			s.delayed(st, l, began, err)
 			s.tries[l.id] = s.tries[l.id].longer(time.Now(), err)
 			s.serverFails(ctx, err)
@@ -76,7 +81,8 @@ func (s *Sender) send(ctx context.Context, st *policy.State, letters []*letter) 
 	}
 }
 
-// why is an error in short: what the server said, without what the library puts around it.
+// smtpErrorText returns the server's reply from an SMTP error, without the text that the library
+// adds around it.
 func why(err error) string {
 	text, _, _ := strings.Cut(err.Error(), ", affected ")
 	if _, said, ok := strings.Cut(text, " command: "); ok {
@@ -102,7 +108,7 @@ func (s *Sender) serverWorks() {
 	s.server = pause{}
 }
 
-// dial connects to the server. What it returns must be hung up.
+// dial connects to the mail server and authenticates. On success, the caller must call hangUp.
 func (s *Sender) dial(ctx context.Context) (c *mail.Client, hangUp func(), err error) {
 	host, port, err := net.SplitHostPort(s.cfg.Server)
 	if err != nil {
@@ -129,10 +135,11 @@ func (s *Sender) dial(ctx context.Context) (c *mail.Client, hangUp func(), err e
 			if err != nil {
 				return nil, err
 			}
-			stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // ends what is under way
+			// Closing the connection aborts the operation in progress.
+			stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 			closeConn = func() {
 				stop()
-				_ = conn.Close() // all mails have their answers
+				_ = conn.Close() // The error is irrelevant, because no reply is outstanding.
 			}
 			if mode == ImplicitTLS {
 				return tls.Client(conn, secure), nil
@@ -159,16 +166,16 @@ func (s *Sender) dial(ctx context.Context) (c *mail.Client, hangUp func(), err e
 		err = c.DialWithContext(ctx)
 	}
 	if err != nil {
-		closeConn() // the library leaves it open
+		closeConn() // The library leaves the connection open after an error.
 		return nil, nil, fmt.Errorf("cannot use mail server %q: %w%s", s.cfg.Server, err, tlsAdvice(err))
 	}
 	return c, func() {
-		_ = c.Close() // says goodbye
+		_ = c.Close() // Close sends QUIT.
 		closeConn()
 	}, nil
 }
 
-// message makes the mail. What fails here fails each time.
+// buildMessage renders and encodes an email. Its errors are permanent, so a retry would not help.
 func (s *Sender) message(st *policy.State, l *letter) (*mail.Msg, error) {
 	l.incident = s.incidentOf(l)
 	t := s.cfg.Texts.letter(st, l, s.cfg.Zone, s.deps.Logger)
@@ -176,13 +183,15 @@ func (s *Sender) message(st *policy.State, l *letter) (*mail.Msg, error) {
 	if l.incident != nil {
 		m.References = ThreadReference(s.cfg.Cluster+" "+l.incident.GetId(), s.cfg.Domain())
 	}
-	if len(l.notices) > 0 { // tellable may have left some for a later mail
+	if len(l.notices) > 0 {
+		// filterSendable may have deferred some notices to a later email, so the ID is computed
+		// again.
 		m.ID = s.cfg.messageID(l.notices[0].Key(), l.to)
 	}
 	return s.cfg.encode(m)
 }
 
-// incidentOf returns the incident of the letter's first mitigation that has one, or nil.
+// incidentOf returns the incident of the first mitigation in the email that has one, or nil.
 func (s *Sender) incidentOf(l *letter) *pb.Incident {
 	if s.deps.IncidentOf == nil {
 		return nil

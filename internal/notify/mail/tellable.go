@@ -11,8 +11,9 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 )
 
-// watchRules calls noteReached after each change, and every second while a mitigation has no router. It has its own goroutine,
-// so that a slow mail server cannot hide a short mitigation.
+// watchRuleDelivery calls recordRuleDelivery after each state change, and every second while the
+// rules of a mitigation have reached no router. It runs in its own goroutine, so that a slow mail
+// server cannot make it miss a short mitigation.
 func (s *Sender) watchRules(ctx context.Context) {
 	for ctx.Err() == nil {
 		updated, wait := s.deps.Cluster.Updated(), lookEvery
@@ -23,8 +24,9 @@ func (s *Sender) watchRules(ctx context.Context) {
 	}
 }
 
-// noteReached records whether routers receive the mitigations whose notices wait: nobody could find that out after their end.
-// It reports whether some have no router yet.
+// recordRuleDelivery records in the raft log whether routers receive the rules of the mitigations
+// with pending notices, because this cannot be determined after a mitigation has ended. It reports
+// whether some of them have reached no router yet.
 func (s *Sender) noteReached(ctx context.Context) bool {
 	st := s.deps.Cluster.State()
 	open, missing := make(map[*policy.Mitigation]policy.NoticeKey), make(map[policy.MitigationID]bool)
@@ -60,7 +62,8 @@ func (s *Sender) noteReached(ctx context.Context) bool {
 	return len(yes) < len(open)
 }
 
-// neverReached reports whether m is known to have ended without a router. If it ended before anybody looked, the customer is told.
+// endedUndelivered reports whether m is known to have ended before any router received its rules.
+// It returns false if m ended before its delivery was checked, so that the customer is notified.
 func (s *Sender) neverReached(m *policy.Mitigation) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,8 +73,10 @@ func (s *Sender) neverReached(m *policy.Mitigation) bool {
 	return s.unreached[m.ID] || m.Has(policy.EventUnreached)
 }
 
-// tellable leaves out what is not true yet: that we act on an attack, while no router receives the rules. Such notices wait. If a mitigation was
-// over before, there is nothing to tell.
+// filterSendable returns the emails without the notices of mitigations whose rules no router
+// receives, because an email must not claim that such an attack is mitigated. These notices stay
+// pending. If the mitigation ended before a router received its rules, they get a failure outcome
+// instead.
 func (s *Sender) tellable(ctx context.Context, st *policy.State, letters []*letter) []*letter {
 	if s.deps.Unreached == nil || len(letters) == 0 {
 		return letters
@@ -120,11 +125,13 @@ func (s *Sender) tellable(ctx context.Context, st *policy.State, letters []*lett
 	return out
 }
 
-// claims are the addresses that already get a mail about each ended mitigation.
+// endedMitigationRecipients maps each ended mitigation to the addresses that already get an email
+// about it.
 type claims map[policy.MitigationID][]string
 
-// claim returns all notices of an ended mitigation for an address, due or not, but only once. A mail describes the present state,
-// so a second one would repeat it.
+// claimNotices returns all unsent notices of an ended mitigation for an address, whether or not
+// they are due. Later calls for the same mitigation and address return nil: an email describes the
+// current state, so a second one would repeat it.
 func (c claims) claim(m *policy.Mitigation, to string) []*policy.Waiting {
 	if slices.Contains(c[m.ID], to) {
 		return nil

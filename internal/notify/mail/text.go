@@ -31,71 +31,106 @@ var ownTemplates embed.FS
 
 const (
 	extension = ".tmpl"
-	// DefaultLanguage is that of customers whose document names none, if the node's file does not either.
+	// DefaultLanguage is the language of emails if neither the customer's document nor the node's
+	// config file specifies one.
 	DefaultLanguage = "en"
-	// maxListed and maxTargets bound what a mail lists; maxName is how much of a customer's name it repeats, in characters.
+	// maxListed limits the mitigations or links that an email lists, and maxTargets the targets of
+	// each mitigation. maxName limits the length of a name, in characters.
 	maxListed, maxTargets, maxName = 20, 10, 80
-	// maxTemplate bounds a template, in octets.
+	// maxTemplateBytes is the maximum size of a template file.
 	maxTemplate = 256 << 10
 )
 
-// Mail is what templates are given. It names nobody but the customer.
+// Mail is the data for the templates of emails about mitigations. It names no person or customer
+// other than the recipient.
 type Mail struct {
-	Customer   string   // name
-	Attacks    []Attack // at most 20, the oldest first
-	More       int      // attacks beyond those
-	Over       bool     // we act on none of them any more
-	AttackOver bool     // and all of them are over, as far as detectors know
-	CutOff     bool     // addresses of the customer receive nothing
-	Active     bool     // some of them are active; then the next two describe only those
-	Attacked   bool     // some of them answer an attack
-	Own        bool     // the customer requested all of them
-	FalseAlarm bool     // all of them were false alarms
-	// Status is that of the incident: needs_you, protected, checking, watching or over; empty: there is no attack.
+	Customer string   // the customer's name
+	Attacks  []Attack // at most 20, oldest first
+	More     int      // number of mitigations not listed
+	// Over is true if all these mitigations have ended, and the customer has no other active one.
+	Over bool
+	// AttackOver is true if Over is true and each mitigation ended because its attack was no longer
+	// reported.
+	AttackOver bool
+	// CutOff is true if an active mitigation discards all traffic to some of the customer's
+	// addresses.
+	CutOff bool
+	// Active is true if some of the mitigations are active. Attacked and Own then describe only the
+	// active ones.
+	Active bool
+	// Attacked is true if some of the mitigations respond to an attack.
+	Attacked bool
+	// Own is true if the customer requested all of the mitigations.
+	Own bool
+	// FalseAlarm is true if all of the mitigations were false alarms.
+	FalseAlarm bool
+	// Status is the incident's status: needs_you, protected, checking, watching or over. It is
+	// empty unless all listed mitigations belong to one attack incident that was not a false alarm.
 	Status string
-	// QuietSince is when the attack stopped; empty: it goes on, or flow samples do not tell.
+	// QuietSince is the time when the attack stopped. It is empty if the attack continues, or if
+	// flow samples do not show its end.
 	QuietSince string
 }
 
-// Attack is one mitigation, which need not answer an attack. Times are in the time zone of the config file.
+// Attack describes one mitigation in a Mail. Despite the name, the mitigation need not respond to
+// an attack. Times are in the time zone of the config file.
 type Attack struct {
-	ID      string   // of the mitigation, such as M17
+	ID      string   // mitigation ID, such as "M17"
 	Targets []string // at most 10
-	More    int      // targets beyond those
-	Vector  string   // such as "dns amplification"; empty: not known
-	Began   string
-	Ended   string // empty: we still act on it
-	End     string // why, as code: attack-over, expired, withdrawn, superseded, nothing-left
-	Why     string // the same in English words
-	Action  string // rate, discard, redirect, mark or rtbh
-	Rules   string // what the rules do, such as "rate 60Mbps"
-	CutOff  bool   // the targets receive nothing
-	// Provider is who discards for us, such as "transit-a"; empty: we do it ourselves.
+	More    int      // number of targets not listed
+	// Vector is the attack vector, such as "dns amplification". It is empty if the vector is
+	// unknown.
+	Vector string
+	Began  string
+	Ended  string // empty if the mitigation has not ended
+	// End is the code for why the mitigation ended, such as attack-over, expired, withdrawn,
+	// superseded or nothing-left.
+	End string
+	Why string // the reason for the end, in English
+	// Action is "rate", "discard", "redirect", "mark" or "rtbh".
+	Action string
+	// Rules describes the action of the rules, such as "rate 60Mbps".
+	Rules  string
+	CutOff bool // true if the targets receive nothing
+	// Provider names the providers that discard the traffic, such as "transit-a". It is empty if
+	// the operator's own routers do.
 	Provider string
-	Matches  []string // which packets, such as "proto udp sport 53"; at most 10; none: all
-	Manual   bool     // a person requested it, without naming an attack
-	Own      bool     // that person is the customer's
-	Paused   bool     // it is not over, but has no rule at present
-	Expires  string   // empty: it lasts while the attack does
-	// FalseAlarm says that it was withdrawn because the traffic was legitimate.
+	// Matches lists up to 10 of the rules' matches, such as "proto udp sport 53". It is empty if
+	// the rules match all packets.
+	Matches []string
+	// Manual is true if the customer requested the mitigation, or if an operator did without naming
+	// an attack.
+	Manual bool
+	Own    bool // true if the customer requested it
+	// Paused is true if the mitigation has not ended, but currently has no rules.
+	Paused bool
+	// Expires is the expiry time of an active manual mitigation. It is empty if the mitigation has
+	// ended, or lasts as long as the attack.
+	Expires string
+	// FalseAlarm is true if the mitigation was withdrawn because the traffic was legitimate.
 	FalseAlarm bool
 }
 
-// Text is a mail's subject, without a line end, and its body.
+// Text holds the subject of an email, without a line ending, and its body.
 type Text struct{ Subject, Body string }
 
-// Texts are the templates: of mail about mitigations, about the use of links, and about attacked links.
+// Texts holds the email templates: for mitigations, for the use of link addresses, and for attacked
+// links.
 type Texts struct{ attacks, links, linkAttack templates }
 
-// templates are those for one kind of mail, by language.
+// templates holds the templates for one kind of email, by language.
 type templates struct {
-	all      map[string]*template.Template
-	own      map[string]*template.Template // ours, for when one of the operator's fails
-	language string                        // of customers who name none
+	all map[string]*template.Template
+	// builtin holds tidegate's own templates, which are the fallback if one of the operator's
+	// fails.
+	own      map[string]*template.Template
+	language string // language for customers without one
 }
 
-// ReadTexts reads the operator's templates beside those of tidegate: LANGUAGE.tmpl in dir and in its folders links and
-// link-attack; an empty dir has none. Each is tried with samples. language is for customers who name none.
+// ReadTexts loads the built-in templates, and adds or overrides them with the operator's. These are
+// files named LANGUAGE.tmpl in dir and in its subdirectories links and link-attack. If dir is "",
+// only the built-in templates are used. Each template is validated with sample data. language is
+// the default for customers who specify none.
 func ReadTexts(dir, language string) (*Texts, error) {
 	var t Texts
 	var err error
@@ -119,7 +154,8 @@ func ReadTexts(dir, language string) (*Texts, error) {
 	return &t, err
 }
 
-// readTemplates reads the operator's templates in dir beside ours.
+// readTemplates loads the built-in templates from the embedded directory ours, and then the
+// operator's templates from dir, unless dir is "".
 func readTemplates[M any](ours, dir, language string, samples []M) (templates, error) {
 	t := templates{all: make(map[string]*template.Template), language: language}
 	own, err := fs.Sub(ownTemplates, ours)
@@ -135,6 +171,8 @@ func readTemplates[M any](ours, dir, language string, samples []M) (templates, e
 	return t, err
 }
 
+// addTemplates parses each template file in files, validates it with samples, and stores it in all
+// under its language. dir is used in error messages.
 func addTemplates[M any](all map[string]*template.Template, files fs.FS, dir string, samples []M) error {
 	names, err := fs.Glob(files, "*"+extension)
 	if err != nil || len(names) == 0 {
@@ -169,7 +207,8 @@ func addTemplates[M any](all map[string]*template.Template, files fs.FS, dir str
 	return nil
 }
 
-// write fills a template in.
+// executeTemplate executes a template with data m, and splits the output into the subject and the
+// body.
 func write(one *template.Template, m any) (Text, error) {
 	var b strings.Builder
 	if err := one.Execute(&b, m); err != nil {
@@ -185,17 +224,19 @@ func write(one *template.Template, m any) (Text, error) {
 	return Text{subject, body}, nil
 }
 
-// in returns the template for a customer.
+// forLanguage returns the template for a language. It falls back to the configured default
+// language, and then to DefaultLanguage.
 func (t *templates) in(language string) *template.Template {
 	for _, l := range []string{language, t.language, DefaultLanguage} {
 		if one := t.all[l]; one != nil {
 			return one
 		}
 	}
-	return nil // ours has the default
+	return nil // This is not reached, because the built-in templates include DefaultLanguage.
 }
 
-// write writes a mail to a customer. If the operator's template fails, which its samples did not show, ours takes its place.
+// render renders an email in a customer's language. If the operator's template fails although it
+// passed validation, render logs the error and uses the built-in template.
 func (t *templates) write(language string, m any, log *slog.Logger) Text {
 	one := t.in(language)
 	out, err := write(one, m)
@@ -213,7 +254,7 @@ func (t *templates) write(language string, m any, log *slog.Logger) Text {
 	return out
 }
 
-// letter writes a mail.
+// renderMail renders the subject and body of l with the templates for its kind.
 func (t *Texts) letter(s *policy.State, l *letter, zone *time.Location, log *slog.Logger) Text {
 	if l.link != nil && l.link.Kind == policy.LetterAttack {
 		return t.linkAttack.write(l.customer.Mail.Language, aboutLinkAttack(s, l, zone), log)
@@ -224,7 +265,8 @@ func (t *Texts) letter(s *policy.State, l *letter, zone *time.Location, log *slo
 	return t.attacks.write(l.customer.Mail.Language, about(l, zone), log)
 }
 
-// Preview returns who would get mail at a customer, and what it would say of an attack, and when that is over.
+// Preview returns the addresses at which a customer would receive email, and two sample emails: one
+// for the start of a mitigation and one for its end.
 func (t *Texts) Preview(c *pb.Customer) (to []string, texts []Text, err error) {
 	d := &inventory.Customer{
 		ID: inventory.CustomerID(c.GetId()), Name: c.GetName(), Contacts: c.GetContacts(), Mail: inventory.Mail{To: c.GetMail().GetTo()},
@@ -243,7 +285,8 @@ func (t *Texts) Preview(c *pb.Customer) (to []string, texts []Text, err error) {
 	return d.MailTo(), texts, nil
 }
 
-// samples are mails of each kind.
+// mitigationMailSamples returns sample data for validating the templates about mitigations. Preview
+// uses the first two entries.
 func samples() []Mail {
 	a := Attack{
 		ID: "M1", Targets: []string{"192.0.2.1/32"}, Vector: "dns amplification", Began: "2026-12-01 03:02 UTC", Action: "rate", Rules: "rate 60Mbps",
@@ -284,7 +327,8 @@ func samples() []Mail {
 	return out
 }
 
-// summarise sets what the subject and the first sentence depend on.
+// summarise sets the fields FalseAlarm, Active, Attacked and Own, on which the subject and the
+// first sentence depend.
 func (m *Mail) summarise(all []Attack) {
 	m.FalseAlarm = len(all) > 0 && !slices.ContainsFunc(all, func(a Attack) bool { return !a.FalseAlarm })
 	active := slices.DeleteFunc(slices.Clone(all), func(a Attack) bool { return a.Ended != "" })
@@ -299,7 +343,8 @@ func clock(t time.Time, zone *time.Location) string {
 	return t.In(cmp.Or(zone, time.UTC)).Format("2006-01-02 15:04 MST")
 }
 
-// about is what a letter tells, as its mitigations are now. A mitigation whose place another one has taken is left out where there are others.
+// mitigationMailData returns the template data for an email, from the current state of its
+// mitigations. Mitigations that were superseded are omitted, unless the email has no others.
 func about(l *letter, zone *time.Location) Mail {
 	var all, current []report.Source
 	ofID := make(map[string]*policy.Mitigation)
@@ -337,7 +382,7 @@ func about(l *letter, zone *time.Location) Mail {
 		if _, a.Own = m.By.Scope(); r.Expires != nil {
 			a.Expires = clock(*r.Expires, zone)
 		}
-		if a.Provider != "" && !a.CutOff { // a class of packets
+		if a.Provider != "" && !a.CutOff { // The provider discards only a class of packets.
 			a.Action = "discard"
 		}
 		if r.Ended != nil {
@@ -359,13 +404,14 @@ func about(l *letter, zone *time.Location) Mail {
 	return out
 }
 
-// addStatus takes the status of the letter's incident, which may be nil.
+// addStatus sets m.Status and m.QuietSince from the email's incident, which may be nil.
 func (m *Mail) addStatus(in *pb.Incident, zone *time.Location) {
 	if in.GetKind() != pb.IncidentKind_INCIDENT_KIND_ATTACK || in.GetMark().GetNotAnAttack() || m.FalseAlarm {
 		return
 	}
 	for _, a := range m.Attacks {
-		if !slices.Contains(in.GetMitigations(), a.ID) { // the letter is about other incidents too
+		if !slices.Contains(in.GetMitigations(), a.ID) {
+			// The email also covers other incidents, so one status would be misleading.
 			return
 		}
 	}
@@ -375,7 +421,8 @@ func (m *Mail) addStatus(in *pb.Incident, zone *time.Location) {
 	}
 }
 
-// source is as much of a mitigation as a customer is told.
+// reportSource converts a mitigation into the input for the customer's version of a report. It
+// copies only the fields that an email needs.
 func source(id string, m *policy.Mitigation) report.Source {
 	out := &pb.Mitigation{Id: id, Customer: string(m.Customer), Vector: string(m.Vector), Created: timestamppb.New(m.Created), Phase: "active", End: string(m.End)}
 	out.Action = &pb.Action{Upstream: m.Action.Upstreams}
@@ -387,7 +434,8 @@ func source(id string, m *policy.Mitigation) report.Source {
 		out.Action.Rate = rate
 	}
 	if len(m.Causes) > 0 {
-		out.Causes = []*pb.Cause{{}} // that there is one is all that the customer learns
+		// The customer learns only that there is a cause, not its details.
+		out.Causes = []*pb.Cause{{}}
 	}
 	if m.Phase == policy.Over {
 		out.Phase, out.EndedAt = "over", timestamppb.New(m.EndedAt)
@@ -428,7 +476,8 @@ func actionCode(k attack.ActionKind) string {
 
 func nameOf(c *inventory.Customer) string { return clean(cmp.Or(c.Name, string(c.ID)), maxName) }
 
-// clean makes one line of a text, of at most so many characters.
+// cleanLine collapses white space and unprintable characters in s into single spaces, and truncates
+// the result to maxRunes characters.
 func clean(s string, most int) string {
 	s = strings.Join(strings.FieldsFunc(s, func(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }), " ")
 	if r := []rune(s); len(r) > most {

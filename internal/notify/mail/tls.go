@@ -9,17 +9,17 @@ import (
 	"strings"
 )
 
-// TLSMode is how the connection to the mail server is encrypted.
+// TLSMode specifies how the connection to the mail server is encrypted.
 type TLSMode string
 
-// The modes, as the config file names them.
+// These are the TLS modes, with their names in the config file.
 const (
 	StartTLS    TLSMode = "starttls"
 	ImplicitTLS TLSMode = "implicit"
 	NoTLS       TLSMode = "none"
 )
 
-// tlsPort is where a server speaks TLS from the first octet on (RFC 8314).
+// tlsPort is the port for mail submission with implicit TLS (RFC 8314).
 const tlsPort = 465
 
 func (c *Config) tlsMode(host string, port int) TLSMode {
@@ -42,20 +42,22 @@ func (c *Config) tlsConfig(host string) (config *tls.Config, err error) {
 	return config, err
 }
 
-// tlsAdvice names the setting that helps against an error, after a semicolon; empty if none does.
+// tlsAdvice returns a hint, beginning with a semicolon, that names the setting that fixes a TLS
+// error. It returns "" for other errors.
 func tlsAdvice(err error) string {
 	switch {
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return "; for a private CA or a self-signed certificate, set mail.ca"
 	case errors.As(err, new(x509.HostnameError)):
 		return "; set mail.server_name to a subject alternative name of the certificate"
-	case strings.Contains(err.Error(), "does not support STARTTLS"): // the library has no error value for it
+	case strings.Contains(err.Error(), "does not support STARTTLS"):
+		// The library has no error value for this case.
 		return "; to send without encryption, set mail.tls to none"
 	}
 	return ""
 }
 
-// Loopback reports whether a host is this machine.
+// IsLoopback reports whether host is "localhost" or a loopback address.
 func Loopback(host string) bool {
 	a, err := netip.ParseAddr(host)
 	return host == "localhost" || err == nil && a.IsLoopback()

@@ -7,10 +7,11 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// maxCapacity is how many times higher than the traffic a capacity may be and still be drawn. A higher one would flatten the curve.
+// maxCapacityFactor is the largest ratio of capacity to peak traffic at which the capacity is still
+// drawn. A higher capacity would flatten the curve.
 const maxCapacity = 5
 
-// drawnCapacity is 0 if the capacity is not drawn.
+// drawnCapacity returns the capacity, or 0 if it is too high to be drawn.
 func (c Curve) drawnCapacity() float64 {
 	if c.Capacity > maxCapacity*c.Top() {
 		return 0
@@ -18,7 +19,8 @@ func (c Curve) drawnCapacity() float64 {
 	return c.Capacity
 }
 
-// levels draws the capacity and the usual rate, in a grey that shows on the paper and on the solid area, light or dark.
+// drawLevels draws the capacity and the baseline rate as dashed lines. Their grey is visible on
+// both the background and the solid area, in light and dark mode.
 func (c Curve) levels(b *strings.Builder) {
 	line := func(rate float64, dashes string) {
 		if rate > 0 && c.scaled() {

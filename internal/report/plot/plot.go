@@ -1,4 +1,6 @@
-// Package plot draws traffic over time as SVG. Its shapes have classes, in, edge, thru and mark, that the page's style sheet colours.
+// Package plot draws traffic over time as inline SVG. A Curve holds the data, and its shapes have
+// the CSS classes "in", "edge", "thru" and "mark", which the page's style sheet colours. The web
+// UI, package report and the drill reports use it.
 package plot
 
 import (
@@ -14,25 +16,33 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Curve is traffic over time, in steps of the same length. NaN is what is not known: a gap, not a zero.
+// Curve is a time series of traffic in steps of equal length. NaN marks an unknown value, which is
+// drawn as a gap rather than as zero.
 type Curve struct {
-	Arrives, Through []float64 // bits per second
-	Start            time.Time // zero: the axis shows seconds since the start, and no rate
-	Step             time.Duration
-	Marks            []Mark
-	Usual, Capacity  float64 // bits per second; 0: not drawn
-	Shares           bool    // the values are from 0 to 1, not rates
-	Alt              string  // what the plot says, for who does not see it
+	// Arrives is the offered traffic and Through the traffic that passed the rules, in bits per
+	// second.
+	Arrives, Through []float64
+	// Start is the time of the first step. If it is zero, the time axis shows seconds since the
+	// start, and there is no value axis.
+	Start time.Time
+	Step  time.Duration
+	Marks []Mark
+	// Usual is the baseline rate and Capacity the line's capacity, in bits per second. A value of 0
+	// is not drawn.
+	Usual, Capacity float64
+	// Shares is true if the values are fractions from 0 to 1 instead of rates.
+	Shares bool
+	Alt    string // text alternative for screen readers
 }
 
-// Mark is a moment with a word.
+// Mark is a labelled point in time, drawn as a vertical line.
 type Mark struct {
 	At    time.Time
 	Text  string
-	Class string // a further class of its line; optional
+	Class string // optional extra CSS class of the line
 }
 
-// Top is the highest value; 0 if none is known.
+// Top returns the highest value of both series, or 0 if none is known.
 func (c Curve) Top() float64 {
 	top := 0.0
 	for _, v := range c.Arrives {
@@ -48,10 +58,11 @@ func (c Curve) Top() float64 {
 	return top
 }
 
-// scaled reports whether the plot has a rate axis.
+// hasValueAxis reports whether the plot has a labelled vertical axis.
 func (c Curve) scaled() bool { return !c.Start.IsZero() && (c.Top() > 0 || c.Shares) }
 
-// ceiling is the value at the upper edge. On a rate axis it is a round number, and so is its half.
+// axisMax returns the value at the upper edge of the plot. If there is a value axis, both this
+// value and its half are round numbers.
 func (c Curve) ceiling() float64 {
 	top := c.Top()
 	if !c.scaled() {
@@ -59,7 +70,7 @@ func (c Curve) ceiling() float64 {
 	}
 	top = max(top, c.drawnCapacity(), c.Usual)
 	if c.Shares {
-		const least = 0.1 // a single lost probe must not fill the plot
+		const least = 0.1 // A single lost probe must not fill the plot.
 		top = max(top, least)
 	}
 	unit := math.Pow(10, math.Floor(math.Log10(top)))
@@ -71,8 +82,9 @@ func (c Curve) ceiling() float64 {
 	return 10 * unit
 }
 
-// explained is Arrives without the steps in which the passed traffic is unknown. Only the rest is filled: a filled area without a solid part
-// says that nothing passed.
+// arrivesWithKnownThrough returns a copy of Arrives with NaN in the steps where Through is unknown.
+// Only the remaining steps are shaded, because a shaded area without a solid part means that no
+// traffic passed.
 func (c Curve) explained() []float64 {
 	out := slices.Clone(c.Arrives)
 	for i, v := range c.Through[:min(len(c.Through), len(out))] {
@@ -83,7 +95,7 @@ func (c Curve) explained() []float64 {
 	return out
 }
 
-// Legend explains the shapes that the plot has.
+// Legend returns a text that explains the shapes that appear in the plot.
 func (c Curve) Legend() string {
 	var known, unknown bool
 	for i, v := range c.explained() {
@@ -102,7 +114,8 @@ func (c Curve) Legend() string {
 	return text + c.levelsLegend()
 }
 
-// gaps covers the steps without data with dots, at full height: a blank would read as zero.
+// gapsSVG returns a path that fills the steps without data with dots at full height, because a
+// blank area would look like zero traffic.
 func (c Curve) gaps() string {
 	var b strings.Builder
 	for i := 0; i < len(c.Arrives); i++ {
@@ -120,7 +133,8 @@ func (c Curve) gaps() string {
 	return `<path class="edge" stroke-dasharray="2 6" opacity=".7" d="` + b.String() + `"/>`
 }
 
-// shapes are the paths of both curves in a box that is as wide as there are steps, and 100 high.
+// shapesSVG returns the paths of both series, in a coordinate system with one horizontal unit per
+// step and a height of 100.
 func (c Curve) shapes() string {
 	top := c.ceiling()
 	var b strings.Builder
@@ -132,8 +146,8 @@ func (c Curve) shapes() string {
 	return b.String()
 }
 
-// paths returns the area under a curve, and its upper edge; each run of known values is a piece of its own. A value that stands alone
-// is as wide as a step.
+// svgPaths returns the SVG path data of the area under a series and of its upper edge. Each run of
+// known values is a separate subpath. An isolated value is drawn one step wide.
 func paths(values []float64, top float64) (area, line string) {
 	var a, l strings.Builder
 	for i := 0; i < len(values); i++ {
@@ -166,10 +180,11 @@ func (c Curve) inner(attributes, background string) string {
 	return fmt.Sprintf(`<svg viewBox="0 0 %d 100" preserveAspectRatio="none" %s>%s</svg>`, max(1, len(c.Arrives)-1), attributes, background+c.shapes())
 }
 
-// maxLabelY is how far down the labels of marks are stacked, in pixels.
+// maxLabelY is the lowest position to which the labels of marks are stacked, in pixels from the
+// top.
 const maxLabelY = 92
 
-// Draw draws a curve with its times and marks.
+// Draw returns the curve as an SVG element with axes and marks.
 func (c Curve) Draw() template.HTML {
 	var b strings.Builder
 	class := "plot"
@@ -192,7 +207,8 @@ func (c Curve) Draw() template.HTML {
 		if x > 50 {
 			anchor, dx = "end", -8
 		}
-		if y += 16; x-last > float64(min(20, 3*len(m.Text))) || y > maxLabelY { // else their words would lie on each other
+		if y += 16; x-last > float64(min(20, 3*len(m.Text))) || y > maxLabelY {
+			// The labels of nearby marks are stacked so that they do not overlap.
 			y = 12
 		}
 		last = x
@@ -200,10 +216,12 @@ func (c Curve) Draw() template.HTML {
 			template.HTMLEscapeString(strings.TrimSpace("mark "+m.Class)), x, x, x, y, dx, anchor, template.HTMLEscapeString(m.Text))
 	}
 	c.axis(&b, whole)
-	return template.HTML(b.String() + "</svg>") // text is escaped above, the rest is numbers
+	// Text is escaped above, and the rest consists of numbers.
+	return template.HTML(b.String() + "</svg>")
 }
 
-// rateAxis draws grid lines. Their labels lie left of the plot, where the style sheet leaves room for class scaled.
+// drawValueAxis draws the horizontal grid lines. Their labels lie to the left of the plot, where
+// the style sheet leaves a margin for the class "scaled".
 func (c Curve) rateAxis(b *strings.Builder) {
 	if !c.scaled() {
 		return
@@ -218,7 +236,7 @@ func (c Curve) rateAxis(b *strings.Builder) {
 	}
 }
 
-// axis labels the time axis.
+// drawTimeAxis draws the labels of the time axis, which spans the duration whole.
 func (c Curve) axis(b *strings.Builder, whole time.Duration) {
 	if c.Start.IsZero() {
 		for i, anchor := range []string{"start", "middle", "middle", "middle", "end"} {
@@ -240,7 +258,8 @@ func (c Curve) axis(b *strings.Builder, whole time.Duration) {
 	}
 }
 
-// Recent drops the steps before anything is known, but keeps at least the given time, so that a young attack fills the plot.
+// Recent returns c without the leading steps that have no traffic, so that a recent attack fills
+// the plot. It keeps at least the duration least.
 func (c Curve) Recent(least time.Duration) Curve {
 	first := slices.IndexFunc(c.Arrives, func(v float64) bool { return v > 0 })
 	if first < 0 || c.Step <= 0 || len(c.Through) != len(c.Arrives) {
@@ -253,10 +272,12 @@ func (c Curve) Recent(least time.Duration) Curve {
 	return c
 }
 
-// End is when the last step ends.
+// End returns the time at which the last step ends.
 func (c Curve) End() time.Time { return c.Start.Add(time.Duration(len(c.Arrives)) * c.Step) }
 
-// Window returns Arrives alone, for a period in so many steps. Each has the highest value that it overlaps. An empty curve stays empty.
+// Window resamples Arrives to the period from from to until with the given number of steps, and
+// drops Through. Each new step has the highest value that it overlaps. An empty curve is returned
+// unchanged.
 func (c Curve) Window(from, until time.Time, steps int) Curve {
 	if len(c.Arrives) == 0 {
 		return c
@@ -277,12 +298,13 @@ func (c Curve) Window(from, until time.Time, steps int) Curve {
 	return out
 }
 
-// Small draws a curve small and without words.
+// Sparkline returns the curve as a small SVG element without axes or labels.
 func (c Curve) Small() template.HTML {
-	return template.HTML(c.inner(`class="spark" role="img" aria-label="`+template.HTMLEscapeString(c.Alt)+`"`, "")) // made above: words are escaped, the rest is numbers
+	// The alt text is escaped here, and the rest consists of numbers.
+	return template.HTML(c.inner(`class="spark" role="img" aria-label="`+template.HTMLEscapeString(c.Alt)+`"`, ""))
 }
 
-// Of is the curve that the API answered with.
+// FromTraffic converts a traffic response of the API into a Curve.
 func Of(t *pb.GetTrafficResponse) Curve {
 	c := Curve{Start: t.GetStart().AsTime(), Step: t.GetStep().AsDuration()}
 	known := func(v *float64) float64 {
