@@ -32,33 +32,33 @@ type alarm struct {
 // Attacks that belong to no single customer raise the alarm when their total reaches one of these
 // rates.
 const (
-	largeUnowned = 1e9 // bits per second
+	unownedAlarmBits = 1e9 // bits per second
 	// unownedAlarmPackets is in packets per second. It is roughly unownedAlarmBits in minimum-size
 	// frames.
-	largeUnownedPackets = 2e6
+	unownedAlarmPackets = 2e6
 )
 
 // shortAttackLimit is the number of attacks to request when the full list is not needed. The API
 // lists the attacks that affect a customer before the others, of which there may be thousands.
-const fewAttacks = 50
+const shortAttackLimit = 50
 
 // fetchAlarm returns the alarm for a page that does not list all attacks itself. It requests a
 // short list first, and the long list if that lacks an attack that affects a customer.
-func bandOf(ctx context.Context, api *API) (alarm, error) {
-	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: fewAttacks})
+func fetchAlarm(ctx context.Context, api *API) (alarm, error) {
+	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: shortAttackLimit})
 	if err == nil && len(filter(list.GetAttacks(), (*pb.Attack).GetHit)) < int(list.GetTotalHit()) {
 		list, err = api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: maxAttacks})
 	}
 	if err != nil {
 		return alarm{}, err
 	}
-	return alarmOf(ctx, api, list)
+	return buildAlarm(ctx, api, list)
 }
 
 // buildAlarm derives the alarm from a list of attacks, and adds the state of the providers and
 // scrubbers.
-func alarmOf(ctx context.Context, api *API, list *pb.ListAttacksResponse) (alarm, error) {
-	attacks, err := urgent(ctx, api, list, "")
+func buildAlarm(ctx context.Context, api *API, list *pb.ListAttacksResponse) (alarm, error) {
+	attacks, err := urgentAttacks(ctx, api, list, "")
 	if err != nil {
 		return alarm{}, err
 	}
@@ -78,20 +78,22 @@ func alarmOf(ctx context.Context, api *API, list *pb.ListAttacksResponse) (alarm
 	if i := slices.IndexFunc(list.GetAttacks(), onOurs); i >= 0 {
 		out.Own = list.GetAttacks()[i]
 	}
-	if f := figuresOf(unowned...); f.Inbound >= largeUnowned || f.Packets >= largeUnownedPackets {
+	if f := sumAttacks(unowned...); f.Inbound >= unownedAlarmBits || f.Packets >= unownedAlarmPackets {
 		out.Unowned = f.Size()
 	}
-	if out.Transit, err = upstreams(ctx, api); err != nil {
+	if out.Transit, err = listUpstreams(ctx, api); err != nil {
 		return alarm{}, err
 	}
-	all, err := scrubbers(ctx, api)
-	out.Full, out.Failed = filter(out.Transit, (*pb.UpstreamStatus).GetFull), filter(all, failed)
+	all, err := listScrubbers(ctx, api)
+	out.Full, out.Failed = filter(out.Transit, (*pb.UpstreamStatus).GetFull), filter(all, isScrubberFailed)
 	return out, err
 }
 
-func failed(s *pb.ScrubberStatus) bool { return s.GetState() != "up" && s.GetState() != "disabled" }
+func isScrubberFailed(s *pb.ScrubberStatus) bool {
+	return s.GetState() != "up" && s.GetState() != "disabled"
+}
 
-func scrubberText(s *pb.ScrubberStatus) string {
+func scrubberStateText(s *pb.ScrubberStatus) string {
 	if s.GetState() == unknown {
 		return "the state of scrubber " + s.GetName() + " is unknown"
 	}
@@ -101,7 +103,7 @@ func scrubberText(s *pb.ScrubberStatus) string {
 // urgentAttacks returns the attacks on customers that need an operator. If an open incident needs
 // an operator but list has no such attack for its customer, the incident is included as a synthetic
 // attack.
-func urgent(ctx context.Context, api *API, list *pb.ListAttacksResponse, customer string) ([]*pb.Attack, error) {
+func urgentAttacks(ctx context.Context, api *API, list *pb.ListAttacksResponse, customer string) ([]*pb.Attack, error) {
 	out := filter(list.GetAttacks(), func(a *pb.Attack) bool { return needsYou(a) && a.GetCustomer() != "" })
 	complete := len(list.GetAttacks()) >= int(list.GetTotal())
 	if complete && len(list.GetHarmed())+len(list.GetUnreported()) == 0 {
@@ -111,7 +113,7 @@ func urgent(ctx context.Context, api *API, list *pb.ListAttacksResponse, custome
 	for _, in := range open.GetIncidents() {
 		listed := func(a *pb.Attack) bool { return a.GetCustomer() == in.GetCustomer() }
 		if in.GetStatus() == incident.NeedsYou && in.GetCustomer() != "" && !slices.ContainsFunc(out, listed) {
-			out = append(out, asAttack(in))
+			out = append(out, incidentAsAttack(in))
 		}
 	}
 	return out, err
@@ -123,13 +125,13 @@ func (a alarm) Headline() string {
 	case len(a.Full) == 1:
 		return "Transit circuit " + a.Full[0].GetName() + " is full"
 	case len(a.Full) > 1:
-		return count(len(a.Full)) + " transit circuits are full"
+		return formatCount(len(a.Full)) + " transit circuits are full"
 	case len(a.Hit) == 0 && a.Own != nil:
 		return "Our infrastructure is attacked"
 	case len(a.Hit) == 0 && a.Unowned != "":
 		return "A large attack is not mitigated"
 	case len(a.Hit) == 0 && len(a.Failed) > 0:
-		return title(scrubberText(a.Failed[0]))
+		return capitalize(scrubberStateText(a.Failed[0]))
 	default:
 		return a.Customers()
 	}
@@ -144,12 +146,12 @@ func (a alarm) Customers() string {
 	case 1:
 		return customerName(a.Hit[0]) + " needs you"
 	default:
-		return count(len(a.Hit)) + " customers need you"
+		return formatCount(len(a.Hit)) + " customers need you"
 	}
 }
 
 // attacksOnCustomerOf returns the alarm's attacks that have the same customer as the given attack.
-func (a alarm) on(one *pb.Attack) []*pb.Attack {
+func (a alarm) attacksOnCustomerOf(one *pb.Attack) []*pb.Attack {
 	return filter(a.Attacks, func(b *pb.Attack) bool { return b.GetCustomer() == one.GetCustomer() })
 }
 
@@ -157,5 +159,5 @@ func customerName(a *pb.Attack) string {
 	if a.GetInfrastructure() && a.GetCustomer() == "" {
 		return "Our infrastructure"
 	}
-	return short(cmp.Or(a.GetCustomerName(), a.GetCustomer(), "No customer"))
+	return truncateName(cmp.Or(a.GetCustomerName(), a.GetCustomer(), "No customer"))
 }

@@ -17,16 +17,16 @@ import (
 // approving it.
 func approvalsPage() *page {
 	return &page{
-		path: "/approvals", file: "approvals.tmpl", tab: "approvals", personal: true, show: showApprovals,
+		path: "/approvals", file: "approvals.tmpl", tab: "approvals", perUser: true, show: showApprovals,
 		actions: map[string]action{"/approvals/{id}/approve": approve, "/approvals/{id}/reject": reject, "/approvals/{id}/break-glass": breakGlass},
 	}
 }
 
 // maxShownApprovals is the number of requests that the approvals page shows in detail.
-const maxAsked = 20
+const maxShownApprovals = 20
 
 type approvalsView struct {
-	Asked   []*asked
+	Asked   []*approvalPreview
 	More    int
 	All     int
 	May     struct{ Approve, BreakGlass bool }
@@ -34,12 +34,12 @@ type approvalsView struct {
 }
 
 // approvalPreview holds a pending request and the effect that approving it now would have.
-type asked struct {
+type approvalPreview struct {
 	*pb.Approval
 	Name string // the customer's name
 	// Hit is the attack that affects the customer while the request is pending, or nil.
 	Hit     *pb.Attack
-	Rules   diff
+	Rules   ruleDiff
 	Would   consequences
 	Verdict *pb.Verdict
 	// Outcome is the text of the verdict. It is empty if approval would start exactly the requested
@@ -53,20 +53,20 @@ type asked struct {
 	Mine     bool // true if the user made the request
 }
 
-func showApprovals(ctx context.Context, api *API, _ *request) (any, error) {
-	all, err := approvals(ctx, api)
+func showApprovals(ctx context.Context, api *API, _ *pageRequest) (any, error) {
+	all, err := listApprovals(ctx, api)
 	if err != nil {
 		return nil, err
 	}
-	v := approvalsView{More: max(0, len(all)-maxAsked), Holders: holders(pb.ApprovalService_Approve_FullMethodName)}
+	v := approvalsView{More: max(0, len(all)-maxShownApprovals), Holders: staffRolesAllowed(pb.ApprovalService_Approve_FullMethodName)}
 	v.May.Approve, v.May.BreakGlass = api.May(pb.ApprovalService_Approve_FullMethodName), api.May(pb.ApprovalService_BreakGlass_FullMethodName)
-	if v.Asked, err = askedOfAll(ctx, api, first(maxAsked, all)); err != nil {
+	if v.Asked, err = previewApprovals(ctx, api, firstN(maxShownApprovals, all)); err != nil {
 		return nil, err
 	}
 	v.All = len(v.Asked) + v.More
 	for _, one := range v.Asked {
 		if one.GetCustomer() != "" {
-			if one.Name, err = nameOf(ctx, api, one.GetCustomer()); err != nil {
+			if one.Name, err = fetchCustomerName(ctx, api, one.GetCustomer()); err != nil {
 				return nil, err
 			}
 		}
@@ -85,24 +85,24 @@ func showApprovals(ctx context.Context, api *API, _ *request) (any, error) {
 
 // previewApprovals returns the preview of each request, and omits requests that were decided in the
 // meantime. Each preview may wait a second for the flow store, so several run concurrently.
-func askedOfAll(ctx context.Context, api *API, all []*pb.Approval) ([]*asked, error) {
-	out, errs := make([]*asked, len(all)), make([]error, len(all))
+func previewApprovals(ctx context.Context, api *API, all []*pb.Approval) ([]*approvalPreview, error) {
+	out, errs := make([]*approvalPreview, len(all)), make([]error, len(all))
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, 4)
 	for i, a := range all {
 		slots <- struct{}{}
 		wg.Go(func() {
-			out[i], errs[i] = askedOf(ctx, api, a)
+			out[i], errs[i] = previewApproval(ctx, api, a)
 			<-slots
 		})
 	}
 	wg.Wait()
-	return filter(out, func(a *asked) bool { return a != nil }), cmp.Or(errs...)
+	return filter(out, func(a *approvalPreview) bool { return a != nil }), cmp.Or(errs...)
 }
 
 // previewApproval returns the effect of approving a now. It returns nil if the request is no longer
 // pending.
-func askedOf(ctx context.Context, api *API, a *pb.Approval) (*asked, error) {
+func previewApproval(ctx context.Context, api *API, a *pb.Approval) (*approvalPreview, error) {
 	g, err := api.Approvals.GetApproval(ctx, &pb.GetApprovalRequest{Id: a.GetId(), WithImpact: true})
 	if status.Code(err) == codes.NotFound || err == nil && g.GetApproval() == nil {
 		return nil, nil
@@ -110,24 +110,24 @@ func askedOf(ctx context.Context, api *API, a *pb.Approval) (*asked, error) {
 	if err != nil {
 		return nil, err
 	}
-	one := &asked{Approval: g.GetApproval(), Verdict: g.GetVerdict(), Plan: g.GetPlan(), State: stampOf(g.GetApproval()), Mine: a.GetBy() == api.User.String()}
+	one := &approvalPreview{Approval: g.GetApproval(), Verdict: g.GetVerdict(), Plan: g.GetPlan(), State: approvalStateToken(g.GetApproval()), Mine: a.GetBy() == api.User.String()}
 	about := g.GetMitigation()
 	var before, after []string
 	if about.GetPhase() != "pending" {
-		before = shownRules(about)
+		before = displayRules(about)
 	}
 	for _, m := range g.GetAfter() {
 		if m.GetPhase() == "over" { // Approval would replace or withdraw this mitigation.
-			before = append(before, shownRules(m)...)
+			before = append(before, displayRules(m)...)
 			continue
 		}
-		after = append(after, shownRules(m)...)
+		after = append(after, displayRules(m)...)
 		if about != nil && (one.Would.M == nil || m.GetId() == about.GetId()) {
 			one.Would = consequencesOf(m, one.Verdict, g.GetImpact())
 		}
 	}
-	one.Rules = difference(before, after)
-	if about.GetPhase() != "pending" || !slices.Equal(shownRules(about), after) {
+	one.Rules = diffRules(before, after)
+	if about.GetPhase() != "pending" || !slices.Equal(displayRules(about), after) {
 		one.Outcome = one.Verdict.GetText()
 	}
 	k := one.Verdict.GetKind()
@@ -137,48 +137,48 @@ func askedOf(ctx context.Context, api *API, a *pb.Approval) (*asked, error) {
 
 // approvalStateToken identifies one approval request by its ID and time. The ID alone is not
 // enough, because a mitigation may have several requests in succession.
-func stampOf(a *pb.Approval) string {
-	return a.GetId() + "@" + at(a.GetAt()).Format("20060102T150405.000000000")
+func approvalStateToken(a *pb.Approval) string {
+	return a.GetId() + "@" + utcTime(a.GetAt()).Format("20060102T150405.000000000")
 }
 
 // checkApprovalUnchanged returns an error if another request has replaced the one for which the
 // form was rendered. It returns nil if no request is pending, because the API then explains the
 // problem when it receives the decision.
-func stillShown(ctx context.Context, api *API, f *form) error {
+func checkApprovalUnchanged(ctx context.Context, api *API, f *form) error {
 	g, err := api.Approvals.GetApproval(ctx, &pb.GetApprovalRequest{Id: f.PathValue("id")})
 	if err != nil && status.Code(err) != codes.NotFound {
 		return err
 	}
-	if a := g.GetApproval(); a != nil && stampOf(a) != f.PostFormValue("state") {
+	if a := g.GetApproval(); a != nil && approvalStateToken(a) != f.PostFormValue("state") {
 		return status.Errorf(codes.FailedPrecondition, "%s has another request than the page showed. Go back and review it.", a.GetId())
 	}
 	return nil
 }
 
 func approve(ctx context.Context, api *API, f *form) (string, error) {
-	if err := stillShown(ctx, api, f); err != nil {
+	if err := checkApprovalUnchanged(ctx, api, f); err != nil {
 		return "", err
 	}
-	r, err := api.Approvals.Approve(ctx, &pb.ApproveRequest{RequestId: f.once(), Reason: f.reason("approved on the web page"), Id: f.PathValue("id")})
-	return decided(r.GetMitigation()), err
+	r, err := api.Approvals.Approve(ctx, &pb.ApproveRequest{RequestId: f.requestID(), Reason: f.reason("approved on the web page"), Id: f.PathValue("id")})
+	return decisionResultURL(r.GetMitigation()), err
 }
 
 func reject(ctx context.Context, api *API, f *form) (string, error) {
-	r, err := api.Approvals.Reject(ctx, &pb.RejectRequest{RequestId: f.once(), Reason: f.reason(""), Id: f.PathValue("id")})
-	return decided(r.GetMitigation()), err
+	r, err := api.Approvals.Reject(ctx, &pb.RejectRequest{RequestId: f.requestID(), Reason: f.reason(""), Id: f.PathValue("id")})
+	return decisionResultURL(r.GetMitigation()), err
 }
 
 func breakGlass(ctx context.Context, api *API, f *form) (string, error) {
-	if err := stillShown(ctx, api, f); err != nil {
+	if err := checkApprovalUnchanged(ctx, api, f); err != nil {
 		return "", err
 	}
-	r, err := api.Approvals.BreakGlass(ctx, &pb.BreakGlassRequest{RequestId: f.once(), Reason: f.reason(""), Id: f.PathValue("id")})
-	return decided(r.GetMitigation()), err
+	r, err := api.Approvals.BreakGlass(ctx, &pb.BreakGlassRequest{RequestId: f.requestID(), Reason: f.reason(""), Id: f.PathValue("id")})
+	return decisionResultURL(r.GetMitigation()), err
 }
 
 // decisionResultURL returns the URL of the page that shows the result of a decision on an approval
 // request.
-func decided(m *pb.Mitigation) string {
+func decisionResultURL(m *pb.Mitigation) string {
 	if m.GetId() == "" {
 		return "/approvals"
 	}

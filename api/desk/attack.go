@@ -19,7 +19,7 @@ import (
 // permanent rule. For other mitigations, it redirects to the incident.
 func attackPage() *page {
 	return &page{
-		path: "/attacks/{id}", file: "attack.tmpl", tab: "now", moved: incidentOfMitigation, show: showAttack,
+		path: "/attacks/{id}", file: "attack.tmpl", tab: "now", redirect: incidentURLForMitigation, show: showAttack,
 		actions: map[string]action{"/attacks/{id}/withdraw": withdraw},
 	}
 }
@@ -27,15 +27,15 @@ func attackPage() *page {
 // incidentURLForMitigation returns the URL of the incident to which the requested mitigation
 // belongs, or "" if there is none. It ignores errors, because the mitigation's own page then shows
 // them.
-func incidentOfMitigation(ctx context.Context, api *API, r *http.Request) string {
+func incidentURLForMitigation(ctx context.Context, api *API, r *http.Request) string {
 	got, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: r.PathValue("id")})
 	if err != nil {
 		return ""
 	}
 	m := got.GetMitigation()
-	current, _ := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Mitigation: m.GetId(), Overlapping: m.GetPhase() != "over", Limit: fewAttacks})
+	current, _ := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Mitigation: m.GetId(), Overlapping: m.GetPhase() != "over", Limit: shortAttackLimit})
 	for _, a := range current.GetAttacks() {
-		answers := a.GetMitigation() == m.GetId() || at(m.GetCreated()).After(at(a.GetFirstReported()))
+		answers := a.GetMitigation() == m.GetId() || utcTime(m.GetCreated()).After(utcTime(a.GetFirstReported()))
 		sameVictim := a.GetCustomer() == m.GetCustomer() && a.GetLink() == ""
 		if answers && sameVictim && a.GetIncident() != "" {
 			return "/incidents/" + a.GetIncident() + "?rule=" + m.GetId()
@@ -54,7 +54,7 @@ type attackView struct {
 	At       time.Time
 	Staff    bool // true if the user is not a customer
 	Customer *pb.Customer
-	Now      figures
+	Now      attackStats
 	Would    consequences
 	Summary  *pb.TrafficSummary
 	Curve    plot.Curve
@@ -63,7 +63,7 @@ type attackView struct {
 	Listed      []*pb.Attack
 	ListedAll   int
 	Stale       bool // true if the attack list is outdated
-	Routers     []enforcer
+	Routers     []routerEnforcement
 	Enforcing   int
 	Since, Ends time.Time
 	// Next is the next escalation step, or nil.
@@ -83,7 +83,7 @@ type attackView struct {
 }
 
 // routerEnforcement summarises the state and the counters of a mitigation's rules on one router.
-type enforcer struct {
+type routerEnforcement struct {
 	Name    string
 	State   pb.EvidenceState
 	Reports bool // true if the router reports counters
@@ -95,46 +95,46 @@ type enforcer struct {
 	LastHit   *time.Time
 }
 
-func showAttack(ctx context.Context, api *API, r *request) (any, error) {
-	return mitigationView(ctx, api, r, r.PathValue("id"))
+func showAttack(ctx context.Context, api *API, r *pageRequest) (any, error) {
+	return buildAttackView(ctx, api, r, r.PathValue("id"))
 }
 
 // buildAttackView collects the data of the mitigation id: its attacks, traffic and routers, and the
 // actions that the user may perform on it.
-func mitigationView(ctx context.Context, api *API, r *request, id string) (*attackView, error) {
+func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (*attackView, error) {
 	got, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: id, WithEvidence: api.User.CustomerID() == ""})
 	if err != nil {
 		return nil, err
 	}
 	m := got.GetMitigation()
-	v := &attackView{M: m, At: r.Now, Staff: r.Status != nil, Would: consequencesOf(m, nil, nil), Since: at(m.GetCreated()), Ends: ending(m), Routers: enforcers(m, got.GetEvidence())}
-	if v.Customer, err = customerOf(ctx, api, m.GetCustomer()); err != nil {
+	v := &attackView{M: m, At: r.Now, Staff: r.Status != nil, Would: consequencesOf(m, nil, nil), Since: utcTime(m.GetCreated()), Ends: expectedEnd(m), Routers: enforcementByRouter(m, got.GetEvidence())}
+	if v.Customer, err = fetchCustomer(ctx, api, m.GetCustomer()); err != nil {
 		return nil, err
 	}
 	attacks, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Mitigation: id, Overlapping: m.GetPhase() != "over", Limit: maxAttacks})
 	if err != nil {
 		return nil, err
 	}
-	v.Listed = first(maxPast, attacks.GetAttacks())
+	v.Listed = firstN(maxRecentRows, attacks.GetAttacks())
 	v.ListedAll = len(attacks.GetAttacks())
-	v.Stale = stale(attacks, r.Now)
-	v.Now = figuresOf(filter(attacks.GetAttacks(), func(a *pb.Attack) bool { return a.GetMitigation() == m.GetId() })...)
+	v.Stale = isStale(attacks, r.Now)
+	v.Now = sumAttacks(filter(attacks.GetAttacks(), func(a *pb.Attack) bool { return a.GetMitigation() == m.GetId() })...)
 	var t *pb.GetTrafficResponse
-	if v.Curve, t, err = traffic(ctx, api, &pb.GetTrafficRequest{Mitigation: id, Last: durationpb.New(sparkSpan), History: m.GetPhase() == "over"}); err != nil {
+	if v.Curve, t, err = fetchTrafficCurve(ctx, api, &pb.GetTrafficRequest{Mitigation: id, Last: durationpb.New(sparklineSpan), History: m.GetPhase() == "over"}); err != nil {
 		return nil, err
 	}
-	if v.Curve.Marks, v.Summary = marks(m), t.GetSummary(); v.Now.Effect == nil {
+	if v.Curve.Marks, v.Summary = historyMarks(m), t.GetSummary(); v.Now.Effect == nil {
 		v.Now.Effect = t.GetEffect()
 	}
-	v.Now = v.Now.of(m.GetId())
-	v.Enforcing = len(filter(v.Routers, enforcer.enforces))
-	v.May.Extend, v.May.Withdraw = api.mayEnd(m)
+	v.Now = v.Now.forMitigation(m.GetId())
+	v.Enforcing = len(filter(v.Routers, routerEnforcement.enforces))
+	v.May.Extend, v.May.Withdraw = api.mayExtendAndWithdraw(m)
 	running := m.GetPhase() != "over" && m.GetPhase() != "pending"
 	v.May.Except = m.GetPolicy() != "" && running && api.May(pb.MitigationService_RemoveException_FullMethodName)
 	v.May.Change = api.May(pb.MitigationService_Change_FullMethodName)
-	v.Holders = holders(pb.MitigationService_Withdraw_FullMethodName)
+	v.Holders = staffRolesAllowed(pb.MitigationService_Withdraw_FullMethodName)
 	if m.GetAction().GetUpstream() == "" && api.May(pb.MitigationService_Start_FullMethodName) {
-		all, err := upstreams(ctx, api)
+		all, err := listUpstreams(ctx, api)
 		if err != nil {
 			return nil, err
 		}
@@ -149,31 +149,31 @@ func mitigationView(ctx context.Context, api *API, r *request, id string) (*atta
 	}
 	if ladder, next := m.GetLadder(), int(m.GetNext()); 0 < next && next <= len(ladder) {
 		v.Next = ladder[next-1]
-		v.Asks = strings.Join(providers(v.Next.GetAction()), " or ")
+		v.Asks = strings.Join(providerNames(v.Next.GetAction()), " or ")
 	}
 	return v, nil
 }
 
 // historyMarks returns the plot marks for the last three events that started, escalated, relaxed or
 // ended m.
-func marks(m *pb.Mitigation) []plot.Mark {
+func historyMarks(m *pb.Mitigation) []plot.Mark {
 	var out []plot.Mark
 	for _, e := range m.GetHistory() {
 		switch e.GetWhat() {
 		case "started", "escalated", "relaxed", "ended":
-			out = append(out, plot.Mark{At: at(e.GetAt()), Text: m.GetId() + " " + e.GetWhat()})
+			out = append(out, plot.Mark{At: utcTime(e.GetAt()), Text: m.GetId() + " " + e.GetWhat()})
 		}
 	}
 	return out[max(0, len(out)-3):]
 }
 
 // enforces reports whether the router's counters confirm that the rules are installed.
-func (e enforcer) enforces() bool {
+func (e routerEnforcement) enforces() bool {
 	return e.State == pb.EvidenceState_EVIDENCE_STATE_INSTALLED || e.State == pb.EvidenceState_EVIDENCE_STATE_HITTING
 }
 
 // Badge returns the badge for the state of the rules on the router.
-func (e enforcer) Badge() badge {
+func (e routerEnforcement) Badge() badge {
 	switch {
 	case e.enforces():
 		return badge{"", "Enforces"}
@@ -192,12 +192,12 @@ func (e enforcer) Badge() badge {
 
 // Count formats n, one of the router's counters. While the counters of a rule are unknown, the sum
 // is shown as a lower bound, or as unknown if it is zero.
-func (e enforcer) Count(n uint64) string {
+func (e routerEnforcement) Count(n uint64) string {
 	switch {
 	case e.Counted && e.State != pb.EvidenceState_EVIDENCE_STATE_UNKNOWN:
-		return count(n)
+		return formatCount(n)
 	case n > 0:
-		return "≥ " + count(n)
+		return "≥ " + formatCount(n)
 	default:
 		return unknown
 	}
@@ -205,47 +205,47 @@ func (e enforcer) Count(n uint64) string {
 
 // enforcementByRouter returns one entry for each router, sorted by name. An entry has the sum of
 // the counters of all rules, and the worst of their states.
-func enforcers(m *pb.Mitigation, rules []*pb.RuleOnRouters) []enforcer {
-	byName := make(map[string]*enforcer)
-	var out []*enforcer
+func enforcementByRouter(m *pb.Mitigation, rules []*pb.RuleOnRouters) []routerEnforcement {
+	byName := make(map[string]*routerEnforcement)
+	var out []*routerEnforcement
 	for _, name := range m.GetRouters() {
-		e := &enforcer{Name: name, State: -1}
+		e := &routerEnforcement{Name: name, State: -1}
 		byName[name] = e
 		out = append(out, e)
 	}
 	for _, rule := range rules {
-		for _, said := range rule.GetRouters() {
-			e := byName[said.GetRouter()]
+		for _, evidence := range rule.GetRouters() {
+			e := byName[evidence.GetRouter()]
 			if e == nil {
-				e = &enforcer{Name: said.GetRouter(), State: -1}
+				e = &routerEnforcement{Name: evidence.GetRouter(), State: -1}
 				byName[e.Name] = e
 				out = append(out, e)
 			}
-			if e.State < 0 || worse(said.GetState(), e.State) {
-				e.State, e.Detail = said.GetState(), said.GetDetail()
+			if e.State < 0 || isWorseEvidence(evidence.GetState(), e.State) {
+				e.State, e.Detail = evidence.GetState(), evidence.GetDetail()
 			}
-			e.Reports = e.Reports || said.GetReported() != nil
-			e.Counted = e.Counted || said.GetState() >= pb.EvidenceState_EVIDENCE_STATE_ACCEPTED
-			e.Packets += said.GetPackets()
-			e.Discarded += said.GetDiscardedPackets()
-			if hit := said.GetLastHit(); hit != nil && (e.LastHit == nil || hit.AsTime().After(*e.LastHit)) {
+			e.Reports = e.Reports || evidence.GetReported() != nil
+			e.Counted = e.Counted || evidence.GetState() >= pb.EvidenceState_EVIDENCE_STATE_ACCEPTED
+			e.Packets += evidence.GetPackets()
+			e.Discarded += evidence.GetDiscardedPackets()
+			if hit := evidence.GetLastHit(); hit != nil && (e.LastHit == nil || hit.AsTime().After(*e.LastHit)) {
 				t := hit.AsTime()
 				e.LastHit = &t
 			}
 		}
 	}
-	all := make([]enforcer, len(out))
+	all := make([]routerEnforcement, len(out))
 	for i, e := range out {
 		e.State = max(e.State, pb.EvidenceState_EVIDENCE_STATE_UNKNOWN)
 		all[i] = *e
 	}
-	slices.SortFunc(all, func(x, y enforcer) int { return cmp.Compare(x.Name, y.Name) })
+	slices.SortFunc(all, func(x, y routerEnforcement) int { return cmp.Compare(x.Name, y.Name) })
 	return all
 }
 
 // isWorseEvidence reports whether x is weaker evidence of enforcement than y. HITTING ranks below
 // INSTALLED, so that a rule without current matches does not hide the matches of other rules.
-func worse(x, y pb.EvidenceState) bool {
+func isWorseEvidence(x, y pb.EvidenceState) bool {
 	order := func(s pb.EvidenceState) int {
 		return slices.Index([]pb.EvidenceState{
 			pb.EvidenceState_EVIDENCE_STATE_REFUSED, pb.EvidenceState_EVIDENCE_STATE_ABSENT, pb.EvidenceState_EVIDENCE_STATE_UNKNOWN,
@@ -257,20 +257,20 @@ func worse(x, y pb.EvidenceState) bool {
 
 // mitigationStateToken identifies the version of a mitigation for which a form was rendered. The
 // token becomes part of the request ID (see form.requestID).
-func state(m *pb.Mitigation) string {
-	return m.GetId() + "@" + strconv.FormatUint(m.GetChanged(), 10) + "@" + at(m.GetExpires()).Format(time.RFC3339Nano)
+func mitigationStateToken(m *pb.Mitigation) string {
+	return m.GetId() + "@" + strconv.FormatUint(m.GetChanged(), 10) + "@" + utcTime(m.GetExpires()).Format(time.RFC3339Nano)
 }
 
 // withdraw handles the form that withdraws a mitigation.
 func withdraw(ctx context.Context, api *API, f *form) (string, error) {
 	id := f.PathValue("id")
-	_, err := api.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: f.once(), Reason: f.reason(""), Id: id})
+	_, err := api.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: f.requestID(), Reason: f.reason(""), Id: id})
 	return "/attacks/" + id, err
 }
 
 // providerNames returns the providers that an action asks to discard all traffic or a class of
 // packets.
-func providers(a *pb.Action) []string {
+func providerNames(a *pb.Action) []string {
 	var out []string
 	for service := range strings.SplitSeq(a.GetUpstream(), ",") {
 		name, _, _ := strings.Cut(service, "/")

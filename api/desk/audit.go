@@ -10,7 +10,7 @@ import (
 
 // auditPage returns the page that lists the audit log, newest record first.
 func auditPage() *page {
-	return &page{path: "/audit", file: "audit.tmpl", tab: "audit", still: true, show: showAudit}
+	return &page{path: "/audit", file: "audit.tmpl", tab: "audit", static: true, show: showAudit}
 }
 
 type auditView struct {
@@ -20,12 +20,12 @@ type auditView struct {
 	Pager      pager
 }
 
-func showAudit(ctx context.Context, api *API, r *request) (any, error) {
+func showAudit(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	q := r.URL.Query()
 	v := auditView{By: q.Get("by"), Object: q.Get("object")}
 	l, err := api.Audit.List(ctx, &pb.AuditServiceListRequest{Limit: uint32(r.pageNumber() * pageSize), By: v.By, Object: v.Object, NewestFirst: true, WithoutLeases: true})
 	v.Newest = l.GetNewest()
-	v.Records = onPage(r, l.GetRecords(), pageSize)
+	v.Records = currentPageRows(r, l.GetRecords(), pageSize)
 	v.Pager = r.pager(l.GetMore())
 	return v, err
 }
@@ -34,7 +34,7 @@ func showAudit(ctx context.Context, api *API, r *request) (any, error) {
 func outcomeText(outcome string) string {
 	all := strings.Fields(outcome) // A record may have several outcomes.
 	for i := range all {
-		all[i] = title(strings.ReplaceAll(format.Happened(all[i]), "_", " "))
+		all[i] = capitalize(strings.ReplaceAll(format.Happened(all[i]), "_", " "))
 	}
 	return strings.Join(all, "; ")
 }

@@ -63,7 +63,7 @@ func (v *incidentView) Charts() []chart {
 	loss.Shares = true
 	out = append(out, delivered, loss)
 
-	from := at(v.GetBegan())
+	from := utcTime(v.GetBegan())
 	until := from.Add(incident.Step)
 	for _, c := range out {
 		if c.End().After(until) {
@@ -77,7 +77,7 @@ func (v *incidentView) Charts() []chart {
 		out[i].Curve = out[i].Window(from, until, chartPoints)
 	}
 	for _, rule := range v.Rules {
-		out[0].Marks = append(out[0].Marks, marks(rule.M)...)
+		out[0].Marks = append(out[0].Marks, historyMarks(rule.M)...)
 	}
 	slices.SortFunc(out[0].Marks, func(x, y plot.Mark) int { return x.At.Compare(y.At) })
 	return out

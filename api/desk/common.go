@@ -26,21 +26,23 @@ func (a *API) May(method string) bool {
 		return false
 	}
 	isCustomerStart := a.User.CustomerID() != "" && method == pb.MitigationService_Start_FullMethodName
-	return !isCustomerStart || a.self("start")
+	return !isCustomerStart || a.allowsSelfService("start")
 }
 
 // allowsSelfService reports whether the document of the user's customer grants a self-service
 // permission ("start" or "withdraw").
-func (a *API) self(what string) bool { return slices.Contains(a.selfService, what) }
+func (a *API) allowsSelfService(permission string) bool {
+	return slices.Contains(a.selfService, permission)
+}
 
 // mayExtendAndWithdraw reports whether the user may extend m, and whether the user may withdraw it.
 // Customers may do neither with a mitigation that the operator started manually.
-func (a *API) mayEnd(m *pb.Mitigation) (extend, withdraw bool) {
+func (a *API) mayExtendAndWithdraw(m *pb.Mitigation) (extend, withdraw bool) {
 	extend, withdraw = a.May(pb.MitigationService_Extend_FullMethodName), a.May(pb.MitigationService_Withdraw_FullMethodName)
 	if id := a.User.CustomerID(); id != "" {
 		own := strings.HasPrefix(m.GetBy(), "customer/"+string(id)+"/")
-		extend = extend && own && a.self("start")
-		mayWithdrawAutomatic := m.GetPolicy() != "" && a.self("withdraw")
+		extend = extend && own && a.allowsSelfService("start")
+		mayWithdrawAutomatic := m.GetPolicy() != "" && a.allowsSelfService("withdraw")
 		withdraw = withdraw && (own || mayWithdrawAutomatic)
 	}
 	return extend, withdraw
@@ -48,7 +50,7 @@ func (a *API) mayEnd(m *pb.Mitigation) (extend, withdraw bool) {
 
 // listUpstreams returns the providers that can be asked to discard traffic, those with a full
 // circuit first. It returns nil if the user may not list them.
-func upstreams(ctx context.Context, api *API) ([]*pb.UpstreamStatus, error) {
+func listUpstreams(ctx context.Context, api *API) ([]*pb.UpstreamStatus, error) {
 	if !api.May(pb.UpstreamService_ListUpstreams_FullMethodName) {
 		return nil, nil
 	}
@@ -70,7 +72,7 @@ func upstreams(ctx context.Context, api *API) ([]*pb.UpstreamStatus, error) {
 }
 
 // listScrubbers returns the status of the scrubbers, or nil if the user may not list them.
-func scrubbers(ctx context.Context, api *API) ([]*pb.ScrubberStatus, error) {
+func listScrubbers(ctx context.Context, api *API) ([]*pb.ScrubberStatus, error) {
 	if !api.May(pb.ScrubberService_ListScrubbers_FullMethodName) {
 		return nil, nil
 	}
@@ -80,7 +82,7 @@ func scrubbers(ctx context.Context, api *API) ([]*pb.ScrubberStatus, error) {
 
 // approvalURL returns the URL of the page that shows the approval request id. A user who may not
 // list approvals, such as a customer, gets the page of the mitigation.
-func (a *API) asked(id string) string {
+func (a *API) approvalURL(id string) string {
 	if a.May(pb.ApprovalService_ListApprovals_FullMethodName) {
 		return "/approvals#" + id
 	}
@@ -90,9 +92,9 @@ func (a *API) asked(id string) string {
 // fetchTrafficCurve requests a traffic series, and returns it as a curve together with the
 // response. The curve omits the time before the first traffic, but covers at least minPlotSpan if
 // the series does.
-func traffic(ctx context.Context, api *API, req *pb.GetTrafficRequest) (plot.Curve, *pb.GetTrafficResponse, error) {
+func fetchTrafficCurve(ctx context.Context, api *API, req *pb.GetTrafficRequest) (plot.Curve, *pb.GetTrafficResponse, error) {
 	t, err := api.Traffic.GetTraffic(ctx, req)
-	c := plot.Of(t).Recent(leastSpan)
+	c := plot.Of(t).Recent(minPlotSpan)
 	c.Alt = "Attack traffic, at most " + format.Rate(c.Top())
 	return c, t, err
 }
@@ -104,7 +106,7 @@ func filter[T any](all []T, keep func(T) bool) []T {
 
 // fetchCustomer returns a customer's document, with the ID as the default name. For a deleted
 // customer, it returns a placeholder that has only the ID and that name.
-func customerOf(ctx context.Context, api *API, id string) (*pb.Customer, error) {
+func fetchCustomer(ctx context.Context, api *API, id string) (*pb.Customer, error) {
 	d, err := api.Inventory.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: id}})
 	if status.Code(err) == codes.NotFound {
 		return &pb.Customer{Id: id, Name: id}, nil
@@ -120,8 +122,8 @@ func customerOf(ctx context.Context, api *API, id string) (*pb.Customer, error) 
 }
 
 // fetchCustomerName returns a customer's display name.
-func nameOf(ctx context.Context, api *API, id string) (string, error) {
-	c, err := customerOf(ctx, api, id)
+func fetchCustomerName(ctx context.Context, api *API, id string) (string, error) {
+	c, err := fetchCustomer(ctx, api, id)
 	return c.GetName(), err
 }
 
@@ -171,7 +173,7 @@ func contactsOf(c *pb.Customer) []contact {
 }
 
 // systemHealth summarises the health of tidegate itself.
-type system struct {
+type systemHealth struct {
 	Problems  []string
 	Nodes, Up int
 	Leader    string
@@ -186,11 +188,11 @@ type system struct {
 
 // systemHealthOf derives the system's health from the cluster status. It returns the zero value if
 // st is nil, which means that the user may not read the status.
-func systemOf(st *pb.StatusResponse) system {
+func systemHealthOf(st *pb.StatusResponse) systemHealth {
 	if st == nil {
-		return system{}
+		return systemHealth{}
 	}
-	s := system{Nodes: len(st.GetNodes()), Leader: st.GetLeader(), Rules: st.GetRules(), Freeze: st.GetFreeze()}
+	s := systemHealth{Nodes: len(st.GetNodes()), Leader: st.GetLeader(), Rules: st.GetRules(), Freeze: st.GetFreeze()}
 	if s.Leader == "" {
 		s.Problems = append(s.Problems, "there is no leader")
 	}
@@ -239,18 +241,18 @@ func systemOf(st *pb.StatusResponse) system {
 }
 
 // addAlarmProblems adds the alarm's full transit circuits and failed scrubbers to s.Problems.
-func (s *system) add(a alarm) {
+func (s *systemHealth) addAlarmProblems(a alarm) {
 	for _, u := range a.Full {
 		s.Problems = append(s.Problems, "transit circuit "+u.GetName()+" is full")
 	}
 	for _, sc := range a.Failed {
-		s.Problems = append(s.Problems, scrubberText(sc))
+		s.Problems = append(s.Problems, scrubberStateText(sc))
 	}
 }
 
 // currentActionText describes the action of a mitigation. It returns "suspended" for an active
 // mitigation without rules.
-func done(m *pb.Mitigation) string {
+func currentActionText(m *pb.Mitigation) string {
 	if m.GetPhase() == "active" && len(m.GetRules()) == 0 {
 		return "suspended"
 	}
@@ -258,7 +260,7 @@ func done(m *pb.Mitigation) string {
 }
 
 // discardsAllTraffic reports whether a mitigation currently discards all traffic to its targets.
-func cutsOff(m *pb.Mitigation) bool {
+func discardsAllTraffic(m *pb.Mitigation) bool {
 	return m.GetPhase() != "pending" && len(m.GetRules()) > 0 && report.CutsOff(m)
 }
 
@@ -289,19 +291,19 @@ func actionText(a *pb.Action) string {
 
 // expectedEnd returns the time at which a mitigation is expected to end: the end of its probe or
 // hold-down period, or else its expiry time.
-func ending(m *pb.Mitigation) time.Time {
+func expectedEnd(m *pb.Mitigation) time.Time {
 	switch {
 	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:
 		// The blackhole is lifted to probe whether the circuit fills again.
-		return at(m.GetHeldUntil())
+		return utcTime(m.GetHeldUntil())
 	case m.GetHeldUntil() == nil && m.GetEndsAt() != nil:
-		return at(m.GetEndsAt())
+		return utcTime(m.GetEndsAt())
 	}
-	return at(m.GetExpires())
+	return utcTime(m.GetExpires())
 }
 
 // staffRolesAllowed returns the roles other than customer that may call method, joined by "or".
-func holders(method string) string {
+func staffRolesAllowed(method string) string {
 	var out []string
 	for _, r := range auth.Table().Holders(method) {
 		if r != auth.Customer { // The text shows users whom to ask, and they cannot ask a customer.

@@ -39,30 +39,32 @@ type API struct {
 }
 
 // maxResponseBytes is the maximum size of an API response.
-const maxReply = 16 << 20
+const maxResponseBytes = 16 << 20
 
 // connLifetime is how long a connection is used for new requests. It is then replaced, so that the
 // user's certificate or role is checked again.
-const connLasts = time.Minute
+const connLifetime = time.Minute
 
 // connPool keeps a connection to the API for each user who recently requested a page.
-type conns struct {
+type connPool struct {
 	dial Dialer
 
-	mu  sync.Mutex // guards byUser
-	all map[string]*conn
+	mu     sync.Mutex // guards byUser
+	byUser map[string]*userConn
 }
 
-type conn struct {
+type userConn struct {
 	*grpc.ClientConn
-	made time.Time
+	created time.Time
 }
 
-func newConns(dial Dialer) *conns { return &conns{dial: dial, all: make(map[string]*conn)} }
+func newConnPool(dial Dialer) *connPool {
+	return &connPool{dial: dial, byUser: make(map[string]*userConn)}
+}
 
 // apiFor returns API clients that are authenticated as u. It dials a new connection if necessary,
 // and closes expired ones.
-func (c *conns) of(u signin.User) (*API, error) {
+func (c *connPool) apiFor(u signin.User) (*API, error) {
 	key := u.Identity.String()
 	if info, ok := u.Proof.(credentials.TLSInfo); ok {
 		// Each certificate needs its own connection, because another certificate of the same user
@@ -72,26 +74,26 @@ func (c *conns) of(u signin.User) (*API, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	for k, old := range c.all {
-		if age := now.Sub(old.made); age > connLasts+pageTimeout {
+	for k, old := range c.byUser {
+		if age := now.Sub(old.created); age > connLifetime+pageTimeout {
 			_ = old.Close() // Close fails only if the connection is already closed.
-			delete(c.all, k)
-		} else if age > connLasts && k == key {
-			delete(c.all, k)
+			delete(c.byUser, k)
+		} else if age > connLifetime && k == key {
+			delete(c.byUser, k)
 			// The old connection stays open under another key, so that calls in flight can finish.
-			c.all[k+"\n"+old.made.String()] = old
+			c.byUser[k+"\n"+old.created.String()] = old
 		}
 	}
-	one := c.all[key]
+	one := c.byUser[key]
 	if one == nil {
 		cc, err := c.dial.Dial(u.Proof,
-			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxReply)),
+			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 			grpc.WithChainUnaryInterceptor(markRoleErrors(u.Role)))
 		if err != nil {
 			return nil, err
 		}
-		one = &conn{ClientConn: cc, made: now}
-		c.all[key] = one
+		one = &userConn{ClientConn: cc, created: now}
+		c.byUser[key] = one
 	}
 	return &API{
 		User: u, Mitigations: pb.NewMitigationServiceClient(one), Approvals: pb.NewApprovalServiceClient(one), Inventory: pb.NewInventoryServiceClient(one),
@@ -103,12 +105,12 @@ func (c *conns) of(u signin.User) (*API, error) {
 	}, nil
 }
 
-func (c *conns) close() {
+func (c *connPool) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for k, one := range c.all {
+	for k, one := range c.byUser {
 		_ = one.Close() // Close fails only if the connection is already closed.
-		delete(c.all, k)
+		delete(c.byUser, k)
 	}
 }
 

@@ -28,7 +28,7 @@ func (c consequences) Routers() int { return max(int(c.M.GetRouterCount()), len(
 
 // displayRules returns the rules of a mitigation for display. If several rules share a rate limit,
 // each shows the mitigation's total limit instead of its own share.
-func shownRules(m *pb.Mitigation) []string {
+func displayRules(m *pb.Mitigation) []string {
 	rules, limit := slices.Clone(m.GetRules()), m.GetAction().GetRate()
 	if limit == "" || len(rules) < 2 {
 		return rules
@@ -41,11 +41,11 @@ func shownRules(m *pb.Mitigation) []string {
 }
 
 // ruleDiff holds the rules that were removed and added between two lists.
-type diff struct{ Gone, New []string }
+type ruleDiff struct{ Gone, New []string }
 
-func difference(before, after []string) diff {
+func diffRules(before, after []string) ruleDiff {
 	without := func(all, others []string) []string {
 		return slices.DeleteFunc(slices.Clone(all), func(r string) bool { return slices.Contains(others, r) })
 	}
-	return diff{Gone: without(before, after), New: without(after, before)}
+	return ruleDiff{Gone: without(before, after), New: without(after, before)}
 }

@@ -20,8 +20,8 @@ func customerPage() *page {
 // maxRecentRows limits the mitigations on a customer's page and the attacks on a mitigation's page.
 // maxShownLinks limits the links on a customer's page.
 const (
-	maxPast  = 20
-	maxLinks = 100
+	maxRecentRows = 20
+	maxShownLinks = 100
 )
 
 type customerView struct {
@@ -30,8 +30,8 @@ type customerView struct {
 	Links    []*pb.Link
 	LinksAll int
 	Alarm    alarm
-	Stale    bool  // true if the attack list is outdated
-	Step     *step // next action for the alarm, or nil
+	Stale    bool          // true if the attack list is outdated
+	Step     *actionButton // next action for the alarm, or nil
 	Attacks  []*pb.Attack
 	Past     []*pb.Mitigation
 	PastAll  int
@@ -39,7 +39,7 @@ type customerView struct {
 	Load     *loadView
 }
 
-func showCustomer(ctx context.Context, api *API, r *request) (any, error) {
+func showCustomer(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	id := r.PathValue("id")
 	d, err := api.Inventory.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: id}})
 	if err != nil {
@@ -47,31 +47,31 @@ func showCustomer(ctx context.Context, api *API, r *request) (any, error) {
 	}
 	c := d.GetDocument().GetCustomer()
 	c.Name = cmp.Or(c.GetName(), id)
-	v := customerView{C: c, Contacts: contactsOf(c), LinksAll: len(c.GetLinks()), Links: first(maxLinks, c.GetLinks())}
+	v := customerView{C: c, Contacts: contactsOf(c), LinksAll: len(c.GetLinks()), Links: firstN(maxShownLinks, c.GetLinks())}
 	attacks, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: id, Limit: pageSize, HideHarmless: true})
 	if err != nil {
 		return nil, err
 	}
 	v.Attacks = attacks.GetAttacks()
-	v.Stale = stale(attacks, r.Now)
-	if v.Alarm.Attacks, err = urgent(ctx, api, attacks, id); err != nil {
+	v.Stale = isStale(attacks, r.Now)
+	if v.Alarm.Attacks, err = urgentAttacks(ctx, api, attacks, id); err != nil {
 		return nil, err
 	}
-	v.Alarm.Hit = first(1, v.Alarm.Attacks)
+	v.Alarm.Hit = firstN(1, v.Alarm.Attacks)
 	for _, a := range v.Alarm.Hit {
-		if next := nextStep(api, a, v.Alarm.Attacks); next != nil && string(next.Href) != r.URL.Path {
+		if next := nextActionButton(api, a, v.Alarm.Attacks); next != nil && string(next.Href) != r.URL.Path {
 			v.Step = next
 		}
 	}
-	past, err := api.Mitigations.List(ctx, &pb.ListRequest{Customer: id, IncludeOver: true, Limit: maxPast})
+	past, err := api.Mitigations.List(ctx, &pb.ListRequest{Customer: id, IncludeOver: true, Limit: maxRecentRows})
 	if err != nil {
 		return nil, err
 	}
 	v.Past, v.PastAll = past.GetMitigations(), int(past.GetTotal())
-	v.Curve, _, err = traffic(ctx, api, &pb.GetTrafficRequest{Customer: id, Last: durationpb.New(time.Hour)})
+	v.Curve, _, err = fetchTrafficCurve(ctx, api, &pb.GetTrafficRequest{Customer: id, Last: durationpb.New(time.Hour)})
 	if err != nil {
 		return nil, err
 	}
-	v.Load = loadOf(ctx, api, &pb.GetLoadRequest{Customer: id})
+	v.Load = fetchLoad(ctx, api, &pb.GetLoadRequest{Customer: id})
 	return v, nil
 }

@@ -34,13 +34,13 @@ import (
 
 // These constants limit the size of requests, the number of connections and their duration.
 const (
-	maxHeaders    = 32 << 10
-	maxForm       = 64 << 10
-	maxConns      = 1024
-	maxLive       = 1000 // open event streams
-	headerTimeout = 5 * time.Second
-	idleTimeout   = 2 * time.Minute
-	pageTimeout   = 15 * time.Second
+	maxHeaderBytes = 32 << 10
+	maxFormBytes   = 64 << 10
+	maxConns       = 1024
+	maxLiveStreams = 1000 // open event streams
+	headerTimeout  = 5 * time.Second
+	idleTimeout    = 2 * time.Minute
+	pageTimeout    = 15 * time.Second
 )
 
 // Config holds the web UI's settings from the node's config file.
@@ -78,13 +78,13 @@ type Deps struct {
 
 // Desk serves the web UI of one node.
 type Desk struct {
-	cfg   Config
-	deps  Deps
-	mux   *http.ServeMux
-	pages map[string]*page // by ServeMux pattern
-	conns *conns
-	live  *live
-	guard *http.CrossOriginProtection
+	cfg         Config
+	deps        Deps
+	mux         *http.ServeMux
+	pages       map[string]*page // by ServeMux pattern
+	conns       *connPool
+	live        *liveHub
+	crossOrigin *http.CrossOriginProtection
 }
 
 // New returns a Desk that does not listen until Serve is called. It returns an error if a required
@@ -94,10 +94,10 @@ func New(cfg Config, deps Deps) (*Desk, error) {
 		return nil, errors.New("cannot make the web UI without a way to the API, a sign-in, a logger and a count of changes")
 	}
 	d := &Desk{
-		cfg: cfg, deps: deps, mux: http.NewServeMux(), pages: make(map[string]*page), conns: newConns(deps.Inside), live: newLive(),
-		guard: http.NewCrossOriginProtection(),
+		cfg: cfg, deps: deps, mux: http.NewServeMux(), pages: make(map[string]*page), conns: newConnPool(deps.Inside), live: newLiveHub(),
+		crossOrigin: http.NewCrossOriginProtection(),
 	}
-	files, err := staticFiles()
+	files, err := newStaticHandler()
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +131,7 @@ func (d *Desk) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Referrer-Policy", "same-origin")
 	h.Set("Strict-Transport-Security", "max-age=31536000")
 	h.Set("Cache-Control", "no-store")
-	if err := d.guard.Check(r); err != nil {
+	if err := d.crossOrigin.Check(r); err != nil {
 		http.Error(w, "Requests from another site's pages are not answered.", http.StatusForbidden)
 		return
 	}
@@ -139,7 +139,7 @@ func (d *Desk) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		// The cache time is short, because an upgrade of the node may change the files.
 		h.Set("Cache-Control", "max-age=300")
 	}
-	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
+	r.Body = http.MaxBytesReader(w, r.Body, maxFormBytes)
 	if r.URL.Path == "/live" {
 		d.mux.ServeHTTP(w, r)
 		return
@@ -162,7 +162,7 @@ func (d *Desk) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) error
 	streams, end := context.WithCancel(context.Background())
 	defer end()
 	s := &http.Server{
-		Handler: d, TLSConfig: cfg.Clone(), ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaders,
+		Handler: d, TLSConfig: cfg.Clone(), ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
 		// Unauthenticated clients can cause these messages, so they are logged at debug level.
 		ErrorLog:    slog.NewLogLogger(d.deps.Logger.Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
@@ -184,7 +184,7 @@ type connKey struct{}
 
 // authenticate returns the signed-in user of a request. If there is one, it marks the request's
 // connection as authenticated (see auth.Known).
-func (d *Desk) user(r *http.Request) (signin.User, bool) {
+func (d *Desk) authenticate(r *http.Request) (signin.User, bool) {
 	u, ok := d.deps.SignIn.User(r)
 	if c, is := r.Context().Value(connKey{}).(net.Conn); ok && is {
 		auth.Known(c, u.String)

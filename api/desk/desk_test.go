@@ -95,7 +95,7 @@ func newSiteWithFlows(t testing.TB, flows flow.Store) *site {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s.api, err = s.desk.conns.of(signin.User{Identity: admin, Proof: proof}); err != nil {
+	if s.api, err = s.desk.conns.apiFor(signin.User{Identity: admin, Proof: proof}); err != nil {
 		t.Fatal(err)
 	}
 	customer := &pb.Customer{Id: "uni-a", Name: hostile, Official: []string{"203.0.113.0/24"}, Links: []*pb.Link{{Prefix: "203.0.113.4/30", Pe: "pe1"}}, Contacts: []string{"+49 30 1234", "noc@uni-a.example"}, SelfService: []string{"start", "withdraw"}}
@@ -154,7 +154,7 @@ func TestPagesOfEachRole(t *testing.T) {
 func TestAlarmAmongMany(t *testing.T) {
 	s := newSite(t)
 	refused := policy.Verdict{Kind: policy.Refused}
-	for i := range 2 * fewAttacks {
+	for i := range 2 * shortAttackLimit {
 		sig := &attack.Signal{Source: "fnm", AttackID: strconv.Itoa(i), BitsPerSecond: 1e9, Targets: []netip.Prefix{netip.MustParsePrefix("198.51.100.1/32")}}
 		if i == 0 {
 			sig.BitsPerSecond, sig.Targets = 1e6, []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}
@@ -199,12 +199,12 @@ func TestStartOnlyWhatWasShown(t *testing.T) {
 	if code, _, to := s.do("operator/olga", http.MethodPost, "/start", order); code != http.StatusSeeOther || !strings.HasPrefix(to, "/start?") {
 		t.Errorf("without what was shown: %d to %s", code, to)
 	}
-	o, _ := orderOf(t.Context(), s.api, "", order.Get) // a start needs no call
+	o, _ := parseMitigationForm(t.Context(), s.api, "", order.Get) // a start needs no call
 	p, err := o.preview(t.Context(), s.api, false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	order.Set("digest", digest(p.GetMitigation(), p.GetVerdict()))
+	order.Set("digest", previewDigest(p.GetMitigation(), p.GetVerdict()))
 	for _, press := range []string{"the first press", "the second press"} {
 		if code, body, to := s.do("operator/olga", http.MethodPost, "/start", order); code != http.StatusSeeOther || to != "/attacks/M1" {
 			t.Errorf("%s: %d to %s\n%.200s", press, code, to, body)
@@ -265,8 +265,8 @@ func TestDrills(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	want := drill{Name: "20261221T202650Z", When: "2026-12-21 20:26", Result: "1 scenario, 1 passed, score 100 of 100", Played: []string{"dns-amplification"}}
-	if diff := cmp.Diff(want, drillOf(dir)); diff != "" {
+	want := drillSummary{Name: "20261221T202650Z", When: "2026-12-21 20:26", Result: "1 scenario, 1 passed, score 100 of 100", Played: []string{"dns-amplification"}}
+	if diff := cmp.Diff(want, readDrillSummary(dir)); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
 	}
 }
@@ -311,7 +311,7 @@ func TestWithoutLeader(t *testing.T) {
 
 func TestUnreadableForms(t *testing.T) {
 	s := newSite(t)
-	for text, want := range map[string]int{strings.Repeat("a", maxForm): http.StatusRequestEntityTooLarge, "\xff": http.StatusBadRequest} {
+	for text, want := range map[string]int{strings.Repeat("a", maxFormBytes): http.StatusRequestEntityTooLarge, "\xff": http.StatusBadRequest} {
 		for _, path := range []string{"/stop-policies", "/start", "/sign-in/role"} {
 			if code, body, _ := s.do("admin/root", http.MethodPost, path, url.Values{"reason": {text}}); code != want {
 				t.Errorf("%s: %d, want %d: %s", path, code, want, body)

@@ -9,7 +9,7 @@ import (
 
 // maxDetectionCustomers is the number of customers that the detection page lists. It only counts
 // the others.
-const shownCustomers = 50
+const maxDetectionCustomers = 50
 
 // detectionPage returns the page that shows whether attacks would currently be detected.
 func detectionPage() *page {
@@ -18,11 +18,11 @@ func detectionPage() *page {
 
 type detectionView struct{ *pb.GetDetectionResponse }
 
-func showDetection(ctx context.Context, api *API, r *request) (any, error) {
+func showDetection(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if r.Status == nil {
 		return nil, errNotFound
 	}
-	status, err := api.Detection.GetDetection(ctx, &pb.GetDetectionRequest{Limit: shownCustomers})
+	status, err := api.Detection.GetDetection(ctx, &pb.GetDetectionRequest{Limit: maxDetectionCustomers})
 	return detectionView{status}, err
 }
 
@@ -40,7 +40,7 @@ func (v detectionView) Headline() string {
 	case s.GetState() == "degraded":
 		return "Detection is degraded"
 	default:
-		return blindHeadline(s)
+		return detectionLostHeadline(s)
 	}
 }
 
@@ -61,11 +61,11 @@ func (detectionView) Badge(state string) badge {
 	case "ok":
 		return badge{"", "OK"}
 	case "working", "watched":
-		return badge{"", title(state)}
+		return badge{"", capitalize(state)}
 	case unknown, "learning", "unseen", "idle":
-		return badge{"no", title(state)}
+		return badge{"no", capitalize(state)}
 	default:
-		return badge{"off", title(state)}
+		return badge{"off", capitalize(state)}
 	}
 }
 
@@ -80,7 +80,7 @@ func (detectionView) Used(c *pb.CustomerDetection) string {
 
 // detectionLostHeadline returns a headline that warns that attacks would be missed. It returns ""
 // unless detection is lost.
-func blindHeadline(s *pb.DetectionSummary) string {
+func detectionLostHeadline(s *pb.DetectionSummary) string {
 	switch {
 	case s.GetState() != "lost":
 		return ""

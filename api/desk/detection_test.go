@@ -57,7 +57,7 @@ func TestLivePageOutlastsItsFirstViewer(t *testing.T) {
 	refused := s.user("customer/uni-a/carl") // the API refuses him this page, as if his certificate were revoked
 	colleague := s.user("viewer/vera")
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/policies", nil)
-	f, err := s.desk.renderShared(t.Context(), &show{viewers: []*signin.User{&refused, &colleague}}, s.desk.pages["GET /policies"], r)
+	f, err := s.desk.renderShared(t.Context(), &liveView{viewers: []*signin.User{&refused, &colleague}}, s.desk.pages["GET /policies"], r)
 	if err != nil || f.User.Name != "vera" {
 		t.Errorf("%+v, %v", f, err)
 	}

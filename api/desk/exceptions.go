@@ -20,7 +20,7 @@ import (
 // form to add an exception for planned traffic.
 func exceptionsPage() *page {
 	return &page{
-		path: "/exceptions", file: "exceptions.tmpl", tab: "detection", still: true, show: showExceptions,
+		path: "/exceptions", file: "exceptions.tmpl", tab: "detection", static: true, show: showExceptions,
 		actions: map[string]action{"/exceptions": addException, "/exceptions/{id}/remove": removeException},
 	}
 }
@@ -35,7 +35,7 @@ type exceptionsView struct {
 	Once string
 }
 
-func showExceptions(ctx context.Context, api *API, r *request) (any, error) {
+func showExceptions(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if r.Status == nil {
 		return nil, errNotFound
 	}
@@ -45,25 +45,25 @@ func showExceptions(ctx context.Context, api *API, r *request) (any, error) {
 		MayRemove:              api.May(pb.MitigationService_RemoveException_FullMethodName),
 		MayAdd:                 api.May(pb.ExceptionService_AddException_FullMethodName),
 		Once:                   rand.Text(),
-		Doubts:                 exceptionDoubts(r.URL.Query().Get),
+		Doubts:                 exceptionWarnings(r.URL.Query().Get),
 	}, err
 }
 
 func removeException(ctx context.Context, api *API, f *form) (string, error) {
 	_, err := api.Mitigations.RemoveException(ctx, &pb.RemoveExceptionRequest{
-		RequestId: f.once(), Reason: f.reason("removed in the web UI"), Id: f.PathValue("id"),
+		RequestId: f.requestID(), Reason: f.reason("removed in the web UI"), Id: f.PathValue("id"),
 	})
 	return "/exceptions", err
 }
 
 func addException(ctx context.Context, api *API, f *form) (string, error) {
 	rate, errRate := spelling.Measured(f.PostFormValue("rate"), spelling.Bits)
-	starts, expires, errPeriod := exceptionPeriod(f.PostFormValue)
+	starts, expires, errPeriod := parseExceptionPeriod(f.PostFormValue)
 	if err := cmp.Or(errRate, errPeriod); err != nil {
 		return "", status.Error(codes.InvalidArgument, err.Error())
 	}
 	_, err := api.Exceptions.AddException(ctx, &pb.AddExceptionRequest{
-		RequestId:        f.once(),
+		RequestId:        f.requestID(),
 		Reason:           f.reason(""),
 		Targets:          splitList(f.PostFormValue("target")),
 		Sources:          splitList(f.PostFormValue("source")),
@@ -72,7 +72,7 @@ func addException(ctx context.Context, api *API, f *form) (string, error) {
 		Expires:          optionalTime(expires.At),
 		MaxBitsPerSecond: rate,
 	})
-	if len(exceptionDoubts(f.PostFormValue)) > 0 {
+	if len(exceptionWarnings(f.PostFormValue)) > 0 {
 		fields := url.Values{"rate": f.PostForm["rate"], "start": f.PostForm["start"], "end": f.PostForm["end"]}
 		return "/exceptions?" + fields.Encode(), err
 	}
@@ -81,7 +81,7 @@ func addException(ctx context.Context, api *API, f *form) (string, error) {
 
 // parseExceptionPeriod parses the form fields "start" and "end". If "start" is empty, start is the
 // zero value.
-func exceptionPeriod(field func(string) string) (start, end userinput.Time, err error) {
+func parseExceptionPeriod(field func(string) string) (start, end userinput.Time, err error) {
 	// The time is truncated so that a double click produces the same request.
 	clock := userinput.Clock{Now: time.Now().UTC().Truncate(time.Minute)}
 	if text := field("start"); text != "" {
@@ -96,9 +96,9 @@ func exceptionPeriod(field func(string) string) (start, end userinput.Time, err 
 
 // exceptionWarnings returns warnings that explain how an ambiguous rate or end time in the form was
 // interpreted.
-func exceptionDoubts(field func(string) string) []string {
+func exceptionWarnings(field func(string) string) []string {
 	// An invalid time has no warning, so the error can be ignored.
-	_, end, _ := exceptionPeriod(field)
+	_, end, _ := parseExceptionPeriod(field)
 	return filter([]string{userinput.RateDoubt(field("rate"), spelling.Bits), end.Doubt}, func(doubt string) bool { return doubt != "" })
 }
 

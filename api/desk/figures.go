@@ -12,7 +12,7 @@ import (
 
 // attackStats holds the size of a set of attacks, the share that is stopped, and the loss of
 // legitimate traffic. The pages share this type so that they show consistent numbers.
-type figures struct {
+type attackStats struct {
 	Attacks []*pb.Attack // largest first
 	Inbound float64      // bits per second; 0 if unknown
 	Packets float64      // packets per second; 0 if unknown
@@ -30,8 +30,8 @@ type figures struct {
 // sumAttacks returns the combined statistics of attacks. A flow estimate covers all traffic to its
 // targets, so it is counted once for the attacks that share it. An attack that several detectors
 // report is also counted once.
-func figuresOf(attacks ...*pb.Attack) figures {
-	f := figures{Attacks: attacks}
+func sumAttacks(attacks ...*pb.Attack) attackStats {
+	f := attackStats{Attacks: attacks}
 	passed := 0.0
 	worst := 0.0
 	known := len(attacks) > 0
@@ -74,7 +74,7 @@ func figuresOf(attacks ...*pb.Attack) figures {
 
 // forMitigation returns f as shown for the mitigation id. Several mitigations may act on the same
 // targets, so it sets LostBy if a different one drops the affected service.
-func (f figures) of(id string) figures {
+func (f attackStats) forMitigation(id string) attackStats {
 	if by := f.Effect.GetHarmedBy(); by != id {
 		f.LostBy = by
 	}
@@ -88,7 +88,7 @@ func percent(share float64) string { return strings.ReplaceAll(format.Percent(sh
 
 // Rate returns the formatted offered bit rate. It returns "none" if the attacks have ended, and
 // "unknown" if the rate is not known.
-func (f figures) Rate() string {
+func (f attackStats) Rate() string {
 	if f.Status() == incident.Over {
 		return "none"
 	}
@@ -97,7 +97,7 @@ func (f figures) Rate() string {
 
 // Size returns the formatted bit rate and packet rate, as far as they are known. The packet rate
 // matters because a SYN flood has a low bit rate.
-func (f figures) Size() string {
+func (f attackStats) Size() string {
 	switch {
 	case f.Packets <= 0:
 		return format.KnownRate(f.Inbound)
@@ -110,7 +110,7 @@ func (f figures) Size() string {
 
 // Stopped returns the percentage of the attack traffic that does not reach the customer, or
 // "unknown".
-func (f figures) Stopped() string {
+func (f attackStats) Stopped() string {
 	if f.Passed == nil {
 		return unknown
 	}
@@ -119,7 +119,7 @@ func (f figures) Stopped() string {
 
 // Left returns a phrase that states how much attack traffic passes the rules, or "" if that is
 // unknown.
-func (f figures) Left() string {
+func (f attackStats) Left() string {
 	switch {
 	case f.Passed == nil || f.Inbound == 0:
 		return ""
@@ -133,7 +133,7 @@ func (f figures) Left() string {
 // LossKnown reports whether the loss of legitimate traffic can be shown as a number. While the
 // customer's line may be congested, the loss caused by the rules would understate the total, so it
 // counts as known only if the rules harm a service.
-func (f figures) LossKnown() bool {
+func (f attackStats) LossKnown() bool {
 	if f.Effect == nil || f.Effect.LegitimateLostShare == nil {
 		return false
 	}
@@ -143,7 +143,7 @@ func (f figures) LossKnown() bool {
 
 // Status returns the status of the attack that needs the most attention, or "" if there are no
 // attacks.
-func (f figures) Status() (worst string) {
+func (f attackStats) Status() (worst string) {
 	for _, a := range f.Attacks {
 		if incident.Attention(a.GetStatus()) > incident.Attention(worst) {
 			worst = a.GetStatus()
@@ -155,7 +155,7 @@ func (f figures) Status() (worst string) {
 // Lost returns the percentage of legitimate traffic that the rules drop. It returns "unknown" if
 // there is no usable estimate, and "doubtful" if no known service is affected but the rules drop
 // new traffic that may be legitimate.
-func (f figures) Lost() string {
+func (f attackStats) Lost() string {
 	if !f.LossKnown() {
 		return unknown
 	}
@@ -167,7 +167,7 @@ func (f figures) Lost() string {
 
 // Service describes the loss of the most affected service, or else the dropped new traffic that may
 // be legitimate. It returns "" if neither is known to exist.
-func (f figures) Service() string {
+func (f attackStats) Service() string {
 	if f.Effect.GetService() == "" || f.Effect.GetServiceLostShare() == 0 {
 		if doubtful := f.Effect.GetDoubtfulBitsPerSecond(); doubtful > 0 {
 			return format.Rate(doubtful) + " of new traffic that may be legitimate"
@@ -182,7 +182,7 @@ func (f figures) Service() string {
 }
 
 // Source names the data source of Stopped, or returns "" if nothing was measured.
-func (f figures) Source() string {
+func (f attackStats) Source() string {
 	switch {
 	case f.Passed == nil:
 		return ""
@@ -198,13 +198,13 @@ func (f figures) Source() string {
 }
 
 // Unknown returns the reasons why the passed share or the loss of legitimate traffic is unknown.
-func (f figures) Unknown() []string {
+func (f attackStats) Unknown() []string {
 	var out []string
-	if why := f.Effect.GetUnknown(); f.Passed == nil && len(f.Attacks) > 0 && why != "" {
-		out = append(out, why)
+	if cause := f.Effect.GetUnknown(); f.Passed == nil && len(f.Attacks) > 0 && cause != "" {
+		out = append(out, cause)
 	}
-	if why := f.Effect.GetLegitimateUnknown(); !f.LossKnown() && why != "" && !slices.Contains(out, why) {
-		out = append(out, why)
+	if cause := f.Effect.GetLegitimateUnknown(); !f.LossKnown() && cause != "" && !slices.Contains(out, cause) {
+		out = append(out, cause)
 	}
 	return out
 }

@@ -22,7 +22,7 @@ type form struct {
 
 // requestID returns the idempotency key for the form's API call. It is derived from the user, the
 // form's path and the "state" field, so that a form that is submitted twice takes effect once.
-func (f *form) once() string {
+func (f *form) requestID() string {
 	sum := sha256.Sum256([]byte(strings.Join([]string{f.user.String(), f.URL.Path, f.PostFormValue("state")}, "\n")))
 	return "desk-" + hex.EncodeToString(sum[:12])
 }
@@ -34,7 +34,7 @@ func (f *form) reason(byDefault string) string {
 
 // returnURL returns the URL of the page that contained the form, from the "back" field. It returns
 // byDefault unless the field holds a local path.
-func (f *form) back(byDefault string) string {
+func (f *form) returnURL(byDefault string) string {
 	u, err := url.ParseRequestURI(f.PostFormValue("back"))
 	if err != nil {
 		return byDefault
@@ -52,9 +52,9 @@ func readForm(w http.ResponseWriter, r *http.Request) bool {
 	err := r.ParseForm()
 	_, tooLarge := errors.AsType[*http.MaxBytesError](err)
 	switch {
-	case tooLarge || r.ContentLength > maxForm:
-		http.Error(w, fmt.Sprintf("Nothing was done: the form is larger than %d KiB. Go back and shorten it.", maxForm>>10), http.StatusRequestEntityTooLarge)
-	case err != nil || !validText(r.PostForm):
+	case tooLarge || r.ContentLength > maxFormBytes:
+		http.Error(w, fmt.Sprintf("Nothing was done: the form is larger than %d KiB. Go back and shorten it.", maxFormBytes>>10), http.StatusRequestEntityTooLarge)
+	case err != nil || !isValidUTF8(r.PostForm):
 		http.Error(w, "Nothing was done: the form is incomplete or not URL-encoded UTF-8. Go back and send it again.", http.StatusBadRequest)
 	default:
 		return true
@@ -62,7 +62,7 @@ func readForm(w http.ResponseWriter, r *http.Request) bool {
 	return false
 }
 
-func validText(form url.Values) bool {
+func isValidUTF8(form url.Values) bool {
 	for _, values := range form {
 		if !utf8.ValidString(strings.Join(values, " ")) {
 			return false

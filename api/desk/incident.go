@@ -19,14 +19,14 @@ import (
 
 // incidentsPage returns the page that lists current and past incidents.
 func incidentsPage() *page {
-	return &page{path: "/incidents", file: "incidents.tmpl", tab: "incidents", still: true, show: showIncidents}
+	return &page{path: "/incidents", file: "incidents.tmpl", tab: "incidents", static: true, show: showIncidents}
 }
 
 // incidentPage returns the page of one incident. It shows the status and the next action, followed
 // by the rules, charts, attacks and timeline.
 func incidentPage() *page {
 	return &page{
-		path: "/incidents/{id}", file: "incident.tmpl", tab: "incidents", byQuery: true, show: showIncident,
+		path: "/incidents/{id}", file: "incident.tmpl", tab: "incidents", dependsOnQuery: true, show: showIncident,
 		actions: map[string]action{"/incidents/{id}/mark": markIncident},
 	}
 }
@@ -39,7 +39,7 @@ type incidentsView struct {
 	Older     string // URL of the next page, or empty
 }
 
-func showIncidents(ctx context.Context, api *API, r *request) (any, error) {
+func showIncidents(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	query := r.URL.Query()
 	v := incidentsView{Filter: &pb.ListIncidentsRequest{
 		Customer: strings.TrimSpace(query.Get("customer")), Target: strings.TrimSpace(query.Get("target")),
@@ -52,7 +52,7 @@ func showIncidents(ctx context.Context, api *API, r *request) (any, error) {
 	}
 	v.Missing = list.GetMissing()
 	for _, in := range list.GetIncidents() {
-		v.Incidents = append(v.Incidents, &incidentView{Incident: in, Lead: asAttack(in)})
+		v.Incidents = append(v.Incidents, &incidentView{Incident: in, Lead: incidentAsAttack(in)})
 	}
 	if token := list.GetNextPageToken(); token != "" {
 		query.Set("before", token)
@@ -63,7 +63,7 @@ func showIncidents(ctx context.Context, api *API, r *request) (any, error) {
 
 // maxShownMitigations is the number of mitigations that an incident page shows in detail. Each
 // needs several API calls, so a customer, whose calls are rate-limited, sees only one.
-const shownRuleSets = 4
+const maxShownMitigations = 4
 
 // incidentView holds the data of the incident page, or of one row in the list of incidents.
 type incidentView struct {
@@ -71,7 +71,7 @@ type incidentView struct {
 	// Lead is the attack that determines the incident's status.
 	Lead *pb.Attack
 	// Step is the main action button. It is nil if there is nothing to do.
-	Step      *step
+	Step      *actionButton
 	Stale     bool // true if the status is outdated
 	Rules     []*attackView
 	MoreRules []string // IDs of the remaining mitigations
@@ -79,7 +79,7 @@ type incidentView struct {
 	Shown *pb.AttackSummary
 	// Start is the button that starts a rule against the shown attack. It is nil if no rule can be
 	// started, or if Step is the same button.
-	Start    *step
+	Start    *actionButton
 	Contacts []contact
 	MayMark  bool
 	Missing  []string
@@ -87,7 +87,7 @@ type incidentView struct {
 	query url.Values
 }
 
-func showIncident(ctx context.Context, api *API, r *request) (any, error) {
+func showIncident(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	got, err := api.Incidents.GetIncident(ctx, &pb.GetIncidentRequest{Id: r.PathValue("id")})
 	if status.Code(err) == codes.InvalidArgument {
 		return nil, errNotFound
@@ -95,11 +95,11 @@ func showIncident(ctx context.Context, api *API, r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := &incidentView{Incident: got.GetIncident(), Lead: asAttack(got.GetIncident()), Missing: got.GetMissing(), query: r.URL.Query()}
+	v := &incidentView{Incident: got.GetIncident(), Lead: incidentAsAttack(got.GetIncident()), Missing: got.GetMissing(), query: r.URL.Query()}
 	v.MayMark = api.May(pb.IncidentService_MarkIncident_FullMethodName)
 	v.Shown = v.selectedAttack()
 	if v.GetEnded() == nil {
-		if err := v.addCurrent(ctx, api, r.Now); err != nil {
+		if err := v.addCurrentState(ctx, api, r.Now); err != nil {
 			return nil, err
 		}
 	}
@@ -114,7 +114,7 @@ func (v *incidentView) selectedAttack() (out *pb.AttackSummary) {
 		return all[i]
 	}
 	for _, out = range all {
-		if out.GetEnded() == nil && v.isAbout(out.GetAttack()) {
+		if out.GetEnded() == nil && v.hasStatusFrom(out.GetAttack()) {
 			break
 		}
 	}
@@ -123,7 +123,7 @@ func (v *incidentView) selectedAttack() (out *pb.AttackSummary) {
 
 // hasStatusFrom reports whether a is the attack that determines the incident's status. Customers
 // receive no assessments, so for them only the statuses are compared.
-func (v *incidentView) isAbout(a *pb.Attack) bool {
+func (v *incidentView) hasStatusFrom(a *pb.Attack) bool {
 	ours := v.GetAssessment()
 	its := a.GetAssessment()
 	return a.GetStatus() == v.GetStatus() && its.GetTarget() == ours.GetTarget() && its.GetAction() == ours.GetAction()
@@ -131,24 +131,24 @@ func (v *incidentView) isAbout(a *pb.Attack) bool {
 
 // addCurrentState adds the information that the stored incident lacks: the prepared rules, the next
 // action and the customer's contacts.
-func (v *incidentView) addCurrent(ctx context.Context, api *API, now time.Time) error {
+func (v *incidentView) addCurrentState(ctx context.Context, api *API, now time.Time) error {
 	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: v.GetCustomer(), Limit: maxAttacks})
 	if err != nil && status.Code(err) != codes.NotFound {
 		// NotFound means that the customer was deleted.
 		return err
 	}
-	v.Stale = stale(list, now)
+	v.Stale = isStale(list, now)
 	current := filter(list.GetAttacks(), func(a *pb.Attack) bool { return a.GetIncident() == v.GetId() })
-	if i := slices.IndexFunc(current, v.isAbout); i >= 0 {
+	if i := slices.IndexFunc(current, v.hasStatusFrom); i >= 0 {
 		v.Lead = current[i]
 	}
-	v.Step = nextStep(api, v.Lead, current)
+	v.Step = nextActionButton(api, v.Lead, current)
 	for _, a := range current {
 		shown := v.Shown.GetAttack()
 		shownIsOngoing := shown != nil && v.Shown.GetEnded() == nil
-		if shownIsOngoing && a.GetVector() == shown.GetVector() && summaryAt(a) == summaryAt(shown) {
+		if shownIsOngoing && a.GetVector() == shown.GetVector() && attackURL(a) == attackURL(shown) {
 			v.Shown.Attack = a
-			v.Start = startStep(api, a)
+			v.Start = startButton(api, a)
 		}
 	}
 	if v.Start != nil && v.Step != nil && *v.Start == *v.Step {
@@ -157,31 +157,31 @@ func (v *incidentView) addCurrent(ctx context.Context, api *API, now time.Time) 
 	if v.GetCustomer() == "" || api.User.CustomerID() != "" {
 		return nil
 	}
-	c, err := customerOf(ctx, api, v.GetCustomer())
+	c, err := fetchCustomer(ctx, api, v.GetCustomer())
 	v.Contacts = contactsOf(c)
 	return err
 }
 
 // addRules adds the incident's mitigations to v: first the one that the query names, then the one
 // in the incident's assessment, then the others from newest to oldest.
-func (v *incidentView) addRules(ctx context.Context, api *API, r *request) error {
-	most := shownRuleSets
+func (v *incidentView) addRules(ctx context.Context, api *API, r *pageRequest) error {
+	limit := maxShownMitigations
 	if api.User.CustomerID() != "" {
-		most = 1
+		limit = 1
 	}
 	seen := map[string]bool{"": true}
-	asked := 0
+	fetched := 0
 	for _, id := range slices.Backward(slices.Concat(v.GetMitigations(), []string{v.GetAssessment().GetMitigation(), v.query.Get("rule")})) {
 		if seen[id] {
 			continue
 		}
 		seen[id] = true
-		if asked == most {
+		if fetched == limit {
 			v.MoreRules = append(v.MoreRules, id)
 			continue
 		}
-		asked++
-		rule, err := mitigationView(ctx, api, r, id)
+		fetched++
+		rule, err := buildAttackView(ctx, api, r, id)
 		if code := status.Code(err); code == codes.NotFound || code == codes.InvalidArgument {
 			// Incidents are retained longer than mitigations.
 			continue
@@ -190,7 +190,7 @@ func (v *incidentView) addRules(ctx context.Context, api *API, r *request) error
 			return err
 		}
 		// After a restore, the ID may belong to a different, later mitigation.
-		reusedID := v.GetEnded() != nil && rule.Since.Sub(at(v.GetEnded())) > incident.ResumeWithin && id != v.query.Get("rule")
+		reusedID := v.GetEnded() != nil && rule.Since.Sub(utcTime(v.GetEnded())) > incident.ResumeWithin && id != v.query.Get("rule")
 		if rule.M.GetCustomer() == v.GetCustomer() && !reusedID {
 			v.Rules = append(v.Rules, rule)
 		}
@@ -212,7 +212,7 @@ func markIncident(ctx context.Context, api *API, f *form) (string, error) {
 		return "", status.Error(codes.InvalidArgument, "Select the mitigations whose traffic is legitimate.")
 	}
 	for _, id := range f.PostForm["rule"] {
-		order := &pb.WithdrawRequest{RequestId: f.once() + id, Reason: req.GetReason(), Id: id, Legitimate: true}
+		order := &pb.WithdrawRequest{RequestId: f.requestID() + id, Reason: req.GetReason(), Id: id, Legitimate: true}
 		if _, err := api.Mitigations.Withdraw(ctx, order); err != nil {
 			return "", err
 		}

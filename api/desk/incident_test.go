@@ -140,7 +140,7 @@ func TestChartsShareTheTimeRange(t *testing.T) {
 func TestNoLossFigureBesideAHarmedCustomer(t *testing.T) {
 	betweenPulses := &pb.Effect{Health: "online", LegitimateLostShare: new(0.0)}
 	a := &pb.Attack{Status: "needs_you", Assessment: &pb.Assessment{Reason: "harmed"}, Effect: betweenPulses}
-	if got := figuresOf(a).Lost(); got != unknown {
+	if got := sumAttacks(a).Lost(); got != unknown {
 		t.Errorf("the loss is %s", got)
 	}
 }

@@ -17,16 +17,16 @@ const (
 )
 
 // shortenStartRequest reduces the description of a start request to its action and first target.
-func shortenStartRequest(what string) string {
-	if i := strings.LastIndex(what, beforeDetail); i > 0 {
-		what = what[:i]
+func shortenStartRequest(description string) string {
+	if i := strings.LastIndex(description, beforeDetail); i > 0 {
+		description = description[:i]
 	}
-	action, targets, ok := strings.Cut(what, beforeTargets)
+	action, targets, ok := strings.Cut(description, beforeTargets)
 	if !ok {
-		return what
+		return description
 	}
 	target, _, more := strings.Cut(targets, betweenTargets)
-	short := action + " for " + place(target)
+	short := action + " for " + displayPrefix(target)
 	if more {
 		short += " and more"
 	}

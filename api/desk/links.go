@@ -40,7 +40,7 @@ type linksView struct {
 	May     bool // true if the user may email customers
 }
 
-func showLinks(ctx context.Context, api *API, _ *request) (any, error) {
+func showLinks(ctx context.Context, api *API, _ *pageRequest) (any, error) {
 	if !api.May(pb.LinkService_GetLinkSummary_FullMethodName) {
 		return nil, errNotFound
 	}
@@ -80,7 +80,7 @@ type linkView struct {
 	May   bool
 }
 
-func showLink(ctx context.Context, api *API, r *request) (any, error) {
+func showLink(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if !api.May(pb.LinkService_GetLink_FullMethodName) {
 		return nil, errNotFound
 	}
@@ -88,12 +88,12 @@ func showLink(ctx context.Context, api *API, r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return linkView{l, daysOf(l.GetDays()), api.May(pb.LinkService_NotifyLinks_FullMethodName)}, nil
+	return linkView{l, dailyRateCurve(l.GetDays()), api.May(pb.LinkService_NotifyLinks_FullMethodName)}, nil
 }
 
 // dailyRateCurve returns a curve of each day's mean bit rate. It returns an empty curve if there
 // are fewer than two days, or no traffic.
-func daysOf(days []*pb.LinkDay) plot.Curve {
+func dailyRateCurve(days []*pb.LinkDay) plot.Curve {
 	const day = 24 * time.Hour
 	c := plot.Curve{Step: day}
 	for _, d := range days {
@@ -124,7 +124,7 @@ func daysOf(days []*pb.LinkDay) plot.Curve {
 // lettersPage returns the page that previews and sends the emails about links, for one customer,
 // one block or all blocks.
 func lettersPage() *page {
-	return &page{path: "/letters", file: "letters.tmpl", tab: "links", still: true, show: showLetters, actions: map[string]action{"/letters": sendLetters}}
+	return &page{path: "/letters", file: "letters.tmpl", tab: "links", static: true, show: showLetters, actions: map[string]action{"/letters": sendLetters}}
 }
 
 type lettersView struct {
@@ -135,13 +135,13 @@ type lettersView struct {
 	To                     string // recipients, as display text
 }
 
-func showLetters(ctx context.Context, api *API, r *request) (any, error) {
+func showLetters(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if !api.May(pb.LinkService_NotifyLinks_FullMethodName) {
 		return nil, errNotFound
 	}
 	q := r.URL.Query()
 	v := lettersView{Customer: q.Get("customer"), Block: q.Get("block"), Again: q.Get("again"), Once: rand.Text()}
-	l, err := api.Links.NotifyLinks(ctx, lettersOf(q.Get, true))
+	l, err := api.Links.NotifyLinks(ctx, notifyLinksRequest(q.Get, true))
 	if err != nil {
 		return nil, err
 	}
@@ -149,16 +149,16 @@ func showLetters(ctx context.Context, api *API, r *request) (any, error) {
 	v.Without = l.GetWithout()
 	switch v.To = cmp.Or(v.Block, "all blocks"); {
 	case v.Customer != "":
-		v.To, err = nameOf(ctx, api, v.Customer)
+		v.To, err = fetchCustomerName(ctx, api, v.Customer)
 	case len(v.Letters) == 1:
-		v.To, err = nameOf(ctx, api, v.Letters[0].GetCustomer())
+		v.To, err = fetchCustomerName(ctx, api, v.Letters[0].GetCustomer())
 	}
 	return v, err
 }
 
 // notifyLinksRequest builds the request for the emails that a page's query or form selects. get
 // returns the value of a parameter.
-func lettersOf(get func(string) string, preview bool) *pb.NotifyLinksRequest {
+func notifyLinksRequest(get func(string) string, preview bool) *pb.NotifyLinksRequest {
 	req := &pb.NotifyLinksRequest{Block: get("block"), Again: get("again") != "", Preview: preview}
 	if c := get("customer"); c != "" {
 		req.Customers = []string{c}
@@ -167,8 +167,8 @@ func lettersOf(get func(string) string, preview bool) *pb.NotifyLinksRequest {
 }
 
 func sendLetters(ctx context.Context, api *API, f *form) (string, error) {
-	req := lettersOf(f.PostFormValue, false)
-	req.RequestId = f.once()
+	req := notifyLinksRequest(f.PostFormValue, false)
+	req.RequestId = f.requestID()
 	req.Reason = f.reason("sent from the web page")
 	_, err := api.Links.NotifyLinks(ctx, req)
 	return "/links", err
@@ -176,20 +176,20 @@ func sendLetters(ctx context.Context, api *API, f *form) (string, error) {
 
 // lettersURL returns the URL of the page that previews the emails about links. parameter is
 // "customer" or "block".
-func lettersFor(what, name string) template.URL {
-	return template.URL("/letters?" + url.Values{what: {name}}.Encode())
+func lettersURL(parameter, name string) template.URL {
+	return template.URL("/letters?" + url.Values{parameter: {name}}.Encode())
 }
 
 // linkURL returns the URL of a link's page. The URL contains the link's address without the prefix
 // length, because a path segment cannot contain a slash.
-func linkAt(prefix string) string {
+func linkURL(prefix string) string {
 	address, _, _ := strings.Cut(prefix, "/")
 	return "/links/" + address
 }
 
 // relativeDayText describes a date such as "2027-01-31" relative to now, for example "tomorrow" or
 // "3 days late". It returns "" for an invalid date.
-func due(now time.Time, day string) string {
+func relativeDayText(now time.Time, day string) string {
 	t, err := time.Parse(time.DateOnly, day)
 	if err != nil {
 		return ""
@@ -212,7 +212,7 @@ func due(now time.Time, day string) string {
 
 // progressBar draws the progress of a link block as an SVG bar. The solid part represents links
 // that still send, the tinted part links with an agreed date, and the outlined part the rest.
-func progress(n *pb.LinkCounts) template.HTML {
+func progressBar(n *pb.LinkCounts) template.HTML {
 	all := float64(n.GetSending() + n.GetAgreed() + n.GetUnknown() + n.GetClean() + n.GetFiltered())
 	if all == 0 {
 		return ""

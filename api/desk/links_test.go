@@ -84,11 +84,11 @@ func TestFilteredTooEarly(t *testing.T) {
 
 // TestDaysOf: days that are not named are clean, unknown ones a gap.
 func TestDaysOf(t *testing.T) {
-	c := daysOf([]*pb.LinkDay{{Day: "2026-12-01", Bytes: 86400}, {Day: "2026-12-03", Unknown: "exporter_silent"}, {Day: "2026-12-04", Bytes: 10800}})
+	c := dailyRateCurve([]*pb.LinkDay{{Day: "2026-12-01", Bytes: 86400}, {Day: "2026-12-03", Unknown: "exporter_silent"}, {Day: "2026-12-04", Bytes: 10800}})
 	if len(c.Arrives) != 4 || c.Arrives[0] != 8 || c.Arrives[1] != 0 || !math.IsNaN(c.Arrives[2]) || c.Arrives[3] != 1 {
 		t.Errorf("%v", c.Arrives)
 	}
-	if one := daysOf([]*pb.LinkDay{{Day: "2026-12-01", Bytes: 1}}); one.Arrives != nil {
+	if one := dailyRateCurve([]*pb.LinkDay{{Day: "2026-12-01", Bytes: 1}}); one.Arrives != nil {
 		t.Errorf("a curve of one day: %v", one.Arrives)
 	}
 }

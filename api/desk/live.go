@@ -25,34 +25,36 @@ import (
 // grows to renderTimeFactor times its render time, which limits its CPU use during constant
 // changes.
 const (
-	look   = 100 * time.Millisecond
-	settle = 500 * time.Millisecond
-	beat   = 5 * time.Second
-	part   = 20
+	changePollInterval = 100 * time.Millisecond
+	minRefreshInterval = 500 * time.Millisecond
+	maxRefreshInterval = 5 * time.Second
+	renderTimeFactor   = 20
 	// streamWriteTimeout is how long a browser may take to accept an event before its stream is
 	// closed.
-	slowReader = 30 * time.Second
+	streamWriteTimeout = 30 * time.Second
 )
 
 // liveHub tracks the open live pages. Each page is rendered once for all users who see the same
 // content, and the regions that changed are sent to their browsers.
-type live struct {
-	mu    sync.Mutex // guards the fields below
-	shows map[string]*show
-	open  int
-	of    map[string]int // number of open streams per user
-	over  bool
+type liveHub struct {
+	mu            sync.Mutex // guards the fields below
+	views         map[string]*liveView
+	streamCount   int
+	streamsByUser map[string]int // number of open streams per user
+	closed        bool
 }
 
-func newLive() *live { return &live{shows: make(map[string]*show), of: make(map[string]int)} }
+func newLiveHub() *liveHub {
+	return &liveHub{views: make(map[string]*liveView), streamsByUser: make(map[string]int)}
+}
 
 // liveView is a live page, shared by the users who see the same content.
-type show struct {
+type liveView struct {
 	key string
 	// viewers has one entry for each connected browser. The view ends when the last one leaves. It
 	// is guarded by liveHub.mu.
 	viewers []*signin.User
-	end     context.CancelFunc
+	cancel  context.CancelFunc
 
 	mu      sync.Mutex // guards the fields below
 	regions []region
@@ -75,13 +77,13 @@ func newRegion(html string) region {
 // regionSwapModes returns the name of each template that is sent when its output changes, paired
 // with its htmx swap mode. The "pulse" region is replaced, which restarts the timer of its warning
 // about missing updates. The others are morphed, which preserves focus, open panels and typed text.
-func regionNames() [][2]string {
+func regionSwapModes() [][2]string {
 	return [][2]string{{"pulse", "innerHTML"}, {"tabs", "outerMorph"}, {"band", "outerMorph"}, {"main", "outerMorph"}}
 }
 
 // serveLive serves the event stream of one page at GET /live?page=PATH.
 func (d *Desk) serveLive(w http.ResponseWriter, r *http.Request) {
-	u, ok := d.user(r)
+	u, ok := d.authenticate(r)
 	if !ok {
 		http.Error(w, "Sign in again.", http.StatusUnauthorized)
 		return
@@ -91,32 +93,32 @@ func (d *Desk) serveLive(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "There is no such page.", http.StatusNotFound)
 		return
 	}
-	asked := (&http.Request{Method: http.MethodGet, URL: to, Header: http.Header{}, Host: r.Host}).WithContext(r.Context())
-	_, pattern := d.mux.Handler(asked)
+	pageReq := (&http.Request{Method: http.MethodGet, URL: to, Header: http.Header{}, Host: r.Host}).WithContext(r.Context())
+	_, pattern := d.mux.Handler(pageReq)
 	p := d.pages[pattern]
-	if p == nil || p.still {
+	if p == nil || p.static {
 		http.Error(w, "This page has no live updates.", http.StatusNotFound)
 		return
 	}
-	setPathValues(asked, p.path)
+	setPathValues(pageReq, p.path)
 	key := string(u.Role) + "/" + string(u.CustomerID())
 	// Users with the same role and customer normally share a view. A token gets its own, because
 	// the token's revocation must not end the view for others. Approvers get their own, because
 	// they cannot approve their own requests.
-	if p.personal || u.Token != "" || (&API{User: u}).May(pb.ApprovalService_Approve_FullMethodName) {
+	if p.perUser || u.Token != "" || (&API{User: u}).May(pb.ApprovalService_Approve_FullMethodName) {
 		key = u.String()
 	}
-	if !p.byQuery {
+	if !p.dependsOnQuery {
 		// The query does not affect the page, so requests with different queries share a view.
 		to.RawQuery = ""
 	}
-	s, ok := d.watch(key+" "+to.RequestURI(), p, &u, asked)
+	s, ok := d.joinView(key+" "+to.RequestURI(), p, &u, pageReq)
 	if !ok {
 		http.Error(w, "Too many pages are open on this node.", http.StatusServiceUnavailable)
 		return
 	}
-	defer d.unwatch(s, &u)
-	d.send(w, r, s, u)
+	defer d.leaveView(s, &u)
+	d.streamEvents(w, r, s, u)
 }
 
 // setPathValues sets the path values of r from the wildcards in pattern, as http.ServeMux does for
@@ -136,54 +138,54 @@ func setPathValues(r *http.Request, pattern string) {
 
 // joinView adds u to the live view with the given key, and starts the view if it does not exist. It
 // returns false if the hub is closed, or if the node or the user has too many open streams.
-func (d *Desk) watch(key string, p *page, u *signin.User, r *http.Request) (*show, bool) {
+func (d *Desk) joinView(key string, p *page, u *signin.User, r *http.Request) (*liveView, bool) {
 	l := d.live
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.over || l.open >= maxLive || l.of[u.String()] >= maxLive/2 {
+	if l.closed || l.streamCount >= maxLiveStreams || l.streamsByUser[u.String()] >= maxLiveStreams/2 {
 		return nil, false
 	}
-	l.open++
-	l.of[u.String()]++
-	s := l.shows[key]
+	l.streamCount++
+	l.streamsByUser[u.String()]++
+	s := l.views[key]
 	if s == nil {
 		ctx, end := context.WithCancel(context.Background())
-		s = &show{key: key, end: end, changed: make(chan struct{})}
-		l.shows[key] = s
-		go d.play(ctx, s, p, r)
+		s = &liveView{key: key, cancel: end, changed: make(chan struct{})}
+		l.views[key] = s
+		go d.refreshLoop(ctx, s, p, r)
 	}
 	s.viewers = append(s.viewers, u)
 	return s, true
 }
 
 // leaveView removes u from s, and ends the view if u was its last viewer.
-func (d *Desk) unwatch(s *show, u *signin.User) {
+func (d *Desk) leaveView(s *liveView, u *signin.User) {
 	l := d.live
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.open--
-	if l.of[u.String()]--; l.of[u.String()] == 0 {
-		delete(l.of, u.String())
+	l.streamCount--
+	if l.streamsByUser[u.String()]--; l.streamsByUser[u.String()] == 0 {
+		delete(l.streamsByUser, u.String())
 	}
 	s.viewers = slices.DeleteFunc(s.viewers, func(other *signin.User) bool { return other == u })
 	if len(s.viewers) == 0 {
-		s.end()
-		delete(l.shows, s.key)
+		s.cancel()
+		delete(l.views, s.key)
 	}
 }
 
-func (l *live) close() {
+func (l *liveHub) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.over = true
-	for _, s := range l.shows {
-		s.end()
+	l.closed = true
+	for _, s := range l.views {
+		s.cancel()
 	}
 }
 
 // refreshLoop renders the view repeatedly until ctx is cancelled, which happens when the last
 // viewer leaves.
-func (d *Desk) play(ctx context.Context, s *show, p *page, r *http.Request) {
+func (d *Desk) refreshLoop(ctx context.Context, s *liveView, p *page, r *http.Request) {
 	var made time.Time
 	var took time.Duration
 	var seen uint64
@@ -191,17 +193,17 @@ func (d *Desk) play(ctx context.Context, s *show, p *page, r *http.Request) {
 		changes, since := d.deps.Changes(), time.Since(made)
 		// The interval is capped, because a page may be slow only because another node does not
 		// respond, and it must still be updated.
-		minInterval := max(settle, min(part*took, beat))
-		if since >= beat || changes != seen && since >= minInterval {
+		minInterval := max(minRefreshInterval, min(renderTimeFactor*took, maxRefreshInterval))
+		if since >= maxRefreshInterval || changes != seen && since >= minInterval {
 			made = time.Now()
 			seen = changes
-			d.make(ctx, s, p, r)
+			d.refreshView(ctx, s, p, r)
 			took = time.Since(made)
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(look - time.Duration(time.Now().UnixNano())%look):
+		case <-time.After(changePollInterval - time.Duration(time.Now().UnixNano())%changePollInterval):
 			// The timer is aligned so that all views wake together, because waking costs more than
 			// checking.
 		}
@@ -210,7 +212,7 @@ func (d *Desk) play(ctx context.Context, s *show, p *page, r *http.Request) {
 
 // refreshView renders the view's regions once and publishes them. If rendering fails, nothing is
 // sent, and after a while the page warns that it is outdated.
-func (d *Desk) make(ctx context.Context, s *show, p *page, r *http.Request) {
+func (d *Desk) refreshView(ctx context.Context, s *liveView, p *page, r *http.Request) {
 	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
 	defer cancel()
 	f, err := d.renderShared(ctx, s, p, r)
@@ -224,7 +226,7 @@ func (d *Desk) make(ctx context.Context, s *show, p *page, r *http.Request) {
 		return
 	}
 	all := []region{newRegion("<title>" + title.String() + " – tidegate</title>")}
-	for _, name := range regionNames() {
+	for _, name := range regionSwapModes() {
 		var b bytes.Buffer
 		if err := p.template.ExecuteTemplate(&b, name[0], f); err != nil {
 			d.deps.Logger.Error("cannot make page", "page", p.file, "region", name[0], "error", err)
@@ -232,12 +234,12 @@ func (d *Desk) make(ctx context.Context, s *show, p *page, r *http.Request) {
 		}
 		all = append(all, newRegion(fmt.Sprintf(`<hx-partial hx-target="#%s" hx-swap="%s">%s</hx-partial>`, name[0], name[1], b.String())))
 	}
-	s.put(all)
+	s.publish(all)
 }
 
 // renderShared renders the page as the first of its viewers who still has access, since the access
 // of others may have been revoked.
-func (d *Desk) renderShared(ctx context.Context, s *show, p *page, r *http.Request) (*frame, error) {
+func (d *Desk) renderShared(ctx context.Context, s *liveView, p *page, r *http.Request) (*frame, error) {
 	d.live.mu.Lock()
 	viewers := slices.Clone(s.viewers)
 	d.live.mu.Unlock()
@@ -255,7 +257,7 @@ func (d *Desk) renderShared(ctx context.Context, s *show, p *page, r *http.Reque
 
 // publish stores newly rendered regions and wakes the view's streams. A region whose content is
 // unchanged keeps its version, so that it is not sent again.
-func (s *show) put(all []region) {
+func (s *liveView) publish(all []region) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.version++
@@ -272,7 +274,7 @@ func (s *show) put(all []region) {
 
 // changesSince returns the regions that changed after version, the current version, and a channel
 // that is closed when the next version is published.
-func (s *show) since(version int) (data [][]byte, now int, next <-chan struct{}) {
+func (s *liveView) changesSince(version int) (data [][]byte, now int, next <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range s.regions {
@@ -285,7 +287,7 @@ func (s *show) since(version int) (data [][]byte, now int, next <-chan struct{})
 
 // streamEvents writes the view's updates to w until the browser disconnects, the user's session
 // ends or the node stops. A browser that reads slowly receives only the newest version.
-func (d *Desk) send(w http.ResponseWriter, r *http.Request, s *show, u signin.User) {
+func (d *Desk) streamEvents(w http.ResponseWriter, r *http.Request, s *liveView, u signin.User) {
 	h := w.Header()
 	h.Set("Content-Type", "text/event-stream")
 	// A proxy that buffers events would make the page appear frozen.
@@ -296,10 +298,10 @@ func (d *Desk) send(w http.ResponseWriter, r *http.Request, s *show, u signin.Us
 	}
 	rc := http.NewResponseController(w)
 	for version := 0; ; {
-		data, now, next := s.since(version)
+		data, now, next := s.changesSince(version)
 		if len(data) > 0 {
 			// A writer without a connection does not support deadlines.
-			_ = rc.SetWriteDeadline(time.Now().Add(slowReader))
+			_ = rc.SetWriteDeadline(time.Now().Add(streamWriteTimeout))
 			if err := writeEvent(w, data); err != nil || rc.Flush() != nil {
 				return
 			}

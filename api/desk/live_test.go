@@ -7,10 +7,10 @@ import (
 
 // A line of a region must not end the event or be a field of its own, whatever ends it.
 func TestEventHasChangedRegions(t *testing.T) {
-	s := &show{changed: make(chan struct{})}
-	s.put([]region{newRegion("<a>"), newRegion("<same>"), newRegion("<b>")})
-	s.put([]region{newRegion("<c>\n\n1\r\n2\rid: 3</c>"), newRegion("<same>"), newRegion("<d>")})
-	data, _, _ := s.since(1)
+	s := &liveView{changed: make(chan struct{})}
+	s.publish([]region{newRegion("<a>"), newRegion("<same>"), newRegion("<b>")})
+	s.publish([]region{newRegion("<c>\n\n1\r\n2\rid: 3</c>"), newRegion("<same>"), newRegion("<d>")})
+	data, _, _ := s.changesSince(1)
 	w := httptest.NewRecorder()
 	if err := writeEvent(w, data); err != nil {
 		t.Fatal(err)

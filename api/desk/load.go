@@ -20,11 +20,11 @@ import (
 const (
 	// loadTimeout and linesTimeout are short, because a live page should not wait for the flow
 	// store. The query continues, and the page's next update shows the result.
-	loadWait  = 2 * time.Second
-	linesWait = 300 * time.Millisecond
+	loadTimeout  = 2 * time.Second
+	linesTimeout = 300 * time.Millisecond
 	// maxShownLines is the number of lines on the Now page. It is small to leave the space to the
 	// attacks.
-	shownLines = 5
+	maxShownLines = 5
 )
 
 // loadView holds the traffic of a customer, an address or a prefix.
@@ -35,12 +35,12 @@ type loadView struct {
 
 // fetchLoad returns the traffic that req selects. It reports an error in the field Unknown instead
 // of failing, because the rest of a page is useful without the traffic.
-func loadOf(ctx context.Context, api *API, req *pb.GetLoadRequest) *loadView {
-	ctx, cancel := context.WithTimeout(ctx, loadWait)
+func fetchLoad(ctx context.Context, api *API, req *pb.GetLoadRequest) *loadView {
+	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
 	got, err := api.Load.GetLoad(ctx, req)
 	if err != nil {
-		got = &pb.GetLoadResponse{Unknown: whyUnknown(err)}
+		got = &pb.GetLoadResponse{Unknown: loadErrorText(err)}
 	}
 	return &loadView{got, summaryCurve(&pb.AttackSummary{
 		Traffic: got.GetTraffic(), UsualBitsPerSecond: got.UsualBitsPerSecond, CapacityBitsPerSecond: got.GetCapacityBitsPerSecond(),
@@ -63,16 +63,16 @@ func fullestLines(ctx context.Context, api *API) *pb.ListLinesResponse {
 	if !api.May(pb.LoadService_ListLines_FullMethodName) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, linesWait)
+	ctx, cancel := context.WithTimeout(ctx, linesTimeout)
 	defer cancel()
-	got, err := api.Load.ListLines(ctx, &pb.ListLinesRequest{Limit: shownLines})
+	got, err := api.Load.ListLines(ctx, &pb.ListLinesRequest{Limit: maxShownLines})
 	if err != nil {
-		return &pb.ListLinesResponse{Unknown: whyUnknown(err)}
+		return &pb.ListLinesResponse{Unknown: loadErrorText(err)}
 	}
 	return got
 }
 
-func whyUnknown(err error) string {
+func loadErrorText(err error) string {
 	if status.Code(err) == codes.DeadlineExceeded {
 		return "the flow store has not answered yet"
 	}

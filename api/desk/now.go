@@ -22,18 +22,18 @@ import (
 
 // These constants limit the contents of the Now page, which also shows the total counts.
 const (
-	maxAttacks = 5000 // attacks requested from the API
-	maxHit     = 10
-	maxRows    = 25
+	maxAttacks      = 5000 // attacks requested from the API
+	maxShownAttacks = 10
+	maxRows         = 25
 	// maxCustomerRows replaces maxRows for a customer, whose API calls are rate-limited.
-	maxOwn    = 8
-	maxTodo   = 10
-	maxActive = 500 // mitigations requested from the API
-	sparkSpan = 20 * time.Minute
-	leastSpan = 2 * time.Minute // shortest time range of a plot
+	maxCustomerRows      = 8
+	maxTodo              = 10
+	maxActiveMitigations = 500 // mitigations requested from the API
+	sparklineSpan        = 20 * time.Minute
+	minPlotSpan          = 2 * time.Minute // shortest time range of a plot
 	// expiryWarningPeriod is how long before its end a manual mitigation appears among the pending
 	// decisions. Attack reports do not extend such a mitigation.
-	endsSoon = 10 * time.Minute
+	expiryWarningPeriod = 10 * time.Minute
 	// staleAfter is the age beyond which a list of attacks is considered outdated.
 	staleAfter = 30 * time.Second
 )
@@ -49,20 +49,20 @@ type nowView struct {
 	Stale bool // true if the attack list is outdated
 	// Largest is the largest attack that a provider could blackhole, or nil.
 	Largest *pb.Attack
-	Hit     []hit // first entries of Alarm.Hit
+	Hit     []affectedCustomer // first entries of Alarm.Hit
 	// All holds the active mitigations, without customer names and curves.
-	All []row
+	All []mitigationRow
 	// Rows holds the first entries of All, with names and curves.
-	Rows []row
+	Rows []mitigationRow
 	// Offline holds the prefixes to which all traffic is discarded.
 	Offline []string
 	Left    []*pb.Attack
 	// LeftAll is the number of unmitigated attacks that are not in Alarm.Attacks. Left holds the
 	// first of them.
 	LeftAll int
-	Todo    []todo
+	Todo    []pendingDecision
 	TodoAll int
-	System  system
+	System  systemHealth
 	// Last is the newest mitigation, if it has ended and nothing is happening now. Otherwise it is
 	// nil.
 	Last *pb.Mitigation
@@ -78,25 +78,25 @@ type nowView struct {
 }
 
 // NextStep returns the action button for an unmitigated attack that raises no alarm, or nil.
-func (v *nowView) NextStep(a *pb.Attack) *step {
+func (v *nowView) NextStep(a *pb.Attack) *actionButton {
 	others := filter(v.attacks, func(b *pb.Attack) bool { return b.GetCustomer() == a.GetCustomer() })
-	return cmp.Or(startStep(v.api, widened(a, others)), nextStep(v.api, a, nil))
+	return cmp.Or(startButton(v.api, withSameVectorTargets(a, others)), nextActionButton(v.api, a, nil))
 }
 
 // affectedCustomer describes a customer that needs an operator because of an attack.
-type hit struct {
-	*pb.Attack         // the customer's largest attack
-	More       int     // number of further attacks
-	Total      figures // statistics of all its attacks
+type affectedCustomer struct {
+	*pb.Attack             // the customer's largest attack
+	More       int         // number of further attacks
+	Total      attackStats // statistics of all its attacks
 	// Asks is the pending approval request of the attack's mitigation, or nil.
 	Asks     *pb.Approval
-	Step     *step
+	Step     *actionButton
 	Contacts []contact
 }
 
 // mitigationRow holds an active mitigation and the statistics of the attacks that it mitigates.
-type row struct {
-	figures
+type mitigationRow struct {
+	attackStats
 	M     *pb.Mitigation
 	Name  string // the customer's name
 	Spark plot.Curve
@@ -104,24 +104,24 @@ type row struct {
 
 // Renewed reports whether attack reports keep extending the mitigation. The leader renews a
 // mitigation at half of its lifetime, so less than a third remaining means that it was not renewed.
-func (r row) Renewed(now time.Time) bool {
+func (r mitigationRow) Renewed(now time.Time) bool {
 	m := r.M
 	automatic := m.GetPolicy() != "" && m.GetPhase() == "active"
 	timeLimited := m.GetHeldUntil() != nil || m.GetBreakGlassUntil() != nil
 	if len(r.Attacks) == 0 || !automatic || timeLimited {
 		return false
 	}
-	return ending(m).Sub(now) > m.GetLifetime().AsDuration()/3
+	return expectedEnd(m).Sub(now) > m.GetLifetime().AsDuration()/3
 }
 
 // pendingDecision is a decision with a deadline: an approval request, or a manual mitigation that
 // is about to end.
-type todo struct {
+type pendingDecision struct {
 	Until time.Time
 	// Request is the approval request. Either Request or Ends is set.
 	Request *pb.Approval
 	// Answer is the preview of Request if the user can approve it on this page, and otherwise nil.
-	Answer *asked
+	Answer *approvalPreview
 	// Ends is the manual mitigation that is about to end.
 	Ends     *pb.Mitigation
 	Name     string // the customer's name
@@ -129,19 +129,19 @@ type todo struct {
 	Extend   bool   // true if the user may extend Ends
 }
 
-func showNow(ctx context.Context, api *API, r *request) (any, error) {
+func showNow(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: maxAttacks, HideHarmless: true})
 	if err != nil {
 		return nil, err
 	}
-	v := &nowView{api: api, MayAct: api.May(pb.MitigationService_Start_FullMethodName), System: systemOf(r.Status), Stale: stale(list, r.Now)}
-	if v.Alarm, err = alarmOf(ctx, api, list); err != nil {
+	v := &nowView{api: api, MayAct: api.May(pb.MitigationService_Start_FullMethodName), System: systemHealthOf(r.Status), Stale: isStale(list, r.Now)}
+	if v.Alarm, err = buildAlarm(ctx, api, list); err != nil {
 		return nil, err
 	}
-	v.System.add(v.Alarm)
+	v.System.addAlarmProblems(v.Alarm)
 	if why := list.GetUnchecked(); why != "" {
 		v.System.Problems = append(v.System.Problems, "harm to customers may go unnoticed: "+why)
-	} else if slices.ContainsFunc(list.GetAttacks(), flowStoreSilent) {
+	} else if slices.ContainsFunc(list.GetAttacks(), isFlowStoreSilent) {
 		v.System.Problems = append(v.System.Problems, incident.NoAnswer)
 	}
 	v.Lines = fullestLines(ctx, api)
@@ -151,16 +151,16 @@ func showNow(ctx context.Context, api *API, r *request) (any, error) {
 			continue
 		}
 		v.attacks = append(v.attacks, a)
-		if !actedOn(a) && (!needsYou(a) || a.GetCustomer() == "") {
+		if !hasAdvertisedRules(a) && (!needsYou(a) || a.GetCustomer() == "") {
 			v.Left = append(v.Left, a)
 		}
 		targetsCustomerPrefix := a.GetCustomer() != "" && a.GetLink() == ""
-		if targetsCustomerPrefix && !v.Alarm.blackholed(a) && a.GetInboundBitsPerSecond() > v.Largest.GetInboundBitsPerSecond() {
+		if targetsCustomerPrefix && !v.Alarm.isBlackholedUpstream(a) && a.GetInboundBitsPerSecond() > v.Largest.GetInboundBitsPerSecond() {
 			v.Largest = a
 		}
 	}
-	v.LeftAll, v.Left = len(v.Left), first(maxHit, v.Left)
-	asks, err := approvals(ctx, api)
+	v.LeftAll, v.Left = len(v.Left), firstN(maxShownAttacks, v.Left)
+	asks, err := listApprovals(ctx, api)
 	if err == nil {
 		err = v.addHits(ctx, api, asks)
 	}
@@ -177,7 +177,7 @@ func showNow(ctx context.Context, api *API, r *request) (any, error) {
 }
 
 // hasAdvertisedRules reports whether rules that mitigate the attack are advertised.
-func actedOn(a *pb.Attack) bool {
+func hasAdvertisedRules(a *pb.Attack) bool {
 	switch a.GetState() {
 	case pb.AttackState_ATTACK_STATE_HELD, pb.AttackState_ATTACK_STATE_UNPROVEN:
 		return a.GetMitigation() != ""
@@ -191,7 +191,7 @@ func actedOn(a *pb.Attack) bool {
 
 // isBlackholedUpstream reports whether a provider with a full circuit has already been asked to
 // discard the traffic to one of the attack's targets.
-func (a alarm) blackholed(attack *pb.Attack) bool {
+func (a alarm) isBlackholedUpstream(attack *pb.Attack) bool {
 	return slices.ContainsFunc(a.Full, func(u *pb.UpstreamStatus) bool {
 		return slices.ContainsFunc(u.GetAsked(), func(r *pb.UpstreamRoute) bool { return slices.Contains(attack.GetTargets(), r.GetPrefix()) })
 	})
@@ -199,7 +199,7 @@ func (a alarm) blackholed(attack *pb.Attack) bool {
 
 // Blackhole returns the URL of the preview of a blackhole for the largest attack at provider u.
 func (v *nowView) Blackhole(u *pb.UpstreamStatus) template.URL {
-	return blackholeAt(v.Largest.GetTargets(), u)
+	return blackholePreviewURL(v.Largest.GetTargets(), u)
 }
 
 // Quiet reports whether the attack list is current and there is no alarm, active mitigation or
@@ -215,7 +215,7 @@ func (v *nowView) Headline() string {
 		return v.Alarm.Headline()
 	case v.Stale:
 		return "Attack status is unknown"
-	case v.Quiet() && blindHeadline(v.System.Detection) != "":
+	case v.Quiet() && detectionLostHeadline(v.System.Detection) != "":
 		return "Attack status is unknown"
 	case v.Quiet():
 		return "All quiet"
@@ -231,13 +231,13 @@ func (v *nowView) Headline() string {
 }
 
 // Status returns the status of the attack that needs the most attention.
-func (v *nowView) Status() string { return figures{Attacks: v.attacks}.Status() }
+func (v *nowView) Status() string { return attackStats{Attacks: v.attacks}.Status() }
 
 // Faulty reports whether a mitigation without a reported attack lets too much attack traffic
 // through or harms a service. Such a mitigation has no status, because the effect may be intended.
-func (v *nowView) Faulty() bool { return slices.ContainsFunc(v.All, row.faulty) }
+func (v *nowView) Faulty() bool { return slices.ContainsFunc(v.All, mitigationRow.isFaulty) }
 
-func (r row) faulty() bool {
+func (r mitigationRow) isFaulty() bool {
 	return len(r.Attacks) == 0 && (r.Effect.GetHarms() || r.Effect.GetLeaks())
 }
 
@@ -248,25 +248,25 @@ func (v *nowView) Unknown() []string {
 		out = append(out, r.Unknown()...)
 	}
 	slices.Sort(out)
-	return first(3, slices.Compact(out))
+	return firstN(3, slices.Compact(out))
 }
 
 // isStale reports whether a list of attacks is too old to show who is attacked now.
-func stale(list *pb.ListAttacksResponse, now time.Time) bool {
-	return list.GetAsOf() == nil || now.Sub(at(list.GetAsOf())) > staleAfter
+func isStale(list *pb.ListAttacksResponse, now time.Time) bool {
+	return list.GetAsOf() == nil || now.Sub(utcTime(list.GetAsOf())) > staleAfter
 }
 
 // addHits fills v.Hit with the affected customers, each with its phone contacts, next action and
 // pending approval request.
 func (v *nowView) addHits(ctx context.Context, api *API, asks []*pb.Approval) error {
-	for _, a := range first(maxHit, v.Alarm.Hit) {
-		c, err := customerOf(ctx, api, a.GetCustomer())
+	for _, a := range firstN(maxShownAttacks, v.Alarm.Hit) {
+		c, err := fetchCustomer(ctx, api, a.GetCustomer())
 		if err != nil {
 			return err
 		}
 		a.CustomerName = c.GetName()
-		own := v.Alarm.on(a)
-		one := hit{Attack: a, Step: nextStep(api, a, own), More: len(own) - 1, Total: figuresOf(own...)}
+		own := v.Alarm.attacksOnCustomerOf(a)
+		one := affectedCustomer{Attack: a, Step: nextActionButton(api, a, own), More: len(own) - 1, Total: sumAttacks(own...)}
 		if api.User.CustomerID() == "" {
 			one.Contacts = filter(contactsOf(c), func(c contact) bool { return c.Call })
 		}
@@ -281,12 +281,12 @@ func (v *nowView) addHits(ctx context.Context, api *API, asks []*pb.Approval) er
 // addRows adds the active mitigations to v.All and v.Rows. It also adds manual mitigations that are
 // about to end to v.Todo.
 func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksResponse, now time.Time) error {
-	active, err := api.Mitigations.List(ctx, &pb.ListRequest{Limit: maxActive})
+	active, err := api.Mitigations.List(ctx, &pb.ListRequest{Limit: maxActiveMitigations})
 	if err != nil {
 		return err
 	}
 	attacks := make(map[string][]*pb.Attack)
-	for _, a := range filter(list.GetAttacks(), actedOn) {
+	for _, a := range filter(list.GetAttacks(), hasAdvertisedRules) {
 		attacks[a.GetMitigation()] = append(attacks[a.GetMitigation()], a)
 		for _, id := range a.GetMitigations() {
 			if id != a.GetMitigation() {
@@ -295,7 +295,7 @@ func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksRes
 		}
 	}
 	for id, all := range attacks {
-		v.All = append(v.All, row{figures: figuresOf(all...).of(id), M: &pb.Mitigation{Id: id}})
+		v.All = append(v.All, mitigationRow{attackStats: sumAttacks(all...).forMitigation(id), M: &pb.Mitigation{Id: id}})
 	}
 	effects := make(map[string]*pb.Effect)
 	for _, m := range list.GetUnreported() {
@@ -305,25 +305,25 @@ func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksRes
 	for _, m := range active.GetMitigations() {
 		id := m.GetId()
 		known[id] = m
-		if cutsOff(m) {
+		if discardsAllTraffic(m) {
 			v.Offline = append(v.Offline, m.GetPieces()...)
 		}
-		inAlarm := slices.ContainsFunc(v.Hit, func(h hit) bool { return h.GetMitigation() == id && h.GetHit() })
+		inAlarm := slices.ContainsFunc(v.Hit, func(h affectedCustomer) bool { return h.GetMitigation() == id && h.GetHit() })
 		if attacks[id] == nil && m.GetPhase() != "pending" && !inAlarm {
-			v.All = append(v.All, row{figures: figures{Effect: effects[id]}.of(id), M: m})
+			v.All = append(v.All, mitigationRow{attackStats: attackStats{Effect: effects[id]}.forMitigation(id), M: m})
 		}
 		expiringManual := m.GetPhase() != "pending" && m.GetPolicy() == "" && m.GetExpires() != nil
-		if end := ending(m); expiringManual && end.Sub(now) < endsSoon {
-			extend, _ := api.mayEnd(m)
-			v.Todo = append(v.Todo, todo{Until: end, Ends: m, Reported: attacks[id] != nil, Extend: extend})
+		if end := expectedEnd(m); expiringManual && end.Sub(now) < expiryWarningPeriod {
+			extend, _ := api.mayExtendAndWithdraw(m)
+			v.Todo = append(v.Todo, pendingDecision{Until: end, Ends: m, Reported: attacks[id] != nil, Extend: extend})
 		}
 	}
 	slices.SortFunc(v.All, compareRows)
 	most := maxRows
 	if api.User.CustomerID() != "" {
-		most = maxOwn
+		most = maxCustomerRows
 	}
-	for _, one := range first(most, v.All) {
+	for _, one := range firstN(most, v.All) {
 		id := one.M.GetId()
 		if one.M = known[id]; one.M == nil {
 			// The list of mitigations is limited, so it may lack this one.
@@ -337,10 +337,10 @@ func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksRes
 			one.M = m.GetMitigation()
 		}
 		if len(one.Attacks) == 0 {
-			one.Name, err = nameOf(ctx, api, one.M.GetCustomer())
+			one.Name, err = fetchCustomerName(ctx, api, one.M.GetCustomer())
 		} else {
 			one.Name = customerName(one.Attacks[0])
-			one.Spark, _, err = traffic(ctx, api, &pb.GetTrafficRequest{Mitigation: id, Last: durationpb.New(sparkSpan)})
+			one.Spark, _, err = fetchTrafficCurve(ctx, api, &pb.GetTrafficRequest{Mitigation: id, Last: durationpb.New(sparklineSpan)})
 		}
 		if err != nil {
 			return err
@@ -353,10 +353,10 @@ func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksRes
 // compareRows orders rows with a problem first, and then by attack size. Sizes are compared by
 // their binary logarithm, so that small changes in rate do not move the rows while a user points at
 // them.
-func compareRows(x, y row) int {
-	rank := func(r row) int {
+func compareRows(x, y mitigationRow) int {
+	rank := func(r mitigationRow) int {
 		n := int(math.Log2(r.Inbound+1)) + min(len(r.Attacks), 1)
-		if r.Status() == incident.NeedsYou || r.faulty() {
+		if r.Status() == incident.NeedsYou || r.isFaulty() {
 			n += 100
 		}
 		return n
@@ -369,23 +369,23 @@ func compareRows(x, y row) int {
 func (v *nowView) addTodo(ctx context.Context, api *API, asks []*pb.Approval) error {
 	var shown []*pb.Approval
 	for _, a := range asks {
-		v.Todo = append(v.Todo, todo{Until: at(a.GetUntil()), Request: a})
+		v.Todo = append(v.Todo, pendingDecision{Until: utcTime(a.GetUntil()), Request: a})
 	}
-	slices.SortStableFunc(v.Todo, func(x, y todo) int { return x.Until.Compare(y.Until) })
-	v.TodoAll, v.Todo = len(v.Todo), first(maxTodo, v.Todo)
+	slices.SortStableFunc(v.Todo, func(x, y pendingDecision) int { return x.Until.Compare(y.Until) })
+	v.TodoAll, v.Todo = len(v.Todo), firstN(maxTodo, v.Todo)
 	for i, one := range v.Todo {
 		var err error
 		if one.Request != nil {
 			shown = append(shown, one.Request)
-		} else if v.Todo[i].Name, err = nameOf(ctx, api, one.Ends.GetCustomer()); err != nil {
+		} else if v.Todo[i].Name, err = fetchCustomerName(ctx, api, one.Ends.GetCustomer()); err != nil {
 			return err
 		}
 	}
 	if !api.May(pb.ApprovalService_Approve_FullMethodName) {
 		return nil
 	}
-	all, err := askedOfAll(ctx, api, shown)
-	answers := make(map[string]*asked)
+	all, err := previewApprovals(ctx, api, shown)
+	answers := make(map[string]*approvalPreview)
 	for _, one := range all {
 		if one.Possible && !one.Mine {
 			answers[one.GetId()] = one
@@ -400,7 +400,7 @@ func (v *nowView) addTodo(ctx context.Context, api *API, asks []*pb.Approval) er
 // addCurve sets v.Curve. If nothing is happening, the curve covers the last 24 hours, and v.Last is
 // set as well.
 func (v *nowView) addCurve(ctx context.Context, api *API) error {
-	req := &pb.GetTrafficRequest{Last: durationpb.New(sparkSpan)}
+	req := &pb.GetTrafficRequest{Last: durationpb.New(sparklineSpan)}
 	switch {
 	case len(v.Hit) == 1:
 		req.Customer = v.Hit[0].GetCustomer()
@@ -415,12 +415,12 @@ func (v *nowView) addCurve(ctx context.Context, api *API) error {
 		req.Last = durationpb.New(24 * time.Hour)
 	}
 	var err error
-	v.Curve, _, err = traffic(ctx, api, req)
+	v.Curve, _, err = fetchTrafficCurve(ctx, api, req)
 	return err
 }
 
 // countWithVerb returns a count with its noun and verb, such as "1 attack is" or "2 attacks are".
-func subject(n int, noun string) string {
+func countWithVerb(n int, noun string) string {
 	if n == 1 {
 		return format.Plural(n, noun) + " is"
 	}
@@ -429,7 +429,7 @@ func subject(n int, noun string) string {
 
 // listApprovals returns the pending approval requests, earliest deadline first. It returns nil for
 // a user who may not list them, such as a customer.
-func approvals(ctx context.Context, api *API) ([]*pb.Approval, error) {
+func listApprovals(ctx context.Context, api *API) ([]*pb.Approval, error) {
 	if !api.May(pb.ApprovalService_ListApprovals_FullMethodName) {
 		return nil, nil
 	}
@@ -440,16 +440,16 @@ func approvals(ctx context.Context, api *API) ([]*pb.Approval, error) {
 // extend handles the form that extends a mitigation by one hour.
 func extend(ctx context.Context, api *API, f *form) (string, error) {
 	id := f.PathValue("id")
-	r, err := api.Mitigations.Extend(ctx, &pb.ExtendRequest{RequestId: f.once(), Reason: f.reason("the attack goes on"), Id: id, By: durationpb.New(time.Hour)})
+	r, err := api.Mitigations.Extend(ctx, &pb.ExtendRequest{RequestId: f.requestID(), Reason: f.reason("the attack goes on"), Id: id, By: durationpb.New(time.Hour)})
 	if r.GetVerdict().GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING {
-		return api.asked(id), err
+		return api.approvalURL(id), err
 	}
-	return f.back("/attacks/" + id), err
+	return f.returnURL("/attacks/" + id), err
 }
 
 // attacksPage returns the page that lists the current attacks and those that ended recently.
 func attacksPage() *page {
-	return &page{path: "/attacks", file: "attacks.tmpl", tab: "now", still: true, show: showAttacks}
+	return &page{path: "/attacks", file: "attacks.tmpl", tab: "now", static: true, show: showAttacks}
 }
 
 type attacksView struct {
@@ -463,20 +463,20 @@ type attacksView struct {
 
 // pastAttacksSpan is how far back the list of attacks reaches. Older attacks appear in the list of
 // incidents.
-const pastSpan = 7 * 24 * time.Hour
+const pastAttacksSpan = 7 * 24 * time.Hour
 
-func showAttacks(ctx context.Context, api *API, r *request) (any, error) {
+func showAttacks(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	end := r.pageNumber() * pageSize
-	l, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: uint32(end), Since: timestamppb.New(r.Now.Add(-pastSpan)), HideHarmless: true})
+	l, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: uint32(end), Since: timestamppb.New(r.Now.Add(-pastAttacksSpan)), HideHarmless: true})
 	past := filter(l.GetRecorded(), func(s *pb.AttackSummary) bool { return s.GetEnded() != nil })
 	return attacksView{
-		Attacks: onPage(r, l.GetAttacks(), pageSize), All: l.GetTotal(), Stale: stale(l, r.Now),
-		Past: onPage(r, past, pageSize), PastAll: len(past), Pager: r.pager(end < max(int(l.GetTotal()), len(past))),
+		Attacks: currentPageRows(r, l.GetAttacks(), pageSize), All: l.GetTotal(), Stale: isStale(l, r.Now),
+		Past: currentPageRows(r, past, pageSize), PastAll: len(past), Pager: r.pager(end < max(int(l.GetTotal()), len(past))),
 	}, err
 }
 
 // isFlowStoreSilent reports whether an attack has no estimate because the flow store did not
 // respond.
-func flowStoreSilent(a *pb.Attack) bool {
+func isFlowStoreSilent(a *pb.Attack) bool {
 	return incident.ParseMissingCause(a.GetEffect().GetUnknown()) == incident.StoreSilent
 }

@@ -143,7 +143,7 @@ func TestNowAnswers(t *testing.T) {
 			}
 			api := *s.api
 			api.Traffic = listed{api.Traffic, list}
-			v, err := showNow(t.Context(), &api, &request{Request: httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil), Now: time.Now()})
+			v, err := showNow(t.Context(), &api, &pageRequest{Request: httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil), Now: time.Now()})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -179,7 +179,7 @@ func TestEndOfAutomaticMitigation(t *testing.T) {
 	s.report("a", "203.0.113.9")
 	s.shows("operator/olga", "/", "after the attack renewed automatically")
 	m := s.mitigation("M1")
-	if r := (row{figures: figuresOf(&pb.Attack{}), M: m}); r.Renewed(ending(m).Add(-time.Second)) {
+	if r := (mitigationRow{attackStats: sumAttacks(&pb.Attack{}), M: m}); r.Renewed(expectedEnd(m).Add(-time.Second)) {
 		t.Error("a mitigation that is about to expire reads as renewed")
 	}
 	s.signal(attack.Signal{Source: "flowmon", AttackID: "a", Seq: 2, Kind: attack.SignalEnd})

@@ -19,10 +19,10 @@ import (
 )
 
 // choiceKeep is the form value that leaves the vector or the action of a mitigation unchanged.
-const keep = "keep"
+const choiceKeep = "keep"
 
 // mitigationForm holds the fields of the form that starts or changes a mitigation.
-type order struct {
+type mitigationForm struct {
 	// Old is the mitigation to change. It is nil if the form starts a new one.
 	Old                                         *pb.Mitigation
 	Target, Vector, Match, Life, Groups, Reason string
@@ -33,7 +33,7 @@ type order struct {
 
 // fields returns pointers to the fields that affect the preview, keyed by their names in the HTML
 // form.
-func (o *order) fields() map[string]*string {
+func (o *mitigationForm) fields() map[string]*string {
 	return map[string]*string{
 		"target": &o.Target, "vector": &o.Vector, "match": &o.Match, "life": &o.Life, "groups": &o.Groups, "do": &o.Do,
 		"rate": &o.Rate, "upstream": &o.Upstream, "redirect": &o.Redirect, "copy": &o.Copy, "mark": &o.Mark, "scrubber": &o.Scrubber,
@@ -41,7 +41,7 @@ func (o *order) fields() map[string]*string {
 }
 
 // Values returns the form fields on which the preview depends.
-func (o order) Values() url.Values {
+func (o mitigationForm) Values() url.Values {
 	out := url.Values{}
 	for name, field := range o.fields() {
 		out.Set(name, *field)
@@ -50,7 +50,7 @@ func (o order) Values() url.Values {
 }
 
 // Path returns the URL path of the form.
-func (o order) Path() string {
+func (o mitigationForm) Path() string {
 	if o.Old != nil {
 		return "/attacks/" + o.Old.GetId() + "/change"
 	}
@@ -59,8 +59,8 @@ func (o order) Path() string {
 
 // parseMitigationForm reads the form fields through get and applies their defaults. If id is not
 // empty, it fetches that mitigation as the one to change.
-func orderOf(ctx context.Context, api *API, id string, get func(string) string) (order, error) {
-	o := order{Reason: strings.TrimSpace(get("reason"))}
+func parseMitigationForm(ctx context.Context, api *API, id string, get func(string) string) (mitigationForm, error) {
+	o := mitigationForm{Reason: strings.TrimSpace(get("reason"))}
 	for name, field := range o.fields() {
 		*field = strings.TrimSpace(get(name))
 	}
@@ -76,7 +76,7 @@ func orderOf(ctx context.Context, api *API, id string, get func(string) string) 
 	got, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
 	o.Old = got.GetMitigation()
 	if get("do") == "" { // The form has not been submitted yet.
-		o.Do, o.Vector = keep, cmp.Or(o.Vector, keep)
+		o.Do, o.Vector = choiceKeep, cmp.Or(o.Vector, choiceKeep)
 	}
 	o.Target = cmp.Or(o.Target, strings.Join(o.Old.GetTargets(), " "))
 	o.Rate = cmp.Or(o.Rate, o.Old.GetAction().GetRate(), "60Mbps")
@@ -89,28 +89,28 @@ func splitList(text string) []string {
 }
 
 // Packets returns the vector and the match as one match expression for the API.
-func (o order) Packets() string {
-	if o.Vector == "" || o.Vector == keep {
+func (o mitigationForm) Packets() string {
+	if o.Vector == "" || o.Vector == choiceKeep {
 		return o.Match
 	}
 	return strings.TrimSpace("vector " + o.Vector + " " + o.Match)
 }
 
 // Taken returns a short description of the matched packets, for the label of the submit button.
-func (o order) Taken() string {
+func (o mitigationForm) Taken() string {
 	if others := strings.Count(o.Match, ";"); others > 0 {
-		return count(others+1) + " matches"
+		return formatCount(others+1) + " matches"
 	}
 	return cmp.Or(o.Packets(), "every packet")
 }
 
 // MatchDoubt returns a warning if the user may have meant separate matches as the conditions of one
 // rule. Otherwise it returns "".
-func (o order) MatchDoubt() string { return userinput.MatchDoubt(o.Match) }
+func (o mitigationForm) MatchDoubt() string { return userinput.MatchDoubt(o.Match) }
 
 // RateDoubt returns a warning that explains how an ambiguous rate limit is interpreted, or "" if
 // there is no ambiguity.
-func (o order) RateDoubt() string {
+func (o mitigationForm) RateDoubt() string {
 	if o.Do != "rate" {
 		return ""
 	}
@@ -118,20 +118,22 @@ func (o order) RateDoubt() string {
 }
 
 // KeepsMatch reports whether the form changes a mitigation without changing its match.
-func (o order) KeepsMatch() bool { return o.Old != nil && o.Vector == keep && o.Match == "" }
+func (o mitigationForm) KeepsMatch() bool {
+	return o.Old != nil && o.Vector == choiceKeep && o.Match == ""
+}
 
 // Empty reports whether there is nothing to preview yet.
-func (o order) Empty() bool {
+func (o mitigationForm) Empty() bool {
 	if o.Old == nil {
 		return o.Target == ""
 	}
-	keepsActionAndLifetime := o.Do == keep && o.Life == ""
+	keepsActionAndLifetime := o.Do == choiceKeep && o.Life == ""
 	return o.KeepsMatch() && keepsActionAndLifetime && slices.Equal(splitList(o.Target), o.Old.GetTargets())
 }
 
 // action returns the selected action. It returns nil if the vector's policy chooses the action, or
 // if the mitigation keeps its current one.
-func (o order) action() (*pb.Action, error) {
+func (o mitigationForm) action() (*pb.Action, error) {
 	missing := func(argument, what string) error {
 		if argument != "" {
 			return nil
@@ -159,12 +161,12 @@ func (o order) action() (*pb.Action, error) {
 	case "mark":
 		return &pb.Action{Mark: o.Mark}, missing(o.Mark, "a DSCP")
 	case "policy":
-		if o.Vector == keep {
+		if o.Vector == choiceKeep {
 			return nil, missing("", "a vector, whose policy says what to do")
 		}
 		return nil, missing(o.Vector, "a vector, whose policy says what to do")
-	case keep:
-		if o.Vector != "" && o.Vector != keep {
+	case choiceKeep:
+		if o.Vector != "" && o.Vector != choiceKeep {
 			// With a new vector and no action, the vector's policy would choose the action.
 			return o.Old.GetAction(), nil
 		}
@@ -176,7 +178,7 @@ func (o order) action() (*pb.Action, error) {
 
 // request converts the form into a preview request that contains either a start request or a change
 // request.
-func (o order) request(requestID string) (*pb.PreviewRequest, error) {
+func (o mitigationForm) request(requestID string) (*pb.PreviewRequest, error) {
 	action, err := o.action()
 	if err != nil {
 		return nil, err
@@ -193,13 +195,13 @@ func (o order) request(requestID string) (*pb.PreviewRequest, error) {
 		lifetime = durationpb.New(life)
 	}
 	targets := splitList(o.Target)
-	why := cmp.Or(o.Reason, "preview")
+	auditReason := cmp.Or(o.Reason, "preview")
 	if o.Old == nil {
 		return &pb.PreviewRequest{Start: &pb.StartRequest{
-			RequestId: requestID, Reason: why, Targets: targets, Match: o.Packets(), Action: action, Lifetime: lifetime, Groups: splitList(o.Groups),
+			RequestId: requestID, Reason: auditReason, Targets: targets, Match: o.Packets(), Action: action, Lifetime: lifetime, Groups: splitList(o.Groups),
 		}}, nil
 	}
-	change := &pb.ChangeRequest{RequestId: requestID, Reason: why, Id: o.Old.GetId(), Action: action, Lifetime: lifetime}
+	change := &pb.ChangeRequest{RequestId: requestID, Reason: auditReason, Id: o.Old.GetId(), Action: action, Lifetime: lifetime}
 	if !slices.Equal(targets, o.Old.GetTargets()) {
 		change.Targets = targets
 	}
@@ -209,7 +211,7 @@ func (o order) request(requestID string) (*pb.PreviewRequest, error) {
 	return &pb.PreviewRequest{Change: change}, nil
 }
 
-func (o order) preview(ctx context.Context, api *API, withImpact bool) (*pb.PreviewResponse, error) {
+func (o mitigationForm) preview(ctx context.Context, api *API, withImpact bool) (*pb.PreviewResponse, error) {
 	req, err := o.request("")
 	if err != nil {
 		return nil, err
@@ -219,7 +221,7 @@ func (o order) preview(ctx context.Context, api *API, withImpact bool) (*pb.Prev
 }
 
 // submit starts or changes the mitigation, and returns the verdict.
-func (o order) carryOut(ctx context.Context, api *API, requestID string) (*pb.Verdict, error) {
+func (o mitigationForm) submit(ctx context.Context, api *API, requestID string) (*pb.Verdict, error) {
 	req, err := o.request(requestID)
 	if err != nil {
 		return nil, err

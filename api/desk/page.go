@@ -31,13 +31,13 @@ type page struct {
 	file string // template file in the directory pages
 	tab  string // navigation tab to highlight
 	// perUser is true if the content depends on the individual user, and not only on the role.
-	personal bool
-	still    bool // true if there are no live updates
-	byQuery  bool // dependsOnQuery is true if the URL query selects the content of a live page.
+	perUser        bool
+	static         bool // true if there are no live updates
+	dependsOnQuery bool // dependsOnQuery is true if the URL query selects the content of a live page.
 	// show collects the data for the template. It returns the API's errors, or errNotFound.
-	show func(ctx context.Context, api *API, r *request) (any, error)
+	show func(ctx context.Context, api *API, r *pageRequest) (any, error)
 	// redirect returns the URL to redirect to, or "" to show the page. It may be nil.
-	moved func(ctx context.Context, api *API, r *http.Request) string
+	redirect func(ctx context.Context, api *API, r *http.Request) string
 	// actions holds the handlers of the page's forms, by URL path.
 	actions map[string]action
 
@@ -57,7 +57,7 @@ func allPages() []*page {
 }
 
 func (p *page) parse() error {
-	t, err := template.New(p.file).Funcs(functions()).ParseFS(pageFiles,
+	t, err := template.New(p.file).Funcs(templateFuncs()).ParseFS(pageFiles,
 		"pages/frame.tmpl", "pages/parts.tmpl", "pages/load.tmpl", "pages/rule.tmpl", "pages/summary.tmpl", "pages/"+p.file)
 	if err != nil {
 		return fmt.Errorf("cannot read page %s: %w", p.path, err)
@@ -68,7 +68,7 @@ func (p *page) parse() error {
 
 // pageRequest is the input of a page's show function. The users who share a live page share the
 // same request.
-type request struct {
+type pageRequest struct {
 	*http.Request
 	Now time.Time
 	// Status is the cluster status, or nil if the user may not read it.
@@ -103,49 +103,49 @@ type frame struct {
 func (f *frame) Sees() bool { return (&API{User: f.User}).May(pb.ClusterService_Status_FullMethodName) }
 
 // escapedRequestURI returns the URI of r, escaped for use as a query value in another URL.
-func queryEscape(r *http.Request) string { return url.QueryEscape(r.URL.RequestURI()) }
+func escapedRequestURI(r *http.Request) string { return url.QueryEscape(r.URL.RequestURI()) }
 
 // render collects the data of page p and its frame on behalf of u. It does not execute the
 // template.
 func (d *Desk) render(ctx context.Context, p *page, u signin.User, r *http.Request) (*frame, error) {
-	api, err := d.conns.of(u)
+	api, err := d.conns.apiFor(u)
 	if err != nil {
 		return nil, err
 	}
 	now := time.Now().UTC()
 	f := &frame{Cluster: d.cfg.Cluster, Node: d.cfg.Node, User: u, Tab: p.tab, At: now, Drills: d.cfg.Drills != "", Links: d.deps.Links != nil && d.deps.Links()}
-	if !p.still {
-		f.Live = "/live?page=" + queryEscape(r)
+	if !p.static {
+		f.Live = "/live?page=" + escapedRequestURI(r)
 	}
 	if id := u.CustomerID(); id != "" {
-		c, err := customerOf(ctx, api, string(id))
+		c, err := fetchCustomer(ctx, api, string(id))
 		if err != nil {
 			return nil, err
 		}
 		api.selfService = c.GetSelfService()
 	}
 	f.Starts = api.May(pb.MitigationService_Start_FullMethodName)
-	asked := &request{Request: r, Now: now}
+	pageReq := &pageRequest{Request: r, Now: now}
 	f.Leader = "unknown" // Customers may not read the cluster status.
 	if api.May(pb.ClusterService_Status_FullMethodName) {
-		if asked.Status, err = api.Cluster.Status(ctx, &pb.StatusRequest{}); err != nil {
+		if pageReq.Status, err = api.Cluster.Status(ctx, &pb.StatusRequest{}); err != nil {
 			return nil, err
 		}
-		f.Stale = asked.Status.GetStillCarried()
-		f.Detection = asked.Status.GetDetection()
-		f.Leader = asked.Status.GetLeader()
-		f.Approvals = asked.Status.GetPendingApprovals()
-		f.Age = asked.Status.GetRead().GetAge().AsDuration()
+		f.Stale = pageReq.Status.GetStillCarried()
+		f.Detection = pageReq.Status.GetDetection()
+		f.Leader = pageReq.Status.GetLeader()
+		f.Approvals = pageReq.Status.GetPendingApprovals()
+		f.Age = pageReq.Status.GetRead().GetAge().AsDuration()
 	}
 	if p.path != "/{$}" { // The Now page shows the alarm itself.
-		if f.Alarm, err = bandOf(ctx, api); err != nil {
+		if f.Alarm, err = fetchAlarm(ctx, api); err != nil {
 			return nil, err
 		}
 		if p.file == "customer.tmpl" { // The customer page shows the alarm for its own customer.
 			f.Alarm.Hit = filter(f.Alarm.Hit, func(a *pb.Attack) bool { return a.GetCustomer() != r.PathValue("id") })
 		}
 	}
-	f.Page, err = p.show(ctx, api, asked)
+	f.Page, err = p.show(ctx, api, pageReq)
 	if v, ok := f.Page.(*incidentView); ok { // The incident's header already shows its alarm.
 		f.Alarm.Hit = filter(f.Alarm.Hit, func(a *pb.Attack) bool { return a.GetIncident() != v.GetId() })
 	}
@@ -155,22 +155,22 @@ func (d *Desk) render(ctx context.Context, p *page, u signin.User, r *http.Reque
 // servePage returns a handler that serves p as a complete HTML document.
 func (d *Desk) servePage(p *page) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		u, ok := d.known(w, r)
+		u, ok := d.requireUser(w, r)
 		if !ok {
 			return
 		}
-		if api, err := d.conns.of(u); err == nil && p.moved != nil {
-			if to := p.moved(r.Context(), api, r); to != "" {
+		if api, err := d.conns.apiFor(u); err == nil && p.redirect != nil {
+			if to := p.redirect(r.Context(), api, r); to != "" {
 				http.Redirect(w, r, to, http.StatusSeeOther)
 				return
 			}
 		}
 		f, err := d.render(r.Context(), p, u, r)
 		if err != nil {
-			d.fail(w, r, u, err)
+			d.writeErrorPage(w, r, u, err)
 			return
 		}
-		d.write(w, http.StatusOK, p.template, f)
+		d.writePage(w, http.StatusOK, p.template, f)
 	})
 }
 
@@ -178,18 +178,18 @@ func (d *Desk) servePage(p *page) http.Handler {
 // page that shows the result.
 func (d *Desk) serveAction(do action) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		u, ok := d.user(r)
+		u, ok := d.authenticate(r)
 		if !ok {
 			http.Redirect(w, r, signin.Path, http.StatusSeeOther)
 			return
 		}
-		api, err := d.conns.of(u)
+		api, err := d.conns.apiFor(u)
 		var next string
 		if err == nil {
 			next, err = do(r.Context(), api, &form{Request: r, user: u})
 		}
 		if err != nil {
-			d.fail(w, r, u, err)
+			d.writeErrorPage(w, r, u, err)
 			return
 		}
 		http.Redirect(w, r, next, http.StatusSeeOther)
@@ -198,7 +198,7 @@ func (d *Desk) serveAction(do action) http.Handler {
 
 // writePage executes t and writes the result. It buffers the output, because a page that was cut
 // off by a template error would look complete.
-func (d *Desk) write(w http.ResponseWriter, code int, t *template.Template, f *frame) {
+func (d *Desk) writePage(w http.ResponseWriter, code int, t *template.Template, f *frame) {
 	var b bytes.Buffer
 	if err := t.ExecuteTemplate(&b, "frame", f); err != nil {
 		d.deps.Logger.Error("cannot make page", "page", t.Name(), "error", err)
@@ -214,7 +214,7 @@ func (d *Desk) write(w http.ResponseWriter, code int, t *template.Template, f *f
 var errNotFound = errors.New("there is nothing by that name")
 
 // errorView holds the data of the error page.
-type trouble struct {
+type errorView struct {
 	Title, Text string
 	Back        string
 	// Again holds the submitted form if the request may have been applied. Submitting it again is
@@ -224,8 +224,8 @@ type trouble struct {
 }
 
 // writeErrorPage writes an error page whose HTTP status and title depend on the gRPC code of err.
-func (d *Desk) fail(w http.ResponseWriter, r *http.Request, u signin.User, err error) {
-	code, t := http.StatusInternalServerError, trouble{Title: "This did not work", Text: status.Convert(err).Message(), Back: cmp.Or(r.Header.Get("Referer"), "/")}
+func (d *Desk) writeErrorPage(w http.ResponseWriter, r *http.Request, u signin.User, err error) {
+	code, t := http.StatusInternalServerError, errorView{Title: "This did not work", Text: status.Convert(err).Message(), Back: cmp.Or(r.Header.Get("Referer"), "/")}
 	switch c := status.Code(err); {
 	case errors.Is(err, errNotFound), c == codes.NotFound:
 		code, t.Title = http.StatusNotFound, "Not found"
@@ -252,5 +252,5 @@ func (d *Desk) fail(w http.ResponseWriter, r *http.Request, u signin.User, err e
 		http.Error(w, t.Text, code)
 		return
 	}
-	d.write(w, code, p.template, &frame{Cluster: d.cfg.Cluster, Node: d.cfg.Node, User: u, At: time.Now().UTC(), Leader: "unknown", Page: t})
+	d.writePage(w, code, p.template, &frame{Cluster: d.cfg.Cluster, Node: d.cfg.Node, User: u, At: time.Now().UTC(), Leader: "unknown", Page: t})
 }

@@ -16,12 +16,12 @@ const maxPage = 200
 type pager struct{ Previous, Next template.URL }
 
 // pageNumber returns the requested page number, between 1 and maxPage.
-func (r *request) pageNumber() int {
+func (r *pageRequest) pageNumber() int {
 	n, _ := strconv.Atoi(r.URL.Query().Get("page")) // An invalid number selects the first page.
 	return min(max(n, 1), maxPage)
 }
 
-func (r *request) pager(more bool) pager {
+func (r *pageRequest) pager(more bool) pager {
 	link := func(n int) template.URL {
 		q := r.URL.Query()
 		q.Set("page", strconv.Itoa(n))
@@ -39,7 +39,7 @@ func (r *request) pager(more bool) pager {
 }
 
 // currentPageRows returns the rows of all that belong on the requested page.
-func onPage[T any](r *request, all []T, size int) []T {
+func currentPageRows[T any](r *pageRequest, all []T, size int) []T {
 	n := r.pageNumber()
 	return all[min(len(all), (n-1)*size):min(len(all), n*size)]
 }

@@ -15,7 +15,7 @@ import (
 // policiesPage returns the read-only page that shows the detectors, the policies that handle their
 // signals, and the safeguards.
 func policiesPage() *page {
-	return &page{path: "/policies", file: "policies.tmpl", tab: "policies", still: true, show: showPolicies}
+	return &page{path: "/policies", file: "policies.tmpl", tab: "policies", static: true, show: showPolicies}
 }
 
 type policiesView struct {
@@ -38,7 +38,7 @@ type detectorRow struct {
 
 // listDocuments returns the documents of one kind. It does not paginate, so it suits only kinds
 // with few documents.
-func documents(ctx context.Context, api *API, kind string) ([]*pb.Document, error) {
+func listDocuments(ctx context.Context, api *API, kind string) ([]*pb.Document, error) {
 	l, err := api.Inventory.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: kind})
 	return l.GetDocuments(), err
 }
@@ -50,12 +50,12 @@ func asYAML(d *pb.Document) (string, error) {
 	return b.String(), err
 }
 
-func showPolicies(ctx context.Context, api *API, r *request) (any, error) {
-	detectors, err := detectorsOf(ctx, api)
+func showPolicies(ctx context.Context, api *API, r *pageRequest) (any, error) {
+	detectors, err := listDetectorRows(ctx, api)
 	if err != nil {
 		return nil, err
 	}
-	all, err := documents(ctx, api, "Policy")
+	all, err := listDocuments(ctx, api, "Policy")
 	if err != nil {
 		return nil, err
 	}
@@ -63,20 +63,20 @@ func showPolicies(ctx context.Context, api *API, r *request) (any, error) {
 		return cmp.Compare(y.GetPolicy().GetPriority(), x.GetPolicy().GetPriority())
 	})
 	v := policiesView{
-		Policies: onPage(r, all, pageSize), All: len(all), Pager: r.pager(r.pageNumber()*pageSize < len(all)), Detectors: detectors, Freeze: r.Status.GetFreeze(),
+		Policies: currentPageRows(r, all, pageSize), All: len(all), Pager: r.pager(r.pageNumber()*pageSize < len(all)), Detectors: detectors, Freeze: r.Status.GetFreeze(),
 	}
-	v.Safeguards, err = documents(ctx, api, "Safeguards")
+	v.Safeguards, err = listDocuments(ctx, api, "Safeguards")
 	return v, err
 }
 
 // listDetectorRows returns the detectors that have a document, a mitigation, a quarantine or a
 // current attack, sorted by name.
-func detectorsOf(ctx context.Context, api *API) ([]*detectorRow, error) {
+func listDetectorRows(ctx context.Context, api *API) ([]*detectorRow, error) {
 	active, err := api.Cluster.ListDetectors(ctx, &pb.ListDetectorsRequest{})
 	if err != nil {
 		return nil, err
 	}
-	docs, err := documents(ctx, api, "Detector")
+	docs, err := listDocuments(ctx, api, "Detector")
 	if err != nil {
 		return nil, err
 	}
@@ -97,8 +97,8 @@ func detectorsOf(ctx context.Context, api *API) ([]*detectorRow, error) {
 	}
 	for _, a := range attacks.GetAttacks() {
 		one := row(a.GetSource())
-		if one.Attacks++; at(a.GetLastReported()).After(one.Last) {
-			one.Last = at(a.GetLastReported())
+		if one.Attacks++; utcTime(a.GetLastReported()).After(one.Last) {
+			one.Last = utcTime(a.GetLastReported())
 		}
 	}
 	return slices.SortedFunc(maps.Values(rows), func(x, y *detectorRow) int { return cmp.Compare(x.Name, y.Name) }), nil

@@ -17,7 +17,7 @@ import (
 // fillFromPreparedRule fills in the start form from the prepared rule of the attack that the field
 // "prepared" identifies, and returns that attack. It returns nil if the field is empty. The field
 // "target" distinguishes attacks to which two detectors gave the same ID.
-func fillPrepared(ctx context.Context, api *API, fields url.Values) (*pb.Attack, error) {
+func fillFromPreparedRule(ctx context.Context, api *API, fields url.Values) (*pb.Attack, error) {
 	id := fields.Get("prepared")
 	if id == "" {
 		return nil, nil
@@ -53,12 +53,12 @@ func fillPrepared(ctx context.Context, api *API, fields url.Values) (*pb.Attack,
 
 // preparedRuleButton returns the button that opens the preview of an attack's prepared rule, or nil
 // if the attack has none.
-func preparedStep(a *pb.Attack) *step {
+func preparedRuleButton(a *pb.Attack) *actionButton {
 	if a.GetPrepared() == nil || len(a.GetTargets()) == 0 {
 		return nil
 	}
 	query := url.Values{"prepared": {a.GetAttackId()}, "target": {a.GetTargets()[0]}}
-	return &step{template.URL("/start?" + query.Encode()), "Start the prepared rule: " + preparedAction(a) + " …"}
+	return &actionButton{template.URL("/start?" + query.Encode()), "Start the prepared rule: " + preparedAction(a) + " …"}
 }
 
 func preparedAction(a *pb.Attack) string {

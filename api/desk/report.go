@@ -22,15 +22,17 @@ const maxReportDays = 3660
 
 // reportsPage returns the page with the form for selecting the period of a report.
 func reportsPage() *page {
-	show := func(_ context.Context, _ *API, r *request) (any, error) { return r.URL.Query().Get("customer"), nil }
-	return &page{path: "/reports", file: "reports.tmpl", tab: "reports", still: true, show: show}
+	show := func(_ context.Context, _ *API, r *pageRequest) (any, error) {
+		return r.URL.Query().Get("customer"), nil
+	}
+	return &page{path: "/reports", file: "reports.tmpl", tab: "reports", static: true, show: show}
 }
 
 // serveReport serves the report on a mitigation or a period, as a self-contained HTML document that
 // can be saved, or as CSV.
 func (d *Desk) serveReport(w http.ResponseWriter, r *http.Request) {
 	d.serveDocument(w, r, func(api *API) error {
-		q, err := reportQuestion(r)
+		q, err := parseReportQuery(r)
 		if err != nil {
 			return err
 		}
@@ -43,10 +45,10 @@ func (d *Desk) serveReport(w http.ResponseWriter, r *http.Request) {
 			return err
 		}
 		if r.URL.Query().Get("as") == "csv" {
-			download(w, "incidents", report.CSV, doc.Write)
+			writeAttachment(w, "incidents", report.CSV, doc.Write)
 			return nil
 		}
-		w.Header().Set("Content-Security-Policy", ownStyle)
+		w.Header().Set("Content-Security-Policy", standaloneDocumentCSP)
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		_ = doc.Write(w, report.HTML) // A write error means that the client has disconnected.
 		return nil
@@ -56,7 +58,7 @@ func (d *Desk) serveReport(w http.ResponseWriter, r *http.Request) {
 // parseReportQuery reads the subject of a report from r: a mitigation ID, ?days=, or the inclusive
 // dates ?from= and ?to=. ?customer= selects that customer's version of the report. ?as=overview and
 // ?as=csv select the incidents without details.
-func reportQuestion(r *http.Request) (report.Question, error) {
+func parseReportQuery(r *http.Request) (report.Question, error) {
 	query := r.URL.Query()
 	q := report.Question{Customer: query.Get("customer")}
 	if id := r.PathValue("id"); id != "" {
@@ -90,7 +92,7 @@ func (d *Desk) serveEvidence(f report.Format) http.HandlerFunc {
 		d.serveDocument(w, r, func(api *API) error {
 			evidence, err := report.CollectEvidence(r.Context(), api.Incidents, r.PathValue("id"))
 			if err == nil {
-				download(w, evidence.Incident.ID, f, evidence.Write)
+				writeAttachment(w, evidence.Incident.ID, f, evidence.Write)
 			}
 			return err
 		})
@@ -100,20 +102,20 @@ func (d *Desk) serveEvidence(f report.Format) http.HandlerFunc {
 // serveDocument calls write with the API of the signed-in user. If write fails, it shows an error
 // page.
 func (d *Desk) serveDocument(w http.ResponseWriter, r *http.Request, write func(*API) error) {
-	u, ok := d.known(w, r)
+	u, ok := d.requireUser(w, r)
 	if !ok {
 		return
 	}
-	api, err := d.conns.of(u)
+	api, err := d.conns.apiFor(u)
 	if err == nil {
 		err = write(api)
 	}
 	if err != nil {
-		d.fail(w, r, u, err)
+		d.writeErrorPage(w, r, u, err)
 	}
 }
 
-func download(w http.ResponseWriter, name string, f report.Format, write func(io.Writer, report.Format) error) {
+func writeAttachment(w http.ResponseWriter, name string, f report.Format, write func(io.Writer, report.Format) error) {
 	contentType := "text/csv; charset=utf-8"
 	if f == report.JSON {
 		contentType = "application/json"

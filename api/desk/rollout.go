@@ -17,7 +17,7 @@ const rolloutPath = "/go-live"
 // missing prerequisites, and has a form that changes the mode of customers.
 func rolloutPage() *page {
 	return &page{
-		path: rolloutPath, file: "rollout.tmpl", tab: "detection", still: true, show: showRollout,
+		path: rolloutPath, file: "rollout.tmpl", tab: "detection", static: true, show: showRollout,
 		actions: map[string]action{rolloutPath: setMode},
 	}
 }
@@ -31,7 +31,7 @@ type rolloutView struct {
 	Once string
 }
 
-func showRollout(ctx context.Context, api *API, r *request) (any, error) {
+func showRollout(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if r.Status == nil {
 		return nil, errNotFound
 	}
@@ -50,7 +50,7 @@ func showRollout(ctx context.Context, api *API, r *request) (any, error) {
 // the suffix "-all" to select all customers.
 func setMode(ctx context.Context, api *API, f *form) (string, error) {
 	mode, all := strings.CutSuffix(f.PostFormValue("mode"), "-all")
-	req := &pb.SetModeRequest{RequestId: f.once(), Reason: f.reason(""), Mode: mode, All: all}
+	req := &pb.SetModeRequest{RequestId: f.requestID(), Reason: f.reason(""), Mode: mode, All: all}
 	if !all {
 		req.Customers = f.PostForm["customer"]
 	}
@@ -58,5 +58,5 @@ func setMode(ctx context.Context, api *API, f *form) (string, error) {
 		return "", status.Error(codes.InvalidArgument, "No customer is selected. Go back and select at least one.")
 	}
 	_, err := api.Rollout.SetMode(ctx, req)
-	return f.back(rolloutPath), err
+	return f.returnURL(rolloutPath), err
 }

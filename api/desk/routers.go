@@ -22,7 +22,7 @@ func routersPage() *page {
 
 type routersView struct {
 	Status  *pb.StatusResponse
-	System  system
+	System  systemHealth
 	Routers []routerRow
 	Links   []*pb.UpstreamStatus // transit circuits to providers
 	Full    int                  // number of full circuits
@@ -41,7 +41,7 @@ type routersView struct {
 
 // maxShownUpstreamRoutes is the number of discarded prefixes that the page lists for each provider.
 // The page also shows their total number.
-const maxGivenUp = 10
+const maxShownUpstreamRoutes = 10
 
 // routerRow describes one router and its BGP sessions with all nodes.
 type routerRow struct {
@@ -58,13 +58,13 @@ type routerRow struct {
 	Qualification *pb.Qualification
 }
 
-func showRouters(ctx context.Context, api *API, r *request) (any, error) {
+func showRouters(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	st := r.Status
 	if st == nil {
 		return nil, errNotFound
 	}
 	v := routersView{Status: st, Nodes: st.GetNodes(), State: st.GetFreeze().GetSince().String()}
-	v.System = systemOf(st)
+	v.System = systemHealthOf(st)
 	peers, err := api.Rules.ListPeers(ctx, &pb.ListPeersRequest{})
 	if err != nil {
 		return nil, err
@@ -114,18 +114,18 @@ func showRouters(ctx context.Context, api *API, r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	v.Attacks = figuresOf(filter(attacks.GetAttacks(), actedOn)...).Inbound
-	if v.Links, err = upstreams(ctx, api); err != nil {
+	v.Attacks = sumAttacks(filter(attacks.GetAttacks(), hasAdvertisedRules)...).Inbound
+	if v.Links, err = listUpstreams(ctx, api); err != nil {
 		return nil, err
 	}
-	if v.Scrubbers, err = scrubbers(ctx, api); err != nil {
+	if v.Scrubbers, err = listScrubbers(ctx, api); err != nil {
 		return nil, err
 	}
 	full := filter(v.Links, (*pb.UpstreamStatus).GetFull)
 	v.Full = len(full)
-	v.System.add(alarm{Full: full, Failed: filter(v.Scrubbers, failed)})
+	v.System.addAlarmProblems(alarm{Full: full, Failed: filter(v.Scrubbers, isScrubberFailed)})
 	for _, u := range v.Links {
-		u.Asked = u.GetAsked()[:min(len(u.GetAsked()), maxGivenUp)]
+		u.Asked = u.GetAsked()[:min(len(u.GetAsked()), maxShownUpstreamRoutes)]
 	}
 	v.May.Freeze = api.May(pb.ClusterService_Freeze_FullMethodName)
 	v.May.Withdraw = api.May(pb.MitigationService_WithdrawAll_FullMethodName)
@@ -133,26 +133,26 @@ func showRouters(ctx context.Context, api *API, r *request) (any, error) {
 }
 
 // freezeDuration is how long a freeze of the policies lasts when it is started from the web UI.
-const frozenFor = 2 * time.Hour
+const freezeDuration = 2 * time.Hour
 
 func freeze(ctx context.Context, api *API, f *form) (string, error) {
-	_, err := api.Cluster.Freeze(ctx, &pb.FreezeRequest{RequestId: f.once(), Reason: f.reason(""), Duration: durationpb.New(frozenFor)})
+	_, err := api.Cluster.Freeze(ctx, &pb.FreezeRequest{RequestId: f.requestID(), Reason: f.reason(""), Duration: durationpb.New(freezeDuration)})
 	return "/routers", err
 }
 
 func unfreeze(ctx context.Context, api *API, f *form) (string, error) {
-	_, err := api.Cluster.Unfreeze(ctx, &pb.UnfreezeRequest{RequestId: f.once(), Reason: f.reason("")})
+	_, err := api.Cluster.Unfreeze(ctx, &pb.UnfreezeRequest{RequestId: f.requestID(), Reason: f.reason("")})
 	return "/routers", err
 }
 
 func withdrawAll(ctx context.Context, api *API, f *form) (string, error) {
-	req := &pb.WithdrawAllRequest{RequestId: f.once(), Reason: f.reason("")}
+	req := &pb.WithdrawAllRequest{RequestId: f.requestID(), Reason: f.reason("")}
 	if f.PostFormValue("freeze") != "" {
-		req.Freeze, req.FreezeFor = true, durationpb.New(frozenFor)
+		req.Freeze, req.FreezeFor = true, durationpb.New(freezeDuration)
 	}
 	r, err := api.Mitigations.WithdrawAll(ctx, req)
 	if r.GetVerdict().GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING {
-		return api.asked(r.GetVerdict().GetApproval()), err
+		return api.approvalURL(r.GetVerdict().GetApproval()), err
 	}
 	return "/", err
 }

@@ -17,7 +17,7 @@ import (
 // searchPage returns the page that lists customers. Its search finds customers, a mitigation by ID,
 // or the owners of an address or prefix.
 func searchPage() *page {
-	return &page{path: "/customers", file: "customers.tmpl", tab: "customers", still: true, show: showSearch}
+	return &page{path: "/customers", file: "customers.tmpl", tab: "customers", static: true, show: showSearch}
 }
 
 type searchView struct {
@@ -35,7 +35,7 @@ type searchView struct {
 	Load *loadView
 }
 
-func showSearch(ctx context.Context, api *API, r *request) (any, error) {
+func showSearch(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	v := searchView{Query: strings.TrimSpace(r.URL.Query().Get("q"))}
 	if regexp.MustCompile(`^[Mm][1-9][0-9]{0,15}$`).MatchString(v.Query) {
 		m, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: strings.ToUpper(v.Query)})
@@ -60,23 +60,23 @@ func showSearch(ctx context.Context, api *API, r *request) (any, error) {
 			break
 		}
 	}
-	v.Found = onPage(r, all, pageSize)
+	v.Found = currentPageRows(r, all, pageSize)
 	v.Pager = r.pager(req.GetPageToken() != "")
 	v.From, v.To = len(all)-len(v.Found)+1, len(all)
-	if a, err := netip.ParseAddr(place(v.Query)); err == nil {
-		v.Load = loadOf(ctx, api, &pb.GetLoadRequest{Target: a.String()})
-		err := v.address(ctx, api, a)
+	if a, err := netip.ParseAddr(displayPrefix(v.Query)); err == nil {
+		v.Load = fetchLoad(ctx, api, &pb.GetLoadRequest{Target: a.String()})
+		err := v.describeAddress(ctx, api, a)
 		return v, err
 	}
 	if p, err := netip.ParsePrefix(v.Query); err == nil {
-		v.Headline = v.Query + " " + ownership(api, p.Masked(), all, v.Pager.Next != "")
-		v.Load = loadOf(ctx, api, &pb.GetLoadRequest{Target: p.Masked().String()})
+		v.Headline = v.Query + " " + ownershipText(api, p.Masked(), all, v.Pager.Next != "")
+		v.Load = fetchLoad(ctx, api, &pb.GetLoadRequest{Target: p.Masked().String()})
 	}
 	return v, nil
 }
 
 // describeAddress looks up the owner of address a, and sets v.Headline and v.Detail.
-func (v *searchView) address(ctx context.Context, api *API, a netip.Addr) error {
+func (v *searchView) describeAddress(ctx context.Context, api *API, a netip.Addr) error {
 	l, err := api.Inventory.Lookup(ctx, &pb.LookupRequest{Address: a.String()})
 	if err != nil {
 		return err
@@ -86,33 +86,33 @@ func (v *searchView) address(ctx context.Context, api *API, a netip.Addr) error 
 		id, verb = l.GetLinkCustomer(), " is on a link of "
 	}
 	if v.Detail = l.GetText(); id == "" {
-		v.Headline = v.Query + " " + ownership(api, netip.Prefix{}, nil, false)
+		v.Headline = v.Query + " " + ownershipText(api, netip.Prefix{}, nil, false)
 		return nil
 	}
-	name, err := nameOf(ctx, api, id)
-	v.Headline = v.Query + verb + short(name)
+	name, err := fetchCustomerName(ctx, api, id)
+	v.Headline = v.Query + verb + truncateName(name)
 	return err
 }
 
 // ownershipText returns a phrase that states who owns prefix p, given the customers whose prefixes
 // or links overlap it. more is true if overlapping is incomplete.
-func ownership(api *API, p netip.Prefix, overlapping []*pb.Customer, more bool) string {
+func ownershipText(api *API, p netip.Prefix, overlapping []*pb.Customer, more bool) string {
 	around := func(text string) bool {
 		own, err := netip.ParsePrefix(text)
 		return err == nil && own.Bits() <= p.Bits() && own.Contains(p.Addr())
 	}
 	switch {
 	case more:
-		return "overlaps more than " + count(len(overlapping)) + " customers"
+		return "overlaps more than " + formatCount(len(overlapping)) + " customers"
 	case len(overlapping) == 0 && api.User.CustomerID() != "":
 		return "is not in your prefixes"
 	case len(overlapping) == 0:
 		return "belongs to no customer"
 	case len(overlapping) > 1:
-		return "overlaps " + count(len(overlapping)) + " customers"
+		return "overlaps " + formatCount(len(overlapping)) + " customers"
 	}
 	c := overlapping[0]
-	switch name := short(cmp.Or(c.GetName(), c.GetId())); {
+	switch name := truncateName(cmp.Or(c.GetName(), c.GetId())); {
 	case slices.ContainsFunc(c.GetLinks(), func(l *pb.Link) bool { return around(l.GetPrefix()) }):
 		return "is on a link of " + name
 	case slices.ContainsFunc(c.GetOfficial(), around):
@@ -125,7 +125,7 @@ func ownership(api *API, p netip.Prefix, overlapping []*pb.Customer, more bool) 
 // mitigationsPage returns the page that lists all mitigations, or those of the customer in
 // ?customer=, newest first.
 func mitigationsPage() *page {
-	return &page{path: "/mitigations", file: "mitigations.tmpl", tab: "now", still: true, show: showMitigations}
+	return &page{path: "/mitigations", file: "mitigations.tmpl", tab: "now", static: true, show: showMitigations}
 }
 
 type mitigationsView struct {
@@ -134,7 +134,7 @@ type mitigationsView struct {
 	Pager    pager
 }
 
-func showMitigations(ctx context.Context, api *API, r *request) (any, error) {
+func showMitigations(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	id, n := r.URL.Query().Get("customer"), r.pageNumber()
 	l, err := api.Mitigations.List(ctx, &pb.ListRequest{Customer: id, IncludeOver: true, Limit: pageSize, Page: uint32(n)})
 	return mitigationsView{l, id, r.pager(n*pageSize < int(l.GetTotal()))}, err

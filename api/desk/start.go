@@ -21,17 +21,17 @@ import (
 
 // startPage returns the page that previews and starts a mitigation.
 func startPage() *page {
-	return &page{path: "/start", file: "start.tmpl", tab: "start", still: true, show: showStart, actions: map[string]action{"/start": start}}
+	return &page{path: "/start", file: "start.tmpl", tab: "start", static: true, show: showStart, actions: map[string]action{"/start": startOrChange}}
 }
 
 // changePage returns the page that previews and applies a change to a running mitigation.
 func changePage() *page {
 	const path = "/attacks/{id}/change"
-	return &page{path: path, file: "start.tmpl", tab: "now", still: true, show: showStart, actions: map[string]action{path: start}}
+	return &page{path: path, file: "start.tmpl", tab: "now", static: true, show: showStart, actions: map[string]action{path: startOrChange}}
 }
 
 type startView struct {
-	order
+	mitigationForm
 	// Of is the total number of the attack's targets, if the form contains only some of them.
 	Of    string
 	Lasts time.Duration
@@ -40,14 +40,14 @@ type startView struct {
 	// Outdated is true if the form was submitted with a preview that had become outdated.
 	Outdated bool
 	// Was is the difference between the rules of the outdated preview and those of the current one.
-	Was diff
+	Was ruleDiff
 	// Rules is the difference between the mitigation's current rules and the previewed ones.
-	Rules   diff
+	Rules   ruleDiff
 	Verdict *pb.Verdict
 	Would   consequences
 	Name    string  // the customer's name
 	Acts    float64 // number of affected IPv4 addresses
-	Strip   strip
+	Strip   addressStrip
 	// Contacts holds the contacts to call if the target is a link, on which no rule may act.
 	Contacts []contact
 	Link     *pb.Exemption
@@ -64,26 +64,26 @@ type startView struct {
 	Prepared *pb.Attack
 }
 
-func showStart(ctx context.Context, api *API, r *request) (any, error) {
+func showStart(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	q, method := r.URL.Query(), pb.MitigationService_Start_FullMethodName
-	prepared, err := fillPrepared(ctx, api, q)
+	prepared, err := fillFromPreparedRule(ctx, api, q)
 	if err != nil {
 		return nil, err
 	}
-	o, err := orderOf(ctx, api, r.PathValue("id"), q.Get)
+	o, err := parseMitigationForm(ctx, api, r.PathValue("id"), q.Get)
 	if err != nil {
 		return nil, err
 	}
 	if o.Old != nil {
 		method = pb.MitigationService_Change_FullMethodName
 	}
-	v := startView{order: o, Of: q.Get("of"), May: api.May(method), Holders: holders(method), Once: rand.Text(), Vectors: attack.AllVectors()}
+	v := startView{mitigationForm: o, Of: q.Get("of"), May: api.May(method), Holders: staffRolesAllowed(method), Once: rand.Text(), Vectors: attack.AllVectors()}
 	v.Prepared = prepared
 	v.Suggests = o.Target != "" && api.May(pb.MitigationService_Suggest_FullMethodName)
-	if v.Scrubbers, err = scrubbers(ctx, api); err != nil {
+	if v.Scrubbers, err = listScrubbers(ctx, api); err != nil {
 		return nil, err
 	}
-	if v.Providers, err = upstreams(ctx, api); err != nil || o.Empty() {
+	if v.Providers, err = listUpstreams(ctx, api); err != nil || o.Empty() {
 		return v, err
 	}
 	// A prepared rule that has an estimate gets no second one, which would differ from the estimate
@@ -97,32 +97,32 @@ func showStart(ctx context.Context, api *API, r *request) (any, error) {
 	m, verdict := p.GetMitigation(), p.GetVerdict()
 	if len(m.GetRules()) == 0 || verdict.GetKind() == pb.VerdictKind_VERDICT_KIND_REFUSED {
 		v.Problem = verdict.GetText()
-		err := v.instead(ctx, api)
+		err := v.addLinkContacts(ctx, api)
 		return v, err
 	}
 	v.Verdict = verdict
-	v.Digest = digest(m, verdict)
+	v.Digest = previewDigest(m, verdict)
 	v.Would = consequencesOf(m, verdict, p.GetImpact())
-	v.Strip = stripOf(m)
+	v.Strip = addressStripOf(m)
 	v.Lasts = m.GetLifetime().AsDuration()
-	v.Rules = difference(shownRules(o.Old), shownRules(m))
+	v.Rules = diffRules(displayRules(o.Old), displayRules(m))
 	if life, err := spelling.Duration(o.Life); err == nil && m.GetId() == o.Old.GetId() {
 		// The mitigation keeps its ID, so only its end time changes.
 		v.Lasts = life
 	}
-	for _, p := range prefixes(m.GetPieces()) {
+	for _, p := range parseIPv4Prefixes(m.GetPieces()) {
 		v.Acts += float64(uint64(1) << (32 - p.Bits()))
 	}
 	if was := q.Get("was"); was != "" {
-		v.Outdated, v.Was = true, difference(strings.FieldsFunc(was, func(r rune) bool { return r == '\r' || r == '\n' }), shownRules(m))
+		v.Outdated, v.Was = true, diffRules(strings.FieldsFunc(was, func(r rune) bool { return r == '\r' || r == '\n' }), displayRules(m))
 	}
-	v.Name, err = nameOf(ctx, api, m.GetCustomer())
+	v.Name, err = fetchCustomerName(ctx, api, m.GetCustomer())
 	return v, err
 }
 
 // addLinkContacts sets v.Link and the contacts of the link's customer if the target is a link
 // address. No rule may act on a link, so the user has to call the customer instead.
-func (v *startView) instead(ctx context.Context, api *API) error {
+func (v *startView) addLinkContacts(ctx context.Context, api *API) error {
 	address, _, _ := strings.Cut(v.Target, "/")
 	if _, err := netip.ParseAddr(address); err != nil {
 		return nil
@@ -131,7 +131,7 @@ func (v *startView) instead(ctx context.Context, api *API) error {
 	if err != nil || l.GetLink() == nil {
 		return err
 	}
-	c, err := customerOf(ctx, api, l.GetLinkCustomer())
+	c, err := fetchCustomer(ctx, api, l.GetLinkCustomer())
 	if err != nil {
 		return err
 	}
@@ -141,7 +141,7 @@ func (v *startView) instead(ctx context.Context, api *API) error {
 
 // previewDigest returns a hash of a preview's verdict kind, rules and routers. A form is applied
 // only if a new preview has the same digest.
-func digest(m *pb.Mitigation, v *pb.Verdict) string {
+func previewDigest(m *pb.Mitigation, v *pb.Verdict) string {
 	sum := sha256.Sum256([]byte(v.GetKind().String() + "\n" + strings.Join(m.GetRules(), "\n") + "\n" + strings.Join(m.GetRouters(), "\n")))
 	return hex.EncodeToString(sum[:])
 }
@@ -149,8 +149,8 @@ func digest(m *pb.Mitigation, v *pb.Verdict) string {
 // startOrChange handles the form that starts or changes a mitigation. If the result would differ
 // from the preview that the user saw, it changes nothing and returns the URL of a new preview that
 // shows the difference.
-func start(ctx context.Context, api *API, f *form) (string, error) {
-	o, err := orderOf(ctx, api, f.PathValue("id"), f.PostFormValue)
+func startOrChange(ctx context.Context, api *API, f *form) (string, error) {
+	o, err := parseMitigationForm(ctx, api, f.PathValue("id"), f.PostFormValue)
 	switch {
 	case err != nil:
 		return "", err
@@ -170,18 +170,18 @@ func start(ctx context.Context, api *API, f *form) (string, error) {
 	if id := verdict.GetMitigation(); id != "" && verdict.GetCode() == string(reason.AlreadyActive) {
 		return "/attacks/" + id, nil // The form was submitted twice, or another user was faster.
 	}
-	if digest(m, verdict) != f.PostFormValue("digest") {
+	if previewDigest(m, verdict) != f.PostFormValue("digest") {
 		again := o.Values()
 		again.Set("reason", o.Reason)
 		again.Set("was", cmp.Or(f.PostFormValue("rules"), "nothing"))
 		return o.Path() + "?" + again.Encode(), nil
 	}
-	if verdict, err = o.carryOut(ctx, api, f.once()); err != nil {
+	if verdict, err = o.submit(ctx, api, f.requestID()); err != nil {
 		return "", err
 	}
 	switch verdict.GetKind() {
 	case pb.VerdictKind_VERDICT_KIND_PENDING:
-		return api.asked(verdict.GetApproval()), nil
+		return api.approvalURL(verdict.GetApproval()), nil
 	case pb.VerdictKind_VERDICT_KIND_MITIGATED, pb.VerdictKind_VERDICT_KIND_MERGED:
 		return "/attacks/" + verdict.GetMitigation(), nil
 	default:

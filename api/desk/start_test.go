@@ -38,7 +38,7 @@ func TestOrderActions(t *testing.T) {
 		"do=policy&vector=syn_flood":     nil,
 	} {
 		q, _ := url.ParseQuery(query)
-		o, _ := orderOf(t.Context(), nil, "", q.Get)
+		o, _ := parseMitigationForm(t.Context(), nil, "", q.Get)
 		got, err := o.action()
 		if diff := cmp.Diff(want, got, protocmp.Transform()); diff != "" || err != nil {
 			t.Errorf("%s: %v (-want +got)\n%s", query, err, diff)
@@ -93,7 +93,7 @@ func TestChange(t *testing.T) {
 			t.Fatalf("%s leads to %s", step.query, to)
 		}
 		m := s.mitigation(step.next)
-		if !cmp.Equal(m.GetRules(), []string{step.rule}) || time.Until(at(m.GetExpires())) < 2*time.Hour || s.cluster.State().ActiveCount() != 1 {
+		if !cmp.Equal(m.GetRules(), []string{step.rule}) || time.Until(utcTime(m.GetExpires())) < 2*time.Hour || s.cluster.State().ActiveCount() != 1 {
 			t.Errorf("after %s: %v", step.query, m)
 		}
 	}
@@ -123,7 +123,7 @@ func TestApproveOnlyWhatWasShown(t *testing.T) {
 			t.Fatalf("%s started it", button)
 		}
 	}
-	if got := planned(&pb.Plan{Differences: make([]*pb.Difference, 53)}); !strings.HasPrefix(got[len(got)-1], "3 more differences") {
+	if got := planSentences(&pb.Plan{Differences: make([]*pb.Difference, 53)}); !strings.HasPrefix(got[len(got)-1], "3 more differences") {
 		t.Errorf("a long plan ends with %q", got[len(got)-1])
 	}
 }

@@ -13,12 +13,12 @@ import (
 )
 
 //go:embed static
-var static embed.FS
+var staticFS embed.FS
 
 // newStaticHandler returns a handler that serves the embedded scripts, style sheet and icon. It
 // serves the scripts and the style sheet compressed if the browser accepts gzip.
-func staticFiles() (http.Handler, error) {
-	files, err := fs.Sub(static, "static")
+func newStaticHandler() (http.Handler, error) {
+	files, err := fs.Sub(staticFS, "static")
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the files of the web UI: %w", err)
 	}

@@ -17,16 +17,16 @@ func TestStatic(t *testing.T) {
 		"hx-sse.min.js": "18ef2761356ec1fe0bb6d92612315b37517a7c1e9856b661c5ae81fef239d103",
 		"LICENSE.htmx":  "d3d2456f76414f2456104660ebd65aff1c04cd7966b942bdabd63f3cdb316a38", // 0BSD
 	} {
-		data, err := fs.ReadFile(static, "static/"+name)
+		data, err := fs.ReadFile(staticFS, "static/"+name)
 		if sum := sha256.Sum256(data); err != nil || hex.EncodeToString(sum[:]) != want {
 			t.Errorf("%s has the checksum %x, want %s (%v)", name, sum, want, err)
 		}
 	}
-	h, err := staticFiles()
+	h, err := newStaticHandler()
 	if err != nil {
 		t.Fatal(err)
 	}
-	files, err := fs.Glob(static, "static/*")
+	files, err := fs.Glob(staticFS, "static/*")
 	if err != nil {
 		t.Fatal(err)
 	}

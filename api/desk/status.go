@@ -19,7 +19,7 @@ type badge struct{ Class, Text string }
 // statusBadge returns the badge for a status from the API. Pages do not compute statuses
 // themselves.
 func statusBadge(code string) badge {
-	out := badge{"no", title(incident.StatusText(code))}
+	out := badge{"no", capitalize(incident.StatusText(code))}
 	switch code {
 	case incident.NeedsYou:
 		out.Class = "hurt"
@@ -37,16 +37,16 @@ func statusSentence(a *pb.Attack) string {
 	if a.GetAssessment() == nil && a.GetStatus() == incident.Over {
 		return "The traffic has stopped."
 	}
-	return cmp.Or(a.GetAssessment().GetSentence(), decision(a))
+	return cmp.Or(a.GetAssessment().GetSentence(), verdictSentence(a))
 }
 
 // verdictSentence returns the verdict on an attack as a sentence. It omits the suggested commands,
 // because pages have buttons for them.
-func decision(a *pb.Attack) string { return sentence(format.WithoutOptions(a.GetWhy())) }
+func verdictSentence(a *pb.Attack) string { return asSentence(format.WithoutOptions(a.GetWhy())) }
 
 // incidentAsAttack converts an incident into a synthetic attack, for use where no reported attack
 // has the incident's status.
-func asAttack(in *pb.Incident) *pb.Attack {
+func incidentAsAttack(in *pb.Incident) *pb.Attack {
 	return &pb.Attack{
 		Incident: in.GetId(), Customer: in.GetCustomer(), CustomerName: in.GetCustomerName(), Infrastructure: in.GetInfrastructure(),
 		Link: in.GetLink(), Targets: in.GetTargets(), Status: in.GetStatus(), Assessment: in.GetAssessment(), Why: in.GetWhy(),
@@ -55,36 +55,36 @@ func asAttack(in *pb.Incident) *pb.Attack {
 }
 
 // actionButton is a button that links to the page on which the user can perform an action.
-type step struct {
+type actionButton struct {
 	Href template.URL
 	Text string
 }
 
 // nextActionButton returns the button for the recommended action on attack a, or nil if this user
 // has none. others holds the attacks on the same customer.
-func nextStep(api *API, a *pb.Attack, others []*pb.Attack) *step {
+func nextActionButton(api *API, a *pb.Attack, others []*pb.Attack) *actionButton {
 	next := a.GetAssessment().GetAction()
 	id := a.GetAssessment().GetMitigation()
-	suggestion := template.URL("/suggest?target=" + strings.Join(inLeadFamily(a, a.GetTargets()), ","))
+	suggestion := template.URL("/suggest?target=" + strings.Join(targetsInLeadFamily(a, a.GetTargets()), ","))
 	switch {
 	case next == "approve":
-		return &step{template.URL(api.asked(id)), "Review " + id}
+		return &actionButton{template.URL(api.approvalURL(id)), "Review " + id}
 	case next == "filter_on_routers" && a.GetLink() != "":
-		return &step{suggestion, "Signature and access list"}
+		return &actionButton{suggestion, "Signature and access list"}
 	case next == "filter_on_routers":
-		return &step{template.URL(summaryAt(a) + "#attack"), "See what to filter on the routers"}
+		return &actionButton{template.URL(attackURL(a) + "#attack"), "See what to filter on the routers"}
 	case next == "call_provider":
-		return &step{template.URL(summaryAt(a) + "#request"), "Send the request to the provider"}
+		return &actionButton{template.URL(attackURL(a) + "#request"), "Send the request to the provider"}
 	case next == "review_rule" && api.May(pb.MitigationService_Change_FullMethodName):
-		return &step{template.URL("/attacks/" + id + "/change"), "Change " + id + " …"}
+		return &actionButton{template.URL("/attacks/" + id + "/change"), "Change " + id + " …"}
 	case next == "check_routers":
-		return &step{"/routers", "Check the routers"}
+		return &actionButton{"/routers", "Check the routers"}
 	case next == "check_line":
-		return &step{template.URL("/customers/" + a.GetCustomer()), "Check the line, or call the customer"}
+		return &actionButton{template.URL("/customers/" + a.GetCustomer()), "Check the line, or call the customer"}
 	case next == "suggest_rule" && (id != "" || a.GetEffect().GetAttackBitsPerSecond() > 0):
-		return &step{suggestion, "Suggest rules from flows"}
+		return &actionButton{suggestion, "Suggest rules from flows"}
 	case next != "" || needsYou(a):
-		return startStep(api, widened(a, others))
+		return startButton(api, withSameVectorTargets(a, others))
 	default:
 		return nil
 	}
@@ -93,23 +93,23 @@ func nextStep(api *API, a *pb.Attack, others []*pb.Attack) *step {
 // startButton returns the button that opens the preview of a rule against an attack. It returns nil
 // if the user cannot start one, or if the attack has no prepared rule and is already mitigated or
 // awaits approval.
-func startStep(api *API, a *pb.Attack) *step {
+func startButton(api *API, a *pb.Attack) *actionButton {
 	takesRules := a.GetCustomer() != "" && a.GetLink() == "" && a.GetStatus() != incident.Over
 	switch {
 	case !takesRules || !api.May(pb.MitigationService_Start_FullMethodName):
 		return nil
 	case a.GetPrepared() != nil:
-		return preparedStep(a)
-	case actedOn(a) || a.GetState() == pb.AttackState_ATTACK_STATE_AWAITING:
+		return preparedRuleButton(a)
+	case hasAdvertisedRules(a) || a.GetState() == pb.AttackState_ATTACK_STATE_AWAITING:
 		return nil
 	default:
-		return &step{startFor(a), "Preview a mitigation"}
+		return &actionButton{startPreviewURL(a), "Preview a mitigation"}
 	}
 }
 
 // withSameVectorTargets returns a copy of a that also has the targets of the other unmitigated
 // attacks with the same vector, so that one mitigation covers a carpet-bombing attack.
-func widened(a *pb.Attack, others []*pb.Attack) *pb.Attack {
+func withSameVectorTargets(a *pb.Attack, others []*pb.Attack) *pb.Attack {
 	const maxTargets = 256 // The targets become part of a URL.
 	out := proto.CloneOf(a)
 	for _, b := range others {
@@ -121,16 +121,16 @@ func widened(a *pb.Attack, others []*pb.Attack) *pb.Attack {
 	}
 	listed := len(out.GetTargets())
 	slices.Sort(out.GetTargets())
-	out.Targets = inLeadFamily(a, slices.Compact(out.GetTargets()))
+	out.Targets = targetsInLeadFamily(a, slices.Compact(out.GetTargets()))
 	out.TargetCount -= min(out.GetTargetCount(), uint32(listed-len(out.GetTargets())))
-	out.Targets = first(maxTargets, out.GetTargets())
+	out.Targets = firstN(maxTargets, out.GetTargets())
 	return out
 }
 
 // targetsInLeadFamily returns the targets that have the same address family as the target in the
 // attack's assessment, or else as the attack's first target. A mitigation can cover only one
 // family.
-func inLeadFamily(a *pb.Attack, targets []string) []string {
+func targetsInLeadFamily(a *pb.Attack, targets []string) []string {
 	isIPv6 := func(target string) bool { return strings.Contains(target, ":") }
 	lead := cmp.Or(a.GetAssessment().GetTarget(), cmp.Or(a.GetTargets()...))
 	return slices.DeleteFunc(slices.Clone(targets), func(target string) bool { return isIPv6(target) != isIPv6(lead) })

@@ -20,12 +20,12 @@ type storyView struct {
 	Customer *pb.Customer
 	Curve    plot.Curve
 	Lasted   time.Duration
-	Events   []event
+	Events   []timelineEvent
 	Summary  *pb.TrafficSummary
 }
 
 // timelineEvent is one entry in the history of a mitigation.
-type event struct {
+type timelineEvent struct {
 	*pb.Event
 	After time.Duration // time since the first event
 	Title string
@@ -33,34 +33,34 @@ type event struct {
 	No bool
 }
 
-func showStory(ctx context.Context, api *API, r *request) (any, error) {
+func showStory(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	got, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: r.PathValue("id")})
 	if err != nil {
 		return nil, err
 	}
 	v := storyView{M: got.GetMitigation()}
-	if v.Customer, err = customerOf(ctx, api, v.M.GetCustomer()); err != nil {
+	if v.Customer, err = fetchCustomer(ctx, api, v.M.GetCustomer()); err != nil {
 		return nil, err
 	}
 	end := r.Now
 	if v.M.GetEndedAt() != nil {
-		end = at(v.M.GetEndedAt())
+		end = utcTime(v.M.GetEndedAt())
 	}
-	v.Lasted = end.Sub(at(v.M.GetCreated()))
+	v.Lasted = end.Sub(utcTime(v.M.GetCreated()))
 	var t *pb.GetTrafficResponse
-	if v.Curve, t, err = traffic(ctx, api, &pb.GetTrafficRequest{Mitigation: v.M.GetId(), History: true}); err != nil {
+	if v.Curve, t, err = fetchTrafficCurve(ctx, api, &pb.GetTrafficRequest{Mitigation: v.M.GetId(), History: true}); err != nil {
 		return nil, err
 	}
-	v.Curve.Marks = marks(v.M)
+	v.Curve.Marks = historyMarks(v.M)
 	v.Summary = t.GetSummary()
 	for _, e := range v.M.GetHistory() {
-		one := event{Event: e, After: at(e.GetAt()).Sub(at(v.M.GetHistory()[0].GetAt())), No: refused(e.GetWhat())}
+		one := timelineEvent{Event: e, After: utcTime(e.GetAt()).Sub(utcTime(v.M.GetHistory()[0].GetAt())), No: isRefusalEvent(e.GetWhat())}
 		one.Title, e.Text = format.Heading(e.GetWhat(), e.GetText())
 		v.Events = append(v.Events, one)
 	}
 	return v, nil
 }
 
-func refused(what string) bool {
-	return what == "step-refused" || what == "rejected" || what == "lapsed"
+func isRefusalEvent(kind string) bool {
+	return kind == "step-refused" || kind == "rejected" || kind == "lapsed"
 }

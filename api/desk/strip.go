@@ -13,23 +13,23 @@ import (
 
 // addressStrip is a diagram of an IPv4 range. It shows the prefixes on which rules act (Acts) and
 // the exempt prefixes (Out).
-type strip struct {
+type addressStrip struct {
 	Whole     netip.Prefix // invalid if there is nothing to draw
 	Acts, Out []netip.Prefix
 }
 
 // addressStripOf returns the address diagram of a mitigation. The diagram is empty unless the
 // mitigation's prefixes span more than one IPv4 address.
-func stripOf(m *pb.Mitigation) strip {
-	s := strip{Acts: prefixes(m.GetPieces())}
+func addressStripOf(m *pb.Mitigation) addressStrip {
+	s := addressStrip{Acts: parseIPv4Prefixes(m.GetPieces())}
 	for _, e := range m.GetExempt() {
-		s.Out = append(s.Out, prefixes([]string{e.GetPrefix()})...)
+		s.Out = append(s.Out, parseIPv4Prefixes([]string{e.GetPrefix()})...)
 	}
-	s.Whole = cover(append(slices.Clone(s.Acts), s.Out...))
+	s.Whole = coveringPrefix(append(slices.Clone(s.Acts), s.Out...))
 	return s
 }
 
-func prefixes(texts []string) []netip.Prefix {
+func parseIPv4Prefixes(texts []string) []netip.Prefix {
 	var out []netip.Prefix
 	for _, t := range texts {
 		if p, err := netip.ParsePrefix(t); err == nil && p.Addr().Is4() {
@@ -41,7 +41,7 @@ func prefixes(texts []string) []netip.Prefix {
 
 // coveringPrefix returns the smallest prefix that contains all given prefixes. It returns the zero
 // Prefix if all is empty or covers a single address.
-func cover(all []netip.Prefix) netip.Prefix {
+func coveringPrefix(all []netip.Prefix) netip.Prefix {
 	if len(all) == 0 {
 		return netip.Prefix{}
 	}
@@ -59,14 +59,14 @@ func cover(all []netip.Prefix) netip.Prefix {
 
 // draw returns the diagram as SVG. Prefixes on which rules act are solid, and exempt prefixes are
 // outlined.
-func (s strip) draw(alt string) template.HTML {
+func (s addressStrip) draw(alt string) template.HTML {
 	if !s.Whole.IsValid() {
 		return ""
 	}
-	first := number(s.Whole.Addr())
+	first := ipv4ToUint32(s.Whole.Addr())
 	size := float64(uint64(1) << (32 - s.Whole.Bits()))
 	place := func(p netip.Prefix) (x, w float64) {
-		return 100 * float64(number(p.Addr())-first) / size, 100 * float64(uint64(1)<<(32-p.Bits())) / size
+		return 100 * float64(ipv4ToUint32(p.Addr())-first) / size, 100 * float64(uint64(1)<<(32-p.Bits())) / size
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, `<svg class="strip" role="img" aria-label="%s">`, template.HTMLEscapeString(alt))
@@ -84,7 +84,7 @@ func (s strip) draw(alt string) template.HTML {
 	return template.HTML(b.String())
 }
 
-func number(a netip.Addr) uint32 {
+func ipv4ToUint32(a netip.Addr) uint32 {
 	four := a.As4()
 	return binary.BigEndian.Uint32(four[:])
 }

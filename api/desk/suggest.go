@@ -14,7 +14,7 @@ import (
 // suggestPage returns the page that suggests rules derived from flows. It has no live updates,
 // because each view queries the flow store.
 func suggestPage() *page {
-	return &page{path: "/suggest", file: "suggest.tmpl", tab: "start", still: true, show: showSuggestion}
+	return &page{path: "/suggest", file: "suggest.tmpl", tab: "start", static: true, show: showSuggestion}
 }
 
 type suggestView struct {
@@ -32,7 +32,7 @@ func (v suggestView) Ours(l *pb.AccessList) bool {
 	return slices.ContainsFunc(v.profiles, func(profile string) bool { return strings.HasPrefix(profile, l.GetFormat()) })
 }
 
-func showSuggestion(ctx context.Context, api *API, r *request) (any, error) {
+func showSuggestion(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	target := r.URL.Query().Get("target")
 	targets := splitList(target)
 	got, err := api.Mitigations.Suggest(ctx, &pb.SuggestRequest{Targets: targets, AllAttackedLinks: true})

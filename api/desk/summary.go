@@ -22,24 +22,24 @@ import (
 // incident. During its first second an attack has no incident, so the page then shows the attack
 // itself.
 func summaryPage() *page {
-	return &page{path: "/attack", file: "incident.tmpl", tab: "incidents", byQuery: true, moved: incidentOfAttack, show: showSummary}
+	return &page{path: "/attack", file: "incident.tmpl", tab: "incidents", dependsOnQuery: true, redirect: incidentURLForAttack, show: showSummary}
 }
 
 // incidentURLForAttack returns the URL of the requested attack within its incident, or "" if the
 // attack has no incident or cannot be found.
-func incidentOfAttack(ctx context.Context, api *API, r *http.Request) string {
+func incidentURLForAttack(ctx context.Context, api *API, r *http.Request) string {
 	got, err := findAttack(ctx, api, r)
 	if err != nil || got.GetIncident() == nil {
 		return ""
 	}
 	a := got.GetSummary().GetAttack()
 	i := slices.IndexFunc(got.GetIncident().GetAttacks(), func(s *pb.AttackSummary) bool {
-		return s.GetAttack().GetVector() == a.GetVector() && recordAt(s.GetAttack()) == recordAt(a)
+		return s.GetAttack().GetVector() == a.GetVector() && recordedAttackURL(s.GetAttack()) == recordedAttackURL(a)
 	})
 	return "/incidents/" + got.GetIncident().GetId() + "?attack=" + strconv.Itoa(i)
 }
 
-func showSummary(ctx context.Context, api *API, r *request) (any, error) {
+func showSummary(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	got, err := findAttack(ctx, api, r.Request)
 	if err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func showSummary(ctx context.Context, api *API, r *request) (any, error) {
 		return showIncident(ctx, api, r)
 	}
 	a := got.GetSummary().GetAttack()
-	v := &incidentView{Lead: a, Shown: got.GetSummary(), Step: nextStep(api, a, nil)}
+	v := &incidentView{Lead: a, Shown: got.GetSummary(), Step: nextActionButton(api, a, nil)}
 	v.Incident = &pb.Incident{Customer: a.GetCustomer(), Began: a.GetFirstReported(), Targets: a.GetTargets(), Mitigations: a.GetMitigations()}
 	return v, v.addRules(ctx, api, r)
 }
@@ -77,9 +77,9 @@ func summaryCurve(s *pb.AttackSummary) plot.Curve {
 	c := plot.Of(s.GetTraffic())
 	first := max(slices.IndexFunc(c.Arrives, func(v float64) bool { return !math.IsNaN(v) }), 0)
 	c.Start = c.Start.Add(time.Duration(first) * c.Step)
-	c.Arrives = stairs(c.Arrives[first:])
-	c.Through = stairs(c.Through[first:])
-	c.Step /= stairWidth
+	c.Arrives = toStepCurve(c.Arrives[first:])
+	c.Through = toStepCurve(c.Through[first:])
+	c.Step /= pointsPerMean
 	c.Usual = s.GetUsualBitsPerSecond()
 	c.Capacity = s.GetCapacityBitsPerSecond()
 	c.Alt = "Traffic to the targets, at most " + format.Rate(c.Top())
@@ -88,19 +88,19 @@ func summaryCurve(s *pb.AttackSummary) plot.Curve {
 
 // pointsPerMean is the number of curve points that represent one mean value. With a single point,
 // the line would slope from each mean to the next, and a sudden flood would look like a ramp.
-const stairWidth = 10
+const pointsPerMean = 10
 
-func stairs(means []float64) []float64 {
+func toStepCurve(means []float64) []float64 {
 	var out []float64
 	for _, mean := range means {
-		out = append(out, slices.Repeat([]float64{mean}, stairWidth)...)
+		out = append(out, slices.Repeat([]float64{mean}, pointsPerMean)...)
 	}
 	return out
 }
 
 // attackURL returns the URL of the page that finds an attack by its first target, or "" if the
 // attack has no target.
-func summaryAt(a *pb.Attack) string {
+func attackURL(a *pb.Attack) string {
 	if len(a.GetTargets()) == 0 {
 		return ""
 	}
@@ -109,9 +109,9 @@ func summaryAt(a *pb.Attack) string {
 
 // recordedAttackURL is like attackURL, but includes the attack's start time, so that the URL still
 // identifies this attack after later attacks on the same target.
-func recordAt(a *pb.Attack) string {
+func recordedAttackURL(a *pb.Attack) string {
 	if len(a.GetTargets()) == 0 {
 		return ""
 	}
-	return summaryAt(a) + "&at=" + url.QueryEscape(at(a.GetFirstReported()).Format(time.RFC3339))
+	return attackURL(a) + "&at=" + url.QueryEscape(utcTime(a.GetFirstReported()).Format(time.RFC3339))
 }

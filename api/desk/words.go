@@ -22,48 +22,48 @@ import (
 )
 
 // templateFuncs returns the functions that the page templates can call.
-func functions() template.FuncMap {
+func templateFuncs() template.FuncMap {
 	return template.FuncMap{
-		"clock":  clock,
-		"stamp":  func(t any) string { return at(t).Format(time.RFC3339) },
-		"day":    func(t any) string { return at(t).Format("2006-01-02 15:04") },
-		"date":   func(t any) string { return at(t).Format(time.DateOnly) },
-		"span":   span,
-		"until":  func(now time.Time, t any) string { return span(at(t).Sub(now)) },
-		"ago":    func(now time.Time, t any) string { return span(now.Sub(at(t))) },
+		"clock":  clockText,
+		"stamp":  func(t any) string { return utcTime(t).Format(time.RFC3339) },
+		"day":    func(t any) string { return utcTime(t).Format("2006-01-02 15:04") },
+		"date":   func(t any) string { return utcTime(t).Format(time.DateOnly) },
+		"span":   durationText,
+		"until":  func(now time.Time, t any) string { return durationText(utcTime(t).Sub(now)) },
+		"ago":    func(now time.Time, t any) string { return durationText(now.Sub(utcTime(t))) },
 		"bits":   format.Rate,
-		"count":  count,
+		"count":  formatCount,
 		"words":  func(s string) string { return strings.NewReplacer("_", " ", "-", " ").Replace(s) },
 		"list":   func(l []string) string { return strings.Join(l, ", ") },
 		"plot":   plot.Curve.Draw,
 		"spark":  plot.Curve.Small,
-		"strip":  func(s strip) template.HTML { return s.draw("Solid is acted on, outlined is left alone") },
+		"strip":  func(s addressStrip) template.HTML { return s.draw("Solid is acted on, outlined is left alone") },
 		"vector": func(v string) string { return attack.Vector(v).Words() },
-		"done":   done, "ending": ending, "state": state, "startFor": startFor, "blackholeAt": blackholeAt,
-		"action": actionText, "rules": shownRules, "targets": targets, "name": customerName, "yaml": asYAML,
-		"figures": figuresOf, "summaryAt": summaryAt, "percent": percent, "plural": format.Plural, "subject": subject,
+		"done":   currentActionText, "ending": expectedEnd, "state": mitigationStateToken, "startFor": startPreviewURL, "blackholeAt": blackholePreviewURL,
+		"action": actionText, "rules": displayRules, "targets": targetsText, "name": customerName, "yaml": asYAML,
+		"figures": sumAttacks, "summaryAt": attackURL, "percent": percent, "plural": format.Plural, "subject": countWithVerb,
 		"match":   func(rule string) string { match, _, _ := strings.Cut(rule, " => "); return match },
 		"more":    func(n int, l []string) int { return max(0, len(l)-n) },
 		"sub":     func(a, b int) int { return a - b },
-		"short":   short,
+		"short":   truncateName,
 		"change":  format.Change,
 		"moment":  func(t *time.Time) time.Time { return *t },
 		"pending": func(v *pb.Verdict) bool { return v.GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING },
 		"lines":   func(l []string) string { return strings.Join(l, "\n") },
-		"due":     due, "progress": progress, "lettersFor": lettersFor, "linkAt": linkAt,
-		"free":  func(n *pb.LinkCounts) string { return count(n.GetClean() + n.GetFiltered()) },
-		"title": title, "sentence": sentence, "planned": planned, "asks": asks, "place": place, "first": first[string],
-		"sampling": format.Sampling, "timeouts": format.Timeouts, "blind": blindHeadline,
+		"due":     relativeDayText, "progress": progressBar, "lettersFor": lettersURL, "linkAt": linkURL,
+		"free":  func(n *pb.LinkCounts) string { return formatCount(n.GetClean() + n.GetFiltered()) },
+		"title": capitalize, "sentence": asSentence, "planned": planSentences, "asks": approvalSummary, "place": displayPrefix, "first": firstN[string],
+		"sampling": format.Sampling, "timeouts": format.Timeouts, "blind": detectionLostHeadline,
 		"utilization": utilization, "bounds": format.ExceptionBounds, "dimension": format.Dimension, "barWidth": barWidth, "breakdowns": breakdownsOf,
-		"status": statusBadge, "explain": statusSentence, "decision": decision, "proposed": preparedAction, "cost": preparedCost, "gets": format.Gets,
+		"status": statusBadge, "explain": statusSentence, "decision": verdictSentence, "proposed": preparedAction, "cost": preparedCost, "gets": format.Gets,
 		"proposalOutcome": format.ProposalOutcome,
-		"confidence":      format.Confidence, "contradicted": incident.Contradicted, "recordAt": recordAt, "firstTarget": firstTarget,
+		"confidence":      format.Confidence, "contradicted": incident.Contradicted, "recordAt": recordedAttackURL, "firstTarget": firstTargetText,
 		"outcome": outcomeText, "reason": format.Reason, "happened": format.Happened, "packets": format.Packets,
 	}
 }
 
 // utcTime converts a time.Time or a protobuf timestamp to a time in UTC. It panics for other types.
-func at(t any) time.Time {
+func utcTime(t any) time.Time {
 	switch t := t.(type) {
 	case time.Time:
 		return t.UTC()
@@ -76,19 +76,19 @@ func at(t any) time.Time {
 }
 
 // clockText formats t as a time of day. It includes the date if t is more than 12 hours from now.
-func clock(t any) string {
-	if time.Since(at(t)).Abs() > 12*time.Hour {
-		return at(t).Format("2006-01-02 15:04")
+func clockText(t any) string {
+	if time.Since(utcTime(t)).Abs() > 12*time.Hour {
+		return utcTime(t).Format("2006-01-02 15:04")
 	}
-	return at(t).Format(time.TimeOnly)
+	return utcTime(t).Format(time.TimeOnly)
 }
 
 // targetsText lists the first three prefixes, followed by the number of the remaining ones.
-func targets(all []string) string {
+func targetsText(all []string) string {
 	const shown = 3
 	var out []string
-	for _, p := range first(shown, all) {
-		out = append(out, place(p))
+	for _, p := range firstN(shown, all) {
+		out = append(out, displayPrefix(p))
 	}
 	if len(all) > shown {
 		return fmt.Sprintf("%s and %d more", strings.Join(out, ", "), len(all)-shown)
@@ -98,16 +98,16 @@ func targets(all []string) string {
 
 // firstTargetText returns the first target of an attack, followed by the number of its other
 // targets.
-func firstTarget(a *pb.Attack) string {
-	text := targets(first(1, a.GetTargets()))
+func firstTargetText(a *pb.Attack) string {
+	text := targetsText(firstN(1, a.GetTargets()))
 	if others := max(int(a.GetTargetCount()), len(a.GetTargets())) - 1; others > 0 {
-		text += " +" + count(others)
+		text += " +" + formatCount(others)
 	}
 	return text
 }
 
 // durationText formats a duration with at most two units, such as "2 min 42 s".
-func span(d time.Duration) string {
+func durationText(d time.Duration) string {
 	d = max(0, d).Round(time.Second)
 	h := int(d / time.Hour)
 	m := int(d/time.Minute) % 60
@@ -129,7 +129,7 @@ func span(d time.Duration) string {
 }
 
 // formatCount formats a whole number with thousands separators, such as "2,400".
-func count(n any) string {
+func formatCount(n any) string {
 	text := fmt.Sprint(n)
 	if f, ok := n.(float64); ok {
 		text = strconv.FormatFloat(f, 'f', 0, 64)
@@ -141,7 +141,7 @@ func count(n any) string {
 }
 
 // capitalize returns s with its first letter in upper case.
-func title(s string) string {
+func capitalize(s string) string {
 	first, n := utf8.DecodeRuneInString(s)
 	if n == 0 {
 		return s
@@ -150,8 +150,8 @@ func title(s string) string {
 }
 
 // asSentence capitalizes s, and appends a full stop unless s already ends like a sentence.
-func sentence(s string) string {
-	if s = title(strings.TrimSpace(s)); s == "" || strings.ContainsRune(".?!", rune(s[len(s)-1])) {
+func asSentence(s string) string {
+	if s = capitalize(strings.TrimSpace(s)); s == "" || strings.ContainsRune(".?!", rune(s[len(s)-1])) {
 		return s
 	}
 	return s + "."
@@ -159,20 +159,20 @@ func sentence(s string) string {
 
 // approvalSummary describes an approval request briefly enough for a button, such as "discard for
 // 203.0.113.10 and more".
-func asks(a *pb.Approval) string {
-	what := a.GetWhat()
+func approvalSummary(a *pb.Approval) string {
+	description := a.GetWhat()
 	switch a.GetKind() {
 	case "start":
-		return shortenStartRequest(what)
+		return shortenStartRequest(description)
 	case "step", "relax", "extend":
-		return a.GetId() + ": " + what
+		return a.GetId() + ": " + description
 	default:
-		return what
+		return description
 	}
 }
 
 // displayPrefix formats a prefix for display. A host prefix is shown as a plain address.
-func place(prefix string) string {
+func displayPrefix(prefix string) string {
 	if p, err := netip.ParsePrefix(prefix); err == nil && p.IsSingleIP() {
 		return p.Addr().String()
 	}
@@ -180,23 +180,23 @@ func place(prefix string) string {
 }
 
 // maxNameLength is the maximum length of a name within other text, in characters.
-const maxName = 60
+const maxNameLength = 60
 
 // truncateName shortens a name to maxNameLength, so that it does not push other content off a
 // phone's screen. The customer's own page also shows the full name.
-func short(name string) string {
-	if r := []rune(name); len(r) > maxName {
-		return strings.TrimSpace(string(r[:maxName-1])) + "…"
+func truncateName(name string) string {
+	if r := []rune(name); len(r) > maxNameLength {
+		return strings.TrimSpace(string(r[:maxNameLength-1])) + "…"
 	}
 	return name
 }
 
 // firstN returns the first n elements of l, or all of them if there are fewer.
-func first[T any](n int, l []T) []T { return l[:min(n, len(l))] }
+func firstN[T any](n int, l []T) []T { return l[:min(n, len(l))] }
 
 // startPreviewURL returns the URL of the preview of a mitigation for an attack. The result is a
 // template.URL, because a template would escape the query of a plain string again.
-func startFor(a *pb.Attack) template.URL {
+func startPreviewURL(a *pb.Attack) template.URL {
 	q := url.Values{"target": {strings.Join(a.GetTargets(), " ")}, "reason": {a.GetSource() + " reports " + attack.Vector(a.GetVector()).Words()}}
 	if n := int(a.GetTargetCount()); n > len(a.GetTargets()) {
 		q.Set("of", strconv.Itoa(n))
@@ -215,7 +215,7 @@ func startFor(a *pb.Attack) template.URL {
 }
 
 // blackholePreviewURL returns the URL of the preview of a blackhole for targets at provider u.
-func blackholeAt(targets []string, u *pb.UpstreamStatus) template.URL {
+func blackholePreviewURL(targets []string, u *pb.UpstreamStatus) template.URL {
 	q := url.Values{"target": {strings.Join(targets, " ")}, "do": {"upstream"}, "upstream": {u.GetName()}}
 	if u.GetFull() {
 		q.Set("reason", "the circuit to "+u.GetName()+" is full")
@@ -225,9 +225,9 @@ func blackholeAt(targets []string, u *pb.UpstreamStatus) template.URL {
 
 // planSentences describes a planned change of documents: its first 50 differences, followed by the
 // plan's warnings.
-func planned(p *pb.Plan) []string {
+func planSentences(p *pb.Plan) []string {
 	var out []string
-	for _, d := range first(50, p.GetDifferences()) {
+	for _, d := range firstN(50, p.GetDifferences()) {
 		out = append(out, fmt.Sprintf("%s/%s %s: %s → %s", d.GetDocument().GetKind(), d.GetDocument().GetName(), d.GetField(), d.GetWas(), d.GetNow()))
 	}
 	if n := len(p.GetDifferences()) - len(out); n > 0 {

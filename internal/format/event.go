@@ -9,21 +9,21 @@ import (
 // Event returns the display name and the text of an event in a mitigation's history. The API names
 // the email events "told", "not-told" and "mail-delayed". The text of the first two begins with the
 // kinds of notice, which Event moves into the name.
-func Event(what, text string) (string, string) {
-	kinds, text := cutNoticeKinds(what, text)
-	switch what {
+func Event(kind, text string) (string, string) {
+	kinds, text := cutNoticeKinds(kind, text)
+	switch kind {
 	case "told":
-		what = "email sent"
+		kind = "email sent"
 	case "not-told":
-		what = "email failed"
+		kind = "email failed"
 	case "mail-delayed":
-		what = "email delayed"
+		kind = "email delayed"
 	case "reached":
-		what = "advertised"
+		kind = "advertised"
 	case "not-reached":
-		what = "not advertised"
+		kind = "not advertised"
 	}
-	return what + kinds, text
+	return kind + kinds, text
 }
 
 // ChangeKind returns the display text for a kind of change in the raft log. For example,
@@ -47,14 +47,14 @@ func Change(kind string) string {
 
 // EventHeading is like Event, but returns the titles that the web UI and reports use (see
 // EventTitle).
-func Heading(what, text string) (string, string) {
-	kinds, text := cutNoticeKinds(what, text)
-	return Happened(what) + kinds, text
+func Heading(kind, text string) (string, string) {
+	kinds, text := cutNoticeKinds(kind, text)
+	return Happened(kind) + kinds, text
 }
 
 // EventTitle returns the title for a kind of event, or for the reason why a mitigation ended, in
 // the web UI and in reports. It returns an unknown kind unchanged.
-func Happened(what string) string {
+func Happened(kind string) string {
 	return cmp.Or(map[string]string{
 		"started":      "Started",
 		"merged":       "Another report merged",
@@ -94,7 +94,7 @@ func Happened(what string) string {
 		"superseded":   "Replaced by another mitigation",
 		"nothing-left": "No target is left",
 		"not-approved": "Not approved in time",
-	}[what], what)
+	}[kind], kind)
 }
 
 // AuditReason returns the display text for the reason in an audit record that the principal by

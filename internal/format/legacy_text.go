@@ -52,8 +52,8 @@ func ParseLinkService(service string) (name string, onLink bool) {
 
 // cutNoticeKinds splits the text of a mail event into its notice kinds, formatted as the suffix of
 // a heading, and the remaining text. For other events, the suffix is empty.
-func cutNoticeKinds(what, text string) (suffix, rest string) {
-	if what != "told" && what != "not-told" {
+func cutNoticeKinds(eventKind, text string) (suffix, rest string) {
+	if eventKind != "told" && eventKind != "not-told" {
 		return "", text
 	}
 	kinds, rest, ok := strings.Cut(text, NoticeKindsSeparator)

@@ -7,7 +7,7 @@ import (
 
 // maxTypedDecimals is the largest number of decimals that a user is assumed to type in a rate
 // limit, as in 2.048Mbps. More decimals are the result of a division.
-const typedDecimals = 3
+const maxTypedDecimals = 3
 
 // RoundRates rounds the rates in a text to three significant digits. The replicated state stores
 // them unrounded, because nodes of all versions must write the same text. A rate limit that a user
@@ -21,7 +21,7 @@ func RoundRates(text string) string {
 	return writtenRate.ReplaceAllStringFunc(text, func(written string) string {
 		parts := writtenRate.FindStringSubmatch(written)
 		limit := parts[1]
-		if limit != "" && len(parts[3]) <= typedDecimals {
+		if limit != "" && len(parts[3]) <= maxTypedDecimals {
 			return written
 		}
 		exponent := map[string]string{"k": "e3", "M": "e6", "G": "e9", "T": "e12"}[parts[4]]

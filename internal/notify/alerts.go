@@ -21,10 +21,10 @@ import (
 
 // These are the values of the label "severity". Only severityPage wakes the person on call.
 const (
-	page    = "page"
-	warning = "warning"
-	info    = "info"
-	none    = "none" // used by the heartbeat
+	severityPage    = "page"
+	severityWarning = "warning"
+	severityInfo    = "info"
+	severityNone    = "none" // used by the heartbeat
 )
 
 // Alert is a firing condition, in the format of Alertmanager's API. Its labels stay the same while
@@ -49,20 +49,20 @@ func newAlert(name, severity, incident, summary, description string) Alert {
 
 // withVerbatimDescription sets a description that quotes a user. Unlike newAlert, it does not round
 // the rates in the text.
-func (a Alert) quoting(description string) Alert {
+func (a Alert) withVerbatimDescription(description string) Alert {
 	a.Annotations["description"] = description
 	return a
 }
 
 // withLabel sets a label and returns a. Such labels distinguish the alerts that belong to one
 // incident.
-func (a Alert) with(label, value string) Alert {
+func (a Alert) withLabel(label, value string) Alert {
 	a.Labels[label] = value
 	return a
 }
 
 // webPath returns the path of the web UI page for the alert. about is the alert's incident, or nil.
-func (a Alert) path(about *pb.Incident) string {
+func (a Alert) webPath(about *pb.Incident) string {
 	if id := a.Labels["approval"]; id != "" && id != about.GetAssessment().GetMitigation() {
 		return "/approvals#" + id
 	}
@@ -91,60 +91,62 @@ func (a Alert) fingerprint() string {
 }
 
 // IsPage reports whether the alert has severity "page", which wakes the person on call.
-func (a Alert) IsPage() bool { return a.Labels["severity"] == page }
+func (a Alert) IsPage() bool { return a.Labels["severity"] == severityPage }
 
 // isNodeLocal reports whether a node sends the alert even if it is not the leader.
-func (a Alert) local() bool { return a.Labels["node"] != "" || a.Labels["alertname"] == leaderUnknown }
+func (a Alert) isNodeLocal() bool {
+	return a.Labels["node"] != "" || a.Labels["alertname"] == alertLeaderUnknown
+}
 
-const leaderUnknown = "TidegateLeaderUnknown"
+const alertLeaderUnknown = "TidegateLeaderUnknown"
 
 // Heartbeat is the name of the alert that the leader always sends, for use as a dead man's switch.
 // If it stops arriving, other alerts would not arrive either.
 const Heartbeat = "TidegateHeartbeat"
 
 // reportedAttack combines a detector's report of an attack with the attack's mitigation status.
-type reported struct {
+type reportedAttack struct {
 	*incident.SignalRecord
 	incident.Status
 }
 
 // heartbeatAlert returns the alert named Heartbeat.
-func heartbeat() Alert {
-	return newAlert(Heartbeat, none, "heartbeat", "tidegate can send alerts", "This alert is always sent. Have somebody told when it stops.")
+func heartbeatAlert() Alert {
+	return newAlert(Heartbeat, severityNone, "heartbeat", "tidegate can send alerts", "This alert is always sent. Have somebody told when it stops.")
 }
 
 // TrafficAlerts returns the leader's alerts about attacks, harm, mitigations and approvals. Both
 // the Notifier and replays use it.
-func TrafficAlerts(s *policy.State, book *incident.Store, now time.Time) []Alert {
-	incidents := book.Snapshot()
-	return slices.Concat(pageOnce(ofCluster(s, book, now), incidents, book.AllRows(s, "", now)), incidentAlerts(incidents, now), withoutRouters(book))
+func TrafficAlerts(s *policy.State, store *incident.Store, now time.Time) []Alert {
+	incidents := store.Snapshot()
+	return slices.Concat(pageOncePerIncident(conditionAlerts(s, store, now), incidents, store.AllRows(s, "", now)), incidentAlerts(incidents, now), noRouterAlerts(store))
 }
 
 // conditionAlerts returns the alerts about individual conditions, such as an unmitigated attack or
 // a pending approval. It does not include the alerts that announce incidents.
-func ofCluster(s *policy.State, book *incident.Store, now time.Time) []Alert {
+func conditionAlerts(s *policy.State, store *incident.Store, now time.Time) []Alert {
 	var out []Alert
-	largest := make(map[policy.MitigationID]reported)   // each mitigation's largest attack
-	open := make(map[place]reported)                    // largest unmitigated attack
-	leaks := make(map[inventory.CustomerID]reported)    // largest attack that gets through
-	observed := make(map[inventory.CustomerID]reported) // largest attack that is only observed
-	wasOnline := seenOnline(book.Snapshot())
-	attacks := book.Rows(s, "", now)
+	largest := make(map[policy.MitigationID]reportedAttack)   // each mitigation's largest attack
+	open := make(map[victimKey]reportedAttack)                // largest unmitigated attack
+	leaks := make(map[inventory.CustomerID]reportedAttack)    // largest attack that gets through
+	observed := make(map[inventory.CustomerID]reportedAttack) // largest attack that is only observed
+	wasOnline := victimsSeenOnline(store.Snapshot())
+	attacks := store.Rows(s, "", now)
 	for _, a := range attacks {
-		r := reported{a.SignalRecord, a.Status}
+		r := reportedAttack{a.SignalRecord, a.Status}
 		observedAndHit := r.State == incident.Observed && r.Hit
 		for _, id := range a.Mitigations {
 			if r.largerThan(largest[id]) {
 				largest[id] = r
 			}
 		}
-		switch p := (place{r.Customer, r.Link}); {
-		case withheld(a.Judge(), wasOnline[p]):
+		switch p := (victimKey{r.Customer, r.Link}); {
+		case isAlertSuppressed(a.Judge(), wasOnline[p]):
 		case r.ObservedOnProtected():
 			if r.Link.IsValid() && r.largerThan(open[p]) {
 				open[p] = r
 			}
-		case observedAndHit && !r.Effect.Harms && !byChoice(r.Why.Code):
+		case observedAndHit && !r.Effect.Harms && !isObservedByChoice(r.Why.Code):
 			if r.largerThan(observed[r.Customer]) {
 				observed[r.Customer] = r
 			}
@@ -158,32 +160,32 @@ func ofCluster(s *policy.State, book *incident.Store, now time.Time) []Alert {
 		}
 	}
 	for m := range s.Awaiting() {
-		out = append(out, awaited(s, m, largest[m.ID]))
+		out = append(out, approvalAlert(s, m, largest[m.ID]))
 	}
-	for _, p := range slices.SortedFunc(maps.Keys(open), place.compare) {
-		out = append(out, notHeld(s, p, open[p]))
+	for _, p := range slices.SortedFunc(maps.Keys(open), victimKey.compare) {
+		out = append(out, unmitigatedAlert(s, p, open[p]))
 	}
-	out = append(out, attackedInfrastructure(attacks)...)
-	out = append(out, partlyEnforced(s)...)
-	out = append(out, scrubbers(s, now)...)
+	out = append(out, infrastructureAlerts(attacks)...)
+	out = append(out, partlyEnforcedAlerts(s)...)
+	out = append(out, scrubberAlerts(s, now)...)
 	for _, c := range slices.Sorted(maps.Keys(leaks)) {
-		out = append(out, getsThrough(s, leaks[c]))
+		out = append(out, getsThroughAlert(s, leaks[c]))
 	}
 	for _, c := range slices.Sorted(maps.Keys(observed)) {
-		out = append(out, largeObserved(s, observed[c]))
+		out = append(out, largeObservedAlert(s, observed[c]))
 	}
-	out = slices.Concat(out, leakingUnreported(s, book, leaks, now), harmed(s, book.Harms()), harmful(s, book.Effects()), doubtful(s, book.Effects()))
-	out = append(out, unchecked(book.Unchecked())...)
+	out = slices.Concat(out, unreportedLeakAlerts(s, store, leaks, now), customerHarmAlerts(s, store.Harms()), mitigationHarmAlerts(s, store.Effects()), doubtfulTrafficAlerts(s, store.Effects()))
+	out = append(out, harmCheckAlerts(store.Unchecked())...)
 	for o := range s.OpenOrders() {
 		if id := fmt.Sprintf("A%d", o.ID); o.Until.After(now) {
-			out = append(out, newAlert("TidegateApprovalAwaited", page, "approval "+id,
-				fmt.Sprintf("%s asks to %s. Approve or reject it by %s.", o.By.Who(), orderWords(o.Kind), clock(o.Until)), "").
-				quoting(fmt.Sprintf("Reason given: %s. See it with: tidegate approval show %s", o.Reason, id)).with("approval", id))
+			out = append(out, newAlert("TidegateApprovalAwaited", severityPage, "approval "+id,
+				fmt.Sprintf("%s asks to %s. Approve or reject it by %s.", o.By.Who(), orderDescription(o.Kind), clockText(o.Until)), "").
+				withVerbatimDescription(fmt.Sprintf("Reason given: %s. See it with: tidegate approval show %s", o.Reason, id)).withLabel("approval", id))
 		}
 	}
 	if f, frozen := s.Frozen(); frozen {
-		out = append(out, newAlert("TidegatePoliciesStopped", info, "freeze", "Policies start nothing: the cluster is frozen.", "").
-			quoting(fmt.Sprintf("Frozen by %s: %s. End it with: tidegate cluster unfreeze", f.By.Who(), f.Reason)))
+		out = append(out, newAlert("TidegatePoliciesStopped", severityInfo, "freeze", "Policies start nothing: the cluster is frozen.", "").
+			withVerbatimDescription(fmt.Sprintf("Frozen by %s: %s. End it with: tidegate cluster unfreeze", f.By.Who(), f.Reason)))
 	}
 	return out
 }
@@ -192,19 +194,19 @@ func ofCluster(s *policy.State, book *incident.Store, now time.Time) []Alert {
 // the victim is recovering, or the first evidence is pending. Once the victim was seen online,
 // pending evidence no longer suppresses the alert, which would otherwise resolve and fire again
 // with each inconclusive check.
-func withheld(v incident.StatusWithReason, wasOnline bool) bool {
+func isAlertSuppressed(v incident.StatusWithReason, wasOnline bool) bool {
 	awaitsFirstEvidence := v.Reason == incident.SettlingCode && !wasOnline
 	return v.Status == incident.Over || v.Reason == incident.RecoveringCode || awaitsFirstEvidence
 }
 
 // victimsSeenOnline returns the victims that have been seen online during their open incident.
-func seenOnline(incidents []*pb.Incident) map[place]bool {
-	out := map[place]bool{}
+func victimsSeenOnline(incidents []*pb.Incident) map[victimKey]bool {
+	out := map[victimKey]bool{}
 	for _, one := range incidents {
-		if notifiable(one) && one.GetEnded() == nil && one.GetBack() != nil {
+		if isNotifiable(one) && one.GetEnded() == nil && one.GetBack() != nil {
 			// If the incident has no link, the prefix stays invalid.
 			link, _ := netip.ParsePrefix(one.GetLink())
-			out[place{inventory.CustomerID(one.GetCustomer()), link}] = true
+			out[victimKey{inventory.CustomerID(one.GetCustomer()), link}] = true
 		}
 	}
 	return out
@@ -212,37 +214,37 @@ func seenOnline(incidents []*pb.Incident) map[place]bool {
 
 // victimKey identifies the victim of an attack: a customer's official prefixes, or one of its
 // links.
-type place struct {
+type victimKey struct {
 	customer inventory.CustomerID
 	link     netip.Prefix // invalid for official prefixes
 }
 
-func (p place) compare(o place) int {
+func (p victimKey) compare(o victimKey) int {
 	return cmp.Or(cmp.Compare(p.customer, o.customer), p.link.Compare(o.link))
 }
 
-func orderWords(k policy.OrderKind) string {
+func orderDescription(k policy.OrderKind) string {
 	if k == policy.OrderWithdrawAll {
 		return "withdraw mitigations"
 	}
 	return "change the inventory"
 }
 
-func nameOf(s *policy.State, id inventory.CustomerID) string {
+func customerName(s *policy.State, id inventory.CustomerID) string {
 	if c, ok := s.Customer(id); ok {
 		return cmp.Or(c.Name, string(id))
 	}
 	return string(id)
 }
 
-func incidentOf(id inventory.CustomerID) string { return "customer " + string(id) }
+func customerIncidentLabel(id inventory.CustomerID) string { return "customer " + string(id) }
 
 // approvalAlert returns the alert for a mitigation that has a pending approval request. r is the
 // mitigation's largest attack, or the zero value.
-func awaited(s *policy.State, m *policy.Mitigation, r reported) Alert {
+func approvalAlert(s *policy.State, m *policy.Mitigation, r reportedAttack) Alert {
 	id, attack := fmt.Sprintf("M%d", m.ID), ""
 	if r.SignalRecord != nil {
-		attack = r.words()
+		attack = r.description()
 		if r.Share >= 0 {
 			attack += ", " + incident.Percent(r.Share) + " gets through"
 			if r.Estimated {
@@ -251,13 +253,13 @@ func awaited(s *policy.State, m *policy.Mitigation, r reported) Alert {
 		}
 		attack += ". "
 	}
-	return newAlert("TidegateApprovalAwaited", page, incidentOf(m.Customer),
-		fmt.Sprintf("%s: %sApprove %s by %s.", nameOf(s, m.Customer), attack, askWords(m), clock(m.Awaits.Until)),
+	return newAlert("TidegateApprovalAwaited", severityPage, customerIncidentLabel(m.Customer),
+		fmt.Sprintf("%s: %sApprove %s by %s.", customerName(s, m.Customer), attack, approvalDescription(m), clockText(m.Awaits.Until)),
 		fmt.Sprintf("%s awaits approval: %s. See it with: tidegate approval show %s", id, m.Awaits.Why.Text, id)).
-		with("customer", string(m.Customer)).with("approval", id)
+		withLabel("customer", string(m.Customer)).withLabel("approval", id)
 }
 
-func askWords(m *policy.Mitigation) string {
+func approvalDescription(m *policy.Mitigation) string {
 	switch m.Awaits.Kind {
 	case policy.AskStep:
 		return fmt.Sprintf("the next step of M%d", m.ID)
@@ -272,39 +274,39 @@ func askWords(m *policy.Mitigation) string {
 
 // unmitigatedAlert returns the alert for an attack that is not mitigated. r is the largest such
 // attack on victim p.
-func notHeld(s *policy.State, p place, r reported) Alert {
+func unmitigatedAlert(s *policy.State, p victimKey, r reportedAttack) Alert {
 	if p.link.IsValid() {
-		return newAlert(linkAttacked, page, incidentOf(p.customer),
-			fmt.Sprintf("%s: its link %s is attacked, %s. Filter it on the routers.", nameOf(s, p.customer), p.link, r.words()),
+		return newAlert(alertLinkAttacked, severityPage, customerIncidentLabel(p.customer),
+			fmt.Sprintf("%s: its link %s is attacked, %s. Filter it on the routers.", customerName(s, p.customer), p.link, r.description()),
 			"tidegate never acts on links. Print one access list for all attacked links: tidegate attack show "+p.link.String()).
-			with("customer", string(p.customer)).with("link", p.link.String())
+			withLabel("customer", string(p.customer)).withLabel("link", p.link.String())
 	}
-	summary, why := fmt.Sprintf("%s: %s, not mitigated", nameOf(s, p.customer), r.words()), "Why: "+r.Why.Text+"."
+	summary, why := fmt.Sprintf("%s: %s, not mitigated", customerName(s, p.customer), r.description()), "Why: "+r.Why.Text+"."
 	if r.Why.Code == incident.UnreachedCode {
 		summary += ": " + r.Why.Text
 		why += fmt.Sprintf(" See each session with: tidegate peers. What it would do: tidegate mitigation show M%d", r.Status.Mitigation)
 	}
-	return newAlert("TidegateAttackNotMitigated", page, incidentOf(p.customer), summary+".", why).with("customer", string(p.customer))
+	return newAlert("TidegateAttackNotMitigated", severityPage, customerIncidentLabel(p.customer), summary+".", why).withLabel("customer", string(p.customer))
 }
 
 // getsThroughAlert returns the alert for rules that let too much of an attack through. r is the
 // largest such attack on its customer.
-func getsThrough(s *policy.State, r reported) Alert {
+func getsThroughAlert(s *policy.State, r reportedAttack) Alert {
 	if r.Estimated {
-		return leaking(r.Customer, r.Targets[0], fmt.Sprintf("%s: %s, %s.", nameOf(s, r.Customer), r.words(), r.Why.Text))
+		return estimatedLeakAlert(r.Customer, r.Targets[0], fmt.Sprintf("%s: %s, %s.", customerName(s, r.Customer), r.description(), r.Why.Text))
 	}
-	return newAlert("TidegateAttackGetsThrough", page, incidentOf(r.Customer),
-		fmt.Sprintf("%s: %s, %s gets through M%d.", nameOf(s, r.Customer), r.words(), incident.Percent(r.Share), r.Status.Mitigation),
-		fmt.Sprintf("See what each router does with its rules: tidegate mitigation show M%d", r.Status.Mitigation)).with("customer", string(r.Customer))
+	return newAlert("TidegateAttackGetsThrough", severityPage, customerIncidentLabel(r.Customer),
+		fmt.Sprintf("%s: %s, %s gets through M%d.", customerName(s, r.Customer), r.description(), incident.Percent(r.Share), r.Status.Mitigation),
+		fmt.Sprintf("See what each router does with its rules: tidegate mitigation show M%d", r.Status.Mitigation)).withLabel("customer", string(r.Customer))
 }
 
 // upstreamGracePeriod is how long a transit circuit may be full before an alert fires. It gives a
 // policy time to ask the provider to discard traffic, and allows for a new measurement.
-const takesEffect = 30 * time.Second
+const upstreamGracePeriod = 30 * time.Second
 
 // fullUpstreamAlerts returns the alerts for transit circuits that stay full. It updates since,
 // which maps each upstream's name to the time since which its circuit has been full.
-func fullLinks(s *policy.State, loads []policy.LinkLoad, since map[string]time.Time, now time.Time) []Alert {
+func fullUpstreamAlerts(s *policy.State, loads []policy.LinkLoad, since map[string]time.Time, now time.Time) []Alert {
 	all := slices.Collect(s.Upstreams())
 	if len(all) == 0 {
 		return nil
@@ -342,13 +344,13 @@ func fullLinks(s *policy.State, loads []policy.LinkLoad, since map[string]time.T
 		if why := s.Unrelieved(load); why.Code != "" {
 			do += ". Escalation has stopped: " + why.Text
 		}
-		if measured.Before(last.Add(takesEffect)) {
+		if measured.Before(last.Add(upstreamGracePeriod)) {
 			continue
 		}
-		out = append(out, newAlert("TidegateUpstreamFull", page, "upstream "+u.Name,
+		out = append(out, newAlert("TidegateUpstreamFull", severityPage, "upstream "+u.Name,
 			fmt.Sprintf("The transit circuit to %s is full: %s of %s, %s.", u.Name, format.KnownRate(8*float64(load.Rate)), format.KnownRate(8*float64(u.Capacity)), holds),
 			"All customers behind it are affected. "+do).
-			with("upstream", u.Name))
+			withLabel("upstream", u.Name))
 	}
 	return out
 }
@@ -356,20 +358,20 @@ func fullLinks(s *policy.State, loads []policy.LinkLoad, since map[string]time.T
 // needsCustomerAlert reports whether the attack reaches a customer and no other alert covers it.
 // Attacks on infrastructure have their own alert, and TidegateUpstreamFull pages once for all
 // victims behind a circuit.
-func (r reported) needsCustomerAlert() bool {
+func (r reportedAttack) needsCustomerAlert() bool {
 	coveredElsewhere := r.Infrastructure() || r.Why.Code == incident.TransitFullCode
 	return r.State == incident.Open && r.Customer != "" && !coveredElsewhere
 }
 
 // description returns the attack's vector, followed by its rate if that is known.
-func (r reported) words() string {
+func (r reportedAttack) description() string {
 	return strings.TrimSpace(r.Vector.Words() + " " + format.KnownRate(r.Inbound))
 }
 
 // largerThan reports whether r is larger than o, or o is the zero value. Ties are broken
 // deterministically, so that alerts keep naming the same attack.
-func (r reported) largerThan(o reported) bool {
+func (r reportedAttack) largerThan(o reportedAttack) bool {
 	return o.SignalRecord == nil || cmp.Or(cmp.Compare(r.Inbound, o.Inbound), cmp.Compare(r.Bits, o.Bits), o.First.Compare(r.First), cmp.Compare(o.Source, r.Source), cmp.Compare(o.ID, r.ID)) > 0
 }
 
-func clock(t time.Time) string { return t.UTC().Format("15:04 UTC") }
+func clockText(t time.Time) string { return t.UTC().Format("15:04 UTC") }

@@ -58,10 +58,10 @@ func TestCatalogIsComplete(t *testing.T) {
 }
 
 func TestMailedPageHasItsRunbook(t *testing.T) {
-	for _, severity := range []string{page, info} {
-		a := newAlert(linkAttacked, severity, "link", "A link is attacked.", "")
+	for _, severity := range []string{severityPage, severityInfo} {
+		a := newAlert(alertLinkAttacked, severity, "link", "A link is attacked.", "")
 		a.addRunbook()
-		news := &mailNews{firing: []Alert{a}}
+		news := &threadChanges{firing: []Alert{a}}
 		body := news.body(Config{}, nil, 0)
 		if linked := strings.Contains(body, guideURL+"on-call.md#a-link-is-attacked"); linked != a.IsPage() {
 			t.Errorf("with severity %s, the mail is:\n%s", severity, body)

@@ -8,12 +8,12 @@ func (n *Notifier) certificateAlerts() []Alert {
 	}
 	var out []Alert
 	for _, w := range n.deps.Certificates() {
-		name, severity := "TidegateCertificateExpiring", info
+		name, severity := "TidegateCertificateExpiring", severityInfo
 		if w.Refused {
 			name = "TidegateCertificateRefused"
 		}
 		if w.Urgent {
-			severity = page
+			severity = severityPage
 		}
 		advice := "Renew with: tidegate pki renew DIR"
 		if w.Revoked {
@@ -21,9 +21,9 @@ func (n *Notifier) certificateAlerts() []Alert {
 		}
 		a := newAlert(name, severity, "certificates", n.cfg.Node+": "+w.Text+".", "See tidegate pki status. "+advice)
 		if w.Identity != "" {
-			a = a.with("identity", string(w.Identity))
+			a = a.withLabel("identity", string(w.Identity))
 		}
-		out = append(out, a.with("node", n.cfg.Node))
+		out = append(out, a.withLabel("node", n.cfg.Node))
 	}
 	return out
 }

@@ -30,7 +30,7 @@ func (n *Notifier) detectionAlerts(s *policy.State) []Alert {
 		labels := map[string]string{"kind": p.GetKind(), "detector": p.GetDetector(), "collector": p.GetCollector(), "exporter": p.GetExporter()}
 		for label, value := range labels {
 			if value != "" {
-				a = a.with(label, value)
+				a = a.withLabel(label, value)
 			}
 		}
 		out = append(out, a)

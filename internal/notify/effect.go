@@ -17,7 +17,7 @@ import (
 // mitigationHarmAlerts returns an alert for each customer whose legitimate traffic is dropped by
 // rules. A manual rule without a reported attack does not page, because it may be meant to block a
 // service.
-func harmful(s *policy.State, effects incident.Effects) []Alert {
+func mitigationHarmAlerts(s *policy.State, effects incident.Effects) []Alert {
 	type harm struct {
 		*incident.Effect
 		severity string
@@ -28,12 +28,12 @@ func harmful(s *policy.State, effects incident.Effects) []Alert {
 		if !e.Harms || !ok || !m.Announced() {
 			return
 		}
-		h := harm{e, info}
+		h := harm{e, severityInfo}
 		if attacked || m.Policy != "" {
-			h.severity = page
+			h.severity = severityPage
 		}
 		old, known := worst[m.Customer]
-		moreSevere := h.severity == page && old.severity != page
+		moreSevere := h.severity == severityPage && old.severity != severityPage
 		losesMore := known && h.severity == old.severity && e.ServiceLost > old.ServiceLost
 		if !known || moreSevere || losesMore {
 			worst[m.Customer] = h
@@ -48,29 +48,29 @@ func harmful(s *policy.State, effects incident.Effects) []Alert {
 	var out []Alert
 	for _, c := range slices.Sorted(maps.Keys(worst)) {
 		h := worst[c]
-		out = append(out, newAlert("TidegateMitigationHarms", h.severity, incidentOf(c), fmt.Sprintf("%s: %s.", nameOf(s, c), h.Harm()),
+		out = append(out, newAlert("TidegateMitigationHarms", h.severity, customerIncidentLabel(c), fmt.Sprintf("%s: %s.", customerName(s, c), h.Harm()),
 			fmt.Sprintf("Narrow or withdraw its rules: tidegate mitigation show M%d. Derive rules that spare it: tidegate mitigation suggest --target ADDRESS", h.HarmedBy)).
-			with("customer", string(c)))
+			withLabel("customer", string(c)))
 	}
 	return out
 }
 
 // doubtfulTrafficAlerts returns an alert for each customer for which a policy's rules drop new
 // traffic that may be legitimate. The alerts do not page, because most such traffic is an attack.
-func doubtful(s *policy.State, effects incident.Effects) (out []Alert) {
-	told := map[inventory.CustomerID]bool{}
+func doubtfulTrafficAlerts(s *policy.State, effects incident.Effects) (out []Alert) {
+	alerted := map[inventory.CustomerID]bool{}
 	for _, id := range slices.Sorted(maps.Keys(effects.Mitigations)) {
 		e := effects.Mitigations[id]
 		m, ok := s.Mitigation(id)
 		noDoubtfulTraffic := e.Doubtful <= 0 || !e.QuietSince.IsZero()
 		announcedByPolicy := ok && m.Announced() && m.Policy != ""
-		if noDoubtfulTraffic || !announcedByPolicy || told[m.Customer] {
+		if noDoubtfulTraffic || !announcedByPolicy || alerted[m.Customer] {
 			continue
 		}
-		told[m.Customer] = true
-		summary := fmt.Sprintf("%s: M%d %s.", nameOf(s, m.Customer), id, e.Doubt())
+		alerted[m.Customer] = true
+		summary := fmt.Sprintf("%s: M%d %s.", customerName(s, m.Customer), id, e.Doubt())
 		advice := fmt.Sprintf("If the customer expects this traffic, withdraw the rules: tidegate mitigation show M%d", id)
-		out = append(out, newAlert("TidegateMitigationDoubtful", info, incidentOf(m.Customer), summary, advice).with("customer", string(m.Customer)))
+		out = append(out, newAlert("TidegateMitigationDoubtful", severityInfo, customerIncidentLabel(m.Customer), summary, advice).withLabel("customer", string(m.Customer)))
 	}
 	return out
 }
@@ -78,17 +78,17 @@ func doubtful(s *policy.State, effects incident.Effects) (out []Alert) {
 // unreportedLeakAlerts returns alerts for mitigations that let through an attack that no detector
 // reports. It returns at most one for each customer, and skips the customers in alerted, which
 // already have such an alert.
-func leakingUnreported(s *policy.State, book *incident.Store, told map[inventory.CustomerID]reported, now time.Time) (out []Alert) {
-	effects, done := book.Effects(), map[inventory.CustomerID]bool{}
+func unreportedLeakAlerts(s *policy.State, store *incident.Store, alerted map[inventory.CustomerID]reportedAttack, now time.Time) (out []Alert) {
+	effects, done := store.Effects(), map[inventory.CustomerID]bool{}
 	if len(effects.Mitigations) == 0 {
 		return nil
 	}
-	for _, m := range book.Unreported(s, book.List(s, "", now)) {
+	for _, m := range store.Unreported(s, store.List(s, "", now)) {
 		e := effects.OfMitigation(m.ID)
-		hasAlert := told[m.Customer].SignalRecord != nil || done[m.Customer]
+		hasAlert := alerted[m.Customer].SignalRecord != nil || done[m.Customer]
 		if e.Leaks && !e.Settling && !hasAlert {
 			done[m.Customer] = true
-			out = append(out, leaking(m.Customer, m.Targets[0], fmt.Sprintf("%s: M%d %s.", nameOf(s, m.Customer), m.ID, e.Leak())))
+			out = append(out, estimatedLeakAlert(m.Customer, m.Targets[0], fmt.Sprintf("%s: M%d %s.", customerName(s, m.Customer), m.ID, e.Leak())))
 		}
 	}
 	return out
@@ -96,28 +96,28 @@ func leakingUnreported(s *policy.State, book *incident.Store, told map[inventory
 
 // estimatedLeakAlert returns the TidegateAttackGetsThrough alert for a leak that is estimated from
 // flows instead of measured by router counters.
-func leaking(c inventory.CustomerID, target netip.Prefix, summary string) Alert {
-	return newAlert("TidegateAttackGetsThrough", page, incidentOf(c), summary,
-		fmt.Sprintf("Derive rules for what is left: tidegate mitigation suggest --target %s", target)).with("customer", string(c))
+func estimatedLeakAlert(c inventory.CustomerID, target netip.Prefix, summary string) Alert {
+	return newAlert("TidegateAttackGetsThrough", severityPage, customerIncidentLabel(c), summary,
+		fmt.Sprintf("Derive rules for what is left: tidegate mitigation suggest --target %s", target)).withLabel("customer", string(c))
 }
 
 // isObservedByChoice reports whether an attack is only observed because its mitigation was ended or
 // not approved, or because of a probe.
-func byChoice(why reason.Code) bool {
+func isObservedByChoice(why reason.Code) bool {
 	return slices.Contains([]reason.Code{reason.MitigationOver, reason.StaysWithdrawn, reason.NotApproved, reason.Probe}, why)
 }
 
 // largeObservedAlert returns the alert for a large attack that is deliberately not mitigated. The
 // alert does not page.
-func largeObserved(s *policy.State, r reported) Alert {
-	return newAlert("TidegateLargeAttackObserved", info, incidentOf(r.Customer),
-		fmt.Sprintf("%s: %s, only observed.", nameOf(s, r.Customer), r.words()), "Why: "+r.Why.Text+".").with("customer", string(r.Customer))
+func largeObservedAlert(s *policy.State, r reportedAttack) Alert {
+	return newAlert("TidegateLargeAttackObserved", severityInfo, customerIncidentLabel(r.Customer),
+		fmt.Sprintf("%s: %s, only observed.", customerName(s, r.Customer), r.description()), "Why: "+r.Why.Text+".").withLabel("customer", string(r.Customer))
 }
 
 // customerHarmAlerts returns a page for each customer that the harm check finds harmed or cannot
 // verify, unless the customer is recovering. Mode, verdicts and exceptions do not suppress these
 // pages.
-func harmed(s *policy.State, harms []*pb.Harm) (out []Alert) {
+func customerHarmAlerts(s *policy.State, harms []*pb.Harm) (out []Alert) {
 	for _, h := range harms {
 		if h.GetRecovering() {
 			continue
@@ -127,24 +127,24 @@ func harmed(s *policy.State, harms []*pb.Harm) (out []Alert) {
 		if target := h.GetTarget(); target != "" {
 			advice = fmt.Sprintf("See the traffic: tidegate attack show %s. Derive rules: tidegate mitigation suggest --target %s", target, target)
 		}
-		name := customerHarmed
-		summary := fmt.Sprintf("%s is harmed: %s.", nameOf(s, c), h.GetText())
+		name := alertCustomerHarmed
+		summary := fmt.Sprintf("%s is harmed: %s.", customerName(s, c), h.GetText())
 		if incident.Unverified(h) {
 			name = "TidegateCustomerUnverified"
-			summary = fmt.Sprintf("%s may be offline: %s.", nameOf(s, c), h.GetText())
+			summary = fmt.Sprintf("%s may be offline: %s.", customerName(s, c), h.GetText())
 			advice = "Check its port, or call the customer. " + advice
 		}
-		out = append(out, newAlert(name, page, incidentOf(c), summary, advice).with("customer", string(c)))
+		out = append(out, newAlert(name, severityPage, customerIncidentLabel(c), summary, advice).withLabel("customer", string(c)))
 	}
 	return out
 }
 
 // harmCheckAlerts returns a warning if the harm check has a problem, so that operators do not
 // mistake the absence of harm alerts for health.
-func unchecked(why string) []Alert {
-	if why == "" {
+func harmCheckAlerts(problem string) []Alert {
+	if problem == "" {
 		return nil
 	}
-	return []Alert{newAlert("TidegateHarmCheckFailing", warning, "harm-check", "Harm to customers may go unnoticed: "+why+".",
+	return []Alert{newAlert("TidegateHarmCheckFailing", severityWarning, "harm-check", "Harm to customers may go unnoticed: "+problem+".",
 		"Run tidegate check on the leader to test its flow store. Until this resolves, watch the load of the customers' ports.")}
 }

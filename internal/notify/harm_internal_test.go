@@ -19,8 +19,8 @@ func TestAHarmedCustomerPagesWithoutAReport(t *testing.T) {
 		{Customer: "uni-b", Text: "nothing is measured", Cause: pb.HarmCause_HARM_CAUSE_UNVERIFIED},
 	})
 	var got []string
-	for _, a := range ofCluster(policy.NewState(), store, time.Now()) {
-		if a.Labels["severity"] == page {
+	for _, a := range conditionAlerts(policy.NewState(), store, time.Now()) {
+		if a.Labels["severity"] == severityPage {
 			got = append(got, a.Labels["alertname"]+": "+a.Annotations["summary"])
 		}
 	}
@@ -38,7 +38,7 @@ func TestAFailingHarmCheckWarns(t *testing.T) {
 	for why, want := range map[string]bool{"": false, "the flow store does not answer": true} {
 		store.SetUnchecked(why)
 		warns := func(a Alert) bool { return a.Labels["alertname"] == "TidegateHarmCheckFailing" }
-		if got := slices.ContainsFunc(ofCluster(policy.NewState(), store, time.Now()), warns); got != want {
+		if got := slices.ContainsFunc(conditionAlerts(policy.NewState(), store, time.Now()), warns); got != want {
 			t.Errorf("with %q: %v", why, got)
 		}
 	}

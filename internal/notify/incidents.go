@@ -23,26 +23,26 @@ const (
 	incidentIDLabel = "incident_id"
 	// maxNamedInAlert is the maximum number of vectors, targets or mitigations that an alert lists
 	// by name.
-	namedInAlert = 3
+	maxNamedInAlert = 3
 	// minAlertDuration is the minimum time for which the alert of an incident fires. Alertmanager
 	// and the staff mailer drop an alert that ends while they wait to batch it with others.
-	minAnnounced = 45 * time.Second
+	minAlertDuration = 45 * time.Second
 )
 
 // isNotifiable reports whether an incident is an attack that was not marked as a false alarm. A
 // manual rule needs no notification, because the user who started it knows about it.
-func notifiable(one *pb.Incident) bool {
+func isNotifiable(one *pb.Incident) bool {
 	return one.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && !one.GetMark().GetNotAnAttack()
 }
 
 // isLikelyTransfer reports whether an incident consists of TCP traffic that may be legitimate, with
 // neither a mitigation nor a sign of harm. It returns false once the harm check has been unable to
 // rule out harm for minAlertDuration, so that the incident is announced.
-func onlyTransfers(one *pb.Incident) bool {
+func isLikelyTransfer(one *pb.Incident) bool {
 	doubtfulTCP := one.GetWhyCode() == string(reason.Doubtful) && slices.Equal(one.GetVectors(), []string{string(attack.VectorACKFlood)})
 	troubled := one.GetStatus() == incident.NeedsYou || one.GetHarm() != nil || len(one.GetMitigations()) > 0
 	unclearFor := one.GetHarmedFor().AsDuration() + one.GetUnknownFor().AsDuration()
-	return doubtfulTCP && !troubled && unclearFor < minAnnounced
+	return doubtfulTCP && !troubled && unclearFor < minAlertDuration
 }
 
 // isCurrent reports whether the alert of an incident should still fire: the incident is open, or
@@ -52,7 +52,7 @@ func isCurrent(one *pb.Incident, now time.Time) bool {
 	if end := incident.End(one); end != nil && now.Sub(end.AsTime()) > incident.LongestPause {
 		return false
 	}
-	return one.GetEnded() == nil || now.Sub(incident.FirstReported(one)) < minAnnounced
+	return one.GetEnded() == nil || now.Sub(incident.FirstReported(one)) < minAlertDuration
 }
 
 // incidentAlerts returns an informational alert for each current attack incident, in every mode.
@@ -60,28 +60,28 @@ func isCurrent(one *pb.Incident, now time.Time) bool {
 func incidentAlerts(all []*pb.Incident, now time.Time) []Alert {
 	var out []Alert
 	for _, one := range all {
-		if !notifiable(one) || !isCurrent(one, now) || onlyTransfers(one) {
+		if !isNotifiable(one) || !isCurrent(one, now) || isLikelyTransfer(one) {
 			continue
 		}
-		what := victimOf(one) + ": " + attackWords(one)
+		what := victimName(one) + ": " + attackDescription(one)
 		details := fmt.Sprintf("It began at %s. Status and peak are as of %s. %s Details: tidegate attack show %s",
-			clock(one.GetBegan().AsTime()), now.UTC().Format("15:04:05 UTC"), incident.Shown(one).GetAssessment().GetSentence(), one.GetId())
-		summary := what + ". " + responseWords(one) + " Status: " + incident.StatusText(one.GetStatus()) + "."
+			clockText(one.GetBegan().AsTime()), now.UTC().Format("15:04:05 UTC"), incident.Shown(one).GetAssessment().GetSentence(), one.GetId())
+		summary := what + ". " + responseDescription(one) + " Status: " + incident.StatusText(one.GetStatus()) + "."
 		if one.GetStatus() == incident.Over {
 			summary = incidentOutcome(one)
 		}
-		out = append(out, alertAbout(one, "TidegateIncident", info, summary, details).with(incidentIDLabel, one.GetId()))
+		out = append(out, newIncidentAlert(one, "TidegateIncident", severityInfo, summary, details).withLabel(incidentIDLabel, one.GetId()))
 	}
 	return out
 }
 
-func alertAbout(one *pb.Incident, name, severity, summary, description string) Alert {
+func newIncidentAlert(one *pb.Incident, name, severity, summary, description string) Alert {
 	a := newAlert(name, severity, victimLabel(one), summary, description)
 	if one.GetCustomer() != "" {
-		a = a.with("customer", one.GetCustomer())
+		a = a.withLabel("customer", one.GetCustomer())
 	}
 	if one.GetLink() != "" {
-		a = a.with("link", one.GetLink())
+		a = a.withLabel("link", one.GetLink())
 	}
 	return a
 }
@@ -90,7 +90,7 @@ func alertAbout(one *pb.Incident, name, severity, summary, description string) A
 func victimLabel(one *pb.Incident) string {
 	switch {
 	case one.GetCustomer() != "":
-		return incidentOf(inventory.CustomerID(one.GetCustomer()))
+		return customerIncidentLabel(inventory.CustomerID(one.GetCustomer()))
 	case one.GetInfrastructure():
 		return "infrastructure"
 	default:
@@ -117,7 +117,7 @@ func groupByVictim(all []*pb.Incident) incidentsByVictim {
 }
 
 // incidentFor returns the incident to which an alert belongs, or nil.
-func (all incidentsByVictim) of(a Alert) *pb.Incident {
+func (all incidentsByVictim) incidentFor(a Alert) *pb.Incident {
 	candidates := all[a.Labels["incident"]]
 	best := slices.IndexFunc(candidates, func(one *pb.Incident) bool {
 		if id := a.Labels[incidentIDLabel]; id != "" {
@@ -137,7 +137,7 @@ func (all incidentsByVictim) of(a Alert) *pb.Incident {
 
 func incidentPath(one *pb.Incident) string { return "/incidents/" + one.GetId() }
 
-func victimOf(one *pb.Incident) string {
+func victimName(one *pb.Incident) string {
 	if one.GetCustomer() == "" && one.GetInfrastructure() {
 		return "Our infrastructure"
 	}
@@ -146,16 +146,16 @@ func victimOf(one *pb.Incident) string {
 
 // attackDescription describes an incident's traffic, such as "NTP amplification on 192.0.2.1/32,
 // peak 2Gbps".
-func attackWords(one *pb.Incident) string {
+func attackDescription(one *pb.Incident) string {
 	var vectors []string
 	for _, v := range one.GetVectors() {
 		vectors = append(vectors, attack.Vector(v).Words())
 	}
-	text := cmp.Or(format.Some(vectors, namedInAlert), "unusual traffic")
+	text := cmp.Or(format.Some(vectors, maxNamedInAlert), "unusual traffic")
 	if one.GetLink() != "" {
 		text += " on link " + one.GetLink()
 	} else if len(one.GetTargets()) > 0 {
-		text += " on " + format.Some(one.GetTargets(), namedInAlert)
+		text += " on " + format.Some(one.GetTargets(), maxNamedInAlert)
 	}
 	if one.GetPeakBitsPerSecond() > 0 {
 		text += ", peak " + format.Rate(one.GetPeakBitsPerSecond())
@@ -165,12 +165,12 @@ func attackWords(one *pb.Incident) string {
 
 // responseDescription returns a sentence that states whether rules were announced for an incident.
 // It uses the past tense, because Alertmanager repeats the text when the alert resolves.
-func responseWords(one *pb.Incident) string {
+func responseDescription(one *pb.Incident) string {
 	switch {
 	case one.GetUndelivered():
 		return "The rules reached no router."
 	case one.GetMitigated() != nil:
-		return "Rules were announced: " + format.Some(one.GetMitigations(), namedInAlert) + "."
+		return "Rules were announced: " + format.Some(one.GetMitigations(), maxNamedInAlert) + "."
 	case one.GetObserveMode():
 		return "No rule was announced (observe mode)."
 	default:
@@ -182,7 +182,7 @@ func responseWords(one *pb.Incident) string {
 func incidentOutcome(one *pb.Incident) string {
 	end := "It was marked as not an attack."
 	if !one.GetMark().GetNotAnAttack() {
-		end = fmt.Sprintf("It lasted from %s to %s.", clock(one.GetBegan().AsTime()), clock(incident.End(one).AsTime()))
+		end = fmt.Sprintf("It lasted from %s to %s.", clockText(one.GetBegan().AsTime()), clockText(incident.End(one).AsTime()))
 	}
-	return fmt.Sprintf("%s: %s. %s %s", victimOf(one), attackWords(one), end, responseWords(one))
+	return fmt.Sprintf("%s: %s. %s %s", victimName(one), attackDescription(one), end, responseDescription(one))
 }

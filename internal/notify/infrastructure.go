@@ -9,22 +9,22 @@ import (
 
 // infrastructureAlerts returns a single alert for all attacks on the network's own addresses, or
 // nil if there are none. The alert names the largest attack.
-func attackedInfrastructure(attacks []incident.MergedAttack) []Alert {
-	var largest reported
+func infrastructureAlerts(attacks []incident.MergedAttack) []Alert {
+	var largest reportedAttack
 	count := 0
 	for _, a := range attacks {
 		if !a.Infrastructure() || len(a.Targets) == 0 {
 			continue
 		}
 		count++
-		if r := (reported{a.SignalRecord, a.Status}); r.largerThan(largest) {
+		if r := (reportedAttack{a.SignalRecord, a.Status}); r.largerThan(largest) {
 			largest = r
 		}
 	}
 	if count == 0 {
 		return nil
 	}
-	return []Alert{newAlert("TidegateInfrastructureAttacked", page, "infrastructure",
-		fmt.Sprintf("Our own address %s is attacked, %s. Filter it on the routers.", largest.Targets[0], largest.words()),
+	return []Alert{newAlert("TidegateInfrastructureAttacked", severityPage, "infrastructure",
+		fmt.Sprintf("Our own address %s is attacked, %s. Filter it on the routers.", largest.Targets[0], largest.description()),
 		fmt.Sprintf("tidegate never acts on infrastructure. %s in all: tidegate attack list", format.Plural(count, "attack")))}
 }

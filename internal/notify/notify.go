@@ -42,20 +42,20 @@ import (
 
 const (
 	// resendInterval is how often a firing alert is sent again.
-	resendEvery = 15 * time.Second
+	resendInterval = 15 * time.Second
 	// alertTTL is the time after which a receiver resolves an alert that was not sent again. It is
 	// longer than a new leader needs to learn of the ongoing attacks.
-	endsAfter = 5 * time.Minute
+	alertTTL = 5 * time.Minute
 	// heartbeatTTL replaces alertTTL for the heartbeat alert.
-	silentAfter = time.Minute
+	heartbeatTTL = time.Minute
 	// minCheckInterval is the minimum time between two evaluations of the alerts.
-	settle = time.Second
+	minCheckInterval = time.Second
 	// nodeGracePeriod is how long a node may have no leader, or be unready, before an alert fires.
 	// An election or a start takes a few seconds.
-	patience = 15 * time.Second
+	nodeGracePeriod = 15 * time.Second
 	// retryInterval is the time until the next evaluation while a receiver fails or an alert waits
 	// for its incident.
-	retryEvery = 2 * time.Second
+	retryInterval = 2 * time.Second
 	// postTimeout is the timeout of one HTTP request to a receiver.
 	postTimeout = 5 * time.Second
 	// incidentWait is how long a new alert about a victim is delayed until its incident exists. The
@@ -63,7 +63,7 @@ const (
 	incidentWait = 3 * time.Second
 	// deliveryValidity is how long Delivers returns true after an Alertmanager has accepted alerts.
 	// It is long enough to cover a change of leader.
-	deliveredFor = 3 * resendEvery
+	deliveryValidity = 3 * resendInterval
 )
 
 // Config specifies where alerts are sent.
@@ -82,7 +82,7 @@ type Config struct {
 }
 
 // webURL returns the URL of a page of the web UI, or "" if no web UI is configured.
-func (c *Config) pageAt(path string) string {
+func (c *Config) webURL(path string) string {
 	if c.Pages == "" {
 		return ""
 	}
@@ -142,24 +142,24 @@ type Notifier struct {
 	cfg  Config
 	deps Deps
 
-	leads bool      // leadership at the last evaluation
-	ledAt time.Time // when a leader was last known
-	ready time.Time // when this node was last ready
+	wasLeader    bool      // leadership at the last evaluation
+	leaderSeenAt time.Time // when a leader was last known
+	readyAt      time.Time // when this node was last ready
 	// sent holds the alerts that were firing when alerts were last sent, by fingerprint.
-	sent map[string]Alert
-	at   time.Time // when alerts were last sent
+	sent   map[string]Alert
+	sentAt time.Time // when alerts were last sent
 	// failingReceivers holds the URLs of the receivers that did not accept the last alerts.
-	deaf map[string]bool
+	failingReceivers map[string]bool
 	// upstreamFullSince maps an upstream's name to the time since which its circuit has been full.
-	full map[string]time.Time
+	upstreamFullSince map[string]time.Time
 
 	// awaitingIncident maps the fingerprint of each new alert that waits for its incident to the
 	// time when the wait began.
-	held    map[string]time.Time
-	mailers []*staffMailer
-	firing  atomic.Pointer[firingAlerts] // latest alerts, read by the mailers
+	awaitingIncident map[string]time.Time
+	mailers          []*staffMailer
+	firing           atomic.Pointer[firingAlerts] // latest alerts, read by the mailers
 	// deliveredAt is the time when an Alertmanager last accepted the cluster's alerts.
-	delivered atomic.Pointer[time.Time]
+	deliveredAt atomic.Pointer[time.Time]
 }
 
 // firingAlerts is the immutable result of one evaluation of the alerts.
@@ -173,7 +173,7 @@ func New(cfg Config, deps Deps) *Notifier {
 	if deps.Client == nil {
 		deps.Client = &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	}
-	n := &Notifier{cfg: cfg, deps: deps, sent: make(map[string]Alert), deaf: make(map[string]bool), full: make(map[string]time.Time)}
+	n := &Notifier{cfg: cfg, deps: deps, sent: make(map[string]Alert), failingReceivers: make(map[string]bool), upstreamFullSince: make(map[string]time.Time)}
 	n.firing.Store(&firingAlerts{})
 	for _, to := range cfg.MailTo {
 		n.mailers = append(n.mailers, newStaffMailer(to, cfg, deps))
@@ -184,8 +184,8 @@ func New(cfg Config, deps Deps) *Notifier {
 // Delivers reports whether an Alertmanager has recently accepted the cluster's alerts from this
 // node. If so, the Prometheus rules suppress their own copies of these alerts.
 func (n *Notifier) Delivers() bool {
-	at := n.delivered.Load()
-	return at != nil && time.Since(*at) < deliveredFor
+	at := n.deliveredAt.Load()
+	return at != nil && time.Since(*at) < deliveryValidity
 }
 
 // Run sends alerts until ctx is done.
@@ -200,12 +200,12 @@ func (n *Notifier) Run(ctx context.Context) error {
 		// Each mailer has its own goroutine, so that a slow mail server does not delay other
 		// alerts.
 		mailing.Go(func() {
-			for sleep.For(ctx, settle) == nil {
-				m.step(ctx, n.firing.Load())
+			for sleep.For(ctx, minCheckInterval) == nil {
+				m.sendDueMails(ctx, n.firing.Load())
 			}
 		})
 	}
-	n.ledAt, n.ready = time.Now(), time.Now()
+	n.leaderSeenAt, n.readyAt = time.Now(), time.Now()
 	pause := time.NewTimer(0)
 	defer pause.Stop()
 	for {
@@ -216,14 +216,14 @@ func (n *Notifier) Run(ctx context.Context) error {
 		}
 		// The channels are obtained before the evaluation, so that no change is missed.
 		updated, attacked := n.deps.Cluster.Updated(), n.deps.Traffic.Changed()
-		n.look(ctx, time.Now())
-		wait := resendEvery
+		n.evaluateAndSend(ctx, time.Now())
+		wait := resendInterval
 		if n.deps.Collectors != nil && !n.deps.Collectors.Empty() {
 			// No event signals that a collector has stopped reporting, so this must be polled.
 			wait = collectorhealth.ReportEvery
 		}
-		if len(n.deaf)+len(n.held) > 0 {
-			wait = retryEvery
+		if len(n.failingReceivers)+len(n.awaitingIncident) > 0 {
+			wait = retryInterval
 		}
 		again := time.NewTimer(wait)
 		select {
@@ -233,23 +233,23 @@ func (n *Notifier) Run(ctx context.Context) error {
 		case <-again.C:
 		}
 		again.Stop()
-		pause.Reset(settle)
+		pause.Reset(minCheckInterval)
 	}
 }
 
 // evaluateAndSend evaluates the alerts and sends them, together with those that have resolved. It
 // skips sending if the set of alerts is unchanged, was sent recently, and was accepted by all
 // receivers.
-func (n *Notifier) look(ctx context.Context, now time.Time) {
+func (n *Notifier) evaluateAndSend(ctx context.Context, now time.Time) {
 	_, leads, _ := n.deps.Cluster.Leader()
-	if n.leads && !leads {
+	if n.wasLeader && !leads {
 		// The next leader sends the alerts that still fire, and the others expire by themselves.
 		// Resolving them here would page the staff a second time.
 		clear(n.sent)
-		clear(n.full) // A circuit may recover and fill again before this node is the leader again.
+		clear(n.upstreamFullSince) // A circuit may recover and fill again before this node is the leader again.
 	}
-	n.leads = leads
-	firing := n.prepare(n.alerts(now), now)
+	n.wasLeader = leads
+	firing := n.prepareAlerts(n.collectAlerts(now), now)
 	n.firing.Store(firing)
 	current := firing.alerts
 	changed := false
@@ -264,17 +264,17 @@ func (n *Notifier) look(ctx context.Context, now time.Time) {
 		_, known := n.sent[k]
 		changed = changed || !known
 	}
-	if !changed && len(n.deaf) == 0 && now.Sub(n.at) < resendEvery-settle {
+	if !changed && len(n.failingReceivers) == 0 && now.Sub(n.sentAt) < resendInterval-minCheckInterval {
 		return
 	}
 	n.sent = current
-	n.at = now
+	n.sentAt = now
 	n.send(ctx, out)
 }
 
 // prepareAlerts adds the thread, links, incident status and times to alerts. It holds back a new
 // alert about a victim for up to incidentWait if its incident does not exist yet.
-func (n *Notifier) prepare(alerts []Alert, now time.Time) *firingAlerts {
+func (n *Notifier) prepareAlerts(alerts []Alert, now time.Time) *firingAlerts {
 	out := &firingAlerts{alerts: map[string]Alert{}, incidents: map[string]*pb.Incident{}}
 	snapshot := n.deps.Traffic.Snapshot()
 	for _, one := range snapshot {
@@ -283,23 +283,23 @@ func (n *Notifier) prepare(alerts []Alert, now time.Time) *firingAlerts {
 	byVictim := groupByVictim(snapshot)
 	if n.deps.Traffic.CatchingUp() {
 		// The wait for incidents starts only after the store has caught up.
-		clear(n.held)
+		clear(n.awaitingIncident)
 	}
 	held := map[string]time.Time{}
 	for _, a := range alerts {
-		about := byVictim.of(a)
-		a.annotate(about)
+		about := byVictim.incidentFor(a)
+		a.addIncidentStatus(about)
 		a.addRunbook()
 		a.Labels["cluster"] = n.cfg.Cluster
 		a.Labels[threadLabel] = cmp.Or(about.GetGroup(), a.Labels["incident"])
-		a.Page = n.cfg.pageAt(a.path(about))
+		a.Page = n.cfg.webURL(a.webPath(about))
 		a.StartsAt = now
-		a.EndsAt = now.Add(endsAfter)
+		a.EndsAt = now.Add(alertTTL)
 		if a.Labels["alertname"] == Heartbeat {
-			a.EndsAt = now.Add(silentAfter)
+			a.EndsAt = now.Add(heartbeatTTL)
 		}
 		fingerprint := a.fingerprint()
-		since := cmp.Or(n.held[fingerprint], now)
+		since := cmp.Or(n.awaitingIncident[fingerprint], now)
 		hasVictim := a.Labels["customer"] != "" || a.Labels["incident"] == "infrastructure"
 		if before, known := n.sent[fingerprint]; known {
 			a.StartsAt = before.StartsAt
@@ -311,48 +311,48 @@ func (n *Notifier) prepare(alerts []Alert, now time.Time) *firingAlerts {
 		}
 		out.alerts[fingerprint] = a
 	}
-	n.held = held
+	n.awaitingIncident = held
 	return out
 }
 
 // collectAlerts returns the alerts that this node has to send: those about itself and, if it is the
 // leader, those about the cluster.
-func (n *Notifier) alerts(now time.Time) []Alert {
+func (n *Notifier) collectAlerts(now time.Time) []Alert {
 	s, st := n.deps.Cluster.State(), n.deps.Cluster.Status()
 	if st.Joining || st.Removed != "" {
 		return nil // This node is not a member of the cluster.
 	}
 	_, leads, known := n.deps.Cluster.Leader()
 	if known {
-		n.ledAt = now
+		n.leaderSeenAt = now
 	}
 	var out []Alert
 	switch {
 	case leads:
 		n.deps.Traffic.Lead(s, now)
-		out = append(TrafficAlerts(s, n.deps.Traffic, now), heartbeat())
-		out = append(out, fullLinks(s, n.deps.Cluster.Loads(), n.full, now)...)
-		out = append(out, n.untold(s)...)
-		out = append(out, n.unmailedStaff()...)
+		out = append(TrafficAlerts(s, n.deps.Traffic, now), heartbeatAlert())
+		out = append(out, fullUpstreamAlerts(s, n.deps.Cluster.Loads(), n.upstreamFullSince, now)...)
+		out = append(out, n.customerMailAlerts(s)...)
+		out = append(out, n.staffMailAlerts()...)
 		out = append(out, n.detectionAlerts(s)...)
-	case now.Sub(n.ledAt) >= patience:
+	case now.Sub(n.leaderSeenAt) >= nodeGracePeriod:
 		// Every node without a leader sends this alert with the same labels, so Alertmanager treats
 		// them as one alert.
-		out = append(out, newAlert(leaderUnknown, page, "no leader", "A node finds no leader of tidegate: new attacks may not be mitigated.",
+		out = append(out, newAlert(alertLeaderUnknown, severityPage, "no leader", "A node finds no leader of tidegate: new attacks may not be mitigated.",
 			"Rules that are announced stay for now. Start the nodes that are down, and check TCP between their raft addresses. tidegate cluster status"))
 	}
 	out = append(out, n.certificateAlerts()...)
-	why := n.deps.Unready()
-	if len(why) == 0 {
-		n.ready = now
+	problems := n.deps.Unready()
+	if len(problems) == 0 {
+		n.readyAt = now
 	}
-	if now.Sub(n.ready) >= patience {
-		severity := info
+	if now.Sub(n.readyAt) >= nodeGracePeriod {
+		severity := severityInfo
 		if s.MemberCount() == 1 {
-			severity = page
+			severity = severityPage
 		}
 		out = append(out, newAlert("TidegateNodeUnready", severity, "node "+n.cfg.Node,
-			fmt.Sprintf("%s is not ready: %s.", n.cfg.Node, why[0]), strings.Join(why, "; ")).with("node", n.cfg.Node))
+			fmt.Sprintf("%s is not ready: %s.", n.cfg.Node, problems[0]), strings.Join(problems, "; ")).withLabel("node", n.cfg.Node))
 	}
 	return out
 }
@@ -379,15 +379,15 @@ func (n *Notifier) send(ctx context.Context, alerts []Alert) {
 	forCluster := slices.ContainsFunc(alerts, func(a Alert) bool { return a.Labels["node"] == "" })
 	for i, to := range n.cfg.Receivers {
 		if errs[i] == nil && forCluster && to.isAlertmanager() {
-			n.delivered.Store(new(time.Now()))
+			n.deliveredAt.Store(new(time.Now()))
 		}
 		switch err := errs[i]; {
-		case err != nil && !n.deaf[to.URL]:
+		case err != nil && !n.failingReceivers[to.URL]:
 			n.deps.Logger.Warn("alerts are not taken", "url", to.URL, "error", err)
-			n.deaf[to.URL] = true
-		case err == nil && n.deaf[to.URL]:
+			n.failingReceivers[to.URL] = true
+		case err == nil && n.failingReceivers[to.URL]:
 			n.deps.Logger.Info("alerts are taken again", "url", to.URL)
-			delete(n.deaf, to.URL)
+			delete(n.failingReceivers, to.URL)
 		}
 	}
 }

@@ -108,7 +108,7 @@ func TestAlertQuotesAReasonUnchanged(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	alerts := ofCluster(w.State(), w.book, w.State().At())
+	alerts := conditionAlerts(w.State(), w.book, w.State().At())
 	if !slices.ContainsFunc(alerts, func(a Alert) bool { return strings.Contains(a.Annotations["description"], typed) }) {
 		t.Errorf("no alert quotes %q: %+v", typed, alerts)
 	}
@@ -237,7 +237,7 @@ func TestAlerts(t *testing.T) {
 			w := newWorld(t)
 			row.do(w)
 			var got []string
-			for _, a := range append(ofCluster(w.State(), w.book, w.State().At()), New(Config{}, Deps{}).untold(w.State())...) {
+			for _, a := range append(conditionAlerts(w.State(), w.book, w.State().At()), New(Config{}, Deps{}).customerMailAlerts(w.State())...) {
 				if a.Labels["alertname"] != Heartbeat {
 					got = append(got, a.Labels["severity"]+" "+a.Labels["incident"]+": "+a.Annotations["summary"])
 				}
@@ -291,7 +291,7 @@ func TestFullLinks(t *testing.T) {
 			loads = []policy.LinkLoad{{Upstream: "transit-a", Rate: flowspec.BytesPerSecond(step.gigabits * 1e9 / 8), At: now, Over: step.over, Source: "detector/flowmon"}}
 		}
 		got := ""
-		for _, a := range fullLinks(w.State(), loads, since, now) {
+		for _, a := range fullUpstreamAlerts(w.State(), loads, since, now) {
 			got += a.Labels["severity"] + " " + a.Labels["incident"] + ": " + a.Annotations["summary"]
 		}
 		if got != step.want {
@@ -319,7 +319,7 @@ func TestFullLinkOfLaterTerm(t *testing.T) {
 		w.Lead(step.leader)
 		now := begin.Add(step.after)
 		w.Node("n1").ReportLoad(policy.LinkLoad{Upstream: "transit-a", Rate: 97e9 / 8, At: now, Source: "detector/flowmon"})
-		n.look(t.Context(), now)
+		n.evaluateAndSend(t.Context(), now)
 		pages := slices.ContainsFunc(slices.Collect(maps.Values(n.sent)), func(a Alert) bool { return a.Labels["alertname"] == "TidegateUpstreamFull" })
 		if pages != step.pages {
 			t.Errorf("%s after the start, while %s leads: pages somebody: %v, want %v", step.after, step.leader, pages, step.pages)
@@ -405,7 +405,7 @@ func TestPages(t *testing.T) {
 		"": {""},
 	} {
 		n := New(Config{Cluster: "lab", Node: "n1", Pages: pages}, Deps{Cluster: w.Node("n1"), Unready: func() []string { return nil }, Traffic: w.book, Logger: slog.New(slog.DiscardHandler)})
-		n.look(t.Context(), w.State().At())
+		n.evaluateAndSend(t.Context(), w.State().At())
 		slices.Sort(want)
 		var got []string
 		for _, a := range n.sent {

@@ -9,20 +9,20 @@ import (
 )
 
 const (
-	customerHarmed     = "TidegateCustomerHarmed"
-	linkAttacked       = "TidegateLinkAttacked"
-	partlyEnforcedName = "TidegateMitigationPartlyEnforced"
+	alertCustomerHarmed = "TidegateCustomerHarmed"
+	alertLinkAttacked   = "TidegateLinkAttacked"
+	alertPartlyEnforced = "TidegateMitigationPartlyEnforced"
 )
 
 // pageAlertNames maps the reason for an incident's page to the name of the alert that pages.
 // Approvals are absent, because the approval alert itself is then the page.
-func pageNames() map[pb.IncidentNeed]string {
+func pageAlertNames() map[pb.IncidentNeed]string {
 	return map[pb.IncidentNeed]string{
 		pb.IncidentNeed_INCIDENT_NEED_REVIEW:        "TidegateIncidentNeedsReview",
 		pb.IncidentNeed_INCIDENT_NEED_NOT_MITIGATED: "TidegateAttackNotMitigated",
 		pb.IncidentNeed_INCIDENT_NEED_LEAKS:         "TidegateAttackGetsThrough",
 		pb.IncidentNeed_INCIDENT_NEED_RULE_HARMS:    "TidegateMitigationHarms",
-		pb.IncidentNeed_INCIDENT_NEED_HARMED:        customerHarmed,
+		pb.IncidentNeed_INCIDENT_NEED_HARMED:        alertCustomerHarmed,
 		pb.IncidentNeed_INCIDENT_NEED_UNVERIFIED:    "TidegateCustomerUnverified",
 	}
 }
@@ -30,9 +30,9 @@ func pageNames() map[pb.IncidentNeed]string {
 // pageOncePerIncident ensures that each incident that needs an operator has one paging alert, and
 // downgrades its other alerts to severity "info". The page keeps its name until no operator is
 // needed, so it does not resolve and fire again when the cause changes.
-func pageOnce(alerts []Alert, incidents []*pb.Incident, rows []incident.MergedAttack) []Alert {
-	names := pageNames()
-	followsStatus := map[string]bool{linkAttacked: true}
+func pageOncePerIncident(alerts []Alert, incidents []*pb.Incident, rows []incident.MergedAttack) []Alert {
+	names := pageAlertNames()
+	followsStatus := map[string]bool{alertLinkAttacked: true}
 	for _, name := range names {
 		followsStatus[name] = true
 	}
@@ -60,18 +60,18 @@ func pageOnce(alerts []Alert, incidents []*pb.Incident, rows []incident.MergedAt
 		}
 		decided[v] = decided[v] || !urgent[v] || hasPaged
 		if name := names[one.GetPagedFor()]; name != "" {
-			a := pageOf(one, name)
+			a := incidentPageAlert(one, name)
 			pages = append(pages, a)
 			paged[a.fingerprint()] = true
 			decided[victim{customer: one.GetCustomer()}] = true // Harm alerts have no link label.
 		}
 	}
-	lowerApprovals(alerts, incidents)
+	downgradeApprovals(alerts, incidents)
 	firing := map[string]bool{}
 	for _, a := range alerts {
 		sameCustomer := func(other Alert) bool { return other.Labels["customer"] == a.Labels["customer"] }
-		if a.Labels["alertname"] == partlyEnforcedName && slices.ContainsFunc(pages, sameCustomer) {
-			a.Labels["severity"] = info
+		if a.Labels["alertname"] == alertPartlyEnforced && slices.ContainsFunc(pages, sameCustomer) {
+			a.Labels["severity"] = severityInfo
 		}
 		if !followsStatus[a.Labels["alertname"]] || !decided[victim{a.Labels["customer"], a.Labels["link"]}] {
 			continue
@@ -79,7 +79,7 @@ func pageOnce(alerts []Alert, incidents []*pb.Incident, rows []incident.MergedAt
 		fingerprint := a.fingerprint()
 		firing[fingerprint] = true
 		if !paged[fingerprint] {
-			a.Labels["severity"] = info
+			a.Labels["severity"] = severityInfo
 		}
 	}
 	return append(alerts, slices.DeleteFunc(pages, func(a Alert) bool { return firing[a.fingerprint()] })...)
@@ -87,23 +87,23 @@ func pageOnce(alerts []Alert, incidents []*pb.Incident, rows []incident.MergedAt
 
 // downgradeApprovals lowers the approval alerts of an incident that already has a page to severity
 // "info". If the incident has no other page, its first approval alert remains one.
-func lowerApprovals(alerts []Alert, incidents []*pb.Incident) {
+func downgradeApprovals(alerts []Alert, incidents []*pb.Incident) {
 	approvals := map[string]Alert{}
 	for _, a := range alerts {
 		if id := a.Labels["approval"]; id != "" {
 			approvals[id] = a
 		}
 	}
-	names := pageNames()
+	names := pageAlertNames()
 	for _, one := range incidents {
-		if one.GetEnded() != nil || !notifiable(one) {
+		if one.GetEnded() != nil || !isNotifiable(one) {
 			continue
 		}
 		paged := names[one.GetPagedFor()] != ""
 		for _, id := range one.GetMitigations() {
 			a, awaited := approvals[id]
 			if awaited && paged {
-				a.Labels["severity"] = info
+				a.Labels["severity"] = severityInfo
 			}
 			paged = paged || awaited
 		}
@@ -112,23 +112,23 @@ func lowerApprovals(alerts []Alert, incidents []*pb.Incident) {
 
 // incidentPageAlert returns the paging alert of an incident, with the text of the incident's
 // assessment.
-func pageOf(one *pb.Incident, name string) Alert {
-	why := one.GetAssessment()
-	summary := fmt.Sprintf("%s: %s. %s", victimOf(one), attackWords(one), why.GetSentence())
-	a := newAlert(name, page, victimLabel(one), summary, why.GetAdvice()).with("customer", one.GetCustomer())
+func incidentPageAlert(one *pb.Incident, name string) Alert {
+	assessment := one.GetAssessment()
+	summary := fmt.Sprintf("%s: %s. %s", victimName(one), attackDescription(one), assessment.GetSentence())
+	a := newAlert(name, severityPage, victimLabel(one), summary, assessment.GetAdvice()).withLabel("customer", one.GetCustomer())
 	if one.GetLink() != "" && one.GetPagedFor() == pb.IncidentNeed_INCIDENT_NEED_NOT_MITIGATED {
-		return a.with("alertname", linkAttacked).with("link", one.GetLink())
+		return a.withLabel("alertname", alertLinkAttacked).withLabel("link", one.GetLink())
 	}
 	return a
 }
 
 // addIncidentStatus adds the status and the evidence of the alert's incident as annotations. about
 // may be nil.
-func (a Alert) annotate(about *pb.Incident) {
+func (a Alert) addIncidentStatus(about *pb.Incident) {
 	if why := about.GetAssessment(); why != nil {
 		a.Annotations["status"] = about.GetStatus()
 		a.Annotations["evidence"] = why.GetEvidence()
-		if a.Labels["alertname"] == customerHarmed && why.GetAdvice() != "" {
+		if a.Labels["alertname"] == alertCustomerHarmed && why.GetAdvice() != "" {
 			// The incident's advice is better, because the harm check does not know the remedy.
 			a.Annotations["description"] = why.GetAdvice()
 		}
@@ -137,11 +137,11 @@ func (a Alert) annotate(about *pb.Incident) {
 
 // noRouterAlerts returns a page for each router while no router has a BGP session, whether or not
 // there is an attack.
-func withoutRouters(book *incident.Store) (out []Alert) {
-	for _, router := range book.RoutersWithout(incident.AnyMitigation) {
+func noRouterAlerts(store *incident.Store) (out []Alert) {
+	for _, router := range store.RoutersWithout(incident.AnyMitigation) {
 		summary := "Attacks cannot be mitigated: no router has a BGP session (" + router + ")."
-		a := newAlert("TidegateRouterWithoutSession", page, "routers", summary, "See why, and what to configure: tidegate peers")
-		out = append(out, a.with("router", router))
+		a := newAlert("TidegateRouterWithoutSession", severityPage, "routers", summary, "See why, and what to configure: tidegate peers")
+		out = append(out, a.withLabel("router", router))
 	}
 	return out
 }

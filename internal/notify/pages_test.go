@@ -64,7 +64,7 @@ func TestLosingAllRoutersPages(t *testing.T) {
 	w.wantPages("it may reconnect")
 	w.book.SetLacking(incident.Lacking{incident.AnyMitigation: {"edge1": {}}}, now.Add(30*time.Second))
 	w.wantPages("it has not", "TidegateRouterWithoutSession")
-	if router := withoutRouters(w.book)[0].Labels["router"]; router != "edge1" {
+	if router := noRouterAlerts(w.book)[0].Labels["router"]; router != "edge1" {
 		t.Errorf("the label router is %q", router)
 	}
 	w.book.SetLacking(nil, now.Add(time.Minute))
@@ -106,7 +106,7 @@ func TestNothingPagesBesideTheIncident(t *testing.T) {
 	}
 	w.wantPages("limits are partly enforced", leak)
 	w.estimate(incident.Effect{Health: incident.Online})
-	w.wantPages("only the operator's limits need a person", partlyEnforcedName)
+	w.wantPages("only the operator's limits need a person", alertPartlyEnforced)
 	w.estimate(incident.Effect{Leaks: true})
 	w.wantPages("the leak is back", leak)
 	w.report("b", "dns_amplification", 1, attack.SignalStart, "203.0.113.128/27")
@@ -173,7 +173,7 @@ func TestHarmPagesForTheAttackThatCausesIt(t *testing.T) {
 		e.At = w.State().At()
 		w.book.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: e, {Source: "flowmon", ID: "b"}: e}})
 		w.book.SetHarms([]*pb.Harm{{Customer: "uni-a", Target: c.blamed}})
-		w.wantPages(name, customerHarmed)
+		w.wantPages(name, alertCustomerHarmed)
 		for _, in := range w.book.Snapshot() {
 			if paged := in.GetStatus() == incident.NeedsYou; paged && in.GetAssessment().GetAction() != c.want {
 				t.Errorf("%s: %v", name, in.GetAssessment())

@@ -10,7 +10,7 @@ import (
 
 // scrubberAlerts returns the alerts about unusable scrubbers, and about mitigations that have no
 // rules as a result.
-func scrubbers(s *policy.State, now time.Time) []Alert {
+func scrubberAlerts(s *policy.State, now time.Time) []Alert {
 	var out []Alert
 	for d := range s.Scrubbers() {
 		r, name := s.ScrubberReport(d, now), "TidegateScrubberDown"
@@ -21,22 +21,22 @@ func scrubbers(s *policy.State, now time.Time) []Alert {
 		case r.State == policy.ScrubberFull:
 			name = "TidegateScrubberFull"
 		}
-		out = append(out, newAlert(name, page, "scrubber "+d.Name, fmt.Sprintf("Scrubber %s is %s.", d.Name, stateWords(r.State)),
+		out = append(out, newAlert(name, severityPage, "scrubber "+d.Name, fmt.Sprintf("Scrubber %s is %s.", d.Name, scrubberStateText(r.State)),
 			fmt.Sprintf("Cause: %s. In fallback: %s. See: tidegate scrubber list, tidegate attack list", r.Problem, format.Plural(len(r.FallenBack), "mitigation"))).
-			with("scrubber", d.Name))
+			withLabel("scrubber", d.Name))
 	}
 	for m := range s.Diversions() {
 		if id := fmt.Sprintf("M%d", m.ID); m.Suspended() {
-			out = append(out, newAlert("TidegateMitigationSuspended", page, incidentOf(m.Customer),
-				fmt.Sprintf("%s: %s is %s.", nameOf(s, m.Customer), id, m.FallbackText()),
+			out = append(out, newAlert("TidegateMitigationSuspended", severityPage, customerIncidentLabel(m.Customer),
+				fmt.Sprintf("%s: %s is %s.", customerName(s, m.Customer), id, m.FallbackText()),
 				fmt.Sprintf("It resumes when the scrubber is usable. To filter meanwhile: tidegate mitigation change %s --rate RATE --reason TEXT", id)).
-				with("customer", string(m.Customer)).with("mitigation", id))
+				withLabel("customer", string(m.Customer)).withLabel("mitigation", id))
 		}
 	}
 	return out
 }
 
-func stateWords(state policy.ScrubberState) string {
+func scrubberStateText(state policy.ScrubberState) string {
 	if state == policy.ScrubberUnknown {
 		return "of unknown health"
 	}

@@ -38,7 +38,7 @@ func TestScrubberAlerts(t *testing.T) {
 			t.Fatal(err)
 		}
 		var got []string
-		for _, a := range scrubbers(s, now) {
+		for _, a := range scrubberAlerts(s, now) {
 			got = append(got, a.Labels["alertname"])
 		}
 		if strings.Join(got, " ") != row.want {

@@ -13,7 +13,7 @@ import (
 
 // partlyEnforcedAlerts returns one alert for each customer whose overlapping mitigations cannot all
 // be enforced.
-func partlyEnforced(s *policy.State) []Alert {
+func partlyEnforcedAlerts(s *policy.State) []Alert {
 	byCustomer := map[inventory.CustomerID][]*policy.Mitigation{}
 	for m := range s.PartlyEnforced() {
 		byCustomer[m.Customer] = append(byCustomer[m.Customer], m)
@@ -21,14 +21,14 @@ func partlyEnforced(s *policy.State) []Alert {
 	var out []Alert
 	for _, id := range slices.Sorted(maps.Keys(byCustomer)) {
 		ms := byCustomer[id]
-		severity := info
+		severity := severityInfo
 		if slices.ContainsFunc(ms, needsStaff) {
-			severity = page
+			severity = severityPage
 		}
-		out = append(out, newAlert(partlyEnforcedName, severity, incidentOf(id),
-			fmt.Sprintf("%s: %s only partly enforced.", nameOf(s, id), format.Plural(len(ms), "mitigation")),
+		out = append(out, newAlert(alertPartlyEnforced, severity, customerIncidentLabel(id),
+			fmt.Sprintf("%s: %s only partly enforced.", customerName(s, id), format.Plural(len(ms), "mitigation")),
 			reason.List(ms, func(m *policy.Mitigation) string { return fmt.Sprintf("M%d: %s", m.ID, m.Shortfall()) })+
-				". Change or withdraw one of the overlapping mitigations, or make room on the router.").with("customer", string(id)))
+				". Change or withdraw one of the overlapping mitigations, or make room on the router.").withLabel("customer", string(id)))
 	}
 	return out
 }

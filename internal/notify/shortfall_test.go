@@ -14,12 +14,12 @@ func TestPartlyEnforced(t *testing.T) {
 	w := newWorld(t)
 	alerts := func() []Alert {
 		s := w.Node("n1").State()
-		return slices.DeleteFunc(ofCluster(s, w.book, s.At()), func(a Alert) bool { return a.Labels["alertname"] != "TidegateMitigationPartlyEnforced" })
+		return slices.DeleteFunc(conditionAlerts(s, w.book, s.At()), func(a Alert) bool { return a.Labels["alertname"] != "TidegateMitigationPartlyEnforced" })
 	}
 	for _, action := range []attack.Action{{Kind: attack.RateLimit, Rate: 1e6}, {Kind: attack.RateLimitPackets, Packets: 1000}} {
 		w.write(&decide.StartRequest{Targets: prefixes("203.0.113.9/32"), Action: action})
 	}
-	if got := alerts(); len(got) != 1 || got[0].Labels["severity"] != page || !strings.HasPrefix(got[0].Annotations["description"], "M1: ") {
+	if got := alerts(); len(got) != 1 || got[0].Labels["severity"] != severityPage || !strings.HasPrefix(got[0].Annotations["description"], "M1: ") {
 		t.Errorf("alerts: %+v", got)
 	}
 	w.write(&decide.WithdrawRequest{ID: 2})

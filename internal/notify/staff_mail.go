@@ -51,13 +51,13 @@ type staffMailer struct {
 	cfg  Config
 	deps Deps
 
-	ledSince   time.Time                 // zero if this node is not the leader
-	mailed     map[string]*mailedAlert   // keyed by fingerprint
-	unmailed   map[string]*unmailedAlert // keyed by fingerprint
-	threads    map[string]*mailThread
-	unrecorded []policy.MailedAlert
-	retryAt    time.Time
-	failure    atomic.Pointer[string] // error of the last email, or nil
+	leaderSince time.Time                 // zero if this node is not the leader
+	mailed      map[string]*mailedAlert   // keyed by fingerprint
+	unmailed    map[string]*unmailedAlert // keyed by fingerprint
+	threads     map[string]*mailThread
+	unrecorded  []policy.MailedAlert
+	retryAt     time.Time
+	failure     atomic.Pointer[string] // error of the last email, or nil
 }
 
 type mailedAlert struct {
@@ -80,13 +80,13 @@ type unmailedAlert struct {
 
 // mailThread holds the state that determines when a thread's next email is due.
 type mailThread struct {
-	waiting             int // number of changes not yet emailed
-	firstNews, lastNews time.Time
-	lastMail            time.Time
+	pendingChanges          int // number of changes not yet emailed
+	firstChange, lastChange time.Time
+	lastMail                time.Time
 }
 
 // threadChanges holds the new and the resolved alerts for a thread's next email.
-type mailNews struct {
+type threadChanges struct {
 	thread   string
 	firing   []Alert
 	resolved []*mailedAlert
@@ -100,44 +100,44 @@ func newStaffMailer(to string, cfg Config, deps Deps) *staffMailer {
 }
 
 // sendDueMails sends the emails that are due, and records them in the raft log.
-func (m *staffMailer) step(ctx context.Context, current *firingAlerts) {
+func (m *staffMailer) sendDueMails(ctx context.Context, current *firingAlerts) {
 	m.followLeadership(ctx)
-	all := m.news(current, time.Now())
+	all := m.changesByThread(current, time.Now())
 	for name, t := range m.threads {
 		if all[name] != nil {
 			continue
 		}
-		t.waiting = 0
+		t.pendingChanges = 0
 		if time.Since(t.lastMail) > threadInterval {
 			delete(m.threads, name)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if m.due(all[name], time.Now()) {
+		if m.isMailDue(all[name], time.Now()) {
 			m.send(ctx, all[name], current.incidents)
 		}
 	}
-	m.record(ctx)
+	m.recordMailed(ctx)
 }
 
 // followLeadership loads the previous leader's records of emailed alerts when this node becomes the
 // leader. While the node is not the leader, it discards the state of all alerts except its own.
 func (m *staffMailer) followLeadership(ctx context.Context) {
 	if _, leads, _ := m.deps.Cluster.Leader(); !leads {
-		m.ledSince = time.Time{}
+		m.leaderSince = time.Time{}
 		m.unrecorded = nil
 		maps.DeleteFunc(m.mailed, func(_ string, a *mailedAlert) bool { return !a.local })
-		maps.DeleteFunc(m.unmailed, func(_ string, a *unmailedAlert) bool { return !a.local() })
+		maps.DeleteFunc(m.unmailed, func(_ string, a *unmailedAlert) bool { return !a.isNodeLocal() })
 		return
 	}
-	if !m.ledSince.IsZero() || m.deps.Cluster.Barrier(ctx) != nil {
+	if !m.leaderSince.IsZero() || m.deps.Cluster.Barrier(ctx) != nil {
 		return
 	}
-	m.ledSince = time.Now()
+	m.leaderSince = time.Now()
 	for a := range m.deps.Cluster.State().MailedAlerts() {
 		switch {
 		case a.To == m.to:
-			m.mailed[a.Fingerprint] = &mailedAlert{MailedAlert: a, inherited: true, lastFiring: m.ledSince}
+			m.mailed[a.Fingerprint] = &mailedAlert{MailedAlert: a, inherited: true, lastFiring: m.leaderSince}
 		case m.to == m.cfg.MailTo[0] && !slices.Contains(m.cfg.MailTo, a.To):
 			// The address was removed from the config file, so the first mailer deletes its
 			// records.
@@ -148,11 +148,11 @@ func (m *staffMailer) followLeadership(ctx context.Context) {
 
 // changesByThread compares the firing alerts with those that were already emailed, and returns the
 // new and the resolved alerts of each thread.
-func (m *staffMailer) news(current *firingAlerts, now time.Time) map[string]*mailNews {
-	all := map[string]*mailNews{}
-	of := func(thread string) *mailNews {
+func (m *staffMailer) changesByThread(current *firingAlerts, now time.Time) map[string]*threadChanges {
+	all := map[string]*threadChanges{}
+	of := func(thread string) *threadChanges {
 		if all[thread] == nil {
-			all[thread] = &mailNews{thread: thread}
+			all[thread] = &threadChanges{thread: thread}
 		}
 		return all[thread]
 	}
@@ -162,10 +162,10 @@ func (m *staffMailer) news(current *firingAlerts, now time.Time) map[string]*mai
 			known.inherited = false
 			continue
 		}
-		responsible := a.local() || !m.ledSince.IsZero()
+		responsible := a.isNodeLocal() || !m.leaderSince.IsZero()
 		// An alert about this address will have resolved by the time it can be emailed.
 		ownFailure := a.Labels["address"] == m.to
-		if responsible && !ownFailure && urgency(a.Labels["severity"]) >= urgency(cmp.Or(m.cfg.MailSeverity, info)) {
+		if responsible && !ownFailure && severityRank(a.Labels["severity"]) >= severityRank(cmp.Or(m.cfg.MailSeverity, severityInfo)) {
 			m.unmailed[fingerprint] = &unmailedAlert{Alert: a, lastFiring: now}
 		}
 	}
@@ -182,7 +182,7 @@ func (m *staffMailer) news(current *firingAlerts, now time.Time) map[string]*mai
 	for _, a := range m.mailed {
 		wait := resolveAfter
 		// An incident that was loaded after a restart has an end time, although it may be ongoing.
-		endSeen := current.incidents[a.Incident].GetEnded().AsTime().After(m.ledSince)
+		endSeen := current.incidents[a.Incident].GetEnded().AsTime().After(m.leaderSince)
 		if a.inherited && !endSeen {
 			wait = leaderWarmUp
 		}
@@ -196,27 +196,27 @@ func (m *staffMailer) news(current *firingAlerts, now time.Time) map[string]*mai
 
 // isMailDue updates the thread's batching state with the changes in n, and reports whether its
 // email should be sent now.
-func (m *staffMailer) due(n *mailNews, now time.Time) bool {
+func (m *staffMailer) isMailDue(n *threadChanges, now time.Time) bool {
 	t := m.threads[n.thread]
 	if t == nil {
 		t = &mailThread{}
 		m.threads[n.thread] = t
 	}
-	if t.waiting == 0 {
-		t.firstNews = now
+	if t.pendingChanges == 0 {
+		t.firstChange = now
 	}
-	if count := len(n.firing) + len(n.resolved); count != t.waiting {
-		t.waiting = count
-		t.lastNews = now
+	if count := len(n.firing) + len(n.resolved); count != t.pendingChanges {
+		t.pendingChanges = count
+		t.lastChange = now
 	}
-	complete := now.Sub(t.lastNews) >= batchQuiet || now.Sub(t.firstNews) >= batchLimit
-	spaced := n.severity() == page || now.Sub(t.lastMail) >= threadInterval
+	complete := now.Sub(t.lastChange) >= batchQuiet || now.Sub(t.firstChange) >= batchLimit
+	spaced := n.severity() == severityPage || now.Sub(t.lastMail) >= threadInterval
 	return complete && spaced && !now.Before(m.retryAt)
 }
 
 // send emails the changes of one thread. On success, it updates the set of emailed alerts. On
 // failure, it delays the next attempt by mailRetry.
-func (m *staffMailer) send(ctx context.Context, n *mailNews, incidents map[string]*pb.Incident) {
+func (m *staffMailer) send(ctx context.Context, n *threadChanges, incidents map[string]*pb.Incident) {
 	n.sort()
 	id := rand.Text() + "@" + m.cfg.MailDomain
 	subject := ""
@@ -252,7 +252,7 @@ func (m *staffMailer) send(ctx context.Context, n *mailNews, incidents map[strin
 		subject = cmp.Or(threadSubject, subject)
 	}
 	subject = cmp.Or(n.subject(incidents, earlier), subject)
-	text := mail.Text{Subject: n.tag(stillFiring) + " " + subject, Body: n.body(m.cfg, incidents, stillFiring)}
+	text := mail.Text{Subject: n.subjectTag(stillFiring) + " " + subject, Body: n.body(m.cfg, incidents, stillFiring)}
 	if err := m.deps.SendMail(ctx, mail.Message{To: m.to, ID: id, References: references, Text: text}); err != nil {
 		if m.failure.Swap(new(err.Error())) == nil && ctx.Err() == nil {
 			m.deps.Logger.Warn("cannot mail alerts", "to", m.to, "error", err)
@@ -267,9 +267,9 @@ func (m *staffMailer) send(ctx context.Context, n *mailNews, incidents map[strin
 			To: m.to, Fingerprint: a.fingerprint(), Thread: n.thread, Subject: subject, References: laterReferences,
 			Incident: a.Labels[incidentIDLabel], Summary: mail.OneLine(a.Annotations["summary"]),
 		}
-		m.mailed[record.Fingerprint] = &mailedAlert{MailedAlert: record, local: a.local(), lastFiring: time.Now()}
+		m.mailed[record.Fingerprint] = &mailedAlert{MailedAlert: record, local: a.isNodeLocal(), lastFiring: time.Now()}
 		delete(m.unmailed, record.Fingerprint)
-		if !a.local() {
+		if !a.isNodeLocal() {
 			m.unrecorded = append(m.unrecorded, record)
 		}
 	}
@@ -283,7 +283,7 @@ func (m *staffMailer) send(ctx context.Context, n *mailNews, incidents map[strin
 
 // recordMailed writes a batch of the emailed alerts to the raft log. Sending never waits for this,
 // because a repeated alert is better than none.
-func (m *staffMailer) record(ctx context.Context) {
+func (m *staffMailer) recordMailed(ctx context.Context) {
 	if len(m.unrecorded) == 0 || m.deps.Cluster.State().Level() < policy.LevelIncident {
 		m.unrecorded = nil
 		return

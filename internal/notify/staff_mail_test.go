@@ -62,8 +62,8 @@ func (s *staff) expect(d time.Duration, subjects ...string) []mail.Message {
 		time.Sleep(time.Second)
 		s.Advance(time.Second)
 		for _, n := range s.nodes {
-			n.look(s.t.Context(), time.Now())
-			n.mailers[0].step(s.t.Context(), n.firing.Load())
+			n.evaluateAndSend(s.t.Context(), time.Now())
+			n.mailers[0].sendDueMails(s.t.Context(), n.firing.Load())
 		}
 		s.book.Tick(s.State(), true, time.Now()) // last: an alert may fire before its incident is opened
 	}
@@ -135,14 +135,14 @@ func TestStaffMail(t *testing.T) {
 		severity string
 		run      func(*staff)
 	}{
-		{"only pages, of two victims at once", page, func(s *staff) {
+		{"only pages, of two victims at once", severityPage, func(s *staff) {
 			s.flood(1, "dns_amplification", attack.SignalStart)
 			s.expect(20 * time.Second)
 			s.flood(2, "gre_flood", attack.SignalStart)
 			s.flood(3, "gre_flood", attack.SignalStart)
 			s.expect(20*time.Second, "[tidegate page] College 2: GRE flood")
 		}},
-		{"only pages, of one victim after the other", page, func(s *staff) {
+		{"only pages, of one victim after the other", severityPage, func(s *staff) {
 			s.flood(2, "gre_flood", attack.SignalStart)
 			s.expect(20*time.Second, "[tidegate page] College 2: GRE flood")
 			s.flood(3, "gre_flood", attack.SignalStart)
@@ -152,7 +152,7 @@ func TestStaffMail(t *testing.T) {
 			s.failure = errors.New("451 try again")
 			s.flood(1, "dns_amplification", attack.SignalStart)
 			s.expect(20 * time.Second)
-			if len(s.nodes[0].unmailedStaff()) != 1 {
+			if len(s.nodes[0].staffMailAlerts()) != 1 {
 				s.t.Error("no alert says that mail fails")
 			}
 			s.flood(1, "dns_amplification", attack.SignalEnd)

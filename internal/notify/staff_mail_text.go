@@ -13,24 +13,26 @@ import (
 )
 
 // maxAlertsPerSection is the maximum number of alerts that one section of an email lists.
-const maxMailed = 100
+const maxAlertsPerSection = 100
 
 // severityRank returns a number that increases with the severity. The heartbeat's severity has the
 // lowest rank, -1.
-func urgency(severity string) int { return slices.Index([]string{info, warning, page}, severity) }
+func severityRank(severity string) int {
+	return slices.Index([]string{severityInfo, severityWarning, severityPage}, severity)
+}
 
 // severity returns the highest severity of the new alerts, or "" if there are none.
-func (n *mailNews) severity() string {
+func (n *threadChanges) severity() string {
 	highest := ""
 	for _, a := range n.firing {
-		if urgency(a.Labels["severity"]) > urgency(highest) {
+		if severityRank(a.Labels["severity"]) > severityRank(highest) {
 			highest = a.Labels["severity"]
 		}
 	}
 	return highest
 }
 
-func (n *mailNews) sort() {
+func (n *threadChanges) sort() {
 	slices.SortFunc(n.firing, func(a, b Alert) int { return cmp.Compare(a.Annotations["summary"], b.Annotations["summary"]) })
 	slices.SortFunc(n.resolved, func(a, b *mailedAlert) int { return cmp.Compare(a.Summary, b.Summary) })
 }
@@ -38,18 +40,18 @@ func (n *mailNews) sort() {
 // subject returns an email subject that names a victim of the thread, preferably a new one, and
 // counts the others. It returns "" if the thread has no victim. earlier holds the IDs of the
 // incidents that were already emailed.
-func (n *mailNews) subject(incidents map[string]*pb.Incident, earlier []string) string {
+func (n *threadChanges) subject(incidents map[string]*pb.Incident, earlier []string) string {
 	var victims []string
 	for _, id := range earlier {
 		if one := incidents[id]; one != nil {
-			victims = append(victims, victimOf(one))
+			victims = append(victims, victimName(one))
 		}
 	}
 	slices.Sort(victims)
 	var joined []string
 	for _, a := range n.firing {
 		if one := incidents[a.Labels[incidentIDLabel]]; one != nil {
-			joined = append(joined, victimOf(one))
+			joined = append(joined, victimName(one))
 		}
 	}
 	victims = append(joined, victims...)
@@ -65,7 +67,7 @@ func (n *mailNews) subject(incidents map[string]*pb.Incident, earlier []string) 
 
 // subjectTag returns the prefix of the email's subject, such as "[tidegate page]", for readers and
 // for mail filters.
-func (n *mailNews) tag(stillFiring int) string {
+func (n *threadChanges) subjectTag(stillFiring int) string {
 	switch {
 	case len(n.firing) > 0:
 		return "[tidegate " + n.severity() + "]"
@@ -76,11 +78,11 @@ func (n *mailNews) tag(stillFiring int) string {
 	}
 }
 
-func (n *mailNews) body(cfg Config, incidents map[string]*pb.Incident, stillFiring int) string {
+func (n *threadChanges) body(cfg Config, incidents map[string]*pb.Incident, stillFiring int) string {
 	var urgent, others, resolved []string
 	for _, a := range n.firing {
 		item := mailItem(a.Annotations["summary"], a.Annotations["evidence"], a.Annotations["description"], a.Page, a.Annotations["runbook"])
-		if a.Labels["severity"] == page {
+		if a.Labels["severity"] == severityPage {
 			urgent = append(urgent, item)
 		} else {
 			others = append(others, item)
@@ -88,7 +90,7 @@ func (n *mailNews) body(cfg Config, incidents map[string]*pb.Incident, stillFiri
 	}
 	for _, a := range n.resolved {
 		if one := incidents[a.Incident]; incident.End(one) != nil || one.GetMark().GetNotAnAttack() {
-			resolved = append(resolved, mailItem(incidentOutcome(one), cfg.pageAt(incidentPath(one))))
+			resolved = append(resolved, mailItem(incidentOutcome(one), cfg.webURL(incidentPath(one))))
 		} else {
 			resolved = append(resolved, mailItem("No longer firing: "+a.Summary))
 		}
@@ -116,8 +118,8 @@ func mailSection(heading string, items []string) string {
 	if len(items) == 0 {
 		return ""
 	}
-	if more := len(items) - maxMailed; more > 0 {
-		items = append(items[:maxMailed], fmt.Sprintf("* and %d more", more))
+	if more := len(items) - maxAlertsPerSection; more > 0 {
+		items = append(items[:maxAlertsPerSection], fmt.Sprintf("* and %d more", more))
 	}
 	return heading + "\n\n" + strings.Join(items, "\n\n") + "\n\n"
 }

@@ -17,7 +17,7 @@ import (
 const (
 	// testAlertDuration is how long a test alert fires. It exceeds the group_wait of common
 	// Alertmanager routes, because an alert that ends sooner is never delivered.
-	testLasts = 2 * time.Minute
+	testAlertDuration = 2 * time.Minute
 	// testTimeout is short enough for the result to arrive before a forwarded API call times out.
 	testTimeout = 8 * time.Second
 )
@@ -30,11 +30,11 @@ func (n *Notifier) Test(ctx context.Context, severity, by string) []*pb.AlertDel
 	// Without a unique label, Alertmanager would treat a second test as a repetition of the first.
 	id := rand.Text()
 	a := newAlert("TidegateTest", severity, "test", fmt.Sprintf("Test alert from %s. No action is needed.", by), "It was sent with: tidegate cluster test-alert").
-		with("cluster", n.cfg.Cluster).with(threadLabel, "test "+id)
-	a.Page = n.cfg.pageAt("/")
+		withLabel("cluster", n.cfg.Cluster).withLabel(threadLabel, "test "+id)
+	a.Page = n.cfg.webURL("/")
 	a.addRunbook()
 	a.StartsAt = time.Now()
-	a.EndsAt = a.StartsAt.Add(testLasts)
+	a.EndsAt = a.StartsAt.Add(testAlertDuration)
 
 	var out []*pb.AlertDelivery
 	var wg sync.WaitGroup
@@ -63,8 +63,8 @@ func (n *Notifier) Test(ctx context.Context, severity, by string) []*pb.AlertDel
 			return n.post(ctx, to, body)
 		})
 	}
-	news := &mailNews{firing: []Alert{a}}
-	text := mail.Text{Subject: news.tag(0) + " " + mail.OneLine(a.Annotations["summary"]), Body: news.body(n.cfg, nil, 0)}
+	news := &threadChanges{firing: []Alert{a}}
+	text := mail.Text{Subject: news.subjectTag(0) + " " + mail.OneLine(a.Annotations["summary"]), Body: news.body(n.cfg, nil, 0)}
 	for _, to := range n.cfg.MailTo {
 		deliver("mail", to, func() error {
 			return n.deps.SendMail(ctx, mail.Message{To: to, ID: rand.Text() + "@" + n.cfg.MailDomain, Text: text})

@@ -14,36 +14,36 @@ import (
 
 // customerMailAlerts returns an alert for each customer with a contact to whom email has failed or
 // may arrive late.
-func (n *Notifier) untold(s *policy.State) []Alert {
-	whys := make(map[inventory.CustomerID][]string)
+func (n *Notifier) customerMailAlerts(s *policy.State) []Alert {
+	failuresByCustomer := make(map[inventory.CustomerID][]string)
 	for m := range s.Untold() {
-		whys[m.Customer] = append(whys[m.Customer], fmt.Sprintf("M%d: %s", m.ID, m.NotTold()))
+		failuresByCustomer[m.Customer] = append(failuresByCustomer[m.Customer], fmt.Sprintf("M%d: %s", m.ID, m.NotTold()))
 	}
 	if n.deps.MailFailures != nil {
 		for id, failures := range n.deps.MailFailures() {
 			for _, text := range failures {
-				if !slices.ContainsFunc(whys[id], func(known string) bool { return strings.Contains(known, text) }) {
-					whys[id] = append(whys[id], text)
+				if !slices.ContainsFunc(failuresByCustomer[id], func(known string) bool { return strings.Contains(known, text) }) {
+					failuresByCustomer[id] = append(failuresByCustomer[id], text)
 				}
 			}
 		}
 	}
 	var out []Alert
-	for _, id := range slices.Sorted(maps.Keys(whys)) {
-		all := whys[id]
-		out = append(out, newAlert("TidegateCustomerNotTold", info, incidentOf(id), nameOf(s, id)+": not everybody could be told by mail. Call them.",
-			reason.List(all, strings.Clone)+". See whom to call with: tidegate customer show "+string(id)).with("customer", string(id)))
+	for _, id := range slices.Sorted(maps.Keys(failuresByCustomer)) {
+		all := failuresByCustomer[id]
+		out = append(out, newAlert("TidegateCustomerNotTold", severityInfo, customerIncidentLabel(id), customerName(s, id)+": not everybody could be told by mail. Call them.",
+			reason.List(all, strings.Clone)+". See whom to call with: tidegate customer show "+string(id)).withLabel("customer", string(id)))
 	}
 	return out
 }
 
 // staffMailAlerts returns an alert for each staff address whose last email failed.
-func (n *Notifier) unmailedStaff() []Alert {
+func (n *Notifier) staffMailAlerts() []Alert {
 	var out []Alert
 	for _, m := range n.mailers {
 		if failure := m.failure.Load(); failure != nil {
 			summary := "Alerts cannot be mailed to " + m.to + "."
-			out = append(out, newAlert("TidegateStaffMailFails", warning, "staff mail", summary, mail.OneLine(*failure)).with("address", m.to))
+			out = append(out, newAlert("TidegateStaffMailFails", severityWarning, "staff mail", summary, mail.OneLine(*failure)).withLabel("address", m.to))
 		}
 	}
 	return out

@@ -13,7 +13,7 @@ func TestMailFailureAlert(t *testing.T) {
 	t.Parallel()
 	const said = "noc@uni-a.example: 554 5.7.1 relay access denied"
 	n := New(Config{}, Deps{MailFailures: func() map[inventory.CustomerID][]string { return map[inventory.CustomerID][]string{"uni-a": {said}} }})
-	if got := n.untold(policy.NewState()); len(got) != 1 || !strings.Contains(got[0].Annotations["description"], said) {
+	if got := n.customerMailAlerts(policy.NewState()); len(got) != 1 || !strings.Contains(got[0].Annotations["description"], said) {
 		t.Errorf("alerts: %v", got)
 	}
 }

@@ -66,7 +66,7 @@ func attackOf(s *pb.AttackSummary) *Attack {
 // attackForCustomer is like attackOf, but omits the detector's explanation and the breakdowns by
 // router and interface. It returns nil if the attack also targeted addresses outside c's official
 // prefixes.
-func attackOn(c Customer, s *pb.AttackSummary) *Attack {
+func attackForCustomer(c Customer, s *pb.AttackSummary) *Attack {
 	for _, target := range s.GetAttack().GetTargets() {
 		if !c.owns(target) {
 			return nil

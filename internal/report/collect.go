@@ -46,7 +46,7 @@ type Question struct {
 }
 
 // hasEndedAt reports whether the period has ended at time t.
-func (q Question) endsBefore(t time.Time) bool { return !q.Until.IsZero() && !t.Before(q.Until) }
+func (q Question) hasEndedAt(t time.Time) bool { return !q.Until.IsZero() && !t.Before(q.Until) }
 
 // WrongCustomerError is the error for a requested mitigation that belongs to customer Of instead of
 // Customer.
@@ -61,25 +61,25 @@ func (e *NotOfError) Error() string {
 // credentials, it returns that customer's version.
 func Collect(ctx context.Context, api API, q Question, now time.Time) (*Report, error) {
 	st, err := api.Cluster.Status(ctx, &pb.StatusRequest{})
-	full, pause := inFull, time.Duration(0)
+	full, pause := maxDetailed, time.Duration(0)
 	if status.Code(err) == codes.PermissionDenied {
-		full, pause = inFullForCustomer, customerPause
-		q.Customer, err = api.caller(ctx, q.Customer, err)
+		full, pause = maxDetailedForCustomer, customerPause
+		q.Customer, err = api.callerCustomer(ctx, q.Customer, err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	mitigations, err := api.mitigations(ctx, q)
+	mitigations, err := api.fetchMitigations(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	customers, err := api.customers(ctx, q.Customer, mitigations)
+	customers, err := api.fetchCustomers(ctx, q.Customer, mitigations)
 	if err != nil {
 		return nil, err
 	}
 	records := map[string][]*pb.AuditRecord{}
 	if q.Customer == "" && len(mitigations) > 0 {
-		if records, err = api.records(ctx, mitigations); err != nil {
+		if records, err = api.fetchAuditRecords(ctx, mitigations); err != nil {
 			return nil, err
 		}
 	}
@@ -96,12 +96,12 @@ func Collect(ctx context.Context, api API, q Question, now time.Time) (*Report, 
 				return nil, ctx.Err()
 			case <-time.After(pause):
 			}
-			if err := api.effect(ctx, &s); err != nil {
+			if err := api.addEffect(ctx, &s); err != nil {
 				return nil, err
 			}
 		}
-		if i >= max(older, len(mitigations)-withAttack) {
-			if err := api.attack(ctx, &s); err != nil {
+		if i >= max(older, len(mitigations)-maxWithComposition) {
+			if err := api.addAttack(ctx, &s); err != nil {
 				return nil, err
 			}
 		}
@@ -135,7 +135,7 @@ func (api API) addPeriod(ctx context.Context, r *Report, q Question, c Customer,
 		return err
 	}
 	if api.Links != nil {
-		r.LinkAttacks, err = api.linkAttacks(ctx, q)
+		r.LinkAttacks, err = api.fetchLinkAttacks(ctx, q)
 	}
 	if err == nil {
 		err = api.addUnmitigated(ctx, r, q, c, pause)
@@ -145,7 +145,7 @@ func (api API) addPeriod(ctx context.Context, r *Report, q Question, c Customer,
 
 // fetchLinkAttacks returns the attacks on links from the day of q.Since to the end of the period,
 // oldest first.
-func (api API) linkAttacks(ctx context.Context, q Question) ([]LinkAttack, error) {
+func (api API) fetchLinkAttacks(ctx context.Context, q Question) ([]LinkAttack, error) {
 	var out []LinkAttack
 	since := q.Since.UTC().Format(time.DateOnly)
 	for req := (&pb.ListLinksRequest{Customer: q.Customer}); ; {
@@ -158,7 +158,7 @@ func (api API) linkAttacks(ctx context.Context, q Question) ([]LinkAttack, error
 		}
 		for _, l := range r.GetLinks() {
 			for _, a := range l.GetAttacks() {
-				if a.GetDay() >= since && !q.endsBefore(a.GetBegan().AsTime()) {
+				if a.GetDay() >= since && !q.hasEndedAt(a.GetBegan().AsTime()) {
 					out = append(out, LinkAttack{
 						Customer: cmp.Or(l.GetCustomerName(), l.GetCustomer()), Link: l.GetPrefix(), Vector: strings.ReplaceAll(a.GetVector(), "_", " "),
 						Began: a.GetBegan().AsTime(), Peak: a.PeakBitsPerSecond,
@@ -177,7 +177,7 @@ func (api API) linkAttacks(ctx context.Context, q Question) ([]LinkAttack, error
 // status was denied, and recognises a customer by the fact that it sees exactly one customer
 // document. For other callers it returns the error denied. It fails if named is a different
 // customer.
-func (api API) caller(ctx context.Context, named string, denied error) (string, error) {
+func (api API) callerCustomer(ctx context.Context, named string, denied error) (string, error) {
 	r, err := api.Inventory.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Customer"})
 	if err != nil || len(r.GetDocuments()) != 1 {
 		return "", denied
@@ -191,19 +191,19 @@ func (api API) caller(ctx context.Context, named string, denied error) (string, 
 
 // maxDetailed is the number of the newest mitigations that a report on a period describes in
 // detail. Each needs up to three API calls, and a node allows a staff user 1,000 calls per second.
-const inFull = 500
+const maxDetailed = 500
 
 // These constants limit and pace the calls with a customer's credentials. A node allows a customer
 // 20 calls per second, and each mitigation needs up to three.
-const inFullForCustomer, customerPause = 50, 150 * time.Millisecond
+const maxDetailedForCustomer, customerPause = 50, 150 * time.Millisecond
 
 // maxWithComposition is the number of the newest mitigations, and of the newest unmitigated
 // attacks, for which a report shows the attack's composition. Each composition fills a page.
-const withAttack = 20
+const maxWithComposition = 20
 
 // addAttack adds the summary of the mitigation's latest attack to s. A manual mitigation may have
 // none, and a node with an older version provides none.
-func (api API) attack(ctx context.Context, s *Source) error {
+func (api API) addAttack(ctx context.Context, s *Source) error {
 	r, err := api.Traffic.GetAttack(ctx, &pb.GetAttackRequest{Mitigation: s.Mitigation.GetId()})
 	if code := status.Code(err); code == codes.NotFound || code == codes.Unimplemented {
 		return nil
@@ -214,7 +214,7 @@ func (api API) attack(ctx context.Context, s *Source) error {
 
 // addEffect adds the traffic history and the router counters to s. Counters exist only while the
 // routers have the rules. A node with an older version has only the last hour of the history.
-func (api API) effect(ctx context.Context, s *Source) error {
+func (api API) addEffect(ctx context.Context, s *Source) error {
 	m := s.Mitigation
 	if p := m.GetPhase(); p == "active" || p == "ending" {
 		r, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: m.GetId(), WithEvidence: true})
@@ -233,7 +233,7 @@ func (api API) effect(ctx context.Context, s *Source) error {
 
 // fetchMitigations returns the mitigations that q.IDs names. Without IDs, it returns those that
 // overlap the period, oldest first, or none for an overview.
-func (api API) mitigations(ctx context.Context, q Question) ([]*pb.Mitigation, error) {
+func (api API) fetchMitigations(ctx context.Context, q Question) ([]*pb.Mitigation, error) {
 	var out []*pb.Mitigation
 	for _, id := range q.IDs {
 		r, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
@@ -249,7 +249,7 @@ func (api API) mitigations(ctx context.Context, q Question) ([]*pb.Mitigation, e
 		return out, nil
 	}
 	listed := 0
-	for req := (&pb.ListRequest{Customer: q.Customer, IncludeOver: true, Page: 1, PageSize: defaultListed}); ; req.Page++ {
+	for req := (&pb.ListRequest{Customer: q.Customer, IncludeOver: true, Page: 1, PageSize: listPageSize}); ; req.Page++ {
 		r, err := api.Mitigations.List(ctx, req)
 		if err != nil {
 			return nil, err
@@ -257,7 +257,7 @@ func (api API) mitigations(ctx context.Context, q Question) ([]*pb.Mitigation, e
 		listed += len(r.GetMitigations())
 		for _, m := range r.GetMitigations() {
 			endedEarlier := m.GetPhase() == "over" && m.GetEndedAt().AsTime().Before(q.Since)
-			if !endedEarlier && !q.endsBefore(m.GetCreated().AsTime()) {
+			if !endedEarlier && !q.hasEndedAt(m.GetCreated().AsTime()) {
 				out = append(out, m)
 			}
 		}
@@ -273,16 +273,16 @@ func (api API) mitigations(ctx context.Context, q Question) ([]*pb.Mitigation, e
 
 // listPageSize is the number of items requested per page. It equals the API's default for a request
 // without a limit.
-const defaultListed = 1000
+const listPageSize = 1000
 
 // fetchAuditRecords returns the audit records of mitigations, keyed by object name, such as
 // "Mitigation/M17".
-func (api API) records(ctx context.Context, mitigations []*pb.Mitigation) (map[string][]*pb.AuditRecord, error) {
+func (api API) fetchAuditRecords(ctx context.Context, mitigations []*pb.Mitigation) (map[string][]*pb.AuditRecord, error) {
 	out := make(map[string][]*pb.AuditRecord, len(mitigations))
 	for _, m := range mitigations {
 		out["Mitigation/"+m.GetId()] = nil
 	}
-	for req := (&pb.AuditServiceListRequest{Limit: defaultListed}); ; {
+	for req := (&pb.AuditServiceListRequest{Limit: listPageSize}); ; {
 		r, err := api.Audit.List(ctx, req)
 		if err != nil {
 			return nil, err
@@ -303,16 +303,16 @@ func (api API) records(ctx context.Context, mitigations []*pb.Mitigation) (map[s
 
 // fetchCustomers returns the customers of mitigations by ID, together with the customer customerID
 // unless that is empty. A deleted customer has its ID as its name, and no prefixes.
-func (api API) customers(ctx context.Context, whose string, mitigations []*pb.Mitigation) (map[string]Customer, error) {
+func (api API) fetchCustomers(ctx context.Context, customerID string, mitigations []*pb.Mitigation) (map[string]Customer, error) {
 	out := map[string]Customer{}
-	if whose != "" {
-		out[whose] = Customer{ID: whose, Name: whose}
+	if customerID != "" {
+		out[customerID] = Customer{ID: customerID, Name: customerID}
 	}
 	for _, m := range mitigations {
 		out[m.GetCustomer()] = Customer{ID: m.GetCustomer(), Name: m.GetCustomer()}
 	}
-	if len(out) > inFull { // Listing all customers is faster than this many single requests.
-		for req := (&pb.ListDocumentsRequest{Kind: "Customer", PageSize: defaultListed}); ; {
+	if len(out) > maxDetailed { // Listing all customers is faster than this many single requests.
+		for req := (&pb.ListDocumentsRequest{Kind: "Customer", PageSize: listPageSize}); ; {
 			r, err := api.Inventory.ListDocuments(ctx, req)
 			if err != nil {
 				return nil, err
@@ -322,7 +322,7 @@ func (api API) customers(ctx context.Context, whose string, mitigations []*pb.Mi
 				if _, asked := out[id]; !asked {
 					continue
 				}
-				if out[id], err = customer(d.GetCustomer()); err != nil {
+				if out[id], err = parseCustomer(d.GetCustomer()); err != nil {
 					return nil, err
 				}
 			}
@@ -339,14 +339,14 @@ func (api API) customers(ctx context.Context, whose string, mitigations []*pb.Mi
 		if err != nil {
 			return nil, err
 		}
-		if out[id], err = customer(r.GetDocument().GetCustomer()); err != nil {
+		if out[id], err = parseCustomer(r.GetDocument().GetCustomer()); err != nil {
 			return nil, err
 		}
 	}
 	return out, nil
 }
 
-func customer(doc *pb.Customer) (Customer, error) {
+func parseCustomer(doc *pb.Customer) (Customer, error) {
 	out := Customer{ID: doc.GetId(), Name: cmp.Or(doc.GetName(), doc.GetId())}
 	for _, text := range doc.GetOfficial() {
 		p, err := netip.ParsePrefix(text)

@@ -119,9 +119,9 @@ func TestManyMitigations(t *testing.T) {
 		brief       int
 	}{
 		{"a few", 3, false, 0},
-		{"as many as are told in full", inFull, false, 0},
-		{"a mass attack", 20_000, false, 20_000 - inFull},
-		{"an older node", 2500, true, 2500 - inFull},
+		{"as many as are told in full", maxDetailed, false, 0},
+		{"a mass attack", 20_000, false, 20_000 - maxDetailed},
+		{"an older node", 2500, true, 2500 - maxDetailed},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()

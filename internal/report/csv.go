@@ -50,10 +50,10 @@ func (r *Report) writeCSV(w io.Writer) error {
 		copy(row, []string{"", a.Customer, a.Vector, strings.Join(a.Targets, " "), "no rule", a.Began.UTC().Format(time.DateTime), timeCell(a.Ended), a.Why, numberCell(a.Peak)})
 		rows = append(rows, row)
 	}
-	return writeRows(w, rows, r.missing())
+	return writeRows(w, rows, r.missingData())
 }
 
-func (r *Report) missing() []string {
+func (r *Report) missingData() []string {
 	if r.Overview == nil {
 		return nil
 	}

@@ -32,7 +32,7 @@ type calendarUnit struct {
 }
 
 // emptyBars returns the bars that cover a period, with zero counts. It stops after limit+1 bars.
-func (u calendarUnit) bars(from, to time.Time, limit int) []Bar {
+func (u calendarUnit) emptyBars(from, to time.Time, limit int) []Bar {
 	// Parsing cannot fail, because the text was formatted with the same layout.
 	start, _ := time.Parse(u.layout, from.UTC().Format(u.layout))
 	out := []Bar{{Start: start, Label: start.Format(u.layout)}}
@@ -58,7 +58,7 @@ func histogramOf(all []Incident, from, to time.Time) Histogram {
 		{"month", "Jan 2006", func(t time.Time) time.Time { return t.AddDate(0, 1, 0) }},
 		{"year", "2006", func(t time.Time) time.Time { return t.AddDate(1, 0, 0) }},
 	} {
-		h = Histogram{Unit: unit.name, Bars: unit.bars(from, to, maxBars)}
+		h = Histogram{Unit: unit.name, Bars: unit.emptyBars(from, to, maxBars)}
 		if len(h.Bars) <= maxBars {
 			break
 		}

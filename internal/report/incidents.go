@@ -24,9 +24,9 @@ const (
 	incidentsPerPage = 2000
 	// maxListedIncidents limits the table of incidents in HTML and Markdown. JSON and CSV contain
 	// all incidents.
-	listedIncidents = 500
+	maxListedIncidents = 500
 	// maxNamedPerCell is the maximum number of vectors or targets that a table cell lists by name.
-	namedPerCell = 3
+	maxNamedPerCell = 3
 )
 
 // Incident is one row of the incident history.
@@ -72,10 +72,10 @@ func incidentOf(in *pb.Incident) Incident {
 		Vectors:     []string{},
 		Targets:     append([]string{}, in.GetTargets()...),
 		Began:       in.GetBegan().AsTime(),
-		Peak:        ifStated(in.GetPeakBitsPerSecond()),
-		PeakPackets: ifStated(in.GetPeakPacketsPerSecond()),
+		Peak:        rateOrNil(in.GetPeakBitsPerSecond()),
+		PeakPackets: rateOrNil(in.GetPeakPacketsPerSecond()),
 		falseAlarms: incident.FalseAlarmCount(in),
-		Outcome:     countedAs(kind),
+		Outcome:     outcomeCategory(kind),
 		Result:      kind.String(),
 		kind:        kind,
 		Status:      in.GetStatus(),
@@ -101,7 +101,7 @@ func incidentOf(in *pb.Incident) Incident {
 	return out
 }
 
-func ifStated(rate float64) *float64 {
+func rateOrNil(rate float64) *float64 {
 	if rate <= 0 {
 		return nil
 	}
@@ -117,7 +117,7 @@ func orZero(rate *float64) float64 {
 }
 
 // outcomeCategory returns the value for Incident.Outcome, which is coarser than Incident.Result.
-func countedAs(kind incident.OutcomeKind) string {
+func outcomeCategory(kind incident.OutcomeKind) string {
 	switch {
 	case isMitigated(kind):
 		return "mitigated"
@@ -154,7 +154,7 @@ func (api API) addIncidents(ctx context.Context, r *Report, q Question, c Custom
 	}
 	earlier := q
 	earlier.Until = q.Since
-	earlier.Since = previousStart(q.Since, cmp.Or(q.Until, r.Made))
+	earlier.Since = previousPeriodStart(q.Since, cmp.Or(q.Until, r.Made))
 	if !earlier.Since.Before(earlier.Until) || q.Since.After(r.Made) {
 		return nil
 	}
@@ -170,7 +170,7 @@ func (api API) addIncidents(ctx context.Context, r *Report, q Question, c Custom
 
 // previousPeriodStart returns the start of the period that precedes the given one. For a calendar
 // month that is the previous month, and otherwise a period of the same length.
-func previousStart(since, until time.Time) time.Time {
+func previousPeriodStart(since, until time.Time) time.Time {
 	if since.Day() == 1 && since.AddDate(0, 1, 0).Equal(until) {
 		return since.AddDate(0, -1, 0)
 	}
@@ -227,7 +227,7 @@ func (api API) addOverview(ctx context.Context, r *Report, q Question, c Custome
 // ListedIncidents returns the newest incidents, up to maxListedIncidents, for the table of
 // incidents.
 func (r *Report) ListedIncidents() []Incident {
-	return r.Incidents[max(len(r.Incidents)-listedIncidents, 0):]
+	return r.Incidents[max(len(r.Incidents)-maxListedIncidents, 0):]
 }
 
 // writeIncidentsCSV writes a row for each incident.
@@ -243,7 +243,7 @@ func (r *Report) writeIncidentsCSV(w io.Writer) error {
 			in.Result, secondsCell(in.HarmMinutes), secondsCell(in.UnknownMinutes), numberCell(in.SecondsToBack),
 		})
 	}
-	return writeRows(w, rows, r.missing())
+	return writeRows(w, rows, r.missingData())
 }
 
 func secondsCell(minutes *float64) string {

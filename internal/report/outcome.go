@@ -33,7 +33,7 @@ type Outcome struct {
 
 // outcomeOf returns the outcome of a mitigation. It uses the statistics of the mitigation's whole
 // lifetime, and falls back to the current estimate where those are missing.
-func outcome(s Source, curve *Traffic) Outcome {
+func outcomeOf(s Source, curve *Traffic) Outcome {
 	var o Outcome
 	if sum := s.Traffic.GetSummary(); sum != nil {
 		o = Outcome{
@@ -66,14 +66,14 @@ const unknown = "unknown"
 
 // percentText formats a share as a percentage, or returns "unknown" for nil. It spells out "<" and
 // ">", which Markdown would have to escape.
-func percent(share *float64) string {
+func percentText(share *float64) string {
 	if share == nil {
 		return unknown
 	}
 	return strings.NewReplacer("<", "under ", ">", "over ").Replace(format.Percent(*share))
 }
 
-func estimate(text string, estimated bool) string {
+func markEstimate(text string, estimated bool) string {
 	if estimated {
 		return text + " (estimate)"
 	}
@@ -89,27 +89,27 @@ func (o Outcome) PeakText() string {
 }
 
 // MatchedText returns the share of the attack that the rules match, as display text.
-func (o Outcome) MatchedText() string { return estimate(percent(o.Matched), o.Matched != nil) }
+func (o Outcome) MatchedText() string { return markEstimate(percentText(o.Matched), o.Matched != nil) }
 
 // PassedText returns the share of the attack that reached the customer, as display text.
 func (o Outcome) PassedText() string {
-	return estimate(percent(o.Passed), o.Estimated && o.Passed != nil)
+	return markEstimate(percentText(o.Passed), o.Estimated && o.Passed != nil)
 }
 
 // LostText describes the loss of legitimate traffic, both overall and for the most affected
 // service.
 func (o Outcome) LostText() string {
-	text := percent(o.LegitimateLost)
+	text := percentText(o.LegitimateLost)
 	hasFigure := o.LegitimateLost != nil
 	if o.Service != "" && o.ServiceLost != nil {
-		text += fmt.Sprintf("; %s of %s", percent(o.ServiceLost), o.Service)
+		text += fmt.Sprintf("; %s of %s", percentText(o.ServiceLost), o.Service)
 		hasFigure = true
 	}
 	if o.Doubtful > 0 {
 		text += fmt.Sprintf("; up to %s of new traffic that may have been legitimate", format.Rate(o.Doubtful))
 		hasFigure = true
 	}
-	return estimate(text, hasFigure)
+	return markEstimate(text, hasFigure)
 }
 
 // worstLoss returns the higher of the overall loss and the loss of the most affected service, or 0

@@ -49,7 +49,7 @@ func written(t *testing.T, r *Report, f Format) string {
 
 func TestMatchedShareOfWholeLife(t *testing.T) {
 	traffic := &pb.GetTrafficResponse{Effect: &pb.Effect{MatchedShare: new(1.0)}, Summary: &pb.TrafficSummary{MatchedShare: new(0.4)}}
-	if got := percent(outcome(Source{Traffic: traffic}, nil).Matched); got != "40 %" {
+	if got := percentText(outcomeOf(Source{Traffic: traffic}, nil).Matched); got != "40 %" {
 		t.Errorf("matched %q", got)
 	}
 }

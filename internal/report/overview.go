@@ -17,8 +17,8 @@ import (
 const (
 	// maxShownGroups and maxShownLargest limit the overview's tables so that it fits on one printed
 	// page.
-	shownGroups  = 8
-	shownLargest = 5
+	maxShownGroups  = 8
+	maxShownLargest = 5
 )
 
 // Overview is the first page of a report on a period. False alarms, exceptions and manual rules
@@ -69,7 +69,7 @@ type Group struct {
 type Groups []*Group
 
 // Shown returns the groups that fit on the overview page.
-func (g Groups) Shown() Groups { return g[:min(len(g), shownGroups)] }
+func (g Groups) Shown() Groups { return g[:min(len(g), maxShownGroups)] }
 
 // More returns the number of groups that Shown omits.
 func (g Groups) More() int { return len(g) - len(g.Shown()) }
@@ -156,7 +156,7 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 	o.ByVector = vectors.sorted()
 	o.Chart = histogramOf(attacks, from, to)
 	slices.SortStableFunc(attacks, func(a, b Incident) int { return cmp.Compare(orZero(b.Peak), orZero(a.Peak)) })
-	o.Largest = attacks[:min(len(attacks), shownLargest)]
+	o.Largest = attacks[:min(len(attacks), maxShownLargest)]
 	return o
 }
 

@@ -95,7 +95,7 @@ type Mitigation struct {
 	FalseAlarm bool    `json:"false_alarm,omitempty"`
 	Attack     *Attack `json:"attack,omitempty"`
 
-	begun bool
+	started bool
 }
 
 // Label returns a name that distinguishes the mitigation's tables from other tables for screen
@@ -104,7 +104,7 @@ func (m Mitigation) Label() string { return m.ID }
 
 // Status returns the state of a mitigation that has not ended, as display text.
 func (m Mitigation) Status() string {
-	if !m.begun {
+	if !m.started {
 		return "awaits approval"
 	}
 	return "still active"
@@ -132,7 +132,7 @@ type Traffic struct {
 }
 
 // trafficOf returns the traffic series of a mitigation, or nil if no traffic is known.
-func traffic(s Source) *Traffic {
+func trafficOf(s Source) *Traffic {
 	t := &Traffic{curve: plot.Of(s.Traffic)}
 	if t.curve.Top() == 0 {
 		return nil
@@ -186,7 +186,7 @@ func New(cluster string, made time.Time, sources []Source) *Report {
 	r := &Report{Made: made.UTC(), Cluster: cluster, Mitigations: []Mitigation{}}
 	for _, s := range sources {
 		m := s.Mitigation
-		out := common(s)
+		out := baseMitigation(s)
 		out.Attack = attackOf(s.Attack)
 		out.ID = m.GetId()
 		out.Rules = m.GetRules()
@@ -225,10 +225,10 @@ func ForCustomer(cluster string, c Customer, made time.Time, sources []Source) *
 		if m.GetCustomer() != c.ID {
 			continue
 		}
-		out := common(s)
-		out.Attack = attackOn(c, s.Attack)
+		out := baseMitigation(s)
+		out.Attack = attackForCustomer(c, s.Attack)
 		out.ID = m.GetId()
-		out.End = endWords(m.GetEnd())
+		out.End = customerEndText(m.GetEnd())
 		if out.FalseAlarm {
 			out.End = "it was a false alarm: the traffic was legitimate"
 		}
@@ -239,13 +239,13 @@ func ForCustomer(cluster string, c Customer, made time.Time, sources []Source) *
 			}
 		}
 		if len(out.Effect) > 0 {
-			out.Effect = []Effect{sum(out.Effect)}
+			out.Effect = []Effect{sumEffects(out.Effect)}
 		}
 		if len(out.Targets) == 0 { // The reported targets are wider than the customer's prefixes.
 			out.Targets = m.GetPieces()
 		}
-		if begun(m) {
-			out.Timeline = forCustomer(m.GetHistory(), out.Manual)
+		if wasStarted(m) {
+			out.Timeline = customerTimeline(m.GetHistory(), out.Manual)
 		}
 		if len(out.Timeline) > 0 {
 			out.Began = out.Timeline[0].At
@@ -257,14 +257,14 @@ func ForCustomer(cluster string, c Customer, made time.Time, sources []Source) *
 
 // customerTimeline returns the events of a mitigation that concern the customer, worded for the
 // customer. If the mitigation needed approval, the approval is shown as its start.
-func forCustomer(history []*pb.Event, manual bool) []Event {
+func customerTimeline(history []*pb.Event, manual bool) []Event {
 	out := []Event{}
 	for _, e := range history {
 		what := e.GetWhat()
 		if what == "approved" && len(out) == 0 {
 			what = "started"
 		}
-		text := eventWords(what)
+		text := customerEventText(what)
 		if manual && what == "started" {
 			text = "The rules were activated on request"
 		}
@@ -283,25 +283,25 @@ func (c Customer) owns(target string) bool {
 
 // wasStarted reports whether a mitigation has taken effect. It returns false if its start awaits
 // approval, or was not approved.
-func begun(m *pb.Mitigation) bool {
+func wasStarted(m *pb.Mitigation) bool {
 	return m.GetPhase() != "pending" && m.GetEnd() != "not-approved" && m.GetEnd() != "rejected"
 }
 
 // baseMitigation returns the fields of a report entry that the operator's and the customer's
 // version share.
-func common(s Source) Mitigation {
+func baseMitigation(s Source) Mitigation {
 	m := s.Mitigation
 	out := Mitigation{
-		Customer: cmp.Or(s.Customer, m.GetCustomer()), Vector: strings.ReplaceAll(m.GetVector(), "_", " "), Targets: m.GetTargets(), Done: done(m),
-		Began: m.GetCreated().AsTime(), Effect: effects(s.Evidence), Traffic: traffic(s), Timeline: []Event{}, begun: begun(m),
+		Customer: cmp.Or(s.Customer, m.GetCustomer()), Vector: strings.ReplaceAll(m.GetVector(), "_", " "), Targets: m.GetTargets(), Done: actionText(m),
+		Began: m.GetCreated().AsTime(), Effect: effectsByRouter(s.Evidence), Traffic: trafficOf(s), Timeline: []Event{}, started: wasStarted(m),
 	}
-	out.Outcome = outcome(s, out.Traffic)
+	out.Outcome = outcomeOf(s, out.Traffic)
 	withoutAttack := m.GetPolicy() == "" && m.GetVector() == "" && len(m.GetCauses()) == 0
 	out.Manual = strings.HasPrefix(m.GetBy(), "customer/") || withoutAttack
-	out.Matches, _ = matches(m.GetRules())
+	out.Matches, _ = distinctMatches(m.GetRules())
 	out.FalseAlarm = m.GetFalseAlarm()
-	out.CutOff = out.begun && CutsOff(m)
-	if !out.begun {
+	out.CutOff = out.started && CutsOff(m)
+	if !out.started {
 		out.Done = "nothing"
 	} else if m.GetPhase() != "over" && m.GetPolicy() == "" && m.GetExpires() != nil {
 		out.Expires = new(m.GetExpires().AsTime())
@@ -320,7 +320,7 @@ func common(s Source) Mitigation {
 // targets.
 func CutsOff(m *pb.Mitigation) bool {
 	if m.GetAction().GetDiscard() {
-		_, all := matches(m.GetRules())
+		_, all := distinctMatches(m.GetRules())
 		return all
 	}
 	return m.GetAction().GetRtbh() || blackholesUpstream(m.GetAction())
@@ -341,7 +341,7 @@ const maxMatches = 10
 
 // distinctMatches returns the distinct matches of rules without their destinations, truncated to
 // maxMatches. If a rule matches all packets to its destination, it returns nil and true.
-func matches(rules []string) (out []string, all bool) {
+func distinctMatches(rules []string) (out []string, all bool) {
 	for _, r := range rules {
 		match, _, _ := strings.Cut(r, " => ")
 		words := strings.SplitN(match, " ", 3) // A match has the form "dst PREFIX REST".
@@ -361,7 +361,7 @@ func matches(rules []string) (out []string, all bool) {
 // actionText describes the distinct actions of a mitigation's rules, or names the providers that
 // discard the traffic instead. For a rate limit it shows the mitigation's total, because each rule
 // has only a share of it.
-func done(m *pb.Mitigation) string {
+func actionText(m *pb.Mitigation) string {
 	if rate := m.GetAction().GetRate(); rate != "" {
 		return "rate " + rate
 	}
@@ -386,7 +386,7 @@ func done(m *pb.Mitigation) string {
 
 // effectsByRouter returns, for each router with known counters, the sum of the counters of all
 // rules.
-func effects(rules []*pb.RuleOnRouters) []Effect {
+func effectsByRouter(rules []*pb.RuleOnRouters) []Effect {
 	var out []Effect
 	for _, rule := range rules {
 		for _, e := range rule.GetRouters() {
@@ -411,14 +411,14 @@ func (e *Effect) add(o Effect) {
 	e.DiscardedBytes += o.DiscardedBytes
 }
 
-func sum(all []Effect) (out Effect) {
+func sumEffects(all []Effect) (out Effect) {
 	for _, e := range all {
 		out.add(e)
 	}
 	return out
 }
 
-func endWords(end string) string {
+func customerEndText(end string) string {
 	switch end {
 	case "":
 		return ""
@@ -437,8 +437,8 @@ func endWords(end string) string {
 
 // customerEventText returns the text of an event for a customer's timeline, or "" if the event is
 // not shown to customers.
-func eventWords(what string) string {
-	switch what {
+func customerEventText(kind string) string {
+	switch kind {
 	case "started":
 		return "We started to mitigate the attack"
 	case "merged":

@@ -8,7 +8,7 @@ import (
 
 // maxNamedIDs is the number of mitigation IDs that a sentence of the summary lists. The rest are
 // only counted.
-const namedIDs = 5
+const maxNamedIDs = 5
 
 // Summary returns the opening sentences of a report: the totals, followed by the worst
 // consequences.
@@ -19,7 +19,7 @@ func (r *Report) Summary() []string {
 	for i := range r.Mitigations {
 		m := &r.Mitigations[i]
 		customers[m.Customer] = true
-		if !m.begun {
+		if !m.started {
 			continue
 		}
 		note := func(list *[]string, applies bool) {
@@ -52,7 +52,7 @@ func (r *Report) Summary() []string {
 	out := []string{totals + "."}
 	add := func(text string, ids []string) {
 		if len(ids) > 0 {
-			out = append(out, text+": "+format.Some(ids, namedIDs)+".")
+			out = append(out, text+": "+format.Some(ids, maxNamedIDs)+".")
 		}
 	}
 	add("All traffic to the targets was discarded", cutOff)

@@ -70,18 +70,18 @@ func (api API) addUnmitigated(ctx context.Context, r *Report, q Question, c Cust
 			one.Why = ""
 			one.Rules = nil
 		}
-		toldElsewhere := len(a.GetMitigations()) > 0 || slices.ContainsFunc(r.LinkAttacks, one.isIn(a.GetLink())) || a.GetWhyCode() == string(reason.Excepted)
-		if toldElsewhere || len(one.Targets) == 0 || q.endsBefore(one.Began) {
+		toldElsewhere := len(a.GetMitigations()) > 0 || slices.ContainsFunc(r.LinkAttacks, one.matchesLinkAttack(a.GetLink())) || a.GetWhyCode() == string(reason.Excepted)
+		if toldElsewhere || len(one.Targets) == 0 || q.hasEndedAt(one.Began) {
 			continue
 		}
-		if len(out) < withAttack {
-			whole, err := api.summaryOf(ctx, a, pause)
+		if len(out) < maxWithComposition {
+			whole, err := api.fetchSummary(ctx, a, pause)
 			if err != nil {
 				return err
 			}
 			one.Attack = attackOf(whole)
 			if q.Customer != "" {
-				one.Attack = attackOn(c, whole)
+				one.Attack = attackForCustomer(c, whole)
 			}
 		}
 		out = append(out, one)
@@ -108,7 +108,7 @@ func unmitigatedOf(s *pb.AttackSummary) Unmitigated {
 
 // fetchSummary waits for pause, and then fetches the full summary of a recorded attack. It returns
 // nil if the node finds no attack, or a different one, on that target.
-func (api API) summaryOf(ctx context.Context, a *pb.Attack, pause time.Duration) (*pb.AttackSummary, error) {
+func (api API) fetchSummary(ctx context.Context, a *pb.Attack, pause time.Duration) (*pb.AttackSummary, error) {
 	select {
 	case <-ctx.Done():
 		return nil, ctx.Err()
@@ -127,7 +127,7 @@ func (api API) summaryOf(ctx context.Context, a *pb.Attack, pause time.Duration)
 // matchesLinkAttack returns a function that reports whether a LinkAttack is this attack on link. It
 // compares days, because the link ledger has one attack per link and day. The ledger has no entry
 // for an attack that was only observed.
-func (u Unmitigated) isIn(link string) func(LinkAttack) bool {
+func (u Unmitigated) matchesLinkAttack(link string) func(LinkAttack) bool {
 	return func(row LinkAttack) bool {
 		return row.Link == link && row.Began.UTC().Format(time.DateOnly) == u.Began.UTC().Format(time.DateOnly)
 	}

@@ -28,14 +28,14 @@ const (
 //go:embed *.tmpl
 var templates embed.FS
 
-func functions() map[string]any {
+func templateFuncs() map[string]any {
 	return map[string]any{
 		"clock":  func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05") },
 		"took":   func(from time.Time, to *time.Time) string { return to.Sub(from).Round(time.Second).String() },
 		"bytes":  bytesText,
 		"list":   func(l []string) string { return strings.Join(l, ", ") },
 		"md":     format.Markdown,
-		"some":   func(l []string) string { return format.Some(l, namedPerCell) },
+		"some":   func(l []string) string { return format.Some(l, maxNamedPerCell) },
 		"plot":   func(t *Traffic) template.HTML { return t.curve.Draw() },
 		"legend": func(t *Traffic) string { return t.curve.Legend() },
 		"rate":   func(bits *float64) string { return Outcome{Peak: bits}.PeakText() },
@@ -60,9 +60,9 @@ func (r *Report) Write(w io.Writer, f Format) error {
 			err = r.writeCSV(&b)
 		}
 	case Markdown:
-		err = text.Must(text.New("report.md.tmpl").Funcs(functions()).ParseFS(templates, "*.md.tmpl")).Execute(&b, r)
+		err = text.Must(text.New("report.md.tmpl").Funcs(templateFuncs()).ParseFS(templates, "*.md.tmpl")).Execute(&b, r)
 	case HTML:
-		err = template.Must(template.New("report.html.tmpl").Funcs(functions()).ParseFS(templates, "*.html.tmpl")).Execute(&b, r)
+		err = template.Must(template.New("report.html.tmpl").Funcs(templateFuncs()).ParseFS(templates, "*.html.tmpl")).Execute(&b, r)
 	default:
 		return fmt.Errorf("cannot write a report as %q: write html, markdown, csv or json", f)
 	}

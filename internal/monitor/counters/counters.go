@@ -53,15 +53,15 @@ var ErrPolled = errors.New("the router is polled")
 type Store struct {
 	// mu guards reports. It is held only while pointers are copied or replaced.
 	mu      sync.Mutex
-	reports map[string]*report
+	reports map[string]*routerCounters
 
-	putting sync.Mutex // guards series
-	series  map[string]map[flowspec.Key]*series
+	seriesMu sync.Mutex // guards series
+	series   map[string]map[flowspec.Key]*series
 }
 
 // routerCounters holds the result of one report or poll of a router. It is not modified after it is
 // stored.
-type report struct {
+type routerCounters struct {
 	source *pb.CounterSource // Node and LastAnswer are unset
 	// at is the time of the report or poll, and maxAge how long it remains valid. maxAge is 0 until
 	// the router has been polled.
@@ -79,38 +79,38 @@ type report struct {
 
 // recordRates stores the rates of a listed rule in r.counts, unless the router refused the rule or
 // it may carry traffic at an unknown rate.
-func (r *report) count(key flowspec.Key, h *series, cached bool) {
-	if r.rules[key].GetState() != pb.EvidenceState_EVIDENCE_STATE_REFUSED && (h.rates != nil || h.idle(cached)) {
+func (r *routerCounters) recordRates(key flowspec.Key, h *series, cached bool) {
+	if r.rules[key].GetState() != pb.EvidenceState_EVIDENCE_STATE_REFUSED && (h.rates != nil || h.isIdle(cached)) {
 		r.counts[key] = incident.Count{Met: h.rates.GetBitsPerSecond(), Passed: h.rates.GetBitsPerSecond() - h.rates.GetDiscardedBitsPerSecond()}
 	}
 }
 
 // recordRefusal sets the router's problem text if the router refused a rule and has no other
 // problem.
-func (r *report) noteRefusal(e *pb.RuleEvidence) {
+func (r *routerCounters) recordRefusal(e *pb.RuleEvidence) {
 	if e.GetState() == pb.EvidenceState_EVIDENCE_STATE_REFUSED {
 		r.source.Problem = cmp.Or(r.source.GetProblem(), e.GetDetail(), "the router refuses a rule")
 	}
 }
 
-func (r *report) valid(now time.Duration) bool { return r.maxAge > 0 && now-r.at <= r.maxAge }
+func (r *routerCounters) isValid(now time.Duration) bool { return r.maxAge > 0 && now-r.at <= r.maxAge }
 
-func (s *Store) set(r *report) {
+func (s *Store) set(r *routerCounters) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.reports == nil {
-		s.reports = make(map[string]*report)
+		s.reports = make(map[string]*routerCounters)
 	}
 	s.reports[r.source.GetRouter()] = r
 }
 
 // snapshot returns the counters of all routers, sorted by router name. It first deletes the expired
 // entries of routers that are not polled.
-func (s *Store) all(now time.Duration) []*report {
+func (s *Store) snapshot(now time.Duration) []*routerCounters {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.reports, func(_ string, r *report) bool { return r.source.GetReader() == Reported && !r.valid(now) })
-	out := make([]*report, 0, len(s.reports))
+	maps.DeleteFunc(s.reports, func(_ string, r *routerCounters) bool { return r.source.GetReader() == Reported && !r.isValid(now) })
+	out := make([]*routerCounters, 0, len(s.reports))
 	for _, name := range slices.Sorted(maps.Keys(s.reports)) {
 		out = append(out, s.reports[name])
 	}
@@ -133,13 +133,13 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 	if old != nil && old.source.GetReader() != Reported {
 		return ErrPolled
 	}
-	r := &report{
+	r := &routerCounters{
 		source: &pb.CounterSource{Router: router, Reader: Reported, State: OK, Problem: req.GetIncomplete()},
 		at:     now, maxAge: MaxAge, answered: &now, incomplete: req.GetIncomplete(), rules: make(map[flowspec.Key]*pb.RuleEvidence, len(req.GetRules())),
 		counts: make(map[flowspec.Key]incident.Count, len(req.GetRules())),
 	}
-	s.putting.Lock()
-	defer s.putting.Unlock()
+	s.seriesMu.Lock()
+	defer s.seriesMu.Unlock()
 	before, after := s.series[router], make(map[flowspec.Key]*series, len(req.GetRules()))
 	for _, rule := range req.GetRules() {
 		raw, err := hex.DecodeString(rule.GetKey())
@@ -154,7 +154,7 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 			continue
 		}
 		r.source.RulesListed++
-		r.noteRefusal(rule)
+		r.recordRefusal(rule)
 		h := before[key]
 		if h == nil || now-h.last.at > MaxAge {
 			h = &series{}
@@ -167,7 +167,7 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 		}
 		rule.Rates = h.rates
 		after[key] = h
-		r.count(key, h, req.GetCachedCounters())
+		r.recordRates(key, h, req.GetCachedCounters())
 	}
 	if r.source.GetProblem() != "" || r.source.GetRulesUnknown() > 0 {
 		r.source.State = Incomplete
@@ -185,7 +185,7 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 // rules but provides no rate for it, because the attack may pass there.
 func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.MitigationID]incident.Count {
 	out := make(map[policy.MitigationID]incident.Count)
-	reports := slices.DeleteFunc(s.all(now), func(r *report) bool { return r.standby })
+	reports := slices.DeleteFunc(s.snapshot(now), func(r *routerCounters) bool { return r.standby })
 	if len(reports) == 0 {
 		return out
 	}
@@ -198,7 +198,7 @@ func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.Mitigation
 	for key, route := range st.Routes() {
 		var sum incident.Count
 		for i, r := range reports {
-			if c, known := r.counts[key]; known && r.valid(now) {
+			if c, known := r.counts[key]; known && r.isValid(now) {
 				c.Routers = 1
 				sum = sum.Add(c)
 			} else if routers[i] != nil && routers[i].Hears(route.Kind, route.Groups, route.Rule.Match.Family) {
@@ -221,8 +221,8 @@ func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.Mitigation
 // Reports returns the routers' valid reports, limited to the rules that p selects. complete holds
 // the reports that list all of a router's rules, and incomplete the others.
 func (s *Store) Reports(now time.Duration, p wanted.Part) (complete, incomplete []*pb.RouterReport) {
-	for _, r := range s.all(now) {
-		if !r.valid(now) {
+	for _, r := range s.snapshot(now) {
+		if !r.isValid(now) {
 			continue
 		}
 		one := &pb.RouterReport{
@@ -252,7 +252,7 @@ func (s *Store) Reports(now time.Duration, p wanted.Part) (complete, incomplete 
 // is the wall-clock time that corresponds to now.
 func (s *Store) Sources(node string, now time.Duration, wall time.Time) []*pb.CounterSource {
 	var out []*pb.CounterSource
-	for _, r := range s.all(now) {
+	for _, r := range s.snapshot(now) {
 		source := proto.CloneOf(r.source)
 		if source.Node = node; r.answered != nil {
 			source.LastAnswer = timestamppb.New(wall.Add(*r.answered - now))

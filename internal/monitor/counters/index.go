@@ -11,61 +11,61 @@ import (
 
 // indexedRule is one of tidegate's FlowSpec rules, with the keys by which it is recognised in a
 // router's table.
-type route struct {
-	key                flowspec.Key
-	hex                string
-	match              flowspec.Match
-	canonical, meaning flowspec.Key
+type indexedRule struct {
+	key                 flowspec.Key
+	hex                 string
+	match               flowspec.Match
+	canonical, semantic flowspec.Key
 }
 
 // ruleIndex finds the FlowSpec rules of a policy.State by their match. It is immutable once built.
-type index struct {
-	state                  *policy.State
-	routes                 []*route
-	byKey                  map[flowspec.Key]*route
-	byCanonical, byMeaning map[flowspec.Key][]*route
+type ruleIndex struct {
+	state                   *policy.State
+	routes                  []*indexedRule
+	byKey                   map[flowspec.Key]*indexedRule
+	byCanonical, bySemantic map[flowspec.Key][]*indexedRule
 }
 
 // newRuleIndex builds the index for st. It reuses the entries of the earlier index old, which may
 // be nil.
-func newIndex(st *policy.State, old *index) *index {
+func newRuleIndex(st *policy.State, old *ruleIndex) *ruleIndex {
 	n := st.RuleCount()
-	x := &index{state: st, byKey: make(map[flowspec.Key]*route, n), byCanonical: make(map[flowspec.Key][]*route, n), byMeaning: make(map[flowspec.Key][]*route, n)}
+	x := &ruleIndex{state: st, byKey: make(map[flowspec.Key]*indexedRule, n), byCanonical: make(map[flowspec.Key][]*indexedRule, n), bySemantic: make(map[flowspec.Key][]*indexedRule, n)}
 	for key, state := range st.Routes() {
 		if state.Kind != wanted.FlowSpec {
 			continue
 		}
-		var r *route
+		var r *indexedRule
 		if old != nil {
 			r = old.byKey[key]
 		}
 		if m := state.Rule.Match; r == nil {
-			r = &route{key: key, hex: key.String(), match: m, canonical: m.Canonical().Key(), meaning: meaning(m)}
+			r = &indexedRule{key: key, hex: key.String(), match: m, canonical: m.Canonical().Key(), semantic: semanticKey(m)}
 		}
 		x.routes = append(x.routes, r)
 		x.byKey[key] = r
 		x.byCanonical[r.canonical] = append(x.byCanonical[r.canonical], r)
-		x.byMeaning[r.meaning] = append(x.byMeaning[r.meaning], r)
+		x.bySemantic[r.semantic] = append(x.bySemantic[r.semantic], r)
 	}
 	return x
 }
 
 // find returns the rules that match the same packets as m. It prefers an identical match, then one
 // with the same canonical form, and then one with the same semanticKey.
-func (x *index) find(m flowspec.Match) []*route {
+func (x *ruleIndex) find(m flowspec.Match) []*indexedRule {
 	if r := x.byKey[m.Key()]; r != nil {
-		return []*route{r}
+		return []*indexedRule{r}
 	}
 	if found := x.byCanonical[m.Canonical().Key()]; found != nil {
 		return found
 	}
-	return x.byMeaning[meaning(m)]
+	return x.bySemantic[semanticKey(m)]
 }
 
 // semanticKey returns a key that is equal for matches of the same packets. It ignores an upper
 // bound of 65535 on the packet length, because routers add that bound to an open range, although an
 // IPv6 packet can be longer.
-func meaning(m flowspec.Match) flowspec.Key {
+func semanticKey(m flowspec.Match) flowspec.Key {
 	m.Components = slices.Clone(m.Components)
 	for i, c := range m.Components {
 		if c.Type == flowspec.PacketLength {

@@ -4,7 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-func metrics() (up, duration, rules *prometheus.Desc) {
+func metricDescs() (up, duration, rules *prometheus.Desc) {
 	return prometheus.NewDesc("tidegate_counters_up", "1 if the last poll of a router's FlowSpec counters got an answer, else 0; from the leader only.", []string{"router", "reader"}, nil),
 		prometheus.NewDesc("tidegate_counters_poll_seconds", "How long the last poll of a router took.", []string{"router"}, nil),
 		prometheus.NewDesc("tidegate_counters_rules", "Rules that a polled router lists, is known to lack, or leaves unknown.", []string{"router", "state"}, nil)
@@ -12,7 +12,7 @@ func metrics() (up, duration, rules *prometheus.Desc) {
 
 // Describe implements prometheus.Collector.
 func (p *Poller) Describe(ch chan<- *prometheus.Desc) {
-	up, duration, rules := metrics()
+	up, duration, rules := metricDescs()
 	ch <- up
 	ch <- duration
 	ch <- rules
@@ -20,11 +20,11 @@ func (p *Poller) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (p *Poller) Collect(ch chan<- prometheus.Metric) {
-	up, duration, rules := metrics()
+	up, duration, rules := metricDescs()
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
-	for _, r := range p.deps.Store.all(p.deps.Elapsed()) {
+	for _, r := range p.deps.Store.snapshot(p.deps.Elapsed()) {
 		s := r.source
 		if s.GetReader() == Reported || s.GetState() == Waiting {
 			continue

@@ -28,9 +28,9 @@ const (
 	// often.
 	backoffAfter = 3
 	// leaderCheckInterval is how often the Poller checks whether its node is the leader.
-	leaderCheck = 500 * time.Millisecond
+	leaderCheckInterval = 500 * time.Millisecond
 	// minIndexAge is how long a ruleIndex is reused even if the state has changed.
-	indexAge = time.Second
+	minIndexAge = time.Second
 )
 
 // Target is a router to poll.
@@ -63,61 +63,61 @@ type Poller struct {
 	polls, retries chan struct{}
 
 	// matchMu limits the matching of router tables to one CPU, and guards the fields below.
-	matching sync.Mutex
-	index    *index
-	indexed  time.Duration
+	matchMu   sync.Mutex
+	index     *ruleIndex
+	indexedAt time.Duration
 }
 
 // NewPoller returns a Poller, and adds its routers to the Store in the state Waiting.
 func NewPoller(targets []Target, interval time.Duration, deps Deps) *Poller {
 	p := &Poller{targets: targets, interval: interval, deps: deps, polls: make(chan struct{}, maxPolls), retries: make(chan struct{}, maxRetries)}
-	p.standBy()
+	p.markStandby()
 	return p
 }
 
-const notLeader = "only the leader polls: there is none, or its config file lacks this router"
+const notLeaderProblem = "only the leader polls: there is none, or its config file lacks this router"
 
 func (t *Target) source(state, problem string) *pb.CounterSource {
 	return &pb.CounterSource{Router: t.Router, Via: t.Via, Reader: t.Kind, Address: t.Address, State: state, Problem: problem}
 }
 
 // markWaiting discards the counters of all targets, and marks them as waiting for their first poll.
-func (p *Poller) wait() {
+func (p *Poller) markWaiting() {
 	for i := range p.targets {
-		p.deps.Store.set(&report{source: p.targets[i].source(Waiting, "")})
+		p.deps.Store.set(&routerCounters{source: p.targets[i].source(Waiting, "")})
 	}
 }
 
 // markStandby discards the counters of all targets, and records that this node does not poll them
 // because it is not the leader.
-func (p *Poller) standBy() {
+func (p *Poller) markStandby() {
 	for i := range p.targets {
-		p.deps.Store.set(&report{source: p.targets[i].source(Waiting, notLeader), standby: true})
+		p.deps.Store.set(&routerCounters{source: p.targets[i].source(Waiting, notLeaderProblem), standby: true})
 	}
 }
 
 // Run polls the routers whenever this node is the leader, until ctx is done.
 func (p *Poller) Run(ctx context.Context) error {
-	for p.await(ctx, true) {
-		p.wait()
+	for p.waitForLeadership(ctx, true) {
+		p.markWaiting()
 		term, stop := context.WithCancel(ctx)
 		var all sync.WaitGroup
 		for i := range p.targets {
-			all.Go(func() { p.follow(term, &p.targets[i], p.interval*time.Duration(i)/time.Duration(len(p.targets))) })
+			all.Go(func() { p.pollLoop(term, &p.targets[i], p.interval*time.Duration(i)/time.Duration(len(p.targets))) })
 		}
-		p.await(ctx, false)
+		p.waitForLeadership(ctx, false)
 		stop()
 		all.Wait()
-		p.standBy()
+		p.markStandby()
 	}
 	return nil
 }
 
 // waitForLeadership waits until the node's leadership equals leads. It returns false if ctx is
 // done.
-func (p *Poller) await(ctx context.Context, leads bool) bool {
+func (p *Poller) waitForLeadership(ctx context.Context, leads bool) bool {
 	for p.deps.Leads() != leads {
-		if sleep.For(ctx, leaderCheck) != nil {
+		if sleep.For(ctx, leaderCheckInterval) != nil {
 			return false
 		}
 	}
@@ -126,7 +126,7 @@ func (p *Poller) await(ctx context.Context, leads bool) bool {
 
 // pollLoop polls one router until ctx is done. The first poll waits for pause, which spreads the
 // routers over the interval.
-func (p *Poller) follow(ctx context.Context, t *Target, pause time.Duration) {
+func (p *Poller) pollLoop(ctx context.Context, t *Target, pause time.Duration) {
 	defer t.Reader.Close()
 	var history tracker
 	var answered *time.Duration
@@ -166,7 +166,7 @@ func (p *Poller) follow(ctx context.Context, t *Target, pause time.Duration) {
 
 // poll reads a router's table once, and returns its counters. It holds no lock while it waits for
 // the router.
-func (p *Poller) poll(ctx context.Context, t *Target, history *tracker) *report {
+func (p *Poller) poll(ctx context.Context, t *Target, history *tracker) *routerCounters {
 	start := p.deps.Elapsed()
 	router, err := routerOf(p.deps.State(), t)
 	var table *telemetry.Table
@@ -176,7 +176,7 @@ func (p *Poller) poll(ctx context.Context, t *Target, history *tracker) *report 
 		cancel()
 	}
 	// The result stays valid until the next poll has timed out, even after a backoff.
-	r := &report{source: t.source(OK, ""), at: p.deps.Elapsed(), maxAge: (TimeoutIntervals + 4) * p.interval, incomplete: "the last poll did not cover the rule"}
+	r := &routerCounters{source: t.source(OK, ""), at: p.deps.Elapsed(), maxAge: (TimeoutIntervals + 4) * p.interval, incomplete: "the last poll did not cover the rule"}
 	r.source.PollDuration = durationpb.New(r.at - start)
 	if err != nil {
 		*history = tracker{}
@@ -185,11 +185,11 @@ func (p *Poller) poll(ctx context.Context, t *Target, history *tracker) *report 
 		r.incomplete = err.Error()
 		return r
 	}
-	p.matching.Lock()
-	defer p.matching.Unlock()
-	if st := p.deps.State(); p.index == nil || p.index.state != st && r.at-p.indexed >= indexAge {
-		p.index = newIndex(st, p.index)
-		p.indexed = r.at
+	p.matchMu.Lock()
+	defer p.matchMu.Unlock()
+	if st := p.deps.State(); p.index == nil || p.index.state != st && r.at-p.indexedAt >= minIndexAge {
+		p.index = newRuleIndex(st, p.index)
+		p.indexedAt = r.at
 	}
 	if history.update(r, p.index, router, table, start); r.source.GetProblem() != "" {
 		r.source.State = Incomplete

@@ -346,10 +346,10 @@ func TestDeadRouters(t *testing.T) {
 		if n := answers.Load() - before; n != 10 || most.Load() > maxPolls+maxRetries || hanging.Load() != maxRetries {
 			t.Errorf("the live router was polled %d times in 10 intervals; %d polls hung at once, and %d do now", n, most.Load(), hanging.Load())
 		}
-		if !p.matching.TryLock() || !w.store.mu.TryLock() {
+		if !p.matchMu.TryLock() || !w.store.mu.TryLock() {
 			t.Fatal("a lock is held while routers are polled")
 		}
-		p.matching.Unlock()
+		p.matchMu.Unlock()
 		w.store.mu.Unlock()
 		complete, incomplete := w.store.Reports(deps.Elapsed(), wanted.AllRoutes())
 		if rate := w.store.Rates(w.State(), deps.Elapsed())[1]; len(complete) > 0 || len(incomplete) == 0 || rate.Met == 0 || rate.Known() {

@@ -17,9 +17,9 @@ const minWindow = 4 * time.Second
 // sampling intervals. A new value is at most one interval old, so a rate over 4 intervals has an
 // error of at most a quarter. The half intervals allow for jitter.
 const (
-	shortestWindow = 3.5
-	usualWindow    = 5.5
-	longestWindow  = 12.5
+	shortestWindow  = 3.5
+	preferredWindow = 5.5
+	longestWindow   = 12.5
 )
 
 // sample is one reading of a rule's counters.
@@ -41,13 +41,13 @@ func (s sample) counters() [5]uint64 {
 // series is the recent history of one rule's counters on one router. Its first sample, and the
 // first one after a counter reset, serves only as a baseline.
 type series struct {
-	begun bool
-	last  sample
+	started bool
+	last    sample
 	// stalled is true if the counters did not change between the last two samples.
 	stalled bool
 	// changes holds the samples with new values, oldest first. It is used only for cached counters.
 	changes []sample
-	hit     *time.Duration
+	lastHit *time.Duration
 	rates   *pb.CounterRates // nil if unknown
 }
 
@@ -55,26 +55,26 @@ type series struct {
 // series, if s is the first sample or a counter has decreased.
 func (h *series) advance(s sample) (before sample, ok bool) {
 	before = h.last
-	reset := !h.begun
+	reset := !h.started
 	for i, n := range s.counters() {
 		reset = reset || n < before.counters()[i]
 	}
 	if reset {
-		*h = series{begun: true, last: s}
+		*h = series{started: true, last: s}
 		return before, false
 	}
 	s.gap = s.at - before.at
 	h.last = s
 	h.stalled = s.counters() == before.counters()
 	if !h.stalled {
-		h.hit = new(s.at)
+		h.lastHit = new(s.at)
 	}
 	return before, true
 }
 
 // addLive adds a sample of counters that are up to date when they are read.
 func (h *series) addLive(s sample) {
-	if h.begun && s.at-h.last.at < minWindow {
+	if h.started && s.at-h.last.at < minWindow {
 		return
 	}
 	// After a stall, the counters may be cached after all, so the period of the change is unknown.
@@ -88,7 +88,7 @@ func (h *series) addLive(s sample) {
 // addCached adds a sample of counters that the router refreshes at an unknown interval. Rates are
 // therefore measured between samples in which the values changed.
 func (h *series) addCached(s sample) {
-	if h.begun && s.at-h.last.at < minWindow/4 {
+	if h.started && s.at-h.last.at < minWindow/4 {
 		return
 	}
 	if _, ok := h.advance(s); !ok {
@@ -102,14 +102,14 @@ func (h *series) addCached(s sample) {
 		for i := 1; i < len(h.changes); i++ {
 			pause = max(pause, h.changes[i].at-h.changes[i-1].at)
 		}
-		if h.rates != nil && s.at-*h.hit > pause+s.gap/2 {
+		if h.rates != nil && s.at-*h.lastHit > pause+s.gap/2 {
 			h.rates = nil
 		}
 		return
 	}
 	intervals := func(first sample) float64 { return float64(s.at-first.at) / float64(max(first.gap, s.gap)) }
 	h.changes = append(h.changes, s)
-	for len(h.changes) > 1 && (intervals(h.changes[1]) >= usualWindow || intervals(h.changes[0]) > longestWindow) {
+	for len(h.changes) > 1 && (intervals(h.changes[1]) >= preferredWindow || intervals(h.changes[0]) > longestWindow) {
 		h.changes = slices.Delete(h.changes, 0, 1)
 	}
 	h.rates = nil
@@ -120,14 +120,14 @@ func (h *series) addCached(s sample) {
 
 // isHitting reports whether cached counters have increased recently, which shows that the rule
 // matches traffic.
-func (h *series) hitting() bool {
-	return h.rates != nil || h.hit != nil && h.last.at-*h.hit <= 5*h.last.gap/2
+func (h *series) isHitting() bool {
+	return h.rates != nil || h.lastHit != nil && h.last.at-*h.lastHit <= 5*h.last.gap/2
 }
 
 // isIdle reports whether counters without rates show that no traffic matches the rule.
-func (h *series) idle(cached bool) bool {
+func (h *series) isIdle(cached bool) bool {
 	neverMatched := h.last.counters() == sample{}.counters()
-	stopped := h.stalled && (!cached || !h.hitting())
+	stopped := h.stalled && (!cached || !h.isHitting())
 	return neverMatched || stopped
 }
 

@@ -22,24 +22,24 @@ const absentAfter = 30 * time.Second
 
 // tracker derives the state and the rates of each rule from the successive tables of one router.
 type tracker struct {
-	listed map[flowspec.Key]*tracked
+	listed map[flowspec.Key]*ruleHistory
 	// missing maps each rule to the time since which every poll has shown that the router lacks it.
 	missing map[flowspec.Key]time.Duration
 }
 
 // ruleHistory is the counter series of a rule. It restarts when the rule's rate limit or its number
 // of policers changes, because the counters are then no longer comparable.
-type tracked struct {
+type ruleHistory struct {
 	series
 	limit    float32
 	policers int
 }
 
 // matchedTable is a router's table whose rows have been matched to tidegate's rules.
-type listing struct {
+type matchedTable struct {
 	// rows maps each rule to its row. The value is nil if several rules or rows match the same
 	// packets.
-	rows map[*route]*telemetry.Rule
+	rows map[*indexedRule]*telemetry.Rule
 	// foreign holds the names of the rows that match none of tidegate's rules, by destination.
 	// unreadable is a row without a match or a destination. Either may be one of tidegate's rules
 	// that the router shows in a distorted form.
@@ -48,11 +48,11 @@ type listing struct {
 }
 
 // matchTable matches the rows of a router's table to the rules in the index.
-func (x *index) list(t *telemetry.Table) listing {
-	l := listing{rows: make(map[*route]*telemetry.Rule, len(t.Rules)), foreign: make(map[netip.Prefix]string)}
+func (x *ruleIndex) matchTable(t *telemetry.Table) matchedTable {
+	l := matchedTable{rows: make(map[*indexedRule]*telemetry.Rule, len(t.Rules)), foreign: make(map[netip.Prefix]string)}
 	for i := range t.Rules {
 		row := &t.Rules[i]
-		var found []*route
+		var found []*indexedRule
 		if len(row.Match.Components) > 0 {
 			found = x.find(row.Match)
 		} else if !row.Destination.IsValid() {
@@ -74,7 +74,7 @@ func (x *index) list(t *telemetry.Table) listing {
 
 // unlistedReason returns the reason why the router may have the rule with match m although it does
 // not list it. It returns "" if the table shows that the router lacks the rule.
-func (l listing) doubt(t *telemetry.Table, m flowspec.Match) string {
+func (l matchedTable) unlistedReason(t *telemetry.Table, m flowspec.Match) string {
 	dst, _ := m.Destination()
 	switch name, similar := l.foreign[dst]; {
 	case t.Incomplete != "":
@@ -91,9 +91,9 @@ func (l listing) doubt(t *telemetry.Table, m flowspec.Match) string {
 
 // update adds to r the evidence for each rule that the router should have. The poll began at start
 // and ended at r.at.
-func (k *tracker) update(r *report, x *index, router *inventory.Router, t *telemetry.Table, start time.Duration) {
-	l := x.list(t)
-	next := tracker{make(map[flowspec.Key]*tracked, len(k.listed)), make(map[flowspec.Key]time.Duration)}
+func (k *tracker) update(r *routerCounters, x *ruleIndex, router *inventory.Router, t *telemetry.Table, start time.Duration) {
+	l := x.matchTable(t)
+	next := tracker{make(map[flowspec.Key]*ruleHistory, len(k.listed)), make(map[flowspec.Key]time.Duration)}
 	r.rules = make(map[flowspec.Key]*pb.RuleEvidence, len(l.rows))
 	r.counts = make(map[flowspec.Key]incident.Count, len(l.rows))
 	r.source.Problem = t.Incomplete
@@ -106,18 +106,18 @@ func (k *tracker) update(r *report, x *index, router *inventory.Router, t *telem
 		r.rules[route.key] = e
 		switch row, listed := l.rows[route]; {
 		case !listed:
-			e.Detail = l.doubt(t, route.match)
+			e.Detail = l.unlistedReason(t, route.match)
 		case row == nil:
 			e.Detail = "several rules match the same packets, so their counters cannot be told apart"
 		default:
-			e.Detail = cmp.Or(row.Problem, mismatch(row, rule))
+			e.Detail = cmp.Or(row.Problem, policerMismatch(row, rule))
 			if e.GetDetail() == "" {
 				h := k.listed[route.key].add(row, rule, start+row.After)
-				h.describe(e, row, r.at)
+				h.fillEvidence(e, row, r.at)
 				next.listed[route.key] = h
-				r.count(route.key, &h.series, true)
+				r.recordRates(route.key, &h.series, true)
 				r.source.RulesListed++
-				r.noteRefusal(e)
+				r.recordRefusal(e)
 				continue
 			}
 		}
@@ -143,7 +143,7 @@ func (k *tracker) update(r *report, x *index, router *inventory.Router, t *telem
 
 // rateLimitOf returns the rate limit of a rule, which is 0 for discard, or -1 if the rule has no
 // limit.
-func limitOf(rule flowspec.Rule) float32 {
+func rateLimitOf(rule flowspec.Rule) float32 {
 	for _, a := range rule.Actions {
 		if a.Type == flowspec.TrafficRateBytes || a.Type == flowspec.TrafficRatePackets {
 			return a.Rate
@@ -154,8 +154,8 @@ func limitOf(rule flowspec.Rule) float32 {
 
 // policerMismatch returns an explanation if the policers of a row do not agree with the rule's rate
 // limit, so that the row does not show what the rule dropped. Otherwise it returns "".
-func mismatch(row *telemetry.Rule, rule flowspec.Rule) string {
-	switch limited := limitOf(rule) > 0; {
+func policerMismatch(row *telemetry.Rule, rule flowspec.Rule) string {
+	switch limited := rateLimitOf(rule) > 0; {
 	case limited && !row.HasDropped:
 		return "the router lists no policer for the rule's rate limit"
 	case !limited && row.Policers > 0:
@@ -166,8 +166,8 @@ func mismatch(row *telemetry.Rule, rule flowspec.Rule) string {
 
 // add adds a row's counters to the history and returns it. It returns a new history if h is nil or
 // no longer comparable.
-func (h *tracked) add(row *telemetry.Rule, rule flowspec.Rule, at time.Duration) *tracked {
-	limit := limitOf(rule)
+func (h *ruleHistory) add(row *telemetry.Rule, rule flowspec.Rule, at time.Duration) *ruleHistory {
+	limit := rateLimitOf(rule)
 	s := sample{at: at, packets: row.Matched.Packets, bytes: row.Matched.Bytes, droppedPackets: row.Dropped.Packets, droppedBytes: row.Dropped.Bytes}
 	switch {
 	case !row.HasDropped && limit == 0:
@@ -179,7 +179,7 @@ func (h *tracked) add(row *telemetry.Rule, rule flowspec.Rule, at time.Duration)
 	// counter, so the passed packets are compared as well.
 	sameLimit := h != nil && h.limit == limit && h.policers == row.Policers
 	if !sameLimit || row.Policers > 0 && s.packets-s.droppedPackets < h.last.packets-h.last.droppedPackets {
-		h = &tracked{limit: limit, policers: row.Policers}
+		h = &ruleHistory{limit: limit, policers: row.Policers}
 	}
 	h.addCached(s)
 	return h
@@ -187,17 +187,17 @@ func (h *tracked) add(row *telemetry.Rule, rule flowspec.Rule, at time.Duration)
 
 // fillEvidence copies the counters into e and sets its state. A router may list a rule that its
 // hardware refused, so only a counter above zero proves that the rule is installed.
-func (h *tracked) describe(e *pb.RuleEvidence, row *telemetry.Rule, now time.Duration) {
+func (h *ruleHistory) fillEvidence(e *pb.RuleEvidence, row *telemetry.Rule, now time.Duration) {
 	e.Packets = h.last.packets
 	e.Bytes = h.last.bytes
 	e.DiscardedPackets = h.last.droppedPackets
 	e.DiscardedBytes = h.last.droppedBytes
 	e.Rates = h.rates
-	if h.hit != nil {
-		e.SinceHit = durationpb.New(max(0, now-*h.hit))
+	if h.lastHit != nil {
+		e.SinceHit = durationpb.New(max(0, now-*h.lastHit))
 	}
 	switch {
-	case h.hitting():
+	case h.isHitting():
 		e.State = pb.EvidenceState_EVIDENCE_STATE_HITTING
 	case row.Disabled != "":
 		e.State, e.Detail = pb.EvidenceState_EVIDENCE_STATE_REFUSED, row.Disabled

@@ -15,17 +15,17 @@ import (
 const hoursOfDay = 24
 
 // dayStats accumulates the query results of one day.
-type day struct {
+type dayStats struct {
 	volumes
 	family [families]volumes
 	day    ledger.Day
 	hours  uint32 // bit mask of the hours added so far
 	// recordedHours is the bit mask of the hours that were already reported to the ledger.
-	told  uint32
-	links map[netip.Prefix]*traffic
+	recordedHours uint32
+	links         map[netip.Prefix]*linkTraffic
 	// truncated is true if a result reached maxRows, so that traffic that was not seen may still
 	// have existed.
-	cut bool
+	truncated bool
 	// strays holds the bytes sent by each address that lies in a link block but belongs to no link
 	// of the inventory.
 	strays map[netip.Addr]uint64
@@ -38,24 +38,24 @@ type day struct {
 
 // volumes holds total traffic volumes, which serve as evidence that flows were recorded.
 type volumes struct {
-	routers  map[string]*reports
-	entered  map[place]uint64                // bytes, by input interface
-	ofLinks  map[place]uint64                // part of entered with a link source
-	received map[inventory.CustomerID]uint64 // bytes to official prefixes
+	routers   map[string]*routerSamples
+	entered   map[routerInterface]uint64      // bytes, by input interface
+	fromLinks map[routerInterface]uint64      // part of entered with a link source
+	received  map[inventory.CustomerID]uint64 // bytes to official prefixes
 }
 
 func newVolumes() volumes {
-	return volumes{make(map[string]*reports), make(map[place]uint64), make(map[place]uint64), make(map[inventory.CustomerID]uint64)}
+	return volumes{make(map[string]*routerSamples), make(map[routerInterface]uint64), make(map[routerInterface]uint64), make(map[inventory.CustomerID]uint64)}
 }
 
 func (v volumes) addVolume(n *network, hour int, rows []flow.Row) {
 	for i := range rows {
 		r := &rows[i]
-		at := n.place(r.Exporter, r.Input)
+		at := n.interfaceOf(r.Exporter, r.Input)
 		v.entered[at] += r.Bytes
 		of := v.routers[at.Router]
 		if of == nil {
-			of = &reports{}
+			of = &routerSamples{}
 			v.routers[at.Router] = of
 		}
 		of.samples[hour] += r.Samples
@@ -66,10 +66,12 @@ func (v volumes) addVolume(n *network, hour int, rows []flow.Row) {
 
 // nonLinkBytes returns the bytes that entered through an interface from sources other than link
 // addresses.
-func (v volumes) other(at place) uint64 { return v.entered[at] - min(v.entered[at], v.ofLinks[at]) }
+func (v volumes) nonLinkBytes(at routerInterface) uint64 {
+	return v.entered[at] - min(v.entered[at], v.fromLinks[at])
+}
 
 // routerSamples summarises the flow samples that one router exported during a day.
-type reports struct {
+type routerSamples struct {
 	samples [hoursOfDay]uint64
 	rate    uint64 // the largest sampling rate
 	// unrated is true if the sampling rate of some flows is unknown.
@@ -77,37 +79,37 @@ type reports struct {
 }
 
 // linkTraffic holds the traffic that a link sent and received during a day.
-type traffic struct {
-	sent     map[place]*tally // keyed by input interface
-	exits    map[place]sum    // traffic to the link, by output interface
-	arrived  uint64           // packets to the link, without ICMP
-	answers  map[service]sum
+type linkTraffic struct {
+	sent     map[routerInterface]*tally     // keyed by input interface
+	exits    map[routerInterface]trafficSum // traffic to the link, by output interface
+	arrived  uint64                         // packets to the link, without ICMP
+	answers  map[service]trafficSum
 	answered uint32 // bit mask of the hours with answers
 	// flooded is the bit mask of the hours in which so much other traffic arrived that answers
 	// could not be distinguished from it.
 	flooded uint32
 }
 
-type sum struct{ bytes, packets, samples uint64 }
+type trafficSum struct{ bytes, packets, samples uint64 }
 
-func sumOf(r *flow.Row) sum { return sum{r.Bytes, r.Packets, r.Samples} }
+func trafficSumOf(r *flow.Row) trafficSum { return trafficSum{r.Bytes, r.Packets, r.Samples} }
 
-func (s sum) plus(o sum) sum {
-	return sum{s.bytes + o.bytes, s.packets + o.packets, s.samples + o.samples}
+func (s trafficSum) plus(o trafficSum) trafficSum {
+	return trafficSum{s.bytes + o.bytes, s.packets + o.packets, s.samples + o.samples}
 }
 
-func newDay(of ledger.Day) *day {
-	return &day{
+func newDayStats(of ledger.Day) *dayStats {
+	return &dayStats{
 		day: of, volumes: newVolumes(), family: [families]volumes{newVolumes(), newVolumes()},
-		links: make(map[netip.Prefix]*traffic), strays: make(map[netip.Addr]uint64),
+		links: make(map[netip.Prefix]*linkTraffic), strays: make(map[netip.Addr]uint64),
 	}
 }
 
 // isComplete reports whether all hours of the day were added.
-func (d *day) over() bool { return d.hours == 1<<hoursOfDay-1 }
+func (d *dayStats) isComplete() bool { return d.hours == 1<<hoursOfDay-1 }
 
 // hourResults holds the rows that the store returned for the queries of one hour.
-type hourly struct {
+type hourResults struct {
 	volume, sent, answers, arrived, received []flow.Row
 	family                                   [families][]flow.Row
 	missing                                  bool // true if the store lacks some flows
@@ -116,14 +118,14 @@ type hourly struct {
 }
 
 // addHour adds the query results of one hour to the day.
-func (d *day) add(n *network, hour int, h *hourly) {
+func (d *dayStats) addHour(n *network, hour int, h *hourResults) {
 	d.hours |= 1 << hour
 	d.missing = d.missing || h.missing
 	d.damage = cmp.Or(d.damage, h.damage)
 	// Scans reach every address, so the arrived query can reach maxRows. Rows are sorted largest
 	// first, so a small last row shows that only such noise was omitted.
-	lostArrivals := len(h.arrived) >= maxRows && h.arrived[maxRows-1].Bytes >= inUse/hoursOfDay
-	d.cut = d.cut || lostArrivals || max(len(h.volume), len(h.sent), len(h.answers)) >= maxRows
+	lostArrivals := len(h.arrived) >= maxRows && h.arrived[maxRows-1].Bytes >= inUseBytes/hoursOfDay
+	d.truncated = d.truncated || lostArrivals || max(len(h.volume), len(h.sent), len(h.answers)) >= maxRows
 	for _, p := range h.uncounted {
 		d.uncounted.Insert(p)
 	}
@@ -137,9 +139,9 @@ func (d *day) add(n *network, hour int, h *hourly) {
 	}
 	for i := range h.arrived {
 		r := &h.arrived[i]
-		if l := n.at(r.Destination); l != nil {
-			t, at := d.of(l), n.place(r.Exporter, r.Output)
-			t.exits[at] = t.exits[at].plus(sumOf(r))
+		if l := n.linkAt(r.Destination); l != nil {
+			t, at := d.trafficFor(l), n.interfaceOf(r.Exporter, r.Output)
+			t.exits[at] = t.exits[at].plus(trafficSumOf(r))
 			if r.Protocol != icmp && r.Protocol != icmp6 {
 				t.arrived += r.Packets
 			}
@@ -147,7 +149,7 @@ func (d *day) add(n *network, hour int, h *hourly) {
 	}
 	for i := range h.received {
 		r := &h.received[i]
-		if c, ok := n.receiver(r.Destination); ok {
+		if c, ok := n.customerOfNet(r.Destination); ok {
 			d.received[c] += r.Bytes
 			d.family[familyOf(r.Destination)].received[c] += r.Bytes
 		}
@@ -163,53 +165,53 @@ type conversation struct {
 
 // addSent adds a row of traffic from a link address. If the source belongs to no link of the
 // inventory, the row may count as a stray. data holds the inbound traffic of the same hour.
-func (d *day) addSent(n *network, r *flow.Row, data map[conversation]sum) {
-	l, s := n.at(r.Source), serviceOf(r.Protocol, r.SourcePort, r.DestinationPort)
+func (d *dayStats) addSent(n *network, r *flow.Row, data map[conversation]trafficSum) {
+	l, s := n.linkAt(r.Source), serviceOf(r.Protocol, r.SourcePort, r.DestinationPort)
 	in := data[conversation{r.Source, s}]
 	if l == nil {
 		c := classify(r, s, in.packets > 0)
-		heavy := s.purpose() != forLink && r.Bytes >= found/hoursOfDay
+		heavy := s.purpose() != forLink && r.Bytes >= detectableBytes/hoursOfDay
 		isData := c == payload || c == acknowledgement
 		if (s.purpose() == forCustomer || heavy) && isData {
 			d.strays[r.Source] += r.Bytes
 		}
 		return
 	}
-	t, at := d.of(l), n.place(r.Exporter, r.Input)
+	t, at := d.trafficFor(l), n.interfaceOf(r.Exporter, r.Input)
 	if t.sent[at] == nil {
 		t.sent[at] = newTally()
 	}
 	t.sent[at].add(r, s, in)
-	d.ofLinks[at] += r.Bytes
-	d.family[familyOf(r.Source)].ofLinks[at] += r.Bytes
-	if p := s.purpose(); (p == forLink || p == forManagement) && !l.customer.has(at) {
-		n.joins.vote(l.prefix, at, r.Samples)
+	d.fromLinks[at] += r.Bytes
+	d.family[familyOf(r.Source)].fromLinks[at] += r.Bytes
+	if p := s.purpose(); (p == forLink || p == forManagement) && !l.customer.hasInterface(at) {
+		n.votes.vote(l.prefix, at, r.Samples)
 	}
 }
 
 // addAnswers adds the inbound traffic of one hour to the links, and returns it by conversation. The
 // inbound traffic of a flooded link does not count as answers, because a flood contains packets of
 // all kinds.
-func (d *day) addAnswers(n *network, hour int, rows []flow.Row) map[conversation]sum {
-	data := make(map[conversation]sum)
+func (d *dayStats) addAnswers(n *network, hour int, rows []flow.Row) map[conversation]trafficSum {
+	data := make(map[conversation]trafficSum)
 	for i := range rows {
 		r := &rows[i]
 		c := conversation{r.Destination, serviceOf(r.Protocol, r.DestinationPort, r.SourcePort)}
-		data[c] = data[c].plus(sumOf(r))
+		data[c] = data[c].plus(trafficSumOf(r))
 	}
 	type hourOf struct{ telling, rest uint64 }
 	came := make(map[*link]hourOf)
 	each := func(do func(l *link, s service, r *flow.Row)) {
 		for i := range rows {
 			r := &rows[i]
-			if l := n.at(r.Destination); l != nil {
+			if l := n.linkAt(r.Destination); l != nil {
 				do(l, serviceOf(r.Protocol, r.DestinationPort, r.SourcePort), r)
 			}
 		}
 	}
 	each(func(l *link, s service, r *flow.Row) {
 		h := came[l]
-		if s.telling() {
+		if s.indicatesUse() {
 			h.telling += r.Bytes
 		} else {
 			h.rest += r.Bytes
@@ -218,29 +220,29 @@ func (d *day) addAnswers(n *network, hour int, rows []flow.Row) map[conversation
 	})
 	each(func(l *link, s service, r *flow.Row) {
 		switch h := came[l]; {
-		case h.rest > floodFactor*max(h.telling, inUse/hoursOfDay):
-			d.of(l).flooded |= 1 << hour
-		case s.telling() && s.purpose() == forCustomer:
-			t := d.of(l)
-			t.answers[s] = t.answers[s].plus(sumOf(r))
+		case h.rest > floodFactor*max(h.telling, inUseBytes/hoursOfDay):
+			d.trafficFor(l).flooded |= 1 << hour
+		case s.indicatesUse() && s.purpose() == forCustomer:
+			t := d.trafficFor(l)
+			t.answers[s] = t.answers[s].plus(trafficSumOf(r))
 			t.answered |= 1 << hour
 		}
 	})
 	return data
 }
 
-func (d *day) of(l *link) *traffic {
+func (d *dayStats) trafficFor(l *link) *linkTraffic {
 	t := d.links[l.prefix]
 	if t == nil {
-		t = &traffic{sent: make(map[place]*tally), exits: make(map[place]sum), answers: make(map[service]sum)}
+		t = &linkTraffic{sent: make(map[routerInterface]*tally), exits: make(map[routerInterface]trafficSum), answers: make(map[service]trafficSum)}
 		d.links[l.prefix] = t
 	}
 	return t
 }
 
 // byRouter returns the traffic to the link as seen by each router.
-func (t *traffic) byRouter() map[string]sum {
-	routers := make(map[string]sum)
+func (t *linkTraffic) byRouter() map[string]trafficSum {
+	routers := make(map[string]trafficSum)
 	for at, s := range t.exits {
 		routers[at.Router] = routers[at.Router].plus(s)
 	}
@@ -248,7 +250,7 @@ func (t *traffic) byRouter() map[string]sum {
 }
 
 // inboundBytes returns the bytes sent to the link, as counted by the router that saw the most.
-func (t *traffic) inbound() (most uint64) {
+func (t *linkTraffic) inboundBytes() (most uint64) {
 	for _, s := range t.byRouter() {
 		most = max(most, s.bytes)
 	}
@@ -258,14 +260,14 @@ func (t *traffic) inbound() (most uint64) {
 // exitInterface returns the sampled interface through which the link's router forwards the most
 // traffic to the link, or the zero value if none is known. Unlike an input interface, it is
 // determined by routing, so spoofed packets cannot influence it.
-func (d *day) exit(l *link) (best place) {
+func (d *dayStats) exitInterface(l *link) (best routerInterface) {
 	t := d.links[l.prefix]
 	if t == nil {
 		return best
 	}
 	most := uint64(0)
 	for at, s := range t.exits {
-		isNamedOnLinkRouter := at.Router == l.place.Router && at.Interface != "" && at.Interface != "0"
+		isNamedOnLinkRouter := at.Router == l.iface.Router && at.Interface != "" && at.Interface != "0"
 		if isNamedOnLinkRouter && d.entered[at] > 0 && s.bytes > most {
 			best, most = at, s.bytes
 		}

@@ -25,12 +25,12 @@ type generated struct {
 type truth struct {
 	*link
 	address  netip.Addr
-	official netip.Addr // first of its customer's own space
-	enters   place      // where its traffic comes in: not always where the inventory has it
-	outside  bool       // its router samples only what enters from outside
-	other    float64    // bit/s that the customer sends from its own space over it, on average
-	speed    float64    // bit/s that it sends for its customer, on average over a week; 0: it is not in use
-	port     uint16     // of a service on the link; 0: it opens connections
+	official netip.Addr      // first of its customer's own space
+	enters   routerInterface // where its traffic comes in: not always where the inventory has it
+	outside  bool            // its router samples only what enters from outside
+	other    float64         // bit/s that the customer sends from its own space over it, on average
+	speed    float64         // bit/s that it sends for its customer, on average over a week; 0: it is not in use
+	port     uint16          // of a service on the link; 0: it opens connections
 	protocol uint8
 	until    int // the day on which it stops; 0: it does not
 }
@@ -78,7 +78,7 @@ func generate(seed uint64, customers int) *generated {
 	g.net = networkOf(&inv)
 	for _, l := range g.net.links {
 		t := used[l.prefix]
-		t.link, t.enters = l, l.place
+		t.link, t.enters = l, l.iface
 		g.links = append(g.links, t)
 	}
 	for i, t := range g.links[1:] { // some are mixed up
@@ -160,8 +160,8 @@ func (g *generated) busy(c *customer, day, hour int) float64 {
 func (t *truth) inUse(day int) bool { return t.speed > 0 && (t.until == 0 || day < t.until) }
 
 // hour is what stores say about an hour.
-func (g *generated) hour(day, hour int) *hourly {
-	h := &hourly{}
+func (g *generated) hour(day, hour int) *hourResults {
+	h := &hourResults{}
 	add := func(to *[]flow.Row, row flow.Row, speed, length float64) {
 		silent := g.silent[row.Exporter]
 		if silent != nil && silent(day, hour) {
@@ -269,10 +269,10 @@ func (g *generated) attacks(t *truth, day, hour int, sent func(uint8, uint16, ui
 }
 
 // earlier is what was usual in the two weeks before.
-func (g *generated) earlier() *usual {
-	u := newUsual()
-	for back := askedDays; back > 0; back-- {
-		d := newDay(firstDay - ledger.Day(back))
+func (g *generated) earlier() *trafficHistory {
+	u := newTrafficHistory()
+	for back := queriedHistoryDays; back > 0; back-- {
+		d := newDayStats(firstDay - ledger.Day(back))
 		for _, t := range g.links {
 			octets := 0.0
 			for hour := range hoursOfDay {
@@ -281,7 +281,7 @@ func (g *generated) earlier() *usual {
 			if t.outside {
 				d.received[t.customer.id] += uint64(3 * t.other * octets)
 			} else {
-				d.entered[t.place] = uint64((t.other + t.speed + 4000) * octets)
+				d.entered[t.iface] = uint64((t.other + t.speed + 4000) * octets)
 			}
 		}
 		u.add(d)

@@ -5,16 +5,16 @@ import "net/netip"
 // interfaceVotes holds, for each link, the interface at which the link appears to end. Many routers
 // and stores identify interfaces only by number, which the inventory does not have. A link's own
 // protocols, such as BGP and BFD, enter through its interface and so reveal it.
-type joins map[netip.Prefix]join
+type interfaceVotes map[netip.Prefix]interfaceVote
 
-type join struct {
-	at    place
+type interfaceVote struct {
+	at    routerInterface
 	votes uint64
 }
 
 // vote counts sampled packets of a link for interface at, using the Boyer-Moore majority vote. An
 // interface that received more than half of the packets wins, even if the rest are spoofed.
-func (j joins) vote(link netip.Prefix, at place, samples uint64) {
+func (j interfaceVotes) vote(link netip.Prefix, at routerInterface, samples uint64) {
 	v := j[link]
 	switch {
 	case v.at == at:
@@ -22,7 +22,7 @@ func (j joins) vote(link netip.Prefix, at place, samples uint64) {
 	case v.votes >= samples:
 		v.votes -= samples
 	default:
-		v = join{at, samples - v.votes}
+		v = interfaceVote{at, samples - v.votes}
 	}
 	j[link] = v
 }
@@ -30,22 +30,22 @@ func (j joins) vote(link netip.Prefix, at place, samples uint64) {
 // minVotes is the lead that an interface needs to be assigned to a link. maxCustomersPerInterface
 // is the most customers that may be assigned to one interface, because the links of many customers
 // appear to enter through interfaces to other networks.
-const fewestVotes, mostJoined = 10, 3
+const minVotes, maxCustomersPerInterface = 10, 3
 
 // inferInterfaces assigns each link the interface at which it appears to end, if no flow names the
 // interface that the inventory specifies.
-func (n *network) join(found joins, u *usual, d *day) {
-	n.joins = found
-	named := func(l *link) bool { return u.entered[l.place] != nil || d.entered[l.place] > 0 }
+func (n *network) inferInterfaces(found interfaceVotes, u *trafficHistory, d *dayStats) {
+	n.votes = found
+	named := func(l *link) bool { return u.entered[l.iface] != nil || d.entered[l.iface] > 0 }
 	for _, l := range n.links {
-		if exit := d.exit(l); exit != (place{}) && d.links[l.prefix].sent[exit] != nil {
+		if exit := d.exitInterface(l); exit != (routerInterface{}) && d.links[l.prefix].sent[exit] != nil {
 			// Both directions of the link's traffic use this interface.
-			found[l.prefix] = join{exit, max(found[l.prefix].votes, fewestVotes)}
+			found[l.prefix] = interfaceVote{exit, max(found[l.prefix].votes, minVotes)}
 		}
 	}
-	at := make(map[place]map[*customer]bool)
+	at := make(map[routerInterface]map[*customer]bool)
 	for _, l := range n.links {
-		if v := found[l.prefix]; v.votes >= fewestVotes && !named(l) {
+		if v := found[l.prefix]; v.votes >= minVotes && !named(l) {
 			if at[v.at] == nil {
 				at[v.at] = make(map[*customer]bool)
 			}
@@ -54,15 +54,15 @@ func (n *network) join(found joins, u *usual, d *day) {
 	}
 	for _, l := range n.links {
 		v := found[l.prefix]
-		if of := at[v.at]; !of[l.customer] || len(of) > mostJoined || named(l) {
+		if of := at[v.at]; !of[l.customer] || len(of) > maxCustomersPerInterface || named(l) {
 			continue
 		}
-		l.place = v.at
+		l.iface = v.at
 	}
 	for _, l := range n.links {
-		l.customer.places = nil
+		l.customer.interfaces = nil
 	}
 	for _, l := range n.links {
-		l.customer.end(l.place)
+		l.customer.addInterface(l.iface)
 	}
 }

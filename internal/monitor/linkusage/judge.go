@@ -15,45 +15,45 @@ import (
 const (
 	// inUseBytes corresponds to an average of 1 kbit/s. A link that sends this much on behalf of
 	// its customer is in use.
-	inUse = 1000 / 8 * 86400
+	inUseBytes = 1000 / 8 * 86400
 	// detectableBytes corresponds to an average of 10 kbit/s. A link that could send this much
 	// without being sampled is not classified as clean.
-	found = 10 * inUse
+	detectableBytes = 10 * inUseBytes
 	// maxRoutingBytes corresponds to an average of 50 kbit/s, and is the limit for routing
 	// protocols and ICMP. BFD with an interval of 20 ms needs about half of it.
-	maxRouting = 50 * inUse
+	maxRoutingBytes = 50 * inUseBytes
 	// floodBytes corresponds to an average of 1 Mbit/s. Unanswered inbound traffic above this rate
 	// may be a flood.
-	floodRate = 1000 * inUse
+	floodBytes = 1000 * inUseBytes
 )
 
 const (
 	// minSamples is the number of samples that are needed as evidence of use, because a single
 	// sample may represent many packets or just one.
-	fewestSamples = 3
+	minSamples = 3
 	// strayPackets is the number of packets that even an unused address sends on some days.
 	strayPackets = 100
 	// maxShortPacket is the maximum size in bytes of an RST or a SYN-ACK, including its Ethernet
 	// header. A link receives such packets when others spoof its address.
-	shortPacket = 100
+	maxShortPacket = 100
 	// longestPacket is the size in bytes that is assumed for packets that were not sampled.
 	longestPacket = 1500
 	// backgroundPackets is the number of packets per day that an unused address may receive. An
 	// upload of 10 kbit/s causes more acknowledgements than this.
-	fewArrive = 20_000
+	backgroundPackets = 20_000
 	// floodFactor is the ratio of other inbound traffic to answers above which a link counts as
 	// flooded.
 	floodFactor = 10
 	// minAnswerHours is the number of hours of a day in which a link must receive answers to count
 	// as in use. Attacks that look like answers are shorter.
-	spreadHours = 3
+	minAnswerHours = 3
 	// Inbound traffic above floodBytes counts as use only if it lasts for sustainedHours of a day,
 	// or if the link was active on recurringDays recent days.
 	sustainedHours, recurringDays = 18, 3
 	// A router has a gap in its export if it averages at least busyRouterSamples samples per hour,
 	// and some hour has less than 1/gapFactor of that average.
-	busyRouter, silentPart = 20, 50
-	maxServices            = 5
+	busyRouterSamples, gapFactor = 20, 50
+	maxServices                  = 5
 )
 
 // These are the reasons why the use of a link on a day is unknown.
@@ -94,7 +94,7 @@ const (
 )
 
 // linkHistory summarises the ledger's entries for a link on the preceding days.
-type past struct {
+type linkHistory struct {
 	// unseen is the number of consecutive preceding days on which the link was clean, or unknown
 	// only because of low sampling.
 	unseen int
@@ -108,35 +108,35 @@ type past struct {
 }
 
 // dayClassifier holds the data from which the links' use on one day is classified.
-type judgement struct {
-	*day
-	usual *usual
-	past  func(*link) past
+type dayClassifier struct {
+	*dayStats
+	history     *trafficHistory
+	linkHistory func(*link) linkHistory
 	// all holds the sampling rate of all routers combined.
-	all    reports
-	silent bool // anyGap is true if some router did not export flows for the whole day.
+	all    routerSamples
+	anyGap bool // anyGap is true if some router did not export flows for the whole day.
 }
 
 // classifyDay returns the ledger report for a day. It lists the links that sent traffic and, once
 // the day is complete, the links whose use is unknown.
-func judge(n *network, d *day, u *usual, past func(*link) past) ledger.Report {
-	j := &judgement{day: d, usual: u, past: past}
+func classifyDay(n *network, d *dayStats, u *trafficHistory, past func(*link) linkHistory) ledger.Report {
+	j := &dayClassifier{dayStats: d, history: u, linkHistory: past}
 	for _, r := range d.routers {
 		j.all.rate = max(j.all.rate, r.rate)
 		j.all.unrated = j.all.unrated || r.unrated
-		j.silent = j.silent || r.silent()
+		j.anyGap = j.anyGap || r.hasGap()
 	}
 	for at := range u.entered {
-		j.silent = j.silent || d.routers[at.Router] == nil && u.on(d.day-1, at) > 0
+		j.anyGap = j.anyGap || d.routers[at.Router] == nil && u.enteredOn(d.day-1, at) > 0
 	}
-	r := ledger.Report{Day: d.day, Over: d.over(), Strays: d.unregistered()}
+	r := ledger.Report{Day: d.day, Over: d.isComplete(), Strays: d.unregisteredSenders()}
 	if rate := j.all.rate; rate > 1 && r.Over {
 		r.Note = fmt.Sprintf("one packet in %d is sampled: it may have sent up to %d packets a day unseen (95 %% confidence)", rate, 3*rate)
 	}
 	for _, l := range n.links {
-		use, why := j.verdict(l)
+		use, why := j.classifyLink(l)
 		if use == nil && why == "" && r.Over {
-			why = j.doubt(l)
+			why = j.unknownReason(l)
 		}
 		switch {
 		case use != nil:
@@ -151,38 +151,38 @@ func judge(n *network, d *day, u *usual, past func(*link) past) ledger.Report {
 // classifyLink evaluates the traffic that was seen for a link. It returns the link's use if the
 // link is in use, or else the reason why it may be. If both results are empty, the traffic shows no
 // sign of use.
-func (j *judgement) verdict(l *link) (*ledger.Use, string) {
+func (j *dayClassifier) classifyLink(l *link) (*ledger.Use, string) {
 	t := j.links[l.prefix]
 	if t == nil {
 		return nil, ""
 	}
-	exit := j.exit(l)
-	ownTally, otherTally, busiest := t.split(l, exit)
+	exit := j.exitInterface(l)
+	ownTally, otherTally, busiest := t.splitByInterface(l, exit)
 	own := ownTally.usage()
 	other := otherTally.usage()
-	in := t.inbound()
+	in := t.inboundBytes()
 	if own.active {
-		return own.use(l), ""
+		return own.ledgerUse(l), ""
 	}
 	answers := usage{services: t.answers, unrated: j.all.unrated}
 	for _, s := range t.answers {
-		answers.sum = answers.plus(s)
+		answers.trafficSum = answers.plus(s)
 	}
-	blind := !j.seesOwn(l) && exit == place{}
-	receivesTraffic := answers.packets > strayPackets || t.arrived > fewArrive || bits.OnesCount32(t.flooded) >= spreadHours
+	blind := !j.isInterfaceSampled(l) && exit == routerInterface{}
+	receivesTraffic := answers.packets > strayPackets || t.arrived > backgroundPackets || bits.OnesCount32(t.flooded) >= minAnswerHours
 	if blind {
-		if use := j.blindUse(l, t, answers, busiest); use != nil {
+		if use := j.inferUse(l, t, answers, busiest); use != nil {
 			return use, ""
 		}
 	}
 	switch {
-	case other.active, other.bytes >= inUse/10 && other.samples >= fewestSamples:
-		return nil, detailed(OtherInterface, placeText(busiest))
+	case other.active, other.bytes >= inUseBytes/10 && other.samples >= minSamples:
+		return nil, withDetail(OtherInterface, interfaceText(busiest))
 	case blind && receivesTraffic:
 		return nil, OneWay
 	case own.overLimit, other.overLimit:
 		return nil, ledger.OverLimit
-	case in >= found+2*ownTally.all.bytes, j.sustained(l, t, answers):
+	case in >= detectableBytes+2*ownTally.all.bytes, j.hasSustainedAnswers(l, t, answers):
 		// Exempt traffic between the link's two ends also counts as inbound, so it is allowed for.
 		return nil, ledger.Receiving
 	case own.packets > strayPackets:
@@ -194,11 +194,11 @@ func (j *judgement) verdict(l *link) (*ledger.Use, string) {
 // splitByInterface separates the traffic from the link's address that entered through the
 // customer's interfaces or exit from the rest, whose source may be spoofed. busiest is the
 // interface through which most of the rest entered.
-func (t *traffic) split(l *link, exit place) (own, other *tally, busiest place) {
+func (t *linkTraffic) splitByInterface(l *link, exit routerInterface) (own, other *tally, busiest routerInterface) {
 	own, other = newTally(), newTally()
 	most := uint64(0)
 	for at, s := range t.sent {
-		if l.customer.has(at) || at == exit && exit != (place{}) {
+		if l.customer.hasInterface(at) || at == exit && exit != (routerInterface{}) {
 			own.merge(s)
 			continue
 		}
@@ -212,21 +212,21 @@ func (t *traffic) split(l *link, exit place) (own, other *tally, busiest place) 
 
 // inferUse infers the use of a link whose interface is not sampled or not identified, from the
 // traffic that was seen elsewhere. It returns nil if there is no evidence of use.
-func (j *judgement) blindUse(l *link, t *traffic, answers usage, busiest place) *ledger.Use {
-	sustained := j.sustained(l, t, answers)
+func (j *dayClassifier) inferUse(l *link, t *linkTraffic, answers usage, busiest routerInterface) *ledger.Use {
+	sustained := j.hasSustainedAnswers(l, t, answers)
 	if sent := t.sent[busiest]; sent != nil {
 		// Spoofed packets are short if they provoke replies, and long ones get no replies.
 		u := sent.usage()
-		longAndAnswered := u.bytes > shortPacket*u.packets && t.arrived > max(fewArrive, u.packets/10)
+		longAndAnswered := u.bytes > maxShortPacket*u.packets && t.arrived > max(backgroundPackets, u.packets/10)
 		if u.active && (sustained || longAndAnswered) {
-			return u.use(l)
+			return u.ledgerUse(l)
 		}
 	}
 	if !sustained {
 		return nil
 	}
-	use := answers.use(l)
-	if at := t.byRouter()[l.place.Router]; at.bytes > 0 {
+	use := answers.ledgerUse(l)
+	if at := t.byRouter()[l.iface.Router]; at.bytes > 0 {
 		// Other routers on the path may have sampled the same packets.
 		use.Bytes = min(use.Bytes, at.bytes)
 	}
@@ -238,17 +238,17 @@ func (j *judgement) blindUse(l *link, t *traffic, answers usage, busiest place) 
 
 // hasSustainedAnswers reports whether a link received answers in a pattern that a flood does not
 // explain.
-func (j *judgement) sustained(l *link, t *traffic, answers usage) bool {
+func (j *dayClassifier) hasSustainedAnswers(l *link, t *linkTraffic, answers usage) bool {
 	hours := uint64(bits.OnesCount32(t.answered))
-	if answers.bytes < inUse || answers.samples < fewestSamples || hours < spreadHours {
+	if answers.bytes < inUseBytes || answers.samples < minSamples || hours < minAnswerHours {
 		return false
 	}
-	return answers.bytes/hours < floodRate/hoursOfDay || hours >= sustainedHours || j.past(l).inbound >= recurringDays
+	return answers.bytes/hours < floodBytes/hoursOfDay || hours >= sustainedHours || j.linkHistory(l).inbound >= recurringDays
 }
 
 // interfaceText describes an interface for a note in the ledger. The names come from exporters, so
 // they are truncated and escaped.
-func placeText(at place) string {
+func interfaceText(at routerInterface) string {
 	if at.Interface == "" {
 		return ""
 	}
@@ -257,71 +257,71 @@ func placeText(at place) string {
 
 // isInterfaceSampled reports whether the store has flows that entered through the link's own
 // interface, on this day or an earlier one.
-func (j *judgement) seesOwn(l *link) bool {
-	if l.place == (place{}) {
+func (j *dayClassifier) isInterfaceSampled(l *link) bool {
+	if l.iface == (routerInterface{}) {
 		return false
 	}
-	_, today := j.entered[l.place]
-	return today || j.usual.entered[l.place] != nil
+	_, today := j.entered[l.iface]
+	return today || j.history.entered[l.iface] != nil
 }
 
 // isFamilyRecorded reports whether the store has traffic of the link's customer in the link's
 // address family. Routers export each family separately for each interface.
-func (j *judgement) seesFamily(l *link) bool {
+func (j *dayClassifier) isFamilyRecorded(l *link) bool {
 	v := j.family[familyOf(l.prefix.Addr())]
-	if !j.seesOwn(l) {
-		return v.received[l.customer.id] >= inUse
+	if !j.isInterfaceSampled(l) {
+		return v.received[l.customer.id] >= inUseBytes
 	}
-	return v.other(l.place) >= inUse && !v.routers[l.place.Router].silent()
+	return v.nonLinkBytes(l.iface) >= inUseBytes && !v.routers[l.iface.Router].hasGap()
 }
 
 // confirmsInterface reports whether traffic from the link, such as BGP or BFD, entered through one
 // of its customer's interfaces.
-func (j *judgement) provesPlace(l *link) bool {
+func (j *dayClassifier) confirmsInterface(l *link) bool {
 	samples := uint64(0)
 	if t := j.links[l.prefix]; t != nil {
 		for at, s := range t.sent {
-			if l.customer.has(at) {
+			if l.customer.hasInterface(at) {
 				samples += s.all.samples
 			}
 		}
 	}
-	return samples >= fewestSamples
+	return samples >= minSamples
 }
 
 // unknownReason returns the reason why a link without observed use may still have been in use. It
 // returns "" if the link counts as clean.
-func (j *judgement) doubt(l *link) string {
+func (j *dayClassifier) unknownReason(l *link) string {
 	switch {
-	case j.cut:
+	case j.truncated:
 		return TooManyFlows
 	case j.damage != nil:
 		return DamagedFile
 	case j.missing, j.uncounted.OverlapsPrefix(l.prefix):
 		return NoFlows
 	}
-	before := j.past(l)
-	if before.elsewhere && !j.provesPlace(l) {
-		return detailed(WrongInterface, before.seenAt)
+	before := j.linkHistory(l)
+	if before.elsewhere && !j.confirmsInterface(l) {
+		return withDetail(WrongInterface, before.seenAt)
 	}
 	// If the link's interface is not sampled, answers may have entered through any router.
-	of, silent := j.all, j.silent
+	of, silent := j.all, j.anyGap
 	bytes := j.received[l.customer.id]
 	usually := uint64(0)
 	known := false
-	if j.seesOwn(l) {
-		if r := j.routers[l.place.Router]; r != nil {
-			of, silent = *r, r.silent()
+	if j.isInterfaceSampled(l) {
+		if r := j.routers[l.iface.Router]; r != nil {
+			of, silent = *r, r.hasGap()
 		} else {
 			silent = true
 		}
-		bytes = j.other(l.place)
-		usually, known = j.usual.before(j.day.day, j.usual.entered[l.place])
+		bytes = j.nonLinkBytes(l.iface)
+		usually, known = j.history.baseline(j.dayStats.day, j.history.entered[l.iface])
 	} else {
-		if len(l.customer.places) > 1 {
-			return detailed(SeveralLinks, placeText(j.exit(l)))
+		if len(l.customer.interfaces) > 1 {
+			return withDetail(SeveralLinks, interfaceText(j.exitInterface(l)))
 		}
-		usually, known = j.usual.before(j.day.day, j.usual.received[l.customer.id])
+		usually, known = j.history.baseline(j.dayStats.day, j.history.received[l.customer.id])
 	}
 	switch {
 	case silent:
@@ -330,11 +330,11 @@ func (j *judgement) doubt(l *link) string {
 		return NoFlows
 	case of.unrated:
 		return UnknownSampling
-	case bytes < max(usually/2, found):
+	case bytes < max(usually/2, detectableBytes):
 		return QuietCustomer
-	case !j.seesFamily(l):
+	case !j.isFamilyRecorded(l):
 		return NoFamily
-	case 3*of.rate*longestPacket/uint64(1+before.unseen) >= found:
+	case 3*of.rate*longestPacket/uint64(1+before.unseen) >= detectableBytes:
 		// If no packet was sampled, then with 95 % confidence fewer than 3 times the sampling rate
 		// were sent.
 		return LowSampling
@@ -344,21 +344,21 @@ func (j *judgement) doubt(l *link) string {
 
 // hasGap reports whether the router failed to export flows for the whole day or for some hour of
 // it.
-func (r *reports) silent() bool {
+func (r *routerSamples) hasGap() bool {
 	total := uint64(0)
 	for _, n := range r.samples {
 		total += n
 	}
 	mean := total / hoursOfDay
-	return total == 0 || mean >= busyRouter && slices.Min(r.samples[:])*silentPart < mean
+	return total == 0 || mean >= busyRouterSamples && slices.Min(r.samples[:])*gapFactor < mean
 }
 
 // unregisteredSenders returns the addresses in link blocks that send traffic but belong to no link
 // of the inventory. A filter on the block would cut them off.
-func (d *day) unregistered() []netip.Prefix {
+func (d *dayStats) unregisteredSenders() []netip.Prefix {
 	var found []netip.Prefix
 	for a, bytes := range d.strays {
-		if bytes >= inUse {
+		if bytes >= inUseBytes {
 			found = append(found, netip.PrefixFrom(a, a.BitLen()))
 		}
 	}

@@ -37,7 +37,7 @@ func TestJudge(t *testing.T) {
 	tests := []struct {
 		name      string
 		links     []inventory.Link // beside the first; nil: none
-		hour      func(hour int, h *hourly)
+		hour      func(hour int, h *hourResults)
 		blind     bool // only the border is sampled
 		elsewhere bool // it sent by another interface lately
 		seen      int  // days before on which sampling may have missed something
@@ -46,21 +46,21 @@ func TestJudge(t *testing.T) {
 		{name: "nothing from the link", want: clean},
 		{
 			name: "hidden by a router",
-			hour: func(_ int, h *hourly) {
+			hour: func(_ int, h *hourResults) {
 				h.sent = []flow.Row{row(tcp, 0, 443, mbit, 150), row(udp, 0, 53, mbit/10, 80), row(tcp, 0, 179, mbit, 80)}
 			},
 			want: sends(24*(mbit+mbit/10), "tcp/443", "udp/53"),
 		},
 		{
 			name: "a mail server, and IPsec to other sites",
-			hour: func(_ int, h *hourly) {
+			hour: func(_ int, h *hourResults) {
 				h.sent = []flow.Row{row(tcp, 25, 0, mbit/100, 400), row(esp, 0, 0, mbit/10, 800), row(udp, 500, 500, 10000, 100)}
 			},
 			want: sends(24*(mbit/10+mbit/100), "esp", "from tcp/25"),
 		},
 		{
 			name: "BGP, BFD, ICMP, SNMP, and the router's own NTP, DNS and IKE",
-			hour: func(_ int, h *hourly) {
+			hour: func(_ int, h *hourResults) {
 				h.sent = []flow.Row{
 					row(tcp, 179, 0, mbit/100, 80), row(udp, 0, 3784, mbit/50, 66), row(icmp, 0, 0, mbit/100, 70), row(udp, 161, 0, mbit/200, 300),
 					row(udp, 123, 123, 30000, 90), row(udp, 0, 53, 30000, 80), row(udp, 500, 500, 30000, 100),
@@ -70,14 +70,14 @@ func TestJudge(t *testing.T) {
 		},
 		{
 			name: "answers to scans",
-			hour: func(_ int, h *hourly) {
+			hour: func(_ int, h *hourResults) {
 				h.sent = []flow.Row{row(tcp, 443, 0, mbit/4000, 54), row(tcp, 0, 0, mbit/4000, 54)}
 			},
 			want: clean,
 		},
 		{
 			name: "a little",
-			hour: func(hour int, h *hourly) {
+			hour: func(hour int, h *hourResults) {
 				if hour == 3 {
 					h.sent = []flow.Row{row(tcp, 0, 443, 500_000, 500)}
 				}
@@ -86,7 +86,7 @@ func TestJudge(t *testing.T) {
 		},
 		{
 			name: "forged by others, whose victims answer",
-			hour: func(_ int, h *hourly) {
+			hour: func(_ int, h *hourResults) {
 				h.sent = []flow.Row{forged(row(tcp, 0, 443, 100*mbit, 60)), forged(row(udp, 0, 53, 100*mbit, 60))}
 				h.answers = []flow.Row{forged(row(udp, 53, 0, 1000*mbit, 1300))}
 			},
@@ -94,7 +94,7 @@ func TestJudge(t *testing.T) {
 		},
 		{
 			name: "by an interface that the inventory does not know",
-			hour: func(_ int, h *hourly) {
+			hour: func(_ int, h *hourResults) {
 				h.sent = []flow.Row{forged(row(tcp, 0, 443, mbit, 150))}
 			},
 			want: unknown(OtherInterface + ": interface ae0 of border"),
@@ -102,12 +102,12 @@ func TestJudge(t *testing.T) {
 		{name: "by another interface lately, and silent now", elsewhere: true, want: unknown(WrongInterface)},
 		{
 			name: "forged lately, and its BFD comes in where it should", elsewhere: true,
-			hour: func(_ int, h *hourly) { h.sent = []flow.Row{row(udp, 0, 3784, mbit/100, 66)} },
+			hour: func(_ int, h *hourResults) { h.sent = []flow.Row{row(udp, 0, 3784, mbit/100, 66)} },
 			want: clean,
 		},
 		{
 			name: "an address of the block that no link has",
-			hour: func(_ int, h *hourly) {
+			hour: func(_ int, h *hourResults) {
 				stray := forged(row(tcp, 0, 443, mbit, 150))
 				stray.Source = netip.MustParseAddr("198.18.0.9")
 				h.sent = []flow.Row{stray}
@@ -116,7 +116,7 @@ func TestJudge(t *testing.T) {
 		},
 		{
 			name: "flooded",
-			hour: func(_ int, h *hourly) {
+			hour: func(_ int, h *hourResults) {
 				h.sent = []flow.Row{row(icmp, 0, 0, mbit/100, 70)}
 				h.answers = []flow.Row{forged(row(udp, 0, 0, 1000*mbit, 800)), forged(row(udp, 4500, 0, mbit, 800)), forged(row(tcp, 0, 443, mbit, 800))}
 			},
@@ -124,12 +124,12 @@ func TestJudge(t *testing.T) {
 		},
 		{
 			name: "a holiday",
-			hour: func(_ int, h *hourly) { h.volume[0].Bytes /= 3 },
+			hour: func(_ int, h *hourResults) { h.volume[0].Bytes /= 3 },
 			want: unknown(QuietCustomer),
 		},
 		{
 			name: "an idle backup, with BFD",
-			hour: func(_ int, h *hourly) {
+			hour: func(_ int, h *hourResults) {
 				h.volume[0].Bytes /= 10
 				h.sent = []flow.Row{row(udp, 0, 3784, mbit/100, 66)}
 			},
@@ -137,7 +137,7 @@ func TestJudge(t *testing.T) {
 		},
 		{
 			name: "the router was silent for an hour",
-			hour: func(hour int, h *hourly) {
+			hour: func(hour int, h *hourResults) {
 				if hour == 12 {
 					h.volume = h.volume[1:]
 				}
@@ -146,38 +146,38 @@ func TestJudge(t *testing.T) {
 		},
 		{
 			name: "1:50000",
-			hour: func(_ int, h *hourly) { h.volume[0].Rate = 50_000 },
+			hour: func(_ int, h *hourResults) { h.volume[0].Rate = 50_000 },
 			want: unknown(LowSampling),
 		},
 		{
 			name: "1:50000 for days",
-			hour: func(_ int, h *hourly) { h.volume[0].Rate = 50_000 }, seen: 2,
+			hour: func(_ int, h *hourResults) { h.volume[0].Rate = 50_000 }, seen: 2,
 			want: clean,
 		},
 		{
 			name: "an unknown sampling rate",
-			hour: func(_ int, h *hourly) { h.volume[0].Rate = 0 },
+			hour: func(_ int, h *hourResults) { h.volume[0].Rate = 0 },
 			want: unknown(UnknownSampling),
 		},
 		{
 			name: "more flows than are read",
-			hour: func(_ int, h *hourly) { h.answers = make([]flow.Row, maxRows) },
+			hour: func(_ int, h *hourResults) { h.answers = make([]flow.Row, maxRows) },
 			want: unknown(TooManyFlows),
 		},
 		{name: "from outside: nothing", blind: true, want: clean},
 		{
 			name: "from outside: answers", blind: true,
-			hour: func(_ int, h *hourly) { h.answers = []flow.Row{forged(row(tcp, 443, 0, mbit, 1000))} },
+			hour: func(_ int, h *hourResults) { h.answers = []flow.Row{forged(row(tcp, 443, 0, mbit, 1000))} },
 			want: ledger.Report{Sending: []ledger.Use{{Prefix: prefix, Bytes: 24 * mbit, Services: []string{"tcp/443"}, Basis: ledger.Inbound}}},
 		},
 		{
 			name: "from outside: an upload, of which only acknowledgements come in", blind: true,
-			hour: func(_ int, h *hourly) { h.arrived = []flow.Row{forged(row(tcp, 0, 0, mbit, 52))} },
+			hour: func(_ int, h *hourResults) { h.arrived = []flow.Row{forged(row(tcp, 0, 0, mbit, 52))} },
 			want: unknown(OneWay),
 		},
 		{
 			name: "from outside: an attack that looks like answers", blind: true,
-			hour: func(hour int, h *hourly) {
+			hour: func(hour int, h *hourResults) {
 				if hour == 20 {
 					h.answers = []flow.Row{forged(row(tcp, 80, 0, 1000*mbit, 1000))}
 				}
@@ -186,7 +186,7 @@ func TestJudge(t *testing.T) {
 		},
 		{
 			name: "from outside: a flood that may hide answers", blind: true,
-			hour: func(_ int, h *hourly) {
+			hour: func(_ int, h *hourResults) {
 				h.answers = []flow.Row{forged(row(udp, 0, 0, 1000*mbit, 800)), forged(row(tcp, 443, 0, mbit, 1000))}
 			},
 			want: unknown(OneWay),
@@ -205,10 +205,10 @@ func TestJudge(t *testing.T) {
 			}); err != nil {
 				t.Fatal(err)
 			}
-			n, u := networkOf(&inv), newUsual()
-			hours := func(d *day, change func(int, *hourly)) {
+			n, u := networkOf(&inv), newTrafficHistory()
+			hours := func(d *dayStats, change func(int, *hourResults)) {
 				for hour := range hoursOfDay {
-					h := &hourly{volume: []flow.Row{row(0, 0, 0, mbit, 500), forged(row(0, 0, 0, 1000*mbit, 800))}}
+					h := &hourResults{volume: []flow.Row{row(0, 0, 0, mbit, 500), forged(row(0, 0, 0, 1000*mbit, 800))}}
 					if tt.blind {
 						received := flow.Row{Destination: netip.MustParseAddr("203.0.113.0"), Bytes: mbit}
 						h.volume, h.received = h.volume[1:], []flow.Row{received}
@@ -220,17 +220,17 @@ func TestJudge(t *testing.T) {
 						h.volume = append(h.volume, flow.Row{Exporter: r.Exporter, Input: r.Input, Bytes: r.Bytes, Samples: r.Samples, Rate: r.Rate})
 					}
 					h.family[ipv4], h.arrived = h.volume, append(h.arrived, h.answers...)
-					d.add(n, hour, h)
+					d.addHour(n, hour, h)
 				}
 			}
 			for back := 5; back > 0; back-- {
-				d := newDay(firstDay - ledger.Day(back))
+				d := newDayStats(firstDay - ledger.Day(back))
 				hours(d, nil)
 				u.add(d)
 			}
-			d := newDay(firstDay)
+			d := newDayStats(firstDay)
 			hours(d, tt.hour)
-			got := judge(n, d, u, func(*link) past { return past{unseen: tt.seen, elsewhere: tt.elsewhere} })
+			got := classifyDay(n, d, u, func(*link) linkHistory { return linkHistory{unseen: tt.seen, elsewhere: tt.elsewhere} })
 			tt.want.Day, tt.want.Over, got.Note = firstDay, true, ""
 			if diff := cmp.Diff(tt.want, got, cmpopts.EquateComparable(netip.Prefix{})); diff != "" {
 				t.Errorf("report (-want +got):\n%s", diff)
@@ -247,7 +247,7 @@ func TestPlace(t *testing.T) {
 		"GigabitEthernet0/0/1": "Gi0/0/1", "Bundle-Ether10": "BE10", "FourHundredGigE0/0/0/1": "FH0/0/0/1", "TwentyFiveGigE0/0/0/1": "TF0/0/0/1",
 		"TwoHundredGigE0/0/0/1": "TH0/0/0/1", "HundredGigE0/0/0/1.20": "Hu0/0/0/1.20", "et-0/0/3": "et-0/0/3.0",
 	} {
-		if a, b := n.place("pe1", inventoried), n.place("PE1.example.net", flow); a != b {
+		if a, b := n.interfaceOf("pe1", inventoried), n.interfaceOf("PE1.example.net", flow); a != b {
 			t.Errorf("%s is %v, and %s is %v", inventoried, a, flow, b)
 		}
 	}

@@ -9,7 +9,7 @@ import "strings"
 const detailSeparator = ": "
 
 // withDetail appends a detail to a reason code.
-func detailed(code, detail string) string {
+func withDetail(code, detail string) string {
 	if detail == "" {
 		return code
 	}

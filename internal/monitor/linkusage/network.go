@@ -13,7 +13,7 @@ import (
 )
 
 // inventorySource provides the inventory documents. *policy.State implements it.
-type documents interface {
+type inventorySource interface {
 	Routers() iter.Seq[*inventory.Router]
 	Customers() iter.Seq[*inventory.Customer]
 	Documents(k inventory.DocumentKind) iter.Seq[inventory.Document]
@@ -23,15 +23,15 @@ type documents interface {
 
 // network is an index of the inventory's links and routers.
 type network struct {
-	inv      documents
+	inv      inventorySource
 	links    []*link // sorted by prefix
 	byPrefix bart.Table[*link]
 	// queryPrefixes is the minimal list of prefixes that covers all links and the link blocks that
 	// contain them.
-	space   []netip.Prefix
-	routers map[string]string // router names, by address
-	joins   joins
-	has     [families]bool // hasFamily is true for each address family that has a link.
+	queryPrefixes []netip.Prefix
+	routers       map[string]string // router names, by address
+	votes         interfaceVotes
+	hasFamily     [families]bool // hasFamily is true for each address family that has a link.
 }
 
 // family is an address family as an array index.
@@ -53,22 +53,22 @@ func familyOf(a netip.Addr) family {
 type link struct {
 	prefix netip.Prefix
 	// iface is the router interface at which the link ends. It is zero if the interface is unknown.
-	place    place
+	iface    routerInterface
 	customer *customer
 }
 
 // customer is the owner of some links.
 type customer struct {
-	id       inventory.CustomerID
-	official []netip.Prefix
-	places   []place // distinct interfaces of its links
+	id         inventory.CustomerID
+	official   []netip.Prefix
+	interfaces []routerInterface // distinct interfaces of its links
 }
 
 // routerInterface identifies an interface of a router.
-type place = flow.Place
+type routerInterface = flow.Place
 
-func networkOf(inv documents) *network {
-	n := &network{inv: inv, routers: make(map[string]string), joins: make(joins)}
+func networkOf(inv inventorySource) *network {
+	n := &network{inv: inv, routers: make(map[string]string), votes: make(interfaceVotes)}
 	for r := range inv.Routers() {
 		n.routers[r.Address.String()] = r.Name
 	}
@@ -81,10 +81,10 @@ func networkOf(inv documents) *network {
 			}
 			own := &link{prefix: l.Prefix, customer: owner}
 			if l.PE != "" && l.Interface != "" {
-				own.place = n.place(l.PE, l.Interface)
+				own.iface = n.interfaceOf(l.PE, l.Interface)
 			}
-			owner.end(own.place)
-			n.has[familyOf(l.Prefix.Addr())] = true
+			owner.addInterface(own.iface)
+			n.hasFamily[familyOf(l.Prefix.Addr())] = true
 			n.links = append(n.links, own)
 			n.byPrefix.Insert(l.Prefix, own)
 			ask = append(ask, l.Prefix)
@@ -95,20 +95,20 @@ func networkOf(inv documents) *network {
 			ask = append(ask, slices.DeleteFunc(slices.Clone(b.Prefixes), func(p netip.Prefix) bool { return !n.byPrefix.OverlapsPrefix(p) })...)
 		}
 	}
-	n.space = space.Fewest(ask)
+	n.queryPrefixes = space.Fewest(ask)
 	slices.SortFunc(n.links, func(a, b *link) int { return space.Compare(a.prefix, b.prefix) })
 	return n
 }
 
 // linkAt returns the link that contains address a, or nil.
-func (n *network) at(a netip.Addr) *link {
+func (n *network) linkAt(a netip.Addr) *link {
 	l, _ := n.byPrefix.Lookup(a)
 	return l
 }
 
 // interfaceOf returns the canonical form of an interface, so that the names in flows and in the
 // inventory compare equal. router may be a name or an address.
-func (n *network) place(router, iface string) place {
+func (n *network) interfaceOf(router, iface string) routerInterface {
 	if name, known := n.routers[router]; known {
 		router = name
 	}
@@ -116,18 +116,20 @@ func (n *network) place(router, iface string) place {
 }
 
 // addInterface records that a link of the customer ends at the given interface.
-func (c *customer) end(at place) {
-	if !slices.Contains(c.places, at) {
-		c.places = append(c.places, at)
+func (c *customer) addInterface(at routerInterface) {
+	if !slices.Contains(c.interfaces, at) {
+		c.interfaces = append(c.interfaces, at)
 	}
 }
 
 // hasInterface reports whether a link of the customer ends at the given interface.
-func (c *customer) has(at place) bool { return at != place{} && slices.Contains(c.places, at) }
+func (c *customer) hasInterface(at routerInterface) bool {
+	return at != routerInterface{} && slices.Contains(c.interfaces, at)
+}
 
 // customerOfNet returns the customer that receives the traffic to the /24 or /48 that starts at
 // first. It returns false if that network belongs to no customer or to several.
-func (n *network) receiver(first netip.Addr) (inventory.CustomerID, bool) {
+func (n *network) customerOfNet(first netip.Addr) (inventory.CustomerID, bool) {
 	bits := 24
 	if first.Is6() {
 		bits = 48

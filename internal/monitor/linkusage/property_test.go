@@ -25,11 +25,11 @@ func TestPropertyJudge(t *testing.T) {
 	}
 	why := map[string]int{}
 	for day := range week {
-		d := newDay(firstDay + ledger.Day(day))
+		d := newDayStats(firstDay + ledger.Day(day))
 		for hour := range hoursOfDay {
-			d.add(g.net, hour, g.hour(day, hour))
+			d.addHour(g.net, hour, g.hour(day, hour))
 		}
-		r := judge(g.net, d, u, func(l *link) past { return past{elsewhere: links[l.prefix].elsewhere} })
+		r := classifyDay(g.net, d, u, func(l *link) linkHistory { return linkHistory{elsewhere: links[l.prefix].elsewhere} })
 		u.add(d)
 		said := make(map[netip.Prefix]bool)
 		for _, s := range r.Sending {
@@ -62,14 +62,14 @@ func TestPropertyJudge(t *testing.T) {
 				t.Logf("wrongly %+v %+v", *l, *j)
 			}
 		}
-		if l.speed >= 1e4 && l.enters == l.place {
+		if l.speed >= 1e4 && l.enters == l.iface {
 			wanted++
 			if j.sending == 0 {
 				missed++
 				t.Logf("missed %+v", *l)
 			}
 		}
-		if l.speed == 0 && l.other > 0 && (!l.outside || len(l.customer.places) == 1) {
+		if l.speed == 0 && l.other > 0 && (!l.outside || len(l.customer.interfaces) == 1) {
 			unused++
 			if j.clean > 0 {
 				clean++

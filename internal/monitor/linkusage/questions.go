@@ -37,18 +37,18 @@ import (
 // unbounded number of rows, and the largest rows are sufficient.
 const maxRows = 100_000
 
-func volume(from, to time.Time) flow.SumQuery {
+func volumeQuery(from, to time.Time) flow.SumQuery {
 	return flow.SumQuery{From: from, To: to, By: []flow.Column{flow.Exporter, flow.Input}, Most: maxRows}
 }
 
 // familyVolumeQuery returns the volume query for one address family. It selects IPv4 by source and
 // IPv6 by destination, because the collector would merge queries that differ only in their
 // prefixes.
-func familyVolume(from, to time.Time, f family) flow.SumQuery {
-	q := volume(from, to)
-	q.Where = matches([]netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}, flowspec.Source)
+func familyVolumeQuery(from, to time.Time, f family) flow.SumQuery {
+	q := volumeQuery(from, to)
+	q.Where = prefixMatches([]netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}, flowspec.Source)
 	if f == ipv6 {
-		q.Where = matches([]netip.Prefix{netip.PrefixFrom(netip.IPv6Unspecified(), 0)}, flowspec.Destination)
+		q.Where = prefixMatches([]netip.Prefix{netip.PrefixFrom(netip.IPv6Unspecified(), 0)}, flowspec.Destination)
 	}
 	return q
 }
@@ -58,33 +58,33 @@ func withFlags(q flow.SumQuery) flow.SumQuery {
 	return q
 }
 
-func sent(from, to time.Time, links []netip.Prefix) flow.SumQuery {
+func sentQuery(from, to time.Time, links []netip.Prefix) flow.SumQuery {
 	return flow.SumQuery{
-		From: from, To: to, Where: matches(links, flowspec.Source),
+		From: from, To: to, Where: prefixMatches(links, flowspec.Source),
 		By:   []flow.Column{flow.Source, flow.Exporter, flow.Input, flow.Protocol, flow.SourceService, flow.DestinationService},
 		Most: maxRows,
 	}
 }
 
-func answers(from, to time.Time, links []netip.Prefix) flow.SumQuery {
+func answersQuery(from, to time.Time, links []netip.Prefix) flow.SumQuery {
 	return flow.SumQuery{
-		From: from, To: to, Where: matches(links, flowspec.Destination, flowspec.Length(flowspec.Range{Lo: shortPacket + 1, Hi: 0xffff})),
+		From: from, To: to, Where: prefixMatches(links, flowspec.Destination, flowspec.Length(flowspec.Range{Lo: maxShortPacket + 1, Hi: 0xffff})),
 		By:   []flow.Column{flow.Destination, flow.Protocol, flow.SourceService, flow.DestinationService},
 		Most: maxRows,
 	}
 }
 
-func arrived(from, to time.Time, links []netip.Prefix) flow.SumQuery {
-	return flow.SumQuery{From: from, To: to, Where: matches(links, flowspec.Destination), By: []flow.Column{flow.Destination, flow.Protocol, flow.Exporter, flow.Output}, Most: maxRows}
+func arrivedQuery(from, to time.Time, links []netip.Prefix) flow.SumQuery {
+	return flow.SumQuery{From: from, To: to, Where: prefixMatches(links, flowspec.Destination), By: []flow.Column{flow.Destination, flow.Protocol, flow.Exporter, flow.Output}, Most: maxRows}
 }
 
-func received(from, to time.Time, official []netip.Prefix) flow.SumQuery {
-	return flow.SumQuery{From: from, To: to, Where: matches(official, flowspec.Destination), By: []flow.Column{flow.DestinationNet}, Most: maxRows}
+func receivedQuery(from, to time.Time, official []netip.Prefix) flow.SumQuery {
+	return flow.SumQuery{From: from, To: to, Where: prefixMatches(official, flowspec.Destination), By: []flow.Column{flow.DestinationNet}, Most: maxRows}
 }
 
 // prefixMatches returns one match for each prefix. side makes the prefix the source or the
 // destination, and others are added to every match.
-func matches(prefixes []netip.Prefix, side func(netip.Prefix) flowspec.Component, others ...flowspec.Component) []flowspec.Match {
+func prefixMatches(prefixes []netip.Prefix, side func(netip.Prefix) flowspec.Component, others ...flowspec.Component) []flowspec.Match {
 	out := make([]flowspec.Match, 0, len(prefixes))
 	for _, p := range prefixes {
 		out = append(out, flowspec.Match{Family: space.FamilyOf(p), Components: append([]flowspec.Component{side(p)}, others...)})

@@ -78,18 +78,18 @@ func (s service) purpose() purpose {
 		case 179, 646: // BGP, LDP
 			return forLink
 		case 49, 53: // TACACS+, DNS
-			return s.unless(s.onLink, forRouter)
+			return s.purposeUnless(s.onLink, forRouter)
 		}
 	case udp:
 		switch s.port {
 		case 646, 3784, 3785, 4784, 6784: // LDP, BFD
 			return forLink
 		case 161: // SNMP responses from the router
-			return s.unless(!s.onLink, forManagement)
+			return s.purposeUnless(!s.onLink, forManagement)
 		case 162, 514, 2055, 4739, 6343, 9995, 9996: // traps, syslog, flow records
-			return s.unless(s.onLink, forManagement)
+			return s.purposeUnless(s.onLink, forManagement)
 		case 53, 1645, 1646, 1812, 1813: // DNS, RADIUS
-			return s.unless(s.onLink, forRouter)
+			return s.purposeUnless(s.onLink, forRouter)
 		case 123, 500:
 			// These are NTP and IKE. An IPsec tunnel itself uses ESP or udp/4500, and counts as
 			// use.
@@ -100,7 +100,7 @@ func (s service) purpose() purpose {
 }
 
 // purposeUnless returns p, or forCustomer if customer is true.
-func (s service) unless(customer bool, p purpose) purpose {
+func (s service) purposeUnless(customer bool, p purpose) purpose {
 	if customer {
 		return forCustomer
 	}
@@ -111,7 +111,7 @@ func (s service) unless(customer bool, p purpose) purpose {
 // because it answers the link's requests or belongs to a conversation with a service on the link.
 // Most UDP ports are excluded, because floods come from all of them, and the largest from ports
 // such as DNS and NTP.
-func (s service) telling() bool {
+func (s service) indicatesUse() bool {
 	switch s.protocol {
 	case tcp:
 		return s.port != 0

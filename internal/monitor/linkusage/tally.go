@@ -18,20 +18,20 @@ const maxPerACK = 100
 
 // packetClass distinguishes a link's own traffic from its replies to scans and floods. Both can
 // consist of short TCP packets.
-type class uint8
+type packetClass uint8
 
 const (
-	payload         class = iota
-	acknowledgement       // short packets of a TCP connection
-	refusal               // lone RSTs and SYN-ACKs
+	payload         packetClass = iota
+	acknowledgement             // short packets of a TCP connection
+	refusal                     // lone RSTs and SYN-ACKs
 	// shortTCP is short TCP packets that neither flags nor inbound data classify further.
 	shortTCP
 )
 
 // classify returns the class of a row of traffic from a link. answered is true if data of the same
 // service arrived during that hour.
-func classify(r *flow.Row, s service, answered bool) class {
-	if s.protocol != tcp || r.Bytes > shortPacket*r.Packets || s.purpose() == forLink {
+func classify(r *flow.Row, s service, answered bool) packetClass {
+	if s.protocol != tcp || r.Bytes > maxShortPacket*r.Packets || s.purpose() == forLink {
 		return payload
 	}
 	resetSize := [families]uint64{46, 60}[familyOf(r.Source)] // includes Ethernet padding
@@ -49,26 +49,26 @@ func classify(r *flow.Row, s service, answered bool) class {
 
 // tally accumulates a day's traffic from a link's addresses by service and class.
 type tally struct {
-	all     sum
-	rows    map[tallyKey]sum
+	all     trafficSum
+	rows    map[tallyKey]trafficSum
 	inbound uint64 // bytes received in the same conversations
 	unrated bool   // true if a sampling rate is unknown
 }
 
 type tallyKey struct {
 	service
-	class class
+	class packetClass
 }
 
-func newTally() *tally { return &tally{rows: make(map[tallyKey]sum)} }
+func newTally() *tally { return &tally{rows: make(map[tallyKey]trafficSum)} }
 
 // add counts a row of traffic from the link. data is the inbound traffic of the same service during
 // that hour.
-func (t *tally) add(r *flow.Row, s service, data sum) {
+func (t *tally) add(r *flow.Row, s service, data trafficSum) {
 	answered := data.packets > 0 && data.packets <= maxPerACK*r.Packets
 	k := tallyKey{s, classify(r, s, answered)}
-	t.all = t.all.plus(sumOf(r))
-	t.rows[k] = t.rows[k].plus(sumOf(r))
+	t.all = t.all.plus(trafficSumOf(r))
+	t.rows[k] = t.rows[k].plus(trafficSumOf(r))
 	t.unrated = t.unrated || r.Rate == 0
 	if answered && k.class != refusal && s.purpose() == forCustomer {
 		t.inbound += data.bytes
@@ -86,9 +86,9 @@ func (t *tally) merge(o *tally) {
 
 // usage is the part of a tally that counts as use after the exemptions are applied.
 type usage struct {
-	sum      // traffic on behalf of the customer
-	services map[service]sum
-	active   bool // true if the link counts as in use
+	trafficSum // traffic on behalf of the customer
+	services   map[service]trafficSum
+	active     bool // true if the link counts as in use
 	// overLimit is true if exempt traffic exceeds its volume limit.
 	overLimit bool
 	unrated   bool
@@ -105,27 +105,27 @@ func (t *tally) usage() usage {
 			byPurpose[k.purpose()] += v.bytes
 		}
 	}
-	counts := [purposes]bool{forCustomer: true, forManagement: byPurpose[forManagement] >= found, forRouter: byPurpose[forRouter] >= inUse}
+	counts := [purposes]bool{forCustomer: true, forManagement: byPurpose[forManagement] >= detectableBytes, forRouter: byPurpose[forRouter] >= inUseBytes}
 	// Smaller volumes may come from scanners that complete a handshake.
-	transfer := byClass[acknowledgement]+t.inbound >= inUse
+	transfer := byClass[acknowledgement]+t.inbound >= inUseBytes
 	u := usage{
-		services: make(map[service]sum), unrated: t.unrated,
-		overLimit: byPurpose[forLink] >= maxRouting || byClass[refusal] >= found || byClass[shortTCP] >= inUse,
+		services: make(map[service]trafficSum), unrated: t.unrated,
+		overLimit: byPurpose[forLink] >= maxRoutingBytes || byClass[refusal] >= detectableBytes || byClass[shortTCP] >= inUseBytes,
 	}
 	for k, v := range t.rows {
 		countedPayload := k.class == payload && counts[k.purpose()]
 		countedACKs := k.class == acknowledgement && transfer
 		if countedPayload || countedACKs {
-			u.sum = u.plus(v)
+			u.trafficSum = u.plus(v)
 			u.services[k.service] = u.services[k.service].plus(v)
 		}
 	}
-	u.active = u.bytes+t.inbound >= inUse && u.samples >= fewestSamples
+	u.active = u.bytes+t.inbound >= inUseBytes && u.samples >= minSamples
 	return u
 }
 
 // ledgerUse returns the ledger entry for link l, with up to maxServices services, largest first.
-func (u usage) use(l *link) *ledger.Use {
+func (u usage) ledgerUse(l *link) *ledger.Use {
 	out := &ledger.Use{Prefix: l.prefix, Bytes: u.bytes}
 	if u.unrated {
 		out.Basis = ledger.Unscaled

@@ -75,7 +75,7 @@ func (s scenario) verdict(t *testing.T) string {
 	store := &flowstest.Store{}
 	store.Lack(s.lacks...)
 	usual := scenario{protocol: tcp, port: 40000, far: 443, out: stream{5e7, 500, ack}, in: stream{2e8, 1400, ack}, borderOnly: s.borderOnly}
-	for hour := -fewestDays * hoursOfDay; hour < hoursOfDay; hour++ {
+	for hour := -minHistoryDays * hoursOfDay; hour < hoursOfDay; hour++ {
 		at := firstDay.Time().Add(time.Duration(hour) * time.Hour)
 		for _, p := range official {
 			if !s.otherFamily || p.Addr().Is6() != s.ipv6 {
@@ -86,12 +86,12 @@ func (s scenario) verdict(t *testing.T) string {
 			store.Add(s.rows(at, l.Prefix.Addr().Next())...)
 		}
 	}
-	n, a, d := networkOf(&inv), newAsker(store), newDay(firstDay)
-	if err := a.fill(t.Context(), n, d, (firstDay + 1).Time().Add(settled)); err != nil {
+	n, a, d := networkOf(&inv), newHourlyQuerier(store), newDayStats(firstDay)
+	if err := a.fillDay(t.Context(), n, d, (firstDay + 1).Time().Add(exportDelay)); err != nil {
 		t.Fatal(err)
 	}
-	n.join(n.joins, a.usual, d)
-	switch r := judge(n, d, a.usual, func(*link) past { return past{} }); {
+	n.inferInterfaces(n.votes, a.history, d)
+	switch r := classifyDay(n, d, a.history, func(*link) linkHistory { return linkHistory{} }); {
 	case len(r.Sending) > 0:
 		return strings.TrimSpace("sending " + r.Sending[0].Basis)
 	case len(r.Unknown) > 0:

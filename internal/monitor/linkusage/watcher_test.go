@@ -159,12 +159,12 @@ func testWatcher(t *testing.T, numbers bool) {
 	w.record()
 	w.run()
 	w.pass(12)
-	w.want(missedDays, ledger.StageSending, ledger.StageClean)
+	w.want(maxCatchUpDays, ledger.StageSending, ledger.StageClean)
 	w.relapse = time.Now()
 	w.pass(2) // the hour, and the time until it is asked about
-	w.want(missedDays, ledger.StageSending, ledger.StageSending)
+	w.want(maxCatchUpDays, ledger.StageSending, ledger.StageSending)
 	w.pass(12)
-	w.want(missedDays+1, ledger.StageSending, ledger.StageSending)
+	w.want(maxCatchUpDays+1, ledger.StageSending, ledger.StageSending)
 	if p := w.watcher.Problem(); p != "" {
 		t.Errorf("there is a problem: %s", p)
 	}
@@ -198,7 +198,7 @@ func TestWatcherStore(t *testing.T) {
 				w.store.Hang(false)
 				w.store.Lack()
 				w.pass(2)
-				w.want(missedDays, ledger.StageSending, ledger.StageClean)
+				w.want(maxCatchUpDays, ledger.StageSending, ledger.StageClean)
 				if p := w.watcher.Problem(); p != "" {
 					t.Errorf("there still is a problem: %s", p)
 				}
@@ -242,12 +242,12 @@ func (s faultyStore) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult,
 }
 
 func TestOneBadHourHoldsUpNothing(t *testing.T) {
-	for err, judged := range map[error]int{flow.ErrDamaged: missedDays, errors.New("out of memory"): missedDays - 1} {
+	for err, judged := range map[error]int{flow.ErrDamaged: maxCatchUpDays, errors.New("out of memory"): maxCatchUpDays - 1} {
 		faketime.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			w.pass(5)
 			w.record()
-			w.watcher.asker.store = faultyStore{&w.store, time.Now().AddDate(0, 0, -10), err}
+			w.watcher.querier.store = faultyStore{&w.store, time.Now().AddDate(0, 0, -10), err}
 			w.run()
 			synctest.Wait()
 			w.want(judged, ledger.StageSending, ledger.StageClean)
@@ -286,8 +286,8 @@ func TestAddedLinkGetsHistory(t *testing.T) {
 			w.pass(3)
 			w.write(&decide.ApplyRequest{Documents: customers()})
 			w.pass(1)
-			w.want(missedDays, ledger.StageSending, ledger.StageClean)
-			if r, _ := w.State().Ledger().Record(school); len(r.Sent) < missedDays || len(r.Gaps) > 0 {
+			w.want(maxCatchUpDays, ledger.StageSending, ledger.StageClean)
+			if r, _ := w.State().Ledger().Record(school); len(r.Sent) < maxCatchUpDays || len(r.Gaps) > 0 {
 				t.Errorf("incomplete history: %+v", r)
 			}
 		})

@@ -15,9 +15,9 @@ import (
 
 const (
 	// reportFailureAfter is how long a temporary failure must last before it is reported.
-	reportAfter = 2 * time.Minute
+	reportFailureAfter = 2 * time.Minute
 	// failureRetention is how long a failure is still reported after the last attempt.
-	failureKept = time.Hour
+	failureRetention = time.Hour
 )
 
 type contact struct {
@@ -37,7 +37,7 @@ func (s *Sender) Failures() map[inventory.CustomerID][]string {
 	defer s.mu.Unlock()
 	out := make(map[inventory.CustomerID][]string)
 	for c, f := range s.failures {
-		if f.text != "" && time.Since(f.last) <= failureKept {
+		if f.text != "" && time.Since(f.last) <= failureRetention {
 			out[c.customer] = append(out[c.customer], f.text)
 			slices.Sort(out[c.customer])
 		}
@@ -47,7 +47,7 @@ func (s *Sender) Failures() map[inventory.CustomerID][]string {
 
 // recordAttempt records the result of a send attempt that started at began. It returns the text of
 // the failure if the failure should be reported, and otherwise "".
-func (s *Sender) noteAttempt(l *letter, began time.Time, err error) string {
+func (s *Sender) recordAttempt(l *customerMail, began time.Time, err error) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := contact{l.customer.ID, l.to}
@@ -56,11 +56,11 @@ func (s *Sender) noteAttempt(l *letter, began time.Time, err error) string {
 		return ""
 	}
 	f := s.failures[c]
-	if time.Since(f.last) > failureKept {
+	if time.Since(f.last) > failureRetention {
 		f = failure{first: began}
 	}
-	if f.last = time.Now(); permanent(err) || time.Since(f.first) >= reportAfter {
-		f.text = l.to + ": " + clean(why(err), 300)
+	if f.last = time.Now(); isPermanentFailure(err) || time.Since(f.first) >= reportFailureAfter {
+		f.text = l.to + ": " + cleanLine(smtpErrorText(err), 300)
 	}
 	s.failures[c] = f
 	return f.text
@@ -68,8 +68,8 @@ func (s *Sender) noteAttempt(l *letter, began time.Time, err error) string {
 
 // recordDelay records a failed attempt that will be retried. If the failure should be reported, it
 // queues an event for the history of each mitigation that does not have one yet.
-func (s *Sender) delayed(st *policy.State, l *letter, began time.Time, err error) {
-	text := s.noteAttempt(l, began, err)
+func (s *Sender) recordDelay(st *policy.State, l *customerMail, began time.Time, err error) {
+	text := s.recordAttempt(l, began, err)
 	if text == "" || st.Level() < policy.LevelDefence {
 		return
 	}
@@ -80,12 +80,12 @@ func (s *Sender) delayed(st *policy.State, l *letter, began time.Time, err error
 		}
 	}
 	if len(note.Notices) > 0 {
-		s.unrecorded = append(s.unrecorded, outcome{Mailed: note})
+		s.unrecorded = append(s.unrecorded, mailOutcome{Mailed: note})
 	}
 }
 
 // isPermanentFailure reports whether err is a 5xx reply (RFC 5321, section 4.2.1).
-func permanent(err error) bool {
+func isPermanentFailure(err error) bool {
 	if reply, ok := errors.AsType[*textproto.Error](err); ok {
 		return reply.Code >= 500
 	}
@@ -97,6 +97,6 @@ func permanent(err error) bool {
 // 3463, section 3.2; RFC 7505), so that a retry is useless. The status code is parsed from the
 // text, because servers send it without advertising ENHANCEDSTATUSCODES. Code 5.1.0 is excluded,
 // because it may refer to the sender.
-func noSuchAddress(err *mail.SendError) bool {
-	return err.Reason == mail.ErrSMTPRcptTo && regexp.MustCompile(`^5\d\d #?5\.1\.([12346]|10)\b`).MatchString(why(err))
+func isInvalidRecipient(err *mail.SendError) bool {
+	return err.Reason == mail.ErrSMTPRcptTo && regexp.MustCompile(`^5\d\d #?5\.1\.([12346]|10)\b`).MatchString(smtpErrorText(err))
 }

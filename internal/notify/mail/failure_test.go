@@ -51,7 +51,7 @@ func TestRefusalIsReported(t *testing.T) {
 				t.Errorf("%s: history %v", reply, m.History)
 			}
 			s.set("", false)
-			w.pass(lastPause)
+			w.pass(maxBackoff)
 			if mails, left := s.take(), sender.Failures(); len(mails) != 1 || len(left) > 0 {
 				t.Errorf("%s, repaired: mail to %v, failures %v", reply, mails, left)
 			}
@@ -123,9 +123,9 @@ func TestXOAUTH2AndEHLO(t *testing.T) {
 	sender := w.sender("n1", s, "127.0.0.1:25")
 	sender.cfg.User, sender.cfg.Password, sender.cfg.EHLO = "noc@example.net", "hush", "n1.example.net"
 	sender.cfg.OAuth = &OAuth{TokenURL: login.URL, ClientID: "app"}
-	sender.look(t.Context())
+	sender.processDueMails(t.Context())
 	if got := s.take(); len(got) != 2 {
-		t.Fatalf("mail to %v: %v", got, sender.server.err)
+		t.Fatalf("mail to %v: %v", got, sender.serverBackoff.err)
 	}
 	want := []string{"EHLO n1.example.net", "AUTH XOAUTH2 " + base64.StdEncoding.EncodeToString([]byte("user=noc@example.net\x01auth=Bearer t0\x01\x01"))}
 	if diff := cmp.Diff(want, s.lines[:2]); diff != "" {

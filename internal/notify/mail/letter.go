@@ -16,7 +16,7 @@ import (
 // customerMail is one email to one address of a customer. Its notices depend only on the replicated
 // state and the customer's quiet hours. If a leader fails before it records that the email was
 // sent, the next leader therefore sends the same email with the same Message-ID.
-type letter struct {
+type customerMail struct {
 	customer *inventory.Customer
 	due      time.Time
 	notices  []*policy.Waiting
@@ -25,7 +25,7 @@ type letter struct {
 	id string
 	// hasActiveMitigation is true if the customer has an active mitigation, whether or not this
 	// email is about it.
-	filtered bool
+	hasActiveMitigation bool
 	// link is set if the email is about the customer's links, and nil if it is about notices.
 	link *links.Letter
 	// incident determines the email's thread. It is nil if the email belongs to no thread.
@@ -34,13 +34,13 @@ type letter struct {
 
 // dueMails returns the emails that are due at the time of s. A customer's notices with the same
 // send time form one email for each recipient.
-func (c *Config) due(s *policy.State) []*letter {
-	var out []*letter
+func (c *Config) dueMails(s *policy.State) []*customerMail {
+	var out []*customerMail
 	var customer *inventory.Customer
-	var all []*letter // all holds the current customer's emails, which have no recipient yet.
+	var all []*customerMail // all holds the current customer's emails, which have no recipient yet.
 	finish := func() {
 		for _, l := range all {
-			out = append(out, c.addressed(l)...)
+			out = append(out, c.perRecipient(l)...)
 		}
 		all = nil
 	}
@@ -54,20 +54,20 @@ func (c *Config) due(s *policy.State) []*letter {
 				customer = &inventory.Customer{ID: id}
 			}
 		}
-		due := c.sendAt(customer, w, closing[id])
+		due := c.sendTime(customer, w, closing[id])
 		if due.After(s.At()) { // More notices may still be added to this email.
 			continue
 		}
-		i := slices.IndexFunc(all, func(l *letter) bool { return l.due.Equal(due) })
+		i := slices.IndexFunc(all, func(l *customerMail) bool { return l.due.Equal(due) })
 		if i < 0 {
 			i = len(all)
-			all = append(all, &letter{customer: customer, due: due, filtered: s.ActiveCountOf(id) > 0})
+			all = append(all, &customerMail{customer: customer, due: due, hasActiveMitigation: s.ActiveCountOf(id) > 0})
 		}
 		all[i].notices = append(all[i].notices, w)
 	}
 	finish()
 	for l := range s.QueuedLetters() {
-		if one := c.linkLetter(s, l); !one.due.After(s.At()) {
+		if one := c.newLinkMail(s, l); !one.due.After(s.At()) {
 			out = append(out, one)
 		}
 	}
@@ -91,7 +91,7 @@ func closingTimes(s *policy.State) map[inventory.CustomerID]time.Time {
 // sendTime returns the time at which a notice is sent: its due time, or the time of the customer's
 // final email if that is earlier. During the customer's quiet hours, the notice is postponed until
 // they end, unless it reports that addresses are cut off.
-func (c *Config) sendAt(customer *inventory.Customer, w *policy.Waiting, closing time.Time) time.Time {
+func (c *Config) sendTime(customer *inventory.Customer, w *policy.Waiting, closing time.Time) time.Time {
 	due := w.Due
 	if !closing.IsZero() && closing.Before(due) {
 		due = closing
@@ -106,8 +106,8 @@ func (c *Config) sendAt(customer *inventory.Customer, w *policy.Waiting, closing
 
 // perRecipient returns a copy of l for each of the customer's addresses, with the notices that were
 // not yet sent to that address. If there is no such copy, it returns l without a recipient.
-func (c *Config) addressed(l *letter) []*letter {
-	var out []*letter
+func (c *Config) perRecipient(l *customerMail) []*customerMail {
+	var out []*customerMail
 	for _, to := range l.customer.MailTo() {
 		cp := *l
 		cp.to, cp.notices = to, nil
@@ -122,7 +122,7 @@ func (c *Config) addressed(l *letter) []*letter {
 		}
 	}
 	if len(out) == 0 { // The customer or its addresses were removed.
-		return []*letter{l}
+		return []*customerMail{l}
 	}
 	return out
 }
@@ -136,14 +136,14 @@ func (c *Config) messageID(k policy.NoticeKey, to string) string {
 
 // maxWaitForServer returns how long the email is kept while the leader has no mail server (see
 // noServerWait).
-func (l *letter) kept() time.Duration {
+func (l *customerMail) maxWaitForServer() time.Duration {
 	if l.customer.Mail.QuietHours != "" {
-		return patience
+		return giveUpAfter
 	}
-	return unconfigured
+	return noServerWait
 }
 
-func (l *letter) keys() []policy.NoticeKey {
+func (l *customerMail) noticeKeys() []policy.NoticeKey {
 	out := make([]policy.NoticeKey, len(l.notices))
 	for i, w := range l.notices {
 		out[i] = w.Key()
@@ -153,29 +153,29 @@ func (l *letter) keys() []policy.NoticeKey {
 
 // mailOutcome is the result of an email, to be recorded in the raft log. link is set for an email
 // about links, and Mailed for any other.
-type outcome struct {
+type mailOutcome struct {
 	policy.Mailed
 	link *links.Letter
 }
 
-func (l *letter) told(text string) outcome {
+func (l *customerMail) sentOutcome(text string) mailOutcome {
 	if l.link != nil {
-		return l.linkDone("")
+		return l.linkOutcome("")
 	}
-	return outcome{Mailed: policy.Mailed{Notices: l.keys(), Address: l.to, What: policy.EventTold, Text: l.to + ": " + text}}
+	return mailOutcome{Mailed: policy.Mailed{Notices: l.noticeKeys(), Address: l.to, What: policy.EventTold, Text: l.to + ": " + text}}
 }
 
-func (l *letter) notTold(why string) outcome {
+func (l *customerMail) failedOutcome(cause string) mailOutcome {
 	if l.link != nil {
-		return l.linkDone(clean(why, 300))
+		return l.linkOutcome(cleanLine(cause, 300))
 	}
-	return outcome{Mailed: policy.Mailed{Notices: l.keys(), Address: l.to, What: policy.EventNotTold, Text: l.to + ": " + clean(why, 300)}}
+	return mailOutcome{Mailed: policy.Mailed{Notices: l.noticeKeys(), Address: l.to, What: policy.EventNotTold, Text: l.to + ": " + cleanLine(cause, 300)}}
 }
 
 // linkOutcome returns the outcome that removes an email about links from the queue. failed is the
 // cause of the failure, or "" if the email was sent.
-func (l *letter) linkDone(failed string) outcome {
+func (l *customerMail) linkOutcome(failed string) mailOutcome {
 	done := *l.link
 	done.Queued, done.Failed = time.Time{}, failed
-	return outcome{link: &done}
+	return mailOutcome{link: &done}
 }

@@ -34,7 +34,7 @@ type LinkAttackMail struct {
 
 // watchLinkAttacks records attacks on links in the raft log while this node is the leader. It also
 // runs without a mail server, because reports list these attacks.
-func (s *Sender) watchLinks(ctx context.Context) {
+func (s *Sender) watchLinkAttacks(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := s.deps.Attacks.Changed()
 		if _, leads, _ := s.deps.Cluster.Leader(); leads {
@@ -42,12 +42,12 @@ func (s *Sender) watchLinks(ctx context.Context) {
 			for _, a := range attackedLinks(s.deps.Attacks.Attacks(st, time.Now())) {
 				// Attacks are written one at a time, so that each is checked against the limit for
 				// its customer.
-				if st = s.deps.Cluster.State(); len(st.LinkAttackChanges(a, links.DayOf(st.At()))) > 0 && !s.write(ctx, &decide.MailedRequest{Attack: a}) {
+				if st = s.deps.Cluster.State(); len(st.LinkAttackChanges(a, links.DayOf(st.At()))) > 0 && !s.writeToLog(ctx, &decide.MailedRequest{Attack: a}) {
 					break
 				}
 			}
 		}
-		await(ctx, changed, lookEvery)
+		waitForUpdate(ctx, changed, maxCheckInterval)
 	}
 }
 
@@ -72,11 +72,11 @@ func attackedLinks(all []*incident.SignalRecord) []links.Attack {
 	return out
 }
 
-func aboutLinkAttack(s *policy.State, l *letter, zone *time.Location) LinkAttackMail {
+func linkAttackMailData(s *policy.State, l *customerMail, zone *time.Location) LinkAttackMail {
 	a := l.link.Attack
 	_, filtered := s.FilteredUpstream(a.Link)
 	return LinkAttackMail{
-		Customer: nameOf(l.customer), Link: a.Link.String(), Began: clock(a.Began, zone), Vector: strings.ReplaceAll(a.Vector, "_", " "),
+		Customer: customerName(l.customer), Link: a.Link.String(), Began: formatTime(a.Began, zone), Vector: strings.ReplaceAll(a.Vector, "_", " "),
 		Rate: format.KnownRate(float64(a.BitsPerSecond)), Filtered: filtered,
 	}
 }

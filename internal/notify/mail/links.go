@@ -16,7 +16,7 @@ import (
 
 // linkHowToURL is the URL of the guide that shows customers how to send from their own addresses
 // instead of a link address.
-const linkPage = "https://github.com/tidegate/tidegate/blob/main/docs/how-to/move-off-link-address.md"
+const linkHowToURL = "https://github.com/tidegate/tidegate/blob/main/docs/how-to/move-off-link-address.md"
 
 // LinkMail is the data for the templates of emails about the use of link addresses.
 type LinkMail struct {
@@ -58,8 +58,8 @@ type Link struct {
 
 // linkMailData returns the template data for an email of the given kind about c's links, from the
 // current ledger.
-func aboutLinks(s *policy.State, c *inventory.Customer, kind string) LinkMail {
-	m := LinkMail{Customer: nameOf(c), Kind: kind, Page: linkPage}
+func linkMailData(s *policy.State, c *inventory.Customer, kind string) LinkMail {
+	m := LinkMail{Customer: customerName(c), Kind: kind, Page: linkHowToURL}
 	today, due := links.DayOf(s.At()), links.Day(0)
 	if plan := s.LinkPlan(c.ID); plan.Deadline >= today {
 		m.Agreed = plan.Deadline.String()
@@ -81,7 +81,7 @@ func aboutLinks(s *policy.State, c *inventory.Customer, kind string) LinkMail {
 			m.More++
 			continue
 		}
-		one := Link{Prefix: l.Prefix.String(), At: clean(l.Document.PE+" "+l.Document.Interface, maxName), Since: l.Finding.Since.String()}
+		one := Link{Prefix: l.Prefix.String(), At: cleanLine(l.Document.PE+" "+l.Document.Interface, maxName), Since: l.Finding.Since.String()}
 		if sends {
 			one.Rate, one.Day = format.Rate(float64(l.Finding.Last.Bytes)*8/(24*time.Hour).Seconds()), l.Finding.Last.Day.String()
 			one.Basis = l.Finding.Last.Basis
@@ -95,13 +95,13 @@ func aboutLinks(s *policy.State, c *inventory.Customer, kind string) LinkMail {
 		}
 		m.Links = append(m.Links, one)
 	}
-	m.Stopped = stopped(all).String()
+	m.Stopped = lastSendingDay(all).String()
 	return m
 }
 
 // lastSendingDay returns the last day on which one of the links sent traffic, or 0 if one of them
 // may still be sending.
-func stopped(all []*policy.Link) (last links.Day) {
+func lastSendingDay(all []*policy.Link) (last links.Day) {
 	for _, l := range all {
 		if l.Finding.Stage != links.StageSending {
 			continue
@@ -116,12 +116,12 @@ func stopped(all []*policy.Link) (last links.Day) {
 
 // LinkLetter renders the email of the given kind about a customer's links.
 func (t *Texts) LinkLetter(s *policy.State, c *inventory.Customer, kind string, log *slog.Logger) Text {
-	return t.links.write(c.Mail.Language, aboutLinks(s, c, kind), log)
+	return t.links.render(c.Mail.Language, linkMailData(s, c, kind), log)
 }
 
 // newLinkMail converts a queued letter about links into an email with its due time and Message-ID.
-func (c *Config) linkLetter(s *policy.State, l *links.Letter) *letter {
-	out := &letter{due: l.Queued, link: l, to: l.Address}
+func (c *Config) newLinkMail(s *policy.State, l *links.Letter) *customerMail {
+	out := &customerMail{due: l.Queued, link: l, to: l.Address}
 	customer, ok := s.Customer(inventory.CustomerID(l.Customer))
 	if !ok {
 		customer, out.to = &inventory.Customer{ID: inventory.CustomerID(l.Customer)}, ""
@@ -144,7 +144,7 @@ func (c *Config) linkLetter(s *policy.State, l *links.Letter) *letter {
 
 // isOutdated reports whether a queued email about links is no longer true: it states that links
 // send although none does, or the reverse.
-func isMoot(s *policy.State, l *letter) bool {
+func isOutdated(s *policy.State, l *customerMail) bool {
 	if l.link.Kind == policy.LetterAttack {
 		return false
 	}
@@ -160,7 +160,7 @@ func linkSamples() []LinkMail {
 	sends := Link{
 		Prefix: "198.51.100.48/31", At: "pe2 xe-0/0/8", Rate: "412Mbps", Day: "2026-12-20", Since: "2026-11-02", Opens: []string{"tcp/443", "udp/53"}, Serves: []string{"udp/4500"},
 	}
-	first := LinkMail{Customer: "University A", Kind: policy.LetterFirst, Links: []Link{sends}, Page: linkPage}
+	first := LinkMail{Customer: "University A", Kind: policy.LetterFirst, Links: []Link{sends}, Page: linkHowToURL}
 	due := first
 	agreed := first
 	done := first

@@ -48,7 +48,7 @@ func TestLinkLettersOnce(t *testing.T) {
 	}
 	s := &server{}
 	dies := w.sender("n1", s, "127.0.0.1:25")
-	dies.send(t.Context(), w.State(), dies.cfg.due(w.State())) // and nothing is recorded
+	dies.send(t.Context(), w.State(), dies.cfg.dueMails(w.State())) // and nothing is recorded
 	for _, row := range []struct {
 		node string
 		want []string
@@ -57,7 +57,7 @@ func TestLinkLettersOnce(t *testing.T) {
 			take(s)
 		}
 		w.Lead(row.node)
-		w.sender(row.node, s, "127.0.0.1:25").look(t.Context())
+		w.sender(row.node, s, "127.0.0.1:25").processDueMails(t.Context())
 		got := take(s)
 		slices.Sort(got)
 		slices.Sort(row.want)
@@ -103,7 +103,7 @@ func TestLinkLettersWait(t *testing.T) {
 				w, s := sending(t, func(c *inventory.Customer) { c.Mail = inventory.Mail{To: []string{noc}, QuietHours: row.quiet} }), &server{}
 				sender := w.sender("n1", s, row.address)
 				row.do(w, s)
-				sender.look(t.Context())
+				sender.processDueMails(t.Context())
 				if diff := cmp.Diff(row.mails, s.take()); diff != "" {
 					t.Errorf("mails (-want +got)\n%s", diff)
 				}

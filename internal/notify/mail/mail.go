@@ -32,22 +32,22 @@ import (
 const (
 	// minCheckInterval and maxCheckInterval are the minimum and the maximum wait between two checks
 	// for due emails.
-	settle, lookEvery = time.Second, 15 * time.Second
+	minCheckInterval, maxCheckInterval = time.Second, 15 * time.Second
 	// An email that the server does not accept is retried after initialBackoff, and then with
 	// doubling delays of up to maxBackoff. It is abandoned after giveUpAfter.
-	firstPause, lastPause = 5 * time.Second, 15 * time.Minute
-	patience              = 24 * time.Hour
+	initialBackoff, maxBackoff = 5 * time.Second, 15 * time.Minute
+	giveUpAfter                = 24 * time.Hour
 	// noServerWait is how long notices are kept while the leader has no mail server, in case a
 	// later leader has one. They are then dropped, so that customers receive no email about old
 	// attacks when mail is configured. Notices of customers with quiet hours are kept for
 	// giveUpAfter, because such a leader does not know the time zone of these hours.
-	unconfigured = time.Hour
+	noServerWait = time.Hour
 	// Outcomes are recorded after maxBatch emails or after batchTime. If the leader fails before
 	// that, its successor sends these emails again.
 	maxBatch, batchTime = 10, time.Second
 	// maxSendTime is how long emails are sent over one connection before the next check for due
 	// emails.
-	lookTime = 10 * time.Second
+	maxSendTime = 10 * time.Second
 	// maxNotices is the maximum number of notices in one write to the raft log. A single email with
 	// more notices is still written whole.
 	maxNotices = 5000
@@ -116,15 +116,15 @@ type Sender struct {
 	cfg  Config
 	deps Deps
 
-	server pause                // backoff of the whole mail server
-	tries  map[string]pause     // backoff of each email, by Message-ID
-	routes map[string]mailRoute // cached mail servers, by domain
+	serverBackoff backoff              // backoff of the whole mail server
+	mailBackoffs  map[string]backoff   // backoff of each email, by Message-ID
+	routes        map[string]mailRoute // cached mail servers, by domain
 	// skipDNS is true after a lookup has timed out. No further lookups are made for the emails of
 	// the same connection.
-	noDNS bool
+	skipDNS bool
 	// unrecorded holds the outcomes that are not yet in the raft log. No further batch of emails is
 	// sent until they are.
-	unrecorded []outcome
+	unrecorded []mailOutcome
 	// token is the cached OAuth token. It is nil at first, and after a failed connection attempt.
 	token *oauth2.Token
 
@@ -140,19 +140,19 @@ func New(cfg Config, deps Deps) *Sender {
 	if deps.Dial == nil {
 		deps.Dial = (&net.Dialer{}).DialContext
 	}
-	return &Sender{cfg: cfg, deps: deps, tries: make(map[string]pause), routes: make(map[string]mailRoute), failures: make(map[contact]failure)}
+	return &Sender{cfg: cfg, deps: deps, mailBackoffs: make(map[string]backoff), routes: make(map[string]mailRoute), failures: make(map[contact]failure)}
 }
 
 // backoff is the retry state after a failure of the mail server or of one email.
-type pause struct {
+type backoff struct {
 	until  time.Time
 	length time.Duration
 	err    error // the last error
 }
 
-func (p pause) longer(now time.Time, err error) pause {
-	length := min(max(2*p.length, firstPause), lastPause)
-	return pause{until: now.Add(length), length: length, err: err}
+func (p backoff) next(now time.Time, err error) backoff {
+	length := min(max(2*p.length, initialBackoff), maxBackoff)
+	return backoff{until: now.Add(length), length: length, err: err}
 }
 
 // Run sends emails until ctx is done.
@@ -160,28 +160,28 @@ func (s *Sender) Run(ctx context.Context) error {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	if s.cfg.Server != "" && s.deps.Unreached != nil {
-		watcher.Go(func() { s.watchRules(ctx) })
+		watcher.Go(func() { s.watchRuleDelivery(ctx) })
 	}
 	if s.deps.Attacks != nil {
-		watcher.Go(func() { s.watchLinks(ctx) })
+		watcher.Go(func() { s.watchLinkAttacks(ctx) })
 	}
 	for ctx.Err() == nil {
 		// The channel is obtained before the check, so that no update is missed.
-		updated, wait := s.deps.Cluster.Updated(), lookEvery
+		updated, wait := s.deps.Cluster.Updated(), maxCheckInterval
 		if s.cfg.Server == "" {
-			updated, wait = nil, unconfigured/60
+			updated, wait = nil, noServerWait/60
 		}
-		for s.look(ctx) && ctx.Err() == nil {
+		for s.processDueMails(ctx) && ctx.Err() == nil {
 			// The loop repeats while it makes progress, because more emails may be due.
 		}
-		await(ctx, updated, wait)
+		waitForUpdate(ctx, updated, wait)
 	}
 	return nil
 }
 
 // waitForUpdate waits until updated is ready or wait has passed. It then waits for
 // minCheckInterval, so that a burst of changes is handled together.
-func await(ctx context.Context, updated <-chan struct{}, wait time.Duration) {
+func waitForUpdate(ctx context.Context, updated <-chan struct{}, wait time.Duration) {
 	select {
 	case <-ctx.Done():
 	case <-updated:
@@ -189,22 +189,22 @@ func await(ctx context.Context, updated <-chan struct{}, wait time.Duration) {
 	}
 	select {
 	case <-ctx.Done():
-	case <-time.After(settle):
+	case <-time.After(minCheckInterval):
 	}
 }
 
 // processDueMails sends the due emails and records their outcomes, if this node is the leader. It
 // reports whether it recorded any outcome.
-func (s *Sender) look(ctx context.Context) bool {
+func (s *Sender) processDueMails(ctx context.Context) bool {
 	if _, leads, _ := s.deps.Cluster.Leader(); !leads {
-		s.server = pause{}
-		clear(s.tries)
+		s.serverBackoff = backoff{}
+		clear(s.mailBackoffs)
 		return false
 	}
 	if len(s.unrecorded) > 0 {
-		return s.record(ctx)
+		return s.recordOutcomes(ctx)
 	}
-	if ended, open := s.sort(s.deps.Cluster.State()); len(ended)+len(open) == 0 {
+	if ended, open := s.partitionDueMails(s.deps.Cluster.State()); len(ended)+len(open) == 0 {
 		return false
 	}
 	// Without the barrier, a leader that was deposed without noticing would send the same emails as
@@ -213,72 +213,72 @@ func (s *Sender) look(ctx context.Context) bool {
 		return false
 	}
 	st := s.deps.Cluster.State()
-	var open []*letter
-	s.unrecorded, open = s.sort(st)
-	if open = s.tellable(ctx, st, open); len(open) > 0 {
+	var open []*customerMail
+	s.unrecorded, open = s.partitionDueMails(st)
+	if open = s.filterSendable(ctx, st, open); len(open) > 0 {
 		s.send(ctx, st, open)
 	}
-	return s.record(ctx)
+	return s.recordOutcomes(ctx)
 }
 
 // partitionDueMails returns the outcomes of the due emails that are abandoned, and the emails to
 // send now. Emails that must wait, for example because of a backoff, are in neither result.
-func (s *Sender) sort(st *policy.State) (ended []outcome, open []*letter) {
-	waits, now := make(map[string]pause), time.Now()
+func (s *Sender) partitionDueMails(st *policy.State) (ended []mailOutcome, open []*customerMail) {
+	waits, now := make(map[string]backoff), time.Now()
 	dropped := make(map[policy.NoticeKey]bool)
-	for _, l := range s.cfg.due(st) {
-		old, p := st.At().Sub(l.due), s.tries[l.id]
+	for _, l := range s.cfg.dueMails(st) {
+		old, p := st.At().Sub(l.due), s.mailBackoffs[l.id]
 		if p.length > 0 {
 			waits[l.id] = p
 		}
 		switch {
 		case l.to == "" && l.link != nil:
-			ended = append(ended, l.notTold("the customer is not in the inventory any more"))
-		case l.link != nil && isMoot(st, l):
-			ended = append(ended, l.notTold("it was not true any more when it was due"))
+			ended = append(ended, l.failedOutcome("the customer is not in the inventory any more"))
+		case l.link != nil && isOutdated(st, l):
+			ended = append(ended, l.failedOutcome("it was not true any more when it was due"))
 		case l.to == "":
-			ended = append(ended, outcome{Mailed: policy.Mailed{Notices: l.keys()}})
+			ended = append(ended, mailOutcome{Mailed: policy.Mailed{Notices: l.noticeKeys()}})
 		case s.cfg.Server == "" && l.link != nil:
-			if old > l.kept() {
-				ended = append(ended, l.notTold("the leader has no mail server"))
+			if old > l.maxWaitForServer() {
+				ended = append(ended, l.failedOutcome("the leader has no mail server"))
 			}
 		case s.cfg.Server == "":
-			keys := slices.DeleteFunc(l.keys(), func(k policy.NoticeKey) bool { return dropped[k] })
-			if old <= l.kept() || len(keys) == 0 {
+			keys := slices.DeleteFunc(l.noticeKeys(), func(k policy.NoticeKey) bool { return dropped[k] })
+			if old <= l.maxWaitForServer() || len(keys) == 0 {
 				continue
 			}
 			for _, k := range keys {
 				dropped[k] = true
 			}
 			// An outcome without an address applies to all recipients.
-			ended = append(ended, outcome{Mailed: policy.Mailed{Notices: keys}})
-		case old > patience:
-			ended = append(ended, l.notTold("given up after a day"+s.lastError(p)))
-		case !p.until.After(now) && !s.server.until.After(now):
+			ended = append(ended, mailOutcome{Mailed: policy.Mailed{Notices: keys}})
+		case old > giveUpAfter:
+			ended = append(ended, l.failedOutcome("given up after a day"+s.lastErrorSuffix(p)))
+		case !p.until.After(now) && !s.serverBackoff.until.After(now):
 			open = append(open, l)
 		}
 	}
 	// Emails that have failed come last, so that one that makes the server disconnect does not
 	// block the others.
-	slices.SortStableFunc(open, func(a, b *letter) int { return cmp.Compare(waits[a.id].length, waits[b.id].length) })
-	s.tries = waits // This drops the backoffs of emails that are no longer pending.
+	slices.SortStableFunc(open, func(a, b *customerMail) int { return cmp.Compare(waits[a.id].length, waits[b.id].length) })
+	s.mailBackoffs = waits // This drops the backoffs of emails that are no longer pending.
 	return ended, open
 }
 
 // lastErrorSuffix returns ": " followed by the last error of an email, or else of the server. It
 // returns "" if this leader has seen no error.
-func (s *Sender) lastError(p pause) string {
+func (s *Sender) lastErrorSuffix(p backoff) string {
 	if p.err == nil {
-		p.err = s.server.err
+		p.err = s.serverBackoff.err
 	}
 	if p.err == nil {
 		return ""
 	}
-	return ": " + why(p.err)
+	return ": " + smtpErrorText(p.err)
 }
 
 // recordOutcomes writes a batch of s.unrecorded to the raft log, and reports whether it wrote any.
-func (s *Sender) record(ctx context.Context) bool {
+func (s *Sender) recordOutcomes(ctx context.Context) bool {
 	n, notices := 0, 0
 	for n < len(s.unrecorded) && (n == 0 || notices+len(s.unrecorded[n].Notices) <= maxNotices) {
 		notices += len(s.unrecorded[n].Notices)
@@ -295,7 +295,7 @@ func (s *Sender) record(ctx context.Context) bool {
 			req.Mails = append(req.Mails, o.Mailed)
 		}
 	}
-	if !s.write(ctx, req) {
+	if !s.writeToLog(ctx, req) {
 		return false
 	}
 	s.unrecorded = slices.Clone(s.unrecorded[n:])
@@ -303,7 +303,7 @@ func (s *Sender) record(ctx context.Context) bool {
 }
 
 // writeToLog writes req to the raft log, and reports whether it succeeded.
-func (s *Sender) write(ctx context.Context, req *decide.MailedRequest) bool {
+func (s *Sender) writeToLog(ctx context.Context, req *decide.MailedRequest) bool {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
 	_, err := s.deps.Cluster.Write(ctx, controller.Command{By: policy.Principal("member/" + s.cfg.Node), Reason: format.AuditMailed, Request: req})

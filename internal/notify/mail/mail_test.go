@@ -246,7 +246,7 @@ func TestAuthentication(t *testing.T) {
 		w.write(&decide.LeaseRequest{})
 		sender := w.sender("n1", s, "127.0.0.1:25")
 		sender.cfg.User, sender.cfg.Password = "tidegate", password
-		sender.look(t.Context())
+		sender.processDueMails(t.Context())
 		if diff := cmp.Diff(want, s.take()); diff != "" {
 			t.Errorf("with %q (-want +got)\n%s", password, diff)
 		}
@@ -278,7 +278,7 @@ func testManyMails(t *testing.T) {
 	w.Advance(2 * time.Minute)
 	w.write(&decide.LeaseRequest{})
 	before := w.State().Index()
-	if !w.sender("n1", s, "127.0.0.1:25").look(t.Context()) {
+	if !w.sender("n1", s, "127.0.0.1:25").processDueMails(t.Context()) {
 		t.Error("nothing was done")
 	}
 	if mails, entries := len(s.take()), w.State().Index()-before; mails != len(docs) || entries != 5 {
@@ -306,7 +306,7 @@ func TestSender(t *testing.T) {
 			w.pass(2 * time.Minute)
 			w.pass(time.Hour)
 			s.set("", false)
-			w.pass(lastPause)
+			w.pass(maxBackoff)
 		}, []string{noc, it}, []string{took(noc), took(it)}},
 		{"refused for a day", local, func(w *world, s *server) {
 			s.set("554 5.7.1 relay access denied", false)
@@ -328,7 +328,7 @@ func TestSender(t *testing.T) {
 			w.pass(2 * time.Minute)
 			w.pass(time.Hour)
 			s.set("", false)
-			w.pass(2 * lastPause)
+			w.pass(2 * maxBackoff)
 		}, []string{noc, it}, []string{took(noc), took(it)}},
 		{"the server hangs up at one address", local, func(w *world, s *server) {
 			s.mu.Lock()
@@ -351,13 +351,13 @@ func TestSender(t *testing.T) {
 				w.t.Errorf("mail to %v says that it is filtered", got)
 			}
 			w.down.Store(false)
-			w.pass(lookEvery)
+			w.pass(maxCheckInterval)
 		}, []string{noc, it}, []string{took(noc), took(it)}},
 		{"no router received it before it was over", local, func(w *world, _ *server) {
 			w.down.Store(true)
 			w.pass(2 * time.Minute)
 			w.write(&decide.WithdrawRequest{ID: 1})
-			w.pass(lookEvery)
+			w.pass(maxCheckInterval)
 			w.pass(policy.NoticeNext)
 		}, nil, []string{never("begun", noc), never("begun", it), never("over", noc), never("over", it)}},
 		{"no router receives it any more", local, func(w *world, _ *server) {
@@ -413,12 +413,12 @@ func TestNewLeader(t *testing.T) {
 		w, s := newWorld(t, nil), &server{}
 		w.down.Store(row.down)
 		w.limit("203.0.113.10/32")
-		w.sender("n1", s, "127.0.0.1:25").noteReached(t.Context())
+		w.sender("n1", s, "127.0.0.1:25").recordRuleDelivery(t.Context())
 		w.write(&decide.WithdrawRequest{ID: 1})
 		w.down.Store(false)
 		w.Advance(policy.NoticeNext)
 		w.write(&decide.LeaseRequest{})
-		w.sender("n1", s, "127.0.0.1:25").look(t.Context()) // it remembers nothing
+		w.sender("n1", s, "127.0.0.1:25").processDueMails(t.Context()) // it remembers nothing
 		if diff := cmp.Diff(row.mails, s.take()); diff != "" {
 			t.Errorf("%s (-want +got)\n%s", name, diff)
 		}
@@ -439,7 +439,7 @@ func TestSentAgain(t *testing.T) {
 	for _, node := range []string{"n1", "n2"} {
 		s := &server{}
 		sender := w.sender(node, s, "127.0.0.1:25")
-		sender.send(t.Context(), w.State(), sender.cfg.due(w.State())) // and nothing is recorded
+		sender.send(t.Context(), w.State(), sender.cfg.dueMails(w.State())) // and nothing is recorded
 		for _, m := range s.mails {
 			ids[m.Header.Get("To")] = append(ids[m.Header.Get("To")], m.Header.Get("Message-ID"))
 		}
@@ -463,7 +463,7 @@ func TestQuietHours(t *testing.T) {
 		w.Advance(d)
 		w.write(&decide.LeaseRequest{})
 		var out []string
-		for _, l := range cfg.due(w.State()) {
+		for _, l := range cfg.dueMails(w.State()) {
 			for _, n := range l.notices {
 				out = append(out, fmt.Sprintf("%s M%d %s", l.due.Format("15:04"), n.Mitigation.ID, n.Kind))
 			}
@@ -503,7 +503,7 @@ func TestMorningMail(t *testing.T) {
 		w.write(&decide.LeaseRequest{})
 		sender := w.sender("n1", &server{}, "")
 		sender.cfg.Zone = nil
-		if ended, open := sender.sort(w.State()); len(ended) != row.want || len(open) != 0 {
+		if ended, open := sender.partitionDueMails(w.State()); len(ended) != row.want || len(open) != 0 {
 			t.Errorf("after %s more: %d dropped, want %d; %d to send", row.pass, len(ended), row.want, len(open))
 		}
 	}
@@ -530,7 +530,7 @@ func TestDeadDNS(t *testing.T) {
 		w.write(&decide.LeaseRequest{})
 		sender := w.sender("n1", s, "127.0.0.1:25")
 		sender.deps.Resolver = dns
-		sender.look(t.Context())
+		sender.processDueMails(t.Context())
 		if diff := cmp.Diff([]string{noc, it}, s.take()); diff != "" || dns.asked != 1 {
 			t.Errorf("asked %d times, mails (-want +got)\n%s", dns.asked, diff)
 		}
@@ -550,12 +550,12 @@ func TestStillFiltered(t *testing.T) {
 		w.write(&decide.WithdrawRequest{ID: row.ends})
 		w.Advance(policy.NoticeNext)
 		w.write(&decide.LeaseRequest{})
-		letters := w.sender("n1", &server{}, "").cfg.due(w.State())
+		letters := w.sender("n1", &server{}, "").cfg.dueMails(w.State())
 		if len(letters) == 0 {
 			t.Fatal("no letter is due")
 		}
 		for _, l := range letters {
-			if m := about(l, time.UTC); m.Over != row.over {
+			if m := mitigationMailData(l, time.UTC); m.Over != row.over {
 				t.Errorf("after the end of M%d: over %v", row.ends, m.Over)
 			}
 		}
@@ -574,7 +574,7 @@ func TestThreadOfAnIncident(t *testing.T) {
 		sender.deps.IncidentOf = func(*policy.Mitigation) *pb.Incident {
 			return &pb.Incident{Id: id, Mitigations: []string{"M1"}, Vectors: []string{"ntp_amplification", "syn_flood"}}
 		}
-		sender.look(t.Context())
+		sender.processDueMails(t.Context())
 	}
 	w.write(&decide.StartRequest{
 		Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}, Vector: "ntp_amplification", Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour,

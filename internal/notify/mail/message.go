@@ -26,7 +26,7 @@ type Message struct {
 }
 
 // OneLine returns text without line breaks and control characters, truncated if it is very long.
-func OneLine(text string) string { return clean(text, maxLine) }
+func OneLine(text string) string { return cleanLine(text, maxLine) }
 
 // ThreadReference returns a Message-ID that is derived from name. Mail clients show all emails that
 // reference this ID as one thread, although no email has the ID itself. Any node can therefore
@@ -58,7 +58,7 @@ func (c *Config) Send(ctx context.Context, m Message) error {
 	}
 	defer hangUp()
 	if err := server.Send(msg); err != nil && !msg.IsDelivered() {
-		return fmt.Errorf("the mail server did not accept the mail: %s", why(err))
+		return fmt.Errorf("the mail server did not accept the mail: %s", smtpErrorText(err))
 	}
 	return nil
 }

@@ -17,8 +17,8 @@ const (
 	lookupTimeout = 3 * time.Second
 	// routeCacheTTL is how long a domain's mail servers are cached, and maxCachedRoutes is the
 	// maximum number of cached domains.
-	routeKept = 10 * time.Minute
-	maxRoutes = 1000
+	routeCacheTTL   = 10 * time.Minute
+	maxCachedRoutes = 1000
 )
 
 // mailRoute is a cache entry with the mail servers of a domain.
@@ -36,22 +36,22 @@ type mailServer struct {
 // relaying. Final delivery is unknown. If attacked names a mail server of the recipient (see
 // attackedMailServer), the email counts as failed, because it may not arrive before the attack
 // ends.
-func (s *Sender) delivered(l *letter, attacked string) outcome {
+func (s *Sender) acceptedOutcome(l *customerMail, attacked string) mailOutcome {
 	if attacked != "" && l.link == nil { // Emails about links are not urgent.
-		return l.notTold("its mail server " + attacked + " is attacked, so that mail may arrive late")
+		return l.failedOutcome("its mail server " + attacked + " is attacked, so that mail may arrive late")
 	}
-	return l.told("mail server " + s.cfg.Server + " took the mail")
+	return l.sentOutcome("mail server " + s.cfg.Server + " took the mail")
 }
 
 // attackedMailServer returns the name and address of a mail server of the recipient to, if all of
 // its mail servers are covered by active mitigations. It returns "" if one is not, or if they are
 // unknown.
-func (s *Sender) attacked(ctx context.Context, st *policy.State, to string) (server string) {
+func (s *Sender) attackedMailServer(ctx context.Context, st *policy.State, to string) (server string) {
 	if st.ActiveCount() == 0 {
 		return ""
 	}
 	_, domain, _ := strings.Cut(to, "@")
-	for _, m := range s.route(ctx, domain) {
+	for _, m := range s.lookupMailServers(ctx, domain) {
 		if !isAttacked(st, m.address) {
 			return ""
 		}
@@ -76,11 +76,11 @@ func isAttacked(st *policy.State, a netip.Addr) bool {
 
 // lookupMailServers returns the mail servers of a domain (RFC 5321, section 5.1), from the cache if
 // possible. It returns nil if they cannot be resolved.
-func (s *Sender) route(ctx context.Context, domain string) []mailServer {
-	if r, ok := s.routes[domain]; ok && time.Since(r.at) < routeKept {
+func (s *Sender) lookupMailServers(ctx context.Context, domain string) []mailServer {
+	if r, ok := s.routes[domain]; ok && time.Since(r.at) < routeCacheTTL {
 		return r.servers
 	}
-	if s.noDNS {
+	if s.skipDNS {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
@@ -104,8 +104,8 @@ func (s *Sender) route(ctx context.Context, domain string) []mailServer {
 			}
 		}
 	}
-	s.noDNS = ctx.Err() != nil
-	if len(s.routes) >= maxRoutes {
+	s.skipDNS = ctx.Err() != nil
+	if len(s.routes) >= maxCachedRoutes {
 		clear(s.routes)
 	}
 	s.routes[domain] = r

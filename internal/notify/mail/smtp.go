@@ -24,15 +24,15 @@ const (
 
 // send submits emails to the server over one connection, and records their outcomes in batches. It
 // stops early after maxSendTime, or if the connection or the recording fails.
-func (s *Sender) send(ctx context.Context, st *policy.State, letters []*letter) {
+func (s *Sender) send(ctx context.Context, st *policy.State, letters []*customerMail) {
 	began := time.Now()
-	s.noDNS = false
+	s.skipDNS = false
 	c, hangUp, err := s.dial(ctx)
 	if err != nil {
 		s.token = nil
-		s.serverFails(ctx, err)
+		s.recordServerFailure(ctx, err)
 		for _, l := range letters {
-			s.delayed(st, l, began, err)
+			s.recordDelay(st, l, began, err)
 		}
 		return
 	}
@@ -40,72 +40,72 @@ func (s *Sender) send(ctx context.Context, st *policy.State, letters []*letter) 
 	connected, recorded := time.Now(), time.Now()
 	for _, l := range letters {
 		if len(s.unrecorded) >= maxBatch || time.Since(recorded) > batchTime {
-			if s.record(ctx); len(s.unrecorded) > 0 {
+			if s.recordOutcomes(ctx); len(s.unrecorded) > 0 {
 				// Recording failed, so this node may no longer be the leader.
 				return
 			}
 			recorded = time.Now()
 		}
-		if time.Since(connected) > lookTime || ctx.Err() != nil {
+		if time.Since(connected) > maxSendTime || ctx.Err() != nil {
 			return
 		}
-		msg, err := s.message(st, l)
+		msg, err := s.buildMessage(st, l)
 		if err == nil {
 			// The lookup comes first, so that it does not delay the recording of a sent email.
-			attacked := s.attacked(ctx, st, l.to)
+			attacked := s.attackedMailServer(ctx, st, l.to)
 			if err = c.Send(msg); msg.IsDelivered() {
 				// The email counts as delivered even if the server fails immediately afterwards.
-				s.unrecorded = append(s.unrecorded, s.delivered(l, attacked))
-				s.noteAttempt(l, began, nil)
-				s.serverWorks()
+				s.unrecorded = append(s.unrecorded, s.acceptedOutcome(l, attacked))
+				s.recordAttempt(l, began, nil)
+				s.recordServerSuccess()
 				continue
 			}
 		}
 		refused, isRefusal := errors.AsType[*mail.SendError](err)
 		switch {
 		case err == nil || isRefusal && refused.ErrorCode() == 0: // The connection was lost.
-			s.delayed(st, l, began, err)
-			s.tries[l.id] = s.tries[l.id].longer(time.Now(), err)
-			s.serverFails(ctx, err)
+			s.recordDelay(st, l, began, err)
+			s.mailBackoffs[l.id] = s.mailBackoffs[l.id].next(time.Now(), err)
+			s.recordServerFailure(ctx, err)
 			return
-		case !isRefusal || noSuchAddress(refused):
-			s.noteAttempt(l, began, err)
-			s.unrecorded = append(s.unrecorded, l.notTold(why(err)))
+		case !isRefusal || isInvalidRecipient(refused):
+			s.recordAttempt(l, began, err)
+			s.unrecorded = append(s.unrecorded, l.failedOutcome(smtpErrorText(err)))
 		default:
-			s.delayed(st, l, began, err)
-			if s.tries[l.id].err == nil {
-				s.deps.Logger.Warn("mail to a customer is not taken", "customer", l.customer.ID, "to", l.to, "error", why(err))
+			s.recordDelay(st, l, began, err)
+			if s.mailBackoffs[l.id].err == nil {
+				s.deps.Logger.Warn("mail to a customer is not taken", "customer", l.customer.ID, "to", l.to, "error", smtpErrorText(err))
 			}
-			s.tries[l.id] = s.tries[l.id].longer(time.Now(), err)
+			s.mailBackoffs[l.id] = s.mailBackoffs[l.id].next(time.Now(), err)
 		}
 	}
 }
 
 // smtpErrorText returns the server's reply from an SMTP error, without the text that the library
 // adds around it.
-func why(err error) string {
+func smtpErrorText(err error) string {
 	text, _, _ := strings.Cut(err.Error(), ", affected ")
-	if _, said, ok := strings.Cut(text, " command: "); ok {
-		text = said
+	if _, reply, ok := strings.Cut(text, " command: "); ok {
+		text = reply
 	}
 	return strings.ReplaceAll(text, `"`, "")
 }
 
-func (s *Sender) serverFails(ctx context.Context, err error) {
+func (s *Sender) recordServerFailure(ctx context.Context, err error) {
 	if ctx.Err() != nil {
 		return
 	}
-	if s.server.err == nil {
+	if s.serverBackoff.err == nil {
 		s.deps.Logger.Warn("the mail server fails: customers are not told for now", "server", s.cfg.Server, "error", err)
 	}
-	s.server = s.server.longer(time.Now(), err)
+	s.serverBackoff = s.serverBackoff.next(time.Now(), err)
 }
 
-func (s *Sender) serverWorks() {
-	if s.server.err != nil {
+func (s *Sender) recordServerSuccess() {
+	if s.serverBackoff.err != nil {
 		s.deps.Logger.Info("the mail server takes mail again", "server", s.cfg.Server)
 	}
-	s.server = pause{}
+	s.serverBackoff = backoff{}
 }
 
 // dial connects to the mail server and authenticates. On success, the caller must call hangUp.
@@ -176,9 +176,9 @@ func (s *Sender) dial(ctx context.Context) (c *mail.Client, hangUp func(), err e
 }
 
 // buildMessage renders and encodes an email. Its errors are permanent, so a retry would not help.
-func (s *Sender) message(st *policy.State, l *letter) (*mail.Msg, error) {
+func (s *Sender) buildMessage(st *policy.State, l *customerMail) (*mail.Msg, error) {
 	l.incident = s.incidentOf(l)
-	t := s.cfg.Texts.letter(st, l, s.cfg.Zone, s.deps.Logger)
+	t := s.cfg.Texts.renderMail(st, l, s.cfg.Zone, s.deps.Logger)
 	m := Message{Text: t, To: l.to, ID: l.id}
 	if l.incident != nil {
 		m.References = ThreadReference(s.cfg.Cluster+" "+l.incident.GetId(), s.cfg.Domain())
@@ -192,7 +192,7 @@ func (s *Sender) message(st *policy.State, l *letter) (*mail.Msg, error) {
 }
 
 // incidentOf returns the incident of the first mitigation in the email that has one, or nil.
-func (s *Sender) incidentOf(l *letter) *pb.Incident {
+func (s *Sender) incidentOf(l *customerMail) *pb.Incident {
 	if s.deps.IncidentOf == nil {
 		return nil
 	}

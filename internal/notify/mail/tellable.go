@@ -14,27 +14,27 @@ import (
 // watchRuleDelivery calls recordRuleDelivery after each state change, and every second while the
 // rules of a mitigation have reached no router. It runs in its own goroutine, so that a slow mail
 // server cannot make it miss a short mitigation.
-func (s *Sender) watchRules(ctx context.Context) {
+func (s *Sender) watchRuleDelivery(ctx context.Context) {
 	for ctx.Err() == nil {
-		updated, wait := s.deps.Cluster.Updated(), lookEvery
-		if _, leads, _ := s.deps.Cluster.Leader(); leads && s.noteReached(ctx) {
+		updated, wait := s.deps.Cluster.Updated(), maxCheckInterval
+		if _, leads, _ := s.deps.Cluster.Leader(); leads && s.recordRuleDelivery(ctx) {
 			wait = 0
 		}
-		await(ctx, updated, wait)
+		waitForUpdate(ctx, updated, wait)
 	}
 }
 
 // recordRuleDelivery records in the raft log whether routers receive the rules of the mitigations
 // with pending notices, because this cannot be determined after a mitigation has ended. It reports
 // whether some of them have reached no router yet.
-func (s *Sender) noteReached(ctx context.Context) bool {
+func (s *Sender) recordRuleDelivery(ctx context.Context) bool {
 	st := s.deps.Cluster.State()
 	open, missing := make(map[*policy.Mitigation]policy.NoticeKey), make(map[policy.MitigationID]bool)
 	for w := range st.Notices() {
 		switch m := w.Mitigation; {
 		case m.Announced() && !m.Has(policy.EventReached):
 			open[m] = w.Key()
-		case s.neverReached(m):
+		case s.endedUndelivered(m):
 			missing[m.ID] = true
 		}
 	}
@@ -53,7 +53,7 @@ func (s *Sender) noteReached(ctx context.Context) bool {
 	note := func(keys []policy.NoticeKey, what policy.EventKind, text string) {
 		for some := range slices.Chunk(keys, maxNotices) {
 			if ctx.Err() == nil {
-				s.write(ctx, &decide.MailedRequest{Mails: []policy.Mailed{{Notices: some, What: what, Text: text}}})
+				s.writeToLog(ctx, &decide.MailedRequest{Mails: []policy.Mailed{{Notices: some, What: what, Text: text}}})
 			}
 		}
 	}
@@ -64,7 +64,7 @@ func (s *Sender) noteReached(ctx context.Context) bool {
 
 // endedUndelivered reports whether m is known to have ended before any router received its rules.
 // It returns false if m ended before its delivery was checked, so that the customer is notified.
-func (s *Sender) neverReached(m *policy.Mitigation) bool {
+func (s *Sender) endedUndelivered(m *policy.Mitigation) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if m.Phase != policy.Over || m.Has(policy.EventReached) || m.Has(policy.EventTold) {
@@ -77,7 +77,7 @@ func (s *Sender) neverReached(m *policy.Mitigation) bool {
 // receives, because an email must not claim that such an attack is mitigated. These notices stay
 // pending. If the mitigation ended before a router received its rules, they get a failure outcome
 // instead.
-func (s *Sender) tellable(ctx context.Context, st *policy.State, letters []*letter) []*letter {
+func (s *Sender) filterSendable(ctx context.Context, st *policy.State, letters []*customerMail) []*customerMail {
 	if s.deps.Unreached == nil || len(letters) == 0 {
 		return letters
 	}
@@ -90,8 +90,8 @@ func (s *Sender) tellable(ctx context.Context, st *policy.State, letters []*lett
 		}
 	}
 	unreached := s.deps.Unreached(ctx, st, slices.Collect(maps.Values(announced)))
-	var out []*letter
-	ended := make(claims)
+	var out []*customerMail
+	ended := make(endedMitigationRecipients)
 	for _, l := range letters {
 		if l.link != nil {
 			out = append(out, l)
@@ -104,19 +104,19 @@ func (s *Sender) tellable(ctx context.Context, st *policy.State, letters []*lett
 			switch m := w.Mitigation; {
 			case unreached[m.ID].Why != "":
 				why = unreached[m.ID].Why
-			case s.neverReached(m):
+			case s.endedUndelivered(m):
 				never.notices = append(never.notices, w)
 			case m.Phase == policy.Over:
-				now.notices = append(now.notices, ended.claim(m, l.to)...)
+				now.notices = append(now.notices, ended.claimNotices(m, l.to)...)
 			default:
 				now.notices = append(now.notices, w)
 			}
 		}
 		if why != "" {
-			s.tries[l.id] = pause{until: time.Now().Add(lookEvery), length: firstPause, err: errors.New(why)}
+			s.mailBackoffs[l.id] = backoff{until: time.Now().Add(maxCheckInterval), length: initialBackoff, err: errors.New(why)}
 		}
 		if len(never.notices) > 0 {
-			s.unrecorded = append(s.unrecorded, never.notTold("it was over before a router received the rules"))
+			s.unrecorded = append(s.unrecorded, never.failedOutcome("it was over before a router received the rules"))
 		}
 		if len(now.notices) > 0 {
 			out = append(out, &now)
@@ -127,12 +127,12 @@ func (s *Sender) tellable(ctx context.Context, st *policy.State, letters []*lett
 
 // endedMitigationRecipients maps each ended mitigation to the addresses that already get an email
 // about it.
-type claims map[policy.MitigationID][]string
+type endedMitigationRecipients map[policy.MitigationID][]string
 
 // claimNotices returns all unsent notices of an ended mitigation for an address, whether or not
 // they are due. Later calls for the same mitigation and address return nil: an email describes the
 // current state, so a second one would repeat it.
-func (c claims) claim(m *policy.Mitigation, to string) []*policy.Waiting {
+func (c endedMitigationRecipients) claimNotices(m *policy.Mitigation, to string) []*policy.Waiting {
 	if slices.Contains(c[m.ID], to) {
 		return nil
 	}

@@ -27,10 +27,10 @@ import (
 )
 
 //go:embed templates
-var ownTemplates embed.FS
+var builtinTemplates embed.FS
 
 const (
-	extension = ".tmpl"
+	templateExtension = ".tmpl"
 	// DefaultLanguage is the language of emails if neither the customer's document nor the node's
 	// config file specifies one.
 	DefaultLanguage = "en"
@@ -38,7 +38,7 @@ const (
 	// each mitigation. maxName limits the length of a name, in characters.
 	maxListed, maxTargets, maxName = 20, 10, 80
 	// maxTemplateBytes is the maximum size of a template file.
-	maxTemplate = 256 << 10
+	maxTemplateBytes = 256 << 10
 )
 
 // Mail is the data for the templates of emails about mitigations. It names no person or customer
@@ -123,7 +123,7 @@ type templates struct {
 	all map[string]*template.Template
 	// builtin holds tidegate's own templates, which are the fallback if one of the operator's
 	// fails.
-	own      map[string]*template.Template
+	builtin  map[string]*template.Template
 	language string // language for customers without one
 }
 
@@ -135,11 +135,11 @@ func ReadTexts(dir, language string) (*Texts, error) {
 	var t Texts
 	var err error
 	language = cmp.Or(language, DefaultLanguage)
-	if t.attacks, err = readTemplates("templates", dir, language, samples()); err != nil {
+	if t.attacks, err = readTemplates("templates", dir, language, mitigationMailSamples()); err != nil {
 		return nil, err
 	}
 	if t.attacks.all[language] == nil {
-		return nil, fmt.Errorf("there is no template for the language %q: write %s, or name another language", language, filepath.Join(dir, language+extension))
+		return nil, fmt.Errorf("there is no template for the language %q: write %s, or name another language", language, filepath.Join(dir, language+templateExtension))
 	}
 	folder := func(name string) string {
 		path := filepath.Join(dir, name)
@@ -158,14 +158,14 @@ func ReadTexts(dir, language string) (*Texts, error) {
 // operator's templates from dir, unless dir is "".
 func readTemplates[M any](ours, dir, language string, samples []M) (templates, error) {
 	t := templates{all: make(map[string]*template.Template), language: language}
-	own, err := fs.Sub(ownTemplates, ours)
+	own, err := fs.Sub(builtinTemplates, ours)
 	if err != nil {
 		return t, fmt.Errorf("cannot read templates: %w", err)
 	}
 	if err := addTemplates(t.all, own, "", samples); err != nil {
 		return t, err
 	}
-	if t.own = maps.Clone(t.all); dir != "" {
+	if t.builtin = maps.Clone(t.all); dir != "" {
 		err = addTemplates(t.all, os.DirFS(dir), dir, samples)
 	}
 	return t, err
@@ -174,16 +174,16 @@ func readTemplates[M any](ours, dir, language string, samples []M) (templates, e
 // addTemplates parses each template file in files, validates it with samples, and stores it in all
 // under its language. dir is used in error messages.
 func addTemplates[M any](all map[string]*template.Template, files fs.FS, dir string, samples []M) error {
-	names, err := fs.Glob(files, "*"+extension)
+	names, err := fs.Glob(files, "*"+templateExtension)
 	if err != nil || len(names) == 0 {
 		_, err = fs.ReadDir(files, ".")
-		return errors.Join(fmt.Errorf("there is no template such as en%s in %q", extension, dir), err)
+		return errors.Join(fmt.Errorf("there is no template such as en%s in %q", templateExtension, dir), err)
 	}
 	for _, name := range names {
 		path := filepath.Join(dir, name)
 		info, err := fs.Stat(files, name)
-		if err == nil && info.Size() > maxTemplate {
-			err = fmt.Errorf("it has %d octets, the most is %d", info.Size(), maxTemplate)
+		if err == nil && info.Size() > maxTemplateBytes {
+			err = fmt.Errorf("it has %d octets, the most is %d", info.Size(), maxTemplateBytes)
 		}
 		var data []byte
 		if err == nil {
@@ -198,25 +198,25 @@ func addTemplates[M any](all map[string]*template.Template, files fs.FS, dir str
 			return fmt.Errorf("cannot use template %q: %w", path, err)
 		}
 		for _, m := range samples {
-			if _, err := write(one, m); err != nil {
+			if _, err := executeTemplate(one, m); err != nil {
 				return fmt.Errorf("cannot use template %q: %w", path, err)
 			}
 		}
-		all[strings.TrimSuffix(name, extension)] = one
+		all[strings.TrimSuffix(name, templateExtension)] = one
 	}
 	return nil
 }
 
 // executeTemplate executes a template with data m, and splits the output into the subject and the
 // body.
-func write(one *template.Template, m any) (Text, error) {
+func executeTemplate(one *template.Template, m any) (Text, error) {
 	var b strings.Builder
 	if err := one.Execute(&b, m); err != nil {
 		return Text{}, err
 	}
 	first, body, _ := strings.Cut(strings.TrimLeft(b.String(), "\n"), "\n")
 	subject, ok := strings.CutPrefix(first, "Subject:")
-	subject = clean(subject, 200)
+	subject = cleanLine(subject, 200)
 	body = strings.Trim(body, "\n") + "\n"
 	if !ok || subject == "" || strings.TrimSpace(body) == "" {
 		return Text{}, errors.New("it must begin with a line \"Subject: …\", and then have a text")
@@ -226,7 +226,7 @@ func write(one *template.Template, m any) (Text, error) {
 
 // forLanguage returns the template for a language. It falls back to the configured default
 // language, and then to DefaultLanguage.
-func (t *templates) in(language string) *template.Template {
+func (t *templates) forLanguage(language string) *template.Template {
 	for _, l := range []string{language, t.language, DefaultLanguage} {
 		if one := t.all[l]; one != nil {
 			return one
@@ -237,32 +237,32 @@ func (t *templates) in(language string) *template.Template {
 
 // render renders an email in a customer's language. If the operator's template fails although it
 // passed validation, render logs the error and uses the built-in template.
-func (t *templates) write(language string, m any, log *slog.Logger) Text {
-	one := t.in(language)
-	out, err := write(one, m)
+func (t *templates) render(language string, m any, log *slog.Logger) Text {
+	one := t.forLanguage(language)
+	out, err := executeTemplate(one, m)
 	if err == nil {
 		return out
 	}
 	log.Error("a template for mail fails, and that of tidegate is used", "template", one.Name(), "error", err)
-	ours := t.own[language]
+	ours := t.builtin[language]
 	if ours == nil {
-		ours = t.own[DefaultLanguage]
+		ours = t.builtin[DefaultLanguage]
 	}
-	if out, err = write(ours, m); err != nil {
+	if out, err = executeTemplate(ours, m); err != nil {
 		log.Error("cannot write mail", "error", err)
 	}
 	return out
 }
 
 // renderMail renders the subject and body of l with the templates for its kind.
-func (t *Texts) letter(s *policy.State, l *letter, zone *time.Location, log *slog.Logger) Text {
+func (t *Texts) renderMail(s *policy.State, l *customerMail, zone *time.Location, log *slog.Logger) Text {
 	if l.link != nil && l.link.Kind == policy.LetterAttack {
-		return t.linkAttack.write(l.customer.Mail.Language, aboutLinkAttack(s, l, zone), log)
+		return t.linkAttack.render(l.customer.Mail.Language, linkAttackMailData(s, l, zone), log)
 	}
 	if l.link != nil {
 		return t.LinkLetter(s, l.customer, l.link.Kind, log)
 	}
-	return t.attacks.write(l.customer.Mail.Language, about(l, zone), log)
+	return t.attacks.render(l.customer.Mail.Language, mitigationMailData(l, zone), log)
 }
 
 // Preview returns the addresses at which a customer would receive email, and two sample emails: one
@@ -271,12 +271,12 @@ func (t *Texts) Preview(c *pb.Customer) (to []string, texts []Text, err error) {
 	d := &inventory.Customer{
 		ID: inventory.CustomerID(c.GetId()), Name: c.GetName(), Contacts: c.GetContacts(), Mail: inventory.Mail{To: c.GetMail().GetTo()},
 	}
-	for _, m := range samples()[:2] {
-		m.Customer = nameOf(d)
+	for _, m := range mitigationMailSamples()[:2] {
+		m.Customer = customerName(d)
 		if len(c.GetOfficial()) > 0 {
 			m.Attacks[0].Targets = c.GetOfficial()[:1]
 		}
-		text, err := write(t.attacks.in(c.GetMail().GetLanguage()), m)
+		text, err := executeTemplate(t.attacks.forLanguage(c.GetMail().GetLanguage()), m)
 		if err != nil {
 			return nil, nil, fmt.Errorf("cannot write mail: %w", err)
 		}
@@ -287,7 +287,7 @@ func (t *Texts) Preview(c *pb.Customer) (to []string, texts []Text, err error) {
 
 // mitigationMailSamples returns sample data for validating the templates about mitigations. Preview
 // uses the first two entries.
-func samples() []Mail {
+func mitigationMailSamples() []Mail {
 	a := Attack{
 		ID: "M1", Targets: []string{"192.0.2.1/32"}, Vector: "dns amplification", Began: "2026-12-01 03:02 UTC", Action: "rate", Rules: "rate 60Mbps",
 		Matches: []string{"proto udp sport 53", "proto udp frag any:is-fragment"},
@@ -339,13 +339,13 @@ func (m *Mail) summarise(all []Attack) {
 	m.Own = !slices.ContainsFunc(all, func(a Attack) bool { return !a.Own })
 }
 
-func clock(t time.Time, zone *time.Location) string {
+func formatTime(t time.Time, zone *time.Location) string {
 	return t.In(cmp.Or(zone, time.UTC)).Format("2006-01-02 15:04 MST")
 }
 
 // mitigationMailData returns the template data for an email, from the current state of its
 // mitigations. Mitigations that were superseded are omitted, unless the email has no others.
-func about(l *letter, zone *time.Location) Mail {
+func mitigationMailData(l *customerMail, zone *time.Location) Mail {
 	var all, current []report.Source
 	ofID := make(map[string]*policy.Mitigation)
 	for _, w := range l.notices {
@@ -355,9 +355,9 @@ func about(l *letter, zone *time.Location) Mail {
 			continue
 		}
 		ofID[id] = m
-		all = append(all, source(id, m))
+		all = append(all, reportSource(id, m))
 		if m.End != policy.EndSuperseded {
-			current = append(current, source(id, m))
+			current = append(current, reportSource(id, m))
 		}
 	}
 	if len(current) > 0 {
@@ -367,11 +367,11 @@ func about(l *letter, zone *time.Location) Mail {
 		return ofID[a.Mitigation.GetId()].Created.Compare(ofID[b.Mitigation.GetId()].Created)
 	})
 	c := report.Customer{ID: string(l.customer.ID), Name: l.customer.Name, Official: l.customer.Official}
-	out := Mail{Customer: nameOf(l.customer), Over: !l.filtered, AttackOver: !l.filtered}
+	out := Mail{Customer: customerName(l.customer), Over: !l.hasActiveMitigation, AttackOver: !l.hasActiveMitigation}
 	for _, r := range report.ForCustomer("", c, time.Time{}, all).Mitigations {
 		m := ofID[r.ID]
 		a := Attack{
-			ID: r.ID, Targets: r.Targets, Vector: r.Vector, Began: clock(r.Began, zone), End: string(m.End), Why: r.End,
+			ID: r.ID, Targets: r.Targets, Vector: r.Vector, Began: formatTime(r.Began, zone), End: string(m.End), Why: r.End,
 			Action: actionCode(m.Action.Kind), Rules: r.Done, CutOff: m.TakesAll(), Provider: strings.Join(m.Action.Upstream(), ", "),
 			Matches: r.Matches, Manual: r.Manual, Paused: r.Ended == nil && len(m.Rules) == 0, FalseAlarm: r.FalseAlarm,
 		}
@@ -380,13 +380,13 @@ func about(l *letter, zone *time.Location) Mail {
 			a.Vector = strings.ReplaceAll(strings.Join(vectors, ", "), "_", " ")
 		}
 		if _, a.Own = m.By.Scope(); r.Expires != nil {
-			a.Expires = clock(*r.Expires, zone)
+			a.Expires = formatTime(*r.Expires, zone)
 		}
 		if a.Provider != "" && !a.CutOff { // The provider discards only a class of packets.
 			a.Action = "discard"
 		}
 		if r.Ended != nil {
-			a.Ended = clock(*r.Ended, zone)
+			a.Ended = formatTime(*r.Ended, zone)
 		}
 		if len(a.Targets) > maxTargets {
 			a.Targets, a.More = a.Targets[:maxTargets], len(a.Targets)-maxTargets
@@ -417,13 +417,13 @@ func (m *Mail) addStatus(in *pb.Incident, zone *time.Location) {
 	}
 	m.Status = in.GetStatus()
 	if since := in.GetQuietSince(); since != nil && m.Status == incident.Over {
-		m.QuietSince = clock(since.AsTime(), zone)
+		m.QuietSince = formatTime(since.AsTime(), zone)
 	}
 }
 
 // reportSource converts a mitigation into the input for the customer's version of a report. It
 // copies only the fields that an email needs.
-func source(id string, m *policy.Mitigation) report.Source {
+func reportSource(id string, m *policy.Mitigation) report.Source {
 	out := &pb.Mitigation{Id: id, Customer: string(m.Customer), Vector: string(m.Vector), Created: timestamppb.New(m.Created), Phase: "active", End: string(m.End)}
 	out.Action = &pb.Action{Upstream: m.Action.Upstreams}
 	out.Policy = m.Policy
@@ -474,14 +474,16 @@ func actionCode(k attack.ActionKind) string {
 	return ""
 }
 
-func nameOf(c *inventory.Customer) string { return clean(cmp.Or(c.Name, string(c.ID)), maxName) }
+func customerName(c *inventory.Customer) string {
+	return cleanLine(cmp.Or(c.Name, string(c.ID)), maxName)
+}
 
 // cleanLine collapses white space and unprintable characters in s into single spaces, and truncates
 // the result to maxRunes characters.
-func clean(s string, most int) string {
+func cleanLine(s string, maxRunes int) string {
 	s = strings.Join(strings.FieldsFunc(s, func(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }), " ")
-	if r := []rune(s); len(r) > most {
-		return string(r[:most-1]) + "…"
+	if r := []rune(s); len(r) > maxRunes {
+		return string(r[:maxRunes-1]) + "…"
 	}
 	return s
 }

@@ -40,7 +40,7 @@ func TestText(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := texts.letter(w.State(), &letter{customer: &named, notices: notices}, time.UTC, slog.New(slog.DiscardHandler))
+			got := texts.renderMail(w.State(), &customerMail{customer: &named, notices: notices}, time.UTC, slog.New(slog.DiscardHandler))
 			if got.Subject != row.subject {
 				t.Errorf("subject %q, want %q", got.Subject, row.subject)
 			}
@@ -75,8 +75,8 @@ func TestTemplateOfEarlierVersion(t *testing.T) {
 	w := newWorld(t, func(*inventory.Customer) {})
 	w.attack("203.0.113.10/32")
 	customer, _ := w.State().Customer("uni-a")
-	l := &letter{customer: customer, notices: slices.Collect(w.State().Notices())}
-	got := texts.letter(w.State(), l, time.UTC, slog.New(slog.DiscardHandler))
+	l := &customerMail{customer: customer, notices: slices.Collect(w.State().Notices())}
+	got := texts.renderMail(w.State(), l, time.UTC, slog.New(slog.DiscardHandler))
 	want := Text{
 		Subject: "Attack on " + customer.Name,
 		Body:    "false false false 0\nM1;203.0.113.10/32;0;2026-12-01 12:00 UTC;;;;rate;rate 8Mbps;false;\n",
@@ -93,7 +93,7 @@ func TestOver(t *testing.T) {
 	w.limit("203.0.113.10/32")
 	w.write(&decide.WithdrawRequest{ID: 1})
 	c, _ := w.State().Customer("uni-a")
-	m := about(&letter{customer: c, notices: slices.Collect(w.State().Notices())}, nil)
+	m := mitigationMailData(&customerMail{customer: c, notices: slices.Collect(w.State().Notices())}, nil)
 	if !m.Over || m.AttackOver || len(m.Attacks) != 1 || m.Attacks[0].Why != "it was withdrawn" {
 		t.Errorf("%+v", m)
 	}
@@ -115,7 +115,7 @@ func TestFalseAlarm(t *testing.T) {
 		c, _ := w.State().Customer("uni-a")
 		reader := *c
 		reader.Mail.Language = language
-		got := texts.letter(w.State(), &letter{customer: &reader, notices: slices.Collect(w.State().Notices())}, time.UTC, slog.New(slog.DiscardHandler))
+		got := texts.renderMail(w.State(), &customerMail{customer: &reader, notices: slices.Collect(w.State().Notices())}, time.UTC, slog.New(slog.DiscardHandler))
 		if !strings.Contains(strings.ToLower(got.Subject), words) || !strings.Contains(got.Body, words) || strings.Contains(got.Body, "amplification") {
 			t.Errorf("%s: %+v", language, got)
 		}
@@ -143,7 +143,7 @@ func TestUpstream(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := texts.letter(w.State(), &letter{customer: c, notices: slices.Collect(w.State().Notices()), filtered: true}, time.UTC, slog.New(slog.DiscardHandler))
+		got := texts.renderMail(w.State(), &customerMail{customer: c, notices: slices.Collect(w.State().Notices()), hasActiveMitigation: true}, time.UTC, slog.New(slog.DiscardHandler))
 		for _, text := range want {
 			if !strings.Contains(got.Subject+"\n"+got.Body, text) {
 				t.Errorf("%s: %q is missing in\n%s\n%s", language, text, got.Subject, got.Body)

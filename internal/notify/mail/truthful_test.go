@@ -94,7 +94,7 @@ func TestMailClaimsOnlyWhatIsDone(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				text := texts.letter(w.State(), &letter{customer: c, notices: notices, filtered: true}, time.UTC, slog.New(slog.DiscardHandler))
+				text := texts.renderMail(w.State(), &customerMail{customer: c, notices: notices, hasActiveMitigation: true}, time.UTC, slog.New(slog.DiscardHandler))
 				got := text.Subject + "\n" + text.Body
 				for _, want := range has {
 					if !strings.Contains(got, want) {
@@ -171,8 +171,8 @@ func TestMailStatesTheStatus(t *testing.T) {
 			in := &pb.Incident{
 				Kind: pb.IncidentKind_INCIDENT_KIND_ATTACK, Status: status, Mitigations: []string{id}, QuietSince: timestamppb.New(w.State().At()),
 			}
-			l := &letter{customer: c, notices: slices.Collect(w.State().Notices()), incident: in}
-			if body := texts.letter(w.State(), l, time.UTC, slog.New(slog.DiscardHandler)).Body; strings.Contains(body, want) != stated {
+			l := &customerMail{customer: c, notices: slices.Collect(w.State().Notices()), incident: in}
+			if body := texts.renderMail(w.State(), l, time.UTC, slog.New(slog.DiscardHandler)).Body; strings.Contains(body, want) != stated {
 				t.Errorf("%s, in the incident of %s:\n%s", status, id, body)
 			}
 		}
@@ -185,12 +185,12 @@ func TestClosingMailWaitsOnlyForOtherRules(t *testing.T) {
 	w.attack("203.0.113.10/32")
 	w.attack("203.0.113.20/32")
 	w.Advance(time.Hour)
-	closes := func(l *letter) bool { return l.notices[0].Kind == policy.NoticeOver }
+	closes := func(l *customerMail) bool { return l.notices[0].Kind == policy.NoticeOver }
 	for i, want := range []bool{false, true} {
 		w.write(&decide.WithdrawRequest{ID: policy.MitigationID(i + 1)})
 		w.Advance(policy.NoticeFirst + time.Second)
 		w.write(&decide.LeaseRequest{})
-		if got := slices.ContainsFunc((&Config{From: "noc@example.net"}).due(w.State()), closes); got != want {
+		if got := slices.ContainsFunc((&Config{From: "noc@example.net"}).dueMails(w.State()), closes); got != want {
 			t.Errorf("after %d withdrawals, the closing mail is due: %v", i+1, got)
 		}
 	}

@@ -9,11 +9,11 @@ import (
 
 // maxCapacityFactor is the largest ratio of capacity to peak traffic at which the capacity is still
 // drawn. A higher capacity would flatten the curve.
-const maxCapacity = 5
+const maxCapacityFactor = 5
 
 // drawnCapacity returns the capacity, or 0 if it is too high to be drawn.
 func (c Curve) drawnCapacity() float64 {
-	if c.Capacity > maxCapacity*c.Top() {
+	if c.Capacity > maxCapacityFactor*c.Top() {
 		return 0
 	}
 	return c.Capacity
@@ -21,11 +21,11 @@ func (c Curve) drawnCapacity() float64 {
 
 // drawLevels draws the capacity and the baseline rate as dashed lines. Their grey is visible on
 // both the background and the solid area, in light and dark mode.
-func (c Curve) levels(b *strings.Builder) {
+func (c Curve) drawLevels(b *strings.Builder) {
 	line := func(rate float64, dashes string) {
-		if rate > 0 && c.scaled() {
+		if rate > 0 && c.hasValueAxis() {
 			fmt.Fprintf(b, `<line x1="0" x2="100%%" y1="%[1]s%%" y2="%[1]s%%" stroke="#74868d" stroke-width="2" stroke-dasharray="%[2]s"/>`,
-				fmt.Sprintf("%.1f", 84-70*min(rate/c.ceiling(), 1)), dashes)
+				fmt.Sprintf("%.1f", 84-70*min(rate/c.axisMax(), 1)), dashes)
 		}
 	}
 	line(c.drawnCapacity(), "14 6")

@@ -59,13 +59,13 @@ func (c Curve) Top() float64 {
 }
 
 // hasValueAxis reports whether the plot has a labelled vertical axis.
-func (c Curve) scaled() bool { return !c.Start.IsZero() && (c.Top() > 0 || c.Shares) }
+func (c Curve) hasValueAxis() bool { return !c.Start.IsZero() && (c.Top() > 0 || c.Shares) }
 
 // axisMax returns the value at the upper edge of the plot. If there is a value axis, both this
 // value and its half are round numbers.
-func (c Curve) ceiling() float64 {
+func (c Curve) axisMax() float64 {
 	top := c.Top()
-	if !c.scaled() {
+	if !c.hasValueAxis() {
 		return cmp.Or(top*1.1, 1)
 	}
 	top = max(top, c.drawnCapacity(), c.Usual)
@@ -85,7 +85,7 @@ func (c Curve) ceiling() float64 {
 // arrivesWithKnownThrough returns a copy of Arrives with NaN in the steps where Through is unknown.
 // Only the remaining steps are shaded, because a shaded area without a solid part means that no
 // traffic passed.
-func (c Curve) explained() []float64 {
+func (c Curve) arrivesWithKnownThrough() []float64 {
 	out := slices.Clone(c.Arrives)
 	for i, v := range c.Through[:min(len(c.Through), len(out))] {
 		if math.IsNaN(v) {
@@ -98,7 +98,7 @@ func (c Curve) explained() []float64 {
 // Legend returns a text that explains the shapes that appear in the plot.
 func (c Curve) Legend() string {
 	var known, unknown bool
-	for i, v := range c.explained() {
+	for i, v := range c.arrivesWithKnownThrough() {
 		known = known || !math.IsNaN(v)
 		unknown = unknown || math.IsNaN(v) && !math.IsNaN(c.Arrives[i])
 	}
@@ -116,7 +116,7 @@ func (c Curve) Legend() string {
 
 // gapsSVG returns a path that fills the steps without data with dots at full height, because a
 // blank area would look like zero traffic.
-func (c Curve) gaps() string {
+func (c Curve) gapsSVG() string {
 	var b strings.Builder
 	for i := 0; i < len(c.Arrives); i++ {
 		from := i
@@ -135,20 +135,20 @@ func (c Curve) gaps() string {
 
 // shapesSVG returns the paths of both series, in a coordinate system with one horizontal unit per
 // step and a height of 100.
-func (c Curve) shapes() string {
-	top := c.ceiling()
+func (c Curve) shapesSVG() string {
+	top := c.axisMax()
 	var b strings.Builder
-	area, _ := paths(c.explained(), top)
-	_, line := paths(c.Arrives, top)
+	area, _ := svgPaths(c.arrivesWithKnownThrough(), top)
+	_, line := svgPaths(c.Arrives, top)
 	fmt.Fprintf(&b, `<path class="in" d="%s"/><path class="edge" d="%s"/>`, area, line)
-	area, _ = paths(c.Through, top)
+	area, _ = svgPaths(c.Through, top)
 	fmt.Fprintf(&b, `<path class="thru" d="%s"/>`, area)
 	return b.String()
 }
 
 // svgPaths returns the SVG path data of the area under a series and of its upper edge. Each run of
 // known values is a separate subpath. An isolated value is drawn one step wide.
-func paths(values []float64, top float64) (area, line string) {
+func svgPaths(values []float64, top float64) (area, line string) {
 	var a, l strings.Builder
 	for i := 0; i < len(values); i++ {
 		from := i
@@ -176,8 +176,8 @@ func paths(values []float64, top float64) (area, line string) {
 	return a.String(), l.String()
 }
 
-func (c Curve) inner(attributes, background string) string {
-	return fmt.Sprintf(`<svg viewBox="0 0 %d 100" preserveAspectRatio="none" %s>%s</svg>`, max(1, len(c.Arrives)-1), attributes, background+c.shapes())
+func (c Curve) innerSVG(attributes, background string) string {
+	return fmt.Sprintf(`<svg viewBox="0 0 %d 100" preserveAspectRatio="none" %s>%s</svg>`, max(1, len(c.Arrives)-1), attributes, background+c.shapesSVG())
 }
 
 // maxLabelY is the lowest position to which the labels of marks are stacked, in pixels from the
@@ -188,13 +188,13 @@ const maxLabelY = 92
 func (c Curve) Draw() template.HTML {
 	var b strings.Builder
 	class := "plot"
-	if c.scaled() {
+	if c.hasValueAxis() {
 		class += " scaled"
 	}
 	fmt.Fprintf(&b, `<svg class="%s" role="img" aria-label="%s">`, class, template.HTMLEscapeString(c.Alt))
-	c.rateAxis(&b)
-	b.WriteString(c.inner(`y="14%" width="100%" height="70%"`, c.gaps()))
-	c.levels(&b)
+	c.drawValueAxis(&b)
+	b.WriteString(c.innerSVG(`y="14%" width="100%" height="70%"`, c.gapsSVG()))
+	c.drawLevels(&b)
 	b.WriteString(`<line class="mark" x1="0" x2="100%" y1="84%" y2="84%"/>`)
 	whole := c.Step * time.Duration(max(1, len(c.Arrives)-1))
 	last, y := -100.0, 12
@@ -215,15 +215,15 @@ func (c Curve) Draw() template.HTML {
 		fmt.Fprintf(&b, `<line class="%s" x1="%.1f%%" x2="%.1f%%" y1="0" y2="84%%"/><text x="%.1f%%" y="%d" dx="%d" text-anchor="%s">%s</text>`,
 			template.HTMLEscapeString(strings.TrimSpace("mark "+m.Class)), x, x, x, y, dx, anchor, template.HTMLEscapeString(m.Text))
 	}
-	c.axis(&b, whole)
+	c.drawTimeAxis(&b, whole)
 	// Text is escaped above, and the rest consists of numbers.
 	return template.HTML(b.String() + "</svg>")
 }
 
 // drawValueAxis draws the horizontal grid lines. Their labels lie to the left of the plot, where
 // the style sheet leaves a margin for the class "scaled".
-func (c Curve) rateAxis(b *strings.Builder) {
-	if !c.scaled() {
+func (c Curve) drawValueAxis(b *strings.Builder) {
+	if !c.hasValueAxis() {
 		return
 	}
 	label := format.Rate
@@ -232,12 +232,12 @@ func (c Curve) rateAxis(b *strings.Builder) {
 	}
 	for i := range 3 {
 		fmt.Fprintf(b, `<line x1="0" x2="100%%" y1="%[1]d%%" y2="%[1]d%%" stroke="currentColor" opacity=".25"/><text x="-6" y="%[1]d%%" dy="4" text-anchor="end">%[2]s</text>`,
-			84-35*i, label(c.ceiling()*float64(i)/2))
+			84-35*i, label(c.axisMax()*float64(i)/2))
 	}
 }
 
 // drawTimeAxis draws the labels of the time axis, which spans the duration whole.
-func (c Curve) axis(b *strings.Builder, whole time.Duration) {
+func (c Curve) drawTimeAxis(b *strings.Builder, whole time.Duration) {
 	if c.Start.IsZero() {
 		for i, anchor := range []string{"start", "middle", "middle", "middle", "end"} {
 			fmt.Fprintf(b, `<text x="%d%%" y="98%%" text-anchor="%s">%.1f s</text>`, 25*i, anchor, whole.Seconds()*float64(i)/4)
@@ -301,7 +301,7 @@ func (c Curve) Window(from, until time.Time, steps int) Curve {
 // Sparkline returns the curve as a small SVG element without axes or labels.
 func (c Curve) Small() template.HTML {
 	// The alt text is escaped here, and the rest consists of numbers.
-	return template.HTML(c.inner(`class="spark" role="img" aria-label="`+template.HTMLEscapeString(c.Alt)+`"`, ""))
+	return template.HTML(c.innerSVG(`class="spark" role="img" aria-label="`+template.HTMLEscapeString(c.Alt)+`"`, ""))
 }
 
 // FromTraffic converts a traffic response of the API into a Curve.

@@ -21,7 +21,7 @@ func TestPaths(t *testing.T) {
 		{"the last alone", []float64{gap, gap, 5}, "M1,100L1,50 2,50 2,100Z", "M1,50 2,50 "},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if area, line := paths(c.values, 10); area != c.area || line != c.line {
+			if area, line := svgPaths(c.values, 10); area != c.area || line != c.line {
 				t.Errorf("%q, %q\nwant %q, %q", area, line, c.area, c.line)
 			}
 		})
