@@ -74,7 +74,7 @@ func TestFromCertificate(t *testing.T) {
 		})
 	}
 	if _, err := auth.FromCertificate(nil, "lab"); !errors.Is(err, auth.ErrIdentity) {
-		t.Errorf("no certificate: %v", err)
+		t.Errorf("FromCertificate(nil) error = %v, want ErrIdentity", err)
 	}
 }
 
@@ -88,7 +88,7 @@ func FuzzParseIdentity(f *testing.F) {
 			return
 		}
 		if id.String() != s {
-			t.Fatalf("%q was read as %q", s, id)
+			t.Fatalf("ParseIdentity(%q).String() = %q, want the input", s, id)
 		}
 		if id.Token != "" || id.Account != "" {
 			return // no certificate names one
@@ -99,7 +99,7 @@ func FuzzParseIdentity(f *testing.F) {
 		}
 		again, err := auth.FromCertificate(&x509.Certificate{URIs: []*url.URL{u}}, "lab")
 		if err != nil || again != id {
-			t.Fatalf("%q came back from its URI as %v, %v", s, again, err)
+			t.Fatalf("FromCertificate with the URI of %q = %v, %v; want the same identity", s, again, err)
 		}
 	})
 }
@@ -165,7 +165,7 @@ func TestMemberTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s, c := handshake(t, server, client); s != nil || c != nil {
-		t.Fatalf("two members: %v, %v", s, c)
+		t.Fatalf("handshake between members: server error %v, client error %v; want none", s, c)
 	}
 	for _, role := range auth.AllRoles()[1:] {
 		name := "eve"
@@ -177,14 +177,14 @@ func TestMemberTLS(t *testing.T) {
 			t.Fatal(err)
 		}
 		if s, c := handshake(t, server, cfg); s == nil || c == nil || !strings.Contains(s.Error(), "not a member's") {
-			t.Errorf("%s as client: %v, %v", role, s, c)
+			t.Errorf("%s as client of a member: server error %v, client error %v; want both, the first with \"not a member's\"", role, s, c)
 		}
 		api, err := auth.ServerTLS(files(t, ca, auth.Member, "n2", "127.0.0.1"), "lab")
 		if err != nil {
 			t.Fatal(err)
 		}
 		if s, c := handshake(t, api, cfg); s != nil || c != nil {
-			t.Errorf("%s as client of the API: %v, %v", role, s, c)
+			t.Errorf("%s as client of the API: server error %v, client error %v; want none", role, s, c)
 		}
 	}
 	stranger, _, _, err := auth.ClientTLS(files(t, impostor, auth.Member, "n1", "127.0.0.1"))
@@ -192,20 +192,20 @@ func TestMemberTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s, _ := handshake(t, server, stranger); s == nil {
-		t.Error("a member of another CA was accepted")
+		t.Error("the server accepted a member of another CA, want an error")
 	}
 	if s, c := handshake(t, server, &tls.Config{RootCAs: client.RootCAs, MinVersion: tls.VersionTLS13}); s == nil || c == nil {
-		t.Error("a client without a certificate was accepted")
+		t.Error("handshake without a client certificate succeeded at one end, want errors at both")
 	}
 	old := client.Clone()
 	old.MinVersion, old.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
 	if s, _ := handshake(t, server, old); s == nil {
-		t.Error("TLS 1.2 was accepted")
+		t.Error("the server accepted TLS 1.2, want an error")
 	}
 	// A server with a certificate of the right authority that is not a member's.
 	f := files(t, ca, auth.Operator, "mallory")
 	if _, err := auth.ServerTLS(f, "lab"); err == nil || !strings.Contains(err.Error(), "not a member's") {
-		t.Errorf("an operator's certificate for a server: %v", err)
+		t.Errorf("ServerTLS with an operator's certificate: error %v, want \"not a member's\"", err)
 	}
 	pair, err := tls.LoadX509KeyPair(f.Cert, f.Key)
 	if err != nil {
@@ -216,13 +216,13 @@ func TestMemberTLS(t *testing.T) {
 	skip := client.Clone()
 	skip.ServerName = "127.0.0.1"
 	if _, c := handshake(t, fake, skip); c == nil {
-		t.Error("an operator's certificate was accepted as a server's")
+		t.Error("the client accepted an operator's certificate from a server, want an error")
 	}
 	if s, c := handshake(t, server, auth.ForMember(client, "lab", "n1")); s != nil || c != nil {
-		t.Errorf("the member that was called: %v, %v", s, c)
+		t.Errorf("ForMember(n1) to n1: server error %v, client error %v; want none", s, c)
 	}
 	if _, c := handshake(t, server, auth.ForMember(client, "lab", "n2")); c == nil || !strings.Contains(c.Error(), `member "n2" was called`) {
-		t.Errorf("another member than was called: %v", c)
+		t.Errorf("ForMember(n2) to n1: client error %v, want one that names n2 as the called member", c)
 	}
 }
 
@@ -253,6 +253,6 @@ func TestFilesRefuse(t *testing.T) {
 	}
 	id, cluster, err := good.Identity()
 	if err != nil || id.String() != "member/n1" || cluster != "lab" {
-		t.Errorf("Identity() = %v, %q, %v", id, cluster, err)
+		t.Errorf("Identity() = %v, %q, %v; want member/n1, \"lab\", nil", id, cluster, err)
 	}
 }

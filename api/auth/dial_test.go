@@ -45,7 +45,7 @@ func TestRefusalSurvivesReset(t *testing.T) {
 		t.Fatal(err)
 	}
 	if <-refused == nil {
-		t.Fatal("the server accepted a foreign certificate")
+		t.Fatal("the server accepted a certificate of another CA, want a handshake error")
 	}
 	for err == nil {
 		_, err = conn.Write([]byte("request"))

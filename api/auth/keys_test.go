@@ -64,7 +64,7 @@ func TestKeysRotate(t *testing.T) {
 		for name, server := range listeners {
 			client := clientOf(t, ca, auth.Member, "n2", "127.0.0.1")
 			if s, c := handshake(t, server, client); (s == nil && c == nil) != want {
-				t.Errorf("%s: handshake under this CA: %v, %v; want %t", name, s, c, want)
+				t.Errorf("%s: server error %v, client error %v; want success: %t", name, s, c, want)
 			}
 		}
 		other, _, err := auth.MemberTLS(files(t, ca, auth.Member, "n2", "127.0.0.1"), "lab")
@@ -72,13 +72,13 @@ func TestKeysRotate(t *testing.T) {
 			t.Fatal(err)
 		}
 		if s, c := handshake(t, other, k.Client()); (s == nil && c == nil) != want {
-			t.Errorf("as client under this CA: %v, %v; want %t", s, c, want)
+			t.Errorf("as client: server error %v, client error %v; want success: %t", s, c, want)
 		}
 	}
 	works(before, true)
 	works(after, false)
 	if k.Look() {
-		t.Error("the same files were taken for new ones")
+		t.Error("Look() with unchanged files = true, want false")
 	}
 	broken := func(name, want string, spoil func()) {
 		t.Helper()
@@ -86,11 +86,11 @@ func TestKeysRotate(t *testing.T) {
 		log.Reset()
 		for range 2 {
 			if k.Look() {
-				t.Errorf("%s: was taken", name)
+				t.Errorf("%s: Look() = true, want false", name)
 			}
 		}
 		if !strings.Contains(k.Problem(), want) || strings.Count(log.String(), "level=ERROR") != 1 {
-			t.Errorf("%s: problem %q, want %q; log %s", name, k.Problem(), want, log.String())
+			t.Errorf("%s: Problem() = %q, want %q and exactly one logged error; log: %s", name, k.Problem(), want, log.String())
 		}
 		works(before, true)
 	}
@@ -116,12 +116,12 @@ func TestKeysRotate(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	broken("somebody else's", "this node is", func() { write(t, dir, after, "n3", "127.0.0.1") })
+	broken("another node's certificate", "this node is", func() { write(t, dir, after, "n3", "127.0.0.1") })
 	for _, name := range []string{auth.CAFile, auth.CertFile, auth.KeyFile} {
 		replace(name)
 	}
 	if !k.Look() || k.Problem() != "" {
-		t.Fatalf("the new files were not taken: %s", k.Problem())
+		t.Fatalf("Look() did not load the new files cleanly: Problem() = %q, want none", k.Problem())
 	}
 	works(after, true)
 	works(before, false)
@@ -154,13 +154,13 @@ func TestKeysRun(t *testing.T) {
 		time.Sleep(auth.LookEvery)
 		synctest.Wait()
 		if count() != 1 {
-			t.Error("new files were not taken up by themselves")
+			t.Errorf("after one poll interval: %d reloads, want 1", count())
 		}
 		write(t, dir, fresh, "n1", "127.0.0.1")
 		reload <- os.Interrupt
 		synctest.Wait()
 		if count() != 2 {
-			t.Error("new files were not taken up on a signal")
+			t.Errorf("after a signal: %d reloads, want 2", count())
 		}
 		cancel()
 		if err := <-done; err != nil {
@@ -212,14 +212,14 @@ func TestTrust(t *testing.T) {
 			for name, server := range map[string]*tls.Config{"api": k.Server(), "rest": k.Gateway()} {
 				s, c := handshake(t, server, client)
 				if ok := s == nil && c == nil; ok != (kind == want) {
-					t.Errorf("%s: %s from the CA for %s: %v, %v", name, role, kind, s, c)
+					t.Errorf("%s: %s from the CA for %s: server error %v, client error %v; want success: %t", name, role, kind, s, c, kind == want)
 				}
 				if kind != want && (s == nil || !strings.Contains(s.Error(), "its CA is not one for certificates of role "+string(role))) {
-					t.Errorf("%s: %s from the CA for %s is refused with %v", name, role, kind, s)
+					t.Errorf("%s: %s from the CA for %s: server error %v, want one that the CA is not for this role", name, role, kind, s)
 				}
 			}
 			if s, c := handshake(t, k.Raft(), client); (s == nil && c == nil) != (role == auth.Member && kind == "members") {
-				t.Errorf("raft: %s from the CA for %s: %v, %v", role, kind, s, c)
+				t.Errorf("raft: %s from the CA for %s: server error %v, client error %v; want success only for a member from the members' CA", role, kind, s, c)
 			}
 		}
 	}
@@ -229,6 +229,6 @@ func TestTrust(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, c := handshake(t, fake, k.Client()); c == nil {
-		t.Error("a server with a certificate of the people's CA was taken for a member")
+		t.Error("the node accepted a server certificate from the people's CA, want an error")
 	}
 }

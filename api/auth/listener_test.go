@@ -96,19 +96,19 @@ func TestStandingConnectionsEnd(t *testing.T) {
 				ca.Cert.NotAfter = end
 				time.Sleep(59 * time.Minute)
 				if over(short) || over(long) {
-					t.Error("a connection ended before its certificate")
+					t.Errorf("before the expiry: closed = %t (short-lived), %t (long-lived); want false, false", over(short), over(long))
 				}
 				time.Sleep(2 * time.Minute)
 				if !over(short) || over(long) {
-					t.Error("a connection outlives its certificate, or another one ended with it")
+					t.Errorf("after the expiry: closed = %t (short-lived), %t (long-lived); want true, false", over(short), over(long))
 				}
 				write(t, dir, ca, "n1", "127.0.0.1")
 				if !k.Look() || over(long) {
-					t.Error("a new certificate of the same CA ended a connection")
+					t.Error("after a new certificate of the same CA: not reloaded or connection closed, want it reloaded and the connection open")
 				}
 				write(t, dir, other, "n1", "127.0.0.1")
 				if !k.Look() || !over(long) {
-					t.Error("a connection outlives the trust in its CA")
+					t.Error("after a change of CA: not reloaded or connection open, want it reloaded and the connection closed")
 				}
 			})
 		})
@@ -152,12 +152,12 @@ func TestBound(t *testing.T) {
 				synctest.Wait()
 				for i, c := range all {
 					if over(c) != (i == row.gives) {
-						t.Errorf("connection %d of %q: ended: %t", i, row.held[i], over(c))
+						t.Errorf("connection %d of %q: closed = %t, want %t", i, row.held[i], over(c), i == row.gives)
 					}
 				}
 				_ = mine.SetReadDeadline(time.Now().Add(time.Second)) // it fails when the other end is closed
 				if _, err := mine.Read(make([]byte, 1)); errors.Is(err, io.EOF) != (row.gives < 0) {
-					t.Errorf("the last one: %v", err)
+					t.Errorf("read on the new connection: error %v, want EOF: %t", err, row.gives < 0)
 				}
 			})
 		})

@@ -23,12 +23,12 @@ func FuzzParseToken(f *testing.F) {
 		cluster, name, err := auth.ParseToken(s)
 		if err != nil {
 			if len(s) > 8 && strings.Contains(err.Error(), s) {
-				t.Errorf("the error holds what was read: %v", err)
+				t.Errorf("ParseToken error = %v, want it not to contain the token", err)
 			}
 			return
 		}
 		if rest, ok := strings.CutPrefix(s, "tdg~"+cluster+"~"+name+"~"); !ok || len(rest) != 43 {
-			t.Errorf("%q is of %s and %s", s, cluster, name)
+			t.Errorf("ParseToken(%q) = %s, %s; want the token to consist of these and a 43-character secret", s, cluster, name)
 		}
 	})
 }
@@ -38,22 +38,22 @@ func TestNewToken(t *testing.T) {
 	for range 100 {
 		s, err := auth.NewToken("lab", "ci")
 		if err != nil || seen[s] {
-			t.Fatalf("%v, or twice", err)
+			t.Fatalf("NewToken(): error %v, duplicate = %t; want a new token", err, seen[s])
 		}
 		seen[s] = true
 		if cluster, name, err := auth.ParseToken(s); err != nil || cluster != "lab" || name != "ci" {
-			t.Errorf("%s, %s, %v", cluster, name, err)
+			t.Errorf("ParseToken() = %q, %q, %v; want \"lab\", \"ci\", nil", cluster, name, err)
 		}
 	}
 	if _, err := auth.NewToken("lab", "c~i"); err == nil {
-		t.Error("a name that ends early")
+		t.Error("NewToken with the separator in its name succeeded, want an error")
 	}
 	b := auth.Bearer("tdg~lab~ci~secret")
 	if text := fmt.Sprintf("%v %s %+v %#v", b, b, b, b); strings.Contains(text, "secret") {
-		t.Errorf("a token prints as %s", text)
+		t.Errorf("a Bearer is formatted as %s, want the secret hidden", text)
 	}
 	if !b.RequireTransportSecurity() {
-		t.Error("a token goes without TLS")
+		t.Error("RequireTransportSecurity() = false, want true")
 	}
 }
 
@@ -65,7 +65,7 @@ func TestClientFrom(t *testing.T) {
 	f := files(t, ca, auth.Viewer, "v")
 	dir := filepath.Dir(f.CA)
 	if _, bearer, cluster, err := auth.ClientFrom(dir); err != nil || bearer != "" || cluster != "lab" {
-		t.Errorf("a certificate: %v, %s, %v", bearer, cluster, err)
+		t.Errorf("ClientFrom with a certificate = %v, %q, %v; want no token, \"lab\", nil", bearer, cluster, err)
 	}
 	token, err := auth.NewToken("lab", "ci")
 	if err != nil {
@@ -75,7 +75,7 @@ func TestClientFrom(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, _, _, err := auth.ClientFrom(dir); err == nil || !strings.Contains(err.Error(), "keep one of them") {
-		t.Errorf("both: %v", err)
+		t.Errorf("ClientFrom with a certificate and a token: error %v, want \"keep one of them\"", err)
 	}
 	for _, name := range []string{f.Cert, f.Key} {
 		if err := os.Remove(name); err != nil {
@@ -84,12 +84,12 @@ func TestClientFrom(t *testing.T) {
 	}
 	cfg, bearer, cluster, err := auth.ClientFrom(dir)
 	if err != nil || string(bearer) != token || cluster != "lab" || len(cfg.Certificates) != 0 {
-		t.Errorf("a token: %v, %s, %v", bearer, cluster, err)
+		t.Errorf("ClientFrom with a token = %v, %q, %v; want that token, \"lab\", nil and no certificate", bearer, cluster, err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, auth.TokenFile), []byte("tdg~lab~ci~secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, _, err := auth.ClientFrom(dir); err == nil || strings.Contains(err.Error(), "secret~") {
-		t.Errorf("a broken token: %v", err)
+		t.Errorf("ClientFrom with a malformed token: error %v, want an error without \"secret~\"", err)
 	}
 }

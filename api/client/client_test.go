@@ -216,14 +216,14 @@ func TestReportUntilJudged(t *testing.T) {
 	go func() {
 		v, err := attack.Start(ctx, &pb.Signal{Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"})
 		if err == nil && v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
-			err = fmt.Errorf("verdict %v", v)
+			err = fmt.Errorf("verdict = %v, want MITIGATED", v)
 		}
 		done <- err
 	}()
 	// As long as there is no room it does not end.
 	select {
 	case err := <-done:
-		t.Fatalf("ended with %v", err)
+		t.Fatalf("Start returned %v during the overload, want it to keep retrying", err)
 	case <-time.After(300 * time.Millisecond):
 	}
 	l.fake.Overload(false)
@@ -231,7 +231,7 @@ func TestReportUntilJudged(t *testing.T) {
 		t.Fatal(err)
 	}
 	if a, ok := l.fake.State().Attack("flowmon", "a"); !ok || a.Seq != 42 || attack.Seq() != 42 {
-		t.Errorf("attack %v, %v, number %d; want 42", a, ok, attack.Seq())
+		t.Errorf("stored attack = %v, %v, client's Seq() = %d; want sequence number 42 in both", a, ok, attack.Seq())
 	}
 }
 
@@ -268,7 +268,7 @@ func TestReportPassesOverWhoHangs(t *testing.T) {
 	go func() { served <- server.Serve(ln) }()
 	defer func() {
 		if server.Stop(); <-served != nil {
-			t.Error("the hanging server did not serve")
+			t.Error("the hanging server's Serve returned an error, want nil")
 		}
 	}()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -277,7 +277,7 @@ func TestReportPassesOverWhoHangs(t *testing.T) {
 	for range 2 {
 		v, err := attack.Start(ctx, &pb.Signal{Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"})
 		if err != nil || v.GetMitigation() != "M1" {
-			t.Fatalf("got %v, %v", v, err)
+			t.Fatalf("Start() = %v, %v; want mitigation M1", v, err)
 		}
 	}
 	if n := len(service.asked); n != 1 {
@@ -293,16 +293,16 @@ func TestReportGivesUp(t *testing.T) {
 	defer cancel()
 	v, err := c.Report(ctx, signal)
 	if !errors.Is(err, context.DeadlineExceeded) || len(v) != 1 || v[0].GetKind() != pb.VerdictKind_VERDICT_KIND_RETRY {
-		t.Errorf("got %v, %v", v, err)
+		t.Errorf("Report during an overload = %v, %v; want one RETRY verdict and DeadlineExceeded", v, err)
 	}
 	l.stop()
 	ctx, cancel = context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	if v, err = c.Report(ctx, signal); err == nil || v != nil {
-		t.Errorf("got %v, %v", v, err)
+		t.Errorf("Report to a stopped server = %v, %v; want nil and an error", v, err)
 	}
 	if v, err = c.Report(t.Context()); err != nil || v != nil {
-		t.Errorf("nothing at all: %v, %v", v, err)
+		t.Errorf("Report without signals = %v, %v; want nil, nil", v, err)
 	}
 }
 
@@ -313,7 +313,7 @@ func TestReportErrors(t *testing.T) {
 		&pb.Signal{AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.1/24"}, Vector: "dns_amplification"},
 		&pb.Signal{AttackId: "b", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"})
 	if err != nil || len(v) != 2 || len(v[0].GetViolations()) != 1 || v[1].GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
-		t.Errorf("got %v, %v", v, err)
+		t.Errorf("Report() = %v, %v; want a verdict with one violation, then MITIGATED", v, err)
 	}
 	dir, err := l.issue(auth.Operator, "alice")
 	if err != nil {
@@ -325,13 +325,13 @@ func TestReportErrors(t *testing.T) {
 	}
 	defer operator.Close()
 	if _, err := operator.Attack("a", 0).End(t.Context()); status.Code(err) != codes.PermissionDenied {
-		t.Errorf("an operator: %v", err)
+		t.Errorf("End as an operator: error %v, want PermissionDenied", err)
 	}
 	for name, cfg := range map[string]client.Config{
 		"no server": {TLSDir: dir}, "no certificate": {Servers: []string{l.addr}, TLSDir: l.dir},
 	} {
 		if _, err := client.New(cfg); err == nil || !strings.Contains(err.Error(), "cannot") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("New with %s: error %v, want one with \"cannot\"", name, err)
 		}
 	}
 }
@@ -340,7 +340,7 @@ func TestReportErrors(t *testing.T) {
 func TestReportLoad(t *testing.T) {
 	l, c := start(t, nobody(t))
 	if err := c.ReportLoad(t.Context(), "transit-a", "97Gbps", 0); status.Code(err) != codes.NotFound {
-		t.Errorf("an upstream that is not there: %v", err)
+		t.Errorf("ReportLoad for an unknown upstream: error %v, want NotFound", err)
 	}
 	if err := l.fake.Put(&policy.PutDocument{Document: &inv.Upstream{Name: "transit-a", Capacity: 100e9 / 8}}); err != nil {
 		t.Fatal(err)
@@ -349,7 +349,7 @@ func TestReportLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	if loads := l.fake.Node("n1").Loads(); len(loads) != 1 || loads[0].Rate != 97e9/8 || loads[0].Over != 30*time.Second || loads[0].Source != "detector/flowmon" {
-		t.Errorf("the leader knows %+v", loads)
+		t.Errorf("leader's loads = %+v, want one of 97 Gbps over 30s from detector/flowmon", loads)
 	}
 }
 
@@ -381,6 +381,6 @@ func TestTargetsPassesOverAStaleNode(t *testing.T) {
 	go func() { _ = server.Serve(ln) }()
 	defer server.Stop()
 	if got, err := c.Targets(t.Context()); err != nil || got.GetStale() || len(got.GetTargets()) == 0 {
-		t.Errorf("got %v, %v", got, err)
+		t.Errorf("Targets() = %v, %v; want a current response with targets", got, err)
 	}
 }

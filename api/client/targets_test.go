@@ -32,9 +32,9 @@ func TestTargetsJoinsPages(t *testing.T) {
 	}
 	added := after.GetTargets()[len(before.GetTargets()):]
 	if len(added) != len(changes) || added[1].GetCapacityBitsPerSecond() != 1e9 || added[1].GetPrefixes()[0] != "10.0.1.0/24" {
-		t.Errorf("got %d new targets, want %d; the second is %v", len(added), len(changes), added[1])
+		t.Errorf("got %d new targets, want %d; the second is %v, want 10.0.1.0/24 with 1 Gbps", len(added), len(changes), added[1])
 	}
 	if len(after.GetProtected()) == 0 || len(after.GetRouters()) != len(before.GetRouters()) || after.GetNextPageToken() != "" {
-		t.Errorf("the first page's fields are lost: protected %v, routers %v", after.GetProtected(), after.GetRouters())
+		t.Errorf("got protected %v and routers %v, want those of the first page and no page token", after.GetProtected(), after.GetRouters())
 	}
 }

@@ -57,17 +57,17 @@ func TestReadsWhatIsThere(t *testing.T) {
 		{"capitals and a blank", fieldVector, `"DNS Amplification"`, func(s *signal) { s.Vector = "dns_amplification" }, ""},
 		{"a vector in a list", fieldVector, `["syn-flood"]`, func(s *signal) { s.Vector = "syn_flood" }, ""},
 		{"two vectors", fieldVector, `["syn_flood","udp_flood"]`, func(s *signal) { s.Vector = "syn_flood" }, "only the first counts"},
-		{"a vector that nobody knows", fieldVector, `"http flood"`, func(s *signal) { s.Vector = "unknown" }, `"http flood" is not a known vector`},
+		{"an unknown vector", fieldVector, `"http flood"`, func(s *signal) { s.Vector = "unknown" }, `"http flood" is not a known vector`},
 
 		{"a protocol by name", fieldProtocols, `"UDP"`, func(s *signal) { s.Protocols = []uint32{17} }, ""},
-		{"a protocol that is none", fieldProtocols, `[6,"<9"]`, func(s *signal) { s.Protocols = []uint32{6} }, `"<9" is not a protocol`},
+		{"an invalid protocol", fieldProtocols, `[6,"<9"]`, func(s *signal) { s.Protocols = []uint32{6} }, `"<9" is not a protocol`},
 		{"ports in one text", fieldPorts, `"80 123,443/tcp,1000-2000"`, func(s *signal) {
 			s.DestinationPorts = []*pb.Range{{Low: 80, High: 80}, {Low: 123, High: 123}, {Low: 443, High: 443}, {Low: 1000, High: 2000}}
 		}, ""},
 		{"a range that ends before it begins", fieldPorts, `["2000-1000"]`, func(*signal) {}, `"2000-1000" ends before it begins`},
-		{"a port beyond", fieldPorts, `70000`, func(*signal) {}, `"70000" is neither`},
+		{"a port out of range", fieldPorts, `70000`, func(*signal) {}, `"70000" is neither`},
 		{"more ports than a signal has", fieldPorts, "[1" + strings.Repeat(",1", 64) + "]", func(*signal) {}, "there are 65"},
-		{"sources that are none", fieldSources, `"highly distributed"`, func(*signal) {}, `"highly" is not an IP prefix`},
+		{"invalid sources", fieldSources, `"highly distributed"`, func(*signal) {}, `"highly" is not an IP prefix`},
 		{"sources of the other family", fieldSources, `["2001:db8::1","198.51.100.7"]`, func(s *signal) { s.SourcePrefixes = []string{"198.51.100.7/32"} }, "another address family"},
 
 		{"signatures in an annotation", fieldSignatures, `"proto gre;proto esp"`, func(s *signal) {
@@ -84,9 +84,9 @@ func TestReadsWhatIsThere(t *testing.T) {
 		{"an explanation of two lines", fieldExplanation, `"one\r\ntwo"`, func(s *signal) { s.Explanation = "one two" }, ""},
 
 		{"a percentage", fieldConfidence, `"90 %"`, func(s *signal) { s.Confidence = 0.9 }, ""},
-		{"a confidence beyond", fieldConfidence, `90`, func(*signal) {}, "not between 0 and 1"},
+		{"a confidence out of range", fieldConfidence, `90`, func(*signal) {}, "not between 0 and 1"},
 		{"a time", fieldDetected, `"2026-03-01T02:59:00Z"`, func(s *signal) { s.DetectedAt = timestamppb.New(now.Add(-time.Minute)) }, ""},
-		{"a time that is none", fieldDetected, `"yesterday"`, func(*signal) {}, `"yesterday" is not a time`},
+		{"an invalid time", fieldDetected, `"yesterday"`, func(*signal) {}, `"yesterday" is not a time`},
 		{"a drill as a text", fieldDrill, `"True"`, func(s *signal) { s.Drill = true }, ""},
 		{"a time in ns as the number", fieldSeq, `1772334000000000001`, func(s *signal) { s.Seq = 1772334000000000001 }, ""},
 		{"a number with decimals", fieldSeq, `1.5`, func(*signal) {}, `"1.5" is not a whole number`},
@@ -110,7 +110,7 @@ func TestReadsWhatIsThere(t *testing.T) {
 			}
 			things, err := m.mapBody(t.Context(), []byte("\xef\xbb\xbf{"+strings.Join(parts, ",")+"}"), now)
 			if err != nil || len(things) != 1 || things[0].malformed != nil {
-				t.Fatalf("got %v, %v", things, err)
+				t.Fatalf("mapBody() = %v, %v; want one well-formed signal", things, err)
 			}
 			want := &signal{AttackId: "a", Seq: uint64(now.UnixNano()), Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.9/32"}, Vector: "udp_flood"}
 			r.change(want)
@@ -145,7 +145,7 @@ func TestComputes(t *testing.T) {
 		t.Run(r.expression, func(t *testing.T) {
 			hook := Hook{Kind: JSON, Source: "x", Proof: Certificate, Map: map[string]string{fieldAttackID: "'a'", fieldTargets: "'203.0.113.9'", fieldVector: "'udp_flood'", fieldBits: r.expression}}
 			if problems := Check(hook); len(problems) > 0 {
-				t.Fatal(problems)
+				t.Fatalf("Check() = %v, want no problems", problems)
 			}
 			m, err := newMapping(hook)
 			if err != nil {
@@ -153,7 +153,7 @@ func TestComputes(t *testing.T) {
 			}
 			things, err := m.mapBody(t.Context(), []byte(`{"gbps":4,"octets":10,"list":[1,2],"text":"10.5"}`), time.Unix(1, 0))
 			if err != nil || things[0].caution != "" || things[0].attempts[0].GetBitsPerSecond() != r.want {
-				t.Errorf("got %v, %v; want %v", things, err, r.want)
+				t.Errorf("mapBody() = %v, %v; want %v bits per second and no warning", things, err, r.want)
 			}
 		})
 	}
@@ -182,20 +182,20 @@ func FuzzMapping(f *testing.F) {
 			things, err := m.mapBody(t.Context(), data, now)
 			if err != nil {
 				if status.Code(err) != codes.InvalidArgument || len(things) > 0 {
-					t.Fatalf("%v with %d things", err, len(things))
+					t.Fatalf("mapBody() returned error %v with %d signals, want InvalidArgument and none", err, len(things))
 				}
 				continue
 			}
 			for _, one := range things {
 				if (one.malformed == nil) == (len(one.attempts) == 0) {
-					t.Fatalf("%v", one)
+					t.Fatalf("mapped signal = %v, want either attempts or a malformed verdict", one)
 				}
 				if one.malformed != nil && (len(one.malformed.GetViolations()) == 0 || one.malformed.GetText() == "") {
-					t.Fatalf("%v", one.malformed)
+					t.Fatalf("malformed verdict = %v, want violations and a text", one.malformed)
 				}
 				for i, s := range one.attempts {
 					if s.GetKind() == 0 || i > 0 && s.GetSeq() != 0 && s.GetSeq() <= one.attempts[i-1].GetSeq() {
-						t.Fatalf("form %d of %v", i, one.attempts)
+						t.Fatalf("attempt %d of %v: want a kind, and a sequence number that is 0 or above the previous one", i, one.attempts)
 					}
 				}
 			}

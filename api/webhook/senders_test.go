@@ -54,7 +54,7 @@ func TestSenders(t *testing.T) {
 			l.advance(1)
 			a := l.post(r.hook, r.body)
 			if a.code != http.StatusOK {
-				t.Fatalf("got %d %s", a.code, a.body)
+				t.Fatalf("got %d %s, want 200", a.code, a.body)
 			}
 			var got []string
 			for i := range r.want {

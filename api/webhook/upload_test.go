@@ -49,7 +49,7 @@ func TestSlowUploads(t *testing.T) {
 			t.Fatalf("%s: %v", row.hook, err)
 		}
 		if resp.Body.Close(); resp.StatusCode != http.StatusOK {
-			t.Errorf("%s: %s", row.hook, resp.Status)
+			t.Errorf("POST to %s: status %s, want 200", row.hook, resp.Status)
 		}
 	}
 }

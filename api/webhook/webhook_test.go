@@ -195,7 +195,7 @@ func (a answer) verdict(t *testing.T, i int) string {
 		Verdicts []struct{ Kind, Code string }
 	}
 	if err := json.Unmarshal([]byte(a.body), &v); err != nil || i >= len(v.Verdicts) {
-		t.Fatalf("no verdict %d in %d %s (%v)", i, a.code, a.body, err)
+		t.Fatalf("want a verdict at index %d, got %d %s (error %v)", i, a.code, a.body, err)
 	}
 	return strings.ToLower(strings.TrimPrefix(v.Verdicts[i].Kind, "VERDICT_KIND_")) + " " + v.Verdicts[i].Code
 }
@@ -271,13 +271,13 @@ func TestProof(t *testing.T) {
 		{"basic", "flat", flat, bearer("Basic " + token), nil, 401, "bearer token"},
 		{"a certificate instead of a token", "flat", flat, nil, l.shown(auth.Detector, "scrubber"), 401, "bearer token"},
 		{"a token instead of a certificate", "cert", flat, bearer("Bearer " + token), nil, 401, "takes a client certificate of detector/flowmon"},
-		{"a certificate that nobody verified", "cert", flat, nil, &tls.ConnectionState{}, 401, "takes a client certificate"},
+		{"an unverified certificate", "cert", flat, nil, &tls.ConnectionState{}, 401, "takes a client certificate"},
 		{"another detector's certificate", "cert", flat, nil, l.shown(auth.Detector, "other"), 403, "detector/other may not post"},
 		{"an operator of the same name", "cert", flat, nil, l.shown(auth.Operator, "flowmon"), 403, "operator/flowmon may not post"},
 		{"an admin", "cert", flat, nil, l.shown(auth.Admin, "root"), 403, "admin/root may not post"},
 		{"no signature", "signed", signed, nil, nil, 401, "needs one Tidegate-Timestamp"},
-		{"a signature that is none", "signed", signed, map[string]string{signing.TimestampHeader: stamp, signing.SignatureHeader: "sha256=zz"}, nil, 401, "64 hexadecimal digits"},
-		{"a time that is none", "signed", signed, sign("now", signed), nil, 401, "seconds since 1970"},
+		{"a malformed signature", "signed", signed, map[string]string{signing.TimestampHeader: stamp, signing.SignatureHeader: "sha256=zz"}, nil, 401, "64 hexadecimal digits"},
+		{"a malformed timestamp", "signed", signed, sign("now", signed), nil, 401, "seconds since 1970"},
 		{"a time with too many decimals", "signed", signed, sign(stamp+".1234567890", signed), nil, 401, "seconds since 1970"},
 		{"of another body", "signed", signed, sign(stamp, flat), nil, 401, "the signature is wrong"},
 		{"of another time", "signed", signed, map[string]string{signing.TimestampHeader: seconds(time.Second), signing.SignatureHeader: signing.Sign([]byte(key), stamp, []byte(signed))}, nil, 401, "the signature is wrong"},
@@ -304,11 +304,11 @@ func TestProof(t *testing.T) {
 	}
 	for source, id := range map[string]string{"scrubber": "a1", "flowmon": "a1", "signer": "s1"} {
 		if _, known := l.fake.State().Attack(source, id); !known {
-			t.Errorf("attack %s of %s is not known", id, source)
+			t.Errorf("attack %s of %s is missing from the state, want it stored", id, source)
 		}
 	}
 	if a := l.send(http.MethodGet, "flat", "", nil, nil); a.code != http.StatusNotImplemented {
-		t.Errorf("GET: %d %s", a.code, a.body)
+		t.Errorf("GET: got %d %s, want 501", a.code, a.body)
 	}
 	want := map[string]int{
 		"webhook/am Unauthenticated": 1, "webhook/flat Unauthenticated": 5, "webhook/signed Unauthenticated": 9,
@@ -329,15 +329,15 @@ func TestLimit(t *testing.T) {
 	for i, want := range []int{200, 200, 503, 503} {
 		a := l.post("slow", flat)
 		if a.code != want || want == 503 && a.header.Get("Retry-After") != "1" {
-			t.Errorf("request %d: %d, Retry-After %q, %s; want %d", i, a.code, a.header.Get("Retry-After"), a.body, want)
+			t.Errorf("request %d: got %d, Retry-After %q, %s; want %d, and Retry-After 1 with a 503", i, a.code, a.header.Get("Retry-After"), a.body, want)
 		}
 	}
 	if a := l.post("flat", flat); a.code != http.StatusOK {
-		t.Errorf("another source: %d %s", a.code, a.body)
+		t.Errorf("another source: got %d %s, want 200", a.code, a.body)
 	}
 	l.advance(time.Second)
 	if a := l.post("slow", flat); a.code != http.StatusOK {
-		t.Errorf("a second later: %d %s", a.code, a.body)
+		t.Errorf("a second later: got %d %s, want 200", a.code, a.body)
 	}
 }
 
@@ -366,9 +366,9 @@ func TestJSON(t *testing.T) {
 			400, "refused malformed", "protocols",
 		},
 		{"a link", `{"id":"l","seq":1,"state":"start","ips":"203.0.113.5"}`, 200, "refused target_protected", "203.0.113.4/30"},
-		{"nobody's", `{"id":"n","seq":1,"state":"start","ips":"198.51.100.1"}`, 200, "refused target_not_official", "198.51.100.1"},
+		{"not a customer's address", `{"id":"n","seq":1,"state":"start","ips":"198.51.100.1"}`, 200, "refused target_not_official", "198.51.100.1"},
 		{"an exercise", `{"id":"d","seq":1,"state":"start","ips":"203.0.113.20","drill":true}`, 200, "observed drill", ""},
-		{"a vector that nobody knows", `{"id":"v","seq":1,"state":"start","ips":"203.0.113.20","kind":"magic"}`, 200, "observed no_policy", "magic"},
+		{"an unknown vector", `{"id":"v","seq":1,"state":"start","ips":"203.0.113.20","kind":"magic"}`, 200, "observed no_policy", "magic"},
 		{
 			"all that can be said", `{"id":9,"seq":18446744073709551614,"state":"start","ips":["203.0.113.40","203.0.113.41"],"bps":"4e9","ports":[80,"1024-65535"],"protocols":17,"at":"2026-03-01T02:59:00Z","from":[],"sure":0.9}`,
 			200, "mitigated mitigated", "M1",
@@ -389,32 +389,32 @@ func TestJSON(t *testing.T) {
 			}
 		})
 	}
-	t.Run("one of three", func(t *testing.T) {
+	t.Run("one valid, one filtered and one malformed event", func(t *testing.T) {
 		a := l.post("signed", `{"events":[{"severity":5,"id":"x","ip":"203.0.113.50"},{"severity":1},{"severity":4,"id":"y"}]}`)
 		if a.code != http.StatusBadRequest || a.verdict(t, 0) != "mitigated mitigated" || a.verdict(t, 1) != "refused malformed" {
-			t.Errorf("got %d %s", a.code, a.body)
+			t.Errorf("got %d %s, want 400 with the verdicts mitigated and malformed", a.code, a.body)
 		}
 	})
-	t.Run("a text where the mapping computes", func(t *testing.T) {
+	t.Run("a string where the mapping needs a number", func(t *testing.T) {
 		a := l.post("signed", `{"events":[{"severity":"high","id":"x","ip":"203.0.113.50"}]}`)
 		if a.code != http.StatusBadRequest || !strings.Contains(a.body, "a text for a number") {
-			t.Errorf("got %d %s", a.code, a.body)
+			t.Errorf("got %d %s, want 400 and \"a text for a number\"", a.code, a.body)
 		}
 	})
-	t.Run("more than the API takes at once", func(t *testing.T) {
+	t.Run("more signals than one API batch", func(t *testing.T) {
 		var events []string
 		for i := range api.MaxBatch + 1 {
 			events = append(events, fmt.Sprintf(`{"severity":9,"id":"m%d","ip":"198.51.100.1"}`, i))
 		}
 		a := l.post("signed", `{"events":[`+strings.Join(events, ",")+`]}`)
 		if a.code != http.StatusOK || a.verdict(t, api.MaxBatch) != "refused target_not_official" {
-			t.Errorf("got %d", a.code)
+			t.Errorf("got %d, want 200 with target_not_official as the last verdict", a.code)
 		}
 	})
-	t.Run("more than there can be", func(t *testing.T) {
+	t.Run("more signals than the limit", func(t *testing.T) {
 		a := l.post("signed", `{"events":[`+strings.Repeat(`{"severity":9},`, 20_000)+`{"severity":9}]}`)
 		if a.code != http.StatusBadRequest || !strings.Contains(a.body, "more than 20000 signals") {
-			t.Errorf("got %d %s", a.code, a.body)
+			t.Errorf("got %d %s, want 400 and \"more than 20000 signals\"", a.code, a.body)
 		}
 	})
 	t.Run("overload", func(t *testing.T) {
@@ -422,7 +422,7 @@ func TestJSON(t *testing.T) {
 		defer l.fake.Overload(false)
 		a := l.post("flat", `{"id":"z","seq":1,"state":"start","ips":"203.0.113.60"}`)
 		if a.code != http.StatusServiceUnavailable || a.header.Get("Retry-After") != "1" || a.verdict(t, 0) != "retry overloaded" {
-			t.Errorf("got %d %s", a.code, a.body)
+			t.Errorf("got %d %s, want 503 with Retry-After 1 and the verdict \"retry overloaded\"", a.code, a.body)
 		}
 	})
 }
@@ -474,7 +474,7 @@ func TestAlertmanager(t *testing.T) {
 			l.advance(r.after)
 			a := l.post("am", r.body)
 			if a.code != http.StatusOK {
-				t.Fatalf("got %d %s", a.code, a.body)
+				t.Fatalf("got %d %s, want 200", a.code, a.body)
 			}
 			if got := a.verdict(t, 0); r.want != "" && got != r.want {
 				t.Errorf("verdict %q, want %q: %s", got, r.want, a.body)
@@ -509,7 +509,7 @@ func TestAlertmanagerRefuses(t *testing.T) {
 		})
 	}
 	if n := l.fake.State().ActiveCount(); n != 0 {
-		t.Errorf("%d mitigations were made", n)
+		t.Errorf("%d mitigations are active, want 0", n)
 	}
 }
 
@@ -533,7 +533,7 @@ func TestAlertmanagerBesideThePoint(t *testing.T) {
 					break // other labels are another attack
 				}
 				if a.code != http.StatusOK || a.verdict(t, 0) != want || !strings.Contains(a.body, row.says) {
-					t.Errorf("notification %d: %d %s, want %q", i+1, a.code, a.body, want)
+					t.Errorf("notification %d: got %d %s, want 200 with verdict %q and text %q", i+1, a.code, a.body, want, row.says)
 				}
 				l.advance(time.Second)
 			}
@@ -542,7 +542,7 @@ func TestAlertmanagerBesideThePoint(t *testing.T) {
 			}
 			a := l.post("am", alert("resolved", row.fingerprint, row.starts, row.ends, labels, ""))
 			if a.code != http.StatusOK || a.verdict(t, 0) != "ended attack_over" || l.fake.State().ActiveCount() != 0 {
-				t.Errorf("the end: %d %s", a.code, a.body)
+				t.Errorf("resolved: got %d %s, want 200 with \"ended attack_over\" and no active mitigation", a.code, a.body)
 			}
 		})
 	}
@@ -556,7 +556,7 @@ func TestSignedAgain(t *testing.T) {
 	for i, want := range []int{503, 503, 200, 401} {
 		l.fake.Overload(want == 503)
 		if a := l.post("signed", body); a.code != want {
-			t.Errorf("time %d: got %d %s, want %d", i+1, a.code, a.body, want)
+			t.Errorf("attempt %d: got %d %s, want %d", i+1, a.code, a.body, want)
 		}
 	}
 }
@@ -573,10 +573,10 @@ func TestAlertmanagerGroup(t *testing.T) {
 	}
 	a := l.post("am", group("firing"))
 	if a.code != http.StatusOK || a.verdict(t, 0) != "mitigated mitigated" || a.verdict(t, 1) != "refused malformed" || !strings.Contains(a.body, "7 more alerts") {
-		t.Errorf("firing: got %d %s", a.code, a.body)
+		t.Errorf("firing: got %d %s, want 200 with the verdicts mitigated and malformed, and \"7 more alerts\"", a.code, a.body)
 	}
 	if a = l.post("am", group("resolved")); a.code != http.StatusOK || a.verdict(t, 0) != "ended attack_over" {
-		t.Errorf("resolved: got %d %s", a.code, a.body)
+		t.Errorf("resolved: got %d %s, want 200 with \"ended attack_over\"", a.code, a.body)
 	}
 }
 
@@ -630,7 +630,7 @@ func TestNewRefuses(t *testing.T) {
 			cfg := webhook.Config{Cluster: "lab", Hooks: hooks()}
 			change(&cfg)
 			if _, err := webhook.New(cfg, webhook.Deps{Inside: auth.NewInside(nil), Logger: slog.New(slog.DiscardHandler)}); err == nil {
-				t.Error("it is fine")
+				t.Error("New() succeeded, want an error")
 			}
 		})
 	}

@@ -31,7 +31,7 @@ func parse(t *testing.T, data []byte) *x509.Certificate {
 	t.Helper()
 	block, rest := pem.Decode(data)
 	if block == nil || len(rest) > 0 {
-		t.Fatal("not one PEM block")
+		t.Fatalf("got %q, want exactly one PEM block", data)
 	}
 	cert, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
@@ -61,29 +61,29 @@ func TestIssue(t *testing.T) {
 			cert := parse(t, b.Cert)
 			id, err := auth.FromCertificate(cert, "lab")
 			if err != nil || id != (auth.Identity{Role: role, Name: name}) {
-				t.Errorf("identity %v, %v", id, err)
+				t.Errorf("FromCertificate() = %v, %v; want %s/%s", id, err, role, name)
 			}
 			if key, ok := cert.PublicKey.(*ecdsa.PublicKey); !ok || key.Curve != elliptic.P256() {
-				t.Errorf("key %T", cert.PublicKey)
+				t.Errorf("got a public key of type %T, want ECDSA with P-256", cert.PublicKey)
 			}
 			verify := func(usage x509.ExtKeyUsage, name string) error {
 				_, err := cert.Verify(x509.VerifyOptions{Roots: pool, DNSName: name, KeyUsages: []x509.ExtKeyUsage{usage}})
 				return err
 			}
 			if err := verify(x509.ExtKeyUsageClientAuth, ""); err != nil {
-				t.Errorf("as client: %v", err)
+				t.Errorf("verifying as a client certificate: %v, want no error", err)
 			}
 			// Only a member is a server: a stolen detector's certificate must not make one.
 			if err := verify(x509.ExtKeyUsageServerAuth, ""); (err == nil) != (role == auth.Member) {
-				t.Errorf("as server: %v", err)
+				t.Errorf("verifying as a server certificate: error %v, want valid: %t", err, role == auth.Member)
 			}
 			for _, h := range hosts {
 				if err := verify(x509.ExtKeyUsageServerAuth, h); err != nil {
-					t.Errorf("as %s: %v", h, err)
+					t.Errorf("verifying for host %s: %v, want no error", h, err)
 				}
 			}
 			if cert.IsCA || cert.NotAfter.After(ca.Cert.NotAfter) || cert.NotBefore.After(time.Now()) {
-				t.Errorf("CA %v, %v to %v", cert.IsCA, cert.NotBefore, cert.NotAfter)
+				t.Errorf("IsCA = %v, valid from %v to %v; want a leaf that is valid now and expires by %v", cert.IsCA, cert.NotBefore, cert.NotAfter, ca.Cert.NotAfter)
 			}
 		})
 	}
@@ -111,12 +111,12 @@ func TestIssueRefuses(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			if b, err := ca.Issue(row.role, row.who, row.hosts...); err == nil {
-				t.Errorf("issued %s", b.Cert)
+				t.Errorf("Issue() = %s, want an error", b.Cert)
 			}
 		})
 	}
 	if _, err := pki.NewCA("a b"); err == nil {
-		t.Error("a CA for a strange cluster name")
+		t.Error("NewCA(\"a b\") succeeded, want an error")
 	}
 }
 
@@ -161,7 +161,7 @@ func TestWrite(t *testing.T) {
 		}
 		before := modes()
 		if err := other.Write(dir, false); !errors.Is(err, pki.ErrExists) {
-			t.Errorf("without %s: %v", name, err)
+			t.Errorf("Write after removing %s: error %v, want ErrExists", name, err)
 		}
 		if diff := cmp.Diff(before, modes()); diff != "" {
 			t.Errorf("without %s, files (-want +got):\n%s", name, diff)
@@ -174,7 +174,7 @@ func TestWrite(t *testing.T) {
 		t.Errorf("overwritten files (-want +got):\n%s", diff)
 	}
 	if id, _, err := auth.FilesIn(dir).Identity(); err != nil || id.Name != "bob" {
-		t.Errorf("after overwriting: %v, %v", id, err)
+		t.Errorf("after overwriting: Identity() = %v, %v; want the name bob", id, err)
 	}
 }
 
@@ -187,7 +187,7 @@ func TestReadCA(t *testing.T) {
 	}
 	again, err := pki.ReadCA(dir)
 	if err != nil || again.Cluster != "lab" {
-		t.Fatalf("ReadCA() = %v, %v", again, err)
+		t.Fatalf("ReadCA() = %v, %v; want the CA of cluster \"lab\"", again, err)
 	}
 	b, err := again.Issue(auth.Viewer, "v")
 	if err != nil {
@@ -197,10 +197,10 @@ func TestReadCA(t *testing.T) {
 		t.Error(err)
 	}
 	if info, err := os.Stat(filepath.Join(dir, pki.CAKeyFile)); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("key: %v, %v", info, err)
+		t.Errorf("Stat of the CA key = %v, %v; want mode 0600", info, err)
 	}
 	if err := newCA(t).Write(dir, false); !errors.Is(err, pki.ErrExists) {
-		t.Errorf("over another CA: %v", err)
+		t.Errorf("Write over another CA: error %v, want ErrExists", err)
 	}
 	cert, _, err := ca.PEM()
 	if err != nil {
@@ -211,10 +211,10 @@ func TestReadCA(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := pki.ParseCA(cert, key); err == nil || !strings.Contains(err.Error(), "does not belong") {
-		t.Errorf("key of another CA: %v", err)
+		t.Errorf("ParseCA with another CA's key: error %v, want \"does not belong\"", err)
 	}
 	if _, err := pki.ParseCA([]byte("x"), key); err == nil {
-		t.Error("no certificate was read")
+		t.Error("ParseCA with an invalid certificate succeeded, want an error")
 	}
 }
 
@@ -237,24 +237,24 @@ func TestRenew(t *testing.T) {
 	}
 	was, is := parse(t, old.Cert), parse(t, b.Cert)
 	if was.SerialNumber.Cmp(is.SerialNumber) == 0 || string(old.Key) == string(b.Key) {
-		t.Error("the certificate or its key is the old one")
+		t.Error("Renew kept the serial number or the key, want both new")
 	}
 	if diff := cmp.Diff(was.DNSNames, is.DNSNames) + cmp.Diff(was.URIs, is.URIs) + cmp.Diff(was.IPAddresses, is.IPAddresses); diff != "" {
-		t.Error(diff)
+		t.Errorf("subject alternative names (-old +new):\n%s", diff)
 	}
 	list, err := pki.ReadIssued(dir)
 	if err != nil || len(list) != 2 {
-		t.Fatalf("%v, %v", list, err)
+		t.Fatalf("ReadIssued() = %v, %v; want 2 entries", list, err)
 	}
 	for _, i := range list {
 		if i.Who != "member/n1" || i.Authority != ca.Fingerprint() || i.Directory != out || len(i.Hosts) != 2 || time.Until(i.Until) < pki.LeafLifetime-time.Minute {
-			t.Errorf("noted: %+v", i)
+			t.Errorf("entry = %+v, want member/n1 from this CA in %s, with 2 hosts and the full lifetime", i, out)
 		}
 	}
 	if _, err := newCA(t).Renew(out, 0); err == nil || !strings.Contains(err.Error(), "another CA") {
-		t.Errorf("by another CA: %v", err)
+		t.Errorf("Renew by another CA: error %v, want \"another CA\"", err)
 	}
 	if none, err := pki.ReadIssued(t.TempDir()); err != nil || none != nil {
-		t.Errorf("without a list: %v, %v", none, err)
+		t.Errorf("ReadIssued of an empty directory = %v, %v; want nil, nil", none, err)
 	}
 }

@@ -41,16 +41,16 @@ func TestRenewKeepsSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	if owner, _ := info.Sys().(*syscall.Stat_t); int(owner.Uid) != uid || int(owner.Gid) != gid || info.Mode() != 0o640 {
-		t.Errorf("the key has owner %d:%d and mode %s", owner.Uid, owner.Gid, info.Mode())
+		t.Errorf("the key has owner %d:%d and mode %s, want %d:%d and 0640", owner.Uid, owner.Gid, info.Mode(), uid, gid)
 	}
 	c, err := pki.ReadCertificate(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if left := time.Until(c.NotAfter).Round(time.Hour); left != 48*time.Hour {
-		t.Errorf("it is valid for %s", left)
+		t.Errorf("the renewed certificate is valid for %s, want 48h", left)
 	}
 	if trusted, err := os.ReadFile(files.CA); err != nil || !bytes.Equal(trusted, old.CA) {
-		t.Errorf("ca.pem changed: %v", err)
+		t.Errorf("ca.pem changed or is unreadable (error %v), want it unchanged", err)
 	}
 }

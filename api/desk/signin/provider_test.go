@@ -182,7 +182,7 @@ func TestProvider(t *testing.T) {
 			change: func(l *login, _ *site) { l.spoil = func(c map[string]any) { c["aud"] = "x" } },
 		},
 		{
-			name: "a token that has ended", claims: said("alice", "noc"), code: 503, who: "nobody",
+			name: "an expired token", claims: said("alice", "noc"), code: 503, who: "nobody",
 			change: func(l *login, _ *site) { l.spoil = func(c map[string]any) { c["exp"] = time.Now().Unix() - 1 } },
 		},
 		{
@@ -228,17 +228,17 @@ func TestProviderComesBack(t *testing.T) {
 		s := newSite(t, loginTest())
 		b := s.browser()
 		if code, _ := b.do(http.MethodGet, begin, nil); code != http.StatusServiceUnavailable {
-			t.Errorf("down: %d", code)
+			t.Errorf("with the provider down: status %d, want 503", code)
 		}
 		claims := map[string]any{"sub": "s1", "preferred_username": "alice", "groups": "noc"}
 		newLogin(t, s, claims)
 		if code, _ := b.do(http.MethodGet, begin, nil); code != http.StatusOK {
-			t.Errorf("up: %d", code)
+			t.Errorf("with the provider up: status %d, want 200", code)
 		}
 		newLogin(t, s, claims) // with another key of the same id
 		b.do(http.MethodGet, begin, nil)
 		if code, page := b.do(http.MethodGet, begin, nil); code != http.StatusOK {
-			t.Errorf("with a new key: %d %s", code, page)
+			t.Errorf("with a new key: got %d %s, want 200", code, page)
 		}
 	})
 }
@@ -253,7 +253,7 @@ func TestChooseRole(t *testing.T) {
 	for _, row := range []struct{ role, who string }{{"admin", "nobody"}, {"approver", "approver/alice"}, {"operator", "operator/alice"}, {"", "operator/alice"}} {
 		b.do(http.MethodPost, "https://desk.test/sign-in/role", url.Values{"role": {row.role}, "next": {"/attack/M17"}})
 		if got := strings.TrimSuffix(b.who(), account); got != row.who {
-			t.Errorf("%q: %s, want %s", row.role, got, row.who)
+			t.Errorf("after choosing role %q: signed in as %s, want %s", row.role, got, row.who)
 		}
 	}
 }
@@ -312,7 +312,7 @@ func TestCallback(t *testing.T) {
 		} {
 			b := s.browser()
 			if code, page := row.do(b); code != row.code || (b.who() == "nobody") == (code == http.StatusOK) {
-				t.Errorf("%s: got %d, want %d, and %s: %s", row.name, code, row.code, b.who(), page)
+				t.Errorf("%s: status %d, want %d; signed in as %s, want a session only with 200; page: %s", row.name, code, row.code, b.who(), page)
 			}
 		}
 	})
@@ -325,10 +325,10 @@ func TestNameOf(t *testing.T) {
 	} {
 		got := sanitizeName(claim)
 		if got != want {
-			t.Errorf("nameOf(%q) = %q, want %q", claim, got, want)
+			t.Errorf("sanitizeName(%q) = %q, want %q", claim, got, want)
 		}
 		if got != "" && auth.CheckName(got) != nil {
-			t.Errorf("%q is no name", got)
+			t.Errorf("auth.CheckName(%q) fails, want a valid name", got)
 		}
 	}
 }
@@ -382,7 +382,7 @@ func TestCustomerClaim(t *testing.T) {
 				b := s.browser()
 				_, page := b.do(http.MethodGet, begin, nil)
 				if row.claim != "" && strings.Contains(page, "roots") {
-					t.Errorf("an outsider reads the staff groups: %s", page)
+					t.Errorf("the page names the staff group \"roots\", want it hidden from customers: %s", page)
 				}
 				if row.choose != "" {
 					b.do(http.MethodPost, "https://desk.test"+rolePath, url.Values{"role": {row.choose}})
@@ -414,7 +414,7 @@ func TestCustomerSessionEnds(t *testing.T) {
 		b.do(http.MethodGet, begin, nil)
 		before := b.who()
 		if s.apply(change); !strings.HasPrefix(before, "customer/uni-a/bob") || b.who() != "nobody" {
-			t.Errorf("%s: %s before, %s after", name, before, b.who())
+			t.Errorf("%s: signed in as %s before and %s after, want customer/uni-a/bob and then no session", name, before, b.who())
 		}
 	}
 }

@@ -154,14 +154,14 @@ func TestLink(t *testing.T) {
 		{name: "opened by a scanner before", id: alice, before: func(s *site, link string) {
 			for range 3 {
 				if code, text := s.browser().do(http.MethodGet, link, nil); code != http.StatusOK || !strings.Contains(text, "Sign in as alice") {
-					s.t.Errorf("opened: %d %s", code, text)
+					s.t.Errorf("GET of the link: got %d %s, want 200 with \"Sign in as alice\"", code, text)
 				}
 			}
 			if code, _ := s.browser().do(http.MethodHead, link, nil); code != http.StatusOK {
-				s.t.Errorf("HEAD: %d", code)
+				s.t.Errorf("HEAD of the link: status %d, want 200", code)
 			}
 		}, used: "operator/alice", later: "operator/alice"},
-		{name: "used by somebody else before", id: alice, before: func(s *site, link string) { s.browser().use(link) }, used: "nobody", later: "nobody"},
+		{name: "already used in another browser", id: alice, before: func(s *site, link string) { s.browser().use(link) }, used: "nobody", later: "nobody"},
 		{name: "after five minutes", id: alice, before: func(*site, string) { time.Sleep(LinkTime) }, used: "nobody", later: "nobody"},
 		{name: "revoked before", id: alice, before: func(s *site, _ string) { s.apply(&policy.RevokeSignIns{Name: "alice"}) }, used: "nobody", later: "nobody"},
 		{name: "revoked after", id: alice, after: func(s *site) { s.apply(&policy.RevokeSignIns{Name: "alice"}) }, used: "operator/alice", later: "nobody"},
@@ -184,7 +184,7 @@ func TestLink(t *testing.T) {
 				}
 				link, expires := s.Link(row.id, auth.Certificate{Expires: until})
 				if !expires.Equal(time.Now().Add(LinkTime)) || !strings.HasPrefix(link, "https://desk.test/sign-in/link/") {
-					t.Errorf("link %s until %s", link, expires)
+					t.Errorf("Link() = %s, %s; want a URL below https://desk.test/sign-in/link/ that expires after LinkTime", link, expires)
 				}
 				if row.before != nil {
 					row.before(s, link)
@@ -192,19 +192,19 @@ func TestLink(t *testing.T) {
 				b := s.browser()
 				code, text := b.use(link)
 				if got := b.who(); got != row.used || (got == "nobody") != (code == http.StatusGone && strings.Contains(text, "tidegate desk --open")) {
-					t.Errorf("signed in as %s, want %s: %d %s", got, row.used, code, text)
+					t.Errorf("signed in as %s, want %s; got %d %s, want 410 with instructions only if the sign-in failed", got, row.used, code, text)
 				}
 				if row.after != nil {
 					row.after(s)
 				}
 				if got := b.who(); got != row.later {
-					t.Errorf("later %s, want %s", got, row.later)
+					t.Errorf("later: signed in as %s, want %s", got, row.later)
 				}
 				if code, _ := s.browser().use(link); code != http.StatusGone {
-					t.Errorf("used again: %d", code)
+					t.Errorf("second use of the link: status %d, want 410", code)
 				}
 				if secret := link[strings.LastIndex(link, "/")+1:]; strings.Contains(s.logs.String(), secret) {
-					t.Errorf("the log has the link:\n%s", s.logs.String())
+					t.Errorf("the log contains the link's secret, want it omitted:\n%s", s.logs.String())
 				}
 			})
 		})
@@ -221,12 +221,12 @@ func TestSignInTime(t *testing.T) {
 		for range 12 {
 			time.Sleep(IdleTime - time.Minute)
 			if got := b.who(); got != "operator/alice" {
-				t.Fatalf("within 12 hours: %s", got)
+				t.Fatalf("within 12 hours: signed in as %s, want operator/alice", got)
 			}
 		}
 		time.Sleep(12 * time.Minute)
 		if got := b.who(); got != "nobody" {
-			t.Errorf("after 12 hours: %s", got)
+			t.Errorf("after 12 hours: signed in as %s, want no session", got)
 		}
 		link, _ = s.Link(auth.Identity{Role: auth.Operator, Name: "alice"}, auth.Certificate{})
 		b.use(link)
@@ -235,7 +235,7 @@ func TestSignInTime(t *testing.T) {
 			b.do(http.MethodGet, "https://desk.test/live", nil)
 		}
 		if got := b.who(); got != "nobody" {
-			t.Errorf("after an hour of nothing but updates: %s", got)
+			t.Errorf("after an hour of live updates only: signed in as %s, want no session", got)
 		}
 	})
 }
@@ -248,23 +248,23 @@ func TestSignOut(t *testing.T) {
 	at, _ := url.Parse("https://desk.test/")
 	old := b.Jar.Cookies(at)
 	if len(old) != 1 || old[0].Name != "__Host-tidegate" {
-		t.Fatalf("cookies: %v", old)
+		t.Fatalf("cookies = %v, want only __Host-tidegate", old)
 	}
 	if code, _ := b.do(http.MethodPost, "https://desk.test/sign-in/out", url.Values{}, "Sec-Fetch-Site", "cross-site"); code != http.StatusForbidden || b.who() != "operator/alice" {
-		t.Errorf("another site signs out: %d, %s", code, b.who())
+		t.Errorf("cross-site sign-out: status %d, signed in as %s; want 403 and operator/alice", code, b.who())
 	}
 	link, _ = s.Link(auth.Identity{Role: auth.Viewer, Name: "bob"}, auth.Certificate{})
 	b.use(link)
 	if got := b.who(); got != "viewer/bob" || b.Jar.Cookies(at)[0].Value == old[0].Value {
-		t.Errorf("signed in again as %s", got)
+		t.Errorf("after a second sign-in: signed in as %s, want viewer/bob with a new cookie", got)
 	}
 	b.do(http.MethodPost, "https://desk.test/sign-in/out", url.Values{})
 	if got := b.who(); got != "nobody" {
-		t.Errorf("signed out: %s", got)
+		t.Errorf("after signing out: signed in as %s, want no session", got)
 	}
 	b.Jar.SetCookies(at, old)
 	if got := b.who(); got != "nobody" {
-		t.Errorf("with the cookie of the sign-in that was replaced: %s", got)
+		t.Errorf("with the replaced cookie: signed in as %s, want no session", got)
 	}
 }
 
@@ -272,7 +272,7 @@ func TestSignOut(t *testing.T) {
 func TestCookie(t *testing.T) {
 	c := newCookie(sessionCookie, "x", 0).String()
 	if c != "__Host-tidegate=x; Path=/; HttpOnly; Secure; SameSite=Lax" {
-		t.Error(c)
+		t.Errorf("cookie = %q, want %q", c, "__Host-tidegate=x; Path=/; HttpOnly; Secure; SameSite=Lax")
 	}
 }
 
@@ -290,11 +290,11 @@ func TestCertificate(t *testing.T) {
 		r := httptest.NewRequest(http.MethodGet, "https://desk.test/", http.NoBody)
 		r.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{URIs: []*url.URL{u}}}}}
 		if _, ok := s.User(r); ok != want {
-			t.Errorf("%s: %t", uri, ok)
+			t.Errorf("User with certificate %s: ok = %t, want %t", uri, ok, want)
 		}
 		r.AddCookie(newCookie(sessionCookie, s.sessions.add(session{identity: auth.Identity{Role: auth.Viewer, Name: "carol"}}), 0))
 		if got, _ := s.User(r); got.Identity.String() != "viewer/carol" {
-			t.Errorf("%s, and signed in as carol: %s", uri, got.Identity)
+			t.Errorf("User with certificate %s and carol's session = %s, want viewer/carol", uri, got.Identity)
 		}
 	}
 }
@@ -317,7 +317,7 @@ func TestBook(t *testing.T) {
 		}
 		carol, dave := put("carol"), put("dave")
 		if diff := cmp.Diff([]bool{false, true, true}, []bool{has(bob), has(carol), has(dave)}); diff != "" || len(b.sessions) != 12 {
-			t.Errorf("%d are kept; bob's, carol's, dave's (-want +got):\n%s", len(b.sessions), diff)
+			t.Errorf("%d sessions are kept, want 12; bob's, carol's, dave's (-want +got):\n%s", len(b.sessions), diff)
 		}
 	})
 }
@@ -328,7 +328,7 @@ func TestOwnPage(t *testing.T) {
 		"javascript:alert(1)": "/", "x": "/", "/" + strings.Repeat("a", 1000): "/",
 	} {
 		if got := safeRedirectPath(next); got != want {
-			t.Errorf("ownPage(%q) = %q, want %q", next, got, want)
+			t.Errorf("safeRedirectPath(%q) = %q, want %q", next, got, want)
 		}
 	}
 }
