@@ -18,7 +18,7 @@ func TestFromCertificate(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		uris []string
-		want string // identity, or a part of the error
+		want string // the identity, or part of the error
 		ok   bool
 	}{
 		{"operator", []string{"tidegate://lab/operator/alice"}, "operator/alice", true},
@@ -91,7 +91,7 @@ func FuzzParseIdentity(f *testing.F) {
 			t.Fatalf("ParseIdentity(%q).String() = %q, want the input", s, id)
 		}
 		if id.Token != "" || id.Account != "" {
-			return // no certificate names one
+			return // A certificate cannot name a token or an account.
 		}
 		u, err := url.Parse(id.URI("lab").String())
 		if err != nil {
@@ -104,7 +104,7 @@ func FuzzParseIdentity(f *testing.F) {
 	})
 }
 
-// files issues a certificate into a directory of the test.
+// issueFiles issues a certificate into a temporary directory, and returns the paths of its files.
 func files(t *testing.T, ca *pki.CA, role auth.Role, name string, hosts ...string) auth.Files {
 	t.Helper()
 	b, err := ca.Issue(role, name, hosts...)
@@ -118,7 +118,7 @@ func files(t *testing.T, ca *pki.CA, role auth.Role, name string, hosts ...strin
 	return auth.FilesIn(dir)
 }
 
-// handshake connects client to server over loopback TCP and returns what each end says.
+// handshake connects client to server over loopback TCP, and returns the error of each end.
 func handshake(t *testing.T, server, client *tls.Config) (serverErr, clientErr error) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -143,14 +143,15 @@ func handshake(t *testing.T, server, client *tls.Config) (serverErr, clientErr e
 	}()
 	conn, err := tls.Dial("tcp", ln.Addr().String(), client)
 	if err == nil {
-		// With TLS 1.3 a client learns that its certificate was refused when it reads.
+		// With TLS 1.3, a client learns that its certificate was rejected only when it reads.
 		_, err = conn.Read(make([]byte, 1))
 		conn.Close()
 	}
 	return <-done, err
 }
 
-// Both ends of a connection between nodes demand a member of the cluster.
+// TestMemberTLS checks that both ends of a connection between nodes require TLS 1.3 and a member
+// certificate of the cluster, and that ForMember also verifies the member's name.
 func TestMemberTLS(t *testing.T) {
 	ca, err := pki.NewCA("lab")
 	if err != nil {
@@ -202,7 +203,7 @@ func TestMemberTLS(t *testing.T) {
 	if s, _ := handshake(t, server, old); s == nil {
 		t.Error("the server accepted TLS 1.2, want an error")
 	}
-	// A server with a certificate of the right authority that is not a member's.
+	// A server must not use a certificate that comes from the right CA but is not a member's.
 	f := files(t, ca, auth.Operator, "mallory")
 	if _, err := auth.ServerTLS(f, "lab"); err == nil || !strings.Contains(err.Error(), "not a member's") {
 		t.Errorf("ServerTLS with an operator's certificate: error %v, want \"not a member's\"", err)

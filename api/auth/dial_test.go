@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 )
 
-// TestRefusalSurvivesReset writes only after the server has refused the certificate and reset the connection.
+// TestTLSAlertIsReportedDespiteReset checks that a client gets the server's TLS alert even if it
+// first writes after the server has rejected its certificate and reset the connection.
 func TestRefusalSurvivesReset(t *testing.T) {
 	ca := mustCA(t)
 	server, _, err := auth.MemberTLS(files(t, ca, auth.Member, "n1", "127.0.0.1"), "lab")

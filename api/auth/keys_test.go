@@ -26,7 +26,7 @@ func mustCA(t *testing.T) *pki.CA {
 	return ca
 }
 
-// write puts the files of a member into dir, over those that are there.
+// writeMemberFiles issues a member certificate into dir, overwriting any existing files.
 func write(t *testing.T, dir string, ca *pki.CA, name string, hosts ...string) {
 	t.Helper()
 	b, err := ca.Issue(auth.Member, name, hosts...)
@@ -47,8 +47,9 @@ func clientOf(t *testing.T, ca *pki.CA, role auth.Role, name string, hosts ...st
 	return cfg
 }
 
-// TestKeysRotate replaces a node's authority and certificate under it: new handshakes use the new ones, on every
-// listener and on the way to other nodes, and files that do not fit together change nothing.
+// TestKeysRotate replaces the CA and certificate of a running node. It checks that new handshakes
+// use the new files, on every listener and toward other nodes, and that inconsistent files change
+// nothing.
 func TestKeysRotate(t *testing.T) {
 	before, after := mustCA(t), mustCA(t)
 	dir := filepath.Join(t.TempDir(), "n1")
@@ -127,8 +128,8 @@ func TestKeysRotate(t *testing.T) {
 	works(before, false)
 }
 
-// TestKeysRun: files are looked at every few seconds, at once on a signal, and a certificate that ends soon is warned of
-// once a day.
+// TestKeysRunReloadsFilesAndWarnsOfExpiry checks that Run polls the files every few seconds and
+// immediately on a signal, and that it warns once a day of a certificate that expires soon.
 func TestKeysRun(t *testing.T) {
 	old, fresh := mustCA(t), mustCA(t)
 	dir := filepath.Join(t.TempDir(), "n1")
@@ -169,7 +170,8 @@ func TestKeysRun(t *testing.T) {
 	})
 }
 
-// TestTrust: an authority for one kind of caller makes none of another kind, on any listener.
+// TestTrust checks on every listener that a CA that is trusted for one kind of caller (members,
+// detectors or people) cannot issue valid certificates for another kind.
 func TestTrust(t *testing.T) {
 	cas := map[string]*pki.CA{"members": mustCA(t), "detectors": mustCA(t), "people": mustCA(t)}
 	f := files(t, cas["members"], auth.Member, "n1", "127.0.0.1")
@@ -208,7 +210,7 @@ func TestTrust(t *testing.T) {
 				name = "uni-a/eve"
 			}
 			client := clientOf(t, ca, role, name, hosts...)
-			client.RootCAs = k.Client().RootCAs // the node is the same, whoever calls
+			client.RootCAs = k.Client().RootCAs // The server's CA is the same for every caller.
 			for name, server := range map[string]*tls.Config{"api": k.Server(), "rest": k.Gateway()} {
 				s, c := handshake(t, server, client)
 				if ok := s == nil && c == nil; ok != (kind == want) {
@@ -223,7 +225,7 @@ func TestTrust(t *testing.T) {
 			}
 		}
 	}
-	// What a node calls is a member, by the members' authority.
+	// A node also requires the servers that it calls to have a certificate from the members' CA.
 	fake, err := auth.ServerTLS(files(t, cas["people"], auth.Member, "n2", "127.0.0.1"), "lab")
 	if err != nil {
 		t.Fatal(err)

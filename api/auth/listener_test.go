@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// pipes is a listener in memory.
+// pipeListener is an in-memory net.Listener.
 type pipes chan net.Conn
 
 func (p pipes) Accept() (net.Conn, error) {
@@ -29,7 +29,7 @@ func (p pipes) Close() error { close(p); return nil }
 
 func (pipes) Addr() net.Addr { return &net.UnixAddr{} }
 
-// serve answers the handshakes of l with cfg and reads until each connection ends.
+// serve accepts TLS connections on l with cfg, and waits on each until it sends data or ends.
 func serve(l net.Listener, cfg *tls.Config) {
 	for {
 		c, err := l.Accept()
@@ -42,7 +42,8 @@ func serve(l net.Listener, cfg *tls.Config) {
 	}
 }
 
-// connect returns a channel that is closed when the connection to p ends.
+// connect opens a TLS connection to p, and returns a channel that is closed when the connection
+// ends.
 func connect(t *testing.T, p pipes, cfg *tls.Config) <-chan struct{} {
 	t.Helper()
 	mine, theirs := net.Pipe()
@@ -74,7 +75,8 @@ func over(c <-chan struct{}) bool {
 	}
 }
 
-// TestStandingConnectionsEnd: with the caller's certificate, and with the trust in its authority, on every listener.
+// TestStandingConnectionsEnd checks that every listener closes an established connection when the
+// caller's certificate expires or its CA is no longer trusted.
 func TestStandingConnectionsEnd(t *testing.T) {
 	for name, config := range map[string]func(*auth.Keys) *tls.Config{"api": (*auth.Keys).Server, "rest": (*auth.Keys).Gateway, "raft": (*auth.Keys).Raft} {
 		t.Run(name, func(t *testing.T) {
@@ -115,12 +117,14 @@ func TestStandingConnectionsEnd(t *testing.T) {
 	}
 }
 
-// TestBound: who holds connections keeps nobody out, neither strangers nor one that is known, and others are not cut off for it.
+// TestBound checks which connection a full listener closes for a new one: an unauthenticated one,
+// or one of a caller that holds several. If every caller holds only one, it closes the new
+// connection.
 func TestBound(t *testing.T) {
 	for _, row := range []struct {
 		name  string
-		held  []string // who connects, one after the other; empty: a stranger
-		gives int      // whose connection ends for the last one; -1: the last one's own
+		held  []string // the callers in the order of connecting; empty for an unauthenticated one
+		gives int      // the index of the connection that is closed; -1 for the new one
 	}{
 		{"a stranger among known callers", []string{"ann", "", "ben", "", "eve"}, 1},
 		{"one caller who holds many", []string{"ann", "eve", "eve", "ben", "cy"}, 1},
@@ -155,7 +159,8 @@ func TestBound(t *testing.T) {
 						t.Errorf("connection %d of %q: closed = %t, want %t", i, row.held[i], over(c), i == row.gives)
 					}
 				}
-				_ = mine.SetReadDeadline(time.Now().Add(time.Second)) // it fails when the other end is closed
+				// This fails if the other end is closed.
+				_ = mine.SetReadDeadline(time.Now().Add(time.Second))
 				if _, err := mine.Read(make([]byte, 1)); errors.Is(err, io.EOF) != (row.gives < 0) {
 					t.Errorf("read on the new connection: error %v, want EOF: %t", err, row.gives < 0)
 				}

@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 )
 
-// TestForwardedRevokedCertificate: the leader refuses a call from a node that has not yet learnt of the revocation.
+// TestLeaderRejectsForwardedRevokedCertificate checks that the leader rejects a call with a revoked
+// certificate, even if it is forwarded by a node that does not yet know of the revocation.
 func TestForwardedRevokedCertificate(t *testing.T) {
 	ca := mustCA(t)
 	from := func(cfg *tls.Config) context.Context {

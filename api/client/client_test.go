@@ -53,7 +53,7 @@ action: {discard: true}
 lifetime: 10m
 `
 
-// lab is the API of one node, and the certificates that it takes.
+// lab is the API server of one node, with the CA that it trusts.
 type lab struct {
 	ca   *pki.CA
 	dir  string
@@ -101,7 +101,7 @@ func newLab() (*lab, error) {
 	return l, l.load()
 }
 
-// issue returns a directory with a certificate.
+// issue issues a certificate, and returns the directory that holds it.
 func (l *lab) issue(role auth.Role, name string, hosts ...string) (string, error) {
 	b, err := l.ca.Issue(role, name, hosts...)
 	if err != nil {
@@ -131,7 +131,8 @@ func (l *lab) load() error {
 	return errors.Join(err, conn.Close())
 }
 
-// start is newLab for a test, with a client of a detector.
+// startLab starts a lab for a test, and returns it with a detector's client. The client tries the
+// given servers before the lab's.
 func start(t *testing.T, servers ...string) (*lab, *client.Client) {
 	t.Helper()
 	l, err := newLab()
@@ -152,7 +153,7 @@ func start(t *testing.T, servers ...string) (*lab, *client.Client) {
 }
 
 func Example() {
-	cluster, err := newLab() // yours runs already
+	cluster, err := newLab() // A real program connects to a running cluster instead.
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -194,7 +195,7 @@ func Example() {
 	// VERDICT_KIND_ENDED M1
 }
 
-// nobody is an address that nobody listens on.
+// unusedAddress returns a loopback address on which no server listens.
 func nobody(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -205,7 +206,8 @@ func nobody(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// A server that is down is passed over, and what was not judged is sent again until it is.
+// TestReportRetriesUntilSignalIsEvaluated checks that the client skips a server that is down, and
+// resends a signal until the cluster has evaluated it.
 func TestReportUntilJudged(t *testing.T) {
 	l, c := start(t, nobody(t))
 	l.fake.Overload(true)
@@ -220,7 +222,7 @@ func TestReportUntilJudged(t *testing.T) {
 		}
 		done <- err
 	}()
-	// As long as there is no room it does not end.
+	// Start must not return while the cluster is overloaded.
 	select {
 	case err := <-done:
 		t.Fatalf("Start returned %v during the overload, want it to keep retrying", err)
@@ -235,7 +237,7 @@ func TestReportUntilJudged(t *testing.T) {
 	}
 }
 
-// hanging takes signals and never says anything about them.
+// hangingServer receives signals and never responds.
 type hanging struct {
 	pb.UnimplementedSignalServiceServer
 	asked chan struct{}
@@ -247,7 +249,8 @@ func (h *hanging) Report(ctx context.Context, _ *pb.ReportRequest) (*pb.ReportRe
 	return nil, ctx.Err()
 }
 
-// A server that hangs is passed over as well, and is not the first one to be asked the next time.
+// TestReportSkipsHangingServer checks that the client fails over from a server that hangs, and does
+// not try that server first on the next call.
 func TestReportPassesOverWhoHangs(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -306,7 +309,8 @@ func TestReportGivesUp(t *testing.T) {
 	}
 }
 
-// What is about the caller is an error at once; what is about a signal is a verdict.
+// TestReportErrors checks that a problem with the caller is returned immediately as an error, and a
+// problem with one signal as that signal's verdict.
 func TestReportErrors(t *testing.T) {
 	l, c := start(t)
 	v, err := c.Report(t.Context(),
@@ -336,7 +340,7 @@ func TestReportErrors(t *testing.T) {
 	}
 }
 
-// TestReportLoad: a detector tells how full the links to a provider are.
+// TestReportLoad checks that a detector can report the load of the links to a known upstream.
 func TestReportLoad(t *testing.T) {
 	l, c := start(t, nobody(t))
 	if err := c.ReportLoad(t.Context(), "transit-a", "97Gbps", 0); status.Code(err) != codes.NotFound {
@@ -353,7 +357,7 @@ func TestReportLoad(t *testing.T) {
 	}
 }
 
-// isolated is a node that knows no leader.
+// staleServer is a node without a leader, whose responses are marked as stale.
 type isolated struct {
 	pb.UnimplementedSignalServiceServer
 }

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// TestMain gives servers more time: on a busy machine a good one may say nothing for seconds.
+// TestMain raises the client's timeout, because on a busy machine a healthy server may take seconds
+// to respond.
 func TestMain(m *testing.M) {
 	initialTimeout = 5 * time.Second
 	m.Run()

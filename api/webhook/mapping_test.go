@@ -16,14 +16,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// An attack is judged by what can be read of it. Each row posts one value more or another one, as systems really write it.
+// TestMappingReadsValueNotationsLeniently checks that the mapping accepts the notations that real
+// senders use, and that an unreadable optional value causes a warning but does not reject the
+// signal. Each row adds or replaces one field of a minimal body.
 func TestReadsWhatIsThere(t *testing.T) {
 	now := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 	type signal = pb.Signal
 	rows := []struct {
 		name, field, value string
 		change             func(*signal)
-		caution            string // part of it; empty: there is none
+		caution            string // part of the warning, or empty if there must be none
 	}{
 		{"a number", fieldBits, `4.2e9`, func(s *signal) { s.BitsPerSecond = 4.2e9 }, ""},
 		{"as a text", fieldBits, `" 4200000000 "`, func(s *signal) { s.BitsPerSecond = 4.2e9 }, ""},
@@ -124,7 +126,8 @@ func TestReadsWhatIsThere(t *testing.T) {
 	}
 }
 
-// What the check of a node's file takes works with the numbers of JSON, which are no whole numbers to CEL.
+// TestMappingArithmeticOnJSONNumbers checks that arithmetic expressions that pass Check also work
+// at run time on JSON numbers, which CEL does not treat as integers.
 func TestComputes(t *testing.T) {
 	rows := []struct {
 		expression string
@@ -159,7 +162,8 @@ func TestComputes(t *testing.T) {
 	}
 }
 
-// FuzzMapping: whatever is posted, the answer is signals that are whole, or what is wrong with them.
+// FuzzMapping checks that mapBody turns any body into complete signals, explanations of why they
+// are malformed, or an InvalidArgument error.
 func FuzzMapping(f *testing.F) {
 	am, err := newMapping(Hook{Kind: Alertmanager})
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// The bodies below have every field that the sender writes, after its source.
+// The bodies below have every field that the senders write, according to their source code.
 
 const alertmanagerBody = `{"receiver":"tidegate","status":"firing","alerts":[%s],"notification_reason":"new alert","groupLabels":{"alertname":"Attack"},
 "commonLabels":{"alertname":"Attack"},"commonAnnotations":{},"routeLabels":{},"externalURL":"http://am:9093","version":"4",
@@ -20,18 +20,21 @@ func alertmanagerAlert(status, target, fingerprint, ends string) string {
 "startsAt":"2026-03-01T02:59:00.123Z","endsAt":%q,"generatorURL":"http://prometheus:9090/graph?g0.expr=x","fingerprint":%q}`, status, target, ends, fingerprint)
 }
 
-// Grafana's contact point of type webhook. A resolved alert has no values.
+// grafanaBody is the body from a Grafana contact point of type webhook. A resolved alert has no
+// values.
 const grafanaBody = `{"receiver":"tidegate","status":%[1]q,"alerts":[{"status":%[1]q,"labels":{"alertname":"Attack","grafana_folder":"net","target":"203.0.113.24","vector":"DNS amplification"},
 "annotations":{"bits_per_second":"4.2 Gb/s"},"startsAt":"2026-03-01T02:59:00+01:00","endsAt":%[2]q,"generatorURL":"http://grafana/alerting/grafana/u1/view?orgId=1","fingerprint":"57c6d9296de2ad39",
 "silenceURL":"http://grafana/alerting/silence/new","dashboardURL":"","panelURL":"","ruleUID":"u1","values":%[3]s,"valueString":"[ var='A' value=4.2e+09 ]","orgId":1}],
 "groupLabels":{"alertname":"Attack"},"commonLabels":{"alertname":"Attack"},"commonAnnotations":{},"externalURL":"http://grafana/","appVersion":"12.1.0","version":"1",
 "groupKey":"{}:{alertname=\"Attack\"}","truncatedAlerts":0,"orgId":1,"title":"[FIRING:1] Attack","state":"alerting","message":"**Firing**"}`
 
-// FastNetMon Advanced calls a URL with the document that it also gives to its script.
+// fastNetMonBody is the body that FastNetMon Advanced posts. It passes the same document to its
+// script.
 const fastNetMonBody = `{"ip":"203.0.113.25","action":%q,"alert_scope":"host","attack_details":{"attack_uuid":"041eb504-2b33-4ff7-a6b7-8235408d5062","attack_severity":"middle",
 "host_group":"global","protocol_version":"IPv4","initial_attack_power":282473,"attack_detection_source":"automatic","total_incoming_traffic":525000000,"total_incoming_pps":282472},"packet_dump":[]}`
 
-// What real senders post, in the order in which they do, is judged as it is meant.
+// TestPayloadsOfRealSendersAreMapped posts the bodies of Alertmanager, Grafana and FastNetMon in a
+// realistic order, and checks the verdicts and the number of active mitigations.
 func TestSenders(t *testing.T) {
 	l := newLab(t)
 	const ended = "2026-03-01T02:59:59Z"

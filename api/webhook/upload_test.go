@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/internal/signing"
 )
 
-// TestSlowUploads: strangers who begin a body and do not end it keep out neither the webhook's own source nor that of another.
+// TestSlowUploads checks that unauthenticated clients that start a body and never finish it block
+// neither that webhook's real source nor other webhooks.
 func TestSlowUploads(t *testing.T) {
 	l := newLab(t)
 	begun := make(chan struct{}, 100)

@@ -70,12 +70,12 @@ type lab struct {
 	fake    *apitest.Cluster
 	handler *webhook.Handler
 
-	mu      sync.Mutex // guards what is below
+	mu      sync.Mutex // guards the fields below
 	now     time.Time
 	refused map[string]int
 }
 
-// hooks are those of the tests.
+// hooks returns the webhook configurations that the tests use.
 func hooks() []webhook.Hook {
 	sum := sha256.Sum256([]byte(token))
 	flat := map[string]string{
@@ -181,14 +181,14 @@ func (l *lab) advance(d time.Duration) {
 	l.now = l.now.Add(d)
 }
 
-// answer is what came back.
+// response is the handler's HTTP response.
 type answer struct {
 	code   int
 	header http.Header
 	body   string
 }
 
-// verdict is the kind and code of the i-th verdict.
+// verdict returns the kind and code of the i-th verdict.
 func (a answer) verdict(t *testing.T, i int) string {
 	t.Helper()
 	var v struct {
@@ -200,7 +200,8 @@ func (a answer) verdict(t *testing.T, i int) string {
 	return strings.ToLower(strings.TrimPrefix(v.Verdicts[i].Kind, "VERDICT_KIND_")) + " " + v.Verdicts[i].Code
 }
 
-// post posts to a webhook with what it takes for a proof.
+// post sends body to a webhook with a bearer token, or with a signature for the webhook "signed".
+// headers lists names and values that are added or replace these.
 func (l *lab) post(name, body string, headers ...string) answer {
 	l.t.Helper()
 	h := map[string]string{"Authorization": "Bearer " + token}
@@ -228,7 +229,8 @@ func (l *lab) send(method, name, body string, headers map[string]string, state *
 	return answer{w.Code, w.Header(), w.Body.String()}
 }
 
-// shown is the TLS state of somebody with a verified certificate.
+// verifiedTLSState returns the TLS state of a client with a verified certificate for the role and
+// name.
 func (l *lab) shown(role auth.Role, name string) *tls.ConnectionState {
 	l.t.Helper()
 	b, err := l.ca.Issue(role, name)
@@ -248,7 +250,8 @@ func (l *lab) shown(role auth.Role, name string) *tls.ConnectionState {
 
 const flat = `{"id":"a1","seq":"7","state":"start","ips":["203.0.113.20"]}`
 
-// The proofs: what is missing, wrong, of another, old or sent again is turned away, with a status and a sentence.
+// TestProof checks webhook authentication. Credentials that are missing, wrong, expired, replayed
+// or another identity's must be rejected with an HTTP status and an explanation.
 func TestProof(t *testing.T) {
 	l := newLab(t)
 	stamp := strconv.FormatInt(start0.Unix(), 10)
@@ -319,8 +322,9 @@ func TestProof(t *testing.T) {
 	}
 }
 
-// Each source has its own limit, and a stranger cannot use it up. What is over it is to come again: Alertmanager repeats what
-// was answered 503, and nothing that was answered 429.
+// TestWebhookRateLimitAppliesPerSource checks that each source has its own rate limit, which
+// unauthenticated requests do not consume. Requests over the limit get status 503, because
+// Alertmanager retries after 503 but not after 429.
 func TestLimit(t *testing.T) {
 	l := newLab(t)
 	for range 10 {
@@ -341,13 +345,14 @@ func TestLimit(t *testing.T) {
 	}
 }
 
-// What an attack cannot be judged without names the field; what can be read beside it is judged.
+// TestJSONWebhookStatusAndVerdicts checks that the response names any required field that is
+// missing or invalid, and that the readable signals and fields are still evaluated.
 func TestJSON(t *testing.T) {
 	l := newLab(t)
 	rows := []struct {
 		name, body string
 		code       int
-		verdict    string // empty: none
+		verdict    string // empty if no verdict is checked
 		says       string
 	}{
 		{"not JSON", `{"id":`, 400, "", "it is not JSON"},
@@ -427,7 +432,7 @@ func TestJSON(t *testing.T) {
 	})
 }
 
-// alert is a notification about one alert.
+// alert returns an Alertmanager notification with one alert.
 func alert(status, fingerprint, starts, ends, labels, annotations string) string {
 	return fmt.Sprintf(`{"version":"4","groupKey":"{}:{}","truncatedAlerts":0,"status":%[1]q,"receiver":"tidegate","groupLabels":{},"commonLabels":{},
 	"commonAnnotations":{},"externalURL":"http://am","alerts":[{"status":%[1]q,"labels":{%[5]s},"annotations":{%[6]s},"startsAt":%[3]q,"endsAt":%[4]q,
@@ -439,7 +444,8 @@ const (
 	never  = "0001-01-01T00:00:00Z"
 )
 
-// What Alertmanager sends in the life of an alert: again and again the same, changed, resolved, again resolved, late.
+// TestAlertmanagerAlertLifecycle checks the verdicts for the notifications that Alertmanager sends
+// during the life of an alert: repeated, changed, resolved, resolved twice and late.
 func TestAlertmanager(t *testing.T) {
 	l := newLab(t)
 	firing := func(starts, annotations string) string {
@@ -457,10 +463,10 @@ func TestAlertmanager(t *testing.T) {
 		{"with another rate", firing("2026-03-01T02:59:00.123Z", `"bits_per_second":"5e9"`), time.Minute, "merged repetition", 1},
 		{"and another", firing("2026-03-01T02:59:00.123Z", `"bits_per_second":"6e9"`), time.Minute, "merged repetition", 1},
 		{"the first one once more", firing("2026-03-01T02:59:00.123Z", `"bits_per_second":"4e9"`), time.Minute, "merged repetition", 1},
-		// Prometheus' clock is ten minutes behind ours: the end is not an old one.
+		// The clock of Prometheus is minutes behind the node's. The end must not count as stale.
 		{"resolved", resolved("2026-03-01T02:59:00.123Z", "2026-03-01T02:59:15Z"), time.Minute, "ended attack_over", 0},
 		{"resolved, from a second instance", resolved("2026-03-01T02:59:00.123Z", "2026-03-01T02:59:15Z"), time.Second, "", 0},
-		// Alertmanager had heard nothing of Prometheus, and ended the alert by itself.
+		// Alertmanager had received nothing from Prometheus, and resolved the alert by itself.
 		{"firing again with its old start", firing("2026-03-01T02:59:00.123Z", `"bits_per_second":"4e9"`), time.Second, "mitigated mitigated", 1},
 		{"firing with an earlier start", firing("2026-03-01T02:58:57Z", `"bits_per_second":"4e9"`), time.Second, "merged repetition", 1},
 		{"resolved, older than what fires", resolved("2026-03-01T02:59:00.123Z", "2026-03-01T02:59:15Z"), time.Second, "observed stale", 1},
@@ -513,8 +519,9 @@ func TestAlertmanagerRefuses(t *testing.T) {
 	}
 }
 
-// An attack is not lost for a fingerprint, a clock, or targets that change; its end is understood all the same, and nothing of it counts
-// as a contradiction, for which a detector is put aside.
+// TestAlertsWithOddMetadataAreMitigated checks that an alert is mitigated despite a missing
+// fingerprint, implausible times or a changed target, and that its end is still recognized. None of
+// these may count as a contradiction, for which a detector is quarantined.
 func TestAlertmanagerBesideThePoint(t *testing.T) {
 	const at, ahead = "2026-03-01T02:59:00Z", "2027-03-01T05:00:00Z"
 	for _, row := range []struct{ name, fingerprint, starts, ends, says string }{
@@ -530,7 +537,7 @@ func TestAlertmanagerBesideThePoint(t *testing.T) {
 				target := []string{"20", "20", "21"}[i]
 				a := l.post("am", alert("firing", row.fingerprint, row.starts, never, `"alertname":"DDoS","vector":"dns_amplification","target":"203.0.113.`+target+`"`, ""))
 				if row.fingerprint == "" && i == 2 {
-					break // other labels are another attack
+					break // Without a fingerprint, different labels identify a different attack.
 				}
 				if a.code != http.StatusOK || a.verdict(t, 0) != want || !strings.Contains(a.body, row.says) {
 					t.Errorf("notification %d: got %d %s, want 200 with verdict %q and text %q", i+1, a.code, a.body, want, row.says)
@@ -548,7 +555,8 @@ func TestAlertmanagerBesideThePoint(t *testing.T) {
 	}
 }
 
-// A signature is used up by a request that was judged: what was answered 503 comes again as it was.
+// TestSignedRequestMayBeResentOnlyAfter503 checks that a signature is consumed only by a request
+// that was processed, so a sender can retry the same request after status 503.
 func TestSignedAgain(t *testing.T) {
 	l := newLab(t)
 	const body = `{"events":[{"severity":5,"id":"s1","ip":"203.0.113.30"}]}`
@@ -561,8 +569,8 @@ func TestSignedAgain(t *testing.T) {
 	}
 }
 
-// One alert of a group that is no attack takes nothing from the others: Alertmanager tells of their end only when the group was
-// answered 200.
+// TestMalformedAlertDoesNotFailItsGroup checks that a group with one malformed alert still gets
+// status 200. Alertmanager reports the end of the other alerts only if the group got that status.
 func TestAlertmanagerGroup(t *testing.T) {
 	l := newLab(t)
 	group := func(status string) string {
@@ -580,7 +588,8 @@ func TestAlertmanagerGroup(t *testing.T) {
 	}
 }
 
-// What cannot work is said when the node's file is read, with the key.
+// TestCheck checks that Check, which runs when the node's configuration is read, names the key of
+// each invalid setting.
 func TestCheck(t *testing.T) {
 	good := hooks()
 	rows := []struct {

@@ -73,7 +73,8 @@ func TestIssue(t *testing.T) {
 			if err := verify(x509.ExtKeyUsageClientAuth, ""); err != nil {
 				t.Errorf("verifying as a client certificate: %v, want no error", err)
 			}
-			// Only a member is a server: a stolen detector's certificate must not make one.
+			// Only a member may act as a server, so that a stolen detector certificate cannot
+			// impersonate a node.
 			if err := verify(x509.ExtKeyUsageServerAuth, ""); (err == nil) != (role == auth.Member) {
 				t.Errorf("verifying as a server certificate: error %v, want valid: %t", err, role == auth.Member)
 			}
@@ -154,7 +155,7 @@ func TestWrite(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Nothing is written when one file is in the way, whichever it is.
+	// Write must write nothing if any of the files exists.
 	for _, name := range []string{"key.pem", "cert.pem"} {
 		if err := os.Remove(filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
@@ -178,7 +179,8 @@ func TestWrite(t *testing.T) {
 	}
 }
 
-// An authority that was written and read again issues certificates that the first one's verify.
+// TestReadCA checks that a CA that was written and read back issues certificates that the original
+// CA verifies, and that a mismatched key or an invalid certificate is rejected.
 func TestReadCA(t *testing.T) {
 	ca := newCA(t)
 	dir := t.TempDir()
@@ -218,7 +220,8 @@ func TestReadCA(t *testing.T) {
 	}
 }
 
-// TestRenew: a new certificate and key for the same identity and hosts, noted beside the authority; not by another authority.
+// TestRenew checks that Renew issues a new certificate and key for the same identity and hosts,
+// that Note records each certificate in the CA's directory, and that another CA cannot renew it.
 func TestRenew(t *testing.T) {
 	ca, dir, out := newCA(t), t.TempDir(), filepath.Join(t.TempDir(), "n1")
 	old, err := ca.Issue(auth.Member, "n1", "n1.example", "192.0.2.1")

@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/api/auth/pki"
 )
 
-// TestRenewKeepsSettings: the owner and mode of the key, the lifetime and the trusted CAs stay.
+// TestRenewKeepsSettings checks that a renewal keeps the key's owner and mode, the certificate's
+// lifetime and the trusted CAs.
 func TestRenewKeepsSettings(t *testing.T) {
 	ca, dir := newCA(t), t.TempDir()
 	old, err := ca.IssueFor(48*time.Hour, auth.Detector, "fnm")

@@ -19,15 +19,15 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// login is a provider of OpenID Connect at https://login.test.
+// fakeProvider is an OpenID Connect provider at https://login.test.
 type login struct {
 	t      *testing.T
 	key    *ecdsa.PrivateKey
-	claims map[string]any // of whoever signs in
-	info   map[string]any // what it says only when it is asked
+	claims map[string]any // the ID token claims of the user who signs in
+	info   map[string]any // the response of the userinfo endpoint; defaults to claims
 	spoil  func(claims map[string]any)
-	codes  map[string]url.Values // what was asked for, by code
-	error  string                // what it answers in place of a code
+	codes  map[string]url.Values // the parameters of each authorization request, by code
+	error  string                // if not empty, the error to return instead of a code
 }
 
 func text(b []byte) string { return base64.RawURLEncoding.EncodeToString(b) }
@@ -39,7 +39,7 @@ func (l *login) json(w http.ResponseWriter, v any) {
 	}
 }
 
-// token signs claims with ES256.
+// token returns a JWT with the claims, signed with ES256.
 func (l *login) token(claims map[string]any) string {
 	body, err := json.Marshal(claims)
 	if err != nil {
@@ -128,7 +128,8 @@ func loginTest() *Provider {
 
 const begin = "https://desk.test/sign-in/provider?next=/attack/M17"
 
-// TestProvider: who somebody is by what the provider says.
+// TestProvider checks which identity a user gets from the provider's claims, and which page is
+// shown if the sign-in fails.
 func TestProvider(t *testing.T) {
 	account := ";account=" + hashAccount("https://login.test", "s1") + "." + hashAccount("https://login.test", "desk")[:6]
 	said := func(name string, groups any) map[string]any {
@@ -139,7 +140,7 @@ func TestProvider(t *testing.T) {
 		claims map[string]any
 		change func(l *login, s *site)
 		code   int
-		says   string // in the page
+		says   string // text that the page must contain
 		who    string
 	}{
 		{name: "operator", claims: said("alice", []string{"x", "noc"}), code: 200, says: "/attack/M17 operator/alice" + account, who: "operator/alice" + account},
@@ -222,7 +223,8 @@ func TestProvider(t *testing.T) {
 	}
 }
 
-// TestProviderComesBack: what it is like is asked again after a failure.
+// TestSignInRecoversFromProviderOutage checks that the provider's discovery document is fetched
+// again after a failure, and that sign-in works after the provider has changed its key.
 func TestProviderComesBack(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := newSite(t, loginTest())
@@ -235,7 +237,7 @@ func TestProviderComesBack(t *testing.T) {
 		if code, _ := b.do(http.MethodGet, begin, nil); code != http.StatusOK {
 			t.Errorf("with the provider up: status %d, want 200", code)
 		}
-		newLogin(t, s, claims) // with another key of the same id
+		newLogin(t, s, claims) // The new provider has a different key with the same key ID.
 		b.do(http.MethodGet, begin, nil)
 		if code, page := b.do(http.MethodGet, begin, nil); code != http.StatusOK {
 			t.Errorf("with a new key: got %d %s, want 200", code, page)
@@ -243,7 +245,8 @@ func TestProviderComesBack(t *testing.T) {
 	})
 }
 
-// TestChooseRole: somebody in two groups takes one role at a time.
+// TestUserWithTwoRolesChoosesOne checks that a user in two groups has one role at a time, and can
+// choose only a role of those groups.
 func TestChooseRole(t *testing.T) {
 	s := newSite(t, loginTest())
 	newLogin(t, s, map[string]any{"sub": "s1", "preferred_username": "alice", "groups": []string{"noc", "leads"}})
@@ -258,12 +261,13 @@ func TestChooseRole(t *testing.T) {
 	}
 }
 
-// TestCallback: an answer of the provider counts once, and in the browser that asked.
+// TestCallback checks that the provider's callback signs in only the browser that started the flow,
+// with the right state and code, and in time. Reloading it keeps that browser signed in.
 func TestCallback(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := newSite(t, loginTest())
 		newLogin(t, s, map[string]any{"sub": "s1", "preferred_username": "alice", "groups": "noc"})
-		// callback signs in at the provider and returns where it sends the browser.
+		// callback signs in at the provider, and returns the URL to which it redirects the browser.
 		callback := func(b *browser) string {
 			b.CheckRedirect = func(r *http.Request, _ []*http.Request) error {
 				if r.URL.Path == callbackPath {
@@ -345,7 +349,8 @@ func TestScopes(t *testing.T) {
 	}
 }
 
-// TestCustomerClaim: an account without a staff role belongs to the customers that its claim names, and to no others.
+// TestCustomerClaim checks that an account without a staff role gets access to the customers that
+// its claim names, and to no others.
 func TestCustomerClaim(t *testing.T) {
 	account := ";account=" + hashAccount("https://login.test", "s1") + "." + hashAccount("https://login.test", "desk")[:6]
 	for _, row := range []struct {
@@ -399,7 +404,8 @@ func TestCustomerClaim(t *testing.T) {
 	}
 }
 
-// TestCustomerSessionEnds: a customer's session ends with a revocation, and when the customer is deleted.
+// TestCustomerSessionEnds checks that a customer's session ends when it is revoked or the customer
+// is deleted.
 func TestCustomerSessionEnds(t *testing.T) {
 	for name, change := range map[string]policy.Change{
 		"deleted": &policy.DeleteDocument{Ref: (&inventory.Customer{ID: "uni-a"}).Ref()},

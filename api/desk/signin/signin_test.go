@@ -21,7 +21,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// web answers requests by host, in memory, so that the clock is that of synctest.
+// memoryTransport serves requests in memory by host name, so that handlers run on synctest's clock.
 type web map[string]http.Handler
 
 func (w web) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -41,7 +41,8 @@ func (w web) RoundTrip(r *http.Request) (*http.Response, error) {
 	return out, nil
 }
 
-// site is a desk that says at each page who asks, and what it rests on.
+// site is a minimal web UI behind SignIn, together with its dependencies. Each page prints its path
+// and the user's identity.
 type site struct {
 	*SignIn
 	t     *testing.T
@@ -86,7 +87,7 @@ func (s *site) apply(changes ...policy.Change) {
 	s.state = next
 }
 
-// browser keeps cookies and follows redirects.
+// browser is an HTTP client that keeps cookies and follows redirects.
 type browser struct {
 	http.Client
 	t *testing.T
@@ -100,7 +101,7 @@ func (s *site) browser() *browser {
 	return &browser{http.Client{Transport: s.web, Jar: jar}, s.t}
 }
 
-// do sends a request and returns the status and the text of the last answer.
+// do sends a request, and returns the status and body of the final response.
 func (b *browser) do(method, address string, form url.Values, header ...string) (int, string) {
 	b.t.Helper()
 	r, err := http.NewRequestWithContext(b.t.Context(), method, address, strings.NewReader(form.Encode()))
@@ -125,7 +126,7 @@ func (b *browser) do(method, address string, form url.Values, header ...string) 
 	return resp.StatusCode, string(body)
 }
 
-// who says as whom the browser is known.
+// identity returns the identity as which the browser is signed in, or "nobody".
 func (b *browser) who() string {
 	code, text := b.do(http.MethodGet, "https://desk.test/x", nil)
 	if code != http.StatusOK {
@@ -138,16 +139,18 @@ func (b *browser) use(link string) (int, string) {
 	return b.do(http.MethodPost, "https://desk.test/sign-in/link/", url.Values{"link": {link[strings.LastIndex(link, "/")+1:]}})
 }
 
+// TestLink checks that a sign-in link works once and for a limited time, that opening it does not
+// consume it, and that the session ends with the certificate or token that requested the link.
 func TestLink(t *testing.T) {
 	alice := auth.Identity{Role: auth.Operator, Name: "alice"}
 	for _, row := range []struct {
 		name   string
 		id     auth.Identity
-		proof  time.Duration // how long the certificate lasts; 0: there is none
+		proof  time.Duration // the certificate's remaining lifetime, or 0 if there is none
 		before func(s *site, link string)
 		after  func(s *site)
-		used   string // who the browser is then
-		later  string // and after what follows
+		used   string // the browser's identity after it has used the link
+		later  string // the browser's identity after the function after has run
 	}{
 		{name: "by a certificate", id: alice, proof: 24 * time.Hour, used: "operator/alice", later: "operator/alice"},
 		{name: "of a customer", id: auth.Identity{Role: auth.Customer, Name: "uni-a/bob"}, used: "customer/uni-a/bob", later: "customer/uni-a/bob"},
@@ -211,7 +214,8 @@ func TestLink(t *testing.T) {
 	}
 }
 
-// TestSignInTime: a page that is kept up to date keeps nobody signed in, pages that are asked for do, and 12 hours are the end.
+// TestSessionIdleTimeoutAndLifetime checks that page requests keep a session alive but live updates
+// do not, and that every session ends after 12 hours.
 func TestSignInTime(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := newSite(t, nil)
@@ -240,6 +244,8 @@ func TestSignInTime(t *testing.T) {
 	})
 }
 
+// TestSignOut checks that signing out ends the session, that a cross-site request cannot sign out,
+// and that a new sign-in invalidates the previous cookie.
 func TestSignOut(t *testing.T) {
 	s := newSite(t, nil)
 	b := s.browser()
@@ -268,7 +274,7 @@ func TestSignOut(t *testing.T) {
 	}
 }
 
-// TestCookie: what browsers do with it.
+// TestCookie checks the security attributes of the session cookie.
 func TestCookie(t *testing.T) {
 	c := newCookie(sessionCookie, "x", 0).String()
 	if c != "__Host-tidegate=x; Path=/; HttpOnly; Secure; SameSite=Lax" {
@@ -276,7 +282,8 @@ func TestCookie(t *testing.T) {
 	}
 }
 
-// TestCertificate: a browser's certificate is enough, if a person has it, and who signed in counts before it.
+// TestClientCertificateIdentifiesUser checks that a person's client certificate of this cluster
+// suffices to identify a user, and that a session cookie takes precedence over it.
 func TestCertificate(t *testing.T) {
 	s := newSite(t, nil)
 	for uri, want := range map[string]bool{
@@ -299,7 +306,8 @@ func TestCertificate(t *testing.T) {
 	}
 }
 
-// TestBook: who signs in again and again takes no room from others.
+// TestSessionStoreEvictsOldestSessions checks that repeated sign-ins of one user evict only that
+// user's oldest session, and that a full store evicts the oldest session overall.
 func TestBook(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		b := newSessionStore(policy.NewState, 12, time.Hour, time.Hour)
