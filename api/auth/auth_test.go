@@ -105,7 +105,7 @@ func FuzzParseIdentity(f *testing.F) {
 }
 
 // issueFiles issues a certificate into a temporary directory, and returns the paths of its files.
-func files(t *testing.T, ca *pki.CA, role auth.Role, name string, hosts ...string) auth.Files {
+func issueFiles(t *testing.T, ca *pki.CA, role auth.Role, name string, hosts ...string) auth.Files {
 	t.Helper()
 	b, err := ca.Issue(role, name, hosts...)
 	if err != nil {
@@ -161,7 +161,7 @@ func TestMemberTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, client, err := auth.MemberTLS(files(t, ca, auth.Member, "n1", "127.0.0.1"), "lab")
+	server, client, err := auth.MemberTLS(issueFiles(t, ca, auth.Member, "n1", "127.0.0.1"), "lab")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,14 +173,14 @@ func TestMemberTLS(t *testing.T) {
 		if role == auth.Customer {
 			name = "uni-a/eve"
 		}
-		cfg, _, _, err := auth.ClientTLS(files(t, ca, role, name))
+		cfg, _, _, err := auth.ClientTLS(issueFiles(t, ca, role, name))
 		if err != nil {
 			t.Fatal(err)
 		}
 		if s, c := handshake(t, server, cfg); s == nil || c == nil || !strings.Contains(s.Error(), "not a member's") {
 			t.Errorf("%s as client of a member: server error %v, client error %v; want both, the first with \"not a member's\"", role, s, c)
 		}
-		api, err := auth.ServerTLS(files(t, ca, auth.Member, "n2", "127.0.0.1"), "lab")
+		api, err := auth.ServerTLS(issueFiles(t, ca, auth.Member, "n2", "127.0.0.1"), "lab")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -188,7 +188,7 @@ func TestMemberTLS(t *testing.T) {
 			t.Errorf("%s as client of the API: server error %v, client error %v; want none", role, s, c)
 		}
 	}
-	stranger, _, _, err := auth.ClientTLS(files(t, impostor, auth.Member, "n1", "127.0.0.1"))
+	stranger, _, _, err := auth.ClientTLS(issueFiles(t, impostor, auth.Member, "n1", "127.0.0.1"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -204,7 +204,7 @@ func TestMemberTLS(t *testing.T) {
 		t.Error("the server accepted TLS 1.2, want an error")
 	}
 	// A server must not use a certificate that comes from the right CA but is not a member's.
-	f := files(t, ca, auth.Operator, "mallory")
+	f := issueFiles(t, ca, auth.Operator, "mallory")
 	if _, err := auth.ServerTLS(f, "lab"); err == nil || !strings.Contains(err.Error(), "not a member's") {
 		t.Errorf("ServerTLS with an operator's certificate: error %v, want \"not a member's\"", err)
 	}
@@ -227,13 +227,13 @@ func TestMemberTLS(t *testing.T) {
 	}
 }
 
-func TestFilesRefuse(t *testing.T) {
+func TestServerTLSRejectsInvalidFiles(t *testing.T) {
 	ca, err := pki.NewCA("lab")
 	if err != nil {
 		t.Fatal(err)
 	}
-	good := files(t, ca, auth.Member, "n1", "127.0.0.1")
-	other := files(t, ca, auth.Member, "n2", "127.0.0.1")
+	good := issueFiles(t, ca, auth.Member, "n1", "127.0.0.1")
+	other := issueFiles(t, ca, auth.Member, "n2", "127.0.0.1")
 	for _, row := range []struct {
 		name    string
 		files   auth.Files

@@ -12,9 +12,9 @@ import (
 
 // TestTLSAlertIsReportedDespiteReset checks that a client gets the server's TLS alert even if it
 // first writes after the server has rejected its certificate and reset the connection.
-func TestRefusalSurvivesReset(t *testing.T) {
+func TestTLSAlertIsReportedDespiteReset(t *testing.T) {
 	ca := mustCA(t)
-	server, _, err := auth.MemberTLS(files(t, ca, auth.Member, "n1", "127.0.0.1"), "lab")
+	server, _, err := auth.MemberTLS(issueFiles(t, ca, auth.Member, "n1", "127.0.0.1"), "lab")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ func mustCA(t *testing.T) *pki.CA {
 }
 
 // writeMemberFiles issues a member certificate into dir, overwriting any existing files.
-func write(t *testing.T, dir string, ca *pki.CA, name string, hosts ...string) {
+func writeMemberFiles(t *testing.T, dir string, ca *pki.CA, name string, hosts ...string) {
 	t.Helper()
 	b, err := ca.Issue(auth.Member, name, hosts...)
 	if err != nil {
@@ -40,7 +40,7 @@ func write(t *testing.T, dir string, ca *pki.CA, name string, hosts ...string) {
 
 func clientOf(t *testing.T, ca *pki.CA, role auth.Role, name string, hosts ...string) *tls.Config {
 	t.Helper()
-	cfg, _, _, err := auth.ClientTLS(files(t, ca, role, name, hosts...))
+	cfg, _, _, err := auth.ClientTLS(issueFiles(t, ca, role, name, hosts...))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func clientOf(t *testing.T, ca *pki.CA, role auth.Role, name string, hosts ...st
 func TestKeysRotate(t *testing.T) {
 	before, after := mustCA(t), mustCA(t)
 	dir := filepath.Join(t.TempDir(), "n1")
-	write(t, dir, before, "n1", "127.0.0.1")
+	writeMemberFiles(t, dir, before, "n1", "127.0.0.1")
 	var log bytes.Buffer
 	k, err := auth.LoadKeys(auth.FilesIn(dir), "lab", "n1", slog.New(slog.NewTextHandler(&log, nil)))
 	if err != nil {
@@ -68,7 +68,7 @@ func TestKeysRotate(t *testing.T) {
 				t.Errorf("%s: server error %v, client error %v; want success: %t", name, s, c, want)
 			}
 		}
-		other, _, err := auth.MemberTLS(files(t, ca, auth.Member, "n2", "127.0.0.1"), "lab")
+		other, _, err := auth.MemberTLS(issueFiles(t, ca, auth.Member, "n2", "127.0.0.1"), "lab")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -96,7 +96,7 @@ func TestKeysRotate(t *testing.T) {
 		works(before, true)
 	}
 	spare := filepath.Join(t.TempDir(), "spare")
-	write(t, spare, after, "n1", "127.0.0.1")
+	writeMemberFiles(t, spare, after, "n1", "127.0.0.1")
 	replace := func(name string) {
 		data, err := os.ReadFile(filepath.Join(spare, name))
 		if err == nil {
@@ -117,7 +117,7 @@ func TestKeysRotate(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	broken("another node's certificate", "this node is", func() { write(t, dir, after, "n3", "127.0.0.1") })
+	broken("another node's certificate", "this node is", func() { writeMemberFiles(t, dir, after, "n3", "127.0.0.1") })
 	for _, name := range []string{auth.CAFile, auth.CertFile, auth.KeyFile} {
 		replace(name)
 	}
@@ -130,10 +130,10 @@ func TestKeysRotate(t *testing.T) {
 
 // TestKeysRunReloadsFilesAndWarnsOfExpiry checks that Run polls the files every few seconds and
 // immediately on a signal, and that it warns once a day of a certificate that expires soon.
-func TestKeysRun(t *testing.T) {
+func TestKeysRunReloadsFilesAndWarnsOfExpiry(t *testing.T) {
 	old, fresh := mustCA(t), mustCA(t)
 	dir := filepath.Join(t.TempDir(), "n1")
-	write(t, dir, old, "n1", "127.0.0.1")
+	writeMemberFiles(t, dir, old, "n1", "127.0.0.1")
 	faketime.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		k, err := auth.LoadKeys(auth.FilesIn(dir), "lab", "n1", slog.New(slog.NewTextHandler(&log, nil)))
@@ -151,13 +151,13 @@ func TestKeysRun(t *testing.T) {
 			t.Errorf("warned %d times in 26 hours, want 2", n)
 		}
 		count := func() int { return strings.Count(log.String(), "new certificate files are used") }
-		write(t, dir, fresh, "n1", "127.0.0.1")
+		writeMemberFiles(t, dir, fresh, "n1", "127.0.0.1")
 		time.Sleep(auth.LookEvery)
 		synctest.Wait()
 		if count() != 1 {
 			t.Errorf("after one poll interval: %d reloads, want 1", count())
 		}
-		write(t, dir, fresh, "n1", "127.0.0.1")
+		writeMemberFiles(t, dir, fresh, "n1", "127.0.0.1")
 		reload <- os.Interrupt
 		synctest.Wait()
 		if count() != 2 {
@@ -174,7 +174,7 @@ func TestKeysRun(t *testing.T) {
 // detectors or people) cannot issue valid certificates for another kind.
 func TestTrust(t *testing.T) {
 	cas := map[string]*pki.CA{"members": mustCA(t), "detectors": mustCA(t), "people": mustCA(t)}
-	f := files(t, cas["members"], auth.Member, "n1", "127.0.0.1")
+	f := issueFiles(t, cas["members"], auth.Member, "n1", "127.0.0.1")
 	paths := map[string]string{}
 	for kind, ca := range cas {
 		paths[kind] = filepath.Join(t.TempDir(), kind+".pem")
@@ -226,7 +226,7 @@ func TestTrust(t *testing.T) {
 		}
 	}
 	// A node also requires the servers that it calls to have a certificate from the members' CA.
-	fake, err := auth.ServerTLS(files(t, cas["people"], auth.Member, "n2", "127.0.0.1"), "lab")
+	fake, err := auth.ServerTLS(issueFiles(t, cas["people"], auth.Member, "n2", "127.0.0.1"), "lab")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,18 +16,18 @@ import (
 )
 
 // pipeListener is an in-memory net.Listener.
-type pipes chan net.Conn
+type pipeListener chan net.Conn
 
-func (p pipes) Accept() (net.Conn, error) {
+func (p pipeListener) Accept() (net.Conn, error) {
 	if c, ok := <-p; ok {
 		return c, nil
 	}
 	return nil, net.ErrClosed
 }
 
-func (p pipes) Close() error { close(p); return nil }
+func (p pipeListener) Close() error { close(p); return nil }
 
-func (pipes) Addr() net.Addr { return &net.UnixAddr{} }
+func (pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
 
 // serve accepts TLS connections on l with cfg, and waits on each until it sends data or ends.
 func serve(l net.Listener, cfg *tls.Config) {
@@ -44,7 +44,7 @@ func serve(l net.Listener, cfg *tls.Config) {
 
 // connect opens a TLS connection to p, and returns a channel that is closed when the connection
 // ends.
-func connect(t *testing.T, p pipes, cfg *tls.Config) <-chan struct{} {
+func connect(t *testing.T, p pipeListener, cfg *tls.Config) <-chan struct{} {
 	t.Helper()
 	mine, theirs := net.Pipe()
 	t.Cleanup(func() { _ = mine.Close() })
@@ -65,7 +65,7 @@ func connect(t *testing.T, p pipes, cfg *tls.Config) <-chan struct{} {
 	return ended
 }
 
-func over(c <-chan struct{}) bool {
+func isClosed(c <-chan struct{}) bool {
 	synctest.Wait()
 	select {
 	case <-c:
@@ -83,12 +83,12 @@ func TestStandingConnectionsEnd(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				ca, other := mustCA(t), mustCA(t)
 				dir := filepath.Join(t.TempDir(), "n1")
-				write(t, dir, ca, "n1", "127.0.0.1")
+				writeMemberFiles(t, dir, ca, "n1", "127.0.0.1")
 				k, err := auth.LoadKeys(auth.FilesIn(dir), "lab", "n1", slog.New(slog.DiscardHandler))
 				if err != nil {
 					t.Fatal(err)
 				}
-				p := make(pipes)
+				p := make(pipeListener)
 				defer p.Close()
 				go serve(auth.Bound(p, 10), config(k))
 				long := connect(t, p, clientOf(t, ca, auth.Member, "n2", "127.0.0.1"))
@@ -97,19 +97,19 @@ func TestStandingConnectionsEnd(t *testing.T) {
 				short := connect(t, p, clientOf(t, ca, auth.Member, "n3", "127.0.0.1"))
 				ca.Cert.NotAfter = end
 				time.Sleep(59 * time.Minute)
-				if over(short) || over(long) {
-					t.Errorf("before the expiry: closed = %t (short-lived), %t (long-lived); want false, false", over(short), over(long))
+				if isClosed(short) || isClosed(long) {
+					t.Errorf("before the expiry: closed = %t (short-lived), %t (long-lived); want false, false", isClosed(short), isClosed(long))
 				}
 				time.Sleep(2 * time.Minute)
-				if !over(short) || over(long) {
-					t.Errorf("after the expiry: closed = %t (short-lived), %t (long-lived); want true, false", over(short), over(long))
+				if !isClosed(short) || isClosed(long) {
+					t.Errorf("after the expiry: closed = %t (short-lived), %t (long-lived); want true, false", isClosed(short), isClosed(long))
 				}
-				write(t, dir, ca, "n1", "127.0.0.1")
-				if !k.Look() || over(long) {
+				writeMemberFiles(t, dir, ca, "n1", "127.0.0.1")
+				if !k.Look() || isClosed(long) {
 					t.Error("after a new certificate of the same CA: not reloaded or connection closed, want it reloaded and the connection open")
 				}
-				write(t, dir, other, "n1", "127.0.0.1")
-				if !k.Look() || !over(long) {
+				writeMemberFiles(t, dir, other, "n1", "127.0.0.1")
+				if !k.Look() || !isClosed(long) {
 					t.Error("after a change of CA: not reloaded or connection open, want it reloaded and the connection closed")
 				}
 			})
@@ -134,12 +134,12 @@ func TestBound(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				ca := mustCA(t)
 				dir := filepath.Join(t.TempDir(), "n1")
-				write(t, dir, ca, "n1", "127.0.0.1")
+				writeMemberFiles(t, dir, ca, "n1", "127.0.0.1")
 				k, err := auth.LoadKeys(auth.FilesIn(dir), "lab", "n1", slog.New(slog.DiscardHandler))
 				if err != nil {
 					t.Fatal(err)
 				}
-				p := make(pipes)
+				p := make(pipeListener)
 				defer p.Close()
 				go serve(auth.Bound(p, len(row.held)-1), k.Gateway())
 				var all []<-chan struct{}
@@ -155,8 +155,8 @@ func TestBound(t *testing.T) {
 				p <- theirs
 				synctest.Wait()
 				for i, c := range all {
-					if over(c) != (i == row.gives) {
-						t.Errorf("connection %d of %q: closed = %t, want %t", i, row.held[i], over(c), i == row.gives)
+					if isClosed(c) != (i == row.gives) {
+						t.Errorf("connection %d of %q: closed = %t, want %t", i, row.held[i], isClosed(c), i == row.gives)
 					}
 				}
 				// This fails if the other end is closed.

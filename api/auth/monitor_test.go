@@ -15,7 +15,7 @@ import (
 
 // TestLeaderRejectsForwardedRevokedCertificate checks that the leader rejects a call with a revoked
 // certificate, even if it is forwarded by a node that does not yet know of the revocation.
-func TestForwardedRevokedCertificate(t *testing.T) {
+func TestLeaderRejectsForwardedRevokedCertificate(t *testing.T) {
 	ca := mustCA(t)
 	from := func(cfg *tls.Config) context.Context {
 		state := tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{cfg.Certificates[0].Leaf}}}

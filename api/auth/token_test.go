@@ -62,7 +62,7 @@ func TestClientFrom(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := files(t, ca, auth.Viewer, "v")
+	f := issueFiles(t, ca, auth.Viewer, "v")
 	dir := filepath.Dir(f.CA)
 	if _, bearer, cluster, err := auth.ClientFrom(dir); err != nil || bearer != "" || cluster != "lab" {
 		t.Errorf("ClientFrom with a certificate = %v, %q, %v; want no token, \"lab\", nil", bearer, cluster, err)

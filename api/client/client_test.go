@@ -133,7 +133,7 @@ func (l *lab) load() error {
 
 // startLab starts a lab for a test, and returns it with a detector's client. The client tries the
 // given servers before the lab's.
-func start(t *testing.T, servers ...string) (*lab, *client.Client) {
+func startLab(t *testing.T, servers ...string) (*lab, *client.Client) {
 	t.Helper()
 	l, err := newLab()
 	if err != nil {
@@ -196,7 +196,7 @@ func Example() {
 }
 
 // unusedAddress returns a loopback address on which no server listens.
-func nobody(t *testing.T) string {
+func unusedAddress(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -208,8 +208,8 @@ func nobody(t *testing.T) string {
 
 // TestReportRetriesUntilSignalIsEvaluated checks that the client skips a server that is down, and
 // resends a signal until the cluster has evaluated it.
-func TestReportUntilJudged(t *testing.T) {
-	l, c := start(t, nobody(t))
+func TestReportRetriesUntilSignalIsEvaluated(t *testing.T) {
+	l, c := startLab(t, unusedAddress(t))
 	l.fake.Overload(true)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
@@ -238,12 +238,12 @@ func TestReportUntilJudged(t *testing.T) {
 }
 
 // hangingServer receives signals and never responds.
-type hanging struct {
+type hangingServer struct {
 	pb.UnimplementedSignalServiceServer
 	asked chan struct{}
 }
 
-func (h *hanging) Report(ctx context.Context, _ *pb.ReportRequest) (*pb.ReportResponse, error) {
+func (h *hangingServer) Report(ctx context.Context, _ *pb.ReportRequest) (*pb.ReportResponse, error) {
 	h.asked <- struct{}{}
 	<-ctx.Done()
 	return nil, ctx.Err()
@@ -251,12 +251,12 @@ func (h *hanging) Report(ctx context.Context, _ *pb.ReportRequest) (*pb.ReportRe
 
 // TestReportSkipsHangingServer checks that the client fails over from a server that hangs, and does
 // not try that server first on the next call.
-func TestReportPassesOverWhoHangs(t *testing.T) {
+func TestReportSkipsHangingServer(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, c := start(t, ln.Addr().String())
+	l, c := startLab(t, ln.Addr().String())
 	dir, err := l.issue(auth.Member, "n2", "127.0.0.1")
 	if err != nil {
 		t.Fatal(err)
@@ -265,7 +265,7 @@ func TestReportPassesOverWhoHangs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, service := grpc.NewServer(grpc.Creds(credentials.NewTLS(cfg))), &hanging{asked: make(chan struct{}, 9)}
+	server, service := grpc.NewServer(grpc.Creds(credentials.NewTLS(cfg))), &hangingServer{asked: make(chan struct{}, 9)}
 	pb.RegisterSignalServiceServer(server, service)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(ln) }()
@@ -288,8 +288,8 @@ func TestReportPassesOverWhoHangs(t *testing.T) {
 	}
 }
 
-func TestReportGivesUp(t *testing.T) {
-	l, c := start(t)
+func TestReportStopsAtContextDeadline(t *testing.T) {
+	l, c := startLab(t)
 	signal := &pb.Signal{AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"}
 	l.fake.Overload(true)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
@@ -312,7 +312,7 @@ func TestReportGivesUp(t *testing.T) {
 // TestReportErrors checks that a problem with the caller is returned immediately as an error, and a
 // problem with one signal as that signal's verdict.
 func TestReportErrors(t *testing.T) {
-	l, c := start(t)
+	l, c := startLab(t)
 	v, err := c.Report(t.Context(),
 		&pb.Signal{AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.1/24"}, Vector: "dns_amplification"},
 		&pb.Signal{AttackId: "b", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"})
@@ -342,7 +342,7 @@ func TestReportErrors(t *testing.T) {
 
 // TestReportLoad checks that a detector can report the load of the links to a known upstream.
 func TestReportLoad(t *testing.T) {
-	l, c := start(t, nobody(t))
+	l, c := startLab(t, unusedAddress(t))
 	if err := c.ReportLoad(t.Context(), "transit-a", "97Gbps", 0); status.Code(err) != codes.NotFound {
 		t.Errorf("ReportLoad for an unknown upstream: error %v, want NotFound", err)
 	}
@@ -358,20 +358,20 @@ func TestReportLoad(t *testing.T) {
 }
 
 // staleServer is a node without a leader, whose responses are marked as stale.
-type isolated struct {
+type staleServer struct {
 	pb.UnimplementedSignalServiceServer
 }
 
-func (isolated) ListTargets(context.Context, *pb.ListTargetsRequest) (*pb.ListTargetsResponse, error) {
+func (staleServer) ListTargets(context.Context, *pb.ListTargetsRequest) (*pb.ListTargetsResponse, error) {
 	return &pb.ListTargetsResponse{Stale: true, Index: 1 << 30}, nil
 }
 
-func TestTargetsPassesOverAStaleNode(t *testing.T) {
+func TestTargetsSkipsStaleNode(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, c := start(t, ln.Addr().String())
+	l, c := startLab(t, ln.Addr().String())
 	dir, err := l.issue(auth.Member, "n2", "127.0.0.1")
 	if err != nil {
 		t.Fatal(err)
@@ -381,7 +381,7 @@ func TestTargetsPassesOverAStaleNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	server := grpc.NewServer(grpc.Creds(credentials.NewTLS(cfg)))
-	pb.RegisterSignalServiceServer(server, isolated{})
+	pb.RegisterSignalServiceServer(server, staleServer{})
 	go func() { _ = server.Serve(ln) }()
 	defer server.Stop()
 	if got, err := c.Targets(t.Context()); err != nil || got.GetStale() || len(got.GetTargets()) == 0 {

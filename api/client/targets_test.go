@@ -11,7 +11,7 @@ import (
 )
 
 func TestTargetsJoinsPages(t *testing.T) {
-	l, c := start(t, nobody(t))
+	l, c := startLab(t, unusedAddress(t))
 	before, err := c.Targets(t.Context())
 	if err != nil {
 		t.Fatal(err)

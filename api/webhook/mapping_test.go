@@ -19,7 +19,7 @@ import (
 // TestMappingReadsValueNotationsLeniently checks that the mapping accepts the notations that real
 // senders use, and that an unreadable optional value causes a warning but does not reject the
 // signal. Each row adds or replaces one field of a minimal body.
-func TestReadsWhatIsThere(t *testing.T) {
+func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 	now := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 	type signal = pb.Signal
 	rows := []struct {
@@ -128,7 +128,7 @@ func TestReadsWhatIsThere(t *testing.T) {
 
 // TestMappingArithmeticOnJSONNumbers checks that arithmetic expressions that pass Check also work
 // at run time on JSON numbers, which CEL does not treat as integers.
-func TestComputes(t *testing.T) {
+func TestMappingArithmeticOnJSONNumbers(t *testing.T) {
 	rows := []struct {
 		expression string
 		want       float64

@@ -35,7 +35,7 @@ const fastNetMonBody = `{"ip":"203.0.113.25","action":%q,"alert_scope":"host","a
 
 // TestPayloadsOfRealSendersAreMapped posts the bodies of Alertmanager, Grafana and FastNetMon in a
 // realistic order, and checks the verdicts and the number of active mitigations.
-func TestSenders(t *testing.T) {
+func TestPayloadsOfRealSendersAreMapped(t *testing.T) {
 	l := newLab(t)
 	const ended = "2026-03-01T02:59:59Z"
 	rows := []struct {

@@ -23,7 +23,7 @@ func TestSlowUploads(t *testing.T) {
 		l.handler.ServeHTTP(w, r)
 	}))
 	defer s.Close()
-	stamp := strconv.FormatInt(start0.Unix(), 10)
+	stamp := strconv.FormatInt(startTime.Unix(), 10)
 	for range 40 {
 		c, err := net.Dial("tcp", s.Listener.Addr().String())
 		if err != nil {

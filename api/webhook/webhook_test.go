@@ -61,7 +61,7 @@ const (
 	key   = "0123456789abcdef-key"
 )
 
-var start0 = time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
+var startTime = time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 
 // lab is the API of one node, with webhooks in front of it.
 type lab struct {
@@ -103,12 +103,12 @@ func newLab(t *testing.T) *lab {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &lab{t: t, ca: ca, now: start0, refused: map[string]int{}}
+	l := &lab{t: t, ca: ca, now: startTime, refused: map[string]int{}}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.fake = apitest.NewCluster(start0, controller.Member{ID: "n1", APIAddress: ln.Addr().String()})
+	l.fake = apitest.NewCluster(startTime, controller.Member{ID: "n1", APIAddress: ln.Addr().String()})
 	server, err := api.New(api.Config{Cluster: "lab", ListenEvery: time.Hour}, api.Deps{Controller: l.fake.Node("n1"), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
@@ -129,7 +129,7 @@ func newLab(t *testing.T) *lab {
 	done := make(chan error, 1)
 	go func() { done <- server.Serve(ctx, ln, cfg) }()
 	l.handler, err = webhook.New(webhook.Config{Cluster: "lab", Hooks: hooks()}, webhook.Deps{
-		Inside: server.Inside(), Logger: slog.New(slog.DiscardHandler), Now: l.clock, Refused: l.refuse,
+		Inside: server.Inside(), Logger: slog.New(slog.DiscardHandler), Now: l.clock, Refused: l.recordRefusal,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -152,7 +152,7 @@ func (l *lab) load(inside *auth.Inside) {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	conn, err := inside.Dial(credentials.TLSInfo{State: *l.shown(auth.Admin, "root")})
+	conn, err := inside.Dial(credentials.TLSInfo{State: *l.verifiedTLSState(auth.Admin, "root")})
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -169,7 +169,7 @@ func (l *lab) clock() time.Time {
 	return l.now
 }
 
-func (l *lab) refuse(by, code string) {
+func (l *lab) recordRefusal(by, code string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.refused[by+" "+code]++
@@ -182,14 +182,14 @@ func (l *lab) advance(d time.Duration) {
 }
 
 // response is the handler's HTTP response.
-type answer struct {
+type response struct {
 	code   int
 	header http.Header
 	body   string
 }
 
 // verdict returns the kind and code of the i-th verdict.
-func (a answer) verdict(t *testing.T, i int) string {
+func (a response) verdict(t *testing.T, i int) string {
 	t.Helper()
 	var v struct {
 		Verdicts []struct{ Kind, Code string }
@@ -202,7 +202,7 @@ func (a answer) verdict(t *testing.T, i int) string {
 
 // post sends body to a webhook with a bearer token, or with a signature for the webhook "signed".
 // headers lists names and values that are added or replace these.
-func (l *lab) post(name, body string, headers ...string) answer {
+func (l *lab) post(name, body string, headers ...string) response {
 	l.t.Helper()
 	h := map[string]string{"Authorization": "Bearer " + token}
 	if name == "signed" {
@@ -215,7 +215,7 @@ func (l *lab) post(name, body string, headers ...string) answer {
 	return l.send(http.MethodPost, name, body, h, nil)
 }
 
-func (l *lab) send(method, name, body string, headers map[string]string, state *tls.ConnectionState) answer {
+func (l *lab) send(method, name, body string, headers map[string]string, state *tls.ConnectionState) response {
 	l.t.Helper()
 	r := httptest.NewRequestWithContext(l.t.Context(), method, "/v1/webhooks/"+name, strings.NewReader(body))
 	for k, v := range headers {
@@ -226,12 +226,12 @@ func (l *lab) send(method, name, body string, headers map[string]string, state *
 	r.TLS = state
 	w := httptest.NewRecorder()
 	l.handler.ServeHTTP(w, r)
-	return answer{w.Code, w.Header(), w.Body.String()}
+	return response{w.Code, w.Header(), w.Body.String()}
 }
 
 // verifiedTLSState returns the TLS state of a client with a verified certificate for the role and
 // name.
-func (l *lab) shown(role auth.Role, name string) *tls.ConnectionState {
+func (l *lab) verifiedTLSState(role auth.Role, name string) *tls.ConnectionState {
 	l.t.Helper()
 	b, err := l.ca.Issue(role, name)
 	if err != nil {
@@ -254,12 +254,12 @@ const flat = `{"id":"a1","seq":"7","state":"start","ips":["203.0.113.20"]}`
 // or another identity's must be rejected with an HTTP status and an explanation.
 func TestProof(t *testing.T) {
 	l := newLab(t)
-	stamp := strconv.FormatInt(start0.Unix(), 10)
+	stamp := strconv.FormatInt(startTime.Unix(), 10)
 	signed := `{"events":[{"severity":5,"id":"s1","ip":"203.0.113.30"}]}`
 	sign := func(stamp, body string) map[string]string {
 		return map[string]string{signing.TimestampHeader: stamp, signing.SignatureHeader: signing.Sign([]byte(key), stamp, []byte(body))}
 	}
-	seconds := func(d time.Duration) string { return strconv.FormatInt(start0.Add(d).Unix(), 10) }
+	seconds := func(d time.Duration) string { return strconv.FormatInt(startTime.Add(d).Unix(), 10) }
 	bearer := func(s string) map[string]string { return map[string]string{"Authorization": s} }
 	rows := []struct {
 		name, hook, body string
@@ -272,12 +272,12 @@ func TestProof(t *testing.T) {
 		{"a wrong token", "flat", flat, bearer("Bearer 0123456789abcdef-tokem"), nil, 401, "bearer token"},
 		{"the digest is not the token", "am", "{}", bearer("Bearer " + hooks()[0].Secret), nil, 401, "bearer token"},
 		{"basic", "flat", flat, bearer("Basic " + token), nil, 401, "bearer token"},
-		{"a certificate instead of a token", "flat", flat, nil, l.shown(auth.Detector, "scrubber"), 401, "bearer token"},
+		{"a certificate instead of a token", "flat", flat, nil, l.verifiedTLSState(auth.Detector, "scrubber"), 401, "bearer token"},
 		{"a token instead of a certificate", "cert", flat, bearer("Bearer " + token), nil, 401, "takes a client certificate of detector/flowmon"},
 		{"an unverified certificate", "cert", flat, nil, &tls.ConnectionState{}, 401, "takes a client certificate"},
-		{"another detector's certificate", "cert", flat, nil, l.shown(auth.Detector, "other"), 403, "detector/other may not post"},
-		{"an operator of the same name", "cert", flat, nil, l.shown(auth.Operator, "flowmon"), 403, "operator/flowmon may not post"},
-		{"an admin", "cert", flat, nil, l.shown(auth.Admin, "root"), 403, "admin/root may not post"},
+		{"another detector's certificate", "cert", flat, nil, l.verifiedTLSState(auth.Detector, "other"), 403, "detector/other may not post"},
+		{"an operator of the same name", "cert", flat, nil, l.verifiedTLSState(auth.Operator, "flowmon"), 403, "operator/flowmon may not post"},
+		{"an admin", "cert", flat, nil, l.verifiedTLSState(auth.Admin, "root"), 403, "admin/root may not post"},
 		{"no signature", "signed", signed, nil, nil, 401, "needs one Tidegate-Timestamp"},
 		{"a malformed signature", "signed", signed, map[string]string{signing.TimestampHeader: stamp, signing.SignatureHeader: "sha256=zz"}, nil, 401, "64 hexadecimal digits"},
 		{"a malformed timestamp", "signed", signed, sign("now", signed), nil, 401, "seconds since 1970"},
@@ -295,7 +295,7 @@ func TestProof(t *testing.T) {
 		{"signed again", "signed", signed, sign(stamp+".5", signed), nil, 200, "MERGED"},
 		{"as old as may be", "signed", `{"events":[]}`, sign(seconds(-webhook.Window), `{"events":[]}`), nil, 200, `"verdicts":[]`},
 		{"with a token", "flat", flat, bearer("bearer " + token), nil, 200, "MITIGATED"},
-		{"with a certificate", "cert", flat, nil, l.shown(auth.Detector, "flowmon"), 200, "MERGED"},
+		{"with a certificate", "cert", flat, nil, l.verifiedTLSState(auth.Detector, "flowmon"), 200, "MERGED"},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -325,7 +325,7 @@ func TestProof(t *testing.T) {
 // TestWebhookRateLimitAppliesPerSource checks that each source has its own rate limit, which
 // unauthenticated requests do not consume. Requests over the limit get status 503, because
 // Alertmanager retries after 503 but not after 429.
-func TestLimit(t *testing.T) {
+func TestWebhookRateLimitAppliesPerSource(t *testing.T) {
 	l := newLab(t)
 	for range 10 {
 		l.post("slow", flat, "Authorization", "Bearer wrong")
@@ -347,7 +347,7 @@ func TestLimit(t *testing.T) {
 
 // TestJSONWebhookStatusAndVerdicts checks that the response names any required field that is
 // missing or invalid, and that the readable signals and fields are still evaluated.
-func TestJSON(t *testing.T) {
+func TestJSONWebhookStatusAndVerdicts(t *testing.T) {
 	l := newLab(t)
 	rows := []struct {
 		name, body string
@@ -446,7 +446,7 @@ const (
 
 // TestAlertmanagerAlertLifecycle checks the verdicts for the notifications that Alertmanager sends
 // during the life of an alert: repeated, changed, resolved, resolved twice and late.
-func TestAlertmanager(t *testing.T) {
+func TestAlertmanagerAlertLifecycle(t *testing.T) {
 	l := newLab(t)
 	firing := func(starts, annotations string) string {
 		return alert("firing", "f00d", starts, never, labels, annotations)
@@ -492,7 +492,7 @@ func TestAlertmanager(t *testing.T) {
 	}
 }
 
-func TestAlertmanagerRefuses(t *testing.T) {
+func TestMalformedAlertmanagerBodiesAreRejected(t *testing.T) {
 	l := newLab(t)
 	const at = "2026-03-01T02:59:00Z"
 	rows := []struct{ name, body, says string }{
@@ -522,7 +522,7 @@ func TestAlertmanagerRefuses(t *testing.T) {
 // TestAlertsWithOddMetadataAreMitigated checks that an alert is mitigated despite a missing
 // fingerprint, implausible times or a changed target, and that its end is still recognized. None of
 // these may count as a contradiction, for which a detector is quarantined.
-func TestAlertmanagerBesideThePoint(t *testing.T) {
+func TestAlertsWithOddMetadataAreMitigated(t *testing.T) {
 	const at, ahead = "2026-03-01T02:59:00Z", "2027-03-01T05:00:00Z"
 	for _, row := range []struct{ name, fingerprint, starts, ends, says string }{
 		{"no fingerprint", "", at, "2026-03-01T02:59:30Z", ""},
@@ -557,7 +557,7 @@ func TestAlertmanagerBesideThePoint(t *testing.T) {
 
 // TestSignedRequestMayBeResentOnlyAfter503 checks that a signature is consumed only by a request
 // that was processed, so a sender can retry the same request after status 503.
-func TestSignedAgain(t *testing.T) {
+func TestSignedRequestMayBeResentOnlyAfter503(t *testing.T) {
 	l := newLab(t)
 	const body = `{"events":[{"severity":5,"id":"s1","ip":"203.0.113.30"}]}`
 	l.fake.Overload(true)
@@ -571,7 +571,7 @@ func TestSignedAgain(t *testing.T) {
 
 // TestMalformedAlertDoesNotFailItsGroup checks that a group with one malformed alert still gets
 // status 200. Alertmanager reports the end of the other alerts only if the group got that status.
-func TestAlertmanagerGroup(t *testing.T) {
+func TestMalformedAlertDoesNotFailItsGroup(t *testing.T) {
 	l := newLab(t)
 	group := func(status string) string {
 		one := `{"status":%q,"labels":{"alertname":"DDoS","target":"203.0.113.%d"%s},"annotations":{},"startsAt":"2026-03-01T02:59:00Z","endsAt":%q,"fingerprint":"f%d"}`
@@ -627,7 +627,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewRejectsInvalidHooks(t *testing.T) {
 	for name, change := range map[string]func(*webhook.Config){
 		"a short secret":  func(c *webhook.Config) { c.Hooks[1].Secret = "short" },
 		"a short digest":  func(c *webhook.Config) { c.Hooks[0].Secret = "sha256:00" },

@@ -27,7 +27,7 @@ func newCA(t *testing.T) *pki.CA {
 	return ca
 }
 
-func parse(t *testing.T, data []byte) *x509.Certificate {
+func parseCertificate(t *testing.T, data []byte) *x509.Certificate {
 	t.Helper()
 	block, rest := pem.Decode(data)
 	if block == nil || len(rest) > 0 {
@@ -58,7 +58,7 @@ func TestIssue(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			cert := parse(t, b.Cert)
+			cert := parseCertificate(t, b.Cert)
 			id, err := auth.FromCertificate(cert, "lab")
 			if err != nil || id != (auth.Identity{Role: role, Name: name}) {
 				t.Errorf("FromCertificate() = %v, %v; want %s/%s", id, err, role, name)
@@ -90,7 +90,7 @@ func TestIssue(t *testing.T) {
 	}
 }
 
-func TestIssueRefuses(t *testing.T) {
+func TestIssueRejectsInvalidArguments(t *testing.T) {
 	ca := newCA(t)
 	for _, row := range []struct {
 		name  string
@@ -121,7 +121,7 @@ func TestIssueRefuses(t *testing.T) {
 	}
 }
 
-func TestWrite(t *testing.T) {
+func TestWriteSetsModesAndProtectsExistingFiles(t *testing.T) {
 	ca := newCA(t)
 	dir := filepath.Join(t.TempDir(), "tls")
 	b, err := ca.Issue(auth.Operator, "alice")
@@ -195,7 +195,7 @@ func TestReadCA(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := parse(t, b.Cert).CheckSignatureFrom(ca.Cert); err != nil {
+	if err := parseCertificate(t, b.Cert).CheckSignatureFrom(ca.Cert); err != nil {
 		t.Error(err)
 	}
 	if info, err := os.Stat(filepath.Join(dir, pki.CAKeyFile)); err != nil || info.Mode().Perm() != 0o600 {
@@ -238,7 +238,7 @@ func TestRenew(t *testing.T) {
 	if err := ca.Note(dir, out, b); err != nil {
 		t.Fatal(err)
 	}
-	was, is := parse(t, old.Cert), parse(t, b.Cert)
+	was, is := parseCertificate(t, old.Cert), parseCertificate(t, b.Cert)
 	if was.SerialNumber.Cmp(is.SerialNumber) == 0 || string(old.Key) == string(b.Key) {
 		t.Error("Renew kept the serial number or the key, want both new")
 	}

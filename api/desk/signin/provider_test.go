@@ -20,19 +20,19 @@ import (
 )
 
 // fakeProvider is an OpenID Connect provider at https://login.test.
-type login struct {
-	t      *testing.T
-	key    *ecdsa.PrivateKey
-	claims map[string]any // the ID token claims of the user who signs in
-	info   map[string]any // the response of the userinfo endpoint; defaults to claims
-	spoil  func(claims map[string]any)
-	codes  map[string]url.Values // the parameters of each authorization request, by code
-	error  string                // if not empty, the error to return instead of a code
+type fakeProvider struct {
+	t          *testing.T
+	key        *ecdsa.PrivateKey
+	claims     map[string]any // the ID token claims of the user who signs in
+	info       map[string]any // the response of the userinfo endpoint; defaults to claims
+	editClaims func(claims map[string]any)
+	codes      map[string]url.Values // the parameters of each authorization request, by code
+	error      string                // if not empty, the error to return instead of a code
 }
 
-func text(b []byte) string { return base64.RawURLEncoding.EncodeToString(b) }
+func base64URL(b []byte) string { return base64.RawURLEncoding.EncodeToString(b) }
 
-func (l *login) json(w http.ResponseWriter, v any) {
+func (l *fakeProvider) writeJSON(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	if err := json.NewEncoder(w).Encode(v); err != nil {
 		l.t.Error(err)
@@ -40,24 +40,24 @@ func (l *login) json(w http.ResponseWriter, v any) {
 }
 
 // token returns a JWT with the claims, signed with ES256.
-func (l *login) token(claims map[string]any) string {
+func (l *fakeProvider) token(claims map[string]any) string {
 	body, err := json.Marshal(claims)
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	signed := text([]byte(`{"alg":"ES256","kid":"1"}`)) + "." + text(body)
+	signed := base64URL([]byte(`{"alg":"ES256","kid":"1"}`)) + "." + base64URL(body)
 	sum := sha256.Sum256([]byte(signed))
 	r, s, err := ecdsa.Sign(rand.Reader, l.key, sum[:])
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	return signed + "." + text(append(r.FillBytes(make([]byte, 32)), s.FillBytes(make([]byte, 32))...))
+	return signed + "." + base64URL(append(r.FillBytes(make([]byte, 32)), s.FillBytes(make([]byte, 32))...))
 }
 
-func (l *login) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (l *fakeProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/.well-known/openid-configuration":
-		l.json(w, map[string]any{
+		l.writeJSON(w, map[string]any{
 			"issuer": "https://login.test", "authorization_endpoint": "https://login.test/auth", "token_endpoint": "https://login.test/token",
 			"jwks_uri": "https://login.test/keys", "userinfo_endpoint": "https://login.test/userinfo", "id_token_signing_alg_values_supported": []string{"ES256"},
 		})
@@ -66,8 +66,8 @@ func (l *login) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			l.t.Error(err)
 		}
-		l.json(w, map[string]any{"keys": []any{map[string]string{
-			"kty": "EC", "crv": "P-256", "alg": "ES256", "use": "sig", "kid": "1", "x": text(point[1:33]), "y": text(point[33:]),
+		l.writeJSON(w, map[string]any{"keys": []any{map[string]string{
+			"kty": "EC", "crv": "P-256", "alg": "ES256", "use": "sig", "kid": "1", "x": base64URL(point[1:33]), "y": base64URL(point[33:]),
 		}}})
 	case "/auth":
 		q := r.URL.Query()
@@ -85,48 +85,48 @@ func (l *login) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		delete(l.codes, r.PostFormValue("code"))
 		sum := sha256.Sum256([]byte(r.PostFormValue("code_verifier")))
 		client, secret, _ := r.BasicAuth()
-		if !ok || asked.Get("code_challenge") != text(sum[:]) || asked.Get("code_challenge_method") != "S256" || client != "desk" || secret != "hush" {
+		if !ok || asked.Get("code_challenge") != base64URL(sum[:]) || asked.Get("code_challenge_method") != "S256" || client != "desk" || secret != "hush" {
 			w.WriteHeader(http.StatusBadRequest)
-			l.json(w, map[string]string{"error": "invalid_grant"})
+			l.writeJSON(w, map[string]string{"error": "invalid_grant"})
 			return
 		}
 		claims := map[string]any{"iss": "https://login.test", "aud": "desk", "nonce": asked.Get("nonce"), "iat": time.Now().Unix(), "exp": time.Now().Add(time.Minute).Unix()}
 		for k, v := range l.claims {
 			claims[k] = v
 		}
-		if l.spoil != nil {
-			l.spoil(claims)
+		if l.editClaims != nil {
+			l.editClaims(claims)
 		}
-		l.json(w, map[string]any{"access_token": "access", "token_type": "Bearer", "id_token": l.token(claims)})
+		l.writeJSON(w, map[string]any{"access_token": "access", "token_type": "Bearer", "id_token": l.token(claims)})
 	case "/userinfo":
 		if l.info == nil {
 			l.info = l.claims
 		}
-		l.json(w, l.info)
+		l.writeJSON(w, l.info)
 	default:
 		w.WriteHeader(http.StatusNotFound)
 	}
 }
 
-func newLogin(t *testing.T, s *site, claims map[string]any) *login {
+func newFakeProvider(t *testing.T, s *site, claims map[string]any) *fakeProvider {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &login{t: t, key: key, claims: claims, codes: map[string]url.Values{}}
+	l := &fakeProvider{t: t, key: key, claims: claims, codes: map[string]url.Values{}}
 	s.web["login.test"] = l
 	return l
 }
 
-func loginTest() *Provider {
+func providerConfig() *Provider {
 	return &Provider{
 		Issuer: "https://login.test", ClientID: "desk", Secret: "hush", Scopes: []string{"groups"},
 		Roles: map[string]auth.Role{"noc": auth.Operator, "leads": auth.Approver, "all": auth.Viewer, "roots": auth.Admin},
 	}
 }
 
-const begin = "https://desk.test/sign-in/provider?next=/attack/M17"
+const signInURL = "https://desk.test/sign-in/provider?next=/attack/M17"
 
 // TestProvider checks which identity a user gets from the provider's claims, and which page is
 // shown if the sign-in fails.
@@ -138,7 +138,7 @@ func TestProvider(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		claims map[string]any
-		change func(l *login, s *site)
+		change func(l *fakeProvider, s *site)
 		code   int
 		says   string // text that the page must contain
 		who    string
@@ -166,56 +166,58 @@ func TestProvider(t *testing.T) {
 		{name: "no name", claims: said("", "noc"), code: 500, says: "does not say who you are", who: "nobody"},
 		{
 			name: "groups when asked", claims: map[string]any{"sub": "s1"}, code: 200, who: "operator/alice" + account,
-			change: func(l *login, _ *site) { l.info = said("alice", "noc") },
+			change: func(l *fakeProvider, _ *site) { l.info = said("alice", "noc") },
 		},
 		{
 			name: "details of another", claims: map[string]any{"sub": "s1"}, code: 500, who: "nobody",
-			change: func(l *login, _ *site) {
+			change: func(l *fakeProvider, _ *site) {
 				l.info = map[string]any{"sub": "s2", "preferred_username": "bob", "groups": "noc"}
 			},
 		},
 		{
 			name: "a token for another sign-in", claims: said("alice", "noc"), code: 500, who: "nobody",
-			change: func(l *login, _ *site) { l.spoil = func(c map[string]any) { c["nonce"] = "x" } },
+			change: func(l *fakeProvider, _ *site) { l.editClaims = func(c map[string]any) { c["nonce"] = "x" } },
 		},
 		{
 			name: "a token for another client", claims: said("alice", "noc"), code: 503, who: "nobody",
-			change: func(l *login, _ *site) { l.spoil = func(c map[string]any) { c["aud"] = "x" } },
+			change: func(l *fakeProvider, _ *site) { l.editClaims = func(c map[string]any) { c["aud"] = "x" } },
 		},
 		{
 			name: "an expired token", claims: said("alice", "noc"), code: 503, who: "nobody",
-			change: func(l *login, _ *site) { l.spoil = func(c map[string]any) { c["exp"] = time.Now().Unix() - 1 } },
+			change: func(l *fakeProvider, _ *site) {
+				l.editClaims = func(c map[string]any) { c["exp"] = time.Now().Unix() - 1 }
+			},
 		},
 		{
 			name: "a wrong secret", claims: said("alice", "noc"), code: 503, says: "did not confirm", who: "nobody",
-			change: func(_ *login, s *site) { s.provider.cfg.Secret = "x" },
+			change: func(_ *fakeProvider, s *site) { s.provider.cfg.Secret = "x" },
 		},
 		{
 			name: "refused", claims: said("alice", "noc"), code: 403, says: "It says: access_denied.", who: "nobody",
-			change: func(l *login, _ *site) { l.error = "access_denied" },
+			change: func(l *fakeProvider, _ *site) { l.error = "access_denied" },
 		},
 		{
 			name: "down", claims: said("alice", "noc"), code: 503, says: "tidegate desk --open", who: "nobody",
-			change: func(_ *login, s *site) { delete(s.web, "login.test") },
+			change: func(_ *fakeProvider, s *site) { delete(s.web, "login.test") },
 		},
 		{
 			name: "a cluster that was not finalized", claims: said("alice", "noc"), code: 503, says: "tidegate cluster finalize", who: "nobody",
-			change: func(_ *login, s *site) { s.state = policy.NewState() },
+			change: func(_ *fakeProvider, s *site) { s.state = policy.NewState() },
 		},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				s := newSite(t, loginTest())
-				l := newLogin(t, s, row.claims)
+				s := newSite(t, providerConfig())
+				l := newFakeProvider(t, s, row.claims)
 				if row.change != nil {
 					row.change(l, s)
 				}
 				b := s.browser()
-				code, page := b.do(http.MethodGet, begin, nil)
+				code, page := b.do(http.MethodGet, signInURL, nil)
 				if code != row.code || !strings.Contains(page, row.says) {
 					t.Errorf("got %d, want %d with %q: %s\n%s", code, row.code, row.says, page, s.logs.String())
 				}
-				if got := b.who(); got != row.who {
+				if got := b.identity(); got != row.who {
 					t.Errorf("signed in as %s, want %s", got, row.who)
 				}
 			})
@@ -225,21 +227,21 @@ func TestProvider(t *testing.T) {
 
 // TestSignInRecoversFromProviderOutage checks that the provider's discovery document is fetched
 // again after a failure, and that sign-in works after the provider has changed its key.
-func TestProviderComesBack(t *testing.T) {
+func TestSignInRecoversFromProviderOutage(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		s := newSite(t, loginTest())
+		s := newSite(t, providerConfig())
 		b := s.browser()
-		if code, _ := b.do(http.MethodGet, begin, nil); code != http.StatusServiceUnavailable {
+		if code, _ := b.do(http.MethodGet, signInURL, nil); code != http.StatusServiceUnavailable {
 			t.Errorf("with the provider down: status %d, want 503", code)
 		}
 		claims := map[string]any{"sub": "s1", "preferred_username": "alice", "groups": "noc"}
-		newLogin(t, s, claims)
-		if code, _ := b.do(http.MethodGet, begin, nil); code != http.StatusOK {
+		newFakeProvider(t, s, claims)
+		if code, _ := b.do(http.MethodGet, signInURL, nil); code != http.StatusOK {
 			t.Errorf("with the provider up: status %d, want 200", code)
 		}
-		newLogin(t, s, claims) // The new provider has a different key with the same key ID.
-		b.do(http.MethodGet, begin, nil)
-		if code, page := b.do(http.MethodGet, begin, nil); code != http.StatusOK {
+		newFakeProvider(t, s, claims) // The new provider has a different key with the same key ID.
+		b.do(http.MethodGet, signInURL, nil)
+		if code, page := b.do(http.MethodGet, signInURL, nil); code != http.StatusOK {
 			t.Errorf("with a new key: got %d %s, want 200", code, page)
 		}
 	})
@@ -247,15 +249,15 @@ func TestProviderComesBack(t *testing.T) {
 
 // TestUserWithTwoRolesChoosesOne checks that a user in two groups has one role at a time, and can
 // choose only a role of those groups.
-func TestChooseRole(t *testing.T) {
-	s := newSite(t, loginTest())
-	newLogin(t, s, map[string]any{"sub": "s1", "preferred_username": "alice", "groups": []string{"noc", "leads"}})
+func TestUserWithTwoRolesChoosesOne(t *testing.T) {
+	s := newSite(t, providerConfig())
+	newFakeProvider(t, s, map[string]any{"sub": "s1", "preferred_username": "alice", "groups": []string{"noc", "leads"}})
 	b := s.browser()
-	b.do(http.MethodGet, begin, nil)
+	b.do(http.MethodGet, signInURL, nil)
 	account := ";account=" + hashAccount("https://login.test", "s1") + "." + hashAccount("https://login.test", "desk")[:6]
 	for _, row := range []struct{ role, who string }{{"admin", "nobody"}, {"approver", "approver/alice"}, {"operator", "operator/alice"}, {"", "operator/alice"}} {
 		b.do(http.MethodPost, "https://desk.test/sign-in/role", url.Values{"role": {row.role}, "next": {"/attack/M17"}})
-		if got := strings.TrimSuffix(b.who(), account); got != row.who {
+		if got := strings.TrimSuffix(b.identity(), account); got != row.who {
 			t.Errorf("after choosing role %q: signed in as %s, want %s", row.role, got, row.who)
 		}
 	}
@@ -265,8 +267,8 @@ func TestChooseRole(t *testing.T) {
 // with the right state and code, and in time. Reloading it keeps that browser signed in.
 func TestCallback(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		s := newSite(t, loginTest())
-		newLogin(t, s, map[string]any{"sub": "s1", "preferred_username": "alice", "groups": "noc"})
+		s := newSite(t, providerConfig())
+		newFakeProvider(t, s, map[string]any{"sub": "s1", "preferred_username": "alice", "groups": "noc"})
 		// callback signs in at the provider, and returns the URL to which it redirects the browser.
 		callback := func(b *browser) string {
 			b.CheckRedirect = func(r *http.Request, _ []*http.Request) error {
@@ -276,7 +278,7 @@ func TestCallback(t *testing.T) {
 				return nil
 			}
 			defer func() { b.CheckRedirect = nil }()
-			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, begin, http.NoBody)
+			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, signInURL, http.NoBody)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -315,14 +317,14 @@ func TestCallback(t *testing.T) {
 			}, http.StatusOK},
 		} {
 			b := s.browser()
-			if code, page := row.do(b); code != row.code || (b.who() == "nobody") == (code == http.StatusOK) {
-				t.Errorf("%s: status %d, want %d; signed in as %s, want a session only with 200; page: %s", row.name, code, row.code, b.who(), page)
+			if code, page := row.do(b); code != row.code || (b.identity() == "nobody") == (code == http.StatusOK) {
+				t.Errorf("%s: status %d, want %d; signed in as %s, want a session only with 200; page: %s", row.name, code, row.code, b.identity(), page)
 			}
 		}
 	})
 }
 
-func TestNameOf(t *testing.T) {
+func TestSanitizeName(t *testing.T) {
 	for claim, want := range map[string]string{
 		"alice": "alice", "alice@example.net": "alice", "Zoë Müller": "Zoe-Muller", `EXAMPLE\bob`: "EXAMPLE-bob", "-x": "x", "王": "", "a;account=b": "aaccountb",
 		strings.Repeat("a", 70): strings.Repeat("a", 64),
@@ -379,13 +381,13 @@ func TestCustomerClaim(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				cfg := loginTest()
+				cfg := providerConfig()
 				cfg.Customer, cfg.Customers = row.claim, row.mapping
 				s := newSite(t, cfg)
 				s.apply(&policy.PutDocument{Document: &inventory.Customer{ID: "uni-a"}}, &policy.PutDocument{Document: &inventory.Customer{ID: "school"}})
-				newLogin(t, s, map[string]any{"sub": "s1", "preferred_username": "bob", "org": row.org, "groups": row.groups})
+				newFakeProvider(t, s, map[string]any{"sub": "s1", "preferred_username": "bob", "org": row.org, "groups": row.groups})
 				b := s.browser()
-				_, page := b.do(http.MethodGet, begin, nil)
+				_, page := b.do(http.MethodGet, signInURL, nil)
 				if row.claim != "" && strings.Contains(page, "roots") {
 					t.Errorf("the page names the staff group \"roots\", want it hidden from customers: %s", page)
 				}
@@ -396,7 +398,7 @@ func TestCustomerClaim(t *testing.T) {
 				if row.who != "" {
 					want = row.who + account
 				}
-				if got := b.who(); got != want {
+				if got := b.identity(); got != want {
 					t.Errorf("signed in as %s, want %s: %s", got, want, page)
 				}
 			})
@@ -411,16 +413,16 @@ func TestCustomerSessionEnds(t *testing.T) {
 		"deleted": &policy.DeleteDocument{Ref: (&inventory.Customer{ID: "uni-a"}).Ref()},
 		"revoked": &policy.RevokeSignIns{Name: "uni-a/bob"},
 	} {
-		cfg := loginTest()
+		cfg := providerConfig()
 		cfg.Customer = "org"
 		s := newSite(t, cfg)
 		s.apply(&policy.PutDocument{Document: &inventory.Customer{ID: "uni-a"}})
-		newLogin(t, s, map[string]any{"sub": "s1", "preferred_username": "bob", "org": "uni-a"})
+		newFakeProvider(t, s, map[string]any{"sub": "s1", "preferred_username": "bob", "org": "uni-a"})
 		b := s.browser()
-		b.do(http.MethodGet, begin, nil)
-		before := b.who()
-		if s.apply(change); !strings.HasPrefix(before, "customer/uni-a/bob") || b.who() != "nobody" {
-			t.Errorf("%s: signed in as %s before and %s after, want customer/uni-a/bob and then no session", name, before, b.who())
+		b.do(http.MethodGet, signInURL, nil)
+		before := b.identity()
+		if s.apply(change); !strings.HasPrefix(before, "customer/uni-a/bob") || b.identity() != "nobody" {
+			t.Errorf("%s: signed in as %s before and %s after, want customer/uni-a/bob and then no session", name, before, b.identity())
 		}
 	}
 }

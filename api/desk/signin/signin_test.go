@@ -22,9 +22,9 @@ import (
 )
 
 // memoryTransport serves requests in memory by host name, so that handlers run on synctest's clock.
-type web map[string]http.Handler
+type memoryTransport map[string]http.Handler
 
-func (w web) RoundTrip(r *http.Request) (*http.Response, error) {
+func (w memoryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	h := w[r.URL.Host]
 	if h == nil {
 		return nil, fmt.Errorf("%s does not answer", r.URL.Host)
@@ -46,14 +46,14 @@ func (w web) RoundTrip(r *http.Request) (*http.Response, error) {
 type site struct {
 	*SignIn
 	t     *testing.T
-	web   web
+	web   memoryTransport
 	state *policy.State
 	logs  strings.Builder
 }
 
 func newSite(t *testing.T, p *Provider) *site {
 	t.Helper()
-	s := &site{t: t, web: web{}, state: policy.NewState()}
+	s := &site{t: t, web: memoryTransport{}, state: policy.NewState()}
 	s.apply(&policy.PutLevel{Level: policy.LevelMax})
 	var err error
 	s.SignIn, err = New(Config{Cluster: "lab", Node: "n1", URL: "https://desk.test/", Provider: p},
@@ -127,7 +127,7 @@ func (b *browser) do(method, address string, form url.Values, header ...string) 
 }
 
 // identity returns the identity as which the browser is signed in, or "nobody".
-func (b *browser) who() string {
+func (b *browser) identity() string {
 	code, text := b.do(http.MethodGet, "https://desk.test/x", nil)
 	if code != http.StatusOK {
 		return "nobody"
@@ -135,7 +135,7 @@ func (b *browser) who() string {
 	return strings.TrimPrefix(text, "/x ")
 }
 
-func (b *browser) use(link string) (int, string) {
+func (b *browser) redeemLink(link string) (int, string) {
 	return b.do(http.MethodPost, "https://desk.test/sign-in/link/", url.Values{"link": {link[strings.LastIndex(link, "/")+1:]}})
 }
 
@@ -164,7 +164,7 @@ func TestLink(t *testing.T) {
 				s.t.Errorf("HEAD of the link: status %d, want 200", code)
 			}
 		}, used: "operator/alice", later: "operator/alice"},
-		{name: "already used in another browser", id: alice, before: func(s *site, link string) { s.browser().use(link) }, used: "nobody", later: "nobody"},
+		{name: "already used in another browser", id: alice, before: func(s *site, link string) { s.browser().redeemLink(link) }, used: "nobody", later: "nobody"},
 		{name: "after five minutes", id: alice, before: func(*site, string) { time.Sleep(LinkTime) }, used: "nobody", later: "nobody"},
 		{name: "revoked before", id: alice, before: func(s *site, _ string) { s.apply(&policy.RevokeSignIns{Name: "alice"}) }, used: "nobody", later: "nobody"},
 		{name: "revoked after", id: alice, after: func(s *site) { s.apply(&policy.RevokeSignIns{Name: "alice"}) }, used: "operator/alice", later: "nobody"},
@@ -193,17 +193,17 @@ func TestLink(t *testing.T) {
 					row.before(s, link)
 				}
 				b := s.browser()
-				code, text := b.use(link)
-				if got := b.who(); got != row.used || (got == "nobody") != (code == http.StatusGone && strings.Contains(text, "tidegate desk --open")) {
+				code, text := b.redeemLink(link)
+				if got := b.identity(); got != row.used || (got == "nobody") != (code == http.StatusGone && strings.Contains(text, "tidegate desk --open")) {
 					t.Errorf("signed in as %s, want %s; got %d %s, want 410 with instructions only if the sign-in failed", got, row.used, code, text)
 				}
 				if row.after != nil {
 					row.after(s)
 				}
-				if got := b.who(); got != row.later {
+				if got := b.identity(); got != row.later {
 					t.Errorf("later: signed in as %s, want %s", got, row.later)
 				}
-				if code, _ := s.browser().use(link); code != http.StatusGone {
+				if code, _ := s.browser().redeemLink(link); code != http.StatusGone {
 					t.Errorf("second use of the link: status %d, want 410", code)
 				}
 				if secret := link[strings.LastIndex(link, "/")+1:]; strings.Contains(s.logs.String(), secret) {
@@ -216,29 +216,29 @@ func TestLink(t *testing.T) {
 
 // TestSessionIdleTimeoutAndLifetime checks that page requests keep a session alive but live updates
 // do not, and that every session ends after 12 hours.
-func TestSignInTime(t *testing.T) {
+func TestSessionIdleTimeoutAndLifetime(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := newSite(t, nil)
 		link, _ := s.Link(auth.Identity{Role: auth.Operator, Name: "alice"}, auth.Certificate{})
 		b := s.browser()
-		b.use(link)
+		b.redeemLink(link)
 		for range 12 {
 			time.Sleep(IdleTime - time.Minute)
-			if got := b.who(); got != "operator/alice" {
+			if got := b.identity(); got != "operator/alice" {
 				t.Fatalf("within 12 hours: signed in as %s, want operator/alice", got)
 			}
 		}
 		time.Sleep(12 * time.Minute)
-		if got := b.who(); got != "nobody" {
+		if got := b.identity(); got != "nobody" {
 			t.Errorf("after 12 hours: signed in as %s, want no session", got)
 		}
 		link, _ = s.Link(auth.Identity{Role: auth.Operator, Name: "alice"}, auth.Certificate{})
-		b.use(link)
+		b.redeemLink(link)
 		for range 2 {
 			time.Sleep(IdleTime / 2)
 			b.do(http.MethodGet, "https://desk.test/live", nil)
 		}
-		if got := b.who(); got != "nobody" {
+		if got := b.identity(); got != "nobody" {
 			t.Errorf("after an hour of live updates only: signed in as %s, want no session", got)
 		}
 	})
@@ -250,26 +250,26 @@ func TestSignOut(t *testing.T) {
 	s := newSite(t, nil)
 	b := s.browser()
 	link, _ := s.Link(auth.Identity{Role: auth.Operator, Name: "alice"}, auth.Certificate{})
-	b.use(link)
+	b.redeemLink(link)
 	at, _ := url.Parse("https://desk.test/")
 	old := b.Jar.Cookies(at)
 	if len(old) != 1 || old[0].Name != "__Host-tidegate" {
 		t.Fatalf("cookies = %v, want only __Host-tidegate", old)
 	}
-	if code, _ := b.do(http.MethodPost, "https://desk.test/sign-in/out", url.Values{}, "Sec-Fetch-Site", "cross-site"); code != http.StatusForbidden || b.who() != "operator/alice" {
-		t.Errorf("cross-site sign-out: status %d, signed in as %s; want 403 and operator/alice", code, b.who())
+	if code, _ := b.do(http.MethodPost, "https://desk.test/sign-in/out", url.Values{}, "Sec-Fetch-Site", "cross-site"); code != http.StatusForbidden || b.identity() != "operator/alice" {
+		t.Errorf("cross-site sign-out: status %d, signed in as %s; want 403 and operator/alice", code, b.identity())
 	}
 	link, _ = s.Link(auth.Identity{Role: auth.Viewer, Name: "bob"}, auth.Certificate{})
-	b.use(link)
-	if got := b.who(); got != "viewer/bob" || b.Jar.Cookies(at)[0].Value == old[0].Value {
+	b.redeemLink(link)
+	if got := b.identity(); got != "viewer/bob" || b.Jar.Cookies(at)[0].Value == old[0].Value {
 		t.Errorf("after a second sign-in: signed in as %s, want viewer/bob with a new cookie", got)
 	}
 	b.do(http.MethodPost, "https://desk.test/sign-in/out", url.Values{})
-	if got := b.who(); got != "nobody" {
+	if got := b.identity(); got != "nobody" {
 		t.Errorf("after signing out: signed in as %s, want no session", got)
 	}
 	b.Jar.SetCookies(at, old)
-	if got := b.who(); got != "nobody" {
+	if got := b.identity(); got != "nobody" {
 		t.Errorf("with the replaced cookie: signed in as %s, want no session", got)
 	}
 }
@@ -284,7 +284,7 @@ func TestCookie(t *testing.T) {
 
 // TestClientCertificateIdentifiesUser checks that a person's client certificate of this cluster
 // suffices to identify a user, and that a session cookie takes precedence over it.
-func TestCertificate(t *testing.T) {
+func TestClientCertificateIdentifiesUser(t *testing.T) {
 	s := newSite(t, nil)
 	for uri, want := range map[string]bool{
 		"tidegate://lab/operator/alice": true, "tidegate://lab/customer/uni-a/bob": true, "tidegate://lab/detector/fnm": false, "tidegate://lab/member/n1": false,
@@ -308,7 +308,7 @@ func TestCertificate(t *testing.T) {
 
 // TestSessionStoreEvictsOldestSessions checks that repeated sign-ins of one user evict only that
 // user's oldest session, and that a full store evicts the oldest session overall.
-func TestBook(t *testing.T) {
+func TestSessionStoreEvictsOldestSessions(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		b := newSessionStore(policy.NewState, 12, time.Hour, time.Hour)
 		put := func(name string) string {
@@ -330,7 +330,7 @@ func TestBook(t *testing.T) {
 	})
 }
 
-func TestOwnPage(t *testing.T) {
+func TestSafeRedirectPath(t *testing.T) {
 	for next, want := range map[string]string{
 		"/": "/", "/attack/M17?x=1": "/attack/M17?x=1", "": "/", "//evil.test/": "/", "https://evil.test/": "/", `/\evil.test`: "/", "/\t/evil.test": "/",
 		"javascript:alert(1)": "/", "x": "/", "/" + strings.Repeat("a", 1000): "/",
