@@ -77,7 +77,7 @@ func (t *tally) add(r *flow.Row, s service, data trafficSum) {
 
 func (t *tally) merge(o *tally) {
 	t.all = t.all.plus(o.all)
-	t.inbound = t.inbound + o.inbound
+	t.inbound += o.inbound
 	t.unrated = t.unrated || o.unrated
 	for k, v := range o.rows {
 		t.rows[k] = t.rows[k].plus(v)
