@@ -62,7 +62,9 @@ func Scrub(name string) Action { return Action{Kind: Redirect, Scrubber: name} }
 // Stated returns the action as policies and requests state it: a redirect to a scrubber without its target.
 func (a Action) Stated() Action {
 	if a.Scrubber != "" {
-		a.Kind, a.Target, a.Address = Redirect, flowspec.RouteTarget{}, netip.Addr{}
+		a.Kind = Redirect
+		a.Target = flowspec.RouteTarget{}
+		a.Address = netip.Addr{}
 	}
 	return a
 }
@@ -347,6 +349,7 @@ func checkRate(rate float64, unit, example string) []reason.Violation {
 
 // foreign names a field that is set and belongs to another kind of action.
 func (a Action) foreign() string {
+	redirects := a.Kind == Redirect || a.Kind == RedirectIP && !a.Copy
 	switch {
 	case a.Rate != 0 && a.Kind != RateLimit, a.Packets != 0 && a.Kind != RateLimitPackets:
 		return "rate"
@@ -360,7 +363,7 @@ func (a Action) foreign() string {
 		return "mark"
 	case a.Upstreams != "" && a.Kind != RTBH:
 		return "upstream"
-	case a.Scrubber != "" && a.Kind != Redirect && (a.Kind != RedirectIP || a.Copy):
+	case a.Scrubber != "" && !redirects:
 		return "scrubber"
 	}
 	return ""

@@ -32,7 +32,8 @@ func (sh *Shape) portZero(info *VectorInfo, sig *Signal) *Signal {
 	if info.SourcePorts != nil && onlyPortZero(sig.SourcePorts) {
 		cp.SourcePorts = nil
 	}
-	if onlyPortZero(sig.DestinationPorts) && (info.SourcePorts != nil || len(sig.SourcePorts) > 0 && !onlyPortZero(sig.SourcePorts)) {
+	hasRealSourcePorts := len(sig.SourcePorts) > 0 && !onlyPortZero(sig.SourcePorts)
+	if onlyPortZero(sig.DestinationPorts) && (info.SourcePorts != nil || hasRealSourcePorts) {
 		cp.DestinationPorts = nil
 	}
 	return &cp
@@ -55,12 +56,14 @@ func TrustedHints(sig *Signal) ([]flowspec.Match, []string, reason.Reason) {
 	}
 	// Fragmented datagrams show as one MTU-sized length and shorter last fragments.
 	const ethernetMTU, fragmentUnit = 1500, 8
-	fragmented := len(sh.lengths) > 1 && longest.Lo > ethernetMTU-fragmentUnit && slices.Equal(sh.protocols, []uint8{ProtoUDP}) && !sh.onlyFragments
+	hasFragmentLengths := len(sh.lengths) > 1 && longest.Lo > ethernetMTU-fragmentUnit
+	fragmented := hasFragmentLengths && slices.Equal(sh.protocols, []uint8{ProtoUDP}) && !sh.onlyFragments
 	sh.alsoFragments = sh.alsoFragments || fragmented
 	sh.anyFragmentLength = sh.anyFragmentLength || longest.Hi >= fullSize
 	first := *sh
 	matches, r := sh.Variants()
-	if r.Code != "" || !fragmented || !info.Fragments || CommonShare(matches) <= CleanShare {
+	fragmentedAmplification := fragmented && info.Fragments
+	if r.Code != "" || !fragmentedAmplification || CommonShare(matches) <= CleanShare {
 		return matches, sh.Notes, r
 	}
 	first.lengths = []flowspec.Range{longest}

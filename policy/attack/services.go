@@ -68,7 +68,10 @@ func (v Service) Equal(o Service) bool {
 
 // holds reports whether all packets of o are packets of v, as far as one service can say.
 func (v Service) holds(o Service) bool {
-	if v.Protocol != o.Protocol || len(v.Prefixes) > 0 && (len(o.Prefixes) == 0 || !space.Covered(space.Outermost(o.Prefixes), space.Outermost(v.Prefixes))) {
+	if v.Protocol != o.Protocol {
+		return false
+	}
+	if len(v.Prefixes) > 0 && (len(o.Prefixes) == 0 || !space.Covered(space.Outermost(o.Prefixes), space.Outermost(v.Prefixes))) {
 		return false
 	}
 	if len(v.Ports) == 0 {
@@ -120,11 +123,14 @@ func ServicesAttacked(services []Service, sig *Signal) []Service {
 		protocols = info.Protocols
 	}
 	return slices.DeleteFunc(slices.Clone(services), func(v Service) bool {
-		return len(v.Prefixes) > 0 && !slices.ContainsFunc(v.Prefixes, func(p netip.Prefix) bool { return slices.ContainsFunc(sig.Targets, p.Overlaps) }) ||
-			len(protocols) > 0 && !slices.Contains(protocols, v.Protocol) ||
-			len(v.Ports) > 0 && !slices.ContainsFunc(v.Ports, func(r flowspec.Range) bool {
-				return slices.ContainsFunc(sig.DestinationPorts, func(o flowspec.Range) bool { return r.Lo <= o.Hi && o.Lo <= r.Hi })
-			})
+		otherTargets := len(v.Prefixes) > 0 && !slices.ContainsFunc(v.Prefixes, func(p netip.Prefix) bool { return slices.ContainsFunc(sig.Targets, p.Overlaps) })
+		otherProtocol := len(protocols) > 0 && !slices.Contains(protocols, v.Protocol)
+		if otherTargets || otherProtocol {
+			return true
+		}
+		return len(v.Ports) > 0 && !slices.ContainsFunc(v.Ports, func(r flowspec.Range) bool {
+			return slices.ContainsFunc(sig.DestinationPorts, func(o flowspec.Range) bool { return r.Lo <= o.Hi && o.Lo <= r.Hi })
+		})
 	})
 }
 

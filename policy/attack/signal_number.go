@@ -32,5 +32,8 @@ func (s *Signal) CountsAnew(last, now time.Time) bool {
 // Updates reports whether a signal is about the same vector on the same targets as one with its number, of which the rest
 // may have changed since.
 func (s *Signal) Updates(v Vector, targets []netip.Prefix) bool {
-	return s.Kind != SignalEnd && len(targets) > 0 && s.Vector == v && slices.Equal(space.Fewest(s.Targets), space.Fewest(targets))
+	if s.Kind == SignalEnd || len(targets) == 0 {
+		return false
+	}
+	return s.Vector == v && slices.Equal(space.Fewest(s.Targets), space.Fewest(targets))
 }

@@ -107,7 +107,8 @@ func withoutVitalICMP(m flowspec.Match) []flowspec.Match {
 	icmp, allowed := with(m, flowspec.Proto(uint8(n))), flowspec.CommonRanges(types, sparedTypes(m.Family))
 	// ICMP errors and neighbour discovery are not fragmented (RFC 4443 section 2.4, RFC 6980).
 	whole := slices.ContainsFunc(m.TakesFragments(), func(bits uint8) bool { return bits&^flowspec.DontFragment == 0 })
-	if overlap(protocols, flowspec.One(n)) == 0 || !whole || icmp.Empty() || slices.Equal(allowed, types) {
+	matchesWholeICMP := overlap(protocols, flowspec.One(n)) != 0 && whole && !icmp.Empty()
+	if !matchesWholeICMP || slices.Equal(allowed, types) {
 		return []flowspec.Match{m}
 	}
 	others := flowspec.CommonRanges(protocols, []flowspec.Range{{Hi: n - 1}, {Lo: n + 1, Hi: 255}})
@@ -211,7 +212,9 @@ func Unspecific(m flowspec.Match) bool {
 	}
 	transport := func(r flowspec.Range) bool {
 		const tcp, udp = 6, 17
-		return (r.Lo <= tcp && tcp <= r.Hi) || (r.Lo <= udp && udp <= r.Hi)
+		hasTCP := r.Lo <= tcp && tcp <= r.Hi
+		hasUDP := r.Lo <= udp && udp <= r.Hi
+		return hasTCP || hasUDP
 	}
 	_, named := m.Component(flowspec.IPProtocol)
 	return !slices.ContainsFunc(m.Components, narrows) && (!named || slices.ContainsFunc(m.Takes(flowspec.IPProtocol), transport))

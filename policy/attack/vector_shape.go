@@ -108,7 +108,8 @@ func (sh *Shape) settlePorts() {
 	keep := common(sh.protocols, withPorts)
 	if len(keep) == 0 {
 		// Flow records put the ICMP type and code, or zeros, into the port fields.
-		sh.sourcePorts, sh.destinationPorts, sh.alsoFragments = nil, nil, false
+		sh.sourcePorts, sh.destinationPorts = nil, nil
+		sh.alsoFragments = false
 		sh.Notes = append(sh.Notes, fmt.Sprintf("%s: protocol %s has none", IgnoredPorts, reason.List(sh.protocols, protocolText)))
 		return
 	}

@@ -211,7 +211,9 @@ func (v VectorInfo) tcp() VectorInfo {
 
 // amplification completes a vector of reflected answers: servers that anybody can ask answer a spoofed address.
 func (v VectorInfo) amplification(a amplifier) VectorInfo {
-	v.Protocols, v.SourcePorts, v.Fragments = []uint8{ProtoUDP}, []flowspec.Range{flowspec.One(a.first)}, true
+	v.Protocols = []uint8{ProtoUDP}
+	v.SourcePorts = []flowspec.Range{flowspec.One(a.first)}
+	v.Fragments = true
 	if a.second != 0 {
 		v.SourcePorts = append(v.SourcePorts, flowspec.One(a.second))
 	}

@@ -66,7 +66,8 @@ func (m *Meter) Tell(customer int, incidents []Told) {
 		now.Checking = now.Checking || told.Status == "checking"
 		now.BlamesRule = now.BlamesRule || told.BlamesRule
 		now.Probed = now.Probed || told.Probed
-		t.exhausts = t.exhausts || told.Link || (told.UnfilteredSYN && told.Pages)
+		pagesForSYNFlood := told.UnfilteredSYN && told.Pages
+		t.exhausts = t.exhausts || told.Link || pagesForSYNFlood
 		seen := &t.incidents
 		if told.Link {
 			seen = &t.linkIncidents
@@ -97,7 +98,8 @@ func (m *Meter) isOffline(customer int) bool {
 func (m *Meter) isWell(customer int) bool {
 	for i := range m.streams {
 		s := &m.streams[i]
-		if s.customer == customer && s.Kind != traffic.Attack && s.rate > 0 && min(s.arrives, 1-s.failed) < wellFrom {
+		activeLegitimate := s.Kind != traffic.Attack && s.rate > 0
+		if s.customer == customer && activeLegitimate && min(s.arrives, 1-s.failed) < wellFrom {
 			return false
 		}
 	}

@@ -58,12 +58,15 @@ func expand(word string, keywords ...string) string {
 
 // indentStanzas indents the options of /etc/network/interfaces below their iface line: indentation has no meaning in that file.
 func indentStanzas(all []line) {
+	endsStanza := func(first string) bool {
+		return first != "vrf" && (syntaxByWord(first, "") != unknown || hasPrefix(first, "allow-", "source", "mapping"))
+	}
 	inside := false
 	for n, l := range all {
 		switch first := fields(nil, l.text+" .")[0]; {
 		case first == "iface":
 			inside, all[n].indent = true, 0
-		case l.indent == 0 && first != "vrf" && (syntaxByWord(first, "") != unknown || hasPrefix(first, "allow-", "source", "mapping")):
+		case l.indent == 0 && endsStanza(first):
 			inside = false
 		case inside:
 			all[n].indent = 1
@@ -143,7 +146,7 @@ func (r *reading) ciscoInterface(number int, w []string) {
 		switch {
 		case len(w) > 2 && abbreviates(w[1], "address", 2):
 			i.ciscoAddress(number, w)
-		case len(w) > 2 && (w[1] == "ospf" || w[1] == "router" || w[1] == "ospf6"):
+		case len(w) > 2 && slices.Contains([]string{"ospf", "router", "ospf6"}, w[1]):
 			i.Core = true
 			i.passive = i.passive || slices.Contains(w, "passive")
 		default:

@@ -149,7 +149,10 @@ func (f *finder) described(i *Interface) *clue {
 
 // edge notes the address of another network's router that is in no subnet of ours: it is configured elsewhere, or more than a hop away.
 func (f *finder) edge(s *surroundings, a netip.Addr, vrf, description, why string) {
-	if a.IsGlobalUnicast() && !f.own[a] && (vrf == "" || !isPrivate(a) || f.official.Contains(a)) {
+	if !a.IsGlobalUnicast() || f.own[a] {
+		return
+	}
+	if vrf == "" || !isPrivate(a) || f.official.Contains(a) {
 		f.add(Subnet{
 			Prefix: netip.PrefixFrom(a, a.BitLen()), Kind: Edge, Router: s.Name, VRF: vrf, Description: description, Why: why,
 			place: s.Name + " (" + s.File + ")",
@@ -175,7 +178,8 @@ func (f *finder) neighbour(s *surroundings, n *Neighbour) {
 	} else {
 		c.routed6 = true
 	}
-	c.ours = c.ours || n.ASN != 0 && !outside && n.VRF == ""
+	globalIBGP := n.ASN != 0 && !outside && n.VRF == ""
+	c.ours = c.ours || globalIBGP
 	if outside {
 		c.systems[n.ASN] = true
 		if ids := f.systems[n.ASN]; len(ids) == 1 {

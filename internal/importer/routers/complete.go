@@ -54,6 +54,7 @@ func commandMarks(s string) marks {
 
 // truncated returns an error if the configuration lacks the end that its marks promise.
 func (c configuration) truncated(s syntax) error {
+	mayBeJunos := s == junosBraces || s == unknown
 	missing := ""
 	switch {
 	case c.paged:
@@ -64,7 +65,7 @@ func (c configuration) truncated(s syntax) error {
 		missing = `the final "exit all"`
 	case c.finished && s == srosBraces && !slices.ContainsFunc(c.lines, func(l line) bool { return l.text == "}" }):
 		missing = `the final "# Finished"`
-	case c.junos && (s == junosBraces || s == unknown) &&
+	case c.junos && mayBeJunos &&
 		!slices.ContainsFunc(c.lines, func(l line) bool {
 			return l.indent <= c.lines[0].indent && hasPrefix(l.text, "interfaces ", "protect: interfaces ")
 		}):
@@ -77,12 +78,15 @@ func (c configuration) truncated(s syntax) error {
 
 // endsWith reports whether the marker follows the last statement of each router.
 func (c configuration) endsWith(marker string) bool {
-	begun, ended, host, block := false, false, "", ""
+	var begun, ended bool
+	var host, block string
 	for _, l := range c.lines {
 		first, rest, _ := strings.Cut(l.text, " ")
 		switch {
-		case l.text == marker: // unless it is what remains of end-policy, end-set, endif and the like (IOS XR)
-			ended = begun && l.indent <= c.lines[0].indent && block != "route-policy" && block != "group" && !strings.HasSuffix(block, "-set")
+		case l.text == marker:
+			// Inside these IOS XR blocks, "end" may be a truncated end-policy, end-set or endif.
+			inPolicyBlock := block == "route-policy" || block == "group" || strings.HasSuffix(block, "-set")
+			ended = begun && l.indent <= c.lines[0].indent && !inPolicyBlock
 		case first == "hostname" && l.indent == 0:
 			if host != "" && host != rest && !ended {
 				return false

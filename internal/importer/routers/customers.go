@@ -92,7 +92,8 @@ func (c *customers) named(out map[string]string, where, text string) {
 		}
 	}
 	for _, m := range found {
-		if !slices.ContainsFunc(found, func(o match) bool { return o.from <= m.from && o.to >= m.to && o.to-o.from > m.to-m.from }) && out[m.id] == "" {
+		inLongerName := slices.ContainsFunc(found, func(o match) bool { return o.from <= m.from && o.to >= m.to && o.to-o.from > m.to-m.from })
+		if !inLongerName && out[m.id] == "" {
 			out[m.id] = where
 		}
 	}

@@ -119,8 +119,9 @@ func Find(routers []*Router, known []*pb.Document) []Subnet {
 func isManagement(i *Interface) bool {
 	name, _, _ := strings.Cut(strings.ToLower(i.Name), ".")
 	vrf := strings.ToLower(i.VRF)
-	return strings.HasPrefix(name, "mgmt") || strings.HasPrefix(name, "management") || slices.Contains([]string{"fxp0", "em0", "em1", "me0", "vme"}, name) ||
-		strings.HasPrefix(vrf, "mgmt") || strings.HasPrefix(vrf, "management")
+	byName := strings.HasPrefix(name, "mgmt") || strings.HasPrefix(name, "management") || slices.Contains([]string{"fxp0", "em0", "em1", "me0", "vme"}, name)
+	byVRF := strings.HasPrefix(vrf, "mgmt") || strings.HasPrefix(vrf, "management")
+	return byName || byVRF
 }
 
 // isPrivate reports whether an address is reused by many (RFC 1918, 4193, 6598).
@@ -162,9 +163,12 @@ func (f *finder) subnet(p netip.Prefix, ends []end) {
 		s.Kind = Link
 		s.Customer, s.Why, s.disputed = f.whose(p, all)
 	default:
-		s.Kind, s.Customer, s.Why = Network, owner, "room for hosts"
+		s.Kind = Network
+		s.Customer = owner
+		s.Why = "room for hosts"
 	}
-	s.hosts = s.Kind == Network || s.Kind != Link && !importer.Narrow(p, 30, 126) && f.official.OverlapsPrefix(p)
+	containsOfficialHosts := s.Kind != Link && !importer.Narrow(p, 30, 126) && f.official.OverlapsPrefix(p)
+	s.hosts = s.Kind == Network || containsOfficialHosts
 	f.add(s)
 	if s.hosts {
 		f.farEnds(s, all.far)
@@ -175,7 +179,8 @@ func (f *finder) subnet(p netip.Prefix, ends []end) {
 func (f *finder) isLink(p netip.Prefix, c *clue, official bool) bool {
 	if importer.Narrow(p, 29, 64) {
 		routed := p.Addr().Is4() && c.routed4 || p.Addr().Is6() && c.routed6
-		return importer.Narrow(p, 30, 126) || !official || routed || len(c.far)+len(f.dynamic[p]) > 0
+		hasRouter := routed || len(c.far)+len(f.dynamic[p]) > 0
+		return importer.Narrow(p, 30, 126) || !official || hasRouter
 	}
 	return importer.Narrow(p, 24, 48) && slices.Contains(f.dynamic[p], p) // any address may be a router's
 }
@@ -183,13 +188,18 @@ func (f *finder) isLink(p netip.Prefix, c *clue, official bool) bool {
 // farEnds adds the known routers in a subnet that is not protected as a whole.
 func (f *finder) farEnds(s Subnet, far []netip.Addr) {
 	around := s.Prefix
-	s.Kind, s.Customer, s.Near, s.Far, s.hosts = Edge, "", nil, nil, false
+	s.Kind = Edge
+	s.Customer = ""
+	s.Near, s.Far = nil, nil
+	s.hosts = false
 	for _, a := range far {
 		s.Prefix, s.Why = netip.PrefixFrom(a, a.BitLen()), "far end in "+around.String()
 		f.add(s)
 	}
 	for _, p := range f.dynamic[around] {
-		s.Prefix, s.Why, s.hosts = p, "dynamic BGP neighbours in "+around.String(), !importer.Narrow(p, 24, 48)
+		s.Prefix = p
+		s.Why = "dynamic BGP neighbours in " + around.String()
+		s.hosts = !importer.Narrow(p, 24, 48)
 		f.add(s)
 	}
 }

@@ -97,6 +97,7 @@ func (r *reading) junosInterface(number int, w []string, inactive bool) {
 		i = r.at(i.Name+"."+w[1], "")
 		w = w[2:]
 	}
+	isFamily := len(w) > 3 && w[0] == "family"
 	switch {
 	case len(w) == 0:
 		i.Down = i.Down || inactive
@@ -104,7 +105,7 @@ func (r *reading) junosInterface(number int, w []string, inactive bool) {
 		i.Description = strings.Clone(w[1])
 	case w[0] == "disable":
 		i.Down = i.Down || !inactive
-	case w[0] == "family" && len(w) > 3 && w[1] != "iso" && w[2] == "address":
+	case isFamily && w[1] != "iso" && w[2] == "address":
 		p, used := prefix(w[3:])
 		if a, err := netip.ParseAddr(w[3]); err == nil {
 			p, used = netip.PrefixFrom(a, a.BitLen()), 1

@@ -124,7 +124,9 @@ func (r *reading) unplaced(all []line, found []*Router) {
 		}
 	}
 	for n, l := range all {
-		if p := interfaceAddress(l.text, all[min(n+1, len(all)-1)].text); p.IsValid() && p.Addr().IsGlobalUnicast() && !known[p.Masked()] && !reported[l.number] {
+		p := interfaceAddress(l.text, all[min(n+1, len(all)-1)].text)
+		isGlobal := p.IsValid() && p.Addr().IsGlobalUnicast()
+		if isGlobal && !known[p.Masked()] && !reported[l.number] {
 			r.report(l.number, "address of an unknown interface: %s", clip(l.text))
 		}
 	}
@@ -140,7 +142,8 @@ func interfaceAddress(text, next string) netip.Prefix {
 	}
 	w := slices.DeleteFunc(words(nil, text), func(s string) bool { return s == "virtual" || s == "{" })
 	at := slices.IndexFunc(w, func(s string) bool { return abbreviates(s, "address", 3) })
-	if len(w) > 2 && (w[0] == "ip" || w[0] == "ipv6") && abbreviates(w[1], "address", 1) {
+	isIPCommand := len(w) > 2 && (w[0] == "ip" || w[0] == "ipv6")
+	if isIPCommand && abbreviates(w[1], "address", 1) {
 		at = 1
 	}
 	if at < 0 {
@@ -151,8 +154,9 @@ func interfaceAddress(text, next string) netip.Prefix {
 		a, _ := address(w[at+1])
 		p = netip.PrefixFrom(a, length(w[at+3]))
 	}
-	// One without host bits selects packets or routes.
-	if p.IsSingleIP() || p == p.Masked() && p.Bits()+1 < p.Addr().BitLen() || w[0] == "description" {
+	// A prefix without host bits is a packet or route filter, not an interface address.
+	lacksHostBits := p == p.Masked() && p.Bits()+1 < p.Addr().BitLen()
+	if p.IsSingleIP() || lacksHostBits || w[0] == "description" {
 		return netip.Prefix{}
 	}
 	return p
@@ -189,13 +193,14 @@ func syntaxOf(all []line) syntax {
 	block := false // the last line opened one
 	for _, l := range all {
 		first, rest, _ := strings.Cut(l.text, " ")
+		endsStatement := strings.HasSuffix(l.text, ";") || strings.Contains(l.text, "; ##") || strings.Contains(l.text, "; }")
 		switch {
 		case l.text[0] == '#':
 		case strings.HasSuffix(l.text, "{"):
 			block = true
 		case first == "set" && !block:
 			return junosSet
-		case l.text[0] != '!' && (strings.HasSuffix(l.text, ";") || strings.Contains(l.text, "; ##") || strings.Contains(l.text, "; }")):
+		case l.text[0] != '!' && endsStatement:
 			return junosBraces
 		case block && first != "}" && !strings.HasPrefix(first, "/*"):
 			return srosBraces
@@ -248,7 +253,9 @@ func lost(all []line) bool {
 		}
 		first, rest, _ := strings.Cut(l.text, " ")
 		inside = inside || abbreviates(first, "interface", 3)
-		address = address || inside && (first == "ip" || first == "ipv4" || first == "ipv6") && strings.HasPrefix(rest, "add")
+		isIPCommand := first == "ip" || first == "ipv4" || first == "ipv6"
+		setsAddress := isIPCommand && strings.HasPrefix(rest, "add")
+		address = address || inside && setsAddress
 	}
 	return address
 }

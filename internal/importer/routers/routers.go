@@ -277,7 +277,9 @@ func (b *builder) route(r Route) {
 			return
 		}
 	}
-	r.VRF, r.Interface, r.Description = strings.Clone(r.VRF), strings.Clone(r.Interface), strings.Clone(r.Description)
+	r.VRF = strings.Clone(r.VRF)
+	r.Interface = strings.Clone(r.Interface)
+	r.Description = strings.Clone(r.Description)
 	b.Routes = append(b.Routes, r)
 	b.budget.spend()
 }
@@ -336,6 +338,7 @@ func (b *builder) bgp(vrf string, w []string) {
 		at := cmp.Or(peer, group)
 		word, value := w[0], w[1]
 		used := 2
+		namesPeerGroup := word == "peer" && value == "group" && len(w) > 2
 		switch {
 		case word == "vrf" && at == nil:
 			vrf = value
@@ -344,7 +347,7 @@ func (b *builder) bgp(vrf string, w []string) {
 		case slices.Contains([]string{"listen", "allow", "dynamic-neighbor"}, word) && peer == nil:
 			b.listen(vrf, w[1:])
 			return
-		case word == "peer" && value == "group" && peer != nil && len(w) > 2:
+		case namesPeerGroup && peer != nil:
 			peer.group, used = strings.Clone(w[2]), 3
 		case slices.Contains([]string{"group", "neighbor-group", "session-group", "peer-group"}, word) && peer != nil:
 			peer.group = strings.Clone(value)
@@ -376,7 +379,9 @@ func (b *builder) igp(vrf string, w []string) {
 	}
 	i := b.at(w[at+1], "")
 	i.Core = true
-	if p := slices.Index(w, "passive"); p > at && (p+1 == len(w) || w[p+1] != "false" && w[p+1] != "disable") {
+	p := slices.Index(w, "passive")
+	negated := p+1 < len(w) && (w[p+1] == "false" || w[p+1] == "disable")
+	if p > at && !negated {
 		i.passive = true
 	}
 }

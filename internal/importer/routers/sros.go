@@ -116,6 +116,7 @@ func (i *Interface) sros(number int, w []string) {
 	if len(w) == 0 {
 		return
 	}
+	isFamily := w[0] == "ipv4" || w[0] == "ipv6"
 	switch {
 	case w[0] == "description" && len(w) > 1:
 		i.Description = strings.Clone(w[1])
@@ -124,7 +125,7 @@ func (i *Interface) sros(number int, w []string) {
 	case w[0] == "group-interface" || w[0] == "no":
 	case w[0] == "address" || w[0] == "secondary":
 		i.lengthLater(number, w[0], w[1:])
-	case len(w) > 1 && (w[0] == "ipv4" || w[0] == "ipv6") && slices.Contains([]string{"primary", "secondary", "address"}, w[1]):
+	case isFamily && len(w) > 1 && slices.Contains([]string{"primary", "secondary", "address"}, w[1]):
 		i.lengthLater(number, w[0]+" "+w[1], w[2:])
 	default:
 		i.mention(number, w)

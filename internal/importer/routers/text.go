@@ -135,8 +135,10 @@ func (c *configuration) add(number int, s string) {
 	}
 	comment := text[0] == '!' || text[0] == '#'
 	c.linux = c.linux || strings.HasPrefix(text, "iface ")
-	c.content = c.content || !comment && !hasPrefix(s, "Building configuration", "Current configuration") && !date().MatchString(s)
-	if !comment || text[0] == '!' && len(c.lines) == 0 || strings.Contains(text, "*/") {
+	isStatement := !comment && !hasPrefix(s, "Building configuration", "Current configuration")
+	c.content = c.content || isStatement && !date().MatchString(s)
+	identifiesSyntax := text[0] == '!' && len(c.lines) == 0
+	if !comment || identifiesSyntax || strings.Contains(text, "*/") {
 		c.lines = append(c.lines, line{text, len(s) - len(text), number})
 	}
 }
@@ -247,7 +249,8 @@ func braces(all []line, perLine bool, f statement) error {
 			case "}":
 				say(l.number)
 				if len(levels) == 0 {
-					path, start, stray = path[:0], 0, true
+					path, start = path[:0], 0
+					stray = true
 					continue
 				}
 				path, start = path[:start], levels[len(levels)-1]

@@ -25,7 +25,9 @@ func ParseTargets(pairs []string) (Targets, error) {
 		of, in, found := strings.Cut(pair, "=")
 		from, err := prefix(of)
 		to, err2 := prefix(in)
-		if !found || err != nil || err2 != nil || from.Addr().Is4() != to.Addr().Is4() || from.Bits() != to.Bits() {
+		sameSize := from.Addr().Is4() == to.Addr().Is4() && from.Bits() == to.Bits()
+		malformed := !found || err != nil || err2 != nil
+		if malformed || !sameSize {
 			return nil, &client.UsageError{Text: fmt.Sprintf("%q does not say what stands in for what; write an address of the scenario and one of yours, "+
 				"203.0.113.10=192.0.2.7, or two prefixes of the same length", pair)}
 		}
@@ -158,7 +160,10 @@ func questions(s *Scenario, targets Targets) []question {
 			continue
 		}
 		q.at = step.At
-		q.signal.AttackId, q.signal.Seq, q.signal.Kind, q.signal.Drill = "drill-"+q.name, 1, pb.SignalKind_SIGNAL_KIND_START, true
+		q.signal.AttackId = "drill-" + q.name
+		q.signal.Seq = 1
+		q.signal.Kind = pb.SignalKind_SIGNAL_KIND_START
+		q.signal.Drill = true
 		out = append(out, q)
 	}
 	return out

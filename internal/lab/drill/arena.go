@@ -261,7 +261,9 @@ func (a *Testbed) until(ctx context.Context, try func(context.Context) error) er
 func LabOf(t *topology.Topology) Lab {
 	out := Lab{Linked: func(a, b string) bool {
 		return slices.ContainsFunc(t.Links, func(l topology.Link) bool {
-			return l.A.Node == a && l.B.Node == b || l.A.Node == b && l.B.Node == a
+			forward := l.A.Node == a && l.B.Node == b
+			reverse := l.A.Node == b && l.B.Node == a
+			return forward || reverse
 		})
 	}}
 	for _, n := range t.Nodes {

@@ -41,7 +41,12 @@ func playable(t *topology.Topology, all []*Scenario, repeat int) error {
 	for _, s := range all {
 		if s.Transit != nil || s.Line != nil || slices.ContainsFunc(s.Steps, func(x Step) bool {
 			f := x.Fault
-			return f != nil && (f.What == FillDisk || f.What == Pause && slices.Contains(f.Nodes, DetectorNode) || f.What == Kill && slices.ContainsFunc(f.Nodes, linked))
+			if f == nil {
+				return false
+			}
+			pausesDetector := f.What == Pause && slices.Contains(f.Nodes, DetectorNode)
+			killsLinkedNode := f.What == Kill && slices.ContainsFunc(f.Nodes, linked)
+			return f.What == FillDisk || pausesDetector || killsLinkedNode
 		}) {
 			not = append(not, s.Name)
 		}

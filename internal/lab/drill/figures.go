@@ -55,7 +55,11 @@ func (r *Report) Figures() []Figure {
 			effects[run.Record.Detector] = append(effects[run.Record.Detector], orElse(t.Took(Effect), never))
 			// What an earlier rule has stopped before it was reported is no answer to the report, and while something is broken
 			// the scenario says how long it may take.
-			if t.Detected != nil && run.Record.Detector != Flows.words() && !run.Record.broken(*t.Detected) && (t.Effective == nil || *t.Effective > *t.Detected) {
+			if t.Detected == nil || run.Record.Detector == Flows.words() {
+				continue
+			}
+			stoppedBeforeSignal := t.Effective != nil && *t.Effective <= *t.Detected
+			if !stoppedBeforeSignal && !run.Record.broken(*t.Detected) {
 				answers = append(answers, orElse(t.Took(Answer), never))
 			}
 		}

@@ -60,7 +60,8 @@ func packetsOf(t *traffic.Trip) []flowspec.Packet {
 	}
 	if t.From.IsValid() {
 		for _, p := range slices.Clone(out) {
-			p.Src, p.Dst, p.SrcPort, p.DstPort = p.Dst, p.Src, p.DstPort, p.SrcPort
+			p.Src, p.Dst = p.Dst, p.Src
+			p.SrcPort, p.DstPort = p.DstPort, p.SrcPort
 			out = append(out, p)
 		}
 	}
@@ -76,7 +77,9 @@ func impacts(r *Record) []Impact {
 	}
 	first := slices.MinFunc(r.Attacks, func(a, b Attacked) int { return int(a.From - b.From) }).From
 	for _, e := range r.Events {
-		if e.Kind != Decided || len(e.Rules) == 0 || first < Offset(time.Second) || slices.ContainsFunc(out, func(i Impact) bool { return i.Mitigation == e.Mitigation }) {
+		decidesRules := e.Kind == Decided && len(e.Rules) > 0
+		hasBaseline := first >= Offset(time.Second)
+		if !decidesRules || !hasBaseline || slices.ContainsFunc(out, func(i Impact) bool { return i.Mitigation == e.Mitigation }) {
 			continue
 		}
 		from, until := e.At, r.Lasted
@@ -91,7 +94,8 @@ func impacts(r *Record) []Impact {
 		}
 		// Another mitigation takes packets as well, and so does a fault.
 		alone := !slices.ContainsFunc(r.Events, func(o Event) bool {
-			return o.Kind == Broke || o.Kind == Decided && len(o.Rules) > 0 && o.Mitigation != e.Mitigation
+			otherMitigation := o.Kind == Decided && len(o.Rules) > 0 && o.Mitigation != e.Mitigation
+			return o.Kind == Broke || otherMitigation
 		})
 		if i, ok := impactOf(r, e, first, from, until); ok && alone {
 			out = append(out, i)

@@ -126,7 +126,9 @@ func timesOf(r *Record, a Attacked) Times {
 			if e.Kind != kind || e.At < from-Bucket {
 				continue
 			}
-			if mitigation != "" && e.Mitigation == mitigation || mitigation == "" && overlap(e.Targets, a.Targets) {
+			sameMitigation := mitigation != "" && e.Mitigation == mitigation
+			sameTargets := mitigation == "" && overlap(e.Targets, a.Targets)
+			if sameMitigation || sameTargets {
 				at := max(e.At, from)
 				return &at, e.Mitigation
 			}
@@ -207,14 +209,17 @@ const afterwards = Offset(5e9)
 func falseTriggers(r *Record) []Event {
 	var out []Event
 	for _, e := range r.Events {
-		if e.Kind != Decided && e.Kind != Asked || e.Who == "" || len(e.Targets) == 0 {
+		isDecision := e.Kind == Decided || e.Kind == Asked
+		if !isDecision || e.Who == "" || len(e.Targets) == 0 {
 			continue
 		}
 		explained := slices.ContainsFunc(r.Attacks, func(a Attacked) bool {
-			return !a.Unanswered && a.From-Bucket <= e.At && e.At <= a.Until+afterwards && overlap(e.Targets, a.Targets)
+			duringAttack := a.From-Bucket <= e.At && e.At <= a.Until+afterwards
+			return !a.Unanswered && duringAttack && overlap(e.Targets, a.Targets)
 		})
 		seen := slices.ContainsFunc(out, func(o Event) bool { return o.Mitigation == e.Mitigation })
-		if !explained && !seen && !e.Played && !byPerson(e.Who) {
+		automatic := !e.Played && !byPerson(e.Who)
+		if automatic && !explained && !seen {
 			out = append(out, e)
 		}
 	}

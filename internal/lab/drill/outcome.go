@@ -63,7 +63,9 @@ func (j *judgement) outcome(o Objective) Outcome {
 		out.Got, out.Met = j.arrives(o)
 	case False:
 		n := len(j.result.False)
-		out.Text, out.Got, out.Met = "mitigations where no attack is: "+number(o.Most)+" at most", fmt.Sprint(n), float64(n) <= o.Most
+		out.Text = "mitigations where no attack is: " + number(o.Most) + " at most"
+		out.Got = fmt.Sprint(n)
+		out.Met = float64(n) <= o.Most
 	case Started:
 		n := j.started()
 		out.Text, out.Got = "mitigations: "+span(o.Least, o.Most), fmt.Sprint(n)
@@ -189,7 +191,8 @@ func (j *judgement) time(o Objective) (got string, met, near bool) {
 	var worst Offset
 	who := ""
 	for i, a := range j.Attacks {
-		if o.Of != "" && o.Of != a.Name || a.Unanswered {
+		selected := o.Of == "" || o.Of == a.Name
+		if !selected || a.Unanswered {
 			continue
 		}
 		took := j.result.Times[i].Took(o.Measure)
@@ -278,7 +281,8 @@ func (j *judgement) side(class string) TrafficKind {
 func (j *judgement) started() int {
 	var ids []string
 	for _, e := range j.Events {
-		if (e.Kind == Decided || e.Kind == Asked) && e.Mitigation != "" && !slices.Contains(ids, e.Mitigation) {
+		isDecision := e.Kind == Decided || e.Kind == Asked
+		if isDecision && e.Mitigation != "" && !slices.Contains(ids, e.Mitigation) {
 			ids = append(ids, e.Mitigation)
 		}
 	}

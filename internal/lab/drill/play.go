@@ -422,7 +422,11 @@ func together(events []Event) []Event {
 	var first string // the original text of the last event in out
 	more := 0
 	for _, e := range events {
-		if last := len(out) - 1; last >= 0 && e.Kind == Signalled && out[last].Kind == Signalled && e.Name == "" && e.Code == out[last].Code && e.At-out[last].At < Bucket {
+		last := len(out) - 1
+		followsSignal := last >= 0 && out[last].Kind == Signalled
+		unnamedSignal := e.Kind == Signalled && e.Name == ""
+		simultaneous := followsSignal && e.At-out[last].At < Bucket
+		if unnamedSignal && simultaneous && e.Code == out[last].Code {
 			more++
 			out[last].Text = fmt.Sprintf("%s; and %d more in the same moment", first, more)
 			out[last].Targets = append(out[last].Targets, e.Targets...)

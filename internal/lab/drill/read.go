@@ -258,10 +258,11 @@ func (r *reader) between(s *strict.Section, key string, f *FaultStep) {
 		slices.Reverse(f.Nodes)
 	}
 	a, b := f.Nodes[0], f.Nodes[1]
+	isolatesVantage := a == vantage && (b == LAN || f.What == Part)
 	switch {
 	case a == b:
 		s.Bad(key, "%s is named twice", a)
-	case a == vantage && (b == LAN || f.What == Part) || b == vantage:
+	case isolatesVantage || b == vantage:
 		s.Bad(key, "the drill itself talks to the cluster from %s; take another node", vantage)
 	case f.What == Cut && b != LAN && !r.linked(a, b):
 		s.Bad(key, "there is no link between %s and %s; write %q for the management network", a, b, a+" "+LAN)
@@ -356,7 +357,8 @@ func share(s *strict.Section, key string) float64 {
 	text := s.Text(key)
 	number, found := strings.CutSuffix(text, "%")
 	v, err := strconv.ParseFloat(strings.TrimSpace(number), 64)
-	if !found || err != nil || v < 0 || v > 100 {
+	outOfRange := v < 0 || v > 100
+	if !found || err != nil || outOfRange {
 		s.Bad(key, "%q is not a share; write it in percent, such as 0%% or 1.5%%", text)
 		return 0
 	}

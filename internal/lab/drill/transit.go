@@ -183,7 +183,9 @@ func (t *transit) configurations(edgeLink netip.Addr, printed string) (provider,
 func (t *transit) session(line string, tell func(Event)) {
 	_, line, _ = strings.Cut(line, "<TRACE> ")
 	name, state, changed := strings.Cut(line, ": State changed to ")
-	if !changed || name != overLink && name != besideLink || state != "up" && state != "down" {
+	isTransitSession := name == overLink || name == besideLink
+	isUpOrDown := state == "up" || state == "down"
+	if !changed || !isTransitSession || !isUpOrDown {
 		return
 	}
 	t.mu.Lock()

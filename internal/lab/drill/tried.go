@@ -56,7 +56,9 @@ func (a *Testbed) behind(router, target string) bool {
 	}
 	node := a.at(p.Addr())
 	return slices.ContainsFunc(a.links, func(l topology.Link) bool {
-		return l.A.Node == router && l.B.Node == node || l.B.Node == router && l.A.Node == node
+		forward := l.A.Node == router && l.B.Node == node
+		reverse := l.B.Node == router && l.A.Node == node
+		return forward || reverse
 	})
 }
 
@@ -97,7 +99,8 @@ func (r *Report) enforcement(router string) profile.Step {
 			continue
 		}
 		for _, t := range run.Result.Times {
-			if !slices.Contains(run.Record.Routers[i].Attacks, t.Attack) || t.Decided == nil || t.Mitigation == "" || t.Unseen {
+			mitigated := t.Decided != nil && t.Mitigation != ""
+			if !slices.Contains(run.Record.Routers[i].Attacks, t.Attack) || !mitigated || t.Unseen {
 				continue
 			}
 			from := orElse(t.Effective, *t.Decided)

@@ -89,7 +89,9 @@ func (p *play) tellDecision(m *pb.Mitigation, k *seen) {
 		e.Kind, e.Text = Asked, m.GetId()+" awaits approval: "+what
 		p.happen(e)
 	}
-	if (m.GetPhase() == "active" || m.GetPhase() == "ending" || len(m.GetRules()) > 0 && m.GetPhase() == "over") && !k.decided {
+	inEffect := m.GetPhase() == "active" || m.GetPhase() == "ending"
+	endedWithRules := m.GetPhase() == "over" && len(m.GetRules()) > 0
+	if (inEffect || endedWithRules) && !k.decided {
 		k.decided = true
 		if m.GetApprovedAt() != nil {
 			e.At = p.offset(m.GetApprovedAt())
