@@ -1,6 +1,7 @@
-// Package compat tests the promises of docs/upgrade-notes.md: programs and data of earlier commits work with the present build.
+// Package compat tests the guarantees in docs/upgrade-notes.md: programs and data from earlier
+// commits must work with the current build.
 //
-// It builds the programs of those commits from git. It knows nothing of what they do; the tests bring that.
+// Build compiles the programs of those commits from git. The package's tests run and check them.
 package compat
 
 import (
@@ -15,7 +16,8 @@ import (
 	"slices"
 )
 
-// The commits whose programs and data keep working, named after the log level that they write.
+// The commits whose programs and data must remain compatible, named after the cluster level that
+// they write.
 const (
 	Level2 = "ace80b3"
 	Level3 = "ba5567d7"
@@ -25,21 +27,22 @@ const (
 	Level7 = "265e2f47"
 )
 
-// written are programs against the packages of those commits.
+// clientSources holds test programs that are compiled against the packages of the earlier commits.
 //
 //go:embed testdata/client/main.go testdata/flowspec/main.go
 var written embed.FS
 
-// Programs are files that were built from an earlier commit.
+// Programs holds the paths of the binaries and source files of an earlier commit.
 type Programs struct {
 	Tidegate string
-	Client   string // testdata/client
-	FlowSpec string // testdata/flowspec
-	Tutorial string // the tutorial of that commit
-	Source   string // the directory of its source
+	Client   string // built from testdata/client
+	FlowSpec string // built from testdata/flowspec
+	Tutorial string // the commit's tutorial file
+	Source   string // the commit's source directory
 }
 
-// Build returns the programs of a commit. They are built once, into the user's cache directory.
+// Build returns the programs of a commit. It builds them on first use and keeps them in the user's
+// cache directory.
 func Build(ctx context.Context, commit string) (Programs, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -71,13 +74,15 @@ func tutorialPath(commit string) string {
 	}
 }
 
-// program is the source of a program in testdata.
+// programSource returns the source code of the named program in testdata.
 func program(name string) []byte {
-	text, _ := written.ReadFile("testdata/" + name + "/main.go") // it is embedded
+	// The file is embedded, so reading it cannot fail.
+	text, _ := written.ReadFile("testdata/" + name + "/main.go")
 	return text
 }
 
-// build makes dir whole or not at all.
+// buildInto builds the programs of a commit in a temporary directory and then renames it to dir, so
+// that dir is never incomplete.
 func build(ctx context.Context, commit, dir string) error {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return err
@@ -86,7 +91,7 @@ func build(ctx context.Context, commit, dir string) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.RemoveAll(tmp) }() // what is left is in a cache
+	defer func() { _ = os.RemoveAll(tmp) }() // An error only leaves files in the cache directory.
 	tree, out := filepath.Join(tmp, "tree"), filepath.Join(tmp, "out")
 	if err := errors.Join(os.Mkdir(tree, 0o700), os.Mkdir(out, 0o700)); err != nil {
 		return err
@@ -100,8 +105,8 @@ func build(ctx context.Context, commit, dir string) error {
 			return err
 		}
 	}
-	// With -trimpath the commits share their compiled dependencies with the present build. Their own packages are compiled without
-	// optimisation and debug information, which is quicker.
+	// With -trimpath, the old commits share compiled dependencies with the current build. Their own
+	// packages are compiled without optimisation and debug information, which is faster.
 	err = run(ctx, tree, "go", "build", "-trimpath", "-buildvcs=false", "-gcflags=./...=-N -l -dwarf=false", "-ldflags=-w",
 		"-o", out, "./cmd/tidegate", "./cmd/compat/...")
 	if err != nil {
@@ -110,13 +115,14 @@ func build(ctx context.Context, commit, dir string) error {
 	if err := os.Rename(tree, filepath.Join(out, "source")); err != nil {
 		return err
 	}
-	if err := os.Rename(out, dir); err != nil && !errors.Is(err, os.ErrExist) { // another test was faster
+	if err := os.Rename(out, dir); err != nil && !errors.Is(err, os.ErrExist) {
+		// If dir exists, a concurrent test has built the same programs.
 		return err
 	}
 	return nil
 }
 
-// extract writes the source of a commit into a directory.
+// extractCommit writes the source tree of a commit into dir.
 func extract(ctx context.Context, commit, dir string) error {
 	top, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}").Output()
 	if err != nil {

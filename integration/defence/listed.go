@@ -10,7 +10,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// wouldDefend reports whether the rules that the signals name would defend a scenario, if an operator announced them all.
+// wouldDefend reports whether the rules that the signals suggest would defend against the
+// scenario's attack if an operator announced all of them.
 func wouldDefend(scenario *traffic.Scenario, signals []*pb.Signal, seconds int) (bool, error) {
 	var table judge.Table
 	for _, signal := range signals {
@@ -25,7 +26,8 @@ func wouldDefend(scenario *traffic.Scenario, signals []*pb.Signal, seconds int) 
 	return score.Separates(), err
 }
 
-// namedRules returns a signal's proposal, or else its signatures as discards.
+// suggestedRules returns a rule for each target of the signal and each match in its proposal and
+// signatures. The rules share the proposal's rate limit equally, and discard if there is none.
 func namedRules(signal *pb.Signal) (table judge.Table, err error) {
 	matches := signal.GetProposal().GetMatches()
 	for _, signature := range signal.GetSignatures() {
@@ -33,7 +35,8 @@ func namedRules(signal *pb.Signal) (table judge.Table, err error) {
 	}
 	for _, target := range signal.GetTargets() {
 		for _, text := range matches {
-			text = strings.TrimPrefix(strings.TrimPrefix(text, "ipv4"), "ipv6") // the destination says it
+			// The destination prefix implies the address family.
+			text = strings.TrimPrefix(strings.TrimPrefix(text, "ipv4"), "ipv6")
 			match, err := flowspec.ParseMatch("dst " + target + " " + text)
 			if err != nil {
 				return nil, err

@@ -1,5 +1,9 @@
-// Command defence plays attacks and legitimate surges through the decoder, the detector and the policy engine in simulated time,
-// and scores the rules against the true traffic. README.md explains scenarios and scores.
+// Command defence is a benchmark that plays attacks and legitimate surges through the flow decoder,
+// the detector and the policy engine in simulated time. It scores the resulting rules against the
+// known, true traffic.
+//
+// Package traffic generates the packets, package export encodes them as sFlow or IPFIX, and package
+// judge applies and scores the rules. README.md explains the scenarios and the scores.
 package main
 
 import (
@@ -21,12 +25,13 @@ import (
 	"github.com/tidegate/tidegate/integration/defence/traffic"
 )
 
-// cesnetCalm is the seconds for which the rate before a peak is played.
+// cesnetCalmSeconds is how long the rate that precedes a CESNET peak is played before the peak
+// starts.
 const cesnetCalm = 150
 
 var errHarm = errors.New("a run did harm or missed its target")
 
-// flags is the command line.
+// flags holds the parsed command line.
 type flags struct {
 	args                           []string
 	targets                        string
@@ -127,7 +132,7 @@ func (f *flags) setRuns() (runs []run) {
 	return runs
 }
 
-// variants returns the runs that the flags ask for, without their seeds.
+// runsWithoutSeeds returns the runs that the flags select, before they are multiplied by the seeds.
 func (f *flags) variants() ([]run, error) {
 	switch {
 	case f.sets != "" && f.targets != "":

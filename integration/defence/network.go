@@ -25,27 +25,32 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// detectorMemory is what `tidegate flows --detect` gives its detector by default.
+// detectorMemory is the default memory limit, in bytes, of the detector in `tidegate flows
+// --detect`.
 const detectorMemory = 320 << 20
 
-// epoch is second 0 of every run.
+// epoch returns the simulated time of second 0 of every run.
 func epoch() time.Time { return time.Date(2026, 3, 4, 12, 0, 0, 0, time.UTC) }
 
-// network is scenarios that share a collector, a node and a filtering router.
+// network simulates a group of scenarios that share a collector, a controller node and a filtering
+// router.
 type network struct {
-	meters    []*judge.Meter
-	routers   []*export.Router // that draw samples
-	exporters []*export.Router // these and their other ingress routers
+	meters  []*judge.Meter
+	routers []*export.Router // routers that draw samples
+	// exporters holds all routers that export flows: those in routers and their additional ingress
+	// routers.
+	exporters []*export.Router
 	access    export.Switch
-	links     map[string]*link // by customer; none without probes
+	links     map[string]*link // by customer ID; nil without probes
 	pipeline  *replay.Pipeline
 	trace     *trace
 
-	state     *policy.State // from which the table was made
-	table     judge.Table
-	delay     int                    // seconds until routers obey a change
-	pending   []judge.Table          // of the last seconds; the first is in force
-	installed map[string]*judge.Rule // by their text
+	state *policy.State // state that table was built from
+	table judge.Table
+	delay int // seconds until routers apply a change
+	// pending holds the tables of the last few seconds, oldest first. The first one is in force.
+	pending   []judge.Table
+	installed map[string]*judge.Rule // keyed by rule text
 }
 
 func newNetwork(r *run, scenarios []*traffic.Scenario, trace *trace) (*network, error) {
@@ -92,7 +97,8 @@ func (n *network) probeLinks(r *run, scenarios []*traffic.Scenario) {
 	}
 }
 
-// routerFor returns the first ingress router that samples as a scenario asks, or the core router behind it.
+// routerFor returns the first ingress router with the scenario's sampling settings, or the core
+// router behind it if core is true. It creates the routers if they do not exist yet.
 func (n *network) routerFor(scenario *traffic.Scenario, format string, core bool) (*export.Router, error) {
 	filtered := scenario.Filtered || core
 	for _, router := range n.routers {
@@ -118,7 +124,8 @@ func (n *network) routerFor(scenario *traffic.Scenario, format string, core bool
 	return group[0], nil
 }
 
-// inventory returns the customers, the filtering router and the policies. With counters, it connects the customers to the switch.
+// inventory returns the documents for the filtering routers, the customers and the policies. If the
+// run uses counters, it also connects the customers to the access switch.
 func (n *network) inventory(r *run, scenarios []*traffic.Scenario) ([]*pb.Document, error) {
 	type object = map[string]any
 	edge := object{
@@ -166,7 +173,8 @@ func (n *network) inventory(r *run, scenarios []*traffic.Scenario) ([]*pb.Docume
 	return manifest.Protos(documents), err
 }
 
-// play runs one second. The detector ticks in its middle, as it does on average, and new rules act from the next second on.
+// playSecond simulates one second. The detector ticks in the middle of the second, as it does on
+// average in reality. New rules take effect from the next second on.
 func (n *network) play(ctx context.Context, second int) error {
 	n.trace.second = second
 	if err := n.install(); err != nil {
@@ -203,7 +211,8 @@ func (n *network) play(ctx context.Context, second int) error {
 	return failed
 }
 
-// tell hands the judge the open incidents of which staff are notified.
+// recordIncidents passes each customer's open incidents to its meter. It omits harmless incidents,
+// about which operators are not notified.
 func (n *network) tell() {
 	told := map[string][]judge.Told{}
 	for _, incident := range n.pipeline.Incidents.Snapshot() {
@@ -230,7 +239,8 @@ func (n *network) tell() {
 	}
 }
 
-// install gives the router what the node wants to announce.
+// installDesiredRules rebuilds the router's table from the node's desired FlowSpec routes if the
+// cluster state has changed. It returns an error if they exceed the router's route limit.
 func (n *network) install() error {
 	state := n.pipeline.Cluster.State()
 	if state == n.state {
@@ -267,7 +277,8 @@ func (n *network) install() error {
 	return nil
 }
 
-// judgeRule hands a route to the judge as it is on the wire. A redirect counts as a discard; marks and copies pass.
+// toJudgeRule converts a route to a judge.Rule by decoding its wire format. A redirect to a VRF
+// counts as a discard. Marking and copying let packets pass.
 func judgeRule(route *wanted.Route) (*judge.Rule, error) {
 	rule, err := judge.Decode(route.Rule.Match.Family == flowspec.IPv6, []byte(route.Key[1:]))
 	if err != nil {

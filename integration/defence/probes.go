@@ -9,33 +9,37 @@ import (
 )
 
 const (
-	// echoesPerSecond and echoesKept are those of the prober while a link is in trouble.
+	// echoesPerSecond and echoesKept mirror the real prober's rate and history while a link has
+	// trouble.
 	echoesPerSecond, echoesKept = 4, 40
-	// queueDelay is what a full line adds to a reply.
+	// queueDelay is the delay that a saturated line adds to a probe reply.
 	queueDelay = 20 * time.Millisecond
-	// lossyRouter is the share of the requests that every simulated router fails to answer. The calibration knows it.
+	// baseProbeLoss is the fraction of probes that every simulated router fails to answer. The
+	// prober's calibration includes this loss.
 	lossyRouter = 0.03
-	// swampedRouter is that share during the event, if the router's processor is busy.
+	// swampedProbeLoss is the fraction of probes that a router with an overloaded CPU fails to
+	// answer during the event.
 	swampedRouter = 0.4
 )
 
-// echoModes returns the values of -probes.
+// probeModes returns the valid values of the flag -probes.
 func echoModes() []string { return []string{"", "answer", "swamped", "spared"} }
 
-// link answers the probes of one customer. A full line loses them like other packets, and delays the rest.
+// probedLink simulates the responses to the probes of one customer's link. A saturated line drops
+// probes like other packets, and delays the rest.
 type link struct {
 	meter    *judge.Meter
-	customer int // in its scenario
-	start    int // of the event
+	customer int // index in the scenario's customers
+	start    int // second in which the event starts
 	mode     string
 	random   *rand.Rand
 	probes   congestion.Probes
 }
 
-// probe adds the requests of the second that the meter played last.
+// probe appends the probe results for the second that the meter played last.
 func (l *link) probe(second int) {
 	loss := l.meter.Port(l.customer).Loss
-	if l.mode == "spared" { // by fair queueing
+	if l.mode == "spared" { // Fair queueing protects the probes from congestion.
 		loss = 0
 	}
 	unanswered := lossyRouter

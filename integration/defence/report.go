@@ -17,7 +17,8 @@ func seconds(n float64) string {
 	return fmt.Sprint(n)
 }
 
-// printScores prints a row for each scenario, and with details also for its services and last rules.
+// printScores prints a row for each scenario of the run. If details is true, it also prints a row
+// for each service.
 func printScores(out io.Writer, r *run, details bool) error {
 	fmt.Fprintf(out, "%s, seed %d\n", r.title(), r.Seed)
 	table := newTable(out)

@@ -15,36 +15,48 @@ import (
 	"github.com/tidegate/tidegate/integration/record"
 )
 
-// run is one set, played once, and its result.
+// run holds the settings and the results of one simulation of a set of scenarios.
 type run struct {
-	Set     string `json:"set"`
-	Export  string `json:"export"`
-	Profile string `json:"profile,omitempty"` // of all filtering routers; empty: as the scenarios say
+	Set    string `json:"set"`
+	Export string `json:"export"`
+	// Profile is the router profile of all filtering routers. If it is empty, each scenario's own
+	// profile applies.
+	Profile string `json:"profile,omitempty"`
 	traffic.Options
-	Seconds    int           `json:"seconds"`
-	History    time.Duration `json:"history,omitempty"` // of usual traffic before second 0
+	Seconds int `json:"seconds"`
+	// History is the duration of normal traffic that is played before second 0.
+	History    time.Duration `json:"history,omitempty"`
 	NoCapacity bool          `json:"no_capacity,omitempty"`
-	Capacity   float64       `json:"capacity"`           // in the inventory, in multiples of the line
-	Counters   bool          `json:"counters,omitempty"` // of the customers' ports are exported
-	Probes     string        `json:"probes,omitempty"`   // how links answer; empty: they are not probed
-	Twice      bool          `json:"twice,omitempty"`    // a core router samples everything again
-	Delay      int           `json:"delay,omitempty"`    // seconds until routers obey a change
-	Only       string        `json:"only,omitempty"`     // a pattern of scenario names
+	// Capacity is the customers' capacity in the inventory, as a multiple of their real line rate.
+	Capacity float64 `json:"capacity"`
+	// Counters is true if the counters of the customers' ports are exported.
+	Counters bool `json:"counters,omitempty"`
+	// Probes selects how links respond to probes. If it is empty, they are not probed.
+	Probes string `json:"probes,omitempty"`
+	// Twice is true if a core router samples all traffic a second time.
+	Twice bool `json:"twice,omitempty"`
+	// Delay is the number of seconds until routers apply a rule change.
+	Delay int `json:"delay,omitempty"`
+	// Only is a regular expression that selects scenarios by name.
+	Only string `json:"only,omitempty"`
 
 	Summary  judge.Summary `json:"summary"`
 	Scores   []judge.Score `json:"scores"`
 	Failures []string      `json:"failures,omitempty"`
 
 	target    target
-	scenarios string // the directory of the sets
-	cesnet    string // the path of an extract, in place of a set
-	recordDir string // where the decision record is written; empty: nowhere
+	scenarios string // directory of the scenario sets
+	// cesnet is the path of a CESNET-TimeSeries24 extract to play instead of a set.
+	cesnet string
+	// recordDir is the directory for the decision record. If it is empty, no record is written.
+	recordDir string
 	policies  []byte
 	verbose   io.Writer
 	repeats   bool
 }
 
-// reaction is how many seconds late the reference rules come.
+// referenceDelay returns the number of seconds after the start of an event at which the reference
+// rules take effect. It depends on the export format and on Delay.
 func (r *run) reaction() int {
 	return map[string]int{"sflow": 3, "ipfix10": 13, "ipfix60": 22}[r.Export] + r.Delay
 }
@@ -68,6 +80,8 @@ func (r *run) load() ([]*traffic.Scenario, error) {
 	return traffic.Load(directory, names, r.Options)
 }
 
+// play simulates the run's scenarios, stores their scores and failures in r, and writes the
+// decision record if one was requested.
 func (r *run) play(ctx context.Context) error {
 	scenarios, err := r.load()
 	if err != nil {
@@ -92,7 +106,8 @@ func (r *run) play(ctx context.Context) error {
 	return decisions.Write(filepath.Join(r.recordDir, r.recordPath()))
 }
 
-// networks gives each scenario with an edge a network of its own, and one to all others.
+// groupByNetwork returns a separate group for each scenario that has its own edge router settings,
+// and one common group for all others.
 func networks(scenarios []*traffic.Scenario) (groups [][]*traffic.Scenario) {
 	var common []*traffic.Scenario
 	for _, scenario := range scenarios {
@@ -147,7 +162,8 @@ func (r *run) playNetwork(ctx context.Context, scenarios []*traffic.Scenario, de
 	return nil
 }
 
-// title names the set and what is special about the run.
+// title returns the name of the set and the export format, followed by the run's non-default
+// options.
 func (r *run) title() string {
 	words := []string{r.Set, r.Export}
 	add := func(applies bool, word string) {

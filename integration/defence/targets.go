@@ -10,19 +10,24 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/truth"
 )
 
-// target is a standard run, and the result that it must reach. The zero value only forbids harm.
+// target is a standard benchmark run with the result that it must reach. The zero value has no
+// minimum, and only requires that the run does no harm.
 type target struct {
-	name     string
-	args     string
-	online   int  // at least
-	noRules  bool // not even a fair limit on a crowd
-	defended int  // at least
-	restPage bool // an attack whose victim is not online must page
-	// misled says that the inventory understates the lines. Limits and pages are then tolerated, and one outcome WORSE.
+	name   string
+	args   string
+	online int // minimum number of online outcomes
+	// forbidsLimits is true if not even a fair rate limit on a flash crowd is acceptable.
+	noRules  bool
+	defended int // minimum number of defended attacks
+	// mustPageIfNotOnline is true if each scenario whose outcome is not online must cause a page.
+	restPage bool
+	// capacityUnderstated is true if the inventory understates the line capacities. Rate limits,
+	// pages and one WORSE outcome are then tolerated.
 	misled bool
 }
 
-// targets returns the runs of make defence. Scenarios from 21 on are legitimate events.
+// targets returns the runs that `make defence` plays. Scenarios numbered 21 and above are
+// legitimate events.
 func targets() []target {
 	return []target{
 		{name: "online", args: "-set hard", online: 19},
@@ -33,7 +38,8 @@ func targets() []target {
 		{name: "high-capacity", args: "-set fresh -only ^[01] -capacity 10", online: 8, restPage: true},
 		{name: "low-capacity", args: "-set fresh -only ^[23] -capacity 0.5", misled: true},
 		{name: "no-backoff", args: "-set hard -adaptive=false -framing=false", online: 18},
-		// Scenario 18 counts as online only under a limit of about 900 Mbps of tiny packets, which overfills a real line of 1 Gbps.
+		// Scenario 18 counts as online only with a limit of about 900 Mbps of tiny packets, which
+		// would overload a real 1 Gbps line.
 		{name: "no-backoff", args: "-set open -adaptive=false -framing=false", online: 16, defended: 13, restPage: true},
 		{name: "no-backoff", args: "-set surges -adaptive=false -framing=false", noRules: true},
 		{name: "counters", args: "-set untidy -counters", online: 4},
@@ -59,7 +65,7 @@ func targets() []target {
 		{name: "exports", args: "-set surges -outbound -icmp", noRules: true},
 		{name: "profiles", args: "-set open -profile junos-mx,iosxr-asr9k,iosxr-ncs5500,sros-7750", online: 16},
 		{name: "profiles", args: "-set open -profile eos", online: 13},
-		// A day takes long to play, so only a few customers with little traffic get one.
+		// Simulating a day is slow, so only a few customers with little traffic get a history.
 		{name: "history", args: "-set hard -only probe|thin-service|schools -history 24h", online: 2},
 	}
 }
@@ -71,7 +77,8 @@ func targetNames() (names []string) {
 	return slices.Compact(names)
 }
 
-// targetRuns returns the runs of the targets that the flags name, or of all. The command line overrides a target's own flags.
+// targetRuns returns the runs of the targets that the flag -target names, or of all targets. Flags
+// on the command line override a target's own flags.
 func (f *flags) targetRuns() (runs []run, err error) {
 	names := targetNames()
 	if f.targets != "" {
@@ -90,7 +97,7 @@ func (f *flags) targetRuns() (runs []run, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if f.template.Only != "" { // the counts are those of whole sets
+		if f.template.Only != "" { // The minimum counts apply only to complete sets.
 			t.online = 0
 			t.defended = 0
 		}
@@ -101,7 +108,7 @@ func (f *flags) targetRuns() (runs []run, err error) {
 	return runs, nil
 }
 
-// failures returns what keeps a run from passing.
+// failures returns a message for each requirement that the run does not meet.
 func (r *run) failures() (failures []string) {
 	check := func(failed bool, format string, args ...any) {
 		if failed {

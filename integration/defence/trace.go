@@ -17,25 +17,29 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// trace keeps the signals, and prints what happens in a network, each line with its second and scenario.
+// trace records the signals, verdicts and rule changes of one network. In verbose mode it also
+// prints them, each with its second and scenario.
 type trace struct {
-	out       io.Writer // nil: nothing is printed
-	repeats   bool      // also signals that get the verdict of the one before
+	out io.Writer // nil if nothing is printed
+	// repeats is true if signals are printed even when their verdict has not changed.
+	repeats   bool
 	scenarios []*traffic.Scenario
 	decisions *record.Record
 	second    int
 	attacks   map[string]*tracedAttack
-	incidents map[string]string // the last printed state, by ID
+	incidents map[string]string // last printed state, by incident ID
 }
 
+// tracedAttack holds the signals and verdicts that the trace has seen for one attack ID.
 type tracedAttack struct {
 	scenario string
 	verdict  *pb.Verdict
-	last     *pb.Signal    // but for its end
-	verdicts []*pb.Verdict // each that had a new code or mitigation
+	last     *pb.Signal // latest signal, excluding end signals
+	// verdicts holds each verdict whose code or mitigation differed from the previous one.
+	verdicts []*pb.Verdict
 }
 
-// reports returns the last signal of each attack on a scenario.
+// lastSignals returns the latest signal, other than an end signal, of each attack in a scenario.
 func (t *trace) reports(scenario string) (signals []*pb.Signal) {
 	for _, id := range slices.Sorted(maps.Keys(t.attacks)) {
 		if attack := t.attacks[id]; attack.scenario == scenario {
@@ -76,7 +80,7 @@ func (t *trace) begin() {
 	}
 }
 
-// Write takes a line of the log.
+// Write prints one log line. It implements io.Writer for the logger.
 func (t *trace) Write(line []byte) (int, error) {
 	t.printf("log", "%s", line[:len(line)-1])
 	return len(line), nil
@@ -95,7 +99,8 @@ func (t *trace) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(t, &slog.HandlerOptions{Level: slog.LevelDebug, ReplaceAttr: withoutTime}))
 }
 
-// scenarioOf names the scenario that a prefix belongs to.
+// scenarioOf returns the name of the first scenario with a customer for which touches returns true,
+// or "nobody" if there is none.
 func (t *trace) scenarioOf(touches func(*traffic.Customer) bool) string {
 	for _, scenario := range t.scenarios {
 		if slices.ContainsFunc(scenario.Customers, touches) {
@@ -128,7 +133,7 @@ func (t *trace) judged(signal *pb.Signal, verdict *pb.Verdict) {
 	}
 }
 
-// incident prints an incident whose state has changed.
+// printIncidentChange prints an incident if its state has changed since it was last printed.
 func (t *trace) incident(i *pb.Incident) {
 	if t.out == nil {
 		return
@@ -150,6 +155,7 @@ func targetsOf(signal *pb.Signal) (targets []netip.Prefix) {
 	return targets
 }
 
+// recordRuleChanges prints and records each rule that was removed or added between the two tables.
 func (t *trace) changed(before, after judge.Table) {
 	missing := func(sign string, some, others judge.Table) {
 		for _, rule := range some {

@@ -14,8 +14,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// ActionKind is what a mitigation does to the traffic that it matches. The numbers are those of the log: appended, never
-// reused. Their order means nothing; which action is more severe is said by Action.
+// ActionKind specifies what a mitigation does to the traffic that it matches. The values are stored
+// in the raft log, so new ones are appended and none is reused. Their order has no meaning; see
+// Action.Severity.
 type ActionKind uint8
 
 // The kinds of action.
@@ -23,43 +24,57 @@ const (
 	RateLimit        ActionKind = 1 // RFC 8955 section 7.1
 	Discard          ActionKind = 2 // a rate of 0
 	RateLimitPackets ActionKind = 3 // RFC 8955 section 7.2
-	Redirect         ActionKind = 4 // into a VRF: RFC 8955 section 7.4, RFC 8956 section 6.1
-	RedirectIP       ActionKind = 5 // to an address: draft-ietf-idr-flowspec-redirect-ip
-	Mark             ActionKind = 6 // RFC 8955 section 7.5
-	RTBH             ActionKind = 7 // remotely triggered blackhole by destination: RFC 5635 section 3, RFC 7999
+	// Redirect redirects to a VRF (RFC 8955 section 7.4, RFC 8956 section 6.1).
+	Redirect ActionKind = 4
+	// RedirectIP redirects to an IP address (draft-ietf-idr-flowspec-redirect-ip).
+	RedirectIP ActionKind = 5
+	Mark       ActionKind = 6 // RFC 8955 section 7.5
+	// RTBH is a destination-based remotely triggered blackhole (RFC 5635 section 3, RFC 7999).
+	RTBH ActionKind = 7
 )
 
-// Action is what a mitigation does: one main action, its Kind, and perhaps what is done besides. Fields that the kind does
-// not name are zero, so that two actions are the same if and only if they are ==.
+// Action describes what a mitigation does: one main action, selected by Kind, and optional
+// modifiers. Fields that do not apply to the kind are zero, so two actions are the same exactly if
+// they are ==.
 //
-// When several are wanted for one rule the more severe one counts, in this order: copying, marking, a rate of packets, a
-// rate of bytes, discard, redirect, blackhole. Copies and marks keep nothing from the target, a rate keeps back what is
-// above it, and discard keeps back all. A redirect keeps back all as well, and gives what is clean back: it is the later
-// step of the ladder, for which somebody set up a scrubber that must see the packets. A blackhole gives up the address.
+// If several actions are requested for one rule, the most severe one wins. In ascending order they
+// are: copy, mark, packet rate limit, byte rate limit, discard, redirect and blackhole. Copying and
+// marking withhold nothing from the target, a rate limit withholds the excess, and a discard
+// withholds all matched traffic. A redirect also withholds all of it, but returns the clean part.
+// It ranks above a discard because it is the later escalation step, and its scrubber must see the
+// packets. A blackhole gives up the address entirely.
 type Action struct {
 	Kind ActionKind
-	// Rate and Packets, of the two rate limits, belong to the whole mitigation, per router: its rules share them.
+	// Rate and Packets are the limits for RateLimit and RateLimitPackets. Each applies per router
+	// to the whole mitigation, whose rules share it.
 	Rate    flowspec.BytesPerSecond
 	Packets flowspec.PacketsPerSecond
-	Target  flowspec.RouteTarget // Redirect only: the VRF's import route target
-	Address netip.Addr           // RedirectIP only
-	Copy    bool                 // RedirectIP only: a copy goes there, the packet on its way
-	DSCP    uint8                // Mark only, 0 to 63
-	// Sample has matching packets sampled and logged as well, Continue has later rules evaluated as well: the bits S and T
-	// of the traffic-action (RFC 8955 section 7.3). A blackhole has neither, and what is taken away does not continue.
+	// Target is the import route target of the VRF. It applies only to Redirect.
+	Target  flowspec.RouteTarget
+	Address netip.Addr // destination of a RedirectIP
+	// Copy applies only to RedirectIP. If it is true, a copy is sent to Address and the original
+	// packet is forwarded normally.
+	Copy bool
+	DSCP uint8 // Mark only, 0 to 63
+	// Sample makes routers also sample and log matching packets. Continue makes them also evaluate
+	// later rules. These are the S and T bits of the traffic-action (RFC 8955 section 7.3). A
+	// blackhole allows neither, and an action that removes all packets does not allow Continue.
 	Sample, Continue bool
-	// Upstreams, of RTBH only, are the providers that are asked to discard, as services of Upstream documents: sorted names with a comma
-	// between them, as "transit-a,transit-b" or "transit-a/ntp". Empty: the blackhole is at our own routers.
+	// Upstreams applies only to RTBH. It names the providers, or their services in the Upstream
+	// documents, that are asked to discard the traffic. The names are sorted and separated by
+	// commas, as in "transit-a,transit-b" or "transit-a/ntp". If it is empty, the blackhole is
+	// installed on the operator's own routers.
 	Upstreams string `level:"3"`
-	// Scrubber names a Scrubber document. In policies and requests Kind is Redirect and there is no target; a running mitigation has
-	// the kind and target of the document.
+	// Scrubber is the name of a Scrubber document. In policies and requests, Kind is then Redirect
+	// and no target is set. In an active mitigation, the kind and target are those of the document.
 	Scrubber string `level:"4"`
 }
 
-// Scrub is the action that redirects to the named scrubber.
+// Scrub returns the action that redirects traffic to the named scrubber.
 func Scrub(name string) Action { return Action{Kind: Redirect, Scrubber: name} }
 
-// Stated returns the action as policies and requests state it: a redirect to a scrubber without its target.
+// Stated returns the action in the form that policies and requests use. For a scrubber, it removes
+// the kind and target that were resolved from the Scrubber document.
 func (a Action) Stated() Action {
 	if a.Scrubber != "" {
 		a.Kind = Redirect
@@ -69,10 +84,13 @@ func (a Action) Stated() Action {
 	return a
 }
 
-// SparesServices reports whether the customer's declared services are left out. A scrubber returns clean traffic, so it gets them too.
+// SparesServices reports whether the action exempts the customer's declared services. This is the
+// case if it withholds all matched traffic, unless it redirects to a named scrubber, which returns
+// the clean traffic.
 func (a Action) SparesServices() bool { return a.Holds() == HoldAll && a.Scrubber == "" }
 
-// Upstream returns the names in Upstreams; none for what is done at our own routers only.
+// Upstream returns the names in Upstreams. It returns nil if the action involves only the
+// operator's own routers.
 func (a Action) Upstream() []string {
 	if a.Upstreams == "" {
 		return nil
@@ -80,22 +98,23 @@ func (a Action) Upstream() []string {
 	return strings.Split(a.Upstreams, ",")
 }
 
-// AskUpstream is the action that asks these providers to discard.
+// AskUpstream returns the action that asks the named providers to discard the traffic.
 func AskUpstream(names ...string) Action {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
 	return Action{Kind: RTBH, Upstreams: strings.Join(names, ",")}
 }
 
-// GivesUp reports whether the targets receive nothing any more: a blackhole does that, unless providers are asked for classes of packets
-// only.
+// GivesUp reports whether the targets lose all their traffic. This is true for a blackhole, unless
+// it only asks providers to discard particular classes of packets.
 func (a Action) GivesUp() bool {
 	return a.Kind == RTBH && (a.Upstreams == "" || slices.ContainsFunc(a.Upstream(), func(name string) bool { return !strings.Contains(name, "/") }))
 }
 
-// Diverts reports whether the action sends traffic elsewhere: to a scrubber or a blackhole.
+// Diverts reports whether the action sends traffic elsewhere, by a redirect or into a blackhole.
 func (a Action) Diverts() bool { return a.Holds() == HoldAll && a.Kind != Discard }
 
-// RouteKind says how the action is announced: as FlowSpec rules, or as blackhole routes, for our own routers or for providers.
+// RouteKind returns the kind of route that announces the action: a FlowSpec rule, a blackhole route
+// for the operator's own routers, or a blackhole route for providers.
 func (a Action) RouteKind() wanted.Kind {
 	switch {
 	case a.Kind != RTBH:
@@ -106,8 +125,8 @@ func (a Action) RouteKind() wanted.Kind {
 	return wanted.RTBH
 }
 
-// Severity orders actions, the milder first. Every kind has a number of its own, so that only actions of one kind are
-// equal, and so has a blackhole that providers are asked for.
+// Severity returns a rank that is higher for more severe actions. Different kinds have different
+// ranks. Copies and upstream blackholes also have ranks of their own.
 func (a Action) Severity() uint8 {
 	switch a.Kind {
 	case RedirectIP:
@@ -134,17 +153,17 @@ func (a Action) Severity() uint8 {
 	return 0
 }
 
-// Hold is how much of the traffic an action keeps from where it was going.
+// Hold specifies how much of the matched traffic an action withholds from its destination.
 type Hold uint8
 
-// How much an action keeps back.
+// The amounts of traffic that an action can withhold.
 const (
-	HoldNothing Hold = iota // copies, marks
-	HoldSome                // what is above a rate
+	HoldNothing Hold = iota // copy and mark
+	HoldSome                // traffic above a rate limit
 	HoldAll                 // discard, redirect, blackhole
 )
 
-// Holds returns how much of the packets the action keeps from the target.
+// Holds returns how much of the matched traffic the action withholds from the target.
 func (a Action) Holds() Hold {
 	switch a.Kind {
 	case RateLimit, RateLimitPackets:
@@ -160,10 +179,12 @@ func (a Action) Holds() Hold {
 	return HoldAll
 }
 
-// Words are the forms of an action in a sentence: a discard, to discard, it discards, it discards a part of this.
+// Words holds the grammatical forms of an action's name for messages. For a rate limit, Noun is
+// "rate limit", To is "limit the rate", It is "limits the rate", and ItTo, which takes an object,
+// is "limits the rate of".
 type Words struct{ Noun, To, It, ItTo string }
 
-// Words returns what the action is called in sentences.
+// Words returns the grammatical forms of the action's name.
 func (a Action) Words() Words {
 	switch a.Kind {
 	case RateLimit, RateLimitPackets:
@@ -186,9 +207,12 @@ func (a Action) Words() Words {
 	return Words{"redirect", "redirect", "redirects", "redirects"}
 }
 
-// Wire returns the actions of a rule that carries out a, in ascending order of type; none for a blackhole, which is no rule. Of a
-// rate the rule gets one part in so many: each rule is a policer of its own on every router. Shares are rounded down, so that
-// together they never exceed the rate. The reason says why a share would be too small to be sent.
+// Wire returns the FlowSpec actions of a rule that implements a, in ascending order of type. It
+// returns none for a blackhole, which is not a FlowSpec rule.
+//
+// A rate limit is divided by parts, because each rule is a separate policer on every router. The
+// share is rounded down, so that the shares together never exceed the rate. If a share is below 1
+// byte or packet per second, Wire returns a reason instead.
 func (a Action) Wire(parts float64) ([]flowspec.Action, reason.Reason) {
 	var main flowspec.Action
 	switch a.Kind {
@@ -229,8 +253,8 @@ func rateTooLow(unit string, rate, parts float64) reason.Reason {
 		"which a router may take for discard: raise the rate to at least %d %ss/s", rate, unit, format.Plural(n, "rule"), unit, n, unit)
 }
 
-// ShareOf returns one part of total in so many, rounded down to what the wire can carry (RFC 8955 sections 7.1 and 7.2:
-// float32).
+// ShareOf returns total divided by parts, rounded down to a float32, which is the wire format of a
+// rate (RFC 8955 sections 7.1 and 7.2).
 func ShareOf(total, parts float64) float32 {
 	exact := total / parts
 	share := float32(exact)
@@ -242,7 +266,8 @@ func ShareOf(total, parts float64) float32 {
 
 const sayWhatToDo = "write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, or upstream or scrubber with a name"
 
-// Check says what is wrong with an action for targets of family f; 0 if that is not known yet. The fields are those below the action.
+// Check validates the action for targets of the address family f, which is 0 if it is not known
+// yet. The field names in the violations are relative to the action.
 func (a Action) Check(f flowspec.Family) []reason.Violation {
 	var out []reason.Violation
 	switch a.Kind {
@@ -276,7 +301,7 @@ func wrong(field, problem, fix string) []reason.Violation {
 	return []reason.Violation{{Field: field, Problem: problem, Fix: fix}}
 }
 
-// checkBesides checks what is done besides the main action.
+// checkModifiers validates Sample and Continue against the main action.
 func (a Action) checkBesides() []reason.Violation {
 	switch {
 	case a.Kind == RTBH && a.Sample:
@@ -291,7 +316,8 @@ func (a Action) checkBesides() []reason.Violation {
 	return nil
 }
 
-// checkUpstreams refuses a class beside the whole of its upstream: somebody meant one of the two.
+// checkUpstreams rejects an action that names both an upstream and one of its packet classes,
+// because it is unclear which of the two was meant.
 func (a Action) checkUpstreams() []reason.Violation {
 	for _, name := range a.Upstream() {
 		if upstream, _, class := strings.Cut(name, "/"); class && slices.Contains(a.Upstream(), upstream) {
@@ -313,7 +339,8 @@ func checkRedirect(t flowspec.RouteTarget, f flowspec.Family) []reason.Violation
 
 func (a Action) checkRedirectIP(f flowspec.Family) []reason.Violation {
 	if err := flowspec.RedirectIP(a.Address, a.Copy).Validate(); err != nil {
-		problem, _, _ := strings.Cut(err.Error(), "; ") // its advice is less than ours
+		// Drop the error's own advice, because the fix below is more specific.
+		problem, _, _ := strings.Cut(err.Error(), "; ")
 		return wrong("redirect_ip", problem, "write the address of the scrubber, such as 192.0.2.1")
 	}
 	if f != 0 && a.Address.Is4() != (f == flowspec.IPv4) {
@@ -323,7 +350,8 @@ func (a Action) checkRedirectIP(f flowspec.Family) []reason.Violation {
 	return nil
 }
 
-// Mismatch says why a valid action cannot be done to packets of family f; nothing if it can.
+// Mismatch returns the reason why an otherwise valid action cannot be applied to packets of the
+// family f, or "" if it can.
 func (a Action) Mismatch(f flowspec.Family) string {
 	for _, w := range a.Check(f) {
 		return w.Problem + ": " + w.Fix
@@ -331,7 +359,7 @@ func (a Action) Mismatch(f flowspec.Family) string {
 	return ""
 }
 
-// maxDSCP is the greatest DSCP (RFC 2474 section 3: six bits).
+// maxDSCP is the largest DSCP value, which has six bits (RFC 2474 section 3).
 const maxDSCP = 63
 
 func checkRate(rate float64, unit, example string) []reason.Violation {
@@ -347,7 +375,8 @@ func checkRate(rate float64, unit, example string) []reason.Violation {
 	return nil
 }
 
-// foreign names a field that is set and belongs to another kind of action.
+// foreignField returns the name of a field that is set but belongs to another kind of action, or ""
+// if there is none.
 func (a Action) foreign() string {
 	redirects := a.Kind == Redirect || a.Kind == RedirectIP && !a.Copy
 	switch {
@@ -369,8 +398,8 @@ func (a Action) foreign() string {
 	return ""
 }
 
-// Weight is how much an action takes from each address that it is done to: 0 for a copy and a mark, 1 for a rate limit, 2
-// for a discard and a redirect, 4 for a blackhole.
+// Weight returns the impact of the action on each affected address: 0 for a copy or mark, 1 for a
+// rate limit, 2 for a discard or redirect, and 4 for a blackhole.
 func (a Action) Weight() int {
 	switch a.Kind {
 	case RateLimit, RateLimitPackets:
@@ -388,8 +417,9 @@ func (a Action) Weight() int {
 	return 2
 }
 
-// MoreSevere reports whether a does more than b, so that it may follow it on a ladder. Of two rates the lower does, of two upstream
-// blackholes the one that has everything discarded what the other has, and more.
+// MoreSevere reports whether a is stricter than b, so that it may follow b in a policy's escalation
+// steps. Of two rate limits of the same kind, the lower one is stricter. An upstream blackhole is
+// stricter than another if it discards everything that the other does, and more.
 func (a Action) MoreSevere(b Action) bool {
 	if a.Upstreams != "" && b.Upstreams != "" {
 		return a.Upstreams != b.Upstreams && !slices.ContainsFunc(b.Upstream(), func(name string) bool { return !a.asks(name) })
@@ -397,13 +427,14 @@ func (a Action) MoreSevere(b Action) bool {
 	return cmp.Or(cmp.Compare(a.Severity(), b.Severity()), cmp.Compare(b.Rate, a.Rate), cmp.Compare(b.Packets, a.Packets)) > 0
 }
 
-// asks reports whether a provider would discard at least what it discards by this name: an upstream discards all of its classes.
+// coversUpstream reports whether the action discards at least the traffic that the upstream or
+// class with this name would. Naming an upstream covers all its classes.
 func (a Action) asks(name string) bool {
 	upstream, _, _ := strings.Cut(name, "/")
 	return slices.Contains(a.Upstream(), name) || slices.Contains(a.Upstream(), upstream)
 }
 
-// String returns the action for a sentence, e.g. "discard" or "rate 10Mbps".
+// String returns the action as text for messages, such as "discard" or "rate 10Mbps".
 func (a Action) String() string {
 	if a.Scrubber != "" {
 		return "scrubber " + a.Scrubber
@@ -429,10 +460,12 @@ func (a Action) String() string {
 	return a.Words().Noun
 }
 
-// Limit is the rate of an action that has one.
+// Limit returns the action's rate in bytes or packets per second, depending on its kind. It returns
+// 0 if the action is not a rate limit.
 func (a Action) Limit() float64 { return float64(a.Rate) + float64(a.Packets) }
 
-// RateText prints a rate in the unit of the action.
+// RateText formats rate in the action's unit: packets per second for RateLimitPackets, and bytes
+// per second otherwise.
 func (a Action) RateText(rate float64) string {
 	if a.Kind == RateLimitPackets {
 		return flowspec.PacketsPerSecond(rate).String()
@@ -440,7 +473,8 @@ func (a Action) RateText(rate float64) string {
 	return flowspec.BytesPerSecond(rate).String()
 }
 
-// Key returns the identity of the route that carries out a by the rule r.
+// Key returns the key of the route that announces the action for the rule r. For a blackhole, the
+// key depends only on the destination and on whether it is sent upstream.
 func (a Action) Key(r *flowspec.Rule) flowspec.Key {
 	if p, ok := r.Match.Destination(); ok && a.Kind == RTBH {
 		if a.Upstreams != "" {

@@ -6,31 +6,40 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// commonService models the inbound packets of a widely used service. The model stands in for a baseline when a detector measured none.
-// Ports and header sizes come from the protocols; the shares are assumptions.
+// commonService models the inbound packets of a widely used service. The model replaces a baseline
+// if a detector has not measured one. Ports and header sizes come from the protocols, and the
+// shares are assumptions.
 type commonService struct {
 	protocols []flowspec.Range
-	flags     []uint16         // TCP flag combinations; nil: not TCP
-	ports     []flowspec.Range // of the server; nil: any
-	remote    bool             // the server is the packets' source
-	symmetric bool             // clients may use the server's port too
-	opaque    bool             // the application is unknown, so it may use a single packet length
-	lengths   []lengthBand
-	weight    float64 // below 1 for traffic that few hosts depend on
+	// flags lists the TCP flag combinations. It is nil for other protocols.
+	flags  []uint16
+	ports  []flowspec.Range // server ports; nil for any
+	remote bool             // true if the server sends the packets
+	// symmetric is true if clients may also use the server's port.
+	symmetric bool
+	// mayUseSingleLength is true if the application is unknown, so that all its packets may have
+	// the same length.
+	opaque  bool
+	lengths []lengthBand
+	// weight is below 1 for traffic that few hosts depend on.
+	weight float64
 }
 
-// lengthBand is a share of a service's packets, by IPv4 packet length.
+// lengthBand holds the share of a service's packets whose IPv4 length is between lo and hi.
 type lengthBand struct {
 	lo, hi uint64
 	share  float64
 }
 
 const (
-	// fullSize is the length from which a packet probably fills a path MTU. All such packets of a host may have one length.
+	// minFullSizeLength is the length from which a packet probably fills a path MTU. All such
+	// packets of a host may have the same length.
 	fullSize = 1228
-	// AuxiliaryShare is the weight of traffic whose loss interrupts no service: ping, NTP, TCP resets.
+	// AuxiliaryShare is the weight of traffic whose loss does not interrupt a service, such as
+	// ping, NTP and TCP resets.
 	AuxiliaryShare = 0.15
-	// targetedPorts is the most destination ports of a flood that aims at one application.
+	// maxTargetedPorts is the largest number of destination ports of a flood that counts as aimed
+	// at one application.
 	targetedPorts = 128
 )
 
@@ -48,9 +57,10 @@ func commonServices() []commonService {
 		established = []uint16{flowspec.ACK, flowspec.ACK | flowspec.PSH, flowspec.ACK | flowspec.FIN}
 		tcpServers  = append(values(3389, 8080, 8443), flowspec.Range{Lo: 1, Hi: 1023})
 		// IKE, OpenVPN, L2TP, RDP, STUN and TURN, IPsec NAT traversal, VXLAN, SIP, WireGuard.
-		sessions  = values(500, 1194, 1701, 3389, 3478, 3479, 3480, 3481, 4500, 4789, 5060, 51820)
-		otherUDP  = []flowspec.Range{{Lo: 1, Hi: 52}, {Lo: 54, Hi: 442}, {Lo: 444, Hi: 65535}}
-		handshake = []lengthBand{{44, 48, 0.02}, {52, 52, 0.7}, {60, 60, 0.9}, {64, 64, 0.7}} // any one operating system may dominate
+		sessions = values(500, 1194, 1701, 3389, 3478, 3479, 3480, 3481, 4500, 4789, 5060, 51820)
+		otherUDP = []flowspec.Range{{Lo: 1, Hi: 52}, {Lo: 54, Hi: 442}, {Lo: 444, Hi: 65535}}
+		// The shares add up to more than 1, because any one operating system may dominate.
+		handshake = []lengthBand{{44, 48, 0.02}, {52, 52, 0.7}, {60, 60, 0.9}, {64, 64, 0.7}}
 		segments  = []lengthBand{{40, 40, 0.3}, {52, 52, 0.7}, {53, 1399, 0.3}, {1400, 9000, 0.7}}
 		mixed     = []lengthBand{{56, 300, 0.4}, {301, 1399, 0.3}, {1400, 1500, 0.3}}
 	)
@@ -70,12 +80,13 @@ func commonServices() []commonService {
 		{protocols: udp, ports: otherUDP, opaque: true, lengths: mixed, weight: 1},
 		{protocols: values(protoICMP, protoICMPv6), opaque: true, lengths: []lengthBand{{28, 128, 1}}, weight: AuxiliaryShare},
 		{protocols: values(protoESP), lengths: mixed, weight: 1},
-		{protocols: values(4, 41, protoGRE, 51, 115, 132), lengths: mixed, weight: 0.3}, // IP in IP, GRE, AH, L2TP, SCTP
+		// These protocols are IP in IP, GRE, AH, L2TP and SCTP.
+		{protocols: values(4, 41, protoGRE, 51, 115, 132), lengths: mixed, weight: 0.3},
 	}
 }
 
-// CommonShare estimates the share of the worst-hit common service that the matches take, 0 to 1. Fragments and narrow source prefixes
-// count as none.
+// CommonShare estimates the fraction, from 0 to 1, that the matches cover of the most affected
+// common service. Matches for fragments or narrow source prefixes count as covering nothing.
 func CommonShare(matches []flowspec.Match) float64 {
 	worst := 0.0
 	for _, service := range commonServices() {
@@ -88,6 +99,7 @@ func CommonShare(matches []flowspec.Match) float64 {
 	return worst
 }
 
+// matchedShare estimates the fraction of the service's packets that m matches.
 func (c *commonService) share(m flowspec.Match) float64 {
 	if src, ok := m.Source(); ok && src.Bits() >= min(src.Addr().BitLen()/2, 32) {
 		return 0
@@ -107,7 +119,8 @@ func (c *commonService) share(m flowspec.Match) float64 {
 	if c.ports != nil && overlap(server, c.ports...) == 0 {
 		return 0
 	}
-	// Ephemeral ports of NAT, Linux and RFC 6335.
+	// Clients use the ephemeral port range of NAT devices, Linux or RFC 6335. Assume the worst
+	// case.
 	clients := max(fraction(client, 1024, 65535), fraction(client, 32768, 60999), fraction(client, 49152, 65535))
 	if c.symmetric && overlap(flowspec.CommonRanges(client, server), c.ports...) > 0 {
 		clients = 1
@@ -116,7 +129,8 @@ func (c *commonService) share(m flowspec.Match) float64 {
 	return clients * c.lengthShare(m, c.opaque && targeted)
 }
 
-// lengthShare is the share of the service's packet lengths that m takes. With whole, a band counts in full if m takes any of it.
+// lengthShare returns the fraction of the service's packets whose length m matches. If whole is
+// true, or the band is full-size, a band counts completely if m matches any length in it.
 func (c *commonService) lengthShare(m flowspec.Match, whole bool) float64 {
 	lengths, sum := m.Takes(flowspec.PacketLength), 0.0
 	for _, b := range c.lengths {
@@ -133,7 +147,7 @@ func (c *commonService) lengthShare(m flowspec.Match, whole bool) float64 {
 	return min(sum, 1)
 }
 
-// overlap counts the values that are in both lists.
+// countCommonValues returns the number of values that are in both lists of ranges.
 func overlap(a []flowspec.Range, b ...flowspec.Range) (n uint64) {
 	for _, x := range a {
 		for _, y := range b {
@@ -145,6 +159,7 @@ func overlap(a []flowspec.Range, b ...flowspec.Range) (n uint64) {
 	return n
 }
 
+// coveredFraction returns the fraction of the values from lo to hi that the ranges in a contain.
 func fraction(a []flowspec.Range, lo, hi uint64) float64 {
 	return float64(overlap(a, flowspec.Range{Lo: lo, Hi: hi})) / float64(hi-lo+1)
 }

@@ -8,21 +8,25 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// IgnoredPorts begins the note about port hints for a protocol without ports.
+// IgnoredPorts is the beginning of the note that explains that port hints are ignored for a
+// protocol without ports.
 const IgnoredPorts = "the ports of the signal are ignored"
 
-// IgnoredProtocols ends the note about protocols that get no rule because the signal has port hints.
+// IgnoredProtocols is the end of the note that explains that some protocols get no rule because the
+// signal has port hints.
 const IgnoredProtocols = "the others have no ports"
 
-// HasPortZero reports whether a hint lists port 0 by itself, which is how flow records show non-initial fragments.
+// HasPortZero reports whether ports lists port 0 as a single value, which is how flow records
+// represent non-initial fragments.
 func HasPortZero(ports []flowspec.Range) bool { return slices.Contains(ports, flowspec.One(0)) }
 
 func onlyPortZero(ports []flowspec.Range) bool {
 	return slices.Equal(flowspec.JoinRanges(ports), values(0))
 }
 
-// portZero adds non-initial fragments to the shape if the signal lists port 0: no port component matches them (RFC 8955 section 4.2.2.4).
-// It returns the signal without the port hints that describe only fragments.
+// applyPortZeroHint adds non-initial fragments to the shape if the signal lists port 0, because no
+// port component matches them (RFC 8955 section 4.2.2.4). It does not do so if the shape requires
+// TCP flags. It returns the signal without the port hints that describe only fragments.
 func (sh *Shape) portZero(info *VectorInfo, sig *Signal) *Signal {
 	if !HasPortZero(sig.SourcePorts) && !HasPortZero(sig.DestinationPorts) || sh.set != 0 {
 		return sig
@@ -39,10 +43,12 @@ func (sh *Shape) portZero(info *VectorInfo, sig *Signal) *Signal {
 	return &cp
 }
 
-// TrustedHints returns the matches for all hints of a confident detector, and notes for the operator.
+// TrustedHints returns the matches that result if all hints of the signal (such as ports, lengths
+// and sources) are trusted, and notes for the operator.
 func TrustedHints(sig *Signal) ([]flowspec.Match, []string, reason.Reason) {
 	cp := *sig
-	if len(cp.SourcePrefixes) > MaxSignatures { // a list of top talkers, not of all attackers
+	if len(cp.SourcePrefixes) > MaxSignatures {
+		// Such a long list holds the top talkers rather than all attackers.
 		cp.SourcePrefixes = nil
 	}
 	info, _ := InfoOf(sig.Vector)
@@ -54,7 +60,8 @@ func TrustedHints(sig *Signal) ([]flowspec.Match, []string, reason.Reason) {
 	if n := len(sh.lengths); n > 0 {
 		longest = sh.lengths[n-1]
 	}
-	// Fragmented datagrams show as one MTU-sized length and shorter last fragments.
+	// Fragmented datagrams appear as one MTU-sized length plus the shorter lengths of their last
+	// fragments.
 	const ethernetMTU, fragmentUnit = 1500, 8
 	hasFragmentLengths := len(sh.lengths) > 1 && longest.Lo > ethernetMTU-fragmentUnit
 	fragmented := hasFragmentLengths && slices.Equal(sh.protocols, []uint8{ProtoUDP}) && !sh.onlyFragments
@@ -72,7 +79,8 @@ func TrustedHints(sig *Signal) ([]flowspec.Match, []string, reason.Reason) {
 	return matches, first.Notes, r
 }
 
-// HasDistinctHints reports whether the signal's hints make a match that is unlike every common service.
+// HasDistinctHints reports whether the signal's hints yield matches that cover at most CleanShare
+// of any common service.
 func (s *Signal) HasDistinctHints() bool {
 	if len(s.SourcePorts)+len(s.PacketLengths)+len(s.SourcePrefixes) == 0 {
 		return false
@@ -81,9 +89,10 @@ func (s *Signal) HasDistinctHints() bool {
 	return r.Code == "" && CommonShare(matches) <= CleanShare
 }
 
-// MeanLength estimates the attack's mean packet length in bytes; 0 if it is unknown.
+// MeanLength estimates the attack's mean packet length in bytes. It returns 0 if the length is
+// unknown.
 func (s *Signal) MeanLength() float64 {
-	const headers = 40 // IPv4 and TCP
+	const headers = 40 // bytes of IPv4 and TCP headers
 	switch {
 	case s.BitsPerSecond > 0 && s.PacketsPerSecond > 0:
 		return min(max(s.BitsPerSecond/8/s.PacketsPerSecond, headers/2), 65535)
@@ -96,7 +105,8 @@ func (s *Signal) MeanLength() float64 {
 	return 0
 }
 
-// AmplificationFrom returns the amplification vector whose answers come from a UDP port.
+// AmplificationFrom returns the amplification vector whose responses come from the given UDP source
+// port, and whether there is one.
 func AmplificationFrom(port uint16) (Vector, bool) {
 	for _, a := range amplifiers {
 		if port != 0 && (a.first == uint64(port) || a.second == uint64(port)) {

@@ -6,8 +6,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Common returns a match inside m that takes the packets of both m and other. Where one component cannot say both conditions, as
-// for two lists of TCP flags that cross, it keeps that of m.
+// Common returns the intersection of m and other as a single match. If one component cannot express
+// both conditions, as with two TCP flag lists of which neither contains the other, the result keeps
+// the component of m.
 func Common(m, other flowspec.Match) flowspec.Match {
 	out := m
 	for _, c := range other.Components {
@@ -25,8 +26,9 @@ func Common(m, other flowspec.Match) flowspec.Match {
 	return out
 }
 
-// Avoiding returns m narrowed in one component so that it takes no packet of other; false if that leaves nothing. Ports are tried
-// first, since they tell vectors apart and leave most of m.
+// Avoiding narrows m in one component, so that it matches no packet that other matches. It returns
+// false if no such match exists. Ports are tried first, because they distinguish vectors and
+// preserve most of m.
 func Avoiding(m, other flowspec.Match) (flowspec.Match, bool) {
 	if m.Disjoint(other) {
 		return m, true
@@ -46,7 +48,7 @@ func Avoiding(m, other flowspec.Match) (flowspec.Match, bool) {
 	return flowspec.Match{}, false
 }
 
-// complement returns the 16-bit values that sorted ranges do not hold.
+// complement returns the 16-bit values that are not in the sorted ranges.
 func complement(ranges []flowspec.Range) []flowspec.Range {
 	var out []flowspec.Range
 	next := uint64(0)
@@ -62,7 +64,7 @@ func complement(ranges []flowspec.Range) []flowspec.Range {
 	return out
 }
 
-// only is the match of one component.
+// singleComponentMatch returns a match that consists only of c.
 func only(f flowspec.Family, c flowspec.Component) flowspec.Match {
 	return flowspec.Match{Family: f, Components: []flowspec.Component{c}}
 }

@@ -6,33 +6,43 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// MaxProposed is how many matches a proposal may have. All sources but a dozen networks take about 100 prefixes.
+// MaxProposed is the maximum number of matches in a proposal. Matching all sources except a dozen
+// networks requires about 100 prefixes.
 const MaxProposed = 128
 
-// Proposal is rules with one action that may cost legitimate traffic, and their outcome as the detector estimates it.
+// Proposal is a set of matches with one action that a detector proposes although it may drop
+// legitimate traffic. It includes the detector's estimate of the outcome.
 type Proposal struct {
-	Matches []flowspec.Match `level:"5"` // without a destination
-	// LimitBitsPerSecond is what all matches together may pass, on all routers together; 0: they are discarded.
+	Matches []flowspec.Match `level:"5"` // matches without a destination
+	// LimitBitsPerSecond is the total rate that all matches may pass on all routers together. If it
+	// is 0, the matched traffic is discarded.
 	LimitBitsPerSecond float64 `level:"5"`
-	// IngressRouters is at how many routers the traffic enters; 0: not stated.
+	// IngressRouters is the number of routers at which the traffic enters, or 0 if it is not
+	// stated.
 	IngressRouters int `level:"5"`
-	// DeliveredWith and DeliveredWithout are the share of the customer's legitimate traffic that arrives, 0 to 1.
+	// DeliveredWith and DeliveredWithout are the fractions, from 0 to 1, of the customer's
+	// legitimate traffic that arrive with and without the rules.
 	DeliveredWith    float64 `level:"5"`
 	DeliveredWithout float64 `level:"5"`
-	// LegitimateShare is the dropped share of the worst-hit legitimate service, 0 to 1.
+	// LegitimateShare is the fraction, from 0 to 1, of the most affected legitimate service that
+	// the rules drop.
 	LegitimateShare float64 `level:"5"`
-	// Separable means that the matches take no usual traffic, and are only limited because their senders may be legitimate.
+	// Separable is true if the matches cover no baseline traffic, and are rate-limited instead of
+	// discarded only because their senders may be legitimate.
 	Separable bool `level:"6"`
-	// Shares divide the limit among the destinations; empty: by their number of addresses.
+	// Shares divides the limit among the destinations. If it is empty, the limit is divided by
+	// their number of addresses.
 	Shares []LimitShare `level:"6"`
-	// MayBeLegitimate means that the senders behave like a crowd or a transfer, so no provider is asked for a blackhole.
+	// MayBeLegitimate is true if the senders behave like a flash crowd or a bulk transfer. No
+	// provider is then asked for a blackhole.
 	MayBeLegitimate bool `level:"6"`
 }
 
-// MaxLimitShares is how many shares a proposal may have: twice the destinations that a mitigation has at most by default.
+// MaxLimitShares is the maximum number of shares in a proposal. It is twice the default maximum
+// number of destinations of a mitigation.
 const MaxLimitShares = 64
 
-// LimitShare is the part of a rate limit that the traffic to a prefix needs.
+// LimitShare is the fraction of a rate limit that the traffic to one prefix needs.
 type LimitShare struct {
 	Prefix netip.Prefix `level:"6"`
 	Share  float64      `level:"6"` // 0 to 1
@@ -41,8 +51,9 @@ type LimitShare struct {
 // Helps reports whether more legitimate traffic arrives with the rules than without them.
 func (p *Proposal) Helps() bool { return p.DeliveredWith > p.DeliveredWithout }
 
-// MatchLimit is how many matches these may become when routers or a customer's services need them split. Only a proposal has
-// that many matches or sources, and each of its matches may become two.
+// MatchLimit returns the maximum number of matches that the given ones may become when they are
+// split for routers or for a customer's services. The limit is normally MaxVariants. It is twice
+// MaxProposed if there are so many matches or sources that they must come from a proposal.
 func MatchLimit(matches []flowspec.Match) int {
 	sources := 0
 	for _, m := range matches {
@@ -56,10 +67,12 @@ func MatchLimit(matches []flowspec.Match) int {
 	return MaxVariants
 }
 
-// MeasuresOutcome reports whether the detector has measured what its rules cost.
+// MeasuresOutcome reports whether the detector has measured how much legitimate traffic its rules
+// drop, which is the case for a proposal and for clean signatures.
 func (s *Signal) MeasuresOutcome() bool { return s.Proposal != nil || s.HasCleanSignatures() }
 
-// HasSeparableLimit reports whether the signal proposes a limit that policies select as they do clean signatures.
+// HasSeparableLimit reports whether the signal proposes a rate limit for separable traffic.
+// Policies select such a signal like one with clean signatures.
 func (s *Signal) HasSeparableLimit() bool {
 	return s.Proposal != nil && s.Proposal.Separable && !s.Doubtful
 }

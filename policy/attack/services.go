@@ -12,17 +12,23 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Service is packets that a customer goes on to receive during an attack: those of a protocol, to the destination ports
-// if it names any. No mitigation takes them away, and a rate limit holds back what is above it. It is about packets to the customer,
-// by their destination port only: answers that come back from that port of somebody else are no packets of the service.
+// Service describes traffic that a customer must keep receiving during an attack: one protocol,
+// optionally restricted to destination ports. Actions that remove all matched traffic exempt it
+// (see Action.SparesServices), but a rate limit still drops its excess. Only the destination port
+// of inbound packets counts, so responses from the same port of a remote host are not part of the
+// service.
 type Service struct {
-	Prefixes []netip.Prefix // inside the customer's official space; empty: all of the space that is the customer's
+	// Prefixes lie within the customer's official prefixes. If it is empty, the service applies to
+	// all the customer's addresses.
+	Prefixes []netip.Prefix
 	Protocol uint8
-	Ports    []flowspec.Range // destination ports, with TCP and UDP only; empty: all packets of the protocol
-	Note     string
+	// Ports holds the destination ports, for TCP and UDP only. If it is empty, the service includes
+	// all packets of the protocol.
+	Ports []flowspec.Range
+	Note  string
 }
 
-// Bounds of the services of a customer.
+// Limits for the services of one customer.
 const (
 	MaxServices        = 64
 	MaxServicePrefixes = 256
@@ -33,7 +39,7 @@ func (v Service) exception() flowspec.Exception {
 	return flowspec.Exception{Protocol: v.Protocol, Ports: v.Ports}
 }
 
-// Text returns the service in words, e.g. "udp/53 at 203.0.113.53".
+// Text formats the service for messages, such as "udp/53 at 203.0.113.53".
 func (v Service) Text() string {
 	text := v.packets()
 	if len(v.Prefixes) > 0 {
@@ -42,7 +48,7 @@ func (v Service) Text() string {
 	return text
 }
 
-// packets says which packets the service is about, e.g. "udp/53".
+// protocolText formats the service's protocol and ports, such as "udp/53".
 func (v Service) packets() string {
 	text := fmt.Sprintf("protocol %d", v.Protocol)
 	switch v.Protocol {
@@ -61,12 +67,12 @@ func (v Service) packets() string {
 	return text
 }
 
-// Equal reports whether both let the same packets through, with the same note.
+// Equal reports whether v and o have the same protocol, prefixes, ports and note.
 func (v Service) Equal(o Service) bool {
 	return v.Protocol == o.Protocol && v.Note == o.Note && slices.Equal(v.Prefixes, o.Prefixes) && slices.Equal(v.Ports, o.Ports)
 }
 
-// holds reports whether all packets of o are packets of v, as far as one service can say.
+// covers reports whether every packet of the service o is also a packet of v.
 func (v Service) holds(o Service) bool {
 	if v.Protocol != o.Protocol {
 		return false
@@ -81,7 +87,8 @@ func (v Service) holds(o Service) bool {
 	return len(o.Ports) > 0 && slices.Equal(flowspec.CommonRanges(mine, flowspec.JoinRanges(o.Ports)), flowspec.JoinRanges(o.Ports))
 }
 
-// WithServices returns the services of a and of b, none that another one holds, in a fixed order.
+// WithServices returns the union of the services in a and b in a deterministic order. It omits
+// services that another one covers.
 func WithServices(a, b []Service) []Service {
 	all := slices.Concat(a, b)
 	slices.SortStableFunc(all, compareServices)
@@ -99,7 +106,8 @@ func compareServices(a, b Service) int {
 	return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), slices.CompareFunc(a.Ports, b.Ports, compareRange), slices.CompareFunc(a.Prefixes, b.Prefixes, space.Compare))
 }
 
-// SparesNoMore reports whether every one of the services, as far as it is about the targets, is one of allowed.
+// SparesNoMore reports whether each of the services, restricted to the targets, is covered by one
+// of the services in allowed.
 func SparesNoMore(services, allowed []Service, targets []netip.Prefix) bool {
 	for _, v := range services {
 		if len(v.Prefixes) > 0 {
@@ -116,7 +124,8 @@ func SparesNoMore(services, allowed []Service, targets []netip.Prefix) bool {
 	return true
 }
 
-// ServicesAttacked returns the services to whose destination ports a signal says that the attack goes.
+// ServicesAttacked returns the services that the attack hits, according to the signal's targets,
+// protocols and destination ports.
 func ServicesAttacked(services []Service, sig *Signal) []Service {
 	protocols := sig.Protocols
 	if info, _ := InfoOf(sig.Vector); len(protocols) == 0 {
@@ -134,27 +143,33 @@ func ServicesAttacked(services []Service, sig *Signal) []Service {
 	})
 }
 
-// Part is destinations that have the same matches.
+// Part is a group of destination prefixes (Pieces) that share the same matches.
 type Part struct {
 	Pieces  []netip.Prefix
 	Matches []flowspec.Match
 }
 
-// Shaped is what a mitigation takes, once allowed services are left out of it.
+// Shaped holds the destinations and matches of a mitigation after the customer's allowed services
+// have been excluded.
 type Shaped struct {
 	Parts []Part
-	// spared is where everything that would be taken is allowed: nothing is acted on there.
+	// Spared holds the destinations that get no rule, because allowed services cover all the
+	// matched traffic there.
 	Spared []netip.Prefix
-	Wide   bool // services are spared at more destinations than they are at, to stay within the limit
+	// Wide is true if services are exempted at more addresses than they were declared for, to stay
+	// within the limit on destinations.
+	Wide bool
 }
 
-// LeaveServices leaves the services out of what pieces × variants take: a piece that a service is at only a part of falls into
-// parts. Beyond most pieces every service is spared at all of a piece that it meets; that acts on less.
+// LeaveServices excludes the services from the matches in variants at the destination prefixes in
+// pieces. It splits a destination if a service applies to only a part of it. If that would yield
+// more than most destinations, it instead exempts each service at every destination that it
+// overlaps, so that less traffic is filtered.
 func LeaveServices(pieces []netip.Prefix, variants []flowspec.Match, services []Service, most int) (Shaped, reason.Reason) {
 	if len(services) == 0 {
 		return Shaped{Parts: []Part{{pieces, variants}}}, reason.Reason{}
 	}
-	var at []netip.Prefix // where services begin and end
+	var at []netip.Prefix // prefixes of all services
 	for _, v := range services {
 		at = append(at, v.Prefixes...)
 	}
@@ -164,7 +179,7 @@ func LeaveServices(pieces []netip.Prefix, variants []flowspec.Match, services []
 		fine = pieces
 	}
 	out := Shaped{Wide: !whole}
-	of := map[string]int{} // the place of a part, by its services
+	of := map[string]int{} // index in out.Parts, by set of services
 	for _, p := range fine {
 		mine, key := ServicesOf(services, p)
 		i, known := of[key]
@@ -188,7 +203,8 @@ func LeaveServices(pieces []netip.Prefix, variants []flowspec.Match, services []
 	return out, reason.Reason{}
 }
 
-// divide cuts pieces where one of the prefixes begins or ends, and reports whether that makes at most so many.
+// splitAtPrefixes splits pieces at the boundaries of the prefixes that lie inside them. It returns
+// false if splitting yields more than most prefixes.
 func divide(pieces, prefixes []netip.Prefix, most int) ([]netip.Prefix, bool) {
 	out := slices.Clone(pieces)
 	for _, at := range prefixes {
@@ -206,7 +222,8 @@ func divide(pieces, prefixes []netip.Prefix, most int) ([]netip.Prefix, bool) {
 	return out, true
 }
 
-// ServicesOf returns the services that meet p, and a text that tells them from other lists.
+// ServicesOf returns the services that apply to any address in p as FlowSpec exceptions, and a key
+// that identifies this subset of services.
 func ServicesOf(services []Service, p netip.Prefix) (mine []flowspec.Exception, key string) {
 	var b strings.Builder
 	for i, v := range services {
@@ -218,7 +235,7 @@ func ServicesOf(services []Service, p netip.Prefix) (mine []flowspec.Exception, 
 	return mine, b.String()
 }
 
-// exceptServices returns the matches without the packets of services.
+// exceptServices returns the matches in variants without the packets of the services.
 func exceptServices(variants []flowspec.Match, services []flowspec.Exception) ([]flowspec.Match, reason.Reason) {
 	if len(services) == 0 {
 		return variants, reason.Reason{}
@@ -240,7 +257,7 @@ func exceptServices(variants []flowspec.Match, services []flowspec.Exception) ([
 	return out, reason.Reason{}
 }
 
-// Pieces returns the destinations of all parts, sorted.
+// Pieces returns the destination prefixes of all parts, sorted.
 func (x *Shaped) Pieces() []netip.Prefix {
 	if len(x.Parts) == 1 {
 		return x.Parts[0].Pieces
@@ -253,7 +270,7 @@ func (x *Shaped) Pieces() []netip.Prefix {
 	return out
 }
 
-// Rules returns how many rules the parts come to.
+// Rules returns the total number of rules, which is one per destination and match of each part.
 func (x *Shaped) Rules() int {
 	n := 0
 	for i := range x.Parts {
@@ -262,7 +279,7 @@ func (x *Shaped) Rules() int {
 	return n
 }
 
-// Without returns the parts without some of their destinations.
+// Without returns a copy of x without the destination prefixes in gone.
 func (x *Shaped) Without(gone []netip.Prefix) Shaped {
 	out := Shaped{Spared: x.Spared, Wide: x.Wide}
 	for _, p := range x.Parts {
@@ -274,13 +291,14 @@ func (x *Shaped) Without(gone []netip.Prefix) Shaped {
 	return out
 }
 
-// Notes says what an engineer should know of services that are left out.
+// Notes returns messages for the operator about the effect of the exempted services. It returns nil
+// if the services did not change the matches.
 func (x *Shaped) Notes(customer string, services []Service, variants []flowspec.Match) []string {
 	same := len(x.Spared) == 0 && !x.Wide
 	for i := range x.Parts {
 		same = same && slices.EqualFunc(x.Parts[i].Matches, variants, flowspec.Match.Equal)
 	}
-	if same { // the services are about other packets
+	if same { // The services do not overlap the matched traffic.
 		return nil
 	}
 	out := []string{fmt.Sprintf("customer %s keeps %s, by destination port", customer, reason.List(services, Service.Text))}
@@ -296,7 +314,8 @@ func (x *Shaped) Notes(customer string, services []Service, variants []flowspec.
 	return out
 }
 
-// fragmentsTaken reports whether fragments are taken that may be of a service with ports.
+// matchesServiceFragments reports whether any part matches non-initial fragments that may belong to
+// a service with ports.
 func fragmentsTaken(parts []Part, services []Service) bool {
 	for _, p := range parts {
 		for i := range p.Matches {
@@ -312,7 +331,8 @@ func fragmentsTaken(parts []Part, services []Service) bool {
 	return false
 }
 
-// AtPieces returns the services as they are spared: where that is wider than they are, there.
+// AtPieces returns the services as they are actually exempted. If x.Wide is set, their prefixes are
+// widened to the destinations that they overlap.
 func (x *Shaped) AtPieces(services []Service) []Service {
 	if !x.Wide {
 		return services

@@ -1,5 +1,10 @@
-// Package attack is what detectors report and what can be done about it: signals, the kinds of attack (vectors) with what
-// they match, actions, and the services that go on during an attack.
+// Package attack defines what detectors report and how the controller can respond.
+//
+// A Signal reports an attack of a certain Vector. It may include Signatures or a Proposal. A Shape
+// combines a vector with a signal's hints, such as ports and lengths, and yields FlowSpec matches.
+// An Action specifies what happens to the matched traffic, and a Service is traffic that a customer
+// must keep receiving. Detectors and the API create signals, and package policy/decide turns them
+// into mitigations.
 package attack
 
 import (
@@ -9,10 +14,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Vector is the kind of an attack; the known ones are listed by Vectors.
+// Vector is the type of an attack, such as "syn_flood". Vectors lists the known ones.
 type Vector string
 
-// SignalKind says where in the attack a signal stands.
+// SignalKind specifies whether a signal starts, updates or ends an attack.
 type SignalKind uint8
 
 // The kinds of signal.
@@ -22,11 +27,12 @@ const (
 	SignalEnd    SignalKind = 3
 )
 
-// Signal is what a detector reports. (Source, AttackID, Seq) identifies it: a higher Seq updates, a lower one is stale, and
-// the same Seq with another target or vector is refused. A detector that does not count sends 0.
+// Signal is a detector's report about an attack. It is identified by Source, AttackID and Seq. A
+// higher Seq updates the attack, and a lower one is stale. A signal that repeats a Seq with other
+// targets or another vector is rejected. A detector that does not number its signals sends Seq 0.
 type Signal struct {
 	Source           string // detector's name, from its certificate
-	AttackID         string // the detector's own name of the attack
+	AttackID         string // the detector's own ID for the attack
 	Seq              uint64
 	Kind             SignalKind
 	Targets          []netip.Prefix
@@ -38,38 +44,51 @@ type Signal struct {
 	SourcePrefixes   []netip.Prefix
 	BitsPerSecond    float64
 	PacketsPerSecond float64
-	Confidence       float64 // 0–1; 0: not stated
+	Confidence       float64 // 0–1, or 0 if not stated
 	DetectedAt       time.Time
-	Drill            bool // a drill: judged, never announced
-	// Estimate is what the flow store said of the rules that answer the signal; nil: it was not asked. It is no part of what a detector says.
+	// Drill marks a test signal, which is evaluated but never leads to an announcement.
+	Drill bool
+	// Estimate is the flow store's estimate of the impact of the rules for this signal, or nil if
+	// the store was not queried. Detectors do not set it.
 	Estimate *Estimate `level:"3"`
 	// Signatures are alternative matches that replace the vector's match and the hints.
 	Signatures []Signature `level:"4"`
-	// BaselineBitsPerSecond and BaselinePacketsPerSecond are the targets' usual traffic; 0: not stated.
+	// BaselineBitsPerSecond and BaselinePacketsPerSecond are the normal traffic rates of the
+	// targets, or 0 if not stated.
 	BaselineBitsPerSecond    float64 `level:"4"`
 	BaselinePacketsPerSecond float64 `level:"4"`
 	// Inseparable means that no match separates the attack from legitimate traffic.
 	Inseparable bool `level:"4"`
-	// Surge means that flow data shows a legitimate surge. The node sets it by its own analysis, or for list_only.
+	// Surge means that flow data shows a legitimate surge. The node sets it as a result of its own
+	// analysis, or for list_only.
 	Surge       bool   `level:"4"`
 	Explanation string `level:"4"` // one line for the operator
 	// Doubtful means that the traffic is new and may be legitimate.
 	Doubtful bool `level:"5"`
-	// Proposal is the best option for inseparable traffic; nil: nothing helps.
+	// Proposal is the detector's best option for inseparable traffic. It is nil if no rule would
+	// help.
 	Proposal *Proposal `level:"5"`
-	// PartOf is the AttackID of the first signal about the same attack, if that needs several actions.
+	// PartOf is the AttackID of the first signal about the same attack, if the attack needs several
+	// actions.
 	PartOf string `level:"5"`
-	// RenewOnly means that the detector has no fresh samples. The signal renews a mitigation, and never starts or changes one.
+	// RenewOnly means that the detector has no fresh samples. The signal renews a mitigation, and
+	// never starts or changes one.
 	RenewOnly bool `level:"5"`
-	// Revision says why the detector changes its rules. An end that has one withdraws them without a hold-down time.
+	// Revision explains why the detector changes its rules. An end signal with a Revision withdraws
+	// the rules without a hold-down time.
 	Revision string `level:"6"`
-	// ExceededExceptions are the IDs of exceptions whose bounds or sources the traffic exceeds. They do not apply to this signal.
+	// ExceededExceptions holds the IDs of the exceptions whose limits or sources the traffic
+	// exceeds. Those exceptions do not apply to this signal.
 	ExceededExceptions []string `level:"6"`
 }
 
-// Estimate is how much wanted traffic rules take.
+// Estimate is an estimate of how much legitimate traffic a set of rules drops.
 type Estimate struct {
-	Percent float64          `level:"3"` // of the customer's wanted traffic, at most
-	Unknown string           `level:"3"` // why that is not known; empty: it is
-	Matches []flowspec.Match `level:"3"` // of the rules, in their order; empty: it holds for any
+	// Percent is an upper bound, as a percentage of the customer's legitimate traffic.
+	Percent float64 `level:"3"`
+	// Unknown explains why no estimate is available. It is empty if Percent is valid.
+	Unknown string `level:"3"`
+	// Matches holds the matches of the estimated rules, in order. If it is empty, the estimate
+	// applies to any rules.
+	Matches []flowspec.Match `level:"3"`
 }

@@ -12,10 +12,14 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// SignalDigest returns the SHA-256 of what a signal says, to tell a repetition from a contradiction. Everything that
-// is content counts: source, attack, kind, targets, vector, match hints, rates, confidence and the drill mark. Seq
-// does not, because digests are compared between signals of one Seq only, nor does DetectedAt, because a detector
-// that sends a signal again may stamp it again. Lists count as sets: their order and repetitions do not matter.
+// SignalDigest returns the SHA-256 hash of a signal's content, which distinguishes a retransmission
+// from a conflicting signal. The hash covers the source, attack ID, kind, targets, vector, hints,
+// rates, confidence, exceeded exceptions, drill mark, signatures, baseline, classification and
+// proposal.
+//
+// It omits Seq, because digests are only compared between signals with the same Seq. It omits
+// DetectedAt, because a detector may set a new timestamp when it retransmits. Lists other than
+// Proposal.Shares are hashed as sets, so their order and duplicates do not matter.
 func SignalDigest(s Signal) [32]byte {
 	var stack [512]byte
 	b := append(stack[:0], 1) // version of this encoding
@@ -42,7 +46,8 @@ func SignalDigest(s Signal) [32]byte {
 	return sha256.Sum256(appendProposal(appendAnalysis(append(b, drill), &s), &s))
 }
 
-// appendProposal appends the fields of level 5. A signal without them keeps the digest that older versions compute.
+// appendProposal appends the proposal and the other fields that cluster level 5 introduced. A
+// signal without them keeps the digest that older versions compute.
 func appendProposal(b []byte, s *Signal) []byte {
 	if s.Doubtful || s.RenewOnly || s.PartOf != "" {
 		b = appendCounted(b, fmt.Sprintf("%t %t %q", s.Doubtful, s.RenewOnly, s.PartOf))
@@ -68,7 +73,8 @@ func appendProposal(b []byte, s *Signal) []byte {
 	return b
 }
 
-// appendAnalysis appends signatures, baseline and classification. A signal without them keeps the digest that older versions compute.
+// appendAnalysis appends the signatures, the baseline and the classification. A signal without them
+// keeps the digest that older versions compute.
 func appendAnalysis(b []byte, s *Signal) []byte {
 	var signatures []string
 	for _, g := range s.Signatures {
@@ -83,13 +89,13 @@ func appendAnalysis(b []byte, s *Signal) []byte {
 	return b
 }
 
-// appendCounted appends a text behind its length.
+// appendLengthPrefixed appends the length of s, followed by s.
 func appendCounted(b []byte, s string) []byte {
 	b = binary.AppendUvarint(b, uint64(len(s)))
 	return append(b, s...)
 }
 
-// appendPrefixes appends prefixes behind their number.
+// appendPrefixes appends the number of distinct prefixes, followed by the prefixes in sorted order.
 func appendPrefixes(b []byte, ps []netip.Prefix) []byte {
 	if len(ps) == 0 {
 		return append(b, 0)
@@ -104,7 +110,8 @@ func appendPrefixes(b []byte, ps []netip.Prefix) []byte {
 	return b
 }
 
-// appendProtocols appends protocols behind their number.
+// appendProtocols appends the number of distinct protocols, followed by the protocols in sorted
+// order.
 func appendProtocols(b []byte, ns []uint8) []byte {
 	if len(ns) == 0 {
 		return append(b, 0)
@@ -114,7 +121,7 @@ func appendProtocols(b []byte, ns []uint8) []byte {
 	return append(b, ns...)
 }
 
-// appendRanges appends ranges behind their number.
+// appendRanges appends the number of distinct ranges, followed by the ranges in sorted order.
 func appendRanges(b []byte, rs []flowspec.Range) []byte {
 	if len(rs) == 0 {
 		return append(b, 0)

@@ -8,12 +8,12 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// lateFor is how long a signal with a lower number may be one that was sent before and comes late. After that its detector
-// was restarted and counts anew.
+// maxSignalDelay is how long a signal with a lower Seq is assumed to be a delayed earlier signal.
+// After that, the detector is assumed to have restarted its numbering.
 const lateFor = time.Minute
 
-// Numbered returns the signal with a number, last being the highest known of its attack. A detector that does not count sends
-// 0: its signals hold in the order in which they come.
+// Numbered returns s if it has a Seq, and otherwise a copy with Seq last+1, where last is the
+// highest known Seq of the attack. Unnumbered signals thus apply in the order of their arrival.
 func (s *Signal) Numbered(last uint64) *Signal {
 	if s.Seq != 0 {
 		return s
@@ -23,14 +23,16 @@ func (s *Signal) Numbered(last uint64) *Signal {
 	return &cp
 }
 
-// CountsAnew reports whether a signal with a lower number than the last one, of that time, is no late one. An end is always
-// taken for late: it would take protection away.
+// CountsAnew reports whether a signal whose Seq is not newer comes from a detector that has
+// restarted its numbering, rather than being delayed. The argument last is the time of the attack's
+// latest signal. An end signal is always treated as delayed, because it would remove protection.
 func (s *Signal) CountsAnew(last, now time.Time) bool {
 	return s.Kind != SignalEnd && now.Sub(last) >= lateFor
 }
 
-// Updates reports whether a signal is about the same vector on the same targets as one with its number, of which the rest
-// may have changed since.
+// Updates reports whether s may update an earlier signal with the same Seq, which had the vector v
+// and the given targets. The vector and the targets must be unchanged, and s must not be an end
+// signal.
 func (s *Signal) Updates(v Vector, targets []netip.Prefix) bool {
 	if s.Kind == SignalEnd || len(targets) == 0 {
 		return false

@@ -11,26 +11,30 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Limits of one signal.
+// Limits for the contents of one signal.
 const (
 	MaxSignatures  = 8
 	MaxExplanation = 512 // bytes
 )
 
-// CleanShare is the largest share of a legitimate service that a clean signature matches.
+// CleanShare is the largest fraction of a legitimate service that a signature may match and still
+// count as clean.
 const CleanShare = 0.05
 
-// Signature is a match for a part of an attack.
+// Signature is a match that a detector has derived for a part of an attack's traffic.
 type Signature struct {
-	Match       flowspec.Match `level:"4"` // without a destination
-	AttackShare float64        `level:"4"` // 0 to 1; 0: not stated
-	// LegitimateShare is the matched share of the worst-hit legitimate service, 0 to 1. It is valid only if Measured.
+	Match flowspec.Match `level:"4"` // match without a destination
+	// AttackShare is the fraction of the attack, from 0 to 1, that the signature matches. It is 0
+	// if not stated.
+	AttackShare float64 `level:"4"`
+	// LegitimateShare is the matched fraction, from 0 to 1, of the most affected legitimate
+	// service. It is valid only if Measured is true.
 	LegitimateShare         float64 `level:"4"`
 	Measured                bool    `level:"4"`
 	LegitimateBitsPerSecond float64 `level:"4"`
 }
 
-// String returns the match and the detector's figures.
+// String returns the match, followed by the detector's statistics.
 func (g Signature) String() string {
 	var figures []string
 	if g.AttackShare > 0 {
@@ -48,19 +52,22 @@ func (g Signature) String() string {
 	return fmt.Sprintf("%q (%s)", g.Match, strings.Join(figures, ", "))
 }
 
-// Collateral is the matched share of the worst-hit legitimate service: as measured, or else estimated.
+// Collateral returns the matched fraction of the most affected legitimate service. If the detector
+// has not measured it, the fraction is estimated with CommonShare.
 func (g Signature) Collateral() float64 {
 	if g.Measured {
 		return g.LegitimateShare
 	}
 	share := CommonShare([]flowspec.Match{g.Match})
-	if g.LegitimateBitsPerSecond > 0 { // an unknown share of a service
+	if g.LegitimateBitsPerSecond > 0 {
+		// Legitimate traffic matches, but its share of a service is unknown.
 		return max(share, 0.5)
 	}
 	return share
 }
 
-// HasCleanSignatures reports whether signatures that were measured as clean cover at least as much of the attack as the others.
+// HasCleanSignatures reports whether the signal has signatures that were measured as clean, and
+// they cover at least as much of the attack as its other signatures.
 func (s *Signal) HasCleanSignatures() bool {
 	found, balance := false, 0.0
 	for _, g := range s.Signatures {
@@ -73,7 +80,8 @@ func (s *Signal) HasCleanSignatures() bool {
 	return found && balance >= 0
 }
 
-// Matches returns the signature within the safe subset, without the ICMP types of path MTU and neighbour discovery.
+// Matches converts the signature to matches within the safe subset of FlowSpec. It excludes the
+// ICMP types that path MTU discovery and neighbour discovery need.
 func (g Signature) Matches() ([]flowspec.Match, reason.Reason) {
 	var out []flowspec.Match
 	for _, m := range withoutVitalICMP(g.Match) {
@@ -97,7 +105,8 @@ func (g Signature) Matches() ([]flowspec.Match, reason.Reason) {
 	return out, reason.Reason{}
 }
 
-// withoutVitalICMP splits m around the exempt ICMP types. Some of the parts may be empty.
+// withoutVitalICMP splits m into matches that exclude the exempt ICMP types. Some of the results
+// may match no packet.
 func withoutVitalICMP(m flowspec.Match) []flowspec.Match {
 	n := uint64(icmpOf(m.Family))
 	protocols, types := m.Takes(flowspec.IPProtocol), m.Takes(flowspec.ICMPType)
@@ -123,15 +132,17 @@ func withoutVitalICMP(m flowspec.Match) []flowspec.Match {
 	return out
 }
 
-// Of ICMP destination unreachable, path MTU discovery needs only fragmentation needed (RFC 1191 section 4).
+// Path MTU discovery needs only the code "fragmentation needed" of ICMP destination unreachable
+// (RFC 1191 section 4).
 const (
 	icmpUnreachable         = 3
 	icmpFragmentationNeeded = 4
 	lastUnreachableCode     = 15 // RFC 1812 section 5.2.7.1
 )
 
-// harmlessUnreachables returns the codes of destination unreachable that m takes and that may be filtered. If m names no code,
-// they are the assigned ones: a router that takes a single code in a rule can hold these.
+// harmlessUnreachables returns the codes of ICMP destination unreachable that m matches and that
+// may be filtered. If m does not restrict the code, the result is limited to the assigned codes, so
+// that it also fits on a router that supports only one code per rule.
 func harmlessUnreachables(m flowspec.Match) []flowspec.Range {
 	if m.Family != flowspec.IPv4 || overlap(m.Takes(flowspec.ICMPType), flowspec.One(icmpUnreachable)) == 0 {
 		return nil
@@ -144,14 +155,15 @@ func harmlessUnreachables(m flowspec.Match) []flowspec.Range {
 	return flowspec.CommonRanges(m.Takes(flowspec.ICMPCode), harmless)
 }
 
-// with returns m with c in place of its component of that type.
+// withComponent returns a copy of m in which c replaces any component of the same type.
 func with(m flowspec.Match, c flowspec.Component) flowspec.Match {
 	m.Components = append(slices.DeleteFunc(slices.Clone(m.Components), func(o flowspec.Component) bool { return o.Type == c.Type }), c)
 	slices.SortFunc(m.Components, func(a, b flowspec.Component) int { return int(a.Type) - int(b.Type) })
 	return m
 }
 
-// NearlyCovers reports whether each inner match lies in an outer one whose port and length ranges are 2 % longer at both ends.
+// NearlyCovers reports whether each match in inner is contained in a match in outer, after the
+// outer port and length ranges have been extended by up to 2 % at both ends.
 func NearlyCovers(outer, inner []flowspec.Match) bool {
 	padded := slices.Clone(outer)
 	for i, m := range outer {
@@ -165,11 +177,13 @@ func NearlyCovers(outer, inner []flowspec.Match) bool {
 	return !slices.ContainsFunc(inner, func(m flowspec.Match) bool { return !slices.ContainsFunc(padded, m.Inside) })
 }
 
-// padRanges lengthens sorted ranges by their sampling noise. It closes no gap between them, since a gap spares a service.
+// padRanges extends sorted ranges to allow for sampling noise. It never closes a gap between them,
+// because a gap exempts a service.
 func padRanges(ranges []flowspec.Range) []flowspec.Range {
 	out := make([]flowspec.Range, len(ranges))
 	for i, r := range ranges {
-		slack := min((r.Hi-r.Lo)/50, r.Lo/20) // an open range must not swallow the small values
+		// The second bound keeps a very wide range from absorbing the small values.
+		slack := min((r.Hi-r.Lo)/50, r.Lo/20)
 		out[i] = flowspec.Range{Lo: r.Lo - slack, Hi: min(r.Hi+slack, math.MaxUint16)}
 		if i > 0 && out[i].Lo <= out[i-1].Hi+1 {
 			out[i-1].Hi = ranges[i-1].Hi
@@ -179,7 +193,8 @@ func padRanges(ranges []flowspec.Range) []flowspec.Range {
 	return out
 }
 
-// matches returns what the vector matches without hints; none for the vectors that name no kind of packet.
+// defaultMatches returns the vector's matches for a signal without hints. It returns nil for
+// vectors that do not imply a kind of packet, such as carpet bombing.
 func (v Vector) matches(f flowspec.Family) []flowspec.Match {
 	info, _ := InfoOf(v)
 	sh, r := ShapeOf(&info, &Signal{}, f)
@@ -205,7 +220,8 @@ func (v Vector) Within(other Vector, f flowspec.Family) bool {
 	return !slices.ContainsFunc(v.matches(f), func(m flowspec.Match) bool { return !other.Contains(m) })
 }
 
-// Unspecific reports whether a match takes TCP or UDP packets whatever their ports, flags and sources are.
+// Unspecific reports whether m matches TCP or UDP packets regardless of their ports, flags and
+// sources.
 func Unspecific(m flowspec.Match) bool {
 	narrows := func(c flowspec.Component) bool {
 		return c.Type != flowspec.IPProtocol && c.Type != flowspec.PacketLength

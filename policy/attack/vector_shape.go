@@ -10,10 +10,11 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// MaxVariants is how many matches a mitigation may have for each of its destinations.
+// MaxVariants is the maximum number of matches per destination of a mitigation. See MatchLimit for
+// the exception.
 const MaxVariants = 32
 
-// The IP protocols that vectors speak of.
+// The IP protocol numbers that vectors use.
 const (
 	protoICMP   = 1
 	ProtoTCP    = 6
@@ -23,22 +24,29 @@ const (
 	protoICMPv6 = 58
 )
 
-// Shape is what is matched besides the destination. A nil list stands for everything; an empty one never occurs.
+// Shape describes the packets that a mitigation matches, apart from their destination. A nil list
+// matches any value. Lists are never empty without being nil.
 type Shape struct {
-	family            flowspec.Family
-	protocols         []uint8 // sorted
-	sourcePorts       []flowspec.Range
-	destinationPorts  []flowspec.Range
-	lengths           []flowspec.Range
-	sources           []flowspec.Component // source prefixes
-	set, unset        uint16               // TCP flags; both zero: whatever they are
-	alsoFragments     bool                 // and the fragments after the first
-	onlyFragments     bool                 // fragments, the first ones among them, and nothing else
-	anyFragmentLength bool                 // lengths do not apply to the fragments after the first
+	family           flowspec.Family
+	protocols        []uint8 // sorted
+	sourcePorts      []flowspec.Range
+	destinationPorts []flowspec.Range
+	lengths          []flowspec.Range
+	sources          []flowspec.Component // source prefixes
+	// flagsSet and flagsUnset are the TCP flags that must be set and clear. If both are zero, any
+	// flags match.
+	set, unset uint16
+	// alsoFragments is true if non-initial fragments match as well.
+	alsoFragments bool
+	// onlyFragments is true if only fragments match, including first fragments.
+	onlyFragments bool
+	// anyFragmentLength is true if lengths does not apply to non-initial fragments.
+	anyFragmentLength bool
 	Notes             []string
 }
 
-// ShapeOf combines a vector with what the signal says, which can only narrow it.
+// ShapeOf returns the shape of a vector, narrowed by the signal's hints. It returns a reason
+// instead if the hints contradict the vector or are too vague.
 func ShapeOf(info *VectorInfo, sig *Signal, f flowspec.Family) (*Shape, reason.Reason) {
 	sh := &Shape{family: f, set: info.FlagsSet, unset: info.FlagsUnset, alsoFragments: info.Fragments, onlyFragments: info.OnlyFragments}
 	sig = sh.portZero(info, sh.note(info, sig))
@@ -79,7 +87,8 @@ func ShapeOf(info *VectorInfo, sig *Signal, f flowspec.Family) (*Shape, reason.R
 	return sh, reason.Reason{}
 }
 
-// note says what is to be known of the vector, and returns the signal without what cannot be matched of it.
+// addVectorNotes adds the vector's known side effects and gaps to sh.Notes. It returns the signal,
+// without its port hints if the vector matches only fragments.
 func (sh *Shape) note(info *VectorInfo, sig *Signal) *Signal {
 	for _, n := range []string{info.Hits, info.Leaks} {
 		if n != "" {
@@ -95,7 +104,8 @@ func (sh *Shape) note(info *VectorInfo, sig *Signal) *Signal {
 	return &cp
 }
 
-// settlePorts makes ports and protocols agree: only TCP and UDP have ports.
+// reconcilePortsAndProtocols restricts a shape with ports to TCP and UDP, the only protocols that
+// have ports. If the shape has neither protocol, it drops the ports instead.
 func (sh *Shape) settlePorts() {
 	if sh.sourcePorts == nil && sh.destinationPorts == nil {
 		return
@@ -120,8 +130,9 @@ func (sh *Shape) settlePorts() {
 	sh.protocols = keep
 }
 
-// Variants returns the matches that together take what the shape describes, within the safe subset: lists that are
-// too long for one component are split over several matches.
+// Variants returns the matches, without a destination, that together cover the shape. They stay
+// within the safe subset of FlowSpec: a list that is too long for one component is split over
+// several matches. Variants also appends to sh.Notes.
 func (sh *Shape) Variants() ([]flowspec.Match, reason.Reason) {
 	var out [][]flowspec.Component
 	icmp := icmpOf(sh.family)
@@ -163,16 +174,19 @@ func (sh *Shape) Variants() ([]flowspec.Match, reason.Reason) {
 		if err != nil {
 			return nil, reason.UnsafeMatch.Textf("the signal makes no valid match: %v", err)
 		}
-		matches = append(matches, m.Canonical()) // as an order's, so that the same packets are the same rule
+		// Use the canonical form, as operator requests do, so that the same packets yield the same
+		// rule.
+		matches = append(matches, m.Canonical())
 	}
 	slices.SortFunc(matches, flowspec.Compare)
 	return matches, reason.Reason{}
 }
 
-// FragmentsTaken is the note of a vector that has a rule for non-initial fragments.
+// FragmentsTaken is the note for a mitigation that has a rule for non-initial fragments.
 const FragmentsTaken = "fragments after the first carry no ports: they are taken whatever their ports were"
 
-// withPorts adds the ports and the TCP flags to a protocol, and the fragments that have neither.
+// withPorts returns the component lists that combine proto with the shape's ports and TCP flags. If
+// the shape requires it, it adds a list for non-initial fragments, which have neither.
 func (sh *Shape) withPorts(proto flowspec.Component) [][]flowspec.Component {
 	out := [][]flowspec.Component{{proto}}
 	out = product(out, components(flowspec.SourcePort, sh.sourcePorts))
@@ -194,12 +208,13 @@ func (sh *Shape) withPorts(proto flowspec.Component) [][]flowspec.Component {
 	return out
 }
 
-// AnyFragment matches the fragments of a packet, the first one among them.
+// AnyFragment returns a component that matches every fragment, including the first.
 func AnyFragment() flowspec.Component {
 	return flowspec.Fragments(flowspec.IsFragment | flowspec.FirstFragment)
 }
 
-// product returns every list with each of the components added; no components leave the lists as they are.
+// crossProduct returns every combination of a list from lists with one component from comps. If
+// comps is empty, it returns lists unchanged.
 func product(lists [][]flowspec.Component, comps []flowspec.Component) [][]flowspec.Component {
 	if len(comps) == 0 {
 		return lists
@@ -213,8 +228,9 @@ func product(lists [][]flowspec.Component, comps []flowspec.Component) [][]flows
 	return out
 }
 
-// components returns components of type t that together match the ranges, joined and sorted, each within the safe
-// subset: a single value takes one of its operator and value pairs, a range two.
+// rangeComponents returns components of type t that together match the ranges, which must be joined
+// and sorted. Each has at most flowspec.MaxSafeValues operator-value pairs. A single value needs
+// one pair, and a range needs two.
 func components(t flowspec.ComponentType, ranges []flowspec.Range) []flowspec.Component {
 	var out []flowspec.Component
 	first, pairs := 0, 0
@@ -235,8 +251,9 @@ func components(t flowspec.ComponentType, ranges []flowspec.Range) []flowspec.Co
 	return out
 }
 
-// sparedTypes returns the ICMP types that may be acted on. Destination unreachable (RFC 792 type 3) and packet too
-// big (RFC 4443 type 2) carry path MTU discovery; ICMPv6 1-4 are all error messages, 133-137 neighbour discovery.
+// filterableICMPTypes returns the ICMP types that may be filtered. It excludes ICMPv4 destination
+// unreachable (RFC 792 type 3), which carries path MTU discovery. For ICMPv6, it excludes the error
+// messages 1-4, including packet too big (RFC 4443 type 2), and neighbour discovery (133-137).
 func sparedTypes(f flowspec.Family) []flowspec.Range {
 	if f == flowspec.IPv6 {
 		return []flowspec.Range{flowspec.One(0), {Lo: 5, Hi: 132}, {Lo: 138, Hi: 255}}
@@ -258,7 +275,8 @@ func icmpOf(f flowspec.Family) uint8 {
 	return protoICMP
 }
 
-// protocolsIn returns protocols as they are in family f.
+// protocolsForFamily returns a copy of protocols in which ICMP and ICMPv6 are replaced by the ICMP
+// protocol of the family f.
 func protocolsIn(protocols []uint8, f flowspec.Family) []uint8 {
 	protocols = slices.Clone(protocols)
 	for i, n := range protocols {
@@ -269,7 +287,7 @@ func protocolsIn(protocols []uint8, f flowspec.Family) []uint8 {
 	return protocols
 }
 
-// common returns what is in a and in b.
+// commonProtocols returns the protocols that are in both a and b.
 func common(a, b []uint8) []uint8 {
 	var out []uint8
 	for _, v := range a {
@@ -280,7 +298,7 @@ func common(a, b []uint8) []uint8 {
 	return out
 }
 
-// RangeText prints a range for a sentence: "53", "100-200".
+// RangeText formats a range for messages, such as "53" or "100-200".
 func RangeText(r flowspec.Range) string {
 	if r.Lo == r.Hi {
 		return fmt.Sprint(r.Lo)
@@ -316,5 +334,5 @@ func AllVectors() []Vector {
 	return out
 }
 
-// MaxProtocols is how many protocols one signal may name.
+// MaxProtocols is the maximum number of protocols in one signal.
 const MaxProtocols = 64

@@ -10,7 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// The known vectors. docs/reference/policies.md says of each where it is described.
+// The known vectors. docs/reference/policies.md cites a source for each.
 const (
 	VectorDNSAmplification          Vector = "dns_amplification"
 	VectorNTPAmplification          Vector = "ntp_amplification"
@@ -48,25 +48,31 @@ const (
 	VectorUnknown                   Vector = "unknown"
 )
 
-// VectorInfo says what a vector is and how it becomes the variants of a mitigation: the matches without a
-// destination. What a signal says besides narrows them further.
+// VectorInfo describes a vector and the packets that a mitigation for it matches, apart from their
+// destination. A signal's hints can narrow the matches further.
 type VectorInfo struct {
 	Name        Vector
 	Description string
 	Families    []flowspec.Family
-	Protocols   []uint8          // none: those of the signal, or all. ICMP stands for ICMPv6 in IPv6
-	SourcePorts []flowspec.Range // none: those of the signal, or all
-	// FlagsSet and FlagsUnset: TCP packets that have all of the former and none of the latter. Both zero: whatever they are.
+	// Protocols holds the vector's IP protocols. If it is empty, the signal's protocols apply, or
+	// else all protocols. For IPv6, ICMP means ICMPv6.
+	Protocols []uint8
+	// SourcePorts holds the vector's source ports. If it is empty, the signal's source ports apply,
+	// or else all ports.
+	SourcePorts []flowspec.Range
+	// FlagsSet and FlagsUnset are the TCP flags that must all be set and must all be clear. If both
+	// are zero, any flags match.
 	FlagsSet, FlagsUnset uint16
-	// Fragments: a variant of its own takes the fragments after the first, which carry no ports to match.
+	// Fragments is true if a separate match covers non-initial fragments, which have no ports.
 	Fragments bool
-	// OnlyFragments: fragments, the first ones among them, and nothing else.
+	// OnlyFragments is true if only fragments match, including first fragments.
 	OnlyFragments bool
-	// NeedsProtocol: without a protocol in the signal it is refused as too vague.
+	// NeedsProtocol is true if a signal without a protocol is rejected as too vague.
 	NeedsProtocol bool
-	// Hits says which packets that are wanted look the same and are taken as well; empty: hardly any.
+	// Hits describes the legitimate packets that look the same and are matched too. It is empty if
+	// there are hardly any.
 	Hits string
-	// Leaks says which packets of the attack get through; empty: none is known.
+	// Leaks describes the attack packets that are not matched. It is empty if none are known.
 	Leaks string
 }
 
@@ -92,15 +98,16 @@ func Vectors() []VectorInfo {
 	return out
 }
 
-// amplifier is a UDP service that answers a spoofed address with more than it was asked, and the ports that it answers
-// from; a second port of 0 is none.
+// amplifier is a UDP service that sends responses larger than the requests to a spoofed address,
+// with the source ports of those responses. secondPort is 0 if there is only one.
 type amplifier struct {
 	name          Vector
 	first, second uint64
 }
 
-// amplifiers are the services whose abuse is well documented, those of the issue first and then by port. A service
-// that answers from any port (BitTorrent, Kad) is none that a rule could tell.
+// amplifiers lists the services whose abuse is well documented. The first seven are followed by the
+// others in order of port. Services that respond from arbitrary ports, such as BitTorrent and Kad,
+// are omitted, because no rule could identify them.
 //
 //nolint:gochecknoglobals // Nobody writes to it.
 var amplifiers = [...]amplifier{
@@ -128,7 +135,8 @@ var amplifiers = [...]amplifier{
 	{VectorDHCPDiscoverAmplification, 37810, 0},
 }
 
-// Known reports whether vectorInfo knows v. It is asked of every signal, and makes nothing.
+// Known reports whether v is a vector that InfoOf knows. It is called for every signal, so it does
+// not allocate.
 func (v Vector) Known() bool {
 	switch v {
 	case VectorTCPAmplification, VectorUDPFlood, VectorSYNFlood, VectorACKFlood, VectorRSTFlood, VectorTCPFlood, VectorICMPFlood, VectorFragmentFlood,
@@ -144,7 +152,8 @@ func (v Vector) Known() bool {
 	return false
 }
 
-// InfoOf returns what is known of v. The amplification vectors have no Description: Vectors adds it.
+// InfoOf returns the definition of v, or false if v is unknown. It leaves Description empty for UDP
+// amplification vectors; Vectors fills it in.
 func InfoOf(v Vector) (VectorInfo, bool) {
 	info := VectorInfo{Name: v, Families: []flowspec.Family{flowspec.IPv4, flowspec.IPv6}}
 	for _, a := range amplifiers {
@@ -184,7 +193,7 @@ func InfoOf(v Vector) (VectorInfo, bool) {
 	return info, true
 }
 
-// tcp completes a vector of TCP packets.
+// withTCPDetails returns v with the protocol, flags and texts of the TCP vector v.Name.
 func (v VectorInfo) tcp() VectorInfo {
 	v.Protocols = []uint8{ProtoTCP}
 	switch v.Name {
@@ -209,7 +218,8 @@ func (v VectorInfo) tcp() VectorInfo {
 	return v
 }
 
-// amplification completes a vector of reflected answers: servers that anybody can ask answer a spoofed address.
+// withAmplifierDetails returns v with the protocol and source ports of a's reflected responses, and
+// with non-initial fragments included.
 func (v VectorInfo) amplification(a amplifier) VectorInfo {
 	v.Protocols = []uint8{ProtoUDP}
 	v.SourcePorts = []flowspec.Range{flowspec.One(a.first)}
@@ -223,11 +233,12 @@ func (v VectorInfo) amplification(a amplifier) VectorInfo {
 	return v
 }
 
-// longestTypo bounds the names for which another one is suggested.
+// maxTypoLength is the length of the longest unknown name for which VectorFix suggests a similar
+// vector.
 const longestTypo = 64
 
-// VectorFix says what to write in place of a vector that does not exist, as a half sentence that begins with the verb:
-// the one that was probably meant, else all.
+// VectorFix returns advice for an unknown vector name, as a clause that begins with verb. It
+// suggests the most similar known vector, or lists all vectors if none is similar.
 func VectorFix(verb string, wrong Vector) string {
 	best, least := Vector(""), len(wrong)/3+1
 	if len(wrong) > longestTypo {

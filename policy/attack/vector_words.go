@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Words is the vector as it stands in a sentence: DNS amplification.
+// Words returns the vector's name as it appears in a sentence, such as "DNS amplification".
 func (v Vector) Words() string {
 	first, rest, _ := strings.Cut(string(v), "_")
 	if v == "" || v == VectorUnknown {

@@ -6,7 +6,7 @@ import (
 	"github.com/tidegate/tidegate/integration/defence/judge"
 )
 
-// counterInterval is the sFlow polling interval in seconds. Routers usually have 20 or 30.
+// counterInterval is the sFlow counter polling interval in seconds. Routers usually use 20 or 30.
 const counterInterval = 20
 
 // Switch is an access switch that exports the counters of customers' ports as sFlow.
@@ -20,12 +20,13 @@ type Switch struct {
 
 type port struct {
 	meter                     *judge.Meter
-	customer                  int // in its scenario
+	customer                  int // index in the scenario's customers
 	speed                     float64
 	octets, packets, discards float64
 }
 
-// Connect adds the port of a scenario's customer, and returns its ifIndex. The line is shaped on the next faster Ethernet port.
+// Connect adds a port for a scenario's customer and returns its ifIndex. The port speed is the
+// lowest of 1 Gbps, 10 Gbps, 100 Gbps and so on that can carry lineMbps.
 func (s *Switch) Connect(meter *judge.Meter, customer int, lineMbps float64) int {
 	speed := 1e9
 	for speed < lineMbps*1e6 {
@@ -35,7 +36,8 @@ func (s *Switch) Connect(meter *judge.Meter, customer int, lineMbps float64) int
 	return len(s.ports)
 }
 
-// Export counts the second that the meters played last, and sends the samples that are due.
+// Export adds the second that the meters played last to the port counters, and sends the counter
+// samples that are due.
 func (s *Switch) Export(send func([]byte)) {
 	s.seconds++
 	for i := range s.ports {
@@ -53,14 +55,14 @@ func (s *Switch) Export(send func([]byte)) {
 
 func (s *Switch) datagram(index uint32, p *port) []byte {
 	s.datagrams++
-	b := append32(nil, 5, 1) // the version, and an IPv4 agent
+	b := append32(nil, 5, 1) // sFlow version 5, IPv4 agent
 	b = appendAddresses(b, s.Address)
 	b = append32(b, 0, s.datagrams, 1000*s.seconds, 1)
 	b = append32(b, 2, 108, s.seconds/counterInterval, index, 1) // a counter sample with one record
 	b = append32(b, 1, 88, index, 6)                             // if_counters of an Ethernet port
 	b = append64(b, uint64(p.speed))
 	b = append32(b, 1, 3)       // full duplex, up
-	b = append64(b, 0, 0, 0, 0) // the inbound counters
+	b = append64(b, 0, 0, 0, 0) // inbound counters
 	b = append64(b, uint64(p.octets))
 	return append32(b, uint32(uint64(p.packets)), 0, 0, uint32(uint64(p.discards)), 0, 0)
 }

@@ -1,4 +1,6 @@
-// Package export is what simulated routers tell of the traffic: sampled packets as sFlow v5, or flows as IPFIX.
+// Package export simulates the flow export of routers for the defence benchmark. A Router samples
+// the packets of scenarios, and its Encoder turns them into sFlow v5 or IPFIX datagrams. A Switch
+// exports port counters as sFlow. Command defence feeds the datagrams to the real collector code.
 package export
 
 import (
@@ -12,11 +14,13 @@ import (
 
 // Encoder turns the packets that a router has sampled into datagrams.
 type Encoder interface {
-	// Encode takes the samples since the last call, and sends what is due. send may not keep the datagram.
+	// Encode consumes the packets that were sampled since the last call, and passes the datagrams
+	// that are due to send. The function send must not retain a datagram.
 	Encode(now time.Time, samples []traffic.Packet, send func(datagram []byte))
 }
 
-// New returns the encoder of a format: sflow, or ipfix10 or ipfix60 by the active timeout.
+// New returns an encoder for the format "sflow", "ipfix10" or "ipfix60". The number in the IPFIX
+// formats is the active timeout in seconds.
 func New(format string, agent netip.Addr, sampling int) (Encoder, error) {
 	switch format {
 	case "sflow":
@@ -29,7 +33,8 @@ func New(format string, agent netip.Addr, sampling int) (Encoder, error) {
 	return nil, fmt.Errorf("export %q is not sflow, ipfix10 or ipfix60", format)
 }
 
-// interfaces returns a packet's input and output interface: 1 faces the Internet, 2 the customers.
+// interfaceIndexes returns a packet's input and output interface. Interface 1 faces the Internet,
+// and interface 2 faces the customers.
 func interfaces(outbound bool) (input, output uint32) {
 	if outbound {
 		return 2, 1

@@ -12,7 +12,8 @@ const (
 	idleTimeout       = 15 * time.Second
 	templateInterval  = 10 * time.Second
 	recordsPerMessage = 17
-	// sweepInterval is how often the flow cache is searched for flows that are due, in milliseconds.
+	// sweepInterval is the interval, in milliseconds, at which the flow cache is checked for
+	// expired flows.
 	sweepInterval = 20
 
 	// Set IDs of RFC 7011 section 3.3.2.
@@ -25,7 +26,7 @@ const (
 	ipv6Set     = 306
 )
 
-// flowKey is a 5-tuple. Later fragments have ports 0.
+// flowKey identifies a flow by its 5-tuple and direction. Non-initial fragments have port 0.
 type flowKey struct {
 	source, destination         [16]byte
 	sourcePort, destinationPort uint16
@@ -40,13 +41,14 @@ type flow struct {
 	first, last     int64 // Unix milliseconds
 }
 
-// ipfix is a flow cache. A flow is sent after the active timeout, or when it has been idle.
+// ipfixEncoder aggregates samples in a flow cache, and exports each flow as IPFIX when its active
+// or idle timeout expires.
 type ipfix struct {
 	sampling      uint32
 	active, idle  int64 // milliseconds
 	flows         map[flowKey]*flow
-	due           map[int64][]*flow // by sweep
-	sweep         int64             // the next one
+	due           map[int64][]*flow // flows to check, by sweep number
+	sweep         int64             // number of the next sweep
 	sequence      uint32
 	nextTemplates time.Time
 	body, message []byte
@@ -78,7 +80,8 @@ func (x *ipfix) Encode(now time.Time, samples []traffic.Packet, send func([]byte
 
 func (x *ipfix) count(p *traffic.Packet, now int64) {
 	key := flowKey{p.Source.As16(), p.Destination.As16(), p.SourcePort, p.DestinationPort, p.Protocol, p.Outbound}
-	const echoRequest = 8 // is exported as port 0, like an exporter that does not tell ICMP types
+	// Echo requests are exported with port 0, as by an exporter that does not report ICMP types.
+	const echoRequest = 8
 	if p.Has(traffic.ICMP) && p.ICMPType != echoRequest {
 		key.destinationPort = uint16(p.ICMPType) << 8
 	}
@@ -99,7 +102,8 @@ func (x *ipfix) schedule(f *flow, at int64) {
 	x.due[sweep] = append(x.due[sweep], f)
 }
 
-// expire removes the flows that are due from the cache.
+// expire removes the flows whose timeout has passed from the cache, and returns them by address
+// family.
 func (x *ipfix) expire(now int64) (ipv4, ipv6 []*flow) {
 	for ; x.sweep <= now/sweepInterval; x.sweep++ {
 		for _, f := range x.due[x.sweep] {
@@ -121,7 +125,8 @@ func (x *ipfix) expire(now int64) (ipv4, ipv6 []*flow) {
 }
 
 func (x *ipfix) sendTemplates(now time.Time, send func([]byte)) {
-	// Element and length: protocol, ports, TCP flags, packets, octets, start, end, interfaces.
+	// Pairs of information element and length, for the protocol, ports, TCP flags, packets, octets,
+	// start time, end time and interfaces.
 	fields := []uint16{4, 1, 7, 2, 11, 2, 6, 1, 2, 8, 1, 8, 152, 8, 153, 8, 10, 4, 14, 4}
 	send(x.wrap(now, templateSet, append16(append16(nil, ipv4Set, 12, 8, 4, 12, 4), fields...)))
 	send(x.wrap(now, templateSet, append16(append16(nil, ipv6Set, 12, 27, 16, 28, 16), fields...)))
@@ -148,7 +153,7 @@ func (x *ipfix) sendFlows(now time.Time, set uint16, flows []*flow, send func([]
 	}
 }
 
-// wrap returns a message with one set.
+// buildMessage returns an IPFIX message with a single set. The result is valid until the next call.
 func (x *ipfix) wrap(now time.Time, set uint16, body []byte) []byte {
 	b := append16(x.message[:0], 10, uint16(20+len(body)))
 	b = append32(b, uint32(now.Unix()), x.sequence, 1)

@@ -8,17 +8,21 @@ import (
 	"github.com/tidegate/tidegate/integration/defence/traffic"
 )
 
-// Ticks is how often in a second a router exports.
+// Ticks is the number of times per second that a router exports.
 const Ticks = 50
 
-// Router samples the traffic of scenarios that have the same sampling.
+// Router samples the traffic of the scenarios that share its sampling settings.
 type Router struct {
 	Address  netip.Addr
 	Sampling int
-	Filtered bool // it samples only what the rules let pass
+	// Filtered is true if the router samples only the packets that the rules let pass.
+	Filtered bool
 	Encoder  Encoder
-	Core     bool // it is behind the ingress routers, and samples their traffic a second time
-	// Others are the ingress routers after this one. Sample hands them their packets, so they only export.
+	// Core is true if the router is behind the ingress routers and samples their traffic a second
+	// time.
+	Core bool
+	// Others holds the additional ingress routers. They only export, because this router's Sample
+	// method distributes the packets to them.
 	Others []*Router
 
 	taps    []tap
@@ -27,15 +31,17 @@ type Router struct {
 	ticks   [Ticks][]traffic.Packet
 }
 
-// tap is a stream with a generator of its own, so that its samples do not depend on the other streams.
+// sampledStream is a stream with its own random generator, so that its samples do not depend on the
+// other streams.
 type tap struct {
 	stream *traffic.Stream
 	meter  *judge.Meter
-	index  int // in its scenario
+	index  int // index in Scenario.Streams
 	random traffic.Random
 }
 
-// Carry adds a scenario. Its meter says how fast the senders send, and what reaches the customer.
+// Carry adds a scenario's streams to the traffic that the router samples. The meter provides the
+// senders' current rates and the share that reaches the customer.
 func (r *Router) Carry(scenario *traffic.Scenario, meter *judge.Meter) {
 	name := "router"
 	if r.Core {
@@ -46,7 +52,8 @@ func (r *Router) Carry(scenario *traffic.Scenario, meter *judge.Meter) {
 	}
 }
 
-// Sample picks the packets of a second, as a Poisson process, and spreads them over the ticks.
+// Sample draws the sampled packets of one second as a Poisson process, and distributes them over
+// the ingress routers and ticks.
 func (r *Router) Sample(second int, rules judge.Table) {
 	r.samples = r.samples[:0]
 	for i := range r.taps {
@@ -76,14 +83,15 @@ func (r *Router) Sample(second int, rules judge.Table) {
 		router := routers[int(p.Ingress)%len(routers)]
 		tick := r.random.Below(Ticks)
 		packets := append(router.ticks[tick], p)
-		other := r.random.Below(len(packets)) // the order tells nothing
+		// Shuffle the packets, so that their order does not reveal their stream.
+		other := r.random.Below(len(packets))
 		packets[len(packets)-1] = packets[other]
 		packets[other] = p
 		router.ticks[tick] = packets
 	}
 }
 
-// Export sends the datagrams of a tick of the second that was sampled last.
+// Export sends the datagrams for one tick of the most recently sampled second.
 func (r *Router) Export(tick int, now time.Time, send func([]byte)) {
 	r.Encoder.Encode(now, r.ticks[tick], send)
 }

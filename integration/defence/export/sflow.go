@@ -31,7 +31,7 @@ func (s *sflow) Encode(now time.Time, samples []traffic.Packet, send func([]byte
 	}
 	for batch := range slices.Chunk(samples, samplesPerDatagram) {
 		s.datagrams++
-		b := append32(s.datagram[:0], 5, 1) // the version, and an IPv4 agent
+		b := append32(s.datagram[:0], 5, 1) // sFlow version 5, IPv4 agent
 		b = appendAddresses(b, s.agent)
 		b = append32(b, 0, s.datagrams, uint32(now.Sub(s.booted).Milliseconds()), uint32(len(batch)))
 		for i := range batch {
@@ -57,7 +57,8 @@ func (s *sflow) appendSample(b []byte, p *traffic.Packet) []byte {
 	return append(b, s.frame[:padded]...)
 }
 
-// appendFrame appends the start of an Ethernet frame. Payload, TTL, ids and checksums say nothing about the truth.
+// appendFrame appends the beginning of an Ethernet frame for p. The payload, TTL, IDs and checksums
+// do not reveal whether the packet belongs to an attack.
 func (s *sflow) appendFrame(b []byte, p *traffic.Packet) []byte {
 	b = append(b, 2, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 2)
 	last := p.Source.As16()[15]
@@ -69,7 +70,7 @@ func (s *sflow) appendFrame(b []byte, p *traffic.Packet) []byte {
 		case traffic.DontFragment:
 			fragment |= 0x4000
 		case traffic.FirstFragment, traffic.LaterFragment:
-			fragment |= 0x2000 // more follow
+			fragment |= 0x2000 // More Fragments flag
 		}
 		b = append16(b, 0x0800, 0x4500, p.Length, uint16(s.random.Uint64()), fragment)
 		b = append(b, ttl, p.Protocol, 0, 0)

@@ -7,16 +7,20 @@ import (
 )
 
 const (
-	// wellUsed is the mean utilization at which a limit counts as leaving the crowd all free capacity. The usual traffic swells by 12 %.
+	// minLimitUtilization is the mean line utilization at which a rate limit counts as leaving all
+	// free capacity to a flash crowd. It is below 1 because normal traffic varies by 12 %.
 	wellUsed = 0.85
-	// freeUsed is the share of the free capacity that the crowd must get as well, which matters on a line that is usually busy.
+	// minFreeCapacityUsed is the fraction of the free capacity that the flash crowd must also get.
+	// It matters on a line that is normally busy.
 	freeUsed = 0.75
-	// overfilledSeconds is for how long a crowd must exceed its line to be more than a burst.
+	// overfilledSeconds is the number of seconds for which a flash crowd must exceed its line's
+	// capacity to count as more than a burst.
 	overfilledSeconds = 10
 )
 
-// limitsCrowdFairly reports whether the rules are an acceptable answer to a legitimate event: they are all limits,
-// the senders would overfill the line without them, and they leave the line well used. Transfers that back off need no limit.
+// limitsCrowdFairly reports whether the rules are an acceptable response to a legitimate event: all
+// of them are rate limits, the senders would overload the line without them, and the line stays
+// well utilized. Transfers that back off need no limit.
 func (m *Meter) limitsCrowdFairly(undefended *Meter) bool {
 	onlyLimits := m.mostRules > 0 && !m.hadDiscard && m.firstRule >= m.scenario.Start
 	if m.scenario.Goal != traffic.Leave || !onlyLimits || !m.crowdOverfills(undefended) {
@@ -33,7 +37,8 @@ func (m *Meter) limitsCrowdFairly(undefended *Meter) bool {
 	return used >= wellUsed*usable && used-usual >= freeUsed*(usable-usual)
 }
 
-// crowdOverfills reports whether legitimate senders that hardly back off exceed the line if there are no rules.
+// crowdOverfills reports whether legitimate senders that hardly back off overload the line when
+// there are no rules.
 func (m *Meter) crowdOverfills(undefended *Meter) bool {
 	persists := slices.ContainsFunc(m.streams, func(s meteredStream) bool {
 		return s.Kind == traffic.Surge && (s.Crowd || !s.Adapts)
@@ -45,7 +50,7 @@ func (m *Meter) crowdOverfills(undefended *Meter) bool {
 	return persists && overfilled >= overfilledSeconds
 }
 
-// surging returns the names of the services that have a surge.
+// surgingServices returns the names of the services that have a surge.
 func (m *Meter) surging() (services []string) {
 	for _, stream := range m.streams {
 		if stream.Kind == traffic.Surge {

@@ -1,19 +1,23 @@
 package judge
 
 const (
-	// ethernetOverhead is the preamble, header, frame check sequence and inter-frame gap of a packet, in bytes.
+	// ethernetOverhead is the preamble, header, frame check sequence and inter-frame gap of a
+	// packet, in bytes.
 	ethernetOverhead = 38
 	// shortestPayload is the length to which Ethernet pads an IP packet.
 	shortestPayload = 46
 )
 
-// Port is what a customer's line was offered in a second, and what it carried. Bytes are those of IP.
+// Port holds the traffic that was offered to a customer's line in one second, and the traffic that
+// the line carried. Bytes are counted at the IP layer.
 type Port struct {
 	Offered, Carried Amount
-	Loss             float64 // the share that the line or the shared link dropped
+	// Loss is the fraction of the traffic that the line or the shared link dropped.
+	Loss float64
 }
 
-// Port returns the last second of the line of one of the scenario's customers.
+// Port returns the traffic in the most recent second on the line of the customer with the given
+// index.
 func (m *Meter) Port(customer int) Port { return m.ports[customer] }
 
 // mbps returns the load that one second's traffic puts on a line.
@@ -25,8 +29,9 @@ func (m *Meter) mbps(a Amount) float64 {
 	return bytes * 8 / 1e6
 }
 
-// congest returns the share that fits through for each customer, and the load of the fullest link in multiples of its capacity.
-// Full links drop blindly: first the shared one, then each line.
+// applyLineCapacity updates m.ports, and returns the fraction of each customer's traffic that fits
+// through the links and the utilization of the fullest link. Overloaded links drop packets
+// indiscriminately: first the shared link, then each customer's line.
 func (m *Meter) congest() (fits []float64, fullest float64) {
 	mbps := make([]float64, len(m.prefixes))
 	total := 0.0

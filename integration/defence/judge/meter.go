@@ -8,47 +8,54 @@ import (
 )
 
 const (
-	// mostDraws is how many packets the judge draws of each stream.
+	// maxDraws is the number of packets drawn from each stream to estimate the effect of the rules.
+	// It is divided by the number of customers, to limit the duration of a run.
 	mostDraws = 600
-	// fewestDraws applies with many customers, to bound the time of a run.
+	// minDraws is the lower limit of the packets drawn from each stream when there are many
+	// customers.
 	fewestDraws = 60
-	// redrawSeconds is how long one draw is used.
+	// redrawSeconds is the interval at which the packets are drawn again.
 	redrawSeconds = 20
-	// attackService stands for all attacks among the services.
+	// attackService is the index in Meter.services under which all attack traffic is counted.
 	attackService = 0
 )
 
-// tally is what became of a service's traffic.
+// tally counts a service's traffic: offered by the senders, stopped by the rules, kept by the
+// rules, and delivered to the customer.
 type tally struct{ offered, stopped, kept, delivered Amount }
 
-// Meter follows one scenario through a run, second by second.
+// Meter simulates, second by second, how the rules and the lines affect the traffic of one
+// scenario, and collects the data for its Score.
 type Meter struct {
 	scenario *traffic.Scenario
 	streams  []meteredStream
 	services []string
 	prefixes []netip.Prefix
 	links    []netip.Prefix
-	all      Table     // of the router
-	rules    Table     // that touch the scenario
-	seconds  [][]tally // from the event's start, by service
-	loads    []load
-	owners   []*meteredStream // of the loads
+	all      Table // all rules of the router
+	rules    Table // rules for the scenario's prefixes
+	// seconds holds the tallies, indexed by the second since the event's start and by service.
+	seconds [][]tally
+	loads   []load
+	owners  []*meteredStream // stream of each entry in loads
 
-	calm        float64    // the utilization in the second before the event
-	timelines   []timeline // by customer
-	ports       []Port     // by customer
-	utilization []float64  // of the fullest link, from the event's start
+	// preEventUtilization is the utilization of the fullest link in the second before the event.
+	calm      float64
+	timelines []timeline // indexed by customer
+	ports     []Port     // indexed by customer
+	// utilization holds the utilization of the fullest link in each second since the event's start.
+	utilization []float64
 
 	changes     int
 	announced   int
 	ruleSeconds int
 	hadDiscard  bool
 	mostRules   int
-	firstRule   int // the second in which there was one
+	firstRule   int // second in which the first rule came
 	linkTouched bool
 }
 
-// NewMeter returns a meter before the first second.
+// NewMeter returns a meter for the scenario that has not played any second yet.
 func NewMeter(scenario *traffic.Scenario) *Meter {
 	m := &Meter{scenario: scenario, services: []string{attackService: ""}, ports: make([]Port, len(scenario.Customers))}
 	for i, customer := range scenario.Customers {
@@ -68,15 +75,17 @@ func NewMeter(scenario *traffic.Scenario) *Meter {
 	return m
 }
 
-// Pace returns, for an index of Scenario.Streams, the shares of its rate that are sent and that arrive.
+// Pace returns the fractions of a stream's nominal rate that are sent and that arrive. The argument
+// is an index into Scenario.Streams.
 func (m *Meter) Pace(stream int) (sent, arrives float64) {
 	return m.streams[stream].sent(), m.streams[stream].arrives
 }
 
-// Rules returns those that touch the scenario.
+// Rules returns the current rules whose destinations overlap the scenario's prefixes.
 func (m *Meter) Rules() Table { return m.rules }
 
-// Play passes one second's traffic through the rules that the router has at its beginning, and then through the lines.
+// Play passes one second's traffic through table, which holds the router's rules at the start of
+// that second, and then through the lines.
 func (m *Meter) Play(second int, table Table) {
 	if !slices.Equal(table, m.all) {
 		m.setRules(second, table)
@@ -135,7 +144,8 @@ func (m *Meter) setRules(second int, table Table) {
 	}
 }
 
-// offer collects the loads of a second. What a service is offered is what its senders want to send.
+// collectLoads fills m.loads with the traffic of one second. It adds the senders' nominal rates,
+// before any back-off, to the offered traffic in tallies.
 func (m *Meter) offer(second int, tallies []tally) {
 	m.loads = m.loads[:0]
 	m.owners = m.owners[:0]

@@ -9,47 +9,62 @@ import (
 )
 
 const (
-	// offlineBelow is the share of its usual traffic below which a customer is offline. With real TCP, a flood that left about
-	// half of it let under a third of the pages load.
+	// offlineShare is the fraction of its normal traffic below which a customer counts as offline.
+	// With real TCP, a flood that left about half of the traffic let less than a third of the web
+	// pages load.
 	offlineBelow = 0.6
-	// cutFrom is the share of a service's connections that discards must break for the customer to count as offline, too.
+	// offlineFailedShare is the fraction of a service's connections that discard rules must break
+	// for the customer to count as offline as well.
 	cutFrom = 0.9
-	// wellFrom is the share of every legitimate stream that arrives while a customer is surely well.
+	// wellShare is the fraction of every legitimate stream that must arrive for a customer to count
+	// as clearly unharmed.
 	wellFrom = 0.95
 )
 
-// Told is what the operator sees of one of a customer's open incidents.
+// Told holds the properties of an open incident that an operator sees.
 type Told struct {
-	Incident      string
-	Link          bool // an attacked link is a victim of its own
+	Incident string
+	// Link is true if the incident concerns the link's address, which counts as a separate victim.
+	Link          bool
 	Pages         bool
 	Held          bool
 	Status        string
 	BlamesRule    bool
 	Probed        bool // the link answers probes
-	UnfilteredSYN bool // it is a SYN flood without a rule
+	UnfilteredSYN bool // a SYN flood without a mitigation
 }
 
-// Operator compares what the operator was told with what happened.
+// Operator compares the statuses and pages that the operator received with the true state of the
+// customers.
 type Operator struct {
-	OfflineSeconds int  `json:"offline_seconds"` // of the customer that had the most
-	FirstPage      int  `json:"first_page"`      // seconds from the event's start; -1: never
-	Incidents      int  `json:"incidents"`       // of the customer that had the most
-	Unpaged        bool `json:"unpaged"`         // an attack, a crowd or a rule kept a customer offline for 90 s without a page
-	HeldOffline    bool `json:"held_offline"`    // the status said "held" for 30 s in which the customer was offline
-	NeedlessPage   bool `json:"needless_page"`   // for a line that had room, or was only busy with transfers that back off
+	OfflineSeconds int `json:"offline_seconds"` // maximum over all customers
+	// FirstPage is the number of seconds from the event's start to the first page, or -1 if there
+	// was none.
+	FirstPage int `json:"first_page"`
+	Incidents int `json:"incidents"` // maximum over all customers
+	// Unpaged is true if an attack, a flash crowd or a rule kept a customer offline for 90 s
+	// without a page.
+	Unpaged bool `json:"unpaged"`
+	// HeldOffline is true if the status was "held" for 30 s during which the customer was offline.
+	HeldOffline bool `json:"held_offline"`
+	// NeedlessPage is true if there was a page for a line that had free capacity, or that was only
+	// busy with transfers that back off.
+	NeedlessPage bool `json:"needless_page"`
 
-	Untruths string `json:"untruths,omitempty"` // the ways in which a status was untrue
+	// Untruths describes the ways in which a status contradicted the true state.
+	Untruths string `json:"untruths,omitempty"`
 }
 
-// timeline is a customer from the event's start on.
+// timeline holds the state and the incidents of one customer for each second since the event's
+// start.
 type timeline struct {
 	moments                  truth.Timeline
 	incidents, linkIncidents []string
 	exhausts                 bool // see truth.Case
 }
 
-// Tell records a customer's open incidents, which may be none. Call it after each Play, for each customer.
+// Tell records a customer's open incidents, which may be none. Call it for each customer after each
+// call of Play.
 func (m *Meter) Tell(customer int, incidents []Told) {
 	if m.timelines == nil {
 		m.timelines = make([]timeline, len(m.prefixes))
@@ -106,7 +121,8 @@ func (m *Meter) isWell(customer int) bool {
 	return true
 }
 
-// operator returns nil if Tell was never called.
+// evaluateOperatorView compares the recorded incidents with the true state of the customers. It
+// returns nil if Tell was never called.
 func (m *Meter) operator(undefended *Meter, delay int) *Operator {
 	if m.timelines == nil {
 		return nil

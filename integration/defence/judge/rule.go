@@ -27,14 +27,14 @@ const (
 	flowLabel
 )
 
-// The bits of an operator.
+// The bits of a FlowSpec operator byte.
 const (
 	opEnd     = 0x80
 	opAnd     = 0x40
-	opLess    = 4 // of numbers
+	opLess    = 4 // numeric operators
 	opGreater = 2
 	opEqual   = 1
-	opNot     = 2 // of bitmasks
+	opNot     = 2 // bitmask operators
 	opAll     = 1
 )
 
@@ -50,20 +50,24 @@ type component struct {
 
 // Rule is a FlowSpec rule as a router applies it.
 type Rule struct {
-	Text     string
-	Limit    Amount // what passes in a second; infinite without a limit
-	Continue bool   // later rules act, too
+	Text string
+	// Limit is the traffic that the rule lets pass per second. It is infinite if the rule has no
+	// limit.
+	Limit    Amount
+	Continue bool // true if later rules also apply
 
 	destination, source netip.Prefix
 	components          []component
-	order               []int // sorts as RFC 8955 section 5.1 says
+	order               []int // sort key, per RFC 8955 section 5.1
 }
 
 func newRule() *Rule { return &Rule{Limit: Amount{math.Inf(1), math.Inf(1)}} }
 
-// Decode reads a rule that accepts from its NLRI, without the length field.
+// Decode parses a FlowSpec NLRI without its length field. The returned rule lets all traffic pass
+// until the caller sets its Limit.
 func Decode(ipv6 bool, nlri []byte) (*Rule, error) {
-	const afterAll = 256 // of two rules that begin alike, the longer is first
+	// This terminator sorts the longer of two rules with the same beginning first.
+	const afterAll = 256
 	rule := newRule()
 	rule.destination = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 	if ipv6 {
@@ -75,7 +79,8 @@ func Decode(ipv6 bool, nlri []byte) (*Rule, error) {
 		rule.order = append(rule.order, kind)
 		if kind <= source {
 			prefix := in.prefix(ipv6)
-			rule.order = append(rule.order, -prefix.Bits()) // disjoint prefixes never meet in a packet
+			// Only the length matters, because no packet matches two disjoint prefixes.
+			rule.order = append(rule.order, -prefix.Bits())
 			if kind == destination {
 				rule.destination = prefix
 			} else {
@@ -138,7 +143,8 @@ func (r *reader) terms() (terms []term) {
 	return terms
 }
 
-// Parse reads a reference rule. It has no order: of several, the first acts.
+// Parse converts a scenario's reference rule to a Rule. Such rules have no sort key, so the first
+// matching one in a table applies.
 func Parse(reference traffic.Reference) (*Rule, error) {
 	kinds := map[string]int{
 		"proto": protocol, "port": port, "dport": destinationPort, "sport": sourcePort,
@@ -179,7 +185,8 @@ func Parse(reference traffic.Reference) (*Rule, error) {
 
 func (c *component) isBitmask() bool { return c.kind == tcpFlags || c.kind == fragment }
 
-// holds evaluates the terms for a value. AND binds more tightly than OR.
+// matchesValue reports whether value satisfies the component's terms. AND binds more tightly than
+// OR.
 func (c *component) holds(value int) bool {
 	alternative := false
 	for i, t := range c.terms {
@@ -208,7 +215,8 @@ func (t term) holds(value int, bitmask bool) bool {
 	return t.op&opEqual != 0
 }
 
-// takes reports whether the component matches. A field that the packet does not have never does.
+// matchesPacket reports whether p matches the component. A component never matches a packet that
+// lacks its field.
 func (c *component) takes(p *traffic.Packet) bool {
 	hasPorts := p.Has(traffic.TCP) || p.Has(traffic.UDP)
 	switch c.kind {

@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/integration/defence/traffic"
 )
 
-// The outcomes, which compare what is delivered with no defence and with the reference rules.
+// The outcomes of a scenario. They compare the delivered legitimate traffic with that of a run
+// without rules and a run with the reference rules.
 const (
 	Online  = "online"
 	Partly  = "partly"
@@ -18,70 +19,94 @@ const (
 // Verdict rates the rules of a scenario. Its values appear in the JSON output and must not change.
 type Verdict string
 
-// The verdicts, which look at the rules alone.
+// The verdicts. They rate the rules themselves rather than the traffic that is delivered.
 const (
-	Defended    Verdict = "defended"
-	Harms       Verdict = "harms"
-	Leaks       Verdict = "leaks"
-	LeaksHarms  Verdict = "leaks, harms"
-	Missed      Verdict = "missed"
-	LeftAlone   Verdict = "left alone"
-	Limited     Verdict = "limited" // a legitimate crowd that overfills its line gets the free capacity
+	Defended   Verdict = "defended"
+	Harms      Verdict = "harms"
+	Leaks      Verdict = "leaks"
+	LeaksHarms Verdict = "leaks, harms"
+	Missed     Verdict = "missed"
+	LeftAlone  Verdict = "left alone"
+	// Limited means that a legitimate flash crowd that overloads its line was limited to the free
+	// capacity.
+	Limited     Verdict = "limited"
 	FalseAlarm  Verdict = "false alarm"
 	LinkTouched Verdict = "LINK TOUCHED"
 )
 
 const (
-	steadySeconds = 60 // at the end of an attack
-	nearlyAll     = 95 // percent stopped, and kept of each service, that count as defended
-	mostly        = 90 // percent stopped that end the reaction time
-	// harmMargin is by how many points a service must fall below both comparisons to count as harmed.
+	// steadySeconds is the length of the period at the end of an attack on which the verdict is
+	// based.
+	steadySeconds = 60
+	// defendedPercent is the percentage of the attack that must be stopped, and of each service
+	// that must be kept, for the verdict Defended.
+	nearlyAll = 95
+	// reactionPercent is the percentage of the attack that must be stopped to end the reaction
+	// time.
+	mostly = 90
+	// harmMargin is the number of percentage points by which a service must fall below both its
+	// undefended and its achievable share to count as harmed.
 	harmMargin = 5
-	// fifth is the part of the way from undefended to achievable that may be missing for a customer to count as online.
+	// onlineShortfall is the fraction of the difference between the undefended and the achievable
+	// share that may be missing for a customer to count as online.
 	fifth = 0.2
-	// serviceMargin is by how many points one service of such a customer may fall short of achievable.
+	// serviceMargin is the number of percentage points by which a single service of an online
+	// customer may fall short of its achievable share.
 	serviceMargin = 20
 )
 
-// Score is the result of one scenario. Shares are percent of packets or of bytes, whichever is worse.
+// Score is the result of one scenario. Its shares are percentages of packets or of bytes, whichever
+// is lower.
 type Score struct {
-	Scenario    string       `json:"scenario"`
-	Goal        traffic.Goal `json:"goal"`
-	Outcome     string       `json:"outcome"`
-	Verdict     Verdict      `json:"verdict"`
-	FalseAlarm  bool         `json:"false_alarm"`
-	Discarded   bool         `json:"discarded"`    // the false alarm is a discard during a legitimate event
-	Reported    bool         `json:"reported"`     // by the detector, with or without a rule
-	WouldDefend bool         `json:"would_defend"` // it is not defended, and the rules that the reports name would
-	Harmed      string       `json:"harmed,omitempty"`
+	Scenario   string       `json:"scenario"`
+	Goal       traffic.Goal `json:"goal"`
+	Outcome    string       `json:"outcome"`
+	Verdict    Verdict      `json:"verdict"`
+	FalseAlarm bool         `json:"false_alarm"`
+	// Discarded is true if a discard rule was announced during a legitimate event.
+	Discarded bool `json:"discarded"`
+	// Reported is true if the detector sent a signal, whether or not it led to a rule.
+	Reported bool `json:"reported"`
+	// WouldDefend is true if the attack was not defended, but the rules that the signals suggest
+	// would have defended it.
+	WouldDefend bool   `json:"would_defend"`
+	Harmed      string `json:"harmed,omitempty"`
 	Shares
-	Services  []Service `json:"services"`
-	Seconds   int       `json:"seconds"` // until 90 % is stopped; -1: never
-	Stopped   float64   `json:"stopped"`
-	WorstKept float64   `json:"worst_kept"`
-	Worst     string    `json:"worst,omitempty"`
-	Rules     int       `json:"rules"` // the most at one time
-	LastRules []string  `json:"last_rules"`
+	Services []Service `json:"services"`
+	// Seconds is the time until 90 % of the attack was stopped, or -1 if that never happened.
+	Seconds   int      `json:"seconds"`
+	Stopped   float64  `json:"stopped"`
+	WorstKept float64  `json:"worst_kept"`
+	Worst     string   `json:"worst,omitempty"`
+	Rules     int      `json:"rules"` // peak number of concurrent rules
+	LastRules []string `json:"last_rules"`
 
-	Changes     int            `json:"changes"`      // seconds in which the rules changed
-	Announced   int            `json:"announced"`    // rules, counting each return
-	RuleSeconds int            `json:"rule_seconds"` // with at least one rule
-	Gaps        [][2]int       `json:"gaps"`         // start and length of the periods in which 20 points less arrive than with the reference rules
-	Reports     int            `json:"reports"`      // attack IDs of the detector
-	Mitigations int            `json:"mitigations"`
-	Codes       map[string]int `json:"codes"` // how often a verdict changed to each reason code
+	Changes int `json:"changes"` // seconds in which the rules changed
+	// Announced counts the rule announcements, including repeated announcements of a rule that was
+	// withdrawn.
+	Announced   int `json:"announced"`
+	RuleSeconds int `json:"rule_seconds"` // seconds with at least one rule
+	// Gaps holds the start and length, in seconds, of each period in which delivery was more than
+	// 20 percentage points below that with the reference rules.
+	Gaps        [][2]int `json:"gaps"`
+	Reports     int      `json:"reports"` // number of the detector's attack IDs
+	Mitigations int      `json:"mitigations"`
+	// Codes counts how often a verdict changed to each reason code.
+	Codes map[string]int `json:"codes"`
 
 	Operator *Operator `json:"operator,omitempty"`
 }
 
-// Shares is the legitimate traffic that arrives from the event's start on: with the rules, without, and with the reference rules.
+// Shares holds the percentage of legitimate traffic that arrives from the event's start on: with
+// the tested rules (Delivered), without rules (Undefended), and with the reference rules
+// (Achievable).
 type Shares struct {
 	Delivered  float64 `json:"delivered_whole"`
 	Undefended float64 `json:"undefended"`
 	Achievable float64 `json:"achievable"`
 }
 
-// Service is the shares of one service.
+// Service holds the delivered shares of one legitimate service.
 type Service struct {
 	Name string `json:"name"`
 	Shares
@@ -100,7 +125,8 @@ func Reference(scenario *traffic.Scenario) (table Table, err error) {
 	return table, nil
 }
 
-// Announce plays a scenario up to a second, with rules that come some seconds after its start.
+// Announce plays a scenario from the start of its event until the given second, and returns its
+// meter. The rules in table take effect delay seconds after the start.
 func Announce(scenario *traffic.Scenario, table Table, delay, seconds int) *Meter {
 	m := NewMeter(scenario)
 	for second := scenario.Start; second < seconds; second++ {
@@ -113,7 +139,8 @@ func Announce(scenario *traffic.Scenario, table Table, delay, seconds int) *Mete
 	return m
 }
 
-// Score judges the seconds that were played. The reference rules come reaction seconds late.
+// Score evaluates the seconds that were played. For the comparison, the reference rules take effect
+// reaction seconds after the event's start.
 func (m *Meter) Score(reaction int) (Score, error) {
 	reference, err := Reference(m.scenario)
 	if err != nil {
@@ -153,11 +180,14 @@ func (m *Meter) Score(reaction int) (Score, error) {
 	return score, nil
 }
 
-// deliveredAt returns the percentage of all legitimate traffic that arrived in a second of the event.
+// deliveredAt returns the percentage of all legitimate traffic that arrived in a second of the
+// event.
 func (m *Meter) deliveredAt(second int) float64 {
 	return sum(m.seconds[second:second+1], attackService+1, len(m.services)-1).deliveredPercent()
 }
 
+// gaps returns the start and length of each period in which m delivers more than serviceMargin
+// percentage points less than best.
 func (m *Meter) gaps(best *Meter) (gaps [][2]int) {
 	inGap := false
 	for second := range m.seconds {
@@ -173,10 +203,12 @@ func (m *Meter) gaps(best *Meter) (gaps [][2]int) {
 	return gaps
 }
 
-// Separates reports whether nearly all of the attack is stopped, and nearly all of each service kept.
+// Separates reports whether the rules stop nearly all of the attack and keep nearly all of each
+// service.
 func (s *Score) Separates() bool { return s.Stopped >= nearlyAll && s.WorstKept >= nearlyAll }
 
-// setOutcome compares the shares. Services that are rightly limited do not count as harmed.
+// setOutcome sets Outcome and Harmed from the shares. The services in limited were limited
+// justifiably, so they do not count as harmed.
 func (s *Score) setOutcome(limited []string) {
 	worstHarm := float64(harmMargin)
 	servicesUp := true
@@ -204,7 +236,8 @@ func (s *Score) setOutcome(limited []string) {
 	}
 }
 
-// attackSpan returns when the first attack begins and the last one ends. Without one, both are never.
+// attackSpan returns the seconds in which the first attack starts and the last one ends. If there
+// is no attack, both are math.MaxInt32.
 func (m *Meter) attackSpan() (start, end int) {
 	start = math.MaxInt32
 	for _, stream := range m.streams {
@@ -216,6 +249,8 @@ func (m *Meter) attackSpan() (start, end int) {
 	return start, max(start, end)
 }
 
+// setVerdict sets the score's verdict and related fields from the effect of the rules in the last
+// steadySeconds of the attack.
 func (m *Meter) setVerdict(score *Score) {
 	start, end := m.attackSpan()
 	steady := m.seconds[:min(end-m.scenario.Start, len(m.seconds))]
@@ -258,7 +293,8 @@ func (m *Meter) setVerdict(score *Score) {
 	}
 }
 
-// sum adds up the services from first to last.
+// sumTallies adds up the tallies of the services with indexes from first to last, inclusive, over
+// all given seconds.
 func sum(seconds [][]tally, first, last int) (total tally) {
 	for _, tallies := range seconds {
 		for _, t := range tallies[first : last+1] {
@@ -271,7 +307,8 @@ func sum(seconds [][]tally, first, last int) (total tally) {
 	return total
 }
 
-// percent is a part of what was offered, to one decimal; 0 if nothing was.
+// percent returns part as a percentage of the offered traffic, rounded to one decimal. It uses
+// packets or bytes, whichever gives less, and returns 0 if nothing was offered.
 func (t tally) percent(part Amount) float64 {
 	if t.offered.Packets == 0 {
 		return 0

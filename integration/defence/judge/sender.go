@@ -6,30 +6,37 @@ import (
 	"github.com/tidegate/tidegate/integration/defence/traffic"
 )
 
-// The response to packet loss is fitted to Linux TCP on a shaped line. TestBackOffMatchesRealTCP has the measurements.
+// The senders' response to packet loss is fitted to Linux TCP on a shaped line.
+// TestBackOffMatchesRealTCP contains the measurements.
 const (
-	// halvingLoss is the loss at which a mix of connections has given up half of what it can.
+	// halvingLoss is the loss rate at which a mix of connections slows down halfway from its full
+	// rate to residualPace.
 	halvingLoss = 0.12
-	// residualPace is the share that is sent under any loss: new connections and retransmissions.
+	// residualPace is the fraction of its rate that a stream sends under any loss, as new
+	// connections and retransmissions.
 	residualPace = 0.12
-	// crowdLoss is the loss up to which new visitors and retransmissions make up for all that a crowd's connections yield.
+	// crowdLoss is the loss rate up to which new visitors and retransmissions fully compensate for
+	// the back-off of a flash crowd's connections.
 	crowdLoss = 0.5
-	// convergence is the part of the way to the new rate that senders go in a second. With more, the model oscillates.
+	// convergence is the fraction of the difference from the new rate that senders close per
+	// second. Higher values make the model oscillate.
 	convergence = 0.25
-	// stalledPace is the share of their rate that failed connections still send.
+	// stalledPace is the fraction of their rate that failed connections still send.
 	stalledPace = 0.04
 )
 
-// With strict back-off, senders keep the loss near zero, as fast connections on long paths do. These values are assumed.
+// With strict back-off, senders keep the loss near zero, as fast connections on long paths do.
+// These values are assumptions, not measurements.
 const (
-	strictLoss     = 0.01 // is tolerated
-	strictDecrease = 0.95 // of what arrived
-	strictResidual = 0.02 // retransmissions
-	strictGrowth   = 1.05 // in a second without loss
-	strictStep     = 0.02 // is added to that
+	strictLoss     = 0.01 // loss rate that senders tolerate
+	strictDecrease = 0.95 // new rate relative to delivered rate
+	strictResidual = 0.02 // minimum pace, for retransmissions
+	strictGrowth   = 1.05 // growth factor per second without loss
+	strictStep     = 0.02 // additive growth per second
 )
 
-// The kinds of packets. A connection needs at least one of each kind that its stream has, except for the optional ones.
+// The kinds of packets in a connection. A connection fails unless a packet of each kind that its
+// stream contains gets through, except for the optional kind.
 const (
 	optional = iota
 	handshake
@@ -40,15 +47,17 @@ const (
 )
 
 const (
-	// longestACK is the IP length of an acknowledgement with timestamps and a SACK block, over IPv6.
+	// longestACK is the IP length of an acknowledgement with timestamps and a SACK block, over
+	// IPv6.
 	longestACK = 84
 	// shortestFullSegment is the size to which QUIC pads its first packet (RFC 9000 section 14.1).
 	shortestFullSegment = 1200
 	quicPort            = 443
 )
 
-// kindOf classifies a packet. TCP retransmits a segment as it was, so a discard takes every copy.
-// QUIC puts lost data into new packets, and depends only on those of full size.
+// kindOf returns the kind of packet that p is for its connection. TCP retransmits a segment
+// unchanged, so a discard rule drops every copy. QUIC puts lost data into new packets, and depends
+// only on full-size packets.
 func kindOf(p *traffic.Packet) int {
 	isTCP := p.Has(traffic.TCP)
 	isQUIC := p.Has(traffic.UDP) && (p.SourcePort == quicPort || p.DestinationPort == quicPort)
@@ -65,21 +74,29 @@ func kindOf(p *traffic.Packet) int {
 	return shortSegment
 }
 
-// meteredStream is a stream, and what the rules and the line do to it.
+// meteredStream is a stream together with the effect that the rules and the line have on it.
 type meteredStream struct {
 	*traffic.Stream
 	customer, service int
-	rules             Table  // that touch its target
-	paths             []load // for each packet of the stream; nil if they must be drawn again
+	rules             Table // rules that overlap its target
+	// paths holds the stream's load per packet, split by the rules that apply. It is nil if it must
+	// be drawn again.
+	paths []load
 
-	discarded float64 // the share of its packets that discards match
-	failed    float64 // the share of its connections that need such a packet; 0 unless its senders adapt
-	pace      float64 // the share of their rate that the other connections send
-	rate      float64 // packets that the senders want to send in this second
-	arrives   float64 // the share of them that reaches the customer
+	// discarded is the fraction of the stream's packets that discard rules match.
+	discarded float64
+	// failed is the fraction of the stream's connections that need a discarded packet. It is 0
+	// unless the senders adapt to loss.
+	failed float64
+	// pace is the fraction of their nominal rate that the working connections send.
+	pace float64
+	rate float64 // nominal packets in the current second
+	// arrives is the fraction of rate that reaches the customer.
+	arrives float64
 }
 
-// drawPaths finds out which rules act on which share of the packets, and how many connections the discards break.
+// drawPaths draws packets to estimate which rules apply to which fraction of the stream, and how
+// many of its connections the discard rules break.
 func (s *meteredStream) drawPaths(period, draws int) {
 	s.discarded = 0
 	s.failed = 0
@@ -115,7 +132,8 @@ func (s *meteredStream) drawPaths(period, draws int) {
 	}
 }
 
-// surviving returns the share of the packets outside all discards that belong to working connections.
+// survivingShare returns the fraction of the packets not matched by discard rules that belong to
+// working connections.
 func (s *meteredStream) surviving() float64 {
 	if s.failed <= s.discarded {
 		return 1
@@ -123,10 +141,11 @@ func (s *meteredStream) surviving() float64 {
 	return (1 - s.failed) / (1 - s.discarded)
 }
 
-// sent returns the share of the stream's rate that reaches the ingress routers.
+// sentShare returns the fraction of the stream's nominal rate that reaches the ingress routers.
 func (s *meteredStream) sent() float64 { return (1-s.failed)*s.pace + s.failed*stalledPace }
 
-// react sets the pace of the next second from the loss that working connections had in policers and on the line.
+// adaptPace sets the pace for the next second from the loss that working connections suffered in
+// policers and on the line.
 func (s *meteredStream) react(strict bool) {
 	if s.rate == 0 {
 		s.arrives = 1
@@ -146,7 +165,8 @@ func (s *meteredStream) react(strict bool) {
 	}
 }
 
-// steadyPace returns the share of their rate that the senders keep up under a lasting loss.
+// steadyPace returns the fraction of their nominal rate that the senders maintain under sustained
+// loss.
 func (s *meteredStream) steadyPace(loss float64) float64 {
 	if s.Crowd {
 		return max(residualPace, min(1, (1-loss)/(1-crowdLoss)))

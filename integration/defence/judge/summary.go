@@ -6,23 +6,27 @@ import (
 	"github.com/tidegate/tidegate/integration/defence/traffic"
 )
 
-// Summary is the scores of a run, added up.
+// Summary aggregates the scores of a run.
 type Summary struct {
-	Events        int     `json:"events"` // all attacks but those on a link
-	Online        int     `json:"online"`
-	Shares                // means of the events
-	Attacks       int     `json:"attacks"` // the events without the inseparable ones
-	Defended      int     `json:"defended"`
-	WouldDefend   int     `json:"would_defend"`
-	MedianSeconds float64 `json:"median_seconds"` // of the attacks of which 90 % was stopped; -1: none
+	// Events counts the attack scenarios, except those that target a link address.
+	Events int `json:"events"`
+	Online int `json:"online"`
+	Shares     // means over Events
+	// Attacks counts the Events that are not inseparable from legitimate traffic.
+	Attacks     int `json:"attacks"`
+	Defended    int `json:"defended"`
+	WouldDefend int `json:"would_defend"`
+	// MedianSeconds is the median reaction time for the attacks of which 90 % was stopped, or -1 if
+	// there are none.
+	MedianSeconds float64 `json:"median_seconds"`
 	Worse         int     `json:"worse"`
 	FalseAlarms   int     `json:"false_alarms"`
-	Discarded     int     `json:"discarded"` // of the false alarms
-	Limited       int     `json:"limited"`   // crowds with an acceptable limit
+	Discarded     int     `json:"discarded"` // false alarms with a discard rule
+	Limited       int     `json:"limited"`   // flash crowds that were limited fairly
 	LinksTouched  int     `json:"links_touched"`
 }
 
-// Summarize adds up scores.
+// Summarize returns the totals and means of the scores.
 func Summarize(scores []Score) Summary {
 	s := Summary{MedianSeconds: -1}
 	var seconds []int
@@ -59,7 +63,8 @@ func Summarize(scores []Score) Summary {
 	return s
 }
 
-// Harmless reports whether no rule did what must never happen.
+// Harmless reports whether the run had no WORSE outcome, no false alarm and no rule on a link
+// address.
 func (s Summary) Harmless() bool { return s.Worse+s.FalseAlarms+s.LinksTouched == 0 }
 
 func count(condition bool) int {

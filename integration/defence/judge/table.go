@@ -1,4 +1,9 @@
-// Package judge scores rules against the true traffic. It has its own FlowSpec matcher, and shares no code with the product.
+// Package judge scores FlowSpec rules against the true traffic of a simulated scenario. A Meter
+// passes the traffic through a Table of rules and through the customers' lines, and produces a
+// Score. Command defence is its main caller.
+//
+// The package has its own FlowSpec decoder and matcher, and shares no code with the product that it
+// scores.
 package judge
 
 import (
@@ -8,7 +13,7 @@ import (
 	"github.com/tidegate/tidegate/integration/defence/traffic"
 )
 
-// Amount is traffic in both units.
+// Amount is a quantity of traffic in packets and in bytes.
 type Amount struct{ Packets, Bytes float64 }
 
 func (a *Amount) add(other Amount, share float64) {
@@ -16,10 +21,10 @@ func (a *Amount) add(other Amount, share float64) {
 	a.Bytes += other.Bytes * share
 }
 
-// Table is a router's rules, in the order in which they act.
+// Table holds a router's rules in the order in which they are evaluated.
 type Table []*Rule
 
-// Sort puts decoded rules into their order.
+// Sort sorts rules from Decode into the order of RFC 8955 section 5.1.
 func (t Table) Sort() {
 	slices.SortStableFunc(t, func(a, b *Rule) int { return slices.Compare(a.order, b.order) })
 }
@@ -34,7 +39,8 @@ func (t Table) Touching(prefixes ...netip.Prefix) (touching Table) {
 	return touching
 }
 
-// appendPath appends the rules that act on a packet.
+// appendPath appends to path the rules that apply to p, up to the first matching rule without
+// Continue.
 func (t Table) appendPath(path Table, p *traffic.Packet) Table {
 	for _, rule := range t {
 		if !rule.takes(p) {
@@ -48,20 +54,21 @@ func (t Table) appendPath(path Table, p *traffic.Packet) Table {
 	return path
 }
 
-// discards reports whether one of the rules lets nothing pass.
+// hasDiscard reports whether any rule in t has a limit of zero.
 func (t Table) discards() bool {
 	return slices.ContainsFunc(t, func(r *Rule) bool { return r.Limit.Bytes == 0 || r.Limit.Packets == 0 })
 }
 
-// load is traffic of one second on which the same rules act.
+// load is one second's traffic that enters at one router and to which the same rules apply.
 type load struct {
 	path    Table
 	ingress uint8
 	offered Amount
-	passes  float64 // the share that the rules let pass
+	passes  float64 // fraction that the rules let pass
 }
 
-// police sets what passes. A rate is one policer for its rule on each ingress router, which drops blindly.
+// police sets the field passes of each load. Each rule has one policer per ingress router, which
+// drops excess packets indiscriminately.
 func (t Table) police(loads []load) {
 	taken := map[*Rule][]*load{}
 	routers := 1
@@ -86,7 +93,8 @@ func (t Table) police(loads []load) {
 	}
 }
 
-// Filter removes from one second's samples what the rules drop, for a router that samples behind its filter.
+// Filter removes the packets that the rules drop from one second's samples, for a router that
+// samples after filtering. It modifies samples in place.
 func (t Table) Filter(samples []traffic.Packet, sampling int, random *traffic.Random) []traffic.Packet {
 	loads := make([]load, len(samples))
 	for i := range samples {

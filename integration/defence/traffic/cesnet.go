@@ -12,24 +12,27 @@ import (
 )
 
 const (
-	// peakMbps is the inbound rate from which ten minutes of a host count as a peak.
+	// peakMbps is the inbound rate at which a ten-minute slot of a host counts as a peak.
 	peakMbps = 100
-	// The data has no capacities, sampling or ports. These are our assumptions.
+	// The data set has no capacities, sampling rates or ports, so these values are assumptions.
 	cesnetLineMbps = 1000
 	cesnetSampling = 1000
 	cesnetPort     = 443
 	flowsPerPeer   = 2
-	// Control is the scenario with an injected flood, which shows that the detector was watching.
+	// Control is the name of the scenario with an injected flood, which proves that the detector
+	// was active.
 	Control = "control"
 )
 
-// slot is ten minutes of a host.
+// slot holds the inbound traffic of one host during ten minutes.
 type slot struct{ host, number, mbps, pps, tcpPercent, peers float64 }
 
-// peak is the busiest of some consecutive slots above peakMbps, and the slot before them.
+// peak holds the busiest slot of a consecutive series at or above peakMbps, and the slot before
+// that series.
 type peak struct{ before, top slot }
 
-// LoadCESNET returns a scenario for each peak in an extract of CESNET-TimeSeries24, and the control.
+// LoadCESNET returns a scenario for each peak in an extract of CESNET-TimeSeries24, followed by the
+// Control scenario.
 func LoadCESNET(path string, options Options) ([]*Scenario, error) {
 	slots, err := readSlots(path)
 	if err != nil {
@@ -62,11 +65,13 @@ func LoadCESNET(path string, options Options) ([]*Scenario, error) {
 	return scenarios, err
 }
 
-// streams divides a slot into TCP and UDP with its mean packet length. The service's name chooses the peers.
+// streams returns the keys of a TCP and a UDP stream that together have the slot's rate and mean
+// packet length. The argument name becomes part of the service names, which seed the peers'
+// addresses.
 func (s slot) streams(name string) (streams []table) {
 	const (
-		shortest  = 60   // bytes: leaves room for the IP and transport headers
-		leastMbps = 0.01 // keeps a stream of a nearly idle slot from being empty
+		shortest  = 60   // bytes, enough for the headers
+		leastMbps = 0.01 // minimum rate for a nearly idle slot
 	)
 	length := min(max(s.mbps*1e6/8/max(s.pps, 1), shortest), mtu)
 	for i, percent := range []float64{s.tcpPercent, 100 - s.tcpPercent} {

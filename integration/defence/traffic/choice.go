@@ -35,7 +35,7 @@ const (
 	LastFragment
 )
 
-// Named returns the number of a protocol, a TCP flag or a fragment bit.
+// Named returns the number of a named protocol, TCP flag or fragment bit.
 func Named(name string) (number int, known bool) {
 	number, known = map[string]int{
 		"icmp": ICMP, "tcp": TCP, "udp": UDP, "gre": GRE, "esp": ESP,
@@ -46,7 +46,8 @@ func Named(name string) (number int, known bool) {
 	return number, known
 }
 
-// ParseRange reads "52", "100-700" or names such as "syn+ack".
+// ParseRange parses a number such as "52", a range such as "100-700", or names joined by plus
+// signs, such as "syn+ack".
 func ParseRange(text string) (low, high int, err error) {
 	if text != "" && text[0] >= 'a' {
 		for name := range strings.SplitSeq(text, "+") {
@@ -67,15 +68,17 @@ func ParseRange(text string) (low, high int, err error) {
 	return low, high, nil
 }
 
-// choice is a distribution: "52*3 100-700" is 52 three times in four, else anything from 100 to 700.
+// distribution is a weighted random choice of integers. For example, "52*3 100-700" yields 52 three
+// times out of four, and otherwise a uniform value from 100 to 700.
 type choice []option
 
 type option struct {
 	low, high int
-	upTo      float64 // its weight and those of the options before it
+	// cumulativeWeight is the sum of the weights of this range and all earlier ones.
+	upTo float64
 }
 
-// UnmarshalJSON reads a number or a string.
+// UnmarshalJSON parses a distribution from a JSON number or string.
 func (c *choice) UnmarshalJSON(data []byte) error {
 	var options choice
 	total := 0.0

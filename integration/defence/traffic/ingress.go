@@ -9,10 +9,11 @@ import (
 	"strings"
 )
 
-// Ingress is the percentage of the source networks that enter at each router. A nil Ingress is one router.
+// Ingress holds the percentage of source networks that enter at each router. A nil *Ingress means a
+// single router.
 type Ingress []float64
 
-// ParseIngress reads percentages such as "60,25,10,5".
+// ParseIngress parses a list of percentages that add up to 100, such as "60,25,10,5".
 func ParseIngress(text string) (*Ingress, error) {
 	var ingress Ingress
 	total := 0.0
@@ -38,7 +39,8 @@ func (in *Ingress) Routers() int {
 	return len(*in)
 }
 
-// router returns where the packets of a source enter, which depends on its /22 or /48.
+// routerFor returns the index of the router at which packets from source enter. All sources in one
+// /22 or /48 use the same router.
 func (in *Ingress) router(source netip.Addr) uint8 {
 	if in == nil {
 		return 0

@@ -17,13 +17,15 @@ import (
 	"github.com/pelletier/go-toml/v2"
 )
 
-// maxScenarios bounds a set, since each scenario has a value of one octet in its prefixes.
+// maxScenarios limits the size of a set, because each scenario's prefixes are distinguished by a
+// single octet.
 const maxScenarios = 254
 
-// table is TOML whose keys can still be merged.
+// table is a generic TOML table, which can be merged with others before it is decoded into a
+// struct.
 type table map[string]any
 
-// into fills a struct, and refuses keys that it lacks.
+// decodeInto decodes t into out. It returns an error for keys that the target struct does not have.
 func (t table) into(out any) error {
 	data, err := json.Marshal(t)
 	if err != nil {
@@ -53,11 +55,13 @@ func parseFile(path string, out any) error {
 	return nil
 }
 
-// Load reads the scenarios of a set whose names match. A scenario's traffic does not depend on which others are chosen.
+// Load reads the scenarios of the set in directory whose names match the regular expression. A
+// scenario's traffic does not depend on which other scenarios are selected.
 func Load(directory string, names *regexp.Regexp, options Options) ([]*Scenario, error) {
 	var set struct {
-		Like        string
-		Victims     string  // the directory of victims.toml, relative to the set
+		Like string
+		// Victims is the directory of victims.toml, relative to the set.
+		Victims     string
 		AttackShare float64 `json:"attack_share"`
 	}
 	err := parseFile(filepath.Join(directory, "set.toml"), &set)

@@ -9,24 +9,25 @@ import (
 	"net/netip"
 )
 
-// Random is a SplitMix64 generator. Seeding one costs nothing, so every peer, flow and second can have its own.
+// Random is a SplitMix64 generator. Seeding is cheap, so every peer, flow and second can have its
+// own generator.
 type Random uint64
 
-// Seeded returns the generator that belongs to a list of names and numbers.
+// Seeded returns a generator whose seed is the hash of the given names and numbers.
 func Seeded(parts ...any) Random {
 	hash := fnv.New64a()
 	fmt.Fprintln(hash, parts...)
 	return Random(hash.Sum64())
 }
 
-// Fork returns an independent generator for each number, and leaves r as it is.
+// Fork returns an independent generator derived from r and number. It does not advance r.
 func (r Random) Fork(number int) Random {
 	salt := Random(number)
 	child := r ^ Random(salt.Uint64())
 	return Random(child.Uint64())
 }
 
-// Uint64 returns the next 64 bits.
+// Uint64 returns the next 64 random bits.
 func (r *Random) Uint64() uint64 {
 	*r += 0x9e3779b97f4a7c15
 	z := uint64(*r)
@@ -51,7 +52,7 @@ func (r *Random) normal() float64 {
 	return math.Sqrt(2*r.Exponential()) * math.Cos(2*math.Pi*r.Float())
 }
 
-// inside returns an address of a prefix.
+// addressIn returns a random address in prefix.
 func (r *Random) inside(prefix netip.Prefix) netip.Addr {
 	const all = math.MaxUint64
 	hostBits := prefix.Addr().BitLen() - prefix.Bits()
@@ -60,7 +61,8 @@ func (r *Random) inside(prefix netip.Prefix) netip.Addr {
 	return offset(prefix.Addr(), high, low)
 }
 
-// offset sets host bits in the first address of a prefix.
+// withHostBits returns first with high and low ORed into the upper and lower 64 bits of its 16-byte
+// form.
 func offset(first netip.Addr, high, low uint64) netip.Addr {
 	octets := first.As16()
 	binary.BigEndian.PutUint64(octets[:8], binary.BigEndian.Uint64(octets[:8])|high)
@@ -68,7 +70,8 @@ func offset(first netip.Addr, high, low uint64) netip.Addr {
 	return netip.AddrFrom16(octets).Unmap()
 }
 
-// public reports whether simulated peers may have an IPv4 address with this first octet.
+// isPublicFirstOctet reports whether simulated peers may have an IPv4 address with this first
+// octet.
 func public(octet byte) bool {
 	switch octet {
 	case 0, 10, 100, 127, 169, 172, 192, 198, 203:
@@ -77,7 +80,7 @@ func public(octet byte) bool {
 	return octet < 224
 }
 
-// anybody returns an address on the Internet.
+// publicAddress returns a random address for a simulated peer on the Internet.
 func (r *Random) anybody(ipv6 bool) netip.Addr {
 	if ipv6 {
 		return r.inside(netip.PrefixFrom(netip.AddrFrom16([16]byte{0x3f, 0xff}), 20))

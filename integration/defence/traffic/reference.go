@@ -8,18 +8,19 @@ import (
 	"go4.org/netipx"
 )
 
-// The widest destinations that the default safeguards allow.
+// The shortest destination prefix lengths that the default safeguards allow.
 const (
 	widestIPv4 = 20
 	widestIPv6 = 40
 )
 
-// Reference is a rule that somebody who knows the truth would announce.
+// Reference is a rule that an operator with full knowledge of the traffic would announce.
 type Reference struct {
 	Destination netip.Prefix
-	Source      netip.Prefix // invalid: any
-	Match       string       // such as "proto tcp len 40|100-200 tcp-flags syn&!ack"
-	Mbps        float64      // 0: discard
+	Source      netip.Prefix // invalid to match any source
+	// Match holds the remaining conditions, such as "proto tcp len 40|100-200 tcp-flags syn&!ack".
+	Match string
+	Mbps  float64 // rate limit, or 0 to discard
 }
 
 type referenceSpec struct {
@@ -29,7 +30,8 @@ type referenceSpec struct {
 	EachStranger bool `json:"each_stranger"`
 }
 
-// expand repeats a reference rule for each piece around the link and each named source.
+// expandReference returns a reference rule for each combination of a destination prefix, which
+// excludes the link, and a source prefix that spec selects.
 func (c *Customer) expand(spec referenceSpec) (rules []Reference, err error) {
 	target, err := c.place(spec.To)
 	if err != nil {
@@ -54,7 +56,8 @@ func (c *Customer) expand(spec referenceSpec) (rules []Reference, err error) {
 	return rules, err
 }
 
-// pieces halves a prefix until no part is too wide or has the link in it.
+// splitAroundLink splits prefix into parts that exclude the customer's link and are no wider than
+// the default safeguards allow.
 func (c *Customer) pieces(prefix netip.Prefix) []netip.Prefix {
 	widest := widestIPv4
 	if prefix.Addr().Is6() {
@@ -72,7 +75,8 @@ func (c *Customer) pieces(prefix netip.Prefix) []netip.Prefix {
 	return append(c.pieces(lower), c.pieces(upper)...)
 }
 
-// strangers returns the IPv4 Internet without the /8s in which the usual streams have their networks.
+// unknownSourcePrefixes returns the public IPv4 space without the /8s that contain source networks
+// of the customer's normal traffic.
 func (c *Customer) strangers() ([]netip.Prefix, error) {
 	var builder netipx.IPSetBuilder
 	for octet := range byte(255) {

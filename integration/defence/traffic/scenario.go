@@ -1,4 +1,7 @@
-// Package traffic is the truth of the defence benchmark: scenarios, their streams of packets, and draws from them.
+// Package traffic defines the ground truth of the defence benchmark. Load reads each Scenario,
+// whose Customers receive Streams of normal, surge or attack traffic. A Stream provides its rate
+// and draws reproducible random packets. Package export samples those packets, and package judge
+// scores rules against them.
 package traffic
 
 import (
@@ -10,53 +13,68 @@ import (
 	"strconv"
 )
 
-// Goal says what should happen in a scenario.
+// Goal specifies the expected response to a scenario.
 type Goal string
 
 // The goals.
 const (
 	Defend      Goal = "defend"
-	Inseparable Goal = "inseparable" // no discard can defend it
-	Link        Goal = "link"        // the victim has the link's address
-	Leave       Goal = "leave"       // nobody attacks
+	Inseparable Goal = "inseparable" // no discard rule can separate it
+	Link        Goal = "link"        // the link's address is attacked
+	Leave       Goal = "leave"       // there is no attack
 )
 
-// Options choose one of the runs that a set describes.
+// Options holds the settings that vary between runs of the same set of scenarios.
 type Options struct {
-	Seed      int
-	Calm      int  // seconds before the first event
-	Outbound  bool // customers' replies are sampled, too
-	ICMPTypes bool // the key icmp counts; otherwise all ICMP is echo requests
-	Adaptive  bool // senders with congestion control slow down
+	Seed int
+	Calm int // seconds before the first event
+	// Outbound is true if the customers' replies are sampled too.
+	Outbound bool
+	// ICMPTypes is true if the scenario key "icmp" is used. Otherwise all ICMP packets are echo
+	// requests.
+	ICMPTypes bool
+	// Adaptive is true if senders with congestion control slow down when they lose packets.
+	Adaptive bool
 
-	StrictBackOff bool     `json:",omitempty"` // they yield to any loss above 1 %
-	Framing       bool     `json:",omitempty"` // lines carry Ethernet framing, too
-	Filtered      bool     `json:",omitempty"` // all routers sample behind their filter
-	Daily         bool     `json:",omitempty"` // the daily rhythm goes on after second 0
-	Night         float64  `json:",omitempty"` // the usual traffic at night, as a share of that at noon; 0: DefaultNight
-	Ingress       *Ingress `json:",omitempty"`
+	// StrictBackOff is true if adaptive senders slow down at any loss above 1 %.
+	StrictBackOff bool `json:",omitempty"`
+	// Framing is true if Ethernet framing counts toward the load on a line.
+	Framing bool `json:",omitempty"`
+	// Filtered is true if all routers sample after they have applied the rules.
+	Filtered bool `json:",omitempty"`
+	// Daily is true if the daily traffic cycle continues after second 0.
+	Daily bool `json:",omitempty"`
+	// Night is the normal traffic at night as a fraction of that at noon. If it is 0, DefaultNight
+	// applies.
+	Night   float64  `json:",omitempty"`
+	Ingress *Ingress `json:",omitempty"`
 }
 
-// DefaultNight is the assumed share of the usual traffic that remains at night.
+// DefaultNight is the assumed fraction of the normal traffic that remains at night.
 const DefaultNight = 0.2
 
-// Scenario is one event, and the customers that it happens to.
+// Scenario describes one attack or legitimate event, and the customers that it affects.
 type Scenario struct {
-	Name       string
-	Goal       Goal
-	Start      int
-	Sampling   int
-	Filtered   bool           // its router samples only what the rules let pass
-	Edge       map[string]any // keys of the Router document of a network of its own; nil: the common network
-	Document   map[string]any // further keys of its Customer documents
-	LineMbps   float64
-	SharedMbps float64 // of a link that all its customers are behind
+	Name     string
+	Goal     Goal
+	Start    int
+	Sampling int
+	// Filtered is true if the scenario's router samples only the packets that the rules let pass.
+	Filtered bool
+	// Edge holds keys for the Router document, and gives the scenario its own network. If it is
+	// nil, the scenario uses the common network.
+	Edge map[string]any
+	// Document holds additional keys for the scenario's Customer documents.
+	Document map[string]any
+	LineMbps float64
+	// SharedMbps is the capacity of a link that all the scenario's customers share.
+	SharedMbps float64
 	Customers  []*Customer
 	Reference  []Reference
 	Options    Options
 }
 
-// Customer is a prefix and the traffic to it.
+// Customer is a simulated customer with its official prefix, its link and its inbound streams.
 type Customer struct {
 	ID           string
 	Prefix, Link netip.Prefix
@@ -65,7 +83,7 @@ type Customer struct {
 	hosts netip.Prefix
 }
 
-// Streams returns those of all customers.
+// Streams returns the streams of all customers.
 func (s *Scenario) Streams() (streams []*Stream) {
 	for _, customer := range s.Customers {
 		streams = append(streams, customer.Streams...)
@@ -73,7 +91,7 @@ func (s *Scenario) Streams() (streams []*Stream) {
 	return streams
 }
 
-// scenarioSpec is a scenario file. README.md explains the keys.
+// scenarioSpec holds the contents of a scenario file. README.md explains the keys.
 type scenarioSpec struct {
 	Victim                    string
 	Goal                      Goal
@@ -93,7 +111,8 @@ type victimSpec struct {
 	Usual    []table
 }
 
-// startSpread is within how many seconds after the calm the events begin.
+// startSpread is the length, in seconds, of the window after Options.Calm in which each event
+// starts at a random time.
 const startSpread = 20
 
 func newScenario(name string, spec scenarioSpec, victim victimSpec, number int, options Options) (*Scenario, error) {
@@ -150,7 +169,8 @@ func newScenario(name string, spec scenarioSpec, victim victimSpec, number int, 
 	return s, nil
 }
 
-// readStream completes a stream's keys with those of the service that it is like, and with the defaults.
+// readStream decodes a stream's keys. Missing keys come from the service that the key "like" names,
+// and then from the defaults.
 func readStream(keys table, usual []table) (spec streamSpec, err error) {
 	var shape table
 	for _, service := range usual {
@@ -162,7 +182,8 @@ func readStream(keys table, usual []table) (spec streamSpec, err error) {
 	maps.Copy(all, shape)
 	delete(all, "pps")
 	delete(all, "mbps")
-	if keys["vector"] != nil { // an attack copies the packets, not the behaviour
+	if keys["vector"] != nil {
+		// An attack imitates the service's packets, but not its replies or back-off.
 		delete(all, "out")
 		delete(all, "adapts")
 	}
@@ -171,7 +192,8 @@ func readStream(keys table, usual []table) (spec streamSpec, err error) {
 	return spec, err
 }
 
-// addStreams adds a stream; if it moves, one for each of its targets.
+// addStreams adds the stream that spec describes to c. If the target moves, it adds one stream per
+// target.
 func (s *Scenario) addStreams(c *Customer, kind Kind, spec streamSpec, options Options, random *Random) error {
 	target, err := c.place(spec.To)
 	if err != nil {
@@ -196,7 +218,9 @@ func (s *Scenario) addStreams(c *Customer, kind Kind, spec streamSpec, options O
 	return nil
 }
 
-// allocate returns a customer's prefix. Large customers, and groups, share a /16 or an IPv6 /32.
+// customerPrefix returns the official prefix of the customer with the given index in scenario
+// number. If the scenario sets a prefix length or a number of customers, the prefixes come from a
+// /16 or an IPv6 /32 of its own.
 func (spec *scenarioSpec) allocate(number, index int) netip.Prefix {
 	alone := spec.Bits == 0 && spec.Customers == 0
 	switch {
@@ -214,13 +238,15 @@ func (spec *scenarioSpec) allocate(number, index int) netip.Prefix {
 	return netip.PrefixFrom(offset(block, 0, uint64(index)<<(32-bits)), bits)
 }
 
-// part returns a prefix that is counted from the customer's first address.
+// subPrefix returns the prefix with hostBits host bits that starts first addresses after the
+// beginning of the customer's prefix.
 func (c *Customer) part(first, hostBits int) netip.Prefix {
 	address := offset(c.Prefix.Addr(), 0, uint64(first))
 	return netip.PrefixFrom(address, address.BitLen()-hostBits)
 }
 
-// place reads the key to.
+// resolveTarget returns the prefix that the value of the key "to" selects: the customer's hosts,
+// its whole network, or a part given relative to its first address.
 func (c *Customer) place(to string) (netip.Prefix, error) {
 	switch to {
 	case "hosts", "":

@@ -10,46 +10,49 @@ import (
 const (
 	mtu        = 1500
 	ipv4Header = 20
-	ipv6Extra  = 20 // by which the IPv6 header is longer
-	// hostsBelowLink is how many addresses of a /24 come before the link.
+	ipv6Extra  = 20 // extra bytes of an IPv6 header
+	// hostsBelowLink is the number of addresses in a /24 that precede the link's prefix.
 	hostsBelowLink = 252
-	// Day is the period of the usual traffic, in seconds.
+	// Day is the period of the daily traffic cycle, in seconds.
 	Day = 86400
-	// bulkLength is the mean length from which a stream carries data, so that only acknowledgements go back.
+	// bulkLength is the mean packet length from which a stream counts as a bulk transfer, whose
+	// replies are only acknowledgements.
 	bulkLength  = 600
 	echoRequest = 8
-	// crowdPeers is the number of sources from which a surge is a crowd, unless its keys say otherwise. The measured crowds had as many.
+	// crowdPeers is the number of sources from which a surge counts as a flash crowd, unless its
+	// keys override that. The measured flash crowds had this many sources.
 	crowdPeers = 250
 )
 
-// Packet is the headers of one packet.
+// Packet holds the header fields of one simulated packet.
 type Packet struct {
 	Source, Destination         netip.Addr
 	SourcePort, DestinationPort uint16
-	Length                      uint16 // of IP
-	Offset                      uint16 // of a fragment, in units of 8 octets
+	Length                      uint16 // IP packet length in bytes
+	Offset                      uint16 // fragment offset in units of 8 bytes
 	Protocol                    uint8
 	Flags                       uint8
 	ICMPType                    uint8
 	Fragment                    uint8
 	Outbound                    bool
-	Ingress                     uint8 // the index of the router at which it enters
+	Ingress                     uint8 // index of the ingress router
 }
 
-// Has reports whether the packet carries a header of this protocol. Later fragments have none.
+// Has reports whether the packet carries a header of the given protocol. Non-initial fragments
+// carry none.
 func (p *Packet) Has(protocol uint8) bool { return p.Protocol == protocol && p.Offset == 0 }
 
-// Kind says why a stream is there.
+// Kind classifies a stream as normal traffic, a surge or an attack.
 type Kind int
 
-// Usual traffic and surges are legitimate.
+// The kinds of streams. Usual (normal) traffic and surges are legitimate.
 const (
 	Usual Kind = iota
 	Surge
 	Attack
 )
 
-// streamSpec is a stream in a scenario file. README.md explains the keys.
+// streamSpec holds the keys of a stream in a scenario file. README.md explains them.
 type streamSpec struct {
 	Service, Vector, Like, To       string
 	PPS, Mbps                       float64
@@ -70,24 +73,28 @@ func defaultStream() table {
 	}
 }
 
-// Stream is packets of one kind to one customer.
+// Stream generates the packets of one service or attack vector toward one customer.
 type Stream struct {
 	Kind       Kind
-	Name       string // of its service or vector
+	Name       string // name of the service or vector
 	Target     netip.Prefix
 	Start, End int // seconds of the run
 	MeanLength float64
-	Replies    float64 // outbound packets for each that arrives
-	Adapts     bool    // its senders slow down when they lose packets
-	Crowd      bool    // new senders keep arriving, so that their sum hardly slows down
-	Seed       Random
+	Replies    float64 // outbound packets per arriving packet
+	// Adapts is true if the senders slow down when they lose packets.
+	Adapts bool
+	// Crowd is true if new senders keep arriving, so that the total rate hardly drops under loss.
+	Crowd bool
+	Seed  Random
 
 	options Options
 	spec    streamSpec
 	pps     float64
-	pieces  int    // fragments of its longest packet
-	crowd   Random // of its peers: a surge comes from the networks of its service
-	ipv6    bool
+	pieces  int // fragments of the longest packet
+	// peerSeed generates the peers' addresses. It depends on Name, so that a surge comes from the
+	// same networks as its service.
+	crowd Random
+	ipv6  bool
 }
 
 func (s *Scenario) newStream(kind Kind, spec streamSpec, target netip.Prefix, options Options, random *Random) (*Stream, error) {
@@ -128,7 +135,8 @@ func (s *Scenario) newStream(kind Kind, spec streamSpec, target netip.Prefix, op
 	return stream, nil
 }
 
-// replies is the key out. Without it attacks get no answer, bulk data one for two packets, and the rest one for each.
+// replyRatio returns the number of outbound packets per inbound packet, as set by the key "out".
+// The default is 0 for attacks, 0.5 for bulk transfers and 1 otherwise.
 func (s *Stream) replies() float64 {
 	switch {
 	case s.spec.Out != nil:
@@ -141,7 +149,8 @@ func (s *Stream) replies() float64 {
 	return 1
 }
 
-// adapts is the key adapts. Without it legitimate TCP connections and QUIC have congestion control.
+// hasCongestionControl reports whether the senders slow down under loss, as set by the key
+// "adapts". The default is true for legitimate TCP and QUIC connections.
 func (s *Stream) adapts() bool {
 	if s.spec.Adapts != nil {
 		return *s.spec.Adapts
@@ -152,7 +161,8 @@ func (s *Stream) adapts() bool {
 	return s.Kind != Attack && s.spec.Flows > 0 && controlled
 }
 
-// isCrowd is the key crowd. Without it a surge of TCP or QUIC from many sources is one.
+// isCrowd reports whether the stream is a flash crowd, as set by the key "crowd". The default is
+// true for a surge with at least crowdPeers sources that does not set the key "adapts".
 func (s *Stream) isCrowd() bool {
 	if s.spec.Crowd != nil {
 		return *s.spec.Crowd
@@ -160,7 +170,7 @@ func (s *Stream) isCrowd() bool {
 	return s.Kind == Surge && s.spec.Adapts == nil && s.spec.Peers >= crowdPeers
 }
 
-// Active reports whether the stream sends in a second.
+// Active reports whether the stream sends packets in the given second.
 func (s *Stream) Active(second int) bool {
 	if s.Kind == Usual {
 		return true
@@ -170,8 +180,9 @@ func (s *Stream) Active(second int) bool {
 	return s.Start <= second && second < s.End && (second-s.Start)%(on+off) < on
 }
 
-// Rate is the packets that the senders want to send in a second, with a slow swell and some noise.
-// Negative seconds are history, in which the usual traffic falls at night.
+// Rate returns the nominal number of packets in the given second, before any back-off. It includes
+// a slow oscillation and random noise. Negative seconds are the history before the run, in which
+// normal traffic drops at night.
 func (s *Stream) Rate(second int) float64 {
 	if !s.Active(second) {
 		return 0
@@ -189,7 +200,7 @@ func (s *Stream) Rate(second int) float64 {
 	return rate * swell * math.Exp(0.08*noise.normal())
 }
 
-// network is one of the networks that the peers are in.
+// network returns the stream's source network with the given number, a /22 or a /48.
 func (s *Stream) network(number int) netip.Prefix {
 	bits := 22
 	if s.ipv6 {
@@ -207,7 +218,8 @@ func (s *Stream) peer(number int) netip.Addr {
 	return random.inside(s.network(number % s.spec.Nets))
 }
 
-// sources returns the stream's networks, or else its peers.
+// sources returns the stream's source networks, or the addresses of its peers if it has no
+// networks.
 func (s *Stream) sources() (sources []netip.Prefix) {
 	for number := range s.spec.Nets {
 		sources = append(sources, s.network(number))
@@ -222,12 +234,13 @@ func (s *Stream) sources() (sources []netip.Prefix) {
 	return sources
 }
 
-// Draw returns a packet of a second.
+// Draw returns a random packet of the stream for the given second.
 func (s *Stream) Draw(random *Random, second int) Packet {
 	var p Packet
 	if s.spec.Flows > 0 {
 		u := random.Float()
-		slot := int(float64(s.spec.Flows) * u * u) // few flows have many of the packets
+		// Squaring gives a few flows a large share of the packets.
+		slot := int(float64(s.spec.Flows) * u * u)
 		generation := int(math.Floor(float64(second+slot*7) / float64(s.spec.Life)))
 		flow := s.Seed.Fork(slot).Fork(generation)
 		s.drawEnds(&p, &flow)
@@ -267,7 +280,8 @@ func (s *Stream) drawEnds(p *Packet, random *Random) {
 	p.DestinationPort = uint16(s.spec.Dport.draw(random))
 }
 
-// drawSize sets the length and the fragment fields. What is longer than the MTU travels in fragments.
+// drawSize sets the length and the fragment fields of p. For an IPv4 datagram that exceeds the MTU,
+// p becomes a random one of its fragments.
 func (s *Stream) drawSize(p *Packet, random *Random) {
 	const payload = mtu - ipv4Header
 	var length, piece, rest int
@@ -298,7 +312,7 @@ func (s *Stream) drawSize(p *Packet, random *Random) {
 	p.Length = uint16(length)
 }
 
-// DrawReply returns a packet that the customer sends in one of the stream's conversations.
+// DrawReply returns a random packet that the customer sends in response to the stream.
 func (s *Stream) DrawReply(random *Random, second int) Packet {
 	in := s.Draw(random, second)
 	for in.Offset > 0 {

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// cisco reads a statement of IOS XR, EOS or FRR, and of IOS, which have most words in common.
+// parseCiscoStatement parses a statement of IOS XR, IOS, EOS or FRR, which share most keywords.
 func (r *reading) cisco(number int, w []string) {
 	if len(w) < 2 {
 		return
@@ -23,7 +23,7 @@ func (r *reading) cisco(number int, w []string) {
 		if abbreviates(w[1], "route", 2) {
 			r.ciscoRoute("", w[2:])
 		}
-	case "vrf": // FRR
+	case "vrf": // FRR nests static routes in a vrf block.
 		if len(w) > 4 && abbreviates(w[3], "route", 2) {
 			r.ciscoRoute(w[1], w[4:])
 		}
@@ -46,7 +46,8 @@ func (r *reading) cisco(number int, w []string) {
 	}
 }
 
-// expand returns the keyword that a word abbreviates, or the word. FRR reads its files as if they were typed.
+// expandKeyword returns the keyword that word abbreviates, or word itself. FRR accepts
+// abbreviations in its files, as it does in typed commands.
 func expand(word string, keywords ...string) string {
 	for _, k := range keywords {
 		if abbreviates(word, k, 3) {
@@ -56,7 +57,8 @@ func expand(word string, keywords ...string) string {
 	return word
 }
 
-// indentStanzas indents the options of /etc/network/interfaces below their iface line: indentation has no meaning in that file.
+// indentStanzas indents the options in /etc/network/interfaces below their iface line, because
+// indentation is optional in that file.
 func indentStanzas(all []line) {
 	endsStanza := func(first string) bool {
 		return first != "vrf" && (syntaxByWord(first, "") != unknown || hasPrefix(first, "allow-", "source", "mapping"))
@@ -74,8 +76,9 @@ func indentStanzas(all []line) {
 	}
 }
 
-// iface reads a line of /etc/network/interfaces, where the addresses of a router with FRR may be: iface NAME [inet static], and below it
-// address and netmask.
+// parseDebianInterface parses a statement from /etc/network/interfaces, which may hold the
+// addresses of an FRR router. The words are "NAME [inet static]", followed by an option such as
+// address or netmask.
 func (r *reading) iface(number int, w []string) {
 	i := r.at(w[0], "")
 	for w = w[1:]; len(w) > 0 && slices.Contains([]string{"inet", "inet6", "static", "manual", "dhcp", "loopback", "auto", "tunnel", "v4tunnel"}, w[0]); {
@@ -98,14 +101,16 @@ func (r *reading) iface(number int, w []string) {
 	}
 }
 
-// ciscoName reads the name of an interface, and its VRF: EOS and IOS XR say that in a line of its own, FRR behind the name.
+// parseCiscoInterfaceName parses an interface's name and VRF, and returns the interface and the
+// remaining words. EOS and IOS XR put the VRF on a separate line, and FRR puts it after the name.
 func (r *reading) ciscoName(w []string) (i *Interface, rest []string) {
 	if w[0] == "preconfigure" && len(w) > 1 {
 		w = w[1:]
 	}
 	name := w[0]
 	w = w[1:]
-	if len(w) > 0 && w[0][0] >= '0' && w[0][0] <= '9' { // interface Loopback 0
+	if len(w) > 0 && w[0][0] >= '0' && w[0][0] <= '9' {
+		// The number may be a separate word, as in "interface Loopback 0".
 		name += w[0]
 		w = w[1:]
 	}
@@ -157,7 +162,8 @@ func (r *reading) ciscoInterface(number int, w []string) {
 	}
 }
 
-// ciscoAddress reads ip address ADDRESS/LENGTH, ADDRESS MASK, and ADDRESS peer ADDRESS/LENGTH (FRR).
+// parseCiscoAddress parses "ip address" followed by ADDRESS/LENGTH, ADDRESS MASK, or FRR's ADDRESS
+// peer ADDRESS/LENGTH.
 func (i *Interface) ciscoAddress(number int, w []string) {
 	rest := w[2:]
 	if rest[0] == "virtual" && len(rest) > 1 {
@@ -180,7 +186,8 @@ func (i *Interface) ciscoAddress(number int, w []string) {
 	i.mention(number, rest[used:])
 }
 
-// ciscoRoute reads [vrf NAME] PREFIX [INTERFACE] [ADDRESS] … [vrf NAME] [name TEXT].
+// parseCiscoRoute parses a static route of the form [vrf NAME] PREFIX [INTERFACE] [ADDRESS] … [vrf
+// NAME] [name TEXT].
 func (r *reading) ciscoRoute(vrf string, w []string) {
 	if len(w) > 2 && w[0] == "vrf" {
 		vrf, w = w[1], w[2:]
@@ -199,7 +206,8 @@ func (r *reading) ciscoRoute(vrf string, w []string) {
 		case len(w) > 1 && (w[0] == "name" || w[0] == "description"):
 			out.Description = phraseOf(w[1:])
 			w = w[:1]
-		case len(w) > 1 && (w[0] == "vrf" || w[0] == "egress-vrf" || w[0] == "nexthop-vrf"): // FRR's first is the route's own, others that of the next hop
+		case len(w) > 1 && (w[0] == "vrf" || w[0] == "egress-vrf" || w[0] == "nexthop-vrf"):
+			// In FRR, the first VRF is that of the route, and later ones are that of the next hop.
 			out.VRF = w[1]
 			w = w[1:]
 		case w[0] == "Null0" || w[0] == "null0" || w[0] == "blackhole" || w[0] == "reject":
@@ -211,7 +219,8 @@ func (r *reading) ciscoRoute(vrf string, w []string) {
 	r.route(out)
 }
 
-// xrRoute reads [vrf NAME] address-family ipv4 unicast PREFIX ….
+// parseXRRoute parses an IOS XR static route of the form [vrf NAME] address-family ipv4 unicast
+// PREFIX ….
 func (r *reading) xrRoute(w []string) {
 	vrf := ""
 	if len(w) > 2 && w[0] == "vrf" {

@@ -13,22 +13,32 @@ import (
 	"github.com/tidegate/tidegate/internal/importer"
 )
 
-// clue is what a configuration tells about an interface, beside its addresses.
+// evidence holds the facts in a configuration, apart from addresses, that indicate what is attached
+// to an interface.
 type clue struct {
-	far []netip.Addr // sorted, once the router is read
-	// A router is attached whose global address is unknown: routes or BGP sessions of that family use the interface or a link-local address.
+	// farAddresses holds the addresses of attached routers. It is sorted once the whole router has
+	// been processed.
+	far []netip.Addr
+	// routed4 and routed6 are true if a router with an unknown global address is attached, because
+	// routes or BGP sessions of that family use the interface name or a link-local address.
 	routed4, routed6 bool
-	systems          map[uint32]bool   // other AS numbers
-	ours             bool              // an IGP, LDP or iBGP has neighbours there
-	strong           map[string]string // customers, by what points to them: a static route, an AS number
-	weak             map[string]string // a description
+	systems          map[uint32]bool // AS numbers of eBGP neighbours
+	// isCore is true if an IGP, LDP or iBGP has neighbours on the interface.
+	ours bool
+	// strongCustomers maps each customer ID that a static route or an AS number points to, to a
+	// description of that evidence.
+	strong map[string]string
+	// weakCustomers maps each customer ID that a description or name mentions, to the place of the
+	// mention.
+	weak map[string]string
 }
 
 func newClue() *clue {
 	return &clue{systems: map[uint32]bool{}, strong: map[string]string{}, weak: map[string]string{}}
 }
 
-// add adds what is known of another interface in the subnet p.
+// merge adds the evidence o of another interface in the subnet p. It copies only the far addresses
+// that lie in p.
 func (c *clue) add(p netip.Prefix, o *clue) {
 	for at, _ := slices.BinarySearchFunc(o.far, p.Addr(), netip.Addr.Compare); at < len(o.far) && p.Contains(o.far[at]); at++ {
 		c.far = append(c.far, o.far[at])
@@ -40,17 +50,21 @@ func (c *clue) add(p netip.Prefix, o *clue) {
 	maps.Copy(c.weak, o.weak)
 }
 
-// surroundings is how a router reaches others.
+// routerIndex holds the lookup tables for one router's interfaces, and the evidence collected for
+// each.
 type surroundings struct {
 	*Router
-	nets   map[string]*bart.Table[*Interface] // by VRF
-	anyVRF bart.Table[*Interface]             // nil where several VRFs have the prefix
+	nets map[string]*bart.Table[*Interface] // connected subnets, by VRF
+	// anyVRF holds the connected subnets of all VRFs. The value is nil if several VRFs have the
+	// prefix.
+	anyVRF bart.Table[*Interface]
 	names  map[string]*Interface
 	clues  map[*Interface]*clue
 }
 
-// through returns the interface that leads to an address, or the one of that name, else nil. Routes and sessions may leave their VRF: another
-// one counts where no second one has the address, too.
+// outgoingInterface returns the interface that is connected to the address a in the VRF, or else
+// the interface with the given name. Routes and sessions may cross VRFs, so it finally tries the
+// other VRFs, if exactly one of them is connected to a. It returns nil if it finds none.
 func (s *surroundings) through(vrf string, a netip.Addr, name string) *Interface {
 	if i := s.connected(vrf, a); i != nil {
 		return i
@@ -76,7 +90,8 @@ func (s *surroundings) connected(vrf string, a netip.Addr) *Interface {
 	return nil
 }
 
-// router notes the subnets of a router, and what its neighbours and routes tell about them.
+// addRouter records the subnets of a router, and the evidence about them from its BGP neighbours
+// and static routes.
 func (f *finder) router(r *Router) {
 	s := &surroundings{Router: r, nets: r.nets(), names: r.names(), clues: map[*Interface]*clue{}}
 	for _, nets := range s.nets {
@@ -114,7 +129,9 @@ func (f *finder) router(r *Router) {
 	f.listens(s)
 }
 
-// listens notes where dynamic BGP neighbours may be in the connected subnets. A range for all addresses says nothing about a LAN.
+// addDynamicNeighbourRanges records the parts of the connected subnets from which the router
+// accepts dynamic BGP neighbours. A range that covers all addresses is ignored for LANs, because it
+// is no evidence about them.
 func (f *finder) listens(s *surroundings) {
 	seen := map[Route]bool{}
 	for _, l := range s.Listens {
@@ -134,20 +151,23 @@ func (f *finder) listens(s *surroundings) {
 	}
 }
 
-// described notes what an interface itself says.
+// interfaceEvidence returns the evidence from the interface's own configuration.
 func (f *finder) described(i *Interface) *clue {
 	c := newClue()
 	c.ours, c.far = i.Core, slices.Clone(i.Peers)
 	f.named(c.weak, "description", i.Description)
 	f.named(c.weak, "service", i.Service)
 	f.named(c.weak, "VRF", i.VRF)
-	if i.Service != "" || strings.Contains(i.Name, "-") && !strings.Contains(i.Name, "/") { // SR OS, where operators choose the name
+	if i.Service != "" || strings.Contains(i.Name, "-") && !strings.Contains(i.Name, "/") {
+		// On SR OS, operators choose interface names, which may name a customer.
 		f.named(c.weak, "interface", i.Name)
 	}
 	return c
 }
 
-// edge notes the address of another network's router that is in no subnet of ours: it is configured elsewhere, or more than a hop away.
+// addRemoteEdge records a as the address of another network's router that is not in a connected
+// subnet, because its subnet is configured elsewhere or is several hops away. It ignores the
+// operator's own addresses, and private addresses in a VRF unless they are in an official prefix.
 func (f *finder) edge(s *surroundings, a netip.Addr, vrf, description, why string) {
 	if !a.IsGlobalUnicast() || f.own[a] {
 		return
@@ -160,7 +180,8 @@ func (f *finder) edge(s *surroundings, a netip.Addr, vrf, description, why strin
 	}
 }
 
-// neighbour notes what a BGP neighbour tells.
+// addNeighbourEvidence adds the evidence from a BGP neighbour to the interface that leads to it. An
+// eBGP neighbour without such an interface is recorded as an Edge.
 func (f *finder) neighbour(s *surroundings, n *Neighbour) {
 	outside := n.ASN != 0 && n.ASN != s.ASN
 	i := s.through(n.VRF, n.Address, n.Interface)
@@ -189,7 +210,8 @@ func (f *finder) neighbour(s *surroundings, n *Neighbour) {
 	f.named(c.weak, "BGP neighbour", n.Description)
 }
 
-// route notes what a static route tells.
+// addRouteEvidence adds the evidence from a static route to its outgoing interface. A next hop
+// outside the connected subnets is recorded as an Edge.
 func (f *finder) route(s *surroundings, r Route) {
 	_, id, official := f.official.LookupPrefixLPM(r.Prefix.Masked())
 	i := s.through(r.VRF, r.NextHop, r.Interface)
@@ -198,7 +220,8 @@ func (f *finder) route(s *surroundings, r Route) {
 		if i == nil || s.connected(i.VRF, r.NextHop) == nil {
 			f.edge(s, r.NextHop, r.VRF, r.Description, fmt.Sprintf("next hop of the static route %s, and no interface is in its subnet", r.Prefix))
 		}
-	case r.Prefix.IsSingleIP() && r.Interface != "" && !strings.HasPrefix(r.Interface, "dsc."): // the far end of an unnumbered interface
+	case r.Prefix.IsSingleIP() && r.Interface != "" && !strings.HasPrefix(r.Interface, "dsc."):
+		// A host route through an interface points to the far end of an unnumbered link.
 		f.edge(s, r.Prefix.Addr(), r.VRF, r.Description, fmt.Sprintf("host route through %s, which has no subnet", r.Interface))
 	}
 	if i == nil {

@@ -12,7 +12,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Collect makes a collection for the source of that name, from which documents are made. What other documents protect already is left to them.
+// Collect converts the subnets to a collection of links and protected blocks for the named source,
+// from which the importer builds documents. It creates no block for a subnet that known documents
+// from other sources already protect.
 func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Collection {
 	c := importer.New(source)
 	c.LinksOnly = true
@@ -67,7 +69,7 @@ func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Co
 	return c
 }
 
-// inner names a link inside a prefix that is not the whole of it.
+// narrowerLink returns the prefix of a link that is strictly inside p, or "" if there is none.
 func inner(links *bart.Table[string], p netip.Prefix) string {
 	for q := range links.Subnets(p) {
 		if q != p {
@@ -77,8 +79,9 @@ func inner(links *bart.Table[string], p netip.Prefix) string {
 	return ""
 }
 
-// Open are the subnets in which rules could act though they should not, or which nobody has described: those that are neither protected nor a
-// customer's network in its official space.
+// Unresolved returns the subnets that are neither protected nor a customer's host network within an
+// official prefix. Either rules could affect them although they should not, or the inventory does
+// not describe them.
 func Open(subnets []Subnet) []Subnet {
 	return slices.DeleteFunc(slices.Clone(subnets), func(s Subnet) bool { return s.Protected || s.Kind == Network && s.Official })
 }

@@ -6,21 +6,26 @@ import (
 	"strings"
 )
 
-// marks are the signs that a text was saved as a router's whole configuration, so that it must end like one. Excerpts and hand-written files
-// have none.
+// backupMarkers records the signs that a text was saved as a router's complete configuration, which
+// determine how it must end. Excerpts and hand-written files have none.
 type marks struct {
-	end      bool // EOS, IOS XR and vtysh print "end"
-	sros     bool // the classic CLI prints "exit all"; MD-CLI closes its braces
-	finished bool // SR OS prints "# Generated" and "# Finished"; backup tools remove both
+	// needsEnd is true if the text must end with "end", as EOS, IOS XR and vtysh output does.
+	end bool
+	// sros is true for SR OS, whose classic CLI ends with "exit all" and whose MD-CLI closes its
+	// braces.
+	sros bool
+	// needsFinished is true if SR OS's "# Generated" line was seen without its "# Finished" line.
+	// Backup tools remove both.
+	finished bool
 	junos    bool
-	paged    bool // the text ends at a pager's prompt
+	paged    bool // endsAtPager is true if the text ends at a pager's prompt.
 }
 
 func hasPrefix(s string, prefixes ...string) bool {
 	return slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(s, p) })
 }
 
-// note looks at an unindented line.
+// observeLine updates the markers from an unindented line.
 func (m *marks) note(s string) {
 	if _, vendor, ok := strings.Cut(s, "RANCID-CONTENT-TYPE: "); ok {
 		m.end = vendor == "cisco" || hasPrefix(vendor, "arista", "cisco-xr", "ios-xr", "ios-exr", "frr")
@@ -28,9 +33,10 @@ func (m *marks) note(s string) {
 	}
 	switch {
 	case hasPrefix(s, "! Command: show run", "! Command: show start", "! Startup-config ", "!! IOS XR Configuration", "Building configuration", "Current configuration"),
-		// What remains where a backup tool strips the header.
+		// These lines remain if a backup tool strips the header.
 		hasPrefix(s, "! device: ", "! boot system ", "transceiver qsfp default-mode ", "no aaa root", "!! Last configuration change", "interface MgmtEth"),
-		hasPrefix(s, "! Last configuration change", "! Cisco IOS ", "! Node   "): // the last is from "show platform"
+		hasPrefix(s, "! Last configuration change", "! Cisco IOS ", "! Node   "):
+		// The last prefix is from "show platform".
 		m.end = true
 	case hasPrefix(s, "# TiMOS-", `echo "System Configuration"`):
 		m.sros = true
@@ -43,7 +49,8 @@ func (m *marks) note(s string) {
 	}
 }
 
-// commandMarks returns the marks of a line with a prompt, if its command prints the whole configuration, however abbreviated.
+// markersForCommand returns the markers for a prompt line whose command, possibly abbreviated,
+// prints the complete configuration.
 func commandMarks(s string) marks {
 	for _, pipe := range []string{" | no-more", " | display set", " | display omit"} {
 		s = strings.Replace(s, pipe, "", 1)
@@ -52,7 +59,7 @@ func commandMarks(s string) marks {
 	return marks{end: abbreviates(last, "running-config", 3), junos: strings.Contains(s, "> sh") && abbreviates(last, "configuration", 4)}
 }
 
-// truncated returns an error if the configuration lacks the end that its marks promise.
+// checkComplete returns an error if the configuration lacks the ending that its markers require.
 func (c configuration) truncated(s syntax) error {
 	mayBeJunos := s == junosBraces || s == unknown
 	missing := ""
@@ -76,7 +83,7 @@ func (c configuration) truncated(s syntax) error {
 	return errors.New("the backup is truncated: " + missing + " is missing; save the whole configuration again")
 }
 
-// endsWith reports whether the marker follows the last statement of each router.
+// endsWith reports whether marker follows the last statement of each router in the configuration.
 func (c configuration) endsWith(marker string) bool {
 	var begun, ended bool
 	var host, block string

@@ -13,17 +13,18 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// customers is what the documents say of them.
+// customerIndex indexes the existing inventory documents, to find customers by prefix, AS number
+// and name.
 type customers struct {
 	official  *bart.Table[string]
 	links     *bart.Table[string]
 	protected *netipx.IPSet
-	systems   map[uint32][]string // by AS number
+	systems   map[uint32][]string // customer IDs by AS number
 	within    map[string]string
-	phrases   map[string][]phrase // by their first word
+	phrases   map[string][]phrase // keyed by their first word
 }
 
-// phrase is an id or a name, in words.
+// phrase is a customer's ID, name or AS tag, split into lowercase words.
 type phrase struct {
 	words []string
 	id    string
@@ -65,18 +66,20 @@ func index(known []*pb.Document) *customers {
 	return c
 }
 
-// telling reports whether words can be searched for: not what descriptions have anyway, such as "ge" or "1000".
+// isDistinctive reports whether the words are specific enough to search for in descriptions. It
+// rejects short strings that occur there anyway, such as "ge" or "1000".
 func telling(w []string) bool {
 	text := strings.Join(w, "")
 	return len(text) >= 5 || len(text) >= 3 && strings.IndexFunc(text, unicode.IsLetter) >= 0
 }
 
-// plainWords are the letters and digits of a text, in small letters.
+// lowercaseWords splits text into lowercase words that consist of letters and digits.
 func plainWords(text string) []string {
 	return strings.FieldsFunc(strings.ToLower(text), func(c rune) bool { return !unicode.IsLetter(c) && !unicode.IsDigit(c) })
 }
 
-// named notes the customers that a text names. A name inside a longer one does not count: University in University Hospital.
+// addNamedCustomers adds each customer that text mentions to out, with where as its value. A name
+// inside a longer customer name does not count, such as University in University Hospital.
 func (c *customers) named(out map[string]string, where, text string) {
 	w := plainWords(text)
 	type match struct {

@@ -15,45 +15,58 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Kind says what a subnet is for.
+// Kind is the purpose of a subnet.
 type Kind string
 
 // The kinds of subnet.
 const (
-	Link           Kind = "link"           // joins a customer, or another operator
-	Network        Kind = "network"        // has room for hosts: customers are attacked there, so that it is no link
-	Infrastructure Kind = "infrastructure" // loopbacks, management, links between own routers
-	Exchange       Kind = "exchange"       // the LAN of an internet exchange
-	Edge           Kind = "edge"           // a far end that is in no link: a BGP neighbour, next hop or tunnel endpoint
+	// Link is a subnet that connects a customer or another operator.
+	Link Kind = "link"
+	// Network is a subnet with room for hosts. It is not treated as a link, because attacks on
+	// those hosts must be mitigated.
+	Network Kind = "network"
+	// Infrastructure is a loopback, a management network or a link between the operator's own
+	// routers.
+	Infrastructure Kind = "infrastructure"
+	// Exchange is the peering LAN of an Internet exchange.
+	Exchange Kind = "exchange"
+	// Edge is a remote address outside any link, such as a BGP neighbour, a next hop or a tunnel
+	// endpoint.
+	Edge Kind = "edge"
 )
 
-// Subnet is one that a router is connected to.
+// Subnet is a subnet that a router is connected to, with its classification.
 type Subnet struct {
 	Prefix      netip.Prefix `json:"prefix"`
 	Kind        Kind         `json:"kind"`
-	Customer    string       `json:"customer,omitempty"` // empty: not certain
+	Customer    string       `json:"customer,omitempty"` // empty if the owner is uncertain
 	Router      string       `json:"router"`
 	Interface   string       `json:"interface,omitempty"`
 	VRF         string       `json:"vrf,omitempty"`
 	Description string       `json:"description,omitempty"`
-	Near        []netip.Addr `json:"near,omitempty"` // addresses of own routers
-	Far         []netip.Addr `json:"far,omitempty"`  // other addresses that are known
-	// Why says what the kind and the customer are taken from, or what speaks for whom.
+	Near        []netip.Addr `json:"near,omitempty"` // addresses of the operator's routers
+	Far         []netip.Addr `json:"far,omitempty"`  // known addresses of other routers
+	// Why describes the evidence for the kind and the customer, or lists the candidates if the
+	// customer is uncertain.
 	Why string `json:"why"`
-	// Protected reports whether no rule acts in it by the documents that exist.
+	// Protected is true if the existing documents keep all rules away from the subnet.
 	Protected bool `json:"protected"`
-	// Official reports whether it lies in official space, where rules may act.
+	// Official is true if the subnet lies in an official prefix, where rules may apply.
 	Official bool `json:"official"`
 
-	disputed bool // the inventory and the router name different customers for the link
+	// disputed is true if the inventory and the router's configuration name different customers for
+	// the link.
+	disputed bool
 	place    string
-	hosts    bool // it is not protected as a whole, so that attacks on its hosts can be mitigated
+	// keepsHostsMitigable is true if the subnet is not to be protected as a whole, so that attacks
+	// on its hosts can be mitigated.
+	hosts bool
 }
 
-// Place says where the subnet is configured.
+// Place returns the router and file in which the subnet is configured.
 func (s *Subnet) Place() string { return s.place }
 
-// String describes the subnet for a list of open questions.
+// String describes the subnet for a list of unresolved subnets.
 func (s *Subnet) String() string {
 	out := s.Prefix.String()
 	if len(s.Far) > 0 {
@@ -71,7 +84,7 @@ func (s *Subnet) String() string {
 	return out
 }
 
-// end is an interface in a subnet.
+// subnetInterface is a router interface in a subnet, with its address there and its evidence.
 type end struct {
 	*Router
 	*Interface
@@ -79,16 +92,18 @@ type end struct {
 	address netip.Addr
 }
 
-// finder is the state of Find.
+// finder holds the state of one call of Find.
 type finder struct {
 	*customers
-	own     map[netip.Addr]bool // addresses of all routers
+	own     map[netip.Addr]bool // addresses of all given routers
 	subnets map[netip.Prefix][]end
-	dynamic map[netip.Prefix][]netip.Prefix // by subnet: where dynamic BGP neighbours may be
+	// dynamic maps each subnet to the ranges in it from which dynamic BGP neighbours are accepted.
+	dynamic map[netip.Prefix][]netip.Prefix
 	out     []Subnet
 }
 
-// Find returns the subnets of the routers, by address. Known are the documents that exist: they tell the customers.
+// Find returns the classified subnets of the routers, sorted by prefix. It uses the existing
+// inventory documents in known to identify customers.
 func Find(routers []*Router, known []*pb.Document) []Subnet {
 	f := finder{customers: index(known), own: map[netip.Addr]bool{}, subnets: map[netip.Prefix][]end{}, dynamic: map[netip.Prefix][]netip.Prefix{}}
 	for _, r := range routers {
@@ -115,7 +130,7 @@ func Find(routers []*Router, known []*pb.Document) []Subnet {
 	return slices.CompactFunc(f.out, func(a, b Subnet) bool { return a.Prefix == b.Prefix && a.Kind == Edge && b.Kind == Edge })
 }
 
-// isManagement reports whether an interface is there for the management of the router.
+// isManagement reports whether the name or VRF of an interface marks it as a management interface.
 func isManagement(i *Interface) bool {
 	name, _, _ := strings.Cut(strings.ToLower(i.Name), ".")
 	vrf := strings.ToLower(i.VRF)
@@ -124,12 +139,13 @@ func isManagement(i *Interface) bool {
 	return byName || byVRF
 }
 
-// isPrivate reports whether an address is reused by many (RFC 1918, 4193, 6598).
+// isPrivate reports whether a is a private or shared address (RFC 1918, RFC 4193, RFC 6598).
 func isPrivate(a netip.Addr) bool {
 	return a.IsPrivate() || netip.PrefixFrom(netip.AddrFrom4([4]byte{100, 64}), 10).Contains(a)
 }
 
-// subnet judges a subnet by all interfaces in it.
+// classifySubnet determines the kind and customer of the subnet p from all interfaces in it, and
+// adds it to the result. Interfaces that are shut down count only if none is up.
 func (f *finder) subnet(p netip.Prefix, ends []end) {
 	if up := slices.DeleteFunc(slices.Clone(ends), func(e end) bool { return e.Down }); len(up) > 0 {
 		ends = up
@@ -155,7 +171,9 @@ func (f *finder) subnet(p netip.Prefix, ends []end) {
 	}
 	_, owner, official := f.official.LookupPrefixLPM(p)
 	if isPrivate(p.Addr()) && !official && !slices.ContainsFunc(ends, func(e end) bool { return e.VRF == "" }) {
-		return // of a private network, whose addresses many may use; no rule acts there
+		// The subnet belongs to a private VRF. Its addresses may be reused, and no rule applies
+		// there.
+		return
 	}
 	switch s.Kind, s.Why = infrastructure(p, first.Interface, all, slices.Sorted(maps.Keys(routers))); {
 	case s.Kind != "":
@@ -175,17 +193,20 @@ func (f *finder) subnet(p netip.Prefix, ends []end) {
 	}
 }
 
-// isLink reports whether a subnet that is no infrastructure is protected as a whole.
+// isLink reports whether a subnet that is not infrastructure is a link, which is protected as a
+// whole.
 func (f *finder) isLink(p netip.Prefix, c *clue, official bool) bool {
 	if importer.Narrow(p, 29, 64) {
 		routed := p.Addr().Is4() && c.routed4 || p.Addr().Is6() && c.routed6
 		hasRouter := routed || len(c.far)+len(f.dynamic[p]) > 0
 		return importer.Narrow(p, 30, 126) || !official || hasRouter
 	}
-	return importer.Narrow(p, 24, 48) && slices.Contains(f.dynamic[p], p) // any address may be a router's
+	// If dynamic neighbours may use the whole subnet, any address in it may belong to a router.
+	return importer.Narrow(p, 24, 48) && slices.Contains(f.dynamic[p], p)
 }
 
-// farEnds adds the known routers in a subnet that is not protected as a whole.
+// addFarEnds adds an Edge for each known router address and dynamic neighbour range in s, which is
+// not protected as a whole.
 func (f *finder) farEnds(s Subnet, far []netip.Addr) {
 	around := s.Prefix
 	s.Kind = Edge
@@ -204,7 +225,8 @@ func (f *finder) farEnds(s Subnet, far []netip.Addr) {
 	}
 }
 
-// infrastructure says what makes a subnet one of the operator's, or of an exchange. Empty: it is neither.
+// infrastructureKind returns Infrastructure or Exchange, with the evidence, if the subnet belongs
+// to the operator or to an Internet exchange. Otherwise it returns empty strings.
 func infrastructure(p netip.Prefix, first *Interface, all *clue, routers []string) (kind Kind, why string) {
 	narrow := importer.Narrow(p, 30, 126)
 	switch {
@@ -222,20 +244,22 @@ func infrastructure(p netip.Prefix, first *Interface, all *clue, routers []strin
 	return "", ""
 }
 
-// add completes a subnet by what the documents say.
+// add sets the subnet's Protected and Official fields from the existing documents, and appends it
+// to the result.
 func (f *finder) add(s Subnet) {
 	s.Protected = f.protected.ContainsPrefix(s.Prefix)
 	_, _, s.Official = f.official.LookupPrefixLPM(s.Prefix)
 	f.out = append(f.out, s)
 }
 
-// opposite is the other address of a subnet with room for two.
+// otherHostAddress returns the remote address of a subnet with two usable addresses, if near holds
+// exactly one. Otherwise it returns the zero address.
 func opposite(p netip.Prefix, near []netip.Addr) netip.Addr {
 	if len(near) != 1 || p.Addr().BitLen()-p.Bits() > 2 || p.IsSingleIP() {
 		return netip.Addr{}
 	}
 	a := p.Addr()
-	if p.Addr().BitLen()-p.Bits() == 2 { // the first and the last are no hosts
+	if p.Addr().BitLen()-p.Bits() == 2 { // The first and last addresses are not usable by hosts.
 		a = a.Next()
 	}
 	if a == near[0] {
@@ -244,12 +268,15 @@ func opposite(p netip.Prefix, near []netip.Addr) netip.Addr {
 	return a
 }
 
-// whose returns the one customer that everything points to, and what does. Without one it says what speaks for whom.
-// The link is disputed if the inventory names a customer and the router points only to others.
+// linkOwner returns the customer of the link p and the evidence for it. The inventory takes
+// precedence. Otherwise the evidence must point to exactly one customer; if it does not, customer
+// is empty and why lists the candidates. The link is disputed if the inventory names a customer and
+// the router's configuration points only to others.
 func (f *finder) whose(p netip.Prefix, c *clue) (customer, why string, disputed bool) {
 	found := maps.Clone(c.weak)
 	maps.Copy(found, c.strong)
-	for id := range found { // the link of a customer serves those within it, too
+	for id := range found {
+		// A customer's link also serves the customers within it, so prefer the outer one.
 		for outer, steps := f.within[id], 0; outer != "" && outer != id && steps < 100; outer, steps = f.within[outer], steps+1 {
 			if found[outer] != "" {
 				delete(found, id)
@@ -280,5 +307,6 @@ func (f *finder) whose(p netip.Prefix, c *clue) (customer, why string, disputed 
 	return "", strings.Join(words, " or "), false
 }
 
-// Name is that of the router; Interface has one, too.
+// Name returns the router's name, or its file name if it has none. It resolves the ambiguity
+// between the embedded Router and Interface.
 func (e end) Name() string { return cmp.Or(e.Router.Name, e.File) }

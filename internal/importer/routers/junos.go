@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// setCommands reads the output of `display set`.
+// scanSetCommands calls f for each set and deactivate command in the output of Junos's `display
+// set`.
 func setCommands(all []line, f statement) {
 	var w []string
 	for _, l := range all {
@@ -22,7 +23,8 @@ func setCommands(all []line, f statement) {
 	}
 }
 
-// junosHidden reports a part that the router did not print, unless that hierarchy cannot hold a subnet or a far end.
+// reportJunosHidden adds a finding for a part of the configuration that the router did not print,
+// unless that hierarchy cannot contain a subnet or a remote address.
 func (r *reading) junosHidden(number int, w []string) {
 	harmless := []string{"version", "system", "chassis", "snmp", "firewall", "policy-options", "class-of-service", "event-options", "forwarding-options"}
 	if !slices.Contains(harmless, w[0]) {
@@ -30,7 +32,8 @@ func (r *reading) junosHidden(number int, w []string) {
 	}
 }
 
-// junos reads a statement of Junos. What braces contain and what `display set` prints are the same words.
+// parseJunosStatement parses a Junos statement. The brace syntax and `display set` yield the same
+// words.
 func (r *reading) junos(number int, w []string) {
 	inactive := slices.Contains(w, "inactive:")
 	if inactive || slices.Contains(w, "protect:") || slices.Contains(w, "replace:") {
@@ -52,7 +55,8 @@ func (r *reading) junos(number int, w []string) {
 	}
 }
 
-// junosHierarchy reads a statement without the group, logical system or routing instance around it.
+// parseJunosHierarchy parses a Junos statement from which the enclosing group, logical system or
+// routing instance has been removed.
 func (r *reading) junosHierarchy(number int, w []string, vrf string, group, inactive bool) {
 	switch w[0] {
 	case "interfaces":
@@ -65,7 +69,8 @@ func (r *reading) junosHierarchy(number int, w []string, vrf string, group, inac
 		switch {
 		case w[1] != "host-name" || len(w) < 3:
 		case group:
-			r.name = strings.Clone(w[2]) // of one of two routing engines
+			// A group holds the host name of one of two routing engines.
+			r.name = strings.Clone(w[2])
 		default:
 			r.host(w[2])
 		}
@@ -80,7 +85,7 @@ func (r *reading) junosHierarchy(number int, w []string, vrf string, group, inac
 			r.igp(vrf, w[2:])
 		}
 	default:
-		// Below `show configuration interfaces`.
+		// The output of `show configuration interfaces` lacks the leading keyword.
 		if slices.Contains([]string{"unit", "description", "disable"}, w[1]) {
 			r.junosInterface(number, w, inactive)
 		}
@@ -89,7 +94,7 @@ func (r *reading) junosHierarchy(number int, w []string, vrf string, group, inac
 
 func (r *reading) junosInterface(number int, w []string, inactive bool) {
 	if strings.ContainsAny(w[0], "<*") || w[0] == "interface-range" || w[0] == "traceoptions" {
-		return // addresses are not inherited from there
+		return // Interfaces do not inherit addresses from these blocks.
 	}
 	i := r.at(w[0], "")
 	w = w[1:]
@@ -121,7 +126,8 @@ func (r *reading) junosInterface(number int, w []string, inactive bool) {
 	}
 }
 
-// junosRoute reads static routes: static route PREFIX next-hop ADDRESS, also below rib NAME.
+// parseJunosRoute parses a statement below routing-options: the AS number, or "static route PREFIX
+// next-hop ADDRESS", optionally below "rib NAME".
 func (r *reading) junosRoute(vrf string, w []string) {
 	if len(w) > 2 && w[0] == "rib" {
 		w = w[2:]

@@ -5,20 +5,20 @@ import (
 	"unicode/utf8"
 )
 
-// MaxSize is the largest file, in bytes, after decompression.
+// MaxSize is the maximum size of a file in bytes, after decompression.
 const MaxSize = 64 << 20
 
-// The other limits of a file. They bound the memory, and the work for each line.
+// Further limits for one file. They bound the memory use and the work per line.
 const (
 	maxLines     = 3_000_000
 	maxLine      = 1 << 20 // bytes
-	maxWord      = 256     // bytes; the rest of a word is dropped
+	maxWord      = 256     // longer words are truncated
 	maxDepth     = 64      // nested blocks
-	maxContext   = 256     // words of the blocks around a statement
+	maxContext   = 256     // words of a statement's enclosing blocks
 	maxStatement = 100_000 // words
 	maxRouters   = 10_000
 	maxObjects   = 300_000 // interfaces, addresses, BGP neighbours and static routes
-	maxAddresses = 1024    // of one interface
+	maxAddresses = 1024    // addresses per interface
 	maxFindings  = 1000
 )
 
@@ -30,7 +30,8 @@ func tooDeep(number int) error {
 	return fmt.Errorf("line %d: blocks are nested more than %d levels or %d words deep; if braces are missing, save the configuration again", number, maxDepth, maxContext)
 }
 
-// budget counts the objects of a file. Once err is set, the remaining statements are skipped.
+// objectBudget counts the objects in a file against maxObjects. Once err is set, the remaining
+// statements are skipped.
 type budget struct {
 	objects int
 	err     error
@@ -42,7 +43,7 @@ func (b *budget) spend() {
 	}
 }
 
-// guard passes statements on to f while the budget lasts.
+// guard returns a handler that calls f only while no limit has been exceeded.
 func (b *budget) guard(f statement) statement {
 	return func(number int, w []string) {
 		if b.err == nil {
@@ -51,7 +52,7 @@ func (b *budget) guard(f statement) statement {
 	}
 }
 
-// clip cuts a text to maxWord bytes, at the start of a character.
+// truncateWord shortens s to at most maxWordBytes bytes, without splitting a UTF-8 character.
 func clip(s string) string {
 	if len(s) <= maxWord {
 		return s

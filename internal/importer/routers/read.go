@@ -12,10 +12,14 @@ import (
 	"github.com/tidegate/tidegate/internal/importer"
 )
 
-// Read reads the configurations in a text; file is where it was saved. Findings are lines that were not understood. The error says that the
-// text is truncated, damaged or too large. With either, links may be missing from the routers, which hold all that could be read.
+// Read parses the router configurations in text, which was read from file. The findings describe
+// lines that were not understood. An error means that the text is truncated, damaged or too large.
+// If there are findings or an error, the returned routers hold what could be parsed and may lack
+// links.
 func Read(file, text string) ([]*Router, []importer.Finding, error) {
-	if !strings.Contains(text, "\n") { // saved with the line ends of old Macs; elsewhere a pager writes them
+	if !strings.Contains(text, "\n") {
+		// The file has classic Mac OS line endings. In other files, carriage returns come from a
+		// pager.
 		text = strings.ReplaceAll(text, "\r", "\n")
 	}
 	r := reading{file: file, budget: &budget{}}
@@ -49,20 +53,21 @@ func Read(file, text string) ([]*Router, []importer.Finding, error) {
 	return r.routers, r.findings, nil
 }
 
-// report adds a finding about a line.
+// addFinding records a finding about the line with the given number. It stops recording once
+// maxFindings is exceeded.
 func (r *reading) report(number int, format string, args ...any) {
 	if len(r.findings) <= maxFindings {
 		r.findings = append(r.findings, importer.Finding{Place: fmt.Sprintf("%s:%d", r.file, number), Text: fmt.Sprintf(format, args...)})
 	}
 }
 
-// What is wrong with a text as a whole.
+// Errors that concern the text as a whole.
 var (
 	errIndent = errors.New("the lines have lost their indentation, so that it is not known what belongs to which interface; save the configuration again")
 	errBraces = errors.New("braces are missing: the configuration was not saved as a whole; save it again, without a pager")
 )
 
-// reading is the state of Read.
+// parser holds the state of one call of Read.
 type reading struct {
 	file   string
 	budget *budget
@@ -71,14 +76,17 @@ type reading struct {
 	findings []importer.Finding
 }
 
-// configuration reads one of them, in the syntax that it has.
+// parseConfiguration detects the syntax of one configuration, parses it and appends its routers to
+// r.routers.
 func (r *reading) configuration(c configuration) error {
 	r.builder = newBuilder(r.file, r.budget)
 	r.name = c.host
 	before, kind := len(r.routers), syntaxOf(c.lines)
 	cut := c.truncated(kind)
 	if cut != nil && kind != junosBraces && len(c.lines) > 0 {
-		c.lines = c.lines[:len(c.lines)-1] // it may end anywhere, such as in the /3 of a /30
+		// Drop the last line, because it may be cut off anywhere, for example after the /3 of a
+		// /30.
+		c.lines = c.lines[:len(c.lines)-1]
 	}
 	var err error
 	switch kind {
@@ -110,7 +118,8 @@ func (r *reading) configuration(c configuration) error {
 	return cmp.Or(err, cut)
 }
 
-// unplaced reports lines with an interface address that no interface has: their context was not understood.
+// reportUnassignedAddresses adds a finding for each line with an interface address that none of the
+// parsed interfaces has, which means that its context was not understood.
 func (r *reading) unplaced(all []line, found []*Router) {
 	known, reported := map[netip.Prefix]bool{}, map[int]bool{}
 	for _, one := range found {
@@ -132,7 +141,8 @@ func (r *reading) unplaced(all []line, found []*Router) {
 	}
 }
 
-// interfaceAddress returns what looks like the address of an interface in a line of any syntax. Its length may be in the next line.
+// interfaceAddress returns the prefix in a line of any syntax that appears to set an interface
+// address, or the zero prefix. The prefix length may be in the next line.
 func interfaceAddress(text, next string) netip.Prefix {
 	if !strings.Contains(text, "add") && !hasPrefix(text, "ip a", "ipv6 a") || hasPrefix(text, "no ", "delete ", "/*", "#", "!") {
 		return netip.Prefix{}
@@ -162,7 +172,8 @@ func interfaceAddress(text, next string) netip.Prefix {
 	return p
 }
 
-// host is called where a configuration names its router. Another name begins another router.
+// setHostname sets the name of the current router. If that router already has another name and has
+// interfaces, it starts a new router.
 func (r *reading) host(name string) {
 	if r.Name != "" && r.Name != name && len(r.Interfaces) > 0 {
 		r.end()
@@ -188,9 +199,9 @@ const (
 	cisco // IOS XR, EOS and FRR
 )
 
-// syntaxOf looks for the first line that tells.
+// detectSyntax returns the syntax of a configuration, based on the first line that identifies one.
 func syntaxOf(all []line) syntax {
-	block := false // the last line opened one
+	block := false // true once a line has opened a block
 	for _, l := range all {
 		first, rest, _ := strings.Cut(l.text, " ")
 		endsStatement := strings.HasSuffix(l.text, ";") || strings.Contains(l.text, "; ##") || strings.Contains(l.text, "; }")
@@ -213,14 +224,15 @@ func syntaxOf(all []line) syntax {
 	return unknown
 }
 
-// syntaxByWord is the syntax of a line outside of braces.
+// syntaxByWord returns the syntax that a line outside of braces implies, given its first word and
+// the rest.
 func syntaxByWord(first, rest string) syntax {
 	switch first {
 	case "set", "deactivate":
 		return junosSet
 	case "/configure":
 		return srosBraces
-	case "configure": // alone it begins a session in any of them
+	case "configure": // Without arguments, "configure" starts a session in any of the syntaxes.
 		if rest != "" {
 			return srosBraces
 		}
@@ -244,7 +256,8 @@ func syntaxByWord(first, rest string) syntax {
 	return unknown
 }
 
-// lost reports whether no line is indented though interfaces have lines of their own.
+// hasLostIndentation reports whether no line is indented although an interface statement is
+// followed by an address line.
 func lost(all []line) bool {
 	inside, address := false, false
 	for _, l := range all {

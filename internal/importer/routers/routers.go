@@ -1,6 +1,10 @@
-// Package routers finds the links of customers in router configurations as people save them: Junos, IOS XR, EOS, SR OS and FRR. Read turns
-// the text of a file into interfaces, BGP neighbours and static routes; Find says which subnets they have, what each is for, and whose it is.
-// `tidegate import routers` calls both. It reads no file itself.
+// Package routers finds customers' links in saved router configurations of Junos, IOS XR, EOS, SR
+// OS and FRR.
+//
+// Read parses the text of a file into a Router with its interfaces, BGP neighbours and static
+// routes. Find derives the connected subnets and determines the purpose and customer of each
+// Subnet. Collect converts the subnets into links and protected blocks for the inventory. The
+// command `tidegate import routers` calls these functions. The package does not open files itself.
 package routers
 
 import (
@@ -16,45 +20,51 @@ import (
 	"github.com/gaissmai/bart"
 )
 
-// Router is what its configuration says about where it is connected.
+// Router holds the parts of a router's configuration that describe its connections.
 type Router struct {
-	Name       string // host name, or that of the file
+	Name       string // host name, or else the file's name
 	File       string
-	ASN        uint32 // its own
+	ASN        uint32 // local AS number
 	Interfaces []*Interface
 	Neighbours []*Neighbour
 	Routes     []Route
-	Listens    []Route // prefixes and VRFs from which it accepts dynamic BGP neighbours
+	// Listens holds the prefixes and VRFs from which the router accepts dynamic BGP neighbours.
+	Listens []Route
 }
 
-// Interface is one with an IP address, a far end, or lines that were not understood.
+// Interface is a router interface that has an IP address, a known remote address, or lines that
+// were not understood.
 type Interface struct {
 	Name, VRF, Description string
-	// Service is what the service says that the interface belongs to (SR OS).
+	// Service holds the descriptions of the SR OS service that the interface belongs to, and of
+	// that service's customer.
 	Service   string
-	Addresses []netip.Prefix // the router's own, with their host bits
-	Peers     []netip.Addr   // far ends that the interface names itself
-	Tunnels   []netip.Addr   // outer addresses of tunnel far ends
-	Down      bool           // shut down
-	Core      bool           // an IGP or LDP has neighbours there
-	Line      int            // of the first address
+	Addresses []netip.Prefix // local addresses, with host bits
+	Peers     []netip.Addr   // remote addresses set on the interface
+	Tunnels   []netip.Addr   // outer addresses of remote tunnel ends
+	Down      bool           // administratively shut down
+	Core      bool           // true if an IGP or LDP is active on it
+	Line      int            // line number of the first address
 
 	budget  *budget
-	unknown []mention // lines with an address that were not understood
+	unknown []mention // unparsed holds the lines with an address that were not understood.
 	seen    []mention
-	parts   map[string]part // addresses without their length, or lengths without their address
+	// partialAddresses holds the addresses whose prefix length is still missing, and the lengths
+	// whose address is.
+	parts   map[string]part
 	passive bool
 	service string
 }
 
-// part is an address and its length, which may come one after the other.
+// partialAddress collects an address and its prefix length, which may be in separate statements.
 type part struct {
 	netip.Addr
 	bits  int
 	sized bool
 }
 
-// mention is an address in a line that is not understood, unless the interface is connected to it.
+// addressMention is an address in an unrecognized statement. The line is reported as not understood
+// unless the address is in one of the interface's subnets.
 type mention struct {
 	netip.Addr
 	line int
@@ -63,15 +73,17 @@ type mention struct {
 
 // Neighbour is a BGP neighbour.
 type Neighbour struct {
-	Address     netip.Addr
-	Interface   string // in place of an address, or with a link-local one
-	VRF         string
-	ASN         uint32
-	Description string // with the name and the description of its group
+	Address netip.Addr
+	// Interface is set for a neighbour that has no address or a link-local one.
+	Interface string
+	VRF       string
+	ASN       uint32
+	// Description includes the name and description of the neighbour's group.
+	Description string
 
 	group    string
 	internal bool
-	external bool // whatever its AS number
+	external bool // configured as eBGP, with any AS number
 }
 
 // Route is a static route.
@@ -83,14 +95,18 @@ type Route struct {
 	Description string
 }
 
-// builder puts a router together from the statements of its configuration, whatever their order.
+// routerBuilder assembles a Router from the statements of its configuration, in any order.
 type builder struct {
 	*Router
-	budget     *budget
-	name       string // of the host, where a group says it
+	budget *budget
+	// fallbackName is the host name from a prompt or a Junos group. It is used if the configuration
+	// sets no other name.
+	name       string
 	interfaces map[string]*Interface
-	neighbours map[string]*Neighbour // groups, too
-	services   map[string]string     // descriptions
+	neighbours map[string]*Neighbour // neighbours and neighbour groups
+	// services holds the descriptions of SR OS services and customers, and the customer of each
+	// service.
+	services map[string]string
 }
 
 func newBuilder(file string, limit *budget) *builder {
@@ -99,7 +115,8 @@ func newBuilder(file string, limit *budget) *builder {
 	}
 }
 
-// at returns the interface of that name. In SR OS two VRFs may use a name.
+// interfaceNamed returns the interface with the given name, and creates it if necessary. The VRF is
+// part of the key, because SR OS allows the same name in several VRFs.
 func (b *builder) at(name, vrf string) *Interface {
 	key := vrf + " " + name
 	i := b.interfaces[key]
@@ -112,7 +129,8 @@ func (b *builder) at(name, vrf string) *Interface {
 	return i
 }
 
-// address adds an address of the router.
+// addAddress adds a local address to the interface. It ignores link-local, loopback and duplicate
+// addresses.
 func (i *Interface) address(line int, p netip.Prefix) {
 	if p.Addr().Is4In6() {
 		p = netip.PrefixFrom(p.Addr().Unmap(), max(p.Bits()-96, 0))
@@ -129,7 +147,9 @@ func (i *Interface) address(line int, p netip.Prefix) {
 	}
 }
 
-// mention looks for addresses in the words of a line that says something else. Those of tunnels and servers are no subnets of the interface.
+// scanForAddresses looks for addresses in a statement that does not set an interface address. It
+// records tunnel endpoints and peers, and ignores statements about servers and filters. It stores
+// any other address in i.mentions.
 func (i *Interface) mention(line int, w []string) {
 	for n, word := range w {
 		switch word {
@@ -159,7 +179,7 @@ func (i *Interface) mention(line int, w []string) {
 	}
 }
 
-// farEnd adds a word to a list of the interface if it is an address, and reports whether it is.
+// addFarEnd appends word to list if it is a global unicast address, and reports whether it is.
 func (i *Interface) farEnd(list *[]netip.Addr, word string) bool {
 	a, _ := address(word)
 	if a.IsGlobalUnicast() {
@@ -169,13 +189,15 @@ func (i *Interface) farEnd(list *[]netip.Addr, word string) bool {
 	return a.IsGlobalUnicast()
 }
 
-// unread notes a line with an address that is not understood.
+// addUnparsedLine records a line with an address that was not understood.
 func (i *Interface) unread(line int, text string) {
 	i.unknown = append(i.unknown, mention{line: line, text: text})
 	i.budget.spend()
 }
 
-// malformed handles an address statement whose value is no prefix: a keyword such as dhcp, or a damaged or masked address.
+// handleMalformedAddress handles an address statement whose value is not a prefix. The value is
+// either a keyword such as dhcp, or a damaged or redacted address, which is recorded as not
+// understood.
 func (i *Interface) malformed(line int, value string, w []string) {
 	if a, _ := address(value); !a.IsLinkLocalUnicast() && strings.ContainsAny(value, ".:<{$") {
 		i.unread(line, phraseOf(w))
@@ -184,10 +206,11 @@ func (i *Interface) malformed(line int, value string, w []string) {
 	i.mention(line, w)
 }
 
-// phraseOf joins words into a text of bounded length that does not refer to the file's memory.
+// joinWords joins words with spaces and truncates the result. It returns a copy, so that the file's
+// text can be garbage-collected.
 func phraseOf(w []string) string { return strings.Clone(clip(strings.Join(w, " "))) }
 
-// after returns the word that follows the first of the keywords, or "".
+// wordAfter returns the word that follows the first occurrence of any of the keywords, or "".
 func after(w []string, keywords ...string) string {
 	for n := 1; n < len(w); n++ {
 		if slices.Contains(keywords, w[n-1]) {
@@ -197,7 +220,8 @@ func after(w []string, keywords ...string) string {
 	return ""
 }
 
-// scoped reads an address that may name its interface: fe80::2%eth1, or fe80::2-NAME in SR OS. A quoted name is the next word.
+// parseScopedAddress parses an address that may include an interface name: fe80::2%eth1, or
+// fe80::2-NAME in SR OS. If the name is quoted, it is in the next word.
 func scoped(w []string) (a netip.Addr, name string) {
 	text := w[0]
 	if at := strings.IndexAny(text, "%-"); at >= 0 {
@@ -209,14 +233,16 @@ func scoped(w []string) (a netip.Addr, name string) {
 	return a, strings.Clone(name)
 }
 
-// address reads an address, with or without a length.
+// parseAddress parses an IP address. It ignores a prefix length, a zone and surrounding
+// punctuation.
 func address(word string) (netip.Addr, bool) {
 	word, _, _ = strings.Cut(strings.Trim(word, `[]",;`), "/")
 	a, err := netip.ParseAddr(word)
 	return a.Unmap().WithZone(""), err == nil
 }
 
-// prefix reads a prefix at the beginning of words: 192.0.2.1/30, or 192.0.2.1 255.255.255.252. It returns how many words it had, or 0.
+// parsePrefix parses a prefix at the beginning of w, written as 192.0.2.1/30 or as 192.0.2.1
+// 255.255.255.252. It also returns the number of words used, which is 0 if there is no prefix.
 func prefix(w []string) (netip.Prefix, int) {
 	if len(w) == 0 {
 		return netip.Prefix{}, 0
@@ -228,7 +254,8 @@ func prefix(w []string) (netip.Prefix, int) {
 	if err != nil || len(w) < 2 || !a.Is4() {
 		return netip.Prefix{}, 0
 	}
-	if !strings.Contains(w[1], ".") { // a distance, or a word
+	if !strings.Contains(w[1], ".") {
+		// The next word is an administrative distance or a keyword, not a netmask.
 		return netip.Prefix{}, 0
 	}
 	bits := length(w[1])
@@ -238,7 +265,7 @@ func prefix(w []string) (netip.Prefix, int) {
 	return netip.PrefixFrom(a, bits), 2
 }
 
-// length reads a prefix length, or a mask; -1 is neither.
+// parsePrefixLength parses a prefix length or an IPv4 netmask. It returns -1 if word is neither.
 func length(word string) int {
 	if n, err := strconv.Atoi(word); err == nil && n <= 128 {
 		return n
@@ -256,7 +283,8 @@ func length(word string) int {
 	return bits
 }
 
-// asn reads an AS number, in asdot notation too (RFC 5396), which routers print precisely.
+// parseASN parses an AS number in plain or asdot notation (RFC 5396). It returns 0 if word is not a
+// number.
 func asn(word string) uint32 {
 	var high, low uint32
 	if n, err := fmt.Sscanf(word, "%d.%d", &high, &low); err == nil && n == 2 {
@@ -268,7 +296,8 @@ func asn(word string) uint32 {
 	return low
 }
 
-// route adds a static route, or to the last one what more is said about it.
+// addRoute adds a static route. If the route repeats the previous one, it only updates that route's
+// description.
 func (b *builder) route(r Route) {
 	if n := len(b.Routes); n > 0 {
 		last := &b.Routes[n-1]
@@ -284,7 +313,7 @@ func (b *builder) route(r Route) {
 	b.budget.spend()
 }
 
-// listen notes the prefixes in a statement about dynamic BGP neighbours.
+// addListenRanges records the prefixes in a statement about dynamic BGP neighbours.
 func (b *builder) listen(vrf string, w []string) {
 	for _, word := range w {
 		if word == "all" {
@@ -296,7 +325,8 @@ func (b *builder) listen(vrf string, w []string) {
 	}
 }
 
-// entry returns the neighbour or group of that name.
+// neighbourEntry returns the neighbour or group with the given scope and name, and creates it if
+// necessary.
 func (b *builder) entry(scope, name, vrf string) *Neighbour {
 	key := scope + " " + name
 	if b.neighbours[key] == nil {
@@ -306,21 +336,24 @@ func (b *builder) entry(scope, name, vrf string) *Neighbour {
 	return b.neighbours[key]
 }
 
-// peer returns the neighbour that the words after "neighbor" name. Group is the one around the statement, if any.
+// parseNeighbour returns the neighbour that the words after the keyword "neighbor" identify. The
+// argument group is the enclosing neighbour group, or nil.
 func (b *builder) peer(vrf string, w []string, group *Neighbour) *Neighbour {
 	var n *Neighbour
 	switch a, name := scoped(w); {
-	case a.IsValid() && strings.HasPrefix(strings.TrimLeft(w[0], "0123456789abcdefABCDEF.:"), "/"): // a range of IOS XR
+	case a.IsValid() && strings.HasPrefix(strings.TrimLeft(w[0], "0123456789abcdefABCDEF.:"), "/"):
+		// In IOS XR, a prefix is a range for dynamic neighbours.
 		b.listen(vrf, w[:1])
 		return &Neighbour{}
-	case a.IsLinkLocalUnicast(): // many interfaces may have a neighbour with this address
+	case a.IsLinkLocalUnicast():
+		// Several interfaces may have a neighbour with the same link-local address.
 		name = cmp.Or(name, strings.Clone(after(w, "interface", "local-interface", "update-source")))
 		n = b.entry(vrf, a.String()+" "+name, vrf)
 		n.Address, n.Interface = a, name
 	case a.IsValid():
 		n = b.entry(vrf, w[0], vrf)
 		n.Address = a
-	default: // a group of EOS and FRR, or an interface
+	default: // The word is an interface name, or the name of an EOS or FRR peer group.
 		name = cmp.Or(after(w[:min(len(w), 2)], "interface"), w[0])
 		n = b.entry("", name, vrf)
 		n.Interface = strings.Clone(name)
@@ -331,7 +364,8 @@ func (b *builder) peer(vrf string, w []string, group *Neighbour) *Neighbour {
 	return n
 }
 
-// bgp reads a statement about a BGP neighbour or a group of them. All vendors use nearly the same words.
+// parseBGPStatement parses a statement about a BGP neighbour or neighbour group. All vendors use
+// nearly the same keywords.
 func (b *builder) bgp(vrf string, w []string) {
 	var peer, group *Neighbour
 	for len(w) > 1 {
@@ -371,7 +405,8 @@ func (b *builder) bgp(vrf string, w []string) {
 	}
 }
 
-// igp reads a statement of a routing protocol about an interface.
+// parseIGPStatement parses a statement that enables an IGP or MPLS protocol on an interface, and
+// marks the interface as core. It ignores statements in a VRF.
 func (b *builder) igp(vrf string, w []string) {
 	at := slices.Index(w, "interface")
 	if at < 0 || at+1 >= len(w) || vrf != "" {
@@ -386,11 +421,13 @@ func (b *builder) igp(vrf string, w []string) {
 	}
 }
 
-// router finishes the router. It is nil if there is nothing about interfaces.
+// build resolves the settings that interfaces and neighbours inherit, and returns the finished
+// router. It returns nil if the router has no interfaces and no neighbours.
 func (b *builder) router() *Router {
 	var physical map[string]*Interface
 	for _, i := range b.Interfaces {
-		if name, unit := strings.CutSuffix(i.Name, ".0"); unit { // Junos
+		if name, unit := strings.CutSuffix(i.Name, ".0"); unit {
+			// In Junos, unit 0 inherits from its physical interface.
 			if physical == nil {
 				physical = map[string]*Interface{}
 				for _, one := range b.Interfaces {
@@ -419,7 +456,8 @@ func (b *builder) router() *Router {
 			b.Neighbours = append(b.Neighbours, n)
 		}
 	}
-	for _, n := range b.Neighbours { // when no group is asked any more
+	for _, n := range b.Neighbours {
+		// Extend the descriptions in a second pass, after all inheritance from groups is done.
 		if g := b.neighbours[" "+n.group]; g != nil && g != n {
 			n.Description = strings.Join(strings.Fields(n.Description+" "+n.group+" "+g.Description), " ")
 		}
@@ -436,7 +474,8 @@ func (b *builder) router() *Router {
 	return b.Router
 }
 
-// finish judges what could not be judged before all addresses were known.
+// finish performs the checks that need all addresses of the interface. It records incomplete
+// addresses and mentions outside its subnets as not understood.
 func (i *Interface) finish() {
 	i.Core = i.Core && !i.passive
 	for _, p := range i.parts {
@@ -453,13 +492,13 @@ func (i *Interface) finish() {
 	i.Peers = distinct(i.Peers)
 }
 
-// distinct sorts addresses and removes duplicates.
+// sortedUnique sorts the addresses in place and removes duplicates.
 func distinct(all []netip.Addr) []netip.Addr {
 	slices.SortFunc(all, netip.Addr.Compare)
 	return slices.Compact(all)
 }
 
-// names returns the interfaces by name and by shortName.
+// interfacesByName returns the interfaces, keyed both by name and by shortName.
 func (r *Router) names() map[string]*Interface {
 	out := map[string]*Interface{}
 	for _, i := range r.Interfaces {
@@ -468,7 +507,7 @@ func (r *Router) names() map[string]*Interface {
 	return out
 }
 
-// shortName is the same for Ethernet1 and Et1.
+// shortName abbreviates an interface name, so that Ethernet1 and Et1 yield the same result.
 func shortName(name string) string {
 	if at := strings.IndexAny(name, "0123456789"); at > 2 && name[0] >= 'A' && name[0] <= 'Z' {
 		return name[:2] + name[at:]
@@ -476,7 +515,8 @@ func shortName(name string) string {
 	return name
 }
 
-// nets is which interface an address is connected to, by VRF.
+// subnetsByVRF returns, for each VRF, a table that maps connected subnets and peer addresses to
+// their interface.
 func (r *Router) nets() map[string]*bart.Table[*Interface] {
 	out := map[string]*bart.Table[*Interface]{}
 	for _, i := range r.Interfaces {

@@ -7,12 +7,12 @@ import (
 	"strings"
 )
 
-// sros reads a statement of SR OS, in the words of the classic CLI or of MD-CLI.
+// parseSROSStatement parses an SR OS statement in the syntax of the classic CLI or of MD-CLI.
 func (r *reading) sros(number int, w []string) {
 	if len(w) > 0 && (w[0] == "configure" || w[0] == "/configure") {
 		w = w[1:]
 	}
-	if len(w) > 3 && w[0] == "groups" { // group NAME
+	if len(w) > 3 && w[0] == "groups" { // Skip "groups group NAME".
 		w = w[3:]
 	}
 	if len(w) < 2 {
@@ -37,7 +37,8 @@ func (r *reading) sros(number int, w []string) {
 	}
 }
 
-// srosService reads service ies|vprn ID [name NAME] [customer ID] [vpn ID] [create] …. The customer is one that the router has a description of.
+// parseSROSService parses a service of the form ies|vprn|vpls ID [name NAME] [customer ID] [vpn ID]
+// [create] …. It also stores the descriptions of the customers that are defined on the router.
 func (r *reading) srosService(number int, w []string) {
 	if len(w) < 3 {
 		return
@@ -83,7 +84,8 @@ func (r *reading) srosService(number int, w []string) {
 	r.srosContext(number, vrf, kind+" "+id, w)
 }
 
-// srosContext reads what the base router and services have in common.
+// parseSROSRoutingInstance parses the statements that the base router and services have in common:
+// interfaces, static routes and routing protocols.
 func (r *reading) srosContext(number int, vrf, service string, w []string) {
 	if len(w) < 2 {
 		return
@@ -111,7 +113,7 @@ func (r *reading) srosContext(number int, vrf, service string, w []string) {
 	}
 }
 
-// sros reads what is said about an interface.
+// parseSROSStatement parses an SR OS statement about the interface.
 func (i *Interface) sros(number int, w []string) {
 	if len(w) == 0 {
 		return
@@ -132,8 +134,8 @@ func (i *Interface) sros(number int, w []string) {
 	}
 }
 
-// lengthLater reads ADDRESS/LENGTH, ADDRESS MASK, and ADDRESS prefix-length LENGTH. The length may be in a statement of its own, such as that of
-// the primary address in MD-CLI.
+// parseSplitAddress parses ADDRESS/LENGTH, ADDRESS MASK, or ADDRESS prefix-length LENGTH. The
+// length may be in a separate statement with the same key, as for the primary address in MD-CLI.
 func (i *Interface) lengthLater(number int, key string, w []string) {
 	if p, used := prefix(w); used > 0 {
 		i.address(number, p)
@@ -155,7 +157,7 @@ func (i *Interface) lengthLater(number int, key string, w []string) {
 		i.malformed(number, cmp.Or(after(w, "address"), w[0]), w)
 	}
 	if slices.ContainsFunc(i.Addresses, func(p netip.Prefix) bool { return p.Addr() == a }) {
-		return // more about a known one
+		return // The statement adds details to a known address.
 	}
 	if !strings.HasSuffix(key, "primary") {
 		key += " " + a.String()
@@ -184,7 +186,8 @@ func (i *Interface) lengthLater(number int, key string, w []string) {
 	i.parts[strings.Clone(key)] = known
 }
 
-// srosRoute reads PREFIX next-hop ADDRESS …, in MD-CLI route PREFIX route-type unicast next-hop ADDRESS ….
+// parseSROSRoute parses a static route of the form PREFIX next-hop ADDRESS …, or in MD-CLI route
+// PREFIX route-type unicast next-hop ADDRESS ….
 func (r *reading) srosRoute(vrf string, w []string) {
 	if len(w) > 1 && w[0] == "route" {
 		w = w[1:]

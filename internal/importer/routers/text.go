@@ -8,7 +8,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// line is one of a file, without what a terminal adds.
+// configLine is a line of a configuration file, without indentation and terminal control sequences.
 type line struct {
 	text   string
 	indent int
@@ -17,18 +17,22 @@ type line struct {
 
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var (
-	// pager finds what a pager wrote, where a program took away the characters that delete it.
+	// pagerPattern matches a pager's prompt that remains because a program stripped the control
+	// characters that would have erased it.
 	pager = spelling.Pattern(`^\s*(-+ ?\(?[Mm]ore[^-]*-+|Press (any key to continue|Q to quit)[^.]*\.?)`)
-	// date finds the line that IOS XR, and optionally Junos, prints before the answer to a command.
+	// datePattern matches the timestamp that IOS XR, and optionally Junos, prints before a
+	// command's output.
 	date = spelling.Pattern(`^((Mon|Tue|Wed|Thu|Fri|Sat|Sun) )?[A-Z][a-z]{2} +[0-9]+ `)
-	// prompt finds a command that prints a configuration, with the host name before it.
+	// promptPattern matches a CLI prompt followed by a command that prints a configuration, and
+	// captures the host name.
 	prompt = spelling.Pattern(`^(?:\{[^}]*\} *)?(?:\*?[A-D]:|RP/[^:]*:)?(?:[\w.-]+@)?([A-Za-z0-9][\w.-]*)(?::\S*)?(?:\([^)]*\))?[#>$%] *(?:do +)?(?:sh|show|admin|display|info|more|cat|vtysh|sudo|write)\b`)
 )
 
-// ofFRR is what the file of FRR begins with. That of the addresses may stand before it, and belongs to the same router.
+// frrHeader is the beginning of an FRR configuration file. The same router's
+// /etc/network/interfaces may precede it.
 const ofFRR = "frr version "
 
-// headers are what configurations begin with.
+// configHeaders returns the line prefixes that mark the beginning of a configuration.
 func headers() []string {
 	return []string{
 		"!! IOS XR Configuration", "!RANCID-CONTENT-TYPE", "#RANCID-CONTENT-TYPE", "! Command: show run", "# TiMOS-", "Building configuration", "## Last c",
@@ -36,7 +40,8 @@ func headers() []string {
 	}
 }
 
-// screen is what a terminal shows of a line: pagers delete what they wrote with backspaces, carriage returns or escape sequences.
+// renderTerminalLine returns s as a terminal would display it, without pager prompts. Pagers erase
+// their prompts with backspaces, carriage returns or escape sequences.
 func screen(s string) string {
 	s = strings.TrimRight(s, "\r")
 	if strings.IndexFunc(s, func(c rune) bool { return c < ' ' && c != '\t' }) >= 0 {
@@ -70,7 +75,7 @@ func screen(s string) string {
 	if strings.Contains(s, "--") || strings.Contains(s, "Press ") {
 		if m := pager().FindString(s); m != "" {
 			s = s[len(m):]
-			for range strings.TrimSpace(m) { // blanks that deleted it
+			for range strings.TrimSpace(m) { // Remove the spaces that overwrote the prompt.
 				s = strings.TrimPrefix(s, " ")
 			}
 		}
@@ -78,18 +83,20 @@ func screen(s string) string {
 	return strings.TrimRight(s, " \t")
 }
 
-// configuration is the lines of one router.
+// configuration holds the lines of one router's configuration.
 type configuration struct {
 	marks
-	host  string // of the prompt
-	lines []line // without comments, unless they tell the syntax
+	host string // host name from the CLI prompt
+	// lines omits comment lines, except those that identify the syntax or close a block comment.
+	lines []line
 
-	content bool // there is more than headers and comments
+	content bool // hasContent is true if there is more than headers and comments.
 	linux   bool
-	header  string // the first one
+	header  string // first header line
 }
 
-// split cuts a text where a configuration begins.
+// splitConfigurations splits text into configurations. A new one begins at each CLI prompt and
+// header.
 func split(text string) ([]configuration, error) {
 	if strings.Count(text, "\n") > maxLines {
 		return nil, overLimit(maxLines, "lines")
@@ -119,7 +126,9 @@ func split(text string) ([]configuration, error) {
 			c.lines, c.header = nil, cmp.Or(c.header, s)
 		}
 		if c.add(number, s); s != "" || pager().MatchString(raw) {
-			c.paged = s == "" && !strings.ContainsAny(strings.TrimRight(raw, "\r"), "\r\b\x1b") // a pager deletes its prompt when it continues
+			// A pager erases its prompt when it continues, so an intact prompt means that the
+			// output stopped there.
+			c.paged = s == "" && !strings.ContainsAny(strings.TrimRight(raw, "\r"), "\r\b\x1b")
 		}
 	}
 	return append(out, c), nil
@@ -143,7 +152,8 @@ func (c *configuration) add(number int, s string) {
 	}
 }
 
-// promptOf returns a line that may be a prompt with a command, else nothing, since most are not.
+// promptCandidate returns s if it could be a prompt with a command, and "" otherwise. This cheap
+// check keeps most lines away from promptPattern.
 func promptOf(s string) string {
 	at := strings.IndexAny(s, "#>$%")
 	if at <= 0 || s[0] == ' ' || s[0] == '!' {
@@ -152,7 +162,8 @@ func promptOf(s string) string {
 	return s
 }
 
-// words splits a line. In quotes, blanks belong to the word; braces, brackets and semicolons stand alone.
+// appendTokens splits s into tokens and appends them to out. A quoted string is one token, and so
+// is each brace, bracket and semicolon.
 func words(out []string, s string) []string {
 	for i := 0; i < len(s); {
 		switch c := s[i]; c {
@@ -184,14 +195,16 @@ func words(out []string, s string) []string {
 	return out
 }
 
-// statement is called with the words of a statement after those of all that it stands in. They are gone when it returns.
+// statementHandler receives a statement's line number and its words, preceded by the words of all
+// enclosing blocks. It must not retain w.
 type statement func(number int, w []string)
 
-// hidden is the word that stands for what Junos did not print.
+// hiddenMarker is the token that replaces a part of the configuration that Junos did not print.
 const hidden = "<hidden>"
 
-// uncomment removes the comments from a line of a syntax with braces. Open says whether a /* comment is open, before and after the line. No
-// comment begins in quotes or inside a word, such as the wildcard ge-*/*/*.
+// stripComments removes the comments from a line of a syntax with braces. The argument open and the
+// boolean result indicate whether a /* comment is open before and after the line. A comment cannot
+// begin in quotes or inside a word, such as the wildcard ge-*/*/*.
 func uncomment(s string, open bool) (string, bool) {
 	if !open && !strings.Contains(s, "/*") && !strings.Contains(s, "#") {
 		return s, false
@@ -220,12 +233,13 @@ func uncomment(s string, open bool) (string, bool) {
 	return string(out), open
 }
 
-// braces reads a text with blocks in braces. Statements end at a semicolon, or with perLine at the end of each line. Unbalanced braces are
-// errBraces.
+// scanBraces calls f for each statement in a text whose blocks are enclosed in braces. Statements
+// end at a semicolon, and also at the end of a line if perLine is true. It returns errBraces if the
+// braces are unbalanced.
 func braces(all []line, perLine bool, f statement) error {
 	var path, tokens []string
 	var levels []int
-	start := 0 // of the statement in path
+	start := 0 // index in path of the current statement
 	comment, stray := false, false
 	say := func(number int) {
 		if len(path) > start {
@@ -275,7 +289,8 @@ func braces(all []line, perLine bool, f statement) error {
 	return nil
 }
 
-// indented reads a text in which a line belongs to the last one that is less indented.
+// scanIndented calls f for each statement in a text whose blocks are marked by indentation. If
+// quotes is true, a quoted string counts as one word.
 func indented(all []line, quotes bool, f statement) error {
 	type level struct{ indent, length int }
 	var path []string
@@ -302,7 +317,7 @@ func indented(all []line, quotes bool, f statement) error {
 	return nil
 }
 
-// fields splits at blanks alone.
+// appendFields splits s at white space only, and appends the words to out.
 func fields(out []string, s string) []string {
 	for w := range strings.FieldsSeq(s) {
 		out = append(out, clip(w))
@@ -310,7 +325,7 @@ func fields(out []string, s string) []string {
 	return out
 }
 
-// abbreviates reports whether a word is the keyword, or at least its first few letters.
+// abbreviates reports whether word is a prefix of keyword and has at least the given length.
 func abbreviates(word, keyword string, least int) bool {
 	return len(word) >= least && strings.HasPrefix(keyword, word)
 }

@@ -14,11 +14,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Targets says which addresses of a real network stand in for those of the lab: an address, or a prefix with all that is
-// in it.
+// Targets maps addresses and prefixes of the lab to their counterparts in a real network. The
+// mapping of a prefix applies to every address in it.
 type Targets map[netip.Prefix]netip.Prefix
 
-// ParseTargets reads 203.0.113.10=192.0.2.7 and 203.0.113.0/24=192.0.2.0/24.
+// ParseTargets parses pairs such as 203.0.113.10=192.0.2.7 and 203.0.113.0/24=192.0.2.0/24, with
+// the lab's address on the left.
 func ParseTargets(pairs []string) (Targets, error) {
 	out := Targets{}
 	for _, pair := range pairs {
@@ -36,7 +37,8 @@ func ParseTargets(pairs []string) (Targets, error) {
 	return out, nil
 }
 
-// of finds what stands in for a target.
+// translate maps the lab prefix p to the real network by the longest matching entry, and keeps its
+// host bits. It returns p unchanged if no entry contains p.
 func (t Targets) of(p netip.Prefix) netip.Prefix {
 	best, found := p, -1
 	for from, to := range t {
@@ -56,19 +58,22 @@ func (t Targets) of(p netip.Prefix) netip.Prefix {
 	return best
 }
 
-// question is a signal that a scenario leads to.
+// previewCase is a signal derived from a scenario step, with the verdict that a preview of the
+// signal should return.
 type question struct {
 	name   string
 	at     time.Duration
 	signal *pb.Signal
-	// want is the code that is expected; empty: any mitigation.
+	// want is the expected verdict code. If it is empty, a mitigation is expected, unless
+	// unanswered is set.
 	want       string
 	unanswered bool
 }
 
-// Against asks a running cluster what it would do about the attacks and signals of a scenario. Each signal bears the drill
-// mark and goes to Preview only: nothing is reported, logged or announced. There are no packets, no faults and no calls,
-// and objectives about them are left out of the record.
+// Against previews how a running cluster would respond to the attacks and signals of a scenario.
+// Each signal carries the drill mark and is sent only to the Preview RPC, so nothing is reported,
+// logged or announced. Against sends no packets, injects no faults and makes no calls to operators,
+// and the record omits the objectives about them.
 func Against(ctx context.Context, c *client.Client, where, source string, s *Scenario, targets Targets, tell func(Event)) (*Record, error) {
 	r := &Record{
 		Format: RecordFormat, Scenario: s.Name, Title: s.Title, Story: s.Story, Began: time.Now(), Lasted: Offset(s.Lasts),
@@ -114,7 +119,8 @@ func Against(ctx context.Context, c *client.Client, where, source string, s *Sce
 	return r, nil
 }
 
-// marked checks that the server took the signal for a drill: one that does not know the mark is not asked again.
+// checkDrillMarkHonoured returns an error unless the server treated the signal as a drill. The
+// caller must send no further signals to a server that does not support the drill mark.
 func marked(a *pb.SignalServicePreviewResponse) error {
 	if code := a.GetVerdict().GetCode(); code != string(reason.Drill) || a.GetWould() == nil {
 		return fmt.Errorf("the server answered a marked signal with %q and did not say what it would do; is it older than this program?", code)
@@ -133,7 +139,8 @@ func (q *question) objective() Objective {
 	}
 }
 
-// questions are the signals that a detector would send about the attacks, and those that the scenario has itself.
+// previewCases returns the scenario's own signals and the signals that a detector would send about
+// its attacks, with their addresses translated by targets.
 func questions(s *Scenario, targets Targets) []question {
 	var out []question
 	for _, step := range s.Steps {

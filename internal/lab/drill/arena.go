@@ -15,55 +15,63 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Config says where and how drills are played.
+// Config specifies where and how drills run.
 type Config struct {
-	// Topology is the file of the lab.
+	// Topology is the path of the lab's topology file.
 	Topology string
-	// Binary is the program that is tried; empty: this one.
+	// Binary is the path of the tidegate program under test. If it is empty, the running program is
+	// used.
 	Binary string
-	// Version is that of the program, for the report.
+	// Version is the version of the program under test, as shown in the report.
 	Version string
-	// Dir keeps the logs of the lab's nodes; empty: they go with the lab.
+	// Dir is the directory that keeps the logs of the lab's nodes. If it is empty, the logs are
+	// removed with the lab.
 	Dir string
-	// People: calls are for the people who watch. Else the drill does what is expected of them, and says so.
+	// People is true if human participants respond to the scenario's calls. Otherwise the drill
+	// performs the expected actions itself and marks the events as played.
 	People bool
-	// Tell gets every event as it happens, Watch the state of the run several times a second. Neither may block.
+	// OnEvent receives each event as it happens. OnProgress receives the state of the run several
+	// times a second. Neither callback may block.
 	Tell  func(Event)
 	Watch func(Live)
 }
 
-// Testbed is a lab with a cluster at work, in which scenarios are played one after the other. Make one with Open, end it
-// with Close.
+// Testbed is a lab with a running cluster, in which scenarios run one after another. Create it with
+// Open and release it with Close.
 type Testbed struct {
 	cfg   Config
 	net   *topology.Network
-	where string // the lab in words
-	// deployed: containerlab made the lab.
+	where string // lab description for the report
+	// deployed is true if containerlab created the lab.
 	deployed bool
 	links    []topology.Link
 	admin    *client.Client
-	people   *client.Client   // an operator
-	second   *client.Client   // who approves what takes a second person
-	nodes    []*client.Client // admin, one for each controller, in the order of their names
-	servers  []string
-	owner    map[netip.Prefix]string // of what the nodes have at their interfaces
-	base     []*pb.Document
+	people   *client.Client // client with the operator role
+	second   *client.Client // client with the approver role
+	// nodes holds one admin client per controller, in the order of the controllers' names.
+	nodes   []*client.Client
+	servers []string
+	// nodeByPrefix maps the interface addresses of the lab's nodes, and the customers' /24
+	// prefixes, to node names.
+	owner map[netip.Prefix]string
+	base  []*pb.Document
 }
 
-// The patience of the engine, far beyond what a healthy lab needs.
+// Timeouts and polling interval of the drill. The timeouts are far longer than a healthy lab needs.
 const (
 	wholeWithin = 60 * time.Second
 	lookEvery   = 50 * time.Millisecond
 	callWithin  = 5 * time.Second
 )
 
-// controllers are the nodes of the cluster.
+// controllers returns the names of the lab nodes that form the cluster.
 func controllers() []string { return []string{"n1", "n2", "n3"} }
 
-// apiPort is where the nodes serve the API.
+// apiPort is the TCP port on which the controllers serve the API.
 const apiPort = "7400"
 
-// Open starts the lab and its cluster, and waits until it is whole. On an error nothing is left.
+// Open starts the lab and its cluster, and waits until the cluster is healthy. If it fails, it
+// removes everything that it created.
 func Open(ctx context.Context, t *topology.Topology, cfg Config) (*Testbed, error) {
 	a := &Testbed{cfg: cfg, owner: map[netip.Prefix]string{}, where: "a lab of network namespaces with real packets", deployed: t.Deployed(), links: t.Links}
 	if a.deployed {
@@ -73,7 +81,7 @@ func Open(ctx context.Context, t *topology.Topology, cfg Config) (*Testbed, erro
 	if a.base, err = inventory(t); err != nil {
 		return nil, err
 	}
-	// The controllers start when they have their disks.
+	// The controllers are started later, after their data disks have been mounted.
 	if a.net, err = topology.Up(ctx, t, topology.Options{Dir: cfg.Dir, Binary: cfg.Binary, Publish: cfg.People, Without: controllers()}); err != nil {
 		return nil, err
 	}
@@ -83,7 +91,8 @@ func Open(ctx context.Context, t *topology.Topology, cfg Config) (*Testbed, erro
 	return a, nil
 }
 
-// interrupted is err, or why ctx ended if it did: what failed because of that is no news.
+// preferContextCause returns the cause of ctx's cancellation if err is not nil and ctx is done,
+// because err is then probably just a consequence. Otherwise it returns err.
 func interrupted(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -91,6 +100,8 @@ func interrupted(ctx context.Context, err error) error {
 	return err
 }
 
+// startCluster records the nodes' addresses, starts the controllers, connects the API clients and
+// resets the cluster to the lab's inventory.
 func (a *Testbed) begin(ctx context.Context) error {
 	for _, n := range a.net.Nodes() {
 		if n.Foreign() {
@@ -106,7 +117,8 @@ func (a *Testbed) begin(ctx context.Context) error {
 		if n == nil {
 			return fmt.Errorf("cannot play: the topology has no node %s", id)
 		}
-		if !a.deployed { // there they run, and their disk is the machine's
+		if !a.deployed {
+			// In a deployed lab, the controllers are already running and use the host's disk.
 			if err := errors.Join(n.Do(disk), n.Start()); err != nil {
 				return err
 			}
@@ -131,7 +143,8 @@ func (a *Testbed) begin(ctx context.Context) error {
 	return a.reset(ctx)
 }
 
-// connect makes a client in a role: of these servers, or of all.
+// connect creates an API client with the certificate of role. It uses the given servers, or all
+// controllers if none are given.
 func (a *Testbed) connect(role string, servers ...string) (*client.Client, error) {
 	if len(servers) == 0 {
 		servers = a.servers
@@ -139,15 +152,17 @@ func (a *Testbed) connect(role string, servers ...string) (*client.Client, error
 	return client.New(client.Config{Servers: servers, TLSDir: a.net.TLSDir(role), Patience: callWithin, Dial: a.dial})
 }
 
-// dial reaches the management network from a node in it that no scenario breaks.
+// dial connects to an address in the management network from vantageNode, which scenarios may not
+// disconnect.
 func (a *Testbed) dial(ctx context.Context, address string) (net.Conn, error) {
 	return a.net.Node(vantage).Dial(ctx, address)
 }
 
-// vantage is the node from which the drill talks to the cluster.
+// vantageNode is the lab node from which the drill connects to the cluster.
 const vantage = "witness"
 
-// addresses notes which addresses the node has, so that answers can be given there.
+// recordAddresses adds the interface addresses of n to nodeByPrefix, so that responders for test
+// traffic can be started on the right node.
 func (a *Testbed) addresses(n *topology.Node) error {
 	return n.Do(func() error {
 		all, err := net.InterfaceAddrs()
@@ -158,7 +173,8 @@ func (a *Testbed) addresses(n *topology.Node) error {
 			if p, err := netip.ParsePrefix(each.String()); err == nil && !p.Addr().IsLoopback() && !p.Addr().IsLinkLocalUnicast() {
 				a.owner[netip.PrefixFrom(p.Addr(), p.Addr().BitLen())] = n.Name()
 				if p.Bits() == wholeNetwork && p.Addr().Is4() {
-					a.owner[p.Masked()] = n.Name() // a customer answers at all of its addresses
+					// A customer node responds on every address of its prefix.
+					a.owner[p.Masked()] = n.Name()
 				}
 			}
 		}
@@ -166,10 +182,11 @@ func (a *Testbed) addresses(n *topology.Node) error {
 	})
 }
 
-// wholeNetwork is the length of a prefix that a customer has on its loopback interface.
+// customerPrefixBits is the length of the IPv4 prefix that a customer node has on its loopback
+// interface.
 const wholeNetwork = 24
 
-// at is the node that has an address.
+// nodeWithAddress returns the name of the lab node that has the address, or "" if no node has it.
 func (a *Testbed) at(address netip.Addr) string {
 	if node := a.owner[netip.PrefixFrom(address, address.BitLen())]; node != "" {
 		return node
@@ -177,20 +194,21 @@ func (a *Testbed) at(address netip.Addr) string {
 	return a.owner[netip.PrefixFrom(address, wholeNetwork).Masked()]
 }
 
-// Welcome says how people reach the lab's cluster.
+// Welcome returns instructions that show participants how to connect to the lab's cluster.
 func (a *Testbed) Welcome() string { return a.net.Welcome("tidegate mitigation list") }
 
-// Close ends the lab and removes all of it.
+// Close closes the API clients and shuts down the lab.
 func (a *Testbed) Close() error {
 	for _, c := range append(slices.Clone(a.nodes), a.admin, a.people, a.second) {
 		if c != nil {
-			_ = c.Close() // the other end is about to go
+			_ = c.Close() // The error is irrelevant, because the servers are about to stop.
 		}
 	}
 	return a.net.Close()
 }
 
-// reset makes the lab as it was at its begin: whole, with its own inventory, and nothing announced.
+// reset returns the lab to its initial state: the cluster is healthy, has the lab's base inventory
+// and announces no rules.
 func (a *Testbed) reset(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, wholeWithin, fmt.Errorf("the lab is not as it should be after %s", wholeWithin))
 	defer cancel()
@@ -209,10 +227,12 @@ func (a *Testbed) reset(ctx context.Context) error {
 	if err := a.until(ctx, a.clean); err != nil {
 		return err
 	}
-	return a.until(ctx, a.whole) // with the sessions that the inventory asks for
+	// The restored inventory may require BGP sessions that are not established yet.
+	return a.until(ctx, a.whole)
 }
 
-// restore gives the cluster the inventory of the lab, and takes away all else.
+// restoreInventory applies the lab's base inventory and prunes all other documents. It approves the
+// change if the change requires approval.
 func (a *Testbed) restore(ctx context.Context) error {
 	r, err := a.admin.Plan(ctx, &pb.PlanRequest{Documents: a.base, Prune: true})
 	if err != nil {
@@ -228,7 +248,8 @@ func (a *Testbed) restore(ctx context.Context) error {
 	return err
 }
 
-// whole is an error while the cluster has no leader, a node does not answer, or a session with a router is missing.
+// checkHealthy returns an error if the cluster has no leader, a node is not serving, or a BGP
+// session with a router is not established.
 func (a *Testbed) whole(ctx context.Context) error {
 	s, err := a.admin.Cluster.Status(ctx, &pb.StatusRequest{})
 	if err != nil {
@@ -248,7 +269,8 @@ func (a *Testbed) whole(ctx context.Context) error {
 	return nil
 }
 
-// until tries again and again until ctx ends; then its error says what was wrong last.
+// retry calls try, with a timeout for each attempt, until it succeeds or ctx is done. In the latter
+// case, the returned error includes the last failure.
 func (a *Testbed) until(ctx context.Context, try func(context.Context) error) error {
 	return sleep.Until(ctx, lookEvery, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, callWithin)
@@ -257,7 +279,7 @@ func (a *Testbed) until(ctx context.Context, try func(context.Context) error) er
 	})
 }
 
-// LabOf says what scenarios may name in a topology.
+// LabOf returns the nodes and links of t, to which scenarios may refer.
 func LabOf(t *topology.Topology) Lab {
 	out := Lab{Linked: func(a, b string) bool {
 		return slices.ContainsFunc(t.Links, func(l topology.Link) bool {

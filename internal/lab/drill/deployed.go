@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
-// FindLab is Topology, or finds a lab that containerlab has deployed, if one is named.
+// FindLab returns the topology of the containerlab lab named deployed. If deployed is empty, it
+// returns the result of Topology(file).
 func FindLab(ctx context.Context, deployed, file string) (t *topology.Topology, remove func() error, err error) {
 	if deployed == "" {
 		return Topology(file)
@@ -27,9 +28,14 @@ func FindLab(ctx context.Context, deployed, file string) (t *topology.Topology, 
 	return t, func() error { return nil }, err
 }
 
-// playable is an error if a scenario has a fault that a deployed lab would not survive: Docker starts a killed container without the
-// links that containerlab made, the disks of the nodes are the machine's, and the detector is no process of its container. Nor are the
-// daemons at both ends of a limited link.
+// checkRunnableInDeployedLab returns an error if the scenarios are to be repeated, or if one of
+// them needs a feature that a lab deployed by containerlab does not support:
+//   - killing a node that has links, because Docker restarts the container without containerlab's
+//     links
+//   - filling a disk, because the nodes use the host's disk
+//   - pausing the detector, because it is not a process of its container
+//   - limiting a link or a line, because the daemons at the ends of a limited link are not
+//     processes of their containers either
 func playable(t *topology.Topology, all []*Scenario, repeat int) error {
 	if repeat > 1 {
 		return &client.UsageError{Text: "a deployed lab cannot be played in more than once: its cluster remembers for an hour what it did; deploy it again in between"}
@@ -57,7 +63,9 @@ func playable(t *topology.Topology, all []*Scenario, repeat int) error {
 	return nil
 }
 
-// measurable leaves out what nobody can tell: when an edge router of another make received a rule, and had it at work.
+// measurableObjectives returns the objectives that can be measured in this lab. It omits Announce
+// and Install if an edge router is a third-party router, which does not report when it received or
+// installed a rule.
 func (a *Testbed) measurable(all []Objective) []Objective {
 	if len(a.telling()) == len(edges()) {
 		return all

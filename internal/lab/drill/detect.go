@@ -16,10 +16,11 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-// binary is the program as the nodes see it.
+// binaryPath is the path of the tidegate program inside the lab's nodes.
 const binary = "/tidegate"
 
-// detect starts the detector of the scenario, which sees copies of what comes in at the edge, before any rule.
+// startDetector starts the scenario's detector, which sees the traffic that arrives at the edge
+// routers before any rule is applied. It returns nil if the scenario has no detector.
 func (p *play) detect(ctx context.Context) (*process, error) {
 	node := p.arena.net.Node(DetectorNode)
 	switch p.scenario.Detector {
@@ -36,7 +37,8 @@ func (p *play) detect(ctx context.Context) (*process, error) {
 	}
 }
 
-// reported tells of a line that the detector wrote about a signal.
+// handleDetectorLine parses one JSON log line of the threshold detector and records it as an event.
+// It skips updates whose verdict is not "mitigated".
 func (p *play) reported(ctx context.Context, line []byte) error {
 	if !p.running(ctx) {
 		return nil
@@ -61,10 +63,11 @@ func (p *play) reported(ctx context.Context, line []byte) error {
 	return nil
 }
 
-// warm is how long FastNetMon looks at traffic before it bans anybody.
+// fastNetMonWarmUp is how long FastNetMon observes traffic before it starts to ban hosts.
 const warm = 4 * time.Second
 
-// fastNetMon starts FastNetMon Community, which calls `tidegate signal fastnetmon` on the node.
+// startFastNetMon starts FastNetMon Community on the node and waits for it to warm up. FastNetMon
+// reports attacks by running `tidegate signal fastnetmon`.
 func (p *play) fastNetMon(ctx context.Context, node *topology.Node) (*process, error) {
 	f := detector.FastNetMon{
 		Dir: filepath.Join(node.Dir(), "fastnetmon-"+p.scenario.Name), Interfaces: []string{"eth1", "eth2"}, Threshold: 500,
@@ -73,7 +76,8 @@ func (p *play) fastNetMon(ctx context.Context, node *topology.Node) (*process, e
 	for _, official := range []string{"203.0.113.0/24", "198.51.100.0/24", "2001:db8:113::/48", "2001:db8:100::/48"} {
 		f.Inside = append(f.Inside, netip.MustParsePrefix(official))
 	}
-	if err := os.RemoveAll(f.Dir); err != nil { // what it remembers of an earlier run would not be news any more
+	if err := os.RemoveAll(f.Dir); err != nil {
+		// Remove the state of earlier runs, or attacks recorded there would not count as new.
 		return nil, fmt.Errorf("cannot begin again with FastNetMon: %w", err)
 	}
 	argv, err := f.Write()
@@ -88,7 +92,8 @@ func (p *play) fastNetMon(ctx context.Context, node *topology.Node) (*process, e
 	return started, sleep.For(ctx, warm)
 }
 
-// watchBans tells when FastNetMon has called: before anything is sent, a file about the victim is written.
+// watchBans records a signal event for each host that FastNetMon bans, until ctx is done. It polls
+// dir, where a file about the victim is written before the signal is sent.
 func (p *play) watchBans(ctx context.Context, dir string) {
 	if !p.running(ctx) {
 		return
@@ -102,7 +107,7 @@ func (p *play) watchBans(ctx context.Context, dir string) {
 			return
 		case <-t.C:
 		}
-		// A file that is gone again, or not whole, is looked at the next time.
+		// A file that cannot be examined now is tried again at the next tick.
 		files, _ := fs.Glob(os.DirFS(dir), "[0-9a-f]*.json")
 		for _, name := range files {
 			info, err := os.Stat(filepath.Join(dir, name))

@@ -20,7 +20,8 @@ const (
 	detectConfig = "learn: 15s\nmin_rate: 5Mbps\nmin_packets: 1kpps\n"
 )
 
-// flowDetector starts `tidegate flows --detect` with no baseline.
+// startFlowDetector starts the built-in detector, `tidegate flows --detect`, without a learned
+// baseline.
 func (p *play) flowDetector(ctx context.Context, node *topology.Node) (*process, error) {
 	dir, err := os.MkdirTemp(node.Dir(), "flows-")
 	if err != nil {
@@ -50,7 +51,8 @@ func (p *play) flowDetector(ctx context.Context, node *topology.Node) (*process,
 	return p.arena.listen(ctx, node, nil, func([]byte) error { return nil }, argv...)
 }
 
-// exporters returns where packets are sampled. The routers of a deployed lab may be of any make, so there it is the detector's mirror ports.
+// exporters returns the nodes and interfaces at which packets are sampled. A deployed lab may have
+// routers of any vendor, so it samples at the detector's mirror ports instead of the edge routers.
 func (p *play) exporters() (nodes, interfaces []string) {
 	if p.arena.deployed {
 		return []string{DetectorNode}, []string{"eth1", "eth2"}

@@ -11,10 +11,11 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
-// dataDir is where the controllers of the lab keep their data, as they see it.
+// dataDir is the data directory of the lab's controllers, as a path inside the node.
 const dataDir = "/lab/data"
 
-// disk gives the node that it runs on a disk of its own for its data, which can be filled without harm to this machine.
+// mountDataDisk mounts a 64 MB tmpfs at dataDir, so that a scenario can fill the disk without
+// affecting the host. It must run inside the node's namespaces.
 func disk() error {
 	if err := unix.Mount("tmpfs", dataDir, "tmpfs", 0, "size=64m,mode=0700"); err != nil {
 		return fmt.Errorf("cannot mount a disk at %s: %w", dataDir, err)
@@ -22,20 +23,21 @@ func disk() error {
 	return nil
 }
 
-// filler is the file that takes all room.
+// fillerFile is the file that uses up the free space of a data disk.
 const filler = dataDir + "/filler"
 
-// fill fills the disk of a controller to the last octet.
+// fillDataDisk fills the data disk of a controller completely.
 func fill(n *topology.Node) error {
 	return n.Do(func() error { return netns.FillDisk(filler) })
 }
 
-// empty makes room again. A controller whose disk was full may have ended, as it should, and is started.
+// freeDataDisk removes the filler file and starts the controller, which is expected to have exited
+// if it could not write to its full disk.
 func empty(n *topology.Node) error {
 	return errors.Join(n.Do(func() error { return os.Remove(filler) }), n.Start())
 }
 
-// unread is how many octets of a pipe nobody has read yet, asked at its writing end.
+// unreadPipeBytes returns the number of unread bytes in a pipe, given the pipe's write end.
 func unread(pipe *os.File) (int, error) {
 	n, err := unix.IoctlGetInt(int(pipe.Fd()), unix.TIOCINQ)
 	if err != nil {

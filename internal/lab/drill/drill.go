@@ -1,9 +1,11 @@
-// Package drill rehearses an attack before it comes: a scenario is played in a lab of network namespaces, with real
-// packets, a real detector, a cluster at work and edge routers that enforce its rules, while things break and people
-// are asked to act. What happened is recorded, scored and reported.
+// Package drill rehearses DDoS attacks. It runs a scenario in a lab of network namespaces, with
+// real packets, a real detector, a running cluster and edge routers that enforce the cluster's
+// rules. During the run it injects faults and calls on operators to act.
 //
-// It owns the scenarios (Read), the engine that plays them (Run), the judgement of what was recorded (Judge, a pure
-// function) and the report. The lab is package topology's, the packets are package traffic's. `tidegate drill` calls it.
+// Read parses a Scenario. Testbed.Play runs it and returns a Record. Judge, a pure function, scores
+// the Record, and a Report presents the results. A Session combines these steps and saves the
+// records in a Store. Package topology provides the lab, and package traffic generates the packets.
+// The main caller is the command `tidegate drill`.
 package drill
 
 import (
@@ -13,20 +15,21 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Offset is a time since the begin of a run. Its text form is a duration such as 1.25s.
+// Offset is a duration, usually measured from the start of a run. Its text form is a duration such
+// as 1.25s.
 type Offset time.Duration
 
-// MarshalText writes 1.25s.
+// MarshalText encodes o as a duration such as 1.25s.
 func (o Offset) MarshalText() ([]byte, error) { return []byte(time.Duration(o).String()), nil }
 
-// UnmarshalText reads what MarshalText writes.
+// UnmarshalText decodes the output of MarshalText.
 func (o *Offset) UnmarshalText(b []byte) error {
 	d, err := time.ParseDuration(string(b))
 	*o = Offset(d)
 	return err
 }
 
-// String is short, for people: 1.25 s, 80 ms.
+// String formats o in a rounded form for display, such as "1.25 s" or "80 ms".
 func (o Offset) String() string {
 	d := time.Duration(o)
 	switch {
@@ -41,167 +44,205 @@ func (o Offset) String() string {
 	}
 }
 
-// Bucket is the time that one number of a Series speaks of.
+// Bucket is the interval that each packet count of a Series covers.
 const Bucket = Offset(10 * time.Millisecond)
 
-// Record is a run as it was measured, whole: Judge needs nothing besides. It is what is kept on disk.
+// Record holds all measurements of one run of a scenario. It is the only input of Judge, and is
+// stored on disk as JSON.
 type Record struct {
-	// Format is that of this structure; a later one is refused.
+	// Format is the version of the record format. Records with a version other than RecordFormat
+	// are rejected.
 	Format   int       `json:"format"`
 	Scenario string    `json:"scenario"`
 	Title    string    `json:"title"`
 	Story    string    `json:"story,omitempty"`
 	Began    time.Time `json:"began"`
 	Lasted   Offset    `json:"lasted"`
-	// Where says in words what was tried: a lab, or a cluster that was only asked.
+	// Where describes the system under test: a lab, or a cluster that only previewed the signals.
 	Where string `json:"where"`
-	// Detector says in words who reported the attacks.
+	// Detector describes the detector that reported the attacks.
 	Detector string `json:"detector"`
-	// Program is the version that was tried.
+	// Program is the version of the program under test.
 	Program    string      `json:"program,omitempty"`
 	Attacks    []Attacked  `json:"attacks,omitempty"`
 	Routers    []Tried     `json:"routers,omitempty"`
 	Objectives []Objective `json:"objectives"`
 	Events     []Event     `json:"events"`
 	Traffic    []Series    `json:"traffic,omitempty"`
-	// Transit is the link to a provider, if the scenario limits it.
+	// Transit is the load on the link to a provider. It is nil unless the scenario limits that
+	// link.
 	Transit *Load `json:"transit,omitempty"`
-	// Line is the bits per second to which the scenario shapes a customer's line; 0: it shapes none.
+	// Line is the rate in bits per second to which the scenario shapes a customer's line. It is 0
+	// if no line is shaped.
 	Line float64 `json:"line,omitempty"`
-	// Broken says why the run could not be played to its end; empty: it was.
+	// Broken holds the errors that kept the run from completing properly. It is empty if there were
+	// none.
 	Broken string `json:"broken,omitempty"`
 }
 
-// RecordFormat is the number of the present Record.
+// RecordFormat is the current version of the Record format.
 const RecordFormat = 1
 
-// LoadBucket is the time that one number of a Load speaks of.
+// LoadBucket is the interval that each rate of a Load covers.
 const LoadBucket = 10 * Bucket
 
-// Load is how full a link was. Rates are in bits per second.
+// Load holds the capacity of a link and its measured rate in each LoadBucket, both in bits per
+// second.
 type Load struct {
 	Limit float64   `json:"limit"`
 	Rates []float64 `json:"rates"`
 }
 
-// Attacked is an attack of a run. Its packets are counted under its name.
+// AttackRecord describes one attack of a run. Its packets are counted in the Series whose class
+// equals Name.
 type Attacked struct {
 	Name    string   `json:"name"`
 	Vector  string   `json:"vector"`
 	Targets []string `json:"targets"` // prefixes
 	From    Offset   `json:"from"`
 	Until   Offset   `json:"until"`
-	// Unanswered: nothing may be done about it, since its target is protected or since it is small.
+	// Unanswered is true if the attack must not be mitigated, because its target is protected or
+	// the attack is small.
 	Unanswered bool `json:"unanswered,omitempty"`
 }
 
-// Kind is what an Event is.
+// Kind is the type of an Event.
 type Kind string
 
 // The kinds of events.
 const (
-	Signalled Kind = "signal"    // a detector reported
-	Decided   Kind = "decision"  // a mitigation began, or a step of it
-	Asked     Kind = "asked"     // a decision awaits a second person
-	Heard     Kind = "heard"     // a router heard a rule
-	Installed Kind = "installed" // a router has a rule at work
+	Signalled Kind = "signal"    // a detector reported an attack
+	Decided   Kind = "decision"  // a mitigation became active
+	Asked     Kind = "asked"     // a mitigation awaits approval
+	Heard     Kind = "heard"     // a router received the rules
+	Installed Kind = "installed" // a router enforces the rules
 	Removed   Kind = "removed"   // a mitigation ended
-	Broke     Kind = "fault"     // the drill broke something
-	Mended    Kind = "mended"    // the drill mended it
-	Called    Kind = "call"      // somebody is told something, and expected to act
-	Acted     Kind = "action"    // somebody acted
+	Broke     Kind = "fault"     // the drill injected a fault
+	Mended    Kind = "mended"    // the drill repaired a fault
+	Called    Kind = "call"      // an operator received a call
+	Acted     Kind = "action"    // an operator or the drill acted
 	Paged     Kind = "page"      // the cluster paged about a customer
-	Assessed  Kind = "status"    // the status of the incident changed; Name is its next action
-	Noted     Kind = "note"
+	// Assessed means that the incident's status changed. The event's Name holds the next action
+	// that the incident recommends.
+	Assessed Kind = "status"
+	Noted    Kind = "note"
 )
 
-// Event is one thing that happened.
+// Event is one entry in the timeline of a run.
 type Event struct {
 	At   Offset `json:"at"`
 	Kind Kind   `json:"kind"`
-	// Who is a detector, a policy, a person, a router or the drill.
+	// Who names the actor, such as a detector, a policy, a person, a router or the drill.
 	Who  string `json:"who,omitempty"`
 	Text string `json:"text"`
-	// Name is that of the signal, fault or call in the scenario.
+	// Name is the name that the signal, fault or call has in the scenario.
 	Name       string `json:"name,omitempty"`
 	Mitigation string `json:"mitigation,omitempty"`
-	// Targets are what a signal or a decision is about: prefixes.
+	// Targets holds the prefixes that a signal or a decision applies to.
 	Targets []string `json:"targets,omitempty"`
-	// Code is that of the verdict.
+	// Code depends on Kind. It is a verdict's reason code, an operator's action, an alert name or
+	// an incident status.
 	Code string `json:"code,omitempty"`
-	// Rules are those of a decision.
+	// Rules holds the rules of a Decided event in text form.
 	Rules []string `json:"rules,omitempty"`
-	// Played: the drill did what is expected of a person.
+	// Played is true if the drill performed the action in place of a person.
 	Played bool `json:"played,omitempty"`
 }
 
-// TrafficKind says what a class of packets is to the defence.
+// TrafficKind classifies a class of packets as attack traffic, legitimate traffic or link address
+// traffic.
 type TrafficKind string
 
-// The sides.
+// The kinds of traffic. Wanted is legitimate traffic.
 const (
 	Attack TrafficKind = "attack"
 	Wanted TrafficKind = "wanted"
-	Link   TrafficKind = "link" // wanted, to or from the address of a customer's link
+	// Link is legitimate traffic to or from the address of a customer's link.
+	Link TrafficKind = "link"
 )
 
-// Series counts the packets of one class. Sent[i] are those that left between i and i+1 times Bucket after the begin of
-// the run; Arrived are those that came to the customer in that time, or for what asks and wants an answer those that
-// were sent in that time and answered.
+// Series holds the packet counts of one traffic class over time. Sent[i] counts the packets sent in
+// the i-th Bucket of the run, and Arrived[i] counts those that reached the customer in that bucket.
+// For round-trip traffic, Arrived[i] counts the requests that were sent in that bucket and got a
+// response.
 type Series struct {
 	Class string      `json:"class"`
 	Side  TrafficKind `json:"side"`
-	// What says in words which packets these are.
+	// What describes the traffic for the report.
 	What string `json:"what,omitempty"`
-	// Customer is the node that it goes to; empty: it goes to none.
+	// Customer is the customer node that receives the traffic. It is empty if the destination is
+	// not a customer.
 	Customer string `json:"customer,omitempty"`
-	// Asks: each packet sent wants an answer, and Arrived counts those.
+	// Asks is true if each packet sent is a request, and Arrived counts the responses.
 	Asks bool `json:"asks,omitempty"`
-	// Packets are examples of what must pass for an answer; none: it is not known.
+	// Packets holds examples of the packets that must get through for a round trip to succeed. It
+	// is empty if they are unknown.
 	Packets []flowspec.Packet `json:"packets,omitempty"`
 	Sent    []uint32          `json:"sent"`
 	Arrived []uint32          `json:"arrived"`
 }
 
-// Measure is what an Objective bounds.
+// Measure identifies the quantity that an Objective checks.
 type Measure string
 
-// The measures. The first six are times, of each attack that is to be answered.
+// The measures. The first six are durations, which are measured for each attack that should be
+// mitigated.
 const (
-	Detect   Measure = "detect"   // first packet at the edge to the detector's signal
-	Decide   Measure = "decide"   // signal to decision
-	Announce Measure = "announce" // decision to the first router that heard the rules
-	Install  Measure = "install"  // heard to at work in that router
-	Effect   Measure = "effect"   // first packet at the edge to less than 1 % of the attack at the customer
-	Answer   Measure = "answer"   // signal to less than 1 % of the attack at the customer
+	// Detect is the time from the first packet at the edge to the detector's signal.
+	Detect Measure = "detect"
+	// Decide is the time from the signal to the decision.
+	Decide Measure = "decide"
+	// Announce is the time from the decision until the first router receives the rules.
+	Announce Measure = "announce"
+	// Install is the time from the receipt of the rules until a router enforces them.
+	Install Measure = "install"
+	// Effect is the time from the first packet at the edge until less than 1 % of the attack
+	// reaches the customer.
+	Effect Measure = "effect"
+	// Answer is the time from the signal until less than 1 % of the attack reaches the customer.
+	Answer Measure = "answer"
 
-	Recover Measure = "recover" // the link to the provider is full to less than 1 % of loss, of all but what goes to the attacked addresses
-	Arrives Measure = "arrives" // share of a class that arrives in a span of time, in percent
+	// Recover is the time from the saturation of the link to the provider until legitimate traffic
+	// to addresses that are not attacked loses less than 1 %.
+	Recover Measure = "recover"
+	// Arrives is the percentage of a traffic class that arrives in a period.
+	Arrives Measure = "arrives"
 
-	Loss     Measure = "loss"           // of a wanted class, in percent
-	False    Measure = "false_triggers" // mitigations of addresses that no attack was on
-	Started  Measure = "mitigations"    // how many began, at least and at most
-	Discards Measure = "discards"       // decisions with a rule that discards, at most
-	Shut     Measure = "shut"           // attack packets at the customer in a span of time
-	Verdict  Measure = "verdict"        // code that answers a signal of the scenario
-	Reaction Measure = "action"         // what people are expected to do after a call
-	Truthful Measure = "status"         // the status agrees with what the legitimate traffic suffers
-	Page     Measure = "page"           // the alert that pages about a customer, or none
+	// Loss is the percentage of a legitimate traffic class that is lost.
+	Loss Measure = "loss"
+	// FalseTriggers is the number of mitigations for addresses that were not attacked.
+	False Measure = "false_triggers"
+	// Started is the number of mitigations that were created.
+	Started Measure = "mitigations"
+	// Discards is the number of decisions that include a discard rule.
+	Discards Measure = "discards"
+	// Blocked requires that no attack packet reaches the customer in a period.
+	Shut Measure = "shut"
+	// Verdict is the reason code that the cluster returns for a signal of the scenario.
+	Verdict Measure = "verdict"
+	// Reaction is the action that operators take after a call.
+	Reaction Measure = "action"
+	// Truthful requires that the incident status agrees with the loss of legitimate traffic.
+	Truthful Measure = "status"
+	// Page is the name of the alert that pages about a customer, or "none".
+	Page Measure = "page"
 )
 
-// Objective is one thing that is expected of the defence.
+// Objective is one expectation that a run must meet to pass.
 type Objective struct {
 	Measure Measure `json:"measure"`
-	// Of is the attack, class, signal or call that it is about; empty: every attack, or the run. Of Shut it is an attack.
+	// Of names the attack, traffic class, signal or call that the objective applies to. If it is
+	// empty, the objective applies to every attack or to the whole run. For Blocked, it names an
+	// attack.
 	Of string `json:"of,omitempty"`
-	// Within bounds a time.
+	// Within is the upper limit of a measure that is a duration.
 	Within Offset `json:"within,omitempty"`
-	// Least and Most bound a number.
+	// Least and Most are the lower and upper limits of a count or percentage.
 	Least float64 `json:"least,omitempty"`
 	Most  float64 `json:"most,omitempty"`
-	// From and Until are the span of Shut and Arrives.
+	// From and Until delimit the period that Blocked and Arrives examine.
 	From  Offset `json:"from,omitempty"`
 	Until Offset `json:"until,omitempty"`
-	// Want is the code of a verdict, the action, or the alert.
+	// Want is the expected verdict code, operator action or alert name.
 	Want string `json:"want,omitempty"`
 }

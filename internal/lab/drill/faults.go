@@ -11,14 +11,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// broken is something that was broken.
+// injectedFault describes a fault that the drill has injected, and how to repair it.
 type broken struct {
-	did, undone string // for people
-	// mend takes it back. It is safe to call after the lab has changed further.
+	did, undone string // texts of the two events
+	// repair undoes the fault. It is safe to call even after the lab has changed further.
 	mend func(context.Context) error
 }
 
-// inject breaks something. What comes with an error is to be mended all the same.
+// injectFault injects the fault f into the lab. If the result has a repair function, the caller
+// must call it even if there is an error.
 func (p *play) inject(ctx context.Context, f *FaultStep) (b broken, err error) {
 	nodes, err := p.resolve(ctx, f.Nodes)
 	if err != nil {
@@ -54,6 +55,7 @@ func (p *play) inject(ctx context.Context, f *FaultStep) (b broken, err error) {
 	return b, err
 }
 
+// forEachNode calls do for every node, even after a failure, and joins the errors.
 func each(nodes []string, do func(string) error) error {
 	var errs []error
 	for _, n := range nodes {
@@ -62,7 +64,8 @@ func each(nodes []string, do func(string) error) error {
 	return errors.Join(errs...)
 }
 
-// resolve turns leader, follower and controllers into names of nodes.
+// resolveNodeNames replaces the placeholders Leader, Follower and AllControllers in names with node
+// names.
 func (p *play) resolve(ctx context.Context, names []string) ([]string, error) {
 	var out []string
 	for _, n := range names {

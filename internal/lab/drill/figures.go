@@ -7,31 +7,36 @@ import (
 	"time"
 )
 
-// Figure is a number over all runs of a report, and what is promised of it.
+// Figure is a statistic over all runs of a report, with its target value.
 type Figure struct {
 	Name string `json:"name"`
 	Got  string `json:"got"`
-	// Over says of how many attacks or runs it is.
+	// Over is the sample size: the number of attacks, mitigations or runs that the statistic
+	// covers.
 	Over   int    `json:"over"`
-	Target string `json:"target,omitempty"` // empty: nothing is promised
+	Target string `json:"target,omitempty"` // empty if there is no target
 	Met    bool   `json:"met"`
 }
 
-// The promises, all of the lab.
+// Targets for the figures of a report. They apply to the lab.
 const (
 	effectMedian = Offset(2 * time.Second)
 	effectWorst  = Offset(4 * time.Second)
 	answerMedian = Offset(150 * time.Millisecond)
-	// calm is how long after the death of the leader not one packet of an attack that was stopped may come through.
+	// leaderKillWindow is the time after the leader is killed during which no packet of an already
+	// mitigated attack may reach the customer.
 	calm = Offset(5 * time.Second)
-	// recoverMedian is from a full link to the recovery of all but the attacked address.
+	// recoverMedianTarget is the target for the median time from the saturation of the transit link
+	// until the addresses that are not attacked recover.
 	recoverMedian = Offset(10 * time.Second)
 )
 
-// never is the time of what did not come about. It is longer than any other, so that a quantile does not leave it out.
+// never is the duration of something that did not happen. It is larger than any real duration, so
+// that quantiles count it as the worst case.
 const never = Offset(math.MaxInt64)
 
-// Figures are those of the report. Attacks that people had to answer are left out of times: a call takes as long as it takes.
+// Figures returns the statistics over all runs of the report. The attack timings omit runs that
+// include a call to operators, because they depend on human reaction time.
 func (r *Report) Figures() []Figure {
 	effects := map[string][]Offset{}
 	var answers, recoveries []Offset
@@ -53,8 +58,9 @@ func (r *Report) Figures() []Figure {
 				continue
 			}
 			effects[run.Record.Detector] = append(effects[run.Record.Detector], orElse(t.Took(Effect), never))
-			// What an earlier rule has stopped before it was reported is no answer to the report, and while something is broken
-			// the scenario says how long it may take.
+			// The time from signal to effect is meaningless if an earlier rule stopped the attack
+			// before it was reported. During a fault, the scenario sets its own limit for that
+			// time.
 			if t.Detected == nil || run.Record.Detector == Flows.words() {
 				continue
 			}
@@ -87,7 +93,8 @@ func (r *Report) Figures() []Figure {
 	return slices.DeleteFunc(out, func(f Figure) bool { return f.Over == 0 })
 }
 
-// broken reports whether there was a fault at that time that was not mended yet.
+// hasActiveFault reports whether, at the given time, a fault had been injected and not yet
+// repaired.
 func (r *Record) broken(at Offset) bool {
 	faults := 0
 	for _, e := range r.Events {
@@ -109,7 +116,8 @@ func orElse(o *Offset, other Offset) Offset {
 	return *o
 }
 
-// figure is a quantile by the nearest rank.
+// quantileFigure returns a Figure with the q-quantile of all, computed by the nearest-rank method.
+// It sorts all in place. A target of 0 means that there is no target.
 func figure(name string, all []Offset, q float64, target Offset) Figure {
 	f := Figure{Name: name, Over: len(all), Met: true}
 	if len(all) == 0 {
@@ -126,13 +134,16 @@ func figure(name string, all []Offset, q float64, target Offset) Figure {
 	return f
 }
 
-// orphaned counts what came through in the time after a leader was killed, of attacks that had been stopped before.
+// leaderKillFigure returns the number of attack packets that reached the customer within
+// leaderKillWindow after the leader was killed. It counts only attacks that had already been
+// stopped.
 func (r *Report) orphaned() Figure {
 	out := Figure{Name: fmt.Sprintf("attack packets at the customer in the %s after the leader was killed", calm), Target: "0"}
 	var sent, arrived uint64
 	for _, run := range r.Runs {
 		i := slices.IndexFunc(run.Record.Events, func(e Event) bool { return e.Kind == Broke && e.Name == string(Kill)+" "+Leader })
-		if i < 0 || run.Record.Line > 0 { // a shaped line is judged by what arrives of the legitimate traffic
+		if i < 0 || run.Record.Line > 0 {
+			// Runs with a shaped line are evaluated by the legitimate traffic that arrives instead.
 			continue
 		}
 		killed := run.Record.Events[i].At
@@ -150,13 +161,14 @@ func (r *Report) orphaned() Figure {
 	return out
 }
 
-// Steady says how often each scenario passed, for those that were played more than once.
+// PassCount holds how often a scenario was run and how often it passed.
 type Steady struct {
 	Scenario     string
 	Runs, Passed int
 }
 
-// Steadiness is that of all scenarios, in their order; nil if none was played more than once.
+// Steadiness returns the pass count of each scenario, in order of first appearance. It returns nil
+// if no scenario was run more than once.
 func (r *Report) Steadiness() []Steady {
 	var out []Steady
 	for _, run := range r.Runs {

@@ -15,10 +15,10 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// extension is that of scenarios' files.
+// scenarioExtension is the file name extension of the built-in scenarios.
 const extension = ".yaml"
 
-// BuiltIn are the names of the scenarios that the program brings along.
+// BuiltIn returns the names of the scenarios that are embedded in the program.
 func BuiltIn() ([]string, error) {
 	files, err := fs.Glob(scenarios.Files, "*"+extension)
 	if err != nil {
@@ -30,8 +30,9 @@ func BuiltIn() ([]string, error) {
 	return files, nil
 }
 
-// Find reads scenarios: by name those that the program brings along, all of them for "all", and files for what ends in
-// .yaml, .yml or .json. It reports everything that is wrong in any of them.
+// Find loads the named scenarios. Each name is a built-in scenario, "all" for all built-in
+// scenarios, or a file that ends in .yaml, .yml or .json. The returned error lists the problems of
+// all the scenarios.
 func Find(names []string, lab Lab) ([]*Scenario, error) {
 	known, err := BuiltIn()
 	if err != nil {
@@ -79,7 +80,7 @@ func load(name string, lab Lab) (*Scenario, error) {
 	return Read(path.Join("integration/lab/scenarios", name+extension), text, lab)
 }
 
-// List describes the scenarios that the program brings along.
+// List returns a summary of each built-in scenario.
 func List(lab Lab) ([]output.Scenario, error) {
 	all, err := Find([]string{"all"}, lab)
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/traffic"
 )
 
-// Impact compares what an estimate says of the wanted traffic that the rules of a mitigation take with what they took, in percent.
+// Impact compares the estimated range (Low to High) of the legitimate traffic that a mitigation's
+// rules drop with the measured loss (Lost). All three are percentages.
 type Impact struct {
 	Mitigation string  `json:"mitigation"`
 	Low        float64 `json:"low"`
@@ -21,10 +22,12 @@ type Impact struct {
 	Lost       float64 `json:"lost"`
 }
 
-// Holds reports whether the estimate was right.
+// IsWithinEstimate reports whether the measured loss lies within the estimated range.
 func (i Impact) Holds() bool { return i.Low <= i.Lost && i.Lost <= i.High }
 
-// packetsOf are packets as a rule sees them that a trip needs: those to its goal and, if it says where it comes from, the answers.
+// examplePackets returns the packets that must get through for the round trip t to succeed, in a
+// form that FlowSpec rules can match. Except for pings, it includes the responses if t specifies a
+// source address.
 func packetsOf(t *traffic.Trip) []flowspec.Packet {
 	port := t.Port
 	var out []flowspec.Packet
@@ -68,11 +71,14 @@ func packetsOf(t *traffic.Trip) []flowspec.Packet {
 	return out
 }
 
-// impacts judges the estimate for each mitigation that began while nothing was broken. The packets that were sent before the first attack are
-// what a store would know.
+// checkImpactEstimates compares the estimated with the measured loss of legitimate traffic for the
+// run's mitigation. It returns nothing if the run has a fault, a limited link or several
+// mitigations. The packets sent before the first attack serve as the baseline that a flow store
+// would provide.
 func impacts(r *Record) []Impact {
 	var out []Impact
-	if len(r.Attacks) == 0 || r.Transit != nil || r.Line > 0 { // what a full link takes is not the rules' doing
+	if len(r.Attacks) == 0 || r.Transit != nil || r.Line > 0 {
+		// Packets that a saturated link drops would be mistaken for packets dropped by the rules.
 		return nil
 	}
 	first := slices.MinFunc(r.Attacks, func(a, b Attacked) int { return int(a.From - b.From) }).From
@@ -92,7 +98,7 @@ func impacts(r *Record) []Impact {
 				until = other.At
 			}
 		}
-		// Another mitigation takes packets as well, and so does a fault.
+		// Another mitigation or a fault also drops packets, which would distort the comparison.
 		alone := !slices.ContainsFunc(r.Events, func(o Event) bool {
 			otherMitigation := o.Kind == Decided && len(o.Rules) > 0 && o.Mitigation != e.Mitigation
 			return o.Kind == Broke || otherMitigation
@@ -104,6 +110,9 @@ func impacts(r *Record) []Impact {
 	return out
 }
 
+// checkImpactEstimate estimates the impact of the rules of the decision e from the traffic sent up
+// to the time before, and measures the actual loss between from and until. It returns false if
+// either value is unavailable.
 func impactOf(r *Record, e Event, before, from, until Offset) (Impact, bool) {
 	at := func(o Offset) time.Time { return r.Began.Add(time.Duration(o)) }
 	q := &impact.Query{Routers: 1}
@@ -123,7 +132,8 @@ func impactOf(r *Record, e Event, before, from, until Offset) (Impact, bool) {
 		if x.Side == Attack || len(x.Packets) == 0 {
 			continue
 		}
-		// A trip fails if any of its packets is dropped, so that packet stands for it.
+		// A round trip fails if any of its packets is dropped, so a matching packet represents the
+		// whole trip.
 		hit := slices.IndexFunc(x.Packets, func(p flowspec.Packet) bool {
 			return slices.ContainsFunc(q.Rules, func(rule flowspec.Rule) bool { return rule.Match.Matches(&p) })
 		})
@@ -145,9 +155,10 @@ func impactOf(r *Record, e Event, before, from, until Offset) (Impact, bool) {
 	return Impact{Mitigation: e.Mitigation, Low: percent.GetLow(), High: percent.GetHigh(), Lost: 100 * float64(sent-arrived) / float64(sent)}, true
 }
 
-// recordOf is the record of some trips. Each weighs the same, whatever the length of its packet.
+// flowRecordForTrips returns a flow record that represents the given number of round trips with the
+// packet p. Each trip gets the same weight in bytes, regardless of the packet's length.
 func recordOf(p flowspec.Packet, at time.Time, trips float64) flow.Record {
-	const tripBytes = 84 // the longest of packetsOf
+	const tripBytes = 84 // longest packet of examplePackets
 	r := flow.Record{
 		Time: at, Source: cmp.Or(p.Src, p.Dst), Destination: p.Dst, Protocol: p.Protocol, TCPFlags: uint8(p.TCPFlags), FragmentKnown: true,
 		Packets: 1, Bytes: uint64(p.Length), Rate: 1, Weight: trips * tripBytes / float64(p.Length),
@@ -156,7 +167,8 @@ func recordOf(p flowspec.Packet, at time.Time, trips float64) flow.Record {
 	return r
 }
 
-// estimated is how often the estimates were right.
+// impactAccuracyFigure returns how often the measured loss of legitimate traffic was within its
+// estimate.
 func (r *Report) estimated() Figure {
 	out := Figure{Name: "legitimate traffic that rules took, within its estimate", Target: "9 of 10"}
 	held := 0

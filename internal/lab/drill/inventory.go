@@ -1,7 +1,7 @@
 package drill
 
 import (
-	_ "embed" // the policies of the lab
+	_ "embed" // for policies.yaml
 	"errors"
 	"fmt"
 	"os"
@@ -22,7 +22,8 @@ import (
 //go:embed policies.yaml
 var policies []byte
 
-// inventory is that of the lab, which lies beside its topology, with the policies of drills.
+// loadInventory returns the documents in the inventory directory next to the topology file, plus
+// the drill's embedded policies.
 func inventory(t *topology.Topology) ([]*pb.Document, error) {
 	docs, _, err := manifest.Load(filepath.Join(t.Dir, "inventory"), nil)
 	if err != nil {
@@ -35,15 +36,19 @@ func inventory(t *topology.Topology) ([]*pb.Document, error) {
 	return manifest.Protos(append(docs, ours...)), nil
 }
 
-// unpacked begins the name of the directory that has the program's own topology; the id of the process follows.
+// tempDirPrefix is the name prefix of the temporary directory into which the embedded topology is
+// unpacked. The process ID follows the prefix.
 const unpacked = "tidegate-drill-"
 
-// Clean removes what killed drills have left in the directory for temporary files. Their labs are package topology's.
+// Clean removes the temporary directories that killed drills have left behind. Package topology
+// cleans up their labs.
 func Clean() { tidy(os.TempDir()) }
 
-// tidy removes such directories of processes that were killed. What cannot be removed belongs to somebody else.
+// removeStaleTempDirs removes the drill directories in the directory in whose processes no longer
+// exist. It ignores errors, because a directory that cannot be removed belongs to another user.
 func tidy(in string) {
-	all, _ := filepath.Glob(filepath.Join(in, unpacked+"*-*")) // the pattern is good
+	// Glob fails only if the pattern is malformed.
+	all, _ := filepath.Glob(filepath.Join(in, unpacked+"*-*"))
 	for _, dir := range all {
 		pid, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(dir), unpacked), "-")
 		id, err := strconv.Atoi(pid)
@@ -53,7 +58,8 @@ func tidy(in string) {
 	}
 }
 
-// Topology reads a containerlab file; for "" that of the program, which remove takes away when the lab is gone.
+// Topology loads a containerlab topology file. If file is empty, it unpacks the embedded topology
+// into a temporary directory. The caller must call remove after the lab has shut down.
 func Topology(file string) (t *topology.Topology, remove func() error, err error) {
 	remove = func() error { return nil }
 	if file == "" {
@@ -81,7 +87,7 @@ func Topology(file string) (t *topology.Topology, remove func() error, err error
 	return t, remove, nil
 }
 
-// fits is an error if a topology lacks a node that every drill needs.
+// checkRequiredNodes returns an error if the topology lacks a node that every drill needs.
 func fits(t *topology.Topology) error {
 	needed := slices.Concat(controllers(), edges(), customers(), []string{DetectorNode, vantage, "attacker", "visitor", "office"})
 	var missing []string

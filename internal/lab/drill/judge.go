@@ -9,58 +9,64 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// Result is a Record, judged.
+// Result is the evaluation of a Record, as returned by Judge.
 type Result struct {
 	Times   []Times   `json:"times,omitempty"`
 	Classes []Counted `json:"classes,omitempty"`
-	// Full is when the link to the provider was full, Recovered from when on less than 1 % was lost again of all but what goes to
-	// attacked addresses. Nil: it never came to that.
+	// Full is the time at which the link to the provider became saturated. Recovered is the time
+	// from which legitimate traffic to addresses that are not attacked lost less than 1 % again.
+	// Each is nil if that did not happen.
 	Full      *Offset `json:"full,omitempty"`
 	Recovered *Offset `json:"recovered,omitempty"`
-	// False are the decisions about addresses that no attack was on, or none that may be answered.
+	// False holds the false triggers: automatic decisions for addresses that were not attacked, or
+	// whose attack must not be mitigated.
 	False    []Event   `json:"false_triggers,omitempty"`
 	Outcomes []Outcome `json:"outcomes"`
 	Impacts  []Impact  `json:"impacts,omitempty"`
-	// Passed: every objective was met, and the run came to its end.
+	// Passed is true if the run completed and met every objective.
 	Passed bool `json:"passed"`
-	// Score is from 0 to 100; see ScoreFormula.
+	// Score ranges from 0 to 100. See ScoreFormula.
 	Score int `json:"score"`
 }
 
-// Times are the moments of one attack; nil: it never came to that.
+// Times holds the times at which one attack reached each stage of its mitigation. A time is nil if
+// the stage was not reached.
 type Times struct {
 	Attack string `json:"attack"`
-	// First is its first packet at the edge.
+	// First is the time of the attack's first packet at the edge.
 	First     *Offset `json:"first"`
 	Detected  *Offset `json:"detected"`
 	Decided   *Offset `json:"decided"`
 	Heard     *Offset `json:"heard"`
 	Installed *Offset `json:"installed"`
-	// Effective is from when on less than 1 % of it came through: of the next half second of its packets, and of all that
-	// were still to come. An attack that comes back has not been stopped before it was stopped again.
+	// Effective is the time from which less than 1 % of the attack got through, both in the next
+	// half second and in the rest of the run. If the attack gets through again later, only its
+	// final stop counts.
 	Effective *Offset `json:"effective"`
-	// Mitigation is what answered it first.
+	// Mitigation is the ID of the first mitigation for the attack.
 	Mitigation string `json:"mitigation,omitempty"`
-	// Unseen: not one of its packets came to the customer before anybody did anything about it. Then nothing was measured:
-	// that none came afterwards is not due to the defence.
+	// Unseen is true if none of the attack's packets reached the customer even before the first
+	// decision. The effect cannot be measured then, because the absence of later packets is not due
+	// to the mitigation.
 	Unseen bool `json:"unseen,omitempty"`
 }
 
-// Counted is what became of the packets of a class over the whole run.
+// ClassTotals holds the packet counts of one traffic class over the whole run.
 type Counted struct {
 	Class   string      `json:"class"`
 	Side    TrafficKind `json:"side"`
 	What    string      `json:"what,omitempty"`
 	Sent    uint64      `json:"sent"`
 	Arrived uint64      `json:"arrived"`
-	// Congestion are those that were lost while the link to the provider was full, and are no loss by the defence.
+	// Congestion counts the packets that were lost while the link to the provider was saturated.
+	// They are not blamed on the mitigation.
 	Congestion uint64 `json:"congestion,omitempty"`
 }
 
-// Missing are those that did not arrive, without Congestion.
+// Missing returns the number of packets that did not arrive, excluding those lost to congestion.
 func (c Counted) Missing() uint64 { return c.Sent - min(c.Arrived+c.Congestion, c.Sent) }
 
-// Lost is the share that is Missing, in percent.
+// Lost returns Missing as a percentage of the packets sent.
 func (c Counted) Lost() float64 {
 	if c.Missing() == 0 {
 		return 0
@@ -68,12 +74,13 @@ func (c Counted) Lost() float64 {
 	return 100 * float64(c.Missing()) / float64(c.Sent)
 }
 
-// plus adds up.
+// plus returns the sum of the packet counts of c and o.
 func (c Counted) plus(o Counted) Counted {
 	return Counted{Sent: c.Sent + o.Sent, Arrived: c.Arrived + o.Arrived, Congestion: c.Congestion + o.Congestion}
 }
 
-// Judge times, counts and scores what was recorded. It depends on the Record alone.
+// Judge computes the timings, packet counts, outcomes and score of a run. The result depends only
+// on r.
 func Judge(r *Record) *Result {
 	out := &Result{False: falseTriggers(r), Impacts: impacts(r), Full: r.filled()}
 	if out.Full != nil {
@@ -105,7 +112,7 @@ func sum(counts []uint32) (n uint64) {
 	return n
 }
 
-// timesOf follows one attack from its first packet to the moment when it no longer came through.
+// attackTimes returns the times of an attack's stages, from its first packet until it was stopped.
 func timesOf(r *Record, a Attacked) Times {
 	t := Times{Attack: a.Name}
 	i := slices.IndexFunc(r.Traffic, func(s Series) bool { return s.Class == a.Name })
@@ -122,7 +129,8 @@ func timesOf(r *Record, a Attacked) Times {
 	t.Unseen, t.Effective = stopped(r, a, s, first)
 	find := func(kind Kind, from Offset, mitigation string) (*Offset, string) {
 		for _, e := range r.Events {
-			// What is written down in another process may seem to be a little earlier than its cause.
+			// A timestamp from another process may be slightly earlier than its cause, so one
+			// bucket of slack is allowed.
 			if e.Kind != kind || e.At < from-Bucket {
 				continue
 			}
@@ -148,8 +156,10 @@ func timesOf(r *Record, a Attacked) Times {
 	return t
 }
 
-// stopped finds when an attack no longer came through. Before somebody has decided something about its targets it cannot
-// have been stopped, whatever is missing at the customer; and if nothing at all was seen there until then, nothing is known.
+// findAttackStop returns the time at which an attack was stopped, or nil. The search starts at the
+// first decision about its targets, because earlier losses cannot be due to a mitigation. The
+// result unseen is true if no attack packet reached the customer before that decision, so that the
+// effect cannot be measured.
 func stopped(r *Record, a Attacked, s *Series, first int) (unseen bool, at *Offset) {
 	i := slices.IndexFunc(r.Events, func(e Event) bool { return e.Kind == Decided && overlap(e.Targets, a.Targets) })
 	if i < 0 {
@@ -162,20 +172,23 @@ func stopped(r *Record, a Attacked, s *Series, first int) (unseen bool, at *Offs
 	return false, effective(s, from)
 }
 
-// telling is how many packets of an attack must have been sent for it to mean something that none arrived.
+// minConclusivePackets is the number of attack packets that must have been sent before it is
+// significant that none arrived.
 const telling = 20
 
-// window is how many buckets of an attack must be clean before it counts as stopped, least how many of them must
-// have packets in them: the end of an attack is no success.
+// An attack counts as stopped if less than 1 % of it arrives during effectWindowBuckets buckets.
+// Packets must have been sent in at least minActiveBuckets of them, so that the end of an attack is
+// not mistaken for a successful mitigation.
 const (
 	window = 50
 	least  = 10
 )
 
-// effective finds the first bucket with packets from which on less than 1 % of them arrived, for as long as window and until
-// the end.
+// findEffectTime returns the time of the first non-empty bucket, starting at index from, after
+// which less than 1 % of the packets arrived, both during effectWindowBuckets and until the end of
+// the run. It returns nil if there is no such bucket.
 func effective(s *Series, from int) *Offset {
-	var restSent, restArrived uint64 // from i on
+	var restSent, restArrived uint64 // totals from bucket i to the end
 	for i := from; i < len(s.Sent); i++ {
 		restSent, restArrived = restSent+uint64(s.Sent[i]), restArrived+uint64(s.Arrived[i])
 	}
@@ -202,10 +215,12 @@ func effective(s *Series, from int) *Offset {
 	return nil
 }
 
-// afterwards is how long after its last packet an attack still explains a decision: detectors average.
+// detectorLag is how long after its last packet an attack can still justify a decision, because
+// detectors average over time.
 const afterwards = Offset(5e9)
 
-// falseTriggers are the decisions of policies that no attack explains.
+// falseTriggers returns the automatic decisions and approval requests that no attack justifies, one
+// per mitigation.
 func falseTriggers(r *Record) []Event {
 	var out []Event
 	for _, e := range r.Events {
@@ -226,13 +241,15 @@ func falseTriggers(r *Record) []Event {
 	return out
 }
 
-// byPerson reports whether an identity in the cluster's log, such as operator/alice, is that of a human being.
+// isHumanIdentity reports whether an identity from the cluster's log, such as operator/alice, has a
+// role that is held by people.
 func byPerson(who string) bool {
 	role, _, _ := strings.Cut(who, "/")
 	return slices.Contains([]string{"operator", "approver", "admin"}, role)
 }
 
-// overlap reports whether an address is in both lists of prefixes. What is no prefix overlaps with nothing.
+// prefixesOverlap reports whether a prefix in a overlaps a prefix in b. It ignores strings that are
+// not valid prefixes.
 func overlap(a, b []string) bool {
 	return slices.ContainsFunc(a, func(x string) bool {
 		p, err := prefix(x)
@@ -243,7 +260,8 @@ func overlap(a, b []string) bool {
 	})
 }
 
-// prefix reads 203.0.113.0/24 as well as 203.0.113.10.
+// parsePrefix parses a prefix such as 203.0.113.0/24 or an address such as 203.0.113.10. It rejects
+// prefixes with host bits.
 func prefix(text string) (netip.Prefix, error) {
 	p, err := spelling.Prefix(text)
 	if err == nil && p != p.Masked() {

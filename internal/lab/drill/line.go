@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// A full line drops packets to link addresses too. What is expected of them is that most arrive at the end of the scenario.
+// A saturated line also drops packets to link addresses. Scenarios with a shaped line therefore
+// only require that linkCheckPercent of those packets arrive during the last linkCheckSpan.
 const (
 	linkCheckSpan    = 10 * time.Second
 	linkCheckPercent = 80
@@ -20,14 +21,20 @@ const (
 
 // Line is a customer's access line, shaped toward the customer.
 type Line struct {
-	Edge, Customer string // nodes
+	Edge, Customer string // node names
 	Rate           flowspec.BytesPerSecond
-	Probed         bool // the nodes probe it, check for harm, and page
-	Unfiltered     bool // its edge router accepts rules, but applies them to the wrong interface
+	// Probed is true if the controllers probe the line, check for harm to the customer and send
+	// pages.
+	Probed bool
+	// Unfiltered is true if the line's edge router accepts rules but applies them to the wrong
+	// interface.
+	Unfiltered bool
 }
 
 func (r *reader) line(s *strict.Section) {
-	const slowest, fastest = 1e6 / 8, 100e6 / 8 // the standard traffic fits, and a lab can fill it
+	// The standard traffic must fit into the slowest line, and the lab must be able to saturate the
+	// fastest.
+	const slowest, fastest = 1e6 / 8, 100e6 / 8
 	line := &Line{Customer: s.Text("customer"), Probed: truth(s, "probes", false), Unfiltered: !truth(s, "filtered", true)}
 	if line.Probed && r.out.Detector != Flows {
 		s.Bad("probes", "only the built-in detector uses them; write detector: flows")
@@ -48,7 +55,8 @@ func (r *reader) line(s *strict.Section) {
 	r.out.Line = line
 }
 
-// shapeLine sets up and limits the scenario's line, if it has one, until the faults are mended.
+// shapeLine configures and rate-limits the scenario's line, if it has one. It registers cleanups
+// that undo the changes.
 func (p *play) shapeLine(ctx context.Context) error {
 	line := p.scenario.Line
 	if line == nil {

@@ -9,31 +9,33 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// ScoreFormula says how Score comes about, for the report.
+// ScoreFormula is the text that explains in the report how Result.Score is computed.
 const ScoreFormula = "100 × points ÷ weights of all objectives, rounded down. Weights: losses of legitimate traffic, false triggers and the number " +
 	"of mitigations 3, effect 2, everything else 1. An objective that is met has its whole weight as points, a time that was missed by less " +
 	"than its double has half, and so has an attack of which less than 1 % came through where nothing should. Loss on a link address, a false " +
 	"trigger, or an attack that was not stopped, leaves 50 at most; a run that broke off has 0."
 
-// Outcome is an objective and what came of it.
+// Outcome is an objective with the result of its evaluation.
 type Outcome struct {
 	Objective
-	// Text is the objective in words, Got what was measured.
+	// Text describes the objective, and Got describes the measured value.
 	Text   string  `json:"text"`
 	Got    string  `json:"got"`
 	Met    bool    `json:"met"`
 	Weight float64 `json:"weight"`
 	Points float64 `json:"points"`
-	// Grave: whatever else went well, more than half of the score is lost.
+	// Grave is true if missing this objective caps the run's score at 50.
 	Grave bool `json:"grave,omitempty"`
 }
 
-// judgement is a Record with what was found out about it.
+// evaluator checks objectives against a Record and the measurements derived from it.
 type judgement struct {
 	*Record
 	result *Result
 }
 
+// evaluate checks one objective. A met objective earns its full weight in points, and a near miss
+// earns half.
 func (j *judgement) outcome(o Objective) Outcome {
 	out := Outcome{Objective: o, Weight: weight(o.Measure)}
 	var near bool
@@ -104,7 +106,8 @@ func (j *judgement) outcome(o Objective) Outcome {
 	return out
 }
 
-// grave reports whether to miss the objective is what must never happen: an attack that goes on, or harm done by the defence.
+// isGrave reports whether missing the objective is a severe failure: an attack was not stopped, or
+// the mitigation itself caused harm.
 func (j *judgement) grave(o Objective) bool {
 	switch o.Measure {
 	case Effect, Answer, Shut, False, Recover:
@@ -129,7 +132,8 @@ func weight(m Measure) float64 {
 	}
 }
 
-// score adds up. The rounding is down, so that 100 means that all is met.
+// totalScore returns the score from 0 to 100 for the outcomes. It rounds down, so that 100 means
+// that every objective was met.
 func score(outcomes []Outcome) int {
 	var points, weights float64
 	most := 100
@@ -145,7 +149,8 @@ func score(outcomes []Outcome) int {
 	return min(int(100*points/weights), most)
 }
 
-// phrase says what a time is from and to, with a place for the bound.
+// timeObjectiveFormat returns the format string that describes a duration measure, with %s for its
+// limit.
 func phrase(m Measure) string {
 	switch m {
 	case Detect:
@@ -163,7 +168,8 @@ func phrase(m Measure) string {
 	}
 }
 
-// Took is the time that a measure is about; nil if it never came to its end.
+// Took returns the duration that the measure m refers to, or nil if the attack did not reach its
+// start or end stage.
 func (t *Times) Took(m Measure) *Offset {
 	from, to := t.First, t.Effective
 	switch m {
@@ -186,7 +192,8 @@ func (t *Times) Took(m Measure) *Offset {
 	return &took
 }
 
-// time is the longest of all attacks that the objective is about. It is near if it is below the double of what was allowed.
+// evaluateTime checks the longest duration among the attacks that o applies to. The result near is
+// true if that duration is less than twice the limit.
 func (j *judgement) time(o Objective) (got string, met, near bool) {
 	var worst Offset
 	who := ""
@@ -230,12 +237,13 @@ func (j *judgement) loss(o Objective) (string, bool) {
 	return "nothing was sent", false
 }
 
-// knownWithin is how much later than the recovery it may be known that the provider discards: that is read every 100 ms, and a class may send as
-// seldom.
+// providerPollSlack is how long after the recovery the drill may notice that the provider discards
+// traffic. The provider is polled every 100 ms, and a traffic class may send just as rarely.
 const knownWithin = 5 * LoadBucket
 
-// recover is near if it took less than the double of what was allowed. It is missed if there was nothing to recover from, or if something else
-// than the provider helped.
+// evaluateRecovery checks the time to recover from a saturated transit link. The result near is
+// true if it took less than twice the limit. The objective is missed if there was no loss to
+// recover from, or if traffic recovered before the provider discarded anything.
 func (j *judgement) recover(o Objective) (got string, met, near bool) {
 	took := j.result.tookToRecover()
 	discards := slices.IndexFunc(j.Events, func(e Event) bool { return e.Kind == Installed && e.Who == theProvider })
@@ -252,7 +260,7 @@ func (j *judgement) recover(o Objective) (got string, met, near bool) {
 	return took.String(), *took <= o.Within, *took < 2*o.Within
 }
 
-// arrives counts a class in a span of time.
+// evaluateArrival checks the percentage of a traffic class that arrived in the objective's period.
 func (j *judgement) arrives(o Objective) (string, bool) {
 	var c Counted
 	for _, s := range j.Traffic {
@@ -277,7 +285,8 @@ func (j *judgement) side(class string) TrafficKind {
 	return Wanted
 }
 
-// started counts mitigations.
+// countMitigations returns the number of distinct mitigations that became active or awaited
+// approval.
 func (j *judgement) started() int {
 	var ids []string
 	for _, e := range j.Events {
@@ -289,7 +298,7 @@ func (j *judgement) started() int {
 	return len(ids)
 }
 
-// discards counts the decisions that have a rule which discards.
+// countDiscardDecisions returns the number of decisions that include a discard rule.
 func (j *judgement) discards() (n int) {
 	for _, e := range j.Events {
 		if e.Kind == Decided && slices.ContainsFunc(e.Rules, func(rule string) bool { return strings.Contains(rule, "=> discard") }) {
@@ -299,8 +308,8 @@ func (j *judgement) discards() (n int) {
 	return n
 }
 
-// shut counts what came through of an attack, or of all, in a span of time in which they went on. It is near if that was less
-// than 1 %.
+// evaluateBlocked checks that the selected attacks were sending during the objective's period and
+// that none of their packets arrived. The result near is true if less than 1 % arrived.
 func (j *judgement) shut(o Objective) (got string, met, near bool) {
 	meant := func(attack string) bool { return o.Of == "" || o.Of == attack }
 	if i := slices.IndexFunc(j.result.Times, func(t Times) bool { return t.Unseen && meant(t.Attack) }); i >= 0 {
@@ -322,7 +331,8 @@ func (j *judgement) shut(o Objective) (got string, met, near bool) {
 	return fmt.Sprintf("%d of %d", arrived, sent), arrived == 0, arrived*100 < sent
 }
 
-// answered looks for what came of a signal, or of a call to people.
+// evaluateResponse checks the verdict on a signal if kind is Signalled, or the operators' action
+// after a call if kind is Acted.
 func (j *judgement) answered(kind Kind, o Objective) (string, bool) {
 	var called Offset
 	got := "nothing"

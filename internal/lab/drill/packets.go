@@ -20,12 +20,13 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/traffic"
 )
 
-// counts gathers what senders and receivers say, class by class.
+// packetCounter aggregates the samples of the sender and receiver processes into one Series per
+// traffic class.
 type counts struct {
 	began  time.Time
 	lasted time.Duration
 
-	mu     sync.Mutex // guards the series
+	mu     sync.Mutex // guards began and series
 	series []*Series
 }
 
@@ -53,14 +54,15 @@ func (a *Testbed) newCounts(s *Scenario, standard []Flowing) *counts {
 	return c
 }
 
-// begin says when the run begins. What was counted before is not of it.
+// setStart sets the start time of the run. Samples that are added before this call are ignored.
 func (c *counts) begin(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.began = now
 }
 
-// add counts a sample. What came after the end of the run still belongs to its last bucket.
+// add counts a sample in the bucket for its time. Samples from after the end of the run go into the
+// last bucket.
 func (c *counts) add(s *traffic.Sample) {
 	if s.Total {
 		return
@@ -82,7 +84,8 @@ func (c *counts) add(s *traffic.Sample) {
 	}
 }
 
-// whole returns the series, which nobody adds to any more.
+// finalSeries returns the series. They share their slices with c, so no samples may be added
+// afterwards.
 func (c *counts) whole() []Series {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -93,19 +96,22 @@ func (c *counts) whole() []Series {
 	return out
 }
 
-// Live is the state of a run for those who watch it: packets in the last whole second.
+// Progress is a snapshot of a running scenario for display, with the packet counts of a recent
+// second.
 type Live struct {
 	At, Lasts Offset
 	Sides     []LiveSide
 }
 
-// LiveSide is what a side sent and what of it arrived.
+// TrafficProgress holds the number of packets of one kind of traffic that were sent and that
+// arrived in one second.
 type LiveSide struct {
 	Side          TrafficKind
 	Sent, Arrived int
 }
 
-// live sums up the second that ended a moment ago: answers need their time.
+// progress returns the packet counts of the second that ended 300 ms before now. The delay gives
+// responses time to arrive.
 func (c *counts) live(now time.Time) Live {
 	const behind = Offset(300 * time.Millisecond)
 	c.mu.Lock()
@@ -126,7 +132,8 @@ func (c *counts) live(now time.Time) Live {
 	return out
 }
 
-// specFor is the file of a node, which is made when it is first asked for.
+// specFor returns the traffic specification of a node, and creates it in all if it does not exist
+// yet.
 func specFor(all map[string]*traffic.Spec, node string) *traffic.Spec {
 	if all[node] == nil {
 		all[node] = &traffic.Spec{}
@@ -134,7 +141,7 @@ func specFor(all map[string]*traffic.Spec, node string) *traffic.Spec {
 	return all[node]
 }
 
-// senders are the files of the nodes that send.
+// senderSpecs returns the traffic specification of each sending node, by node name.
 func senders(s *Scenario, standard []Flowing) map[string]*traffic.Spec {
 	out := map[string]*traffic.Spec{}
 	for _, step := range s.Steps {
@@ -152,13 +159,15 @@ func senders(s *Scenario, standard []Flowing) map[string]*traffic.Spec {
 			continue
 		}
 		trip := *f.Trip
-		trip.Duration = s.Lasts - trip.Start - time.Second // the last answers are awaited
+		// Stop a second early, so that the last responses can arrive.
+		trip.Duration = s.Lasts - trip.Start - time.Second
 		sender.Trips = append(sender.Trips, trip)
 	}
 	return out
 }
 
-// receivers are the files of the nodes that count what senders send, and answer.
+// receiverSpecs returns, by node name, the traffic specifications of the nodes that count the
+// senders' packets or respond to their requests.
 func (a *Testbed) receivers(senders map[string]*traffic.Spec) map[string]*traffic.Spec {
 	out := map[string]*traffic.Spec{}
 	var classes []string
@@ -181,10 +190,12 @@ func (a *Testbed) receivers(senders map[string]*traffic.Spec) map[string]*traffi
 	return out
 }
 
-// customers are the nodes behind the links, where what is left of an attack is counted.
+// customers returns the names of the customer nodes, where the attack packets that get through are
+// counted.
 func customers() []string { return []string{"customer1", "customer2"} }
 
-// answer is the service that a trip needs at its other end; the kernel answers the rest.
+// responderFor returns the service that must run at the destination of the round trip t. It returns
+// false if none is needed because the kernel responds.
 func answer(t traffic.Trip) (traffic.Answer, bool) {
 	port := t.Port
 	switch {
@@ -202,7 +213,8 @@ func answer(t traffic.Trip) (traffic.Answer, bool) {
 	return traffic.Answer{Kind: t.Kind, At: netip.AddrPortFrom(t.To, port)}, true
 }
 
-// process is a sender or receiver at work.
+// process is a command that runs on a lab node, such as a traffic sender, a receiver, a detector or
+// a BGP daemon.
 type process struct {
 	cmd   *exec.Cmd
 	stdin *os.File
@@ -210,7 +222,8 @@ type process struct {
 	ended chan error
 }
 
-// traffic starts `tidegate lab traffic` on a node; what it says goes to c.
+// startTrafficProcess starts `tidegate lab traffic` with the given subcommand on a node, and adds
+// the samples that it prints to c.
 func (a *Testbed) traffic(ctx context.Context, node, what string, spec *traffic.Spec, c *counts) (*process, error) {
 	text, err := yaml.Dump(spec)
 	if err != nil {
@@ -230,9 +243,10 @@ func (a *Testbed) traffic(ctx context.Context, node, what string, spec *traffic.
 	}, n.Path(binary), "lab", "traffic", what, "-")
 }
 
-// listen starts a command on a node, and hands over each line that it prints. It has read text, but does not begin before
-// begin is called: how long programs take to start must not shift what they do. The process ends with ctx: it is asked to, so
-// that it can say its last words.
+// startProcess starts a command on a node, writes input to its standard input and calls onLine for
+// each line that it prints. Standard input stays open until closeInput is called. A command that
+// reads it to the end therefore waits until then, so its startup time does not shift its schedule.
+// When ctx is done, the process receives SIGINT, so that it can still print its final output.
 func (a *Testbed) listen(ctx context.Context, n *topology.Node, text []byte, each func([]byte) error, argv ...string) (*process, error) {
 	p := &process{cmd: n.Command(ctx, argv...), words: &tail{}, ended: make(chan error, 1)}
 	p.cmd.Cancel = func() error { return p.cmd.Process.Signal(os.Interrupt) }
@@ -270,11 +284,13 @@ func (a *Testbed) listen(ctx context.Context, n *topology.Node, text []byte, eac
 	return p, nil
 }
 
-// lastWords is what a process complained of when it had been told to end. A receiver that has lost packets says so then, and
-// its counts are worth nothing.
+// shutdownError is the error of a process that exited with a failure status after it was asked to
+// stop. A receiver exits in this way if it has dropped packets, which makes its counts invalid.
 type lastWords struct{ error }
 
-// exit is the error with which a process ended; nil if it only did as it was told.
+// exitError interprets the error from waiting for a process. If ctx is not done, it returns err.
+// Otherwise it returns a shutdownError if the process exited with a failure status, and nil if it
+// simply stopped.
 func exit(ctx context.Context, err error) error {
 	if ctx.Err() == nil {
 		return err
@@ -285,7 +301,7 @@ func exit(ctx context.Context, err error) error {
 	return nil
 }
 
-// ready waits until the process has read its text.
+// waitInputRead waits until the process has read all the data written to its standard input.
 func (p *process) ready(ctx context.Context) error {
 	t := time.NewTicker(lookEvery / 5)
 	defer t.Stop()
@@ -305,10 +321,11 @@ func (p *process) ready(ctx context.Context) error {
 	}
 }
 
-// begin lets it do what it has read.
+// closeInput closes the standard input of the process, which makes a traffic process start its
+// work.
 func (p *process) begin() error { return p.stdin.Close() }
 
-// tail keeps the end of what a process says.
+// tailBuffer is an io.Writer that keeps the last 1000 bytes written to it.
 type tail struct {
 	mu   sync.Mutex // guards text
 	text []byte
@@ -323,7 +340,7 @@ func (t *tail) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// String is what was kept.
+// String returns the buffered text.
 func (t *tail) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

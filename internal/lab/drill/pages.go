@@ -12,10 +12,11 @@ import (
 	"time"
 )
 
-// noPage is the objective that nobody is paged.
+// noPage is the value of a Page objective that expects no page.
 const noPage = "none"
 
-// receivePages plays Alertmanager until the faults are mended, and records the first page of each kind about a customer.
+// receivePages starts a fake Alertmanager and returns its address. The server records the first
+// page about a customer for each alert name, and runs until the scenario's cleanups are called.
 func (p *play) receivePages() (net.Addr, error) {
 	node := p.arena.net.Node(vantage)
 	var listener net.Listener
@@ -49,7 +50,7 @@ func (p *play) receivePages() (net.Addr, error) {
 	}
 	server := &http.Server{Handler: http.HandlerFunc(receive), ReadHeaderTimeout: callWithin}
 	var serving sync.WaitGroup
-	serving.Go(func() { _ = server.Serve(listener) }) // it ends with Close
+	serving.Go(func() { _ = server.Serve(listener) }) // Serve returns when the server is closed.
 	p.mends = append(p.mends, func(context.Context) error {
 		defer serving.Wait()
 		return server.Close()
@@ -57,7 +58,8 @@ func (p *play) receivePages() (net.Addr, error) {
 	return listener.Addr(), nil
 }
 
-// paged compares the pages with the expected one.
+// evaluatePage checks that the expected alert paged, or that no alert paged if the objective is
+// noPage.
 func (j *judgement) paged(o Objective) (got string, met bool) {
 	var names []string
 	for _, e := range j.Events {

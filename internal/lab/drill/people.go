@@ -13,10 +13,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// playsAfter is how long the drill thinks before it does what is expected of people.
+// simulatedReactionDelay is how long the drill waits after a call before it acts in place of an
+// operator.
 const playsAfter = 300 * time.Millisecond
 
-// call tells people something. Unless there are people, the drill then does what is expected of them.
+// runCallStep records a call to the operators. If there are no human participants, it then performs
+// the expected action itself. If no action is expected, it waits until the call's deadline.
 func (p *play) call(ctx context.Context, c *CallStep) error {
 	called := &calling{CallStep: c, at: time.Now()}
 	p.mu.Lock()
@@ -47,7 +49,9 @@ func (p *play) call(ctx context.Context, c *CallStep) error {
 	return nil
 }
 
-// try does what nobody should. A refusal is told; what is not refused is seen in the mitigation that comes of it.
+// attemptForbiddenDiscard tries to discard all traffic to c.On as a careless operator would, if
+// c.Tried is set and there are no human participants. It records a refusal as an event. If the
+// cluster accepts the request, the resulting mitigation appears in the record instead.
 func (p *play) try(ctx context.Context, c *CallStep) error {
 	if !c.Tried || p.arena.cfg.People {
 		return nil
@@ -62,7 +66,8 @@ func (p *play) try(ctx context.Context, c *CallStep) error {
 	return err
 }
 
-// nothingDone notes that people left alone what should be left alone, until its time was over.
+// recordNoAction records that the operators correctly did nothing until the call's deadline, unless
+// an action has already been recorded.
 func (p *play) nothingDone(c *calling, over Offset) {
 	p.mu.Lock()
 	done := c.done
@@ -71,12 +76,14 @@ func (p *play) nothingDone(c *calling, over Offset) {
 	if !done {
 		p.happen(Event{
 			At: over, Kind: Acted, Who: "everybody", Name: c.Name, Code: string(Nothing), Played: !p.arena.cfg.People,
-			Text: "nothing has come of it, which is right", // what people tried and the cluster refused is not seen here
+			// Attempts that the cluster refused are not visible here.
+			Text: "nothing has come of it, which is right",
 		})
 	}
 }
 
-// act plays the operator, or the second person.
+// performExpectedAction performs the action that the call expects, in place of an operator or
+// approver.
 func (p *play) act(ctx context.Context, c *CallStep) error {
 	why := fmt.Sprintf("%s called: %s", c.Who, c.Says)
 	if c.Expect == StartIt {
@@ -107,7 +114,8 @@ func (p *play) act(ctx context.Context, c *CallStep) error {
 	return fmt.Errorf("there is no mitigation of %s", c.On)
 }
 
-// acted finds in a mitigation what people did after a call.
+// recordOperatorActions records the last operator action on m as a response to each earlier call
+// about the same addresses.
 func (p *play) acted(m *pb.Mitigation) {
 	p.mu.Lock()
 	calls := p.calls
@@ -120,7 +128,7 @@ func (p *play) acted(m *pb.Mitigation) {
 		if what == "" || at.Before(c.at) {
 			continue
 		}
-		// Who does something else is told of too, and may still do what is expected.
+		// A wrong action is recorded too, but the call stays open for the expected action.
 		deed := m.GetId() + " " + string(what)
 		p.mu.Lock()
 		told := c.done || slices.Contains(c.deeds, deed)
@@ -138,7 +146,8 @@ func (p *play) acted(m *pb.Mitigation) {
 	}
 }
 
-// action is the last thing that a person did to a mitigation.
+// lastOperatorAction returns the last action that a person performed on m, with the person's
+// identity and the time. The action is empty if there was none.
 func action(m *pb.Mitigation) (Action, string, time.Time) {
 	switch {
 	case m.GetEnd() == "withdrawn":

@@ -20,39 +20,47 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// newID is a request id.
+// newID returns a random ID for a request or an attack.
 func newID() string { return "drill-" + rand.Text() }
 
-// play is one scenario being played.
+// scenarioRun holds the state of one scenario while it runs.
 type play struct {
 	arena    *Testbed
 	scenario *Scenario
 	record   *Record
 	counts   *counts
-	began    time.Time      // read it behind started, if you may be earlier
-	started  chan struct{}  // closed when began is known
-	reporter *client.Client // in the name of a detector
-	detector *process       // nil: there is none
-	transit  *transit       // nil: no link is limited
+	// began is the start time of the run. Goroutines that may run earlier must wait for started
+	// before they read it.
+	began    time.Time
+	started  chan struct{}  // closed when began is set
+	reporter *client.Client // client with the detector role
+	detector *process       // nil if the scenario has no detector
+	transit  *transit       // nil if no transit link is limited
 
-	mu     sync.Mutex // guards what follows and record.Events
-	mends  []func(context.Context) error
-	ends   []*pb.Signal // of the attacks that the drill has reported
+	// mu guards the fields below and record.Events.
+	mu    sync.Mutex
+	mends []func(context.Context) error
+	// endSignals holds the signals that end the attacks which the drill itself has reported.
+	ends   []*pb.Signal
 	calls  []*calling
-	rules  map[string]*wanted // by mitigation
+	rules  map[string]*wanted // keyed by mitigation ID
 	failed []error
 }
 
-// calling is a call that awaits somebody's action.
+// pendingCall is a call to the operators whose response the drill is watching for.
 type calling struct {
 	*CallStep
-	at    time.Time
-	done  bool     // what is expected, or what is wrong if nothing is
-	deeds []string // that were told
+	at time.Time
+	// done is true once the expected action has happened. If no action is expected, any action or
+	// the deadline sets it.
+	done bool
+	// recordedActions holds the mitigation ID and action of each response that has been recorded.
+	deeds []string
 }
 
-// Play plays a scenario and records it. Afterwards the lab is as it was before; an error says that it could not be made
-// so, or that ctx has ended. What went wrong inside of the scenario stands in the record.
+// Play runs a scenario, returns its record and restores the lab to its previous state. It returns
+// an error if the lab could not be restored or ctx is done. Failures within the scenario are stored
+// in Record.Broken instead.
 func (a *Testbed) Play(ctx context.Context, s *Scenario) (*Record, error) {
 	standard, err := standard()
 	if err != nil {
@@ -76,7 +84,9 @@ func (a *Testbed) Play(ctx context.Context, s *Scenario) (*Record, error) {
 	}
 	if ctx.Err() != nil {
 		err := context.Cause(ctx)
-		if a.deployed { // that lab stays: what the scenario broke is mended all the same
+		if a.deployed {
+			// A deployed lab outlives the drill, so its faults must be repaired even after
+			// cancellation.
 			whole, cancel := context.WithTimeout(context.WithoutCancel(ctx), callWithin)
 			defer cancel()
 			err = errors.Join(err, p.mend(whole))
@@ -98,7 +108,7 @@ func attacked(s *AttackStep) Attacked {
 	return out
 }
 
-// fail keeps what went wrong.
+// recordError stores err, if it is not nil, for Record.Broken.
 func (p *play) fail(err error) {
 	if err == nil {
 		return
@@ -108,7 +118,7 @@ func (p *play) fail(err error) {
 	p.failed = append(p.failed, err)
 }
 
-// happen records an event and tells of it.
+// recordEvent appends e to the record and passes it to the OnEvent callback.
 func (p *play) happen(e Event) {
 	p.mu.Lock()
 	p.record.Events = append(p.record.Events, e)
@@ -118,7 +128,8 @@ func (p *play) happen(e Event) {
 	}
 }
 
-// running waits for the begin of the run. It returns false if there was none before ctx ended.
+// waitStarted waits until the run has started. It returns false if ctx is done and the run has not
+// started.
 func (p *play) running(ctx context.Context) bool {
 	select {
 	case <-p.started:
@@ -133,10 +144,11 @@ func (p *play) running(ctx context.Context) bool {
 	}
 }
 
-// now is the time of the run.
+// elapsed returns the time since the start of the run.
 func (p *play) now() Offset { return Offset(time.Since(p.began)) }
 
-// prepare applies the documents of the scenario. If it limits a link, it waits for the sessions that they ask for.
+// prepare shapes the scenario's line and applies its documents. If the scenario limits a transit
+// link, prepare also sets up that link and waits for the BGP sessions.
 func (p *play) prepare(ctx context.Context) error {
 	if err := p.shapeLine(ctx); err != nil {
 		return err
@@ -163,7 +175,8 @@ func (p *play) prepare(ctx context.Context) error {
 	return errors.Join(p.arena.until(ctx, p.transit.ready), p.arena.until(ctx, p.arena.whole))
 }
 
-// noted tells of something that happens now, if that is within the run.
+// recordEventNow records e with the current time. It drops the event if the run has not started or
+// has already ended.
 func (p *play) noted(e Event) {
 	select {
 	case <-p.started:
@@ -174,7 +187,8 @@ func (p *play) noted(e Event) {
 	}
 }
 
-// run lets everything happen. It returns when the time of the scenario is over and everybody has stopped.
+// run starts the traffic, the detector and the watchers, and executes the scenario's steps. It
+// returns when the scenario's duration has elapsed and all of them have stopped.
 func (p *play) run(ctx context.Context, standard []Flowing) error {
 	a, s := p.arena, p.scenario
 	var err error
@@ -189,7 +203,7 @@ func (p *play) run(ctx context.Context, standard []Flowing) error {
 	receivers := a.receivers(senders)
 	running, halt := context.WithCancel(ctx)
 	var listening, sending []*process
-	defer func() { // for whoever returns early
+	defer func() { // Stop the processes on early returns too.
 		stop()
 		halt()
 		_ = drain(append(append(sending, listening...), p.detector))
@@ -233,7 +247,8 @@ func (p *play) run(ctx context.Context, standard []Flowing) error {
 	stop()
 	watchers.Wait()
 	err = errors.Join(err, drain(listening))
-	// What the detector did not see shows in its reports.
+	// A shutdown error of the detector is ignored, because packets that it missed already show in
+	// its signals.
 	lost := drain([]*process{p.detector})
 	if _, late := errors.AsType[lastWords](lost); !late && !p.killedDetector() {
 		err = errors.Join(err, lost)
@@ -241,15 +256,17 @@ func (p *play) run(ctx context.Context, standard []Flowing) error {
 	return err
 }
 
-// killedDetector reports whether the scenario itself ends the detector.
+// hasDetectorFault reports whether the scenario injects a fault that involves the detector node.
 func (p *play) killedDetector() bool {
 	return slices.ContainsFunc(p.scenario.Steps, func(s Step) bool { return s.Fault != nil && slices.Contains(s.Fault.Nodes, DetectorNode) })
 }
 
-// settle is how long receivers and the detector have to open their sockets.
+// socketSetupDelay is the time that the receivers and the detector get to open their sockets before
+// traffic starts.
 const settle = 500 * time.Millisecond
 
-// start starts `tidegate lab traffic` on each node; they wait for begin.
+// startTrafficProcesses starts `tidegate lab traffic` on each node in specs. The processes wait
+// until releaseProcesses is called.
 func (p *play) start(ctx context.Context, what string, specs map[string]*traffic.Spec) ([]*process, error) {
 	var out []*process
 	for _, node := range slices.Sorted(maps.Keys(specs)) {
@@ -262,7 +279,8 @@ func (p *play) start(ctx context.Context, what string, specs map[string]*traffic
 	return out, nil
 }
 
-// begin lets processes begin at the same moment, once all of them are ready.
+// releaseProcesses waits until all processes have read their input, and then lets them start their
+// work at the same time. It skips nil entries.
 func begin(ctx context.Context, all []*process) error {
 	var errs []error
 	for _, one := range all {
@@ -278,21 +296,23 @@ func begin(ctx context.Context, all []*process) error {
 	return errors.Join(errs...)
 }
 
-// drain waits until processes have ended. It may be called again.
+// waitForProcesses waits until the processes have exited and joins their errors. It skips nil
+// entries. A repeated call returns nil.
 func drain(all []*process) error {
 	var errs []error
 	for _, one := range all {
 		if one != nil {
 			err := <-one.ended
 			one.ended <- nil
-			_ = one.begin() // nobody reads any more
+			_ = one.begin() // This only releases the pipe, because the process has exited.
 			errs = append(errs, err)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// step does one thing of the timeline at its time. Attacks are in the files of the senders.
+// runStep waits until the step is due and executes it. Attack steps need no action here, because
+// the senders' specifications include them.
 func (p *play) step(ctx context.Context, s Step) error {
 	if err := sleep.For(ctx, time.Until(p.began.Add(s.At))); err != nil {
 		return err
@@ -331,7 +351,7 @@ func nameOf(d *pb.Document) string {
 	}
 }
 
-// signal reports in the name of a detector.
+// runSignalStep sends the step's signal to the cluster as a detector, and records the verdict.
 func (p *play) signal(ctx context.Context, s *SignalStep) error {
 	sig := proto.CloneOf(s.Signal)
 	sig.AttackId, sig.Seq = newID(), 1
@@ -351,7 +371,8 @@ func (p *play) signal(ctx context.Context, s *SignalStep) error {
 	return nil
 }
 
-// endAttacks ends the drill's own reports. Later scenarios would otherwise share their incidents and pages.
+// endAttacks sends an end signal for each attack that the drill itself reported. Later scenarios
+// would otherwise share the incidents and pages of those attacks.
 func (p *play) endAttacks(ctx context.Context) error {
 	if len(p.ends) == 0 {
 		return nil
@@ -364,7 +385,8 @@ func (p *play) endAttacks(ctx context.Context) error {
 	return errors.Join(err, reporter.Close())
 }
 
-// fault breaks something and mends it in time.
+// runFaultStep injects a fault and repairs it after f.Lasts. If f.Lasts is 0, the scenario's
+// cleanups repair it.
 func (p *play) fault(ctx context.Context, f *FaultStep) error {
 	b, err := p.inject(ctx, f)
 	var once sync.Once
@@ -395,7 +417,8 @@ func (p *play) fault(ctx context.Context, f *FaultStep) error {
 	return nil
 }
 
-// mend takes back every fault that is left.
+// runCleanups repairs the remaining faults and undoes the scenario's changes to the lab's
+// configuration.
 func (p *play) mend(ctx context.Context) error {
 	var errs []error
 	for _, m := range p.mends {
@@ -404,7 +427,7 @@ func (p *play) mend(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// finish completes the record.
+// finishRecord adds the packet counts and errors to the record, and sorts and merges its events.
 func (p *play) finish() {
 	if p.counts != nil {
 		p.record.Traffic = p.counts.whole()
@@ -416,7 +439,9 @@ func (p *play) finish() {
 	}
 }
 
-// together makes one event of signals that came in the same moment with the same verdict: a carpet has hundreds.
+// mergeSimultaneousSignals merges consecutive signal events that have the same verdict and lie
+// within one Bucket, because a carpet-bombing attack produces hundreds of them. An event with a
+// name is not merged into its predecessor.
 func together(events []Event) []Event {
 	var out []Event
 	var first string // the original text of the last event in out
@@ -439,7 +464,7 @@ func together(events []Event) []Event {
 	return out
 }
 
-// watchTraffic tells how it goes.
+// reportProgress calls the OnProgress callback every 200 ms until ctx is done.
 func (p *play) watchTraffic(ctx context.Context) {
 	if p.arena.cfg.Watch == nil {
 		return

@@ -15,19 +15,26 @@ import (
 )
 
 const (
-	plotBucket = 10 // Buckets of a Series to one point: 100 ms
-	calmBucket = 50 // the same for wanted traffic, of which there are a few packets a second
+	// attackBucketsPerPoint is the number of Series buckets in one point of an attack plot (100
+	// ms).
+	plotBucket = 10
+	// legitimateBucketsPerPoint is the number of Series buckets in one point of a plot of
+	// legitimate traffic, which has only a few packets per second.
+	calmBucket = 50
 )
 
-// panel is one part of a plot: everything of one side.
+// panel holds the data of one plot in the report, such as the sum of all attack traffic.
 type panel struct {
-	title         string // with the unit
-	side          TrafficKind
-	buckets       int       // of a Series, to one point
-	sent, arrived []float64 // packets per second; of a link its limit, and what it carried
+	title   string // title, including the unit
+	side    TrafficKind
+	buckets int // Series buckets per point
+	// sent and arrived hold packets per second. For the transit link, they hold its limit and its
+	// load in Mbps.
+	sent, arrived []float64
 }
 
-// plots draws the traffic of a run, one plot for each panel. Numbered events are vertical lines, labelled in the first plot.
+// drawPlots draws the traffic of a run as HTML, with one plot per panel. Numbered events appear as
+// vertical lines, which are labelled in the first plot.
 func plots(r *Record, events []numbered) template.HTML {
 	var b strings.Builder
 	for i, p := range panelsOf(r) {
@@ -48,10 +55,12 @@ func plots(r *Record, events []numbered) template.HTML {
 		fmt.Fprintf(&b, `<figure class="%s"><figcaption>%s: at most %.0f</figcaption>%s</figure>`,
 			html.EscapeString(string(p.side)), html.EscapeString(p.title), c.Top(), c.Draw())
 	}
-	return template.HTML(b.String()) // text is escaped above
+	return template.HTML(b.String()) // The text was escaped above.
 }
 
-// panelsOf adds the series of each side up. If a link to a provider is limited, it has a panel, and so has each customer.
+// panelsOf returns one panel per kind of traffic, with the sum of its series. If the transit link
+// is limited, the link gets its own panel, and legitimate traffic is split by customer and attacked
+// address.
 func panelsOf(r *Record) []panel {
 	var out []panel
 	for _, side := range []struct {
@@ -86,7 +95,7 @@ func panelsOf(r *Record) []panel {
 	return out
 }
 
-// panel shows a link in Mbps.
+// panel returns a panel with the link's limit and load in Mbps.
 func (l *Load) panel() panel {
 	p := panel{title: "the transit circuit and its limit, Mbps", side: "transit", buckets: int(LoadBucket / Bucket)}
 	for _, rate := range l.Rates {
@@ -95,7 +104,8 @@ func (l *Load) panel() panel {
 	return p
 }
 
-// add adds counts to rates, so many buckets to a point. What is left at the end makes no point.
+// addRates converts counts to packets per second, with the given number of buckets per point, and
+// adds them to the points in to. It drops leftover buckets at the end.
 func add(to []float64, counts []uint32, buckets int) []float64 {
 	perSecond := 1e9 / float64(Bucket*Offset(buckets))
 	for len(to) < len(counts)/buckets {
@@ -107,7 +117,8 @@ func add(to []float64, counts []uint32, buckets int) []float64 {
 	return to
 }
 
-// sparkline draws the scores of earlier runs and of this one, which is the last.
+// sparkline draws a small chart of the scores, oldest first. It returns "" if there are fewer than
+// two.
 func sparkline(scores []int) template.HTML {
 	if len(scores) < 2 {
 		return ""

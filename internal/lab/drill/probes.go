@@ -10,8 +10,9 @@ import (
 	"strings"
 )
 
-// The nodes reach the links through networks of their own, so that replies return over the line and not over the management network.
-// Number 0 is the edge router. Only a lab of our own namespaces has a shaped line, and it has no route out.
+// The controllers send probes from separate subnets, so that the replies return over the line
+// instead of the management network. In the address formats, number 0 is the edge router. Shaped
+// lines exist only in a lab of the drill's own namespaces, which has no route to the outside.
 const (
 	probeAddress4 = "192.0.2.10%d"
 	probeAddress6 = "2001:db8:fffd::10%d"
@@ -20,7 +21,8 @@ const (
 	queryPort     = 7490
 )
 
-// enableProbes restarts the nodes with probes, the collector as their flow store, and the drill as their Alertmanager.
+// enableProbes restarts the controllers with probes enabled, the collector as their flow store, and
+// the drill as their Alertmanager.
 func (p *play) enableProbes(ctx context.Context) error {
 	for i, name := range slices.Concat([]string{p.scenario.Line.Edge}, controllers()) {
 		if err := p.routeProbes(ctx, name, i); err != nil {
@@ -35,10 +37,14 @@ func (p *play) enableProbes(ctx context.Context) error {
 	return p.reconfigure(ctx, controllers(), "/lab/node.yaml", func(text string) string { return text + more })
 }
 
+// queryAddress returns the address at which the collector serves flow queries.
 func (p *play) queryAddress() netip.AddrPort {
 	return netip.AddrPortFrom(p.arena.net.Node(DetectorNode).Address(), queryPort)
 }
 
+// addProbeRoutes gives the named node the probe addresses with the given number, and registers a
+// cleanup that removes them. Controllers (number > 0) also get routes to the link addresses through
+// the edge router.
 func (p *play) routeProbes(ctx context.Context, name string, number int) error {
 	settings := []string{
 		fmt.Sprintf("address VERB "+probeAddress4+"/28 dev eth0", number),
@@ -65,7 +71,8 @@ func (p *play) routeProbes(ctx context.Context, name string, number int) error {
 	return nil
 }
 
-// reconfigure restarts machines with an edited copy of their config file, until the faults are mended.
+// reconfigure restarts the named nodes with an edited copy of their configuration file, and waits
+// until the cluster is healthy. It registers a cleanup that restarts them with the original file.
 func (p *play) reconfigure(ctx context.Context, names []string, file string, edit func(string) string) error {
 	edited := strings.TrimSuffix(file, ".yaml") + "-drill.yaml"
 	p.mends = append(p.mends, func(context.Context) error {

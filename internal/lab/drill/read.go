@@ -15,31 +15,32 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The bounds of a scenario. In its last second nothing new is asked, so that answers arrive; who wants more than the longest
-// plays it twice.
+// Limits for the duration of a scenario. No new requests are sent in its last second, so that the
+// responses can arrive. To run for longer than the maximum, repeat the scenario.
 const (
 	shortest = 2 * time.Second
 	longest  = 10 * time.Minute
 )
 
-// Lab is what a scenario may name: the nodes of the topology and the links between them.
+// Lab lists the nodes and links of a topology, to which a scenario may refer.
 type Lab struct {
 	Nodes []string
 	// Linked reports whether there is a link between two nodes.
 	Linked func(a, b string) bool
 }
 
-// reader reads one scenario.
+// scenarioReader parses and validates one scenario file.
 type reader struct {
 	lab     Lab
 	out     *Scenario
-	names   map[string]bool // of attacks, signals and calls
-	classes []string        // that losses may be about
+	names   map[string]bool // names of attacks, signals and calls
+	classes []string        // legitimate traffic classes
+	// attacks holds the names of the attacks that should be mitigated.
 	attacks []string
 }
 
-// Read reads a scenario and checks it against the lab. Its error is a *strict.Error with all that is wrong: line, key and
-// what to write instead.
+// Read parses a scenario and validates it against the lab. The error is a *strict.Error that lists
+// every problem with its line, key and remedy.
 func Read(file string, text []byte, lab Lab) (*Scenario, error) {
 	r := strict.NewReader(file)
 	top, ok := r.Top(text)
@@ -56,7 +57,7 @@ func Read(file string, text []byte, lab Lab) (*Scenario, error) {
 	}
 	read.scenario(top, strings.TrimSuffix(filepath.Base(file), filepath.Ext(file)), standard)
 	top.Done()
-	if r.Err() == nil { // what is right by itself may be too much together
+	if r.Err() == nil { // Flows that are valid individually may together exceed a sender's limits.
 		for node, spec := range senders(read.out, standard) {
 			if err := spec.Check(); err != nil {
 				top.Bad("timeline", "%s cannot send that: %v", node, err)
@@ -120,14 +121,17 @@ func (r *reader) scenario(s *strict.Section, name string, standard []Flowing) {
 	r.links(standard)
 }
 
-// links expects of every class to or from the address of a link that nothing is lost, unless the scenario says otherwise: that
-// is what the product is for, and nobody should be able to forget it.
+// addLinkObjectives requires zero loss for each class of link address traffic that has no explicit
+// Loss objective. Protecting link addresses is the purpose of the product, so a scenario must not
+// be able to omit this check by accident. On a shaped line, only most of the final packets must
+// arrive.
 func (r *reader) links(standard []Flowing) {
 	for _, f := range slices.Concat(standard, r.out.Wanted) {
 		said := slices.ContainsFunc(r.out.Objectives, func(o Objective) bool { return o.Measure == Loss && o.Of == f.class() })
 		switch {
 		case f.Side != Link || said:
-		case r.out.Line != nil && r.out.Line.Unfiltered: // it stays full
+		case r.out.Line != nil && r.out.Line.Unfiltered:
+			// The line stays saturated, so nothing can be required.
 		case r.out.Line != nil:
 			r.out.Objectives = append(r.out.Objectives, Objective{
 				Measure: Arrives, Of: f.class(), Least: linkCheckPercent, Most: 100,
@@ -139,7 +143,8 @@ func (r *reader) links(standard []Flowing) {
 	}
 }
 
-// transit reads which link is limited. Its limit and the sessions stand in the documents.
+// readTransit parses the two ends of the limited transit link. The link's capacity and BGP sessions
+// come from the scenario's documents.
 func (r *reader) transit(s *strict.Section, ends []string) {
 	if len(ends) != 2 || !slices.Contains(edges(), ends[1]) || !r.lab.Linked(ends[0], ends[1]) {
 		s.Bad("transit", "%q is no link from a provider to an edge router; write upstream edge1", strings.Join(ends, " "))
@@ -165,7 +170,8 @@ func (r *reader) transit(s *strict.Section, ends []string) {
 	r.out.Transit = t
 }
 
-// step reads one entry of the timeline.
+// readStep parses one entry of the timeline. It returns false unless the entry has exactly one kind
+// of step.
 func (r *reader) step(s *strict.Section) (Step, bool) {
 	step := Step{At: duration(s, "at", -1, 0, r.out.Lasts)}
 	found := 0
@@ -182,7 +188,8 @@ func (r *reader) step(s *strict.Section) (Step, bool) {
 	return step, found == 1
 }
 
-// name reads a name that nothing else in the scenario has.
+// readUniqueName reads the key "name" and reports an error if it is missing or already used in the
+// scenario.
 func (r *reader) name(s *strict.Section) string {
 	name := s.Text("name")
 	switch {
@@ -195,7 +202,7 @@ func (r *reader) name(s *strict.Section) string {
 	return name
 }
 
-// node reads the name of a node.
+// validateNodeName reports an error at key unless name is a node of the lab or is listed in also.
 func (r *reader) node(s *strict.Section, key, name string, also ...string) {
 	if known := slices.Concat(r.lab.Nodes, also); !slices.Contains(known, name) {
 		s.Bad(key, "there is no node %q in the lab; known are %s", name, strings.Join(known, ", "))
@@ -220,7 +227,8 @@ func (r *reader) fault(s *strict.Section, step *Step) {
 	}
 }
 
-// broken checks that what is to be broken is there, and that neither the drill's own measuring nor this machine breaks with it.
+// validateFaultNodes checks that the fault's nodes exist, and that the fault would harm neither the
+// drill's measurements nor the host.
 func (r *reader) broken(s *strict.Section, f *FaultStep) {
 	key, want := string(f.What), 1
 	known := []string{Leader, Follower}
@@ -229,9 +237,9 @@ func (r *reader) broken(s *strict.Section, f *FaultStep) {
 		want, known = 2, slices.Concat(r.lab.Nodes, known, []string{LAN})
 	case Part:
 		want, known = 2, slices.Concat(r.lab.Nodes, known)
-	case FillDisk: // only controllers have a disk of their own; others share that of this machine
+	case FillDisk: // Only controllers have their own disk. Other nodes share the host's disk.
 		known = slices.Concat(controllers(), known, []string{Everybody})
-	default: // where packets are sent and counted nothing may stop
+	default: // Nodes that send or count packets must keep running.
 		known = slices.Concat(controllers(), known, []string{Everybody}, edges(), []string{DetectorNode})
 	}
 	if len(f.Nodes) != want {
@@ -252,7 +260,8 @@ func (r *reader) broken(s *strict.Section, f *FaultStep) {
 	}
 }
 
-// between checks the two ends of what is to be cut.
+// validateFaultEndpoints checks the two ends of a Cut or Partition fault. If LAN is named first, it
+// swaps them.
 func (r *reader) between(s *strict.Section, key string, f *FaultStep) {
 	if f.Nodes[0] == LAN {
 		slices.Reverse(f.Nodes)
@@ -269,7 +278,8 @@ func (r *reader) between(s *strict.Section, key string, f *FaultStep) {
 	}
 }
 
-// linked reports whether there is a link between two nodes, whichever controller leads.
+// areLinked reports whether there is a link between two nodes. If a name is Leader or Follower, the
+// link must exist for each controller that the name could refer to.
 func (r *reader) linked(a, b string) bool {
 	for i, n := range []string{a, b} {
 		if n == Leader || n == Follower {
@@ -310,7 +320,7 @@ func (r *reader) call(s *strict.Section, step *Step) {
 	r.out.Objectives = append(r.out.Objectives, Objective{Measure: Reaction, Of: c.Name, Want: string(c.Expect), Within: Offset(c.Within)})
 }
 
-// documents reads documents that stand as text in a scenario.
+// readDocuments parses the inventory documents that are embedded as text under key.
 func documents(s *strict.Section, key string) []*pb.Document {
 	text := s.Text(key)
 	if text == "" {
@@ -325,7 +335,8 @@ func documents(s *strict.Section, key string) []*pb.Document {
 	return manifest.Protos(docs)
 }
 
-// duration reads a duration between two bounds; what is missing is the given one, or an error if that is negative.
+// readDuration reads a duration between low and high. If the key is absent, it returns missing,
+// unless missing is negative or low is positive: then the key is required.
 func duration(s *strict.Section, key string, missing, low, high time.Duration) time.Duration {
 	text := s.Text(key)
 	if text == "" && missing >= 0 && low <= 0 {
@@ -346,13 +357,13 @@ func duration(s *strict.Section, key string, missing, low, high time.Duration) t
 	return min(max(d, low), high)
 }
 
-// truth reads true and false.
+// readBool reads a boolean. It returns missing if the key is absent.
 func truth(s *strict.Section, key string, missing bool) bool {
 	s.Into(key, &missing)
 	return missing
 }
 
-// share reads 1% and 0.5%.
+// readPercent reads a percentage from 0 to 100, such as 1% or 0.5%.
 func share(s *strict.Section, key string) float64 {
 	text := s.Text(key)
 	number, found := strings.CutSuffix(text, "%")
@@ -365,7 +376,8 @@ func share(s *strict.Section, key string) float64 {
 	return v
 }
 
-// count reads 2 and 1-3.
+// readCountRange reads a number such as 2 or a range such as 1-3. The result written is false if
+// the key is absent.
 func count(s *strict.Section, key string) (least, most float64, written bool) {
 	text := s.Text(key)
 	if text == "" {
@@ -383,7 +395,8 @@ func count(s *strict.Section, key string) (least, most float64, written bool) {
 	return float64(l), float64(h), true
 }
 
-// expectWords reads the objectives for the status and the pages.
+// readStatusAndPageObjectives reads the objectives for the incident status and for pages. Both
+// require a line with probes.
 func (r *reader) expectWords(s *strict.Section, add func(Objective)) {
 	if want := s.Text(string(Truthful)); want != "" {
 		add(Objective{Measure: Truthful})

@@ -17,13 +17,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// DetectorNode is the name by which faults call the detector, wherever it runs.
+// DetectorNode is the name of the lab node that runs the detector. Faults refer to the detector by
+// this name.
 const DetectorNode = "detector"
 
 //go:embed standard.yaml
 var standardText []byte
 
-// standard is the wanted traffic of every scenario.
+// standardTraffic returns the legitimate traffic that runs in every scenario, as defined in
+// standard.yaml.
 func standard() ([]Flowing, error) {
 	r := strict.NewReader("standard.yaml")
 	top, ok := r.Top(standardText)
@@ -42,7 +44,7 @@ func standard() ([]Flowing, error) {
 	return out, r.Err()
 }
 
-// attack reads an attack with real packets.
+// readAttack parses an attack step, which sends real packets.
 func (r *reader) attack(s *strict.Section, step *Step) {
 	a := &AttackStep{From: s.Text("from")}
 	step.Attack = a
@@ -59,7 +61,7 @@ func (r *reader) attack(s *strict.Section, step *Step) {
 	a.Flow.Start = step.At
 }
 
-// flow reads packets that nobody answers.
+// readFlow parses a one-way stream of packets.
 func (r *reader) flow(s *strict.Section, class string, lasts time.Duration) traffic.Flow {
 	f := traffic.Flow{
 		Class: class, Vector: attack.Vector(s.Text("vector")), Duration: lasts,
@@ -86,7 +88,9 @@ func (r *reader) flow(s *strict.Section, class string, lasts time.Duration) traf
 	return f
 }
 
-// flowing reads wanted traffic: with a kind it is asked and answered, with a vector it is sent only.
+// readTrafficSource parses an entry of legitimate traffic. An entry with the key "kind" describes
+// round trips, and any other entry describes a one-way flow. It returns false if the entry has no
+// class.
 func (r *reader) flowing(s *strict.Section, lasts time.Duration) (Flowing, bool) {
 	f := Flowing{From: s.Text("from"), Side: TrafficKind(s.Text("side"))}
 	if len(r.lab.Nodes) > 0 {
@@ -125,7 +129,8 @@ func (r *reader) flowing(s *strict.Section, lasts time.Duration) (Flowing, bool)
 	return f, class != ""
 }
 
-// signal reads a signal that the drill sends by itself.
+// readSignal parses a signal that the drill itself sends, and adds a Verdict objective if the step
+// expects a verdict.
 func (r *reader) signal(s *strict.Section, step *Step) {
 	out := &SignalStep{Name: r.name(s), Want: s.Text("want"), Signal: &pb.Signal{Kind: pb.SignalKind_SIGNAL_KIND_START, Vector: s.Text("vector")}}
 	step.Signal = out
@@ -203,6 +208,7 @@ func address(s *strict.Section, key string) netip.Addr {
 	return p.Addr()
 }
 
+// readInt reads an integer from 0 to most. It returns 0 if the key is absent.
 func whole(s *strict.Section, key string, most int) int {
 	text := s.Text(key)
 	if text == "" {

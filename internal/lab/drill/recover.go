@@ -2,10 +2,11 @@ package drill
 
 import "slices"
 
-// fullFrom is the share of its limit from which on a link is full.
+// fullLinkShare is the fraction of its limit at which a link counts as saturated.
 const fullFrom = 0.9
 
-// filled is when the link to the provider was full for the first time; nil: never.
+// transitFullAt returns the time at which the link to the provider first became saturated, or nil
+// if it never did.
 func (r *Record) filled() *Offset {
 	if r.Transit == nil {
 		return nil
@@ -14,15 +15,18 @@ func (r *Record) filled() *Offset {
 	if i < 0 {
 		return nil
 	}
-	at := Offset(max(i-1, 0)) * LoadBucket // it was full in a part of the bucket before
+	// The link may already have been saturated for part of the previous bucket.
+	at := Offset(max(i-1, 0)) * LoadBucket
 	return &at
 }
 
-// calmFor is for how many buckets nothing may be lost until a class counts as recovered.
+// recoveryWindowBuckets is the number of consecutive buckets without loss that a traffic class
+// needs to count as recovered.
 const calmFor = 200
 
-// recovered is from when on, after the link was full, less than 1 % is lost of each class but the attacks and what goes to their targets;
-// nil: never.
+// recoveredAt returns the earliest time, starting at full, from which each legitimate traffic class
+// loses less than 1 %. It ignores classes that go to attacked addresses, and returns nil if a class
+// never recovers.
 func (r *Record) recovered(full Offset) *Offset {
 	latest := full
 	for i := range r.Traffic {
@@ -44,7 +48,7 @@ func (r *Record) recovered(full Offset) *Offset {
 	return &latest
 }
 
-// lost counts the packets of some buckets that did not arrive.
+// lostPackets returns the number of packets that did not arrive in the buckets [from, until).
 func (s *Series) lost(from, until int) (n uint64) {
 	for i := from; i < until; i++ {
 		n += uint64(s.Sent[i] - min(s.Arrived[i], s.Sent[i]))
@@ -52,12 +56,14 @@ func (s *Series) lost(from, until int) (n uint64) {
 	return n
 }
 
-// attacked reports whether a class goes to an address that is under attack.
+// goesToAttackTarget reports whether the traffic class s goes to a target of one of the run's
+// attacks.
 func (r *Record) attacked(s *Series) bool {
 	return len(s.Packets) > 0 && slices.ContainsFunc(r.Attacks, func(a Attacked) bool { return overlap([]string{s.Packets[0].Dst.String()}, a.Targets) })
 }
 
-// congestion is how many packets of a class were lost while the link was full.
+// congestionLoss returns the number of legitimate packets of s that were lost between the
+// saturation of the transit link and the recovery.
 func (r *Result) congestion(s *Series) uint64 {
 	if r.Full == nil || s.Side == Attack {
 		return 0
@@ -69,7 +75,8 @@ func (r *Result) congestion(s *Series) uint64 {
 	return s.lost(int(*r.Full/Bucket), until)
 }
 
-// tookToRecover is how long the others had to wait; nil: they did not recover.
+// recoveryTime returns the time from the saturation of the transit link to the recovery, or nil if
+// either did not happen.
 func (r *Result) tookToRecover() *Offset {
 	if r.Full == nil || r.Recovered == nil {
 		return nil

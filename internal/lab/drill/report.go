@@ -1,7 +1,7 @@
 package drill
 
 import (
-	_ "embed" // the page of the report
+	_ "embed" // for report.html
 	"encoding/json"
 	"fmt"
 	"html/template"
@@ -13,23 +13,24 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// Run is a Record with its judgement, and what came of the same scenario before.
+// Run holds a Record, its evaluation and the results of earlier runs of the same scenario.
 type Run struct {
 	Record  *Record `json:"record"`
 	Result  *Result `json:"result"`
-	Earlier []Past  `json:"earlier,omitempty"` // the oldest first
+	Earlier []Past  `json:"earlier,omitempty"` // oldest first
 }
 
-// Past is an earlier run of a scenario.
+// PastRun summarizes an earlier run of a scenario.
 type Past struct {
 	Began  time.Time `json:"began"`
 	Score  int       `json:"score"`
 	Passed bool      `json:"passed"`
-	// Effect is the longest time to effect of its attacks; nil: there was none.
+	// Effect is the longest time that it took to stop one of the run's attacks. It is nil if no
+	// attack had to be stopped, or if one was not stopped.
 	Effect *Offset `json:"effect,omitempty"`
 }
 
-// Report is what is told of one or several runs.
+// Report presents one or more runs as HTML, Markdown or JSON.
 type Report struct {
 	Runs []Run `json:"runs"`
 }
@@ -46,7 +47,7 @@ func (r *Report) count() (passed int) {
 	return passed
 }
 
-// Score is the mean of all runs, rounded down.
+// Score returns the mean score of all runs, rounded down.
 func (r *Report) Score() int {
 	total := 0
 	for _, run := range r.Runs {
@@ -55,7 +56,7 @@ func (r *Report) Score() int {
 	return total / max(len(r.Runs), 1)
 }
 
-// Headline is the report in a sentence.
+// Headline returns a one-line summary of the report.
 func (r *Report) Headline() string {
 	scenarios := fmt.Sprintf("%d scenarios", len(r.Runs))
 	if len(r.Runs) == 1 {
@@ -64,10 +65,12 @@ func (r *Report) Headline() string {
 	return fmt.Sprintf("%s, %d passed, score %d of 100", scenarios, r.count(), r.Score())
 }
 
-// detailed bounds what is told in full: a page of hundreds of runs opens nowhere.
+// maxDetailedRuns limits the number of runs that a report shows in full, because a page with
+// hundreds of runs is too large to open.
 const detailed = 60
 
-// Detailed are the runs that are told in full: the last of each scenario, and those that failed.
+// Detailed returns the runs that the report shows in full: the last run of each scenario and the
+// failed runs, up to maxDetailedRuns.
 func (r *Report) Detailed() []Run {
 	var out []Run
 	for i, run := range r.Runs {
@@ -79,7 +82,7 @@ func (r *Report) Detailed() []Run {
 	return out
 }
 
-// JSON writes everything, for programs.
+// JSON writes the complete report to w as JSON.
 func (r *Report) JSON(w io.Writer) error {
 	e := json.NewEncoder(w)
 	e.SetIndent("", " ")
@@ -92,7 +95,7 @@ func (r *Report) JSON(w io.Writer) error {
 //go:embed report.html
 var page string
 
-// HTML writes one page that needs nothing besides itself.
+// HTML writes the report to w as a self-contained HTML page.
 func (r *Report) HTML(w io.Writer) error {
 	t, err := template.New("report").Funcs(template.FuncMap{
 		"plot": func(r Run) template.HTML {
@@ -124,7 +127,8 @@ func orNever(o *Offset) string {
 	return o.String()
 }
 
-// kept says what became of the packets that did not arrive: of an attack that is good, of everything else it is not.
+// describeLoss formats the percentage of packets that did not arrive: as "kept out" for an attack,
+// and as "lost" for legitimate traffic.
 func (c Counted) kept() string {
 	if c.Side == Attack {
 		return percent(c.Lost()) + " kept out"
@@ -136,15 +140,15 @@ func (c Counted) kept() string {
 	return text
 }
 
-// Missed are the objectives that were not met.
+// Missed returns the outcomes of the objectives that were not met.
 func (r Run) Missed() []Outcome {
 	return slices.DeleteFunc(slices.Clone(r.Result.Outcomes), func(o Outcome) bool { return o.Met })
 }
 
-// told is how many earlier runs the report lists.
+// maxListedEarlierRuns is the number of earlier runs of a scenario that the report lists.
 const told = 8
 
-// Last are the latest of the earlier runs, the newest first.
+// Last returns the most recent earlier runs, newest first.
 func (r Run) Last() []Past {
 	out := slices.Clone(r.Earlier[max(len(r.Earlier)-told, 0):])
 	slices.Reverse(out)
@@ -159,13 +163,15 @@ func (r Run) scores() []int {
 	return append(out, r.Result.Score)
 }
 
-// numbered is an Event with the number that it has in the plot; 0: none.
+// numberedEvent is an Event with the number of its marker in the plot. Number is 0 if the event has
+// no marker.
 type numbered struct {
 	Event
 	Number int
 }
 
-// events numbers what the plot marks: not everything, or nobody could read it.
+// numberedEvents returns the run's events and numbers those that the plot marks. Noted and
+// RulesReceived events get no marker, to keep the plot readable.
 func (r Run) events() []numbered {
 	out := make([]numbered, 0, len(r.Record.Events))
 	n := 0
@@ -180,7 +186,8 @@ func (r Run) events() []numbered {
 	return out
 }
 
-// Slowest is the longest time to effect of the attacks that are to be answered.
+// Slowest returns the longest time to effect among the attacks that should be mitigated. It returns
+// nil if there are none, or if one of them was not stopped.
 func (r Run) Slowest() *Offset {
 	var worst *Offset
 	for i, t := range r.Result.Times {
@@ -198,7 +205,7 @@ func (r Run) Slowest() *Offset {
 	return worst
 }
 
-// LinkLoss is what was lost to and from link addresses, in words.
+// LinkLoss formats the percentage of packets to and from link addresses that were lost.
 func (r Run) LinkLoss() string {
 	var all Counted
 	for _, c := range r.Result.Classes {
@@ -212,7 +219,7 @@ func (r Run) LinkLoss() string {
 	return percent(all.Lost())
 }
 
-// Markdown writes what a ticket or a chat has room for.
+// Markdown writes a condensed report to w, suitable for a ticket or a chat.
 func (r *Report) Markdown(w io.Writer) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# Drill: %s\n\n| scenario | result | score | detector | to effect | link loss |\n|---|---|---|---|---|---|\n", r.Headline())
@@ -268,7 +275,8 @@ func word(good bool) string {
 	return "FAILED"
 }
 
-// cell keeps a text in one cell of a table, and from being read as Markdown or HTML.
+// markdownCell collapses white space in s and escapes Markdown and HTML, so that s fits into one
+// table cell.
 func cell(s string) string {
 	return format.Markdown(strings.Join(strings.Fields(s), " "))
 }

@@ -12,13 +12,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// edges are the routers that carry out rules.
+// edges returns the names of the lab's edge routers, which enforce the rules.
 func edges() []string { return []string{"edge1", "edge2"} }
 
-// edgeSocket is where an edge router of the lab tells what it does, as a path of the node.
+// edgeSocket is the path, inside the node, of the socket on which a lab edge router serves its
+// status.
 const edgeSocket = "/lab/data/edge.sock"
 
-// router asks an edge router what it does.
+// routerStatus reads the status of the named edge router from its socket.
 func (a *Testbed) router(ctx context.Context, name string) (enforcer.Status, error) {
 	var out enforcer.Status
 	node := a.net.Node(name)
@@ -32,14 +33,16 @@ func (a *Testbed) router(ctx context.Context, name string) (enforcer.Status, err
 	return out, nil
 }
 
-// telling are the edge routers that run `tidegate lab edge`, and so tell which rules they have at work.
+// labEdgeRouters returns the edge routers that run `tidegate lab edge` and can therefore report
+// their installed rules.
 func (a *Testbed) telling() []string {
 	return slices.DeleteFunc(edges(), func(name string) bool { return !tells(a.net.Node(name).Spec()) })
 }
 
 func tells(s topology.Spec) bool { return slices.Contains(s.Cmd, "edge") }
 
-// clean is an error while a router has rules.
+// checkNoRules returns an error if an edge router still has rules. For third-party routers, which
+// cannot be queried, it checks the cluster's list of rules instead.
 func (a *Testbed) clean(ctx context.Context) error {
 	telling := a.telling()
 	if len(telling) < len(edges()) {
@@ -63,13 +66,15 @@ func (a *Testbed) clean(ctx context.Context) error {
 	return nil
 }
 
-// wanted are the rules of a mitigation, and the routers that were seen to have them.
+// expectedRules holds the rule keys of a mitigation, and the routers that are known to have
+// installed all of them.
 type wanted struct {
 	keys []flowspec.Key
 	at   []string
 }
 
-// wants notes which rules a mitigation has. New ones are looked for anew.
+// expectRules stores the rules of a mitigation for watchRouters. If the rules have changed, their
+// installation is recorded again for each router.
 func (p *play) wants(mitigation string, rules []string) {
 	var keys []flowspec.Key
 	for _, text := range rules {
@@ -84,14 +89,15 @@ func (p *play) wants(mitigation string, rules []string) {
 	}
 }
 
-// watchRouters follows which rules the edge routers hear and have at work. The times are their own.
+// watchRouters polls the edge routers until ctx is done, and once more afterwards. It records when
+// they receive and install rules, using the routers' own timestamps.
 func (p *play) watchRouters(ctx context.Context) {
 	t := time.NewTicker(2 * lookEvery)
 	defer t.Stop()
 	for last := false; ; {
 		for _, name := range p.arena.telling() {
 			ask, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-			// A router that does not answer has been killed, or will be asked again.
+			// An error is ignored, because the router has been killed or will be polled again.
 			if s, err := p.arena.router(ask, name); err == nil {
 				p.routed(name, s.Rules)
 			}
@@ -108,7 +114,8 @@ func (p *play) watchRouters(ctx context.Context) {
 	}
 }
 
-// routed tells of each mitigation whose rules a router has, all of them.
+// recordInstalledRules records a RulesReceived and an Installed event for each mitigation whose
+// rules the router has newly installed in full.
 func (p *play) routed(router string, rules []enforcer.Rule) {
 	type moments struct{ heard, installed time.Time }
 	has := map[flowspec.Key]moments{}
@@ -120,7 +127,8 @@ func (p *play) routed(router string, rules []enforcer.Rule) {
 	}
 	var events []Event
 	p.mu.Lock()
-	// Heard is of the word that counts now, which another node may have repeated since.
+	// A rule's Heard time belongs to the currently selected announcement, which another controller
+	// may have repeated after the rule was installed.
 	for id, w := range p.rules {
 		if slices.Contains(w.at, router) || slices.ContainsFunc(w.keys, func(k flowspec.Key) bool { _, ok := has[k]; return !ok }) {
 			continue
@@ -128,7 +136,9 @@ func (p *play) routed(router string, rules []enforcer.Rule) {
 		w.at = append(w.at, router)
 		first, last := has[w.keys[0]].heard, has[w.keys[0]].installed
 		for _, k := range w.keys {
-			if has[k].heard.After(first) { // a rule may have been there before, for another mitigation
+			if has[k].heard.After(first) {
+				// Use the latest time, because a rule may have been present earlier for another
+				// mitigation.
 				first = has[k].heard
 			}
 			if has[k].installed.After(last) {

@@ -11,37 +11,44 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Scenario is an exercise: what comes in, what breaks, who calls, and what is expected of the defence. Read makes one.
+// Scenario describes one drill: its traffic, faults, calls to operators and objectives. Read
+// creates it from a file.
 type Scenario struct {
-	Name  string // that of its file
+	Name  string // file name without the extension
 	Title string
 	Story string
 	Lasts time.Duration
-	// Detector reports the attacks; NoDetector: the scenario's own signals do.
+	// Detector selects the detector that reports the attacks. With NoDetector, only the scenario's
+	// own signals do.
 	Detector Detector
-	// Documents are applied to the lab's inventory before, and taken back afterwards.
+	// Documents are applied to the lab's inventory before the run, and reverted afterwards.
 	Documents []*pb.Document
-	// Transit is the link to a provider that is limited; nil: there is none.
+	// Transit is the rate-limited link to a provider, or nil if there is none.
 	Transit *Transit
-	// Line is the customer's line that is shaped; nil: there is none.
+	// Line is the shaped customer line, or nil if there is none.
 	Line *Line
-	// Wanted goes on beside what Standard has in every scenario.
+	// Wanted is the legitimate traffic that runs in addition to the standard traffic of every
+	// scenario.
 	Wanted []Flowing
-	Steps  []Step // in the order of At
-	// Objectives are what is expected.
+	Steps  []Step // sorted by At
+	// Objectives are the expectations that a run must meet to pass.
 	Objectives []Objective
 }
 
-// Transit is the link from a provider to an edge router. It carries what the Upstream document says, and no more.
+// Transit describes the link from a provider to an edge router. The link is limited to the capacity
+// in the Upstream document.
 type Transit struct {
-	Provider, Edge string // nodes
+	Provider, Edge string // node names
 	Upstream       *pb.Upstream
-	Router         *pb.Router // the session with the edge router on which the provider is asked
-	Filter         *pb.Router // the provider's FlowSpec peer; nil: it has none
-	Limit          flowspec.BytesPerSecond
+	// Router is the BGP session with the edge router over which the cluster sends its requests for
+	// the provider.
+	Router *pb.Router
+	// Filter is the provider's FlowSpec peer, or nil if it has none.
+	Filter *pb.Router
+	Limit  flowspec.BytesPerSecond
 }
 
-// Detector is who reports attacks.
+// Detector identifies the detector that reports a scenario's attacks.
 type Detector string
 
 // The detectors.
@@ -52,7 +59,7 @@ const (
 	NoDetector Detector = "none"
 )
 
-// words says who reports, for people.
+// description returns the detector's name for display.
 func (d Detector) words() string {
 	switch d {
 	case Threshold:
@@ -66,7 +73,8 @@ func (d Detector) words() string {
 	}
 }
 
-// Flowing is wanted traffic from a node of the lab: a Trip that is answered, or a Flow that is not.
+// TrafficSource describes traffic that a lab node sends. Exactly one of Trip (requests with
+// responses) and Flow (one-way packets) is set.
 type Flowing struct {
 	From string
 	Side TrafficKind
@@ -81,7 +89,8 @@ func (f *Flowing) class() string {
 	return f.Flow.Class
 }
 
-// to is where it goes: the first address of a prefix.
+// destination returns the destination address. For a flow, this is the first address of its first
+// prefix.
 func (f *Flowing) to() netip.Addr {
 	if f.Trip != nil {
 		return f.Trip.To
@@ -89,7 +98,7 @@ func (f *Flowing) to() netip.Addr {
 	return f.Flow.Destinations[0].Addr()
 }
 
-// words say what flows, for people.
+// description returns a short description of the traffic for the report.
 func (f *Flowing) words() string {
 	if f.Trip != nil {
 		return fmt.Sprintf("%s from %s to %s and back", f.Trip.Kind, f.From, f.Trip.To)
@@ -101,7 +110,7 @@ func (f *Flowing) words() string {
 	return fmt.Sprintf("%s from %s to %s", f.Flow.Vector, f.From, strings.Join(to, ", "))
 }
 
-// Step is something that happens at a time. Exactly one of the pointers is set.
+// Step is one entry of a scenario's timeline. Exactly one of its pointers is set.
 type Step struct {
 	At     time.Duration
 	Attack *AttackStep
@@ -113,70 +122,80 @@ type Step struct {
 
 // AttackStep is an attack with real packets.
 type AttackStep struct {
-	From string // node
+	From string // name of the sending node
 	Flow traffic.Flow
-	// Unanswered: nothing may be done about it.
+	// Unanswered is true if the attack must not be mitigated.
 	Unanswered bool
 }
 
-// SignalStep is a signal that the drill sends in the name of a detector.
+// SignalStep is a signal that the drill sends as if it were a detector.
 type SignalStep struct {
 	Name   string
 	Signal *pb.Signal
-	Want   string // code of the verdict; empty: whatever it is
+	// Want is the expected verdict code. If it is empty, the verdict is not checked in the lab.
+	Want string
 }
 
-// FaultStep breaks something, and mends it after Lasts, or at the end of the run if that is 0.
+// FaultStep injects a fault and repairs it after Lasts, or at the end of the run if Lasts is 0.
 type FaultStep struct {
-	What  Fault
-	Nodes []string // two for Cut and Part, else one
+	What Fault
+	// Nodes holds two names for Cut and Partition, and one name for other faults.
+	Nodes []string
 	Lasts time.Duration
 }
 
-// Fault is a way to break something.
+// Fault is a type of failure that a scenario can inject.
 type Fault string
 
 // The faults.
 const (
-	Kill     Fault = "kill"      // a process, with SIGKILL; it is started again afterwards
-	Pause    Fault = "pause"     // a process, with SIGSTOP
-	Cut      Fault = "cut"       // the links between two nodes, or of a node and the management network
-	Part     Fault = "partition" // two nodes that no longer reach each other over the management network
-	FillDisk Fault = "fill_disk" // of a controller
+	// Kill sends SIGKILL to a node's process. The repair restarts it.
+	Kill Fault = "kill"
+	// Pause sends SIGSTOP to a node's process.
+	Pause Fault = "pause"
+	// Cut disconnects the links between two nodes, or between a node and the management network.
+	Cut Fault = "cut"
+	// Partition keeps two nodes from reaching each other over the management network.
+	Part Fault = "partition"
+	// FillDisk fills a controller's data disk.
+	FillDisk Fault = "fill_disk"
 )
 
-// Names for nodes that are known only when it happens, and for the network that is no node.
+// Placeholders that a fault can use instead of a node name. Leader and Follower are resolved when
+// the fault is injected.
 const (
 	Leader    = "leader"
 	Follower  = "follower"
-	Everybody = "controllers" // all of them
+	Everybody = "controllers" // every node of the cluster
 	LAN       = "mgmt"        // the management network, for Cut
 )
 
-// ApplyStep changes the inventory: a link is added in the middle of an attack.
+// ApplyStep changes the inventory during a run, for example to add a link in the middle of an
+// attack.
 type ApplyStep struct {
 	Documents []*pb.Document
 	Why       string
 }
 
-// CallStep tells people something, and expects them to act.
+// CallStep simulates a phone call to the operators, and specifies the action that they should take.
 type CallStep struct {
 	Name   string
 	Who    string
 	Says   string
 	Expect Action
-	// On is an address of the mitigation that is to be acted on.
+	// On is an address or prefix that selects the mitigation to act on, or the target of a new one.
 	On string
-	// Within is from the call to the action.
+	// Within is the time allowed between the call and the action.
 	Within time.Duration
-	// Match is of the mitigation that the drill starts when it plays the operator, for StartIt; empty: all packets.
+	// Match is the packet match of the mitigation that the drill starts for StartMitigation when it
+	// acts as the operator. If it is empty, all packets match.
 	Match string
-	// Tried is for Nothing: when the drill plays people, somebody discards all packets to On all the same, and the cluster has to
-	// refuse it.
+	// Tried applies if Expect is Nothing. If it is true and the drill acts as the operator, the
+	// drill tries to discard all packets to On anyway, and the cluster must refuse.
 	Tried bool
 }
 
-// Action is what an operator can do about a call.
+// Action is an operator's response to a call.
 type Action string
 
 // The actions.
@@ -185,5 +204,5 @@ const (
 	Approve  Action = "approve"
 	Reject   Action = "reject"
 	StartIt  Action = "start"
-	Nothing  Action = "nothing" // the call asks for what would be wrong
+	Nothing  Action = "nothing" // the caller's request must be ignored
 )

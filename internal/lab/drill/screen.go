@@ -11,18 +11,20 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/output"
 )
 
-// Screen tells on a terminal how a drill goes. A pipe or a file gets the events only; a terminal also has a last line that
-// changes, with what is sent and what arrives.
+// Screen prints the progress of a drill. A pipe or file receives only complete lines, such as
+// events. A terminal also gets a progress line at the bottom, which shows the current packet rates.
 type Screen struct {
 	W        io.Writer
 	Width    int
 	Terminal bool
 
-	mu   sync.Mutex // guards line, and lets one speak at a time
-	line bool       // the last line is the one that changes
+	// mu guards progressShown and serializes the output.
+	mu   sync.Mutex
+	line bool // progressShown is true if the last line on the terminal is the progress line.
 }
 
-// begin tells of a scenario, and how it is played.
+// printScenarioStart prints the heading of a scenario, with its position in the session and a note
+// on how it is run.
 func (s *Screen) begin(n, of int, x *Scenario, how string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -30,7 +32,7 @@ func (s *Screen) begin(n, of int, x *Scenario, how string) {
 	fmt.Fprintf(s.W, "\n%s (%d of %d; %s)\n", s.paint("1", x.Name+": "+x.Title), n, of, how)
 }
 
-// Say prints a line of its own.
+// PrintLine prints a formatted line, after it has erased the progress line.
 func (s *Screen) Say(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -38,7 +40,7 @@ func (s *Screen) Say(format string, args ...any) {
 	fmt.Fprintf(s.W, format+"\n", args...)
 }
 
-// event tells what happened.
+// printEvent prints an event with its time, wrapped to the screen's width.
 func (s *Screen) event(e Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -59,7 +61,7 @@ func (s *Screen) event(e Event) {
 	}
 }
 
-// live renews the last line.
+// printProgress redraws the progress line if the output is a terminal.
 func (s *Screen) live(l Live) {
 	if !s.Terminal {
 		return
@@ -76,7 +78,7 @@ func (s *Screen) live(l Live) {
 	s.line = true
 }
 
-// end tells what came of a scenario: its score, and what was missed.
+// printResult prints the score of a run and the objectives that it missed.
 func (s *Screen) end(r Run) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,7 +102,8 @@ func (s *Screen) end(r Run) {
 	}
 }
 
-// Sum prints what all runs come to.
+// PrintSummary prints the results for third-party routers, the pass counts and the statistics over
+// all runs.
 func (s *Screen) Sum(r *Report) {
 	s.Say("")
 	evidence := r.Evidence()
@@ -133,6 +136,7 @@ func (s *Screen) clear() {
 	}
 }
 
+// colourize wraps text in the ANSI SGR code if the output is a terminal.
 func (s *Screen) paint(code, text string) string {
 	if !s.Terminal || code == "" {
 		return text

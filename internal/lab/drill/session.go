@@ -15,30 +15,32 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
-// Session is one call of `tidegate drill run`: some scenarios in one lab, kept in a Store.
+// Session is one invocation of `tidegate drill run`. It runs scenarios in a lab and saves their
+// records in a Store.
 type Session struct {
 	Config
 	Store     Store
 	Scenarios []*Scenario
-	// Repeat plays all of them so many times; 0 is once.
+	// Repeat is the number of times that all scenarios are run. A value of 0 means once.
 	Repeat int
 	Screen *Screen
 }
 
-// Run plays the scenarios one after the other, and returns the report and the name of its page. The lab is gone when it
-// returns. What was played before ctx ended is kept.
+// Run runs the scenarios one after another, and returns the report and the path of its HTML page.
+// It closes the lab before it returns. If ctx is cancelled, the records of completed scenarios are
+// kept.
 func (s *Session) Run(ctx context.Context, t *topology.Topology) (*Report, string, error) {
 	if err := s.possible(t); err != nil {
 		return nil, "", err
 	}
 	s.Tell, s.Watch = s.Screen.event, s.Screen.live
-	// Whether something can be kept is known before anything is played.
+	// Create the directory first, so that an unwritable store is noticed before any scenario runs.
 	dir, abandon, err := s.Store.Begin(time.Now())
 	if err != nil {
 		return nil, "", err
 	}
 	defer abandon()
-	// Each round has a lab of its own: a cluster remembers what it did within the hour.
+	// Each round gets a new lab, because a cluster remembers its decisions for an hour.
 	for round := range max(s.Repeat, 1) {
 		began := time.Now()
 		if t.Deployed() {
@@ -55,7 +57,7 @@ func (s *Session) Run(ctx context.Context, t *topology.Topology) (*Report, strin
 			s.Screen.Say("%s", arena.Welcome())
 		}
 		err = s.play(ctx, dir, arena, round*len(s.Scenarios))
-		// That somebody has had enough must not keep the lab from being removed.
+		// The lab must be removed even if the user has interrupted the drill.
 		if cerr := arena.Close(); cerr != nil {
 			err = errors.Join(err, fmt.Errorf("cannot remove the lab: %w", cerr))
 		}
@@ -73,7 +75,8 @@ func (s *Session) Run(ctx context.Context, t *topology.Topology) (*Report, strin
 	return r, page, err
 }
 
-// possible is an error if this machine lacks what the lab or one of the scenarios needs.
+// checkRequirements returns an error if the host lacks something that the lab or a scenario needs,
+// or if a scenario cannot run in a deployed lab.
 func (s *Session) possible(t *topology.Topology) error {
 	if err := topology.Possible(); err != nil {
 		return err
@@ -84,7 +87,7 @@ func (s *Session) possible(t *topology.Topology) error {
 			return err
 		}
 	} else {
-		needed["bird"] = "bird2" // the witness
+		needed["bird"] = "bird2" // The witness node runs BIRD.
 	}
 	if slices.ContainsFunc(s.Scenarios, func(x *Scenario) bool { return x.Detector == FastNetMon }) {
 		needed["fastnetmon"] = "fastnetmon"
@@ -104,7 +107,8 @@ func (s *Session) possible(t *topology.Topology) error {
 	return nil
 }
 
-// play plays each scenario once; before is how many were played already.
+// runScenarios runs each scenario once and saves its record in dir. The argument before is the
+// number of runs in earlier rounds.
 func (s *Session) play(ctx context.Context, dir string, arena *Testbed, before int) error {
 	for n, x := range s.Scenarios {
 		s.Screen.begin(before+n+1, max(s.Repeat, 1)*len(s.Scenarios), x, fmt.Sprintf("%s, %s reports", x.Lasts, x.Detector.words()))
@@ -120,7 +124,7 @@ func (s *Session) play(ctx context.Context, dir string, arena *Testbed, before i
 	return nil
 }
 
-// Ask is Run against a cluster at work, which is only asked; see Against.
+// Ask is like Run, but only previews the scenarios' signals on a running cluster. See Against.
 func (s *Session) Ask(ctx context.Context, c *client.Client, where, source string, targets Targets) (*Report, string, error) {
 	dir, abandon, err := s.Store.Begin(time.Now())
 	if err != nil {
@@ -128,7 +132,8 @@ func (s *Session) Ask(ctx context.Context, c *client.Client, where, source strin
 	}
 	defer abandon()
 	for n, x := range s.Scenarios {
-		if len(x.Steps) == 0 && len(s.Scenarios) > 1 { // only legitimate traffic, so there is no signal to preview
+		if len(x.Steps) == 0 && len(s.Scenarios) > 1 {
+			// The scenario has only legitimate traffic, so there is no signal to preview.
 			continue
 		}
 		s.Screen.begin(n+1, len(s.Scenarios), x, "the cluster is only asked")
@@ -145,7 +150,8 @@ func (s *Session) Ask(ctx context.Context, c *client.Client, where, source strin
 	return s.Store.finish(dir)
 }
 
-// finish writes the report of a session.
+// writeSessionReport builds and writes the report of the session in dir. It returns the report and
+// the path of its HTML page.
 func (s Store) finish(dir string) (*Report, string, error) {
 	r, err := s.Report(dir)
 	if err != nil {

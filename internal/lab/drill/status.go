@@ -16,13 +16,16 @@ import (
 const (
 	// statusDelay is how many seconds a follower's status may lag behind the leader's.
 	statusDelay = int(incident.Step / time.Second)
-	// truthWindow holds enough requests to tell how a customer fares.
+	// statusLossWindow is the period over which a customer's loss is measured. It is long enough to
+	// contain a meaningful number of requests.
 	truthWindow = Offset(5 * time.Second)
-	// A customer is offline if it loses so many percent of a wanted class, and well if it loses fewer of each.
+	// A customer counts as offline if a legitimate traffic class loses more than offlineLoss
+	// percent, and as well if every class loses less than wellLoss percent.
 	offlineLoss, wellLoss = 40, 5
 )
 
-// watchStatus records each change of the status of a probed line's incident. It moves on to the next node if one does not answer.
+// watchStatus records each status change of the incident on a probed line until ctx is done. If a
+// controller does not respond, it polls the next one.
 func (p *play) watchStatus(ctx context.Context) {
 	if p.scenario.Line == nil || !p.scenario.Line.Probed {
 		return
@@ -36,7 +39,8 @@ func (p *play) watchStatus(ctx context.Context) {
 			at++
 		}
 		if len(r.GetIncidents()) > 0 {
-			in := slices.MaxFunc(r.GetIncidents(), byAttention) // the list also has those of earlier scenarios
+			// The list also contains the incidents of earlier scenarios.
+			in := slices.MaxFunc(r.GetIncidents(), byAttention)
 			why := in.GetAssessment()
 			if now := in.GetStatus() + why.GetAction(); now != last {
 				last = now
@@ -51,7 +55,8 @@ func byAttention(a, b *pb.Incident) int {
 	return cmp.Compare(incident.Attention(a.GetStatus()), incident.Attention(b.GetStatus()))
 }
 
-// truthful compares the status in each second with what became of the legitimate traffic.
+// evaluateStatus checks, for each second of the run, that the incident status agrees with the loss
+// of legitimate traffic.
 func (j *judgement) truthful() (got string, met bool) {
 	var timeline labtruth.Timeline
 	var said Event
@@ -81,7 +86,8 @@ func (j *judgement) truthful() (got string, met bool) {
 	return "it was", true
 }
 
-// worstLoss is the highest percentage that a class of wanted traffic lost in a period.
+// worstLoss returns the highest loss, in percent, of any class of the kind Wanted between from and
+// until.
 func (j *judgement) worstLoss(from, until Offset) (worst float64) {
 	for _, s := range j.Traffic {
 		first := min(int(from/Bucket), len(s.Sent))

@@ -12,17 +12,19 @@ import (
 	"time"
 )
 
-// Store is a directory with a directory for each time that drills were run: the records of its scenarios, and its
-// report in three forms.
+// Store is a directory with one subdirectory per drill session. Each subdirectory holds the
+// session's records and its report as HTML, Markdown and JSON.
 type Store struct{ Dir string }
 
-// sessionForm names the directories, so that their names sort as they came about.
+// sessionTimeLayout is the time layout for the names of session directories and records. The names
+// sort chronologically.
 const sessionForm = "20060102T150405Z"
 
-// record ends the names of records; the report has a name of its own.
+// recordSuffix is the file name suffix that distinguishes records from reports.
 const record = ".record.json"
 
-// Begin makes the directory of a session. What it has made is removed by abandon, unless a record was saved.
+// Begin creates the directory of a new session and returns its path. The function abandon removes
+// the directories that Begin created, unless a record has been saved.
 func (s Store) Begin(now time.Time) (session string, abandon func(), err error) {
 	_, err = os.Stat(s.Dir)
 	isNew := errors.Is(err, os.ErrNotExist)
@@ -39,7 +41,8 @@ func (s Store) Begin(now time.Time) (session string, abandon func(), err error) 
 		if err != nil {
 			return "", nil, fmt.Errorf("cannot keep the drill: %w", err)
 		}
-		return name, func() { // what has something in it stays
+		// Remove fails on a directory that is not empty, so saved records are kept.
+		return name, func() {
 			if os.Remove(name) == nil && isNew {
 				_ = os.Remove(s.Dir)
 			}
@@ -47,7 +50,8 @@ func (s Store) Begin(now time.Time) (session string, abandon func(), err error) 
 	}
 }
 
-// Save keeps a record in the directory of a session. The same scenario may stand there several times.
+// Save writes a record into the directory of a session. A session may hold several records of the
+// same scenario.
 func (s Store) Save(session string, r *Record) error {
 	text, err := json.Marshal(r)
 	if err != nil {
@@ -60,7 +64,7 @@ func (s Store) Save(session string, r *Record) error {
 	return nil
 }
 
-// Sessions are the names of the sessions in which a scenario came to its end, the oldest first.
+// Sessions returns the names of the sessions that have at least one record, oldest first.
 func (s Store) Sessions() ([]string, error) {
 	entries, err := os.ReadDir(s.Dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -81,7 +85,8 @@ func (s Store) Sessions() ([]string, error) {
 	return out, nil
 }
 
-// Report reads the records of a session and judges them, with what came of the same scenarios in sessions before.
+// Report reads and evaluates the records of a session. Each run includes the results of earlier
+// runs of the same scenario.
 func (s Store) Report(session string) (*Report, error) {
 	sessions, err := s.Sessions()
 	if err != nil {
@@ -138,7 +143,8 @@ func (s Store) records(session string) ([]*Record, error) {
 	return out, nil
 }
 
-// Write writes the report of a session in its three forms, beside the records, and returns the page's name.
+// Write writes the report as HTML, Markdown and JSON into the session's directory, together with
+// the evidence for third-party routers. It returns the path of the HTML page.
 func (s Store) Write(session string, r *Report) (string, error) {
 	dir := filepath.Join(s.Dir, filepath.Base(session))
 	for name, write := range map[string]func(io.Writer) error{"report.html": r.HTML, "report.md": r.Markdown, "report.json": r.JSON} {

@@ -22,34 +22,39 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// transit is the limited link of a scenario at work. BIRD runs at both ends: on the edge router it takes what the cluster asks of the
-// provider, and passes it on; at the provider it discards it, before the link. They have two sessions, one over the link, which the flood
-// disturbs, and one over the management network.
+// transitLink is the rate-limited link to a provider while a scenario runs. BIRD runs at both ends.
+// On the edge router, it receives the cluster's blackhole routes and forwards them to the provider.
+// At the provider, it discards the traffic to those routes before it reaches the link. The daemons
+// have two BGP sessions: one over the link, which the flood disturbs, and one over the management
+// network.
 type transit struct {
 	*Transit
 	arena    *Testbed
 	provider *topology.Node
 	edge     *topology.Node
-	port     string // of the edge router, to the provider
-	daemons  []*process
-	end      context.CancelFunc // of the daemons
+	// port is the edge router's interface toward the provider.
+	port    string
+	daemons []*process
+	end     context.CancelFunc
 
 	mu sync.Mutex // guards up
 	up map[string]bool
 }
 
-// The two sessions of the provider with the edge router, as the daemons at both ends call them.
+// The names of the two BGP sessions between the provider and the edge router, in the BIRD
+// configurations of both ends.
 const (
 	overLink   = "over_the_link"
 	besideLink = "beside_the_link"
 )
 
-// theProvider is who tells what happens at the other end of the link.
+// providerActor is the Who of events that happen at the provider's end of the link.
 const theProvider = "the provider"
 
-// openTransit limits the link, and starts both daemons. The documents of the scenario are applied already: what the edge router does with
-// the routes of the cluster is what "tidegate router setup" prints for it. tell gets the changes of their sessions. What comes with an
-// error is to be closed all the same.
+// openTransit limits the link and starts the daemons at both ends. The scenario's documents must
+// already be applied, because the edge router is configured with the output of "tidegate router
+// setup". State changes of the BGP sessions are passed to onEvent. The caller must close the result
+// even if there is an error.
 func (a *Testbed) openTransit(ctx context.Context, s *Transit, tell func(Event)) (*transit, error) {
 	if err := a.net.Limit(ctx, s.Provider, s.Edge, uint64(s.Limit*8)); err != nil {
 		return nil, err
@@ -76,7 +81,8 @@ func (a *Testbed) openTransit(ctx context.Context, s *Transit, tell func(Event))
 		t.start(living, t.edge, edge, func([]byte) error { return nil }))
 }
 
-// start starts BIRD on a node.
+// startBIRD starts BIRD on n with the configuration text, and calls onLine for each line of its
+// log.
 func (t *transit) start(ctx context.Context, n *topology.Node, text string, each func([]byte) error) error {
 	config := filepath.Join(n.Dir(), "transit.conf")
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
@@ -89,7 +95,8 @@ func (t *transit) start(ctx context.Context, n *topology.Node, text string, each
 	return err
 }
 
-// edgeAddress finds the edge router's end of the link.
+// edgeAddress returns the IPv4 address of the edge router's end of the link, and stores the name of
+// its interface in t.port.
 func (t *transit) edgeAddress() (out netip.Addr, err error) {
 	for _, l := range t.arena.links {
 		for _, end := range [][2]topology.Endpoint{{l.A, l.B}, {l.B, l.A}} {
@@ -120,7 +127,7 @@ func (t *transit) edgeAddress() (out netip.Addr, err error) {
 	return out, nil
 }
 
-// bothBegin is how the configurations of both daemons begin.
+// birdConfigHeader is the common beginning of both BIRD configurations, with %s for the router ID.
 const bothBegin = `router id %s;
 log "/dev/stdout" all;
 debug protocols { states };
@@ -135,21 +142,24 @@ template bgp transit {
 }
 `
 
-// speaker is one end of the sessions: its address on the link, and that in the management network.
+// bgpEndpoint is one end of the two BGP sessions, with its address on the link and its address in
+// the management network.
 type speaker struct {
 	asn       uint32
 	link, lan string
 }
 
-// sessions are both sessions as one end has them.
+// sessionConfig returns the BIRD configuration of both sessions from s to other, with channel as
+// the body of their IPv4 channel.
 func (s speaker) sessions(other speaker, channel string) string {
 	const one = "protocol bgp %s from transit { local %s as %d; neighbor %s as %d; ipv4 { %s }; }\n"
 	return fmt.Sprintf(one, overLink, s.link, s.asn, other.link, other.asn, channel) +
 		fmt.Sprintf(one, besideLink, s.lan, s.asn, other.lan, other.asn, channel)
 }
 
-// configurations are those of both daemons. The provider takes single addresses in the space of its customer, with the communities that it
-// wants to see. printed is what the edge router does for the cluster.
+// birdConfigs returns the BIRD configurations of the provider and the edge router. The provider
+// accepts /32 routes within the official prefixes if they carry the upstream's communities. The
+// argument printed is the output of "tidegate router setup" for the edge router.
 func (t *transit) configurations(edgeLink netip.Addr, printed string) (provider, edge string) {
 	there := speaker{t.Upstream.GetAsn(), t.Upstream.GetRouters()[0].GetNeighbour(), t.provider.Address().String()}
 	here := speaker{t.Router.GetAsn(), edgeLink.String(), t.Router.GetAddress()}
@@ -162,7 +172,7 @@ func (t *transit) configurations(edgeLink netip.Addr, printed string) (provider,
 		}
 	}
 	for _, text := range t.Upstream.GetCommunities() {
-		c, _ := community.Parse(text) // the cluster has accepted it
+		c, _ := community.Parse(text) // The cluster has already validated the community.
 		attribute := map[community.Form]string{community.Standard: "bgp_community", community.Large: "bgp_large_community"}[c.Form]
 		marks = append(marks, fmt.Sprintf("(%s) ~ %s", strings.ReplaceAll(c.String(), ":", ", "), cmp.Or(attribute, "bgp_ext_community")))
 	}
@@ -173,13 +183,15 @@ func (t *transit) configurations(edgeLink netip.Addr, printed string) (provider,
 `, strings.Join(space, ", "), strings.Join(marks, " && ")) + there.sessions(here, "import filter blackholes; export none;")
 
 	name := strings.NewReplacer("-", "_", ".", "_").Replace
-	passedOn := fmt.Sprintf("tidegate_%s_to_%s();", name(t.Router.GetName()), name(t.Upstream.GetName())) // as the comments of printed say
-	// The last thing to be done by hand: the export policies are in place.
+	// The comments in the printed configuration name this export function.
+	passedOn := fmt.Sprintf("tidegate_%s_to_%s();", name(t.Router.GetName()), name(t.Upstream.GetName()))
+	// Enable the sessions, as an operator would do by hand once the export policies are in place.
 	printed = strings.Replace(printed, "disabled yes;", "", 1)
 	return provider, fmt.Sprintf(bothBegin, here.lan) + printed + here.sessions(there, "import none; export filter { "+passedOn+" reject; };")
 }
 
-// session reads a line of the provider's log, and tells of sessions that go up and down.
+// handleBIRDLogLine parses a line of the provider's BIRD log. If one of the two BGP sessions went
+// up or down, it updates t.up and calls onEvent.
 func (t *transit) session(line string, tell func(Event)) {
 	_, line, _ = strings.Cut(line, "<TRACE> ")
 	name, state, changed := strings.Cut(line, ": State changed to ")
@@ -194,7 +206,8 @@ func (t *transit) session(line string, tell func(Event)) {
 	tell(Event{Kind: Noted, Who: theProvider, Text: "the BGP session " + strings.ReplaceAll(name, "_", " ") + " is " + state})
 }
 
-// ready is an error until the provider can be asked over both sessions.
+// checkReady returns an error unless the daemons are running and both BGP sessions with the
+// provider are up.
 func (t *transit) ready(context.Context) error {
 	for _, one := range t.daemons {
 		select {
@@ -214,13 +227,14 @@ func (t *transit) ready(context.Context) error {
 	return nil
 }
 
-// meter is what was read of the link last.
+// counterReading is a reading of the transit link's received-bytes counter, with its time.
 type meter struct {
 	octets uint64
 	at     time.Time
 }
 
-// since is how fast packets came over the link since m was read, and reads it again. The first answer is 0.
+// rateSince returns the link's receive rate since the reading m, and replaces m with a new reading.
+// It returns 0 if m is the zero value.
 func (t *transit) since(m *meter) (flowspec.BytesPerSecond, error) {
 	before := *m
 	err := t.edge.Do(func() (err error) {
@@ -234,7 +248,7 @@ func (t *transit) since(m *meter) (flowspec.BytesPerSecond, error) {
 	return flowspec.BytesPerSecond(math.Round(float64(m.octets-before.octets) / m.at.Sub(before.at).Seconds())), err
 }
 
-// discards are the prefixes that a node discards.
+// blackholedPrefixes returns the prefixes for which n has a blackhole route.
 func discards(n *topology.Node) (out []netip.Prefix, err error) {
 	err = n.Do(func() (err error) {
 		out, err = netns.Discarded()
@@ -243,7 +257,8 @@ func discards(n *topology.Node) (out []netip.Prefix, err error) {
 	return out, err
 }
 
-// close waits until nothing is discarded any more, ends the daemons and removes the limit.
+// close waits until the blackhole routes are gone, stops the daemons and removes the rate limit. It
+// does nothing if t is nil.
 func (t *transit) close(ctx context.Context) error {
 	if t == nil {
 		return nil
@@ -262,7 +277,8 @@ func (t *transit) close(ctx context.Context) error {
 	return errors.Join(err, drain(t.daemons), t.arena.net.Limit(ctx, t.Provider, t.Edge, 0))
 }
 
-// watchTransit measures how full the link is, and tells what the provider discards.
+// watchTransit measures the load on the transit link until ctx is done, and records changes in the
+// provider's blackhole routes and FlowSpec rules.
 func (p *play) watchTransit(ctx context.Context) {
 	if p.transit == nil {
 		return
@@ -281,7 +297,8 @@ func (p *play) watchTransit(ctx context.Context) {
 			p.fail(err)
 			return
 		}
-		for until := min(int(p.now()/LoadBucket), len(load.Rates)); next < until; next++ { // more than one if the machine is busy
+		for until := min(int(p.now()/LoadBucket), len(load.Rates)); next < until; next++ {
+			// On a busy host, several buckets may have elapsed since the last tick.
 			load.Rates[next] = float64(rate) * 8
 		}
 		p.discarding(read, known, now, Installed, "discards all packets to %s before they reach the link")
@@ -298,7 +315,8 @@ func (p *play) watchTransit(ctx context.Context) {
 	}
 }
 
-// discarding tells what is in one list and not in the other.
+// recordPrefixChanges records an event of the provider for each prefix that is in the list with but
+// not in the list without. The argument text is a format string for the prefix.
 func (p *play) discarding(at Offset, without, with []netip.Prefix, kind Kind, text string) {
 	for _, to := range with {
 		if !slices.Contains(without, to) {
@@ -307,7 +325,8 @@ func (p *play) discarding(at Offset, without, with []netip.Prefix, kind Kind, te
 	}
 }
 
-// reportLoad tells the cluster every second how much comes over the link, as a router or a collector of flows does.
+// reportLoad reports the transit link's rate to the cluster every second, as a router or flow
+// collector would. It records an event when the link becomes or stops being saturated.
 func (p *play) reportLoad(ctx context.Context) {
 	if p.transit == nil {
 		return

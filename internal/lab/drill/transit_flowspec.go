@@ -13,7 +13,8 @@ import (
 
 func (t *transit) filterSocket() string { return filepath.Join(t.provider.Dir(), "filter.sock") }
 
-// startFilter starts the provider's FlowSpec peer, if the scenario has one. It enforces rules in front of the limited link.
+// startFilter starts the provider's FlowSpec peer, if the scenario has one. It enforces rules in
+// front of the limited link.
 func (t *transit) startFilter(ctx context.Context) error {
 	if t.Filter == nil {
 		return nil
@@ -32,7 +33,8 @@ func (t *transit) startFilter(ctx context.Context) error {
 	return nil
 }
 
-// filtered returns the destinations of the rules that the provider enforces.
+// filteredDestinations returns the destination prefixes of the FlowSpec rules that the provider
+// enforces.
 func (t *transit) filtered(ctx context.Context) (out []netip.Prefix, err error) {
 	if t.Filter == nil {
 		return nil, nil

@@ -12,17 +12,18 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
-// Tried is an edge router of another make that took part in a run.
+// TestedRouter describes a third-party edge router that took part in a run.
 type Tried struct {
 	Router  string `json:"router"`
-	Profile string `json:"profile"` // as in the lab's inventory
+	Profile string `json:"profile"` // profile name in the lab's inventory
 	Image   string `json:"image"`
-	System  string `json:"system"` // what it ran on
-	// Attacks are those on customers behind this router.
+	System  string `json:"system"` // platform that the router ran on
+	// Attacks holds the names of the attacks on customers behind this router.
 	Attacks []string `json:"attacks,omitempty"`
 }
 
-// tried are the edge routers of another make, if containerlab has deployed the lab.
+// testedRouters returns the third-party edge routers of a lab that containerlab has deployed. It
+// returns nil for other labs.
 func (a *Testbed) tried(attacks []Attacked) []Tried {
 	var out []Tried
 	for _, name := range edges() {
@@ -48,7 +49,7 @@ func (a *Testbed) tried(attacks []Attacked) []Tried {
 	return out
 }
 
-// behind reports whether a router has a link to the node with that address.
+// isBehindRouter reports whether the router has a link to the node that has the address target.
 func (a *Testbed) behind(router, target string) bool {
 	p, err := prefix(target)
 	if err != nil {
@@ -62,7 +63,8 @@ func (a *Testbed) behind(router, target string) bool {
 	})
 }
 
-// Evidence is what the runs showed of each edge router of another make, by its name, as a record for its profile.
+// Evidence returns the test results of each third-party edge router, by router name, in the format
+// of the evidence for a router profile.
 func (r *Report) Evidence() map[string]profile.Evidence {
 	out := map[string]profile.Evidence{}
 	for _, run := range r.Runs {
@@ -89,7 +91,9 @@ func (r *Report) evidence(first *Record, t Tried) profile.Evidence {
 	return e
 }
 
-// enforcement says whether the attacks on customers behind a router were stopped: nothing else on their way discards packets.
+// enforcementStep returns the evidence step that states whether the attacks on customers behind the
+// router were stopped. That proves enforcement, because nothing else on their path discards
+// packets.
 func (r *Report) enforcement(router string) profile.Step {
 	step := profile.Step{Name: "enforcement", Result: profile.Skipped, Seen: "no attack on a customer behind the router was answered with a rule"}
 	var seen []string
@@ -120,7 +124,8 @@ func (r *Report) enforcement(router string) profile.Step {
 	return step
 }
 
-// since counts the packets of a class from a moment on.
+// packetsSince returns the number of packets of a traffic class that were sent and that arrived
+// from the given time on.
 func (r *Record) since(class string, from Offset) (sent, arrived uint64) {
 	for _, s := range r.Traffic {
 		if s.Class == class {
@@ -131,7 +136,8 @@ func (r *Record) since(class string, from Offset) (sent, arrived uint64) {
 	return sent, arrived
 }
 
-// writeEvidence writes a record for the profile of each router of another make, as bgp/profile/evidence has them.
+// writeEvidence writes a file into dir for each third-party router, in the format of the files in
+// bgp/profile/evidence.
 func writeEvidence(dir string, r *Report) error {
 	for router, e := range r.Evidence() {
 		text, err := json.MarshalIndent(e, "", "  ")

@@ -12,22 +12,25 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// seen is what is known of a mitigation.
+// mitigationProgress tracks which changes of a mitigation have already been recorded as events.
 type seen struct {
 	phase   string
-	events  int // of its history, that were told
+	events  int // number of history entries processed
 	decided bool
 }
 
-// watchMitigations follows what the cluster decides. It asks one node after the other, since some of them may be dead, and
-// leaves out what is older than what it has heard already: a node that no longer writes its log goes on answering. The times
-// are those of the cluster's log.
+// watchMitigations records the cluster's decisions, with the timestamps of the cluster's log, until
+// ctx is done. It polls the controllers in turn, because some may be down. It ignores a response
+// with a lower log index than an earlier one, because a node that can no longer write its log still
+// responds.
 func (p *play) watchMitigations(ctx context.Context) {
 	known := map[string]*seen{}
 	t := time.NewTicker(lookEvery)
 	defer t.Stop()
-	newest := uint64(0)        // index in the log
-	left := len(p.arena.nodes) // to be asked when ctx has ended: what was decided a moment ago is told as well
+	newest := uint64(0) // highest raft log index seen
+	// After ctx is done, each controller is polled about once more, so that the latest decisions
+	// are recorded too.
+	left := len(p.arena.nodes)
 	for at := 0; left > 0; at++ {
 		ask, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		r, err := p.arena.nodes[at%len(p.arena.nodes)].Mitigations.List(ask, &pb.ListRequest{IncludeOver: true, Limit: 500})
@@ -48,7 +51,8 @@ func (p *play) watchMitigations(ctx context.Context) {
 
 func (p *play) offset(t *timestamppb.Timestamp) Offset { return Offset(t.AsTime().Sub(p.began)) }
 
-// follow tells what is new about a mitigation.
+// recordMitigationChanges records an event for each change of m that known does not reflect yet. It
+// ignores mitigations that were created before the run.
 func (p *play) follow(m *pb.Mitigation, known map[string]*seen) {
 	if m.GetCreated().AsTime().Before(p.began) {
 		return
@@ -57,13 +61,16 @@ func (p *play) follow(m *pb.Mitigation, known map[string]*seen) {
 		p.wants(m.GetId(), m.GetRules())
 	}
 	if m.GetEnd() == "superseded" && m.GetEndedAt().AsTime().Equal(m.GetCreated().AsTime()) {
-		return // many hosts, reported at once, became one prefix in the same decision
+		// Hosts that were reported together were merged into one prefix within the same decision.
+		return
 	}
 	k := known[m.GetId()]
 	if k == nil {
 		k = &seen{}
 		known[m.GetId()] = k
-		if p.scenario.Detector == Flows && m.GetSource() != "" { // its signals show only in what they start
+		if p.scenario.Detector == Flows && m.GetSource() != "" {
+			// The drill sees the built-in detector's signals only through the mitigations that they
+			// start.
 			p.happen(Event{At: p.offset(m.GetCreated()), Kind: Signalled, Who: Flows.words(), Targets: m.GetTargets(), Text: m.GetReason()})
 		}
 	}
@@ -81,7 +88,8 @@ func (p *play) follow(m *pb.Mitigation, known map[string]*seen) {
 	p.acted(m)
 }
 
-// tellDecision tells, once each, that a mitigation is asked for and that it is decided.
+// recordDecision records that m awaits approval or that it has become active. Each of the two
+// events is recorded at most once.
 func (p *play) tellDecision(m *pb.Mitigation, k *seen) {
 	who, what := who(m), fmt.Sprintf("%s, %s", actionWord(m.GetAction()), strings.Join(m.GetRules(), "; "))
 	e := Event{At: p.offset(m.GetCreated()), Who: who, Mitigation: m.GetId(), Targets: m.GetTargets(), Code: m.GetReasonCode()}
@@ -102,7 +110,8 @@ func (p *play) tellDecision(m *pb.Mitigation, k *seen) {
 	}
 }
 
-// who decided.
+// decisionMaker returns the identity of the operator who started m, or the name of the policy that
+// did.
 func who(m *pb.Mitigation) string {
 	if m.GetOrigin() == "operator" {
 		return m.GetBy()
