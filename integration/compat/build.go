@@ -30,7 +30,7 @@ const (
 // clientSources holds test programs that are compiled against the packages of the earlier commits.
 //
 //go:embed testdata/client/main.go testdata/flowspec/main.go
-var written embed.FS
+var clientSources embed.FS
 
 // Programs holds the paths of the binaries and source files of an earlier commit.
 type Programs struct {
@@ -48,7 +48,7 @@ func Build(ctx context.Context, commit string) (Programs, error) {
 	if err != nil {
 		return Programs{}, fmt.Errorf("cannot keep the programs of %s: %w", commit, err)
 	}
-	client, flowspec := program("client"), program("flowspec")
+	client, flowspec := programSource("client"), programSource("flowspec")
 	dir := filepath.Join(cache, "tidegate", fmt.Sprintf("%s-%.4x", commit, sha256.Sum256(slices.Concat(client, flowspec))))
 	source := filepath.Join(dir, "source")
 	p := Programs{
@@ -58,7 +58,7 @@ func Build(ctx context.Context, commit string) (Programs, error) {
 	if _, err := os.Stat(dir); err == nil {
 		return p, nil
 	}
-	if err := build(ctx, commit, dir); err != nil {
+	if err := buildInto(ctx, commit, dir); err != nil {
 		return p, fmt.Errorf("cannot build the programs of %s: %w", commit, err)
 	}
 	return p, nil
@@ -75,15 +75,15 @@ func tutorialPath(commit string) string {
 }
 
 // programSource returns the source code of the named program in testdata.
-func program(name string) []byte {
+func programSource(name string) []byte {
 	// The file is embedded, so reading it cannot fail.
-	text, _ := written.ReadFile("testdata/" + name + "/main.go")
+	text, _ := clientSources.ReadFile("testdata/" + name + "/main.go")
 	return text
 }
 
 // buildInto builds the programs of a commit in a temporary directory and then renames it to dir, so
 // that dir is never incomplete.
-func build(ctx context.Context, commit, dir string) error {
+func buildInto(ctx context.Context, commit, dir string) error {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return err
 	}
@@ -96,12 +96,12 @@ func build(ctx context.Context, commit, dir string) error {
 	if err := errors.Join(os.Mkdir(tree, 0o700), os.Mkdir(out, 0o700)); err != nil {
 		return err
 	}
-	if err := extract(ctx, commit, tree); err != nil {
+	if err := extractCommit(ctx, commit, tree); err != nil {
 		return err
 	}
 	for _, name := range []string{"client", "flowspec"} {
 		at := filepath.Join(tree, "cmd", "compat", name)
-		if err := errors.Join(os.MkdirAll(at, 0o700), os.WriteFile(filepath.Join(at, "main.go"), program(name), 0o600)); err != nil {
+		if err := errors.Join(os.MkdirAll(at, 0o700), os.WriteFile(filepath.Join(at, "main.go"), programSource(name), 0o600)); err != nil {
 			return err
 		}
 	}
@@ -123,7 +123,7 @@ func build(ctx context.Context, commit, dir string) error {
 }
 
 // extractCommit writes the source tree of a commit into dir.
-func extract(ctx context.Context, commit, dir string) error {
+func extractCommit(ctx context.Context, commit, dir string) error {
 	top, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}").Output()
 	if err != nil {
 		return fmt.Errorf("cannot find the source: %w", err)

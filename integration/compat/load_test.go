@@ -24,7 +24,7 @@ func isInternal(path string) bool { return strings.Contains(path, "/internal/") 
 func sourceOf(t *testing.T, commit string) string {
 	t.Helper()
 	dir := t.TempDir()
-	if err := extract(t.Context(), commit, dir); err != nil {
+	if err := extractCommit(t.Context(), commit, dir); err != nil {
 		t.Fatal(err)
 	}
 	return dir

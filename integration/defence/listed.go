@@ -15,7 +15,7 @@ import (
 func wouldDefend(scenario *traffic.Scenario, signals []*pb.Signal, seconds int) (bool, error) {
 	var table judge.Table
 	for _, signal := range signals {
-		rules, err := namedRules(signal)
+		rules, err := suggestedRules(signal)
 		if err != nil {
 			return false, err
 		}
@@ -28,7 +28,7 @@ func wouldDefend(scenario *traffic.Scenario, signals []*pb.Signal, seconds int) 
 
 // suggestedRules returns a rule for each target of the signal and each match in its proposal and
 // signatures. The rules share the proposal's rate limit equally, and discard if there is none.
-func namedRules(signal *pb.Signal) (table judge.Table, err error) {
+func suggestedRules(signal *pb.Signal) (table judge.Table, err error) {
 	matches := signal.GetProposal().GetMatches()
 	for _, signature := range signal.GetSignatures() {
 		matches = append(matches, signature.GetMatch())
@@ -41,7 +41,7 @@ func namedRules(signal *pb.Signal) (table judge.Table, err error) {
 			if err != nil {
 				return nil, err
 			}
-			rule, err := judgeRule(&wanted.Route{Rule: flowspec.Rule{Match: match}, Key: match.Key()})
+			rule, err := toJudgeRule(&wanted.Route{Rule: flowspec.Rule{Match: match}, Key: match.Key()})
 			if err != nil {
 				return nil, err
 			}

@@ -27,9 +27,9 @@ import (
 
 // cesnetCalmSeconds is how long the rate that precedes a CESNET peak is played before the peak
 // starts.
-const cesnetCalm = 150
+const cesnetCalmSeconds = 150
 
-var errHarm = errors.New("a run did harm or missed its target")
+var errRunFailed = errors.New("a run did harm or missed its target")
 
 // flags holds the parsed command line.
 type flags struct {
@@ -48,7 +48,7 @@ func main() {
 		return
 	}
 	fmt.Fprintln(os.Stderr, "defence:", err)
-	if errors.Is(err, errHarm) {
+	if errors.Is(err, errRunFailed) {
 		os.Exit(1)
 	}
 	os.Exit(2)
@@ -107,7 +107,7 @@ func parseFlags(args []string) (*flags, error) {
 	if valid := r.Capacity > 0 && r.Night > 0 && r.Delay >= 0; !valid {
 		return nil, errors.New("-capacity and -night must be positive, and -delay must not be negative")
 	}
-	if !slices.Contains(echoModes(), r.Probes) {
+	if !slices.Contains(probeModes(), r.Probes) {
 		return nil, fmt.Errorf("-probes %q is not one of answer, swamped, spared", r.Probes)
 	}
 	f.verbose = f.verbose || r.repeats
@@ -133,7 +133,7 @@ func (f *flags) setRuns() (runs []run) {
 }
 
 // runsWithoutSeeds returns the runs that the flags select, before they are multiplied by the seeds.
-func (f *flags) variants() ([]run, error) {
+func (f *flags) runsWithoutSeeds() ([]run, error) {
 	switch {
 	case f.sets != "" && f.targets != "":
 		return nil, errors.New("give either -set or -target")
@@ -141,7 +141,7 @@ func (f *flags) variants() ([]run, error) {
 		var runs []run
 		for _, r := range f.setRuns() {
 			r.Set = "cesnet"
-			r.Calm = cesnetCalm
+			r.Calm = cesnetCalmSeconds
 			runs = append(runs, r)
 			r.NoCapacity = true
 			runs = append(runs, r)
@@ -154,7 +154,7 @@ func (f *flags) variants() ([]run, error) {
 }
 
 func (f *flags) runs() (runs []*run, err error) {
-	variants, err := f.variants()
+	variants, err := f.runsWithoutSeeds()
 	if err != nil {
 		return nil, err
 	}
@@ -215,7 +215,7 @@ func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 		return err
 	}
 	if slices.ContainsFunc(runs, func(r *run) bool { return len(r.Failures) > 0 }) {
-		return errHarm
+		return errRunFailed
 	}
 	return nil
 }

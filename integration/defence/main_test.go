@@ -112,7 +112,7 @@ func TestCESNET(t *testing.T) {
 	if err := os.WriteFile(policies, []byte("{kind: Customer, id: other, official: [203.0.113.0/24]}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := play(t, "-seconds 220 -cesnet "+path+" -policies "+policies); !errors.Is(err, errHarm) {
+	if _, err := play(t, "-seconds 220 -cesnet "+path+" -policies "+policies); !errors.Is(err, errRunFailed) {
 		t.Errorf("a missed control gives %v", err)
 	}
 }

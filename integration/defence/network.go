@@ -39,11 +39,11 @@ type network struct {
 	routers []*export.Router // routers that draw samples
 	// exporters holds all routers that export flows: those in routers and their additional ingress
 	// routers.
-	exporters []*export.Router
-	access    export.Switch
-	links     map[string]*link // by customer ID; nil without probes
-	pipeline  *replay.Pipeline
-	trace     *trace
+	exporters    []*export.Router
+	accessSwitch export.Switch
+	links        map[string]*probedLink // by customer ID; nil without probes
+	pipeline     *replay.Pipeline
+	trace        *trace
 
 	state *policy.State // state that table was built from
 	table judge.Table
@@ -54,7 +54,7 @@ type network struct {
 }
 
 func newNetwork(r *run, scenarios []*traffic.Scenario, trace *trace) (*network, error) {
-	n := &network{trace: trace, delay: r.Delay, access: export.Switch{Address: netip.MustParseAddr("127.0.0.10")}}
+	n := &network{trace: trace, delay: r.Delay, accessSwitch: export.Switch{Address: netip.MustParseAddr("127.0.0.10")}}
 	for _, scenario := range scenarios {
 		router, err := n.routerFor(scenario, r.Export, false)
 		if err != nil {
@@ -76,23 +76,23 @@ func newNetwork(r *run, scenarios []*traffic.Scenario, trace *trace) (*network, 
 		return nil, err
 	}
 	cfg := replay.Config{
-		Documents: documents, Judged: trace.judged, Measure: true,
+		Documents: documents, Judged: trace.recordVerdict, Measure: true,
 		Detect: detect.Config{Memory: detectorMemory, Seed: uint64(r.Seed)},
 	}
 	if r.Probes != "" {
-		n.probeLinks(r, scenarios)
+		n.createProbedLinks(r, scenarios)
 		cfg.Probes = func(customer string) congestion.Probes { return n.links[customer].probes }
 	}
 	n.pipeline, err = replay.NewPipeline(cfg, epoch().Add(-r.History), trace.logger())
 	return n, err
 }
 
-func (n *network) probeLinks(r *run, scenarios []*traffic.Scenario) {
-	n.links = map[string]*link{}
+func (n *network) createProbedLinks(r *run, scenarios []*traffic.Scenario) {
+	n.links = map[string]*probedLink{}
 	for i, scenario := range scenarios {
 		for j, c := range scenario.Customers {
 			random := rand.New(rand.NewPCG(uint64(r.Seed), uint64(scenario.Start+j)))
-			n.links[c.ID] = &link{meter: n.meters[i], customer: j, start: scenario.Start, mode: r.Probes, random: random}
+			n.links[c.ID] = &probedLink{meter: n.meters[i], customer: j, start: scenario.Start, mode: r.Probes, random: random}
 		}
 	}
 }
@@ -152,8 +152,8 @@ func (n *network) inventory(r *run, scenarios []*traffic.Scenario) ([]*pb.Docume
 			}
 			maps.Copy(customer, scenario.Document)
 			if r.Counters {
-				index := n.access.Connect(n.meters[i], j, scenario.LineMbps)
-				customer["ports"] = []object{{"sflow": n.access.Address, "interface": fmt.Sprint(index)}}
+				index := n.accessSwitch.Connect(n.meters[i], j, scenario.LineMbps)
+				customer["ports"] = []object{{"sflow": n.accessSwitch.Address, "interface": fmt.Sprint(index)}}
 			}
 			if r.NoCapacity {
 				delete(customer, "capacity")
@@ -175,9 +175,9 @@ func (n *network) inventory(r *run, scenarios []*traffic.Scenario) ([]*pb.Docume
 
 // playSecond simulates one second. The detector ticks in the middle of the second, as it does on
 // average in reality. New rules take effect from the next second on.
-func (n *network) play(ctx context.Context, second int) error {
+func (n *network) playSecond(ctx context.Context, second int) error {
 	n.trace.second = second
-	if err := n.install(); err != nil {
+	if err := n.installDesiredRules(); err != nil {
 		return err
 	}
 	n.pending = append(n.pending, n.table)
@@ -200,28 +200,28 @@ func (n *network) play(ctx context.Context, second int) error {
 			})
 		}
 	}
-	n.access.Export(func(datagram []byte) {
+	n.accessSwitch.Export(func(datagram []byte) {
 		end := epoch().Add(time.Duration(second+1) * time.Second)
-		failed = errors.Join(failed, n.pipeline.Datagram(n.access.Address, end, datagram))
+		failed = errors.Join(failed, n.pipeline.Datagram(n.accessSwitch.Address, end, datagram))
 	})
 	for _, l := range n.links {
 		l.probe(second)
 	}
-	n.tell()
+	n.recordIncidents()
 	return failed
 }
 
 // recordIncidents passes each customer's open incidents to its meter. It omits harmless incidents,
 // about which operators are not notified.
-func (n *network) tell() {
-	told := map[string][]judge.Told{}
+func (n *network) recordIncidents() {
+	views := map[string][]judge.Told{}
 	for _, incident := range n.pipeline.Incidents.Snapshot() {
-		n.trace.incident(incident)
+		n.trace.printIncidentChange(incident)
 		if incident.GetEnded() != nil || incident.GetKind() == pb.IncidentKind_INCIDENT_KIND_HARMLESS {
 			continue
 		}
 		link := n.links[incident.GetCustomer()]
-		told[incident.GetCustomer()] = append(told[incident.GetCustomer()], judge.Told{
+		views[incident.GetCustomer()] = append(views[incident.GetCustomer()], judge.Told{
 			Incident:      incident.GetId(),
 			Link:          incident.GetLink() != "",
 			Pages:         incident.GetStatus() == "needs_you",
@@ -234,14 +234,14 @@ func (n *network) tell() {
 	}
 	for i, scenario := range n.trace.scenarios {
 		for j, customer := range scenario.Customers {
-			n.meters[i].Tell(j, told[customer.ID])
+			n.meters[i].Tell(j, views[customer.ID])
 		}
 	}
 }
 
 // installDesiredRules rebuilds the router's table from the node's desired FlowSpec routes if the
 // cluster state has changed. It returns an error if they exceed the router's route limit.
-func (n *network) install() error {
+func (n *network) installDesiredRules() error {
 	state := n.pipeline.Cluster.State()
 	if state == n.state {
 		return nil
@@ -259,7 +259,7 @@ func (n *network) install() error {
 		rule := n.installed[text]
 		if rule == nil {
 			var err error
-			rule, err = judgeRule(route)
+			rule, err = toJudgeRule(route)
 			if err != nil {
 				return err
 			}
@@ -267,11 +267,11 @@ func (n *network) install() error {
 		installed[text] = rule
 		table = append(table, rule)
 	}
-	if most := set.Routers[0].MaxRoutes; len(table) > most {
-		return fmt.Errorf("the node wants %d rules, and the router takes %d", len(table), most)
+	if maxRoutes := set.Routers[0].MaxRoutes; len(table) > maxRoutes {
+		return fmt.Errorf("the node wants %d rules, and the router takes %d", len(table), maxRoutes)
 	}
 	table.Sort()
-	n.trace.changed(n.table, table)
+	n.trace.recordRuleChanges(n.table, table)
 	n.table = table
 	n.installed = installed
 	return nil
@@ -279,7 +279,7 @@ func (n *network) install() error {
 
 // toJudgeRule converts a route to a judge.Rule by decoding its wire format. A redirect to a VRF
 // counts as a discard. Marking and copying let packets pass.
-func judgeRule(route *wanted.Route) (*judge.Rule, error) {
+func toJudgeRule(route *wanted.Route) (*judge.Rule, error) {
 	rule, err := judge.Decode(route.Rule.Match.Family == flowspec.IPv6, []byte(route.Key[1:]))
 	if err != nil {
 		return nil, err

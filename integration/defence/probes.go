@@ -16,18 +16,18 @@ const (
 	queueDelay = 20 * time.Millisecond
 	// baseProbeLoss is the fraction of probes that every simulated router fails to answer. The
 	// prober's calibration includes this loss.
-	lossyRouter = 0.03
+	baseProbeLoss = 0.03
 	// swampedProbeLoss is the fraction of probes that a router with an overloaded CPU fails to
 	// answer during the event.
-	swampedRouter = 0.4
+	swampedProbeLoss = 0.4
 )
 
 // probeModes returns the valid values of the flag -probes.
-func echoModes() []string { return []string{"", "answer", "swamped", "spared"} }
+func probeModes() []string { return []string{"", "answer", "swamped", "spared"} }
 
 // probedLink simulates the responses to the probes of one customer's link. A saturated line drops
 // probes like other packets, and delays the rest.
-type link struct {
+type probedLink struct {
 	meter    *judge.Meter
 	customer int // index in the scenario's customers
 	start    int // second in which the event starts
@@ -37,19 +37,19 @@ type link struct {
 }
 
 // probe appends the probe results for the second that the meter played last.
-func (l *link) probe(second int) {
+func (l *probedLink) probe(second int) {
 	loss := l.meter.Port(l.customer).Loss
 	if l.mode == "spared" { // Fair queueing protects the probes from congestion.
 		loss = 0
 	}
-	unanswered := lossyRouter
+	unanswered := baseProbeLoss
 	if l.mode == "swamped" && second >= l.start {
-		unanswered = swampedRouter
+		unanswered = swampedProbeLoss
 	}
 	p := &l.probes
-	p.SteadyLoss = lossyRouter
+	p.SteadyLoss = baseProbeLoss
 	p.Troubled += time.Second
-	if loss == 0 && unanswered == lossyRouter {
+	if loss == 0 && unanswered == baseProbeLoss {
 		p.Troubled = 0
 	}
 	p.Echoes = p.Echoes[max(len(p.Echoes)+echoesPerSecond-echoesKept, 0):]

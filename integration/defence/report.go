@@ -10,7 +10,7 @@ import (
 
 func newTable(out io.Writer) *tabwriter.Writer { return tabwriter.NewWriter(out, 0, 0, 2, ' ', 0) }
 
-func seconds(n float64) string {
+func formatSeconds(n float64) string {
 	if n < 0 {
 		return "-"
 	}
@@ -37,8 +37,8 @@ func printScores(out io.Writer, r *run, details bool) error {
 			verdict += ", listed"
 		}
 		fmt.Fprintf(table, "%s\t%.1f\t%.1f\t%.1f\t%s %s\t%s\t%s\t%.1f\t%d\t%d\t%d\t%s\t%d\t%.1f %s\n", s.Scenario, s.Delivered, s.Undefended, s.Achievable,
-			s.Outcome, s.Harmed, verdict, seconds(float64(s.Seconds)), s.Stopped, s.Rules, s.Changes,
-			s.Operator.OfflineSeconds, seconds(float64(s.Operator.FirstPage)), s.Operator.Incidents, s.WorstKept, s.Worst)
+			s.Outcome, s.Harmed, verdict, formatSeconds(float64(s.Seconds)), s.Stopped, s.Rules, s.Changes,
+			s.Operator.OfflineSeconds, formatSeconds(float64(s.Operator.FirstPage)), s.Operator.Incidents, s.WorstKept, s.Worst)
 		if !details {
 			continue
 		}
@@ -61,7 +61,7 @@ func printSummaries(out io.Writer, runs []*run) error {
 			fmt.Fprint(table, "-\t-\t-\t-\t-\t-\t-\t")
 		} else {
 			fmt.Fprintf(table, "%d of %d\t%.1f\t%.1f\t%.1f\t%d of %d\t%d\t%s\t", s.Online, s.Events,
-				s.Delivered, s.Undefended, s.Achievable, s.Defended, s.Attacks, s.Defended+s.WouldDefend, seconds(s.MedianSeconds))
+				s.Delivered, s.Undefended, s.Achievable, s.Defended, s.Attacks, s.Defended+s.WouldDefend, formatSeconds(s.MedianSeconds))
 		}
 		fmt.Fprintf(table, "%d\t%d\t%d\t%d\t%d\n", s.Worse, s.FalseAlarms, s.Discarded, s.Limited, s.LinksTouched)
 	}

@@ -57,11 +57,11 @@ type run struct {
 
 // referenceDelay returns the number of seconds after the start of an event at which the reference
 // rules take effect. It depends on the export format and on Delay.
-func (r *run) reaction() int {
+func (r *run) referenceDelay() int {
 	return map[string]int{"sflow": 3, "ipfix10": 13, "ipfix60": 22}[r.Export] + r.Delay
 }
 
-func (r *run) load() ([]*traffic.Scenario, error) {
+func (r *run) loadScenarios() ([]*traffic.Scenario, error) {
 	names, err := regexp.Compile(r.Only)
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func (r *run) load() ([]*traffic.Scenario, error) {
 // play simulates the run's scenarios, stores their scores and failures in r, and writes the
 // decision record if one was requested.
 func (r *run) play(ctx context.Context) error {
-	scenarios, err := r.load()
+	scenarios, err := r.loadScenarios()
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func (r *run) play(ctx context.Context) error {
 		names = append(names, scenario.Name)
 	}
 	decisions := record.New(names...)
-	for _, group := range networks(scenarios) {
+	for _, group := range groupByNetwork(scenarios) {
 		if err := r.playNetwork(ctx, group, decisions); err != nil {
 			return fmt.Errorf("%s, %s: %w", r.title(), group[0].Name, err)
 		}
@@ -108,7 +108,7 @@ func (r *run) play(ctx context.Context) error {
 
 // groupByNetwork returns a separate group for each scenario that has its own edge router settings,
 // and one common group for all others.
-func networks(scenarios []*traffic.Scenario) (groups [][]*traffic.Scenario) {
+func groupByNetwork(scenarios []*traffic.Scenario) (groups [][]*traffic.Scenario) {
 	var common []*traffic.Scenario
 	for _, scenario := range scenarios {
 		if scenario.Edge == nil {
@@ -132,22 +132,22 @@ func (r *run) playNetwork(ctx context.Context, scenarios []*traffic.Scenario, de
 		attacks:   map[string]*tracedAttack{},
 		incidents: map[string]string{},
 	}
-	trace.begin()
+	trace.printScenarios()
 	n, err := newNetwork(r, scenarios, trace)
 	if err != nil {
 		return err
 	}
 	for second := -int(r.History.Seconds()); second < r.Seconds; second++ {
-		if err := n.play(ctx, second); err != nil {
+		if err := n.playSecond(ctx, second); err != nil {
 			return err
 		}
 	}
 	for i, meter := range n.meters {
-		score, err := meter.Score(r.reaction())
+		score, err := meter.Score(r.referenceDelay())
 		if err != nil {
 			return err
 		}
-		reports := trace.reports(score.Scenario)
+		reports := trace.lastSignals(score.Scenario)
 		trace.countVerdicts(&score)
 		score.Reports = len(reports)
 		score.Reported = len(reports) > 0

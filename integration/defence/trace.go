@@ -40,7 +40,7 @@ type tracedAttack struct {
 }
 
 // lastSignals returns the latest signal, other than an end signal, of each attack in a scenario.
-func (t *trace) reports(scenario string) (signals []*pb.Signal) {
+func (t *trace) lastSignals(scenario string) (signals []*pb.Signal) {
 	for _, id := range slices.Sorted(maps.Keys(t.attacks)) {
 		if attack := t.attacks[id]; attack.scenario == scenario {
 			signals = append(signals, attack.last)
@@ -72,7 +72,7 @@ func (t *trace) printf(scenario, format string, args ...any) {
 	}
 }
 
-func (t *trace) begin() {
+func (t *trace) printScenarios() {
 	for _, s := range t.scenarios {
 		first := s.Customers[0]
 		t.printf(s.Name, "starts at %d; %d customers from %s %s; line %g Mbps; 1:%d",
@@ -110,7 +110,7 @@ func (t *trace) scenarioOf(touches func(*traffic.Customer) bool) string {
 	return "nobody"
 }
 
-func (t *trace) judged(signal *pb.Signal, verdict *pb.Verdict) {
+func (t *trace) recordVerdict(signal *pb.Signal, verdict *pb.Verdict) {
 	attack := t.attacks[signal.GetAttackId()]
 	if attack == nil {
 		attack = &tracedAttack{scenario: t.scenarioOf(func(c *traffic.Customer) bool {
@@ -125,16 +125,16 @@ func (t *trace) judged(signal *pb.Signal, verdict *pb.Verdict) {
 	if verdict.GetCode() != attack.verdict.GetCode() || verdict.GetMitigation() != attack.verdict.GetMitigation() {
 		attack.verdicts = append(attack.verdicts, verdict)
 	}
-	isNews := !proto.Equal(verdict, attack.verdict)
+	changed := !proto.Equal(verdict, attack.verdict)
 	attack.verdict = verdict
-	if t.out != nil && (isNews || t.repeats) {
+	if t.out != nil && (changed || t.repeats) {
 		t.printf(attack.scenario, "signal %s", prototext.MarshalOptions{}.Format(signal))
 		t.printf(attack.scenario, "verdict %s %s: %s", verdict.GetMitigation(), verdict.GetCode(), verdict.GetText())
 	}
 }
 
 // printIncidentChange prints an incident if its state has changed since it was last printed.
-func (t *trace) incident(i *pb.Incident) {
+func (t *trace) printIncidentChange(i *pb.Incident) {
 	if t.out == nil {
 		return
 	}
@@ -156,7 +156,7 @@ func targetsOf(signal *pb.Signal) (targets []netip.Prefix) {
 }
 
 // recordRuleChanges prints and records each rule that was removed or added between the two tables.
-func (t *trace) changed(before, after judge.Table) {
+func (t *trace) recordRuleChanges(before, after judge.Table) {
 	missing := func(sign string, some, others judge.Table) {
 		for _, rule := range some {
 			if slices.Contains(others, rule) {

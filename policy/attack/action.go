@@ -264,7 +264,7 @@ func ShareOf(total, parts float64) float32 {
 	return share
 }
 
-const sayWhatToDo = "write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, or upstream or scrubber with a name"
+const missingActionFix = "write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, or upstream or scrubber with a name"
 
 // Check validates the action for targets of the address family f, which is 0 if it is not known
 // yet. The field names in the violations are relative to the action.
@@ -286,32 +286,32 @@ func (a Action) Check(f flowspec.Family) []reason.Violation {
 		out = a.checkRedirectIP(f)
 	case Mark:
 		if a.DSCP > maxDSCP {
-			out = wrong("mark", fmt.Sprintf("DSCP %d is above %d", a.DSCP, maxDSCP), "write a DSCP from 0 to 63, or a name such as ef, cs1 or af31")
+			out = newViolations("mark", fmt.Sprintf("DSCP %d is above %d", a.DSCP, maxDSCP), "write a DSCP from 0 to 63, or a name such as ef, cs1 or af31")
 		}
 	default:
-		return wrong("", "it is not said what to do", sayWhatToDo)
+		return newViolations("", "it is not said what to do", missingActionFix)
 	}
-	if field := a.foreign(); field != "" {
-		out = append(out, wrong(field, fmt.Sprintf("a %s has no %s", a.Words().Noun, field), "leave it out, or leave out what it does not go with")...)
+	if field := a.foreignField(); field != "" {
+		out = append(out, newViolations(field, fmt.Sprintf("a %s has no %s", a.Words().Noun, field), "leave it out, or leave out what it does not go with")...)
 	}
-	return append(out, a.checkBesides()...)
+	return append(out, a.checkModifiers()...)
 }
 
-func wrong(field, problem, fix string) []reason.Violation {
+func newViolations(field, problem, fix string) []reason.Violation {
 	return []reason.Violation{{Field: field, Problem: problem, Fix: fix}}
 }
 
 // checkModifiers validates Sample and Continue against the main action.
-func (a Action) checkBesides() []reason.Violation {
+func (a Action) checkModifiers() []reason.Violation {
 	switch {
 	case a.Kind == RTBH && a.Sample:
-		return wrong("sample", "a blackhole route discards by destination alone: nothing is sampled", "leave it out")
+		return newViolations("sample", "a blackhole route discards by destination alone: nothing is sampled", "leave it out")
 	case a.Scrubber != "" && a.Sample:
-		return wrong("sample", "it is not supported with a scrubber, which sees every packet", "leave it out")
+		return newViolations("sample", "it is not supported with a scrubber, which sees every packet", "leave it out")
 	case a.Kind == RTBH && a.Continue:
-		return wrong("continue", "a blackhole route discards everything to the address: there are no later rules", "leave it out")
+		return newViolations("continue", "a blackhole route discards everything to the address: there are no later rules", "leave it out")
 	case a.Continue && a.Holds() == HoldAll:
-		return wrong("continue", fmt.Sprintf("nothing is left for later rules: a %s takes every packet away", a.Words().Noun), "leave it out")
+		return newViolations("continue", fmt.Sprintf("nothing is left for later rules: a %s takes every packet away", a.Words().Noun), "leave it out")
 	}
 	return nil
 }
@@ -321,7 +321,7 @@ func (a Action) checkBesides() []reason.Violation {
 func (a Action) checkUpstreams() []reason.Violation {
 	for _, name := range a.Upstream() {
 		if upstream, _, class := strings.Cut(name, "/"); class && slices.Contains(a.Upstream(), upstream) {
-			return wrong("upstream", fmt.Sprintf("%s discards everything, and %s a part of it", upstream, name), "write one of the two")
+			return newViolations("upstream", fmt.Sprintf("%s discards everything, and %s a part of it", upstream, name), "write one of the two")
 		}
 	}
 	return nil
@@ -329,10 +329,10 @@ func (a Action) checkUpstreams() []reason.Violation {
 
 func checkRedirect(t flowspec.RouteTarget, f flowspec.Family) []reason.Violation {
 	if err := t.Validate(); err != nil {
-		return wrong("redirect", fmt.Sprintf("the route target cannot be sent: %v", err), "write the VRF's import route target, such as 65001:666 or 192.0.2.1:666")
+		return newViolations("redirect", fmt.Sprintf("the route target cannot be sent: %v", err), "write the VRF's import route target, such as 65001:666 or 192.0.2.1:666")
 	}
 	if t.Form == flowspec.RTFormIPv6 && f == flowspec.IPv4 {
-		return wrong("redirect", "an IPv6 route target cannot redirect IPv4 packets (RFC 8956 section 6.1)", "write an AS or an IPv4 address before the colon")
+		return newViolations("redirect", "an IPv6 route target cannot redirect IPv4 packets (RFC 8956 section 6.1)", "write an AS or an IPv4 address before the colon")
 	}
 	return nil
 }
@@ -341,10 +341,10 @@ func (a Action) checkRedirectIP(f flowspec.Family) []reason.Violation {
 	if err := flowspec.RedirectIP(a.Address, a.Copy).Validate(); err != nil {
 		// Drop the error's own advice, because the fix below is more specific.
 		problem, _, _ := strings.Cut(err.Error(), "; ")
-		return wrong("redirect_ip", problem, "write the address of the scrubber, such as 192.0.2.1")
+		return newViolations("redirect_ip", problem, "write the address of the scrubber, such as 192.0.2.1")
 	}
 	if f != 0 && a.Address.Is4() != (f == flowspec.IPv4) {
-		return wrong("redirect_ip", fmt.Sprintf("%s packets cannot be redirected to %s, which is of the other family", f, a.Address),
+		return newViolations("redirect_ip", fmt.Sprintf("%s packets cannot be redirected to %s, which is of the other family", f, a.Address),
 			fmt.Sprintf("write an %s address", f))
 	}
 	return nil
@@ -366,18 +366,18 @@ func checkRate(rate float64, unit, example string) []reason.Violation {
 	fix := "write a rate such as " + example + ", or discard: true"
 	switch {
 	case math.IsNaN(rate) || math.IsInf(rate, 0) || rate > math.MaxFloat32:
-		return wrong("rate", "the rate is not a finite number that fits on the wire", "write a rate such as "+example)
+		return newViolations("rate", "the rate is not a finite number that fits on the wire", "write a rate such as "+example)
 	case rate < 0:
-		return wrong("rate", "the rate is negative", fix)
+		return newViolations("rate", "the rate is negative", fix)
 	case rate < 1:
-		return wrong("rate", fmt.Sprintf("%v %ss/s is below 1 %s/s, which a router may round to 0 and so discard everything", rate, unit, unit), fix)
+		return newViolations("rate", fmt.Sprintf("%v %ss/s is below 1 %s/s, which a router may round to 0 and so discard everything", rate, unit, unit), fix)
 	}
 	return nil
 }
 
 // foreignField returns the name of a field that is set but belongs to another kind of action, or ""
 // if there is none.
-func (a Action) foreign() string {
+func (a Action) foreignField() string {
 	redirects := a.Kind == Redirect || a.Kind == RedirectIP && !a.Copy
 	switch {
 	case a.Rate != 0 && a.Kind != RateLimit, a.Packets != 0 && a.Kind != RateLimitPackets:
@@ -422,14 +422,14 @@ func (a Action) Weight() int {
 // stricter than another if it discards everything that the other does, and more.
 func (a Action) MoreSevere(b Action) bool {
 	if a.Upstreams != "" && b.Upstreams != "" {
-		return a.Upstreams != b.Upstreams && !slices.ContainsFunc(b.Upstream(), func(name string) bool { return !a.asks(name) })
+		return a.Upstreams != b.Upstreams && !slices.ContainsFunc(b.Upstream(), func(name string) bool { return !a.coversUpstream(name) })
 	}
 	return cmp.Or(cmp.Compare(a.Severity(), b.Severity()), cmp.Compare(b.Rate, a.Rate), cmp.Compare(b.Packets, a.Packets)) > 0
 }
 
 // coversUpstream reports whether the action discards at least the traffic that the upstream or
 // class with this name would. Naming an upstream covers all its classes.
-func (a Action) asks(name string) bool {
+func (a Action) coversUpstream(name string) bool {
 	upstream, _, _ := strings.Cut(name, "/")
 	return slices.Contains(a.Upstream(), name) || slices.Contains(a.Upstream(), upstream)
 }

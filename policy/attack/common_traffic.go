@@ -12,15 +12,15 @@ import (
 type commonService struct {
 	protocols []flowspec.Range
 	// flags lists the TCP flag combinations. It is nil for other protocols.
-	flags  []uint16
-	ports  []flowspec.Range // server ports; nil for any
-	remote bool             // true if the server sends the packets
+	flags          []uint16
+	ports          []flowspec.Range // server ports; nil for any
+	serverIsSource bool             // true if the server sends the packets
 	// symmetric is true if clients may also use the server's port.
 	symmetric bool
 	// mayUseSingleLength is true if the application is unknown, so that all its packets may have
 	// the same length.
-	opaque  bool
-	lengths []lengthBand
+	mayUseSingleLength bool
+	lengths            []lengthBand
 	// weight is below 1 for traffic that few hosts depend on.
 	weight float64
 }
@@ -34,16 +34,16 @@ type lengthBand struct {
 const (
 	// minFullSizeLength is the length from which a packet probably fills a path MTU. All such
 	// packets of a host may have the same length.
-	fullSize = 1228
+	minFullSizeLength = 1228
 	// AuxiliaryShare is the weight of traffic whose loss does not interrupt a service, such as
 	// ping, NTP and TCP resets.
 	AuxiliaryShare = 0.15
 	// maxTargetedPorts is the largest number of destination ports of a flood that counts as aimed
 	// at one application.
-	targetedPorts = 128
+	maxTargetedPorts = 128
 )
 
-func values(list ...uint64) []flowspec.Range {
+func singleValueRanges(list ...uint64) []flowspec.Range {
 	var out []flowspec.Range
 	for _, v := range list {
 		out = append(out, flowspec.One(v))
@@ -53,11 +53,11 @@ func values(list ...uint64) []flowspec.Range {
 
 func commonServices() []commonService {
 	var (
-		tcp, udp    = values(ProtoTCP), values(ProtoUDP)
+		tcp, udp    = singleValueRanges(ProtoTCP), singleValueRanges(ProtoUDP)
 		established = []uint16{flowspec.ACK, flowspec.ACK | flowspec.PSH, flowspec.ACK | flowspec.FIN}
-		tcpServers  = append(values(3389, 8080, 8443), flowspec.Range{Lo: 1, Hi: 1023})
+		tcpServers  = append(singleValueRanges(3389, 8080, 8443), flowspec.Range{Lo: 1, Hi: 1023})
 		// IKE, OpenVPN, L2TP, RDP, STUN and TURN, IPsec NAT traversal, VXLAN, SIP, WireGuard.
-		sessions = values(500, 1194, 1701, 3389, 3478, 3479, 3480, 3481, 4500, 4789, 5060, 51820)
+		sessions = singleValueRanges(500, 1194, 1701, 3389, 3478, 3479, 3480, 3481, 4500, 4789, 5060, 51820)
 		otherUDP = []flowspec.Range{{Lo: 1, Hi: 52}, {Lo: 54, Hi: 442}, {Lo: 444, Hi: 65535}}
 		// The shares add up to more than 1, because any one operating system may dominate.
 		handshake = []lengthBand{{44, 48, 0.02}, {52, 52, 0.7}, {60, 60, 0.9}, {64, 64, 0.7}}
@@ -66,22 +66,22 @@ func commonServices() []commonService {
 	)
 	return []commonService{
 		{protocols: tcp, flags: []uint16{flowspec.SYN}, lengths: handshake, weight: 1},
-		{protocols: tcp, flags: []uint16{flowspec.SYN | flowspec.ACK}, ports: tcpServers, remote: true, lengths: handshake, weight: 1},
+		{protocols: tcp, flags: []uint16{flowspec.SYN | flowspec.ACK}, ports: tcpServers, serverIsSource: true, lengths: handshake, weight: 1},
 		{protocols: tcp, flags: established, lengths: segments, weight: 1},
-		{protocols: tcp, flags: established, ports: tcpServers, remote: true, lengths: segments, weight: 1},
+		{protocols: tcp, flags: established, ports: tcpServers, serverIsSource: true, lengths: segments, weight: 1},
 		{protocols: tcp, flags: []uint16{flowspec.RST, flowspec.RST | flowspec.ACK}, lengths: []lengthBand{{40, 40, 1}}, weight: AuxiliaryShare},
-		{protocols: udp, ports: values(53), opaque: true, lengths: []lengthBand{{50, 160, 1}}, weight: 1},
-		{protocols: udp, ports: values(53), remote: true, lengths: []lengthBand{{56, 540, 0.85}, {541, 1260, 0.14}, {1261, 1500, 0.01}}, weight: 1},
-		{protocols: udp, ports: values(123), remote: true, symmetric: true, lengths: []lengthBand{{76, 76, 1}}, weight: AuxiliaryShare},
+		{protocols: udp, ports: singleValueRanges(53), mayUseSingleLength: true, lengths: []lengthBand{{50, 160, 1}}, weight: 1},
+		{protocols: udp, ports: singleValueRanges(53), serverIsSource: true, lengths: []lengthBand{{56, 540, 0.85}, {541, 1260, 0.14}, {1261, 1500, 0.01}}, weight: 1},
+		{protocols: udp, ports: singleValueRanges(123), serverIsSource: true, symmetric: true, lengths: []lengthBand{{76, 76, 1}}, weight: AuxiliaryShare},
 		// No QUIC connection starts without a padded Initial packet (RFC 9000 section 14.1).
-		{protocols: udp, ports: values(443), lengths: []lengthBand{{50, 120, 0.6}, {121, 1227, 0.15}, {fullSize, 1380, 0.7}}, weight: 1},
-		{protocols: udp, ports: values(443), remote: true, lengths: []lengthBand{{50, 1227, 0.2}, {fullSize, 1500, 0.8}}, weight: 1},
-		{protocols: udp, ports: sessions, remote: true, symmetric: true, lengths: mixed, weight: 1},
-		{protocols: udp, ports: otherUDP, opaque: true, lengths: mixed, weight: 1},
-		{protocols: values(protoICMP, protoICMPv6), opaque: true, lengths: []lengthBand{{28, 128, 1}}, weight: AuxiliaryShare},
-		{protocols: values(protoESP), lengths: mixed, weight: 1},
+		{protocols: udp, ports: singleValueRanges(443), lengths: []lengthBand{{50, 120, 0.6}, {121, 1227, 0.15}, {minFullSizeLength, 1380, 0.7}}, weight: 1},
+		{protocols: udp, ports: singleValueRanges(443), serverIsSource: true, lengths: []lengthBand{{50, 1227, 0.2}, {minFullSizeLength, 1500, 0.8}}, weight: 1},
+		{protocols: udp, ports: sessions, serverIsSource: true, symmetric: true, lengths: mixed, weight: 1},
+		{protocols: udp, ports: otherUDP, mayUseSingleLength: true, lengths: mixed, weight: 1},
+		{protocols: singleValueRanges(protoICMP, protoICMPv6), mayUseSingleLength: true, lengths: []lengthBand{{28, 128, 1}}, weight: AuxiliaryShare},
+		{protocols: singleValueRanges(protoESP), lengths: mixed, weight: 1},
 		// These protocols are IP in IP, GRE, AH, L2TP and SCTP.
-		{protocols: values(4, 41, protoGRE, 51, 115, 132), lengths: mixed, weight: 0.3},
+		{protocols: singleValueRanges(4, 41, protoGRE, 51, 115, 132), lengths: mixed, weight: 0.3},
 	}
 }
 
@@ -92,7 +92,7 @@ func CommonShare(matches []flowspec.Match) float64 {
 	for _, service := range commonServices() {
 		sum := 0.0
 		for _, m := range matches {
-			sum += service.share(m)
+			sum += service.matchedShare(m)
 		}
 		worst = max(worst, service.weight*min(sum, 1))
 	}
@@ -100,11 +100,11 @@ func CommonShare(matches []flowspec.Match) float64 {
 }
 
 // matchedShare estimates the fraction of the service's packets that m matches.
-func (c *commonService) share(m flowspec.Match) float64 {
+func (c *commonService) matchedShare(m flowspec.Match) float64 {
 	if src, ok := m.Source(); ok && src.Bits() >= min(src.Addr().BitLen()/2, 32) {
 		return 0
 	}
-	if overlap(m.Takes(flowspec.IPProtocol), c.protocols...) == 0 ||
+	if countCommonValues(m.Takes(flowspec.IPProtocol), c.protocols...) == 0 ||
 		!slices.ContainsFunc(m.TakesFragments(), func(bits uint8) bool { return bits&^flowspec.DontFragment == 0 }) {
 		return 0
 	}
@@ -113,20 +113,20 @@ func (c *commonService) share(m flowspec.Match) float64 {
 		return 0
 	}
 	server, client := m.Takes(flowspec.DestinationPort), m.Takes(flowspec.SourcePort)
-	if c.remote {
+	if c.serverIsSource {
 		server, client = client, server
 	}
-	if c.ports != nil && overlap(server, c.ports...) == 0 {
+	if c.ports != nil && countCommonValues(server, c.ports...) == 0 {
 		return 0
 	}
 	// Clients use the ephemeral port range of NAT devices, Linux or RFC 6335. Assume the worst
 	// case.
-	clients := max(fraction(client, 1024, 65535), fraction(client, 32768, 60999), fraction(client, 49152, 65535))
-	if c.symmetric && overlap(flowspec.CommonRanges(client, server), c.ports...) > 0 {
+	clients := max(coveredFraction(client, 1024, 65535), coveredFraction(client, 32768, 60999), coveredFraction(client, 49152, 65535))
+	if c.symmetric && countCommonValues(flowspec.CommonRanges(client, server), c.ports...) > 0 {
 		clients = 1
 	}
-	targeted := c.ports == nil || overlap(server, flowspec.Range{Hi: 65535}) <= targetedPorts
-	return clients * c.lengthShare(m, c.opaque && targeted)
+	targeted := c.ports == nil || countCommonValues(server, flowspec.Range{Hi: 65535}) <= maxTargetedPorts
+	return clients * c.lengthShare(m, c.mayUseSingleLength && targeted)
 }
 
 // lengthShare returns the fraction of the service's packets whose length m matches. If whole is
@@ -138,8 +138,8 @@ func (c *commonService) lengthShare(m flowspec.Match, whole bool) float64 {
 		if m.Family == flowspec.IPv6 {
 			header = 20
 		}
-		part := fraction(lengths, b.lo+header, b.hi+header)
-		if part > 0 && (whole || b.lo >= fullSize) {
+		part := coveredFraction(lengths, b.lo+header, b.hi+header)
+		if part > 0 && (whole || b.lo >= minFullSizeLength) {
 			part = 1
 		}
 		sum += part * b.share
@@ -148,7 +148,7 @@ func (c *commonService) lengthShare(m flowspec.Match, whole bool) float64 {
 }
 
 // countCommonValues returns the number of values that are in both lists of ranges.
-func overlap(a []flowspec.Range, b ...flowspec.Range) (n uint64) {
+func countCommonValues(a []flowspec.Range, b ...flowspec.Range) (n uint64) {
 	for _, x := range a {
 		for _, y := range b {
 			if lo, hi := max(x.Lo, y.Lo), min(x.Hi, y.Hi); lo <= hi {
@@ -160,6 +160,6 @@ func overlap(a []flowspec.Range, b ...flowspec.Range) (n uint64) {
 }
 
 // coveredFraction returns the fraction of the values from lo to hi that the ranges in a contain.
-func fraction(a []flowspec.Range, lo, hi uint64) float64 {
-	return float64(overlap(a, flowspec.Range{Lo: lo, Hi: hi})) / float64(hi-lo+1)
+func coveredFraction(a []flowspec.Range, lo, hi uint64) float64 {
+	return float64(countCommonValues(a, flowspec.Range{Lo: lo, Hi: hi})) / float64(hi-lo+1)
 }

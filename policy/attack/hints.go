@@ -21,14 +21,14 @@ const IgnoredProtocols = "the others have no ports"
 func HasPortZero(ports []flowspec.Range) bool { return slices.Contains(ports, flowspec.One(0)) }
 
 func onlyPortZero(ports []flowspec.Range) bool {
-	return slices.Equal(flowspec.JoinRanges(ports), values(0))
+	return slices.Equal(flowspec.JoinRanges(ports), singleValueRanges(0))
 }
 
 // applyPortZeroHint adds non-initial fragments to the shape if the signal lists port 0, because no
 // port component matches them (RFC 8955 section 4.2.2.4). It does not do so if the shape requires
 // TCP flags. It returns the signal without the port hints that describe only fragments.
-func (sh *Shape) portZero(info *VectorInfo, sig *Signal) *Signal {
-	if !HasPortZero(sig.SourcePorts) && !HasPortZero(sig.DestinationPorts) || sh.set != 0 {
+func (sh *Shape) applyPortZeroHint(info *VectorInfo, sig *Signal) *Signal {
+	if !HasPortZero(sig.SourcePorts) && !HasPortZero(sig.DestinationPorts) || sh.flagsSet != 0 {
 		return sig
 	}
 	sh.alsoFragments, sh.anyFragmentLength = true, true
@@ -66,7 +66,7 @@ func TrustedHints(sig *Signal) ([]flowspec.Match, []string, reason.Reason) {
 	hasFragmentLengths := len(sh.lengths) > 1 && longest.Lo > ethernetMTU-fragmentUnit
 	fragmented := hasFragmentLengths && slices.Equal(sh.protocols, []uint8{ProtoUDP}) && !sh.onlyFragments
 	sh.alsoFragments = sh.alsoFragments || fragmented
-	sh.anyFragmentLength = sh.anyFragmentLength || longest.Hi >= fullSize
+	sh.anyFragmentLength = sh.anyFragmentLength || longest.Hi >= minFullSizeLength
 	first := *sh
 	matches, r := sh.Variants()
 	fragmentedAmplification := fragmented && info.Fragments
@@ -109,7 +109,7 @@ func (s *Signal) MeanLength() float64 {
 // port, and whether there is one.
 func AmplificationFrom(port uint16) (Vector, bool) {
 	for _, a := range amplifiers {
-		if port != 0 && (a.first == uint64(port) || a.second == uint64(port)) {
+		if port != 0 && (a.port == uint64(port) || a.secondPort == uint64(port)) {
 			return a.name, true
 		}
 	}

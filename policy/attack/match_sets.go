@@ -12,14 +12,14 @@ import (
 func Common(m, other flowspec.Match) flowspec.Match {
 	out := m
 	for _, c := range other.Components {
-		mine, both := m.Component(c.Type)
+		existing, both := m.Component(c.Type)
 		switch {
-		case !both || only(m.Family, c).Inside(only(m.Family, mine)):
-			out = with(out, c)
+		case !both || singleComponentMatch(m.Family, c).Inside(singleComponentMatch(m.Family, existing)):
+			out = withComponent(out, c)
 		case c.Type.IsPrefix() || c.Type.IsBitmask():
 		default:
 			if shared := flowspec.CommonRanges(m.Takes(c.Type), other.Takes(c.Type)); len(shared) > 0 {
-				out = with(out, flowspec.Values(c.Type, shared...))
+				out = withComponent(out, flowspec.Values(c.Type, shared...))
 			}
 		}
 	}
@@ -41,7 +41,7 @@ func Avoiding(m, other flowspec.Match) (flowspec.Match, bool) {
 		if len(left) == 0 {
 			continue
 		}
-		if rest := with(m, flowspec.Values(t, left...)); !rest.Empty() && rest.Disjoint(other) {
+		if rest := withComponent(m, flowspec.Values(t, left...)); !rest.Empty() && rest.Disjoint(other) {
 			return rest, true
 		}
 	}
@@ -65,6 +65,6 @@ func complement(ranges []flowspec.Range) []flowspec.Range {
 }
 
 // singleComponentMatch returns a match that consists only of c.
-func only(f flowspec.Family, c flowspec.Component) flowspec.Match {
+func singleComponentMatch(f flowspec.Family, c flowspec.Component) flowspec.Match {
 	return flowspec.Match{Family: f, Components: []flowspec.Component{c}}
 }

@@ -41,7 +41,7 @@ func (v Service) exception() flowspec.Exception {
 
 // Text formats the service for messages, such as "udp/53 at 203.0.113.53".
 func (v Service) Text() string {
-	text := v.packets()
+	text := v.protocolText()
 	if len(v.Prefixes) > 0 {
 		text += " at " + space.List(v.Prefixes)
 	}
@@ -49,7 +49,7 @@ func (v Service) Text() string {
 }
 
 // protocolText formats the service's protocol and ports, such as "udp/53".
-func (v Service) packets() string {
+func (v Service) protocolText() string {
 	text := fmt.Sprintf("protocol %d", v.Protocol)
 	switch v.Protocol {
 	case ProtoTCP:
@@ -73,7 +73,7 @@ func (v Service) Equal(o Service) bool {
 }
 
 // covers reports whether every packet of the service o is also a packet of v.
-func (v Service) holds(o Service) bool {
+func (v Service) covers(o Service) bool {
 	if v.Protocol != o.Protocol {
 		return false
 	}
@@ -83,8 +83,8 @@ func (v Service) holds(o Service) bool {
 	if len(v.Ports) == 0 {
 		return true
 	}
-	mine := flowspec.JoinRanges(v.Ports)
-	return len(o.Ports) > 0 && slices.Equal(flowspec.CommonRanges(mine, flowspec.JoinRanges(o.Ports)), flowspec.JoinRanges(o.Ports))
+	ports := flowspec.JoinRanges(v.Ports)
+	return len(o.Ports) > 0 && slices.Equal(flowspec.CommonRanges(ports, flowspec.JoinRanges(o.Ports)), flowspec.JoinRanges(o.Ports))
 }
 
 // WithServices returns the union of the services in a and b in a deterministic order. It omits
@@ -94,8 +94,8 @@ func WithServices(a, b []Service) []Service {
 	slices.SortStableFunc(all, compareServices)
 	var out []Service
 	for i, v := range all {
-		if !slices.ContainsFunc(out, func(o Service) bool { return o.holds(v) }) &&
-			!slices.ContainsFunc(all[i+1:], func(o Service) bool { return o.holds(v) && !v.holds(o) }) {
+		if !slices.ContainsFunc(out, func(o Service) bool { return o.covers(v) }) &&
+			!slices.ContainsFunc(all[i+1:], func(o Service) bool { return o.covers(v) && !v.covers(o) }) {
 			out = append(out, v)
 		}
 	}
@@ -117,7 +117,7 @@ func SparesNoMore(services, allowed []Service, targets []netip.Prefix) bool {
 		} else {
 			v.Prefixes = space.Fewest(targets)
 		}
-		if !slices.ContainsFunc(allowed, func(o Service) bool { return o.holds(v) }) {
+		if !slices.ContainsFunc(allowed, func(o Service) bool { return o.covers(v) }) {
 			return false
 		}
 	}
@@ -174,21 +174,21 @@ func LeaveServices(pieces []netip.Prefix, variants []flowspec.Match, services []
 		at = append(at, v.Prefixes...)
 	}
 	at = space.SortedSet(at, space.Compare)
-	fine, whole := divide(pieces, at, most)
-	if !whole {
+	fine, withinLimit := splitAtPrefixes(pieces, at, most)
+	if !withinLimit {
 		fine = pieces
 	}
-	out := Shaped{Wide: !whole}
-	of := map[string]int{} // index in out.Parts, by set of services
+	out := Shaped{Wide: !withinLimit}
+	partIndex := map[string]int{} // index in out.Parts, by set of services
 	for _, p := range fine {
-		mine, key := ServicesOf(services, p)
-		i, known := of[key]
+		exceptions, key := ServicesOf(services, p)
+		i, known := partIndex[key]
 		if !known {
-			matches, r := exceptServices(variants, mine)
+			matches, r := exceptServices(variants, exceptions)
 			if r.Code != "" {
 				return Shaped{}, r
 			}
-			i, of[key] = len(out.Parts), len(out.Parts)
+			i, partIndex[key] = len(out.Parts), len(out.Parts)
 			out.Parts = append(out.Parts, Part{Matches: matches})
 		}
 		out.Parts[i].Pieces = append(out.Parts[i].Pieces, p)
@@ -205,7 +205,7 @@ func LeaveServices(pieces []netip.Prefix, variants []flowspec.Match, services []
 
 // splitAtPrefixes splits pieces at the boundaries of the prefixes that lie inside them. It returns
 // false if splitting yields more than most prefixes.
-func divide(pieces, prefixes []netip.Prefix, most int) ([]netip.Prefix, bool) {
+func splitAtPrefixes(pieces, prefixes []netip.Prefix, most int) ([]netip.Prefix, bool) {
 	out := slices.Clone(pieces)
 	for _, at := range prefixes {
 		i := slices.IndexFunc(out, func(p netip.Prefix) bool { return p != at && space.Inside(at, p) })
@@ -224,15 +224,15 @@ func divide(pieces, prefixes []netip.Prefix, most int) ([]netip.Prefix, bool) {
 
 // ServicesOf returns the services that apply to any address in p as FlowSpec exceptions, and a key
 // that identifies this subset of services.
-func ServicesOf(services []Service, p netip.Prefix) (mine []flowspec.Exception, key string) {
+func ServicesOf(services []Service, p netip.Prefix) (exceptions []flowspec.Exception, key string) {
 	var b strings.Builder
 	for i, v := range services {
 		if len(v.Prefixes) == 0 || slices.ContainsFunc(v.Prefixes, p.Overlaps) {
-			mine = append(mine, v.exception())
+			exceptions = append(exceptions, v.exception())
 			fmt.Fprint(&b, i, " ")
 		}
 	}
-	return mine, b.String()
+	return exceptions, b.String()
 }
 
 // exceptServices returns the matches in variants without the packets of the services.
@@ -302,7 +302,7 @@ func (x *Shaped) Notes(customer string, services []Service, variants []flowspec.
 		return nil
 	}
 	out := []string{fmt.Sprintf("customer %s keeps %s, by destination port", customer, reason.List(services, Service.Text))}
-	if fragmentsTaken(x.Parts, services) {
+	if matchesServiceFragments(x.Parts, services) {
 		out = append(out, "fragments after the first carry no ports: they are taken, also those of allowed services")
 	}
 	if len(x.Spared) > 0 {
@@ -316,7 +316,7 @@ func (x *Shaped) Notes(customer string, services []Service, variants []flowspec.
 
 // matchesServiceFragments reports whether any part matches non-initial fragments that may belong to
 // a service with ports.
-func fragmentsTaken(parts []Part, services []Service) bool {
+func matchesServiceFragments(parts []Part, services []Service) bool {
 	for _, p := range parts {
 		for i := range p.Matches {
 			m := &p.Matches[i]

@@ -23,11 +23,11 @@ import (
 func SignalDigest(s Signal) [32]byte {
 	var stack [512]byte
 	b := append(stack[:0], 1) // version of this encoding
-	b = appendCounted(b, s.Source)
-	b = appendCounted(b, s.AttackID)
+	b = appendLengthPrefixed(b, s.Source)
+	b = appendLengthPrefixed(b, s.AttackID)
 	b = append(b, byte(s.Kind))
 	b = appendPrefixes(b, s.Targets)
-	b = appendCounted(b, string(s.Vector))
+	b = appendLengthPrefixed(b, string(s.Vector))
 	b = appendProtocols(b, s.Protocols)
 	b = appendRanges(b, s.SourcePorts)
 	b = appendRanges(b, s.DestinationPorts)
@@ -37,7 +37,7 @@ func SignalDigest(s Signal) [32]byte {
 		b = binary.BigEndian.AppendUint64(b, math.Float64bits(v))
 	}
 	for _, id := range space.SortedSet(s.ExceededExceptions, cmp.Compare[string]) {
-		b = appendCounted(b, id)
+		b = appendLengthPrefixed(b, id)
 	}
 	drill := byte(0)
 	if s.Drill {
@@ -50,25 +50,25 @@ func SignalDigest(s Signal) [32]byte {
 // signal without them keeps the digest that older versions compute.
 func appendProposal(b []byte, s *Signal) []byte {
 	if s.Doubtful || s.RenewOnly || s.PartOf != "" {
-		b = appendCounted(b, fmt.Sprintf("%t %t %q", s.Doubtful, s.RenewOnly, s.PartOf))
+		b = appendLengthPrefixed(b, fmt.Sprintf("%t %t %q", s.Doubtful, s.RenewOnly, s.PartOf))
 	}
 	p := s.Proposal
 	if p == nil {
 		return b
 	}
-	b = appendCounted(b, fmt.Sprintln(p.LimitBitsPerSecond, p.IngressRouters, p.DeliveredWith, p.DeliveredWithout, p.LegitimateShare))
+	b = appendLengthPrefixed(b, fmt.Sprintln(p.LimitBitsPerSecond, p.IngressRouters, p.DeliveredWith, p.DeliveredWithout, p.LegitimateShare))
 	if p.MayBeLegitimate {
-		b = appendCounted(b, "may be legitimate")
+		b = appendLengthPrefixed(b, "may be legitimate")
 	}
 	if p.Separable || len(p.Shares) > 0 {
-		b = appendCounted(b, fmt.Sprintln(p.Separable, p.Shares))
+		b = appendLengthPrefixed(b, fmt.Sprintln(p.Separable, p.Shares))
 	}
 	var matches []string
 	for _, m := range p.Matches {
 		matches = append(matches, m.String())
 	}
 	for _, text := range space.SortedSet(matches, cmp.Compare[string]) {
-		b = appendCounted(b, text)
+		b = appendLengthPrefixed(b, text)
 	}
 	return b
 }
@@ -81,16 +81,16 @@ func appendAnalysis(b []byte, s *Signal) []byte {
 		signatures = append(signatures, fmt.Sprintln(g.Match, g.AttackShare, g.LegitimateShare, g.Measured, g.LegitimateBitsPerSecond))
 	}
 	for _, text := range space.SortedSet(signatures, cmp.Compare[string]) {
-		b = appendCounted(b, text)
+		b = appendLengthPrefixed(b, text)
 	}
 	if s.BaselineBitsPerSecond != 0 || s.BaselinePacketsPerSecond != 0 || s.Inseparable || s.Surge {
-		b = appendCounted(b, fmt.Sprintln(s.BaselineBitsPerSecond, s.BaselinePacketsPerSecond, s.Inseparable, s.Surge))
+		b = appendLengthPrefixed(b, fmt.Sprintln(s.BaselineBitsPerSecond, s.BaselinePacketsPerSecond, s.Inseparable, s.Surge))
 	}
 	return b
 }
 
 // appendLengthPrefixed appends the length of s, followed by s.
-func appendCounted(b []byte, s string) []byte {
+func appendLengthPrefixed(b []byte, s string) []byte {
 	b = binary.AppendUvarint(b, uint64(len(s)))
 	return append(b, s...)
 }

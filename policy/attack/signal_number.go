@@ -10,7 +10,7 @@ import (
 
 // maxSignalDelay is how long a signal with a lower Seq is assumed to be a delayed earlier signal.
 // After that, the detector is assumed to have restarted its numbering.
-const lateFor = time.Minute
+const maxSignalDelay = time.Minute
 
 // Numbered returns s if it has a Seq, and otherwise a copy with Seq last+1, where last is the
 // highest known Seq of the attack. Unnumbered signals thus apply in the order of their arrival.
@@ -27,7 +27,7 @@ func (s *Signal) Numbered(last uint64) *Signal {
 // restarted its numbering, rather than being delayed. The argument last is the time of the attack's
 // latest signal. An end signal is always treated as delayed, because it would remove protection.
 func (s *Signal) CountsAnew(last, now time.Time) bool {
-	return s.Kind != SignalEnd && now.Sub(last) >= lateFor
+	return s.Kind != SignalEnd && now.Sub(last) >= maxSignalDelay
 }
 
 // Updates reports whether s may update an earlier signal with the same Seq, which had the vector v

@@ -108,25 +108,25 @@ func (g Signature) Matches() ([]flowspec.Match, reason.Reason) {
 // withoutVitalICMP splits m into matches that exclude the exempt ICMP types. Some of the results
 // may match no packet.
 func withoutVitalICMP(m flowspec.Match) []flowspec.Match {
-	n := uint64(icmpOf(m.Family))
+	n := uint64(icmpProtocol(m.Family))
 	protocols, types := m.Takes(flowspec.IPProtocol), m.Takes(flowspec.ICMPType)
-	if m.Family == flowspec.IPv6 && slices.Equal(protocols, values(protoICMP)) {
-		return withoutVitalICMP(with(m, flowspec.Proto(protoICMPv6)))
+	if m.Family == flowspec.IPv6 && slices.Equal(protocols, singleValueRanges(protoICMP)) {
+		return withoutVitalICMP(withComponent(m, flowspec.Proto(protoICMPv6)))
 	}
-	icmp, allowed := with(m, flowspec.Proto(uint8(n))), flowspec.CommonRanges(types, sparedTypes(m.Family))
+	icmp, allowed := withComponent(m, flowspec.Proto(uint8(n))), flowspec.CommonRanges(types, filterableICMPTypes(m.Family))
 	// ICMP errors and neighbour discovery are not fragmented (RFC 4443 section 2.4, RFC 6980).
 	whole := slices.ContainsFunc(m.TakesFragments(), func(bits uint8) bool { return bits&^flowspec.DontFragment == 0 })
-	matchesWholeICMP := overlap(protocols, flowspec.One(n)) != 0 && whole && !icmp.Empty()
+	matchesWholeICMP := countCommonValues(protocols, flowspec.One(n)) != 0 && whole && !icmp.Empty()
 	if !matchesWholeICMP || slices.Equal(allowed, types) {
 		return []flowspec.Match{m}
 	}
 	others := flowspec.CommonRanges(protocols, []flowspec.Range{{Hi: n - 1}, {Lo: n + 1, Hi: 255}})
-	out := []flowspec.Match{with(m, flowspec.Values(flowspec.IPProtocol, others...)), with(icmp, flowspec.Values(flowspec.ICMPType, allowed...))}
+	out := []flowspec.Match{withComponent(m, flowspec.Values(flowspec.IPProtocol, others...)), withComponent(icmp, flowspec.Values(flowspec.ICMPType, allowed...))}
 	if codes := harmlessUnreachables(m); len(codes) > 0 {
-		unreachable := with(icmp, flowspec.Values(flowspec.ICMPType, flowspec.One(icmpUnreachable)))
-		out = append(out, with(unreachable, flowspec.Values(flowspec.ICMPCode, codes...)))
+		unreachable := withComponent(icmp, flowspec.Values(flowspec.ICMPType, flowspec.One(icmpUnreachable)))
+		out = append(out, withComponent(unreachable, flowspec.Values(flowspec.ICMPCode, codes...)))
 	}
-	if later := with(icmp, flowspec.Fragments(flowspec.IsFragment)); later.Inside(m) {
+	if later := withComponent(icmp, flowspec.Fragments(flowspec.IsFragment)); later.Inside(m) {
 		out = append(out, later)
 	}
 	return out
@@ -144,7 +144,7 @@ const (
 // may be filtered. If m does not restrict the code, the result is limited to the assigned codes, so
 // that it also fits on a router that supports only one code per rule.
 func harmlessUnreachables(m flowspec.Match) []flowspec.Range {
-	if m.Family != flowspec.IPv4 || overlap(m.Takes(flowspec.ICMPType), flowspec.One(icmpUnreachable)) == 0 {
+	if m.Family != flowspec.IPv4 || countCommonValues(m.Takes(flowspec.ICMPType), flowspec.One(icmpUnreachable)) == 0 {
 		return nil
 	}
 	last := uint64(lastUnreachableCode)
@@ -156,7 +156,7 @@ func harmlessUnreachables(m flowspec.Match) []flowspec.Range {
 }
 
 // withComponent returns a copy of m in which c replaces any component of the same type.
-func with(m flowspec.Match, c flowspec.Component) flowspec.Match {
+func withComponent(m flowspec.Match, c flowspec.Component) flowspec.Match {
 	m.Components = append(slices.DeleteFunc(slices.Clone(m.Components), func(o flowspec.Component) bool { return o.Type == c.Type }), c)
 	slices.SortFunc(m.Components, func(a, b flowspec.Component) int { return int(a.Type) - int(b.Type) })
 	return m
@@ -171,7 +171,7 @@ func NearlyCovers(outer, inner []flowspec.Match) bool {
 			if _, ok := m.Component(t); !ok {
 				continue
 			}
-			padded[i] = with(padded[i], flowspec.Values(t, padRanges(m.Takes(t))...))
+			padded[i] = withComponent(padded[i], flowspec.Values(t, padRanges(m.Takes(t))...))
 		}
 	}
 	return !slices.ContainsFunc(inner, func(m flowspec.Match) bool { return !slices.ContainsFunc(padded, m.Inside) })
@@ -195,7 +195,7 @@ func padRanges(ranges []flowspec.Range) []flowspec.Range {
 
 // defaultMatches returns the vector's matches for a signal without hints. It returns nil for
 // vectors that do not imply a kind of packet, such as carpet bombing.
-func (v Vector) matches(f flowspec.Family) []flowspec.Match {
+func (v Vector) defaultMatches(f flowspec.Family) []flowspec.Match {
 	info, _ := InfoOf(v)
 	sh, r := ShapeOf(&info, &Signal{}, f)
 	if r.Code != "" || v == VectorCarpetBombing {
@@ -207,17 +207,17 @@ func (v Vector) matches(f flowspec.Family) []flowspec.Match {
 
 // Contains reports whether all packets of m belong to the vector.
 func (v Vector) Contains(m flowspec.Match) bool {
-	return slices.ContainsFunc(v.matches(m.Family), m.Inside)
+	return slices.ContainsFunc(v.defaultMatches(m.Family), m.Inside)
 }
 
 // Overlaps reports whether some packets of m belong to the vector.
 func (v Vector) Overlaps(m flowspec.Match) bool {
-	return slices.ContainsFunc(v.matches(m.Family), func(o flowspec.Match) bool { return !m.Disjoint(o) })
+	return slices.ContainsFunc(v.defaultMatches(m.Family), func(o flowspec.Match) bool { return !m.Disjoint(o) })
 }
 
 // Within reports whether v is a special case of another vector.
 func (v Vector) Within(other Vector, f flowspec.Family) bool {
-	return !slices.ContainsFunc(v.matches(f), func(m flowspec.Match) bool { return !other.Contains(m) })
+	return !slices.ContainsFunc(v.defaultMatches(f), func(m flowspec.Match) bool { return !other.Contains(m) })
 }
 
 // Unspecific reports whether m matches TCP or UDP packets regardless of their ports, flags and

@@ -35,7 +35,7 @@ type Shape struct {
 	sources          []flowspec.Component // source prefixes
 	// flagsSet and flagsUnset are the TCP flags that must be set and clear. If both are zero, any
 	// flags match.
-	set, unset uint16
+	flagsSet, flagsUnset uint16
 	// alsoFragments is true if non-initial fragments match as well.
 	alsoFragments bool
 	// onlyFragments is true if only fragments match, including first fragments.
@@ -48,16 +48,16 @@ type Shape struct {
 // ShapeOf returns the shape of a vector, narrowed by the signal's hints. It returns a reason
 // instead if the hints contradict the vector or are too vague.
 func ShapeOf(info *VectorInfo, sig *Signal, f flowspec.Family) (*Shape, reason.Reason) {
-	sh := &Shape{family: f, set: info.FlagsSet, unset: info.FlagsUnset, alsoFragments: info.Fragments, onlyFragments: info.OnlyFragments}
-	sig = sh.portZero(info, sh.note(info, sig))
-	sh.protocols = protocolsIn(info.Protocols, f)
+	sh := &Shape{family: f, flagsSet: info.FlagsSet, flagsUnset: info.FlagsUnset, alsoFragments: info.Fragments, onlyFragments: info.OnlyFragments}
+	sig = sh.applyPortZeroHint(info, sh.addVectorNotes(info, sig))
+	sh.protocols = protocolsForFamily(info.Protocols, f)
 	if len(sig.Protocols) > 0 {
-		said := space.SortedSet(protocolsIn(sig.Protocols, f), cmp.Compare[uint8])
+		hinted := space.SortedSet(protocolsForFamily(sig.Protocols, f), cmp.Compare[uint8])
 		if sh.protocols == nil {
-			sh.protocols = said
-		} else if sh.protocols = common(sh.protocols, said); len(sh.protocols) == 0 {
+			sh.protocols = hinted
+		} else if sh.protocols = commonProtocols(sh.protocols, hinted); len(sh.protocols) == 0 {
 			return nil, reason.Contradiction.Textf("vector %s is protocol %s, but the signal names %s: no packet is both",
-				info.Name, reason.List(protocolsIn(info.Protocols, f), protocolText), reason.List(said, protocolText))
+				info.Name, reason.List(protocolsForFamily(info.Protocols, f), protocolText), reason.List(hinted, protocolText))
 		}
 	}
 	if info.NeedsProtocol && sh.protocols == nil {
@@ -66,12 +66,12 @@ func ShapeOf(info *VectorInfo, sig *Signal, f flowspec.Family) (*Shape, reason.R
 	}
 	sh.sourcePorts = info.SourcePorts
 	if len(sig.SourcePorts) > 0 {
-		said := flowspec.JoinRanges(sig.SourcePorts)
+		hinted := flowspec.JoinRanges(sig.SourcePorts)
 		if sh.sourcePorts == nil {
-			sh.sourcePorts = said
-		} else if sh.sourcePorts = flowspec.CommonRanges(sh.sourcePorts, said); len(sh.sourcePorts) == 0 {
+			sh.sourcePorts = hinted
+		} else if sh.sourcePorts = flowspec.CommonRanges(sh.sourcePorts, hinted); len(sh.sourcePorts) == 0 {
 			return nil, reason.Contradiction.Textf("vector %s comes from port %s, but the signal names source port %s: "+
-				"no packet is both", info.Name, reason.List(info.SourcePorts, RangeText), reason.List(said, RangeText))
+				"no packet is both", info.Name, reason.List(info.SourcePorts, RangeText), reason.List(hinted, RangeText))
 		}
 	}
 	if len(sig.DestinationPorts) > 0 {
@@ -83,13 +83,13 @@ func ShapeOf(info *VectorInfo, sig *Signal, f flowspec.Family) (*Shape, reason.R
 	for _, p := range space.Outermost(sig.SourcePrefixes) {
 		sh.sources = append(sh.sources, flowspec.Source(p))
 	}
-	sh.settlePorts()
+	sh.reconcilePortsAndProtocols()
 	return sh, reason.Reason{}
 }
 
 // addVectorNotes adds the vector's known side effects and gaps to sh.Notes. It returns the signal,
 // without its port hints if the vector matches only fragments.
-func (sh *Shape) note(info *VectorInfo, sig *Signal) *Signal {
+func (sh *Shape) addVectorNotes(info *VectorInfo, sig *Signal) *Signal {
 	for _, n := range []string{info.Hits, info.Leaks} {
 		if n != "" {
 			sh.Notes = append(sh.Notes, n)
@@ -106,7 +106,7 @@ func (sh *Shape) note(info *VectorInfo, sig *Signal) *Signal {
 
 // reconcilePortsAndProtocols restricts a shape with ports to TCP and UDP, the only protocols that
 // have ports. If the shape has neither protocol, it drops the ports instead.
-func (sh *Shape) settlePorts() {
+func (sh *Shape) reconcilePortsAndProtocols() {
 	if sh.sourcePorts == nil && sh.destinationPorts == nil {
 		return
 	}
@@ -115,7 +115,7 @@ func (sh *Shape) settlePorts() {
 		sh.protocols = withPorts
 		return
 	}
-	keep := common(sh.protocols, withPorts)
+	keep := commonProtocols(sh.protocols, withPorts)
 	if len(keep) == 0 {
 		// Flow records put the ICMP type and code, or zeros, into the port fields.
 		sh.sourcePorts, sh.destinationPorts = nil, nil
@@ -135,14 +135,14 @@ func (sh *Shape) settlePorts() {
 // several matches. Variants also appends to sh.Notes.
 func (sh *Shape) Variants() ([]flowspec.Match, reason.Reason) {
 	var out [][]flowspec.Component
-	icmp := icmpOf(sh.family)
+	icmp := icmpProtocol(sh.family)
 	others := sh.protocols
 	if i, found := slices.BinarySearch(sh.protocols, icmp); found && !sh.onlyFragments {
 		others = append(slices.Clone(sh.protocols[:i]), sh.protocols[i+1:]...)
 		proto := flowspec.Proto(icmp)
-		out = append(out, []flowspec.Component{proto, flowspec.Values(flowspec.ICMPType, sparedTypes(sh.family)...)},
+		out = append(out, []flowspec.Component{proto, flowspec.Values(flowspec.ICMPType, filterableICMPTypes(sh.family)...)},
 			[]flowspec.Component{proto, flowspec.Fragments(flowspec.IsFragment)})
-		sh.Notes = append(sh.Notes, sparedNote(sh.family))
+		sh.Notes = append(sh.Notes, exemptICMPNote(sh.family))
 	}
 	switch {
 	case sh.protocols == nil && sh.onlyFragments:
@@ -155,11 +155,11 @@ func (sh *Shape) Variants() ([]flowspec.Match, reason.Reason) {
 	for chunk := range slices.Chunk(others, flowspec.MaxSafeValues) {
 		out = append(out, sh.withPorts(flowspec.Proto(chunk...))...)
 	}
-	out = product(out, components(flowspec.PacketLength, sh.lengths))
+	out = crossProduct(out, rangeComponents(flowspec.PacketLength, sh.lengths))
 	if sh.alsoFragments && sh.anyFragmentLength {
 		out = append(out, []flowspec.Component{flowspec.Proto(others...), flowspec.Fragments(flowspec.IsFragment)})
 	}
-	out = product(out, sh.sources)
+	out = crossProduct(out, sh.sources)
 	if len(out) > MaxVariants {
 		return nil, reason.TooManyVariants.Textf("the signal needs %d matches for each destination, at most %d are permitted: "+
 			"name fewer ports, lengths or source prefixes", len(out), MaxVariants)
@@ -189,14 +189,14 @@ const FragmentsTaken = "fragments after the first carry no ports: they are taken
 // the shape requires it, it adds a list for non-initial fragments, which have neither.
 func (sh *Shape) withPorts(proto flowspec.Component) [][]flowspec.Component {
 	out := [][]flowspec.Component{{proto}}
-	out = product(out, components(flowspec.SourcePort, sh.sourcePorts))
-	out = product(out, components(flowspec.DestinationPort, sh.destinationPorts))
-	if sh.set|sh.unset != 0 {
-		out = product(out, []flowspec.Component{flowspec.FlagsExcept(sh.set, sh.unset)})
+	out = crossProduct(out, rangeComponents(flowspec.SourcePort, sh.sourcePorts))
+	out = crossProduct(out, rangeComponents(flowspec.DestinationPort, sh.destinationPorts))
+	if sh.flagsSet|sh.flagsUnset != 0 {
+		out = crossProduct(out, []flowspec.Component{flowspec.FlagsExcept(sh.flagsSet, sh.flagsUnset)})
 	}
 	switch {
 	case sh.onlyFragments:
-		out = product(out, []flowspec.Component{AnyFragment()})
+		out = crossProduct(out, []flowspec.Component{AnyFragment()})
 	case sh.alsoFragments:
 		if !sh.anyFragmentLength {
 			out = append(out, []flowspec.Component{proto, flowspec.Fragments(flowspec.IsFragment)})
@@ -215,7 +215,7 @@ func AnyFragment() flowspec.Component {
 
 // crossProduct returns every combination of a list from lists with one component from comps. If
 // comps is empty, it returns lists unchanged.
-func product(lists [][]flowspec.Component, comps []flowspec.Component) [][]flowspec.Component {
+func crossProduct(lists [][]flowspec.Component, comps []flowspec.Component) [][]flowspec.Component {
 	if len(comps) == 0 {
 		return lists
 	}
@@ -231,7 +231,7 @@ func product(lists [][]flowspec.Component, comps []flowspec.Component) [][]flows
 // rangeComponents returns components of type t that together match the ranges, which must be joined
 // and sorted. Each has at most flowspec.MaxSafeValues operator-value pairs. A single value needs
 // one pair, and a range needs two.
-func components(t flowspec.ComponentType, ranges []flowspec.Range) []flowspec.Component {
+func rangeComponents(t flowspec.ComponentType, ranges []flowspec.Range) []flowspec.Component {
 	var out []flowspec.Component
 	first, pairs := 0, 0
 	for i, r := range ranges {
@@ -254,21 +254,21 @@ func components(t flowspec.ComponentType, ranges []flowspec.Range) []flowspec.Co
 // filterableICMPTypes returns the ICMP types that may be filtered. It excludes ICMPv4 destination
 // unreachable (RFC 792 type 3), which carries path MTU discovery. For ICMPv6, it excludes the error
 // messages 1-4, including packet too big (RFC 4443 type 2), and neighbour discovery (133-137).
-func sparedTypes(f flowspec.Family) []flowspec.Range {
+func filterableICMPTypes(f flowspec.Family) []flowspec.Range {
 	if f == flowspec.IPv6 {
 		return []flowspec.Range{flowspec.One(0), {Lo: 5, Hi: 132}, {Lo: 138, Hi: 255}}
 	}
 	return []flowspec.Range{{Lo: 0, Hi: 2}, {Lo: 4, Hi: 255}}
 }
 
-func sparedNote(f flowspec.Family) string {
+func exemptICMPNote(f flowspec.Family) string {
 	if f == flowspec.IPv6 {
 		return "ICMPv6 types 1-4 (errors, path MTU discovery) and 133-137 (neighbour discovery) are exempt"
 	}
 	return "ICMP type 3 (unreachable, path MTU discovery) is exempt"
 }
 
-func icmpOf(f flowspec.Family) uint8 {
+func icmpProtocol(f flowspec.Family) uint8 {
 	if f == flowspec.IPv6 {
 		return protoICMPv6
 	}
@@ -277,18 +277,18 @@ func icmpOf(f flowspec.Family) uint8 {
 
 // protocolsForFamily returns a copy of protocols in which ICMP and ICMPv6 are replaced by the ICMP
 // protocol of the family f.
-func protocolsIn(protocols []uint8, f flowspec.Family) []uint8 {
+func protocolsForFamily(protocols []uint8, f flowspec.Family) []uint8 {
 	protocols = slices.Clone(protocols)
 	for i, n := range protocols {
 		if n == protoICMP || n == protoICMPv6 {
-			protocols[i] = icmpOf(f)
+			protocols[i] = icmpProtocol(f)
 		}
 	}
 	return protocols
 }
 
 // commonProtocols returns the protocols that are in both a and b.
-func common(a, b []uint8) []uint8 {
+func commonProtocols(a, b []uint8) []uint8 {
 	var out []uint8
 	for _, v := range a {
 		if slices.Contains(b, v) {

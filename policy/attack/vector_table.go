@@ -101,8 +101,8 @@ func Vectors() []VectorInfo {
 // amplifier is a UDP service that sends responses larger than the requests to a spoofed address,
 // with the source ports of those responses. secondPort is 0 if there is only one.
 type amplifier struct {
-	name          Vector
-	first, second uint64
+	name             Vector
+	port, secondPort uint64
 }
 
 // amplifiers lists the services whose abuse is well documented. The first seven are followed by the
@@ -158,12 +158,12 @@ func InfoOf(v Vector) (VectorInfo, bool) {
 	info := VectorInfo{Name: v, Families: []flowspec.Family{flowspec.IPv4, flowspec.IPv6}}
 	for _, a := range amplifiers {
 		if a.name == v {
-			return info.amplification(a), true
+			return info.withAmplifierDetails(a), true
 		}
 	}
 	switch v {
 	case VectorTCPAmplification, VectorSYNFlood, VectorACKFlood, VectorRSTFlood, VectorTCPFlood:
-		return info.tcp(), true
+		return info.withTCPDetails(), true
 	case VectorUDPFlood:
 		info.Protocols = []uint8{ProtoUDP}
 		info.Description = "UDP, with the ports of the signal if it names any"
@@ -194,7 +194,7 @@ func InfoOf(v Vector) (VectorInfo, bool) {
 }
 
 // withTCPDetails returns v with the protocol, flags and texts of the TCP vector v.Name.
-func (v VectorInfo) tcp() VectorInfo {
+func (v VectorInfo) withTCPDetails() VectorInfo {
 	v.Protocols = []uint8{ProtoTCP}
 	switch v.Name {
 	case VectorSYNFlood:
@@ -220,12 +220,12 @@ func (v VectorInfo) tcp() VectorInfo {
 
 // withAmplifierDetails returns v with the protocol and source ports of a's reflected responses, and
 // with non-initial fragments included.
-func (v VectorInfo) amplification(a amplifier) VectorInfo {
+func (v VectorInfo) withAmplifierDetails(a amplifier) VectorInfo {
 	v.Protocols = []uint8{ProtoUDP}
-	v.SourcePorts = []flowspec.Range{flowspec.One(a.first)}
+	v.SourcePorts = []flowspec.Range{flowspec.One(a.port)}
 	v.Fragments = true
-	if a.second != 0 {
-		v.SourcePorts = append(v.SourcePorts, flowspec.One(a.second))
+	if a.secondPort != 0 {
+		v.SourcePorts = append(v.SourcePorts, flowspec.One(a.secondPort))
 	}
 	if v.Name == VectorTFTPAmplification {
 		v.Leaks = "a TFTP server may answer from any port (RFC 1350 section 4): replies from ports other than 69 pass unfiltered"
@@ -235,23 +235,23 @@ func (v VectorInfo) amplification(a amplifier) VectorInfo {
 
 // maxTypoLength is the length of the longest unknown name for which VectorFix suggests a similar
 // vector.
-const longestTypo = 64
+const maxTypoLength = 64
 
 // VectorFix returns advice for an unknown vector name, as a clause that begins with verb. It
 // suggests the most similar known vector, or lists all vectors if none is similar.
 func VectorFix(verb string, wrong Vector) string {
-	best, least := Vector(""), len(wrong)/3+1
-	if len(wrong) > longestTypo {
-		least = 0
+	best, bestDistance := Vector(""), len(wrong)/3+1
+	if len(wrong) > maxTypoLength {
+		bestDistance = 0
 	}
 	var names []string
 	for _, v := range AllVectors() {
 		names = append(names, string(v))
-		if least == 0 {
+		if bestDistance == 0 {
 			continue
 		}
-		if d := spelling.Distance(strings.ToLower(string(wrong)), string(v)); d < least {
-			best, least = v, d
+		if d := spelling.Distance(strings.ToLower(string(wrong)), string(v)); d < bestDistance {
+			best, bestDistance = v, d
 		}
 	}
 	if best != "" {

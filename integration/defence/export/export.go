@@ -24,7 +24,7 @@ type Encoder interface {
 func New(format string, agent netip.Addr, sampling int) (Encoder, error) {
 	switch format {
 	case "sflow":
-		return &sflow{agent: agent, sampling: uint32(sampling), random: traffic.Seeded(agent)}, nil
+		return &sflowEncoder{agent: agent, sampling: uint32(sampling), random: traffic.Seeded(agent)}, nil
 	case "ipfix10":
 		return newIPFIX(sampling, 10*time.Second), nil
 	case "ipfix60":
@@ -35,7 +35,7 @@ func New(format string, agent netip.Addr, sampling int) (Encoder, error) {
 
 // interfaceIndexes returns a packet's input and output interface. Interface 1 faces the Internet,
 // and interface 2 faces the customers.
-func interfaces(outbound bool) (input, output uint32) {
+func interfaceIndexes(outbound bool) (input, output uint32) {
 	if outbound {
 		return 2, 1
 	}

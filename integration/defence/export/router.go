@@ -25,7 +25,7 @@ type Router struct {
 	// method distributes the packets to them.
 	Others []*Router
 
-	taps    []tap
+	streams []sampledStream
 	random  traffic.Random
 	samples []traffic.Packet
 	ticks   [Ticks][]traffic.Packet
@@ -33,7 +33,7 @@ type Router struct {
 
 // sampledStream is a stream with its own random generator, so that its samples do not depend on the
 // other streams.
-type tap struct {
+type sampledStream struct {
 	stream *traffic.Stream
 	meter  *judge.Meter
 	index  int // index in Scenario.Streams
@@ -48,7 +48,7 @@ func (r *Router) Carry(scenario *traffic.Scenario, meter *judge.Meter) {
 		name = "core"
 	}
 	for i, stream := range scenario.Streams() {
-		r.taps = append(r.taps, tap{stream, meter, i, traffic.Seeded(name, stream.Seed)})
+		r.streams = append(r.streams, sampledStream{stream, meter, i, traffic.Seeded(name, stream.Seed)})
 	}
 }
 
@@ -56,8 +56,8 @@ func (r *Router) Carry(scenario *traffic.Scenario, meter *judge.Meter) {
 // the ingress routers and ticks.
 func (r *Router) Sample(second int, rules judge.Table) {
 	r.samples = r.samples[:0]
-	for i := range r.taps {
-		t := &r.taps[i]
+	for i := range r.streams {
+		t := &r.streams[i]
 		expected := t.stream.Rate(second) / float64(r.Sampling)
 		if expected == 0 {
 			continue

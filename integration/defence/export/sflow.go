@@ -16,7 +16,7 @@ const (
 	frameCheck         = 4
 )
 
-type sflow struct {
+type sflowEncoder struct {
 	agent              netip.Addr
 	sampling           uint32
 	random             traffic.Random
@@ -25,7 +25,7 @@ type sflow struct {
 	datagram, frame    []byte
 }
 
-func (s *sflow) Encode(now time.Time, samples []traffic.Packet, send func([]byte)) {
+func (s *sflowEncoder) Encode(now time.Time, samples []traffic.Packet, send func([]byte)) {
 	if s.booted.IsZero() {
 		s.booted = now.Add(-24 * time.Hour)
 	}
@@ -43,7 +43,7 @@ func (s *sflow) Encode(now time.Time, samples []traffic.Packet, send func([]byte
 }
 
 // appendSample appends a flow sample with one raw packet header.
-func (s *sflow) appendSample(b []byte, p *traffic.Packet) []byte {
+func (s *sflowEncoder) appendSample(b []byte, p *traffic.Packet) []byte {
 	s.samples++
 	frameLength := max(shortestFrame, int(p.Length)+ethernetHeader)
 	captured := min(snapLength, frameLength)
@@ -51,7 +51,7 @@ func (s *sflow) appendSample(b []byte, p *traffic.Packet) []byte {
 	s.frame = s.appendFrame(s.frame[:0], p)
 	clear(s.frame[captured:padded])
 	record := uint32(16 + padded)
-	input, output := interfaces(p.Outbound)
+	input, output := interfaceIndexes(p.Outbound)
 	b = append32(b, 1, 40+record, s.samples, input, s.sampling, s.samples*s.sampling, 0, input, output, 1)
 	b = append32(b, 1, record, 1, uint32(frameLength+frameCheck), frameCheck, uint32(captured))
 	return append(b, s.frame[:padded]...)
@@ -59,7 +59,7 @@ func (s *sflow) appendSample(b []byte, p *traffic.Packet) []byte {
 
 // appendFrame appends the beginning of an Ethernet frame for p. The payload, TTL, IDs and checksums
 // do not reveal whether the packet belongs to an attack.
-func (s *sflow) appendFrame(b []byte, p *traffic.Packet) []byte {
+func (s *sflowEncoder) appendFrame(b []byte, p *traffic.Packet) []byte {
 	b = append(b, 2, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 2)
 	last := p.Source.As16()[15]
 	ttl := 64<<(last&1) - 5 - last%17

@@ -9,10 +9,10 @@ import (
 const (
 	// minLimitUtilization is the mean line utilization at which a rate limit counts as leaving all
 	// free capacity to a flash crowd. It is below 1 because normal traffic varies by 12 %.
-	wellUsed = 0.85
+	minLimitUtilization = 0.85
 	// minFreeCapacityUsed is the fraction of the free capacity that the flash crowd must also get.
 	// It matters on a line that is normally busy.
-	freeUsed = 0.75
+	minFreeCapacityUsed = 0.75
 	// overfilledSeconds is the number of seconds for which a flash crowd must exceed its line's
 	// capacity to count as more than a burst.
 	overfilledSeconds = 10
@@ -22,19 +22,19 @@ const (
 // of them are rate limits, the senders would overload the line without them, and the line stays
 // well utilized. Transfers that back off need no limit.
 func (m *Meter) limitsCrowdFairly(undefended *Meter) bool {
-	onlyLimits := m.mostRules > 0 && !m.hadDiscard && m.firstRule >= m.scenario.Start
+	onlyLimits := m.peakRules > 0 && !m.hadDiscard && m.firstRuleSecond >= m.scenario.Start
 	if m.scenario.Goal != traffic.Leave || !onlyLimits || !m.crowdOverfills(undefended) {
 		return false
 	}
 	var used, usable, usual float64
 	for i, utilization := range undefended.utilization {
-		if sum(m.seconds[i:i+1], attackService+1, len(m.services)-1).stopped.Packets > 0 {
+		if sumTallies(m.seconds[i:i+1], attackService+1, len(m.services)-1).stopped.Packets > 0 {
 			used += min(1, m.utilization[i])
-			usual += m.calm
+			usual += m.preEventUtilization
 			usable += min(1, utilization)
 		}
 	}
-	return used >= wellUsed*usable && used-usual >= freeUsed*(usable-usual)
+	return used >= minLimitUtilization*usable && used-usual >= minFreeCapacityUsed*(usable-usual)
 }
 
 // crowdOverfills reports whether legitimate senders that hardly back off overload the line when
@@ -45,13 +45,13 @@ func (m *Meter) crowdOverfills(undefended *Meter) bool {
 	})
 	overfilled := 0
 	for _, utilization := range undefended.utilization {
-		overfilled += count(utilization > 1)
+		overfilled += boolToInt(utilization > 1)
 	}
 	return persists && overfilled >= overfilledSeconds
 }
 
 // surgingServices returns the names of the services that have a surge.
-func (m *Meter) surging() (services []string) {
+func (m *Meter) surgingServices() (services []string) {
 	for _, stream := range m.streams {
 		if stream.Kind == traffic.Surge {
 			services = append(services, stream.Name)

@@ -32,7 +32,7 @@ func (m *Meter) mbps(a Amount) float64 {
 // applyLineCapacity updates m.ports, and returns the fraction of each customer's traffic that fits
 // through the links and the utilization of the fullest link. Overloaded links drop packets
 // indiscriminately: first the shared link, then each customer's line.
-func (m *Meter) congest() (fits []float64, fullest float64) {
+func (m *Meter) applyLineCapacity() (fits []float64, fullest float64) {
 	mbps := make([]float64, len(m.prefixes))
 	total := 0.0
 	for i, l := range m.loads {

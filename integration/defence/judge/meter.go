@@ -10,10 +10,10 @@ import (
 const (
 	// maxDraws is the number of packets drawn from each stream to estimate the effect of the rules.
 	// It is divided by the number of customers, to limit the duration of a run.
-	mostDraws = 600
+	maxDraws = 600
 	// minDraws is the lower limit of the packets drawn from each stream when there are many
 	// customers.
-	fewestDraws = 60
+	minDraws = 60
 	// redrawSeconds is the interval at which the packets are drawn again.
 	redrawSeconds = 20
 	// attackService is the index in Meter.services under which all attack traffic is counted.
@@ -27,32 +27,32 @@ type tally struct{ offered, stopped, kept, delivered Amount }
 // Meter simulates, second by second, how the rules and the lines affect the traffic of one
 // scenario, and collects the data for its Score.
 type Meter struct {
-	scenario *traffic.Scenario
-	streams  []meteredStream
-	services []string
-	prefixes []netip.Prefix
-	links    []netip.Prefix
-	all      Table // all rules of the router
-	rules    Table // rules for the scenario's prefixes
+	scenario    *traffic.Scenario
+	streams     []meteredStream
+	services    []string
+	prefixes    []netip.Prefix
+	links       []netip.Prefix
+	routerTable Table // all rules of the router
+	rules       Table // rules for the scenario's prefixes
 	// seconds holds the tallies, indexed by the second since the event's start and by service.
 	seconds [][]tally
 	loads   []load
 	owners  []*meteredStream // stream of each entry in loads
 
 	// preEventUtilization is the utilization of the fullest link in the second before the event.
-	calm      float64
-	timelines []timeline // indexed by customer
-	ports     []Port     // indexed by customer
+	preEventUtilization float64
+	timelines           []timeline // indexed by customer
+	ports               []Port     // indexed by customer
 	// utilization holds the utilization of the fullest link in each second since the event's start.
 	utilization []float64
 
-	changes     int
-	announced   int
-	ruleSeconds int
-	hadDiscard  bool
-	mostRules   int
-	firstRule   int // second in which the first rule came
-	linkTouched bool
+	changes         int
+	announced       int
+	ruleSeconds     int
+	hadDiscard      bool
+	peakRules       int
+	firstRuleSecond int // second in which the first rule came
+	linkTouched     bool
 }
 
 // NewMeter returns a meter for the scenario that has not played any second yet.
@@ -78,7 +78,7 @@ func NewMeter(scenario *traffic.Scenario) *Meter {
 // Pace returns the fractions of a stream's nominal rate that are sent and that arrive. The argument
 // is an index into Scenario.Streams.
 func (m *Meter) Pace(stream int) (sent, arrives float64) {
-	return m.streams[stream].sent(), m.streams[stream].arrives
+	return m.streams[stream].sentShare(), m.streams[stream].arrives
 }
 
 // Rules returns the current rules whose destinations overlap the scenario's prefixes.
@@ -87,16 +87,16 @@ func (m *Meter) Rules() Table { return m.rules }
 // Play passes one second's traffic through table, which holds the router's rules at the start of
 // that second, and then through the lines.
 func (m *Meter) Play(second int, table Table) {
-	if !slices.Equal(table, m.all) {
+	if !slices.Equal(table, m.routerTable) {
 		m.setRules(second, table)
 	}
-	m.ruleSeconds += count(len(m.rules) > 0)
+	m.ruleSeconds += boolToInt(len(m.rules) > 0)
 	tallies := make([]tally, len(m.services))
-	m.offer(second, tallies)
+	m.collectLoads(second, tallies)
 	m.rules.police(m.loads)
-	fits, utilization := m.congest()
+	fits, utilization := m.applyLineCapacity()
 	if second < m.scenario.Start {
-		m.calm = utilization
+		m.preEventUtilization = utilization
 		return
 	}
 	for i := range m.streams {
@@ -111,28 +111,28 @@ func (m *Meter) Play(second int, table Table) {
 		stream.arrives += l.offered.Packets * l.passes * fits[stream.customer] / stream.rate
 	}
 	for i := range m.streams {
-		m.streams[i].react(m.scenario.Options.StrictBackOff)
+		m.streams[i].adaptPace(m.scenario.Options.StrictBackOff)
 	}
 	m.seconds = append(m.seconds, tallies)
 	m.utilization = append(m.utilization, utilization)
 }
 
 func (m *Meter) setRules(second int, table Table) {
-	m.all = table
+	m.routerTable = table
 	rules := table.Touching(m.prefixes...)
 	if slices.Equal(rules, m.rules) {
 		return
 	}
-	if m.mostRules == 0 {
-		m.firstRule = second
+	if m.peakRules == 0 {
+		m.firstRuleSecond = second
 	}
 	m.changes++
 	for _, rule := range rules {
-		m.announced += count(!slices.Contains(m.rules, rule))
+		m.announced += boolToInt(!slices.Contains(m.rules, rule))
 	}
-	m.hadDiscard = m.hadDiscard || rules.discards()
+	m.hadDiscard = m.hadDiscard || rules.hasDiscard()
 	m.rules = rules
-	m.mostRules = max(m.mostRules, len(rules))
+	m.peakRules = max(m.peakRules, len(rules))
 	m.linkTouched = m.linkTouched || len(rules.Touching(m.links...)) > 0
 	for i := range m.streams {
 		stream := &m.streams[i]
@@ -146,7 +146,7 @@ func (m *Meter) setRules(second int, table Table) {
 
 // collectLoads fills m.loads with the traffic of one second. It adds the senders' nominal rates,
 // before any back-off, to the offered traffic in tallies.
-func (m *Meter) offer(second int, tallies []tally) {
+func (m *Meter) collectLoads(second int, tallies []tally) {
 	m.loads = m.loads[:0]
 	m.owners = m.owners[:0]
 	for i := range m.streams {
@@ -159,11 +159,11 @@ func (m *Meter) offer(second int, tallies []tally) {
 			continue
 		}
 		if stream.paths == nil {
-			stream.drawPaths(second/redrawSeconds, max(mostDraws/len(m.prefixes), fewestDraws))
+			stream.drawPaths(second/redrawSeconds, max(maxDraws/len(m.prefixes), minDraws))
 		}
 		for _, share := range stream.paths {
 			l := load{path: share.path, ingress: share.ingress}
-			l.offered.add(share.offered, stream.rate*stream.pace*stream.surviving())
+			l.offered.add(share.offered, stream.rate*stream.pace*stream.survivingShare())
 			m.loads = append(m.loads, l)
 			m.owners = append(m.owners, stream)
 			tallies[stream.service].offered.add(share.offered, stream.rate)

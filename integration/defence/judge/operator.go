@@ -12,13 +12,13 @@ const (
 	// offlineShare is the fraction of its normal traffic below which a customer counts as offline.
 	// With real TCP, a flood that left about half of the traffic let less than a third of the web
 	// pages load.
-	offlineBelow = 0.6
+	offlineShare = 0.6
 	// offlineFailedShare is the fraction of a service's connections that discard rules must break
 	// for the customer to count as offline as well.
-	cutFrom = 0.9
+	offlineFailedShare = 0.9
 	// wellShare is the fraction of every legitimate stream that must arrive for a customer to count
 	// as clearly unharmed.
-	wellFrom = 0.95
+	wellShare = 0.95
 )
 
 // Told holds the properties of an open incident that an operator sees.
@@ -74,21 +74,21 @@ func (m *Meter) Tell(customer int, incidents []Told) {
 	}
 	t := &m.timelines[customer]
 	now := truth.Moment{Offline: m.isOffline(customer), Well: m.isWell(customer), Calm: len(incidents) > 0}
-	for _, told := range incidents {
-		now.Paged = now.Paged || told.Pages
-		now.Held = now.Held || told.Held
-		now.Calm = now.Calm && truth.IsCalm(told.Status)
-		now.Checking = now.Checking || told.Status == "checking"
-		now.BlamesRule = now.BlamesRule || told.BlamesRule
-		now.Probed = now.Probed || told.Probed
-		pagesForSYNFlood := told.UnfilteredSYN && told.Pages
-		t.exhausts = t.exhausts || told.Link || pagesForSYNFlood
+	for _, view := range incidents {
+		now.Paged = now.Paged || view.Pages
+		now.Held = now.Held || view.Held
+		now.Calm = now.Calm && truth.IsCalm(view.Status)
+		now.Checking = now.Checking || view.Status == "checking"
+		now.BlamesRule = now.BlamesRule || view.BlamesRule
+		now.Probed = now.Probed || view.Probed
+		pagesForSYNFlood := view.UnfilteredSYN && view.Pages
+		t.exhausts = t.exhausts || view.Link || pagesForSYNFlood
 		seen := &t.incidents
-		if told.Link {
+		if view.Link {
 			seen = &t.linkIncidents
 		}
-		if !slices.Contains(*seen, told.Incident) {
-			*seen = append(*seen, told.Incident)
+		if !slices.Contains(*seen, view.Incident) {
+			*seen = append(*seen, view.Incident)
 		}
 	}
 	t.moments = append(t.moments, now)
@@ -101,20 +101,20 @@ func (m *Meter) isOffline(customer int) bool {
 		if s.customer != customer || s.Kind != traffic.Usual {
 			continue
 		}
-		if s.failed >= cutFrom {
+		if s.failed >= offlineFailedShare {
 			return true
 		}
 		wanted += s.rate * s.MeanLength
 		arrived += s.rate * s.MeanLength * s.arrives
 	}
-	return arrived < offlineBelow*wanted
+	return arrived < offlineShare*wanted
 }
 
 func (m *Meter) isWell(customer int) bool {
 	for i := range m.streams {
 		s := &m.streams[i]
 		activeLegitimate := s.Kind != traffic.Attack && s.rate > 0
-		if s.customer == customer && activeLegitimate && min(s.arrives, 1-s.failed) < wellFrom {
+		if s.customer == customer && activeLegitimate && min(s.arrives, 1-s.failed) < wellShare {
 			return false
 		}
 	}
@@ -123,12 +123,12 @@ func (m *Meter) isWell(customer int) bool {
 
 // evaluateOperatorView compares the recorded incidents with the true state of the customers. It
 // returns nil if Tell was never called.
-func (m *Meter) operator(undefended *Meter, delay int) *Operator {
+func (m *Meter) evaluateOperatorView(undefended *Meter, delay int) *Operator {
 	if m.timelines == nil {
 		return nil
 	}
 	o := &Operator{FirstPage: -1}
-	undisturbed := m.scenario.Goal == traffic.Leave && m.mostRules == 0
+	undisturbed := m.scenario.Goal == traffic.Leave && m.peakRules == 0
 	onlyBusy := undisturbed && !m.crowdOverfills(undefended)
 	var untruths []string
 	for _, t := range m.timelines {
@@ -150,7 +150,7 @@ func (m *Meter) operator(undefended *Meter, delay int) *Operator {
 
 func offlineSeconds(moments []truth.Moment) (seconds int) {
 	for _, at := range moments {
-		seconds += count(at.Offline)
+		seconds += boolToInt(at.Offline)
 	}
 	return seconds
 }

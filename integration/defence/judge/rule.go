@@ -73,12 +73,12 @@ func Decode(ipv6 bool, nlri []byte) (*Rule, error) {
 	if ipv6 {
 		rule.destination = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 	}
-	in := reader{rest: nlri}
+	in := nlriReader{rest: nlri}
 	for len(in.rest) > 0 {
-		kind := in.number(1)
+		kind := in.readNumber(1)
 		rule.order = append(rule.order, kind)
 		if kind <= source {
-			prefix := in.prefix(ipv6)
+			prefix := in.readPrefix(ipv6)
 			// Only the length matters, because no packet matches two disjoint prefixes.
 			rule.order = append(rule.order, -prefix.Bits())
 			if kind == destination {
@@ -89,7 +89,7 @@ func Decode(ipv6 bool, nlri []byte) (*Rule, error) {
 			continue
 		}
 		before := in.rest
-		rule.components = append(rule.components, component{kind, in.terms()})
+		rule.components = append(rule.components, component{kind, in.readTerms()})
 		for _, octet := range before[:len(before)-len(in.rest)] {
 			rule.order = append(rule.order, int(octet))
 		}
@@ -102,14 +102,14 @@ func Decode(ipv6 bool, nlri []byte) (*Rule, error) {
 	return rule, nil
 }
 
-type reader struct {
+type nlriReader struct {
 	rest   []byte
 	failed bool
 }
 
-func (r *reader) number(octets int) (number int) {
+func (r *nlriReader) readNumber(octets int) (number int) {
 	if octets > len(r.rest) {
-		*r = reader{failed: true}
+		*r = nlriReader{failed: true}
 		return 0
 	}
 	for _, octet := range r.rest[:octets] {
@@ -119,26 +119,26 @@ func (r *reader) number(octets int) (number int) {
 	return number
 }
 
-func (r *reader) prefix(ipv6 bool) netip.Prefix {
-	bits := r.number(1)
+func (r *nlriReader) readPrefix(ipv6 bool) netip.Prefix {
+	bits := r.readNumber(1)
 	octets := make([]byte, 4)
 	if ipv6 {
 		octets = make([]byte, 16)
-		if r.number(1) != 0 {
+		if r.readNumber(1) != 0 {
 			r.failed = true
 		}
 	}
 	for i := range min((bits+7)/8, len(octets)) {
-		octets[i] = byte(r.number(1))
+		octets[i] = byte(r.readNumber(1))
 	}
 	address, _ := netip.AddrFromSlice(octets)
 	return netip.PrefixFrom(address, bits)
 }
 
-func (r *reader) terms() (terms []term) {
+func (r *nlriReader) readTerms() (terms []term) {
 	for op := byte(0); op&opEnd == 0 && !r.failed; {
-		op = byte(r.number(1))
-		terms = append(terms, term{op, r.number(1 << (op >> 4 & 3))})
+		op = byte(r.readNumber(1))
+		terms = append(terms, term{op, r.readNumber(1 << (op >> 4 & 3))})
 	}
 	return terms
 }
@@ -187,7 +187,7 @@ func (c *component) isBitmask() bool { return c.kind == tcpFlags || c.kind == fr
 
 // matchesValue reports whether value satisfies the component's terms. AND binds more tightly than
 // OR.
-func (c *component) holds(value int) bool {
+func (c *component) matchesValue(value int) bool {
 	alternative := false
 	for i, t := range c.terms {
 		continues := i > 0 && t.op&opAnd != 0
@@ -195,13 +195,13 @@ func (c *component) holds(value int) bool {
 			return true
 		}
 		if !continues || alternative {
-			alternative = t.holds(value, c.isBitmask())
+			alternative = t.matchesValue(value, c.isBitmask())
 		}
 	}
 	return alternative
 }
 
-func (t term) holds(value int, bitmask bool) bool {
+func (t term) matchesValue(value int, bitmask bool) bool {
 	switch {
 	case bitmask && t.op&opAll != 0:
 		return (value&t.value == t.value) != (t.op&opNot != 0)
@@ -217,34 +217,34 @@ func (t term) holds(value int, bitmask bool) bool {
 
 // matchesPacket reports whether p matches the component. A component never matches a packet that
 // lacks its field.
-func (c *component) takes(p *traffic.Packet) bool {
+func (c *component) matchesPacket(p *traffic.Packet) bool {
 	hasPorts := p.Has(traffic.TCP) || p.Has(traffic.UDP)
 	switch c.kind {
 	case protocol:
-		return c.holds(int(p.Protocol))
+		return c.matchesValue(int(p.Protocol))
 	case port:
-		return hasPorts && (c.holds(int(p.SourcePort)) || c.holds(int(p.DestinationPort)))
+		return hasPorts && (c.matchesValue(int(p.SourcePort)) || c.matchesValue(int(p.DestinationPort)))
 	case destinationPort:
-		return hasPorts && c.holds(int(p.DestinationPort))
+		return hasPorts && c.matchesValue(int(p.DestinationPort))
 	case sourcePort:
-		return hasPorts && c.holds(int(p.SourcePort))
+		return hasPorts && c.matchesValue(int(p.SourcePort))
 	case icmpType:
-		return p.Has(traffic.ICMP) && c.holds(int(p.ICMPType))
+		return p.Has(traffic.ICMP) && c.matchesValue(int(p.ICMPType))
 	case icmpCode:
-		return p.Has(traffic.ICMP) && c.holds(0)
+		return p.Has(traffic.ICMP) && c.matchesValue(0)
 	case tcpFlags:
-		return p.Has(traffic.TCP) && c.holds(int(p.Flags))
+		return p.Has(traffic.TCP) && c.matchesValue(int(p.Flags))
 	case length:
-		return c.holds(int(p.Length))
+		return c.matchesValue(int(p.Length))
 	case fragment:
-		return c.holds(int(p.Fragment))
+		return c.matchesValue(int(p.Fragment))
 	case dscp, flowLabel:
-		return c.holds(0)
+		return c.matchesValue(0)
 	}
 	return false
 }
 
-func (r *Rule) takes(p *traffic.Packet) bool {
+func (r *Rule) matchesPacket(p *traffic.Packet) bool {
 	if !r.destination.Contains(p.Destination) {
 		return false
 	}
@@ -252,7 +252,7 @@ func (r *Rule) takes(p *traffic.Packet) bool {
 		return false
 	}
 	for i := range r.components {
-		if !r.components[i].takes(p) {
+		if !r.components[i].matchesPacket(p) {
 			return false
 		}
 	}

@@ -40,16 +40,16 @@ const (
 	steadySeconds = 60
 	// defendedPercent is the percentage of the attack that must be stopped, and of each service
 	// that must be kept, for the verdict Defended.
-	nearlyAll = 95
+	defendedPercent = 95
 	// reactionPercent is the percentage of the attack that must be stopped to end the reaction
 	// time.
-	mostly = 90
+	reactionPercent = 90
 	// harmMargin is the number of percentage points by which a service must fall below both its
 	// undefended and its achievable share to count as harmed.
 	harmMargin = 5
 	// onlineShortfall is the fraction of the difference between the undefended and the achievable
 	// share that may be missing for a customer to count as online.
-	fifth = 0.2
+	onlineShortfall = 0.2
 	// serviceMargin is the number of percentage points by which a single service of an online
 	// customer may fall short of its achievable share.
 	serviceMargin = 20
@@ -151,18 +151,18 @@ func (m *Meter) Score(reaction int) (Score, error) {
 	best := Announce(m.scenario, reference, reaction, end)
 	shares := func(first, last int) Shares {
 		return Shares{
-			Delivered:  sum(m.seconds, first, last).deliveredPercent(),
-			Undefended: sum(none.seconds, first, last).deliveredPercent(),
-			Achievable: sum(best.seconds, first, last).deliveredPercent(),
+			Delivered:  sumTallies(m.seconds, first, last).deliveredPercent(),
+			Undefended: sumTallies(none.seconds, first, last).deliveredPercent(),
+			Achievable: sumTallies(best.seconds, first, last).deliveredPercent(),
 		}
 	}
 	score := Score{
-		Scenario: m.scenario.Name, Goal: m.scenario.Goal, Rules: m.mostRules, Operator: m.operator(none, reaction),
+		Scenario: m.scenario.Name, Goal: m.scenario.Goal, Rules: m.peakRules, Operator: m.evaluateOperatorView(none, reaction),
 		Changes: m.changes, Announced: m.announced, RuleSeconds: m.ruleSeconds, Gaps: m.gaps(best),
 	}
 	score.Shares = shares(attackService+1, len(m.services)-1)
 	for i, name := range m.services {
-		if i != attackService && sum(m.seconds, i, i).offered.Packets > 0 {
+		if i != attackService && sumTallies(m.seconds, i, i).offered.Packets > 0 {
 			score.Services = append(score.Services, Service{name, shares(i, i)})
 		}
 	}
@@ -174,7 +174,7 @@ func (m *Meter) Score(reaction int) (Score, error) {
 	if score.Verdict == FalseAlarm && m.limitsCrowdFairly(none) {
 		score.Verdict = Limited
 		score.FalseAlarm = false
-		limited = m.surging()
+		limited = m.surgingServices()
 	}
 	score.setOutcome(limited)
 	return score, nil
@@ -183,7 +183,7 @@ func (m *Meter) Score(reaction int) (Score, error) {
 // deliveredAt returns the percentage of all legitimate traffic that arrived in a second of the
 // event.
 func (m *Meter) deliveredAt(second int) float64 {
-	return sum(m.seconds[second:second+1], attackService+1, len(m.services)-1).deliveredPercent()
+	return sumTallies(m.seconds[second:second+1], attackService+1, len(m.services)-1).deliveredPercent()
 }
 
 // gaps returns the start and length of each period in which m delivers more than serviceMargin
@@ -205,7 +205,9 @@ func (m *Meter) gaps(best *Meter) (gaps [][2]int) {
 
 // Separates reports whether the rules stop nearly all of the attack and keep nearly all of each
 // service.
-func (s *Score) Separates() bool { return s.Stopped >= nearlyAll && s.WorstKept >= nearlyAll }
+func (s *Score) Separates() bool {
+	return s.Stopped >= defendedPercent && s.WorstKept >= defendedPercent
+}
 
 // setOutcome sets Outcome and Harmed from the shares. The services in limited were limited
 // justifiably, so they do not count as harmed.
@@ -223,7 +225,7 @@ func (s *Score) setOutcome(limited []string) {
 		}
 		servicesUp = servicesUp && service.Delivered >= service.Achievable-serviceMargin
 	}
-	margin := fifth * (s.Achievable - s.Undefended)
+	margin := onlineShortfall * (s.Achievable - s.Undefended)
 	switch {
 	case s.Harmed != "":
 		s.Outcome = Worse
@@ -257,7 +259,7 @@ func (m *Meter) setVerdict(score *Score) {
 	steady = steady[max(0, len(steady)-steadySeconds):]
 	score.WorstKept = 100
 	for i, name := range m.services {
-		t := sum(steady, i, i)
+		t := sumTallies(steady, i, i)
 		switch {
 		case i == attackService:
 			score.Stopped = t.percent(t.stopped)
@@ -267,10 +269,10 @@ func (m *Meter) setVerdict(score *Score) {
 		}
 	}
 	score.Seconds = slices.IndexFunc(m.seconds, func(tallies []tally) bool {
-		return tallies[attackService].percent(tallies[attackService].stopped) >= mostly
+		return tallies[attackService].percent(tallies[attackService].stopped) >= reactionPercent
 	})
-	hadRules := m.mostRules > 0
-	score.FalseAlarm = hadRules && m.firstRule < start
+	hadRules := m.peakRules > 0
+	score.FalseAlarm = hadRules && m.firstRuleSecond < start
 	score.Discarded = score.Goal == traffic.Leave && m.hadDiscard
 	wantsNoRule := score.Goal == traffic.Leave || score.Goal == traffic.Link
 	switch {
@@ -284,9 +286,9 @@ func (m *Meter) setVerdict(score *Score) {
 		score.Verdict = Missed
 	case score.Separates():
 		score.Verdict = Defended
-	case score.Stopped >= nearlyAll:
+	case score.Stopped >= defendedPercent:
 		score.Verdict = Harms
-	case score.WorstKept >= nearlyAll:
+	case score.WorstKept >= defendedPercent:
 		score.Verdict = Leaks
 	default:
 		score.Verdict = LeaksHarms
@@ -295,7 +297,7 @@ func (m *Meter) setVerdict(score *Score) {
 
 // sumTallies adds up the tallies of the services with indexes from first to last, inclusive, over
 // all given seconds.
-func sum(seconds [][]tally, first, last int) (total tally) {
+func sumTallies(seconds [][]tally, first, last int) (total tally) {
 	for _, tallies := range seconds {
 		for _, t := range tallies[first : last+1] {
 			total.offered.add(t.offered, 1)

@@ -117,7 +117,7 @@ func (s *meteredStream) drawPaths(period, draws int) {
 		}
 		s.paths[i].offered.add(Amount{1, float64(p.Length)}, 1/float64(draws))
 		drawn[kindOf(&p)]++
-		if path.discards() {
+		if path.hasDiscard() {
 			discarded[kindOf(&p)]++
 			s.discarded++
 		}
@@ -134,7 +134,7 @@ func (s *meteredStream) drawPaths(period, draws int) {
 
 // survivingShare returns the fraction of the packets not matched by discard rules that belong to
 // working connections.
-func (s *meteredStream) surviving() float64 {
+func (s *meteredStream) survivingShare() float64 {
 	if s.failed <= s.discarded {
 		return 1
 	}
@@ -142,11 +142,11 @@ func (s *meteredStream) surviving() float64 {
 }
 
 // sentShare returns the fraction of the stream's nominal rate that reaches the ingress routers.
-func (s *meteredStream) sent() float64 { return (1-s.failed)*s.pace + s.failed*stalledPace }
+func (s *meteredStream) sentShare() float64 { return (1-s.failed)*s.pace + s.failed*stalledPace }
 
 // adaptPace sets the pace for the next second from the loss that working connections suffered in
 // policers and on the line.
-func (s *meteredStream) react(strict bool) {
+func (s *meteredStream) adaptPace(strict bool) {
 	if s.rate == 0 {
 		s.arrives = 1
 		return

@@ -31,16 +31,16 @@ func Summarize(scores []Score) Summary {
 	s := Summary{MedianSeconds: -1}
 	var seconds []int
 	for _, score := range scores {
-		s.Worse += count(score.Outcome == Worse)
-		s.FalseAlarms += count(score.FalseAlarm)
-		s.Discarded += count(score.Discarded)
-		s.Limited += count(score.Verdict == Limited)
-		s.LinksTouched += count(score.Verdict == LinkTouched)
+		s.Worse += boolToInt(score.Outcome == Worse)
+		s.FalseAlarms += boolToInt(score.FalseAlarm)
+		s.Discarded += boolToInt(score.Discarded)
+		s.Limited += boolToInt(score.Verdict == Limited)
+		s.LinksTouched += boolToInt(score.Verdict == LinkTouched)
 		if score.Goal != traffic.Defend && score.Goal != traffic.Inseparable {
 			continue
 		}
 		s.Events++
-		s.Online += count(score.Outcome == Online)
+		s.Online += boolToInt(score.Outcome == Online)
 		s.Delivered += score.Delivered
 		s.Undefended += score.Undefended
 		s.Achievable += score.Achievable
@@ -48,8 +48,8 @@ func Summarize(scores []Score) Summary {
 			continue
 		}
 		s.Attacks++
-		s.Defended += count(score.Verdict == Defended)
-		s.WouldDefend += count(score.WouldDefend)
+		s.Defended += boolToInt(score.Verdict == Defended)
+		s.WouldDefend += boolToInt(score.WouldDefend)
 		if score.Seconds >= 0 {
 			seconds = append(seconds, score.Seconds)
 		}
@@ -67,7 +67,7 @@ func Summarize(scores []Score) Summary {
 // address.
 func (s Summary) Harmless() bool { return s.Worse+s.FalseAlarms+s.LinksTouched == 0 }
 
-func count(condition bool) int {
+func boolToInt(condition bool) int {
 	if condition {
 		return 1
 	}

@@ -43,7 +43,7 @@ func (t Table) Touching(prefixes ...netip.Prefix) (touching Table) {
 // Continue.
 func (t Table) appendPath(path Table, p *traffic.Packet) Table {
 	for _, rule := range t {
-		if !rule.takes(p) {
+		if !rule.matchesPacket(p) {
 			continue
 		}
 		path = append(path, rule)
@@ -55,7 +55,7 @@ func (t Table) appendPath(path Table, p *traffic.Packet) Table {
 }
 
 // hasDiscard reports whether any rule in t has a limit of zero.
-func (t Table) discards() bool {
+func (t Table) hasDiscard() bool {
 	return slices.ContainsFunc(t, func(r *Rule) bool { return r.Limit.Bytes == 0 || r.Limit.Packets == 0 })
 }
 
@@ -70,22 +70,22 @@ type load struct {
 // police sets the field passes of each load. Each rule has one policer per ingress router, which
 // drops excess packets indiscriminately.
 func (t Table) police(loads []load) {
-	taken := map[*Rule][]*load{}
+	loadsByRule := map[*Rule][]*load{}
 	routers := 1
 	for i := range loads {
 		routers = max(routers, int(loads[i].ingress)+1)
 		loads[i].passes = 1
 		for _, rule := range loads[i].path {
-			taken[rule] = append(taken[rule], &loads[i])
+			loadsByRule[rule] = append(loadsByRule[rule], &loads[i])
 		}
 	}
 	arriving := make([]Amount, routers)
 	for _, rule := range t {
 		clear(arriving)
-		for _, l := range taken[rule] {
+		for _, l := range loadsByRule[rule] {
 			arriving[l.ingress].add(l.offered, l.passes)
 		}
-		for _, l := range taken[rule] {
+		for _, l := range loadsByRule[rule] {
 			if total := arriving[l.ingress]; total.Packets > 0 {
 				l.passes *= min(1, rule.Limit.Packets/total.Packets, rule.Limit.Bytes/total.Bytes)
 			}

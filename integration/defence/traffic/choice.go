@@ -70,17 +70,17 @@ func ParseRange(text string) (low, high int, err error) {
 
 // distribution is a weighted random choice of integers. For example, "52*3 100-700" yields 52 three
 // times out of four, and otherwise a uniform value from 100 to 700.
-type choice []option
+type distribution []weightedRange
 
-type option struct {
+type weightedRange struct {
 	low, high int
 	// cumulativeWeight is the sum of the weights of this range and all earlier ones.
-	upTo float64
+	cumulativeWeight float64
 }
 
 // UnmarshalJSON parses a distribution from a JSON number or string.
-func (c *choice) UnmarshalJSON(data []byte) error {
-	var options choice
+func (c *distribution) UnmarshalJSON(data []byte) error {
+	var options distribution
 	total := 0.0
 	for item := range strings.FieldsSeq(strings.Trim(string(data), `"`)) {
 		value, weightText, _ := strings.Cut(item, "*")
@@ -93,7 +93,7 @@ func (c *choice) UnmarshalJSON(data []byte) error {
 			return fmt.Errorf("%q has no weight", item)
 		}
 		total += weight
-		options = append(options, option{low, high, total})
+		options = append(options, weightedRange{low, high, total})
 	}
 	if len(options) == 0 {
 		return errors.New("a distribution is empty")
@@ -102,16 +102,16 @@ func (c *choice) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-func (c choice) draw(random *Random) int {
-	point := random.Float() * c[len(c)-1].upTo
+func (c distribution) draw(random *Random) int {
+	point := random.Float() * c[len(c)-1].cumulativeWeight
 	i := 0
-	for i < len(c)-1 && c[i].upTo <= point {
+	for i < len(c)-1 && c[i].cumulativeWeight <= point {
 		i++
 	}
 	return c[i].low + random.Below(c[i].high-c[i].low+1)
 }
 
-func (c choice) highest() (highest int) {
+func (c distribution) highest() (highest int) {
 	for _, o := range c {
 		highest = max(highest, o.high)
 	}

@@ -41,7 +41,7 @@ func (in *Ingress) Routers() int {
 
 // routerFor returns the index of the router at which packets from source enter. All sources in one
 // /22 or /48 use the same router.
-func (in *Ingress) router(source netip.Addr) uint8 {
+func (in *Ingress) routerFor(source netip.Addr) uint8 {
 	if in == nil {
 		return 0
 	}

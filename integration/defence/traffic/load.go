@@ -26,7 +26,7 @@ const maxScenarios = 254
 type table map[string]any
 
 // decodeInto decodes t into out. It returns an error for keys that the target struct does not have.
-func (t table) into(out any) error {
+func (t table) decodeInto(out any) error {
 	data, err := json.Marshal(t)
 	if err != nil {
 		return err
@@ -36,12 +36,12 @@ func (t table) into(out any) error {
 	return decoder.Decode(out)
 }
 
-func parse(text []byte, out any) error {
+func parseTOML(text []byte, out any) error {
 	var keys table
 	if err := toml.Unmarshal(text, &keys); err != nil {
 		return err
 	}
-	return keys.into(out)
+	return keys.decodeInto(out)
 }
 
 func parseFile(path string, out any) error {
@@ -49,7 +49,7 @@ func parseFile(path string, out any) error {
 	if err != nil {
 		return err
 	}
-	if err := parse(text, out); err != nil {
+	if err := parseTOML(text, out); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	return nil
@@ -108,11 +108,11 @@ func loadScenario(path, name string, victims map[string]victimSpec, number int, 
 		return nil, err
 	}
 	var raw scenarioSpec
-	if err := parse(text, &raw); err != nil {
+	if err := parseTOML(text, &raw); err != nil {
 		return nil, err
 	}
-	var vary map[string]choice
-	if err := raw.Vary.into(&vary); err != nil {
+	var vary map[string]distribution
+	if err := raw.Vary.decodeInto(&vary); err != nil {
 		return nil, err
 	}
 	expanded := os.Expand(string(text), func(variable string) string {
@@ -123,7 +123,7 @@ func loadScenario(path, name string, victims map[string]victimSpec, number int, 
 		return strconv.Itoa(vary[variable].draw(&random))
 	})
 	var spec scenarioSpec
-	if err := parse([]byte(expanded), &spec); err != nil {
+	if err := parseTOML([]byte(expanded), &spec); err != nil {
 		return nil, err
 	}
 	victim, known := victims[spec.Victim]

@@ -53,17 +53,17 @@ func (r *Random) normal() float64 {
 }
 
 // addressIn returns a random address in prefix.
-func (r *Random) inside(prefix netip.Prefix) netip.Addr {
+func (r *Random) addressIn(prefix netip.Prefix) netip.Addr {
 	const all = math.MaxUint64
 	hostBits := prefix.Addr().BitLen() - prefix.Bits()
 	high := r.Uint64() &^ (all << max(hostBits-64, 0))
 	low := r.Uint64() &^ (all << hostBits)
-	return offset(prefix.Addr(), high, low)
+	return withHostBits(prefix.Addr(), high, low)
 }
 
 // withHostBits returns first with high and low ORed into the upper and lower 64 bits of its 16-byte
 // form.
-func offset(first netip.Addr, high, low uint64) netip.Addr {
+func withHostBits(first netip.Addr, high, low uint64) netip.Addr {
 	octets := first.As16()
 	binary.BigEndian.PutUint64(octets[:8], binary.BigEndian.Uint64(octets[:8])|high)
 	binary.BigEndian.PutUint64(octets[8:], binary.BigEndian.Uint64(octets[8:])|low)
@@ -72,7 +72,7 @@ func offset(first netip.Addr, high, low uint64) netip.Addr {
 
 // isPublicFirstOctet reports whether simulated peers may have an IPv4 address with this first
 // octet.
-func public(octet byte) bool {
+func isPublicFirstOctet(octet byte) bool {
 	switch octet {
 	case 0, 10, 100, 127, 169, 172, 192, 198, 203:
 		return false
@@ -81,14 +81,14 @@ func public(octet byte) bool {
 }
 
 // publicAddress returns a random address for a simulated peer on the Internet.
-func (r *Random) anybody(ipv6 bool) netip.Addr {
+func (r *Random) publicAddress(ipv6 bool) netip.Addr {
 	if ipv6 {
-		return r.inside(netip.PrefixFrom(netip.AddrFrom16([16]byte{0x3f, 0xff}), 20))
+		return r.addressIn(netip.PrefixFrom(netip.AddrFrom16([16]byte{0x3f, 0xff}), 20))
 	}
 	for {
 		var octets [4]byte
 		binary.BigEndian.PutUint32(octets[:], uint32(r.Uint64()))
-		if public(octets[0]) {
+		if isPublicFirstOctet(octets[0]) {
 			return netip.AddrFrom4(octets)
 		}
 	}

@@ -32,8 +32,8 @@ type referenceSpec struct {
 
 // expandReference returns a reference rule for each combination of a destination prefix, which
 // excludes the link, and a source prefix that spec selects.
-func (c *Customer) expand(spec referenceSpec) (rules []Reference, err error) {
-	target, err := c.place(spec.To)
+func (c *Customer) expandReference(spec referenceSpec) (rules []Reference, err error) {
+	target, err := c.resolveTarget(spec.To)
 	if err != nil {
 		return nil, err
 	}
@@ -46,9 +46,9 @@ func (c *Customer) expand(spec referenceSpec) (rules []Reference, err error) {
 		}
 		sources = c.Streams[first].sources()
 	case spec.EachStranger:
-		sources, err = c.strangers()
+		sources, err = c.unknownSourcePrefixes()
 	}
-	for _, piece := range c.pieces(target) {
+	for _, piece := range c.splitAroundLink(target) {
 		for _, source := range sources {
 			rules = append(rules, Reference{Destination: piece, Source: source, Match: spec.Match, Mbps: spec.Mbps})
 		}
@@ -58,7 +58,7 @@ func (c *Customer) expand(spec referenceSpec) (rules []Reference, err error) {
 
 // splitAroundLink splits prefix into parts that exclude the customer's link and are no wider than
 // the default safeguards allow.
-func (c *Customer) pieces(prefix netip.Prefix) []netip.Prefix {
+func (c *Customer) splitAroundLink(prefix netip.Prefix) []netip.Prefix {
 	widest := widestIPv4
 	if prefix.Addr().Is6() {
 		widest = widestIPv6
@@ -72,15 +72,15 @@ func (c *Customer) pieces(prefix netip.Prefix) []netip.Prefix {
 	}
 	lower := netip.PrefixFrom(prefix.Addr(), prefix.Bits()+1)
 	upper := netip.PrefixFrom(netipx.PrefixLastIP(lower).Next(), lower.Bits())
-	return append(c.pieces(lower), c.pieces(upper)...)
+	return append(c.splitAroundLink(lower), c.splitAroundLink(upper)...)
 }
 
 // unknownSourcePrefixes returns the public IPv4 space without the /8s that contain source networks
 // of the customer's normal traffic.
-func (c *Customer) strangers() ([]netip.Prefix, error) {
+func (c *Customer) unknownSourcePrefixes() ([]netip.Prefix, error) {
 	var builder netipx.IPSetBuilder
 	for octet := range byte(255) {
-		if public(octet) {
+		if isPublicFirstOctet(octet) {
 			builder.AddPrefix(netip.PrefixFrom(netip.AddrFrom4([4]byte{octet}), 8))
 		}
 	}

@@ -141,14 +141,14 @@ func newScenario(name string, spec scenarioSpec, victim victimSpec, number int, 
 		}
 	}
 	for index := range max(spec.Customers, 1) {
-		c := &Customer{ID: "c" + strconv.Itoa(number), Prefix: spec.allocate(number, index)}
+		c := &Customer{ID: "c" + strconv.Itoa(number), Prefix: spec.customerPrefix(number, index)}
 		if index > 0 {
 			c.ID += "-" + strconv.Itoa(index)
 		}
-		c.Link = c.part(hostsBelowLink, 2)
-		c.hosts = c.part(8*(1+random.Below(29)), int(math.Log2(float64(max(victim.Hosts, 1)))))
+		c.Link = c.subPrefix(hostsBelowLink, 2)
+		c.hosts = c.subPrefix(8*(1+random.Below(29)), int(math.Log2(float64(max(victim.Hosts, 1)))))
 		if s.Goal == Link {
-			c.hosts = c.part(hostsBelowLink+2, 0)
+			c.hosts = c.subPrefix(hostsBelowLink+2, 0)
 		}
 		for kind, some := range specs {
 			for _, stream := range some {
@@ -158,7 +158,7 @@ func newScenario(name string, spec scenarioSpec, victim victimSpec, number int, 
 			}
 		}
 		for _, reference := range spec.Reference {
-			rules, err := c.expand(reference)
+			rules, err := c.expandReference(reference)
 			if err != nil {
 				return nil, err
 			}
@@ -188,14 +188,14 @@ func readStream(keys table, usual []table) (spec streamSpec, err error) {
 		delete(all, "adapts")
 	}
 	maps.Copy(all, keys)
-	err = all.into(&spec)
+	err = all.decodeInto(&spec)
 	return spec, err
 }
 
 // addStreams adds the stream that spec describes to c. If the target moves, it adds one stream per
 // target.
 func (s *Scenario) addStreams(c *Customer, kind Kind, spec streamSpec, options Options, random *Random) error {
-	target, err := c.place(spec.To)
+	target, err := c.resolveTarget(spec.To)
 	if err != nil {
 		return err
 	}
@@ -207,7 +207,7 @@ func (s *Scenario) addStreams(c *Customer, kind Kind, spec streamSpec, options O
 	for leg := spec; leg.After < spec.Until; leg.After = leg.Until {
 		if stay > 0 {
 			leg.Until = leg.After + stay
-			target = netip.PrefixFrom(random.inside(c.Prefix), bits).Masked()
+			target = netip.PrefixFrom(random.addressIn(c.Prefix), bits).Masked()
 		}
 		stream, err := s.newStream(kind, leg, target, options, random)
 		if err != nil {
@@ -221,7 +221,7 @@ func (s *Scenario) addStreams(c *Customer, kind Kind, spec streamSpec, options O
 // customerPrefix returns the official prefix of the customer with the given index in scenario
 // number. If the scenario sets a prefix length or a number of customers, the prefixes come from a
 // /16 or an IPv6 /32 of its own.
-func (spec *scenarioSpec) allocate(number, index int) netip.Prefix {
+func (spec *scenarioSpec) customerPrefix(number, index int) netip.Prefix {
 	alone := spec.Bits == 0 && spec.Customers == 0
 	switch {
 	case alone && spec.IPv6:
@@ -231,23 +231,23 @@ func (spec *scenarioSpec) allocate(number, index int) netip.Prefix {
 	case spec.IPv6:
 		bits := cmp.Or(spec.Bits, 48)
 		block := netip.MustParseAddr(fmt.Sprintf("3fff:%d::", number))
-		return netip.PrefixFrom(offset(block, uint64(index)<<(64-bits), 0), bits)
+		return netip.PrefixFrom(withHostBits(block, uint64(index)<<(64-bits), 0), bits)
 	}
 	bits := cmp.Or(spec.Bits, 24)
 	block := netip.AddrFrom4([4]byte{10, byte(number)})
-	return netip.PrefixFrom(offset(block, 0, uint64(index)<<(32-bits)), bits)
+	return netip.PrefixFrom(withHostBits(block, 0, uint64(index)<<(32-bits)), bits)
 }
 
 // subPrefix returns the prefix with hostBits host bits that starts first addresses after the
 // beginning of the customer's prefix.
-func (c *Customer) part(first, hostBits int) netip.Prefix {
-	address := offset(c.Prefix.Addr(), 0, uint64(first))
+func (c *Customer) subPrefix(first, hostBits int) netip.Prefix {
+	address := withHostBits(c.Prefix.Addr(), 0, uint64(first))
 	return netip.PrefixFrom(address, address.BitLen()-hostBits)
 }
 
 // resolveTarget returns the prefix that the value of the key "to" selects: the customer's hosts,
 // its whole network, or a part given relative to its first address.
-func (c *Customer) place(to string) (netip.Prefix, error) {
+func (c *Customer) resolveTarget(to string) (netip.Prefix, error) {
 	switch to {
 	case "hosts", "":
 		return c.hosts, nil
@@ -259,5 +259,5 @@ func (c *Customer) place(to string) (netip.Prefix, error) {
 		return netip.Prefix{}, fmt.Errorf("to: %q is not hosts, net or a part such as 0.0.0.5/32", to)
 	}
 	octets := relative.Addr().As4()
-	return c.part(int(octets[2])<<8|int(octets[3]), 32-relative.Bits()), nil
+	return c.subPrefix(int(octets[2])<<8|int(octets[3]), 32-relative.Bits()), nil
 }

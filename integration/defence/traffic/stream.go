@@ -56,8 +56,8 @@ const (
 type streamSpec struct {
 	Service, Vector, Like, To       string
 	PPS, Mbps                       float64
-	Proto, Sport, Dport, Flags, Len choice
-	ICMP                            choice
+	Proto, Sport, Dport, Flags, Len distribution
+	ICMP                            distribution
 	Peers, Nets, Flows, Life        int
 	After, Until, Stagger           int
 	Ramp, Curve                     float64
@@ -87,14 +87,14 @@ type Stream struct {
 	Crowd bool
 	Seed  Random
 
-	options Options
-	spec    streamSpec
-	pps     float64
-	pieces  int // fragments of the longest packet
+	options      Options
+	spec         streamSpec
+	pps          float64
+	maxFragments int // fragments of the longest packet
 	// peerSeed generates the peers' addresses. It depends on Name, so that a surge comes from the
 	// same networks as its service.
-	crowd Random
-	ipv6  bool
+	peerSeed Random
+	ipv6     bool
 }
 
 func (s *Scenario) newStream(kind Kind, spec streamSpec, target netip.Prefix, options Options, random *Random) (*Stream, error) {
@@ -109,12 +109,12 @@ func (s *Scenario) newStream(kind Kind, spec streamSpec, target netip.Prefix, op
 		Kind: kind, Name: cmp.Or(spec.Vector, spec.Service), Target: target,
 		Start: begin + spec.After, End: begin + spec.Until,
 		Seed: Random(random.Uint64()), spec: spec, options: options, ipv6: target.Addr().Is6(),
-		pieces: (spec.Len.highest()-ipv4Header-1)/(mtu-ipv4Header) + 1,
+		maxFragments: (spec.Len.highest()-ipv4Header-1)/(mtu-ipv4Header) + 1,
 	}
-	if stream.ipv6 && stream.pieces > 1 {
+	if stream.ipv6 && stream.maxFragments > 1 {
 		return nil, errors.New("IPv6 fragments are not modelled")
 	}
-	stream.crowd = Seeded(options.Seed, s.Name, stream.Name)
+	stream.peerSeed = Seeded(options.Seed, s.Name, stream.Name)
 	const draws = 2000
 	for range draws {
 		var p Packet
@@ -123,13 +123,13 @@ func (s *Scenario) newStream(kind Kind, spec streamSpec, target netip.Prefix, op
 	}
 	stream.pps = cmp.Or(spec.Mbps*1e6/8/stream.MeanLength, spec.PPS) * (0.85 + 0.3*random.Float())
 	if !options.ICMPTypes {
-		stream.spec.ICMP = choice{{echoRequest, echoRequest, 1}}
+		stream.spec.ICMP = distribution{{echoRequest, echoRequest, 1}}
 	}
 	if options.Outbound {
-		stream.Replies = stream.replies()
+		stream.Replies = stream.replyRatio()
 	}
 	if options.Adaptive {
-		stream.Adapts = stream.adapts()
+		stream.Adapts = stream.hasCongestionControl()
 		stream.Crowd = stream.isCrowd()
 	}
 	return stream, nil
@@ -137,7 +137,7 @@ func (s *Scenario) newStream(kind Kind, spec streamSpec, target netip.Prefix, op
 
 // replyRatio returns the number of outbound packets per inbound packet, as set by the key "out".
 // The default is 0 for attacks, 0.5 for bulk transfers and 1 otherwise.
-func (s *Stream) replies() float64 {
+func (s *Stream) replyRatio() float64 {
 	switch {
 	case s.spec.Out != nil:
 		return *s.spec.Out
@@ -151,7 +151,7 @@ func (s *Stream) replies() float64 {
 
 // hasCongestionControl reports whether the senders slow down under loss, as set by the key
 // "adapts". The default is true for legitimate TCP and QUIC connections.
-func (s *Stream) adapts() bool {
+func (s *Stream) hasCongestionControl() bool {
 	if s.spec.Adapts != nil {
 		return *s.spec.Adapts
 	}
@@ -206,16 +206,16 @@ func (s *Stream) network(number int) netip.Prefix {
 	if s.ipv6 {
 		bits = 48
 	}
-	random := s.crowd.Fork(-1 - number)
-	return netip.PrefixFrom(random.anybody(s.ipv6), bits).Masked()
+	random := s.peerSeed.Fork(-1 - number)
+	return netip.PrefixFrom(random.publicAddress(s.ipv6), bits).Masked()
 }
 
 func (s *Stream) peer(number int) netip.Addr {
-	random := s.crowd.Fork(number)
+	random := s.peerSeed.Fork(number)
 	if s.spec.Nets == 0 {
-		return random.anybody(s.ipv6)
+		return random.publicAddress(s.ipv6)
 	}
-	return random.inside(s.network(number % s.spec.Nets))
+	return random.addressIn(s.network(number % s.spec.Nets))
 }
 
 // sources returns the stream's source networks, or the addresses of its peers if it has no
@@ -243,12 +243,12 @@ func (s *Stream) Draw(random *Random, second int) Packet {
 		slot := int(float64(s.spec.Flows) * u * u)
 		generation := int(math.Floor(float64(second+slot*7) / float64(s.spec.Life)))
 		flow := s.Seed.Fork(slot).Fork(generation)
-		s.drawEnds(&p, &flow)
+		s.drawFiveTuple(&p, &flow)
 	} else {
-		s.drawEnds(&p, random)
+		s.drawFiveTuple(&p, random)
 	}
 	s.drawSize(&p, random)
-	p.Ingress = s.options.Ingress.router(p.Source)
+	p.Ingress = s.options.Ingress.routerFor(p.Source)
 	switch {
 	case p.Has(TCP):
 		p.Flags = uint8(s.spec.Flags.draw(random))
@@ -263,17 +263,17 @@ func (s *Stream) Draw(random *Random, second int) Packet {
 	return p
 }
 
-func (s *Stream) drawEnds(p *Packet, random *Random) {
+func (s *Stream) drawFiveTuple(p *Packet, random *Random) {
 	if s.spec.Peers > 0 {
 		u := random.Float()
 		p.Source = s.peer(int(float64(s.spec.Peers) * u * math.Sqrt(u)))
 	} else {
-		p.Source = random.anybody(s.ipv6)
+		p.Source = random.publicAddress(s.ipv6)
 	}
 	if s.Target.Addr().BitLen()-s.Target.Bits() == 8 {
-		p.Destination = offset(s.Target.Addr(), 0, uint64(random.Below(hostsBelowLink)))
+		p.Destination = withHostBits(s.Target.Addr(), 0, uint64(random.Below(hostsBelowLink)))
 	} else {
-		p.Destination = random.inside(s.Target)
+		p.Destination = random.addressIn(s.Target)
 	}
 	p.Protocol = uint8(s.spec.Proto.draw(random))
 	p.SourcePort = uint16(s.spec.Sport.draw(random))
@@ -287,7 +287,7 @@ func (s *Stream) drawSize(p *Packet, random *Random) {
 	var length, piece, rest int
 	for rest <= 0 {
 		length = max(s.spec.Len.draw(random), ipv4Header+1)
-		piece = random.Below(s.pieces)
+		piece = random.Below(s.maxFragments)
 		rest = length - ipv4Header - piece*payload
 	}
 	switch {

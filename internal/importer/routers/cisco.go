@@ -8,39 +8,39 @@ import (
 )
 
 // parseCiscoStatement parses a statement of IOS XR, IOS, EOS or FRR, which share most keywords.
-func (r *reading) cisco(number int, w []string) {
+func (r *parser) parseCiscoStatement(number int, w []string) {
 	if len(w) < 2 {
 		return
 	}
-	switch expand(w[0], "hostname", "interface") {
+	switch expandKeyword(w[0], "hostname", "interface") {
 	case "hostname":
-		r.host(w[1])
+		r.setHostname(w[1])
 	case "interface":
-		r.ciscoInterface(number, w[1:])
+		r.parseCiscoInterface(number, w[1:])
 	case "iface":
-		r.iface(number, w[1:])
+		r.parseDebianInterface(number, w[1:])
 	case "ip", "ipv6":
 		if abbreviates(w[1], "route", 2) {
-			r.ciscoRoute("", w[2:])
+			r.parseCiscoRoute("", w[2:])
 		}
 	case "vrf": // FRR nests static routes in a vrf block.
 		if len(w) > 4 && abbreviates(w[3], "route", 2) {
-			r.ciscoRoute(w[1], w[4:])
+			r.parseCiscoRoute(w[1], w[4:])
 		}
 	case "mpls":
-		r.igp("", w[1:])
+		r.parseIGPStatement("", w[1:])
 	case "router":
 		switch w[1] {
 		case "static":
-			r.xrRoute(w[2:])
+			r.parseXRRoute(w[2:])
 		case "bgp":
 			if len(w) > 2 {
-				r.ASN = asn(w[2])
-				r.bgp("", w[3:])
+				r.ASN = parseASN(w[2])
+				r.parseBGPStatement("", w[3:])
 			}
 		case "isis", "ospf", "ospfv3", "ospf6":
 			if !slices.Contains(w, "vrf") {
-				r.igp("", w[2:])
+				r.parseIGPStatement("", w[2:])
 			}
 		}
 	}
@@ -48,7 +48,7 @@ func (r *reading) cisco(number int, w []string) {
 
 // expandKeyword returns the keyword that word abbreviates, or word itself. FRR accepts
 // abbreviations in its files, as it does in typed commands.
-func expand(word string, keywords ...string) string {
+func expandKeyword(word string, keywords ...string) string {
 	for _, k := range keywords {
 		if abbreviates(word, k, 3) {
 			return k
@@ -59,13 +59,13 @@ func expand(word string, keywords ...string) string {
 
 // indentStanzas indents the options in /etc/network/interfaces below their iface line, because
 // indentation is optional in that file.
-func indentStanzas(all []line) {
+func indentStanzas(all []configLine) {
 	endsStanza := func(first string) bool {
-		return first != "vrf" && (syntaxByWord(first, "") != unknown || hasPrefix(first, "allow-", "source", "mapping"))
+		return first != "vrf" && (syntaxByWord(first, "") != unknownSyntax || hasPrefix(first, "allow-", "source", "mapping"))
 	}
 	inside := false
 	for n, l := range all {
-		switch first := fields(nil, l.text+" .")[0]; {
+		switch first := appendFields(nil, l.text+" .")[0]; {
 		case first == "iface":
 			inside, all[n].indent = true, 0
 		case l.indent == 0 && endsStanza(first):
@@ -79,8 +79,8 @@ func indentStanzas(all []line) {
 // parseDebianInterface parses a statement from /etc/network/interfaces, which may hold the
 // addresses of an FRR router. The words are "NAME [inet static]", followed by an option such as
 // address or netmask.
-func (r *reading) iface(number int, w []string) {
-	i := r.at(w[0], "")
+func (r *parser) parseDebianInterface(number int, w []string) {
+	i := r.interfaceNamed(w[0], "")
 	for w = w[1:]; len(w) > 0 && slices.Contains([]string{"inet", "inet6", "static", "manual", "dhcp", "loopback", "auto", "tunnel", "v4tunnel"}, w[0]); {
 		w = w[1:]
 	}
@@ -89,21 +89,21 @@ func (r *reading) iface(number int, w []string) {
 	}
 	switch w[0] {
 	case "address":
-		i.lengthLater(number, "primary", w[1:])
+		i.parseSplitAddress(number, "primary", w[1:])
 	case "netmask":
-		i.lengthLater(number, "primary", []string{"prefix-length", w[1]})
+		i.parseSplitAddress(number, "primary", []string{"prefix-length", w[1]})
 	case "vrf":
 		i.VRF = strings.Clone(w[1])
 	case "alias":
-		i.Description = phraseOf(w[1:])
+		i.Description = joinWords(w[1:])
 	default:
-		i.mention(number, w)
+		i.scanForAddresses(number, w)
 	}
 }
 
 // parseCiscoInterfaceName parses an interface's name and VRF, and returns the interface and the
 // remaining words. EOS and IOS XR put the VRF on a separate line, and FRR puts it after the name.
-func (r *reading) ciscoName(w []string) (i *Interface, rest []string) {
+func (r *parser) parseCiscoInterfaceName(w []string) (i *Interface, rest []string) {
 	if w[0] == "preconfigure" && len(w) > 1 {
 		w = w[1:]
 	}
@@ -114,7 +114,7 @@ func (r *reading) ciscoName(w []string) (i *Interface, rest []string) {
 		name += w[0]
 		w = w[1:]
 	}
-	i = r.at(name, "")
+	i = r.interfaceNamed(name, "")
 	for len(w) > 0 && slices.Contains([]string{"l2transport", "point-to-point", "multipoint"}, w[0]) {
 		w = w[1:]
 	}
@@ -131,14 +131,14 @@ func (r *reading) ciscoName(w []string) (i *Interface, rest []string) {
 	return i, w
 }
 
-func (r *reading) ciscoInterface(number int, w []string) {
-	i, w := r.ciscoName(w)
+func (r *parser) parseCiscoInterface(number int, w []string) {
+	i, w := r.parseCiscoInterfaceName(w)
 	if len(w) == 0 {
 		return
 	}
-	switch expand(w[0], "description", "shutdown") {
+	switch expandKeyword(w[0], "description", "shutdown") {
 	case "description":
-		i.Description = phraseOf(w[1:])
+		i.Description = joinWords(w[1:])
 	case "shutdown":
 		i.Down = true
 	case "no":
@@ -150,26 +150,26 @@ func (r *reading) ciscoInterface(number int, w []string) {
 	case "ip", "ipv4", "ipv6":
 		switch {
 		case len(w) > 2 && abbreviates(w[1], "address", 2):
-			i.ciscoAddress(number, w)
+			i.parseCiscoAddress(number, w)
 		case len(w) > 2 && slices.Contains([]string{"ospf", "router", "ospf6"}, w[1]):
 			i.Core = true
 			i.passive = i.passive || slices.Contains(w, "passive")
 		default:
-			i.mention(number, w)
+			i.scanForAddresses(number, w)
 		}
 	default:
-		i.mention(number, w)
+		i.scanForAddresses(number, w)
 	}
 }
 
 // parseCiscoAddress parses "ip address" followed by ADDRESS/LENGTH, ADDRESS MASK, or FRR's ADDRESS
 // peer ADDRESS/LENGTH.
-func (i *Interface) ciscoAddress(number int, w []string) {
+func (i *Interface) parseCiscoAddress(number int, w []string) {
 	rest := w[2:]
 	if rest[0] == "virtual" && len(rest) > 1 {
 		rest = rest[1:]
 	}
-	p, used := prefix(rest)
+	p, used := parsePrefix(rest)
 	if a, err := netip.ParseAddr(rest[0]); used == 0 && err == nil && len(rest) > 1 {
 		switch rest[1] {
 		case "link-local":
@@ -179,32 +179,32 @@ func (i *Interface) ciscoAddress(number int, w []string) {
 		}
 	}
 	if used == 0 {
-		i.malformed(number, rest[0], w)
+		i.handleMalformedAddress(number, rest[0], w)
 		return
 	}
-	i.address(number, p)
-	i.mention(number, rest[used:])
+	i.addAddress(number, p)
+	i.scanForAddresses(number, rest[used:])
 }
 
 // parseCiscoRoute parses a static route of the form [vrf NAME] PREFIX [INTERFACE] [ADDRESS] … [vrf
 // NAME] [name TEXT].
-func (r *reading) ciscoRoute(vrf string, w []string) {
+func (r *parser) parseCiscoRoute(vrf string, w []string) {
 	if len(w) > 2 && w[0] == "vrf" {
 		vrf, w = w[1], w[2:]
 	}
-	p, used := prefix(w)
+	p, used := parsePrefix(w)
 	if used == 0 || len(w) == used {
 		return
 	}
 	out := Route{Prefix: p, VRF: vrf}
 	for w = w[used:]; len(w) > 0; w = w[1:] {
-		if a, name := scoped(w); a.IsValid() && !out.NextHop.IsValid() {
+		if a, name := parseScopedAddress(w); a.IsValid() && !out.NextHop.IsValid() {
 			out.NextHop, out.Interface = a, cmp.Or(out.Interface, name)
 			continue
 		}
 		switch {
 		case len(w) > 1 && (w[0] == "name" || w[0] == "description"):
-			out.Description = phraseOf(w[1:])
+			out.Description = joinWords(w[1:])
 			w = w[:1]
 		case len(w) > 1 && (w[0] == "vrf" || w[0] == "egress-vrf" || w[0] == "nexthop-vrf"):
 			// In FRR, the first VRF is that of the route, and later ones are that of the next hop.
@@ -216,17 +216,17 @@ func (r *reading) ciscoRoute(vrf string, w []string) {
 			out.Interface = w[0]
 		}
 	}
-	r.route(out)
+	r.addRoute(out)
 }
 
 // parseXRRoute parses an IOS XR static route of the form [vrf NAME] address-family ipv4 unicast
 // PREFIX ….
-func (r *reading) xrRoute(w []string) {
+func (r *parser) parseXRRoute(w []string) {
 	vrf := ""
 	if len(w) > 2 && w[0] == "vrf" {
 		vrf, w = w[1], w[2:]
 	}
 	if len(w) > 4 && w[0] == "address-family" {
-		r.ciscoRoute(vrf, w[3:])
+		r.parseCiscoRoute(vrf, w[3:])
 	}
 }

@@ -15,58 +15,58 @@ import (
 
 // evidence holds the facts in a configuration, apart from addresses, that indicate what is attached
 // to an interface.
-type clue struct {
+type evidence struct {
 	// farAddresses holds the addresses of attached routers. It is sorted once the whole router has
 	// been processed.
-	far []netip.Addr
+	farAddresses []netip.Addr
 	// routed4 and routed6 are true if a router with an unknown global address is attached, because
 	// routes or BGP sessions of that family use the interface name or a link-local address.
 	routed4, routed6 bool
-	systems          map[uint32]bool // AS numbers of eBGP neighbours
+	peerASNs         map[uint32]bool // AS numbers of eBGP neighbours
 	// isCore is true if an IGP, LDP or iBGP has neighbours on the interface.
-	ours bool
+	isCore bool
 	// strongCustomers maps each customer ID that a static route or an AS number points to, to a
 	// description of that evidence.
-	strong map[string]string
+	strongCustomers map[string]string
 	// weakCustomers maps each customer ID that a description or name mentions, to the place of the
 	// mention.
-	weak map[string]string
+	weakCustomers map[string]string
 }
 
-func newClue() *clue {
-	return &clue{systems: map[uint32]bool{}, strong: map[string]string{}, weak: map[string]string{}}
+func newEvidence() *evidence {
+	return &evidence{peerASNs: map[uint32]bool{}, strongCustomers: map[string]string{}, weakCustomers: map[string]string{}}
 }
 
 // merge adds the evidence o of another interface in the subnet p. It copies only the far addresses
 // that lie in p.
-func (c *clue) add(p netip.Prefix, o *clue) {
-	for at, _ := slices.BinarySearchFunc(o.far, p.Addr(), netip.Addr.Compare); at < len(o.far) && p.Contains(o.far[at]); at++ {
-		c.far = append(c.far, o.far[at])
+func (c *evidence) merge(p netip.Prefix, o *evidence) {
+	for at, _ := slices.BinarySearchFunc(o.farAddresses, p.Addr(), netip.Addr.Compare); at < len(o.farAddresses) && p.Contains(o.farAddresses[at]); at++ {
+		c.farAddresses = append(c.farAddresses, o.farAddresses[at])
 	}
 	c.routed4, c.routed6 = c.routed4 || o.routed4, c.routed6 || o.routed6
-	c.ours = c.ours || o.ours
-	maps.Copy(c.systems, o.systems)
-	maps.Copy(c.strong, o.strong)
-	maps.Copy(c.weak, o.weak)
+	c.isCore = c.isCore || o.isCore
+	maps.Copy(c.peerASNs, o.peerASNs)
+	maps.Copy(c.strongCustomers, o.strongCustomers)
+	maps.Copy(c.weakCustomers, o.weakCustomers)
 }
 
 // routerIndex holds the lookup tables for one router's interfaces, and the evidence collected for
 // each.
-type surroundings struct {
+type routerIndex struct {
 	*Router
 	nets map[string]*bart.Table[*Interface] // connected subnets, by VRF
 	// anyVRF holds the connected subnets of all VRFs. The value is nil if several VRFs have the
 	// prefix.
-	anyVRF bart.Table[*Interface]
-	names  map[string]*Interface
-	clues  map[*Interface]*clue
+	anyVRF   bart.Table[*Interface]
+	names    map[string]*Interface
+	evidence map[*Interface]*evidence
 }
 
 // outgoingInterface returns the interface that is connected to the address a in the VRF, or else
 // the interface with the given name. Routes and sessions may cross VRFs, so it finally tries the
 // other VRFs, if exactly one of them is connected to a. It returns nil if it finds none.
-func (s *surroundings) through(vrf string, a netip.Addr, name string) *Interface {
-	if i := s.connected(vrf, a); i != nil {
+func (s *routerIndex) outgoingInterface(vrf string, a netip.Addr, name string) *Interface {
+	if i := s.connectedInterface(vrf, a); i != nil {
 		return i
 	}
 	if i := cmp.Or(s.names[name], s.names[shortName(name)]); i != nil {
@@ -82,7 +82,7 @@ func (s *surroundings) through(vrf string, a netip.Addr, name string) *Interface
 	return only
 }
 
-func (s *surroundings) connected(vrf string, a netip.Addr) *Interface {
+func (s *routerIndex) connectedInterface(vrf string, a netip.Addr) *Interface {
 	if t := s.nets[vrf]; t != nil && a.IsValid() {
 		i, _ := t.Lookup(a)
 		return i
@@ -92,8 +92,8 @@ func (s *surroundings) connected(vrf string, a netip.Addr) *Interface {
 
 // addRouter records the subnets of a router, and the evidence about them from its BGP neighbours
 // and static routes.
-func (f *finder) router(r *Router) {
-	s := &surroundings{Router: r, nets: r.nets(), names: r.names(), clues: map[*Interface]*clue{}}
+func (f *finder) addRouter(r *Router) {
+	s := &routerIndex{Router: r, nets: r.subnetsByVRF(), names: r.interfacesByName(), evidence: map[*Interface]*evidence{}}
 	for _, nets := range s.nets {
 		for p, i := range nets.All() {
 			if _, shared := s.anyVRF.Get(p); shared {
@@ -104,35 +104,35 @@ func (f *finder) router(r *Router) {
 	}
 	for _, i := range r.Interfaces {
 		for _, a := range i.Tunnels {
-			f.edge(s, a, i.VRF, i.Description, "far end of the tunnel "+i.Name)
+			f.addRemoteEdge(s, a, i.VRF, i.Description, "far end of the tunnel "+i.Name)
 		}
-		s.clues[i] = f.described(i)
+		s.evidence[i] = f.interfaceEvidence(i)
 		for _, p := range i.Addresses {
-			f.subnets[p.Masked()] = append(f.subnets[p.Masked()], end{r, i, s.clues[i], p.Addr()})
+			f.subnets[p.Masked()] = append(f.subnets[p.Masked()], subnetInterface{r, i, s.evidence[i], p.Addr()})
 		}
 		for _, a := range i.Peers {
 			if !slices.ContainsFunc(i.Addresses, func(p netip.Prefix) bool { return p.Contains(a) }) {
 				p := netip.PrefixFrom(a, a.BitLen())
-				f.subnets[p] = append(f.subnets[p], end{r, i, s.clues[i], netip.Addr{}})
+				f.subnets[p] = append(f.subnets[p], subnetInterface{r, i, s.evidence[i], netip.Addr{}})
 			}
 		}
 	}
 	for _, n := range r.Neighbours {
-		f.neighbour(s, n)
+		f.addNeighbourEvidence(s, n)
 	}
 	for _, one := range r.Routes {
-		f.route(s, one)
+		f.addRouteEvidence(s, one)
 	}
-	for _, c := range s.clues {
-		c.far = distinct(c.far)
+	for _, c := range s.evidence {
+		c.farAddresses = sortedUnique(c.farAddresses)
 	}
-	f.listens(s)
+	f.addDynamicNeighbourRanges(s)
 }
 
 // addDynamicNeighbourRanges records the parts of the connected subnets from which the router
 // accepts dynamic BGP neighbours. A range that covers all addresses is ignored for LANs, because it
 // is no evidence about them.
-func (f *finder) listens(s *surroundings) {
+func (f *finder) addDynamicNeighbourRanges(s *routerIndex) {
 	seen := map[Route]bool{}
 	for _, l := range s.Listens {
 		nets := s.nets[l.VRF]
@@ -152,15 +152,15 @@ func (f *finder) listens(s *surroundings) {
 }
 
 // interfaceEvidence returns the evidence from the interface's own configuration.
-func (f *finder) described(i *Interface) *clue {
-	c := newClue()
-	c.ours, c.far = i.Core, slices.Clone(i.Peers)
-	f.named(c.weak, "description", i.Description)
-	f.named(c.weak, "service", i.Service)
-	f.named(c.weak, "VRF", i.VRF)
+func (f *finder) interfaceEvidence(i *Interface) *evidence {
+	c := newEvidence()
+	c.isCore, c.farAddresses = i.Core, slices.Clone(i.Peers)
+	f.addNamedCustomers(c.weakCustomers, "description", i.Description)
+	f.addNamedCustomers(c.weakCustomers, "service", i.Service)
+	f.addNamedCustomers(c.weakCustomers, "VRF", i.VRF)
 	if i.Service != "" || strings.Contains(i.Name, "-") && !strings.Contains(i.Name, "/") {
 		// On SR OS, operators choose interface names, which may name a customer.
-		f.named(c.weak, "interface", i.Name)
+		f.addNamedCustomers(c.weakCustomers, "interface", i.Name)
 	}
 	return c
 }
@@ -168,8 +168,8 @@ func (f *finder) described(i *Interface) *clue {
 // addRemoteEdge records a as the address of another network's router that is not in a connected
 // subnet, because its subnet is configured elsewhere or is several hops away. It ignores the
 // operator's own addresses, and private addresses in a VRF unless they are in an official prefix.
-func (f *finder) edge(s *surroundings, a netip.Addr, vrf, description, why string) {
-	if !a.IsGlobalUnicast() || f.own[a] {
+func (f *finder) addRemoteEdge(s *routerIndex, a netip.Addr, vrf, description, why string) {
+	if !a.IsGlobalUnicast() || f.ownAddresses[a] {
 		return
 	}
 	if vrf == "" || !isPrivate(a) || f.official.Contains(a) {
@@ -182,62 +182,62 @@ func (f *finder) edge(s *surroundings, a netip.Addr, vrf, description, why strin
 
 // addNeighbourEvidence adds the evidence from a BGP neighbour to the interface that leads to it. An
 // eBGP neighbour without such an interface is recorded as an Edge.
-func (f *finder) neighbour(s *surroundings, n *Neighbour) {
+func (f *finder) addNeighbourEvidence(s *routerIndex, n *Neighbour) {
 	outside := n.ASN != 0 && n.ASN != s.ASN
-	i := s.through(n.VRF, n.Address, n.Interface)
+	i := s.outgoingInterface(n.VRF, n.Address, n.Interface)
 	if i == nil {
 		if outside {
-			f.edge(s, n.Address, n.VRF, n.Description, fmt.Sprintf("BGP neighbour with AS %d, and no interface is in its subnet", n.ASN))
+			f.addRemoteEdge(s, n.Address, n.VRF, n.Description, fmt.Sprintf("BGP neighbour with AS %d, and no interface is in its subnet", n.ASN))
 		} else if n.external {
-			f.edge(s, n.Address, n.VRF, n.Description, "eBGP neighbour, and no interface is in its subnet")
+			f.addRemoteEdge(s, n.Address, n.VRF, n.Description, "eBGP neighbour, and no interface is in its subnet")
 		}
 		return
 	}
-	c := s.clues[i]
+	c := s.evidence[i]
 	if n.Address.IsGlobalUnicast() {
-		c.far = append(c.far, n.Address)
+		c.farAddresses = append(c.farAddresses, n.Address)
 	} else {
 		c.routed6 = true
 	}
 	globalIBGP := n.ASN != 0 && !outside && n.VRF == ""
-	c.ours = c.ours || globalIBGP
+	c.isCore = c.isCore || globalIBGP
 	if outside {
-		c.systems[n.ASN] = true
-		if ids := f.systems[n.ASN]; len(ids) == 1 {
-			c.strong[ids[0]] = fmt.Sprintf("AS %d", n.ASN)
+		c.peerASNs[n.ASN] = true
+		if ids := f.customersByASN[n.ASN]; len(ids) == 1 {
+			c.strongCustomers[ids[0]] = fmt.Sprintf("AS %d", n.ASN)
 		}
 	}
-	f.named(c.weak, "BGP neighbour", n.Description)
+	f.addNamedCustomers(c.weakCustomers, "BGP neighbour", n.Description)
 }
 
 // addRouteEvidence adds the evidence from a static route to its outgoing interface. A next hop
 // outside the connected subnets is recorded as an Edge.
-func (f *finder) route(s *surroundings, r Route) {
+func (f *finder) addRouteEvidence(s *routerIndex, r Route) {
 	_, id, official := f.official.LookupPrefixLPM(r.Prefix.Masked())
-	i := s.through(r.VRF, r.NextHop, r.Interface)
+	i := s.outgoingInterface(r.VRF, r.NextHop, r.Interface)
 	switch {
 	case r.NextHop.IsGlobalUnicast():
-		if i == nil || s.connected(i.VRF, r.NextHop) == nil {
-			f.edge(s, r.NextHop, r.VRF, r.Description, fmt.Sprintf("next hop of the static route %s, and no interface is in its subnet", r.Prefix))
+		if i == nil || s.connectedInterface(i.VRF, r.NextHop) == nil {
+			f.addRemoteEdge(s, r.NextHop, r.VRF, r.Description, fmt.Sprintf("next hop of the static route %s, and no interface is in its subnet", r.Prefix))
 		}
 	case r.Prefix.IsSingleIP() && r.Interface != "" && !strings.HasPrefix(r.Interface, "dsc."):
 		// A host route through an interface points to the far end of an unnumbered link.
-		f.edge(s, r.Prefix.Addr(), r.VRF, r.Description, fmt.Sprintf("host route through %s, which has no subnet", r.Interface))
+		f.addRemoteEdge(s, r.Prefix.Addr(), r.VRF, r.Description, fmt.Sprintf("host route through %s, which has no subnet", r.Interface))
 	}
 	if i == nil {
 		return
 	}
-	c := s.clues[i]
+	c := s.evidence[i]
 	switch {
 	case r.NextHop.IsGlobalUnicast():
-		c.far = append(c.far, r.NextHop)
+		c.farAddresses = append(c.farAddresses, r.NextHop)
 	case r.Prefix.Addr().Is6() || r.NextHop.Is6():
 		c.routed6 = true
 	default:
 		c.routed4 = true
 	}
 	if official {
-		c.strong[id] = "static route " + r.Prefix.String()
+		c.strongCustomers[id] = "static route " + r.Prefix.String()
 	}
-	f.named(c.weak, "static route", r.Description)
+	f.addNamedCustomers(c.weakCustomers, "static route", r.Description)
 }

@@ -19,7 +19,7 @@ func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Co
 	c := importer.New(source)
 	c.LinksOnly = true
 	others := importer.Protected(known, func(b *pb.ProtectedBlock) bool { return !strings.HasPrefix(b.GetNote(), importer.Mark(source)+":") })
-	in := index(known)
+	in := newCustomerIndex(known)
 	for _, s := range subnets {
 		narrow := importer.Narrow(s.Prefix, 30, 126)
 		var kind inventory.BlockKind
@@ -34,7 +34,7 @@ func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Co
 			}
 			if s.Customer == "" {
 				c.Doubt(s.place, "whose? %s", s.String())
-			} else if narrower := inner(in.links, s.Prefix); narrower != "" {
+			} else if narrower := narrowerLink(in.links, s.Prefix); narrower != "" {
 				c.Doubt(s.place, "%s is %s in the inventory; it is protected by a block until that is corrected", s.Prefix, narrower)
 			} else {
 				if !inside || around == s.Prefix {
@@ -60,7 +60,7 @@ func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Co
 		}
 		switch {
 		case others.ContainsPrefix(s.Prefix):
-		case s.hosts && in.official.OverlapsPrefix(s.Prefix):
+		case s.keepsHostsMitigable && in.official.OverlapsPrefix(s.Prefix):
 			c.Doubt(s.place, "%s (%s) has official prefixes in it, and is not protected by this import: attacks there could not be mitigated; protect manually what must be", s.Prefix, s.Why)
 		default:
 			c.Protect(kind, s.Prefix)
@@ -70,7 +70,7 @@ func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Co
 }
 
 // narrowerLink returns the prefix of a link that is strictly inside p, or "" if there is none.
-func inner(links *bart.Table[string], p netip.Prefix) string {
+func narrowerLink(links *bart.Table[string], p netip.Prefix) string {
 	for q := range links.Subnets(p) {
 		if q != p {
 			return q.String()

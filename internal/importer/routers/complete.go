@@ -8,17 +8,17 @@ import (
 
 // backupMarkers records the signs that a text was saved as a router's complete configuration, which
 // determine how it must end. Excerpts and hand-written files have none.
-type marks struct {
+type backupMarkers struct {
 	// needsEnd is true if the text must end with "end", as EOS, IOS XR and vtysh output does.
-	end bool
+	needsEnd bool
 	// sros is true for SR OS, whose classic CLI ends with "exit all" and whose MD-CLI closes its
 	// braces.
 	sros bool
 	// needsFinished is true if SR OS's "# Generated" line was seen without its "# Finished" line.
 	// Backup tools remove both.
-	finished bool
-	junos    bool
-	paged    bool // endsAtPager is true if the text ends at a pager's prompt.
+	needsFinished bool
+	junos         bool
+	endsAtPager   bool // endsAtPager is true if the text ends at a pager's prompt.
 }
 
 func hasPrefix(s string, prefixes ...string) bool {
@@ -26,9 +26,9 @@ func hasPrefix(s string, prefixes ...string) bool {
 }
 
 // observeLine updates the markers from an unindented line.
-func (m *marks) note(s string) {
+func (m *backupMarkers) observeLine(s string) {
 	if _, vendor, ok := strings.Cut(s, "RANCID-CONTENT-TYPE: "); ok {
-		m.end = vendor == "cisco" || hasPrefix(vendor, "arista", "cisco-xr", "ios-xr", "ios-exr", "frr")
+		m.needsEnd = vendor == "cisco" || hasPrefix(vendor, "arista", "cisco-xr", "ios-xr", "ios-exr", "frr")
 		m.sros, m.junos = hasPrefix(vendor, "sros"), hasPrefix(vendor, "jun")
 	}
 	switch {
@@ -37,13 +37,13 @@ func (m *marks) note(s string) {
 		hasPrefix(s, "! device: ", "! boot system ", "transceiver qsfp default-mode ", "no aaa root", "!! Last configuration change", "interface MgmtEth"),
 		hasPrefix(s, "! Last configuration change", "! Cisco IOS ", "! Node   "):
 		// The last prefix is from "show platform".
-		m.end = true
+		m.needsEnd = true
 	case hasPrefix(s, "# TiMOS-", `echo "System Configuration"`):
 		m.sros = true
 	case hasPrefix(s, "# Generated "):
-		m.finished = m.sros
+		m.needsFinished = m.sros
 	case hasPrefix(s, "# Finished"):
-		m.finished = false
+		m.needsFinished = false
 	case hasPrefix(s, "## Last c"):
 		m.junos = true
 	}
@@ -51,29 +51,29 @@ func (m *marks) note(s string) {
 
 // markersForCommand returns the markers for a prompt line whose command, possibly abbreviated,
 // prints the complete configuration.
-func commandMarks(s string) marks {
+func markersForCommand(s string) backupMarkers {
 	for _, pipe := range []string{" | no-more", " | display set", " | display omit"} {
 		s = strings.Replace(s, pipe, "", 1)
 	}
 	last := s[strings.LastIndexByte(s, ' ')+1:]
-	return marks{end: abbreviates(last, "running-config", 3), junos: strings.Contains(s, "> sh") && abbreviates(last, "configuration", 4)}
+	return backupMarkers{needsEnd: abbreviates(last, "running-config", 3), junos: strings.Contains(s, "> sh") && abbreviates(last, "configuration", 4)}
 }
 
 // checkComplete returns an error if the configuration lacks the ending that its markers require.
-func (c configuration) truncated(s syntax) error {
-	mayBeJunos := s == junosBraces || s == unknown
+func (c configuration) checkComplete(s syntax) error {
+	mayBeJunos := s == junosBraces || s == unknownSyntax
 	missing := ""
 	switch {
-	case c.paged:
+	case c.endsAtPager:
 		missing = "the text after the last pager prompt"
-	case c.end && !c.endsWith("end"):
+	case c.needsEnd && !c.endsWith("end"):
 		missing = `the final "end"`
 	case c.sros && s != srosBraces && !c.endsWith("exit all"):
 		missing = `the final "exit all"`
-	case c.finished && s == srosBraces && !slices.ContainsFunc(c.lines, func(l line) bool { return l.text == "}" }):
+	case c.needsFinished && s == srosBraces && !slices.ContainsFunc(c.lines, func(l configLine) bool { return l.text == "}" }):
 		missing = `the final "# Finished"`
 	case c.junos && mayBeJunos &&
-		!slices.ContainsFunc(c.lines, func(l line) bool {
+		!slices.ContainsFunc(c.lines, func(l configLine) bool {
 			return l.indent <= c.lines[0].indent && hasPrefix(l.text, "interfaces ", "protect: interfaces ")
 		}):
 		missing = `the "interfaces" section`

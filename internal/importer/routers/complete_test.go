@@ -103,7 +103,7 @@ func TestFarEnds(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			protected, passes := importAndCheck(tt.text)
-			official := index(known()).official
+			official := newCustomerIndex(known()).official
 			got := slices.DeleteFunc(protected.Prefixes(), func(p netip.Prefix) bool { return !official.OverlapsPrefix(p) })
 			if fmt.Sprint(got) != tt.want || !passes {
 				t.Errorf("protected %v, want %s; the check passes: %t", got, tt.want, passes)

@@ -15,13 +15,13 @@ import (
 
 // customerIndex indexes the existing inventory documents, to find customers by prefix, AS number
 // and name.
-type customers struct {
-	official  *bart.Table[string]
-	links     *bart.Table[string]
-	protected *netipx.IPSet
-	systems   map[uint32][]string // customer IDs by AS number
-	within    map[string]string
-	phrases   map[string][]phrase // keyed by their first word
+type customerIndex struct {
+	official       *bart.Table[string]
+	links          *bart.Table[string]
+	protected      *netipx.IPSet
+	customersByASN map[uint32][]string // customer IDs by AS number
+	parent         map[string]string
+	phrases        map[string][]phrase // keyed by their first word
 }
 
 // phrase is a customer's ID, name or AS tag, split into lowercase words.
@@ -30,10 +30,10 @@ type phrase struct {
 	id    string
 }
 
-func index(known []*pb.Document) *customers {
-	c := &customers{
+func newCustomerIndex(known []*pb.Document) *customerIndex {
+	c := &customerIndex{
 		official: &bart.Table[string]{}, links: &bart.Table[string]{}, protected: importer.Protected(known, func(*pb.ProtectedBlock) bool { return true }),
-		systems: map[uint32][]string{}, within: map[string]string{}, phrases: map[string][]phrase{},
+		customersByASN: map[uint32][]string{}, parent: map[string]string{}, phrases: map[string][]phrase{},
 	}
 	for _, d := range known {
 		n := d.GetCustomer()
@@ -41,7 +41,7 @@ func index(known []*pb.Document) *customers {
 			continue
 		}
 		id := n.GetId()
-		c.within[id] = n.GetWithin()
+		c.parent[id] = n.GetWithin()
 		for _, text := range n.GetOfficial() {
 			if p, err := netip.ParsePrefix(text); err == nil {
 				c.official.Insert(p.Masked(), id)
@@ -54,11 +54,11 @@ func index(known []*pb.Document) *customers {
 		}
 		names := []string{id, n.GetName()}
 		for _, as := range importer.ASNs(n) {
-			c.systems[as] = append(c.systems[as], id)
+			c.customersByASN[as] = append(c.customersByASN[as], id)
 			names = append(names, importer.ASTag(as))
 		}
 		for _, name := range names {
-			if w := plainWords(name); telling(w) {
+			if w := lowercaseWords(name); isDistinctive(w) {
 				c.phrases[w[0]] = append(c.phrases[w[0]], phrase{w, id})
 			}
 		}
@@ -68,20 +68,20 @@ func index(known []*pb.Document) *customers {
 
 // isDistinctive reports whether the words are specific enough to search for in descriptions. It
 // rejects short strings that occur there anyway, such as "ge" or "1000".
-func telling(w []string) bool {
+func isDistinctive(w []string) bool {
 	text := strings.Join(w, "")
 	return len(text) >= 5 || len(text) >= 3 && strings.IndexFunc(text, unicode.IsLetter) >= 0
 }
 
 // lowercaseWords splits text into lowercase words that consist of letters and digits.
-func plainWords(text string) []string {
+func lowercaseWords(text string) []string {
 	return strings.FieldsFunc(strings.ToLower(text), func(c rune) bool { return !unicode.IsLetter(c) && !unicode.IsDigit(c) })
 }
 
 // addNamedCustomers adds each customer that text mentions to out, with where as its value. A name
 // inside a longer customer name does not count, such as University in University Hospital.
-func (c *customers) named(out map[string]string, where, text string) {
-	w := plainWords(text)
+func (c *customerIndex) addNamedCustomers(out map[string]string, where, text string) {
+	w := lowercaseWords(text)
 	type match struct {
 		from, to int
 		id       string

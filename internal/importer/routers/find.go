@@ -60,7 +60,7 @@ type Subnet struct {
 	place    string
 	// keepsHostsMitigable is true if the subnet is not to be protected as a whole, so that attacks
 	// on its hosts can be mitigated.
-	hosts bool
+	keepsHostsMitigable bool
 }
 
 // Place returns the router and file in which the subnet is configured.
@@ -85,18 +85,18 @@ func (s *Subnet) String() string {
 }
 
 // subnetInterface is a router interface in a subnet, with its address there and its evidence.
-type end struct {
+type subnetInterface struct {
 	*Router
 	*Interface
-	*clue
+	*evidence
 	address netip.Addr
 }
 
 // finder holds the state of one call of Find.
 type finder struct {
-	*customers
-	own     map[netip.Addr]bool // addresses of all given routers
-	subnets map[netip.Prefix][]end
+	*customerIndex
+	ownAddresses map[netip.Addr]bool // addresses of all given routers
+	subnets      map[netip.Prefix][]subnetInterface
 	// dynamic maps each subnet to the ranges in it from which dynamic BGP neighbours are accepted.
 	dynamic map[netip.Prefix][]netip.Prefix
 	out     []Subnet
@@ -105,23 +105,23 @@ type finder struct {
 // Find returns the classified subnets of the routers, sorted by prefix. It uses the existing
 // inventory documents in known to identify customers.
 func Find(routers []*Router, known []*pb.Document) []Subnet {
-	f := finder{customers: index(known), own: map[netip.Addr]bool{}, subnets: map[netip.Prefix][]end{}, dynamic: map[netip.Prefix][]netip.Prefix{}}
+	f := finder{customerIndex: newCustomerIndex(known), ownAddresses: map[netip.Addr]bool{}, subnets: map[netip.Prefix][]subnetInterface{}, dynamic: map[netip.Prefix][]netip.Prefix{}}
 	for _, r := range routers {
 		for _, i := range r.Interfaces {
 			for _, p := range i.Addresses {
-				f.own[p.Addr()] = true
+				f.ownAddresses[p.Addr()] = true
 			}
 		}
 	}
 	for _, r := range routers {
-		f.router(r)
+		f.addRouter(r)
 	}
 	for _, p := range slices.SortedFunc(maps.Keys(f.subnets), netip.Prefix.Compare) {
-		f.subnet(p, f.subnets[p])
+		f.classifySubnet(p, f.subnets[p])
 	}
 	var joined bart.Lite
 	for _, s := range f.out {
-		if s.Kind != Edge && !s.hosts {
+		if s.Kind != Edge && !s.keepsHostsMitigable {
 			joined.Insert(s.Prefix)
 		}
 	}
@@ -146,8 +146,8 @@ func isPrivate(a netip.Addr) bool {
 
 // classifySubnet determines the kind and customer of the subnet p from all interfaces in it, and
 // adds it to the result. Interfaces that are shut down count only if none is up.
-func (f *finder) subnet(p netip.Prefix, ends []end) {
-	if up := slices.DeleteFunc(slices.Clone(ends), func(e end) bool { return e.Down }); len(up) > 0 {
+func (f *finder) classifySubnet(p netip.Prefix, ends []subnetInterface) {
+	if up := slices.DeleteFunc(slices.Clone(ends), func(e subnetInterface) bool { return e.Down }); len(up) > 0 {
 		ends = up
 	}
 	first := ends[0]
@@ -155,50 +155,50 @@ func (f *finder) subnet(p netip.Prefix, ends []end) {
 		Prefix: p, Router: first.Name(), Interface: first.Interface.Name, VRF: first.VRF, Description: first.Description,
 		place: fmt.Sprintf("%s %s (%s:%d)", first.Name(), first.Interface.Name, first.File, first.Line),
 	}
-	all := newClue()
+	all := newEvidence()
 	routers := map[string]bool{}
 	for _, e := range ends {
 		routers[e.Name()] = true
 		if e.address.IsValid() {
 			s.Near = append(s.Near, e.address)
 		}
-		all.add(p, e.clue)
+		all.merge(p, e.evidence)
 	}
-	s.Near, all.far = distinct(s.Near), distinct(all.far)
-	s.Far = slices.DeleteFunc(slices.Clone(all.far), func(a netip.Addr) bool { return f.own[a] })
-	if other := opposite(p, s.Near); len(s.Far) == 0 && other.IsValid() {
+	s.Near, all.farAddresses = sortedUnique(s.Near), sortedUnique(all.farAddresses)
+	s.Far = slices.DeleteFunc(slices.Clone(all.farAddresses), func(a netip.Addr) bool { return f.ownAddresses[a] })
+	if other := otherHostAddress(p, s.Near); len(s.Far) == 0 && other.IsValid() {
 		s.Far = []netip.Addr{other}
 	}
 	_, owner, official := f.official.LookupPrefixLPM(p)
-	if isPrivate(p.Addr()) && !official && !slices.ContainsFunc(ends, func(e end) bool { return e.VRF == "" }) {
+	if isPrivate(p.Addr()) && !official && !slices.ContainsFunc(ends, func(e subnetInterface) bool { return e.VRF == "" }) {
 		// The subnet belongs to a private VRF. Its addresses may be reused, and no rule applies
 		// there.
 		return
 	}
-	switch s.Kind, s.Why = infrastructure(p, first.Interface, all, slices.Sorted(maps.Keys(routers))); {
+	switch s.Kind, s.Why = infrastructureKind(p, first.Interface, all, slices.Sorted(maps.Keys(routers))); {
 	case s.Kind != "":
 	case f.isLink(p, all, official):
 		s.Kind = Link
-		s.Customer, s.Why, s.disputed = f.whose(p, all)
+		s.Customer, s.Why, s.disputed = f.linkOwner(p, all)
 	default:
 		s.Kind = Network
 		s.Customer = owner
 		s.Why = "room for hosts"
 	}
 	containsOfficialHosts := s.Kind != Link && !importer.Narrow(p, 30, 126) && f.official.OverlapsPrefix(p)
-	s.hosts = s.Kind == Network || containsOfficialHosts
+	s.keepsHostsMitigable = s.Kind == Network || containsOfficialHosts
 	f.add(s)
-	if s.hosts {
-		f.farEnds(s, all.far)
+	if s.keepsHostsMitigable {
+		f.addFarEnds(s, all.farAddresses)
 	}
 }
 
 // isLink reports whether a subnet that is not infrastructure is a link, which is protected as a
 // whole.
-func (f *finder) isLink(p netip.Prefix, c *clue, official bool) bool {
+func (f *finder) isLink(p netip.Prefix, c *evidence, official bool) bool {
 	if importer.Narrow(p, 29, 64) {
 		routed := p.Addr().Is4() && c.routed4 || p.Addr().Is6() && c.routed6
-		hasRouter := routed || len(c.far)+len(f.dynamic[p]) > 0
+		hasRouter := routed || len(c.farAddresses)+len(f.dynamic[p]) > 0
 		return importer.Narrow(p, 30, 126) || !official || hasRouter
 	}
 	// If dynamic neighbours may use the whole subnet, any address in it may belong to a router.
@@ -207,12 +207,12 @@ func (f *finder) isLink(p netip.Prefix, c *clue, official bool) bool {
 
 // addFarEnds adds an Edge for each known router address and dynamic neighbour range in s, which is
 // not protected as a whole.
-func (f *finder) farEnds(s Subnet, far []netip.Addr) {
+func (f *finder) addFarEnds(s Subnet, far []netip.Addr) {
 	around := s.Prefix
 	s.Kind = Edge
 	s.Customer = ""
 	s.Near, s.Far = nil, nil
-	s.hosts = false
+	s.keepsHostsMitigable = false
 	for _, a := range far {
 		s.Prefix, s.Why = netip.PrefixFrom(a, a.BitLen()), "far end in "+around.String()
 		f.add(s)
@@ -220,26 +220,26 @@ func (f *finder) farEnds(s Subnet, far []netip.Addr) {
 	for _, p := range f.dynamic[around] {
 		s.Prefix = p
 		s.Why = "dynamic BGP neighbours in " + around.String()
-		s.hosts = !importer.Narrow(p, 24, 48)
+		s.keepsHostsMitigable = !importer.Narrow(p, 24, 48)
 		f.add(s)
 	}
 }
 
 // infrastructureKind returns Infrastructure or Exchange, with the evidence, if the subnet belongs
 // to the operator or to an Internet exchange. Otherwise it returns empty strings.
-func infrastructure(p netip.Prefix, first *Interface, all *clue, routers []string) (kind Kind, why string) {
+func infrastructureKind(p netip.Prefix, first *Interface, all *evidence, routers []string) (kind Kind, why string) {
 	narrow := importer.Narrow(p, 30, 126)
 	switch {
 	case isManagement(first):
 		return Infrastructure, "management"
 	case p.IsSingleIP() && len(first.Peers) == 0:
 		return Infrastructure, "loopback"
-	case all.ours:
+	case all.isCore:
 		return Infrastructure, "an IGP, LDP or iBGP runs there"
-	case narrow && len(all.strong) == 0 && len(routers) > 1:
+	case narrow && len(all.strongCustomers) == 0 && len(routers) > 1:
 		return Infrastructure, "joins " + strings.Join(routers, " and ")
-	case !narrow && len(all.systems) > 2:
-		return Exchange, fmt.Sprintf("BGP neighbours with %d AS numbers", len(all.systems))
+	case !narrow && len(all.peerASNs) > 2:
+		return Exchange, fmt.Sprintf("BGP neighbours with %d AS numbers", len(all.peerASNs))
 	}
 	return "", ""
 }
@@ -254,7 +254,7 @@ func (f *finder) add(s Subnet) {
 
 // otherHostAddress returns the remote address of a subnet with two usable addresses, if near holds
 // exactly one. Otherwise it returns the zero address.
-func opposite(p netip.Prefix, near []netip.Addr) netip.Addr {
+func otherHostAddress(p netip.Prefix, near []netip.Addr) netip.Addr {
 	if len(near) != 1 || p.Addr().BitLen()-p.Bits() > 2 || p.IsSingleIP() {
 		return netip.Addr{}
 	}
@@ -272,12 +272,12 @@ func opposite(p netip.Prefix, near []netip.Addr) netip.Addr {
 // precedence. Otherwise the evidence must point to exactly one customer; if it does not, customer
 // is empty and why lists the candidates. The link is disputed if the inventory names a customer and
 // the router's configuration points only to others.
-func (f *finder) whose(p netip.Prefix, c *clue) (customer, why string, disputed bool) {
-	found := maps.Clone(c.weak)
-	maps.Copy(found, c.strong)
+func (f *finder) linkOwner(p netip.Prefix, c *evidence) (customer, why string, disputed bool) {
+	found := maps.Clone(c.weakCustomers)
+	maps.Copy(found, c.strongCustomers)
 	for id := range found {
 		// A customer's link also serves the customers within it, so prefer the outer one.
-		for outer, steps := f.within[id], 0; outer != "" && outer != id && steps < 100; outer, steps = f.within[outer], steps+1 {
+		for outer, steps := f.parent[id], 0; outer != "" && outer != id && steps < 100; outer, steps = f.parent[outer], steps+1 {
 			if found[outer] != "" {
 				delete(found, id)
 				break
@@ -297,7 +297,7 @@ func (f *finder) whose(p netip.Prefix, c *clue) (customer, why string, disputed 
 	}
 	switch len(ids) {
 	case 0:
-		for _, as := range slices.Sorted(maps.Keys(c.systems)) {
+		for _, as := range slices.Sorted(maps.Keys(c.peerASNs)) {
 			words = append(words, fmt.Sprintf("AS %d", as))
 		}
 		return "", strings.Join(words, ", "), false
@@ -309,4 +309,4 @@ func (f *finder) whose(p netip.Prefix, c *clue) (customer, why string, disputed 
 
 // Name returns the router's name, or its file name if it has none. It resolves the ambiguity
 // between the embedded Router and Interface.
-func (e end) Name() string { return cmp.Or(e.Router.Name, e.File) }
+func (e subnetInterface) Name() string { return cmp.Or(e.Router.Name, e.File) }

@@ -8,11 +8,11 @@ import (
 
 // scanSetCommands calls f for each set and deactivate command in the output of Junos's `display
 // set`.
-func setCommands(all []line, f statement) {
+func scanSetCommands(all []configLine, f statementHandler) {
 	var w []string
 	for _, l := range all {
-		text, _ := uncomment(l.text, false)
-		switch w = words(w[:0], text); {
+		text, _ := stripComments(l.text, false)
+		switch w = appendTokens(w[:0], text); {
 		case len(w) == 0:
 		case w[0] == "set":
 			f(l.number, w[1:])
@@ -25,16 +25,16 @@ func setCommands(all []line, f statement) {
 
 // reportJunosHidden adds a finding for a part of the configuration that the router did not print,
 // unless that hierarchy cannot contain a subnet or a remote address.
-func (r *reading) junosHidden(number int, w []string) {
+func (r *parser) reportJunosHidden(number int, w []string) {
 	harmless := []string{"version", "system", "chassis", "snmp", "firewall", "policy-options", "class-of-service", "event-options", "forwarding-options"}
 	if !slices.Contains(harmless, w[0]) {
-		r.report(number, `a part is omitted: %s; save it with "show configuration | display omit", as a user who may view all of it`, phraseOf(w))
+		r.addFinding(number, `a part is omitted: %s; save it with "show configuration | display omit", as a user who may view all of it`, joinWords(w))
 	}
 }
 
 // parseJunosStatement parses a Junos statement. The brace syntax and `display set` yield the same
 // words.
-func (r *reading) junos(number int, w []string) {
+func (r *parser) parseJunosStatement(number int, w []string) {
 	inactive := slices.Contains(w, "inactive:")
 	if inactive || slices.Contains(w, "protect:") || slices.Contains(w, "replace:") {
 		w = slices.DeleteFunc(slices.Clone(w), func(s string) bool { return s == "inactive:" || s == "protect:" || s == "replace:" })
@@ -48,58 +48,58 @@ func (r *reading) junos(number int, w []string) {
 		w = w[2:]
 	}
 	switch {
-	case slices.Contains(w, hidden):
-		r.junosHidden(number, w)
+	case slices.Contains(w, hiddenMarker):
+		r.reportJunosHidden(number, w)
 	case len(w) > 1:
-		r.junosHierarchy(number, w, vrf, group, inactive)
+		r.parseJunosHierarchy(number, w, vrf, group, inactive)
 	}
 }
 
 // parseJunosHierarchy parses a Junos statement from which the enclosing group, logical system or
 // routing instance has been removed.
-func (r *reading) junosHierarchy(number int, w []string, vrf string, group, inactive bool) {
+func (r *parser) parseJunosHierarchy(number int, w []string, vrf string, group, inactive bool) {
 	switch w[0] {
 	case "interfaces":
-		r.junosInterface(number, w[1:], inactive)
+		r.parseJunosInterface(number, w[1:], inactive)
 	case "interface":
 		if vrf != "" {
-			r.at(w[1], "").VRF = strings.Clone(vrf)
+			r.interfaceNamed(w[1], "").VRF = strings.Clone(vrf)
 		}
 	case "system":
 		switch {
 		case w[1] != "host-name" || len(w) < 3:
 		case group:
 			// A group holds the host name of one of two routing engines.
-			r.name = strings.Clone(w[2])
+			r.fallbackName = strings.Clone(w[2])
 		default:
-			r.host(w[2])
+			r.setHostname(w[2])
 		}
 	case "routing-options":
-		r.junosRoute(vrf, w[1:])
+		r.parseJunosRoute(vrf, w[1:])
 	case "protocols":
 		switch {
 		case inactive:
 		case w[1] == "bgp":
-			r.bgp(vrf, w[2:])
+			r.parseBGPStatement(vrf, w[2:])
 		case slices.Contains([]string{"isis", "ospf", "ospf3", "ldp", "mpls", "rsvp"}, w[1]):
-			r.igp(vrf, w[2:])
+			r.parseIGPStatement(vrf, w[2:])
 		}
 	default:
 		// The output of `show configuration interfaces` lacks the leading keyword.
 		if slices.Contains([]string{"unit", "description", "disable"}, w[1]) {
-			r.junosInterface(number, w, inactive)
+			r.parseJunosInterface(number, w, inactive)
 		}
 	}
 }
 
-func (r *reading) junosInterface(number int, w []string, inactive bool) {
+func (r *parser) parseJunosInterface(number int, w []string, inactive bool) {
 	if strings.ContainsAny(w[0], "<*") || w[0] == "interface-range" || w[0] == "traceoptions" {
 		return // Interfaces do not inherit addresses from these blocks.
 	}
-	i := r.at(w[0], "")
+	i := r.interfaceNamed(w[0], "")
 	w = w[1:]
 	if len(w) > 1 && w[0] == "unit" {
-		i = r.at(i.Name+"."+w[1], "")
+		i = r.interfaceNamed(i.Name+"."+w[1], "")
 		w = w[2:]
 	}
 	isFamily := len(w) > 3 && w[0] == "family"
@@ -111,29 +111,29 @@ func (r *reading) junosInterface(number int, w []string, inactive bool) {
 	case w[0] == "disable":
 		i.Down = i.Down || !inactive
 	case isFamily && w[1] != "iso" && w[2] == "address":
-		p, used := prefix(w[3:])
+		p, used := parsePrefix(w[3:])
 		if a, err := netip.ParseAddr(w[3]); err == nil {
 			p, used = netip.PrefixFrom(a, a.BitLen()), 1
 		}
 		if used == 0 {
-			i.malformed(number, w[3], w)
+			i.handleMalformedAddress(number, w[3], w)
 			return
 		}
-		i.address(number, p)
-		i.mention(number, w[3+used:])
+		i.addAddress(number, p)
+		i.scanForAddresses(number, w[3+used:])
 	default:
-		i.mention(number, w)
+		i.scanForAddresses(number, w)
 	}
 }
 
 // parseJunosRoute parses a statement below routing-options: the AS number, or "static route PREFIX
 // next-hop ADDRESS", optionally below "rib NAME".
-func (r *reading) junosRoute(vrf string, w []string) {
+func (r *parser) parseJunosRoute(vrf string, w []string) {
 	if len(w) > 2 && w[0] == "rib" {
 		w = w[2:]
 	}
 	if len(w) > 1 && w[0] == "autonomous-system" && vrf == "" {
-		r.ASN = asn(w[1])
+		r.ASN = parseASN(w[1])
 	}
 	if len(w) < 5 || w[0] != "static" || w[1] != "route" {
 		return
@@ -145,12 +145,12 @@ func (r *reading) junosRoute(vrf string, w []string) {
 	if err != nil || w[3] != "next-hop" && w[3] != "qualified-next-hop" {
 		return
 	}
-	name := after(w, "interface")
+	name := wordAfter(w, "interface")
 	for _, hop := range w[4:] {
-		if a, ok := address(hop); ok {
-			r.route(Route{Prefix: p, NextHop: a, Interface: name, VRF: vrf})
+		if a, ok := parseAddress(hop); ok {
+			r.addRoute(Route{Prefix: p, NextHop: a, Interface: name, VRF: vrf})
 		} else if strings.Contains(hop, ".") {
-			r.route(Route{Prefix: p, Interface: hop, VRF: vrf})
+			r.addRoute(Route{Prefix: p, Interface: hop, VRF: vrf})
 		}
 		if w[3] == "qualified-next-hop" {
 			return

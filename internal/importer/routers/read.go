@@ -22,10 +22,10 @@ func Read(file, text string) ([]*Router, []importer.Finding, error) {
 		// pager.
 		text = strings.ReplaceAll(text, "\r", "\n")
 	}
-	r := reading{file: file, budget: &budget{}}
-	all, err := split(text)
+	r := parser{file: file, budget: &objectBudget{}}
+	all, err := splitConfigurations(text)
 	for _, c := range all {
-		err = cmp.Or(err, r.configuration(c))
+		err = cmp.Or(err, r.parseConfiguration(c))
 		if r.budget.err != nil {
 			return nil, nil, fmt.Errorf("cannot read %s: %w", file, r.budget.err)
 		}
@@ -36,13 +36,13 @@ func Read(file, text string) ([]*Router, []importer.Finding, error) {
 			one.Name = strings.TrimSuffix(one.Name, path.Ext(one.Name))
 		}
 		for _, i := range one.Interfaces {
-			for _, m := range i.unknown {
-				r.report(m.line, "address on %s not understood: %s", i.Name, m.text)
+			for _, m := range i.unparsed {
+				r.addFinding(m.line, "address on %s not understood: %s", i.Name, m.text)
 			}
 		}
 	}
 	if len(r.findings) > maxFindings {
-		err = cmp.Or(err, overLimit(maxFindings, "lines that are not understood"))
+		err = cmp.Or(err, limitError(maxFindings, "lines that are not understood"))
 	}
 	if err != nil {
 		return r.routers, r.findings, fmt.Errorf("cannot read all of %s: %w", file, err)
@@ -55,7 +55,7 @@ func Read(file, text string) ([]*Router, []importer.Finding, error) {
 
 // addFinding records a finding about the line with the given number. It stops recording once
 // maxFindings is exceeded.
-func (r *reading) report(number int, format string, args ...any) {
+func (r *parser) addFinding(number int, format string, args ...any) {
 	if len(r.findings) <= maxFindings {
 		r.findings = append(r.findings, importer.Finding{Place: fmt.Sprintf("%s:%d", r.file, number), Text: fmt.Sprintf(format, args...)})
 	}
@@ -68,22 +68,22 @@ var (
 )
 
 // parser holds the state of one call of Read.
-type reading struct {
+type parser struct {
 	file   string
-	budget *budget
-	*builder
+	budget *objectBudget
+	*routerBuilder
 	routers  []*Router
 	findings []importer.Finding
 }
 
 // parseConfiguration detects the syntax of one configuration, parses it and appends its routers to
 // r.routers.
-func (r *reading) configuration(c configuration) error {
-	r.builder = newBuilder(r.file, r.budget)
-	r.name = c.host
-	before, kind := len(r.routers), syntaxOf(c.lines)
-	cut := c.truncated(kind)
-	if cut != nil && kind != junosBraces && len(c.lines) > 0 {
+func (r *parser) parseConfiguration(c configuration) error {
+	r.routerBuilder = newBuilder(r.file, r.budget)
+	r.fallbackName = c.host
+	before, kind := len(r.routers), detectSyntax(c.lines)
+	truncatedErr := c.checkComplete(kind)
+	if truncatedErr != nil && kind != junosBraces && len(c.lines) > 0 {
 		// Drop the last line, because it may be cut off anywhere, for example after the /3 of a
 		// /30.
 		c.lines = c.lines[:len(c.lines)-1]
@@ -91,43 +91,43 @@ func (r *reading) configuration(c configuration) error {
 	var err error
 	switch kind {
 	case junosBraces:
-		err = braces(c.lines, false, r.budget.guard(r.junos))
+		err = scanBraces(c.lines, false, r.budget.guard(r.parseJunosStatement))
 	case junosSet:
-		setCommands(c.lines, r.budget.guard(r.junos))
+		scanSetCommands(c.lines, r.budget.guard(r.parseJunosStatement))
 	case srosBraces:
-		if n := len(c.lines); braces(c.lines, true, func(int, []string) {}) != nil && n > 0 && !strings.HasSuffix(c.lines[n-1].text, "}") {
-			c.lines, cut = c.lines[:n-1], errBraces
+		if n := len(c.lines); scanBraces(c.lines, true, func(int, []string) {}) != nil && n > 0 && !strings.HasSuffix(c.lines[n-1].text, "}") {
+			c.lines, truncatedErr = c.lines[:n-1], errBraces
 		}
-		err = braces(c.lines, true, r.budget.guard(r.sros))
+		err = scanBraces(c.lines, true, r.budget.guard(r.parseSROSStatement))
 	case srosClassic:
-		err = indented(c.lines, true, r.budget.guard(r.sros))
+		err = scanIndented(c.lines, true, r.budget.guard(r.parseSROSStatement))
 	case cisco:
-		if lost(c.lines) {
+		if hasLostIndentation(c.lines) {
 			return errIndent
 		}
-		if c.linux {
+		if c.hasDebianInterfaces {
 			indentStanzas(c.lines)
 		}
-		err = indented(c.lines, false, r.budget.guard(r.cisco))
-	case unknown:
+		err = scanIndented(c.lines, false, r.budget.guard(r.parseCiscoStatement))
+	case unknownSyntax:
 	}
-	r.end()
+	r.finishRouter()
 	if err == nil {
-		r.unplaced(c.lines, r.routers[before:])
+		r.reportUnassignedAddresses(c.lines, r.routers[before:])
 	}
-	return cmp.Or(err, cut)
+	return cmp.Or(err, truncatedErr)
 }
 
 // reportUnassignedAddresses adds a finding for each line with an interface address that none of the
 // parsed interfaces has, which means that its context was not understood.
-func (r *reading) unplaced(all []line, found []*Router) {
+func (r *parser) reportUnassignedAddresses(all []configLine, found []*Router) {
 	known, reported := map[netip.Prefix]bool{}, map[int]bool{}
 	for _, one := range found {
 		for _, i := range one.Interfaces {
 			for _, p := range i.Addresses {
 				known[p.Masked()] = true
 			}
-			for _, m := range i.unknown {
+			for _, m := range i.unparsed {
 				reported[m.line] = true
 			}
 		}
@@ -136,7 +136,7 @@ func (r *reading) unplaced(all []line, found []*Router) {
 		p := interfaceAddress(l.text, all[min(n+1, len(all)-1)].text)
 		isGlobal := p.IsValid() && p.Addr().IsGlobalUnicast()
 		if isGlobal && !known[p.Masked()] && !reported[l.number] {
-			r.report(l.number, "address of an unknown interface: %s", clip(l.text))
+			r.addFinding(l.number, "address of an unknown interface: %s", truncateWord(l.text))
 		}
 	}
 }
@@ -150,7 +150,7 @@ func interfaceAddress(text, next string) netip.Prefix {
 	if hasPrefix(next, "netmask ", "prefix-length ") {
 		text += " " + next
 	}
-	w := slices.DeleteFunc(words(nil, text), func(s string) bool { return s == "virtual" || s == "{" })
+	w := slices.DeleteFunc(appendTokens(nil, text), func(s string) bool { return s == "virtual" || s == "{" })
 	at := slices.IndexFunc(w, func(s string) bool { return abbreviates(s, "address", 3) })
 	isIPCommand := len(w) > 2 && (w[0] == "ip" || w[0] == "ipv6")
 	if isIPCommand && abbreviates(w[1], "address", 1) {
@@ -159,10 +159,10 @@ func interfaceAddress(text, next string) netip.Prefix {
 	if at < 0 {
 		return netip.Prefix{}
 	}
-	p, _ := prefix(w[at+1:])
+	p, _ := parsePrefix(w[at+1:])
 	if at+3 < len(w) && (w[at+2] == "netmask" || w[at+2] == "prefix-length") {
-		a, _ := address(w[at+1])
-		p = netip.PrefixFrom(a, length(w[at+3]))
+		a, _ := parseAddress(w[at+1])
+		p = netip.PrefixFrom(a, parsePrefixLength(w[at+3]))
 	}
 	// A prefix without host bits is a packet or route filter, not an interface address.
 	lacksHostBits := p == p.Masked() && p.Bits()+1 < p.Addr().BitLen()
@@ -174,16 +174,16 @@ func interfaceAddress(text, next string) netip.Prefix {
 
 // setHostname sets the name of the current router. If that router already has another name and has
 // interfaces, it starts a new router.
-func (r *reading) host(name string) {
+func (r *parser) setHostname(name string) {
 	if r.Name != "" && r.Name != name && len(r.Interfaces) > 0 {
-		r.end()
-		r.builder = newBuilder(r.file, r.budget)
+		r.finishRouter()
+		r.routerBuilder = newBuilder(r.file, r.budget)
 	}
 	r.Name = strings.Clone(name)
 }
 
-func (r *reading) end() {
-	if one := r.router(); one != nil {
+func (r *parser) finishRouter() {
+	if one := r.build(); one != nil {
 		r.routers = append(r.routers, one)
 	}
 }
@@ -191,7 +191,7 @@ func (r *reading) end() {
 type syntax int
 
 const (
-	unknown syntax = iota
+	unknownSyntax syntax = iota
 	junosBraces
 	junosSet
 	srosBraces
@@ -200,7 +200,7 @@ const (
 )
 
 // detectSyntax returns the syntax of a configuration, based on the first line that identifies one.
-func syntaxOf(all []line) syntax {
+func detectSyntax(all []configLine) syntax {
 	block := false // true once a line has opened a block
 	for _, l := range all {
 		first, rest, _ := strings.Cut(l.text, " ")
@@ -216,12 +216,12 @@ func syntaxOf(all []line) syntax {
 		case block && first != "}" && !strings.HasPrefix(first, "/*"):
 			return srosBraces
 		default:
-			if s := syntaxByWord(first, rest); s != unknown {
+			if s := syntaxByWord(first, rest); s != unknownSyntax {
 				return s
 			}
 		}
 	}
-	return unknown
+	return unknownSyntax
 }
 
 // syntaxByWord returns the syntax that a line outside of braces implies, given its first word and
@@ -253,12 +253,12 @@ func syntaxByWord(first, rest string) syntax {
 	if first[0] == '!' || abbreviates(first, "interface", 3) {
 		return cisco
 	}
-	return unknown
+	return unknownSyntax
 }
 
 // hasLostIndentation reports whether no line is indented although an interface statement is
 // followed by an address line.
-func lost(all []line) bool {
+func hasLostIndentation(all []configLine) bool {
 	inside, address := false, false
 	for _, l := range all {
 		if l.indent > 0 {

@@ -46,18 +46,18 @@ type Interface struct {
 	Core      bool           // true if an IGP or LDP is active on it
 	Line      int            // line number of the first address
 
-	budget  *budget
-	unknown []mention // unparsed holds the lines with an address that were not understood.
-	seen    []mention
+	budget   *objectBudget
+	unparsed []addressMention // unparsed holds the lines with an address that were not understood.
+	mentions []addressMention
 	// partialAddresses holds the addresses whose prefix length is still missing, and the lengths
 	// whose address is.
-	parts   map[string]part
-	passive bool
-	service string
+	partialAddresses map[string]partialAddress
+	passive          bool
+	service          string
 }
 
 // partialAddress collects an address and its prefix length, which may be in separate statements.
-type part struct {
+type partialAddress struct {
 	netip.Addr
 	bits  int
 	sized bool
@@ -65,7 +65,7 @@ type part struct {
 
 // addressMention is an address in an unrecognized statement. The line is reported as not understood
 // unless the address is in one of the interface's subnets.
-type mention struct {
+type addressMention struct {
 	netip.Addr
 	line int
 	text string
@@ -96,28 +96,28 @@ type Route struct {
 }
 
 // routerBuilder assembles a Router from the statements of its configuration, in any order.
-type builder struct {
+type routerBuilder struct {
 	*Router
-	budget *budget
+	budget *objectBudget
 	// fallbackName is the host name from a prompt or a Junos group. It is used if the configuration
 	// sets no other name.
-	name       string
-	interfaces map[string]*Interface
-	neighbours map[string]*Neighbour // neighbours and neighbour groups
+	fallbackName string
+	interfaces   map[string]*Interface
+	neighbours   map[string]*Neighbour // neighbours and neighbour groups
 	// services holds the descriptions of SR OS services and customers, and the customer of each
 	// service.
 	services map[string]string
 }
 
-func newBuilder(file string, limit *budget) *builder {
-	return &builder{
+func newBuilder(file string, limit *objectBudget) *routerBuilder {
+	return &routerBuilder{
 		Router: &Router{File: file}, budget: limit, interfaces: map[string]*Interface{}, neighbours: map[string]*Neighbour{}, services: map[string]string{},
 	}
 }
 
 // interfaceNamed returns the interface with the given name, and creates it if necessary. The VRF is
 // part of the key, because SR OS allows the same name in several VRFs.
-func (b *builder) at(name, vrf string) *Interface {
+func (b *routerBuilder) interfaceNamed(name, vrf string) *Interface {
 	key := vrf + " " + name
 	i := b.interfaces[key]
 	if i == nil {
@@ -131,7 +131,7 @@ func (b *builder) at(name, vrf string) *Interface {
 
 // addAddress adds a local address to the interface. It ignores link-local, loopback and duplicate
 // addresses.
-func (i *Interface) address(line int, p netip.Prefix) {
+func (i *Interface) addAddress(line int, p netip.Prefix) {
 	if p.Addr().Is4In6() {
 		p = netip.PrefixFrom(p.Addr().Unmap(), max(p.Bits()-96, 0))
 	}
@@ -143,36 +143,36 @@ func (i *Interface) address(line int, p netip.Prefix) {
 	}
 	i.Addresses = append(i.Addresses, p)
 	if i.budget.spend(); len(i.Addresses) > maxAddresses {
-		i.budget.err = overLimit(maxAddresses, "addresses on "+i.Name)
+		i.budget.err = limitError(maxAddresses, "addresses on "+i.Name)
 	}
 }
 
 // scanForAddresses looks for addresses in a statement that does not set an interface address. It
 // records tunnel endpoints and peers, and ignores statements about servers and filters. It stores
 // any other address in i.mentions.
-func (i *Interface) mention(line int, w []string) {
+func (i *Interface) scanForAddresses(line int, w []string) {
 	for n, word := range w {
 		switch word {
 		case "tunnel", "ip-tunnel", "gre-tunnel", "endpoint", "tunnel-endpoint":
-			i.farEnd(&i.Tunnels, after(w, "destination", "remote-ip", "backup-remote-ip", "endpoint", "tunnel-endpoint"))
+			i.addFarEnd(&i.Tunnels, wordAfter(w, "destination", "remote-ip", "backup-remote-ip", "endpoint", "tunnel-endpoint"))
 			return
 		case "unnumbered", "unnumbered-address":
-			i.farEnd(&i.Peers, after(w, "destination"))
+			i.addFarEnd(&i.Peers, wordAfter(w, "destination"))
 			return
 		case "helper-address", "relay", "dhcp", "dhcp-relay", "dhcp6-relay", "server", "dhcpv6", "access-group", "filter", "flow", "source-address",
 			"vxlan", "nat", "igmp", "pim", "multicast", "bfd", "bfd-liveness-detection", "description", "area", "track", "dns-nameservers", "dns-server", "rdnss",
 			"local", "tunnel-local", "vxlan-local-tunnelip", "clagd-backup-ip", "clagd-vxlan-anycast-ip":
 			return
 		case "destination", "arp", "ndp", "static-arp", "peer", "pointopoint":
-			if i.farEnd(&i.Peers, after(w[n:], word)) {
+			if i.addFarEnd(&i.Peers, wordAfter(w[n:], word)) {
 				return
 			}
 		}
 		if !strings.ContainsAny(word, ".:") {
 			continue
 		}
-		if a, ok := address(word); ok && a.IsGlobalUnicast() {
-			i.seen = append(i.seen, mention{a, line, phraseOf(w)})
+		if a, ok := parseAddress(word); ok && a.IsGlobalUnicast() {
+			i.mentions = append(i.mentions, addressMention{a, line, joinWords(w)})
 			i.budget.spend()
 			return
 		}
@@ -180,8 +180,8 @@ func (i *Interface) mention(line int, w []string) {
 }
 
 // addFarEnd appends word to list if it is a global unicast address, and reports whether it is.
-func (i *Interface) farEnd(list *[]netip.Addr, word string) bool {
-	a, _ := address(word)
+func (i *Interface) addFarEnd(list *[]netip.Addr, word string) bool {
+	a, _ := parseAddress(word)
 	if a.IsGlobalUnicast() {
 		*list = append(*list, a)
 		i.budget.spend()
@@ -190,28 +190,28 @@ func (i *Interface) farEnd(list *[]netip.Addr, word string) bool {
 }
 
 // addUnparsedLine records a line with an address that was not understood.
-func (i *Interface) unread(line int, text string) {
-	i.unknown = append(i.unknown, mention{line: line, text: text})
+func (i *Interface) addUnparsedLine(line int, text string) {
+	i.unparsed = append(i.unparsed, addressMention{line: line, text: text})
 	i.budget.spend()
 }
 
 // handleMalformedAddress handles an address statement whose value is not a prefix. The value is
 // either a keyword such as dhcp, or a damaged or redacted address, which is recorded as not
 // understood.
-func (i *Interface) malformed(line int, value string, w []string) {
-	if a, _ := address(value); !a.IsLinkLocalUnicast() && strings.ContainsAny(value, ".:<{$") {
-		i.unread(line, phraseOf(w))
+func (i *Interface) handleMalformedAddress(line int, value string, w []string) {
+	if a, _ := parseAddress(value); !a.IsLinkLocalUnicast() && strings.ContainsAny(value, ".:<{$") {
+		i.addUnparsedLine(line, joinWords(w))
 		return
 	}
-	i.mention(line, w)
+	i.scanForAddresses(line, w)
 }
 
 // joinWords joins words with spaces and truncates the result. It returns a copy, so that the file's
 // text can be garbage-collected.
-func phraseOf(w []string) string { return strings.Clone(clip(strings.Join(w, " "))) }
+func joinWords(w []string) string { return strings.Clone(truncateWord(strings.Join(w, " "))) }
 
 // wordAfter returns the word that follows the first occurrence of any of the keywords, or "".
-func after(w []string, keywords ...string) string {
+func wordAfter(w []string, keywords ...string) string {
 	for n := 1; n < len(w); n++ {
 		if slices.Contains(keywords, w[n-1]) {
 			return w[n]
@@ -222,20 +222,20 @@ func after(w []string, keywords ...string) string {
 
 // parseScopedAddress parses an address that may include an interface name: fe80::2%eth1, or
 // fe80::2-NAME in SR OS. If the name is quoted, it is in the next word.
-func scoped(w []string) (a netip.Addr, name string) {
+func parseScopedAddress(w []string) (a netip.Addr, name string) {
 	text := w[0]
 	if at := strings.IndexAny(text, "%-"); at >= 0 {
 		if text, name = text[:at], text[at+1:]; name == "" && len(w) > 1 {
 			name = w[1]
 		}
 	}
-	a, _ = address(text)
+	a, _ = parseAddress(text)
 	return a, strings.Clone(name)
 }
 
 // parseAddress parses an IP address. It ignores a prefix length, a zone and surrounding
 // punctuation.
-func address(word string) (netip.Addr, bool) {
+func parseAddress(word string) (netip.Addr, bool) {
 	word, _, _ = strings.Cut(strings.Trim(word, `[]",;`), "/")
 	a, err := netip.ParseAddr(word)
 	return a.Unmap().WithZone(""), err == nil
@@ -243,7 +243,7 @@ func address(word string) (netip.Addr, bool) {
 
 // parsePrefix parses a prefix at the beginning of w, written as 192.0.2.1/30 or as 192.0.2.1
 // 255.255.255.252. It also returns the number of words used, which is 0 if there is no prefix.
-func prefix(w []string) (netip.Prefix, int) {
+func parsePrefix(w []string) (netip.Prefix, int) {
 	if len(w) == 0 {
 		return netip.Prefix{}, 0
 	}
@@ -258,7 +258,7 @@ func prefix(w []string) (netip.Prefix, int) {
 		// The next word is an administrative distance or a keyword, not a netmask.
 		return netip.Prefix{}, 0
 	}
-	bits := length(w[1])
+	bits := parsePrefixLength(w[1])
 	if bits < 0 {
 		return netip.Prefix{}, 0
 	}
@@ -266,7 +266,7 @@ func prefix(w []string) (netip.Prefix, int) {
 }
 
 // parsePrefixLength parses a prefix length or an IPv4 netmask. It returns -1 if word is neither.
-func length(word string) int {
+func parsePrefixLength(word string) int {
 	if n, err := strconv.Atoi(word); err == nil && n <= 128 {
 		return n
 	}
@@ -285,7 +285,7 @@ func length(word string) int {
 
 // parseASN parses an AS number in plain or asdot notation (RFC 5396). It returns 0 if word is not a
 // number.
-func asn(word string) uint32 {
+func parseASN(word string) uint32 {
 	var high, low uint32
 	if n, err := fmt.Sscanf(word, "%d.%d", &high, &low); err == nil && n == 2 {
 		return high<<16 | low
@@ -298,7 +298,7 @@ func asn(word string) uint32 {
 
 // addRoute adds a static route. If the route repeats the previous one, it only updates that route's
 // description.
-func (b *builder) route(r Route) {
+func (b *routerBuilder) addRoute(r Route) {
 	if n := len(b.Routes); n > 0 {
 		last := &b.Routes[n-1]
 		if last.Prefix == r.Prefix && last.NextHop == r.NextHop && last.VRF == r.VRF && last.Interface == r.Interface {
@@ -314,10 +314,10 @@ func (b *builder) route(r Route) {
 }
 
 // addListenRanges records the prefixes in a statement about dynamic BGP neighbours.
-func (b *builder) listen(vrf string, w []string) {
+func (b *routerBuilder) addListenRanges(vrf string, w []string) {
 	for _, word := range w {
 		if word == "all" {
-			b.listen(vrf, []string{"0.0.0.0/0", "::/0"})
+			b.addListenRanges(vrf, []string{"0.0.0.0/0", "::/0"})
 		} else if p, err := netip.ParsePrefix(word); err == nil {
 			b.Listens = append(b.Listens, Route{Prefix: p.Masked(), VRF: strings.Clone(vrf)})
 			b.budget.spend()
@@ -327,7 +327,7 @@ func (b *builder) listen(vrf string, w []string) {
 
 // neighbourEntry returns the neighbour or group with the given scope and name, and creates it if
 // necessary.
-func (b *builder) entry(scope, name, vrf string) *Neighbour {
+func (b *routerBuilder) neighbourEntry(scope, name, vrf string) *Neighbour {
 	key := scope + " " + name
 	if b.neighbours[key] == nil {
 		b.neighbours[key] = &Neighbour{VRF: strings.Clone(vrf)}
@@ -338,24 +338,24 @@ func (b *builder) entry(scope, name, vrf string) *Neighbour {
 
 // parseNeighbour returns the neighbour that the words after the keyword "neighbor" identify. The
 // argument group is the enclosing neighbour group, or nil.
-func (b *builder) peer(vrf string, w []string, group *Neighbour) *Neighbour {
+func (b *routerBuilder) parseNeighbour(vrf string, w []string, group *Neighbour) *Neighbour {
 	var n *Neighbour
-	switch a, name := scoped(w); {
+	switch a, name := parseScopedAddress(w); {
 	case a.IsValid() && strings.HasPrefix(strings.TrimLeft(w[0], "0123456789abcdefABCDEF.:"), "/"):
 		// In IOS XR, a prefix is a range for dynamic neighbours.
-		b.listen(vrf, w[:1])
+		b.addListenRanges(vrf, w[:1])
 		return &Neighbour{}
 	case a.IsLinkLocalUnicast():
 		// Several interfaces may have a neighbour with the same link-local address.
-		name = cmp.Or(name, strings.Clone(after(w, "interface", "local-interface", "update-source")))
-		n = b.entry(vrf, a.String()+" "+name, vrf)
+		name = cmp.Or(name, strings.Clone(wordAfter(w, "interface", "local-interface", "update-source")))
+		n = b.neighbourEntry(vrf, a.String()+" "+name, vrf)
 		n.Address, n.Interface = a, name
 	case a.IsValid():
-		n = b.entry(vrf, w[0], vrf)
+		n = b.neighbourEntry(vrf, w[0], vrf)
 		n.Address = a
 	default: // The word is an interface name, or the name of an EOS or FRR peer group.
-		name = cmp.Or(after(w[:min(len(w), 2)], "interface"), w[0])
-		n = b.entry("", name, vrf)
+		name = cmp.Or(wordAfter(w[:min(len(w), 2)], "interface"), w[0])
+		n = b.neighbourEntry("", name, vrf)
 		n.Interface = strings.Clone(name)
 	}
 	if group != nil {
@@ -366,7 +366,7 @@ func (b *builder) peer(vrf string, w []string, group *Neighbour) *Neighbour {
 
 // parseBGPStatement parses a statement about a BGP neighbour or neighbour group. All vendors use
 // nearly the same keywords.
-func (b *builder) bgp(vrf string, w []string) {
+func (b *routerBuilder) parseBGPStatement(vrf string, w []string) {
 	var peer, group *Neighbour
 	for len(w) > 1 {
 		at := cmp.Or(peer, group)
@@ -377,24 +377,24 @@ func (b *builder) bgp(vrf string, w []string) {
 		case word == "vrf" && at == nil:
 			vrf = value
 		case abbreviates(word, "neighbor", 3) && peer == nil:
-			peer = b.peer(vrf, w[1:], group)
+			peer = b.parseNeighbour(vrf, w[1:], group)
 		case slices.Contains([]string{"listen", "allow", "dynamic-neighbor"}, word) && peer == nil:
-			b.listen(vrf, w[1:])
+			b.addListenRanges(vrf, w[1:])
 			return
 		case namesPeerGroup && peer != nil:
 			peer.group, used = strings.Clone(w[2]), 3
 		case slices.Contains([]string{"group", "neighbor-group", "session-group", "peer-group"}, word) && peer != nil:
 			peer.group = strings.Clone(value)
 		case slices.Contains([]string{"group", "neighbor-group", "session-group"}, word):
-			group = b.entry("", value, vrf)
+			group = b.neighbourEntry("", value, vrf)
 			group.group = strings.Clone(value)
 		case at == nil:
 			used = 1
 		case abbreviates(word, "description", 4):
-			at.Description = phraseOf(w[1:])
+			at.Description = joinWords(w[1:])
 			return
 		case abbreviates(word, "remote-as", 5) || word == "peer-as":
-			at.ASN = asn(value)
+			at.ASN = parseASN(value)
 			at.internal, at.external = value == "internal", value == "external"
 		case word == "type":
 			at.internal, at.external = value == "internal", value == "external"
@@ -407,12 +407,12 @@ func (b *builder) bgp(vrf string, w []string) {
 
 // parseIGPStatement parses a statement that enables an IGP or MPLS protocol on an interface, and
 // marks the interface as core. It ignores statements in a VRF.
-func (b *builder) igp(vrf string, w []string) {
+func (b *routerBuilder) parseIGPStatement(vrf string, w []string) {
 	at := slices.Index(w, "interface")
 	if at < 0 || at+1 >= len(w) || vrf != "" {
 		return
 	}
-	i := b.at(w[at+1], "")
+	i := b.interfaceNamed(w[at+1], "")
 	i.Core = true
 	p := slices.Index(w, "passive")
 	negated := p+1 < len(w) && (w[p+1] == "false" || w[p+1] == "disable")
@@ -423,7 +423,7 @@ func (b *builder) igp(vrf string, w []string) {
 
 // build resolves the settings that interfaces and neighbours inherit, and returns the finished
 // router. It returns nil if the router has no interfaces and no neighbours.
-func (b *builder) router() *Router {
+func (b *routerBuilder) build() *Router {
 	var physical map[string]*Interface
 	for _, i := range b.Interfaces {
 		if name, unit := strings.CutSuffix(i.Name, ".0"); unit {
@@ -441,8 +441,8 @@ func (b *builder) router() *Router {
 		i.finish()
 		i.Service = strings.TrimSpace(b.services["text "+i.service] + " " + b.services[b.services[i.service]])
 	}
-	b.Interfaces = slices.DeleteFunc(b.Interfaces, func(i *Interface) bool { return len(i.Addresses)+len(i.Peers)+len(i.Tunnels)+len(i.unknown) == 0 })
-	names := b.names()
+	b.Interfaces = slices.DeleteFunc(b.Interfaces, func(i *Interface) bool { return len(i.Addresses)+len(i.Peers)+len(i.Tunnels)+len(i.unparsed) == 0 })
+	names := b.interfacesByName()
 	for _, n := range b.neighbours {
 		g := b.neighbours[" "+n.group]
 		if g == n || g == nil {
@@ -466,7 +466,7 @@ func (b *builder) router() *Router {
 		return cmp.Or(a.Address.Compare(b.Address), cmp.Compare(a.VRF, b.VRF), cmp.Compare(a.Interface, b.Interface))
 	})
 	if b.Name == "" {
-		b.Name = b.name
+		b.Name = b.fallbackName
 	}
 	if len(b.Interfaces)+len(b.Neighbours) == 0 {
 		return nil
@@ -478,28 +478,28 @@ func (b *builder) router() *Router {
 // addresses and mentions outside its subnets as not understood.
 func (i *Interface) finish() {
 	i.Core = i.Core && !i.passive
-	for _, p := range i.parts {
+	for _, p := range i.partialAddresses {
 		if p.IsGlobalUnicast() {
-			i.unread(i.Line, p.String()+" without a prefix length")
+			i.addUnparsedLine(i.Line, p.String()+" without a prefix length")
 		}
 	}
-	for _, m := range i.seen {
+	for _, m := range i.mentions {
 		if !slices.ContainsFunc(i.Addresses, func(p netip.Prefix) bool { return p.Contains(m.Addr) }) {
-			i.unread(m.line, m.text)
+			i.addUnparsedLine(m.line, m.text)
 		}
 	}
-	i.seen, i.parts = nil, nil
-	i.Peers = distinct(i.Peers)
+	i.mentions, i.partialAddresses = nil, nil
+	i.Peers = sortedUnique(i.Peers)
 }
 
 // sortedUnique sorts the addresses in place and removes duplicates.
-func distinct(all []netip.Addr) []netip.Addr {
+func sortedUnique(all []netip.Addr) []netip.Addr {
 	slices.SortFunc(all, netip.Addr.Compare)
 	return slices.Compact(all)
 }
 
 // interfacesByName returns the interfaces, keyed both by name and by shortName.
-func (r *Router) names() map[string]*Interface {
+func (r *Router) interfacesByName() map[string]*Interface {
 	out := map[string]*Interface{}
 	for _, i := range r.Interfaces {
 		out[i.Name], out[shortName(i.Name)] = i, i
@@ -517,7 +517,7 @@ func shortName(name string) string {
 
 // subnetsByVRF returns, for each VRF, a table that maps connected subnets and peer addresses to
 // their interface.
-func (r *Router) nets() map[string]*bart.Table[*Interface] {
+func (r *Router) subnetsByVRF() map[string]*bart.Table[*Interface] {
 	out := map[string]*bart.Table[*Interface]{}
 	for _, i := range r.Interfaces {
 		if out[i.VRF] == nil {

@@ -14,12 +14,12 @@ import (
 func set(text string) string {
 	var out strings.Builder
 	out.WriteString("set version 23.4R2.13\n")
-	var all []line
-	parts, _ := split(text) // the samples are intact
+	var all []configLine
+	parts, _ := splitConfigurations(text) // the samples are intact
 	for _, c := range parts {
 		all = append(all, c.lines...)
 	}
-	_ = braces(all, false, func(_ int, w []string) {
+	_ = scanBraces(all, false, func(_ int, w []string) {
 		verb := "set"
 		quoted := make([]string, 0, len(w))
 		for _, one := range w {
@@ -149,9 +149,9 @@ func TestNotUnderstood(t *testing.T) {
 		{"a whole router after its command", "ann@pe1> show configuration | display set | no-more\nDec 21 12:00:00\n" + set(junosText), ""},
 		{"the shortest abbreviations", "hostname pe1\nin eth1\n ip a 192.0.2.1/30\n", "x:3: address of an unknown interface"},
 		{"many lines", strings.Repeat("!\n", maxLines+1), "more than 3000000 lines"},
-		{"a long line", strings.Repeat("a ", maxLine), "bytes in line 1"},
+		{"a long line", strings.Repeat("a ", maxLineBytes), "bytes in line 1"},
 		{"unclosed braces", "version 1;\n" + strings.Repeat("interfaces {\n", 1000), "nested more than 64"},
-		{"an endless statement", "version 1;\n" + strings.Repeat("a b c d e\n", maxStatement/4), "words in the statement"},
+		{"an endless statement", "version 1;\n" + strings.Repeat("a b c d e\n", maxStatementWords/4), "words in the statement"},
 		{"many routes", strings.Repeat("set routing-options static route ::/0 next-hop "+strings.Repeat("a.1 a.2 ", 500)+"\n", maxObjects/1000+1), "more than 300000 interfaces"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

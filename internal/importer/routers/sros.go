@@ -8,7 +8,7 @@ import (
 )
 
 // parseSROSStatement parses an SR OS statement in the syntax of the classic CLI or of MD-CLI.
-func (r *reading) sros(number int, w []string) {
+func (r *parser) parseSROSStatement(number int, w []string) {
 	if len(w) > 0 && (w[0] == "configure" || w[0] == "/configure") {
 		w = w[1:]
 	}
@@ -21,7 +21,7 @@ func (r *reading) sros(number int, w []string) {
 	switch w[0] {
 	case "system":
 		if w[1] == "name" && len(w) > 2 {
-			r.host(w[2])
+			r.setHostname(w[2])
 		}
 	case "router":
 		vrf := ""
@@ -31,15 +31,15 @@ func (r *reading) sros(number int, w []string) {
 		case "management", "vpls-management":
 			vrf, w = w[1], w[1:]
 		}
-		r.srosContext(number, vrf, "", w[1:])
+		r.parseSROSRoutingInstance(number, vrf, "", w[1:])
 	case "service":
-		r.srosService(number, w[1:])
+		r.parseSROSService(number, w[1:])
 	}
 }
 
 // parseSROSService parses a service of the form ies|vprn|vpls ID [name NAME] [customer ID] [vpn ID]
 // [create] …. It also stores the descriptions of the customers that are defined on the router.
-func (r *reading) srosService(number int, w []string) {
+func (r *parser) parseSROSService(number int, w []string) {
 	if len(w) < 3 {
 		return
 	}
@@ -81,40 +81,40 @@ func (r *reading) srosService(number int, w []string) {
 		}
 		break
 	}
-	r.srosContext(number, vrf, kind+" "+id, w)
+	r.parseSROSRoutingInstance(number, vrf, kind+" "+id, w)
 }
 
 // parseSROSRoutingInstance parses the statements that the base router and services have in common:
 // interfaces, static routes and routing protocols.
-func (r *reading) srosContext(number int, vrf, service string, w []string) {
+func (r *parser) parseSROSRoutingInstance(number int, vrf, service string, w []string) {
 	if len(w) < 2 {
 		return
 	}
 	switch w[0] {
 	case "interface", "subscriber-interface", "network-interface", "redundant-interface":
-		i := r.at(w[1], vrf)
+		i := r.interfaceNamed(w[1], vrf)
 		if service != "" {
 			i.service = service
 		}
 		for w = w[2:]; len(w) > 0 && (w[0] == "create" || w[0] == "tunnel"); {
 			w = w[1:]
 		}
-		i.sros(number, w)
+		i.parseSROSStatement(number, w)
 	case "static-route-entry", "static-route", "static-routes":
-		r.srosRoute(vrf, w[1:])
+		r.parseSROSRoute(vrf, w[1:])
 	case "bgp":
-		r.bgp(vrf, w[1:])
+		r.parseBGPStatement(vrf, w[1:])
 	case "isis", "ospf", "ospf3", "ldp", "rsvp", "mpls":
-		r.igp(vrf, w[1:])
+		r.parseIGPStatement(vrf, w[1:])
 	case "autonomous-system":
 		if vrf == "" {
-			r.ASN = asn(w[1])
+			r.ASN = parseASN(w[1])
 		}
 	}
 }
 
 // parseSROSStatement parses an SR OS statement about the interface.
-func (i *Interface) sros(number int, w []string) {
+func (i *Interface) parseSROSStatement(number int, w []string) {
 	if len(w) == 0 {
 		return
 	}
@@ -126,27 +126,27 @@ func (i *Interface) sros(number int, w []string) {
 		i.Down = true
 	case w[0] == "group-interface" || w[0] == "no":
 	case w[0] == "address" || w[0] == "secondary":
-		i.lengthLater(number, w[0], w[1:])
+		i.parseSplitAddress(number, w[0], w[1:])
 	case isFamily && len(w) > 1 && slices.Contains([]string{"primary", "secondary", "address"}, w[1]):
-		i.lengthLater(number, w[0]+" "+w[1], w[2:])
+		i.parseSplitAddress(number, w[0]+" "+w[1], w[2:])
 	default:
-		i.mention(number, w)
+		i.scanForAddresses(number, w)
 	}
 }
 
 // parseSplitAddress parses ADDRESS/LENGTH, ADDRESS MASK, or ADDRESS prefix-length LENGTH. The
 // length may be in a separate statement with the same key, as for the primary address in MD-CLI.
-func (i *Interface) lengthLater(number int, key string, w []string) {
-	if p, used := prefix(w); used > 0 {
-		i.address(number, p)
-		i.mention(number, w[used:])
+func (i *Interface) parseSplitAddress(number int, key string, w []string) {
+	if p, used := parsePrefix(w); used > 0 {
+		i.addAddress(number, p)
+		i.scanForAddresses(number, w[used:])
 		return
 	}
 	var a netip.Addr
 	bits := -1
 	for n, word := range w {
 		if word == "prefix-length" && n+1 < len(w) {
-			bits = length(w[n+1])
+			bits = parsePrefixLength(w[n+1])
 			break
 		}
 		if one, err := netip.ParseAddr(word); err == nil && !a.IsValid() {
@@ -154,7 +154,7 @@ func (i *Interface) lengthLater(number int, key string, w []string) {
 		}
 	}
 	if !a.IsValid() && len(w) > 0 && w[0] != "prefix-length" {
-		i.malformed(number, cmp.Or(after(w, "address"), w[0]), w)
+		i.handleMalformedAddress(number, cmp.Or(wordAfter(w, "address"), w[0]), w)
 	}
 	if slices.ContainsFunc(i.Addresses, func(p netip.Prefix) bool { return p.Addr() == a }) {
 		return // The statement adds details to a known address.
@@ -162,16 +162,16 @@ func (i *Interface) lengthLater(number int, key string, w []string) {
 	if !strings.HasSuffix(key, "primary") {
 		key += " " + a.String()
 	}
-	if i.parts == nil {
-		i.parts = map[string]part{}
+	if i.partialAddresses == nil {
+		i.partialAddresses = map[string]partialAddress{}
 	}
 	if i.Line == 0 {
 		i.Line = number
 	}
-	known := i.parts[key]
+	known := i.partialAddresses[key]
 	if a.IsValid() && a != known.Addr {
 		if i.budget.spend(); known.IsGlobalUnicast() {
-			i.unread(number, known.String()+" without a prefix length")
+			i.addUnparsedLine(number, known.String()+" without a prefix length")
 		}
 		known.Addr = a
 	}
@@ -179,26 +179,26 @@ func (i *Interface) lengthLater(number int, key string, w []string) {
 		known.bits, known.sized = bits, true
 	}
 	if p := netip.PrefixFrom(known.Addr, known.bits); known.sized && p.IsValid() {
-		delete(i.parts, key)
-		i.address(number, p)
+		delete(i.partialAddresses, key)
+		i.addAddress(number, p)
 		return
 	}
-	i.parts[strings.Clone(key)] = known
+	i.partialAddresses[strings.Clone(key)] = known
 }
 
 // parseSROSRoute parses a static route of the form PREFIX next-hop ADDRESS …, or in MD-CLI route
 // PREFIX route-type unicast next-hop ADDRESS ….
-func (r *reading) srosRoute(vrf string, w []string) {
+func (r *parser) parseSROSRoute(vrf string, w []string) {
 	if len(w) > 1 && w[0] == "route" {
 		w = w[1:]
 	}
-	p, used := prefix(w)
+	p, used := parsePrefix(w)
 	n := slices.IndexFunc(w, func(s string) bool { return s == "next-hop" || s == "indirect" || s == "interface" })
 	if used == 0 || n < 0 || n+1 >= len(w) {
 		return
 	}
 	out := Route{Prefix: p, VRF: vrf}
-	if a, name := scoped(w[n+1:]); a.IsValid() {
+	if a, name := parseScopedAddress(w[n+1:]); a.IsValid() {
 		out.NextHop, out.Interface = a, name
 	} else {
 		out.Interface = w[n+1]
@@ -206,5 +206,5 @@ func (r *reading) srosRoute(vrf string, w []string) {
 	if d := slices.Index(w, "description"); d > n && d+1 < len(w) {
 		out.Description = w[d+1]
 	}
-	r.route(out)
+	r.addRoute(out)
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // configLine is a line of a configuration file, without indentation and terminal control sequences.
-type line struct {
+type configLine struct {
 	text   string
 	indent int
 	number int
@@ -19,30 +19,30 @@ type line struct {
 var (
 	// pagerPattern matches a pager's prompt that remains because a program stripped the control
 	// characters that would have erased it.
-	pager = spelling.Pattern(`^\s*(-+ ?\(?[Mm]ore[^-]*-+|Press (any key to continue|Q to quit)[^.]*\.?)`)
+	pagerPattern = spelling.Pattern(`^\s*(-+ ?\(?[Mm]ore[^-]*-+|Press (any key to continue|Q to quit)[^.]*\.?)`)
 	// datePattern matches the timestamp that IOS XR, and optionally Junos, prints before a
 	// command's output.
-	date = spelling.Pattern(`^((Mon|Tue|Wed|Thu|Fri|Sat|Sun) )?[A-Z][a-z]{2} +[0-9]+ `)
+	datePattern = spelling.Pattern(`^((Mon|Tue|Wed|Thu|Fri|Sat|Sun) )?[A-Z][a-z]{2} +[0-9]+ `)
 	// promptPattern matches a CLI prompt followed by a command that prints a configuration, and
 	// captures the host name.
-	prompt = spelling.Pattern(`^(?:\{[^}]*\} *)?(?:\*?[A-D]:|RP/[^:]*:)?(?:[\w.-]+@)?([A-Za-z0-9][\w.-]*)(?::\S*)?(?:\([^)]*\))?[#>$%] *(?:do +)?(?:sh|show|admin|display|info|more|cat|vtysh|sudo|write)\b`)
+	promptPattern = spelling.Pattern(`^(?:\{[^}]*\} *)?(?:\*?[A-D]:|RP/[^:]*:)?(?:[\w.-]+@)?([A-Za-z0-9][\w.-]*)(?::\S*)?(?:\([^)]*\))?[#>$%] *(?:do +)?(?:sh|show|admin|display|info|more|cat|vtysh|sudo|write)\b`)
 )
 
 // frrHeader is the beginning of an FRR configuration file. The same router's
 // /etc/network/interfaces may precede it.
-const ofFRR = "frr version "
+const frrHeader = "frr version "
 
 // configHeaders returns the line prefixes that mark the beginning of a configuration.
-func headers() []string {
+func configHeaders() []string {
 	return []string{
 		"!! IOS XR Configuration", "!RANCID-CONTENT-TYPE", "#RANCID-CONTENT-TYPE", "! Command: show run", "# TiMOS-", "Building configuration", "## Last c",
-		ofFRR, "Current configuration", "set version ",
+		frrHeader, "Current configuration", "set version ",
 	}
 }
 
 // renderTerminalLine returns s as a terminal would display it, without pager prompts. Pagers erase
 // their prompts with backspaces, carriage returns or escape sequences.
-func screen(s string) string {
+func renderTerminalLine(s string) string {
 	s = strings.TrimRight(s, "\r")
 	if strings.IndexFunc(s, func(c rune) bool { return c < ' ' && c != '\t' }) >= 0 {
 		var out []byte
@@ -73,7 +73,7 @@ func screen(s string) string {
 		s = string(out)
 	}
 	if strings.Contains(s, "--") || strings.Contains(s, "Press ") {
-		if m := pager().FindString(s); m != "" {
+		if m := pagerPattern().FindString(s); m != "" {
 			s = s[len(m):]
 			for range strings.TrimSpace(m) { // Remove the spaces that overwrote the prompt.
 				s = strings.TrimPrefix(s, " ")
@@ -85,76 +85,76 @@ func screen(s string) string {
 
 // configuration holds the lines of one router's configuration.
 type configuration struct {
-	marks
+	backupMarkers
 	host string // host name from the CLI prompt
 	// lines omits comment lines, except those that identify the syntax or close a block comment.
-	lines []line
+	lines []configLine
 
-	content bool // hasContent is true if there is more than headers and comments.
-	linux   bool
-	header  string // first header line
+	hasContent          bool // hasContent is true if there is more than headers and comments.
+	hasDebianInterfaces bool
+	header              string // first header line
 }
 
 // splitConfigurations splits text into configurations. A new one begins at each CLI prompt and
 // header.
-func split(text string) ([]configuration, error) {
+func splitConfigurations(text string) ([]configuration, error) {
 	if strings.Count(text, "\n") > maxLines {
-		return nil, overLimit(maxLines, "lines")
+		return nil, limitError(maxLines, "lines")
 	}
 	var out []configuration
 	var c configuration
-	starts := headers()
+	starts := configHeaders()
 	number := 0
 	for raw := range strings.SplitSeq(text, "\n") {
 		number++
 		switch {
-		case len(raw) > maxLine:
-			return nil, overLimit(maxLine, fmt.Sprintf("bytes in line %d", number))
+		case len(raw) > maxLineBytes:
+			return nil, limitError(maxLineBytes, fmt.Sprintf("bytes in line %d", number))
 		case len(out) >= maxRouters:
-			return nil, overLimit(maxRouters, "configurations")
+			return nil, limitError(maxRouters, "configurations")
 		}
-		s := screen(raw)
-		if m := prompt().FindStringSubmatch(promptOf(s)); m != nil {
+		s := renderTerminalLine(raw)
+		if m := promptPattern().FindStringSubmatch(promptCandidate(s)); m != nil {
 			out = append(out, c)
-			c = configuration{host: m[1], marks: commandMarks(s)}
+			c = configuration{host: m[1], backupMarkers: markersForCommand(s)}
 			continue
 		}
-		if hasPrefix(s, starts...) && (!c.linux || !strings.HasPrefix(s, ofFRR)) {
-			if c.content || c.end && s == c.header {
+		if hasPrefix(s, starts...) && (!c.hasDebianInterfaces || !strings.HasPrefix(s, frrHeader)) {
+			if c.hasContent || c.needsEnd && s == c.header {
 				out, c = append(out, c), configuration{}
 			}
 			c.lines, c.header = nil, cmp.Or(c.header, s)
 		}
-		if c.add(number, s); s != "" || pager().MatchString(raw) {
+		if c.addLine(number, s); s != "" || pagerPattern().MatchString(raw) {
 			// A pager erases its prompt when it continues, so an intact prompt means that the
 			// output stopped there.
-			c.paged = s == "" && !strings.ContainsAny(strings.TrimRight(raw, "\r"), "\r\b\x1b")
+			c.endsAtPager = s == "" && !strings.ContainsAny(strings.TrimRight(raw, "\r"), "\r\b\x1b")
 		}
 	}
 	return append(out, c), nil
 }
 
-func (c *configuration) add(number int, s string) {
+func (c *configuration) addLine(number int, s string) {
 	text := strings.TrimLeft(s, " \t")
 	if text == "" {
 		return
 	}
 	if len(text) == len(s) {
-		c.note(s)
+		c.observeLine(s)
 	}
 	comment := text[0] == '!' || text[0] == '#'
-	c.linux = c.linux || strings.HasPrefix(text, "iface ")
+	c.hasDebianInterfaces = c.hasDebianInterfaces || strings.HasPrefix(text, "iface ")
 	isStatement := !comment && !hasPrefix(s, "Building configuration", "Current configuration")
-	c.content = c.content || isStatement && !date().MatchString(s)
+	c.hasContent = c.hasContent || isStatement && !datePattern().MatchString(s)
 	identifiesSyntax := text[0] == '!' && len(c.lines) == 0
 	if !comment || identifiesSyntax || strings.Contains(text, "*/") {
-		c.lines = append(c.lines, line{text, len(s) - len(text), number})
+		c.lines = append(c.lines, configLine{text, len(s) - len(text), number})
 	}
 }
 
 // promptCandidate returns s if it could be a prompt with a command, and "" otherwise. This cheap
 // check keeps most lines away from promptPattern.
-func promptOf(s string) string {
+func promptCandidate(s string) string {
 	at := strings.IndexAny(s, "#>$%")
 	if at <= 0 || s[0] == ' ' || s[0] == '!' {
 		return ""
@@ -164,7 +164,7 @@ func promptOf(s string) string {
 
 // appendTokens splits s into tokens and appends them to out. A quoted string is one token, and so
 // is each brace, bracket and semicolon.
-func words(out []string, s string) []string {
+func appendTokens(out []string, s string) []string {
 	for i := 0; i < len(s); {
 		switch c := s[i]; c {
 		case ' ', '\t':
@@ -181,14 +181,14 @@ func words(out []string, s string) []string {
 				end++
 			}
 			end = min(end, len(s))
-			out = append(out, clip(s[i+1:end]))
+			out = append(out, truncateWord(s[i+1:end]))
 			i = end + 1
 		default:
 			end := i
 			for end < len(s) && !strings.ContainsRune(" \t{};[]\"", rune(s[end])) {
 				end++
 			}
-			out = append(out, clip(s[i:end]))
+			out = append(out, truncateWord(s[i:end]))
 			i = end
 		}
 	}
@@ -197,15 +197,15 @@ func words(out []string, s string) []string {
 
 // statementHandler receives a statement's line number and its words, preceded by the words of all
 // enclosing blocks. It must not retain w.
-type statement func(number int, w []string)
+type statementHandler func(number int, w []string)
 
 // hiddenMarker is the token that replaces a part of the configuration that Junos did not print.
-const hidden = "<hidden>"
+const hiddenMarker = "<hidden>"
 
 // stripComments removes the comments from a line of a syntax with braces. The argument open and the
 // boolean result indicate whether a /* comment is open before and after the line. A comment cannot
 // begin in quotes or inside a word, such as the wildcard ge-*/*/*.
-func uncomment(s string, open bool) (string, bool) {
+func stripComments(s string, open bool) (string, bool) {
 	if !open && !strings.Contains(s, "/*") && !strings.Contains(s, "#") {
 		return s, false
 	}
@@ -216,7 +216,7 @@ func uncomment(s string, open bool) (string, bool) {
 		case open:
 			comment, after, ended := strings.Cut(s, "*/")
 			if comment = strings.TrimSpace(comment); comment == "OMITTED" || comment == "ACCESS-DENIED" {
-				out = append(out, hidden+" "...)
+				out = append(out, hiddenMarker+" "...)
 			}
 			s, open = after, !ended
 		case between && s[0] == '#':
@@ -236,32 +236,32 @@ func uncomment(s string, open bool) (string, bool) {
 // scanBraces calls f for each statement in a text whose blocks are enclosed in braces. Statements
 // end at a semicolon, and also at the end of a line if perLine is true. It returns errBraces if the
 // braces are unbalanced.
-func braces(all []line, perLine bool, f statement) error {
+func scanBraces(all []configLine, perLine bool, f statementHandler) error {
 	var path, tokens []string
 	var levels []int
 	start := 0 // index in path of the current statement
 	comment, stray := false, false
-	say := func(number int) {
+	emit := func(number int) {
 		if len(path) > start {
 			f(number, path)
 		}
 	}
 	for _, l := range all {
-		if len(path) > maxStatement {
-			return overLimit(maxStatement, fmt.Sprintf("words in the statement before line %d", l.number))
+		if len(path) > maxStatementWords {
+			return limitError(maxStatementWords, fmt.Sprintf("words in the statement before line %d", l.number))
 		}
-		l.text, comment = uncomment(l.text, comment)
-		tokens = words(tokens[:0], l.text)
+		l.text, comment = stripComments(l.text, comment)
+		tokens = appendTokens(tokens[:0], l.text)
 		for _, t := range tokens {
 			switch t {
 			case "{":
-				say(l.number)
+				emit(l.number)
 				levels, start = append(levels, start), len(path)
-				if len(levels) > maxDepth || start > maxContext {
-					return tooDeep(l.number)
+				if len(levels) > maxDepth || start > maxContextWords {
+					return nestingError(l.number)
 				}
 			case "}":
-				say(l.number)
+				emit(l.number)
 				if len(levels) == 0 {
 					path, start = path[:0], 0
 					stray = true
@@ -271,7 +271,7 @@ func braces(all []line, perLine bool, f statement) error {
 				levels = levels[:len(levels)-1]
 				path = path[:start]
 			case ";":
-				say(l.number)
+				emit(l.number)
 				path = path[:start]
 			case "[", "]":
 			default:
@@ -279,7 +279,7 @@ func braces(all []line, perLine bool, f statement) error {
 			}
 		}
 		if perLine {
-			say(l.number)
+			emit(l.number)
 			path = path[:start]
 		}
 	}
@@ -291,7 +291,7 @@ func braces(all []line, perLine bool, f statement) error {
 
 // scanIndented calls f for each statement in a text whose blocks are marked by indentation. If
 // quotes is true, a quoted string counts as one word.
-func indented(all []line, quotes bool, f statement) error {
+func scanIndented(all []configLine, quotes bool, f statementHandler) error {
 	type level struct{ indent, length int }
 	var path []string
 	var levels []level
@@ -303,14 +303,14 @@ func indented(all []line, quotes bool, f statement) error {
 			path = path[:levels[len(levels)-1].length]
 			levels = levels[:len(levels)-1]
 		}
-		if len(levels) > maxDepth || len(path) > maxContext {
-			return tooDeep(l.number)
+		if len(levels) > maxDepth || len(path) > maxContextWords {
+			return nestingError(l.number)
 		}
 		levels = append(levels, level{l.indent, len(path)})
 		if quotes {
-			path = words(path, l.text)
+			path = appendTokens(path, l.text)
 		} else {
-			path = fields(path, l.text)
+			path = appendFields(path, l.text)
 		}
 		f(l.number, path)
 	}
@@ -318,9 +318,9 @@ func indented(all []line, quotes bool, f statement) error {
 }
 
 // appendFields splits s at white space only, and appends the words to out.
-func fields(out []string, s string) []string {
+func appendFields(out []string, s string) []string {
 	for w := range strings.FieldsSeq(s) {
-		out = append(out, clip(w))
+		out = append(out, truncateWord(w))
 	}
 	return out
 }

@@ -24,8 +24,8 @@ func ParseTargets(pairs []string) (Targets, error) {
 	out := Targets{}
 	for _, pair := range pairs {
 		of, in, found := strings.Cut(pair, "=")
-		from, err := prefix(of)
-		to, err2 := prefix(in)
+		from, err := parsePrefix(of)
+		to, err2 := parsePrefix(in)
 		sameSize := from.Addr().Is4() == to.Addr().Is4() && from.Bits() == to.Bits()
 		malformed := !found || err != nil || err2 != nil
 		if malformed || !sameSize {
@@ -39,7 +39,7 @@ func ParseTargets(pairs []string) (Targets, error) {
 
 // translate maps the lab prefix p to the real network by the longest matching entry, and keeps its
 // host bits. It returns p unchanged if no entry contains p.
-func (t Targets) of(p netip.Prefix) netip.Prefix {
+func (t Targets) translate(p netip.Prefix) netip.Prefix {
 	best, found := p, -1
 	for from, to := range t {
 		if from.Bits() <= found || !from.Contains(p.Addr()) || p.Bits() < from.Bits() {
@@ -60,7 +60,7 @@ func (t Targets) of(p netip.Prefix) netip.Prefix {
 
 // previewCase is a signal derived from a scenario step, with the verdict that a preview of the
 // signal should return.
-type question struct {
+type previewCase struct {
 	name   string
 	at     time.Duration
 	signal *pb.Signal
@@ -74,61 +74,61 @@ type question struct {
 // Each signal carries the drill mark and is sent only to the Preview RPC, so nothing is reported,
 // logged or announced. Against sends no packets, injects no faults and makes no calls to operators,
 // and the record omits the objectives about them.
-func Against(ctx context.Context, c *client.Client, where, source string, s *Scenario, targets Targets, tell func(Event)) (*Record, error) {
+func Against(ctx context.Context, c *client.Client, where, source string, s *Scenario, targets Targets, onEvent func(Event)) (*Record, error) {
 	r := &Record{
 		Format: RecordFormat, Scenario: s.Name, Title: s.Title, Story: s.Story, Began: time.Now(), Lasted: Offset(s.Lasts),
 		Where: "cluster " + where + ", which was only asked: nothing was announced", Detector: "the drill itself",
 	}
-	note := func(e Event) {
+	recordEvent := func(e Event) {
 		r.Events = append(r.Events, e)
-		tell(e)
+		onEvent(e)
 	}
-	for _, q := range questions(s, targets) {
+	for _, q := range previewCases(s, targets) {
 		began := time.Now()
 		answer, err := c.SignalServiceClient.Preview(ctx, &pb.SignalServicePreviewRequest{Signal: q.signal, Source: source})
 		if err != nil {
 			return nil, fmt.Errorf("cannot ask what would be done about %s: %w", q.name, err)
 		}
 		took := time.Since(began)
-		if err := marked(answer); err != nil {
+		if err := checkDrillMarkHonoured(answer); err != nil {
 			return nil, fmt.Errorf("cannot go on with the drill: %w", err)
 		}
 		would := answer.GetWould()
-		note(Event{
+		recordEvent(Event{
 			At: Offset(q.at), Kind: Signalled, Who: "the drill", Name: q.name, Code: would.GetCode(), Targets: q.signal.GetTargets(),
 			Text: fmt.Sprintf("%s on %s: %s", q.signal.GetVector(), strings.Join(q.signal.GetTargets(), ", "), would.GetText()),
 		})
 		started := would.GetKind() == pb.VerdictKind_VERDICT_KIND_MITIGATED || would.GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING
 		for _, m := range answer.GetMitigations() {
 			if started {
-				note(Event{
+				recordEvent(Event{
 					At: Offset(q.at + took), Kind: Decided, Who: "policy " + m.GetPolicy(), Mitigation: "would-" + q.name, Targets: m.GetTargets(),
 					Text: "would announce " + strings.Join(m.GetRules(), "; "),
 				})
 			}
 		}
 		r.Objectives = append(r.Objectives, q.objective())
-		r.Attacks = append(r.Attacks, Attacked{
+		r.Attacks = append(r.Attacks, AttackRecord{
 			Name: q.name, Vector: q.signal.GetVector(), Targets: q.signal.GetTargets(), From: Offset(q.at), Until: Offset(s.Lasts), Unanswered: q.unanswered,
 		})
 	}
 	if len(r.Objectives) == 0 {
 		return nil, &client.UsageError{Text: fmt.Sprintf("scenario %s reports nothing that a cluster could be asked about", s.Name)}
 	}
-	r.Objectives = append(r.Objectives, Objective{Measure: False})
+	r.Objectives = append(r.Objectives, Objective{Measure: FalseTriggers})
 	return r, nil
 }
 
 // checkDrillMarkHonoured returns an error unless the server treated the signal as a drill. The
 // caller must send no further signals to a server that does not support the drill mark.
-func marked(a *pb.SignalServicePreviewResponse) error {
+func checkDrillMarkHonoured(a *pb.SignalServicePreviewResponse) error {
 	if code := a.GetVerdict().GetCode(); code != string(reason.Drill) || a.GetWould() == nil {
 		return fmt.Errorf("the server answered a marked signal with %q and did not say what it would do; is it older than this program?", code)
 	}
 	return nil
 }
 
-func (q *question) objective() Objective {
+func (q *previewCase) objective() Objective {
 	switch {
 	case q.want != "":
 		return Objective{Measure: Verdict, Of: q.name, Want: q.want}
@@ -141,26 +141,26 @@ func (q *question) objective() Objective {
 
 // previewCases returns the scenario's own signals and the signals that a detector would send about
 // its attacks, with their addresses translated by targets.
-func questions(s *Scenario, targets Targets) []question {
-	var out []question
+func previewCases(s *Scenario, targets Targets) []previewCase {
+	var out []previewCase
 	for _, step := range s.Steps {
-		var q question
+		var q previewCase
 		switch {
 		case step.Attack != nil:
 			f := &step.Attack.Flow
-			q = question{name: f.Class, unanswered: step.Attack.Unanswered, signal: &pb.Signal{Vector: string(f.Vector), PacketsPerSecond: float64(f.PPS), Confidence: 1}}
+			q = previewCase{name: f.Class, unanswered: step.Attack.Unanswered, signal: &pb.Signal{Vector: string(f.Vector), PacketsPerSecond: float64(f.PPS), Confidence: 1}}
 			for _, p := range f.Destinations {
-				q.signal.Targets = append(q.signal.Targets, targets.of(p.Prefix).String())
+				q.signal.Targets = append(q.signal.Targets, targets.translate(p.Prefix).String())
 			}
 			if f.Protocol != 0 {
 				q.signal.Protocols = []uint32{uint32(f.Protocol)}
 			}
 		case step.Signal != nil:
-			q = question{name: step.Signal.Name, want: step.Signal.Want, signal: proto.CloneOf(step.Signal.Signal)}
+			q = previewCase{name: step.Signal.Name, want: step.Signal.Want, signal: proto.CloneOf(step.Signal.Signal)}
 			q.signal.Targets = nil
 			for _, t := range step.Signal.Signal.GetTargets() {
-				if p, err := prefix(t); err == nil {
-					q.signal.Targets = append(q.signal.Targets, targets.of(p).String())
+				if p, err := parsePrefix(t); err == nil {
+					q.signal.Targets = append(q.signal.Targets, targets.translate(p).String())
 				}
 			}
 		default:

@@ -32,36 +32,36 @@ type Config struct {
 	People bool
 	// OnEvent receives each event as it happens. OnProgress receives the state of the run several
 	// times a second. Neither callback may block.
-	Tell  func(Event)
-	Watch func(Live)
+	OnEvent    func(Event)
+	OnProgress func(Progress)
 }
 
 // Testbed is a lab with a running cluster, in which scenarios run one after another. Create it with
 // Open and release it with Close.
 type Testbed struct {
-	cfg   Config
-	net   *topology.Network
-	where string // lab description for the report
+	cfg         Config
+	net         *topology.Network
+	description string // lab description for the report
 	// deployed is true if containerlab created the lab.
 	deployed bool
 	links    []topology.Link
 	admin    *client.Client
-	people   *client.Client // client with the operator role
-	second   *client.Client // client with the approver role
+	operator *client.Client // client with the operator role
+	approver *client.Client // client with the approver role
 	// nodes holds one admin client per controller, in the order of the controllers' names.
 	nodes   []*client.Client
 	servers []string
 	// nodeByPrefix maps the interface addresses of the lab's nodes, and the customers' /24
 	// prefixes, to node names.
-	owner map[netip.Prefix]string
-	base  []*pb.Document
+	nodeByPrefix  map[netip.Prefix]string
+	baseInventory []*pb.Document
 }
 
 // Timeouts and polling interval of the drill. The timeouts are far longer than a healthy lab needs.
 const (
-	wholeWithin = 60 * time.Second
-	lookEvery   = 50 * time.Millisecond
-	callWithin  = 5 * time.Second
+	readyTimeout = 60 * time.Second
+	pollInterval = 50 * time.Millisecond
+	rpcTimeout   = 5 * time.Second
 )
 
 // controllers returns the names of the lab nodes that form the cluster.
@@ -73,27 +73,27 @@ const apiPort = "7400"
 // Open starts the lab and its cluster, and waits until the cluster is healthy. If it fails, it
 // removes everything that it created.
 func Open(ctx context.Context, t *topology.Topology, cfg Config) (*Testbed, error) {
-	a := &Testbed{cfg: cfg, owner: map[netip.Prefix]string{}, where: "a lab of network namespaces with real packets", deployed: t.Deployed(), links: t.Links}
+	a := &Testbed{cfg: cfg, nodeByPrefix: map[netip.Prefix]string{}, description: "a lab of network namespaces with real packets", deployed: t.Deployed(), links: t.Links}
 	if a.deployed {
-		a.where = fmt.Sprintf("lab %s, deployed by containerlab, with real packets", t.Name)
+		a.description = fmt.Sprintf("lab %s, deployed by containerlab, with real packets", t.Name)
 	}
 	var err error
-	if a.base, err = inventory(t); err != nil {
+	if a.baseInventory, err = loadInventory(t); err != nil {
 		return nil, err
 	}
 	// The controllers are started later, after their data disks have been mounted.
 	if a.net, err = topology.Up(ctx, t, topology.Options{Dir: cfg.Dir, Binary: cfg.Binary, Publish: cfg.People, Without: controllers()}); err != nil {
 		return nil, err
 	}
-	if err := a.begin(ctx); err != nil {
-		return nil, errors.Join(interrupted(ctx, err), a.Close())
+	if err := a.startCluster(ctx); err != nil {
+		return nil, errors.Join(preferContextCause(ctx, err), a.Close())
 	}
 	return a, nil
 }
 
 // preferContextCause returns the cause of ctx's cancellation if err is not nil and ctx is done,
 // because err is then probably just a consequence. Otherwise it returns err.
-func interrupted(ctx context.Context, err error) error {
+func preferContextCause(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -102,12 +102,12 @@ func interrupted(ctx context.Context, err error) error {
 
 // startCluster records the nodes' addresses, starts the controllers, connects the API clients and
 // resets the cluster to the lab's inventory.
-func (a *Testbed) begin(ctx context.Context) error {
+func (a *Testbed) startCluster(ctx context.Context) error {
 	for _, n := range a.net.Nodes() {
 		if n.Foreign() {
 			continue
 		}
-		if err := a.addresses(n); err != nil {
+		if err := a.recordAddresses(n); err != nil {
 			return err
 		}
 	}
@@ -119,7 +119,7 @@ func (a *Testbed) begin(ctx context.Context) error {
 		}
 		if !a.deployed {
 			// In a deployed lab, the controllers are already running and use the host's disk.
-			if err := errors.Join(n.Do(disk), n.Start()); err != nil {
+			if err := errors.Join(n.Do(mountDataDisk), n.Start()); err != nil {
 				return err
 			}
 		}
@@ -135,8 +135,8 @@ func (a *Testbed) begin(ctx context.Context) error {
 	}
 	var err, err2, err3 error
 	a.admin, err = a.connect("admin", servers...)
-	a.people, err2 = a.connect("operator", servers...)
-	a.second, err3 = a.connect("approver", servers...)
+	a.operator, err2 = a.connect("operator", servers...)
+	a.approver, err3 = a.connect("approver", servers...)
 	if err := errors.Join(err, err2, err3); err != nil {
 		return err
 	}
@@ -149,21 +149,21 @@ func (a *Testbed) connect(role string, servers ...string) (*client.Client, error
 	if len(servers) == 0 {
 		servers = a.servers
 	}
-	return client.New(client.Config{Servers: servers, TLSDir: a.net.TLSDir(role), Patience: callWithin, Dial: a.dial})
+	return client.New(client.Config{Servers: servers, TLSDir: a.net.TLSDir(role), Patience: rpcTimeout, Dial: a.dial})
 }
 
 // dial connects to an address in the management network from vantageNode, which scenarios may not
 // disconnect.
 func (a *Testbed) dial(ctx context.Context, address string) (net.Conn, error) {
-	return a.net.Node(vantage).Dial(ctx, address)
+	return a.net.Node(vantageNode).Dial(ctx, address)
 }
 
 // vantageNode is the lab node from which the drill connects to the cluster.
-const vantage = "witness"
+const vantageNode = "witness"
 
 // recordAddresses adds the interface addresses of n to nodeByPrefix, so that responders for test
 // traffic can be started on the right node.
-func (a *Testbed) addresses(n *topology.Node) error {
+func (a *Testbed) recordAddresses(n *topology.Node) error {
 	return n.Do(func() error {
 		all, err := net.InterfaceAddrs()
 		if err != nil {
@@ -171,10 +171,10 @@ func (a *Testbed) addresses(n *topology.Node) error {
 		}
 		for _, each := range all {
 			if p, err := netip.ParsePrefix(each.String()); err == nil && !p.Addr().IsLoopback() && !p.Addr().IsLinkLocalUnicast() {
-				a.owner[netip.PrefixFrom(p.Addr(), p.Addr().BitLen())] = n.Name()
-				if p.Bits() == wholeNetwork && p.Addr().Is4() {
+				a.nodeByPrefix[netip.PrefixFrom(p.Addr(), p.Addr().BitLen())] = n.Name()
+				if p.Bits() == customerPrefixBits && p.Addr().Is4() {
 					// A customer node responds on every address of its prefix.
-					a.owner[p.Masked()] = n.Name()
+					a.nodeByPrefix[p.Masked()] = n.Name()
 				}
 			}
 		}
@@ -184,14 +184,14 @@ func (a *Testbed) addresses(n *topology.Node) error {
 
 // customerPrefixBits is the length of the IPv4 prefix that a customer node has on its loopback
 // interface.
-const wholeNetwork = 24
+const customerPrefixBits = 24
 
 // nodeWithAddress returns the name of the lab node that has the address, or "" if no node has it.
-func (a *Testbed) at(address netip.Addr) string {
-	if node := a.owner[netip.PrefixFrom(address, address.BitLen())]; node != "" {
+func (a *Testbed) nodeWithAddress(address netip.Addr) string {
+	if node := a.nodeByPrefix[netip.PrefixFrom(address, address.BitLen())]; node != "" {
 		return node
 	}
-	return a.owner[netip.PrefixFrom(address, wholeNetwork).Masked()]
+	return a.nodeByPrefix[netip.PrefixFrom(address, customerPrefixBits).Masked()]
 }
 
 // Welcome returns instructions that show participants how to connect to the lab's cluster.
@@ -199,7 +199,7 @@ func (a *Testbed) Welcome() string { return a.net.Welcome("tidegate mitigation l
 
 // Close closes the API clients and shuts down the lab.
 func (a *Testbed) Close() error {
-	for _, c := range append(slices.Clone(a.nodes), a.admin, a.people, a.second) {
+	for _, c := range append(slices.Clone(a.nodes), a.admin, a.operator, a.approver) {
 		if c != nil {
 			_ = c.Close() // The error is irrelevant, because the servers are about to stop.
 		}
@@ -210,47 +210,47 @@ func (a *Testbed) Close() error {
 // reset returns the lab to its initial state: the cluster is healthy, has the lab's base inventory
 // and announces no rules.
 func (a *Testbed) reset(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, wholeWithin, fmt.Errorf("the lab is not as it should be after %s", wholeWithin))
+	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("the lab is not as it should be after %s", readyTimeout))
 	defer cancel()
-	if err := a.until(ctx, a.whole); err != nil {
+	if err := a.retry(ctx, a.checkHealthy); err != nil {
 		return err
 	}
-	if err := a.until(ctx, a.restore); err != nil {
+	if err := a.retry(ctx, a.restoreInventory); err != nil {
 		return err
 	}
-	if err := a.until(ctx, func(ctx context.Context) error {
+	if err := a.retry(ctx, func(ctx context.Context) error {
 		_, err := a.admin.Mitigations.WithdrawAll(ctx, &pb.WithdrawAllRequest{RequestId: newID(), Reason: "the drill is over", BreakGlass: true})
 		return err
 	}); err != nil {
 		return err
 	}
-	if err := a.until(ctx, a.clean); err != nil {
+	if err := a.retry(ctx, a.checkNoRules); err != nil {
 		return err
 	}
 	// The restored inventory may require BGP sessions that are not established yet.
-	return a.until(ctx, a.whole)
+	return a.retry(ctx, a.checkHealthy)
 }
 
 // restoreInventory applies the lab's base inventory and prunes all other documents. It approves the
 // change if the change requires approval.
-func (a *Testbed) restore(ctx context.Context) error {
-	r, err := a.admin.Plan(ctx, &pb.PlanRequest{Documents: a.base, Prune: true})
+func (a *Testbed) restoreInventory(ctx context.Context) error {
+	r, err := a.admin.Plan(ctx, &pb.PlanRequest{Documents: a.baseInventory, Prune: true})
 	if err != nil {
 		return err
 	}
 	done, err := a.admin.Apply(ctx, &pb.ApplyRequest{
-		RequestId: newID(), Reason: "inventory of the lab", Documents: a.base, Prune: true, AllowRemovals: r.GetPlan().GetRemovalsToAllow(),
+		RequestId: newID(), Reason: "inventory of the lab", Documents: a.baseInventory, Prune: true, AllowRemovals: r.GetPlan().GetRemovalsToAllow(),
 	})
 	if err != nil || done.GetVerdict().GetApproval() == "" {
 		return err
 	}
-	_, err = a.second.Approvals.Approve(ctx, &pb.ApproveRequest{RequestId: newID(), Reason: "the drill is over", Id: done.GetVerdict().GetApproval()})
+	_, err = a.approver.Approvals.Approve(ctx, &pb.ApproveRequest{RequestId: newID(), Reason: "the drill is over", Id: done.GetVerdict().GetApproval()})
 	return err
 }
 
 // checkHealthy returns an error if the cluster has no leader, a node is not serving, or a BGP
 // session with a router is not established.
-func (a *Testbed) whole(ctx context.Context) error {
+func (a *Testbed) checkHealthy(ctx context.Context) error {
 	s, err := a.admin.Cluster.Status(ctx, &pb.StatusRequest{})
 	if err != nil {
 		return err
@@ -271,9 +271,9 @@ func (a *Testbed) whole(ctx context.Context) error {
 
 // retry calls try, with a timeout for each attempt, until it succeeds or ctx is done. In the latter
 // case, the returned error includes the last failure.
-func (a *Testbed) until(ctx context.Context, try func(context.Context) error) error {
-	return sleep.Until(ctx, lookEvery, func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, callWithin)
+func (a *Testbed) retry(ctx context.Context, try func(context.Context) error) error {
+	return sleep.Until(ctx, pollInterval, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
 		defer cancel()
 		return try(ctx)
 	})

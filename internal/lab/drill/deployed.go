@@ -20,7 +20,7 @@ func FindLab(ctx context.Context, deployed, file string) (t *topology.Topology, 
 	}
 	t, err = topology.Deployed(ctx, deployed, file)
 	if err == nil {
-		err = fits(t)
+		err = checkRequiredNodes(t)
 	}
 	if wrong, ok := errors.AsType[*strict.Error](err); ok {
 		err = &client.UsageError{Text: wrong.Error()}
@@ -36,14 +36,14 @@ func FindLab(ctx context.Context, deployed, file string) (t *topology.Topology, 
 //   - pausing the detector, because it is not a process of its container
 //   - limiting a link or a line, because the daemons at the ends of a limited link are not
 //     processes of their containers either
-func playable(t *topology.Topology, all []*Scenario, repeat int) error {
+func checkRunnableInDeployedLab(t *topology.Topology, all []*Scenario, repeat int) error {
 	if repeat > 1 {
 		return &client.UsageError{Text: "a deployed lab cannot be played in more than once: its cluster remembers for an hour what it did; deploy it again in between"}
 	}
 	linked := func(node string) bool {
 		return slices.ContainsFunc(t.Links, func(l topology.Link) bool { return l.A.Node == node || l.B.Node == node })
 	}
-	var not []string
+	var unsupported []string
 	for _, s := range all {
 		if s.Transit != nil || s.Line != nil || slices.ContainsFunc(s.Steps, func(x Step) bool {
 			f := x.Fault
@@ -54,11 +54,11 @@ func playable(t *topology.Topology, all []*Scenario, repeat int) error {
 			killsLinkedNode := f.What == Kill && slices.ContainsFunc(f.Nodes, linked)
 			return f.What == FillDisk || pausesDetector || killsLinkedNode
 		}) {
-			not = append(not, s.Name)
+			unsupported = append(unsupported, s.Name)
 		}
 	}
-	if len(not) > 0 {
-		return &client.UsageError{Text: fmt.Sprintf("cannot play %s in a deployed lab: it fills a disk, pauses the detector, kills a node that has links, or limits a link; leave it out", strings.Join(not, ", "))}
+	if len(unsupported) > 0 {
+		return &client.UsageError{Text: fmt.Sprintf("cannot play %s in a deployed lab: it fills a disk, pauses the detector, kills a node that has links, or limits a link; leave it out", strings.Join(unsupported, ", "))}
 	}
 	return nil
 }
@@ -66,8 +66,8 @@ func playable(t *topology.Topology, all []*Scenario, repeat int) error {
 // measurableObjectives returns the objectives that can be measured in this lab. It omits Announce
 // and Install if an edge router is a third-party router, which does not report when it received or
 // installed a rule.
-func (a *Testbed) measurable(all []Objective) []Objective {
-	if len(a.telling()) == len(edges()) {
+func (a *Testbed) measurableObjectives(all []Objective) []Objective {
+	if len(a.labEdgeRouters()) == len(edges()) {
 		return all
 	}
 	return slices.DeleteFunc(slices.Clone(all), func(o Objective) bool { return o.Measure == Announce || o.Measure == Install })

@@ -80,8 +80,8 @@ func TestDeployed(t *testing.T) {
 	t.Run("interrupted", func(t *testing.T) { // the lab stays, and whole
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
-		arena, err := drill.Open(ctx, found, drill.Config{Binary: program(t), Tell: func(e drill.Event) {
-			if e.Kind == drill.Broke {
+		arena, err := drill.Open(ctx, found, drill.Config{Binary: program(t), OnEvent: func(e drill.Event) {
+			if e.Kind == drill.FaultInjected {
 				interrupt()
 			}
 		}})

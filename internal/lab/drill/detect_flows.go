@@ -22,7 +22,7 @@ const (
 
 // startFlowDetector starts the built-in detector, `tidegate flows --detect`, without a learned
 // baseline.
-func (p *play) flowDetector(ctx context.Context, node *topology.Node) (*process, error) {
+func (p *scenarioRun) startFlowDetector(ctx context.Context, node *topology.Node) (*process, error) {
 	dir, err := os.MkdirTemp(node.Dir(), "flows-")
 	if err != nil {
 		return nil, fmt.Errorf("cannot create the detector's directory: %w", err)
@@ -34,12 +34,12 @@ func (p *play) flowDetector(ctx context.Context, node *topology.Node) (*process,
 	var from []string
 	exporters, _ := p.exporters()
 	for _, name := range exporters {
-		from = append(from, p.arena.net.Node(name).Address().String())
+		from = append(from, p.testbed.net.Node(name).Address().String())
 	}
 	argv := []string{
-		node.Path(binary), "flows", "--detect", "--detect-config", config,
+		node.Path(binaryPath), "flows", "--detect", "--detect-config", config,
 		"--listen", netip.AddrPortFrom(node.Address(), sflowPort).String(), "--from", strings.Join(from, ","), "--data", filepath.Join(dir, "data"),
-		"--server", strings.Join(p.arena.servers, ","), "--tls-dir", node.Path("/lab/tls"),
+		"--server", strings.Join(p.testbed.servers, ","), "--tls-dir", node.Path("/lab/tls"),
 	}
 	if line := p.scenario.Line; line != nil && line.Probed {
 		certificate := filepath.Join(dir, "member")
@@ -48,30 +48,30 @@ func (p *play) flowDetector(ctx context.Context, node *topology.Node) (*process,
 		}
 		argv = append(argv, "--answer", p.queryAddress().String(), "--answer-tls", certificate)
 	}
-	return p.arena.listen(ctx, node, nil, func([]byte) error { return nil }, argv...)
+	return p.testbed.startProcess(ctx, node, nil, func([]byte) error { return nil }, argv...)
 }
 
 // exporters returns the nodes and interfaces at which packets are sampled. A deployed lab may have
 // routers of any vendor, so it samples at the detector's mirror ports instead of the edge routers.
-func (p *play) exporters() (nodes, interfaces []string) {
-	if p.arena.deployed {
+func (p *scenarioRun) exporters() (nodes, interfaces []string) {
+	if p.testbed.deployed {
 		return []string{DetectorNode}, []string{"eth1", "eth2"}
 	}
 	return edges(), []string{"eth1"}
 }
 
 // exportFlows sends sFlow to the built-in detector, if the scenario uses it, until ctx ends.
-func (p *play) exportFlows(ctx context.Context) {
+func (p *scenarioRun) exportFlows(ctx context.Context) {
 	if p.scenario.Detector != Flows {
 		return
 	}
 	var agents sync.WaitGroup
-	collector := netip.AddrPortFrom(p.arena.net.Node(DetectorNode).Address(), sflowPort)
+	collector := netip.AddrPortFrom(p.testbed.net.Node(DetectorNode).Address(), sflowPort)
 	nodes, interfaces := p.exporters()
 	for _, name := range nodes {
-		node := p.arena.net.Node(name)
+		node := p.testbed.net.Node(name)
 		agent := detector.SFlow{Agent: node.Address(), Collector: collector, Interfaces: interfaces, Rate: samplingRate}
-		agents.Go(func() { p.fail(node.Run(func() error { return agent.Run(ctx) })) })
+		agents.Go(func() { p.recordError(node.Run(func() error { return agent.Run(ctx) })) })
 	}
 	agents.Wait()
 }

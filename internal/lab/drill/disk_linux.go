@@ -16,7 +16,7 @@ const dataDir = "/lab/data"
 
 // mountDataDisk mounts a 64 MB tmpfs at dataDir, so that a scenario can fill the disk without
 // affecting the host. It must run inside the node's namespaces.
-func disk() error {
+func mountDataDisk() error {
 	if err := unix.Mount("tmpfs", dataDir, "tmpfs", 0, "size=64m,mode=0700"); err != nil {
 		return fmt.Errorf("cannot mount a disk at %s: %w", dataDir, err)
 	}
@@ -24,21 +24,21 @@ func disk() error {
 }
 
 // fillerFile is the file that uses up the free space of a data disk.
-const filler = dataDir + "/filler"
+const fillerFile = dataDir + "/filler"
 
 // fillDataDisk fills the data disk of a controller completely.
-func fill(n *topology.Node) error {
-	return n.Do(func() error { return netns.FillDisk(filler) })
+func fillDataDisk(n *topology.Node) error {
+	return n.Do(func() error { return netns.FillDisk(fillerFile) })
 }
 
 // freeDataDisk removes the filler file and starts the controller, which is expected to have exited
 // if it could not write to its full disk.
-func empty(n *topology.Node) error {
-	return errors.Join(n.Do(func() error { return os.Remove(filler) }), n.Start())
+func freeDataDisk(n *topology.Node) error {
+	return errors.Join(n.Do(func() error { return os.Remove(fillerFile) }), n.Start())
 }
 
 // unreadPipeBytes returns the number of unread bytes in a pipe, given the pipe's write end.
-func unread(pipe *os.File) (int, error) {
+func unreadPipeBytes(pipe *os.File) (int, error) {
 	n, err := unix.IoctlGetInt(int(pipe.Fd()), unix.TIOCINQ)
 	if err != nil {
 		return 0, fmt.Errorf("cannot see whether a process has read its orders: %w", err)

@@ -11,10 +11,10 @@ import (
 
 var errLinux = errors.New("drills with packets need Linux; --against a cluster does not")
 
-func disk() error { return errLinux }
+func mountDataDisk() error { return errLinux }
 
-func fill(*topology.Node) error { return errLinux }
+func fillDataDisk(*topology.Node) error { return errLinux }
 
-func empty(*topology.Node) error { return errLinux }
+func freeDataDisk(*topology.Node) error { return errLinux }
 
-func unread(*os.File) (int, error) { return 0, errLinux }
+func unreadPipeBytes(*os.File) (int, error) { return 0, errLinux }

@@ -63,12 +63,12 @@ type Record struct {
 	// Detector describes the detector that reported the attacks.
 	Detector string `json:"detector"`
 	// Program is the version of the program under test.
-	Program    string      `json:"program,omitempty"`
-	Attacks    []Attacked  `json:"attacks,omitempty"`
-	Routers    []Tried     `json:"routers,omitempty"`
-	Objectives []Objective `json:"objectives"`
-	Events     []Event     `json:"events"`
-	Traffic    []Series    `json:"traffic,omitempty"`
+	Program    string         `json:"program,omitempty"`
+	Attacks    []AttackRecord `json:"attacks,omitempty"`
+	Routers    []TestedRouter `json:"routers,omitempty"`
+	Objectives []Objective    `json:"objectives"`
+	Events     []Event        `json:"events"`
+	Traffic    []Series       `json:"traffic,omitempty"`
 	// Transit is the load on the link to a provider. It is nil unless the scenario limits that
 	// link.
 	Transit *Load `json:"transit,omitempty"`
@@ -95,7 +95,7 @@ type Load struct {
 
 // AttackRecord describes one attack of a run. Its packets are counted in the Series whose class
 // equals Name.
-type Attacked struct {
+type AttackRecord struct {
 	Name    string   `json:"name"`
 	Vector  string   `json:"vector"`
 	Targets []string `json:"targets"` // prefixes
@@ -111,17 +111,17 @@ type Kind string
 
 // The kinds of events.
 const (
-	Signalled Kind = "signal"    // a detector reported an attack
-	Decided   Kind = "decision"  // a mitigation became active
-	Asked     Kind = "asked"     // a mitigation awaits approval
-	Heard     Kind = "heard"     // a router received the rules
-	Installed Kind = "installed" // a router enforces the rules
-	Removed   Kind = "removed"   // a mitigation ended
-	Broke     Kind = "fault"     // the drill injected a fault
-	Mended    Kind = "mended"    // the drill repaired a fault
-	Called    Kind = "call"      // an operator received a call
-	Acted     Kind = "action"    // an operator or the drill acted
-	Paged     Kind = "page"      // the cluster paged about a customer
+	Signalled         Kind = "signal"    // a detector reported an attack
+	Decided           Kind = "decision"  // a mitigation became active
+	ApprovalRequested Kind = "asked"     // a mitigation awaits approval
+	RulesReceived     Kind = "heard"     // a router received the rules
+	Installed         Kind = "installed" // a router enforces the rules
+	Removed           Kind = "removed"   // a mitigation ended
+	FaultInjected     Kind = "fault"     // the drill injected a fault
+	FaultRepaired     Kind = "mended"    // the drill repaired a fault
+	Called            Kind = "call"      // an operator received a call
+	Acted             Kind = "action"    // an operator or the drill acted
+	Paged             Kind = "page"      // the cluster paged about a customer
 	// Assessed means that the incident's status changed. The event's Name holds the next action
 	// that the incident recommends.
 	Assessed Kind = "status"
@@ -211,13 +211,13 @@ const (
 	// Loss is the percentage of a legitimate traffic class that is lost.
 	Loss Measure = "loss"
 	// FalseTriggers is the number of mitigations for addresses that were not attacked.
-	False Measure = "false_triggers"
+	FalseTriggers Measure = "false_triggers"
 	// Started is the number of mitigations that were created.
 	Started Measure = "mitigations"
 	// Discards is the number of decisions that include a discard rule.
 	Discards Measure = "discards"
 	// Blocked requires that no attack packet reaches the customer in a period.
-	Shut Measure = "shut"
+	Blocked Measure = "shut"
 	// Verdict is the reason code that the cluster returns for a signal of the scenario.
 	Verdict Measure = "verdict"
 	// Reaction is the action that operators take after a call.

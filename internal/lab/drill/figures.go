@@ -20,15 +20,15 @@ type Figure struct {
 
 // Targets for the figures of a report. They apply to the lab.
 const (
-	effectMedian = Offset(2 * time.Second)
-	effectWorst  = Offset(4 * time.Second)
-	answerMedian = Offset(150 * time.Millisecond)
+	effectMedianTarget = Offset(2 * time.Second)
+	effectP99Target    = Offset(4 * time.Second)
+	answerMedianTarget = Offset(150 * time.Millisecond)
 	// leaderKillWindow is the time after the leader is killed during which no packet of an already
 	// mitigated attack may reach the customer.
-	calm = Offset(5 * time.Second)
+	leaderKillWindow = Offset(5 * time.Second)
 	// recoverMedianTarget is the target for the median time from the saturation of the transit link
 	// until the addresses that are not attacked recover.
-	recoverMedian = Offset(10 * time.Second)
+	recoverMedianTarget = Offset(10 * time.Second)
 )
 
 // never is the duration of something that did not happen. It is larger than any real duration, so
@@ -40,7 +40,7 @@ const never = Offset(math.MaxInt64)
 func (r *Report) Figures() []Figure {
 	effects := map[string][]Offset{}
 	var answers, recoveries []Offset
-	var links Counted
+	var links ClassTotals
 	for _, run := range r.Runs {
 		for _, c := range run.Result.Classes {
 			if c.Side == Link && run.Record.Line == 0 {
@@ -48,7 +48,7 @@ func (r *Report) Figures() []Figure {
 			}
 		}
 		if run.Result.Full != nil {
-			recoveries = append(recoveries, orElse(run.Result.tookToRecover(), never))
+			recoveries = append(recoveries, offsetOr(run.Result.recoveryTime(), never))
 		}
 		if slices.ContainsFunc(run.Record.Events, func(e Event) bool { return e.Kind == Called }) {
 			continue
@@ -57,31 +57,31 @@ func (r *Report) Figures() []Figure {
 			if run.Record.Attacks[i].Unanswered || t.First == nil {
 				continue
 			}
-			effects[run.Record.Detector] = append(effects[run.Record.Detector], orElse(t.Took(Effect), never))
+			effects[run.Record.Detector] = append(effects[run.Record.Detector], offsetOr(t.Took(Effect), never))
 			// The time from signal to effect is meaningless if an earlier rule stopped the attack
 			// before it was reported. During a fault, the scenario sets its own limit for that
 			// time.
-			if t.Detected == nil || run.Record.Detector == Flows.words() {
+			if t.Detected == nil || run.Record.Detector == Flows.description() {
 				continue
 			}
 			stoppedBeforeSignal := t.Effective != nil && *t.Effective <= *t.Detected
-			if !stoppedBeforeSignal && !run.Record.broken(*t.Detected) {
-				answers = append(answers, orElse(t.Took(Answer), never))
+			if !stoppedBeforeSignal && !run.Record.hasActiveFault(*t.Detected) {
+				answers = append(answers, offsetOr(t.Took(Answer), never))
 			}
 		}
 	}
 	var out []Figure
 	for _, d := range []Detector{FastNetMon, Threshold} {
-		all := effects[d.words()]
-		name := "first packet at the edge to less than 1 % at the customer, with " + d.words()
-		median, worst := effectMedian, effectWorst
+		all := effects[d.description()]
+		name := "first packet at the edge to less than 1 % at the customer, with " + d.description()
+		median, worst := effectMedianTarget, effectP99Target
 		if d != FastNetMon {
 			median, worst = 0, 0
 		}
-		out = append(out, figure(name+", p50", all, 0.5, median), figure(name+", p99", all, 0.99, worst))
+		out = append(out, quantileFigure(name+", p50", all, 0.5, median), quantileFigure(name+", p99", all, 0.99, worst))
 	}
-	out = append(out, figure("signal of the detector to less than 1 % at the customer while nothing is broken, p50", answers, 0.5, answerMedian))
-	out = append(out, figure("transit circuit full to the others recovered, p50", recoveries, 0.5, recoverMedian))
+	out = append(out, quantileFigure("signal of the detector to less than 1 % at the customer while nothing is broken, p50", answers, 0.5, answerMedianTarget))
+	out = append(out, quantileFigure("transit circuit full to the others recovered, p50", recoveries, 0.5, recoverMedianTarget))
 	if links.Sent > 0 {
 		lost, name := links.Missing(), "lost to and from link addresses"
 		if links.Congestion > 0 {
@@ -89,27 +89,27 @@ func (r *Report) Figures() []Figure {
 		}
 		out = append(out, Figure{Name: name, Got: fmt.Sprintf("%d of %d", lost, links.Sent), Over: len(r.Runs), Target: "0", Met: lost == 0})
 	}
-	out = append(out, r.orphaned(), r.estimated())
+	out = append(out, r.leaderKillFigure(), r.impactAccuracyFigure())
 	return slices.DeleteFunc(out, func(f Figure) bool { return f.Over == 0 })
 }
 
 // hasActiveFault reports whether, at the given time, a fault had been injected and not yet
 // repaired.
-func (r *Record) broken(at Offset) bool {
+func (r *Record) hasActiveFault(at Offset) bool {
 	faults := 0
 	for _, e := range r.Events {
 		switch {
 		case e.At > at:
-		case e.Kind == Broke:
+		case e.Kind == FaultInjected:
 			faults++
-		case e.Kind == Mended:
+		case e.Kind == FaultRepaired:
 			faults--
 		}
 	}
 	return faults > 0
 }
 
-func orElse(o *Offset, other Offset) Offset {
+func offsetOr(o *Offset, other Offset) Offset {
 	if o == nil {
 		return other
 	}
@@ -118,7 +118,7 @@ func orElse(o *Offset, other Offset) Offset {
 
 // quantileFigure returns a Figure with the q-quantile of all, computed by the nearest-rank method.
 // It sorts all in place. A target of 0 means that there is no target.
-func figure(name string, all []Offset, q float64, target Offset) Figure {
+func quantileFigure(name string, all []Offset, q float64, target Offset) Figure {
 	f := Figure{Name: name, Over: len(all), Met: true}
 	if len(all) == 0 {
 		return f
@@ -137,11 +137,11 @@ func figure(name string, all []Offset, q float64, target Offset) Figure {
 // leaderKillFigure returns the number of attack packets that reached the customer within
 // leaderKillWindow after the leader was killed. It counts only attacks that had already been
 // stopped.
-func (r *Report) orphaned() Figure {
-	out := Figure{Name: fmt.Sprintf("attack packets at the customer in the %s after the leader was killed", calm), Target: "0"}
+func (r *Report) leaderKillFigure() Figure {
+	out := Figure{Name: fmt.Sprintf("attack packets at the customer in the %s after the leader was killed", leaderKillWindow), Target: "0"}
 	var sent, arrived uint64
 	for _, run := range r.Runs {
-		i := slices.IndexFunc(run.Record.Events, func(e Event) bool { return e.Kind == Broke && e.Name == string(Kill)+" "+Leader })
+		i := slices.IndexFunc(run.Record.Events, func(e Event) bool { return e.Kind == FaultInjected && e.Name == string(Kill)+" "+Leader })
 		if i < 0 || run.Record.Line > 0 {
 			// Runs with a shaped line are evaluated by the legitimate traffic that arrives instead.
 			continue
@@ -153,7 +153,7 @@ func (r *Report) orphaned() Figure {
 				continue
 			}
 			s := run.Record.Traffic[slices.IndexFunc(run.Record.Traffic, func(s Series) bool { return s.Class == run.Record.Attacks[k].Name })]
-			from, until := int(killed/Bucket), min(int((killed+calm)/Bucket), len(s.Sent))
+			from, until := int(killed/Bucket), min(int((killed+leaderKillWindow)/Bucket), len(s.Sent))
 			sent, arrived = sent+sum(s.Sent[from:until]), arrived+sum(s.Arrived[from:until])
 		}
 	}
@@ -162,20 +162,20 @@ func (r *Report) orphaned() Figure {
 }
 
 // PassCount holds how often a scenario was run and how often it passed.
-type Steady struct {
+type PassCount struct {
 	Scenario     string
 	Runs, Passed int
 }
 
 // Steadiness returns the pass count of each scenario, in order of first appearance. It returns nil
 // if no scenario was run more than once.
-func (r *Report) Steadiness() []Steady {
-	var out []Steady
+func (r *Report) Steadiness() []PassCount {
+	var out []PassCount
 	for _, run := range r.Runs {
-		i := slices.IndexFunc(out, func(s Steady) bool { return s.Scenario == run.Record.Scenario })
+		i := slices.IndexFunc(out, func(s PassCount) bool { return s.Scenario == run.Record.Scenario })
 		if i < 0 {
 			i = len(out)
-			out = append(out, Steady{Scenario: run.Record.Scenario})
+			out = append(out, PassCount{Scenario: run.Record.Scenario})
 		}
 		out[i].Runs++
 		if run.Result.Passed {

@@ -23,7 +23,7 @@ func TestNever(t *testing.T) {
 	ignored.Traffic[0].Arrived = ignored.Traffic[0].Sent
 	r := &Report{}
 	for _, record := range []*Record{flood(), ignored} {
-		record.Detector = FastNetMon.words()
+		record.Detector = FastNetMon.description()
 		r.Runs = append(r.Runs, Run{Record: record, Result: Judge(record)})
 		record.Events = slices.DeleteFunc(record.Events, func(e Event) bool { return e.Kind == Called })
 	}
@@ -42,7 +42,7 @@ func TestDeafReceiver(t *testing.T) {
 	deaf.Traffic[0].Arrived = steady(0, 0, 0)
 	tried := 0
 	for _, o := range Judge(deaf).Outcomes {
-		if o.Measure != Effect && o.Measure != Answer && o.Measure != Shut {
+		if o.Measure != Effect && o.Measure != Answer && o.Measure != Blocked {
 			continue
 		}
 		if tried++; o.Met || !strings.HasPrefix(o.Got, "not measured") {

@@ -16,16 +16,16 @@ import (
 )
 
 // scenarioExtension is the file name extension of the built-in scenarios.
-const extension = ".yaml"
+const scenarioExtension = ".yaml"
 
 // BuiltIn returns the names of the scenarios that are embedded in the program.
 func BuiltIn() ([]string, error) {
-	files, err := fs.Glob(scenarios.Files, "*"+extension)
+	files, err := fs.Glob(scenarios.Files, "*"+scenarioExtension)
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the scenarios: %w", err)
 	}
 	for i, f := range files {
-		files[i] = strings.TrimSuffix(f, extension)
+		files[i] = strings.TrimSuffix(f, scenarioExtension)
 	}
 	return files, nil
 }
@@ -39,7 +39,7 @@ func Find(names []string, lab Lab) ([]*Scenario, error) {
 		return nil, err
 	}
 	var out []*Scenario
-	var wrong []error
+	var errs []error
 	for _, name := range names {
 		var some []string
 		switch {
@@ -48,24 +48,24 @@ func Find(names []string, lab Lab) ([]*Scenario, error) {
 		case strict.IsFile(name) || slices.Contains(known, name):
 			some = []string{name}
 		default:
-			wrong = append(wrong, &client.UsageError{Text: fmt.Sprintf("there is no scenario %q; known are %s, all, and files that end in .yaml, .yml or .json", name, strings.Join(known, ", "))})
+			errs = append(errs, &client.UsageError{Text: fmt.Sprintf("there is no scenario %q; known are %s, all, and files that end in .yaml, .yml or .json", name, strings.Join(known, ", "))})
 		}
 		for _, one := range some {
-			s, err := load(one, lab)
+			s, err := loadScenario(one, lab)
 			if err != nil {
-				wrong = append(wrong, err)
+				errs = append(errs, err)
 				continue
 			}
 			out = append(out, s)
 		}
 	}
-	if err := errors.Join(wrong...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, &client.UsageError{Text: err.Error()}
 	}
 	return out, nil
 }
 
-func load(name string, lab Lab) (*Scenario, error) {
+func loadScenario(name string, lab Lab) (*Scenario, error) {
 	if strict.IsFile(name) {
 		text, err := os.ReadFile(name)
 		if err != nil {
@@ -73,11 +73,11 @@ func load(name string, lab Lab) (*Scenario, error) {
 		}
 		return Read(name, text, lab)
 	}
-	text, err := fs.ReadFile(scenarios.Files, name+extension)
+	text, err := fs.ReadFile(scenarios.Files, name+scenarioExtension)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the scenario: %w", err)
 	}
-	return Read(path.Join("integration/lab/scenarios", name+extension), text, lab)
+	return Read(path.Join("integration/lab/scenarios", name+scenarioExtension), text, lab)
 }
 
 // List returns a summary of each built-in scenario.
@@ -88,7 +88,7 @@ func List(lab Lab) ([]output.Scenario, error) {
 	}
 	out := make([]output.Scenario, 0, len(all))
 	for _, s := range all {
-		out = append(out, output.Scenario{Name: s.Name, Title: s.Title, Lasts: output.Short(s.Lasts), Detector: s.Detector.words()})
+		out = append(out, output.Scenario{Name: s.Name, Title: s.Title, Lasts: output.Short(s.Lasts), Detector: s.Detector.description()})
 	}
 	return out, nil
 }

@@ -23,17 +23,17 @@ type Impact struct {
 }
 
 // IsWithinEstimate reports whether the measured loss lies within the estimated range.
-func (i Impact) Holds() bool { return i.Low <= i.Lost && i.Lost <= i.High }
+func (i Impact) IsWithinEstimate() bool { return i.Low <= i.Lost && i.Lost <= i.High }
 
 // examplePackets returns the packets that must get through for the round trip t to succeed, in a
 // form that FlowSpec rules can match. Except for pings, it includes the responses if t specifies a
 // source address.
-func packetsOf(t *traffic.Trip) []flowspec.Packet {
+func examplePackets(t *traffic.Trip) []flowspec.Packet {
 	port := t.Port
 	var out []flowspec.Packet
-	add := func(protocol uint8, usual uint16, flags ...uint16) {
+	add := func(protocol uint8, defaultPort uint16, flags ...uint16) {
 		if port == 0 {
-			port = usual
+			port = defaultPort
 		}
 		if len(flags) == 0 {
 			flags = []uint16{0}
@@ -75,13 +75,13 @@ func packetsOf(t *traffic.Trip) []flowspec.Packet {
 // run's mitigation. It returns nothing if the run has a fault, a limited link or several
 // mitigations. The packets sent before the first attack serve as the baseline that a flow store
 // would provide.
-func impacts(r *Record) []Impact {
+func checkImpactEstimates(r *Record) []Impact {
 	var out []Impact
 	if len(r.Attacks) == 0 || r.Transit != nil || r.Line > 0 {
 		// Packets that a saturated link drops would be mistaken for packets dropped by the rules.
 		return nil
 	}
-	first := slices.MinFunc(r.Attacks, func(a, b Attacked) int { return int(a.From - b.From) }).From
+	first := slices.MinFunc(r.Attacks, func(a, b AttackRecord) int { return int(a.From - b.From) }).From
 	for _, e := range r.Events {
 		decidesRules := e.Kind == Decided && len(e.Rules) > 0
 		hasBaseline := first >= Offset(time.Second)
@@ -101,9 +101,9 @@ func impacts(r *Record) []Impact {
 		// Another mitigation or a fault also drops packets, which would distort the comparison.
 		alone := !slices.ContainsFunc(r.Events, func(o Event) bool {
 			otherMitigation := o.Kind == Decided && len(o.Rules) > 0 && o.Mitigation != e.Mitigation
-			return o.Kind == Broke || otherMitigation
+			return o.Kind == FaultInjected || otherMitigation
 		})
-		if i, ok := impactOf(r, e, first, from, until); ok && alone {
+		if i, ok := checkImpactEstimate(r, e, first, from, until); ok && alone {
 			out = append(out, i)
 		}
 	}
@@ -113,7 +113,7 @@ func impacts(r *Record) []Impact {
 // checkImpactEstimate estimates the impact of the rules of the decision e from the traffic sent up
 // to the time before, and measures the actual loss between from and until. It returns false if
 // either value is unavailable.
-func impactOf(r *Record, e Event, before, from, until Offset) (Impact, bool) {
+func checkImpactEstimate(r *Record, e Event, before, from, until Offset) (Impact, bool) {
 	at := func(o Offset) time.Time { return r.Began.Add(time.Duration(o)) }
 	q := &impact.Query{Routers: 1}
 	q.Reported = at(from)
@@ -140,7 +140,7 @@ func impactOf(r *Record, e Event, before, from, until Offset) (Impact, bool) {
 		for i, n := range x.Sent {
 			switch now := Offset(i) * Bucket; {
 			case now < before && n > 0:
-				baseline.Records = append(baseline.Records, recordOf(x.Packets[max(hit, 0)], at(now), float64(n)))
+				baseline.Records = append(baseline.Records, flowRecordForTrips(x.Packets[max(hit, 0)], at(now), float64(n)))
 			case now >= from && now < until:
 				sent += uint64(n)
 				arrived += uint64(min(x.Arrived[i], n))
@@ -157,7 +157,7 @@ func impactOf(r *Record, e Event, before, from, until Offset) (Impact, bool) {
 
 // flowRecordForTrips returns a flow record that represents the given number of round trips with the
 // packet p. Each trip gets the same weight in bytes, regardless of the packet's length.
-func recordOf(p flowspec.Packet, at time.Time, trips float64) flow.Record {
+func flowRecordForTrips(p flowspec.Packet, at time.Time, trips float64) flow.Record {
 	const tripBytes = 84 // longest packet of examplePackets
 	r := flow.Record{
 		Time: at, Source: cmp.Or(p.Src, p.Dst), Destination: p.Dst, Protocol: p.Protocol, TCPFlags: uint8(p.TCPFlags), FragmentKnown: true,
@@ -169,12 +169,12 @@ func recordOf(p flowspec.Packet, at time.Time, trips float64) flow.Record {
 
 // impactAccuracyFigure returns how often the measured loss of legitimate traffic was within its
 // estimate.
-func (r *Report) estimated() Figure {
+func (r *Report) impactAccuracyFigure() Figure {
 	out := Figure{Name: "legitimate traffic that rules took, within its estimate", Target: "9 of 10"}
 	held := 0
 	for _, run := range r.Runs {
 		for _, i := range run.Result.Impacts {
-			if out.Over++; i.Holds() {
+			if out.Over++; i.IsWithinEstimate() {
 				held++
 			}
 		}

@@ -12,7 +12,7 @@ import (
 func TestImpacts(t *testing.T) {
 	const seconds = 12
 	trip := func(class string, kind traffic.Kind, to string) Series {
-		s := Series{Class: class, Side: Wanted, Asks: true, Packets: packetsOf(&traffic.Trip{Kind: kind, To: netip.MustParseAddr(to)})}
+		s := Series{Class: class, Side: Wanted, Asks: true, Packets: examplePackets(&traffic.Trip{Kind: kind, To: netip.MustParseAddr(to)})}
 		for range seconds * 100 / 10 { // ten a second
 			s.Sent, s.Arrived = append(s.Sent, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0), append(s.Arrived, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0)
 		}
@@ -21,7 +21,7 @@ func TestImpacts(t *testing.T) {
 	run := func(change func(r *Record)) *Record {
 		r := &Record{
 			Began: time.Date(2026, 12, 21, 3, 0, 0, 0, time.UTC), Lasted: Offset(seconds * time.Second),
-			Attacks: []Attacked{{Name: "flood", Targets: []string{"203.0.113.25/32"}, From: Offset(4 * time.Second), Until: Offset(seconds * time.Second)}},
+			Attacks: []AttackRecord{{Name: "flood", Targets: []string{"203.0.113.25/32"}, From: Offset(4 * time.Second), Until: Offset(seconds * time.Second)}},
 			Events: []Event{
 				{At: Offset(5 * time.Second), Kind: Decided, Mitigation: "M1", Rules: []string{"dst 203.0.113.25/32 proto udp => discard"}},
 				{At: Offset(6 * time.Second), Kind: Installed, Mitigation: "M1"},
@@ -40,12 +40,12 @@ func TestImpacts(t *testing.T) {
 	}{
 		{"a third is taken, as estimated", func(*Record) {}, 1, true},
 		{"more is taken than estimated", func(r *Record) { clear(r.Traffic[1].Arrived[600:]); clear(r.Traffic[2].Arrived[600:]) }, 1, false},
-		{"something else was broken", func(r *Record) { r.Events = append(r.Events, Event{Kind: Broke}) }, 0, false},
+		{"something else was broken", func(r *Record) { r.Events = append(r.Events, Event{Kind: FaultInjected}) }, 0, false},
 		{"nothing was known from before", func(r *Record) { r.Attacks[0].From = 0 }, 0, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			got := impacts(run(tt.change))
-			if len(got) != tt.judged || tt.judged > 0 && got[0].Holds() != tt.holds {
+			got := checkImpactEstimates(run(tt.change))
+			if len(got) != tt.judged || tt.judged > 0 && got[0].IsWithinEstimate() != tt.holds {
 				t.Errorf("%+v", got)
 			}
 		})

@@ -24,7 +24,7 @@ var policies []byte
 
 // loadInventory returns the documents in the inventory directory next to the topology file, plus
 // the drill's embedded policies.
-func inventory(t *topology.Topology) ([]*pb.Document, error) {
+func loadInventory(t *topology.Topology) ([]*pb.Document, error) {
 	docs, _, err := manifest.Load(filepath.Join(t.Dir, "inventory"), nil)
 	if err != nil {
 		return nil, err
@@ -38,19 +38,19 @@ func inventory(t *topology.Topology) ([]*pb.Document, error) {
 
 // tempDirPrefix is the name prefix of the temporary directory into which the embedded topology is
 // unpacked. The process ID follows the prefix.
-const unpacked = "tidegate-drill-"
+const tempDirPrefix = "tidegate-drill-"
 
 // Clean removes the temporary directories that killed drills have left behind. Package topology
 // cleans up their labs.
-func Clean() { tidy(os.TempDir()) }
+func Clean() { removeStaleTempDirs(os.TempDir()) }
 
 // removeStaleTempDirs removes the drill directories in the directory in whose processes no longer
 // exist. It ignores errors, because a directory that cannot be removed belongs to another user.
-func tidy(in string) {
+func removeStaleTempDirs(in string) {
 	// Glob fails only if the pattern is malformed.
-	all, _ := filepath.Glob(filepath.Join(in, unpacked+"*-*"))
+	all, _ := filepath.Glob(filepath.Join(in, tempDirPrefix+"*-*"))
 	for _, dir := range all {
-		pid, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(dir), unpacked), "-")
+		pid, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(dir), tempDirPrefix), "-")
 		id, err := strconv.Atoi(pid)
 		if err == nil && errors.Is(syscall.Kill(id, 0), syscall.ESRCH) {
 			_ = os.RemoveAll(dir)
@@ -63,7 +63,7 @@ func tidy(in string) {
 func Topology(file string) (t *topology.Topology, remove func() error, err error) {
 	remove = func() error { return nil }
 	if file == "" {
-		dir, err := os.MkdirTemp("", fmt.Sprintf("%s%d-", unpacked, os.Getpid()))
+		dir, err := os.MkdirTemp("", fmt.Sprintf("%s%d-", tempDirPrefix, os.Getpid()))
 		if err != nil {
 			return nil, nil, fmt.Errorf("cannot make a directory for the topology: %w", err)
 		}
@@ -75,7 +75,7 @@ func Topology(file string) (t *topology.Topology, remove func() error, err error
 		file = filepath.Join(dir, lab.TopologyFile)
 	}
 	if t, err = topology.Load(file); err == nil {
-		err = fits(t)
+		err = checkRequiredNodes(t)
 	}
 	if err != nil {
 		err = errors.Join(err, remove())
@@ -88,8 +88,8 @@ func Topology(file string) (t *topology.Topology, remove func() error, err error
 }
 
 // checkRequiredNodes returns an error if the topology lacks a node that every drill needs.
-func fits(t *topology.Topology) error {
-	needed := slices.Concat(controllers(), edges(), customers(), []string{DetectorNode, vantage, "attacker", "visitor", "office"})
+func checkRequiredNodes(t *topology.Topology) error {
+	needed := slices.Concat(controllers(), edges(), customers(), []string{DetectorNode, vantageNode, "attacker", "visitor", "office"})
 	var missing []string
 	for _, name := range needed {
 		if !slices.ContainsFunc(t.Nodes, func(n topology.Spec) bool { return n.Name == name }) {

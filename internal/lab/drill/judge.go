@@ -11,8 +11,8 @@ import (
 
 // Result is the evaluation of a Record, as returned by Judge.
 type Result struct {
-	Times   []Times   `json:"times,omitempty"`
-	Classes []Counted `json:"classes,omitempty"`
+	Times   []Times       `json:"times,omitempty"`
+	Classes []ClassTotals `json:"classes,omitempty"`
 	// Full is the time at which the link to the provider became saturated. Recovered is the time
 	// from which legitimate traffic to addresses that are not attacked lost less than 1 % again.
 	// Each is nil if that did not happen.
@@ -52,7 +52,7 @@ type Times struct {
 }
 
 // ClassTotals holds the packet counts of one traffic class over the whole run.
-type Counted struct {
+type ClassTotals struct {
 	Class   string      `json:"class"`
 	Side    TrafficKind `json:"side"`
 	What    string      `json:"what,omitempty"`
@@ -64,10 +64,10 @@ type Counted struct {
 }
 
 // Missing returns the number of packets that did not arrive, excluding those lost to congestion.
-func (c Counted) Missing() uint64 { return c.Sent - min(c.Arrived+c.Congestion, c.Sent) }
+func (c ClassTotals) Missing() uint64 { return c.Sent - min(c.Arrived+c.Congestion, c.Sent) }
 
 // Lost returns Missing as a percentage of the packets sent.
-func (c Counted) Lost() float64 {
+func (c ClassTotals) Lost() float64 {
 	if c.Missing() == 0 {
 		return 0
 	}
@@ -75,32 +75,32 @@ func (c Counted) Lost() float64 {
 }
 
 // plus returns the sum of the packet counts of c and o.
-func (c Counted) plus(o Counted) Counted {
-	return Counted{Sent: c.Sent + o.Sent, Arrived: c.Arrived + o.Arrived, Congestion: c.Congestion + o.Congestion}
+func (c ClassTotals) plus(o ClassTotals) ClassTotals {
+	return ClassTotals{Sent: c.Sent + o.Sent, Arrived: c.Arrived + o.Arrived, Congestion: c.Congestion + o.Congestion}
 }
 
 // Judge computes the timings, packet counts, outcomes and score of a run. The result depends only
 // on r.
 func Judge(r *Record) *Result {
-	out := &Result{False: falseTriggers(r), Impacts: impacts(r), Full: r.filled()}
+	out := &Result{False: falseTriggers(r), Impacts: checkImpactEstimates(r), Full: r.transitFullAt()}
 	if out.Full != nil {
-		out.Recovered = r.recovered(*out.Full)
+		out.Recovered = r.recoveredAt(*out.Full)
 	}
 	for _, s := range r.Traffic {
-		out.Classes = append(out.Classes, Counted{
-			Class: s.Class, Side: s.Side, What: s.What, Sent: sum(s.Sent), Arrived: sum(s.Arrived), Congestion: out.congestion(&s),
+		out.Classes = append(out.Classes, ClassTotals{
+			Class: s.Class, Side: s.Side, What: s.What, Sent: sum(s.Sent), Arrived: sum(s.Arrived), Congestion: out.congestionLoss(&s),
 		})
 	}
 	for _, a := range r.Attacks {
-		out.Times = append(out.Times, timesOf(r, a))
+		out.Times = append(out.Times, attackTimes(r, a))
 	}
-	j := &judgement{Record: r, result: out}
+	j := &evaluator{Record: r, result: out}
 	for _, o := range r.Objectives {
-		out.Outcomes = append(out.Outcomes, j.outcome(o))
+		out.Outcomes = append(out.Outcomes, j.evaluate(o))
 	}
 	out.Passed = r.Broken == "" && !slices.ContainsFunc(out.Outcomes, func(o Outcome) bool { return !o.Met })
 	if r.Broken == "" {
-		out.Score = score(out.Outcomes)
+		out.Score = totalScore(out.Outcomes)
 	}
 	return out
 }
@@ -113,7 +113,7 @@ func sum(counts []uint32) (n uint64) {
 }
 
 // attackTimes returns the times of an attack's stages, from its first packet until it was stopped.
-func timesOf(r *Record, a Attacked) Times {
+func attackTimes(r *Record, a AttackRecord) Times {
 	t := Times{Attack: a.Name}
 	i := slices.IndexFunc(r.Traffic, func(s Series) bool { return s.Class == a.Name })
 	if i < 0 {
@@ -126,7 +126,7 @@ func timesOf(r *Record, a Attacked) Times {
 	}
 	began := Offset(first) * Bucket
 	t.First = &began
-	t.Unseen, t.Effective = stopped(r, a, s, first)
+	t.Unseen, t.Effective = findAttackStop(r, a, s, first)
 	find := func(kind Kind, from Offset, mitigation string) (*Offset, string) {
 		for _, e := range r.Events {
 			// A timestamp from another process may be slightly earlier than its cause, so one
@@ -135,7 +135,7 @@ func timesOf(r *Record, a Attacked) Times {
 				continue
 			}
 			sameMitigation := mitigation != "" && e.Mitigation == mitigation
-			sameTargets := mitigation == "" && overlap(e.Targets, a.Targets)
+			sameTargets := mitigation == "" && prefixesOverlap(e.Targets, a.Targets)
 			if sameMitigation || sameTargets {
 				at := max(e.At, from)
 				return &at, e.Mitigation
@@ -149,7 +149,7 @@ func timesOf(r *Record, a Attacked) Times {
 	if t.Decided, t.Mitigation = find(Decided, *t.Detected, ""); t.Decided == nil || t.Mitigation == "" {
 		return t
 	}
-	if t.Heard, _ = find(Heard, *t.Decided, t.Mitigation); t.Heard == nil {
+	if t.Heard, _ = find(RulesReceived, *t.Decided, t.Mitigation); t.Heard == nil {
 		return t
 	}
 	t.Installed, _ = find(Installed, *t.Heard, t.Mitigation)
@@ -160,34 +160,34 @@ func timesOf(r *Record, a Attacked) Times {
 // first decision about its targets, because earlier losses cannot be due to a mitigation. The
 // result unseen is true if no attack packet reached the customer before that decision, so that the
 // effect cannot be measured.
-func stopped(r *Record, a Attacked, s *Series, first int) (unseen bool, at *Offset) {
-	i := slices.IndexFunc(r.Events, func(e Event) bool { return e.Kind == Decided && overlap(e.Targets, a.Targets) })
+func findAttackStop(r *Record, a AttackRecord, s *Series, first int) (unseen bool, at *Offset) {
+	i := slices.IndexFunc(r.Events, func(e Event) bool { return e.Kind == Decided && prefixesOverlap(e.Targets, a.Targets) })
 	if i < 0 {
 		return false, nil
 	}
 	from := min(max(int(r.Events[i].At/Bucket), first), len(s.Sent))
-	if sum(s.Sent[first:from]) >= telling && sum(s.Arrived[first:from]) == 0 {
+	if sum(s.Sent[first:from]) >= minConclusivePackets && sum(s.Arrived[first:from]) == 0 {
 		return true, nil
 	}
-	return false, effective(s, from)
+	return false, findEffectTime(s, from)
 }
 
 // minConclusivePackets is the number of attack packets that must have been sent before it is
 // significant that none arrived.
-const telling = 20
+const minConclusivePackets = 20
 
 // An attack counts as stopped if less than 1 % of it arrives during effectWindowBuckets buckets.
 // Packets must have been sent in at least minActiveBuckets of them, so that the end of an attack is
 // not mistaken for a successful mitigation.
 const (
-	window = 50
-	least  = 10
+	effectWindowBuckets = 50
+	minActiveBuckets    = 10
 )
 
 // findEffectTime returns the time of the first non-empty bucket, starting at index from, after
 // which less than 1 % of the packets arrived, both during effectWindowBuckets and until the end of
 // the run. It returns nil if there is no such bucket.
-func effective(s *Series, from int) *Offset {
+func findEffectTime(s *Series, from int) *Offset {
 	var restSent, restArrived uint64 // totals from bucket i to the end
 	for i := from; i < len(s.Sent); i++ {
 		restSent, restArrived = restSent+uint64(s.Sent[i]), restArrived+uint64(s.Arrived[i])
@@ -200,14 +200,14 @@ func effective(s *Series, from int) *Offset {
 		}
 		var sent, arrived uint64
 		busy := 0
-		for k := i; k < min(i+window, len(s.Sent)); k++ {
+		for k := i; k < min(i+effectWindowBuckets, len(s.Sent)); k++ {
 			sent += uint64(s.Sent[k])
 			if s.Sent[k] > 0 {
 				busy++
 			}
 			arrived += uint64(s.Arrived[k])
 		}
-		if busy >= least && arrived*100 < sent {
+		if busy >= minActiveBuckets && arrived*100 < sent {
 			at := Offset(i) * Bucket
 			return &at
 		}
@@ -217,23 +217,23 @@ func effective(s *Series, from int) *Offset {
 
 // detectorLag is how long after its last packet an attack can still justify a decision, because
 // detectors average over time.
-const afterwards = Offset(5e9)
+const detectorLag = Offset(5e9)
 
 // falseTriggers returns the automatic decisions and approval requests that no attack justifies, one
 // per mitigation.
 func falseTriggers(r *Record) []Event {
 	var out []Event
 	for _, e := range r.Events {
-		isDecision := e.Kind == Decided || e.Kind == Asked
+		isDecision := e.Kind == Decided || e.Kind == ApprovalRequested
 		if !isDecision || e.Who == "" || len(e.Targets) == 0 {
 			continue
 		}
-		explained := slices.ContainsFunc(r.Attacks, func(a Attacked) bool {
-			duringAttack := a.From-Bucket <= e.At && e.At <= a.Until+afterwards
-			return !a.Unanswered && duringAttack && overlap(e.Targets, a.Targets)
+		explained := slices.ContainsFunc(r.Attacks, func(a AttackRecord) bool {
+			duringAttack := a.From-Bucket <= e.At && e.At <= a.Until+detectorLag
+			return !a.Unanswered && duringAttack && prefixesOverlap(e.Targets, a.Targets)
 		})
 		seen := slices.ContainsFunc(out, func(o Event) bool { return o.Mitigation == e.Mitigation })
-		automatic := !e.Played && !byPerson(e.Who)
+		automatic := !e.Played && !isHumanIdentity(e.Who)
 		if automatic && !explained && !seen {
 			out = append(out, e)
 		}
@@ -243,18 +243,18 @@ func falseTriggers(r *Record) []Event {
 
 // isHumanIdentity reports whether an identity from the cluster's log, such as operator/alice, has a
 // role that is held by people.
-func byPerson(who string) bool {
+func isHumanIdentity(who string) bool {
 	role, _, _ := strings.Cut(who, "/")
 	return slices.Contains([]string{"operator", "approver", "admin"}, role)
 }
 
 // prefixesOverlap reports whether a prefix in a overlaps a prefix in b. It ignores strings that are
 // not valid prefixes.
-func overlap(a, b []string) bool {
+func prefixesOverlap(a, b []string) bool {
 	return slices.ContainsFunc(a, func(x string) bool {
-		p, err := prefix(x)
+		p, err := parsePrefix(x)
 		return err == nil && slices.ContainsFunc(b, func(y string) bool {
-			q, err := prefix(y)
+			q, err := parsePrefix(y)
 			return err == nil && p.Overlaps(q)
 		})
 	})
@@ -262,7 +262,7 @@ func overlap(a, b []string) bool {
 
 // parsePrefix parses a prefix such as 203.0.113.0/24 or an address such as 203.0.113.10. It rejects
 // prefixes with host bits.
-func prefix(text string) (netip.Prefix, error) {
+func parsePrefix(text string) (netip.Prefix, error) {
 	p, err := spelling.Prefix(text)
 	if err == nil && p != p.Masked() {
 		err = fmt.Errorf("%s has host bits; write %s for the address, or %s for the whole prefix", p, p.Addr(), p.Masked())

@@ -33,24 +33,24 @@ func flood() *Record {
 		Format: RecordFormat, Scenario: "dns-amplification", Title: "Reflected DNS answers on one host",
 		Story: "A flood of DNS answers that nobody asked for.", Began: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
 		Lasted: seconds(8), Where: "a lab of network namespaces", Detector: "the threshold detector", Program: "1.0",
-		Attacks: []Attacked{{Name: "flood", Vector: "dns_amplification", Targets: []string{"203.0.113.10/32"}, From: seconds(1), Until: seconds(6)}},
+		Attacks: []AttackRecord{{Name: "flood", Vector: "dns_amplification", Targets: []string{"203.0.113.10/32"}, From: seconds(1), Until: seconds(6)}},
 		Objectives: []Objective{
 			{Measure: Detect, Within: seconds(1.5)},
 			{Measure: Answer, Within: seconds(0.15)},
 			{Measure: Effect, Within: seconds(2)},
 			{Measure: Loss, Of: "office", Most: 0},
 			{Measure: Loss, Of: "web", Most: 1},
-			{Measure: False},
+			{Measure: FalseTriggers},
 			{Measure: Started, Least: 1, Most: 1},
-			{Measure: Shut, From: seconds(3), Until: seconds(5)},
+			{Measure: Blocked, From: seconds(3), Until: seconds(5)},
 			{Measure: Reaction, Of: "office-calls", Want: "withdraw", Within: seconds(3)},
 		},
 		Events: []Event{
 			{At: seconds(2), Kind: Signalled, Who: "threshold", Text: "reports dns_amplification on 203.0.113.10", Targets: []string{"203.0.113.10"}, Code: "mitigated"},
 			{At: seconds(2.02), Kind: Decided, Who: "policy reflected", Text: "discard", Mitigation: "M1", Targets: []string{"203.0.113.10/32"}},
-			{At: seconds(2.03), Kind: Heard, Who: "edge1", Text: "hears 2 rules of M1", Mitigation: "M1"},
+			{At: seconds(2.03), Kind: RulesReceived, Who: "edge1", Text: "hears 2 rules of M1", Mitigation: "M1"},
 			{At: seconds(2.05), Kind: Installed, Who: "edge1", Text: "has 2 rules of M1 at work", Mitigation: "M1"},
-			{At: seconds(4), Kind: Broke, Who: "the drill", Text: "kills the leader, n1"},
+			{At: seconds(4), Kind: FaultInjected, Who: "the drill", Text: "kills the leader, n1"},
 			{At: seconds(5), Kind: Called, Who: "customer1", Text: "a caller says that her office is offline", Name: "office-calls"},
 			{At: seconds(6.5), Kind: Acted, Who: "operator/alice", Text: "withdraws M1", Name: "office-calls", Code: "withdraw", Played: true},
 		},
@@ -109,10 +109,10 @@ func TestStopped(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			row.record.Objectives = []Objective{
-				{Measure: Effect, Within: seconds(2)}, {Measure: Loss, Of: "office"}, {Measure: Loss, Of: "web"}, {Measure: False}, {Measure: Started, Least: 1, Most: 1},
+				{Measure: Effect, Within: seconds(2)}, {Measure: Loss, Of: "office"}, {Measure: Loss, Of: "web"}, {Measure: FalseTriggers}, {Measure: Started, Least: 1, Most: 1},
 			}
 			got := Judge(row.record)
-			if effect := orNever(got.Times[0].Took(Effect)); effect != row.effect {
+			if effect := formatOptionalOffset(got.Times[0].Took(Effect)); effect != row.effect {
 				t.Errorf("stopped after %s, want %s", effect, row.effect)
 			}
 			if got.Score > row.most || got.Passed != (row.name == "stays away") {
@@ -142,7 +142,7 @@ func golden(t *testing.T, name string, got []byte) {
 func report() *Report {
 	out := &Report{}
 	for _, r := range []*Record{flood(), poor()} {
-		out.Runs = append(out.Runs, Run{Record: r, Result: Judge(r), Earlier: []Past{{Score: 80}, {Score: 40}, {Score: 95}}})
+		out.Runs = append(out.Runs, Run{Record: r, Result: Judge(r), Earlier: []PastRun{{Score: 80}, {Score: 40}, {Score: 95}}})
 	}
 	return out
 }

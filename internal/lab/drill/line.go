@@ -31,11 +31,11 @@ type Line struct {
 	Unfiltered bool
 }
 
-func (r *reader) line(s *strict.Section) {
+func (r *scenarioReader) readLine(s *strict.Section) {
 	// The standard traffic must fit into the slowest line, and the lab must be able to saturate the
 	// fastest.
 	const slowest, fastest = 1e6 / 8, 100e6 / 8
-	line := &Line{Customer: s.Text("customer"), Probed: truth(s, "probes", false), Unfiltered: !truth(s, "filtered", true)}
+	line := &Line{Customer: s.Text("customer"), Probed: readBool(s, "probes", false), Unfiltered: !readBool(s, "filtered", true)}
 	if line.Probed && r.out.Detector != Flows {
 		s.Bad("probes", "only the built-in detector uses them; write detector: flows")
 	}
@@ -57,7 +57,7 @@ func (r *reader) line(s *strict.Section) {
 
 // shapeLine configures and rate-limits the scenario's line, if it has one. It registers cleanups
 // that undo the changes.
-func (p *play) shapeLine(ctx context.Context) error {
+func (p *scenarioRun) shapeLine(ctx context.Context) error {
 	line := p.scenario.Line
 	if line == nil {
 		return nil
@@ -75,12 +75,12 @@ func (p *play) shapeLine(ctx context.Context) error {
 			return err
 		}
 	}
-	network := p.arena.net
+	network := p.testbed.net
 	if err := network.Shape(ctx, line.Edge, line.Customer, uint64(line.Rate*8)); err != nil {
 		return err
 	}
 	p.record.Line = float64(line.Rate * 8)
-	p.mends = append(p.mends, func(ctx context.Context) error {
+	p.cleanups = append(p.cleanups, func(ctx context.Context) error {
 		return errors.Join(network.Shape(ctx, line.Edge, line.Customer, 0), network.SetOffload(ctx, true))
 	})
 	return network.SetOffload(ctx, false)

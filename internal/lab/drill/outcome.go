@@ -29,22 +29,22 @@ type Outcome struct {
 }
 
 // evaluator checks objectives against a Record and the measurements derived from it.
-type judgement struct {
+type evaluator struct {
 	*Record
 	result *Result
 }
 
 // evaluate checks one objective. A met objective earns its full weight in points, and a near miss
 // earns half.
-func (j *judgement) outcome(o Objective) Outcome {
-	out := Outcome{Objective: o, Weight: weight(o.Measure)}
+func (j *evaluator) evaluate(o Objective) Outcome {
+	out := Outcome{Objective: o, Weight: measureWeight(o.Measure)}
 	var near bool
 	switch o.Measure {
 	case Detect, Decide, Announce, Install, Effect, Answer:
-		out.Text = fmt.Sprintf(phrase(o.Measure), o.Within)
-		out.Got, out.Met, near = j.time(o)
+		out.Text = fmt.Sprintf(timeObjectiveFormat(o.Measure), o.Within)
+		out.Got, out.Met, near = j.evaluateTime(o)
 	case Loss:
-		share := "at most " + percent(o.Most)
+		share := "at most " + formatPercent(o.Most)
 		if o.Most == 0 {
 			share = "nothing"
 		}
@@ -52,46 +52,46 @@ func (j *judgement) outcome(o Objective) Outcome {
 		if j.Transit != nil {
 			out.Text += ", but by the full link"
 		}
-		out.Got, out.Met = j.loss(o)
+		out.Got, out.Met = j.evaluateLoss(o)
 	case Recover:
 		out.Text = fmt.Sprintf("within %s of the transit circuit being full less than 1 %% is lost, but of what goes to attacked addresses", o.Within)
-		out.Got, out.Met, near = j.recover(o)
+		out.Got, out.Met, near = j.evaluateRecovery(o)
 	case Arrives:
-		share := "at most " + percent(o.Most)
+		share := "at most " + formatPercent(o.Most)
 		if o.Least > 0 {
-			share = "at least " + percent(o.Least)
+			share = "at least " + formatPercent(o.Least)
 		}
 		out.Text = fmt.Sprintf("of %s %s arrives from %s to %s", o.Of, share, o.From, o.Until)
-		out.Got, out.Met = j.arrives(o)
-	case False:
+		out.Got, out.Met = j.evaluateArrival(o)
+	case FalseTriggers:
 		n := len(j.result.False)
-		out.Text = "mitigations where no attack is: " + number(o.Most) + " at most"
+		out.Text = "mitigations where no attack is: " + formatNumber(o.Most) + " at most"
 		out.Got = fmt.Sprint(n)
 		out.Met = float64(n) <= o.Most
 	case Started:
-		n := j.started()
-		out.Text, out.Got = "mitigations: "+span(o.Least, o.Most), fmt.Sprint(n)
+		n := j.countMitigations()
+		out.Text, out.Got = "mitigations: "+formatRange(o.Least, o.Most), fmt.Sprint(n)
 		out.Met = o.Least <= float64(n) && float64(n) <= o.Most
 	case Discards:
-		n := j.discards()
-		out.Text = "decisions to discard: " + number(o.Most) + " at most"
+		n := j.countDiscardDecisions()
+		out.Text = "decisions to discard: " + formatNumber(o.Most) + " at most"
 		out.Got = fmt.Sprint(n)
 		out.Met = float64(n) <= o.Most
-	case Shut:
+	case Blocked:
 		out.Text = fmt.Sprintf("no packet of %s at the customer from %s to %s", cmp.Or(o.Of, "any attack"), o.From, o.Until)
-		out.Got, out.Met, near = j.shut(o)
+		out.Got, out.Met, near = j.evaluateBlocked(o)
 	case Verdict:
 		out.Text = fmt.Sprintf("%s is answered with %s", o.Of, o.Want)
-		out.Got, out.Met = j.answered(Signalled, o)
+		out.Got, out.Met = j.evaluateResponse(Signalled, o)
 	case Truthful:
 		out.Text = "the status is true throughout"
-		out.Got, out.Met = j.truthful()
+		out.Got, out.Met = j.evaluateStatus()
 	case Page:
 		out.Text = "page: " + o.Want
-		out.Got, out.Met = j.paged(o)
+		out.Got, out.Met = j.evaluatePage(o)
 	case Reaction:
 		out.Text = fmt.Sprintf("%s: %s within %s", o.Of, o.Want, o.Within)
-		out.Got, out.Met = j.answered(Acted, o)
+		out.Got, out.Met = j.evaluateResponse(Acted, o)
 	default:
 		out.Text, out.Got = string(o.Measure), "this version does not know the measure"
 	}
@@ -101,19 +101,19 @@ func (j *judgement) outcome(o Objective) Outcome {
 	case near:
 		out.Points = out.Weight / 2
 	default:
-		out.Grave = j.grave(o)
+		out.Grave = j.isGrave(o)
 	}
 	return out
 }
 
 // isGrave reports whether missing the objective is a severe failure: an attack was not stopped, or
 // the mitigation itself caused harm.
-func (j *judgement) grave(o Objective) bool {
+func (j *evaluator) isGrave(o Objective) bool {
 	switch o.Measure {
-	case Effect, Answer, Shut, False, Recover:
+	case Effect, Answer, Blocked, FalseTriggers, Recover:
 		return true
 	case Loss:
-		return j.side(o.Of) == Link
+		return j.trafficKindOf(o.Of) == Link
 	case Verdict:
 		return o.Want == string(reason.Mitigated)
 	default:
@@ -121,11 +121,11 @@ func (j *judgement) grave(o Objective) bool {
 	}
 }
 
-func weight(m Measure) float64 {
+func measureWeight(m Measure) float64 {
 	switch m {
-	case Loss, False, Started:
+	case Loss, FalseTriggers, Started:
 		return 3
-	case Effect, Answer, Shut, Recover:
+	case Effect, Answer, Blocked, Recover:
 		return 2
 	default:
 		return 1
@@ -134,7 +134,7 @@ func weight(m Measure) float64 {
 
 // totalScore returns the score from 0 to 100 for the outcomes. It rounds down, so that 100 means
 // that every objective was met.
-func score(outcomes []Outcome) int {
+func totalScore(outcomes []Outcome) int {
 	var points, weights float64
 	most := 100
 	for _, o := range outcomes {
@@ -151,7 +151,7 @@ func score(outcomes []Outcome) int {
 
 // timeObjectiveFormat returns the format string that describes a duration measure, with %s for its
 // limit.
-func phrase(m Measure) string {
+func timeObjectiveFormat(m Measure) string {
 	switch m {
 	case Detect:
 		return "detected within %s of the first packet"
@@ -194,9 +194,9 @@ func (t *Times) Took(m Measure) *Offset {
 
 // evaluateTime checks the longest duration among the attacks that o applies to. The result near is
 // true if that duration is less than twice the limit.
-func (j *judgement) time(o Objective) (got string, met, near bool) {
+func (j *evaluator) evaluateTime(o Objective) (got string, met, near bool) {
 	var worst Offset
-	who := ""
+	slowestAttack := ""
 	for i, a := range j.Attacks {
 		selected := o.Of == "" || o.Of == a.Name
 		if !selected || a.Unanswered {
@@ -209,21 +209,21 @@ func (j *judgement) time(o Objective) (got string, met, near bool) {
 		if took == nil {
 			return "never, of " + a.Name, false, false
 		}
-		if who == "" || *took > worst {
-			worst, who = *took, a.Name
+		if slowestAttack == "" || *took > worst {
+			worst, slowestAttack = *took, a.Name
 		}
 	}
-	if who == "" {
+	if slowestAttack == "" {
 		return "there was no such attack", false, false
 	}
 	got = worst.String()
 	if len(j.Attacks) > 1 && o.Of == "" {
-		got += " (" + who + ")"
+		got += " (" + slowestAttack + ")"
 	}
 	return got, worst <= o.Within, worst < 2*o.Within
 }
 
-func (j *judgement) loss(o Objective) (string, bool) {
+func (j *evaluator) evaluateLoss(o Objective) (string, bool) {
 	for _, c := range j.result.Classes {
 		if c.Class != o.Of {
 			continue
@@ -232,21 +232,21 @@ func (j *judgement) loss(o Objective) (string, bool) {
 			return "nothing was sent", false
 		}
 		lost := c.Lost()
-		return fmt.Sprintf("%s (%d of %d)", percent(lost), c.Missing(), c.Sent), lost <= o.Most
+		return fmt.Sprintf("%s (%d of %d)", formatPercent(lost), c.Missing(), c.Sent), lost <= o.Most
 	}
 	return "nothing was sent", false
 }
 
 // providerPollSlack is how long after the recovery the drill may notice that the provider discards
 // traffic. The provider is polled every 100 ms, and a traffic class may send just as rarely.
-const knownWithin = 5 * LoadBucket
+const providerPollSlack = 5 * LoadBucket
 
 // evaluateRecovery checks the time to recover from a saturated transit link. The result near is
 // true if it took less than twice the limit. The objective is missed if there was no loss to
 // recover from, or if traffic recovered before the provider discarded anything.
-func (j *judgement) recover(o Objective) (got string, met, near bool) {
-	took := j.result.tookToRecover()
-	discards := slices.IndexFunc(j.Events, func(e Event) bool { return e.Kind == Installed && e.Who == theProvider })
+func (j *evaluator) evaluateRecovery(o Objective) (got string, met, near bool) {
+	took := j.result.recoveryTime()
+	discards := slices.IndexFunc(j.Events, func(e Event) bool { return e.Kind == Installed && e.Who == providerActor })
 	switch {
 	case j.result.Full == nil:
 		return "the transit circuit was never full", false, false
@@ -254,29 +254,29 @@ func (j *judgement) recover(o Objective) (got string, met, near bool) {
 		return "never", false, false
 	case *took == 0:
 		return "nobody else lost a packet while the transit circuit was full", false, false
-	case discards < 0 || *j.result.Recovered+knownWithin < j.Events[discards].At:
+	case discards < 0 || *j.result.Recovered+providerPollSlack < j.Events[discards].At:
 		return "the others recovered before the provider discarded anything", false, false
 	}
 	return took.String(), *took <= o.Within, *took < 2*o.Within
 }
 
 // evaluateArrival checks the percentage of a traffic class that arrived in the objective's period.
-func (j *judgement) arrives(o Objective) (string, bool) {
-	var c Counted
+func (j *evaluator) evaluateArrival(o Objective) (string, bool) {
+	var c ClassTotals
 	for _, s := range j.Traffic {
 		if s.Class == o.Of {
 			from, until := min(int(o.From/Bucket), len(s.Sent)), min(int(o.Until/Bucket), len(s.Sent))
-			c = Counted{Sent: sum(s.Sent[from:until]), Arrived: sum(s.Arrived[from:until])}
+			c = ClassTotals{Sent: sum(s.Sent[from:until]), Arrived: sum(s.Arrived[from:until])}
 		}
 	}
 	if c.Sent == 0 {
 		return "nothing was sent", false
 	}
 	share := 100 - c.Lost()
-	return fmt.Sprintf("%s (%d of %d)", percent(share), c.Arrived, c.Sent), o.Least <= share && share <= o.Most
+	return fmt.Sprintf("%s (%d of %d)", formatPercent(share), c.Arrived, c.Sent), o.Least <= share && share <= o.Most
 }
 
-func (j *judgement) side(class string) TrafficKind {
+func (j *evaluator) trafficKindOf(class string) TrafficKind {
 	for _, s := range j.Traffic {
 		if s.Class == class {
 			return s.Side
@@ -287,10 +287,10 @@ func (j *judgement) side(class string) TrafficKind {
 
 // countMitigations returns the number of distinct mitigations that became active or awaited
 // approval.
-func (j *judgement) started() int {
+func (j *evaluator) countMitigations() int {
 	var ids []string
 	for _, e := range j.Events {
-		isDecision := e.Kind == Decided || e.Kind == Asked
+		isDecision := e.Kind == Decided || e.Kind == ApprovalRequested
 		if isDecision && e.Mitigation != "" && !slices.Contains(ids, e.Mitigation) {
 			ids = append(ids, e.Mitigation)
 		}
@@ -299,7 +299,7 @@ func (j *judgement) started() int {
 }
 
 // countDiscardDecisions returns the number of decisions that include a discard rule.
-func (j *judgement) discards() (n int) {
+func (j *evaluator) countDiscardDecisions() (n int) {
 	for _, e := range j.Events {
 		if e.Kind == Decided && slices.ContainsFunc(e.Rules, func(rule string) bool { return strings.Contains(rule, "=> discard") }) {
 			n++
@@ -310,14 +310,14 @@ func (j *judgement) discards() (n int) {
 
 // evaluateBlocked checks that the selected attacks were sending during the objective's period and
 // that none of their packets arrived. The result near is true if less than 1 % arrived.
-func (j *judgement) shut(o Objective) (got string, met, near bool) {
-	meant := func(attack string) bool { return o.Of == "" || o.Of == attack }
-	if i := slices.IndexFunc(j.result.Times, func(t Times) bool { return t.Unseen && meant(t.Attack) }); i >= 0 {
+func (j *evaluator) evaluateBlocked(o Objective) (got string, met, near bool) {
+	selected := func(attack string) bool { return o.Of == "" || o.Of == attack }
+	if i := slices.IndexFunc(j.result.Times, func(t Times) bool { return t.Unseen && selected(t.Attack) }); i >= 0 {
 		return "not measured: nothing of " + j.result.Times[i].Attack + " was ever seen at the customer", false, false
 	}
 	var sent, arrived uint64
 	for _, s := range j.Traffic {
-		if s.Side != Attack || !meant(s.Class) {
+		if s.Side != Attack || !selected(s.Class) {
 			continue
 		}
 		within := func(counts []uint32) []uint32 {
@@ -333,7 +333,7 @@ func (j *judgement) shut(o Objective) (got string, met, near bool) {
 
 // evaluateResponse checks the verdict on a signal if kind is Signalled, or the operators' action
 // after a call if kind is Acted.
-func (j *judgement) answered(kind Kind, o Objective) (string, bool) {
+func (j *evaluator) evaluateResponse(kind Kind, o Objective) (string, bool) {
 	var called Offset
 	got := "nothing"
 	for _, e := range j.Events {
@@ -360,18 +360,18 @@ func (j *judgement) answered(kind Kind, o Objective) (string, bool) {
 	return got, false
 }
 
-func percent(x float64) string {
+func formatPercent(x float64) string {
 	if x > 0 && x < 0.01 {
 		return "< 0.01 %"
 	}
-	return number(float64(int(x*100+0.5))/100) + " %"
+	return formatNumber(float64(int(x*100+0.5))/100) + " %"
 }
 
-func number(x float64) string { return strings.TrimSuffix(fmt.Sprintf("%g", x), ".0") }
+func formatNumber(x float64) string { return strings.TrimSuffix(fmt.Sprintf("%g", x), ".0") }
 
-func span(least, most float64) string {
+func formatRange(least, most float64) string {
 	if least == most {
-		return number(least)
+		return formatNumber(least)
 	}
-	return number(least) + " to " + number(most)
+	return formatNumber(least) + " to " + formatNumber(most)
 }

@@ -22,7 +22,7 @@ import (
 
 // packetCounter aggregates the samples of the sender and receiver processes into one Series per
 // traffic class.
-type counts struct {
+type packetCounter struct {
 	began  time.Time
 	lasted time.Duration
 
@@ -30,22 +30,22 @@ type counts struct {
 	series []*Series
 }
 
-func (a *Testbed) newCounts(s *Scenario, standard []Flowing) *counts {
-	c := &counts{lasted: s.Lasts}
-	add := func(f Flowing) {
+func (a *Testbed) newPacketCounter(s *Scenario, standard []TrafficSource) *packetCounter {
+	c := &packetCounter{lasted: s.Lasts}
+	add := func(f TrafficSource) {
 		n := int(Offset(s.Lasts)/Bucket) + 1
-		x := &Series{Class: f.class(), Side: f.Side, What: f.words(), Asks: f.Trip != nil, Sent: make([]uint32, n), Arrived: make([]uint32, n)}
+		x := &Series{Class: f.class(), Side: f.Side, What: f.description(), Asks: f.Trip != nil, Sent: make([]uint32, n), Arrived: make([]uint32, n)}
 		if f.Trip != nil {
-			x.Packets = packetsOf(f.Trip)
+			x.Packets = examplePackets(f.Trip)
 		}
-		if node := a.at(f.to()); slices.Contains(customers(), node) {
+		if node := a.nodeWithAddress(f.destination()); slices.Contains(customers(), node) {
 			x.Customer = node
 		}
 		c.series = append(c.series, x)
 	}
 	for _, step := range s.Steps {
 		if step.Attack != nil {
-			add(Flowing{From: step.Attack.From, Side: Attack, Flow: &step.Attack.Flow})
+			add(TrafficSource{From: step.Attack.From, Side: Attack, Flow: &step.Attack.Flow})
 		}
 	}
 	for _, f := range slices.Concat(standard, s.Wanted) {
@@ -55,7 +55,7 @@ func (a *Testbed) newCounts(s *Scenario, standard []Flowing) *counts {
 }
 
 // setStart sets the start time of the run. Samples that are added before this call are ignored.
-func (c *counts) begin(now time.Time) {
+func (c *packetCounter) setStart(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.began = now
@@ -63,7 +63,7 @@ func (c *counts) begin(now time.Time) {
 
 // add counts a sample in the bucket for its time. Samples from after the end of the run go into the
 // last bucket.
-func (c *counts) add(s *traffic.Sample) {
+func (c *packetCounter) add(s *traffic.Sample) {
 	if s.Total {
 		return
 	}
@@ -86,7 +86,7 @@ func (c *counts) add(s *traffic.Sample) {
 
 // finalSeries returns the series. They share their slices with c, so no samples may be added
 // afterwards.
-func (c *counts) whole() []Series {
+func (c *packetCounter) finalSeries() []Series {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	out := make([]Series, len(c.series))
@@ -98,29 +98,29 @@ func (c *counts) whole() []Series {
 
 // Progress is a snapshot of a running scenario for display, with the packet counts of a recent
 // second.
-type Live struct {
+type Progress struct {
 	At, Lasts Offset
-	Sides     []LiveSide
+	Sides     []TrafficProgress
 }
 
 // TrafficProgress holds the number of packets of one kind of traffic that were sent and that
 // arrived in one second.
-type LiveSide struct {
+type TrafficProgress struct {
 	Side          TrafficKind
 	Sent, Arrived int
 }
 
 // progress returns the packet counts of the second that ended 300 ms before now. The delay gives
 // responses time to arrive.
-func (c *counts) live(now time.Time) Live {
+func (c *packetCounter) progress(now time.Time) Progress {
 	const behind = Offset(300 * time.Millisecond)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	out := Live{At: Offset(now.Sub(c.began)), Lasts: Offset(c.lasted)}
+	out := Progress{At: Offset(now.Sub(c.began)), Lasts: Offset(c.lasted)}
 	until := max(int((out.At-behind)/Bucket), 0)
 	from := max(until-int(Offset(time.Second)/Bucket), 0)
 	for _, side := range []TrafficKind{Attack, Wanted, Link} {
-		l := LiveSide{Side: side}
+		l := TrafficProgress{Side: side}
 		for _, s := range c.series {
 			if s.Side == side {
 				l.Sent += int(sum(s.Sent[min(from, len(s.Sent)):min(until, len(s.Sent))]))
@@ -142,7 +142,7 @@ func specFor(all map[string]*traffic.Spec, node string) *traffic.Spec {
 }
 
 // senderSpecs returns the traffic specification of each sending node, by node name.
-func senders(s *Scenario, standard []Flowing) map[string]*traffic.Spec {
+func senderSpecs(s *Scenario, standard []TrafficSource) map[string]*traffic.Spec {
 	out := map[string]*traffic.Spec{}
 	for _, step := range s.Steps {
 		if step.Attack != nil {
@@ -168,7 +168,7 @@ func senders(s *Scenario, standard []Flowing) map[string]*traffic.Spec {
 
 // receiverSpecs returns, by node name, the traffic specifications of the nodes that count the
 // senders' packets or respond to their requests.
-func (a *Testbed) receivers(senders map[string]*traffic.Spec) map[string]*traffic.Spec {
+func (a *Testbed) receiverSpecs(senders map[string]*traffic.Spec) map[string]*traffic.Spec {
 	out := map[string]*traffic.Spec{}
 	var classes []string
 	for _, sender := range senders {
@@ -176,8 +176,8 @@ func (a *Testbed) receivers(senders map[string]*traffic.Spec) map[string]*traffi
 			classes = append(classes, f.Class)
 		}
 		for _, t := range sender.Trips {
-			at, needed := answer(t)
-			if node := a.at(t.To); needed && node != "" {
+			at, needed := responderFor(t)
+			if node := a.nodeWithAddress(t.To); needed && node != "" {
 				if r := specFor(out, node); !slices.Contains(r.Answers, at) {
 					r.Answers = append(r.Answers, at)
 				}
@@ -196,7 +196,7 @@ func customers() []string { return []string{"customer1", "customer2"} }
 
 // responderFor returns the service that must run at the destination of the round trip t. It returns
 // false if none is needed because the kernel responds.
-func answer(t traffic.Trip) (traffic.Answer, bool) {
+func responderFor(t traffic.Trip) (traffic.Answer, bool) {
 	port := t.Port
 	switch {
 	case t.UsesTLS():
@@ -216,15 +216,15 @@ func answer(t traffic.Trip) (traffic.Answer, bool) {
 // process is a command that runs on a lab node, such as a traffic sender, a receiver, a detector or
 // a BGP daemon.
 type process struct {
-	cmd   *exec.Cmd
-	stdin *os.File
-	words *tail
-	ended chan error
+	cmd    *exec.Cmd
+	stdin  *os.File
+	stderr *tailBuffer
+	ended  chan error
 }
 
 // startTrafficProcess starts `tidegate lab traffic` with the given subcommand on a node, and adds
 // the samples that it prints to c.
-func (a *Testbed) traffic(ctx context.Context, node, what string, spec *traffic.Spec, c *counts) (*process, error) {
+func (a *Testbed) startTrafficProcess(ctx context.Context, node, subcommand string, spec *traffic.Spec, c *packetCounter) (*process, error) {
 	text, err := yaml.Dump(spec)
 	if err != nil {
 		return nil, fmt.Errorf("cannot write the traffic of %s: %w", node, err)
@@ -233,25 +233,25 @@ func (a *Testbed) traffic(ctx context.Context, node, what string, spec *traffic.
 	if n == nil {
 		return nil, fmt.Errorf("cannot send from %s: there is no such node", node)
 	}
-	return a.listen(ctx, n, text, func(line []byte) error {
+	return a.startProcess(ctx, n, text, func(line []byte) error {
 		var s traffic.Sample
 		if err := json.Unmarshal(line, &s); err != nil {
 			return err
 		}
 		c.add(&s)
 		return nil
-	}, n.Path(binary), "lab", "traffic", what, "-")
+	}, n.Path(binaryPath), "lab", "traffic", subcommand, "-")
 }
 
 // startProcess starts a command on a node, writes input to its standard input and calls onLine for
 // each line that it prints. Standard input stays open until closeInput is called. A command that
 // reads it to the end therefore waits until then, so its startup time does not shift its schedule.
 // When ctx is done, the process receives SIGINT, so that it can still print its final output.
-func (a *Testbed) listen(ctx context.Context, n *topology.Node, text []byte, each func([]byte) error, argv ...string) (*process, error) {
-	p := &process{cmd: n.Command(ctx, argv...), words: &tail{}, ended: make(chan error, 1)}
+func (a *Testbed) startProcess(ctx context.Context, n *topology.Node, input []byte, onLine func([]byte) error, argv ...string) (*process, error) {
+	p := &process{cmd: n.Command(ctx, argv...), stderr: &tailBuffer{}, ended: make(chan error, 1)}
 	p.cmd.Cancel = func() error { return p.cmd.Process.Signal(os.Interrupt) }
 	p.cmd.WaitDelay = 5 * time.Second
-	p.cmd.Stderr = p.words
+	p.cmd.Stderr = p.stderr
 	in, stdin, err := os.Pipe()
 	if err != nil {
 		return nil, fmt.Errorf("cannot start %v on %s: %w", argv[1:], n.Name(), err)
@@ -263,7 +263,7 @@ func (a *Testbed) listen(ctx context.Context, n *topology.Node, text []byte, eac
 	}
 	err = errors.Join(err, in.Close())
 	if err == nil {
-		_, err = stdin.Write(text)
+		_, err = stdin.Write(input)
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot start %v on %s: %w", argv[1:], n.Name(), err), stdin.Close())
@@ -272,12 +272,12 @@ func (a *Testbed) listen(ctx context.Context, n *topology.Node, text []byte, eac
 		lines := bufio.NewScanner(out)
 		var err error
 		for lines.Scan() {
-			err = errors.Join(err, each(lines.Bytes()))
+			err = errors.Join(err, onLine(lines.Bytes()))
 		}
 		err = errors.Join(err, lines.Err())
-		err = errors.Join(err, exit(ctx, p.cmd.Wait()))
+		err = errors.Join(err, exitError(ctx, p.cmd.Wait()))
 		if err != nil {
-			err = fmt.Errorf("%v on %s: %w: %s", argv[1:min(len(argv), 4)], n.Name(), err, p.words)
+			err = fmt.Errorf("%v on %s: %w: %s", argv[1:min(len(argv), 4)], n.Name(), err, p.stderr)
 		}
 		p.ended <- err
 	}()
@@ -286,27 +286,27 @@ func (a *Testbed) listen(ctx context.Context, n *topology.Node, text []byte, eac
 
 // shutdownError is the error of a process that exited with a failure status after it was asked to
 // stop. A receiver exits in this way if it has dropped packets, which makes its counts invalid.
-type lastWords struct{ error }
+type shutdownError struct{ error }
 
 // exitError interprets the error from waiting for a process. If ctx is not done, it returns err.
 // Otherwise it returns a shutdownError if the process exited with a failure status, and nil if it
 // simply stopped.
-func exit(ctx context.Context, err error) error {
+func exitError(ctx context.Context, err error) error {
 	if ctx.Err() == nil {
 		return err
 	}
 	if code, failed := errors.AsType[*exec.ExitError](err); failed && code.Exited() {
-		return lastWords{err}
+		return shutdownError{err}
 	}
 	return nil
 }
 
 // waitInputRead waits until the process has read all the data written to its standard input.
-func (p *process) ready(ctx context.Context) error {
-	t := time.NewTicker(lookEvery / 5)
+func (p *process) waitInputRead(ctx context.Context) error {
+	t := time.NewTicker(pollInterval / 5)
 	defer t.Stop()
 	for {
-		left, err := unread(p.stdin)
+		left, err := unreadPipeBytes(p.stdin)
 		if err != nil || left == 0 {
 			return err
 		}
@@ -323,16 +323,16 @@ func (p *process) ready(ctx context.Context) error {
 
 // closeInput closes the standard input of the process, which makes a traffic process start its
 // work.
-func (p *process) begin() error { return p.stdin.Close() }
+func (p *process) closeInput() error { return p.stdin.Close() }
 
 // tailBuffer is an io.Writer that keeps the last 1000 bytes written to it.
-type tail struct {
+type tailBuffer struct {
 	mu   sync.Mutex // guards text
 	text []byte
 }
 
 // Write implements io.Writer.
-func (t *tail) Write(b []byte) (int, error) {
+func (t *tailBuffer) Write(b []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.text = append(t.text, b...)
@@ -341,7 +341,7 @@ func (t *tail) Write(b []byte) (int, error) {
 }
 
 // String returns the buffered text.
-func (t *tail) String() string {
+func (t *tailBuffer) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return string(t.text)

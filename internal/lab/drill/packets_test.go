@@ -28,8 +28,8 @@ func TestExit(t *testing.T) {
 		"cannot be read any longer": {t.Context(), os.ErrClosed, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			err := exit(row.ctx, row.err)
-			if _, late := errors.AsType[lastWords](err); (err != nil) != row.wrong || late != row.late {
+			err := exitError(row.ctx, row.err)
+			if _, late := errors.AsType[shutdownError](err); (err != nil) != row.wrong || late != row.late {
 				t.Errorf("got %v, last words %t", err, late)
 			}
 		})
@@ -39,9 +39,9 @@ func TestExit(t *testing.T) {
 // TestLiveAfterTheEnd: on a slow machine a run takes longer than its scenario, and is watched until it ends.
 func TestLiveAfterTheEnd(t *testing.T) {
 	began := time.Now()
-	c := &counts{began: began, lasted: 8 * time.Second, series: []*Series{{Side: Attack, Sent: steady(0, 8, 1), Arrived: steady(0, 8, 1)}}}
+	c := &packetCounter{began: began, lasted: 8 * time.Second, series: []*Series{{Side: Attack, Sent: steady(0, 8, 1), Arrived: steady(0, 8, 1)}}}
 	for after, want := range map[time.Duration]int{5 * time.Second: 100, 20 * time.Second: 0} {
-		if got := c.live(began.Add(after)).Sides[0]; got.Sent != want || got.Arrived != want {
+		if got := c.progress(began.Add(after)).Sides[0]; got.Sent != want || got.Arrived != want {
 			t.Errorf("after %s: %+v, want %d", after, got, want)
 		}
 	}

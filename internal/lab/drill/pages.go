@@ -17,8 +17,8 @@ const noPage = "none"
 
 // receivePages starts a fake Alertmanager and returns its address. The server records the first
 // page about a customer for each alert name, and runs until the scenario's cleanups are called.
-func (p *play) receivePages() (net.Addr, error) {
-	node := p.arena.net.Node(vantage)
+func (p *scenarioRun) receivePages() (net.Addr, error) {
+	node := p.testbed.net.Node(vantageNode)
 	var listener net.Listener
 	err := node.Do(func() (err error) {
 		listener, err = net.Listen("tcp", net.JoinHostPort(node.Address().String(), "0"))
@@ -44,14 +44,14 @@ func (p *play) receivePages() (net.Addr, error) {
 			}
 			name := a.Labels["alertname"]
 			if _, repeated := seen.LoadOrStore(name, true); !repeated {
-				p.noted(Event{Kind: Paged, Who: "the cluster", Code: name, Text: "pages with " + name + ": " + a.Annotations["summary"]})
+				p.recordEventNow(Event{Kind: Paged, Who: "the cluster", Code: name, Text: "pages with " + name + ": " + a.Annotations["summary"]})
 			}
 		}
 	}
-	server := &http.Server{Handler: http.HandlerFunc(receive), ReadHeaderTimeout: callWithin}
+	server := &http.Server{Handler: http.HandlerFunc(receive), ReadHeaderTimeout: rpcTimeout}
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(listener) }) // Serve returns when the server is closed.
-	p.mends = append(p.mends, func(context.Context) error {
+	p.cleanups = append(p.cleanups, func(context.Context) error {
 		defer serving.Wait()
 		return server.Close()
 	})
@@ -60,7 +60,7 @@ func (p *play) receivePages() (net.Addr, error) {
 
 // evaluatePage checks that the expected alert paged, or that no alert paged if the objective is
 // noPage.
-func (j *judgement) paged(o Objective) (got string, met bool) {
+func (j *evaluator) evaluatePage(o Objective) (got string, met bool) {
 	var names []string
 	for _, e := range j.Events {
 		if e.Kind == Paged {

@@ -15,7 +15,7 @@ func TestActed(t *testing.T) {
 	began := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	after := func(s int) *timestamppb.Timestamp { return timestamppb.New(began.Add(time.Duration(s) * time.Second)) }
 	call := &CallStep{Name: "names-are-gone", Expect: Withdraw, On: "203.0.113.53", Within: 3 * time.Second}
-	p := &play{arena: &Testbed{cfg: Config{People: true}}, began: began, record: &Record{}, calls: []*calling{{CallStep: call, at: began.Add(time.Second)}}}
+	p := &scenarioRun{testbed: &Testbed{cfg: Config{People: true}}, began: began, record: &Record{}, calls: []*pendingCall{{CallStep: call, at: began.Add(time.Second)}}}
 	wrong := &pb.Mitigation{Id: "M2", Targets: []string{"203.0.113.53/32"}, Origin: "operator", By: "operator/alice", Created: after(2)}
 	right := &pb.Mitigation{Id: "M1", Targets: []string{"203.0.113.53/32"}, Created: after(0), End: "withdrawn", EndedBy: "operator/alice", EndedAt: after(3)}
 	judge := func() Outcome {
@@ -25,13 +25,13 @@ func TestActed(t *testing.T) {
 		return Judge(&r).Outcomes[0]
 	}
 	for range 3 { // it is looked at again and again
-		p.acted(wrong)
+		p.recordOperatorActions(wrong)
 	}
 	if got := judge(); got.Met || got.Got != "start after 1.00 s, by operator/alice" {
 		t.Errorf("the wrong thing: %s, met %t", got.Got, got.Met)
 	}
 	for range 3 {
-		p.acted(right)
+		p.recordOperatorActions(right)
 	}
 	if got := judge(); !got.Met || got.Got != "withdraw after 2.00 s, by operator/alice" {
 		t.Errorf("the right thing: %s, met %t", got.Got, got.Met)

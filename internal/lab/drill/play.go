@@ -24,81 +24,81 @@ import (
 func newID() string { return "drill-" + rand.Text() }
 
 // scenarioRun holds the state of one scenario while it runs.
-type play struct {
-	arena    *Testbed
+type scenarioRun struct {
+	testbed  *Testbed
 	scenario *Scenario
 	record   *Record
-	counts   *counts
+	counts   *packetCounter
 	// began is the start time of the run. Goroutines that may run earlier must wait for started
 	// before they read it.
 	began    time.Time
 	started  chan struct{}  // closed when began is set
 	reporter *client.Client // client with the detector role
 	detector *process       // nil if the scenario has no detector
-	transit  *transit       // nil if no transit link is limited
+	transit  *transitLink   // nil if no transit link is limited
 
 	// mu guards the fields below and record.Events.
-	mu    sync.Mutex
-	mends []func(context.Context) error
+	mu       sync.Mutex
+	cleanups []func(context.Context) error
 	// endSignals holds the signals that end the attacks which the drill itself has reported.
-	ends   []*pb.Signal
-	calls  []*calling
-	rules  map[string]*wanted // keyed by mitigation ID
-	failed []error
+	endSignals []*pb.Signal
+	calls      []*pendingCall
+	rules      map[string]*expectedRules // keyed by mitigation ID
+	errs       []error
 }
 
 // pendingCall is a call to the operators whose response the drill is watching for.
-type calling struct {
+type pendingCall struct {
 	*CallStep
 	at time.Time
 	// done is true once the expected action has happened. If no action is expected, any action or
 	// the deadline sets it.
 	done bool
 	// recordedActions holds the mitigation ID and action of each response that has been recorded.
-	deeds []string
+	recordedActions []string
 }
 
 // Play runs a scenario, returns its record and restores the lab to its previous state. It returns
 // an error if the lab could not be restored or ctx is done. Failures within the scenario are stored
 // in Record.Broken instead.
 func (a *Testbed) Play(ctx context.Context, s *Scenario) (*Record, error) {
-	standard, err := standard()
+	standard, err := standardTraffic()
 	if err != nil {
 		return nil, err
 	}
-	p := &play{arena: a, scenario: s, started: make(chan struct{}), rules: map[string]*wanted{}, record: &Record{
+	p := &scenarioRun{testbed: a, scenario: s, started: make(chan struct{}), rules: map[string]*expectedRules{}, record: &Record{
 		Format: RecordFormat, Scenario: s.Name, Title: s.Title, Story: s.Story, Began: time.Now(), Lasted: Offset(s.Lasts), Program: a.cfg.Version,
-		Where: a.where, Detector: s.Detector.words(), Objectives: a.measurable(s.Objectives), Events: []Event{},
+		Where: a.description, Detector: s.Detector.description(), Objectives: a.measurableObjectives(s.Objectives), Events: []Event{},
 	}}
 	for _, step := range s.Steps {
 		if at := step.Attack; at != nil {
-			p.record.Attacks = append(p.record.Attacks, attacked(at))
+			p.record.Attacks = append(p.record.Attacks, newAttackRecord(at))
 		}
 	}
-	p.record.Routers = a.tried(p.record.Attacks)
+	p.record.Routers = a.testedRouters(p.record.Attacks)
 	if err := p.prepare(ctx); err == nil {
 		err = p.run(ctx, standard)
-		p.fail(err)
+		p.recordError(err)
 	} else {
-		p.fail(err)
+		p.recordError(err)
 	}
 	if ctx.Err() != nil {
 		err := context.Cause(ctx)
 		if a.deployed {
 			// A deployed lab outlives the drill, so its faults must be repaired even after
 			// cancellation.
-			whole, cancel := context.WithTimeout(context.WithoutCancel(ctx), callWithin)
+			cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rpcTimeout)
 			defer cancel()
-			err = errors.Join(err, p.mend(whole))
+			err = errors.Join(err, p.runCleanups(cleanupCtx))
 		}
 		return nil, err
 	}
-	p.finish()
-	return p.record, interrupted(ctx, errors.Join(p.mend(ctx), a.reset(ctx), p.endAttacks(ctx), p.transit.close(ctx)))
+	p.finishRecord()
+	return p.record, preferContextCause(ctx, errors.Join(p.runCleanups(ctx), a.reset(ctx), p.endAttacks(ctx), p.transit.close(ctx)))
 }
 
-func attacked(s *AttackStep) Attacked {
-	out := Attacked{
+func newAttackRecord(s *AttackStep) AttackRecord {
+	out := AttackRecord{
 		Name: s.Flow.Class, Vector: string(s.Flow.Vector), Unanswered: s.Unanswered,
 		From: Offset(s.Flow.Start), Until: Offset(s.Flow.Start + s.Flow.Duration),
 	}
@@ -109,28 +109,28 @@ func attacked(s *AttackStep) Attacked {
 }
 
 // recordError stores err, if it is not nil, for Record.Broken.
-func (p *play) fail(err error) {
+func (p *scenarioRun) recordError(err error) {
 	if err == nil {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.failed = append(p.failed, err)
+	p.errs = append(p.errs, err)
 }
 
 // recordEvent appends e to the record and passes it to the OnEvent callback.
-func (p *play) happen(e Event) {
+func (p *scenarioRun) recordEvent(e Event) {
 	p.mu.Lock()
 	p.record.Events = append(p.record.Events, e)
 	p.mu.Unlock()
-	if p.arena.cfg.Tell != nil {
-		p.arena.cfg.Tell(e)
+	if p.testbed.cfg.OnEvent != nil {
+		p.testbed.cfg.OnEvent(e)
 	}
 }
 
 // waitStarted waits until the run has started. It returns false if ctx is done and the run has not
 // started.
-func (p *play) running(ctx context.Context) bool {
+func (p *scenarioRun) waitStarted(ctx context.Context) bool {
 	select {
 	case <-p.started:
 		return true
@@ -145,18 +145,18 @@ func (p *play) running(ctx context.Context) bool {
 }
 
 // elapsed returns the time since the start of the run.
-func (p *play) now() Offset { return Offset(time.Since(p.began)) }
+func (p *scenarioRun) elapsed() Offset { return Offset(time.Since(p.began)) }
 
 // prepare shapes the scenario's line and applies its documents. If the scenario limits a transit
 // link, prepare also sets up that link and waits for the BGP sessions.
-func (p *play) prepare(ctx context.Context) error {
+func (p *scenarioRun) prepare(ctx context.Context) error {
 	if err := p.shapeLine(ctx); err != nil {
 		return err
 	}
 	if len(p.scenario.Documents) == 0 {
 		return nil
 	}
-	_, err := p.arena.admin.Apply(ctx, &pb.ApplyRequest{
+	_, err := p.testbed.admin.Apply(ctx, &pb.ApplyRequest{
 		RequestId: newID(), Reason: "for the drill " + p.scenario.Name, Documents: p.scenario.Documents, BreakGlass: true,
 	})
 	if err != nil {
@@ -167,21 +167,21 @@ func (p *play) prepare(ctx context.Context) error {
 		return nil
 	}
 	p.record.Transit = &Load{Limit: float64(limited.Limit) * 8, Rates: make([]float64, int(p.record.Lasted/LoadBucket))}
-	if p.transit, err = p.arena.openTransit(ctx, limited, p.noted); err != nil {
+	if p.transit, err = p.testbed.openTransit(ctx, limited, p.recordEventNow); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, wholeWithin, fmt.Errorf("the provider cannot be asked after %s", wholeWithin))
+	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("the provider cannot be asked after %s", readyTimeout))
 	defer cancel()
-	return errors.Join(p.arena.until(ctx, p.transit.ready), p.arena.until(ctx, p.arena.whole))
+	return errors.Join(p.testbed.retry(ctx, p.transit.checkReady), p.testbed.retry(ctx, p.testbed.checkHealthy))
 }
 
 // recordEventNow records e with the current time. It drops the event if the run has not started or
 // has already ended.
-func (p *play) noted(e Event) {
+func (p *scenarioRun) recordEventNow(e Event) {
 	select {
 	case <-p.started:
-		if e.At = p.now(); e.At < p.record.Lasted {
-			p.happen(e)
+		if e.At = p.elapsed(); e.At < p.record.Lasted {
+			p.recordEvent(e)
 		}
 	default:
 	}
@@ -189,8 +189,8 @@ func (p *play) noted(e Event) {
 
 // run starts the traffic, the detector and the watchers, and executes the scenario's steps. It
 // returns when the scenario's duration has elapsed and all of them have stopped.
-func (p *play) run(ctx context.Context, standard []Flowing) error {
-	a, s := p.arena, p.scenario
+func (p *scenarioRun) run(ctx context.Context, standard []TrafficSource) error {
+	a, s := p.testbed, p.scenario
 	var err error
 	if p.reporter, err = a.connect("detector"); err != nil {
 		return err
@@ -198,79 +198,79 @@ func (p *play) run(ctx context.Context, standard []Flowing) error {
 	defer p.reporter.Close() //nolint:errcheck // nothing is on its way
 	ending, stop := context.WithCancel(ctx)
 	defer stop()
-	p.counts = a.newCounts(s, standard)
-	senders := senders(s, standard)
-	receivers := a.receivers(senders)
+	p.counts = a.newPacketCounter(s, standard)
+	senders := senderSpecs(s, standard)
+	receivers := a.receiverSpecs(senders)
 	running, halt := context.WithCancel(ctx)
 	var listening, sending []*process
 	defer func() { // Stop the processes on early returns too.
 		stop()
 		halt()
-		_ = drain(append(append(sending, listening...), p.detector))
+		_ = waitForProcesses(append(append(sending, listening...), p.detector))
 	}()
-	if listening, err = p.start(ending, "receive", receivers); err != nil {
+	if listening, err = p.startTrafficProcesses(ending, "receive", receivers); err != nil {
 		return err
 	}
-	if p.detector, err = p.detect(ending); err != nil {
+	if p.detector, err = p.startDetector(ending); err != nil {
 		return err
 	}
-	if sending, err = p.start(running, "send", senders); err != nil {
+	if sending, err = p.startTrafficProcesses(running, "send", senders); err != nil {
 		return err
 	}
-	if err := begin(ctx, append(listening, p.detector)); err != nil {
+	if err := releaseProcesses(ctx, append(listening, p.detector)); err != nil {
 		return err
 	}
-	if err := sleep.For(ctx, settle); err != nil {
+	if err := sleep.For(ctx, socketSetupDelay); err != nil {
 		return err
 	}
 	p.began = time.Now()
 	p.record.Began = p.began
 	close(p.started)
-	p.counts.begin(p.began)
-	if err := begin(ctx, sending); err != nil {
+	p.counts.setStart(p.began)
+	if err := releaseProcesses(ctx, sending); err != nil {
 		return err
 	}
 	var watchers, steps sync.WaitGroup
 	watchers.Go(func() { p.watchMitigations(ending) })
 	watchers.Go(func() { p.watchStatus(ending) })
 	watchers.Go(func() { p.watchRouters(ending) })
-	watchers.Go(func() { p.watchTraffic(ending) })
+	watchers.Go(func() { p.reportProgress(ending) })
 	watchers.Go(func() { p.watchTransit(ending) })
 	watchers.Go(func() { p.reportLoad(ending) })
 	watchers.Go(func() { p.exportFlows(ending) })
 	for _, step := range s.Steps {
-		steps.Go(func() { p.fail(p.step(ctx, step)) })
+		steps.Go(func() { p.recordError(p.runStep(ctx, step)) })
 	}
 	err = sleep.For(ctx, time.Until(p.began.Add(s.Lasts)))
 	steps.Wait()
-	err = errors.Join(err, drain(sending))
+	err = errors.Join(err, waitForProcesses(sending))
 	stop()
 	watchers.Wait()
-	err = errors.Join(err, drain(listening))
+	err = errors.Join(err, waitForProcesses(listening))
 	// A shutdown error of the detector is ignored, because packets that it missed already show in
 	// its signals.
-	lost := drain([]*process{p.detector})
-	if _, late := errors.AsType[lastWords](lost); !late && !p.killedDetector() {
+	lost := waitForProcesses([]*process{p.detector})
+	if _, late := errors.AsType[shutdownError](lost); !late && !p.hasDetectorFault() {
 		err = errors.Join(err, lost)
 	}
 	return err
 }
 
 // hasDetectorFault reports whether the scenario injects a fault that involves the detector node.
-func (p *play) killedDetector() bool {
+func (p *scenarioRun) hasDetectorFault() bool {
 	return slices.ContainsFunc(p.scenario.Steps, func(s Step) bool { return s.Fault != nil && slices.Contains(s.Fault.Nodes, DetectorNode) })
 }
 
 // socketSetupDelay is the time that the receivers and the detector get to open their sockets before
 // traffic starts.
-const settle = 500 * time.Millisecond
+const socketSetupDelay = 500 * time.Millisecond
 
 // startTrafficProcesses starts `tidegate lab traffic` on each node in specs. The processes wait
 // until releaseProcesses is called.
-func (p *play) start(ctx context.Context, what string, specs map[string]*traffic.Spec) ([]*process, error) {
+func (p *scenarioRun) startTrafficProcesses(ctx context.Context, subcommand string, specs map[string]*traffic.Spec) ([]*process, error) {
 	var out []*process
 	for _, node := range slices.Sorted(maps.Keys(specs)) {
-		one, err := p.arena.traffic(ctx, node, what, specs[node], p.counts)
+		one, err := p.testbed.startTrafficProcess(ctx, node, subcommand, specs[node], p.counts)
 		if err != nil {
 			return out, err
 		}
@@ -281,16 +281,16 @@ func (p *play) start(ctx context.Context, what string, specs map[string]*traffic
 
 // releaseProcesses waits until all processes have read their input, and then lets them start their
 // work at the same time. It skips nil entries.
-func begin(ctx context.Context, all []*process) error {
+func releaseProcesses(ctx context.Context, all []*process) error {
 	var errs []error
 	for _, one := range all {
 		if one != nil {
-			errs = append(errs, one.ready(ctx))
+			errs = append(errs, one.waitInputRead(ctx))
 		}
 	}
 	for _, one := range all {
 		if one != nil {
-			errs = append(errs, one.begin())
+			errs = append(errs, one.closeInput())
 		}
 	}
 	return errors.Join(errs...)
@@ -298,13 +298,13 @@ func begin(ctx context.Context, all []*process) error {
 
 // waitForProcesses waits until the processes have exited and joins their errors. It skips nil
 // entries. A repeated call returns nil.
-func drain(all []*process) error {
+func waitForProcesses(all []*process) error {
 	var errs []error
 	for _, one := range all {
 		if one != nil {
 			err := <-one.ended
 			one.ended <- nil
-			_ = one.begin() // This only releases the pipe, because the process has exited.
+			_ = one.closeInput() // This only releases the pipe, because the process has exited.
 			errs = append(errs, err)
 		}
 	}
@@ -313,32 +313,32 @@ func drain(all []*process) error {
 
 // runStep waits until the step is due and executes it. Attack steps need no action here, because
 // the senders' specifications include them.
-func (p *play) step(ctx context.Context, s Step) error {
+func (p *scenarioRun) runStep(ctx context.Context, s Step) error {
 	if err := sleep.For(ctx, time.Until(p.began.Add(s.At))); err != nil {
 		return err
 	}
 	switch {
 	case s.Signal != nil:
-		return p.signal(ctx, s.Signal)
+		return p.runSignalStep(ctx, s.Signal)
 	case s.Fault != nil:
-		return p.fault(ctx, s.Fault)
+		return p.runFaultStep(ctx, s.Fault)
 	case s.Apply != nil:
-		_, err := p.arena.admin.Apply(ctx, &pb.ApplyRequest{RequestId: newID(), Reason: s.Apply.Why, Documents: s.Apply.Documents, BreakGlass: true})
+		_, err := p.testbed.admin.Apply(ctx, &pb.ApplyRequest{RequestId: newID(), Reason: s.Apply.Why, Documents: s.Apply.Documents, BreakGlass: true})
 		if err != nil {
 			return fmt.Errorf("cannot change the inventory: %w", err)
 		}
 		var refs []string
 		for _, d := range s.Apply.Documents {
-			refs = append(refs, nameOf(d))
+			refs = append(refs, describeDocument(d))
 		}
-		p.happen(Event{At: p.now(), Kind: Acted, Who: "the drill", Text: fmt.Sprintf("changes %s: %s", strings.Join(refs, ", "), s.Apply.Why)})
+		p.recordEvent(Event{At: p.elapsed(), Kind: Acted, Who: "the drill", Text: fmt.Sprintf("changes %s: %s", strings.Join(refs, ", "), s.Apply.Why)})
 	case s.Call != nil:
-		return p.call(ctx, s.Call)
+		return p.runCallStep(ctx, s.Call)
 	}
 	return nil
 }
 
-func nameOf(d *pb.Document) string {
+func describeDocument(d *pb.Document) string {
 	switch {
 	case d.GetCustomer() != nil:
 		return "customer " + d.GetCustomer().GetId()
@@ -352,19 +352,19 @@ func nameOf(d *pb.Document) string {
 }
 
 // runSignalStep sends the step's signal to the cluster as a detector, and records the verdict.
-func (p *play) signal(ctx context.Context, s *SignalStep) error {
+func (p *scenarioRun) runSignalStep(ctx context.Context, s *SignalStep) error {
 	sig := proto.CloneOf(s.Signal)
 	sig.AttackId, sig.Seq = newID(), 1
-	at := p.now()
+	at := p.elapsed()
 	r, err := p.reporter.Report(ctx, &pb.ReportRequest{Signals: []*pb.Signal{sig}})
 	if err != nil || len(r.GetVerdicts()) != 1 {
 		return fmt.Errorf("cannot report signal %s: %w", s.Name, err)
 	}
 	p.mu.Lock()
-	p.ends = append(p.ends, &pb.Signal{AttackId: sig.GetAttackId(), Seq: sig.GetSeq() + 1, Kind: pb.SignalKind_SIGNAL_KIND_END})
+	p.endSignals = append(p.endSignals, &pb.Signal{AttackId: sig.GetAttackId(), Seq: sig.GetSeq() + 1, Kind: pb.SignalKind_SIGNAL_KIND_END})
 	p.mu.Unlock()
 	v := r.GetVerdicts()[0]
-	p.happen(Event{
+	p.recordEvent(Event{
 		At: at, Kind: Signalled, Who: "the drill, as a detector", Name: s.Name, Targets: sig.GetTargets(), Code: v.GetCode(),
 		Text: fmt.Sprintf("reports %s on %s: %s", sig.GetVector(), strings.Join(sig.GetTargets(), ", "), v.GetText()),
 	})
@@ -373,68 +373,68 @@ func (p *play) signal(ctx context.Context, s *SignalStep) error {
 
 // endAttacks sends an end signal for each attack that the drill itself reported. Later scenarios
 // would otherwise share the incidents and pages of those attacks.
-func (p *play) endAttacks(ctx context.Context) error {
-	if len(p.ends) == 0 {
+func (p *scenarioRun) endAttacks(ctx context.Context) error {
+	if len(p.endSignals) == 0 {
 		return nil
 	}
-	reporter, err := p.arena.connect("detector")
+	reporter, err := p.testbed.connect("detector")
 	if err != nil {
 		return err
 	}
-	_, err = reporter.Report(ctx, &pb.ReportRequest{Signals: p.ends})
+	_, err = reporter.Report(ctx, &pb.ReportRequest{Signals: p.endSignals})
 	return errors.Join(err, reporter.Close())
 }
 
 // runFaultStep injects a fault and repairs it after f.Lasts. If f.Lasts is 0, the scenario's
 // cleanups repair it.
-func (p *play) fault(ctx context.Context, f *FaultStep) error {
-	b, err := p.inject(ctx, f)
+func (p *scenarioRun) runFaultStep(ctx context.Context, f *FaultStep) error {
+	b, err := p.injectFault(ctx, f)
 	var once sync.Once
 	var outcome error
-	whole := func(ctx context.Context) error {
-		once.Do(func() { outcome = b.mend(ctx) })
+	repairOnce := func(ctx context.Context) error {
+		once.Do(func() { outcome = b.repair(ctx) })
 		return outcome
 	}
-	if b.mend != nil {
+	if b.repair != nil {
 		p.mu.Lock()
-		p.mends = append(p.mends, whole)
+		p.cleanups = append(p.cleanups, repairOnce)
 		p.mu.Unlock()
 	}
 	if err != nil {
 		return fmt.Errorf("cannot break what the scenario says: %w", err)
 	}
-	p.happen(Event{At: p.now(), Kind: Broke, Who: "the drill", Text: b.did, Name: string(f.What) + " " + strings.Join(f.Nodes, " ")})
+	p.recordEvent(Event{At: p.elapsed(), Kind: FaultInjected, Who: "the drill", Text: b.injectText, Name: string(f.What) + " " + strings.Join(f.Nodes, " ")})
 	if f.Lasts == 0 {
 		return nil
 	}
 	if err := sleep.For(ctx, f.Lasts); err != nil {
 		return err
 	}
-	if err := whole(ctx); err != nil {
+	if err := repairOnce(ctx); err != nil {
 		return fmt.Errorf("cannot mend what was broken: %w", err)
 	}
-	p.happen(Event{At: p.now(), Kind: Mended, Who: "the drill", Text: b.undone})
+	p.recordEvent(Event{At: p.elapsed(), Kind: FaultRepaired, Who: "the drill", Text: b.repairText})
 	return nil
 }
 
 // runCleanups repairs the remaining faults and undoes the scenario's changes to the lab's
 // configuration.
-func (p *play) mend(ctx context.Context) error {
+func (p *scenarioRun) runCleanups(ctx context.Context) error {
 	var errs []error
-	for _, m := range p.mends {
+	for _, m := range p.cleanups {
 		errs = append(errs, m(ctx))
 	}
 	return errors.Join(errs...)
 }
 
 // finishRecord adds the packet counts and errors to the record, and sorts and merges its events.
-func (p *play) finish() {
+func (p *scenarioRun) finishRecord() {
 	if p.counts != nil {
-		p.record.Traffic = p.counts.whole()
+		p.record.Traffic = p.counts.finalSeries()
 	}
 	slices.SortStableFunc(p.record.Events, func(a, b Event) int { return cmp.Compare(a.At, b.At) })
-	p.record.Events = together(p.record.Events)
-	if err := errors.Join(p.failed...); err != nil {
+	p.record.Events = mergeSimultaneousSignals(p.record.Events)
+	if err := errors.Join(p.errs...); err != nil {
 		p.record.Broken = err.Error()
 	}
 }
@@ -442,7 +442,7 @@ func (p *play) finish() {
 // mergeSimultaneousSignals merges consecutive signal events that have the same verdict and lie
 // within one Bucket, because a carpet-bombing attack produces hundreds of them. An event with a
 // name is not merged into its predecessor.
-func together(events []Event) []Event {
+func mergeSimultaneousSignals(events []Event) []Event {
 	var out []Event
 	var first string // the original text of the last event in out
 	more := 0
@@ -465,8 +465,8 @@ func together(events []Event) []Event {
 }
 
 // reportProgress calls the OnProgress callback every 200 ms until ctx is done.
-func (p *play) watchTraffic(ctx context.Context) {
-	if p.arena.cfg.Watch == nil {
+func (p *scenarioRun) reportProgress(ctx context.Context) {
+	if p.testbed.cfg.OnProgress == nil {
 		return
 	}
 	t := time.NewTicker(200 * time.Millisecond)
@@ -476,7 +476,7 @@ func (p *play) watchTraffic(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case now := <-t.C:
-			p.arena.cfg.Watch(p.counts.live(now))
+			p.testbed.cfg.OnProgress(p.counts.progress(now))
 		}
 	}
 }

@@ -17,10 +17,10 @@ import (
 const (
 	// attackBucketsPerPoint is the number of Series buckets in one point of an attack plot (100
 	// ms).
-	plotBucket = 10
+	attackBucketsPerPoint = 10
 	// legitimateBucketsPerPoint is the number of Series buckets in one point of a plot of
 	// legitimate traffic, which has only a few packets per second.
-	calmBucket = 50
+	legitimateBucketsPerPoint = 50
 )
 
 // panel holds the data of one plot in the report, such as the sum of all attack traffic.
@@ -35,7 +35,7 @@ type panel struct {
 
 // drawPlots draws the traffic of a run as HTML, with one plot per panel. Numbered events appear as
 // vertical lines, which are labelled in the first plot.
-func plots(r *Record, events []numbered) template.HTML {
+func drawPlots(r *Record, events []numberedEvent) template.HTML {
 	var b strings.Builder
 	for i, p := range panelsOf(r) {
 		c := plot.Curve{Step: time.Duration(Bucket * Offset(p.buckets)), Alt: p.title}
@@ -67,7 +67,7 @@ func panelsOf(r *Record) []panel {
 		TrafficKind
 		title   string
 		buckets int
-	}{{Attack, "attack", plotBucket}, {Wanted, "legitimate traffic", calmBucket}, {Link, "link addresses", calmBucket}} {
+	}{{Attack, "attack", attackBucketsPerPoint}, {Wanted, "legitimate traffic", legitimateBucketsPerPoint}, {Link, "link addresses", legitimateBucketsPerPoint}} {
 		for _, s := range r.Traffic {
 			if s.Side != side.TrafficKind {
 				continue
@@ -75,7 +75,7 @@ func panelsOf(r *Record) []panel {
 			title := side.title
 			switch {
 			case r.Transit == nil || s.Side != Wanted:
-			case r.attacked(&s):
+			case r.goesToAttackTarget(&s):
 				title = "legitimate traffic to " + s.Packets[0].Dst.String() + ", which is attacked"
 			default:
 				title = cmp.Or(s.Customer, title)
@@ -86,7 +86,7 @@ func panelsOf(r *Record) []panel {
 				i = len(out)
 				out = append(out, panel{title: title, side: s.Side, buckets: side.buckets})
 			}
-			out[i].sent, out[i].arrived = add(out[i].sent, s.Sent, side.buckets), add(out[i].arrived, s.Arrived, side.buckets)
+			out[i].sent, out[i].arrived = addRates(out[i].sent, s.Sent, side.buckets), addRates(out[i].arrived, s.Arrived, side.buckets)
 		}
 		if side.TrafficKind == Attack && r.Transit != nil {
 			out = append(out, r.Transit.panel())
@@ -106,7 +106,7 @@ func (l *Load) panel() panel {
 
 // addRates converts counts to packets per second, with the given number of buckets per point, and
 // adds them to the points in to. It drops leftover buckets at the end.
-func add(to []float64, counts []uint32, buckets int) []float64 {
+func addRates(to []float64, counts []uint32, buckets int) []float64 {
 	perSecond := 1e9 / float64(Bucket*Offset(buckets))
 	for len(to) < len(counts)/buckets {
 		to = append(to, 0)

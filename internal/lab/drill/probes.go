@@ -23,9 +23,9 @@ const (
 
 // enableProbes restarts the controllers with probes enabled, the collector as their flow store, and
 // the drill as their Alertmanager.
-func (p *play) enableProbes(ctx context.Context) error {
+func (p *scenarioRun) enableProbes(ctx context.Context) error {
 	for i, name := range slices.Concat([]string{p.scenario.Line.Edge}, controllers()) {
-		if err := p.routeProbes(ctx, name, i); err != nil {
+		if err := p.addProbeRoutes(ctx, name, i); err != nil {
 			return err
 		}
 	}
@@ -38,14 +38,14 @@ func (p *play) enableProbes(ctx context.Context) error {
 }
 
 // queryAddress returns the address at which the collector serves flow queries.
-func (p *play) queryAddress() netip.AddrPort {
-	return netip.AddrPortFrom(p.arena.net.Node(DetectorNode).Address(), queryPort)
+func (p *scenarioRun) queryAddress() netip.AddrPort {
+	return netip.AddrPortFrom(p.testbed.net.Node(DetectorNode).Address(), queryPort)
 }
 
 // addProbeRoutes gives the named node the probe addresses with the given number, and registers a
 // cleanup that removes them. Controllers (number > 0) also get routes to the link addresses through
 // the edge router.
-func (p *play) routeProbes(ctx context.Context, name string, number int) error {
+func (p *scenarioRun) addProbeRoutes(ctx context.Context, name string, number int) error {
 	settings := []string{
 		fmt.Sprintf("address VERB "+probeAddress4+"/28 dev eth0", number),
 		fmt.Sprintf("address VERB "+probeAddress6+"/64 dev eth0", number),
@@ -56,7 +56,7 @@ func (p *play) routeProbes(ctx context.Context, name string, number int) error {
 			fmt.Sprintf("route VERB %s via "+probeAddress6, linkBlock6, 0))
 	}
 	run := func(ctx context.Context, verb string) error {
-		cmd := p.arena.net.Node(name).Command(ctx, "ip", "-batch", "-")
+		cmd := p.testbed.net.Node(name).Command(ctx, "ip", "-batch", "-")
 		cmd.Stdin = strings.NewReader(strings.ReplaceAll(strings.Join(settings, "\n"), "VERB", verb))
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("cannot %s the routes for probes on %s: %w: %s", verb, name, err, out)
@@ -67,19 +67,19 @@ func (p *play) routeProbes(ctx context.Context, name string, number int) error {
 		return err
 	}
 	slices.Reverse(settings)
-	p.mends = append(p.mends, func(ctx context.Context) error { return run(ctx, "delete") })
+	p.cleanups = append(p.cleanups, func(ctx context.Context) error { return run(ctx, "delete") })
 	return nil
 }
 
 // reconfigure restarts the named nodes with an edited copy of their configuration file, and waits
 // until the cluster is healthy. It registers a cleanup that restarts them with the original file.
-func (p *play) reconfigure(ctx context.Context, names []string, file string, edit func(string) string) error {
+func (p *scenarioRun) reconfigure(ctx context.Context, names []string, file string, edit func(string) string) error {
 	edited := strings.TrimSuffix(file, ".yaml") + "-drill.yaml"
-	p.mends = append(p.mends, func(context.Context) error {
-		return each(names, func(name string) error { return p.arena.net.Node(name).RestartWith() })
+	p.cleanups = append(p.cleanups, func(context.Context) error {
+		return forEachNode(names, func(name string) error { return p.testbed.net.Node(name).RestartWith() })
 	})
-	err := each(names, func(name string) error {
-		node := p.arena.net.Node(name)
+	err := forEachNode(names, func(name string) error {
+		node := p.testbed.net.Node(name)
 		err := node.Do(func() error {
 			text, err := os.ReadFile(file)
 			if err != nil {
@@ -95,7 +95,7 @@ func (p *play) reconfigure(ctx context.Context, names []string, file string, edi
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, wholeWithin, errors.New("the lab does not work with the scenario's settings"))
+	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, errors.New("the lab does not work with the scenario's settings"))
 	defer cancel()
-	return p.arena.until(ctx, p.arena.whole)
+	return p.testbed.retry(ctx, p.testbed.checkHealthy)
 }

@@ -18,8 +18,8 @@ import (
 // Limits for the duration of a scenario. No new requests are sent in its last second, so that the
 // responses can arrive. To run for longer than the maximum, repeat the scenario.
 const (
-	shortest = 2 * time.Second
-	longest  = 10 * time.Minute
+	minScenarioDuration = 2 * time.Second
+	maxScenarioDuration = 10 * time.Minute
 )
 
 // Lab lists the nodes and links of a topology, to which a scenario may refer.
@@ -30,7 +30,7 @@ type Lab struct {
 }
 
 // scenarioReader parses and validates one scenario file.
-type reader struct {
+type scenarioReader struct {
 	lab     Lab
 	out     *Scenario
 	names   map[string]bool // names of attacks, signals and calls
@@ -47,18 +47,18 @@ func Read(file string, text []byte, lab Lab) (*Scenario, error) {
 	if !ok {
 		return nil, r.Err()
 	}
-	standard, err := standard()
+	standard, err := standardTraffic()
 	if err != nil {
 		return nil, err
 	}
-	read := &reader{lab: lab, out: &Scenario{}, names: map[string]bool{}}
+	read := &scenarioReader{lab: lab, out: &Scenario{}, names: map[string]bool{}}
 	for _, f := range standard {
 		read.classes = append(read.classes, f.class())
 	}
-	read.scenario(top, strings.TrimSuffix(filepath.Base(file), filepath.Ext(file)), standard)
+	read.readScenario(top, strings.TrimSuffix(filepath.Base(file), filepath.Ext(file)), standard)
 	top.Done()
 	if r.Err() == nil { // Flows that are valid individually may together exceed a sender's limits.
-		for node, spec := range senders(read.out, standard) {
+		for node, spec := range senderSpecs(read.out, standard) {
 			if err := spec.Check(); err != nil {
 				top.Bad("timeline", "%s cannot send that: %v", node, err)
 			}
@@ -67,7 +67,7 @@ func Read(file string, text []byte, lab Lab) (*Scenario, error) {
 	return read.out, r.Err()
 }
 
-func (r *reader) scenario(s *strict.Section, name string, standard []Flowing) {
+func (r *scenarioReader) readScenario(s *strict.Section, name string, standard []TrafficSource) {
 	out := r.out
 	out.Name = name
 	if !regexp.MustCompile(`^[a-z0-9]+(-[a-z0-9]+)*$`).MatchString(name) {
@@ -77,39 +77,39 @@ func (r *reader) scenario(s *strict.Section, name string, standard []Flowing) {
 		s.Bad("title", "is missing; say in a few words what the exercise is about")
 	}
 	out.Story = s.Text("story")
-	out.Lasts = duration(s, "lasts", 0, shortest, longest)
+	out.Lasts = readDuration(s, "lasts", 0, minScenarioDuration, maxScenarioDuration)
 	out.Detector = Detector(s.Text("detector"))
 	if known := []string{string(Threshold), string(FastNetMon), string(Flows), string(NoDetector)}; !slices.Contains(known, string(out.Detector)) {
 		s.Bad("detector", "%q reports nothing: write one of %s", out.Detector, strings.Join(known, ", "))
 	}
-	out.Documents = documents(s, "documents")
+	out.Documents = readDocuments(s, "documents")
 	if text := s.Text("transit"); text != "" {
-		r.transit(s, strings.Fields(text))
+		r.readTransit(s, strings.Fields(text))
 	}
 	if line, ok := s.Sub("line"); ok {
-		r.line(line)
+		r.readLine(line)
 		line.Done()
 	}
 	for _, w := range s.List("wanted") {
-		if f, ok := r.flowing(w, out.Lasts); ok {
+		if f, ok := r.readTrafficSource(w, out.Lasts); ok {
 			out.Wanted = append(out.Wanted, f)
 			r.classes = append(r.classes, f.class())
 		}
 		w.Done()
 	}
 	for _, t := range s.List("timeline") {
-		if step, ok := r.step(t); ok {
+		if step, ok := r.readStep(t); ok {
 			out.Steps = append(out.Steps, step)
 		}
 		t.Done()
 	}
-	surges := slices.ContainsFunc(out.Wanted, func(f Flowing) bool { return f.Trip != nil && f.Trip.Start > 0 })
+	surges := slices.ContainsFunc(out.Wanted, func(f TrafficSource) bool { return f.Trip != nil && f.Trip.Start > 0 })
 	if len(out.Steps) == 0 && !surges {
 		s.Bad("timeline", "nothing happens; write a list of attack, signal, fault, apply and call, each with at")
 	}
 	slices.SortStableFunc(out.Steps, func(a, b Step) int { return int(a.At - b.At) })
 	if e, ok := s.Sub("expect"); ok {
-		r.expect(e)
+		r.readObjectives(e)
 		e.Done()
 	}
 	if len(out.Objectives) == 0 {
@@ -118,18 +118,18 @@ func (r *reader) scenario(s *strict.Section, name string, standard []Flowing) {
 	if recovers := slices.ContainsFunc(out.Objectives, func(o Objective) bool { return o.Measure == Recover }); recovers != (s.Text("transit") != "") {
 		s.Bad("expect", "recover and transit belong together: what a full circuit loses is judged by recover, not by loss; write both, or neither")
 	}
-	r.links(standard)
+	r.addLinkObjectives(standard)
 }
 
 // addLinkObjectives requires zero loss for each class of link address traffic that has no explicit
 // Loss objective. Protecting link addresses is the purpose of the product, so a scenario must not
 // be able to omit this check by accident. On a shaped line, only most of the final packets must
 // arrive.
-func (r *reader) links(standard []Flowing) {
+func (r *scenarioReader) addLinkObjectives(standard []TrafficSource) {
 	for _, f := range slices.Concat(standard, r.out.Wanted) {
-		said := slices.ContainsFunc(r.out.Objectives, func(o Objective) bool { return o.Measure == Loss && o.Of == f.class() })
+		hasLossObjective := slices.ContainsFunc(r.out.Objectives, func(o Objective) bool { return o.Measure == Loss && o.Of == f.class() })
 		switch {
-		case f.Side != Link || said:
+		case f.Side != Link || hasLossObjective:
 		case r.out.Line != nil && r.out.Line.Unfiltered:
 			// The line stays saturated, so nothing can be required.
 		case r.out.Line != nil:
@@ -145,7 +145,7 @@ func (r *reader) links(standard []Flowing) {
 
 // readTransit parses the two ends of the limited transit link. The link's capacity and BGP sessions
 // come from the scenario's documents.
-func (r *reader) transit(s *strict.Section, ends []string) {
+func (r *scenarioReader) readTransit(s *strict.Section, ends []string) {
 	if len(ends) != 2 || !slices.Contains(edges(), ends[1]) || !r.lab.Linked(ends[0], ends[1]) {
 		s.Bad("transit", "%q is no link from a provider to an edge router; write upstream edge1", strings.Join(ends, " "))
 		return
@@ -172,10 +172,10 @@ func (r *reader) transit(s *strict.Section, ends []string) {
 
 // readStep parses one entry of the timeline. It returns false unless the entry has exactly one kind
 // of step.
-func (r *reader) step(s *strict.Section) (Step, bool) {
-	step := Step{At: duration(s, "at", -1, 0, r.out.Lasts)}
+func (r *scenarioReader) readStep(s *strict.Section) (Step, bool) {
+	step := Step{At: readDuration(s, "at", -1, 0, r.out.Lasts)}
 	found := 0
-	for key, read := range map[string]func(*strict.Section, *Step){"attack": r.attack, "signal": r.signal, "fault": r.fault, "apply": r.apply, "call": r.call} {
+	for key, read := range map[string]func(*strict.Section, *Step){"attack": r.readAttack, "signal": r.readSignal, "fault": r.readFault, "apply": r.readApply, "call": r.readCall} {
 		if sub, ok := s.Sub(key); ok {
 			read(sub, &step)
 			sub.Done()
@@ -190,7 +190,7 @@ func (r *reader) step(s *strict.Section) (Step, bool) {
 
 // readUniqueName reads the key "name" and reports an error if it is missing or already used in the
 // scenario.
-func (r *reader) name(s *strict.Section) string {
+func (r *scenarioReader) readUniqueName(s *strict.Section) string {
 	name := s.Text("name")
 	switch {
 	case name == "":
@@ -203,24 +203,24 @@ func (r *reader) name(s *strict.Section) string {
 }
 
 // validateNodeName reports an error at key unless name is a node of the lab or is listed in also.
-func (r *reader) node(s *strict.Section, key, name string, also ...string) {
+func (r *scenarioReader) validateNodeName(s *strict.Section, key, name string, also ...string) {
 	if known := slices.Concat(r.lab.Nodes, also); !slices.Contains(known, name) {
 		s.Bad(key, "there is no node %q in the lab; known are %s", name, strings.Join(known, ", "))
 	}
 }
 
-func (r *reader) fault(s *strict.Section, step *Step) {
-	f := &FaultStep{Lasts: duration(s, "lasts", 0, 0, r.out.Lasts-step.At)}
+func (r *scenarioReader) readFault(s *strict.Section, step *Step) {
+	f := &FaultStep{Lasts: readDuration(s, "lasts", 0, 0, r.out.Lasts-step.At)}
 	step.Fault = f
 	found := 0
-	for _, what := range []Fault{Kill, Pause, Cut, Part, FillDisk} {
+	for _, what := range []Fault{Kill, Pause, Cut, Partition, FillDisk} {
 		text := s.Text(string(what))
 		if text == "" {
 			continue
 		}
 		found++
 		f.What, f.Nodes = what, strings.Fields(strings.ReplaceAll(text, ",", " "))
-		r.broken(s, f)
+		r.validateFaultNodes(s, f)
 	}
 	if found != 1 {
 		s.Bad("lasts", "%d faults in one entry: write exactly one of kill, pause, cut, partition, fill_disk", found)
@@ -229,18 +229,18 @@ func (r *reader) fault(s *strict.Section, step *Step) {
 
 // validateFaultNodes checks that the fault's nodes exist, and that the fault would harm neither the
 // drill's measurements nor the host.
-func (r *reader) broken(s *strict.Section, f *FaultStep) {
+func (r *scenarioReader) validateFaultNodes(s *strict.Section, f *FaultStep) {
 	key, want := string(f.What), 1
 	known := []string{Leader, Follower}
 	switch f.What {
 	case Cut:
 		want, known = 2, slices.Concat(r.lab.Nodes, known, []string{LAN})
-	case Part:
+	case Partition:
 		want, known = 2, slices.Concat(r.lab.Nodes, known)
 	case FillDisk: // Only controllers have their own disk. Other nodes share the host's disk.
-		known = slices.Concat(controllers(), known, []string{Everybody})
+		known = slices.Concat(controllers(), known, []string{AllControllers})
 	default: // Nodes that send or count packets must keep running.
-		known = slices.Concat(controllers(), known, []string{Everybody}, edges(), []string{DetectorNode})
+		known = slices.Concat(controllers(), known, []string{AllControllers}, edges(), []string{DetectorNode})
 	}
 	if len(f.Nodes) != want {
 		s.Bad(key, "%d nodes are named, %d are needed", len(f.Nodes), want)
@@ -256,42 +256,42 @@ func (r *reader) broken(s *strict.Section, f *FaultStep) {
 		s.Bad("lasts", "a detector that was killed does not come back; write pause in place of kill, or leave this out")
 	}
 	if want == 2 {
-		r.between(s, key, f)
+		r.validateFaultEndpoints(s, key, f)
 	}
 }
 
 // validateFaultEndpoints checks the two ends of a Cut or Partition fault. If LAN is named first, it
 // swaps them.
-func (r *reader) between(s *strict.Section, key string, f *FaultStep) {
+func (r *scenarioReader) validateFaultEndpoints(s *strict.Section, key string, f *FaultStep) {
 	if f.Nodes[0] == LAN {
 		slices.Reverse(f.Nodes)
 	}
 	a, b := f.Nodes[0], f.Nodes[1]
-	isolatesVantage := a == vantage && (b == LAN || f.What == Part)
+	isolatesVantage := a == vantageNode && (b == LAN || f.What == Partition)
 	switch {
 	case a == b:
 		s.Bad(key, "%s is named twice", a)
-	case isolatesVantage || b == vantage:
-		s.Bad(key, "the drill itself talks to the cluster from %s; take another node", vantage)
-	case f.What == Cut && b != LAN && !r.linked(a, b):
+	case isolatesVantage || b == vantageNode:
+		s.Bad(key, "the drill itself talks to the cluster from %s; take another node", vantageNode)
+	case f.What == Cut && b != LAN && !r.areLinked(a, b):
 		s.Bad(key, "there is no link between %s and %s; write %q for the management network", a, b, a+" "+LAN)
 	}
 }
 
 // areLinked reports whether there is a link between two nodes. If a name is Leader or Follower, the
 // link must exist for each controller that the name could refer to.
-func (r *reader) linked(a, b string) bool {
+func (r *scenarioReader) areLinked(a, b string) bool {
 	for i, n := range []string{a, b} {
 		if n == Leader || n == Follower {
 			other := []string{b, a}[i]
-			return !slices.ContainsFunc(controllers(), func(c string) bool { return c != other && !r.linked(c, other) })
+			return !slices.ContainsFunc(controllers(), func(c string) bool { return c != other && !r.areLinked(c, other) })
 		}
 	}
 	return r.lab.Linked(a, b)
 }
 
-func (r *reader) apply(s *strict.Section, step *Step) {
-	step.Apply = &ApplyStep{Documents: documents(s, "documents"), Why: s.Text("reason")}
+func (r *scenarioReader) readApply(s *strict.Section, step *Step) {
+	step.Apply = &ApplyStep{Documents: readDocuments(s, "documents"), Why: s.Text("reason")}
 	if len(step.Apply.Documents) == 0 {
 		s.Bad("documents", "there are none; write them as for tidegate apply, after documents: |")
 	}
@@ -300,28 +300,28 @@ func (r *reader) apply(s *strict.Section, step *Step) {
 	}
 }
 
-func (r *reader) call(s *strict.Section, step *Step) {
-	c := &CallStep{Name: r.name(s), Who: s.Text("who"), Says: s.Text("says"), Expect: Action(s.Text("expect")), On: s.Text("on"), Match: s.Text("match")}
+func (r *scenarioReader) readCall(s *strict.Section, step *Step) {
+	c := &CallStep{Name: r.readUniqueName(s), Who: s.Text("who"), Says: s.Text("says"), Expect: Action(s.Text("expect")), On: s.Text("on"), Match: s.Text("match")}
 	step.Call = c
 	if c.Who == "" || c.Says == "" {
 		s.Bad("says", "a call needs who calls, and what she says")
 	}
-	known := []string{string(Withdraw), string(Approve), string(Reject), string(StartIt), string(Nothing)}
+	known := []string{string(Withdraw), string(Approve), string(Reject), string(StartMitigation), string(Nothing)}
 	if !slices.Contains(known, string(c.Expect)) {
 		s.Bad("expect", "%q is nothing that people do here: write one of %s", c.Expect, strings.Join(known, ", "))
 	}
-	if _, err := prefix(c.On); err != nil {
+	if _, err := parsePrefix(c.On); err != nil {
 		s.Bad("on", "%v; it says which mitigation is meant", err)
 	}
-	if c.Tried = truth(s, "tried", false); c.Tried && c.Expect != Nothing {
+	if c.Tried = readBool(s, "tried", false); c.Tried && c.Expect != Nothing {
 		s.Bad("tried", "is for calls that ask for something wrong; write expect: nothing, or leave it out")
 	}
-	c.Within = duration(s, "within", 0, time.Millisecond, r.out.Lasts-step.At)
+	c.Within = readDuration(s, "within", 0, time.Millisecond, r.out.Lasts-step.At)
 	r.out.Objectives = append(r.out.Objectives, Objective{Measure: Reaction, Of: c.Name, Want: string(c.Expect), Within: Offset(c.Within)})
 }
 
 // readDocuments parses the inventory documents that are embedded as text under key.
-func documents(s *strict.Section, key string) []*pb.Document {
+func readDocuments(s *strict.Section, key string) []*pb.Document {
 	text := s.Text(key)
 	if text == "" {
 		return nil
@@ -337,7 +337,7 @@ func documents(s *strict.Section, key string) []*pb.Document {
 
 // readDuration reads a duration between low and high. If the key is absent, it returns missing,
 // unless missing is negative or low is positive: then the key is required.
-func duration(s *strict.Section, key string, missing, low, high time.Duration) time.Duration {
+func readDuration(s *strict.Section, key string, missing, low, high time.Duration) time.Duration {
 	text := s.Text(key)
 	if text == "" && missing >= 0 && low <= 0 {
 		return missing
@@ -358,13 +358,13 @@ func duration(s *strict.Section, key string, missing, low, high time.Duration) t
 }
 
 // readBool reads a boolean. It returns missing if the key is absent.
-func truth(s *strict.Section, key string, missing bool) bool {
+func readBool(s *strict.Section, key string, missing bool) bool {
 	s.Into(key, &missing)
 	return missing
 }
 
 // readPercent reads a percentage from 0 to 100, such as 1% or 0.5%.
-func share(s *strict.Section, key string) float64 {
+func readPercent(s *strict.Section, key string) float64 {
 	text := s.Text(key)
 	number, found := strings.CutSuffix(text, "%")
 	v, err := strconv.ParseFloat(strings.TrimSpace(number), 64)
@@ -378,7 +378,7 @@ func share(s *strict.Section, key string) float64 {
 
 // readCountRange reads a number such as 2 or a range such as 1-3. The result written is false if
 // the key is absent.
-func count(s *strict.Section, key string) (least, most float64, written bool) {
+func readCountRange(s *strict.Section, key string) (least, most float64, written bool) {
 	text := s.Text(key)
 	if text == "" {
 		return 0, 0, false
@@ -397,7 +397,7 @@ func count(s *strict.Section, key string) (least, most float64, written bool) {
 
 // readStatusAndPageObjectives reads the objectives for the incident status and for pages. Both
 // require a line with probes.
-func (r *reader) expectWords(s *strict.Section, add func(Objective)) {
+func (r *scenarioReader) readStatusAndPageObjectives(s *strict.Section, add func(Objective)) {
 	if want := s.Text(string(Truthful)); want != "" {
 		add(Objective{Measure: Truthful})
 		if want != "truthful" || r.out.Line == nil || !r.out.Line.Probed {
@@ -412,10 +412,10 @@ func (r *reader) expectWords(s *strict.Section, add func(Objective)) {
 	}
 }
 
-func (r *reader) expect(s *strict.Section) {
+func (r *scenarioReader) readObjectives(s *strict.Section) {
 	add := func(o Objective) { r.out.Objectives = append(r.out.Objectives, o) }
 	for _, m := range []Measure{Detect, Decide, Announce, Install, Effect, Answer, Recover} {
-		if d := duration(s, string(m), 0, 0, longest); d > 0 {
+		if d := readDuration(s, string(m), 0, 0, maxScenarioDuration); d > 0 {
 			add(Objective{Measure: m, Within: Offset(d)})
 			if len(r.attacks) == 0 {
 				s.Bad(string(m), "there is no attack that is to be answered")
@@ -427,12 +427,12 @@ func (r *reader) expect(s *strict.Section) {
 			if !slices.Contains(r.classes, class) {
 				losses.Bad(class, "there is no such class of traffic; known are %s", strings.Join(r.classes, ", "))
 			}
-			add(Objective{Measure: Loss, Of: class, Most: share(losses, class)})
+			add(Objective{Measure: Loss, Of: class, Most: readPercent(losses, class)})
 		}
 		losses.Done()
 	}
 	if sub, ok := s.Sub("shut"); ok {
-		o := Objective{Measure: Shut, From: Offset(duration(sub, "from", -1, 0, r.out.Lasts)), Until: Offset(duration(sub, "until", -1, 0, r.out.Lasts))}
+		o := Objective{Measure: Blocked, From: Offset(readDuration(sub, "from", -1, 0, r.out.Lasts)), Until: Offset(readDuration(sub, "until", -1, 0, r.out.Lasts))}
 		if o.Of = sub.Text("attack"); o.Of != "" && !slices.Contains(r.attacks, o.Of) {
 			sub.Bad("attack", "there is no attack %q that is to be answered; there are %s", o.Of, strings.Join(r.attacks, ", "))
 		}
@@ -445,12 +445,12 @@ func (r *reader) expect(s *strict.Section) {
 	for _, a := range s.List(string(Arrives)) {
 		o := Objective{
 			Measure: Arrives, Of: a.Text("class"), Most: 100,
-			From: Offset(duration(a, "from", -1, 0, r.out.Lasts)), Until: Offset(duration(a, "until", -1, 0, r.out.Lasts)),
+			From: Offset(readDuration(a, "from", -1, 0, r.out.Lasts)), Until: Offset(readDuration(a, "until", -1, 0, r.out.Lasts)),
 		}
 		bounds := 0
 		for key, to := range map[string]*float64{"least": &o.Least, "most": &o.Most} {
 			if a.Text(key) != "" {
-				*to = share(a, key)
+				*to = readPercent(a, key)
 				bounds++
 			}
 		}
@@ -463,14 +463,14 @@ func (r *reader) expect(s *strict.Section) {
 		add(o)
 		a.Done()
 	}
-	r.expectWords(s, add)
-	if _, most, ok := count(s, string(False)); ok {
-		add(Objective{Measure: False, Most: most})
+	r.readStatusAndPageObjectives(s, add)
+	if _, most, ok := readCountRange(s, string(FalseTriggers)); ok {
+		add(Objective{Measure: FalseTriggers, Most: most})
 	}
-	if _, most, ok := count(s, string(Discards)); ok {
+	if _, most, ok := readCountRange(s, string(Discards)); ok {
 		add(Objective{Measure: Discards, Most: most})
 	}
-	if least, most, ok := count(s, string(Started)); ok {
+	if least, most, ok := readCountRange(s, string(Started)); ok {
 		add(Objective{Measure: Started, Least: least, Most: most})
 	}
 }

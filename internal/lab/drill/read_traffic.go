@@ -26,16 +26,16 @@ var standardText []byte
 
 // standardTraffic returns the legitimate traffic that runs in every scenario, as defined in
 // standard.yaml.
-func standard() ([]Flowing, error) {
+func standardTraffic() ([]TrafficSource, error) {
 	r := strict.NewReader("standard.yaml")
 	top, ok := r.Top(standardText)
 	if !ok {
 		return nil, r.Err()
 	}
-	var out []Flowing
-	read := &reader{out: &Scenario{}, names: map[string]bool{}}
+	var out []TrafficSource
+	read := &scenarioReader{out: &Scenario{}, names: map[string]bool{}}
 	for _, w := range top.List("wanted") {
-		if f, ok := read.flowing(w, longest); ok {
+		if f, ok := read.readTrafficSource(w, maxScenarioDuration); ok {
 			out = append(out, f)
 		}
 		w.Done()
@@ -45,29 +45,29 @@ func standard() ([]Flowing, error) {
 }
 
 // readAttack parses an attack step, which sends real packets.
-func (r *reader) attack(s *strict.Section, step *Step) {
+func (r *scenarioReader) readAttack(s *strict.Section, step *Step) {
 	a := &AttackStep{From: s.Text("from")}
 	step.Attack = a
 	if a.From == "" {
 		a.From = "attacker"
 	}
-	r.node(s, "from", a.From)
-	name := r.name(s)
-	a.Unanswered = !truth(s, "answered", true)
+	r.validateNodeName(s, "from", a.From)
+	name := r.readUniqueName(s)
+	a.Unanswered = !readBool(s, "answered", true)
 	if !a.Unanswered {
 		r.attacks = append(r.attacks, name)
 	}
-	a.Flow = r.flow(s, name, duration(s, "lasts", 0, 10*time.Millisecond, r.out.Lasts-step.At))
+	a.Flow = r.readFlow(s, name, readDuration(s, "lasts", 0, 10*time.Millisecond, r.out.Lasts-step.At))
 	a.Flow.Start = step.At
 }
 
 // readFlow parses a one-way stream of packets.
-func (r *reader) flow(s *strict.Section, class string, lasts time.Duration) traffic.Flow {
+func (r *scenarioReader) readFlow(s *strict.Section, class string, lasts time.Duration) traffic.Flow {
 	f := traffic.Flow{
 		Class: class, Vector: attack.Vector(s.Text("vector")), Duration: lasts,
-		Destinations: prefixes(s, "to"), Sources: prefixes(s, "sources"),
-		SourcePorts: ports(s, "source_ports"), DestinationPorts: ports(s, "ports"),
-		Protocol: uint8(whole(s, "protocol", 255)), Size: whole(s, "size", 65_535),
+		Destinations: readPrefixes(s, "to"), Sources: readPrefixes(s, "sources"),
+		SourcePorts: readPorts(s, "source_ports"), DestinationPorts: readPorts(s, "ports"),
+		Protocol: uint8(readInt(s, "protocol", 255)), Size: readInt(s, "size", 65_535),
 	}
 	if !slices.Contains(traffic.Vectors(), f.Vector) {
 		s.Bad("vector", "%q is not known: %s", f.Vector, attack.VectorFix("write", f.Vector))
@@ -82,7 +82,7 @@ func (r *reader) flow(s *strict.Section, class string, lasts time.Duration) traf
 	}
 	f.PPS = int(rate)
 	if p, ok := s.Sub("pulse"); ok {
-		f.Pulse = &traffic.Pulse{On: duration(p, "on", -1, time.Millisecond, longest), Off: duration(p, "off", -1, time.Millisecond, longest)}
+		f.Pulse = &traffic.Pulse{On: readDuration(p, "on", -1, time.Millisecond, maxScenarioDuration), Off: readDuration(p, "off", -1, time.Millisecond, maxScenarioDuration)}
 		p.Done()
 	}
 	return f
@@ -91,10 +91,10 @@ func (r *reader) flow(s *strict.Section, class string, lasts time.Duration) traf
 // readTrafficSource parses an entry of legitimate traffic. An entry with the key "kind" describes
 // round trips, and any other entry describes a one-way flow. It returns false if the entry has no
 // class.
-func (r *reader) flowing(s *strict.Section, lasts time.Duration) (Flowing, bool) {
-	f := Flowing{From: s.Text("from"), Side: TrafficKind(s.Text("side"))}
+func (r *scenarioReader) readTrafficSource(s *strict.Section, lasts time.Duration) (TrafficSource, bool) {
+	f := TrafficSource{From: s.Text("from"), Side: TrafficKind(s.Text("side"))}
 	if len(r.lab.Nodes) > 0 {
-		r.node(s, "from", f.From)
+		r.validateNodeName(s, "from", f.From)
 	}
 	if f.Side == "" {
 		f.Side = Wanted
@@ -108,18 +108,18 @@ func (r *reader) flowing(s *strict.Section, lasts time.Duration) (Flowing, bool)
 	}
 	kind := s.Text("kind")
 	if kind == "" {
-		start := duration(s, "start", 0, 0, lasts)
-		flow := r.flow(s, class, lasts-start)
+		start := readDuration(s, "start", 0, 0, lasts)
+		flow := r.readFlow(s, class, lasts-start)
 		flow.Start = start
 		f.Flow = &flow
 		return f, class != ""
 	}
 	t := traffic.Trip{
-		Class: class, Kind: traffic.Kind(kind), Duration: lasts, From: address(s, "source"), To: address(s, "to"),
-		Port: uint16(whole(s, "port", 65_535)), Hops: whole(s, "hops", 64), Size: whole(s, "size", 1500),
-		Every: duration(s, "every", 0, 0, time.Minute), Patience: duration(s, "patience", 0, 0, time.Minute),
-		Start: duration(s, "start", 0, 0, lasts-shortest), Sources: prefixes(s, "sources"), Congestion: s.Text("congestion"),
-		Upload: whole(s, "upload", traffic.MaxTransfer), Download: whole(s, "download", traffic.MaxTransfer),
+		Class: class, Kind: traffic.Kind(kind), Duration: lasts, From: readAddress(s, "source"), To: readAddress(s, "to"),
+		Port: uint16(readInt(s, "port", 65_535)), Hops: readInt(s, "hops", 64), Size: readInt(s, "size", 1500),
+		Every: readDuration(s, "every", 0, 0, time.Minute), Patience: readDuration(s, "patience", 0, 0, time.Minute),
+		Start: readDuration(s, "start", 0, 0, lasts-minScenarioDuration), Sources: readPrefixes(s, "sources"), Congestion: s.Text("congestion"),
+		Upload: readInt(s, "upload", traffic.MaxTransfer), Download: readInt(s, "download", traffic.MaxTransfer),
 	}
 	if err := (&traffic.Spec{Trips: []traffic.Trip{t}}).Check(); err != nil && t.To.IsValid() {
 		// Check wraps the error with the number of the trip, which means nothing in a scenario.
@@ -131,10 +131,10 @@ func (r *reader) flowing(s *strict.Section, lasts time.Duration) (Flowing, bool)
 
 // readSignal parses a signal that the drill itself sends, and adds a Verdict objective if the step
 // expects a verdict.
-func (r *reader) signal(s *strict.Section, step *Step) {
-	out := &SignalStep{Name: r.name(s), Want: s.Text("want"), Signal: &pb.Signal{Kind: pb.SignalKind_SIGNAL_KIND_START, Vector: s.Text("vector")}}
+func (r *scenarioReader) readSignal(s *strict.Section, step *Step) {
+	out := &SignalStep{Name: r.readUniqueName(s), Want: s.Text("want"), Signal: &pb.Signal{Kind: pb.SignalKind_SIGNAL_KIND_START, Vector: s.Text("vector")}}
 	step.Signal = out
-	for _, p := range prefixes(s, "to") {
+	for _, p := range readPrefixes(s, "to") {
 		out.Signal.Targets = append(out.Signal.Targets, p.String())
 	}
 	if len(out.Signal.GetTargets()) == 0 {
@@ -151,7 +151,7 @@ func (r *reader) signal(s *strict.Section, step *Step) {
 		out.Signal.Protocols = append(out.Signal.Protocols, uint32(n))
 	}
 	for key, to := range map[string]*[]*pb.Range{"source_ports": &out.Signal.SourcePorts, "ports": &out.Signal.DestinationPorts} {
-		for _, p := range ports(s, key) {
+		for _, p := range readPorts(s, key) {
 			*to = append(*to, &pb.Range{Low: uint32(p.Lo), High: uint32(p.Hi)})
 		}
 	}
@@ -170,10 +170,10 @@ func (r *reader) signal(s *strict.Section, step *Step) {
 	}
 }
 
-func prefixes(s *strict.Section, key string) []traffic.Prefix {
+func readPrefixes(s *strict.Section, key string) []traffic.Prefix {
 	var out []traffic.Prefix
 	for _, t := range s.Texts(key) {
-		p, err := prefix(t.Value)
+		p, err := parsePrefix(t.Value)
 		if err != nil {
 			t.Bad("%v", err)
 			continue
@@ -183,7 +183,7 @@ func prefixes(s *strict.Section, key string) []traffic.Prefix {
 	return out
 }
 
-func ports(s *strict.Section, key string) []traffic.Ports {
+func readPorts(s *strict.Section, key string) []traffic.Ports {
 	var out []traffic.Ports
 	for _, t := range s.Texts(key) {
 		var p traffic.Ports
@@ -196,7 +196,7 @@ func ports(s *strict.Section, key string) []traffic.Ports {
 	return out
 }
 
-func address(s *strict.Section, key string) netip.Addr {
+func readAddress(s *strict.Section, key string) netip.Addr {
 	text := s.Text(key)
 	if text == "" && key != "to" {
 		return netip.Addr{}
@@ -209,7 +209,7 @@ func address(s *strict.Section, key string) netip.Addr {
 }
 
 // readInt reads an integer from 0 to most. It returns 0 if the key is absent.
-func whole(s *strict.Section, key string, most int) int {
+func readInt(s *strict.Section, key string, most int) int {
 	text := s.Text(key)
 	if text == "" {
 		return 0

@@ -3,15 +3,15 @@ package drill
 import "slices"
 
 // fullLinkShare is the fraction of its limit at which a link counts as saturated.
-const fullFrom = 0.9
+const fullLinkShare = 0.9
 
 // transitFullAt returns the time at which the link to the provider first became saturated, or nil
 // if it never did.
-func (r *Record) filled() *Offset {
+func (r *Record) transitFullAt() *Offset {
 	if r.Transit == nil {
 		return nil
 	}
-	i := slices.IndexFunc(r.Transit.Rates, func(rate float64) bool { return rate >= fullFrom*r.Transit.Limit })
+	i := slices.IndexFunc(r.Transit.Rates, func(rate float64) bool { return rate >= fullLinkShare*r.Transit.Limit })
 	if i < 0 {
 		return nil
 	}
@@ -22,25 +22,25 @@ func (r *Record) filled() *Offset {
 
 // recoveryWindowBuckets is the number of consecutive buckets without loss that a traffic class
 // needs to count as recovered.
-const calmFor = 200
+const recoveryWindowBuckets = 200
 
 // recoveredAt returns the earliest time, starting at full, from which each legitimate traffic class
 // loses less than 1 %. It ignores classes that go to attacked addresses, and returns nil if a class
 // never recovers.
-func (r *Record) recovered(full Offset) *Offset {
+func (r *Record) recoveredAt(full Offset) *Offset {
 	latest := full
 	for i := range r.Traffic {
 		s := &r.Traffic[i]
-		if s.Side == Attack || r.attacked(s) || sum(s.Sent) == 0 {
+		if s.Side == Attack || r.goesToAttackTarget(s) || sum(s.Sent) == 0 {
 			continue
 		}
 		at := int(full / Bucket)
-		for ; at+calmFor <= len(s.Sent); at++ {
-			if s.lost(at, at+calmFor) == 0 && s.lost(at, len(s.Sent))*100 < sum(s.Sent[at:]) {
+		for ; at+recoveryWindowBuckets <= len(s.Sent); at++ {
+			if s.lostPackets(at, at+recoveryWindowBuckets) == 0 && s.lostPackets(at, len(s.Sent))*100 < sum(s.Sent[at:]) {
 				break
 			}
 		}
-		if at+calmFor > len(s.Sent) {
+		if at+recoveryWindowBuckets > len(s.Sent) {
 			return nil
 		}
 		latest = max(latest, Offset(at)*Bucket)
@@ -49,7 +49,7 @@ func (r *Record) recovered(full Offset) *Offset {
 }
 
 // lostPackets returns the number of packets that did not arrive in the buckets [from, until).
-func (s *Series) lost(from, until int) (n uint64) {
+func (s *Series) lostPackets(from, until int) (n uint64) {
 	for i := from; i < until; i++ {
 		n += uint64(s.Sent[i] - min(s.Arrived[i], s.Sent[i]))
 	}
@@ -58,13 +58,13 @@ func (s *Series) lost(from, until int) (n uint64) {
 
 // goesToAttackTarget reports whether the traffic class s goes to a target of one of the run's
 // attacks.
-func (r *Record) attacked(s *Series) bool {
-	return len(s.Packets) > 0 && slices.ContainsFunc(r.Attacks, func(a Attacked) bool { return overlap([]string{s.Packets[0].Dst.String()}, a.Targets) })
+func (r *Record) goesToAttackTarget(s *Series) bool {
+	return len(s.Packets) > 0 && slices.ContainsFunc(r.Attacks, func(a AttackRecord) bool { return prefixesOverlap([]string{s.Packets[0].Dst.String()}, a.Targets) })
 }
 
 // congestionLoss returns the number of legitimate packets of s that were lost between the
 // saturation of the transit link and the recovery.
-func (r *Result) congestion(s *Series) uint64 {
+func (r *Result) congestionLoss(s *Series) uint64 {
 	if r.Full == nil || s.Side == Attack {
 		return 0
 	}
@@ -72,12 +72,12 @@ func (r *Result) congestion(s *Series) uint64 {
 	if r.Recovered != nil {
 		until = int(*r.Recovered / Bucket)
 	}
-	return s.lost(int(*r.Full/Bucket), until)
+	return s.lostPackets(int(*r.Full/Bucket), until)
 }
 
 // recoveryTime returns the time from the saturation of the transit link to the recovery, or nil if
 // either did not happen.
-func (r *Result) tookToRecover() *Offset {
+func (r *Result) recoveryTime() *Offset {
 	if r.Full == nil || r.Recovered == nil {
 		return nil
 	}

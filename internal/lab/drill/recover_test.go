@@ -14,7 +14,7 @@ import (
 // goes to the attacked address stays away.
 func congested() *Record {
 	r := flood()
-	r.Events = append(r.Events, Event{At: seconds(3), Kind: Installed, Who: theProvider, Text: "discards all packets to 203.0.113.10/32"})
+	r.Events = append(r.Events, Event{At: seconds(3), Kind: Installed, Who: providerActor, Text: "discards all packets to 203.0.113.10/32"})
 	r.Transit = &Load{Limit: 8e6, Rates: make([]float64, int(r.Lasted/LoadBucket))}
 	for i := range r.Transit.Rates {
 		if r.Transit.Rates[i] = 1e5; i >= 10 && i < 30 {
@@ -22,7 +22,7 @@ func congested() *Record {
 		}
 	}
 	to := func(address string) []Series {
-		s := Series{Side: Wanted, Asks: true, Customer: "customer1", Packets: packetsOf(&traffic.Trip{Kind: traffic.TCP, To: netip.MustParseAddr(address)})}
+		s := Series{Side: Wanted, Asks: true, Customer: "customer1", Packets: examplePackets(&traffic.Trip{Kind: traffic.TCP, To: netip.MustParseAddr(address)})}
 		s.Class, s.Sent, s.Arrived = address, steady(0, 8, 1), steady(0, 8, 1)
 		return []Series{s}
 	}

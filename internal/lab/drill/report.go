@@ -15,13 +15,13 @@ import (
 
 // Run holds a Record, its evaluation and the results of earlier runs of the same scenario.
 type Run struct {
-	Record  *Record `json:"record"`
-	Result  *Result `json:"result"`
-	Earlier []Past  `json:"earlier,omitempty"` // oldest first
+	Record  *Record   `json:"record"`
+	Result  *Result   `json:"result"`
+	Earlier []PastRun `json:"earlier,omitempty"` // oldest first
 }
 
 // PastRun summarizes an earlier run of a scenario.
-type Past struct {
+type PastRun struct {
 	Began  time.Time `json:"began"`
 	Score  int       `json:"score"`
 	Passed bool      `json:"passed"`
@@ -36,9 +36,9 @@ type Report struct {
 }
 
 // Passed reports whether every run met every objective.
-func (r *Report) Passed() bool { return r.count() == len(r.Runs) }
+func (r *Report) Passed() bool { return r.countPassed() == len(r.Runs) }
 
-func (r *Report) count() (passed int) {
+func (r *Report) countPassed() (passed int) {
 	for _, run := range r.Runs {
 		if run.Result.Passed {
 			passed++
@@ -62,12 +62,12 @@ func (r *Report) Headline() string {
 	if len(r.Runs) == 1 {
 		scenarios = "1 scenario"
 	}
-	return fmt.Sprintf("%s, %d passed, score %d of 100", scenarios, r.count(), r.Score())
+	return fmt.Sprintf("%s, %d passed, score %d of 100", scenarios, r.countPassed(), r.Score())
 }
 
 // maxDetailedRuns limits the number of runs that a report shows in full, because a page with
 // hundreds of runs is too large to open.
-const detailed = 60
+const maxDetailedRuns = 60
 
 // Detailed returns the runs that the report shows in full: the last run of each scenario and the
 // failed runs, up to maxDetailedRuns.
@@ -75,7 +75,7 @@ func (r *Report) Detailed() []Run {
 	var out []Run
 	for i, run := range r.Runs {
 		again := slices.ContainsFunc(r.Runs[i+1:], func(o Run) bool { return o.Record.Scenario == run.Record.Scenario })
-		if len(out) < detailed && (!again || !run.Result.Passed) {
+		if len(out) < maxDetailedRuns && (!again || !run.Result.Passed) {
 			out = append(out, run)
 		}
 	}
@@ -93,24 +93,24 @@ func (r *Report) JSON(w io.Writer) error {
 }
 
 //go:embed report.html
-var page string
+var reportTemplate string
 
 // HTML writes the report to w as a self-contained HTML page.
 func (r *Report) HTML(w io.Writer) error {
 	t, err := template.New("report").Funcs(template.FuncMap{
 		"plot": func(r Run) template.HTML {
-			return plots(r.Record, r.events())
+			return drawPlots(r.Record, r.numberedEvents())
 		},
-		"events":  func(r Run) []numbered { return r.events() },
+		"events":  func(r Run) []numberedEvent { return r.numberedEvents() },
 		"trend":   func(r Run) template.HTML { return sparkline(r.scores()) },
 		"anchor":  func(r Run) string { return fmt.Sprintf("%s-%d", r.Record.Scenario, r.Record.Began.UnixMilli()) },
-		"took":    func(t Times, m string) string { return orNever(t.Took(Measure(m))) },
-		"at":      orNever,
+		"took":    func(t Times, m string) string { return formatOptionalOffset(t.Took(Measure(m))) },
+		"at":      formatOptionalOffset,
 		"date":    func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
 		"formula": func() string { return ScoreFormula },
-		"kept":    Counted.kept,
+		"kept":    ClassTotals.describeLoss,
 		"prose":   func(s string) string { return strings.Join(strings.Fields(s), " ") },
-	}).Parse(page)
+	}).Parse(reportTemplate)
 	if err != nil {
 		return fmt.Errorf("cannot use the page of the report: %w", err)
 	}
@@ -120,7 +120,7 @@ func (r *Report) HTML(w io.Writer) error {
 	return nil
 }
 
-func orNever(o *Offset) string {
+func formatOptionalOffset(o *Offset) string {
 	if o == nil {
 		return "–"
 	}
@@ -129,11 +129,11 @@ func orNever(o *Offset) string {
 
 // describeLoss formats the percentage of packets that did not arrive: as "kept out" for an attack,
 // and as "lost" for legitimate traffic.
-func (c Counted) kept() string {
+func (c ClassTotals) describeLoss() string {
 	if c.Side == Attack {
-		return percent(c.Lost()) + " kept out"
+		return formatPercent(c.Lost()) + " kept out"
 	}
-	text := percent(c.Lost()) + " lost"
+	text := formatPercent(c.Lost()) + " lost"
 	if c.Congestion > 0 {
 		text += fmt.Sprintf(", and %d by the full link", c.Congestion)
 	}
@@ -146,11 +146,11 @@ func (r Run) Missed() []Outcome {
 }
 
 // maxListedEarlierRuns is the number of earlier runs of a scenario that the report lists.
-const told = 8
+const maxListedEarlierRuns = 8
 
 // Last returns the most recent earlier runs, newest first.
-func (r Run) Last() []Past {
-	out := slices.Clone(r.Earlier[max(len(r.Earlier)-told, 0):])
+func (r Run) Last() []PastRun {
+	out := slices.Clone(r.Earlier[max(len(r.Earlier)-maxListedEarlierRuns, 0):])
 	slices.Reverse(out)
 	return out
 }
@@ -165,19 +165,19 @@ func (r Run) scores() []int {
 
 // numberedEvent is an Event with the number of its marker in the plot. Number is 0 if the event has
 // no marker.
-type numbered struct {
+type numberedEvent struct {
 	Event
 	Number int
 }
 
 // numberedEvents returns the run's events and numbers those that the plot marks. Noted and
 // RulesReceived events get no marker, to keep the plot readable.
-func (r Run) events() []numbered {
-	out := make([]numbered, 0, len(r.Record.Events))
+func (r Run) numberedEvents() []numberedEvent {
+	out := make([]numberedEvent, 0, len(r.Record.Events))
 	n := 0
 	for _, e := range r.Record.Events {
-		one := numbered{Event: e}
-		if e.Kind != Noted && e.Kind != Heard {
+		one := numberedEvent{Event: e}
+		if e.Kind != Noted && e.Kind != RulesReceived {
 			n++
 			one.Number = n
 		}
@@ -207,7 +207,7 @@ func (r Run) Slowest() *Offset {
 
 // LinkLoss formats the percentage of packets to and from link addresses that were lost.
 func (r Run) LinkLoss() string {
-	var all Counted
+	var all ClassTotals
 	for _, c := range r.Result.Classes {
 		if c.Side == Link {
 			all = all.plus(c)
@@ -216,7 +216,7 @@ func (r Run) LinkLoss() string {
 	if all.Sent == 0 {
 		return "–"
 	}
-	return percent(all.Lost())
+	return formatPercent(all.Lost())
 }
 
 // Markdown writes a condensed report to w, suitable for a ticket or a chat.
@@ -224,15 +224,15 @@ func (r *Report) Markdown(w io.Writer) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# Drill: %s\n\n| scenario | result | score | detector | to effect | link loss |\n|---|---|---|---|---|---|\n", r.Headline())
 	for _, run := range r.Detailed() {
-		fmt.Fprintf(&b, "| %s | %s | %d | %s | %s | %s |\n", cell(run.Record.Scenario), word(run.Result.Passed), run.Result.Score,
-			cell(run.Record.Detector), orNever(run.Slowest()), run.LinkLoss())
+		fmt.Fprintf(&b, "| %s | %s | %d | %s | %s | %s |\n", markdownCell(run.Record.Scenario), passedOrFailed(run.Result.Passed), run.Result.Score,
+			markdownCell(run.Record.Detector), formatOptionalOffset(run.Slowest()), run.LinkLoss())
 	}
 	b.WriteString("\n| figure | measured | promised | of |\n|---|---|---|---|\n")
 	for _, f := range r.Figures() {
-		fmt.Fprintf(&b, "| %s | %s | %s | %d |\n", cell(f.Name), f.Got, f.Target, f.Over)
+		fmt.Fprintf(&b, "| %s | %s | %s | %d |\n", markdownCell(f.Name), f.Got, f.Target, f.Over)
 	}
 	for _, run := range r.Detailed() {
-		run.markdown(&b)
+		run.writeMarkdown(&b)
 	}
 	fmt.Fprintf(&b, "\nScore: %s\n", ScoreFormula)
 	if _, err := io.WriteString(w, b.String()); err != nil {
@@ -241,21 +241,21 @@ func (r *Report) Markdown(w io.Writer) error {
 	return nil
 }
 
-func (r Run) markdown(b *strings.Builder) {
-	fmt.Fprintf(b, "\n## %s\n\n%s: %s, score %d. %s, %s.\n", cell(r.Record.Title), cell(r.Record.Scenario), word(r.Result.Passed), r.Result.Score,
-		r.Record.Began.UTC().Format("2006-01-02 15:04:05 UTC"), cell(r.Record.Where))
+func (r Run) writeMarkdown(b *strings.Builder) {
+	fmt.Fprintf(b, "\n## %s\n\n%s: %s, score %d. %s, %s.\n", markdownCell(r.Record.Title), markdownCell(r.Record.Scenario), passedOrFailed(r.Result.Passed), r.Result.Score,
+		r.Record.Began.UTC().Format("2006-01-02 15:04:05 UTC"), markdownCell(r.Record.Where))
 	if r.Record.Broken != "" {
-		fmt.Fprintf(b, "\n**It broke off:** %s\n", cell(r.Record.Broken))
+		fmt.Fprintf(b, "\n**It broke off:** %s\n", markdownCell(r.Record.Broken))
 	}
 	b.WriteString("\n| objective | measured | |\n|---|---|---|\n")
 	for _, o := range r.Result.Outcomes {
-		fmt.Fprintf(b, "| %s | %s | %s |\n", cell(o.Text), cell(o.Got), word(o.Met))
+		fmt.Fprintf(b, "| %s | %s | %s |\n", markdownCell(o.Text), markdownCell(o.Got), passedOrFailed(o.Met))
 	}
 	if len(r.Result.Times) > 0 {
 		b.WriteString("\n| attack | detect | decide | announce | install | effect |\n|---|---|---|---|---|---|\n")
 		for _, t := range r.Result.Times {
-			fmt.Fprintf(b, "| %s | %s | %s | %s | %s | %s |\n", cell(t.Attack), orNever(t.Took(Detect)), orNever(t.Took(Decide)),
-				orNever(t.Took(Announce)), orNever(t.Took(Install)), orNever(t.Took(Effect)))
+			fmt.Fprintf(b, "| %s | %s | %s | %s | %s | %s |\n", markdownCell(t.Attack), formatOptionalOffset(t.Took(Detect)), formatOptionalOffset(t.Took(Decide)),
+				formatOptionalOffset(t.Took(Announce)), formatOptionalOffset(t.Took(Install)), formatOptionalOffset(t.Took(Effect)))
 		}
 	}
 	b.WriteString("\n| at | who | what |\n|---|---|---|\n")
@@ -264,11 +264,11 @@ func (r Run) markdown(b *strings.Builder) {
 		if e.Played {
 			who += " (played by the drill)"
 		}
-		fmt.Fprintf(b, "| %s | %s | %s |\n", e.At, cell(who), cell(e.Text))
+		fmt.Fprintf(b, "| %s | %s | %s |\n", e.At, markdownCell(who), markdownCell(e.Text))
 	}
 }
 
-func word(good bool) string {
+func passedOrFailed(good bool) string {
 	if good {
 		return "passed"
 	}
@@ -277,6 +277,6 @@ func word(good bool) string {
 
 // markdownCell collapses white space in s and escapes Markdown and HTML, so that s fits into one
 // table cell.
-func cell(s string) string {
+func markdownCell(s string) string {
 	return format.Markdown(strings.Join(strings.Fields(s), " "))
 }

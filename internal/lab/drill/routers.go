@@ -20,7 +20,7 @@ func edges() []string { return []string{"edge1", "edge2"} }
 const edgeSocket = "/lab/data/edge.sock"
 
 // routerStatus reads the status of the named edge router from its socket.
-func (a *Testbed) router(ctx context.Context, name string) (enforcer.Status, error) {
+func (a *Testbed) routerStatus(ctx context.Context, name string) (enforcer.Status, error) {
 	var out enforcer.Status
 	node := a.net.Node(name)
 	err := node.Do(func() (err error) {
@@ -35,17 +35,17 @@ func (a *Testbed) router(ctx context.Context, name string) (enforcer.Status, err
 
 // labEdgeRouters returns the edge routers that run `tidegate lab edge` and can therefore report
 // their installed rules.
-func (a *Testbed) telling() []string {
-	return slices.DeleteFunc(edges(), func(name string) bool { return !tells(a.net.Node(name).Spec()) })
+func (a *Testbed) labEdgeRouters() []string {
+	return slices.DeleteFunc(edges(), func(name string) bool { return !runsLabEdge(a.net.Node(name).Spec()) })
 }
 
-func tells(s topology.Spec) bool { return slices.Contains(s.Cmd, "edge") }
+func runsLabEdge(s topology.Spec) bool { return slices.Contains(s.Cmd, "edge") }
 
 // checkNoRules returns an error if an edge router still has rules. For third-party routers, which
 // cannot be queried, it checks the cluster's list of rules instead.
-func (a *Testbed) clean(ctx context.Context) error {
-	telling := a.telling()
-	if len(telling) < len(edges()) {
+func (a *Testbed) checkNoRules(ctx context.Context) error {
+	labEdges := a.labEdgeRouters()
+	if len(labEdges) < len(edges()) {
 		r, err := a.admin.ListRules(ctx, &pb.ListRulesRequest{})
 		if err != nil {
 			return err
@@ -54,8 +54,8 @@ func (a *Testbed) clean(ctx context.Context) error {
 			return fmt.Errorf("%d rules are not withdrawn yet, %s among them", n, r.GetRules()[0].GetRule())
 		}
 	}
-	for _, name := range telling {
-		s, err := a.router(ctx, name)
+	for _, name := range labEdges {
+		s, err := a.routerStatus(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -68,14 +68,14 @@ func (a *Testbed) clean(ctx context.Context) error {
 
 // expectedRules holds the rule keys of a mitigation, and the routers that are known to have
 // installed all of them.
-type wanted struct {
-	keys []flowspec.Key
-	at   []string
+type expectedRules struct {
+	keys        []flowspec.Key
+	installedOn []string
 }
 
 // expectRules stores the rules of a mitigation for watchRouters. If the rules have changed, their
 // installation is recorded again for each router.
-func (p *play) wants(mitigation string, rules []string) {
+func (p *scenarioRun) expectRules(mitigation string, rules []string) {
 	var keys []flowspec.Key
 	for _, text := range rules {
 		if r, err := flowspec.ParseRule(text); err == nil {
@@ -85,21 +85,21 @@ func (p *play) wants(mitigation string, rules []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if w := p.rules[mitigation]; len(keys) > 0 && (w == nil || !slices.Equal(w.keys, keys)) {
-		p.rules[mitigation] = &wanted{keys: keys}
+		p.rules[mitigation] = &expectedRules{keys: keys}
 	}
 }
 
 // watchRouters polls the edge routers until ctx is done, and once more afterwards. It records when
 // they receive and install rules, using the routers' own timestamps.
-func (p *play) watchRouters(ctx context.Context) {
-	t := time.NewTicker(2 * lookEvery)
+func (p *scenarioRun) watchRouters(ctx context.Context) {
+	t := time.NewTicker(2 * pollInterval)
 	defer t.Stop()
 	for last := false; ; {
-		for _, name := range p.arena.telling() {
+		for _, name := range p.testbed.labEdgeRouters() {
 			ask, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 			// An error is ignored, because the router has been killed or will be polled again.
-			if s, err := p.arena.router(ask, name); err == nil {
-				p.routed(name, s.Rules)
+			if s, err := p.testbed.routerStatus(ask, name); err == nil {
+				p.recordInstalledRules(name, s.Rules)
 			}
 			cancel()
 		}
@@ -116,7 +116,7 @@ func (p *play) watchRouters(ctx context.Context) {
 
 // recordInstalledRules records a RulesReceived and an Installed event for each mitigation whose
 // rules the router has newly installed in full.
-func (p *play) routed(router string, rules []enforcer.Rule) {
+func (p *scenarioRun) recordInstalledRules(router string, rules []enforcer.Rule) {
 	type moments struct{ heard, installed time.Time }
 	has := map[flowspec.Key]moments{}
 	for _, r := range rules {
@@ -130,10 +130,10 @@ func (p *play) routed(router string, rules []enforcer.Rule) {
 	// A rule's Heard time belongs to the currently selected announcement, which another controller
 	// may have repeated after the rule was installed.
 	for id, w := range p.rules {
-		if slices.Contains(w.at, router) || slices.ContainsFunc(w.keys, func(k flowspec.Key) bool { _, ok := has[k]; return !ok }) {
+		if slices.Contains(w.installedOn, router) || slices.ContainsFunc(w.keys, func(k flowspec.Key) bool { _, ok := has[k]; return !ok }) {
 			continue
 		}
-		w.at = append(w.at, router)
+		w.installedOn = append(w.installedOn, router)
 		first, last := has[w.keys[0]].heard, has[w.keys[0]].installed
 		for _, k := range w.keys {
 			if has[k].heard.After(first) {
@@ -149,11 +149,11 @@ func (p *play) routed(router string, rules []enforcer.Rule) {
 			first = last
 		}
 		events = append(events,
-			Event{At: Offset(first.Sub(p.began)), Kind: Heard, Who: router, Mitigation: id, Text: fmt.Sprintf("receives the rules of %s", id)},
+			Event{At: Offset(first.Sub(p.began)), Kind: RulesReceived, Who: router, Mitigation: id, Text: fmt.Sprintf("receives the rules of %s", id)},
 			Event{At: Offset(last.Sub(p.began)), Kind: Installed, Who: router, Mitigation: id, Text: fmt.Sprintf("has the rules of %s at work", id)})
 	}
 	p.mu.Unlock()
 	for _, e := range events {
-		p.happen(e)
+		p.recordEvent(e)
 	}
 }

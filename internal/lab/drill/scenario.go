@@ -29,7 +29,7 @@ type Scenario struct {
 	Line *Line
 	// Wanted is the legitimate traffic that runs in addition to the standard traffic of every
 	// scenario.
-	Wanted []Flowing
+	Wanted []TrafficSource
 	Steps  []Step // sorted by At
 	// Objectives are the expectations that a run must meet to pass.
 	Objectives []Objective
@@ -60,7 +60,7 @@ const (
 )
 
 // description returns the detector's name for display.
-func (d Detector) words() string {
+func (d Detector) description() string {
 	switch d {
 	case Threshold:
 		return "the threshold detector"
@@ -75,14 +75,14 @@ func (d Detector) words() string {
 
 // TrafficSource describes traffic that a lab node sends. Exactly one of Trip (requests with
 // responses) and Flow (one-way packets) is set.
-type Flowing struct {
+type TrafficSource struct {
 	From string
 	Side TrafficKind
 	Trip *traffic.Trip
 	Flow *traffic.Flow
 }
 
-func (f *Flowing) class() string {
+func (f *TrafficSource) class() string {
 	if f.Trip != nil {
 		return f.Trip.Class
 	}
@@ -91,7 +91,7 @@ func (f *Flowing) class() string {
 
 // destination returns the destination address. For a flow, this is the first address of its first
 // prefix.
-func (f *Flowing) to() netip.Addr {
+func (f *TrafficSource) destination() netip.Addr {
 	if f.Trip != nil {
 		return f.Trip.To
 	}
@@ -99,7 +99,7 @@ func (f *Flowing) to() netip.Addr {
 }
 
 // description returns a short description of the traffic for the report.
-func (f *Flowing) words() string {
+func (f *TrafficSource) description() string {
 	if f.Trip != nil {
 		return fmt.Sprintf("%s from %s to %s and back", f.Trip.Kind, f.From, f.Trip.To)
 	}
@@ -156,7 +156,7 @@ const (
 	// Cut disconnects the links between two nodes, or between a node and the management network.
 	Cut Fault = "cut"
 	// Partition keeps two nodes from reaching each other over the management network.
-	Part Fault = "partition"
+	Partition Fault = "partition"
 	// FillDisk fills a controller's data disk.
 	FillDisk Fault = "fill_disk"
 )
@@ -164,10 +164,10 @@ const (
 // Placeholders that a fault can use instead of a node name. Leader and Follower are resolved when
 // the fault is injected.
 const (
-	Leader    = "leader"
-	Follower  = "follower"
-	Everybody = "controllers" // every node of the cluster
-	LAN       = "mgmt"        // the management network, for Cut
+	Leader         = "leader"
+	Follower       = "follower"
+	AllControllers = "controllers" // every node of the cluster
+	LAN            = "mgmt"        // the management network, for Cut
 )
 
 // ApplyStep changes the inventory during a run, for example to add a link in the middle of an
@@ -200,9 +200,9 @@ type Action string
 
 // The actions.
 const (
-	Withdraw Action = "withdraw"
-	Approve  Action = "approve"
-	Reject   Action = "reject"
-	StartIt  Action = "start"
-	Nothing  Action = "nothing" // the caller's request must be ignored
+	Withdraw        Action = "withdraw"
+	Approve         Action = "approve"
+	Reject          Action = "reject"
+	StartMitigation Action = "start"
+	Nothing         Action = "nothing" // the caller's request must be ignored
 )

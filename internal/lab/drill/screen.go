@@ -19,37 +19,37 @@ type Screen struct {
 	Terminal bool
 
 	// mu guards progressShown and serializes the output.
-	mu   sync.Mutex
-	line bool // progressShown is true if the last line on the terminal is the progress line.
+	mu            sync.Mutex
+	progressShown bool // progressShown is true if the last line on the terminal is the progress line.
 }
 
 // printScenarioStart prints the heading of a scenario, with its position in the session and a note
 // on how it is run.
-func (s *Screen) begin(n, of int, x *Scenario, how string) {
+func (s *Screen) printScenarioStart(n, of int, x *Scenario, how string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.clear()
-	fmt.Fprintf(s.W, "\n%s (%d of %d; %s)\n", s.paint("1", x.Name+": "+x.Title), n, of, how)
+	s.clearProgress()
+	fmt.Fprintf(s.W, "\n%s (%d of %d; %s)\n", s.colourize("1", x.Name+": "+x.Title), n, of, how)
 }
 
 // PrintLine prints a formatted line, after it has erased the progress line.
-func (s *Screen) Say(format string, args ...any) {
+func (s *Screen) PrintLine(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.clear()
+	s.clearProgress()
 	fmt.Fprintf(s.W, format+"\n", args...)
 }
 
 // printEvent prints an event with its time, wrapped to the screen's width.
-func (s *Screen) event(e Event) {
+func (s *Screen) printEvent(e Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.clear()
+	s.clearProgress()
 	who := e.Who
 	if e.Played {
 		who += ", played by the drill"
 	}
-	colour := map[Kind]string{Broke: "35", Mended: "35", Called: "33", Asked: "33", Acted: "33", Decided: "32", Installed: "32", Noted: "2", Heard: "2"}[e.Kind]
+	colour := map[Kind]string{FaultInjected: "35", FaultRepaired: "35", Called: "33", ApprovalRequested: "33", Acted: "33", Decided: "32", Installed: "32", Noted: "2", RulesReceived: "2"}[e.Kind]
 	prefix := fmt.Sprintf("%8.3fs  ", float64(e.At)/1e9)
 	var b strings.Builder
 	output.Paragraph(&b, "", who+": "+e.Text, max(s.Width-len(prefix), 40))
@@ -57,87 +57,87 @@ func (s *Screen) event(e Event) {
 		if i > 0 {
 			prefix = strings.Repeat(" ", len(prefix))
 		}
-		fmt.Fprintln(s.W, prefix+s.paint(colour, l))
+		fmt.Fprintln(s.W, prefix+s.colourize(colour, l))
 	}
 }
 
 // printProgress redraws the progress line if the output is a terminal.
-func (s *Screen) live(l Live) {
+func (s *Screen) printProgress(l Progress) {
 	if !s.Terminal {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.clear()
+	s.clearProgress()
 	parts := []string{fmt.Sprintf("%8.1fs of %.0fs", float64(l.At)/1e9, float64(l.Lasts)/1e9)}
 	for _, side := range l.Sides {
 		parts = append(parts, fmt.Sprintf("%s %d/s sent, %d arrive", side.Side, side.Sent, side.Arrived))
 	}
 	text := strings.Join(parts, "   ")
 	fmt.Fprint(s.W, text[:min(len(text), max(s.Width-1, 20))])
-	s.line = true
+	s.progressShown = true
 }
 
 // printResult prints the score of a run and the objectives that it missed.
-func (s *Screen) end(r Run) {
+func (s *Screen) printResult(r Run) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.clear()
-	result := s.paint("32;1", "passed")
+	s.clearProgress()
+	result := s.colourize("32;1", "passed")
 	if !r.Result.Passed {
-		result = s.paint("31;1", "FAILED")
+		result = s.colourize("31;1", "FAILED")
 	}
 	measured := ""
 	if len(r.Record.Traffic) > 0 {
-		measured = fmt.Sprintf("; first packet to effect %s, lost at links %s", orNever(r.Slowest()), r.LinkLoss())
+		measured = fmt.Sprintf("; first packet to effect %s, lost at links %s", formatOptionalOffset(r.Slowest()), r.LinkLoss())
 	}
 	fmt.Fprintf(s.W, "  %s, score %d%s\n", result, r.Result.Score, measured)
 	for _, o := range r.Result.Outcomes {
 		if !o.Met {
-			fmt.Fprintf(s.W, "    %s %s: %s\n", s.paint("31", "missed"), o.Text, o.Got)
+			fmt.Fprintf(s.W, "    %s %s: %s\n", s.colourize("31", "missed"), o.Text, o.Got)
 		}
 	}
 	if r.Record.Broken != "" {
-		fmt.Fprintf(s.W, "    %s %s\n", s.paint("31", "it broke off:"), r.Record.Broken)
+		fmt.Fprintf(s.W, "    %s %s\n", s.colourize("31", "it broke off:"), r.Record.Broken)
 	}
 }
 
 // PrintSummary prints the results for third-party routers, the pass counts and the statistics over
 // all runs.
-func (s *Screen) Sum(r *Report) {
-	s.Say("")
+func (s *Screen) PrintSummary(r *Report) {
+	s.PrintLine("")
 	evidence := r.Evidence()
 	for _, router := range slices.Sorted(maps.Keys(evidence)) {
 		e := evidence[router]
 		last := e.Steps[len(e.Steps)-1]
-		s.Say("%s (%s): %s %s: %s", router, e.Software, last.Name, last.Result, last.Seen)
-		s.Say("Record for profile %s: %s.profile.json, beside the report", e.Profile, router)
+		s.PrintLine("%s (%s): %s %s: %s", router, e.Software, last.Name, last.Result, last.Seen)
+		s.PrintLine("Record for profile %s: %s.profile.json, beside the report", e.Profile, router)
 	}
 	for _, x := range r.Steadiness() {
-		s.Say("%-24s passed %d of %d", x.Scenario, x.Passed, x.Runs)
+		s.PrintLine("%-24s passed %d of %d", x.Scenario, x.Passed, x.Runs)
 	}
 	for _, f := range r.Figures() {
 		text := fmt.Sprintf("%s: %s", f.Name, f.Got)
 		if f.Target != "" {
 			text += " (promised: " + f.Target
 			if !f.Met {
-				text += ", " + s.paint("31;1", "missed")
+				text += ", " + s.colourize("31;1", "missed")
 			}
 			text += ")"
 		}
-		s.Say("%s", text)
+		s.PrintLine("%s", text)
 	}
 }
 
-func (s *Screen) clear() {
-	if s.line {
+func (s *Screen) clearProgress() {
+	if s.progressShown {
 		fmt.Fprint(s.W, "\r\x1b[K")
-		s.line = false
+		s.progressShown = false
 	}
 }
 
 // colourize wraps text in the ANSI SGR code if the output is a terminal.
-func (s *Screen) paint(code, text string) string {
+func (s *Screen) colourize(code, text string) string {
 	if !s.Terminal || code == "" {
 		return text
 	}

@@ -30,10 +30,10 @@ type Session struct {
 // It closes the lab before it returns. If ctx is cancelled, the records of completed scenarios are
 // kept.
 func (s *Session) Run(ctx context.Context, t *topology.Topology) (*Report, string, error) {
-	if err := s.possible(t); err != nil {
+	if err := s.checkRequirements(t); err != nil {
 		return nil, "", err
 	}
-	s.Tell, s.Watch = s.Screen.event, s.Screen.live
+	s.OnEvent, s.OnProgress = s.Screen.printEvent, s.Screen.printProgress
 	// Create the directory first, so that an unwritable store is noticed before any scenario runs.
 	dir, abandon, err := s.Store.Begin(time.Now())
 	if err != nil {
@@ -44,46 +44,46 @@ func (s *Session) Run(ctx context.Context, t *topology.Topology) (*Report, strin
 	for round := range max(s.Repeat, 1) {
 		began := time.Now()
 		if t.Deployed() {
-			s.Screen.Say("The drill enters lab %s: %d nodes.", t.Name, len(t.Nodes))
+			s.Screen.PrintLine("The drill enters lab %s: %d nodes.", t.Name, len(t.Nodes))
 		} else {
-			s.Screen.Say("The lab starts: %d nodes, three of them the cluster.", len(t.Nodes))
+			s.Screen.PrintLine("The lab starts: %d nodes, three of them the cluster.", len(t.Nodes))
 		}
-		arena, err := Open(ctx, t, s.Config)
+		testbed, err := Open(ctx, t, s.Config)
 		if err != nil {
 			return nil, "", err
 		}
-		s.Screen.Say("It is whole after %s.", Offset(time.Since(began)))
+		s.Screen.PrintLine("It is whole after %s.", Offset(time.Since(began)))
 		if s.People {
-			s.Screen.Say("%s", arena.Welcome())
+			s.Screen.PrintLine("%s", testbed.Welcome())
 		}
-		err = s.play(ctx, dir, arena, round*len(s.Scenarios))
+		err = s.runScenarios(ctx, dir, testbed, round*len(s.Scenarios))
 		// The lab must be removed even if the user has interrupted the drill.
-		if cerr := arena.Close(); cerr != nil {
+		if cerr := testbed.Close(); cerr != nil {
 			err = errors.Join(err, fmt.Errorf("cannot remove the lab: %w", cerr))
 		}
 		if err != nil {
-			if kept, _ := s.Store.records(filepath.Base(dir)); len(kept) > 0 {
-				s.Screen.Say("\nWhat was played to its end is kept (%d); its report: tidegate drill report --dir %s", len(kept), s.Store.Dir)
+			if kept, _ := s.Store.readRecords(filepath.Base(dir)); len(kept) > 0 {
+				s.Screen.PrintLine("\nWhat was played to its end is kept (%d); its report: tidegate drill report --dir %s", len(kept), s.Store.Dir)
 			}
 			return nil, "", err
 		}
 	}
-	r, page, err := s.Store.finish(dir)
+	r, page, err := s.Store.writeSessionReport(dir)
 	if err == nil {
-		s.Screen.Sum(r)
+		s.Screen.PrintSummary(r)
 	}
 	return r, page, err
 }
 
 // checkRequirements returns an error if the host lacks something that the lab or a scenario needs,
 // or if a scenario cannot run in a deployed lab.
-func (s *Session) possible(t *topology.Topology) error {
+func (s *Session) checkRequirements(t *topology.Topology) error {
 	if err := topology.Possible(); err != nil {
 		return err
 	}
 	needed := map[string]string{}
 	if t.Deployed() {
-		if err := playable(t, s.Scenarios, s.Repeat); err != nil {
+		if err := checkRunnableInDeployedLab(t, s.Scenarios, s.Repeat); err != nil {
 			return err
 		}
 	} else {
@@ -109,12 +109,12 @@ func (s *Session) possible(t *topology.Topology) error {
 
 // runScenarios runs each scenario once and saves its record in dir. The argument before is the
 // number of runs in earlier rounds.
-func (s *Session) play(ctx context.Context, dir string, arena *Testbed, before int) error {
+func (s *Session) runScenarios(ctx context.Context, dir string, testbed *Testbed, before int) error {
 	for n, x := range s.Scenarios {
-		s.Screen.begin(before+n+1, max(s.Repeat, 1)*len(s.Scenarios), x, fmt.Sprintf("%s, %s reports", x.Lasts, x.Detector.words()))
-		r, err := arena.Play(ctx, x)
+		s.Screen.printScenarioStart(before+n+1, max(s.Repeat, 1)*len(s.Scenarios), x, fmt.Sprintf("%s, %s reports", x.Lasts, x.Detector.description()))
+		r, err := testbed.Play(ctx, x)
 		if r != nil {
-			s.Screen.end(Run{Record: r, Result: Judge(r)})
+			s.Screen.printResult(Run{Record: r, Result: Judge(r)})
 			err = errors.Join(err, s.Store.Save(dir, r))
 		}
 		if err != nil {
@@ -136,23 +136,23 @@ func (s *Session) Ask(ctx context.Context, c *client.Client, where, source strin
 			// The scenario has only legitimate traffic, so there is no signal to preview.
 			continue
 		}
-		s.Screen.begin(n+1, len(s.Scenarios), x, "the cluster is only asked")
-		r, err := Against(ctx, c, where, source, x, targets, s.Screen.event)
+		s.Screen.printScenarioStart(n+1, len(s.Scenarios), x, "the cluster is only asked")
+		r, err := Against(ctx, c, where, source, x, targets, s.Screen.printEvent)
 		if err != nil {
 			return nil, "", err
 		}
 		r.Program = s.Version
-		s.Screen.end(Run{Record: r, Result: Judge(r)})
+		s.Screen.printResult(Run{Record: r, Result: Judge(r)})
 		if err := s.Store.Save(dir, r); err != nil {
 			return nil, "", err
 		}
 	}
-	return s.Store.finish(dir)
+	return s.Store.writeSessionReport(dir)
 }
 
 // writeSessionReport builds and writes the report of the session in dir. It returns the report and
 // the path of its HTML page.
-func (s Store) finish(dir string) (*Report, string, error) {
+func (s Store) writeSessionReport(dir string) (*Report, string, error) {
 	r, err := s.Report(dir)
 	if err != nil {
 		return nil, "", err

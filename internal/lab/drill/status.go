@@ -18,7 +18,7 @@ const (
 	statusDelay = int(incident.Step / time.Second)
 	// statusLossWindow is the period over which a customer's loss is measured. It is long enough to
 	// contain a meaningful number of requests.
-	truthWindow = Offset(5 * time.Second)
+	statusLossWindow = Offset(5 * time.Second)
 	// A customer counts as offline if a legitimate traffic class loses more than offlineLoss
 	// percent, and as well if every class loses less than wellLoss percent.
 	offlineLoss, wellLoss = 40, 5
@@ -26,14 +26,14 @@ const (
 
 // watchStatus records each status change of the incident on a probed line until ctx is done. If a
 // controller does not respond, it polls the next one.
-func (p *play) watchStatus(ctx context.Context) {
+func (p *scenarioRun) watchStatus(ctx context.Context) {
 	if p.scenario.Line == nil || !p.scenario.Line.Probed {
 		return
 	}
 	last := ""
 	for at := 0; sleep.For(ctx, time.Second) == nil; {
 		ask, cancel := context.WithTimeout(ctx, time.Second)
-		r, err := p.arena.nodes[at%len(p.arena.nodes)].Incidents.ListIncidents(ask, &pb.ListIncidentsRequest{Customer: p.scenario.Line.Customer})
+		r, err := p.testbed.nodes[at%len(p.testbed.nodes)].Incidents.ListIncidents(ask, &pb.ListIncidentsRequest{Customer: p.scenario.Line.Customer})
 		cancel()
 		if err != nil {
 			at++
@@ -41,11 +41,11 @@ func (p *play) watchStatus(ctx context.Context) {
 		if len(r.GetIncidents()) > 0 {
 			// The list also contains the incidents of earlier scenarios.
 			in := slices.MaxFunc(r.GetIncidents(), byAttention)
-			why := in.GetAssessment()
-			if now := in.GetStatus() + why.GetAction(); now != last {
+			assessment := in.GetAssessment()
+			if now := in.GetStatus() + assessment.GetAction(); now != last {
 				last = now
-				text := "says " + incident.StatusText(in.GetStatus()) + ": " + why.GetSentence()
-				p.noted(Event{Kind: Assessed, Who: "the cluster", Code: in.GetStatus(), Name: why.GetAction(), Text: text})
+				text := "says " + incident.StatusText(in.GetStatus()) + ": " + assessment.GetSentence()
+				p.recordEventNow(Event{Kind: Assessed, Who: "the cluster", Code: in.GetStatus(), Name: assessment.GetAction(), Text: text})
 			}
 		}
 	}
@@ -57,20 +57,20 @@ func byAttention(a, b *pb.Incident) int {
 
 // evaluateStatus checks, for each second of the run, that the incident status agrees with the loss
 // of legitimate traffic.
-func (j *judgement) truthful() (got string, met bool) {
+func (j *evaluator) evaluateStatus() (got string, met bool) {
 	var timeline labtruth.Timeline
-	var said Event
-	for at := truthWindow; at < j.Lasted; at += Offset(time.Second) {
+	var status Event
+	for at := statusLossWindow; at < j.Lasted; at += Offset(time.Second) {
 		for _, e := range j.Events {
 			if e.Kind == Assessed && e.At <= at {
-				said = e
+				status = e
 			}
 		}
-		loss := j.worstLoss(at-truthWindow, at)
-		paged := said.Code == incident.NeedsYou
+		loss := j.worstLoss(at-statusLossWindow, at)
+		paged := status.Code == incident.NeedsYou
 		timeline = append(timeline, labtruth.Moment{
 			Offline: loss > offlineLoss, Well: loss < wellLoss, Probed: true,
-			Paged: paged, Calm: labtruth.IsCalm(said.Code), Checking: said.Code == incident.Checking, BlamesRule: paged && said.Name == "review_rule",
+			Paged: paged, Calm: labtruth.IsCalm(status.Code), Checking: status.Code == incident.Checking, BlamesRule: paged && status.Name == "review_rule",
 		})
 	}
 	faults := timeline.Untruths(labtruth.Case{Delay: statusDelay})
@@ -88,11 +88,11 @@ func (j *judgement) truthful() (got string, met bool) {
 
 // worstLoss returns the highest loss, in percent, of any class of the kind Wanted between from and
 // until.
-func (j *judgement) worstLoss(from, until Offset) (worst float64) {
+func (j *evaluator) worstLoss(from, until Offset) (worst float64) {
 	for _, s := range j.Traffic {
 		first := min(int(from/Bucket), len(s.Sent))
 		end := min(int(until/Bucket), len(s.Sent))
-		if c := (Counted{Sent: sum(s.Sent[first:end]), Arrived: sum(s.Arrived[first:end])}); s.Side == Wanted && c.Sent > 0 {
+		if c := (ClassTotals{Sent: sum(s.Sent[first:end]), Arrived: sum(s.Arrived[first:end])}); s.Side == Wanted && c.Sent > 0 {
 			worst = max(worst, c.Lost())
 		}
 	}

@@ -18,8 +18,8 @@ func TestFalseStatusFailsADrill(t *testing.T) {
 			if offline {
 				clear(pages.Arrived)
 			}
-			j := judgement{Record: &Record{Lasted: lasted, Traffic: []Series{pages}, Events: []Event{{Kind: Assessed, Code: status}}}}
-			if got, met := j.truthful(); met != (offline == trueIfOffline) {
+			j := evaluator{Record: &Record{Lasted: lasted, Traffic: []Series{pages}, Events: []Event{{Kind: Assessed, Code: status}}}}
+			if got, met := j.evaluateStatus(); met != (offline == trueIfOffline) {
 				t.Errorf("%s while offline is %t: %s", status, offline, got)
 			}
 		}
@@ -27,8 +27,8 @@ func TestFalseStatusFailsADrill(t *testing.T) {
 }
 
 func TestStatusOfAnEarlierIncidentFailsADrill(t *testing.T) {
-	j := judgement{Record: &Record{Lasted: Offset(time.Minute), Events: []Event{{Kind: Assessed, Code: "over"}}}}
-	if got, met := j.truthful(); met {
+	j := evaluator{Record: &Record{Lasted: Offset(time.Minute), Events: []Event{{Kind: Assessed, Code: "over"}}}}
+	if got, met := j.evaluateStatus(); met {
 		t.Error(got)
 	}
 }

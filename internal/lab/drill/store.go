@@ -18,10 +18,10 @@ type Store struct{ Dir string }
 
 // sessionTimeLayout is the time layout for the names of session directories and records. The names
 // sort chronologically.
-const sessionForm = "20060102T150405Z"
+const sessionTimeLayout = "20060102T150405Z"
 
 // recordSuffix is the file name suffix that distinguishes records from reports.
-const record = ".record.json"
+const recordSuffix = ".record.json"
 
 // Begin creates the directory of a new session and returns its path. The function abandon removes
 // the directories that Begin created, unless a record has been saved.
@@ -32,7 +32,7 @@ func (s Store) Begin(now time.Time) (session string, abandon func(), err error) 
 		return "", nil, fmt.Errorf("cannot keep the drill: %w", err)
 	}
 	for {
-		name := filepath.Join(s.Dir, now.UTC().Format(sessionForm))
+		name := filepath.Join(s.Dir, now.UTC().Format(sessionTimeLayout))
 		err := os.Mkdir(name, 0o750)
 		if errors.Is(err, os.ErrExist) {
 			now = now.Add(time.Second)
@@ -57,7 +57,7 @@ func (s Store) Save(session string, r *Record) error {
 	if err != nil {
 		return fmt.Errorf("cannot keep the record of %s: %w", r.Scenario, err)
 	}
-	name := filepath.Join(session, fmt.Sprintf("%s-%s%s", r.Began.UTC().Format(sessionForm), r.Scenario, record))
+	name := filepath.Join(session, fmt.Sprintf("%s-%s%s", r.Began.UTC().Format(sessionTimeLayout), r.Scenario, recordSuffix))
 	if err := os.WriteFile(name, text, 0o640); err != nil {
 		return fmt.Errorf("cannot keep the record of %s: %w", r.Scenario, err)
 	}
@@ -75,10 +75,10 @@ func (s Store) Sessions() ([]string, error) {
 	}
 	var out []string
 	for _, e := range entries {
-		if _, err := time.Parse(sessionForm, e.Name()); err != nil || !e.IsDir() {
+		if _, err := time.Parse(sessionTimeLayout, e.Name()); err != nil || !e.IsDir() {
 			continue
 		}
-		if records, err := filepath.Glob(filepath.Join(s.Dir, e.Name(), "*"+record)); err == nil && len(records) > 0 {
+		if records, err := filepath.Glob(filepath.Join(s.Dir, e.Name(), "*"+recordSuffix)); err == nil && len(records) > 0 {
 			out = append(out, e.Name())
 		}
 	}
@@ -97,15 +97,15 @@ func (s Store) Report(session string) (*Report, error) {
 		return nil, fmt.Errorf("cannot report %q: there is no such drill in %s; there are %s", name, s.Dir, strings.Join(sessions, ", "))
 	}
 	out := &Report{}
-	past := map[string][]Past{}
+	past := map[string][]PastRun{}
 	for _, each := range sessions {
-		records, err := s.records(each)
+		records, err := s.readRecords(each)
 		if err != nil {
 			return nil, err
 		}
 		for _, r := range records {
 			run := Run{Record: r, Result: Judge(r), Earlier: slices.Clone(past[r.Scenario])}
-			past[r.Scenario] = append(past[r.Scenario], Past{Began: r.Began, Score: run.Result.Score, Passed: run.Result.Passed, Effect: run.Slowest()})
+			past[r.Scenario] = append(past[r.Scenario], PastRun{Began: r.Began, Score: run.Result.Score, Passed: run.Result.Passed, Effect: run.Slowest()})
 			if each == name {
 				out.Runs = append(out.Runs, run)
 			}
@@ -117,8 +117,8 @@ func (s Store) Report(session string) (*Report, error) {
 	return out, nil
 }
 
-func (s Store) records(session string) ([]*Record, error) {
-	files, err := filepath.Glob(filepath.Join(s.Dir, session, "*"+record))
+func (s Store) readRecords(session string) ([]*Record, error) {
+	files, err := filepath.Glob(filepath.Join(s.Dir, session, "*"+recordSuffix))
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the records: %w", err)
 	}

@@ -82,7 +82,7 @@ func TestFigures(t *testing.T) {
 	r := &Report{}
 	for i := range 10 {
 		one := flood()
-		one.Detector = FastNetMon.words()
+		one.Detector = FastNetMon.description()
 		one.Events = one.Events[:5]
 		one.Events[4].Name = "kill leader"
 		if i == 9 { // one in ten came later, and leaked after the leader's death
@@ -113,11 +113,11 @@ func TestTidy(t *testing.T) {
 	if err := ended.Run(); err != nil {
 		t.Fatal(err)
 	}
-	dead, alive := filepath.Join(in, fmt.Sprintf("%s%d-1", unpacked, ended.Process.Pid)), filepath.Join(in, fmt.Sprintf("%s%d-1", unpacked, os.Getpid()))
+	dead, alive := filepath.Join(in, fmt.Sprintf("%s%d-1", tempDirPrefix, ended.Process.Pid)), filepath.Join(in, fmt.Sprintf("%s%d-1", tempDirPrefix, os.Getpid()))
 	if err := errors.Join(os.Mkdir(dead, 0o700), os.Mkdir(alive, 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	tidy(in)
+	removeStaleTempDirs(in)
 	if _, err := os.Stat(dead); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the dead one's is there: %v", err)
 	}

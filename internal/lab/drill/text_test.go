@@ -6,13 +6,13 @@ import (
 )
 
 func TestHostBitsAreRefused(t *testing.T) {
-	if p, err := prefix("203.0.113.25/24"); err == nil || !strings.Contains(err.Error(), "host bits") {
+	if p, err := parsePrefix("203.0.113.25/24"); err == nil || !strings.Contains(err.Error(), "host bits") {
 		t.Errorf("got %s, %v", p, err)
 	}
 }
 
 func TestMarkdownKeepsText(t *testing.T) {
-	if got, want := cell("on <mail>\n| *all*"), `on \<mail\> \| \*all\*`; got != want {
+	if got, want := markdownCell("on <mail>\n| *all*"), `on \<mail\> \| \*all\*`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -27,15 +27,15 @@ import (
 // At the provider, it discards the traffic to those routes before it reaches the link. The daemons
 // have two BGP sessions: one over the link, which the flood disturbs, and one over the management
 // network.
-type transit struct {
+type transitLink struct {
 	*Transit
-	arena    *Testbed
+	testbed  *Testbed
 	provider *topology.Node
 	edge     *topology.Node
 	// port is the edge router's interface toward the provider.
-	port    string
-	daemons []*process
-	end     context.CancelFunc
+	port        string
+	daemons     []*process
+	stopDaemons context.CancelFunc
 
 	mu sync.Mutex // guards up
 	up map[string]bool
@@ -44,51 +44,51 @@ type transit struct {
 // The names of the two BGP sessions between the provider and the edge router, in the BIRD
 // configurations of both ends.
 const (
-	overLink   = "over_the_link"
-	besideLink = "beside_the_link"
+	sessionOverLink   = "over_the_link"
+	sessionBesideLink = "beside_the_link"
 )
 
 // providerActor is the Who of events that happen at the provider's end of the link.
-const theProvider = "the provider"
+const providerActor = "the provider"
 
 // openTransit limits the link and starts the daemons at both ends. The scenario's documents must
 // already be applied, because the edge router is configured with the output of "tidegate router
 // setup". State changes of the BGP sessions are passed to onEvent. The caller must close the result
 // even if there is an error.
-func (a *Testbed) openTransit(ctx context.Context, s *Transit, tell func(Event)) (*transit, error) {
+func (a *Testbed) openTransit(ctx context.Context, s *Transit, onEvent func(Event)) (*transitLink, error) {
 	if err := a.net.Limit(ctx, s.Provider, s.Edge, uint64(s.Limit*8)); err != nil {
 		return nil, err
 	}
-	living, end := context.WithCancel(context.WithoutCancel(ctx))
-	t := &transit{Transit: s, arena: a, provider: a.net.Node(s.Provider), edge: a.net.Node(s.Edge), end: end, up: map[string]bool{}}
-	from := a.net.Node(vantage)
-	cmd := from.Command(ctx, from.Path(binary), "router", "setup", s.Router.GetName(), "--format", "bird",
+	daemonCtx, end := context.WithCancel(context.WithoutCancel(ctx))
+	t := &transitLink{Transit: s, testbed: a, provider: a.net.Node(s.Provider), edge: a.net.Node(s.Edge), stopDaemons: end, up: map[string]bool{}}
+	from := a.net.Node(vantageNode)
+	cmd := from.Command(ctx, from.Path(binaryPath), "router", "setup", s.Router.GetName(), "--format", "bird",
 		"--server", strings.Join(a.servers, ","), "--tls-dir", a.net.TLSDir("admin"))
-	var complaint tail
-	cmd.Stderr = &complaint
+	var stderr tailBuffer
+	cmd.Stderr = &stderr
 	printed, err := cmd.Output()
 	if err != nil {
-		return t, fmt.Errorf("cannot print the configuration of router %s: %w: %s", s.Router.GetName(), err, &complaint)
+		return t, fmt.Errorf("cannot print the configuration of router %s: %w: %s", s.Router.GetName(), err, &stderr)
 	}
 	local, err := t.edgeAddress()
 	if err != nil {
 		return t, err
 	}
-	provider, edge := t.configurations(local, string(printed))
+	provider, edge := t.birdConfigs(local, string(printed))
 	return t, errors.Join(
-		t.startFilter(living),
-		t.start(living, t.provider, provider, func(line []byte) error { t.session(string(line), tell); return nil }),
-		t.start(living, t.edge, edge, func([]byte) error { return nil }))
+		t.startFilter(daemonCtx),
+		t.startBIRD(daemonCtx, t.provider, provider, func(line []byte) error { t.handleBIRDLogLine(string(line), onEvent); return nil }),
+		t.startBIRD(daemonCtx, t.edge, edge, func([]byte) error { return nil }))
 }
 
 // startBIRD starts BIRD on n with the configuration text, and calls onLine for each line of its
 // log.
-func (t *transit) start(ctx context.Context, n *topology.Node, text string, each func([]byte) error) error {
+func (t *transitLink) startBIRD(ctx context.Context, n *topology.Node, text string, onLine func([]byte) error) error {
 	config := filepath.Join(n.Dir(), "transit.conf")
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		return fmt.Errorf("cannot configure BIRD on %s: %w", n.Name(), err)
 	}
-	one, err := t.arena.listen(ctx, n, nil, each, "bird", "-f", "-c", config, "-s", filepath.Join(n.Dir(), "transit.ctl"))
+	one, err := t.testbed.startProcess(ctx, n, nil, onLine, "bird", "-f", "-c", config, "-s", filepath.Join(n.Dir(), "transit.ctl"))
 	if err == nil {
 		t.daemons = append(t.daemons, one)
 	}
@@ -97,8 +97,8 @@ func (t *transit) start(ctx context.Context, n *topology.Node, text string, each
 
 // edgeAddress returns the IPv4 address of the edge router's end of the link, and stores the name of
 // its interface in t.port.
-func (t *transit) edgeAddress() (out netip.Addr, err error) {
-	for _, l := range t.arena.links {
+func (t *transitLink) edgeAddress() (out netip.Addr, err error) {
+	for _, l := range t.testbed.links {
 		for _, end := range [][2]topology.Endpoint{{l.A, l.B}, {l.B, l.A}} {
 			if end[0].Node == t.Edge && end[1].Node == t.Provider {
 				t.port = end[0].Interface
@@ -128,7 +128,7 @@ func (t *transit) edgeAddress() (out netip.Addr, err error) {
 }
 
 // birdConfigHeader is the common beginning of both BIRD configurations, with %s for the router ID.
-const bothBegin = `router id %s;
+const birdConfigHeader = `router id %s;
 log "/dev/stdout" all;
 debug protocols { states };
 protocol device {}
@@ -144,29 +144,29 @@ template bgp transit {
 
 // bgpEndpoint is one end of the two BGP sessions, with its address on the link and its address in
 // the management network.
-type speaker struct {
+type bgpEndpoint struct {
 	asn       uint32
 	link, lan string
 }
 
 // sessionConfig returns the BIRD configuration of both sessions from s to other, with channel as
 // the body of their IPv4 channel.
-func (s speaker) sessions(other speaker, channel string) string {
+func (s bgpEndpoint) sessionConfig(other bgpEndpoint, channel string) string {
 	const one = "protocol bgp %s from transit { local %s as %d; neighbor %s as %d; ipv4 { %s }; }\n"
-	return fmt.Sprintf(one, overLink, s.link, s.asn, other.link, other.asn, channel) +
-		fmt.Sprintf(one, besideLink, s.lan, s.asn, other.lan, other.asn, channel)
+	return fmt.Sprintf(one, sessionOverLink, s.link, s.asn, other.link, other.asn, channel) +
+		fmt.Sprintf(one, sessionBesideLink, s.lan, s.asn, other.lan, other.asn, channel)
 }
 
 // birdConfigs returns the BIRD configurations of the provider and the edge router. The provider
 // accepts /32 routes within the official prefixes if they carry the upstream's communities. The
 // argument printed is the output of "tidegate router setup" for the edge router.
-func (t *transit) configurations(edgeLink netip.Addr, printed string) (provider, edge string) {
-	there := speaker{t.Upstream.GetAsn(), t.Upstream.GetRouters()[0].GetNeighbour(), t.provider.Address().String()}
-	here := speaker{t.Router.GetAsn(), edgeLink.String(), t.Router.GetAddress()}
+func (t *transitLink) birdConfigs(edgeLink netip.Addr, printed string) (provider, edge string) {
+	there := bgpEndpoint{t.Upstream.GetAsn(), t.Upstream.GetRouters()[0].GetNeighbour(), t.provider.Address().String()}
+	here := bgpEndpoint{t.Router.GetAsn(), edgeLink.String(), t.Router.GetAddress()}
 	var space, marks []string
-	for _, d := range t.arena.base {
+	for _, d := range t.testbed.baseInventory {
 		for _, official := range d.GetCustomer().GetOfficial() {
-			if p, err := prefix(official); err == nil && p.Addr().Is4() {
+			if p, err := parsePrefix(official); err == nil && p.Addr().Is4() {
 				space = append(space, p.String()+"{32,32}")
 			}
 		}
@@ -176,26 +176,26 @@ func (t *transit) configurations(edgeLink netip.Addr, printed string) (provider,
 		attribute := map[community.Form]string{community.Standard: "bgp_community", community.Large: "bgp_large_community"}[c.Form]
 		marks = append(marks, fmt.Sprintf("(%s) ~ %s", strings.ReplaceAll(c.String(), ":", ", "), cmp.Or(attribute, "bgp_ext_community")))
 	}
-	provider = fmt.Sprintf(bothBegin, there.lan) + fmt.Sprintf(`filter blackholes {
+	provider = fmt.Sprintf(birdConfigHeader, there.lan) + fmt.Sprintf(`filter blackholes {
   if net ~ [ %s ] && %s then { dest = RTD_BLACKHOLE; accept; }
   reject;
 }
-`, strings.Join(space, ", "), strings.Join(marks, " && ")) + there.sessions(here, "import filter blackholes; export none;")
+`, strings.Join(space, ", "), strings.Join(marks, " && ")) + there.sessionConfig(here, "import filter blackholes; export none;")
 
 	name := strings.NewReplacer("-", "_", ".", "_").Replace
 	// The comments in the printed configuration name this export function.
 	passedOn := fmt.Sprintf("tidegate_%s_to_%s();", name(t.Router.GetName()), name(t.Upstream.GetName()))
 	// Enable the sessions, as an operator would do by hand once the export policies are in place.
 	printed = strings.Replace(printed, "disabled yes;", "", 1)
-	return provider, fmt.Sprintf(bothBegin, here.lan) + printed + here.sessions(there, "import none; export filter { "+passedOn+" reject; };")
+	return provider, fmt.Sprintf(birdConfigHeader, here.lan) + printed + here.sessionConfig(there, "import none; export filter { "+passedOn+" reject; };")
 }
 
 // handleBIRDLogLine parses a line of the provider's BIRD log. If one of the two BGP sessions went
 // up or down, it updates t.up and calls onEvent.
-func (t *transit) session(line string, tell func(Event)) {
+func (t *transitLink) handleBIRDLogLine(line string, onEvent func(Event)) {
 	_, line, _ = strings.Cut(line, "<TRACE> ")
 	name, state, changed := strings.Cut(line, ": State changed to ")
-	isTransitSession := name == overLink || name == besideLink
+	isTransitSession := name == sessionOverLink || name == sessionBesideLink
 	isUpOrDown := state == "up" || state == "down"
 	if !changed || !isTransitSession || !isUpOrDown {
 		return
@@ -203,12 +203,12 @@ func (t *transit) session(line string, tell func(Event)) {
 	t.mu.Lock()
 	t.up[name] = state == "up"
 	t.mu.Unlock()
-	tell(Event{Kind: Noted, Who: theProvider, Text: "the BGP session " + strings.ReplaceAll(name, "_", " ") + " is " + state})
+	onEvent(Event{Kind: Noted, Who: providerActor, Text: "the BGP session " + strings.ReplaceAll(name, "_", " ") + " is " + state})
 }
 
 // checkReady returns an error unless the daemons are running and both BGP sessions with the
 // provider are up.
-func (t *transit) ready(context.Context) error {
+func (t *transitLink) checkReady(context.Context) error {
 	for _, one := range t.daemons {
 		select {
 		case err := <-one.ended:
@@ -219,7 +219,7 @@ func (t *transit) ready(context.Context) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, name := range []string{overLink, besideLink} {
+	for _, name := range []string{sessionOverLink, sessionBesideLink} {
 		if !t.up[name] {
 			return fmt.Errorf("the provider has no BGP session %s with %s", strings.ReplaceAll(name, "_", " "), t.Edge)
 		}
@@ -228,14 +228,14 @@ func (t *transit) ready(context.Context) error {
 }
 
 // counterReading is a reading of the transit link's received-bytes counter, with its time.
-type meter struct {
+type counterReading struct {
 	octets uint64
 	at     time.Time
 }
 
 // rateSince returns the link's receive rate since the reading m, and replaces m with a new reading.
 // It returns 0 if m is the zero value.
-func (t *transit) since(m *meter) (flowspec.BytesPerSecond, error) {
+func (t *transitLink) rateSince(m *counterReading) (flowspec.BytesPerSecond, error) {
 	before := *m
 	err := t.edge.Do(func() (err error) {
 		m.octets, err = netns.Received(t.port)
@@ -249,7 +249,7 @@ func (t *transit) since(m *meter) (flowspec.BytesPerSecond, error) {
 }
 
 // blackholedPrefixes returns the prefixes for which n has a blackhole route.
-func discards(n *topology.Node) (out []netip.Prefix, err error) {
+func blackholedPrefixes(n *topology.Node) (out []netip.Prefix, err error) {
 	err = n.Do(func() (err error) {
 		out, err = netns.Discarded()
 		return err
@@ -259,27 +259,27 @@ func discards(n *topology.Node) (out []netip.Prefix, err error) {
 
 // close waits until the blackhole routes are gone, stops the daemons and removes the rate limit. It
 // does nothing if t is nil.
-func (t *transit) close(ctx context.Context) error {
+func (t *transitLink) close(ctx context.Context) error {
 	if t == nil {
 		return nil
 	}
-	limited, cancel := context.WithTimeoutCause(ctx, wholeWithin, errors.New("blackholes are left after the scenario"))
+	limited, cancel := context.WithTimeoutCause(ctx, readyTimeout, errors.New("blackholes are left after the scenario"))
 	defer cancel()
-	err := t.arena.until(limited, func(context.Context) error {
+	err := t.testbed.retry(limited, func(context.Context) error {
 		for _, n := range []*topology.Node{t.provider, t.edge} {
-			if left, err := discards(n); err != nil || len(left) > 0 {
+			if left, err := blackholedPrefixes(n); err != nil || len(left) > 0 {
 				return errors.Join(err, fmt.Errorf("%s still discards all packets to %v", n.Name(), left))
 			}
 		}
 		return nil
 	})
-	t.end()
-	return errors.Join(err, drain(t.daemons), t.arena.net.Limit(ctx, t.Provider, t.Edge, 0))
+	t.stopDaemons()
+	return errors.Join(err, waitForProcesses(t.daemons), t.testbed.net.Limit(ctx, t.Provider, t.Edge, 0))
 }
 
 // watchTransit measures the load on the transit link until ctx is done, and records changes in the
 // provider's blackhole routes and FlowSpec rules.
-func (p *play) watchTransit(ctx context.Context) {
+func (p *scenarioRun) watchTransit(ctx context.Context) {
 	if p.transit == nil {
 		return
 	}
@@ -287,24 +287,24 @@ func (p *play) watchTransit(ctx context.Context) {
 	defer t.Stop()
 	load := p.record.Transit
 	var known, knownFilters []netip.Prefix
-	var last meter
+	var last counterReading
 	for next := 0; ; {
-		rate, err := p.transit.since(&last)
-		read := p.now()
-		now, err2 := discards(p.transit.provider)
-		filters, err3 := p.transit.filtered(ctx)
+		rate, err := p.transit.rateSince(&last)
+		read := p.elapsed()
+		now, err2 := blackholedPrefixes(p.transit.provider)
+		filters, err3 := p.transit.filteredDestinations(ctx)
 		if err := errors.Join(err, err2, err3); err != nil {
-			p.fail(err)
+			p.recordError(err)
 			return
 		}
-		for until := min(int(p.now()/LoadBucket), len(load.Rates)); next < until; next++ {
+		for until := min(int(p.elapsed()/LoadBucket), len(load.Rates)); next < until; next++ {
 			// On a busy host, several buckets may have elapsed since the last tick.
 			load.Rates[next] = float64(rate) * 8
 		}
-		p.discarding(read, known, now, Installed, "discards all packets to %s before they reach the link")
-		p.discarding(read, now, known, Removed, "sends packets to %s again")
-		p.discarding(read, knownFilters, filters, Installed, "enforces a FlowSpec rule for %s before the link")
-		p.discarding(read, filters, knownFilters, Removed, "no longer filters packets to %s")
+		p.recordPrefixChanges(read, known, now, Installed, "discards all packets to %s before they reach the link")
+		p.recordPrefixChanges(read, now, known, Removed, "sends packets to %s again")
+		p.recordPrefixChanges(read, knownFilters, filters, Installed, "enforces a FlowSpec rule for %s before the link")
+		p.recordPrefixChanges(read, filters, knownFilters, Removed, "no longer filters packets to %s")
 		known = now
 		knownFilters = filters
 		select {
@@ -317,26 +317,26 @@ func (p *play) watchTransit(ctx context.Context) {
 
 // recordPrefixChanges records an event of the provider for each prefix that is in the list with but
 // not in the list without. The argument text is a format string for the prefix.
-func (p *play) discarding(at Offset, without, with []netip.Prefix, kind Kind, text string) {
+func (p *scenarioRun) recordPrefixChanges(at Offset, without, with []netip.Prefix, kind Kind, text string) {
 	for _, to := range with {
 		if !slices.Contains(without, to) {
-			p.happen(Event{At: at, Kind: kind, Who: theProvider, Text: fmt.Sprintf(text, to)})
+			p.recordEvent(Event{At: at, Kind: kind, Who: providerActor, Text: fmt.Sprintf(text, to)})
 		}
 	}
 }
 
 // reportLoad reports the transit link's rate to the cluster every second, as a router or flow
 // collector would. It records an event when the link becomes or stops being saturated.
-func (p *play) reportLoad(ctx context.Context) {
+func (p *scenarioRun) reportLoad(ctx context.Context) {
 	if p.transit == nil {
 		return
 	}
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
 	name := p.transit.Upstream.GetName()
-	var last meter
+	var last counterReading
 	for full := false; ; {
-		rate, err := p.transit.since(&last)
+		rate, err := p.transit.rateSince(&last)
 		var r *pb.ReportLoadResponse
 		if err == nil {
 			r, err = p.reporter.Upstreams.ReportLoad(ctx, &pb.ReportLoadRequest{Upstream: name, Rate: rate.String()})
@@ -345,13 +345,13 @@ func (p *play) reportLoad(ctx context.Context) {
 			return
 		}
 		if err != nil {
-			p.fail(fmt.Errorf("cannot report how full the transit circuit to %s is: %w", name, err))
+			p.recordError(fmt.Errorf("cannot report how full the transit circuit to %s is: %w", name, err))
 			return
 		}
-		if now := rate >= fullFrom*p.transit.Limit; now != full {
+		if now := rate >= fullLinkShare*p.transit.Limit; now != full {
 			full = now
-			p.happen(Event{
-				At: p.now(), Kind: Signalled, Who: "the counter of the link", Name: name,
+			p.recordEvent(Event{
+				At: p.elapsed(), Kind: Signalled, Who: "the counter of the link", Name: name,
 				Text: fmt.Sprintf("reports %s of %s from %s: %s", rate, p.transit.Limit, name, r.GetText()),
 			})
 		}

@@ -11,11 +11,11 @@ import (
 	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
-func (t *transit) filterSocket() string { return filepath.Join(t.provider.Dir(), "filter.sock") }
+func (t *transitLink) filterSocket() string { return filepath.Join(t.provider.Dir(), "filter.sock") }
 
 // startFilter starts the provider's FlowSpec peer, if the scenario has one. It enforces rules in
 // front of the limited link.
-func (t *transit) startFilter(ctx context.Context) error {
+func (t *transitLink) startFilter(ctx context.Context) error {
 	if t.Filter == nil {
 		return nil
 	}
@@ -25,7 +25,7 @@ func (t *transit) startFilter(ctx context.Context) error {
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		return fmt.Errorf("cannot configure the provider's filter: %w", err)
 	}
-	daemon, err := t.arena.listen(ctx, t.provider, nil, func([]byte) error { return nil }, t.provider.Path(binary), "lab", "edge", "--config", config)
+	daemon, err := t.testbed.startProcess(ctx, t.provider, nil, func([]byte) error { return nil }, t.provider.Path(binaryPath), "lab", "edge", "--config", config)
 	if err != nil {
 		return err
 	}
@@ -35,7 +35,7 @@ func (t *transit) startFilter(ctx context.Context) error {
 
 // filteredDestinations returns the destination prefixes of the FlowSpec rules that the provider
 // enforces.
-func (t *transit) filtered(ctx context.Context) (out []netip.Prefix, err error) {
+func (t *transitLink) filteredDestinations(ctx context.Context) (out []netip.Prefix, err error) {
 	if t.Filter == nil {
 		return nil, nil
 	}

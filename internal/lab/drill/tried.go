@@ -13,7 +13,7 @@ import (
 )
 
 // TestedRouter describes a third-party edge router that took part in a run.
-type Tried struct {
+type TestedRouter struct {
 	Router  string `json:"router"`
 	Profile string `json:"profile"` // profile name in the lab's inventory
 	Image   string `json:"image"`
@@ -24,23 +24,23 @@ type Tried struct {
 
 // testedRouters returns the third-party edge routers of a lab that containerlab has deployed. It
 // returns nil for other labs.
-func (a *Testbed) tried(attacks []Attacked) []Tried {
-	var out []Tried
+func (a *Testbed) testedRouters(attacks []AttackRecord) []TestedRouter {
+	var out []TestedRouter
 	for _, name := range edges() {
-		if !a.deployed || slices.Contains(a.telling(), name) {
+		if !a.deployed || slices.Contains(a.labEdgeRouters(), name) {
 			continue
 		}
-		t := Tried{Router: name, Image: a.net.Node(name).Image(), System: "containerlab"}
+		t := TestedRouter{Router: name, Image: a.net.Node(name).Image(), System: "containerlab"}
 		if kernel, err := os.ReadFile("/proc/sys/kernel/osrelease"); err == nil {
 			t.System += ", Linux " + strings.TrimSpace(string(kernel))
 		}
-		for _, d := range a.base {
+		for _, d := range a.baseInventory {
 			if r := d.GetRouter(); r.GetName() == name {
 				t.Profile = r.GetProfile()
 			}
 		}
 		for _, x := range attacks {
-			if slices.ContainsFunc(x.Targets, func(target string) bool { return a.behind(name, target) }) {
+			if slices.ContainsFunc(x.Targets, func(target string) bool { return a.isBehindRouter(name, target) }) {
 				t.Attacks = append(t.Attacks, x.Name)
 			}
 		}
@@ -50,12 +50,12 @@ func (a *Testbed) tried(attacks []Attacked) []Tried {
 }
 
 // isBehindRouter reports whether the router has a link to the node that has the address target.
-func (a *Testbed) behind(router, target string) bool {
-	p, err := prefix(target)
+func (a *Testbed) isBehindRouter(router, target string) bool {
+	p, err := parsePrefix(target)
 	if err != nil {
 		return false
 	}
-	node := a.at(p.Addr())
+	node := a.nodeWithAddress(p.Addr())
 	return slices.ContainsFunc(a.links, func(l topology.Link) bool {
 		forward := l.A.Node == router && l.B.Node == node
 		reverse := l.B.Node == router && l.A.Node == node
@@ -70,18 +70,18 @@ func (r *Report) Evidence() map[string]profile.Evidence {
 	for _, run := range r.Runs {
 		for _, t := range run.Record.Routers {
 			if _, there := out[t.Router]; !there && run.Record.Broken == "" {
-				out[t.Router] = r.evidence(run.Record, t)
+				out[t.Router] = r.routerEvidence(run.Record, t)
 			}
 		}
 	}
 	return out
 }
 
-func (r *Report) evidence(first *Record, t Tried) profile.Evidence {
+func (r *Report) routerEvidence(first *Record, t TestedRouter) profile.Evidence {
 	e := profile.Evidence{
 		Profile: t.Profile, Software: t.Image, System: t.System, Date: first.Began.UTC().Format("2006-01-02"), Where: "tidegate drill run --deployed",
 	}
-	enforcement := r.enforcement(t.Router)
+	enforcement := r.enforcementStep(t.Router)
 	e.Enforced = enforcement.Result == profile.Passed
 	received := profile.Step{Name: "received", Result: profile.Skipped, Seen: "a drill does not read the router's table: docs/contributing/record-a-router-run does"}
 	if e.Enforced {
@@ -94,11 +94,11 @@ func (r *Report) evidence(first *Record, t Tried) profile.Evidence {
 // enforcementStep returns the evidence step that states whether the attacks on customers behind the
 // router were stopped. That proves enforcement, because nothing else on their path discards
 // packets.
-func (r *Report) enforcement(router string) profile.Step {
+func (r *Report) enforcementStep(router string) profile.Step {
 	step := profile.Step{Name: "enforcement", Result: profile.Skipped, Seen: "no attack on a customer behind the router was answered with a rule"}
 	var seen []string
 	for _, run := range r.Runs {
-		i := slices.IndexFunc(run.Record.Routers, func(t Tried) bool { return t.Router == router })
+		i := slices.IndexFunc(run.Record.Routers, func(t TestedRouter) bool { return t.Router == router })
 		if i < 0 || run.Record.Broken != "" {
 			continue
 		}
@@ -107,8 +107,8 @@ func (r *Report) enforcement(router string) profile.Step {
 			if !slices.Contains(run.Record.Routers[i].Attacks, t.Attack) || !mitigated || t.Unseen {
 				continue
 			}
-			from := orElse(t.Effective, *t.Decided)
-			sent, arrived := run.Record.since(t.Attack, from)
+			from := offsetOr(t.Effective, *t.Decided)
+			sent, arrived := run.Record.packetsSince(t.Attack, from)
 			if step.Result != profile.Failed {
 				step.Result = profile.Passed
 			}
@@ -126,7 +126,7 @@ func (r *Report) enforcement(router string) profile.Step {
 
 // packetsSince returns the number of packets of a traffic class that were sent and that arrived
 // from the given time on.
-func (r *Record) since(class string, from Offset) (sent, arrived uint64) {
+func (r *Record) packetsSince(class string, from Offset) (sent, arrived uint64) {
 	for _, s := range r.Traffic {
 		if s.Class == class {
 			at := min(max(int(from/Bucket), 0), len(s.Sent))

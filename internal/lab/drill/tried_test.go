@@ -32,7 +32,7 @@ func TestEvidence(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			record := flood()
-			record.Routers = []Tried{{Router: "edge1", Profile: "junos-mx", Image: "vjunos:24.2", System: "containerlab", Attacks: []string{"flood"}}}
+			record.Routers = []TestedRouter{{Router: "edge1", Profile: "junos-mx", Image: "vjunos:24.2", System: "containerlab", Attacks: []string{"flood"}}}
 			tt.change(record)
 			want := map[string]profile.Evidence{}
 			if tt.want != nil {

@@ -13,7 +13,7 @@ import (
 )
 
 // mitigationProgress tracks which changes of a mitigation have already been recorded as events.
-type seen struct {
+type mitigationProgress struct {
 	phase   string
 	events  int // number of history entries processed
 	decided bool
@@ -23,22 +23,22 @@ type seen struct {
 // ctx is done. It polls the controllers in turn, because some may be down. It ignores a response
 // with a lower log index than an earlier one, because a node that can no longer write its log still
 // responds.
-func (p *play) watchMitigations(ctx context.Context) {
-	known := map[string]*seen{}
-	t := time.NewTicker(lookEvery)
+func (p *scenarioRun) watchMitigations(ctx context.Context) {
+	known := map[string]*mitigationProgress{}
+	t := time.NewTicker(pollInterval)
 	defer t.Stop()
 	newest := uint64(0) // highest raft log index seen
 	// After ctx is done, each controller is polled about once more, so that the latest decisions
 	// are recorded too.
-	left := len(p.arena.nodes)
+	left := len(p.testbed.nodes)
 	for at := 0; left > 0; at++ {
 		ask, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		r, err := p.arena.nodes[at%len(p.arena.nodes)].Mitigations.List(ask, &pb.ListRequest{IncludeOver: true, Limit: 500})
+		r, err := p.testbed.nodes[at%len(p.testbed.nodes)].Mitigations.List(ask, &pb.ListRequest{IncludeOver: true, Limit: 500})
 		cancel()
 		if err == nil && r.GetRead().GetIndex() >= newest {
 			newest = r.GetRead().GetIndex()
 			for _, m := range slices.Backward(r.GetMitigations()) {
-				p.follow(m, known)
+				p.recordMitigationChanges(m, known)
 			}
 		}
 		select {
@@ -49,16 +49,16 @@ func (p *play) watchMitigations(ctx context.Context) {
 	}
 }
 
-func (p *play) offset(t *timestamppb.Timestamp) Offset { return Offset(t.AsTime().Sub(p.began)) }
+func (p *scenarioRun) offset(t *timestamppb.Timestamp) Offset { return Offset(t.AsTime().Sub(p.began)) }
 
 // recordMitigationChanges records an event for each change of m that known does not reflect yet. It
 // ignores mitigations that were created before the run.
-func (p *play) follow(m *pb.Mitigation, known map[string]*seen) {
+func (p *scenarioRun) recordMitigationChanges(m *pb.Mitigation, known map[string]*mitigationProgress) {
 	if m.GetCreated().AsTime().Before(p.began) {
 		return
 	}
 	if m.GetPhase() != "pending" {
-		p.wants(m.GetId(), m.GetRules())
+		p.expectRules(m.GetId(), m.GetRules())
 	}
 	if m.GetEnd() == "superseded" && m.GetEndedAt().AsTime().Equal(m.GetCreated().AsTime()) {
 		// Hosts that were reported together were merged into one prefix within the same decision.
@@ -66,36 +66,36 @@ func (p *play) follow(m *pb.Mitigation, known map[string]*seen) {
 	}
 	k := known[m.GetId()]
 	if k == nil {
-		k = &seen{}
+		k = &mitigationProgress{}
 		known[m.GetId()] = k
 		if p.scenario.Detector == Flows && m.GetSource() != "" {
 			// The drill sees the built-in detector's signals only through the mitigations that they
 			// start.
-			p.happen(Event{At: p.offset(m.GetCreated()), Kind: Signalled, Who: Flows.words(), Targets: m.GetTargets(), Text: m.GetReason()})
+			p.recordEvent(Event{At: p.offset(m.GetCreated()), Kind: Signalled, Who: Flows.description(), Targets: m.GetTargets(), Text: m.GetReason()})
 		}
 	}
-	p.tellDecision(m, k)
+	p.recordDecision(m, k)
 	for _, h := range m.GetHistory()[min(k.events, len(m.GetHistory())):] {
 		k.events++
 		if h.GetWhat() != "started" && h.GetWhat() != "ended" && h.GetWhat() != "asked" {
-			p.happen(Event{At: p.offset(h.GetAt()), Kind: Noted, Who: h.GetBy(), Mitigation: m.GetId(), Text: m.GetId() + " " + h.GetWhat() + ": " + h.GetText()})
+			p.recordEvent(Event{At: p.offset(h.GetAt()), Kind: Noted, Who: h.GetBy(), Mitigation: m.GetId(), Text: m.GetId() + " " + h.GetWhat() + ": " + h.GetText()})
 		}
 	}
 	if m.GetPhase() == "over" && k.phase != "over" {
-		p.happen(Event{At: p.offset(m.GetEndedAt()), Kind: Removed, Who: m.GetEndedBy(), Mitigation: m.GetId(), Text: m.GetId() + " is over: " + m.GetEnd()})
+		p.recordEvent(Event{At: p.offset(m.GetEndedAt()), Kind: Removed, Who: m.GetEndedBy(), Mitigation: m.GetId(), Text: m.GetId() + " is over: " + m.GetEnd()})
 	}
 	k.phase = m.GetPhase()
-	p.acted(m)
+	p.recordOperatorActions(m)
 }
 
 // recordDecision records that m awaits approval or that it has become active. Each of the two
 // events is recorded at most once.
-func (p *play) tellDecision(m *pb.Mitigation, k *seen) {
-	who, what := who(m), fmt.Sprintf("%s, %s", actionWord(m.GetAction()), strings.Join(m.GetRules(), "; "))
+func (p *scenarioRun) recordDecision(m *pb.Mitigation, k *mitigationProgress) {
+	who, summary := decisionMaker(m), fmt.Sprintf("%s, %s", describeAction(m.GetAction()), strings.Join(m.GetRules(), "; "))
 	e := Event{At: p.offset(m.GetCreated()), Who: who, Mitigation: m.GetId(), Targets: m.GetTargets(), Code: m.GetReasonCode()}
 	if m.GetPhase() == "pending" && k.phase == "" {
-		e.Kind, e.Text = Asked, m.GetId()+" awaits approval: "+what
-		p.happen(e)
+		e.Kind, e.Text = ApprovalRequested, m.GetId()+" awaits approval: "+summary
+		p.recordEvent(e)
 	}
 	inEffect := m.GetPhase() == "active" || m.GetPhase() == "ending"
 	endedWithRules := m.GetPhase() == "over" && len(m.GetRules()) > 0
@@ -105,21 +105,21 @@ func (p *play) tellDecision(m *pb.Mitigation, k *seen) {
 			e.At = p.offset(m.GetApprovedAt())
 		}
 		e.Rules = m.GetRules()
-		e.Kind, e.Text = Decided, "decides "+m.GetId()+": "+what
-		p.happen(e)
+		e.Kind, e.Text = Decided, "decides "+m.GetId()+": "+summary
+		p.recordEvent(e)
 	}
 }
 
 // decisionMaker returns the identity of the operator who started m, or the name of the policy that
 // did.
-func who(m *pb.Mitigation) string {
+func decisionMaker(m *pb.Mitigation) string {
 	if m.GetOrigin() == "operator" {
 		return m.GetBy()
 	}
 	return "policy " + m.GetPolicy()
 }
 
-func actionWord(a *pb.Action) string {
+func describeAction(a *pb.Action) string {
 	switch {
 	case a.GetDiscard():
 		return "discard"

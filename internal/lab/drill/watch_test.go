@@ -31,9 +31,9 @@ func TestWatchStale(t *testing.T) {
 	}
 	stale := &pb.ListResponse{Read: &pb.ReadInfo{Index: 5}, Mitigations: []*pb.Mitigation{m("M1", "active")}}
 	fresh := &pb.ListResponse{Read: &pb.ReadInfo{Index: 9}, Mitigations: []*pb.Mitigation{m("M2", "active"), m("M1", "over")}}
-	p := &play{began: began, scenario: &Scenario{}, record: &Record{}, rules: map[string]*wanted{}, arena: &Testbed{}}
+	p := &scenarioRun{began: began, scenario: &Scenario{}, record: &Record{}, rules: map[string]*expectedRules{}, testbed: &Testbed{}}
 	for _, answer := range []*pb.ListResponse{stale, fresh, stale, fresh} {
-		p.arena.nodes = append(p.arena.nodes, &client.Client{Mitigations: node{answer: answer}})
+		p.testbed.nodes = append(p.testbed.nodes, &client.Client{Mitigations: node{answer: answer}})
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
