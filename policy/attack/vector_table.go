@@ -109,7 +109,7 @@ type amplifier struct {
 // others in order of port. Services that respond from arbitrary ports, such as BitTorrent and Kad,
 // are omitted, because no rule could identify them.
 //
-//nolint:gochecknoglobals // Nobody writes to it.
+//nolint:gochecknoglobals // The table is read-only.
 var amplifiers = [...]amplifier{
 	{VectorDNSAmplification, 53, 0},
 	{VectorNTPAmplification, 123, 0},

@@ -2,7 +2,7 @@ package attack
 
 import "testing"
 
-// TestKnownVectors: known says of every name what vectorInfo says.
+// TestKnownVectors checks that Vector.Known agrees with InfoOf.
 func TestKnownVectors(t *testing.T) {
 	for _, info := range Vectors() {
 		if !info.Name.Known() || info.Description == "" {

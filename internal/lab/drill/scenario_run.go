@@ -195,7 +195,7 @@ func (p *scenarioRun) run(ctx context.Context, standard []TrafficSource) error {
 	if p.reporter, err = a.connect("detector"); err != nil {
 		return err
 	}
-	defer p.reporter.Close() //nolint:errcheck // nothing is on its way
+	defer p.reporter.Close() //nolint:errcheck // no request is in flight
 	ending, stop := context.WithCancel(ctx)
 	defer stop()
 	p.counts = a.newPacketCounter(s, standard)
