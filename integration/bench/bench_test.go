@@ -65,7 +65,7 @@ func BenchmarkTargets(b *testing.B) {
 	}
 	for _, f := range s.report.figures {
 		if f.missed() {
-			b.Errorf("%s: %s %s, the target is %s", f.Name, f.text(), f.Unit, f.target())
+			b.Errorf("%s = %s %s, want %s", f.Name, f.text(), f.Unit, f.target())
 		}
 	}
 }

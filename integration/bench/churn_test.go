@@ -73,18 +73,18 @@ func BenchmarkChurn(b *testing.B) {
 			"a node with its speaker %.0f MiB, the speaker %.0f MiB, live heap of the node %.0f MiB\n", m+1, len(p.took),
 			milli(quantile(p.took, 0.5)), milli(quantile(p.took, 0.99)), milli(quantile(p.took, 1)), stolen, mostStolen, p.resident, p.speaker, p.live)
 		if late := quantile(p.took, 1); late > churnLate {
-			b.Errorf("minute %d: a change took %v", m+1, late)
+			b.Errorf("minute %d: the slowest change took %v, want at most %v", m+1, late, churnLate)
 		}
 		now := c.counts()
 		for i := range now {
 			if lacks := int(now[len(now)-1]-before[len(now)-1]) - int(now[i]-before[i]); lacks > 2*churnPerSec*len(c.l.nodes) {
-				b.Errorf("minute %d: router %d lacks %d changes that the first one has", m+1, i+2, lacks)
+				b.Errorf("minute %d: router %d is %d changes behind the first, want at most %d", m+1, i+2, lacks, 2*churnPerSec*len(c.l.nodes))
 			}
 		}
 	}
 	for _, r := range c.others {
 		if sessions := r.Sessions(); len(sessions) != nodes {
-			b.Errorf("a router had these sessions with %d nodes: %+v", nodes, sessions)
+			b.Errorf("want one session with each of %d nodes for the whole run, got %+v", nodes, sessions)
 		}
 	}
 	c.flap(backWithin, c.base)
@@ -104,11 +104,11 @@ func BenchmarkChurn(b *testing.B) {
 		second, last := most(all[third:2*third]), most(all[2*third:])
 		fmt.Printf("%s: at most %.0f MiB in the second third of the time, and %.0f MiB in the last\n", m.name, second, last)
 		if last > m.most*second {
-			b.Errorf("%s grew from %.0f to %.0f MiB", m.name, second, last)
+			b.Errorf("%s grew from %.0f to %.0f MiB, want a factor of at most %g", m.name, second, last, m.most)
 		}
 	}
 	if up, resets := c.sessions(); int(up) != churnRouters*len(c.l.nodes) || resets != 0 {
-		b.Errorf("%.0f of %d sessions are up, and %.0f were reset", up, churnRouters*len(c.l.nodes), resets)
+		b.Errorf("%.0f of %d sessions are up and %.0f were reset, want all up and none reset", up, churnRouters*len(c.l.nodes), resets)
 	}
 	c.peak()
 	c.restart()
@@ -166,7 +166,7 @@ func (c *churn) restart() {
 	stolen, _ := steal([]ticks{before, readTicks(c.b)})
 	fmt.Printf("ready %.1f s after it was started again; steal time %.0f %%\n", took.Seconds(), stolen)
 	if took > startsWithin {
-		c.b.Errorf("a start took %v\n%s", took, c.l.logs())
+		c.b.Errorf("the restart took %v, want at most %v\n%s", took, startsWithin, c.l.logs())
 	}
 }
 
@@ -385,7 +385,7 @@ func (c *churn) drain(on *stream, want pb.VerdictKind) {
 		}
 		for _, v := range r.GetVerdicts() {
 			if v.GetKind() != want {
-				c.b.Errorf("verdict %s, and not %s: %s", v.GetKind(), want, v.GetText())
+				c.b.Errorf("got verdict %s, want %s: %s", v.GetKind(), want, v.GetText())
 			}
 		}
 	}

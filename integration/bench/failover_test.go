@@ -89,7 +89,7 @@ func failover(l *lab, r *router, signal syscall.Signal, n int, delay time.Durati
 	began := time.Now()
 	v, err := detector.Attack(fmt.Sprint("failover-", n), 0).Start(ctx, floodSignal("", 0, 0, sample(n)))
 	if err != nil || v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
-		b.Fatalf("the attack was answered with %v, %v\n%s", v, err, l.logs())
+		b.Fatalf("Start() = %v, %v; want MITIGATED\n%s", v, err, l.logs())
 	}
 	at, err := r.await(ctx, floodRule(b, sample(n)).Match.Key(), false)
 	if err != nil {

@@ -29,7 +29,7 @@ func BenchmarkFlap(b *testing.B) {
 			c := newChurn(b, &suite{ctx: b.Context(), binary: binary(b)}, 3, row.pace)
 			row.run(c, row.pace)
 			if _, resets := c.sessions(); resets != 0 || len(c.router.Sessions()) != len(c.l.nodes) {
-				b.Errorf("%.0f sessions were reset, and the other router had %d", resets, len(c.router.Sessions()))
+				b.Errorf("%.0f sessions were reset and the stable router had %d sessions, want 0 and %d", resets, len(c.router.Sessions()), len(c.l.nodes))
 			}
 			c.peak()
 		})
@@ -40,7 +40,7 @@ func BenchmarkFlap(b *testing.B) {
 func flapPaced(c *churn, pace int) {
 	least := time.Duration(len(c.base)/pace-1) * time.Second
 	if took := c.flap(least+2*time.Minute, c.base); took < least {
-		c.b.Errorf("the routers had their rules after %v, and their pace takes %v", took, least)
+		c.b.Errorf("the routers had their rules after %v, want at least %v at their pace", took, least)
 	}
 	c.endAll()
 }
@@ -111,7 +111,7 @@ func (c *churn) judge(happened string, late time.Duration) {
 	}
 	fmt.Printf("%s, with %d sessions so far; meanwhile the longest change at the other router took %.1f ms\n", happened, sessions, milli(late))
 	if late > churnLate {
-		c.b.Errorf("while other routers came back a change took %v", late)
+		c.b.Errorf("while the other routers reconnected, a change took %v, want at most %v", late, churnLate)
 	}
 }
 

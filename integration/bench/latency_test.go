@@ -43,7 +43,7 @@ func (s *stream) report(signals ...*pb.Signal) ([]*pb.Verdict, error) {
 		return nil, err
 	}
 	if r.GetBatchId() != s.batch || len(r.GetVerdicts()) != len(signals) {
-		return nil, fmt.Errorf("batch %d of %d signals was answered by %d with %d", s.batch, len(signals), r.GetBatchId(), len(r.GetVerdicts()))
+		return nil, fmt.Errorf("batch %d with %d signals: got a response for batch %d with %d verdicts", s.batch, len(signals), r.GetBatchId(), len(r.GetVerdicts()))
 	}
 	return r.GetVerdicts(), nil
 }
@@ -56,7 +56,7 @@ func (s *stream) must(b *testing.B, want pb.VerdictKind, sig *pb.Signal) {
 		b.Fatal(err)
 	}
 	if v[0].GetKind() != want {
-		b.Fatalf("verdict %s on %s: %s", v[0].GetKind(), sig.GetAttackId(), v[0].GetText())
+		b.Fatalf("attack %s: got verdict %s, want %s: %s", sig.GetAttackId(), v[0].GetKind(), want, v[0].GetText())
 	}
 }
 
@@ -80,7 +80,7 @@ func fill(b *testing.B, st *suite, s *stream, r *router, n, sessions int) {
 	}
 	for _, v := range verdicts {
 		if v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
-			b.Fatalf("verdict %s: %s", v.GetKind(), v.GetText())
+			b.Fatalf("got verdict %s, want MITIGATED: %s", v.GetKind(), v.GetText())
 		}
 	}
 	r.holds(st.ctx, b, n, sessions)

@@ -151,7 +151,7 @@ func (a *arena) overload(b *testing.B, s *suite, most float64) {
 		Definition: fmt.Sprintf("%d signals of %d offered and %d sent; %d were answered with VERDICT_KIND_RETRY", judged, offered*overloadBatch, sent, shed),
 	})
 	if shed == 0 || judged == 0 {
-		b.Errorf("%d signals were judged and %d shed: both are expected under overload", judged, shed)
+		b.Errorf("under overload: %d signals were evaluated and %d shed, want some of each", judged, shed)
 	}
 	if l.err != nil {
 		b.Error(l.err)

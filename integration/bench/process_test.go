@@ -198,7 +198,7 @@ func (l *lab) until(what string, ok func() bool) {
 	for !ok() {
 		select {
 		case <-ctx.Done():
-			l.b.Fatalf("waited in vain until %s\n%s", what, l.logs())
+			l.b.Fatalf("timed out waiting until %s\n%s", what, l.logs())
 		case <-t.C:
 		}
 	}
@@ -379,7 +379,7 @@ func (r *router) await(ctx context.Context, k flowspec.Key, gone bool) (time.Tim
 				return a.at, nil
 			}
 		case <-ctx.Done():
-			return time.Time{}, errors.New("the router did not hear what was waited for")
+			return time.Time{}, errors.New("timed out waiting for the router to receive the change")
 		}
 	}
 }

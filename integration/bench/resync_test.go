@@ -51,7 +51,7 @@ func measureResync(b *testing.B, s *suite) {
 		ctx, cancel := context.WithTimeout(s.ctx, patience)
 		defer cancel()
 		if err := r.WaitRoutes(ctx, cond); err != nil {
-			b.Fatalf("%s: %v", what, err)
+			b.Fatalf("waiting for %s: %v", what, err)
 		}
 	}
 	set(routes)
@@ -80,7 +80,7 @@ func measureResync(b *testing.B, s *suite) {
 	}
 	left := active + urgentSamples - r.Table().Len()
 	if left <= 0 {
-		b.Fatal("the resync was over before the samples were")
+		b.Fatal("the resync finished before the last sample, want it still in progress")
 	}
 	const chapter = "A resync of 10,000 rules to a router that takes 250 a second"
 	s.report.add(figure{

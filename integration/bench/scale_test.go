@@ -267,7 +267,7 @@ func (z *sized) refusal() time.Duration {
 	}
 	out, took, err := z.l.tryApply(z.node, yamlOf(docs))
 	if err == nil || !strings.Contains(out, "8 MiB compressed") {
-		z.b.Fatalf("an apply past the limit: %v\n%.1000s", err, out)
+		z.b.Fatalf("oversized apply: error %v, want a failure with \"8 MiB compressed\"\n%.1000s", err, out)
 	}
 	return took
 }
@@ -282,7 +282,7 @@ func beside(b *testing.B, st *stream, n int, f func()) time.Duration {
 			t0 := time.Now()
 			v, err := st.report(floodSignal(fmt.Sprint("beside-", i), 1, pb.SignalKind_SIGNAL_KIND_START, target(i%n, 2+i/n)))
 			if most = max(most, time.Since(t0)); err != nil || v[0].GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
-				b.Errorf("a signal beside an apply was answered with %v, %v", v, err)
+				b.Errorf("signal during an apply: got %v, %v; want MITIGATED", v, err)
 				longest <- most
 				return
 			}
@@ -312,7 +312,7 @@ func greedy(ctx context.Context, b *testing.B, n *node, c *client.Client, docs [
 			answered.Add(1)
 		case codes.ResourceExhausted: // a good answer, too
 		default:
-			b.Errorf("a call of the greedy client: %v", err)
+			b.Errorf("concurrent request: error %v, want none or ResourceExhausted", err)
 		}
 	}
 	for range 10 {
@@ -331,7 +331,7 @@ func greedy(ctx context.Context, b *testing.B, n *node, c *client.Client, docs [
 			most = max(most, n.memory(b).resident)
 		case <-done:
 			if answered.Load() == 0 {
-				b.Error("all calls of the greedy client were refused")
+				b.Error("all concurrent requests were rejected, want at least one to succeed")
 			}
 			return max(most, n.memory(b).resident) / before
 		}
@@ -352,7 +352,7 @@ func startAll(b *testing.B, st *stream, n int) {
 		}
 		for _, v := range verdicts {
 			if v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
-				b.Fatalf("verdict %s: %s", v.GetKind(), v.GetText())
+				b.Fatalf("got verdict %s, want MITIGATED: %s", v.GetKind(), v.GetText())
 			}
 		}
 	}

@@ -223,7 +223,7 @@ func newArena(b *testing.B, s *suite) *arena {
 		}
 		for _, v := range verdicts {
 			if v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
-				b.Fatalf("verdict %s: %s", v.GetKind(), v.GetText())
+				b.Fatalf("got verdict %s, want MITIGATED: %s", v.GetKind(), v.GetText())
 			}
 		}
 		cancel()
@@ -289,7 +289,7 @@ func measureSignals(b *testing.B, s *suite) {
 				"signal; the generator runs on the same CPUs", batchSignals, pipeline, mixUpdates, mixObserved, mixRefused, rateWindows, rateWindow, r.median, r.cpu),
 		})
 		if n := r.tally.shed.Load() + r.tally.mitigated.Load(); n > 0 {
-			b.Errorf("%d signals were shed or mitigated again: the mix is not what it claims", n)
+			b.Errorf("%d signals were shed or started a new mitigation, want 0 for the stated mix", n)
 		}
 	}
 	a.overload(b, s, most)

@@ -15,7 +15,7 @@ func measureStarts(b *testing.B, s *suite) {
 	for range 100 {
 		t0 := time.Now()
 		if out, err := exec.CommandContext(s.ctx, s.binary, "version").CombinedOutput(); err != nil {
-			b.Fatalf("%v: %s", err, out)
+			b.Fatalf("tidegate version: %v: %s", err, out)
 		}
 		took = append(took, time.Since(t0))
 	}

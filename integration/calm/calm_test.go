@@ -59,7 +59,7 @@ func TestStandardRunsCoverTheTarget(t *testing.T) {
 		flooded := map[*measuredCustomer]bool{}
 		for _, f := range n.floods {
 			if flooded[f.victim] {
-				t.Errorf("%s is flooded twice, so one incident would count for both floods", f.victim.id)
+				t.Errorf("%s is flooded twice, want at most once (one incident would count for both floods)", f.victim.id)
 			}
 			flooded[f.victim] = true
 		}
@@ -68,7 +68,7 @@ func TestStandardRunsCoverTheTarget(t *testing.T) {
 		}
 	}
 	if hours < targetHours || floods == 0 || len(seen) != len(customerKinds) {
-		t.Errorf("%.0f customer-hours, %d floods, kinds %v", hours, floods, seen)
+		t.Errorf("got %.0f customer-hours, %d floods and kinds %v; want at least %v hours, a flood and all %d kinds", hours, floods, seen, targetHours, len(customerKinds))
 	}
 }
 
@@ -98,7 +98,7 @@ func TestJudge(t *testing.T) {
 	} {
 		s := (&observer{network: n, events: row.events}).evaluate(io.Discard)
 		if s.counts[page] != row.pages || errors.Is(s.checkTarget(), errTargetMissed) != row.missed {
-			t.Errorf("%s: %s; %v", row.name, &s, s.checkTarget())
+			t.Errorf("%s: score = %s, checkTarget() = %v; want %d pages, target missed: %t", row.name, &s, s.checkTarget(), row.pages, row.missed)
 		}
 	}
 }
@@ -109,7 +109,7 @@ func TestPlantedFloodIsFound(t *testing.T) {
 	dir := t.TempDir()
 	err := execute(t.Context(), append(strings.Fields(flags), "-record", dir), &out)
 	if err != nil || !strings.Contains(out.String(), "floods found 1 of 1") || strings.Contains(out.String(), "filtered 0,") {
-		t.Errorf("%v\n%s", err, &out)
+		t.Errorf("execute() = %v, want nil and output with \"floods found 1 of 1\" but not \"filtered 0,\":\n%s", err, &out)
 	}
 	recordtest.Check(t, dir, "testdata/record")
 }

@@ -56,13 +56,13 @@ func TestJudgeFinds(t *testing.T) {
 		want     verdict
 	}{
 		{
-			name: "all is well", writes: good, reads: []readResult{shows(4), shows(5, "M1"), shows(8, "M1"), shows(9)},
+			name: "no violation", writes: good, reads: []readResult{shows(4), shows(5, "M1"), shows(8, "M1"), shows(9)},
 			heard: []routers.Heard{up(11, n1), up(12, n2), session(50, n1), up(60, n1), down(101, n1), down(102, n2)}, want: verdict{Linearizable: true},
 		},
 		{name: "a write is lost", writes: good[:1], reads: []readResult{shows(6)}, heard: []routers.Heard{up(11, n1)}, want: verdict{Lost: 1, Linearizable: true}},
 		{name: "a withdrawal is lost", writes: good, reads: []readResult{shows(9, "M1")}, heard: []routers.Heard{up(11, n1), down(101, n1)}, want: verdict{Lost: 1, Linearizable: true}},
 		{
-			name: "one node withdraws what is due", writes: good,
+			name: "one node withdraws a required rule", writes: good,
 			heard: []routers.Heard{up(11, n1), up(11, n2), down(50, n1), down(101, n2)}, want: verdict{Wrong: 1, Linearizable: true},
 		},
 		{
@@ -71,17 +71,17 @@ func TestJudgeFinds(t *testing.T) {
 			want:  verdict{Absent: 3 * time.Second, Linearizable: true},
 		},
 		{
-			name: "and none of them runs, by the fault's own doing", writes: good,
+			name: "all sessions end during an injected outage", writes: good,
 			heard: []routers.Heard{up(11, n1), session(50, n1), up(55, n1), down(101, n1)},
 			dark:  []faultPeriod{{start: at(49), end: at(56)}}, want: verdict{Linearizable: true},
 		},
 		{
-			name: "two sessions are ended at once, before the third node had it", writes: good,
+			name: "faults end two sessions before the third node has the rule", writes: good,
 			heard:    []routers.Heard{up(11, n1), up(11, n2), session(13, n1), session(13, n2), up(14, n3), up(20, n1), down(101, n1), down(101, n3)},
 			impaired: []faultPeriod{{node: n1, start: at(12), end: at(20)}, {node: n2, start: at(13), end: at(20)}}, want: verdict{Linearizable: true},
 		},
 		{
-			name: "and when the third node had it, too, but loses it", writes: good,
+			name: "faults end two sessions, and the third node loses the rule", writes: good,
 			heard: []routers.Heard{
 				up(11, n1), up(11, n2), up(12, n3), session(13, n1), session(13, n2), session(15, n3), up(18, n3), down(101, n3),
 			},
@@ -94,24 +94,24 @@ func TestJudgeFinds(t *testing.T) {
 			impaired: []faultPeriod{{node: n1, start: at(12), end: at(20)}}, want: verdict{Absent: time.Second, Linearizable: true},
 		},
 		{
-			name: "it comes too late", writes: good,
+			name: "the rule arrives too late", writes: good,
 			heard: []routers.Heard{up(41, n1), down(101, n1)}, want: verdict{Absent: 10 * time.Second, Linearizable: true},
 		},
-		{name: "it never comes", writes: good, want: verdict{Absent: 69 * time.Second, Linearizable: true}},
+		{name: "the rule never arrives", writes: good, want: verdict{Absent: 69 * time.Second, Linearizable: true}},
 		{
-			name: "it stays", writes: good,
+			name: "the rule stays too long", writes: good,
 			heard: []routers.Heard{up(11, n1), down(131, n1)}, want: verdict{PastBound: 10 * time.Second, Linearizable: true},
 		},
 		{
-			name: "it stays at a node that is cut off", writes: good, impaired: []faultPeriod{{node: n1, start: at(90), end: at(125)}},
+			name: "the rule stays at a node that is cut off", writes: good, impaired: []faultPeriod{{node: n1, start: at(90), end: at(125)}},
 			heard: []routers.Heard{up(11, n1), down(131, n1)}, want: verdict{Linearizable: true},
 		},
 		{
-			name: "it stays while another node is cut off", writes: good, impaired: []faultPeriod{{node: n2, start: at(90), end: at(125)}},
+			name: "the rule stays while another node is cut off", writes: good, impaired: []faultPeriod{{node: n2, start: at(90), end: at(125)}},
 			heard: []routers.Heard{up(11, n1), down(131, n1)}, want: verdict{PastBound: 10 * time.Second, Linearizable: true},
 		},
 		{
-			name: "nobody asked for it", writes: nil,
+			name: "a rule that no client requested", writes: nil,
 			heard: []routers.Heard{up(11, n1)}, want: verdict{Unasked: 1, Linearizable: true},
 		},
 		{
@@ -119,11 +119,11 @@ func TestJudgeFinds(t *testing.T) {
 			writes: []*write{begin(1, 10, "M1", 5), begin(2, 20, "M2", 6)}, heard: []routers.Heard{up(11, n1)}, want: verdict{},
 		},
 		{
-			name:   "a withdrawal finds it over while it is active",
+			name:   "a withdrawal is refused as ended while the mitigation is active",
 			writes: []*write{begin(1, 10, "M1", 5), end(2, 20, "M1", "mitigation_over", 0)}, heard: []routers.Heard{up(11, n1)}, want: verdict{},
 		},
 		{
-			name:   "a start that overlaps finds it",
+			name:   "a concurrent start returns the existing mitigation",
 			writes: []*write{begin(1, 10, "M1", 5), begin(2, 10, "M1", 0)}, heard: []routers.Heard{up(11, n1)}, want: verdict{Linearizable: true},
 		},
 	}
@@ -135,10 +135,10 @@ func TestJudgeFinds(t *testing.T) {
 			s := b.evaluate(at(200))
 			got := verdict{s.Lost, s.WrongWithdrawals, s.Unasked, s.Absent, s.PastBound, s.Linearizable}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
-				t.Errorf("judge (-want +got)\n%s\n%v", diff, s.Findings)
+				t.Errorf("evaluate() (-want +got):\n%s\nfindings: %v", diff, s.Findings)
 			}
 			if bad := got != (verdict{Linearizable: true}); bad == s.Good() {
-				t.Errorf("good() = %v with %v", s.Good(), s.Findings)
+				t.Errorf("Good() = %v, want %v; findings: %v", s.Good(), !bad, s.Findings)
 			}
 		})
 	}
@@ -152,12 +152,12 @@ func TestFirstWrite(t *testing.T) {
 	b.recordWrite(&write{index: 7, calledAt: at(1), respondedAt: at(11)})
 	b.recordWrite(&write{refusalReason: "mitigation_over", calledAt: at(11), respondedAt: at(12)})
 	if got := b.firstWriteAfter(at(10)); !got.IsZero() {
-		t.Errorf("before anything was written, the first write was answered at %v", got)
+		t.Errorf("without a new write: firstWriteAfter() = %v, want the zero time", got)
 	}
 	b.recordWrite(&write{index: 8, calledAt: at(12), respondedAt: at(15)})
 	b.recordWrite(&write{index: 9, calledAt: at(14), respondedAt: at(16)})
 	if got := b.firstWriteAfter(at(10)); !got.Equal(at(15)) {
-		t.Errorf("the first write was answered at %v, want %v", got, at(15))
+		t.Errorf("firstWriteAfter() = %v, want %v", got, at(15))
 	}
 }
 
@@ -217,7 +217,7 @@ func TestEveryUpdateIsJudged(t *testing.T) {
 			s := b.evaluate(at(100))
 			got := [3]int{map[bool]int{true: s.OntoLink, false: s.Stale}[byLink], s.NamedUpdates, s.Unnamed}
 			if got != row.want || s.Good() != (got[0]+got[2] == 0) {
-				t.Errorf("%s, by a link: %t: got %v, want %v: %q", name, byLink, got, row.want, s.Findings)
+				t.Errorf("%s, ended by a link: %t: got %v, want %v; findings: %q", name, byLink, got, row.want, s.Findings)
 			}
 		}
 	}

@@ -55,7 +55,7 @@ func TestFaults(t *testing.T) {
 			if err := w.Keep(dir); err != nil {
 				t.Errorf("cannot keep the logs: %v", err)
 			}
-			t.Logf("logs are in %s; the same again: FAULTS_SEED=%d make faults", dir, cfg.Seed)
+			t.Logf("logs are in %s; to repeat the run: FAULTS_SEED=%d make faults", dir, cfg.Seed)
 		}
 		if err := w.Close(); err != nil {
 			t.Errorf("cannot clean up: %v", err)
@@ -98,17 +98,17 @@ func judgement(ctx context.Context, t *testing.T, w *faults.World) {
 		}
 	}
 	if !s.Good() {
-		t.Error("the run shows what must not be")
+		t.Error("the run has violations, want none; see the findings above")
 	}
 	least := 50
 	if testing.Short() {
 		least = 5
 	}
 	if s.Writes < least || s.Reads < least || s.Updates < least {
-		t.Error("the clients did too little for the run to prove anything")
+		t.Errorf("got %d writes, %d reads and %d updates, want at least %d of each for a meaningful run", s.Writes, s.Reads, s.Updates, least)
 	}
 	if n := len(s.Gaps); n > 0 && s.Gaps[n-1] > writeGap {
-		t.Errorf("nobody could write for %v", s.Gaps[n-1])
+		t.Errorf("longest time without a successful write = %v, want at most %v", s.Gaps[n-1], writeGap)
 	}
 }
 

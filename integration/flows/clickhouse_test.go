@@ -66,7 +66,7 @@ func startClickHouse(t *testing.T) *engine {
 	})
 	port, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil {
-		t.Fatalf("no ClickHouse: %v", err)
+		t.Fatalf("reading the port of ClickHouse: %v", err)
 	}
 	e := &engine{url: "http://127.0.0.1:" + strings.TrimSpace(port)}
 	e.do(t, "SET allow_suspicious_low_cardinality_types = 1") // for the addresses of exporters
@@ -92,7 +92,7 @@ func (e *engine) do(t *testing.T, query string) {
 	}
 	defer resp.Body.Close()
 	if text, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusOK {
-		t.Fatalf("%s\n%s", text, query)
+		t.Fatalf("got status %d, want 200: %s\nquery: %s", resp.StatusCode, text, query)
 	}
 }
 
@@ -252,7 +252,7 @@ func TestClickHouseSpeed(t *testing.T) {
 			flow.Source, flow.Exporter, flow.Input, flow.Protocol, flow.SourceService, flow.DestinationService,
 		}, Most: 100_000}, 4000},
 		{"volume", flow.SumQuery{From: end.Add(-2 * time.Hour), To: end, By: []flow.Column{flow.Exporter, flow.Input}}, 5000},
-		{"what a rule takes of ten minutes", flow.SumQuery{
+		{"matches of a rule in ten minutes", flow.SumQuery{
 			From: end.Add(-10 * time.Minute), To: end, Where: parse("dst 192.0.2.0/24 proto udp sport 53"), By: []flow.Column{flow.Exporter, flow.Input},
 		}, 1000},
 		{"ports of a customer", flow.SumQuery{From: end.Add(-2 * time.Hour), To: end, Where: parse("src 100.64.7.0/24"), By: []flow.Column{flow.Protocol, flow.DestinationPort}, Most: 20}, 8},
@@ -265,7 +265,7 @@ func TestClickHouseSpeed(t *testing.T) {
 		used := time.Duration(e.used.Load()-before) * time.Microsecond
 		t.Logf("%s: %d rows, %s", row.name, len(got.Rows), used)
 		if len(got.Rows) < row.rows || used > limit {
-			t.Errorf("%s: %d rows and %s of CPU time, want %d and %s at most", row.name, len(got.Rows), used, row.rows, limit)
+			t.Errorf("%s: %d rows in %s of CPU time, want at least %d rows in at most %s", row.name, len(got.Rows), used, row.rows, limit)
 		}
 	}
 }
@@ -283,6 +283,6 @@ func streamsAll(t *testing.T, store *clickhouse.Store, hour time.Time, want int,
 		return f.Rate == rate && f.SourceAS == as && f.Exporter == netip.MustParseAddr("203.0.113.1")
 	})
 	if err != nil || len(times) != want || !slices.IsSortedFunc(times, time.Time.Compare) {
-		t.Errorf("%d flows, want %d in order: %v", len(times), want, err)
+		t.Errorf("Stream() passed %d flows, want %d in order; error: %v", len(times), want, err)
 	}
 }

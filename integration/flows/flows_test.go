@@ -95,7 +95,7 @@ func agree(t *testing.T, store flow.Store, simple *flowstest.Store, from time.Ti
 			continue
 		}
 		if !slices.IsSortedFunc(got.Rows, func(a, b flow.Row) int { return cmp.Compare(b.Bytes, a.Bytes) }) {
-			t.Errorf("%s: not the most bytes first", row.name)
+			t.Errorf("%s: rows are not sorted by bytes, want descending order", row.name)
 		}
 		for _, a := range []*flow.SumResult{want, got} {
 			slices.SortFunc(a.Rows, func(a, b flow.Row) int {
@@ -106,7 +106,7 @@ func agree(t *testing.T, store flow.Store, simple *flowstest.Store, from time.Ti
 			t.Errorf("%s (-want +got)\n%s", row.name, diff)
 		}
 		if len(got.Unknown) > 0 {
-			t.Errorf("%s: unknown %v", row.name, got.Unknown)
+			t.Errorf("%s: Unknown = %v, want none", row.name, got.Unknown)
 		}
 	}
 }
@@ -135,7 +135,7 @@ func samplesAgree(t *testing.T, store flow.Sampler, simple *flowstest.Store, fro
 		t.Errorf("the records have %d bytes, want %d", bytes, want.Rows[0].Bytes)
 	}
 	if some, weight, _ := sample(64); some != 64 || weight != float64(all) {
-		t.Errorf("%d records stand for %v, want 64 for %d", some, weight, all)
+		t.Errorf("got %d records with a total weight of %v, want 64 with %d", some, weight, all)
 	}
 }
 
@@ -168,5 +168,5 @@ func showsSourceAS(t *testing.T, store flow.Sampler, now time.Time) {
 			return
 		}
 	}
-	t.Errorf("the top sources lack the AS: %v", load.GetComposition())
+	t.Errorf("composition = %v, want AS%d as the top source_as", load.GetComposition(), uint32(sourceAS))
 }

@@ -126,7 +126,7 @@ func TestSourcesAgree(t *testing.T) {
 		return sources
 	}
 	if n := len(files(stored, recordingStart.Add(-time.Hour))); n > 0 {
-		t.Errorf("%d files outside the period are read", n)
+		t.Errorf("Files() for a period before the recording returned %d files, want 0", n)
 	}
 	for name, sources := range map[string][]replay.Source{
 		"pcap":                 files(throughCapture(t, exports), time.Time{}),
@@ -138,7 +138,7 @@ func TestSourcesAgree(t *testing.T) {
 		succeed(t, replay.Run(t.Context(), replay.Options{Config: replayConfig(t)}, sources, &result))
 		got := slices.DeleteFunc(result.Attacks, func(a *replay.Attack) bool { return len(a.Rules) == 0 })
 		if len(got) != len(want) || len(result.Notes) > 0 {
-			t.Errorf("%s: %d attacks are mitigated; notes: %q", name, len(got), result.Notes)
+			t.Errorf("%s: got %d mitigated attacks and notes %q, want %d and no notes", name, len(got), result.Notes, len(want))
 		}
 		for _, a := range got {
 			w := want[a.Targets[0]]

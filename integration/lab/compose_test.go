@@ -68,7 +68,7 @@ func TestCompose(t *testing.T) {
 	expect("detector live uni-a --reason tested", "1 of 2 live")
 	e.must(t, script("docker-compose run --rm cli report --since 24h -f /out/report.html; test -s out/report.html")...)
 	if out, err := e.run(t.Context(), script("docker-compose exec -T collector /tidegate cluster status")...); !strings.Contains(out, "no server") {
-		t.Errorf("the collector's container can read the admin's key: %s, %v", out, err)
+		t.Errorf("cluster status in the collector's container = %s, %v; want \"no server\", as it must not have the admin's key", out, err)
 	}
 	e.must(t, script("docker-compose down; docker-compose up --detach")...)
 	expect("detector status", "1 of 1 collector working, 1 of 2 live")

@@ -77,7 +77,7 @@ func (e *engine) stop() error {
 		_ = syscall.Kill(pid, syscall.SIGKILL) // gone by now is as good
 	}
 	if e.daemon != nil {
-		ctx, cancel := context.WithTimeoutCause(context.Background(), time.Minute, errors.New("it does not end"))
+		ctx, cancel := context.WithTimeoutCause(context.Background(), time.Minute, errors.New("the Docker daemon did not exit"))
 		defer cancel()
 		_, stopped := e.daemon.Wait(ctx)
 		err = errors.Join(err, stopped)
@@ -130,7 +130,7 @@ func (e *engine) must(t *testing.T, argv ...string) string {
 
 func (e *engine) until(t *testing.T, patience time.Duration, try func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, fmt.Errorf("waited %s in vain", patience))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, fmt.Errorf("timed out after %s", patience))
 	defer cancel()
 	if err := routers.Until(ctx, 200*time.Millisecond, try); err != nil {
 		t.Fatal(err)
@@ -166,13 +166,13 @@ func TestContainers(t *testing.T) {
 		return err
 	})
 	if out, err := tidegate(t.Context(), "10.250.0.2:7400", "apply", "-f", "inventory", "--reason", "test"); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("tidegate apply: %v\n%s", err, out)
 	}
 	for _, server := range []string{"10.250.0.1:7400", "10.250.0.2:7400", "10.250.0.3:7400"} {
 		e.until(t, 10*time.Second, func(ctx context.Context) error {
 			out, err := tidegate(ctx, server, "customer", "lookup", "192.0.2.1")
 			if err == nil && !strings.Contains(out, "customer1") {
-				err = fmt.Errorf("%s does not know whose link it is: %s", server, out)
+				err = fmt.Errorf("customer lookup of a link at %s = %s, want customer1", server, out)
 			}
 			return err
 		})
@@ -198,7 +198,7 @@ func testNode(t *testing.T, e *engine, shape *topology.Topology) {
 
 	e.must(t, "./witness.sh")
 	if out := e.must(t, "docker", "run", "--rm", "--entrypoint", "bird", "tidegate-witness:latest", "--version"); !strings.Contains(out, "BIRD version 2") {
-		t.Errorf("the witness says %q", out)
+		t.Errorf("bird --version in the witness image = %q, want \"BIRD version 2\"", out)
 	}
 }
 

@@ -112,7 +112,7 @@ func TestDeployedContainers(t *testing.T) {
 	}
 	found, err := filepath.Glob(filepath.Join(drills, "*", "*.profile.json"))
 	if err != nil || len(found) != 1 || filepath.Base(found[0]) != "edge2.profile.json" {
-		t.Fatalf("records for profiles: %v, %v", found, err)
+		t.Fatalf("profile records = %v, %v; want only edge2.profile.json", found, err)
 	}
 	text, err := os.ReadFile(found[0])
 	if err != nil {
@@ -124,11 +124,11 @@ func TestDeployedContainers(t *testing.T) {
 	}
 	i := slices.IndexFunc(record.Steps, func(s profile.Step) bool { return s.Name == "enforcement" })
 	if record.Profile != "frr" || record.Software != "tidegate-frr:latest" || record.Enforced || i < 0 || record.Steps[i].Result != profile.Failed {
-		t.Errorf("the record of FRR says %s", text)
+		t.Errorf("FRR's record = %s, want profile frr, software tidegate-frr:latest, and a failed enforcement step", text)
 	}
 
 	if out, err := e.inside(t.Context(), program(t), "drill", "run", scenario, "--deployed", "tidegat"); err == nil || !strings.Contains(out, "deployed here: tidegate") {
-		t.Errorf("a lab that is not there: %v\n%s", err, out)
+		t.Errorf("drill in an unknown lab: error %v, want a failure with \"deployed here: tidegate\"\n%s", err, out)
 	}
 }
 
@@ -240,7 +240,7 @@ func deploy(t *testing.T, e *engine, file string, images map[string]string) {
 		}
 	}
 	if out, err := e.inside(t.Context(), "sh", "-c", strings.Join(script, "\n")); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("creating the links and running the exec lines: %v\n%s", err, out)
 	}
 }
 

@@ -45,10 +45,10 @@ func TestRelease(t *testing.T) {
 		return shell(t, dir, "cat bin/release/SHA256SUMS")
 	}
 	if diff := cmp.Diff(build(), build()); diff != "" {
-		t.Errorf("two releases of one commit:\n%s", diff)
+		t.Errorf("checksums of two builds of one commit differ (-first +second):\n%s", diff)
 	}
 	if got := shell(t, dir, `jq -r '.components[] | select(.name == "github.com/osrg/gobgp/v4") | .licenses[0].license.id' bin/release/*.cdx.json`); got != "Apache-2.0" {
-		t.Errorf("the bill of materials gives GoBGP the licence %q", got)
+		t.Errorf("GoBGP's licence in the bill of materials = %q, want Apache-2.0", got)
 	}
 	release, commit := shell(t, dir, "cat cmd/tidegate/VERSION"), shell(t, dir, "git rev-parse HEAD")
 	want := fmt.Sprintf("tidegate %s+%s ", release, commit[:12])
@@ -77,11 +77,11 @@ func TestRelease(t *testing.T) {
 				settings[s.Key] = s.Value
 			}
 			if settings["GOARCH"] != arch || settings["vcs.revision"] != commit || settings["vcs.modified"] != "false" {
-				t.Errorf("%s was built with %v", unpack.name, settings)
+				t.Errorf("%s: build settings = %v, want GOARCH %s and the unmodified revision %s", unpack.name, settings, arch, commit)
 			}
 			if arch == shell(t, ".", "go env GOHOSTARCH") {
 				if got := shell(t, into, "usr/bin/tidegate version"); !strings.HasPrefix(got, want) {
-					t.Errorf("%s says %q, want %q", unpack.name, got, want)
+					t.Errorf("%s: version = %q, want prefix %q", unpack.name, got, want)
 				}
 			}
 		}
@@ -91,10 +91,10 @@ func TestRelease(t *testing.T) {
 	shell(t, ".", `tar -xOf "$1" index.json | grep "\"tidegate:$2\""`, image, release) // the name that podman gives it
 	e.must(t, "docker", "load", "--input", image)
 	if got := e.must(t, "docker", "run", "--rm", "tidegate:"+release, "version"); !strings.HasPrefix(got, want) {
-		t.Errorf("the image says %q, want %q", got, want)
+		t.Errorf("the image's version = %q, want prefix %q", got, want)
 	}
 	if got := e.must(t, "docker", "image", "inspect", "--format", "{{.Config.User}}", "tidegate:"+release); strings.TrimSpace(got) != "65532:65532" {
-		t.Errorf("the image runs as %q", got)
+		t.Errorf("the image's user = %q, want 65532:65532", got)
 	}
 	e.must(t, "docker", "run", "--rm", "--volume", "data:/var/lib/tidegate", "tidegate:"+release, "pki", "init", "--dir", "/var/lib/tidegate/authority")
 }
@@ -122,7 +122,7 @@ func TestGoInstall(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeoutCause(t.Context(), time.Minute, errors.New("it does not lead"))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), time.Minute, errors.New("the node did not become ready"))
 	defer cancel()
 	if err := routers.Until(ctx, 100*time.Millisecond, func(ctx context.Context) error {
 		r, err := l.Run(ctx, []string{"TIDEGATE_SERVER=127.0.0.1:7400", "TIDEGATE_TLS_DIR=" + filepath.Join(empty, "data", "pki", "admin")}, tidegate, "cluster", "status")
@@ -134,6 +134,6 @@ func TestGoInstall(t *testing.T) {
 		t.Fatal(err)
 	}
 	if code, err := node.Stop(ctx); err != nil || code != 0 {
-		t.Errorf("SIGTERM: exit code %d, %v", code, err)
+		t.Errorf("after SIGTERM: exit code %d, error %v; want 0, nil", code, err)
 	}
 }

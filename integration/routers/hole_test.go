@@ -35,23 +35,23 @@ func TestParseHoles(t *testing.T) {
 		hole("2001:db8::1/128", "100::1", 1001, true), hole("2001:db8:1::/48", "100::1", 1003, true),
 	}
 	if diff := cmp.Diff(want, got, same); diff != "" || err != nil {
-		t.Errorf("bird, %v (-want +got):\n%s", err, diff)
+		t.Errorf("parseBIRDHoles: error %v; routes (-want +got):\n%s", err, diff)
 	}
 
 	prefixes, err := parseFRRPrefixes(sample(t, "frr_holes.json"))
 	slices.SortFunc(prefixes, netip.Prefix.Compare)
 	wantPrefixes := []netip.Prefix{netip.MustParsePrefix("203.0.113.7/32"), netip.MustParsePrefix("203.0.113.128/25")}
 	if diff := cmp.Diff(wantPrefixes, prefixes, same); diff != "" || err != nil {
-		t.Errorf("frr's prefixes, %v (-want +got):\n%s", err, diff)
+		t.Errorf("parseFRRPrefixes: error %v; prefixes (-want +got):\n%s", err, diff)
 	}
 	got, err = parseFRRHoles(sample(t, "frr_hole.json"))
 	if diff := cmp.Diff([]Hole{hole("2001:db8::1/128", "100::2", 1001, false)}, got, same); diff != "" || err != nil {
-		t.Errorf("frr, %v (-want +got):\n%s", err, diff)
+		t.Errorf("parseFRRHoles: error %v; routes (-want +got):\n%s", err, diff)
 	}
 	if got, err = parseFRRHoles([]byte("{\n}\n")); err != nil || len(got) > 0 {
-		t.Errorf("a route of frr that has gone: %v, %v", got, err)
+		t.Errorf("parseFRRHoles of a withdrawn route = %v, %v; want no routes and no error", got, err)
 	}
 	if _, err = parseFRRHoles([]byte(`{"prefix":"203.0.113.7/32","paths":[{}]}`)); err == nil {
-		t.Error("a route of frr without a next hop passes")
+		t.Error("parseFRRHoles of a route without a next hop succeeded, want an error")
 	}
 }

@@ -220,7 +220,7 @@ func TestParsersActions(t *testing.T) {
 	}
 	redirect, err := parseBIRD(flowspec.IPv4, "flow4 { dst 192.0.2.0/24; }  [n0 x from 127.0.0.1]\n\tBGP.ext_community: (unknown 0x10c, 198.51.100.1, 1)\n")
 	if err != nil || len(redirect) != 1 || redirect[0].Rule.String() != "dst 192.0.2.0/24 => redirect-ip 198.51.100.1 copy" {
-		t.Errorf("bird redirect-ip: %v, %v", redirect, err)
+		t.Errorf("parseBIRD of an IPv4 redirect-ip = %v, %v; want one rule with redirect-ip 198.51.100.1 copy", redirect, err)
 	}
 }
 
@@ -228,14 +228,14 @@ func TestParsersActions(t *testing.T) {
 func TestEntries(t *testing.T) {
 	entries := parseFRREntries(flowspec.IPv4, "BGP flowspec entry: (flags 0x418)\n\tDestination Address 192.0.2.1/32\n\tUNK:128, 12\n\nBGP flowspec entry: (flags 0x418)\n\tDestination Address 192.0.2.2/32\n\tFS:rate 0.000000\n")
 	if len(entries) != 2 || entries[0].Err == nil || entries[1].Err != nil {
-		t.Fatalf("entries %+v", entries)
+		t.Fatalf("parseFRREntries() = %+v, want two entries, only the first with an error", entries)
 	}
 	if dst, ok := entries[0].Rule.Match.Destination(); !ok || dst != netip.MustParsePrefix("192.0.2.1/32") || entries[0].Raw != "Destination Address 192.0.2.1/32; UNK:128, 12" {
-		t.Errorf("what cannot be read: %+v", entries[0])
+		t.Errorf("unparsable entry = %+v, want the destination 192.0.2.1/32 and its raw text", entries[0])
 	}
 	cut, err := parseBIRDEntries(flowspec.IPv4, "flow4 { dst 192.0.2.1/32; proto 6,6 ...}  [n0 x from 127.0.0.1]\n")
 	if err != nil || len(cut) != 1 || cut[0].Err == nil {
-		t.Errorf("a rule of which BIRD shows a part: %+v, %v", cut, err)
+		t.Errorf("parseBIRDEntries of a truncated rule = %+v, %v; want one entry with an error", cut, err)
 	}
 }
 
@@ -288,12 +288,12 @@ func TestParsersRefuse(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if tt.err == nil {
-				t.Error("was passed over")
+				t.Error("the parser accepted the input, want an error")
 			}
 		})
 	}
 	if err := bird4(birdLine); err != nil {
-		t.Errorf("the line that the others were made from is refused: %v", err)
+		t.Errorf("parsing the valid line that the BIRD cases are based on: %v, want no error", err)
 	}
 }
 
@@ -327,7 +327,7 @@ func FuzzParsers(f *testing.F) {
 		}
 		for _, s := range all {
 			if err := s.Rule.Match.Validate(); err != nil {
-				t.Errorf("%q gives an invalid rule: %v", data, err)
+				t.Errorf("parsing %q returned an invalid match: %v, want a valid one", data, err)
 			}
 		}
 	})
