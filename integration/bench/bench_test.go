@@ -1,5 +1,7 @@
-// Package bench_test measures the latency, throughput and memory that users notice. `make bench` runs it and prints each figure with its
-// definition. Nodes are processes of the real binary with raft on disk and mutual TLS; routers are bgprouter's, over loopback TCP.
+// Package bench_test measures the latency, throughput and memory that users notice. `make bench`
+// runs it and prints each figure with its definition. The nodes are processes of the real binary,
+// with raft on disk and mutual TLS. The routers come from package bgprouter and connect over
+// loopback TCP.
 package bench_test
 
 import (
@@ -11,13 +13,13 @@ import (
 	"time"
 )
 
-// budget bounds the whole run.
+// budget is the time limit for the whole run.
 const budget = 10 * time.Minute
 
-// The environment that `make bench` sets.
+// These environment variables are set by `make bench`.
 const (
-	envBinary = "TIDEGATE_BIN"   // the binary to measure; built when unset
-	envJSON   = "TIDEGATE_BENCH" // where the JSON lines go; nowhere when unset
+	envBinary = "TIDEGATE_BIN"   // the binary to measure; it is built if unset
+	envJSON   = "TIDEGATE_BENCH" // the file for the JSON results; none is written if unset
 )
 
 // chapter is one group of figures.
@@ -26,22 +28,23 @@ type chapter struct {
 	run  func(*testing.B, *suite)
 }
 
-// suite is what the chapters share.
+// suite is the state that the chapters share.
 type suite struct {
 	ctx    context.Context
-	binary string // of tidegate
+	binary string // the path of the tidegate binary
 	report *report
 }
 
-// BenchmarkTargets takes every figure once, prints them, and fails if a target is missed. It is a benchmark so that
-// nobody runs it by accident; with -bench Targets/NAME it takes one chapter only.
+// BenchmarkTargets measures every figure once, prints the results, and fails if a target is missed.
+// It is a benchmark so that it does not run by accident. With -bench Targets/NAME it runs only one
+// chapter.
 func BenchmarkTargets(b *testing.B) {
 	ctx, cancel := context.WithTimeout(context.Background(), budget)
 	defer cancel()
 	s := &suite{ctx: ctx, binary: binary(b), report: newReport()}
 	began := time.Now()
 	for _, c := range []chapter{
-		// First, while the disk has nothing else to write and the heap of this process is small.
+		// Latency comes first, while the disk is idle and this process's heap is small.
 		{"latency-1", func(b *testing.B, s *suite) { measureLatency(b, s, 1) }},
 		{"latency-3", func(b *testing.B, s *suite) { measureLatency(b, s, 3) }},
 		{"starts", measureStarts},
@@ -70,7 +73,7 @@ func BenchmarkTargets(b *testing.B) {
 	}
 }
 
-// binary returns the tidegate to measure.
+// binary returns the path of the tidegate binary to measure, and builds it if necessary.
 func binary(b *testing.B) string {
 	b.Helper()
 	if path := os.Getenv(envBinary); path != "" {

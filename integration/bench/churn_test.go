@@ -24,26 +24,30 @@ import (
 
 const (
 	envMinutes   = "TIDEGATE_MINUTES"
-	envNodes     = "TIDEGATE_NODES" // 1 in place of 3
+	envNodes     = "TIDEGATE_NODES" // set to 1 to run one node instead of three
 	churnPerSec  = 50
-	churnRouters = 50               // each has a session with each node
-	routersGC    = 500              // percent: the routers run in this process, and its garbage collector would take the nodes' processors for seconds
+	churnRouters = 50 // each router has a session with each node
+	// GOGC; the routers run in this process, whose collections would otherwise starve the nodes for
+	// seconds.
+	routersGC    = 500
 	speakerMost  = 1 << 10          // MiB
 	churnLasts   = 10 * time.Second // from the start of an attack to its end
 	churnLate    = time.Second
-	backWithin   = 30 * time.Second // routers that flap have their rules again
+	backWithin   = 30 * time.Second // for flapping routers to get their rules back
 	startsWithin = 5 * time.Second
 )
 
-// passed is what happened in one minute.
+// minuteStats holds the measurements of one minute.
 type passed struct {
-	took   []time.Duration // from when a detector was due to report a start or an end until the router heard of it
-	ticks  []ticks         // read each second: they tell a slow machine from a slow node
-	memory                 // of the node that takes the most
+	// From the scheduled time of each start or end signal until the router received the change.
+	took   []time.Duration
+	ticks  []ticks // read every second, to distinguish a slow machine from a slow node
+	memory         // the maximum over all nodes
 }
 
-// BenchmarkChurn holds a cluster of three at full size for an hour, or for TIDEGATE_MINUTES: ten times the nation, 50 routers, and 50
-// attacks a second that begin and end. The memory must not grow, and no rule may come late.
+// BenchmarkChurn runs a full-size cluster of three nodes for an hour, or for TIDEGATE_MINUTES. It
+// uses ten times the national inventory, 50 routers, and 50 attacks a second that start and end.
+// Memory must not grow, and no rule may arrive late.
 func BenchmarkChurn(b *testing.B) {
 	minutes := 60
 	if text := os.Getenv(envMinutes); text != "" {
@@ -93,7 +97,7 @@ func BenchmarkChurn(b *testing.B) {
 	for _, m := range []struct {
 		name string
 		of   func(p passed) float64
-		most float64 // growth
+		most float64 // the permitted growth factor
 	}{
 		{"the live heap of the node", func(p passed) float64 { return p.live }, 1.1},
 		{"the memory of node and speaker", func(p passed) float64 { return p.resident }, 1.2},
@@ -114,7 +118,8 @@ func BenchmarkChurn(b *testing.B) {
 	c.restart()
 }
 
-// awaitOthers waits until each of the other routers has these rules from each node, and at most so many more.
+// awaitOthers waits until every router except the first has the given rules from each node, and at
+// most more additional rules.
 func (c *churn) awaitOthers(ctx context.Context, keys []flowspec.Key, more int) error {
 	look := time.NewTicker(100 * time.Millisecond)
 	defer look.Stop()
@@ -130,7 +135,7 @@ func (c *churn) awaitOthers(ctx context.Context, keys []flowspec.Key, more int) 
 	return nil
 }
 
-// peak looks how much memory a speaker has ever taken.
+// checkSpeakerMemory checks the peak resident memory of the speaker processes.
 func (c *churn) peak() {
 	c.b.Helper()
 	most := 0
@@ -151,10 +156,11 @@ func (c *churn) peak() {
 	}
 }
 
-// restart kills the node and measures until it is ready again.
+// restart kills the node and checks how long it takes to become ready again.
 func (c *churn) restart() {
 	c.b.Helper()
-	var speakers []string // they outlive their nodes, and are no children of the next processes
+	// Speakers outlive their nodes, and are not children of the restarted processes.
+	var speakers []string
 	for _, n := range c.l.nodes {
 		speakers = append(speakers, n.children(c.b)...)
 	}
@@ -170,7 +176,7 @@ func (c *churn) restart() {
 	}
 }
 
-// counts are how many changes each router has heard, the first router last.
+// counts returns the number of changes that each router has received. The first router comes last.
 func (c *churn) counts() (out []uint64) {
 	add := func(started, ended uint64) { out = append(out, started+ended) }
 	for _, r := range c.others {
@@ -180,7 +186,7 @@ func (c *churn) counts() (out []uint64) {
 	return out
 }
 
-// churn is a cluster at full size.
+// churn is a full-size cluster with its routers and a stream of attacks.
 type churn struct {
 	b       *testing.B
 	s       *suite
@@ -188,30 +194,32 @@ type churn struct {
 	l       *lab
 	router  *router
 	others  []*witness
-	base    []flowspec.Key // the rules that are there throughout
-	started int            // attacks of the churn so far
+	base    []flowspec.Key // the rules that stay active throughout
+	started int            // the number of short attacks started so far
 	starts  *stream
 	ends    *stream
-	awaited map[arrival]time.Time // since when; arrivals without their time
+	// The scheduled time of each pending change; the keys have no time.
+	awaited map[arrival]time.Time
 	took    []time.Duration
 }
 
-// newChurn starts one. All routers but the first take pace rules a second; 0: any number.
+// newChurn starts the cluster and its routers. All routers except the first are limited to pace
+// rules a second, or unlimited if pace is 0.
 func newChurn(b *testing.B, s *suite, nodes int, pace int) *churn {
 	b.Helper()
 	const size = 10
 	docs := network(customers*size, links*size, blocks*size)
 	for _, d := range docs {
 		if p, ok := d.(*inventory.Policy); ok {
-			p.Lifetime = 6 * time.Hour // nobody reports the attacks again that are there throughout
+			p.Lifetime = 6 * time.Hour // The permanent attacks are never reported again.
 		}
 	}
 	c := &churn{b: b, s: s, l: newLab(b, s, nodes), router: newRouter(b, 1<<16), awaited: make(map[arrival]time.Time)}
-	c.l.speaker = "supervised" // as people run it
+	c.l.speaker = "supervised" // This is the production setup.
 	c.l.writeNodes()
 	c.l.start()
 	c.node = c.l.leader()
-	b.Cleanup(func() { // a speaker outlives its node
+	b.Cleanup(func() { // A speaker outlives its node.
 		var speakers []string
 		for _, n := range c.l.nodes {
 			speakers = append(speakers, n.children(b)...)
@@ -270,7 +278,8 @@ func (c *churn) sessions() (up, resets float64) {
 	return up, resets
 }
 
-// minute starts an attack every 20 ms, and ends each after a while. It waits for no answer, so that a slow node cannot slow down the attacks.
+// minute starts an attack every 20 ms for one minute, and ends each after attackDuration. It does
+// not wait for verdicts, so that a slow node cannot slow down the attacks.
 func (c *churn) minute() passed {
 	c.b.Helper()
 	const each = 60 * churnPerSec
@@ -292,7 +301,7 @@ func (c *churn) minute() passed {
 	c.hear(began.Add(time.Minute))
 	p.took, p.ticks = c.took, append(p.ticks, readTicks(c.b))
 	for _, since := range c.awaited {
-		p.took = append(p.took, time.Since(since)) // so far
+		p.took = append(p.took, time.Since(since)) // A pending change counts with its delay so far.
 	}
 	c.took = nil
 	for _, n := range c.l.nodes {
@@ -302,10 +311,11 @@ func (c *churn) minute() passed {
 	return p
 }
 
-// churnTarget is that of the attack with number i.
+// churnTarget returns the target of attack number i.
 func churnTarget(i int) netip.Prefix { return target(i%(customers*10), 1+i/(customers*10)) }
 
-// report tells of the start or the end of an attack, which was due then.
+// report sends the start or the end of attack number i, depending on the stream, and records that
+// it was scheduled for due.
 func (c *churn) report(on *stream, i int, due time.Time) {
 	c.b.Helper()
 	kind, seq := pb.SignalKind_SIGNAL_KIND_START, uint64(1)
@@ -317,7 +327,7 @@ func (c *churn) report(on *stream, i int, due time.Time) {
 	c.signal(on, floodSignal(fmt.Sprint("churn-", i), seq, kind, to))
 }
 
-// signal sends one, and waits for no answer.
+// signal sends s without waiting for its verdict.
 func (c *churn) signal(on *stream, s *pb.Signal) {
 	c.b.Helper()
 	on.batch++
@@ -326,7 +336,8 @@ func (c *churn) signal(on *stream, s *pb.Signal) {
 	}
 }
 
-// hear notes what the router hears until then.
+// collectArrivals records the latency of the changes that the first router receives until the given
+// time.
 func (c *churn) hear(until time.Time) {
 	c.b.Helper()
 	t := time.NewTimer(time.Until(until))
@@ -347,7 +358,8 @@ func (c *churn) hear(until time.Time) {
 	}
 }
 
-// endAll ends the attacks that go on, once all routers have their rules.
+// endAll waits until all routers have the rules of the running attacks, and then ends these
+// attacks.
 func (c *churn) endAll() {
 	c.b.Helper()
 	first, keys := c.started-int(churnLasts/time.Second)*churnPerSec, slices.Clone(c.base)
@@ -365,10 +377,11 @@ func (c *churn) endAll() {
 	c.settle()
 }
 
-// settle waits until each router has the rules that are there throughout, and no other.
+// settle waits until each router has exactly the permanent rules.
 func (c *churn) settle() {
 	c.b.Helper()
-	ctx, cancel := context.WithTimeout(c.s.ctx, 5*time.Minute) // at the start they get three million rules
+	// At the start, the routers get three million rules in total.
+	ctx, cancel := context.WithTimeout(c.s.ctx, 5*time.Minute)
 	defer cancel()
 	err := c.router.WaitRoutes(ctx, func(t bgprouter.Table) bool { return t.Len() == len(c.base) })
 	if err = cmp.Or(err, c.awaitOthers(ctx, c.base, 0)); err != nil {
@@ -376,12 +389,12 @@ func (c *churn) settle() {
 	}
 }
 
-// drain reads the verdicts of a stream, each of which must be that.
+// drain reads the verdicts of a stream, and checks that each is of the kind want.
 func (c *churn) drain(on *stream, want pb.VerdictKind) {
 	for {
 		r, err := on.Recv()
 		if err != nil {
-			return // the node has ended
+			return // The node has exited.
 		}
 		for _, v := range r.GetVerdicts() {
 			if v.GetKind() != want {

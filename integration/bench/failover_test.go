@@ -15,11 +15,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// failovers is how many leaders fail in each way.
+// failovers is the number of leader failures of each kind.
 const failovers = 10
 
-// measureFailover kills or freezes the leader of three nodes, and reports an attack within the next second. A killed process closes its
-// connections. A frozen one does not, like a machine that lost power.
+// measureFailover kills or freezes the leader of three nodes, and reports an attack within the next
+// second. A killed process closes its connections. A frozen one does not, like a machine that lost
+// power.
 func measureFailover(b *testing.B, s *suite) {
 	l, r := newLab(b, s, 3), newRouter(b, 64)
 	l.timing = controller.TimingLAN
@@ -58,7 +59,8 @@ func measureFailover(b *testing.B, s *suite) {
 	}
 }
 
-// failover kills or freezes the leader, reports attack number n after a delay, and returns how long its rule took. Then it restarts that node.
+// failover kills or freezes the leader, reports attack number n after a delay, and returns how long
+// its rule took. Then it restarts that node.
 func failover(l *lab, r *router, signal syscall.Signal, n int, delay time.Duration) time.Duration {
 	b := l.b
 	ctx, cancel := context.WithTimeout(l.ctx, patience)
@@ -73,19 +75,21 @@ func failover(l *lab, r *router, signal syscall.Signal, n int, delay time.Durati
 			servers = append(servers, node.api)
 		}
 	}
-	servers = slices.Insert(servers, 1-n%2, leader.api) // the detector asks the leader second or first
+	// The detector alternates between trying the leader second and first.
+	servers = slices.Insert(servers, 1-n%2, leader.api)
 	detector, err := client.New(client.Config{Servers: servers, TLSDir: l.tls(auth.Detector, "flowmon")})
 	if err != nil {
 		b.Fatal(err)
 	}
 	defer func() { _ = detector.Close() }()
-	if _, err := detector.Attack(fmt.Sprint("connect-", n), 0).End(ctx); err != nil { // opens the connections
+	if _, err := detector.Attack(fmt.Sprint("connect-", n), 0).End(ctx); err != nil {
+		// This opens the connections.
 		b.Fatal(err)
 	}
 	if err := leader.cmd.Process.Signal(signal); err != nil {
 		b.Fatal(err)
 	}
-	time.Sleep(delay) // the attack may begin at any time during the election
+	time.Sleep(delay) // The attack may begin at any time during the election.
 	began := time.Now()
 	v, err := detector.Attack(fmt.Sprint("failover-", n), 0).Start(ctx, floodSignal("", 0, 0, sample(n)))
 	if err != nil || v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {

@@ -14,8 +14,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// BenchmarkFlap has 49 routers of a cluster at full size lose their sessions at once, while 50 attacks a second begin and end. No change at
-// the 50th may come late. BenchmarkChurn ends with the same for routers that take all rules without a pace.
+// BenchmarkFlap makes 49 routers of a full-size cluster lose their sessions at once, while 50
+// attacks a second start and end. No change may arrive late at the 50th router. BenchmarkChurn ends
+// with the same check for routers without a rate limit.
 func BenchmarkFlap(b *testing.B) {
 	for _, row := range []struct {
 		name string
@@ -36,7 +37,7 @@ func BenchmarkFlap(b *testing.B) {
 	}
 }
 
-// flapPaced: the routers get all rules again, and no faster than their pace.
+// flapPaced checks that the routers get all rules again, but no faster than their pace.
 func flapPaced(c *churn, pace int) {
 	least := time.Duration(len(c.base)/pace-1) * time.Second
 	if took := c.flap(least+2*time.Minute, c.base); took < least {
@@ -45,8 +46,8 @@ func flapPaced(c *churn, pace int) {
 	c.endAll()
 }
 
-// flapFull: the routers come back with a limit of prefixes that their documents do not name. The speakers go on looking for it for a minute
-// after the routers have the most urgent rules.
+// flapFull makes the routers reconnect with a prefix limit that their documents do not state. After
+// the routers have the most urgent rules, the speakers search for that limit for another minute.
 func flapFull(c *churn, _ int) {
 	c.object(bgprouter.Notification{Code: 6, Subcode: 1}, func(_ bgprouter.Update, rules int) bool { return rules > len(c.base)*3/4 })
 	c.flap(3*time.Minute, slices.Sorted(slices.Values(c.base))[:len(c.base)/3])
@@ -56,10 +57,11 @@ func flapFull(c *churn, _ int) {
 	}
 }
 
-// flapRejecting: the routers come back and reject the rule of a new attack. They get all others, and in the end that one is quarantined.
+// flapRejecting makes the routers reconnect and reject the rule of a new attack. It checks that
+// they get all other rules, and that the rejected one is eventually quarantined.
 func flapRejecting(c *churn, _ int) {
 	c.judge("the routers accepted their rules", quantile(c.minute().took, 1))
-	to := target(0, 20) // no other attack has it
+	to := target(0, 20) // No other attack has this target.
 	bad := floodRule(c.b, to).Match.Key()
 	c.object(bgprouter.Notification{Code: 3, Subcode: 10}, func(u bgprouter.Update, _ int) bool { return slices.Contains(u.Keys, bad) })
 	c.signal(c.starts, floodSignal("rejected", 1, pb.SignalKind_SIGNAL_KIND_START, to))
@@ -72,8 +74,9 @@ func flapRejecting(c *churn, _ int) {
 	}
 }
 
-// flap ends the sessions of all routers but one, and returns how long it takes until they have these rules again. The attacks go on, and the
-// one router must not wait for the others.
+// flap ends the sessions of all routers except the first, and returns how long they take to have
+// the given rules again. The attacks continue meanwhile, and the first router must not be delayed
+// by the others.
 func (c *churn) flap(within time.Duration, keys []flowspec.Key) time.Duration {
 	c.b.Helper()
 	ctx, cancel := context.WithTimeout(c.s.ctx, within)
@@ -102,7 +105,8 @@ func (c *churn) flap(within time.Duration, keys []flowspec.Key) time.Duration {
 	return took
 }
 
-// judge prints the longest change at the first router while something happened to the others.
+// checkLatency prints and checks late, the latency of the slowest change at the first router during
+// the described event at the others.
 func (c *churn) judge(happened string, late time.Duration) {
 	c.b.Helper()
 	sessions := 0
@@ -115,14 +119,16 @@ func (c *churn) judge(happened string, late time.Duration) {
 	}
 }
 
-// object makes all routers but one end their later sessions with n, upon an UPDATE that they do not take.
+// rejectUpdates makes all routers except the first end their future sessions with the notification
+// n when they receive an UPDATE for which to returns true.
 func (c *churn) object(n bgprouter.Notification, to func(u bgprouter.Update, rules int) bool) {
 	for _, r := range c.others {
 		r.object(objection{n, to, bgprouter.SessionID(len(r.Sessions()))})
 	}
 }
 
-// said checks that each node's metrics show so many routes in that state at all routers but one.
+// checkRouteCounts checks that each node's metrics show between least and most routes in the given
+// state for all routers except the first.
 func (c *churn) said(state string, least, most int) error {
 	for i, n := range c.l.nodes {
 		m, err := n.metrics()

@@ -15,13 +15,15 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/capture"
 )
 
-// compareBursty sends the Monday morning of integration/calm to both programs. Its downloads make the detector analyze, and the node
-// query, far more than steady traffic does. The measurement follows a warm-up of the same length.
+// compareBursty sends the Monday morning traffic of integration/calm to both programs. Its
+// downloads cause far more analyses in the detector, and queries from the node, than steady traffic
+// does. The measurement follows a warm-up of the same length.
 func compareBursty(b *testing.B, customers, seconds int) {
 	const (
-		shortest         = 2 * time.Minute // integration/calm plays nothing shorter than the default learning time
-		flowsPerCustomer = 10              // a second, about
-		sampleCountAt    = 24              // in an sFlow datagram of an IPv4 agent
+		// Integration/calm requires at least the default learning time.
+		shortest         = 2 * time.Minute
+		flowsPerCustomer = 10 // approximate, per second
+		sampleCountAt    = 24 // the offset in an sFlow datagram from an IPv4 agent
 	)
 	duration := time.Duration(seconds) * time.Second
 	dir := b.TempDir()

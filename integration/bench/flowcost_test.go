@@ -12,19 +12,22 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// higherRate is the second rate of a comparison as a multiple of the first. One rate alone would hide a fixed cost.
+// higherRate is the second rate of a comparison as a multiple of the first. One rate alone would
+// hide a fixed cost.
 const higherRate = 5
 
-// rival is a collector in a comparison, and what was measured at each rate.
+// measuredCollector is a collector in a comparison, with its results at each of the two rates.
 type rival struct {
 	flowCollector
-	name           string
-	address        netip.AddrPort
-	toRule         time.Duration
-	cores, handled [2]float64 // flows a second, without those in datagrams that the kernel dropped
+	name    string
+	address netip.AddrPort
+	toRule  time.Duration
+	// Handled is in flows a second, excluding datagrams that the kernel dropped.
+	cores, handled [2]float64
 }
 
-// comparison sends the same datagrams to several collectors at once, so that they see the same machine.
+// comparison sends the same datagrams to several collectors at once, so that they run under the
+// same machine conditions.
 type comparison struct {
 	*testing.B
 	rivals           []*rival
@@ -32,11 +35,12 @@ type comparison struct {
 	random           *rand.Rand
 	datagrams, flows int
 	victim           int
-	onset            time.Time // of the flood
+	onset            time.Time // the start of the flood
 }
 
-// compare prints the cost of both programs at two rates, and from these their fixed and marginal costs. A flood begins halfway through
-// the first rate; FastNetMon's rule is the call of its script.
+// compare prints the CPU cost of both programs at two rates, and derives their fixed and marginal
+// costs. A flood begins halfway through the first rate. For FastNetMon, the call of its
+// notification script counts as the rule.
 func (load flowLoad) compare(b *testing.B) {
 	const bitsPerPacket, headroom = 8000, 3
 	total := 0.0
@@ -109,9 +113,11 @@ func (c *comparison) measure(phase int, duration time.Duration, play func()) {
 	}
 }
 
-// play samples the same traffic so that it gives a rate of flows.
+// play sends the backbone's traffic for the given duration, sampled so that it yields rate flows a
+// second.
 func (c *comparison) play(rate int, duration time.Duration) {
-	const floodEvery = int(sim.BackbonePackets / (floodRate * flowSampling)) // ordinary flows
+	// Ordinary flows for each flood flow.
+	const floodEvery = int(sim.BackbonePackets / (floodRate * flowSampling))
 	sampling := int(math.Ceil(sim.BackbonePackets / float64(rate)))
 	ticker := time.NewTicker(2 * time.Millisecond)
 	defer ticker.Stop()

@@ -23,25 +23,28 @@ import (
 
 const (
 	flowSampling = 1000
-	// flowLearning is how long ordinary traffic is sent before the measurement, so that the detector has its baselines.
+	// flowLearning is how long ordinary traffic is sent before the measurement, so that the
+	// detector has its baselines.
 	flowLearning = 10 * time.Second
-	// floodRate is the samples a second of the SYN flood: 2 Mpps.
+	// floodRate is the number of samples a second of the SYN flood, which represents 2 Mpps.
 	floodRate = 2000
-	// hostThreshold is FastNetMon's, in packets a second: above every host's ordinary traffic.
+	// hostThreshold is FastNetMon's ban threshold in packets a second. It is above every host's
+	// ordinary traffic.
 	hostThreshold = 500_000
-	// maxTape is how many flows are encoded ahead, and then repeated.
+	// maxTape is the maximum number of flows that are encoded in advance and then repeated.
 	maxTape = 500_000
 )
 
-// flowLoad is what both collectors get.
+// flowLoad describes the load that both collectors receive.
 type flowLoad struct {
 	protocol        string // sflow or ipfix
-	customers, rate int    // flows a second
+	customers, rate int    // rate is in flows a second
 	duration        time.Duration
-	largestGbps     float64 // the line of the largest customer, if their sizes differ
-	queried         bool    // the node uses the collector as its flow store
+	largestGbps     float64 // the capacity of the largest customer, if their sizes differ
+	queried         bool    // whether the node uses the collector as its flow store
 
-	// Customers beside the numbered ones, as documents and as FastNetMon needs them.
+	// inventory and networks describe further customers besides the numbered ones, as documents for
+	// tidegate and as prefixes for FastNetMon.
 	inventory []string
 	networks  []netip.Prefix
 }
@@ -52,8 +55,9 @@ type flowCollector struct {
 	defended func() bool
 }
 
-// BenchmarkFlows compares `tidegate flows --detect` with FastNetMon. TIDEGATE_CUSTOMERS, TIDEGATE_FLOWS (a second, at the lower of two
-// rates) and TIDEGATE_SECONDS change the load. Bursty traffic follows, and three scenarios of overload at TIDEGATE_PERCENT of their size.
+// BenchmarkFlows compares `tidegate flows --detect` with FastNetMon. TIDEGATE_CUSTOMERS,
+// TIDEGATE_FLOWS (flows a second, at the lower of two rates) and TIDEGATE_SECONDS change the load.
+// It then runs bursty traffic, and three overload scenarios that TIDEGATE_PERCENT scales.
 func BenchmarkFlows(b *testing.B) {
 	setting := func(name, usual string) int {
 		n, err := strconv.Atoi(cmp.Or(os.Getenv(name), usual))
@@ -75,7 +79,8 @@ func BenchmarkFlows(b *testing.B) {
 	benchmarkScenarios(b, setting("TIDEGATE_PERCENT", "100"))
 }
 
-// measure prints what the collector alone takes for customers of equal size, and the time from the start of a flood to its rule.
+// measure reports the CPU and memory use of tidegate's collector alone for customers of equal size,
+// and the time from the start of a flood to its rule.
 func (load flowLoad) measure(b *testing.B) {
 	address := netip.MustParseAddrPort(freePorts(b, 1)[0])
 	c := load.startTidegate(b, address)
@@ -121,7 +126,7 @@ func customerPrefix(customer int) netip.Prefix {
 	return netip.PrefixFrom(sim.CustomerHost(customer, 0), 24)
 }
 
-// ordinaryFlow is a packet of a download, or one to a web server.
+// ordinaryFlow returns a packet of a download, or a packet to a web server.
 func ordinaryFlow(random *rand.Rand, customers int) sim.Flow {
 	peer := random.Uint32N(100_000) * 2654435761
 	f := sim.Flow{
@@ -136,7 +141,7 @@ func ordinaryFlow(random *rand.Rand, customers int) sim.Flow {
 	return f
 }
 
-// synFlow is a spoofed SYN to a customer's web server.
+// synFlow returns a spoofed SYN to a customer's web server.
 func synFlow(random *rand.Rand, customer int) sim.Flow {
 	return sim.Flow{
 		Source: sim.RemoteHost(random.Uint32()), Destination: sim.CustomerHost(customer, 1), Protocol: 6, TCPFlags: 2,
@@ -144,20 +149,20 @@ func synFlow(random *rand.Rand, customer int) sim.Flow {
 	}
 }
 
-// flowSender is an exporter of IPFIX that is fast enough for an overload.
+// flowSender is an IPFIX exporter that is fast enough to overload a collector.
 type flowSender struct {
 	conn             *net.UDPConn
 	datagrams, flows int
 }
 
-// flowTape is datagrams that are sent in a loop.
+// flowTape is a sequence of datagrams that is sent in a loop.
 type flowTape struct {
 	datagrams [][]byte
 	rate      int // flows a second
 	next      int
 }
 
-// perDatagram is how many flows fit into one.
+// perDatagram is the number of flows in one datagram.
 const perDatagram = 30
 
 func (s *flowSender) tape(rate int, draw func() sim.Flow) *flowTape {
@@ -214,7 +219,8 @@ func (load flowLoad) startTidegate(b *testing.B, address netip.AddrPort) flowCol
 	return flowCollector{pid, func() bool { return len(r.heard) > 0 }}
 }
 
-// startDetection starts a node that announces to a router, and a collector, whose process ID it returns.
+// startDetection starts a node that announces to r, and a collector. It returns the lab and the
+// collector's process ID.
 func (load flowLoad) startDetection(b *testing.B, address netip.AddrPort, r *router) (*lab, int) {
 	l := newLab(b, &suite{ctx: b.Context(), binary: binary(b)}, 1)
 	answer := freePorts(b, 1)[0]
@@ -237,7 +243,8 @@ func (load flowLoad) startDetection(b *testing.B, address netip.AddrPort, r *rou
 	return l, pid
 }
 
-// startFastNetMon starts Debian's FastNetMon Community without connection tracking, which is its fastest setting.
+// startFastNetMon starts Debian's FastNetMon Community without connection tracking, which is its
+// fastest setting.
 func (load flowLoad) startFastNetMon(b *testing.B, address netip.AddrPort) flowCollector {
 	l := &lab{b: b, dir: b.TempDir()}
 	prefixes := slices.Clone(load.networks)
@@ -245,7 +252,8 @@ func (load flowLoad) startFastNetMon(b *testing.B, address netip.AddrPort) flowC
 		prefixes = append(prefixes, customerPrefix(i))
 	}
 	var networks strings.Builder
-	for _, prefix := range space.Fewest(prefixes) { // it is much slower with a line for each customer
+	for _, prefix := range space.Fewest(prefixes) {
+		// FastNetMon is much slower with one line per customer.
 		fmt.Fprintln(&networks, prefix)
 	}
 	banned := filepath.Join(l.dir, "banned")
@@ -259,11 +267,13 @@ func (load flowLoad) startFastNetMon(b *testing.B, address netip.AddrPort) flowC
 		"networks_list_path = " + l.write("networks", networks.String()), "white_list_path = /dev/null",
 		"cli_stats_file_path = " + l.dir + "/stats4", "cli_stats_ipv6_file_path = " + l.dir + "/stats6",
 		input + " = on", input + "_host = 127.0.0.1", fmt.Sprint(input, "_port = ", address.Port()),
-		fmt.Sprint("netflow_sampling_ratio = ", int(sim.BackbonePackets)/load.rate), // it does not read the rate in records
+		// FastNetMon ignores the sampling rate in the records.
+		fmt.Sprint("netflow_sampling_ratio = ", int(sim.BackbonePackets)/load.rate),
 		"average_calculation_time = 5", "enable_connection_tracking = off", "process_outgoing_traffic = off", "notify_script_path = " + script,
 		"enable_ban = on", "ban_for_pps = on", fmt.Sprint("threshold_pps = ", hostThreshold), "",
 	}, "\n"))
-	// It writes to /var/log whatever it is told, so it gets one of its own.
+	// FastNetMon writes to /var/log regardless of its configuration, so it gets a private mount
+	// there.
 	const isolated = `mount --bind "$1" /var/log && mkdir /var/log/fastnetmon_attacks && exec fastnetmon --disable_pid_logic --configuration_file "$2"`
 	pid := startCollector(b, address, "unshare", "--map-root-user", "--mount", "sh", "-c", isolated, "sh", l.dir, config)
 	return flowCollector{pid, func() bool {
@@ -272,7 +282,8 @@ func (load flowLoad) startFastNetMon(b *testing.B, address netip.AddrPort) flowC
 	}}
 }
 
-// startCollector returns the ID of a process once it listens. It ends with the benchmark.
+// startCollector starts a collector process, waits until it listens on address, and returns its ID.
+// The process is killed when the benchmark ends.
 func startCollector(b *testing.B, address netip.AddrPort, argv ...string) int {
 	l := &lab{b: b, ctx: b.Context(), dir: b.TempDir(), nodes: []*node{{id: "collector"}}}
 	log := must(os.Create(filepath.Join(l.dir, "collector.log")))
@@ -283,7 +294,7 @@ func startCollector(b *testing.B, address netip.AddrPort, argv ...string) int {
 	if err := cmd.Start(); err != nil {
 		b.Fatal(err)
 	}
-	b.Cleanup(func() { _ = cmd.Wait() }) // it is killed
+	b.Cleanup(func() { _ = cmd.Wait() }) // The context has killed it.
 	l.until("the collector listens", func() bool {
 		_, listening := socketDrops(b, address)
 		return listening
@@ -309,7 +320,8 @@ func socketDrops(b *testing.B, address netip.AddrPort) (drops int, listening boo
 	return 0, false
 }
 
-// processorSeconds returns the user and system time of a process (proc_pid_stat(5), fields 14 and 15).
+// processorSeconds returns the user and system time of a process (proc_pid_stat(5), fields 14 and
+// 15).
 func processorSeconds(b *testing.B, pid int) float64 {
 	const ticksPerSecond = 100
 	_, afterName, _ := strings.Cut(procFile(b, fmt.Sprint(pid, "/stat")), ") ")

@@ -16,14 +16,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// scenarioTime is how long attacks last before they count as missed.
+// scenarioTime is how long an attack may run without a rule before it counts as missed.
 const scenarioTime = 20 * time.Second
 
-// flowScenario is a collector that has learned its customers from IPFIX, and a router that notes each customer's first rule.
+// flowScenario is a collector that has learned its customers from IPFIX, and a router that records
+// the time of each customer's first rule.
 type flowScenario struct {
 	*testing.B
 	lab      *lab
-	pid      int // of the collector
+	pid      int // the collector's process ID
 	sender   *flowSender
 	random   *rand.Rand
 	ordinary *flowTape
@@ -32,7 +33,8 @@ type flowScenario struct {
 	ruled map[int]time.Time // by customer
 }
 
-// benchmarkScenarios loads the collector beyond ordinary traffic. Percent scales the large figures down.
+// benchmarkScenarios runs three scenarios that load the collector beyond ordinary traffic. percent
+// scales their sizes.
 func benchmarkScenarios(b *testing.B, percent int) {
 	scaled := func(n int) int { return max(n*percent/100, 1) }
 	b.Run("many-customers", func(b *testing.B) {
@@ -44,7 +46,7 @@ func benchmarkScenarios(b *testing.B, percent int) {
 		s := newFlowScenario(b, max(scaled(2000), others+1), scaled(40_000))
 		records := scaled(1_200_000)
 		tapes := []*flowTape{s.ordinary, s.floods(0, 1, records)}
-		for i, samples := range []int{50, 100, 200} { // a second: 50 to 200 kpps
+		for i, samples := range []int{50, 100, 200} { // samples a second, for 50 to 200 kpps
 			tapes = append(tapes, s.floods(1+i*others/3, others/3, samples))
 		}
 		onset := time.Now()
@@ -100,13 +102,15 @@ func (s *flowScenario) hear(u bgprouter.Update, _ bgprouter.Table) {
 	}
 }
 
-// floods returns SYN floods on n customers from the first on, with so many samples a second for each.
+// floods returns SYN floods on n customers, starting at number first, with the given number of
+// samples a second for each.
 func (s *flowScenario) floods(first, n, samples int) *flowTape {
 	return s.sender.tape(n*samples, func() sim.Flow { return synFlow(s.random, first+s.random.IntN(n)) })
 }
 
-// report prints how many of n customers from the first on got no rule, and when the last of the others got one.
-// Customers after those are not attacked.
+// report reports how many of the n customers starting at first got no rule, and when the last of
+// the others got one. Customers with higher numbers are not attacked, so their rules count as false
+// alarms.
 func (s *flowScenario) report(first, n int, onset time.Time) {
 	s.mu.Lock()
 	ruled := maps.Clone(s.ruled)

@@ -15,7 +15,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// loaded is how many rules are active while latency is measured; latencySamples is how often.
+// activeRules is the number of active rules while latency is measured, and latencySamples is the
+// number of measurements.
 const (
 	loaded         = 1000
 	latencySamples = 300
@@ -48,7 +49,7 @@ func (s *stream) report(signals ...*pb.Signal) ([]*pb.Verdict, error) {
 	return r.GetVerdicts(), nil
 }
 
-// must is report for one signal whose verdict is known beforehand.
+// mustReport sends one signal, and checks that its verdict is of the kind want.
 func (s *stream) must(b *testing.B, want pb.VerdictKind, sig *pb.Signal) {
 	b.Helper()
 	v, err := s.report(sig)
@@ -67,7 +68,8 @@ func floodSignal(id string, seq uint64, kind pb.SignalKind, to netip.Prefix) *pb
 	}
 }
 
-// fill makes n rules active through s, one mitigation each, and waits until the router has them from every node.
+// fill starts n mitigations with one rule each through s, and waits until the router has them from
+// every node.
 func fill(b *testing.B, st *suite, s *stream, r *router, n, sessions int) {
 	b.Helper()
 	var batch []*pb.Signal
@@ -86,10 +88,11 @@ func fill(b *testing.B, st *suite, s *stream, r *router, n, sessions int) {
 	r.holds(st.ctx, b, n, sessions)
 }
 
-// sample is the target of the n-th measurement; fill uses none of these.
+// sampleTarget returns the target of the n-th measurement. fill uses none of these targets.
 func sample(n int) netip.Prefix { return target(1000+n%1000, 1+n/1000) }
 
-// measureLatency measures the time from a signal to its UPDATE in a cluster of so many nodes.
+// measureLatency measures the time from a signal to its UPDATE in a cluster with the given number
+// of nodes.
 func measureLatency(b *testing.B, s *suite, nodes int) {
 	r, l := newRouter(b, 4096), newLab(b, s, nodes)
 	l.start()

@@ -12,14 +12,14 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// The size that the design is made for: a national network.
+// These constants are the size that tidegate is designed for, that of a national network.
 const (
 	customers = 2000
 	links     = 5000
 	blocks    = 22
 )
 
-// benchVector gets one rule for each address, benchUnheard is taken by no policy.
+// An attack with benchVector gets one rule for each address. No policy matches unmatchedVector.
 const (
 	benchVector  = attack.VectorUDPFlood
 	benchUnheard = attack.VectorGREFlood
@@ -29,10 +29,11 @@ func prefix(format string, args ...any) netip.Prefix {
 	return netip.MustParsePrefix(fmt.Sprintf(format, args...))
 }
 
-// nation is the inventory of that size, without routers.
+// nationalInventory returns an inventory of the design size, without routers.
 func nation() []inventory.Document { return network(customers, links, blocks) }
 
-// network is an inventory: customers with a /22 each, and links in turns, in blocks of a /20.
+// makeInventory returns an inventory in which each customer has a /22. The links are spread evenly
+// over the customers, and round-robin over protected blocks of a /20 each.
 func network(customers, links, blocks int) []inventory.Document {
 	docs := []inventory.Document{
 		&inventory.Policy{Name: "floods", Vectors: []attack.Vector{benchVector}, Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour},
@@ -64,7 +65,8 @@ func network(customers, links, blocks int) []inventory.Document {
 	return docs
 }
 
-// unused are policies that are asked first and match no attack, and detectors: as many as a network of that size has.
+// unusedDocuments returns as many further policies and detectors as a network of the given relative
+// size has. The policies are evaluated first and match no attack.
 func unused(size float64) string {
 	var b strings.Builder
 	for i := range int(50 * size) {
@@ -76,15 +78,15 @@ func unused(size float64) string {
 	return b.String()
 }
 
-// official is the space of customer i.
+// official returns the official prefix of customer i.
 func official(i int) netip.Prefix { return prefix("%d.%d.%d.0/22", 20+i>>14, i>>6&255, i%64*4) }
 
-// target is an address of a customer: number i of round n has an address of its own for n from 0 to 1000.
+// target returns the n-th host prefix of customer i. The results are distinct for n from 0 to 1000.
 func target(i, n int) netip.Prefix {
 	return prefix("%d.%d.%d.%d/32", 20+i>>14, i>>6&255, i%64*4+(n+1)/256, (n+1)%256)
 }
 
-// yamlOf writes the inventory as an operator would.
+// yamlOf formats the inventory as an operator would write it.
 func yamlOf(docs []inventory.Document) string {
 	var b strings.Builder
 	for _, d := range docs {
@@ -96,7 +98,8 @@ func yamlOf(docs []inventory.Document) string {
 			fmt.Fprintf(&b, "kind: Policy\nname: %s\nvectors: [%s]\naction: {discard: true}\nlifetime: %s\n", d.Name, d.Vectors[0], d.Lifetime)
 		case *inventory.Safeguards:
 			fmt.Fprintf(&b, "kind: Safeguards\nname: %s\nmax_mitigations: %d\noperator_share: 0\nsource_share: 0\nmax_starts_per_minute: 0\n"+
-				"max_starts_per_minute_per_source: 0\nmax_rules_per_minute: 0\n", d.Name, d.MaxMitigations) // one detector, as fast as it can
+				// There are no limits, so that one detector can report at full speed.
+				"max_starts_per_minute_per_source: 0\nmax_rules_per_minute: 0\n", d.Name, d.MaxMitigations)
 		case *inventory.ProtectedBlock:
 			fmt.Fprintf(&b, "kind: ProtectedBlock\nname: %s\npurpose: %s\nprefixes: [%s]\n", d.Name, d.Kind, d.Prefixes[0])
 		case *inventory.Customer:
@@ -109,13 +112,13 @@ func yamlOf(docs []inventory.Document) string {
 	return b.String()
 }
 
-// routerYAML is the document of one router on the loopback interface.
+// routerYAML returns the document of one router on the loopback interface.
 func routerYAML(at netip.AddrPort) string {
 	return fmt.Sprintf("kind: Router\nname: edge1\naddress: %s\nport: %d\nasn: %d\ngroup: edge\nfamilies: [ipv4]\n"+
 		"validation: disabled-by-import-policy\nprofile: gobgp\nmax_prefix: 50000\n", at.Addr(), at.Port(), routerASN)
 }
 
-// floodRule is the rule that a flood on an address becomes.
+// floodRule returns the rule that the cluster announces for a flood on an address.
 func floodRule(b testing.TB, to netip.Prefix) flowspec.Rule {
 	b.Helper()
 	m, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Destination(to), flowspec.Proto(17))
@@ -125,7 +128,8 @@ func floodRule(b testing.TB, to netip.Prefix) flowspec.Rule {
 	return flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}}
 }
 
-// TestNation: the benchmark's inventory has the size that it claims.
+// TestNationalInventoryHasStatedSize checks the numbers of customers, links and blocks in the
+// benchmark's inventory.
 func TestNation(t *testing.T) {
 	var nc, nl, nb int
 	for _, d := range nation() {

@@ -16,14 +16,14 @@ import (
 const (
 	overloadFor     = 9 * time.Second
 	overloadStreams = 64
-	overloadBatch   = 1000 // the longest message that is taken
-	// overloadGrowth is how much the node's resident memory may grow, in MiB: 16 for each stream, which is what gRPC's
-	// flow control alone takes for one if nobody stops it.
+	overloadBatch   = 1000 // the largest batch that the API accepts
+	// overloadGrowth is the permitted growth of the node's resident memory in MiB. It allows 16 MiB
+	// for each stream, which gRPC's flow control alone may buffer unless it is limited.
 	overloadGrowth = overloadStreams * 16
 )
 
-// memory is what a node's process uses, in MiB, resident that of its speaker, too. Live is the heap that the last collection found in use: the next one is
-// due at twice as much.
+// memory is a node's memory use in MiB. resident includes the speaker's process. live is the heap
+// in use after the last garbage collection, calculated as half of the threshold for the next one.
 type memory struct{ resident, live, speaker float64 }
 
 func (n *node) memory(b *testing.B) memory {
@@ -45,29 +45,31 @@ func (n *node) memory(b *testing.B) memory {
 	return memory{resident: (resident + speaker) / mib, live: m["go_memstats_next_gc_bytes"] / 2 / mib, speaker: speaker / mib}
 }
 
-// children are the processes that the node started: its speaker, if that has one of its own.
+// children returns the IDs of the node's child processes, that is, of its speaker if that runs
+// separately.
 func (n *node) children(b *testing.B) []string {
 	b.Helper()
 	if n.cmd == nil {
 		return nil
 	}
-	lists, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", n.cmd.Process.Pid)) // each thread has its own
+	// Each thread has its own list.
+	lists, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", n.cmd.Process.Pid))
 	if err != nil {
 		b.Fatal(err)
 	}
 	var out []string
 	for _, name := range lists {
-		if text, err := os.ReadFile(name); err == nil { // else the thread has ended
+		if text, err := os.ReadFile(name); err == nil { // An error means that the thread has ended.
 			out = append(out, strings.Fields(string(text))...)
 		}
 	}
 	return out
 }
 
-// settle is how long a node is watched that has nothing to do, for its least memory.
+// idlePeriod is how long an idle node is observed to find its minimum memory use.
 const settle = 2 * time.Second
 
-// rest is the node's memory when nothing is asked of it.
+// idleMemory returns the node's minimum memory use while it gets no requests.
 func (a *arena) rest(b *testing.B, s *suite) memory {
 	b.Helper()
 	least := a.n.memory(b)
@@ -85,15 +87,16 @@ func (a *arena) rest(b *testing.B, s *suite) memory {
 	return least
 }
 
-// overload offers ten times as many signals as were judged a second: batches of the greatest length become due at
-// that rate on 64 streams of one detector, which never waits for a verdict and never heeds retry_after. What gRPC's
-// flow control does not take off the detector's hands stays there and counts as held back.
+// overload offers ten times the rate of signals that the node could evaluate, which is most.
+// Batches of the maximum size become due at that rate on 64 streams of one detector, which never
+// waits for a verdict and ignores retry_after. Batches that gRPC's flow control does not accept are
+// held back at the detector.
 func (a *arena) overload(b *testing.B, s *suite, most float64) {
 	b.Helper()
 	before := a.rest(b, s)
 	l, ctx := newLoad(b, s)
 	defer l.stop()
-	due := make(chan struct{}, overloadStreams*4) // a detector's own memory is bounded too
+	due := make(chan struct{}, overloadStreams*4) // A detector's own memory is bounded too.
 	flooder := a.l.client(auth.Detector, "d0", a.n)
 	for range overloadStreams {
 		l.offer(ctx, flooder, due)
@@ -106,7 +109,9 @@ func (a *arena) overload(b *testing.B, s *suite, most float64) {
 	defer look.Stop()
 	began := time.Now()
 	thirdBegan := began
-	for third := 0; third < len(thirds); { // an overloaded node may take seconds to report its memory, so each third ends with a reading
+	for third := 0; third < len(thirds); {
+		// An overloaded node may take seconds to report its memory, so each third ends with a
+		// reading.
 		select {
 		case <-s.ctx.Done():
 			b.Fatal(s.ctx.Err())
@@ -158,7 +163,7 @@ func (a *arena) overload(b *testing.B, s *suite, most float64) {
 	}
 }
 
-// offer sends a batch on a stream of its own whenever one is due.
+// offer opens a new stream, and sends a batch on it whenever one is due.
 func (l *load) offer(ctx context.Context, c *client.Client, due <-chan struct{}) {
 	l.wg.Go(func() {
 		st, err := openStream(ctx, c)
@@ -167,7 +172,8 @@ func (l *load) offer(ctx context.Context, c *client.Client, due <-chan struct{})
 			return
 		}
 		l.wg.Go(func() {
-			// Every batch is the same: repetitions, shed or judged, are what a flood consists of.
+			// Every batch is the same, because a flood of signals consists of repetitions, whether
+			// they are shed or evaluated.
 			req := newSource(0).batch(overloadBatch)
 			for {
 				select {
@@ -176,7 +182,7 @@ func (l *load) offer(ctx context.Context, c *client.Client, due <-chan struct{})
 					return
 				}
 				if err := st.Send(req); err != nil {
-					return // Recv tells why
+					return // Recv returns the cause.
 				}
 				l.sent.Add(overloadBatch)
 			}

@@ -22,8 +22,10 @@ const polledRules = 2000
 
 func polledTarget(i int) netip.Prefix { return target(i%1000, 500*(i/1000)) }
 
-// BenchmarkPolling measures the time from a signal to its UPDATE with 2,000 rules active: without polling, and while the node polls 50 routers
-// every 10 s. Of these 20 answer SNMP, 20 gNMI, and 10 never; all their counters move. The agents run in this process.
+// BenchmarkPolling measures the time from a signal to its UPDATE with 2,000 active rules, first
+// without polling and then while the node polls 50 routers every 10 s. Of these routers, 20 respond
+// to SNMP, 20 to gNMI, and 10 never respond. All counters keep changing. The agents run in this
+// process.
 func BenchmarkPolling(b *testing.B) {
 	s := &suite{ctx: b.Context(), binary: binary(b)}
 	b.Run("off", func(b *testing.B) { measurePolling(b, s, "") })
@@ -56,7 +58,7 @@ func measurePolling(b *testing.B, s *suite, config string) {
 	r.holds(s.ctx, b, polledRules, 1)
 	r.forget()
 	var took []time.Duration
-	pace := time.NewTicker(200 * time.Millisecond) // over six intervals
+	pace := time.NewTicker(200 * time.Millisecond) // The samples span six polling intervals.
 	defer pace.Stop()
 	for n := range latencySamples {
 		<-pace.C
@@ -84,7 +86,8 @@ func measurePolling(b *testing.B, s *suite, config string) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// junosTable has the OIDs of jnxFirewallCounterTable in order, and the position of the successor of each OID that is asked for.
+// junosTable holds the OIDs of jnxFirewallCounterTable in order. next maps each OID that may be
+// requested to the index of its successor.
 type junosTable struct {
 	oids []string
 	next map[string]int
@@ -130,7 +133,7 @@ func serveJunos(b *testing.B, t junosTable, alive bool) string {
 				}
 			}
 			p.PDUType, p.MaxRepetitions, p.Variables = gosnmp.GetResponse, 0, answer
-			_, _ = conn.WriteTo(must(p.MarshalMsg()), from) // a loss is a retry
+			_, _ = conn.WriteTo(must(p.MarshalMsg()), from) // The poller retries after a loss.
 		}
 	})
 	return conn.LocalAddr().String()
@@ -148,7 +151,7 @@ func serveIOSXR(b *testing.B, alive bool) string {
 		x.nlris = append(x.nlris, "0x"+floodRule(b, polledTarget(i)).Match.Key().String()[2:])
 	}
 	gnmi.RegisterGNMIServer(g, x)
-	go func() { _ = g.Serve(l) }() // it ends with Stop
+	go func() { _ = g.Serve(l) }() // Stop ends it.
 	b.Cleanup(g.Stop)
 	return l.Addr().String()
 }
@@ -162,7 +165,8 @@ func (x *iosxr) Subscribe(stream gnmi.GNMI_SubscribeServer) error {
 	family := &gnmi.Path{Elem: []*gnmi.PathElem{{Name: "vrf", Key: map[string]string{"vrf-name": "default"}}, {Name: "af", Key: map[string]string{"af-name": "IPv4"}}}}
 	send := func(elem *gnmi.PathElem, json []byte) {
 		update := &gnmi.Update{Path: &gnmi.Path{Elem: []*gnmi.PathElem{elem}}, Val: &gnmi.TypedValue{Value: &gnmi.TypedValue_JsonIetfVal{JsonIetfVal: json}}}
-		_ = stream.Send(&gnmi.SubscribeResponse{Response: &gnmi.SubscribeResponse_Update{Update: &gnmi.Notification{Prefix: family, Update: []*gnmi.Update{update}}}}) // the last Send fails too
+		// After an error, the final Send fails too.
+		_ = stream.Send(&gnmi.SubscribeResponse{Response: &gnmi.SubscribeResponse_Update{Update: &gnmi.Notification{Prefix: family, Update: []*gnmi.Update{update}}}})
 	}
 	if path := req.GetSubscribe().GetSubscription()[0].GetPath().GetElem(); path[len(path)-1].GetName() == "table-summary" {
 		send(path[len(path)-1], fmt.Appendf(nil, `{"total-flows":%d}`, polledRules))

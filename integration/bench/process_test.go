@@ -30,10 +30,10 @@ const (
 	clusterName = "bench"
 	nodeASN     = 65001
 	routerASN   = 65010
-	patience    = 20 * time.Second // bounds every single wait
+	patience    = 20 * time.Second // the timeout of each single wait
 )
 
-// lab is one cluster's certificates, files and processes.
+// lab holds the certificates, files and processes of one cluster.
 type lab struct {
 	b      *testing.B
 	ctx    context.Context
@@ -41,10 +41,11 @@ type lab struct {
 	dir    string
 	ca     *pki.CA
 	nodes  []*node
-	timing string // of raft; empty: the default
-	// speaker is how its process runs; empty: in that of the node. What another process costs is measured apart, by BenchmarkSpeakerProcess.
+	timing string // the raft timing, or empty for the default
+	// speaker is the speaker's process mode. If it is empty, the speaker runs in the node's
+	// process. BenchmarkSpeakerProcess measures the cost of a separate process.
 	speaker string
-	more    string // lines of each config file
+	more    string // additional lines for each configuration file
 }
 
 // node is one process of the real binary.
@@ -55,7 +56,7 @@ type node struct {
 	ended                         chan struct{}
 }
 
-// newLab makes the files of n nodes; nothing runs.
+// newLab creates the files of n nodes without starting them.
 func newLab(b *testing.B, s *suite, n int) *lab {
 	b.Helper()
 	ca, err := pki.NewCA(clusterName)
@@ -76,7 +77,7 @@ func newLab(b *testing.B, s *suite, n int) *lab {
 	return l
 }
 
-// writeNodes writes the nodes' files.
+// writeNodes writes the nodes' configuration files.
 func (l *lab) writeNodes() {
 	for _, n := range l.nodes {
 		l.write(n.id+".yaml", l.file(n))
@@ -119,7 +120,8 @@ func (l *lab) issue(r auth.Role, name string, hosts ...string) {
 	}
 }
 
-// freePorts are free ports of 127.0.0.1, closed again for a child.
+// freePorts returns n free addresses on 127.0.0.1. Their listeners are closed again, so that a
+// child process can bind them.
 func freePorts(b *testing.B, n int) []string {
 	b.Helper()
 	var out []string
@@ -134,7 +136,8 @@ func freePorts(b *testing.B, n int) []string {
 	return out
 }
 
-// start starts all nodes that do not run and waits until they are ready. They end with the benchmark, or with stop.
+// start starts all nodes that are not running, and waits until they are ready. They run until stop
+// is called or the benchmark ends.
 func (l *lab) start() {
 	l.b.Helper()
 	for _, n := range l.nodes {
@@ -154,7 +157,7 @@ func (l *lab) start() {
 		}
 		n.ended = make(chan struct{})
 		go func() {
-			_ = n.cmd.Wait() // how it ended is in its log
+			_ = n.cmd.Wait() // The node's log shows why it exited.
 			close(n.ended)
 		}()
 	}
@@ -171,24 +174,24 @@ func (l *lab) start() {
 	}
 }
 
-// stop kills the nodes and waits until they are gone.
+// stop kills the nodes and waits until they have exited.
 func (l *lab) stop() {
 	for _, n := range l.nodes {
 		n.kill()
 	}
 }
 
-// kill kills a node, if it runs, and waits until it is gone.
+// kill kills the node if it is running, and waits until it has exited.
 func (n *node) kill() {
 	if n.cmd == nil {
 		return
 	}
-	_ = n.cmd.Process.Kill() // gone already is as good
+	_ = n.cmd.Process.Kill() // It may have exited already.
 	<-n.ended
 	n.cmd = nil
 }
 
-// until looks every 10 ms until it is so.
+// until polls ok every 10 ms until it returns true, and fails the benchmark after waitTimeout.
 func (l *lab) until(what string, ok func() bool) {
 	l.b.Helper()
 	ctx, cancel := context.WithTimeout(l.ctx, patience)
@@ -204,7 +207,7 @@ func (l *lab) until(what string, ok func() bool) {
 	}
 }
 
-// logs are the last lines of every node.
+// logs returns the end of every node's log.
 func (l *lab) logs() string {
 	var b strings.Builder
 	for _, n := range l.nodes {
@@ -217,7 +220,7 @@ func (l *lab) logs() string {
 	return b.String()
 }
 
-// client is a client of some nodes; it ends with the benchmark.
+// client returns a client of the given nodes. It is closed when the benchmark ends.
 func (l *lab) client(r auth.Role, name string, nodes ...*node) *client.Client {
 	l.b.Helper()
 	var servers []string
@@ -252,7 +255,7 @@ func (l *lab) leader() *node {
 	return found
 }
 
-// apply runs `tidegate apply` on a file, from its start to its end.
+// apply runs `tidegate apply` with the given documents, and returns how long the command took.
 func (l *lab) apply(to *node, text string) time.Duration {
 	l.b.Helper()
 	out, took, err := l.tryApply(to, text)
@@ -262,7 +265,7 @@ func (l *lab) apply(to *node, text string) time.Duration {
 	return took
 }
 
-// tryApply is apply for a file that may be refused.
+// tryApply is like apply, but returns the output and the error instead of failing.
 func (l *lab) tryApply(to *node, text string) (out string, took time.Duration, err error) {
 	l.b.Helper()
 	path := l.write("nation.yaml", text)
@@ -272,7 +275,7 @@ func (l *lab) tryApply(to *node, text string) (out string, took time.Duration, e
 	return string(b), time.Since(t0), err
 }
 
-// metrics reads gauges and counters of a node; labels are part of the name.
+// metrics returns the node's gauges and counters. The keys include the labels.
 func (n *node) metrics() (map[string]float64, error) {
 	resp, err := http.Get("http://" + n.http + "/metrics")
 	if err != nil {
@@ -293,7 +296,7 @@ func (n *node) metrics() (map[string]float64, error) {
 	return out, sc.Err()
 }
 
-// router is an edge router that tells when a key arrives.
+// router is an edge router that reports each change of a rule on a channel.
 type router struct {
 	*bgprouter.Router
 	heard chan arrival
@@ -306,8 +309,8 @@ type arrival struct {
 	gone bool
 }
 
-// newRouter runs a router until the benchmark ends. With tell every first announcement and every last withdrawal of a
-// key is sent to heard, which holds tell of them.
+// newRouter runs a router until the benchmark ends. If tell is positive, the first announcement and
+// the last withdrawal of each key are sent to arrivals, whose buffer has that size.
 func newRouter(b *testing.B, tell int) *router {
 	b.Helper()
 	return runRouter(b, tell, bgprouter.Config{ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}})
@@ -349,7 +352,8 @@ func runRouter(b *testing.B, tell int, cfg bgprouter.Config) *router {
 	return r
 }
 
-// forget drops the news so far, so that there is room for what is waited for next.
+// dropArrivals discards the queued arrivals, to make space for those that the caller waits for
+// next.
 func (r *router) forget() {
 	for {
 		select {
@@ -360,7 +364,8 @@ func (r *router) forget() {
 	}
 }
 
-// send never blocks: whoever waits for an arrival that did not fit finds out by its own time limit.
+// send queues a without blocking. If the queue is full, a is dropped, and a caller that waits for
+// it times out.
 func (r *router) send(a arrival) {
 	select {
 	case r.heard <- a:
@@ -368,7 +373,8 @@ func (r *router) send(a arrival) {
 	}
 }
 
-// await waits for the news of one key and returns when it came.
+// await waits for the announcement of k, or for its withdrawal if gone is true, and returns the
+// time at which it arrived.
 func (r *router) await(ctx context.Context, k flowspec.Key, gone bool) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -384,7 +390,7 @@ func (r *router) await(ctx context.Context, k flowspec.Key, gone bool) (time.Tim
 	}
 }
 
-// holds waits until the router has exactly n keys, each from so many sessions.
+// waitForRules waits until the router has exactly n keys, each from the given number of sessions.
 func (r *router) holds(ctx context.Context, b *testing.B, n, sessions int) {
 	b.Helper()
 	ctx, cancel := context.WithTimeout(ctx, patience)

@@ -12,15 +12,15 @@ import (
 	"time"
 )
 
-// figure is one measured number with what it means.
+// figure is one measured value with its definition and its target.
 type figure struct {
 	Chapter    string  `json:"chapter"`
 	Name       string  `json:"name"`
 	Value      float64 `json:"value"`
 	Unit       string  `json:"unit"`
-	AtMost     float64 `json:"at_most,omitempty"`  // target; 0: none
-	AtLeast    float64 `json:"at_least,omitempty"` // target; 0: none
-	Met        *bool   `json:"met,omitempty"`      // only with a target
+	AtMost     float64 `json:"at_most,omitempty"`  // the upper target, or 0 for none
+	AtLeast    float64 `json:"at_least,omitempty"` // the lower target, or 0 for none
+	Met        *bool   `json:"met,omitempty"`      // nil if there is no target
 	Definition string  `json:"definition"`
 }
 
@@ -59,7 +59,7 @@ func (f *figure) verdict() string {
 	}
 }
 
-// report collects figures in the order in which they are taken.
+// report collects figures in the order in which they are measured.
 type report struct {
 	figures []*figure
 	took    time.Duration
@@ -67,7 +67,7 @@ type report struct {
 
 func newReport() *report { return &report{} }
 
-// add notes a figure and judges it against its target.
+// add records a figure and compares it with its target.
 func (r *report) add(f figure) {
 	if f.AtMost != 0 || f.AtLeast != 0 {
 		met := f.AtMost == 0 || f.Value <= f.AtMost
@@ -77,10 +77,11 @@ func (r *report) add(f figure) {
 	r.figures = append(r.figures, &f)
 }
 
-// definitionWidth is where definitions are wrapped.
+// definitionWidth is the column at which definitions are wrapped.
 const definitionWidth = 100
 
-// print writes the table: for each figure a line with name, value and judgement, and below it the definition.
+// print writes the table. Each figure has a line with its name, value, target and result, followed
+// by its definition.
 func (r *report) print(w io.Writer) {
 	fmt.Fprintf(w, "\ntidegate bench: %s %s/%s, %d CPUs, %s, %.0f s\n", runtime.Version(), runtime.GOOS, runtime.GOARCH,
 		runtime.NumCPU(), time.Now().UTC().Format(time.DateOnly), r.took.Seconds())
@@ -148,7 +149,7 @@ func (r *report) save(path string) error {
 	return nil
 }
 
-// quantile returns the value below which the share q of d lies.
+// quantile returns the q-quantile of d.
 func quantile[T cmp.Ordered](d []T, q float64) T {
 	s := slices.Clone(d)
 	slices.Sort(s)

@@ -14,18 +14,19 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// The figures that are bounds: what is promised of a resync, of a node's start and of its size.
-
-// active is the number of rules in the resync.
+// resyncRules is the number of rules in the resync.
 const active = 10_000
 
-// resyncPace is the rules per second that a router takes: what is published of one that programs its hardware.
+// resyncPace is the number of rules per second that the router accepts. It is a published figure
+// for a router that programs its hardware.
 const resyncPace = 250
 
-// urgentSamples are taken 50 ms apart, a quarter of the time that the resync takes.
+// urgentSamples is the number of measurements. They are 50 ms apart, and so span a quarter of the
+// resync.
 const urgentSamples = 200
 
-// measureResync takes how long an urgent rule takes to a router that is being told 10,000 others anew.
+// measureResync measures how long an urgent rule takes to reach a router while 10,000 other rules
+// are being sent to it again.
 func measureResync(b *testing.B, s *suite) {
 	r := newRouter(b, 2*active)
 	sp, err := startSpeaker(s.ctx, netip.MustParseAddr("10.1.0.3"), r.Addr())
@@ -90,7 +91,7 @@ func measureResync(b *testing.B, s *suite) {
 	})
 }
 
-// speaker is the real one with one router, in this process.
+// speaker is a real BGP speaker with one router, running in this process.
 type speaker struct {
 	*bgp.Speaker
 	router   wanted.Router
@@ -127,7 +128,7 @@ func (s *speaker) set(ctx context.Context, routes []*wanted.Route) error {
 	})
 }
 
-// floodRoute is what the controller wants announced for a flood.
+// floodRoute returns the route that the controller requests for a flood.
 func floodRoute(to netip.Prefix) (*wanted.Route, error) {
 	m, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Destination(to), flowspec.Proto(17))
 	return &wanted.Route{

@@ -25,16 +25,17 @@ import (
 
 const largestChapter = "Ten times the size, one node"
 
-// cost is what something costs at one size.
+// cost is the cost of one operation at one inventory size.
 type cost struct {
 	name  string
 	unit  string
-	flat  bool // it does not grow with the size
+	flat  bool // whether the cost must be independent of the size
 	value float64
 }
 
-// measureScale takes each cost at a tenth of the nation, at its size, and at three and ten times it. Between any two of them, what depends
-// on the size may grow as the size does, the rest not at all.
+// measureScale measures each cost at 0.1, 1, 3 and 10 times the national inventory. Between any two
+// sizes, a cost that depends on the size may grow in proportion to it, and the other costs must not
+// grow.
 func measureScale(b *testing.B, s *suite) {
 	sizes := []float64{0.1, 1, 3, 10}
 	nodes := medianOfFresh(b, s, sizes)
@@ -70,15 +71,17 @@ func measureScale(b *testing.B, s *suite) {
 	}
 }
 
-// freshNodes is how many nodes of each size get their inventory and start their mitigations, which a node does only once. At the smallest
-// size that start lasts 30 ms, and varies by a fifth.
+// freshNodes is the number of nodes of each size that load their inventory and start their
+// mitigations, which a node does only once. At the smallest size that start takes 30 ms, and varies
+// by a fifth.
 const freshNodes = 5
 
-// medianOfFresh returns a node of each size with all its mitigations. Its costs so far are the medians of freshNodes such nodes.
+// medianOfFresh returns one node of each size, with all its mitigations started. The costs recorded
+// for it so far are the medians of freshNodes such nodes.
 func medianOfFresh(b *testing.B, s *suite, sizes []float64) []*sized {
 	b.Helper()
 	var nodes []*sized
-	taken := make([][][]cost, len(sizes)) // by size and node
+	taken := make([][][]cost, len(sizes)) // indexed by size, then by node
 	for range freshNodes {
 		for _, z := range nodes {
 			z.l.stop()
@@ -107,8 +110,8 @@ func medianOfFresh(b *testing.B, s *suite, sizes []float64) []*sized {
 	return nodes
 }
 
-// waitIdle waits until the nodes together use less than a fifth of a processor. Otherwise the snapshot that one takes after its turn would
-// count as a cost of the next.
+// waitIdle waits until the nodes together use less than a fifth of a processor. Otherwise the
+// snapshot that one node takes after its turn would count toward the next node's cost.
 func waitIdle(nodes []*sized) {
 	const window = 600 * time.Millisecond
 	used := func() (seconds float64) {
@@ -123,25 +126,27 @@ func waitIdle(nodes []*sized) {
 	}
 	nodes[0].l.until("the nodes are idle", func() bool {
 		before := used()
-		time.Sleep(window) // the sampling interval; a node checks every 500 ms whether a snapshot is due
+		// This is the sampling interval. A node checks every 500 ms whether a snapshot is due.
+		time.Sleep(window)
 		return used()-before < window.Seconds()/5
 	})
 }
 
-// sized is a node with an inventory of some size, and later with as many mitigations as customers.
+// sizedNode is a node with an inventory of a given size, and later with one mitigation for each
+// customer.
 type sized struct {
 	b      *testing.B
 	s      *suite
 	size   float64
-	n      int // customers
+	n      int // the number of customers
 	l      *lab
 	node   *node
 	router *router
 	admin  *client.Client
 	stream *stream
-	text   string // of the inventory
+	text   string // the inventory as YAML
 	docs   []*pb.Document
-	last   string // of its last customer
+	last   string // the last customer as YAML
 	costs  []cost
 }
 
@@ -161,14 +166,15 @@ func newSized(b *testing.B, s *suite, size float64) *sized {
 	return z
 }
 
-// inTurns adds the cost of what can be done again.
+// inTurns measures a repeatable operation on each node, and adds the median to the node's costs.
 func inTurns(nodes []*sized, what cost, times int, do func(z *sized, i int)) {
 	for k, took := range mediansInTurns(nodes, times, do) {
 		nodes[k].add(what.name, "ms", what.flat, took)
 	}
 }
 
-// mediansInTurns returns each node's median time in ms. The nodes take turns, so that what else the machine does hits all alike.
+// mediansInTurns returns each node's median time in ms. The nodes take turns, so that other load on
+// the machine affects all of them equally.
 func mediansInTurns(nodes []*sized, times int, do func(z *sized, i int)) (medians []float64) {
 	took := make([][]time.Duration, len(nodes))
 	for i := range times {
@@ -194,7 +200,8 @@ func (z *sized) plan(int) {
 	}
 }
 
-// attack starts the mitigations.
+// startMitigations starts one mitigation for each customer. It measures how long that takes, and
+// the latency of further signals.
 func (z *sized) attack() {
 	b, s, r := z.b, z.s, z.router
 	st, err := openStream(s.ctx, z.l.client(auth.Detector, "flowmon", z.node))
@@ -221,7 +228,7 @@ func (z *sized) attack() {
 	z.add("signal to the router, p50", "ms", false, milli(quantile(took, 0.5)))
 }
 
-// strain takes the costs of what is long, and ends the node.
+// measureHeavyOperations measures the node's memory and its slow operations, and then stops it.
 func (z *sized) strain() {
 	b, s, l, node, admin, text := z.b, z.s, z.l, z.node, z.admin, z.text
 	defer l.stop()
@@ -257,7 +264,8 @@ func (z *sized) strain() {
 	}
 }
 
-// refusal is how long the command takes to refuse an inventory that is too large once it is compressed.
+// timeOversizedApply returns how long the command takes to reject an inventory that is too large
+// even when compressed.
 func (z *sized) refusal() time.Duration {
 	docs := network(6*z.n, z.n, blocks)
 	for _, d := range docs {
@@ -272,7 +280,7 @@ func (z *sized) refusal() time.Duration {
 	return took
 }
 
-// beside is how long a signal waits for its verdict at most while f runs.
+// longestVerdictDuring sends signals while f runs, and returns the longest wait for a verdict.
 func beside(b *testing.B, st *stream, n int, f func()) time.Duration {
 	b.Helper()
 	stop, longest := make(chan struct{}), make(chan time.Duration, 1)
@@ -299,7 +307,8 @@ func beside(b *testing.B, st *stream, n int, f func()) time.Duration {
 	return <-longest
 }
 
-// greedy is by how much a node grows at most while one client asks for all that is long, many times at once.
+// memoryGrowthUnderQueries returns the factor by which the node's resident memory grows at its peak
+// while one client sends many large list and plan requests at once.
 func greedy(ctx context.Context, b *testing.B, n *node, c *client.Client, docs []*pb.Document) float64 {
 	b.Helper()
 	before := n.memory(b).resident
@@ -310,7 +319,7 @@ func greedy(ctx context.Context, b *testing.B, n *node, c *client.Client, docs [
 		switch status.Code(err) {
 		case codes.OK:
 			answered.Add(1)
-		case codes.ResourceExhausted: // a good answer, too
+		case codes.ResourceExhausted: // This is an acceptable response too.
 		default:
 			b.Errorf("concurrent request: error %v, want none or ResourceExhausted", err)
 		}
@@ -338,7 +347,7 @@ func greedy(ctx context.Context, b *testing.B, n *node, c *client.Client, docs [
 	}
 }
 
-// startAll starts a mitigation for each of so many customers.
+// startAll starts a mitigation for each of the first n customers.
 func startAll(b *testing.B, st *stream, n int) {
 	b.Helper()
 	for from := 0; from < n; from += batchSignals {
@@ -358,7 +367,7 @@ func startAll(b *testing.B, st *stream, n int) {
 	}
 }
 
-// inventoryOf reads documents.
+// inventoryOf parses YAML documents.
 func inventoryOf(b *testing.B, text string) []*pb.Document {
 	b.Helper()
 	docs, err := manifest.Parse("nation.yaml", []byte(text))
@@ -368,7 +377,7 @@ func inventoryOf(b *testing.B, text string) []*pb.Document {
 	return manifest.Protos(docs)
 }
 
-// answers takes the time of what people ask most.
+// measureQueries measures the latency of the most common queries.
 func answers(nodes []*sized) {
 	ctx := nodes[0].s.ctx
 	for _, ask := range []struct {

@@ -16,29 +16,30 @@ import (
 )
 
 const (
-	batchSignals = 100             // signals of one message while the rate is measured
-	rateWindow   = 2 * time.Second // one sample of the rate
+	batchSignals = 100             // signals per message while the rate is measured
+	rateWindow   = 2 * time.Second // the duration of one rate measurement
 	rateWindows  = 4
-	known        = 500 // attacks that one stream reports again and again
+	known        = 500 // attacks that one stream reports repeatedly
 )
 
-// The mix of a batch, of 100: what a detector sends in a long attack. The rest are repetitions, word by word.
+// These are the percentages of each kind of signal in a batch, as a detector sends them during a
+// long attack. The remaining signals are exact repetitions.
 const (
 	mixUpdates  = 25 // known attack, higher seq, new rates
-	mixObserved = 10 // a vector that no policy takes, higher seq
-	mixRefused  = 5  // an address that nobody owns, higher seq
+	mixObserved = 10 // a vector that no policy matches, higher seq
+	mixRefused  = 5  // an address of no customer, higher seq
 )
 
-// source makes the batches of one stream.
+// source generates the batches of one stream.
 type source struct {
 	id      int
-	seqs    []uint64 // of the known attacks
+	seqs    []uint64 // the sequence number of each known attack
 	next    int
 	other   uint64
 	batches uint64
 }
 
-// pipeline is how many batches a stream has on their way.
+// pipeline is the number of batches that a stream has in flight.
 const pipeline = 4
 
 func newSource(id int) *source {
@@ -49,7 +50,7 @@ func newSource(id int) *source {
 	return s
 }
 
-// start is the batch that makes the known attacks known.
+// start returns the batch that first reports each of the source's attacks.
 func (s *source) start() []*pb.Signal {
 	var out []*pb.Signal
 	for i := range known {
@@ -64,7 +65,7 @@ func (s *source) attack(i int) *pb.Signal {
 	return sig
 }
 
-// batch is the next batch of n signals.
+// batch returns the next batch of n signals.
 func (s *source) batch(n int) *pb.StreamSignalsRequest {
 	s.batches++
 	req := &pb.StreamSignalsRequest{BatchId: s.batches, Signals: make([]*pb.Signal, 0, n)}
@@ -107,7 +108,7 @@ func (t *tally) count(verdicts []*pb.Verdict) {
 	t.refused.Add(n[pb.VerdictKind_VERDICT_KIND_REFUSED])
 }
 
-// load is streams at work.
+// load is a set of running signal streams.
 type load struct {
 	b      *testing.B
 	cancel context.CancelFunc
@@ -136,7 +137,7 @@ func (l *load) stop() {
 	}
 }
 
-// drive keeps so many batches of n signals on their way on a stream, until ctx ends.
+// drive keeps ahead batches of n signals each in flight on a new stream, until ctx ends.
 func (l *load) drive(ctx context.Context, c *client.Client, s *source, n, ahead int) {
 	l.wg.Go(func() {
 		if err := l.driveOne(ctx, c, s, n, ahead); err != nil && ctx.Err() == nil {
@@ -160,11 +161,11 @@ func (l *load) driveOne(ctx context.Context, c *client.Client, s *source, n, ahe
 			select {
 			case room <- struct{}{}:
 			case <-ctx.Done():
-				_ = st.CloseSend() // the stream ends with its context in any case
+				_ = st.CloseSend() // The stream ends with its context in any case.
 				return
 			}
 			if err := st.Send(s.batch(n)); err != nil {
-				return // Recv tells why
+				return // Recv returns the cause.
 			}
 			l.sent.Add(int64(n))
 		}
@@ -182,14 +183,15 @@ func (l *load) driveOne(ctx context.Context, c *client.Client, s *source, n, ahe
 	}
 }
 
-// newLoad is load that stops with s's context.
+// newLoad returns a load and its context, which is derived from that of s.
 func newLoad(b *testing.B, s *suite) (*load, context.Context) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	l := &load{b: b, cancel: cancel}
 	return l, ctx
 }
 
-// arena is one real node with the nation's inventory and detectors that have told it their attacks.
+// signalBench is one real node with the national inventory, and detectors that have reported their
+// attacks to it.
 type arena struct {
 	l         *lab
 	n         *node
@@ -232,7 +234,7 @@ func newArena(b *testing.B, s *suite) *arena {
 	return a
 }
 
-// rate is how many signals a second are judged on so many streams, in several windows.
+// rate is the signal throughput, measured over several windows.
 type rate struct {
 	best, median float64 // signals a second
 	cpu          float64 // microseconds of the node's CPU for one signal
@@ -274,7 +276,8 @@ func (a *arena) rate(b *testing.B, s *suite, streams int) rate {
 	return rate{best: quantile(rates, 1), median: quantile(rates, 0.5), cpu: cpu, tally: &l.tally}
 }
 
-// measureSignals takes how many signals a node judges, and what it does with ten times as many.
+// measureSignals measures how many signals a second a node evaluates, and how it copes with ten
+// times as many.
 func measureSignals(b *testing.B, s *suite) {
 	a := newArena(b, s)
 	const chapter = "Signals over mutual TLS, one node, 8,000 rules active"

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// measureStarts takes how long people and routers wait for something to start.
+// measureStarts measures the run time of a trivial command, and how soon a restarted node has its
+// BGP session.
 func measureStarts(b *testing.B, s *suite) {
 	const chapter = "Starts"
 	var took []time.Duration

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// ticks is the time of all processors since the machine started, and the part that its host gave to other virtual machines.
+// cpuTicks is the total time of all processors since boot, and the part of it that the hypervisor
+// gave to other virtual machines.
 type ticks struct{ all, stolen float64 }
 
 func readTicks(b *testing.B) (t ticks) {
@@ -16,7 +17,8 @@ func readTicks(b *testing.B) (t ticks) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	for _, field := range strings.Fields(string(text))[1:9] { // the last of them is steal
+	for _, field := range strings.Fields(string(text))[1:9] {
+		// The last of these fields is the steal time.
 		n, err := strconv.ParseFloat(field, 64)
 		if err != nil {
 			b.Fatal(err)
@@ -26,7 +28,8 @@ func readTicks(b *testing.B) (t ticks) {
 	return t
 }
 
-// steal returns the steal time over all readings, and the most between two of them, in percent.
+// steal returns the mean steal time over all readings and the maximum between two consecutive ones,
+// in percent.
 func steal(readings []ticks) (mean, most float64) {
 	between := func(a, b ticks) float64 { return 100 * (b.stolen - a.stolen) / max(1, b.all-a.all) }
 	for i := range len(readings) - 1 {

@@ -10,25 +10,27 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// witness is a router that keeps one bit for each rule: the tables of 50 would take more of the machine than the nodes do, and would hold up
-// the detector and the first router, which run in this process too.
+// bitmapRouter is a router that stores only one bit for each rule. The full tables of 50 routers
+// would use more of the machine than the nodes do, and would delay the detector and the first
+// router, which also run in this process.
 type witness struct {
 	*router
 	*keyNumbers
-	rules   map[bgprouter.SessionID]*ruleSet // guarded by mu, as is objects
+	rules   map[bgprouter.SessionID]*ruleSet // guarded by mu, as is rejection
 	objects objection
 }
 
-// objection is how a router ends sessions. The zero value ends none.
+// rejectionRule describes when and how a router ends its sessions. The zero value ends none.
 type objection struct {
-	says  bgprouter.Notification
-	to    func(u bgprouter.Update, rules int) bool // an UPDATE that brings its session to so many rules
-	after bgprouter.SessionID                      // it ends only later ones
+	says bgprouter.Notification
+	// Reports whether to reject u, after which the session has the given number of rules.
+	to    func(u bgprouter.Update, rules int) bool
+	after bgprouter.SessionID // only sessions with a higher ID are ended
 }
 
-// keyNumbers gives each key a number, the same for all witnesses.
+// keyNumbers assigns a number to each key. All bitmapRouters share it.
 type keyNumbers struct {
-	mu sync.Mutex // guards of, and the rules of the witnesses
+	mu sync.Mutex // guards of, and the rules of all bitmapRouters
 	of map[flowspec.Key]int
 }
 
@@ -41,11 +43,11 @@ func (k *keyNumbers) number(key flowspec.Key) int {
 	return n
 }
 
-// ruleSet is the rules of one session.
+// ruleSet is the set of rules of one session.
 type ruleSet struct {
-	bits []uint64 // by their numbers
+	bits []uint64 // indexed by key number
 	size int
-	ends bool // the router has objected
+	ends bool // whether the router has rejected an UPDATE
 }
 
 func (s *ruleSet) has(number int) bool {
@@ -102,7 +104,8 @@ func (w *witness) object(o objection) {
 	w.objects = o
 }
 
-// holds reports whether the router has so many sessions, each with all of these rules and at most so many others.
+// holds reports whether the router has the given number of sessions, each with all of keys and at
+// most others further rules.
 func (w *witness) holds(sessions int, keys []flowspec.Key, others int) bool {
 	all := w.Sessions()
 	w.mu.Lock()
@@ -118,7 +121,7 @@ func (w *witness) holds(sessions int, keys []flowspec.Key, others int) bool {
 		}
 		up = append(up, rules)
 	}
-	// The keys come last: looking them up holds up all routers.
+	// Check the keys last, because looking them up blocks all routers.
 	return len(up) == sessions && !slices.ContainsFunc(keys, func(k flowspec.Key) bool {
 		number := w.number(k)
 		return slices.ContainsFunc(up, func(rules *ruleSet) bool { return !rules.has(number) })

@@ -20,7 +20,8 @@ func networkOf(t *testing.T, flags string) *network {
 	return newNetwork(o.run)
 }
 
-// Results of different commits are comparable only while the traffic stays the same.
+// TestGeneratedTrafficHasFixedHash checks that the simulated traffic has not changed, because the
+// results of different commits are comparable only for the same traffic.
 func TestTrafficIsPinned(t *testing.T) {
 	for _, row := range []struct{ name, flags, want string }{
 		{
@@ -72,6 +73,8 @@ func TestStandardRunsCoverTheTarget(t *testing.T) {
 	}
 }
 
+// TestJudge checks how the observer's evaluation counts pages, and which events make a run miss its
+// target.
 func TestJudge(t *testing.T) {
 	n := networkOf(t, "-floods 1200 -for 40m")
 	at := func(what, id string, from int) *event {

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// TestTimersDueAtOnce crashes under the race detector if it calls synctest.Test directly.
+// TestTimersDueAtOnce checks that Test supports many goroutines whose timers are due at the same
+// time. With synctest.Test instead, it crashes under the race detector.
 func TestTimersDueAtOnce(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
 	Test(t, func(t *testing.T) {

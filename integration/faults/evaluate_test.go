@@ -13,7 +13,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestJudgeFinds shows that the judgement can fail: histories in which each thing that must not be happens once, by hand.
+// TestEvaluateDetectsEachViolation checks that the evaluation can fail. It uses handwritten
+// histories that contain each kind of violation, and similar ones that are permitted.
 func TestJudgeFinds(t *testing.T) {
 	const key = flowspec.Key("k")
 	zero := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -144,7 +145,8 @@ func TestJudgeFinds(t *testing.T) {
 	}
 }
 
-// TestFirstWrite answers a refusal before the first write: a leader needs no disk for it.
+// TestFirstWriteAfterIgnoresRefusals checks that firstWriteAfter counts neither a write that began
+// earlier nor a refusal, for which the leader does not need its disk.
 func TestFirstWrite(t *testing.T) {
 	zero := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	at := func(seconds int) time.Time { return zero.Add(time.Duration(seconds) * time.Second) }
@@ -168,7 +170,10 @@ func named(until time.Time, nodes ...string) (out []*pb.Carrier) {
 	return out
 }
 
-// A rule starts at second 10 and ends at second 20, by a link or a withdrawal. The final table is right in every row.
+// TestEvaluateChecksUpdatesAfterRuleEnds checks how the evaluation classifies a rule that is
+// advertised or held after its end. The rule starts at second 10 and ends at second 20, through a
+// new link or a withdrawal. The router's final table is correct in every row. A node is "named" if
+// the response to that write lists it as possibly still carrying the rule.
 func TestEveryUpdateIsJudged(t *testing.T) {
 	key, err := flowspecKey("dst 198.18.1.0/28 => discard")
 	if err != nil {
@@ -176,10 +181,12 @@ func TestEveryUpdateIsJudged(t *testing.T) {
 	}
 	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
 	for name, row := range map[string]struct {
-		updates         []int  // their seconds, negative for withdrawals
-		deadline, fault int    // 0 for none
-		again           int    // when that fault ends and the next begins
-		want            [3]int // wrong, unavoidable, unnamed
+		updates []int // the second of each update, negative for a withdrawal
+		// The named node's deadline and the fault's start, in seconds; 0 for none.
+		deadline, fault int
+		again           int // the second at which that fault ends and the next begins
+		// The counts of wrong updates, unavoidable updates and unnamed carriers.
+		want [3]int
 	}{
 		"withdrawn in time":            {updates: []int{10, -20}},
 		"held, and not named":          {updates: []int{10, -30}, want: [3]int{0, 0, 1}},

@@ -15,14 +15,17 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// writeGap is how long nobody may be able to write after the leader is lost. An election takes a second or two; the rest
-// is for slow machines.
+// maxWriteGap is the longest permitted time without a successful write after the leader is lost. An
+// election takes a second or two, and the rest is a margin for slow machines.
 const writeGap = 30 * time.Second
 
-// TestFaults causes every fault on one cluster, some of them many times, while clients write and read; with -short one leader is killed. Each fault is a
-// subtest, which fails when the cluster is not whole again; "judgement" holds against each other what clients were told
-// and what three routers heard, over the whole run. FAULTS_SEED repeats a run, FAULTS_ONLY, an expression,
-// chooses faults by name, FAULTS_SCORE is a file for the scoreboard. FAULTS_PREVIOUS and FAULTS_FAULTY name programs that need not be built then.
+// TestFaults injects every fault into one cluster, some of them many times, while clients write and
+// read. With -short it only kills one leader. Each fault is a subtest, which fails if the cluster
+// does not recover. The final subtest, "judgement", compares the responses to the clients with the
+// updates that three routers received over the whole run.
+//
+// FAULTS_SEED repeats a run. FAULTS_ONLY is a regular expression that selects faults by name.
+// FAULTS_SCORE is a file for the results. FAULTS_PREVIOUS and FAULTS_FAULTY name prebuilt binaries.
 func TestFaults(t *testing.T) {
 	routers.RequireFaults(t)
 	chosen := os.Getenv("FAULTS_ONLY")
@@ -38,7 +41,7 @@ func TestFaults(t *testing.T) {
 		Seed: seed(t), Log: t.Logf, NoUpgrade: !only.MatchString(faults.Upgrade),
 	}
 	if testing.Short() {
-		cfg.Faulty = cfg.Binary // the fault that needs it is not caused
+		cfg.Faulty = cfg.Binary // The fault that needs a faulty binary is not injected.
 	}
 	if err := cfg.Build(t.Context(), t.TempDir()); err != nil {
 		t.Fatal(err)
@@ -77,13 +80,13 @@ func TestFaults(t *testing.T) {
 			}
 		})
 		if !ok {
-			break // what follows would only fail as well
+			break // The remaining faults would only fail as well.
 		}
 	}
 	t.Run("judgement", func(t *testing.T) { judgement(ctx, t, w) })
 }
 
-// judgement ends the run.
+// checkHistory ends the run, prints its score, and checks that it has no violations.
 func judgement(ctx context.Context, t *testing.T, w *faults.World) {
 	s, err := w.Finish(ctx)
 	if err != nil {
@@ -112,7 +115,7 @@ func judgement(ctx context.Context, t *testing.T, w *faults.World) {
 	}
 }
 
-// seed is that of the run.
+// seed returns the random seed from FAULTS_SEED, or 1.
 func seed(t *testing.T) uint64 {
 	t.Helper()
 	text := os.Getenv("FAULTS_SEED")
@@ -126,7 +129,7 @@ func seed(t *testing.T) uint64 {
 	return n
 }
 
-// keep is where logs of a run that failed go.
+// logDir returns the directory for the logs of a failed run.
 func keep(t *testing.T) string {
 	t.Helper()
 	dir := os.Getenv("FAULTS_KEEP")

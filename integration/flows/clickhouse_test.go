@@ -26,20 +26,21 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/flowstest"
 )
 
-// flowsTable is what akvorado keeps of a flow, as far as we ask for it. TCPFlags is off unless somebody enables it.
+// flowsTable creates the columns of akvorado's flows table that tidegate queries. In akvorado,
+// TCPFlags is disabled by default.
 const flowsTable = `CREATE TABLE flows (
 	TimeReceived DateTime, SamplingRate UInt64, EType UInt32, Proto UInt32, Bytes UInt64, Packets UInt64,
 	ExporterAddress LowCardinality(IPv6), ExporterName LowCardinality(String), InIfName LowCardinality(String), OutIfName LowCardinality(String),
 	SrcAddr IPv6, DstAddr IPv6, SrcPort UInt16, DstPort UInt16, TCPFlags UInt16
 ) ENGINE = MergeTree ORDER BY (toStartOfFiveMinutes(TimeReceived), ExporterAddress, InIfName, OutIfName)`
 
-// engine is a running ClickHouse.
+// clickHouseServer is a running ClickHouse.
 type engine struct {
 	url  string
-	used atomic.Int64 // microseconds of processor time, of all queries so far
+	used atomic.Int64 // the processor time of all queries so far, in microseconds
 }
 
-// startClickHouse starts one with an empty table.
+// startClickHouse starts a ClickHouse server with an empty flows table.
 func startClickHouse(t *testing.T) *engine {
 	t.Helper()
 	cache, err := os.UserCacheDir()
@@ -69,7 +70,8 @@ func startClickHouse(t *testing.T) *engine {
 		t.Fatalf("reading the port of ClickHouse: %v", err)
 	}
 	e := &engine{url: "http://127.0.0.1:" + strings.TrimSpace(port)}
-	e.do(t, "SET allow_suspicious_low_cardinality_types = 1") // for the addresses of exporters
+	// The column ExporterAddress needs this.
+	e.do(t, "SET allow_suspicious_low_cardinality_types = 1")
 	e.do(t, flowsTable)
 	return e
 }
@@ -96,7 +98,7 @@ func (e *engine) do(t *testing.T, query string) {
 	}
 }
 
-// TestClickHouse: a real engine answers as a simple store does.
+// TestClickHouse checks that a real ClickHouse returns the same results as the in-memory store.
 //
 //suite:slow
 func TestClickHouse(t *testing.T) {
@@ -123,13 +125,14 @@ func TestClickHouse(t *testing.T) {
 	e.do(t, fmt.Sprint("ALTER TABLE flows ADD COLUMN SrcAS UInt32 DEFAULT ", uint32(sourceAS)))
 	streamsAll(t, store, hour, len(all), sourceAS)
 	showsSourceAS(t, store, hour.Add(time.Hour))
-	// The same with akvorado's sums of hours.
+	// Repeat the queries with akvorado's table of hourly sums.
 	e.do(t, `CREATE TABLE flows_1h0m0s ENGINE = SummingMergeTree((Bytes, Packets)) ORDER BY (TimeReceived, ExporterName, EType, Proto, InIfName, OutIfName, SamplingRate) AS
 		SELECT toStartOfHour(f.TimeReceived) AS TimeReceived, ExporterName, EType, Proto, InIfName, OutIfName, SamplingRate, f.Bytes AS Bytes, f.Packets AS Packets FROM flows AS f`)
 	agree(t, store, simple, hour)
 }
 
-// TestClickHouseCountsOnce covers traffic that is sampled twice, and a minute that is not complete yet.
+// TestClickHouseCountsOnce checks that traffic that is sampled twice is counted once, and that the
+// result shows which part of an incomplete minute it covers.
 //
 //suite:slow
 func TestClickHouseCountsOnce(t *testing.T) {
@@ -164,7 +167,8 @@ func TestClickHouseCountsOnce(t *testing.T) {
 	}
 }
 
-// TestClickHouseNames: flows whose names differ only in their order stay apart, also if the exporters have no names.
+// TestClickHouseGroupsByExporterAndInterfaces checks that flows whose interface names differ only
+// in their order are not merged, also if the exporters have no names.
 //
 //suite:slow
 func TestClickHouseNames(t *testing.T) {
@@ -195,7 +199,8 @@ func TestClickHouseNames(t *testing.T) {
 	check("203.0.113.1", "203.0.113.2")
 }
 
-// TestClickHouseForwardingStatus: the column has the type that akvorado gives it. TestClickHouse has a table without it.
+// TestClickHouseForwardingStatus checks that the forwarding status is read from a column of the
+// type that akvorado uses. TestClickHouse covers a table without that column.
 //
 //suite:slow
 func TestClickHouseForwardingStatus(t *testing.T) {
@@ -210,17 +215,19 @@ func TestClickHouseForwardingStatus(t *testing.T) {
 	statusesAgree(t, clickhouse.New(clickhouse.Config{URL: e.url}), hour)
 }
 
-// TestClickHouseSpeed: each question about 10 million flows has a budget of one second of processor time.
+// TestClickHouseSpeed checks that each query over 10 million flows stays within a budget of one
+// second of processor time.
 //
 //suite:slow
 func TestClickHouseSpeed(t *testing.T) {
 	e := startClickHouse(t)
 	end := time.Now().UTC().Truncate(time.Hour)
 	const minutes = 120
-	const limit = 1300 * time.Millisecond // the budget, and 30 % for noise
-	// The time is that of the whole process, so a merge in the background would count as part of a question.
+	const limit = 1300 * time.Millisecond // the budget plus 30 % for noise
+	// The time is measured for the whole process, so a background merge would count toward a query.
 	e.do(t, "SYSTEM STOP MERGES flows")
-	// 5,000 customers at 20 routers. Each tenth sends a part of its traffic from its link, in one of 22 blocks.
+	// There are 5,000 customers at 20 routers. Every tenth customer sends part of its traffic from
+	// its link, which is in one of 22 blocks.
 	e.do(t, fmt.Sprintf(`INSERT INTO flows
 		WITH cityHash64(number) AS a, cityHash64(a) AS b, a %% 5000 AS customer, b %% 50 = 0 AS attack
 		SELECT %d + intDiv(number * %d, 10000000), 1000, 2048, if(attack OR b %% 3 = 0, 17, 6), 60 + a %% 1400, 1,
@@ -245,7 +252,7 @@ func TestClickHouseSpeed(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		q    flow.SumQuery
-		rows int // at least
+		rows int // the minimum number of rows
 	}{
 		{"who sends from links, by hour", flow.SumQuery{From: end.Add(-2 * time.Hour), To: end, Where: blocks, Step: time.Hour, By: []flow.Column{flow.Time, flow.Source, flow.Exporter, flow.Input}}, 1000},
 		{"the same, by service", flow.SumQuery{From: end.Add(-2 * time.Hour), To: end, Where: blocks, By: []flow.Column{
@@ -270,7 +277,7 @@ func TestClickHouseSpeed(t *testing.T) {
 	}
 }
 
-// streamsAll checks that a replay gets every flow, in the order of time.
+// checkStream checks that a replay gets every flow, in chronological order.
 func streamsAll(t *testing.T, store *clickhouse.Store, hour time.Time, want int, as uint32) {
 	t.Helper()
 	reader, err := store.NewReader(t.Context(), hour.Add(-24*time.Hour), hour.Add(24*time.Hour))

@@ -1,4 +1,4 @@
-// Package flows_test asks the real stores of flows.
+// Package flows_test tests the flow stores and sources against real ClickHouse and nfdump.
 package flows_test
 
 import (
@@ -20,10 +20,11 @@ import (
 
 const rate = 100
 
-// sourceAS needs four octets.
+// sourceAS is an AS number that needs four octets.
 const sourceAS = 4_200_000_001
 
-// traffic is some flows of an hour, of one packet or more, of which one in rate was sampled.
+// traffic returns n random flows in the hour after from. Each has one to three samples, taken from
+// one in rate packets.
 func traffic(r *rand.Rand, from time.Time, exporter string, n int) []flow.Row {
 	pick := func(of ...string) netip.Addr { return netip.MustParseAddr(of[r.IntN(len(of))]) }
 	out := make([]flow.Row, n)
@@ -49,7 +50,8 @@ func traffic(r *rand.Rand, from time.Time, exporter string, n int) []flow.Row {
 	return out
 }
 
-// agree wants a store to answer as a simple one does that has the same flows.
+// checkSums checks that store returns the same sums as the in-memory store simple, which holds the
+// same flows.
 func agree(t *testing.T, store flow.Store, simple *flowstest.Store, from time.Time) {
 	t.Helper()
 	links := []string{"src 198.18.0.0/31", "src 198.18.0.2/31", "src 198.18.4.8/31", "src 2001:db8::/64"}
@@ -111,7 +113,9 @@ func agree(t *testing.T, store flow.Store, simple *flowstest.Store, from time.Ti
 	}
 }
 
-// samplesAgree checks that a store's records add up to the traffic: exactly if all fit, and in number if they are thinned.
+// checkSamples checks that a store's sample records add up to the traffic. Without downsampling
+// their bytes must match exactly. With downsampling their weights must add up to the number of
+// records.
 func samplesAgree(t *testing.T, store flow.Sampler, simple *flowstest.Store, from time.Time) {
 	t.Helper()
 	q := flow.SampleQuery{From: from, To: from.Add(time.Hour), Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8:2::2/128")}}
@@ -139,10 +143,12 @@ func samplesAgree(t *testing.T, store flow.Sampler, simple *flowstest.Store, fro
 	}
 }
 
-// forwardingStatuses are unknown, forwarded, forwarded unfragmented, dropped, dropped by an ACL, and dropped by a policer (RFC 7270 section 4.12).
+// forwardingStatuses are unknown, forwarded, forwarded unfragmented, dropped, dropped by an ACL,
+// and dropped by a policer (RFC 7270 section 4.12).
 var forwardingStatuses = map[uint16]flow.Status{0: 0, 64: flow.Forwarded, 66: flow.Forwarded, 128: flow.Dropped, 129: flow.Dropped, 138: flow.Dropped}
 
-// statusesAgree checks a store that has a flow to 192.0.2.1 for each of forwardingStatuses, with that as its source port.
+// checkStatuses checks the statuses that store returns. It must have one flow to 192.0.2.1 for each
+// of forwardingStatuses, with the status code as its source port.
 func statusesAgree(t *testing.T, store flow.Sampler, from time.Time) {
 	t.Helper()
 	samples, err := store.Sample(t.Context(), flow.SampleQuery{From: from, To: from.Add(time.Hour), Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}, Limit: 100})
@@ -158,7 +164,7 @@ func statusesAgree(t *testing.T, store flow.Sampler, from time.Time) {
 	}
 }
 
-// showsSourceAS checks that the top sources of the current traffic to 192.0.2.1 name sourceAS.
+// checkSourceAS checks that sourceAS is the top source AS of the current traffic to 192.0.2.1.
 func showsSourceAS(t *testing.T, store flow.Sampler, now time.Time) {
 	t.Helper()
 	load, err := impact.DescribeLoad(t.Context(), store, []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}, time.Hour, now)

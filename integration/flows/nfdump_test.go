@@ -27,18 +27,21 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// captureLimit is how long one run of nfcapd may take.
+// captureLimit is the time limit for one run of nfcapd.
 const captureLimit = 30 * time.Second
 
-// TestNfdump: the nfcapd in PATH writes files with each compression, and the store reads them.
+// TestNfdump checks that the store reads the files that the nfcapd in PATH writes with each kind of
+// compression.
 func TestNfdump(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("nfcapd"); err != nil {
 		routers.Missing(t, "nfdump")
 	}
-	// nfcapd names its file after the hour in which it runs, so all runs must fit in one. Near the end of an hour, wait for the next.
+	// nfcapd names its file after the hour in which it runs, so all runs must fit in one. Near the
+	// end of an hour, wait for the next.
 	hour := time.Now().UTC().Add(4 * captureLimit).Truncate(time.Hour)
-	time.Sleep(time.Until(hour.Add(time.Second))) // the clock that nfcapd reads can be a tick behind
+	// The clock that nfcapd reads can be a tick behind.
+	time.Sleep(time.Until(hour.Add(time.Second)))
 	simple := &flowstest.Store{}
 	top := t.TempDir()
 	var dirs []string
@@ -46,7 +49,8 @@ func TestNfdump(t *testing.T) {
 		router := fmt.Sprint("pe", i)
 		all := traffic(rand.New(rand.NewPCG(uint64(i), 1)), hour, router, 400)
 		for j := range all {
-			for range 16 * i { // other sources, or the routers would be in series
+			for range 16 * i {
+				// Use different sources, or the store would assume that the routers are in series.
 				all[j].Source = all[j].Source.Next()
 			}
 		}
@@ -65,14 +69,16 @@ func TestNfdump(t *testing.T) {
 	capture(t, dir, statusDatagrams())
 	store = nfdump.New(nfdump.Config{Directories: []string{dir}, Zone: time.UTC})
 	statusesAgree(t, store, hour)
-	// Under the name of an earlier hour the file is complete, and its flows are spread over its period.
+	// Renamed to an earlier hour, the file counts as complete, and its flows are spread over its
+	// period.
 	const name = "nfcapd.200601021504"
 	earlier := hour.Add(-time.Hour)
 	succeed(t, os.Rename(filepath.Join(dir, hour.Format(name)), filepath.Join(dir, earlier.Format(name))))
 	showsSourceAS(t, store, earlier.Add(5*time.Minute))
 }
 
-// statusDatagrams has the flows of statusesAgree, and a last datagram without any.
+// statusDatagrams returns the flows that checkStatuses expects, followed by a datagram without
+// flows.
 func statusDatagrams() [][]byte {
 	var records [][]byte
 	for status := range forwardingStatuses {
@@ -83,7 +89,7 @@ func statusDatagrams() [][]byte {
 	return [][]byte{sim.V9(time.Now(), 1, template, sim.Set(256, records...)), sim.V9(time.Now(), 1, template)}
 }
 
-// capture runs nfcapd until it has written the flows of some datagrams to dir.
+// capture runs nfcapd until it has written the flows of the given datagrams to dir.
 func capture(t *testing.T, dir string, all [][]byte, options ...string) {
 	t.Helper()
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -121,14 +127,14 @@ func capture(t *testing.T, dir string, all [][]byte, options ...string) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	for some := range slices.Chunk(all, 20) { // the kernel has room for so many
+	for some := range slices.Chunk(all, 20) { // The socket buffer holds this many.
 		for _, d := range some {
 			if _, err := conn.Write(d); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if err := routers.Until(ctx, time.Millisecond, func(context.Context) error { return drained(to.Port()) }); err != nil {
-			t.Error(err) // the log of nfcapd follows
+			t.Error(err) // The log of nfcapd follows.
 			break
 		}
 	}
@@ -146,8 +152,8 @@ func capture(t *testing.T, dir string, all [][]byte, options ...string) {
 	}
 }
 
-// datagrams encodes IPv4 flows as NetFlow v5 and IPv6 flows as v9.
-// The last datagram has no flows: nfcapd discards the one that it has just read when it gets SIGTERM.
+// datagrams encodes IPv4 flows as NetFlow v5 and IPv6 flows as v9. The last datagram has no flows:
+// nfcapd discards the one that it has just read when it gets SIGTERM.
 func datagrams(all []flow.Row) [][]byte {
 	var four []sim.Flow
 	var six [][]byte
@@ -167,7 +173,8 @@ func datagrams(all []flow.Row) [][]byte {
 	now := time.Now()
 	template := sim.V9(now, 1, sim.Set(0, sim.Template(256, sim.FlowFields(true)...)))
 	out := [][]byte{template}
-	for some := range slices.Chunk(four, 20) { // few datagrams, or the kernel has no room for them
+	for some := range slices.Chunk(four, 20) {
+		// Use few datagrams, so that they fit into the socket buffer.
 		out = append(out, sim.V5(now, rate, some...))
 	}
 	for some := range slices.Chunk(six, 20) {
@@ -176,7 +183,7 @@ func datagrams(all []flow.Row) [][]byte {
 	return append(out, template)
 }
 
-// drained fails while the kernel holds a datagram for a port on loopback.
+// drained returns an error while the kernel has a datagram queued for the port on loopback.
 func drained(port uint16) error {
 	table, err := os.ReadFile("/proc/net/udp")
 	if err == nil && !bytes.Contains(table, fmt.Appendf(nil, "0100007F:%04X 00000000:0000 07 00000000:00000000", port)) {

@@ -34,10 +34,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The collector reads ten times a second. From 1 ms before such a round, it hardly waits.
+// recordingStart is 1 ms before one of the collector's reads, which happen ten times a second, so
+// that the test hardly has to wait.
 var recordingStart = time.Date(2024, 3, 4, 12, 0, 0, 99e6, time.UTC)
 
-// export is a datagram of IPFIX.
+// export is an IPFIX datagram with its time and its number of flows.
 type export struct {
 	at    time.Time
 	data  []byte
@@ -51,8 +52,9 @@ func succeed(t *testing.T, err error) {
 	}
 }
 
-// recording has web traffic to three customers, from a router that keeps start times as Junos does. From second 240 on, c0 gets
-// NTP amplification, six old flows to c1 grow to 3.4 Gbps, and those to c2 to a harmless 0.5 Gbps.
+// recording returns web traffic to three customers, from a router that keeps the start times of
+// flows as Junos does. From second 240 on, c0 gets NTP amplification, six old flows to c1 grow to
+// 3.4 Gbps, and those to c2 grow to a harmless 0.5 Gbps.
 func recording() (exports []export) {
 	const seconds, onset, activeTimeout = 280, 240, 5
 	random := rand.New(rand.NewPCG(1, 2))
@@ -66,7 +68,8 @@ func recording() (exports []export) {
 			f.Packets = packets
 			f.Bytes *= packets
 			record := sim.Record(f)
-			record = binary.BigEndian.AppendUint64(record[:len(record)-2], uint64(start.UnixMilli())) // in place of the sampler
+			// The timestamps replace the sampler ID.
+			record = binary.BigEndian.AppendUint64(record[:len(record)-2], uint64(start.UnixMilli()))
 			records = append(records, binary.BigEndian.AppendUint64(record, uint64(at.UnixMilli())))
 		}
 		for i := range 24 {
@@ -108,7 +111,9 @@ func replayConfig(t *testing.T) (cfg replay.Config) {
 	return cfg
 }
 
-// TestSourcesAgree: the same datagrams give the same incidents by UDP, and from a capture, the nfcapd in PATH and Kafka.
+// TestReplaySourcesMatchLiveCollector checks that the same datagrams cause the same mitigations
+// when they arrive by UDP as when they are replayed from a capture, from the files of the nfcapd in
+// PATH, or from Kafka.
 func TestSourcesAgree(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("nfcapd"); err != nil {
@@ -149,11 +154,12 @@ func TestSourcesAgree(t *testing.T) {
 	}
 }
 
-// collect sends the datagrams to a collector's socket in simulated time, and returns the mitigated attacks by their targets.
+// collect sends the datagrams to a collector's socket in simulated time, and returns the mitigated
+// attacks by their targets.
 func collect(t *testing.T, exports []export) map[string]replay.Attack {
 	log := slog.New(slog.DiscardHandler)
 	attacks := map[string]replay.Attack{}
-	var pipeline *replay.Pipeline // for its detector and its cluster
+	var pipeline *replay.Pipeline // Only its detector and its cluster are used.
 	cfg := replayConfig(t)
 	cfg.Judged = func(signal *pb.Signal, verdict *pb.Verdict) {
 		for _, rule := range pipeline.Cluster.Mitigation(verdict.GetMitigation()).GetRules() {
@@ -215,14 +221,16 @@ func throughCapture(t *testing.T, exports []export) (path string) {
 	succeed(t, writer.WriteFileHeader(math.MaxUint16, layers.LinkTypeEthernet))
 	for _, e := range exports {
 		frame := sim.Frame(sim.Flow{Source: sim.RouterAddress(0), Destination: sim.RouterAddress(1), Protocol: 17, SourcePort: 50000}, len(e.data))
-		binary.BigEndian.PutUint16(frame[len(frame)-4:], uint16(8+len(e.data))) // UDP's length
+		// The UDP length field.
+		binary.BigEndian.PutUint16(frame[len(frame)-4:], uint16(8+len(e.data)))
 		frame = append(frame, e.data...)
 		succeed(t, writer.WritePacket(gopacket.CaptureInfo{Timestamp: e.at, CaptureLength: len(frame), Length: len(frame)}, frame))
 	}
 	return file.Name()
 }
 
-// throughNfcapd returns a file with the flows in the order of receipt, and one with them sorted by size.
+// throughNfcapd returns a file with the flows in the order of receipt, and one with them sorted by
+// size.
 func throughNfcapd(t *testing.T, exports []export) (stored, shuffled string) {
 	var all [][]byte
 	for _, e := range exports {
@@ -241,7 +249,8 @@ func throughNfcapd(t *testing.T, exports []export) (stored, shuffled string) {
 	return stored, shuffled
 }
 
-// throughKafka writes the datagrams as akvorado's inlet does, to three partitions of a simulated broker.
+// throughKafka writes the datagrams as akvorado's inlet does, to three partitions of a simulated
+// broker.
 func throughKafka(t *testing.T, exports []export) []replay.Source {
 	const timeField, payloadField, sourceField, decoderField, netFlow = 1, 2, 3, 5, 1
 	broker := kfake.MustCluster(kfake.NumBrokers(1), kfake.SeedTopics(3, "flows"))

@@ -13,8 +13,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// TestCompose runs the commands of docs/guide/install.md with an image that the release script makes. Flows must reach the collector,
-// the node must be able to query it, and a customer must stay live when the containers are replaced.
+// TestCompose runs the commands of docs/guide/install.md with an image built by the release script.
+// Flows must reach the collector, the node must be able to query it, and a customer must stay live
+// when the containers are replaced.
 //
 //suite:slow
 func TestCompose(t *testing.T) {
@@ -38,7 +39,8 @@ func TestCompose(t *testing.T) {
 			t.Log(e.run(context.WithoutCancel(t.Context()), script("docker-compose logs")...))
 		}
 	})
-	// In the engine's namespace, local packets to the host then come from the exporter's address. Probes stay on its loopback.
+	// With these routes, local packets to the host in the engine's namespace come from the
+	// exporter's address, and probes stay on its loopback interface.
 	e.must(t, script(`ip address add 192.0.2.1/32 dev lo; ip address add 192.0.2.11/32 dev lo
 		ip route add local 192.0.2.4/31 dev lo
 		ip route replace table local local 192.0.2.1 dev lo src 192.0.2.11`)...)

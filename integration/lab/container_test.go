@@ -19,8 +19,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
-// engine is Docker's, in a network, a process tree and mounts of its own: neither its bridge nor what it does to the
-// machine's packet filter (it discards what is forwarded) is seen outside, and nothing outlives it.
+// engine is a Docker daemon in its own network, PID and mount namespaces. Its bridge and its packet
+// filter rules, which discard forwarded packets, do not affect the host, and no container outlives
+// it.
 type engine struct {
 	ns     *netns.Namespace
 	dir    string
@@ -70,11 +71,12 @@ func startEngine(t *testing.T, options ...string) *engine {
 	return e
 }
 
-// stop kills the engine, which is the first process of its tree: all containers end with it.
+// stop kills the daemon. It is the first process of its PID namespace, so all containers end with
+// it.
 func (e *engine) stop() error {
 	pid, err := e.pid()
 	if err == nil {
-		_ = syscall.Kill(pid, syscall.SIGKILL) // gone by now is as good
+		_ = syscall.Kill(pid, syscall.SIGKILL) // It may have exited already.
 	}
 	if e.daemon != nil {
 		ctx, cancel := context.WithTimeoutCause(context.Background(), time.Minute, errors.New("the Docker daemon did not exit"))
@@ -83,17 +85,18 @@ func (e *engine) stop() error {
 		err = errors.Join(err, stopped)
 	}
 	for _, groups := range []string{"/sys/fs/cgroup/", "/sys/fs/cgroup/*/"} {
-		for _, inside := range []string{"/*", ""} { // those of the containers, then that of the engine
-			empty, _ := filepath.Glob(groups + e.ns.Name() + inside) // the pattern is right
+		for _, inside := range []string{"/*", ""} {
+			// First remove the containers' cgroups, then the daemon's.
+			empty, _ := filepath.Glob(groups + e.ns.Name() + inside) // The pattern is valid.
 			for _, group := range empty {
-				_ = syscall.Rmdir(group) // files among them go with their group
+				_ = syscall.Rmdir(group) // Matches that are files disappear with their cgroup.
 			}
 		}
 	}
 	return errors.Join(err, e.ns.Close())
 }
 
-// pid is that of the engine.
+// pid returns the process ID of the Docker daemon.
 func (e *engine) pid() (int, error) {
 	pids, err := e.ns.Processes()
 	for _, pid := range pids {
@@ -104,7 +107,7 @@ func (e *engine) pid() (int, error) {
 	return 0, errors.Join(err, errors.New("the engine does not run"))
 }
 
-// run runs a program in the engine's network.
+// run runs a program in the engine's network namespace.
 func (e *engine) run(ctx context.Context, argv ...string) (string, error) {
 	var out strings.Builder
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
@@ -137,8 +140,9 @@ func (e *engine) until(t *testing.T, patience time.Duration, try func(context.Co
 	}
 }
 
-// TestContainers builds the image as `make images` does, starts the three nodes of the compose file, and wants them to
-// elect a leader, to take an inventory, and to answer from each node.
+// TestContainers builds the image as `make images` does, and starts the three nodes of the compose
+// file. It checks that they elect a leader and accept an inventory, and that each node responds to
+// queries.
 //
 //suite:slow
 func TestContainers(t *testing.T) {
@@ -181,8 +185,9 @@ func TestContainers(t *testing.T) {
 	testNode(t, e, shape)
 }
 
-// testNode starts one container as containerlab starts the topology's customer1, as far as that can be without
-// containerlab: with the capabilities and settings of the file, and no more.
+// checkContainerlabNode starts the topology's customer1 as containerlab would, as far as that is
+// possible without containerlab. The container gets only the capabilities and settings in the
+// topology file.
 func testNode(t *testing.T, e *engine, shape *topology.Topology) {
 	i := slices.IndexFunc(shape.Nodes, func(n topology.Spec) bool { return n.Name == "customer1" })
 	node := shape.Nodes[i]
@@ -202,7 +207,7 @@ func testNode(t *testing.T, e *engine, shape *topology.Topology) {
 	}
 }
 
-// program is what the image holds: $TIDEGATE_BIN, which make builds without C.
+// program returns $TIDEGATE_BIN, the binary for the image, which make builds without cgo.
 func program(t *testing.T) string {
 	t.Helper()
 	path := os.Getenv("TIDEGATE_BIN")
@@ -212,7 +217,7 @@ func program(t *testing.T) string {
 	return path
 }
 
-// buildContext is a directory with the Dockerfile and the program, and nothing else.
+// buildContext returns a directory that holds only the Dockerfile and the binary.
 func buildContext(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()

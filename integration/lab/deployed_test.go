@@ -18,10 +18,11 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
-// frrImage makes an image of this machine's bgpd, as witness.sh does of BIRD.
+// frrImage is a script that builds an image from this machine's bgpd, as witness.sh does for BIRD.
 const frrImage = `b=/usr/lib/frr/bgpd; { ldd $b | grep -o '/[^ ]*' | sort -u; echo $b; } | tar -chf - -T - 2>/dev/null | docker import - tidegate-frr:latest`
 
-// frrEdge is FRR in the place of edge2, as docs/contributing/lab.md says. Its image has no program that sets addresses: it borrows ours.
+// frrEdge is a topology node that replaces edge2 with FRR, as docs/contributing/lab.md describes.
+// Its image has no tool to configure addresses, so it mounts the tidegate binary.
 const frrEdge = `    edge2:
       mgmt-ipv4: 10.250.0.12
       image: tidegate-frr:latest
@@ -36,7 +37,8 @@ const frrEdge = `    edge2:
 
 `
 
-// bothEdges attacks a customer behind each edge router. FRR takes rules and enforces none.
+// bothEdges is a drill that attacks a customer behind each edge router. FRR accepts rules but does
+// not enforce them.
 const bothEdges = `
 title: One edge router of ours, and FRR
 lasts: 14s
@@ -52,7 +54,8 @@ expect:
   false_triggers: 0
 `
 
-// oneAttack is the shortest drill that shows an attack stopped, and one that must not be.
+// oneAttack is the shortest drill with one attack that must be mitigated, and one on a link that
+// must not be.
 const oneAttack = `
 title: An attack on a server, and one on a link
 lasts: 7s
@@ -69,8 +72,9 @@ expect:
   false_triggers: 0
 `
 
-// TestDeployedAttack plays a drill in Docker containers that are made, labelled and linked as containerlab does it. All of them run our
-// program, but for the witness, which is left out: so no image is to be made.
+// TestDeployedAttack runs a drill in Docker containers that are created, labelled and linked as
+// containerlab would do it. All of them run the tidegate binary. The witness's BIRD is omitted, so
+// no image has to be built.
 //
 //suite:slow
 func TestDeployedAttack(t *testing.T) {
@@ -93,7 +97,8 @@ func TestDeployedAttack(t *testing.T) {
 	}
 }
 
-// TestDeployedContainers is TestDeployedAttack with a router of another make: FRR, which runs what "tidegate router setup" prints.
+// TestDeployedContainers is like TestDeployedAttack, but one router is FRR with the configuration
+// that "tidegate router setup" prints.
 func TestDeployedContainers(t *testing.T) {
 	routers.Require(t)
 	e := startEngine(t)
@@ -142,7 +147,7 @@ func copyLab(t *testing.T, e *engine) string {
 	return dir
 }
 
-// ownLab is copyLab with FRR in the place of edge2.
+// copyLabWithFRR is like copyLab, but replaces edge2 with FRR.
 func ownLab(t *testing.T, e *engine) string {
 	t.Helper()
 	dir := copyLab(t, e)
@@ -182,8 +187,9 @@ func write(t *testing.T, path, text string) {
 	}
 }
 
-// deploy does what containerlab does with a file: the network, a container for each node, the links, the exec lines. Nodes without an
-// image have an empty one. All have our program.
+// deploy does the work of containerlab for a topology file: it creates the network, a container for
+// each node and the links, and runs the exec lines. Nodes that are not in images get an empty
+// image. The tidegate binary is mounted in every container.
 func deploy(t *testing.T, e *engine, file string, images map[string]string) {
 	t.Helper()
 	shape, err := topology.Load(file)
@@ -235,7 +241,8 @@ func deploy(t *testing.T, e *engine, file string, images map[string]string) {
 		}
 	}
 	for _, n := range shape.Nodes {
-		for _, line := range n.Exec { // as docker exec, which takes twice as long
+		for _, line := range n.Exec {
+			// This is equivalent to docker exec, which takes twice as long.
 			script = append(script, fmt.Sprintf("nsenter --target %s --net --mount -- %s", pid(n.Name), strings.Join(line, " ")))
 		}
 	}
@@ -244,7 +251,8 @@ func deploy(t *testing.T, e *engine, file string, images map[string]string) {
 	}
 }
 
-// inside runs a program where the engine's process ids count.
+// inside runs a program in the engine's PID and mount namespaces, where the containers' process IDs
+// are valid.
 func (e *engine) inside(ctx context.Context, argv ...string) (string, error) {
 	pid, err := e.pid()
 	if err != nil {

@@ -17,10 +17,11 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// shell runs a script of bash in a directory, for 30 minutes at most, and returns what it printed.
+// shell runs a bash script in dir for at most 30 minutes, and returns its output.
 func shell(t *testing.T, dir, script string, args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute) // a first release compiles for two architectures
+	// The first release build compiles for two architectures.
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", append([]string{"-euo", "pipefail", "-c", script, "bash"}, args...)...)
 	cmd.Dir, cmd.WaitDelay = dir, time.Second
@@ -31,7 +32,8 @@ func shell(t *testing.T, dir, script string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// TestRelease: a release has the same bytes when it is made again, and the program in each of its files names release and commit.
+// TestRelease checks that a release is reproducible, and that the binary in each package reports
+// the release and the commit.
 //
 //suite:slow
 func TestRelease(t *testing.T) {
@@ -88,7 +90,8 @@ func TestRelease(t *testing.T) {
 	}
 	arch := shell(t, ".", "go env GOHOSTARCH")
 	image := filepath.Join(dir, "bin", "release", "tidegate-"+release+"-"+arch+".oci.tar")
-	shell(t, ".", `tar -xOf "$1" index.json | grep "\"tidegate:$2\""`, image, release) // the name that podman gives it
+	// podman takes the image's name from this file.
+	shell(t, ".", `tar -xOf "$1" index.json | grep "\"tidegate:$2\""`, image, release)
 	e.must(t, "docker", "load", "--input", image)
 	if got := e.must(t, "docker", "run", "--rm", "tidegate:"+release, "version"); !strings.HasPrefix(got, want) {
 		t.Errorf("the image's version = %q, want prefix %q", got, want)
@@ -99,7 +102,8 @@ func TestRelease(t *testing.T) {
 	e.must(t, "docker", "run", "--rm", "--volume", "data:/var/lib/tidegate", "tidegate:"+release, "pki", "init", "--dir", "/var/lib/tidegate/authority")
 }
 
-// TestGoInstall: what go install makes in a clone runs the demonstration, and a node, in an empty directory.
+// TestGoInstall checks that the binary that go install builds from a fresh clone can run the demo
+// and a node in an empty directory.
 //
 //suite:slow
 func TestGoInstall(t *testing.T) {

@@ -20,7 +20,8 @@ func sample(t *testing.T, name string) []byte {
 	return text
 }
 
-// The samples were taken from BIRD 2.0.12 and FRR 8.4.4.
+// TestParseBlackholeRoutes checks the parsers of blackhole routes with output from BIRD 2.0.12 and
+// FRR 8.4.4.
 func TestParseHoles(t *testing.T) {
 	hole := func(prefix, hop string, med uint32, discards bool) Hole {
 		return Hole{

@@ -14,8 +14,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// The rules that were announced, by two neighbours, when the samples in testdata were taken. They hold every component
-// and every operator of the safe subset.
+// captured lists the rules that two neighbours announced when the samples in testdata were taken.
+// They use every component and every operator of the safe subset.
 var captured = []string{
 	"dst 203.0.113.64/26 => discard",
 	"dst 203.0.113.8/29 proto udp sport 53 => discard",
@@ -40,7 +40,7 @@ var captured = []string{
 	"dst 2001:db8:c::1/128 proto tcp label 5|1000-70000 dscp 46 => discard",
 }
 
-// rulesOf parses texts.
+// rulesOf parses each text as a rule.
 func rulesOf(t *testing.T, texts []string) []flowspec.Rule {
 	t.Helper()
 	var out []flowspec.Rule
@@ -54,7 +54,8 @@ func rulesOf(t *testing.T, texts []string) []flowspec.Rule {
 	return out
 }
 
-// expect is what a router should show of rules that the neighbours from announce.
+// expectedPaths returns the paths that a router should show if each neighbour in from announces the
+// rules. shown converts a rule to the form in which the router displays it.
 func expect(rules []flowspec.Rule, shown func(flowspec.Rule) flowspec.Rule, from ...netip.Addr) []Seen {
 	var out []Seen
 	for _, r := range rules {
@@ -65,7 +66,7 @@ func expect(rules []flowspec.Rule, shown func(flowspec.Rule) flowspec.Rule, from
 	return out
 }
 
-// readSample reads a file of testdata.
+// readSample returns the contents of a file in testdata.
 func readSample(t testing.TB, name string) []byte {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("testdata", name))
@@ -75,7 +76,8 @@ func readSample(t testing.TB, name string) []byte {
 	return b
 }
 
-// anyOrder compares tables: routers order them as they like.
+// anyOrder returns options that compare tables regardless of their order, which differs between
+// routers.
 func anyOrder() cmp.Options {
 	return cmp.Options{
 		cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}),
@@ -88,10 +90,12 @@ func anyOrder() cmp.Options {
 	}
 }
 
+// TestParsers checks the rules that each parser reads from captured output of its router.
 func TestParsers(t *testing.T) {
 	one, two := netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("127.0.0.2")
 	all := rulesOf(t, captured)
-	// What was left when the second neighbour had gone and the first had withdrawn some, and changed one action.
+	// later is the table after the second neighbour had disconnected, and the first had withdrawn
+	// some rules and changed one action.
 	later := slices.Clone(all[1:18])
 	later[0].Actions = []flowspec.Action{flowspec.RateLimit(777)}
 	both := func(parse func(flowspec.Family, string) ([]Seen, error), four, six string) func(*testing.T) ([]Seen, error) {
@@ -138,7 +142,8 @@ func TestParsers(t *testing.T) {
 	}
 }
 
-// TestExaBGPBefore reads the samples up to the withdrawals, so that a parser which forgets too much is found.
+// TestExaBGPTableBeforeWithdrawals checks the table before the first withdrawal in the sample, to
+// detect a parser that drops too many rules.
 func TestExaBGPBefore(t *testing.T) {
 	var r exabgpRIB
 	for line := range bytes.Lines(readSample(t, "exabgp.json")) {
@@ -165,7 +170,8 @@ func TestExaBGPBefore(t *testing.T) {
 	}
 }
 
-// TestParsersActions reads every action in the words of each router, as they printed it.
+// TestParsersReadEveryAction checks that the parsers read every action in the notation that each
+// router really printed.
 func TestParsersActions(t *testing.T) {
 	const (
 		birdLine = "flow6 { dst 2001:db8::1/128; next header 17; }  [n0 15:58:49.911 from 127.0.0.1] * (100) [AS65001i]\n\tType: BGP univ\n\t"
@@ -224,7 +230,8 @@ func TestParsersActions(t *testing.T) {
 	}
 }
 
-// TestEntries: what cannot be read of one rule stands with it, and the others are read.
+// TestUnparsableEntryKeepsItsOwnError checks that a parse error is attached to the affected entry,
+// and that the other entries are still parsed.
 func TestEntries(t *testing.T) {
 	entries := parseFRREntries(flowspec.IPv4, "BGP flowspec entry: (flags 0x418)\n\tDestination Address 192.0.2.1/32\n\tUNK:128, 12\n\nBGP flowspec entry: (flags 0x418)\n\tDestination Address 192.0.2.2/32\n\tFS:rate 0.000000\n")
 	if len(entries) != 2 || entries[0].Err == nil || entries[1].Err != nil {
@@ -239,8 +246,8 @@ func TestEntries(t *testing.T) {
 	}
 }
 
-// TestParsersRefuse: what a parser does not understand must not be passed over, or a test would compare less than it
-// says.
+// TestParsersRejectUnknownOutput checks that the parsers return an error for output that they do
+// not understand. If they skipped it, other tests would compare less than they claim.
 func TestParsersRefuse(t *testing.T) {
 	flow := func(component string) string {
 		return `{"type":"update","neighbor":{"address":{"peer":"127.0.0.1"},"message":{"update":{"announce":{"ipv4 flow":{"no-nexthop":[{` + component + `}]}}}}}}`
@@ -297,7 +304,8 @@ func TestParsersRefuse(t *testing.T) {
 	}
 }
 
-// FuzzParsers: whatever a router prints, no parser panics, and what it returns is a valid rule.
+// FuzzParsers checks that no parser panics on any input, and that every rule returned has a valid
+// match.
 func FuzzParsers(f *testing.F) {
 	for _, name := range []string{"frr6.txt", "bird6.txt", "gobgpd6.json"} {
 		f.Add(readSample(f, name))

@@ -12,8 +12,9 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// TestRulesOfAnEndedSession: gobgpd tells of sessions in one file and of rules in another. A rule of a session that ended at
-// once, of which its file tells last, is not there.
+// TestFollowGoBGPDropsRulesOfEndedSession checks that followGoBGP ignores a rule that it reads
+// after the rule's session has ended. This can happen because gobgpd logs sessions and rules to
+// separate files.
 func TestRulesOfAnEndedSession(t *testing.T) {
 	const (
 		up   = `{"Key":"10.99.0.3","msg":"Peer Up"}` + "\n"
