@@ -29,20 +29,20 @@ const (
 	churnRouters = 50 // each router has a session with each node
 	// GOGC; the routers run in this process, whose collections would otherwise starve the nodes for
 	// seconds.
-	routersGC    = 500
-	speakerMost  = 1 << 10          // MiB
-	churnLasts   = 10 * time.Second // from the start of an attack to its end
-	churnLate    = time.Second
-	backWithin   = 30 * time.Second // for flapping routers to get their rules back
-	startsWithin = 5 * time.Second
+	routersGC        = 500
+	maxSpeakerMiB    = 1 << 10          // MiB
+	attackDuration   = 10 * time.Second // from the start of an attack to its end
+	maxChangeLatency = time.Second
+	maxResyncTime    = 30 * time.Second // for flapping routers to get their rules back
+	maxStartTime     = 5 * time.Second
 )
 
 // minuteStats holds the measurements of one minute.
-type passed struct {
+type minuteStats struct {
 	// From the scheduled time of each start or end signal until the router received the change.
 	took   []time.Duration
-	ticks  []ticks // read every second, to distinguish a slow machine from a slow node
-	memory         // the maximum over all nodes
+	ticks  []cpuTicks // read every second, to distinguish a slow machine from a slow node
+	memory            // the maximum over all nodes
 }
 
 // BenchmarkChurn runs a full-size cluster of three nodes for an hour, or for TIDEGATE_MINUTES. It
@@ -67,7 +67,7 @@ func BenchmarkChurn(b *testing.B) {
 		b.Fatalf("%s is %q, and must be 1 or 3", envNodes, text)
 	}
 	c := newChurn(b, s, nodes, 0)
-	var all []passed
+	var all []minuteStats
 	before := c.counts()
 	for m := range minutes {
 		p := c.minute()
@@ -76,8 +76,8 @@ func BenchmarkChurn(b *testing.B) {
 		fmt.Printf("minute %d: %d changes, p50 %.1f ms, p99 %.1f ms, longest %.1f ms; steal time %.0f %%, in the worst second %.0f %%; "+
 			"a node with its speaker %.0f MiB, the speaker %.0f MiB, live heap of the node %.0f MiB\n", m+1, len(p.took),
 			milli(quantile(p.took, 0.5)), milli(quantile(p.took, 0.99)), milli(quantile(p.took, 1)), stolen, mostStolen, p.resident, p.speaker, p.live)
-		if late := quantile(p.took, 1); late > churnLate {
-			b.Errorf("minute %d: the slowest change took %v, want at most %v", m+1, late, churnLate)
+		if late := quantile(p.took, 1); late > maxChangeLatency {
+			b.Errorf("minute %d: the slowest change took %v, want at most %v", m+1, late, maxChangeLatency)
 		}
 		now := c.counts()
 		for i := range now {
@@ -91,19 +91,19 @@ func BenchmarkChurn(b *testing.B) {
 			b.Errorf("want one session with each of %d nodes for the whole run, got %+v", nodes, sessions)
 		}
 	}
-	c.flap(backWithin, c.base)
+	c.flap(maxResyncTime, c.base)
 	c.endAll()
 	third := len(all) / 3
 	for _, m := range []struct {
 		name string
-		of   func(p passed) float64
+		of   func(p minuteStats) float64
 		most float64 // the permitted growth factor
 	}{
-		{"the live heap of the node", func(p passed) float64 { return p.live }, 1.1},
-		{"the memory of node and speaker", func(p passed) float64 { return p.resident }, 1.2},
+		{"the live heap of the node", func(p minuteStats) float64 { return p.live }, 1.1},
+		{"the memory of node and speaker", func(p minuteStats) float64 { return p.resident }, 1.2},
 	} {
-		most := func(part []passed) float64 {
-			return m.of(slices.MaxFunc(part, func(x, y passed) int { return cmp.Compare(m.of(x), m.of(y)) }))
+		most := func(part []minuteStats) float64 {
+			return m.of(slices.MaxFunc(part, func(x, y minuteStats) int { return cmp.Compare(m.of(x), m.of(y)) }))
 		}
 		second, last := most(all[third:2*third]), most(all[2*third:])
 		fmt.Printf("%s: at most %.0f MiB in the second third of the time, and %.0f MiB in the last\n", m.name, second, last)
@@ -114,7 +114,7 @@ func BenchmarkChurn(b *testing.B) {
 	if up, resets := c.sessions(); int(up) != churnRouters*len(c.l.nodes) || resets != 0 {
 		b.Errorf("%.0f of %d sessions are up and %.0f were reset, want all up and none reset", up, churnRouters*len(c.l.nodes), resets)
 	}
-	c.peak()
+	c.checkSpeakerMemory()
 	c.restart()
 }
 
@@ -136,7 +136,7 @@ func (c *churn) awaitOthers(ctx context.Context, keys []flowspec.Key, more int) 
 }
 
 // checkSpeakerMemory checks the peak resident memory of the speaker processes.
-func (c *churn) peak() {
+func (c *churn) checkSpeakerMemory() {
 	c.b.Helper()
 	most := 0
 	for _, n := range c.l.nodes {
@@ -151,8 +151,8 @@ func (c *churn) peak() {
 		}
 	}
 	fmt.Printf("a speaker took %d MiB at most\n", most)
-	if most == 0 || most > speakerMost {
-		c.b.Errorf("a speaker took %d MiB, want %d at most", most, speakerMost)
+	if most == 0 || most > maxSpeakerMiB {
+		c.b.Errorf("a speaker took %d MiB, want %d at most", most, maxSpeakerMiB)
 	}
 }
 
@@ -169,10 +169,10 @@ func (c *churn) restart() {
 	began, before := time.Now(), readTicks(c.b)
 	c.l.start()
 	took := time.Since(began)
-	stolen, _ := steal([]ticks{before, readTicks(c.b)})
+	stolen, _ := steal([]cpuTicks{before, readTicks(c.b)})
 	fmt.Printf("ready %.1f s after it was started again; steal time %.0f %%\n", took.Seconds(), stolen)
-	if took > startsWithin {
-		c.b.Errorf("the restart took %v, want at most %v\n%s", took, startsWithin, c.l.logs())
+	if took > maxStartTime {
+		c.b.Errorf("the restart took %v, want at most %v\n%s", took, maxStartTime, c.l.logs())
 	}
 }
 
@@ -193,7 +193,7 @@ type churn struct {
 	node    *node
 	l       *lab
 	router  *router
-	others  []*witness
+	others  []*bitmapRouter
 	base    []flowspec.Key // the rules that stay active throughout
 	started int            // the number of short attacks started so far
 	starts  *stream
@@ -208,7 +208,7 @@ type churn struct {
 func newChurn(b *testing.B, s *suite, nodes int, pace int) *churn {
 	b.Helper()
 	const size = 10
-	docs := network(customers*size, links*size, blocks*size)
+	docs := makeInventory(customers*size, links*size, blocks*size)
 	for _, d := range docs {
 		if p, ok := d.(*inventory.Policy); ok {
 			p.Lifetime = 6 * time.Hour // The permanent attacks are never reported again.
@@ -231,10 +231,10 @@ func newChurn(b *testing.B, s *suite, nodes int, pace int) *churn {
 			}
 		}
 	})
-	text := yamlOf(docs) + unused(size) + "---\n" + routerYAML(c.router.Addr())
+	text := yamlOf(docs) + unusedDocuments(size) + "---\n" + routerYAML(c.router.Addr())
 	numbers := &keyNumbers{of: make(map[flowspec.Key]int)}
 	for i := range churnRouters - 1 {
-		r := newWitness(b, netip.AddrFrom4([4]byte{127, 0, 1, byte(i + 1)}), numbers)
+		r := newBitmapRouter(b, netip.AddrFrom4([4]byte{127, 0, 1, byte(i + 1)}), numbers)
 		c.others = append(c.others, r)
 		text += "---\n" + strings.Replace(routerYAML(r.Addr()), "name: edge1\n", fmt.Sprintf("name: edge%d\nrules_per_second: %d\n", i+2, pace), 1)
 	}
@@ -252,7 +252,7 @@ func newChurn(b *testing.B, s *suite, nodes int, pace int) *churn {
 	}
 	startAll(b, c.starts, customers*size)
 	c.settle()
-	c.router.forget()
+	c.router.dropArrivals()
 	go c.drain(c.starts, pb.VerdictKind_VERDICT_KIND_MITIGATED)
 	go c.drain(c.ends, pb.VerdictKind_VERDICT_KIND_ENDED)
 	runtime.GC()
@@ -280,15 +280,15 @@ func (c *churn) sessions() (up, resets float64) {
 
 // minute starts an attack every 20 ms for one minute, and ends each after attackDuration. It does
 // not wait for verdicts, so that a slow node cannot slow down the attacks.
-func (c *churn) minute() passed {
+func (c *churn) minute() minuteStats {
 	c.b.Helper()
 	const each = 60 * churnPerSec
-	const lasts = int(churnLasts/time.Second) * churnPerSec
+	const lasts = int(attackDuration/time.Second) * churnPerSec
 	began := time.Now()
-	var p passed
+	var p minuteStats
 	for i := range each {
 		due := began.Add(time.Duration(i) * time.Second / churnPerSec)
-		c.hear(due)
+		c.collectArrivals(due)
 		c.report(c.starts, c.started, due)
 		if old := c.started - lasts; old >= 0 {
 			c.report(c.ends, old, due)
@@ -298,7 +298,7 @@ func (c *churn) minute() passed {
 			p.ticks = append(p.ticks, readTicks(c.b))
 		}
 	}
-	c.hear(began.Add(time.Minute))
+	c.collectArrivals(began.Add(time.Minute))
 	p.took, p.ticks = c.took, append(p.ticks, readTicks(c.b))
 	for _, since := range c.awaited {
 		p.took = append(p.took, time.Since(since)) // A pending change counts with its delay so far.
@@ -338,13 +338,13 @@ func (c *churn) signal(on *stream, s *pb.Signal) {
 
 // collectArrivals records the latency of the changes that the first router receives until the given
 // time.
-func (c *churn) hear(until time.Time) {
+func (c *churn) collectArrivals(until time.Time) {
 	c.b.Helper()
 	t := time.NewTimer(time.Until(until))
 	defer t.Stop()
 	for {
 		select {
-		case a := <-c.router.heard:
+		case a := <-c.router.arrivals:
 			what := arrival{key: a.key, gone: a.gone}
 			if since, ok := c.awaited[what]; ok {
 				delete(c.awaited, what)
@@ -362,11 +362,11 @@ func (c *churn) hear(until time.Time) {
 // attacks.
 func (c *churn) endAll() {
 	c.b.Helper()
-	first, keys := c.started-int(churnLasts/time.Second)*churnPerSec, slices.Clone(c.base)
+	first, keys := c.started-int(attackDuration/time.Second)*churnPerSec, slices.Clone(c.base)
 	for i := first; i < c.started; i++ {
 		keys = append(keys, floodRule(c.b, churnTarget(i)).Match.Key())
 	}
-	ctx, cancel := context.WithTimeout(c.s.ctx, churnLasts)
+	ctx, cancel := context.WithTimeout(c.s.ctx, attackDuration)
 	defer cancel()
 	if err := c.awaitOthers(ctx, keys, 0); err != nil {
 		c.b.Errorf("the routers do not have the rules of the last attacks: %v", err)

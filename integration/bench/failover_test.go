@@ -27,14 +27,14 @@ func measureFailover(b *testing.B, s *suite) {
 	l.writeNodes()
 	l.start()
 	const size = 10
-	l.apply(l.leader(), yamlOf(network(customers*size, links*size, blocks*size))+unused(size)+"---\n"+routerYAML(r.Addr()))
+	l.apply(l.leader(), yamlOf(makeInventory(customers*size, links*size, blocks*size))+unusedDocuments(size)+"---\n"+routerYAML(r.Addr()))
 	st, err := openStream(s.ctx, l.client(auth.Detector, "flowmon", l.leader()))
 	if err != nil {
 		b.Fatal(err)
 	}
 	startAll(b, st, customers*size)
-	r.holds(s.ctx, b, customers*size, 1)
-	r.forget()
+	r.waitForRules(s.ctx, b, customers*size, 1)
+	r.dropArrivals()
 	attacks := 0
 	for _, way := range []struct {
 		name   string
@@ -63,7 +63,7 @@ func measureFailover(b *testing.B, s *suite) {
 // its rule took. Then it restarts that node.
 func failover(l *lab, r *router, signal syscall.Signal, n int, delay time.Duration) time.Duration {
 	b := l.b
-	ctx, cancel := context.WithTimeout(l.ctx, patience)
+	ctx, cancel := context.WithTimeout(l.ctx, waitTimeout)
 	defer cancel()
 	leader := l.leader()
 	var servers []string
@@ -91,11 +91,11 @@ func failover(l *lab, r *router, signal syscall.Signal, n int, delay time.Durati
 	}
 	time.Sleep(delay) // The attack may begin at any time during the election.
 	began := time.Now()
-	v, err := detector.Attack(fmt.Sprint("failover-", n), 0).Start(ctx, floodSignal("", 0, 0, sample(n)))
+	v, err := detector.Attack(fmt.Sprint("failover-", n), 0).Start(ctx, floodSignal("", 0, 0, sampleTarget(n)))
 	if err != nil || v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
 		b.Fatalf("Start() = %v, %v; want MITIGATED\n%s", v, err, l.logs())
 	}
-	at, err := r.await(ctx, floodRule(b, sample(n)).Match.Key(), false)
+	at, err := r.await(ctx, floodRule(b, sampleTarget(n)).Match.Key(), false)
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -32,7 +32,7 @@ func BenchmarkFlap(b *testing.B) {
 			if _, resets := c.sessions(); resets != 0 || len(c.router.Sessions()) != len(c.l.nodes) {
 				b.Errorf("%.0f sessions were reset and the stable router had %d sessions, want 0 and %d", resets, len(c.router.Sessions()), len(c.l.nodes))
 			}
-			c.peak()
+			c.checkSpeakerMemory()
 		})
 	}
 }
@@ -49,10 +49,10 @@ func flapPaced(c *churn, pace int) {
 // flapFull makes the routers reconnect with a prefix limit that their documents do not state. After
 // the routers have the most urgent rules, the speakers search for that limit for another minute.
 func flapFull(c *churn, _ int) {
-	c.object(bgprouter.Notification{Code: 6, Subcode: 1}, func(_ bgprouter.Update, rules int) bool { return rules > len(c.base)*3/4 })
+	c.rejectUpdates(bgprouter.Notification{Code: 6, Subcode: 1}, func(_ bgprouter.Update, rules int) bool { return rules > len(c.base)*3/4 })
 	c.flap(3*time.Minute, slices.Sorted(slices.Values(c.base))[:len(c.base)/3])
-	c.judge("the speakers tried more rules", quantile(c.minute().took, 1))
-	if err := c.said("over_budget", len(c.base)/4, len(c.base)*2/3); err != nil {
+	c.checkLatency("the speakers tried more rules", quantile(c.minute().took, 1))
+	if err := c.checkRouteCounts("over_budget", len(c.base)/4, len(c.base)*2/3); err != nil {
 		c.b.Error(err)
 	}
 }
@@ -60,16 +60,16 @@ func flapFull(c *churn, _ int) {
 // flapRejecting makes the routers reconnect and reject the rule of a new attack. It checks that
 // they get all other rules, and that the rejected one is eventually quarantined.
 func flapRejecting(c *churn, _ int) {
-	c.judge("the routers accepted their rules", quantile(c.minute().took, 1))
+	c.checkLatency("the routers accepted their rules", quantile(c.minute().took, 1))
 	to := target(0, 20) // No other attack has this target.
 	bad := floodRule(c.b, to).Match.Key()
-	c.object(bgprouter.Notification{Code: 3, Subcode: 10}, func(u bgprouter.Update, _ int) bool { return slices.Contains(u.Keys, bad) })
+	c.rejectUpdates(bgprouter.Notification{Code: 3, Subcode: 10}, func(u bgprouter.Update, _ int) bool { return slices.Contains(u.Keys, bad) })
 	c.signal(c.starts, floodSignal("rejected", 1, pb.SignalKind_SIGNAL_KIND_START, to))
 	c.flap(5*time.Minute, c.base)
-	for minutes := 0; c.said("quarantined", 1, 1) != nil && minutes < 10; minutes++ {
-		c.judge("the speakers looked for the rule", quantile(c.minute().took, 1))
+	for minutes := 0; c.checkRouteCounts("quarantined", 1, 1) != nil && minutes < 10; minutes++ {
+		c.checkLatency("the speakers looked for the rule", quantile(c.minute().took, 1))
 	}
-	if err := c.said("quarantined", 1, 1); err != nil {
+	if err := c.checkRouteCounts("quarantined", 1, 1); err != nil {
 		c.b.Error(err)
 	}
 }
@@ -101,35 +101,35 @@ func (c *churn) flap(within time.Duration, keys []flowspec.Key) time.Duration {
 		late = max(late, quantile(c.minute().took, 1))
 	}
 	took := <-back
-	c.judge(fmt.Sprintf("%d routers had their rules again after %.1f s", len(c.others), took.Seconds()), late)
+	c.checkLatency(fmt.Sprintf("%d routers had their rules again after %.1f s", len(c.others), took.Seconds()), late)
 	return took
 }
 
 // checkLatency prints and checks late, the latency of the slowest change at the first router during
 // the described event at the others.
-func (c *churn) judge(happened string, late time.Duration) {
+func (c *churn) checkLatency(happened string, late time.Duration) {
 	c.b.Helper()
 	sessions := 0
 	for _, r := range c.others {
 		sessions += len(r.Sessions())
 	}
 	fmt.Printf("%s, with %d sessions so far; meanwhile the longest change at the other router took %.1f ms\n", happened, sessions, milli(late))
-	if late > churnLate {
-		c.b.Errorf("while the other routers reconnected, a change took %v, want at most %v", late, churnLate)
+	if late > maxChangeLatency {
+		c.b.Errorf("while the other routers reconnected, a change took %v, want at most %v", late, maxChangeLatency)
 	}
 }
 
 // rejectUpdates makes all routers except the first end their future sessions with the notification
 // n when they receive an UPDATE for which to returns true.
-func (c *churn) object(n bgprouter.Notification, to func(u bgprouter.Update, rules int) bool) {
+func (c *churn) rejectUpdates(n bgprouter.Notification, to func(u bgprouter.Update, rules int) bool) {
 	for _, r := range c.others {
-		r.object(objection{n, to, bgprouter.SessionID(len(r.Sessions()))})
+		r.setRejection(rejectionRule{n, to, bgprouter.SessionID(len(r.Sessions()))})
 	}
 }
 
 // checkRouteCounts checks that each node's metrics show between least and most routes in the given
 // state for all routers except the first.
-func (c *churn) said(state string, least, most int) error {
+func (c *churn) checkRouteCounts(state string, least, most int) error {
 	for i, n := range c.l.nodes {
 		m, err := n.metrics()
 		if err != nil {

@@ -38,8 +38,8 @@ func compareBursty(b *testing.B, customers, seconds int) {
 		load.inventory = append(load.inventory, customer[0])
 		load.networks = append(load.networks, netip.MustParsePrefix(customer[1]))
 	}
-	ours, theirs := load.startRivals(b)
-	c := &comparison{B: b, rivals: []*rival{ours, theirs}}
+	ours, theirs := load.startBothCollectors(b)
+	c := &comparison{B: b, rivals: []*measuredCollector{ours, theirs}}
 
 	conn := must(net.ListenUDP("udp4", net.UDPAddrFromAddrPort(netip.AddrPortFrom(ours.address.Addr(), 0))))
 	defer conn.Close()

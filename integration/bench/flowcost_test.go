@@ -17,7 +17,7 @@ import (
 const higherRate = 5
 
 // measuredCollector is a collector in a comparison, with its results at each of the two rates.
-type rival struct {
+type measuredCollector struct {
 	flowCollector
 	name    string
 	address netip.AddrPort
@@ -30,7 +30,7 @@ type rival struct {
 // same machine conditions.
 type comparison struct {
 	*testing.B
-	rivals           []*rival
+	rivals           []*measuredCollector
 	backbone         *sim.Backbone
 	random           *rand.Rand
 	datagrams, flows int
@@ -48,7 +48,7 @@ func (load flowLoad) compare(b *testing.B) {
 		total += sim.RelativeSize(i)
 	}
 	load.largestGbps = headroom * sim.BackbonePackets * bitsPerPacket / 1e9 / total
-	ours, theirs := load.startRivals(b)
+	ours, theirs := load.startBothCollectors(b)
 	c := load.newComparison(b, ours, theirs)
 	c.onset = time.Now().Add(2*flowLearning + load.duration/2)
 	c.play(load.rate, 2*flowLearning)
@@ -68,16 +68,16 @@ func (load flowLoad) compare(b *testing.B) {
 	}
 }
 
-func (load flowLoad) startRivals(b *testing.B) (ours, theirs *rival) {
+func (load flowLoad) startBothCollectors(b *testing.B) (ours, theirs *measuredCollector) {
 	load.queried = true
-	ours = &rival{name: "tidegate", address: netip.MustParseAddrPort(freePorts(b, 1)[0])}
+	ours = &measuredCollector{name: "tidegate", address: netip.MustParseAddrPort(freePorts(b, 1)[0])}
 	ours.flowCollector = load.startTidegate(b, ours.address)
-	theirs = &rival{name: "fastnetmon", address: netip.MustParseAddrPort(freePorts(b, 1)[0])}
+	theirs = &measuredCollector{name: "fastnetmon", address: netip.MustParseAddrPort(freePorts(b, 1)[0])}
 	theirs.flowCollector = load.startFastNetMon(b, theirs.address)
 	return ours, theirs
 }
 
-func (load flowLoad) newComparison(b *testing.B, rivals ...*rival) *comparison {
+func (load flowLoad) newComparison(b *testing.B, rivals ...*measuredCollector) *comparison {
 	c := &comparison{B: b, rivals: rivals, random: rand.New(rand.NewPCG(1, 2)), victim: load.customers / 2}
 	var routers [sim.BackboneRouters]*net.UDPConn
 	for i := range routers {

@@ -216,7 +216,7 @@ func (s *flowSender) send(b *testing.B, datagram []byte) {
 func (load flowLoad) startTidegate(b *testing.B, address netip.AddrPort) flowCollector {
 	r := newRouter(b, 1)
 	_, pid := load.startDetection(b, address, r)
-	return flowCollector{pid, func() bool { return len(r.heard) > 0 }}
+	return flowCollector{pid, func() bool { return len(r.arrivals) > 0 }}
 }
 
 // startDetection starts a node that announces to r, and a collector. It returns the lab and the

@@ -29,8 +29,8 @@ type flowScenario struct {
 	random   *rand.Rand
 	ordinary *flowTape
 
-	mu    sync.Mutex
-	ruled map[int]time.Time // by customer
+	mu          sync.Mutex
+	firstRuleAt map[int]time.Time // by customer
 }
 
 // benchmarkScenarios runs three scenarios that load the collector beyond ordinary traffic. percent
@@ -75,8 +75,8 @@ func benchmarkScenarios(b *testing.B, percent int) {
 }
 
 func newFlowScenario(b *testing.B, customers, rate int) *flowScenario {
-	s := &flowScenario{B: b, random: rand.New(rand.NewPCG(1, 2)), ruled: map[int]time.Time{}}
-	r := runRouter(b, 0, bgprouter.Config{ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, OnUpdate: s.hear})
+	s := &flowScenario{B: b, random: rand.New(rand.NewPCG(1, 2)), firstRuleAt: map[int]time.Time{}}
+	r := runRouter(b, 0, bgprouter.Config{ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, OnUpdate: s.onUpdate})
 	address := netip.MustParseAddrPort(freePorts(b, 1)[0])
 	s.lab, s.pid = flowLoad{customers: customers}.startDetection(b, address, r)
 	conn := must(net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(address)))
@@ -87,7 +87,7 @@ func newFlowScenario(b *testing.B, customers, rate int) *flowScenario {
 	return s
 }
 
-func (s *flowScenario) hear(u bgprouter.Update, _ bgprouter.Table) {
+func (s *flowScenario) onUpdate(u bgprouter.Update, _ bgprouter.Table) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, route := range u.Announced {
@@ -96,8 +96,8 @@ func (s *flowScenario) hear(u bgprouter.Update, _ bgprouter.Table) {
 			continue
 		}
 		a := destination.Addr().As4()
-		if customer := int(a[1])<<8 | int(a[2]); s.ruled[customer].IsZero() {
-			s.ruled[customer] = u.At
+		if customer := int(a[1])<<8 | int(a[2]); s.firstRuleAt[customer].IsZero() {
+			s.firstRuleAt[customer] = u.At
 		}
 	}
 }
@@ -113,7 +113,7 @@ func (s *flowScenario) floods(first, n, samples int) *flowTape {
 // alarms.
 func (s *flowScenario) report(first, n int, onset time.Time) {
 	s.mu.Lock()
-	ruled := maps.Clone(s.ruled)
+	ruled := maps.Clone(s.firstRuleAt)
 	s.mu.Unlock()
 	missed := 0
 	var slowest time.Duration

@@ -18,7 +18,7 @@ import (
 // activeRules is the number of active rules while latency is measured, and latencySamples is the
 // number of measurements.
 const (
-	loaded         = 1000
+	activeRules    = 1000
 	latencySamples = 300
 )
 
@@ -50,7 +50,7 @@ func (s *stream) report(signals ...*pb.Signal) ([]*pb.Verdict, error) {
 }
 
 // mustReport sends one signal, and checks that its verdict is of the kind want.
-func (s *stream) must(b *testing.B, want pb.VerdictKind, sig *pb.Signal) {
+func (s *stream) mustReport(b *testing.B, want pb.VerdictKind, sig *pb.Signal) {
 	b.Helper()
 	v, err := s.report(sig)
 	if err != nil {
@@ -85,11 +85,11 @@ func fill(b *testing.B, st *suite, s *stream, r *router, n, sessions int) {
 			b.Fatalf("got verdict %s, want MITIGATED: %s", v.GetKind(), v.GetText())
 		}
 	}
-	r.holds(st.ctx, b, n, sessions)
+	r.waitForRules(st.ctx, b, n, sessions)
 }
 
 // sampleTarget returns the target of the n-th measurement. fill uses none of these targets.
-func sample(n int) netip.Prefix { return target(1000+n%1000, 1+n/1000) }
+func sampleTarget(n int) netip.Prefix { return target(1000+n%1000, 1+n/1000) }
 
 // measureLatency measures the time from a signal to its UPDATE in a cluster with the given number
 // of nodes.
@@ -97,20 +97,20 @@ func measureLatency(b *testing.B, s *suite, nodes int) {
 	r, l := newRouter(b, 4096), newLab(b, s, nodes)
 	l.start()
 	leader := l.leader()
-	l.apply(leader, yamlOf(nation())+"---\n"+routerYAML(r.Addr()))
+	l.apply(leader, yamlOf(nationalInventory())+"---\n"+routerYAML(r.Addr()))
 	detector, err := openStream(s.ctx, l.client(auth.Detector, "flowmon", leader))
 	if err != nil {
 		b.Fatal(err)
 	}
-	fill(b, s, detector, r, loaded, nodes)
-	r.forget()
+	fill(b, s, detector, r, activeRules, nodes)
+	r.dropArrivals()
 	var took []time.Duration
 	for n := range latencySamples {
-		id, to := fmt.Sprint("sample-", n), sample(n)
+		id, to := fmt.Sprint("sample-", n), sampleTarget(n)
 		key, began := floodRule(b, to).Match.Key(), time.Now()
-		detector.must(b, pb.VerdictKind_VERDICT_KIND_MITIGATED, floodSignal(id, 1, pb.SignalKind_SIGNAL_KIND_START, to))
+		detector.mustReport(b, pb.VerdictKind_VERDICT_KIND_MITIGATED, floodSignal(id, 1, pb.SignalKind_SIGNAL_KIND_START, to))
 		took = append(took, must(r.await(s.ctx, key, false)).Sub(began))
-		detector.must(b, pb.VerdictKind_VERDICT_KIND_ENDED, floodSignal(id, 2, pb.SignalKind_SIGNAL_KIND_END, to))
+		detector.mustReport(b, pb.VerdictKind_VERDICT_KIND_ENDED, floodSignal(id, 2, pb.SignalKind_SIGNAL_KIND_END, to))
 		must(r.await(s.ctx, key, true))
 	}
 	chapter := "Signal to router, " + format.Plural(nodes, "node") + ", 1,000 rules active"

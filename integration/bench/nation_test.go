@@ -21,8 +21,8 @@ const (
 
 // An attack with benchVector gets one rule for each address. No policy matches unmatchedVector.
 const (
-	benchVector  = attack.VectorUDPFlood
-	benchUnheard = attack.VectorGREFlood
+	benchVector     = attack.VectorUDPFlood
+	unmatchedVector = attack.VectorGREFlood
 )
 
 func prefix(format string, args ...any) netip.Prefix {
@@ -30,11 +30,11 @@ func prefix(format string, args ...any) netip.Prefix {
 }
 
 // nationalInventory returns an inventory of the design size, without routers.
-func nation() []inventory.Document { return network(customers, links, blocks) }
+func nationalInventory() []inventory.Document { return makeInventory(customers, links, blocks) }
 
 // makeInventory returns an inventory in which each customer has a /22. The links are spread evenly
 // over the customers, and round-robin over protected blocks of a /20 each.
-func network(customers, links, blocks int) []inventory.Document {
+func makeInventory(customers, links, blocks int) []inventory.Document {
 	docs := []inventory.Document{
 		&inventory.Policy{Name: "floods", Vectors: []attack.Vector{benchVector}, Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour},
 		&inventory.Safeguards{
@@ -67,7 +67,7 @@ func network(customers, links, blocks int) []inventory.Document {
 
 // unusedDocuments returns as many further policies and detectors as a network of the given relative
 // size has. The policies are evaluated first and match no attack.
-func unused(size float64) string {
+func unusedDocuments(size float64) string {
 	var b strings.Builder
 	for i := range int(50 * size) {
 		fmt.Fprintf(&b, "---\nkind: Policy\nname: other-%d\npriority: %d\nvectors: [%s]\nmin_rate: 1000Gbps\naction: {discard: true}\n", i, i+1, benchVector)
@@ -130,9 +130,9 @@ func floodRule(b testing.TB, to netip.Prefix) flowspec.Rule {
 
 // TestNationalInventoryHasStatedSize checks the numbers of customers, links and blocks in the
 // benchmark's inventory.
-func TestNation(t *testing.T) {
+func TestNationalInventoryHasStatedSize(t *testing.T) {
 	var nc, nl, nb int
-	for _, d := range nation() {
+	for _, d := range nationalInventory() {
 		switch d := d.(type) {
 		case *inventory.Customer:
 			nc++

@@ -67,15 +67,15 @@ func (n *node) children(b *testing.B) []string {
 }
 
 // idlePeriod is how long an idle node is observed to find its minimum memory use.
-const settle = 2 * time.Second
+const idlePeriod = 2 * time.Second
 
 // idleMemory returns the node's minimum memory use while it gets no requests.
-func (a *arena) rest(b *testing.B, s *suite) memory {
+func (a *signalBench) idleMemory(b *testing.B, s *suite) memory {
 	b.Helper()
 	least := a.n.memory(b)
 	look := time.NewTicker(100 * time.Millisecond)
 	defer look.Stop()
-	for began := time.Now(); time.Since(began) < settle; {
+	for began := time.Now(); time.Since(began) < idlePeriod; {
 		select {
 		case <-s.ctx.Done():
 			b.Fatal(s.ctx.Err())
@@ -91,9 +91,9 @@ func (a *arena) rest(b *testing.B, s *suite) memory {
 // Batches of the maximum size become due at that rate on 64 streams of one detector, which never
 // waits for a verdict and ignores retry_after. Batches that gRPC's flow control does not accept are
 // held back at the detector.
-func (a *arena) overload(b *testing.B, s *suite, most float64) {
+func (a *signalBench) overload(b *testing.B, s *suite, most float64) {
 	b.Helper()
-	before := a.rest(b, s)
+	before := a.idleMemory(b, s)
 	l, ctx := newLoad(b, s)
 	defer l.stop()
 	due := make(chan struct{}, overloadStreams*4) // A detector's own memory is bounded too.
@@ -134,10 +134,10 @@ func (a *arena) overload(b *testing.B, s *suite, most float64) {
 		}
 	}
 	took := time.Since(began).Seconds()
-	judged, shed, sent := l.tally.judged.Load(), l.tally.shed.Load(), l.sent.Load()
+	judged, shed, sent := l.tally.evaluated.Load(), l.tally.shed.Load(), l.sent.Load()
 	l.cancel()
 	l.wg.Wait()
-	after := a.rest(b, s)
+	after := a.idleMemory(b, s)
 	const chapter = "Overload: ten times as many signals as can be judged"
 	peak := max(thirds[0].resident, thirds[1].resident, thirds[2].resident)
 	s.report.add(figure{

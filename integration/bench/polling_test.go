@@ -47,7 +47,7 @@ func measurePolling(b *testing.B, s *suite, config string) {
 	l.write("n1.yaml", l.file(l.nodes[0])+config)
 	l.start()
 	leader := l.leader()
-	l.apply(leader, yamlOf(nation())+"---\n"+routerYAML(r.Addr()))
+	l.apply(leader, yamlOf(nationalInventory())+"---\n"+routerYAML(r.Addr()))
 	detector := must(openStream(s.ctx, l.client(auth.Detector, "flowmon", leader)))
 	fill(b, s, detector, r, polledRules/2, 1)
 	var more []*pb.Signal
@@ -55,18 +55,18 @@ func measurePolling(b *testing.B, s *suite, config string) {
 		more = append(more, floodSignal(fmt.Sprint("more-", i), 1, pb.SignalKind_SIGNAL_KIND_START, polledTarget(i)))
 	}
 	must(detector.report(more...))
-	r.holds(s.ctx, b, polledRules, 1)
-	r.forget()
+	r.waitForRules(s.ctx, b, polledRules, 1)
+	r.dropArrivals()
 	var took []time.Duration
 	pace := time.NewTicker(200 * time.Millisecond) // The samples span six polling intervals.
 	defer pace.Stop()
 	for n := range latencySamples {
 		<-pace.C
-		id, to := fmt.Sprint("sample-", n), sample(n)
+		id, to := fmt.Sprint("sample-", n), sampleTarget(n)
 		key, began := floodRule(b, to).Match.Key(), time.Now()
-		detector.must(b, pb.VerdictKind_VERDICT_KIND_MITIGATED, floodSignal(id, 1, pb.SignalKind_SIGNAL_KIND_START, to))
+		detector.mustReport(b, pb.VerdictKind_VERDICT_KIND_MITIGATED, floodSignal(id, 1, pb.SignalKind_SIGNAL_KIND_START, to))
 		took = append(took, must(r.await(s.ctx, key, false)).Sub(began))
-		detector.must(b, pb.VerdictKind_VERDICT_KIND_ENDED, floodSignal(id, 2, pb.SignalKind_SIGNAL_KIND_END, to))
+		detector.mustReport(b, pb.VerdictKind_VERDICT_KIND_ENDED, floodSignal(id, 2, pb.SignalKind_SIGNAL_KIND_END, to))
 		must(r.await(s.ctx, key, true))
 	}
 	whole := 0

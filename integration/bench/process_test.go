@@ -30,7 +30,7 @@ const (
 	clusterName = "bench"
 	nodeASN     = 65001
 	routerASN   = 65010
-	patience    = 20 * time.Second // the timeout of each single wait
+	waitTimeout = 20 * time.Second // the timeout of each single wait
 )
 
 // lab holds the certificates, files and processes of one cluster.
@@ -194,7 +194,7 @@ func (n *node) kill() {
 // until polls ok every 10 ms until it returns true, and fails the benchmark after waitTimeout.
 func (l *lab) until(what string, ok func() bool) {
 	l.b.Helper()
-	ctx, cancel := context.WithTimeout(l.ctx, patience)
+	ctx, cancel := context.WithTimeout(l.ctx, waitTimeout)
 	defer cancel()
 	t := time.NewTicker(10 * time.Millisecond)
 	defer t.Stop()
@@ -227,7 +227,7 @@ func (l *lab) client(r auth.Role, name string, nodes ...*node) *client.Client {
 	for _, n := range nodes {
 		servers = append(servers, n.api)
 	}
-	c, err := client.New(client.Config{Servers: servers, TLSDir: l.tls(r, name), Patience: patience})
+	c, err := client.New(client.Config{Servers: servers, TLSDir: l.tls(r, name), Patience: waitTimeout})
 	if err != nil {
 		l.b.Fatal(err)
 	}
@@ -299,7 +299,7 @@ func (n *node) metrics() (map[string]float64, error) {
 // router is an edge router that reports each change of a rule on a channel.
 type router struct {
 	*bgprouter.Router
-	heard chan arrival
+	arrivals chan arrival
 }
 
 // arrival is the first announcement of a key on any session, or its last withdrawal.
@@ -318,7 +318,7 @@ func newRouter(b *testing.B, tell int) *router {
 
 func runRouter(b *testing.B, tell int, cfg bgprouter.Config) *router {
 	b.Helper()
-	r := &router{heard: make(chan arrival, tell)}
+	r := &router{arrivals: make(chan arrival, tell)}
 	if tell > 0 {
 		known := make(map[flowspec.Key]bool)
 		cfg.OnUpdate = func(u bgprouter.Update, t bgprouter.Table) {
@@ -354,10 +354,10 @@ func runRouter(b *testing.B, tell int, cfg bgprouter.Config) *router {
 
 // dropArrivals discards the queued arrivals, to make space for those that the caller waits for
 // next.
-func (r *router) forget() {
+func (r *router) dropArrivals() {
 	for {
 		select {
-		case <-r.heard:
+		case <-r.arrivals:
 		default:
 			return
 		}
@@ -368,7 +368,7 @@ func (r *router) forget() {
 // it times out.
 func (r *router) send(a arrival) {
 	select {
-	case r.heard <- a:
+	case r.arrivals <- a:
 	default:
 	}
 }
@@ -376,11 +376,11 @@ func (r *router) send(a arrival) {
 // await waits for the announcement of k, or for its withdrawal if gone is true, and returns the
 // time at which it arrived.
 func (r *router) await(ctx context.Context, k flowspec.Key, gone bool) (time.Time, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	for {
 		select {
-		case a := <-r.heard:
+		case a := <-r.arrivals:
 			if a.key == k && a.gone == gone {
 				return a.at, nil
 			}
@@ -391,9 +391,9 @@ func (r *router) await(ctx context.Context, k flowspec.Key, gone bool) (time.Tim
 }
 
 // waitForRules waits until the router has exactly n keys, each from the given number of sessions.
-func (r *router) holds(ctx context.Context, b *testing.B, n, sessions int) {
+func (r *router) waitForRules(ctx context.Context, b *testing.B, n, sessions int) {
 	b.Helper()
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	err := r.WaitRoutes(ctx, func(t bgprouter.Table) bool {
 		if t.Len() != n {

@@ -15,7 +15,7 @@ import (
 )
 
 // resyncRules is the number of rules in the resync.
-const active = 10_000
+const resyncRules = 10_000
 
 // resyncPace is the number of rules per second that the router accepts. It is a published figure
 // for a router that programs its hardware.
@@ -28,7 +28,7 @@ const urgentSamples = 200
 // measureResync measures how long an urgent rule takes to reach a router while 10,000 other rules
 // are being sent to it again.
 func measureResync(b *testing.B, s *suite) {
-	r := newRouter(b, 2*active)
+	r := newRouter(b, 2*resyncRules)
 	sp, err := startSpeaker(s.ctx, netip.MustParseAddr("10.1.0.3"), r.Addr())
 	if err != nil {
 		b.Fatal(err)
@@ -39,8 +39,8 @@ func measureResync(b *testing.B, s *suite) {
 		}
 	}()
 	sp.router.RulesPerSecond = resyncPace
-	routes := make([]*wanted.Route, 0, active+urgentSamples)
-	for i := range active {
+	routes := make([]*wanted.Route, 0, resyncRules+urgentSamples)
+	for i := range resyncRules {
 		routes = append(routes, must(floodRoute(target(i%customers, i/customers))))
 	}
 	set := func(routes []*wanted.Route) {
@@ -49,7 +49,7 @@ func measureResync(b *testing.B, s *suite) {
 		}
 	}
 	heard := func(what string, cond func(bgprouter.Table) bool) {
-		ctx, cancel := context.WithTimeout(s.ctx, patience)
+		ctx, cancel := context.WithTimeout(s.ctx, waitTimeout)
 		defer cancel()
 		if err := r.WaitRoutes(ctx, cond); err != nil {
 			b.Fatalf("waiting for %s: %v", what, err)
@@ -62,7 +62,7 @@ func measureResync(b *testing.B, s *suite) {
 	}
 	heard("the loss", func(t bgprouter.Table) bool { return t.Len() == 0 })
 	heard("the resync", func(t bgprouter.Table) bool { return t.Len() > 0 })
-	r.forget()
+	r.dropArrivals()
 	var took []time.Duration
 	next := time.NewTicker(50 * time.Millisecond)
 	defer next.Stop()
@@ -79,7 +79,7 @@ func measureResync(b *testing.B, s *suite) {
 		}
 		took = append(took, at.Sub(t0))
 	}
-	left := active + urgentSamples - r.Table().Len()
+	left := resyncRules + urgentSamples - r.Table().Len()
 	if left <= 0 {
 		b.Fatal("the resync finished before the last sample, want it still in progress")
 	}

@@ -39,14 +39,14 @@ type cost struct {
 func measureScale(b *testing.B, s *suite) {
 	sizes := []float64{0.1, 1, 3, 10}
 	nodes := medianOfFresh(b, s, sizes)
-	answers(nodes)
+	measureQueries(nodes)
 	for _, n := range nodes {
 		n.docs = inventoryOf(b, n.text)
 	}
-	inTurns(nodes, cost{name: "plan of the inventory"}, 9, (*sized).plan)
+	inTurns(nodes, cost{name: "plan of the inventory"}, 9, (*sizedNode).plan)
 	var all [][]cost
 	for _, n := range nodes {
-		n.strain()
+		n.measureHeavyOperations()
 		all = append(all, n.costs)
 	}
 	chapter := fmt.Sprintf("Scale: %d customers, %d links and %d mitigations are size 1", customers, links, customers)
@@ -78,9 +78,9 @@ const freshNodes = 5
 
 // medianOfFresh returns one node of each size, with all its mitigations started. The costs recorded
 // for it so far are the medians of freshNodes such nodes.
-func medianOfFresh(b *testing.B, s *suite, sizes []float64) []*sized {
+func medianOfFresh(b *testing.B, s *suite, sizes []float64) []*sizedNode {
 	b.Helper()
-	var nodes []*sized
+	var nodes []*sizedNode
 	taken := make([][][]cost, len(sizes)) // indexed by size, then by node
 	for range freshNodes {
 		for _, z := range nodes {
@@ -88,12 +88,12 @@ func medianOfFresh(b *testing.B, s *suite, sizes []float64) []*sized {
 		}
 		nodes = nil
 		for _, size := range sizes {
-			nodes = append(nodes, newSized(b, s, size))
+			nodes = append(nodes, newSizedNode(b, s, size))
 		}
-		inTurns(nodes, cost{name: "apply of one customer", flat: true}, 11, (*sized).renameOne)
+		inTurns(nodes, cost{name: "apply of one customer", flat: true}, 11, (*sizedNode).renameOne)
 		for k, z := range nodes {
 			waitIdle(nodes)
-			z.attack()
+			z.startMitigations()
 			taken[k] = append(taken[k], z.costs)
 		}
 	}
@@ -112,7 +112,7 @@ func medianOfFresh(b *testing.B, s *suite, sizes []float64) []*sized {
 
 // waitIdle waits until the nodes together use less than a fifth of a processor. Otherwise the
 // snapshot that one node takes after its turn would count toward the next node's cost.
-func waitIdle(nodes []*sized) {
+func waitIdle(nodes []*sizedNode) {
 	const window = 600 * time.Millisecond
 	used := func() (seconds float64) {
 		for _, z := range nodes {
@@ -134,7 +134,7 @@ func waitIdle(nodes []*sized) {
 
 // sizedNode is a node with an inventory of a given size, and later with one mitigation for each
 // customer.
-type sized struct {
+type sizedNode struct {
 	b      *testing.B
 	s      *suite
 	size   float64
@@ -150,24 +150,24 @@ type sized struct {
 	costs  []cost
 }
 
-func (z *sized) add(name, unit string, flat bool, value float64) {
+func (z *sizedNode) add(name, unit string, flat bool, value float64) {
 	z.costs = append(z.costs, cost{name, unit, flat, value})
 }
 
-func newSized(b *testing.B, s *suite, size float64) *sized {
+func newSizedNode(b *testing.B, s *suite, size float64) *sizedNode {
 	b.Helper()
-	z := &sized{b: b, s: s, size: size, n: int(customers * size), l: newLab(b, s, 1), router: newRouter(b, 4096)}
-	docs := network(z.n, int(links*size), max(1, int(blocks*size)))
+	z := &sizedNode{b: b, s: s, size: size, n: int(customers * size), l: newLab(b, s, 1), router: newRouter(b, 4096)}
+	docs := makeInventory(z.n, int(links*size), max(1, int(blocks*size)))
 	z.l.start()
 	z.node = z.l.nodes[0]
 	z.admin = z.l.client(auth.Admin, "root", z.node)
-	z.text, z.last = yamlOf(docs)+unused(size)+"---\n"+routerYAML(z.router.Addr()), yamlOf(docs[len(docs)-1:])
+	z.text, z.last = yamlOf(docs)+unusedDocuments(size)+"---\n"+routerYAML(z.router.Addr()), yamlOf(docs[len(docs)-1:])
 	z.add("apply of the inventory", "s", false, z.l.apply(z.node, z.text).Seconds())
 	return z
 }
 
 // inTurns measures a repeatable operation on each node, and adds the median to the node's costs.
-func inTurns(nodes []*sized, what cost, times int, do func(z *sized, i int)) {
+func inTurns(nodes []*sizedNode, what cost, times int, do func(z *sizedNode, i int)) {
 	for k, took := range mediansInTurns(nodes, times, do) {
 		nodes[k].add(what.name, "ms", what.flat, took)
 	}
@@ -175,7 +175,7 @@ func inTurns(nodes []*sized, what cost, times int, do func(z *sized, i int)) {
 
 // mediansInTurns returns each node's median time in ms. The nodes take turns, so that other load on
 // the machine affects all of them equally.
-func mediansInTurns(nodes []*sized, times int, do func(z *sized, i int)) (medians []float64) {
+func mediansInTurns(nodes []*sizedNode, times int, do func(z *sizedNode, i int)) (medians []float64) {
 	took := make([][]time.Duration, len(nodes))
 	for i := range times {
 		for k, z := range nodes {
@@ -190,11 +190,11 @@ func mediansInTurns(nodes []*sized, times int, do func(z *sized, i int)) (median
 	return medians
 }
 
-func (z *sized) renameOne(i int) {
+func (z *sizedNode) renameOne(i int) {
 	z.l.apply(z.node, strings.Replace(z.last, "name: Customer", fmt.Sprint("name: Renamed ", i), 1))
 }
 
-func (z *sized) plan(int) {
+func (z *sizedNode) plan(int) {
 	if _, err := z.admin.Plan(z.s.ctx, &pb.PlanRequest{Documents: z.docs, Prune: true}); err != nil {
 		z.b.Fatal(err)
 	}
@@ -202,7 +202,7 @@ func (z *sized) plan(int) {
 
 // startMitigations starts one mitigation for each customer. It measures how long that takes, and
 // the latency of further signals.
-func (z *sized) attack() {
+func (z *sizedNode) startMitigations() {
 	b, s, r := z.b, z.s, z.router
 	st, err := openStream(s.ctx, z.l.client(auth.Detector, "flowmon", z.node))
 	if err != nil {
@@ -212,13 +212,13 @@ func (z *sized) attack() {
 	began := time.Now()
 	startAll(b, st, z.n)
 	z.add("start of all mitigations", "s", false, time.Since(began).Seconds())
-	r.holds(s.ctx, b, z.n, 1)
-	r.forget()
+	r.waitForRules(s.ctx, b, z.n, 1)
+	r.dropArrivals()
 
 	var took []time.Duration
 	for i := range 50 {
 		t0 := time.Now()
-		st.must(b, pb.VerdictKind_VERDICT_KIND_MITIGATED, floodSignal(fmt.Sprint("sample-", i), 1, pb.SignalKind_SIGNAL_KIND_START, target(i, 1)))
+		st.mustReport(b, pb.VerdictKind_VERDICT_KIND_MITIGATED, floodSignal(fmt.Sprint("sample-", i), 1, pb.SignalKind_SIGNAL_KIND_START, target(i, 1)))
 		at, err := r.await(s.ctx, floodRule(b, target(i, 1)).Match.Key(), false)
 		if err != nil {
 			b.Fatal(err)
@@ -229,7 +229,7 @@ func (z *sized) attack() {
 }
 
 // measureHeavyOperations measures the node's memory and its slow operations, and then stops it.
-func (z *sized) strain() {
+func (z *sizedNode) measureHeavyOperations() {
 	b, s, l, node, admin, text := z.b, z.s, z.l, z.node, z.admin, z.text
 	defer l.stop()
 	m, err := node.metrics()
@@ -238,9 +238,9 @@ func (z *sized) strain() {
 	}
 	z.add("memory of the node", "MiB", false, m["process_resident_memory_bytes"]/(1<<20))
 
-	waited := beside(b, z.stream, z.n, func() { l.apply(node, strings.ReplaceAll(text, "name: Customer", "name: Anew")) })
+	waited := longestVerdictDuring(b, z.stream, z.n, func() { l.apply(node, strings.ReplaceAll(text, "name: Customer", "name: Anew")) })
 	if z.size == 10 {
-		grown := greedy(s.ctx, b, node, admin, z.docs)
+		grown := memoryGrowthUnderQueries(s.ctx, b, node, admin, z.docs)
 		s.report.add(figure{
 			Chapter: largestChapter, Name: "a signal while all customers are applied anew, longest", Value: waited.Seconds(), Unit: "s", AtMost: 1,
 			Definition: "from the detector's Send until its verdict; one signal after the other",
@@ -250,7 +250,7 @@ func (z *sized) strain() {
 			Definition: "greatest resident memory during 40 lists and plans at once, by that before",
 		})
 		s.report.add(figure{
-			Chapter: largestChapter, Name: "refusal of an apply past the limit", Value: z.refusal().Seconds(), Unit: "s", AtMost: 2,
+			Chapter: largestChapter, Name: "refusal of an apply past the limit", Value: z.timeOversizedApply().Seconds(), Unit: "s", AtMost: 2,
 			Definition: "the whole command, for six times the customers with random names: over 8 MiB compressed",
 		})
 	}
@@ -266,8 +266,8 @@ func (z *sized) strain() {
 
 // timeOversizedApply returns how long the command takes to reject an inventory that is too large
 // even when compressed.
-func (z *sized) refusal() time.Duration {
-	docs := network(6*z.n, z.n, blocks)
+func (z *sizedNode) timeOversizedApply() time.Duration {
+	docs := makeInventory(6*z.n, z.n, blocks)
 	for _, d := range docs {
 		if c, ok := d.(*inventory.Customer); ok {
 			c.Name = rand.Text() + rand.Text() + rand.Text() + rand.Text()
@@ -281,7 +281,7 @@ func (z *sized) refusal() time.Duration {
 }
 
 // longestVerdictDuring sends signals while f runs, and returns the longest wait for a verdict.
-func beside(b *testing.B, st *stream, n int, f func()) time.Duration {
+func longestVerdictDuring(b *testing.B, st *stream, n int, f func()) time.Duration {
 	b.Helper()
 	stop, longest := make(chan struct{}), make(chan time.Duration, 1)
 	go func() {
@@ -309,7 +309,7 @@ func beside(b *testing.B, st *stream, n int, f func()) time.Duration {
 
 // memoryGrowthUnderQueries returns the factor by which the node's resident memory grows at its peak
 // while one client sends many large list and plan requests at once.
-func greedy(ctx context.Context, b *testing.B, n *node, c *client.Client, docs []*pb.Document) float64 {
+func memoryGrowthUnderQueries(ctx context.Context, b *testing.B, n *node, c *client.Client, docs []*pb.Document) float64 {
 	b.Helper()
 	before := n.memory(b).resident
 	most := before
@@ -378,7 +378,7 @@ func inventoryOf(b *testing.B, text string) []*pb.Document {
 }
 
 // measureQueries measures the latency of the most common queries.
-func answers(nodes []*sized) {
+func measureQueries(nodes []*sizedNode) {
 	ctx := nodes[0].s.ctx
 	for _, ask := range []struct {
 		name string
@@ -393,7 +393,7 @@ func answers(nodes []*sized) {
 		}},
 		{"peers", func(c *client.Client) (proto.Message, error) { return c.ListPeers(ctx, &pb.ListPeersRequest{}) }},
 	} {
-		inTurns(nodes, cost{name: ask.name, flat: true}, 101, func(z *sized, _ int) {
+		inTurns(nodes, cost{name: ask.name, flat: true}, 101, func(z *sizedNode, _ int) {
 			if _, err := ask.call(z.admin); err != nil {
 				z.b.Fatalf("%s: %v", ask.name, err)
 			}

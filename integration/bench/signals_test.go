@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	batchSignals = 100             // signals per message while the rate is measured
-	rateWindow   = 2 * time.Second // the duration of one rate measurement
-	rateWindows  = 4
-	known        = 500 // attacks that one stream reports repeatedly
+	batchSignals     = 100             // signals per message while the rate is measured
+	rateWindow       = 2 * time.Second // the duration of one rate measurement
+	rateWindows      = 4
+	attacksPerStream = 500 // attacks that one stream reports repeatedly
 )
 
 // These are the percentages of each kind of signal in a batch, as a detector sends them during a
@@ -43,7 +43,7 @@ type source struct {
 const pipeline = 4
 
 func newSource(id int) *source {
-	s := &source{id: id, seqs: make([]uint64, known)}
+	s := &source{id: id, seqs: make([]uint64, attacksPerStream)}
 	for i := range s.seqs {
 		s.seqs[i] = 1
 	}
@@ -53,14 +53,14 @@ func newSource(id int) *source {
 // start returns the batch that first reports each of the source's attacks.
 func (s *source) start() []*pb.Signal {
 	var out []*pb.Signal
-	for i := range known {
+	for i := range attacksPerStream {
 		out = append(out, s.attack(i))
 	}
 	return out
 }
 
 func (s *source) attack(i int) *pb.Signal {
-	sig := floodSignal(fmt.Sprintf("s%d-%d", s.id, i), s.seqs[i], pb.SignalKind_SIGNAL_KIND_UPDATE, target((s.id*known+i)%customers, s.id*known/customers))
+	sig := floodSignal(fmt.Sprintf("s%d-%d", s.id, i), s.seqs[i], pb.SignalKind_SIGNAL_KIND_UPDATE, target((s.id*attacksPerStream+i)%customers, s.id*attacksPerStream/customers))
 	sig.BitsPerSecond += float64(s.seqs[i])
 	return sig
 }
@@ -74,12 +74,12 @@ func (s *source) batch(n int) *pb.StreamSignalsRequest {
 		case k < mixRefused+mixObserved:
 			s.other++
 			sig := floodSignal(fmt.Sprintf("s%d-o%d", s.id, i), s.other, pb.SignalKind_SIGNAL_KIND_UPDATE, target(i, 900))
-			if sig.Vector = string(benchUnheard); k < mixRefused {
+			if sig.Vector = string(unmatchedVector); k < mixRefused {
 				sig.Targets[0] = "8.8.8.8/32"
 			}
 			req.Signals = append(req.Signals, sig)
 		default:
-			s.next = (s.next + 1) % known
+			s.next = (s.next + 1) % attacksPerStream
 			if k < mixRefused+mixObserved+mixUpdates {
 				s.seqs[s.next]++
 			}
@@ -91,7 +91,7 @@ func (s *source) batch(n int) *pb.StreamSignalsRequest {
 
 // tally counts verdicts.
 type tally struct {
-	judged, shed, mitigated, merged, observed, refused atomic.Int64
+	evaluated, shed, mitigated, merged, observed, refused atomic.Int64
 }
 
 func (t *tally) count(verdicts []*pb.Verdict) {
@@ -101,7 +101,7 @@ func (t *tally) count(verdicts []*pb.Verdict) {
 	}
 	retry := n[pb.VerdictKind_VERDICT_KIND_RETRY]
 	t.shed.Add(retry)
-	t.judged.Add(int64(len(verdicts)) - retry)
+	t.evaluated.Add(int64(len(verdicts)) - retry)
 	t.mitigated.Add(n[pb.VerdictKind_VERDICT_KIND_MITIGATED])
 	t.merged.Add(n[pb.VerdictKind_VERDICT_KIND_MERGED])
 	t.observed.Add(n[pb.VerdictKind_VERDICT_KIND_OBSERVED])
@@ -192,7 +192,7 @@ func newLoad(b *testing.B, s *suite) (*load, context.Context) {
 
 // signalBench is one real node with the national inventory, and detectors that have reported their
 // attacks to it.
-type arena struct {
+type signalBench struct {
 	l         *lab
 	n         *node
 	detectors []*client.Client
@@ -201,20 +201,20 @@ type arena struct {
 
 const detectors = 16
 
-func newArena(b *testing.B, s *suite) *arena {
+func newSignalBench(b *testing.B, s *suite) *signalBench {
 	b.Helper()
 	l := newLab(b, s, 1)
 	for i := range detectors {
 		l.issue(auth.Detector, fmt.Sprint("d", i))
 	}
 	l.start()
-	a := &arena{l: l, n: l.nodes[0]}
+	a := &signalBench{l: l, n: l.nodes[0]}
 	r := newRouter(b, 0)
-	l.apply(a.n, yamlOf(nation())+"---\n"+routerYAML(r.Addr()))
+	l.apply(a.n, yamlOf(nationalInventory())+"---\n"+routerYAML(r.Addr()))
 	for i := range detectors {
 		a.detectors = append(a.detectors, l.client(auth.Detector, fmt.Sprint("d", i), a.n))
 		a.sources = append(a.sources, newSource(i))
-		ctx, cancel := context.WithTimeout(s.ctx, patience)
+		ctx, cancel := context.WithTimeout(s.ctx, waitTimeout)
 		st, err := openStream(ctx, a.detectors[i])
 		if err != nil {
 			b.Fatal(err)
@@ -230,7 +230,7 @@ func newArena(b *testing.B, s *suite) *arena {
 		}
 		cancel()
 	}
-	r.holds(s.ctx, b, detectors*known, 1)
+	r.waitForRules(s.ctx, b, detectors*attacksPerStream, 1)
 	return a
 }
 
@@ -241,19 +241,19 @@ type rate struct {
 	tally        *tally
 }
 
-func (a *arena) rate(b *testing.B, s *suite, streams int) rate {
+func (a *signalBench) rate(b *testing.B, s *suite, streams int) rate {
 	b.Helper()
 	l, ctx := newLoad(b, s)
 	defer l.stop()
 	for i := range streams {
 		l.drive(ctx, a.detectors[i], a.sources[i], batchSignals, pipeline)
 	}
-	a.l.until("signals are judged", func() bool { return l.tally.judged.Load() > int64(streams*batchSignals*10) })
+	a.l.until("signals are judged", func() bool { return l.tally.evaluated.Load() > int64(streams*batchSignals*10) })
 	before, err := a.n.metrics()
 	if err != nil {
 		b.Fatal(err)
 	}
-	from := l.tally.judged.Load()
+	from := l.tally.evaluated.Load()
 	var rates []float64
 	tick := time.NewTicker(rateWindow)
 	defer tick.Stop()
@@ -264,7 +264,7 @@ func (a *arena) rate(b *testing.B, s *suite, streams int) rate {
 		case <-s.ctx.Done():
 			b.Fatal(s.ctx.Err())
 		}
-		now, n := time.Now(), l.tally.judged.Load()
+		now, n := time.Now(), l.tally.evaluated.Load()
 		rates = append(rates, float64(n-count)/now.Sub(at).Seconds())
 		at, count = now, n
 	}
@@ -272,14 +272,14 @@ func (a *arena) rate(b *testing.B, s *suite, streams int) rate {
 	if err != nil {
 		b.Fatal(err)
 	}
-	cpu := (after["process_cpu_seconds_total"] - before["process_cpu_seconds_total"]) / float64(l.tally.judged.Load()-from) * 1e6
+	cpu := (after["process_cpu_seconds_total"] - before["process_cpu_seconds_total"]) / float64(l.tally.evaluated.Load()-from) * 1e6
 	return rate{best: quantile(rates, 1), median: quantile(rates, 0.5), cpu: cpu, tally: &l.tally}
 }
 
 // measureSignals measures how many signals a second a node evaluates, and how it copes with ten
 // times as many.
 func measureSignals(b *testing.B, s *suite) {
-	a := newArena(b, s)
+	a := newSignalBench(b, s)
 	const chapter = "Signals over mutual TLS, one node, 8,000 rules active"
 	var most float64
 	for _, streams := range []int{1, detectors} {

@@ -27,7 +27,7 @@ func measureStarts(b *testing.B, s *suite) {
 
 	l, r := newLab(b, s, 1), newRouter(b, 0)
 	l.start()
-	l.apply(l.nodes[0], yamlOf(nation())+"---\n"+routerYAML(r.Addr()))
+	l.apply(l.nodes[0], yamlOf(nationalInventory())+"---\n"+routerYAML(r.Addr()))
 	took = nil
 	for range 10 {
 		l.stop()

@@ -9,9 +9,9 @@ import (
 
 // cpuTicks is the total time of all processors since boot, and the part of it that the hypervisor
 // gave to other virtual machines.
-type ticks struct{ all, stolen float64 }
+type cpuTicks struct{ all, stolen float64 }
 
-func readTicks(b *testing.B) (t ticks) {
+func readTicks(b *testing.B) (t cpuTicks) {
 	b.Helper()
 	text, err := os.ReadFile("/proc/stat")
 	if err != nil {
@@ -23,15 +23,15 @@ func readTicks(b *testing.B) (t ticks) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		t = ticks{all: t.all + n, stolen: n}
+		t = cpuTicks{all: t.all + n, stolen: n}
 	}
 	return t
 }
 
 // steal returns the mean steal time over all readings and the maximum between two consecutive ones,
 // in percent.
-func steal(readings []ticks) (mean, most float64) {
-	between := func(a, b ticks) float64 { return 100 * (b.stolen - a.stolen) / max(1, b.all-a.all) }
+func steal(readings []cpuTicks) (mean, most float64) {
+	between := func(a, b cpuTicks) float64 { return 100 * (b.stolen - a.stolen) / max(1, b.all-a.all) }
 	for i := range len(readings) - 1 {
 		most = max(most, between(readings[i], readings[i+1]))
 	}

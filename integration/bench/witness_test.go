@@ -13,19 +13,19 @@ import (
 // bitmapRouter is a router that stores only one bit for each rule. The full tables of 50 routers
 // would use more of the machine than the nodes do, and would delay the detector and the first
 // router, which also run in this process.
-type witness struct {
+type bitmapRouter struct {
 	*router
 	*keyNumbers
-	rules   map[bgprouter.SessionID]*ruleSet // guarded by mu, as is rejection
-	objects objection
+	rules     map[bgprouter.SessionID]*ruleSet // guarded by mu, as is rejection
+	rejection rejectionRule
 }
 
 // rejectionRule describes when and how a router ends its sessions. The zero value ends none.
-type objection struct {
-	says bgprouter.Notification
+type rejectionRule struct {
+	notification bgprouter.Notification
 	// Reports whether to reject u, after which the session has the given number of rules.
-	to    func(u bgprouter.Update, rules int) bool
-	after bgprouter.SessionID // only sessions with a higher ID are ended
+	rejects func(u bgprouter.Update, rules int) bool
+	after   bgprouter.SessionID // only sessions with a higher ID are ended
 }
 
 // keyNumbers assigns a number to each key. All bitmapRouters share it.
@@ -45,9 +45,9 @@ func (k *keyNumbers) number(key flowspec.Key) int {
 
 // ruleSet is the set of rules of one session.
 type ruleSet struct {
-	bits []uint64 // indexed by key number
-	size int
-	ends bool // whether the router has rejected an UPDATE
+	bits     []uint64 // indexed by key number
+	size     int
+	rejected bool // whether the router has rejected an UPDATE
 }
 
 func (s *ruleSet) has(number int) bool {
@@ -69,16 +69,16 @@ func (s *ruleSet) put(number int, there bool) {
 	}
 }
 
-func newWitness(b *testing.B, at netip.Addr, numbers *keyNumbers) *witness {
+func newBitmapRouter(b *testing.B, at netip.Addr, numbers *keyNumbers) *bitmapRouter {
 	b.Helper()
-	w := &witness{keyNumbers: numbers, rules: make(map[bgprouter.SessionID]*ruleSet)}
+	w := &bitmapRouter{keyNumbers: numbers, rules: make(map[bgprouter.SessionID]*ruleSet)}
 	w.router = runRouter(b, 0, bgprouter.Config{
-		ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, Addr: netip.AddrPortFrom(at, 0), Forgets: true, OnUpdate: w.hear,
+		ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, Addr: netip.AddrPortFrom(at, 0), Forgets: true, OnUpdate: w.onUpdate,
 	})
 	return w
 }
 
-func (w *witness) hear(u bgprouter.Update, _ bgprouter.Table) {
+func (w *bitmapRouter) onUpdate(u bgprouter.Update, _ bgprouter.Table) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	rules := w.rules[u.Session]
@@ -92,21 +92,21 @@ func (w *witness) hear(u bgprouter.Update, _ bgprouter.Table) {
 	for _, k := range u.Keys {
 		rules.put(w.number(k), true)
 	}
-	if o := w.objects; o.to != nil && u.Session > o.after && !rules.ends && o.to(u, rules.size) {
-		rules.ends = true
-		go w.Reset(u.Session, o.says) //nolint:errcheck // the session may have ended meanwhile
+	if o := w.rejection; o.rejects != nil && u.Session > o.after && !rules.rejected && o.rejects(u, rules.size) {
+		rules.rejected = true
+		go w.Reset(u.Session, o.notification) //nolint:errcheck // the session may have ended meanwhile
 	}
 }
 
-func (w *witness) object(o objection) {
+func (w *bitmapRouter) setRejection(o rejectionRule) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.objects = o
+	w.rejection = o
 }
 
 // holds reports whether the router has the given number of sessions, each with all of keys and at
 // most others further rules.
-func (w *witness) holds(sessions int, keys []flowspec.Key, others int) bool {
+func (w *bitmapRouter) holds(sessions int, keys []flowspec.Key, others int) bool {
 	all := w.Sessions()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -116,7 +116,7 @@ func (w *witness) holds(sessions int, keys []flowspec.Key, others int) bool {
 			continue
 		}
 		rules := w.rules[s.ID]
-		if rules == nil || rules.ends || rules.size < len(keys) || rules.size > len(keys)+others {
+		if rules == nil || rules.rejected || rules.size < len(keys) || rules.size > len(keys)+others {
 			return false
 		}
 		up = append(up, rules)

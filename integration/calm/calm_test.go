@@ -22,7 +22,7 @@ func networkOf(t *testing.T, flags string) *network {
 
 // TestGeneratedTrafficHasFixedHash checks that the simulated traffic has not changed, because the
 // results of different commits are comparable only for the same traffic.
-func TestTrafficIsPinned(t *testing.T) {
+func TestGeneratedTrafficHasFixedHash(t *testing.T) {
 	for _, row := range []struct{ name, flags, want string }{
 		{
 			"morning", "-origin 7h50m -from 8h -for 2m",

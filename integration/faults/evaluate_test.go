@@ -15,7 +15,7 @@ import (
 
 // TestEvaluateDetectsEachViolation checks that the evaluation can fail. It uses handwritten
 // histories that contain each kind of violation, and similar ones that are permitted.
-func TestJudgeFinds(t *testing.T) {
+func TestEvaluateDetectsEachViolation(t *testing.T) {
 	const key = flowspec.Key("k")
 	zero := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	at := func(seconds int) time.Time { return zero.Add(time.Duration(seconds) * time.Second) }
@@ -46,7 +46,7 @@ func TestJudgeFinds(t *testing.T) {
 		Linearizable         bool
 	}
 	good := []*write{begin(1, 10, "M1", 5), end(1, 100, "M1", "", 9)}
-	good[1].carriers = named(at(150), "n1", "n2")
+	good[1].carriers = carriersUntil(at(150), "n1", "n2")
 	tests := []struct {
 		name     string
 		writes   []*write
@@ -147,7 +147,7 @@ func TestJudgeFinds(t *testing.T) {
 
 // TestFirstWriteAfterIgnoresRefusals checks that firstWriteAfter counts neither a write that began
 // earlier nor a refusal, for which the leader does not need its disk.
-func TestFirstWrite(t *testing.T) {
+func TestFirstWriteAfterIgnoresRefusals(t *testing.T) {
 	zero := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	at := func(seconds int) time.Time { return zero.Add(time.Duration(seconds) * time.Second) }
 	b := newHistory()
@@ -163,7 +163,7 @@ func TestFirstWrite(t *testing.T) {
 	}
 }
 
-func named(until time.Time, nodes ...string) (out []*pb.Carrier) {
+func carriersUntil(until time.Time, nodes ...string) (out []*pb.Carrier) {
 	for _, n := range nodes {
 		out = append(out, &pb.Carrier{Node: n, Routers: []string{"recorder"}, Until: timestamppb.New(until)})
 	}
@@ -174,7 +174,7 @@ func named(until time.Time, nodes ...string) (out []*pb.Carrier) {
 // advertised or held after its end. The rule starts at second 10 and ends at second 20, through a
 // new link or a withdrawal. The router's final table is correct in every row. A node is "named" if
 // the response to that write lists it as possibly still carrying the rule.
-func TestEveryUpdateIsJudged(t *testing.T) {
+func TestEvaluateChecksUpdatesAfterRuleEnds(t *testing.T) {
 	key, err := flowspecKey("dst 198.18.1.0/28 => discard")
 	if err != nil {
 		t.Fatal(err)
@@ -203,7 +203,7 @@ func TestEveryUpdateIsJudged(t *testing.T) {
 		for _, byLink := range []bool{true, false} {
 			b := newHistory()
 			b.recordWrite(&write{id: "M1", keys: []flowspec.Key{key}, lifetime: time.Hour, calledAt: at(10), respondedAt: at(10)})
-			end := &write{id: "M1", isWithdrawal: !byLink, calledAt: at(20), respondedAt: at(20), carriers: named(at(row.deadline), "n1")}
+			end := &write{id: "M1", isWithdrawal: !byLink, calledAt: at(20), respondedAt: at(20), carriers: carriersUntil(at(row.deadline), "n1")}
 			if byLink {
 				end.link, b.linkWrites = netip.MustParsePrefix("198.18.1.4/30"), []*write{end}
 			} else {

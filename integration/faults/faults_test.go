@@ -17,7 +17,7 @@ import (
 
 // maxWriteGap is the longest permitted time without a successful write after the leader is lost. An
 // election takes a second or two, and the rest is a margin for slow machines.
-const writeGap = 30 * time.Second
+const maxWriteGap = 30 * time.Second
 
 // TestFaults injects every fault into one cluster, some of them many times, while clients write and
 // read. With -short it only kills one leader. Each fault is a subtest, which fails if the cluster
@@ -54,7 +54,7 @@ func TestFaults(t *testing.T) {
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			dir := keep(t)
+			dir := logDir(t)
 			if err := w.Keep(dir); err != nil {
 				t.Errorf("cannot keep the logs: %v", err)
 			}
@@ -83,11 +83,11 @@ func TestFaults(t *testing.T) {
 			break // The remaining faults would only fail as well.
 		}
 	}
-	t.Run("judgement", func(t *testing.T) { judgement(ctx, t, w) })
+	t.Run("judgement", func(t *testing.T) { checkHistory(ctx, t, w) })
 }
 
 // checkHistory ends the run, prints its score, and checks that it has no violations.
-func judgement(ctx context.Context, t *testing.T, w *faults.World) {
+func checkHistory(ctx context.Context, t *testing.T, w *faults.World) {
 	s, err := w.Finish(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -110,8 +110,8 @@ func judgement(ctx context.Context, t *testing.T, w *faults.World) {
 	if s.Writes < least || s.Reads < least || s.Updates < least {
 		t.Errorf("got %d writes, %d reads and %d updates, want at least %d of each for a meaningful run", s.Writes, s.Reads, s.Updates, least)
 	}
-	if n := len(s.Gaps); n > 0 && s.Gaps[n-1] > writeGap {
-		t.Errorf("longest time without a successful write = %v, want at most %v", s.Gaps[n-1], writeGap)
+	if n := len(s.Gaps); n > 0 && s.Gaps[n-1] > maxWriteGap {
+		t.Errorf("longest time without a successful write = %v, want at most %v", s.Gaps[n-1], maxWriteGap)
 	}
 }
 
@@ -130,7 +130,7 @@ func seed(t *testing.T) uint64 {
 }
 
 // logDir returns the directory for the logs of a failed run.
-func keep(t *testing.T) string {
+func logDir(t *testing.T) string {
 	t.Helper()
 	dir := os.Getenv("FAULTS_KEEP")
 	if dir == "" {

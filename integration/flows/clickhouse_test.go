@@ -35,13 +35,13 @@ const flowsTable = `CREATE TABLE flows (
 ) ENGINE = MergeTree ORDER BY (toStartOfFiveMinutes(TimeReceived), ExporterAddress, InIfName, OutIfName)`
 
 // clickHouseServer is a running ClickHouse.
-type engine struct {
+type clickHouseServer struct {
 	url  string
 	used atomic.Int64 // the processor time of all queries so far, in microseconds
 }
 
 // startClickHouse starts a ClickHouse server with an empty flows table.
-func startClickHouse(t *testing.T) *engine {
+func startClickHouse(t *testing.T) *clickHouseServer {
 	t.Helper()
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -69,7 +69,7 @@ func startClickHouse(t *testing.T) *engine {
 	if err != nil {
 		t.Fatalf("reading the port of ClickHouse: %v", err)
 	}
-	e := &engine{url: "http://127.0.0.1:" + strings.TrimSpace(port)}
+	e := &clickHouseServer{url: "http://127.0.0.1:" + strings.TrimSpace(port)}
 	// The column ExporterAddress needs this.
 	e.do(t, "SET allow_suspicious_low_cardinality_types = 1")
 	e.do(t, flowsTable)
@@ -77,7 +77,7 @@ func startClickHouse(t *testing.T) *engine {
 }
 
 // RoundTrip implements http.RoundTripper.
-func (e *engine) RoundTrip(r *http.Request) (*http.Response, error) {
+func (e *clickHouseServer) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := http.DefaultTransport.RoundTrip(r)
 	if err == nil {
 		n, _ := strconv.ParseInt(resp.Header.Get("X-CPU-Microseconds"), 10, 64)
@@ -86,7 +86,7 @@ func (e *engine) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-func (e *engine) do(t *testing.T, query string) {
+func (e *clickHouseServer) do(t *testing.T, query string) {
 	t.Helper()
 	resp, err := (&http.Client{Transport: e}).Post(e.url, "text/plain", strings.NewReader(query))
 	if err != nil {
@@ -119,16 +119,16 @@ func TestClickHouse(t *testing.T) {
 	}
 	e.do(t, "INSERT INTO flows VALUES "+strings.Join(values, ","))
 	store := clickhouse.New(clickhouse.Config{URL: e.url})
-	agree(t, store, simple, hour)
-	samplesAgree(t, store, simple, hour)
-	streamsAll(t, store, hour, len(all), 0)
+	checkSums(t, store, simple, hour)
+	checkSamples(t, store, simple, hour)
+	checkStream(t, store, hour, len(all), 0)
 	e.do(t, fmt.Sprint("ALTER TABLE flows ADD COLUMN SrcAS UInt32 DEFAULT ", uint32(sourceAS)))
-	streamsAll(t, store, hour, len(all), sourceAS)
-	showsSourceAS(t, store, hour.Add(time.Hour))
+	checkStream(t, store, hour, len(all), sourceAS)
+	checkSourceAS(t, store, hour.Add(time.Hour))
 	// Repeat the queries with akvorado's table of hourly sums.
 	e.do(t, `CREATE TABLE flows_1h0m0s ENGINE = SummingMergeTree((Bytes, Packets)) ORDER BY (TimeReceived, ExporterName, EType, Proto, InIfName, OutIfName, SamplingRate) AS
 		SELECT toStartOfHour(f.TimeReceived) AS TimeReceived, ExporterName, EType, Proto, InIfName, OutIfName, SamplingRate, f.Bytes AS Bytes, f.Packets AS Packets FROM flows AS f`)
-	agree(t, store, simple, hour)
+	checkSums(t, store, simple, hour)
 }
 
 // TestClickHouseCountsOnce checks that traffic that is sampled twice is counted once, and that the
@@ -171,7 +171,7 @@ func TestClickHouseCountsOnce(t *testing.T) {
 // in their order are not merged, also if the exporters have no names.
 //
 //suite:slow
-func TestClickHouseNames(t *testing.T) {
+func TestClickHouseGroupsByExporterAndInterfaces(t *testing.T) {
 	t.Parallel()
 	e := startClickHouse(t)
 	now := time.Now()
@@ -212,7 +212,7 @@ func TestClickHouseForwardingStatus(t *testing.T) {
 		e.do(t, fmt.Sprintf(`INSERT INTO flows (TimeReceived, Packets, Bytes, EType, DstAddr, SrcPort, ForwardingStatus)
 			VALUES (%d, 1, 100, 2048, '::ffff:192.0.2.1', %[2]d, %[2]d)`, hour.Unix()+int64(status), status))
 	}
-	statusesAgree(t, clickhouse.New(clickhouse.Config{URL: e.url}), hour)
+	checkStatuses(t, clickhouse.New(clickhouse.Config{URL: e.url}), hour)
 }
 
 // TestClickHouseSpeed checks that each query over 10 million flows stays within a budget of one
@@ -278,7 +278,7 @@ func TestClickHouseSpeed(t *testing.T) {
 }
 
 // checkStream checks that a replay gets every flow, in chronological order.
-func streamsAll(t *testing.T, store *clickhouse.Store, hour time.Time, want int, as uint32) {
+func checkStream(t *testing.T, store *clickhouse.Store, hour time.Time, want int, as uint32) {
 	t.Helper()
 	reader, err := store.NewReader(t.Context(), hour.Add(-24*time.Hour), hour.Add(24*time.Hour))
 	if err != nil {

@@ -52,7 +52,7 @@ func traffic(r *rand.Rand, from time.Time, exporter string, n int) []flow.Row {
 
 // checkSums checks that store returns the same sums as the in-memory store simple, which holds the
 // same flows.
-func agree(t *testing.T, store flow.Store, simple *flowstest.Store, from time.Time) {
+func checkSums(t *testing.T, store flow.Store, simple *flowstest.Store, from time.Time) {
 	t.Helper()
 	links := []string{"src 198.18.0.0/31", "src 198.18.0.2/31", "src 198.18.4.8/31", "src 2001:db8::/64"}
 	for _, row := range []struct {
@@ -116,7 +116,7 @@ func agree(t *testing.T, store flow.Store, simple *flowstest.Store, from time.Ti
 // checkSamples checks that a store's sample records add up to the traffic. Without downsampling
 // their bytes must match exactly. With downsampling their weights must add up to the number of
 // records.
-func samplesAgree(t *testing.T, store flow.Sampler, simple *flowstest.Store, from time.Time) {
+func checkSamples(t *testing.T, store flow.Sampler, simple *flowstest.Store, from time.Time) {
 	t.Helper()
 	q := flow.SampleQuery{From: from, To: from.Add(time.Hour), Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8:2::2/128")}}
 	want, err := simple.Sum(t.Context(), q.AsQuestion())
@@ -149,7 +149,7 @@ var forwardingStatuses = map[uint16]flow.Status{0: 0, 64: flow.Forwarded, 66: fl
 
 // checkStatuses checks the statuses that store returns. It must have one flow to 192.0.2.1 for each
 // of forwardingStatuses, with the status code as its source port.
-func statusesAgree(t *testing.T, store flow.Sampler, from time.Time) {
+func checkStatuses(t *testing.T, store flow.Sampler, from time.Time) {
 	t.Helper()
 	samples, err := store.Sample(t.Context(), flow.SampleQuery{From: from, To: from.Add(time.Hour), Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}, Limit: 100})
 	if err != nil {
@@ -165,10 +165,10 @@ func statusesAgree(t *testing.T, store flow.Sampler, from time.Time) {
 }
 
 // checkSourceAS checks that sourceAS is the top source AS of the current traffic to 192.0.2.1.
-func showsSourceAS(t *testing.T, store flow.Sampler, now time.Time) {
+func checkSourceAS(t *testing.T, store flow.Sampler, now time.Time) {
 	t.Helper()
 	load, err := impact.DescribeLoad(t.Context(), store, []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}, time.Hour, now)
-	succeed(t, err)
+	mustSucceed(t, err)
 	for _, b := range load.GetComposition() {
 		if b.GetDimension() == "source_as" && b.GetParts()[0].GetValue() == fmt.Sprint("AS", uint32(sourceAS)) {
 			return

@@ -60,21 +60,21 @@ func TestNfdump(t *testing.T) {
 		simple.Add(all...)
 	}
 	store := nfdump.New(nfdump.Config{Directories: dirs, Zone: time.UTC})
-	agree(t, store, simple, hour)
-	samplesAgree(t, store, simple, hour)
+	checkSums(t, store, simple, hour)
+	checkSamples(t, store, simple, hour)
 	if err := store.Check(t.Context(), time.Now()); err != nil {
 		t.Error(err)
 	}
 	dir := filepath.Join(top, "status")
 	capture(t, dir, statusDatagrams())
 	store = nfdump.New(nfdump.Config{Directories: []string{dir}, Zone: time.UTC})
-	statusesAgree(t, store, hour)
+	checkStatuses(t, store, hour)
 	// Renamed to an earlier hour, the file counts as complete, and its flows are spread over its
 	// period.
 	const name = "nfcapd.200601021504"
 	earlier := hour.Add(-time.Hour)
-	succeed(t, os.Rename(filepath.Join(dir, hour.Format(name)), filepath.Join(dir, earlier.Format(name))))
-	showsSourceAS(t, store, earlier.Add(5*time.Minute))
+	mustSucceed(t, os.Rename(filepath.Join(dir, hour.Format(name)), filepath.Join(dir, earlier.Format(name))))
+	checkSourceAS(t, store, earlier.Add(5*time.Minute))
 }
 
 // statusDatagrams returns the flows that checkStatuses expects, followed by a datagram without

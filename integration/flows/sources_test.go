@@ -45,7 +45,7 @@ type export struct {
 	flows uint64
 }
 
-func succeed(t *testing.T, err error) {
+func mustSucceed(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -98,13 +98,13 @@ func recording() (exports []export) {
 
 func replayConfig(t *testing.T) (cfg replay.Config) {
 	text, err := os.ReadFile("../../cmd/tidegate/defaults/policies.yaml")
-	succeed(t, err)
+	mustSucceed(t, err)
 	text = append(text, "\n---\n{kind: Router, name: edge, address: 192.0.2.1, asn: 64500, group: edge, validation: ibgp-9117, profile: bird, max_prefix: 3000}"...)
 	for i := range 3 {
 		text = fmt.Appendf(text, "\n---\n{kind: Customer, id: c%d, official: [%s/24], capacity: 1Gbps}", i, sim.CustomerHost(i, 0))
 	}
 	documents, err := manifest.Parse("inventory.yaml", text)
-	succeed(t, err)
+	mustSucceed(t, err)
 	cfg.Documents = manifest.Protos(documents)
 	cfg.Detect = detect.Config{Memory: 32 << 20}
 	cfg.Decode.Sampling = map[netip.Prefix]uint64{netip.MustParsePrefix("127.0.0.1/32"): rate}
@@ -114,7 +114,7 @@ func replayConfig(t *testing.T) (cfg replay.Config) {
 // TestReplaySourcesMatchLiveCollector checks that the same datagrams cause the same mitigations
 // when they arrive by UDP as when they are replayed from a capture, from the files of the nfcapd in
 // PATH, or from Kafka.
-func TestSourcesAgree(t *testing.T) {
+func TestReplaySourcesMatchLiveCollector(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("nfcapd"); err != nil {
 		routers.Missing(t, "nfdump")
@@ -127,7 +127,7 @@ func TestSourcesAgree(t *testing.T) {
 	stored, shuffled := throughNfcapd(t, exports)
 	files := func(path string, until time.Time) []replay.Source {
 		sources, err := replay.Files(t.Context(), []string{path}, recordingStart, until, t.Errorf)
-		succeed(t, err)
+		mustSucceed(t, err)
 		return sources
 	}
 	if n := len(files(stored, recordingStart.Add(-time.Hour))); n > 0 {
@@ -140,7 +140,7 @@ func TestSourcesAgree(t *testing.T) {
 		"Kafka":                throughKafka(t, exports),
 	} {
 		var result replay.Result
-		succeed(t, replay.Run(t.Context(), replay.Options{Config: replayConfig(t)}, sources, &result))
+		mustSucceed(t, replay.Run(t.Context(), replay.Options{Config: replayConfig(t)}, sources, &result))
 		got := slices.DeleteFunc(result.Attacks, func(a *replay.Attack) bool { return len(a.Rules) == 0 })
 		if len(got) != len(want) || len(result.Notes) > 0 {
 			t.Errorf("%s: got %d mitigated attacks and notes %q, want %d and no notes", name, len(got), result.Notes, len(want))
@@ -175,56 +175,56 @@ func collect(t *testing.T, exports []export) map[string]replay.Attack {
 		}
 	}
 	pipeline, err := replay.NewPipeline(cfg, recordingStart, log)
-	succeed(t, err)
+	mustSucceed(t, err)
 	var clock atomic.Pointer[time.Time]
 	clock.Store(&recordingStart)
 	c, err := collector.NewWithClock(collector.Config{
 		Listen: []string{"127.0.0.1:0"}, Dir: t.TempDir(), Minutes: 30, Memory: 16 << 20, Sampling: cfg.Decode.Sampling,
 		Tap: pipeline.Detector.AddAll, Calm: pipeline.Detector.Calm,
 	}, log, func() time.Time { return *clock.Load() })
-	succeed(t, err)
+	mustSucceed(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	done := make(chan error)
 	go func() { done <- c.Run(ctx) }()
 	defer func() {
 		cancel()
-		succeed(t, <-done)
+		mustSucceed(t, <-done)
 	}()
 	conn, err := net.Dial("udp", c.Addresses()[0])
-	succeed(t, err)
+	mustSucceed(t, err)
 	defer conn.Close()
 	var sent uint64
 	for i, e := range exports {
 		clock.Store(&e.at)
 		_, err := conn.Write(e.data)
-		succeed(t, err)
+		mustSucceed(t, err)
 		sent += e.flows
 		if i+1 < len(exports) && exports[i+1].at.Equal(e.at) {
 			continue
 		}
-		succeed(t, routers.Until(ctx, time.Millisecond, func(context.Context) error {
+		mustSucceed(t, routers.Until(ctx, time.Millisecond, func(context.Context) error {
 			if heard := c.Status().Exporters; len(heard) == 0 || heard[0].Flows < sent {
 				return fmt.Errorf("the collector has not read %d flows", sent)
 			}
 			return nil
 		}))
-		succeed(t, pipeline.Step(ctx, e.at.Truncate(time.Second).Add(time.Second)))
+		mustSucceed(t, pipeline.Step(ctx, e.at.Truncate(time.Second).Add(time.Second)))
 	}
 	return attacks
 }
 
 func throughCapture(t *testing.T, exports []export) (path string) {
 	file, err := os.Create(filepath.Join(t.TempDir(), "flows.pcap"))
-	succeed(t, err)
+	mustSucceed(t, err)
 	defer file.Close()
 	writer := pcapgo.NewWriter(file)
-	succeed(t, writer.WriteFileHeader(math.MaxUint16, layers.LinkTypeEthernet))
+	mustSucceed(t, writer.WriteFileHeader(math.MaxUint16, layers.LinkTypeEthernet))
 	for _, e := range exports {
 		frame := sim.Frame(sim.Flow{Source: sim.RouterAddress(0), Destination: sim.RouterAddress(1), Protocol: 17, SourcePort: 50000}, len(e.data))
 		// The UDP length field.
 		binary.BigEndian.PutUint16(frame[len(frame)-4:], uint16(8+len(e.data)))
 		frame = append(frame, e.data...)
-		succeed(t, writer.WritePacket(gopacket.CaptureInfo{Timestamp: e.at, CaptureLength: len(frame), Length: len(frame)}, frame))
+		mustSucceed(t, writer.WritePacket(gopacket.CaptureInfo{Timestamp: e.at, CaptureLength: len(frame), Length: len(frame)}, frame))
 	}
 	return file.Name()
 }
@@ -245,7 +245,7 @@ func throughNfcapd(t *testing.T, exports []export) (stored, shuffled string) {
 		}
 	}
 	shuffled = filepath.Join(t.TempDir(), "shuffled")
-	succeed(t, exec.CommandContext(t.Context(), "nfdump", "-R", stored, "-O", "bytes", "-w", shuffled).Run())
+	mustSucceed(t, exec.CommandContext(t.Context(), "nfdump", "-R", stored, "-O", "bytes", "-w", shuffled).Run())
 	return stored, shuffled
 }
 
@@ -256,7 +256,7 @@ func throughKafka(t *testing.T, exports []export) []replay.Source {
 	broker := kfake.MustCluster(kfake.NumBrokers(1), kfake.SeedTopics(3, "flows"))
 	t.Cleanup(broker.Close)
 	producer, err := kgo.NewClient(kgo.SeedBrokers(broker.ListenAddrs()...), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
-	succeed(t, err)
+	mustSucceed(t, err)
 	defer producer.Close()
 	source := sim.RouterAddress(0).As16()
 	var records []*kgo.Record
@@ -267,8 +267,8 @@ func throughKafka(t *testing.T, exports []export) []replay.Source {
 		b = protowire.AppendVarint(protowire.AppendTag(b, decoderField, protowire.VarintType), netFlow)
 		records = append(records, &kgo.Record{Topic: "flows", Value: b})
 	}
-	succeed(t, producer.ProduceSync(t.Context(), records...).FirstErr())
+	mustSucceed(t, producer.ProduceSync(t.Context(), records...).FirstErr())
 	sources, err := replay.Kafka(t.Context(), &kafka.Config{Brokers: broker.ListenAddrs(), Topic: "flows"}, recordingStart)
-	succeed(t, err)
+	mustSucceed(t, err)
 	return sources
 }

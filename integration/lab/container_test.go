@@ -182,13 +182,13 @@ func TestContainers(t *testing.T) {
 		})
 	}
 	e.must(t, "docker-compose", "--file", "compose.yml", "down")
-	testNode(t, e, shape)
+	checkContainerlabNode(t, e, shape)
 }
 
 // checkContainerlabNode starts the topology's customer1 as containerlab would, as far as that is
 // possible without containerlab. The container gets only the capabilities and settings in the
 // topology file.
-func testNode(t *testing.T, e *engine, shape *topology.Topology) {
+func checkContainerlabNode(t *testing.T, e *engine, shape *topology.Topology) {
 	i := slices.IndexFunc(shape.Nodes, func(n topology.Spec) bool { return n.Name == "customer1" })
 	node := shape.Nodes[i]
 	argv := []string{"docker", "run", "--detach", "--name", node.Name, "--cap-add", "NET_ADMIN", "--cap-add", "NET_RAW"}

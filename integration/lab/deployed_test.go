@@ -104,7 +104,7 @@ func TestDeployedContainers(t *testing.T) {
 	e := startEngine(t)
 	e.must(t, "./witness.sh")
 	e.must(t, "sh", "-c", frrImage)
-	dir := ownLab(t, e)
+	dir := copyLabWithFRR(t, e)
 	deploy(t, e, filepath.Join(dir, TopologyFile), map[string]string{"witness": "tidegate-witness:latest", "edge2": "tidegate-frr:latest"})
 
 	drills := filepath.Join(e.dir, "drills")
@@ -148,7 +148,7 @@ func copyLab(t *testing.T, e *engine) string {
 }
 
 // copyLabWithFRR is like copyLab, but replaces edge2 with FRR.
-func ownLab(t *testing.T, e *engine) string {
+func copyLabWithFRR(t *testing.T, e *engine) string {
 	t.Helper()
 	dir := copyLab(t, e)
 	if err := os.Symlink(program(t), filepath.Join(dir, "tidegate")); err != nil {

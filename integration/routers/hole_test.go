@@ -22,7 +22,7 @@ func sample(t *testing.T, name string) []byte {
 
 // TestParseBlackholeRoutes checks the parsers of blackhole routes with output from BIRD 2.0.12 and
 // FRR 8.4.4.
-func TestParseHoles(t *testing.T) {
+func TestParseBlackholeRoutes(t *testing.T) {
 	hole := func(prefix, hop string, med uint32, discards bool) Hole {
 		return Hole{
 			Prefix: netip.MustParsePrefix(prefix), NextHop: netip.MustParseAddr(hop), MED: med,

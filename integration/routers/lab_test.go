@@ -56,7 +56,7 @@ func rulesOf(t *testing.T, texts []string) []flowspec.Rule {
 
 // expectedPaths returns the paths that a router should show if each neighbour in from announces the
 // rules. shown converts a rule to the form in which the router displays it.
-func expect(rules []flowspec.Rule, shown func(flowspec.Rule) flowspec.Rule, from ...netip.Addr) []Seen {
+func expectedPaths(rules []flowspec.Rule, shown func(flowspec.Rule) flowspec.Rule, from ...netip.Addr) []Seen {
 	var out []Seen
 	for _, r := range rules {
 		for _, a := range from {
@@ -113,12 +113,12 @@ func TestParsers(t *testing.T) {
 		parse func(*testing.T) ([]Seen, error)
 		want  []Seen
 	}{
-		{"frr", both(parseFRR, "frr4.txt", "frr6.txt"), expect(all, (&frr{}).Shown, netip.Addr{}, netip.Addr{})},
-		{"bird", both(parseBIRD, "bird4.txt", "bird6.txt"), expect(all, (&bird{}).Shown, one, two)},
+		{"frr", both(parseFRR, "frr4.txt", "frr6.txt"), expectedPaths(all, (&frr{}).Shown, netip.Addr{}, netip.Addr{})},
+		{"bird", both(parseBIRD, "bird4.txt", "bird6.txt"), expectedPaths(all, (&bird{}).Shown, one, two)},
 		{
 			"gobgpd",
 			both(func(f flowspec.Family, s string) ([]Seen, error) { return parseGoBGP(f, []byte(s)) }, "gobgpd4.json", "gobgpd6.json"),
-			expect(later, (&gobgpd{}).Shown, one),
+			expectedPaths(later, (&gobgpd{}).Shown, one),
 		},
 		{"exabgp", func(t *testing.T) ([]Seen, error) {
 			var r exabgpRIB
@@ -128,7 +128,7 @@ func TestParsers(t *testing.T) {
 				}
 			}
 			return fullyParsedPaths("exabgp", r.entries(), nil)
-		}, expect(later, (&exabgp{}).Shown, one)},
+		}, expectedPaths(later, (&exabgp{}).Shown, one)},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			got, err := tt.parse(t)
@@ -144,7 +144,7 @@ func TestParsers(t *testing.T) {
 
 // TestExaBGPTableBeforeWithdrawals checks the table before the first withdrawal in the sample, to
 // detect a parser that drops too many rules.
-func TestExaBGPBefore(t *testing.T) {
+func TestExaBGPTableBeforeWithdrawals(t *testing.T) {
 	var r exabgpRIB
 	for line := range bytes.Lines(readSample(t, "exabgp.json")) {
 		if bytes.Contains(line, []byte(`"withdraw"`)) {
@@ -155,7 +155,7 @@ func TestExaBGPBefore(t *testing.T) {
 		}
 	}
 	one, two := netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("127.0.0.2")
-	all := expect(rulesOf(t, captured), Plain, one)
+	all := expectedPaths(rulesOf(t, captured), Plain, one)
 	got, err := fullyParsedPaths("exabgp", r.entries(), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -172,7 +172,7 @@ func TestExaBGPBefore(t *testing.T) {
 
 // TestParsersReadEveryAction checks that the parsers read every action in the notation that each
 // router really printed.
-func TestParsersActions(t *testing.T) {
+func TestParsersReadEveryAction(t *testing.T) {
 	const (
 		birdLine = "flow6 { dst 2001:db8::1/128; next header 17; }  [n0 15:58:49.911 from 127.0.0.1] * (100) [AS65001i]\n\tType: BGP univ\n\t"
 		match6   = "dst 2001:db8::1/128 proto udp => "
@@ -232,7 +232,7 @@ func TestParsersActions(t *testing.T) {
 
 // TestUnparsableEntryKeepsItsOwnError checks that a parse error is attached to the affected entry,
 // and that the other entries are still parsed.
-func TestEntries(t *testing.T) {
+func TestUnparsableEntryKeepsItsOwnError(t *testing.T) {
 	entries := parseFRREntries(flowspec.IPv4, "BGP flowspec entry: (flags 0x418)\n\tDestination Address 192.0.2.1/32\n\tUNK:128, 12\n\nBGP flowspec entry: (flags 0x418)\n\tDestination Address 192.0.2.2/32\n\tFS:rate 0.000000\n")
 	if len(entries) != 2 || entries[0].Err == nil || entries[1].Err != nil {
 		t.Fatalf("parseFRREntries() = %+v, want two entries, only the first with an error", entries)
@@ -248,7 +248,7 @@ func TestEntries(t *testing.T) {
 
 // TestParsersRejectUnknownOutput checks that the parsers return an error for output that they do
 // not understand. If they skipped it, other tests would compare less than they claim.
-func TestParsersRefuse(t *testing.T) {
+func TestParsersRejectUnknownOutput(t *testing.T) {
 	flow := func(component string) string {
 		return `{"type":"update","neighbor":{"address":{"peer":"127.0.0.1"},"message":{"update":{"announce":{"ipv4 flow":{"no-nexthop":[{` + component + `}]}}}}}}`
 	}

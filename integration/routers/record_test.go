@@ -15,7 +15,7 @@ import (
 // TestFollowGoBGPDropsRulesOfEndedSession checks that followGoBGP ignores a rule that it reads
 // after the rule's session has ended. This can happen because gobgpd logs sessions and rules to
 // separate files.
-func TestRulesOfAnEndedSession(t *testing.T) {
+func TestFollowGoBGPDropsRulesOfEndedSession(t *testing.T) {
 	const (
 		up   = `{"Key":"10.99.0.3","msg":"Peer Up"}` + "\n"
 		down = `{"Key":"10.99.0.3","msg":"Peer Down"}` + "\n"
