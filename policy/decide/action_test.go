@@ -78,19 +78,19 @@ func TestActionOnTheWire(t *testing.T) {
 			w := newWorld(t)
 			m := w.must(policy.Mitigated, reason.Started, order(row.action, targets...)).Mitigations[0]
 			if len(m.Rules) != 2 || m.Action != row.action {
-				t.Fatalf("%d rules, action %+v", len(m.Rules), m.Action)
+				t.Fatalf("got %d rules with action %+v, want 2 with %+v", len(m.Rules), m.Action, row.action)
 			}
 			for _, rule := range m.Rules {
 				if diff := cmp.Diff(row.want, rule.Actions, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
 					t.Errorf("actions (-want +got):\n%s", diff)
 				}
 				if err := rule.Validate(); err != nil {
-					t.Errorf("no rule for a router: %v", err)
+					t.Errorf("rule.Validate() = %v, want nil", err)
 				}
 			}
 			for _, r := range w.s.Wanted(policy.WantedInput{}).Set.Routes {
 				if r.Kind != wanted.FlowSpec {
-					t.Errorf("%s is announced as kind %d", r.Rule, r.Kind)
+					t.Errorf("%s is announced as kind %d, want FlowSpec", r.Rule, r.Kind)
 				}
 			}
 		})
@@ -133,10 +133,10 @@ func TestActionRefused(t *testing.T) {
 			doc := &inventory.Policy{Name: "p", Action: row.action}
 			for who, v := range map[string][]reason.Violation{"order": d.Violations, "policy": doc.Validate()} {
 				if len(v) == 0 {
-					t.Fatalf("%s: no violation", who)
+					t.Fatalf("%s: got no violation, want %q", who, row.want)
 				}
 				if got := v[0].Field + ": " + v[0].Problem; !strings.HasPrefix(got, row.want) || v[0].Fix == "" {
-					t.Errorf("%s: %q; %q, want %q and a fix", who, got, v[0].Fix, row.want)
+					t.Errorf("%s: violation = %q with fix %q, want prefix %q and a fix", who, got, v[0].Fix, row.want)
 				}
 			}
 		})
@@ -172,11 +172,11 @@ func TestActionPrecedence(t *testing.T) {
 					n++
 					first, _ := s.Mitigation(r.Owners[0])
 					if len(r.Owners) != 2 || first.Action != b {
-						t.Errorf("%s: %+v and %+v: owners %v, announced is %+v", name, a, b, r.Owners, first.Action)
+						t.Errorf("%s: %+v and %+v: owners = %v, announced action = %+v, want 2 owners and the second action", name, a, b, r.Owners, first.Action)
 					}
 				}
 				if n != 1 {
-					t.Errorf("%d routes", n)
+					t.Errorf("%s: %+v and %+v: got %d routes, want 1", name, a, b, n)
 				}
 			}
 		}
@@ -224,7 +224,7 @@ func TestShielding(t *testing.T) {
 			}
 			notes := strings.Join(w.must(policy.Mitigated, reason.Started, order(row.then, row.thenAt)).Mitigations[0].Notes, "\n")
 			if !strings.Contains(notes, row.note) || row.note == "" && strings.Contains(notes, "M1") {
-				t.Errorf("notes %q, want %q", notes, row.note)
+				t.Errorf("notes = %q, want substring %q (if that is empty, no mention of M1)", notes, row.note)
 			}
 		})
 	}
@@ -242,37 +242,37 @@ func TestBlackhole(t *testing.T) {
 		p, _ := r.Rule.Match.Destination()
 		got = append(got, p.String())
 		if r.Kind != wanted.RTBH || r.Key != wanted.RTBHKey(p) || len(r.Rule.Match.Components) != 1 || len(r.Rule.Actions) != 0 {
-			t.Errorf("route %+v", r)
+			t.Errorf("route = %+v, want an RTBH route with an RTBH key, only a destination and no actions", r)
 		}
 		if route, ok := w.s.Route(r.Key); !ok || route.Kind != wanted.RTBH {
-			t.Errorf("route of %q: %+v", r.Key, route)
+			t.Errorf("Route(%q) = %+v, want an RTBH route", r.Key, route)
 		}
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("routes (-want +got):\n%s", diff)
 	}
 	if len(m.Cut.Exempt) != 2 || !strings.Contains(strings.Join(m.Notes, "\n"), "discards everything") {
-		t.Errorf("exempt %v, notes %q", m.Cut.Exempt, m.Notes)
+		t.Errorf("exempt prefixes = %v, notes = %q, want 2 prefixes and a note with \"discards everything\"", m.Cut.Exempt, m.Notes)
 	}
 	if n, of := w.s.RouteCount(wanted.RTBH, flowspec.IPv4, "edge"), w.s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "edge"); n != 6 || of != 0 {
-		t.Errorf("%d blackhole routes and %d rules", n, of)
+		t.Errorf("got %d RTBH routes and %d FlowSpec rules, want 6 and 0", n, of)
 	}
 	for _, r := range set.Routers {
 		if carries := map[bool]wanted.Kind{true: wanted.RTBH, false: wanted.FlowSpec}[r.Name == "bh-1"]; r.Carries != carries || (r.DiscardIPv4 == netip.MustParseAddr("192.0.2.1")) != (r.Name == "bh-1") || r.Name == "bh-1" && r.IPv6 {
-			t.Errorf("router %+v", r)
+			t.Errorf("router = %+v, want bh-1 to carry IPv4 RTBH with next hop 192.0.2.1, and all others FlowSpec", r)
 		}
 	}
 	// A rule for the same address is another route, and neither shields the other.
 	w.must(policy.Mitigated, reason.Started, limit(1e6, "203.0.113.16/32"))
 	if n := w.s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "edge"); n != 1 {
-		t.Errorf("%d rules", n)
+		t.Errorf("after starting a rate limit: got %d FlowSpec rules, want 1", n)
 	}
 	// Protection that is added narrows it in the same entry.
 	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "new", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("203.0.113.18/31")},
 	}})
 	if fmt.Sprint(d.Plan.Narrowed) != "[1]" || len(w.mitigation(1).Rules) != 4 || w.s.RouteCount(wanted.RTBH, flowspec.IPv4, "edge") != 4 {
-		t.Errorf("plan %+v, rules %v", d.Plan, w.mitigation(1).Rules)
+		t.Errorf("after adding a protected block: plan = %+v, rules = %v, want M1 narrowed to 4 RTBH routes", d.Plan, w.mitigation(1).Rules)
 	}
 	w.must(policy.Merged, reason.AlreadyActive, blackhole("203.0.113.0/28", "203.0.113.16/30", "198.51.100.252/30"))
 	// Stricter safeguards do not leave a route behind that every guard would refuse.
@@ -281,7 +281,7 @@ func TestBlackhole(t *testing.T) {
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
 	w.must(policy.Mitigated, reason.Started, blackhole("203.0.113.32/30"))
 	if _, ok := w.s.Route(wanted.RTBHKey(pfx("203.0.113.32/30"))); !ok {
-		t.Error("no route for the /30")
+		t.Error("got no RTBH route for 203.0.113.32/30, want one")
 	}
 	refused := w.must(policy.Refused, reason.RTBHTooWide, &decide.ApplyRequest{Documents: []inventory.Document{inventory.DefaultSafeguards()}})
 	expectText(t, refused.Verdict.Reason, "M3", "203.0.113.32/30", "withdraw it first")
@@ -293,7 +293,7 @@ func TestBlackholePolicy(t *testing.T) {
 	w := newWorld(t, without(nil, blackholer("bh-1", "127.0.0.21", 100, flowspec.IPv4), bh)...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.8/31"))).Mitigations[0]
 	if len(m.Rules) != 2 || len(m.Variants) != 1 || len(m.Variants[0].Components) != 0 || len(m.Notes) != 1 {
-		t.Errorf("rules %v, variants %v, notes %q", m.Rules, m.Variants, m.Notes)
+		t.Errorf("rules = %v, variants = %v, notes = %q, want 2 rules, 1 empty variant and 1 note", m.Rules, m.Variants, m.Notes)
 	}
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.9/32")))
 	w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.8/31")))
@@ -303,6 +303,6 @@ func TestBlackholePolicy(t *testing.T) {
 	// A policy of blackholes that no router would hear is a slip.
 	d := newWorld(t).decide(&decide.ApplyRequest{Documents: []inventory.Document{bh}})
 	if d.Verdict.Reason.Code != reason.Malformed || !strings.Contains(d.Verdict.Reason.Text, "carries: rtbh") {
-		t.Errorf("%+v", d.Verdict)
+		t.Errorf("verdict = %+v, want Malformed with \"carries: rtbh\"", d.Verdict)
 	}
 }

@@ -92,6 +92,6 @@ func TestFieldNames(t *testing.T) {
 		}
 	}
 	if len(odd) > 0 {
-		t.Errorf("these names are cut at single letters: %q", odd)
+		t.Errorf("field names with a single-letter part = %q, want none", odd)
 	}
 }

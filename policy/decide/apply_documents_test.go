@@ -34,7 +34,7 @@ func TestJudgedBefore(t *testing.T) {
 		{"the customer that is in the way is removed", []inventory.Document{&inventory.Customer{ID: "new", Name: "New", Within: "uni-a", Official: pfxs("203.0.114.0/24")}}, func(w *world) {
 			d := w.decide(&decide.ApplyRequest{Documents: without([]string{"lab-b"}), Prune: true})
 			if d.Verdict.Kind != policy.Mitigated {
-				w.t.Fatalf("%+v", d.Verdict)
+				w.t.Fatalf("removing lab-b: verdict = %+v, want Mitigated", d.Verdict)
 			}
 		}, reason.Applied},
 	} {
@@ -46,13 +46,13 @@ func TestJudgedBefore(t *testing.T) {
 			e := policy.Entry{Index: w.index + 1, At: w.now, By: w.by}
 			want, got := decide.Decide(w.s, r, e), decide.Decide(w.s, judged, e)
 			if got.Verdict.Reason.Code != row.code {
-				t.Errorf("%s: %s", got.Verdict.Reason.Code, got.Verdict.Reason.Text)
+				t.Errorf("reason = %s (%s), want %s", got.Verdict.Reason.Code, got.Verdict.Reason.Text, row.code)
 			}
 			if diff := cmp.Diff(want, got, prefixes(), cmp.Exporter(func(reflect.Type) bool { return true })); diff != "" {
-				t.Errorf("judged at once and before (-want +got):\n%s", diff)
+				t.Errorf("decision on the prevalidated request (-want +got):\n%s", diff)
 			}
 			if again := decide.Decide(w.s, judged, e); !cmp.Equal(got.Plan, again.Plan, prefixes()) || len(again.Changes) != len(got.Changes) {
-				t.Error("decided twice, it is not the same")
+				t.Errorf("second Decide: plan %+v with %d changes, want %+v with %d", again.Plan, len(again.Changes), got.Plan, len(got.Changes))
 			}
 		})
 	}

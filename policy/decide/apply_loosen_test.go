@@ -72,7 +72,7 @@ func TestLoosening(t *testing.T) {
 		w := newWorld(t, append(stock(), guarded(func(*inventory.Safeguards) {}))...).as("admin/root")
 		d := w.decide(&decide.ApplyRequest{Documents: stock(), Prune: true})
 		if d.Verdict.Kind != policy.AwaitsApproval {
-			t.Fatalf("%s: %s", d.Verdict.Reason.Code, d.Verdict.Reason.Text)
+			t.Fatalf("verdict = %s (%s), want AwaitsApproval", d.Verdict.Reason.Code, d.Verdict.Reason.Text)
 		}
 		expectText(t, d.Verdict.Reason, "approval_addresses is switched off", "approval_removals becomes 100")
 	})
@@ -194,7 +194,7 @@ func TestApprovedStepGoesOn(t *testing.T) {
 				}
 				d := w.as(bob).decide(&decide.ApproveRequest{Mitigation: 1, BreakGlass: breakGlass, Report: row.report})
 				if d.Verdict.Reason.Code != want {
-					t.Fatalf("%s: %s, want %s", d.Verdict.Reason.Code, d.Verdict.Reason.Text, want)
+					t.Fatalf("break-glass %t: reason = %s (%s), want %s", breakGlass, d.Verdict.Reason.Code, d.Verdict.Reason.Text, want)
 				}
 				expectText(t, d.Verdict.Reason, row.text)
 			})
@@ -215,7 +215,7 @@ func TestHeldIsSaid(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "half of its addresses or more")
 	d = w.must(policy.Merged, reason.Repetition, signal("a", 4, attack.VectorCarpetBombing, carpet))
 	if want := "M1 is already active for this attack"; d.Verdict.Reason.Text != want {
-		t.Errorf("%q, want %q", d.Verdict.Reason.Text, want)
+		t.Errorf("verdict on a report of all targets = %q, want %q", d.Verdict.Reason.Text, want)
 	}
 }
 
@@ -242,10 +242,10 @@ func TestAuditOutcome(t *testing.T) {
 	} {
 		w.as(step.by).decide(step.req)
 		if got := outcome(step.objects...); got != step.want {
-			t.Errorf("step %d: %q, want %q", i, got, step.want)
+			t.Errorf("step %d: AuditOutcome(%q) = %q, want %q", i, step.objects, got, step.want)
 		}
 	}
 	if got := outcome("Mitigation/M99", "Mitigation/", "Policy/steps", "Approval/Ax"); got != "" {
-		t.Errorf("of what is not known: %q", got)
+		t.Errorf("AuditOutcome of unknown objects = %q, want \"\"", got)
 	}
 }

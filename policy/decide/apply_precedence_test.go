@@ -70,7 +70,7 @@ func TestApplyKeepsOrder(t *testing.T) {
 			flood.Match = udp(t, 0)
 			w.must(policy.Mitigated, reason.Started, flood)
 			if n := w.passes(row.discard); n != 0 {
-				t.Fatalf("the flood passes to %d addresses before the change", n)
+				t.Fatalf("before the apply: the flood reaches %d addresses, want 0", n)
 			}
 			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: row.apply})
 			protected := 0
@@ -80,12 +80,12 @@ func TestApplyKeepsOrder(t *testing.T) {
 				}
 			}
 			if n := w.passes(row.discard); n != protected {
-				t.Errorf("the flood passes to %d addresses, of which %d are protected:\n%s", n, protected, strings.Join(w.stories(), "\n"))
+				t.Errorf("after the apply: the flood reaches %d addresses, want only the %d protected ones:\n%s", n, protected, strings.Join(w.stories(), "\n"))
 			}
 			digest := w.s.Digest()
 			w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: row.apply})
 			if w.s.Digest() != digest {
-				t.Error("the same documents again changed something")
+				t.Error("repeating the apply changed the state digest, want it unchanged")
 			}
 			// When the discard ends, the limit goes on wherever it was not taken away.
 			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
@@ -133,12 +133,12 @@ func TestApplyGivesUpLittle(t *testing.T) {
 			"plan": strings.Join(d.Plan.GivesUp, "\n"), "answer": d.Verdict.Reason.Text, "notes": strings.Join(m.Notes, "\n"), "story": m.History[len(m.History)-1].Text,
 		} {
 			if !strings.Contains(text, said) {
-				t.Errorf("the %s of M%d do not say %q: %s", what, id, said, text)
+				t.Errorf("M%d: %s = %q, want substring %q", id, what, text, said)
 			}
 		}
 	}
 	if !slices.ContainsFunc(d.Plan.GivesUp, func(s string) bool { return strings.Contains(s, "at any rate, where all had 80Mbps in sum") }) {
-		t.Errorf("the rate is not said: %q", d.Plan.GivesUp)
+		t.Errorf("Plan.GivesUp = %q, want an entry with \"at any rate, where all had 80Mbps in sum\"", d.Plan.GivesUp)
 	}
 }
 
@@ -159,7 +159,7 @@ func TestRedirectTargetBecomesProtected(t *testing.T) {
 			w.must(policy.Mitigated, reason.Started, divertToScrubber("192.0.2.1", "203.0.113.7/32"))
 			d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{row.add}})
 			if ended := w.mitigation(1).Phase == policy.Over; ended != row.ends || len(d.Plan.GivesUp) > 0 != row.ends {
-				t.Errorf("ended %v, want %v; it gives up %q", ended, row.ends, d.Plan.GivesUp)
+				t.Errorf("M1 ended = %v, want %v; Plan.GivesUp = %q, want entries only if it ends", ended, row.ends, d.Plan.GivesUp)
 			}
 		})
 	}

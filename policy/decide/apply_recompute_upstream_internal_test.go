@@ -39,13 +39,13 @@ func TestUpstreamGoneStepsBack(t *testing.T) {
 		&policy.PutDocument{Document: uni}, &policy.PutDocument{Document: router}, &policy.PutDocument{Document: provider}, &policy.PutMitigation{Mitigation: m})
 	d := Decide(s, &ApplyRequest{Deletes: []inventory.DocumentRef{{Kind: inventory.KindUpstream, Name: "a"}}}, policy.Entry{Index: 2, At: start().Add(time.Minute), By: "operator/alice"})
 	if len(d.Mitigations) != 1 {
-		t.Fatalf("%+v", d.Verdict)
+		t.Fatalf("apply changed %d mitigations, want 1; verdict %+v", len(d.Mitigations), d.Verdict)
 	}
 	now := d.Mitigations[0]
 	same(t, "action", now.Action, ladder[0].Action)
 	same(t, "edge routers", now.Edges, []string(nil))
 	same(t, "rules", now.Rules[0].Match, udp)
 	if text := strings.Join(d.Plan.GivesUp, "; "); !strings.Contains(text, `M1 goes back to step 1 of 2, discard instead of upstream a: there is no upstream "a"`) {
-		t.Errorf("gives up %q", text)
+		t.Errorf("Plan.GivesUp = %q, want it to report that M1 goes back to step 1 of 2", text)
 	}
 }

@@ -52,13 +52,13 @@ func TestUpstreamDocumentChanges(t *testing.T) {
 			d := w.must(policy.Mitigated, reason.Applied, row.change)
 			same(t, "routes", row.routes, asked(w.s))
 			if got := strings.Join(d.Plan.GivesUp, "; "); !strings.Contains(got, row.givesUp) || (got == "") != (row.givesUp == "") {
-				t.Errorf("gives up %q, want %q", got, row.givesUp)
+				t.Errorf("Plan.GivesUp = %q, want substring %q (if that is empty, no entries)", got, row.givesUp)
 			}
 			if got := strings.Join(d.Plan.Cautions, "; "); !strings.Contains(got, row.caution) {
-				t.Errorf("cautions %q, want %q", got, row.caution)
+				t.Errorf("Plan.Cautions = %q, want substring %q", got, row.caution)
 			}
 			if m := w.mitigation(1); row.routes == "" && m.End != policy.EndNothingLeft {
-				t.Errorf("M1: phase %d, end %q", m.Phase, m.End)
+				t.Errorf("M1: phase = %d, End = %q, want End %q", m.Phase, m.End, policy.EndNothingLeft)
 			}
 		})
 	}

@@ -66,7 +66,7 @@ func TestBrake(t *testing.T) {
 				if row.need == 0 || stated == 0 {
 					d := w.must(policy.Mitigated, reason.Applied, req)
 					if d.Plan.RemovalsToAllow != row.need {
-						t.Errorf("the plan asks for %d, want %d", d.Plan.RemovalsToAllow, row.need)
+						t.Errorf("Plan.RemovalsToAllow = %d, want %d", d.Plan.RemovalsToAllow, row.need)
 					}
 					continue
 				}
@@ -74,10 +74,10 @@ func TestBrake(t *testing.T) {
 				d := w.must(policy.Refused, reason.RemovalsNeedNumber, req)
 				expectText(t, d.Verdict.Reason, fmt.Sprintf("exactly %d", row.need))
 				if d.Plan == nil || d.Plan.RemovalsToAllow != row.need || len(d.Plan.LinksRemoved)+len(d.Plan.ProtectedRemoved) != row.need {
-					t.Errorf("plan %+v, want %d to allow", d.Plan, row.need)
+					t.Errorf("plan = %+v, want %d removals listed and to be allowed", d.Plan, row.need)
 				}
 				if w.s.Digest() != before {
-					t.Error("the refusal changed the state")
+					t.Error("the refused apply changed the state digest, want it unchanged")
 				}
 			}
 		})
@@ -122,10 +122,10 @@ func TestPlan(t *testing.T) {
 		LinksBefore: 4, LinksAfter: 4,
 	}
 	if diff := cmp.Diff(want, d.Plan, prefixes(), withoutDifferences()); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("plan (-want +got):\n%s", diff)
 	}
 	if _, found := w.s.Document(inventory.DocumentRef{Kind: inventory.KindPolicy, Name: "floods"}); found {
-		t.Error("what was pruned is still there")
+		t.Error("policy floods still exists after pruning, want it removed")
 	}
 	w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: docs, Prune: true})
 }
@@ -183,7 +183,7 @@ func TestRecut(t *testing.T) {
 			m := w.mitigation(1)
 			if row.pieces == nil {
 				if m.Phase != policy.Over || m.End != policy.EndNothingLeft || !slices.Equal(d.Plan.Ended, []policy.MitigationID{1}) {
-					t.Fatalf("phase %d end %q plan %v, want ended", m.Phase, m.End, d.Plan.Ended)
+					t.Fatalf("M1: phase = %d, End = %q, Plan.Ended = %v, want Over, EndNothingLeft and [1]", m.Phase, m.End, d.Plan.Ended)
 				}
 				return
 			}
@@ -194,10 +194,10 @@ func TestRecut(t *testing.T) {
 				t.Errorf("unprotected (-want +got):\n%s", diff)
 			}
 			if (len(d.Plan.Narrowed) > 0) != row.narrowed || len(m.Rules) != len(row.pieces) {
-				t.Errorf("narrowed %v, %d rules", d.Plan.Narrowed, len(m.Rules))
+				t.Errorf("Plan.Narrowed = %v with %d rules, want narrowed = %t with %d rules", d.Plan.Narrowed, len(m.Rules), row.narrowed, len(row.pieces))
 			}
 			if !m.Expires.Equal(old.Expires) || !m.Created.Equal(old.Created) || len(m.Variants) != len(old.Variants) {
-				t.Error("something else than the cut changed")
+				t.Errorf("after the apply: M1 = %+v, want Created, Expires and the number of variants as in %+v", m, old)
 			}
 		})
 	}
@@ -213,7 +213,7 @@ func TestRecutFewerCustomers(t *testing.T) {
 		t.Errorf("ended (-want +got):\n%s", diff)
 	}
 	if w.mitigation(1).End != policy.EndNothingLeft || w.mitigation(2).Phase != policy.Active {
-		t.Error("the wrong mitigation ended")
+		t.Errorf("M1.End = %q, M2.Phase = %d, want EndNothingLeft and Active", w.mitigation(1).End, w.mitigation(2).Phase)
 	}
 }
 
@@ -236,7 +236,7 @@ func TestRecutSources(t *testing.T) {
 	}
 	for _, r := range w.mitigation(1).Rules {
 		if src, ok := r.Match.Source(); !ok || src != pfx("9.9.9.0/24") {
-			t.Errorf("rule %s is left", r)
+			t.Errorf("M1 still has rule %s, want only rules with source 9.9.9.0/24", r)
 		}
 	}
 }
@@ -251,17 +251,17 @@ func TestRecutBudget(t *testing.T) {
 	other.Groups = []string{"transit"}
 	w.must(policy.Mitigated, reason.Started, other) // 6 rules: 7 of 16 are taken
 	if got := w.s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "transit"); got != 7 {
-		t.Fatalf("%d rules", got)
+		t.Fatalf("before the apply: got %d rules, want 7", got)
 	}
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "late", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("203.0.112.1/32", "203.0.112.129/32")},
 	}})
 	if got := w.s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "transit"); got != 16 {
-		t.Errorf("%d rules, want as many as fit: 16", got)
+		t.Errorf("after the apply: got %d rules, want the router's limit of 16", got)
 	}
 	m := w.mitigation(1)
 	if len(m.Cut.Pieces) != 10 || !m.Cut.Rounded || len(m.Cut.Unprotected) != 4 {
-		t.Errorf("cut %+v", m.Cut)
+		t.Errorf("M1.Cut = %+v, want Rounded with 10 pieces and 4 unprotected prefixes", m.Cut)
 	}
 }
 
@@ -296,7 +296,7 @@ func TestLife(t *testing.T) {
 	w.now = noon().Add(16 * time.Minute)
 	d := w.must(policy.Mitigated, reason.Renewed, &decide.RenewRequest{IDs: []policy.MitigationID{1, 1, 2, 77}})
 	if len(d.Changes) != 1 {
-		t.Errorf("%d changes, want 1", len(d.Changes))
+		t.Errorf("renewal made %d changes, want 1", len(d.Changes))
 	}
 	expires(1, 46*time.Minute)
 	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 2, Lifetime: 24 * time.Hour})
@@ -306,13 +306,13 @@ func TestLife(t *testing.T) {
 	w.now = noon().Add(17 * time.Minute)
 	d = w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 	if m := w.mitigation(2); len(d.Changes) != 1 || m.End != policy.EndExpired || !m.EndedAt.Equal(w.now) || m.Phase != policy.Over {
-		t.Errorf("%d changes, M2 %+v", len(d.Changes), m)
+		t.Errorf("expiry made %d changes, M2 = %+v, want 1 change and M2 ended now with EndExpired", len(d.Changes), m)
 	}
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	if m := w.mitigation(1); m.End != policy.EndWithdrawn || m.EndedBy != "operator/alice" || m.EndNote != "ticket 4711" {
-		t.Errorf("M1 %+v", m)
+		t.Errorf("M1 = %+v, want withdrawn by operator/alice with note \"ticket 4711\"", m)
 	}
 	if n := len(slices.Collect(w.s.Active())); n != 0 {
-		t.Errorf("%d active", n)
+		t.Errorf("got %d active mitigations, want 0", n)
 	}
 }

@@ -35,13 +35,13 @@ func TestUpstreamInventory(t *testing.T) {
 	for _, code := range []reason.Code{reason.Applied, reason.Unchanged} {
 		d := w.decide(&decide.ApplyRequest{Documents: docs})
 		if d.Verdict.Reason.Code != code || len(d.Plan.Cautions) != 1 {
-			t.Fatalf("%+v, cautions %q", d.Verdict, d.Plan.Cautions)
+			t.Fatalf("verdict = %+v, cautions = %q, want %s and 1 caution", d.Verdict, d.Plan.Cautions, code)
 		}
 		expectText(t, reason.Reason{Text: d.Plan.Cautions[0]}, "upstream transit-a has no capacity")
 	}
 	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{docs[1].Ref()}})
 	expectText(t, reason.Reason{Text: d.Plan.Cautions[0]}, "router edge1-upstream carries upstream and receives nothing")
 	if d = w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{docs[0].Ref()}}); len(d.Plan.GroupsGone) > 0 {
-		t.Errorf("router groups %q are gone, and there was none", d.Plan.GroupsGone)
+		t.Errorf("after deleting the upstream router: Plan.GroupsGone = %q, want none", d.Plan.GroupsGone)
 	}
 }

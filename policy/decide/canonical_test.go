@@ -26,7 +26,7 @@ func TestSamePacketsInOtherWords(t *testing.T) {
 			}
 			again := w.decide(withMatch(t, discard(host), row.second))
 			if again.Verdict.Kind == policy.Mitigated || w.s.ActiveCount() != 1 {
-				t.Errorf("the same again: %v, %d active", again.Verdict, w.s.ActiveCount())
+				t.Errorf("second request: verdict = %v with %d active mitigations, want no start and 1", again.Verdict, w.s.ActiveCount())
 			}
 		})
 	}

@@ -22,14 +22,14 @@ func TestRevokeCertificates(t *testing.T) {
 	w.must(policy.Merged, reason.Unchanged, revoke("0xa1f"))
 	s := restored(t, w.s)
 	if !s.CertificateRevoked("operator/dave", "a1f") || s.Digest() != w.s.Digest() {
-		t.Error("a snapshot loses the revocation")
+		t.Error("restored state lacks the revocation of serial a1f or has a different digest, want the same state")
 	}
 	if s.CertificateRevoked("operator/dave", "a1") || s.CertificateRevoked("operator/eve", "a1f") {
-		t.Error("another certificate is revoked")
+		t.Error("CertificateRevoked = true for another serial or identity, want false")
 	}
 	for _, bad := range [][]string{nil, {""}, {":"}, {"1", "1g1"}, {strings.Repeat("f", 41)}} {
 		if d := w.decide(revoke(bad...)); len(d.Violations) != 1 || len(d.Changes) > 0 {
-			t.Errorf("%q: %v", bad, d.Verdict)
+			t.Errorf("revoking serials %q: verdict = %v, want 1 violation and no changes", bad, d.Verdict)
 		}
 	}
 }
@@ -40,7 +40,7 @@ func FuzzParseSerial(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		if serial, ok := policy.ParseSerial(text); ok {
 			if n, ok := new(big.Int).SetString(serial, 16); !ok || n.Text(16) != serial {
-				t.Errorf("%q is read as %q", text, serial)
+				t.Errorf("ParseSerial(%q) = %q, want canonical lower-case hexadecimal", text, serial)
 			}
 		}
 	})

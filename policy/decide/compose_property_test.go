@@ -212,11 +212,11 @@ func (o *overlapStory) judgeScrubber(seen map[string]int) {
 	report := o.scrubberReport()
 	usable := report.State == policy.ScrubberUp || report.State == policy.ScrubberFull
 	if report.Load > 10*gbps {
-		o.t.Fatalf("the scrubber is overloaded: %+v", report)
+		o.t.Fatalf("scrubber report = %+v, want a load of at most 10Gbps", report)
 	}
 	for _, r := range o.s.Routes() {
 		if strengthOf(r.Rule.Actions...) == scrubbed && !usable {
-			o.t.Fatalf("%s, and the scrubber is %s", r.Rule, report.State)
+			o.t.Fatalf("%s is announced while the scrubber is %s, want no redirect", r.Rule, report.State)
 		}
 	}
 	for m := range o.s.Diversions() {
@@ -225,7 +225,7 @@ func (o *overlapStory) judgeScrubber(seen map[string]int) {
 			redirects = redirects || step.Action.Scrubber != "" && len(step.Rules) > 0
 		}
 		if redirects != (m.FallbackText() == "") || len(m.Rules) == 0 && m.Step >= 0 && m.Origin == policy.FromPolicy {
-			o.t.Fatalf("M%d has %v, and says %q", m.ID, m.Rules, m.FallbackText())
+			o.t.Fatalf("M%d has rules %v and fallback text %q, want the text exactly if it does not redirect, and rules if a policy started it", m.ID, m.Rules, m.FallbackText())
 		}
 		text, _, _ := strings.Cut(m.FallbackText(), " ")
 		seen["scrubber "+text]++
@@ -252,12 +252,12 @@ func (o *overlapStory) step(seen map[string]int) {
 			seen[fmt.Sprint("kind ", v.Kind)]++
 		}
 		if old, ok := before.s.Mitigation(m.ID); m.Shortfall() != "" && (!ok || old.Shortfall() == "") && !named {
-			o.t.Fatalf("the answer does not name the shortfall of M%d: %s", m.ID, m.Shortfall())
+			o.t.Fatalf("the verdict does not contain \"only partly enforced\", want it to report the new shortfall of M%d: %s", m.ID, m.Shortfall())
 		}
 	}
 	for r := range o.s.Routers() {
 		if room := o.s.Room(r); room.Routes > room.RoutesStop {
-			o.t.Fatalf("%s is over its budget: %+v", r.Name, room)
+			o.t.Fatalf("Room(%s) = %+v, want Routes <= RoutesStop", r.Name, room)
 		}
 	}
 	for _, group := range []string{"edge", "transit"} {
@@ -269,7 +269,7 @@ func (o *overlapStory) judge(group string, before flowspec.RuleSet, adds bool) {
 	set := o.advertisedTo(group)
 	for _, l := range o.links {
 		if hit := set.ActsOn(l.Prefix); len(hit) > 0 {
-			o.t.Fatalf("%s acts on the link %s", set.Rule(hit[0]), l.Prefix)
+			o.t.Fatalf("%s matches the link %s, want no rule to match it", set.Rule(hit[0]), l.Prefix)
 		}
 	}
 	for range 60 {
@@ -279,7 +279,7 @@ func (o *overlapStory) judge(group string, before flowspec.RuleSet, adds bool) {
 			for m := range o.s.Active() {
 				o.t.Logf("M%d %v %v %v", m.ID, m.Groups, m.Rules, m.RouteNotes())
 			}
-			o.t.Fatalf("%s: %+v gets %g; requested %g, promised %g, before %g", group, p, got, strongest, promised, enforced(before, &p))
+			o.t.Fatalf("group %s: packet %+v gets strength %g (lower is stronger), want between %g and %g, and after a start or escalation at most the earlier %g", group, p, got, strongest, promised, enforced(before, &p))
 		}
 	}
 }
@@ -315,7 +315,7 @@ func TestPropertyComposition(t *testing.T) {
 				o.step(seen)
 			}
 			if back := restored(t, o.s); back.Digest() != o.s.Digest() {
-				t.Error("a snapshot restores another state")
+				t.Error("restored state has a different digest, want the same")
 			}
 			o.by = "operator/alice"
 			o.decide(&decide.WithdrawAllRequest{BreakGlass: true})
@@ -327,7 +327,7 @@ func TestPropertyComposition(t *testing.T) {
 	}
 	for _, what := range []string{"kept", "kind 1", "kind 2", "kind 3", "kind 4", "scrubber ", "scrubber falls", "scrubber suspended,"} {
 		if seen[what] == 0 {
-			t.Errorf("no story had %q", what)
+			t.Errorf("case %q occurred in no scenario, want at least one", what)
 		}
 	}
 }

@@ -68,7 +68,7 @@ func BenchmarkDecideNew(b *testing.B) {
 		d := decide.Decide(w.s, req, e)
 		took = append(took, time.Since(begin))
 		if d.Verdict.Kind != policy.Mitigated {
-			b.Fatal(d.Verdict.Reason)
+			b.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 		}
 	}
 	quantiles(b, took)
@@ -108,7 +108,7 @@ func BenchmarkDecideOneCustomer(b *testing.B) {
 					d := decide.Decide(w.s, row.req, e)
 					took = append(took, time.Since(begin))
 					if d.Verdict.Kind != policy.Mitigated {
-						b.Fatal(d.Verdict.Reason)
+						b.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 					}
 				}
 				quantiles(b, took)
@@ -128,7 +128,7 @@ func BenchmarkDecideCarpet(b *testing.B) {
 	req := signal("x", 1, attack.VectorCarpetBombing, pfxs("20.31.0.0/22"))
 	for b.Loop() {
 		if d := decide.Decide(w.s, req, e); d.Verdict.Kind != policy.Mitigated {
-			b.Fatal(d.Verdict.Reason)
+			b.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 		}
 	}
 }
@@ -140,7 +140,7 @@ func BenchmarkDecideMerge(b *testing.B) {
 	req := signal("x", 1, dns, []netip.Prefix{nationTarget(5)})
 	for b.Loop() {
 		if d := decide.Decide(w.s, req, e); d.Verdict.Kind != policy.Merged {
-			b.Fatal(d.Verdict.Reason)
+			b.Fatalf("verdict = %+v, want Merged", d.Verdict)
 		}
 	}
 }
@@ -191,7 +191,7 @@ func BenchmarkDecideFurther(b *testing.B) {
 		d := decide.Decide(w.s, req, e)
 		took = append(took, time.Since(begin))
 		if d.Verdict.Kind != policy.Merged {
-			b.Fatal(d.Verdict.Reason)
+			b.Fatalf("verdict = %+v, want Merged", d.Verdict)
 		}
 	}
 	quantiles(b, took)
@@ -204,7 +204,7 @@ func BenchmarkDecideRepetition(b *testing.B) {
 	req := signal("n5", 1, dns, []netip.Prefix{nationTarget(5)})
 	for b.Loop() {
 		if d := decide.Decide(w.s, req, e); d.Verdict.Reason.Code != reason.Repetition {
-			b.Fatal(d.Verdict.Reason)
+			b.Fatalf("verdict = %+v, want Repetition", d.Verdict)
 		}
 	}
 }
@@ -226,7 +226,7 @@ func BenchmarkDecideApply(b *testing.B) {
 	e := policy.Entry{At: noon(), By: "operator/alice"}
 	for b.Loop() {
 		if d := decide.Decide(w.s, &decide.ApplyRequest{Documents: docs}, e); d.Verdict.Kind != policy.Mitigated || len(d.Plan.Narrowed) != 1000 {
-			b.Fatal(d.Verdict.Reason)
+			b.Fatalf("verdict = %+v, want Mitigated with 1000 mitigations narrowed", d.Verdict)
 		}
 	}
 }
@@ -271,7 +271,7 @@ func TestDecideIsPure(t *testing.T) {
 			same(t, fmt.Sprint("request ", i, " decision"), first, second)
 			same(t, fmt.Sprint("request ", i, " itself"), asked, make())
 			if w.s.Digest() != before {
-				t.Fatalf("request %d: deciding changed the state", i)
+				t.Fatalf("request %d: Decide changed the state digest, want it unchanged", i)
 			}
 		}
 	}

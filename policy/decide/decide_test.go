@@ -46,7 +46,7 @@ func (w *world) decide(r decide.Request) decide.Decision {
 	e := policy.Entry{Index: w.index + 1, At: w.now, By: w.by, Reason: "ticket 4711"}
 	d := decide.Decide(w.s, r, e)
 	if d.Verdict.Kind == policy.Refused && len(d.Changes) > 0 {
-		w.t.Fatalf("refused with %d changes: %s", len(d.Changes), d.Verdict.Reason.Text)
+		w.t.Fatalf("refusal has %d changes, want 0: %s", len(d.Changes), d.Verdict.Reason.Text)
 	}
 	if len(d.Changes) == 0 {
 		return d
@@ -62,7 +62,7 @@ func (w *world) decide(r decide.Request) decide.Decision {
 		now.Changed, now.Notices = m.Changed, m.Notices
 		now.History = unstamped(m.History, now.History)
 		if !reflect.DeepEqual(&now, m) {
-			w.t.Fatalf("%T: M%d was decided to be\n%+v\nand became\n%+v", r, m.ID, m, &now)
+			w.t.Fatalf("%T: stored M%d =\n%+v\nwant it as decided:\n%+v", r, m.ID, &now, m)
 		}
 	}
 	return d
@@ -93,7 +93,7 @@ func (w *world) mitigation(id policy.MitigationID) *policy.Mitigation {
 	w.t.Helper()
 	m, ok := w.s.Mitigation(id)
 	if !ok {
-		w.t.Fatalf("there is no M%d", id)
+		w.t.Fatalf("Mitigation(%d) not found, want it to exist", id)
 	}
 	return m
 }
@@ -183,7 +183,7 @@ func expectText(t testing.TB, r reason.Reason, parts ...string) {
 	t.Helper()
 	for _, p := range parts {
 		if !strings.Contains(r.Text, p) {
-			t.Errorf("%s: %q does not say %q", r.Code, r.Text, p)
+			t.Errorf("reason %s: text = %q, want substring %q", r.Code, r.Text, p)
 		}
 	}
 }

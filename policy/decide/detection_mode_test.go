@@ -53,7 +53,7 @@ func TestModesSurviveApplies(t *testing.T) {
 			w.s.Records()(func(r policy.Record) bool { return yield(r, nil) })
 		})
 		if err != nil || restored.Digest() != w.s.Digest() {
-			t.Fatalf("%s: a snapshot differs: %v", step.name, err)
+			t.Fatalf("%s: Restore error = %v, want nil and an unchanged digest", step.name, err)
 		}
 		c, _ := restored.Customer("pilot")
 		same(t, step.name, step.want, cmp.Or(restored.CustomerMode(c), restored.DetectorMode("flows")))

@@ -83,7 +83,7 @@ func TestPropertySurvey(t *testing.T) {
 	t.Logf("found: %v", seen)
 	for _, name := range []string{"cover", "shield", "notes", "order", "leaving"} {
 		if seen[name] < 50 {
-			t.Errorf("%q was found %d times only: the test no longer looks at it", name, seen[name])
+			t.Errorf("case %q occurred %d times, want at least 50 for adequate coverage", name, seen[name])
 		}
 	}
 }

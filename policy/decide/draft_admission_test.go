@@ -40,18 +40,18 @@ func TestRedirectStepsBack(t *testing.T) {
 			d := w.must(policy.Mitigated, reason.Applied, linkedTo("192.0.2.0/30"))
 			m := w.mitigation(1)
 			if len(d.Plan.GivesUp) != row.gives || m.Announced() != row.goes {
-				t.Fatalf("phase %d, gives up %q", m.Phase, d.Plan.GivesUp)
+				t.Fatalf("M1 announced = %t, Plan.GivesUp = %q, want %t and %d entries", m.Announced(), d.Plan.GivesUp, row.goes, row.gives)
 			}
 			if !row.goes {
 				return
 			}
 			if m.Action != row.first || m.Step != 0 {
-				t.Errorf("step %d, %s", m.Step, m.Action)
+				t.Errorf("after the apply: step %d with %s, want step 0 with %s", m.Step, m.Action, row.first)
 			}
 			w.now = w.now.Add(2 * time.Minute)
 			w.decide(w.outlasts(0, 1))
 			if m := w.mitigation(1); m.Step != 0 || m.Blocked.Code != reason.RedirectTarget {
-				t.Errorf("later: step %d, refused for %q", m.Step, m.Blocked.Code)
+				t.Errorf("after the next escalation: step %d, blocked by %q, want step 0 and RedirectTarget", m.Step, m.Blocked.Code)
 			}
 		})
 	}
@@ -73,7 +73,7 @@ func TestLossIsToldWithItsRate(t *testing.T) {
 			w.must(policy.Mitigated, reason.Started, divertToScrubber("192.0.2.1", "203.0.113.8/30"))
 			text := strings.Join(w.must(policy.Mitigated, reason.Applied, linkedTo("192.0.2.0/30")).Plan.GivesUp, "\n")
 			if !strings.Contains(text, "4 addresses (100 %) without protection, 203.0.113.8/30: what it kept back there "+row.want) {
-				t.Errorf("it says %q", text)
+				t.Errorf("Plan.GivesUp = %q, want it to report 4 unprotected addresses where traffic %q", text, row.want)
 			}
 		})
 	}
@@ -105,7 +105,7 @@ func TestExtendIsNoWayPast(t *testing.T) {
 	w.must(policy.Refused, reason.ShieldsStronger, longer(1))
 	w.must(policy.Mitigated, reason.Extended, longer(2))
 	if notes := strings.Join(w.mitigation(2).Notes, "\n"); !strings.Contains(notes, "up to 88Mbps may pass in sum") {
-		t.Errorf("notes %q", notes)
+		t.Errorf("notes of M2 = %q, want substring \"up to 88Mbps may pass in sum\"", notes)
 	}
 }
 

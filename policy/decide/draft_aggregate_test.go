@@ -41,11 +41,11 @@ func TestCarpetBombing(t *testing.T) {
 			d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, hostsOf(r, "100.64.0.0", n)))
 			m := d.Mitigations[0]
 			if len(m.Rules) > 4 {
-				t.Errorf("%d rules", len(m.Rules))
+				t.Errorf("got %d rules, want at most 4", len(m.Rules))
 			}
 			same(t, "pieces", pfxs("100.64.0.0/22"), m.Cut.Pieces)
 			if addresses, share := m.Collateral(); n < 1024 && (addresses != float64(1024-n) || share != addresses/1024) {
-				t.Errorf("collateral %v, %v", addresses, share)
+				t.Errorf("Collateral() = %v, %v, want %d, %v", addresses, share, 1024-n, float64(1024-n)/1024)
 			}
 			if n < 1024 {
 				expectText(t, d.Verdict.Reason, fmt.Sprintf("aggregated: %d reported addresses became 100.64.0.0/22; %d official addresses", n, 1024-n))
@@ -62,7 +62,7 @@ func TestCarpetBombingHostByHost(t *testing.T) {
 	for i, h := range hosts {
 		d := w.decide(signal(fmt.Sprint("h", i), 1, attack.VectorCarpetBombing, []netip.Prefix{h}))
 		if d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
-			t.Fatalf("host %d: %v", i, d.Verdict.Reason)
+			t.Fatalf("host %d: reason = %v, want verdict Mitigated or Merged", i, d.Verdict.Reason)
 		}
 	}
 	rules, causes := 0, 0
@@ -71,7 +71,7 @@ func TestCarpetBombingHostByHost(t *testing.T) {
 		causes += len(m.Causes) + m.MoreCauses
 		for _, p := range m.Cut.Pieces {
 			if !pfx("100.64.0.0/22").Contains(p.Addr()) || p.Bits() < 22 {
-				t.Errorf("M%d acts on %s", m.ID, p)
+				t.Errorf("M%d has destination %s, want one inside 100.64.0.0/22", m.ID, p)
 			}
 		}
 	}
@@ -82,7 +82,7 @@ func TestCarpetBombingHostByHost(t *testing.T) {
 		w.must(policy.Ended, reason.AttackOver, end(fmt.Sprint("h", i), 2))
 	}
 	if n := w.s.ActiveCount(); n != 0 {
-		t.Errorf("%d mitigations outlive their attacks", n)
+		t.Errorf("after all attacks ended: %d active mitigations, want 0", n)
 	}
 }
 
@@ -96,18 +96,18 @@ func TestGatheringWaitsForNobody(t *testing.T) {
 	for i, h := range hosts {
 		d := w.decide(signal(fmt.Sprint("h", i), 1, attack.VectorCarpetBombing, []netip.Prefix{h}))
 		if d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
-			t.Fatalf("host %d: %v", i, d.Verdict.Reason)
+			t.Fatalf("host %d: reason = %v, want verdict Mitigated or Merged", i, d.Verdict.Reason)
 		}
 	}
 	for m := range w.s.Active() {
 		for _, p := range m.Cut.Pieces {
 			if p.Bits() < 25 { // the 256 addresses of a /24 are above 200 already, whatever the action weighs
-				t.Errorf("M%d acts on %s without a second person", m.ID, p)
+				t.Errorf("M%d has destination %s without approval, want /25 or longer", m.ID, p)
 			}
 		}
 	}
 	if n := w.s.PendingCount(); n != 0 {
-		t.Errorf("%d await approval", n)
+		t.Errorf("PendingCount() = %d, want 0", n)
 	}
 }
 
@@ -128,7 +128,7 @@ func TestCarpetBombingNarrows(t *testing.T) {
 	d := w.must(policy.Mitigated, reason.Mitigated, bomb(4, slices.Concat(in("100.64.1.0/25"), in("100.64.3.0/25"))))
 	same(t, "pieces", pfxs("100.64.1.0/25", "100.64.3.0/25"), d.Mitigations[0].Cut.Pieces)
 	if m := w.mitigation(1); m.Phase != policy.Over || m.End != policy.EndSuperseded {
-		t.Errorf("M1: phase %v, end %v", m.Phase, m.End)
+		t.Errorf("M1: phase = %v, End = %v, want Over and EndSuperseded", m.Phase, m.End)
 	}
 }
 
@@ -142,7 +142,7 @@ func TestCollateralCountsAddresses(t *testing.T) {
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, hosts))
 	expectText(t, d.Verdict.Reason, "aggregated: 48 reported addresses became 100.64.0.0/26; 16 official addresses that were not reported are acted on as well (25.0 %)")
 	if a, share := d.Mitigations[0].Collateral(); a != 16 || share != 0.25 {
-		t.Errorf("collateral is %g, %g", a, share)
+		t.Errorf("Collateral() = %g, %g, want 16, 0.25", a, share)
 	}
 }
 
@@ -153,7 +153,7 @@ func TestUnderPressure(t *testing.T) {
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, hostsOf(rand.New(rand.NewPCG(4, 4)), "100.64.0.0", 60)))
 	m := d.Mitigations[0]
 	if n := len(m.Cut.Pieces); n > 32 || n < 8 || m.Cut.Rounded {
-		t.Errorf("%d pieces, rounded %v", n, m.Cut.Rounded)
+		t.Errorf("got %d destinations with Rounded = %v, want 8 to 32 and false", n, m.Cut.Rounded)
 	}
 	expectText(t, d.Verdict.Reason, "aggregated: 60 reported addresses became")
 
@@ -166,7 +166,7 @@ func TestUnderPressure(t *testing.T) {
 	w = newWorld(t, docs...)
 	d = w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, hostsOf(rand.New(rand.NewPCG(5, 5)), "100.64.0.0", 20)))
 	if n := len(d.Mitigations[0].Rules); n > 8 {
-		t.Errorf("%d rules, the routers may hear 8", n)
+		t.Errorf("got %d rules, want at most the routers' limit of 8", n)
 	}
 }
 
@@ -193,7 +193,7 @@ func TestPropertyAggregate(t *testing.T) {
 		d := w.decide(signal("a", 1, v, targets))
 		if d.Verdict.Kind != policy.Mitigated {
 			if c := d.Verdict.Reason.Code; c != reason.TargetProtected && c != reason.TooManyPieces && c != reason.NothingLeft {
-				t.Fatal(d.Verdict.Reason)
+				t.Fatalf("reason = %v, want a mitigation, TargetProtected, TooManyPieces or NothingLeft", d.Verdict.Reason)
 			}
 			continue
 		}
@@ -201,26 +201,26 @@ func TestPropertyAggregate(t *testing.T) {
 		aggregated += one(len(m.Reported) > 0)
 		for _, p := range m.Cut.Pieces {
 			if !pfx("203.0.112.0/22").Contains(p.Addr()) || p.Bits() < 22 || p.Overlaps(pfx("203.0.114.0/24")) || p.Overlaps(pfx("203.0.113.0/28")) {
-				t.Fatalf("%s is acted on; targets %v", p, m.Targets)
+				t.Fatalf("got destination %s for targets %v, want it inside 203.0.112.0/22 and outside the nested customer and the protected block", p, m.Targets)
 			}
 		}
 		for _, p := range m.Targets { // neighbours among them are one piece
 			if p.Bits() < inForce {
-				t.Fatalf("target %s is wider than /%d", p, inForce)
+				t.Fatalf("got target %s, want no wider than /%d", p, inForce)
 			}
 		}
 		for _, h := range targets {
 			acted := slices.ContainsFunc(m.Cut.Pieces, func(p netip.Prefix) bool { return p.Contains(h.Addr()) })
 			if !acted && !pfx("203.0.113.0/28").Contains(h.Addr()) && !m.Cut.Rounded {
-				t.Fatalf("%s was reported and is not acted on: %v", h, m.Cut.Pieces)
+				t.Fatalf("reported target %s is not in the destinations %v, want it covered", h, m.Cut.Pieces)
 			}
 		}
 		if len(m.Reported) > 0 && !strings.Contains(m.Reason.Text, "aggregated:") {
-			t.Fatalf("reason %q", m.Reason.Text)
+			t.Fatalf("reason = %q, want substring \"aggregated:\"", m.Reason.Text)
 		}
 	}
 	if aggregated < 50 {
-		t.Errorf("%d were aggregated: that says little", aggregated)
+		t.Errorf("%d signals were aggregated, want at least 50 for adequate coverage", aggregated)
 	}
 }
 
@@ -241,7 +241,7 @@ func BenchmarkCarpetBombing(b *testing.B) {
 	e := policy.Entry{Index: w.index + 1, At: w.now, By: "detector/fnm-1"}
 	for b.Loop() {
 		if d := decide.Decide(w.s, sig, e); d.Verdict.Kind != policy.Mitigated || len(d.Mitigations[0].Rules) > 4 {
-			b.Fatal(d.Verdict.Reason)
+			b.Fatalf("verdict = %+v, want Mitigated with at most 4 rules", d.Verdict)
 		}
 	}
 }
@@ -263,7 +263,8 @@ func TestCarpetBombingOfIPv6(t *testing.T) {
 		all = append(all, m)
 	}
 	if len(all) != 1 || len(all[0].Reported) != inventory.MaxTargets || len(all[0].Causes)+all[0].MoreCauses != len(hosts) {
-		t.Fatalf("%d mitigations, the first with %d causes and %d prefixes that were reported", len(all), len(all[0].Causes)+all[0].MoreCauses, len(all[0].Reported))
+		t.Fatalf("got %d mitigations, the first with %d causes and %d reported prefixes, want 1, %d and %d",
+			len(all), len(all[0].Causes)+all[0].MoreCauses, len(all[0].Reported), len(hosts), inventory.MaxTargets)
 	}
 	w.now = w.now.Add(2 * time.Minute)
 	w.must(policy.Merged, reason.Repetition, signal("h0", 2, attack.VectorCarpetBombing, hosts[0]))
@@ -271,6 +272,6 @@ func TestCarpetBombingOfIPv6(t *testing.T) {
 		w.must(policy.Ended, reason.AttackOver, end(fmt.Sprint("h", i), 3))
 	}
 	if n := w.s.ActiveCount(); n != 0 {
-		t.Errorf("%d mitigations outlive their attacks", n)
+		t.Errorf("after all attacks ended: %d active mitigations, want 0", n)
 	}
 }

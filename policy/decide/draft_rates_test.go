@@ -32,7 +32,7 @@ func TestLimitsInSum(t *testing.T) {
 			}
 			notes := strings.Join(w.must(policy.Mitigated, reason.Started, row.then).Mitigations[0].Notes, "\n")
 			if !strings.Contains(notes, row.in) || row.silent && strings.Contains(notes, "in sum") {
-				t.Errorf("notes %q, want %q", notes, row.in)
+				t.Errorf("notes = %q, want substring %q (\"in sum\" forbidden: %t)", notes, row.in, row.silent)
 			}
 		})
 	}
@@ -48,7 +48,7 @@ func TestShareBySize(t *testing.T) {
 	for _, r := range w.mitigation(1).Rules {
 		p, _ := r.Match.Destination()
 		if want := float32(int(1)<<(32-p.Bits())) * 50_000; r.Actions[0].Rate != want {
-			t.Errorf("%s has %v bytes/s, want %v", p, r.Actions[0].Rate, want)
+			t.Errorf("rate of the rule for %s = %v bytes/s, want %v", p, r.Actions[0].Rate, want)
 		}
 	}
 }

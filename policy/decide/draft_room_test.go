@@ -114,18 +114,18 @@ func TestQuotaPressure(t *testing.T) {
 			}
 			slices.Sort(got)
 			if !slices.Equal(got, row.targets) || collateral != row.collateral {
-				t.Errorf("active for %q with a collateral of %v, want %q and %v", got, collateral, row.targets, row.collateral)
+				t.Errorf("active targets = %q with %v collateral addresses, want %q and %v", got, collateral, row.targets, row.collateral)
 			}
 			for _, text := range row.text {
 				if !strings.Contains(said, text) {
-					t.Errorf("no %q in:\n%s", text, said)
+					t.Errorf("reasons and notes lack the expected substring %q:\n%s", text, said)
 				}
 			}
 			for i := range 4 {
 				w.must(policy.Ended, reason.AttackOver, end(fmt.Sprint("h", i), 2))
 			}
 			if n := w.s.ActiveCount(); n != 0 {
-				t.Errorf("%d mitigations outlive their attacks", n)
+				t.Errorf("after all attacks ended: %d active mitigations, want 0", n)
 			}
 		})
 	}
@@ -147,7 +147,7 @@ func TestSourceSharePressure(t *testing.T) {
 			w := newWorld(t, row.docs...)
 			for _, r := range crowd(6) {
 				if d := w.decide(r); d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
-					t.Fatal(d.Verdict.Reason)
+					t.Fatalf("verdict = %+v, want Mitigated or Merged", d.Verdict)
 				}
 			}
 			collateral := 0.0
@@ -156,7 +156,7 @@ func TestSourceSharePressure(t *testing.T) {
 				collateral += n
 			}
 			if n, _ := w.s.StartedBy("fnm-1"); n != row.active || collateral != row.collateral {
-				t.Errorf("%d active with a collateral of %v, want %d and %v", n, collateral, row.active, row.collateral)
+				t.Errorf("got %d active mitigations with %v collateral addresses, want %d and %v", n, collateral, row.active, row.collateral)
 			}
 		})
 	}
@@ -169,7 +169,7 @@ func TestRoomForOthers(t *testing.T) {
 	w := newWorld(t, append(owned(func(*inventory.Customer) {}), sg)...)
 	for i, r := range crowd(40) {
 		if d := w.decide(r); d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
-			t.Fatalf("host %d: %v", i, d.Verdict.Reason)
+			t.Fatalf("host %d: reason = %v, want verdict Mitigated or Merged", i, d.Verdict.Reason)
 		}
 	}
 	w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32")))
@@ -190,7 +190,7 @@ func TestSourceShareOfRouter(t *testing.T) {
 	little.Signal.AttackID, little.Signal.Vector = "dns", attack.VectorDNSAmplification
 	d := w.must(policy.Mitigated, reason.Mitigated, &little)
 	if notes := strings.Join(d.Mitigations[0].Notes, "; "); !strings.Contains(notes, "fills more than its share") {
-		t.Errorf("the notes do not say why it began: %s", notes)
+		t.Errorf("notes = %q, want substring \"fills more than its share\"", notes)
 	}
 	w.must(policy.Ended, reason.AttackOver, end("dns", 2))
 	w.must(policy.Ended, reason.AttackOver, end("h0", 2)) // what is over counts no more
@@ -252,7 +252,7 @@ func TestNarrowsForSeveral(t *testing.T) {
 	m := w.mitigation(1)
 	same(t, "pieces", pfxs("100.64.0.0/26", "100.64.0.128/28"), m.Cut.Pieces)
 	if len(m.Causes) != 3 || m.Phase != policy.Active || m.Step != 0 {
-		t.Errorf("M1: %d causes, phase %v, step %d", len(m.Causes), m.Phase, m.Step)
+		t.Errorf("M1: %d causes, phase %v, step %d, want 3 causes, Active and step 0", len(m.Causes), m.Phase, m.Step)
 	}
 	w.must(policy.Ended, reason.AttackOver, end("b", 3))
 	w.must(policy.Merged, reason.Repetition, bomb("a", 3, "100.64.0.1/32")) // within the minute
@@ -261,7 +261,7 @@ func TestNarrowsForSeveral(t *testing.T) {
 	same(t, "pieces", pfxs("100.64.0.1/32", "100.64.0.128/28"), w.mitigation(1).Cut.Pieces)
 	d = w.must(policy.Mitigated, reason.Mitigated, bomb("a", 5, "100.64.0.0/24")) // back again is another one
 	if n := len(w.mitigation(1).Causes); n != 1 || d.Verdict.Mitigation == 1 {
-		t.Errorf("M1 has %d causes, the verdict is M%d", n, d.Verdict.Mitigation)
+		t.Errorf("M1 has %d causes and the verdict names M%d, want 1 cause and a new mitigation", n, d.Verdict.Mitigation)
 	}
 }
 
@@ -274,7 +274,7 @@ func TestGatheredNarrowsBack(t *testing.T) {
 	}
 	for i := range 32 {
 		if d := w.decide(host(i, 1)); d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
-			t.Fatal(d.Verdict.Reason)
+			t.Fatalf("host %d: verdict = %+v, want Mitigated or Merged", i, d.Verdict)
 		}
 	}
 	w.now = w.now.Add(2 * time.Minute)
@@ -285,12 +285,12 @@ func TestGatheredNarrowsBack(t *testing.T) {
 	}
 	d := w.decide(host(30, 2))
 	if d.Verdict.Reason.Code != reason.Narrowed {
-		t.Fatalf("%s: %s", d.Verdict.Reason.Code, d.Verdict.Reason.Text)
+		t.Fatalf("reason = %s (%s), want Narrowed", d.Verdict.Reason.Code, d.Verdict.Reason.Text)
 	}
 	m := d.Mitigations[0]
 	same(t, "pieces", pfxs("100.64.0.67/32", "100.64.0.94/32"), m.Cut.Pieces)
 	if n, _ := m.Collateral(); n != 0 || len(m.Reported) != 0 {
-		t.Errorf("collateral %v of %v", n, m.Reported)
+		t.Errorf("got %v collateral addresses and Reported = %v, want 0 and none", n, m.Reported)
 	}
 }
 
@@ -308,7 +308,7 @@ func TestAggregateIsNotBlackholed(t *testing.T) {
 	w.decide(w.outlasts(time.Minute, 0.9))
 	m := w.mitigation(1)
 	if m.Step != 0 || m.Blocked.Code != reason.RTBHTooWide || len(m.Reported) == 0 {
-		t.Fatalf("step %d, blocked by %+v", m.Step, m.Blocked)
+		t.Fatalf("step = %d, Blocked = %+v, want an aggregate at step 0, blocked by RTBHTooWide", m.Step, m.Blocked)
 	}
 	expectText(t, m.Blocked, "3 addresses under attack are answered by 198.51.100.8/30", "that nobody attacks")
 

@@ -47,7 +47,7 @@ func TestSplitForRouter(t *testing.T) {
 		t.Errorf("rules (-want +got):\n%s", diff)
 	}
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "split for router xr-1 (profile iosxr-ncs5500): 2 matches for each destination in place of 1") {
-		t.Errorf("notes %q", notes)
+		t.Errorf("notes = %q, want one about the split for router xr-1", notes)
 	}
 	asked, err := order.Match.WithDestination(pfx("198.51.100.7/32"))
 	if err != nil {
@@ -62,14 +62,14 @@ func TestSplitForRouter(t *testing.T) {
 		}
 		got := slices.ContainsFunc(m.Rules, func(rule flowspec.Rule) bool { return rule.Match.Matches(p) })
 		if got != asked.Matches(p) {
-			t.Fatalf("packet %+v: taken %v", p, got)
+			t.Fatalf("packet %+v: matched by the split rules = %v, want %v", p, got, !got)
 		}
 		if got {
 			hit++
 		}
 	}
 	if hit < 1000 {
-		t.Errorf("only %d packets were taken", hit)
+		t.Errorf("%d packets matched, want at least 1000 for adequate coverage", hit)
 	}
 	w.must(policy.Merged, reason.AlreadyActive, order)
 	// The router that needs no split hears one rule when the other one is not asked.
@@ -77,7 +77,7 @@ func TestSplitForRouter(t *testing.T) {
 		Targets: pfxs("203.0.112.1/32"), Match: order.Match, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"transit"},
 	})
 	if n := len(w.mitigation(2).Rules); n != 1 {
-		t.Errorf("%d rules for a group without the router", n)
+		t.Errorf("got %d rules for the group without xr-1, want 1", n)
 	}
 }
 
@@ -91,7 +91,7 @@ func TestVectorsByProfile(t *testing.T) {
 		t.Errorf("rules (-want +got):\n%s", diff)
 	}
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "initial fragments pass unfiltered: router xr-1") {
-		t.Errorf("notes %q", notes)
+		t.Errorf("notes = %q, want substring \"initial fragments pass unfiltered: router xr-1\"", notes)
 	}
 	w.must(policy.Merged, reason.Merged, signal("g", 1, attack.VectorFragmentFlood, pfxs(host)))
 	w.must(policy.Refused, reason.RouterProfile, signal("h", 1, attack.VectorFragmentFlood, pfxs("2001:db8:100::1/128")))
@@ -137,7 +137,7 @@ func TestRefusedByProfile(t *testing.T) {
 		t.Errorf("rules (-want +got):\n%s", diff)
 	}
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "non-initial fragments pass unfiltered: router xr-1") {
-		t.Errorf("notes %q", notes)
+		t.Errorf("notes = %q, want substring \"non-initial fragments pass unfiltered: router xr-1\"", notes)
 	}
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("2001:db8:100::1/128")))
 	// Other groups are not concerned, and a router that comes later must carry out what is active.
@@ -173,10 +173,10 @@ func TestEntries(t *testing.T) {
 	}
 	m := w.must(policy.Mitigated, reason.Started, dear("198.51.100.7/32")).Mitigations[0]
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "cheaper on iosxr-ncs5500: len >=256 costs 8 TCAM entries instead of 15") {
-		t.Errorf("notes %q", notes)
+		t.Errorf("notes = %q, want one that suggests the cheaper len >=256", notes)
 	}
 	if got, want := room(), (policy.Room{Routes: 1, RoutesStop: 2400, Entries: 15, EntriesStop: 16}); got != want {
-		t.Errorf("room %+v, want %+v", got, want)
+		t.Errorf("Room(xr-1) = %+v, want %+v", got, want)
 	}
 	d := w.must(policy.Refused, reason.RouterEntries, dear("198.51.100.9/32"))
 	expectText(t, d.Verdict.Reason, "router xr-1", "holds 15 table entries and may hold 16", "15 more")
@@ -189,7 +189,7 @@ func TestEntries(t *testing.T) {
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{small}})
 	if got, want := room(), (policy.Room{Routes: 1, RoutesStop: 2400, Entries: 1, EntriesStop: 14}); got != want {
-		t.Errorf("room %+v, want %+v", got, want)
+		t.Errorf("after shrinking the table: Room(xr-1) = %+v, want %+v", got, want)
 	}
 	// Protection that cuts a mitigation into pieces does not fill the table either: the largest pieces are kept.
 	w = newWorld(t, without(nil, xr(5))...) // 4 may be used
@@ -198,7 +198,7 @@ func TestEntries(t *testing.T) {
 		&inventory.ProtectedBlock{Name: "one", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("198.51.100.77/32")},
 	}})
 	if got := room(); got.Entries != 4 || len(w.mitigation(1).Cut.Pieces) != 4 || !w.mitigation(1).Cut.Rounded {
-		t.Errorf("room %+v, cut %+v", got, w.mitigation(1).Cut)
+		t.Errorf("Room(xr-1) = %+v, M1.Cut = %+v, want 4 entries and Rounded with 4 pieces", got, w.mitigation(1).Cut)
 	}
 }
 
@@ -211,7 +211,7 @@ func TestRoomOfFamilies(t *testing.T) {
 		t.Helper()
 		want.RoutesStop, want.EntriesStop = 16, 16
 		if got := w.s.Room(r); got != want {
-			t.Errorf("room %+v, want %+v", got, want)
+			t.Errorf("Room(xr-1) = %+v, want %+v", got, want)
 		}
 	}
 	w.must(policy.Mitigated, reason.Started, discard("2001:db8:100::/121"))
@@ -243,7 +243,7 @@ func TestRoomOfFamilies(t *testing.T) {
 	}
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("four", 1, dns, pfxs("198.51.100.7/32"))).Mitigations[0]
 	if notes := strings.Join(m.Notes, "\n"); strings.Contains(notes, "source_share") {
-		t.Errorf("notes %q", notes)
+		t.Errorf("notes = %q, want no mention of source_share", notes)
 	}
 }
 
@@ -253,11 +253,11 @@ func TestValidatedRules(t *testing.T) {
 	r.MaxPrefix = 100_000
 	w := newWorld(t, without(nil, r)...)
 	if got := w.s.Room(r); got.RoutesStop != 3000 || got.EntriesStop == 0 {
-		t.Errorf("room %+v", got)
+		t.Errorf("Room(xr-1) = %+v, want RoutesStop 3000 and a non-zero EntriesStop", got)
 	}
 	for _, n := range w.s.Wanted(policy.WantedInput{}).Set.Routers {
 		if want := map[bool]int{true: 3000, false: n.MaxRoutes}[n.Name == "xr-1"]; n.MaxRoutes != want {
-			t.Errorf("%s may hear %d routes", n.Name, n.MaxRoutes)
+			t.Errorf("%s: MaxRoutes = %d, want %d", n.Name, n.MaxRoutes, want)
 		}
 	}
 }
@@ -274,7 +274,7 @@ func BenchmarkDecideProfile(b *testing.B) {
 	req := signal("a", 1, dns, pfxs("198.51.100.7/32"))
 	for b.Loop() {
 		if d := decide.Decide(w.s, req, policy.Entry{At: noon(), By: "detector/fnm-1"}); d.Verdict.Kind != policy.Mitigated {
-			b.Fatal(d.Verdict)
+			b.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 		}
 	}
 }

@@ -117,7 +117,7 @@ func TestServices(t *testing.T) {
 			w := newWorld(t, append(serving(c.services...), blackholer("bh", "192.0.2.77", 100, flowspec.IPv4))...)
 			d := w.decide(c.req)
 			if d.Verdict.Kind != policy.Mitigated {
-				t.Fatal(d.Verdict.Reason)
+				t.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 			}
 			m := d.Mitigations[0]
 			got := mapSlice(m.Rules)
@@ -126,7 +126,7 @@ func TestServices(t *testing.T) {
 			same(t, "rules", c.rules, got)
 			for _, n := range c.notes {
 				if !strings.Contains(strings.Join(m.Notes, "\n"), n) {
-					t.Errorf("no note has %q: %q", n, m.Notes)
+					t.Errorf("notes = %q, want substring %q", m.Notes, n)
 				}
 			}
 		})
@@ -153,7 +153,7 @@ func TestServiceIsLimited(t *testing.T) {
 	w.now = w.now.Add(2 * time.Minute)
 	w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 2, At: w.now}}})
 	if m := w.mitigation(2); m.Step != 0 || m.Blocked.Code != reason.ServiceLimited {
-		t.Errorf("it is at step %d, and the next one is refused with %q: %s", m.Step, m.Blocked.Code, m.Blocked.Text)
+		t.Errorf("M2 is at step %d, blocked by %q (%s), want step 0 and ServiceLimited", m.Step, m.Blocked.Code, m.Blocked.Text)
 	}
 
 	w = newWorld(t, serving(web)...)
@@ -244,11 +244,11 @@ func TestPropertyServices(t *testing.T) {
 				allowed = allowed && now.Action.Holds() == attack.HoldAll
 				switch {
 				case allowed && is:
-					t.Fatalf("%v take %+v, which is of %v", mapSlice(now.Rules), p, services)
+					t.Fatalf("rules %v match %+v, want it exempt as a packet of the services %v", mapSlice(now.Rules), p, services)
 				case is && !was:
-					t.Fatalf("%v take %+v, which %v do not", mapSlice(now.Rules), p, mapSlice(before.Rules))
+					t.Fatalf("rules %v match %+v, want no match, as with the rules without services %v", mapSlice(now.Rules), p, mapSlice(before.Rules))
 				case was && !allowed && !unknown && !is && !noted(now, "whole destinations"):
-					t.Fatalf("%v do not take %+v any more, services %v, rules before %v", mapSlice(now.Rules), p, services, mapSlice(before.Rules))
+					t.Fatalf("rules %v do not match %+v, which is outside the services %v, want a match as with %v", mapSlice(now.Rules), p, services, mapSlice(before.Rules))
 				}
 				taken, spared = taken+one(is), spared+one(was && allowed)
 			}
@@ -259,7 +259,7 @@ func TestPropertyServices(t *testing.T) {
 			old = slices.AppendSeq(old, w.s.Active())
 			services = randomServices(r)
 			if d := w.decide(keeping(services...)); d.Verdict.Kind == policy.Refused {
-				t.Fatal(d.Verdict.Reason)
+				t.Fatalf("applying services %v: verdict = %+v, want no refusal", services, d.Verdict)
 			}
 			for _, before := range old {
 				now := w.mitigation(before.ID)
@@ -267,17 +267,17 @@ func TestPropertyServices(t *testing.T) {
 					p := randomPacketTo(r, before.Targets)
 					is := now.Phase == policy.Active && takes(now.Rules, &p)
 					if allowed, _ := serves(services, &p); allowed && is && now.Action.Holds() == attack.HoldAll {
-						t.Fatalf("after services came: %v take %+v, which is of %v", mapSlice(now.Rules), p, services)
+						t.Fatalf("after the services changed: rules %v match %+v, want it exempt as a packet of %v", mapSlice(now.Rules), p, services)
 					}
 					if is && !takes(before.Rules, &p) {
-						t.Fatalf("after services came: %v take %+v, which %v did not", mapSlice(now.Rules), p, mapSlice(before.Rules))
+						t.Fatalf("after the services changed: rules %v match %+v, want no match, as with the earlier rules %v", mapSlice(now.Rules), p, mapSlice(before.Rules))
 					}
 				}
 			}
 		}
 	}
 	if taken < 10_000 || spared < 1000 {
-		t.Errorf("%d packets were taken, %d spared: that says little", taken, spared)
+		t.Errorf("%d packets matched and %d were exempt, want at least 10000 and 1000 for adequate coverage", taken, spared)
 	}
 }
 

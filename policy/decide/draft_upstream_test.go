@@ -106,7 +106,7 @@ func TestUpstreamByHand(t *testing.T) {
 	m = w.must(policy.Mitigated, reason.Started, ask("transit-a/ntp", "203.0.112.7/32")).Mitigations[0]
 	expectText(t, notesOf(m), `transit-a/ntp discards "`, "our edge routers pass that on, and discard nothing")
 	if m.TakesAll() || strings.Contains(notesOf(m).Text, "discards everything") {
-		t.Errorf("a class of packets gives up the address: %q", m.Notes)
+		t.Errorf("blackhole for one class: TakesAll() = %t, notes = %q, want false and no \"discards everything\"", m.TakesAll(), m.Notes)
 	}
 }
 
@@ -132,7 +132,7 @@ func TestNotesOfUpstreams(t *testing.T) {
 			transitA(docs).RPKI = row.rpki
 			m := askable(t, docs...).must(policy.Mitigated, reason.Started, ask(row.asks, "203.0.112.9/32")).Mitigations[0]
 			if expectText(t, notesOf(m), row.want...); strings.Contains(notesOf(m).Text, row.not) {
-				t.Errorf("notes say %q: %q", row.not, m.Notes)
+				t.Errorf("notes = %q, want no %q", m.Notes, row.not)
 			}
 		})
 	}
@@ -182,7 +182,7 @@ func TestUpstreamRefused(t *testing.T) {
 			w := askable(t, docs...)
 			if row.first != nil {
 				if d := w.decide(row.first); d.Verdict.Kind != policy.Mitigated {
-					t.Fatal(d.Verdict.Reason)
+					t.Fatalf("first request: verdict = %+v, want Mitigated", d.Verdict)
 				}
 			}
 			if row.also != nil {
@@ -216,10 +216,10 @@ func TestUpstreamClassCovers(t *testing.T) {
 			order.Vector = attack.VectorNTPAmplification
 			m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]
 			if leaks := strings.Contains(notesOf(m).Text, "carry no ports"); leaks != row.leaks {
-				t.Errorf("notes %q", m.Notes)
+				t.Errorf("notes = %q: contain \"carry no ports\" = %t, want %t", m.Notes, leaks, row.leaks)
 			}
 			if len(m.Rules) != 1 || len(m.Rules[0].Match.Components) != 1 {
-				t.Errorf("rules %v", m.Rules)
+				t.Errorf("rules = %v, want 1 rule that matches only a destination", m.Rules)
 			}
 		})
 	}
@@ -272,12 +272,12 @@ func TestUpstreamChange(t *testing.T) {
 	notes := len(w.mitigation(3).Notes)
 	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 3, Lifetime: 2 * time.Hour})
 	if m := w.mitigation(3); len(m.Notes) != notes+1 {
-		t.Errorf("notes %q", m.Notes)
+		t.Errorf("after the extension: notes = %q, want %d notes", m.Notes, notes+1)
 	}
 	w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 3, Action: attack.Action{Kind: attack.Discard}, Match: &flowspec.Match{}})
 	same(t, "routes", "", asked(w.s))
 	if m := w.mitigation(4); m.Edges != nil {
-		t.Errorf("a rule goes to edge routers %v", m.Edges)
+		t.Errorf("after changing to a discard: Edges = %v, want nil", m.Edges)
 	}
 
 	order = discard("203.0.112.6/32")

@@ -268,7 +268,7 @@ func TestPropertyExemption(t *testing.T) {
 				unprotected := slices.ContainsFunc(m.Cut.Unprotected, func(q netip.Prefix) bool { return q.Contains(p.Dst) })
 				want := w.wanted(m.Customer, m.Targets, p.Dst) && shape.takes(p) && !unprotected
 				if got != want {
-					t.Fatalf("packet %+v: acted on %v, want %v; protected %v, owner %q\nmitigation of %s for %v: %+v\ncustomers %+v",
+					t.Fatalf("packet %+v: matched = %v, want %v; protected %v, owner %q\nmitigation of %s for %v: %+v\ncustomers %+v",
 						p, got, want, w.protected(p.Dst), w.owner(p.Dst), m.Customer, m.Targets, m.Cut, w.documents())
 				}
 				if w.protected(p.Dst) {
@@ -284,7 +284,7 @@ func TestPropertyExemption(t *testing.T) {
 	t.Logf("%d cases: %d packets acted on, %d to protected space, %d mitigations rounded, %d refused", cases, acted, exempt, rounded, refused)
 	for name, n := range map[string]int{"acted on": acted, "protected": exempt, "rounded": rounded, "refused": refused} {
 		if n < wantCases/1000 {
-			t.Errorf("only %d cases of %q: the test no longer looks at them", n, name)
+			t.Errorf("got %d cases of %q, want at least %d for adequate coverage", n, name, wantCases/1000)
 		}
 	}
 }
@@ -329,17 +329,17 @@ func checkRefusal(t *testing.T, w *twin, targets []netip.Prefix, r reason.Reason
 				if id := w.owner(a); r.Code == reason.NothingLeft && w.wanted(w.owner(first.Addr()), targets, a) && len(targets) == 1 && id != "" {
 					// The owner of a target is that of the most specific prefix that holds all of it.
 					if owner := ownerOf(w, first); owner == id {
-						t.Fatalf("%v: %s, but %s is left", targets, r.Text, a)
+						t.Fatalf("targets %v: refused with %q, want no refusal because %s can be mitigated", targets, r.Text, a)
 					}
 				}
 				if r.Code == reason.TargetProtected && len(targets) == 1 && !w.protected(a) {
-					t.Fatalf("%v: %s, but %s is not protected", targets, r.Text, a)
+					t.Fatalf("targets %v: refused with %q, want no such refusal because %s is not protected", targets, r.Text, a)
 				}
 			}
 		}
 	case reason.TargetNotOfficial:
 		if !slices.ContainsFunc(targets, func(p netip.Prefix) bool { return ownerOf(w, p) == "" }) {
-			t.Fatalf("%v: %s, but all of them have owners", targets, r.Text)
+			t.Fatalf("targets %v: refused with %q, want no such refusal because all have owners", targets, r.Text)
 		}
 	case reason.TooManyPieces, reason.TargetsSpanCustomers:
 	default:
@@ -371,12 +371,12 @@ func checkPieces(t *testing.T, w *twin, m *policy.Mitigation) {
 		t.Fatalf("pieces %v and unprotected %v, want the fewest CIDRs %v", m.Cut.Pieces, m.Cut.Unprotected, want)
 	}
 	if m.Cut.Rounded != (len(m.Cut.Unprotected) > 0) {
-		t.Fatalf("rounded %v with %v unprotected", m.Cut.Rounded, m.Cut.Unprotected)
+		t.Fatalf("Rounded = %v with unprotected prefixes %v, want true exactly if there are any", m.Cut.Rounded, m.Cut.Unprotected)
 	}
 	for _, p := range m.Cut.Pieces {
 		for _, u := range m.Cut.Unprotected {
 			if u.Bits() < p.Bits() {
-				t.Fatalf("%v is given up, but the smaller %v is kept", u, p)
+				t.Fatalf("%v is unprotected while the smaller %v is kept, want the largest prefixes kept", u, p)
 			}
 		}
 	}
@@ -463,7 +463,7 @@ func TestPropertyExemptionRTBH(t *testing.T) {
 			}
 			routes := blackholesOf(t, after, sg, f)
 			if len(routes) > sg.MaxRTBHRoutes {
-				t.Fatalf("%d routes, %d are permitted", len(routes), sg.MaxRTBHRoutes)
+				t.Fatalf("got %d routes, want at most %d", len(routes), sg.MaxRTBHRoutes)
 			}
 			if len(routes) > len(targets) {
 				cut++
@@ -473,7 +473,7 @@ func TestPropertyExemptionRTBH(t *testing.T) {
 				got := slices.ContainsFunc(routes, func(q netip.Prefix) bool { return q.Contains(p.Dst) })
 				unprotected := slices.ContainsFunc(m.Cut.Unprotected, func(q netip.Prefix) bool { return q.Contains(p.Dst) })
 				if want := w.wanted(m.Customer, m.Targets, p.Dst) && !unprotected; got != want {
-					t.Fatalf("packet to %s: taken %v, want %v; protected %v; routes %v of %v", p.Dst, got, want, w.protected(p.Dst), routes, m.Targets)
+					t.Fatalf("packet to %s: blackholed = %v, want %v; protected %v; routes %v for targets %v", p.Dst, got, want, w.protected(p.Dst), routes, m.Targets)
 				}
 				if w.protected(p.Dst) {
 					exempt++
@@ -488,7 +488,7 @@ func TestPropertyExemptionRTBH(t *testing.T) {
 	t.Logf("%d cases: %d packets taken, %d to protected space, %d mitigations of several routes, %d too wide", cases, acted, exempt, cut, tooWide)
 	for name, n := range map[string]int{"taken": acted, "protected": exempt, "several routes": cut, "too wide": tooWide} {
 		if n < 100 {
-			t.Errorf("only %d cases of %q: the test no longer looks at them", n, name)
+			t.Errorf("got %d cases of %q, want at least 100 for adequate coverage", n, name)
 		}
 	}
 }
@@ -502,12 +502,12 @@ func blackholesOf(t *testing.T, s *policy.State, sg *inventory.Safeguards, f flo
 	for _, r := range set.Routes {
 		p, ok := r.Rule.Match.Destination()
 		if r.Kind != wanted.RTBH || !ok || len(r.Rule.Match.Components) != 1 || len(r.Rule.Actions) != 0 || r.Key != wanted.RTBHKey(p) || p.Bits() < int(shortest) {
-			t.Fatalf("route %+v of key %q, shortest /%d", r, r.Key, shortest)
+			t.Fatalf("route = %+v with key %q, want an RTBH route with only a destination, no shorter than /%d", r, r.Key, shortest)
 		}
 		out = append(out, p)
 	}
 	if want := (wanted.Lengths{IPv4: sg.ShortestRTBHIPv4, IPv6: sg.ShortestRTBHIPv6}); set.ShortestRTBH != want {
-		t.Fatalf("the speaker is told of %+v, want %+v", set.ShortestRTBH, want)
+		t.Fatalf("ShortestRTBH = %+v, want %+v", set.ShortestRTBH, want)
 	}
 	return out
 }
@@ -548,7 +548,7 @@ func TestPropertyRecut(t *testing.T) {
 			}
 			if d.Verdict.Kind == policy.Refused {
 				if d.Verdict.Reason.Code != reason.Malformed {
-					t.Fatal(d.Verdict.Reason)
+					t.Fatalf("apply refused with %v, want success or Malformed", d.Verdict.Reason)
 				}
 				contradictory++
 				continue // the random change contradicts itself
@@ -571,7 +571,7 @@ func TestPropertyRecut(t *testing.T) {
 	}
 	t.Logf("%d changes applied, %d contradictory; mitigations: %d cut again, %d ended, %d as before", applied, contradictory, narrowed, ended, kept)
 	if applied < 1000 || narrowed < 100 || ended < 20 || kept < 100 {
-		t.Error("too few of one kind: the test no longer looks at them")
+		t.Errorf("got %d applies and %d narrowed, %d ended, %d unchanged mitigations, want at least 1000, 100, 20 and 100", applied, narrowed, ended, kept)
 	}
 }
 
@@ -597,10 +597,10 @@ func checkRecut(t *testing.T, w *twin, old, now *policy.Mitigation) {
 			}
 		}
 		if most := float64(now.Action.Rate) + float64(now.Action.Packets); total > most { // one of the two is 0
-			t.Fatalf("M%d: the rules may pass %v/s together, the mitigation %v", now.ID, total, most)
+			t.Fatalf("M%d: the rule rates sum to %v/s, want at most %v", now.ID, total, most)
 		}
 		if len(now.Rules) != len(pieces)*len(now.Variants) {
-			t.Fatalf("M%d: %d rules for %d pieces", now.ID, len(now.Rules), len(pieces))
+			t.Fatalf("M%d: got %d rules for %d destinations, want %d", now.ID, len(now.Rules), len(pieces), len(pieces)*len(now.Variants))
 		}
 	}
 	for _, target := range now.Targets {
@@ -608,15 +608,15 @@ func checkRecut(t *testing.T, w *twin, old, now *policy.Mitigation) {
 			was, is, may := acts(old.Cut.Pieces, a), acts(pieces, a), w.wanted(now.Customer, now.Targets, a)
 			switch {
 			case is && !was:
-				t.Fatalf("M%d was widened to %s", now.ID, a)
+				t.Fatalf("M%d now covers %s, want no address that it did not cover before", now.ID, a)
 			case is && !may:
-				t.Fatalf("M%d acts on %s, which it may not any more", now.ID, a)
+				t.Fatalf("M%d covers %s, want it excluded as protected or foreign", now.ID, a)
 			case now.Phase == policy.Active && may && !is && !acts(unprotected, a):
-				t.Fatalf("M%d does not act on %s and does not say so", now.ID, a)
+				t.Fatalf("M%d neither covers %s nor lists it as unprotected, want one of the two", now.ID, a)
 			case now.Phase == policy.Over && now.End != policy.EndSuperseded && was && may:
-				t.Fatalf("M%d ended (%s), but could act on %s", now.ID, now.EndNote, a)
+				t.Fatalf("M%d ended (%s), want it to stay active for %s", now.ID, now.EndNote, a)
 			case acts(unprotected, a) && (!may || is):
-				t.Fatalf("M%d lists %s as unprotected: may act %v, acts %v", now.ID, a, may, is)
+				t.Fatalf("M%d lists %s as unprotected: eligible = %v, covered = %v, want true and false", now.ID, a, may, is)
 			}
 		}
 	}

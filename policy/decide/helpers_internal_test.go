@@ -29,6 +29,6 @@ func apply(t *testing.T, s *policy.State, i policy.Index, cs ...policy.Change) *
 func same(t *testing.T, what string, got, want any) {
 	t.Helper()
 	if !reflect.DeepEqual(got, want) {
-		t.Fatalf("%s: %+v, want %+v", what, got, want)
+		t.Fatalf("%s = %+v, want %+v", what, got, want)
 	}
 }

@@ -12,13 +12,13 @@ func TestFinalizeBeginsAuditOnce(t *testing.T) {
 	t.Parallel()
 	finalize := &FinalizeRequest{Level: policy.LevelMembers}
 	if d := Decide(policy.NewState(), finalize, policy.Entry{}); len(d.Changes) != 2 {
-		t.Errorf("a new cluster: %+v", d)
+		t.Errorf("finalizing a new cluster: decision = %+v, want 2 changes", d)
 	}
 	audited, err := policy.NewState().Apply(policy.Entry{Index: 1, At: start(), Digest: [32]byte{1}}, []policy.Change{&policy.BeginAudit{}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if d := Decide(audited, finalize, policy.Entry{}); len(d.Changes) != 1 || d.Verdict.Reason.Code != reason.Finalized {
-		t.Errorf("a second begin: %+v", d)
+		t.Errorf("finalizing with an existing audit chain: decision = %+v, want Finalized with 1 change", d)
 	}
 }

@@ -30,7 +30,7 @@ func TestLetters(t *testing.T) {
 	w := finalizedWorld(t)
 	c, ok := w.s.Customer("uni-a")
 	if !ok {
-		t.Fatal("there is no uni-a")
+		t.Fatal("Customer(uni-a) not found, want it to exist")
 	}
 	reachable := *c
 	reachable.Contacts = []string{noc, "+49 30 1234567", it}

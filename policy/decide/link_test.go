@@ -75,7 +75,7 @@ func TestLinks(t *testing.T) {
 	for _, step := range steps {
 		if step.do != nil {
 			if d := w.decide(step.do); d.Verdict.Kind == policy.Refused {
-				t.Fatalf("%s: %v", step.name, d.Verdict.Reason)
+				t.Fatalf("%s: refused with %v, want success", step.name, d.Verdict.Reason)
 			}
 		}
 		for _, s := range []*policy.State{w.s, restored(t, w.s)} {
@@ -90,12 +90,12 @@ func TestLinks(t *testing.T) {
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{more, inner}})
 	for p, want := range map[string]bool{linkA: true, "203.0.113.5/32": true, "198.51.100.252/31": false, "203.0.113.0/24": false} {
 		if b, ok := w.s.FilteredUpstream(pfx(p)); ok != want || ok && b.Name != "lb-7" {
-			t.Errorf("%s is filtered upstream: %v, %v", p, ok, b)
+			t.Errorf("FilteredUpstream(%s) = %v, %v, want %v (block lb-7 if true)", p, b, ok, want)
 		}
 	}
 	w.must(policy.Merged, reason.LinksPlanned, &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying})
 	if _, ok := w.s.FilteredUpstream(pfx("198.51.100.252/31")); !ok {
-		t.Error("the filter was recorded once more, and lacks what was added to the block")
+		t.Error("after recording the filter again: FilteredUpstream(198.51.100.252/31) = false, want true")
 	}
 	gone := []policy.Change{&policy.DeleteDocument{Ref: more.Ref()}}
 	var err error
@@ -103,7 +103,7 @@ func TestLinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, ok := w.s.FilteredUpstream(pfx(linkA)); !ok {
-		t.Error("the filter went with the document of its block")
+		t.Errorf("after deleting the block: FilteredUpstream(%s) = false, want true", linkA)
 	}
 	w.must(policy.Merged, reason.LinksPlanned, &decide.FilterLinksRequest{Block: "lb-7"})
 	w.must(policy.Refused, reason.UnknownBlock, &decide.FilterLinksRequest{Block: "lb-7"})
@@ -153,7 +153,7 @@ func TestLinkRequests(t *testing.T) {
 			}
 			d := w.decide(row.do)
 			if d.Verdict.Reason.Code != row.code {
-				t.Errorf("%v, want %s", d.Verdict.Reason, row.code)
+				t.Errorf("reason = %v, want %s", d.Verdict.Reason, row.code)
 			}
 			expectText(t, d.Verdict.Reason, row.says)
 		})
@@ -194,7 +194,7 @@ func TestPlansOutliveCustomers(t *testing.T) {
 	w.must(policy.Refused, reason.UnknownCustomer, plan("zeta", "100.64.0.8/32"))
 	for _, s := range []*policy.State{w.s, restored(t, w.s)} {
 		if d := decide.Decide(s, attacked, policy.Entry{Index: w.index + 1, At: w.now, By: "detector/fnm-1"}); d.Verdict.Kind != policy.Mitigated {
-			t.Errorf("the plan of a customer that is gone holds back its successor: %v", d.Verdict.Reason)
+			t.Errorf("signal for the new owner: reason = %v, want verdict Mitigated despite the removed customer's plan", d.Verdict.Reason)
 		}
 	}
 	w.must(policy.Merged, reason.LinksPlanned, plan("zeta"))
@@ -224,7 +224,7 @@ func TestMovedTo(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "customer uni-a moves from the addresses of its links to 198.51.100.10", "start it manually")
 	d = w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.10/32", "198.51.100.20/32")))
 	if diff := cmp.Diff(pfxs("198.51.100.20/32"), d.Mitigations[0].Cut.Pieces, cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })); diff != "" {
-		t.Errorf("what is given up (-want +got):\n%s", diff)
+		t.Errorf("blackholed destinations (-want +got):\n%s", diff)
 	}
 
 	d = w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, attack.VectorUDPFlood, pfxs("198.51.100.10/32")))
@@ -232,7 +232,7 @@ func TestMovedTo(t *testing.T) {
 	w.now = w.now.Add(2 * time.Minute)
 	w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: id, At: w.now}}})
 	if m := w.mitigation(id); m.Step != 0 || m.Blocked.Code != reason.MovesTo {
-		t.Errorf("M%d is at step %d, blocked by %v", id, m.Step, m.Blocked)
+		t.Errorf("M%d is at step %d, blocked by %v, want step 0 and MovesTo", id, m.Step, m.Blocked)
 	}
 
 	// A mark held nothing back there, so the step is taken for the rest.
@@ -241,14 +241,14 @@ func TestMovedTo(t *testing.T) {
 	w.now = w.now.Add(2 * time.Minute)
 	w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: id, At: w.now}}})
 	if m := w.mitigation(id); m.Step != 1 || !slices.Equal(m.Cut.Pieces, pfxs("198.51.100.30/32")) {
-		t.Errorf("M%d is at step %d for %v, blocked by %v", id, m.Step, m.Cut.Pieces, m.Blocked)
+		t.Errorf("M%d is at step %d for %v, blocked by %v, want step 1 for 198.51.100.30/32", id, m.Step, m.Cut.Pieces, m.Blocked)
 	}
 
 	byHand := &decide.StartRequest{Targets: pfxs("198.51.100.10/32"), Action: attack.Action{Kind: attack.RTBH}}
 	d = w.must(policy.Mitigated, reason.Started, byHand)
 	m := w.mitigation(d.Verdict.Mitigation)
 	if text := w.s.CutsOff(m); !strings.Contains(text, "customer uni-a moves from the addresses of its links to 198.51.100.10") || !slices.Contains(m.Notes, text) {
-		t.Errorf("caution %q, notes %q", text, m.Notes)
+		t.Errorf("CutsOff() = %q, notes = %q, want a warning about the move to 198.51.100.10 in both", text, m.Notes)
 	}
 	d = w.decide(&decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", Notes: "x", MovesTo: pfxs("198.51.100.10/32")}})
 	expectText(t, d.Verdict.Reason, fmt.Sprintf("M%d discards everything to 198.51.100.10 now", m.ID))

@@ -45,17 +45,17 @@ func TestLevel(t *testing.T) {
 	w.must(policy.Refused, reason.Level, bearer("ci"))
 	w.must(policy.Refused, reason.Level, &decide.FinalizeRequest{Level: policy.LevelMax + 1})
 	if w.s.Level() != policy.LevelFirst {
-		t.Errorf("an old cluster is at level %d", w.s.Level())
+		t.Errorf("before finalizing: Level() = %d, want LevelFirst", w.s.Level())
 	}
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 	w.must(policy.Merged, reason.Unchanged, &decide.FinalizeRequest{Level: policy.LevelMax})
 	if _, begun := w.s.AuditHead(); !begun || w.s.Level() != policy.LevelMax {
-		t.Errorf("level %d, audit %t", w.s.Level(), begun)
+		t.Errorf("after finalizing: Level() = %d, audit begun = %t, want LevelMax and true", w.s.Level(), begun)
 	}
 	w.must(policy.Merged, reason.MemberJoins, joins("n4"))
 	for _, c := range []policy.Change{&policy.PutLevel{Level: policy.LevelFirst}, &policy.PutLevel{Level: policy.LevelMax + 1}} {
 		if _, err := w.s.Apply(policy.Entry{Index: w.s.Index() + 1}, []policy.Change{c}); err == nil {
-			t.Errorf("%+v was carried out", c)
+			t.Errorf("Apply(%+v) succeeded, want an error", c)
 		}
 	}
 }
@@ -77,10 +77,10 @@ func TestLevelOfFields(t *testing.T) {
 		{"a mitigation at one router first", byLength(), true},
 	} {
 		if d := newWorld(t).decide(row.req); (d.Verdict.Reason.Code == reason.Level) != row.is {
-			t.Errorf("%s at the first level: %+v", row.name, d.Verdict)
+			t.Errorf("%s at the first level: verdict = %+v, want refused for its level = %t", row.name, d.Verdict, row.is)
 		}
 		if d := finalizedWorld(t).decide(row.req); d.Verdict.Kind != policy.Mitigated {
-			t.Errorf("%s at the newest level: %+v", row.name, d.Verdict)
+			t.Errorf("%s at LevelMax: verdict = %+v, want Mitigated", row.name, d.Verdict)
 		}
 	}
 }
@@ -105,10 +105,10 @@ func TestJoin(t *testing.T) {
 	w.by = "member/n1"
 	w.decide(&decide.RecordRequest{Members: []policy.Member{joins("n1").Member, joins("n2").Member}})
 	if d := w.decide(&decide.RecordRequest{Members: []policy.Member{joins("n9").Member}}); len(d.Changes) != 0 {
-		t.Errorf("the members were written down twice: %+v", d)
+		t.Errorf("second RecordRequest: decision = %+v, want no changes", d)
 	}
 	if d := w.decide(&decide.RecordRequest{Members: []policy.Member{{Name: "n1", RaftAddress: "elsewhere:7500", APIAddress: "elsewhere:7400"}}}); len(d.Changes) != 0 {
-		t.Errorf("one of two moved by itself: %+v", d)
+		t.Errorf("RecordRequest with a new address for one of two members: decision = %+v, want no changes", d)
 	}
 	w.by = "admin/root"
 	w.must(policy.Merged, reason.MemberJoins, joins("n3"))
@@ -120,7 +120,7 @@ func TestJoin(t *testing.T) {
 	moved.Member.APIAddress = "elsewhere:7400"
 	w.must(policy.Merged, reason.MemberJoins, moved)
 	if m, _ := w.s.Member("n3"); m.APIAddress != "elsewhere:7400" || m.By != "admin/root" {
-		t.Errorf("%+v", m)
+		t.Errorf("Member(n3) = %+v, want API address elsewhere:7400, set by admin/root", m)
 	}
 	d := w.decide(&decide.JoinRequest{Member: policy.Member{Name: "a/b", RaftAddress: "x"}})
 	var fields []string
@@ -142,7 +142,7 @@ func TestJoin(t *testing.T) {
 		}
 	})
 	if err != nil || again.Digest() != w.s.Digest() || again.MemberCount() != policy.MaxMembers || again.Level() != w.s.Level() {
-		t.Errorf("what comes back from records differs: %v", err)
+		t.Errorf("Restore error = %v, want nil and the same digest, member count and level", err)
 	}
 }
 
@@ -173,12 +173,12 @@ func TestRemove(t *testing.T) {
 			}
 			d := w.decide(&decide.RemoveRequest{Name: row.remove, Voters: voters(row.voters)})
 			if d.Verdict.Reason.Code != row.code {
-				t.Fatalf("%+v", d.Verdict)
+				t.Fatalf("verdict = %+v, want %s", d.Verdict, row.code)
 			}
 			expectText(t, d.Verdict.Reason, row.text...)
 			m, known := w.s.Member(row.remove)
 			if is := known && !m.Removed.IsZero(); is != (row.code == reason.MemberRemoved) {
-				t.Errorf("%+v", m)
+				t.Errorf("member %+v: removed = %t, want %t", m, is, !is)
 			}
 			if known && !m.Removed.IsZero() {
 				w.must(policy.Observed, reason.NothingToDo, &decide.RemoveRequest{Name: row.remove, Voters: voters(row.voters)})
@@ -221,7 +221,7 @@ func TestRemovedAreForgotten(t *testing.T) {
 	_, first := w.s.Member("m0")
 	_, last := w.s.Member("m69")
 	if first || !last {
-		t.Errorf("the first is known: %t, the last: %t", first, last)
+		t.Errorf("after 70 removals: first member known = %t, last = %t, want false and true", first, last)
 	}
 }
 
@@ -240,7 +240,7 @@ func TestMoveLeader(t *testing.T) {
 	} {
 		d := finalizedWorld(t).decide(&decide.MoveLeaderRequest{To: row.to, Voters: voters(row.voters)})
 		if d.Verdict.Reason.Code != row.code {
-			t.Errorf("to %q of %s: %+v", row.to, row.voters, d.Verdict)
+			t.Errorf("move leader to %q with voters %s: verdict = %+v, want %s", row.to, row.voters, d.Verdict, row.code)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func TestCanary(t *testing.T) {
 	held := func(w *world) (out []string) {
 		for _, k := range w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld {
 			if k.Code != wanted.RefusedCanary {
-				w.t.Errorf("%+v", k)
+				w.t.Errorf("withheld route = %+v, want code RefusedCanary", k)
 			}
 			out = append(out, k.Router)
 		}
@@ -60,14 +60,14 @@ func TestCanary(t *testing.T) {
 			w := finalizedWorld(t, row.docs...)
 			d := w.decide(row.req)
 			if d.Verdict.Kind != policy.Mitigated {
-				t.Fatal(d.Verdict.Reason.Text)
+				t.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 			}
 			if got := held(w); !slices.Equal(got, row.held) {
-				t.Errorf("%v do not hear it yet, want %v", got, row.held)
+				t.Errorf("rule is withheld from %v, want %v", got, row.held)
 			}
 			told := strings.Contains(strings.Join(w.mitigation(1).Notes, "\n"), "first at ")
 			if told != (len(row.held) > 0) {
-				t.Errorf("notes: %q", w.mitigation(1).Notes)
+				t.Errorf("notes = %q: mention a canary = %t, want %t", w.mitigation(1).Notes, told, !told)
 			}
 		})
 	}
@@ -75,7 +75,7 @@ func TestCanary(t *testing.T) {
 		w := finalizedWorld(t, guarded(func(d *inventory.Safeguards) { d.CanaryTime = time.Minute })...)
 		w.must(policy.Mitigated, reason.Started, byLength())
 		if m := w.mitigation(1); m.Canary != (policy.Canary{Router: "edge-1", For: time.Minute, Until: w.now.Add(2 * time.Minute)}) || w.s.CanaryCount() != 1 {
-			t.Errorf("%+v", m.Canary)
+			t.Errorf("Canary = %+v, CanaryCount() = %d, want 1 trial at edge-1 for 1m with a deadline in 2m", m.Canary, w.s.CanaryCount())
 		}
 		w.node(func() {
 			if borne {
@@ -88,13 +88,13 @@ func TestCanary(t *testing.T) {
 		})
 		m := w.mitigation(1)
 		if got := held(w); len(got) > 0 || m.Announced() != borne || w.s.CanaryCount() != 0 {
-			t.Errorf("borne %v: %v are held back, phase %v", borne, got, m.Phase)
+			t.Errorf("canary accepted = %v: withheld from %v, phase %v, want the trial ended, nothing withheld, and M1 announced only if accepted", borne, got, m.Phase)
 		}
 		if !borne && !strings.Contains(m.EndNote, "the connection broke") {
-			t.Errorf("it ended with %q", m.EndNote)
+			t.Errorf("EndNote = %q, want substring \"the connection broke\"", m.EndNote)
 		}
 		if borne && (len(m.Notes) > 0 && strings.Contains(strings.Join(m.Notes, " "), "first at ") || m.History[len(m.History)-1].What != policy.EventAccepted) {
-			t.Errorf("notes %q, history %+v", m.Notes, m.History)
+			t.Errorf("after acceptance: notes = %q, history = %+v, want no canary note and EventAccepted last", m.Notes, m.History)
 		}
 	}
 }
@@ -105,7 +105,7 @@ func TestCanaryThatEndsBefore(t *testing.T) {
 		w := finalizedWorld(t)
 		w.must(policy.Mitigated, reason.Started, byLength(func(r *decide.StartRequest) { r.Lifetime = life }))
 		if notes := strings.Join(w.mitigation(1).Notes, "\n"); strings.Contains(notes, "unless it is extended it ends before that, at 2026-05-04T12:01:00Z") != short {
-			t.Errorf("lifetime %s: %s", life, notes)
+			t.Errorf("lifetime %s: notes = %q, want warning = %t", life, notes, short)
 		}
 	}
 }
@@ -119,7 +119,7 @@ func TestCanaryConvicted(t *testing.T) {
 		expectText(t, d.Verdict.Reason, "edge-1", "code 3(update message error)")
 	})
 	if m := w.mitigation(1); m.Announced() || w.s.CanaryCount()+w.s.QuarantinedRuleCount() != 0 {
-		t.Errorf("phase %v, %d trials, %d rules kept off", m.Phase, w.s.CanaryCount(), w.s.QuarantinedRuleCount())
+		t.Errorf("phase = %v with %d trials and %d quarantined rules, want M1 not announced, 0 and 0", m.Phase, w.s.CanaryCount(), w.s.QuarantinedRuleCount())
 	}
 }
 
@@ -147,11 +147,11 @@ func TestCanaryWithoutVerdict(t *testing.T) {
 			for i, name := range row.turns {
 				m := w.mitigation(1)
 				if m.Canary.Router != name || !strings.Contains(strings.Join(m.Notes, "\n"), "first at "+name) {
-					t.Fatalf("turn %d is that of %q, want %q; notes %q", i, m.Canary.Router, name, m.Notes)
+					t.Fatalf("turn %d: canary = %q, want %q and a note that names it; notes %q", i, m.Canary.Router, name, m.Notes)
 				}
 				due, ok := w.s.NextDue()
 				if want := w.now.Add(90 * time.Second); !ok || !due.Equal(want) {
-					t.Fatalf("due at %s, want %s", due, want)
+					t.Fatalf("NextDue() = %s, want %s", due, want)
 				}
 				w.now = due
 				w.node(func() {
@@ -162,7 +162,7 @@ func TestCanaryWithoutVerdict(t *testing.T) {
 			}
 			m := w.mitigation(1)
 			if m.Announced() || !strings.Contains(m.EndNote, "transit-1") || !strings.Contains(m.EndNote, "--at-once") {
-				t.Errorf("phase %v, ended with %q", m.Phase, m.EndNote)
+				t.Errorf("phase = %v, EndNote = %q, want M1 ended with a note that names transit-1 and --at-once", m.Phase, m.EndNote)
 			}
 			w.expectStory(1, policy.EventNextTries, policy.EventNextTries)
 		})
@@ -176,7 +176,7 @@ func TestCanaryApprovedLater(t *testing.T) {
 	w.now = w.now.Add(5 * time.Minute)
 	w.as("operator/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
 	if m := w.mitigation(1); !m.Canary.Until.Equal(w.now.Add(90*time.Second)) || strings.Count(strings.Join(m.Notes, "\n"), "first at ") != 1 {
-		t.Errorf("%+v, notes %q", m.Canary, m.Notes)
+		t.Errorf("Canary = %+v, notes = %q, want a deadline 90s after the approval and one canary note", m.Canary, m.Notes)
 	}
 }
 
@@ -198,7 +198,7 @@ func TestCanaryLeavesTheWeaker(t *testing.T) {
 			d = w.as("operator/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 2})
 		}
 		if m := w.mitigation(1); d.Verdict.Kind != policy.Mitigated || !m.Announced() {
-			t.Fatalf("M1 ended %q: %s", m.End, d.Verdict.Reason.Text)
+			t.Fatalf("during the trial: M1.End = %q, verdict %q, want M1 announced and the discard started", m.End, d.Verdict.Reason.Text)
 		}
 		w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorUDPFlood, pfxs("198.51.100.18/32"), long))
 		w.node(func() {
@@ -206,7 +206,7 @@ func TestCanaryLeavesTheWeaker(t *testing.T) {
 			expectText(t, d.Verdict.Reason, "takes the place of M1, M3")
 		})
 		if a, b := w.mitigation(1), w.mitigation(3); a.End != policy.EndSuperseded || b.End != policy.EndSuperseded || w.routes() != 1 {
-			t.Errorf("M1 ended %q, M3 %q, %d routes", a.End, b.End, w.routes())
+			t.Errorf("after acceptance: M1.End = %q, M3.End = %q, %d routes, want both superseded and 1 route", a.End, b.End, w.routes())
 		}
 	}
 }
@@ -258,14 +258,14 @@ func TestCanaryOfOneRule(t *testing.T) {
 			w.must(policy.Mitigated, reason.Started, byLength())
 			w.must(policy.Mitigated, reason.Started, row.then)
 			if w.keyOf(1) != w.keyOf(2) {
-				t.Fatal("the two have not one rule")
+				t.Fatal("M1 and M2 have different rule keys, want the same")
 			}
 			var held []string
 			for _, k := range w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld {
 				held = append(held, k.Router)
 			}
 			if !slices.Equal(held, row.held) {
-				t.Errorf("%v do not hear it yet, want %v", held, row.held)
+				t.Errorf("rule is withheld from %v, want %v", held, row.held)
 			}
 		})
 	}
@@ -279,10 +279,10 @@ func TestCanaryThenAtOnce(t *testing.T) {
 	w.must(policy.Merged, reason.AlreadyActive, byLength())
 	d := w.must(policy.Mitigated, reason.Started, byLength(func(r *decide.StartRequest) { r.AtOnce = "ordered so by operator/alice" }))
 	if kept := w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld; len(kept) > 0 || d.Verdict.Mitigation != 1 || w.s.ActiveCount() != 1 {
-		t.Errorf("M%d of %d: %+v do not hear it", d.Verdict.Mitigation, w.s.ActiveCount(), kept)
+		t.Errorf("verdict names M%d, %d mitigations are active, withheld = %+v, want M1, 1 and nothing withheld", d.Verdict.Mitigation, w.s.ActiveCount(), kept)
 	}
 	if notes := strings.Join(w.mitigation(1).Notes, "\n"); strings.Contains(notes, "first at ") || !strings.Contains(notes, "ordered so by operator/alice") {
-		t.Errorf("notes: %s", notes)
+		t.Errorf("notes = %q, want the AtOnce reason and no canary note", notes)
 	}
 	w.must(policy.Merged, reason.AlreadyActive, byLength(func(r *decide.StartRequest) { r.AtOnce = "ordered so by operator/alice" }))
 }

@@ -28,7 +28,7 @@ func (w *world) expectHold(until time.Time) *policy.Mitigation {
 	w.t.Helper()
 	m := w.mitigation(1)
 	if len(w.asked()) != 1 || !m.Hold.Until.Equal(until) || m.Expires.Before(until) || m.Left(w.now) < until.Sub(w.now) {
-		w.t.Fatalf("asked for %v until %s, want %s; it expires at %s, in %s", w.asked(), m.Hold.Until, until, m.Expires, m.Left(w.now))
+		w.t.Fatalf("blackholed upstream = %v with hold until %s, want one route until %s and no earlier expiry; M1 expires at %s, in %s", w.asked(), m.Hold.Until, until, m.Expires, m.Left(w.now))
 	}
 	return m
 }
@@ -52,18 +52,18 @@ func TestHoldOutlivesSilence(t *testing.T) {
 		d := w.must(policy.Ended, reason.AttackOver, end("a", 2))
 		expectText(t, d.Verdict.Reason, "is recorded", "M1 stays", "it holds until 2026-05-04T12:31:00Z")
 		if a, _ := w.s.Attack("fnm-1", "a"); !a.Ended {
-			t.Error("the end is not recorded")
+			t.Error("attack a: Ended = false, want true")
 		}
 		if m := w.expectHold(lifted); m.Phase != policy.Ending || !m.EndsAt.Equal(lifted) {
-			t.Errorf("phase %d until %s", m.Phase, m.EndsAt)
+			t.Errorf("phase = %d until %s, want Ending until %s", m.Phase, m.EndsAt, lifted)
 		}
 		w.expireAt(lifted)
 		if m := w.expectPhase(policy.Ending, 2); m.Step != 0 || m.Action.Kind != attack.Discard || !m.EndsAt.Equal(lifted.Add(5*time.Minute)) {
-			t.Errorf("during the probe: step %d, %s until %s", m.Step, m.Action, m.EndsAt)
+			t.Errorf("during the probe: step %d with %s until %s, want step 0 with a discard until 12:36", m.Step, m.Action, m.EndsAt)
 		}
 		w.expireAt(lifted.Add(5 * time.Minute))
 		if m := w.expectPhase(policy.Over, 0); m.End != policy.EndAttackOver || m.EndNote != "the attack did not fill the circuit again" {
-			t.Errorf("ended %q: %s", m.End, m.EndNote)
+			t.Errorf("End = %q with note %q, want EndAttackOver with \"the attack did not fill the circuit again\"", m.End, m.EndNote)
 		}
 		w.expectStory(1, policy.EventEscalated, policy.EventQuiet, policy.EventRelaxed)
 	})
@@ -74,7 +74,7 @@ func TestHoldOutlivesSilence(t *testing.T) {
 		w.expectPhase(policy.Active, 2)
 		w.expireAt(lifted.Add(10 * time.Minute)) // its lifetime
 		if m := w.expectPhase(policy.Over, 0); m.End != policy.EndExpired {
-			t.Errorf("ended %q: %s", m.End, m.EndNote)
+			t.Errorf("End = %q (%s), want EndExpired", m.End, m.EndNote)
 		}
 	})
 	t.Run("relax", func(t *testing.T) {
@@ -91,7 +91,7 @@ func TestHoldOutlivesSilence(t *testing.T) {
 		for i, step := range []int{1, 0} {
 			w.expireAt(w.mitigation(1).EndsAt)
 			if m := w.expectPhase(policy.Ending, 2); m.Step != step || !m.EndsAt.Equal(w.now.Add(8*time.Minute)) {
-				t.Fatalf("%d: step %d until %s", i, m.Step, m.EndsAt)
+				t.Fatalf("de-escalation %d: step %d until %s, want step %d for 8m from %s", i, m.Step, m.EndsAt, step, w.now)
 			}
 		}
 		w.expireAt(w.mitigation(1).EndsAt)
@@ -111,7 +111,7 @@ func TestHoldDoubles(t *testing.T) {
 		for _, hold := range []time.Duration{30 * time.Minute, time.Hour, 2 * time.Hour, 175 * time.Minute, 175 * time.Minute} {
 			m := w.expectHold(w.now.Add(hold))
 			if most := w.now.Add(3 * time.Hour); m.Expires.After(most) {
-				t.Fatalf("it expires at %s, at most it may at %s", m.Expires, most)
+				t.Fatalf("Expires = %s, want at most %s", m.Expires, most)
 			}
 			if ended {
 				seq++
@@ -155,7 +155,7 @@ func TestTargetsChangeDuringTheHold(t *testing.T) {
 	expectAsked := func(t *testing.T, w *world, want ...policy.MitigationID) {
 		t.Helper()
 		if diff := cmp.Diff(want, w.asked()); diff != "" {
-			t.Fatalf("asked for (-want +got):\n%s", diff)
+			t.Fatalf("owners of the upstream routes (-want +got):\n%s", diff)
 		}
 	}
 	t.Run("fewer", func(t *testing.T) {
@@ -178,7 +178,7 @@ func TestTargetsChangeDuringTheHold(t *testing.T) {
 		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
 		expectAsked(t, w, 1, 1, 1)
 		if m := w.mitigation(1); m.Hold.For != time.Hour {
-			t.Errorf("it holds for %s", m.Hold.For)
+			t.Errorf("Hold.For = %s, want 1h", m.Hold.For)
 		}
 	})
 	t.Run("more", func(t *testing.T) {
@@ -210,7 +210,7 @@ func TestOrderIsNotProbed(t *testing.T) {
 	w.expireAt(noon().Add(10 * time.Minute)) // M1
 	w.expireAt(noon().Add(2 * time.Hour))
 	if m := w.mitigation(2); m.End != policy.EndExpired || len(m.History) != 0 {
-		t.Errorf("ended %q at %s after %d events", m.End, m.EndedAt, len(m.History))
+		t.Errorf("M2: End = %q at %s after %d events, want EndExpired and no events", m.End, m.EndedAt, len(m.History))
 	}
 }
 
@@ -238,7 +238,7 @@ func TestPeopleDuringTheHold(t *testing.T) {
 				expectText(t, w.decide(row.req).Verdict.Reason, row.text)
 				m := w.mitigation(1)
 				if len(w.asked()) != row.asked || row.until != 0 && !m.Expires.Equal(w.now.Add(row.until)) {
-					t.Errorf("asked for %v, M1 expires at %s", w.asked(), m.Expires)
+					t.Errorf("blackholed upstream = %v, M1 expires in %s, want %d routes and %s (0s: any)", w.asked(), m.Expires.Sub(w.now), row.asked, row.until)
 				}
 			})
 		}
@@ -253,11 +253,11 @@ func TestBreakGlassBoundsTheHold(t *testing.T) {
 	w.now = noon().Add(time.Minute)
 	w.must(policy.Observed, reason.LinkNotFull, w.reported(w.carries(gbps), 2*gbps))
 	if d := w.decide(w.reported(w.carries(10*gbps), 2*gbps)); w.mitigation(1).Awaits.Kind != policy.AskStep {
-		t.Fatalf("it awaits nothing: %s", d.Verdict.Reason.Text)
+		t.Fatalf("M1 awaits no approval, want AskStep; verdict %q", d.Verdict.Reason.Text)
 	}
 	w.must(policy.Mitigated, reason.BreakGlass, &decide.ApproveRequest{Mitigation: 1, BreakGlass: true, Report: &policy.AttackReport{ID: 1, At: w.now}, Loads: []policy.LinkLoad{w.carries(10 * gbps)}})
 	if m := w.mitigation(1); len(w.asked()) != 1 || m.Expires.After(m.BreakGlassUntil) || m.BreakGlassUntil.IsZero() {
-		t.Errorf("asked for %v until %s, without approval it may until %s", w.asked(), m.Expires, m.BreakGlassUntil)
+		t.Errorf("blackholed upstream = %v, Expires = %s, want one route that expires by a non-zero BreakGlassUntil (%s)", w.asked(), m.Expires, m.BreakGlassUntil)
 	}
 }
 
@@ -320,7 +320,7 @@ func TestNoProbeWhileFrozen(t *testing.T) {
 		w.now = noon().Add(31*time.Minute + time.Duration(i)*5*time.Minute)
 		d := w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 		if want := "the lifetime of 0 mitigations is over, and 1 mitigation stays as it is until the cluster is unfrozen"; d.Verdict.Reason.Text != want {
-			t.Fatalf("%q, want %q", d.Verdict.Reason.Text, want)
+			t.Fatalf("verdict = %q, want %q", d.Verdict.Reason.Text, want)
 		}
 		w.expectHold(w.now.Add(5 * time.Minute))
 	}
@@ -341,11 +341,11 @@ func TestHoldIsKept(t *testing.T) {
 		}
 	})
 	if err != nil || restored.Digest() != w.s.Digest() {
-		t.Fatalf("restored differently: %v", err)
+		t.Fatalf("Restore error = %v, want nil and an unchanged digest", err)
 	}
 	was, _ := w.s.NextDue()
 	if now, ok := restored.NextDue(); !ok || !now.Equal(was) || !now.Equal(noon().Add(31*time.Minute)) {
-		t.Errorf("due at %s, restored at %s", was, now)
+		t.Errorf("NextDue() = %s before and %s after the restore, want 12:31 for both", was, now)
 	}
 }
 
@@ -360,7 +360,7 @@ func TestCutDuringAProbe(t *testing.T) {
 		&inventory.ProtectedBlock{Name: "server", Kind: inventory.BlockResolver, Prefixes: pfxs("198.51.100.20/32")},
 	}})
 	if m := w.expectPhase(policy.Active, 0); len(m.Cut.Pieces) != 1 {
-		t.Errorf("it was not cut again: %v", m.Cut.Pieces)
+		t.Errorf("after the apply: destinations = %v, want 1", m.Cut.Pieces)
 	}
 	w.now = w.now.Add(time.Minute)
 	w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.7/32")))

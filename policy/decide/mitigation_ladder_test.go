@@ -65,15 +65,15 @@ func TestLadder(t *testing.T) {
 		t.Helper()
 		w.now = noon().Add(after)
 		if d := w.decide(w.outlasts(time.Minute, 0.9)); d.Verdict.Reason.Code != code {
-			t.Fatalf("after %s: %s: %s", after, d.Verdict.Reason.Code, d.Verdict.Reason.Text)
+			t.Fatalf("after %s: reason = %s (%s), want %s", after, d.Verdict.Reason.Code, d.Verdict.Reason.Text, code)
 		}
 		if m := w.mitigation(1); m.Step != at || heard() != rules {
-			t.Fatalf("after %s: step %d, routers hear %q, want step %d and %q", after, m.Step, heard(), at, rules)
+			t.Fatalf("after %s: step %d with routes %q, want step %d with %q", after, m.Step, heard(), at, rules)
 		}
 	}
 	first := heard()
 	if !strings.Contains(first, "rate") || strings.Contains(first, "discard") {
-		t.Fatalf("first step: %s", first)
+		t.Fatalf("routes of the first step = %s, want rate limits and no discard", first)
 	}
 	second := strings.NewReplacer("rate 4Mbps", "discard").Replace(first)
 	step(2*time.Minute-1, reason.NothingToDo, 0, first)
@@ -83,10 +83,10 @@ func TestLadder(t *testing.T) {
 	step(25*time.Minute, reason.NothingToDo, 2, "rtbh dst 198.51.100.7/32")
 	m := w.mitigation(1)
 	if len(m.History) != 2 || m.History[0].What != policy.EventEscalated || m.History[0].Index == 0 || !strings.Contains(m.History[0].Text, "discard instead of rate 8Mbps") {
-		t.Errorf("history: %+v", m.History)
+		t.Errorf("history = %+v, want 2 events, the first an indexed escalation with \"discard instead of rate 8Mbps\"", m.History)
 	}
 	if !m.Created.Equal(noon()) || !m.Expires.Equal(noon().Add(30*time.Minute)) {
-		t.Errorf("a step changed the life: %s to %s", m.Created, m.Expires)
+		t.Errorf("after escalating: lifetime from %s to %s, want 12:00 to 12:30", m.Created, m.Expires)
 	}
 }
 
@@ -134,11 +134,11 @@ func TestStepStays(t *testing.T) {
 			d := w.decide(w.outlasts(row.ago, row.confidence))
 			m := w.mitigation(1)
 			if m.Step != 0 || m.Blocked.Code != row.code || (len(d.Changes) > 0) != (row.code != "") || !strings.Contains(m.Blocked.Text, row.text) {
-				t.Fatalf("step %d, blocked %+v, %d changes", m.Step, m.Blocked, len(d.Changes))
+				t.Fatalf("step %d, Blocked = %+v, %d changes, want step 0, code %q with %q, and changes only with a code", m.Step, m.Blocked, len(d.Changes), row.code, row.text)
 			}
 			w.now = w.now.Add(time.Second)
 			if d := w.decide(w.outlasts(row.ago, row.confidence)); len(d.Changes) > 0 {
-				t.Errorf("noted twice: %s", d.Verdict.Reason.Text)
+				t.Errorf("second request made %d changes (%s), want 0", len(d.Changes), d.Verdict.Reason.Text)
 			}
 		})
 	}
@@ -167,7 +167,7 @@ func TestOrdersTakeNoStep(t *testing.T) {
 	w.now = noon().Add(10 * time.Minute)
 	d := w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 2, At: w.now, Confidence: 1}}})
 	if len(d.Changes) > 0 || w.mitigation(2).Step != 0 {
-		t.Errorf("%s", d.Verdict.Reason.Text)
+		t.Errorf("got %d changes and step %d (%s), want 0 and 0", len(d.Changes), w.mitigation(2).Step, d.Verdict.Reason.Text)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestFurtherAttackAtALaterStep(t *testing.T) {
 		w.must(policy.Merged, reason.Repetition, signal("a", uint64(2+i), dns, pfxs("198.51.100.7/32")))
 	}
 	if m := w.mitigation(1); m.Step != 2 || len(m.Causes) != 3 {
-		t.Errorf("step %d, %d causes", m.Step, len(m.Causes))
+		t.Errorf("M1 is at step %d with %d causes, want step 2 with 3", m.Step, len(m.Causes))
 	}
 }
 
@@ -199,7 +199,7 @@ func TestLaterPolicyChangesNoStep(t *testing.T) {
 	w.now = noon().Add(2 * time.Minute)
 	w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 1))
 	if m := w.mitigation(1); m.Action.Kind != attack.Discard {
-		t.Errorf("it does %s", m.Action)
+		t.Errorf("action after escalating = %s, want discard", m.Action)
 	}
 }
 
@@ -232,17 +232,17 @@ func TestLadderViolations(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			vs := row.doc.Validate()
 			if len(vs) != 1 || vs[0].Field != row.field || !strings.Contains(vs[0].Problem, row.text) {
-				t.Errorf("%+v", vs)
+				t.Errorf("Validate() = %+v, want one violation of %s with %q", vs, row.field, row.text)
 			}
 		})
 	}
 	lower := change(func(p *inventory.Policy) { p.Ladder[1].Action = attack.Action{Kind: attack.RateLimit, Rate: 1e3} })
 	if vs := append(ladder().Validate(), lower.Validate()...); len(vs) > 0 {
-		t.Errorf("sound ladders: %+v", vs)
+		t.Errorf("Validate() of valid ladders = %+v, want none", vs)
 	}
 	d := newWorld(t).decide(&decide.ApplyRequest{Documents: []inventory.Document{ladder()}})
 	if len(d.Violations) != 1 || d.Violations[0].Field != "ladder[2].action.rtbh" {
-		t.Errorf("without a router for blackholes: %+v", d.Violations)
+		t.Errorf("apply without an RTBH router: violations = %+v, want one of ladder[2].action.rtbh", d.Violations)
 	}
 }
 
@@ -301,7 +301,7 @@ func TestPropertyStepsActOnNothingElse(t *testing.T) {
 	}
 	t.Logf("%d steps, %d times refused, %d times blackholed", steps, refused, blackholed)
 	if steps < 300 || refused < 20 || blackholed < 50 {
-		t.Error("too few of one kind: the test no longer looks at them")
+		t.Errorf("got %d steps, %d refusals and %d blackholes, want at least 300, 20 and 50 for adequate coverage", steps, refused, blackholed)
 	}
 }
 
@@ -312,7 +312,7 @@ func checkRoutes(t *testing.T, w *twin, s *policy.State) {
 		dst, _ := r.Rule.Match.Destination()
 		for a := dst.Addr(); dst.Contains(a); a = a.Next() {
 			if w.protected(a) || w.owner(a) == "" {
-				t.Fatalf("%s acts on %s", r.Rule, a)
+				t.Fatalf("%s covers %s, want no protected or unowned address", r.Rule, a)
 			}
 		}
 	}
@@ -331,15 +331,15 @@ func TestHistoryIsBounded(t *testing.T) {
 	for _, ev := range m.History {
 		kinds = append(kinds, ev.What)
 		if ev.Index == 0 {
-			t.Errorf("no index: %+v", ev)
+			t.Errorf("event = %+v, want a non-zero Index", ev)
 		}
 	}
 	want := append([]policy.EventKind{policy.EventEscalated}, slices.Repeat([]policy.EventKind{policy.EventMerged}, policy.MaxEvents-1)...)
 	if diff := cmp.Diff(want, kinds); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("event kinds (-want +got):\n%s", diff)
 	}
 	if last := m.History[len(m.History)-1].Text; !strings.Contains(last, `"b63"`) {
-		t.Errorf("the last is %q", last)
+		t.Errorf("last event = %q, want it to name attack b63", last)
 	}
 }
 
@@ -371,7 +371,7 @@ func TestHistoryTells(t *testing.T) {
 		"before began (confidence 0.9)",
 	} {
 		if i >= len(got) || !strings.Contains(got[i], want) {
-			t.Errorf("event %d: %q is not in %q", i, want, got)
+			t.Errorf("event %d: want substring %q, got history %q", i, want, got)
 		}
 	}
 }

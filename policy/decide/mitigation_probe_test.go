@@ -37,7 +37,7 @@ func TestProbeGoesOn(t *testing.T) {
 			w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.6/32")))
 			w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.5/32")))
 			if m := w.mitigation(3); m.Targets[0].IsSingleIP() {
-				w.t.Errorf("the others are not joined: %v", m.Targets)
+				w.t.Errorf("M3.Targets = %v, want an aggregate of the two neighbours", m.Targets)
 			}
 		}},
 		{"the target of the redirect becomes protected", redirects, func(w *world) {
@@ -45,7 +45,7 @@ func TestProbeGoesOn(t *testing.T) {
 				&inventory.ProtectedBlock{Name: "scrubber", Kind: inventory.BlockResolver, Prefixes: pfxs("192.0.2.130/32")},
 			}})
 			if m := w.mitigation(1); m.Step != 0 || m.Action.Kind != attack.Discard {
-				w.t.Errorf("step %d, %s", m.Step, m.Action)
+				w.t.Errorf("M1 is at step %d with %s, want step 0 with a discard", m.Step, m.Action)
 			}
 		}},
 		{"the attack moves to another customer and back", upstreamLast(), moves},
@@ -74,7 +74,7 @@ func TestProbeGoesOn(t *testing.T) {
 			row.then(w)
 			w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
 			if m := w.mitigation(1); m.Action.Upstreams != "transit-a" || !m.Hold.Until.Equal(w.now.Add(time.Hour)) {
-				t.Errorf("phase %d, %s until %s", m.Phase, m.Action, m.Hold.Until)
+				t.Errorf("M1: phase %d, action %s, hold until %s, want a blackhole at transit-a for 1h", m.Phase, m.Action, m.Hold.Until)
 			}
 		})
 	}
@@ -90,7 +90,7 @@ func TestStepBackIsNoProbe(t *testing.T) {
 			Documents: []inventory.Document{p}, Deletes: []inventory.DocumentRef{{Kind: inventory.KindUpstream, Name: "transit-a"}},
 		})
 		if m := w.expectPhase(phase, 2); m.Step != 0 || !m.Expires.Equal(w.now.Add(m.Lifetime)) {
-			w.t.Fatalf("step %d until %s", m.Step, m.Expires)
+			w.t.Fatalf("M1 is at step %d and expires at %s, want step 0 and %s", m.Step, m.Expires, w.now.Add(m.Lifetime))
 		}
 	}
 	begin := func(t *testing.T) *world {
@@ -152,7 +152,7 @@ func TestProbeWithoutAStepBefore(t *testing.T) {
 		w := begin(t)
 		w.expireAt(noon().Add(35 * time.Minute))
 		if m := w.expectPhase(policy.Over, 0); m.EndNote != "the circuit was not full within 5m after upstream transit-a was lifted" {
-			t.Errorf("ended %q: %s", m.End, m.EndNote)
+			t.Errorf("End = %q with note %q, want a note that the circuit was not full within 5m", m.End, m.EndNote)
 		}
 	})
 	t.Run("it is, and the step is refused", func(t *testing.T) {
@@ -177,7 +177,7 @@ func TestProbeWithoutAStepBefore(t *testing.T) {
 			&decide.ExtendRequest{ID: 1, Lifetime: time.Hour}, &decide.ChangeRequest{ID: 1, Action: attack.Action{Kind: attack.Discard}}, &decide.WithdrawRequest{ID: 1},
 		} {
 			if d := begin(t).decide(r); d.Verdict.Kind == policy.Refused {
-				t.Errorf("%T: %s", r, d.Verdict.Reason.Text)
+				t.Errorf("%T during the probe: refused with %q, want success", r, d.Verdict.Reason.Text)
 			}
 		}
 	})
@@ -188,7 +188,7 @@ func (w *world) refuseStep() {
 	w.t.Helper()
 	a, ok := transits()[1].(*inventory.Upstream)
 	if !ok {
-		w.t.Fatal("the second document is no upstream")
+		w.t.Fatal("the second transit document is not an *inventory.Upstream")
 	}
 	a.MaxRoutes = 1
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{a}})
@@ -196,7 +196,7 @@ func (w *world) refuseStep() {
 	w.now = w.now.Add(10 * time.Second)
 	w.decide(w.reported(w.carries(10*gbps), 2*gbps))
 	if m := w.mitigation(1); m.Blocked.Code != reason.UpstreamRoutes {
-		w.t.Fatalf("M1 does %s, and its next step is refused for %+v", m.Action, m.Blocked)
+		w.t.Fatalf("M1: action %s, Blocked = %+v, want code UpstreamRoutes", m.Action, m.Blocked)
 	}
 }
 

@@ -57,14 +57,14 @@ func TestQuietTime(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "M1 stays announced for a hold-down time of 4m")
 	m := w.expectPhase(policy.Ending, rules)
 	if due, ok := w.s.NextDue(); !ok || !due.Equal(noon().Add(5*time.Minute)) || !m.EndsAt.Equal(due) {
-		t.Fatalf("due at %s, ends at %s", due, m.EndsAt)
+		t.Fatalf("NextDue() = %s, EndsAt = %s, want 12:05 for both", due, m.EndsAt)
 	}
 	w.now = noon().Add(5*time.Minute - 1)
 	w.must(policy.Observed, reason.NothingToDo, &decide.ExpireRequest{})
 	w.now = noon().Add(5 * time.Minute)
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 	if m := w.expectPhase(policy.Over, 0); m.End != policy.EndAttackOver || m.EndNote != "quiet for 4m after the attack" {
-		t.Errorf("end %q, %q", m.End, m.EndNote)
+		t.Errorf("End = %q with note %q, want EndAttackOver with \"quiet for 4m after the attack\"", m.End, m.EndNote)
 	}
 }
 
@@ -80,15 +80,15 @@ func TestPulses(t *testing.T) {
 		d := w.must(policy.Merged, reason.Revived, signal("a", uint64(2*i+3), dns, pfxs("198.51.100.7/32")))
 		expectText(t, d.Verdict.Reason, "M1", fmt.Sprint("pulse ", i+1))
 		if m = w.expectPhase(policy.Active, 2); m.Pulses != i+1 || len(m.Causes) != 1 || !m.StepSince.Equal(w.now) || !m.EndsAt.IsZero() {
-			t.Fatalf("pulse %d: %d pulses, %d causes, step since %s", i, m.Pulses, len(m.Causes), m.StepSince)
+			t.Fatalf("pulse %d: Pulses = %d, %d causes, StepSince = %s, want %d, 1, %s and no EndsAt", i, m.Pulses, len(m.Causes), m.StepSince, i+1, w.now)
 		}
 	}
 	q := 4 * time.Minute
 	if diff := cmp.Diff([]time.Duration{q, 2 * q, 4 * q, 8 * q, 8 * q, 8 * q}, got); diff != "" {
-		t.Errorf("quiet times (-want +got):\n%s", diff)
+		t.Errorf("hold-down times (-want +got):\n%s", diff)
 	}
 	if n := w.s.NextID(); n != 2 {
-		t.Errorf("%d mitigations for one attack that pulses", n-1)
+		t.Errorf("got %d mitigations for one pulsing attack, want 1", n-1)
 	}
 }
 
@@ -108,7 +108,7 @@ func TestOnlyTheSameAttackRevives(t *testing.T) {
 			w := quiet(t, quietly(inventory.RelaxNever))
 			w.must(policy.Ended, reason.AttackOver, end("a", 2))
 			if d := w.decide(row.sig); d.Verdict.Reason.Code != row.code || d.Verdict.Mitigation != row.id {
-				t.Errorf("M%d, %s", d.Verdict.Mitigation, d.Verdict.Reason.Text)
+				t.Errorf("verdict = %+v, want %s for M%d", d.Verdict, row.code, row.id)
 			}
 		})
 	}
@@ -122,7 +122,7 @@ func TestLifetimeBoundsQuiet(t *testing.T) {
 	w.now = noon().Add(3 * time.Minute)
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
 	if m := w.expectPhase(policy.Ending, 2); !m.EndsAt.Equal(m.Expires) || !m.Expires.Equal(noon().Add(5*time.Minute)) {
-		t.Errorf("ends at %s, expires at %s", m.EndsAt, m.Expires)
+		t.Errorf("EndsAt = %s, Expires = %s, want 12:05 for both", m.EndsAt, m.Expires)
 	}
 	w.must(policy.Observed, reason.NothingToDo, &decide.RenewRequest{IDs: []policy.MitigationID{1}})
 	before := w.s
@@ -131,7 +131,7 @@ func TestLifetimeBoundsQuiet(t *testing.T) {
 	w.s, w.now = before, noon().Add(5*time.Minute)
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 	if m := w.expectPhase(policy.Over, 0); m.End != policy.EndExpired {
-		t.Errorf("end %q", m.End)
+		t.Errorf("End = %q, want EndExpired", m.End)
 	}
 }
 
@@ -150,13 +150,13 @@ func TestRelax(t *testing.T) {
 		pass(quiet)
 		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 		if m := w.expectPhase(policy.Ending, 2); m.Step != step || m.Action.Kind != a || !m.EndsAt.Equal(w.now.Add(m.QuietTime())) {
-			t.Fatalf("step %d: %s until %s", m.Step, m.Action, m.EndsAt)
+			t.Fatalf("step %d with %s until %s, want step %d with action kind %v until %s", m.Step, m.Action, m.EndsAt, step, a, w.now.Add(m.QuietTime()))
 		}
 	}
 	down(4*time.Minute, 1, attack.Discard)
 	w.must(policy.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32"), sure(1)))
 	if m := w.expectPhase(policy.Active, 2); m.Step != 1 || m.Rules[0].Actions[0] != flowspec.Discard() {
-		t.Fatalf("revived at step %d with %s", m.Step, m.Rules[0])
+		t.Fatalf("revived at step %d with %s, want step 1 with a discard", m.Step, m.Rules[0])
 	}
 	pass(3 * time.Minute) // it can climb again
 	w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 1))
@@ -172,7 +172,7 @@ func TestRelax(t *testing.T) {
 	}
 	want := "escalated escalated quiet relaxed revived escalated quiet relaxed relaxed"
 	if got := strings.Join(told, " "); got != want || m.End != policy.EndAttackOver {
-		t.Errorf("end %q, story %q, want %q", m.End, got, want)
+		t.Errorf("End = %q, history = %q, want EndAttackOver and %q", m.End, got, want)
 	}
 }
 
@@ -188,7 +188,7 @@ func TestRelaxThatWouldShield(t *testing.T) {
 	w.now = w.now.Add(4 * time.Minute)
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 	if m := w.mitigation(1); m.Phase != policy.Over || !strings.Contains(m.EndNote, "escalation step 1 was refused") {
-		t.Errorf("phase %d: %s", m.Phase, m.EndNote)
+		t.Errorf("phase = %d, EndNote = %q, want Over with \"escalation step 1 was refused\"", m.Phase, m.EndNote)
 	}
 }
 
@@ -207,12 +207,12 @@ func TestQuietViolations(t *testing.T) {
 			p := quietly(inventory.RelaxNever)
 			row.change(p)
 			if vs := p.Validate(); len(vs) != 1 || vs[0].Field != row.field {
-				t.Errorf("%+v", vs)
+				t.Errorf("Validate() = %+v, want one violation of %s", vs, row.field)
 			}
 		})
 	}
 	if vs := quietly(inventory.RelaxAuto).Validate(); len(vs) > 0 {
-		t.Errorf("%+v", vs)
+		t.Errorf("Validate() of a valid policy = %+v, want none", vs)
 	}
 }
 
@@ -265,13 +265,13 @@ func TestPropertyEndingEnds(t *testing.T) {
 			w.decide(&decide.ExpireRequest{})
 		}
 		if n := w.s.ActiveCount(); n != 0 {
-			t.Fatalf("%d are announced two hours after the last attack", n)
+			t.Fatalf("two hours after the last attack: %d active mitigations, want 0", n)
 		}
 		ended++
 	}
 	t.Logf("%d pulses, %d steps down, %d worlds clean", revived, relaxed, ended)
 	if revived < 100 || relaxed < 30 {
-		t.Error("too few of one kind: the test no longer looks at them")
+		t.Errorf("got %d pulses and %d de-escalations, want at least 100 and 30 for adequate coverage", revived, relaxed)
 	}
 }
 
@@ -283,9 +283,9 @@ func checkEnding(t *testing.T, w *world) {
 		case m.Phase == policy.Over:
 			continue
 		case !m.Expires.After(w.now), m.Phase == policy.Ending && !m.EndsAt.After(w.now):
-			t.Fatalf("M%d is announced at %s: expires %s, ends %s", m.ID, w.now, m.Expires, m.EndsAt)
+			t.Fatalf("M%d is still announced at %s with Expires = %s and EndsAt = %s, want it ended", m.ID, w.now, m.Expires, m.EndsAt)
 		case m.Phase == policy.Ending && (m.EndsAt.After(m.Expires) || m.EndsAt.Sub(w.now) > 8*m.Quiet):
-			t.Fatalf("M%d is quiet until %s, expires %s", m.ID, m.EndsAt, m.Expires)
+			t.Fatalf("M%d: EndsAt = %s, want at most Expires (%s) and at most 8 hold-down times from now", m.ID, m.EndsAt, m.Expires)
 		}
 		for i := range m.Rules {
 			rules[m.Action.Key(&m.Rules[i])] = true
@@ -295,11 +295,11 @@ func checkEnding(t *testing.T, w *world) {
 	for k, route := range w.s.Routes() {
 		n++
 		if !rules[k] || route.Kind == wanted.RTBH && len(route.Rule.Actions) > 0 {
-			t.Fatalf("%s belongs to nobody", route.Rule)
+			t.Fatalf("got route %s, want only rules of running mitigations, and no actions on RTBH routes", route.Rule)
 		}
 	}
 	if n != len(rules) {
-		t.Fatalf("%d routes, %d rules", n, len(rules))
+		t.Fatalf("got %d routes, want one for each of the %d rules", n, len(rules))
 	}
 	restored, err := policy.Restore(func(yield func(policy.Record, error) bool) {
 		for rec := range w.s.Records() {
@@ -309,11 +309,11 @@ func checkEnding(t *testing.T, w *world) {
 		}
 	})
 	if err != nil || restored.Digest() != w.s.Digest() {
-		t.Fatalf("restored differently: %v", err)
+		t.Fatalf("Restore error = %v, want nil and an unchanged digest", err)
 	}
 	was, ok := w.s.NextDue()
 	if now, again := restored.NextDue(); ok != again || !now.Equal(was) {
-		t.Fatalf("due at %s, restored at %s", was, now)
+		t.Fatalf("after the restore: NextDue() = %s, %t, want %s, %t", now, again, was, ok)
 	}
 }
 
@@ -340,7 +340,7 @@ func TestExtendedWhileQuiet(t *testing.T) {
 			d := w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: row.extend})
 			m := w.expectPhase(policy.Ending, 2)
 			if want := noon().Add(row.want); !m.EndsAt.Equal(want) {
-				t.Errorf("quiet until %s, want %s", m.EndsAt, want)
+				t.Errorf("EndsAt = %s, want %s", m.EndsAt, want)
 			}
 			expectText(t, d.Verdict.Reason, "hold-down time until "+m.EndsAt.UTC().Format(time.RFC3339))
 			w.now = m.EndsAt

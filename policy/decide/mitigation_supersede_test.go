@@ -74,11 +74,11 @@ func TestLooserRate(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, row.docs...)
 			if d := w.decide(row.first); d.Verdict.Kind != policy.Mitigated {
-				t.Fatal(d.Verdict.Reason)
+				t.Fatalf("first request: verdict = %+v, want Mitigated", d.Verdict)
 			}
 			d := w.decide(row.then)
 			if d.Verdict.Reason.Code != row.code {
-				t.Fatalf("%s: %s, want %s", d.Verdict.Reason.Code, d.Verdict.Reason.Text, row.code)
+				t.Fatalf("reason = %s (%s), want %s", d.Verdict.Reason.Code, d.Verdict.Reason.Text, row.code)
 			}
 			expectText(t, d.Verdict.Reason, row.text...)
 		})
@@ -127,7 +127,7 @@ func TestSuperseded(t *testing.T) {
 		d := w.must(policy.Mitigated, reason.Mitigated, udpCarpet("x", 1, "198.51.100.16/28"))
 		expectText(t, d.Verdict.Reason, "takes the place of M1, which filtered less")
 		if m := w.mitigation(1); m.End != policy.EndSuperseded || w.mitigation(2).Phase != policy.Active || w.routes() != 2 {
-			t.Fatalf("M1 ended %q, M2 is in phase %d, %d routes", m.End, w.mitigation(2).Phase, w.routes())
+			t.Fatalf("M1.End = %q, M2.Phase = %d, %d routes, want EndSuperseded, Active and 2", m.End, w.mitigation(2).Phase, w.routes())
 		}
 		if diff := cmp.Diff([]string{"x", "a", "b"}, causes(w.mitigation(3))); diff != "" {
 			t.Errorf("causes (-want +got):\n%s", diff)
@@ -138,11 +138,11 @@ func TestSuperseded(t *testing.T) {
 		w.must(policy.Ended, reason.AttackOver, end("b", 2))
 		w.must(policy.Merged, reason.Repetition, signal("a", 3, flood, pfxs("198.51.100.17/32"))) // the last one
 		if m := w.mitigation(3); m.Phase != policy.Active {
-			t.Fatalf("M3 is in phase %d", m.Phase)
+			t.Fatalf("M3.Phase = %d, want Active", m.Phase)
 		}
 		w.must(policy.Ended, reason.AttackOver, end("a", 4))
 		if m := w.mitigation(3); m.End != policy.EndAttackOver {
-			t.Errorf("M3 ended %q", m.End)
+			t.Errorf("M3.End = %q, want EndAttackOver", m.End)
 		}
 	})
 	t.Run("by an operator's, which lives without causes", func(t *testing.T) {
@@ -150,7 +150,7 @@ func TestSuperseded(t *testing.T) {
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, flood, pfxs("198.51.100.17/32")))
 		w.must(policy.Mitigated, reason.Started, discard("198.51.100.16/28"))
 		if m := w.mitigation(1); m.End != policy.EndSuperseded || len(w.mitigation(2).Causes) != 0 {
-			t.Fatalf("M1 ended %q, causes of M2 %v", m.End, w.mitigation(2).Causes)
+			t.Fatalf("M1.End = %q, M2.Causes = %v, want EndSuperseded and no causes", m.End, w.mitigation(2).Causes)
 		}
 		w.must(policy.Refused, reason.ShieldsStronger, signal("a", 2, flood, pfxs("198.51.100.17/32")))
 		w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
@@ -161,7 +161,7 @@ func TestSuperseded(t *testing.T) {
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, flood, pfxs("198.51.100.17/32")))
 		w.must(policy.Mitigated, reason.Started, order(rateOf(1e4), "198.51.100.16/28"))
 		if m := w.mitigation(1); m.End != policy.EndSuperseded || w.routes() != 1 {
-			t.Errorf("M1 ended %q, %d routes", m.End, w.routes())
+			t.Errorf("M1.End = %q with %d routes, want EndSuperseded and 1", m.End, w.routes())
 		}
 	})
 	t.Run("one that takes more packets stays, and is told", func(t *testing.T) {
@@ -170,7 +170,7 @@ func TestSuperseded(t *testing.T) {
 		m := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, ntp, pfxs("198.51.100.16/28"))).Mitigations[0]
 		expectText(t, reason.Reason{Text: strings.Join(m.Notes, "\n")}, "M1 limits the rate of a part of this at 198.51.100.17")
 		if w.mitigation(1).Phase != policy.Active {
-			t.Error("the flood to other ports is not limited any more")
+			t.Errorf("M1.Phase = %d, want Active because it also limits other ports", w.mitigation(1).Phase)
 		}
 	})
 	t.Run("one with a piece elsewhere stays", func(t *testing.T) {
@@ -178,7 +178,7 @@ func TestSuperseded(t *testing.T) {
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, flood, pfxs("198.51.100.17/32", "198.51.100.99/32")))
 		w.must(policy.Mitigated, reason.Started, discard("198.51.100.16/28"))
 		if w.mitigation(1).Phase != policy.Active {
-			t.Error("198.51.100.99 is not limited any more")
+			t.Errorf("M1.Phase = %d, want Active because it also limits 198.51.100.99", w.mitigation(1).Phase)
 		}
 	})
 	t.Run("an operator's stays, and is told", func(t *testing.T) {
@@ -187,7 +187,7 @@ func TestSuperseded(t *testing.T) {
 		m := w.must(policy.Mitigated, reason.Mitigated, udpCarpet("x", 1, "198.51.100.16/28")).Mitigations[0]
 		expectText(t, reason.Reason{Text: strings.Join(m.Notes, "\n")}, "M1 limits the rate of a part of this at 198.51.100.17")
 		if w.mitigation(1).Phase != policy.Active {
-			t.Error("an operator's order ended by itself")
+			t.Errorf("M1.Phase = %d, want Active because an operator started it", w.mitigation(1).Phase)
 		}
 	})
 	t.Run("where routers of other groups hear it", func(t *testing.T) {
@@ -197,7 +197,7 @@ func TestSuperseded(t *testing.T) {
 		r.Groups = []string{"edge"}
 		w.must(policy.Mitigated, reason.Started, r)
 		if w.mitigation(1).Phase != policy.Active {
-			t.Error("transit routers hear nothing any more")
+			t.Errorf("M1.Phase = %d, want Active because M2 does not reach the transit routers", w.mitigation(1).Phase)
 		}
 	})
 	t.Run("by a step, and by an approval", func(t *testing.T) {
@@ -216,7 +216,7 @@ func TestSuperseded(t *testing.T) {
 		w.now = noon().Add(2 * time.Minute)
 		w.must(policy.Mitigated, reason.Escalated, &decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 1, At: w.now}}})
 		if m := w.mitigation(2); m.End != policy.EndSuperseded {
-			t.Errorf("M2 ended %q: %v", m.End, m.Rules)
+			t.Errorf("M2.End = %q with rules %v, want EndSuperseded", m.End, m.Rules)
 		}
 		if diff := cmp.Diff([]string{"a", "d"}, causes(w.mitigation(1))); diff != "" {
 			t.Errorf("causes (-want +got):\n%s", diff)
@@ -227,11 +227,11 @@ func TestSuperseded(t *testing.T) {
 		w.as(detector).must(policy.Mitigated, reason.Mitigated, signal("e", 1, flood, pfxs("203.0.112.9/32")))
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, udpCarpet("y", 1, "203.0.112.0/28"))
 		if w.mitigation(3).Phase != policy.Active {
-			t.Fatal("superseded by what nobody approved")
+			t.Fatalf("before the approval: M3.Phase = %d, want Active", w.mitigation(3).Phase)
 		}
 		w.as(bob).must(policy.Mitigated, reason.Approved, approve(4))
 		if m := w.mitigation(3); m.End != policy.EndSuperseded {
-			t.Errorf("M3 ended %q", m.End)
+			t.Errorf("after the approval: M3.End = %q, want EndSuperseded", m.End)
 		}
 		if diff := cmp.Diff([]string{"y", "e"}, causes(w.mitigation(4))); diff != "" {
 			t.Errorf("causes (-want +got):\n%s", diff)

@@ -126,7 +126,7 @@ func TestStepWaitsForFullLink(t *testing.T) {
 			r.Loads = row.loads(w)
 			d := w.decide(r)
 			if got := w.asked(); d.Verdict.Reason.Code != row.code || (len(got) > 0) != (row.code == reason.Escalated) {
-				t.Errorf("%s: %s; asked for %v", d.Verdict.Reason.Code, d.Verdict.Reason.Text, got)
+				t.Errorf("reason = %s (%s), blackholed upstream = %v, want %s and a blackhole only if escalated", d.Verdict.Reason.Code, d.Verdict.Reason.Text, got, row.code)
 			}
 		})
 	}
@@ -138,7 +138,7 @@ func TestStepSaysWhatItWaitsFor(t *testing.T) {
 	w.now = noon().Add(2 * time.Minute)
 	at, why := decide.NextStep(w.mitigation(1), w.s)
 	if !at.Equal(noon().Add(time.Minute)) || why.Code != reason.LinkNotFull {
-		t.Errorf("next step at %s, %+v", at, why)
+		t.Errorf("NextStep() = %s, %+v, want 12:01 and LinkNotFull", at, why)
 	}
 	expectText(t, why, "step 2 (upstream transit-a) waits until the circuit is full: 9Gbps or more from transit-a")
 	d := w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(9.71234*gbps), 2*gbps))
@@ -148,7 +148,7 @@ func TestStepSaysWhatItWaitsFor(t *testing.T) {
 	last := m.History[len(m.History)-1]
 	expectText(t, reason.Reason{Code: last.Code, Text: last.Text}, said, "it holds until 2026-05-04T12:32:00Z")
 	if _, why := decide.NextStep(m, w.s); why.Code != "" {
-		t.Errorf("after the last step: %+v", why)
+		t.Errorf("after the last step: NextStep() reason = %+v, want none", why)
 	}
 }
 
@@ -172,23 +172,23 @@ func TestNoMoreAddressesThanItTakes(t *testing.T) {
 			w.now = noon().Add(time.Minute)
 			w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), row.rates...))
 			if diff := cmp.Diff(row.want, w.asked()); diff != "" {
-				t.Fatalf("at once (-want +got):\n%s", diff)
+				t.Fatalf("blackholed immediately (-want +got):\n%s", diff)
 			}
 			w.now = w.now.Add(4 * time.Second)
 			w.decide(w.reported(w.carries(10*gbps), row.rates...))
 			if diff := cmp.Diff(row.want, w.asked()); diff != "" {
-				t.Fatalf("before the link can show it (-want +got):\n%s", diff)
+				t.Fatalf("blackholed after 4s, too early for a new measurement (-want +got):\n%s", diff)
 			}
 			w.now = w.now.Add(time.Second)
 			average := w.carries(10 * gbps)
 			average.Over = time.Minute
 			w.decide(w.reported(average, row.rates...))
 			if diff := cmp.Diff(row.want, w.asked()); diff != "" {
-				t.Fatalf("by an average of the time before (-want +got):\n%s", diff)
+				t.Fatalf("blackholed after an average that includes earlier traffic (-want +got):\n%s", diff)
 			}
 			w.decide(w.reported(w.carries(10*gbps), row.rates...))
 			if diff := cmp.Diff(row.then, w.asked()); diff != "" {
-				t.Errorf("then (-want +got):\n%s", diff)
+				t.Errorf("blackholed after a new measurement (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -222,7 +222,7 @@ func TestFullOfOrdinaryTraffic(t *testing.T) {
 			}
 			_, why := decide.NextStep(w.mitigation(1), w.s)
 			if expectText(t, why, row.want); len(w.asked()) > 0 {
-				t.Errorf("asked for %v", w.asked())
+				t.Errorf("blackholed upstream = %v, want none", w.asked())
 			}
 			w.must(policy.Observed, reason.NothingToDo, r)
 			r.Attacks = gbps // others began
@@ -254,7 +254,7 @@ func TestInvalidByRPKI(t *testing.T) {
 			d := w.decide(w.reported(l, 2*gbps))
 			expectText(t, d.Verdict.Reason, row.waits)
 			if got := w.mitigation(1).Action.Upstreams; got != row.want {
-				t.Errorf("it asks %q, want %q", got, row.want)
+				t.Errorf("Action.Upstreams = %q, want %q", got, row.want)
 			}
 		})
 	}
@@ -285,7 +285,7 @@ func TestAskedAlready(t *testing.T) {
 			w.must(policy.Mitigated, reason.Escalated, w.reported(average, 3*gbps))
 			again := w.decide(w.reported(average, 0, 2*gbps)).Verdict.Reason.Code
 			if known := order.Upstreams == "transit-a"; known != (again == reason.Escalated) {
-				t.Errorf("right after the step of M1: %s", again)
+				t.Errorf("next step right after that of M1: reason = %s, want escalated = %t", again, known)
 			}
 		})
 	}
@@ -296,7 +296,7 @@ func TestAskedAlready(t *testing.T) {
 		w.now = noon().Add(time.Minute)
 		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 3*gbps, 2*gbps))
 		if diff := cmp.Diff([]policy.MitigationID{1, 2, 3}, w.asked()); diff != "" {
-			t.Errorf("asked for (-want +got):\n%s", diff)
+			t.Errorf("blackholed upstream (-want +got):\n%s", diff)
 		}
 	})
 }
@@ -315,7 +315,7 @@ func TestPulseHidesNoFullLink(t *testing.T) {
 	average.Over = time.Minute
 	w.must(policy.Mitigated, reason.Escalated, w.reported(average, 0, 2*gbps))
 	if diff := cmp.Diff([]policy.MitigationID{1, 2}, w.asked()); diff != "" {
-		t.Errorf("asked for (-want +got):\n%s", diff)
+		t.Errorf("blackholed upstream (-want +got):\n%s", diff)
 	}
 }
 
@@ -340,13 +340,13 @@ func TestLongerLifeAsksForNothingNew(t *testing.T) {
 				return len(decide.FullUpstreams(w.s, []policy.LinkLoad{l}, w.now)) > 0
 			}
 			if full(time.Second) {
-				t.Error("a load from before the start counts")
+				t.Error("FullUpstreams counts a load from before the start, want it ignored")
 			}
 			w.now = noon().Add(4 * time.Minute)
 			w.as("operator/carol").must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ExtendRequest{ID: 1, Lifetime: time.Hour})
 			w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
 			if !full(time.Minute) {
-				t.Error("a load from before the longer life does not count")
+				t.Error("FullUpstreams ignores a load from before the extension, want it counted")
 			}
 		})
 	}
@@ -389,14 +389,14 @@ func TestStepWithoutWhatIsGone(t *testing.T) {
 		w.now = w.now.Add(time.Minute)
 		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
 		if m := w.expectHold(w.now.Add(time.Hour)); m.Action != attack.AskUpstream("transit-a") {
-			t.Errorf("it does %s", m.Action)
+			t.Errorf("action = %s, want upstream transit-a", m.Action)
 		}
 	})
 	t.Run("before the step", func(t *testing.T) {
 		docs := transits()
 		b, ok := docs[2].(*inventory.Upstream)
 		if !ok {
-			t.Fatalf("%T", docs[2])
+			t.Fatalf("docs[2] is a %T, want *inventory.Upstream", docs[2])
 		}
 		b.Classes = []inventory.UpstreamClass{{Name: "udp", Protocol: 17, Tag: "64500:9100", Communities: []string{"64510:17"}}}
 		p := upstreamLast()
@@ -411,7 +411,7 @@ func TestStepWithoutWhatIsGone(t *testing.T) {
 		expectText(t, d.Verdict.Reason, "waits until the circuit is full: 9Gbps or more from transit-a")
 		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
 		if m := w.mitigation(1); m.Action != attack.AskUpstream("transit-a") {
-			t.Errorf("it does %s", m.Action)
+			t.Errorf("action = %s, want upstream transit-a", m.Action)
 		}
 	})
 }

@@ -75,7 +75,7 @@ func TestNotices(t *testing.T) {
 				w.decide(s.do)
 			}
 			if diff := cmp.Diff(row.want, waiting(w)); diff != "" {
-				t.Errorf("(-want +got)\n%s", diff)
+				t.Errorf("pending notices (-want +got):\n%s", diff)
 			}
 			records := func(yield func(policy.Record, error) bool) {
 				for r := range w.s.Records() {
@@ -90,7 +90,7 @@ func TestNotices(t *testing.T) {
 			}
 			w.s = again
 			if diff := cmp.Diff(row.want, waiting(w)); diff != "" {
-				t.Errorf("restored (-want +got)\n%s", diff)
+				t.Errorf("pending notices after the restore (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -109,16 +109,16 @@ func TestMailed(t *testing.T) {
 	}
 	w.must(policy.Merged, reason.Mailed, mailed("noc@uni-a.example", policy.EventTold))
 	if diff := cmp.Diff([]string{"M1 begun 2 noc@uni-a.example"}, waiting(w)); diff != "" {
-		t.Errorf("one is told (-want +got)\n%s", diff)
+		t.Errorf("pending notices after the first mail (-want +got):\n%s", diff)
 	}
 	w.must(policy.Observed, reason.NothingToDo, mailed("noc@uni-a.example", policy.EventTold)) // by a leader that does not know
 	w.must(policy.Merged, reason.Mailed, mailed("it@uni-a.example", policy.EventNotTold))
 	if got := waiting(w); got != nil {
-		t.Errorf("both are through with it, and there waits %q", got)
+		t.Errorf("pending notices after both results = %q, want none", got)
 	}
 	untold := slices.Collect(w.s.Untold())
 	if len(untold) != 1 || untold[0].NotTold() != "begun: it@uni-a.example: why" {
-		t.Errorf("not told: %+v", untold)
+		t.Errorf("Untold() = %+v, want one mitigation with the failed mail to it@uni-a.example", untold)
 	}
 	var story []string
 	for _, ev := range w.mitigation(1).History {
@@ -129,6 +129,6 @@ func TestMailed(t *testing.T) {
 	}
 	w.decide(end("a", 2))
 	if untold := slices.Collect(w.s.Untold()); len(untold) > 0 {
-		t.Errorf("it is over, and M%d still has somebody to call", untold[0].ID)
+		t.Errorf("after the attack ended: Untold() yields M%d, want nothing", untold[0].ID)
 	}
 }

@@ -38,19 +38,19 @@ func TestOfficialSpaceIsASet(t *testing.T) {
 				d := w.decide(req)
 				if row.pieces == nil {
 					if d.Verdict.Reason.Code != reason.TargetNotOfficial {
-						t.Errorf("%s: %s", who, d.Verdict.Reason)
+						t.Errorf("%s: reason = %s, want TargetNotOfficial", who, d.Verdict.Reason)
 					}
 					continue
 				}
 				if d.Verdict.Kind != policy.Mitigated {
-					t.Fatalf("%s: %s", who, d.Verdict.Reason)
+					t.Fatalf("%s: reason = %s, want verdict Mitigated", who, d.Verdict.Reason)
 				}
 				m := d.Mitigations[0]
 				if diff := cmp.Diff(pfxs(row.pieces...), m.Cut.Pieces, prefixes()); diff != "" {
-					t.Errorf("%s (-want +got):\n%s", who, diff)
+					t.Errorf("%s: destinations (-want +got):\n%s", who, diff)
 				}
 				if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, row.beyond) || row.beyond == "" && strings.Contains(notes, "in no official prefix") {
-					t.Errorf("%s: notes %q", who, notes)
+					t.Errorf("%s: notes = %q, want substring %q (if that is empty, no note on unofficial space)", who, notes, row.beyond)
 				}
 			}
 		})

@@ -37,7 +37,7 @@ func filteringTransit(t *testing.T, peer *inventory.Router) *world {
 func (w *world) change(t *testing.T, documents ...inventory.Document) {
 	t.Helper()
 	if d := w.decide(&decide.ApplyRequest{Documents: documents}); len(d.Changes) == 0 {
-		t.Fatalf("apply: %+v %+v", d.Verdict, d.Violations)
+		t.Fatalf("apply made no changes, want some: verdict %+v, violations %+v", d.Verdict, d.Violations)
 	}
 }
 
@@ -84,12 +84,12 @@ func TestFilterComesBeforeBlackhole(t *testing.T) {
 	w.now = w.now.Add(policy.OffloadSettles - time.Second)
 	w.look(10*gbps, 8*gbps)
 	if got := w.asked(); len(got) > 0 {
-		t.Fatalf("%v is blackholed before the filter had its time", got)
+		t.Fatalf("before OffloadSettles has passed: blackholed upstream = %v, want none", got)
 	}
 	w.now = w.now.Add(time.Second)
 	w.look(10*gbps, 8*gbps)
 	if len(w.asked()) != 1 {
-		t.Error("no blackhole follows a filter that does not help")
+		t.Errorf("after OffloadSettles: blackholed upstream = %v, want one route", w.asked())
 	}
 	w.wantFiltered(t, "198.51.100.7")
 }
@@ -131,7 +131,7 @@ func TestOffloadHoldsAndProbes(t *testing.T) {
 	w.now = w.now.Add(policy.ProbeTime)
 	w.look(2 * gbps)
 	if m := w.mitigation(1); m.Announced() {
-		t.Errorf("still announced after a quiet probe: %+v", m)
+		t.Errorf("after a quiet probe: M1 = %+v, want it no longer announced", m)
 	}
 }
 
@@ -173,13 +173,13 @@ func TestProviderProfileRestrictsOnlyTheProvider(t *testing.T) {
 	w.decide(&decide.StartRequest{Targets: pfxs("198.51.100.20/32"), Match: match, Action: limit})
 	w.decide(&decide.StartRequest{Targets: pfxs("198.51.100.40/32"), Match: match, Action: attack.Action{Kind: attack.Discard, Sample: true}})
 	if w.mitigation(2).Action != limit {
-		t.Fatal("our own routers did not get the packet limit")
+		t.Fatalf("M2.Action = %s, want %s on our own routers", w.mitigation(2).Action, limit)
 	}
 	w.look(10*gbps, 8*gbps)
 	w.wantFiltered(t, "198.51.100.7", "198.51.100.40")
 	for _, rule := range w.atProvider() {
 		if !strings.HasSuffix(rule.String(), "=> discard") {
-			t.Errorf("the provider gets %q", rule)
+			t.Errorf("provider rule = %q, want a plain discard", rule)
 		}
 	}
 }
@@ -191,13 +191,13 @@ func TestCrowdIsNotBlackholed(t *testing.T) {
 	r.Reports[0].MayBeLegitimate = true
 	w.decide(r)
 	if got := w.asked(); len(got) > 0 {
-		t.Fatalf("%v is blackholed", got)
+		t.Fatalf("while the traffic may be legitimate: blackholed upstream = %v, want none", got)
 	}
 	expectText(t, w.mitigation(1).Blocked, "may be a legitimate crowd")
 	r.Reports[0].MayBeLegitimate = false
 	w.decide(r)
 	if len(w.asked()) != 1 {
-		t.Error("the step is not taken once the traffic has proved hostile")
+		t.Errorf("once the traffic is known to be hostile: blackholed upstream = %v, want one route", w.asked())
 	}
 }
 
@@ -230,7 +230,7 @@ func TestOffloadStaysWhenTheFloodMoves(t *testing.T) {
 	w.change(t, transits()[1])
 	w.look(2 * gbps)
 	if m := w.mitigation(2); m.Expires.After(w.now.Add(m.Lifetime)) {
-		t.Errorf("after the opt-out it still lives until %s", m.Expires)
+		t.Errorf("after the opt-out: M2.Expires = %s, want at most %s", m.Expires, w.now.Add(m.Lifetime))
 	}
 }
 
@@ -254,7 +254,7 @@ func TestSmallAttackWithALateRateKeepsItsLifetime(t *testing.T) {
 	w.wantFiltered(t, "198.51.100.7")
 	w.look(10*gbps, 0.01*gbps)
 	if o := w.mitigation(1).Offloads[0]; o.Relief > 0 {
-		t.Errorf("it is held for a relief of %v", o.Relief)
+		t.Errorf("Offload.Relief = %v, want 0", o.Relief)
 	}
 }
 
@@ -265,7 +265,7 @@ func TestOffloadStaysWhenTheVectorChanges(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, attack.VectorNTPAmplification, pfxs("198.51.100.7/32")))
 	for _, rule := range before {
 		if !w.providerHas(rule.String()) {
-			t.Errorf("the provider has lost %q", rule)
+			t.Errorf("after the vector changed: the provider lacks %q, want it kept", rule)
 		}
 	}
 }
@@ -295,11 +295,11 @@ func TestProviderGetsNoLimitWithoutItsOverlapRule(t *testing.T) {
 		}
 		limits++
 		if !w.providerHas("dst 198.51.100.40/32 proto udp sport 123 => discard") {
-			t.Errorf("with max_prefix %d, the limit shields the discard: %v", maxPrefix, w.atProvider())
+			t.Errorf("max_prefix %d: provider rules = %v, want the overlap discard together with the rate limit", maxPrefix, w.atProvider())
 		}
 	}
 	if limits == 0 {
-		t.Error("the provider never got the limit")
+		t.Error("the provider got the rate limit at no max_prefix, want at least one")
 	}
 }
 
@@ -310,11 +310,11 @@ func TestProviderGetsALimitThatAnotherCoversAtOurEdge(t *testing.T) {
 	w.startRule("dst 198.51.100.40/30 proto udp => rate 500Mbps")
 	const covered = "dst 198.51.100.40/32 proto udp => rate 1Gbps"
 	if !w.providerHas(covered) {
-		t.Fatalf("the provider has %v", w.atProvider())
+		t.Fatalf("provider rules = %v, want %q among them", w.atProvider(), covered)
 	}
 	w.look(10*gbps, 8*gbps)
 	if w.providerHas(covered) {
-		t.Errorf("it shields the stricter limit: %v", w.atProvider())
+		t.Errorf("provider rules = %v, want no %q, which shadows the stricter limit", w.atProvider(), covered)
 	}
 }
 
@@ -330,9 +330,9 @@ func TestLaterDiscardFollowsALimitToTheProvider(t *testing.T) {
 	w.startRule(beside)
 	w.look(2 * gbps)
 	if !w.providerHas(inside) || w.providerHas(beside) {
-		t.Errorf("the provider has %v", w.atProvider())
+		t.Errorf("provider rules = %v, want %q but not %q", w.atProvider(), inside, beside)
 	}
 	if d := w.decide(&decide.OffloadRequest{}); len(d.Changes) > 0 {
-		t.Errorf("the next look changes something again: %+v", d.Verdict)
+		t.Errorf("next OffloadRequest: verdict = %+v, want no changes", d.Verdict)
 	}
 }

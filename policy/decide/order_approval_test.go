@@ -69,7 +69,7 @@ func (w *world) expectStory(id policy.MitigationID, want ...policy.EventKind) {
 		got = append(got, ev.What)
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		w.t.Errorf("story of M%d (-want +got):\n%s", id, diff)
+		w.t.Errorf("history of M%d (-want +got):\n%s", id, diff)
 	}
 }
 
@@ -86,13 +86,13 @@ func TestPendingStart(t *testing.T) {
 		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, host))
 		expectText(t, d.Verdict.Reason, "M1", "policy steps asks for approval", "2 rules")
 		if m := w.mitigation(1); m.Phase != policy.Pending || len(m.Rules) != 2 || w.routes() != 0 || w.s.ActiveCount() != 0 || w.s.PendingCount() != 1 {
-			t.Fatalf("phase %d with %d rules, %d routes, %d active, %d pending", m.Phase, len(m.Rules), w.routes(), w.s.ActiveCount(), w.s.PendingCount())
+			t.Fatalf("M1: phase %d with %d rules; %d routes, %d active, %d pending; want Pending with 2; 0, 0, 1", m.Phase, len(m.Rules), w.routes(), w.s.ActiveCount(), w.s.PendingCount())
 		}
 		w.must(policy.AwaitsApproval, reason.Repetition, signal("a", 1, dns, host))
 		w.must(policy.AwaitsApproval, reason.Repetition, signal("a", 2, dns, host))
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("b", 1, dns, host))
 		if got := causes(w.mitigation(1)); len(got) != 2 || w.s.PendingCount() != 1 {
-			t.Fatalf("causes %v, %d pending", got, w.s.PendingCount())
+			t.Fatalf("M1 has causes %v, PendingCount() = %d, want 2 causes and 1", got, w.s.PendingCount())
 		}
 		return w
 	}
@@ -103,7 +103,7 @@ func TestPendingStart(t *testing.T) {
 		w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
 		m := w.expectPhase(policy.Active, 2)
 		if !m.Expires.Equal(w.now.Add(30*time.Minute)) || !m.StepSince.Equal(w.now) || m.ApprovedBy != bob || m.Awaits.Kind != "" {
-			t.Errorf("expires %s, step since %s, approved by %s, awaits %q", m.Expires, m.StepSince, m.ApprovedBy, m.Awaits.Kind)
+			t.Errorf("Expires = %s, StepSince = %s, ApprovedBy = %s, Awaits = %q, want 12:40, 12:10, approver/bob and nothing", m.Expires, m.StepSince, m.ApprovedBy, m.Awaits.Kind)
 		}
 		d := w.must(policy.Refused, reason.ApprovalOver, approve(1))
 		expectText(t, d.Verdict.Reason, "M1", string(bob))
@@ -114,13 +114,13 @@ func TestPendingStart(t *testing.T) {
 		w := start(t)
 		due, ok := w.s.NextDue()
 		if want := noon().Add(15 * time.Minute); !ok || !due.Equal(want) {
-			t.Fatalf("due at %s, want %s", due, want)
+			t.Fatalf("NextDue() = %s, want %s", due, want)
 		}
 		w.now = due
 		w.as(bob).must(policy.Refused, reason.ApprovalOver, approve(1))
 		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 		if m := w.mitigation(1); m.End != policy.EndNotApproved || w.s.PendingCount() != 0 {
-			t.Fatalf("ended %s, %d pending", m.End, w.s.PendingCount())
+			t.Fatalf("End = %s, PendingCount() = %d, want EndNotApproved and 0", m.End, w.s.PendingCount())
 		}
 		w.must(policy.Refused, reason.ApprovalOver, approve(1))
 		w.as(detector).must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 3, dns, host)) // it goes on: asked anew
@@ -129,7 +129,7 @@ func TestPendingStart(t *testing.T) {
 		w := start(t)
 		w.as(bob).must(policy.Ended, reason.Rejected, &decide.RejectRequest{Mitigation: 1})
 		if m := w.mitigation(1); m.End != policy.EndRejected || m.EndedBy != bob || m.EndNote != "ticket 4711" {
-			t.Fatalf("%+v", m)
+			t.Fatalf("M1 = %+v, want rejected by approver/bob with note \"ticket 4711\"", m)
 		}
 		w.as(detector).must(policy.Observed, reason.NotApproved, signal("a", 3, dns, host))
 		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 4, dns, pfxs("198.51.100.7/32", "198.51.100.9/32"))) // only what is new
@@ -141,12 +141,12 @@ func TestPendingStart(t *testing.T) {
 		w := start(t)
 		w.must(policy.Ended, reason.AttackOver, end("a", 5))
 		if w.s.PendingCount() != 1 {
-			t.Fatal("it ended with the first of two causes")
+			t.Fatalf("after the first of two attacks ended: PendingCount() = %d, want 1", w.s.PendingCount())
 		}
 		d := w.must(policy.Ended, reason.AttackOver, end("b", 5))
 		expectText(t, d.Verdict.Reason, "M1", "nobody had approved")
 		if m := w.mitigation(1); m.End != policy.EndAttackOver || w.s.PendingCount() != 0 {
-			t.Fatalf("ended %s, %d pending", m.End, w.s.PendingCount())
+			t.Fatalf("End = %s, PendingCount() = %d, want EndAttackOver and 0", m.End, w.s.PendingCount())
 		}
 	})
 	t.Run("withdrawn", func(t *testing.T) {
@@ -154,7 +154,7 @@ func TestPendingStart(t *testing.T) {
 		w.as("operator/carol").must(policy.Refused, reason.MitigationPending, &decide.ExtendRequest{ID: 1, Lifetime: time.Hour})
 		w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 		if m := w.mitigation(1); !m.NeverAnnounced() || w.s.PendingCount() != 0 {
-			t.Errorf("%+v", m)
+			t.Errorf("M1 = %+v, want it never announced and no longer pending", m)
 		}
 	})
 	t.Run("protection grows meanwhile", func(t *testing.T) {
@@ -164,7 +164,7 @@ func TestPendingStart(t *testing.T) {
 			&inventory.ProtectedBlock{Name: "new", Kind: inventory.BlockResolver, Prefixes: pfxs("198.51.100.8/31")},
 		}})
 		if diff := cmp.Diff(pfxs("198.51.100.10/31"), w.mitigation(1).Cut.Pieces, prefixes()); diff != "" {
-			t.Fatalf("what the approver sees (-want +got):\n%s", diff)
+			t.Fatalf("destinations of the pending mitigation (-want +got):\n%s", diff)
 		}
 		d := w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
 		expectText(t, d.Verdict.Reason, "cut again", "198.51.100.8/31")
@@ -195,7 +195,7 @@ func TestPendingIsBounded(t *testing.T) {
 		n++
 	}
 	if n != decide.MaxPending*4/5 || w.s.PendingCount() != n {
-		t.Errorf("%d await approval, want %d", w.s.PendingCount(), decide.MaxPending*4/5)
+		t.Errorf("%d signals were accepted, PendingCount() = %d, want %d for both", n, w.s.PendingCount(), decide.MaxPending*4/5)
 	}
 }
 
@@ -215,12 +215,12 @@ func TestWiderIsAskedFor(t *testing.T) {
 		w := grown(t)
 		w.as(bob).must(policy.Mitigated, reason.Approved, approve(2))
 		if one, two := w.mitigation(1), w.mitigation(2); one.End != policy.EndSuperseded || two.Phase != policy.Active || w.routes() != 2 {
-			t.Errorf("M1 ended %q, M2 is in phase %d, %d routes", one.End, two.Phase, w.routes())
+			t.Errorf("M1.End = %q, M2.Phase = %d, %d routes, want EndSuperseded, Active and 2", one.End, two.Phase, w.routes())
 		}
 		w.as(detector).must(policy.Merged, reason.Repetition, signal("a", 4, dns, pfxs("198.51.100.8/30")))
 		w.must(policy.Ended, reason.AttackOver, end("a", 5))
 		if w.routes() != 0 || w.s.ActiveCount() != 0 {
-			t.Errorf("%d routes are left", w.routes())
+			t.Errorf("after the attack ended: %d routes and %d active mitigations, want 0 and 0", w.routes(), w.s.ActiveCount())
 		}
 	})
 	t.Run("rejected", func(t *testing.T) {
@@ -229,21 +229,21 @@ func TestWiderIsAskedFor(t *testing.T) {
 		d := w.as(detector).must(policy.Merged, reason.NotApproved, signal("a", 4, dns, pfxs("198.51.100.8/29")))
 		expectText(t, d.Verdict.Reason, "M2", string(bob), "M1 stays")
 		if w.s.PendingCount() != 0 {
-			t.Error("asked again")
+			t.Errorf("after the rejection: PendingCount() = %d, want 0", w.s.PendingCount())
 		}
 	})
 	t.Run("the attack ends", func(t *testing.T) {
 		w := grown(t)
 		w.must(policy.Ended, reason.AttackOver, end("a", 4))
 		if w.s.PendingCount() != 0 || w.s.ActiveCount() != 0 {
-			t.Errorf("%d pending, %d active", w.s.PendingCount(), w.s.ActiveCount())
+			t.Errorf("got %d pending and %d active mitigations, want 0 and 0", w.s.PendingCount(), w.s.ActiveCount())
 		}
 	})
 	t.Run("it grows again", func(t *testing.T) {
 		w := grown(t)
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 4, dns, pfxs("198.51.100.8/29")))
 		if w.mitigation(2).End != policy.EndSuperseded || w.s.PendingCount() != 1 {
-			t.Errorf("M2 ended %q, %d pending", w.mitigation(2).End, w.s.PendingCount())
+			t.Errorf("M2.End = %q, PendingCount() = %d, want EndSuperseded and 1", w.mitigation(2).End, w.s.PendingCount())
 		}
 	})
 }
@@ -261,7 +261,7 @@ func TestStepAwaits(t *testing.T) {
 		expectText(t, d.Verdict.Reason, "0 mitigations take the next step", "1 await approval")
 		w.must(policy.Observed, reason.NothingToDo, w.outlasts(0, 0.9))
 		if m := w.mitigation(1); m.Step != 0 || m.Awaits.Kind != policy.AskStep || !m.Awaits.Until.Equal(noon().Add(17*time.Minute)) {
-			t.Fatalf("step %d, awaits %+v", m.Step, m.Awaits)
+			t.Fatalf("step = %d, Awaits = %+v, want step 0 and AskStep until 12:17", m.Step, m.Awaits)
 		}
 		return w
 	}
@@ -270,7 +270,7 @@ func TestStepAwaits(t *testing.T) {
 		d := w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
 		expectText(t, d.Verdict.Reason, "step 2 of 3", "discard")
 		if m := w.mitigation(1); m.Step != 1 || m.Action.Kind != attack.Discard || m.Awaits.Kind != "" {
-			t.Errorf("step %d, %s, awaits %+v", m.Step, m.Action, m.Awaits)
+			t.Errorf("step = %d, action = %s, Awaits = %+v, want step 1, discard and nothing awaited", m.Step, m.Action, m.Awaits)
 		}
 		w.expectStory(1, policy.EventAsked, policy.EventApproved, policy.EventEscalated)
 	})
@@ -280,7 +280,7 @@ func TestStepAwaits(t *testing.T) {
 		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 		m := w.expectPhase(policy.Active, 2)
 		if m.Awaits.Kind != "" || m.Blocked.Code != reason.NotApproved {
-			t.Fatalf("awaits %+v, blocked %+v", m.Awaits, m.Blocked)
+			t.Fatalf("Awaits = %+v, Blocked = %+v, want nothing awaited and NotApproved", m.Awaits, m.Blocked)
 		}
 		w.must(policy.Observed, reason.NothingToDo, w.outlasts(0, 0.9))
 		w.as(detector).must(policy.Ended, reason.AttackOver, end("a", 2))
@@ -298,7 +298,7 @@ func TestStepAwaits(t *testing.T) {
 		w := asked(t)
 		w.as(detector).must(policy.Ended, reason.AttackOver, end("a", 2))
 		if m := w.expectPhase(policy.Ending, 2); m.Awaits.Kind != "" {
-			t.Errorf("awaits %+v", m.Awaits)
+			t.Errorf("Awaits = %+v, want nothing", m.Awaits)
 		}
 	})
 	t.Run("by its reach", func(t *testing.T) {
@@ -319,7 +319,7 @@ func TestRelaxAwaits(t *testing.T) {
 		w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 0.9))
 		w.as(detector).must(policy.Ended, reason.AttackOver, end("a", 2))
 		if m := w.expectPhase(policy.Ending, 2); m.Awaits.Kind != policy.AskRelax || !m.Awaits.Until.Equal(m.EndsAt) {
-			t.Fatalf("awaits %+v, ends at %s", m.Awaits, m.EndsAt)
+			t.Fatalf("Awaits = %+v, want AskRelax until EndsAt (%s)", m.Awaits, m.EndsAt)
 		}
 		return w
 	}
@@ -329,7 +329,7 @@ func TestRelaxAwaits(t *testing.T) {
 		w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
 		m := w.expectPhase(policy.Ending, 2)
 		if m.Step != 0 || !m.EndsAt.Equal(w.now.Add(4*time.Minute)) || m.Awaits.Kind != "" {
-			t.Errorf("step %d, ends at %s, awaits %+v", m.Step, m.EndsAt, m.Awaits)
+			t.Errorf("step = %d, EndsAt = %s, Awaits = %+v, want step 0, 4m after the approval and nothing awaited", m.Step, m.EndsAt, m.Awaits)
 		}
 	})
 	t.Run("nobody approves it", func(t *testing.T) {
@@ -338,7 +338,7 @@ func TestRelaxAwaits(t *testing.T) {
 		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 		m := w.expectPhase(policy.Over, 0)
 		if m.End != policy.EndAttackOver || !strings.Contains(m.EndNote, "nobody approved step 1 of 3") {
-			t.Errorf("ended %s: %s", m.End, m.EndNote)
+			t.Errorf("End = %s with note %q, want EndAttackOver with \"nobody approved step 1 of 3\"", m.End, m.EndNote)
 		}
 	})
 	t.Run("without a second person", func(t *testing.T) {
@@ -349,7 +349,7 @@ func TestRelaxAwaits(t *testing.T) {
 		w := quieted(t)
 		w.must(policy.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32"), sure(0.9)))
 		if m := w.expectPhase(policy.Active, 2); m.Awaits.Kind != "" {
-			t.Errorf("awaits %+v", m.Awaits)
+			t.Errorf("Awaits = %+v, want nothing", m.Awaits)
 		}
 	})
 }
@@ -375,7 +375,7 @@ func TestBlastRadius(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			if got := decide.BlastRadius(row.pieces, row.action); got != row.want {
-				t.Errorf("got %v, want %v", got, row.want)
+				t.Errorf("BlastRadius(%v) = %v, want %v", row.pieces, got, row.want)
 			}
 		})
 	}
@@ -434,13 +434,13 @@ func TestBreakGlass(t *testing.T) {
 	until := noon().Add(5 * time.Minute)
 	m := w.mitigation(2)
 	if m.Phase != policy.Active || !m.Expires.Equal(until) || !m.BreakGlassUntil.Equal(until) || w.s.UnapprovedCount() != 1 {
-		t.Fatalf("%+v", m)
+		t.Fatalf("M2 = %+v, want it active and counted as unapproved, with Expires and BreakGlassUntil at %s", m, until)
 	}
 	if ms, _ := w.s.PassedSince(before); len(ms) != 1 || ms[0].ID != 2 {
-		t.Errorf("told of %v", ms)
+		t.Errorf("PassedSince() = %v, want only M2", ms)
 	}
 	if w.mitigation(1).End != policy.EndSuperseded {
-		t.Errorf("the pending one ended %q", w.mitigation(1).End)
+		t.Errorf("pending M1: End = %q, want EndSuperseded", w.mitigation(1).End)
 	}
 	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 2, Lifetime: 4 * time.Minute})
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ExtendRequest{ID: 2, Lifetime: time.Hour})
@@ -449,7 +449,7 @@ func TestBreakGlass(t *testing.T) {
 	w.now = noon().Add(2 * time.Minute)
 	w.as(bob).must(policy.Mitigated, reason.Approved, approve(2))
 	if m := w.mitigation(2); m.BreakGlass() || !m.Expires.Equal(w.now.Add(time.Hour)) || w.s.UnapprovedCount() != 0 {
-		t.Errorf("expires %s, break-glass until %s", m.Expires, m.BreakGlassUntil)
+		t.Errorf("after the approval: Expires = %s, BreakGlassUntil = %s, want expiry in 1h and no break-glass limit", m.Expires, m.BreakGlassUntil)
 	}
 	w.expectStory(2, policy.EventBreakGlass, policy.EventTookOver, policy.EventExtended, policy.EventAsked, policy.EventApproved)
 	// What needs no approval passes none, and what is protected stays so.
@@ -457,7 +457,7 @@ func TestBreakGlass(t *testing.T) {
 	small.BreakGlass = true
 	w.must(policy.Mitigated, reason.Started, small)
 	if w.mitigation(3).BreakGlass() {
-		t.Error("M3 passed no approval")
+		t.Error("M3.BreakGlass() = true, want false because it needed no approval")
 	}
 	linked := discard("203.0.113.5/32")
 	linked.BreakGlass = true
@@ -492,13 +492,13 @@ func TestWithdrawAllAwaits(t *testing.T) {
 	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
 	expectText(t, d.Verdict.Reason, "A1", "3 active mitigations would end, above 2 (approval_withdrawals)")
 	if d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{}); d.Verdict.Approval != 1 {
-		t.Errorf("asked again as A%d", d.Verdict.Approval)
+		t.Errorf("repeated request awaits approval as A%d, want A1", d.Verdict.Approval)
 	}
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.20/32"))
 	w.must(policy.Refused, reason.SecondPerson, &decide.ApproveRequest{Order: 1})
 	w.as(bob).must(policy.Ended, reason.Approved, &decide.ApproveRequest{Order: 1})
 	if w.s.ActiveCount() != 1 || w.mitigation(1).EndedBy != bob || w.mitigation(5).Phase != policy.Active {
-		t.Errorf("%d active, M1 ended by %q", w.s.ActiveCount(), w.mitigation(1).EndedBy)
+		t.Errorf("ActiveCount() = %d, M1.EndedBy = %q, want only M5 active and approver/bob", w.s.ActiveCount(), w.mitigation(1).EndedBy)
 	}
 	d = w.must(policy.Refused, reason.ApprovalOver, &decide.ApproveRequest{Order: 1})
 	expectText(t, d.Verdict.Reason, "approved by approver/bob")
@@ -549,18 +549,18 @@ func TestOrdersLapse(t *testing.T) {
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
 	due, ok := w.s.NextDue()
 	if want := noon().Add(time.Minute); !ok || !due.Equal(want) {
-		t.Fatalf("due at %s, want %s", due, want)
+		t.Fatalf("NextDue() = %s, want %s", due, want)
 	}
 	w.now = due
 	w.as(bob).must(policy.Refused, reason.ApprovalOver, &decide.ApproveRequest{Order: 1})
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 	if o, _ := w.s.Order(1); o.Status != policy.OrderLapsed {
-		t.Errorf("%+v", o)
+		t.Errorf("A1 = %+v, want status OrderLapsed", o)
 	}
 	before := w.s
 	w.as("operator/carol").must(policy.Ended, reason.BreakGlass, &decide.WithdrawAllRequest{BreakGlass: true})
 	if _, orders := w.s.PassedSince(before); len(orders) != 1 || orders[0].DecidedBy != "operator/carol" || w.s.ActiveCount() != 0 {
-		t.Errorf("told of %v, %d active", orders, w.s.ActiveCount())
+		t.Errorf("after break-glass: PassedSince() = %v, ActiveCount() = %d, want one request decided by operator/carol and 0", orders, w.s.ActiveCount())
 	}
 }
 
@@ -573,7 +573,7 @@ func TestSweepingApplyAwaits(t *testing.T) {
 		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{linked(4)}, AllowRemovals: 11})
 		expectText(t, d.Verdict.Reason, "A1", "11 removals", "approval_removals")
 		if w.s.LinkCount() != 15 || d.Plan == nil {
-			t.Fatalf("%d links", w.s.LinkCount())
+			t.Fatalf("while the apply is pending: LinkCount() = %d, want 15 and a plan in the decision", w.s.LinkCount())
 		}
 		return w
 	}
@@ -582,7 +582,7 @@ func TestSweepingApplyAwaits(t *testing.T) {
 		w.as("admin/second").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
 		o, _ := w.s.Order(1)
 		if w.s.LinkCount() != 4 || o.Status != policy.OrderApproved || len(o.Documents) != 0 {
-			t.Errorf("%d links, %+v", w.s.LinkCount(), o)
+			t.Errorf("LinkCount() = %d, A1 = %+v, want 4, and A1 approved without stored documents", w.s.LinkCount(), o)
 		}
 	})
 	t.Run("less is left of it", func(t *testing.T) {
@@ -590,7 +590,7 @@ func TestSweepingApplyAwaits(t *testing.T) {
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{linked(12)}, AllowRemovals: 3})
 		w.as(bob).must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
 		if w.s.LinkCount() != 4 {
-			t.Errorf("%d links", w.s.LinkCount())
+			t.Errorf("LinkCount() = %d, want 4", w.s.LinkCount())
 		}
 	})
 	t.Run("it would do more", func(t *testing.T) {
@@ -600,14 +600,14 @@ func TestSweepingApplyAwaits(t *testing.T) {
 		expectText(t, d.Verdict.Reason, "16 links and protected prefixes removed, asked were 11")
 		w.must(policy.Ended, reason.Rejected, &decide.RejectRequest{Order: 1})
 		if w.s.LinkCount() != 20 {
-			t.Errorf("%d links", w.s.LinkCount())
+			t.Errorf("LinkCount() = %d, want 20", w.s.LinkCount())
 		}
 	})
 	t.Run("break-glass", func(t *testing.T) {
 		w := asked(t)
 		w.must(policy.Mitigated, reason.BreakGlass, &decide.ApplyRequest{Documents: []inventory.Document{linked(4)}, AllowRemovals: 11, BreakGlass: true})
 		if w.s.LinkCount() != 4 {
-			t.Errorf("%d links", w.s.LinkCount())
+			t.Errorf("LinkCount() = %d, want 4", w.s.LinkCount())
 		}
 		w.must(policy.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: []inventory.Document{linked(1)}, BreakGlass: true})
 	})
@@ -649,7 +649,7 @@ func TestPropertyApproval(t *testing.T) {
 			}
 		})
 		if err != nil || restored.Digest() != w.s.Digest() || restored.AwaitingCount() != w.s.AwaitingCount() || restored.UnapprovedCount() != w.s.UnapprovedCount() {
-			t.Fatalf("seed %d: another State came back: %v", seed, err)
+			t.Fatalf("seed %d: Restore error = %v, want nil and the same digest and approval counts", seed, err)
 		}
 	}
 }
@@ -692,16 +692,16 @@ func (w *world) checkApprovals(seed uint64) {
 	for m := range w.s.Mitigations() {
 		switch {
 		case owners[m.ID] != m.Announced() && len(m.Rules) > 0:
-			w.t.Fatalf("seed %d: M%d in phase %d owns a route: %t", seed, m.ID, m.Phase, owners[m.ID])
+			w.t.Fatalf("seed %d: M%d in phase %d: owns a route = %t, want true exactly if it is announced", seed, m.ID, m.Phase, owners[m.ID])
 		case m.Phase == policy.Pending && (m.Awaits.Kind != policy.AskStart || m.Awaits.Until.After(w.now.Add(3*time.Minute)) || !m.Expires.Equal(m.Awaits.Until)):
-			w.t.Fatalf("seed %d: M%d is pending and awaits %+v", seed, m.ID, m.Awaits)
+			w.t.Fatalf("seed %d: pending M%d has Awaits = %+v, want AskStart with a deadline within 3m that equals Expires", seed, m.ID, m.Awaits)
 		case m.BreakGlass() && m.Phase != policy.Over && m.Expires.After(m.BreakGlassUntil):
-			w.t.Fatalf("seed %d: M%d, which nobody approved, lives until %s", seed, m.ID, m.Expires)
+			w.t.Fatalf("seed %d: unapproved M%d expires at %s, want at most %s", seed, m.ID, m.Expires, m.BreakGlassUntil)
 		case m.ApprovedBy != "" && slices.Contains([]policy.Principal{detector, "member/n1"}, m.ApprovedBy):
-			w.t.Fatalf("seed %d: M%d was approved by %s", seed, m.ID, m.ApprovedBy)
+			w.t.Fatalf("seed %d: M%d was approved by %s, want a person", seed, m.ID, m.ApprovedBy)
 		}
 	}
 	if got, want := len(w.s.Wanted(policy.WantedInput{}).Set.Routes), w.routes(); got < want {
-		w.t.Fatalf("seed %d: %d routes wanted of %d", seed, got, want)
+		w.t.Fatalf("seed %d: the speaker gets %d routes, want at least %d", seed, got, want)
 	}
 }

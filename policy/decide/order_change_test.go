@@ -54,7 +54,7 @@ func TestChange(t *testing.T) {
 			expectText(t, d.Verdict.Reason, "takes the place of M1")
 			old, now := w.mitigation(1), w.mitigation(2)
 			if old.Phase != policy.Over || old.End != c.end || now.Phase != policy.Active || old.Changed != now.Changed {
-				t.Errorf("M1 is in phase %d (%s) since %d, M2 in phase %d since %d", old.Phase, old.End, old.Changed, now.Phase, now.Changed)
+				t.Errorf("M1: phase %d (%s) at index %d, M2: phase %d at index %d, want Over (%s) and Active at the same index", old.Phase, old.End, old.Changed, now.Phase, now.Changed, c.end)
 			}
 			same(t, "rules", c.rules, mapSlice(now.Rules))
 			want := before.Expires
@@ -62,7 +62,7 @@ func TestChange(t *testing.T) {
 				want = w.now.Add(before.Lifetime)
 			}
 			if !now.Expires.Equal(want) {
-				t.Errorf("it ends at %s, want %s", now.Expires, want)
+				t.Errorf("M2.Expires = %s, want %s", now.Expires, want)
 			}
 			if c.first == decide.Request(dns) { // the operator has taken it over
 				again := *dns
@@ -116,12 +116,12 @@ func TestChangeWaits(t *testing.T) {
 		for _, id := range []policy.MitigationID{2, 3} {
 			w.as("operator/alice").must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ChangeRequest{ID: 1, Action: rate(flowspec.BytesPerSecond(id) * 1e6)})
 			if m := w.mitigation(id); w.mitigation(1).Phase != policy.Active || m.Phase != policy.Pending || m.Replaces != 1 {
-				t.Fatalf("M1 is in phase %d, M%d in phase %d and replaces M%d", w.mitigation(1).Phase, id, m.Phase, m.Replaces)
+				t.Fatalf("M1.Phase = %d, M%d: phase %d and replaces M%d, want Active, Pending and M1", w.mitigation(1).Phase, id, m.Phase, m.Replaces)
 			}
 		}
 		w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 2})
 		if m := w.mitigation(2); w.mitigation(1).Phase != policy.Over || m.Phase != policy.Active || m.Replaces != 0 {
-			t.Errorf("approved, M1 is in phase %d, M2 in phase %d", w.mitigation(1).Phase, m.Phase)
+			t.Errorf("after the approval: M1.Phase = %d, M2.Phase = %d, want Over and Active, with Replaces cleared", w.mitigation(1).Phase, m.Phase)
 		}
 		d := w.must(policy.Refused, reason.ApprovalChanged, &decide.ApproveRequest{Mitigation: 3})
 		expectText(t, d.Verdict.Reason, "M1, whose place M3 would take, is over")
@@ -134,11 +134,11 @@ func TestChangeWaits(t *testing.T) {
 		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &long})
 		m := w.mitigation(2)
 		if m.Canary.Router == "" || w.mitigation(1).Phase != policy.Active {
-			t.Fatalf("M2 is tried at %q, M1 in phase %d", m.Canary.Router, w.mitigation(1).Phase)
+			t.Fatalf("M2's canary = %q, M1.Phase = %d, want a canary and Active", m.Canary.Router, w.mitigation(1).Phase)
 		}
 		w.must(policy.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 2, Router: m.Canary.Router, Accepted: true})
 		if w.mitigation(1).Phase != policy.Over || w.mitigation(2).Phase != policy.Active {
-			t.Errorf("accepted, M1 is in phase %d, M2 in phase %d", w.mitigation(1).Phase, w.mitigation(2).Phase)
+			t.Errorf("after acceptance: M1.Phase = %d, M2.Phase = %d, want Over and Active", w.mitigation(1).Phase, w.mitigation(2).Phase)
 		}
 	})
 	t.Run("a full quota", func(t *testing.T) { // solo-c may have two
@@ -228,7 +228,7 @@ func TestChangeOnFullRouter(t *testing.T) {
 			}
 			c.change.ID = max(c.change.ID, 1)
 			if d := w.decide(&c.change); d.Verdict.Reason.Code != c.code {
-				t.Errorf("%+v, want %s", d.Verdict, c.code)
+				t.Errorf("verdict = %+v, want %s", d.Verdict, c.code)
 			}
 		})
 	}
@@ -249,7 +249,7 @@ func TestChangeOfActionAtOnce(t *testing.T) {
 	} {
 		d := w.must(policy.Mitigated, reason.Started, &c.change)
 		if m := d.Mitigations[0]; (m.Canary.Router != "") != c.tried {
-			t.Errorf("M%d: canary %q, tried first: %t", m.ID, m.Canary.Router, c.tried)
+			t.Errorf("M%d: canary = %q, want a trial = %t", m.ID, m.Canary.Router, c.tried)
 		}
 	}
 }
@@ -311,7 +311,7 @@ func TestChangeAsksOnce(t *testing.T) {
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
 	for range 2 {
 		if d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ChangeRequest{ID: 1, Action: rate(1e6)}); d.Verdict.Mitigation != 2 {
-			t.Errorf("M%d awaits approval", d.Verdict.Mitigation)
+			t.Errorf("verdict names M%d, want M2 both times", d.Verdict.Mitigation)
 		}
 	}
 }
@@ -328,7 +328,7 @@ func TestChangeLeavesNoAttackAlone(t *testing.T) {
 	w.must(policy.Mitigated, reason.RuleQuarantined, &decide.QuarantineRuleRequest{Router: "edge-1", Key: refused.Key(), Said: "code 3(update message error)"})
 	d = w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &web})
 	if notes := strings.Join(w.mitigation(d.Verdict.Mitigation).Notes, "\n"); !strings.Contains(notes, "at edge-1, which does not take these rules") {
-		t.Errorf("notes: %s", notes)
+		t.Errorf("notes = %q, want substring \"at edge-1, which does not take these rules\"", notes)
 	}
 }
 
@@ -349,12 +349,12 @@ func TestExtendBy(t *testing.T) {
 	w.now = w.now.Add(time.Minute)
 	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, By: 30 * time.Minute})
 	if got, want := w.mitigation(1).Expires, before.Add(30*time.Minute); !got.Equal(want) {
-		t.Errorf("it ends at %s, want %s", got, want)
+		t.Errorf("Expires = %s, want %s", got, want)
 	}
 	full := w.mitigation(1).Lifetime
 	w.now = w.mitigation(1).Expires.Add(-time.Minute)
 	if w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, By: time.Minute}); w.mitigation(1).Lifetime != full {
-		t.Errorf("reports of an attack renew it to %s, want %s as before", w.mitigation(1).Lifetime, full)
+		t.Errorf("Lifetime = %s, want it unchanged at %s", w.mitigation(1).Lifetime, full)
 	}
 	w.must(policy.Refused, reason.Malformed, &decide.ExtendRequest{ID: 1, By: time.Minute, Lifetime: time.Hour})
 	w.must(policy.Refused, reason.Malformed, &decide.ExtendRequest{ID: 1, By: -time.Minute})

@@ -39,7 +39,7 @@ func TestScope(t *testing.T) {
 		{"", "", false},
 	} {
 		if id, scoped := row.by.Scope(); id != row.id || scoped != row.scoped {
-			t.Errorf("%q: %q, %v", row.by, id, scoped)
+			t.Errorf("Principal(%q).Scope() = %q, %v, want %q, %v", row.by, id, scoped, row.id, row.scoped)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestCustomer(t *testing.T) {
 			w.by = "customer/solo-c/bob"
 			for _, r := range row.mine {
 				if d := w.decide(r); d.Verdict.Kind == policy.Refused {
-					t.Fatal(d.Verdict.Reason)
+					t.Fatalf("earlier %T: verdict = %+v, want no refusal", r, d.Verdict)
 				}
 			}
 			if row.by != "" {
@@ -108,10 +108,10 @@ func TestCustomer(t *testing.T) {
 			}
 			d := w.decide(row.req)
 			if got := d.Verdict.Reason.Code; (d.Verdict.Kind == policy.Refused) != (row.refused != "") || row.refused != "" && got != row.refused {
-				t.Errorf("%v: %s %q, want a refusal with %q", d.Verdict.Kind, got, d.Verdict.Reason.Text, row.refused)
+				t.Errorf("verdict = %v %s %q, want refusal code %q (if that is empty, no refusal)", d.Verdict.Kind, got, d.Verdict.Reason.Text, row.refused)
 			}
 			if !strings.Contains(d.Verdict.Reason.Text, row.text) {
-				t.Errorf("%q does not say %q", d.Verdict.Reason.Text, row.text)
+				t.Errorf("reason = %q, want substring %q", d.Verdict.Reason.Text, row.text)
 			}
 		})
 	}
@@ -139,7 +139,7 @@ func TestCustomerLearnsNothing(t *testing.T) {
 		&decide.WithdrawRequest{ID: 1}, &decide.ExtendRequest{ID: 1, Lifetime: time.Hour},
 	} {
 		if a, b := answer(alone, nil, r), answer(crowd, attacked, r); a != b {
-			t.Errorf("%v:\n%s\n%s", r, a, b)
+			t.Errorf("request %v: verdict with other customers =\n%s\nwant as without them:\n%s", r, b, a)
 		}
 	}
 }
@@ -194,13 +194,13 @@ func TestCustomerShare(t *testing.T) {
 		r.Match = m.Variants[0]
 		if d := w.decide(r); d.Verdict.Kind == policy.Mitigated {
 			if route, ok := w.s.Route(m.Action.Key(&m.Rules[0])); !ok || route.Owners[0] != 1 {
-				t.Errorf("a customer's rate goes before a policy's discard: %v", route)
+				t.Errorf("route = %v, want the policy's M1 as first owner, ahead of the customer's rate limit", route)
 			}
 		}
 		w.by = "operator/alice"
 		d := w.decide(r)
 		if route, ok := w.s.Route(m.Action.Key(&m.Rules[0])); d.Verdict.Kind == policy.Mitigated && (!ok || route.Owners[0] == 1) {
-			t.Errorf("an operator's rate does not go before a policy's discard: %v, %v", d.Verdict, route)
+			t.Errorf("verdict = %v, route = %v, want the operator's started rate limit as first owner, ahead of the policy's M1", d.Verdict, route)
 		}
 	})
 }

@@ -45,12 +45,12 @@ func TestExtendIsJudged(t *testing.T) {
 			before := w.mitigation(1).Expires
 			w.must(row.kind, row.code, &decide.ExtendRequest{ID: 1, Lifetime: 5 * time.Hour})
 			if longer := w.mitigation(1).Expires.After(before); longer != (row.kind == policy.Mitigated) {
-				t.Errorf("it ends at %s, before at %s", w.mitigation(1).Expires, before)
+				t.Errorf("Expires = %s, was %s, want later = %t", w.mitigation(1).Expires, before, !longer)
 			}
 			if row.kind == policy.AwaitsApproval {
 				w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
 				if got := w.mitigation(1).Expires; !got.Equal(w.now.Add(5 * time.Hour)) {
-					t.Errorf("approved, it ends at %s", got)
+					t.Errorf("after the approval: Expires = %s, want 17:00", got)
 				}
 			}
 			d := w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: 10 * time.Minute})

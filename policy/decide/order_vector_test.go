@@ -71,7 +71,7 @@ func TestOrderByVector(t *testing.T) {
 			m := w.must(policy.Mitigated, reason.Started, r).Mitigations[0]
 			same(t, "rules", c.rules, mapSlice(m.Rules))
 			if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, c.note) {
-				t.Errorf("no note has %q: %q", c.note, notes)
+				t.Errorf("notes = %q, want substring %q", notes, c.note)
 			}
 			if c.change != nil || c.vector != attack.VectorSYNFlood {
 				return
@@ -152,10 +152,10 @@ func TestCutsOff(t *testing.T) {
 			m := w.must(policy.Mitigated, reason.Started, r).Mitigations[0]
 			text := m.CutsOff()
 			if (text == "") != (c.says == "") || !strings.Contains(text, c.says) {
-				t.Errorf("caution %q, want one that has %q", text, c.says)
+				t.Errorf("CutsOff() = %q, want substring %q (if that is empty, no warning)", text, c.says)
 			}
 			if text != "" && m.Notes[0] != text {
-				t.Errorf("the first note is %q", m.Notes[0])
+				t.Errorf("first note = %q, want %q", m.Notes[0], text)
 			}
 		})
 	}

@@ -26,11 +26,11 @@ func TestMootOrders(t *testing.T) {
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
 		w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 		if due, ok := w.s.NextDue(); !ok || !due.After(w.now) {
-			t.Fatalf("due at %v with one mitigation left to end", due)
+			t.Fatalf("with one mitigation left to withdraw: NextDue() = %v, want a time in the future", due)
 		}
 		w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
 		if due, ok := w.s.NextDue(); !ok || due.After(w.now) {
-			t.Fatalf("due at %v, want at once", due)
+			t.Fatalf("with no mitigation left to withdraw: NextDue() = %v, want now or earlier", due)
 		}
 		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 		expect(t, w, "every mitigation that it was about is over")
@@ -41,7 +41,7 @@ func TestMootOrders(t *testing.T) {
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{linked(10)}, AllowRemovals: 10})
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{linked(15)}, AllowRemovals: 5})
 		if o, _ := w.s.Order(1); o.Status != policy.OrderPending {
-			t.Fatalf("A1 is %s with something left to do", o.Status)
+			t.Fatalf("with links left to remove: A1 is %s, want pending", o.Status)
 		}
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{linked(10)}, AllowRemovals: 5})
 		expect(t, w, "the documents are as it asks for already")
@@ -84,7 +84,7 @@ func TestPlanTellsOfSessions(t *testing.T) {
 				got += r.Why
 			}
 			if got != row.want {
-				t.Errorf("resets because %q, want %q", got, row.want)
+				t.Errorf("reasons in Plan.Resets = %q, want %q", got, row.want)
 			}
 		})
 	}
@@ -94,7 +94,7 @@ func TestPlanTellsOfSessions(t *testing.T) {
 			Documents: without(nil, edge(func(r *inventory.Router) { r.Name = "edge-10" })), Prune: true,
 		})
 		if len(d.Plan.Resets) != 1 || d.Plan.Resets[0].Why != "renamed to edge-10" || len(d.Plan.GroupsGone) > 0 {
-			t.Errorf("resets %v, groups gone %v", d.Plan.Resets, d.Plan.GroupsGone)
+			t.Errorf("Plan.Resets = %v, GroupsGone = %v, want one reset \"renamed to edge-10\" and no groups", d.Plan.Resets, d.Plan.GroupsGone)
 		}
 	})
 	t.Run("the last of its group", func(t *testing.T) {

@@ -102,7 +102,7 @@ func TestVectorKeepsItsExpressibleRules(t *testing.T) {
 		w.wantRoutes("dst 2001:db8:100::7/128 proto udp sport 53 => discard")
 		notes := strings.Join(w.mitigation(1).Notes, "\n")
 		if !strings.Contains(notes, "non-initial fragments pass unfiltered: router edge-1") || strings.Contains(notes, "they are taken") {
-			t.Errorf("the notes do not say what is missing:\n%s", notes)
+			t.Errorf("notes =\n%s\nwant a warning that non-initial fragments pass at edge-1, and no claim that they are filtered", notes)
 		}
 	}
 	w := restrictedWorld(t, "fragment")
@@ -190,7 +190,7 @@ func TestNewServiceReportsTheLostRule(t *testing.T) {
 	w.wantRoutes("dst 198.51.100.7/32 proto gre => discard")
 	for name, texts := range map[string][]string{"plan": d.Plan.GivesUp, "notes": w.mitigation(1).Notes} {
 		if !strings.Contains(strings.Join(texts, "\n"), "a part of the attack passes unfiltered: router edge-1") {
-			t.Errorf("the lost rule is not in the %s: %q", name, texts)
+			t.Errorf("%s = %q, want substring \"a part of the attack passes unfiltered: router edge-1\"", name, texts)
 		}
 	}
 }

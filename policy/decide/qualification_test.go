@@ -110,7 +110,7 @@ func TestQualificationFollowsTheDocuments(t *testing.T) {
 			w.s.Records()(func(r policy.Record) bool { return yield(r, nil) })
 		})
 		if err != nil || restored.Digest() != w.s.Digest() {
-			t.Fatalf("a snapshot differs: %v", err)
+			t.Fatalf("Restore error = %v, want nil and an unchanged digest", err)
 		}
 		r, _ := restored.Router("edge-1")
 		same(t, "state", want, restored.QualificationStatus(r).State)

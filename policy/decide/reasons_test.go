@@ -424,7 +424,7 @@ func TestReasons(t *testing.T) {
 			w := newWorld(t, row.docs...)
 			for _, r := range row.first {
 				if d := w.decide(r); d.Verdict.Kind == policy.Refused {
-					t.Fatal(d.Verdict.Reason)
+					t.Fatalf("earlier %T: verdict = %+v, want no refusal", r, d.Verdict)
 				}
 			}
 			before := w.s.Digest()
@@ -432,13 +432,13 @@ func TestReasons(t *testing.T) {
 			seen[row.code] = true
 			expectText(t, d.Verdict.Reason, row.text...)
 			if row.kind == policy.Refused && w.s.Digest() != before {
-				t.Error("a refusal changed the state")
+				t.Error("the refusal changed the state digest, want it unchanged")
 			}
 			if (len(d.Violations) > 0) != (row.code == reason.Malformed) {
-				t.Errorf("%d violations with code %s", len(d.Violations), row.code)
+				t.Errorf("got %d violations with code %s, want violations exactly for Malformed", len(d.Violations), row.code)
 			}
 			if row.code == reason.Drill && len(d.Changes) > 0 {
-				t.Error("a drill changes something")
+				t.Errorf("the drill made %d changes, want 0", len(d.Changes))
 			}
 		})
 	}
@@ -506,11 +506,11 @@ func TestReasons(t *testing.T) {
 	}
 	for _, info := range reason.All() {
 		if !seen[info.Code] {
-			t.Errorf("no row ends with %s", info.Code)
+			t.Errorf("reason code %s has no case, want a row or an entry in the lists above", info.Code)
 		}
 		delete(seen, info.Code)
 	}
 	if diff := cmp.Diff(map[reason.Code]bool{}, seen); diff != "" {
-		t.Errorf("codes that Reasons does not list (-want +got):\n%s", diff)
+		t.Errorf("codes that are missing from reason.All (-want +got):\n%s", diff)
 	}
 }

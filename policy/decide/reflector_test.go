@@ -40,11 +40,11 @@ func TestReflectorRoom(t *testing.T) {
 		"behind rr1": {Routes: 1, RoutesStop: 3000, Entries: 15, EntriesStop: 16},
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("room (-want +got):\n%s", diff)
+		t.Errorf("Room by router (-want +got):\n%s", diff)
 	}
 	for _, n := range w.s.Wanted(policy.WantedInput{}).Set.Routers {
 		if n.Name == rr.Name && n.MaxRoutes != 3000 {
-			t.Errorf("the speaker may announce %d rules to the reflector", n.MaxRoutes)
+			t.Errorf("MaxRoutes of the reflector = %d, want its clients' limit of 3000", n.MaxRoutes)
 		}
 	}
 	d := w.must(policy.Refused, reason.RouterEntries, dear("198.51.100.9/32"))
@@ -71,10 +71,10 @@ func TestReflectorPassesOn(t *testing.T) {
 // TestReflectorNeedsLevel: nodes of older versions do not know the fields.
 func TestReflectorNeedsLevel(t *testing.T) {
 	if got := policy.LevelOf(&policy.PutDocument{Document: reflector(0)}); got != policy.LevelRelease {
-		t.Errorf("level %d", got)
+		t.Errorf("LevelOf(reflector) = %d, want LevelRelease", got)
 	}
 	if r := router("edge1", "edge", "127.0.0.1", 100, flowspec.IPv4); r.Weakest() != nil {
-		t.Errorf("%s has clients: %+v", r.Name, r.Weakest())
+		t.Errorf("%s: Weakest() = %+v, want nil", r.Name, r.Weakest())
 	}
 }
 
@@ -85,7 +85,7 @@ func TestReflectorIsNoCanary(t *testing.T) {
 	order := withMatch(t, discard("198.51.100.7/32"), "ipv4 proto udp len 1000-1500")
 	w := finalizedWorld(t, without(nil, rr)...)
 	if m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]; m.Canary.Router == "" || m.Canary.Router == rr.Name {
-		t.Errorf("the canary is %q", m.Canary.Router)
+		t.Errorf("canary = %q, want a router other than the reflector", m.Canary.Router)
 	}
 	named := inventory.DefaultSafeguards()
 	named.CanaryRouter = rr.Name
@@ -96,6 +96,6 @@ func TestReflectorIsNoCanary(t *testing.T) {
 	w = finalizedWorld(t, without(nil, rr)...)
 	m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]
 	if notes := strings.Join(m.Notes, "\n"); m.Canary.Router != "" || !strings.Contains(notes, "went to all clients of a-rr at once") {
-		t.Errorf("canary %q, notes %q", m.Canary.Router, notes)
+		t.Errorf("canary = %q, notes = %q, want no canary and \"went to all clients of a-rr at once\"", m.Canary.Router, notes)
 	}
 }

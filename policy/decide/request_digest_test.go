@@ -98,7 +98,7 @@ func TestLateFieldsChangeNoDigest(t *testing.T) {
 	for note, want := range map[string]string{"": `{"Name":"fnm"}`, "x": `{"Name":"fnm","Notes":"x"}`} {
 		got, err := appendJSONObject(nil, later, reflect.ValueOf(detector{"fnm", note}))
 		if err != nil || string(got) != want {
-			t.Errorf("note %q: %s, %v, want %s", note, got, err, want)
+			t.Errorf("appendJSONObject with note %q = %s, %v, want %s", note, got, err, want)
 		}
 	}
 }

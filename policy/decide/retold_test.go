@@ -34,7 +34,7 @@ func TestHeldIsTold(t *testing.T) {
 	}
 	got := told(w.mitigation(1), policy.EventHeld)
 	if len(got) != 1 || !strings.Contains(got[0], "then a report narrows it") {
-		t.Errorf("held is told as %q, want once with what happens next", got)
+		t.Errorf("EventHeld texts = %q, want one with \"then a report narrows it\"", got)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestTookOverIsTold(t *testing.T) {
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
 	got := told(w.mitigation(d.Verdict.Mitigation), policy.EventTookOver)
 	if len(got) != 1 || !strings.Contains(got[0], `takes the place of M1 (`) || !strings.Contains(got[0], `for attack "a" of fnm-1`) {
-		t.Errorf("the history tells %q, want that it took the place of M1 and why that was", got)
+		t.Errorf("EventTookOver texts = %q, want one that names M1 and attack a of fnm-1", got)
 	}
 }
 
@@ -68,7 +68,7 @@ func TestExpiryIsTold(t *testing.T) {
 		w.now = noon().Add(24 * time.Hour)
 		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 		if m := w.mitigation(1); m.End != policy.EndExpired || !strings.Contains(m.EndNote, row.text) {
-			t.Errorf("%s: %s, %q", row.name, m.End, m.EndNote)
+			t.Errorf("%s: End = %s with note %q, want EndExpired with %q", row.name, m.End, m.EndNote, row.text)
 		}
 	}
 	w := onLadder(t)
@@ -76,7 +76,7 @@ func TestExpiryIsTold(t *testing.T) {
 	w.now = noon().Add(3 * time.Minute)
 	w.decide(w.outlasts(time.Second, 1))
 	if got := told(w.mitigation(1), policy.EventStepRefused); len(got) != 1 || !strings.HasPrefix(got[0], "step 2 (discard): the cluster is frozen") {
-		t.Errorf("the refused step is told as %q", got)
+		t.Errorf("EventStepRefused texts = %q, want one that starts with \"step 2 (discard): the cluster is frozen\"", got)
 	}
 }
 
@@ -92,6 +92,6 @@ func TestUnheededIsTold(t *testing.T) {
 	}
 	got := told(w.mitigation(1), policy.EventHeld)
 	if len(got) != 1 || !strings.Contains(got[0], "manually only (mitigation: manual)") || !strings.Contains(got[0], "takes no further step") {
-		t.Errorf("told as %q, want once with the reason", got)
+		t.Errorf("EventHeld texts = %q, want one that names mitigation: manual and the stopped escalation", got)
 	}
 }

@@ -45,7 +45,7 @@ func TestQuarantinedRule(t *testing.T) {
 		same(t, "kept off", []wanted.Withheld{{Router: "edge-1", Key: key, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}}, got)
 		h := w.mitigation(id).History
 		if last := h[len(h)-1]; last.What != policy.EventKeptOff || last.By != "member/n2" || !strings.Contains(last.Text, "edge-1") {
-			t.Errorf("the story ends with %+v", last)
+			t.Errorf("last event = %+v, want EventKeptOff by member/n2 that names edge-1", last)
 		}
 		return w, key
 	}
@@ -57,7 +57,7 @@ func TestQuarantinedRule(t *testing.T) {
 			w.must(policy.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "edge-1"})
 			h := w.mitigation(1).History
 			if last := h[len(h)-1]; last.What != policy.EventLetIn || last.By != "operator/alice" {
-				w.t.Errorf("the story ends with %+v", last)
+				w.t.Errorf("last event = %+v, want EventLetIn by operator/alice", last)
 			}
 		}},
 		{"released by key", func(w *world) {
@@ -68,7 +68,7 @@ func TestQuarantinedRule(t *testing.T) {
 			w.now = w.now.Add(24*time.Hour - time.Second)
 			w.decide(&decide.LeaseRequest{})
 			if w.s.QuarantinedRuleCount() != 1 {
-				w.t.Error("released a second early")
+				w.t.Errorf("one second before the end: QuarantinedRuleCount() = %d, want 1", w.s.QuarantinedRuleCount())
 			}
 			w.now = w.now.Add(time.Second)
 			w.decide(&decide.LeaseRequest{})
@@ -82,10 +82,10 @@ func TestQuarantinedRule(t *testing.T) {
 			w, _ := begin(t)
 			row.end(w)
 			if n := w.s.QuarantinedRuleCount(); n != 0 {
-				t.Errorf("%d rules are kept off", n)
+				t.Errorf("QuarantinedRuleCount() = %d, want 0", n)
 			}
 			if got := w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld; len(got) != 0 {
-				t.Errorf("the speaker is told %v", got)
+				t.Errorf("withheld routes = %v, want none", got)
 			}
 		})
 	}
@@ -104,7 +104,7 @@ func TestQuarantinedRule(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !again.IsQuarantined("edge-1", key) || again.Digest() != w.s.Digest() {
-		t.Error("a snapshot loses it")
+		t.Error("restored state lacks the quarantined rule or has a different digest, want the same state")
 	}
 }
 
@@ -126,7 +126,7 @@ func TestQuarantinedAtTwoRouters(t *testing.T) {
 			got = append(got, u.Router+" "+map[flowspec.Key]string{one: "one", two: "two"}[u.Key])
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("kept off (-want +got):\n%s", diff)
+			t.Errorf("quarantined rules (-want +got):\n%s", diff)
 		}
 	}
 	expect("edge-1 one", "edge-1 two", "edge-2 one")
@@ -155,7 +155,7 @@ func TestQuarantinedRulesAreBounded(t *testing.T) {
 		})
 	}
 	if n := w.s.QuarantinedRuleCount(); n != decide.MaxQuarantinedRules {
-		t.Errorf("%d rules are kept off", n)
+		t.Errorf("QuarantinedRuleCount() = %d, want %d", n, decide.MaxQuarantinedRules)
 	}
 }
 
@@ -175,7 +175,7 @@ func TestNoRuleIsBlamedForCease(t *testing.T) {
 			w.node(func() {
 				d := w.decide(&decide.QuarantineRuleRequest{Router: "edge-1", Key: key, Said: said})
 				if blamed := d.Verdict.Reason.Code == reason.RuleQuarantined; blamed != blames {
-					t.Errorf("blamed: %t, want %t: %s", blamed, blames, d.Verdict.Reason.Text)
+					t.Errorf("rule quarantined = %t, want %t: %s", blamed, blames, d.Verdict.Reason.Text)
 				}
 			})
 			w.index++

@@ -79,21 +79,21 @@ func TestNoteSaysWhatRoutersDo(t *testing.T) {
 			w.decide(row.first)
 			d := w.decide(row.then)
 			if d.Verdict.Kind != row.kind {
-				t.Fatalf("verdict %d: %s", d.Verdict.Kind, d.Verdict.Reason.Text)
+				t.Fatalf("verdict = %d (%s), want %d", d.Verdict.Kind, d.Verdict.Reason.Text, row.kind)
 			}
 			said := d.Verdict.Reason.Text
 			if row.kind == policy.Mitigated {
 				said = strings.Join(w.mitigation(2).Notes, "\n")
 			}
 			if !strings.Contains(said, row.note) || strings.Contains(said, row.silent) {
-				t.Errorf("it says %q, want %q and not %q", said, row.note, row.silent)
+				t.Errorf("text = %q, want substring %q and not %q", said, row.note, row.silent)
 			}
 			if row.at == "" {
 				return
 			}
 			route, ok := w.s.Route(match(t, row.at).Key())
 			if got := fmt.Sprint(route.Rule); !ok || got != row.at+" => "+row.action {
-				t.Errorf("routers hear %q, want %q to %s", got, row.at, row.action)
+				t.Errorf("route = %q, want \"%s => %s\"", got, row.at, row.action)
 			}
 		})
 	}
@@ -140,7 +140,7 @@ func TestBrakePerCustomer(t *testing.T) {
 				req.AllowRemovals = row.need
 			}
 			if d := w.must(policy.Mitigated, reason.Applied, req); d.Plan.RemovalsToAllow != row.need {
-				t.Errorf("%d to allow, want %d", d.Plan.RemovalsToAllow, row.need)
+				t.Errorf("Plan.RemovalsToAllow = %d, want %d", d.Plan.RemovalsToAllow, row.need)
 			}
 		})
 	}
@@ -151,7 +151,7 @@ func TestPlanOfNothing(t *testing.T) {
 	w := newWorld(t)
 	d := w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: stock(), Prune: true})
 	if d.Plan.LinksBefore != 4 || d.Plan.LinksAfter != 4 || len(d.Changes) != 0 {
-		t.Errorf("links %d -> %d, %d changes", d.Plan.LinksBefore, d.Plan.LinksAfter, len(d.Changes))
+		t.Errorf("links %d -> %d with %d changes, want 4 -> 4 with 0", d.Plan.LinksBefore, d.Plan.LinksAfter, len(d.Changes))
 	}
 	expectText(t, d.Verdict.Reason, "all 10 documents are as stated: nothing to change")
 	d = w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: stock()[:1]})
@@ -192,7 +192,7 @@ func TestProtectedRemoved(t *testing.T) {
 			req := &decide.ApplyRequest{Documents: []inventory.Document{block("b", row.now...)}}
 			d := w.must(policy.Refused, reason.RemovalsNeedNumber, req)
 			if diff := cmp.Diff(pfxs(row.gone...), d.Plan.ProtectedRemoved, prefixes()); diff != "" {
-				t.Errorf("space gone (-want +got):\n%s", diff)
+				t.Errorf("Plan.ProtectedRemoved (-want +got):\n%s", diff)
 			}
 			expectText(t, d.Verdict.Reason, "gone is "+strings.Join(row.gone, ", "))
 			req.AllowRemovals = row.allow
@@ -231,11 +231,11 @@ func TestUnenforced(t *testing.T) {
 			}
 			expectText(t, d.Verdict.Reason, row.says)
 			if row.says == "" && strings.Contains(d.Verdict.Reason.Text, "without any router") {
-				t.Errorf("%q", d.Verdict.Reason.Text)
+				t.Errorf("reason = %q, want no \"without any router\"", d.Verdict.Reason.Text)
 			}
 			more := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{inventory.DefaultSafeguards()}})
 			if len(more.Plan.Unenforced) > 0 {
-				t.Errorf("%v are told again by an apply that took nothing from them", more.Plan.Unenforced)
+				t.Errorf("later unrelated apply: Plan.Unenforced = %v, want none", more.Plan.Unenforced)
 			}
 		})
 	}
@@ -248,7 +248,7 @@ func TestMovedAttack(t *testing.T) {
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.8/32")))
 	expectText(t, d.Verdict.Reason, "; M1 is superseded and ends")
 	if m := w.mitigation(2); strings.Contains(m.Reason.Text, "superseded") || w.mitigation(1).End != policy.EndSuperseded {
-		t.Errorf("the record of M2 says %q, M1 ended by %q", m.Reason.Text, w.mitigation(1).End)
+		t.Errorf("M2.Reason = %q, M1.End = %q, want no \"superseded\" in the reason and EndSuperseded", m.Reason.Text, w.mitigation(1).End)
 	}
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.8/32")))
 	d = w.must(policy.Mitigated, reason.Mitigated, signal("b", 2, dns, pfxs("198.51.100.9/32")))
@@ -265,7 +265,7 @@ func TestEndThatEndsNothing(t *testing.T) {
 	expectText(t, w.must(policy.Observed, reason.Stale, end("a", 4)).Verdict.Reason, stays)
 	expectText(t, w.must(policy.Refused, reason.SeqConflict, end("a", 5)).Verdict.Reason, stays)
 	if d := w.must(policy.Observed, reason.Stale, signal("a", 4, dns, pfxs("198.51.100.7/32"))); strings.Contains(d.Verdict.Reason.Text, "ended") {
-		t.Errorf("of a stale update: %q", d.Verdict.Reason.Text)
+		t.Errorf("verdict on a stale update = %q, want no mention of \"ended\"", d.Verdict.Reason.Text)
 	}
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	expectText(t, w.must(policy.Observed, reason.Stale, end("a", 4)).Verdict.Reason, "nothing ended: send the end with a number above 5")
@@ -282,7 +282,7 @@ func TestStartOfWhatCannotBe(t *testing.T) {
 			req.Match = match(t, text)
 			d := w.must(policy.Refused, reason.Contradiction, req)
 			if d.Verdict.Reason.Text != req.Match.Canonical().Conflict() {
-				t.Errorf("%q", d.Verdict.Reason.Text)
+				t.Errorf("reason = %q, want %q", d.Verdict.Reason.Text, req.Match.Canonical().Conflict())
 			}
 		})
 	}
@@ -293,7 +293,7 @@ func TestStartOfWhatCannotBe(t *testing.T) {
 	req.Match = match(t, "ipv4 dport 1|3|5|7|9|11")
 	d = w.must(policy.Refused, reason.Malformed, req)
 	if n := strings.Count(d.Verdict.Reason.Text, ";"); n != 1 {
-		t.Errorf("%d pieces of advice: %q", n, d.Verdict.Reason.Text)
+		t.Errorf("got %d suggested fixes in %q, want 1", n, d.Verdict.Reason.Text)
 	}
 }
 
@@ -305,7 +305,7 @@ func TestShortLifetime(t *testing.T) {
 	d := w.must(policy.Refused, reason.Malformed, req)
 	want := []reason.Violation{{Field: "lifetime", Problem: "the lifetime 1ms is shorter than 1s", Fix: "send at least 1s"}}
 	if diff := cmp.Diff(want, d.Violations); diff != "" {
-		t.Errorf("start (-want +got):\n%s", diff)
+		t.Errorf("violations of the start (-want +got):\n%s", diff)
 	}
 	req.Lifetime = time.Second
 	w.must(policy.Mitigated, reason.Started, req)
@@ -318,25 +318,25 @@ func TestExtensionsAreRemembered(t *testing.T) {
 	w := newWorld(t)
 	before := slices.Clone(w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32")).Mitigations[0].Notes)
 	if len(before) == 0 {
-		t.Fatal("the order has no notes of its own")
+		t.Fatal("the new mitigation has no notes, want at least one for this test")
 	}
 	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: time.Hour})
 	first := "extended by operator/alice at 2026-05-04T12:00:00Z to end in 1h: ticket 4711"
 	if diff := cmp.Diff(append(slices.Clone(before), first), w.mitigation(1).Notes); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("notes after one extension (-want +got):\n%s", diff)
 	}
 	for i := range decide.MaxExtensions {
 		old := w.mitigation(1)
 		kept := slices.Clone(old.Notes)
 		w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: time.Duration(i+1) * time.Minute})
 		if !slices.Equal(kept, old.Notes) {
-			t.Fatal("an older record changed")
+			t.Fatalf("notes of the earlier record = %q, want them unchanged as %q", old.Notes, kept)
 		}
 	}
 	notes := w.mitigation(1).Notes
 	if len(notes) != len(before)+decide.MaxExtensions || !slices.Equal(notes[:len(before)], before) || slices.Contains(notes, first) ||
 		!strings.Contains(notes[len(notes)-1], "to end in 16m") {
-		t.Errorf("notes:\n%s", strings.Join(notes, "\n"))
+		t.Errorf("notes =\n%s\nwant the %d original notes and the last %d extensions", strings.Join(notes, "\n"), len(before), decide.MaxExtensions)
 	}
 }
 

@@ -297,7 +297,7 @@ func TestScrubberDocumentChanges(t *testing.T) {
 			plan := w.must(policy.Mitigated, reason.Applied, row.req).Plan
 			w.expectTable(row.rule)
 			if said := strings.Join(slices.Concat(plan.GivesUp, plan.Cautions), "\n"); !strings.Contains(said, row.plan) {
-				t.Errorf("the plan says %q, want %q", said, row.plan)
+				t.Errorf("plan = %q, want substring %q", said, row.plan)
 			}
 			restored(t, w.s)
 		})
@@ -336,7 +336,7 @@ func TestScrubberValidation(t *testing.T) {
 	} {
 		d := scrubberDoc(row.change)
 		if vs := d.Validate(); (len(vs) == 0) != (row.want == "") || len(vs) > 0 && !strings.Contains(reason.Sentence(vs), row.want) {
-			t.Errorf("%+v: %v, want %q", d, vs, row.want)
+			t.Errorf("Validate(%+v) = %v, want substring %q (if that is empty, no violations)", d, vs, row.want)
 		}
 	}
 }

@@ -44,7 +44,7 @@ func TestShielded(t *testing.T) {
 			}
 			_, got := findShadowing(acts(policy.Cut{Pieces: []netip.Prefix{at}}, m, attack.Action{Kind: attack.Mark}), acts(block, d, attack.Action{Kind: attack.Discard}))
 			if got != tt.want {
-				t.Errorf("shielded = %d, want %d", got, tt.want)
+				t.Errorf("findShadowing(%q, %q) = %d, want %d", tt.match, tt.discard, got, tt.want)
 			}
 		})
 	}

@@ -31,24 +31,24 @@ func TestRevokeSignIns(t *testing.T) {
 		"operator/alice": first, "approver/ALICE;account=x": first, "admin/alice;token=t": first, "customer/uni-a/alice": first, "customer/uni-a/bob": customers,
 		"operator/bob": 0, "viewer/carol": 0,
 	}, got); diff != "" {
-		t.Errorf("revoked at (-want +got):\n%s", diff)
+		t.Errorf("SignInsRevoked by principal (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff(w.s.Digest(), restored(t, w.s).Digest()); diff != "" {
-		t.Errorf("a snapshot gives back another state:\n%s", diff)
+		t.Errorf("digest after the restore (-want +got):\n%s", diff)
 	}
 	w.now = w.now.Add(policy.MaxSignIn)
 	again := revoke("carol")
 	if w.s.SignInsRevoked("operator/alice") != first {
-		t.Error("it is forgotten before the longest sign-in has ended")
+		t.Errorf("after MaxSignIn: SignInsRevoked(alice) = %d, want %d", w.s.SignInsRevoked("operator/alice"), first)
 	}
 	w.now = w.now.Add(2 * policy.MaxSignIn)
 	revoke("dave")
 	if w.s.SignInsRevoked("operator/alice") != 0 || w.s.SignInsRevoked("viewer/carol") != again {
-		t.Error("what no sign-in is older than is remembered")
+		t.Errorf("after 3 * MaxSignIn: SignInsRevoked = %d for alice and %d for carol, want 0 and %d", w.s.SignInsRevoked("operator/alice"), w.s.SignInsRevoked("viewer/carol"), again)
 	}
 	for _, name := range []string{"", "a b", "operator/a/b", "uni-a/", "/x", "alice;account=x"} {
 		if d := w.decide(&decide.RevokeSignInsRequest{Name: name}); len(d.Violations) != 1 || d.Violations[0].Field != "name" {
-			t.Errorf("%q: %v", name, d.Verdict)
+			t.Errorf("revoking %q: verdict = %v, want one violation of the field name", name, d.Verdict)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestAccountIsAPerson(t *testing.T) {
 			w.must(policy.AwaitsApproval, reason.AwaitsApproval, discard("192.0.2.3/32"))
 			w.by = row.answer
 			if d := w.decide(&decide.ApproveRequest{Mitigation: 1}); d.Verdict.Reason.Code != row.code || !strings.Contains(d.Verdict.Reason.Text, row.says) {
-				t.Errorf("%v", d.Verdict)
+				t.Errorf("verdict = %v, want %s with %q", d.Verdict, row.code, row.says)
 			}
 		})
 	}

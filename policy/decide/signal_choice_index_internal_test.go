@@ -95,10 +95,10 @@ func TestPropertyRanking(t *testing.T) {
 			}
 			got := policyFor(s, sig, c)
 			if got != want {
-				t.Fatalf("seed %d: %v of %+v, want %v", seed, got, sig.Signal, want)
+				t.Fatalf("seed %d: policyFor(%+v) = %v, want %v", seed, sig.Signal, got, want)
 			}
 			if got := nearMisses(s, sig, c, want); !slices.Equal(got, near) {
-				t.Fatalf("seed %d: near misses %v of %+v, want %v", seed, got, sig.Signal, near)
+				t.Fatalf("seed %d: nearMisses(%+v) = %v, want %v", seed, sig.Signal, got, near)
 			}
 			if got != nil {
 				taken++
@@ -106,7 +106,7 @@ func TestPropertyRanking(t *testing.T) {
 		}
 	}
 	if taken < 5000 {
-		t.Errorf("only %d signals were taken", taken)
+		t.Errorf("a policy selected %d signals, want at least 5000 for adequate coverage", taken)
 	}
 }
 
@@ -161,7 +161,7 @@ func BenchmarkPolicyForAlike(b *testing.B) {
 			for b.Loop() {
 				pol := policyFor(s, sig, c)
 				if pol == nil || pol.Name != "p1999" {
-					b.Fatalf("%v takes the signal, want p1999", pol)
+					b.Fatalf("policyFor() = %v, want p1999", pol)
 				}
 				nearMisses(s, sig, c, pol)
 			}

@@ -71,13 +71,13 @@ func TestPolicyTakes(t *testing.T) {
 			w := newWorld(t, taking(c.change)...)
 			d := w.decide(signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32"), sig))
 			if got := d.Verdict.Kind == policy.Mitigated; got != c.taken {
-				t.Fatalf("taken: %t, want %t: %s", got, c.taken, d.Verdict.Reason.Text)
+				t.Fatalf("mitigated = %t, want %t: %s", got, c.taken, d.Verdict.Reason.Text)
 			}
 			if !c.taken {
 				expectText(t, d.Verdict.Reason, "no policy takes vector syn_flood", c.why)
 			}
 			if c.why == "" && strings.Contains(d.Verdict.Reason.Text, "nearest") {
-				t.Errorf("a miss by two things is told as near: %s", d.Verdict.Reason.Text)
+				t.Errorf("reason = %q, want no mention of a nearest policy", d.Verdict.Reason.Text)
 			}
 		})
 	}
@@ -108,7 +108,7 @@ func TestObservingChangesNothing(t *testing.T) {
 		d := w.must(policy.Observed, reason.PolicyObserves, signal("a", 1+seq, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
 		expectText(t, d.Verdict.Reason, "policy syn only observes: would have been mitigated with 1 rule")
 		if len(d.Changes) > 0 || len(d.Mitigations) > 0 {
-			t.Errorf("it changes %d things", len(d.Changes))
+			t.Errorf("got %d changes and %d mitigations, want none", len(d.Changes), len(d.Mitigations))
 		}
 	}
 	d := w.must(policy.Observed, reason.Drill, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32"), func(s *attack.Signal) { s.Drill = true }))
@@ -198,7 +198,7 @@ func TestPropertyChoice(t *testing.T) {
 				got = d.Mitigations[0].Policy
 			}
 			if got != want {
-				t.Fatalf("policy %q takes it, want %q: %s", got, want, d.Verdict.Reason.Text)
+				t.Fatalf("chosen policy = %q, want %q: %s", got, want, d.Verdict.Reason.Text)
 			}
 		}
 	}
@@ -217,7 +217,7 @@ func TestConditionErrors(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			vs := (&inventory.Policy{Name: "p", Action: attack.Action{Kind: attack.Discard}, When: c.when}).Validate()
 			if len(vs) != 1 || vs[0].Field != "when" || !strings.Contains(vs[0].Problem, c.want) {
-				t.Errorf("%+v, want %q", vs, c.want)
+				t.Errorf("Validate() = %+v, want one violation of when with %q", vs, c.want)
 			}
 		})
 	}
@@ -240,7 +240,7 @@ func FuzzCondition(f *testing.F) {
 		e := policy.Entry{Index: w.s.Index() + 1, At: w.now, By: "detector/fnm-1"}
 		first, second := decide.Decide(w.s, req, e), decide.Decide(w.s, req, e)
 		if d := cmp.Diff(first.Verdict, second.Verdict); d != "" {
-			t.Errorf("another verdict the second time:\n%s", d)
+			t.Errorf("verdict of the second Decide (-want +got):\n%s", d)
 		}
 	})
 }

@@ -57,12 +57,12 @@ func TestMaxCollateral(t *testing.T) {
 	w := asks(t, careful())
 	for v, want := range map[attack.Vector]bool{dns: true, attack.VectorNTPAmplification: false} {
 		if got := decide.LimitsCollateralOf(w.s, &signal("a", 1, v, host).Signal, w.now); got != want {
-			t.Errorf("%s: %v", v, got)
+			t.Errorf("LimitsCollateralOf(%s) = %v, want %v", v, got, want)
 		}
 	}
 	for _, v := range []float64{-1, 101, math.NaN()} {
 		if vs := careful(func(p *inventory.Policy) { p.MaxCollateral = v }).Validate(); len(vs) != 1 || vs[0].Field != "max_collateral" {
-			t.Errorf("%v: %v", v, vs)
+			t.Errorf("MaxCollateral %v: Validate() = %v, want one violation of max_collateral", v, vs)
 		}
 	}
 }

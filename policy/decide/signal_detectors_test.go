@@ -47,17 +47,17 @@ func TestQuorum(t *testing.T) {
 	expectText(t, m.Reason, "tap reports syn_flood on 198.51.100.7 of", "; flow reports it too, together they are 0.8 sure, and the policy asks for 2 detectors")
 	same(t, "causes", []string{"tap d", "flow a", "flow b"}, causesBySource(m))
 	if m.Confidence != 0.8 {
-		t.Errorf("confidence %v, want 0.8", m.Confidence)
+		t.Errorf("Confidence = %v, want 0.8", m.Confidence)
 	}
 	w.must(policy.Ended, reason.AttackOver, syn("d", 2, "198.51.100.7/32", by("tap", 0), freedUsage))
 	m = w.mitigation(1)
 	if last := m.History[len(m.History)-1]; m.Phase != policy.Active || last.What != policy.EventCauseOver || !strings.Contains(last.Text, `other causes stay: "a" of flow`) {
-		t.Errorf("phase %v, last event %+v", m.Phase, last)
+		t.Errorf("phase = %v, last event = %+v, want Active and an EventCauseOver that names the remaining causes", m.Phase, last)
 	}
 	w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", by("flow", 0), freedUsage))
 	w.must(policy.Ended, reason.AttackOver, syn("b", 2, "198.51.100.7/32", by("flow", 0), freedUsage))
 	if m := w.mitigation(1); m.Phase != policy.Over {
-		t.Errorf("phase %v after the last end", m.Phase)
+		t.Errorf("after the last end: phase = %v, want Over", m.Phase)
 	}
 }
 
@@ -147,11 +147,11 @@ func TestJointConfidence(t *testing.T) {
 			w := newWorld(t, docs...)
 			first := w.decide(syn("a", 1, "198.51.100.0/24", by("flow", 0.6)))
 			if first.Verdict.Kind == policy.Mitigated {
-				t.Fatal(first.Verdict.Reason)
+				t.Fatalf("first report: verdict = %+v, want no mitigation yet", first.Verdict)
 			}
 			d := w.decide(syn("b", 1, "198.51.100.7/32", by("tap", 0.5)))
 			if d.Verdict.Reason.Code != c.code {
-				t.Fatalf("%s, want %s", d.Verdict.Reason, c.code)
+				t.Fatalf("reason = %s, want %s", d.Verdict.Reason, c.code)
 			}
 			expectText(t, d.Verdict.Reason, c.text)
 		})
@@ -167,7 +167,7 @@ func TestJointConfidenceOfAStep(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, sig("a", "flow", 0.3))
 	w.must(policy.Merged, reason.Merged, sig("b", "tap", 0.3))
 	if m := w.mitigation(1); m.Confidence != 0.51 || !strings.Contains(m.History[0].Text, "the confidence is now 0.51, of 2 detectors") {
-		t.Errorf("confidence %v, history %+v", m.Confidence, m.History)
+		t.Errorf("Confidence = %v, history = %+v, want 0.51 in both", m.Confidence, m.History)
 	}
 	w.now = w.now.Add(4 * time.Minute)
 	for _, c := range []struct {
@@ -176,7 +176,7 @@ func TestJointConfidenceOfAStep(t *testing.T) {
 	}{{0.2, ""}, {0.3, reason.Escalated}} {
 		d := w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 1, At: w.now, Confidence: c.says, Source: "tap"}}})
 		if step := w.mitigation(1).Step; (step == 1) != (c.code == reason.Escalated) {
-			t.Errorf("tap says %v: step %d, %s", c.says, step, d.Verdict.Reason)
+			t.Errorf("tap reports confidence %v: step = %d (%s), want escalated = %t", c.says, step, d.Verdict.Reason, c.code == reason.Escalated)
 		}
 	}
 	m := w.mitigation(1)
@@ -191,7 +191,7 @@ func TestDisagreement(t *testing.T) {
 	expectText(t, d.Verdict.Reason, `tap reports udp_flood on 198.51.100.0/28 instead (attack "x")`)
 	d = w.must(policy.Mitigated, reason.Mitigated, syn("b", 1, "198.51.100.7/32", by("third", 0)))
 	if !noted(d.Mitigations[0], `tap reports udp_flood`) {
-		t.Errorf("notes %q", d.Mitigations[0].Notes)
+		t.Errorf("notes = %q, want substring \"tap reports udp_flood\"", d.Mitigations[0].Notes)
 	}
 }
 
@@ -212,7 +212,7 @@ func TestUnansweredIsBounded(t *testing.T) {
 		w.decide(syn(id, 9, "198.51.100.1/32", by("flow", 0), freedUsage))
 	}
 	if n := int(w.index - before); n > 2*decide.MaxUnanswered || refused == 0 {
-		t.Errorf("%d entries, %d refused", n, refused)
+		t.Errorf("got %d log entries and %d refusals, want at most %d entries and at least 1 refusal", n, refused, 2*decide.MaxUnanswered)
 	}
 	w.must(policy.Observed, reason.Quorum, syn("z", 1, "198.51.100.7/32", by("tap", 0))) // others are heard
 	w.now = w.now.Add(policy.AttackWindow)
@@ -246,7 +246,7 @@ func TestPropertyTogether(t *testing.T) {
 			w.decide(syn(fmt.Sprint("a", i), 1, "198.51.100.7/32", by(name, c)))
 			got := w.mitigation(1).Confidence
 			if math.Abs(got-(1-wrong)) > 1e-6 || got < last {
-				t.Fatalf("after %d detectors: %v, want %v, before %v", i+1, got, 1-wrong, last)
+				t.Fatalf("after %d detectors: Confidence = %v, want %v and at least the previous %v", i+1, got, 1-wrong, last)
 			}
 			last = got
 		}

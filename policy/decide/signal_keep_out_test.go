@@ -53,12 +53,12 @@ func TestProtectionRemovedThenSignal(t *testing.T) {
 			}
 			w.must(policy.Mitigated, reason.Applied, unblocked())
 			if d := w.decide(row.update); d.Verdict.Reason.Code != row.code {
-				t.Fatalf("%s: %s", d.Verdict.Reason.Code, d.Verdict.Reason.Text)
+				t.Fatalf("reason = %s (%s), want %s", d.Verdict.Reason.Code, d.Verdict.Reason.Text, row.code)
 			}
 			att, _ := w.s.Attack("fnm-1", "a")
 			now := w.mitigation(att.Mitigation)
 			if diff := cmp.Diff(pfxs(row.pieces...), now.Cut.Pieces, prefixes()); diff != "" || now.Phase != policy.Active {
-				t.Errorf("phase %d, pieces (-want +got):\n%s", now.Phase, diff)
+				t.Errorf("phase = %d, want Active; pieces (-want +got):\n%s", now.Phase, diff)
 			}
 		})
 	}
@@ -92,13 +92,13 @@ func TestWithdrawnStaysWithdrawn(t *testing.T) {
 	w.must(policy.Observed, reason.StaysWithdrawn, signal("a", 2, dns, pfxs("198.51.100.7/32")))
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 3, dns, pfxs("198.51.100.7/32", "198.51.100.9/32"))).Mitigations[0]
 	if diff := cmp.Diff(pfxs("198.51.100.9/32"), m.Cut.Pieces, prefixes()); diff != "" || len(m.Rules) != len(m.Variants) {
-		t.Errorf("%d rules, pieces (-want +got):\n%s", len(m.Rules), diff)
+		t.Errorf("got %d rules, want one per variant; pieces (-want +got):\n%s", len(m.Rules), diff)
 	}
 	if diff := cmp.Diff(pfxs("198.51.100.7/32"), m.Cut.Unprotected, prefixes()); diff != "" {
 		t.Errorf("unprotected (-want +got):\n%s", diff)
 	}
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "operator/alice withdrew M1") {
-		t.Errorf("notes %q", m.Notes)
+		t.Errorf("notes = %q, want substring \"operator/alice withdrew M1\"", m.Notes)
 	}
 	// It goes on holding when the attack repeats itself, grows, and widens around what was withdrawn.
 	w.must(policy.Merged, reason.Repetition, signal("a", 4, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
@@ -108,7 +108,7 @@ func TestWithdrawnStaysWithdrawn(t *testing.T) {
 	}
 	m = w.must(policy.Mitigated, reason.Mitigated, signal("a", 6, dns, pfxs("198.51.100.0/28"))).Mitigations[0]
 	if diff := cmp.Diff(pfxs("198.51.100.0/30", "198.51.100.4/31", "198.51.100.6/32", "198.51.100.8/29"), m.Cut.Pieces, prefixes()); diff != "" {
-		t.Errorf("around it: pieces (-want +got):\n%s", diff)
+		t.Errorf("with a covering prefix: pieces (-want +got):\n%s", diff)
 	}
 	// Another attack is another matter.
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.7/32")))
@@ -136,11 +136,11 @@ func TestRenewalCarriesNumbers(t *testing.T) {
 		IDs: []policy.MitigationID{1}, Attacks: []policy.Attack{heard("a", 7), heard("b", 4), heard("c", 7), heard("x", 7)},
 	})
 	if len(d.Changes) != 2 {
-		t.Errorf("%d changes, want the mitigation and one attack", len(d.Changes))
+		t.Errorf("got %d changes, want 2: the mitigation and one attack", len(d.Changes))
 	}
 	for id, want := range map[string]uint64{"a": 7, "b": 5, "c": 5} {
 		if att, _ := w.s.Attack("fnm-1", id); att.Seq != want || (att.Digest == [32]byte{9}) != (id == "a") {
-			t.Errorf("attack %s is at %d, want %d", id, att.Seq, want)
+			t.Errorf("attack %s: Seq = %d, want %d, and the new digest only for attack a", id, att.Seq, want)
 		}
 	}
 	w.must(policy.Observed, reason.Stale, end("a", 6))

@@ -137,7 +137,7 @@ func restored(t *testing.T, s *policy.State) *policy.State {
 		t.Fatal(err)
 	}
 	if out.Digest() != s.Digest() {
-		t.Error("a snapshot gives another State back")
+		t.Errorf("digest after the restore = %x, want %x", out.Digest(), s.Digest())
 	}
 	return out
 }
@@ -153,7 +153,7 @@ func TestFreeze(t *testing.T) {
 	w.decide(w.outlasts(time.Second, 1))
 	m := w.mitigation(1)
 	if m.Step != 0 || m.Blocked.Code != reason.Frozen || len(m.History) != 1 {
-		t.Fatalf("step %d, %+v, history %+v", m.Step, m.Blocked, m.History)
+		t.Fatalf("step = %d, Blocked = %+v, history = %+v, want step 0, Frozen and 1 event", m.Step, m.Blocked, m.History)
 	}
 	w.must(policy.Observed, reason.NothingToDo, w.outlasts(time.Second, 1))
 	// A further cause of what is active changes nothing on the wire, and a repetition renews as ever.
@@ -162,21 +162,21 @@ func TestFreeze(t *testing.T) {
 	// An attack that grows gets nothing more, and keeps what it has.
 	d := w.must(policy.Observed, reason.Frozen, signal("a", 2, dns, pfxs("198.51.100.0/28"), sure(0.9)))
 	if d.Verdict.Mitigation != 1 {
-		t.Errorf("%+v does not name what stays", d.Verdict)
+		t.Errorf("verdict = %+v, want it to name M1", d.Verdict)
 	}
 	// Ends count.
 	w.must(policy.Ended, reason.AttackOver, end("a", 3))
 	w.must(policy.Ended, reason.AttackOver, end("b", 2))
 	if w.s.ActiveCount() != 0 {
-		t.Error("the end of an attack ended nothing")
+		t.Errorf("after both attacks ended: ActiveCount() = %d, want 0", w.s.ActiveCount())
 	}
 	if due, ok := w.s.NextDue(); !ok || !due.Equal(noon().Add(10*time.Minute)) {
-		t.Errorf("the freeze is due at %s, %v", due, ok)
+		t.Errorf("NextDue() = %s, %v, want the end of the freeze at 12:10", due, ok)
 	}
 	w.now = noon().Add(10 * time.Minute)
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 	if _, frozen := w.s.Frozen(); frozen {
-		t.Error("frozen beyond its time")
+		t.Error("after the freeze expired: Frozen() = true, want false")
 	}
 	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
 }
@@ -191,7 +191,7 @@ func TestFreezeRevivesNothing(t *testing.T) {
 	w.must(policy.Mitigated, reason.Frozen, &decide.FreezeRequest{})
 	w.must(policy.Observed, reason.Frozen, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
 	if m := w.mitigation(1); m.Phase != policy.Ending || m.Pulses != 0 {
-		t.Errorf("%+v was revived", m)
+		t.Errorf("M1 = %+v, want phase Ending and no pulses", m)
 	}
 	w.now = noon().Add(5 * time.Minute)
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
@@ -208,12 +208,12 @@ func TestWithdrawAllAndFreeze(t *testing.T) {
 	before := w.s.Index()
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawAllRequest{Freeze: true, FreezeFor: time.Hour})
 	if _, frozen := w.s.Frozen(); w.s.ActiveCount() != 0 || !frozen || w.s.Index() != before+1 {
-		t.Errorf("%d active, frozen %v, index %d after %d", w.s.ActiveCount(), frozen, w.s.Index(), before)
+		t.Errorf("ActiveCount() = %d, frozen = %v, index %d after %d, want 0, true and one new entry", w.s.ActiveCount(), frozen, w.s.Index(), before)
 	}
 	w.must(policy.Observed, reason.Frozen, signal("new", 1, attack.VectorDNSAmplification, pfxs("198.51.100.9/32")))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawAllRequest{Freeze: true}) // without anything to withdraw
 	if f, _ := w.s.Frozen(); !f.Until.IsZero() {
-		t.Errorf("the second freeze did not take the place of the first: %+v", f)
+		t.Errorf("after the second freeze: %+v, want it to replace the first and have no end", f)
 	}
 }
 
@@ -226,13 +226,13 @@ func TestQuarantine(t *testing.T) {
 	for _, seq := range []uint64{1, 2} {
 		d := w.must(policy.Observed, reason.SourceQuarantined, signal("a", seq, dns, pfxs("198.51.100.7/32"), sure(0.9)))
 		if len(d.Changes) != 0 || d.Verdict.Mitigation != 1 {
-			t.Errorf("sequence number %d: %+v with %d changes", seq, d.Verdict, len(d.Changes))
+			t.Errorf("sequence number %d: verdict = %+v with %d changes, want it to name M1 and 0 changes", seq, d.Verdict, len(d.Changes))
 		}
 	}
 	w.now = noon().Add(20 * time.Minute) // past half of the lifetime, and the next step is due
 	w.decide(w.outlasts(time.Second, 1))
 	if m := w.mitigation(1); m.Step != 0 || m.Blocked.Code != reason.SourceQuarantined {
-		t.Errorf("step %d, %+v", m.Step, m.Blocked)
+		t.Errorf("step = %d, Blocked = %+v, want step 0 and SourceQuarantined", m.Step, m.Blocked)
 	}
 	w.must(policy.Observed, reason.NothingToDo, w.outlasts(time.Second, 1)) // it is told once
 	w.must(policy.Mitigated, reason.Renewed, &decide.RenewRequest{IDs: []policy.MitigationID{1}})
@@ -243,12 +243,12 @@ func TestQuarantine(t *testing.T) {
 	w.must(policy.Ended, reason.AttackOver, end("a", 3))
 	w.must(policy.Ended, reason.AttackOver, signal("x", 2, "", nil, second, func(s *attack.Signal) { s.Kind = attack.SignalEnd }))
 	if w.s.ActiveCount() != 0 {
-		t.Error("the end of the attack ended nothing")
+		t.Errorf("after both attacks ended: ActiveCount() = %d, want 0", w.s.ActiveCount())
 	}
 	w.now = noon().Add(time.Hour)
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 	if w.s.QuarantineCount() != 0 {
-		t.Error("in quarantine beyond its time")
+		t.Errorf("after the quarantine expired: QuarantineCount() = %d, want 0", w.s.QuarantineCount())
 	}
 	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
 }
@@ -286,7 +286,7 @@ func TestStepsKeepToTheSafeguards(t *testing.T) {
 			}
 			w.decide(w.outlasts(time.Second, row.confidence))
 			if m := w.mitigation(1); m.Step != 0 || m.Blocked.Code != row.code {
-				t.Errorf("step %d, %+v; want %s", m.Step, m.Blocked, row.code)
+				t.Errorf("step = %d, Blocked = %+v, want step 0 and %s", m.Step, m.Blocked, row.code)
 			}
 			w.must(policy.Ended, reason.AttackOver, end("a", 2))
 		})
@@ -303,7 +303,7 @@ func TestRateIsASlidingMinute(t *testing.T) {
 	w.now = noon().Add(30 * time.Second)
 	d := w.must(policy.Retry, reason.StartRate, requests[2])
 	if d.Verdict.RetryAfter != 30*time.Second {
-		t.Errorf("to be sent again after %s", d.Verdict.RetryAfter)
+		t.Errorf("RetryAfter = %s, want 30s", d.Verdict.RetryAfter)
 	}
 	w.must(policy.Merged, reason.Merged, signal("x", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32"))) // starts nothing
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})                                       // gives nothing back
@@ -323,7 +323,7 @@ func TestGrowthNeedsNoRoom(t *testing.T) {
 	w.must(policy.Mitigated, reason.Started, discard("192.0.2.3/32"))
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("h0", 2, attack.VectorDNSAmplification, pfxs("198.51.100.128/31")))
 	if w.s.ActiveCount() != 9 {
-		t.Errorf("%d active after %s", w.s.ActiveCount(), d.Verdict.Reason.Text)
+		t.Errorf("ActiveCount() = %d after %q, want 9", w.s.ActiveCount(), d.Verdict.Reason.Text)
 	}
 }
 
@@ -341,7 +341,7 @@ func TestRouterKeepsRoom(t *testing.T) {
 				return d.Verdict.Reason
 			}
 		}
-		t.Fatal("nothing was refused")
+		t.Fatal("none of 70 signals was refused, want a refusal")
 		return reason.Reason{}
 	}
 	for _, row := range []struct {
@@ -363,7 +363,7 @@ func TestRouterKeepsRoom(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			r := fill(t, row.change, row.router)
 			if r.Code != row.code {
-				t.Fatalf("%s: %s", r.Code, r.Text)
+				t.Fatalf("reason = %s (%s), want %s", r.Code, r.Text, row.code)
 			}
 			expectText(t, r, row.text...)
 		})
@@ -384,12 +384,12 @@ func TestOptingOutEndsWhatIsActive(t *testing.T) {
 		out.Mitigation = row.consent
 		d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&out}})
 		if diff := cmp.Diff(row.plan, d.Plan.Ended); diff != "" || w.s.ActiveCount() != row.active {
-			t.Errorf("%q: %d active, ended (-want +got):\n%s", row.consent, w.s.ActiveCount(), diff)
+			t.Errorf("consent %q: ActiveCount() = %d, want %d; Plan.Ended (-want +got):\n%s", row.consent, w.s.ActiveCount(), row.active, diff)
 		}
 		w.now = noon().Add(3 * time.Minute)
 		w.decide(w.outlasts(time.Second, 1))
 		if m := w.mitigation(1); m.Step != 0 || row.active == 1 && m.Blocked.Code != reason.CustomerOptedOut {
-			t.Errorf("%q: step %d, %+v", row.consent, m.Step, m.Blocked)
+			t.Errorf("consent %q: step = %d, Blocked = %+v, want step 0, and CustomerOptedOut if M1 is active", row.consent, m.Step, m.Blocked)
 		}
 	}
 }
@@ -409,7 +409,7 @@ func TestStartedBy(t *testing.T) {
 		got[s] = [2]int{m, r}
 	}
 	if diff := cmp.Diff(map[string][2]int{"fnm-1": {2, 4}, "fnm-2": {1, 2}, "aside": {}}, got); diff != "" {
-		t.Errorf("started (-want +got):\n%s", diff)
+		t.Errorf("mitigations and rules by detector (-want +got):\n%s", diff)
 	}
 }
 
@@ -419,7 +419,7 @@ func unique(t *testing.T, seq iter.Seq[string]) map[string]bool {
 	out := map[string]bool{}
 	for s := range seq {
 		if out[s] {
-			t.Errorf("%q comes twice", s)
+			t.Errorf("got %q twice, want it once", s)
 		}
 		out[s] = true
 	}

@@ -124,7 +124,7 @@ func TestProposalIsBounded(t *testing.T) {
 	}, proposalPolicy(), &inventory.ProtectedBlock{Name: "core", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("20.5.1.0/24")})
 	d := w.must(policy.Mitigated, reason.Mitigated, w.proposed("a", 0, sourceMatches(attack.MaxProposed)...))
 	if d.Verdict.OmittedSignatures() == "" {
-		t.Error("no warning about the protected source")
+		t.Error("OmittedSignatures() is empty, want a warning about the protected source")
 	}
 	for packets, discarded := range map[string]bool{
 		"src 20.127.0.1/32 proto tcp dport 80": true,
@@ -192,7 +192,7 @@ func TestDoubtfulNeedsOptIn(t *testing.T) {
 	r := w.proposed("a", 0, "ipv4 proto esp")
 	r.Signal.Doubtful = true
 	if d := w.must(policy.Observed, reason.Doubtful, r); len(d.Changes) > 0 {
-		t.Error("a doubtful signal changed the state")
+		t.Errorf("the doubtful signal made %d changes, want 0", len(d.Changes))
 	}
 	w.must(policy.Mitigated, reason.Applied, applyOne(&inventory.Policy{Name: "bold", When: "signal.doubtful", Require: inventory.RequireProposal}))
 	w.must(policy.Mitigated, reason.Mitigated, r)

@@ -61,7 +61,7 @@ func TestCollectorsSpareEachOthersServices(t *testing.T) {
 				spared := w.firstRule(vpn) == nil
 				mayWait := round == 0 && name == "other lengths" // a rule that also takes other packets changes with its own next report
 				if w.firstRule(flood) == nil || (!spared && !mayWait) {
-					t.Fatalf("%s, round %d, first %q: flood %v, VPN %v", name, round, views[0], w.firstRule(flood), w.firstRule(vpn))
+					t.Fatalf("%s, round %d, first report %q: actions for the flood = %v, for the VPN = %v, want the flood filtered and the VPN exempt", name, round, views[0], w.firstRule(flood), w.firstRule(vpn))
 				}
 				if round == 1 { // each has now reported after the other
 					settled = w.s.NextID()
@@ -69,7 +69,7 @@ func TestCollectorsSpareEachOthersServices(t *testing.T) {
 				w.now = w.now.Add(time.Minute)
 			}
 			if w.s.NextID() != settled {
-				t.Errorf("%s: the rule flaps, next is M%d", name, w.s.NextID())
+				t.Errorf("%s: NextID() = %d, want %d (no new mitigation after round 1)", name, w.s.NextID(), settled)
 			}
 		}
 	}
@@ -95,13 +95,13 @@ func TestSecondReportKeepsTheDefence(t *testing.T) {
 				w.decide(w.signed("two", "ipv4 proto udp "+tc.reports[1-first]))
 				for _, flood := range tc.floods {
 					if w.firstRule("ipv4 proto udp "+flood) == nil {
-						t.Errorf("%s, order %d, round %d: no rule matches %q", tc.name, first, round, flood)
+						t.Errorf("%s, order %d, round %d: no rule matches %q, want one", tc.name, first, round, flood)
 					}
 				}
 				w.now = w.now.Add(time.Minute)
 			}
 			if w.s.NextID() > 3 {
-				t.Errorf("%s, order %d: the rules flap, next is M%d", tc.name, first, w.s.NextID())
+				t.Errorf("%s, order %d: NextID() = %d, want at most 3 (no flapping)", tc.name, first, w.s.NextID())
 			}
 		}
 	}
@@ -145,7 +145,7 @@ func TestCollectorsAgreeAcrossVectorsAndTargets(t *testing.T) {
 			w.decide(wide)
 			w.decide(narrow)
 			if round > 0 && (w.firstRule(flood) == nil || (w.firstRule(vpn) == nil) != tc.spared) {
-				t.Errorf("%s, round %d: flood %v, VPN %v", tc.name, round, w.firstRule(flood), w.firstRule(vpn))
+				t.Errorf("%s, round %d: actions for the flood = %v, for the VPN = %v, want the flood filtered and VPN exempt = %t", tc.name, round, w.firstRule(flood), w.firstRule(vpn), tc.spared)
 			}
 			w.now = w.now.Add(time.Minute)
 		}

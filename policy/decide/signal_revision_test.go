@@ -46,7 +46,7 @@ func TestRevisionReplacesAHarmfulDiscard(t *testing.T) {
 	w.expectRules("proto tcp len 1500 => rate 600Mbps")
 	same(t, "history of the limit", []string{why}, revisions(w.mitigation(revised)))
 	if m := w.mitigation(discard); m.Phase != policy.Over || !strings.Contains(m.EndNote, why) {
-		t.Errorf("the discard is %v, with the note %q", m.Phase, m.EndNote)
+		t.Errorf("discard: phase = %v, EndNote = %q, want Over with %q", m.Phase, m.EndNote, why)
 	}
 }
 
@@ -117,7 +117,7 @@ func (w *world) expectShare(id policy.MitigationID, address string, want float64
 		}
 	}
 	if math.Abs(got-want) > 0.02 || sum > 1 || sum < 0.999 {
-		w.t.Errorf("%s gets %.3f of the limit, want %.2f; all rules pass %f", address, got, want, sum)
+		w.t.Errorf("%s gets %.3f of the limit, want %.2f; all shares sum to %f, want 1", address, got, want, sum)
 	}
 }
 

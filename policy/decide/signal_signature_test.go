@@ -67,7 +67,7 @@ func TestSignatureUpdates(t *testing.T) {
 	w := signatureWorld(t, nil)
 	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto udp len 600-900"))
 	if d := w.must(policy.Merged, reason.Repetition, w.signed("a", "ipv4 proto udp len 602-903")); len(d.Changes) > 0 {
-		t.Error("sampling noise changed the state")
+		t.Errorf("a signature that differs only by sampling noise made %d changes, want 0", len(d.Changes))
 	}
 	w.must(policy.Merged, reason.Merged, w.signed("b", "ipv4 proto udp len 603-901"))
 	w.expectRules("proto udp len 600-900 => discard")
@@ -93,7 +93,7 @@ func TestSignatureIsNeverWidenedSilently(t *testing.T) {
 	}
 	w := signatureWorld(t, xr)
 	if got := w.s.UnsupportedComponents(flowspec.IPv6); !slices.Contains(got, flowspec.PacketLength) || slices.Contains(got, flowspec.SourcePort) {
-		t.Errorf("unsupported: %v", got)
+		t.Errorf("UnsupportedComponents(IPv6) = %v, want PacketLength but not SourcePort", got)
 	}
 	expectText(t, w.decide(w.signed("a", long, port)).Verdict.Reason, "NOT mitigated", "len 900", "edge-1")
 	w.expectRules("proto udp sport 7000 => discard")
@@ -189,7 +189,7 @@ func TestAnswerNamesWhatIsNotMatched(t *testing.T) {
 		r.Match = match(t, text)
 		notes := strings.Join(newWorld(t).must(policy.Mitigated, reason.Started, r).Mitigations[0].Notes, "; ")
 		if !strings.Contains(notes, want) || strings.Contains(notes, "caution") != (want != "") {
-			t.Errorf("%s: the notes are %q, want %q", text, notes, want)
+			t.Errorf("%s: notes = %q, want a caution with %q (if that is empty, no caution)", text, notes, want)
 		}
 	}
 	mixed := signal("a", 1, attack.VectorUnknown, pfxs("198.51.100.7/32"), func(s *attack.Signal) {

@@ -43,10 +43,10 @@ func TestMitigationRecord(t *testing.T) {
 		t.Errorf("cut (-want +got):\n%s", diff)
 	}
 	if m.ID != 1 || m.Customer != "uni-a" || m.Origin != policy.FromPolicy || m.Policy != "amplification" || m.Vector != dns || m.Phase != policy.Active {
-		t.Errorf("record %+v", m)
+		t.Errorf("mitigation = %+v, want active M1 of uni-a, started by policy amplification for dns_amplification", m)
 	}
 	if m.Lifetime != 30*time.Minute || !m.Created.Equal(noon()) || !m.Expires.Equal(noon().Add(30*time.Minute)) || m.By != "operator/alice" {
-		t.Errorf("lifetime %s from %s until %s by %s", m.Lifetime, m.Created, m.Expires, m.By)
+		t.Errorf("lifetime %s from %s until %s by %s, want 30m from 12:00 until 12:30 by operator/alice", m.Lifetime, m.Created, m.Expires, m.By)
 	}
 	if diff := cmp.Diff([]policy.Cause{{Source: "fnm-1", AttackID: "a", Since: noon()}}, m.Causes); diff != "" {
 		t.Errorf("causes (-want +got):\n%s", diff)
@@ -82,18 +82,18 @@ func TestCausesKeepAlive(t *testing.T) {
 				}
 				m := w.mitigation(1)
 				if got := len(m.Causes) + m.MoreCauses; got != n || len(m.Causes) > policy.MaxCauses {
-					t.Fatalf("%s: %d causes listed and %d more, want %d", name, len(m.Causes), m.MoreCauses, n)
+					t.Fatalf("%s: %d causes listed and %d more, want %d in total and at most %d listed", name, len(m.Causes), m.MoreCauses, n, policy.MaxCauses)
 				}
 				for i := range n {
 					if w.mitigation(1).Phase != policy.Active {
-						t.Fatalf("%s: over after %d of %d ends", name, i, n)
+						t.Fatalf("%s: M1 is not active after %d of %d ends, want it active until the last", name, i, n)
 					}
 					id := fmt.Sprint("a", order(i))
 					w.must(policy.Ended, reason.AttackOver, end(id, 2))
 					w.must(policy.Ended, reason.Repetition, end(id, 2)) // an end said twice counts once
 				}
 				if m := w.mitigation(1); m.Phase != policy.Over || m.End != policy.EndAttackOver {
-					t.Fatalf("%s: phase %d, end %q after all ends", name, m.Phase, m.End)
+					t.Fatalf("%s: after all ends: phase = %d, End = %q, want Over and EndAttackOver", name, m.Phase, m.End)
 				}
 			}
 		})
@@ -109,12 +109,12 @@ func TestOneIDForEachReport(t *testing.T) {
 	for i := range 2 * most {
 		d := w.must(policy.Merged, reason.Merged, signal(fmt.Sprint("a", i+1), 1, dns, pfxs("198.51.100.7/32")))
 		if left := i+1 >= most; left == (len(d.Changes) > 0) || left != strings.Contains(d.Verdict.Reason.Text, "under one id") {
-			t.Fatalf("attack %d makes %d changes: %s", i+1, len(d.Changes), d.Verdict.Reason.Text)
+			t.Fatalf("attack %d: %d changes with reason %q, want changes before attack %d, and only the \"under one id\" hint from then on", i+1, len(d.Changes), d.Verdict.Reason.Text, most)
 		}
 	}
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32"), second))
 	if m := w.mitigation(1); len(m.Causes)+m.MoreCauses != most+1 {
-		t.Errorf("%d causes", len(m.Causes)+m.MoreCauses)
+		t.Errorf("got %d causes, want %d", len(m.Causes)+m.MoreCauses, most+1)
 	}
 	w.must(policy.Observed, reason.UnknownAttack, end(fmt.Sprint("a", 2*most), 2))
 	last := end("b", 2)
@@ -124,7 +124,7 @@ func TestOneIDForEachReport(t *testing.T) {
 		w.must(policy.Ended, reason.AttackOver, end(fmt.Sprint("a", i), 2))
 	}
 	if m := w.mitigation(1); m.Phase != policy.Over {
-		t.Errorf("phase %v after all ends", m.Phase)
+		t.Errorf("after all ends: phase = %v, want Over", m.Phase)
 	}
 }
 
@@ -163,10 +163,10 @@ func TestMerge(t *testing.T) {
 			}
 			m := w.mitigation(1)
 			if !m.Expires.Equal(w.now.Add(30 * time.Minute)) {
-				t.Errorf("a further cause does not begin the lifetime again: expires %s", m.Expires)
+				t.Errorf("after the merge: Expires = %s, want it renewed to 12:40", m.Expires)
 			}
 			if len(m.Causes) != 2 || w.s.ActiveCount() != 1 {
-				t.Errorf("causes %v, %d active", causes(m), w.s.ActiveCount())
+				t.Errorf("M1 has causes %v, ActiveCount() = %d, want 2 causes and 1", causes(m), w.s.ActiveCount())
 			}
 		})
 	}
@@ -189,7 +189,7 @@ func TestMergeNotIntoWhatIsUnprotected(t *testing.T) {
 	w := newWorld(t, docs...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/24"))).Mitigations[0]
 	if !m.Cut.Rounded || len(m.Cut.Unprotected) == 0 {
-		t.Fatalf("cut %+v is not rounded", m.Cut)
+		t.Fatalf("Cut = %+v, want Rounded with unprotected prefixes", m.Cut)
 	}
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, m.Cut.Unprotected[:1]))
 	if diff := cmp.Diff(m.Cut.Unprotected[:1], d.Mitigations[0].Cut.Pieces, prefixes()); diff != "" {
@@ -279,7 +279,7 @@ func TestUpdate(t *testing.T) {
 			d := w.must(row.verdict, row.code, row.update)
 			for id, phase := range row.phases {
 				if m := w.mitigation(id); m.Phase != phase || phase == policy.Over && m.End != policy.EndSuperseded && m.End != policy.EndAttackOver {
-					t.Errorf("M%d: phase %d end %q, want phase %d", id, m.Phase, m.End, phase)
+					t.Errorf("M%d: phase = %d, End = %q, want phase %d (if Over, by EndSuperseded or EndAttackOver)", id, m.Phase, m.End, phase)
 				}
 			}
 			for id, want := range row.causes {
@@ -290,7 +290,7 @@ func TestUpdate(t *testing.T) {
 			if d.Verdict.Kind == policy.Mitigated || d.Verdict.Kind == policy.Merged && row.code == reason.Merged {
 				att, _ := w.s.Attack("fnm-1", "a")
 				if att.Mitigation != d.Verdict.Mitigation || att.Seq != row.update.Signal.Seq {
-					t.Errorf("attack remembered as %+v", att)
+					t.Errorf("stored attack = %+v, want M%d and Seq %d", att, d.Verdict.Mitigation, row.update.Signal.Seq)
 				}
 			}
 		})
@@ -347,7 +347,7 @@ func TestPolicyChoice(t *testing.T) {
 				got = d.Mitigations[0].Policy
 			}
 			if got != row.want {
-				t.Errorf("policy %q, want %q", got, row.want)
+				t.Errorf("chosen policy = %q, want %q", got, row.want)
 			}
 		})
 	}
@@ -376,7 +376,7 @@ func TestPolicyLifetime(t *testing.T) {
 			d := w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
 			m := d.Mitigations[0]
 			if m.Lifetime != row.by || (len(m.Notes) > 0) != row.noted {
-				t.Errorf("lifetime %s with notes %q, want %s", m.Lifetime, m.Notes, row.by)
+				t.Errorf("Lifetime = %s with notes %q, want %s with a note = %t", m.Lifetime, m.Notes, row.by, row.noted)
 			}
 		})
 	}
@@ -394,7 +394,7 @@ func TestShare(t *testing.T) {
 			total += float64(r.Actions[0].Rate)
 		}
 		if total > float64(rate) || total < float64(rate)*(1-1e-6) {
-			t.Errorf("%v bytes/s: the rules have %v together", float64(rate), total)
+			t.Errorf("rate %v bytes/s: the rules sum to %v, want the same or at most one millionth less", float64(rate), total)
 		}
 	}
 }
@@ -405,7 +405,7 @@ func TestDiscardNotes(t *testing.T) {
 	w.must(policy.Mitigated, reason.Started, limit(1e6, "198.51.100.7/32"))
 	m := w.must(policy.Mitigated, reason.Started, discard("198.51.100.0/25")).Mitigations[0]
 	if !slices.ContainsFunc(m.Notes, func(n string) bool { return len(n) > 2 && n[:2] == "M1" }) {
-		t.Errorf("notes %q do not name M1", m.Notes)
+		t.Errorf("notes = %q, want one that starts with M1", m.Notes)
 	}
 }
 
@@ -444,7 +444,7 @@ func TestDigest(t *testing.T) {
 		s := base
 		f(&s)
 		if attack.SignalDigest(s) != want {
-			t.Errorf("%s changes the digest", name)
+			t.Errorf("changing %s changes the digest, want it unchanged", name)
 		}
 	}
 	seen := map[[32]byte]string{want: "base"}
@@ -453,11 +453,11 @@ func TestDigest(t *testing.T) {
 		f(&s)
 		d := attack.SignalDigest(s)
 		if was, found := seen[d]; found {
-			t.Errorf("%s and %s have one digest", name, was)
+			t.Errorf("%s and %s have the same digest, want different ones", name, was)
 		}
 		seen[d] = name
 	}
 	if diff := cmp.Diff(pfxs("198.51.100.7/32", "198.51.100.9/32"), base.Targets, prefixes()); diff != "" {
-		t.Errorf("the signal was changed:\n%s", diff)
+		t.Errorf("targets of the signal after SignalDigest (-want +got):\n%s", diff)
 	}
 }

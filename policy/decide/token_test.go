@@ -59,13 +59,13 @@ func TestCreateToken(t *testing.T) {
 			d := w.decide(bearer("ci", row.change))
 			if row.field != "" {
 				if len(d.Violations) != 1 || d.Violations[0].Field != row.field || w.s.TokenCount() != 0 {
-					t.Errorf("%v", d)
+					t.Errorf("violations = %+v, TokenCount() = %d, want one violation of %s and 0", d.Violations, w.s.TokenCount(), row.field)
 				}
 				return
 			}
 			k, ok := w.s.Token("ci")
 			if !ok || k.Principal() != row.who || k.By != "admin/root" || !k.Expires.Equal(w.now.Add(24*time.Hour)) || k.Principal().Token() != "ci" {
-				t.Errorf("%v %v", d.Verdict, k)
+				t.Errorf("verdict = %v, token = %+v, want a 24h token for %s, created by admin/root", d.Verdict, k, row.who)
 			}
 		})
 	}
@@ -84,30 +84,30 @@ func TestTokenLife(t *testing.T) {
 	made := w.now
 	a, _ := w.s.Token("a")
 	if !a.Good(made.Add(24*time.Hour-1)) || a.Good(made.Add(24*time.Hour)) {
-		t.Error("it does not end when it should")
+		t.Errorf("Good() = %t just before 24h and %t at 24h, want true and false", a.Good(made.Add(24*time.Hour-1)), a.Good(made.Add(24*time.Hour)))
 	}
 	w.must(policy.Ended, reason.TokenRevoked, &decide.RevokeTokenRequest{Name: "c"})
 	w.must(policy.Observed, reason.NothingToDo, &decide.RevokeTokenRequest{Name: "c"})
 	if c, _ := w.s.Token("c"); c.Good(made) || c.RevokedBy != "admin/root" {
-		t.Errorf("revoked: %v", c)
+		t.Errorf("revoked token = %v, want it invalid and revoked by admin/root", c)
 	}
 	head, _ := w.s.AuditHead()
 	if head != nil && head.Objects[0] != "Token/c" {
-		t.Errorf("the audit says %v", head.Objects)
+		t.Errorf("objects of the last audit record = %v, want Token/c first", head.Objects)
 	}
 	if diff := cmp.Diff(w.s.Digest(), restored(t, w.s).Digest()); diff != "" {
-		t.Errorf("a snapshot gives back another state:\n%s", diff)
+		t.Errorf("digest after the restore (-want +got):\n%s", diff)
 	}
 	w.must(policy.Refused, reason.TokenExists, bearer("c"))
 	w.now = made.Add(policy.TokenMemory)
 	w.must(policy.Observed, reason.Lease, &decide.LeaseRequest{})
 	if _, there := w.s.Token("c"); there || w.s.TokenCount() != 1 {
-		t.Error("what was revoked is remembered for ever")
+		t.Errorf("TokenMemory after the revocation: token c stored = %t, TokenCount() = %d, want false and 1", there, w.s.TokenCount())
 	}
 	w.now = made.Add(policy.TokenMemory + 24*time.Hour)
 	w.must(policy.Observed, reason.Lease, &decide.LeaseRequest{})
 	if w.s.TokenCount() != 0 {
-		t.Error("what expired is remembered for ever")
+		t.Errorf("TokenMemory after the expiry: TokenCount() = %d, want 0", w.s.TokenCount())
 	}
 }
 
@@ -153,7 +153,7 @@ func TestTokenIsNoSecondPerson(t *testing.T) {
 			}
 			w.by = row.by
 			if d := w.decide(&decide.ApproveRequest{Mitigation: 1}); d.Verdict.Reason.Code != row.code || !strings.Contains(d.Verdict.Reason.Text, row.says) {
-				t.Errorf("%v", d.Verdict)
+				t.Errorf("verdict = %v, want %s with %q", d.Verdict, row.code, row.says)
 			}
 		})
 	}

@@ -95,16 +95,16 @@ func TestVectors(t *testing.T) {
 					got = append(got, r.Match.String())
 				}
 				if diff := cmp.Diff(texts, got); diff != "" {
-					t.Errorf("(-want +got):\n%s", diff)
+					t.Errorf("matches (-want +got):\n%s", diff)
 				}
 				if info.Description == "" {
-					t.Error("no description")
+					t.Error("Description is empty, want a text")
 				}
 			})
 		}
 	}
 	if len(want) != len(attack.Vectors()) {
-		t.Errorf("%d vectors, %d rows", len(attack.Vectors()), len(want))
+		t.Errorf("attack.Vectors() has %d vectors, want %d, one for each row of this test", len(attack.Vectors()), len(want))
 	}
 }
 
@@ -173,12 +173,12 @@ func TestVectorPackets(t *testing.T) {
 				}
 				for _, p := range row.taken {
 					if !acts(p) {
-						t.Errorf("gets through: %+v", p)
+						t.Errorf("attack packet %+v is not matched, want a match", p)
 					}
 				}
 				for _, p := range row.left {
 					if acts(p) {
-						t.Errorf("is taken: %+v", p)
+						t.Errorf("other packet %+v is matched, want no match", p)
 					}
 				}
 			})
@@ -212,7 +212,7 @@ func TestVectorNotes(t *testing.T) {
 			}
 			m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, row.vector, pfxs("198.51.100.7/32"), change)).Mitigations[0]
 			if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, row.want) {
-				t.Errorf("notes without %q:\n%s", row.want, notes)
+				t.Errorf("notes = %q, want substring %q", notes, row.want)
 			}
 		})
 	}
@@ -235,7 +235,7 @@ func TestVectorFix(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.wrong, func(t *testing.T) {
 			if got := attack.VectorFix("write", attack.Vector(row.wrong)); !strings.HasPrefix(got, row.want) {
-				t.Errorf("got %q, want %q…", got, row.want)
+				t.Errorf("VectorFix(%q) = %q, want prefix %q", row.wrong, got, row.want)
 			}
 		})
 	}
@@ -267,16 +267,16 @@ func TestSpared(t *testing.T) {
 				}
 				for _, n := range row.spared {
 					if acts(flowspec.Packet{Protocol: row.proto, ICMPType: n}) {
-						t.Errorf("type %d is taken", n)
+						t.Errorf("ICMP type %d is matched, want it exempt", n)
 					}
 				}
 				for _, n := range row.taken {
 					if !acts(flowspec.Packet{Protocol: row.proto, ICMPType: n}) {
-						t.Errorf("type %d is spared", n)
+						t.Errorf("ICMP type %d is exempt, want it matched", n)
 					}
 				}
 				if !acts(flowspec.Packet{Protocol: row.proto, ICMPType: 3, Fragment: flowspec.FragmentBits(false, true, 1480)}) {
-					t.Error("a fragment after the first gets through")
+					t.Error("a non-initial ICMP fragment is not matched, want a match")
 				}
 			})
 		}
@@ -357,7 +357,7 @@ func TestHints(t *testing.T) {
 			slices.Sort(want)
 			slices.Sort(got)
 			if diff := cmp.Diff(want, got); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("matches (-want +got):\n%s", diff)
 			}
 		})
 	}
