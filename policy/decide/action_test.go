@@ -22,12 +22,13 @@ func scrubber() flowspec.RouteTarget {
 	return flowspec.RouteTarget{Form: flowspec.RTFormAS2, ASN: 65001, Local: 666}
 }
 
-// order is an order to do a to the targets.
+// startRequest returns a manual request to apply action a to the targets.
 func order(a attack.Action, targets ...string) *decide.StartRequest {
 	return &decide.StartRequest{Targets: pfxs(targets...), Action: a}
 }
 
-// TestActionOnTheWire reads what each kind of action makes of its rules: two destinations share what is to be shared.
+// TestActionsBecomeFlowSpecActions checks the FlowSpec actions that each kind of action produces. A
+// rate limit is divided between the two destinations.
 func TestActionOnTheWire(t *testing.T) {
 	v4, v6 := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")
 	also := flowspec.Action{Type: flowspec.TrafficAction, Sample: true, Continue: true}
@@ -97,13 +98,14 @@ func TestActionOnTheWire(t *testing.T) {
 	}
 }
 
-// TestActionRefused gives actions that cannot be meant, to an order and to a policy. The two know the same fields.
+// TestInvalidActionsAreRefused checks that an invalid action yields the same violation, with a
+// suggested fix, in a manual request and in a policy.
 func TestActionRefused(t *testing.T) {
 	v4 := netip.MustParseAddr("192.0.2.1")
 	rows := []struct {
 		name   string
 		action attack.Action
-		want   string // of the violation
+		want   string // prefix of the first violation
 	}{
 		{"nothing", attack.Action{}, "action: it is not said what to do"},
 		{"unknown", attack.Action{Kind: 99}, "action: it is not said what to do"},
@@ -143,9 +145,10 @@ func TestActionRefused(t *testing.T) {
 	}
 }
 
-// TestActionPrecedence claims one key for two actions, each way round: the more severe one is announced.
+// TestStrongerActionWinsSharedRoute checks that when two mitigations have the same FlowSpec match,
+// the stronger action is announced, whichever mitigation was stored first.
 func TestActionPrecedence(t *testing.T) {
-	mild := []attack.Action{ // from the mildest
+	mild := []attack.Action{ // ordered from weakest to strongest
 		{Kind: attack.RedirectIP, Address: netip.MustParseAddr("192.0.2.1"), Copy: true},
 		{Kind: attack.Mark, DSCP: 8},
 		{Kind: attack.RateLimitPackets, Packets: 1},
@@ -183,7 +186,9 @@ func TestActionPrecedence(t *testing.T) {
 	}
 }
 
-// TestShielding: what holds back less must not come before what holds back more, unless later rules are asked as well.
+// TestWeakerActionMayNotShadowStronger checks that a new mitigation is refused if its rule would
+// match before that of a stronger one, unless it lets routers continue with later rules. A stronger
+// mitigation around a weaker one starts, with a note if the weaker one shadows it.
 func TestShielding(t *testing.T) {
 	const wide, host = "198.51.100.0/25", "198.51.100.7/32"
 	packets := attack.Action{Kind: attack.RateLimitPackets, Packets: 1000}
@@ -197,7 +202,7 @@ func TestShielding(t *testing.T) {
 		name        string
 		first, then attack.Action
 		at, thenAt  string
-		refused     string // part of the sentence; empty: it is mitigated
+		refused     string // substring of the refusal; empty if the second mitigation starts
 		note        string
 	}{
 		{"mark before discard", discards, mark, wide, host, "M1 discards on 198.51.100.7; a mark there would match first and weaken M1", ""},
@@ -230,11 +235,12 @@ func TestShielding(t *testing.T) {
 	}
 }
 
-// TestBlackhole reads a blackhole by hand, whole: addresses, exemptions, kind, routers.
+// TestManualBlackholeRoutes checks the RTBH routes of a manual blackhole: their destinations, the
+// excluded protected prefixes, the routers that carry them, and the effect of later applies.
 func TestBlackhole(t *testing.T) {
 	w := newWorld(t, without(nil, blackholer("bh-1", "127.0.0.21", 100, flowspec.IPv4))...)
 	m := w.must(policy.Mitigated, reason.Started, blackhole("203.0.113.0/28", "203.0.113.16/30", "198.51.100.252/30")).Mitigations[0]
-	// 203.0.113.0/28 is a protected block, 198.51.100.252/31 a link.
+	// 203.0.113.0/28 is a protected block, and 198.51.100.252/31 is a link.
 	want := []string{"198.51.100.254/32", "198.51.100.255/32", "203.0.113.16/32", "203.0.113.17/32", "203.0.113.18/32", "203.0.113.19/32"}
 	var got []string
 	set := w.s.Wanted(policy.WantedInput{}).Set
@@ -262,12 +268,12 @@ func TestBlackhole(t *testing.T) {
 			t.Errorf("router = %+v, want bh-1 to carry IPv4 RTBH with next hop 192.0.2.1, and all others FlowSpec", r)
 		}
 	}
-	// A rule for the same address is another route, and neither shields the other.
+	// A FlowSpec rule for the same address is a separate route, and neither shadows the other.
 	w.must(policy.Mitigated, reason.Started, limit(1e6, "203.0.113.16/32"))
 	if n := w.s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "edge"); n != 1 {
 		t.Errorf("after starting a rate limit: got %d FlowSpec rules, want 1", n)
 	}
-	// Protection that is added narrows it in the same entry.
+	// A new protected block narrows the blackhole in the same log entry.
 	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "new", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("203.0.113.18/31")},
 	}})
@@ -275,7 +281,7 @@ func TestBlackhole(t *testing.T) {
 		t.Errorf("after adding a protected block: plan = %+v, rules = %v, want M1 narrowed to 4 RTBH routes", d.Plan, w.mitigation(1).Rules)
 	}
 	w.must(policy.Merged, reason.AlreadyActive, blackhole("203.0.113.0/28", "203.0.113.16/30", "198.51.100.252/30"))
-	// Stricter safeguards do not leave a route behind that every guard would refuse.
+	// Stricter safeguards are refused while an active route is shorter than they permit.
 	sg := inventory.DefaultSafeguards()
 	sg.ShortestRTBHIPv4 = 30
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
@@ -287,7 +293,8 @@ func TestBlackhole(t *testing.T) {
 	expectText(t, refused.Verdict.Reason, "M3", "203.0.113.32/30", "withdraw it first")
 }
 
-// TestBlackholePolicy: a policy blackholes what signals name, and their ports do not matter.
+// TestPolicyBlackholesSignalTargets checks that an RTBH policy blackholes a signal's targets by
+// destination alone, ignoring the ports of the vector.
 func TestBlackholePolicy(t *testing.T) {
 	bh := &inventory.Policy{Name: "last-resort", Priority: 99, Vectors: []attack.Vector{dns}, Action: attack.Action{Kind: attack.RTBH}}
 	w := newWorld(t, without(nil, blackholer("bh-1", "127.0.0.21", 100, flowspec.IPv4), bh)...)
@@ -297,10 +304,10 @@ func TestBlackholePolicy(t *testing.T) {
 	}
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.9/32")))
 	w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.8/31")))
-	// Narrowed, and moved to a mitigation of its own.
+	// An attack with a target that M1 does not cover gets its own mitigation.
 	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.8/31", "198.51.100.12/32")))
 	w.must(policy.Refused, reason.RTBHTooWide, signal("d", 1, dns, pfxs("198.51.100.0/27")))
-	// A policy of blackholes that no router would hear is a slip.
+	// An RTBH policy is refused as a mistake if no router carries RTBH routes.
 	d := newWorld(t).decide(&decide.ApplyRequest{Documents: []inventory.Document{bh}})
 	if d.Verdict.Reason.Code != reason.Malformed || !strings.Contains(d.Verdict.Reason.Text, "carries: rtbh") {
 		t.Errorf("verdict = %+v, want Malformed with \"carries: rtbh\"", d.Verdict)

@@ -80,7 +80,8 @@ func orElse(a, b inventory.Document) inventory.Document {
 	return b
 }
 
-// TestFieldNames: no field of a document has a name that nobody would write.
+// TestDocumentFieldNamesHaveNoSingleLetters checks that documentFieldName does not split acronyms
+// in the names of document fields into single letters.
 func TestFieldNames(t *testing.T) {
 	var odd []string
 	for _, d := range []any{inventory.Customer{}, inventory.ProtectedBlock{}, inventory.Router{}, inventory.Policy{}, inventory.Safeguards{}, inventory.Detector{}, inventory.Upstream{}, inventory.UpstreamRouter{}, inventory.UpstreamClass{}, inventory.Link{}, attack.Service{}, inventory.Step{}, inventory.Aggregate{}, inventory.QuarantineThresholds{}} {

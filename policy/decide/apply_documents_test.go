@@ -12,13 +12,14 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestJudgedBefore: a request whose documents were judged on an earlier state is decided like one that was not, whatever happened since.
+// TestPrevalidatedApplyGetsSameDecision checks that an apply that was validated against an earlier
+// State gets the same decision as one that was not, whatever has changed in between.
 func TestJudgedBefore(t *testing.T) {
 	link := &inventory.ProtectedBlock{Name: "late", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("198.51.100.8/32")}
 	for _, row := range []struct {
 		name string
 		docs []inventory.Document
-		do   func(w *world) // after the documents were judged
+		do   func(w *world) // runs after the documents were validated
 		code reason.Code
 	}{
 		{"nothing", []inventory.Document{link}, func(*world) {}, reason.Applied},

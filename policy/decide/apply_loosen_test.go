@@ -13,7 +13,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestLoosening: what asks for a second person is not switched off by one. What was not asked for is not taken away.
+// TestLoosening checks that an apply that weakens an approval requirement, in the safeguards or in
+// a policy, needs approval itself and cannot use break-glass. Other changes are applied
+// immediately.
 func TestLoosening(t *testing.T) {
 	guarded := func(change func(*inventory.Safeguards)) *inventory.Safeguards {
 		return bounds(func(sg *inventory.Safeguards) {
@@ -32,7 +34,7 @@ func TestLoosening(t *testing.T) {
 	for _, row := range []struct {
 		name     string
 		was, now inventory.Document
-		text     string // empty: it is applied at once
+		text     string // substring of the reason for approval; empty if none is needed
 	}{
 		{"addresses switched off", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 0 }), "approval_addresses is switched off, it was 100"},
 		{"more addresses", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 101 }), "approval_addresses becomes 101"},
@@ -85,7 +87,8 @@ func TestLoosening(t *testing.T) {
 	})
 }
 
-// TestPassingBy: one person does not have a policy answer for another one that asks for approval.
+// TestBypassingApprovalPolicyNeedsApproval checks that an apply needs approval if it lets an
+// automatic policy handle signals that a policy in approve mode has handled so far.
 func TestPassingBy(t *testing.T) {
 	auto := func(change func(*inventory.Policy)) *inventory.Policy {
 		p := &inventory.Policy{Name: "quick", Priority: 90, Vectors: []attack.Vector{dns}, Action: attack.Action{Kind: attack.Discard}}
@@ -102,7 +105,7 @@ func TestPassingBy(t *testing.T) {
 		name string
 		was  []inventory.Document
 		now  inventory.Document
-		text string // empty: one person may
+		text string // substring of the reason for approval; empty if none is needed
 	}{
 		{"a new policy that is asked first", nil, auto(same), "policy quick would answer dns_amplification without approval, for which policy steps asks"},
 		{"one that is asked later", nil, auto(func(p *inventory.Policy) { p.Priority = 1 }), ""},
@@ -127,7 +130,8 @@ func TestPassingBy(t *testing.T) {
 	}
 }
 
-// TestOptOutInBulk: an apply that ends more mitigations than one person may withdraw awaits a second one. Protection never waits.
+// TestApplyEndingManyMitigationsNeedsApproval checks that an apply needs approval if it ends more
+// mitigations than approval_withdrawals permits. Protecting a new link never needs approval.
 func TestOptOutInBulk(t *testing.T) {
 	world := func(t *testing.T) *world {
 		w := newWorld(t, append(stock(), bounds(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))...)
@@ -164,7 +168,8 @@ func TestOptOutInBulk(t *testing.T) {
 	}
 }
 
-// TestApprovedStepGoesOn: a second person takes no step for an attack that nobody reports any more.
+// TestApprovingStepNeedsRecentReport checks that an escalation step cannot be approved, even with
+// break-glass, if the leader's last report of the attack is missing or older than 90 seconds.
 func TestApprovedStepGoesOn(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	for _, row := range []struct {
@@ -202,7 +207,9 @@ func TestApprovedStepGoesOn(t *testing.T) {
 	}
 }
 
-// TestHeldIsSaid: a report that does not narrow a mitigation says until when it is held, and why.
+// TestVerdictExplainsWhyMitigationIsNotNarrowed checks the verdict on a report with fewer targets
+// that does not narrow the mitigation. It must state that the report is too early, and until when,
+// or that it still covers at least half of the addresses.
 func TestHeldIsSaid(t *testing.T) {
 	carpet := pfxs("198.51.100.16/32", "198.51.100.17/32", "198.51.100.18/32", "198.51.100.19/32", "198.51.100.20/32", "198.51.100.21/32", "198.51.100.22/32", "198.51.100.23/32")
 	w := newWorld(t).as(detector)
@@ -219,7 +226,8 @@ func TestHeldIsSaid(t *testing.T) {
 	}
 }
 
-// TestAuditOutcome: what a record's item did is told from what the State remembers of the objects that it names.
+// TestAuditOutcome checks that AuditOutcome derives the outcome of an audit record from the
+// mitigations and approval requests that the record names.
 func TestAuditOutcome(t *testing.T) {
 	w := asks(t, asking(), bounds(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))
 	outcome := func(objects ...string) string {

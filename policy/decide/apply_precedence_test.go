@@ -15,7 +15,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// passes counts the addresses of p to which a UDP packet is not discarded.
+// countNotDiscarded returns the number of addresses in p for which the announced rules do not
+// discard a UDP packet.
 func (w *world) passes(p string) int {
 	w.t.Helper()
 	var rules []flowspec.Rule
@@ -36,7 +37,8 @@ func (w *world) passes(p string) int {
 	return n
 }
 
-// TestApplyKeepsOrder: a limit that is cut around something goes on to be asked after the discard that was asked first.
+// TestApplyKeepsDiscardAheadOfRateLimit checks that a discard still matches before a wider rate
+// limit after an apply has split the limit into more specific prefixes.
 func TestApplyKeepsOrder(t *testing.T) {
 	official := func(ps ...string) func(*inventory.Customer) {
 		return func(c *inventory.Customer) { c.Official = pfxs(ps...) }
@@ -87,13 +89,13 @@ func TestApplyKeepsOrder(t *testing.T) {
 			if w.s.Digest() != digest {
 				t.Error("repeating the apply changed the state digest, want it unchanged")
 			}
-			// When the discard ends, the limit goes on wherever it was not taken away.
+			// The discard can still be withdrawn afterwards.
 			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 		})
 	}
 }
 
-// stories are the histories of all mitigations.
+// rulesAndHistories returns the rules and history events of all mitigations, for failure messages.
 func (w *world) stories() []string {
 	var out []string
 	for m := range w.s.Mitigations() {
@@ -107,8 +109,9 @@ func (w *world) stories() []string {
 	return out
 }
 
-// TestApplyGivesUpLittle: when routers have no room for all destinations, every mitigation gives up its smallest ones, and the answer
-// says how many addresses that are.
+// TestApplyDropsSmallestPrefixesWhenRouterIsFull checks that each mitigation drops its smallest
+// destinations if an apply splits them into more rules than the router can hold. The plan, verdict,
+// notes and history must state how many addresses lose protection.
 func TestApplyGivesUpLittle(t *testing.T) {
 	sg := inventory.DefaultSafeguards()
 	sg.WidestIPv4 = 16
@@ -117,7 +120,8 @@ func TestApplyGivesUpLittle(t *testing.T) {
 		for _, l := range links {
 			c.Links = append(c.Links, inventory.Link{Prefix: pfx(l)})
 		}
-		return []inventory.Document{sg, c, router("edge-1", "edge", "127.0.0.11", 20, flowspec.IPv4)} // room for 16 rules
+		// The router may hold 16 rules.
+		return []inventory.Document{sg, c, router("edge-1", "edge", "127.0.0.11", 20, flowspec.IPv4)}
 	}
 	w := newWorld(t, docs()...)
 	w.must(policy.Mitigated, reason.Started, discard("20.1.0.0/16"))
@@ -142,7 +146,9 @@ func TestApplyGivesUpLittle(t *testing.T) {
 	}
 }
 
-// TestRedirectTargetBecomesProtected: what sends packets to where nothing may be sent any more ends in the same entry.
+// TestRedirectEndsWhenNextHopBecomesProtected checks that an apply ends a manual redirect if it
+// protects the redirect's next hop. An infrastructure block does not end it, because it may contain
+// a scrubber.
 func TestRedirectTargetBecomesProtected(t *testing.T) {
 	for _, row := range []struct {
 		name string

@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestUpstreamGoneStepsBack: when nobody discards for us any more, a policy's mitigation does what it did before.
+// TestDeletingUpstreamRevertsToPreviousStep checks that a policy's mitigation returns to its
+// previous escalation step when the only upstream of its current step is deleted.
 func TestUpstreamGoneStepsBack(t *testing.T) {
 	t.Parallel()
 	to := netip.MustParsePrefix("203.0.113.7/32")

@@ -10,7 +10,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestUpstreamDocumentChanges: a mitigation goes on with what its upstreams offer, and the plan says what that gives up more or less.
+// TestUpstreamChangeUpdatesActiveBlackhole checks that an active upstream blackhole follows changes
+// to its Upstream documents, and that the plan reports the routers and upstreams that it gains or
+// loses.
 func TestUpstreamDocumentChanges(t *testing.T) {
 	upstream := func(change func(*inventory.Upstream)) decide.Request {
 		d := transitA(providers())
@@ -28,9 +30,9 @@ func TestUpstreamDocumentChanges(t *testing.T) {
 		name    string
 		asks    string
 		change  decide.Request
-		routes  string // afterwards; empty: M1 is over
-		givesUp string // part of what the plan says of what passes
-		caution string // part of what it says besides
+		routes  string // upstream routes after the apply; empty if M1 ends
+		givesUp string // substring of Plan.GivesUp
+		caution string // substring of Plan.Cautions
 	}{
 		{"a note", "transit-a", upstream(func(d *inventory.Upstream) { d.Note = "x" }), "203.0.112.7 at up-1,up-2: transit-a", "", ""},
 		{
@@ -64,7 +66,8 @@ func TestUpstreamDocumentChanges(t *testing.T) {
 	}
 }
 
-// TestUpstreamTakesFewer: a limit below what a provider is asked for now is refused.
+// TestUpstreamMaxRoutesBelowUsageIsRefused checks that an apply cannot set an upstream's max_routes
+// below the number of its active routes.
 func TestUpstreamTakesFewer(t *testing.T) {
 	w := askable(t, providers()...)
 	w.must(policy.Mitigated, reason.Started, ask("transit-a", "203.0.112.8/31"))

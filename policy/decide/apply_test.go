@@ -18,7 +18,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// linked is a customer with n links of its own.
+// customerWithLinks returns the customer "many" with n links.
 func linked(n int) *inventory.Customer {
 	c := &inventory.Customer{ID: "many", Name: "Many links", Official: pfxs("100.64.0.0/16")}
 	for i := range n {
@@ -27,7 +27,8 @@ func linked(n int) *inventory.Customer {
 	return c
 }
 
-// TestBrake: removals above the limit, and any protected space of a block, need the exact number.
+// TestBrake checks that an apply must state the exact number of removals if it removes more than 2
+// % of all links, or any address space of a protected block.
 func TestBrake(t *testing.T) {
 	base := without([]string{"uni-a", "lab-b", "solo-c", "lb-7"}, linked(100),
 		&inventory.ProtectedBlock{Name: "b1", Kind: inventory.BlockLinks, Prefixes: pfxs("100.65.0.0/16")},
@@ -84,22 +85,24 @@ func TestBrake(t *testing.T) {
 	}
 }
 
-// TestBrakeOfBefore: an apply cannot loosen the brake for itself.
+// TestApplyCannotRaiseItsOwnRemovalLimit checks that link removals are checked against the
+// safeguards that were in force before the apply, not those that it contains.
 func TestBrakeOfBefore(t *testing.T) {
 	w := newWorld(t)
 	loose := inventory.DefaultSafeguards()
 	loose.MaxRemovedLinksPercent = 100
 	uni := *stock()[0].(*inventory.Customer)
-	uni.Links = uni.Links[:2] // of three
+	uni.Links = uni.Links[:2] // removes one of its three links
 	w.must(policy.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: []inventory.Document{loose, &uni}})
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{loose}})
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&uni}})
 }
 
-// withoutDifferences leaves out what TestDifferences compares.
+// withoutDifferences ignores ApplyPlan.Differences, which TestCompareDocuments covers.
 func withoutDifferences() cmp.Option { return cmpopts.IgnoreFields(decide.ApplyPlan{}, "Differences") }
 
-// TestPlan reads the effect of an apply, document by document.
+// TestApplyPlanListsDocumentChanges checks that the plan lists each document as added, changed,
+// removed or unchanged.
 func TestPlan(t *testing.T) {
 	w := newWorld(t)
 	docs := without([]string{"floods", "lab-b"}, &inventory.Customer{ID: "new", Name: "New", Official: pfxs("100.64.0.0/16")},
@@ -130,7 +133,8 @@ func TestPlan(t *testing.T) {
 	w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: docs, Prune: true})
 }
 
-// TestRecut changes the inventory under an active mitigation.
+// TestApplyRecomputesDestinations checks the destinations of an active mitigation after an apply
+// changes protected blocks, customers or links. They may shrink but never grow.
 func TestRecut(t *testing.T) {
 	block := func(ps ...string) inventory.Document {
 		return &inventory.ProtectedBlock{Name: "late", Kind: inventory.BlockInfrastructure, Prefixes: pfxs(ps...)}
@@ -138,7 +142,7 @@ func TestRecut(t *testing.T) {
 	rows := []struct {
 		name        string
 		docs        []inventory.Document
-		pieces      []string // nil: over
+		pieces      []string // nil if the mitigation ends
 		unprotected []string
 		narrowed    bool
 	}{
@@ -203,7 +207,6 @@ func TestRecut(t *testing.T) {
 	}
 }
 
-// TestRecutFewerCustomers: a removed customer takes its mitigations along.
 func TestRecutFewerCustomers(t *testing.T) {
 	w := newWorld(t)
 	w.decide(discard("203.0.114.7/32"))
@@ -217,7 +220,8 @@ func TestRecutFewerCustomers(t *testing.T) {
 	}
 }
 
-// TestRecutSources: protection that comes to overlap a source prefix takes the matches on that source away.
+// TestApplyDropsMatchesOnProtectedSources checks that an apply removes the matches whose source
+// prefix overlaps newly protected space, and ends a mitigation that has no other match.
 func TestRecutSources(t *testing.T) {
 	sources := func(ps ...string) func(*attack.Signal) {
 		return func(s *attack.Signal) { s.SourcePrefixes = pfxs(ps...) }
@@ -241,7 +245,8 @@ func TestRecutSources(t *testing.T) {
 	}
 }
 
-// TestRecutBudget: more pieces than a router can hear are not announced; the largest are kept.
+// TestRecomputedRulesStayWithinRouterLimit checks that a mitigation keeps only as many destinations
+// as the router can hold when a new protected block splits it.
 func TestRecutBudget(t *testing.T) {
 	w := newWorld(t)
 	req := discard("203.0.112.0/24")
@@ -249,7 +254,7 @@ func TestRecutBudget(t *testing.T) {
 	w.must(policy.Mitigated, reason.Started, req)
 	other := discard("198.51.100.128/25")
 	other.Groups = []string{"transit"}
-	w.must(policy.Mitigated, reason.Started, other) // 6 rules: 7 of 16 are taken
+	w.must(policy.Mitigated, reason.Started, other) // 6 rules, so 7 of 16 are in use
 	if got := w.s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "transit"); got != 7 {
 		t.Fatalf("before the apply: got %d rules, want 7", got)
 	}
@@ -265,7 +270,8 @@ func TestRecutBudget(t *testing.T) {
 	}
 }
 
-// TestRouterShrinks: a router document under which the active rules do not fit is refused.
+// TestRouterLimitBelowActiveRulesIsRefused checks that an apply cannot lower a router's max_prefix
+// so far that the active rules no longer fit.
 func TestRouterShrinks(t *testing.T) {
 	w := newWorld(t)
 	req := discard("203.0.112.0/22")
@@ -278,7 +284,8 @@ func TestRouterShrinks(t *testing.T) {
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{small}})
 }
 
-// TestLife reads the records after each step of a life.
+// TestMitigationRenewExtendExpireWithdraw checks the stored mitigations after each operation of
+// their lifecycle.
 func TestLife(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))

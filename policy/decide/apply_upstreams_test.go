@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// transit is an edge router, and a provider that it reaches.
+// edgeAndUpstreamDocs returns an edge router and an upstream provider that is reached through it.
 func transit() []inventory.Document {
 	return []inventory.Document{
 		&inventory.Router{
@@ -25,7 +25,8 @@ func transit() []inventory.Document {
 	}
 }
 
-// TestUpstreamInventory: the plan says what is sound and will disappoint, of documents that stay as they are, too.
+// TestApplyPlanWarnsAboutUpstreamDocuments checks that the plan warns about an upstream without a
+// capacity, even if the apply changes nothing, and about an upstream router that no upstream uses.
 func TestUpstreamInventory(t *testing.T) {
 	docs := transit()
 	if u, ok := docs[1].(*inventory.Upstream); ok {

@@ -9,8 +9,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestSamePacketsInOtherWords: an order whose match says in other words what an active mitigation of the operator says is
-// that mitigation, and no second rule beside it.
+// TestEquivalentMatchStartsNoSecondMitigation checks that matches are canonicalized: a manual
+// request that spells the match of an active mitigation differently starts no second one.
 func TestSamePacketsInOtherWords(t *testing.T) {
 	for _, row := range []struct{ name, first, second, rule string }{
 		{"order of ports", "ipv4 proto udp sport 123|53", "ipv4 proto udp sport 53|123", "proto udp sport 53|123"},

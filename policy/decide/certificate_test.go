@@ -10,6 +10,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
+// TestRevokeCertificates checks that a revocation needs LevelDefence, normalizes and validates
+// serial numbers, survives a snapshot, and affects only the named certificate.
 func TestRevokeCertificates(t *testing.T) {
 	revoke := func(serials ...string) decide.Request {
 		return &decide.RevokeCertificatesRequest{Identity: "operator/dave", Serials: serials}
@@ -34,7 +36,8 @@ func TestRevokeCertificates(t *testing.T) {
 	}
 }
 
-// FuzzParseSerial: an accepted serial number is spelt as that of a parsed certificate.
+// FuzzParseSerial checks that ParseSerial returns a serial number in the form that big.Int.Text(16)
+// produces for a parsed certificate.
 func FuzzParseSerial(f *testing.F) {
 	f.Add("00:0A:1f")
 	f.Fuzz(func(t *testing.T, text string) {

@@ -18,13 +18,15 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// What a packet gets, as a number: 0 is a discard, then come the scrubber and the rates, and the lowest number is the strongest action.
+// The strength of an action is expressed as a number, and lower is stronger. A discard is 0,
+// followed by the scrubber, by rate limits (their rate), by marks and by no action.
 const (
 	scrubbed   = 0.5
 	onlyMarked = math.MaxFloat32
 	untouched  = math.MaxFloat64
 )
 
+// strengthOf returns the strength of the strongest of the actions.
 func strengthOf(actions ...flowspec.Action) float64 {
 	out := untouched
 	for _, a := range actions {
@@ -58,6 +60,7 @@ func (w *world) advertisedTo(group string) flowspec.RuleSet {
 	return set
 }
 
+// enforced returns the strength of the strongest action that set applies to p.
 func enforced(set flowspec.RuleSet, p *flowspec.Packet) float64 {
 	out := untouched
 	for _, a := range set.Evaluate(p).Actions {
@@ -66,7 +69,8 @@ func enforced(set flowspec.RuleSet, p *flowspec.Packet) float64 {
 	return out
 }
 
-// requested returns the strongest action that a mitigation asks for a packet, and the strongest for which no exception was named.
+// requested returns the strongest action that an active mitigation requests for p in a router
+// group. promised is the strongest among those that have no recorded shortfall for p.
 func (w *world) requested(group string, p *flowspec.Packet) (strongest, promised float64) {
 	strongest, promised = untouched, untouched
 	for m := range w.s.Active() {
@@ -88,7 +92,8 @@ func (w *world) requested(group string, p *flowspec.Packet) (strongest, promised
 	return strongest, promised
 }
 
-// excepted reports whether a shortfall names the packet, for a rule of m or for the stricter limit that covers it.
+// inShortfall reports whether a recorded shortfall includes p, either for this rule of m or for the
+// stricter rate limit that covers the rule.
 func (w *world) excepted(m *policy.Mitigation, rule flowspec.Match, p *flowspec.Packet) bool {
 	return slices.ContainsFunc(m.Overlaps, func(o policy.Overlap) bool {
 		return o.Rule.Match.Equal(rule) && (o.Kind == policy.OverlapWithheld || o.Kind == policy.OverlapShadowed && o.Via.Matches(p) ||
@@ -98,7 +103,7 @@ func (w *world) excepted(m *policy.Mitigation, rule flowspec.Match, p *flowspec.
 
 func anyOf[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values))] }
 
-// overlapStory is a random sequence of requests about 16 addresses.
+// overlapScenario generates a random sequence of requests for a range of 16 addresses.
 type overlapStory struct {
 	*world
 	r     *rand.Rand
@@ -106,7 +111,7 @@ type overlapStory struct {
 	links []inventory.Link
 	seq   uint64
 
-	scrubs bool // the story has a scrubber
+	scrubs bool // whether requests may use the scrubber dc1
 }
 
 func (o *overlapStory) prefix(host, hostBits int) netip.Prefix {
@@ -207,7 +212,8 @@ func (o *overlapStory) scrubberEvent(id policy.MitigationID) decide.Request {
 	return o.checks("", time.Hour, policy.DiversionRate{ID: id, Rate: anyOf(o.r, gbps, 6*gbps, 20*gbps)})
 }
 
-// judgeScrubber: nothing is sent to a scrubber that is unusable or beyond its capacity, and a policy never falls back to nothing.
+// checkScrubber checks that no traffic is redirected to an unusable scrubber, that its load stays
+// within its capacity, and that a policy's mitigation is never left without rules.
 func (o *overlapStory) judgeScrubber(seen map[string]int) {
 	report := o.scrubberReport()
 	usable := report.State == policy.ScrubberUp || report.State == policy.ScrubberFull
@@ -232,7 +238,8 @@ func (o *overlapStory) judgeScrubber(seen map[string]int) {
 	}
 }
 
-// step makes one request and judges packets by what the routers then have.
+// step decides one random request, and then checks the router limits and the treatment of random
+// packets. It counts the cases that occurred in seen.
 func (o *overlapStory) step(seen map[string]int) {
 	before, req := *o.world, o.request()
 	d := o.decide(req)
@@ -265,6 +272,9 @@ func (o *overlapStory) step(seen map[string]int) {
 	}
 }
 
+// checkPackets checks that no rule of the group matches a link, and that random packets get an
+// action between the promised and the strongest requested one. If adds is true, no packet may get a
+// weaker action than under the rules in before.
 func (o *overlapStory) judge(group string, before flowspec.RuleSet, adds bool) {
 	set := o.advertisedTo(group)
 	for _, l := range o.links {
@@ -284,8 +294,10 @@ func (o *overlapStory) judge(group string, before flowspec.RuleSet, adds bool) {
 	}
 }
 
-// TestPropertyComposition: each packet gets the strongest action that an active mitigation asks for, unless the answer named the
-// exception; no other packet is touched; a start or an escalation weakens nothing. Every third story has a router that fills up.
+// TestPropertyComposition checks in random scenarios that each packet gets the strongest action
+// that an active mitigation requests, unless a verdict reported the shortfall. No other packet may
+// be affected, and a start or an escalation must weaken nothing. Every third scenario has a router
+// that fills up.
 func TestPropertyComposition(t *testing.T) {
 	stories, seen := 1000, map[string]int{}
 	if testing.Short() {

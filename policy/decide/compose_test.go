@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// worldAt is a world at a log level, with only these documents.
+// worldAt returns a world at the given cluster level that has only the given documents.
 func worldAt(t testing.TB, level policy.Level, docs ...inventory.Document) *world {
 	t.Helper()
 	w := &world{t: t, s: policy.NewState(), now: noon(), by: "operator/alice"}
@@ -23,7 +23,8 @@ func worldAt(t testing.TB, level policy.Level, docs ...inventory.Document) *worl
 	return w
 }
 
-// oneRouter is a customer that may start mitigations, a policy that limits UDP floods, and a router.
+// oneRouterDocs returns a customer that may start mitigations, a policy that rate-limits UDP
+// floods, and one router.
 func oneRouter(maxPrefix int) []inventory.Document {
 	return []inventory.Document{
 		&inventory.Customer{ID: "uni-a", Official: pfxs("198.51.100.0/24"), SelfService: []inventory.SelfService{inventory.SelfStart}},
@@ -32,7 +33,7 @@ func oneRouter(maxPrefix int) []inventory.Document {
 	}
 }
 
-// manual is the request for a rule in text form.
+// ruleRequest returns the manual request for a discard or rate limit rule in text form.
 func (w *world) manual(text string) *decide.StartRequest {
 	w.t.Helper()
 	r, err := flowspec.ParseRule(text)
@@ -53,7 +54,8 @@ func (w *world) startRule(text string) decide.Decision {
 	return w.must(policy.Mitigated, reason.Started, w.manual(text))
 }
 
-// expectTable compares the FlowSpec table of the group edge, in the router's order.
+// expectTable checks the FlowSpec rules of the router group "edge", in the order in which a router
+// evaluates them.
 func (w *world) expectTable(want ...string) {
 	w.t.Helper()
 	var got []string
@@ -73,7 +75,8 @@ func udpFloodOn(id, target string) *decide.SignalRequest {
 	return signal(id, 1, attack.VectorUDPFlood, pfxs(target))
 }
 
-// TestMitigationsCompose: the table is the same in either order, and whichever ends leaves the other as it is alone.
+// TestOverlappingMitigationsComposeInAnyOrder checks that two overlapping mitigations produce the
+// same rules whichever starts first, and that withdrawing either leaves only the other's own rule.
 func TestMitigationsCompose(t *testing.T) {
 	const host, source = "dst 198.51.100.7/32 ", "src 203.0.113.200/32 "
 	const dnsDiscard, lowPorts = "proto udp dport 53 => discard", "proto udp dport 1-1000 => rate 8Mbps"
@@ -108,7 +111,8 @@ func TestMitigationsCompose(t *testing.T) {
 	}
 }
 
-// TestWeakerOutlivesStronger: a detector that reports an attack once stays defended when a manual discard comes and goes.
+// TestRateLimitReturnsAfterDiscardIsWithdrawn checks that an attack that was reported only once is
+// still rate-limited after a wider manual discard has been started and withdrawn.
 func TestWeakerOutlivesStronger(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, oneRouter(100)...)
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
@@ -129,7 +133,8 @@ func TestCoveredRulesHaveOneNote(t *testing.T) {
 	same(t, "notes", []string{"rules that the stricter M1 covers are not advertised while it is active"}, w.mitigation(2).RouteNotes())
 }
 
-// TestOverlapWithoutRoom: the router takes two rules, and the overlap needs a third.
+// TestOverlapOnFullRouter checks how two overlapping mitigations are resolved if the router may
+// hold two rules and the overlap would need a third.
 func TestOverlapWithoutRoom(t *testing.T) {
 	t.Run("a new limit does not weaken a discard", func(t *testing.T) {
 		w := worldAt(t, policy.LevelMax, oneRouter(3)...)
@@ -158,7 +163,8 @@ func TestOverlapWithoutRoom(t *testing.T) {
 	})
 }
 
-// TestCustomerPacketRate: 1,000 packets a second can be 12 Mbit/s, so they do not replace the policy's 8.
+// TestCustomerPacketRateYieldsToPolicyByteRate checks that a customer's limit of 1,000 packets/s,
+// which can amount to 12 Mbit/s, does not replace a policy's limit of 8 Mbit/s.
 func TestCustomerPacketRate(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, oneRouter(100)...)
 	own := w.manual(floodRule)
@@ -169,7 +175,8 @@ func TestCustomerPacketRate(t *testing.T) {
 	w.expectTable(floodRule)
 }
 
-// TestCustomerCannotEndOperatorsRule: the operator's start is not merged into the same rule of a customer.
+// TestCustomerCannotEndOperatorsRule checks that an operator's request is not merged into a
+// customer's identical mitigation, so that the rule stays when the customer withdraws its own.
 func TestCustomerCannotEndOperatorsRule(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, oneRouter(100)...)
 	w.as("customer/uni-a/noc").startRule(scannerRule)
@@ -179,7 +186,8 @@ func TestCustomerCannotEndOperatorsRule(t *testing.T) {
 	expectText(t, w.startRule(floodRule).Verdict.Reason, "the stronger action applies")
 }
 
-// TestFinalizeComposes: overlaps from before the upgrade are resolved when all nodes understand that, and no earlier.
+// TestFinalizeComposesExistingOverlaps checks that overlaps from before an upgrade are resolved
+// when the cluster is raised to LevelDefence, and not earlier.
 func TestFinalizeComposes(t *testing.T) {
 	const other = "dst 198.51.100.200/32 proto udp => rate "
 	w := worldAt(t, policy.LevelRelease, oneRouter(100)...)
@@ -194,7 +202,8 @@ func TestFinalizeComposes(t *testing.T) {
 	w.expectTable(overlapRule, floodRule, scannerRule, other+"8Mbps")
 }
 
-// TestCanaryComposes: the rule for an overlap stays with the canary, like the rule that it is made of.
+// TestOverlapRuleStaysAtCanaryDuringTrial checks that the extra rule for an overlap is withheld
+// from other routers during a canary trial, like the rule from which it is derived.
 func TestCanaryComposes(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, append(oneRouter(100), router("edge-2", "edge", "127.0.0.12", 100, flowspec.IPv4))...)
 	w.startRule(floodRule)
@@ -207,7 +216,8 @@ func TestCanaryComposes(t *testing.T) {
 	w.expectTable("dst 198.51.100.7/32 proto udp len 468 => discard", floodRule, "dst 198.51.100.0/25 len 468 => discard")
 }
 
-// TestNarrowsWhenCausesEnd: after the hold-down time, without a further report.
+// TestMitigationNarrowsAfterWiderAttackEnds checks that a shared mitigation narrows to the
+// remaining attack's target after the hold-down time, without a further report.
 func TestNarrowsWhenCausesEnd(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, oneRouter(100)...)
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("wide", "198.51.100.0/26"))
@@ -221,10 +231,11 @@ func TestNarrowsWhenCausesEnd(t *testing.T) {
 	w.must(policy.Observed, reason.NothingToDo, &decide.ExpireRequest{})
 }
 
-// TestNarrowsToLatestTargets: the last report counts, also if it comes too early to narrow at once, and is never repeated.
+// TestNarrowsToLatestTargets checks that a mitigation ends up on the targets of the latest reports,
+// even if they arrive too early to narrow it immediately and are never repeated.
 func TestNarrowsToLatestTargets(t *testing.T) {
 	const wide, quarter, host = "198.51.100.0/26", "198.51.100.0/28", "198.51.100.7/32"
-	type report struct{ attack, target string } // without a target it is the end
+	type report struct{ attack, target string } // an empty target ends the attack
 	for _, row := range []struct {
 		name    string
 		reports []report
@@ -252,7 +263,8 @@ func TestNarrowsToLatestTargets(t *testing.T) {
 	}
 }
 
-// TestApplyForecastsReplacement: the plan names what the next report then does.
+// TestApplyForecastsReplacement checks that the plan of a policy change predicts what the next
+// report of an attack does to its active mitigation.
 func TestApplyForecastsReplacement(t *testing.T) {
 	for _, row := range []struct {
 		name         string
@@ -279,7 +291,8 @@ func TestApplyForecastsReplacement(t *testing.T) {
 	}
 }
 
-// TestApplyForecastsForChangedCustomers: a tag changes the policy of that customer's mitigations only.
+// TestApplyForecastsForChangedCustomers checks that when a new tag selects another policy for one
+// customer, the plan warns only about that customer's mitigation.
 func TestApplyForecastsForChangedCustomers(t *testing.T) {
 	clinics := &inventory.Policy{Name: "clinics", Priority: 9, Tags: []string{"clinic"}, Action: attack.Action{Kind: attack.Discard}}
 	other := &inventory.Customer{ID: "uni-b", Official: pfxs("198.18.0.0/24")}
@@ -298,7 +311,8 @@ func TestApplyForecastsForChangedCustomers(t *testing.T) {
 	}
 }
 
-// BenchmarkSignalUnderStandingRule decides a signal whose limit overlaps a discard, as 100 others do already.
+// BenchmarkSignalOverlappingDiscard measures the decision on a signal whose rate limit overlaps a
+// discard that 100 other limits overlap already.
 func BenchmarkSignalUnderStandingRule(b *testing.B) {
 	w := worldAt(b, policy.LevelMax, oneRouter(3000)...)
 	w.startRule(scannerRule)

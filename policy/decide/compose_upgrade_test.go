@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestFinalizeKeepsRunningRules: what overlaps at the upgrade keeps its rules; what starts later is composed with it.
+// TestFinalizeKeepsRunningRules checks that mitigations that overlap during an upgrade from
+// LevelRelease to LevelMax keep their rules, and that later mitigations are composed with them.
 func TestFinalizeKeepsRunningRules(t *testing.T) {
 	const host = "dst 198.51.100.200/32 proto udp => "
 	w := worldAt(t, policy.LevelRelease, oneRouter(100)...)
@@ -35,7 +36,8 @@ func TestFinalizeKeepsRunningRules(t *testing.T) {
 	w.expectTable(overlapRule, floodRule, scannerRule, host+"rate 8Mbps")
 }
 
-// TestFinalizeKeepsComposedRules: a cluster that composes already goes on doing so.
+// TestFinalizeKeepsComposedRules checks that rules that were composed at LevelDefence stay composed
+// when the level is raised.
 func TestFinalizeKeepsComposedRules(t *testing.T) {
 	w := worldAt(t, policy.LevelDefence, oneRouter(100)...)
 	w.startRule(floodRule)

@@ -15,8 +15,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// nation is an operator of the size that the limits are made for: 2,000 customers with 5,000 links in 22 blocks, and
-// active mitigations as asked for, spread over the customers.
+// largeWorld returns a network of the size for which the limits are designed: 2,000 customers with
+// 5,000 links in 22 blocks. It has the given number of active mitigations, spread over the
+// customers.
 func nation(t testing.TB, active int) *world {
 	t.Helper()
 	docs := []inventory.Document{
@@ -37,7 +38,8 @@ func nation(t testing.TB, active int) *world {
 	return w
 }
 
-// nationCustomer is customer i, with a /22 and the next two or three links.
+// largeWorldCustomer returns customer i, which has a /22 and the next two or three links. It
+// advances the link counter.
 func nationCustomer(i int, link *int) *inventory.Customer {
 	c := &inventory.Customer{ID: inventory.CustomerID(fmt.Sprint("c", i)), Name: fmt.Sprint("Customer ", i), Official: pfxs(fmt.Sprintf("20.%d.%d.0/22", i/64, i%64*4))}
 	for range 2 + i%2 {
@@ -57,7 +59,7 @@ func nationTarget(i int) netip.Prefix {
 	return pfx(fmt.Sprintf("20.%d.%d.%d/32", i%2000/64, i%64*4, 1+i/2000))
 }
 
-// BenchmarkDecideNew judges a new attack that gets a mitigation of its own.
+// BenchmarkDecideNew measures the decision on a new attack that gets its own mitigation.
 func BenchmarkDecideNew(b *testing.B) {
 	w := nation(b, 1000)
 	e := policy.Entry{At: noon(), By: "leader/n1"}
@@ -74,8 +76,8 @@ func BenchmarkDecideNew(b *testing.B) {
 	quantiles(b, took)
 }
 
-// BenchmarkDecideOneCustomer judges a new attack, a new order and a new rate limit when all active mitigations are of
-// one customer.
+// BenchmarkDecideOneCustomer measures the decisions on a new attack, a manual discard and a manual
+// rate limit when all active mitigations belong to one customer.
 func BenchmarkDecideOneCustomer(b *testing.B) {
 	for _, n := range []int{0, 1000, 10_000} {
 		w := newWorld(b,
@@ -118,7 +120,8 @@ func BenchmarkDecideOneCustomer(b *testing.B) {
 	}
 }
 
-// BenchmarkDecideCarpet judges an attack on a /22 with a hole.
+// BenchmarkDecideCarpet measures the decision on an attack on a /22 that contains a protected
+// address.
 func BenchmarkDecideCarpet(b *testing.B) {
 	w := nation(b, 1000)
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
@@ -133,7 +136,7 @@ func BenchmarkDecideCarpet(b *testing.B) {
 	}
 }
 
-// BenchmarkDecideMerge judges an attack that an active mitigation covers.
+// BenchmarkDecideMerge measures the decision on an attack that an active mitigation covers.
 func BenchmarkDecideMerge(b *testing.B) {
 	w := nation(b, 1000)
 	e := policy.Entry{At: noon(), By: "leader/n1"}
@@ -145,7 +148,8 @@ func BenchmarkDecideMerge(b *testing.B) {
 	}
 }
 
-// manyPolicies are 200, of which some take the vector of a signal, are asked first and lack something. The last one takes it.
+// manyPolicies returns 200 policies that do not select the benchmark's signals, although many are
+// for their vector, followed by one of lower priority that does.
 func manyPolicies() []inventory.Document {
 	ladder := []inventory.Step{{Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}}, {Action: attack.Action{Kind: attack.Discard}, After: 5 * time.Minute}}
 	var docs []inventory.Document
@@ -170,7 +174,8 @@ func manyPolicies() []inventory.Document {
 	return append(docs, &inventory.Policy{Name: "floods", Priority: 1, Lifetime: time.Hour, Quiet: 5 * time.Minute, Ladder: ladder, Vectors: []attack.Vector{dns}})
 }
 
-// BenchmarkDecideFurther judges a further attack on an address that an active mitigation covers, among 200 policies.
+// BenchmarkDecideMergeManyPolicies measures the decision on a further attack on an address that an
+// active mitigation covers, with 200 other policies present.
 func BenchmarkDecideFurther(b *testing.B) {
 	w := nation(b, 0)
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: manyPolicies(), Prune: false})
@@ -197,7 +202,7 @@ func BenchmarkDecideFurther(b *testing.B) {
 	quantiles(b, took)
 }
 
-// BenchmarkDecideRepetition judges a signal that was seen before.
+// BenchmarkDecideRepetition measures the decision on a repeated signal.
 func BenchmarkDecideRepetition(b *testing.B) {
 	w := nation(b, 1000)
 	e := policy.Entry{At: noon(), By: "leader/n1"}
@@ -209,8 +214,8 @@ func BenchmarkDecideRepetition(b *testing.B) {
 	}
 }
 
-// BenchmarkDecideApply judges a new inventory of 2,000 customers and 7,000 links, 2,000 of them added inside official
-// space, so that all of 1,000 active mitigations are cut again.
+// BenchmarkDecideApply measures an apply of 2,000 customers with 7,000 links. 2,000 of the links
+// are new and lie inside official prefixes, so that all 1,000 active mitigations are recomputed.
 func BenchmarkDecideApply(b *testing.B) {
 	w := nation(b, 0)
 	for i := range 1000 {
@@ -237,7 +242,8 @@ func quantiles(b *testing.B, took []time.Duration) {
 	b.ReportMetric(float64(took[len(took)*99/100].Nanoseconds()), "p99-ns")
 }
 
-// TestDecideIsPure: the same question has the same answer, and neither request nor state is changed by the asking.
+// TestDecideIsPure checks that Decide returns the same decision for the same input, and modifies
+// neither the request nor the State.
 func TestDecideIsPure(t *testing.T) {
 	w := nation(t, 200)
 	moved := &inventory.Customer{ID: "c5", Name: "Customer 5", Official: pfxs("20.0.20.0/23")}

@@ -31,7 +31,8 @@ func pfxs(ss ...string) []netip.Prefix {
 
 func noon() time.Time { return time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC) }
 
-// world is a State with a clock that the test moves by hand.
+// world is the test fixture of this package: a State, a clock that the test sets, and the principal
+// that sends the next requests.
 type world struct {
 	t     testing.TB
 	s     *policy.State
@@ -40,7 +41,8 @@ type world struct {
 	by    policy.Principal
 }
 
-// decide judges a request at the world's time and, unless it is refused, applies its changes.
+// decide calls Decide for r at the world's time and applies the resulting changes. It fails the
+// test if a refusal has changes, or if the stored mitigations differ from those in the decision.
 func (w *world) decide(r decide.Request) decide.Decision {
 	w.t.Helper()
 	e := policy.Entry{Index: w.index + 1, At: w.now, By: w.by, Reason: "ticket 4711"}
@@ -57,7 +59,7 @@ func (w *world) decide(r decide.Request) decide.Decision {
 		w.t.Fatalf("cannot apply the changes of %T: %v", r, err)
 	}
 	w.s = next
-	for _, m := range d.Mitigations { // what was promised is what came
+	for _, m := range d.Mitigations { // the stored mitigations must equal the decided ones
 		now := *w.mitigation(m.ID)
 		now.Changed, now.Notices = m.Changed, m.Notices
 		now.History = unstamped(m.History, now.History)
@@ -68,7 +70,8 @@ func (w *world) decide(r decide.Request) decide.Decision {
 	return d
 }
 
-// unstamped returns the events that came, with the index of those that were decided without one as it was then.
+// clearNewIndexes returns a copy of the stored events in which Index is 0 wherever it is 0 in the
+// decided events. Apply assigns those indexes, so they must not be compared.
 func unstamped(decided, came []policy.Event) []policy.Event {
 	out := slices.Clone(came)
 	for i := range min(len(out), len(decided)) {
@@ -79,7 +82,7 @@ func unstamped(decided, came []policy.Event) []policy.Event {
 	return out
 }
 
-// must is decide for a request whose verdict is known.
+// must calls decide, and fails the test unless the verdict has the given kind and reason code.
 func (w *world) must(kind policy.VerdictKind, code reason.Code, r decide.Request) decide.Decision {
 	w.t.Helper()
 	d := w.decide(r)
@@ -105,7 +108,7 @@ func router(name, group string, address string, maxPrefix int, families ...flows
 	}
 }
 
-// blackholer is a session that carries blackhole routes.
+// rtbhRouter returns a router of the group "edge" whose session carries RTBH routes.
 func blackholer(name, address string, maxPrefix int, families ...flowspec.Family) *inventory.Router {
 	r := router(name, "edge", address, maxPrefix, families...)
 	r.Carries, r.Validation = wanted.RTBH, ""
@@ -119,8 +122,9 @@ func blackholer(name, address string, maxPrefix int, families ...flowspec.Family
 	return r
 }
 
-// stock is a small operator: uni-a with a link inside its official space and a nested customer, solo-c with a
-// quota, three routers in two groups.
+// baseDocs returns the default documents of a world. Customer uni-a has links inside its official
+// prefixes and the nested customer lab-b, and solo-c has a quota of two mitigations. There are also
+// two protected blocks, three routers in two groups, and two policies.
 func stock() []inventory.Document {
 	return []inventory.Document{
 		&inventory.Customer{
@@ -152,20 +156,24 @@ func stock() []inventory.Document {
 	}
 }
 
+// newWorld returns a world with the given documents, or with baseDocs if there are none. The
+// cluster stays at the first level, unless a policy sets MaxCollateral.
 func newWorld(t testing.TB, docs ...inventory.Document) *world {
 	t.Helper()
 	w := &world{t: t, s: policy.NewState(), now: noon(), by: "operator/alice"}
 	if docs == nil {
 		docs = stock()
 	}
-	if slices.ContainsFunc(docs, func(d inventory.Document) bool { p, ok := d.(*inventory.Policy); return ok && p.MaxCollateral != 0 }) { // it is new
+	if slices.ContainsFunc(docs, func(d inventory.Document) bool { p, ok := d.(*inventory.Policy); return ok && p.MaxCollateral != 0 }) {
+		// The field needs a later level.
 		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 	}
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs})
 	return w
 }
 
-// signal is a start of attack id on targets; change, if any, alters it.
+// signal returns the start signal of attack id from the detector fnm-1, modified by the change
+// functions.
 func signal(id string, seq uint64, v attack.Vector, targets []netip.Prefix, change ...func(*attack.Signal)) *decide.SignalRequest {
 	s := attack.Signal{Source: "fnm-1", AttackID: id, Seq: seq, Kind: attack.SignalStart, Targets: targets, Vector: v, DetectedAt: noon()}
 	for _, f := range change {
@@ -174,11 +182,12 @@ func signal(id string, seq uint64, v attack.Vector, targets []netip.Prefix, chan
 	return &decide.SignalRequest{Signal: s}
 }
 
+// end returns the end signal of attack id.
 func end(id string, seq uint64) *decide.SignalRequest {
 	return signal(id, seq, "", nil, func(s *attack.Signal) { s.Kind = attack.SignalEnd })
 }
 
-// expectText fails unless the reason's sentence holds all of the parts: numbers and names that an engineer needs.
+// expectText checks that the text of r contains each of the parts.
 func expectText(t testing.TB, r reason.Reason, parts ...string) {
 	t.Helper()
 	for _, p := range parts {
@@ -188,7 +197,7 @@ func expectText(t testing.TB, r reason.Reason, parts ...string) {
 	}
 }
 
-// same fails unless got is want, unexported fields of addresses included.
+// expectEqual checks that got is deeply equal to want, and reports a diff otherwise.
 func same(t testing.TB, what string, want, got any) {
 	t.Helper()
 	if reflect.DeepEqual(want, got) {

@@ -10,6 +10,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
+// TestDetectionModeOverridesSurviveApplies checks a customer's effective detection mode through a
+// sequence of applies and SetMode requests. A mode that was set by request stays until a document
+// changes its own mode, and it survives a snapshot.
 func TestModesSurviveApplies(t *testing.T) {
 	const live, observe = inventory.DetectionMitigate, inventory.DetectionObserve
 	customer := func(name string, mode inventory.DetectionMode) decide.Request {

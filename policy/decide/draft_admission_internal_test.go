@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// findOverlapsSlowly is survey by a look at each active mitigation of the customer: the twin of the index.
+// findRelatedByScan is the reference implementation of findRelated. It scans every active
+// mitigation of the customer instead of using the index.
 func findOverlapsSlowly(s *policy.State, p *draft, current *policy.Mitigation, leaving bool) relatedMitigations {
 	var f relatedMitigations
 	for m := range s.ActiveOf(p.customer.ID) {
@@ -31,7 +32,8 @@ func findOverlapsSlowly(s *policy.State, p *draft, current *policy.Mitigation, l
 	return f
 }
 
-// TestPropertySurvey asks random plans in crowded worlds what they meet, and the twin the same.
+// TestPropertyFindRelatedMatchesFullScan checks, for random drafts among many overlapping
+// mitigations, that lookups through the destination index give the same results as a full scan.
 func TestPropertySurvey(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
@@ -101,7 +103,8 @@ func surveyVariants(t *testing.T) [][]flowspec.Match {
 	return [][]flowspec.Match{{udp}, {tcp}, {udp, tcp}, {{Family: flowspec.IPv4}}}
 }
 
-// surveyMitigation acts on a few prefixes of 203.0.113.0/29, so that plans meet often.
+// randomMitigation returns a mitigation for one or two prefixes in 203.0.113.0/29. The range is
+// small so that mitigations often overlap.
 func surveyMitigation(r *rand.Rand, id policy.MitigationID, variants [][]flowspec.Match) *policy.Mitigation {
 	var ps []netip.Prefix
 	for range 1 + r.IntN(2) {

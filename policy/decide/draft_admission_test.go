@@ -12,19 +12,21 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// linkedTo is a change of documents that adds a link to the customer of edge.
+// applyLink returns an apply that gives the customer of edgeDocs the link.
 func linkedTo(link string) *decide.ApplyRequest {
 	return &decide.ApplyRequest{Documents: edge(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx(link)}} })[:1]}
 }
 
-// TestRedirectStepsBack: a policy's redirect to what became protected goes back to what held the attack before.
+// TestRedirectToProtectedNextHopRevertsStep checks that a policy's redirect returns to the previous
+// escalation step when its next hop becomes protected, and does not escalate again. The mitigation
+// ends if that step only marks packets.
 func TestRedirectStepsBack(t *testing.T) {
 	scrub := attack.Action{Kind: attack.RedirectIP, Address: pfx("192.0.2.1/32").Addr()}
 	for _, row := range []struct {
 		name  string
 		first attack.Action
 		goes  bool
-		gives int // what lets more through than before
+		gives int // expected number of entries in Plan.GivesUp
 	}{
 		{"a discard", attack.Action{Kind: attack.Discard}, true, 0},
 		{"a limit", attack.Action{Kind: attack.RateLimit, Rate: 1e6}, true, 1},
@@ -57,7 +59,8 @@ func TestRedirectStepsBack(t *testing.T) {
 	}
 }
 
-// TestLossIsToldWithItsRate: where a discard acts no more, it is told what passes there.
+// TestPlanReportsRateThatPassesAfterLoss checks that when an apply ends a redirect, the plan states
+// at which rate traffic now reaches its destinations.
 func TestLossIsToldWithItsRate(t *testing.T) {
 	for _, row := range []struct {
 		name  string
@@ -79,9 +82,10 @@ func TestLossIsToldWithItsRate(t *testing.T) {
 	}
 }
 
-// TestTrialIsJudgedAtItsEnd: what began while an order was on trial at one router was judged as if that were not there.
+// TestCanaryIsReevaluatedWhenAccepted checks that a manual rate limit ends, although the canary has
+// accepted it, if it would shadow a discard that started during the trial.
 func TestTrialIsJudgedAtItsEnd(t *testing.T) {
-	w := worldAt(t, policy.LevelRelease, stock()...) // later levels compose
+	w := worldAt(t, policy.LevelRelease, stock()...) // later levels compose overlaps instead
 	w.must(policy.Mitigated, reason.Started, byLength(func(r *decide.StartRequest) {
 		r.Targets, r.Action = pfxs("198.51.100.7/32"), attack.Action{Kind: attack.RateLimit, Rate: 1e6}
 	}))
@@ -92,7 +96,8 @@ func TestTrialIsJudgedAtItsEnd(t *testing.T) {
 	})
 }
 
-// TestExtendIsNoWayPast: an extension is refused where a start would be, and tells what a start tells.
+// TestExtendChecksOverlapsLikeStart checks that an extension is refused if the mitigation shadows a
+// stronger one, and otherwise gets the same note on overlapping rate limits as a start.
 func TestExtendIsNoWayPast(t *testing.T) {
 	w := newWorld(t, edge(1000)...)
 	w.must(policy.Mitigated, reason.Started, limit(1e6, "203.0.113.8/32"))
@@ -109,7 +114,6 @@ func TestExtendIsNoWayPast(t *testing.T) {
 	}
 }
 
-// TestTargetsAreASet: an attack on a prefix joins what acts on its two halves.
 func TestTargetsAreASet(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/25", "198.51.100.128/25")))

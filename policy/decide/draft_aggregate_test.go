@@ -17,12 +17,12 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// bombed is the inventory with a customer of one /22.
+// carpetDocs returns baseDocs plus the customer net-d, which owns 100.64.0.0/22.
 func bombed() []inventory.Document {
 	return append(stock(), &inventory.Customer{ID: "net-d", Name: "Network D", Official: pfxs("100.64.0.0/22")})
 }
 
-// hostsOf returns n different addresses of a /22, in a random order.
+// randomHosts returns n distinct addresses of the /22 that starts at base, in random order.
 func hostsOf(r *rand.Rand, base string, n int) []netip.Prefix {
 	a := netip.MustParseAddr(base).As4()
 	var out []netip.Prefix
@@ -32,7 +32,8 @@ func hostsOf(r *rand.Rand, base string, n int) []netip.Prefix {
 	return out
 }
 
-// TestCarpetBombing: a thousand targets in one /22 end in at most four rules within one decision, with the collateral told.
+// TestCarpetBombingIsAggregated checks that a signal with hundreds of targets in one /22 produces
+// at most four rules, and that the verdict reports the unattacked addresses that they cover.
 func TestCarpetBombing(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for _, n := range []int{1000, 1024, 300} {
@@ -54,8 +55,8 @@ func TestCarpetBombing(t *testing.T) {
 	}
 }
 
-// TestCarpetBombingHostByHost: single hosts, each an attack of its own, become prefixes that take the place of what was there
-// for the hosts, in the decisions in which they become dense; the attacks end with the last of them.
+// TestSeparateHostAttacksAreAggregated checks that 1,000 attacks on single hosts of a /22 are
+// aggregated into at most four rules, which keep all attacks as causes and end with them.
 func TestCarpetBombingHostByHost(t *testing.T) {
 	w := newWorld(t, bombed()...)
 	hosts := hostsOf(rand.New(rand.NewPCG(2, 2)), "100.64.0.0", 1000)
@@ -86,8 +87,8 @@ func TestCarpetBombingHostByHost(t *testing.T) {
 	}
 }
 
-// TestGatheringWaitsForNobody: hosts that may be acted on at once do not await a second person because the prefix around
-// them would.
+// TestAggregationStopsBelowApprovalThreshold checks that hosts that can be mitigated immediately
+// are not aggregated into a prefix that would need approval.
 func TestGatheringWaitsForNobody(t *testing.T) {
 	few := inventory.DefaultSafeguards()
 	few.ApprovalAddresses = 200
@@ -101,7 +102,7 @@ func TestGatheringWaitsForNobody(t *testing.T) {
 	}
 	for m := range w.s.Active() {
 		for _, p := range m.Cut.Pieces {
-			if p.Bits() < 25 { // the 256 addresses of a /24 are above 200 already, whatever the action weighs
+			if p.Bits() < 25 { // a /24 exceeds the threshold of 200 even with an action of weight 1
 				t.Errorf("M%d has destination %s without approval, want /25 or longer", m.ID, p)
 			}
 		}
@@ -111,7 +112,8 @@ func TestGatheringWaitsForNobody(t *testing.T) {
 	}
 }
 
-// TestCarpetBombingNarrows: a smaller report narrows what is done, but not at once, not by little, and not to and fro.
+// TestCarpetBombingNarrows checks that a report with fewer targets narrows the mitigation, but only
+// after a minute and only if it covers less than half of the addresses.
 func TestCarpetBombingNarrows(t *testing.T) {
 	w := newWorld(t, bombed()...)
 	hosts := hostsOf(rand.New(rand.NewPCG(3, 3)), "100.64.0.0", 1000)
@@ -122,9 +124,10 @@ func TestCarpetBombingNarrows(t *testing.T) {
 		return signal("a", seq, attack.VectorCarpetBombing, targets)
 	}
 	w.must(policy.Mitigated, reason.Mitigated, bomb(1, hosts))
-	w.must(policy.Merged, reason.Repetition, bomb(2, in("100.64.1.0/24"))) // at once
+	w.must(policy.Merged, reason.Repetition, bomb(2, in("100.64.1.0/24"))) // too early
 	w.now = w.now.Add(time.Minute)
-	w.must(policy.Merged, reason.Repetition, bomb(3, in("100.64.2.0/23"))) // half
+	// Still half of the addresses.
+	w.must(policy.Merged, reason.Repetition, bomb(3, in("100.64.2.0/23")))
 	d := w.must(policy.Mitigated, reason.Mitigated, bomb(4, slices.Concat(in("100.64.1.0/25"), in("100.64.3.0/25"))))
 	same(t, "pieces", pfxs("100.64.1.0/25", "100.64.3.0/25"), d.Mitigations[0].Cut.Pieces)
 	if m := w.mitigation(1); m.Phase != policy.Over || m.End != policy.EndSuperseded {
@@ -132,7 +135,8 @@ func TestCarpetBombingNarrows(t *testing.T) {
 	}
 }
 
-// TestCollateralCountsAddresses: what was reported is told in addresses, however few prefixes hold them.
+// TestCollateralCountsAddresses checks that the verdict counts the reported targets in addresses,
+// even if a few prefixes could express them.
 func TestCollateralCountsAddresses(t *testing.T) {
 	w := newWorld(t, bombed()...)
 	var hosts []netip.Prefix
@@ -146,8 +150,8 @@ func TestCollateralCountsAddresses(t *testing.T) {
 	}
 }
 
-// TestUnderPressure: targets that would be more destinations than permitted, or more rules than a router has room for, are
-// joined to their nearest, and the collateral is told.
+// TestTargetsAreAggregatedToFitLimits checks that nearby targets are aggregated if they would
+// exceed the limit on destinations or a router's limit on rules.
 func TestUnderPressure(t *testing.T) {
 	w := newWorld(t, bombed()...)
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, hostsOf(rand.New(rand.NewPCG(4, 4)), "100.64.0.0", 60)))
@@ -170,8 +174,9 @@ func TestUnderPressure(t *testing.T) {
 	}
 }
 
-// TestPropertyAggregate: whatever is aggregated acts inside of the customer's official space, on nothing protected and on no
-// nested customer, no wider than the policy permits, and on every address that was reported and may be acted on.
+// TestPropertyAggregate checks that aggregates of random targets stay inside the customer's
+// official prefixes, exclude protected space and nested customers, are no wider than the policy
+// permits, and cover every reported address that may be mitigated.
 func TestPropertyAggregate(t *testing.T) {
 	r := rand.New(rand.NewPCG(6, 6))
 	aggregated := 0
@@ -204,7 +209,7 @@ func TestPropertyAggregate(t *testing.T) {
 				t.Fatalf("got destination %s for targets %v, want it inside 203.0.112.0/22 and outside the nested customer and the protected block", p, m.Targets)
 			}
 		}
-		for _, p := range m.Targets { // neighbours among them are one piece
+		for _, p := range m.Targets { // not Pieces, in which adjacent targets are merged
 			if p.Bits() < inForce {
 				t.Fatalf("got target %s, want no wider than /%d", p, inForce)
 			}
@@ -224,7 +229,8 @@ func TestPropertyAggregate(t *testing.T) {
 	}
 }
 
-// TestAggregateViolations holds what is refused of a policy's aggregate.
+// TestAggregateViolations checks that Policy.Validate reports each out-of-range aggregation
+// setting.
 func TestAggregateViolations(t *testing.T) {
 	p := &inventory.Policy{Name: "x", Action: attack.Action{Kind: attack.Discard}, Aggregate: inventory.Aggregate{MinTargets: 1, MinShare: 101, WidestIPv4: 33, WidestIPv6: 8}}
 	var fields []string
@@ -234,7 +240,7 @@ func TestAggregateViolations(t *testing.T) {
 	same(t, "violations", []string{"aggregate.min_targets", "aggregate.min_share", "aggregate.widest_ipv4", "aggregate.widest_ipv6"}, fields)
 }
 
-// BenchmarkCarpetBombing is one decision about a thousand targets in one /22.
+// BenchmarkCarpetBombing measures one decision on 1,000 targets in one /22.
 func BenchmarkCarpetBombing(b *testing.B) {
 	w := newWorld(b, bombed()...)
 	sig := signal("a", 1, attack.VectorCarpetBombing, hostsOf(rand.New(rand.NewPCG(1, 1)), "100.64.0.0", 1000))
@@ -246,8 +252,9 @@ func BenchmarkCarpetBombing(b *testing.B) {
 	}
 }
 
-// TestCarpetBombingOfIPv6: a /64 has room for any number of hosts, and neither what is kept of them nor the work that the next report
-// makes grows with each.
+// TestIPv6CarpetBombingKeepsStateBounded checks that attacks on many hosts of one /64 share one
+// mitigation, which stores at most MaxTargets reported addresses. A /64 has practically unlimited
+// hosts, so neither the state nor the work per report may grow with each host.
 func TestCarpetBombingOfIPv6(t *testing.T) {
 	w := newWorld(t, append(stock(), &inventory.Customer{ID: "net-d", Name: "Network D", Official: pfxs("2001:db8:d::/48")})...)
 	r := rand.New(rand.NewPCG(4, 4))

@@ -10,14 +10,15 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestLimitsInSum: limits that stand one before the other count each by itself, and the answer says what passes in sum.
+// TestNotesReportSumOfOverlappingRateLimits checks that a new rate limit that overlaps another gets
+// a note with the total rate that may pass, because routers police each rule separately.
 func TestLimitsInSum(t *testing.T) {
 	const mbps = 125_000 // bytes per second
 	for _, row := range []struct {
 		name   string
 		first  []decide.Request
 		then   decide.Request
-		in     string // a part of the notes
+		in     string // substring of the notes
 		silent bool
 	}{
 		{"one half", []decide.Request{limit(100*mbps, "203.0.113.0/24")}, limit(90*mbps, "203.0.113.0/25"), "M1 limits the rate to 203.0.113.0/24 to 100Mbps, and routers count this limit by itself: up to 190Mbps may pass there in sum", false},
@@ -38,7 +39,8 @@ func TestLimitsInSum(t *testing.T) {
 	}
 }
 
-// TestShareBySize: the rules of a mitigation share its rate by the size of their destinations, also when a link is added.
+// TestRateIsSplitByDestinationSize checks that after a new link splits a mitigation, its rate is
+// divided among the rules in proportion to the size of their destinations.
 func TestShareBySize(t *testing.T) {
 	w := newWorld(t, edge(1000)...)
 	w.must(policy.Mitigated, reason.Started, limit(12_600_000, "203.0.113.0/24"))

@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// noShadowing are the documents with policies that join no targets.
+// noShadowing returns a copy of docs in which no policy aggregates targets.
 func noShadowing(docs []inventory.Document) []inventory.Document {
 	out := slices.Clone(docs)
 	for i, d := range out {
@@ -28,12 +28,14 @@ func noShadowing(docs []inventory.Document) []inventory.Document {
 	return out
 }
 
-// alone are documents with solo-c as change alters it, policies that join no targets, and one detector that may fill everything.
+// singleDetectorDocs returns docsWithSoloC without aggregation, and with safeguards that let one
+// detector use a whole budget.
 func alone(change func(*inventory.Customer)) []inventory.Document {
 	return append(noShadowing(owned(change)), bounds(func(d *inventory.Safeguards) { d.SourceShare = 100 }))
 }
 
-// crowd are signals of as many attacks, on 192.0.2.1, 192.0.2.2, ... of solo-c.
+// soloCSignals returns the signals of n attacks on 192.0.2.1, 192.0.2.2 and so on, which belong to
+// solo-c.
 func crowd(n int) []decide.Request {
 	var out []decide.Request
 	for i := range n {
@@ -42,8 +44,10 @@ func crowd(n int) []decide.Request {
 	return out
 }
 
-// TestQuotaPressure: where a quota has no room for one more mitigation or rule, those of a kind that are near go together, first
-// without an address more, then by the prefix around them, and both are told. The attacks keep what takes their place alive.
+// TestMitigationsAreMergedWhenQuotaIsFull checks that similar mitigations on nearby addresses are
+// merged when a limit on mitigations or rules is reached. Their targets are combined first, and
+// widened to a common prefix only if rules are short. The reason or notes must explain the merge,
+// and the merged mitigations must end with their attacks.
 func TestQuotaPressure(t *testing.T) {
 	all := func(d *inventory.Safeguards) { d.OperatorShare, d.SourceShare = 0, 100 }
 	amplification := func(change func(*inventory.Policy)) func(docs []inventory.Document) []inventory.Document {
@@ -62,7 +66,7 @@ func TestQuotaPressure(t *testing.T) {
 		change     func(*inventory.Customer)
 		guard      func(*inventory.Safeguards)
 		docs       func([]inventory.Document) []inventory.Document
-		targets    []string // of what is active in the end
+		targets    []string // targets of each mitigation that is active at the end
 		collateral float64
 		text       []string
 	}{
@@ -131,8 +135,8 @@ func TestQuotaPressure(t *testing.T) {
 	}
 }
 
-// TestSourceSharePressure: one detector that fills its share has what it reports put together, first with nobody else acted on, then,
-// if rules are what lacks, by the prefix around it.
+// TestMitigationsAreMergedAtSourceShare checks that a detector's mitigations are merged when it has
+// used its share of a budget. Unattacked addresses are included only if the budget is one of rules.
 func TestSourceSharePressure(t *testing.T) {
 	for _, row := range []struct {
 		name       string
@@ -162,8 +166,9 @@ func TestSourceSharePressure(t *testing.T) {
 	}
 }
 
-// TestRoomForOthers: hosts of one customer are joined before they fill a budget, so that there is room for an attack that has no
-// neighbours.
+// TestAggregationLeavesBudgetForOtherAttacks checks that attacks on 40 hosts of one customer are
+// aggregated before they exhaust a limit of 20 mitigations, so that another customer's attack is
+// still mitigated.
 func TestRoomForOthers(t *testing.T) {
 	sg := bounds(func(d *inventory.Safeguards) { d.MaxMitigations, d.OperatorShare, d.SourceShare = 20, 0, 100 })
 	w := newWorld(t, append(owned(func(*inventory.Customer) {}), sg)...)
@@ -175,8 +180,9 @@ func TestRoomForOthers(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32")))
 }
 
-// TestSourceShareOfRouter: of a router's table one detector fills no more than its share with what does harm if it is wrong. Beyond it
-// there are rate limits, and discards of answers to single addresses, as far as there is room.
+// TestOnlyLowRiskRulesExceedSourceShare checks that a detector that has used its share of a
+// router's table cannot add a harmful rule, such as a SYN discard. It may still add a low-risk
+// rule, such as a discard of DNS responses to one address.
 func TestSourceShareOfRouter(t *testing.T) {
 	syn := &inventory.Policy{Name: "syn", Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}}
 	w := newWorld(t, noShadowing(append(without([]string{"edge-1", "edge-2"}, xr(20)), syn))...)
@@ -193,18 +199,18 @@ func TestSourceShareOfRouter(t *testing.T) {
 		t.Errorf("notes = %q, want substring \"fills more than its share\"", notes)
 	}
 	w.must(policy.Ended, reason.AttackOver, end("dns", 2))
-	w.must(policy.Ended, reason.AttackOver, end("h0", 2)) // what is over counts no more
+	w.must(policy.Ended, reason.AttackOver, end("h0", 2)) // frees its table entry
 	w.must(policy.Mitigated, reason.Mitigated, next)
 }
 
-// TestQuotaIsFilled: of a customer's own quota one detector fills whatever is free, also with what does harm if it is wrong, and leaves
-// room for an attack that another detector reports.
+// TestDetectorLeavesCustomerQuotaForOthers checks that one detector may use most of a customer's
+// quota, even for harmful rules, but must leave enough for an attack that another detector reports.
 func TestQuotaIsFilled(t *testing.T) {
 	syn := &inventory.Policy{Name: "syn", Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}}
 	for _, row := range []struct {
 		name   string
 		change func(*inventory.Customer)
-		most   int // attacks of one detector; the next one is refused
+		most   int // number of attacks of one detector that are admitted
 		text   string
 	}{
 		{"mitigations", func(c *inventory.Customer) { c.MaxMitigations = 12 }, 10, "10 active mitigations of customer solo-c, and this is 1 more, and one detector may have 10"},
@@ -220,13 +226,14 @@ func TestQuotaIsFilled(t *testing.T) {
 			next := attacks[row.most]
 			expectText(t, w.must(policy.Refused, reason.SourceShare, next).Verdict.Reason, row.text, "is for others", "of the customer")
 			w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.99/32"), func(s *attack.Signal) { s.Source = "fnm-2" }))
-			w.must(policy.Ended, reason.AttackOver, end("h0", 2)) // what is over counts no more
+			w.must(policy.Ended, reason.AttackOver, end("h0", 2)) // frees its part of the quota
 			w.must(policy.Mitigated, reason.Mitigated, next)
 		})
 	}
 }
 
-// TestSmallQuota: an empty quota that one attack fits into refuses none, however small it is.
+// TestSmallQuotaAdmitsFirstAttack checks that an unused rule quota admits an attack that fits into
+// it, however small the quota is.
 func TestSmallQuota(t *testing.T) {
 	for _, rules := range []int{2, 3, 4} {
 		w := newWorld(t, noShadowing(owned(func(c *inventory.Customer) { c.MaxRules = rules }))...)
@@ -234,8 +241,9 @@ func TestSmallQuota(t *testing.T) {
 	}
 }
 
-// TestNarrowsForSeveral: a mitigation of several attacks narrows to what they report together, but not at once, not by little,
-// and not for one of them only.
+// TestSharedMitigationNarrowsToAllReports checks that a mitigation with several causes narrows to
+// the union of their latest targets. It does so at most once a minute, and only if the union is
+// less than half of its addresses.
 func TestNarrowsForSeveral(t *testing.T) {
 	w := newWorld(t, bombed()...)
 	bomb := func(id string, seq uint64, targets ...string) *decide.SignalRequest {
@@ -245,8 +253,10 @@ func TestNarrowsForSeveral(t *testing.T) {
 	w.must(policy.Merged, reason.Merged, bomb("b", 1, "100.64.0.0/25"))
 	w.must(policy.Merged, reason.Merged, bomb("c", 1, "100.64.0.128/26"))
 	w.now = w.now.Add(time.Minute)
-	w.must(policy.Merged, reason.Repetition, bomb("a", 2, "100.64.0.0/27"))  // b reports half of it
-	w.must(policy.Merged, reason.Repetition, bomb("b", 2, "100.64.0.32/27")) // and c a quarter: half in all
+	// B still reports half of the /24.
+	w.must(policy.Merged, reason.Repetition, bomb("a", 2, "100.64.0.0/27"))
+	// With c's quarter, the union is still half.
+	w.must(policy.Merged, reason.Repetition, bomb("b", 2, "100.64.0.32/27"))
 	d := w.must(policy.Merged, reason.Narrowed, bomb("c", 2, "100.64.0.128/28"))
 	expectText(t, d.Verdict.Reason, "M1 narrows from 100.64.0.0/24 to 100.64.0.0/27, 100.64.0.32/27, 100.64.0.128/28", "3 attacks")
 	m := w.mitigation(1)
@@ -255,18 +265,20 @@ func TestNarrowsForSeveral(t *testing.T) {
 		t.Errorf("M1: %d causes, phase %v, step %d, want 3 causes, Active and step 0", len(m.Causes), m.Phase, m.Step)
 	}
 	w.must(policy.Ended, reason.AttackOver, end("b", 3))
-	w.must(policy.Merged, reason.Repetition, bomb("a", 3, "100.64.0.1/32")) // within the minute
+	// Too soon after the last narrowing.
+	w.must(policy.Merged, reason.Repetition, bomb("a", 3, "100.64.0.1/32"))
 	w.now = w.now.Add(time.Minute)
 	w.must(policy.Merged, reason.Narrowed, bomb("a", 4, "100.64.0.1/32"))
 	same(t, "pieces", pfxs("100.64.0.1/32", "100.64.0.128/28"), w.mitigation(1).Cut.Pieces)
-	d = w.must(policy.Mitigated, reason.Mitigated, bomb("a", 5, "100.64.0.0/24")) // back again is another one
+	// Widening again starts a new mitigation.
+	d = w.must(policy.Mitigated, reason.Mitigated, bomb("a", 5, "100.64.0.0/24"))
 	if n := len(w.mitigation(1).Causes); n != 1 || d.Verdict.Mitigation == 1 {
 		t.Errorf("M1 has %d causes and the verdict names M%d, want 1 cause and a new mitigation", n, d.Verdict.Mitigation)
 	}
 }
 
-// TestGatheredNarrowsBack: what gathered the hosts of a prefix lets it go again when most of its attacks are over, for a prefix
-// with more causes than are listed too.
+// TestAggregateNarrowsToRemainingHosts checks that an aggregate of 32 attacked hosts narrows to the
+// two whose attacks continue, even if it has more causes than it lists.
 func TestGatheredNarrowsBack(t *testing.T) {
 	w := newWorld(t, bombed()...)
 	host := func(i int, seq uint64) *decide.SignalRequest {
@@ -294,8 +306,8 @@ func TestGatheredNarrowsBack(t *testing.T) {
 	}
 }
 
-// TestAggregateIsNotBlackholed: a step to a blackhole is refused for an aggregate, and it stays at the step before; targets of
-// a blackhole are not joined.
+// TestAggregateIsNotBlackholed checks that a mitigation with aggregated targets does not escalate
+// to a blackhole, and that a policy that starts with a blackhole does not aggregate.
 func TestAggregateIsNotBlackholed(t *testing.T) {
 	steps := ladder()
 	steps.Vectors = []attack.Vector{attack.VectorCarpetBombing}
@@ -318,7 +330,8 @@ func TestAggregateIsNotBlackholed(t *testing.T) {
 	same(t, "pieces", pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), d.Mitigations[0].Cut.Pieces)
 }
 
-// TestPendingTellsCollateral: who is asked to approve an aggregate is told whom it hits besides.
+// TestPendingAggregateReportsCollateral checks that the verdict on an aggregate that awaits
+// approval states how many unattacked addresses it would affect.
 func TestPendingTellsCollateral(t *testing.T) {
 	p := asking()
 	p.Vectors, p.Aggregate = []attack.Vector{attack.VectorCarpetBombing}, inventory.Aggregate{MinTargets: 2, MinShare: 20, WidestIPv4: 24, WidestIPv6: 48}

@@ -19,22 +19,24 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// xr is a router that takes less than others, and whose table is known. Of table entries at most 80 % are used.
+// xrRouter returns an IOS XR router, whose profile supports fewer matches and actions than BIRD's.
+// table is its number of table entries, of which 80 % may be used; 0 selects the profile's size.
 func xr(table int) *inventory.Router {
 	r := router("xr-1", "edge", "127.0.0.31", 3000, flowspec.IPv4, flowspec.IPv6)
 	r.Profile, r.AcceptUntested, r.MaxEntries = "iosxr-ncs5500", true, table
 	return r
 }
 
-// withMatch is an order with a match in text form.
+// withMatch sets the match of r from its text form, and returns r.
 func withMatch(t testing.TB, r *decide.StartRequest, text string) *decide.StartRequest {
 	t.Helper()
 	r.Match = match(t, text)
 	return r
 }
 
-// TestSplitForRouter: one router of the group does not know "either port". All that hear the order get the same rules,
-// which take the same packets, and share the rate.
+// TestPortMatchIsSplitForLimitedRouter checks that a match on either port is split into source and
+// destination port rules if one receiving router lacks that component. The split rules must match
+// the same packets and share the rate.
 func TestSplitForRouter(t *testing.T) {
 	w := newWorld(t, without(nil, xr(0))...)
 	order := withMatch(t, limit(1_000_000, "198.51.100.7/32", "198.51.100.9/32"), "ipv4 proto udp port 53|123")
@@ -72,7 +74,7 @@ func TestSplitForRouter(t *testing.T) {
 		t.Errorf("%d packets matched, want at least 1000 for adequate coverage", hit)
 	}
 	w.must(policy.Merged, reason.AlreadyActive, order)
-	// The router that needs no split hears one rule when the other one is not asked.
+	// The match is not split for a group that does not contain xr-1.
 	w.must(policy.Mitigated, reason.Started, &decide.StartRequest{
 		Targets: pfxs("203.0.112.1/32"), Match: order.Match, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"transit"},
 	})
@@ -81,8 +83,9 @@ func TestSplitForRouter(t *testing.T) {
 	}
 }
 
-// TestVectorsByProfile: first fragments may be left out where a router can tell only later ones, and that is said; where
-// it can tell none, nothing is done. Flags are one mask.
+// TestVectorRulesAdaptToRouterProfile checks vectors against the IOS XR profile. An IPv4 fragment
+// flood is matched on non-initial fragments only, with a note, and an IPv6 one is refused. The ACK,
+// RST, TCP amplification and ESP vectors are supported.
 func TestVectorsByProfile(t *testing.T) {
 	host := "198.51.100.7/32"
 	w := newWorld(t, without([]string{"amplification", "floods"}, xr(0), &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.Discard}})...)
@@ -100,7 +103,8 @@ func TestVectorsByProfile(t *testing.T) {
 	}
 }
 
-// TestFragmentsDoNotMendTheAction: leaving first fragments out is no answer to an action that the router cannot carry out.
+// TestFragmentFloodWithUnsupportedActionIsRefused checks that the fallback to non-initial fragments
+// does not hide that the router lacks the action.
 func TestFragmentsDoNotMendTheAction(t *testing.T) {
 	mx := router("mx-1", "edge", "127.0.0.31", 3000, flowspec.IPv4, flowspec.IPv6)
 	mx.Profile, mx.AcceptUntested = "junos-mx", true
@@ -109,7 +113,8 @@ func TestFragmentsDoNotMendTheAction(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "rate-limit in bits per second only")
 }
 
-// TestRefusedByProfile: what a router would ignore or approximate is refused, and it is said which router and why.
+// TestRulesUnsupportedByProfileAreRefused checks that a rule that a router would ignore or
+// approximate is refused, with a reason that names the unsupported feature.
 func TestRefusedByProfile(t *testing.T) {
 	host := "198.51.100.7/32"
 	sampled := attack.Action{Kind: attack.Discard, Sample: true}
@@ -130,7 +135,7 @@ func TestRefusedByProfile(t *testing.T) {
 			expectText(t, d.Verdict.Reason, row.text...)
 		})
 	}
-	// A vector's fragments are an extra that may be left out, and that is said.
+	// A vector's rule for fragments is optional, and is omitted with a note.
 	w := newWorld(t, without(nil, xr(0))...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("2001:db8:100::1/128"))).Mitigations[0]
 	if diff := cmp.Diff([]string{"dst 2001:db8:100::1/128 proto udp sport 53 => discard"}, mapSlice(m.Rules)); diff != "" {
@@ -140,7 +145,8 @@ func TestRefusedByProfile(t *testing.T) {
 		t.Errorf("notes = %q, want substring \"non-initial fragments pass unfiltered: router xr-1\"", notes)
 	}
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("2001:db8:100::1/128")))
-	// Other groups are not concerned, and a router that comes later must carry out what is active.
+	// A new router must support the active rules that it would receive. It does not restrict rules
+	// for other groups.
 	w = newWorld(t)
 	w.must(policy.Mitigated, reason.Started, order(sampled, host))
 	d := w.must(policy.Refused, reason.RouterProfile, &decide.ApplyRequest{Documents: []inventory.Document{xr(0)}})
@@ -148,7 +154,7 @@ func TestRefusedByProfile(t *testing.T) {
 	elsewhere := xr(0)
 	elsewhere.Group = "core"
 	d = w.must(policy.Refused, reason.RouterProfile, &decide.ApplyRequest{Documents: []inventory.Document{elsewhere}})
-	expectText(t, d.Verdict.Reason, "group core") // the order is for all groups
+	expectText(t, d.Verdict.Reason, "group core") // M1 is for all groups
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{elsewhere}})
 	edge := order(sampled, host)
@@ -156,9 +162,10 @@ func TestRefusedByProfile(t *testing.T) {
 	w.must(policy.Mitigated, reason.Started, edge)
 }
 
-// TestEntries: a router's table is filled to 80 % and not further, whatever fills it.
+// TestRouterTableIsFilledToAtMost80Percent checks that starts, router changes and recomputed
+// mitigations never use more than 80 % of a router's table entries.
 func TestEntries(t *testing.T) {
-	w := finalizedWorld(t, without(nil, xr(20))...) // 16 may be used
+	w := finalizedWorld(t, without(nil, xr(20))...) // 16 entries may be used
 	dear := func(target string) *decide.StartRequest {
 		return withMatch(t, discard(target), "ipv4 proto udp len >=257")
 	}
@@ -182,7 +189,7 @@ func TestEntries(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "router xr-1", "holds 15 table entries and may hold 16", "15 more")
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.9/32"))
 	w.must(policy.Refused, reason.RouterEntries, discard("198.51.100.11/32"))
-	// A smaller table is refused while it is full, and taken when it is not.
+	// A smaller table is refused while the active rules exceed it, and accepted afterwards.
 	small := xr(18)
 	d = w.must(policy.Refused, reason.RouterEntries, &decide.ApplyRequest{Documents: []inventory.Document{small}})
 	expectText(t, d.Verdict.Reason, "would hold 16 table entries and may hold 14", "raise max_entries")
@@ -191,8 +198,9 @@ func TestEntries(t *testing.T) {
 	if got, want := room(), (policy.Room{Routes: 1, RoutesStop: 2400, Entries: 1, EntriesStop: 14}); got != want {
 		t.Errorf("after shrinking the table: Room(xr-1) = %+v, want %+v", got, want)
 	}
-	// Protection that cuts a mitigation into pieces does not fill the table either: the largest pieces are kept.
-	w = newWorld(t, without(nil, xr(5))...) // 4 may be used
+	// A protected block that splits a mitigation does not overfill the table either. Only the
+	// largest destinations are kept.
+	w = newWorld(t, without(nil, xr(5))...) // 4 entries may be used
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.0/25"))
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "one", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("198.51.100.77/32")},
@@ -202,7 +210,8 @@ func TestEntries(t *testing.T) {
 	}
 }
 
-// TestRoomOfFamilies: rules of a family that a router does not take fill nothing there.
+// TestRouterCapacityCountsOnlyItsFamilies checks that IPv6 rules use no capacity on a router that
+// receives only IPv4.
 func TestRoomOfFamilies(t *testing.T) {
 	r := xr(20) // 16 entries and 16 rules may be used
 	r.Families, r.MaxPrefix = []flowspec.Family{flowspec.IPv4}, 20
@@ -221,7 +230,7 @@ func TestRoomOfFamilies(t *testing.T) {
 	room(policy.Room{})
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.0/25"))
 	room(policy.Room{Routes: 1, Entries: 1})
-	// What is cut into more pieces needs room only where it goes.
+	// A mitigation that is split needs capacity only on the routers that receive it.
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "one", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("198.51.100.77/32", "2001:db8:100::d/128")},
 	}})
@@ -231,12 +240,12 @@ func TestRoomOfFamilies(t *testing.T) {
 			t.Errorf("M%d has %d destinations, want %d", id, got, want)
 		}
 	}
-	// A router that begins to take the other family must have room for it.
+	// A router that enables IPv6 must have capacity for the active IPv6 rules.
 	both := *r
 	both.Families = nil
 	d := w.must(policy.Refused, reason.RouterBudget, &decide.ApplyRequest{Documents: []inventory.Document{&both}})
 	expectText(t, d.Verdict.Reason, "router xr-1 (group edge) would have 30 active rules and may have 16")
-	// Nor do they fill the share of the detector that reported them.
+	// IPv6 rules do not count toward the detector's share of that router either.
 	w = finalizedWorld(t, noShadowing(without(nil, r))...)
 	for i := range 5 {
 		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint("six", i), 1, dns, pfxs(fmt.Sprintf("2001:db8:100::%d/128", i))))
@@ -247,7 +256,8 @@ func TestRoomOfFamilies(t *testing.T) {
 	}
 }
 
-// TestValidatedRules: above what the vendor has validated max_prefix does not count.
+// TestRouteLimitIsCappedByVendorValidation checks that a router's route limit is the number of
+// rules that its vendor has validated, even if max_prefix is higher.
 func TestValidatedRules(t *testing.T) {
 	r := xr(0)
 	r.MaxPrefix = 100_000
@@ -262,7 +272,8 @@ func TestValidatedRules(t *testing.T) {
 	}
 }
 
-// BenchmarkDecideProfile judges a new attack for routers whose rules are checked and priced.
+// BenchmarkDecideProfile measures the decision on a new attack with 21 routers for which rules must
+// be checked against a profile and counted in table entries.
 func BenchmarkDecideProfile(b *testing.B) {
 	docs := without(nil, xr(0))
 	for i := range 20 {
@@ -279,7 +290,8 @@ func BenchmarkDecideProfile(b *testing.B) {
 	}
 }
 
-// TestStepForRouter: a step of a ladder is for the routers as they are when it is taken; the table need not hold both steps.
+// TestEscalationStepIsCheckedAgainstRouter checks that an escalation step is blocked if a router
+// does not support it, and that the router's table need not hold the old and new rules together.
 func TestStepForRouter(t *testing.T) {
 	for _, row := range []struct {
 		name    string
@@ -288,7 +300,8 @@ func TestStepForRouter(t *testing.T) {
 		step    int
 		blocked reason.Code
 	}{
-		{"a step that takes the place of the one before", 5, attack.Action{Kind: attack.Discard}, 1, ""}, // 4 may be used, 3 are
+		// 3 of 4 usable entries are in use.
+		{"a step that takes the place of the one before", 5, attack.Action{Kind: attack.Discard}, 1, ""},
 		{"a step that the router does not know", 0, attack.Action{Kind: attack.Discard, Sample: true}, 0, reason.RouterProfile},
 	} {
 		t.Run(row.name, func(t *testing.T) {

@@ -17,7 +17,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// serving is the inventory with services of uni-a, and a policy for UDP floods.
+// docsWithServices returns baseDocs with the services declared for uni-a, plus a policy that
+// discards UDP floods, TCP floods and carpet bombing.
 func serving(services ...attack.Service) []inventory.Document {
 	docs := append(stock(), &inventory.Policy{
 		Name: "holding", Priority: 20, Vectors: []attack.Vector{attack.VectorUDPFlood, attack.VectorCarpetBombing, attack.VectorTCPFlood},
@@ -31,7 +32,7 @@ func serving(services ...attack.Service) []inventory.Document {
 	return docs
 }
 
-// keeping is the apply that gives uni-a these services.
+// applyServices returns an apply that sets the services of uni-a.
 func keeping(services ...attack.Service) *decide.ApplyRequest {
 	for _, d := range serving(services...) {
 		if c, ok := d.(*inventory.Customer); ok && c.ID == "uni-a" {
@@ -52,7 +53,8 @@ func service(protocol uint8, at string, ports ...uint64) attack.Service {
 	return v
 }
 
-// TestServices holds what a mitigation becomes where a customer keeps services.
+// TestRulesExemptCustomerServices checks the rules and notes of discards and blackholes whose
+// targets include a customer's declared services.
 func TestServices(t *testing.T) {
 	for _, c := range []struct {
 		name     string
@@ -133,8 +135,9 @@ func TestServices(t *testing.T) {
 	}
 }
 
-// TestServiceIsLimited: a service forbids to take its packets away, and no limit. A policy that limits it does not go on to a step that
-// would end the limit there, and a verdict says which attacked port is not in the rules.
+// TestServiceMayBeRateLimitedButNotDiscarded checks that rate limits apply to a declared service,
+// and that a policy does not escalate to a discard that would lift the limit from it. A discard
+// omits the service's port, and its verdict reports that.
 func TestServiceIsLimited(t *testing.T) {
 	const host = "198.51.100.53/32"
 	web := service(6, "", 443)
@@ -164,8 +167,8 @@ func TestServiceIsLimited(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "tcp/443 is attacked and not in the rules, since customer uni-a keeps it")
 }
 
-// TestServiceAdded holds that a service narrows what is active in the entry that adds it, that its removal widens nothing,
-// and that what is left without a packet ends.
+// TestAddingServiceNarrowsActiveMitigations checks that the apply that adds a service narrows
+// active discards, and ends those that match only the service. Removing the service widens nothing.
 func TestServiceAdded(t *testing.T) {
 	w := newWorld(t, serving()...)
 	flood := signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.53/32"))
@@ -188,7 +191,8 @@ func TestServiceAdded(t *testing.T) {
 		s.DestinationPorts = []flowspec.Range{flowspec.One(53)}
 	}))
 
-	// Removed again: the attack keeps what it has, a new one does not.
+	// After the service is removed, the running attack keeps its narrow rules, and a new attack
+	// gets the full rule.
 	w.must(policy.Mitigated, reason.Applied, keeping())
 	same(t, "rules after the removal", mapSlice(m.Rules), mapSlice(w.mitigation(1).Rules))
 	flood.Signal.Seq = 2
@@ -197,7 +201,8 @@ func TestServiceAdded(t *testing.T) {
 	same(t, "rules of a new attack", []string{"dst 198.51.100.53/32 proto udp => discard"}, mapSlice(d.Mitigations[0].Rules))
 }
 
-// TestServiceViolations holds what is refused of a customer's services.
+// TestServiceViolations checks that Customer.Validate rejects services with foreign prefixes or
+// invalid ports.
 func TestServiceViolations(t *testing.T) {
 	for _, c := range []struct {
 		name, field, problem string
@@ -218,9 +223,10 @@ func TestServiceViolations(t *testing.T) {
 	}
 }
 
-// TestPropertyServices asks packets of random mitigations where random services are allowed: none of a service is acted on,
-// however services and mitigations come about; and as long as services are spared where they are and nowhere else, each
-// other packet is acted on that would be without them, but for those that end before their ports.
+// TestPropertyServices checks random packets against random mitigations and services. A discard
+// must never match a service's packet, whether the service or the mitigation came first. Every
+// other packet must be matched as it would be without services, unless it is truncated before its
+// ports or the notes report that whole destinations were excluded.
 func TestPropertyServices(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 29))
 	taken, spared := 0, 0
@@ -234,7 +240,7 @@ func TestPropertyServices(t *testing.T) {
 		for _, req := range reqs {
 			a, b := plain.decide(req), w.decide(req)
 			if a.Verdict.Kind != policy.Mitigated || b.Verdict.Kind != policy.Mitigated {
-				continue // nothing left, or it would be shielded
+				continue // nothing is left to mitigate, or it would shadow a stronger rule
 			}
 			before, now := a.Mitigations[0], b.Mitigations[0]
 			for range 150 {
@@ -253,7 +259,8 @@ func TestPropertyServices(t *testing.T) {
 				taken, spared = taken+one(is), spared+one(was && allowed)
 			}
 		}
-		// Services come and go: what is active becomes narrower only, and spares what is allowed.
+		// When the services change, active mitigations may only narrow, and must exempt the new
+		// services.
 		for range 3 {
 			var old []*policy.Mitigation
 			old = slices.AppendSeq(old, w.s.Active())
@@ -296,7 +303,8 @@ func takes(rules []flowspec.Rule, p *flowspec.Packet) bool {
 	return slices.ContainsFunc(rules, func(r flowspec.Rule) bool { return r.Match.Matches(p) })
 }
 
-// serves says whether a packet is of a service, and whether it cannot be told because it ends before its ports.
+// isServicePacket reports whether p belongs to one of the services. unknown is true if that cannot
+// be determined because p is truncated before its ports.
 func serves(services []attack.Service, p *flowspec.Packet) (yes, unknown bool) {
 	for _, v := range services {
 		at := len(v.Prefixes) == 0 || slices.ContainsFunc(v.Prefixes, func(q netip.Prefix) bool { return q.Contains(p.Dst) })
@@ -334,7 +342,8 @@ func randomServices(r *rand.Rand) []attack.Service {
 	return out
 }
 
-// randomHold is a signal or an order that holds packets back in 198.51.100.0/27.
+// randomFilterRequest returns a signal or a manual discard or rate limit for a random prefix in
+// 198.51.100.0/27.
 func randomHold(r *rand.Rand) decide.Request {
 	target := []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 51, 100, byte(r.IntN(32))}), 27+r.IntN(6)).Masked()}
 	if r.IntN(3) == 0 {

@@ -17,14 +17,15 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// passer is an edge router that passes blackholes on to providers.
+// upstreamRouter returns an edge router that forwards blackhole routes to upstream providers.
 func passer(name, address string) *inventory.Router {
 	return &inventory.Router{
 		Name: name, Group: name, Address: netip.MustParseAddr(address), ASN: 64500, Carries: wanted.Upstream, DiscardIPv4: netip.MustParseAddr("192.0.2.1"), MaxPrefix: 100,
 	}
 }
 
-// provider is an upstream with classes for NTP and for all of UDP. Number is that of its AS and its tags.
+// provider returns an upstream with traffic classes for NTP and for all UDP. number is its AS
+// number, from which its tags and communities are derived.
 func provider(name string, number int, routers ...string) *inventory.Upstream {
 	d := &inventory.Upstream{
 		Name: name, ASN: flowspec.ASN(number), Capacity: 1.25e9, Tag: fmt.Sprintf("64500:%d", number%100), Communities: []string{fmt.Sprintf("%d:666", number)},
@@ -39,7 +40,9 @@ func provider(name string, number int, routers ...string) *inventory.Upstream {
 	return d
 }
 
-// providers are two edge routers, both of which reach transit-a, and the second one transit-b and the exchange ix as well.
+// providerDocs returns two edge routers and three upstreams. Both routers reach transit-a, and up-2
+// also reaches transit-b and the exchange ix. It adds the customer "one", which has a single usable
+// address.
 func providers() []inventory.Document {
 	ix := provider("ix", 64513, "up-2")
 	ix.Effect = inventory.EffectPartial
@@ -49,7 +52,8 @@ func providers() []inventory.Document {
 	}
 }
 
-// askable is a world with these documents besides. What they may say is judged elsewhere.
+// uncheckedWorld returns a finalizedWorld in which docs are stored directly, without the validation
+// of an apply.
 func askable(t testing.TB, docs ...inventory.Document) *world {
 	t.Helper()
 	w := finalizedWorld(t)
@@ -65,12 +69,13 @@ func askable(t testing.TB, docs ...inventory.Document) *world {
 	return w
 }
 
-// ask is an order to have upstreams discard what is sent to a target.
+// upstreamRequest returns a manual request that the comma-separated upstreams blackhole the target.
 func ask(upstreams, target string) *decide.StartRequest {
 	return &decide.StartRequest{Targets: pfxs(target), Action: attack.AskUpstream(strings.Split(upstreams, ",")...)}
 }
 
-// asked says what edge routers are to pass on, in the order of the addresses.
+// upstreamRoutes formats the upstream blackhole routes of s, with their routers and upstreams, in
+// address order.
 func asked(s *policy.State) string {
 	var out []string
 	for _, r := range s.Wanted(policy.WantedInput{}).Set.Routes {
@@ -85,7 +90,9 @@ func notesOf(m *policy.Mitigation) reason.Reason {
 	return reason.Reason{Text: strings.Join(m.Notes, "\n")}
 }
 
-// TestUpstreamByHand: what is asked of whom through which routers, what is said of it, and that one end leaves what another one asks for.
+// TestManualUpstreamBlackholeRoutes checks the routes, edge routers and notes of manual upstream
+// blackholes. When two mitigations share an address, withdrawing one must leave the other's
+// upstreams in place.
 func TestUpstreamByHand(t *testing.T) {
 	w := askable(t, providers()...)
 	m := w.must(policy.Mitigated, reason.Started, ask("transit-a", "203.0.112.8/31")).Mitigations[0]
@@ -110,7 +117,8 @@ func TestUpstreamByHand(t *testing.T) {
 	}
 }
 
-// TestNotesOfUpstreams: nothing is said to be discarded that arrives on.
+// TestUpstreamNotesDoNotOverstateDiscards checks that the notes do not claim a full discard by an
+// exchange that discards only a part, or by a provider that drops RPKI-invalid routes.
 func TestNotesOfUpstreams(t *testing.T) {
 	const edges = "our edge routers that pass it on discard everything to these addresses, from every side"
 	for _, row := range []struct {
@@ -138,12 +146,13 @@ func TestNotesOfUpstreams(t *testing.T) {
 	}
 }
 
-// TestUpstreamRefused: what a provider does not do for us is refused, with the way out.
+// TestInvalidUpstreamRequestsAreRefused checks the reason code and text for manual upstream
+// blackholes that the upstream, its routers or the safeguards do not permit.
 func TestUpstreamRefused(t *testing.T) {
 	v6 := func(r *decide.StartRequest) { r.Targets = pfxs("2001:db8:100::7/128") }
 	for _, row := range []struct {
 		name   string
-		change func([]inventory.Document) // of the documents
+		change func([]inventory.Document) // modifies the documents
 		first  decide.Request
 		order  *decide.StartRequest
 		also   func(*decide.StartRequest)
@@ -204,7 +213,9 @@ func wideBlackholes() *inventory.Safeguards {
 	return sg
 }
 
-// TestUpstreamClassCovers: a class is enough if it takes all that the attack sends; that fragments without ports pass is said.
+// TestUpstreamClassCoveringVectorIsAccepted checks that an upstream's traffic class may be
+// requested for a vector that it covers. If the class matches on ports, a note must warn that
+// fragments pass.
 func TestUpstreamClassCovers(t *testing.T) {
 	for _, row := range []struct {
 		class string
@@ -225,7 +236,8 @@ func TestUpstreamClassCovers(t *testing.T) {
 	}
 }
 
-// TestUpstreamServices: a blackhole takes what customers keep, and a class only if it is of the same packets.
+// TestUpstreamBlackholeRespectsServices checks that a full upstream blackhole is refused for an
+// address with a TCP service, but one for the UDP class is accepted.
 func TestUpstreamServices(t *testing.T) {
 	docs := providers()
 	docs = append(docs, &inventory.Customer{
@@ -236,7 +248,8 @@ func TestUpstreamServices(t *testing.T) {
 	w.must(policy.Mitigated, reason.Started, ask("transit-a/udp", "100.64.1.7/32"))
 }
 
-// TestLastAddress: a policy never gives up the last address of a customer; by hand that takes a second person, however it is asked for.
+// TestBlackholingLastAddressNeedsApproval checks that a policy never blackholes a customer's last
+// usable address at an upstream, and that a manual request for it needs approval.
 func TestLastAddress(t *testing.T) {
 	byPolicy := &inventory.Policy{
 		Name: "asks", Priority: 99, Vectors: []attack.Vector{attack.VectorSYNFlood}, Mode: inventory.ModeApprove, Action: attack.AskUpstream("transit-a"),
@@ -259,7 +272,9 @@ func TestLastAddress(t *testing.T) {
 	expectText(t, w.must(policy.AwaitsApproval, reason.AwaitsApproval, ask("transit-b", "100.64.0.17/32")).Verdict.Reason, "100.64.0.17 is the last IPv4 address")
 }
 
-// TestUpstreamChange: a rule becomes a question to providers and the other way round, and what was asked can be asked for longer.
+// TestChangeBetweenFlowSpecAndUpstream checks that a FlowSpec mitigation can be changed into an
+// upstream blackhole and back, and that the blackhole can be extended. A class that does not cover
+// the old match is refused.
 func TestUpstreamChange(t *testing.T) {
 	w := askable(t, providers()...)
 	order := discard("203.0.112.7/32")

@@ -14,9 +14,12 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
+// surveyMatch matches DNS responses. In these tests they are the legitimate results of a DNS
+// survey.
 const survey = "ipv4 proto udp sport 53"
 
-// exceptionWorld has an exception of one day for the survey's answers to 198.51.100.7.
+// exceptionWorld returns a world with a one-day exception for surveyMatch at 198.51.100.7, created
+// by withdrawing M1 as legitimate traffic.
 func exceptionWorld(t *testing.T) *world {
 	t.Helper()
 	w := signatureWorld(t, nil)
@@ -26,6 +29,8 @@ func exceptionWorld(t *testing.T) *world {
 	return w
 }
 
+// TestExceptionAppliesToLaterAttacks checks that later signals do not filter the excepted traffic,
+// while other floods and neighbouring addresses are still mitigated.
 func TestExceptionHoldsForOtherAttacks(t *testing.T) {
 	w := exceptionWorld(t)
 	w.must(policy.Observed, reason.Excepted, w.signed("b", survey))
@@ -49,7 +54,7 @@ func TestJoinedTargetsSpareAnException(t *testing.T) {
 	})
 	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", survey))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
-	for range 2 { // later reports change nothing
+	for range 2 { // the second round must change nothing
 		for id, target := range []string{"198.51.100.4/32", "198.51.100.6/32"} {
 			neighbour := w.signed(fmt.Sprint("neighbour-", id), survey)
 			neighbour.Signal.Targets = pfxs(target)
@@ -73,6 +78,7 @@ func TestExceptionEnds(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, w.signed("b", survey))
 }
 
+// TestExceptionNeedsLevelFive checks that an exception is refused at LevelDefence (4).
 func TestExceptionNeedsLevelFive(t *testing.T) {
 	w := worldAt(t, policy.LevelDefence, oneRouter(100)...)
 	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", survey))
@@ -125,7 +131,7 @@ func TestExceptionBounds(t *testing.T) {
 	}
 }
 
-// plannedTransfer starts in an hour, and lasts for two.
+// plannedTransfer returns a request for an exception that starts in one hour and lasts for two.
 func plannedTransfer(now time.Time) *decide.AddExceptionRequest {
 	sender := flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Source(pfxs("192.0.2.128/28")[0])}}
 	return &decide.AddExceptionRequest{
@@ -133,6 +139,8 @@ func plannedTransfer(now time.Time) *decide.AddExceptionRequest {
 	}
 }
 
+// TestPlannedException checks that a planned exception suppresses the mitigation of a UDP flood
+// only during its period, and never that of an amplification attack.
 func TestPlannedException(t *testing.T) {
 	const transfer = "ipv4 proto udp dport 33001"
 	for _, row := range []struct {
@@ -180,7 +188,8 @@ func TestMalformedPlannedException(t *testing.T) {
 	}
 }
 
-// Snapshots are written from earlier States, while the log goes on.
+// TestAddExceptionDoesNotModifyEarlierState checks that a State stays immutable when an exception
+// is added, because snapshots are written from earlier States while the log advances.
 func TestExceptionLeavesEarlierStatesAlone(t *testing.T) {
 	w := exceptionWorld(t)
 	before := w.s
@@ -188,6 +197,8 @@ func TestExceptionLeavesEarlierStatesAlone(t *testing.T) {
 	same(t, "exceptions of the earlier state", 1, len(slices.Collect(before.Exceptions(w.now))))
 }
 
+// TestWiderFloodExceedsAnException checks that a flood that includes the excepted traffic and
+// exceeds the exception's rate is discarded completely.
 func TestWiderFloodExceedsAnException(t *testing.T) {
 	w := signatureWorld(t, nil)
 	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto udp dport 443 len 1200-1300"))
@@ -198,6 +209,8 @@ func TestWiderFloodExceedsAnException(t *testing.T) {
 	w.expectRules("proto udp dport 443 len 1000-1400 => discard")
 }
 
+// TestExceptionBoundsCountOnlyItsOwnTraffic checks that a large flood lifts an exception only if
+// the part on the excepted match and address exceeds the exception's rate.
 func TestExceptionBoundsCountOnlyItsOwnTraffic(t *testing.T) {
 	for _, row := range []struct {
 		name, target, match string

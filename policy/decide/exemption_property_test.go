@@ -18,7 +18,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// region is the small space that the random inventories lie in: 4,096 addresses, so that everything meets.
+// region returns the range that contains the random inventories. It has only 4,096 addresses, so
+// that prefixes often overlap.
 func region(f flowspec.Family) netip.Prefix {
 	if f == flowspec.IPv4 {
 		return pfx("198.18.0.0/20")
@@ -26,7 +27,8 @@ func region(f flowspec.Family) netip.Prefix {
 	return pfx("2001:db8::/116")
 }
 
-// within returns a random prefix inside p, of at most extra bits more.
+// randomPrefixIn returns a random prefix inside p that is between least and least+extra bits
+// longer.
 func within(r *rand.Rand, p netip.Prefix, least, extra int) netip.Prefix {
 	bits := min(p.Bits()+least+r.IntN(extra+1), p.Addr().BitLen())
 	return netip.PrefixFrom(addressIn(r, p), bits).Masked()
@@ -44,7 +46,8 @@ func addressIn(r *rand.Rand, p netip.Prefix) netip.Addr {
 	return a
 }
 
-// twin answers from the documents, by looking at all of them, address by address. It knows nothing of prefix trees.
+// inventoryModel is the reference model of an inventory. It answers each query by scanning all
+// documents, and uses no prefix trees.
 type twin struct {
 	customers []*inventory.Customer
 	blocks    []*inventory.ProtectedBlock
@@ -61,7 +64,7 @@ func (w *twin) documents() []inventory.Document {
 	return docs
 }
 
-// owner is the customer with the longest official prefix that holds a.
+// owner returns the customer with the longest official prefix that contains a.
 func (w *twin) owner(a netip.Addr) inventory.CustomerID {
 	var id inventory.CustomerID
 	best := -1
@@ -92,12 +95,13 @@ func (w *twin) protection() []netip.Prefix {
 	return all
 }
 
-// wanted is what a mitigation of c for the targets should act on.
+// shouldMitigate reports whether a mitigation of customer c for the targets should cover a.
 func (w *twin) wanted(c inventory.CustomerID, targets []netip.Prefix, a netip.Addr) bool {
 	return w.owner(a) == c && !w.protected(a) && slices.ContainsFunc(targets, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// fewest is the same space as the fewest CIDRs, by the set algebra of another library.
+// minimalCIDRs returns the addresses for which shouldMitigate is true as a minimal list of CIDRs.
+// It uses netipx, so that it is independent of the code under test.
 func (w *twin) fewest(t testing.TB, id inventory.CustomerID, targets []netip.Prefix) []netip.Prefix {
 	t.Helper()
 	type official struct {
@@ -137,8 +141,8 @@ func (w *twin) fewest(t testing.TB, id inventory.CustomerID, targets []netip.Pre
 	return set.Prefixes()
 }
 
-// randomTwin makes an inventory: customers nested up to three deep, links inside official space or beside it, with a
-// block or without, and blocks.
+// randomModel returns a random inventory with customers nested up to three deep, links inside or
+// outside their official prefixes, and up to two protected blocks.
 func randomTwin(r *rand.Rand, f flowspec.Family) *twin {
 	w := &twin{}
 	used := map[netip.Prefix]bool{}
@@ -171,7 +175,7 @@ func randomTwin(r *rand.Rand, f flowspec.Family) *twin {
 			grow(c.ID, c.Official[r.IntN(len(c.Official))], depth+1)
 		}
 	}
-	lo, hi := halvesOf(region(f)) // two families of customers that never overlap
+	lo, hi := halvesOf(region(f)) // two customer hierarchies that never overlap
 	grow("", lo, 0)
 	if r.IntN(2) == 0 {
 		grow("", hi, 0)
@@ -190,7 +194,8 @@ func halvesOf(p netip.Prefix) (lo, hi netip.Prefix) {
 	return lo, netip.PrefixFrom(netipx.PrefixLastIP(p), p.Bits()+1).Masked()
 }
 
-// randomTargets are one to three prefixes, mostly in somebody's official space.
+// randomTargets returns one to three prefixes. The first usually lies in a customer's official
+// prefix.
 func randomTargets(r *rand.Rand, w *twin, f flowspec.Family) []netip.Prefix {
 	var out []netip.Prefix
 	for range 1 + r.IntN(3)*r.IntN(2) {
@@ -207,7 +212,7 @@ func randomTargets(r *rand.Rand, w *twin, f flowspec.Family) []netip.Prefix {
 	return out
 }
 
-// shapeCase is a match, and what it takes in plain words.
+// matchCase is a match together with an independent predicate for the packets that it should match.
 type shapeCase struct {
 	match func(flowspec.Family) flowspec.Match
 	takes func(*flowspec.Packet) bool
@@ -232,8 +237,10 @@ func shapeCases(t testing.TB) []shapeCase {
 	}
 }
 
-// TestPropertyExemption draws random inventories, targets and packets and asks of each packet: is it acted on exactly
-// if it should be? Rules are judged as routers see them, decoded from their octets.
+// TestPropertyExemption checks, for random inventories, targets and packets, that a discard matches
+// a packet exactly if the reference model requires it. In particular it never matches protected or
+// foreign addresses. The rules are evaluated after encoding and decoding, as a router would receive
+// them.
 func TestPropertyExemption(t *testing.T) {
 	wantCases := 1_000_000
 	if testing.Short() {
@@ -289,7 +296,7 @@ func TestPropertyExemption(t *testing.T) {
 	}
 }
 
-// stateOf makes a State of the twin's documents.
+// stateOf returns a State with the model's documents and the given limit on destinations.
 func stateOf(t testing.TB, w *twin, maxPieces int) *policy.State {
 	t.Helper()
 	sg := inventory.DefaultSafeguards()
@@ -297,13 +304,13 @@ func stateOf(t testing.TB, w *twin, maxPieces int) *policy.State {
 	return stateUnder(t, w, sg)
 }
 
-// enforcers are the routers of a property test: one for rules, one for blackhole routes.
+// propertyRouters returns the routers of the property tests: one for FlowSpec and one for RTBH.
 func enforcers() []inventory.Document {
 	both := []flowspec.Family{flowspec.IPv4, flowspec.IPv6}
 	return []inventory.Document{router("edge-1", "edge", "127.0.0.11", 100_000, both...), blackholer("edge-2", "127.0.0.12", 100_000, both...)}
 }
 
-// stateUnder makes a State of the twin's documents under safeguards.
+// stateWithSafeguards returns a State with the model's documents, sg and propertyRouters.
 func stateUnder(t testing.TB, w *twin, sg *inventory.Safeguards) *policy.State {
 	t.Helper()
 	docs := append(append(w.documents(), sg), enforcers()...)
@@ -318,7 +325,7 @@ func stateUnder(t testing.TB, w *twin, sg *inventory.Safeguards) *policy.State {
 	return s
 }
 
-// checkRefusal holds a refusal against the twin: it must be true.
+// checkRefusal checks that the model confirms the reason for a refusal.
 func checkRefusal(t *testing.T, w *twin, targets []netip.Prefix, r reason.Reason) {
 	t.Helper()
 	first := targets[0]
@@ -327,7 +334,8 @@ func checkRefusal(t *testing.T, w *twin, targets []netip.Prefix, r reason.Reason
 		for _, p := range targets {
 			for a := p.Addr(); p.Contains(a); a = a.Next() {
 				if id := w.owner(a); r.Code == reason.NothingLeft && w.wanted(w.owner(first.Addr()), targets, a) && len(targets) == 1 && id != "" {
-					// The owner of a target is that of the most specific prefix that holds all of it.
+					// A target belongs to the owner of the most specific prefix that contains all
+					// of it.
 					if owner := ownerOf(w, first); owner == id {
 						t.Fatalf("targets %v: refused with %q, want no refusal because %s can be mitigated", targets, r.Text, a)
 					}
@@ -347,7 +355,7 @@ func checkRefusal(t *testing.T, w *twin, targets []netip.Prefix, r reason.Reason
 	}
 }
 
-// ownerOf is the customer with the longest official prefix that holds all of p.
+// ownerOf returns the customer with the longest official prefix that contains all of p.
 func ownerOf(w *twin, p netip.Prefix) inventory.CustomerID {
 	var id inventory.CustomerID
 	best := -1
@@ -361,7 +369,8 @@ func ownerOf(w *twin, p netip.Prefix) inventory.CustomerID {
 	return id
 }
 
-// checkPieces holds the destinations against the fewest CIDRs of the twin.
+// checkPieces checks that the destinations and unprotected prefixes of m together are the model's
+// minimal CIDRs, and that only the smallest of them were dropped.
 func checkPieces(t *testing.T, w *twin, m *policy.Mitigation) {
 	t.Helper()
 	want := w.fewest(t, m.Customer, m.Targets)
@@ -382,7 +391,7 @@ func checkPieces(t *testing.T, w *twin, m *policy.Mitigation) {
 	}
 }
 
-// overTheWire encodes rules and decodes them again.
+// overTheWire returns the matches of the rules after encoding them as NLRI and decoding them again.
 func overTheWire(t *testing.T, rules []flowspec.Rule) []flowspec.Match {
 	t.Helper()
 	var out []flowspec.Match
@@ -400,7 +409,8 @@ func overTheWire(t *testing.T, rules []flowspec.Rule) []flowspec.Match {
 	return out
 }
 
-// randomPacket goes to an address where something changes, or anywhere.
+// randomPacket returns a packet to a target, a destination of m, a protected prefix, an address at
+// the boundary of a destination, or any address of the region.
 func randomPacket(r *rand.Rand, w *twin, m *policy.Mitigation, f flowspec.Family) *flowspec.Packet {
 	var dst netip.Addr
 	edges := m.Cut.Pieces
@@ -431,8 +441,9 @@ func randomPacket(r *rand.Rand, w *twin, m *policy.Mitigation, f flowspec.Family
 	return p
 }
 
-// TestPropertyExemptionRTBH is TestPropertyExemption for blackhole routes: the routes that a speaker is told of take a
-// packet exactly if they should, none is shorter than the safeguards permit, and none is anything but a destination.
+// TestPropertyExemptionRTBH is TestPropertyExemption for RTBH routes. It checks that the speaker's
+// routes cover an address exactly if the model requires it, and that they respect the safeguards'
+// limits on prefix length and number.
 func TestPropertyExemptionRTBH(t *testing.T) {
 	const wantCases = 200_000
 	r := rand.New(rand.NewPCG(20260504, 3))
@@ -493,7 +504,8 @@ func TestPropertyExemptionRTBH(t *testing.T) {
 	}
 }
 
-// blackholesOf returns the destinations of the blackhole routes that a speaker is told of. There is nothing else.
+// blackholesOf returns the destinations of the speaker's routes. It fails the test unless all of
+// them are well-formed RTBH routes.
 func blackholesOf(t *testing.T, s *policy.State, sg *inventory.Safeguards, f flowspec.Family) []netip.Prefix {
 	t.Helper()
 	var out []netip.Prefix
@@ -512,9 +524,10 @@ func blackholesOf(t *testing.T, s *policy.State, sg *inventory.Safeguards, f flo
 	return out
 }
 
-// TestPropertyRecut adds and removes protection, links, nested customers and official space at random while
-// mitigations are active. No mitigation may ever act on an address that it did not act on before, nor on one that is
-// protected now; what it acted on and still may, it goes on to act on or lists as unprotected.
+// TestPropertyApplyNeverWidensMitigations randomly changes protected blocks, links, nested
+// customers and official prefixes while mitigations are active. It checks that no mitigation gains
+// an address or covers a protected one. An address that may still be mitigated must stay covered or
+// be listed as unprotected.
 func TestPropertyRecut(t *testing.T) {
 	r := rand.New(rand.NewPCG(20260504, 2))
 	var narrowed, ended, kept, applied, contradictory int
@@ -551,7 +564,7 @@ func TestPropertyRecut(t *testing.T) {
 					t.Fatalf("apply refused with %v, want success or Malformed", d.Verdict.Reason)
 				}
 				contradictory++
-				continue // the random change contradicts itself
+				continue // the random change made the inventory invalid
 			}
 			applied++
 			twinNow = next
@@ -575,19 +588,20 @@ func TestPropertyRecut(t *testing.T) {
 	}
 }
 
-// widelyBlackholing are safeguards under which a large part of the region can be blackholed.
+// wideRTBHSafeguards returns safeguards that permit blackholing a large part of the region.
 func widelyBlackholing(maxPieces int) *inventory.Safeguards {
 	sg := inventory.DefaultSafeguards()
 	sg.MaxPieces, sg.ShortestRTBHIPv4, sg.ShortestRTBHIPv6, sg.MaxRTBHRoutes = maxPieces, 28, 124, 64
 	return sg
 }
 
+// checkRecomputed checks a mitigation against the model and against its earlier version old.
 func checkRecut(t *testing.T, w *twin, old, now *policy.Mitigation) {
 	t.Helper()
 	acts := func(ps []netip.Prefix, a netip.Addr) bool {
 		return slices.ContainsFunc(ps, func(p netip.Prefix) bool { return p.Contains(a) })
 	}
-	var pieces, unprotected []netip.Prefix // of a mitigation that is over: none
+	var pieces, unprotected []netip.Prefix // both stay empty if the mitigation has ended
 	if now.Phase == policy.Active {
 		pieces, unprotected = now.Cut.Pieces, now.Cut.Unprotected
 		total := 0.0
@@ -596,7 +610,8 @@ func checkRecut(t *testing.T, w *twin, old, now *policy.Mitigation) {
 				total += float64(a.Rate)
 			}
 		}
-		if most := float64(now.Action.Rate) + float64(now.Action.Packets); total > most { // one of the two is 0
+		if most := float64(now.Action.Rate) + float64(now.Action.Packets); total > most {
+			// A limit has either a byte rate or a packet rate.
 			t.Fatalf("M%d: the rule rates sum to %v/s, want at most %v", now.ID, total, most)
 		}
 		if len(now.Rules) != len(pieces)*len(now.Variants) {
@@ -622,7 +637,7 @@ func checkRecut(t *testing.T, w *twin, old, now *policy.Mitigation) {
 	}
 }
 
-// change returns a copy of w with one thing changed.
+// mutateModel returns a copy of w with one random change.
 func change(r *rand.Rand, w *twin, f flowspec.Family) *twin {
 	next := &twin{}
 	for _, c := range w.customers {

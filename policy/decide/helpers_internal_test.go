@@ -16,7 +16,8 @@ func customerID(i int) inventory.CustomerID {
 	return inventory.CustomerID(fmt.Sprintf("customer%d", i))
 }
 
-// apply returns s after an entry with the changes, i seconds after the start.
+// apply returns the State after log entry i with the changes cs, which is dated i seconds after
+// start.
 func apply(t *testing.T, s *policy.State, i policy.Index, cs ...policy.Change) *policy.State {
 	t.Helper()
 	next, err := s.Apply(policy.Entry{Index: i, At: start().Add(time.Duration(i) * time.Second)}, cs)

@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestFinalizeBeginsAuditOnce: the audit chain begins with the first level that has one, unless it has begun.
+// TestFinalizeBeginsAuditOnce checks that finalizing to LevelMembers begins the audit chain, unless
+// it has begun already.
 func TestFinalizeBeginsAuditOnce(t *testing.T) {
 	t.Parallel()
 	finalize := &FinalizeRequest{Level: policy.LevelMembers}

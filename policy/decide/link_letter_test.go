@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// lettersDue are the letters that a request would queue, and who gets none.
+// lettersDue formats the customer emails that r would queue, followed by the reasons for skipped
+// customers.
 func lettersDue(w *world, r *decide.QueueLettersRequest) string {
 	var out []string
 	due, without := decide.LettersDue(w.s, r, links.DayOf(w.now))
@@ -24,7 +25,9 @@ func lettersDue(w *world, r *decide.QueueLettersRequest) string {
 	return strings.Join(append(out, without...), "; ")
 }
 
-// TestLetters goes the way of a customer from the first letter to the thanks, and to a relapse.
+// TestLettersDueThroughRenumbering checks which email is due as a customer renumbers away from its
+// link address: the first notice, reminders, the confirmation, and a new first notice if the link
+// sends traffic again.
 func TestLetters(t *testing.T) {
 	const linkA, linkC, noc, it = "203.0.113.4/30", "192.0.2.200/30", "noc@uni-a.example", "it@uni-a.example"
 	w := finalizedWorld(t)

@@ -19,10 +19,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// today is the day of noon.
+// today returns the day that contains noon.
 func today() links.Day { return links.DayOf(noon()) }
 
-// sends reports what links sent on a day; the others of the inventory did not.
+// linkReport returns the report for a completed day on which only the given links sent traffic.
 func sends(day links.Day, prefixes ...string) *decide.ReportLinksRequest {
 	r := links.Report{Day: day, Over: true}
 	for _, p := range pfxs(prefixes...) {
@@ -31,7 +31,7 @@ func sends(day links.Day, prefixes ...string) *decide.ReportLinksRequest {
 	return &decide.ReportLinksRequest{Report: r}
 }
 
-// linkStages are the links of the inventory, their blocks and how far they are.
+// linkStages formats each link of s with its stage, the date of that stage and its block.
 func linkStages(s *policy.State) []string {
 	var out []string
 	for l := range s.Links("") {
@@ -40,6 +40,8 @@ func linkStages(s *policy.State) []string {
 	return out
 }
 
+// TestLinkStagesAndUpstreamFilters checks how reports, plans and filters change the stage of each
+// link, also after a snapshot, and which prefixes count as filtered upstream.
 func TestLinks(t *testing.T) {
 	const linkA, linkC = "203.0.113.4/30", "192.0.2.200/30"
 	w := finalizedWorld(t)
@@ -84,7 +86,8 @@ func TestLinks(t *testing.T) {
 			}
 		}
 	}
-	// What is added to a block later is in no filter yet. What an inner block holds is in that of the outer one.
+	// A prefix that is added to a block later is not covered by its recorded filter. The prefixes
+	// of a nested block are covered by the outer block's filter.
 	more := &inventory.ProtectedBlock{Name: "lb-7", Kind: inventory.BlockLinks, Prefixes: pfxs("203.0.113.0/28", "198.51.100.252/30")}
 	inner := &inventory.ProtectedBlock{Name: "lb-8", Kind: inventory.BlockLinks, Prefixes: pfxs("203.0.113.4/30")}
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{more, inner}})
@@ -109,6 +112,8 @@ func TestLinks(t *testing.T) {
 	w.must(policy.Refused, reason.UnknownBlock, &decide.FilterLinksRequest{Block: "lb-7"})
 }
 
+// TestLinkRequests checks the reason code and text for valid and invalid link plans, filters and
+// reports.
 func TestLinkRequests(t *testing.T) {
 	plan := func(change func(*links.Plan)) *decide.PlanLinksRequest {
 		p := links.Plan{Customer: "uni-a", Owner: "Kim", Deadline: today() + 30, Notes: "called\ntwice", MovesTo: pfxs("198.51.100.10/32")}
@@ -160,7 +165,8 @@ func TestLinkRequests(t *testing.T) {
 	}
 }
 
-// TestLinksNeedLevel: older members would stop at all of this.
+// TestLinkRequestsNeedClusterLevel checks that link reports, plans and filters are refused at
+// LevelMembers, because older nodes would stop at their changes.
 func TestLinksNeedLevel(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMembers})
@@ -172,8 +178,9 @@ func TestLinksNeedLevel(t *testing.T) {
 	}
 }
 
-// TestPlansOutliveCustomers: where a customer moved to is its own business. A node that was restored from a snapshot agrees with the others,
-// whoever had the addresses before, and the plan of a customer that is gone can be taken back.
+// TestRemovedCustomersPlanDoesNotAffectOthers checks that the renumbering plan of a removed
+// customer does not restrict the next owner of its addresses, also after a snapshot, and that it
+// can still be deleted.
 func TestPlansOutliveCustomers(t *testing.T) {
 	holes := &inventory.Policy{Name: "rtbh", Priority: 99, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.RTBH}}
 	space := pfxs("100.64.0.0/24")
@@ -201,7 +208,8 @@ func TestPlansOutliveCustomers(t *testing.T) {
 	w.must(policy.Refused, reason.UnknownCustomer, plan("zeta"))
 }
 
-// TestMovedTo: no policy discards everything to where a customer sends from since it left the address of its link. People may, and are told.
+// TestPolicyDoesNotBlackholeRenumberedAddress checks that no policy blackholes the address to which
+// a customer moves from its link address. An operator may do so, and gets a warning.
 func TestMovedTo(t *testing.T) {
 	ladder := &inventory.Policy{
 		Name: "rtbh", Priority: 99, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.RTBH},
@@ -235,7 +243,8 @@ func TestMovedTo(t *testing.T) {
 		t.Errorf("M%d is at step %d, blocked by %v, want step 0 and MovesTo", id, m.Step, m.Blocked)
 	}
 
-	// A mark held nothing back there, so the step is taken for the rest.
+	// A mark filters nothing, so the mitigation can drop that address and escalate for the other
+	// target.
 	d = w.must(policy.Mitigated, reason.Mitigated, signal("d", 1, attack.VectorICMPFlood, pfxs("198.51.100.10/32", "198.51.100.30/32")))
 	id = d.Verdict.Mitigation
 	w.now = w.now.Add(2 * time.Minute)

@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// finalizedWorld is a world whose nodes all know what this version knows, with these documents as well.
+// finalizedWorld returns a world at LevelMax with baseDocs, to which docs are then applied.
 func finalizedWorld(t testing.TB, docs ...inventory.Document) *world {
 	t.Helper()
 	w := newWorld(t)
@@ -29,6 +29,8 @@ func joins(name string) *decide.JoinRequest {
 	return &decide.JoinRequest{Member: policy.Member{Name: name, RaftAddress: name + ":7500", APIAddress: name + ":7400"}}
 }
 
+// voters parses a list of node names. The suffix "*" marks the leader, and "-" a node that does not
+// respond.
 func voters(text string) (out []policy.Voter) {
 	for name := range strings.FieldsSeq(text) {
 		v := policy.Voter{Name: strings.TrimRight(name, "*-"), Answers: !strings.HasSuffix(name, "-"), Leads: strings.HasSuffix(name, "*")}
@@ -37,7 +39,9 @@ func voters(text string) (out []policy.Voter) {
 	return out
 }
 
-// TestLevel: what an older node would stop at is not decided before somebody says that there is none.
+// TestNewRequestsAreRefusedUntilFinalize checks that requests whose changes an older node cannot
+// read are refused until the cluster level is raised. The level can neither be lowered nor exceed
+// LevelMax.
 func TestLevel(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -60,13 +64,14 @@ func TestLevel(t *testing.T) {
 	}
 }
 
-// TestLevelOfFields: an older node stops at a field that it does not know, as it does at a change.
+// TestNewFieldsNeedClusterLevel checks that a request that sets a newer field is refused at the
+// first cluster level and accepted at LevelMax, because an older node stops at an unknown field.
 func TestLevelOfFields(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name string
 		req  decide.Request
-		is   bool // newer than the first level
+		is   bool // whether the request needs more than the first level
 	}{
 		{"safeguards as ever", &decide.ApplyRequest{Documents: guarded(func(d *inventory.Safeguards) { d.MaxPieces = 31 })}, false},
 		{"canary_time", &decide.ApplyRequest{Documents: guarded(func(d *inventory.Safeguards) { d.CanaryTime = time.Minute })}, true},
@@ -85,8 +90,8 @@ func TestLevelOfFields(t *testing.T) {
 	}
 }
 
-// TestLevelOfOrder: what awaits a second person stands in the log with its documents, and those with the fields that an older node does
-// not know.
+// TestPendingApplyNeedsLevelOfItsDocuments checks that an apply with a newer field is refused
+// instead of awaiting approval, because a pending apply is written to the log with its documents.
 func TestLevelOfOrder(t *testing.T) {
 	t.Parallel()
 	strict := func(d *inventory.Safeguards) { d.ApprovalAddresses = 10 }
@@ -99,6 +104,8 @@ func TestLevelOfOrder(t *testing.T) {
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: guarded(looser)})
 }
 
+// TestMemberJoin checks how members are recorded and joined: repeated requests, duplicate and
+// changed addresses, validation, the member limit and snapshots.
 func TestJoin(t *testing.T) {
 	t.Parallel()
 	w := finalizedWorld(t)
@@ -146,7 +153,8 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-// TestRemove: nobody removes the cluster's ability to decide.
+// TestRemoveMemberKeepsQuorum checks that a member is removed only if a majority of the remaining
+// voters responds, and that a removed member can join again.
 func TestRemove(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -188,7 +196,8 @@ func TestRemove(t *testing.T) {
 	}
 }
 
-// TestRemoveInARow: raft lets a removed member go a moment after the State, and until then it is no help to the others.
+// TestJustRemovedMemberDoesNotCountForQuorum checks that a removed member counts neither for the
+// quorum nor as a successor, although raft lists it as a voter for a moment longer.
 func TestRemoveInARow(t *testing.T) {
 	t.Parallel()
 	w := finalizedWorld(t)

@@ -15,7 +15,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// byLength is an order on packets of a length, which no known vector's rule has.
+// lengthRequest returns a manual discard that matches on packet length. No vector's rule does so,
+// which makes the match unusual and calls for a canary trial.
 func byLength(change ...func(*decide.StartRequest)) *decide.StartRequest {
 	r := discard("192.0.2.3/32")
 	r.Match = flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{
@@ -27,8 +28,9 @@ func byLength(change ...func(*decide.StartRequest)) *decide.StartRequest {
 	return r
 }
 
-// TestCanary: an unusual match by hand goes to one router first, and to all when that has accepted it; a plain one, one of a policy
-// and one that is ordered so go to all at once; when the first router's session ends it is withdrawn.
+// TestCanary checks that a manual rule with an unusual match goes to one canary router first. It
+// goes to all routers once the canary accepts it, and is withdrawn if the canary's session fails.
+// Plain rules, rules of policies and requests with AtOnce skip the trial.
 func TestCanary(t *testing.T) {
 	held := func(w *world) (out []string) {
 		for _, k := range w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld {
@@ -43,7 +45,7 @@ func TestCanary(t *testing.T) {
 		name string
 		req  decide.Request
 		docs []inventory.Document
-		held []string // routers that do not hear it yet
+		held []string // routers from which the rule is withheld
 	}{
 		{name: "plain", req: discard("192.0.2.3/32")},
 		{name: "a policy's", req: signal("a", 1, attack.VectorDNSAmplification, pfxs("192.0.2.3/32"))},
@@ -99,7 +101,8 @@ func TestCanary(t *testing.T) {
 	}
 }
 
-// TestCanaryThatEndsBefore: an order that lives for no longer than the trial would reach one router only, and says so.
+// TestNoteWarnsIfLifetimeEndsBeforeCanaryTrial checks that a mitigation that would expire during
+// its canary trial, and thus reach only one router, gets a warning.
 func TestCanaryThatEndsBefore(t *testing.T) {
 	for life, short := range map[time.Duration]bool{time.Minute: true, 2 * time.Minute: false} {
 		w := finalizedWorld(t)
@@ -110,7 +113,8 @@ func TestCanaryThatEndsBefore(t *testing.T) {
 	}
 }
 
-// TestCanaryConvicted: a router that answers an unusual rule with a NOTIFICATION, and so is found out by its speaker, ends the trial.
+// TestRuleQuarantineAtCanaryEndsMitigation checks that when a speaker reports that the canary
+// answered the rule with a NOTIFICATION, the mitigation ends and no rule is quarantined.
 func TestCanaryConvicted(t *testing.T) {
 	w := finalizedWorld(t)
 	w.must(policy.Mitigated, reason.Started, byLength())
@@ -123,8 +127,9 @@ func TestCanaryConvicted(t *testing.T) {
 	}
 }
 
-// TestCanaryWithoutVerdict: when nobody says how the first router accepts a rule, since it is down, full or gone, each other one has
-// its turn, and then the mitigation ends: no router ever has a rule that was not tried, and none is kept waiting for ever.
+// TestCanaryWithoutResultMovesToNextRouter checks that a trial without a result, for example
+// because the canary is down, full or removed, moves to each other router in turn. The mitigation
+// then ends, so that an untested rule neither reaches all routers nor waits forever.
 func TestCanaryWithoutVerdict(t *testing.T) {
 	for _, row := range []struct {
 		name  string
@@ -157,7 +162,8 @@ func TestCanaryWithoutVerdict(t *testing.T) {
 				w.node(func() {
 					d := w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 					expectText(t, d.Verdict.Reason, "1 trial at one router without a result")
-					w.must(policy.Observed, reason.NothingToDo, &decide.CanaryRequest{ID: 1, Router: name, Accepted: true}) // too late
+					// The result arrives after the trial has moved on.
+					w.must(policy.Observed, reason.NothingToDo, &decide.CanaryRequest{ID: 1, Router: name, Accepted: true})
 				})
 			}
 			m := w.mitigation(1)
@@ -169,7 +175,8 @@ func TestCanaryWithoutVerdict(t *testing.T) {
 	}
 }
 
-// TestCanaryApprovedLater: the time for a trial begins with the approval, not with the order.
+// TestCanaryTrialStartsAtApproval checks that the deadline of a trial is counted from the approval,
+// not from the request.
 func TestCanaryApprovedLater(t *testing.T) {
 	w := finalizedWorld(t, guarded(func(d *inventory.Safeguards) { d.ApprovalAddresses = 1 })...)
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, byLength(func(r *decide.StartRequest) { r.Targets = pfxs("192.0.2.0/28") }))
@@ -180,8 +187,9 @@ func TestCanaryApprovedLater(t *testing.T) {
 	}
 }
 
-// TestCanaryLeavesTheWeaker: what an unusual order is to take the place of stays until the first router has accepted the order, and
-// policies answer attacks meanwhile as if it were not there; an approval later makes no difference.
+// TestWeakerMitigationStaysDuringCanaryTrial checks that the rate limits that a manual discard
+// supersedes stay until the canary accepts the discard, and that policies can start further ones
+// meanwhile. This also holds if the discard needs approval first.
 func TestCanaryLeavesTheWeaker(t *testing.T) {
 	long := func(s *attack.Signal) { s.PacketLengths = []flowspec.Range{{Lo: 468, Hi: 468}} }
 	for _, approved := range []bool{false, true} {
@@ -211,10 +219,11 @@ func TestCanaryLeavesTheWeaker(t *testing.T) {
 	}
 }
 
-// TestCanaryCountsTheWeaker: what stays during the trial counts during the trial, when the order is given and when it is approved.
+// TestReplacedMitigationUsesQuotaDuringTrial checks that a mitigation that stays until a canary
+// trial ends still counts toward the customer's quota, both at the request and at its approval.
 func TestCanaryCountsTheWeaker(t *testing.T) {
 	long := func(s *attack.Signal) { s.PacketLengths = []flowspec.Range{{Lo: 468, Hi: 468}} }
-	weaker := func(w *world) { // solo-c may have two
+	weaker := func(w *world) { // fills solo-c's quota of two
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, pfxs("192.0.2.3/32"), long))
 		w.must(policy.Mitigated, reason.Started, discard("192.0.2.99/32"))
 	}
@@ -228,15 +237,15 @@ func TestCanaryCountsTheWeaker(t *testing.T) {
 	expectText(t, w.must(policy.Mitigated, reason.Started, order("ordered by operator/alice")).Verdict.Reason, "takes the place of M1")
 
 	strict := inventory.DefaultSafeguards()
-	strict.ApprovalAddresses = 3 // of which a discard takes two for each address
+	strict.ApprovalAddresses = 3 // a discard counts twice for each address
 	w = finalizedWorld(t, without([]string{"floods"}, floods, strict)...)
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, order(""))
 	weaker(w)
 	w.as("operator/bob").must(policy.Refused, reason.CustomerQuota, &decide.ApproveRequest{Mitigation: 1})
 }
 
-// TestCanaryOfOneRule: a second order with the same rule does not send it to all routers untried, and each of the two has its first
-// router; only where an order that is not on trial has the rule is it no new one.
+// TestSecondRequestForRuleDoesNotSkipCanary checks that when two mitigations share a rule, only
+// their canaries receive it. It goes to all routers only if one of them is not on trial.
 func TestCanaryOfOneRule(t *testing.T) {
 	again := func(groups []string, atOnce string) *decide.StartRequest {
 		return byLength(func(r *decide.StartRequest) {
@@ -271,8 +280,8 @@ func TestCanaryOfOneRule(t *testing.T) {
 	}
 }
 
-// TestCanaryThenAtOnce: an order that is tried at one router goes to all when it is given again for all at once, as its note says,
-// and takes the place of what it is to take the place of.
+// TestRepeatingRequestAtOnceEndsCanaryTrial checks that repeating a request with AtOnce sends the
+// existing mitigation to all routers, instead of starting a second one.
 func TestCanaryThenAtOnce(t *testing.T) {
 	w := finalizedWorld(t)
 	w.must(policy.Mitigated, reason.Started, byLength())

@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// holds is the world of overTransit, whose provider is asked since one minute past noon.
+// holdingWorld returns a transitWorld in which M1 escalated to its upstream blackhole at 12:01.
 func holds(t testing.TB, p *inventory.Policy) *world {
 	t.Helper()
 	w := overTransit(t, p)
@@ -23,7 +23,8 @@ func holds(t testing.TB, p *inventory.Policy) *world {
 	return w
 }
 
-// expectHold fails unless M1 asks its provider until then.
+// expectHold checks that one upstream blackhole route is announced, that the hold of M1 ends at
+// until, and that M1 does not expire earlier. It returns M1.
 func (w *world) expectHold(until time.Time) *policy.Mitigation {
 	w.t.Helper()
 	m := w.mitigation(1)
@@ -33,7 +34,8 @@ func (w *world) expectHold(until time.Time) *policy.Mitigation {
 	return m
 }
 
-// expireAt looks at what is due, just before a time and then.
+// expireAt checks that nothing expires one nanosecond before at, and that something expires at that
+// time. It leaves the clock there.
 func (w *world) expireAt(at time.Time) {
 	w.t.Helper()
 	w.now = at.Add(-1)
@@ -42,8 +44,9 @@ func (w *world) expireAt(at time.Time) {
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 }
 
-// TestHoldOutlivesSilence: neither an end that a detector reports nor silence ends what a provider discards. It holds for 30 minutes, over its
-// lifetime and without any quiet time, and ends like any other after the probe.
+// TestUpstreamHoldOutlastsAttackEndAndSilence checks that neither a reported end nor missing
+// reports lift an upstream blackhole. It is held for 30 minutes, even beyond the lifetime and
+// without a hold-down time, and the mitigation ends normally after the probe.
 func TestHoldOutlivesSilence(t *testing.T) {
 	begun, lifted := noon().Add(time.Minute), noon().Add(31*time.Minute)
 	t.Run("end", func(t *testing.T) {
@@ -99,8 +102,9 @@ func TestHoldOutlivesSilence(t *testing.T) {
 	})
 }
 
-// TestHoldDoubles: each time that the link is full again within the probe and the attack is reported, the step is taken again at once and holds
-// twice as long, as far as the lifetime may be.
+// TestUpstreamHoldDoublesAfterFailedProbe checks that if the attack fills the circuit again during
+// the probe, the blackhole returns immediately with twice the hold time. The hold and the probe
+// together never exceed max_lifetime.
 func TestHoldDoubles(t *testing.T) {
 	for _, ended := range []bool{true, false} {
 		sg := inventory.DefaultSafeguards()
@@ -127,7 +131,8 @@ func TestHoldDoubles(t *testing.T) {
 	}
 }
 
-// TestHoldBeginsAnew: an attack that fills the link only after the probe was not what the step was for.
+// TestUpstreamHoldResetsAfterQuietProbe checks that the hold time is 30 minutes again, not doubled,
+// if the circuit fills only after the probe has ended.
 func TestHoldBeginsAnew(t *testing.T) {
 	w := holds(t, upstreamLast())
 	w.expireAt(noon().Add(31 * time.Minute))
@@ -136,8 +141,9 @@ func TestHoldBeginsAnew(t *testing.T) {
 	w.expectHold(w.now.Add(30 * time.Minute))
 }
 
-// TestTargetsChangeDuringTheHold: what a detector still sees of an attack that a provider discards proves nothing. Fewer targets change
-// nothing, and more of them are another mitigation, beside which the first one holds.
+// TestTargetsChangeDuringTheHold checks that a report with fewer targets does not narrow an
+// upstream blackhole, because the provider hides the traffic from the detector. A report with more
+// targets starts a second mitigation, and the first keeps its hold.
 func TestTargetsChangeDuringTheHold(t *testing.T) {
 	one, all := pfxs("198.51.100.7/32"), pfxs("198.51.100.7/32", "198.51.100.20/32", "198.51.100.40/32")
 	begin := func(t *testing.T, targets []netip.Prefix, others ...*decide.SignalRequest) *world {
@@ -203,25 +209,27 @@ func TestTargetsChangeDuringTheHold(t *testing.T) {
 	})
 }
 
-// TestOrderIsNotProbed: what somebody ordered by hand is there until its lifetime is over.
+// TestManualUpstreamBlackholeIsNotProbed checks that a manual upstream blackhole stays unchanged
+// until its lifetime ends.
 func TestOrderIsNotProbed(t *testing.T) {
 	w := overTransit(t, upstreamLast())
 	w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.9/32"), Action: attack.AskUpstream("transit-a"), Lifetime: 2 * time.Hour})
-	w.expireAt(noon().Add(10 * time.Minute)) // M1
+	w.expireAt(noon().Add(10 * time.Minute)) // M1 expires
 	w.expireAt(noon().Add(2 * time.Hour))
 	if m := w.mitigation(2); m.End != policy.EndExpired || len(m.History) != 0 {
 		t.Errorf("M2: End = %q at %s after %d events, want EndExpired and no events", m.End, m.EndedAt, len(m.History))
 	}
 }
 
-// TestPeopleDuringTheHold: a mitigation that holds is extended, changed and withdrawn like any other.
+// TestOperatorRequestsDuringUpstreamHold checks that a mitigation can be extended, shortened,
+// changed and withdrawn during its hold, whether or not the attack has ended.
 func TestPeopleDuringTheHold(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		req   decide.Request
 		text  string
-		asked int           // of how many addresses the provider is asked then
-		until time.Duration // from now until M1 ends, if nothing else happens
+		asked int           // expected number of upstream routes afterwards
+		until time.Duration // expected remaining lifetime of M1; 0 skips the check
 	}{
 		{"longer", &decide.ExtendRequest{ID: 1, Lifetime: 3 * time.Hour}, "at the latest; it asks upstream transit-a: it holds until 2026-05-04T12:31:00Z", 1, 3 * time.Hour},
 		{"shorter than the hold", &decide.ExtendRequest{ID: 1, Lifetime: 10 * time.Minute}, "M1 now ends in 10m", 1, 10 * time.Minute},
@@ -245,7 +253,8 @@ func TestPeopleDuringTheHold(t *testing.T) {
 	}
 }
 
-// TestBreakGlassBoundsTheHold: a step that nobody approved holds no longer than the safeguards say of it.
+// TestBreakGlassBoundsTheHold checks that the hold of an upstream step that bypassed its approval
+// does not extend the mitigation beyond BreakGlassUntil.
 func TestBreakGlassBoundsTheHold(t *testing.T) {
 	p := upstreamLast()
 	p.Ladder[1].Mode = inventory.ModeApprove
@@ -261,7 +270,8 @@ func TestBreakGlassBoundsTheHold(t *testing.T) {
 	}
 }
 
-// TestApprovalComesTooLate: a question says what the step is for, and nobody gives up an address once the link is free.
+// TestUpstreamStepApprovalNeedsFullCircuit checks that the request for approval states the
+// circuit's load, and that the approval is refused while the circuit is no longer full.
 func TestApprovalComesTooLate(t *testing.T) {
 	p := upstreamLast()
 	p.Ladder[1].Mode = inventory.ModeApprove
@@ -278,7 +288,8 @@ func TestApprovalComesTooLate(t *testing.T) {
 	w.must(policy.Mitigated, reason.Approved, r)
 }
 
-// TestApprovalsInARow: what was measured before the first address was given up, a minute ago or not at all does not refuse the next one.
+// TestConsecutiveUpstreamApprovalsAreAccepted checks that several upstream steps can be approved in
+// a row, although the load was measured a minute ago, before the first blackhole, or not at all.
 func TestApprovalsInARow(t *testing.T) {
 	p := upstreamLast()
 	p.Ladder[1].Mode = inventory.ModeApprove
@@ -297,7 +308,8 @@ func TestApprovalsInARow(t *testing.T) {
 	}
 }
 
-// TestApprovedStepComesBack: nobody has to be woken for a step that was approved for the same attack before.
+// TestApprovedStepResumesAfterFailedProbe checks that an upstream step that was approved once needs
+// no second approval when the same attack fills the circuit during the probe.
 func TestApprovedStepComesBack(t *testing.T) {
 	p := upstreamLast()
 	p.Ladder[1].Mode = inventory.ModeApprove
@@ -311,7 +323,8 @@ func TestApprovedStepComesBack(t *testing.T) {
 	w.expectHold(w.now.Add(time.Hour))
 }
 
-// TestNoProbeWhileFrozen: a frozen cluster would not take the step again.
+// TestNoProbeWhileFrozen checks that a freeze postpones the probe, because a frozen cluster could
+// not restore the blackhole.
 func TestNoProbeWhileFrozen(t *testing.T) {
 	w := holds(t, upstreamLast())
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
@@ -330,7 +343,6 @@ func TestNoProbeWhileFrozen(t *testing.T) {
 	w.expectPhase(policy.Ending, 2)
 }
 
-// TestHoldIsKept: a node that starts from a snapshot knows of the hold.
 func TestHoldIsKept(t *testing.T) {
 	w := holds(t, upstreamLast())
 	restored, err := policy.Restore(func(yield func(policy.Record, error) bool) {
@@ -349,7 +361,8 @@ func TestHoldIsKept(t *testing.T) {
 	}
 }
 
-// TestCutDuringAProbe: a mitigation that does nothing for a probe goes on doing nothing when documents change what it may act on.
+// TestApplyDuringProbeAnnouncesNothing checks that a mitigation without routes during its probe
+// stays without routes when an apply recomputes it, and resumes with the reduced destinations.
 func TestCutDuringAProbe(t *testing.T) {
 	w := finalizedWorld(t, append(append(stock(), transits()...), upstreamOnly())...)
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.7/32", "198.51.100.20/32")))

@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestUpstreamStepKeepsEdgeRules: the edge rules stay through the step and its probe, follow the inventory, and end with the mitigation.
+// TestUpstreamStepKeepsEdgeRules checks that the FlowSpec rules on our own routers stay during an
+// upstream blackhole and its probe, follow inventory changes, and end with the mitigation.
 func TestUpstreamStepKeepsEdgeRules(t *testing.T) {
 	const edgeRule = "dst 198.51.100.4/30 proto udp => discard"
 	apply := func(w *world, c inventory.Customer) {
@@ -52,7 +53,8 @@ func TestUpstreamStepKeepsEdgeRules(t *testing.T) {
 	}
 }
 
-// TestBlackholesStopWithoutRelief: after two that leave the circuit full there is no third, until it has had room again.
+// TestBlackholesStopWithoutRelief checks that after two upstream blackholes have left the circuit
+// full, no third follows until the circuit has had free capacity again.
 func TestBlackholesStopWithoutRelief(t *testing.T) {
 	w := overTransit(t, upstreamLast())
 	for host := range 3 {

@@ -19,7 +19,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// ladder is a policy for DNS amplification that limits the rate, discards after two minutes and blackholes after five.
+// ladderPolicy returns a policy for DNS amplification that first rate-limits, discards after two
+// minutes and blackholes after five.
 func ladder() *inventory.Policy {
 	return &inventory.Policy{
 		Name: "steps", Priority: 20, Vectors: []attack.Vector{dns}, Lifetime: 30 * time.Minute, Groups: []string{"edge"},
@@ -31,7 +32,8 @@ func ladder() *inventory.Policy {
 	}
 }
 
-// onLadder is a world with that policy and a router for its last step, and an attack on one host since noon.
+// ladderWorld returns a world with ladderPolicy and an RTBH router, in which M1 has mitigated an
+// attack on one host since noon.
 func onLadder(t testing.TB, docs ...inventory.Document) *world {
 	t.Helper()
 	docs = append(docs, ladder(), blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4))
@@ -42,12 +44,14 @@ func onLadder(t testing.TB, docs ...inventory.Document) *world {
 
 func sure(c float64) func(*attack.Signal) { return func(s *attack.Signal) { s.Confidence = c } }
 
-// outlasts is the leader's request for M1, whose attack was reported so long ago.
+// escalateM1 returns the leader's escalation request for M1, whose attack was last reported at the
+// given age and confidence.
 func (w *world) outlasts(ago time.Duration, confidence float64) *decide.EscalateRequest {
 	return &decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 1, At: w.now.Add(-ago), Confidence: confidence}}}
 }
 
-// TestLadder climbs a ladder and looks at what routers hear at each step.
+// TestEscalationStepsChangeAnnouncedRoutes checks that each escalation step happens exactly when it
+// is due, replaces the routes, is recorded in the history, and leaves the lifetime unchanged.
 func TestLadder(t *testing.T) {
 	w := onLadder(t)
 	heard := func() string {
@@ -90,7 +94,8 @@ func TestLadder(t *testing.T) {
 	}
 }
 
-// TestStepStays: what a step needs, and that its want is noted once.
+// TestEscalationStepPreconditions checks that a due step needs a recent report, enough confidence,
+// a router and an active mitigation. A refusal is recorded only once.
 func TestStepStays(t *testing.T) {
 	rows := []struct {
 		name       string
@@ -98,7 +103,7 @@ func TestStepStays(t *testing.T) {
 		before     func(w *world)
 		ago        time.Duration
 		confidence float64
-		code       reason.Code // of the refusal; empty: there is not even one
+		code       reason.Code // expected Blocked.Code; empty if nothing is recorded
 		text       string
 	}{
 		{name: "not reported lately", ago: policy.EscalationFreshness + 1, confidence: 1},
@@ -144,8 +149,8 @@ func TestStepStays(t *testing.T) {
 	}
 }
 
-// TestSilenceTakesNoStep: a detector that reports an attack once and then falls silent never climbs, however short a step
-// is; one that reports again does.
+// TestEscalationNeedsSecondReport checks that a mitigation does not escalate on the report that
+// started it, however short the step is, but does on a later one.
 func TestSilenceTakesNoStep(t *testing.T) {
 	quick := ladder()
 	quick.Name, quick.Priority = "quick", 30
@@ -156,12 +161,13 @@ func TestSilenceTakesNoStep(t *testing.T) {
 	w.must(policy.Mitigated, reason.Escalated, w.outlasts(time.Minute-1, 1))
 }
 
-// TestOrdersTakeNoStep: what an operator started stays as it was ordered.
+// TestManualMitigationDoesNotEscalate checks that an operator's mitigation never escalates, even if
+// its record has escalation steps.
 func TestOrdersTakeNoStep(t *testing.T) {
 	w := onLadder(t)
 	w.must(policy.Mitigated, reason.Started, limit(1e6, "198.51.100.9/32"))
 	order := *w.mitigation(2)
-	order.Ladder = ladder().Ladder // not what Decide makes
+	order.Ladder = ladder().Ladder // Decide never produces such a record
 	w.index++
 	w.s, _ = w.s.Apply(policy.Entry{Index: w.index, At: w.now}, []policy.Change{&policy.PutMitigation{Mitigation: &order}})
 	w.now = noon().Add(10 * time.Minute)
@@ -171,8 +177,8 @@ func TestOrdersTakeNoStep(t *testing.T) {
 	}
 }
 
-// TestFurtherAttackAtALaterStep: another attack on what is discarded by now joins it, and does not ask for a rate limit
-// that would come before.
+// TestNewAttackMergesIntoEscalatedMitigation checks that another attack on the same target joins an
+// escalated mitigation, instead of starting a rate limit that would shadow it.
 func TestFurtherAttackAtALaterStep(t *testing.T) {
 	w := onLadder(t)
 	for i, at := range []time.Duration{2 * time.Minute, 5 * time.Minute} {
@@ -186,7 +192,8 @@ func TestFurtherAttackAtALaterStep(t *testing.T) {
 	}
 }
 
-// TestLaterPolicyChangesNoStep: the ladder is that of the start.
+// TestPolicyChangeKeepsStepsOfActiveMitigation checks that a mitigation follows the escalation
+// steps that its policy had when it started.
 func TestLaterPolicyChangesNoStep(t *testing.T) {
 	w := onLadder(t)
 	changed := ladder()
@@ -246,8 +253,9 @@ func TestLadderViolations(t *testing.T) {
 	}
 }
 
-// TestPropertyStepsActOnNothingElse changes the inventory at random while mitigations climb their ladders, and holds
-// each against the twin: no step ever acts on an address that was not acted on before, nor on one that is protected.
+// TestPropertyEscalationNeverWidensMitigations changes the inventory at random while mitigations
+// escalate. It checks against the reference model that no step covers a new address or a protected
+// one.
 func TestPropertyStepsActOnNothingElse(t *testing.T) {
 	r := rand.New(rand.NewPCG(20260504, 4))
 	var steps, refused, blackholed int
@@ -305,7 +313,8 @@ func TestPropertyStepsActOnNothingElse(t *testing.T) {
 	}
 }
 
-// checkRoutes fails if anything that is announced acts on protected space, or on space of nobody.
+// checkRoutes checks that no announced route covers a protected address or one that belongs to no
+// customer.
 func checkRoutes(t *testing.T, w *twin, s *policy.State) {
 	t.Helper()
 	for _, r := range s.Routes() {
@@ -318,7 +327,8 @@ func checkRoutes(t *testing.T, w *twin, s *policy.State) {
 	}
 }
 
-// TestHistoryIsBounded: beyond the bound the further causes go first.
+// TestHistoryIsBounded checks that a full history drops its oldest merge events first, and keeps
+// the escalation.
 func TestHistoryIsBounded(t *testing.T) {
 	w := onLadder(t)
 	w.now = noon().Add(2 * time.Minute)
@@ -343,7 +353,8 @@ func TestHistoryIsBounded(t *testing.T) {
 	}
 }
 
-// TestHistoryTells: the story of a mitigation says what the detectors stated, who joined and left, and why a step was taken.
+// TestHistoryRecordsCausesAndEscalation checks that a mitigation's reason and history record the
+// reported rates, the attacks that joined and ended, and the confidence for an escalation.
 func TestHistoryTells(t *testing.T) {
 	w := onLadder(t)
 	host := pfxs("198.51.100.8/32")
@@ -376,7 +387,7 @@ func TestHistoryTells(t *testing.T) {
 	}
 }
 
-// stepCases are those of steps.
+// stepCases returns the reason cases for escalation steps and approvals.
 func stepCases() []reasonCase {
 	hesitant := ladder()
 	hesitant.Ladder = hesitant.Ladder[:2]

@@ -11,13 +11,14 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestNarrowsWithoutRoom: what is wide narrows although a limit is exceeded, as long as that takes no more rules.
+// TestNarrowingIsAllowedAboveLimits checks that a mitigation narrows even while a router, customer
+// or policy limit is exceeded, provided that it needs no additional rules.
 func TestNarrowsWithoutRoom(t *testing.T) {
 	one, two := []string{"100.64.0.1/32", "100.64.0.1/32"}, []string{"100.64.0.1/32", "100.64.0.200/32"}
 	for _, row := range []struct {
 		name  string
 		lower func(inventory.Document)
-		left  []string // what the attacks that go on report
+		left  []string // targets of the two attacks that continue
 		code  reason.Code
 	}{
 		{"a router has more rules than it may", func(d inventory.Document) {

@@ -11,7 +11,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestProbeGoesOn: whatever happens to M1 during its probe, the provider is asked again when the link fills, at once and for twice as long.
+// TestProbeSurvivesChangesToMitigation checks that the upstream blackhole of M1 returns
+// immediately, with twice the hold time, if the circuit fills during the probe. Aggregation,
+// applies and a moving attack must not prevent that.
 func TestProbeGoesOn(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	joins, approves := upstreamLast(), upstreamOnly()
@@ -31,7 +33,7 @@ func TestProbeGoesOn(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		p    *inventory.Policy
-		then func(w *world) // a minute after the probe began
+		then func(w *world) // runs one minute into the probe
 	}{
 		{"a neighbour is attacked, and the policy joins targets", joins, func(w *world) {
 			w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.6/32")))
@@ -54,7 +56,8 @@ func TestProbeGoesOn(t *testing.T) {
 			w.as(detector).must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 2, dns, pfxs("192.0.2.7/32")))
 			w.as(bob).must(policy.Mitigated, reason.Approved, approve(2))
 			w.as(detector).must(policy.Merged, reason.Revived, signal("a", 3, dns, host))
-			w.now = w.now.Add(10 * time.Second) // the provider is asked for M2, too, and the link has to show that
+			// The load must be measured after M2's blackhole has taken effect.
+			w.now = w.now.Add(10 * time.Second)
 		}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -80,7 +83,8 @@ func TestProbeGoesOn(t *testing.T) {
 	}
 }
 
-// TestStepBackIsNoProbe: when a document says that a provider cannot be asked any more, the hold is over together with the step.
+// TestDeletingUpstreamEndsHoldWithoutProbe checks that when an upstream is deleted, the mitigation
+// returns to its previous step and normal lifetime, without a probe or a doubled hold.
 func TestStepBackIsNoProbe(t *testing.T) {
 	remove := func(w *world, phase policy.Phase) {
 		w.t.Helper()
@@ -123,14 +127,16 @@ func TestStepBackIsNoProbe(t *testing.T) {
 	})
 }
 
-// upstreamOnly is a policy that does nothing but ask transit-a, when a second person approves it.
+// upstreamOnlyPolicy returns a policy whose only action is a blackhole at transit-a, which needs
+// approval.
 func upstreamOnly() *inventory.Policy {
 	p := upstreamLast()
 	p.Ladder, p.Action, p.Mode = nil, attack.AskUpstream("transit-a"), inventory.ModeApprove
 	return p
 }
 
-// TestProbeWithoutAStepBefore: there is nothing to go back to, so during the probe nothing is done, and the mitigation is not over.
+// TestProbeOfUpstreamOnlyPolicy checks that a mitigation without an earlier step stays active
+// without routes during its probe, and how it resumes or ends afterwards.
 func TestProbeWithoutAStepBefore(t *testing.T) {
 	begin := func(t *testing.T) *world {
 		w := finalizedWorld(t, append(append(stock(), transits()...), upstreamOnly())...)
@@ -183,7 +189,8 @@ func TestProbeWithoutAStepBefore(t *testing.T) {
 	})
 }
 
-// refuseStep has M1 ask transit-a again, which takes no more routes than an operator asks it for by then.
+// refuseStep makes the upstream step of M1 fail. It limits transit-a to one route, uses that route
+// for a manual blackhole, and then tries to escalate M1.
 func (w *world) refuseStep() {
 	w.t.Helper()
 	a, ok := transits()[1].(*inventory.Upstream)
@@ -200,7 +207,8 @@ func (w *world) refuseStep() {
 	}
 }
 
-// TestEndTellsOfRefusedStep: the end says why the provider was not asked again, and not that the link had room.
+// TestEndNoteExplainsRefusedStepAfterProbe checks that if the upstream step was refused during the
+// probe, the end note reports that refusal instead of a circuit with free capacity.
 func TestEndTellsOfRefusedStep(t *testing.T) {
 	w := holds(t, upstreamLast())
 	w.expireAt(noon().Add(31 * time.Minute))

@@ -18,14 +18,16 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// quietly is the policy of ladder with a quiet time of four minutes.
+// holdDownPolicy returns ladderPolicy with a hold-down time (Quiet) of four minutes and a lifetime
+// of one hour.
 func quietly(relax inventory.Relax) *inventory.Policy {
 	p := ladder()
 	p.Quiet, p.Relax, p.Lifetime = 4*time.Minute, relax, time.Hour
 	return p
 }
 
-// quiet is a world with that policy, and an attack on one host since noon.
+// holdDownWorld returns a world with the policy p, in which M1 has mitigated an attack on one host
+// since noon.
 func quiet(t testing.TB, p *inventory.Policy) *world {
 	t.Helper()
 	w := newWorld(t, append(stock(), p, blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)
@@ -33,6 +35,7 @@ func quiet(t testing.TB, p *inventory.Policy) *world {
 	return w
 }
 
+// expectPhase checks the phase of M1 and the total number of announced routes, and returns M1.
 func (w *world) expectPhase(want policy.Phase, routes int) *policy.Mitigation {
 	w.t.Helper()
 	m := w.mitigation(1)
@@ -51,7 +54,7 @@ func TestQuietTime(t *testing.T) {
 	rules := len(w.mitigation(1).Rules)
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32")))
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
-	w.expectPhase(policy.Active, rules) // not the last cause
+	w.expectPhase(policy.Active, rules) // attack b continues
 	w.now = noon().Add(time.Minute)
 	d := w.must(policy.Ended, reason.AttackOver, end("b", 2))
 	expectText(t, d.Verdict.Reason, "M1 stays announced for a hold-down time of 4m")
@@ -68,7 +71,9 @@ func TestQuietTime(t *testing.T) {
 	}
 }
 
-// TestPulses: an attack that comes and goes does not flap, and each pulse lengthens what its mitigation waits for the next.
+// TestPulsingAttackDoublesHoldDown checks that a recurring attack revives its mitigation instead of
+// starting a new one, and that each pulse doubles the hold-down time, up to eight times its initial
+// value.
 func TestPulses(t *testing.T) {
 	w := quiet(t, quietly(inventory.RelaxNever))
 	var got []time.Duration
@@ -92,7 +97,8 @@ func TestPulses(t *testing.T) {
 	}
 }
 
-// TestOnlyTheSameAttackRevives: what the ending mitigation does not do for a new attack is done by a new one.
+// TestOnlyTheSameAttackRevives checks that a signal revives a mitigation in its hold-down time only
+// if the target and vector are the same. Otherwise it starts a new one.
 func TestOnlyTheSameAttackRevives(t *testing.T) {
 	for _, row := range []struct {
 		name string
@@ -114,7 +120,8 @@ func TestOnlyTheSameAttackRevives(t *testing.T) {
 	}
 }
 
-// TestLifetimeBoundsQuiet: a quiet time never outlives the lifetime, and an operator can end it.
+// TestLifetimeCapsHoldDown checks that the hold-down time ends with the lifetime at the latest, is
+// not renewed, and can be ended by a withdrawal.
 func TestLifetimeBoundsQuiet(t *testing.T) {
 	p := quietly(inventory.RelaxNever)
 	p.Lifetime = 5 * time.Minute
@@ -135,7 +142,8 @@ func TestLifetimeBoundsQuiet(t *testing.T) {
 	}
 }
 
-// TestRelax climbs to the blackhole and comes down again step by step, with an attack that comes back in between.
+// TestRelaxDeescalatesOneStepPerHoldDown checks that with relax: auto, a mitigation goes back one
+// step after each hold-down time, and can escalate again if the attack returns in between.
 func TestRelax(t *testing.T) {
 	w := quiet(t, quietly(inventory.RelaxAuto))
 	pass := func(d time.Duration) { w.now = w.now.Add(d) }
@@ -158,7 +166,7 @@ func TestRelax(t *testing.T) {
 	if m := w.expectPhase(policy.Active, 2); m.Step != 1 || m.Rules[0].Actions[0] != flowspec.Discard() {
 		t.Fatalf("revived at step %d with %s, want step 1 with a discard", m.Step, m.Rules[0])
 	}
-	pass(3 * time.Minute) // it can climb again
+	pass(3 * time.Minute) // the blackhole step is due again
 	w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 1))
 	w.must(policy.Ended, reason.AttackOver, end("a", 4))
 	down(8*time.Minute, 1, attack.Discard)
@@ -176,7 +184,8 @@ func TestRelax(t *testing.T) {
 	}
 }
 
-// TestRelaxThatWouldShield: a step down that would let through what another mitigation discards is not taken.
+// TestRelaxIsRefusedIfItShadowsDiscard checks that a mitigation ends instead of de-escalating to a
+// rate limit that would shadow another mitigation's discard.
 func TestRelaxThatWouldShield(t *testing.T) {
 	p := quietly(inventory.RelaxAuto)
 	p.Ladder = p.Ladder[:2]
@@ -216,9 +225,9 @@ func TestQuietViolations(t *testing.T) {
 	}
 }
 
-// TestPropertyEndingEnds lets random attacks start, pulse, climb and stop, and holds after every step: what has no
-// attack left is gone within its bound, nothing outlives its lifetime, routes are those of what is announced, and the
-// state that is restored from its records is the same.
+// TestPropertyMitigationsEndAfterTheirAttacks lets random attacks start, pulse, escalate and end,
+// and calls checkEnding after each step. Two hours after the last attack, no mitigation may be
+// left.
 func TestPropertyEndingEnds(t *testing.T) {
 	r := rand.New(rand.NewPCG(20260504, 5))
 	var revived, relaxed, ended int
@@ -260,7 +269,7 @@ func TestPropertyEndingEnds(t *testing.T) {
 			seq++
 			w.decide(end(id, seq))
 		}
-		for range 4 { // the longest ladder down
+		for range 4 { // enough hold-down times to relax through all steps
 			w.now = w.now.Add(32 * time.Minute)
 			w.decide(&decide.ExpireRequest{})
 		}
@@ -275,6 +284,8 @@ func TestPropertyEndingEnds(t *testing.T) {
 	}
 }
 
+// checkEnding checks that no mitigation outlives its lifetime or hold-down time, that the routes
+// are exactly the rules of the running mitigations, and that a snapshot restores the same State.
 func checkEnding(t *testing.T, w *world) {
 	t.Helper()
 	rules := map[flowspec.Key]bool{}
@@ -317,13 +328,13 @@ func checkEnding(t *testing.T, w *world) {
 	}
 }
 
-// TestExtendedWhileQuiet: a lifetime that is changed within the quiet time bounds it like the one before, and gives back what
-// that one had cut off.
+// TestExtendDuringHoldDownAdjustsItsEnd checks that a lifetime that is changed during the hold-down
+// time caps it anew. A hold-down time that the old lifetime had truncated is lengthened again.
 func TestExtendedWhileQuiet(t *testing.T) {
 	for _, row := range []struct {
 		name             string
 		lifetime, extend time.Duration
-		want             time.Duration // from noon until the quiet time is over; it began at 3m
+		want             time.Duration // end of the hold-down time after noon; it begins at 3m
 	}{
 		{"cut off before, and no longer", 5 * time.Minute, time.Hour, 8 * time.Minute},
 		{"whole before and after", time.Hour, 2 * time.Hour, 7 * time.Minute},

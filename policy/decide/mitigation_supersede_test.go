@@ -23,7 +23,9 @@ func packetsOf(pps flowspec.PacketsPerSecond) attack.Action {
 	return attack.Action{Kind: attack.RateLimitPackets, Packets: pps}
 }
 
-// TestLooserRate: a rate inside of a stricter one is refused, whoever asks for it, and what each rule lets pass is what counts.
+// TestLooserRateInsideStricterOneIsRefused checks that a rate limit is refused if it would shadow
+// or share the rule of a stricter one, whether an operator or a policy starts it. Rates are
+// compared per rule, and byte and packet rates each count as possibly looser than the other.
 func TestLooserRate(t *testing.T) {
 	flood := func(a attack.Action) []inventory.Document {
 		return without([]string{"floods"}, &inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: a})
@@ -85,7 +87,8 @@ func TestLooserRate(t *testing.T) {
 	}
 }
 
-// TestStricterAroundALooser: what is looser and comes before is told, with the rates.
+// TestStricterRateAroundLooserOneGetsNote checks that a new rate limit gets a note with both rates
+// if a looser, more specific one matches first.
 func TestStricterAroundALooser(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Started, order(rateOf(1e6), "198.51.100.9/32"))
@@ -93,7 +96,7 @@ func TestStricterAroundALooser(t *testing.T) {
 	expectText(t, reason.Reason{Text: strings.Join(m.Notes, "\n")}, "M1 limits the rate of a part of this at 198.51.100.9 and comes before it there (there each rule of this lets pass 80kbps, and each of M1's 8Mbps)")
 }
 
-// floodMatch is what the policies' answer to a UDP flood takes.
+// floodMatch returns the match that policies use for a UDP flood.
 func floodMatch(t *testing.T) flowspec.Match {
 	t.Helper()
 	m, err := flowspec.ParseMatch("ipv4 proto udp")
@@ -103,8 +106,9 @@ func floodMatch(t *testing.T) flowspec.Match {
 	return m
 }
 
-// TestSuperseded: a weaker, more specific mitigation of a policy ends in the decision that starts a stronger one around it, which
-// has its attacks as causes from then on.
+// TestStrongerMitigationSupersedesWeaker checks that a policy's weaker, more specific mitigation
+// ends in the decision that starts a stronger one covering all of it. If a policy started the
+// stronger one, it inherits the attacks as causes.
 func TestSuperseded(t *testing.T) {
 	const flood, ntp = attack.VectorUDPFlood, attack.VectorNTPAmplification
 	everywhere := func() []inventory.Document {
@@ -136,7 +140,8 @@ func TestSuperseded(t *testing.T) {
 		expectText(t, d.Verdict.Reason, "M3 of policy discards (discard) takes all that policy floods would (rate 8Mbps)", "stays for this attack")
 		w.must(policy.Ended, reason.AttackOver, end("x", 2))
 		w.must(policy.Ended, reason.AttackOver, end("b", 2))
-		w.must(policy.Merged, reason.Repetition, signal("a", 3, flood, pfxs("198.51.100.17/32"))) // the last one
+		// The only remaining cause.
+		w.must(policy.Merged, reason.Repetition, signal("a", 3, flood, pfxs("198.51.100.17/32")))
 		if m := w.mitigation(3); m.Phase != policy.Active {
 			t.Fatalf("M3.Phase = %d, want Active", m.Phase)
 		}
@@ -221,7 +226,7 @@ func TestSuperseded(t *testing.T) {
 		if diff := cmp.Diff([]string{"a", "d"}, causes(w.mitigation(1))); diff != "" {
 			t.Errorf("causes (-want +got):\n%s", diff)
 		}
-		// What awaits approval supersedes nothing before it is approved.
+		// A pending mitigation supersedes nothing until it is approved.
 		asking := &inventory.Policy{Name: "asks", Priority: 20, Vectors: []attack.Vector{attack.VectorCarpetBombing}, Mode: inventory.ModeApprove, Action: attack.Action{Kind: attack.Discard}}
 		w.as("admin/root").must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{asking}})
 		w.as(detector).must(policy.Mitigated, reason.Mitigated, signal("e", 1, flood, pfxs("203.0.112.9/32")))

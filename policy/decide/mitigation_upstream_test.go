@@ -20,7 +20,8 @@ import (
 
 const gbps flowspec.BytesPerSecond = 1e9 / 8
 
-// transits are two providers with links of 10 Gbps, and the router that has them.
+// transitDocs returns an edge router and the upstreams transit-a and transit-b, each with a 10 Gbps
+// circuit.
 func transits() []inventory.Document {
 	edge := &inventory.Router{
 		Name: "up-1", Group: "up-1", Address: netip.MustParseAddr("127.0.0.31"), ASN: 64500, Profile: "bird", MaxPrefix: 100, Carries: wanted.Upstream,
@@ -35,7 +36,8 @@ func transits() []inventory.Document {
 	return out
 }
 
-// upstreamLast is a policy for DNS amplification that discards, and asks transit-a after a minute.
+// upstreamLastPolicy returns a policy for DNS amplification that discards, and after one minute
+// requests a blackhole from transit-a.
 func upstreamLast() *inventory.Policy {
 	return &inventory.Policy{
 		Name: "upstream-last", Priority: 20, Vectors: []attack.Vector{dns}, Lifetime: 10 * time.Minute, Groups: []string{"edge"},
@@ -43,7 +45,8 @@ func upstreamLast() *inventory.Policy {
 	}
 }
 
-// overTransit is a world with these providers and a policy, and an attack on one host since noon.
+// transitWorld returns a world with transitDocs and the policy p, in which M1 has mitigated an
+// attack on one host since noon.
 func overTransit(t testing.TB, p *inventory.Policy) *world {
 	t.Helper()
 	w := finalizedWorld(t, append(append(stock(), transits()...), p)...)
@@ -51,12 +54,13 @@ func overTransit(t testing.TB, p *inventory.Policy) *world {
 	return w
 }
 
-// carries is a load of transit-a that fnm-1 measures now.
+// transitLoad returns a load of the circuit to transit-a, measured by fnm-1 at the current time.
 func (w *world) carries(rate flowspec.BytesPerSecond) policy.LinkLoad {
 	return policy.LinkLoad{Upstream: "transit-a", Rate: rate, At: w.now, Source: "fnm-1"}
 }
 
-// reported is what the leader asks for mitigations whose attacks are reported now, the first with the first rate.
+// escalateRequest returns the leader's escalation request with the load and with current reports
+// for M1, M2 and so on, one for each rate.
 func (w *world) reported(load policy.LinkLoad, rates ...flowspec.BytesPerSecond) *decide.EscalateRequest {
 	r := &decide.EscalateRequest{Loads: []policy.LinkLoad{load}}
 	for i, rate := range rates {
@@ -65,7 +69,8 @@ func (w *world) reported(load policy.LinkLoad, rates ...flowspec.BytesPerSecond)
 	return r
 }
 
-// asked are the mitigations whose addresses a provider is asked to discard.
+// blackholedUpstream returns the sorted IDs of the mitigations that own upstream blackhole routes,
+// once for each route.
 func (w *world) asked() []policy.MitigationID {
 	var out []policy.MitigationID
 	for _, r := range w.s.Routes() {
@@ -77,7 +82,9 @@ func (w *world) asked() []policy.MitigationID {
 	return out
 }
 
-// TestStepWaitsForFullLink: an attack that is still reported is not enough to ask a provider.
+// TestUpstreamStepWaitsForFullCircuit checks that a due upstream step needs a measurement that the
+// upstream's circuit is at least 90 % full. It must be at most 30 seconds old and not come from a
+// quarantined detector.
 func TestStepWaitsForFullLink(t *testing.T) {
 	for _, row := range []struct {
 		name  string
@@ -132,7 +139,9 @@ func TestStepWaitsForFullLink(t *testing.T) {
 	}
 }
 
-// TestStepSaysWhatItWaitsFor: while it waits, and for whom an address is given up when it does not.
+// TestUpstreamStepExplainsWaitAndEscalation checks that NextStep reports the load that an upstream
+// step waits for. After the step, the verdict and history must state the load and how many other
+// customers benefit.
 func TestStepSaysWhatItWaitsFor(t *testing.T) {
 	w := overTransit(t, upstreamLast())
 	w.now = noon().Add(2 * time.Minute)
@@ -152,13 +161,15 @@ func TestStepSaysWhatItWaitsFor(t *testing.T) {
 	}
 }
 
-// TestNoMoreAddressesThanItTakes: the largest attacks go first, and the next look waits until the link shows what that did.
+// TestUpstreamBlackholesLargestAttacksFirst checks that only as many addresses are blackholed as
+// the circuit needs, largest attacks first. Further ones follow only after a load measurement that
+// can reflect the earlier blackholes.
 func TestNoMoreAddressesThanItTakes(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		rates []flowspec.BytesPerSecond
-		want  []policy.MitigationID // asked for at once
-		then  []policy.MitigationID // and after the next look, if the link is still full
+		want  []policy.MitigationID // blackholed immediately
+		then  []policy.MitigationID // blackholed after a later measurement of a full circuit
 	}{
 		{"the largest is enough", []flowspec.BytesPerSecond{2 * gbps, 5 * gbps, 3 * gbps}, []policy.MitigationID{2}, []policy.MitigationID{2, 3}},
 		{"two that do not help are the last", []flowspec.BytesPerSecond{0.55 * gbps, 0.6 * gbps, 0.7 * gbps}, []policy.MitigationID{2, 3}, []policy.MitigationID{2, 3}},
@@ -194,12 +205,14 @@ func TestNoMoreAddressesThanItTakes(t *testing.T) {
 	}
 }
 
-// TestFullOfOrdinaryTraffic: no address is given up for a link that stays full without all attacks, and hardly less so. That is said once.
+// TestNoBlackholeIfNormalTrafficFillsCircuit checks that an upstream step is refused if all attacks
+// together are below 5 % of the load and the circuit would stay full without them. The refusal is
+// recorded once.
 func TestFullOfOrdinaryTraffic(t *testing.T) {
 	for _, row := range []struct {
 		name          string
 		load, attacks flowspec.BytesPerSecond
-		want          string // why the step is refused; empty: it is taken
+		want          string // substring of the refusal; empty if the step is taken
 	}{
 		{
 			"a few attacks", 9.5 * gbps, 0.04 * gbps,
@@ -225,14 +238,16 @@ func TestFullOfOrdinaryTraffic(t *testing.T) {
 				t.Errorf("blackholed upstream = %v, want none", w.asked())
 			}
 			w.must(policy.Observed, reason.NothingToDo, r)
-			r.Attacks = gbps // others began
+			r.Attacks = gbps // further attacks have begun
 			w.must(policy.Mitigated, reason.Escalated, r)
 			w.expectHold(w.now.Add(30 * time.Minute))
 		})
 	}
 }
 
-// TestInvalidByRPKI: no policy asks a provider that drops the route, as the address would be given up for nothing. Others are asked without it.
+// TestPolicySkipsUpstreamThatDropsRPKIInvalid checks that a policy never requests a blackhole from
+// an upstream that drops RPKI-invalid routes, since the address would be sacrificed for nothing.
+// The step's other upstreams are still used.
 func TestInvalidByRPKI(t *testing.T) {
 	for _, row := range []struct {
 		asks, full, want string
@@ -260,7 +275,8 @@ func TestInvalidByRPKI(t *testing.T) {
 	}
 }
 
-// TestExchangeDiscardsAPart: and so does a provider that is asked for a class of packets.
+// TestVerdictReportsPartialUpstreamDiscard checks that the verdict reports only a partial discard
+// for an upstream with a partial effect, such as an exchange.
 func TestExchangeDiscardsAPart(t *testing.T) {
 	docs := transits()
 	transitA(docs).Effect = inventory.EffectPartial
@@ -271,7 +287,8 @@ func TestExchangeDiscardsAPart(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "; a part of what is sent to 198.51.100.7 of customer uni-a is discarded there")
 }
 
-// TestAskedAlready: a step for what the provider discards already takes nothing off the link, so the next address does not wait for it.
+// TestDuplicateBlackholeDoesNotDelayNextOne checks that a step for an address that the same
+// upstream already blackholes does not delay the next step, because it cannot reduce the load.
 func TestAskedAlready(t *testing.T) {
 	for _, order := range []attack.Action{attack.AskUpstream("transit-a"), attack.AskUpstream("transit-b")} {
 		t.Run(order.String(), func(t *testing.T) {
@@ -301,7 +318,8 @@ func TestAskedAlready(t *testing.T) {
 	})
 }
 
-// TestPulseHidesNoFullLink: an attack that comes back during the hold asks the provider for nothing new, so loads from before count.
+// TestRevivalDuringHoldKeepsEarlierLoadsValid checks that a load averaged over the time before an
+// attack returned still counts, because a revival during the hold announces no new blackhole.
 func TestPulseHidesNoFullLink(t *testing.T) {
 	w := overTransit(t, upstreamLast())
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
@@ -319,7 +337,9 @@ func TestPulseHidesNoFullLink(t *testing.T) {
 	}
 }
 
-// TestLongerLifeAsksForNothingNew: an order whose longer life is approved asks for what is discarded already, so loads from before count.
+// TestApprovedExtensionKeepsEarlierLoadsValid checks that a load from before the start of an
+// upstream blackhole is ignored, but one from before an approved extension counts, because the
+// extension announces nothing new.
 func TestLongerLifeAsksForNothingNew(t *testing.T) {
 	for _, row := range []struct {
 		name       string
@@ -352,7 +372,8 @@ func TestLongerLifeAsksForNothingNew(t *testing.T) {
 	}
 }
 
-// TestOneOfSeveralLinksIsFull: a step that asks two providers is taken when the link to one of them is full.
+// TestStepEscalatesIfAnyOfItsCircuitsIsFull checks that a step with two upstreams is taken if the
+// circuit to only one of them is full.
 func TestOneOfSeveralLinksIsFull(t *testing.T) {
 	p := upstreamLast()
 	p.Ladder[1].Action = attack.AskUpstream("transit-a", "transit-b")
@@ -363,7 +384,8 @@ func TestOneOfSeveralLinksIsFull(t *testing.T) {
 	w.must(policy.Mitigated, reason.Escalated, w.reported(l, gbps))
 }
 
-// TestWaitsForUpstreamThatIsGone: what is said of a step whose only provider has no document any more.
+// TestNextStepReportsDeletedUpstream checks the reason that NextStep returns for a step whose only
+// upstream has been deleted.
 func TestWaitsForUpstreamThatIsGone(t *testing.T) {
 	w := overTransit(t, upstreamLast())
 	other := upstreamLast()
@@ -375,7 +397,9 @@ func TestWaitsForUpstreamThatIsGone(t *testing.T) {
 	expectText(t, why, "waits until the circuit is full: never for transit-a, which has no Upstream document any more")
 }
 
-// TestStepWithoutWhatIsGone: what cannot be asked any more does not keep a step from asking the others, and a full link to it is no reason to.
+// TestStepSkipsDeletedUpstreamOrClass checks that a step still uses its other upstreams after one
+// upstream or class is deleted, and that a full circuit to the unusable upstream does not trigger
+// it.
 func TestStepWithoutWhatIsGone(t *testing.T) {
 	t.Run("during the hold", func(t *testing.T) {
 		p := upstreamLast()

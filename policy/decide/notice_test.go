@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// newMailWorld is a cluster at a level, whose customer uni-a has contacts.
+// newMailWorld returns a world at the given cluster level in which customer uni-a has the contacts.
 func newMailWorld(t *testing.T, level policy.Level, contacts ...string) *world {
 	t.Helper()
 	w := newWorld(t)
@@ -29,7 +29,8 @@ func newMailWorld(t *testing.T, level policy.Level, contacts ...string) *world {
 	return w
 }
 
-// waiting are the notices that wait, and the minute at which each is due.
+// pendingNotices formats each pending notice as its mitigation, its kind, the minute after noon at
+// which it is due, and the addresses already mailed.
 func waiting(w *world) []string {
 	var out []string
 	for n := range w.s.Notices() {
@@ -38,6 +39,8 @@ func waiting(w *world) []string {
 	return out
 }
 
+// TestCustomerNoticesAreQueuedAndBatched checks which notices to a customer are queued as its
+// mitigations begin and end, when they are due, and that they survive a snapshot.
 func TestNotices(t *testing.T) {
 	const noc = "noc@uni-a.example"
 	dns := func(id string, host string) decide.Request {
@@ -96,7 +99,8 @@ func TestNotices(t *testing.T) {
 	}
 }
 
-// TestMailed: a notice waits until each address is through with it, and the history says who was told.
+// TestNoticeIsPendingUntilAllContactsAreTried checks that a notice stays pending until mail to each
+// address has succeeded or failed, and that the history records both results.
 func TestMailed(t *testing.T) {
 	w := newMailWorld(t, policy.LevelMax, "noc@uni-a.example", "it@uni-a.example")
 	w.decide(signal("a", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32")))
@@ -111,7 +115,8 @@ func TestMailed(t *testing.T) {
 	if diff := cmp.Diff([]string{"M1 begun 2 noc@uni-a.example"}, waiting(w)); diff != "" {
 		t.Errorf("pending notices after the first mail (-want +got):\n%s", diff)
 	}
-	w.must(policy.Observed, reason.NothingToDo, mailed("noc@uni-a.example", policy.EventTold)) // by a leader that does not know
+	// Repeated by a leader that does not know of the first result.
+	w.must(policy.Observed, reason.NothingToDo, mailed("noc@uni-a.example", policy.EventTold))
 	w.must(policy.Merged, reason.Mailed, mailed("it@uni-a.example", policy.EventNotTold))
 	if got := waiting(w); got != nil {
 		t.Errorf("pending notices after both results = %q, want none", got)

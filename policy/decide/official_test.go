@@ -13,13 +13,15 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestOfficialSpaceIsASet: a target is acted on as far as it is official, however that is written; the rest is named.
+// TestTargetsAreClippedToOfficialPrefixes checks that a target is mitigated as far as it lies in
+// the union of the customer's official prefixes, however they are split. A note must name the
+// remainder.
 func TestOfficialSpaceIsASet(t *testing.T) {
 	for _, row := range []struct {
 		name     string
 		official []string
 		targets  []string
-		pieces   []string // none: refused
+		pieces   []string // nil if the request is refused
 		beyond   string
 	}{
 		{"two halves", []string{"203.0.113.0/25", "203.0.113.128/25"}, []string{"203.0.113.0/24"}, []string{"203.0.113.0/24"}, ""},

@@ -24,7 +24,8 @@ func providerPeer(maxPrefix int) *inventory.Router {
 	}
 }
 
-// filteringTransit is overTransit with a provider that accepts FlowSpec. Each attack on a host has two rules.
+// offloadWorld returns a transitWorld in which transit-a accepts FlowSpec rules through peer. Each
+// attack on a host has two rules.
 func filteringTransit(t *testing.T, peer *inventory.Router) *world {
 	t.Helper()
 	w := overTransit(t, upstreamLast())
@@ -41,7 +42,8 @@ func (w *world) change(t *testing.T, documents ...inventory.Document) {
 	}
 }
 
-// look is what the leader does each second.
+// leaderTick decides the expiry, offload and escalation requests that the leader makes every
+// second. load is that of transit-a, and rates are those of the attacks of M1, M2 and so on.
 func (w *world) look(load flowspec.BytesPerSecond, rates ...flowspec.BytesPerSecond) {
 	r := w.reported(w.carries(load), rates...)
 	w.decide(&decide.ExpireRequest{})
@@ -49,7 +51,7 @@ func (w *world) look(load flowspec.BytesPerSecond, rates ...flowspec.BytesPerSec
 	w.decide(r)
 }
 
-// atProvider returns the rules that the speaker is told to send to the provider.
+// providerRules returns the rules that the speaker is to send to the provider.
 func (w *world) atProvider() (rules []flowspec.Rule) {
 	set := w.s.Wanted(policy.WantedInput{}).Set
 	for _, router := range set.Routers {
@@ -62,6 +64,7 @@ func (w *world) atProvider() (rules []flowspec.Rule) {
 	return rules
 }
 
+// expectOffloaded checks the destination addresses of the provider's rules.
 func (w *world) wantFiltered(t *testing.T, want ...string) {
 	t.Helper()
 	var got []string
@@ -74,6 +77,8 @@ func (w *world) wantFiltered(t *testing.T, want ...string) {
 	}
 }
 
+// TestOffloadPrecedesUpstreamBlackhole checks that a full circuit first sends the FlowSpec rules to
+// the provider. A blackhole follows only if the circuit is still full after OffloadSettles.
 func TestFilterComesBeforeBlackhole(t *testing.T) {
 	w := filteringTransit(t, providerPeer(100))
 	w.now = noon().Add(2 * time.Minute)
@@ -106,6 +111,8 @@ func TestQuotaGoesToTheLargestRelief(t *testing.T) {
 	w.wantFiltered(t, "198.51.100.7", "198.51.100.40")
 }
 
+// TestOffloadHoldsAndProbes checks that the provider keeps the rules for 30 minutes although the
+// attack seems to have ended, and for twice as long if it returns during the probe.
 func TestOffloadHoldsAndProbes(t *testing.T) {
 	w := filteringTransit(t, providerPeer(100))
 	w.look(10*gbps, 8*gbps)
@@ -135,12 +142,15 @@ func TestOffloadHoldsAndProbes(t *testing.T) {
 	}
 }
 
+// TestOffloadFollowsTheMitigation checks that the provider's rules follow added targets, new links
+// and an opt-out, but do not shrink when a target is no longer reported.
 func TestOffloadFollowsTheMitigation(t *testing.T) {
 	w := filteringTransit(t, providerPeer(100))
 	w.look(10*gbps, 8*gbps)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.7/32", "198.51.100.20/32")))
 	w.wantFiltered(t, "198.51.100.7", "198.51.100.20")
-	w.decide(signal("a", 3, dns, pfxs("198.51.100.7/32"))) // the filter hides the other target
+	// The provider's filter may hide the other target.
+	w.decide(signal("a", 3, dns, pfxs("198.51.100.7/32")))
 	w.wantFiltered(t, "198.51.100.7", "198.51.100.20")
 
 	old, _ := w.s.Customer("uni-a")
@@ -149,7 +159,7 @@ func TestOffloadFollowsTheMitigation(t *testing.T) {
 	w.change(t, &customer)
 	w.wantFiltered(t, "198.51.100.7")
 
-	w.change(t, transits()[1]) // the operator opts out
+	w.change(t, transits()[1]) // removes the FlowSpec peer from transit-a
 	w.wantFiltered(t)
 }
 
@@ -243,11 +253,15 @@ func TestSmallAttackIsNotOffloaded(t *testing.T) {
 	w.must(policy.Merged, reason.Merged, same)
 	w.look(10*gbps, 0.3*gbps)
 	w.wantFiltered(t)
-	w.decide(signal("b", 1, dns, pfxs("198.51.100.7/32"))) // a second attack of that size joins it
+	// A second attack of the same size joins M1.
+	w.decide(signal("b", 1, dns, pfxs("198.51.100.7/32")))
 	w.look(10*gbps, 0.3*gbps)
 	w.wantFiltered(t, "198.51.100.7")
 }
 
+// TestSmallAttackWithALateRateKeepsItsLifetime checks that an offload that began without a known
+// rate records no relief if the attack turns out to be small. A relief would extend the
+// mitigation's lifetime.
 func TestSmallAttackWithALateRateKeepsItsLifetime(t *testing.T) {
 	w := filteringTransit(t, providerPeer(100))
 	w.look(10*gbps, 0)
@@ -303,6 +317,8 @@ func TestProviderGetsNoLimitWithoutItsOverlapRule(t *testing.T) {
 	}
 }
 
+// TestProviderKeepsCoveredLimitUntilReplaced checks that the provider keeps a rate limit that a
+// stricter one covers on our own routers, until the stricter one is offloaded too.
 func TestProviderGetsALimitThatAnotherCoversAtOurEdge(t *testing.T) {
 	w := filteringTransit(t, providerPeer(100))
 	w.startRule("dst 198.51.100.40/32 proto udp => rate 1Gbps")
@@ -318,6 +334,8 @@ func TestProviderGetsALimitThatAnotherCoversAtOurEdge(t *testing.T) {
 	}
 }
 
+// TestLaterDiscardFollowsALimitToTheProvider checks that a new discard inside an offloaded rate
+// limit is offloaded too, even if the circuit is no longer full, while an unrelated discard is not.
 func TestLaterDiscardFollowsALimitToTheProvider(t *testing.T) {
 	const (
 		inside = "dst 198.51.100.40/32 proto udp sport 123 => discard"

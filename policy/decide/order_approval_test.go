@@ -19,14 +19,15 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// asking is the policy of ladder, of which each start awaits a second person.
+// approvalPolicy returns ladderPolicy in approve mode, so that each start needs approval.
 func asking() *inventory.Policy {
 	p := ladder()
 	p.Mode = inventory.ModeApprove
 	return p
 }
 
-// asks is a world with that policy, and others instead of it if there are any.
+// approvalWorld returns a world with baseDocs, an RTBH router and docs, which default to
+// approvalPolicy.
 func asks(t testing.TB, docs ...inventory.Document) *world {
 	t.Helper()
 	if len(docs) == 0 {
@@ -35,13 +36,13 @@ func asks(t testing.TB, docs ...inventory.Document) *world {
 	return newWorld(t, append(stock(), append(docs, blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)...)
 }
 
-// as makes the next requests those of somebody.
+// as sets the principal of the following requests, and returns w.
 func (w *world) as(by policy.Principal) *world {
 	w.by = by
 	return w
 }
 
-// bounds are safeguards with bounds for a second person.
+// safeguardsWith returns the default safeguards with an operator share of 20 %, modified by change.
 func bounds(change func(*inventory.Safeguards)) *inventory.Safeguards {
 	sg := inventory.DefaultSafeguards()
 	sg.OperatorShare = 20
@@ -61,7 +62,7 @@ func approve(id policy.MitigationID) *decide.ApproveRequest {
 	return &decide.ApproveRequest{Mitigation: id}
 }
 
-// expectStory compares the kinds of event of a mitigation.
+// expectHistory checks the kinds of the events in a mitigation's history.
 func (w *world) expectStory(id policy.MitigationID, want ...policy.EventKind) {
 	w.t.Helper()
 	var got []policy.EventKind
@@ -78,7 +79,9 @@ const (
 	bob      = policy.Principal("approver/bob")
 )
 
-// TestPendingStart follows a start that awaits a second person to each of its ends.
+// TestOutcomesOfPendingStart checks each outcome of a start that awaits approval: approval,
+// timeout, rejection, the end of its attacks and withdrawal. Protected space and limits are
+// evaluated as they are at the time of the approval.
 func TestPendingStart(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	start := func(t *testing.T) *world {
@@ -123,7 +126,8 @@ func TestPendingStart(t *testing.T) {
 			t.Fatalf("End = %s, PendingCount() = %d, want EndNotApproved and 0", m.End, w.s.PendingCount())
 		}
 		w.must(policy.Refused, reason.ApprovalOver, approve(1))
-		w.as(detector).must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 3, dns, host)) // it goes on: asked anew
+		// A further report requests approval again.
+		w.as(detector).must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 3, dns, host))
 	})
 	t.Run("rejected", func(t *testing.T) {
 		w := start(t)
@@ -132,7 +136,8 @@ func TestPendingStart(t *testing.T) {
 			t.Fatalf("M1 = %+v, want rejected by approver/bob with note \"ticket 4711\"", m)
 		}
 		w.as(detector).must(policy.Observed, reason.NotApproved, signal("a", 3, dns, host))
-		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 4, dns, pfxs("198.51.100.7/32", "198.51.100.9/32"))) // only what is new
+		// Only the new target awaits approval.
+		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 4, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
 		if diff := cmp.Diff(pfxs("198.51.100.9/32"), d.Mitigations[0].Cut.Pieces, prefixes()); diff != "" {
 			t.Errorf("pieces (-want +got):\n%s", diff)
 		}
@@ -182,7 +187,7 @@ func TestPendingStart(t *testing.T) {
 	})
 }
 
-// TestPendingIsBounded floods a policy that asks.
+// TestPendingIsBounded checks that a flood of signals can use only 80 % of MaxPending.
 func TestPendingIsBounded(t *testing.T) {
 	w := asks(t).as(detector)
 	n := 0
@@ -199,7 +204,8 @@ func TestPendingIsBounded(t *testing.T) {
 	}
 }
 
-// TestWiderIsAskedFor: what an attack has stays while a second person decides on more.
+// TestWideningAwaitsApprovalWhileOldRulesStay checks that when an attack grows beyond
+// approval_addresses, its mitigation stays active while the wider replacement awaits approval.
 func TestWiderIsAskedFor(t *testing.T) {
 	few := bounds(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 2 })
 	grown := func(t *testing.T) *world {
@@ -248,7 +254,8 @@ func TestWiderIsAskedFor(t *testing.T) {
 	})
 }
 
-// TestStepAwaits: a step that needs a second person is asked for once, and M1 stays at its step until then.
+// TestEscalationStepAwaitsApproval checks that approval of a step is requested only once, and that
+// M1 stays at its current step unless the approval is given.
 func TestStepAwaits(t *testing.T) {
 	p := ladder()
 	p.Quiet = 4 * time.Minute
@@ -286,7 +293,8 @@ func TestStepAwaits(t *testing.T) {
 		w.as(detector).must(policy.Ended, reason.AttackOver, end("a", 2))
 		w.must(policy.Merged, reason.Revived, signal("b", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
 		w.now = w.now.Add(2 * time.Minute)
-		w.as("member/n1").must(policy.Mitigated, reason.Escalated, w.outlasts(0, 0.9)) // a new pulse: asked anew
+		// A new pulse requests approval again.
+		w.as("member/n1").must(policy.Mitigated, reason.Escalated, w.outlasts(0, 0.9))
 	})
 	t.Run("rejected", func(t *testing.T) {
 		w := asked(t)
@@ -311,7 +319,8 @@ func TestStepAwaits(t *testing.T) {
 	})
 }
 
-// TestRelaxAwaits: without a second person a mitigation ends from its step when its quiet time is over.
+// TestRelaxAwaitsApproval checks that with relax: approve, a mitigation de-escalates only if that
+// is approved. Otherwise it ends at its current step when the hold-down time has passed.
 func TestRelaxAwaits(t *testing.T) {
 	quieted := func(t *testing.T) *world {
 		w := quiet(t, quietly(inventory.RelaxApprove))
@@ -354,7 +363,7 @@ func TestRelaxAwaits(t *testing.T) {
 	})
 }
 
-// TestBlastRadius holds the table of docs/reference/policies.md.
+// TestBlastRadius checks the action weights that docs/reference/policies.md lists under Approvals.
 func TestBlastRadius(t *testing.T) {
 	for _, row := range []struct {
 		name   string
@@ -381,7 +390,7 @@ func TestBlastRadius(t *testing.T) {
 	}
 }
 
-// fromProtected is an order against packets from protected space.
+// protectedSourceRequest returns a manual discard of packets from a protected address.
 func fromProtected(t testing.TB) *decide.StartRequest {
 	t.Helper()
 	r := discard("198.51.100.7/32")
@@ -389,8 +398,8 @@ func fromProtected(t testing.TB) *decide.StartRequest {
 	return r
 }
 
-// TestProtectedSource: an operator's order against protected sources takes a second person, whatever the hurry; a policy's
-// answer stays refused.
+// TestMatchOnProtectedSourceNeedsApproval checks that a manual rule on protected sources needs
+// approval, which break-glass cannot bypass. A signal with such sources is always refused.
 func TestProtectedSource(t *testing.T) {
 	w := newWorld(t)
 	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, fromProtected(t))
@@ -404,7 +413,8 @@ func TestProtectedSource(t *testing.T) {
 	w.must(policy.Refused, reason.SecondPerson, approve(1))
 	w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
 	w.expectPhase(policy.Active, 1)
-	// A change of the block that holds the source, which leaves the protection of the source as it is, takes nothing away.
+	// Changing the block without changing the protection of the source leaves the mitigation
+	// active.
 	w.as("admin/root").must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "resolvers", Kind: inventory.BlockResolver, Prefixes: pfxs("192.0.2.53/32", "2001:db8:100:53::/64", "198.51.100.99/32")},
 	}})
@@ -418,7 +428,9 @@ func TestProtectedSource(t *testing.T) {
 	}))
 }
 
-// TestBreakGlass: nothing but the approval is passed, and not for long.
+// TestBreakGlassBypassesOnlyApproval checks that break-glass starts a mitigation without approval,
+// but for at most break_glass_lifetime unless an extension is approved. It does not override
+// protected space.
 func TestBreakGlass(t *testing.T) {
 	few := bounds(func(sg *inventory.Safeguards) { sg.ApprovalAddresses, sg.BreakGlassLifetime = 2, 5*time.Minute })
 	wide := func(breakGlass bool) *decide.StartRequest {
@@ -452,7 +464,8 @@ func TestBreakGlass(t *testing.T) {
 		t.Errorf("after the approval: Expires = %s, BreakGlassUntil = %s, want expiry in 1h and no break-glass limit", m.Expires, m.BreakGlassUntil)
 	}
 	w.expectStory(2, policy.EventBreakGlass, policy.EventTookOver, policy.EventExtended, policy.EventAsked, policy.EventApproved)
-	// What needs no approval passes none, and what is protected stays so.
+	// Break-glass has no effect on a request that needs no approval, and protected targets stay
+	// refused.
 	small := discard("203.0.112.9/32")
 	small.BreakGlass = true
 	w.must(policy.Mitigated, reason.Started, small)
@@ -464,7 +477,8 @@ func TestBreakGlass(t *testing.T) {
 	w.must(policy.Refused, reason.TargetProtected, linked)
 }
 
-// TestBreakGlassIsNotRenewed: an attack that goes on does not keep alive what nobody approved.
+// TestBreakGlassIsNotRenewed checks that neither a renewal nor a further attack extends a
+// mitigation beyond its break-glass limit.
 func TestBreakGlassIsNotRenewed(t *testing.T) {
 	w := asks(t).as(detector)
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.7/32")))
@@ -481,7 +495,9 @@ func TestBreakGlassIsNotRenewed(t *testing.T) {
 	w.expectPhase(policy.Over, 0)
 }
 
-// TestWithdrawAllAwaits: many mitigations end only by two persons, and of them only those that there were.
+// TestWithdrawAllAwaitsApproval checks that withdrawing more than approval_withdrawals mitigations
+// needs approval, and that the approval ends only those that were active at the time of the
+// request.
 func TestWithdrawAllAwaits(t *testing.T) {
 	w := newWorld(t, append(stock(), bounds(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 2 }))...)
 	for i := range 3 {
@@ -504,7 +520,8 @@ func TestWithdrawAllAwaits(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "approved by approver/bob")
 }
 
-// TestSamePerson: who asked is no second person in another role either; the name tells people apart.
+// TestSamePerson checks that a requester cannot approve their own request in another role. People
+// are identified by name, and a detector or node of the same name is not the same person.
 func TestSamePerson(t *testing.T) {
 	docs := append(stock(), bounds(func(sg *inventory.Safeguards) { sg.ApprovalAddresses, sg.ApprovalWithdrawals = 2, 1 }))
 	for _, row := range []struct {
@@ -564,7 +581,9 @@ func TestOrdersLapse(t *testing.T) {
 	}
 }
 
-// TestSweepingApplyAwaits: an apply that removes much is judged again when it is approved.
+// TestApplyWithManyRemovalsAwaitsApproval checks that an apply with more than approval_removals
+// removals awaits approval. It is evaluated again when approved, and refused if it would then
+// remove more.
 func TestSweepingApplyAwaits(t *testing.T) {
 	base := without([]string{"uni-a", "lab-b", "solo-c"}, linked(20), bounds(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
 	asked := func(t *testing.T) *world {
@@ -622,8 +641,9 @@ func TestOpenOrdersAreBounded(t *testing.T) {
 	w.must(policy.Refused, reason.PendingLimit, &decide.ApplyRequest{Documents: []inventory.Document{linked(50)}, AllowRemovals: 50})
 }
 
-// TestPropertyApproval lets detectors, operators, approvers and time do anything: nothing pending is announced, what awaits
-// is bounded and lapses, and a State comes back from its records.
+// TestPropertyApproval sends random requests from detectors, operators and approvers while time
+// passes. It calls checkApprovals after each, and finally checks that a snapshot restores the same
+// State.
 func TestPropertyApproval(t *testing.T) {
 	for seed := range uint64(60) {
 		r := rand.New(rand.NewPCG(seed, 7))
@@ -654,7 +674,7 @@ func TestPropertyApproval(t *testing.T) {
 	}
 }
 
-// doSomething is one random request.
+// randomRequest decides a random request from a random principal.
 func (w *world) doSomething(r *rand.Rand) {
 	id, a := policy.MitigationID(1+r.IntN(int(w.s.NextID()))), fmt.Sprint("a", r.IntN(5))
 	target := netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 51, 100, byte(8 + 4*r.IntN(3))}), 30+r.IntN(3)).Masked()
@@ -681,6 +701,8 @@ func (w *world) doSomething(r *rand.Rand) {
 	}
 }
 
+// checkApprovals checks that only announced mitigations own routes, that pending starts time out,
+// that break-glass limits hold, and that no detector or node has approved anything.
 func (w *world) checkApprovals(seed uint64) {
 	w.t.Helper()
 	owners := map[policy.MitigationID]bool{}

@@ -20,7 +20,8 @@ func rate(bytes flowspec.BytesPerSecond) attack.Action {
 	return attack.Action{Kind: attack.RateLimit, Rate: bytes}
 }
 
-// TestChange: a changed mitigation is another one that begins in the entry that ends the first, with what was not changed as it was.
+// TestChangeReplacesMitigation checks that a change ends the mitigation and starts its replacement
+// in the same log entry, and that the replacement keeps the settings that were not changed.
 func TestChange(t *testing.T) {
 	const host = "198.51.100.7/32"
 	dns := signal("a", 1, attack.VectorDNSAmplification, pfxs(host))
@@ -58,13 +59,15 @@ func TestChange(t *testing.T) {
 			}
 			same(t, "rules", c.rules, mapSlice(now.Rules))
 			want := before.Expires
-			if before.Origin == policy.FromPolicy { // its whole lifetime, since no report renews it any more
+			if before.Origin == policy.FromPolicy {
+				// It gets a full lifetime, because reports no longer renew it.
 				want = w.now.Add(before.Lifetime)
 			}
 			if !now.Expires.Equal(want) {
 				t.Errorf("M2.Expires = %s, want %s", now.Expires, want)
 			}
-			if c.first == decide.Request(dns) { // the operator has taken it over
+			if c.first == decide.Request(dns) {
+				// The operator now owns the mitigation, so reports start nothing.
 				again := *dns
 				again.Signal.Seq = 2
 				w.must(policy.Observed, reason.StaysWithdrawn, &again)
@@ -73,7 +76,8 @@ func TestChange(t *testing.T) {
 	}
 }
 
-// TestChangeRefused holds what is not changed, and how that is said.
+// TestChangeThatReplacesNothing checks the verdicts on changes that are refused, change nothing, or
+// change only the lifetime.
 func TestChangeRefused(t *testing.T) {
 	v6 := pfxs("2001:db8:100::7/128")
 	for _, c := range []struct {
@@ -104,7 +108,8 @@ func TestChangeRefused(t *testing.T) {
 	}
 }
 
-// TestChangeWaits: until a change is approved, or a canary has accepted it, the mitigation stays as it is.
+// TestChangeKeepsOldRulesUntilItTakesEffect checks that the old mitigation stays active until its
+// replacement is approved or accepted by the canary, and that a change fits into a full quota.
 func TestChangeWaits(t *testing.T) {
 	t.Run("approval", func(t *testing.T) {
 		w := newWorld(t, edge(1000)...)
@@ -141,7 +146,7 @@ func TestChangeWaits(t *testing.T) {
 			t.Errorf("after acceptance: M1.Phase = %d, M2.Phase = %d, want Over and Active", w.mitigation(1).Phase, w.mitigation(2).Phase)
 		}
 	})
-	t.Run("a full quota", func(t *testing.T) { // solo-c may have two
+	t.Run("a full quota", func(t *testing.T) { // solo-c may have two mitigations
 		w := newWorld(t)
 		w.must(policy.Mitigated, reason.Started, discard("192.0.2.7/32"))
 		w.must(policy.Mitigated, reason.Started, discard("192.0.2.9/32"))
@@ -149,13 +154,16 @@ func TestChangeWaits(t *testing.T) {
 	})
 }
 
-// TestChangeApprovedLater: the end that a change leaves as it is does not move while the change awaits approval.
+// TestExpiryOfChangeThatIsApprovedLater checks that an approved change without a lifetime inherits
+// the current expiry time of the mitigation that it replaces. A stated lifetime counts from the
+// approval.
 func TestChangeApprovedLater(t *testing.T) {
 	for _, c := range []struct {
 		name   string
-		change time.Duration         // the lifetime that it names
-		then   *decide.ExtendRequest // of what it changes, before the approval
-		ends   time.Duration         // after the approval, 10 minutes after the change
+		change time.Duration         // lifetime in the change request
+		then   *decide.ExtendRequest // extends M1 before the approval
+		// Remaining lifetime at the approval, 10 minutes after the request.
+		ends time.Duration
 	}{
 		{"as it is", 0, nil, 50 * time.Minute},
 		{"extended meanwhile", 0, &decide.ExtendRequest{ID: 1, By: 30 * time.Minute}, 80 * time.Minute},
@@ -166,7 +174,8 @@ func TestChangeApprovedLater(t *testing.T) {
 			w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 			w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("203.0.113.0/24"), Action: rate(1e6), Lifetime: time.Hour})
 			sg := inventory.DefaultSafeguards()
-			sg.ApprovalAddresses = 300 // 256 may be limited, and not discarded
+			// 256 addresses may be rate-limited without approval, but not discarded.
+			sg.ApprovalAddresses = 300
 			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
 			w.as("operator/alice").must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ChangeRequest{ID: 1, Action: attack.Action{Kind: attack.Discard}, Lifetime: c.change})
 			if c.then != nil {
@@ -181,7 +190,8 @@ func TestChangeApprovedLater(t *testing.T) {
 	}
 }
 
-// TestChangeOnFullRouter: what is changed makes room only where its rules are, and only once they go.
+// TestChangeOnFullRouter checks that a replaced mitigation frees capacity only on the routers that
+// have its rules, and not while they stay during a canary trial.
 func TestChangeOnFullRouter(t *testing.T) {
 	hosts := []string{"198.51.100.1/32", "198.51.100.3/32", "198.51.100.5/32", "198.51.100.7/32"}
 	large := match(t, "ipv4 len 1000-1500")
@@ -234,7 +244,8 @@ func TestChangeOnFullRouter(t *testing.T) {
 	}
 }
 
-// TestChangeOfActionAtOnce: routers that have a match already need not try it with another action.
+// TestChangeOfActionSkipsCanary checks that changing only the action of an unusual match needs no
+// canary trial, because the routers have that match already. A new target does need one.
 func TestChangeOfActionAtOnce(t *testing.T) {
 	long := match(t, "ipv4 len 1000-1500")
 	w := finalizedWorld(t)
@@ -254,7 +265,9 @@ func TestChangeOfActionAtOnce(t *testing.T) {
 	}
 }
 
-// TestChangeOnTrial: what a canary alone has goes nowhere else once nobody needs it any more, and is not started twice.
+// TestRequestsDuringCanaryTrialOfChange checks that a replacement on trial is not promoted once the
+// original has ended or been changed differently, and that repeating the change does not start it
+// twice.
 func TestChangeOnTrial(t *testing.T) {
 	long, short := match(t, "ipv4 len 1000-1500"), match(t, "ipv4 len 500-600")
 	accepted := &decide.CanaryRequest{ID: 2, Accepted: true}
@@ -263,7 +276,7 @@ func TestChangeOnTrial(t *testing.T) {
 		then   decide.Request
 		kind   policy.VerdictKind
 		code   reason.Code
-		active []policy.MitigationID // after it, and after the canary has accepted M2
+		active []policy.MitigationID // after the request and the canary's acceptance of M2
 	}{
 		{"withdrawn", &decide.WithdrawRequest{ID: 1}, policy.Ended, reason.Withdrawn, nil},
 		{"again", &decide.ChangeRequest{ID: 1, Match: &long}, policy.Merged, reason.AlreadyActive, []policy.MitigationID{2}},
@@ -301,7 +314,6 @@ func TestChangeOnTrial(t *testing.T) {
 	})
 }
 
-// TestChangeAsksOnce: a change that awaits approval is not asked for twice.
 func TestChangeAsksOnce(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
@@ -316,7 +328,8 @@ func TestChangeAsksOnce(t *testing.T) {
 	}
 }
 
-// TestChangeLeavesNoAttackAlone: of what a policy answers nothing is left out, and what has no rule afterwards is named.
+// TestChangeDoesNotSilentlyDropProtection checks that a change cannot drop a reported target from a
+// policy's mitigation, and that a note names a router at which the new rules are quarantined.
 func TestChangeLeavesNoAttackAlone(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
@@ -332,7 +345,8 @@ func TestChangeLeavesNoAttackAlone(t *testing.T) {
 	}
 }
 
-// TestChangedIsReported: further reports of an attack start nothing beside what an operator changed, and are told what that is.
+// TestReportAfterChangeStartsNoMitigation checks that after an operator has changed a policy's
+// mitigation, a further report starts nothing, and its verdict names the replacement.
 func TestChangedIsReported(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))
@@ -341,7 +355,8 @@ func TestChangedIsReported(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "M2 takes its place")
 }
 
-// TestExtendBy: an extension by some time is counted from the end as it is.
+// TestExtendBy checks that ExtendRequest.By is added to the current expiry time, and that invalid
+// values are refused.
 func TestExtendBy(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32"))

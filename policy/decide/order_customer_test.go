@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// allowing is the inventory in which customers may do things by themselves.
+// selfServiceDocs returns baseDocs with the given self-service permissions for every customer.
 func allowing(what ...inventory.SelfService) []inventory.Document {
 	docs := stock()
 	for _, d := range docs {
@@ -44,7 +44,8 @@ func TestScope(t *testing.T) {
 	}
 }
 
-// TestCustomer is what a person of solo-c may ask for.
+// TestCustomerSelfServicePermissions checks which requests a customer's user may make, depending on
+// its self_service setting and on who owns the target or mitigation.
 func TestCustomer(t *testing.T) {
 	own, other := discard("192.0.2.3/32"), discard("198.51.100.7/32")
 	started := []decide.Request{own}
@@ -55,11 +56,11 @@ func TestCustomer(t *testing.T) {
 	for _, row := range []struct {
 		name    string
 		docs    []inventory.Document
-		first   []decide.Request // of the operator
-		mine    []decide.Request // of the customer
+		first   []decide.Request // earlier requests by an operator
+		mine    []decide.Request // earlier requests by the customer
 		by      policy.Principal
 		req     decide.Request
-		refused reason.Code // empty: it is not
+		refused reason.Code // empty if the request is permitted
 		text    string
 	}{
 		{name: "starts", docs: start, req: own},
@@ -117,7 +118,8 @@ func TestCustomer(t *testing.T) {
 	}
 }
 
-// TestCustomerLearnsNothing: what is somebody else's looks like what does not exist, to the letter.
+// TestVerdictsDoNotRevealOtherCustomers checks that a customer gets exactly the same verdict for
+// another customer's prefixes and mitigations as if they did not exist.
 func TestCustomerLearnsNothing(t *testing.T) {
 	answer := func(docs []inventory.Document, first []decide.Request, r decide.Request) string {
 		w := newWorld(t, docs...)
@@ -144,8 +146,9 @@ func TestCustomerLearnsNothing(t *testing.T) {
 	}
 }
 
-// TestCustomerShare: a customer fills a part of each budget only, takes nothing of what policies may start, does not start
-// all the time, and does not weaken what a policy does.
+// TestCustomerSelfServiceLimits checks that a customer may use only a share of the mitigation
+// budget, has a start rate limit separate from that of policies, and cannot override a policy's
+// discard.
 func TestCustomerShare(t *testing.T) {
 	docs := func(change func(*inventory.Safeguards)) []inventory.Document {
 		out := allowing(inventory.SelfStart)

@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// edge is a customer with 203.0.112.0/22 and one router that may hear so many rules.
+// edgeDocs returns a customer that owns 203.0.112.0/22, modified by the change functions, and one
+// router with the given max_prefix.
 func edge(maxPrefix int, change ...func(*inventory.Customer)) []inventory.Document {
 	c := &inventory.Customer{ID: "a", Official: pfxs("203.0.112.0/22")}
 	for _, f := range change {
@@ -20,7 +21,8 @@ func edge(maxPrefix int, change ...func(*inventory.Customer)) []inventory.Docume
 	return []inventory.Document{c, router("edge-1", "edge", "127.0.0.11", maxPrefix, flowspec.IPv4)}
 }
 
-// TestExtendIsJudged: a longer life is judged like a start; a shorter one is not, and it is said.
+// TestExtendIsCheckedAgainstCurrentSafeguards checks that a longer lifetime is checked like a new
+// start. A shorter one is always accepted, and the verdict points out the earlier end.
 func TestExtendIsJudged(t *testing.T) {
 	tighter := func(change func(*inventory.Safeguards)) []inventory.Document {
 		sg := inventory.DefaultSafeguards()

@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// answering is the inventory with policies for handshakes, one of them for great attacks that one detector reports.
+// synPolicyDocs returns baseDocs plus two policies. "handshake" rate-limits SYN floods, and "great"
+// discards SYN and ACK floods of at least 8 Gbps that fnm-1 reports.
 func answering() []inventory.Document {
 	return append(stock(), &inventory.Policy{
 		Name: "great", Priority: 30, Vectors: []attack.Vector{attack.VectorSYNFlood, attack.VectorACKFlood}, MinRate: 1_000_000_000, Sources: []string{"fnm-1"},
@@ -24,7 +25,9 @@ func answering() []inventory.Document {
 	})
 }
 
-// TestOrderByVector: an order that names a vector does what the policy for it does to a signal, as far as it does not say otherwise.
+// TestStartByVectorUsesPolicyDefaults checks that a manual request that names a vector gets the
+// rules that the vector's policy would give a signal, except where the request overrides the match
+// or action.
 func TestOrderByVector(t *testing.T) {
 	const target = "198.51.100.7/32"
 	for _, c := range []struct {
@@ -84,7 +87,8 @@ func TestOrderByVector(t *testing.T) {
 	}
 }
 
-// TestOrderByVectorRefused holds what an order with a vector is told when it cannot be done.
+// TestStartByVectorRefusals checks the reason code and text for manual requests by vector that
+// cannot be started.
 func TestOrderByVectorRefused(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -125,7 +129,8 @@ func TestOrderByVectorRefused(t *testing.T) {
 	}
 }
 
-// TestCutsOff: a discard that takes the first packet of every connection says so.
+// TestCutsOffWarnsAboutDiscardedSYNs checks that a discard that matches the SYN of every new TCP
+// connection to a port gets a warning as its first note, and that other rules get none.
 func TestCutsOff(t *testing.T) {
 	for _, c := range []struct {
 		match, says string

@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestMootOrders: an order that awaits a second person is closed, with the reason, when nothing is left to do for it.
+// TestObsoletePendingRequestsLapse checks that a pending request lapses, with a note that explains
+// why, once approving it would change nothing.
 func TestMootOrders(t *testing.T) {
 	expect := func(t *testing.T, w *world, why string) {
 		t.Helper()
@@ -58,7 +59,8 @@ func TestMootOrders(t *testing.T) {
 	})
 }
 
-// TestPlanTellsOfSessions: what closes BGP sessions stands in the plan, and the last router of a group does not go by itself.
+// TestApplyPlanListsBGPSessionResets checks that the plan lists the router changes that reset a BGP
+// session, and that removing the last router of a group must be confirmed.
 func TestPlanTellsOfSessions(t *testing.T) {
 	edge := func(change func(*inventory.Router)) *inventory.Router {
 		r := router("edge-9", "lonely", "127.0.0.99", 1000, flowspec.IPv4, flowspec.IPv6)

@@ -22,7 +22,7 @@ func ownProfile(without ...profile.Feature) *inventory.Profile {
 	return &inventory.Profile{Name: "own", Base: "bird", Without: without}
 }
 
-// restrictedRouter is edge-1 with the profile "own" and test prefixes.
+// restrictedRouter returns edge-1 with the profile "own" and with test prefixes.
 func restrictedRouter() *inventory.Router {
 	r := router("edge-1", "edge", "127.0.0.11", 3000, flowspec.IPv4, flowspec.IPv6)
 	r.Profile = "own"
@@ -30,6 +30,8 @@ func restrictedRouter() *inventory.Router {
 	return r
 }
 
+// restrictedWorld returns a world at LevelMax in which edge-1 has a custom profile: that of BIRD
+// without the given features.
 func restrictedWorld(t *testing.T, without ...profile.Feature) *world {
 	t.Helper()
 	w := newWorld(t)
@@ -38,7 +40,7 @@ func restrictedWorld(t *testing.T, without ...profile.Feature) *world {
 	return w
 }
 
-// manualRule orders an IPv4 rule; a rate of 0 discards.
+// manualRule returns a manual request for an IPv4 rule. A rate of 0 means discard.
 func (w *world) manualRule(target, match string, rate flowspec.BytesPerSecond) *decide.StartRequest {
 	m, err := flowspec.ParseMatch("ipv4 " + match)
 	if err != nil {
@@ -61,6 +63,8 @@ func (w *world) wantRoutes(want ...string) {
 	same(w.t, "routes", want, got)
 }
 
+// TestProfileDocumentIsChecked checks that an apply refuses a Profile document that is invalid,
+// needs a higher cluster level, or lacks a feature that an active rule uses.
 func TestProfileDocumentIsChecked(t *testing.T) {
 	newWorld(t).must(policy.Refused, reason.Level, applyOf(ownProfile()))
 	w := restrictedWorld(t)
@@ -111,6 +115,8 @@ func TestVectorKeepsItsExpressibleRules(t *testing.T) {
 	restrictedWorld(t, "source-port").must(policy.Refused, reason.RouterProfile, ordered(attack.VectorDNSAmplification))
 }
 
+// TestProfileWithoutOverlaps checks that a router whose profile does not support overlapping rules
+// never gets two such rules at once.
 func TestProfileWithoutOverlaps(t *testing.T) {
 	const (
 		limit   = "dst 198.51.100.0/28 proto udp => rate 8Mbps"
@@ -124,7 +130,8 @@ func TestProfileWithoutOverlaps(t *testing.T) {
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto tcp", 0))
 	w.wantRoutes(limit, other)
 
-	// The profile is restricted while both run. The later limit gives way, and returns when the discard ends.
+	// The profile is restricted while both mitigations are active. The later rate limit is
+	// withheld, and returns when the discard ends.
 	w = restrictedWorld(t)
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53", 0))
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/28", "proto udp", 1e6))
@@ -135,7 +142,7 @@ func TestProfileWithoutOverlaps(t *testing.T) {
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	w.wantRoutes(limit)
 
-	// A stronger rule for all its packets replaces an earlier one.
+	// A stronger rule that covers all packets of an earlier one replaces it.
 	w = restrictedWorld(t, profile.Overlaps)
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/28", "proto udp", 1e6))
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/27", "proto udp", 0))
@@ -158,7 +165,8 @@ func TestWiderLimitKeepsARunningDiscard(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "overlaps M1")
 	w.wantRoutes(discard)
 
-	// The limit is the older mitigation, but its rule was not announced when the discard began.
+	// The rate limit is the older mitigation, but its rule was not announced when the discard
+	// began.
 	w = restrictedWorld(t, profile.Overlaps)
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/26", "proto udp dport 443", 1e6))
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/25", "proto udp sport 53", 0))
@@ -168,6 +176,8 @@ func TestWiderLimitKeepsARunningDiscard(t *testing.T) {
 	w.wantRoutes(discard)
 }
 
+// TestReplacedRuleNoLongerBlocksOverlappingRule checks, for a profile without overlaps, that a
+// withheld rule is announced once a stronger rule replaces the one that it conflicted with.
 func TestReplacedRuleExcludesNoOther(t *testing.T) {
 	w := restrictedWorld(t)
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53", 1e6))
@@ -178,6 +188,8 @@ func TestReplacedRuleExcludesNoOther(t *testing.T) {
 	w.wantRoutes("dst 198.51.100.7/32 len 100 => discard", "dst 198.51.100.7/32 proto udp => discard")
 }
 
+// TestNewServiceReportsTheLostRule checks that the plan and the notes report a rule that is dropped
+// because the router cannot express the exemption of a new service.
 func TestNewServiceReportsTheLostRule(t *testing.T) {
 	w := restrictedWorld(t, profile.Lists, "destination-port:range", "fragment")
 	w.must(policy.Mitigated, reason.Applied, applyOf(&inventory.Policy{Name: "all", Priority: 99, Action: attack.Action{Kind: attack.Discard}}))

@@ -16,6 +16,8 @@ import (
 
 const fragmentTestRule = "dst 203.0.112.4/32 proto udp frag any:is-fragment => discard"
 
+// testRules returns a request that sets the rules of the qualification run "run1" on edge-1. start
+// specifies whether the request starts the run.
 func (w *world) testRules(start bool, texts ...string) *decide.TestRulesRequest {
 	r := &decide.TestRulesRequest{Router: "edge-1", Run: "run1", Start: start}
 	for _, text := range texts {
@@ -28,7 +30,7 @@ func (w *world) testRules(start bool, texts ...string) *decide.TestRulesRequest 
 	return r
 }
 
-// routersOfTestRule names the routers that a speaker sends fragmentTestRule to.
+// routersOfTestRule returns the names of the routers to which a speaker sends fragmentTestRule.
 func routersOfTestRule(set *wanted.Set) (names []string) {
 	for _, route := range set.Routes {
 		for _, r := range set.Routers {
@@ -40,6 +42,8 @@ func routersOfTestRule(set *wanted.Set) (names []string) {
 	return names
 }
 
+// TestQualificationRulesAreWithdrawn checks that the test rules of a qualification run go only to
+// the tested router, and that each of several events ends the run and withdraws them.
 func TestTestRulesEnd(t *testing.T) {
 	moved := restrictedRouter()
 	moved.Address = moved.Address.Prev()
@@ -102,6 +106,8 @@ func TestTestRulesPassTheSafeguards(t *testing.T) {
 	expectText(t, w.must(policy.Refused, reason.CannotQualify, w.testRules(true)).Verdict.Reason, "carries mitigations")
 }
 
+// TestQualificationFollowsTheDocuments checks that a router's qualification state follows its check
+// results, profile and address families, and is reset when its address changes or it is deleted.
 func TestQualificationFollowsTheDocuments(t *testing.T) {
 	w := restrictedWorld(t)
 	expect := func(want policy.QualificationState) {
@@ -142,6 +148,9 @@ func TestQualificationFollowsTheDocuments(t *testing.T) {
 	expect(policy.NotQualified)
 }
 
+// TestFailedCheckPersistsUntilRetested checks that a difference found in one qualification run
+// stays recorded if later runs omit or cannot measure that check, and is cleared by an exact
+// result.
 func TestKnownDifferenceOutlivesABrokenRun(t *testing.T) {
 	w := restrictedWorld(t, "lists")
 	check := func(name, rule string, outcome policy.CheckOutcome) policy.CheckResult {
@@ -160,7 +169,8 @@ func TestKnownDifferenceOutlivesABrokenRun(t *testing.T) {
 	same(t, "detail", "from the run of "+w.now.Format(time.DateOnly)+": seen", status.Last.Checks[0].Detail)
 	same(t, "differences after an exact result", 0, finish(check("fragments", fragmentTestRule, policy.CheckExact)).Differences)
 
-	// A rule that was too long counts although the profile excludes its lists, until a rule of that length works.
+	// A rule that failed because of its length counts, although the profile excludes its lists,
+	// until another rule of that length works.
 	long := check("long", "dst 203.0.112.4/32 proto udp sport 1000|2000 => discard", policy.CheckResets)
 	long.TooLong = true
 	same(t, "differences with a long rule", 1, finish(long).Differences)

@@ -20,7 +20,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// udp is a match on UDP, with a source port if it is not 0.
+// udp returns a match on UDP, and on the source port unless it is 0.
 func udp(t testing.TB, port uint64) flowspec.Match {
 	t.Helper()
 	comps := []flowspec.Component{flowspec.Proto(17)}
@@ -34,40 +34,43 @@ func udp(t testing.TB, port uint64) flowspec.Match {
 	return m
 }
 
-// discard is an order to discard everything to the targets.
+// discard returns a manual request to discard all traffic to the targets.
 func discard(targets ...string) *decide.StartRequest {
 	return &decide.StartRequest{Targets: pfxs(targets...), Action: attack.Action{Kind: attack.Discard}}
 }
 
-// blackhole is an order to blackhole the targets.
+// blackhole returns a manual request to blackhole the targets by RTBH.
 func blackhole(targets ...string) *decide.StartRequest {
 	return &decide.StartRequest{Targets: pfxs(targets...), Action: attack.Action{Kind: attack.RTBH}}
 }
 
-// divertToScrubber is an order to redirect everything to the targets.
+// divertToScrubber returns a manual request to redirect all traffic for the targets to the next hop
+// to.
 func divertToScrubber(to string, targets ...string) *decide.StartRequest {
 	return &decide.StartRequest{Targets: pfxs(targets...), Action: attack.Action{Kind: attack.RedirectIP, Address: netip.MustParseAddr(to)}}
 }
 
-// limit is an order to limit the rate of everything to the targets.
+// limit returns a manual request to rate-limit all traffic to the targets.
 func limit(rate flowspec.BytesPerSecond, targets ...string) *decide.StartRequest {
 	return &decide.StartRequest{Targets: pfxs(targets...), Action: attack.Action{Kind: attack.RateLimit, Rate: rate}}
 }
 
-// without is the inventory without the documents of the given names, and with those added.
+// baseDocsWithout returns baseDocs without the documents of the given names, and with added
+// appended.
 func without(names []string, added ...inventory.Document) []inventory.Document {
 	docs := slices.DeleteFunc(stock(), func(d inventory.Document) bool { return slices.Contains(names, d.Ref().Name) })
 	return append(docs, added...)
 }
 
+// reasonCase is a row of TestVerdictsCoverAllReasonCodes: a request and its expected verdict.
 type reasonCase struct {
 	name  string
-	docs  []inventory.Document // nil: inventory
-	first []decide.Request     // applied before
+	docs  []inventory.Document // nil selects baseDocs
+	first []decide.Request     // decided before req
 	req   decide.Request
 	kind  policy.VerdictKind
 	code  reason.Code
-	text  []string // parts of the sentence
+	text  []string // substrings of the reason's text
 }
 
 func signalCases() []reasonCase {
@@ -182,7 +185,7 @@ func targetCases() []reasonCase {
 	}
 }
 
-// scattered is a block of n single addresses, every step-th.
+// scatteredBlock returns a protected block of n single addresses that are step apart.
 func scattered(base string, step, n int) *inventory.ProtectedBlock {
 	b := &inventory.ProtectedBlock{Name: "scattered", Kind: inventory.BlockCustomerEdge}
 	for i := range n {
@@ -415,7 +418,8 @@ func malformedCases() []reasonCase {
 	}
 }
 
-// TestReasons holds each verdict against its row, and the rows together against the table of codes.
+// TestVerdictsCoverAllReasonCodes checks the verdict of each reasonCase. It also checks that every
+// code in reason.All has a case or is listed here as covered elsewhere.
 func TestReasons(t *testing.T) {
 	rows := slices.Concat(signalCases(), targetCases(), matchCases(), limitCases(t), lifeCases(), stepCases(), malformedCases(), serviceCases(), holdCases(), quorumCases())
 	seen := map[reason.Code]bool{}
@@ -442,65 +446,66 @@ func TestReasons(t *testing.T) {
 			}
 		})
 	}
-	// Reached by other tests, which need time to pass; unsafe_match and internal stand for faults of the program.
+	// Other tests cover these codes, most of which need time to pass. Internal indicates a bug and
+	// has no test.
 	for _, code := range []reason.Code{reason.Expired, reason.Renewed, reason.Escalated, reason.ServiceLimited, reason.Revived, reason.Narrowed, reason.UnsafeMatch, reason.Internal} {
 		seen[code] = true
 	}
-	// Reached in approval_test.go, where several people ask and answer.
+	// Covered in order_approval_test.go and apply_loosen_test.go, which use several principals.
 	for _, code := range []reason.Code{
 		reason.AwaitsApproval, reason.Approved, reason.Rejected, reason.NotApproved, reason.SecondPerson, reason.PendingLimit,
 		reason.MitigationPending, reason.ApprovalOver, reason.ApprovalChanged, reason.BreakGlass, reason.BreakGlassRefused, reason.NotReported,
 	} {
 		seen[code] = true
 	}
-	// Reached in customer_test.go.
+	// Covered in order_customer_test.go.
 	seen[reason.NotYours], seen[reason.SelfService] = true, true
-	// Reached in token_test.go.
+	// Covered in token_test.go.
 	for _, code := range []reason.Code{reason.TokenMade, reason.TokenRevoked, reason.TokenExists, reason.TokenLimit, reason.UnknownToken} {
 		seen[code] = true
 	}
-	// Reached in certificate_test.go.
+	// Covered in certificate_test.go.
 	seen[reason.CertificateRevoked] = true
-	// Reached in sign_in_test.go.
+	// Covered in sign_in_test.go.
 	seen[reason.SignInsRevoked], seen[reason.SignInLimit] = true, true
-	// Reached in member_test.go.
+	// Covered in member_test.go.
 	for _, code := range []reason.Code{
 		reason.Level, reason.Finalized, reason.MemberJoins, reason.MemberExists, reason.MemberLimit, reason.MemberRemoved,
 		reason.UnknownMember, reason.QuorumLost, reason.LeaderMoves, reason.NoSuccessor,
 	} {
 		seen[code] = true
 	}
-	// Reached in rule_quarantine_test.go.
+	// Covered in rule_quarantine_test.go.
 	seen[reason.RuleQuarantined], seen[reason.RuleReleased] = true, true
-	// Reached in notice_test.go.
+	// Covered in notice_test.go.
 	seen[reason.Mailed] = true
-	// Reached in link_test.go.
+	// Covered in link_test.go and link_letter_test.go.
 	for _, code := range []reason.Code{
 		reason.LinksReported, reason.LinksPlanned, reason.LettersQueued, reason.UnknownBlock, reason.MovesTo,
 	} {
 		seen[code] = true
 	}
-	// Reached in draft_upstream_test.go.
+	// Covered in draft_upstream_test.go.
 	for _, code := range []reason.Code{reason.UnknownUpstream, reason.UpstreamUnfit, reason.UpstreamRoutes, reason.LastAddress} {
 		seen[code] = true
 	}
-	// Reached in mitigation_upstream_test.go and mitigation_hold_test.go.
+	// Covered in mitigation_upstream_test.go and mitigation_hold_test.go.
 	seen[reason.LinkNotFull], seen[reason.Probe] = true, true
-	// Reached in compose_test.go and mitigation_kept_test.go.
+	// Covered in compose_test.go and mitigation_kept_test.go.
 	seen[reason.PartlyEnforced], seen[reason.NoRelief] = true, true
-	// Reached in scrubber_test.go.
+	// Covered in scrubber_test.go.
 	seen[reason.UnknownScrubber], seen[reason.ScrubberUnavailable], seen[reason.ScrubberFull], seen[reason.Scrubbers] = true, true, true, true
-	// Reached in signal_proposal_test.go and exception_test.go.
+	// Covered in signal_proposal_test.go and exception_test.go.
 	for _, code := range []reason.Code{reason.Doubtful, reason.Infrastructure, reason.NothingToRenew, reason.UnknownException, reason.Excepted} {
 		seen[code] = true
 	}
-	// Reached in qualification_test.go.
+	// Covered in qualification_test.go.
 	seen[reason.CannotQualify] = true
-	// Reached in detection_mode_test.go.
+	// Covered in detection_mode_test.go.
 	seen[reason.ModeSet] = true
-	// Reached in canary_test.go.
+	// Covered in mitigation_canary_test.go.
 	seen[reason.CanaryAccepted], seen[reason.CanaryFailed], seen[reason.CanaryMoved] = true, true, true
-	// Given by the controller, whose tests reach them.
+	// The controller returns these codes, and its tests cover them.
 	for _, code := range []reason.Code{reason.RequestIDReused, reason.TooLarge, reason.Overload, reason.LeaderLost} {
 		seen[code] = true
 	}

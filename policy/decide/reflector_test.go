@@ -13,14 +13,16 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// reflector is FRR with 20 clients, the weakest of which has a table of that size.
+// reflector returns an FRR route reflector with 20 IOS XR clients, the weakest of which has the
+// given table size.
 func reflector(table int) *inventory.Router {
 	r := xr(table)
 	r.Name, r.Profile, r.Clients, r.ClientProfile = "rr1", "frr-reflector", 20, r.Profile
 	return r
 }
 
-// TestReflectorRoom: a reflector has its own limits, and its clients have theirs. What any of them cannot hold is refused.
+// TestReflectorAndClientsHaveSeparateLimits checks that capacity is tracked separately for a route
+// reflector and its clients, and that rules that exceed the clients' table are refused.
 func TestReflectorRoom(t *testing.T) {
 	rr := reflector(20)
 	rr.MaxPrefix = 100_000
@@ -36,7 +38,8 @@ func TestReflectorRoom(t *testing.T) {
 		}
 	}
 	want := map[string]policy.Room{
-		"rr1":        {Routes: 1, RoutesStop: 80_000, Entries: 15, EntriesStop: 3276}, // octets of one message
+		// A reflector's entries are octets of one UPDATE.
+		"rr1":        {Routes: 1, RoutesStop: 80_000, Entries: 15, EntriesStop: 3276},
 		"behind rr1": {Routes: 1, RoutesStop: 3000, Entries: 15, EntriesStop: 16},
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -53,10 +56,11 @@ func TestReflectorRoom(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "router behind rr1", "would hold 15 table entries and may hold 8")
 }
 
-// TestReflectorPassesOn: a reflector need not carry out a rule, its clients must.
+// TestOnlyReflectorClientsMustSupportRule checks that a rule must be supported by the profile of a
+// route reflector's clients, but not by that of the reflector itself.
 func TestReflectorPassesOn(t *testing.T) {
 	order := withMatch(t, discard("198.51.100.7/32"), "ipv4 proto udp dport 53")
-	order.Action.Sample = true // which neither FRR nor IOS XR does
+	order.Action.Sample = true // supported by neither FRR nor IOS XR
 	able := reflector(0)
 	able.ClientProfile = "linux-edge"
 	w := finalizedWorld(t, without(nil, able)...)
@@ -68,7 +72,8 @@ func TestReflectorPassesOn(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "router behind rr1")
 }
 
-// TestReflectorNeedsLevel: nodes of older versions do not know the fields.
+// TestReflectorNeedsLevel checks that a route reflector's document needs LevelRelease, because
+// older nodes do not know its fields, and that an ordinary router has no clients.
 func TestReflectorNeedsLevel(t *testing.T) {
 	if got := policy.LevelOf(&policy.PutDocument{Document: reflector(0)}); got != policy.LevelRelease {
 		t.Errorf("LevelOf(reflector) = %d, want LevelRelease", got)
@@ -78,10 +83,12 @@ func TestReflectorNeedsLevel(t *testing.T) {
 	}
 }
 
-// TestReflectorIsNoCanary: an unusual rule is tried by a router alone, never by all clients of a reflector.
+// TestReflectorIsNoCanary checks that a route reflector is never the canary, because all its
+// clients would get the untested rule. If it is the only receiver, the trial is skipped with a
+// note.
 func TestReflectorIsNoCanary(t *testing.T) {
 	rr := reflector(0)
-	rr.Name, rr.ClientProfile = "a-rr", "linux-edge" // the first by name
+	rr.Name, rr.ClientProfile = "a-rr", "linux-edge" // sorts first by name
 	order := withMatch(t, discard("198.51.100.7/32"), "ipv4 proto udp len 1000-1500")
 	w := finalizedWorld(t, without(nil, rr)...)
 	if m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]; m.Canary.Router == "" || m.Canary.Router == rr.Name {

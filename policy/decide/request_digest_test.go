@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/policy/internal/hashedtest"
 )
 
-// TestRequestNames: every request has a name, which is part of what ace80b3 hashed already.
+// TestRequestNames checks that every request type has a name and that the names are stable. They
+// are part of the request digests, which nodes of older versions also compute.
 func TestRequestNames(t *testing.T) {
 	t.Parallel()
 	// Names are added here and never changed or removed.
@@ -27,7 +28,6 @@ func TestRequestNames(t *testing.T) {
 	hashedtest.CheckNames(t, requestNames, want, "isRequest")
 }
 
-// TestRequestFields: every field of a request is hashed, once, wherever it is kept.
 func TestRequestFields(t *testing.T) {
 	t.Parallel()
 	hashedtest.CheckFields(t, hashedFieldsOf, slices.Collect(maps.Keys(requestNames)))
@@ -38,12 +38,14 @@ func TestFieldsOfLevels(t *testing.T) {
 	hashedtest.CheckReleased(t, "../..", requestFields, true)
 }
 
-// TestRequestDigestsStay: a write that is sent again may reach a node of another version. RenewRequest has no row: nobody sends it.
+// TestRequestDigestsAreStableAcrossVersions checks the digests of empty and filled requests,
+// because a retried write may reach a node of another version. RenewRequest has no row, because
+// clients never send it.
 func TestRequestDigestsStay(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		request     Request
-		empty, full string // as ace80b3 reckons them
+		empty, full string // as computed by commit ace80b3
 	}{
 		{&ApproveRequest{}, "3f96e423ac0a4c80", "bfe1f759d341948c"},
 		{&RejectRequest{}, "c9a23149c3f1f70d", "b1155e158afeef3b"},
@@ -87,7 +89,8 @@ func TestRequestDigestsStay(t *testing.T) {
 	}
 }
 
-// TestLateFieldsChangeNoDigest: a field with a level counts only where there is something of it.
+// TestEmptyNewerFieldDoesNotChangeDigest checks that a field with a level tag is included in the
+// hashed JSON only if it is set.
 func TestLateFieldsChangeNoDigest(t *testing.T) {
 	t.Parallel()
 	type detector struct {

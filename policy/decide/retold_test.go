@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// told returns the texts of the events of a kind.
+// eventTexts returns the texts of the history events of the given kind.
 func told(m *policy.Mitigation, kind policy.EventKind) []string {
 	var out []string
 	for _, ev := range m.History {
@@ -22,7 +22,8 @@ func told(m *policy.Mitigation, kind policy.EventKind) []string {
 	return out
 }
 
-// TestHeldIsTold: that a mitigation stays as it is although less is reported stands in its history, once.
+// TestHistoryRecordsDelayedNarrowingOnce checks that repeated reports of fewer targets that do not
+// yet narrow a mitigation add only one history event.
 func TestHeldIsTold(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/28")))
@@ -38,7 +39,8 @@ func TestHeldIsTold(t *testing.T) {
 	}
 }
 
-// TestTookOverIsTold: what takes the place of another mitigation tells of it and of the attacks that it was for.
+// TestHistoryRecordsReplacedMitigation checks that a replacement's history names the mitigation
+// that it replaced and that mitigation's attack.
 func TestTookOverIsTold(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
@@ -49,7 +51,8 @@ func TestTookOverIsTold(t *testing.T) {
 	}
 }
 
-// TestExpiryIsTold: the end of a lifetime says why nothing has renewed it, and a step that is held back which one it is.
+// TestExpiryAndRefusedStepAreExplained checks that the end note of an expired mitigation explains
+// why it was not renewed, and that the event for a refused step names the step and the cause.
 func TestExpiryIsTold(t *testing.T) {
 	uniA, _ := onLadder(t).s.Customer("uni-a")
 	manual := &inventory.Customer{}
@@ -80,7 +83,8 @@ func TestExpiryIsTold(t *testing.T) {
 	}
 }
 
-// TestUnheededIsTold: that reports of its attack are only observed by now stands in the history of a mitigation, once.
+// TestHistoryRecordsIgnoredReportsOnce checks that after a customer opts out of automatic
+// mitigation, further reports add only one history event, which gives the reason.
 func TestUnheededIsTold(t *testing.T) {
 	w := onLadder(t)
 	uniA, _ := w.s.Customer("uni-a")

@@ -15,13 +15,13 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// keyOf is the key of the first rule of a mitigation.
+// keyOf returns the key of the first rule of a mitigation.
 func (w *world) keyOf(id policy.MitigationID) flowspec.Key {
 	w.t.Helper()
 	return w.mitigation(id).Rules[0].Match.Key()
 }
 
-// node has the next request be one of a node.
+// asNode runs f with the cluster node n2 as the principal.
 func (w *world) node(f func()) {
 	by := w.by
 	w.by = "member/n2"
@@ -29,8 +29,9 @@ func (w *world) node(f func()) {
 	f()
 }
 
-// TestQuarantinedRule: what one node found a router not to accept all nodes keep off it, the mitigation's story tells it, and it ends by
-// release, after a day, with the wish for the rule, and with the router.
+// TestQuarantinedRuleIsWithheldUntilReleased checks that a rule that one node reports as rejected
+// by a router is withheld from that router, and that the history records this. The quarantine ends
+// on release, after a day, with the mitigation, or with the router.
 func TestQuarantinedRule(t *testing.T) {
 	begin := func(t *testing.T) (*world, flowspec.Key) {
 		w := finalizedWorld(t)
@@ -108,7 +109,8 @@ func TestQuarantinedRule(t *testing.T) {
 	}
 }
 
-// TestQuarantinedAtTwoRouters: what is kept off one router is none of the other one's, and a release lets in what it names alone.
+// TestRuleQuarantineIsPerRouter checks that rules are quarantined for each router separately, and
+// that a release affects only the router and rule that it names.
 func TestQuarantinedAtTwoRouters(t *testing.T) {
 	w := finalizedWorld(t)
 	w.must(policy.Mitigated, reason.Started, discard("192.0.2.3/32"))
@@ -136,7 +138,8 @@ func TestQuarantinedAtTwoRouters(t *testing.T) {
 	expect("edge-2 one")
 }
 
-// TestQuarantinedRulesAreBounded: what is beyond the bound each node keeps off the router by itself.
+// TestQuarantinedRulesAreBounded checks that the cluster stores at most MaxQuarantinedRules. Beyond
+// that, each node withholds a rejected rule on its own.
 func TestQuarantinedRulesAreBounded(t *testing.T) {
 	w := finalizedWorld(t)
 	for i := range decide.MaxQuarantinedRules/2 + 1 {
@@ -159,8 +162,8 @@ func TestQuarantinedRulesAreBounded(t *testing.T) {
 	}
 }
 
-// TestNoRuleIsBlamedForCease: what an earlier version kept off a router for a Cease or the hold time is announced to it again, and no
-// node can have a rule kept off for one.
+// TestNoRuleIsBlamedForCease checks that a header or UPDATE error quarantines a rule, but a Cease
+// or an expired hold timer does not. Such a quarantine that an earlier version stored is ignored.
 func TestNoRuleIsBlamedForCease(t *testing.T) {
 	for said, blames := range map[string]bool{
 		"code 1(message header error) subcode 2(bad message length)": true,

@@ -26,7 +26,8 @@ func match(t testing.TB, text string) flowspec.Match {
 	return m
 }
 
-// TestNoteSaysWhatRoutersDo holds the note, or the refusal, about two mitigations that meet against the route itself.
+// TestOverlapNoteMatchesAnnouncedRoute checks the note or refusal for a mitigation that overlaps
+// another, and that the announced route has the action that the note describes.
 func TestNoteSaysWhatRoutersDo(t *testing.T) {
 	const host = "203.0.113.40/32"
 	flood := signal("flood", 1, attack.VectorUDPFlood, pfxs(host)) // a policy's rate limit
@@ -35,14 +36,14 @@ func TestNoteSaysWhatRoutersDo(t *testing.T) {
 		r.Match = match(t, text)
 		return r
 	}
-	const exactly = "ipv4 proto udp" // what the policy makes of the flood
+	const exactly = "ipv4 proto udp" // the policy's match for the flood
 	rows := []struct {
 		name         string
 		first, then  decide.Request
 		kind         policy.VerdictKind
-		note, silent string // of M2 or of the refusal; what it must not say
-		at           string // the rule whose route is looked at; empty: none
-		action       string // what routers do with it
+		note, silent string // text that the notes of M2 or the refusal must, and must not, contain
+		at           string // match of the route to check; empty to skip
+		action       string // expected action of that route
 	}{
 		{
 			"discard by the same rule", limit(1e6, host), discard(host, "203.0.113.50/32"), policy.Mitigated,
@@ -99,7 +100,9 @@ func TestNoteSaysWhatRoutersDo(t *testing.T) {
 	}
 }
 
-// TestBrakePerCustomer: one link is little among many and may be all that its customer has.
+// TestLosingHalfOfCustomerLinksNeedsConfirmation checks that an apply must state its number of
+// removals if a customer loses at least half of its links, even if they are a tiny share of all
+// links.
 func TestBrakePerCustomer(t *testing.T) {
 	own := func(id inventory.CustomerID, n int) *inventory.Customer {
 		c := &inventory.Customer{ID: id, Name: "Few links"}
@@ -146,7 +149,8 @@ func TestBrakePerCustomer(t *testing.T) {
 	}
 }
 
-// TestPlanOfNothing: an apply that changes nothing counts the links that are there.
+// TestUnchangedApplyStillCountsLinks checks that the plan of an apply that changes nothing reports
+// the existing number of links.
 func TestPlanOfNothing(t *testing.T) {
 	w := newWorld(t)
 	d := w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: stock(), Prune: true})
@@ -158,14 +162,15 @@ func TestPlanOfNothing(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "the document is as stated: nothing to change")
 }
 
-// TestProtectedRemoved lists the space that goes, no more and no less; what must be allowed is the number of prefixes.
+// TestPlanListsRemovedProtectedSpace checks that the plan lists exactly the addresses that lose
+// protection, while the removals to confirm are counted in the block's old prefixes.
 func TestProtectedRemoved(t *testing.T) {
 	rows := []struct {
 		name         string
 		before, now  []string
 		gone         []string
 		allow        int
-		otherwiseToo bool // another block holds the first half
+		otherwiseToo bool // whether another block protects the first half
 	}{
 		{"half of it", []string{"198.18.100.0/24"}, []string{"198.18.100.0/25"}, []string{"198.18.100.128/25"}, 1, false},
 		{"a hole", []string{"198.18.100.0/24"}, []string{"198.18.100.0/26", "198.18.100.128/25"}, []string{"198.18.100.64/26"}, 1, false},
@@ -201,14 +206,15 @@ func TestProtectedRemoved(t *testing.T) {
 	}
 }
 
-// TestUnenforced: an apply that takes the last router from a mitigation says so.
+// TestPlanListsMitigationsLeftWithoutRouter checks that an apply reports the mitigations that lose
+// their last router, and that later applies do not repeat this.
 func TestUnenforced(t *testing.T) {
 	transit := discard("198.51.100.7/32")
 	transit.Groups = []string{"transit"}
 	rows := []struct {
 		name string
 		docs []inventory.Document
-		gone int // groups that lose their last router, which an apply must state
+		gone int // number of groups that lose their last router, which the apply must confirm
 		want []policy.MitigationID
 		says string
 	}{
@@ -241,7 +247,8 @@ func TestUnenforced(t *testing.T) {
 	}
 }
 
-// TestMovedAttack: a verdict that ends another mitigation names it.
+// TestVerdictNamesMitigationThatAttackLeaves checks that when an attack moves to another target,
+// the verdict states whether its old mitigation ends or stays for other causes.
 func TestMovedAttack(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
@@ -257,7 +264,8 @@ func TestMovedAttack(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "; M3 is superseded and ends")
 }
 
-// TestEndThatEndsNothing: whoever sends an end with a number too low is told that nothing ended.
+// TestStaleEndReportsThatNothingEnded checks that the verdict on an end signal whose sequence
+// number is too low states that nothing ended.
 func TestEndThatEndsNothing(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 5, dns, pfxs("198.51.100.7/32")))
@@ -273,7 +281,8 @@ func TestEndThatEndsNothing(t *testing.T) {
 	expectText(t, w.must(policy.Observed, reason.Stale, end("a", 4)).Verdict.Reason, "nothing ended now: the end of the attack was recorded before")
 }
 
-// TestStartOfWhatCannotBe: an order is held to the same as a signal.
+// TestStartWithImpossibleMatchIsRefused checks that a manual request is refused if its match can
+// match no packet, names a destination, or has too long a list.
 func TestStartOfWhatCannotBe(t *testing.T) {
 	w := newWorld(t)
 	for _, text := range []string{"ipv4 proto icmp sport 53", "ipv4 proto udp dport 80 tcp-flags syn", "ipv4 dport >100&<50", "ipv4 proto udp sport 53 frag is-fragment"} {
@@ -297,7 +306,8 @@ func TestStartOfWhatCannotBe(t *testing.T) {
 	}
 }
 
-// TestShortLifetime: what would be over before it is announced is a slip.
+// TestLifetimeBelowOneSecondIsRefused checks that starts and extensions refuse a lifetime that
+// would end before the rule is announced.
 func TestShortLifetime(t *testing.T) {
 	w := newWorld(t)
 	req := discard("198.51.100.7/32")
@@ -313,7 +323,8 @@ func TestShortLifetime(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "lifetime: the lifetime 999.999999ms is shorter than 1s; send at least 1s")
 }
 
-// TestExtensionsAreRemembered: the last extensions stand in the notes, with who, when and why; other notes stay.
+// TestNotesRecordLatestExtensions checks that the notes record the last MaxExtensions extensions
+// with their principal, time and reason, and that other notes are kept.
 func TestExtensionsAreRemembered(t *testing.T) {
 	w := newWorld(t)
 	before := slices.Clone(w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32")).Mitigations[0].Notes)
@@ -340,7 +351,7 @@ func TestExtensionsAreRemembered(t *testing.T) {
 	}
 }
 
-// TestSingulars reads sentences about one of something.
+// TestVerdictsUseSingularAndPlural checks the grammar of verdicts that count one or several things.
 func TestSingulars(t *testing.T) {
 	w := newWorld(t)
 	say := func(d decide.Decision, want string) {
@@ -360,7 +371,8 @@ func TestSingulars(t *testing.T) {
 	say(w.decide(&decide.ApplyRequest{Documents: []inventory.Document{solo}, AllowRemovals: 1}), "0 documents added, 1 changed")
 }
 
-// TestUnknownMitigation: there is one code for a number that no mitigation has.
+// TestUnknownMitigation checks that a withdrawal and an extension of an unknown mitigation get the
+// same refusal.
 func TestUnknownMitigation(t *testing.T) {
 	w := newWorld(t)
 	for _, req := range []decide.Request{&decide.WithdrawRequest{ID: 9}, &decide.ExtendRequest{ID: 9, Lifetime: time.Hour}} {

@@ -30,27 +30,31 @@ func scrubberDoc(change ...func(*inventory.Scrubber)) *inventory.Scrubber {
 	return d
 }
 
-// checks is the leader's request after a check has had one result for so long.
+// healthChecks returns the leader's request after the health checks of dc1, two seconds apart, have
+// had the same result for the given duration. An empty problem means success.
 func (w *world) checks(problem string, lasts time.Duration, rates ...policy.DiversionRate) *decide.ScrubberRequest {
 	return &decide.ScrubberRequest{Leading: time.Hour, Rates: rates, Checks: []policy.ScrubberCheck{
 		{Name: "dc1", URL: healthURL, Problem: problem, Count: 1 + int(lasts/(2*time.Second)), Since: w.now.Add(-lasts), At: w.now},
 	}}
 }
 
-// stays lets time pass in which all checks have one result.
+// passTimeWithChecks advances the clock by lasts, and reports that all health checks in that time
+// had the given result.
 func (w *world) stays(problem string, lasts time.Duration, rates ...policy.DiversionRate) {
 	w.t.Helper()
 	w.now = w.now.Add(lasts)
 	w.decide(w.checks(problem, lasts, rates...))
 }
 
+// failScrubber reports three failed health checks, which mark the scrubber as down.
 func (w *world) fails() { w.stays("timeout", 4*time.Second) }
 
 func (w *world) scrubberReport() policy.ScrubberReport {
 	return w.s.ScrubberReport(slices.Collect(w.s.Scrubbers())[0], w.now)
 }
 
-// withScrubber is oneRouter with a healthy scrubber; docs replace those of the same name.
+// scrubberWorld returns a world with oneRouterDocs, an RTBH router and the healthy scrubber dc1.
+// docs replace the documents of the same name.
 func withScrubber(t *testing.T, docs ...inventory.Document) *world {
 	t.Helper()
 	w := worldAt(t, policy.LevelMax, append(oneRouter(100), scrubberDoc(), blackholer("rtbh-1", "127.0.0.21", 100, flowspec.IPv4))...)
@@ -61,7 +65,7 @@ func withScrubber(t *testing.T, docs ...inventory.Document) *world {
 	return w
 }
 
-// scrubLadder escalates UDP floods through the actions, one a minute.
+// scrubLadder returns a policy that escalates UDP floods through the actions, one per minute.
 func scrubLadder(actions ...attack.Action) *inventory.Policy {
 	p := &inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Lifetime: time.Hour}
 	for i, a := range actions {
@@ -110,11 +114,14 @@ func TestScrubberTakesServicesAndNoLink(t *testing.T) {
 	})
 }
 
+// TestScrubberFailsAndRecovers checks that a mitigation falls back to its previous step while the
+// scrubber is down. It returns after a hold-down time that doubles with each failure, up to eight
+// minutes.
 func TestScrubberFailsAndRecovers(t *testing.T) {
 	w := withScrubber(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 	w.escalates(gbps)
-	w.stays("timeout", 2*time.Second) // two failed checks
+	w.stays("timeout", 2*time.Second) // two failed checks are tolerated
 	for _, holdDown := range []time.Duration{time.Minute, 2 * time.Minute, 4 * time.Minute, 8 * time.Minute, 8 * time.Minute} {
 		w.expectTable(scrubbedRule)
 		w.fails()
@@ -131,18 +138,23 @@ func TestScrubberFailsAndRecovers(t *testing.T) {
 	restored(t, w.s)
 }
 
+// TestScrubberOfUnknownHealth checks that no traffic is diverted to a scrubber without a recent
+// health check. A new leader has CheckFreshness to produce one.
 func TestScrubberOfUnknownHealth(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, append(oneRouter(100), scrubberDoc())...)
 	expectText(t, w.must(policy.Refused, reason.ScrubberUnavailable, scrub("198.51.100.7/32")).Verdict.Reason, "unknown")
 	w.stays("", 0)
 	w.must(policy.Mitigated, reason.Started, scrub("198.51.100.7/32"))
-	w.must(policy.Observed, reason.NothingToDo, &decide.ScrubberRequest{Leading: policy.CheckFreshness}) // a new leader
+	// A new leader has no results yet.
+	w.must(policy.Observed, reason.NothingToDo, &decide.ScrubberRequest{Leading: policy.CheckFreshness})
 	w.must(policy.Mitigated, reason.Scrubbers, &decide.ScrubberRequest{Leading: policy.CheckFreshness + time.Second})
 	w.expectTable()
 	same(t, "state", policy.ScrubberUnknown, w.scrubberReport().State)
 }
 
-// TestScrubberBlocksNoLaterStep: a blackhole follows on time, and the step that it keeps still follows the scrubber's health.
+// TestScrubberBlocksNoLaterStep checks that a mitigation escalates to its blackhole on time while
+// the scrubber is down, and that the FlowSpec rule kept beside it still follows the scrubber's
+// health.
 func TestScrubberBlocksNoLaterStep(t *testing.T) {
 	w := withScrubber(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1"), attack.Action{Kind: attack.RTBH}))
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
@@ -157,6 +169,9 @@ func TestScrubberBlocksNoLaterStep(t *testing.T) {
 	same(t, "action", attack.RTBH, w.mitigation(1).Action.Kind)
 }
 
+// TestScrubberCapacity checks that attacks are diverted only as far as they fit into the scrubber,
+// that an overload sheds the smallest sufficient diversion, and that diversions resume after a
+// minute.
 func TestScrubberCapacity(t *testing.T) {
 	w := withScrubber(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
 	for i := range 4 {
@@ -175,9 +190,9 @@ func TestScrubberCapacity(t *testing.T) {
 	}
 	w.escalates(5*gbps, 40*gbps, 2*gbps, gbps)
 	expect(policy.ScrubberFull, 1, 3, 4)
-	w.stays("", time.Second, rates(7, 40, 2, 1)...) // all of the capacity
+	w.stays("", time.Second, rates(7, 40, 2, 1)...) // exactly the capacity
 	expect(policy.ScrubberFull, 1, 3, 4)
-	w.stays("", time.Second, rates(8.5, 40, 2, 1)...) // the smallest that is enough
+	w.stays("", time.Second, rates(8.5, 40, 2, 1)...) // shedding M3 is the smallest sufficient step
 	expect(policy.ScrubberFull, 1, 4)
 	w.stays("", 59*time.Second, rates(1, 1, 1, 1)...)
 	expect(policy.ScrubberFull, 1, 4)
@@ -187,6 +202,8 @@ func TestScrubberCapacity(t *testing.T) {
 	same(t, "load", 4*gbps, w.scrubberReport().Load)
 }
 
+// TestScrubberForInseparableFloods checks that a policy can divert floods that no match separates
+// from legitimate traffic, and that it is skipped while the scrubber is full or down.
 func TestScrubberForInseparableFloods(t *testing.T) {
 	first := &inventory.Policy{Name: "scrub", Priority: 9, When: "attack.inseparable", Action: attack.Scrub("dc1")}
 	flood := func(id, target string, bits float64) *decide.SignalRequest {
@@ -270,6 +287,8 @@ func TestManualScrubbing(t *testing.T) {
 	})
 }
 
+// TestScrubberDocumentChanges checks that an active diversion follows a new scrubber target, and
+// falls back if an apply makes the scrubber unusable. The plan must report either.
 func TestScrubberDocumentChanges(t *testing.T) {
 	put := func(docs ...inventory.Document) *decide.ApplyRequest { return &decide.ApplyRequest{Documents: docs} }
 	hop := func(address string) *inventory.Scrubber {

@@ -9,8 +9,8 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// TestShielded has a rule for one address inside of the block of a discard: it comes before the discard wherever a
-// packet is in both.
+// TestFindShadowing checks that a mark for one address inside the prefix of a discard sorts before
+// the discard exactly if some packet matches both.
 func TestShielded(t *testing.T) {
 	at := netip.MustParsePrefix("203.0.113.7/32")
 	block := policy.Cut{Pieces: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}

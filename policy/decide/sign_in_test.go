@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestRevokeSignIns: whose sign-ins a revocation ends, how long it is remembered, and that a snapshot has it.
+// TestRevokeSignIns checks which principals a revocation applies to, how long it is kept, that it
+// survives a snapshot, and that invalid names are refused.
 func TestRevokeSignIns(t *testing.T) {
 	w := finalizedWorld(t)
 	revoke := func(name string) policy.Index {
@@ -63,15 +64,17 @@ func TestSignInLimit(t *testing.T) {
 	w.must(policy.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: "more"})
 }
 
-// TestRevokeSignInsNeedsLevel: older members would stop at it.
+// TestRevokeSignInsNeedsLevel checks that the request is refused at LevelMembers, because older
+// nodes would stop at its change.
 func TestRevokeSignInsNeedsLevel(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMembers})
 	w.must(policy.Refused, reason.Level, &decide.RevokeSignInsRequest{Name: "alice"})
 }
 
-// TestAccountIsAPerson: of two accounts at the provider the account tells people apart, and not the name. Of an account and a
-// certificate the name does.
+// TestAccountIsAPerson checks when a requester and an approver count as the same person. Two
+// accounts of the same identity provider client are distinguished by account, not by name.
+// Otherwise, as with an account and a certificate, the same name also means the same person.
 func TestAccountIsAPerson(t *testing.T) {
 	for _, row := range []struct {
 		name         string
@@ -106,7 +109,9 @@ func TestAccountIsAPerson(t *testing.T) {
 	}
 }
 
-// TestAccountUsesToken: who made a token with an account does not approve with that account what was asked with the token.
+// TestTokenCreatorAccountCannotApproveItsRequest checks that the account that created a token
+// cannot approve a request made with that token, even under another name. Another account of the
+// same name can.
 func TestAccountUsesToken(t *testing.T) {
 	sg := inventory.DefaultSafeguards()
 	sg.ApprovalAddresses = 1

@@ -15,7 +15,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// rankedPolicies are n policies as a large operator has them: for some vectors, customers, tags, detectors and rates.
+// randomPolicies returns n policies like those of a large operator, which select by vector,
+// customer, tag, detector and rate.
 func rankedPolicies(r *rand.Rand, n int) []policy.Change {
 	pick := func(of string, most int) []string {
 		var out []string
@@ -68,8 +69,8 @@ func rankedSignal(r *rand.Rand, n int) (*reportedAttack, *inventory.Customer) {
 	return &reportedAttack{Signal: sig, confidence: r.Float64()}, c
 }
 
-// TestPropertyRanking: the policy that the selectors lead to is the first that takes the signal when all are asked, and the near
-// misses are those of all.
+// TestPropertyPolicyIndexMatchesFullScan checks that the policy index finds the same policy and
+// near misses for random signals as a scan of all policies in order.
 func TestPropertyRanking(t *testing.T) {
 	taken := 0
 	for seed := range uint64(40) {
@@ -110,7 +111,8 @@ func TestPropertyRanking(t *testing.T) {
 	}
 }
 
-// BenchmarkPolicyFor finds the policy for a signal among many, with those that nearly took it, and counts how many of them are asked.
+// BenchmarkPolicyFor measures finding the policy and the near misses for a signal, and reports how
+// many policies are evaluated per signal.
 func BenchmarkPolicyFor(b *testing.B) {
 	for _, n := range []int{200, 2000} {
 		b.Run(fmt.Sprintf("policies=%d", n), func(b *testing.B) {
@@ -139,7 +141,8 @@ func BenchmarkPolicyFor(b *testing.B) {
 	}
 }
 
-// BenchmarkPolicyForAlike finds the policy for a signal, with those that nearly took it, among 2,000 that differ in one selector only.
+// BenchmarkPolicyForAlike measures finding the policy and the near misses among 2,000 policies that
+// differ in only one selector.
 func BenchmarkPolicyForAlike(b *testing.B) {
 	for name, differ := range map[string]func(*inventory.Policy, int){
 		"tag":      func(p *inventory.Policy, i int) { p.Tags = []string{fmt.Sprint("t", i)} },

@@ -17,7 +17,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// taking is the inventory with one policy for SYN floods, changed, and a gold customer.
+// docsWithSYNPolicy returns baseDocs plus the policy "syn", which discards SYN floods and is
+// modified by change. Customer uni-a gets the tags gold and research.
 func taking(change func(*inventory.Policy)) []inventory.Document {
 	pol := &inventory.Policy{
 		Name: "syn", Priority: 20, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"},
@@ -32,8 +33,8 @@ func taking(change func(*inventory.Policy)) []inventory.Document {
 	return docs
 }
 
-// TestPolicyTakes asks one policy for each of its selectors whether it takes a signal, at the edge and beyond it, and what
-// is said when it does not.
+// TestPolicySelectors checks each selector of a policy at and beyond its threshold. If exactly one
+// selector other than the vector fails, the verdict must explain it.
 func TestPolicyTakes(t *testing.T) {
 	sig := func(s *attack.Signal) {
 		s.BitsPerSecond, s.PacketsPerSecond, s.Confidence, s.Protocols = 8e9, 1e6, 0.8, []uint8{6}
@@ -42,7 +43,7 @@ func TestPolicyTakes(t *testing.T) {
 		name   string
 		change func(*inventory.Policy)
 		taken  bool
-		why    string // in the sentence that nobody takes it
+		why    string // substring of the verdict if the policy does not select the signal
 	}{
 		{"nothing asked for", func(*inventory.Policy) {}, true, ""},
 		{"another vector", func(p *inventory.Policy) { p.Vectors = []attack.Vector{attack.VectorGREFlood} }, false, ""},
@@ -83,7 +84,8 @@ func TestPolicyTakes(t *testing.T) {
 	}
 }
 
-// TestNearMissesAreKept holds that a mitigation remembers who did not start it, and why.
+// TestNearMissesAreKept checks that a mitigation records the policies that nearly selected its
+// signal, each with the reason.
 func TestNearMissesAreKept(t *testing.T) {
 	docs := taking(func(p *inventory.Policy) { p.Name, p.MinConfidence = "sure", 0.9 })
 	second := *docs[len(docs)-1].(*inventory.Policy)
@@ -101,7 +103,8 @@ func TestNearMissesAreKept(t *testing.T) {
 	}
 }
 
-// TestObservingChangesNothing holds that a policy that only observes says what it would have done, and does not do it.
+// TestObservingChangesNothing checks that a policy in observe mode reports what it would have done,
+// and makes no changes.
 func TestObservingChangesNothing(t *testing.T) {
 	w := newWorld(t, taking(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve })...)
 	for seq := range uint64(3) {
@@ -115,7 +118,8 @@ func TestObservingChangesNothing(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "drill: would not have been mitigated: policy syn only observes")
 }
 
-// TestMatchOn holds that a policy uses those parts of a signal only that it names.
+// TestMatchOnSelectsSignalHints checks that a policy's match uses only the signal fields that
+// match_on names, and that max_matches is enforced.
 func TestMatchOn(t *testing.T) {
 	sig := func(s *attack.Signal) {
 		s.Protocols, s.SourcePorts, s.DestinationPorts = []uint8{17}, ranges(53), ranges(80)
@@ -147,7 +151,8 @@ func TestMatchOn(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "policy syn would need 2 matches", "its max_matches is 1")
 }
 
-// TestPropertyChoice holds the index against asking all policies in their order.
+// TestPropertyFirstMatchingPolicyIsChosen checks for random policies and signals that Decide
+// chooses the first matching policy by priority and name.
 func TestPropertyChoice(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	vectors := []attack.Vector{attack.VectorSYNFlood, attack.VectorUDPFlood, attack.VectorGREFlood}
@@ -204,7 +209,8 @@ func TestPropertyChoice(t *testing.T) {
 	}
 }
 
-// TestConditionErrors holds what an author of a policy is told.
+// TestConditionErrors checks the violations that Policy.Validate reports for invalid when
+// conditions.
 func TestConditionErrors(t *testing.T) {
 	for _, c := range []struct{ name, when, want string }{
 		{"syntax", "signal.bps >", "line 1, column 13"},
@@ -223,7 +229,8 @@ func TestConditionErrors(t *testing.T) {
 	}
 }
 
-// FuzzCondition holds that whatever is accepted as a condition can be asked, and gives the same answer each time.
+// FuzzCondition checks that every condition that passes validation can be evaluated, and gives the
+// same verdict each time.
 func FuzzCondition(f *testing.F) {
 	for _, s := range []string{"true", "signal.bps > 1e9", `"gold" in customer.tags`, "signal.targets.size() > 3", `signal.targets[0].matches("^1")`, "1/0 == 1"} {
 		f.Add(s)
@@ -245,7 +252,7 @@ func FuzzCondition(f *testing.F) {
 	})
 }
 
-// ranges are single values.
+// ranges returns a single-value range for each value.
 func ranges(values ...uint64) []flowspec.Range {
 	var out []flowspec.Range
 	for _, v := range values {

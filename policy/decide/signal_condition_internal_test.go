@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestConditionValues holds that every variable of a condition has a value of its type.
+// TestConditionValues checks that conditionValues supplies a value of the declared type for every
+// condition variable.
 func TestConditionValues(t *testing.T) {
 	sig := &attack.Signal{Source: "a", Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}}
 	value := conditionValues(policy.NewState(), &reportedAttack{Signal: sig}, &inventory.Customer{ID: "c"})

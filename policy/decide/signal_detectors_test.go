@@ -16,7 +16,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// quorate is the inventory with a policy for SYN floods that wants so many detectors.
+// quorumDocs returns baseDocs plus more and a policy for SYN floods that needs the given number of
+// detectors.
 func quorate(quorum int, more ...inventory.Document) []inventory.Document {
 	return append(append(stock(), &inventory.Policy{
 		Name: "syn", Priority: 20, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"},
@@ -24,7 +25,7 @@ func quorate(quorum int, more ...inventory.Document) []inventory.Document {
 	}), more...)
 }
 
-// by makes a signal one of another detector, with that confidence.
+// fromDetector returns an option that sets the source and confidence of a signal.
 func by(source string, confidence float64) func(*attack.Signal) {
 	return func(s *attack.Signal) { s.Source, s.Confidence = source, confidence }
 }
@@ -33,13 +34,15 @@ func syn(id string, seq uint64, target string, change ...func(*attack.Signal)) *
 	return signal(id, seq, attack.VectorSYNFlood, pfxs(target), change...)
 }
 
-// TestQuorum: the second of two detectors has the attack mitigated, with the attacks of both as causes, and the mitigation
-// stays until both have reported the end.
+// TestQuorumNeedsSecondDetector checks that with a quorum of two, the second detector's report
+// starts the mitigation. The attacks of both detectors become its causes, and it stays until all
+// have ended.
 func TestQuorum(t *testing.T) {
 	w := newWorld(t, quorate(2)...)
 	d := w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", by("flow", 0.6)))
 	expectText(t, d.Verdict.Reason, "policy syn asks for 2 detectors, flow reports syn_flood on 198.51.100.7 so far: 1 more has to")
-	// The same detector again is no second one, nor is one that reports less than all of it.
+	// A second report by the same detector does not count. Nor does another detector's report on a
+	// /29, of which the first has reported only one address.
 	w.must(policy.Observed, reason.Quorum, syn("b", 1, "198.51.100.7/32", by("flow", 0.6)))
 	w.must(policy.Observed, reason.Quorum, syn("c", 1, "198.51.100.0/29", by("tap", 0.5)))
 	d = w.must(policy.Mitigated, reason.Mitigated, syn("d", 1, "198.51.100.7/32", by("tap", 0.5)))
@@ -71,13 +74,14 @@ func causesBySource(m *policy.Mitigation) []string {
 	return out
 }
 
-// TestQuorumInTime: a report counts for as long as it is fresh, and not after its end.
+// TestQuorumCountsOnlyFreshReports checks that a report counts toward a quorum for ten minutes
+// after its last repetition, and not after the attack has ended.
 func TestQuorumInTime(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		pass  time.Duration
-		again bool // the first detector repeats itself on the way
-		over  bool // or reports the end
+		again bool // whether the first detector repeats its report halfway
+		over  bool // whether it reports the end halfway
 		taken bool
 	}{
 		{"fresh", 9 * time.Minute, false, false, true},
@@ -104,7 +108,6 @@ func TestQuorumInTime(t *testing.T) {
 	}
 }
 
-// TestQuorumWithoutQuarantined: what a detector in quarantine has said makes no quorum.
 func TestQuorumWithoutQuarantined(t *testing.T) {
 	w := newWorld(t, quorate(2)...)
 	w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", by("flow", 0)))
@@ -112,8 +115,9 @@ func TestQuorumWithoutQuarantined(t *testing.T) {
 	w.must(policy.Observed, reason.Quorum, syn("b", 1, "198.51.100.7/32", by("tap", 0)))
 }
 
-// TestJointConfidence: several detectors are surer than each, weighed with the trust in them, for the choice of a policy,
-// for a condition, for the first step and for the later ones.
+// TestJointConfidence checks that the confidences of several detectors are combined, weighted by
+// the trust in each. The result is used for a policy's min_confidence, its condition and its first
+// step.
 func TestJointConfidence(t *testing.T) {
 	half := &inventory.Detector{Name: "tap", Trust: 0.5}
 	never := &inventory.Detector{Name: "tap"}
@@ -158,7 +162,8 @@ func TestJointConfidence(t *testing.T) {
 	}
 }
 
-// TestJointConfidenceOfAStep: a later step counts what all causes say, the reporting one as it says it now.
+// TestJointConfidenceOfAStep checks that an escalation step uses the joint confidence of all
+// causes, with the latest value for the reporting detector.
 func TestJointConfidenceOfAStep(t *testing.T) {
 	w := newWorld(t, append(stock(), ladder(), blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)
 	sig := func(id, source string, c float64) *decide.SignalRequest {
@@ -183,7 +188,8 @@ func TestJointConfidenceOfAStep(t *testing.T) {
 	expectText(t, reason.Reason{Text: m.History[len(m.History)-1].Text}, "(the last signal states 0.3, with the other detectors and the trust in each it is 0.51)")
 }
 
-// TestDisagreement: what other detectors say of the same target is told.
+// TestVerdictReportsDisagreeingDetector checks that the verdict and the notes mention another
+// detector that reports a different vector for the same target.
 func TestDisagreement(t *testing.T) {
 	w := newWorld(t, quorate(2)...)
 	w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorUDPFlood, pfxs("198.51.100.0/28"), by("tap", 0)))
@@ -195,15 +201,15 @@ func TestDisagreement(t *testing.T) {
 	}
 }
 
-// TestUnansweredIsBounded: attacks that nothing is done about cost a bounded log, whatever a detector sends; they are
-// forgotten after a while.
+// TestUnmitigatedAttacksUseBoundedLogEntries checks that one detector's attacks that wait for a
+// quorum cause a bounded number of log entries, and are forgotten after AttackWindow.
 func TestUnansweredIsBounded(t *testing.T) {
 	w := newWorld(t, quorate(2)...)
 	before := w.index
 	refused := 0
 	for i := range 3 * decide.MaxUnanswered {
 		id := fmt.Sprint("a", i)
-		for seq := range uint64(5) { // updates that say other things, and an end
+		for seq := range uint64(5) { // five differing updates, followed by an end
 			d := w.decide(syn(id, seq+1, fmt.Sprintf("198.51.100.%d/32", seq), by("flow", float64(seq)/10)))
 			if d.Verdict.Reason.Code == reason.TooManyUnanswered {
 				refused++
@@ -214,13 +220,15 @@ func TestUnansweredIsBounded(t *testing.T) {
 	if n := int(w.index - before); n > 2*decide.MaxUnanswered || refused == 0 {
 		t.Errorf("got %d log entries and %d refusals, want at most %d entries and at least 1 refusal", n, refused, 2*decide.MaxUnanswered)
 	}
-	w.must(policy.Observed, reason.Quorum, syn("z", 1, "198.51.100.7/32", by("tap", 0))) // others are heard
+	// Other detectors are not affected.
+	w.must(policy.Observed, reason.Quorum, syn("z", 1, "198.51.100.7/32", by("tap", 0)))
 	w.now = w.now.Add(policy.AttackWindow)
-	w.decide(&decide.LeaseRequest{}) // every thirty seconds or so
+	w.decide(&decide.LeaseRequest{}) // the leader does this about every 30 seconds
 	w.must(policy.Observed, reason.Quorum, syn("y", 1, "198.51.100.7/32", by("flow", 0)))
 }
 
-// TestPropertyTogether holds the joint confidence against the formula, and that another report never lowers it.
+// TestPropertyJointConfidenceFormula checks that the joint confidence is 1 minus the product of
+// (1 - trust × confidence) over all detectors, and that a further report never lowers it.
 func TestPropertyTogether(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 300 {

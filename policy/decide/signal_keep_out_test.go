@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// unblocked is the inventory without block lb-7, so that only the link inside of it is protected.
+// removeLinkBlock returns an apply that removes the block lb-7, so that only the link inside it
+// stays protected.
 func unblocked() *decide.ApplyRequest {
 	docs := without([]string{"lb-7"})
 	for i, d := range docs {
@@ -28,14 +29,16 @@ func unblocked() *decide.ApplyRequest {
 	return &decide.ApplyRequest{Documents: docs, Prune: true, AllowRemovals: 1}
 }
 
-// TestProtectionRemovedThenSignal: no further signal of the same attack widens what acts on its targets.
+// TestSignalDoesNotWidenAfterProtectionIsRemoved checks that later signals of a running attack
+// never extend its mitigation to addresses that were protected when it started. Only a new attack
+// covers them.
 func TestProtectionRemovedThenSignal(t *testing.T) {
 	half := pfxs("203.0.113.16/28")
 	rows := []struct {
 		name   string
 		update *decide.SignalRequest
 		code   reason.Code
-		pieces []string // of the active mitigation of attack a
+		pieces []string // expected destinations of attack a's mitigation
 	}{
 		{"the same", signal("a", 2, dns, pfxs("203.0.113.0/27")), reason.Repetition, []string{"203.0.113.16/28"}},
 		{"other vector", signal("a", 2, attack.VectorNTPAmplification, pfxs("203.0.113.0/27")), reason.Mitigated, []string{"203.0.113.16/28"}},
@@ -73,8 +76,8 @@ func TestProtectionRemovedThenSignal(t *testing.T) {
 	})
 }
 
-// TestNarrowingToWhatWasRounded: what was given up for want of destinations is not withheld from an attack that
-// narrows to it.
+// TestAttackNarrowingToRoundedPrefixIsMitigated checks that a prefix that was dropped to stay
+// within the limit on destinations is mitigated if the attack narrows to it.
 func TestNarrowingToWhatWasRounded(t *testing.T) {
 	w := newWorld(t, without(nil, scattered("198.51.100.", 6, 12))...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/24"))).Mitigations[0]
@@ -84,7 +87,8 @@ func TestNarrowingToWhatWasRounded(t *testing.T) {
 	}
 }
 
-// TestWithdrawnStaysWithdrawn: an operator's withdrawal holds for its targets, whatever the attack goes on to add.
+// TestWithdrawnStaysWithdrawn checks that the targets of a mitigation that an operator withdrew
+// stay excluded, whichever targets the same attack adds later.
 func TestWithdrawnStaysWithdrawn(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))
@@ -100,7 +104,8 @@ func TestWithdrawnStaysWithdrawn(t *testing.T) {
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "operator/alice withdrew M1") {
 		t.Errorf("notes = %q, want substring \"operator/alice withdrew M1\"", m.Notes)
 	}
-	// It goes on holding when the attack repeats itself, grows, and widens around what was withdrawn.
+	// The target stays excluded when the attack is repeated, gains a target, or widens to a prefix
+	// around it.
 	w.must(policy.Merged, reason.Repetition, signal("a", 4, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
 	m = w.must(policy.Mitigated, reason.Mitigated, signal("a", 5, dns, pfxs("198.51.100.7/32", "198.51.100.9/32", "198.51.100.11/32"))).Mitigations[0]
 	if diff := cmp.Diff(pfxs("198.51.100.9/32", "198.51.100.11/32"), m.Cut.Pieces, prefixes()); diff != "" {
@@ -110,7 +115,7 @@ func TestWithdrawnStaysWithdrawn(t *testing.T) {
 	if diff := cmp.Diff(pfxs("198.51.100.0/30", "198.51.100.4/31", "198.51.100.6/32", "198.51.100.8/29"), m.Cut.Pieces, prefixes()); diff != "" {
 		t.Errorf("with a covering prefix: pieces (-want +got):\n%s", diff)
 	}
-	// Another attack is another matter.
+	// The withdrawal does not apply to a different attack.
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.7/32")))
 }
 
@@ -122,7 +127,8 @@ func TestRenewalOfWhatIsOver(t *testing.T) {
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 }
 
-// TestRenewalCarriesNumbers: newer ones of running attacks, and nothing else.
+// TestRenewalStoresNewerSequenceNumbers checks that a renewal stores the sequence number and digest
+// of an attack only if the number is newer and the attack belongs to a renewed mitigation.
 func TestRenewalCarriesNumbers(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 5, dns, pfxs("198.51.100.7/32")))

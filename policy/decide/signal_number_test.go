@@ -10,8 +10,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestNumbersLoseNoAttack: numbers keep late signals apart, and nothing that a detector does with them leaves an attack without
-// its mitigation.
+// TestSignalSequenceNumbers checks that sequence numbers reject late and conflicting signals, but
+// that a detector that restarts its counter or sends no numbers still gets its attacks mitigated
+// and ended.
 func TestNumbersLoseNoAttack(t *testing.T) {
 	host, other := pfxs("198.51.100.7/32"), pfxs("198.51.100.9/32")
 	rate := func(bps float64) func(*attack.Signal) { return func(s *attack.Signal) { s.BitsPerSecond = bps } }
@@ -43,7 +44,8 @@ func TestNumbersLoseNoAttack(t *testing.T) {
 			}
 			w.now = w.now.Add(row.after)
 			w.must(row.kind, row.code, row.then)
-			if row.kind == policy.Mitigated || row.kind == policy.Merged { // the detector's next number ends it
+			if row.kind == policy.Mitigated || row.kind == policy.Merged {
+				// An end with a later number, or again without one, must be accepted.
 				w.must(policy.Ended, reason.AttackOver, end("a", 2*row.then.Signal.Seq))
 			}
 		})

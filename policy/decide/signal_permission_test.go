@@ -17,12 +17,12 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// guarded is the inventory with safeguards, which change alters from those that hold without a document.
+// docsWithSafeguards returns baseDocs plus safeguardsWith(change).
 func guarded(change func(*inventory.Safeguards)) []inventory.Document {
 	return without(nil, bounds(change))
 }
 
-// owned is solo-c as change alters it, in the inventory.
+// docsWithSoloC returns baseDocs in which solo-c has no quota or links and is modified by change.
 func owned(change func(*inventory.Customer)) []inventory.Document {
 	docs := without([]string{"solo-c"})
 	c := &inventory.Customer{ID: "solo-c", Name: "Solo C", Official: pfxs("192.0.2.0/25"), Contacts: []string{"noc@solo.example"}}
@@ -30,7 +30,8 @@ func owned(change func(*inventory.Customer)) []inventory.Document {
 	return append(docs, c)
 }
 
-// hosts are signals of as many attacks, each on an address of its own of uni-a.
+// dnsSignals returns the signals of n DNS amplification attacks, each on a different address of
+// uni-a.
 func hosts(n int) []decide.Request {
 	var out []decide.Request
 	for i := range n {
@@ -39,10 +40,11 @@ func hosts(n int) []decide.Request {
 	return out
 }
 
-// second makes a signal one of another detector.
+// fromSecondDetector sets the source of a signal to fnm-2.
 func second(s *attack.Signal) { s.Source = "fnm-2" }
 
-// syns are signals of as many SYN floods, of which policy syn discards what a new connection begins with: that does harm if the detector is wrong.
+// synSignals returns the signals of n SYN floods. The policy "syn" discards their SYNs, which is
+// harmful if the detector is wrong.
 func syns(n int) []decide.Request { return flooding(hosts(n)) }
 
 func flooding(signals []decide.Request) []decide.Request {
@@ -52,11 +54,14 @@ func flooding(signals []decide.Request) []decide.Request {
 	return signals
 }
 
-// harsh is the inventory with policy syn, which joins no targets, and these safeguards.
+// synDiscardDocs returns baseDocs plus the policy "syn" and safeguardsWith(change), without
+// aggregation.
 func harsh(change func(*inventory.Safeguards)) []inventory.Document {
 	return noShadowing(append(taking(func(*inventory.Policy) {}), bounds(change)))
 }
 
+// permissionCases returns the reason cases for freezes, quarantines, opt-outs, safeguards and start
+// rates.
 func holdCases() []reasonCase {
 	dns := attack.VectorDNSAmplification
 	freeze := []decide.Request{&decide.FreezeRequest{Duration: time.Hour}}
@@ -123,7 +128,7 @@ func holdCases() []reasonCase {
 	}
 }
 
-// restored is the world's State as a snapshot gives it back.
+// restored returns the State that a snapshot of s restores, and checks that it has the same digest.
 func restored(t *testing.T, s *policy.State) *policy.State {
 	t.Helper()
 	out, err := policy.Restore(func(yield func(policy.Record, error) bool) {
@@ -142,13 +147,14 @@ func restored(t *testing.T, s *policy.State) *policy.State {
 	return out
 }
 
-// TestFreeze: what goes on while the cluster is frozen, what does not, and that it ends by itself when its time is over.
+// TestFreezeBlocksStartsAndEscalations checks that a freeze blocks automatic starts and escalation
+// steps, but not merges and ends, and that it expires after its duration.
 func TestFreeze(t *testing.T) {
 	w := onLadder(t)
 	w.must(policy.Mitigated, reason.Frozen, &decide.FreezeRequest{Duration: 10 * time.Minute})
 	w.s = restored(t, w.s)
 
-	// A step is due and not taken, and that is noted once.
+	// A due step is not taken, and the refusal is recorded once.
 	w.now = noon().Add(3 * time.Minute)
 	w.decide(w.outlasts(time.Second, 1))
 	m := w.mitigation(1)
@@ -156,15 +162,15 @@ func TestFreeze(t *testing.T) {
 		t.Fatalf("step = %d, Blocked = %+v, history = %+v, want step 0, Frozen and 1 event", m.Step, m.Blocked, m.History)
 	}
 	w.must(policy.Observed, reason.NothingToDo, w.outlasts(time.Second, 1))
-	// A further cause of what is active changes nothing on the wire, and a repetition renews as ever.
+	// A further cause changes no routes and is accepted, and so is a repetition.
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
 	w.must(policy.Merged, reason.Repetition, signal("a", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
-	// An attack that grows gets nothing more, and keeps what it has.
+	// An attack that grows keeps its mitigation, but gets no wider one.
 	d := w.must(policy.Observed, reason.Frozen, signal("a", 2, dns, pfxs("198.51.100.0/28"), sure(0.9)))
 	if d.Verdict.Mitigation != 1 {
 		t.Errorf("verdict = %+v, want it to name M1", d.Verdict)
 	}
-	// Ends count.
+	// End signals still take effect.
 	w.must(policy.Ended, reason.AttackOver, end("a", 3))
 	w.must(policy.Ended, reason.AttackOver, end("b", 2))
 	if w.s.ActiveCount() != 0 {
@@ -181,7 +187,8 @@ func TestFreeze(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
 }
 
-// TestFreezeRevivesNothing: an attack that comes back within the quiet time finds what is about to end, and leaves it.
+// TestFreezeRevivesNothing checks that during a freeze, an attack that returns within the hold-down
+// time does not revive its mitigation.
 func TestFreezeRevivesNothing(t *testing.T) {
 	w := newWorld(t, without(nil, &inventory.Policy{
 		Name: "pulsing", Priority: 30, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Quiet: 5 * time.Minute,
@@ -199,7 +206,8 @@ func TestFreezeRevivesNothing(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
 }
 
-// TestWithdrawAllAndFreeze: one decision does both, and nothing comes back.
+// TestWithdrawAllAndFreeze checks that one log entry withdraws all mitigations and freezes the
+// cluster, so that no signal starts a new one.
 func TestWithdrawAllAndFreeze(t *testing.T) {
 	w := newWorld(t)
 	for _, r := range hosts(3) {
@@ -211,14 +219,15 @@ func TestWithdrawAllAndFreeze(t *testing.T) {
 		t.Errorf("ActiveCount() = %d, frozen = %v, index %d after %d, want 0, true and one new entry", w.s.ActiveCount(), frozen, w.s.Index(), before)
 	}
 	w.must(policy.Observed, reason.Frozen, signal("new", 1, attack.VectorDNSAmplification, pfxs("198.51.100.9/32")))
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawAllRequest{Freeze: true}) // without anything to withdraw
+	// Nothing is left to withdraw.
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawAllRequest{Freeze: true})
 	if f, _ := w.s.Frozen(); !f.Until.IsZero() {
 		t.Errorf("after the second freeze: %+v, want it to replace the first and have no end", f)
 	}
 }
 
-// TestQuarantine: what a detector in quarantine started is renewed while it is reported, and does not escalate before a
-// second detector reports the same attack.
+// TestQuarantinedDetectorCannotEscalate checks that a quarantined detector's mitigation is still
+// renewed and ended, but escalates only after a second detector reports the attack.
 func TestQuarantine(t *testing.T) {
 	w := onLadder(t)
 	w.must(policy.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "fnm-1", Duration: time.Hour})
@@ -234,7 +243,8 @@ func TestQuarantine(t *testing.T) {
 	if m := w.mitigation(1); m.Step != 0 || m.Blocked.Code != reason.SourceQuarantined {
 		t.Errorf("step = %d, Blocked = %+v, want step 0 and SourceQuarantined", m.Step, m.Blocked)
 	}
-	w.must(policy.Observed, reason.NothingToDo, w.outlasts(time.Second, 1)) // it is told once
+	// The refusal is recorded only once.
+	w.must(policy.Observed, reason.NothingToDo, w.outlasts(time.Second, 1))
 	w.must(policy.Mitigated, reason.Renewed, &decide.RenewRequest{IDs: []policy.MitigationID{1}})
 
 	w.must(policy.Merged, reason.Merged, signal("x", 1, dns, pfxs("198.51.100.7/32"), sure(0.9), second))
@@ -253,7 +263,8 @@ func TestQuarantine(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
 }
 
-// TestQuarantineIsBounded: of names that anybody may have, no more are kept than there is room for.
+// TestQuarantineIsBounded checks that at most MaxQuarantines detectors can be quarantined, since
+// any name is accepted. An existing quarantine can still be changed.
 func TestQuarantineIsBounded(t *testing.T) {
 	w := newWorld(t)
 	for i := range decide.MaxQuarantines {
@@ -263,7 +274,8 @@ func TestQuarantineIsBounded(t *testing.T) {
 	w.must(policy.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "d7", Duration: time.Minute})
 }
 
-// TestStepsKeepToTheSafeguards: a step is held against the floor, the width and the rate of its own action, and an end never is.
+// TestEscalationStepsRespectSafeguards checks that a step is blocked by the minimum confidence and
+// maximum width of its own action, and by the start rate. The end of the attack is still accepted.
 func TestStepsKeepToTheSafeguards(t *testing.T) {
 	for _, row := range []struct {
 		name       string
@@ -281,7 +293,7 @@ func TestStepsKeepToTheSafeguards(t *testing.T) {
 			w := newWorld(t, append(stock(), sg, ladder(), blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)
 			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/31"), sure(0.9)))
 			w.now = noon().Add(3 * time.Minute)
-			if row.code == reason.StartRate { // another start, within the minute
+			if row.code == reason.StartRate { // another start uses up the limit for this minute
 				w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.8/32"), sure(0.9)))
 			}
 			w.decide(w.outlasts(time.Second, row.confidence))
@@ -293,7 +305,8 @@ func TestStepsKeepToTheSafeguards(t *testing.T) {
 	}
 }
 
-// TestRateIsASlidingMinute: what is refused may be sent again when the answer says so, and not before.
+// TestStartRateUsesSlidingMinute checks that a signal that exceeds the start rate is accepted
+// exactly when its RetryAfter has passed.
 func TestRateIsASlidingMinute(t *testing.T) {
 	w := newWorld(t, guarded(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 2, 0 })...)
 	requests := hosts(3)
@@ -305,16 +318,18 @@ func TestRateIsASlidingMinute(t *testing.T) {
 	if d.Verdict.RetryAfter != 30*time.Second {
 		t.Errorf("RetryAfter = %s, want 30s", d.Verdict.RetryAfter)
 	}
-	w.must(policy.Merged, reason.Merged, signal("x", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32"))) // starts nothing
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})                                       // gives nothing back
+	// A merge is not a start.
+	w.must(policy.Merged, reason.Merged, signal("x", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32")))
+	// A withdrawal refunds no start.
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	w.now = noon().Add(60*time.Second - 1)
 	w.must(policy.Retry, reason.StartRate, requests[2])
 	w.now = noon().Add(60 * time.Second)
 	w.must(policy.Mitigated, reason.Mitigated, requests[2])
 }
 
-// TestGrowthNeedsNoRoom: what takes the place of a mitigation is no more than that, so what is kept for operators is not
-// asked for.
+// TestReplacementIsAllowedInOperatorReserve checks that a policy may replace one of its mitigations
+// while only the operators' share of the budget is free, because the count does not grow.
 func TestGrowthNeedsNoRoom(t *testing.T) {
 	w := newWorld(t, noShadowing(guarded(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))...)
 	for _, r := range hosts(8) {
@@ -327,7 +342,8 @@ func TestGrowthNeedsNoRoom(t *testing.T) {
 	}
 }
 
-// TestRouterKeepsRoom: of a router's budget policies leave a part to operators, and one detector a part to the others.
+// TestRouterBudgetHasOperatorAndSourceShares checks that policies leave a part of a router's rules
+// to operators, and that one detector leaves a part to other detectors.
 func TestRouterKeepsRoom(t *testing.T) {
 	fill := func(t *testing.T, change func(*inventory.Safeguards), r *inventory.Router) reason.Reason {
 		t.Helper()
@@ -370,8 +386,8 @@ func TestRouterKeepsRoom(t *testing.T) {
 	}
 }
 
-// TestOptingOutEndsWhatIsActive: when nobody may mitigate for a customer any more, nothing is left of it; by hand only
-// leaves what is there to its end, without a further step.
+// TestOptOutEndsOrStopsActiveMitigations checks that setting a customer to mitigation: none ends
+// its mitigations. With mitigation: manual they stay, but no longer escalate.
 func TestOptingOutEndsWhatIsActive(t *testing.T) {
 	for _, row := range []struct {
 		consent inventory.Consent
@@ -394,7 +410,8 @@ func TestOptingOutEndsWhatIsActive(t *testing.T) {
 	}
 }
 
-// TestStartedBy: the detectors that started what is active are known, and those in quarantine.
+// TestStartedBy checks that Sources lists each detector that has active mitigations or is
+// quarantined, and that StartedBy counts its mitigations and rules.
 func TestStartedBy(t *testing.T) {
 	w := newWorld(t)
 	for _, r := range hosts(2) {
@@ -413,7 +430,7 @@ func TestStartedBy(t *testing.T) {
 	}
 }
 
-// unique fails when a name comes twice.
+// unique returns the names of seq as a set, and reports an error for each duplicate.
 func unique(t *testing.T, seq iter.Seq[string]) map[string]bool {
 	t.Helper()
 	out := map[string]bool{}

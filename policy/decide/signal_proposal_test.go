@@ -24,7 +24,8 @@ func applyOne(doc inventory.Document) *decide.ApplyRequest {
 	return &decide.ApplyRequest{Documents: []inventory.Document{doc}}
 }
 
-// proposed is an inseparable flood with a proposal that helps. A limit of 0 discards.
+// proposalSignal returns the signal of an inseparable flood, with a proposal that improves the
+// delivery of legitimate traffic. limit is in bits per second, and 0 means discard.
 func (w *world) proposed(id string, limit float64, matches ...string) *decide.SignalRequest {
 	w.t.Helper()
 	r := w.signed(id, matches...)
@@ -40,7 +41,7 @@ func (w *world) proposed(id string, limit float64, matches ...string) *decide.Si
 	return r
 }
 
-// sourceMatches returns n matches, each for a source network of its own.
+// sourceMatches returns n TCP matches, each for a different source network.
 func sourceMatches(n int) []string {
 	var out []string
 	for i := range n {
@@ -49,7 +50,8 @@ func sourceMatches(n int) []string {
 	return out
 }
 
-// firstRule returns the actions of the rule that a router applies to the packets of a match; nil if there is none.
+// firstRule returns the actions of the first rule of the group "edge" that matches any of the given
+// packets, or nil if there is none.
 func (w *world) firstRule(packets string) []flowspec.Action {
 	w.t.Helper()
 	var rules []flowspec.Rule
@@ -82,6 +84,8 @@ func TestProposedLimitIsShared(t *testing.T) {
 	}
 }
 
+// TestProposalUpdates checks that a small change of a proposed limit is ignored, that a larger
+// change or a discard replaces the rule, and that a proposal without benefit ends the mitigation.
 func TestProposalUpdates(t *testing.T) {
 	w := signatureWorld(t, nil, proposalPolicy())
 	w.must(policy.Mitigated, reason.Mitigated, w.proposed("a", 600e6, "ipv4 proto tcp"))
@@ -118,6 +122,8 @@ func TestProposedDiscardWinsOverLimit(t *testing.T) {
 	}
 }
 
+// TestProposalIsBounded checks that a proposal cannot match protected sources or a customer's
+// services, and has at most MaxProposed matches.
 func TestProposalIsBounded(t *testing.T) {
 	w := signatureWorld(t, func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
 		c.Services = []attack.Service{{Protocol: attack.ProtoTCP, Ports: []flowspec.Range{flowspec.One(22)}}}
@@ -137,6 +143,8 @@ func TestProposalIsBounded(t *testing.T) {
 	w.must(policy.Refused, reason.Malformed, w.proposed("b", 0, sourceMatches(attack.MaxProposed+1)...))
 }
 
+// TestProposalFollowsPolicies checks that a proposal is enforced only through a policy that accepts
+// proposals, subject to its mode and limits and to policies of higher priority.
 func TestProposalFollowsPolicies(t *testing.T) {
 	with := func(change func(*inventory.Policy)) []inventory.Document {
 		p := proposalPolicy()
@@ -213,6 +221,8 @@ func TestRenewOnly(t *testing.T) {
 	w.expectRules("proto udp len 900 => discard")
 }
 
+// TestSignatureMayCoverWholeOfficialPrefix checks that a signal with a measured signature may
+// exceed the default width limit, but not a stricter configured one. Links stay excluded.
 func TestCarpetOverWholePrefix(t *testing.T) {
 	wide := func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
 		c.Official = pfxs("198.18.0.0/16", "2001:db8::/32")
@@ -237,7 +247,8 @@ func TestCarpetOverWholePrefix(t *testing.T) {
 	w.must(policy.Refused, reason.TooWide, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
 }
 
-// TestSoleDetectorFillsTheTable: ListTargets promises what the budgets then admit.
+// TestRouterLimitsOfMatchesAdmittedRules checks that RouterLimitsOf promises a detector exactly as
+// many rules as the budgets then admit, with and without a second detector.
 func TestSoleDetectorFillsTheTable(t *testing.T) {
 	for want, more := range map[int][]inventory.Document{69: nil, 36: {&inventory.Detector{Name: "other", Trust: 1}}} {
 		w := signatureWorld(t, func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) { r.MaxPrefix = 100 }, more...)
@@ -269,6 +280,8 @@ func TestExtraMatches(t *testing.T) {
 	w.must(policy.Refused, reason.Malformed, applyOne(&misspelt))
 }
 
+// TestCircuitHasOneCapacity checks that all customers on a shared circuit must state the same
+// capacity for it.
 func TestCircuitHasOneCapacity(t *testing.T) {
 	on := func(id inventory.CustomerID, capacity flowspec.BytesPerSecond) inventory.Document {
 		return &inventory.Customer{ID: id, Circuit: inventory.Circuit{Name: "ring", Capacity: capacity}}
@@ -279,6 +292,8 @@ func TestCircuitHasOneCapacity(t *testing.T) {
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{on("x", 2e9), on("y", 2e9)}})
 }
 
+// TestAttackOnInfrastructure checks that an attack on an infrastructure block is refused with
+// Infrastructure if the signal has signatures, and with TargetProtected otherwise.
 func TestAttackOnInfrastructure(t *testing.T) {
 	w := signatureWorld(t, nil, &inventory.ProtectedBlock{Name: "core", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("192.0.2.0/24")})
 	r := w.signed("a", "ipv4 proto udp sport 123")
@@ -288,6 +303,8 @@ func TestAttackOnInfrastructure(t *testing.T) {
 	w.must(policy.Refused, reason.TargetProtected, r)
 }
 
+// TestAttackOnBlockOfLinks checks that an attack in a block of links is refused with
+// TargetProtected on a customer's link, and with Infrastructure on any other address.
 func TestAttackOnBlockOfLinks(t *testing.T) {
 	w := signatureWorld(t, nil,
 		&inventory.ProtectedBlock{Name: "links", Kind: inventory.BlockLinks, Prefixes: pfxs("192.0.2.0/24")},

@@ -11,6 +11,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
+// TestWithdrawalCoversItsSignaturesOnly checks that after an operator's withdrawal, later signals
+// of the attack cannot filter the same traffic again, but other signatures are still mitigated.
 func TestWithdrawalCoversItsSignaturesOnly(t *testing.T) {
 	const ntp, memcached = "ipv4 proto udp sport 123 len 468", "ipv4 proto udp sport 11211"
 	w := signatureWorld(t, nil, proposalPolicy())
@@ -35,7 +37,7 @@ func TestWithdrawalCoversItsSignaturesOnly(t *testing.T) {
 	w.decide(report("memcached_amplification", "ipv4 proto udp sport 123|11211"))
 	w.expectRules("proto udp sport 11211 => discard")
 
-	for range 3 { // longer than an unanswered attack is remembered
+	for range 3 { // longer in total than an unmitigated attack is remembered
 		w.must(policy.Observed, reason.StaysWithdrawn, report(attack.VectorNTPAmplification, ntp))
 		w.expectRules()
 		w.now = w.now.Add(policy.AttackWindow)
@@ -43,6 +45,9 @@ func TestWithdrawalCoversItsSignaturesOnly(t *testing.T) {
 	}
 }
 
+// TestCollectorsExemptEachOthersServices checks that if one collector's signature exempts a VPN
+// port, another collector's rule for the same flood exempts it too, in either order and without
+// flapping.
 func TestCollectorsSpareEachOthersServices(t *testing.T) {
 	const flood, vpn = "ipv4 proto udp dport 4000 len 500", "ipv4 proto udp dport 51820 len 500"
 	for name, views := range map[string][]string{
@@ -59,11 +64,12 @@ func TestCollectorsSpareEachOthersServices(t *testing.T) {
 				w.decide(w.signed("one", views[0]))
 				w.decide(w.signed("two", views[1]))
 				spared := w.firstRule(vpn) == nil
-				mayWait := round == 0 && name == "other lengths" // a rule that also takes other packets changes with its own next report
+				// A rule that also matches other packets changes only with its own next report.
+				mayWait := round == 0 && name == "other lengths"
 				if w.firstRule(flood) == nil || (!spared && !mayWait) {
 					t.Fatalf("%s, round %d, first report %q: actions for the flood = %v, for the VPN = %v, want the flood filtered and the VPN exempt", name, round, views[0], w.firstRule(flood), w.firstRule(vpn))
 				}
-				if round == 1 { // each has now reported after the other
+				if round == 1 { // each collector has now reported after the other
 					settled = w.s.NextID()
 				}
 				w.now = w.now.Add(time.Minute)
@@ -75,6 +81,8 @@ func TestCollectorsSpareEachOthersServices(t *testing.T) {
 	}
 }
 
+// TestSecondDetectorDoesNotWeakenFirstRule checks that when two detectors report different floods
+// on one target, both floods stay filtered, in either order and without flapping.
 func TestSecondReportKeepsTheDefence(t *testing.T) {
 	for _, tc := range []struct {
 		name            string
@@ -115,6 +123,8 @@ func TestSilentDetectorSparesNothing(t *testing.T) {
 	same(t, "the port is discarded", true, w.firstRule("ipv4 proto udp dport 51820") != nil)
 }
 
+// TestCollectorsShareAProposedDiscard checks that nearly identical proposals from two collectors
+// produce one rule.
 func TestCollectorsShareAProposedDiscard(t *testing.T) {
 	w := signatureWorld(t, nil, proposalPolicy())
 	w.decide(w.proposed("one", 0, "src 20.1.0.0/16 proto tcp len 52-903"))
@@ -122,13 +132,17 @@ func TestCollectorsShareAProposedDiscard(t *testing.T) {
 	w.expectRules("src 20.1.0.0/16 proto tcp len 52-903 => discard")
 }
 
+// TestCollectorsAgreeAcrossVectorsAndTargets checks that one collector's port exemption narrows
+// another's rule even if they report different vectors or targets, while a report of a different
+// flood does not.
 func TestCollectorsAgreeAcrossVectorsAndTargets(t *testing.T) {
 	const flood, vpn = "ipv4 proto udp sport 123 dport 4000 len 468", "ipv4 proto udp sport 999 dport 51820 len 468"
 	const host, network = "198.51.100.7/32", "198.51.100.0/28"
 	for _, tc := range []struct {
 		name, target, wide, narrow string
-		vector                     attack.Vector // of the narrow report, which is on the host
-		spared                     bool
+		// vector of the narrow report, which is for the host.
+		vector attack.Vector
+		spared bool
 	}{
 		{"another name", host, "ipv4 proto udp", "ipv4 proto udp dport !=51820", attack.VectorNTPAmplification, true},
 		{"the same lengths", host, "ipv4 proto udp len 468", "ipv4 proto udp sport 123 len 468", attack.VectorNTPAmplification, false},

@@ -25,6 +25,8 @@ func revisions(m *policy.Mitigation) (texts []string) {
 	return texts
 }
 
+// TestRevisionReplacesAHarmfulDiscard checks that a detector can replace its discard with a rate
+// limit without a hold-down time, and that both mitigations record its reason.
 func TestRevisionReplacesAHarmfulDiscard(t *testing.T) {
 	const why = "new connections to tcp/443 make no progress"
 	held := &inventory.Policy{Name: "held", Priority: 2, Require: inventory.RequireCleanSignature, Quiet: time.Minute}
@@ -50,6 +52,8 @@ func TestRevisionReplacesAHarmfulDiscard(t *testing.T) {
 	}
 }
 
+// TestSeparableLimitFollowsThePolicyForSignatures checks that a separable proposed limit is handled
+// by the policy for clean signatures, but never becomes or escalates to a discard.
 func TestSeparableLimitFollowsThePolicyForSignatures(t *testing.T) {
 	discard := attack.Action{Kind: attack.Discard}
 	limit := attack.Action{Kind: attack.RateLimit, Rate: 10e6}
@@ -96,7 +100,7 @@ func TestSeparableLimitIsNotWidenedByMatchOn(t *testing.T) {
 	w.expectRules("proto udp len 900 => rate 600Mbps")
 }
 
-// carpetLimit proposes 1 Gbit/s for a /24, of which one server needs a share.
+// carpetLimit returns a proposal of 1 Gbit/s for a /24, of which the given share is for one server.
 func (w *world) carpetLimit(server string, share float64) *decide.SignalRequest {
 	r := w.proposed("a", 1e9, "ipv4 proto udp dport 443")
 	r.Signal.Targets = pfxs("198.51.100.0/24")
@@ -104,7 +108,8 @@ func (w *world) carpetLimit(server string, share float64) *decide.SignalRequest 
 	return r
 }
 
-// expectShare checks the part of a limit that the rule for an address passes, and that all rules together pass the limit.
+// expectShare checks the share of a mitigation's rate limit that applies to an address, and that
+// the rates of all its rules sum to the limit.
 func (w *world) expectShare(id policy.MitigationID, address string, want float64) {
 	w.t.Helper()
 	m := w.mitigation(id)
@@ -121,6 +126,8 @@ func (w *world) expectShare(id policy.MitigationID, address string, want float64
 	}
 }
 
+// TestLimitFollowsTheTrafficAroundALink checks that when a link splits a proposed limit, the rate
+// is divided by the proposal's shares. It is rebalanced only for a large change, and not too often.
 func TestLimitFollowsTheTrafficAroundALink(t *testing.T) {
 	var customer inventory.Customer
 	w := signatureWorld(t, func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
@@ -133,12 +140,12 @@ func TestLimitFollowsTheTrafficAroundALink(t *testing.T) {
 
 	w.decide(w.carpetLimit("198.51.100.241/32", 0.4)) // too soon
 	w.now = w.now.Add(20 * time.Second)
-	w.decide(w.carpetLimit("198.51.100.249/32", 0.5)) // too little
+	w.decide(w.carpetLimit("198.51.100.249/32", 0.5)) // too small a change
 	w.expectShare(id, "198.51.100.249", 0.41)
 
 	w.decide(w.carpetLimit("198.51.100.241/32", 1))
 	w.expectShare(id, "198.51.100.241", 0.91)
-	w.expectShare(id, "198.51.100.1", 0.05) // the idle half keeps something
+	w.expectShare(id, "198.51.100.1", 0.05) // the idle half keeps a minimum share
 	same(t, "revisions", 1, len(revisions(w.mitigation(id))))
 
 	customer.Links = append(slices.Clone(customer.Links), inventory.Link{Prefix: pfxs("198.51.100.0/31")[0], State: inventory.LinkInUse})

@@ -15,7 +15,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// signatureWorld has a customer of 1 Gbps, one router, a policy for clean signatures and a scaled one for the rest.
+// signatureWorld returns a world with a 1 Gbps customer, one router, a policy that discards clean
+// signatures, and a policy that rate-limits other attacks according to the customer's capacity.
+// change may modify the customer, the router and the latter policy.
 func signatureWorld(t *testing.T, change func(*inventory.Customer, *inventory.Router, *inventory.Policy), more ...inventory.Document) *world {
 	t.Helper()
 	customer := &inventory.Customer{ID: "a", Name: "A", Official: pfxs("198.51.100.0/24", "2001:db8::/48"), Capacity: 125e6}
@@ -33,7 +35,8 @@ func signatureWorld(t *testing.T, change func(*inventory.Customer, *inventory.Ro
 	return w
 }
 
-// signed is a UDP flood of 8 Gbps with clean signatures.
+// signatureSignal returns the signal of an 8 Gbps UDP flood with the matches as clean, measured
+// signatures. id names both the attack and the detector.
 func (w *world) signed(id string, matches ...string) *decide.SignalRequest {
 	w.t.Helper()
 	r := signal(id, 0, attack.VectorUDPFlood, pfxs("198.51.100.7/32"))
@@ -51,7 +54,7 @@ func (w *world) signed(id string, matches ...string) *decide.SignalRequest {
 	return r
 }
 
-// expectRules compares the rules of all active mitigations, without their destination.
+// expectRules checks the rules of all active mitigations, without their destinations.
 func (w *world) expectRules(want ...string) {
 	w.t.Helper()
 	var got []string
@@ -63,6 +66,8 @@ func (w *world) expectRules(want ...string) {
 	same(w.t, "rules", want, got)
 }
 
+// TestSignatureUpdates checks that sampling noise in a signature changes nothing, that a new
+// signature replaces the rule, and that the rule ends once no detector reports a separable attack.
 func TestSignatureUpdates(t *testing.T) {
 	w := signatureWorld(t, nil)
 	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto udp len 600-900"))
@@ -86,6 +91,9 @@ func TestSignatureUpdates(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto gre"))
 }
 
+// TestSignatureIsNeverWidenedSilently checks that a measured signature that a router cannot express
+// is omitted with a warning or refused. An unmeasured one falls back to a wider rate limit, and the
+// verdict reports that.
 func TestSignatureIsNeverWidenedSilently(t *testing.T) {
 	const long, port = "ipv6 proto udp len 900", "ipv6 proto udp sport 7000"
 	xr := func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) {
@@ -151,6 +159,8 @@ func TestInseparableAttackReachesScrubber(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, r)
 }
 
+// TestSignaturesBeforeFinalize checks that at the first cluster level, a signal's signature still
+// narrows the match of an ordinary policy.
 func TestSignaturesBeforeFinalize(t *testing.T) {
 	w := newWorld(t)
 	w.decide(w.signed("a", "ipv4 proto udp len 900"))
@@ -182,7 +192,8 @@ func TestICMPForIPv6Target(t *testing.T) {
 	expectText(t, newWorld(t).must(policy.Refused, reason.Malformed, r).Verdict.Reason, "icmpv6")
 }
 
-// TestAnswerNamesWhatIsNotMatched: values from flow records that do not mean the same in a rule.
+// TestWarningsAboutMisleadingMatchValues checks the warnings about values from flow records that
+// mean something else in a rule, such as port 0 for fragments or ports for ICMP.
 func TestAnswerNamesWhatIsNotMatched(t *testing.T) {
 	for text, want := range map[string]string{"ipv4 proto icmpv6": "write proto icmp", "ipv4 proto udp sport 0|53": "frag is-fragment", "ipv4 proto udp sport 0-1023": ""} {
 		r := discard("198.51.100.7/32")
@@ -198,6 +209,8 @@ func TestAnswerNamesWhatIsNotMatched(t *testing.T) {
 	expectText(t, anything(t).must(policy.Mitigated, reason.Mitigated, mixed).Verdict.Reason, "only 17 (udp) is matched")
 }
 
+// TestScaledLimitFollowsTheBottleneck checks that a rate limit is derived from the smaller of the
+// customer's own capacity and that of its shared circuit.
 func TestScaledLimitFollowsTheBottleneck(t *testing.T) {
 	const gbps = 125e6
 	for _, tc := range []struct {

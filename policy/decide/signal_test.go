@@ -22,7 +22,7 @@ import (
 
 const dns = attack.VectorDNSAmplification
 
-// causes lists the attacks that keep a mitigation alive.
+// causes returns the IDs of the attacks that keep a mitigation active.
 func causes(m *policy.Mitigation) []string {
 	var out []string
 	for _, c := range m.Causes {
@@ -31,7 +31,7 @@ func causes(m *policy.Mitigation) []string {
 	return out
 }
 
-// TestMitigationRecord reads a mitigation made from a signal, whole.
+// TestMitigationRecord checks the fields of a mitigation that a signal starts.
 func TestMitigationRecord(t *testing.T) {
 	w := newWorld(t)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.0/27", "203.0.113.0/28"))).Mitigations[0]
@@ -67,7 +67,8 @@ func mapSlice(rules []flowspec.Rule) []string {
 	return out
 }
 
-// TestCausesKeepAlive attaches causes and ends them in turn: the last one ends the mitigation, not one before.
+// TestMitigationEndsWithItsLastCause checks that a mitigation stays active until all its attacks
+// have ended, in any order, even if it has more causes than it lists.
 func TestCausesKeepAlive(t *testing.T) {
 	for _, n := range []int{1, 2, policy.MaxCauses, policy.MaxCauses + 1, 3 * policy.MaxCauses} {
 		t.Run(fmt.Sprint(n, " causes"), func(t *testing.T) {
@@ -90,7 +91,8 @@ func TestCausesKeepAlive(t *testing.T) {
 					}
 					id := fmt.Sprint("a", order(i))
 					w.must(policy.Ended, reason.AttackOver, end(id, 2))
-					w.must(policy.Ended, reason.Repetition, end(id, 2)) // an end said twice counts once
+					// A repeated end counts once.
+					w.must(policy.Ended, reason.Repetition, end(id, 2))
 				}
 				if m := w.mitigation(1); m.Phase != policy.Over || m.End != policy.EndAttackOver {
 					t.Fatalf("%s: after all ends: phase = %d, End = %q, want Over and EndAttackOver", name, m.Phase, m.End)
@@ -100,8 +102,9 @@ func TestCausesKeepAlive(t *testing.T) {
 	}
 }
 
-// TestOneIDForEachReport: a detector that gives each report of an attack an id of its own is answered, keeps the mitigation alive, and
-// does not fill the State with attacks that each further report is held against.
+// TestDuplicateAttackIDsAreBounded checks that a detector that uses a new attack ID for each report
+// still gets the verdict Merged, but that only 256 such attacks are stored. Every stored attack
+// adds work to each further report.
 func TestOneIDForEachReport(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a0", 1, dns, pfxs("198.51.100.7/32")))
@@ -128,13 +131,14 @@ func TestOneIDForEachReport(t *testing.T) {
 	}
 }
 
-// TestMerge says which signals an active mitigation covers.
+// TestSignalMergesIntoCoveringMitigation checks that a signal merges into an active mitigation, and
+// renews it, only if that has the same match and covers all its targets.
 func TestMerge(t *testing.T) {
 	wide := signal("a", 1, dns, pfxs("198.51.100.0/24"))
 	rows := []struct {
 		name string
 		req  *decide.SignalRequest
-		into policy.MitigationID // 0: a new one
+		into policy.MitigationID // 0 if the signal starts a new mitigation
 	}{
 		{"inside", signal("b", 1, dns, pfxs("198.51.100.9/32")), 1},
 		{"several inside", signal("b", 1, dns, pfxs("198.51.100.9/32", "198.51.100.128/25")), 1},
@@ -172,7 +176,8 @@ func TestMerge(t *testing.T) {
 	}
 }
 
-// TestMergeNotIntoOtherPolicy changes the policy meanwhile: its old mitigation does something else now.
+// TestSignalDoesNotMergeAfterPolicyChange checks that a signal starts its own mitigation if the
+// policy's router groups have changed since the covering mitigation started.
 func TestMergeNotIntoOtherPolicy(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.0/24")))
@@ -183,7 +188,8 @@ func TestMergeNotIntoOtherPolicy(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.9/32")))
 }
 
-// TestMergeNotIntoWhatIsUnprotected: a target that an active mitigation gave up by rounding gets one of its own.
+// TestSignalOnRoundedPrefixDoesNotMerge checks that a target that an active mitigation dropped to
+// stay within the limit on destinations gets its own mitigation.
 func TestMergeNotIntoWhatIsUnprotected(t *testing.T) {
 	docs := without(nil, scattered("198.51.100.", 6, 12))
 	w := newWorld(t, docs...)
@@ -197,12 +203,13 @@ func TestMergeNotIntoWhatIsUnprotected(t *testing.T) {
 	}
 }
 
-// TestUpdate sends updates of a running attack.
+// TestUpdateOfRunningAttack checks the verdict, and the phases and causes of the mitigations, after
+// a running attack reports another rate, target or vector.
 func TestUpdate(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	rows := []struct {
 		name    string
-		others  []decide.Request // between start and update
+		others  []decide.Request // decided between the start and the update
 		update  *decide.SignalRequest
 		verdict policy.VerdictKind
 		code    reason.Code
@@ -297,7 +304,8 @@ func TestUpdate(t *testing.T) {
 	}
 }
 
-// TestQuotaOfAMove: an update that replaces the last permitted mitigation is not one too many.
+// TestMovingAttackFitsIntoFullQuota checks that an update may replace a mitigation while the
+// customer's quota is full, although a new attack is refused.
 func TestQuotaOfAMove(t *testing.T) {
 	w := newWorld(t, alone(func(c *inventory.Customer) { c.MaxMitigations = 2 })...)
 	w.decide(signal("a", 1, dns, pfxs("192.0.2.1/32")))
@@ -307,7 +315,6 @@ func TestQuotaOfAMove(t *testing.T) {
 	w.must(policy.Refused, reason.CustomerQuota, signal("c", 1, dns, pfxs("192.0.2.4/32")))
 }
 
-// TestAfterExpiry: an attack that goes on is mitigated again.
 func TestAfterExpiry(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))
@@ -316,7 +323,8 @@ func TestAfterExpiry(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 }
 
-// TestPolicyChoice: the highest priority, then the name; every selector must take the signal.
+// TestPolicyChoice checks that among the policies whose selectors all match a signal, the one with
+// the highest priority is chosen, and among equals the first by name.
 func TestPolicyChoice(t *testing.T) {
 	p := func(name string, priority int, change func(*inventory.Policy)) *inventory.Policy {
 		d := &inventory.Policy{Name: name, Priority: priority, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}}
@@ -327,7 +335,7 @@ func TestPolicyChoice(t *testing.T) {
 	rows := []struct {
 		name string
 		docs []inventory.Document
-		want string // empty: none
+		want string // empty if no policy matches
 	}{
 		{"priority", []inventory.Document{p("a", 1, none), p("b", 2, none)}, "b"},
 		{"name", []inventory.Document{p("b", 1, none), p("a", 1, none)}, "a"},
@@ -353,7 +361,8 @@ func TestPolicyChoice(t *testing.T) {
 	}
 }
 
-// TestPolicyLifetime: none is the default, too long is cut to the maximum and noted.
+// TestPolicyLifetime checks that a policy without a lifetime gets the default, and that a lifetime
+// above max_lifetime is capped with a note.
 func TestPolicyLifetime(t *testing.T) {
 	for _, row := range []struct {
 		name      string
@@ -364,7 +373,8 @@ func TestPolicyLifetime(t *testing.T) {
 			w := newWorld(t)
 			sg := inventory.DefaultSafeguards()
 			sg.MaxLifetime = 2 * time.Hour
-			// Past the check of the inventory, which refuses the third row: an older log may hold such a policy.
+			// Bypass the validation of an apply, which would refuse the third row. An older log may
+			// contain such a policy.
 			var err error
 			w.index++
 			w.s, err = w.s.Apply(policy.Entry{Index: w.index, At: w.now}, []policy.Change{&policy.PutDocument{Document: sg}, &policy.PutDocument{Document: &inventory.Policy{
@@ -382,7 +392,8 @@ func TestPolicyLifetime(t *testing.T) {
 	}
 }
 
-// TestShare: rules share the rate; together they never exceed it, and lose next to nothing.
+// TestRuleRatesSumToMitigationRate checks that the rates of a mitigation's rules together never
+// exceed its rate, and fall short by at most one millionth.
 func TestShare(t *testing.T) {
 	w := newWorld(t)
 	for i, rate := range []flowspec.BytesPerSecond{7, 100, 1e6 + 1, 1.25e9 / 3, 3.3e38} {
@@ -399,7 +410,8 @@ func TestShare(t *testing.T) {
 	}
 }
 
-// TestDiscardNotes tells the operator which rate limit comes before the discard.
+// TestDiscardNotesNameShadowingRateLimit checks that a new discard gets a note about a more
+// specific rate limit that matches first.
 func TestDiscardNotes(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Started, limit(1e6, "198.51.100.7/32"))
@@ -409,7 +421,8 @@ func TestDiscardNotes(t *testing.T) {
 	}
 }
 
-// TestDigest: what is content changes the digest, the order of lists, the number and the time of detection do not.
+// TestSignalDigest checks that the content of a signal changes its digest, but its sequence number,
+// its detection time, and the order and repetition of list items do not.
 func TestDigest(t *testing.T) {
 	base := signal("a", 1, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")).Signal
 	base.Protocols, base.SourcePorts = []uint8{17, 6}, []flowspec.Range{{Lo: 1, Hi: 2}, {Lo: 5, Hi: 6}}

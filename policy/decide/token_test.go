@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// bearer is an order to make a token of an operator; change, if any, alters it.
+// tokenRequest returns a request to create a 24-hour operator token, modified by the change
+// functions.
 func bearer(name string, change ...func(*decide.CreateTokenRequest)) *decide.CreateTokenRequest {
 	r := &decide.CreateTokenRequest{Lifetime: 24 * time.Hour, Token: policy.Token{Name: name, Role: "operator", Hash: [32]byte{1}}}
 	copy(r.Token.Hash[1:], name)
@@ -31,7 +32,7 @@ func TestCreateToken(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		change func(*decide.CreateTokenRequest)
-		field  string // malformed; empty: it is made
+		field  string // field of the expected violation; empty if the token is created
 		who    policy.Principal
 	}{
 		{"operator", func(*decide.CreateTokenRequest) {}, "", "operator/ci;token=ci"},
@@ -71,7 +72,8 @@ func TestCreateToken(t *testing.T) {
 	}
 }
 
-// TestTokenLife: one name and one hash once, an end by time, an end by hand, and what is forgotten when.
+// TestTokenLifecycle checks that token names and hashes are unique, that a token ends by expiry or
+// revocation, and that it is deleted TokenMemory later.
 func TestTokenLife(t *testing.T) {
 	w := finalizedWorld(t)
 	w.by = "admin/root"
@@ -119,12 +121,13 @@ func TestTokenLimit(t *testing.T) {
 	w.must(policy.Refused, reason.TokenLimit, bearer("more"))
 }
 
-// TestTokenIsNoSecondPerson: who made a token does not approve what was asked for with it, not even after it was revoked and
-// forgotten.
+// TestTokenIsNoSecondPerson checks that a request made with a token cannot be approved by the
+// token's creator, even after a revocation, nor by its user or by a principal of the same name. A
+// token that is no longer stored cannot approve either.
 func TestTokenIsNoSecondPerson(t *testing.T) {
 	for _, row := range []struct {
 		name  string
-		first []decide.Request // of admin/root, after the order
+		first []decide.Request // requests by admin/root before the approval
 		by    policy.Principal
 		code  reason.Code
 		says  string

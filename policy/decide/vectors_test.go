@@ -15,13 +15,14 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// anything is an inventory with one policy that takes all vectors.
+// catchAllWorld returns a world whose only policy discards every vector.
 func anything(t testing.TB) *world {
 	t.Helper()
 	return newWorld(t, without([]string{"amplification", "floods"}, &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}})...)
 }
 
-// TestVectors reads the rules of each vector, as text, in both families.
+// TestRulesOfEachVector checks the matches of every vector in IPv4 and IPv6, and that each vector
+// has a description.
 func TestVectors(t *testing.T) {
 	amplification := func(port string) []string {
 		return []string{"proto udp sport " + port, "proto udp frag any:is-fragment"}
@@ -108,7 +109,8 @@ func TestVectors(t *testing.T) {
 	}
 }
 
-// TestVectorPackets: each vector takes the packets of its attack and no others, on the wire form of its rules.
+// TestVectorPackets checks that the rules of several vectors, after encoding and decoding, match
+// the packets of the attack and no similar ones.
 func TestVectorPackets(t *testing.T) {
 	const fin, syn, rst, psh, ack = flowspec.FIN, flowspec.SYN, flowspec.RST, flowspec.PSH, flowspec.ACK
 	tcp := func(flags uint16) flowspec.Packet {
@@ -186,7 +188,8 @@ func TestVectorPackets(t *testing.T) {
 	}
 }
 
-// TestVectorNotes: a mitigation says which wanted packets look like those of the attack, and which of the attack leak.
+// TestVectorNotes checks that a mitigation's notes warn about legitimate traffic that its vector's
+// rules match, and about attack traffic that they miss.
 func TestVectorNotes(t *testing.T) {
 	rows := []struct {
 		vector attack.Vector
@@ -218,7 +221,8 @@ func TestVectorNotes(t *testing.T) {
 	}
 }
 
-// TestVectorFix: a slip in the name of a vector is answered with the one that was meant, anything else with all of them.
+// TestVectorFix checks that VectorFix suggests the intended vector for a misspelled name, and lists
+// all vectors otherwise.
 func TestVectorFix(t *testing.T) {
 	all := "write one of dns_amplification, ntp_amplification, "
 	rows := []struct{ wrong, want string }{
@@ -241,7 +245,9 @@ func TestVectorFix(t *testing.T) {
 	}
 }
 
-// TestSpared: path MTU discovery and neighbour discovery pass whatever ICMP rule is made, also with other protocols.
+// TestICMPRulesExemptPMTUAndNeighbourDiscovery checks that a signal's ICMP rules never match the
+// types needed for path MTU discovery and neighbour discovery, even if the signal names other
+// protocols too.
 func TestSpared(t *testing.T) {
 	rows := []struct {
 		target, src string
@@ -283,7 +289,8 @@ func TestSpared(t *testing.T) {
 	}
 }
 
-// TestHints: what a signal says narrows the match, and an empty list never widens it.
+// TestSignalHintsNarrowMatch checks how the protocols, ports, lengths and sources in a signal
+// narrow the matches of its vector.
 func TestHints(t *testing.T) {
 	one := flowspec.One
 	rows := []struct {
