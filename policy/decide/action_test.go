@@ -18,18 +18,18 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-func scrubber() flowspec.RouteTarget {
+func scrubberRouteTarget() flowspec.RouteTarget {
 	return flowspec.RouteTarget{Form: flowspec.RTFormAS2, ASN: 65001, Local: 666}
 }
 
 // startRequest returns a manual request to apply action a to the targets.
-func order(a attack.Action, targets ...string) *decide.StartRequest {
+func startRequest(a attack.Action, targets ...string) *decide.StartRequest {
 	return &decide.StartRequest{Targets: pfxs(targets...), Action: a}
 }
 
 // TestActionsBecomeFlowSpecActions checks the FlowSpec actions that each kind of action produces. A
 // rate limit is divided between the two destinations.
-func TestActionOnTheWire(t *testing.T) {
+func TestActionsBecomeFlowSpecActions(t *testing.T) {
 	v4, v6 := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")
 	also := flowspec.Action{Type: flowspec.TrafficAction, Sample: true, Continue: true}
 	rows := []struct {
@@ -41,7 +41,7 @@ func TestActionOnTheWire(t *testing.T) {
 		{"discard", attack.Action{Kind: attack.Discard}, nil, []flowspec.Action{{Type: flowspec.TrafficRateBytes}}},
 		{"bytes", attack.Action{Kind: attack.RateLimit, Rate: 1001}, nil, []flowspec.Action{{Type: flowspec.TrafficRateBytes, Rate: 500.5}}},
 		{"packets", attack.Action{Kind: attack.RateLimitPackets, Packets: 5000}, nil, []flowspec.Action{{Type: flowspec.TrafficRatePackets, Rate: 2500}}},
-		{"VRF", attack.Action{Kind: attack.Redirect, Target: scrubber()}, nil, []flowspec.Action{{Type: flowspec.RTRedirect, Target: scrubber()}}},
+		{"VRF", attack.Action{Kind: attack.Redirect, Target: scrubberRouteTarget()}, nil, []flowspec.Action{{Type: flowspec.RTRedirect, Target: scrubberRouteTarget()}}},
 		{"address", attack.Action{Kind: attack.RedirectIP, Address: v4}, nil, []flowspec.Action{{Type: flowspec.RedirectToIP, Address: v4}}},
 		{
 			"IPv6 address",
@@ -77,7 +77,7 @@ func TestActionOnTheWire(t *testing.T) {
 				targets = []string{"198.51.100.1/32", "198.51.100.3/32"}
 			}
 			w := newWorld(t)
-			m := w.must(policy.Mitigated, reason.Started, order(row.action, targets...)).Mitigations[0]
+			m := w.must(policy.Mitigated, reason.Started, startRequest(row.action, targets...)).Mitigations[0]
 			if len(m.Rules) != 2 || m.Action != row.action {
 				t.Fatalf("got %d rules with action %+v, want 2 with %+v", len(m.Rules), m.Action, row.action)
 			}
@@ -100,7 +100,7 @@ func TestActionOnTheWire(t *testing.T) {
 
 // TestInvalidActionsAreRefused checks that an invalid action yields the same violation, with a
 // suggested fix, in a manual request and in a policy.
-func TestActionRefused(t *testing.T) {
+func TestInvalidActionsAreRefused(t *testing.T) {
 	v4 := netip.MustParseAddr("192.0.2.1")
 	rows := []struct {
 		name   string
@@ -115,7 +115,7 @@ func TestActionRefused(t *testing.T) {
 		{"packets without end", attack.Action{Kind: attack.RateLimitPackets, Packets: flowspec.PacketsPerSecond(math.Inf(1))}, "action.rate: the rate is not a finite number"},
 		{"two rates", attack.Action{Kind: attack.RateLimit, Rate: 1000, Packets: 1000}, "action.rate: a rate limit has no rate"},
 		{"discard and rate", attack.Action{Kind: attack.Discard, Rate: 1000}, "action.rate: a discard has no rate"},
-		{"discard and redirect", attack.Action{Kind: attack.Discard, Target: scrubber()}, "action.redirect: a discard has no redirect"},
+		{"discard and redirect", attack.Action{Kind: attack.Discard, Target: scrubberRouteTarget()}, "action.redirect: a discard has no redirect"},
 		{"blackhole and mark", attack.Action{Kind: attack.RTBH, DSCP: 1}, "action.mark: a blackhole has no mark"},
 		{"mark and address", attack.Action{Kind: attack.Mark, Address: v4}, "action.redirect_ip: a mark has no redirect_ip"},
 		{"mark and copy", attack.Action{Kind: attack.Mark, Copy: true}, "action.copy: a mark has no copy"},
@@ -131,7 +131,7 @@ func TestActionRefused(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t)
-			d := w.must(policy.Refused, reason.Malformed, order(row.action, "198.51.100.7/32"))
+			d := w.must(policy.Refused, reason.Malformed, startRequest(row.action, "198.51.100.7/32"))
 			doc := &inventory.Policy{Name: "p", Action: row.action}
 			for who, v := range map[string][]reason.Violation{"order": d.Violations, "policy": doc.Validate()} {
 				if len(v) == 0 {
@@ -147,7 +147,7 @@ func TestActionRefused(t *testing.T) {
 
 // TestStrongerActionWinsSharedRoute checks that when two mitigations have the same FlowSpec match,
 // the stronger action is announced, whichever mitigation was stored first.
-func TestActionPrecedence(t *testing.T) {
+func TestStrongerActionWinsSharedRoute(t *testing.T) {
 	mild := []attack.Action{ // ordered from weakest to strongest
 		{Kind: attack.RedirectIP, Address: netip.MustParseAddr("192.0.2.1"), Copy: true},
 		{Kind: attack.Mark, DSCP: 8},
@@ -155,14 +155,14 @@ func TestActionPrecedence(t *testing.T) {
 		{Kind: attack.RateLimit, Rate: 1e9},
 		{Kind: attack.Discard},
 		{Kind: attack.RedirectIP, Address: netip.MustParseAddr("192.0.2.1")},
-		{Kind: attack.Redirect, Target: scrubber()},
+		{Kind: attack.Redirect, Target: scrubberRouteTarget()},
 	}
 	for i, a := range mild {
 		for _, b := range mild[i+1:] {
 			for name, pair := range map[string][2]attack.Action{"milder first": {a, b}, "milder last": {b, a}} {
 				s := policy.NewState()
 				for j, act := range pair {
-					d := decide.Decide(newWorld(t).s, order(act, "198.51.100.7/32"), policy.Entry{At: noon(), By: "operator/alice"})
+					d := decide.Decide(newWorld(t).s, startRequest(act, "198.51.100.7/32"), policy.Entry{At: noon(), By: "operator/alice"})
 					m := *d.Mitigations[0]
 					m.ID = policy.MitigationID(j + 1)
 					var err error
@@ -189,13 +189,13 @@ func TestActionPrecedence(t *testing.T) {
 // TestWeakerActionMayNotShadowStronger checks that a new mitigation is refused if its rule would
 // match before that of a stronger one, unless it lets routers continue with later rules. A stronger
 // mitigation around a weaker one starts, with a note if the weaker one shadows it.
-func TestShielding(t *testing.T) {
+func TestWeakerActionMayNotShadowStronger(t *testing.T) {
 	const wide, host = "198.51.100.0/25", "198.51.100.7/32"
 	packets := attack.Action{Kind: attack.RateLimitPackets, Packets: 1000}
 	mark := attack.Action{Kind: attack.Mark, DSCP: 8}
 	onward := mark
 	onward.Continue = true
-	redirect := attack.Action{Kind: attack.Redirect, Target: scrubber()}
+	redirect := attack.Action{Kind: attack.Redirect, Target: scrubberRouteTarget()}
 	discards := attack.Action{Kind: attack.Discard}
 	mirror := attack.Action{Kind: attack.RedirectIP, Address: netip.MustParseAddr("192.0.2.1"), Copy: true}
 	rows := []struct {
@@ -221,13 +221,13 @@ func TestShielding(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t)
-			w.must(policy.Mitigated, reason.Started, order(row.first, row.at))
+			w.must(policy.Mitigated, reason.Started, startRequest(row.first, row.at))
 			if row.refused != "" {
-				d := w.must(policy.Refused, reason.ShieldsStronger, order(row.then, row.thenAt))
+				d := w.must(policy.Refused, reason.ShieldsStronger, startRequest(row.then, row.thenAt))
 				expectText(t, d.Verdict.Reason, row.refused)
 				return
 			}
-			notes := strings.Join(w.must(policy.Mitigated, reason.Started, order(row.then, row.thenAt)).Mitigations[0].Notes, "\n")
+			notes := strings.Join(w.must(policy.Mitigated, reason.Started, startRequest(row.then, row.thenAt)).Mitigations[0].Notes, "\n")
 			if !strings.Contains(notes, row.note) || row.note == "" && strings.Contains(notes, "M1") {
 				t.Errorf("notes = %q, want substring %q (if that is empty, no mention of M1)", notes, row.note)
 			}
@@ -237,8 +237,8 @@ func TestShielding(t *testing.T) {
 
 // TestManualBlackholeRoutes checks the RTBH routes of a manual blackhole: their destinations, the
 // excluded protected prefixes, the routers that carry them, and the effect of later applies.
-func TestBlackhole(t *testing.T) {
-	w := newWorld(t, without(nil, blackholer("bh-1", "127.0.0.21", 100, flowspec.IPv4))...)
+func TestManualBlackholeRoutes(t *testing.T) {
+	w := newWorld(t, baseDocsWithout(nil, rtbhRouter("bh-1", "127.0.0.21", 100, flowspec.IPv4))...)
 	m := w.must(policy.Mitigated, reason.Started, blackhole("203.0.113.0/28", "203.0.113.16/30", "198.51.100.252/30")).Mitigations[0]
 	// 203.0.113.0/28 is a protected block, and 198.51.100.252/31 is a link.
 	want := []string{"198.51.100.254/32", "198.51.100.255/32", "203.0.113.16/32", "203.0.113.17/32", "203.0.113.18/32", "203.0.113.19/32"}
@@ -295,9 +295,9 @@ func TestBlackhole(t *testing.T) {
 
 // TestPolicyBlackholesSignalTargets checks that an RTBH policy blackholes a signal's targets by
 // destination alone, ignoring the ports of the vector.
-func TestBlackholePolicy(t *testing.T) {
+func TestPolicyBlackholesSignalTargets(t *testing.T) {
 	bh := &inventory.Policy{Name: "last-resort", Priority: 99, Vectors: []attack.Vector{dns}, Action: attack.Action{Kind: attack.RTBH}}
-	w := newWorld(t, without(nil, blackholer("bh-1", "127.0.0.21", 100, flowspec.IPv4), bh)...)
+	w := newWorld(t, baseDocsWithout(nil, rtbhRouter("bh-1", "127.0.0.21", 100, flowspec.IPv4), bh)...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.8/31"))).Mitigations[0]
 	if len(m.Rules) != 2 || len(m.Variants) != 1 || len(m.Variants[0].Components) != 0 || len(m.Notes) != 1 {
 		t.Errorf("rules = %v, variants = %v, notes = %q, want 2 rules, 1 empty variant and 1 note", m.Rules, m.Variants, m.Notes)

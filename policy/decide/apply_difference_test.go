@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-func TestDifferences(t *testing.T) {
+func TestCompareDocuments(t *testing.T) {
 	prefix := netip.MustParsePrefix
 	for _, row := range []struct {
 		name     string
@@ -61,7 +61,7 @@ func TestDifferences(t *testing.T) {
 		},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			ref := inventory.RefOf(orElse(row.was, row.now))
+			ref := inventory.RefOf(firstNonNil(row.was, row.now))
 			var got []string
 			for _, d := range compareDocuments(ref, row.was, row.now) {
 				got = append(got, d.String())
@@ -73,7 +73,7 @@ func TestDifferences(t *testing.T) {
 	}
 }
 
-func orElse(a, b inventory.Document) inventory.Document {
+func firstNonNil(a, b inventory.Document) inventory.Document {
 	if a != nil {
 		return a
 	}
@@ -82,7 +82,7 @@ func orElse(a, b inventory.Document) inventory.Document {
 
 // TestDocumentFieldNamesHaveNoSingleLetters checks that documentFieldName does not split acronyms
 // in the names of document fields into single letters.
-func TestFieldNames(t *testing.T) {
+func TestDocumentFieldNamesHaveNoSingleLetters(t *testing.T) {
 	var odd []string
 	for _, d := range []any{inventory.Customer{}, inventory.ProtectedBlock{}, inventory.Router{}, inventory.Policy{}, inventory.Safeguards{}, inventory.Detector{}, inventory.Upstream{}, inventory.UpstreamRouter{}, inventory.UpstreamClass{}, inventory.Link{}, attack.Service{}, inventory.Step{}, inventory.Aggregate{}, inventory.QuarantineThresholds{}} {
 		for i := range reflect.TypeOf(d).NumField() {

@@ -14,7 +14,7 @@ import (
 
 // TestPrevalidatedApplyGetsSameDecision checks that an apply that was validated against an earlier
 // State gets the same decision as one that was not, whatever has changed in between.
-func TestJudgedBefore(t *testing.T) {
+func TestPrevalidatedApplyGetsSameDecision(t *testing.T) {
 	link := &inventory.ProtectedBlock{Name: "late", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("198.51.100.8/32")}
 	for _, row := range []struct {
 		name string
@@ -33,7 +33,7 @@ func TestJudgedBefore(t *testing.T) {
 			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&inventory.Customer{ID: "other", Name: "Other", Official: pfxs("100.64.0.0/16")}}})
 		}, reason.Malformed},
 		{"the customer that is in the way is removed", []inventory.Document{&inventory.Customer{ID: "new", Name: "New", Within: "uni-a", Official: pfxs("203.0.114.0/24")}}, func(w *world) {
-			d := w.decide(&decide.ApplyRequest{Documents: without([]string{"lab-b"}), Prune: true})
+			d := w.decide(&decide.ApplyRequest{Documents: baseDocsWithout([]string{"lab-b"}), Prune: true})
 			if d.Verdict.Kind != policy.Mitigated {
 				w.t.Fatalf("removing lab-b: verdict = %+v, want Mitigated", d.Verdict)
 			}
@@ -49,10 +49,10 @@ func TestJudgedBefore(t *testing.T) {
 			if got.Verdict.Reason.Code != row.code {
 				t.Errorf("reason = %s (%s), want %s", got.Verdict.Reason.Code, got.Verdict.Reason.Text, row.code)
 			}
-			if diff := cmp.Diff(want, got, prefixes(), cmp.Exporter(func(reflect.Type) bool { return true })); diff != "" {
+			if diff := cmp.Diff(want, got, comparePrefixes(), cmp.Exporter(func(reflect.Type) bool { return true })); diff != "" {
 				t.Errorf("decision on the prevalidated request (-want +got):\n%s", diff)
 			}
-			if again := decide.Decide(w.s, judged, e); !cmp.Equal(got.Plan, again.Plan, prefixes()) || len(again.Changes) != len(got.Changes) {
+			if again := decide.Decide(w.s, judged, e); !cmp.Equal(got.Plan, again.Plan, comparePrefixes()) || len(again.Changes) != len(got.Changes) {
 				t.Errorf("second Decide: plan %+v with %d changes, want %+v with %d", again.Plan, len(again.Changes), got.Plan, len(got.Changes))
 			}
 		})

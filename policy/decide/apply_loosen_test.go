@@ -18,13 +18,13 @@ import (
 // immediately.
 func TestLoosening(t *testing.T) {
 	guarded := func(change func(*inventory.Safeguards)) *inventory.Safeguards {
-		return bounds(func(sg *inventory.Safeguards) {
+		return safeguardsWith(func(sg *inventory.Safeguards) {
 			sg.ApprovalAddresses, sg.ApprovalWithdrawals, sg.ApprovalRemovals, sg.BreakGlassLifetime = 100, 5, 50, 10*time.Minute
 			change(sg)
 		})
 	}
 	asks := func(change func(*inventory.Policy)) *inventory.Policy {
-		p := ladder()
+		p := ladderPolicy()
 		p.Ladder = slices.Clone(p.Ladder)
 		p.Ladder[1].Mode, p.Quiet, p.Relax = inventory.ModeApprove, time.Minute, inventory.RelaxApprove
 		change(p)
@@ -44,10 +44,10 @@ func TestLoosening(t *testing.T) {
 		{"removals back to the default", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 0 }), "approval_removals becomes 100, it was 50"},
 		{"a longer way past approvals", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.BreakGlassLifetime = time.Hour }), "break_glass_lifetime becomes 1h, it was 10m"},
 		{"another bound", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.MaxMitigations++ }), ""},
-		{"never on", bounds(func(*inventory.Safeguards) {}), bounds(func(sg *inventory.Safeguards) { sg.BreakGlassLifetime = time.Hour }), ""},
-		{"switched on", bounds(func(*inventory.Safeguards) {}), guarded(func(*inventory.Safeguards) {}), ""},
-		{"a start", asking(), ladder(), "policy steps would start without approval"},
-		{"a start that is observed now", asking(), asks(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve }), ""},
+		{"never on", safeguardsWith(func(*inventory.Safeguards) {}), safeguardsWith(func(sg *inventory.Safeguards) { sg.BreakGlassLifetime = time.Hour }), ""},
+		{"switched on", safeguardsWith(func(*inventory.Safeguards) {}), guarded(func(*inventory.Safeguards) {}), ""},
+		{"a start", approvalPolicy(), ladderPolicy(), "policy steps would start without approval"},
+		{"a start that is observed now", approvalPolicy(), asks(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve }), ""},
 		{"a step", asks(same), asks(func(p *inventory.Policy) { p.Ladder[1].Mode = inventory.ModeAuto }), "policy steps would take step 2 (discard) without approval"},
 		{"a step that goes", asks(same), asks(func(p *inventory.Policy) { p.Ladder, p.Relax = p.Ladder[:1], inventory.RelaxNever }), ""},
 		{"the steps before one that asked", asks(same), asks(func(p *inventory.Policy) { p.Ladder = []inventory.Step{p.Ladder[0], p.Ladder[2]} }), "policy steps would take step 2 (rtbh) without approval"},
@@ -57,7 +57,7 @@ func TestLoosening(t *testing.T) {
 		{"another lifetime", asks(same), asks(func(p *inventory.Policy) { p.Lifetime++ }), ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := newWorld(t, append(stock(), blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4), row.was)...).as("admin/root")
+			w := newWorld(t, append(baseDocs(), rtbhRouter("bh-1", "127.0.0.14", 100, flowspec.IPv4), row.was)...).as("admin/root")
 			apply := &decide.ApplyRequest{Documents: []inventory.Document{row.now}}
 			if row.text == "" {
 				w.must(policy.Mitigated, reason.Applied, apply)
@@ -71,16 +71,16 @@ func TestLoosening(t *testing.T) {
 		})
 	}
 	t.Run("by removing the document", func(t *testing.T) {
-		w := newWorld(t, append(stock(), guarded(func(*inventory.Safeguards) {}))...).as("admin/root")
-		d := w.decide(&decide.ApplyRequest{Documents: stock(), Prune: true})
+		w := newWorld(t, append(baseDocs(), guarded(func(*inventory.Safeguards) {}))...).as("admin/root")
+		d := w.decide(&decide.ApplyRequest{Documents: baseDocs(), Prune: true})
 		if d.Verdict.Kind != policy.AwaitsApproval {
 			t.Fatalf("verdict = %s (%s), want AwaitsApproval", d.Verdict.Reason.Code, d.Verdict.Reason.Text)
 		}
 		expectText(t, d.Verdict.Reason, "approval_addresses is switched off", "approval_removals becomes 100")
 	})
 	t.Run("past the approval", func(t *testing.T) {
-		w := newWorld(t, append(stock(), guarded(func(*inventory.Safeguards) {}))...).as("admin/root")
-		off := []inventory.Document{bounds(func(*inventory.Safeguards) {})}
+		w := newWorld(t, append(baseDocs(), guarded(func(*inventory.Safeguards) {}))...).as("admin/root")
+		off := []inventory.Document{safeguardsWith(func(*inventory.Safeguards) {})}
 		w.must(policy.Refused, reason.BreakGlassRefused, &decide.ApplyRequest{Documents: off, BreakGlass: true})
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: off})
 		w.must(policy.Refused, reason.BreakGlassRefused, &decide.ApproveRequest{Order: 1, BreakGlass: true})
@@ -89,7 +89,7 @@ func TestLoosening(t *testing.T) {
 
 // TestBypassingApprovalPolicyNeedsApproval checks that an apply needs approval if it lets an
 // automatic policy handle signals that a policy in approve mode has handled so far.
-func TestPassingBy(t *testing.T) {
+func TestBypassingApprovalPolicyNeedsApproval(t *testing.T) {
 	auto := func(change func(*inventory.Policy)) *inventory.Policy {
 		p := &inventory.Policy{Name: "quick", Priority: 90, Vectors: []attack.Vector{dns}, Action: attack.Action{Kind: attack.Discard}}
 		change(p)
@@ -99,7 +99,7 @@ func TestPassingBy(t *testing.T) {
 	tagged := func(tags ...string) *inventory.Customer {
 		return &inventory.Customer{ID: "hospital", Official: pfxs("198.18.0.0/24"), Tags: tags}
 	}
-	careful := asking()
+	careful := approvalPolicy()
 	careful.Name, careful.Priority, careful.Tags = "careful", 95, []string{"clinic"}
 	for _, row := range []struct {
 		name string
@@ -115,11 +115,11 @@ func TestPassingBy(t *testing.T) {
 		{"one that moves up", []inventory.Document{auto(func(p *inventory.Policy) { p.Priority = 1 })}, auto(same), "policy quick would answer"},
 		{"one that was first already", []inventory.Document{auto(same)}, auto(func(p *inventory.Policy) { p.Lifetime = time.Minute }), ""},
 		{"one that is for more customers", []inventory.Document{auto(func(p *inventory.Policy) { p.Customers = []inventory.CustomerID{"solo-c"} })}, auto(same), "policy quick would answer"},
-		{"the one that asks moves down", nil, func() *inventory.Policy { p := asking(); p.Priority = 1; return p }(), "policy amplification would answer"},
+		{"the one that asks moves down", nil, func() *inventory.Policy { p := approvalPolicy(); p.Priority = 1; return p }(), "policy amplification would answer"},
 		{"a customer loses its tag", []inventory.Document{careful, tagged("clinic")}, tagged(), "policy careful, which asks for approval, would no longer answer for customer hospital"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := asks(t, append([]inventory.Document{asking()}, row.was...)...).as("admin/root")
+			w := approvalWorld(t, append([]inventory.Document{approvalPolicy()}, row.was...)...).as("admin/root")
 			r := &decide.ApplyRequest{Documents: []inventory.Document{row.now}}
 			if row.text == "" {
 				w.must(policy.Mitigated, reason.Applied, r)
@@ -132,9 +132,9 @@ func TestPassingBy(t *testing.T) {
 
 // TestApplyEndingManyMitigationsNeedsApproval checks that an apply needs approval if it ends more
 // mitigations than approval_withdrawals permits. Protecting a new link never needs approval.
-func TestOptOutInBulk(t *testing.T) {
+func TestApplyEndingManyMitigationsNeedsApproval(t *testing.T) {
 	world := func(t *testing.T) *world {
-		w := newWorld(t, append(stock(), bounds(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))...)
+		w := newWorld(t, append(baseDocs(), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))...)
 		w.must(policy.Mitigated, reason.Started, discard("192.0.2.10/32"))
 		w.must(policy.Mitigated, reason.Started, discard("192.0.2.11/32"))
 		return w.as("admin/root")
@@ -170,7 +170,7 @@ func TestOptOutInBulk(t *testing.T) {
 
 // TestApprovingStepNeedsRecentReport checks that an escalation step cannot be approved, even with
 // break-glass, if the leader's last report of the attack is missing or older than 90 seconds.
-func TestApprovedStepGoesOn(t *testing.T) {
+func TestApprovingStepNeedsRecentReport(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	for _, row := range []struct {
 		name   string
@@ -186,9 +186,9 @@ func TestApprovedStepGoesOn(t *testing.T) {
 	} {
 		for _, breakGlass := range []bool{false, true} {
 			t.Run(row.name, func(t *testing.T) {
-				p := ladder()
+				p := ladderPolicy()
 				p.Ladder[1].Mode = inventory.ModeApprove
-				w := asks(t, p).as(detector)
+				w := approvalWorld(t, p).as(detector)
 				w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, host))
 				w.now = noon().Add(4 * time.Minute)
 				w.as("member/n1").must(policy.Mitigated, reason.Escalated, &decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 1, At: w.now, Confidence: 1}}})
@@ -210,7 +210,7 @@ func TestApprovedStepGoesOn(t *testing.T) {
 // TestVerdictExplainsWhyMitigationIsNotNarrowed checks the verdict on a report with fewer targets
 // that does not narrow the mitigation. It must state that the report is too early, and until when,
 // or that it still covers at least half of the addresses.
-func TestHeldIsSaid(t *testing.T) {
+func TestVerdictExplainsWhyMitigationIsNotNarrowed(t *testing.T) {
 	carpet := pfxs("198.51.100.16/32", "198.51.100.17/32", "198.51.100.18/32", "198.51.100.19/32", "198.51.100.20/32", "198.51.100.21/32", "198.51.100.22/32", "198.51.100.23/32")
 	w := newWorld(t).as(detector)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, carpet))
@@ -229,7 +229,7 @@ func TestHeldIsSaid(t *testing.T) {
 // TestAuditOutcome checks that AuditOutcome derives the outcome of an audit record from the
 // mitigations and approval requests that the record names.
 func TestAuditOutcome(t *testing.T) {
-	w := asks(t, asking(), bounds(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))
+	w := approvalWorld(t, approvalPolicy(), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))
 	outcome := func(objects ...string) string {
 		return w.s.AuditOutcome(&policy.AuditRecord{Index: w.index, Objects: objects})
 	}

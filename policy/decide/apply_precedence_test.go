@@ -17,7 +17,7 @@ import (
 
 // countNotDiscarded returns the number of addresses in p for which the announced rules do not
 // discard a UDP packet.
-func (w *world) passes(p string) int {
+func (w *world) countNotDiscarded(p string) int {
 	w.t.Helper()
 	var rules []flowspec.Rule
 	for _, r := range w.s.Routes() {
@@ -39,7 +39,7 @@ func (w *world) passes(p string) int {
 
 // TestApplyKeepsDiscardAheadOfRateLimit checks that a discard still matches before a wider rate
 // limit after an apply has split the limit into more specific prefixes.
-func TestApplyKeepsOrder(t *testing.T) {
+func TestApplyKeepsDiscardAheadOfRateLimit(t *testing.T) {
 	official := func(ps ...string) func(*inventory.Customer) {
 		return func(c *inventory.Customer) { c.Official = pfxs(ps...) }
 	}
@@ -49,16 +49,16 @@ func TestApplyKeepsOrder(t *testing.T) {
 		apply   []inventory.Document
 		prune   bool
 	}{
-		{"a link in the other half", "203.0.113.0/25", edge(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.200/30")}} }), false},
-		{"a link in both", "203.0.113.0/25", edge(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.64/31")}} }), false},
-		{"a link beside the victim", "203.0.113.9/32", edge(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.8/32")}} }), false},
+		{"a link in the other half", "203.0.113.0/25", edgeDocs(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.200/30")}} }), false},
+		{"a link in both", "203.0.113.0/25", edgeDocs(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.64/31")}} }), false},
+		{"a link beside the victim", "203.0.113.9/32", edgeDocs(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.8/32")}} }), false},
 		{"a protected block", "203.0.113.0/25", []inventory.Document{&inventory.ProtectedBlock{Name: "b", Kind: inventory.BlockResolver, Prefixes: pfxs("203.0.113.200/32")}}, false},
 		{"a nested customer", "203.0.113.0/25", []inventory.Document{&inventory.Customer{ID: "n", Official: pfxs("203.0.113.128/26"), Within: "a"}}, false},
-		{"a service", "203.0.113.0/25", edge(1000, func(c *inventory.Customer) {
+		{"a service", "203.0.113.0/25", edgeDocs(1000, func(c *inventory.Customer) {
 			c.Services = []attack.Service{{Prefixes: pfxs("203.0.113.200/32"), Protocol: 17, Ports: []flowspec.Range{flowspec.One(53)}}}
 		}), false},
-		{"a smaller official prefix", "203.0.113.0/25", edge(1000, official("203.0.112.0/24", "203.0.113.0/25", "203.0.114.0/23")), false},
-		{"no room for finer rules", "203.0.113.0/25", edge(12, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.200/30")}} }), false},
+		{"a smaller official prefix", "203.0.113.0/25", edgeDocs(1000, official("203.0.112.0/24", "203.0.113.0/25", "203.0.114.0/23")), false},
+		{"no room for finer rules", "203.0.113.0/25", edgeDocs(12, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.200/30")}} }), false},
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
@@ -66,12 +66,12 @@ func TestApplyKeepsOrder(t *testing.T) {
 			if strings.HasPrefix(row.name, "no room") {
 				maxPrefix = 12
 			}
-			w := newWorld(t, edge(maxPrefix)...)
+			w := newWorld(t, edgeDocs(maxPrefix)...)
 			w.must(policy.Mitigated, reason.Started, discard(row.discard))
 			flood := limit(1e7, "203.0.113.0/24")
 			flood.Match = udp(t, 0)
 			w.must(policy.Mitigated, reason.Started, flood)
-			if n := w.passes(row.discard); n != 0 {
+			if n := w.countNotDiscarded(row.discard); n != 0 {
 				t.Fatalf("before the apply: the flood reaches %d addresses, want 0", n)
 			}
 			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: row.apply})
@@ -81,8 +81,8 @@ func TestApplyKeepsOrder(t *testing.T) {
 					protected++
 				}
 			}
-			if n := w.passes(row.discard); n != protected {
-				t.Errorf("after the apply: the flood reaches %d addresses, want only the %d protected ones:\n%s", n, protected, strings.Join(w.stories(), "\n"))
+			if n := w.countNotDiscarded(row.discard); n != protected {
+				t.Errorf("after the apply: the flood reaches %d addresses, want only the %d protected ones:\n%s", n, protected, strings.Join(w.rulesAndHistories(), "\n"))
 			}
 			digest := w.s.Digest()
 			w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: row.apply})
@@ -96,7 +96,7 @@ func TestApplyKeepsOrder(t *testing.T) {
 }
 
 // rulesAndHistories returns the rules and history events of all mitigations, for failure messages.
-func (w *world) stories() []string {
+func (w *world) rulesAndHistories() []string {
 	var out []string
 	for m := range w.s.Mitigations() {
 		for _, r := range m.Rules {
@@ -112,7 +112,7 @@ func (w *world) stories() []string {
 // TestApplyDropsSmallestPrefixesWhenRouterIsFull checks that each mitigation drops its smallest
 // destinations if an apply splits them into more rules than the router can hold. The plan, verdict,
 // notes and history must state how many addresses lose protection.
-func TestApplyGivesUpLittle(t *testing.T) {
+func TestApplyDropsSmallestPrefixesWhenRouterIsFull(t *testing.T) {
 	sg := inventory.DefaultSafeguards()
 	sg.WidestIPv4 = 16
 	docs := func(links ...string) []inventory.Document {
@@ -149,19 +149,19 @@ func TestApplyGivesUpLittle(t *testing.T) {
 // TestRedirectEndsWhenNextHopBecomesProtected checks that an apply ends a manual redirect if it
 // protects the redirect's next hop. An infrastructure block does not end it, because it may contain
 // a scrubber.
-func TestRedirectTargetBecomesProtected(t *testing.T) {
+func TestRedirectEndsWhenNextHopBecomesProtected(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		add  inventory.Document
 		ends bool
 	}{
-		{"a link", edge(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("192.0.2.0/30")}} })[0], true},
+		{"a link", edgeDocs(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("192.0.2.0/30")}} })[0], true},
 		{"a resolver", &inventory.ProtectedBlock{Name: "b", Kind: inventory.BlockResolver, Prefixes: pfxs("192.0.2.1/32")}, true},
 		{"infrastructure, where a scrubber may stand", &inventory.ProtectedBlock{Name: "b", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("192.0.2.0/24")}, false},
 		{"something else", &inventory.ProtectedBlock{Name: "b", Kind: inventory.BlockResolver, Prefixes: pfxs("192.0.2.2/32")}, false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := newWorld(t, edge(1000)...)
+			w := newWorld(t, edgeDocs(1000)...)
 			w.must(policy.Mitigated, reason.Started, divertToScrubber("192.0.2.1", "203.0.113.7/32"))
 			d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{row.add}})
 			if ended := w.mitigation(1).Phase == policy.Over; ended != row.ends || len(d.Plan.GivesUp) > 0 != row.ends {

@@ -14,7 +14,7 @@ import (
 
 // TestDeletingUpstreamRevertsToPreviousStep checks that a policy's mitigation returns to its
 // previous escalation step when the only upstream of its current step is deleted.
-func TestUpstreamGoneStepsBack(t *testing.T) {
+func TestDeletingUpstreamRevertsToPreviousStep(t *testing.T) {
 	t.Parallel()
 	to := netip.MustParsePrefix("203.0.113.7/32")
 	udp, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Destination(to), flowspec.Proto(17))
@@ -43,9 +43,9 @@ func TestUpstreamGoneStepsBack(t *testing.T) {
 		t.Fatalf("apply changed %d mitigations, want 1; verdict %+v", len(d.Mitigations), d.Verdict)
 	}
 	now := d.Mitigations[0]
-	same(t, "action", now.Action, ladder[0].Action)
-	same(t, "edge routers", now.Edges, []string(nil))
-	same(t, "rules", now.Rules[0].Match, udp)
+	expectEqual(t, "action", now.Action, ladder[0].Action)
+	expectEqual(t, "edge routers", now.Edges, []string(nil))
+	expectEqual(t, "rules", now.Rules[0].Match, udp)
 	if text := strings.Join(d.Plan.GivesUp, "; "); !strings.Contains(text, `M1 goes back to step 1 of 2, discard instead of upstream a: there is no upstream "a"`) {
 		t.Errorf("Plan.GivesUp = %q, want it to report that M1 goes back to step 1 of 2", text)
 	}

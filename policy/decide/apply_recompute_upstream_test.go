@@ -13,9 +13,9 @@ import (
 // TestUpstreamChangeUpdatesActiveBlackhole checks that an active upstream blackhole follows changes
 // to its Upstream documents, and that the plan reports the routers and upstreams that it gains or
 // loses.
-func TestUpstreamDocumentChanges(t *testing.T) {
+func TestUpstreamChangeUpdatesActiveBlackhole(t *testing.T) {
 	upstream := func(change func(*inventory.Upstream)) decide.Request {
-		d := transitA(providers())
+		d := transitA(providerDocs())
 		change(d)
 		return &decide.ApplyRequest{Documents: []inventory.Document{d}}
 	}
@@ -49,10 +49,10 @@ func TestUpstreamDocumentChanges(t *testing.T) {
 		{"another class", "transit-a/udp", upstream(func(d *inventory.Upstream) { d.Classes = d.Classes[1:] }), "203.0.112.7 at up-1,up-2: transit-a/udp", "", ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := askable(t, append(providers(), passer("up-3", "127.0.0.33"))...)
-			w.must(policy.Mitigated, reason.Started, ask(row.asks, "203.0.112.7/32"))
+			w := uncheckedWorld(t, append(providerDocs(), upstreamRouter("up-3", "127.0.0.33"))...)
+			w.must(policy.Mitigated, reason.Started, upstreamRequest(row.asks, "203.0.112.7/32"))
 			d := w.must(policy.Mitigated, reason.Applied, row.change)
-			same(t, "routes", row.routes, asked(w.s))
+			expectEqual(t, "routes", row.routes, upstreamRoutes(w.s))
 			if got := strings.Join(d.Plan.GivesUp, "; "); !strings.Contains(got, row.givesUp) || (got == "") != (row.givesUp == "") {
 				t.Errorf("Plan.GivesUp = %q, want substring %q (if that is empty, no entries)", got, row.givesUp)
 			}
@@ -68,10 +68,10 @@ func TestUpstreamDocumentChanges(t *testing.T) {
 
 // TestUpstreamMaxRoutesBelowUsageIsRefused checks that an apply cannot set an upstream's max_routes
 // below the number of its active routes.
-func TestUpstreamTakesFewer(t *testing.T) {
-	w := askable(t, providers()...)
-	w.must(policy.Mitigated, reason.Started, ask("transit-a", "203.0.112.8/31"))
-	d := transitA(providers())
+func TestUpstreamMaxRoutesBelowUsageIsRefused(t *testing.T) {
+	w := uncheckedWorld(t, providerDocs()...)
+	w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a", "203.0.112.8/31"))
+	d := transitA(providerDocs())
 	d.MaxRoutes = 1
 	r := w.must(policy.Refused, reason.UpstreamRoutes, &decide.ApplyRequest{Documents: []inventory.Document{d}})
 	expectText(t, r.Verdict.Reason, "upstream transit-a is asked for 2 routes", "withdraw mitigations first")

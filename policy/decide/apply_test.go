@@ -19,7 +19,7 @@ import (
 )
 
 // customerWithLinks returns the customer "many" with n links.
-func linked(n int) *inventory.Customer {
+func customerWithLinks(n int) *inventory.Customer {
 	c := &inventory.Customer{ID: "many", Name: "Many links", Official: pfxs("100.64.0.0/16")}
 	for i := range n {
 		c.Links = append(c.Links, inventory.Link{Prefix: pfx(fmt.Sprintf("100.65.%d.%d/30", i/64, i%64*4)), PE: "pe1", Interface: fmt.Sprint("xe-", i), State: inventory.LinkClean})
@@ -30,24 +30,24 @@ func linked(n int) *inventory.Customer {
 // TestBrake checks that an apply must state the exact number of removals if it removes more than 2
 // % of all links, or any address space of a protected block.
 func TestBrake(t *testing.T) {
-	base := without([]string{"uni-a", "lab-b", "solo-c", "lb-7"}, linked(100),
+	base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c", "lb-7"}, customerWithLinks(100),
 		&inventory.ProtectedBlock{Name: "b1", Kind: inventory.BlockLinks, Prefixes: pfxs("100.65.0.0/16")},
 		&inventory.ProtectedBlock{Name: "b2", Kind: inventory.BlockIXPLAN, Prefixes: pfxs("100.66.0.0/24", "100.67.0.0/24")})
 	block := func(name string, ps ...string) inventory.Document {
 		return &inventory.ProtectedBlock{Name: name, Kind: inventory.BlockLinks, Prefixes: pfxs(ps...)}
 	}
-	moved := linked(100)
+	moved := customerWithLinks(100)
 	moved.Links = moved.Links[:50]
-	other := &inventory.Customer{ID: "other", Name: "Other", Links: linked(100).Links[50:]}
+	other := &inventory.Customer{ID: "other", Name: "Other", Links: customerWithLinks(100).Links[50:]}
 	rows := []struct {
 		name  string
 		docs  []inventory.Document
 		prune bool
 		need  int
 	}{
-		{"two of a hundred", []inventory.Document{linked(98)}, false, 0},
-		{"three of a hundred", []inventory.Document{linked(97)}, false, 3},
-		{"half of them", []inventory.Document{linked(50)}, false, 50},
+		{"two of a hundred", []inventory.Document{customerWithLinks(98)}, false, 0},
+		{"three of a hundred", []inventory.Document{customerWithLinks(97)}, false, 3},
+		{"half of them", []inventory.Document{customerWithLinks(50)}, false, 50},
 		{"moved to another customer", []inventory.Document{moved, other}, false, 0},
 		{"a block becomes narrower", []inventory.Document{block("b1", "100.65.0.0/17")}, false, 1},
 		{"a block becomes wider", []inventory.Document{block("b1", "100.64.0.0/15")}, false, 0},
@@ -55,7 +55,7 @@ func TestBrake(t *testing.T) {
 		{"a block loses one of two", []inventory.Document{block("b2", "100.66.0.0/24")}, false, 1},
 		{"a block goes elsewhere", []inventory.Document{block("b2", "100.68.0.0/24")}, false, 2},
 		{"space moves to another block", []inventory.Document{block("b2", "100.66.0.0/24"), block("b3", "100.67.0.0/24")}, false, 0},
-		{"links and block", []inventory.Document{linked(99), block("b2", "100.66.0.0/24")}, false, 2},
+		{"links and block", []inventory.Document{customerWithLinks(99), block("b2", "100.66.0.0/24")}, false, 2},
 		{"customer is gone", slices.DeleteFunc(slices.Clone(base), func(d inventory.Document) bool { return d.Ref().Name == "many" }), true, 100},
 		{"blocks are gone", slices.DeleteFunc(slices.Clone(base), func(d inventory.Document) bool { return d.Ref().Name == "b2" }), true, 2},
 	}
@@ -87,11 +87,11 @@ func TestBrake(t *testing.T) {
 
 // TestApplyCannotRaiseItsOwnRemovalLimit checks that link removals are checked against the
 // safeguards that were in force before the apply, not those that it contains.
-func TestBrakeOfBefore(t *testing.T) {
+func TestApplyCannotRaiseItsOwnRemovalLimit(t *testing.T) {
 	w := newWorld(t)
 	loose := inventory.DefaultSafeguards()
 	loose.MaxRemovedLinksPercent = 100
-	uni := *stock()[0].(*inventory.Customer)
+	uni := *baseDocs()[0].(*inventory.Customer)
 	uni.Links = uni.Links[:2] // removes one of its three links
 	w.must(policy.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: []inventory.Document{loose, &uni}})
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{loose}})
@@ -103,9 +103,9 @@ func withoutDifferences() cmp.Option { return cmpopts.IgnoreFields(decide.ApplyP
 
 // TestApplyPlanListsDocumentChanges checks that the plan lists each document as added, changed,
 // removed or unchanged.
-func TestPlan(t *testing.T) {
+func TestApplyPlanListsDocumentChanges(t *testing.T) {
 	w := newWorld(t)
-	docs := without([]string{"floods", "lab-b"}, &inventory.Customer{ID: "new", Name: "New", Official: pfxs("100.64.0.0/16")},
+	docs := baseDocsWithout([]string{"floods", "lab-b"}, &inventory.Customer{ID: "new", Name: "New", Official: pfxs("100.64.0.0/16")},
 		&inventory.Customer{ID: "lab-b", Name: "Lab B", Official: pfxs("203.0.114.0/24"), Within: "uni-a"})
 	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs, Prune: true})
 	want := &decide.ApplyPlan{
@@ -124,7 +124,7 @@ func TestPlan(t *testing.T) {
 		},
 		LinksBefore: 4, LinksAfter: 4,
 	}
-	if diff := cmp.Diff(want, d.Plan, prefixes(), withoutDifferences()); diff != "" {
+	if diff := cmp.Diff(want, d.Plan, comparePrefixes(), withoutDifferences()); diff != "" {
 		t.Errorf("plan (-want +got):\n%s", diff)
 	}
 	if _, found := w.s.Document(inventory.DocumentRef{Kind: inventory.KindPolicy, Name: "floods"}); found {
@@ -135,7 +135,7 @@ func TestPlan(t *testing.T) {
 
 // TestApplyRecomputesDestinations checks the destinations of an active mitigation after an apply
 // changes protected blocks, customers or links. They may shrink but never grow.
-func TestRecut(t *testing.T) {
+func TestApplyRecomputesDestinations(t *testing.T) {
 	block := func(ps ...string) inventory.Document {
 		return &inventory.ProtectedBlock{Name: "late", Kind: inventory.BlockInfrastructure, Prefixes: pfxs(ps...)}
 	}
@@ -173,7 +173,7 @@ func TestRecut(t *testing.T) {
 		},
 		{"official prefixes removed", []inventory.Document{&inventory.Customer{
 			ID: "uni-a", Name: "University A", Official: pfxs("198.51.100.0/26", "203.0.112.0/22", "2001:db8:100::/40"),
-			Links: stock()[0].(*inventory.Customer).Links,
+			Links: baseDocs()[0].(*inventory.Customer).Links,
 		}}, []string{"198.51.100.0/26"}, nil, true},
 	}
 	for _, row := range rows {
@@ -191,10 +191,10 @@ func TestRecut(t *testing.T) {
 				}
 				return
 			}
-			if diff := cmp.Diff(pfxs(row.pieces...), m.Cut.Pieces, prefixes()); diff != "" {
+			if diff := cmp.Diff(pfxs(row.pieces...), m.Cut.Pieces, comparePrefixes()); diff != "" {
 				t.Errorf("pieces (-want +got):\n%s", diff)
 			}
-			if diff := cmp.Diff(pfxs(row.unprotected...), m.Cut.Unprotected, prefixes()); diff != "" {
+			if diff := cmp.Diff(pfxs(row.unprotected...), m.Cut.Unprotected, comparePrefixes()); diff != "" {
 				t.Errorf("unprotected (-want +got):\n%s", diff)
 			}
 			if (len(d.Plan.Narrowed) > 0) != row.narrowed || len(m.Rules) != len(row.pieces) {
@@ -207,11 +207,11 @@ func TestRecut(t *testing.T) {
 	}
 }
 
-func TestRecutFewerCustomers(t *testing.T) {
+func TestRemovingCustomerEndsItsMitigations(t *testing.T) {
 	w := newWorld(t)
 	w.decide(discard("203.0.114.7/32"))
 	w.decide(discard("198.51.100.7/32"))
-	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: without([]string{"lab-b"}), Prune: true})
+	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: baseDocsWithout([]string{"lab-b"}), Prune: true})
 	if diff := cmp.Diff([]policy.MitigationID{1}, d.Plan.Ended); diff != "" {
 		t.Errorf("ended (-want +got):\n%s", diff)
 	}
@@ -222,7 +222,7 @@ func TestRecutFewerCustomers(t *testing.T) {
 
 // TestApplyDropsMatchesOnProtectedSources checks that an apply removes the matches whose source
 // prefix overlaps newly protected space, and ends a mitigation that has no other match.
-func TestRecutSources(t *testing.T) {
+func TestApplyDropsMatchesOnProtectedSources(t *testing.T) {
 	sources := func(ps ...string) func(*attack.Signal) {
 		return func(s *attack.Signal) { s.SourcePrefixes = pfxs(ps...) }
 	}
@@ -235,7 +235,7 @@ func TestRecutSources(t *testing.T) {
 	if diff := cmp.Diff(&decide.ApplyPlan{Added: d.Plan.Added, LinksBefore: 4, LinksAfter: 4, Narrowed: []policy.MitigationID{1}, Ended: []policy.MitigationID{2}, GivesUp: []string{
 		"M1 leaves out 2 matches by source, since the source overlaps protected space now: what comes from there passes",
 		"M2 ends (every source prefix now overlaps protected space) and leaves 1 address (100 %) without protection, 198.51.100.8: what it kept back there passes at any rate",
-	}}, d.Plan, prefixes(), withoutDifferences()); diff != "" {
+	}}, d.Plan, comparePrefixes(), withoutDifferences()); diff != "" {
 		t.Errorf("plan (-want +got):\n%s", diff)
 	}
 	for _, r := range w.mitigation(1).Rules {
@@ -247,7 +247,7 @@ func TestRecutSources(t *testing.T) {
 
 // TestRecomputedRulesStayWithinRouterLimit checks that a mitigation keeps only as many destinations
 // as the router can hold when a new protected block splits it.
-func TestRecutBudget(t *testing.T) {
+func TestRecomputedRulesStayWithinRouterLimit(t *testing.T) {
 	w := newWorld(t)
 	req := discard("203.0.112.0/24")
 	req.Groups = []string{"transit"}
@@ -272,7 +272,7 @@ func TestRecutBudget(t *testing.T) {
 
 // TestRouterLimitBelowActiveRulesIsRefused checks that an apply cannot lower a router's max_prefix
 // so far that the active rules no longer fit.
-func TestRouterShrinks(t *testing.T) {
+func TestRouterLimitBelowActiveRulesIsRefused(t *testing.T) {
 	w := newWorld(t)
 	req := discard("203.0.112.0/22")
 	req.Groups = []string{"transit"}
@@ -286,7 +286,7 @@ func TestRouterShrinks(t *testing.T) {
 
 // TestMitigationRenewExtendExpireWithdraw checks the stored mitigations after each operation of
 // their lifecycle.
-func TestLife(t *testing.T) {
+func TestMitigationRenewExtendExpireWithdraw(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.9/32"))

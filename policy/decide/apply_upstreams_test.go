@@ -12,7 +12,7 @@ import (
 )
 
 // edgeAndUpstreamDocs returns an edge router and an upstream provider that is reached through it.
-func transit() []inventory.Document {
+func edgeAndUpstreamDocs() []inventory.Document {
 	return []inventory.Document{
 		&inventory.Router{
 			Name: "edge1-upstream", Group: "edge1-upstream", Address: netip.MustParseAddr("127.0.0.31"), ASN: 64500, Carries: wanted.Upstream,
@@ -27,8 +27,8 @@ func transit() []inventory.Document {
 
 // TestApplyPlanWarnsAboutUpstreamDocuments checks that the plan warns about an upstream without a
 // capacity, even if the apply changes nothing, and about an upstream router that no upstream uses.
-func TestUpstreamInventory(t *testing.T) {
-	docs := transit()
+func TestApplyPlanWarnsAboutUpstreamDocuments(t *testing.T) {
+	docs := edgeAndUpstreamDocs()
 	if u, ok := docs[1].(*inventory.Upstream); ok {
 		u.Capacity = 0
 	}

@@ -11,7 +11,7 @@ import (
 
 // TestEquivalentMatchStartsNoSecondMitigation checks that matches are canonicalized: a manual
 // request that spells the match of an active mitigation differently starts no second one.
-func TestSamePacketsInOtherWords(t *testing.T) {
+func TestEquivalentMatchStartsNoSecondMitigation(t *testing.T) {
 	for _, row := range []struct{ name, first, second, rule string }{
 		{"order of ports", "ipv4 proto udp sport 123|53", "ipv4 proto udp sport 53|123", "proto udp sport 53|123"},
 		{"a negated flag", "ipv4 tcp-flags syn&!ack", "ipv4 tcp-flags !any:ack&syn", "tcp-flags syn&!any:ack"},

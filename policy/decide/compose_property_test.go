@@ -83,7 +83,7 @@ func (w *world) requested(group string, p *flowspec.Packet) (strongest, promised
 					continue
 				}
 				strongest = min(strongest, strengthOf(r.Actions...))
-				if !w.excepted(m, r.Match, p) {
+				if !w.inShortfall(m, r.Match, p) {
 					promised = min(promised, strengthOf(r.Actions...))
 				}
 			}
@@ -94,27 +94,27 @@ func (w *world) requested(group string, p *flowspec.Packet) (strongest, promised
 
 // inShortfall reports whether a recorded shortfall includes p, either for this rule of m or for the
 // stricter rate limit that covers the rule.
-func (w *world) excepted(m *policy.Mitigation, rule flowspec.Match, p *flowspec.Packet) bool {
+func (w *world) inShortfall(m *policy.Mitigation, rule flowspec.Match, p *flowspec.Packet) bool {
 	return slices.ContainsFunc(m.Overlaps, func(o policy.Overlap) bool {
 		return o.Rule.Match.Equal(rule) && (o.Kind == policy.OverlapWithheld || o.Kind == policy.OverlapShadowed && o.Via.Matches(p) ||
-			o.Kind == policy.OverlapCovered && w.excepted(w.mitigation(o.With), o.Via, p))
+			o.Kind == policy.OverlapCovered && w.inShortfall(w.mitigation(o.With), o.Via, p))
 	})
 }
 
 func anyOf[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values))] }
 
 // overlapScenario generates a random sequence of requests for a range of 16 addresses.
-type overlapStory struct {
+type overlapScenario struct {
 	*world
 	r     *rand.Rand
 	ipv6  bool
 	links []inventory.Link
 	seq   uint64
 
-	scrubs bool // whether requests may use the scrubber dc1
+	hasScrubber bool // whether requests may use the scrubber dc1
 }
 
-func (o *overlapStory) prefix(host, hostBits int) netip.Prefix {
+func (o *overlapScenario) prefix(host, hostBits int) netip.Prefix {
 	a := netip.AddrFrom4([4]byte{198, 51, 100, byte(host)})
 	if o.ipv6 {
 		a = netip.MustParseAddr(fmt.Sprintf("2001:db8:100::%x", host))
@@ -122,13 +122,13 @@ func (o *overlapStory) prefix(host, hostBits int) netip.Prefix {
 	return netip.PrefixFrom(a, a.BitLen()-hostBits).Masked()
 }
 
-func (o *overlapStory) customer() *inventory.Customer {
+func (o *overlapScenario) customer() *inventory.Customer {
 	return &inventory.Customer{
 		ID: "uni-a", Official: pfxs("198.51.100.0/24", "2001:db8:100::/48"), Links: slices.Clone(o.links), SelfService: []inventory.SelfService{inventory.SelfStart},
 	}
 }
 
-func (o *overlapStory) packet() flowspec.Packet {
+func (o *overlapScenario) packet() flowspec.Packet {
 	r := o.r
 	p := flowspec.Packet{
 		Src: o.prefix(anyOf(r, 200, 201, 130), 0).Addr(), Dst: o.prefix(anyOf(r, 1, 2, 9, r.IntN(18)), 0).Addr(), Protocol: anyOf[uint8](r, 6, 17, 17, 47), HasPorts: true,
@@ -143,7 +143,7 @@ func (o *overlapStory) packet() flowspec.Packet {
 	return p
 }
 
-func (o *overlapStory) start(targets []netip.Prefix) decide.Request {
+func (o *overlapScenario) start(targets []netip.Prefix) decide.Request {
 	r := o.r
 	text := anyOf(r, "", "", "", "src "+o.prefix(200, anyOf(r, 0, 2)).String()) + " " + anyOf(r, "", "proto udp", "proto tcp|udp", "proto udp dport 53",
 		"proto udp dport 1-1000", "proto udp dport 53|443", "proto udp dport 800-6000", "proto tcp dport 443", "sport 123", "port 53", "len 60")
@@ -162,30 +162,30 @@ func (o *overlapStory) start(targets []netip.Prefix) decide.Request {
 	case 3:
 		req.Action = anyOf(r, attack.Action{Kind: attack.Mark, DSCP: 8}, attack.Action{Kind: attack.RateLimit, Rate: 5e5, Continue: true})
 	}
-	if o.scrubs && r.IntN(3) == 0 {
+	if o.hasScrubber && r.IntN(3) == 0 {
 		req.Action = attack.Scrub("dc1")
 	}
 	return req
 }
 
-func (o *overlapStory) request() decide.Request {
+func (o *overlapScenario) request() decide.Request {
 	r := o.r
 	o.by, o.seq = "operator/alice", o.seq+1
 	targets := []netip.Prefix{o.prefix(anyOf(r, 1, 2, 9), anyOf(r, 0, 0, 1, 3, 4))}
 	id, name := policy.MitigationID(1+r.IntN(int(o.s.NextID()))), fmt.Sprint("a", r.IntN(6))
-	if o.scrubs && r.IntN(3) == 0 {
+	if o.hasScrubber && r.IntN(3) == 0 {
 		return o.scrubberEvent(id)
 	}
 	switch n := r.IntN(20); {
 	case n < 6:
 		return o.start(targets)
 	case n < 11:
-		return signal(name, o.seq, anyOf(r, dns, attack.VectorNTPAmplification, attack.VectorUDPFlood), targets, sure(1))
+		return signal(name, o.seq, anyOf(r, dns, attack.VectorNTPAmplification, attack.VectorUDPFlood), targets, withConfidence(1))
 	case n < 14:
 		o.now = o.now.Add(time.Minute)
-		load := o.carries(10 * gbps)
+		load := o.transitLoad(10 * gbps)
 		load.Relieved = o.now
-		return o.reported(load, slices.Repeat([]flowspec.BytesPerSecond{gbps / 10}, int(o.s.NextID()))...)
+		return o.escalateRequest(load, slices.Repeat([]flowspec.BytesPerSecond{gbps / 10}, int(o.s.NextID()))...)
 	case n < 15:
 		return end(name, o.seq)
 	case n < 16:
@@ -200,21 +200,21 @@ func (o *overlapStory) request() decide.Request {
 	return &decide.ExpireRequest{}
 }
 
-func (o *overlapStory) scrubberEvent(id policy.MitigationID) decide.Request {
+func (o *overlapScenario) scrubberEvent(id policy.MitigationID) decide.Request {
 	switch o.r.IntN(8) {
 	case 0:
 		return &decide.ChangeRequest{ID: id, Action: attack.Scrub("dc1"), AtOnce: "test"}
 	case 1:
 		return &decide.ApplyRequest{Documents: []inventory.Document{scrubberDoc(func(d *inventory.Scrubber) { d.Disabled = o.r.IntN(3) == 0 })}}
 	case 2:
-		return o.checks("timeout", time.Minute)
+		return o.healthChecks("timeout", time.Minute)
 	}
-	return o.checks("", time.Hour, policy.DiversionRate{ID: id, Rate: anyOf(o.r, gbps, 6*gbps, 20*gbps)})
+	return o.healthChecks("", time.Hour, policy.DiversionRate{ID: id, Rate: anyOf(o.r, gbps, 6*gbps, 20*gbps)})
 }
 
 // checkScrubber checks that no traffic is redirected to an unusable scrubber, that its load stays
 // within its capacity, and that a policy's mitigation is never left without rules.
-func (o *overlapStory) judgeScrubber(seen map[string]int) {
+func (o *overlapScenario) checkScrubber(seen map[string]int) {
 	report := o.scrubberReport()
 	usable := report.State == policy.ScrubberUp || report.State == policy.ScrubberFull
 	if report.Load > 10*gbps {
@@ -240,15 +240,15 @@ func (o *overlapStory) judgeScrubber(seen map[string]int) {
 
 // step decides one random request, and then checks the router limits and the treatment of random
 // packets. It counts the cases that occurred in seen.
-func (o *overlapStory) step(seen map[string]int) {
+func (o *overlapScenario) step(seen map[string]int) {
 	before, req := *o.world, o.request()
 	d := o.decide(req)
 	o.t.Logf("%T: %s", req, d.Verdict.Reason.Text)
 	_, starts := req.(*decide.StartRequest)
 	_, escalates := req.(*decide.EscalateRequest)
 	_, signals := req.(*decide.SignalRequest)
-	if o.scrubs {
-		o.judgeScrubber(seen)
+	if o.hasScrubber {
+		o.checkScrubber(seen)
 		escalates = false // a discard may be followed by the scrubber
 	}
 	adds := starts || escalates || signals && d.Verdict.Kind == policy.Mitigated && len(d.Mitigations) == 1
@@ -268,14 +268,14 @@ func (o *overlapStory) step(seen map[string]int) {
 		}
 	}
 	for _, group := range []string{"edge", "transit"} {
-		o.judge(group, before.advertisedTo(group), adds && !named)
+		o.checkPackets(group, before.advertisedTo(group), adds && !named)
 	}
 }
 
 // checkPackets checks that no rule of the group matches a link, and that random packets get an
 // action between the promised and the strongest requested one. If adds is true, no packet may get a
 // weaker action than under the rules in before.
-func (o *overlapStory) judge(group string, before flowspec.RuleSet, adds bool) {
+func (o *overlapScenario) checkPackets(group string, before flowspec.RuleSet, adds bool) {
 	set := o.advertisedTo(group)
 	for _, l := range o.links {
 		if hit := set.ActsOn(l.Prefix); len(hit) > 0 {
@@ -305,7 +305,7 @@ func TestPropertyComposition(t *testing.T) {
 	}
 	for seed := range stories {
 		ok := t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			o := &overlapStory{r: rand.New(rand.NewPCG(uint64(seed), 1)), ipv6: seed%4 == 3, scrubs: seed%5 < 2}
+			o := &overlapScenario{r: rand.New(rand.NewPCG(uint64(seed), 1)), ipv6: seed%4 == 3, hasScrubber: seed%5 < 2}
 			steps := &inventory.Policy{Name: "steps", Quiet: 2 * time.Minute, Relax: inventory.RelaxAuto, Lifetime: time.Hour, Ladder: []inventory.Step{
 				{Action: rateOf(2e6)},
 				{Action: attack.Action{Kind: attack.Discard}, After: time.Minute},
@@ -315,14 +315,14 @@ func TestPropertyComposition(t *testing.T) {
 			if seed%2 == 0 {
 				steps.Ladder = slices.Delete(steps.Ladder, 1, 3)
 			}
-			if o.scrubs {
+			if o.hasScrubber {
 				at := 2 - (seed+1)%2
 				steps.Ladder = slices.Insert(steps.Ladder, at, inventory.Step{Action: attack.Scrub("dc1"), After: steps.Ladder[at-1].After + time.Second})
 			}
 			both := []flowspec.Family{flowspec.IPv4, flowspec.IPv6}
-			o.world = worldAt(t, policy.LevelMax, append(transits(), o.customer(), scrubberDoc(), steps, blackholer("rtbh-1", "127.0.0.21", 100, both...),
+			o.world = worldAt(t, policy.LevelMax, append(transitDocs(), o.customer(), scrubberDoc(), steps, rtbhRouter("rtbh-1", "127.0.0.21", 100, both...),
 				router("edge-1", "edge", "127.0.0.11", 3000, both...), router("transit-1", "transit", "127.0.0.13", []int{15, 3000, 3000}[seed%3], both...))...)
-			o.stays("", 0)
+			o.passTimeWithChecks("", 0)
 			for range 40 {
 				o.step(seen)
 			}
@@ -331,7 +331,7 @@ func TestPropertyComposition(t *testing.T) {
 			}
 			o.by = "operator/alice"
 			o.decide(&decide.WithdrawAllRequest{BreakGlass: true})
-			same(t, "routes after withdrawing all", 0, o.s.RuleCount())
+			expectEqual(t, "routes after withdrawing all", 0, o.s.RuleCount())
 		})
 		if !ok {
 			return

@@ -25,7 +25,7 @@ func worldAt(t testing.TB, level policy.Level, docs ...inventory.Document) *worl
 
 // oneRouterDocs returns a customer that may start mitigations, a policy that rate-limits UDP
 // floods, and one router.
-func oneRouter(maxPrefix int) []inventory.Document {
+func oneRouterDocs(maxPrefix int) []inventory.Document {
 	return []inventory.Document{
 		&inventory.Customer{ID: "uni-a", Official: pfxs("198.51.100.0/24"), SelfService: []inventory.SelfService{inventory.SelfStart}},
 		&inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: rateOf(1e6), Quiet: 5 * time.Minute, Lifetime: time.Hour},
@@ -34,7 +34,7 @@ func oneRouter(maxPrefix int) []inventory.Document {
 }
 
 // ruleRequest returns the manual request for a discard or rate limit rule in text form.
-func (w *world) manual(text string) *decide.StartRequest {
+func (w *world) ruleRequest(text string) *decide.StartRequest {
 	w.t.Helper()
 	r, err := flowspec.ParseRule(text)
 	if err != nil {
@@ -44,14 +44,14 @@ func (w *world) manual(text string) *decide.StartRequest {
 	if r.Actions[0].Discards() {
 		action = attack.Action{Kind: attack.Discard}
 	}
-	req := order(action, r.Match.Components[0].Prefix.String())
+	req := startRequest(action, r.Match.Components[0].Prefix.String())
 	req.Match = flowspec.Match{Family: r.Match.Family, Components: r.Match.Components[1:]}
 	return req
 }
 
 func (w *world) startRule(text string) decide.Decision {
 	w.t.Helper()
-	return w.must(policy.Mitigated, reason.Started, w.manual(text))
+	return w.must(policy.Mitigated, reason.Started, w.ruleRequest(text))
 }
 
 // expectTable checks the FlowSpec rules of the router group "edge", in the order in which a router
@@ -62,7 +62,7 @@ func (w *world) expectTable(want ...string) {
 	for _, r := range w.advertisedTo("edge").All() {
 		got = append(got, r.String())
 	}
-	same(w.t, "advertised rules", want, got)
+	expectEqual(w.t, "advertised rules", want, got)
 }
 
 const (
@@ -77,7 +77,7 @@ func udpFloodOn(id, target string) *decide.SignalRequest {
 
 // TestOverlappingMitigationsComposeInAnyOrder checks that two overlapping mitigations produce the
 // same rules whichever starts first, and that withdrawing either leaves only the other's own rule.
-func TestMitigationsCompose(t *testing.T) {
+func TestOverlappingMitigationsComposeInAnyOrder(t *testing.T) {
 	const host, source = "dst 198.51.100.7/32 ", "src 203.0.113.200/32 "
 	const dnsDiscard, lowPorts = "proto udp dport 53 => discard", "proto udp dport 1-1000 => rate 8Mbps"
 	for _, row := range []struct {
@@ -99,7 +99,7 @@ func TestMitigationsCompose(t *testing.T) {
 		for i := range 4 {
 			first, ends := i/2, i%2
 			t.Run(fmt.Sprintf("%s/%d first/M%d ends", row.name, first, ends+1), func(t *testing.T) {
-				w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+				w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 				started := [2]string{row.pair[first], row.pair[1-first]}
 				w.startRule(started[0])
 				expectText(t, notesOf(w.startRule(started[1]).Mitigations[0]), "overlaps M1")
@@ -113,8 +113,8 @@ func TestMitigationsCompose(t *testing.T) {
 
 // TestRateLimitReturnsAfterDiscardIsWithdrawn checks that an attack that was reported only once is
 // still rate-limited after a wider manual discard has been started and withdrawn.
-func TestWeakerOutlivesStronger(t *testing.T) {
-	w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+func TestRateLimitReturnsAfterDiscardIsWithdrawn(t *testing.T) {
+	w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 	w.startRule("dst 198.51.100.0/25 => discard")
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
@@ -122,40 +122,40 @@ func TestWeakerOutlivesStronger(t *testing.T) {
 }
 
 func TestCoveredRulesHaveOneNote(t *testing.T) {
-	w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+	w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 	for _, rate := range []flowspec.BytesPerSecond{1e6, 1e7} {
-		r := order(rateOf(rate), "198.51.100.7/32")
+		r := startRequest(rateOf(rate), "198.51.100.7/32")
 		if r.Targets = append(r.Targets, pfx("198.51.100.9/32")); rate > 1e6 {
 			r.Match = udp(t, 53)
 		}
 		w.must(policy.Mitigated, reason.Started, r)
 	}
-	same(t, "notes", []string{"rules that the stricter M1 covers are not advertised while it is active"}, w.mitigation(2).RouteNotes())
+	expectEqual(t, "notes", []string{"rules that the stricter M1 covers are not advertised while it is active"}, w.mitigation(2).RouteNotes())
 }
 
 // TestOverlapOnFullRouter checks how two overlapping mitigations are resolved if the router may
 // hold two rules and the overlap would need a third.
-func TestOverlapWithoutRoom(t *testing.T) {
+func TestOverlapOnFullRouter(t *testing.T) {
 	t.Run("a new limit does not weaken a discard", func(t *testing.T) {
-		w := worldAt(t, policy.LevelMax, oneRouter(3)...)
+		w := worldAt(t, policy.LevelMax, oneRouterDocs(3)...)
 		w.startRule(scannerRule)
-		expectText(t, w.must(policy.Refused, reason.ShieldsStronger, w.manual(floodRule)).Verdict.Reason, "would weaken M1", "edge-1 has no room")
+		expectText(t, w.must(policy.Refused, reason.ShieldsStronger, w.ruleRequest(floodRule)).Verdict.Reason, "would weaken M1", "edge-1 has no room")
 	})
 	t.Run("a running limit stays until there is room", func(t *testing.T) {
-		w := worldAt(t, policy.LevelMax, oneRouter(3)...)
+		w := worldAt(t, policy.LevelMax, oneRouterDocs(3)...)
 		w.startRule(floodRule)
 		expectText(t, w.startRule(scannerRule).Verdict.Reason, "M2 is only partly enforced", "dst 198.51.100.7/32 proto udp", "edge-1 has no room")
 		w.expectTable(floodRule, scannerRule)
-		same(t, "event", reason.PartlyEnforced, w.mitigation(2).History[0].Code)
-		same(t, "partly enforced", 1, len(slices.Collect(w.s.PartlyEnforced())))
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: oneRouter(100)})
+		expectEqual(t, "event", reason.PartlyEnforced, w.mitigation(2).History[0].Code)
+		expectEqual(t, "partly enforced", 1, len(slices.Collect(w.s.PartlyEnforced())))
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: oneRouterDocs(100)})
 		w.expectTable(overlapRule, floodRule, scannerRule)
-		same(t, "partly enforced", 0, len(slices.Collect(w.s.PartlyEnforced())))
+		expectEqual(t, "partly enforced", 0, len(slices.Collect(w.s.PartlyEnforced())))
 	})
 	t.Run("a customer's limit gives way", func(t *testing.T) {
-		w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+		w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 		w.as("customer/uni-a/noc").startRule(floodRule)
-		w.as("operator/alice").must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: oneRouter(3)})
+		w.as("operator/alice").must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: oneRouterDocs(3)})
 		expectText(t, w.startRule(scannerRule).Verdict.Reason, "M1 is only partly enforced")
 		w.expectTable(scannerRule)
 		w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
@@ -165,9 +165,9 @@ func TestOverlapWithoutRoom(t *testing.T) {
 
 // TestCustomerPacketRateYieldsToPolicyByteRate checks that a customer's limit of 1,000 packets/s,
 // which can amount to 12 Mbit/s, does not replace a policy's limit of 8 Mbit/s.
-func TestCustomerPacketRate(t *testing.T) {
-	w := worldAt(t, policy.LevelMax, oneRouter(100)...)
-	own := w.manual(floodRule)
+func TestCustomerPacketRateYieldsToPolicyByteRate(t *testing.T) {
+	w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
+	own := w.ruleRequest(floodRule)
 	own.Action = packetsOf(1000)
 	w.as("customer/uni-a/noc").must(policy.Mitigated, reason.Started, own)
 	d := w.as("detector/fnm-1").must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
@@ -178,7 +178,7 @@ func TestCustomerPacketRate(t *testing.T) {
 // TestCustomerCannotEndOperatorsRule checks that an operator's request is not merged into a
 // customer's identical mitigation, so that the rule stays when the customer withdraws its own.
 func TestCustomerCannotEndOperatorsRule(t *testing.T) {
-	w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+	w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 	w.as("customer/uni-a/noc").startRule(scannerRule)
 	w.as("operator/alice").startRule(scannerRule)
 	w.as("customer/uni-a/noc").must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
@@ -188,9 +188,9 @@ func TestCustomerCannotEndOperatorsRule(t *testing.T) {
 
 // TestFinalizeComposesExistingOverlaps checks that overlaps from before an upgrade are resolved
 // when the cluster is raised to LevelDefence, and not earlier.
-func TestFinalizeComposes(t *testing.T) {
+func TestFinalizeComposesExistingOverlaps(t *testing.T) {
 	const other = "dst 198.51.100.200/32 proto udp => rate "
-	w := worldAt(t, policy.LevelRelease, oneRouter(100)...)
+	w := worldAt(t, policy.LevelRelease, oneRouterDocs(100)...)
 	w.startRule(floodRule)
 	w.startRule(scannerRule)
 	w.startRule(other + "1Gbps")
@@ -204,28 +204,28 @@ func TestFinalizeComposes(t *testing.T) {
 
 // TestOverlapRuleStaysAtCanaryDuringTrial checks that the extra rule for an overlap is withheld
 // from other routers during a canary trial, like the rule from which it is derived.
-func TestCanaryComposes(t *testing.T) {
-	w := worldAt(t, policy.LevelMax, append(oneRouter(100), router("edge-2", "edge", "127.0.0.12", 100, flowspec.IPv4))...)
+func TestOverlapRuleStaysAtCanaryDuringTrial(t *testing.T) {
+	w := worldAt(t, policy.LevelMax, append(oneRouterDocs(100), router("edge-2", "edge", "127.0.0.12", 100, flowspec.IPv4))...)
 	w.startRule(floodRule)
 	w.startRule("dst 198.51.100.0/25 len 468 => discard")
-	same(t, "withheld from edge-2", 2, len(w.s.Wanted(policy.WantedInput{}).Set.Withheld))
-	w.node(func() {
+	expectEqual(t, "withheld from edge-2", 2, len(w.s.Wanted(policy.WantedInput{}).Set.Withheld))
+	w.asNode(func() {
 		w.must(policy.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 2, Router: "edge-1", Accepted: true})
 	})
-	same(t, "withheld from edge-2", 0, len(w.s.Wanted(policy.WantedInput{}).Set.Withheld))
+	expectEqual(t, "withheld from edge-2", 0, len(w.s.Wanted(policy.WantedInput{}).Set.Withheld))
 	w.expectTable("dst 198.51.100.7/32 proto udp len 468 => discard", floodRule, "dst 198.51.100.0/25 len 468 => discard")
 }
 
 // TestMitigationNarrowsAfterWiderAttackEnds checks that a shared mitigation narrows to the
 // remaining attack's target after the hold-down time, without a further report.
-func TestNarrowsWhenCausesEnd(t *testing.T) {
-	w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+func TestMitigationNarrowsAfterWiderAttackEnds(t *testing.T) {
+	w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("wide", "198.51.100.0/26"))
 	w.must(policy.Merged, reason.Merged, udpFloodOn("one", "198.51.100.7/32"))
 	w.must(policy.Ended, reason.AttackOver, end("wide", 2))
 	w.expectTable("dst 198.51.100.0/26 proto udp => rate 8Mbps")
 	w.now, _ = w.s.NextDue()
-	same(t, "due", noon().Add(5*time.Minute), w.now)
+	expectEqual(t, "due", noon().Add(5*time.Minute), w.now)
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 	w.expectTable(floodRule)
 	w.must(policy.Observed, reason.NothingToDo, &decide.ExpireRequest{})
@@ -248,7 +248,7 @@ func TestNarrowsToLatestTargets(t *testing.T) {
 		{"it grew before the other ended", []report{{"a", wide}, {"b", host}, {"b", wide}, {"a", ""}}, wide},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+			w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 			for i, r := range row.reports {
 				if seq := uint64(i + 1); r.target == "" {
 					w.decide(end(r.attack, seq))
@@ -279,12 +279,12 @@ func TestApplyForecastsReplacement(t *testing.T) {
 		{"another lifetime", inventory.Policy{Name: "floods", Action: rateOf(1e6), Lifetime: time.Minute}, "", "already active"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+			w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 			report := udpFloodOn("a", "198.51.100.7/32")
 			w.must(policy.Mitigated, reason.Mitigated, report)
 			d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&row.policy}})
 			expectText(t, d.Verdict.Reason, row.plan)
-			same(t, "the plan names M1", row.plan != "", slices.ContainsFunc(d.Plan.Cautions, func(c string) bool { return c[:3] == "M1 " }))
+			expectEqual(t, "the plan names M1", row.plan != "", slices.ContainsFunc(d.Plan.Cautions, func(c string) bool { return c[:3] == "M1 " }))
 			report.Signal.Seq++
 			expectText(t, w.decide(report).Verdict.Reason, row.answer)
 		})
@@ -296,7 +296,7 @@ func TestApplyForecastsReplacement(t *testing.T) {
 func TestApplyForecastsForChangedCustomers(t *testing.T) {
 	clinics := &inventory.Policy{Name: "clinics", Priority: 9, Tags: []string{"clinic"}, Action: attack.Action{Kind: attack.Discard}}
 	other := &inventory.Customer{ID: "uni-b", Official: pfxs("198.18.0.0/24")}
-	w := worldAt(t, policy.LevelMax, append(oneRouter(100), clinics, other)...)
+	w := worldAt(t, policy.LevelMax, append(oneRouterDocs(100), clinics, other)...)
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("b", "198.18.0.7/32"))
 	tagged := *other
@@ -313,8 +313,8 @@ func TestApplyForecastsForChangedCustomers(t *testing.T) {
 
 // BenchmarkSignalOverlappingDiscard measures the decision on a signal whose rate limit overlaps a
 // discard that 100 other limits overlap already.
-func BenchmarkSignalUnderStandingRule(b *testing.B) {
-	w := worldAt(b, policy.LevelMax, oneRouter(3000)...)
+func BenchmarkSignalOverlappingDiscard(b *testing.B) {
+	w := worldAt(b, policy.LevelMax, oneRouterDocs(3000)...)
 	w.startRule(scannerRule)
 	for host := range 100 {
 		w.startRule(fmt.Sprintf("dst 198.51.100.%d/32 proto udp => rate 8Mbps", 10+host))

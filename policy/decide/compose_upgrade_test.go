@@ -12,7 +12,7 @@ import (
 // LevelRelease to LevelMax keep their rules, and that later mitigations are composed with them.
 func TestFinalizeKeepsRunningRules(t *testing.T) {
 	const host = "dst 198.51.100.200/32 proto udp => "
-	w := worldAt(t, policy.LevelRelease, oneRouter(100)...)
+	w := worldAt(t, policy.LevelRelease, oneRouterDocs(100)...)
 	w.startRule(floodRule)
 	w.startRule(scannerRule)
 	w.startRule(host + "rate 1Gbps")
@@ -39,7 +39,7 @@ func TestFinalizeKeepsRunningRules(t *testing.T) {
 // TestFinalizeKeepsComposedRules checks that rules that were composed at LevelDefence stay composed
 // when the level is raised.
 func TestFinalizeKeepsComposedRules(t *testing.T) {
-	w := worldAt(t, policy.LevelDefence, oneRouter(100)...)
+	w := worldAt(t, policy.LevelDefence, oneRouterDocs(100)...)
 	w.startRule(floodRule)
 	w.startRule(scannerRule)
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})

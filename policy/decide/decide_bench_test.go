@@ -18,7 +18,7 @@ import (
 // largeWorld returns a network of the size for which the limits are designed: 2,000 customers with
 // 5,000 links in 22 blocks. It has the given number of active mitigations, spread over the
 // customers.
-func nation(t testing.TB, active int) *world {
+func largeWorld(t testing.TB, active int) *world {
 	t.Helper()
 	docs := []inventory.Document{
 		router("edge-1", "edge", "127.0.0.11", 1_000_000, flowspec.IPv4, flowspec.IPv6),
@@ -29,18 +29,18 @@ func nation(t testing.TB, active int) *world {
 	}
 	link := 0
 	for i := range 2000 {
-		docs = append(docs, nationCustomer(i, &link))
+		docs = append(docs, largeWorldCustomer(i, &link))
 	}
 	w := newWorld(t, docs...)
 	for i := range active {
-		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint("n", i), 1, dns, []netip.Prefix{nationTarget(i)}))
+		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint("n", i), 1, dns, []netip.Prefix{largeWorldTarget(i)}))
 	}
 	return w
 }
 
 // largeWorldCustomer returns customer i, which has a /22 and the next two or three links. It
 // advances the link counter.
-func nationCustomer(i int, link *int) *inventory.Customer {
+func largeWorldCustomer(i int, link *int) *inventory.Customer {
 	c := &inventory.Customer{ID: inventory.CustomerID(fmt.Sprint("c", i)), Name: fmt.Sprint("Customer ", i), Official: pfxs(fmt.Sprintf("20.%d.%d.0/22", i/64, i%64*4))}
 	for range 2 + i%2 {
 		l := *link
@@ -55,13 +55,13 @@ func nationCustomer(i int, link *int) *inventory.Customer {
 	return c
 }
 
-func nationTarget(i int) netip.Prefix {
+func largeWorldTarget(i int) netip.Prefix {
 	return pfx(fmt.Sprintf("20.%d.%d.%d/32", i%2000/64, i%64*4, 1+i/2000))
 }
 
 // BenchmarkDecideNew measures the decision on a new attack that gets its own mitigation.
 func BenchmarkDecideNew(b *testing.B) {
-	w := nation(b, 1000)
+	w := largeWorld(b, 1000)
 	e := policy.Entry{At: noon(), By: "leader/n1"}
 	var took []time.Duration
 	req := signal("x", 1, dns, pfxs("20.31.0.200/32"))
@@ -73,7 +73,7 @@ func BenchmarkDecideNew(b *testing.B) {
 			b.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 		}
 	}
-	quantiles(b, took)
+	reportQuantiles(b, took)
 }
 
 // BenchmarkDecideOneCustomer measures the decisions on a new attack, a manual discard and a manual
@@ -113,7 +113,7 @@ func BenchmarkDecideOneCustomer(b *testing.B) {
 						b.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 					}
 				}
-				quantiles(b, took)
+				reportQuantiles(b, took)
 				b.ReportMetric(all.Seconds(), "s-to-start-all")
 			})
 		}
@@ -123,7 +123,7 @@ func BenchmarkDecideOneCustomer(b *testing.B) {
 // BenchmarkDecideCarpet measures the decision on an attack on a /22 that contains a protected
 // address.
 func BenchmarkDecideCarpet(b *testing.B) {
-	w := nation(b, 1000)
+	w := largeWorld(b, 1000)
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "ce", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("20.31.1.77/32")},
 	}})
@@ -138,9 +138,9 @@ func BenchmarkDecideCarpet(b *testing.B) {
 
 // BenchmarkDecideMerge measures the decision on an attack that an active mitigation covers.
 func BenchmarkDecideMerge(b *testing.B) {
-	w := nation(b, 1000)
+	w := largeWorld(b, 1000)
 	e := policy.Entry{At: noon(), By: "leader/n1"}
-	req := signal("x", 1, dns, []netip.Prefix{nationTarget(5)})
+	req := signal("x", 1, dns, []netip.Prefix{largeWorldTarget(5)})
 	for b.Loop() {
 		if d := decide.Decide(w.s, req, e); d.Verdict.Kind != policy.Merged {
 			b.Fatalf("verdict = %+v, want Merged", d.Verdict)
@@ -176,18 +176,18 @@ func manyPolicies() []inventory.Document {
 
 // BenchmarkDecideMergeManyPolicies measures the decision on a further attack on an address that an
 // active mitigation covers, with 200 other policies present.
-func BenchmarkDecideFurther(b *testing.B) {
-	w := nation(b, 0)
+func BenchmarkDecideMergeManyPolicies(b *testing.B) {
+	w := largeWorld(b, 0)
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: manyPolicies(), Prune: false})
 	measured := func(s *attack.Signal) { s.BitsPerSecond, s.PacketsPerSecond, s.Confidence = 1e9, 1e5, 0.9 }
 	for i := range 1000 {
-		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint("n", i), 1, dns, []netip.Prefix{nationTarget(i)}, measured))
+		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint("n", i), 1, dns, []netip.Prefix{largeWorldTarget(i)}, measured))
 	}
 	e := policy.Entry{At: noon(), By: "leader/n1"}
 	var took []time.Duration
 	reqs := make([]*decide.SignalRequest, 4000)
 	for i := range reqs {
-		reqs[i] = signal(fmt.Sprint("x", i), 1, dns, []netip.Prefix{nationTarget(i % 1000)}, measured)
+		reqs[i] = signal(fmt.Sprint("x", i), 1, dns, []netip.Prefix{largeWorldTarget(i % 1000)}, measured)
 	}
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
@@ -199,14 +199,14 @@ func BenchmarkDecideFurther(b *testing.B) {
 			b.Fatalf("verdict = %+v, want Merged", d.Verdict)
 		}
 	}
-	quantiles(b, took)
+	reportQuantiles(b, took)
 }
 
 // BenchmarkDecideRepetition measures the decision on a repeated signal.
 func BenchmarkDecideRepetition(b *testing.B) {
-	w := nation(b, 1000)
+	w := largeWorld(b, 1000)
 	e := policy.Entry{At: noon(), By: "leader/n1"}
-	req := signal("n5", 1, dns, []netip.Prefix{nationTarget(5)})
+	req := signal("n5", 1, dns, []netip.Prefix{largeWorldTarget(5)})
 	for b.Loop() {
 		if d := decide.Decide(w.s, req, e); d.Verdict.Reason.Code != reason.Repetition {
 			b.Fatalf("verdict = %+v, want Repetition", d.Verdict)
@@ -217,14 +217,14 @@ func BenchmarkDecideRepetition(b *testing.B) {
 // BenchmarkDecideApply measures an apply of 2,000 customers with 7,000 links. 2,000 of the links
 // are new and lie inside official prefixes, so that all 1,000 active mitigations are recomputed.
 func BenchmarkDecideApply(b *testing.B) {
-	w := nation(b, 0)
+	w := largeWorld(b, 0)
 	for i := range 1000 {
 		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint("w", i), 1, dns, pfxs(fmt.Sprintf("20.%d.%d.0/24", i/64, i%64*4))))
 	}
 	var docs []inventory.Document
 	link := 0
 	for i := range 2000 {
-		c := nationCustomer(i, &link)
+		c := largeWorldCustomer(i, &link)
 		c.Links = append(c.Links, inventory.Link{Prefix: pfx(fmt.Sprintf("20.%d.%d.100/31", i/64, i%64*4)), PE: "pe1", Interface: fmt.Sprint("ae-", i), State: inventory.LinkInUse})
 		docs = append(docs, c)
 	}
@@ -236,7 +236,7 @@ func BenchmarkDecideApply(b *testing.B) {
 	}
 }
 
-func quantiles(b *testing.B, took []time.Duration) {
+func reportQuantiles(b *testing.B, took []time.Duration) {
 	slices.Sort(took)
 	b.ReportMetric(float64(took[len(took)/2].Nanoseconds()), "p50-ns")
 	b.ReportMetric(float64(took[len(took)*99/100].Nanoseconds()), "p99-ns")
@@ -245,7 +245,7 @@ func quantiles(b *testing.B, took []time.Duration) {
 // TestDecideIsPure checks that Decide returns the same decision for the same input, and modifies
 // neither the request nor the State.
 func TestDecideIsPure(t *testing.T) {
-	w := nation(t, 200)
+	w := largeWorld(t, 200)
 	moved := &inventory.Customer{ID: "c5", Name: "Customer 5", Official: pfxs("20.0.20.0/23")}
 	requests := []func() decide.Request{
 		func() decide.Request {
@@ -274,8 +274,8 @@ func TestDecideIsPure(t *testing.T) {
 			asked := make()
 			first := decide.Decide(w.s, asked, e)
 			second := decide.Decide(w.s, make(), e)
-			same(t, fmt.Sprint("request ", i, " decision"), first, second)
-			same(t, fmt.Sprint("request ", i, " itself"), asked, make())
+			expectEqual(t, fmt.Sprint("request ", i, " decision"), first, second)
+			expectEqual(t, fmt.Sprint("request ", i, " itself"), asked, make())
 			if w.s.Digest() != before {
 				t.Fatalf("request %d: Decide changed the state digest, want it unchanged", i)
 			}

@@ -62,7 +62,7 @@ func (w *world) decide(r decide.Request) decide.Decision {
 	for _, m := range d.Mitigations { // the stored mitigations must equal the decided ones
 		now := *w.mitigation(m.ID)
 		now.Changed, now.Notices = m.Changed, m.Notices
-		now.History = unstamped(m.History, now.History)
+		now.History = clearNewIndexes(m.History, now.History)
 		if !reflect.DeepEqual(&now, m) {
 			w.t.Fatalf("%T: stored M%d =\n%+v\nwant it as decided:\n%+v", r, m.ID, &now, m)
 		}
@@ -72,8 +72,8 @@ func (w *world) decide(r decide.Request) decide.Decision {
 
 // clearNewIndexes returns a copy of the stored events in which Index is 0 wherever it is 0 in the
 // decided events. Apply assigns those indexes, so they must not be compared.
-func unstamped(decided, came []policy.Event) []policy.Event {
-	out := slices.Clone(came)
+func clearNewIndexes(decided, stored []policy.Event) []policy.Event {
+	out := slices.Clone(stored)
 	for i := range min(len(out), len(decided)) {
 		if decided[i].Index == 0 {
 			out[i].Index = 0
@@ -109,7 +109,7 @@ func router(name, group string, address string, maxPrefix int, families ...flows
 }
 
 // rtbhRouter returns a router of the group "edge" whose session carries RTBH routes.
-func blackholer(name, address string, maxPrefix int, families ...flowspec.Family) *inventory.Router {
+func rtbhRouter(name, address string, maxPrefix int, families ...flowspec.Family) *inventory.Router {
 	r := router(name, "edge", address, maxPrefix, families...)
 	r.Carries, r.Validation = wanted.RTBH, ""
 	for _, f := range families {
@@ -125,7 +125,7 @@ func blackholer(name, address string, maxPrefix int, families ...flowspec.Family
 // baseDocs returns the default documents of a world. Customer uni-a has links inside its official
 // prefixes and the nested customer lab-b, and solo-c has a quota of two mitigations. There are also
 // two protected blocks, three routers in two groups, and two policies.
-func stock() []inventory.Document {
+func baseDocs() []inventory.Document {
 	return []inventory.Document{
 		&inventory.Customer{
 			ID: "uni-a", Name: "University A", Official: pfxs("198.51.100.0/24", "203.0.112.0/22", "2001:db8:100::/40"),
@@ -162,7 +162,7 @@ func newWorld(t testing.TB, docs ...inventory.Document) *world {
 	t.Helper()
 	w := &world{t: t, s: policy.NewState(), now: noon(), by: "operator/alice"}
 	if docs == nil {
-		docs = stock()
+		docs = baseDocs()
 	}
 	if slices.ContainsFunc(docs, func(d inventory.Document) bool { p, ok := d.(*inventory.Policy); return ok && p.MaxCollateral != 0 }) {
 		// The field needs a later level.
@@ -198,10 +198,10 @@ func expectText(t testing.TB, r reason.Reason, parts ...string) {
 }
 
 // expectEqual checks that got is deeply equal to want, and reports a diff otherwise.
-func same(t testing.TB, what string, want, got any) {
+func expectEqual(t testing.TB, what string, want, got any) {
 	t.Helper()
 	if reflect.DeepEqual(want, got) {
 		return
 	}
-	t.Errorf("%s (-want +got):\n%s", what, cmp.Diff(want, got, prefixes(), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })))
+	t.Errorf("%s (-want +got):\n%s", what, cmp.Diff(want, got, comparePrefixes(), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })))
 }

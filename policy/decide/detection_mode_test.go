@@ -13,7 +13,7 @@ import (
 // TestDetectionModeOverridesSurviveApplies checks a customer's effective detection mode through a
 // sequence of applies and SetMode requests. A mode that was set by request stays until a document
 // changes its own mode, and it survives a snapshot.
-func TestModesSurviveApplies(t *testing.T) {
+func TestDetectionModeOverridesSurviveApplies(t *testing.T) {
 	const live, observe = inventory.DetectionMitigate, inventory.DetectionObserve
 	customer := func(name string, mode inventory.DetectionMode) decide.Request {
 		return applyOf(&inventory.Customer{ID: "pilot", Name: name, Official: pfxs("198.18.7.0/24"), Detection: inventory.Detection{Mode: mode}})
@@ -59,7 +59,7 @@ func TestModesSurviveApplies(t *testing.T) {
 			t.Fatalf("%s: Restore error = %v, want nil and an unchanged digest", step.name, err)
 		}
 		c, _ := restored.Customer("pilot")
-		same(t, step.name, step.want, cmp.Or(restored.CustomerMode(c), restored.DetectorMode("flows")))
+		expectEqual(t, step.name, step.want, cmp.Or(restored.CustomerMode(c), restored.DetectorMode("flows")))
 	}
 	w.must(policy.Refused, reason.UnknownCustomer, &decide.SetModeRequest{Mode: live, Customers: []string{"pilot", "typo"}})
 	w.must(policy.Refused, reason.Malformed, &decide.SetModeRequest{Mode: live})

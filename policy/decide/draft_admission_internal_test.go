@@ -15,7 +15,7 @@ import (
 
 // findRelatedByScan is the reference implementation of findRelated. It scans every active
 // mitigation of the customer instead of using the index.
-func findOverlapsSlowly(s *policy.State, p *draft, current *policy.Mitigation, leaving bool) relatedMitigations {
+func findRelatedByScan(s *policy.State, p *draft, current *policy.Mitigation, leaving bool) relatedMitigations {
 	var f relatedMitigations
 	for m := range s.ActiveOf(p.customer.ID) {
 		if leaving && m.ID == current.ID {
@@ -34,18 +34,18 @@ func findOverlapsSlowly(s *policy.State, p *draft, current *policy.Mitigation, l
 
 // TestPropertyFindRelatedMatchesFullScan checks, for random drafts among many overlapping
 // mitigations, that lookups through the destination index give the same results as a full scan.
-func TestPropertySurvey(t *testing.T) {
+func TestPropertyFindRelatedMatchesFullScan(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
 	for seed := range uint64(150) {
 		r := rand.New(rand.NewPCG(seed, 9))
-		variants := surveyVariants(t)
+		variants := sampleVariants(t)
 		s := policy.NewState()
 		for i := range 40 {
-			s = apply(t, s, policy.Index(i+1), &policy.PutMitigation{Mitigation: surveyMitigation(r, policy.MitigationID(1+r.IntN(25)), variants)})
+			s = apply(t, s, policy.Index(i+1), &policy.PutMitigation{Mitigation: randomMitigation(r, policy.MitigationID(1+r.IntN(25)), variants)})
 		}
 		for range 60 {
-			m := surveyMitigation(r, 99, variants)
+			m := randomMitigation(r, 99, variants)
 			m.Phase = policy.Active
 			p := &draft{
 				origin: m.Origin, policyName: m.Policy, customer: &inventory.Customer{ID: m.Customer}, targets: m.Targets, variants: m.Variants,
@@ -56,11 +56,11 @@ func TestPropertySurvey(t *testing.T) {
 				current = nil
 			}
 			leaving := current != nil && r.IntN(2) == 0
-			got, want := findRelated(s, p, current, leaving), findOverlapsSlowly(s, p, current, leaving)
-			same(t, fmt.Sprint("active, leaving, at, notes of ", p), fmt.Sprint(got.remainingActive, got.leaving, got.shadowedAt, got.notes),
+			got, want := findRelated(s, p, current, leaving), findRelatedByScan(s, p, current, leaving)
+			expectEqual(t, fmt.Sprint("active, leaving, at, notes of ", p), fmt.Sprint(got.remainingActive, got.leaving, got.shadowedAt, got.notes),
 				fmt.Sprint(want.remainingActive, want.leaving, want.shadowedAt, want.notes))
-			same(t, "cover", got.covering, want.covering)
-			same(t, "shield", got.shadowed, want.shadowed)
+			expectEqual(t, "cover", got.covering, want.covering)
+			expectEqual(t, "shield", got.shadowed, want.shadowed)
 			var order, twinOrder *policy.Mitigation
 			for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces[:1], true) {
 				if order == nil && p.identicalTo(m) {
@@ -72,7 +72,7 @@ func TestPropertySurvey(t *testing.T) {
 					twinOrder = m
 				}
 			}
-			same(t, "identical order", order, twinOrder)
+			expectEqual(t, "identical order", order, twinOrder)
 			for name, found := range map[string]bool{
 				"cover": got.covering != nil, "shield": got.shadowed != nil, "notes": len(got.notes) > 0, "order": order != nil, "leaving": got.leaving > 0,
 			} {
@@ -90,7 +90,7 @@ func TestPropertySurvey(t *testing.T) {
 	}
 }
 
-func surveyVariants(t *testing.T) [][]flowspec.Match {
+func sampleVariants(t *testing.T) [][]flowspec.Match {
 	t.Helper()
 	udp, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Proto(17))
 	if err != nil {
@@ -105,7 +105,7 @@ func surveyVariants(t *testing.T) [][]flowspec.Match {
 
 // randomMitigation returns a mitigation for one or two prefixes in 203.0.113.0/29. The range is
 // small so that mitigations often overlap.
-func surveyMitigation(r *rand.Rand, id policy.MitigationID, variants [][]flowspec.Match) *policy.Mitigation {
+func randomMitigation(r *rand.Rand, id policy.MitigationID, variants [][]flowspec.Match) *policy.Mitigation {
 	var ps []netip.Prefix
 	for range 1 + r.IntN(2) {
 		ps = append(ps, netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(r.IntN(8))}), 29+r.IntN(4)).Masked())

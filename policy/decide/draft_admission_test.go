@@ -13,14 +13,14 @@ import (
 )
 
 // applyLink returns an apply that gives the customer of edgeDocs the link.
-func linkedTo(link string) *decide.ApplyRequest {
-	return &decide.ApplyRequest{Documents: edge(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx(link)}} })[:1]}
+func applyLink(link string) *decide.ApplyRequest {
+	return &decide.ApplyRequest{Documents: edgeDocs(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx(link)}} })[:1]}
 }
 
 // TestRedirectToProtectedNextHopRevertsStep checks that a policy's redirect returns to the previous
 // escalation step when its next hop becomes protected, and does not escalate again. The mitigation
 // ends if that step only marks packets.
-func TestRedirectStepsBack(t *testing.T) {
+func TestRedirectToProtectedNextHopRevertsStep(t *testing.T) {
 	scrub := attack.Action{Kind: attack.RedirectIP, Address: pfx("192.0.2.1/32").Addr()}
 	for _, row := range []struct {
 		name  string
@@ -33,13 +33,13 @@ func TestRedirectStepsBack(t *testing.T) {
 		{"a mark, which holds nothing", attack.Action{Kind: attack.Mark, DSCP: 8}, false, 1},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := newWorld(t, append(edge(1000), &inventory.Policy{Name: "p", Vectors: []attack.Vector{dns}, Ladder: []inventory.Step{
+			w := newWorld(t, append(edgeDocs(1000), &inventory.Policy{Name: "p", Vectors: []attack.Vector{dns}, Ladder: []inventory.Step{
 				{Action: row.first}, {Action: scrub, After: 2 * time.Minute},
 			}})...)
 			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.7/32")))
 			w.now = w.now.Add(2 * time.Minute)
-			w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 1))
-			d := w.must(policy.Mitigated, reason.Applied, linkedTo("192.0.2.0/30"))
+			w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
+			d := w.must(policy.Mitigated, reason.Applied, applyLink("192.0.2.0/30"))
 			m := w.mitigation(1)
 			if len(d.Plan.GivesUp) != row.gives || m.Announced() != row.goes {
 				t.Fatalf("M1 announced = %t, Plan.GivesUp = %q, want %t and %d entries", m.Announced(), d.Plan.GivesUp, row.goes, row.gives)
@@ -51,7 +51,7 @@ func TestRedirectStepsBack(t *testing.T) {
 				t.Errorf("after the apply: step %d with %s, want step 0 with %s", m.Step, m.Action, row.first)
 			}
 			w.now = w.now.Add(2 * time.Minute)
-			w.decide(w.outlasts(0, 1))
+			w.decide(w.escalateM1(0, 1))
 			if m := w.mitigation(1); m.Step != 0 || m.Blocked.Code != reason.RedirectTarget {
 				t.Errorf("after the next escalation: step %d, blocked by %q, want step 0 and RedirectTarget", m.Step, m.Blocked.Code)
 			}
@@ -61,7 +61,7 @@ func TestRedirectStepsBack(t *testing.T) {
 
 // TestPlanReportsRateThatPassesAfterLoss checks that when an apply ends a redirect, the plan states
 // at which rate traffic now reaches its destinations.
-func TestLossIsToldWithItsRate(t *testing.T) {
+func TestPlanReportsRateThatPassesAfterLoss(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		other decide.Request
@@ -71,10 +71,10 @@ func TestLossIsToldWithItsRate(t *testing.T) {
 		{"a limit around it", limit(1e6, "203.0.113.0/24"), "passes at up to 8Mbps, which M1 permits"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := newWorld(t, edge(1000)...)
+			w := newWorld(t, edgeDocs(1000)...)
 			w.must(policy.Mitigated, reason.Started, row.other)
 			w.must(policy.Mitigated, reason.Started, divertToScrubber("192.0.2.1", "203.0.113.8/30"))
-			text := strings.Join(w.must(policy.Mitigated, reason.Applied, linkedTo("192.0.2.0/30")).Plan.GivesUp, "\n")
+			text := strings.Join(w.must(policy.Mitigated, reason.Applied, applyLink("192.0.2.0/30")).Plan.GivesUp, "\n")
 			if !strings.Contains(text, "4 addresses (100 %) without protection, 203.0.113.8/30: what it kept back there "+row.want) {
 				t.Errorf("Plan.GivesUp = %q, want it to report 4 unprotected addresses where traffic %q", text, row.want)
 			}
@@ -84,13 +84,13 @@ func TestLossIsToldWithItsRate(t *testing.T) {
 
 // TestCanaryIsReevaluatedWhenAccepted checks that a manual rate limit ends, although the canary has
 // accepted it, if it would shadow a discard that started during the trial.
-func TestTrialIsJudgedAtItsEnd(t *testing.T) {
-	w := worldAt(t, policy.LevelRelease, stock()...) // later levels compose overlaps instead
-	w.must(policy.Mitigated, reason.Started, byLength(func(r *decide.StartRequest) {
+func TestCanaryIsReevaluatedWhenAccepted(t *testing.T) {
+	w := worldAt(t, policy.LevelRelease, baseDocs()...) // later levels compose overlaps instead
+	w.must(policy.Mitigated, reason.Started, lengthRequest(func(r *decide.StartRequest) {
 		r.Targets, r.Action = pfxs("198.51.100.7/32"), attack.Action{Kind: attack.RateLimit, Rate: 1e6}
 	}))
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/28"), func(s *attack.Signal) { s.Protocols = []uint8{17} }))
-	w.node(func() {
+	w.asNode(func() {
 		d := w.must(policy.Ended, reason.ShieldsStronger, &decide.CanaryRequest{ID: 1, Router: "edge-1", Accepted: true})
 		expectText(t, d.Verdict.Reason, "M2", "would not be started now")
 	})
@@ -98,8 +98,8 @@ func TestTrialIsJudgedAtItsEnd(t *testing.T) {
 
 // TestExtendChecksOverlapsLikeStart checks that an extension is refused if the mitigation shadows a
 // stronger one, and otherwise gets the same note on overlapping rate limits as a start.
-func TestExtendIsNoWayPast(t *testing.T) {
-	w := newWorld(t, edge(1000)...)
+func TestExtendChecksOverlapsLikeStart(t *testing.T) {
+	w := newWorld(t, edgeDocs(1000)...)
 	w.must(policy.Mitigated, reason.Started, limit(1e6, "203.0.113.8/32"))
 	w.must(policy.Mitigated, reason.Started, limit(1e7, "203.0.112.0/25"))
 	w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))
@@ -114,7 +114,7 @@ func TestExtendIsNoWayPast(t *testing.T) {
 	}
 }
 
-func TestTargetsAreASet(t *testing.T) {
+func TestAttackOnPrefixMergesWithItsTwoHalves(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/25", "198.51.100.128/25")))
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.0/24")))

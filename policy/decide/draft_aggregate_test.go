@@ -18,12 +18,12 @@ import (
 )
 
 // carpetDocs returns baseDocs plus the customer net-d, which owns 100.64.0.0/22.
-func bombed() []inventory.Document {
-	return append(stock(), &inventory.Customer{ID: "net-d", Name: "Network D", Official: pfxs("100.64.0.0/22")})
+func carpetDocs() []inventory.Document {
+	return append(baseDocs(), &inventory.Customer{ID: "net-d", Name: "Network D", Official: pfxs("100.64.0.0/22")})
 }
 
 // randomHosts returns n distinct addresses of the /22 that starts at base, in random order.
-func hostsOf(r *rand.Rand, base string, n int) []netip.Prefix {
+func randomHosts(r *rand.Rand, base string, n int) []netip.Prefix {
 	a := netip.MustParseAddr(base).As4()
 	var out []netip.Prefix
 	for _, i := range r.Perm(1024)[:n] {
@@ -34,17 +34,17 @@ func hostsOf(r *rand.Rand, base string, n int) []netip.Prefix {
 
 // TestCarpetBombingIsAggregated checks that a signal with hundreds of targets in one /22 produces
 // at most four rules, and that the verdict reports the unattacked addresses that they cover.
-func TestCarpetBombing(t *testing.T) {
+func TestCarpetBombingIsAggregated(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for _, n := range []int{1000, 1024, 300} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			w := newWorld(t, bombed()...)
-			d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, hostsOf(r, "100.64.0.0", n)))
+			w := newWorld(t, carpetDocs()...)
+			d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, randomHosts(r, "100.64.0.0", n)))
 			m := d.Mitigations[0]
 			if len(m.Rules) > 4 {
 				t.Errorf("got %d rules, want at most 4", len(m.Rules))
 			}
-			same(t, "pieces", pfxs("100.64.0.0/22"), m.Cut.Pieces)
+			expectEqual(t, "pieces", pfxs("100.64.0.0/22"), m.Cut.Pieces)
 			if addresses, share := m.Collateral(); n < 1024 && (addresses != float64(1024-n) || share != addresses/1024) {
 				t.Errorf("Collateral() = %v, %v, want %d, %v", addresses, share, 1024-n, float64(1024-n)/1024)
 			}
@@ -57,9 +57,9 @@ func TestCarpetBombing(t *testing.T) {
 
 // TestSeparateHostAttacksAreAggregated checks that 1,000 attacks on single hosts of a /22 are
 // aggregated into at most four rules, which keep all attacks as causes and end with them.
-func TestCarpetBombingHostByHost(t *testing.T) {
-	w := newWorld(t, bombed()...)
-	hosts := hostsOf(rand.New(rand.NewPCG(2, 2)), "100.64.0.0", 1000)
+func TestSeparateHostAttacksAreAggregated(t *testing.T) {
+	w := newWorld(t, carpetDocs()...)
+	hosts := randomHosts(rand.New(rand.NewPCG(2, 2)), "100.64.0.0", 1000)
 	for i, h := range hosts {
 		d := w.decide(signal(fmt.Sprint("h", i), 1, attack.VectorCarpetBombing, []netip.Prefix{h}))
 		if d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
@@ -89,11 +89,11 @@ func TestCarpetBombingHostByHost(t *testing.T) {
 
 // TestAggregationStopsBelowApprovalThreshold checks that hosts that can be mitigated immediately
 // are not aggregated into a prefix that would need approval.
-func TestGatheringWaitsForNobody(t *testing.T) {
+func TestAggregationStopsBelowApprovalThreshold(t *testing.T) {
 	few := inventory.DefaultSafeguards()
 	few.ApprovalAddresses = 200
-	w := newWorld(t, append(without(nil, few), &inventory.Customer{ID: "net-d", Name: "Network D", Official: pfxs("100.64.0.0/22")})...)
-	hosts := hostsOf(rand.New(rand.NewPCG(2, 2)), "100.64.0.0", 400)
+	w := newWorld(t, append(baseDocsWithout(nil, few), &inventory.Customer{ID: "net-d", Name: "Network D", Official: pfxs("100.64.0.0/22")})...)
+	hosts := randomHosts(rand.New(rand.NewPCG(2, 2)), "100.64.0.0", 400)
 	for i, h := range hosts {
 		d := w.decide(signal(fmt.Sprint("h", i), 1, attack.VectorCarpetBombing, []netip.Prefix{h}))
 		if d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
@@ -115,8 +115,8 @@ func TestGatheringWaitsForNobody(t *testing.T) {
 // TestCarpetBombingNarrows checks that a report with fewer targets narrows the mitigation, but only
 // after a minute and only if it covers less than half of the addresses.
 func TestCarpetBombingNarrows(t *testing.T) {
-	w := newWorld(t, bombed()...)
-	hosts := hostsOf(rand.New(rand.NewPCG(3, 3)), "100.64.0.0", 1000)
+	w := newWorld(t, carpetDocs()...)
+	hosts := randomHosts(rand.New(rand.NewPCG(3, 3)), "100.64.0.0", 1000)
 	in := func(p string) []netip.Prefix {
 		return slices.DeleteFunc(slices.Clone(hosts), func(h netip.Prefix) bool { return !pfx(p).Contains(h.Addr()) })
 	}
@@ -129,7 +129,7 @@ func TestCarpetBombingNarrows(t *testing.T) {
 	// Still half of the addresses.
 	w.must(policy.Merged, reason.Repetition, bomb(3, in("100.64.2.0/23")))
 	d := w.must(policy.Mitigated, reason.Mitigated, bomb(4, slices.Concat(in("100.64.1.0/25"), in("100.64.3.0/25"))))
-	same(t, "pieces", pfxs("100.64.1.0/25", "100.64.3.0/25"), d.Mitigations[0].Cut.Pieces)
+	expectEqual(t, "pieces", pfxs("100.64.1.0/25", "100.64.3.0/25"), d.Mitigations[0].Cut.Pieces)
 	if m := w.mitigation(1); m.Phase != policy.Over || m.End != policy.EndSuperseded {
 		t.Errorf("M1: phase = %v, End = %v, want Over and EndSuperseded", m.Phase, m.End)
 	}
@@ -138,7 +138,7 @@ func TestCarpetBombingNarrows(t *testing.T) {
 // TestCollateralCountsAddresses checks that the verdict counts the reported targets in addresses,
 // even if a few prefixes could express them.
 func TestCollateralCountsAddresses(t *testing.T) {
-	w := newWorld(t, bombed()...)
+	w := newWorld(t, carpetDocs()...)
 	var hosts []netip.Prefix
 	for i := range 48 {
 		hosts = append(hosts, netip.PrefixFrom(netip.AddrFrom4([4]byte{100, 64, 0, byte(i)}), 32))
@@ -152,23 +152,23 @@ func TestCollateralCountsAddresses(t *testing.T) {
 
 // TestTargetsAreAggregatedToFitLimits checks that nearby targets are aggregated if they would
 // exceed the limit on destinations or a router's limit on rules.
-func TestUnderPressure(t *testing.T) {
-	w := newWorld(t, bombed()...)
-	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, hostsOf(rand.New(rand.NewPCG(4, 4)), "100.64.0.0", 60)))
+func TestTargetsAreAggregatedToFitLimits(t *testing.T) {
+	w := newWorld(t, carpetDocs()...)
+	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, randomHosts(rand.New(rand.NewPCG(4, 4)), "100.64.0.0", 60)))
 	m := d.Mitigations[0]
 	if n := len(m.Cut.Pieces); n > 32 || n < 8 || m.Cut.Rounded {
 		t.Errorf("got %d destinations with Rounded = %v, want 8 to 32 and false", n, m.Cut.Rounded)
 	}
 	expectText(t, d.Verdict.Reason, "aggregated: 60 reported addresses became")
 
-	docs := bombed()
+	docs := carpetDocs()
 	for _, doc := range docs {
 		if r, ok := doc.(*inventory.Router); ok && r.Group == "edge" {
 			r.MaxPrefix = 10
 		}
 	}
 	w = newWorld(t, docs...)
-	d = w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, hostsOf(rand.New(rand.NewPCG(5, 5)), "100.64.0.0", 20)))
+	d = w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, randomHosts(rand.New(rand.NewPCG(5, 5)), "100.64.0.0", 20)))
 	if n := len(d.Mitigations[0].Rules); n > 8 {
 		t.Errorf("got %d rules, want at most the routers' limit of 8", n)
 	}
@@ -181,7 +181,7 @@ func TestPropertyAggregate(t *testing.T) {
 	r := rand.New(rand.NewPCG(6, 6))
 	aggregated := 0
 	for range 300 {
-		docs := stock()
+		docs := baseDocs()
 		widest, inForce := 22+r.IntN(4), 22
 		for _, d := range docs {
 			if p, ok := d.(*inventory.Policy); ok && p.Name == "floods" && r.IntN(3) > 0 {
@@ -190,7 +190,7 @@ func TestPropertyAggregate(t *testing.T) {
 			}
 		}
 		w := newWorld(t, docs...)
-		targets := slices.DeleteFunc(hostsOf(r, "203.0.112.0", 1+r.IntN(400)), func(h netip.Prefix) bool { return pfx("203.0.114.0/24").Contains(h.Addr()) })
+		targets := slices.DeleteFunc(randomHosts(r, "203.0.112.0", 1+r.IntN(400)), func(h netip.Prefix) bool { return pfx("203.0.114.0/24").Contains(h.Addr()) })
 		if len(targets) == 0 {
 			continue
 		}
@@ -203,7 +203,7 @@ func TestPropertyAggregate(t *testing.T) {
 			continue
 		}
 		m := d.Mitigations[0]
-		aggregated += one(len(m.Reported) > 0)
+		aggregated += boolToInt(len(m.Reported) > 0)
 		for _, p := range m.Cut.Pieces {
 			if !pfx("203.0.112.0/22").Contains(p.Addr()) || p.Bits() < 22 || p.Overlaps(pfx("203.0.114.0/24")) || p.Overlaps(pfx("203.0.113.0/28")) {
 				t.Fatalf("got destination %s for targets %v, want it inside 203.0.112.0/22 and outside the nested customer and the protected block", p, m.Targets)
@@ -237,13 +237,13 @@ func TestAggregateViolations(t *testing.T) {
 	for _, v := range p.Validate() {
 		fields = append(fields, v.Field)
 	}
-	same(t, "violations", []string{"aggregate.min_targets", "aggregate.min_share", "aggregate.widest_ipv4", "aggregate.widest_ipv6"}, fields)
+	expectEqual(t, "violations", []string{"aggregate.min_targets", "aggregate.min_share", "aggregate.widest_ipv4", "aggregate.widest_ipv6"}, fields)
 }
 
 // BenchmarkCarpetBombing measures one decision on 1,000 targets in one /22.
 func BenchmarkCarpetBombing(b *testing.B) {
-	w := newWorld(b, bombed()...)
-	sig := signal("a", 1, attack.VectorCarpetBombing, hostsOf(rand.New(rand.NewPCG(1, 1)), "100.64.0.0", 1000))
+	w := newWorld(b, carpetDocs()...)
+	sig := signal("a", 1, attack.VectorCarpetBombing, randomHosts(rand.New(rand.NewPCG(1, 1)), "100.64.0.0", 1000))
 	e := policy.Entry{Index: w.index + 1, At: w.now, By: "detector/fnm-1"}
 	for b.Loop() {
 		if d := decide.Decide(w.s, sig, e); d.Verdict.Kind != policy.Mitigated || len(d.Mitigations[0].Rules) > 4 {
@@ -255,8 +255,8 @@ func BenchmarkCarpetBombing(b *testing.B) {
 // TestIPv6CarpetBombingKeepsStateBounded checks that attacks on many hosts of one /64 share one
 // mitigation, which stores at most MaxTargets reported addresses. A /64 has practically unlimited
 // hosts, so neither the state nor the work per report may grow with each host.
-func TestCarpetBombingOfIPv6(t *testing.T) {
-	w := newWorld(t, append(stock(), &inventory.Customer{ID: "net-d", Name: "Network D", Official: pfxs("2001:db8:d::/48")})...)
+func TestIPv6CarpetBombingKeepsStateBounded(t *testing.T) {
+	w := newWorld(t, append(baseDocs(), &inventory.Customer{ID: "net-d", Name: "Network D", Official: pfxs("2001:db8:d::/48")})...)
 	r := rand.New(rand.NewPCG(4, 4))
 	var hosts [][]netip.Prefix
 	for i := range inventory.MaxTargets + 100 {

@@ -12,7 +12,7 @@ import (
 
 // TestNotesReportSumOfOverlappingRateLimits checks that a new rate limit that overlaps another gets
 // a note with the total rate that may pass, because routers police each rule separately.
-func TestLimitsInSum(t *testing.T) {
+func TestNotesReportSumOfOverlappingRateLimits(t *testing.T) {
 	const mbps = 125_000 // bytes per second
 	for _, row := range []struct {
 		name   string
@@ -27,7 +27,7 @@ func TestLimitsInSum(t *testing.T) {
 		{"side by side", []decide.Request{limit(100*mbps, "203.0.113.0/25")}, limit(90*mbps, "203.0.113.128/25"), "", true},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := newWorld(t, edge(1000)...)
+			w := newWorld(t, edgeDocs(1000)...)
 			for _, req := range row.first {
 				w.must(policy.Mitigated, reason.Started, req)
 			}
@@ -41,10 +41,10 @@ func TestLimitsInSum(t *testing.T) {
 
 // TestRateIsSplitByDestinationSize checks that after a new link splits a mitigation, its rate is
 // divided among the rules in proportion to the size of their destinations.
-func TestShareBySize(t *testing.T) {
-	w := newWorld(t, edge(1000)...)
+func TestRateIsSplitByDestinationSize(t *testing.T) {
+	w := newWorld(t, edgeDocs(1000)...)
 	w.must(policy.Mitigated, reason.Started, limit(12_600_000, "203.0.113.0/24"))
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: edge(1000, func(c *inventory.Customer) {
+	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: edgeDocs(1000, func(c *inventory.Customer) {
 		c.Links = []inventory.Link{{Prefix: pfx("203.0.113.252/30")}}
 	})})
 	for _, r := range w.mitigation(1).Rules {

@@ -30,13 +30,13 @@ func noShadowing(docs []inventory.Document) []inventory.Document {
 
 // singleDetectorDocs returns docsWithSoloC without aggregation, and with safeguards that let one
 // detector use a whole budget.
-func alone(change func(*inventory.Customer)) []inventory.Document {
-	return append(noShadowing(owned(change)), bounds(func(d *inventory.Safeguards) { d.SourceShare = 100 }))
+func singleDetectorDocs(change func(*inventory.Customer)) []inventory.Document {
+	return append(noShadowing(docsWithSoloC(change)), safeguardsWith(func(d *inventory.Safeguards) { d.SourceShare = 100 }))
 }
 
 // soloCSignals returns the signals of n attacks on 192.0.2.1, 192.0.2.2 and so on, which belong to
 // solo-c.
-func crowd(n int) []decide.Request {
+func soloCSignals(n int) []decide.Request {
 	var out []decide.Request
 	for i := range n {
 		out = append(out, signal(fmt.Sprint("h", i), 1, attack.VectorDNSAmplification, pfxs(fmt.Sprintf("192.0.2.%d/32", i+1))))
@@ -48,7 +48,7 @@ func crowd(n int) []decide.Request {
 // merged when a limit on mitigations or rules is reached. Their targets are combined first, and
 // widened to a common prefix only if rules are short. The reason or notes must explain the merge,
 // and the merged mitigations must end with their attacks.
-func TestQuotaPressure(t *testing.T) {
+func TestMitigationsAreMergedWhenQuotaIsFull(t *testing.T) {
 	all := func(d *inventory.Safeguards) { d.OperatorShare, d.SourceShare = 0, 100 }
 	amplification := func(change func(*inventory.Policy)) func(docs []inventory.Document) []inventory.Document {
 		return func(docs []inventory.Document) []inventory.Document {
@@ -99,8 +99,8 @@ func TestQuotaPressure(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			sg := inventory.DefaultSafeguards()
 			row.guard(sg)
-			w := newWorld(t, row.docs(append(owned(row.change), sg))...)
-			for _, r := range crowd(4) {
+			w := newWorld(t, row.docs(append(docsWithSoloC(row.change), sg))...)
+			for _, r := range soloCSignals(4) {
 				w.must(policy.Mitigated, reason.Mitigated, r)
 			}
 			var got []string
@@ -137,19 +137,19 @@ func TestQuotaPressure(t *testing.T) {
 
 // TestMitigationsAreMergedAtSourceShare checks that a detector's mitigations are merged when it has
 // used its share of a budget. Unattacked addresses are included only if the budget is one of rules.
-func TestSourceSharePressure(t *testing.T) {
+func TestMitigationsAreMergedAtSourceShare(t *testing.T) {
 	for _, row := range []struct {
 		name       string
 		docs       []inventory.Document
 		active     int
 		collateral float64
 	}{
-		{"mitigations", append(owned(func(*inventory.Customer) {}), bounds(func(d *inventory.Safeguards) { d.MaxMitigations, d.OperatorShare = 4, 0 })), 2, 0},
-		{"rules", owned(func(c *inventory.Customer) { c.MaxRules = 12 }), 4, 1},
+		{"mitigations", append(docsWithSoloC(func(*inventory.Customer) {}), safeguardsWith(func(d *inventory.Safeguards) { d.MaxMitigations, d.OperatorShare = 4, 0 })), 2, 0},
+		{"rules", docsWithSoloC(func(c *inventory.Customer) { c.MaxRules = 12 }), 4, 1},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, row.docs...)
-			for _, r := range crowd(6) {
+			for _, r := range soloCSignals(6) {
 				if d := w.decide(r); d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
 					t.Fatalf("verdict = %+v, want Mitigated or Merged", d.Verdict)
 				}
@@ -169,10 +169,10 @@ func TestSourceSharePressure(t *testing.T) {
 // TestAggregationLeavesBudgetForOtherAttacks checks that attacks on 40 hosts of one customer are
 // aggregated before they exhaust a limit of 20 mitigations, so that another customer's attack is
 // still mitigated.
-func TestRoomForOthers(t *testing.T) {
-	sg := bounds(func(d *inventory.Safeguards) { d.MaxMitigations, d.OperatorShare, d.SourceShare = 20, 0, 100 })
-	w := newWorld(t, append(owned(func(*inventory.Customer) {}), sg)...)
-	for i, r := range crowd(40) {
+func TestAggregationLeavesBudgetForOtherAttacks(t *testing.T) {
+	sg := safeguardsWith(func(d *inventory.Safeguards) { d.MaxMitigations, d.OperatorShare, d.SourceShare = 20, 0, 100 })
+	w := newWorld(t, append(docsWithSoloC(func(*inventory.Customer) {}), sg)...)
+	for i, r := range soloCSignals(40) {
 		if d := w.decide(r); d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
 			t.Fatalf("host %d: reason = %v, want verdict Mitigated or Merged", i, d.Verdict.Reason)
 		}
@@ -183,10 +183,10 @@ func TestRoomForOthers(t *testing.T) {
 // TestOnlyLowRiskRulesExceedSourceShare checks that a detector that has used its share of a
 // router's table cannot add a harmful rule, such as a SYN discard. It may still add a low-risk
 // rule, such as a discard of DNS responses to one address.
-func TestSourceShareOfRouter(t *testing.T) {
+func TestOnlyLowRiskRulesExceedSourceShare(t *testing.T) {
 	syn := &inventory.Policy{Name: "syn", Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}}
-	w := newWorld(t, noShadowing(append(without([]string{"edge-1", "edge-2"}, xr(20)), syn))...)
-	attacks := syns(8)
+	w := newWorld(t, noShadowing(append(baseDocsWithout([]string{"edge-1", "edge-2"}, xrRouter(20)), syn))...)
+	attacks := synSignals(8)
 	for _, r := range attacks[:7] {
 		w.must(policy.Mitigated, reason.Mitigated, r)
 	}
@@ -205,7 +205,7 @@ func TestSourceShareOfRouter(t *testing.T) {
 
 // TestDetectorLeavesCustomerQuotaForOthers checks that one detector may use most of a customer's
 // quota, even for harmful rules, but must leave enough for an attack that another detector reports.
-func TestQuotaIsFilled(t *testing.T) {
+func TestDetectorLeavesCustomerQuotaForOthers(t *testing.T) {
 	syn := &inventory.Policy{Name: "syn", Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}}
 	for _, row := range []struct {
 		name   string
@@ -218,8 +218,8 @@ func TestQuotaIsFilled(t *testing.T) {
 		{"a small quota", func(c *inventory.Customer) { c.MaxMitigations, c.MaxRules = 4, 5 }, 3, "3 active mitigations of customer solo-c, and this is 1 more, and one detector may have 3"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := newWorld(t, noShadowing(append(owned(row.change), syn))...)
-			attacks := flooding(crowd(row.most + 1))
+			w := newWorld(t, noShadowing(append(docsWithSoloC(row.change), syn))...)
+			attacks := asSYNFloods(soloCSignals(row.most + 1))
 			for _, r := range attacks[:row.most] {
 				w.must(policy.Mitigated, reason.Mitigated, r)
 			}
@@ -234,9 +234,9 @@ func TestQuotaIsFilled(t *testing.T) {
 
 // TestSmallQuotaAdmitsFirstAttack checks that an unused rule quota admits an attack that fits into
 // it, however small the quota is.
-func TestSmallQuota(t *testing.T) {
+func TestSmallQuotaAdmitsFirstAttack(t *testing.T) {
 	for _, rules := range []int{2, 3, 4} {
-		w := newWorld(t, noShadowing(owned(func(c *inventory.Customer) { c.MaxRules = rules }))...)
+		w := newWorld(t, noShadowing(docsWithSoloC(func(c *inventory.Customer) { c.MaxRules = rules }))...)
 		w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.99/32")))
 	}
 }
@@ -244,8 +244,8 @@ func TestSmallQuota(t *testing.T) {
 // TestSharedMitigationNarrowsToAllReports checks that a mitigation with several causes narrows to
 // the union of their latest targets. It does so at most once a minute, and only if the union is
 // less than half of its addresses.
-func TestNarrowsForSeveral(t *testing.T) {
-	w := newWorld(t, bombed()...)
+func TestSharedMitigationNarrowsToAllReports(t *testing.T) {
+	w := newWorld(t, carpetDocs()...)
 	bomb := func(id string, seq uint64, targets ...string) *decide.SignalRequest {
 		return signal(id, seq, attack.VectorCarpetBombing, pfxs(targets...))
 	}
@@ -260,7 +260,7 @@ func TestNarrowsForSeveral(t *testing.T) {
 	d := w.must(policy.Merged, reason.Narrowed, bomb("c", 2, "100.64.0.128/28"))
 	expectText(t, d.Verdict.Reason, "M1 narrows from 100.64.0.0/24 to 100.64.0.0/27, 100.64.0.32/27, 100.64.0.128/28", "3 attacks")
 	m := w.mitigation(1)
-	same(t, "pieces", pfxs("100.64.0.0/26", "100.64.0.128/28"), m.Cut.Pieces)
+	expectEqual(t, "pieces", pfxs("100.64.0.0/26", "100.64.0.128/28"), m.Cut.Pieces)
 	if len(m.Causes) != 3 || m.Phase != policy.Active || m.Step != 0 {
 		t.Errorf("M1: %d causes, phase %v, step %d, want 3 causes, Active and step 0", len(m.Causes), m.Phase, m.Step)
 	}
@@ -269,7 +269,7 @@ func TestNarrowsForSeveral(t *testing.T) {
 	w.must(policy.Merged, reason.Repetition, bomb("a", 3, "100.64.0.1/32"))
 	w.now = w.now.Add(time.Minute)
 	w.must(policy.Merged, reason.Narrowed, bomb("a", 4, "100.64.0.1/32"))
-	same(t, "pieces", pfxs("100.64.0.1/32", "100.64.0.128/28"), w.mitigation(1).Cut.Pieces)
+	expectEqual(t, "pieces", pfxs("100.64.0.1/32", "100.64.0.128/28"), w.mitigation(1).Cut.Pieces)
 	// Widening again starts a new mitigation.
 	d = w.must(policy.Mitigated, reason.Mitigated, bomb("a", 5, "100.64.0.0/24"))
 	if n := len(w.mitigation(1).Causes); n != 1 || d.Verdict.Mitigation == 1 {
@@ -279,8 +279,8 @@ func TestNarrowsForSeveral(t *testing.T) {
 
 // TestAggregateNarrowsToRemainingHosts checks that an aggregate of 32 attacked hosts narrows to the
 // two whose attacks continue, even if it has more causes than it lists.
-func TestGatheredNarrowsBack(t *testing.T) {
-	w := newWorld(t, bombed()...)
+func TestAggregateNarrowsToRemainingHosts(t *testing.T) {
+	w := newWorld(t, carpetDocs()...)
 	host := func(i int, seq uint64) *decide.SignalRequest {
 		return signal(fmt.Sprint("h", i), seq, attack.VectorCarpetBombing, pfxs(fmt.Sprintf("100.64.0.%d/32", 64+i)))
 	}
@@ -300,7 +300,7 @@ func TestGatheredNarrowsBack(t *testing.T) {
 		t.Fatalf("reason = %s (%s), want Narrowed", d.Verdict.Reason.Code, d.Verdict.Reason.Text)
 	}
 	m := d.Mitigations[0]
-	same(t, "pieces", pfxs("100.64.0.67/32", "100.64.0.94/32"), m.Cut.Pieces)
+	expectEqual(t, "pieces", pfxs("100.64.0.67/32", "100.64.0.94/32"), m.Cut.Pieces)
 	if n, _ := m.Collateral(); n != 0 || len(m.Reported) != 0 {
 		t.Errorf("got %v collateral addresses and Reported = %v, want 0 and none", n, m.Reported)
 	}
@@ -309,15 +309,15 @@ func TestGatheredNarrowsBack(t *testing.T) {
 // TestAggregateIsNotBlackholed checks that a mitigation with aggregated targets does not escalate
 // to a blackhole, and that a policy that starts with a blackhole does not aggregate.
 func TestAggregateIsNotBlackholed(t *testing.T) {
-	steps := ladder()
+	steps := ladderPolicy()
 	steps.Vectors = []attack.Vector{attack.VectorCarpetBombing}
 	steps.Aggregate = inventory.Aggregate{MinTargets: 2, MinShare: 20, WidestIPv4: 24, WidestIPv6: 48}
 	steps.Ladder = []inventory.Step{steps.Ladder[0], {Action: attack.Action{Kind: attack.RTBH}, After: time.Minute}}
-	docs := append(without(nil, steps), blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4))
+	docs := append(baseDocsWithout(nil, steps), rtbhRouter("bh-1", "127.0.0.14", 100, flowspec.IPv4))
 	w := newWorld(t, docs...)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), sure(0.9)))
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), withConfidence(0.9)))
 	w.now = w.now.Add(3 * time.Minute)
-	w.decide(w.outlasts(time.Minute, 0.9))
+	w.decide(w.escalateM1(time.Minute, 0.9))
 	m := w.mitigation(1)
 	if m.Step != 0 || m.Blocked.Code != reason.RTBHTooWide || len(m.Reported) == 0 {
 		t.Fatalf("step = %d, Blocked = %+v, want an aggregate at step 0, blocked by RTBHTooWide", m.Step, m.Blocked)
@@ -326,16 +326,16 @@ func TestAggregateIsNotBlackholed(t *testing.T) {
 
 	steps.Ladder, steps.Action = nil, attack.Action{Kind: attack.RTBH}
 	w = newWorld(t, docs...)
-	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), sure(0.9)))
-	same(t, "pieces", pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), d.Mitigations[0].Cut.Pieces)
+	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), withConfidence(0.9)))
+	expectEqual(t, "pieces", pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), d.Mitigations[0].Cut.Pieces)
 }
 
 // TestPendingAggregateReportsCollateral checks that the verdict on an aggregate that awaits
 // approval states how many unattacked addresses it would affect.
-func TestPendingTellsCollateral(t *testing.T) {
-	p := asking()
+func TestPendingAggregateReportsCollateral(t *testing.T) {
+	p := approvalPolicy()
 	p.Vectors, p.Aggregate = []attack.Vector{attack.VectorCarpetBombing}, inventory.Aggregate{MinTargets: 2, MinShare: 20, WidestIPv4: 24, WidestIPv6: 48}
-	w := asks(t, p)
-	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.11/32"), sure(0.9)))
+	w := approvalWorld(t, p)
+	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.11/32"), withConfidence(0.9)))
 	expectText(t, d.Verdict.Reason, "2 official addresses that were not reported are acted on as well")
 }

@@ -21,7 +21,7 @@ import (
 
 // xrRouter returns an IOS XR router, whose profile supports fewer matches and actions than BIRD's.
 // table is its number of table entries, of which 80 % may be used; 0 selects the profile's size.
-func xr(table int) *inventory.Router {
+func xrRouter(table int) *inventory.Router {
 	r := router("xr-1", "edge", "127.0.0.31", 3000, flowspec.IPv4, flowspec.IPv6)
 	r.Profile, r.AcceptUntested, r.MaxEntries = "iosxr-ncs5500", true, table
 	return r
@@ -37,8 +37,8 @@ func withMatch(t testing.TB, r *decide.StartRequest, text string) *decide.StartR
 // TestPortMatchIsSplitForLimitedRouter checks that a match on either port is split into source and
 // destination port rules if one receiving router lacks that component. The split rules must match
 // the same packets and share the rate.
-func TestSplitForRouter(t *testing.T) {
-	w := newWorld(t, without(nil, xr(0))...)
+func TestPortMatchIsSplitForLimitedRouter(t *testing.T) {
+	w := newWorld(t, baseDocsWithout(nil, xrRouter(0))...)
 	order := withMatch(t, limit(1_000_000, "198.51.100.7/32", "198.51.100.9/32"), "ipv4 proto udp port 53|123")
 	m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]
 	want := []string{
@@ -86,9 +86,9 @@ func TestSplitForRouter(t *testing.T) {
 // TestVectorRulesAdaptToRouterProfile checks vectors against the IOS XR profile. An IPv4 fragment
 // flood is matched on non-initial fragments only, with a note, and an IPv6 one is refused. The ACK,
 // RST, TCP amplification and ESP vectors are supported.
-func TestVectorsByProfile(t *testing.T) {
+func TestVectorRulesAdaptToRouterProfile(t *testing.T) {
 	host := "198.51.100.7/32"
-	w := newWorld(t, without([]string{"amplification", "floods"}, xr(0), &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.Discard}})...)
+	w := newWorld(t, baseDocsWithout([]string{"amplification", "floods"}, xrRouter(0), &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.Discard}})...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("f", 1, attack.VectorFragmentFlood, pfxs(host))).Mitigations[0]
 	if diff := cmp.Diff([]string{"dst 198.51.100.7/32 frag any:is-fragment => discard"}, mapSlice(m.Rules)); diff != "" {
 		t.Errorf("rules (-want +got):\n%s", diff)
@@ -105,17 +105,17 @@ func TestVectorsByProfile(t *testing.T) {
 
 // TestFragmentFloodWithUnsupportedActionIsRefused checks that the fallback to non-initial fragments
 // does not hide that the router lacks the action.
-func TestFragmentsDoNotMendTheAction(t *testing.T) {
+func TestFragmentFloodWithUnsupportedActionIsRefused(t *testing.T) {
 	mx := router("mx-1", "edge", "127.0.0.31", 3000, flowspec.IPv4, flowspec.IPv6)
 	mx.Profile, mx.AcceptUntested = "junos-mx", true
-	w := newWorld(t, without([]string{"amplification", "floods"}, mx, &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.RateLimitPackets, Packets: 20_000}})...)
+	w := newWorld(t, baseDocsWithout([]string{"amplification", "floods"}, mx, &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.RateLimitPackets, Packets: 20_000}})...)
 	d := w.must(policy.Refused, reason.RouterProfile, signal("f", 1, attack.VectorFragmentFlood, pfxs("198.51.100.7/32")))
 	expectText(t, d.Verdict.Reason, "rate-limit in bits per second only")
 }
 
 // TestRulesUnsupportedByProfileAreRefused checks that a rule that a router would ignore or
 // approximate is refused, with a reason that names the unsupported feature.
-func TestRefusedByProfile(t *testing.T) {
+func TestRulesUnsupportedByProfileAreRefused(t *testing.T) {
 	host := "198.51.100.7/32"
 	sampled := attack.Action{Kind: attack.Discard, Sample: true}
 	for _, row := range []struct {
@@ -123,20 +123,20 @@ func TestRefusedByProfile(t *testing.T) {
 		req  decide.Request
 		text []string
 	}{
-		{"an action", order(sampled, host), []string{"router xr-1 (group edge, profile iosxr-ncs5500)", "traffic-action sample", "choose another action"}},
-		{"packets", order(attack.Action{Kind: attack.RateLimitPackets, Packets: 1000}, host), []string{"traffic-rate-packets"}},
+		{"an action", startRequest(sampled, host), []string{"router xr-1 (group edge, profile iosxr-ncs5500)", "traffic-action sample", "choose another action"}},
+		{"packets", startRequest(attack.Action{Kind: attack.RateLimitPackets, Packets: 1000}, host), []string{"traffic-rate-packets"}},
 		{"a component", withMatch(t, discard("2001:db8:100::1/128"), "ipv6 label 7"), []string{"label 7", "leave the condition out"}},
 		{"a list that needs too many rules", withMatch(t, discard(host), "ipv4 proto icmp icmp-type 0-200"), []string{"icmp-type <=200", "more than 64 rules"}},
 		{"a signal", signal("a", 1, attack.VectorICMPFlood, pfxs(host)), []string{"icmp-type"}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := newWorld(t, without(nil, xr(0))...)
+			w := newWorld(t, baseDocsWithout(nil, xrRouter(0))...)
 			d := w.must(policy.Refused, reason.RouterProfile, row.req)
 			expectText(t, d.Verdict.Reason, row.text...)
 		})
 	}
 	// A vector's rule for fragments is optional, and is omitted with a note.
-	w := newWorld(t, without(nil, xr(0))...)
+	w := newWorld(t, baseDocsWithout(nil, xrRouter(0))...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("2001:db8:100::1/128"))).Mitigations[0]
 	if diff := cmp.Diff([]string{"dst 2001:db8:100::1/128 proto udp sport 53 => discard"}, mapSlice(m.Rules)); diff != "" {
 		t.Errorf("rules (-want +got):\n%s", diff)
@@ -148,24 +148,24 @@ func TestRefusedByProfile(t *testing.T) {
 	// A new router must support the active rules that it would receive. It does not restrict rules
 	// for other groups.
 	w = newWorld(t)
-	w.must(policy.Mitigated, reason.Started, order(sampled, host))
-	d := w.must(policy.Refused, reason.RouterProfile, &decide.ApplyRequest{Documents: []inventory.Document{xr(0)}})
+	w.must(policy.Mitigated, reason.Started, startRequest(sampled, host))
+	d := w.must(policy.Refused, reason.RouterProfile, &decide.ApplyRequest{Documents: []inventory.Document{xrRouter(0)}})
 	expectText(t, d.Verdict.Reason, "M1 is active", "router xr-1", "withdraw M1 first")
-	elsewhere := xr(0)
+	elsewhere := xrRouter(0)
 	elsewhere.Group = "core"
 	d = w.must(policy.Refused, reason.RouterProfile, &decide.ApplyRequest{Documents: []inventory.Document{elsewhere}})
 	expectText(t, d.Verdict.Reason, "group core") // M1 is for all groups
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{elsewhere}})
-	edge := order(sampled, host)
+	edge := startRequest(sampled, host)
 	edge.Groups = []string{"edge"}
 	w.must(policy.Mitigated, reason.Started, edge)
 }
 
 // TestRouterTableIsFilledToAtMost80Percent checks that starts, router changes and recomputed
 // mitigations never use more than 80 % of a router's table entries.
-func TestEntries(t *testing.T) {
-	w := finalizedWorld(t, without(nil, xr(20))...) // 16 entries may be used
+func TestRouterTableIsFilledToAtMost80Percent(t *testing.T) {
+	w := finalizedWorld(t, baseDocsWithout(nil, xrRouter(20))...) // 16 entries may be used
 	dear := func(target string) *decide.StartRequest {
 		return withMatch(t, discard(target), "ipv4 proto udp len >=257")
 	}
@@ -190,7 +190,7 @@ func TestEntries(t *testing.T) {
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.9/32"))
 	w.must(policy.Refused, reason.RouterEntries, discard("198.51.100.11/32"))
 	// A smaller table is refused while the active rules exceed it, and accepted afterwards.
-	small := xr(18)
+	small := xrRouter(18)
 	d = w.must(policy.Refused, reason.RouterEntries, &decide.ApplyRequest{Documents: []inventory.Document{small}})
 	expectText(t, d.Verdict.Reason, "would hold 16 table entries and may hold 14", "raise max_entries")
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
@@ -200,7 +200,7 @@ func TestEntries(t *testing.T) {
 	}
 	// A protected block that splits a mitigation does not overfill the table either. Only the
 	// largest destinations are kept.
-	w = newWorld(t, without(nil, xr(5))...) // 4 entries may be used
+	w = newWorld(t, baseDocsWithout(nil, xrRouter(5))...) // 4 entries may be used
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.0/25"))
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "one", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("198.51.100.77/32")},
@@ -212,10 +212,10 @@ func TestEntries(t *testing.T) {
 
 // TestRouterCapacityCountsOnlyItsFamilies checks that IPv6 rules use no capacity on a router that
 // receives only IPv4.
-func TestRoomOfFamilies(t *testing.T) {
-	r := xr(20) // 16 entries and 16 rules may be used
+func TestRouterCapacityCountsOnlyItsFamilies(t *testing.T) {
+	r := xrRouter(20) // 16 entries and 16 rules may be used
 	r.Families, r.MaxPrefix = []flowspec.Family{flowspec.IPv4}, 20
-	w := finalizedWorld(t, without([]string{"transit-1"}, r)...)
+	w := finalizedWorld(t, baseDocsWithout([]string{"transit-1"}, r)...)
 	room := func(want policy.Room) {
 		t.Helper()
 		want.RoutesStop, want.EntriesStop = 16, 16
@@ -246,7 +246,7 @@ func TestRoomOfFamilies(t *testing.T) {
 	d := w.must(policy.Refused, reason.RouterBudget, &decide.ApplyRequest{Documents: []inventory.Document{&both}})
 	expectText(t, d.Verdict.Reason, "router xr-1 (group edge) would have 30 active rules and may have 16")
 	// IPv6 rules do not count toward the detector's share of that router either.
-	w = finalizedWorld(t, noShadowing(without(nil, r))...)
+	w = finalizedWorld(t, noShadowing(baseDocsWithout(nil, r))...)
 	for i := range 5 {
 		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint("six", i), 1, dns, pfxs(fmt.Sprintf("2001:db8:100::%d/128", i))))
 	}
@@ -258,10 +258,10 @@ func TestRoomOfFamilies(t *testing.T) {
 
 // TestRouteLimitIsCappedByVendorValidation checks that a router's route limit is the number of
 // rules that its vendor has validated, even if max_prefix is higher.
-func TestValidatedRules(t *testing.T) {
-	r := xr(0)
+func TestRouteLimitIsCappedByVendorValidation(t *testing.T) {
+	r := xrRouter(0)
 	r.MaxPrefix = 100_000
-	w := newWorld(t, without(nil, r)...)
+	w := newWorld(t, baseDocsWithout(nil, r)...)
 	if got := w.s.Room(r); got.RoutesStop != 3000 || got.EntriesStop == 0 {
 		t.Errorf("Room(xr-1) = %+v, want RoutesStop 3000 and a non-zero EntriesStop", got)
 	}
@@ -275,9 +275,9 @@ func TestValidatedRules(t *testing.T) {
 // BenchmarkDecideProfile measures the decision on a new attack with 21 routers for which rules must
 // be checked against a profile and counted in table entries.
 func BenchmarkDecideProfile(b *testing.B) {
-	docs := without(nil, xr(0))
+	docs := baseDocsWithout(nil, xrRouter(0))
 	for i := range 20 {
-		r := xr(0)
+		r := xrRouter(0)
 		r.Name, r.Address = fmt.Sprint("xr-", i+2), netip.AddrFrom4([4]byte{127, 0, 1, byte(i)})
 		docs = append(docs, r)
 	}
@@ -292,7 +292,7 @@ func BenchmarkDecideProfile(b *testing.B) {
 
 // TestEscalationStepIsCheckedAgainstRouter checks that an escalation step is blocked if a router
 // does not support it, and that the router's table need not hold the old and new rules together.
-func TestStepForRouter(t *testing.T) {
+func TestEscalationStepIsCheckedAgainstRouter(t *testing.T) {
 	for _, row := range []struct {
 		name    string
 		table   int
@@ -305,13 +305,13 @@ func TestStepForRouter(t *testing.T) {
 		{"a step that the router does not know", 0, attack.Action{Kind: attack.Discard, Sample: true}, 0, reason.RouterProfile},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			steps := ladder()
+			steps := ladderPolicy()
 			steps.Ladder = steps.Ladder[:2]
 			steps.Ladder[1].Action = row.second
-			w := newWorld(t, without(nil, steps, xr(row.table), bounds(func(d *inventory.Safeguards) { d.SourceShare = 0 }))...)
-			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+			w := newWorld(t, baseDocsWithout(nil, steps, xrRouter(row.table), safeguardsWith(func(d *inventory.Safeguards) { d.SourceShare = 0 }))...)
+			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 			w.now = w.now.Add(3 * time.Minute)
-			w.decide(w.outlasts(time.Minute, 0.9))
+			w.decide(w.escalateM1(time.Minute, 0.9))
 			if m := w.mitigation(1); m.Step != row.step || m.Blocked.Code != row.blocked {
 				t.Errorf("step %d, blocked %+v, want step %d and %q", m.Step, m.Blocked, row.step, row.blocked)
 			}

@@ -19,8 +19,8 @@ import (
 
 // docsWithServices returns baseDocs with the services declared for uni-a, plus a policy that
 // discards UDP floods, TCP floods and carpet bombing.
-func serving(services ...attack.Service) []inventory.Document {
-	docs := append(stock(), &inventory.Policy{
+func docsWithServices(services ...attack.Service) []inventory.Document {
+	docs := append(baseDocs(), &inventory.Policy{
 		Name: "holding", Priority: 20, Vectors: []attack.Vector{attack.VectorUDPFlood, attack.VectorCarpetBombing, attack.VectorTCPFlood},
 		Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"},
 	})
@@ -33,8 +33,8 @@ func serving(services ...attack.Service) []inventory.Document {
 }
 
 // applyServices returns an apply that sets the services of uni-a.
-func keeping(services ...attack.Service) *decide.ApplyRequest {
-	for _, d := range serving(services...) {
+func applyServices(services ...attack.Service) *decide.ApplyRequest {
+	for _, d := range docsWithServices(services...) {
 		if c, ok := d.(*inventory.Customer); ok && c.ID == "uni-a" {
 			return &decide.ApplyRequest{Documents: []inventory.Document{c}}
 		}
@@ -55,7 +55,7 @@ func service(protocol uint8, at string, ports ...uint64) attack.Service {
 
 // TestRulesExemptCustomerServices checks the rules and notes of discards and blackholes whose
 // targets include a customer's declared services.
-func TestServices(t *testing.T) {
+func TestRulesExemptCustomerServices(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		services []attack.Service
@@ -116,7 +116,7 @@ func TestServices(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t, append(serving(c.services...), blackholer("bh", "192.0.2.77", 100, flowspec.IPv4))...)
+			w := newWorld(t, append(docsWithServices(c.services...), rtbhRouter("bh", "192.0.2.77", 100, flowspec.IPv4))...)
 			d := w.decide(c.req)
 			if d.Verdict.Kind != policy.Mitigated {
 				t.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
@@ -125,7 +125,7 @@ func TestServices(t *testing.T) {
 			got := mapSlice(m.Rules)
 			slices.Sort(got)
 			slices.Sort(c.rules)
-			same(t, "rules", c.rules, got)
+			expectEqual(t, "rules", c.rules, got)
 			for _, n := range c.notes {
 				if !strings.Contains(strings.Join(m.Notes, "\n"), n) {
 					t.Errorf("notes = %q, want substring %q", m.Notes, n)
@@ -138,50 +138,50 @@ func TestServices(t *testing.T) {
 // TestServiceMayBeRateLimitedButNotDiscarded checks that rate limits apply to a declared service,
 // and that a policy does not escalate to a discard that would lift the limit from it. A discard
 // omits the service's port, and its verdict reports that.
-func TestServiceIsLimited(t *testing.T) {
+func TestServiceMayBeRateLimitedButNotDiscarded(t *testing.T) {
 	const host = "198.51.100.53/32"
 	web := service(6, "", 443)
-	docs := append(serving(web), &inventory.Policy{
+	docs := append(docsWithServices(web), &inventory.Policy{
 		Name: "climbing", Priority: 30, Vectors: []attack.Vector{attack.VectorTCPFlood}, Groups: []string{"edge"},
 		Ladder: []inventory.Step{{Action: rate(1e6)}, {Action: attack.Action{Kind: attack.Discard}, After: time.Minute}},
 	})
 	w := newWorld(t, docs...)
 	order := limit(1e6, host)
 	order.Match = match(t, "ipv4 proto tcp dport 443")
-	same(t, "a limit by hand", []string{"dst 198.51.100.53/32 proto tcp dport 443 => rate 8Mbps"}, mapSlice(w.must(policy.Mitigated, reason.Started, order).Mitigations[0].Rules))
+	expectEqual(t, "a limit by hand", []string{"dst 198.51.100.53/32 proto tcp dport 443 => rate 8Mbps"}, mapSlice(w.must(policy.Mitigated, reason.Started, order).Mitigations[0].Rules))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 
 	flood := signal("a", 1, attack.VectorTCPFlood, pfxs(host))
-	same(t, "a limit of a policy", []string{"dst 198.51.100.53/32 proto tcp => rate 8Mbps"}, mapSlice(w.must(policy.Mitigated, reason.Mitigated, flood).Mitigations[0].Rules))
+	expectEqual(t, "a limit of a policy", []string{"dst 198.51.100.53/32 proto tcp => rate 8Mbps"}, mapSlice(w.must(policy.Mitigated, reason.Mitigated, flood).Mitigations[0].Rules))
 	w.now = w.now.Add(2 * time.Minute)
 	w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 2, At: w.now}}})
 	if m := w.mitigation(2); m.Step != 0 || m.Blocked.Code != reason.ServiceLimited {
 		t.Errorf("M2 is at step %d, blocked by %q (%s), want step 0 and ServiceLimited", m.Step, m.Blocked.Code, m.Blocked.Text)
 	}
 
-	w = newWorld(t, serving(web)...)
+	w = newWorld(t, docsWithServices(web)...)
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorTCPFlood, pfxs(host), func(s *attack.Signal) {
 		s.DestinationPorts = []flowspec.Range{flowspec.One(80), flowspec.One(443)}
 	}))
-	same(t, "a discard", []string{"dst 198.51.100.53/32 proto tcp dport 80 => discard"}, mapSlice(d.Mitigations[0].Rules))
+	expectEqual(t, "a discard", []string{"dst 198.51.100.53/32 proto tcp dport 80 => discard"}, mapSlice(d.Mitigations[0].Rules))
 	expectText(t, d.Verdict.Reason, "tcp/443 is attacked and not in the rules, since customer uni-a keeps it")
 }
 
 // TestAddingServiceNarrowsActiveMitigations checks that the apply that adds a service narrows
 // active discards, and ends those that match only the service. Removing the service widens nothing.
-func TestServiceAdded(t *testing.T) {
-	w := newWorld(t, serving()...)
+func TestAddingServiceNarrowsActiveMitigations(t *testing.T) {
+	w := newWorld(t, docsWithServices()...)
 	flood := signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.53/32"))
 	w.must(policy.Mitigated, reason.Mitigated, flood)
 	only := signal("b", 1, attack.VectorUDPFlood, pfxs("198.51.100.54/32"), func(s *attack.Signal) { s.DestinationPorts = []flowspec.Range{flowspec.One(53)} })
 	w.must(policy.Mitigated, reason.Mitigated, only)
 
 	dns := service(17, "", 53)
-	d := w.must(policy.Mitigated, reason.Applied, keeping(dns))
-	same(t, "narrowed", []policy.MitigationID{1}, d.Plan.Narrowed)
-	same(t, "ended", []policy.MitigationID{2}, d.Plan.Ended)
+	d := w.must(policy.Mitigated, reason.Applied, applyServices(dns))
+	expectEqual(t, "narrowed", []policy.MitigationID{1}, d.Plan.Narrowed)
+	expectEqual(t, "ended", []policy.MitigationID{2}, d.Plan.Ended)
 	m := w.mitigation(1)
-	same(t, "rules", []string{
+	expectEqual(t, "rules", []string{
 		"dst 198.51.100.53/32 proto udp dport <=52|>=54 => discard", "dst 198.51.100.53/32 proto udp frag any:is-fragment => discard",
 	}, mapSlice(m.Rules))
 	expectText(t, reason.Reason{Text: m.History[len(m.History)-1].Text}, "customer uni-a keeps udp/53")
@@ -193,12 +193,12 @@ func TestServiceAdded(t *testing.T) {
 
 	// After the service is removed, the running attack keeps its narrow rules, and a new attack
 	// gets the full rule.
-	w.must(policy.Mitigated, reason.Applied, keeping())
-	same(t, "rules after the removal", mapSlice(m.Rules), mapSlice(w.mitigation(1).Rules))
+	w.must(policy.Mitigated, reason.Applied, applyServices())
+	expectEqual(t, "rules after the removal", mapSlice(m.Rules), mapSlice(w.mitigation(1).Rules))
 	flood.Signal.Seq = 2
 	w.must(policy.Merged, reason.Repetition, flood)
 	d = w.must(policy.Mitigated, reason.Mitigated, signal("d", 1, attack.VectorUDPFlood, pfxs("198.51.100.53/32")))
-	same(t, "rules of a new attack", []string{"dst 198.51.100.53/32 proto udp => discard"}, mapSlice(d.Mitigations[0].Rules))
+	expectEqual(t, "rules of a new attack", []string{"dst 198.51.100.53/32 proto udp => discard"}, mapSlice(d.Mitigations[0].Rules))
 }
 
 // TestServiceViolations checks that Customer.Validate rejects services with foreign prefixes or
@@ -214,7 +214,7 @@ func TestServiceViolations(t *testing.T) {
 		{"ends before it begins", "services[0].ports[0]", "9-8 is not a range", attack.Service{Protocol: 17, Ports: []flowspec.Range{{Lo: 9, Hi: 8}}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			cust := keeping(c.v).Documents[0]
+			cust := applyServices(c.v).Documents[0]
 			vs := cust.Validate()
 			if len(vs) != 1 || vs[0].Field != c.field || !strings.Contains(vs[0].Problem, c.problem) {
 				t.Errorf("violations %+v, want one of %s: %s", vs, c.field, c.problem)
@@ -232,10 +232,10 @@ func TestPropertyServices(t *testing.T) {
 	taken, spared := 0, 0
 	for range 400 {
 		services := randomServices(r)
-		plain, w := newWorld(t, serving()...), newWorld(t, serving(services...)...)
+		plain, w := newWorld(t, docsWithServices()...), newWorld(t, docsWithServices(services...)...)
 		var reqs []decide.Request
 		for range 1 + r.IntN(3) {
-			reqs = append(reqs, randomHold(r))
+			reqs = append(reqs, randomFilterRequest(r))
 		}
 		for _, req := range reqs {
 			a, b := plain.decide(req), w.decide(req)
@@ -245,18 +245,18 @@ func TestPropertyServices(t *testing.T) {
 			before, now := a.Mitigations[0], b.Mitigations[0]
 			for range 150 {
 				p := randomPacketTo(r, before.Targets)
-				was, is := takes(before.Rules, &p), takes(now.Rules, &p)
-				allowed, unknown := serves(services, &p)
+				was, is := anyRuleMatches(before.Rules, &p), anyRuleMatches(now.Rules, &p)
+				allowed, unknown := isServicePacket(services, &p)
 				allowed = allowed && now.Action.Holds() == attack.HoldAll
 				switch {
 				case allowed && is:
 					t.Fatalf("rules %v match %+v, want it exempt as a packet of the services %v", mapSlice(now.Rules), p, services)
 				case is && !was:
 					t.Fatalf("rules %v match %+v, want no match, as with the rules without services %v", mapSlice(now.Rules), p, mapSlice(before.Rules))
-				case was && !allowed && !unknown && !is && !noted(now, "whole destinations"):
+				case was && !allowed && !unknown && !is && !hasNote(now, "whole destinations"):
 					t.Fatalf("rules %v do not match %+v, which is outside the services %v, want a match as with %v", mapSlice(now.Rules), p, services, mapSlice(before.Rules))
 				}
-				taken, spared = taken+one(is), spared+one(was && allowed)
+				taken, spared = taken+boolToInt(is), spared+boolToInt(was && allowed)
 			}
 		}
 		// When the services change, active mitigations may only narrow, and must exempt the new
@@ -265,18 +265,18 @@ func TestPropertyServices(t *testing.T) {
 			var old []*policy.Mitigation
 			old = slices.AppendSeq(old, w.s.Active())
 			services = randomServices(r)
-			if d := w.decide(keeping(services...)); d.Verdict.Kind == policy.Refused {
+			if d := w.decide(applyServices(services...)); d.Verdict.Kind == policy.Refused {
 				t.Fatalf("applying services %v: verdict = %+v, want no refusal", services, d.Verdict)
 			}
 			for _, before := range old {
 				now := w.mitigation(before.ID)
 				for range 60 {
 					p := randomPacketTo(r, before.Targets)
-					is := now.Phase == policy.Active && takes(now.Rules, &p)
-					if allowed, _ := serves(services, &p); allowed && is && now.Action.Holds() == attack.HoldAll {
+					is := now.Phase == policy.Active && anyRuleMatches(now.Rules, &p)
+					if allowed, _ := isServicePacket(services, &p); allowed && is && now.Action.Holds() == attack.HoldAll {
 						t.Fatalf("after the services changed: rules %v match %+v, want it exempt as a packet of %v", mapSlice(now.Rules), p, services)
 					}
-					if is && !takes(before.Rules, &p) {
+					if is && !anyRuleMatches(before.Rules, &p) {
 						t.Fatalf("after the services changed: rules %v match %+v, want no match, as with the earlier rules %v", mapSlice(now.Rules), p, mapSlice(before.Rules))
 					}
 				}
@@ -288,24 +288,24 @@ func TestPropertyServices(t *testing.T) {
 	}
 }
 
-func one(b bool) int {
+func boolToInt(b bool) int {
 	if b {
 		return 1
 	}
 	return 0
 }
 
-func noted(m *policy.Mitigation, part string) bool {
+func hasNote(m *policy.Mitigation, part string) bool {
 	return slices.ContainsFunc(m.Notes, func(n string) bool { return strings.Contains(n, part) })
 }
 
-func takes(rules []flowspec.Rule, p *flowspec.Packet) bool {
+func anyRuleMatches(rules []flowspec.Rule, p *flowspec.Packet) bool {
 	return slices.ContainsFunc(rules, func(r flowspec.Rule) bool { return r.Match.Matches(p) })
 }
 
 // isServicePacket reports whether p belongs to one of the services. unknown is true if that cannot
 // be determined because p is truncated before its ports.
-func serves(services []attack.Service, p *flowspec.Packet) (yes, unknown bool) {
+func isServicePacket(services []attack.Service, p *flowspec.Packet) (yes, unknown bool) {
 	for _, v := range services {
 		at := len(v.Prefixes) == 0 || slices.ContainsFunc(v.Prefixes, func(q netip.Prefix) bool { return q.Contains(p.Dst) })
 		if !at || p.Protocol != v.Protocol {
@@ -344,7 +344,7 @@ func randomServices(r *rand.Rand) []attack.Service {
 
 // randomFilterRequest returns a signal or a manual discard or rate limit for a random prefix in
 // 198.51.100.0/27.
-func randomHold(r *rand.Rand) decide.Request {
+func randomFilterRequest(r *rand.Rand) decide.Request {
 	target := []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 51, 100, byte(r.IntN(32))}), 27+r.IntN(6)).Masked()}
 	if r.IntN(3) == 0 {
 		req := &decide.StartRequest{Targets: target, Action: attack.Action{Kind: attack.Discard}}
@@ -378,7 +378,7 @@ func randomPacketTo(r *rand.Rand, targets []netip.Prefix) flowspec.Packet {
 }
 
 func serviceCases() []reasonCase {
-	docs := serving(service(17, "198.51.100.53/32", 53), service(6, "", 443))
+	docs := docsWithServices(service(17, "198.51.100.53/32", 53), service(6, "", 443))
 	named := func(s *attack.Signal) { s.DestinationPorts = []flowspec.Range{flowspec.One(53)} }
 	return []reasonCase{
 		{
@@ -386,7 +386,7 @@ func serviceCases() []reasonCase {
 			code: reason.AllAllowed, text: []string{"198.51.100.53", "uni-a", "udp/53"},
 		},
 		{
-			name: "a blackhole of a server", docs: append(docs, blackholer("bh", "192.0.2.77", 100, flowspec.IPv4)), req: blackhole("198.51.100.9/32"), kind: policy.Refused,
+			name: "a blackhole of a server", docs: append(docs, rtbhRouter("bh", "192.0.2.77", 100, flowspec.IPv4)), req: blackhole("198.51.100.9/32"), kind: policy.Refused,
 			code: reason.AllAllowed, text: []string{"a blackhole takes every packet", "tcp/443"},
 		},
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 // upstreamRouter returns an edge router that forwards blackhole routes to upstream providers.
-func passer(name, address string) *inventory.Router {
+func upstreamRouter(name, address string) *inventory.Router {
 	return &inventory.Router{
 		Name: name, Group: name, Address: netip.MustParseAddr(address), ASN: 64500, Carries: wanted.Upstream, DiscardIPv4: netip.MustParseAddr("192.0.2.1"), MaxPrefix: 100,
 	}
@@ -43,18 +43,18 @@ func provider(name string, number int, routers ...string) *inventory.Upstream {
 // providerDocs returns two edge routers and three upstreams. Both routers reach transit-a, and up-2
 // also reaches transit-b and the exchange ix. It adds the customer "one", which has a single usable
 // address.
-func providers() []inventory.Document {
+func providerDocs() []inventory.Document {
 	ix := provider("ix", 64513, "up-2")
 	ix.Effect = inventory.EffectPartial
 	return []inventory.Document{
-		passer("up-1", "127.0.0.31"), passer("up-2", "127.0.0.32"), provider("transit-a", 64511, "up-1", "up-2"), provider("transit-b", 64512, "up-2"), ix,
+		upstreamRouter("up-1", "127.0.0.31"), upstreamRouter("up-2", "127.0.0.32"), provider("transit-a", 64511, "up-1", "up-2"), provider("transit-b", 64512, "up-2"), ix,
 		&inventory.Customer{ID: "one", Name: "One address", Official: pfxs("100.64.0.8/31"), Links: []inventory.Link{{Prefix: pfx("100.64.0.9/32"), State: inventory.LinkInUse}}},
 	}
 }
 
 // uncheckedWorld returns a finalizedWorld in which docs are stored directly, without the validation
 // of an apply.
-func askable(t testing.TB, docs ...inventory.Document) *world {
+func uncheckedWorld(t testing.TB, docs ...inventory.Document) *world {
 	t.Helper()
 	w := finalizedWorld(t)
 	w.index++
@@ -70,13 +70,13 @@ func askable(t testing.TB, docs ...inventory.Document) *world {
 }
 
 // upstreamRequest returns a manual request that the comma-separated upstreams blackhole the target.
-func ask(upstreams, target string) *decide.StartRequest {
+func upstreamRequest(upstreams, target string) *decide.StartRequest {
 	return &decide.StartRequest{Targets: pfxs(target), Action: attack.AskUpstream(strings.Split(upstreams, ",")...)}
 }
 
 // upstreamRoutes formats the upstream blackhole routes of s, with their routers and upstreams, in
 // address order.
-func asked(s *policy.State) string {
+func upstreamRoutes(s *policy.State) string {
 	var out []string
 	for _, r := range s.Wanted(policy.WantedInput{}).Set.Routes {
 		if p, _ := r.Rule.Match.Destination(); r.Kind == wanted.Upstream {
@@ -93,24 +93,24 @@ func notesOf(m *policy.Mitigation) reason.Reason {
 // TestManualUpstreamBlackholeRoutes checks the routes, edge routers and notes of manual upstream
 // blackholes. When two mitigations share an address, withdrawing one must leave the other's
 // upstreams in place.
-func TestUpstreamByHand(t *testing.T) {
-	w := askable(t, providers()...)
-	m := w.must(policy.Mitigated, reason.Started, ask("transit-a", "203.0.112.8/31")).Mitigations[0]
-	same(t, "edges", []string{"up-1", "up-2"}, m.Edges)
-	same(t, "routes", "203.0.112.8 at up-1,up-2: transit-a; 203.0.112.9 at up-1,up-2: transit-a", asked(w.s))
+func TestManualUpstreamBlackholeRoutes(t *testing.T) {
+	w := uncheckedWorld(t, providerDocs()...)
+	m := w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a", "203.0.112.8/31")).Mitigations[0]
+	expectEqual(t, "edges", []string{"up-1", "up-2"}, m.Edges)
+	expectEqual(t, "routes", "203.0.112.8 at up-1,up-2: transit-a; 203.0.112.9 at up-1,up-2: transit-a", upstreamRoutes(w.s))
 	expectText(t, notesOf(m), "transit-a discards everything to these addresses, and so do our edge routers that pass it on, from every side",
 		"up to 3 other customers keep the transit circuit to transit-a", "when this ends all of it arrives again")
 
-	m = w.must(policy.Mitigated, reason.Started, ask("ix,transit-b", "203.0.112.9/32")).Mitigations[0]
-	same(t, "edges", []string{"up-2"}, m.Edges)
-	same(t, "joined routes", "203.0.112.8 at up-1,up-2: transit-a; 203.0.112.9 at up-1: transit-a; 203.0.112.9 at up-2: ix,transit-a,transit-b", asked(w.s))
+	m = w.must(policy.Mitigated, reason.Started, upstreamRequest("ix,transit-b", "203.0.112.9/32")).Mitigations[0]
+	expectEqual(t, "edges", []string{"up-2"}, m.Edges)
+	expectEqual(t, "joined routes", "203.0.112.8 at up-1,up-2: transit-a; 203.0.112.9 at up-1: transit-a; 203.0.112.9 at up-2: ix,transit-a,transit-b", upstreamRoutes(w.s))
 	expectText(t, notesOf(m), "ix discards only a part", "M1 (upstream transit-a) blackholes 203.0.112.9 as well: it comes back when both are over")
-	w.must(policy.Merged, reason.AlreadyActive, ask("ix,transit-b", "203.0.112.9/32"))
+	w.must(policy.Merged, reason.AlreadyActive, upstreamRequest("ix,transit-b", "203.0.112.9/32"))
 
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
-	same(t, "routes that stay", "203.0.112.9 at up-2: ix,transit-b", asked(w.s))
+	expectEqual(t, "routes that stay", "203.0.112.9 at up-2: ix,transit-b", upstreamRoutes(w.s))
 
-	m = w.must(policy.Mitigated, reason.Started, ask("transit-a/ntp", "203.0.112.7/32")).Mitigations[0]
+	m = w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a/ntp", "203.0.112.7/32")).Mitigations[0]
 	expectText(t, notesOf(m), `transit-a/ntp discards "`, "our edge routers pass that on, and discard nothing")
 	if m.TakesAll() || strings.Contains(notesOf(m).Text, "discards everything") {
 		t.Errorf("blackhole for one class: TakesAll() = %t, notes = %q, want false and no \"discards everything\"", m.TakesAll(), m.Notes)
@@ -119,7 +119,7 @@ func TestUpstreamByHand(t *testing.T) {
 
 // TestUpstreamNotesDoNotOverstateDiscards checks that the notes do not claim a full discard by an
 // exchange that discards only a part, or by a provider that drops RPKI-invalid routes.
-func TestNotesOfUpstreams(t *testing.T) {
+func TestUpstreamNotesDoNotOverstateDiscards(t *testing.T) {
 	const edges = "our edge routers that pass it on discard everything to these addresses, from every side"
 	for _, row := range []struct {
 		name, asks string
@@ -136,9 +136,9 @@ func TestNotesOfUpstreams(t *testing.T) {
 		},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			docs := providers()
+			docs := providerDocs()
 			transitA(docs).RPKI = row.rpki
-			m := askable(t, docs...).must(policy.Mitigated, reason.Started, ask(row.asks, "203.0.112.9/32")).Mitigations[0]
+			m := uncheckedWorld(t, docs...).must(policy.Mitigated, reason.Started, upstreamRequest(row.asks, "203.0.112.9/32")).Mitigations[0]
 			if expectText(t, notesOf(m), row.want...); strings.Contains(notesOf(m).Text, row.not) {
 				t.Errorf("notes = %q, want no %q", m.Notes, row.not)
 			}
@@ -148,7 +148,7 @@ func TestNotesOfUpstreams(t *testing.T) {
 
 // TestInvalidUpstreamRequestsAreRefused checks the reason code and text for manual upstream
 // blackholes that the upstream, its routers or the safeguards do not permit.
-func TestUpstreamRefused(t *testing.T) {
+func TestInvalidUpstreamRequestsAreRefused(t *testing.T) {
 	v6 := func(r *decide.StartRequest) { r.Targets = pfxs("2001:db8:100::7/128") }
 	for _, row := range []struct {
 		name   string
@@ -159,36 +159,36 @@ func TestUpstreamRefused(t *testing.T) {
 		code   reason.Code
 		text   []string
 	}{
-		{name: "no such upstream", order: ask("transit-x", "203.0.112.7/32"), code: reason.UnknownUpstream, text: []string{`"transit-x"`}},
-		{name: "no such class", order: ask("transit-a/dns", "203.0.112.7/32"), code: reason.UnknownUpstream, text: []string{`"dns"`, "transit-a"}},
-		{name: "no router of the family", order: ask("transit-a", "203.0.112.7/32"), also: v6, code: reason.NoRouter, text: []string{"IPv6", "up-1, up-2", "carries: upstream"}},
+		{name: "no such upstream", order: upstreamRequest("transit-x", "203.0.112.7/32"), code: reason.UnknownUpstream, text: []string{`"transit-x"`}},
+		{name: "no such class", order: upstreamRequest("transit-a/dns", "203.0.112.7/32"), code: reason.UnknownUpstream, text: []string{`"dns"`, "transit-a"}},
+		{name: "no router of the family", order: upstreamRequest("transit-a", "203.0.112.7/32"), also: v6, code: reason.NoRouter, text: []string{"IPv6", "up-1, up-2", "carries: upstream"}},
 		{
-			name: "no single addresses", change: func(docs []inventory.Document) { transitA(docs).LongestIPv6 = 64 }, order: ask("transit-a", "203.0.112.7/32"), also: v6,
+			name: "no single addresses", change: func(docs []inventory.Document) { transitA(docs).LongestIPv6 = 64 }, order: upstreamRequest("transit-a", "203.0.112.7/32"), also: v6,
 			code: reason.UpstreamUnfit, text: []string{"single IPv6 address", "ask another upstream"},
 		},
-		{name: "too many addresses", order: ask("transit-a", "203.0.112.0/24"), code: reason.RTBHTooWide, text: []string{"256 blackhole routes of /32"}},
+		{name: "too many addresses", order: upstreamRequest("transit-a", "203.0.112.0/24"), code: reason.RTBHTooWide, text: []string{"256 blackhole routes of /32"}},
 		{
 			name: "too many addresses whatever the safeguards allow", change: func(docs []inventory.Document) {}, first: &decide.ApplyRequest{Documents: []inventory.Document{wideBlackholes()}},
-			order: ask("transit-a", "203.0.112.0/24"), code: reason.RTBHTooWide, text: []string{"256 blackhole routes of /32"},
+			order: upstreamRequest("transit-a", "203.0.112.0/24"), code: reason.RTBHTooWide, text: []string{"256 blackhole routes of /32"},
 		},
 		{
-			name: "more than the provider takes", change: func(docs []inventory.Document) { transitA(docs).MaxRoutes = 2 }, first: ask("transit-a/ntp,transit-b", "203.0.112.8/31"),
-			order: ask("transit-a", "203.0.112.7/32"), code: reason.UpstreamRoutes, text: []string{"upstream transit-a has 2 routes of at most 2", "max_routes"},
+			name: "more than the provider takes", change: func(docs []inventory.Document) { transitA(docs).MaxRoutes = 2 }, first: upstreamRequest("transit-a/ntp,transit-b", "203.0.112.8/31"),
+			order: upstreamRequest("transit-a", "203.0.112.7/32"), code: reason.UpstreamRoutes, text: []string{"upstream transit-a has 2 routes of at most 2", "max_routes"},
 		},
-		{name: "protected", order: ask("transit-a", "203.0.113.5/32"), code: reason.TargetProtected},
-		{name: "groups", order: ask("transit-a", "203.0.112.7/32"), also: func(r *decide.StartRequest) { r.Groups = []string{"edge"} }, code: reason.Malformed, text: []string{"groups"}},
-		{name: "a match", order: ask("transit-a/ntp", "203.0.112.7/32"), also: func(r *decide.StartRequest) { r.Match = udp(t, 123) }, code: reason.Malformed, text: []string{"packets of its class"}},
+		{name: "protected", order: upstreamRequest("transit-a", "203.0.113.5/32"), code: reason.TargetProtected},
+		{name: "groups", order: upstreamRequest("transit-a", "203.0.112.7/32"), also: func(r *decide.StartRequest) { r.Groups = []string{"edge"} }, code: reason.Malformed, text: []string{"groups"}},
+		{name: "a match", order: upstreamRequest("transit-a/ntp", "203.0.112.7/32"), also: func(r *decide.StartRequest) { r.Match = udp(t, 123) }, code: reason.Malformed, text: []string{"packets of its class"}},
 		{
-			name: "a class that does not cover the vector", order: ask("transit-a/ntp", "203.0.112.7/32"), also: func(r *decide.StartRequest) { r.Vector = attack.VectorDNSAmplification },
+			name: "a class that does not cover the vector", order: upstreamRequest("transit-a/ntp", "203.0.112.7/32"), also: func(r *decide.StartRequest) { r.Vector = attack.VectorDNSAmplification },
 			code: reason.UpstreamUnfit, text: []string{"transit-a/ntp discards", "123", "53", "ask transit-a"},
 		},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			docs := providers()
+			docs := providerDocs()
 			if row.change != nil {
 				row.change(docs)
 			}
-			w := askable(t, docs...)
+			w := uncheckedWorld(t, docs...)
 			if row.first != nil {
 				if d := w.decide(row.first); d.Verdict.Kind != policy.Mitigated {
 					t.Fatalf("first request: verdict = %+v, want Mitigated", d.Verdict)
@@ -216,14 +216,14 @@ func wideBlackholes() *inventory.Safeguards {
 // TestUpstreamClassCoveringVectorIsAccepted checks that an upstream's traffic class may be
 // requested for a vector that it covers. If the class matches on ports, a note must warn that
 // fragments pass.
-func TestUpstreamClassCovers(t *testing.T) {
+func TestUpstreamClassCoveringVectorIsAccepted(t *testing.T) {
 	for _, row := range []struct {
 		class string
 		leaks bool
 	}{{"transit-a/ntp", true}, {"transit-a/udp", false}} {
 		t.Run(row.class, func(t *testing.T) {
-			w := askable(t, providers()...)
-			order := ask(row.class, "203.0.112.7/32")
+			w := uncheckedWorld(t, providerDocs()...)
+			order := upstreamRequest(row.class, "203.0.112.7/32")
 			order.Vector = attack.VectorNTPAmplification
 			m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]
 			if leaks := strings.Contains(notesOf(m).Text, "carry no ports"); leaks != row.leaks {
@@ -238,59 +238,59 @@ func TestUpstreamClassCovers(t *testing.T) {
 
 // TestUpstreamBlackholeRespectsServices checks that a full upstream blackhole is refused for an
 // address with a TCP service, but one for the UDP class is accepted.
-func TestUpstreamServices(t *testing.T) {
-	docs := providers()
+func TestUpstreamBlackholeRespectsServices(t *testing.T) {
+	docs := providerDocs()
 	docs = append(docs, &inventory.Customer{
 		ID: "dns", Name: "Resolvers", Official: pfxs("100.64.1.0/24"), Services: []attack.Service{{Protocol: 6, Ports: []flowspec.Range{flowspec.One(443)}}},
 	})
-	w := askable(t, docs...)
-	w.must(policy.Refused, reason.AllAllowed, ask("transit-a", "100.64.1.7/32"))
-	w.must(policy.Mitigated, reason.Started, ask("transit-a/udp", "100.64.1.7/32"))
+	w := uncheckedWorld(t, docs...)
+	w.must(policy.Refused, reason.AllAllowed, upstreamRequest("transit-a", "100.64.1.7/32"))
+	w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a/udp", "100.64.1.7/32"))
 }
 
 // TestBlackholingLastAddressNeedsApproval checks that a policy never blackholes a customer's last
 // usable address at an upstream, and that a manual request for it needs approval.
-func TestLastAddress(t *testing.T) {
+func TestBlackholingLastAddressNeedsApproval(t *testing.T) {
 	byPolicy := &inventory.Policy{
 		Name: "asks", Priority: 99, Vectors: []attack.Vector{attack.VectorSYNFlood}, Mode: inventory.ModeApprove, Action: attack.AskUpstream("transit-a"),
 	}
-	docs := append(providers(), byPolicy, &inventory.Customer{ID: "two", Name: "Two addresses", Official: pfxs("100.64.0.16/31")})
-	w := askable(t, docs...)
+	docs := append(providerDocs(), byPolicy, &inventory.Customer{ID: "two", Name: "Two addresses", Official: pfxs("100.64.0.16/31")})
+	w := uncheckedWorld(t, docs...)
 	expectText(t, w.must(policy.Refused, reason.LastAddress, signal("a", 1, attack.VectorSYNFlood, pfxs("100.64.0.8/32"))).Verdict.Reason,
 		"100.64.0.8 is the last IPv4 address that customer one has", "start it manually")
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("b", 1, attack.VectorSYNFlood, pfxs("100.64.0.16/32")))
 
-	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, ask("transit-a", "100.64.0.8/32"))
+	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, upstreamRequest("transit-a", "100.64.0.8/32"))
 	expectText(t, d.Verdict.Reason, "the last IPv4 address that customer one has")
 	w.by = "approver/bob"
 	w.must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: d.Verdict.Mitigation})
-	same(t, "edges", []string{"up-1", "up-2"}, w.mitigation(d.Verdict.Mitigation).Edges)
+	expectEqual(t, "edges", []string{"up-1", "up-2"}, w.mitigation(d.Verdict.Mitigation).Edges)
 
 	w.by = "operator/alice"
-	w.must(policy.Mitigated, reason.Started, ask("transit-a", "100.64.0.16/32"))
-	w.must(policy.Mitigated, reason.Started, ask("transit-a/ntp", "100.64.0.17/32"))
-	expectText(t, w.must(policy.AwaitsApproval, reason.AwaitsApproval, ask("transit-b", "100.64.0.17/32")).Verdict.Reason, "100.64.0.17 is the last IPv4 address")
+	w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a", "100.64.0.16/32"))
+	w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a/ntp", "100.64.0.17/32"))
+	expectText(t, w.must(policy.AwaitsApproval, reason.AwaitsApproval, upstreamRequest("transit-b", "100.64.0.17/32")).Verdict.Reason, "100.64.0.17 is the last IPv4 address")
 }
 
 // TestChangeBetweenFlowSpecAndUpstream checks that a FlowSpec mitigation can be changed into an
 // upstream blackhole and back, and that the blackhole can be extended. A class that does not cover
 // the old match is refused.
-func TestUpstreamChange(t *testing.T) {
-	w := askable(t, providers()...)
+func TestChangeBetweenFlowSpecAndUpstream(t *testing.T) {
+	w := uncheckedWorld(t, providerDocs()...)
 	order := discard("203.0.112.7/32")
 	order.Groups, order.Match = []string{"edge"}, udp(t, 123)
 	w.must(policy.Mitigated, reason.Started, order)
 	expectText(t, w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.AskUpstream("transit-a/ntp")}).Verdict.Reason, "takes the place of M1")
-	same(t, "routes", "203.0.112.7 at up-1,up-2: transit-a/ntp", asked(w.s))
+	expectEqual(t, "routes", "203.0.112.7 at up-1,up-2: transit-a/ntp", upstreamRoutes(w.s))
 	w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 2, Action: attack.AskUpstream("transit-b")})
-	same(t, "routes", "203.0.112.7 at up-2: transit-b", asked(w.s))
+	expectEqual(t, "routes", "203.0.112.7 at up-2: transit-b", upstreamRoutes(w.s))
 	notes := len(w.mitigation(3).Notes)
 	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 3, Lifetime: 2 * time.Hour})
 	if m := w.mitigation(3); len(m.Notes) != notes+1 {
 		t.Errorf("after the extension: notes = %q, want %d notes", m.Notes, notes+1)
 	}
 	w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 3, Action: attack.Action{Kind: attack.Discard}, Match: &flowspec.Match{}})
-	same(t, "routes", "", asked(w.s))
+	expectEqual(t, "routes", "", upstreamRoutes(w.s))
 	if m := w.mitigation(4); m.Edges != nil {
 		t.Errorf("after changing to a discard: Edges = %v, want nil", m.Edges)
 	}

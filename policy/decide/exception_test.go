@@ -16,14 +16,14 @@ import (
 
 // surveyMatch matches DNS responses. In these tests they are the legitimate results of a DNS
 // survey.
-const survey = "ipv4 proto udp sport 53"
+const surveyMatch = "ipv4 proto udp sport 53"
 
 // exceptionWorld returns a world with a one-day exception for surveyMatch at 198.51.100.7, created
 // by withdrawing M1 as legitimate traffic.
 func exceptionWorld(t *testing.T) *world {
 	t.Helper()
 	w := signatureWorld(t, nil)
-	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", survey))
+	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
 	w.must(policy.Refused, reason.Malformed, &decide.WithdrawRequest{ID: 1, LegitimateFor: 365 * 24 * time.Hour})
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: 24 * time.Hour})
 	return w
@@ -31,80 +31,80 @@ func exceptionWorld(t *testing.T) *world {
 
 // TestExceptionAppliesToLaterAttacks checks that later signals do not filter the excepted traffic,
 // while other floods and neighbouring addresses are still mitigated.
-func TestExceptionHoldsForOtherAttacks(t *testing.T) {
+func TestExceptionAppliesToLaterAttacks(t *testing.T) {
 	w := exceptionWorld(t)
-	w.must(policy.Observed, reason.Excepted, w.signed("b", survey))
-	w.must(policy.Observed, reason.Excepted, w.signed("without-signatures"))
-	w.must(policy.Mitigated, reason.Mitigated, w.signed("c", survey, "ipv4 proto udp len 900"))
-	same(t, "the survey", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
-	same(t, "another flood", true, w.firstRule("dst 198.51.100.7/32 proto udp sport 9 len 900") != nil)
+	w.must(policy.Observed, reason.Excepted, w.signatureSignal("b", surveyMatch))
+	w.must(policy.Observed, reason.Excepted, w.signatureSignal("without-signatures"))
+	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("c", surveyMatch, "ipv4 proto udp len 900"))
+	expectEqual(t, "the survey", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
+	expectEqual(t, "another flood", true, w.firstRule("dst 198.51.100.7/32 proto udp sport 9 len 900") != nil)
 
-	carpet := w.signed("d", survey)
+	carpet := w.signatureSignal("d", surveyMatch)
 	carpet.Signal.Targets = pfxs("198.51.100.0/24")
 	carpet.Signal.Vector = attack.VectorDNSAmplification
 	w.must(policy.Mitigated, reason.Mitigated, carpet)
-	same(t, "the survey under a carpet", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
-	same(t, "its neighbour", true, w.firstRule("dst 198.51.100.6/32 proto udp sport 53") != nil)
+	expectEqual(t, "the survey under a carpet", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
+	expectEqual(t, "its neighbour", true, w.firstRule("dst 198.51.100.6/32 proto udp sport 53") != nil)
 }
 
-func TestJoinedTargetsSpareAnException(t *testing.T) {
+func TestAggregateExcludesExceptedTarget(t *testing.T) {
 	w := signatureWorld(t, nil, &inventory.Policy{
 		Name: "joins", Priority: 2, Require: inventory.RequireCleanSignature, Action: attack.Action{Kind: attack.Discard},
 		Aggregate: inventory.Aggregate{MinTargets: 2, MinShare: 50, WidestIPv4: 30, WidestIPv6: 64},
 	})
-	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", survey))
+	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
 	for range 2 { // the second round must change nothing
 		for id, target := range []string{"198.51.100.4/32", "198.51.100.6/32"} {
-			neighbour := w.signed(fmt.Sprint("neighbour-", id), survey)
+			neighbour := w.signatureSignal(fmt.Sprint("neighbour-", id), surveyMatch)
 			neighbour.Signal.Targets = pfxs(target)
 			neighbour.Signal.BitsPerSecond += float64(w.now.Unix())
 			w.decide(neighbour)
 		}
-		same(t, "the host between the victims", true, w.firstRule("dst 198.51.100.5/32 proto udp sport 53") != nil)
-		same(t, "the survey", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
+		expectEqual(t, "the host between the victims", true, w.firstRule("dst 198.51.100.5/32 proto udp sport 53") != nil)
+		expectEqual(t, "the survey", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
 		w.now = w.now.Add(10 * time.Second)
 	}
 }
 
-func TestExceptionEnds(t *testing.T) {
+func TestExceptionEndsOnExpiryOrRemoval(t *testing.T) {
 	w := exceptionWorld(t)
 	w.now = w.now.Add(24 * time.Hour)
 	w.must(policy.Refused, reason.UnknownException, &decide.RemoveExceptionRequest{ID: 1})
-	w.must(policy.Mitigated, reason.Mitigated, w.signed("b", survey))
+	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("b", surveyMatch))
 
 	w = exceptionWorld(t)
 	w.must(policy.Ended, reason.Withdrawn, &decide.RemoveExceptionRequest{ID: 1})
-	w.must(policy.Mitigated, reason.Mitigated, w.signed("b", survey))
+	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("b", surveyMatch))
 }
 
 // TestExceptionNeedsLevelFive checks that an exception is refused at LevelDefence (4).
 func TestExceptionNeedsLevelFive(t *testing.T) {
-	w := worldAt(t, policy.LevelDefence, oneRouter(100)...)
-	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", survey))
+	w := worldAt(t, policy.LevelDefence, oneRouterDocs(100)...)
+	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
 	w.must(policy.Refused, reason.Level, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
 }
 
-func TestFalseAlarmOutlastsItsException(t *testing.T) {
+func TestFalseAlarmFlagSurvivesExceptionRemoval(t *testing.T) {
 	w := exceptionWorld(t)
-	same(t, "the exception holds", true, w.s.HasException(1))
+	expectEqual(t, "the exception holds", true, w.s.HasException(1))
 	w.must(policy.Ended, reason.Withdrawn, &decide.RemoveExceptionRequest{ID: 1})
 	m, _ := w.s.Mitigation(1)
-	same(t, "the exception holds", false, w.s.HasException(1))
-	same(t, "it was a false alarm", true, m.FalseAlarm)
+	expectEqual(t, "the exception holds", false, w.s.HasException(1))
+	expectEqual(t, "it was a false alarm", true, m.FalseAlarm)
 }
 
-func TestUnspecificExceptionLetsNoOtherVectorIn(t *testing.T) {
+func TestBroadExceptionDoesNotCoverOtherVectors(t *testing.T) {
 	w := signatureWorld(t, nil)
-	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto udp"))
+	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp"))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
-	w.must(policy.Observed, reason.Excepted, w.signed("b", "ipv4 proto udp len 900"))
-	memcached := w.signed("c", "ipv4 proto udp sport 11211")
+	w.must(policy.Observed, reason.Excepted, w.signatureSignal("b", "ipv4 proto udp len 900"))
+	memcached := w.signatureSignal("c", "ipv4 proto udp sport 11211")
 	memcached.Signal.Vector = attack.VectorMemcachedAmplification
 	w.must(policy.Mitigated, reason.Mitigated, memcached)
 }
 
-func TestExceptionBounds(t *testing.T) {
+func TestTrafficAboveExceptionBoundsIsMitigated(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		change func(*attack.Signal)
@@ -118,15 +118,15 @@ func TestExceptionBounds(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := signatureWorld(t, nil)
-			w.must(policy.Mitigated, reason.Mitigated, w.signed("a", survey))
+			w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
 			bounds := policy.ExceptionBounds{BitsPerSecond: 2e9, PacketsPerSecond: 2e5}
 			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour, Bounds: bounds})
-			next := w.signed("b", survey)
+			next := w.signatureSignal("b", surveyMatch)
 			next.Signal.BitsPerSecond = bounds.BitsPerSecond
 			next.Signal.PacketsPerSecond = bounds.PacketsPerSecond
 			next.Signal.Signatures[0].AttackShare = 1
 			row.change(&next.Signal)
-			same(t, "reason", row.want, w.decide(next).Verdict.Reason.Code)
+			expectEqual(t, "reason", row.want, w.decide(next).Verdict.Reason.Code)
 		})
 	}
 }
@@ -159,9 +159,9 @@ func TestPlannedException(t *testing.T) {
 			w := signatureWorld(t, nil)
 			w.must(policy.Merged, reason.Excepted, plannedTransfer(w.now))
 			w.now = w.now.Add(row.after)
-			signal := w.signed("a", row.match)
+			signal := w.signatureSignal("a", row.match)
 			signal.Signal.Vector = row.vector
-			same(t, "reason", row.want, w.decide(signal).Verdict.Reason.Code)
+			expectEqual(t, "reason", row.want, w.decide(signal).Verdict.Reason.Code)
 		})
 	}
 }
@@ -190,20 +190,20 @@ func TestMalformedPlannedException(t *testing.T) {
 
 // TestAddExceptionDoesNotModifyEarlierState checks that a State stays immutable when an exception
 // is added, because snapshots are written from earlier States while the log advances.
-func TestExceptionLeavesEarlierStatesAlone(t *testing.T) {
+func TestAddExceptionDoesNotModifyEarlierState(t *testing.T) {
 	w := exceptionWorld(t)
 	before := w.s
 	w.must(policy.Merged, reason.Excepted, plannedTransfer(w.now))
-	same(t, "exceptions of the earlier state", 1, len(slices.Collect(before.Exceptions(w.now))))
+	expectEqual(t, "exceptions of the earlier state", 1, len(slices.Collect(before.Exceptions(w.now))))
 }
 
 // TestWiderFloodExceedsAnException checks that a flood that includes the excepted traffic and
 // exceeds the exception's rate is discarded completely.
 func TestWiderFloodExceedsAnException(t *testing.T) {
 	w := signatureWorld(t, nil)
-	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto udp dport 443 len 1200-1300"))
+	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp dport 443 len 1200-1300"))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour, Bounds: policy.ExceptionBounds{BitsPerSecond: 1e9}})
-	flood := w.signed("b", "ipv4 proto udp dport 443 len 1000-1400")
+	flood := w.signatureSignal("b", "ipv4 proto udp dport 443 len 1000-1400")
 	flood.Signal.BitsPerSecond = 80e9
 	w.decide(flood)
 	w.expectRules("proto udp dport 443 len 1000-1400 => discard")
@@ -217,18 +217,18 @@ func TestExceptionBoundsCountOnlyItsOwnTraffic(t *testing.T) {
 		discarded           bool
 	}{
 		{"a flood on other ports", "198.51.100.7/32", "ipv4 proto udp len 900", false},
-		{"a flood on its port, and on a neighbour", "198.51.100.6/31", survey, true},
-		{"a thin carpet", "198.51.100.0/24", survey, false},
+		{"a flood on its port, and on a neighbour", "198.51.100.6/31", surveyMatch, true},
+		{"a thin carpet", "198.51.100.0/24", surveyMatch, false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := signatureWorld(t, nil)
-			w.must(policy.Mitigated, reason.Mitigated, w.signed("a", survey))
+			w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
 			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour, Bounds: policy.ExceptionBounds{BitsPerSecond: 1e9}})
-			flood := w.signed("b", row.match)
+			flood := w.signatureSignal("b", row.match)
 			flood.Signal.Targets = pfxs(row.target)
 			flood.Signal.BitsPerSecond = 80e9
 			w.must(policy.Mitigated, reason.Mitigated, flood)
-			same(t, "the survey is discarded", row.discarded, w.firstRule("dst 198.51.100.7/32 proto udp sport 53 len 900") != nil)
+			expectEqual(t, "the survey is discarded", row.discarded, w.firstRule("dst 198.51.100.7/32 proto udp sport 53 len 900") != nil)
 		})
 	}
 }

@@ -29,7 +29,7 @@ func region(f flowspec.Family) netip.Prefix {
 
 // randomPrefixIn returns a random prefix inside p that is between least and least+extra bits
 // longer.
-func within(r *rand.Rand, p netip.Prefix, least, extra int) netip.Prefix {
+func randomPrefixIn(r *rand.Rand, p netip.Prefix, least, extra int) netip.Prefix {
 	bits := min(p.Bits()+least+r.IntN(extra+1), p.Addr().BitLen())
 	return netip.PrefixFrom(addressIn(r, p), bits).Masked()
 }
@@ -48,12 +48,12 @@ func addressIn(r *rand.Rand, p netip.Prefix) netip.Addr {
 
 // inventoryModel is the reference model of an inventory. It answers each query by scanning all
 // documents, and uses no prefix trees.
-type twin struct {
+type inventoryModel struct {
 	customers []*inventory.Customer
 	blocks    []*inventory.ProtectedBlock
 }
 
-func (w *twin) documents() []inventory.Document {
+func (w *inventoryModel) documents() []inventory.Document {
 	var docs []inventory.Document
 	for _, c := range w.customers {
 		docs = append(docs, c)
@@ -65,7 +65,7 @@ func (w *twin) documents() []inventory.Document {
 }
 
 // owner returns the customer with the longest official prefix that contains a.
-func (w *twin) owner(a netip.Addr) inventory.CustomerID {
+func (w *inventoryModel) owner(a netip.Addr) inventory.CustomerID {
 	var id inventory.CustomerID
 	best := -1
 	for _, c := range w.customers {
@@ -78,11 +78,11 @@ func (w *twin) owner(a netip.Addr) inventory.CustomerID {
 	return id
 }
 
-func (w *twin) protected(a netip.Addr) bool {
+func (w *inventoryModel) protected(a netip.Addr) bool {
 	return slices.ContainsFunc(w.protection(), func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-func (w *twin) protection() []netip.Prefix {
+func (w *inventoryModel) protection() []netip.Prefix {
 	var all []netip.Prefix
 	for _, c := range w.customers {
 		for _, l := range c.Links {
@@ -96,13 +96,13 @@ func (w *twin) protection() []netip.Prefix {
 }
 
 // shouldMitigate reports whether a mitigation of customer c for the targets should cover a.
-func (w *twin) wanted(c inventory.CustomerID, targets []netip.Prefix, a netip.Addr) bool {
+func (w *inventoryModel) shouldMitigate(c inventory.CustomerID, targets []netip.Prefix, a netip.Addr) bool {
 	return w.owner(a) == c && !w.protected(a) && slices.ContainsFunc(targets, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
 // minimalCIDRs returns the addresses for which shouldMitigate is true as a minimal list of CIDRs.
 // It uses netipx, so that it is independent of the code under test.
-func (w *twin) fewest(t testing.TB, id inventory.CustomerID, targets []netip.Prefix) []netip.Prefix {
+func (w *inventoryModel) minimalCIDRs(t testing.TB, id inventory.CustomerID, targets []netip.Prefix) []netip.Prefix {
 	t.Helper()
 	type official struct {
 		p    netip.Prefix
@@ -143,8 +143,8 @@ func (w *twin) fewest(t testing.TB, id inventory.CustomerID, targets []netip.Pre
 
 // randomModel returns a random inventory with customers nested up to three deep, links inside or
 // outside their official prefixes, and up to two protected blocks.
-func randomTwin(r *rand.Rand, f flowspec.Family) *twin {
-	w := &twin{}
+func randomModel(r *rand.Rand, f flowspec.Family) *inventoryModel {
+	w := &inventoryModel{}
 	used := map[netip.Prefix]bool{}
 	fresh := func(p netip.Prefix) bool {
 		if used[p] {
@@ -158,7 +158,7 @@ func randomTwin(r *rand.Rand, f flowspec.Family) *twin {
 		c := &inventory.Customer{ID: inventory.CustomerID(fmt.Sprintf("c%d", len(w.customers))), Within: parent}
 		w.customers = append(w.customers, c)
 		for range 1 + r.IntN(3) {
-			if p := within(r, space, 1, 4); fresh(p) {
+			if p := randomPrefixIn(r, space, 1, 4); fresh(p) {
 				c.Official = append(c.Official, p)
 			}
 		}
@@ -183,7 +183,7 @@ func randomTwin(r *rand.Rand, f flowspec.Family) *twin {
 	for i := range r.IntN(3) {
 		w.blocks = append(w.blocks, &inventory.ProtectedBlock{
 			Name: fmt.Sprintf("b%d", i), Kind: inventory.BlockInfrastructure,
-			Prefixes: []netip.Prefix{within(r, region(f), 2, 10)},
+			Prefixes: []netip.Prefix{randomPrefixIn(r, region(f), 2, 10)},
 		})
 	}
 	return w
@@ -196,29 +196,29 @@ func halvesOf(p netip.Prefix) (lo, hi netip.Prefix) {
 
 // randomTargets returns one to three prefixes. The first usually lies in a customer's official
 // prefix.
-func randomTargets(r *rand.Rand, w *twin, f flowspec.Family) []netip.Prefix {
+func randomTargets(r *rand.Rand, w *inventoryModel, f flowspec.Family) []netip.Prefix {
 	var out []netip.Prefix
 	for range 1 + r.IntN(3)*r.IntN(2) {
 		c := w.customers[r.IntN(len(w.customers))]
 		switch {
 		case len(out) > 0:
-			out = append(out, within(r, region(f), 4, 8))
+			out = append(out, randomPrefixIn(r, region(f), 4, 8))
 		case len(c.Official) > 0 && r.IntN(8) > 0:
-			out = append(out, within(r, c.Official[r.IntN(len(c.Official))], 0, 3*r.IntN(4)))
+			out = append(out, randomPrefixIn(r, c.Official[r.IntN(len(c.Official))], 0, 3*r.IntN(4)))
 		default:
-			out = append(out, within(r, region(f), 0, 12))
+			out = append(out, randomPrefixIn(r, region(f), 0, 12))
 		}
 	}
 	return out
 }
 
 // matchCase is a match together with an independent predicate for the packets that it should match.
-type shapeCase struct {
-	match func(flowspec.Family) flowspec.Match
-	takes func(*flowspec.Packet) bool
+type matchCase struct {
+	match   func(flowspec.Family) flowspec.Match
+	matches func(*flowspec.Packet) bool
 }
 
-func shapeCases(t testing.TB) []shapeCase {
+func sampleMatches(t testing.TB) []matchCase {
 	match := func(comps ...flowspec.Component) func(flowspec.Family) flowspec.Match {
 		return func(f flowspec.Family) flowspec.Match {
 			m, err := flowspec.NewMatch(f, comps...)
@@ -228,7 +228,7 @@ func shapeCases(t testing.TB) []shapeCase {
 			return m
 		}
 	}
-	return []shapeCase{
+	return []matchCase{
 		{func(f flowspec.Family) flowspec.Match { return flowspec.Match{Family: f} }, func(*flowspec.Packet) bool { return true }},
 		{match(flowspec.Proto(17)), func(p *flowspec.Packet) bool { return p.Protocol == 17 }},
 		{match(flowspec.Proto(17), flowspec.Ports(flowspec.SourcePort, flowspec.One(53))), func(p *flowspec.Packet) bool {
@@ -246,12 +246,12 @@ func TestPropertyExemption(t *testing.T) {
 	if testing.Short() {
 		wantCases = 100_000
 	}
-	shapes := shapeCases(t)
+	shapes := sampleMatches(t)
 	r := rand.New(rand.NewPCG(20260504, 1))
 	var cases, acted, exempt, rounded, refused int
 	for cases < wantCases {
 		f := flowspec.Family(1 + r.IntN(2))
-		w := randomTwin(r, f)
+		w := randomModel(r, f)
 		s := stateOf(t, w, 1+r.IntN(12))
 		for range 8 {
 			targets, shape := randomTargets(r, w, f), shapes[r.IntN(len(shapes))]
@@ -273,7 +273,7 @@ func TestPropertyExemption(t *testing.T) {
 				p := randomPacket(r, w, m, f)
 				got := slices.ContainsFunc(rules, func(m flowspec.Match) bool { return m.Matches(p) })
 				unprotected := slices.ContainsFunc(m.Cut.Unprotected, func(q netip.Prefix) bool { return q.Contains(p.Dst) })
-				want := w.wanted(m.Customer, m.Targets, p.Dst) && shape.takes(p) && !unprotected
+				want := w.shouldMitigate(m.Customer, m.Targets, p.Dst) && shape.matches(p) && !unprotected
 				if got != want {
 					t.Fatalf("packet %+v: matched = %v, want %v; protected %v, owner %q\nmitigation of %s for %v: %+v\ncustomers %+v",
 						p, got, want, w.protected(p.Dst), w.owner(p.Dst), m.Customer, m.Targets, m.Cut, w.documents())
@@ -297,23 +297,23 @@ func TestPropertyExemption(t *testing.T) {
 }
 
 // stateOf returns a State with the model's documents and the given limit on destinations.
-func stateOf(t testing.TB, w *twin, maxPieces int) *policy.State {
+func stateOf(t testing.TB, w *inventoryModel, maxPieces int) *policy.State {
 	t.Helper()
 	sg := inventory.DefaultSafeguards()
 	sg.MaxPieces = maxPieces
-	return stateUnder(t, w, sg)
+	return stateWithSafeguards(t, w, sg)
 }
 
 // propertyRouters returns the routers of the property tests: one for FlowSpec and one for RTBH.
-func enforcers() []inventory.Document {
+func propertyRouters() []inventory.Document {
 	both := []flowspec.Family{flowspec.IPv4, flowspec.IPv6}
-	return []inventory.Document{router("edge-1", "edge", "127.0.0.11", 100_000, both...), blackholer("edge-2", "127.0.0.12", 100_000, both...)}
+	return []inventory.Document{router("edge-1", "edge", "127.0.0.11", 100_000, both...), rtbhRouter("edge-2", "127.0.0.12", 100_000, both...)}
 }
 
 // stateWithSafeguards returns a State with the model's documents, sg and propertyRouters.
-func stateUnder(t testing.TB, w *twin, sg *inventory.Safeguards) *policy.State {
+func stateWithSafeguards(t testing.TB, w *inventoryModel, sg *inventory.Safeguards) *policy.State {
 	t.Helper()
-	docs := append(append(w.documents(), sg), enforcers()...)
+	docs := append(append(w.documents(), sg), propertyRouters()...)
 	var cs []policy.Change
 	for _, doc := range docs {
 		cs = append(cs, &policy.PutDocument{Document: doc})
@@ -326,14 +326,14 @@ func stateUnder(t testing.TB, w *twin, sg *inventory.Safeguards) *policy.State {
 }
 
 // checkRefusal checks that the model confirms the reason for a refusal.
-func checkRefusal(t *testing.T, w *twin, targets []netip.Prefix, r reason.Reason) {
+func checkRefusal(t *testing.T, w *inventoryModel, targets []netip.Prefix, r reason.Reason) {
 	t.Helper()
 	first := targets[0]
 	switch r.Code {
 	case reason.NothingLeft, reason.TargetProtected:
 		for _, p := range targets {
 			for a := p.Addr(); p.Contains(a); a = a.Next() {
-				if id := w.owner(a); r.Code == reason.NothingLeft && w.wanted(w.owner(first.Addr()), targets, a) && len(targets) == 1 && id != "" {
+				if id := w.owner(a); r.Code == reason.NothingLeft && w.shouldMitigate(w.owner(first.Addr()), targets, a) && len(targets) == 1 && id != "" {
 					// A target belongs to the owner of the most specific prefix that contains all
 					// of it.
 					if owner := ownerOf(w, first); owner == id {
@@ -356,7 +356,7 @@ func checkRefusal(t *testing.T, w *twin, targets []netip.Prefix, r reason.Reason
 }
 
 // ownerOf returns the customer with the longest official prefix that contains all of p.
-func ownerOf(w *twin, p netip.Prefix) inventory.CustomerID {
+func ownerOf(w *inventoryModel, p netip.Prefix) inventory.CustomerID {
 	var id inventory.CustomerID
 	best := -1
 	for _, c := range w.customers {
@@ -371,9 +371,9 @@ func ownerOf(w *twin, p netip.Prefix) inventory.CustomerID {
 
 // checkPieces checks that the destinations and unprotected prefixes of m together are the model's
 // minimal CIDRs, and that only the smallest of them were dropped.
-func checkPieces(t *testing.T, w *twin, m *policy.Mitigation) {
+func checkPieces(t *testing.T, w *inventoryModel, m *policy.Mitigation) {
 	t.Helper()
-	want := w.fewest(t, m.Customer, m.Targets)
+	want := w.minimalCIDRs(t, m.Customer, m.Targets)
 	got := slices.Concat(m.Cut.Pieces, m.Cut.Unprotected)
 	slices.SortFunc(got, netip.Prefix.Compare)
 	if !slices.Equal(got, want) {
@@ -411,7 +411,7 @@ func overTheWire(t *testing.T, rules []flowspec.Rule) []flowspec.Match {
 
 // randomPacket returns a packet to a target, a destination of m, a protected prefix, an address at
 // the boundary of a destination, or any address of the region.
-func randomPacket(r *rand.Rand, w *twin, m *policy.Mitigation, f flowspec.Family) *flowspec.Packet {
+func randomPacket(r *rand.Rand, w *inventoryModel, m *policy.Mitigation, f flowspec.Family) *flowspec.Packet {
 	var dst netip.Addr
 	edges := m.Cut.Pieces
 	switch r.IntN(6) {
@@ -450,11 +450,11 @@ func TestPropertyExemptionRTBH(t *testing.T) {
 	var cases, acted, exempt, tooWide, cut int
 	for cases < wantCases {
 		f := flowspec.Family(1 + r.IntN(2))
-		w := randomTwin(r, f)
+		w := randomModel(r, f)
 		sg := inventory.DefaultSafeguards()
 		sg.MaxPieces, sg.MaxRTBHRoutes = 1+r.IntN(40), []int{1, 8, 64, 1024}[r.IntN(4)]
 		sg.ShortestRTBHIPv4, sg.ShortestRTBHIPv6 = uint8(24+r.IntN(9)), uint8(120+r.IntN(9))
-		s := stateUnder(t, w, sg)
+		s := stateWithSafeguards(t, w, sg)
 		for range 8 {
 			targets := randomTargets(r, w, f)
 			d := decide.Decide(s, &decide.StartRequest{Targets: targets, Action: attack.Action{Kind: attack.RTBH}}, policy.Entry{At: noon(), By: "operator/alice"})
@@ -483,7 +483,7 @@ func TestPropertyExemptionRTBH(t *testing.T) {
 				p := randomPacket(r, w, m, f)
 				got := slices.ContainsFunc(routes, func(q netip.Prefix) bool { return q.Contains(p.Dst) })
 				unprotected := slices.ContainsFunc(m.Cut.Unprotected, func(q netip.Prefix) bool { return q.Contains(p.Dst) })
-				if want := w.wanted(m.Customer, m.Targets, p.Dst) && !unprotected; got != want {
+				if want := w.shouldMitigate(m.Customer, m.Targets, p.Dst) && !unprotected; got != want {
 					t.Fatalf("packet to %s: blackholed = %v, want %v; protected %v; routes %v for targets %v", p.Dst, got, want, w.protected(p.Dst), routes, m.Targets)
 				}
 				if w.protected(p.Dst) {
@@ -528,13 +528,13 @@ func blackholesOf(t *testing.T, s *policy.State, sg *inventory.Safeguards, f flo
 // customers and official prefixes while mitigations are active. It checks that no mitigation gains
 // an address or covers a protected one. An address that may still be mitigated must stay covered or
 // be listed as unprotected.
-func TestPropertyRecut(t *testing.T) {
+func TestPropertyApplyNeverWidensMitigations(t *testing.T) {
 	r := rand.New(rand.NewPCG(20260504, 2))
 	var narrowed, ended, kept, applied, contradictory int
 	for range 400 {
 		f := flowspec.Family(1 + r.IntN(2))
-		twinNow := randomTwin(r, f)
-		w := &world{t: t, s: stateUnder(t, twinNow, widelyBlackholing(8+r.IntN(40))), index: 1, now: noon()}
+		twinNow := randomModel(r, f)
+		w := &world{t: t, s: stateWithSafeguards(t, twinNow, wideRTBHSafeguards(8+r.IntN(40))), index: 1, now: noon()}
 		for range 6 {
 			action := []attack.Action{{Kind: attack.RateLimit, Rate: 1e6}, {Kind: attack.RateLimitPackets, Packets: 1e4}, {Kind: attack.RTBH}}[r.IntN(3)]
 			w.decide(&decide.StartRequest{Targets: randomTargets(r, twinNow, f), Match: flowspec.Match{Family: f}, Action: action})
@@ -544,7 +544,7 @@ func TestPropertyRecut(t *testing.T) {
 			for m := range w.s.Active() {
 				before[m.ID] = m
 			}
-			next := change(r, twinNow, f)
+			next := mutateModel(r, twinNow, f)
 			req := &decide.ApplyRequest{Documents: next.documents()}
 			for _, c := range twinNow.customers {
 				if !slices.ContainsFunc(next.customers, func(o *inventory.Customer) bool { return o.ID == c.ID }) {
@@ -552,7 +552,7 @@ func TestPropertyRecut(t *testing.T) {
 				}
 			}
 			if req.Prune {
-				req.Documents = append(append(req.Documents, w.s.Safeguards()), enforcers()...)
+				req.Documents = append(append(req.Documents, w.s.Safeguards()), propertyRouters()...)
 			}
 			d := w.decide(req)
 			if d.Verdict.Reason.Code == reason.RemovalsNeedNumber {
@@ -570,7 +570,7 @@ func TestPropertyRecut(t *testing.T) {
 			twinNow = next
 			for id, old := range before {
 				now := w.mitigation(id)
-				checkRecut(t, twinNow, old, now)
+				checkRecomputed(t, twinNow, old, now)
 				switch {
 				case now.Phase == policy.Over:
 					ended++
@@ -589,14 +589,14 @@ func TestPropertyRecut(t *testing.T) {
 }
 
 // wideRTBHSafeguards returns safeguards that permit blackholing a large part of the region.
-func widelyBlackholing(maxPieces int) *inventory.Safeguards {
+func wideRTBHSafeguards(maxPieces int) *inventory.Safeguards {
 	sg := inventory.DefaultSafeguards()
 	sg.MaxPieces, sg.ShortestRTBHIPv4, sg.ShortestRTBHIPv6, sg.MaxRTBHRoutes = maxPieces, 28, 124, 64
 	return sg
 }
 
 // checkRecomputed checks a mitigation against the model and against its earlier version old.
-func checkRecut(t *testing.T, w *twin, old, now *policy.Mitigation) {
+func checkRecomputed(t *testing.T, w *inventoryModel, old, now *policy.Mitigation) {
 	t.Helper()
 	acts := func(ps []netip.Prefix, a netip.Addr) bool {
 		return slices.ContainsFunc(ps, func(p netip.Prefix) bool { return p.Contains(a) })
@@ -620,7 +620,7 @@ func checkRecut(t *testing.T, w *twin, old, now *policy.Mitigation) {
 	}
 	for _, target := range now.Targets {
 		for a := target.Addr(); target.Contains(a); a = a.Next() {
-			was, is, may := acts(old.Cut.Pieces, a), acts(pieces, a), w.wanted(now.Customer, now.Targets, a)
+			was, is, may := acts(old.Cut.Pieces, a), acts(pieces, a), w.shouldMitigate(now.Customer, now.Targets, a)
 			switch {
 			case is && !was:
 				t.Fatalf("M%d now covers %s, want no address that it did not cover before", now.ID, a)
@@ -638,8 +638,8 @@ func checkRecut(t *testing.T, w *twin, old, now *policy.Mitigation) {
 }
 
 // mutateModel returns a copy of w with one random change.
-func change(r *rand.Rand, w *twin, f flowspec.Family) *twin {
-	next := &twin{}
+func mutateModel(r *rand.Rand, w *inventoryModel, f flowspec.Family) *inventoryModel {
+	next := &inventoryModel{}
 	for _, c := range w.customers {
 		cp := *c
 		cp.Links, cp.Official = slices.Clone(c.Links), slices.Clone(c.Official)
@@ -655,18 +655,18 @@ func change(r *rand.Rand, w *twin, f flowspec.Family) *twin {
 	case k == 0 && len(c.Links) > 0:
 		c.Links = c.Links[1:]
 	case k == 1 && len(next.blocks) > 0:
-		next.blocks[0].Prefixes = []netip.Prefix{within(r, region(f), 2, 10)}
+		next.blocks[0].Prefixes = []netip.Prefix{randomPrefixIn(r, region(f), 2, 10)}
 	case k == 2:
 		next.blocks = append(next.blocks, &inventory.ProtectedBlock{
 			Name: fmt.Sprintf("n%d", r.IntN(1000)), Kind: inventory.BlockLinks,
-			Prefixes: []netip.Prefix{within(r, region(f), 3, 9)},
+			Prefixes: []netip.Prefix{randomPrefixIn(r, region(f), 3, 9)},
 		})
 	case k == 3 && len(c.Official) > 0:
 		c.Official = c.Official[1:]
 	case k == 4 && len(c.Official) > 0:
 		next.customers = append(next.customers, &inventory.Customer{
 			ID: inventory.CustomerID(fmt.Sprintf("n%d", r.IntN(1000))), Within: c.ID,
-			Official: []netip.Prefix{within(r, c.Official[0], 1, 3)},
+			Official: []netip.Prefix{randomPrefixIn(r, c.Official[0], 1, 3)},
 		})
 	case k == 5 && len(next.customers) > 1:
 		next.customers = next.customers[:len(next.customers)-1]

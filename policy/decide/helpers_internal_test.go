@@ -27,7 +27,7 @@ func apply(t *testing.T, s *policy.State, i policy.Index, cs ...policy.Change) *
 	return next
 }
 
-func same(t *testing.T, what string, got, want any) {
+func expectEqual(t *testing.T, what string, got, want any) {
 	t.Helper()
 	if !reflect.DeepEqual(got, want) {
 		t.Fatalf("%s = %+v, want %+v", what, got, want)

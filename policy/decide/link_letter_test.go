@@ -28,7 +28,7 @@ func lettersDue(w *world, r *decide.QueueLettersRequest) string {
 // TestLettersDueThroughRenumbering checks which email is due as a customer renumbers away from its
 // link address: the first notice, reminders, the confirmation, and a new first notice if the link
 // sends traffic again.
-func TestLetters(t *testing.T) {
+func TestLettersDueThroughRenumbering(t *testing.T) {
 	const linkA, linkC, noc, it = "203.0.113.4/30", "192.0.2.200/30", "noc@uni-a.example", "it@uni-a.example"
 	w := finalizedWorld(t)
 	c, ok := w.s.Customer("uni-a")
@@ -44,7 +44,7 @@ func TestLetters(t *testing.T) {
 		return func() {
 			for range days {
 				w.now = w.now.AddDate(0, 0, 1)
-				w.must(policy.Merged, reason.LinksReported, sends(links.DayOf(w.now)-1, sending...))
+				w.must(policy.Merged, reason.LinksReported, linkReport(links.DayOf(w.now)-1, sending...))
 			}
 		}
 	}

@@ -23,7 +23,7 @@ import (
 func today() links.Day { return links.DayOf(noon()) }
 
 // linkReport returns the report for a completed day on which only the given links sent traffic.
-func sends(day links.Day, prefixes ...string) *decide.ReportLinksRequest {
+func linkReport(day links.Day, prefixes ...string) *decide.ReportLinksRequest {
 	r := links.Report{Day: day, Over: true}
 	for _, p := range pfxs(prefixes...) {
 		r.Sending = append(r.Sending, links.Use{Prefix: p, Bytes: 1e9, Services: []string{"tcp/443"}})
@@ -42,14 +42,14 @@ func linkStages(s *policy.State) []string {
 
 // TestLinkStagesAndUpstreamFilters checks how reports, plans and filters change the stage of each
 // link, also after a snapshot, and which prefixes count as filtered upstream.
-func TestLinks(t *testing.T) {
+func TestLinkStagesAndUpstreamFilters(t *testing.T) {
 	const linkA, linkC = "203.0.113.4/30", "192.0.2.200/30"
 	w := finalizedWorld(t)
 	for d := today() - 10; d < today(); d++ {
-		w.must(policy.Merged, reason.LinksReported, sends(d, linkA, linkC, "192.0.2.0/30"))
+		w.must(policy.Merged, reason.LinksReported, linkReport(d, linkA, linkC, "192.0.2.0/30"))
 	}
-	w.must(policy.Observed, reason.NothingToDo, sends(today()-1, linkA, linkC))
-	w.must(policy.Observed, reason.NothingToDo, sends(today()-links.Kept, linkA))
+	w.must(policy.Observed, reason.NothingToDo, linkReport(today()-1, linkA, linkC))
+	w.must(policy.Observed, reason.NothingToDo, linkReport(today()-links.Kept, linkA))
 	clean, cleanV6 := "198.51.100.252/31 clean 2026-04-24", "2001:db8:100:ffff::/64 clean 2026-04-24"
 	steps := []struct {
 		name string
@@ -70,7 +70,7 @@ func TestLinks(t *testing.T) {
 			[]string{linkC + " sending 2026-04-24", linkA + " filtered 2026-05-04 lb-7", clean, cleanV6},
 		},
 		{
-			"no import changes that", &decide.ApplyRequest{Documents: stock(), Prune: true},
+			"no import changes that", &decide.ApplyRequest{Documents: baseDocs(), Prune: true},
 			[]string{linkC + " sending 2026-04-24", linkA + " filtered 2026-05-04 lb-7", clean, cleanV6},
 		},
 	}
@@ -146,12 +146,12 @@ func TestLinkRequests(t *testing.T) {
 		{"a word that is no filter", &decide.FilterLinksRequest{Block: "lb-7", Filter: "open"}, reason.Malformed, `"open"`},
 		{"a filter while a link sends", &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying}, reason.LinksPlanned, "1 link in it still sends"},
 		{"a filter that is gone", &decide.FilterLinksRequest{Block: "lb-7"}, reason.LinksPlanned, "block lb-7 has no filter any more"},
-		{"a day that is not over", sends(today()), reason.Malformed, "2026-05-04"},
+		{"a day that is not over", linkReport(today()), reason.Malformed, "2026-05-04"},
 		{"a day to come", &decide.ReportLinksRequest{Report: links.Report{Day: today() + 1}}, reason.Malformed, "2026-05-05"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := finalizedWorld(t)
-			w.decide(sends(today()-1, "203.0.113.4/30"))
+			w.decide(linkReport(today()-1, "203.0.113.4/30"))
 			if row.code == reason.Unchanged || strings.Contains(row.says, "any more") {
 				w.decide(plan(nil))
 				w.decide(&decide.FilterLinksRequest{Block: "lb-7", Filter: links.Counting})
@@ -167,11 +167,11 @@ func TestLinkRequests(t *testing.T) {
 
 // TestLinkRequestsNeedClusterLevel checks that link reports, plans and filters are refused at
 // LevelMembers, because older nodes would stop at their changes.
-func TestLinksNeedLevel(t *testing.T) {
+func TestLinkRequestsNeedClusterLevel(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMembers})
 	for _, r := range []decide.Request{
-		sends(today() - 1), &decide.PlanLinksRequest{Block: "lb-7", Due: today()}, &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Counting},
+		linkReport(today() - 1), &decide.PlanLinksRequest{Block: "lb-7", Due: today()}, &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Counting},
 	} {
 		d := w.must(policy.Refused, reason.Level, r)
 		expectText(t, d.Verdict.Reason, "tidegate cluster finalize")
@@ -181,11 +181,11 @@ func TestLinksNeedLevel(t *testing.T) {
 // TestRemovedCustomersPlanDoesNotAffectOthers checks that the renumbering plan of a removed
 // customer does not restrict the next owner of its addresses, also after a snapshot, and that it
 // can still be deleted.
-func TestPlansOutliveCustomers(t *testing.T) {
+func TestRemovedCustomersPlanDoesNotAffectOthers(t *testing.T) {
 	holes := &inventory.Policy{Name: "rtbh", Priority: 99, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.RTBH}}
 	space := pfxs("100.64.0.0/24")
 	zeta, alpha := &inventory.Customer{ID: "zeta", Official: space}, &inventory.Customer{ID: "alpha", Official: space}
-	w := finalizedWorld(t, append(stock(), holes, blackholer("rtbh-1", "127.0.0.21", 1000, flowspec.IPv4), zeta)...)
+	w := finalizedWorld(t, append(baseDocs(), holes, rtbhRouter("rtbh-1", "127.0.0.21", 1000, flowspec.IPv4), zeta)...)
 	plan := func(customer string, to ...string) *decide.PlanLinksRequest {
 		return &decide.PlanLinksRequest{Plan: links.Plan{Customer: customer, MovesTo: pfxs(to...)}}
 	}
@@ -210,7 +210,7 @@ func TestPlansOutliveCustomers(t *testing.T) {
 
 // TestPolicyDoesNotBlackholeRenumberedAddress checks that no policy blackholes the address to which
 // a customer moves from its link address. An operator may do so, and gets a warning.
-func TestMovedTo(t *testing.T) {
+func TestPolicyDoesNotBlackholeRenumberedAddress(t *testing.T) {
 	ladder := &inventory.Policy{
 		Name: "rtbh", Priority: 99, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.RTBH},
 	}
@@ -225,7 +225,7 @@ func TestMovedTo(t *testing.T) {
 		Name: "marks", Priority: 97, Vectors: []attack.Vector{attack.VectorICMPFlood},
 		Ladder: []inventory.Step{{Action: attack.Action{Kind: attack.Mark, DSCP: 8}}, {Action: attack.Action{Kind: attack.RTBH}, After: time.Minute}},
 	}
-	w := finalizedWorld(t, append(stock(), ladder, steps, marks, blackholer("rtbh-1", "127.0.0.21", 1000, flowspec.IPv4))...)
+	w := finalizedWorld(t, append(baseDocs(), ladder, steps, marks, rtbhRouter("rtbh-1", "127.0.0.21", 1000, flowspec.IPv4))...)
 	w.decide(&decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", MovesTo: pfxs("198.51.100.10/32")}})
 
 	d := w.must(policy.Refused, reason.MovesTo, signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.10/32")))

@@ -25,7 +25,7 @@ func finalizedWorld(t testing.TB, docs ...inventory.Document) *world {
 	return w
 }
 
-func joins(name string) *decide.JoinRequest {
+func joinRequest(name string) *decide.JoinRequest {
 	return &decide.JoinRequest{Member: policy.Member{Name: name, RaftAddress: name + ":7500", APIAddress: name + ":7400"}}
 }
 
@@ -42,11 +42,11 @@ func voters(text string) (out []policy.Voter) {
 // TestNewRequestsAreRefusedUntilFinalize checks that requests whose changes an older node cannot
 // read are refused until the cluster level is raised. The level can neither be lowered nor exceed
 // LevelMax.
-func TestLevel(t *testing.T) {
+func TestNewRequestsAreRefusedUntilFinalize(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.must(policy.Refused, reason.Level, joins("n4"))
-	w.must(policy.Refused, reason.Level, bearer("ci"))
+	w.must(policy.Refused, reason.Level, joinRequest("n4"))
+	w.must(policy.Refused, reason.Level, tokenRequest("ci"))
 	w.must(policy.Refused, reason.Level, &decide.FinalizeRequest{Level: policy.LevelMax + 1})
 	if w.s.Level() != policy.LevelFirst {
 		t.Errorf("before finalizing: Level() = %d, want LevelFirst", w.s.Level())
@@ -56,7 +56,7 @@ func TestLevel(t *testing.T) {
 	if _, begun := w.s.AuditHead(); !begun || w.s.Level() != policy.LevelMax {
 		t.Errorf("after finalizing: Level() = %d, audit begun = %t, want LevelMax and true", w.s.Level(), begun)
 	}
-	w.must(policy.Merged, reason.MemberJoins, joins("n4"))
+	w.must(policy.Merged, reason.MemberJoins, joinRequest("n4"))
 	for _, c := range []policy.Change{&policy.PutLevel{Level: policy.LevelFirst}, &policy.PutLevel{Level: policy.LevelMax + 1}} {
 		if _, err := w.s.Apply(policy.Entry{Index: w.s.Index() + 1}, []policy.Change{c}); err == nil {
 			t.Errorf("Apply(%+v) succeeded, want an error", c)
@@ -66,20 +66,20 @@ func TestLevel(t *testing.T) {
 
 // TestNewFieldsNeedClusterLevel checks that a request that sets a newer field is refused at the
 // first cluster level and accepted at LevelMax, because an older node stops at an unknown field.
-func TestLevelOfFields(t *testing.T) {
+func TestNewFieldsNeedClusterLevel(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name string
 		req  decide.Request
 		is   bool // whether the request needs more than the first level
 	}{
-		{"safeguards as ever", &decide.ApplyRequest{Documents: guarded(func(d *inventory.Safeguards) { d.MaxPieces = 31 })}, false},
-		{"canary_time", &decide.ApplyRequest{Documents: guarded(func(d *inventory.Safeguards) { d.CanaryTime = time.Minute })}, true},
-		{"canary_router", &decide.ApplyRequest{Documents: guarded(func(d *inventory.Safeguards) { d.CanaryRouter = "edge-1" })}, true},
-		{"a router that carries upstream", &decide.ApplyRequest{Documents: transit()[:1]}, true},
-		{"an upstream", &decide.ApplyRequest{Documents: transit()}, true},
-		{"a mitigation at all routers", byLength(func(r *decide.StartRequest) { r.AtOnce = "so it was ordered" }), false},
-		{"a mitigation at one router first", byLength(), true},
+		{"safeguards as ever", &decide.ApplyRequest{Documents: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxPieces = 31 })}, false},
+		{"canary_time", &decide.ApplyRequest{Documents: docsWithSafeguards(func(d *inventory.Safeguards) { d.CanaryTime = time.Minute })}, true},
+		{"canary_router", &decide.ApplyRequest{Documents: docsWithSafeguards(func(d *inventory.Safeguards) { d.CanaryRouter = "edge-1" })}, true},
+		{"a router that carries upstream", &decide.ApplyRequest{Documents: edgeAndUpstreamDocs()[:1]}, true},
+		{"an upstream", &decide.ApplyRequest{Documents: edgeAndUpstreamDocs()}, true},
+		{"a mitigation at all routers", lengthRequest(func(r *decide.StartRequest) { r.AtOnce = "so it was ordered" }), false},
+		{"a mitigation at one router first", lengthRequest(), true},
 	} {
 		if d := newWorld(t).decide(row.req); (d.Verdict.Reason.Code == reason.Level) != row.is {
 			t.Errorf("%s at the first level: verdict = %+v, want refused for its level = %t", row.name, d.Verdict, row.is)
@@ -92,38 +92,38 @@ func TestLevelOfFields(t *testing.T) {
 
 // TestPendingApplyNeedsLevelOfItsDocuments checks that an apply with a newer field is refused
 // instead of awaiting approval, because a pending apply is written to the log with its documents.
-func TestLevelOfOrder(t *testing.T) {
+func TestPendingApplyNeedsLevelOfItsDocuments(t *testing.T) {
 	t.Parallel()
 	strict := func(d *inventory.Safeguards) { d.ApprovalAddresses = 10 }
-	w := newWorld(t, guarded(strict)...)
+	w := newWorld(t, docsWithSafeguards(strict)...)
 	looser := func(d *inventory.Safeguards) { d.ApprovalAddresses = 20 }
-	w.must(policy.Refused, reason.Level, &decide.ApplyRequest{Documents: guarded(func(d *inventory.Safeguards) {
+	w.must(policy.Refused, reason.Level, &decide.ApplyRequest{Documents: docsWithSafeguards(func(d *inventory.Safeguards) {
 		looser(d)
 		d.CanaryTime = time.Minute
 	})})
-	w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: guarded(looser)})
+	w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: docsWithSafeguards(looser)})
 }
 
 // TestMemberJoin checks how members are recorded and joined: repeated requests, duplicate and
 // changed addresses, validation, the member limit and snapshots.
-func TestJoin(t *testing.T) {
+func TestMemberJoin(t *testing.T) {
 	t.Parallel()
 	w := finalizedWorld(t)
 	w.by = "member/n1"
-	w.decide(&decide.RecordRequest{Members: []policy.Member{joins("n1").Member, joins("n2").Member}})
-	if d := w.decide(&decide.RecordRequest{Members: []policy.Member{joins("n9").Member}}); len(d.Changes) != 0 {
+	w.decide(&decide.RecordRequest{Members: []policy.Member{joinRequest("n1").Member, joinRequest("n2").Member}})
+	if d := w.decide(&decide.RecordRequest{Members: []policy.Member{joinRequest("n9").Member}}); len(d.Changes) != 0 {
 		t.Errorf("second RecordRequest: decision = %+v, want no changes", d)
 	}
 	if d := w.decide(&decide.RecordRequest{Members: []policy.Member{{Name: "n1", RaftAddress: "elsewhere:7500", APIAddress: "elsewhere:7400"}}}); len(d.Changes) != 0 {
 		t.Errorf("RecordRequest with a new address for one of two members: decision = %+v, want no changes", d)
 	}
 	w.by = "admin/root"
-	w.must(policy.Merged, reason.MemberJoins, joins("n3"))
-	w.must(policy.Merged, reason.Unchanged, joins("n3"))
-	twice := joins("n4")
+	w.must(policy.Merged, reason.MemberJoins, joinRequest("n3"))
+	w.must(policy.Merged, reason.Unchanged, joinRequest("n3"))
+	twice := joinRequest("n4")
 	twice.Member.APIAddress = "n3:7400"
 	expectText(t, w.must(policy.Refused, reason.MemberExists, twice).Verdict.Reason, "n3", "n4")
-	moved := joins("n3")
+	moved := joinRequest("n3")
 	moved.Member.APIAddress = "elsewhere:7400"
 	w.must(policy.Merged, reason.MemberJoins, moved)
 	if m, _ := w.s.Member("n3"); m.APIAddress != "elsewhere:7400" || m.By != "admin/root" {
@@ -138,9 +138,9 @@ func TestJoin(t *testing.T) {
 		t.Errorf("fields (-want +got):\n%s", diff)
 	}
 	for i := w.s.MemberCount(); i < policy.MaxMembers; i++ {
-		w.must(policy.Merged, reason.MemberJoins, joins(fmt.Sprintf("m%d", i)))
+		w.must(policy.Merged, reason.MemberJoins, joinRequest(fmt.Sprintf("m%d", i)))
 	}
-	w.must(policy.Refused, reason.MemberLimit, joins("more"))
+	w.must(policy.Refused, reason.MemberLimit, joinRequest("more"))
 	again, err := policy.Restore(func(yield func(policy.Record, error) bool) {
 		for r := range w.s.Records() {
 			if !yield(r, nil) {
@@ -155,7 +155,7 @@ func TestJoin(t *testing.T) {
 
 // TestRemoveMemberKeepsQuorum checks that a member is removed only if a majority of the remaining
 // voters responds, and that a removed member can join again.
-func TestRemove(t *testing.T) {
+func TestRemoveMemberKeepsQuorum(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name, remove, voters string
@@ -177,7 +177,7 @@ func TestRemove(t *testing.T) {
 			t.Parallel()
 			w := finalizedWorld(t)
 			for _, n := range []string{"n1", "n2", "n3"} {
-				w.must(policy.Merged, reason.MemberJoins, joins(n))
+				w.must(policy.Merged, reason.MemberJoins, joinRequest(n))
 			}
 			d := w.decide(&decide.RemoveRequest{Name: row.remove, Voters: voters(row.voters)})
 			if d.Verdict.Reason.Code != row.code {
@@ -190,7 +190,7 @@ func TestRemove(t *testing.T) {
 			}
 			if known && !m.Removed.IsZero() {
 				w.must(policy.Observed, reason.NothingToDo, &decide.RemoveRequest{Name: row.remove, Voters: voters(row.voters)})
-				w.must(policy.Merged, reason.MemberJoins, joins(row.remove))
+				w.must(policy.Merged, reason.MemberJoins, joinRequest(row.remove))
 			}
 		})
 	}
@@ -198,11 +198,11 @@ func TestRemove(t *testing.T) {
 
 // TestJustRemovedMemberDoesNotCountForQuorum checks that a removed member counts neither for the
 // quorum nor as a successor, although raft lists it as a voter for a moment longer.
-func TestRemoveInARow(t *testing.T) {
+func TestJustRemovedMemberDoesNotCountForQuorum(t *testing.T) {
 	t.Parallel()
 	w := finalizedWorld(t)
 	for _, n := range []string{"n1", "n2", "n3"} {
-		w.must(policy.Merged, reason.MemberJoins, joins(n))
+		w.must(policy.Merged, reason.MemberJoins, joinRequest(n))
 	}
 	remove := func(kind policy.VerdictKind, code reason.Code, name, votes string, text ...string) {
 		t.Helper()
@@ -218,12 +218,12 @@ func TestRemoveInARow(t *testing.T) {
 	}
 }
 
-func TestRemovedAreForgotten(t *testing.T) {
+func TestOldestRemovedMembersArePruned(t *testing.T) {
 	t.Parallel()
 	w := finalizedWorld(t)
 	for i := range 70 {
 		name := fmt.Sprintf("m%d", i)
-		w.must(policy.Merged, reason.MemberJoins, joins(name))
+		w.must(policy.Merged, reason.MemberJoins, joinRequest(name))
 		w.must(policy.Ended, reason.MemberRemoved, &decide.RemoveRequest{Name: name, Voters: voters("n1*")})
 		w.now = w.now.Add(1)
 	}

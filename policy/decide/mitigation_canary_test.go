@@ -17,7 +17,7 @@ import (
 
 // lengthRequest returns a manual discard that matches on packet length. No vector's rule does so,
 // which makes the match unusual and calls for a canary trial.
-func byLength(change ...func(*decide.StartRequest)) *decide.StartRequest {
+func lengthRequest(change ...func(*decide.StartRequest)) *decide.StartRequest {
 	r := discard("192.0.2.3/32")
 	r.Match = flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{
 		flowspec.Proto(17), {Type: flowspec.PacketLength, Ops: []flowspec.Op{{Flags: flowspec.EQ, Value: 468}}},
@@ -49,13 +49,13 @@ func TestCanary(t *testing.T) {
 	}{
 		{name: "plain", req: discard("192.0.2.3/32")},
 		{name: "a policy's", req: signal("a", 1, attack.VectorDNSAmplification, pfxs("192.0.2.3/32"))},
-		{name: "unusual", req: byLength(), held: []string{"edge-2", "transit-1"}},
-		{name: "unusual, for one group", req: byLength(func(r *decide.StartRequest) { r.Groups = []string{"edge"} }), held: []string{"edge-2"}},
-		{name: "unusual, for one router", req: byLength(func(r *decide.StartRequest) { r.Groups = []string{"transit"} })},
-		{name: "unusual, at once", req: byLength(func(r *decide.StartRequest) { r.AtOnce = "ordered by operator/alice" })},
+		{name: "unusual", req: lengthRequest(), held: []string{"edge-2", "transit-1"}},
+		{name: "unusual, for one group", req: lengthRequest(func(r *decide.StartRequest) { r.Groups = []string{"edge"} }), held: []string{"edge-2"}},
+		{name: "unusual, for one router", req: lengthRequest(func(r *decide.StartRequest) { r.Groups = []string{"transit"} })},
+		{name: "unusual, at once", req: lengthRequest(func(r *decide.StartRequest) { r.AtOnce = "ordered by operator/alice" })},
 		{
-			name: "another first router", req: byLength(), held: []string{"edge-1", "transit-1"},
-			docs: guarded(func(d *inventory.Safeguards) { d.CanaryRouter = "edge-2" }),
+			name: "another first router", req: lengthRequest(), held: []string{"edge-1", "transit-1"},
+			docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.CanaryRouter = "edge-2" }),
 		},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -74,12 +74,12 @@ func TestCanary(t *testing.T) {
 		})
 	}
 	for _, borne := range []bool{true, false} {
-		w := finalizedWorld(t, guarded(func(d *inventory.Safeguards) { d.CanaryTime = time.Minute })...)
-		w.must(policy.Mitigated, reason.Started, byLength())
+		w := finalizedWorld(t, docsWithSafeguards(func(d *inventory.Safeguards) { d.CanaryTime = time.Minute })...)
+		w.must(policy.Mitigated, reason.Started, lengthRequest())
 		if m := w.mitigation(1); m.Canary != (policy.Canary{Router: "edge-1", For: time.Minute, Until: w.now.Add(2 * time.Minute)}) || w.s.CanaryCount() != 1 {
 			t.Errorf("Canary = %+v, CanaryCount() = %d, want 1 trial at edge-1 for 1m with a deadline in 2m", m.Canary, w.s.CanaryCount())
 		}
-		w.node(func() {
+		w.asNode(func() {
 			if borne {
 				w.must(policy.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 1, Router: "edge-1", Accepted: true})
 			} else {
@@ -103,10 +103,10 @@ func TestCanary(t *testing.T) {
 
 // TestNoteWarnsIfLifetimeEndsBeforeCanaryTrial checks that a mitigation that would expire during
 // its canary trial, and thus reach only one router, gets a warning.
-func TestCanaryThatEndsBefore(t *testing.T) {
+func TestNoteWarnsIfLifetimeEndsBeforeCanaryTrial(t *testing.T) {
 	for life, short := range map[time.Duration]bool{time.Minute: true, 2 * time.Minute: false} {
 		w := finalizedWorld(t)
-		w.must(policy.Mitigated, reason.Started, byLength(func(r *decide.StartRequest) { r.Lifetime = life }))
+		w.must(policy.Mitigated, reason.Started, lengthRequest(func(r *decide.StartRequest) { r.Lifetime = life }))
 		if notes := strings.Join(w.mitigation(1).Notes, "\n"); strings.Contains(notes, "unless it is extended it ends before that, at 2026-05-04T12:01:00Z") != short {
 			t.Errorf("lifetime %s: notes = %q, want warning = %t", life, notes, short)
 		}
@@ -115,10 +115,10 @@ func TestCanaryThatEndsBefore(t *testing.T) {
 
 // TestRuleQuarantineAtCanaryEndsMitigation checks that when a speaker reports that the canary
 // answered the rule with a NOTIFICATION, the mitigation ends and no rule is quarantined.
-func TestCanaryConvicted(t *testing.T) {
+func TestRuleQuarantineAtCanaryEndsMitigation(t *testing.T) {
 	w := finalizedWorld(t)
-	w.must(policy.Mitigated, reason.Started, byLength())
-	w.node(func() {
+	w.must(policy.Mitigated, reason.Started, lengthRequest())
+	w.asNode(func() {
 		d := w.must(policy.Ended, reason.CanaryFailed, &decide.QuarantineRuleRequest{Router: "edge-1", Key: w.keyOf(1), Said: "code 3(update message error)"})
 		expectText(t, d.Verdict.Reason, "edge-1", "code 3(update message error)")
 	})
@@ -130,7 +130,7 @@ func TestCanaryConvicted(t *testing.T) {
 // TestCanaryWithoutResultMovesToNextRouter checks that a trial without a result, for example
 // because the canary is down, full or removed, moves to each other router in turn. The mitigation
 // then ends, so that an untested rule neither reaches all routers nor waits forever.
-func TestCanaryWithoutVerdict(t *testing.T) {
+func TestCanaryWithoutResultMovesToNextRouter(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		docs  []inventory.Document
@@ -138,14 +138,14 @@ func TestCanaryWithoutVerdict(t *testing.T) {
 		turns []string
 	}{
 		{name: "by name", turns: []string{"edge-1", "edge-2", "transit-1"}},
-		{name: "the named one first", docs: guarded(func(d *inventory.Safeguards) { d.CanaryRouter = "edge-2" }), turns: []string{"edge-2", "edge-1", "transit-1"}},
+		{name: "the named one first", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.CanaryRouter = "edge-2" }), turns: []string{"edge-2", "edge-1", "transit-1"}},
 		{name: "the first is removed", turns: []string{"edge-1", "edge-2", "transit-1"}, after: func(w *world) {
-			w.decide(&decide.ApplyRequest{Documents: without([]string{"edge-1"}), Prune: true})
+			w.decide(&decide.ApplyRequest{Documents: baseDocsWithout([]string{"edge-1"}), Prune: true})
 		}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := finalizedWorld(t, row.docs...)
-			w.must(policy.Mitigated, reason.Started, byLength())
+			w.must(policy.Mitigated, reason.Started, lengthRequest())
 			if row.after != nil {
 				row.after(w)
 			}
@@ -159,7 +159,7 @@ func TestCanaryWithoutVerdict(t *testing.T) {
 					t.Fatalf("NextDue() = %s, want %s", due, want)
 				}
 				w.now = due
-				w.node(func() {
+				w.asNode(func() {
 					d := w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 					expectText(t, d.Verdict.Reason, "1 trial at one router without a result")
 					// The result arrives after the trial has moved on.
@@ -170,16 +170,16 @@ func TestCanaryWithoutVerdict(t *testing.T) {
 			if m.Announced() || !strings.Contains(m.EndNote, "transit-1") || !strings.Contains(m.EndNote, "--at-once") {
 				t.Errorf("phase = %v, EndNote = %q, want M1 ended with a note that names transit-1 and --at-once", m.Phase, m.EndNote)
 			}
-			w.expectStory(1, policy.EventNextTries, policy.EventNextTries)
+			w.expectHistory(1, policy.EventNextTries, policy.EventNextTries)
 		})
 	}
 }
 
 // TestCanaryTrialStartsAtApproval checks that the deadline of a trial is counted from the approval,
 // not from the request.
-func TestCanaryApprovedLater(t *testing.T) {
-	w := finalizedWorld(t, guarded(func(d *inventory.Safeguards) { d.ApprovalAddresses = 1 })...)
-	w.must(policy.AwaitsApproval, reason.AwaitsApproval, byLength(func(r *decide.StartRequest) { r.Targets = pfxs("192.0.2.0/28") }))
+func TestCanaryTrialStartsAtApproval(t *testing.T) {
+	w := finalizedWorld(t, docsWithSafeguards(func(d *inventory.Safeguards) { d.ApprovalAddresses = 1 })...)
+	w.must(policy.AwaitsApproval, reason.AwaitsApproval, lengthRequest(func(r *decide.StartRequest) { r.Targets = pfxs("192.0.2.0/28") }))
 	w.now = w.now.Add(5 * time.Minute)
 	w.as("operator/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
 	if m := w.mitigation(1); !m.Canary.Until.Equal(w.now.Add(90*time.Second)) || strings.Count(strings.Join(m.Notes, "\n"), "first at ") != 1 {
@@ -190,18 +190,18 @@ func TestCanaryApprovedLater(t *testing.T) {
 // TestWeakerMitigationStaysDuringCanaryTrial checks that the rate limits that a manual discard
 // supersedes stay until the canary accepts the discard, and that policies can start further ones
 // meanwhile. This also holds if the discard needs approval first.
-func TestCanaryLeavesTheWeaker(t *testing.T) {
+func TestWeakerMitigationStaysDuringCanaryTrial(t *testing.T) {
 	long := func(s *attack.Signal) { s.PacketLengths = []flowspec.Range{{Lo: 468, Hi: 468}} }
 	for _, approved := range []bool{false, true} {
-		docs := without([]string{"floods"}, &inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: rateOf(1e6)})
+		docs := baseDocsWithout([]string{"floods"}, &inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: rateOf(1e6)})
 		if approved {
 			few := inventory.DefaultSafeguards()
 			few.ApprovalAddresses = 8
 			docs = append(docs, few)
 		}
-		w := worldAt(t, policy.LevelRelease, docs...) // later levels compose: see TestCanaryComposes
+		w := worldAt(t, policy.LevelRelease, docs...) // later levels compose: see TestOverlapRuleStaysAtCanaryDuringTrial
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.17/32"), long))
-		d := w.decide(byLength(func(r *decide.StartRequest) { r.Targets = pfxs("198.51.100.16/28") }))
+		d := w.decide(lengthRequest(func(r *decide.StartRequest) { r.Targets = pfxs("198.51.100.16/28") }))
 		if approved {
 			d = w.as("operator/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 2})
 		}
@@ -209,19 +209,19 @@ func TestCanaryLeavesTheWeaker(t *testing.T) {
 			t.Fatalf("during the trial: M1.End = %q, verdict %q, want M1 announced and the discard started", m.End, d.Verdict.Reason.Text)
 		}
 		w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorUDPFlood, pfxs("198.51.100.18/32"), long))
-		w.node(func() {
+		w.asNode(func() {
 			d := w.must(policy.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 2, Router: "edge-1", Accepted: true})
 			expectText(t, d.Verdict.Reason, "takes the place of M1, M3")
 		})
-		if a, b := w.mitigation(1), w.mitigation(3); a.End != policy.EndSuperseded || b.End != policy.EndSuperseded || w.routes() != 1 {
-			t.Errorf("after acceptance: M1.End = %q, M3.End = %q, %d routes, want both superseded and 1 route", a.End, b.End, w.routes())
+		if a, b := w.mitigation(1), w.mitigation(3); a.End != policy.EndSuperseded || b.End != policy.EndSuperseded || w.routeCount() != 1 {
+			t.Errorf("after acceptance: M1.End = %q, M3.End = %q, %d routes, want both superseded and 1 route", a.End, b.End, w.routeCount())
 		}
 	}
 }
 
 // TestReplacedMitigationUsesQuotaDuringTrial checks that a mitigation that stays until a canary
 // trial ends still counts toward the customer's quota, both at the request and at its approval.
-func TestCanaryCountsTheWeaker(t *testing.T) {
+func TestReplacedMitigationUsesQuotaDuringTrial(t *testing.T) {
 	long := func(s *attack.Signal) { s.PacketLengths = []flowspec.Range{{Lo: 468, Hi: 468}} }
 	weaker := func(w *world) { // fills solo-c's quota of two
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, pfxs("192.0.2.3/32"), long))
@@ -229,16 +229,16 @@ func TestCanaryCountsTheWeaker(t *testing.T) {
 	}
 	floods := &inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: rateOf(1e6)}
 	order := func(atOnce string) *decide.StartRequest {
-		return byLength(func(r *decide.StartRequest) { r.Targets, r.AtOnce = pfxs("192.0.2.2/31"), atOnce })
+		return lengthRequest(func(r *decide.StartRequest) { r.Targets, r.AtOnce = pfxs("192.0.2.2/31"), atOnce })
 	}
-	w := finalizedWorld(t, without([]string{"floods"}, floods)...)
+	w := finalizedWorld(t, baseDocsWithout([]string{"floods"}, floods)...)
 	weaker(w)
 	expectText(t, w.must(policy.Refused, reason.CustomerQuota, order("")).Verdict.Reason, "solo-c", "place of M1 only when the canary edge-1 has accepted it", "--at-once")
 	expectText(t, w.must(policy.Mitigated, reason.Started, order("ordered by operator/alice")).Verdict.Reason, "takes the place of M1")
 
 	strict := inventory.DefaultSafeguards()
 	strict.ApprovalAddresses = 3 // a discard counts twice for each address
-	w = finalizedWorld(t, without([]string{"floods"}, floods, strict)...)
+	w = finalizedWorld(t, baseDocsWithout([]string{"floods"}, floods, strict)...)
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, order(""))
 	weaker(w)
 	w.as("operator/bob").must(policy.Refused, reason.CustomerQuota, &decide.ApproveRequest{Mitigation: 1})
@@ -246,9 +246,9 @@ func TestCanaryCountsTheWeaker(t *testing.T) {
 
 // TestSecondRequestForRuleDoesNotSkipCanary checks that when two mitigations share a rule, only
 // their canaries receive it. It goes to all routers only if one of them is not on trial.
-func TestCanaryOfOneRule(t *testing.T) {
+func TestSecondRequestForRuleDoesNotSkipCanary(t *testing.T) {
 	again := func(groups []string, atOnce string) *decide.StartRequest {
-		return byLength(func(r *decide.StartRequest) {
+		return lengthRequest(func(r *decide.StartRequest) {
 			r.Action, r.Groups, r.AtOnce = attack.Action{Kind: attack.Discard, Sample: true}, groups, atOnce
 		})
 	}
@@ -264,7 +264,7 @@ func TestCanaryOfOneRule(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := finalizedWorld(t)
-			w.must(policy.Mitigated, reason.Started, byLength())
+			w.must(policy.Mitigated, reason.Started, lengthRequest())
 			w.must(policy.Mitigated, reason.Started, row.then)
 			if w.keyOf(1) != w.keyOf(2) {
 				t.Fatal("M1 and M2 have different rule keys, want the same")
@@ -282,16 +282,16 @@ func TestCanaryOfOneRule(t *testing.T) {
 
 // TestRepeatingRequestAtOnceEndsCanaryTrial checks that repeating a request with AtOnce sends the
 // existing mitigation to all routers, instead of starting a second one.
-func TestCanaryThenAtOnce(t *testing.T) {
+func TestRepeatingRequestAtOnceEndsCanaryTrial(t *testing.T) {
 	w := finalizedWorld(t)
-	w.must(policy.Mitigated, reason.Started, byLength())
-	w.must(policy.Merged, reason.AlreadyActive, byLength())
-	d := w.must(policy.Mitigated, reason.Started, byLength(func(r *decide.StartRequest) { r.AtOnce = "ordered so by operator/alice" }))
+	w.must(policy.Mitigated, reason.Started, lengthRequest())
+	w.must(policy.Merged, reason.AlreadyActive, lengthRequest())
+	d := w.must(policy.Mitigated, reason.Started, lengthRequest(func(r *decide.StartRequest) { r.AtOnce = "ordered so by operator/alice" }))
 	if kept := w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld; len(kept) > 0 || d.Verdict.Mitigation != 1 || w.s.ActiveCount() != 1 {
 		t.Errorf("verdict names M%d, %d mitigations are active, withheld = %+v, want M1, 1 and nothing withheld", d.Verdict.Mitigation, w.s.ActiveCount(), kept)
 	}
 	if notes := strings.Join(w.mitigation(1).Notes, "\n"); strings.Contains(notes, "first at ") || !strings.Contains(notes, "ordered so by operator/alice") {
 		t.Errorf("notes = %q, want the AtOnce reason and no canary note", notes)
 	}
-	w.must(policy.Merged, reason.AlreadyActive, byLength(func(r *decide.StartRequest) { r.AtOnce = "ordered so by operator/alice" }))
+	w.must(policy.Merged, reason.AlreadyActive, lengthRequest(func(r *decide.StartRequest) { r.AtOnce = "ordered so by operator/alice" }))
 }

@@ -15,11 +15,11 @@ import (
 )
 
 // holdingWorld returns a transitWorld in which M1 escalated to its upstream blackhole at 12:01.
-func holds(t testing.TB, p *inventory.Policy) *world {
+func holdingWorld(t testing.TB, p *inventory.Policy) *world {
 	t.Helper()
-	w := overTransit(t, p)
+	w := transitWorld(t, p)
 	w.now = noon().Add(time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 	return w
 }
 
@@ -28,8 +28,8 @@ func holds(t testing.TB, p *inventory.Policy) *world {
 func (w *world) expectHold(until time.Time) *policy.Mitigation {
 	w.t.Helper()
 	m := w.mitigation(1)
-	if len(w.asked()) != 1 || !m.Hold.Until.Equal(until) || m.Expires.Before(until) || m.Left(w.now) < until.Sub(w.now) {
-		w.t.Fatalf("blackholed upstream = %v with hold until %s, want one route until %s and no earlier expiry; M1 expires at %s, in %s", w.asked(), m.Hold.Until, until, m.Expires, m.Left(w.now))
+	if len(w.blackholedUpstream()) != 1 || !m.Hold.Until.Equal(until) || m.Expires.Before(until) || m.Left(w.now) < until.Sub(w.now) {
+		w.t.Fatalf("blackholed upstream = %v with hold until %s, want one route until %s and no earlier expiry; M1 expires at %s, in %s", w.blackholedUpstream(), m.Hold.Until, until, m.Expires, m.Left(w.now))
 	}
 	return m
 }
@@ -47,10 +47,10 @@ func (w *world) expireAt(at time.Time) {
 // TestUpstreamHoldOutlastsAttackEndAndSilence checks that neither a reported end nor missing
 // reports lift an upstream blackhole. It is held for 30 minutes, even beyond the lifetime and
 // without a hold-down time, and the mitigation ends normally after the probe.
-func TestHoldOutlivesSilence(t *testing.T) {
+func TestUpstreamHoldOutlastsAttackEndAndSilence(t *testing.T) {
 	begun, lifted := noon().Add(time.Minute), noon().Add(31*time.Minute)
 	t.Run("end", func(t *testing.T) {
-		w := holds(t, upstreamLast())
+		w := holdingWorld(t, upstreamLastPolicy())
 		w.now = begun.Add(10 * time.Second)
 		d := w.must(policy.Ended, reason.AttackOver, end("a", 2))
 		expectText(t, d.Verdict.Reason, "is recorded", "M1 stays", "it holds until 2026-05-04T12:31:00Z")
@@ -68,10 +68,10 @@ func TestHoldOutlivesSilence(t *testing.T) {
 		if m := w.expectPhase(policy.Over, 0); m.End != policy.EndAttackOver || m.EndNote != "the attack did not fill the circuit again" {
 			t.Errorf("End = %q with note %q, want EndAttackOver with \"the attack did not fill the circuit again\"", m.End, m.EndNote)
 		}
-		w.expectStory(1, policy.EventEscalated, policy.EventQuiet, policy.EventRelaxed)
+		w.expectHistory(1, policy.EventEscalated, policy.EventQuiet, policy.EventRelaxed)
 	})
 	t.Run("silence", func(t *testing.T) {
-		w := holds(t, upstreamLast())
+		w := holdingWorld(t, upstreamLastPolicy())
 		w.expectHold(lifted)
 		w.expireAt(lifted)
 		w.expectPhase(policy.Active, 2)
@@ -81,15 +81,15 @@ func TestHoldOutlivesSilence(t *testing.T) {
 		}
 	})
 	t.Run("relax", func(t *testing.T) {
-		p := upstreamLast()
+		p := upstreamLastPolicy()
 		p.Ladder = append([]inventory.Step{{Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}}}, p.Ladder...)
 		p.Ladder[1].After, p.Ladder[2].After = 10*time.Second, time.Minute
 		p.Quiet, p.Relax, p.Lifetime = 8*time.Minute, inventory.RelaxAuto, time.Hour
-		w := overTransit(t, p)
+		w := transitWorld(t, p)
 		w.now = noon().Add(30 * time.Second)
-		w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 1))
+		w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 		w.now = noon().Add(2 * time.Minute)
-		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		w.must(policy.Ended, reason.AttackOver, end("a", 2))
 		for i, step := range []int{1, 0} {
 			w.expireAt(w.mitigation(1).EndsAt)
@@ -105,11 +105,11 @@ func TestHoldOutlivesSilence(t *testing.T) {
 // TestUpstreamHoldDoublesAfterFailedProbe checks that if the attack fills the circuit again during
 // the probe, the blackhole returns immediately with twice the hold time. The hold and the probe
 // together never exceed max_lifetime.
-func TestHoldDoubles(t *testing.T) {
+func TestUpstreamHoldDoublesAfterFailedProbe(t *testing.T) {
 	for _, ended := range []bool{true, false} {
 		sg := inventory.DefaultSafeguards()
 		sg.MaxLifetime = 3 * time.Hour
-		w := holds(t, upstreamLast())
+		w := holdingWorld(t, upstreamLastPolicy())
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
 		seq := uint64(1)
 		for _, hold := range []time.Duration{30 * time.Minute, time.Hour, 2 * time.Hour, 175 * time.Minute, 175 * time.Minute} {
@@ -125,19 +125,19 @@ func TestHoldDoubles(t *testing.T) {
 			w.now = w.now.Add(4 * time.Minute)
 			seq++
 			w.decide(signal("a", seq, dns, pfxs("198.51.100.7/32")))
-			w.must(policy.Observed, reason.LinkNotFull, w.reported(w.carries(8*gbps), 2*gbps))
-			w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+			w.must(policy.Observed, reason.LinkNotFull, w.escalateRequest(w.transitLoad(8*gbps), 2*gbps))
+			w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		}
 	}
 }
 
 // TestUpstreamHoldResetsAfterQuietProbe checks that the hold time is 30 minutes again, not doubled,
 // if the circuit fills only after the probe has ended.
-func TestHoldBeginsAnew(t *testing.T) {
-	w := holds(t, upstreamLast())
+func TestUpstreamHoldResetsAfterQuietProbe(t *testing.T) {
+	w := holdingWorld(t, upstreamLastPolicy())
 	w.expireAt(noon().Add(31 * time.Minute))
 	w.now = w.now.Add(5 * time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 	w.expectHold(w.now.Add(30 * time.Minute))
 }
 
@@ -148,19 +148,19 @@ func TestTargetsChangeDuringTheHold(t *testing.T) {
 	one, all := pfxs("198.51.100.7/32"), pfxs("198.51.100.7/32", "198.51.100.20/32", "198.51.100.40/32")
 	begin := func(t *testing.T, targets []netip.Prefix, others ...*decide.SignalRequest) *world {
 		t.Helper()
-		w := finalizedWorld(t, append(append(stock(), transits()...), upstreamLast())...)
+		w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), upstreamLastPolicy())...)
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, targets))
 		for _, sig := range others {
 			w.must(policy.Merged, reason.Merged, sig)
 		}
 		w.now = noon().Add(time.Minute)
-		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		w.now = noon().Add(6 * time.Minute)
 		return w
 	}
 	expectAsked := func(t *testing.T, w *world, want ...policy.MitigationID) {
 		t.Helper()
-		if diff := cmp.Diff(want, w.asked()); diff != "" {
+		if diff := cmp.Diff(want, w.blackholedUpstream()); diff != "" {
 			t.Fatalf("owners of the upstream routes (-want +got):\n%s", diff)
 		}
 	}
@@ -181,7 +181,7 @@ func TestTargetsChangeDuringTheHold(t *testing.T) {
 		w.now = w.now.Add(2 * time.Minute)
 		d := w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, one))
 		expectText(t, d.Verdict.Reason, "it stays as it is until the probe is over at 2026-05-04T12:36:00Z")
-		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		expectAsked(t, w, 1, 1, 1)
 		if m := w.mitigation(1); m.Hold.For != time.Hour {
 			t.Errorf("Hold.For = %s, want 1h", m.Hold.For)
@@ -193,13 +193,13 @@ func TestTargetsChangeDuringTheHold(t *testing.T) {
 		expectText(t, d.Verdict.Reason, "M1 stays; it holds until 2026-05-04T12:31:00Z")
 		expectAsked(t, w, 1, 1)
 		w.now = w.now.Add(time.Minute)
-		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 0, 2*gbps))
+		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 0, 2*gbps))
 		expectAsked(t, w, 1, 1, 2, 2, 2)
 		w.expireAt(noon().Add(31 * time.Minute))
 		expectAsked(t, w, 2, 2, 2)
 	})
 	t.Run("more, once somebody approves it", func(t *testing.T) {
-		w := finalizedWorld(t, append(append(stock(), transits()...), upstreamOnly())...)
+		w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), upstreamOnlyPolicy())...)
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, all[:2]))
 		w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
 		w.now = noon().Add(time.Minute)
@@ -211,8 +211,8 @@ func TestTargetsChangeDuringTheHold(t *testing.T) {
 
 // TestManualUpstreamBlackholeIsNotProbed checks that a manual upstream blackhole stays unchanged
 // until its lifetime ends.
-func TestOrderIsNotProbed(t *testing.T) {
-	w := overTransit(t, upstreamLast())
+func TestManualUpstreamBlackholeIsNotProbed(t *testing.T) {
+	w := transitWorld(t, upstreamLastPolicy())
 	w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.9/32"), Action: attack.AskUpstream("transit-a"), Lifetime: 2 * time.Hour})
 	w.expireAt(noon().Add(10 * time.Minute)) // M1 expires
 	w.expireAt(noon().Add(2 * time.Hour))
@@ -223,7 +223,7 @@ func TestOrderIsNotProbed(t *testing.T) {
 
 // TestOperatorRequestsDuringUpstreamHold checks that a mitigation can be extended, shortened,
 // changed and withdrawn during its hold, whether or not the attack has ended.
-func TestPeopleDuringTheHold(t *testing.T) {
+func TestOperatorRequestsDuringUpstreamHold(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		req   decide.Request
@@ -238,15 +238,15 @@ func TestPeopleDuringTheHold(t *testing.T) {
 	} {
 		for _, ended := range []bool{false, true} {
 			t.Run(row.name, func(t *testing.T) {
-				w := holds(t, upstreamLast())
+				w := holdingWorld(t, upstreamLastPolicy())
 				if ended {
 					w.must(policy.Ended, reason.AttackOver, end("a", 2))
 				}
 				w.now = w.now.Add(time.Minute)
 				expectText(t, w.decide(row.req).Verdict.Reason, row.text)
 				m := w.mitigation(1)
-				if len(w.asked()) != row.asked || row.until != 0 && !m.Expires.Equal(w.now.Add(row.until)) {
-					t.Errorf("blackholed upstream = %v, M1 expires in %s, want %d routes and %s (0s: any)", w.asked(), m.Expires.Sub(w.now), row.asked, row.until)
+				if len(w.blackholedUpstream()) != row.asked || row.until != 0 && !m.Expires.Equal(w.now.Add(row.until)) {
+					t.Errorf("blackholed upstream = %v, M1 expires in %s, want %d routes and %s (0s: any)", w.blackholedUpstream(), m.Expires.Sub(w.now), row.asked, row.until)
 				}
 			})
 		}
@@ -256,49 +256,49 @@ func TestPeopleDuringTheHold(t *testing.T) {
 // TestBreakGlassBoundsTheHold checks that the hold of an upstream step that bypassed its approval
 // does not extend the mitigation beyond BreakGlassUntil.
 func TestBreakGlassBoundsTheHold(t *testing.T) {
-	p := upstreamLast()
+	p := upstreamLastPolicy()
 	p.Ladder[1].Mode = inventory.ModeApprove
-	w := overTransit(t, p)
+	w := transitWorld(t, p)
 	w.now = noon().Add(time.Minute)
-	w.must(policy.Observed, reason.LinkNotFull, w.reported(w.carries(gbps), 2*gbps))
-	if d := w.decide(w.reported(w.carries(10*gbps), 2*gbps)); w.mitigation(1).Awaits.Kind != policy.AskStep {
+	w.must(policy.Observed, reason.LinkNotFull, w.escalateRequest(w.transitLoad(gbps), 2*gbps))
+	if d := w.decide(w.escalateRequest(w.transitLoad(10*gbps), 2*gbps)); w.mitigation(1).Awaits.Kind != policy.AskStep {
 		t.Fatalf("M1 awaits no approval, want AskStep; verdict %q", d.Verdict.Reason.Text)
 	}
-	w.must(policy.Mitigated, reason.BreakGlass, &decide.ApproveRequest{Mitigation: 1, BreakGlass: true, Report: &policy.AttackReport{ID: 1, At: w.now}, Loads: []policy.LinkLoad{w.carries(10 * gbps)}})
-	if m := w.mitigation(1); len(w.asked()) != 1 || m.Expires.After(m.BreakGlassUntil) || m.BreakGlassUntil.IsZero() {
-		t.Errorf("blackholed upstream = %v, Expires = %s, want one route that expires by a non-zero BreakGlassUntil (%s)", w.asked(), m.Expires, m.BreakGlassUntil)
+	w.must(policy.Mitigated, reason.BreakGlass, &decide.ApproveRequest{Mitigation: 1, BreakGlass: true, Report: &policy.AttackReport{ID: 1, At: w.now}, Loads: []policy.LinkLoad{w.transitLoad(10 * gbps)}})
+	if m := w.mitigation(1); len(w.blackholedUpstream()) != 1 || m.Expires.After(m.BreakGlassUntil) || m.BreakGlassUntil.IsZero() {
+		t.Errorf("blackholed upstream = %v, Expires = %s, want one route that expires by a non-zero BreakGlassUntil (%s)", w.blackholedUpstream(), m.Expires, m.BreakGlassUntil)
 	}
 }
 
 // TestUpstreamStepApprovalNeedsFullCircuit checks that the request for approval states the
 // circuit's load, and that the approval is refused while the circuit is no longer full.
-func TestApprovalComesTooLate(t *testing.T) {
-	p := upstreamLast()
+func TestUpstreamStepApprovalNeedsFullCircuit(t *testing.T) {
+	p := upstreamLastPolicy()
 	p.Ladder[1].Mode = inventory.ModeApprove
-	w := overTransit(t, p)
+	w := transitWorld(t, p)
 	w.now = noon().Add(time.Minute)
-	w.decide(w.reported(w.carries(10*gbps), 2*gbps))
+	w.decide(w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 	expectText(t, w.mitigation(1).Awaits.Why, "policy upstream-last asks for approval of this step; 10Gbps of 10Gbps (100 %) arrive from transit-a", "to save up to 2 other customers")
 	w.as(bob).now = w.now.Add(time.Minute)
 	r := approve(1)
-	r.Report, r.Loads = &policy.AttackReport{ID: 1, At: w.now}, []policy.LinkLoad{w.carries(4 * gbps)}
+	r.Report, r.Loads = &policy.AttackReport{ID: 1, At: w.now}, []policy.LinkLoad{w.transitLoad(4 * gbps)}
 	d := w.must(policy.Refused, reason.LinkNotFull, r)
 	expectText(t, d.Verdict.Reason, "the circuit to transit-a is not full any more: approve the step if it fills again")
-	r.Loads = []policy.LinkLoad{w.carries(9.5 * gbps)}
+	r.Loads = []policy.LinkLoad{w.transitLoad(9.5 * gbps)}
 	w.must(policy.Mitigated, reason.Approved, r)
 }
 
 // TestConsecutiveUpstreamApprovalsAreAccepted checks that several upstream steps can be approved in
 // a row, although the load was measured a minute ago, before the first blackhole, or not at all.
-func TestApprovalsInARow(t *testing.T) {
-	p := upstreamLast()
+func TestConsecutiveUpstreamApprovalsAreAccepted(t *testing.T) {
+	p := upstreamLastPolicy()
 	p.Ladder[1].Mode = inventory.ModeApprove
-	w := overTransit(t, p)
+	w := transitWorld(t, p)
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
 	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
 	w.now = noon().Add(time.Minute)
-	loads := []policy.LinkLoad{w.carries(10 * gbps)}
-	w.decide(w.reported(loads[0], 0.1*gbps, 0.1*gbps, 0.1*gbps))
+	loads := []policy.LinkLoad{w.transitLoad(10 * gbps)}
+	w.decide(w.escalateRequest(loads[0], 0.1*gbps, 0.1*gbps, 0.1*gbps))
 	w.as(bob).now = w.now.Add(time.Minute)
 	for i, known := range [][]policy.LinkLoad{loads, loads, nil} {
 		r := approve(policy.MitigationID(i + 1))
@@ -310,23 +310,23 @@ func TestApprovalsInARow(t *testing.T) {
 
 // TestApprovedStepResumesAfterFailedProbe checks that an upstream step that was approved once needs
 // no second approval when the same attack fills the circuit during the probe.
-func TestApprovedStepComesBack(t *testing.T) {
-	p := upstreamLast()
+func TestApprovedStepResumesAfterFailedProbe(t *testing.T) {
+	p := upstreamLastPolicy()
 	p.Ladder[1].Mode = inventory.ModeApprove
-	w := overTransit(t, p)
+	w := transitWorld(t, p)
 	w.now = noon().Add(time.Minute)
-	w.decide(w.reported(w.carries(10*gbps), 2*gbps))
+	w.decide(w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 	w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
 	w.expireAt(noon().Add(31 * time.Minute))
 	w.now = w.now.Add(time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 	w.expectHold(w.now.Add(time.Hour))
 }
 
 // TestNoProbeWhileFrozen checks that a freeze postpones the probe, because a frozen cluster could
 // not restore the blackhole.
 func TestNoProbeWhileFrozen(t *testing.T) {
-	w := holds(t, upstreamLast())
+	w := holdingWorld(t, upstreamLastPolicy())
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
 	w.must(policy.Mitigated, reason.Frozen, &decide.FreezeRequest{})
 	for i := range 20 {
@@ -337,14 +337,14 @@ func TestNoProbeWhileFrozen(t *testing.T) {
 		}
 		w.expectHold(w.now.Add(5 * time.Minute))
 	}
-	w.expectStory(1, policy.EventEscalated, policy.EventQuiet, policy.EventHeld)
+	w.expectHistory(1, policy.EventEscalated, policy.EventQuiet, policy.EventHeld)
 	w.must(policy.Ended, reason.Unfrozen, &decide.UnfreezeRequest{})
 	w.expireAt(w.mitigation(1).Hold.Until)
 	w.expectPhase(policy.Ending, 2)
 }
 
-func TestHoldIsKept(t *testing.T) {
-	w := holds(t, upstreamLast())
+func TestUpstreamHoldSurvivesSnapshot(t *testing.T) {
+	w := holdingWorld(t, upstreamLastPolicy())
 	restored, err := policy.Restore(func(yield func(policy.Record, error) bool) {
 		for rec := range w.s.Records() {
 			if !yield(rec, nil) {
@@ -363,8 +363,8 @@ func TestHoldIsKept(t *testing.T) {
 
 // TestApplyDuringProbeAnnouncesNothing checks that a mitigation without routes during its probe
 // stays without routes when an apply recomputes it, and resumes with the reduced destinations.
-func TestCutDuringAProbe(t *testing.T) {
-	w := finalizedWorld(t, append(append(stock(), transits()...), upstreamOnly())...)
+func TestApplyDuringProbeAnnouncesNothing(t *testing.T) {
+	w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), upstreamOnlyPolicy())...)
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.7/32", "198.51.100.20/32")))
 	w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
 	w.expectPhase(policy.Active, 2)
@@ -377,6 +377,6 @@ func TestCutDuringAProbe(t *testing.T) {
 	}
 	w.now = w.now.Add(time.Minute)
 	w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.7/32")))
-	w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 	w.expectPhase(policy.Active, 1)
 }

@@ -38,16 +38,16 @@ func TestUpstreamStepKeepsEdgeRules(t *testing.T) {
 		}, 0, []string{edgeRule}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			p := upstreamLast()
+			p := upstreamLastPolicy()
 			p.Vectors = nil
-			w := worldAt(t, policy.LevelMax, append(append(oneRouter(100), transits()...), p)...)
-			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.4/30"), sure(1)))
+			w := worldAt(t, policy.LevelMax, append(append(oneRouterDocs(100), transitDocs()...), p)...)
+			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.4/30"), withConfidence(1)))
 			w.now = w.now.Add(time.Minute)
-			w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 5*gbps))
-			same(t, "blackholes", 4, len(w.asked()))
+			w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 5*gbps))
+			expectEqual(t, "blackholes", 4, len(w.blackholedUpstream()))
 			w.expectTable(edgeRule)
 			row.then(w)
-			same(t, "blackholes", row.blackholes, len(w.asked()))
+			expectEqual(t, "blackholes", row.blackholes, len(w.blackholedUpstream()))
 			w.expectTable(row.want...)
 		})
 	}
@@ -56,22 +56,22 @@ func TestUpstreamStepKeepsEdgeRules(t *testing.T) {
 // TestBlackholesStopWithoutRelief checks that after two upstream blackholes have left the circuit
 // full, no third follows until the circuit has had free capacity again.
 func TestBlackholesStopWithoutRelief(t *testing.T) {
-	w := overTransit(t, upstreamLast())
+	w := transitWorld(t, upstreamLastPolicy())
 	for host := range 3 {
-		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint(host), 1, dns, pfxs(fmt.Sprintf("198.51.100.%d/32", 20+host)), sure(0.9)))
+		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint(host), 1, dns, pfxs(fmt.Sprintf("198.51.100.%d/32", 20+host)), withConfidence(0.9)))
 	}
 	look := func(relieved time.Time) {
 		w.now = w.now.Add(time.Minute)
-		load := w.carries(10 * gbps)
+		load := w.transitLoad(10 * gbps)
 		load.Relieved = relieved
-		w.decide(w.reported(load, 5*gbps, 4*gbps, 3*gbps, 2*gbps))
+		w.decide(w.escalateRequest(load, 5*gbps, 4*gbps, 3*gbps, 2*gbps))
 	}
 	for range 4 {
 		look(noon())
 	}
-	same(t, "blackholed", []policy.MitigationID{1, 2}, w.asked())
-	same(t, "code", reason.NoRelief, w.mitigation(3).Blocked.Code)
+	expectEqual(t, "blackholed", []policy.MitigationID{1, 2}, w.blackholedUpstream())
+	expectEqual(t, "code", reason.NoRelief, w.mitigation(3).Blocked.Code)
 	expectText(t, w.mitigation(3).Blocked, "M1, M2", "transit-a", "call")
 	look(w.now)
-	same(t, "blackholed", []policy.MitigationID{1, 2, 3}, w.asked())
+	expectEqual(t, "blackholed", []policy.MitigationID{1, 2, 3}, w.blackholedUpstream())
 }

@@ -21,7 +21,7 @@ import (
 
 // ladderPolicy returns a policy for DNS amplification that first rate-limits, discards after two
 // minutes and blackholes after five.
-func ladder() *inventory.Policy {
+func ladderPolicy() *inventory.Policy {
 	return &inventory.Policy{
 		Name: "steps", Priority: 20, Vectors: []attack.Vector{dns}, Lifetime: 30 * time.Minute, Groups: []string{"edge"},
 		Ladder: []inventory.Step{
@@ -34,26 +34,28 @@ func ladder() *inventory.Policy {
 
 // ladderWorld returns a world with ladderPolicy and an RTBH router, in which M1 has mitigated an
 // attack on one host since noon.
-func onLadder(t testing.TB, docs ...inventory.Document) *world {
+func ladderWorld(t testing.TB, docs ...inventory.Document) *world {
 	t.Helper()
-	docs = append(docs, ladder(), blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4))
-	w := newWorld(t, append(stock(), docs...)...)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+	docs = append(docs, ladderPolicy(), rtbhRouter("bh-1", "127.0.0.14", 100, flowspec.IPv4))
+	w := newWorld(t, append(baseDocs(), docs...)...)
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 	return w
 }
 
-func sure(c float64) func(*attack.Signal) { return func(s *attack.Signal) { s.Confidence = c } }
+func withConfidence(c float64) func(*attack.Signal) {
+	return func(s *attack.Signal) { s.Confidence = c }
+}
 
 // escalateM1 returns the leader's escalation request for M1, whose attack was last reported at the
 // given age and confidence.
-func (w *world) outlasts(ago time.Duration, confidence float64) *decide.EscalateRequest {
+func (w *world) escalateM1(ago time.Duration, confidence float64) *decide.EscalateRequest {
 	return &decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 1, At: w.now.Add(-ago), Confidence: confidence}}}
 }
 
 // TestEscalationStepsChangeAnnouncedRoutes checks that each escalation step happens exactly when it
 // is due, replaces the routes, is recorded in the history, and leaves the lifetime unchanged.
-func TestLadder(t *testing.T) {
-	w := onLadder(t)
+func TestEscalationStepsChangeAnnouncedRoutes(t *testing.T) {
+	w := ladderWorld(t)
 	heard := func() string {
 		var out []string
 		for _, r := range w.s.Routes() {
@@ -68,7 +70,7 @@ func TestLadder(t *testing.T) {
 	step := func(after time.Duration, code reason.Code, at int, rules string) {
 		t.Helper()
 		w.now = noon().Add(after)
-		if d := w.decide(w.outlasts(time.Minute, 0.9)); d.Verdict.Reason.Code != code {
+		if d := w.decide(w.escalateM1(time.Minute, 0.9)); d.Verdict.Reason.Code != code {
 			t.Fatalf("after %s: reason = %s (%s), want %s", after, d.Verdict.Reason.Code, d.Verdict.Reason.Text, code)
 		}
 		if m := w.mitigation(1); m.Step != at || heard() != rules {
@@ -96,7 +98,7 @@ func TestLadder(t *testing.T) {
 
 // TestEscalationStepPreconditions checks that a due step needs a recent report, enough confidence,
 // a router and an active mitigation. A refusal is recorded only once.
-func TestStepStays(t *testing.T) {
+func TestEscalationStepPreconditions(t *testing.T) {
 	rows := []struct {
 		name       string
 		docs       []inventory.Document
@@ -131,18 +133,18 @@ func TestStepStays(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
-			w := onLadder(t, row.docs...)
+			w := ladderWorld(t, row.docs...)
 			if row.before != nil {
 				row.before(w)
 			}
 			w.now = noon().Add(10 * time.Minute)
-			d := w.decide(w.outlasts(row.ago, row.confidence))
+			d := w.decide(w.escalateM1(row.ago, row.confidence))
 			m := w.mitigation(1)
 			if m.Step != 0 || m.Blocked.Code != row.code || (len(d.Changes) > 0) != (row.code != "") || !strings.Contains(m.Blocked.Text, row.text) {
 				t.Fatalf("step %d, Blocked = %+v, %d changes, want step 0, code %q with %q, and changes only with a code", m.Step, m.Blocked, len(d.Changes), row.code, row.text)
 			}
 			w.now = w.now.Add(time.Second)
-			if d := w.decide(w.outlasts(row.ago, row.confidence)); len(d.Changes) > 0 {
+			if d := w.decide(w.escalateM1(row.ago, row.confidence)); len(d.Changes) > 0 {
 				t.Errorf("second request made %d changes (%s), want 0", len(d.Changes), d.Verdict.Reason.Text)
 			}
 		})
@@ -151,23 +153,23 @@ func TestStepStays(t *testing.T) {
 
 // TestEscalationNeedsSecondReport checks that a mitigation does not escalate on the report that
 // started it, however short the step is, but does on a later one.
-func TestSilenceTakesNoStep(t *testing.T) {
-	quick := ladder()
+func TestEscalationNeedsSecondReport(t *testing.T) {
+	quick := ladderPolicy()
 	quick.Name, quick.Priority = "quick", 30
 	quick.Ladder = []inventory.Step{quick.Ladder[0], {Action: attack.Action{Kind: attack.Discard}, After: time.Minute}}
-	w := onLadder(t, quick)
+	w := ladderWorld(t, quick)
 	w.now = noon().Add(time.Minute)
-	w.must(policy.Observed, reason.NothingToDo, w.outlasts(time.Minute, 1))
-	w.must(policy.Mitigated, reason.Escalated, w.outlasts(time.Minute-1, 1))
+	w.must(policy.Observed, reason.NothingToDo, w.escalateM1(time.Minute, 1))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(time.Minute-1, 1))
 }
 
 // TestManualMitigationDoesNotEscalate checks that an operator's mitigation never escalates, even if
 // its record has escalation steps.
-func TestOrdersTakeNoStep(t *testing.T) {
-	w := onLadder(t)
+func TestManualMitigationDoesNotEscalate(t *testing.T) {
+	w := ladderWorld(t)
 	w.must(policy.Mitigated, reason.Started, limit(1e6, "198.51.100.9/32"))
 	order := *w.mitigation(2)
-	order.Ladder = ladder().Ladder // Decide never produces such a record
+	order.Ladder = ladderPolicy().Ladder // Decide never produces such a record
 	w.index++
 	w.s, _ = w.s.Apply(policy.Entry{Index: w.index, At: w.now}, []policy.Change{&policy.PutMitigation{Mitigation: &order}})
 	w.now = noon().Add(10 * time.Minute)
@@ -179,11 +181,11 @@ func TestOrdersTakeNoStep(t *testing.T) {
 
 // TestNewAttackMergesIntoEscalatedMitigation checks that another attack on the same target joins an
 // escalated mitigation, instead of starting a rate limit that would shadow it.
-func TestFurtherAttackAtALaterStep(t *testing.T) {
-	w := onLadder(t)
+func TestNewAttackMergesIntoEscalatedMitigation(t *testing.T) {
+	w := ladderWorld(t)
 	for i, at := range []time.Duration{2 * time.Minute, 5 * time.Minute} {
 		w.now = noon().Add(at)
-		w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 1))
+		w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 		w.must(policy.Merged, reason.Merged, signal(fmt.Sprint("b", i), 1, dns, pfxs("198.51.100.7/32")))
 		w.must(policy.Merged, reason.Repetition, signal("a", uint64(2+i), dns, pfxs("198.51.100.7/32")))
 	}
@@ -194,17 +196,17 @@ func TestFurtherAttackAtALaterStep(t *testing.T) {
 
 // TestPolicyChangeKeepsStepsOfActiveMitigation checks that a mitigation follows the escalation
 // steps that its policy had when it started.
-func TestLaterPolicyChangesNoStep(t *testing.T) {
-	w := onLadder(t)
-	changed := ladder()
+func TestPolicyChangeKeepsStepsOfActiveMitigation(t *testing.T) {
+	w := ladderWorld(t)
+	changed := ladderPolicy()
 	changed.Ladder = changed.Ladder[:1:1]
 	changed.Ladder = append(changed.Ladder, inventory.Step{Action: attack.Action{Kind: attack.RTBH}, After: time.Second})
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{changed}})
-	w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+	w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 	w.now = noon().Add(time.Minute)
-	w.must(policy.Observed, reason.NothingToDo, w.outlasts(0, 1))
+	w.must(policy.Observed, reason.NothingToDo, w.escalateM1(0, 1))
 	w.now = noon().Add(2 * time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 1))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 	if m := w.mitigation(1); m.Action.Kind != attack.Discard {
 		t.Errorf("action after escalating = %s, want discard", m.Action)
 	}
@@ -212,7 +214,7 @@ func TestLaterPolicyChangesNoStep(t *testing.T) {
 
 func TestLadderViolations(t *testing.T) {
 	change := func(f func(p *inventory.Policy)) *inventory.Policy {
-		p := ladder()
+		p := ladderPolicy()
 		f(p)
 		return p
 	}
@@ -244,10 +246,10 @@ func TestLadderViolations(t *testing.T) {
 		})
 	}
 	lower := change(func(p *inventory.Policy) { p.Ladder[1].Action = attack.Action{Kind: attack.RateLimit, Rate: 1e3} })
-	if vs := append(ladder().Validate(), lower.Validate()...); len(vs) > 0 {
+	if vs := append(ladderPolicy().Validate(), lower.Validate()...); len(vs) > 0 {
 		t.Errorf("Validate() of valid ladders = %+v, want none", vs)
 	}
-	d := newWorld(t).decide(&decide.ApplyRequest{Documents: []inventory.Document{ladder()}})
+	d := newWorld(t).decide(&decide.ApplyRequest{Documents: []inventory.Document{ladderPolicy()}})
 	if len(d.Violations) != 1 || d.Violations[0].Field != "ladder[2].action.rtbh" {
 		t.Errorf("apply without an RTBH router: violations = %+v, want one of ladder[2].action.rtbh", d.Violations)
 	}
@@ -256,26 +258,26 @@ func TestLadderViolations(t *testing.T) {
 // TestPropertyEscalationNeverWidensMitigations changes the inventory at random while mitigations
 // escalate. It checks against the reference model that no step covers a new address or a protected
 // one.
-func TestPropertyStepsActOnNothingElse(t *testing.T) {
+func TestPropertyEscalationNeverWidensMitigations(t *testing.T) {
 	r := rand.New(rand.NewPCG(20260504, 4))
 	var steps, refused, blackholed int
 	for range 250 {
 		f := flowspec.Family(1 + r.IntN(2))
-		now := randomTwin(r, f)
-		w := &world{t: t, s: stateUnder(t, now, widelyBlackholing(8+r.IntN(40))), index: 1, now: noon()}
-		pol := ladder()
+		now := randomModel(r, f)
+		w := &world{t: t, s: stateWithSafeguards(t, now, wideRTBHSafeguards(8+r.IntN(40))), index: 1, now: noon()}
+		pol := ladderPolicy()
 		pol.Groups, pol.Lifetime = nil, 10*time.Hour
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{pol}})
 		for i := range 6 {
-			w.decide(signal(fmt.Sprint(i), 1, dns, randomTargets(r, now, f), sure(1)))
+			w.decide(signal(fmt.Sprint(i), 1, dns, randomTargets(r, now, f), withConfidence(1)))
 		}
 		for range 8 {
 			before := map[policy.MitigationID]*policy.Mitigation{}
 			for m := range w.s.Active() {
 				before[m.ID] = m
 			}
-			if next := change(r, now, f); r.IntN(2) == 0 {
-				req := &decide.ApplyRequest{Documents: append(append(next.documents(), w.s.Safeguards(), pol), enforcers()...), Prune: true}
+			if next := mutateModel(r, now, f); r.IntN(2) == 0 {
+				req := &decide.ApplyRequest{Documents: append(append(next.documents(), w.s.Safeguards(), pol), propertyRouters()...), Prune: true}
 				d := w.decide(req)
 				if d.Verdict.Reason.Code == reason.RemovalsNeedNumber {
 					req.AllowRemovals = d.Plan.RemovalsToAllow
@@ -293,7 +295,7 @@ func TestPropertyStepsActOnNothingElse(t *testing.T) {
 			w.decide(&req)
 			for id, old := range before {
 				m := w.mitigation(id)
-				checkRecut(t, now, old, m)
+				checkRecomputed(t, now, old, m)
 				if m.Step > old.Step {
 					steps++
 				}
@@ -315,7 +317,7 @@ func TestPropertyStepsActOnNothingElse(t *testing.T) {
 
 // checkRoutes checks that no announced route covers a protected address or one that belongs to no
 // customer.
-func checkRoutes(t *testing.T, w *twin, s *policy.State) {
+func checkRoutes(t *testing.T, w *inventoryModel, s *policy.State) {
 	t.Helper()
 	for _, r := range s.Routes() {
 		dst, _ := r.Rule.Match.Destination()
@@ -330,9 +332,9 @@ func checkRoutes(t *testing.T, w *twin, s *policy.State) {
 // TestHistoryIsBounded checks that a full history drops its oldest merge events first, and keeps
 // the escalation.
 func TestHistoryIsBounded(t *testing.T) {
-	w := onLadder(t)
+	w := ladderWorld(t)
 	w.now = noon().Add(2 * time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 1))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 	for i := range 2 * policy.MaxEvents {
 		w.must(policy.Merged, reason.Merged, signal(fmt.Sprint("b", i), 1, dns, pfxs("198.51.100.7/32")))
 	}
@@ -355,8 +357,8 @@ func TestHistoryIsBounded(t *testing.T) {
 
 // TestHistoryRecordsCausesAndEscalation checks that a mitigation's reason and history record the
 // reported rates, the attacks that joined and ended, and the confidence for an escalation.
-func TestHistoryTells(t *testing.T) {
-	w := onLadder(t)
+func TestHistoryRecordsCausesAndEscalation(t *testing.T) {
+	w := ladderWorld(t)
 	host := pfxs("198.51.100.8/32")
 	stated := func(bps, pps, confidence float64) func(*attack.Signal) {
 		return func(s *attack.Signal) { s.BitsPerSecond, s.PacketsPerSecond, s.Confidence = bps, pps, confidence }
@@ -389,12 +391,12 @@ func TestHistoryTells(t *testing.T) {
 
 // stepCases returns the reason cases for escalation steps and approvals.
 func stepCases() []reasonCase {
-	hesitant := ladder()
+	hesitant := ladderPolicy()
 	hesitant.Ladder = hesitant.Ladder[:2]
 	hesitant.Ladder[0].MinConfidence = 0.75
 	return []reasonCase{
 		{
-			name: "first step not sure enough", docs: without(nil, hesitant), req: signal("a", 1, dns, pfxs("198.51.100.7/32"), sure(0.5)), kind: policy.Observed,
+			name: "first step not sure enough", docs: baseDocsWithout(nil, hesitant), req: signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.5)), kind: policy.Observed,
 			code: reason.LowConfidence, text: []string{"policy steps", "0.75", "0.5"},
 		},
 		{name: "no such mitigation to approve", req: &decide.ApproveRequest{Mitigation: 9}, kind: policy.Refused, code: reason.UnknownApproval, text: []string{"M9"}},

@@ -13,7 +13,7 @@ import (
 
 // TestNarrowingIsAllowedAboveLimits checks that a mitigation narrows even while a router, customer
 // or policy limit is exceeded, provided that it needs no additional rules.
-func TestNarrowsWithoutRoom(t *testing.T) {
+func TestNarrowingIsAllowedAboveLimits(t *testing.T) {
 	one, two := []string{"100.64.0.1/32", "100.64.0.1/32"}, []string{"100.64.0.1/32", "100.64.0.200/32"}
 	for _, row := range []struct {
 		name  string
@@ -43,7 +43,7 @@ func TestNarrowsWithoutRoom(t *testing.T) {
 		}, one, reason.Narrowed},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := newWorld(t, bombed()...)
+			w := newWorld(t, carpetDocs()...)
 			bomb := func(id string, seq uint64, target string) *decide.SignalRequest {
 				return signal(id, seq, attack.VectorCarpetBombing, pfxs(target))
 			}
@@ -52,7 +52,7 @@ func TestNarrowsWithoutRoom(t *testing.T) {
 			w.must(policy.Merged, reason.Merged, bomb("b", 1, row.left[0]))
 			w.must(policy.Merged, reason.Merged, bomb("c", 1, row.left[1]))
 			var changes []policy.Change
-			for _, d := range bombed() {
+			for _, d := range carpetDocs() {
 				row.lower(d)
 				changes = append(changes, &policy.PutDocument{Document: d})
 			}

@@ -14,15 +14,15 @@ import (
 // TestProbeSurvivesChangesToMitigation checks that the upstream blackhole of M1 returns
 // immediately, with twice the hold time, if the circuit fills during the probe. Aggregation,
 // applies and a moving attack must not prevent that.
-func TestProbeGoesOn(t *testing.T) {
+func TestProbeSurvivesChangesToMitigation(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
-	joins, approves := upstreamLast(), upstreamOnly()
+	joins, approves := upstreamLastPolicy(), upstreamOnlyPolicy()
 	joins.Aggregate = inventory.Aggregate{MinTargets: 2, MinShare: 50, WidestIPv4: 28, WidestIPv6: 128}
-	redirects := upstreamLast()
+	redirects := upstreamLastPolicy()
 	redirects.Ladder = []inventory.Step{
 		{Action: attack.Action{Kind: attack.Discard}}, {Action: attack.Action{Kind: attack.RedirectIP, Address: pfx("192.0.2.130/32").Addr()}, After: 30 * time.Second}, redirects.Ladder[1],
 	}
-	quiet := upstreamLast()
+	quiet := upstreamLastPolicy()
 	quiet.Quiet = time.Hour
 	moves := func(w *world) {
 		d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("192.0.2.7/32")))
@@ -50,7 +50,7 @@ func TestProbeGoesOn(t *testing.T) {
 				w.t.Errorf("M1 is at step %d with %s, want step 0 with a discard", m.Step, m.Action)
 			}
 		}},
-		{"the attack moves to another customer and back", upstreamLast(), moves},
+		{"the attack moves to another customer and back", upstreamLastPolicy(), moves},
 		{"the same with a hold-down time of an hour", quiet, moves},
 		{"the attack moves once somebody approves it, and back", approves, func(w *world) {
 			w.as(detector).must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 2, dns, pfxs("192.0.2.7/32")))
@@ -61,7 +61,7 @@ func TestProbeGoesOn(t *testing.T) {
 		}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := finalizedWorld(t, append(append(stock(), transits()...), row.p)...)
+			w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), row.p)...)
 			if row.p == approves {
 				w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, host))
 				w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
@@ -70,12 +70,12 @@ func TestProbeGoesOn(t *testing.T) {
 			}
 			for step := 1; step < len(row.p.Ladder); step++ {
 				w.now = noon().Add(row.p.Ladder[step].After)
-				w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+				w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 			}
 			w.expireAt(w.expectHold(w.now.Add(30 * time.Minute)).Hold.Until)
 			w.now = w.now.Add(time.Minute)
 			row.then(w)
-			w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+			w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 			if m := w.mitigation(1); m.Action.Upstreams != "transit-a" || !m.Hold.Until.Equal(w.now.Add(time.Hour)) {
 				t.Errorf("M1: phase %d, action %s, hold until %s, want a blackhole at transit-a for 1h", m.Phase, m.Action, m.Hold.Until)
 			}
@@ -85,10 +85,10 @@ func TestProbeGoesOn(t *testing.T) {
 
 // TestDeletingUpstreamEndsHoldWithoutProbe checks that when an upstream is deleted, the mitigation
 // returns to its previous step and normal lifetime, without a probe or a doubled hold.
-func TestStepBackIsNoProbe(t *testing.T) {
+func TestDeletingUpstreamEndsHoldWithoutProbe(t *testing.T) {
 	remove := func(w *world, phase policy.Phase) {
 		w.t.Helper()
-		p := upstreamLast()
+		p := upstreamLastPolicy()
 		p.Ladder[1].Action = attack.AskUpstream("transit-b")
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{
 			Documents: []inventory.Document{p}, Deletes: []inventory.DocumentRef{{Kind: inventory.KindUpstream, Name: "transit-a"}},
@@ -98,7 +98,7 @@ func TestStepBackIsNoProbe(t *testing.T) {
 		}
 	}
 	begin := func(t *testing.T) *world {
-		w := holds(t, upstreamLast())
+		w := holdingWorld(t, upstreamLastPolicy())
 		w.now = noon().Add(5 * time.Minute)
 		remove(w, policy.Active)
 		return w
@@ -109,7 +109,7 @@ func TestStepBackIsNoProbe(t *testing.T) {
 		w.expectPhase(policy.Over, 0)
 	})
 	t.Run("the attack had ended", func(t *testing.T) {
-		w := holds(t, upstreamLast())
+		w := holdingWorld(t, upstreamLastPolicy())
 		w.now = noon().Add(5 * time.Minute)
 		w.must(policy.Ended, reason.AttackOver, end("a", 2))
 		remove(w, policy.Ending)
@@ -118,28 +118,28 @@ func TestStepBackIsNoProbe(t *testing.T) {
 	})
 	t.Run("the provider is back", func(t *testing.T) {
 		w := begin(t)
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: transits()})
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: transitDocs()})
 		w.now = w.now.Add(time.Minute - 1)
-		w.must(policy.Observed, reason.NothingToDo, w.reported(w.carries(10*gbps), 2*gbps))
+		w.must(policy.Observed, reason.NothingToDo, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		w.now = w.now.Add(1)
-		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		w.expectHold(w.now.Add(30 * time.Minute))
 	})
 }
 
 // upstreamOnlyPolicy returns a policy whose only action is a blackhole at transit-a, which needs
 // approval.
-func upstreamOnly() *inventory.Policy {
-	p := upstreamLast()
+func upstreamOnlyPolicy() *inventory.Policy {
+	p := upstreamLastPolicy()
 	p.Ladder, p.Action, p.Mode = nil, attack.AskUpstream("transit-a"), inventory.ModeApprove
 	return p
 }
 
 // TestProbeOfUpstreamOnlyPolicy checks that a mitigation without an earlier step stays active
 // without routes during its probe, and how it resumes or ends afterwards.
-func TestProbeWithoutAStepBefore(t *testing.T) {
+func TestProbeOfUpstreamOnlyPolicy(t *testing.T) {
 	begin := func(t *testing.T) *world {
-		w := finalizedWorld(t, append(append(stock(), transits()...), upstreamOnly())...)
+		w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), upstreamOnlyPolicy())...)
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 		w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
 		w.expectHold(noon().Add(30 * time.Minute))
@@ -151,7 +151,7 @@ func TestProbeWithoutAStepBefore(t *testing.T) {
 		w := begin(t)
 		w.now = w.now.Add(time.Minute)
 		w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.7/32")))
-		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		w.expectHold(w.now.Add(time.Hour))
 	})
 	t.Run("it is not", func(t *testing.T) {
@@ -175,7 +175,7 @@ func TestProbeWithoutAStepBefore(t *testing.T) {
 		w.must(policy.Ended, reason.Unfrozen, &decide.UnfreezeRequest{})
 		w.now = w.now.Add(time.Minute)
 		w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.7/32")))
-		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		w.expectHold(w.now.Add(time.Hour))
 	})
 	t.Run("people", func(t *testing.T) {
@@ -193,7 +193,7 @@ func TestProbeWithoutAStepBefore(t *testing.T) {
 // for a manual blackhole, and then tries to escalate M1.
 func (w *world) refuseStep() {
 	w.t.Helper()
-	a, ok := transits()[1].(*inventory.Upstream)
+	a, ok := transitDocs()[1].(*inventory.Upstream)
 	if !ok {
 		w.t.Fatal("the second transit document is not an *inventory.Upstream")
 	}
@@ -201,7 +201,7 @@ func (w *world) refuseStep() {
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{a}})
 	w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.9/32"), Action: attack.AskUpstream("transit-a"), Lifetime: 2 * time.Hour})
 	w.now = w.now.Add(10 * time.Second)
-	w.decide(w.reported(w.carries(10*gbps), 2*gbps))
+	w.decide(w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 	if m := w.mitigation(1); m.Blocked.Code != reason.UpstreamRoutes {
 		w.t.Fatalf("M1: action %s, Blocked = %+v, want code UpstreamRoutes", m.Action, m.Blocked)
 	}
@@ -209,8 +209,8 @@ func (w *world) refuseStep() {
 
 // TestEndNoteExplainsRefusedStepAfterProbe checks that if the upstream step was refused during the
 // probe, the end note reports that refusal instead of a circuit with free capacity.
-func TestEndTellsOfRefusedStep(t *testing.T) {
-	w := holds(t, upstreamLast())
+func TestEndNoteExplainsRefusedStepAfterProbe(t *testing.T) {
+	w := holdingWorld(t, upstreamLastPolicy())
 	w.expireAt(noon().Add(31 * time.Minute))
 	w.refuseStep()
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))

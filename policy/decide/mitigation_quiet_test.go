@@ -20,18 +20,18 @@ import (
 
 // holdDownPolicy returns ladderPolicy with a hold-down time (Quiet) of four minutes and a lifetime
 // of one hour.
-func quietly(relax inventory.Relax) *inventory.Policy {
-	p := ladder()
+func holdDownPolicy(relax inventory.Relax) *inventory.Policy {
+	p := ladderPolicy()
 	p.Quiet, p.Relax, p.Lifetime = 4*time.Minute, relax, time.Hour
 	return p
 }
 
 // holdDownWorld returns a world with the policy p, in which M1 has mitigated an attack on one host
 // since noon.
-func quiet(t testing.TB, p *inventory.Policy) *world {
+func holdDownWorld(t testing.TB, p *inventory.Policy) *world {
 	t.Helper()
-	w := newWorld(t, append(stock(), p, blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+	w := newWorld(t, append(baseDocs(), p, rtbhRouter("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 	return w
 }
 
@@ -49,8 +49,8 @@ func (w *world) expectPhase(want policy.Phase, routes int) *policy.Mitigation {
 	return m
 }
 
-func TestQuietTime(t *testing.T) {
-	w := quiet(t, quietly(inventory.RelaxNever))
+func TestMitigationStaysAnnouncedDuringHoldDown(t *testing.T) {
+	w := holdDownWorld(t, holdDownPolicy(inventory.RelaxNever))
 	rules := len(w.mitigation(1).Rules)
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32")))
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
@@ -74,8 +74,8 @@ func TestQuietTime(t *testing.T) {
 // TestPulsingAttackDoublesHoldDown checks that a recurring attack revives its mitigation instead of
 // starting a new one, and that each pulse doubles the hold-down time, up to eight times its initial
 // value.
-func TestPulses(t *testing.T) {
-	w := quiet(t, quietly(inventory.RelaxNever))
+func TestPulsingAttackDoublesHoldDown(t *testing.T) {
+	w := holdDownWorld(t, holdDownPolicy(inventory.RelaxNever))
 	var got []time.Duration
 	for i := range 6 {
 		w.must(policy.Ended, reason.AttackOver, end("a", uint64(2*i+2)))
@@ -111,7 +111,7 @@ func TestOnlyTheSameAttackRevives(t *testing.T) {
 		{"other vector", signal("b", 1, attack.VectorNTPAmplification, pfxs("198.51.100.7/32")), reason.Mitigated, 2},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := quiet(t, quietly(inventory.RelaxNever))
+			w := holdDownWorld(t, holdDownPolicy(inventory.RelaxNever))
 			w.must(policy.Ended, reason.AttackOver, end("a", 2))
 			if d := w.decide(row.sig); d.Verdict.Reason.Code != row.code || d.Verdict.Mitigation != row.id {
 				t.Errorf("verdict = %+v, want %s for M%d", d.Verdict, row.code, row.id)
@@ -122,10 +122,10 @@ func TestOnlyTheSameAttackRevives(t *testing.T) {
 
 // TestLifetimeCapsHoldDown checks that the hold-down time ends with the lifetime at the latest, is
 // not renewed, and can be ended by a withdrawal.
-func TestLifetimeBoundsQuiet(t *testing.T) {
-	p := quietly(inventory.RelaxNever)
+func TestLifetimeCapsHoldDown(t *testing.T) {
+	p := holdDownPolicy(inventory.RelaxNever)
 	p.Lifetime = 5 * time.Minute
-	w := quiet(t, p)
+	w := holdDownWorld(t, p)
 	w.now = noon().Add(3 * time.Minute)
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
 	if m := w.expectPhase(policy.Ending, 2); !m.EndsAt.Equal(m.Expires) || !m.Expires.Equal(noon().Add(5*time.Minute)) {
@@ -144,13 +144,13 @@ func TestLifetimeBoundsQuiet(t *testing.T) {
 
 // TestRelaxDeescalatesOneStepPerHoldDown checks that with relax: auto, a mitigation goes back one
 // step after each hold-down time, and can escalate again if the attack returns in between.
-func TestRelax(t *testing.T) {
-	w := quiet(t, quietly(inventory.RelaxAuto))
+func TestRelaxDeescalatesOneStepPerHoldDown(t *testing.T) {
+	w := holdDownWorld(t, holdDownPolicy(inventory.RelaxAuto))
 	pass := func(d time.Duration) { w.now = w.now.Add(d) }
 	pass(2 * time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 1))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 	pass(3 * time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 1))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
 	w.expectPhase(policy.Ending, 1)
 	down := func(quiet time.Duration, step int, a attack.ActionKind) {
@@ -162,12 +162,12 @@ func TestRelax(t *testing.T) {
 		}
 	}
 	down(4*time.Minute, 1, attack.Discard)
-	w.must(policy.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32"), sure(1)))
+	w.must(policy.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32"), withConfidence(1)))
 	if m := w.expectPhase(policy.Active, 2); m.Step != 1 || m.Rules[0].Actions[0] != flowspec.Discard() {
 		t.Fatalf("revived at step %d with %s, want step 1 with a discard", m.Step, m.Rules[0])
 	}
 	pass(3 * time.Minute) // the blackhole step is due again
-	w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 1))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 	w.must(policy.Ended, reason.AttackOver, end("a", 4))
 	down(8*time.Minute, 1, attack.Discard)
 	down(8*time.Minute, 0, attack.RateLimit)
@@ -186,12 +186,12 @@ func TestRelax(t *testing.T) {
 
 // TestRelaxIsRefusedIfItShadowsDiscard checks that a mitigation ends instead of de-escalating to a
 // rate limit that would shadow another mitigation's discard.
-func TestRelaxThatWouldShield(t *testing.T) {
-	p := quietly(inventory.RelaxAuto)
+func TestRelaxIsRefusedIfItShadowsDiscard(t *testing.T) {
+	p := holdDownPolicy(inventory.RelaxAuto)
 	p.Ladder = p.Ladder[:2]
-	w := quiet(t, p)
+	w := holdDownWorld(t, p)
 	w.now = w.now.Add(2 * time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 1))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.0/28"))
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
 	w.now = w.now.Add(4 * time.Minute)
@@ -201,7 +201,7 @@ func TestRelaxThatWouldShield(t *testing.T) {
 	}
 }
 
-func TestQuietViolations(t *testing.T) {
+func TestPolicyValidatesQuietAndRelax(t *testing.T) {
 	for _, row := range []struct {
 		name, field string
 		change      func(p *inventory.Policy)
@@ -213,14 +213,14 @@ func TestQuietViolations(t *testing.T) {
 		{"no steps to relax to", "relax", func(p *inventory.Policy) { p.Ladder, p.Relax = p.Ladder[:1], inventory.RelaxAuto }},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			p := quietly(inventory.RelaxNever)
+			p := holdDownPolicy(inventory.RelaxNever)
 			row.change(p)
 			if vs := p.Validate(); len(vs) != 1 || vs[0].Field != row.field {
 				t.Errorf("Validate() = %+v, want one violation of %s", vs, row.field)
 			}
 		})
 	}
-	if vs := quietly(inventory.RelaxAuto).Validate(); len(vs) > 0 {
+	if vs := holdDownPolicy(inventory.RelaxAuto).Validate(); len(vs) > 0 {
 		t.Errorf("Validate() of a valid policy = %+v, want none", vs)
 	}
 }
@@ -228,7 +228,7 @@ func TestQuietViolations(t *testing.T) {
 // TestPropertyMitigationsEndAfterTheirAttacks lets random attacks start, pulse, escalate and end,
 // and calls checkEnding after each step. Two hours after the last attack, no mitigation may be
 // left.
-func TestPropertyEndingEnds(t *testing.T) {
+func TestPropertyMitigationsEndAfterTheirAttacks(t *testing.T) {
 	r := rand.New(rand.NewPCG(20260504, 5))
 	var revived, relaxed, ended int
 	worlds := 150
@@ -236,7 +236,7 @@ func TestPropertyEndingEnds(t *testing.T) {
 		worlds = 50
 	}
 	for range worlds {
-		w := newWorld(t, append(stock(), quietly([]inventory.Relax{inventory.RelaxNever, inventory.RelaxAuto}[r.IntN(2)]), blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)
+		w := newWorld(t, append(baseDocs(), holdDownPolicy([]inventory.Relax{inventory.RelaxNever, inventory.RelaxAuto}[r.IntN(2)]), rtbhRouter("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)
 		seq := uint64(0)
 		for range 80 {
 			w.now = w.now.Add(time.Duration(r.IntN(120)) * time.Second)
@@ -330,7 +330,7 @@ func checkEnding(t *testing.T, w *world) {
 
 // TestExtendDuringHoldDownAdjustsItsEnd checks that a lifetime that is changed during the hold-down
 // time caps it anew. A hold-down time that the old lifetime had truncated is lengthened again.
-func TestExtendedWhileQuiet(t *testing.T) {
+func TestExtendDuringHoldDownAdjustsItsEnd(t *testing.T) {
 	for _, row := range []struct {
 		name             string
 		lifetime, extend time.Duration
@@ -342,9 +342,9 @@ func TestExtendedWhileQuiet(t *testing.T) {
 		{"cut off before and after", 5 * time.Minute, 2 * time.Minute, 6 * time.Minute},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			p := quietly(inventory.RelaxNever)
+			p := holdDownPolicy(inventory.RelaxNever)
 			p.Lifetime = row.lifetime
-			w := quiet(t, p)
+			w := holdDownWorld(t, p)
 			w.now = noon().Add(3 * time.Minute)
 			w.must(policy.Ended, reason.AttackOver, end("a", 2))
 			w.now = noon().Add(4 * time.Minute)

@@ -26,9 +26,9 @@ func packetsOf(pps flowspec.PacketsPerSecond) attack.Action {
 // TestLooserRateInsideStricterOneIsRefused checks that a rate limit is refused if it would shadow
 // or share the rule of a stricter one, whether an operator or a policy starts it. Rates are
 // compared per rule, and byte and packet rates each count as possibly looser than the other.
-func TestLooserRate(t *testing.T) {
+func TestLooserRateInsideStricterOneIsRefused(t *testing.T) {
 	flood := func(a attack.Action) []inventory.Document {
-		return without([]string{"floods"}, &inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: a})
+		return baseDocsWithout([]string{"floods"}, &inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: a})
 	}
 	hit := signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.9/32"))
 	continued := rateOf(9e6)
@@ -42,36 +42,36 @@ func TestLooserRate(t *testing.T) {
 		text  []string
 	}{
 		{
-			"a policy's, inside of an operator's", flood(rateOf(1e6)), order(rateOf(1e4), "198.51.100.0/26"), hit, reason.ShieldsStronger,
+			"a policy's, inside of an operator's", flood(rateOf(1e6)), startRequest(rateOf(1e4), "198.51.100.0/26"), hit, reason.ShieldsStronger,
 			[]string{"M1 limits the rate on 198.51.100.9", "each rule of this lets pass 8Mbps, and each of M1's 80kbps", "withdraw M1, or ask for no more than that"},
 		},
-		{"an operator's, inside of an operator's", nil, order(rateOf(1e6), "198.51.100.0/26"), order(rateOf(9e8), "198.51.100.9/32"), reason.ShieldsStronger, nil},
+		{"an operator's, inside of an operator's", nil, startRequest(rateOf(1e6), "198.51.100.0/26"), startRequest(rateOf(9e8), "198.51.100.9/32"), reason.ShieldsStronger, nil},
 		{
 			"an operator's, inside of a policy's", flood(rateOf(1e4)), signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.0/26")),
 			&decide.StartRequest{Targets: pfxs("198.51.100.9/32"), Match: udp(t, 53), Action: rateOf(1e6)}, reason.ShieldsStronger, nil,
 		},
-		{"of packets", nil, order(packetsOf(10), "198.51.100.0/26"), order(packetsOf(11), "198.51.100.9/32"), reason.ShieldsStronger, []string{"11pps", "10pps"}},
-		{"of packets, inside of one of bytes", nil, order(rateOf(1e6), "198.51.100.0/26"), order(packetsOf(1), "198.51.100.9/32"), reason.ShieldsStronger, nil},
-		{"of bytes, inside of one of packets", nil, order(packetsOf(1e6), "198.51.100.0/26"), order(rateOf(1), "198.51.100.9/32"), reason.ShieldsStronger, nil},
+		{"of packets", nil, startRequest(packetsOf(10), "198.51.100.0/26"), startRequest(packetsOf(11), "198.51.100.9/32"), reason.ShieldsStronger, []string{"11pps", "10pps"}},
+		{"of packets, inside of one of bytes", nil, startRequest(rateOf(1e6), "198.51.100.0/26"), startRequest(packetsOf(1), "198.51.100.9/32"), reason.ShieldsStronger, nil},
+		{"of bytes, inside of one of packets", nil, startRequest(packetsOf(1e6), "198.51.100.0/26"), startRequest(rateOf(1), "198.51.100.9/32"), reason.ShieldsStronger, nil},
 		{
-			"of bytes, by the rule of one of packets", nil, order(packetsOf(1e6), "198.51.100.9/32"), order(rateOf(1), "198.51.100.9/32"), reason.ShieldsStronger,
+			"of bytes, by the rule of one of packets", nil, startRequest(packetsOf(1e6), "198.51.100.9/32"), startRequest(rateOf(1), "198.51.100.9/32"), reason.ShieldsStronger,
 			[]string{"a router has one of the two only"},
 		},
 		{
 			"the same, of two rules together", nil, &decide.StartRequest{Targets: pfxs("198.51.100.0/26", "198.51.100.128/26"), Action: rateOf(1e6)},
-			order(rateOf(1e6), "198.51.100.9/32"), reason.ShieldsStronger,
+			startRequest(rateOf(1e6), "198.51.100.9/32"), reason.ShieldsStronger,
 			[]string{"8Mbps", "4Mbps"},
 		},
-		{"by the same rule", nil, order(rateOf(1e6), "198.51.100.9/32"), order(rateOf(2e6), "198.51.100.9/32"), reason.ShieldsStronger, []string{"would have no effect"}},
+		{"by the same rule", nil, startRequest(rateOf(1e6), "198.51.100.9/32"), startRequest(rateOf(2e6), "198.51.100.9/32"), reason.ShieldsStronger, []string{"would have no effect"}},
 		{
 			"by the same rule as a policy's", flood(rateOf(1e4)), hit, &decide.StartRequest{Targets: pfxs("198.51.100.9/32"), Match: floodMatch(t), Action: rateOf(1e6)},
 			reason.ShieldsStronger,
 			[]string{"would replace it and weaken M1"},
 		},
-		{"the same rate", nil, order(rateOf(1e6), "198.51.100.0/26"), order(rateOf(1e6), "198.51.100.9/32"), reason.Started, nil},
-		{"a stricter one", nil, order(rateOf(1e6), "198.51.100.0/26"), order(rateOf(9e5), "198.51.100.9/32"), reason.Started, nil},
-		{"beside it", nil, order(rateOf(1e4), "198.51.100.0/26"), order(rateOf(1e6), "198.51.100.64/32"), reason.Started, nil},
-		{"with later rules asked too", nil, order(rateOf(1e6), "198.51.100.0/26"), order(continued, "198.51.100.9/32"), reason.Started, nil},
+		{"the same rate", nil, startRequest(rateOf(1e6), "198.51.100.0/26"), startRequest(rateOf(1e6), "198.51.100.9/32"), reason.Started, nil},
+		{"a stricter one", nil, startRequest(rateOf(1e6), "198.51.100.0/26"), startRequest(rateOf(9e5), "198.51.100.9/32"), reason.Started, nil},
+		{"beside it", nil, startRequest(rateOf(1e4), "198.51.100.0/26"), startRequest(rateOf(1e6), "198.51.100.64/32"), reason.Started, nil},
+		{"with later rules asked too", nil, startRequest(rateOf(1e6), "198.51.100.0/26"), startRequest(continued, "198.51.100.9/32"), reason.Started, nil},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, row.docs...)
@@ -89,10 +89,10 @@ func TestLooserRate(t *testing.T) {
 
 // TestStricterRateAroundLooserOneGetsNote checks that a new rate limit gets a note with both rates
 // if a looser, more specific one matches first.
-func TestStricterAroundALooser(t *testing.T) {
+func TestStricterRateAroundLooserOneGetsNote(t *testing.T) {
 	w := newWorld(t)
-	w.must(policy.Mitigated, reason.Started, order(rateOf(1e6), "198.51.100.9/32"))
-	m := w.must(policy.Mitigated, reason.Started, order(rateOf(1e4), "198.51.100.0/26")).Mitigations[0]
+	w.must(policy.Mitigated, reason.Started, startRequest(rateOf(1e6), "198.51.100.9/32"))
+	m := w.must(policy.Mitigated, reason.Started, startRequest(rateOf(1e4), "198.51.100.0/26")).Mitigations[0]
 	expectText(t, reason.Reason{Text: strings.Join(m.Notes, "\n")}, "M1 limits the rate of a part of this at 198.51.100.9 and comes before it there (there each rule of this lets pass 80kbps, and each of M1's 8Mbps)")
 }
 
@@ -109,10 +109,10 @@ func floodMatch(t *testing.T) flowspec.Match {
 // TestStrongerMitigationSupersedesWeaker checks that a policy's weaker, more specific mitigation
 // ends in the decision that starts a stronger one covering all of it. If a policy started the
 // stronger one, it inherits the attacks as causes.
-func TestSuperseded(t *testing.T) {
+func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 	const flood, ntp = attack.VectorUDPFlood, attack.VectorNTPAmplification
 	everywhere := func() []inventory.Document {
-		return without([]string{"floods", "amplification"},
+		return baseDocsWithout([]string{"floods", "amplification"},
 			&inventory.Policy{Name: "floods", Vectors: []attack.Vector{flood}, Action: rateOf(1e6)},
 			&inventory.Policy{
 				Name: "discards", Vectors: []attack.Vector{dns, ntp, attack.VectorCarpetBombing}, Action: attack.Action{Kind: attack.Discard},
@@ -130,8 +130,8 @@ func TestSuperseded(t *testing.T) {
 		w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, flood, pfxs("198.51.100.40/32")))
 		d := w.must(policy.Mitigated, reason.Mitigated, udpCarpet("x", 1, "198.51.100.16/28"))
 		expectText(t, d.Verdict.Reason, "takes the place of M1, which filtered less")
-		if m := w.mitigation(1); m.End != policy.EndSuperseded || w.mitigation(2).Phase != policy.Active || w.routes() != 2 {
-			t.Fatalf("M1.End = %q, M2.Phase = %d, %d routes, want EndSuperseded, Active and 2", m.End, w.mitigation(2).Phase, w.routes())
+		if m := w.mitigation(1); m.End != policy.EndSuperseded || w.mitigation(2).Phase != policy.Active || w.routeCount() != 2 {
+			t.Fatalf("M1.End = %q, M2.Phase = %d, %d routes, want EndSuperseded, Active and 2", m.End, w.mitigation(2).Phase, w.routeCount())
 		}
 		if diff := cmp.Diff([]string{"x", "a", "b"}, causes(w.mitigation(3))); diff != "" {
 			t.Errorf("causes (-want +got):\n%s", diff)
@@ -164,9 +164,9 @@ func TestSuperseded(t *testing.T) {
 	t.Run("a greater rate, by a smaller one", func(t *testing.T) {
 		w := newWorld(t, everywhere()...)
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, flood, pfxs("198.51.100.17/32")))
-		w.must(policy.Mitigated, reason.Started, order(rateOf(1e4), "198.51.100.16/28"))
-		if m := w.mitigation(1); m.End != policy.EndSuperseded || w.routes() != 1 {
-			t.Errorf("M1.End = %q with %d routes, want EndSuperseded and 1", m.End, w.routes())
+		w.must(policy.Mitigated, reason.Started, startRequest(rateOf(1e4), "198.51.100.16/28"))
+		if m := w.mitigation(1); m.End != policy.EndSuperseded || w.routeCount() != 1 {
+			t.Errorf("M1.End = %q with %d routes, want EndSuperseded and 1", m.End, w.routeCount())
 		}
 	})
 	t.Run("one that takes more packets stays, and is told", func(t *testing.T) {
@@ -188,7 +188,7 @@ func TestSuperseded(t *testing.T) {
 	})
 	t.Run("an operator's stays, and is told", func(t *testing.T) {
 		w := newWorld(t, everywhere()...)
-		w.must(policy.Mitigated, reason.Started, order(rateOf(1e6), "198.51.100.17/32"))
+		w.must(policy.Mitigated, reason.Started, startRequest(rateOf(1e6), "198.51.100.17/32"))
 		m := w.must(policy.Mitigated, reason.Mitigated, udpCarpet("x", 1, "198.51.100.16/28")).Mitigations[0]
 		expectText(t, reason.Reason{Text: strings.Join(m.Notes, "\n")}, "M1 limits the rate of a part of this at 198.51.100.17")
 		if w.mitigation(1).Phase != policy.Active {

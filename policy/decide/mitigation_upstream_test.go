@@ -22,7 +22,7 @@ const gbps flowspec.BytesPerSecond = 1e9 / 8
 
 // transitDocs returns an edge router and the upstreams transit-a and transit-b, each with a 10 Gbps
 // circuit.
-func transits() []inventory.Document {
+func transitDocs() []inventory.Document {
 	edge := &inventory.Router{
 		Name: "up-1", Group: "up-1", Address: netip.MustParseAddr("127.0.0.31"), ASN: 64500, Profile: "bird", MaxPrefix: 100, Carries: wanted.Upstream,
 		DiscardIPv4: netip.MustParseAddr("192.0.2.1"),
@@ -38,7 +38,7 @@ func transits() []inventory.Document {
 
 // upstreamLastPolicy returns a policy for DNS amplification that discards, and after one minute
 // requests a blackhole from transit-a.
-func upstreamLast() *inventory.Policy {
+func upstreamLastPolicy() *inventory.Policy {
 	return &inventory.Policy{
 		Name: "upstream-last", Priority: 20, Vectors: []attack.Vector{dns}, Lifetime: 10 * time.Minute, Groups: []string{"edge"},
 		Ladder: []inventory.Step{{Action: attack.Action{Kind: attack.Discard}}, {Action: attack.AskUpstream("transit-a"), After: time.Minute}},
@@ -47,21 +47,21 @@ func upstreamLast() *inventory.Policy {
 
 // transitWorld returns a world with transitDocs and the policy p, in which M1 has mitigated an
 // attack on one host since noon.
-func overTransit(t testing.TB, p *inventory.Policy) *world {
+func transitWorld(t testing.TB, p *inventory.Policy) *world {
 	t.Helper()
-	w := finalizedWorld(t, append(append(stock(), transits()...), p)...)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+	w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), p)...)
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 	return w
 }
 
 // transitLoad returns a load of the circuit to transit-a, measured by fnm-1 at the current time.
-func (w *world) carries(rate flowspec.BytesPerSecond) policy.LinkLoad {
+func (w *world) transitLoad(rate flowspec.BytesPerSecond) policy.LinkLoad {
 	return policy.LinkLoad{Upstream: "transit-a", Rate: rate, At: w.now, Source: "fnm-1"}
 }
 
 // escalateRequest returns the leader's escalation request with the load and with current reports
 // for M1, M2 and so on, one for each rate.
-func (w *world) reported(load policy.LinkLoad, rates ...flowspec.BytesPerSecond) *decide.EscalateRequest {
+func (w *world) escalateRequest(load policy.LinkLoad, rates ...flowspec.BytesPerSecond) *decide.EscalateRequest {
 	r := &decide.EscalateRequest{Loads: []policy.LinkLoad{load}}
 	for i, rate := range rates {
 		r.Reports = append(r.Reports, policy.AttackReport{ID: policy.MitigationID(i + 1), At: w.now, Confidence: 1, Rate: rate})
@@ -71,7 +71,7 @@ func (w *world) reported(load policy.LinkLoad, rates ...flowspec.BytesPerSecond)
 
 // blackholedUpstream returns the sorted IDs of the mitigations that own upstream blackhole routes,
 // once for each route.
-func (w *world) asked() []policy.MitigationID {
+func (w *world) blackholedUpstream() []policy.MitigationID {
 	var out []policy.MitigationID
 	for _, r := range w.s.Routes() {
 		if r.Kind == wanted.Upstream {
@@ -85,7 +85,7 @@ func (w *world) asked() []policy.MitigationID {
 // TestUpstreamStepWaitsForFullCircuit checks that a due upstream step needs a measurement that the
 // upstream's circuit is at least 90 % full. It must be at most 30 seconds old and not come from a
 // quarantined detector.
-func TestStepWaitsForFullLink(t *testing.T) {
+func TestUpstreamStepWaitsForFullCircuit(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		after time.Duration
@@ -93,46 +93,46 @@ func TestStepWaitsForFullLink(t *testing.T) {
 		code  reason.Code
 	}{
 		{"nobody measures", time.Hour, func(*world) []policy.LinkLoad { return nil }, reason.LinkNotFull},
-		{"room is left", time.Hour, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.carries(8.9 * gbps)} }, reason.LinkNotFull},
-		{"full just now", time.Hour, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.carries(9 * gbps)} }, reason.Escalated},
+		{"room is left", time.Hour, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.transitLoad(8.9 * gbps)} }, reason.LinkNotFull},
+		{"full just now", time.Hour, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.transitLoad(9 * gbps)} }, reason.Escalated},
 		{"full 30 seconds ago", time.Hour, func(w *world) []policy.LinkLoad {
-			l := w.carries(10 * gbps)
+			l := w.transitLoad(10 * gbps)
 			l.At = w.now.Add(-30 * time.Second)
 			return []policy.LinkLoad{l}
 		}, reason.Escalated},
 		{"full 31 seconds ago", time.Hour, func(w *world) []policy.LinkLoad {
-			l := w.carries(10 * gbps)
+			l := w.transitLoad(10 * gbps)
 			l.At = w.now.Add(-31 * time.Second)
 			return []policy.LinkLoad{l}
 		}, reason.LinkNotFull},
 		{"one who sees less", time.Hour, func(w *world) []policy.LinkLoad {
-			l := w.carries(4 * gbps)
+			l := w.transitLoad(4 * gbps)
 			l.Source = "tap"
-			return []policy.LinkLoad{w.carries(9.5 * gbps), l}
+			return []policy.LinkLoad{w.transitLoad(9.5 * gbps), l}
 		}, reason.Escalated},
 		{"another link is full", time.Hour, func(w *world) []policy.LinkLoad {
-			l := w.carries(10 * gbps)
+			l := w.transitLoad(10 * gbps)
 			l.Upstream = "transit-b"
 			return []policy.LinkLoad{l}
 		}, reason.LinkNotFull},
 		{"said by a detector in quarantine", time.Hour, func(w *world) []policy.LinkLoad {
 			w.decide(&decide.QuarantineRequest{Source: "tap"})
-			l := w.carries(10 * gbps)
+			l := w.transitLoad(10 * gbps)
 			l.Source = "detector/tap"
 			return []policy.LinkLoad{l}
 		}, reason.LinkNotFull},
-		{"full before the step is due", time.Minute - 1, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.carries(10 * gbps)} }, reason.NothingToDo},
-		{"full when it is due", time.Minute, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.carries(10 * gbps)} }, reason.Escalated},
+		{"full before the step is due", time.Minute - 1, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.transitLoad(10 * gbps)} }, reason.NothingToDo},
+		{"full when it is due", time.Minute, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.transitLoad(10 * gbps)} }, reason.Escalated},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			p := upstreamLast()
+			p := upstreamLastPolicy()
 			p.Lifetime = 2 * time.Hour
-			w := overTransit(t, p)
+			w := transitWorld(t, p)
 			w.now = noon().Add(row.after)
-			r := w.reported(policy.LinkLoad{}, 2*gbps)
+			r := w.escalateRequest(policy.LinkLoad{}, 2*gbps)
 			r.Loads = row.loads(w)
 			d := w.decide(r)
-			if got := w.asked(); d.Verdict.Reason.Code != row.code || (len(got) > 0) != (row.code == reason.Escalated) {
+			if got := w.blackholedUpstream(); d.Verdict.Reason.Code != row.code || (len(got) > 0) != (row.code == reason.Escalated) {
 				t.Errorf("reason = %s (%s), blackholed upstream = %v, want %s and a blackhole only if escalated", d.Verdict.Reason.Code, d.Verdict.Reason.Text, got, row.code)
 			}
 		})
@@ -142,15 +142,15 @@ func TestStepWaitsForFullLink(t *testing.T) {
 // TestUpstreamStepExplainsWaitAndEscalation checks that NextStep reports the load that an upstream
 // step waits for. After the step, the verdict and history must state the load and how many other
 // customers benefit.
-func TestStepSaysWhatItWaitsFor(t *testing.T) {
-	w := overTransit(t, upstreamLast())
+func TestUpstreamStepExplainsWaitAndEscalation(t *testing.T) {
+	w := transitWorld(t, upstreamLastPolicy())
 	w.now = noon().Add(2 * time.Minute)
 	at, why := decide.NextStep(w.mitigation(1), w.s)
 	if !at.Equal(noon().Add(time.Minute)) || why.Code != reason.LinkNotFull {
 		t.Errorf("NextStep() = %s, %+v, want 12:01 and LinkNotFull", at, why)
 	}
 	expectText(t, why, "step 2 (upstream transit-a) waits until the circuit is full: 9Gbps or more from transit-a")
-	d := w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(9.71234*gbps), 2*gbps))
+	d := w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(9.71234*gbps), 2*gbps))
 	const said = "9.71Gbps of 10Gbps (97 %) arrive from transit-a, as fnm-1 says; what is sent to 198.51.100.7 of customer uni-a is discarded there, to save up to 2 other customers"
 	expectText(t, d.Verdict.Reason, "1 mitigation takes the next step", said)
 	m := w.mitigation(1)
@@ -164,7 +164,7 @@ func TestStepSaysWhatItWaitsFor(t *testing.T) {
 // TestUpstreamBlackholesLargestAttacksFirst checks that only as many addresses are blackholed as
 // the circuit needs, largest attacks first. Further ones follow only after a load measurement that
 // can reflect the earlier blackholes.
-func TestNoMoreAddressesThanItTakes(t *testing.T) {
+func TestUpstreamBlackholesLargestAttacksFirst(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		rates []flowspec.BytesPerSecond
@@ -177,28 +177,28 @@ func TestNoMoreAddressesThanItTakes(t *testing.T) {
 		{"nobody says how large they are", []flowspec.BytesPerSecond{0, 0, 0}, []policy.MitigationID{1}, []policy.MitigationID{1, 2}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := overTransit(t, upstreamLast())
+			w := transitWorld(t, upstreamLastPolicy())
 			w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
 			w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
 			w.now = noon().Add(time.Minute)
-			w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), row.rates...))
-			if diff := cmp.Diff(row.want, w.asked()); diff != "" {
+			w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), row.rates...))
+			if diff := cmp.Diff(row.want, w.blackholedUpstream()); diff != "" {
 				t.Fatalf("blackholed immediately (-want +got):\n%s", diff)
 			}
 			w.now = w.now.Add(4 * time.Second)
-			w.decide(w.reported(w.carries(10*gbps), row.rates...))
-			if diff := cmp.Diff(row.want, w.asked()); diff != "" {
+			w.decide(w.escalateRequest(w.transitLoad(10*gbps), row.rates...))
+			if diff := cmp.Diff(row.want, w.blackholedUpstream()); diff != "" {
 				t.Fatalf("blackholed after 4s, too early for a new measurement (-want +got):\n%s", diff)
 			}
 			w.now = w.now.Add(time.Second)
-			average := w.carries(10 * gbps)
+			average := w.transitLoad(10 * gbps)
 			average.Over = time.Minute
-			w.decide(w.reported(average, row.rates...))
-			if diff := cmp.Diff(row.want, w.asked()); diff != "" {
+			w.decide(w.escalateRequest(average, row.rates...))
+			if diff := cmp.Diff(row.want, w.blackholedUpstream()); diff != "" {
 				t.Fatalf("blackholed after an average that includes earlier traffic (-want +got):\n%s", diff)
 			}
-			w.decide(w.reported(w.carries(10*gbps), row.rates...))
-			if diff := cmp.Diff(row.then, w.asked()); diff != "" {
+			w.decide(w.escalateRequest(w.transitLoad(10*gbps), row.rates...))
+			if diff := cmp.Diff(row.then, w.blackholedUpstream()); diff != "" {
 				t.Errorf("blackholed after a new measurement (-want +got):\n%s", diff)
 			}
 		})
@@ -208,7 +208,7 @@ func TestNoMoreAddressesThanItTakes(t *testing.T) {
 // TestNoBlackholeIfNormalTrafficFillsCircuit checks that an upstream step is refused if all attacks
 // together are below 5 % of the load and the circuit would stay full without them. The refusal is
 // recorded once.
-func TestFullOfOrdinaryTraffic(t *testing.T) {
+func TestNoBlackholeIfNormalTrafficFillsCircuit(t *testing.T) {
 	for _, row := range []struct {
 		name          string
 		load, attacks flowspec.BytesPerSecond
@@ -224,9 +224,9 @@ func TestFullOfOrdinaryTraffic(t *testing.T) {
 		{"nobody knows how large they are", 9.5 * gbps, 0, ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := overTransit(t, upstreamLast())
+			w := transitWorld(t, upstreamLastPolicy())
 			w.now = noon().Add(time.Minute)
-			r := w.reported(w.carries(row.load), 0.04*gbps)
+			r := w.escalateRequest(w.transitLoad(row.load), 0.04*gbps)
 			r.Attacks = row.attacks
 			w.must(policy.Mitigated, reason.Escalated, r)
 			if row.want == "" {
@@ -234,8 +234,8 @@ func TestFullOfOrdinaryTraffic(t *testing.T) {
 				return
 			}
 			_, why := decide.NextStep(w.mitigation(1), w.s)
-			if expectText(t, why, row.want); len(w.asked()) > 0 {
-				t.Errorf("blackholed upstream = %v, want none", w.asked())
+			if expectText(t, why, row.want); len(w.blackholedUpstream()) > 0 {
+				t.Errorf("blackholed upstream = %v, want none", w.blackholedUpstream())
 			}
 			w.must(policy.Observed, reason.NothingToDo, r)
 			r.Attacks = gbps // further attacks have begun
@@ -248,7 +248,7 @@ func TestFullOfOrdinaryTraffic(t *testing.T) {
 // TestPolicySkipsUpstreamThatDropsRPKIInvalid checks that a policy never requests a blackhole from
 // an upstream that drops RPKI-invalid routes, since the address would be sacrificed for nothing.
 // The step's other upstreams are still used.
-func TestInvalidByRPKI(t *testing.T) {
+func TestPolicySkipsUpstreamThatDropsRPKIInvalid(t *testing.T) {
 	for _, row := range []struct {
 		asks, full, want string
 		waits            string
@@ -258,15 +258,15 @@ func TestInvalidByRPKI(t *testing.T) {
 		{"transit-a,transit-b", "transit-b", "transit-b", ""},
 	} {
 		t.Run(row.asks+" while "+row.full+" is full", func(t *testing.T) {
-			docs, p := transits(), upstreamLast()
+			docs, p := transitDocs(), upstreamLastPolicy()
 			transitA(docs).RPKI = inventory.RPKIOrigin
 			p.Ladder[1].Action = attack.Action{Kind: attack.RTBH, Upstreams: row.asks}
-			w := finalizedWorld(t, append(append(stock(), docs...), p)...)
+			w := finalizedWorld(t, append(append(baseDocs(), docs...), p)...)
 			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 			w.now = noon().Add(time.Minute)
-			l := w.carries(10 * gbps)
+			l := w.transitLoad(10 * gbps)
 			l.Upstream = row.full
-			d := w.decide(w.reported(l, 2*gbps))
+			d := w.decide(w.escalateRequest(l, 2*gbps))
 			expectText(t, d.Verdict.Reason, row.waits)
 			if got := w.mitigation(1).Action.Upstreams; got != row.want {
 				t.Errorf("Action.Upstreams = %q, want %q", got, row.want)
@@ -277,42 +277,42 @@ func TestInvalidByRPKI(t *testing.T) {
 
 // TestVerdictReportsPartialUpstreamDiscard checks that the verdict reports only a partial discard
 // for an upstream with a partial effect, such as an exchange.
-func TestExchangeDiscardsAPart(t *testing.T) {
-	docs := transits()
+func TestVerdictReportsPartialUpstreamDiscard(t *testing.T) {
+	docs := transitDocs()
 	transitA(docs).Effect = inventory.EffectPartial
-	w := finalizedWorld(t, append(append(stock(), docs...), upstreamLast())...)
+	w := finalizedWorld(t, append(append(baseDocs(), docs...), upstreamLastPolicy())...)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	w.now = noon().Add(time.Minute)
-	d := w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+	d := w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 	expectText(t, d.Verdict.Reason, "; a part of what is sent to 198.51.100.7 of customer uni-a is discarded there")
 }
 
 // TestDuplicateBlackholeDoesNotDelayNextOne checks that a step for an address that the same
 // upstream already blackholes does not delay the next step, because it cannot reduce the load.
-func TestAskedAlready(t *testing.T) {
+func TestDuplicateBlackholeDoesNotDelayNextOne(t *testing.T) {
 	for _, order := range []attack.Action{attack.AskUpstream("transit-a"), attack.AskUpstream("transit-b")} {
 		t.Run(order.String(), func(t *testing.T) {
-			w := overTransit(t, upstreamLast())
+			w := transitWorld(t, upstreamLastPolicy())
 			w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
 			w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
 			w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Action: order, Lifetime: time.Hour})
 			w.now = noon().Add(2 * time.Minute)
-			average := w.carries(10 * gbps)
+			average := w.transitLoad(10 * gbps)
 			average.Over = time.Minute
-			w.must(policy.Mitigated, reason.Escalated, w.reported(average, 3*gbps))
-			again := w.decide(w.reported(average, 0, 2*gbps)).Verdict.Reason.Code
+			w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(average, 3*gbps))
+			again := w.decide(w.escalateRequest(average, 0, 2*gbps)).Verdict.Reason.Code
 			if known := order.Upstreams == "transit-a"; known != (again == reason.Escalated) {
 				t.Errorf("next step right after that of M1: reason = %s, want escalated = %t", again, known)
 			}
 		})
 	}
 	t.Run("at once", func(t *testing.T) {
-		w := overTransit(t, upstreamLast())
+		w := transitWorld(t, upstreamLastPolicy())
 		w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
 		w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Action: attack.AskUpstream("transit-a"), Lifetime: time.Hour})
 		w.now = noon().Add(time.Minute)
-		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 3*gbps, 2*gbps))
-		if diff := cmp.Diff([]policy.MitigationID{1, 2, 3}, w.asked()); diff != "" {
+		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 3*gbps, 2*gbps))
+		if diff := cmp.Diff([]policy.MitigationID{1, 2, 3}, w.blackholedUpstream()); diff != "" {
 			t.Errorf("blackholed upstream (-want +got):\n%s", diff)
 		}
 	})
@@ -320,19 +320,19 @@ func TestAskedAlready(t *testing.T) {
 
 // TestRevivalDuringHoldKeepsEarlierLoadsValid checks that a load averaged over the time before an
 // attack returned still counts, because a revival during the hold announces no new blackhole.
-func TestPulseHidesNoFullLink(t *testing.T) {
-	w := overTransit(t, upstreamLast())
+func TestRevivalDuringHoldKeepsEarlierLoadsValid(t *testing.T) {
+	w := transitWorld(t, upstreamLastPolicy())
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
 	w.now = noon().Add(time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 	w.now = noon().Add(5 * time.Minute)
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
 	w.now = noon().Add(6 * time.Minute)
 	w.must(policy.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32")))
-	average := w.carries(10 * gbps)
+	average := w.transitLoad(10 * gbps)
 	average.Over = time.Minute
-	w.must(policy.Mitigated, reason.Escalated, w.reported(average, 0, 2*gbps))
-	if diff := cmp.Diff([]policy.MitigationID{1, 2}, w.asked()); diff != "" {
+	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(average, 0, 2*gbps))
+	if diff := cmp.Diff([]policy.MitigationID{1, 2}, w.blackholedUpstream()); diff != "" {
 		t.Errorf("blackholed upstream (-want +got):\n%s", diff)
 	}
 }
@@ -340,22 +340,22 @@ func TestPulseHidesNoFullLink(t *testing.T) {
 // TestApprovedExtensionKeepsEarlierLoadsValid checks that a load from before the start of an
 // upstream blackhole is ignored, but one from before an approved extension counts, because the
 // extension announces nothing new.
-func TestLongerLifeAsksForNothingNew(t *testing.T) {
+func TestApprovedExtensionKeepsEarlierLoadsValid(t *testing.T) {
 	for _, row := range []struct {
 		name       string
 		breakGlass bool
 	}{{"approved at the start", false}, {"not approved at the start", true}} {
 		t.Run(row.name, func(t *testing.T) {
-			sg := bounds(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 1 })
-			w := finalizedWorld(t, append(append(stock(), transits()...), sg)...)
-			order := ask("transit-a", "198.51.100.8/31")
+			sg := safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 1 })
+			w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), sg)...)
+			order := upstreamRequest("transit-a", "198.51.100.8/31")
 			order.Lifetime, order.BreakGlass = 10*time.Minute, row.breakGlass
 			if w.as("operator/carol").decide(order); !row.breakGlass {
 				w.now = noon().Add(time.Minute)
 				w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
 			}
 			full := func(over time.Duration) bool {
-				l := w.carries(10 * gbps)
+				l := w.transitLoad(10 * gbps)
 				l.Over = over
 				return len(decide.FullUpstreams(w.s, []policy.LinkLoad{l}, w.now)) > 0
 			}
@@ -374,21 +374,21 @@ func TestLongerLifeAsksForNothingNew(t *testing.T) {
 
 // TestStepEscalatesIfAnyOfItsCircuitsIsFull checks that a step with two upstreams is taken if the
 // circuit to only one of them is full.
-func TestOneOfSeveralLinksIsFull(t *testing.T) {
-	p := upstreamLast()
+func TestStepEscalatesIfAnyOfItsCircuitsIsFull(t *testing.T) {
+	p := upstreamLastPolicy()
 	p.Ladder[1].Action = attack.AskUpstream("transit-a", "transit-b")
-	w := overTransit(t, p)
+	w := transitWorld(t, p)
 	w.now = noon().Add(time.Minute)
-	l := w.carries(10 * gbps)
+	l := w.transitLoad(10 * gbps)
 	l.Upstream = "transit-b"
-	w.must(policy.Mitigated, reason.Escalated, w.reported(l, gbps))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(l, gbps))
 }
 
 // TestNextStepReportsDeletedUpstream checks the reason that NextStep returns for a step whose only
 // upstream has been deleted.
-func TestWaitsForUpstreamThatIsGone(t *testing.T) {
-	w := overTransit(t, upstreamLast())
-	other := upstreamLast()
+func TestNextStepReportsDeletedUpstream(t *testing.T) {
+	w := transitWorld(t, upstreamLastPolicy())
+	other := upstreamLastPolicy()
 	other.Ladder[1].Action = attack.AskUpstream("transit-b")
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{
 		Documents: []inventory.Document{other}, Deletes: []inventory.DocumentRef{{Kind: inventory.KindUpstream, Name: "transit-a"}},
@@ -400,40 +400,40 @@ func TestWaitsForUpstreamThatIsGone(t *testing.T) {
 // TestStepSkipsDeletedUpstreamOrClass checks that a step still uses its other upstreams after one
 // upstream or class is deleted, and that a full circuit to the unusable upstream does not trigger
 // it.
-func TestStepWithoutWhatIsGone(t *testing.T) {
+func TestStepSkipsDeletedUpstreamOrClass(t *testing.T) {
 	t.Run("during the hold", func(t *testing.T) {
-		p := upstreamLast()
+		p := upstreamLastPolicy()
 		p.Ladder[1].Action = attack.AskUpstream("transit-a", "transit-b")
-		w := holds(t, p)
+		w := holdingWorld(t, p)
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{
-			Documents: []inventory.Document{upstreamLast()}, Deletes: []inventory.DocumentRef{{Kind: inventory.KindUpstream, Name: "transit-b"}},
+			Documents: []inventory.Document{upstreamLastPolicy()}, Deletes: []inventory.DocumentRef{{Kind: inventory.KindUpstream, Name: "transit-b"}},
 		})
 		w.expectHold(noon().Add(31 * time.Minute))
 		w.expireAt(noon().Add(31 * time.Minute))
 		w.now = w.now.Add(time.Minute)
-		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		if m := w.expectHold(w.now.Add(time.Hour)); m.Action != attack.AskUpstream("transit-a") {
 			t.Errorf("action = %s, want upstream transit-a", m.Action)
 		}
 	})
 	t.Run("before the step", func(t *testing.T) {
-		docs := transits()
+		docs := transitDocs()
 		b, ok := docs[2].(*inventory.Upstream)
 		if !ok {
 			t.Fatalf("docs[2] is a %T, want *inventory.Upstream", docs[2])
 		}
 		b.Classes = []inventory.UpstreamClass{{Name: "udp", Protocol: 17, Tag: "64500:9100", Communities: []string{"64510:17"}}}
-		p := upstreamLast()
+		p := upstreamLastPolicy()
 		p.Ladder[1].Action = attack.AskUpstream("transit-a", "transit-b/udp")
-		w := finalizedWorld(t, append(append(stock(), docs...), p)...)
+		w := finalizedWorld(t, append(append(baseDocs(), docs...), p)...)
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: append(transits(), upstreamLast())})
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: append(transitDocs(), upstreamLastPolicy())})
 		w.now = noon().Add(time.Minute)
-		l := w.carries(10 * gbps)
+		l := w.transitLoad(10 * gbps)
 		l.Upstream = "transit-b"
-		d := w.must(policy.Observed, reason.LinkNotFull, w.reported(l, 2*gbps))
+		d := w.must(policy.Observed, reason.LinkNotFull, w.escalateRequest(l, 2*gbps))
 		expectText(t, d.Verdict.Reason, "waits until the circuit is full: 9Gbps or more from transit-a")
-		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		if m := w.mitigation(1); m.Action != attack.AskUpstream("transit-a") {
 			t.Errorf("action = %s, want upstream transit-a", m.Action)
 		}

@@ -21,7 +21,7 @@ func newMailWorld(t *testing.T, level policy.Level, contacts ...string) *world {
 	t.Helper()
 	w := newWorld(t)
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: level})
-	c := *stock()[0].(*inventory.Customer)
+	c := *baseDocs()[0].(*inventory.Customer)
 	c.Contacts = contacts
 	if len(contacts) > 0 {
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&c}})
@@ -31,7 +31,7 @@ func newMailWorld(t *testing.T, level policy.Level, contacts ...string) *world {
 
 // pendingNotices formats each pending notice as its mitigation, its kind, the minute after noon at
 // which it is due, and the addresses already mailed.
-func waiting(w *world) []string {
+func pendingNotices(w *world) []string {
 	var out []string
 	for n := range w.s.Notices() {
 		out = append(out, strings.TrimSpace(fmt.Sprintf("M%d %s %d %s", n.Mitigation.ID, n.Kind, int(n.Due.Sub(noon()).Minutes()), strings.Join(n.Told, ","))))
@@ -41,7 +41,7 @@ func waiting(w *world) []string {
 
 // TestCustomerNoticesAreQueuedAndBatched checks which notices to a customer are queued as its
 // mitigations begin and end, when they are due, and that they survive a snapshot.
-func TestNotices(t *testing.T) {
+func TestCustomerNoticesAreQueuedAndBatched(t *testing.T) {
 	const noc = "noc@uni-a.example"
 	dns := func(id string, host string) decide.Request {
 		return signal(id, 1, attack.VectorDNSAmplification, pfxs(host))
@@ -77,7 +77,7 @@ func TestNotices(t *testing.T) {
 				w.now = noon().Add(time.Duration(s.minute) * time.Minute)
 				w.decide(s.do)
 			}
-			if diff := cmp.Diff(row.want, waiting(w)); diff != "" {
+			if diff := cmp.Diff(row.want, pendingNotices(w)); diff != "" {
 				t.Errorf("pending notices (-want +got):\n%s", diff)
 			}
 			records := func(yield func(policy.Record, error) bool) {
@@ -92,7 +92,7 @@ func TestNotices(t *testing.T) {
 				t.Fatal(err)
 			}
 			w.s = again
-			if diff := cmp.Diff(row.want, waiting(w)); diff != "" {
+			if diff := cmp.Diff(row.want, pendingNotices(w)); diff != "" {
 				t.Errorf("pending notices after the restore (-want +got):\n%s", diff)
 			}
 		})
@@ -101,7 +101,7 @@ func TestNotices(t *testing.T) {
 
 // TestNoticeIsPendingUntilAllContactsAreTried checks that a notice stays pending until mail to each
 // address has succeeded or failed, and that the history records both results.
-func TestMailed(t *testing.T) {
+func TestNoticeIsPendingUntilAllContactsAreTried(t *testing.T) {
 	w := newMailWorld(t, policy.LevelMax, "noc@uni-a.example", "it@uni-a.example")
 	w.decide(signal("a", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32")))
 	var keys []policy.NoticeKey
@@ -112,13 +112,13 @@ func TestMailed(t *testing.T) {
 		return &decide.MailedRequest{Mails: []policy.Mailed{{Notices: keys, Address: to, What: what, Text: to + ": why"}}}
 	}
 	w.must(policy.Merged, reason.Mailed, mailed("noc@uni-a.example", policy.EventTold))
-	if diff := cmp.Diff([]string{"M1 begun 2 noc@uni-a.example"}, waiting(w)); diff != "" {
+	if diff := cmp.Diff([]string{"M1 begun 2 noc@uni-a.example"}, pendingNotices(w)); diff != "" {
 		t.Errorf("pending notices after the first mail (-want +got):\n%s", diff)
 	}
 	// Repeated by a leader that does not know of the first result.
 	w.must(policy.Observed, reason.NothingToDo, mailed("noc@uni-a.example", policy.EventTold))
 	w.must(policy.Merged, reason.Mailed, mailed("it@uni-a.example", policy.EventNotTold))
-	if got := waiting(w); got != nil {
+	if got := pendingNotices(w); got != nil {
 		t.Errorf("pending notices after both results = %q, want none", got)
 	}
 	untold := slices.Collect(w.s.Untold())

@@ -16,7 +16,7 @@ import (
 // TestTargetsAreClippedToOfficialPrefixes checks that a target is mitigated as far as it lies in
 // the union of the customer's official prefixes, however they are split. A note must name the
 // remainder.
-func TestOfficialSpaceIsASet(t *testing.T) {
+func TestTargetsAreClippedToOfficialPrefixes(t *testing.T) {
 	for _, row := range []struct {
 		name     string
 		official []string
@@ -31,7 +31,7 @@ func TestOfficialSpaceIsASet(t *testing.T) {
 		{"none", []string{"203.0.113.0/25"}, []string{"203.0.113.128/25"}, nil, ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			docs := edge(1000, func(c *inventory.Customer) { c.Official = pfxs(row.official...) })
+			docs := edgeDocs(1000, func(c *inventory.Customer) { c.Official = pfxs(row.official...) })
 			docs = append(docs, &inventory.Policy{Name: "udp", Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: attack.Action{Kind: attack.Discard}})
 			for who, req := range map[string]decide.Request{
 				"operator": discard(row.targets...), "detector": signal("x", 1, attack.VectorUDPFlood, pfxs(row.targets...)),
@@ -48,7 +48,7 @@ func TestOfficialSpaceIsASet(t *testing.T) {
 					t.Fatalf("%s: reason = %s, want verdict Mitigated", who, d.Verdict.Reason)
 				}
 				m := d.Mitigations[0]
-				if diff := cmp.Diff(pfxs(row.pieces...), m.Cut.Pieces, prefixes()); diff != "" {
+				if diff := cmp.Diff(pfxs(row.pieces...), m.Cut.Pieces, comparePrefixes()); diff != "" {
 					t.Errorf("%s: destinations (-want +got):\n%s", who, diff)
 				}
 				if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, row.beyond) || row.beyond == "" && strings.Contains(notes, "in no official prefix") {
@@ -57,7 +57,7 @@ func TestOfficialSpaceIsASet(t *testing.T) {
 			}
 		})
 	}
-	docs := append(edge(1000, func(c *inventory.Customer) { c.Official = pfxs("203.0.113.0/25") }), &inventory.Customer{ID: "b", Official: pfxs("203.0.113.128/25")})
+	docs := append(edgeDocs(1000, func(c *inventory.Customer) { c.Official = pfxs("203.0.113.0/25") }), &inventory.Customer{ID: "b", Official: pfxs("203.0.113.128/25")})
 	d := newWorld(t, docs...).must(policy.Refused, reason.TargetsSpanCustomers, discard("203.0.113.0/24"))
 	expectText(t, d.Verdict.Reason, "a, b")
 }

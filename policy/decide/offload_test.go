@@ -26,16 +26,16 @@ func providerPeer(maxPrefix int) *inventory.Router {
 
 // offloadWorld returns a transitWorld in which transit-a accepts FlowSpec rules through peer. Each
 // attack on a host has two rules.
-func filteringTransit(t *testing.T, peer *inventory.Router) *world {
+func offloadWorld(t *testing.T, peer *inventory.Router) *world {
 	t.Helper()
-	w := overTransit(t, upstreamLast())
-	u := transits()[1].(*inventory.Upstream)
+	w := transitWorld(t, upstreamLastPolicy())
+	u := transitDocs()[1].(*inventory.Upstream)
 	u.FlowSpec = []string{peer.Name}
-	w.change(t, peer, u)
+	w.mustApply(t, peer, u)
 	return w
 }
 
-func (w *world) change(t *testing.T, documents ...inventory.Document) {
+func (w *world) mustApply(t *testing.T, documents ...inventory.Document) {
 	t.Helper()
 	if d := w.decide(&decide.ApplyRequest{Documents: documents}); len(d.Changes) == 0 {
 		t.Fatalf("apply made no changes, want some: verdict %+v, violations %+v", d.Verdict, d.Violations)
@@ -44,15 +44,15 @@ func (w *world) change(t *testing.T, documents ...inventory.Document) {
 
 // leaderTick decides the expiry, offload and escalation requests that the leader makes every
 // second. load is that of transit-a, and rates are those of the attacks of M1, M2 and so on.
-func (w *world) look(load flowspec.BytesPerSecond, rates ...flowspec.BytesPerSecond) {
-	r := w.reported(w.carries(load), rates...)
+func (w *world) leaderTick(load flowspec.BytesPerSecond, rates ...flowspec.BytesPerSecond) {
+	r := w.escalateRequest(w.transitLoad(load), rates...)
 	w.decide(&decide.ExpireRequest{})
 	w.decide(&decide.OffloadRequest{Reports: r.Reports, Loads: r.Loads})
 	w.decide(r)
 }
 
 // providerRules returns the rules that the speaker is to send to the provider.
-func (w *world) atProvider() (rules []flowspec.Rule) {
+func (w *world) providerRules() (rules []flowspec.Rule) {
 	set := w.s.Wanted(policy.WantedInput{}).Set
 	for _, router := range set.Routers {
 		for _, route := range set.Routes {
@@ -65,10 +65,10 @@ func (w *world) atProvider() (rules []flowspec.Rule) {
 }
 
 // expectOffloaded checks the destination addresses of the provider's rules.
-func (w *world) wantFiltered(t *testing.T, want ...string) {
+func (w *world) expectOffloaded(t *testing.T, want ...string) {
 	t.Helper()
 	var got []string
-	for _, rule := range w.atProvider() {
+	for _, rule := range w.providerRules() {
 		destination, _ := rule.Match.Destination()
 		got = append(got, destination.Addr().String())
 	}
@@ -79,43 +79,43 @@ func (w *world) wantFiltered(t *testing.T, want ...string) {
 
 // TestOffloadPrecedesUpstreamBlackhole checks that a full circuit first sends the FlowSpec rules to
 // the provider. A blackhole follows only if the circuit is still full after OffloadSettles.
-func TestFilterComesBeforeBlackhole(t *testing.T) {
-	w := filteringTransit(t, providerPeer(100))
+func TestOffloadPrecedesUpstreamBlackhole(t *testing.T) {
+	w := offloadWorld(t, providerPeer(100))
 	w.now = noon().Add(2 * time.Minute)
-	w.look(8.9*gbps, 8*gbps)
-	w.wantFiltered(t)
-	w.look(10*gbps, 8*gbps)
-	w.wantFiltered(t, "198.51.100.7")
+	w.leaderTick(8.9*gbps, 8*gbps)
+	w.expectOffloaded(t)
+	w.leaderTick(10*gbps, 8*gbps)
+	w.expectOffloaded(t, "198.51.100.7")
 	w.now = w.now.Add(policy.OffloadSettles - time.Second)
-	w.look(10*gbps, 8*gbps)
-	if got := w.asked(); len(got) > 0 {
+	w.leaderTick(10*gbps, 8*gbps)
+	if got := w.blackholedUpstream(); len(got) > 0 {
 		t.Fatalf("before OffloadSettles has passed: blackholed upstream = %v, want none", got)
 	}
 	w.now = w.now.Add(time.Second)
-	w.look(10*gbps, 8*gbps)
-	if len(w.asked()) != 1 {
-		t.Errorf("after OffloadSettles: blackholed upstream = %v, want one route", w.asked())
+	w.leaderTick(10*gbps, 8*gbps)
+	if len(w.blackholedUpstream()) != 1 {
+		t.Errorf("after OffloadSettles: blackholed upstream = %v, want one route", w.blackholedUpstream())
 	}
-	w.wantFiltered(t, "198.51.100.7")
+	w.expectOffloaded(t, "198.51.100.7")
 }
 
-func TestQuotaGoesToTheLargestRelief(t *testing.T) {
-	w := filteringTransit(t, providerPeer(5))
+func TestProviderQuotaGoesToLargestAttacks(t *testing.T) {
+	w := offloadWorld(t, providerPeer(5))
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
 	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
-	w.look(10*gbps, 1*gbps, 5*gbps, 3*gbps)
-	w.wantFiltered(t, "198.51.100.20", "198.51.100.40")
-	w.look(10*gbps, 9*gbps, 0, 0)
-	w.wantFiltered(t, "198.51.100.7", "198.51.100.20")
+	w.leaderTick(10*gbps, 1*gbps, 5*gbps, 3*gbps)
+	w.expectOffloaded(t, "198.51.100.20", "198.51.100.40")
+	w.leaderTick(10*gbps, 9*gbps, 0, 0)
+	w.expectOffloaded(t, "198.51.100.7", "198.51.100.20")
 	w.decide(&decide.WithdrawRequest{ID: 2})
-	w.wantFiltered(t, "198.51.100.7", "198.51.100.40")
+	w.expectOffloaded(t, "198.51.100.7", "198.51.100.40")
 }
 
 // TestOffloadHoldsAndProbes checks that the provider keeps the rules for 30 minutes although the
 // attack seems to have ended, and for twice as long if it returns during the probe.
 func TestOffloadHoldsAndProbes(t *testing.T) {
-	w := filteringTransit(t, providerPeer(100))
-	w.look(10*gbps, 8*gbps)
+	w := offloadWorld(t, providerPeer(100))
+	w.leaderTick(10*gbps, 8*gbps)
 	vanishes := func(id string) {
 		r := signal(id, 2, dns, pfxs("198.51.100.7/32"))
 		r.Signal.Kind = attack.SignalEnd
@@ -123,20 +123,20 @@ func TestOffloadHoldsAndProbes(t *testing.T) {
 	}
 	holds := func(length time.Duration) {
 		w.now = w.now.Add(length - time.Second)
-		w.look(2 * gbps)
-		w.wantFiltered(t, "198.51.100.7")
+		w.leaderTick(2 * gbps)
+		w.expectOffloaded(t, "198.51.100.7")
 		w.now = w.now.Add(time.Second)
-		w.look(2 * gbps)
-		w.wantFiltered(t)
+		w.leaderTick(2 * gbps)
+		w.expectOffloaded(t)
 	}
 	vanishes("a")
 	holds(30 * time.Minute)
 	w.decide(signal("again", 1, dns, pfxs("198.51.100.7/32")))
-	w.look(10*gbps, 8*gbps)
+	w.leaderTick(10*gbps, 8*gbps)
 	vanishes("again")
 	holds(time.Hour)
 	w.now = w.now.Add(policy.ProbeTime)
-	w.look(2 * gbps)
+	w.leaderTick(2 * gbps)
 	if m := w.mitigation(1); m.Announced() {
 		t.Errorf("after a quiet probe: M1 = %+v, want it no longer announced", m)
 	}
@@ -145,36 +145,36 @@ func TestOffloadHoldsAndProbes(t *testing.T) {
 // TestOffloadFollowsTheMitigation checks that the provider's rules follow added targets, new links
 // and an opt-out, but do not shrink when a target is no longer reported.
 func TestOffloadFollowsTheMitigation(t *testing.T) {
-	w := filteringTransit(t, providerPeer(100))
-	w.look(10*gbps, 8*gbps)
+	w := offloadWorld(t, providerPeer(100))
+	w.leaderTick(10*gbps, 8*gbps)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.7/32", "198.51.100.20/32")))
-	w.wantFiltered(t, "198.51.100.7", "198.51.100.20")
+	w.expectOffloaded(t, "198.51.100.7", "198.51.100.20")
 	// The provider's filter may hide the other target.
 	w.decide(signal("a", 3, dns, pfxs("198.51.100.7/32")))
-	w.wantFiltered(t, "198.51.100.7", "198.51.100.20")
+	w.expectOffloaded(t, "198.51.100.7", "198.51.100.20")
 
 	old, _ := w.s.Customer("uni-a")
 	customer := *old
 	customer.Links = append(slices.Clone(old.Links), inventory.Link{Prefix: netip.MustParsePrefix("198.51.100.20/31")})
-	w.change(t, &customer)
-	w.wantFiltered(t, "198.51.100.7")
+	w.mustApply(t, &customer)
+	w.expectOffloaded(t, "198.51.100.7")
 
-	w.change(t, transits()[1]) // removes the FlowSpec peer from transit-a
-	w.wantFiltered(t)
+	w.mustApply(t, transitDocs()[1]) // removes the FlowSpec peer from transit-a
+	w.expectOffloaded(t)
 }
 
 func TestNoOffloadDuringAFreeze(t *testing.T) {
-	w := filteringTransit(t, providerPeer(100))
+	w := offloadWorld(t, providerPeer(100))
 	w.decide(&decide.FreezeRequest{})
-	w.look(10*gbps, 8*gbps)
-	w.wantFiltered(t)
+	w.leaderTick(10*gbps, 8*gbps)
+	w.expectOffloaded(t)
 }
 
 func TestProviderProfileRestrictsOnlyTheProvider(t *testing.T) {
 	peer := providerPeer(100)
 	peer.Profile = "generic"
 	peer.AcceptUntested = true
-	w := filteringTransit(t, peer)
+	w := offloadWorld(t, peer)
 	match, err := flowspec.ParseMatch("ipv4 proto udp")
 	if err != nil {
 		t.Fatal(err)
@@ -185,29 +185,29 @@ func TestProviderProfileRestrictsOnlyTheProvider(t *testing.T) {
 	if w.mitigation(2).Action != limit {
 		t.Fatalf("M2.Action = %s, want %s on our own routers", w.mitigation(2).Action, limit)
 	}
-	w.look(10*gbps, 8*gbps)
-	w.wantFiltered(t, "198.51.100.7", "198.51.100.40")
-	for _, rule := range w.atProvider() {
+	w.leaderTick(10*gbps, 8*gbps)
+	w.expectOffloaded(t, "198.51.100.7", "198.51.100.40")
+	for _, rule := range w.providerRules() {
 		if !strings.HasSuffix(rule.String(), "=> discard") {
 			t.Errorf("provider rule = %q, want a plain discard", rule)
 		}
 	}
 }
 
-func TestCrowdIsNotBlackholed(t *testing.T) {
-	w := overTransit(t, upstreamLast())
+func TestPossibleFlashCrowdIsNotBlackholed(t *testing.T) {
+	w := transitWorld(t, upstreamLastPolicy())
 	w.now = noon().Add(2 * time.Minute)
-	r := w.reported(w.carries(10*gbps), 8*gbps)
+	r := w.escalateRequest(w.transitLoad(10*gbps), 8*gbps)
 	r.Reports[0].MayBeLegitimate = true
 	w.decide(r)
-	if got := w.asked(); len(got) > 0 {
+	if got := w.blackholedUpstream(); len(got) > 0 {
 		t.Fatalf("while the traffic may be legitimate: blackholed upstream = %v, want none", got)
 	}
 	expectText(t, w.mitigation(1).Blocked, "may be a legitimate crowd")
 	r.Reports[0].MayBeLegitimate = false
 	w.decide(r)
-	if len(w.asked()) != 1 {
-		t.Errorf("once the traffic is known to be hostile: blackholed upstream = %v, want one route", w.asked())
+	if len(w.blackholedUpstream()) != 1 {
+		t.Errorf("once the traffic is known to be hostile: blackholed upstream = %v, want one route", w.blackholedUpstream())
 	}
 }
 
@@ -223,7 +223,7 @@ func TestProviderDocumentsAreChecked(t *testing.T) {
 		"one of your own routers":   filtersOnly("transit-c", "up-1"),
 		"takes no blackhole routes": filtersOnly("transit-a", "peer-a"),
 	} {
-		d := filteringTransit(t, providerPeer(100)).decide(&decide.ApplyRequest{Documents: []inventory.Document{document}})
+		d := offloadWorld(t, providerPeer(100)).decide(&decide.ApplyRequest{Documents: []inventory.Document{document}})
 		if len(d.Violations) != 1 || !strings.Contains(d.Violations[0].Problem, want) {
 			t.Errorf("violations %+v, want one with %q", d.Violations, want)
 		}
@@ -231,51 +231,51 @@ func TestProviderDocumentsAreChecked(t *testing.T) {
 }
 
 func TestOffloadStaysWhenTheFloodMoves(t *testing.T) {
-	w := filteringTransit(t, providerPeer(100))
-	w.look(10*gbps, 8*gbps)
+	w := offloadWorld(t, providerPeer(100))
+	w.leaderTick(10*gbps, 8*gbps)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.40/32")))
-	w.look(10*gbps, 0, 8*gbps)
-	w.wantFiltered(t, "198.51.100.7", "198.51.100.40")
+	w.leaderTick(10*gbps, 0, 8*gbps)
+	w.expectOffloaded(t, "198.51.100.7", "198.51.100.40")
 
-	w.change(t, transits()[1])
-	w.look(2 * gbps)
+	w.mustApply(t, transitDocs()[1])
+	w.leaderTick(2 * gbps)
 	if m := w.mitigation(2); m.Expires.After(w.now.Add(m.Lifetime)) {
 		t.Errorf("after the opt-out: M2.Expires = %s, want at most %s", m.Expires, w.now.Add(m.Lifetime))
 	}
 }
 
 func TestSmallAttackIsNotOffloaded(t *testing.T) {
-	w := filteringTransit(t, providerPeer(100))
-	w.look(10*gbps, 0.3*gbps)
-	w.wantFiltered(t)
+	w := offloadWorld(t, providerPeer(100))
+	w.leaderTick(10*gbps, 0.3*gbps)
+	w.expectOffloaded(t)
 	same := signal("a", 1, dns, pfxs("198.51.100.7/32"))
 	same.Signal.Source = "second"
 	w.must(policy.Merged, reason.Merged, same)
-	w.look(10*gbps, 0.3*gbps)
-	w.wantFiltered(t)
+	w.leaderTick(10*gbps, 0.3*gbps)
+	w.expectOffloaded(t)
 	// A second attack of the same size joins M1.
 	w.decide(signal("b", 1, dns, pfxs("198.51.100.7/32")))
-	w.look(10*gbps, 0.3*gbps)
-	w.wantFiltered(t, "198.51.100.7")
+	w.leaderTick(10*gbps, 0.3*gbps)
+	w.expectOffloaded(t, "198.51.100.7")
 }
 
 // TestSmallAttackWithALateRateKeepsItsLifetime checks that an offload that began without a known
 // rate records no relief if the attack turns out to be small. A relief would extend the
 // mitigation's lifetime.
 func TestSmallAttackWithALateRateKeepsItsLifetime(t *testing.T) {
-	w := filteringTransit(t, providerPeer(100))
-	w.look(10*gbps, 0)
-	w.wantFiltered(t, "198.51.100.7")
-	w.look(10*gbps, 0.01*gbps)
+	w := offloadWorld(t, providerPeer(100))
+	w.leaderTick(10*gbps, 0)
+	w.expectOffloaded(t, "198.51.100.7")
+	w.leaderTick(10*gbps, 0.01*gbps)
 	if o := w.mitigation(1).Offloads[0]; o.Relief > 0 {
 		t.Errorf("Offload.Relief = %v, want 0", o.Relief)
 	}
 }
 
 func TestOffloadStaysWhenTheVectorChanges(t *testing.T) {
-	w := filteringTransit(t, providerPeer(100))
-	w.look(10*gbps, 8*gbps)
-	before := w.atProvider()
+	w := offloadWorld(t, providerPeer(100))
+	w.leaderTick(10*gbps, 8*gbps)
+	before := w.providerRules()
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, attack.VectorNTPAmplification, pfxs("198.51.100.7/32")))
 	for _, rule := range before {
 		if !w.providerHas(rule.String()) {
@@ -285,31 +285,31 @@ func TestOffloadStaysWhenTheVectorChanges(t *testing.T) {
 }
 
 func TestNoOffloadInObserveModeWithoutANewReport(t *testing.T) {
-	w := filteringTransit(t, providerPeer(100))
+	w := offloadWorld(t, providerPeer(100))
 	w.decide(&decide.SetModeRequest{Mode: inventory.DetectionObserve, All: true})
-	w.decide(&decide.OffloadRequest{Loads: []policy.LinkLoad{w.carries(10 * gbps)}})
-	w.wantFiltered(t)
-	w.look(10*gbps, 8*gbps)
-	w.wantFiltered(t, "198.51.100.7")
+	w.decide(&decide.OffloadRequest{Loads: []policy.LinkLoad{w.transitLoad(10 * gbps)}})
+	w.expectOffloaded(t)
+	w.leaderTick(10*gbps, 8*gbps)
+	w.expectOffloaded(t, "198.51.100.7")
 }
 
 func (w *world) providerHas(rule string) bool {
-	return slices.ContainsFunc(w.atProvider(), func(r flowspec.Rule) bool { return r.String() == rule })
+	return slices.ContainsFunc(w.providerRules(), func(r flowspec.Rule) bool { return r.String() == rule })
 }
 
 func TestProviderGetsNoLimitWithoutItsOverlapRule(t *testing.T) {
 	limits := 0
 	for maxPrefix := 2; maxPrefix < 8; maxPrefix++ {
-		w := filteringTransit(t, providerPeer(maxPrefix))
+		w := offloadWorld(t, providerPeer(maxPrefix))
 		w.startRule("dst 198.51.100.40/32 proto udp => rate 1Gbps")
 		w.startRule("dst 198.51.100.40/30 proto udp sport 123 => discard")
-		w.look(10*gbps, 8*gbps)
+		w.leaderTick(10*gbps, 8*gbps)
 		if !w.providerHas("dst 198.51.100.40/32 proto udp => rate 1Gbps") {
 			continue
 		}
 		limits++
 		if !w.providerHas("dst 198.51.100.40/32 proto udp sport 123 => discard") {
-			t.Errorf("max_prefix %d: provider rules = %v, want the overlap discard together with the rate limit", maxPrefix, w.atProvider())
+			t.Errorf("max_prefix %d: provider rules = %v, want the overlap discard together with the rate limit", maxPrefix, w.providerRules())
 		}
 	}
 	if limits == 0 {
@@ -319,18 +319,18 @@ func TestProviderGetsNoLimitWithoutItsOverlapRule(t *testing.T) {
 
 // TestProviderKeepsCoveredLimitUntilReplaced checks that the provider keeps a rate limit that a
 // stricter one covers on our own routers, until the stricter one is offloaded too.
-func TestProviderGetsALimitThatAnotherCoversAtOurEdge(t *testing.T) {
-	w := filteringTransit(t, providerPeer(100))
+func TestProviderKeepsCoveredLimitUntilReplaced(t *testing.T) {
+	w := offloadWorld(t, providerPeer(100))
 	w.startRule("dst 198.51.100.40/32 proto udp => rate 1Gbps")
-	w.look(10*gbps, 8*gbps)
+	w.leaderTick(10*gbps, 8*gbps)
 	w.startRule("dst 198.51.100.40/30 proto udp => rate 500Mbps")
 	const covered = "dst 198.51.100.40/32 proto udp => rate 1Gbps"
 	if !w.providerHas(covered) {
-		t.Fatalf("provider rules = %v, want %q among them", w.atProvider(), covered)
+		t.Fatalf("provider rules = %v, want %q among them", w.providerRules(), covered)
 	}
-	w.look(10*gbps, 8*gbps)
+	w.leaderTick(10*gbps, 8*gbps)
 	if w.providerHas(covered) {
-		t.Errorf("provider rules = %v, want no %q, which shadows the stricter limit", w.atProvider(), covered)
+		t.Errorf("provider rules = %v, want no %q, which shadows the stricter limit", w.providerRules(), covered)
 	}
 }
 
@@ -341,14 +341,14 @@ func TestLaterDiscardFollowsALimitToTheProvider(t *testing.T) {
 		inside = "dst 198.51.100.40/32 proto udp sport 123 => discard"
 		beside = "dst 198.51.100.40/32 proto tcp => discard"
 	)
-	w := filteringTransit(t, providerPeer(100))
+	w := offloadWorld(t, providerPeer(100))
 	w.startRule("dst 198.51.100.40/32 proto udp => rate 1Gbps")
-	w.look(10*gbps, 8*gbps)
+	w.leaderTick(10*gbps, 8*gbps)
 	w.startRule(inside)
 	w.startRule(beside)
-	w.look(2 * gbps)
+	w.leaderTick(2 * gbps)
 	if !w.providerHas(inside) || w.providerHas(beside) {
-		t.Errorf("provider rules = %v, want %q but not %q", w.atProvider(), inside, beside)
+		t.Errorf("provider rules = %v, want %q but not %q", w.providerRules(), inside, beside)
 	}
 	if d := w.decide(&decide.OffloadRequest{}); len(d.Changes) > 0 {
 		t.Errorf("next OffloadRequest: verdict = %+v, want no changes", d.Verdict)

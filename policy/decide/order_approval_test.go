@@ -20,20 +20,20 @@ import (
 )
 
 // approvalPolicy returns ladderPolicy in approve mode, so that each start needs approval.
-func asking() *inventory.Policy {
-	p := ladder()
+func approvalPolicy() *inventory.Policy {
+	p := ladderPolicy()
 	p.Mode = inventory.ModeApprove
 	return p
 }
 
 // approvalWorld returns a world with baseDocs, an RTBH router and docs, which default to
 // approvalPolicy.
-func asks(t testing.TB, docs ...inventory.Document) *world {
+func approvalWorld(t testing.TB, docs ...inventory.Document) *world {
 	t.Helper()
 	if len(docs) == 0 {
-		docs = []inventory.Document{asking()}
+		docs = []inventory.Document{approvalPolicy()}
 	}
-	return newWorld(t, append(stock(), append(docs, blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)...)
+	return newWorld(t, append(baseDocs(), append(docs, rtbhRouter("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)...)
 }
 
 // as sets the principal of the following requests, and returns w.
@@ -43,14 +43,14 @@ func (w *world) as(by policy.Principal) *world {
 }
 
 // safeguardsWith returns the default safeguards with an operator share of 20 %, modified by change.
-func bounds(change func(*inventory.Safeguards)) *inventory.Safeguards {
+func safeguardsWith(change func(*inventory.Safeguards)) *inventory.Safeguards {
 	sg := inventory.DefaultSafeguards()
 	sg.OperatorShare = 20
 	change(sg)
 	return sg
 }
 
-func (w *world) routes() int {
+func (w *world) routeCount() int {
 	n := 0
 	for range w.s.Routes() {
 		n++
@@ -63,7 +63,7 @@ func approve(id policy.MitigationID) *decide.ApproveRequest {
 }
 
 // expectHistory checks the kinds of the events in a mitigation's history.
-func (w *world) expectStory(id policy.MitigationID, want ...policy.EventKind) {
+func (w *world) expectHistory(id policy.MitigationID, want ...policy.EventKind) {
 	w.t.Helper()
 	var got []policy.EventKind
 	for _, ev := range w.mitigation(id).History {
@@ -82,14 +82,14 @@ const (
 // TestOutcomesOfPendingStart checks each outcome of a start that awaits approval: approval,
 // timeout, rejection, the end of its attacks and withdrawal. Protected space and limits are
 // evaluated as they are at the time of the approval.
-func TestPendingStart(t *testing.T) {
+func TestOutcomesOfPendingStart(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	start := func(t *testing.T) *world {
-		w := asks(t).as(detector)
+		w := approvalWorld(t).as(detector)
 		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, host))
 		expectText(t, d.Verdict.Reason, "M1", "policy steps asks for approval", "2 rules")
-		if m := w.mitigation(1); m.Phase != policy.Pending || len(m.Rules) != 2 || w.routes() != 0 || w.s.ActiveCount() != 0 || w.s.PendingCount() != 1 {
-			t.Fatalf("M1: phase %d with %d rules; %d routes, %d active, %d pending; want Pending with 2; 0, 0, 1", m.Phase, len(m.Rules), w.routes(), w.s.ActiveCount(), w.s.PendingCount())
+		if m := w.mitigation(1); m.Phase != policy.Pending || len(m.Rules) != 2 || w.routeCount() != 0 || w.s.ActiveCount() != 0 || w.s.PendingCount() != 1 {
+			t.Fatalf("M1: phase %d with %d rules; %d routes, %d active, %d pending; want Pending with 2; 0, 0, 1", m.Phase, len(m.Rules), w.routeCount(), w.s.ActiveCount(), w.s.PendingCount())
 		}
 		w.must(policy.AwaitsApproval, reason.Repetition, signal("a", 1, dns, host))
 		w.must(policy.AwaitsApproval, reason.Repetition, signal("a", 2, dns, host))
@@ -111,7 +111,7 @@ func TestPendingStart(t *testing.T) {
 		d := w.must(policy.Refused, reason.ApprovalOver, approve(1))
 		expectText(t, d.Verdict.Reason, "M1", string(bob))
 		w.as(detector).must(policy.Merged, reason.Repetition, signal("a", 3, dns, host))
-		w.expectStory(1, policy.EventAsked, policy.EventMerged, policy.EventApproved)
+		w.expectHistory(1, policy.EventAsked, policy.EventMerged, policy.EventApproved)
 	})
 	t.Run("nobody approves it", func(t *testing.T) {
 		w := start(t)
@@ -138,7 +138,7 @@ func TestPendingStart(t *testing.T) {
 		w.as(detector).must(policy.Observed, reason.NotApproved, signal("a", 3, dns, host))
 		// Only the new target awaits approval.
 		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 4, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
-		if diff := cmp.Diff(pfxs("198.51.100.9/32"), d.Mitigations[0].Cut.Pieces, prefixes()); diff != "" {
+		if diff := cmp.Diff(pfxs("198.51.100.9/32"), d.Mitigations[0].Cut.Pieces, comparePrefixes()); diff != "" {
 			t.Errorf("pieces (-want +got):\n%s", diff)
 		}
 	})
@@ -163,12 +163,12 @@ func TestPendingStart(t *testing.T) {
 		}
 	})
 	t.Run("protection grows meanwhile", func(t *testing.T) {
-		w := asks(t).as(detector)
+		w := approvalWorld(t).as(detector)
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.8/30")))
 		w.as("admin/root").must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 			&inventory.ProtectedBlock{Name: "new", Kind: inventory.BlockResolver, Prefixes: pfxs("198.51.100.8/31")},
 		}})
-		if diff := cmp.Diff(pfxs("198.51.100.10/31"), w.mitigation(1).Cut.Pieces, prefixes()); diff != "" {
+		if diff := cmp.Diff(pfxs("198.51.100.10/31"), w.mitigation(1).Cut.Pieces, comparePrefixes()); diff != "" {
 			t.Fatalf("destinations of the pending mitigation (-want +got):\n%s", diff)
 		}
 		d := w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
@@ -179,7 +179,7 @@ func TestPendingStart(t *testing.T) {
 		w.expectPhase(policy.Over, 0)
 	})
 	t.Run("limits hold at the approval", func(t *testing.T) {
-		w := asks(t, asking(), bounds(func(sg *inventory.Safeguards) { sg.MaxMitigations = 1 })).as(detector)
+		w := approvalWorld(t, approvalPolicy(), safeguardsWith(func(sg *inventory.Safeguards) { sg.MaxMitigations = 1 })).as(detector)
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, host))
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("b", 1, dns, pfxs("198.51.100.9/32")))
 		w.as(bob).must(policy.Mitigated, reason.Approved, approve(2))
@@ -189,7 +189,7 @@ func TestPendingStart(t *testing.T) {
 
 // TestPendingIsBounded checks that a flood of signals can use only 80 % of MaxPending.
 func TestPendingIsBounded(t *testing.T) {
-	w := asks(t).as(detector)
+	w := approvalWorld(t).as(detector)
 	n := 0
 	for i := range 300 {
 		d := w.decide(signal(fmt.Sprint("a", i), 1, dns, pfxs(fmt.Sprintf("203.0.112.%d/32", i%256))))
@@ -206,10 +206,10 @@ func TestPendingIsBounded(t *testing.T) {
 
 // TestWideningAwaitsApprovalWhileOldRulesStay checks that when an attack grows beyond
 // approval_addresses, its mitigation stays active while the wider replacement awaits approval.
-func TestWiderIsAskedFor(t *testing.T) {
-	few := bounds(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 2 })
+func TestWideningAwaitsApprovalWhileOldRulesStay(t *testing.T) {
+	few := safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 2 })
 	grown := func(t *testing.T) *world {
-		w := asks(t, ladder(), few).as(detector)
+		w := approvalWorld(t, ladderPolicy(), few).as(detector)
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.8/32")))
 		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 2, dns, pfxs("198.51.100.8/30")))
 		expectText(t, d.Verdict.Reason, "M2", "M1 stays until then", "4 addresses", "approval_addresses")
@@ -220,13 +220,13 @@ func TestWiderIsAskedFor(t *testing.T) {
 	t.Run("approved", func(t *testing.T) {
 		w := grown(t)
 		w.as(bob).must(policy.Mitigated, reason.Approved, approve(2))
-		if one, two := w.mitigation(1), w.mitigation(2); one.End != policy.EndSuperseded || two.Phase != policy.Active || w.routes() != 2 {
-			t.Errorf("M1.End = %q, M2.Phase = %d, %d routes, want EndSuperseded, Active and 2", one.End, two.Phase, w.routes())
+		if one, two := w.mitigation(1), w.mitigation(2); one.End != policy.EndSuperseded || two.Phase != policy.Active || w.routeCount() != 2 {
+			t.Errorf("M1.End = %q, M2.Phase = %d, %d routes, want EndSuperseded, Active and 2", one.End, two.Phase, w.routeCount())
 		}
 		w.as(detector).must(policy.Merged, reason.Repetition, signal("a", 4, dns, pfxs("198.51.100.8/30")))
 		w.must(policy.Ended, reason.AttackOver, end("a", 5))
-		if w.routes() != 0 || w.s.ActiveCount() != 0 {
-			t.Errorf("after the attack ended: %d routes and %d active mitigations, want 0 and 0", w.routes(), w.s.ActiveCount())
+		if w.routeCount() != 0 || w.s.ActiveCount() != 0 {
+			t.Errorf("after the attack ended: %d routes and %d active mitigations, want 0 and 0", w.routeCount(), w.s.ActiveCount())
 		}
 	})
 	t.Run("rejected", func(t *testing.T) {
@@ -256,17 +256,17 @@ func TestWiderIsAskedFor(t *testing.T) {
 
 // TestEscalationStepAwaitsApproval checks that approval of a step is requested only once, and that
 // M1 stays at its current step unless the approval is given.
-func TestStepAwaits(t *testing.T) {
-	p := ladder()
+func TestEscalationStepAwaitsApproval(t *testing.T) {
+	p := ladderPolicy()
 	p.Quiet = 4 * time.Minute
 	p.Ladder[1].Mode = inventory.ModeApprove
 	asked := func(t *testing.T) *world {
-		w := asks(t, p)
-		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+		w := approvalWorld(t, p)
+		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 		w.now = noon().Add(2 * time.Minute)
-		d := w.as("member/n1").must(policy.Mitigated, reason.Escalated, w.outlasts(0, 0.9))
+		d := w.as("member/n1").must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 0.9))
 		expectText(t, d.Verdict.Reason, "0 mitigations take the next step", "1 await approval")
-		w.must(policy.Observed, reason.NothingToDo, w.outlasts(0, 0.9))
+		w.must(policy.Observed, reason.NothingToDo, w.escalateM1(0, 0.9))
 		if m := w.mitigation(1); m.Step != 0 || m.Awaits.Kind != policy.AskStep || !m.Awaits.Until.Equal(noon().Add(17*time.Minute)) {
 			t.Fatalf("step = %d, Awaits = %+v, want step 0 and AskStep until 12:17", m.Step, m.Awaits)
 		}
@@ -279,7 +279,7 @@ func TestStepAwaits(t *testing.T) {
 		if m := w.mitigation(1); m.Step != 1 || m.Action.Kind != attack.Discard || m.Awaits.Kind != "" {
 			t.Errorf("step = %d, action = %s, Awaits = %+v, want step 1, discard and nothing awaited", m.Step, m.Action, m.Awaits)
 		}
-		w.expectStory(1, policy.EventAsked, policy.EventApproved, policy.EventEscalated)
+		w.expectHistory(1, policy.EventAsked, policy.EventApproved, policy.EventEscalated)
 	})
 	t.Run("nobody approves it", func(t *testing.T) {
 		w := asked(t)
@@ -289,17 +289,17 @@ func TestStepAwaits(t *testing.T) {
 		if m.Awaits.Kind != "" || m.Blocked.Code != reason.NotApproved {
 			t.Fatalf("Awaits = %+v, Blocked = %+v, want nothing awaited and NotApproved", m.Awaits, m.Blocked)
 		}
-		w.must(policy.Observed, reason.NothingToDo, w.outlasts(0, 0.9))
+		w.must(policy.Observed, reason.NothingToDo, w.escalateM1(0, 0.9))
 		w.as(detector).must(policy.Ended, reason.AttackOver, end("a", 2))
-		w.must(policy.Merged, reason.Revived, signal("b", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+		w.must(policy.Merged, reason.Revived, signal("b", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 		w.now = w.now.Add(2 * time.Minute)
 		// A new pulse requests approval again.
-		w.as("member/n1").must(policy.Mitigated, reason.Escalated, w.outlasts(0, 0.9))
+		w.as("member/n1").must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 0.9))
 	})
 	t.Run("rejected", func(t *testing.T) {
 		w := asked(t)
 		w.as(bob).must(policy.Ended, reason.Rejected, &decide.RejectRequest{Mitigation: 1})
-		w.must(policy.Observed, reason.NothingToDo, w.outlasts(0, 0.9))
+		w.must(policy.Observed, reason.NothingToDo, w.escalateM1(0, 0.9))
 		w.expectPhase(policy.Active, 2)
 	})
 	t.Run("the attack ends", func(t *testing.T) {
@@ -310,22 +310,22 @@ func TestStepAwaits(t *testing.T) {
 		}
 	})
 	t.Run("by its reach", func(t *testing.T) {
-		q := ladder()
-		w := asks(t, q, bounds(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 1 }))
-		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+		q := ladderPolicy()
+		w := approvalWorld(t, q, safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 1 }))
+		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 		w.now = noon().Add(2 * time.Minute)
-		w.as("member/n1").must(policy.Mitigated, reason.Escalated, w.outlasts(0, 0.9))
+		w.as("member/n1").must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 0.9))
 		expectText(t, w.mitigation(1).Awaits.Why, "1 addresses × 2 for discard are 2, above 1 (approval_addresses)")
 	})
 }
 
 // TestRelaxAwaitsApproval checks that with relax: approve, a mitigation de-escalates only if that
 // is approved. Otherwise it ends at its current step when the hold-down time has passed.
-func TestRelaxAwaits(t *testing.T) {
+func TestRelaxAwaitsApproval(t *testing.T) {
 	quieted := func(t *testing.T) *world {
-		w := quiet(t, quietly(inventory.RelaxApprove))
+		w := holdDownWorld(t, holdDownPolicy(inventory.RelaxApprove))
 		w.now = noon().Add(2 * time.Minute)
-		w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 0.9))
+		w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 0.9))
 		w.as(detector).must(policy.Ended, reason.AttackOver, end("a", 2))
 		if m := w.expectPhase(policy.Ending, 2); m.Awaits.Kind != policy.AskRelax || !m.Awaits.Until.Equal(m.EndsAt) {
 			t.Fatalf("Awaits = %+v, want AskRelax until EndsAt (%s)", m.Awaits, m.EndsAt)
@@ -356,7 +356,7 @@ func TestRelaxAwaits(t *testing.T) {
 	})
 	t.Run("the attack comes back", func(t *testing.T) {
 		w := quieted(t)
-		w.must(policy.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+		w.must(policy.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 		if m := w.expectPhase(policy.Active, 2); m.Awaits.Kind != "" {
 			t.Errorf("Awaits = %+v, want nothing", m.Awaits)
 		}
@@ -391,7 +391,7 @@ func TestBlastRadius(t *testing.T) {
 }
 
 // protectedSourceRequest returns a manual discard of packets from a protected address.
-func fromProtected(t testing.TB) *decide.StartRequest {
+func protectedSourceRequest(t testing.TB) *decide.StartRequest {
 	t.Helper()
 	r := discard("198.51.100.7/32")
 	r.Match = match(t, "ipv4 src 192.0.2.53/32")
@@ -400,13 +400,13 @@ func fromProtected(t testing.TB) *decide.StartRequest {
 
 // TestMatchOnProtectedSourceNeedsApproval checks that a manual rule on protected sources needs
 // approval, which break-glass cannot bypass. A signal with such sources is always refused.
-func TestProtectedSource(t *testing.T) {
+func TestMatchOnProtectedSourceNeedsApproval(t *testing.T) {
 	w := newWorld(t)
-	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, fromProtected(t))
+	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, protectedSourceRequest(t))
 	expectText(t, d.Verdict.Reason, "192.0.2.53/32", "resolvers", "somebody else than operator/alice")
-	d = w.must(policy.AwaitsApproval, reason.AwaitsApproval, fromProtected(t))
+	d = w.must(policy.AwaitsApproval, reason.AwaitsApproval, protectedSourceRequest(t))
 	expectText(t, d.Verdict.Reason, "M1 asks for exactly this already")
-	hurried := fromProtected(t)
+	hurried := protectedSourceRequest(t)
 	hurried.BreakGlass = true
 	w.must(policy.Refused, reason.SourceProtected, hurried)
 	w.must(policy.Refused, reason.SourceProtected, &decide.ApproveRequest{Mitigation: 1, BreakGlass: true})
@@ -431,14 +431,14 @@ func TestProtectedSource(t *testing.T) {
 // TestBreakGlassBypassesOnlyApproval checks that break-glass starts a mitigation without approval,
 // but for at most break_glass_lifetime unless an extension is approved. It does not override
 // protected space.
-func TestBreakGlass(t *testing.T) {
-	few := bounds(func(sg *inventory.Safeguards) { sg.ApprovalAddresses, sg.BreakGlassLifetime = 2, 5*time.Minute })
+func TestBreakGlassBypassesOnlyApproval(t *testing.T) {
+	few := safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalAddresses, sg.BreakGlassLifetime = 2, 5*time.Minute })
 	wide := func(breakGlass bool) *decide.StartRequest {
 		r := discard("198.51.100.8/30")
 		r.BreakGlass = breakGlass
 		return r
 	}
-	w := newWorld(t, append(stock(), few)...)
+	w := newWorld(t, append(baseDocs(), few)...)
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, wide(false))
 	before := w.s
 	d := w.must(policy.Mitigated, reason.BreakGlass, wide(true))
@@ -463,7 +463,7 @@ func TestBreakGlass(t *testing.T) {
 	if m := w.mitigation(2); m.BreakGlass() || !m.Expires.Equal(w.now.Add(time.Hour)) || w.s.UnapprovedCount() != 0 {
 		t.Errorf("after the approval: Expires = %s, BreakGlassUntil = %s, want expiry in 1h and no break-glass limit", m.Expires, m.BreakGlassUntil)
 	}
-	w.expectStory(2, policy.EventBreakGlass, policy.EventTookOver, policy.EventExtended, policy.EventAsked, policy.EventApproved)
+	w.expectHistory(2, policy.EventBreakGlass, policy.EventTookOver, policy.EventExtended, policy.EventAsked, policy.EventApproved)
 	// Break-glass has no effect on a request that needs no approval, and protected targets stay
 	// refused.
 	small := discard("203.0.112.9/32")
@@ -480,7 +480,7 @@ func TestBreakGlass(t *testing.T) {
 // TestBreakGlassIsNotRenewed checks that neither a renewal nor a further attack extends a
 // mitigation beyond its break-glass limit.
 func TestBreakGlassIsNotRenewed(t *testing.T) {
-	w := asks(t).as(detector)
+	w := approvalWorld(t).as(detector)
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	w.as("operator/carol").must(policy.Mitigated, reason.BreakGlass, &decide.ApproveRequest{Mitigation: 1, BreakGlass: true})
 	until := noon().Add(15 * time.Minute)
@@ -498,8 +498,8 @@ func TestBreakGlassIsNotRenewed(t *testing.T) {
 // TestWithdrawAllAwaitsApproval checks that withdrawing more than approval_withdrawals mitigations
 // needs approval, and that the approval ends only those that were active at the time of the
 // request.
-func TestWithdrawAllAwaits(t *testing.T) {
-	w := newWorld(t, append(stock(), bounds(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 2 }))...)
+func TestWithdrawAllAwaitsApproval(t *testing.T) {
+	w := newWorld(t, append(baseDocs(), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 2 }))...)
 	for i := range 3 {
 		w.must(policy.Mitigated, reason.Started, discard(fmt.Sprintf("198.51.100.%d/32", 10+i)))
 	}
@@ -523,7 +523,7 @@ func TestWithdrawAllAwaits(t *testing.T) {
 // TestSamePerson checks that a requester cannot approve their own request in another role. People
 // are identified by name, and a detector or node of the same name is not the same person.
 func TestSamePerson(t *testing.T) {
-	docs := append(stock(), bounds(func(sg *inventory.Safeguards) { sg.ApprovalAddresses, sg.ApprovalWithdrawals = 2, 1 }))
+	docs := append(baseDocs(), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalAddresses, sg.ApprovalWithdrawals = 2, 1 }))
 	for _, row := range []struct {
 		asks, approves policy.Principal
 		same           bool
@@ -558,8 +558,8 @@ func TestSamePerson(t *testing.T) {
 	}
 }
 
-func TestOrdersLapse(t *testing.T) {
-	w := newWorld(t, append(stock(), bounds(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals, sg.ApprovalTimeout = 1, time.Minute }))...)
+func TestPendingRequestLapsesAfterTimeout(t *testing.T) {
+	w := newWorld(t, append(baseDocs(), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals, sg.ApprovalTimeout = 1, time.Minute }))...)
 	for i := range 2 {
 		w.must(policy.Mitigated, reason.Started, discard(fmt.Sprintf("198.51.100.%d/32", 10+i)))
 	}
@@ -584,12 +584,12 @@ func TestOrdersLapse(t *testing.T) {
 // TestApplyWithManyRemovalsAwaitsApproval checks that an apply with more than approval_removals
 // removals awaits approval. It is evaluated again when approved, and refused if it would then
 // remove more.
-func TestSweepingApplyAwaits(t *testing.T) {
-	base := without([]string{"uni-a", "lab-b", "solo-c"}, linked(20), bounds(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
+func TestApplyWithManyRemovalsAwaitsApproval(t *testing.T) {
+	base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(20), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
 	asked := func(t *testing.T) *world {
 		w := newWorld(t, base...).as("admin/root")
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{linked(15)}, AllowRemovals: 5})
-		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{linked(4)}, AllowRemovals: 11})
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(15)}, AllowRemovals: 5})
+		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(4)}, AllowRemovals: 11})
 		expectText(t, d.Verdict.Reason, "A1", "11 removals", "approval_removals")
 		if w.s.LinkCount() != 15 || d.Plan == nil {
 			t.Fatalf("while the apply is pending: LinkCount() = %d, want 15 and a plan in the decision", w.s.LinkCount())
@@ -606,7 +606,7 @@ func TestSweepingApplyAwaits(t *testing.T) {
 	})
 	t.Run("less is left of it", func(t *testing.T) {
 		w := asked(t)
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{linked(12)}, AllowRemovals: 3})
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(12)}, AllowRemovals: 3})
 		w.as(bob).must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
 		if w.s.LinkCount() != 4 {
 			t.Errorf("LinkCount() = %d, want 4", w.s.LinkCount())
@@ -614,7 +614,7 @@ func TestSweepingApplyAwaits(t *testing.T) {
 	})
 	t.Run("it would do more", func(t *testing.T) {
 		w := asked(t)
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{linked(20)}})
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(20)}})
 		d := w.as(bob).must(policy.Refused, reason.ApprovalChanged, &decide.ApproveRequest{Order: 1})
 		expectText(t, d.Verdict.Reason, "16 links and protected prefixes removed, asked were 11")
 		w.must(policy.Ended, reason.Rejected, &decide.RejectRequest{Order: 1})
@@ -624,21 +624,21 @@ func TestSweepingApplyAwaits(t *testing.T) {
 	})
 	t.Run("break-glass", func(t *testing.T) {
 		w := asked(t)
-		w.must(policy.Mitigated, reason.BreakGlass, &decide.ApplyRequest{Documents: []inventory.Document{linked(4)}, AllowRemovals: 11, BreakGlass: true})
+		w.must(policy.Mitigated, reason.BreakGlass, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(4)}, AllowRemovals: 11, BreakGlass: true})
 		if w.s.LinkCount() != 4 {
 			t.Errorf("LinkCount() = %d, want 4", w.s.LinkCount())
 		}
-		w.must(policy.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: []inventory.Document{linked(1)}, BreakGlass: true})
+		w.must(policy.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(1)}, BreakGlass: true})
 	})
 }
 
-func TestOpenOrdersAreBounded(t *testing.T) {
-	base := without([]string{"uni-a", "lab-b", "solo-c"}, linked(100), bounds(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 1 }))
+func TestPendingRequestsAreBounded(t *testing.T) {
+	base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(100), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 1 }))
 	w := newWorld(t, base...)
 	for i := range policy.MaxOpenOrders {
-		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{linked(i)}, AllowRemovals: 100 - i})
+		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(i)}, AllowRemovals: 100 - i})
 	}
-	w.must(policy.Refused, reason.PendingLimit, &decide.ApplyRequest{Documents: []inventory.Document{linked(50)}, AllowRemovals: 50})
+	w.must(policy.Refused, reason.PendingLimit, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(50)}, AllowRemovals: 50})
 }
 
 // TestPropertyApproval sends random requests from detectors, operators and approvers while time
@@ -647,18 +647,18 @@ func TestOpenOrdersAreBounded(t *testing.T) {
 func TestPropertyApproval(t *testing.T) {
 	for seed := range uint64(60) {
 		r := rand.New(rand.NewPCG(seed, 7))
-		p := quietly([]inventory.Relax{inventory.RelaxNever, inventory.RelaxAuto, inventory.RelaxApprove}[r.IntN(3)])
+		p := holdDownPolicy([]inventory.Relax{inventory.RelaxNever, inventory.RelaxAuto, inventory.RelaxApprove}[r.IntN(3)])
 		p.Mode = []inventory.Mode{inventory.ModeAuto, inventory.ModeApprove}[r.IntN(2)]
 		for i := range p.Ladder {
 			p.Ladder[i].Mode = []inventory.Mode{inventory.ModeAuto, inventory.ModeApprove}[r.IntN(2)]
 		}
-		w := asks(t, p, bounds(func(sg *inventory.Safeguards) {
+		w := approvalWorld(t, p, safeguardsWith(func(sg *inventory.Safeguards) {
 			sg.ApprovalAddresses, sg.ApprovalWithdrawals, sg.ApprovalTimeout = 1+r.IntN(8), 1+r.IntN(4), 3*time.Minute
 		}))
 		for range 250 {
 			w.now = w.now.Add(time.Duration(r.IntN(40)) * time.Second)
 			w.as("member/n1").decide(&decide.ExpireRequest{})
-			w.doSomething(r)
+			w.randomRequest(r)
 			w.checkApprovals(seed)
 		}
 		restored, err := policy.Restore(func(yield func(policy.Record, error) bool) {
@@ -675,14 +675,14 @@ func TestPropertyApproval(t *testing.T) {
 }
 
 // randomRequest decides a random request from a random principal.
-func (w *world) doSomething(r *rand.Rand) {
+func (w *world) randomRequest(r *rand.Rand) {
 	id, a := policy.MitigationID(1+r.IntN(int(w.s.NextID()))), fmt.Sprint("a", r.IntN(5))
 	target := netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 51, 100, byte(8 + 4*r.IntN(3))}), 30+r.IntN(3)).Masked()
 	people := []policy.Principal{"operator/alice", "operator/carol", bob, "admin/root"}
 	w.as(people[r.IntN(len(people))])
 	switch r.IntN(12) {
 	case 0, 1, 2, 3:
-		w.as(detector).decide(signal(a, uint64(w.index)+1, dns, []netip.Prefix{target}, sure(0.9)))
+		w.as(detector).decide(signal(a, uint64(w.index)+1, dns, []netip.Prefix{target}, withConfidence(0.9)))
 	case 4:
 		w.as(detector).decide(end(a, uint64(w.index)+1))
 	case 5:
@@ -723,7 +723,7 @@ func (w *world) checkApprovals(seed uint64) {
 			w.t.Fatalf("seed %d: M%d was approved by %s, want a person", seed, m.ID, m.ApprovedBy)
 		}
 	}
-	if got, want := len(w.s.Wanted(policy.WantedInput{}).Set.Routes), w.routes(); got < want {
+	if got, want := len(w.s.Wanted(policy.WantedInput{}).Set.Routes), w.routeCount(); got < want {
 		w.t.Fatalf("seed %d: the speaker gets %d routes, want at least %d", seed, got, want)
 	}
 }

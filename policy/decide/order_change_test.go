@@ -22,7 +22,7 @@ func rate(bytes flowspec.BytesPerSecond) attack.Action {
 
 // TestChangeReplacesMitigation checks that a change ends the mitigation and starts its replacement
 // in the same log entry, and that the replacement keeps the settings that were not changed.
-func TestChange(t *testing.T) {
+func TestChangeReplacesMitigation(t *testing.T) {
 	const host = "198.51.100.7/32"
 	dns := signal("a", 1, attack.VectorDNSAmplification, pfxs(host))
 	web := match(t, "ipv4 proto tcp dport 80")
@@ -57,7 +57,7 @@ func TestChange(t *testing.T) {
 			if old.Phase != policy.Over || old.End != c.end || now.Phase != policy.Active || old.Changed != now.Changed {
 				t.Errorf("M1: phase %d (%s) at index %d, M2: phase %d at index %d, want Over (%s) and Active at the same index", old.Phase, old.End, old.Changed, now.Phase, now.Changed, c.end)
 			}
-			same(t, "rules", c.rules, mapSlice(now.Rules))
+			expectEqual(t, "rules", c.rules, mapSlice(now.Rules))
 			want := before.Expires
 			if before.Origin == policy.FromPolicy {
 				// It gets a full lifetime, because reports no longer renew it.
@@ -78,7 +78,7 @@ func TestChange(t *testing.T) {
 
 // TestChangeThatReplacesNothing checks the verdicts on changes that are refused, change nothing, or
 // change only the lifetime.
-func TestChangeRefused(t *testing.T) {
+func TestChangeThatReplacesNothing(t *testing.T) {
 	v6 := pfxs("2001:db8:100::7/128")
 	for _, c := range []struct {
 		name   string
@@ -110,9 +110,9 @@ func TestChangeRefused(t *testing.T) {
 
 // TestChangeKeepsOldRulesUntilItTakesEffect checks that the old mitigation stays active until its
 // replacement is approved or accepted by the canary, and that a change fits into a full quota.
-func TestChangeWaits(t *testing.T) {
+func TestChangeKeepsOldRulesUntilItTakesEffect(t *testing.T) {
 	t.Run("approval", func(t *testing.T) {
-		w := newWorld(t, edge(1000)...)
+		w := newWorld(t, edgeDocs(1000)...)
 		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 		w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))
 		sg := inventory.DefaultSafeguards()
@@ -157,7 +157,7 @@ func TestChangeWaits(t *testing.T) {
 // TestExpiryOfChangeThatIsApprovedLater checks that an approved change without a lifetime inherits
 // the current expiry time of the mitigation that it replaces. A stated lifetime counts from the
 // approval.
-func TestChangeApprovedLater(t *testing.T) {
+func TestExpiryOfChangeThatIsApprovedLater(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change time.Duration         // lifetime in the change request
@@ -170,7 +170,7 @@ func TestChangeApprovedLater(t *testing.T) {
 		{"its own", 20 * time.Minute, nil, 20 * time.Minute},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t, edge(1000)...)
+			w := newWorld(t, edgeDocs(1000)...)
 			w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 			w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("203.0.113.0/24"), Action: rate(1e6), Lifetime: time.Hour})
 			sg := inventory.DefaultSafeguards()
@@ -224,14 +224,14 @@ func TestChangeOnFullRouter(t *testing.T) {
 		},
 		{
 			"blackholes in place of rules",
-			[]inventory.Document{blackholer("bh-1", "127.0.0.42", 5, flowspec.IPv4), gives},
+			[]inventory.Document{rtbhRouter("bh-1", "127.0.0.42", 5, flowspec.IPv4), gives},
 			[]decide.Request{blackhole("203.0.112.1/32")},
 			decide.ChangeRequest{Vector: attack.VectorUDPFlood},
 			reason.RouterBudget,
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := finalizedWorld(t, without(nil, c.docs...)...)
+			w := finalizedWorld(t, baseDocsWithout(nil, c.docs...)...)
 			w.must(policy.Mitigated, reason.Started, discard(hosts...))
 			for _, r := range c.first {
 				w.must(policy.Mitigated, reason.Started, r)
@@ -246,7 +246,7 @@ func TestChangeOnFullRouter(t *testing.T) {
 
 // TestChangeOfActionSkipsCanary checks that changing only the action of an unusual match needs no
 // canary trial, because the routers have that match already. A new target does need one.
-func TestChangeOfActionAtOnce(t *testing.T) {
+func TestChangeOfActionSkipsCanary(t *testing.T) {
 	long := match(t, "ipv4 len 1000-1500")
 	w := finalizedWorld(t)
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.1/32"))
@@ -268,7 +268,7 @@ func TestChangeOfActionAtOnce(t *testing.T) {
 // TestRequestsDuringCanaryTrialOfChange checks that a replacement on trial is not promoted once the
 // original has ended or been changed differently, and that repeating the change does not start it
 // twice.
-func TestChangeOnTrial(t *testing.T) {
+func TestRequestsDuringCanaryTrialOfChange(t *testing.T) {
 	long, short := match(t, "ipv4 len 1000-1500"), match(t, "ipv4 len 500-600")
 	accepted := &decide.CanaryRequest{ID: 2, Accepted: true}
 	for _, c := range []struct {
@@ -314,7 +314,7 @@ func TestChangeOnTrial(t *testing.T) {
 	})
 }
 
-func TestChangeAsksOnce(t *testing.T) {
+func TestRepeatedChangeCreatesOnePendingMitigation(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 	w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))
@@ -330,7 +330,7 @@ func TestChangeAsksOnce(t *testing.T) {
 
 // TestChangeDoesNotSilentlyDropProtection checks that a change cannot drop a reported target from a
 // policy's mitigation, and that a note names a router at which the new rules are quarantined.
-func TestChangeLeavesNoAttackAlone(t *testing.T) {
+func TestChangeDoesNotSilentlyDropProtection(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
 	d := w.must(policy.Refused, reason.Malformed, &decide.ChangeRequest{ID: 1, Targets: pfxs("198.51.100.7/32")})
@@ -347,7 +347,7 @@ func TestChangeLeavesNoAttackAlone(t *testing.T) {
 
 // TestReportAfterChangeStartsNoMitigation checks that after an operator has changed a policy's
 // mitigation, a further report starts nothing, and its verdict names the replacement.
-func TestChangedIsReported(t *testing.T) {
+func TestReportAfterChangeStartsNoMitigation(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: rate(1e6)})

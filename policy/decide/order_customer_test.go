@@ -15,8 +15,8 @@ import (
 )
 
 // selfServiceDocs returns baseDocs with the given self-service permissions for every customer.
-func allowing(what ...inventory.SelfService) []inventory.Document {
-	docs := stock()
+func selfServiceDocs(what ...inventory.SelfService) []inventory.Document {
+	docs := baseDocs()
 	for _, d := range docs {
 		if c, ok := d.(*inventory.Customer); ok {
 			c.SelfService = what
@@ -25,7 +25,7 @@ func allowing(what ...inventory.SelfService) []inventory.Document {
 	return docs
 }
 
-func TestScope(t *testing.T) {
+func TestPrincipalScope(t *testing.T) {
 	for _, row := range []struct {
 		by     policy.Principal
 		id     inventory.CustomerID
@@ -46,10 +46,10 @@ func TestScope(t *testing.T) {
 
 // TestCustomerSelfServicePermissions checks which requests a customer's user may make, depending on
 // its self_service setting and on who owns the target or mitigation.
-func TestCustomer(t *testing.T) {
+func TestCustomerSelfServicePermissions(t *testing.T) {
 	own, other := discard("192.0.2.3/32"), discard("198.51.100.7/32")
 	started := []decide.Request{own}
-	both, start, none := allowing(inventory.SelfStart, inventory.SelfWithdraw), allowing(inventory.SelfStart), stock()
+	both, start, none := selfServiceDocs(inventory.SelfStart, inventory.SelfWithdraw), selfServiceDocs(inventory.SelfStart), baseDocs()
 	withdraw, extend := &decide.WithdrawRequest{ID: 1}, &decide.ExtendRequest{ID: 1, Lifetime: time.Hour}
 	attacked := []decide.Request{signal("a", 1, attack.VectorDNSAmplification, pfxs("192.0.2.3/32"))}
 	elsewhere := []decide.Request{signal("a", 1, attack.VectorDNSAmplification, pfxs("198.51.100.7/32"))}
@@ -88,7 +88,7 @@ func TestCustomer(t *testing.T) {
 		{name: "extends another's", docs: both, first: elsewhere, req: extend, refused: reason.UnknownMitigation, text: "there is no mitigation M1"},
 		{name: "withdraws nothing", docs: both, req: withdraw, refused: reason.UnknownMitigation, text: "there is no mitigation M1"},
 		{name: "withdraws all", docs: both, req: &decide.WithdrawAllRequest{Customer: "solo-c"}, refused: reason.NotYours},
-		{name: "applies", docs: both, req: &decide.ApplyRequest{Documents: stock()}, refused: reason.NotYours},
+		{name: "applies", docs: both, req: &decide.ApplyRequest{Documents: baseDocs()}, refused: reason.NotYours},
 		{name: "approves", docs: both, req: &decide.ApproveRequest{Mitigation: 1}, refused: reason.NotYours},
 		{name: "freezes", docs: both, req: &decide.FreezeRequest{}, refused: reason.NotYours},
 		{name: "signals", docs: both, req: attacked[0], refused: reason.NotYours},
@@ -120,7 +120,7 @@ func TestCustomer(t *testing.T) {
 
 // TestVerdictsDoNotRevealOtherCustomers checks that a customer gets exactly the same verdict for
 // another customer's prefixes and mitigations as if they did not exist.
-func TestCustomerLearnsNothing(t *testing.T) {
+func TestVerdictsDoNotRevealOtherCustomers(t *testing.T) {
 	answer := func(docs []inventory.Document, first []decide.Request, r decide.Request) string {
 		w := newWorld(t, docs...)
 		for _, f := range first {
@@ -130,11 +130,11 @@ func TestCustomerLearnsNothing(t *testing.T) {
 		d := w.decide(r)
 		return fmt.Sprintf("%v %v", d.Verdict.Kind, d.Verdict.Reason)
 	}
-	alone := slices.DeleteFunc(allowing(inventory.SelfStart), func(d inventory.Document) bool {
+	alone := slices.DeleteFunc(selfServiceDocs(inventory.SelfStart), func(d inventory.Document) bool {
 		n := d.Ref().Name
 		return n == "uni-a" || n == "lab-b" || n == "lb-7"
 	})
-	crowd := allowing(inventory.SelfStart)
+	crowd := selfServiceDocs(inventory.SelfStart)
 	attacked := []decide.Request{signal("a", 1, attack.VectorDNSAmplification, pfxs("198.51.100.7/32"))}
 	for _, r := range []decide.Request{
 		discard("198.51.100.7/32"), discard("203.0.113.5/32"), discard("203.0.114.0/24"), discard("2001:db8:100::/40"),
@@ -149,10 +149,10 @@ func TestCustomerLearnsNothing(t *testing.T) {
 // TestCustomerSelfServiceLimits checks that a customer may use only a share of the mitigation
 // budget, has a start rate limit separate from that of policies, and cannot override a policy's
 // discard.
-func TestCustomerShare(t *testing.T) {
+func TestCustomerSelfServiceLimits(t *testing.T) {
 	docs := func(change func(*inventory.Safeguards)) []inventory.Document {
-		out := allowing(inventory.SelfStart)
-		out = append(out, bounds(change))
+		out := selfServiceDocs(inventory.SelfStart)
+		out = append(out, safeguardsWith(change))
 		for _, d := range out {
 			if c, ok := d.(*inventory.Customer); ok {
 				c.MaxMitigations = 0

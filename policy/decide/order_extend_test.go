@@ -13,7 +13,7 @@ import (
 
 // edgeDocs returns a customer that owns 203.0.112.0/22, modified by the change functions, and one
 // router with the given max_prefix.
-func edge(maxPrefix int, change ...func(*inventory.Customer)) []inventory.Document {
+func edgeDocs(maxPrefix int, change ...func(*inventory.Customer)) []inventory.Document {
 	c := &inventory.Customer{ID: "a", Official: pfxs("203.0.112.0/22")}
 	for _, f := range change {
 		f(c)
@@ -23,7 +23,7 @@ func edge(maxPrefix int, change ...func(*inventory.Customer)) []inventory.Docume
 
 // TestExtendIsCheckedAgainstCurrentSafeguards checks that a longer lifetime is checked like a new
 // start. A shorter one is always accepted, and the verdict points out the earlier end.
-func TestExtendIsJudged(t *testing.T) {
+func TestExtendIsCheckedAgainstCurrentSafeguards(t *testing.T) {
 	tighter := func(change func(*inventory.Safeguards)) []inventory.Document {
 		sg := inventory.DefaultSafeguards()
 		change(sg)
@@ -41,7 +41,7 @@ func TestExtendIsJudged(t *testing.T) {
 		{"it takes a second person today", tighter(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 16 }), policy.AwaitsApproval, reason.AwaitsApproval},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := newWorld(t, edge(1000)...)
+			w := newWorld(t, edgeDocs(1000)...)
 			w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))
 			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: row.docs})
 			before := w.mitigation(1).Expires

@@ -10,7 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-func TestOrderWithSeveralMatches(t *testing.T) {
+func TestStartWithSeveralMatches(t *testing.T) {
 	order := func(texts ...string) *decide.StartRequest {
 		matches := make([]flowspec.Match, len(texts))
 		for i, text := range texts {
@@ -31,8 +31,8 @@ func TestOrderWithSeveralMatches(t *testing.T) {
 	w.must(policy.Refused, reason.Malformed, order(dns, "ipv6 proto udp"))
 	w.must(policy.Mitigated, reason.Started, order(dns, ntp, dns))
 	m, _ := w.s.Mitigation(1)
-	same(t, "rules", 2, len(m.Rules))
+	expectEqual(t, "rules", 2, len(m.Rules))
 	w.must(policy.Merged, reason.AlreadyActive, order(ntp, dns))
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, order(dns, "src 127.0.0.0/8 proto tcp"))
-	same(t, "a later length needs a canary", true, decide.Unusual(order(dns, "ipv4 proto udp len 900").CanaryMatch(), m.Action))
+	expectEqual(t, "a later length needs a canary", true, decide.Unusual(order(dns, "ipv4 proto udp len 900").CanaryMatch(), m.Action))
 }

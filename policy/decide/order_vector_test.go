@@ -15,8 +15,8 @@ import (
 
 // synPolicyDocs returns baseDocs plus two policies. "handshake" rate-limits SYN floods, and "great"
 // discards SYN and ACK floods of at least 8 Gbps that fnm-1 reports.
-func answering() []inventory.Document {
-	return append(stock(), &inventory.Policy{
+func synPolicyDocs() []inventory.Document {
+	return append(baseDocs(), &inventory.Policy{
 		Name: "great", Priority: 30, Vectors: []attack.Vector{attack.VectorSYNFlood, attack.VectorACKFlood}, MinRate: 1_000_000_000, Sources: []string{"fnm-1"},
 		Action: attack.Action{Kind: attack.Discard},
 	}, &inventory.Policy{
@@ -28,7 +28,7 @@ func answering() []inventory.Document {
 // TestStartByVectorUsesPolicyDefaults checks that a manual request that names a vector gets the
 // rules that the vector's policy would give a signal, except where the request overrides the match
 // or action.
-func TestOrderByVector(t *testing.T) {
+func TestStartByVectorUsesPolicyDefaults(t *testing.T) {
 	const target = "198.51.100.7/32"
 	for _, c := range []struct {
 		name   string
@@ -66,13 +66,13 @@ func TestOrderByVector(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t, answering()...)
+			w := newWorld(t, synPolicyDocs()...)
 			r := &decide.StartRequest{Targets: pfxs(target), Vector: c.vector}
 			if c.change != nil {
 				c.change(r)
 			}
 			m := w.must(policy.Mitigated, reason.Started, r).Mitigations[0]
-			same(t, "rules", c.rules, mapSlice(m.Rules))
+			expectEqual(t, "rules", c.rules, mapSlice(m.Rules))
 			if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, c.note) {
 				t.Errorf("notes = %q, want substring %q", notes, c.note)
 			}
@@ -80,16 +80,16 @@ func TestOrderByVector(t *testing.T) {
 				return
 			}
 			asked := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, c.vector, pfxs("198.51.100.8/32"))).Mitigations[0]
-			same(t, "lifetime", asked.Lifetime, m.Lifetime)
-			same(t, "groups", asked.Groups, m.Groups)
-			same(t, "variants", asked.Variants, m.Variants)
+			expectEqual(t, "lifetime", asked.Lifetime, m.Lifetime)
+			expectEqual(t, "groups", asked.Groups, m.Groups)
+			expectEqual(t, "variants", asked.Variants, m.Variants)
 		})
 	}
 }
 
 // TestStartByVectorRefusals checks the reason code and text for manual requests by vector that
 // cannot be started.
-func TestOrderByVectorRefused(t *testing.T) {
+func TestStartByVectorRefusals(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		by   policy.Principal
@@ -110,7 +110,7 @@ func TestOrderByVectorRefused(t *testing.T) {
 		{"the policy's action is none of a customer's", "customer/uni-a/bob", decide.StartRequest{Vector: attack.VectorRSTFlood}, reason.SelfService, "not redirect"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			docs := append(answering(), &inventory.Policy{
+			docs := append(synPolicyDocs(), &inventory.Policy{
 				Name: "scrubbed", Vectors: []attack.Vector{attack.VectorRSTFlood},
 				Action: attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTarget{Form: flowspec.RTFormAS2, ASN: 65001, Local: 666}},
 			})
@@ -131,7 +131,7 @@ func TestOrderByVectorRefused(t *testing.T) {
 
 // TestCutsOffWarnsAboutDiscardedSYNs checks that a discard that matches the SYN of every new TCP
 // connection to a port gets a warning as its first note, and that other rules get none.
-func TestCutsOff(t *testing.T) {
+func TestCutsOffWarnsAboutDiscardedSYNs(t *testing.T) {
 	for _, c := range []struct {
 		match, says string
 		rate        bool

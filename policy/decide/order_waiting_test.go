@@ -13,7 +13,7 @@ import (
 
 // TestObsoletePendingRequestsLapse checks that a pending request lapses, with a note that explains
 // why, once approving it would change nothing.
-func TestMootOrders(t *testing.T) {
+func TestObsoletePendingRequestsLapse(t *testing.T) {
 	expect := func(t *testing.T, w *world, why string) {
 		t.Helper()
 		if o, _ := w.s.Order(1); o.Status != policy.OrderLapsed || !strings.Contains(o.Note, why) {
@@ -21,7 +21,7 @@ func TestMootOrders(t *testing.T) {
 		}
 	}
 	t.Run("a withdrawal of what is over", func(t *testing.T) {
-		w := newWorld(t, without(nil, bounds(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))...)
+		w := newWorld(t, baseDocsWithout(nil, safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))...)
 		w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32"))
 		w.must(policy.Mitigated, reason.Started, discard("198.51.100.9/32"))
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
@@ -37,21 +37,21 @@ func TestMootOrders(t *testing.T) {
 		expect(t, w, "every mitigation that it was about is over")
 	})
 	t.Run("an apply of what is so already", func(t *testing.T) {
-		base := without([]string{"uni-a", "lab-b", "solo-c"}, linked(20), bounds(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
+		base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(20), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
 		w := newWorld(t, base...)
-		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{linked(10)}, AllowRemovals: 10})
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{linked(15)}, AllowRemovals: 5})
+		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(10)}, AllowRemovals: 10})
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(15)}, AllowRemovals: 5})
 		if o, _ := w.s.Order(1); o.Status != policy.OrderPending {
 			t.Fatalf("with links left to remove: A1 is %s, want pending", o.Status)
 		}
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{linked(10)}, AllowRemovals: 5})
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(10)}, AllowRemovals: 5})
 		expect(t, w, "the documents are as it asks for already")
 	})
 	t.Run("not a deletion, when other documents change", func(t *testing.T) {
-		base := without([]string{"uni-a", "lab-b", "solo-c"}, linked(20), bounds(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
+		base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(20), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
 		w := newWorld(t, base...)
 		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
-		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{inventory.RefOf(linked(20))}, AllowRemovals: 20})
+		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{inventory.RefOf(customerWithLinks(20))}, AllowRemovals: 20})
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{router("edge-9", "more", "127.0.0.99", 1000, flowspec.IPv4)}})
 		if o, _ := w.s.Order(1); o.Status != policy.OrderPending {
 			t.Errorf("A1 is %s (%s), want pending", o.Status, o.Note)
@@ -61,7 +61,7 @@ func TestMootOrders(t *testing.T) {
 
 // TestApplyPlanListsBGPSessionResets checks that the plan lists the router changes that reset a BGP
 // session, and that removing the last router of a group must be confirmed.
-func TestPlanTellsOfSessions(t *testing.T) {
+func TestApplyPlanListsBGPSessionResets(t *testing.T) {
 	edge := func(change func(*inventory.Router)) *inventory.Router {
 		r := router("edge-9", "lonely", "127.0.0.99", 1000, flowspec.IPv4, flowspec.IPv6)
 		change(r)
@@ -79,7 +79,7 @@ func TestPlanTellsOfSessions(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
-			w := newWorld(t, without(nil, edge(func(*inventory.Router) {}))...)
+			w := newWorld(t, baseDocsWithout(nil, edge(func(*inventory.Router) {}))...)
 			d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{edge(row.change)}})
 			got := ""
 			for _, r := range d.Plan.Resets {
@@ -91,18 +91,18 @@ func TestPlanTellsOfSessions(t *testing.T) {
 		})
 	}
 	t.Run("renamed", func(t *testing.T) {
-		w := newWorld(t, without(nil, edge(func(*inventory.Router) {}))...)
+		w := newWorld(t, baseDocsWithout(nil, edge(func(*inventory.Router) {}))...)
 		d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{
-			Documents: without(nil, edge(func(r *inventory.Router) { r.Name = "edge-10" })), Prune: true,
+			Documents: baseDocsWithout(nil, edge(func(r *inventory.Router) { r.Name = "edge-10" })), Prune: true,
 		})
 		if len(d.Plan.Resets) != 1 || d.Plan.Resets[0].Why != "renamed to edge-10" || len(d.Plan.GroupsGone) > 0 {
 			t.Errorf("Plan.Resets = %v, GroupsGone = %v, want one reset \"renamed to edge-10\" and no groups", d.Plan.Resets, d.Plan.GroupsGone)
 		}
 	})
 	t.Run("the last of its group", func(t *testing.T) {
-		w := newWorld(t, without(nil, edge(func(*inventory.Router) {}))...)
-		d := w.must(policy.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: without(nil), Prune: true})
+		w := newWorld(t, baseDocsWithout(nil, edge(func(*inventory.Router) {}))...)
+		d := w.must(policy.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: baseDocsWithout(nil), Prune: true})
 		expectText(t, d.Verdict.Reason, "the last router of group lonely", "allow exactly 1 removal")
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: without(nil), Prune: true, AllowRemovals: 1})
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: baseDocsWithout(nil), Prune: true, AllowRemovals: 1})
 	})
 }

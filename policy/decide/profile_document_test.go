@@ -60,7 +60,7 @@ func (w *world) wantRoutes(want ...string) {
 		got = append(got, r.Rule.String())
 	}
 	slices.Sort(got)
-	same(w.t, "routes", want, got)
+	expectEqual(w.t, "routes", want, got)
 }
 
 // TestProfileDocumentIsChecked checks that an apply refuses a Profile document that is invalid,
@@ -82,21 +82,21 @@ func TestProfileDocumentIsChecked(t *testing.T) {
 	expectText(t, w.must(policy.Refused, reason.RouterProfile, applyOf(ownProfile(profile.Lists))).Verdict.Reason, "M1 is active")
 }
 
-func TestProfileDocumentChangesThePrice(t *testing.T) {
+func TestProfileChangeRecountsTableEntries(t *testing.T) {
 	w := restrictedWorld(t)
 	r := restrictedRouter()
 	r.MaxEntries = 1000
 	r.AcceptUntested = true
 	w.must(policy.Mitigated, reason.Applied, applyOf(r))
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53|123", 0))
-	same(t, "entries as routes", 1, w.s.Room(r).Entries)
+	expectEqual(t, "entries as routes", 1, w.s.Room(r).Entries)
 	w.must(policy.Mitigated, reason.Applied, applyOf(&inventory.Profile{Name: "own", Base: "generic"}))
-	same(t, "entries in a TCAM", 2, w.s.Room(r).Entries)
+	expectEqual(t, "entries in a TCAM", 2, w.s.Room(r).Entries)
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
-	same(t, "entries at the end", 0, w.s.Room(r).Entries)
+	expectEqual(t, "entries at the end", 0, w.s.Room(r).Entries)
 }
 
-func TestVectorKeepsItsExpressibleRules(t *testing.T) {
+func TestVectorKeepsRulesThatProfileSupports(t *testing.T) {
 	ordered := func(v attack.Vector) *decide.StartRequest {
 		return &decide.StartRequest{Targets: pfxs("2001:db8:100::7/128"), Vector: v, Action: attack.Action{Kind: attack.Discard}}
 	}
@@ -178,7 +178,7 @@ func TestWiderLimitKeepsARunningDiscard(t *testing.T) {
 
 // TestReplacedRuleNoLongerBlocksOverlappingRule checks, for a profile without overlaps, that a
 // withheld rule is announced once a stronger rule replaces the one that it conflicted with.
-func TestReplacedRuleExcludesNoOther(t *testing.T) {
+func TestReplacedRuleNoLongerBlocksOverlappingRule(t *testing.T) {
 	w := restrictedWorld(t)
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53", 1e6))
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "len 100", 0))

@@ -44,7 +44,7 @@ func routersOfTestRule(set *wanted.Set) (names []string) {
 
 // TestQualificationRulesAreWithdrawn checks that the test rules of a qualification run go only to
 // the tested router, and that each of several events ends the run and withdraws them.
-func TestTestRulesEnd(t *testing.T) {
+func TestQualificationRulesAreWithdrawn(t *testing.T) {
 	moved := restrictedRouter()
 	moved.Address = moved.Address.Prev()
 	for name, request := range map[string]decide.Request{
@@ -61,22 +61,22 @@ func TestTestRulesEnd(t *testing.T) {
 			in.Last = w.s.Wanted(in)
 			w.must(policy.Merged, reason.Started, w.testRules(true, fragmentTestRule))
 			in.Last = w.s.Wanted(in)
-			same(t, "routers", []string{"edge-1"}, routersOfTestRule(&in.Last.Set))
-			same(t, "marked as a test rule", true, in.Last.Set.Routes[0].IsTest())
-			same(t, "lifetime", wanted.Instant(time.Minute), in.Last.Set.Routes[0].NotAfter)
+			expectEqual(t, "routers", []string{"edge-1"}, routersOfTestRule(&in.Last.Set))
+			expectEqual(t, "marked as a test rule", true, in.Last.Set.Routes[0].IsTest())
+			expectEqual(t, "lifetime", wanted.Instant(time.Minute), in.Last.Set.Routes[0].NotAfter)
 			if name == "expired" {
 				w.now = w.now.Add(time.Minute)
 			}
 			w.decide(request)
 			set := w.s.Wanted(in).Set
-			same(t, "routes", w.s.RuleCount(), len(set.Routes))
-			same(t, "group", "edge", set.Routers[0].Group)
+			expectEqual(t, "routes", w.s.RuleCount(), len(set.Routes))
+			expectEqual(t, "group", "edge", set.Routers[0].Group)
 			w.must(policy.Refused, reason.CannotQualify, w.testRules(false))
 		})
 	}
 }
 
-func TestTestRulesPassTheSafeguards(t *testing.T) {
+func TestUnsafeQualificationRulesAreRefused(t *testing.T) {
 	w := restrictedWorld(t)
 	for rule, code := range map[string]reason.Code{
 		"dst 198.51.100.7/32 => discard":                      reason.CannotQualify,
@@ -119,7 +119,7 @@ func TestQualificationFollowsTheDocuments(t *testing.T) {
 			t.Fatalf("Restore error = %v, want nil and an unchanged digest", err)
 		}
 		r, _ := restored.Router("edge-1")
-		same(t, "state", want, restored.QualificationStatus(r).State)
+		expectEqual(t, "state", want, restored.QualificationStatus(r).State)
 	}
 	finish := func(outcome policy.CheckOutcome) {
 		check := policy.CheckResult{Name: "fragments", Family: flowspec.IPv4, Rules: w.testRules(false, fragmentTestRule).Rules, Outcome: outcome}
@@ -151,7 +151,7 @@ func TestQualificationFollowsTheDocuments(t *testing.T) {
 // TestFailedCheckPersistsUntilRetested checks that a difference found in one qualification run
 // stays recorded if later runs omit or cannot measure that check, and is cleared by an exact
 // result.
-func TestKnownDifferenceOutlivesABrokenRun(t *testing.T) {
+func TestFailedCheckPersistsUntilRetested(t *testing.T) {
 	w := restrictedWorld(t, "lists")
 	check := func(name, rule string, outcome policy.CheckOutcome) policy.CheckResult {
 		return policy.CheckResult{Name: name, Family: flowspec.IPv4, Rules: w.testRules(false, rule).Rules, Outcome: outcome, Detail: "seen"}
@@ -163,18 +163,18 @@ func TestKnownDifferenceOutlivesABrokenRun(t *testing.T) {
 		return w.s.QualificationStatus(restrictedRouter())
 	}
 	finish(check("fragments", fragmentTestRule, policy.CheckTooMuch))
-	same(t, "differences without the check", 1, finish().Differences)
+	expectEqual(t, "differences without the check", 1, finish().Differences)
 	status := finish(check("fragments", fragmentTestRule, policy.CheckNotMeasured))
-	same(t, "state", policy.QualificationFailed, status.State)
-	same(t, "detail", "from the run of "+w.now.Format(time.DateOnly)+": seen", status.Last.Checks[0].Detail)
-	same(t, "differences after an exact result", 0, finish(check("fragments", fragmentTestRule, policy.CheckExact)).Differences)
+	expectEqual(t, "state", policy.QualificationFailed, status.State)
+	expectEqual(t, "detail", "from the run of "+w.now.Format(time.DateOnly)+": seen", status.Last.Checks[0].Detail)
+	expectEqual(t, "differences after an exact result", 0, finish(check("fragments", fragmentTestRule, policy.CheckExact)).Differences)
 
 	// A rule that failed because of its length counts, although the profile excludes its lists,
 	// until another rule of that length works.
 	long := check("long", "dst 203.0.112.4/32 proto udp sport 1000|2000 => discard", policy.CheckResets)
 	long.TooLong = true
-	same(t, "differences with a long rule", 1, finish(long).Differences)
-	same(t, "differences after shorter rules", 1, finish().Differences)
+	expectEqual(t, "differences with a long rule", 1, finish(long).Differences)
+	expectEqual(t, "differences after shorter rules", 1, finish().Differences)
 	asLong := check("ranges", "dst 203.0.112.4/32 proto udp sport 1000-2000 => discard", policy.CheckExact)
-	same(t, "differences after that length worked", 0, finish(asLong).Differences)
+	expectEqual(t, "differences after that length worked", 0, finish(asLong).Differences)
 }

@@ -57,8 +57,8 @@ func limit(rate flowspec.BytesPerSecond, targets ...string) *decide.StartRequest
 
 // baseDocsWithout returns baseDocs without the documents of the given names, and with added
 // appended.
-func without(names []string, added ...inventory.Document) []inventory.Document {
-	docs := slices.DeleteFunc(stock(), func(d inventory.Document) bool { return slices.Contains(names, d.Ref().Name) })
+func baseDocsWithout(names []string, added ...inventory.Document) []inventory.Document {
+	docs := slices.DeleteFunc(baseDocs(), func(d inventory.Document) bool { return slices.Contains(names, d.Ref().Name) })
 	return append(docs, added...)
 }
 
@@ -111,7 +111,7 @@ func signalCases() []reasonCase {
 			name: "drill that is refused", req: signal("a", 1, dns, pfxs("8.8.8.8/32"), asDrill), kind: policy.Observed, code: reason.Drill,
 			text: []string{"target_not_official"},
 		},
-		{name: "no policy at all", docs: without([]string{"amplification", "floods"}), req: signal("a", 1, attack.VectorSYNFlood, host), kind: policy.Observed, code: reason.NoPolicy, text: []string{"there is no policy yet", "tidegate policy defaults"}},
+		{name: "no policy at all", docs: baseDocsWithout([]string{"amplification", "floods"}), req: signal("a", 1, attack.VectorSYNFlood, host), kind: policy.Observed, code: reason.NoPolicy, text: []string{"there is no policy yet", "tidegate policy defaults"}},
 		{name: "no policy", req: signal("a", 1, attack.VectorSYNFlood, host), kind: policy.Observed, code: reason.NoPolicy, text: []string{"syn_flood", "uni-a"}},
 		{
 			name: "withdrawn by an operator", first: append(opened, &decide.WithdrawRequest{ID: 1}), req: signal("a", 6, dns, host), kind: policy.Observed,
@@ -174,19 +174,19 @@ func targetCases() []reasonCase {
 		try("too wide", reason.TooWide, pfxs("203.0.0.0/16"), "203.0.0.0/16", "/20"),
 		try("too wide in IPv6", reason.TooWide, pfxs("2001:db8::/32"), "/40"),
 		{
-			name: "nothing left", docs: without([]string{"solo-c"}, &inventory.ProtectedBlock{Name: "b1", Kind: inventory.BlockLinks, Prefixes: pfxs("203.0.112.0/25")},
+			name: "nothing left", docs: baseDocsWithout([]string{"solo-c"}, &inventory.ProtectedBlock{Name: "b1", Kind: inventory.BlockLinks, Prefixes: pfxs("203.0.112.0/25")},
 				&inventory.ProtectedBlock{Name: "b2", Kind: inventory.BlockLinks, Prefixes: pfxs("203.0.112.128/25")}),
 			req: signal("a", 1, dns, pfxs("203.0.112.0/24")), kind: policy.Refused, code: reason.NothingLeft, text: []string{"uni-a", "203.0.112.0/25 (protected block b1)", "b2"},
 		},
 		{
-			name: "too many pieces", docs: without(nil, scattered("198.51.100.", 2, 120)), req: signal("a", 1, dns, pfxs("198.51.100.0/24")),
+			name: "too many pieces", docs: baseDocsWithout(nil, scatteredBlock("198.51.100.", 2, 120)), req: signal("a", 1, dns, pfxs("198.51.100.0/24")),
 			kind: policy.Refused, code: reason.TooManyPieces, text: []string{"at most 32", "narrower"},
 		},
 	}
 }
 
 // scatteredBlock returns a protected block of n single addresses that are step apart.
-func scattered(base string, step, n int) *inventory.ProtectedBlock {
+func scatteredBlock(base string, step, n int) *inventory.ProtectedBlock {
 	b := &inventory.ProtectedBlock{Name: "scattered", Kind: inventory.BlockCustomerEdge}
 	for i := range n {
 		b.Prefixes = append(b.Prefixes, pfx(fmt.Sprintf("%s%d/32", base, i*step)))
@@ -241,18 +241,18 @@ func limitCases(t *testing.T) []reasonCase {
 	return []reasonCase{
 		{name: "quota", first: active, req: signal("a", 1, dns, pfxs("192.0.2.3/32")), kind: policy.Refused, code: reason.CustomerQuota, text: []string{"solo-c", "2"}},
 		{name: "quota by hand", first: active, req: discard("192.0.2.3/32"), kind: policy.Refused, code: reason.CustomerQuota},
-		{name: "limit", docs: without(nil, one), first: active[:1], req: discard("192.0.2.3/32"), kind: policy.Refused, code: reason.MitigationLimit, text: []string{"1"}},
+		{name: "limit", docs: baseDocsWithout(nil, one), first: active[:1], req: discard("192.0.2.3/32"), kind: policy.Refused, code: reason.MitigationLimit, text: []string{"1"}},
 		{
 			name: "router budget", first: []decide.Request{transit, hosts}, req: &decide.StartRequest{Targets: pfxs("203.0.112.16/28", "203.0.112.33/32", "203.0.112.35/32", "203.0.112.37/32", "203.0.112.39/32"), Action: attack.Action{Kind: attack.Discard}, Groups: []string{"transit"}},
 			kind: policy.Refused, code: reason.RouterBudget, text: []string{"transit-1", "12", "16", "20", "5 more"},
 		},
 		{name: "no router for the family", req: elsewhere, kind: policy.Refused, code: reason.NoRouter, text: []string{"transit", "IPv6", "edge"}},
 		{
-			name: "policy limit", docs: noShadowing(taking(func(p *inventory.Policy) { p.MaxMitigations = 1 })), first: []decide.Request{signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.8/32"))},
+			name: "policy limit", docs: noShadowing(docsWithSYNPolicy(func(p *inventory.Policy) { p.MaxMitigations = 1 })), first: []decide.Request{signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.8/32"))},
 			req: signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")), kind: policy.Refused, code: reason.PolicyLimit, text: []string{"policy syn has 1 active mitigation of at most 1"},
 		},
 		{
-			name: "policy observes", docs: taking(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve }), req: signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")),
+			name: "policy observes", docs: docsWithSYNPolicy(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve }), req: signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")),
 			kind: policy.Observed, code: reason.PolicyObserves,
 		},
 		{name: "redirect to a link", req: divertToScrubber("198.51.100.253", "198.51.100.7/32"), kind: policy.Refused, code: reason.RedirectTarget, text: []string{"198.51.100.253 is protected", "link"}},
@@ -260,36 +260,36 @@ func limitCases(t *testing.T) []reasonCase {
 		{name: "redirect to the target", req: divertToScrubber("198.51.100.9", "198.51.100.0/28"), kind: policy.Refused, code: reason.RedirectTarget, text: []string{"198.51.100.9 is inside the target 198.51.100.0/28"}},
 		{name: "redirect to a scrubber", req: divertToScrubber("100.64.0.1", "198.51.100.0/28"), kind: policy.Mitigated, code: reason.Started},
 		{name: "no such group", req: nowhere, kind: policy.Refused, code: reason.NoRouter, text: []string{"moon", "edge, transit"}},
-		{name: "no router at all", docs: without([]string{"edge-1", "edge-2", "transit-1", "amplification", "floods"}), req: discard("198.51.100.7/32"), kind: policy.Refused, code: reason.NoRouter},
+		{name: "no router at all", docs: baseDocsWithout([]string{"edge-1", "edge-2", "transit-1", "amplification", "floods"}), req: discard("198.51.100.7/32"), kind: policy.Refused, code: reason.NoRouter},
 		{name: "lifetime", req: long, kind: policy.Refused, code: reason.LifetimeTooLong, text: []string{"48h", "24h"}},
 		{
 			name: "rate of no packet", req: &decide.StartRequest{Targets: pfxs("203.0.112.0/22"), Action: attack.Action{Kind: attack.RateLimitPackets, Packets: 5}},
 			kind: policy.Refused, code: reason.RateTooLow, text: []string{"6 rules", "6 packets/s"},
 		},
 		{
-			name: "not for this router", docs: without(nil, xr(0)), req: order(attack.Action{Kind: attack.Discard, Sample: true}, "198.51.100.7/32"),
+			name: "not for this router", docs: baseDocsWithout(nil, xrRouter(0)), req: startRequest(attack.Action{Kind: attack.Discard, Sample: true}, "198.51.100.7/32"),
 			kind: policy.Refused, code: reason.RouterProfile, text: []string{"xr-1", "sample"},
 		},
-		{name: "full table", docs: without(nil, xr(2)), first: active[:1], req: discard("198.51.100.7/32"), kind: policy.Refused, code: reason.RouterEntries, text: []string{"xr-1", "1"}},
+		{name: "full table", docs: baseDocsWithout(nil, xrRouter(2)), first: active[:1], req: discard("198.51.100.7/32"), kind: policy.Refused, code: reason.RouterEntries, text: []string{"xr-1", "1"}},
 		{
-			name: "blackhole of a /24", docs: without(nil, blackholer("bh-1", "127.0.0.21", 100, flowspec.IPv4)),
+			name: "blackhole of a /24", docs: baseDocsWithout(nil, rtbhRouter("bh-1", "127.0.0.21", 100, flowspec.IPv4)),
 			req: blackhole("203.0.112.0/24"), kind: policy.Refused, code: reason.RTBHTooWide, text: []string{"256 blackhole routes of /32", "permit 8", "max_rtbh_routes"},
 		},
 		{
-			name: "blackhole of a /64", docs: without(nil, blackholer("bh-1", "127.0.0.21", 100, flowspec.IPv6)),
+			name: "blackhole of a /64", docs: baseDocsWithout(nil, rtbhRouter("bh-1", "127.0.0.21", 100, flowspec.IPv6)),
 			req: blackhole("2001:db8:100::/64"), kind: policy.Refused, code: reason.RTBHTooWide, text: []string{"more than a million"},
 		},
 		{name: "no router for blackholes", req: blackhole("203.0.112.1/32"), kind: policy.Refused, code: reason.NoRouter, text: []string{"carries: rtbh", "none"}},
 		{
-			name: "no router for blackholes of the family", docs: without(nil, blackholer("bh-1", "127.0.0.21", 100, flowspec.IPv6)),
+			name: "no router for blackholes of the family", docs: baseDocsWithout(nil, rtbhRouter("bh-1", "127.0.0.21", 100, flowspec.IPv6)),
 			req: blackhole("203.0.112.1/32"), kind: policy.Refused, code: reason.NoRouter, text: []string{"IPv4 blackhole", "edge"},
 		},
 		{
-			name: "budget of blackholes", docs: without(nil, blackholer("bh-1", "127.0.0.21", 4, flowspec.IPv4)),
+			name: "budget of blackholes", docs: baseDocsWithout(nil, rtbhRouter("bh-1", "127.0.0.21", 4, flowspec.IPv4)),
 			req: blackhole("203.0.112.0/30"), kind: policy.Refused, code: reason.RouterBudget, text: []string{"bh-1", "0 blackhole routes", "may have 3", "4 more"},
 		},
 		{
-			name: "an address of the other family", docs: without([]string{"amplification"}, &inventory.Policy{
+			name: "an address of the other family", docs: baseDocsWithout([]string{"amplification"}, &inventory.Policy{
 				Name: "scrub", Action: attack.Action{Kind: attack.RedirectIP, Address: netip.MustParseAddr("2001:db8::1")},
 			}),
 			req: signal("a", 1, dns, pfxs("198.51.100.7/32")), kind: policy.Refused, code: reason.ActionFamily, text: []string{"scrub", "2001:db8::1"},
@@ -313,7 +313,7 @@ func limitCases(t *testing.T) []reasonCase {
 	}
 }
 
-func lifeCases() []reasonCase {
+func lifecycleCases() []reasonCase {
 	open := []decide.Request{discard("198.51.100.7/32")}
 	over := append(open, &decide.WithdrawRequest{ID: 1})
 	return []reasonCase{
@@ -333,10 +333,10 @@ func lifeCases() []reasonCase {
 		{name: "nothing expires", first: open, req: &decide.ExpireRequest{}, kind: policy.Observed, code: reason.NothingToDo},
 		{name: "nothing to renew", first: open, req: &decide.RenewRequest{IDs: []policy.MitigationID{1, 9}}, kind: policy.Observed, code: reason.NothingToDo},
 		{name: "lease", req: &decide.LeaseRequest{}, kind: policy.Observed, code: reason.Lease},
-		{name: "unchanged", req: &decide.ApplyRequest{Documents: stock(), Prune: true}, kind: policy.Merged, code: reason.Unchanged, text: []string{"10"}},
+		{name: "unchanged", req: &decide.ApplyRequest{Documents: baseDocs(), Prune: true}, kind: policy.Merged, code: reason.Unchanged, text: []string{"10"}},
 		{name: "applied", req: &decide.ApplyRequest{Documents: []inventory.Document{inventory.DefaultSafeguards()}}, kind: policy.Mitigated, code: reason.Applied, text: []string{"1 document added"}},
 		{
-			name: "half an inventory", req: &decide.ApplyRequest{Documents: without([]string{"solo-c"}), Prune: true}, kind: policy.Refused, code: reason.RemovalsNeedNumber,
+			name: "half an inventory", req: &decide.ApplyRequest{Documents: baseDocsWithout([]string{"solo-c"}), Prune: true}, kind: policy.Refused, code: reason.RemovalsNeedNumber,
 			text: []string{"1 of 4 links", "25.0 %", "2 %", "192.0.2.200/30", "exactly 1"},
 		},
 	}
@@ -408,7 +408,7 @@ func malformedCases() []reasonCase {
 			r.Match = flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(pfx("198.51.100.7/32"))}}
 		}, "match", "destination"),
 		{name: "lifetime of zero", req: &decide.ExtendRequest{ID: 1}, kind: policy.Refused, code: reason.Malformed, text: []string{"lifetime"}},
-		{name: "document twice", req: &decide.ApplyRequest{Documents: append(stock(), stock()[0])}, kind: policy.Refused, code: reason.Malformed, text: []string{"uni-a", "twice"}},
+		{name: "document twice", req: &decide.ApplyRequest{Documents: append(baseDocs(), baseDocs()[0])}, kind: policy.Refused, code: reason.Malformed, text: []string{"uni-a", "twice"}},
 		{name: "no document", req: &decide.ApplyRequest{Documents: make([]inventory.Document, 1)}, kind: policy.Refused, code: reason.Malformed},
 		{
 			name: "overlapping customers", req: &decide.ApplyRequest{Documents: []inventory.Document{&inventory.Customer{ID: "thief", Name: "T", Official: pfxs("198.51.100.0/25")}}},
@@ -420,8 +420,8 @@ func malformedCases() []reasonCase {
 
 // TestVerdictsCoverAllReasonCodes checks the verdict of each reasonCase. It also checks that every
 // code in reason.All has a case or is listed here as covered elsewhere.
-func TestReasons(t *testing.T) {
-	rows := slices.Concat(signalCases(), targetCases(), matchCases(), limitCases(t), lifeCases(), stepCases(), malformedCases(), serviceCases(), holdCases(), quorumCases())
+func TestVerdictsCoverAllReasonCodes(t *testing.T) {
+	rows := slices.Concat(signalCases(), targetCases(), matchCases(), limitCases(t), lifecycleCases(), stepCases(), malformedCases(), serviceCases(), permissionCases(), quorumCases())
 	seen := map[reason.Code]bool{}
 	for _, row := range rows {
 		t.Run(string(row.code)+"/"+row.name, func(t *testing.T) {

@@ -16,17 +16,17 @@ import (
 // reflector returns an FRR route reflector with 20 IOS XR clients, the weakest of which has the
 // given table size.
 func reflector(table int) *inventory.Router {
-	r := xr(table)
+	r := xrRouter(table)
 	r.Name, r.Profile, r.Clients, r.ClientProfile = "rr1", "frr-reflector", 20, r.Profile
 	return r
 }
 
 // TestReflectorAndClientsHaveSeparateLimits checks that capacity is tracked separately for a route
 // reflector and its clients, and that rules that exceed the clients' table are refused.
-func TestReflectorRoom(t *testing.T) {
+func TestReflectorAndClientsHaveSeparateLimits(t *testing.T) {
 	rr := reflector(20)
 	rr.MaxPrefix = 100_000
-	w := finalizedWorld(t, without(nil, rr)...)
+	w := finalizedWorld(t, baseDocsWithout(nil, rr)...)
 	dear := func(target string) *decide.StartRequest {
 		return withMatch(t, discard(target), "ipv4 proto udp len >=257")
 	}
@@ -58,16 +58,16 @@ func TestReflectorRoom(t *testing.T) {
 
 // TestOnlyReflectorClientsMustSupportRule checks that a rule must be supported by the profile of a
 // route reflector's clients, but not by that of the reflector itself.
-func TestReflectorPassesOn(t *testing.T) {
+func TestOnlyReflectorClientsMustSupportRule(t *testing.T) {
 	order := withMatch(t, discard("198.51.100.7/32"), "ipv4 proto udp dport 53")
 	order.Action.Sample = true // supported by neither FRR nor IOS XR
 	able := reflector(0)
 	able.ClientProfile = "linux-edge"
-	w := finalizedWorld(t, without(nil, able)...)
+	w := finalizedWorld(t, baseDocsWithout(nil, able)...)
 	w.must(policy.Mitigated, reason.Started, order)
 	d := w.must(policy.Refused, reason.RouterProfile, &decide.ApplyRequest{Documents: []inventory.Document{reflector(0)}})
 	expectText(t, d.Verdict.Reason, "M1 is active", "router behind rr1 (group edge, profile iosxr-ncs5500) cannot carry out")
-	w = finalizedWorld(t, without(nil, reflector(0))...)
+	w = finalizedWorld(t, baseDocsWithout(nil, reflector(0))...)
 	d = w.must(policy.Refused, reason.RouterProfile, order)
 	expectText(t, d.Verdict.Reason, "router behind rr1")
 }
@@ -90,7 +90,7 @@ func TestReflectorIsNoCanary(t *testing.T) {
 	rr := reflector(0)
 	rr.Name, rr.ClientProfile = "a-rr", "linux-edge" // sorts first by name
 	order := withMatch(t, discard("198.51.100.7/32"), "ipv4 proto udp len 1000-1500")
-	w := finalizedWorld(t, without(nil, rr)...)
+	w := finalizedWorld(t, baseDocsWithout(nil, rr)...)
 	if m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]; m.Canary.Router == "" || m.Canary.Router == rr.Name {
 		t.Errorf("canary = %q, want a router other than the reflector", m.Canary.Router)
 	}
@@ -100,7 +100,7 @@ func TestReflectorIsNoCanary(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "canary_router", "a-rr is a route reflector", "session of its own")
 	rr.Group = "far"
 	order.Groups = []string{"far"}
-	w = finalizedWorld(t, without(nil, rr)...)
+	w = finalizedWorld(t, baseDocsWithout(nil, rr)...)
 	m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]
 	if notes := strings.Join(m.Notes, "\n"); m.Canary.Router != "" || !strings.Contains(notes, "went to all clients of a-rr at once") {
 		t.Errorf("canary = %q, notes = %q, want no canary and \"went to all clients of a-rr at once\"", m.Canary.Router, notes)

@@ -28,12 +28,12 @@ func TestRequestNames(t *testing.T) {
 	hashedtest.CheckNames(t, requestNames, want, "isRequest")
 }
 
-func TestRequestFields(t *testing.T) {
+func TestEveryRequestFieldIsHashedOnce(t *testing.T) {
 	t.Parallel()
 	hashedtest.CheckFields(t, hashedFieldsOf, slices.Collect(maps.Keys(requestNames)))
 }
 
-func TestFieldsOfLevels(t *testing.T) {
+func TestRequestFieldsOfReleasedLevelsAreStable(t *testing.T) {
 	t.Parallel()
 	hashedtest.CheckReleased(t, "../..", requestFields, true)
 }
@@ -41,7 +41,7 @@ func TestFieldsOfLevels(t *testing.T) {
 // TestRequestDigestsAreStableAcrossVersions checks the digests of empty and filled requests,
 // because a retried write may reach a node of another version. RenewRequest has no row, because
 // clients never send it.
-func TestRequestDigestsStay(t *testing.T) {
+func TestRequestDigestsAreStableAcrossVersions(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		request     Request
@@ -91,7 +91,7 @@ func TestRequestDigestsStay(t *testing.T) {
 
 // TestEmptyNewerFieldDoesNotChangeDigest checks that a field with a level tag is included in the
 // hashed JSON only if it is set.
-func TestLateFieldsChangeNoDigest(t *testing.T) {
+func TestEmptyNewerFieldDoesNotChangeDigest(t *testing.T) {
 	t.Parallel()
 	type detector struct {
 		Name string

@@ -12,7 +12,7 @@ import (
 )
 
 // eventTexts returns the texts of the history events of the given kind.
-func told(m *policy.Mitigation, kind policy.EventKind) []string {
+func eventTexts(m *policy.Mitigation, kind policy.EventKind) []string {
 	var out []string
 	for _, ev := range m.History {
 		if ev.What == kind {
@@ -24,7 +24,7 @@ func told(m *policy.Mitigation, kind policy.EventKind) []string {
 
 // TestHistoryRecordsDelayedNarrowingOnce checks that repeated reports of fewer targets that do not
 // yet narrow a mitigation add only one history event.
-func TestHeldIsTold(t *testing.T) {
+func TestHistoryRecordsDelayedNarrowingOnce(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/28")))
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.0/28")))
@@ -33,7 +33,7 @@ func TestHeldIsTold(t *testing.T) {
 	for seq := range uint64(3) {
 		w.must(policy.Merged, reason.Repetition, signal("a", 3+seq, dns, pfxs("198.51.100.3/32")))
 	}
-	got := told(w.mitigation(1), policy.EventHeld)
+	got := eventTexts(w.mitigation(1), policy.EventHeld)
 	if len(got) != 1 || !strings.Contains(got[0], "then a report narrows it") {
 		t.Errorf("EventHeld texts = %q, want one with \"then a report narrows it\"", got)
 	}
@@ -41,11 +41,11 @@ func TestHeldIsTold(t *testing.T) {
 
 // TestHistoryRecordsReplacedMitigation checks that a replacement's history names the mitigation
 // that it replaced and that mitigation's attack.
-func TestTookOverIsTold(t *testing.T) {
+func TestHistoryRecordsReplacedMitigation(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
-	got := told(w.mitigation(d.Verdict.Mitigation), policy.EventTookOver)
+	got := eventTexts(w.mitigation(d.Verdict.Mitigation), policy.EventTookOver)
 	if len(got) != 1 || !strings.Contains(got[0], `takes the place of M1 (`) || !strings.Contains(got[0], `for attack "a" of fnm-1`) {
 		t.Errorf("EventTookOver texts = %q, want one that names M1 and attack a of fnm-1", got)
 	}
@@ -53,8 +53,8 @@ func TestTookOverIsTold(t *testing.T) {
 
 // TestExpiryAndRefusedStepAreExplained checks that the end note of an expired mitigation explains
 // why it was not renewed, and that the event for a refused step names the step and the cause.
-func TestExpiryIsTold(t *testing.T) {
-	uniA, _ := onLadder(t).s.Customer("uni-a")
+func TestExpiryAndRefusedStepAreExplained(t *testing.T) {
+	uniA, _ := ladderWorld(t).s.Customer("uni-a")
 	manual := &inventory.Customer{}
 	*manual = *uniA
 	manual.Mitigation = inventory.ConsentManual
@@ -66,7 +66,7 @@ func TestExpiryIsTold(t *testing.T) {
 		{"silence", &decide.LeaseRequest{}, "no report of its attack has renewed it"},
 		{"opt-out", &decide.ApplyRequest{Documents: []inventory.Document{manual}}, "while signals for the customer are observed only they renew nothing"},
 	} {
-		w := onLadder(t)
+		w := ladderWorld(t)
 		w.decide(row.first)
 		w.now = noon().Add(24 * time.Hour)
 		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
@@ -74,27 +74,27 @@ func TestExpiryIsTold(t *testing.T) {
 			t.Errorf("%s: End = %s with note %q, want EndExpired with %q", row.name, m.End, m.EndNote, row.text)
 		}
 	}
-	w := onLadder(t)
+	w := ladderWorld(t)
 	w.must(policy.Mitigated, reason.Frozen, &decide.FreezeRequest{})
 	w.now = noon().Add(3 * time.Minute)
-	w.decide(w.outlasts(time.Second, 1))
-	if got := told(w.mitigation(1), policy.EventStepRefused); len(got) != 1 || !strings.HasPrefix(got[0], "step 2 (discard): the cluster is frozen") {
+	w.decide(w.escalateM1(time.Second, 1))
+	if got := eventTexts(w.mitigation(1), policy.EventStepRefused); len(got) != 1 || !strings.HasPrefix(got[0], "step 2 (discard): the cluster is frozen") {
 		t.Errorf("EventStepRefused texts = %q, want one that starts with \"step 2 (discard): the cluster is frozen\"", got)
 	}
 }
 
 // TestHistoryRecordsIgnoredReportsOnce checks that after a customer opts out of automatic
 // mitigation, further reports add only one history event, which gives the reason.
-func TestUnheededIsTold(t *testing.T) {
-	w := onLadder(t)
+func TestHistoryRecordsIgnoredReportsOnce(t *testing.T) {
+	w := ladderWorld(t)
 	uniA, _ := w.s.Customer("uni-a")
 	manual := *uniA
 	manual.Mitigation = inventory.ConsentManual
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&manual}})
 	for seq := range uint64(3) {
-		w.must(policy.Observed, reason.CustomerOptedOut, signal("a", 2+seq, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+		w.must(policy.Observed, reason.CustomerOptedOut, signal("a", 2+seq, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 	}
-	got := told(w.mitigation(1), policy.EventHeld)
+	got := eventTexts(w.mitigation(1), policy.EventHeld)
 	if len(got) != 1 || !strings.Contains(got[0], "manually only (mitigation: manual)") || !strings.Contains(got[0], "takes no further step") {
 		t.Errorf("EventHeld texts = %q, want one that names mitigation: manual and the stopped escalation", got)
 	}

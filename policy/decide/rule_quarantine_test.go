@@ -22,7 +22,7 @@ func (w *world) keyOf(id policy.MitigationID) flowspec.Key {
 }
 
 // asNode runs f with the cluster node n2 as the principal.
-func (w *world) node(f func()) {
+func (w *world) asNode(f func()) {
 	by := w.by
 	w.by = "member/n2"
 	defer func() { w.by = by }()
@@ -32,18 +32,18 @@ func (w *world) node(f func()) {
 // TestQuarantinedRuleIsWithheldUntilReleased checks that a rule that one node reports as rejected
 // by a router is withheld from that router, and that the history records this. The quarantine ends
 // on release, after a day, with the mitigation, or with the router.
-func TestQuarantinedRule(t *testing.T) {
+func TestQuarantinedRuleIsWithheldUntilReleased(t *testing.T) {
 	begin := func(t *testing.T) (*world, flowspec.Key) {
 		w := finalizedWorld(t)
 		id := w.must(policy.Mitigated, reason.Started, discard("192.0.2.3/32")).Verdict.Mitigation
 		key := w.keyOf(id)
-		w.node(func() {
+		w.asNode(func() {
 			d := w.must(policy.Mitigated, reason.RuleQuarantined, &decide.QuarantineRuleRequest{Router: "edge-1", Key: key, Said: "code 3(update message error)"})
 			expectText(t, d.Verdict.Reason, "edge-1", "192.0.2.3/32", "code 3(", "2026-05-05T12:00:00Z", "tidegate rules release edge-1")
 			w.must(policy.Observed, reason.NothingToDo, &decide.QuarantineRuleRequest{Router: "edge-1", Key: key})
 		})
 		got := w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld
-		same(t, "kept off", []wanted.Withheld{{Router: "edge-1", Key: key, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}}, got)
+		expectEqual(t, "kept off", []wanted.Withheld{{Router: "edge-1", Key: key, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}}, got)
 		h := w.mitigation(id).History
 		if last := h[len(h)-1]; last.What != policy.EventKeptOff || last.By != "member/n2" || !strings.Contains(last.Text, "edge-1") {
 			t.Errorf("last event = %+v, want EventKeptOff by member/n2 that names edge-1", last)
@@ -76,7 +76,7 @@ func TestQuarantinedRule(t *testing.T) {
 		}},
 		{"nobody wants the rule", func(w *world) { w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1}) }},
 		{"the router is gone", func(w *world) {
-			w.decide(&decide.ApplyRequest{Documents: without([]string{"edge-1"}), Prune: true})
+			w.decide(&decide.ApplyRequest{Documents: baseDocsWithout([]string{"edge-1"}), Prune: true})
 		}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -111,12 +111,12 @@ func TestQuarantinedRule(t *testing.T) {
 
 // TestRuleQuarantineIsPerRouter checks that rules are quarantined for each router separately, and
 // that a release affects only the router and rule that it names.
-func TestQuarantinedAtTwoRouters(t *testing.T) {
+func TestRuleQuarantineIsPerRouter(t *testing.T) {
 	w := finalizedWorld(t)
 	w.must(policy.Mitigated, reason.Started, discard("192.0.2.3/32"))
 	w.must(policy.Mitigated, reason.Started, discard("192.0.2.9/32"))
 	one, two := w.keyOf(1), w.keyOf(2)
-	w.node(func() {
+	w.asNode(func() {
 		for _, r := range []decide.QuarantineRuleRequest{{Router: "edge-1", Key: one}, {Router: "edge-1", Key: two}, {Router: "edge-2", Key: one}} {
 			w.must(policy.Mitigated, reason.RuleQuarantined, &r)
 		}
@@ -147,7 +147,7 @@ func TestQuarantinedRulesAreBounded(t *testing.T) {
 		r := discard(fmt.Sprintf("198.51.100.%d/32", i))
 		r.Groups, r.Lifetime = []string{"edge"}, 12*time.Hour
 		id := w.must(policy.Mitigated, reason.Started, r).Verdict.Mitigation
-		w.node(func() {
+		w.asNode(func() {
 			for _, router := range []string{"edge-1", "edge-2"} {
 				if full := w.s.QuarantinedRuleCount() == decide.MaxQuarantinedRules; full {
 					w.must(policy.Refused, reason.MitigationLimit, &decide.QuarantineRuleRequest{Router: router, Key: w.keyOf(id)})
@@ -175,7 +175,7 @@ func TestNoRuleIsBlamedForCease(t *testing.T) {
 		t.Run(said, func(t *testing.T) {
 			w := finalizedWorld(t)
 			key := w.keyOf(w.must(policy.Mitigated, reason.Started, discard("192.0.2.3/32")).Verdict.Mitigation)
-			w.node(func() {
+			w.asNode(func() {
 				d := w.decide(&decide.QuarantineRuleRequest{Router: "edge-1", Key: key, Said: said})
 				if blamed := d.Verdict.Reason.Code == reason.RuleQuarantined; blamed != blames {
 					t.Errorf("rule quarantined = %t, want %t: %s", blamed, blames, d.Verdict.Reason.Text)
@@ -192,7 +192,7 @@ func TestNoRuleIsBlamedForCease(t *testing.T) {
 				listed = true
 			}
 			told := len(next.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld) == 1
-			same(t, "known, listed, told the speaker", [3]bool{blames, blames, blames}, [3]bool{next.IsQuarantined("edge-1", key), listed, told})
+			expectEqual(t, "known, listed, told the speaker", [3]bool{blames, blames, blames}, [3]bool{next.IsQuarantined("edge-1", key), listed, told})
 		})
 	}
 }

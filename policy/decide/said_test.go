@@ -28,7 +28,7 @@ func match(t testing.TB, text string) flowspec.Match {
 
 // TestOverlapNoteMatchesAnnouncedRoute checks the note or refusal for a mitigation that overlaps
 // another, and that the announced route has the action that the note describes.
-func TestNoteSaysWhatRoutersDo(t *testing.T) {
+func TestOverlapNoteMatchesAnnouncedRoute(t *testing.T) {
 	const host = "203.0.113.40/32"
 	flood := signal("flood", 1, attack.VectorUDPFlood, pfxs(host)) // a policy's rate limit
 	drop := signal("dns", 1, dns, pfxs(host))                      // a policy's discard
@@ -103,7 +103,7 @@ func TestNoteSaysWhatRoutersDo(t *testing.T) {
 // TestLosingHalfOfCustomerLinksNeedsConfirmation checks that an apply must state its number of
 // removals if a customer loses at least half of its links, even if they are a tiny share of all
 // links.
-func TestBrakePerCustomer(t *testing.T) {
+func TestLosingHalfOfCustomerLinksNeedsConfirmation(t *testing.T) {
 	own := func(id inventory.CustomerID, n int) *inventory.Customer {
 		c := &inventory.Customer{ID: id, Name: "Few links"}
 		for i := range n {
@@ -111,7 +111,7 @@ func TestBrakePerCustomer(t *testing.T) {
 		}
 		return c
 	}
-	base := without([]string{"uni-a", "lab-b", "solo-c"}, linked(500), own("a", 1), own("bb", 2), own("ccc", 3))
+	base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(500), own("a", 1), own("bb", 2), own("ccc", 3))
 	rows := []struct {
 		name string
 		docs []inventory.Document
@@ -124,11 +124,11 @@ func TestBrakePerCustomer(t *testing.T) {
 		{"two of three", []inventory.Document{own("ccc", 1)}, 2, "these customers would lose at least half of their links: ccc (2 of 3). "},
 		{
 			"one of two, and some of many",
-			[]inventory.Document{own("bb", 1), linked(497)},
+			[]inventory.Document{own("bb", 1), customerWithLinks(497)},
 			4,
 			"this removes 4 of 506 links (0.8 %, without a number at most 2 %)",
 		},
-		{"some of many", []inventory.Document{linked(497)}, 0, ""},
+		{"some of many", []inventory.Document{customerWithLinks(497)}, 0, ""},
 		{"with a block", []inventory.Document{own("a", 0), &inventory.ProtectedBlock{Name: "lb-7", Kind: inventory.BlockLinks, Prefixes: pfxs("203.0.113.0/29")}}, 2, "allow exactly 2 removals"},
 		{"no longer a customer's own, but another's", []inventory.Document{own("a", 0), &inventory.Customer{ID: "new", Name: "New", Links: own("a", 1).Links}}, 0, ""},
 		{"one added", []inventory.Document{own("a", 2)}, 0, ""},
@@ -151,20 +151,20 @@ func TestBrakePerCustomer(t *testing.T) {
 
 // TestUnchangedApplyStillCountsLinks checks that the plan of an apply that changes nothing reports
 // the existing number of links.
-func TestPlanOfNothing(t *testing.T) {
+func TestUnchangedApplyStillCountsLinks(t *testing.T) {
 	w := newWorld(t)
-	d := w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: stock(), Prune: true})
+	d := w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: baseDocs(), Prune: true})
 	if d.Plan.LinksBefore != 4 || d.Plan.LinksAfter != 4 || len(d.Changes) != 0 {
 		t.Errorf("links %d -> %d with %d changes, want 4 -> 4 with 0", d.Plan.LinksBefore, d.Plan.LinksAfter, len(d.Changes))
 	}
 	expectText(t, d.Verdict.Reason, "all 10 documents are as stated: nothing to change")
-	d = w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: stock()[:1]})
+	d = w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: baseDocs()[:1]})
 	expectText(t, d.Verdict.Reason, "the document is as stated: nothing to change")
 }
 
 // TestPlanListsRemovedProtectedSpace checks that the plan lists exactly the addresses that lose
 // protection, while the removals to confirm are counted in the block's old prefixes.
-func TestProtectedRemoved(t *testing.T) {
+func TestPlanListsRemovedProtectedSpace(t *testing.T) {
 	rows := []struct {
 		name         string
 		before, now  []string
@@ -189,14 +189,14 @@ func TestProtectedRemoved(t *testing.T) {
 			block := func(name string, ps ...string) inventory.Document {
 				return &inventory.ProtectedBlock{Name: name, Kind: inventory.BlockInfrastructure, Prefixes: pfxs(ps...)}
 			}
-			docs := without(nil, block("b", row.before...))
+			docs := baseDocsWithout(nil, block("b", row.before...))
 			if row.otherwiseToo {
 				docs = append(docs, block("other", "198.18.100.0/25"))
 			}
 			w := newWorld(t, docs...)
 			req := &decide.ApplyRequest{Documents: []inventory.Document{block("b", row.now...)}}
 			d := w.must(policy.Refused, reason.RemovalsNeedNumber, req)
-			if diff := cmp.Diff(pfxs(row.gone...), d.Plan.ProtectedRemoved, prefixes()); diff != "" {
+			if diff := cmp.Diff(pfxs(row.gone...), d.Plan.ProtectedRemoved, comparePrefixes()); diff != "" {
 				t.Errorf("Plan.ProtectedRemoved (-want +got):\n%s", diff)
 			}
 			expectText(t, d.Verdict.Reason, "gone is "+strings.Join(row.gone, ", "))
@@ -208,7 +208,7 @@ func TestProtectedRemoved(t *testing.T) {
 
 // TestPlanListsMitigationsLeftWithoutRouter checks that an apply reports the mitigations that lose
 // their last router, and that later applies do not repeat this.
-func TestUnenforced(t *testing.T) {
+func TestPlanListsMitigationsLeftWithoutRouter(t *testing.T) {
 	transit := discard("198.51.100.7/32")
 	transit.Groups = []string{"transit"}
 	rows := []struct {
@@ -218,12 +218,12 @@ func TestUnenforced(t *testing.T) {
 		want []policy.MitigationID
 		says string
 	}{
-		{"its only router", without([]string{"transit-1"}), 1, []policy.MitigationID{1}, "M1 is left without any router: nothing enforces it"},
-		{"all routers of one family", without([]string{"edge-1", "edge-2", "amplification", "floods"}), 1, []policy.MitigationID{3}, "M3 is left without any router"},
-		{"all routers", without([]string{"edge-1", "edge-2", "transit-1", "amplification", "floods"}), 2, []policy.MitigationID{1, 2, 3}, "M1, M2, M3 are left without any router: nothing enforces them"},
-		{"one of several", without([]string{"edge-2"}), 0, nil, ""},
-		{"another group", append(without([]string{"transit-1"}), router("transit-1", "edge", "127.0.0.13", 20, flowspec.IPv4)), 0, []policy.MitigationID{1}, "M1 is left"},
-		{"another router in its place", append(without([]string{"transit-1"}), router("transit-2", "transit", "127.0.0.13", 20, flowspec.IPv4)), 0, nil, ""},
+		{"its only router", baseDocsWithout([]string{"transit-1"}), 1, []policy.MitigationID{1}, "M1 is left without any router: nothing enforces it"},
+		{"all routers of one family", baseDocsWithout([]string{"edge-1", "edge-2", "amplification", "floods"}), 1, []policy.MitigationID{3}, "M3 is left without any router"},
+		{"all routers", baseDocsWithout([]string{"edge-1", "edge-2", "transit-1", "amplification", "floods"}), 2, []policy.MitigationID{1, 2, 3}, "M1, M2, M3 are left without any router: nothing enforces them"},
+		{"one of several", baseDocsWithout([]string{"edge-2"}), 0, nil, ""},
+		{"another group", append(baseDocsWithout([]string{"transit-1"}), router("transit-1", "edge", "127.0.0.13", 20, flowspec.IPv4)), 0, []policy.MitigationID{1}, "M1 is left"},
+		{"another router in its place", append(baseDocsWithout([]string{"transit-1"}), router("transit-2", "transit", "127.0.0.13", 20, flowspec.IPv4)), 0, nil, ""},
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
@@ -249,7 +249,7 @@ func TestUnenforced(t *testing.T) {
 
 // TestVerdictNamesMitigationThatAttackLeaves checks that when an attack moves to another target,
 // the verdict states whether its old mitigation ends or stays for other causes.
-func TestMovedAttack(t *testing.T) {
+func TestVerdictNamesMitigationThatAttackLeaves(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.8/32")))
@@ -266,7 +266,7 @@ func TestMovedAttack(t *testing.T) {
 
 // TestStaleEndReportsThatNothingEnded checks that the verdict on an end signal whose sequence
 // number is too low states that nothing ended.
-func TestEndThatEndsNothing(t *testing.T) {
+func TestStaleEndReportsThatNothingEnded(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 5, dns, pfxs("198.51.100.7/32")))
 	stays := "nothing ended: M1 stays active until an end with a number above 5 comes"
@@ -283,7 +283,7 @@ func TestEndThatEndsNothing(t *testing.T) {
 
 // TestStartWithImpossibleMatchIsRefused checks that a manual request is refused if its match can
 // match no packet, names a destination, or has too long a list.
-func TestStartOfWhatCannotBe(t *testing.T) {
+func TestStartWithImpossibleMatchIsRefused(t *testing.T) {
 	w := newWorld(t)
 	for _, text := range []string{"ipv4 proto icmp sport 53", "ipv4 proto udp dport 80 tcp-flags syn", "ipv4 dport >100&<50", "ipv4 proto udp sport 53 frag is-fragment"} {
 		t.Run(text, func(t *testing.T) {
@@ -308,7 +308,7 @@ func TestStartOfWhatCannotBe(t *testing.T) {
 
 // TestLifetimeBelowOneSecondIsRefused checks that starts and extensions refuse a lifetime that
 // would end before the rule is announced.
-func TestShortLifetime(t *testing.T) {
+func TestLifetimeBelowOneSecondIsRefused(t *testing.T) {
 	w := newWorld(t)
 	req := discard("198.51.100.7/32")
 	req.Lifetime = time.Millisecond
@@ -325,7 +325,7 @@ func TestShortLifetime(t *testing.T) {
 
 // TestNotesRecordLatestExtensions checks that the notes record the last MaxExtensions extensions
 // with their principal, time and reason, and that other notes are kept.
-func TestExtensionsAreRemembered(t *testing.T) {
+func TestNotesRecordLatestExtensions(t *testing.T) {
 	w := newWorld(t)
 	before := slices.Clone(w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32")).Mitigations[0].Notes)
 	if len(before) == 0 {
@@ -352,7 +352,7 @@ func TestExtensionsAreRemembered(t *testing.T) {
 }
 
 // TestVerdictsUseSingularAndPlural checks the grammar of verdicts that count one or several things.
-func TestSingulars(t *testing.T) {
+func TestVerdictsUseSingularAndPlural(t *testing.T) {
 	w := newWorld(t)
 	say := func(d decide.Decision, want string) {
 		t.Helper()

@@ -32,7 +32,7 @@ func scrubberDoc(change ...func(*inventory.Scrubber)) *inventory.Scrubber {
 
 // healthChecks returns the leader's request after the health checks of dc1, two seconds apart, have
 // had the same result for the given duration. An empty problem means success.
-func (w *world) checks(problem string, lasts time.Duration, rates ...policy.DiversionRate) *decide.ScrubberRequest {
+func (w *world) healthChecks(problem string, lasts time.Duration, rates ...policy.DiversionRate) *decide.ScrubberRequest {
 	return &decide.ScrubberRequest{Leading: time.Hour, Rates: rates, Checks: []policy.ScrubberCheck{
 		{Name: "dc1", URL: healthURL, Problem: problem, Count: 1 + int(lasts/(2*time.Second)), Since: w.now.Add(-lasts), At: w.now},
 	}}
@@ -40,14 +40,14 @@ func (w *world) checks(problem string, lasts time.Duration, rates ...policy.Dive
 
 // passTimeWithChecks advances the clock by lasts, and reports that all health checks in that time
 // had the given result.
-func (w *world) stays(problem string, lasts time.Duration, rates ...policy.DiversionRate) {
+func (w *world) passTimeWithChecks(problem string, lasts time.Duration, rates ...policy.DiversionRate) {
 	w.t.Helper()
 	w.now = w.now.Add(lasts)
-	w.decide(w.checks(problem, lasts, rates...))
+	w.decide(w.healthChecks(problem, lasts, rates...))
 }
 
 // failScrubber reports three failed health checks, which mark the scrubber as down.
-func (w *world) fails() { w.stays("timeout", 4*time.Second) }
+func (w *world) failScrubber() { w.passTimeWithChecks("timeout", 4*time.Second) }
 
 func (w *world) scrubberReport() policy.ScrubberReport {
 	return w.s.ScrubberReport(slices.Collect(w.s.Scrubbers())[0], w.now)
@@ -55,13 +55,13 @@ func (w *world) scrubberReport() policy.ScrubberReport {
 
 // scrubberWorld returns a world with oneRouterDocs, an RTBH router and the healthy scrubber dc1.
 // docs replace the documents of the same name.
-func withScrubber(t *testing.T, docs ...inventory.Document) *world {
+func scrubberWorld(t *testing.T, docs ...inventory.Document) *world {
 	t.Helper()
-	w := worldAt(t, policy.LevelMax, append(oneRouter(100), scrubberDoc(), blackholer("rtbh-1", "127.0.0.21", 100, flowspec.IPv4))...)
+	w := worldAt(t, policy.LevelMax, append(oneRouterDocs(100), scrubberDoc(), rtbhRouter("rtbh-1", "127.0.0.21", 100, flowspec.IPv4))...)
 	if len(docs) > 0 {
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs})
 	}
-	w.must(policy.Mitigated, reason.Scrubbers, w.checks("", 0))
+	w.must(policy.Mitigated, reason.Scrubbers, w.healthChecks("", 0))
 	return w
 }
 
@@ -74,23 +74,23 @@ func scrubLadder(actions ...attack.Action) *inventory.Policy {
 	return p
 }
 
-func (w *world) escalates(rates ...flowspec.BytesPerSecond) {
+func (w *world) escalateAfterMinute(rates ...flowspec.BytesPerSecond) {
 	w.t.Helper()
 	w.now = w.now.Add(time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.reported(policy.LinkLoad{}, rates...))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(policy.LinkLoad{}, rates...))
 }
 
-func scrub(target string) *decide.StartRequest { return order(attack.Scrub("dc1"), target) }
+func scrub(target string) *decide.StartRequest { return startRequest(attack.Scrub("dc1"), target) }
 
-func TestScrubberTakesServicesAndNoLink(t *testing.T) {
+func TestScrubberDivertsServicesButNotLinks(t *testing.T) {
 	customer := &inventory.Customer{
 		ID: "uni-a", Official: pfxs("198.51.100.0/24"), Links: []inventory.Link{{Prefix: pfx("198.51.100.4/31"), State: inventory.LinkInUse}},
 		Services: []attack.Service{{Prefixes: pfxs("198.51.100.7/32"), Protocol: attack.ProtoUDP}}, SelfService: []inventory.SelfService{inventory.SelfStart},
 	}
 	t.Run("manual", func(t *testing.T) {
-		w := withScrubber(t, customer)
+		w := scrubberWorld(t, customer)
 		w.must(policy.Refused, reason.TargetProtected, scrub("198.51.100.4/32"))
-		w.must(policy.Refused, reason.UnknownScrubber, order(attack.Scrub("other"), "198.51.100.7/32"))
+		w.must(policy.Refused, reason.UnknownScrubber, startRequest(attack.Scrub("other"), "198.51.100.7/32"))
 		w.must(policy.Mitigated, reason.Started, scrub("198.51.100.0/29"))
 		w.expectTable("dst 198.51.100.0/30 => redirect 65001:666", "dst 198.51.100.6/31 => redirect 65001:666")
 		more := *customer
@@ -102,14 +102,14 @@ func TestScrubberTakesServicesAndNoLink(t *testing.T) {
 		w.must(policy.Refused, reason.SelfService, scrub("198.51.100.9/32"))
 	})
 	t.Run("after a discard that spared the address", func(t *testing.T) {
-		w := withScrubber(t, customer, scrubLadder(attack.Action{Kind: attack.Discard}, attack.Scrub("dc1")))
+		w := scrubberWorld(t, customer, scrubLadder(attack.Action{Kind: attack.Discard}, attack.Scrub("dc1")))
 		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.6/31"))
-		w.escalates(gbps)
+		w.escalateAfterMinute(gbps)
 		w.expectTable("dst 198.51.100.6/31 => redirect 65001:666")
 		w.must(policy.Merged, reason.Repetition, signal("a", 2, attack.VectorUDPFlood, pfxs("198.51.100.6/31")))
-		w.fails()
+		w.failScrubber()
 		w.expectTable("dst 198.51.100.6/32 proto udp => discard")
-		w.stays("", time.Minute)
+		w.passTimeWithChecks("", time.Minute)
 		w.expectTable("dst 198.51.100.6/31 => redirect 65001:666")
 	})
 }
@@ -118,69 +118,69 @@ func TestScrubberTakesServicesAndNoLink(t *testing.T) {
 // scrubber is down. It returns after a hold-down time that doubles with each failure, up to eight
 // minutes.
 func TestScrubberFailsAndRecovers(t *testing.T) {
-	w := withScrubber(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
+	w := scrubberWorld(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
-	w.escalates(gbps)
-	w.stays("timeout", 2*time.Second) // two failed checks are tolerated
+	w.escalateAfterMinute(gbps)
+	w.passTimeWithChecks("timeout", 2*time.Second) // two failed checks are tolerated
 	for _, holdDown := range []time.Duration{time.Minute, 2 * time.Minute, 4 * time.Minute, 8 * time.Minute, 8 * time.Minute} {
 		w.expectTable(scrubbedRule)
-		w.fails()
+		w.failScrubber()
 		w.expectTable(floodRule)
-		same(t, "text", "falls back to rate 8Mbps: scrubber dc1 is down (timeout)", w.mitigation(1).FallbackText())
+		expectEqual(t, "text", "falls back to rate 8Mbps: scrubber dc1 is down (timeout)", w.mitigation(1).FallbackText())
 		w.must(policy.Merged, reason.Repetition, signal("a", uint64(w.index), attack.VectorUDPFlood, pfxs("198.51.100.7/32")))
-		w.stays("", holdDown-time.Second)
+		w.passTimeWithChecks("", holdDown-time.Second)
 		w.expectTable(floodRule)
 		w.now = w.now.Add(time.Second)
-		w.decide(w.checks("", holdDown))
+		w.decide(w.healthChecks("", holdDown))
 	}
 	w.expectTable(scrubbedRule)
-	w.must(policy.Observed, reason.NothingToDo, w.checks("", time.Hour))
+	w.must(policy.Observed, reason.NothingToDo, w.healthChecks("", time.Hour))
 	restored(t, w.s)
 }
 
 // TestScrubberOfUnknownHealth checks that no traffic is diverted to a scrubber without a recent
 // health check. A new leader has CheckFreshness to produce one.
 func TestScrubberOfUnknownHealth(t *testing.T) {
-	w := worldAt(t, policy.LevelMax, append(oneRouter(100), scrubberDoc())...)
+	w := worldAt(t, policy.LevelMax, append(oneRouterDocs(100), scrubberDoc())...)
 	expectText(t, w.must(policy.Refused, reason.ScrubberUnavailable, scrub("198.51.100.7/32")).Verdict.Reason, "unknown")
-	w.stays("", 0)
+	w.passTimeWithChecks("", 0)
 	w.must(policy.Mitigated, reason.Started, scrub("198.51.100.7/32"))
 	// A new leader has no results yet.
 	w.must(policy.Observed, reason.NothingToDo, &decide.ScrubberRequest{Leading: policy.CheckFreshness})
 	w.must(policy.Mitigated, reason.Scrubbers, &decide.ScrubberRequest{Leading: policy.CheckFreshness + time.Second})
 	w.expectTable()
-	same(t, "state", policy.ScrubberUnknown, w.scrubberReport().State)
+	expectEqual(t, "state", policy.ScrubberUnknown, w.scrubberReport().State)
 }
 
 // TestScrubberBlocksNoLaterStep checks that a mitigation escalates to its blackhole on time while
 // the scrubber is down, and that the FlowSpec rule kept beside it still follows the scrubber's
 // health.
 func TestScrubberBlocksNoLaterStep(t *testing.T) {
-	w := withScrubber(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1"), attack.Action{Kind: attack.RTBH}))
+	w := scrubberWorld(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1"), attack.Action{Kind: attack.RTBH}))
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
-	w.fails()
-	w.escalates(gbps)
-	w.escalates(gbps)
+	w.failScrubber()
+	w.escalateAfterMinute(gbps)
+	w.escalateAfterMinute(gbps)
 	w.expectTable(floodRule)
-	w.stays("", time.Minute)
+	w.passTimeWithChecks("", time.Minute)
 	w.expectTable(scrubbedRule)
-	w.fails()
+	w.failScrubber()
 	w.expectTable(floodRule)
-	same(t, "action", attack.RTBH, w.mitigation(1).Action.Kind)
+	expectEqual(t, "action", attack.RTBH, w.mitigation(1).Action.Kind)
 }
 
 // TestScrubberCapacity checks that attacks are diverted only as far as they fit into the scrubber,
 // that an overload sheds the smallest sufficient diversion, and that diversions resume after a
 // minute.
 func TestScrubberCapacity(t *testing.T) {
-	w := withScrubber(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
+	w := scrubberWorld(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
 	for i := range 4 {
 		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn(fmt.Sprint("a", i), fmt.Sprintf("198.51.100.%d/32", 10*i+1)))
 	}
 	expect := func(state policy.ScrubberState, diverted ...policy.MitigationID) {
 		t.Helper()
-		same(t, "state", state, w.scrubberReport().State)
-		same(t, "diverted", diverted, w.scrubberReport().Diverted)
+		expectEqual(t, "state", state, w.scrubberReport().State)
+		expectEqual(t, "diverted", diverted, w.scrubberReport().Diverted)
 	}
 	rates := func(list ...flowspec.BytesPerSecond) (out []policy.DiversionRate) {
 		for i, r := range list {
@@ -188,18 +188,18 @@ func TestScrubberCapacity(t *testing.T) {
 		}
 		return out
 	}
-	w.escalates(5*gbps, 40*gbps, 2*gbps, gbps)
+	w.escalateAfterMinute(5*gbps, 40*gbps, 2*gbps, gbps)
 	expect(policy.ScrubberFull, 1, 3, 4)
-	w.stays("", time.Second, rates(7, 40, 2, 1)...) // exactly the capacity
+	w.passTimeWithChecks("", time.Second, rates(7, 40, 2, 1)...) // exactly the capacity
 	expect(policy.ScrubberFull, 1, 3, 4)
-	w.stays("", time.Second, rates(8.5, 40, 2, 1)...) // shedding M3 is the smallest sufficient step
+	w.passTimeWithChecks("", time.Second, rates(8.5, 40, 2, 1)...) // shedding M3 is the smallest sufficient step
 	expect(policy.ScrubberFull, 1, 4)
-	w.stays("", 59*time.Second, rates(1, 1, 1, 1)...)
+	w.passTimeWithChecks("", 59*time.Second, rates(1, 1, 1, 1)...)
 	expect(policy.ScrubberFull, 1, 4)
 	w.must(policy.Refused, reason.ScrubberFull, scrub("198.51.100.99/32"))
-	w.stays("", time.Second, rates(1, 1, 1, 1)...)
+	w.passTimeWithChecks("", time.Second, rates(1, 1, 1, 1)...)
 	expect(policy.ScrubberUp, 1, 2, 3, 4)
-	same(t, "load", 4*gbps, w.scrubberReport().Load)
+	expectEqual(t, "load", 4*gbps, w.scrubberReport().Load)
 }
 
 // TestScrubberForInseparableFloods checks that a policy can divert floods that no match separates
@@ -209,17 +209,17 @@ func TestScrubberForInseparableFloods(t *testing.T) {
 	flood := func(id, target string, bits float64) *decide.SignalRequest {
 		return signal(id, 1, attack.VectorUDPFlood, pfxs(target), func(s *attack.Signal) { s.Inseparable, s.BitsPerSecond = true, bits })
 	}
-	w := withScrubber(t, first)
+	w := scrubberWorld(t, first)
 	w.must(policy.Mitigated, reason.Mitigated, flood("a", "198.51.100.7/32", 8e9))
 	w.must(policy.Merged, reason.Merged, flood("twin", "198.51.100.7/32", 8e9))
 	w.expectTable(scrubbedRule)
-	same(t, "state", policy.ScrubberUp, w.scrubberReport().State)
+	expectEqual(t, "state", policy.ScrubberUp, w.scrubberReport().State)
 	expectText(t, w.must(policy.Observed, reason.NoSafeRule, flood("b", "198.51.100.8/32", 2e9)).Verdict.Reason, "policy scrub was skipped", "no room")
-	same(t, "state", policy.ScrubberFull, w.scrubberReport().State)
-	w.fails()
-	same(t, "end", policy.EndNothingLeft, w.mitigation(1).End)
+	expectEqual(t, "state", policy.ScrubberFull, w.scrubberReport().State)
+	w.failScrubber()
+	expectEqual(t, "end", policy.EndNothingLeft, w.mitigation(1).End)
 	expectText(t, w.must(policy.Observed, reason.NoSafeRule, flood("a", "198.51.100.7/32", 8e9)).Verdict.Reason, "scrubber dc1 is down")
-	w.stays("", time.Minute)
+	w.passTimeWithChecks("", time.Minute)
 	w.must(policy.Mitigated, reason.Mitigated, flood("a", "198.51.100.7/32", 8e9))
 
 	t.Run("found by its match", func(t *testing.T) {
@@ -228,61 +228,61 @@ func TestScrubberForInseparableFloods(t *testing.T) {
 		imitation := signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.7/32"), func(s *attack.Signal) {
 			s.Signatures = []attack.Signature{{Match: match, AttackShare: 1, LegitimateShare: 1, Measured: true}}
 		})
-		withScrubber(t, scaled).must(policy.Observed, reason.NoSafeRule, imitation)
-		w := withScrubber(t, scaled, first)
+		scrubberWorld(t, scaled).must(policy.Observed, reason.NoSafeRule, imitation)
+		w := scrubberWorld(t, scaled, first)
 		w.must(policy.Mitigated, reason.Mitigated, imitation)
 		w.expectTable(scrubbedRule)
-		w.fails()
+		w.failScrubber()
 		w.must(policy.Observed, reason.NoSafeRule, imitation)
 	})
 	t.Run("no other policy", func(t *testing.T) {
-		w := withScrubber(t, &inventory.Policy{Name: "floods", Action: attack.Scrub("dc1")})
-		w.fails()
+		w := scrubberWorld(t, &inventory.Policy{Name: "floods", Action: attack.Scrub("dc1")})
+		w.failScrubber()
 		w.must(policy.Observed, reason.ScrubberUnavailable, udpFloodOn("a", "198.51.100.7/32"))
 	})
 }
 
 func TestManualScrubbing(t *testing.T) {
 	t.Run("falls back to what it replaced", func(t *testing.T) {
-		w := withScrubber(t)
+		w := scrubberWorld(t)
 		w.startRule("dst 198.51.100.7/32 proto udp sport 53 => discard")
 		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1")})
 		for range 2 {
 			w.expectTable(scrubbedRule)
-			w.fails()
+			w.failScrubber()
 			w.expectTable("dst 198.51.100.7/32 proto udp sport 53 => discard")
-			w.stays("", 2*time.Minute)
+			w.passTimeWithChecks("", 2*time.Minute)
 		}
 	})
 	t.Run("says why its fallback is refused", func(t *testing.T) {
-		w := withScrubber(t)
+		w := scrubberWorld(t)
 		w.startRule("dst 198.51.100.7/32 proto udp => discard")
 		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1")})
 		served := &inventory.Customer{ID: "uni-a", Official: pfxs("198.51.100.0/24"), Services: []attack.Service{{Protocol: attack.ProtoUDP}}}
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{served}})
-		w.fails()
+		w.failScrubber()
 		w.expectTable()
 		expectText(t, w.mitigation(2).Diversion.Standby, "is down", "the fallback (discard) is refused")
 	})
 	t.Run("never strands a policy's attack", func(t *testing.T) {
-		w := withScrubber(t)
+		w := scrubberWorld(t)
 		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 		w.must(policy.Refused, reason.ScrubberUnavailable, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1"), Targets: pfxs("198.51.100.7/32", "198.51.100.9/32")})
 		w.expectTable(floodRule)
 	})
 	t.Run("is suspended, and others apply", func(t *testing.T) {
-		w := withScrubber(t)
+		w := scrubberWorld(t)
 		w.must(policy.Mitigated, reason.Started, scrub("198.51.100.7/32"))
 		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 		w.startRule(scannerRule)
 		all := []string{overlapRule, "dst 198.51.100.7/32 proto udp => redirect 65001:666", scrubbedRule, scannerRule}
 		w.expectTable(all...)
-		w.fails()
+		w.failScrubber()
 		w.expectTable(overlapRule, floodRule, scannerRule)
-		same(t, "suspended", true, w.mitigation(1).Suspended())
+		expectEqual(t, "suspended", true, w.mitigation(1).Suspended())
 		w.must(policy.Refused, reason.ScrubberUnavailable, scrub("198.51.100.7/32"))
 		w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: 2 * time.Hour})
-		w.stays("", time.Minute)
+		w.passTimeWithChecks("", time.Minute)
 		w.expectTable(all...)
 	})
 }
@@ -309,9 +309,9 @@ func TestScrubberDocumentChanges(t *testing.T) {
 		{"removed", &decide.ApplyRequest{Documents: []inventory.Document{scrubLadder(rateOf(1e6))}, Deletes: remove}, floodRule, `no scrubber "dc1"`},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := withScrubber(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
+			w := scrubberWorld(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
 			w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
-			w.escalates(gbps)
+			w.escalateAfterMinute(gbps)
 			expectText(t, w.must(policy.Refused, reason.Malformed, &decide.ApplyRequest{Deletes: remove}).Verdict.Reason, "Policy/floods", "disabled: true")
 			plan := w.must(policy.Mitigated, reason.Applied, row.req).Plan
 			w.expectTable(row.rule)
@@ -321,8 +321,8 @@ func TestScrubberDocumentChanges(t *testing.T) {
 			restored(t, w.s)
 		})
 	}
-	worldAt(t, policy.LevelRelease, oneRouter(100)...).must(policy.Refused, reason.Level, put(scrubberDoc()))
-	worldAt(t, policy.LevelRelease, oneRouter(100)...).must(policy.Refused, reason.Level, put(&inventory.Policy{Name: "p", When: "!attack.inseparable", Action: rateOf(1e6)}))
+	worldAt(t, policy.LevelRelease, oneRouterDocs(100)...).must(policy.Refused, reason.Level, put(scrubberDoc()))
+	worldAt(t, policy.LevelRelease, oneRouterDocs(100)...).must(policy.Refused, reason.Level, put(&inventory.Policy{Name: "p", When: "!attack.inseparable", Action: rateOf(1e6)}))
 }
 
 func TestScrubberValidation(t *testing.T) {
@@ -360,10 +360,10 @@ func TestScrubberValidation(t *testing.T) {
 	}
 }
 
-func TestOperatorLifetime(t *testing.T) {
+func TestMaxOperatorLifetimeAppliesOnlyToOperators(t *testing.T) {
 	sg := inventory.DefaultSafeguards()
 	sg.MaxOperatorLifetime = 30 * 24 * time.Hour
-	w := withScrubber(t, sg)
+	w := scrubberWorld(t, sg)
 	rule := discard("198.51.100.9/32")
 	rule.Lifetime = sg.MaxOperatorLifetime + time.Second
 	expectText(t, w.must(policy.Refused, reason.LifetimeTooLong, rule).Verdict.Reason, "max_operator_lifetime")
@@ -378,5 +378,5 @@ func TestOperatorLifetime(t *testing.T) {
 	w.must(policy.Refused, reason.LifetimeTooLong, &decide.ExtendRequest{ID: 3, Lifetime: 48 * time.Hour})
 	sg = inventory.DefaultSafeguards()
 	sg.MaxOperatorLifetime = time.Hour
-	same(t, "violations of a shorter one", 1, len(sg.Validate()))
+	expectEqual(t, "violations of a shorter one", 1, len(sg.Validate()))
 }

@@ -11,7 +11,7 @@ import (
 
 // TestFindShadowing checks that a mark for one address inside the prefix of a discard sorts before
 // the discard exactly if some packet matches both.
-func TestShielded(t *testing.T) {
+func TestFindShadowing(t *testing.T) {
 	at := netip.MustParsePrefix("203.0.113.7/32")
 	block := policy.Cut{Pieces: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}
 	for _, tt := range []struct {

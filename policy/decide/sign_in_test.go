@@ -98,7 +98,7 @@ func TestAccountIsAPerson(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			sg := inventory.DefaultSafeguards()
 			sg.ApprovalAddresses = 1
-			w := newWorld(t, append(stock(), sg)...)
+			w := newWorld(t, append(baseDocs(), sg)...)
 			w.by = row.asks
 			w.must(policy.AwaitsApproval, reason.AwaitsApproval, discard("192.0.2.3/32"))
 			w.by = row.answer
@@ -112,13 +112,13 @@ func TestAccountIsAPerson(t *testing.T) {
 // TestTokenCreatorAccountCannotApproveItsRequest checks that the account that created a token
 // cannot approve a request made with that token, even under another name. Another account of the
 // same name can.
-func TestAccountUsesToken(t *testing.T) {
+func TestTokenCreatorAccountCannotApproveItsRequest(t *testing.T) {
 	sg := inventory.DefaultSafeguards()
 	sg.ApprovalAddresses = 1
-	w := newWorld(t, append(stock(), sg)...)
+	w := newWorld(t, append(baseDocs(), sg)...)
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 	w.by = "admin/alice;account=a1"
-	w.must(policy.Mitigated, reason.TokenMade, bearer("ci"))
+	w.must(policy.Mitigated, reason.TokenMade, tokenRequest("ci"))
 	w.by = "operator/ci;token=ci"
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, discard("192.0.2.3/32"))
 	w.by = "approver/ali;account=a1"

@@ -17,7 +17,7 @@ import (
 
 // randomPolicies returns n policies like those of a large operator, which select by vector,
 // customer, tag, detector and rate.
-func rankedPolicies(r *rand.Rand, n int) []policy.Change {
+func randomPolicies(r *rand.Rand, n int) []policy.Change {
 	pick := func(of string, most int) []string {
 		var out []string
 		for range r.IntN(3) {
@@ -54,7 +54,7 @@ func rankedPolicies(r *rand.Rand, n int) []policy.Change {
 	return out
 }
 
-func rankedSignal(r *rand.Rand, n int) (*reportedAttack, *inventory.Customer) {
+func randomSignal(r *rand.Rand, n int) (*reportedAttack, *inventory.Customer) {
 	sig := &attack.Signal{
 		Source: fmt.Sprint("d", r.IntN(max(n/10, 1))), Kind: attack.SignalStart, Vector: someVectors()[r.IntN(len(someVectors()))],
 		Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.7/32")}, BitsPerSecond: math.Ldexp(1+r.Float64(), 20+r.IntN(20)), PacketsPerSecond: 2e5 * r.Float64(),
@@ -71,17 +71,17 @@ func rankedSignal(r *rand.Rand, n int) (*reportedAttack, *inventory.Customer) {
 
 // TestPropertyPolicyIndexMatchesFullScan checks that the policy index finds the same policy and
 // near misses for random signals as a scan of all policies in order.
-func TestPropertyRanking(t *testing.T) {
+func TestPropertyPolicyIndexMatchesFullScan(t *testing.T) {
 	taken := 0
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 7))
 		n := []int{20, 200}[seed%2]
-		s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: start()}, rankedPolicies(r, n))
+		s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: start()}, randomPolicies(r, n))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for range 500 {
-			sig, c := rankedSignal(r, n)
+			sig, c := randomSignal(r, n)
 			var want *inventory.Policy
 			var near []policy.NearMiss
 			for _, cand := range compiledPoliciesOf(s).all {
@@ -117,13 +117,13 @@ func BenchmarkPolicyFor(b *testing.B) {
 	for _, n := range []int{200, 2000} {
 		b.Run(fmt.Sprintf("policies=%d", n), func(b *testing.B) {
 			r := rand.New(rand.NewPCG(1, 7))
-			s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: start()}, rankedPolicies(r, n))
+			s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: start()}, randomPolicies(r, n))
 			if err != nil {
 				b.Fatal(err)
 			}
 			asked, signals := 0, 0
 			for range 1000 {
-				sig, c := rankedSignal(r, n)
+				sig, c := randomSignal(r, n)
 				signals++
 				for cand := range compiledPoliciesOf(s).byVector[sig.Vector].candidatesFor(sig, c) {
 					asked++
@@ -132,7 +132,7 @@ func BenchmarkPolicyFor(b *testing.B) {
 					}
 				}
 			}
-			sig, c := rankedSignal(r, n)
+			sig, c := randomSignal(r, n)
 			for b.Loop() {
 				nearMisses(s, sig, c, policyFor(s, sig, c))
 			}

@@ -19,12 +19,12 @@ import (
 
 // docsWithSYNPolicy returns baseDocs plus the policy "syn", which discards SYN floods and is
 // modified by change. Customer uni-a gets the tags gold and research.
-func taking(change func(*inventory.Policy)) []inventory.Document {
+func docsWithSYNPolicy(change func(*inventory.Policy)) []inventory.Document {
 	pol := &inventory.Policy{
 		Name: "syn", Priority: 20, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"},
 	}
 	change(pol)
-	docs := append(stock(), pol)
+	docs := append(baseDocs(), pol)
 	for _, d := range docs {
 		if c, ok := d.(*inventory.Customer); ok && c.ID == "uni-a" {
 			c.Tags = []string{"gold", "research"}
@@ -35,7 +35,7 @@ func taking(change func(*inventory.Policy)) []inventory.Document {
 
 // TestPolicySelectors checks each selector of a policy at and beyond its threshold. If exactly one
 // selector other than the vector fails, the verdict must explain it.
-func TestPolicyTakes(t *testing.T) {
+func TestPolicySelectors(t *testing.T) {
 	sig := func(s *attack.Signal) {
 		s.BitsPerSecond, s.PacketsPerSecond, s.Confidence, s.Protocols = 8e9, 1e6, 0.8, []uint8{6}
 	}
@@ -69,7 +69,7 @@ func TestPolicyTakes(t *testing.T) {
 		{"two things at once", func(p *inventory.Policy) { p.MinConfidence, p.MinPackets = 0.9, 2e6 }, false, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t, taking(c.change)...)
+			w := newWorld(t, docsWithSYNPolicy(c.change)...)
 			d := w.decide(signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32"), sig))
 			if got := d.Verdict.Kind == policy.Mitigated; got != c.taken {
 				t.Fatalf("mitigated = %t, want %t: %s", got, c.taken, d.Verdict.Reason.Text)
@@ -87,7 +87,7 @@ func TestPolicyTakes(t *testing.T) {
 // TestNearMissesAreKept checks that a mitigation records the policies that nearly selected its
 // signal, each with the reason.
 func TestNearMissesAreKept(t *testing.T) {
-	docs := taking(func(p *inventory.Policy) { p.Name, p.MinConfidence = "sure", 0.9 })
+	docs := docsWithSYNPolicy(func(p *inventory.Policy) { p.Name, p.MinConfidence = "sure", 0.9 })
 	second := *docs[len(docs)-1].(*inventory.Policy)
 	second.Name, second.MinConfidence, second.Priority = "unsure", 0, 10
 	third := second
@@ -106,7 +106,7 @@ func TestNearMissesAreKept(t *testing.T) {
 // TestObservingChangesNothing checks that a policy in observe mode reports what it would have done,
 // and makes no changes.
 func TestObservingChangesNothing(t *testing.T) {
-	w := newWorld(t, taking(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve })...)
+	w := newWorld(t, docsWithSYNPolicy(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve })...)
 	for seq := range uint64(3) {
 		d := w.must(policy.Observed, reason.PolicyObserves, signal("a", 1+seq, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
 		expectText(t, d.Verdict.Reason, "policy syn only observes: would have been mitigated with 1 rule")
@@ -120,7 +120,7 @@ func TestObservingChangesNothing(t *testing.T) {
 
 // TestMatchOnSelectsSignalHints checks that a policy's match uses only the signal fields that
 // match_on names, and that max_matches is enforced.
-func TestMatchOn(t *testing.T) {
+func TestMatchOnSelectsSignalHints(t *testing.T) {
 	sig := func(s *attack.Signal) {
 		s.Protocols, s.SourcePorts, s.DestinationPorts = []uint8{17}, ranges(53), ranges(80)
 		s.PacketLengths, s.SourcePrefixes = ranges(1000), pfxs("100.64.0.0/10")
@@ -137,14 +137,14 @@ func TestMatchOn(t *testing.T) {
 		{[]inventory.Hint{inventory.HintSources, inventory.HintProtocols}, "src 100.64.0.0/10 proto udp"},
 	} {
 		t.Run(fmt.Sprint(c.on), func(t *testing.T) {
-			w := newWorld(t, taking(func(p *inventory.Policy) { p.Vectors, p.MatchOn = []attack.Vector{attack.VectorUnknown}, c.on })...)
+			w := newWorld(t, docsWithSYNPolicy(func(p *inventory.Policy) { p.Vectors, p.MatchOn = []attack.Vector{attack.VectorUnknown}, c.on })...)
 			d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUnknown, pfxs("198.51.100.7/32"), sig))
 			if got := strings.TrimPrefix(d.Mitigations[0].Variants[0].String(), "ipv4 "); got != c.want {
 				t.Errorf("match %q, want %q", got, c.want)
 			}
 		})
 	}
-	w := newWorld(t, taking(func(p *inventory.Policy) { p.MaxMatches = 1 })...)
+	w := newWorld(t, docsWithSYNPolicy(func(p *inventory.Policy) { p.MaxMatches = 1 })...)
 	d := w.must(policy.Refused, reason.TooManyVariants, signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32"), func(s *attack.Signal) {
 		s.DestinationPorts = ranges(1, 3, 5, 7, 9, 11)
 	}))
@@ -153,12 +153,12 @@ func TestMatchOn(t *testing.T) {
 
 // TestPropertyFirstMatchingPolicyIsChosen checks for random policies and signals that Decide
 // chooses the first matching policy by priority and name.
-func TestPropertyChoice(t *testing.T) {
+func TestPropertyFirstMatchingPolicyIsChosen(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	vectors := []attack.Vector{attack.VectorSYNFlood, attack.VectorUDPFlood, attack.VectorGREFlood}
 	some := func(n int) bool { return r.IntN(n) == 0 }
 	for range 300 {
-		docs := without([]string{"amplification", "floods"})
+		docs := baseDocsWithout([]string{"amplification", "floods"})
 		var pols []*inventory.Policy
 		for i := range 1 + r.IntN(12) {
 			p := &inventory.Policy{Name: fmt.Sprintf("p%02d", i), Priority: r.IntN(4), Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}}
@@ -242,7 +242,7 @@ func FuzzCondition(f *testing.F) {
 		if len(p.Validate()) > 0 {
 			return
 		}
-		w := newWorld(t, append(stock(), p)...)
+		w := newWorld(t, append(baseDocs(), p)...)
 		req := signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32"))
 		e := policy.Entry{Index: w.s.Index() + 1, At: w.now, By: "detector/fnm-1"}
 		first, second := decide.Decide(w.s, req, e), decide.Decide(w.s, req, e)

@@ -18,7 +18,7 @@ import (
 func TestMaxCollateral(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	careful := func(change ...func(*inventory.Policy)) *inventory.Policy {
-		p := ladder()
+		p := ladderPolicy()
 		p.MaxCollateral = 1
 		for _, f := range change {
 			f(p)
@@ -44,11 +44,11 @@ func TestMaxCollateral(t *testing.T) {
 		{"no answer", careful(), []func(*attack.Signal){says(attack.Estimate{Unknown: "the flow store did not answer"})}, policy.AwaitsApproval, "is not known: the flow store did not answer"},
 		{"nobody asked", careful(), nil, policy.AwaitsApproval, "no flow store was asked"},
 		{"asked about other rules", careful(), []func(*attack.Signal){says(attack.Estimate{Matches: []flowspec.Match{other}})}, policy.AwaitsApproval, "the rules have changed since"},
-		{"no bound", ladder(), nil, policy.Mitigated, ""},
+		{"no bound", ladderPolicy(), nil, policy.Mitigated, ""},
 		{"rules that take nothing", careful(func(p *inventory.Policy) { p.Ladder, p.Action = nil, attack.Action{Kind: attack.Mark, DSCP: 8} }), nil, policy.Mitigated, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := asks(t, tt.policy).as(detector)
+			w := approvalWorld(t, tt.policy).as(detector)
 			code := reason.Mitigated
 			if tt.kind == policy.AwaitsApproval {
 				code = reason.AwaitsApproval
@@ -56,7 +56,7 @@ func TestMaxCollateral(t *testing.T) {
 			expectText(t, w.must(tt.kind, code, signal("a", 1, dns, host, tt.signal...)).Verdict.Reason, tt.text)
 		})
 	}
-	w := asks(t, careful())
+	w := approvalWorld(t, careful())
 	for v, want := range map[attack.Vector]bool{dns: true, attack.VectorNTPAmplification: false} {
 		if got := decide.LimitsCollateralOf(w.s, &signal("a", 1, v, host).Signal, w.now); got != want {
 			t.Errorf("LimitsCollateralOf(%s) = %v, want %v", v, got, want)

@@ -18,15 +18,15 @@ import (
 
 // quorumDocs returns baseDocs plus more and a policy for SYN floods that needs the given number of
 // detectors.
-func quorate(quorum int, more ...inventory.Document) []inventory.Document {
-	return append(append(stock(), &inventory.Policy{
+func quorumDocs(quorum int, more ...inventory.Document) []inventory.Document {
+	return append(append(baseDocs(), &inventory.Policy{
 		Name: "syn", Priority: 20, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"},
 		Quorum: quorum,
 	}), more...)
 }
 
 // fromDetector returns an option that sets the source and confidence of a signal.
-func by(source string, confidence float64) func(*attack.Signal) {
+func fromDetector(source string, confidence float64) func(*attack.Signal) {
 	return func(s *attack.Signal) { s.Source, s.Confidence = source, confidence }
 }
 
@@ -37,28 +37,28 @@ func syn(id string, seq uint64, target string, change ...func(*attack.Signal)) *
 // TestQuorumNeedsSecondDetector checks that with a quorum of two, the second detector's report
 // starts the mitigation. The attacks of both detectors become its causes, and it stays until all
 // have ended.
-func TestQuorum(t *testing.T) {
-	w := newWorld(t, quorate(2)...)
-	d := w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", by("flow", 0.6)))
+func TestQuorumNeedsSecondDetector(t *testing.T) {
+	w := newWorld(t, quorumDocs(2)...)
+	d := w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0.6)))
 	expectText(t, d.Verdict.Reason, "policy syn asks for 2 detectors, flow reports syn_flood on 198.51.100.7 so far: 1 more has to")
 	// A second report by the same detector does not count. Nor does another detector's report on a
 	// /29, of which the first has reported only one address.
-	w.must(policy.Observed, reason.Quorum, syn("b", 1, "198.51.100.7/32", by("flow", 0.6)))
-	w.must(policy.Observed, reason.Quorum, syn("c", 1, "198.51.100.0/29", by("tap", 0.5)))
-	d = w.must(policy.Mitigated, reason.Mitigated, syn("d", 1, "198.51.100.7/32", by("tap", 0.5)))
+	w.must(policy.Observed, reason.Quorum, syn("b", 1, "198.51.100.7/32", fromDetector("flow", 0.6)))
+	w.must(policy.Observed, reason.Quorum, syn("c", 1, "198.51.100.0/29", fromDetector("tap", 0.5)))
+	d = w.must(policy.Mitigated, reason.Mitigated, syn("d", 1, "198.51.100.7/32", fromDetector("tap", 0.5)))
 	m := d.Mitigations[0]
 	expectText(t, m.Reason, "tap reports syn_flood on 198.51.100.7 of", "; flow reports it too, together they are 0.8 sure, and the policy asks for 2 detectors")
-	same(t, "causes", []string{"tap d", "flow a", "flow b"}, causesBySource(m))
+	expectEqual(t, "causes", []string{"tap d", "flow a", "flow b"}, causesBySource(m))
 	if m.Confidence != 0.8 {
 		t.Errorf("Confidence = %v, want 0.8", m.Confidence)
 	}
-	w.must(policy.Ended, reason.AttackOver, syn("d", 2, "198.51.100.7/32", by("tap", 0), freedUsage))
+	w.must(policy.Ended, reason.AttackOver, syn("d", 2, "198.51.100.7/32", fromDetector("tap", 0), freedUsage))
 	m = w.mitigation(1)
 	if last := m.History[len(m.History)-1]; m.Phase != policy.Active || last.What != policy.EventCauseOver || !strings.Contains(last.Text, `other causes stay: "a" of flow`) {
 		t.Errorf("phase = %v, last event = %+v, want Active and an EventCauseOver that names the remaining causes", m.Phase, last)
 	}
-	w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", by("flow", 0), freedUsage))
-	w.must(policy.Ended, reason.AttackOver, syn("b", 2, "198.51.100.7/32", by("flow", 0), freedUsage))
+	w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", fromDetector("flow", 0), freedUsage))
+	w.must(policy.Ended, reason.AttackOver, syn("b", 2, "198.51.100.7/32", fromDetector("flow", 0), freedUsage))
 	if m := w.mitigation(1); m.Phase != policy.Over {
 		t.Errorf("after the last end: phase = %v, want Over", m.Phase)
 	}
@@ -76,7 +76,7 @@ func causesBySource(m *policy.Mitigation) []string {
 
 // TestQuorumCountsOnlyFreshReports checks that a report counts toward a quorum for ten minutes
 // after its last repetition, and not after the attack has ended.
-func TestQuorumInTime(t *testing.T) {
+func TestQuorumCountsOnlyFreshReports(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		pass  time.Duration
@@ -90,17 +90,17 @@ func TestQuorumInTime(t *testing.T) {
 		{"over", time.Minute, false, true, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t, quorate(2)...)
-			w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", by("flow", 0)))
+			w := newWorld(t, quorumDocs(2)...)
+			w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)))
 			w.now = w.now.Add(c.pass / 2)
 			if c.again {
-				w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", by("flow", 0)))
+				w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)))
 			}
 			if c.over {
-				w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", by("flow", 0), freedUsage))
+				w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", fromDetector("flow", 0), freedUsage))
 			}
 			w.now = w.now.Add(c.pass - c.pass/2)
-			d := w.decide(syn("b", 1, "198.51.100.7/32", by("tap", 0)))
+			d := w.decide(syn("b", 1, "198.51.100.7/32", fromDetector("tap", 0)))
 			if taken := d.Verdict.Kind == policy.Mitigated; taken != c.taken {
 				t.Errorf("%s: mitigated %v, want %v", d.Verdict.Reason, taken, c.taken)
 			}
@@ -108,11 +108,11 @@ func TestQuorumInTime(t *testing.T) {
 	}
 }
 
-func TestQuorumWithoutQuarantined(t *testing.T) {
-	w := newWorld(t, quorate(2)...)
-	w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", by("flow", 0)))
+func TestQuorumIgnoresQuarantinedDetector(t *testing.T) {
+	w := newWorld(t, quorumDocs(2)...)
+	w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)))
 	w.decide(&decide.QuarantineRequest{Source: "flow"})
-	w.must(policy.Observed, reason.Quorum, syn("b", 1, "198.51.100.7/32", by("tap", 0)))
+	w.must(policy.Observed, reason.Quorum, syn("b", 1, "198.51.100.7/32", fromDetector("tap", 0)))
 }
 
 // TestJointConfidence checks that the confidences of several detectors are combined, weighted by
@@ -142,18 +142,18 @@ func TestJointConfidence(t *testing.T) {
 		{"not listened to", func(p *inventory.Policy) { p.Quorum, p.Sources = 2, []string{"tap", "other"} }, nil, reason.Quorum, "tap reports"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			docs := quorate(0, c.docs...)
+			docs := quorumDocs(0, c.docs...)
 			for _, d := range docs {
 				if p, ok := d.(*inventory.Policy); ok && p.Name == "syn" {
 					c.change(p)
 				}
 			}
 			w := newWorld(t, docs...)
-			first := w.decide(syn("a", 1, "198.51.100.0/24", by("flow", 0.6)))
+			first := w.decide(syn("a", 1, "198.51.100.0/24", fromDetector("flow", 0.6)))
 			if first.Verdict.Kind == policy.Mitigated {
 				t.Fatalf("first report: verdict = %+v, want no mitigation yet", first.Verdict)
 			}
-			d := w.decide(syn("b", 1, "198.51.100.7/32", by("tap", 0.5)))
+			d := w.decide(syn("b", 1, "198.51.100.7/32", fromDetector("tap", 0.5)))
 			if d.Verdict.Reason.Code != c.code {
 				t.Fatalf("reason = %s, want %s", d.Verdict.Reason, c.code)
 			}
@@ -165,9 +165,9 @@ func TestJointConfidence(t *testing.T) {
 // TestJointConfidenceOfAStep checks that an escalation step uses the joint confidence of all
 // causes, with the latest value for the reporting detector.
 func TestJointConfidenceOfAStep(t *testing.T) {
-	w := newWorld(t, append(stock(), ladder(), blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)
+	w := newWorld(t, append(baseDocs(), ladderPolicy(), rtbhRouter("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)
 	sig := func(id, source string, c float64) *decide.SignalRequest {
-		return signal(id, 1, attack.VectorDNSAmplification, pfxs("198.51.100.7/32"), by(source, c))
+		return signal(id, 1, attack.VectorDNSAmplification, pfxs("198.51.100.7/32"), fromDetector(source, c))
 	}
 	w.must(policy.Mitigated, reason.Mitigated, sig("a", "flow", 0.3))
 	w.must(policy.Merged, reason.Merged, sig("b", "tap", 0.3))
@@ -190,49 +190,49 @@ func TestJointConfidenceOfAStep(t *testing.T) {
 
 // TestVerdictReportsDisagreeingDetector checks that the verdict and the notes mention another
 // detector that reports a different vector for the same target.
-func TestDisagreement(t *testing.T) {
-	w := newWorld(t, quorate(2)...)
-	w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorUDPFlood, pfxs("198.51.100.0/28"), by("tap", 0)))
-	d := w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", by("flow", 0)))
+func TestVerdictReportsDisagreeingDetector(t *testing.T) {
+	w := newWorld(t, quorumDocs(2)...)
+	w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorUDPFlood, pfxs("198.51.100.0/28"), fromDetector("tap", 0)))
+	d := w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)))
 	expectText(t, d.Verdict.Reason, `tap reports udp_flood on 198.51.100.0/28 instead (attack "x")`)
-	d = w.must(policy.Mitigated, reason.Mitigated, syn("b", 1, "198.51.100.7/32", by("third", 0)))
-	if !noted(d.Mitigations[0], `tap reports udp_flood`) {
+	d = w.must(policy.Mitigated, reason.Mitigated, syn("b", 1, "198.51.100.7/32", fromDetector("third", 0)))
+	if !hasNote(d.Mitigations[0], `tap reports udp_flood`) {
 		t.Errorf("notes = %q, want substring \"tap reports udp_flood\"", d.Mitigations[0].Notes)
 	}
 }
 
 // TestUnmitigatedAttacksUseBoundedLogEntries checks that one detector's attacks that wait for a
 // quorum cause a bounded number of log entries, and are forgotten after AttackWindow.
-func TestUnansweredIsBounded(t *testing.T) {
-	w := newWorld(t, quorate(2)...)
+func TestUnmitigatedAttacksUseBoundedLogEntries(t *testing.T) {
+	w := newWorld(t, quorumDocs(2)...)
 	before := w.index
 	refused := 0
 	for i := range 3 * decide.MaxUnanswered {
 		id := fmt.Sprint("a", i)
 		for seq := range uint64(5) { // five differing updates, followed by an end
-			d := w.decide(syn(id, seq+1, fmt.Sprintf("198.51.100.%d/32", seq), by("flow", float64(seq)/10)))
+			d := w.decide(syn(id, seq+1, fmt.Sprintf("198.51.100.%d/32", seq), fromDetector("flow", float64(seq)/10)))
 			if d.Verdict.Reason.Code == reason.TooManyUnanswered {
 				refused++
 			}
 		}
-		w.decide(syn(id, 9, "198.51.100.1/32", by("flow", 0), freedUsage))
+		w.decide(syn(id, 9, "198.51.100.1/32", fromDetector("flow", 0), freedUsage))
 	}
 	if n := int(w.index - before); n > 2*decide.MaxUnanswered || refused == 0 {
 		t.Errorf("got %d log entries and %d refusals, want at most %d entries and at least 1 refusal", n, refused, 2*decide.MaxUnanswered)
 	}
 	// Other detectors are not affected.
-	w.must(policy.Observed, reason.Quorum, syn("z", 1, "198.51.100.7/32", by("tap", 0)))
+	w.must(policy.Observed, reason.Quorum, syn("z", 1, "198.51.100.7/32", fromDetector("tap", 0)))
 	w.now = w.now.Add(policy.AttackWindow)
 	w.decide(&decide.LeaseRequest{}) // the leader does this about every 30 seconds
-	w.must(policy.Observed, reason.Quorum, syn("y", 1, "198.51.100.7/32", by("flow", 0)))
+	w.must(policy.Observed, reason.Quorum, syn("y", 1, "198.51.100.7/32", fromDetector("flow", 0)))
 }
 
 // TestPropertyJointConfidenceFormula checks that the joint confidence is 1 minus the product of
 // (1 - trust × confidence) over all detectors, and that a further report never lowers it.
-func TestPropertyTogether(t *testing.T) {
+func TestPropertyJointConfidenceFormula(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 300 {
-		docs := quorate(1)
+		docs := quorumDocs(1)
 		docs[len(docs)-1].(*inventory.Policy).When = "attack.confidence >= 0.0"
 		trust := map[string]float64{}
 		for i := range r.IntN(5) {
@@ -251,7 +251,7 @@ func TestPropertyTogether(t *testing.T) {
 				weight = 1
 			}
 			wrong *= 1 - weight*c
-			w.decide(syn(fmt.Sprint("a", i), 1, "198.51.100.7/32", by(name, c)))
+			w.decide(syn(fmt.Sprint("a", i), 1, "198.51.100.7/32", fromDetector(name, c)))
 			got := w.mitigation(1).Confidence
 			if math.Abs(got-(1-wrong)) > 1e-6 || got < last {
 				t.Fatalf("after %d detectors: Confidence = %v, want %v and at least the previous %v", i+1, got, 1-wrong, last)
@@ -262,10 +262,10 @@ func TestPropertyTogether(t *testing.T) {
 }
 
 func quorumCases() []reasonCase {
-	docs := quorate(3)
+	docs := quorumDocs(3)
 	var full []decide.Request
 	for i := range decide.MaxUnanswered {
-		full = append(full, syn(fmt.Sprint("u", i), 1, "198.51.100.7/32", by("flow", 0)))
+		full = append(full, syn(fmt.Sprint("u", i), 1, "198.51.100.7/32", fromDetector("flow", 0)))
 	}
 	return []reasonCase{
 		{
@@ -273,7 +273,7 @@ func quorumCases() []reasonCase {
 			text: []string{"policy syn asks for 3 detectors", "fnm-1 reports syn_flood on 198.51.100.7", "2 more have to"},
 		},
 		{
-			name: "too many", docs: docs, first: full, req: syn("a", 1, "198.51.100.7/32", by("flow", 0)), kind: policy.Refused, code: reason.TooManyUnanswered,
+			name: "too many", docs: docs, first: full, req: syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)), kind: policy.Refused, code: reason.TooManyUnanswered,
 			text: []string{"flow reports 256 attacks that nothing was done about in the last 10m0s", "asks for 3 detectors"},
 		},
 	}

@@ -16,8 +16,8 @@ import (
 
 // removeLinkBlock returns an apply that removes the block lb-7, so that only the link inside it
 // stays protected.
-func unblocked() *decide.ApplyRequest {
-	docs := without([]string{"lb-7"})
+func removeLinkBlock() *decide.ApplyRequest {
+	docs := baseDocsWithout([]string{"lb-7"})
 	for i, d := range docs {
 		if c, ok := d.(*inventory.Customer); ok && c.ID == "uni-a" {
 			cp := *c
@@ -32,7 +32,7 @@ func unblocked() *decide.ApplyRequest {
 // TestSignalDoesNotWidenAfterProtectionIsRemoved checks that later signals of a running attack
 // never extend its mitigation to addresses that were protected when it started. Only a new attack
 // covers them.
-func TestProtectionRemovedThenSignal(t *testing.T) {
+func TestSignalDoesNotWidenAfterProtectionIsRemoved(t *testing.T) {
 	half := pfxs("203.0.113.16/28")
 	rows := []struct {
 		name   string
@@ -51,16 +51,16 @@ func TestProtectionRemovedThenSignal(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t)
 			m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.0/27"))).Mitigations[0]
-			if diff := cmp.Diff(half, m.Cut.Pieces, prefixes()); diff != "" {
+			if diff := cmp.Diff(half, m.Cut.Pieces, comparePrefixes()); diff != "" {
 				t.Fatalf("pieces (-want +got):\n%s", diff)
 			}
-			w.must(policy.Mitigated, reason.Applied, unblocked())
+			w.must(policy.Mitigated, reason.Applied, removeLinkBlock())
 			if d := w.decide(row.update); d.Verdict.Reason.Code != row.code {
 				t.Fatalf("reason = %s (%s), want %s", d.Verdict.Reason.Code, d.Verdict.Reason.Text, row.code)
 			}
 			att, _ := w.s.Attack("fnm-1", "a")
 			now := w.mitigation(att.Mitigation)
-			if diff := cmp.Diff(pfxs(row.pieces...), now.Cut.Pieces, prefixes()); diff != "" || now.Phase != policy.Active {
+			if diff := cmp.Diff(pfxs(row.pieces...), now.Cut.Pieces, comparePrefixes()); diff != "" || now.Phase != policy.Active {
 				t.Errorf("phase = %d, want Active; pieces (-want +got):\n%s", now.Phase, diff)
 			}
 		})
@@ -68,9 +68,9 @@ func TestProtectionRemovedThenSignal(t *testing.T) {
 	t.Run("a new attack is cut again", func(t *testing.T) {
 		w := newWorld(t)
 		w.decide(signal("a", 1, dns, pfxs("203.0.113.0/27")))
-		w.must(policy.Mitigated, reason.Applied, unblocked())
+		w.must(policy.Mitigated, reason.Applied, removeLinkBlock())
 		m := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("203.0.113.0/27"))).Mitigations[0]
-		if diff := cmp.Diff(pfxs("203.0.113.0/30", "203.0.113.8/29", "203.0.113.16/28"), m.Cut.Pieces, prefixes()); diff != "" {
+		if diff := cmp.Diff(pfxs("203.0.113.0/30", "203.0.113.8/29", "203.0.113.16/28"), m.Cut.Pieces, comparePrefixes()); diff != "" {
 			t.Errorf("pieces (-want +got):\n%s", diff)
 		}
 	})
@@ -78,11 +78,11 @@ func TestProtectionRemovedThenSignal(t *testing.T) {
 
 // TestAttackNarrowingToRoundedPrefixIsMitigated checks that a prefix that was dropped to stay
 // within the limit on destinations is mitigated if the attack narrows to it.
-func TestNarrowingToWhatWasRounded(t *testing.T) {
-	w := newWorld(t, without(nil, scattered("198.51.100.", 6, 12))...)
+func TestAttackNarrowingToRoundedPrefixIsMitigated(t *testing.T) {
+	w := newWorld(t, baseDocsWithout(nil, scatteredBlock("198.51.100.", 6, 12))...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/24"))).Mitigations[0]
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, m.Cut.Unprotected[:1]))
-	if diff := cmp.Diff(m.Cut.Unprotected[:1], d.Mitigations[0].Cut.Pieces, prefixes()); diff != "" {
+	if diff := cmp.Diff(m.Cut.Unprotected[:1], d.Mitigations[0].Cut.Pieces, comparePrefixes()); diff != "" {
 		t.Errorf("pieces (-want +got):\n%s", diff)
 	}
 }
@@ -95,10 +95,10 @@ func TestWithdrawnStaysWithdrawn(t *testing.T) {
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	w.must(policy.Observed, reason.StaysWithdrawn, signal("a", 2, dns, pfxs("198.51.100.7/32")))
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 3, dns, pfxs("198.51.100.7/32", "198.51.100.9/32"))).Mitigations[0]
-	if diff := cmp.Diff(pfxs("198.51.100.9/32"), m.Cut.Pieces, prefixes()); diff != "" || len(m.Rules) != len(m.Variants) {
+	if diff := cmp.Diff(pfxs("198.51.100.9/32"), m.Cut.Pieces, comparePrefixes()); diff != "" || len(m.Rules) != len(m.Variants) {
 		t.Errorf("got %d rules, want one per variant; pieces (-want +got):\n%s", len(m.Rules), diff)
 	}
-	if diff := cmp.Diff(pfxs("198.51.100.7/32"), m.Cut.Unprotected, prefixes()); diff != "" {
+	if diff := cmp.Diff(pfxs("198.51.100.7/32"), m.Cut.Unprotected, comparePrefixes()); diff != "" {
 		t.Errorf("unprotected (-want +got):\n%s", diff)
 	}
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "operator/alice withdrew M1") {
@@ -108,18 +108,18 @@ func TestWithdrawnStaysWithdrawn(t *testing.T) {
 	// around it.
 	w.must(policy.Merged, reason.Repetition, signal("a", 4, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
 	m = w.must(policy.Mitigated, reason.Mitigated, signal("a", 5, dns, pfxs("198.51.100.7/32", "198.51.100.9/32", "198.51.100.11/32"))).Mitigations[0]
-	if diff := cmp.Diff(pfxs("198.51.100.9/32", "198.51.100.11/32"), m.Cut.Pieces, prefixes()); diff != "" {
+	if diff := cmp.Diff(pfxs("198.51.100.9/32", "198.51.100.11/32"), m.Cut.Pieces, comparePrefixes()); diff != "" {
 		t.Errorf("with a third target: pieces (-want +got):\n%s", diff)
 	}
 	m = w.must(policy.Mitigated, reason.Mitigated, signal("a", 6, dns, pfxs("198.51.100.0/28"))).Mitigations[0]
-	if diff := cmp.Diff(pfxs("198.51.100.0/30", "198.51.100.4/31", "198.51.100.6/32", "198.51.100.8/29"), m.Cut.Pieces, prefixes()); diff != "" {
+	if diff := cmp.Diff(pfxs("198.51.100.0/30", "198.51.100.4/31", "198.51.100.6/32", "198.51.100.8/29"), m.Cut.Pieces, comparePrefixes()); diff != "" {
 		t.Errorf("with a covering prefix: pieces (-want +got):\n%s", diff)
 	}
 	// The withdrawal does not apply to a different attack.
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.7/32")))
 }
 
-func TestRenewalOfWhatIsOver(t *testing.T) {
+func TestExpiredMitigationIsNotRenewed(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	w.now = noon().Add(30 * time.Minute)
@@ -129,7 +129,7 @@ func TestRenewalOfWhatIsOver(t *testing.T) {
 
 // TestRenewalStoresNewerSequenceNumbers checks that a renewal stores the sequence number and digest
 // of an attack only if the number is newer and the attack belongs to a renewed mitigation.
-func TestRenewalCarriesNumbers(t *testing.T) {
+func TestRenewalStoresNewerSequenceNumbers(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 5, dns, pfxs("198.51.100.7/32")))
 	w.decide(signal("b", 5, dns, pfxs("198.51.100.7/32")))

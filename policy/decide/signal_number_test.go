@@ -13,7 +13,7 @@ import (
 // TestSignalSequenceNumbers checks that sequence numbers reject late and conflicting signals, but
 // that a detector that restarts its counter or sends no numbers still gets its attacks mitigated
 // and ended.
-func TestNumbersLoseNoAttack(t *testing.T) {
+func TestSignalSequenceNumbers(t *testing.T) {
 	host, other := pfxs("198.51.100.7/32"), pfxs("198.51.100.9/32")
 	rate := func(bps float64) func(*attack.Signal) { return func(s *attack.Signal) { s.BitsPerSecond = bps } }
 	for _, row := range []struct {

@@ -18,13 +18,13 @@ import (
 )
 
 // docsWithSafeguards returns baseDocs plus safeguardsWith(change).
-func guarded(change func(*inventory.Safeguards)) []inventory.Document {
-	return without(nil, bounds(change))
+func docsWithSafeguards(change func(*inventory.Safeguards)) []inventory.Document {
+	return baseDocsWithout(nil, safeguardsWith(change))
 }
 
 // docsWithSoloC returns baseDocs in which solo-c has no quota or links and is modified by change.
-func owned(change func(*inventory.Customer)) []inventory.Document {
-	docs := without([]string{"solo-c"})
+func docsWithSoloC(change func(*inventory.Customer)) []inventory.Document {
+	docs := baseDocsWithout([]string{"solo-c"})
 	c := &inventory.Customer{ID: "solo-c", Name: "Solo C", Official: pfxs("192.0.2.0/25"), Contacts: []string{"noc@solo.example"}}
 	change(c)
 	return append(docs, c)
@@ -32,7 +32,7 @@ func owned(change func(*inventory.Customer)) []inventory.Document {
 
 // dnsSignals returns the signals of n DNS amplification attacks, each on a different address of
 // uni-a.
-func hosts(n int) []decide.Request {
+func dnsSignals(n int) []decide.Request {
 	var out []decide.Request
 	for i := range n {
 		out = append(out, signal(fmt.Sprint("h", i), 1, attack.VectorDNSAmplification, pfxs(fmt.Sprintf("198.51.100.%d/32", i+1))))
@@ -41,13 +41,13 @@ func hosts(n int) []decide.Request {
 }
 
 // fromSecondDetector sets the source of a signal to fnm-2.
-func second(s *attack.Signal) { s.Source = "fnm-2" }
+func fromSecondDetector(s *attack.Signal) { s.Source = "fnm-2" }
 
 // synSignals returns the signals of n SYN floods. The policy "syn" discards their SYNs, which is
 // harmful if the detector is wrong.
-func syns(n int) []decide.Request { return flooding(hosts(n)) }
+func synSignals(n int) []decide.Request { return asSYNFloods(dnsSignals(n)) }
 
-func flooding(signals []decide.Request) []decide.Request {
+func asSYNFloods(signals []decide.Request) []decide.Request {
 	for _, r := range signals {
 		r.(*decide.SignalRequest).Signal.Vector = attack.VectorSYNFlood
 	}
@@ -56,21 +56,21 @@ func flooding(signals []decide.Request) []decide.Request {
 
 // synDiscardDocs returns baseDocs plus the policy "syn" and safeguardsWith(change), without
 // aggregation.
-func harsh(change func(*inventory.Safeguards)) []inventory.Document {
-	return noShadowing(append(taking(func(*inventory.Policy) {}), bounds(change)))
+func synDiscardDocs(change func(*inventory.Safeguards)) []inventory.Document {
+	return noShadowing(append(docsWithSYNPolicy(func(*inventory.Policy) {}), safeguardsWith(change)))
 }
 
 // permissionCases returns the reason cases for freezes, quarantines, opt-outs, safeguards and start
 // rates.
-func holdCases() []reasonCase {
+func permissionCases() []reasonCase {
 	dns := attack.VectorDNSAmplification
 	freeze := []decide.Request{&decide.FreezeRequest{Duration: time.Hour}}
 	quarantine := []decide.Request{&decide.QuarantineRequest{Source: "fnm-1"}}
 	one := signal("a", 1, dns, pfxs("192.0.2.3/32"))
 	wide := signal("a", 1, dns, pfxs("203.0.112.0/24"))
-	unsure := signal("a", 1, dns, pfxs("192.0.2.3/32"), sure(0.6))
-	narrow := guarded(func(d *inventory.Safeguards) { d.Widest.Discard = inventory.Widths{IPv4: 25, IPv6: 64} })
-	ten := noShadowing(guarded(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))
+	unsure := signal("a", 1, dns, pfxs("192.0.2.3/32"), withConfidence(0.6))
+	narrow := docsWithSafeguards(func(d *inventory.Safeguards) { d.Widest.Discard = inventory.Widths{IPv4: 25, IPv6: 64} })
+	ten := noShadowing(docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))
 	return []reasonCase{
 		{name: "freeze", req: freeze[0], kind: policy.Mitigated, code: reason.Frozen, text: []string{"2026-05-04T13:00:00Z"}},
 		{name: "freeze again", first: freeze, req: &decide.FreezeRequest{}, kind: policy.Mitigated, code: reason.Frozen, text: []string{"until it is unfrozen", "takes the place"}},
@@ -79,10 +79,10 @@ func holdCases() []reasonCase {
 		{name: "by hand while frozen", first: freeze, req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
 		{name: "unfreeze", first: freeze, req: &decide.UnfreezeRequest{}, kind: policy.Ended, code: reason.Unfrozen, text: []string{"operator/alice"}},
 		{name: "unfreeze what is not frozen", req: &decide.UnfreezeRequest{}, kind: policy.Observed, code: reason.NothingToDo},
-		{name: "withdraw all and freeze", first: hosts(2), req: &decide.WithdrawAllRequest{Freeze: true}, kind: policy.Ended, code: reason.Withdrawn, text: []string{"2 mitigations are withdrawn", "frozen"}},
+		{name: "withdraw all and freeze", first: dnsSignals(2), req: &decide.WithdrawAllRequest{Freeze: true}, kind: policy.Ended, code: reason.Withdrawn, text: []string{"2 mitigations are withdrawn", "frozen"}},
 		{name: "freeze for one customer", req: &decide.WithdrawAllRequest{Freeze: true, Customer: "uni-a"}, kind: policy.Refused, code: reason.Malformed, text: []string{"every customer"}},
 
-		{name: "quarantine", first: hosts(1), req: quarantine[0], kind: policy.Mitigated, code: reason.SourceQuarantined, text: []string{"fnm-1", "until it is released", "1 active mitigation"}},
+		{name: "quarantine", first: dnsSignals(1), req: quarantine[0], kind: policy.Mitigated, code: reason.SourceQuarantined, text: []string{"fnm-1", "until it is released", "1 active mitigation"}},
 		{name: "quarantine of nobody known", req: &decide.QuarantineRequest{Source: "fmn-1"}, kind: policy.Mitigated, code: reason.SourceQuarantined, text: []string{"no detector of that name is known here", "release fmn-1"}},
 		{name: "quarantine of no name", req: &decide.QuarantineRequest{Source: "a b"}, kind: policy.Refused, code: reason.Malformed, text: []string{"source"}},
 		{name: "quarantined already", first: quarantine, req: &decide.QuarantineRequest{Source: "fnm-1", Automatic: true}, kind: policy.Observed, code: reason.NothingToDo},
@@ -92,37 +92,37 @@ func holdCases() []reasonCase {
 		{name: "release", first: quarantine, req: &decide.ReleaseRequest{Source: "fnm-1"}, kind: policy.Ended, code: reason.SourceReleased},
 		{name: "release of nobody", req: &decide.ReleaseRequest{Source: "x"}, kind: policy.Observed, code: reason.NothingToDo},
 
-		{name: "manual", docs: owned(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentManual }), req: one, kind: policy.Observed, code: reason.CustomerOptedOut, text: []string{"solo-c", "manual", "noc@solo.example"}},
-		{name: "manual, by hand", docs: owned(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentManual }), req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
-		{name: "none", docs: owned(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentNone }), req: one, kind: policy.Observed, code: reason.CustomerOptedOut},
-		{name: "none, by hand", docs: owned(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentNone }), req: discard("192.0.2.3/32"), kind: policy.Refused, code: reason.CustomerOptedOut, text: []string{"solo-c", "noc@solo.example", "mitigation: auto"}},
-		{name: "one vector by hand", docs: owned(func(c *inventory.Customer) { c.ManualVectors = []attack.Vector{dns} }), req: one, kind: policy.Observed, code: reason.CustomerOptedOut, text: []string{"dns_amplification"}},
-		{name: "another vector", docs: owned(func(c *inventory.Customer) { c.ManualVectors = []attack.Vector{attack.VectorUDPFlood} }), req: one, kind: policy.Mitigated, code: reason.Mitigated},
+		{name: "manual", docs: docsWithSoloC(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentManual }), req: one, kind: policy.Observed, code: reason.CustomerOptedOut, text: []string{"solo-c", "manual", "noc@solo.example"}},
+		{name: "manual, by hand", docs: docsWithSoloC(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentManual }), req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
+		{name: "none", docs: docsWithSoloC(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentNone }), req: one, kind: policy.Observed, code: reason.CustomerOptedOut},
+		{name: "none, by hand", docs: docsWithSoloC(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentNone }), req: discard("192.0.2.3/32"), kind: policy.Refused, code: reason.CustomerOptedOut, text: []string{"solo-c", "noc@solo.example", "mitigation: auto"}},
+		{name: "one vector by hand", docs: docsWithSoloC(func(c *inventory.Customer) { c.ManualVectors = []attack.Vector{dns} }), req: one, kind: policy.Observed, code: reason.CustomerOptedOut, text: []string{"dns_amplification"}},
+		{name: "another vector", docs: docsWithSoloC(func(c *inventory.Customer) { c.ManualVectors = []attack.Vector{attack.VectorUDPFlood} }), req: one, kind: policy.Mitigated, code: reason.Mitigated},
 
 		{name: "wider than its action may be", docs: narrow, req: wide, kind: policy.Refused, code: reason.TooWide, text: []string{"203.0.112.0/24", "/25", "discard"}},
 		{name: "wider, by hand", docs: narrow, req: discard("203.0.112.0/24"), kind: policy.Refused, code: reason.TooWide},
 		{name: "wider in IPv6", docs: narrow, req: discard("2001:db8:100::/63"), kind: policy.Refused, code: reason.TooWide, text: []string{"/64"}},
 		{name: "as wide with another action", docs: narrow, req: limit(1e6, "203.0.112.0/24"), kind: policy.Mitigated, code: reason.Started},
-		{name: "below the floor", docs: guarded(func(d *inventory.Safeguards) { d.MinConfidence.Discard = 0.7 }), req: unsure, kind: policy.Observed, code: reason.LowConfidence, text: []string{"0.7", "0.6", "min_confidence", "discard"}},
-		{name: "at the floor", docs: guarded(func(d *inventory.Safeguards) { d.MinConfidence.Discard = 0.6 }), req: unsure, kind: policy.Mitigated, code: reason.Mitigated},
+		{name: "below the floor", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MinConfidence.Discard = 0.7 }), req: unsure, kind: policy.Observed, code: reason.LowConfidence, text: []string{"0.7", "0.6", "min_confidence", "discard"}},
+		{name: "at the floor", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MinConfidence.Discard = 0.6 }), req: unsure, kind: policy.Mitigated, code: reason.Mitigated},
 
-		{name: "kept for operators", docs: ten, first: hosts(8), req: one, kind: policy.Refused, code: reason.OperatorShare, text: []string{"8 active mitigations of at most 10", "last 2 (20 %)", "manually", "max_mitigations"}},
-		{name: "kept for operators, who take it", docs: ten, first: hosts(8), req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
-		{name: "a small budget keeps nothing", docs: guarded(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 4, 0 }), first: hosts(3), req: one, kind: policy.Mitigated, code: reason.Mitigated},
-		{name: "kept of a customer's quota", docs: alone(func(c *inventory.Customer) { c.MaxRules = 5 }), first: []decide.Request{signal("b", 1, dns, pfxs("192.0.2.9/32")), signal("c", 1, dns, pfxs("192.0.2.8/32"))}, req: one, kind: policy.Refused, code: reason.CustomerQuota, text: []string{"customer solo-c", "4 rules of at most 5", "2 more", "max_rules"}},
-		{name: "kept of a customer's rules", docs: alone(func(c *inventory.Customer) { c.MaxRules = 6 }), first: []decide.Request{signal("b", 1, dns, pfxs("192.0.2.9/32")), signal("c", 1, dns, pfxs("192.0.2.8/32"))}, req: one, kind: policy.Refused, code: reason.OperatorShare, text: []string{"customer solo-c", "4 rules of at most 6"}},
-		{name: "all rules", docs: guarded(func(d *inventory.Safeguards) { d.MaxRules = 1 }), req: one, kind: policy.Refused, code: reason.MitigationLimit, text: []string{"the cluster has 0 rules of at most 1", "2 more", "max_rules in the safeguards"}},
-		{name: "half of what is left", docs: harsh(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: syns(4), req: syns(5)[4], kind: policy.Refused, code: reason.SourceShare, text: []string{"fnm-1", "4 active mitigations", "may have 4", "50 %"}},
-		{name: "more than half, of what does little", docs: guarded(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: hosts(4), req: one, kind: policy.Mitigated, code: reason.Mitigated},
-		{name: "the other half", docs: guarded(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: hosts(4), req: signal("a", 1, dns, pfxs("192.0.2.3/32"), second), kind: policy.Mitigated, code: reason.Mitigated},
+		{name: "kept for operators", docs: ten, first: dnsSignals(8), req: one, kind: policy.Refused, code: reason.OperatorShare, text: []string{"8 active mitigations of at most 10", "last 2 (20 %)", "manually", "max_mitigations"}},
+		{name: "kept for operators, who take it", docs: ten, first: dnsSignals(8), req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
+		{name: "a small budget keeps nothing", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 4, 0 }), first: dnsSignals(3), req: one, kind: policy.Mitigated, code: reason.Mitigated},
+		{name: "kept of a customer's quota", docs: singleDetectorDocs(func(c *inventory.Customer) { c.MaxRules = 5 }), first: []decide.Request{signal("b", 1, dns, pfxs("192.0.2.9/32")), signal("c", 1, dns, pfxs("192.0.2.8/32"))}, req: one, kind: policy.Refused, code: reason.CustomerQuota, text: []string{"customer solo-c", "4 rules of at most 5", "2 more", "max_rules"}},
+		{name: "kept of a customer's rules", docs: singleDetectorDocs(func(c *inventory.Customer) { c.MaxRules = 6 }), first: []decide.Request{signal("b", 1, dns, pfxs("192.0.2.9/32")), signal("c", 1, dns, pfxs("192.0.2.8/32"))}, req: one, kind: policy.Refused, code: reason.OperatorShare, text: []string{"customer solo-c", "4 rules of at most 6"}},
+		{name: "all rules", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxRules = 1 }), req: one, kind: policy.Refused, code: reason.MitigationLimit, text: []string{"the cluster has 0 rules of at most 1", "2 more", "max_rules in the safeguards"}},
+		{name: "half of what is left", docs: synDiscardDocs(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: synSignals(4), req: synSignals(5)[4], kind: policy.Refused, code: reason.SourceShare, text: []string{"fnm-1", "4 active mitigations", "may have 4", "50 %"}},
+		{name: "more than half, of what does little", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: dnsSignals(4), req: one, kind: policy.Mitigated, code: reason.Mitigated},
+		{name: "the other half", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: dnsSignals(4), req: signal("a", 1, dns, pfxs("192.0.2.3/32"), fromSecondDetector), kind: policy.Mitigated, code: reason.Mitigated},
 
-		{name: "too many in a minute", docs: guarded(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 3, 0 }), first: hosts(3), req: one, kind: policy.Retry, code: reason.StartRate, text: []string{"3 mitigations", "1m0s", "max_starts_per_minute"}},
-		{name: "too many of one source", docs: guarded(func(d *inventory.Safeguards) { d.MaxStartsPerMinutePerSource = 3 }), first: hosts(3), req: one, kind: policy.Retry, code: reason.StartRate, text: []string{"fnm-1", "per_source"}},
-		{name: "another source", docs: guarded(func(d *inventory.Safeguards) { d.MaxStartsPerMinutePerSource = 3 }), first: hosts(3), req: signal("a", 1, dns, pfxs("192.0.2.3/32"), second), kind: policy.Mitigated, code: reason.Mitigated},
-		{name: "too many rules in a minute", docs: guarded(func(d *inventory.Safeguards) { d.MaxRulesPerMinute = 5 }), first: hosts(2), req: one, kind: policy.Retry, code: reason.StartRate, text: []string{"4 rules", "2 more", "max_rules_per_minute"}},
-		{name: "too many, by hand", docs: guarded(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 3, 0 }), first: hosts(3), req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
+		{name: "too many in a minute", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 3, 0 }), first: dnsSignals(3), req: one, kind: policy.Retry, code: reason.StartRate, text: []string{"3 mitigations", "1m0s", "max_starts_per_minute"}},
+		{name: "too many of one source", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinutePerSource = 3 }), first: dnsSignals(3), req: one, kind: policy.Retry, code: reason.StartRate, text: []string{"fnm-1", "per_source"}},
+		{name: "another source", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinutePerSource = 3 }), first: dnsSignals(3), req: signal("a", 1, dns, pfxs("192.0.2.3/32"), fromSecondDetector), kind: policy.Mitigated, code: reason.Mitigated},
+		{name: "too many rules in a minute", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxRulesPerMinute = 5 }), first: dnsSignals(2), req: one, kind: policy.Retry, code: reason.StartRate, text: []string{"4 rules", "2 more", "max_rules_per_minute"}},
+		{name: "too many, by hand", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 3, 0 }), first: dnsSignals(3), req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
 		{
-			name: "too many of a policy within an hour", docs: taking(func(p *inventory.Policy) { p.MaxPerHour = 1 }), first: []decide.Request{signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.8/32"))},
+			name: "too many of a policy within an hour", docs: docsWithSYNPolicy(func(p *inventory.Policy) { p.MaxPerHour = 1 }), first: []decide.Request{signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.8/32"))},
 			req: signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")), kind: policy.Retry, code: reason.StartRate, text: []string{"policy syn", "1h0m0s", "max_per_hour"},
 		},
 	}
@@ -149,24 +149,24 @@ func restored(t *testing.T, s *policy.State) *policy.State {
 
 // TestFreezeBlocksStartsAndEscalations checks that a freeze blocks automatic starts and escalation
 // steps, but not merges and ends, and that it expires after its duration.
-func TestFreeze(t *testing.T) {
-	w := onLadder(t)
+func TestFreezeBlocksStartsAndEscalations(t *testing.T) {
+	w := ladderWorld(t)
 	w.must(policy.Mitigated, reason.Frozen, &decide.FreezeRequest{Duration: 10 * time.Minute})
 	w.s = restored(t, w.s)
 
 	// A due step is not taken, and the refusal is recorded once.
 	w.now = noon().Add(3 * time.Minute)
-	w.decide(w.outlasts(time.Second, 1))
+	w.decide(w.escalateM1(time.Second, 1))
 	m := w.mitigation(1)
 	if m.Step != 0 || m.Blocked.Code != reason.Frozen || len(m.History) != 1 {
 		t.Fatalf("step = %d, Blocked = %+v, history = %+v, want step 0, Frozen and 1 event", m.Step, m.Blocked, m.History)
 	}
-	w.must(policy.Observed, reason.NothingToDo, w.outlasts(time.Second, 1))
+	w.must(policy.Observed, reason.NothingToDo, w.escalateM1(time.Second, 1))
 	// A further cause changes no routes and is accepted, and so is a repetition.
-	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
-	w.must(policy.Merged, reason.Repetition, signal("a", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+	w.must(policy.Merged, reason.Repetition, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 	// An attack that grows keeps its mitigation, but gets no wider one.
-	d := w.must(policy.Observed, reason.Frozen, signal("a", 2, dns, pfxs("198.51.100.0/28"), sure(0.9)))
+	d := w.must(policy.Observed, reason.Frozen, signal("a", 2, dns, pfxs("198.51.100.0/28"), withConfidence(0.9)))
 	if d.Verdict.Mitigation != 1 {
 		t.Errorf("verdict = %+v, want it to name M1", d.Verdict)
 	}
@@ -184,13 +184,13 @@ func TestFreeze(t *testing.T) {
 	if _, frozen := w.s.Frozen(); frozen {
 		t.Error("after the freeze expired: Frozen() = true, want false")
 	}
-	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 }
 
 // TestFreezeRevivesNothing checks that during a freeze, an attack that returns within the hold-down
 // time does not revive its mitigation.
 func TestFreezeRevivesNothing(t *testing.T) {
-	w := newWorld(t, without(nil, &inventory.Policy{
+	w := newWorld(t, baseDocsWithout(nil, &inventory.Policy{
 		Name: "pulsing", Priority: 30, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Quiet: 5 * time.Minute,
 	})...)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
@@ -210,7 +210,7 @@ func TestFreezeRevivesNothing(t *testing.T) {
 // cluster, so that no signal starts a new one.
 func TestWithdrawAllAndFreeze(t *testing.T) {
 	w := newWorld(t)
-	for _, r := range hosts(3) {
+	for _, r := range dnsSignals(3) {
 		w.must(policy.Mitigated, reason.Mitigated, r)
 	}
 	before := w.s.Index()
@@ -228,30 +228,30 @@ func TestWithdrawAllAndFreeze(t *testing.T) {
 
 // TestQuarantinedDetectorCannotEscalate checks that a quarantined detector's mitigation is still
 // renewed and ended, but escalates only after a second detector reports the attack.
-func TestQuarantine(t *testing.T) {
-	w := onLadder(t)
+func TestQuarantinedDetectorCannotEscalate(t *testing.T) {
+	w := ladderWorld(t)
 	w.must(policy.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "fnm-1", Duration: time.Hour})
 	w.s = restored(t, w.s)
 	for _, seq := range []uint64{1, 2} {
-		d := w.must(policy.Observed, reason.SourceQuarantined, signal("a", seq, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+		d := w.must(policy.Observed, reason.SourceQuarantined, signal("a", seq, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 		if len(d.Changes) != 0 || d.Verdict.Mitigation != 1 {
 			t.Errorf("sequence number %d: verdict = %+v with %d changes, want it to name M1 and 0 changes", seq, d.Verdict, len(d.Changes))
 		}
 	}
 	w.now = noon().Add(20 * time.Minute) // past half of the lifetime, and the next step is due
-	w.decide(w.outlasts(time.Second, 1))
+	w.decide(w.escalateM1(time.Second, 1))
 	if m := w.mitigation(1); m.Step != 0 || m.Blocked.Code != reason.SourceQuarantined {
 		t.Errorf("step = %d, Blocked = %+v, want step 0 and SourceQuarantined", m.Step, m.Blocked)
 	}
 	// The refusal is recorded only once.
-	w.must(policy.Observed, reason.NothingToDo, w.outlasts(time.Second, 1))
+	w.must(policy.Observed, reason.NothingToDo, w.escalateM1(time.Second, 1))
 	w.must(policy.Mitigated, reason.Renewed, &decide.RenewRequest{IDs: []policy.MitigationID{1}})
 
-	w.must(policy.Merged, reason.Merged, signal("x", 1, dns, pfxs("198.51.100.7/32"), sure(0.9), second))
-	w.must(policy.Mitigated, reason.Escalated, w.outlasts(time.Second, 1))
+	w.must(policy.Merged, reason.Merged, signal("x", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9), fromSecondDetector))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(time.Second, 1))
 
 	w.must(policy.Ended, reason.AttackOver, end("a", 3))
-	w.must(policy.Ended, reason.AttackOver, signal("x", 2, "", nil, second, func(s *attack.Signal) { s.Kind = attack.SignalEnd }))
+	w.must(policy.Ended, reason.AttackOver, signal("x", 2, "", nil, fromSecondDetector, func(s *attack.Signal) { s.Kind = attack.SignalEnd }))
 	if w.s.ActiveCount() != 0 {
 		t.Errorf("after both attacks ended: ActiveCount() = %d, want 0", w.s.ActiveCount())
 	}
@@ -260,7 +260,7 @@ func TestQuarantine(t *testing.T) {
 	if w.s.QuarantineCount() != 0 {
 		t.Errorf("after the quarantine expired: QuarantineCount() = %d, want 0", w.s.QuarantineCount())
 	}
-	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 }
 
 // TestQuarantineIsBounded checks that at most MaxQuarantines detectors can be quarantined, since
@@ -276,7 +276,7 @@ func TestQuarantineIsBounded(t *testing.T) {
 
 // TestEscalationStepsRespectSafeguards checks that a step is blocked by the minimum confidence and
 // maximum width of its own action, and by the start rate. The end of the attack is still accepted.
-func TestStepsKeepToTheSafeguards(t *testing.T) {
+func TestEscalationStepsRespectSafeguards(t *testing.T) {
 	for _, row := range []struct {
 		name       string
 		change     func(*inventory.Safeguards)
@@ -290,13 +290,13 @@ func TestStepsKeepToTheSafeguards(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			sg := inventory.DefaultSafeguards()
 			row.change(sg)
-			w := newWorld(t, append(stock(), sg, ladder(), blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)
-			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/31"), sure(0.9)))
+			w := newWorld(t, append(baseDocs(), sg, ladderPolicy(), rtbhRouter("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)
+			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/31"), withConfidence(0.9)))
 			w.now = noon().Add(3 * time.Minute)
 			if row.code == reason.StartRate { // another start uses up the limit for this minute
-				w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.8/32"), sure(0.9)))
+				w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.8/32"), withConfidence(0.9)))
 			}
-			w.decide(w.outlasts(time.Second, row.confidence))
+			w.decide(w.escalateM1(time.Second, row.confidence))
 			if m := w.mitigation(1); m.Step != 0 || m.Blocked.Code != row.code {
 				t.Errorf("step = %d, Blocked = %+v, want step 0 and %s", m.Step, m.Blocked, row.code)
 			}
@@ -307,9 +307,9 @@ func TestStepsKeepToTheSafeguards(t *testing.T) {
 
 // TestStartRateUsesSlidingMinute checks that a signal that exceeds the start rate is accepted
 // exactly when its RetryAfter has passed.
-func TestRateIsASlidingMinute(t *testing.T) {
-	w := newWorld(t, guarded(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 2, 0 })...)
-	requests := hosts(3)
+func TestStartRateUsesSlidingMinute(t *testing.T) {
+	w := newWorld(t, docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 2, 0 })...)
+	requests := dnsSignals(3)
 	w.must(policy.Mitigated, reason.Mitigated, requests[0])
 	w.now = noon().Add(20 * time.Second)
 	w.must(policy.Mitigated, reason.Mitigated, requests[1])
@@ -330,9 +330,9 @@ func TestRateIsASlidingMinute(t *testing.T) {
 
 // TestReplacementIsAllowedInOperatorReserve checks that a policy may replace one of its mitigations
 // while only the operators' share of the budget is free, because the count does not grow.
-func TestGrowthNeedsNoRoom(t *testing.T) {
-	w := newWorld(t, noShadowing(guarded(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))...)
-	for _, r := range hosts(8) {
+func TestReplacementIsAllowedInOperatorReserve(t *testing.T) {
+	w := newWorld(t, noShadowing(docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))...)
+	for _, r := range dnsSignals(8) {
 		w.must(policy.Mitigated, reason.Mitigated, r)
 	}
 	w.must(policy.Mitigated, reason.Started, discard("192.0.2.3/32"))
@@ -344,12 +344,12 @@ func TestGrowthNeedsNoRoom(t *testing.T) {
 
 // TestRouterBudgetHasOperatorAndSourceShares checks that policies leave a part of a router's rules
 // to operators, and that one detector leaves a part to other detectors.
-func TestRouterKeepsRoom(t *testing.T) {
+func TestRouterBudgetHasOperatorAndSourceShares(t *testing.T) {
 	fill := func(t *testing.T, change func(*inventory.Safeguards), r *inventory.Router) reason.Reason {
 		t.Helper()
-		docs := slices.DeleteFunc(harsh(change), func(d inventory.Document) bool { return d.Ref().Kind == inventory.KindRouter })
+		docs := slices.DeleteFunc(synDiscardDocs(change), func(d inventory.Document) bool { return d.Ref().Kind == inventory.KindRouter })
 		w := newWorld(t, append(docs, r)...)
-		for _, req := range syns(70) {
+		for _, req := range synSignals(70) {
 			if d := w.decide(req); d.Verdict.Kind == policy.Refused {
 				order := discard("198.51.100.200/32")
 				order.Groups = []string{"edge"}
@@ -388,13 +388,13 @@ func TestRouterKeepsRoom(t *testing.T) {
 
 // TestOptOutEndsOrStopsActiveMitigations checks that setting a customer to mitigation: none ends
 // its mitigations. With mitigation: manual they stay, but no longer escalate.
-func TestOptingOutEndsWhatIsActive(t *testing.T) {
+func TestOptOutEndsOrStopsActiveMitigations(t *testing.T) {
 	for _, row := range []struct {
 		consent inventory.Consent
 		active  int
 		plan    []policy.MitigationID
 	}{{inventory.ConsentNone, 0, []policy.MitigationID{1}}, {inventory.ConsentManual, 1, nil}} {
-		w := onLadder(t)
+		w := ladderWorld(t)
 		doc, _ := w.s.Customer("uni-a")
 		out := *doc
 		out.Mitigation = row.consent
@@ -403,7 +403,7 @@ func TestOptingOutEndsWhatIsActive(t *testing.T) {
 			t.Errorf("consent %q: ActiveCount() = %d, want %d; Plan.Ended (-want +got):\n%s", row.consent, w.s.ActiveCount(), row.active, diff)
 		}
 		w.now = noon().Add(3 * time.Minute)
-		w.decide(w.outlasts(time.Second, 1))
+		w.decide(w.escalateM1(time.Second, 1))
 		if m := w.mitigation(1); m.Step != 0 || row.active == 1 && m.Blocked.Code != reason.CustomerOptedOut {
 			t.Errorf("consent %q: step = %d, Blocked = %+v, want step 0, and CustomerOptedOut if M1 is active", row.consent, m.Step, m.Blocked)
 		}
@@ -414,10 +414,10 @@ func TestOptingOutEndsWhatIsActive(t *testing.T) {
 // quarantined, and that StartedBy counts its mitigations and rules.
 func TestStartedBy(t *testing.T) {
 	w := newWorld(t)
-	for _, r := range hosts(2) {
+	for _, r := range dnsSignals(2) {
 		w.must(policy.Mitigated, reason.Mitigated, r)
 	}
-	w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.3/32"), second))
+	w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.3/32"), fromSecondDetector))
 	w.must(policy.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "fnm-1"})
 	w.must(policy.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "aside"})
 	got := map[string][2]int{}

@@ -26,9 +26,9 @@ func applyOne(doc inventory.Document) *decide.ApplyRequest {
 
 // proposalSignal returns the signal of an inseparable flood, with a proposal that improves the
 // delivery of legitimate traffic. limit is in bits per second, and 0 means discard.
-func (w *world) proposed(id string, limit float64, matches ...string) *decide.SignalRequest {
+func (w *world) proposalSignal(id string, limit float64, matches ...string) *decide.SignalRequest {
 	w.t.Helper()
-	r := w.signed(id, matches...)
+	r := w.signatureSignal(id, matches...)
 	sig := &r.Signal
 	sig.Source = "flows"
 	sig.Confidence = 0.7
@@ -73,11 +73,11 @@ func (w *world) firstRule(packets string) []flowspec.Action {
 	return nil
 }
 
-func TestProposedLimitIsShared(t *testing.T) {
+func TestProposedLimitIsSplitByMatchAndRouter(t *testing.T) {
 	for ingress, want := range map[int]string{0: "100Mbps", 1: "300Mbps", 2: "150Mbps", 9: "100Mbps"} {
 		w := signatureWorld(t, nil, proposalPolicy(),
 			router("edge-2", "edge", "127.0.0.12", 3000, flowspec.IPv4), router("edge-3", "edge", "127.0.0.13", 3000, flowspec.IPv4))
-		r := w.proposed("a", 600e6, "ipv4 proto tcp dport 443", "ipv4 proto udp dport 443")
+		r := w.proposalSignal("a", 600e6, "ipv4 proto tcp dport 443", "ipv4 proto udp dport 443")
 		r.Signal.Proposal.IngressRouters = ingress
 		w.must(policy.Mitigated, reason.Mitigated, r)
 		w.expectRules("proto tcp dport 443 => rate "+want, "proto udp dport 443 => rate "+want)
@@ -88,16 +88,16 @@ func TestProposedLimitIsShared(t *testing.T) {
 // change or a discard replaces the rule, and that a proposal without benefit ends the mitigation.
 func TestProposalUpdates(t *testing.T) {
 	w := signatureWorld(t, nil, proposalPolicy())
-	w.must(policy.Mitigated, reason.Mitigated, w.proposed("a", 600e6, "ipv4 proto tcp"))
-	w.must(policy.Merged, reason.Repetition, w.proposed("a", 610e6, "ipv4 proto tcp"))
-	w.must(policy.Mitigated, reason.Mitigated, w.proposed("a", 800e6, "ipv4 proto tcp"))
+	w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", 600e6, "ipv4 proto tcp"))
+	w.must(policy.Merged, reason.Repetition, w.proposalSignal("a", 610e6, "ipv4 proto tcp"))
+	w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", 800e6, "ipv4 proto tcp"))
 	w.expectRules("proto tcp => rate 800Mbps")
-	w.must(policy.Mitigated, reason.Mitigated, w.proposed("a", math.MaxFloat64, "ipv4 proto tcp"))
-	d := w.must(policy.Mitigated, reason.Mitigated, w.proposed("a", 0, "ipv4 proto tcp len 40"))
+	w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", math.MaxFloat64, "ipv4 proto tcp"))
+	d := w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", 0, "ipv4 proto tcp len 40"))
 	w.expectRules("proto tcp len 40 => discard")
-	same(t, "hold-down of a discard", 15*time.Second, w.mitigation(d.Verdict.Mitigation).Quiet)
+	expectEqual(t, "hold-down of a discard", 15*time.Second, w.mitigation(d.Verdict.Mitigation).Quiet)
 
-	useless := w.proposed("a", 0, "ipv4 proto tcp len 40")
+	useless := w.proposalSignal("a", 0, "ipv4 proto tcp len 40")
 	useless.Signal.Proposal.DeliveredWith = 0.2
 	w.must(policy.Observed, reason.NoSafeRule, useless)
 	w.expectRules()
@@ -106,7 +106,7 @@ func TestProposalUpdates(t *testing.T) {
 func TestProposedDiscardWinsOverLimit(t *testing.T) {
 	for _, limitFirst := range []bool{true, false} {
 		w := signatureWorld(t, nil, proposalPolicy())
-		parts := []*decide.SignalRequest{w.proposed("a-rest", 0, "ipv4 proto tcp len 100-200"), w.proposed("a-limit", 70e6, sourceMatches(70)...)}
+		parts := []*decide.SignalRequest{w.proposalSignal("a-rest", 0, "ipv4 proto tcp len 100-200"), w.proposalSignal("a-limit", 70e6, sourceMatches(70)...)}
 		if limitFirst {
 			slices.Reverse(parts)
 		}
@@ -116,8 +116,8 @@ func TestProposedDiscardWinsOverLimit(t *testing.T) {
 		}
 		for _, source := range []string{"20.0.0.1/32", "20.69.0.1/32"} {
 			packets := "dst 198.51.100.7/32 src " + source + " proto tcp len "
-			same(t, "in both", []flowspec.Action{flowspec.Discard()}, w.firstRule(packets+"150"))
-			same(t, "in the limit", []flowspec.Action{flowspec.RateLimit(125e3)}, w.firstRule(packets+"300"))
+			expectEqual(t, "in both", []flowspec.Action{flowspec.Discard()}, w.firstRule(packets+"150"))
+			expectEqual(t, "in the limit", []flowspec.Action{flowspec.RateLimit(125e3)}, w.firstRule(packets+"300"))
 		}
 	}
 }
@@ -128,7 +128,7 @@ func TestProposalIsBounded(t *testing.T) {
 	w := signatureWorld(t, func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
 		c.Services = []attack.Service{{Protocol: attack.ProtoTCP, Ports: []flowspec.Range{flowspec.One(22)}}}
 	}, proposalPolicy(), &inventory.ProtectedBlock{Name: "core", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("20.5.1.0/24")})
-	d := w.must(policy.Mitigated, reason.Mitigated, w.proposed("a", 0, sourceMatches(attack.MaxProposed)...))
+	d := w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", 0, sourceMatches(attack.MaxProposed)...))
 	if d.Verdict.OmittedSignatures() == "" {
 		t.Error("OmittedSignatures() is empty, want a warning about the protected source")
 	}
@@ -137,10 +137,10 @@ func TestProposalIsBounded(t *testing.T) {
 		"src 20.127.0.1/32 proto tcp dport 22": false,
 		"src 20.5.0.0/16 proto tcp":            false,
 	} {
-		same(t, packets, discarded, w.firstRule(packets) != nil)
+		expectEqual(t, packets, discarded, w.firstRule(packets) != nil)
 	}
-	w.must(policy.Refused, reason.SourceProtected, w.proposed("b", 0, "src 20.5.0.0/16"))
-	w.must(policy.Refused, reason.Malformed, w.proposed("b", 0, sourceMatches(attack.MaxProposed+1)...))
+	w.must(policy.Refused, reason.SourceProtected, w.proposalSignal("b", 0, "src 20.5.0.0/16"))
+	w.must(policy.Refused, reason.Malformed, w.proposalSignal("b", 0, sourceMatches(attack.MaxProposed+1)...))
 }
 
 // TestProposalFollowsPolicies checks that a proposal is enforced only through a policy that accepts
@@ -170,17 +170,17 @@ func TestProposalFollowsPolicies(t *testing.T) {
 		"nothing in the way": {with(func(*inventory.Policy) {}), reason.Mitigated, attack.Discard},
 	} {
 		w := signatureWorld(t, nil, row.docs...)
-		same(t, name, row.code, w.decide(w.proposed("a", 0, "ipv4 proto tcp len 40")).Verdict.Reason.Code)
+		expectEqual(t, name, row.code, w.decide(w.proposalSignal("a", 0, "ipv4 proto tcp len 40")).Verdict.Reason.Code)
 		var active attack.ActionKind
 		for m := range w.s.Active() {
 			active = m.Action.Kind
 		}
-		same(t, name, row.active, active)
+		expectEqual(t, name, row.active, active)
 	}
 }
 
-func TestLevelFiveDocuments(t *testing.T) {
-	w := worldAt(t, policy.LevelDefence, oneRouter(100)...)
+func TestLevelFiveFieldsAreRefusedAtLevelFour(t *testing.T) {
+	w := worldAt(t, policy.LevelDefence, oneRouterDocs(100)...)
 	eos := router("edge-9", "edge", "127.0.0.19", 100, flowspec.IPv4)
 	eos.ExtraMatches = []string{"packet-length"}
 	for _, doc := range []inventory.Document{
@@ -194,10 +194,10 @@ func TestLevelFiveDocuments(t *testing.T) {
 	}
 }
 
-func TestDoubtfulNeedsOptIn(t *testing.T) {
+func TestDoubtfulSignalNeedsPolicyOptIn(t *testing.T) {
 	redirect := attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666)}
 	w := signatureWorld(t, nil, proposalPolicy(), &inventory.Policy{Name: "divert", Priority: 5, When: "attack.inseparable", Action: redirect})
-	r := w.proposed("a", 0, "ipv4 proto esp")
+	r := w.proposalSignal("a", 0, "ipv4 proto esp")
 	r.Signal.Doubtful = true
 	if d := w.must(policy.Observed, reason.Doubtful, r); len(d.Changes) > 0 {
 		t.Errorf("the doubtful signal made %d changes, want 0", len(d.Changes))
@@ -209,27 +209,27 @@ func TestDoubtfulNeedsOptIn(t *testing.T) {
 	w.must(policy.Observed, reason.Doubtful, r)
 }
 
-func TestRenewOnly(t *testing.T) {
+func TestRenewOnlySignalStartsAndChangesNothing(t *testing.T) {
 	w := signatureWorld(t, nil)
-	restored := w.signed("a", "ipv4 proto gre")
+	restored := w.signatureSignal("a", "ipv4 proto gre")
 	restored.Signal.RenewOnly = true
 	w.must(policy.Observed, reason.NothingToRenew, restored)
 	w.expectRules()
-	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto udp len 900"))
+	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp len 900"))
 	d := w.must(policy.Merged, reason.Repetition, restored)
-	same(t, "renews without a change", true, decide.Renews(&d.Verdict, &restored.Signal) && len(d.Changes) == 0)
+	expectEqual(t, "renews without a change", true, decide.Renews(&d.Verdict, &restored.Signal) && len(d.Changes) == 0)
 	w.expectRules("proto udp len 900 => discard")
 }
 
 // TestSignatureMayCoverWholeOfficialPrefix checks that a signal with a measured signature may
 // exceed the default width limit, but not a stricter configured one. Links stay excluded.
-func TestCarpetOverWholePrefix(t *testing.T) {
+func TestSignatureMayCoverWholeOfficialPrefix(t *testing.T) {
 	wide := func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
 		c.Official = pfxs("198.18.0.0/16", "2001:db8::/32")
 		c.Links = []inventory.Link{{Prefix: pfx("198.18.255.252/30")}}
 	}
 	carpet := func(w *world, target, match string) *decide.SignalRequest {
-		r := w.signed(target, match)
+		r := w.signatureSignal(target, match)
 		r.Signal.Targets = pfxs(target)
 		return r
 	}
@@ -237,8 +237,8 @@ func TestCarpetOverWholePrefix(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
 	w.must(policy.Merged, reason.Repetition, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
 	w.must(policy.Mitigated, reason.Mitigated, carpet(w, "2001:db8::/32", "ipv6 proto udp sport 389"))
-	same(t, "rules: 14 around the link, and one", 15, w.s.RuleCount())
-	same(t, "the link", []flowspec.Action(nil), w.firstRule("dst 198.18.255.252/30"))
+	expectEqual(t, "rules: 14 around the link, and one", 15, w.s.RuleCount())
+	expectEqual(t, "the link", []flowspec.Action(nil), w.firstRule("dst 198.18.255.252/30"))
 	w.must(policy.Refused, reason.TooWide, signal("plain", 0, attack.VectorUDPFlood, pfxs("198.18.0.0/16")))
 
 	guards := *inventory.DefaultSafeguards()
@@ -249,21 +249,21 @@ func TestCarpetOverWholePrefix(t *testing.T) {
 
 // TestRouterLimitsOfMatchesAdmittedRules checks that RouterLimitsOf promises a detector exactly as
 // many rules as the budgets then admit, with and without a second detector.
-func TestSoleDetectorFillsTheTable(t *testing.T) {
+func TestRouterLimitsOfMatchesAdmittedRules(t *testing.T) {
 	for want, more := range map[int][]inventory.Document{69: nil, 36: {&inventory.Detector{Name: "other", Trust: 1}}} {
 		w := signatureWorld(t, func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) { r.MaxPrefix = 100 }, more...)
-		same(t, "promised", want, decide.RouterLimitsOf(w.s, "flows")[0].Rules)
+		expectEqual(t, "promised", want, decide.RouterLimitsOf(w.s, "flows")[0].Rules)
 		for i := range 80 {
-			r := w.signed(fmt.Sprint(i), fmt.Sprintf("ipv4 proto udp len %d", 100+i))
+			r := w.signatureSignal(fmt.Sprint(i), fmt.Sprintf("ipv4 proto udp len %d", 100+i))
 			r.Signal.Source = "flows"
 			r.Signal.Targets = []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 51, 100, byte(i)}), 32)}
 			w.decide(r)
 		}
-		same(t, "announced", want, w.s.RuleCount())
+		expectEqual(t, "announced", want, w.s.RuleCount())
 	}
 }
 
-func TestExtraMatches(t *testing.T) {
+func TestExtraMatchesExtendRouterProfile(t *testing.T) {
 	edge := router("edge-1", "edge", "127.0.0.11", 3000, flowspec.IPv4, flowspec.IPv6)
 	edge.Profile = "eos"
 	edge.AcceptUntested = true
@@ -271,9 +271,9 @@ func TestExtraMatches(t *testing.T) {
 	stated.ExtraMatches = []string{"packet-length"}
 	w := signatureWorld(t, nil)
 	w.must(policy.Mitigated, reason.Applied, applyOne(edge))
-	w.must(policy.Refused, reason.RouterProfile, w.signed("a", "ipv4 proto udp len 900"))
+	w.must(policy.Refused, reason.RouterProfile, w.signatureSignal("a", "ipv4 proto udp len 900"))
 	w.must(policy.Mitigated, reason.Applied, applyOne(&stated))
-	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto udp len 900"))
+	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp len 900"))
 	w.must(policy.Refused, reason.RouterProfile, applyOne(edge))
 	misspelt := stated
 	misspelt.ExtraMatches = []string{"length"}
@@ -296,7 +296,7 @@ func TestCircuitHasOneCapacity(t *testing.T) {
 // Infrastructure if the signal has signatures, and with TargetProtected otherwise.
 func TestAttackOnInfrastructure(t *testing.T) {
 	w := signatureWorld(t, nil, &inventory.ProtectedBlock{Name: "core", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("192.0.2.0/24")})
-	r := w.signed("a", "ipv4 proto udp sport 123")
+	r := w.signatureSignal("a", "ipv4 proto udp sport 123")
 	r.Signal.Targets = pfxs("192.0.2.1/32")
 	w.must(policy.Refused, reason.Infrastructure, r)
 	r.Signal.Signatures = nil
@@ -310,34 +310,34 @@ func TestAttackOnBlockOfLinks(t *testing.T) {
 		&inventory.ProtectedBlock{Name: "links", Kind: inventory.BlockLinks, Prefixes: pfxs("192.0.2.0/24")},
 		&inventory.Customer{ID: "x", Links: []inventory.Link{{Prefix: pfxs("192.0.2.0/31")[0], State: inventory.LinkInUse}}})
 	for target, want := range map[string]reason.Code{"192.0.2.1/32": reason.TargetProtected, "192.0.2.9/32": reason.Infrastructure} {
-		r := w.signed("a", "ipv4 proto udp sport 123")
+		r := w.signatureSignal("a", "ipv4 proto udp sport 123")
 		r.Signal.Targets = pfxs(target)
 		w.must(policy.Refused, want, r)
 	}
 }
 
-func TestSignatureSparesOnlyPathMTUDiscovery(t *testing.T) {
+func TestICMPSignatureExemptsOnlyPathMTUDiscovery(t *testing.T) {
 	w := signatureWorld(t, func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) {
 		r.Profile = "iosxr-asr9k"
 		r.AcceptUntested = true
 	})
-	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto icmp icmp-type 3"))
-	same(t, "port unreachable", true, w.firstRule("ipv4 proto icmp icmp-type 3 icmp-code 3") != nil)
-	same(t, "fragmentation needed", false, w.firstRule("ipv4 proto icmp icmp-type 3 icmp-code 4") != nil)
-	w.must(policy.Refused, reason.Contradiction, w.signed("b", "ipv4 proto icmp icmp-type 3 icmp-code 4"))
+	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto icmp icmp-type 3"))
+	expectEqual(t, "port unreachable", true, w.firstRule("ipv4 proto icmp icmp-type 3 icmp-code 3") != nil)
+	expectEqual(t, "fragmentation needed", false, w.firstRule("ipv4 proto icmp icmp-type 3 icmp-code 4") != nil)
+	w.must(policy.Refused, reason.Contradiction, w.signatureSignal("b", "ipv4 proto icmp icmp-type 3 icmp-code 4"))
 }
 
 func TestProposedLimitWithoutProtocolIsNotSplit(t *testing.T) {
 	for _, match := range []string{"ipv4 len 100-1500", "ipv6 len 100-1500"} {
 		w := signatureWorld(t, nil, proposalPolicy())
-		w.decide(w.proposed("a", 300e6, match))
+		w.decide(w.proposalSignal("a", 300e6, match))
 		rules := 0
 		for m := range w.s.Active() {
 			rules += len(m.Rules)
 		}
-		same(t, match, 1, rules)
+		expectEqual(t, match, 1, rules)
 	}
 	w := signatureWorld(t, nil, proposalPolicy())
-	w.decide(w.proposed("a", 300e6, "ipv4 proto icmp"))
-	same(t, "a limit on ICMP stays", true, w.firstRule("ipv4 proto icmp icmp-type 8") != nil)
+	w.decide(w.proposalSignal("a", 300e6, "ipv4 proto icmp"))
+	expectEqual(t, "a limit on ICMP stays", true, w.firstRule("ipv4 proto icmp icmp-type 8") != nil)
 }

@@ -17,7 +17,7 @@ func TestWithdrawalCoversItsSignaturesOnly(t *testing.T) {
 	const ntp, memcached = "ipv4 proto udp sport 123 len 468", "ipv4 proto udp sport 11211"
 	w := signatureWorld(t, nil, proposalPolicy())
 	report := func(vector attack.Vector, matches ...string) *decide.SignalRequest {
-		r := w.signed("a", matches...)
+		r := w.signatureSignal("a", matches...)
 		r.Signal.Source = "flows"
 		r.Signal.Vector = vector
 		return r
@@ -27,7 +27,7 @@ func TestWithdrawalCoversItsSignaturesOnly(t *testing.T) {
 	for _, sameTraffic := range []string{ntp, "ipv4 proto udp sport 123", "ipv4 proto udp len 400-500"} {
 		w.must(policy.Observed, reason.StaysWithdrawn, report(attack.VectorNTPAmplification, sameTraffic))
 	}
-	part := w.proposed("a-limit", 1e6, "ipv4 proto udp sport 123")
+	part := w.proposalSignal("a-limit", 1e6, "ipv4 proto udp sport 123")
 	part.Signal.PartOf = "a"
 	part.Signal.Vector = attack.VectorNTPAmplification
 	w.must(policy.Observed, reason.StaysWithdrawn, part)
@@ -48,7 +48,7 @@ func TestWithdrawalCoversItsSignaturesOnly(t *testing.T) {
 // TestCollectorsExemptEachOthersServices checks that if one collector's signature exempts a VPN
 // port, another collector's rule for the same flood exempts it too, in either order and without
 // flapping.
-func TestCollectorsSpareEachOthersServices(t *testing.T) {
+func TestCollectorsExemptEachOthersServices(t *testing.T) {
 	const flood, vpn = "ipv4 proto udp dport 4000 len 500", "ipv4 proto udp dport 51820 len 500"
 	for name, views := range map[string][]string{
 		"one inside the other": {"ipv4 proto udp dport !=51820 len 200-1400", "ipv4 proto udp len 200-1400"},
@@ -61,8 +61,8 @@ func TestCollectorsSpareEachOthersServices(t *testing.T) {
 			w := signatureWorld(t, nil)
 			var settled policy.MitigationID
 			for round := range 4 {
-				w.decide(w.signed("one", views[0]))
-				w.decide(w.signed("two", views[1]))
+				w.decide(w.signatureSignal("one", views[0]))
+				w.decide(w.signatureSignal("two", views[1]))
 				spared := w.firstRule(vpn) == nil
 				// A rule that also matches other packets changes only with its own next report.
 				mayWait := round == 0 && name == "other lengths"
@@ -83,7 +83,7 @@ func TestCollectorsSpareEachOthersServices(t *testing.T) {
 
 // TestSecondDetectorDoesNotWeakenFirstRule checks that when two detectors report different floods
 // on one target, both floods stay filtered, in either order and without flapping.
-func TestSecondReportKeepsTheDefence(t *testing.T) {
+func TestSecondDetectorDoesNotWeakenFirstRule(t *testing.T) {
 	for _, tc := range []struct {
 		name            string
 		reports, floods [2]string
@@ -99,8 +99,8 @@ func TestSecondReportKeepsTheDefence(t *testing.T) {
 		for first := range 2 {
 			w := signatureWorld(t, nil)
 			for round := range 3 {
-				w.decide(w.signed("one", "ipv4 proto udp "+tc.reports[first]))
-				w.decide(w.signed("two", "ipv4 proto udp "+tc.reports[1-first]))
+				w.decide(w.signatureSignal("one", "ipv4 proto udp "+tc.reports[first]))
+				w.decide(w.signatureSignal("two", "ipv4 proto udp "+tc.reports[1-first]))
 				for _, flood := range tc.floods {
 					if w.firstRule("ipv4 proto udp "+flood) == nil {
 						t.Errorf("%s, order %d, round %d: no rule matches %q, want one", tc.name, first, round, flood)
@@ -115,20 +115,20 @@ func TestSecondReportKeepsTheDefence(t *testing.T) {
 	}
 }
 
-func TestSilentDetectorSparesNothing(t *testing.T) {
+func TestStaleReportDoesNotExemptPorts(t *testing.T) {
 	w := signatureWorld(t, nil)
-	w.decide(w.signed("one", "ipv4 proto udp dport !=51820"))
+	w.decide(w.signatureSignal("one", "ipv4 proto udp dport !=51820"))
 	w.now = w.now.Add(policy.AttackWindow)
-	w.decide(w.signed("two", "ipv4 proto udp"))
-	same(t, "the port is discarded", true, w.firstRule("ipv4 proto udp dport 51820") != nil)
+	w.decide(w.signatureSignal("two", "ipv4 proto udp"))
+	expectEqual(t, "the port is discarded", true, w.firstRule("ipv4 proto udp dport 51820") != nil)
 }
 
 // TestCollectorsShareAProposedDiscard checks that nearly identical proposals from two collectors
 // produce one rule.
 func TestCollectorsShareAProposedDiscard(t *testing.T) {
 	w := signatureWorld(t, nil, proposalPolicy())
-	w.decide(w.proposed("one", 0, "src 20.1.0.0/16 proto tcp len 52-903"))
-	w.decide(w.proposed("two", 0, "src 20.1.0.0/16 proto tcp len 52-904"))
+	w.decide(w.proposalSignal("one", 0, "src 20.1.0.0/16 proto tcp len 52-903"))
+	w.decide(w.proposalSignal("two", 0, "src 20.1.0.0/16 proto tcp len 52-904"))
 	w.expectRules("src 20.1.0.0/16 proto tcp len 52-903 => discard")
 }
 
@@ -152,9 +152,9 @@ func TestCollectorsAgreeAcrossVectorsAndTargets(t *testing.T) {
 	} {
 		w := signatureWorld(t, nil)
 		for round := range 3 {
-			wide := w.signed("one", tc.wide)
+			wide := w.signatureSignal("one", tc.wide)
 			wide.Signal.Targets = pfxs(tc.target)
-			narrow := w.signed("two", tc.narrow)
+			narrow := w.signatureSignal("two", tc.narrow)
 			narrow.Signal.Vector = tc.vector
 			w.decide(wide)
 			w.decide(narrow)

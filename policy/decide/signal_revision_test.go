@@ -32,21 +32,21 @@ func TestRevisionReplacesAHarmfulDiscard(t *testing.T) {
 	held := &inventory.Policy{Name: "held", Priority: 2, Require: inventory.RequireCleanSignature, Quiet: time.Minute}
 	held.Action.Kind = attack.Discard
 	w := signatureWorld(t, nil, proposalPolicy(), held)
-	discard := w.must(policy.Mitigated, reason.Mitigated, w.signed("flows", "ipv4 proto tcp len 1500")).Verdict.Mitigation
+	discard := w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("flows", "ipv4 proto tcp len 1500")).Verdict.Mitigation
 
-	limit := w.proposed("flows-limit", 600e6, "ipv4 proto tcp len 1500")
+	limit := w.proposalSignal("flows-limit", 600e6, "ipv4 proto tcp len 1500")
 	limit.Signal.PartOf = "flows"
 	limit.Signal.Revision = why
 	revised := w.must(policy.Mitigated, reason.Mitigated, limit).Verdict.Mitigation
-	end := w.signed("flows")
+	end := w.signatureSignal("flows")
 	end.Signal.Kind = attack.SignalEnd
 	end.Signal.Revision = why + "\n"
-	same(t, "a reason of two lines", policy.Refused, w.decide(end).Verdict.Kind)
+	expectEqual(t, "a reason of two lines", policy.Refused, w.decide(end).Verdict.Kind)
 	end.Signal.Revision = why
 	w.must(policy.Ended, reason.AttackOver, end)
 
 	w.expectRules("proto tcp len 1500 => rate 600Mbps")
-	same(t, "history of the limit", []string{why}, revisions(w.mitigation(revised)))
+	expectEqual(t, "history of the limit", []string{why}, revisions(w.mitigation(revised)))
 	if m := w.mitigation(discard); m.Phase != policy.Over || !strings.Contains(m.EndNote, why) {
 		t.Errorf("discard: phase = %v, EndNote = %q, want Over with %q", m.Phase, m.EndNote, why)
 	}
@@ -77,13 +77,13 @@ func TestSeparableLimitFollowsThePolicyForSignatures(t *testing.T) {
 			tc.stored.Require = inventory.RequireCleanSignature
 			w := signatureWorld(t, nil, &tc.stored, proposalPolicy())
 			for _, proposed := range []float64{600e6, 610e6} {
-				r := w.proposed("a", proposed, "ipv4 proto gre")
+				r := w.proposalSignal("a", proposed, "ipv4 proto gre")
 				r.Signal.Proposal.Separable = true
 				w.decide(r)
 				w.expectRules(tc.want...)
 			}
 			for m := range w.s.Active() {
-				same(t, "escalation steps", 0, len(m.Ladder))
+				expectEqual(t, "escalation steps", 0, len(m.Ladder))
 			}
 		})
 	}
@@ -93,7 +93,7 @@ func TestSeparableLimitIsNotWidenedByMatchOn(t *testing.T) {
 	stored := &inventory.Policy{Name: "stored", Priority: 2, MatchOn: []inventory.Hint{inventory.HintProtocols}}
 	stored.Action.Kind = attack.Discard
 	w := signatureWorld(t, nil, stored)
-	r := w.proposed("a", 600e6, "ipv4 proto udp len 900")
+	r := w.proposalSignal("a", 600e6, "ipv4 proto udp len 900")
 	r.Signal.Vector = attack.VectorUDPFlood
 	r.Signal.Proposal.Separable = true
 	w.decide(r)
@@ -102,7 +102,7 @@ func TestSeparableLimitIsNotWidenedByMatchOn(t *testing.T) {
 
 // carpetLimit returns a proposal of 1 Gbit/s for a /24, of which the given share is for one server.
 func (w *world) carpetLimit(server string, share float64) *decide.SignalRequest {
-	r := w.proposed("a", 1e9, "ipv4 proto udp dport 443")
+	r := w.proposalSignal("a", 1e9, "ipv4 proto udp dport 443")
 	r.Signal.Targets = pfxs("198.51.100.0/24")
 	r.Signal.Proposal.Shares = []attack.LimitShare{{Prefix: pfxs(server)[0], Share: share}, {Prefix: r.Signal.Targets[0], Share: 1 - share}}
 	return r
@@ -146,7 +146,7 @@ func TestLimitFollowsTheTrafficAroundALink(t *testing.T) {
 	w.decide(w.carpetLimit("198.51.100.241/32", 1))
 	w.expectShare(id, "198.51.100.241", 0.91)
 	w.expectShare(id, "198.51.100.1", 0.05) // the idle half keeps a minimum share
-	same(t, "revisions", 1, len(revisions(w.mitigation(id))))
+	expectEqual(t, "revisions", 1, len(revisions(w.mitigation(id))))
 
 	customer.Links = append(slices.Clone(customer.Links), inventory.Link{Prefix: pfxs("198.51.100.0/31")[0], State: inventory.LinkInUse})
 	w.must(policy.Mitigated, reason.Applied, applyOne(&customer))
@@ -154,7 +154,7 @@ func TestLimitFollowsTheTrafficAroundALink(t *testing.T) {
 	w.expectShare(id, "198.51.100.1", 0)
 }
 
-func TestWrongLimitShares(t *testing.T) {
+func TestInvalidLimitSharesAreRefused(t *testing.T) {
 	w := signatureWorld(t, nil, proposalPolicy())
 	host := pfxs("198.51.100.7/32")[0]
 	for name, shares := range map[string][]attack.LimitShare{
@@ -163,31 +163,31 @@ func TestWrongLimitShares(t *testing.T) {
 		"negative":     {{Prefix: host, Share: -1}},
 		"too many":     slices.Repeat([]attack.LimitShare{{Prefix: host}}, attack.MaxLimitShares+1),
 	} {
-		r := w.proposed("a", 1e9, "ipv4 proto udp")
+		r := w.proposalSignal("a", 1e9, "ipv4 proto udp")
 		r.Signal.Proposal.Shares = shares
-		same(t, name, policy.Refused, w.decide(r).Verdict.Kind)
+		expectEqual(t, name, policy.Refused, w.decide(r).Verdict.Kind)
 	}
 }
 
 func TestRuleOnAFullRouterCanBeRevised(t *testing.T) {
 	w := signatureWorld(t, func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) { r.MaxPrefix = 20 }, proposalPolicy())
 	limit := func(attackID, port int) policy.VerdictKind {
-		return w.decide(w.proposed(fmt.Sprint(attackID), 600e6, fmt.Sprint("ipv4 proto udp dport ", port))).Verdict.Kind
+		return w.decide(w.proposalSignal(fmt.Sprint(attackID), 600e6, fmt.Sprint("ipv4 proto udp dport ", port))).Verdict.Kind
 	}
 	for i := range 20 {
 		limit(i, 1000+i)
 	}
 	full := w.s.RulesActive()
-	same(t, "a further attack", policy.Refused, limit(20, 2000))
-	same(t, "another rule for the first attack", policy.Mitigated, limit(0, 3000))
-	same(t, "rules", full, w.s.RulesActive())
-	same(t, "two rules for one", policy.Refused, w.decide(w.proposed("0", 600e6, "ipv4 proto tcp", "ipv4 proto gre")).Verdict.Kind)
+	expectEqual(t, "a further attack", policy.Refused, limit(20, 2000))
+	expectEqual(t, "another rule for the first attack", policy.Mitigated, limit(0, 3000))
+	expectEqual(t, "rules", full, w.s.RulesActive())
+	expectEqual(t, "two rules for one", policy.Refused, w.decide(w.proposalSignal("0", 600e6, "ipv4 proto tcp", "ipv4 proto gre")).Verdict.Kind)
 }
 
-func TestSmallRevisionIsNotTakenForNoise(t *testing.T) {
+func TestSmallRevisionIsNotIgnoredAsNoise(t *testing.T) {
 	w := signatureWorld(t, nil)
-	w.decide(w.signed("a", "ipv4 proto tcp len 1000-1500"))
-	narrower := w.signed("a", "ipv4 proto tcp len 1000-1499")
+	w.decide(w.signatureSignal("a", "ipv4 proto tcp len 1000-1500"))
+	narrower := w.signatureSignal("a", "ipv4 proto tcp len 1000-1499")
 	w.decide(narrower)
 	w.expectRules("proto tcp len 1000-1500 => discard")
 	narrower.Signal.Revision = "connections need full segments"
@@ -198,15 +198,15 @@ func TestSmallRevisionIsNotTakenForNoise(t *testing.T) {
 func TestSecondCollectorDoesNotUndoARevision(t *testing.T) {
 	const harmful, corrected = "ipv4 proto tcp len 1000-1500", "ipv4 proto tcp len 1000-1499"
 	w := signatureWorld(t, nil)
-	w.decide(w.signed("a", harmful))
-	w.decide(w.signed("b", harmful))
+	w.decide(w.signatureSignal("a", harmful))
+	w.decide(w.signatureSignal("b", harmful))
 	var last policy.MitigationID
 	for _, collector := range []string{"a", "b"} {
-		revision := w.signed(collector, corrected)
+		revision := w.signatureSignal(collector, corrected)
 		revision.Signal.Revision = "found by " + collector
 		w.decide(revision)
-		last = w.decide(w.signed(collector, corrected)).Verdict.Mitigation
+		last = w.decide(w.signatureSignal(collector, corrected)).Verdict.Mitigation
 	}
 	w.expectRules("proto tcp len 1000-1499 => discard")
-	same(t, "reasons", []string{"found by a", "found by b"}, revisions(w.mitigation(last)))
+	expectEqual(t, "reasons", []string{"found by a", "found by b"}, revisions(w.mitigation(last)))
 }

@@ -37,7 +37,7 @@ func signatureWorld(t *testing.T, change func(*inventory.Customer, *inventory.Ro
 
 // signatureSignal returns the signal of an 8 Gbps UDP flood with the matches as clean, measured
 // signatures. id names both the attack and the detector.
-func (w *world) signed(id string, matches ...string) *decide.SignalRequest {
+func (w *world) signatureSignal(id string, matches ...string) *decide.SignalRequest {
 	w.t.Helper()
 	r := signal(id, 0, attack.VectorUDPFlood, pfxs("198.51.100.7/32"))
 	r.Signal.Source, r.Signal.BitsPerSecond = id, 8e9
@@ -63,32 +63,32 @@ func (w *world) expectRules(want ...string) {
 			got = append(got, strings.SplitN(r.String(), " ", 3)[2])
 		}
 	}
-	same(w.t, "rules", want, got)
+	expectEqual(w.t, "rules", want, got)
 }
 
 // TestSignatureUpdates checks that sampling noise in a signature changes nothing, that a new
 // signature replaces the rule, and that the rule ends once no detector reports a separable attack.
 func TestSignatureUpdates(t *testing.T) {
 	w := signatureWorld(t, nil)
-	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto udp len 600-900"))
-	if d := w.must(policy.Merged, reason.Repetition, w.signed("a", "ipv4 proto udp len 602-903")); len(d.Changes) > 0 {
+	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp len 600-900"))
+	if d := w.must(policy.Merged, reason.Repetition, w.signatureSignal("a", "ipv4 proto udp len 602-903")); len(d.Changes) > 0 {
 		t.Errorf("a signature that differs only by sampling noise made %d changes, want 0", len(d.Changes))
 	}
-	w.must(policy.Merged, reason.Merged, w.signed("b", "ipv4 proto udp len 603-901"))
+	w.must(policy.Merged, reason.Merged, w.signatureSignal("b", "ipv4 proto udp len 603-901"))
 	w.expectRules("proto udp len 600-900 => discard")
 
 	w.now = w.now.Add(10 * time.Second)
-	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto gre"))
-	w.must(policy.Merged, reason.Merged, w.signed("b", "ipv4 proto gre"))
+	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto gre"))
+	w.must(policy.Merged, reason.Merged, w.signatureSignal("b", "ipv4 proto gre"))
 	w.expectRules("proto gre => discard")
 
-	a, b := w.signed("a"), w.signed("b")
+	a, b := w.signatureSignal("a"), w.signatureSignal("b")
 	a.Signal.Inseparable, b.Signal.Surge = true, true
 	expectText(t, w.must(policy.Observed, reason.NoSafeRule, a).Verdict.Reason, "--target 198.51.100.7/32 --rate 600Mbps", "--rtbh")
 	w.expectRules("proto gre => discard")
 	w.must(policy.Observed, reason.LegitimateSurge, b)
 	w.expectRules()
-	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto gre"))
+	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto gre"))
 }
 
 // TestSignatureIsNeverWidenedSilently checks that a measured signature that a router cannot express
@@ -103,58 +103,58 @@ func TestSignatureIsNeverWidenedSilently(t *testing.T) {
 	if got := w.s.UnsupportedComponents(flowspec.IPv6); !slices.Contains(got, flowspec.PacketLength) || slices.Contains(got, flowspec.SourcePort) {
 		t.Errorf("UnsupportedComponents(IPv6) = %v, want PacketLength but not SourcePort", got)
 	}
-	expectText(t, w.decide(w.signed("a", long, port)).Verdict.Reason, "NOT mitigated", "len 900", "edge-1")
+	expectText(t, w.decide(w.signatureSignal("a", long, port)).Verdict.Reason, "NOT mitigated", "len 900", "edge-1")
 	w.expectRules("proto udp sport 7000 => discard")
-	w.must(policy.Refused, reason.RouterProfile, w.signed("a", long))
+	w.must(policy.Refused, reason.RouterProfile, w.signatureSignal("a", long))
 	w.expectRules("proto udp sport 7000 => discard")
-	unmeasured := w.signed("a", long)
+	unmeasured := w.signatureSignal("a", long)
 	unmeasured.Signal.Signatures[0].Measured = false
 	expectText(t, w.decide(unmeasured).Verdict.Reason, "fallback to a wider match", "edge-1")
 	w.expectRules("proto udp => rate 600Mbps")
 
 	w = signatureWorld(t, func(c *inventory.Customer, r *inventory.Router, p *inventory.Policy) { xr(c, r, p); c.Capacity = 0 })
-	w.must(policy.Refused, reason.RouterProfile, w.signed("a", long))
+	w.must(policy.Refused, reason.RouterProfile, w.signatureSignal("a", long))
 }
 
 func TestSignatureRespectsOptOut(t *testing.T) {
 	w := signatureWorld(t, func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
 		c.ManualVectors = []attack.Vector{attack.VectorSYNFlood, attack.VectorDNSAmplification}
 	})
-	expectText(t, w.decide(w.signed("a", "ipv4 proto tcp len 40", "ipv4 proto udp sport 53", "ipv4 proto udp len 900")).Verdict.Reason, "manual_vectors")
+	expectText(t, w.decide(w.signatureSignal("a", "ipv4 proto tcp len 40", "ipv4 proto udp sport 53", "ipv4 proto udp len 900")).Verdict.Reason, "manual_vectors")
 	w.expectRules("proto udp len 900 => discard")
 }
 
-func TestSignatureBelowDiscardConfidence(t *testing.T) {
+func TestLowConfidenceSignatureIsRateLimited(t *testing.T) {
 	guards := *policy.NewState().Safeguards()
 	guards.MinConfidence.Discard = 0.9
 	w := signatureWorld(t, nil, &guards)
-	w.decide(w.signed("a", "ipv4 proto udp len 900"))
+	w.decide(w.signatureSignal("a", "ipv4 proto udp len 900"))
 	w.expectRules("proto udp len 900 => rate 20Mbps")
 }
 
-func TestRoutersShareTheCapacity(t *testing.T) {
+func TestScaledLimitIsSplitAmongRouters(t *testing.T) {
 	w := signatureWorld(t, nil, router("edge-2", "edge", "127.0.0.12", 3000, flowspec.IPv4))
-	w.decide(w.signed("a"))
+	w.decide(w.signatureSignal("a"))
 	w.expectRules("proto udp => rate 300Mbps")
 }
 
-func TestVictimsShareTheCapacity(t *testing.T) {
+func TestScaledLimitIsSplitAmongVictims(t *testing.T) {
 	w := signatureWorld(t, nil)
-	second := w.signed("b")
+	second := w.signatureSignal("b")
 	second.Signal.Targets = pfxs("198.51.100.8/32")
 	for range 3 {
-		w.decide(w.signed("a"))
+		w.decide(w.signatureSignal("a"))
 		w.decide(second)
 	}
 	w.expectRules("proto udp => rate 300Mbps", "proto udp => rate 300Mbps")
-	same(t, "next id", policy.MitigationID(4), w.s.NextID())
+	expectEqual(t, "next id", policy.MitigationID(4), w.s.NextID())
 }
 
 func TestInseparableAttackReachesScrubber(t *testing.T) {
 	w := signatureWorld(t, func(_ *inventory.Customer, _ *inventory.Router, p *inventory.Policy) {
 		p.Action = attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666)}
 	})
-	r := w.signed("a")
+	r := w.signatureSignal("a")
 	r.Signal.Inseparable = true
 	w.must(policy.Mitigated, reason.Mitigated, r)
 }
@@ -163,7 +163,7 @@ func TestInseparableAttackReachesScrubber(t *testing.T) {
 // narrows the match of an ordinary policy.
 func TestSignaturesBeforeFinalize(t *testing.T) {
 	w := newWorld(t)
-	w.decide(w.signed("a", "ipv4 proto udp len 900"))
+	w.decide(w.signatureSignal("a", "ipv4 proto udp len 900"))
 	w.expectRules("proto udp len 900 => rate 8Mbps")
 }
 
@@ -177,12 +177,12 @@ func TestMalformedAnalysis(t *testing.T) {
 		"signatures[0].legitimate_share": func(s *attack.Signal) { s.Signatures[0].LegitimateShare = math.NaN() },
 		"signatures[0].match":            func(s *attack.Signal) { s.Targets = pfxs("2001:db8::7/128") },
 	} {
-		r := w.signed("a", "ipv4 proto udp")
+		r := w.signatureSignal("a", "ipv4 proto udp")
 		change(&r.Signal)
-		same(t, "field", field, w.must(policy.Refused, reason.Malformed, r).Violations[0].Field)
+		expectEqual(t, "field", field, w.must(policy.Refused, reason.Malformed, r).Violations[0].Field)
 	}
 	for _, text := range []string{"dst 198.51.100.0/24 proto udp", "src 0.0.0.0/0", "ipv4 len 0-65535"} {
-		w.must(policy.Refused, reason.Malformed, w.signed("a", text))
+		w.must(policy.Refused, reason.Malformed, w.signatureSignal("a", text))
 	}
 }
 
@@ -194,7 +194,7 @@ func TestICMPForIPv6Target(t *testing.T) {
 
 // TestWarningsAboutMisleadingMatchValues checks the warnings about values from flow records that
 // mean something else in a rule, such as port 0 for fragments or ports for ICMP.
-func TestAnswerNamesWhatIsNotMatched(t *testing.T) {
+func TestWarningsAboutMisleadingMatchValues(t *testing.T) {
 	for text, want := range map[string]string{"ipv4 proto icmpv6": "write proto icmp", "ipv4 proto udp sport 0|53": "frag is-fragment", "ipv4 proto udp sport 0-1023": ""} {
 		r := discard("198.51.100.7/32")
 		r.Match = match(t, text)
@@ -206,7 +206,7 @@ func TestAnswerNamesWhatIsNotMatched(t *testing.T) {
 	mixed := signal("a", 1, attack.VectorUnknown, pfxs("198.51.100.7/32"), func(s *attack.Signal) {
 		s.Protocols, s.DestinationPorts = []uint8{1, 17}, []flowspec.Range{flowspec.One(2048)}
 	})
-	expectText(t, anything(t).must(policy.Mitigated, reason.Mitigated, mixed).Verdict.Reason, "only 17 (udp) is matched")
+	expectText(t, catchAllWorld(t).must(policy.Mitigated, reason.Mitigated, mixed).Verdict.Reason, "only 17 (udp) is matched")
 }
 
 // TestScaledLimitFollowsTheBottleneck checks that a rate limit is derived from the smaller of the
@@ -229,7 +229,7 @@ func TestScaledLimitFollowsTheBottleneck(t *testing.T) {
 					c.Circuit = inventory.Circuit{Name: "ring", Capacity: tc.circuit}
 				}
 			})
-			w.must(policy.Mitigated, reason.Mitigated, w.signed("a"))
+			w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a"))
 			w.expectRules("proto udp => rate 5.6Gbps")
 		})
 	}

@@ -35,11 +35,11 @@ func causes(m *policy.Mitigation) []string {
 func TestMitigationRecord(t *testing.T) {
 	w := newWorld(t)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.0/27", "203.0.113.0/28"))).Mitigations[0]
-	if diff := cmp.Diff(pfxs("203.0.113.0/27"), m.Targets, prefixes()); diff != "" {
+	if diff := cmp.Diff(pfxs("203.0.113.0/27"), m.Targets, comparePrefixes()); diff != "" {
 		t.Errorf("targets (-want +got):\n%s", diff)
 	}
 	want := policy.Cut{Pieces: pfxs("203.0.113.16/28"), Exempt: []space.Exemption{{Prefix: pfx("203.0.113.0/28"), Kind: space.ExemptBlock, Name: "lb-7"}}}
-	if diff := cmp.Diff(want, m.Cut, prefixes()); diff != "" {
+	if diff := cmp.Diff(want, m.Cut, comparePrefixes()); diff != "" {
 		t.Errorf("cut (-want +got):\n%s", diff)
 	}
 	if m.ID != 1 || m.Customer != "uni-a" || m.Origin != policy.FromPolicy || m.Policy != "amplification" || m.Vector != dns || m.Phase != policy.Active {
@@ -57,7 +57,9 @@ func TestMitigationRecord(t *testing.T) {
 	}
 }
 
-func prefixes() cmp.Option { return cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }) }
+func comparePrefixes() cmp.Option {
+	return cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })
+}
 
 func mapSlice(rules []flowspec.Rule) []string {
 	var out []string
@@ -69,7 +71,7 @@ func mapSlice(rules []flowspec.Rule) []string {
 
 // TestMitigationEndsWithItsLastCause checks that a mitigation stays active until all its attacks
 // have ended, in any order, even if it has more causes than it lists.
-func TestCausesKeepAlive(t *testing.T) {
+func TestMitigationEndsWithItsLastCause(t *testing.T) {
 	for _, n := range []int{1, 2, policy.MaxCauses, policy.MaxCauses + 1, 3 * policy.MaxCauses} {
 		t.Run(fmt.Sprint(n, " causes"), func(t *testing.T) {
 			for name, order := range map[string]func(i int) int{
@@ -105,7 +107,7 @@ func TestCausesKeepAlive(t *testing.T) {
 // TestDuplicateAttackIDsAreBounded checks that a detector that uses a new attack ID for each report
 // still gets the verdict Merged, but that only 256 such attacks are stored. Every stored attack
 // adds work to each further report.
-func TestOneIDForEachReport(t *testing.T) {
+func TestDuplicateAttackIDsAreBounded(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a0", 1, dns, pfxs("198.51.100.7/32")))
 	const most = 256
@@ -115,13 +117,13 @@ func TestOneIDForEachReport(t *testing.T) {
 			t.Fatalf("attack %d: %d changes with reason %q, want changes before attack %d, and only the \"under one id\" hint from then on", i+1, len(d.Changes), d.Verdict.Reason.Text, most)
 		}
 	}
-	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32"), second))
+	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32"), fromSecondDetector))
 	if m := w.mitigation(1); len(m.Causes)+m.MoreCauses != most+1 {
 		t.Errorf("got %d causes, want %d", len(m.Causes)+m.MoreCauses, most+1)
 	}
 	w.must(policy.Observed, reason.UnknownAttack, end(fmt.Sprint("a", 2*most), 2))
 	last := end("b", 2)
-	second(&last.Signal)
+	fromSecondDetector(&last.Signal)
 	w.must(policy.Ended, reason.AttackOver, last)
 	for i := range most {
 		w.must(policy.Ended, reason.AttackOver, end(fmt.Sprint("a", i), 2))
@@ -133,7 +135,7 @@ func TestOneIDForEachReport(t *testing.T) {
 
 // TestSignalMergesIntoCoveringMitigation checks that a signal merges into an active mitigation, and
 // renews it, only if that has the same match and covers all its targets.
-func TestMerge(t *testing.T) {
+func TestSignalMergesIntoCoveringMitigation(t *testing.T) {
 	wide := signal("a", 1, dns, pfxs("198.51.100.0/24"))
 	rows := []struct {
 		name string
@@ -178,7 +180,7 @@ func TestMerge(t *testing.T) {
 
 // TestSignalDoesNotMergeAfterPolicyChange checks that a signal starts its own mitigation if the
 // policy's router groups have changed since the covering mitigation started.
-func TestMergeNotIntoOtherPolicy(t *testing.T) {
+func TestSignalDoesNotMergeAfterPolicyChange(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.0/24")))
 	w.decide(&decide.ApplyRequest{Documents: []inventory.Document{&inventory.Policy{
@@ -190,22 +192,22 @@ func TestMergeNotIntoOtherPolicy(t *testing.T) {
 
 // TestSignalOnRoundedPrefixDoesNotMerge checks that a target that an active mitigation dropped to
 // stay within the limit on destinations gets its own mitigation.
-func TestMergeNotIntoWhatIsUnprotected(t *testing.T) {
-	docs := without(nil, scattered("198.51.100.", 6, 12))
+func TestSignalOnRoundedPrefixDoesNotMerge(t *testing.T) {
+	docs := baseDocsWithout(nil, scatteredBlock("198.51.100.", 6, 12))
 	w := newWorld(t, docs...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/24"))).Mitigations[0]
 	if !m.Cut.Rounded || len(m.Cut.Unprotected) == 0 {
 		t.Fatalf("Cut = %+v, want Rounded with unprotected prefixes", m.Cut)
 	}
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, m.Cut.Unprotected[:1]))
-	if diff := cmp.Diff(m.Cut.Unprotected[:1], d.Mitigations[0].Cut.Pieces, prefixes()); diff != "" {
+	if diff := cmp.Diff(m.Cut.Unprotected[:1], d.Mitigations[0].Cut.Pieces, comparePrefixes()); diff != "" {
 		t.Errorf("pieces (-want +got):\n%s", diff)
 	}
 }
 
 // TestUpdateOfRunningAttack checks the verdict, and the phases and causes of the mitigations, after
 // a running attack reports another rate, target or vector.
-func TestUpdate(t *testing.T) {
+func TestUpdateOfRunningAttack(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	rows := []struct {
 		name    string
@@ -306,8 +308,8 @@ func TestUpdate(t *testing.T) {
 
 // TestMovingAttackFitsIntoFullQuota checks that an update may replace a mitigation while the
 // customer's quota is full, although a new attack is refused.
-func TestQuotaOfAMove(t *testing.T) {
-	w := newWorld(t, alone(func(c *inventory.Customer) { c.MaxMitigations = 2 })...)
+func TestMovingAttackFitsIntoFullQuota(t *testing.T) {
+	w := newWorld(t, singleDetectorDocs(func(c *inventory.Customer) { c.MaxMitigations = 2 })...)
 	w.decide(signal("a", 1, dns, pfxs("192.0.2.1/32")))
 	w.decide(signal("b", 1, dns, pfxs("192.0.2.2/32")))
 	w.must(policy.Refused, reason.CustomerQuota, signal("c", 1, dns, pfxs("192.0.2.3/32")))
@@ -315,7 +317,7 @@ func TestQuotaOfAMove(t *testing.T) {
 	w.must(policy.Refused, reason.CustomerQuota, signal("c", 1, dns, pfxs("192.0.2.4/32")))
 }
 
-func TestAfterExpiry(t *testing.T) {
+func TestAttackIsMitigatedAgainAfterExpiry(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	w.now = w.now.Add(time.Hour)
@@ -348,7 +350,7 @@ func TestPolicyChoice(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
-			w := newWorld(t, without([]string{"amplification", "floods"}, row.docs...)...)
+			w := newWorld(t, baseDocsWithout([]string{"amplification", "floods"}, row.docs...)...)
 			d := w.decide(signal("x", 1, dns, pfxs("198.51.100.7/32")))
 			got := ""
 			if len(d.Mitigations) > 0 {
@@ -394,7 +396,7 @@ func TestPolicyLifetime(t *testing.T) {
 
 // TestRuleRatesSumToMitigationRate checks that the rates of a mitigation's rules together never
 // exceed its rate, and fall short by at most one millionth.
-func TestShare(t *testing.T) {
+func TestRuleRatesSumToMitigationRate(t *testing.T) {
 	w := newWorld(t)
 	for i, rate := range []flowspec.BytesPerSecond{7, 100, 1e6 + 1, 1.25e9 / 3, 3.3e38} {
 		req := limit(rate, "203.0.112.0/22")
@@ -412,7 +414,7 @@ func TestShare(t *testing.T) {
 
 // TestDiscardNotesNameShadowingRateLimit checks that a new discard gets a note about a more
 // specific rate limit that matches first.
-func TestDiscardNotes(t *testing.T) {
+func TestDiscardNotesNameShadowingRateLimit(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Started, limit(1e6, "198.51.100.7/32"))
 	m := w.must(policy.Mitigated, reason.Started, discard("198.51.100.0/25")).Mitigations[0]
@@ -423,7 +425,7 @@ func TestDiscardNotes(t *testing.T) {
 
 // TestSignalDigest checks that the content of a signal changes its digest, but its sequence number,
 // its detection time, and the order and repetition of list items do not.
-func TestDigest(t *testing.T) {
+func TestSignalDigest(t *testing.T) {
 	base := signal("a", 1, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")).Signal
 	base.Protocols, base.SourcePorts = []uint8{17, 6}, []flowspec.Range{{Lo: 1, Hi: 2}, {Lo: 5, Hi: 6}}
 	same := map[string]func(*attack.Signal){
@@ -470,7 +472,7 @@ func TestDigest(t *testing.T) {
 		}
 		seen[d] = name
 	}
-	if diff := cmp.Diff(pfxs("198.51.100.7/32", "198.51.100.9/32"), base.Targets, prefixes()); diff != "" {
+	if diff := cmp.Diff(pfxs("198.51.100.7/32", "198.51.100.9/32"), base.Targets, comparePrefixes()); diff != "" {
 		t.Errorf("targets of the signal after SignalDigest (-want +got):\n%s", diff)
 	}
 }

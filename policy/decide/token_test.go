@@ -16,7 +16,7 @@ import (
 
 // tokenRequest returns a request to create a 24-hour operator token, modified by the change
 // functions.
-func bearer(name string, change ...func(*decide.CreateTokenRequest)) *decide.CreateTokenRequest {
+func tokenRequest(name string, change ...func(*decide.CreateTokenRequest)) *decide.CreateTokenRequest {
 	r := &decide.CreateTokenRequest{Lifetime: 24 * time.Hour, Token: policy.Token{Name: name, Role: "operator", Hash: [32]byte{1}}}
 	copy(r.Token.Hash[1:], name)
 	for _, f := range change {
@@ -57,7 +57,7 @@ func TestCreateToken(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			w := finalizedWorld(t)
 			w.by = "admin/root"
-			d := w.decide(bearer("ci", row.change))
+			d := w.decide(tokenRequest("ci", row.change))
 			if row.field != "" {
 				if len(d.Violations) != 1 || d.Violations[0].Field != row.field || w.s.TokenCount() != 0 {
 					t.Errorf("violations = %+v, TokenCount() = %d, want one violation of %s and 0", d.Violations, w.s.TokenCount(), row.field)
@@ -74,14 +74,14 @@ func TestCreateToken(t *testing.T) {
 
 // TestTokenLifecycle checks that token names and hashes are unique, that a token ends by expiry or
 // revocation, and that it is deleted TokenMemory later.
-func TestTokenLife(t *testing.T) {
+func TestTokenLifecycle(t *testing.T) {
 	w := finalizedWorld(t)
 	w.by = "admin/root"
-	w.must(policy.Mitigated, reason.TokenMade, bearer("a"))
-	w.must(policy.Refused, reason.TokenExists, bearer("a", func(r *decide.CreateTokenRequest) { r.Token.Hash = [32]byte{2} }))
-	w.must(policy.Refused, reason.TokenExists, bearer("a"))
-	w.must(policy.Refused, reason.TokenExists, bearer("b", func(r *decide.CreateTokenRequest) { copy(r.Token.Hash[:], bearer("a").Token.Hash[:]) }))
-	w.must(policy.Mitigated, reason.TokenMade, bearer("c"))
+	w.must(policy.Mitigated, reason.TokenMade, tokenRequest("a"))
+	w.must(policy.Refused, reason.TokenExists, tokenRequest("a", func(r *decide.CreateTokenRequest) { r.Token.Hash = [32]byte{2} }))
+	w.must(policy.Refused, reason.TokenExists, tokenRequest("a"))
+	w.must(policy.Refused, reason.TokenExists, tokenRequest("b", func(r *decide.CreateTokenRequest) { copy(r.Token.Hash[:], tokenRequest("a").Token.Hash[:]) }))
+	w.must(policy.Mitigated, reason.TokenMade, tokenRequest("c"))
 	w.must(policy.Refused, reason.UnknownToken, &decide.RevokeTokenRequest{Name: "b"})
 	made := w.now
 	a, _ := w.s.Token("a")
@@ -100,7 +100,7 @@ func TestTokenLife(t *testing.T) {
 	if diff := cmp.Diff(w.s.Digest(), restored(t, w.s).Digest()); diff != "" {
 		t.Errorf("digest after the restore (-want +got):\n%s", diff)
 	}
-	w.must(policy.Refused, reason.TokenExists, bearer("c"))
+	w.must(policy.Refused, reason.TokenExists, tokenRequest("c"))
 	w.now = made.Add(policy.TokenMemory)
 	w.must(policy.Observed, reason.Lease, &decide.LeaseRequest{})
 	if _, there := w.s.Token("c"); there || w.s.TokenCount() != 1 {
@@ -116,9 +116,9 @@ func TestTokenLife(t *testing.T) {
 func TestTokenLimit(t *testing.T) {
 	w := finalizedWorld(t)
 	for i := range policy.MaxTokens {
-		w.must(policy.Mitigated, reason.TokenMade, bearer(fmt.Sprint("t", i)))
+		w.must(policy.Mitigated, reason.TokenMade, tokenRequest(fmt.Sprint("t", i)))
 	}
-	w.must(policy.Refused, reason.TokenLimit, bearer("more"))
+	w.must(policy.Refused, reason.TokenLimit, tokenRequest("more"))
 }
 
 // TestTokenIsNoSecondPerson checks that a request made with a token cannot be approved by the
@@ -143,10 +143,10 @@ func TestTokenIsNoSecondPerson(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			sg := inventory.DefaultSafeguards()
 			sg.ApprovalAddresses = 1
-			w := newWorld(t, append(stock(), sg)...)
+			w := newWorld(t, append(baseDocs(), sg)...)
 			w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 			w.by = "admin/root"
-			w.must(policy.Mitigated, reason.TokenMade, bearer("ci", func(r *decide.CreateTokenRequest) { r.Token.Person = "carol" }))
+			w.must(policy.Mitigated, reason.TokenMade, tokenRequest("ci", func(r *decide.CreateTokenRequest) { r.Token.Person = "carol" }))
 			k, _ := w.s.Token("ci")
 			w.by = k.Principal()
 			w.must(policy.AwaitsApproval, reason.AwaitsApproval, discard("192.0.2.3/32"))

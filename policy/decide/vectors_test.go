@@ -16,14 +16,14 @@ import (
 )
 
 // catchAllWorld returns a world whose only policy discards every vector.
-func anything(t testing.TB) *world {
+func catchAllWorld(t testing.TB) *world {
 	t.Helper()
-	return newWorld(t, without([]string{"amplification", "floods"}, &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}})...)
+	return newWorld(t, baseDocsWithout([]string{"amplification", "floods"}, &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}})...)
 }
 
 // TestRulesOfEachVector checks the matches of every vector in IPv4 and IPv6, and that each vector
 // has a description.
-func TestVectors(t *testing.T) {
+func TestRulesOfEachVector(t *testing.T) {
 	amplification := func(port string) []string {
 		return []string{"proto udp sport " + port, "proto udp frag any:is-fragment"}
 	}
@@ -70,7 +70,7 @@ func TestVectors(t *testing.T) {
 	for _, info := range attack.Vectors() {
 		for i, target := range []string{"198.51.100.7/32", "2001:db8:100::7/128"} {
 			t.Run(fmt.Sprint(info.Name, " ", target), func(t *testing.T) {
-				w := anything(t)
+				w := catchAllWorld(t)
 				m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, info.Name, pfxs(target), func(s *attack.Signal) {
 					if info.NeedsProtocol {
 						s.Protocols = []uint8{50}
@@ -166,7 +166,7 @@ func TestVectorPackets(t *testing.T) {
 	for _, row := range rows {
 		for _, ends := range [][2]string{{"192.0.2.9/32", "198.51.100.7/32"}, {"2001:db8:ffff::9/128", "2001:db8:100::7/128"}} {
 			t.Run(fmt.Sprint(row.vector, " ", ends[1]), func(t *testing.T) {
-				w := anything(t)
+				w := catchAllWorld(t)
 				m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, row.vector, pfxs(ends[1]))).Mitigations[0]
 				wire := overTheWire(t, m.Rules)
 				acts := func(p flowspec.Packet) bool {
@@ -208,7 +208,7 @@ func TestVectorNotes(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(fmt.Sprint(row.vector, " ", row.want), func(t *testing.T) {
-			w := anything(t)
+			w := catchAllWorld(t)
 			change := row.change
 			if change == nil {
 				change = func(*attack.Signal) {}
@@ -248,7 +248,7 @@ func TestVectorFix(t *testing.T) {
 // TestICMPRulesExemptPMTUAndNeighbourDiscovery checks that a signal's ICMP rules never match the
 // types needed for path MTU discovery and neighbour discovery, even if the signal names other
 // protocols too.
-func TestSpared(t *testing.T) {
+func TestICMPRulesExemptPMTUAndNeighbourDiscovery(t *testing.T) {
 	rows := []struct {
 		target, src string
 		proto       uint8
@@ -261,7 +261,7 @@ func TestSpared(t *testing.T) {
 	for _, row := range rows {
 		for _, v := range []attack.Vector{attack.VectorICMPFlood, attack.VectorUnknown, attack.VectorCarpetBombing} {
 			t.Run(fmt.Sprint(v, row.target), func(t *testing.T) {
-				w := anything(t)
+				w := catchAllWorld(t)
 				m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, v, pfxs(row.target), func(s *attack.Signal) {
 					if v != attack.VectorICMPFlood {
 						s.Protocols = []uint8{17, row.proto, 6}
@@ -291,7 +291,7 @@ func TestSpared(t *testing.T) {
 
 // TestSignalHintsNarrowMatch checks how the protocols, ports, lengths and sources in a signal
 // narrow the matches of its vector.
-func TestHints(t *testing.T) {
+func TestSignalHintsNarrowMatch(t *testing.T) {
 	one := flowspec.One
 	rows := []struct {
 		name   string
@@ -348,7 +348,7 @@ func TestHints(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
-			w := anything(t)
+			w := catchAllWorld(t)
 			m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, row.vector, pfxs("198.51.100.7/32"), row.change)).Mitigations[0]
 			var want, got []string
 			for _, text := range row.want {
