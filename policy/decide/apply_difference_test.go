@@ -32,7 +32,7 @@ func TestCompareDocuments(t *testing.T) {
 			[]string{"Safeguards/default max_lifetime: 1h -> 1h30m", "Safeguards/default approval_addresses: 512 -> (none)"},
 		},
 		{
-			"lists say what comes and goes",
+			"lists show removed and added items",
 			&inventory.Customer{ID: "a", Official: []netip.Prefix{prefix("203.0.113.0/25"), prefix("198.51.100.0/24")}},
 			&inventory.Customer{ID: "a", Official: []netip.Prefix{prefix("198.51.100.0/24"), prefix("2001:db8::/32")}},
 			[]string{"Customer/a official: 203.0.113.0/25 -> 2001:db8::/32"},
@@ -42,7 +42,7 @@ func TestCompareDocuments(t *testing.T) {
 			[]string{"Customer/b id: (none) -> b", "Customer/b links: (none) -> prefix 192.0.2.0/31 pe pe1", "Customer/b mitigation: (none) -> none"},
 		},
 		{
-			"a document that goes", &inventory.ProtectedBlock{Name: "core", Prefixes: []netip.Prefix{prefix("192.0.2.0/24")}}, nil,
+			"a removed document", &inventory.ProtectedBlock{Name: "core", Prefixes: []netip.Prefix{prefix("192.0.2.0/24")}}, nil,
 			[]string{"ProtectedBlock/core name: core -> (none)", "ProtectedBlock/core prefixes: 192.0.2.0/24 -> (none)"},
 		},
 		{
@@ -56,7 +56,7 @@ func TestCompareDocuments(t *testing.T) {
 			[]string{"Upstream/a capacity: 10Gbps -> 100Gbps", "Upstream/a classes: (none) -> name ntp protocol 17 source_ports 123,8000-8100 communities 64510:123", "Upstream/a rpki: (none) -> origin"},
 		},
 		{
-			"what a router carries", &inventory.Router{Name: "r", Carries: wanted.RTBH}, &inventory.Router{Name: "r", Carries: wanted.Upstream},
+			"the route kind of a router", &inventory.Router{Name: "r", Carries: wanted.RTBH}, &inventory.Router{Name: "r", Carries: wanted.Upstream},
 			[]string{"Router/r carries: rtbh -> upstream"},
 		},
 	} {

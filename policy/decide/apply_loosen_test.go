@@ -42,18 +42,18 @@ func TestLoosening(t *testing.T) {
 		{"more withdrawals", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 6 }), "approval_withdrawals becomes 6, it was 5"},
 		{"withdrawals switched off", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 0 }), "approval_withdrawals is switched off"},
 		{"removals back to the default", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 0 }), "approval_removals becomes 100, it was 50"},
-		{"a longer way past approvals", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.BreakGlassLifetime = time.Hour }), "break_glass_lifetime becomes 1h, it was 10m"},
-		{"another bound", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.MaxMitigations++ }), ""},
-		{"never on", safeguardsWith(func(*inventory.Safeguards) {}), safeguardsWith(func(sg *inventory.Safeguards) { sg.BreakGlassLifetime = time.Hour }), ""},
+		{"a longer break-glass lifetime", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.BreakGlassLifetime = time.Hour }), "break_glass_lifetime becomes 1h, it was 10m"},
+		{"an unrelated limit", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.MaxMitigations++ }), ""},
+		{"approvals were never enabled", safeguardsWith(func(*inventory.Safeguards) {}), safeguardsWith(func(sg *inventory.Safeguards) { sg.BreakGlassLifetime = time.Hour }), ""},
 		{"switched on", safeguardsWith(func(*inventory.Safeguards) {}), guarded(func(*inventory.Safeguards) {}), ""},
-		{"a start", approvalPolicy(), ladderPolicy(), "policy steps would start without approval"},
+		{"a start no longer needs approval", approvalPolicy(), ladderPolicy(), "policy steps would start without approval"},
 		{"a start that is observed now", approvalPolicy(), asks(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve }), ""},
-		{"a step", asks(same), asks(func(p *inventory.Policy) { p.Ladder[1].Mode = inventory.ModeAuto }), "policy steps would take step 2 (discard) without approval"},
-		{"a step that goes", asks(same), asks(func(p *inventory.Policy) { p.Ladder, p.Relax = p.Ladder[:1], inventory.RelaxNever }), ""},
-		{"the steps before one that asked", asks(same), asks(func(p *inventory.Policy) { p.Ladder = []inventory.Step{p.Ladder[0], p.Ladder[2]} }), "policy steps would take step 2 (rtbh) without approval"},
+		{"a step no longer needs approval", asks(same), asks(func(p *inventory.Policy) { p.Ladder[1].Mode = inventory.ModeAuto }), "policy steps would take step 2 (discard) without approval"},
+		{"a step that needs approval is removed", asks(same), asks(func(p *inventory.Policy) { p.Ladder, p.Relax = p.Ladder[:1], inventory.RelaxNever }), ""},
+		{"a later step replaces one that needs approval", asks(same), asks(func(p *inventory.Policy) { p.Ladder = []inventory.Step{p.Ladder[0], p.Ladder[2]} }), "policy steps would take step 2 (rtbh) without approval"},
 		{"more legitimate traffic", asks(func(p *inventory.Policy) { p.Mode, p.MaxCollateral = inventory.ModeAuto, 1 }), asks(func(p *inventory.Policy) { p.Mode, p.MaxCollateral = inventory.ModeAuto, 5 }), "policy steps would match more legitimate traffic without approval (max_collateral)"},
-		{"a relaxation", asks(same), asks(func(p *inventory.Policy) { p.Relax = inventory.RelaxAuto }), "policy steps would relax without approval"},
-		{"a relaxation that goes", asks(same), asks(func(p *inventory.Policy) { p.Relax = inventory.RelaxNever }), ""},
+		{"relaxing no longer needs approval", asks(same), asks(func(p *inventory.Policy) { p.Relax = inventory.RelaxAuto }), "policy steps would relax without approval"},
+		{"relaxing is disabled", asks(same), asks(func(p *inventory.Policy) { p.Relax = inventory.RelaxNever }), ""},
 		{"another lifetime", asks(same), asks(func(p *inventory.Policy) { p.Lifetime++ }), ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -78,7 +78,7 @@ func TestLoosening(t *testing.T) {
 		}
 		expectText(t, d.Verdict.Reason, "approval_addresses is switched off", "approval_removals becomes 100")
 	})
-	t.Run("past the approval", func(t *testing.T) {
+	t.Run("break-glass is refused", func(t *testing.T) {
 		w := newWorld(t, append(baseDocs(), guarded(func(*inventory.Safeguards) {}))...).as("admin/root")
 		off := []inventory.Document{safeguardsWith(func(*inventory.Safeguards) {})}
 		w.must(policy.Refused, reason.BreakGlassRefused, &decide.ApplyRequest{Documents: off, BreakGlass: true})
@@ -107,15 +107,15 @@ func TestBypassingApprovalPolicyNeedsApproval(t *testing.T) {
 		now  inventory.Document
 		text string // substring of the reason for approval; empty if none is needed
 	}{
-		{"a new policy that is asked first", nil, auto(same), "policy quick would answer dns_amplification without approval, for which policy steps asks"},
-		{"one that is asked later", nil, auto(func(p *inventory.Policy) { p.Priority = 1 }), ""},
+		{"a new policy of higher priority", nil, auto(same), "policy quick would answer dns_amplification without approval, for which policy steps asks"},
+		{"one of lower priority", nil, auto(func(p *inventory.Policy) { p.Priority = 1 }), ""},
 		{"one for other vectors", nil, auto(func(p *inventory.Policy) { p.Vectors = []attack.Vector{attack.VectorSYNFlood} }), ""},
 		{"one that only observes", nil, auto(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve }), ""},
-		{"one that asks, too", nil, auto(func(p *inventory.Policy) { p.Mode = inventory.ModeApprove }), ""},
+		{"one that also needs approval", nil, auto(func(p *inventory.Policy) { p.Mode = inventory.ModeApprove }), ""},
 		{"one that moves up", []inventory.Document{auto(func(p *inventory.Policy) { p.Priority = 1 })}, auto(same), "policy quick would answer"},
 		{"one that was first already", []inventory.Document{auto(same)}, auto(func(p *inventory.Policy) { p.Lifetime = time.Minute }), ""},
 		{"one that is for more customers", []inventory.Document{auto(func(p *inventory.Policy) { p.Customers = []inventory.CustomerID{"solo-c"} })}, auto(same), "policy quick would answer"},
-		{"the one that asks moves down", nil, func() *inventory.Policy { p := approvalPolicy(); p.Priority = 1; return p }(), "policy amplification would answer"},
+		{"the approval policy moves down", nil, func() *inventory.Policy { p := approvalPolicy(); p.Priority = 1; return p }(), "policy amplification would answer"},
 		{"a customer loses its tag", []inventory.Document{careful, tagged("clinic")}, tagged(), "policy careful, which asks for approval, would no longer answer for customer hospital"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -152,7 +152,7 @@ func TestApplyEndingManyMitigationsNeedsApproval(t *testing.T) {
 		waits  bool
 	}{
 		{"it opts out", func(c *inventory.Customer) { c.Mitigation = inventory.ConsentNone }, true},
-		{"its official prefix goes", func(c *inventory.Customer) { c.Official = pfxs("192.0.2.64/26") }, true},
+		{"its official prefix shrinks", func(c *inventory.Customer) { c.Official = pfxs("192.0.2.64/26") }, true},
 		{"a link is added", func(c *inventory.Customer) { c.Links = append(c.Links, inventory.Link{Prefix: pfx("192.0.2.8/29")}) }, false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -182,7 +182,7 @@ func TestApprovingStepNeedsRecentReport(t *testing.T) {
 		{"long ago", &policy.AttackReport{At: noon().Add(5*time.Minute - 91*time.Second)}, reason.NotReported, "was last reported 1m31s ago"},
 		{"just in time", &policy.AttackReport{At: noon().Add(5*time.Minute - 90*time.Second)}, reason.Approved, "the attack was last reported 1m30s ago"},
 		{"lately", &policy.AttackReport{At: noon().Add(5*time.Minute - 2*time.Second)}, reason.Approved, "the attack was last reported 2s ago"},
-		{"not asked for", nil, reason.Approved, ""},
+		{"no report is supplied", nil, reason.Approved, ""},
 	} {
 		for _, breakGlass := range []bool{false, true} {
 			t.Run(row.name, func(t *testing.T) {

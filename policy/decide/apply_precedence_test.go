@@ -157,7 +157,7 @@ func TestRedirectEndsWhenNextHopBecomesProtected(t *testing.T) {
 	}{
 		{"a link", edgeDocs(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("192.0.2.0/30")}} })[0], true},
 		{"a resolver", &inventory.ProtectedBlock{Name: "b", Kind: inventory.BlockResolver, Prefixes: pfxs("192.0.2.1/32")}, true},
-		{"infrastructure, where a scrubber may stand", &inventory.ProtectedBlock{Name: "b", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("192.0.2.0/24")}, false},
+		{"infrastructure, which may contain a scrubber", &inventory.ProtectedBlock{Name: "b", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("192.0.2.0/24")}, false},
 		{"something else", &inventory.ProtectedBlock{Name: "b", Kind: inventory.BlockResolver, Prefixes: pfxs("192.0.2.2/32")}, false},
 	} {
 		t.Run(row.name, func(t *testing.T) {

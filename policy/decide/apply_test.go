@@ -53,7 +53,7 @@ func TestBrake(t *testing.T) {
 		{"a block becomes wider", []inventory.Document{block("b1", "100.64.0.0/15")}, false, 0},
 		{"a block in two halves", []inventory.Document{block("b1", "100.65.0.0/17", "100.65.128.0/17")}, false, 0},
 		{"a block loses one of two", []inventory.Document{block("b2", "100.66.0.0/24")}, false, 1},
-		{"a block goes elsewhere", []inventory.Document{block("b2", "100.68.0.0/24")}, false, 2},
+		{"a block is replaced by other prefixes", []inventory.Document{block("b2", "100.68.0.0/24")}, false, 2},
 		{"space moves to another block", []inventory.Document{block("b2", "100.66.0.0/24"), block("b3", "100.67.0.0/24")}, false, 0},
 		{"links and block", []inventory.Document{customerWithLinks(99), block("b2", "100.66.0.0/24")}, false, 2},
 		{"customer is gone", slices.DeleteFunc(slices.Clone(base), func(d inventory.Document) bool { return d.Ref().Name == "many" }), true, 100},

@@ -21,7 +21,7 @@ func TestEquivalentMatchStartsNoSecondMitigation(t *testing.T) {
 			const host = "198.51.100.7/32"
 			w := newWorld(t)
 			m := w.must(policy.Mitigated, reason.Started, withMatch(t, discard(host), row.first)).Mitigations[0]
-			if diff := cmp.Diff([]string{"dst " + host + " " + row.rule + " => discard"}, mapSlice(m.Rules)); diff != "" {
+			if diff := cmp.Diff([]string{"dst " + host + " " + row.rule + " => discard"}, ruleStrings(m.Rules)); diff != "" {
 				t.Errorf("rules (-want +got):\n%s", diff)
 			}
 			again := w.decide(withMatch(t, discard(host), row.second))

@@ -152,7 +152,7 @@ func TestOverlapOnFullRouter(t *testing.T) {
 		w.expectTable(overlapRule, floodRule, scannerRule)
 		expectEqual(t, "partly enforced", 0, len(slices.Collect(w.s.PartlyEnforced())))
 	})
-	t.Run("a customer's limit gives way", func(t *testing.T) {
+	t.Run("a customer's limit is withheld", func(t *testing.T) {
 		w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 		w.as("customer/uni-a/noc").startRule(floodRule)
 		w.as("operator/alice").must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: oneRouterDocs(3)})
@@ -242,7 +242,7 @@ func TestNarrowsToLatestTargets(t *testing.T) {
 		want    string
 	}{
 		{"updates release targets", []report{{"a", wide}, {"b", wide}, {"a", host}, {"b", host}}, host},
-		{"they do it in steps", []report{{"a", wide}, {"b", wide}, {"a", quarter}, {"b", host}, {"a", host}}, host},
+		{"updates release targets in steps", []report{{"a", wide}, {"b", wide}, {"a", quarter}, {"b", host}, {"a", host}}, host},
 		{"the targets are attacked again", []report{{"a", wide}, {"b", wide}, {"a", host}, {"b", host}, {"a", wide}}, wide},
 		{"the remaining attack grows", []report{{"a", wide}, {"b", host}, {"a", ""}, {"b", wide}}, wide},
 		{"it grew before the other ended", []report{{"a", wide}, {"b", host}, {"b", wide}, {"a", ""}}, wide},

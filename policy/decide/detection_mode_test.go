@@ -30,7 +30,7 @@ func TestDetectionModeOverridesSurviveApplies(t *testing.T) {
 		{"nothing is stated", customer("a", ""), ""},
 		{"the network's document", detector("a", observe), observe},
 		{"going live", &decide.SetModeRequest{Mode: live, Customers: []string{"pilot", "pilot"}}, live},
-		{"an import", customer("b", ""), live},
+		{"the customer's document changes without a mode", customer("b", ""), live},
 		{"a new mode in the document", customer("b", observe), observe},
 		{"all go live", &decide.SetModeRequest{Mode: live, All: true}, live},
 		{"the document's old mode again", customer("c", observe), live},
@@ -42,9 +42,9 @@ func TestDetectionModeOverridesSurviveApplies(t *testing.T) {
 		{"the network's old mode again", detector("c", live), observe},
 		{"the document states a mode again", customer("c", observe), observe},
 		{"all go live again", &decide.SetModeRequest{Mode: live, All: true}, live},
-		{"the network's document takes all back", detector("c", observe), observe},
+		{"the network's document changes to observe", detector("c", observe), observe},
 		{"the customer's document says live", customer("c", live), live},
-		{"a command takes all back", &decide.SetModeRequest{Mode: observe, All: true}, observe},
+		{"a command sets all to observe", &decide.SetModeRequest{Mode: observe, All: true}, observe},
 		{"the network's document does not undo that override", detector("c", live), observe},
 	} {
 		if _, isCommand := step.request.(*decide.SetModeRequest); isCommand {

@@ -57,7 +57,7 @@ func TestPropertyFindRelatedMatchesFullScan(t *testing.T) {
 			}
 			leaving := current != nil && r.IntN(2) == 0
 			got, want := findRelated(s, p, current, leaving), findRelatedByScan(s, p, current, leaving)
-			expectEqual(t, fmt.Sprint("active, leaving, at, notes of ", p), fmt.Sprint(got.remainingActive, got.leaving, got.shadowedAt, got.notes),
+			expectEqual(t, fmt.Sprint("remainingActive, leaving, shadowedAt and notes for ", p), fmt.Sprint(got.remainingActive, got.leaving, got.shadowedAt, got.notes),
 				fmt.Sprint(want.remainingActive, want.leaving, want.shadowedAt, want.notes))
 			expectEqual(t, "cover", got.covering, want.covering)
 			expectEqual(t, "shield", got.shadowed, want.shadowed)

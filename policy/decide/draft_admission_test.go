@@ -30,7 +30,7 @@ func TestRedirectToProtectedNextHopRevertsStep(t *testing.T) {
 	}{
 		{"a discard", attack.Action{Kind: attack.Discard}, true, 0},
 		{"a limit", attack.Action{Kind: attack.RateLimit, Rate: 1e6}, true, 1},
-		{"a mark, which holds nothing", attack.Action{Kind: attack.Mark, DSCP: 8}, false, 1},
+		{"a mark, which filters nothing", attack.Action{Kind: attack.Mark, DSCP: 8}, false, 1},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, append(edgeDocs(1000), &inventory.Policy{Name: "p", Vectors: []attack.Vector{dns}, Ladder: []inventory.Step{

@@ -15,8 +15,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// noShadowing returns a copy of docs in which no policy aggregates targets.
-func noShadowing(docs []inventory.Document) []inventory.Document {
+// withoutAggregation returns a copy of docs in which no policy aggregates targets.
+func withoutAggregation(docs []inventory.Document) []inventory.Document {
 	out := slices.Clone(docs)
 	for i, d := range out {
 		if p, ok := d.(*inventory.Policy); ok {
@@ -31,7 +31,7 @@ func noShadowing(docs []inventory.Document) []inventory.Document {
 // singleDetectorDocs returns docsWithSoloC without aggregation, and with safeguards that let one
 // detector use a whole budget.
 func singleDetectorDocs(change func(*inventory.Customer)) []inventory.Document {
-	return append(noShadowing(docsWithSoloC(change)), safeguardsWith(func(d *inventory.Safeguards) { d.SourceShare = 100 }))
+	return append(withoutAggregation(docsWithSoloC(change)), safeguardsWith(func(d *inventory.Safeguards) { d.SourceShare = 100 }))
 }
 
 // soloCSignals returns the signals of n attacks on 192.0.2.1, 192.0.2.2 and so on, which belong to
@@ -90,7 +90,7 @@ func TestMitigationsAreMergedWhenQuotaIsFull(t *testing.T) {
 			[]string{"mitigation_limit"},
 		},
 		{
-			"kept for operators", func(*inventory.Customer) {}, func(d *inventory.Safeguards) { d.SourceShare = 100; d.MaxMitigations, d.OperatorShare = 2, 50 }, same,
+			"share reserved for operators", func(*inventory.Customer) {}, func(d *inventory.Safeguards) { d.SourceShare = 100; d.MaxMitigations, d.OperatorShare = 2, 50 }, same,
 			[]string{"192.0.2.1/32,192.0.2.2/32,192.0.2.3/32,192.0.2.4/32"},
 			0,
 			[]string{"operator_share"},
@@ -185,7 +185,7 @@ func TestAggregationLeavesBudgetForOtherAttacks(t *testing.T) {
 // rule, such as a discard of DNS responses to one address.
 func TestOnlyLowRiskRulesExceedSourceShare(t *testing.T) {
 	syn := &inventory.Policy{Name: "syn", Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}}
-	w := newWorld(t, noShadowing(append(baseDocsWithout([]string{"edge-1", "edge-2"}, xrRouter(20)), syn))...)
+	w := newWorld(t, withoutAggregation(append(baseDocsWithout([]string{"edge-1", "edge-2"}, xrRouter(20)), syn))...)
 	attacks := synSignals(8)
 	for _, r := range attacks[:7] {
 		w.must(policy.Mitigated, reason.Mitigated, r)
@@ -218,7 +218,7 @@ func TestDetectorLeavesCustomerQuotaForOthers(t *testing.T) {
 		{"a small quota", func(c *inventory.Customer) { c.MaxMitigations, c.MaxRules = 4, 5 }, 3, "3 active mitigations of customer solo-c, and this is 1 more, and one detector may have 3"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := newWorld(t, noShadowing(append(docsWithSoloC(row.change), syn))...)
+			w := newWorld(t, withoutAggregation(append(docsWithSoloC(row.change), syn))...)
 			attacks := asSYNFloods(soloCSignals(row.most + 1))
 			for _, r := range attacks[:row.most] {
 				w.must(policy.Mitigated, reason.Mitigated, r)
@@ -236,7 +236,7 @@ func TestDetectorLeavesCustomerQuotaForOthers(t *testing.T) {
 // it, however small the quota is.
 func TestSmallQuotaAdmitsFirstAttack(t *testing.T) {
 	for _, rules := range []int{2, 3, 4} {
-		w := newWorld(t, noShadowing(docsWithSoloC(func(c *inventory.Customer) { c.MaxRules = rules }))...)
+		w := newWorld(t, withoutAggregation(docsWithSoloC(func(c *inventory.Customer) { c.MaxRules = rules }))...)
 		w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.99/32")))
 	}
 }

@@ -45,7 +45,7 @@ func TestPortMatchIsSplitForLimitedRouter(t *testing.T) {
 		"dst 198.51.100.7/32 proto udp dport 53|123 => rate 2Mbps", "dst 198.51.100.7/32 proto udp sport 53|123 => rate 2Mbps",
 		"dst 198.51.100.9/32 proto udp dport 53|123 => rate 2Mbps", "dst 198.51.100.9/32 proto udp sport 53|123 => rate 2Mbps",
 	}
-	if diff := cmp.Diff(want, mapSlice(m.Rules)); diff != "" {
+	if diff := cmp.Diff(want, ruleStrings(m.Rules)); diff != "" {
 		t.Errorf("rules (-want +got):\n%s", diff)
 	}
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "split for router xr-1 (profile iosxr-ncs5500): 2 matches for each destination in place of 1") {
@@ -90,7 +90,7 @@ func TestVectorRulesAdaptToRouterProfile(t *testing.T) {
 	host := "198.51.100.7/32"
 	w := newWorld(t, baseDocsWithout([]string{"amplification", "floods"}, xrRouter(0), &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.Discard}})...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("f", 1, attack.VectorFragmentFlood, pfxs(host))).Mitigations[0]
-	if diff := cmp.Diff([]string{"dst 198.51.100.7/32 frag any:is-fragment => discard"}, mapSlice(m.Rules)); diff != "" {
+	if diff := cmp.Diff([]string{"dst 198.51.100.7/32 frag any:is-fragment => discard"}, ruleStrings(m.Rules)); diff != "" {
 		t.Errorf("rules (-want +got):\n%s", diff)
 	}
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "initial fragments pass unfiltered: router xr-1") {
@@ -138,7 +138,7 @@ func TestRulesUnsupportedByProfileAreRefused(t *testing.T) {
 	// A vector's rule for fragments is optional, and is omitted with a note.
 	w := newWorld(t, baseDocsWithout(nil, xrRouter(0))...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("2001:db8:100::1/128"))).Mitigations[0]
-	if diff := cmp.Diff([]string{"dst 2001:db8:100::1/128 proto udp sport 53 => discard"}, mapSlice(m.Rules)); diff != "" {
+	if diff := cmp.Diff([]string{"dst 2001:db8:100::1/128 proto udp sport 53 => discard"}, ruleStrings(m.Rules)); diff != "" {
 		t.Errorf("rules (-want +got):\n%s", diff)
 	}
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "non-initial fragments pass unfiltered: router xr-1") {
@@ -246,7 +246,7 @@ func TestRouterCapacityCountsOnlyItsFamilies(t *testing.T) {
 	d := w.must(policy.Refused, reason.RouterBudget, &decide.ApplyRequest{Documents: []inventory.Document{&both}})
 	expectText(t, d.Verdict.Reason, "router xr-1 (group edge) would have 30 active rules and may have 16")
 	// IPv6 rules do not count toward the detector's share of that router either.
-	w = finalizedWorld(t, noShadowing(baseDocsWithout(nil, r))...)
+	w = finalizedWorld(t, withoutAggregation(baseDocsWithout(nil, r))...)
 	for i := range 5 {
 		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint("six", i), 1, dns, pfxs(fmt.Sprintf("2001:db8:100::%d/128", i))))
 	}
@@ -301,8 +301,8 @@ func TestEscalationStepIsCheckedAgainstRouter(t *testing.T) {
 		blocked reason.Code
 	}{
 		// 3 of 4 usable entries are in use.
-		{"a step that takes the place of the one before", 5, attack.Action{Kind: attack.Discard}, 1, ""},
-		{"a step that the router does not know", 0, attack.Action{Kind: attack.Discard, Sample: true}, 0, reason.RouterProfile},
+		{"a step that replaces the previous rules", 5, attack.Action{Kind: attack.Discard}, 1, ""},
+		{"a step that the router does not support", 0, attack.Action{Kind: attack.Discard, Sample: true}, 0, reason.RouterProfile},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			steps := ladderPolicy()

@@ -73,7 +73,7 @@ func TestRulesExemptCustomerServices(t *testing.T) {
 			[]string{"keeps udp/53 at 198.51.100.53, by destination port", "fragments after the first carry no ports: they are taken"},
 		},
 		{
-			"other protocols of every packet",
+			"a discard of all protocols",
 			[]attack.Service{service(6, "198.51.100.53/32", 443)},
 			discard("198.51.100.53/32"),
 			[]string{
@@ -90,7 +90,7 @@ func TestRulesExemptCustomerServices(t *testing.T) {
 			[]string{"198.51.100.53 is left out"},
 		},
 		{
-			"packets that are of no service",
+			"a flood that matches no service",
 			[]attack.Service{service(6, "", 443)},
 			signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.53/32")),
 			[]string{"dst 198.51.100.53/32 proto udp => discard"},
@@ -122,7 +122,7 @@ func TestRulesExemptCustomerServices(t *testing.T) {
 				t.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 			}
 			m := d.Mitigations[0]
-			got := mapSlice(m.Rules)
+			got := ruleStrings(m.Rules)
 			slices.Sort(got)
 			slices.Sort(c.rules)
 			expectEqual(t, "rules", c.rules, got)
@@ -148,11 +148,11 @@ func TestServiceMayBeRateLimitedButNotDiscarded(t *testing.T) {
 	w := newWorld(t, docs...)
 	order := limit(1e6, host)
 	order.Match = match(t, "ipv4 proto tcp dport 443")
-	expectEqual(t, "a limit by hand", []string{"dst 198.51.100.53/32 proto tcp dport 443 => rate 8Mbps"}, mapSlice(w.must(policy.Mitigated, reason.Started, order).Mitigations[0].Rules))
+	expectEqual(t, "rules of a manual limit", []string{"dst 198.51.100.53/32 proto tcp dport 443 => rate 8Mbps"}, ruleStrings(w.must(policy.Mitigated, reason.Started, order).Mitigations[0].Rules))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 
 	flood := signal("a", 1, attack.VectorTCPFlood, pfxs(host))
-	expectEqual(t, "a limit of a policy", []string{"dst 198.51.100.53/32 proto tcp => rate 8Mbps"}, mapSlice(w.must(policy.Mitigated, reason.Mitigated, flood).Mitigations[0].Rules))
+	expectEqual(t, "a limit of a policy", []string{"dst 198.51.100.53/32 proto tcp => rate 8Mbps"}, ruleStrings(w.must(policy.Mitigated, reason.Mitigated, flood).Mitigations[0].Rules))
 	w.now = w.now.Add(2 * time.Minute)
 	w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 2, At: w.now}}})
 	if m := w.mitigation(2); m.Step != 0 || m.Blocked.Code != reason.ServiceLimited {
@@ -163,7 +163,7 @@ func TestServiceMayBeRateLimitedButNotDiscarded(t *testing.T) {
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorTCPFlood, pfxs(host), func(s *attack.Signal) {
 		s.DestinationPorts = []flowspec.Range{flowspec.One(80), flowspec.One(443)}
 	}))
-	expectEqual(t, "a discard", []string{"dst 198.51.100.53/32 proto tcp dport 80 => discard"}, mapSlice(d.Mitigations[0].Rules))
+	expectEqual(t, "a discard", []string{"dst 198.51.100.53/32 proto tcp dport 80 => discard"}, ruleStrings(d.Mitigations[0].Rules))
 	expectText(t, d.Verdict.Reason, "tcp/443 is attacked and not in the rules, since customer uni-a keeps it")
 }
 
@@ -183,7 +183,7 @@ func TestAddingServiceNarrowsActiveMitigations(t *testing.T) {
 	m := w.mitigation(1)
 	expectEqual(t, "rules", []string{
 		"dst 198.51.100.53/32 proto udp dport <=52|>=54 => discard", "dst 198.51.100.53/32 proto udp frag any:is-fragment => discard",
-	}, mapSlice(m.Rules))
+	}, ruleStrings(m.Rules))
 	expectText(t, reason.Reason{Text: m.History[len(m.History)-1].Text}, "customer uni-a keeps udp/53")
 	expectText(t, reason.Reason{Text: w.mitigation(2).EndNote}, "customer uni-a keeps udp/53")
 
@@ -194,11 +194,11 @@ func TestAddingServiceNarrowsActiveMitigations(t *testing.T) {
 	// After the service is removed, the running attack keeps its narrow rules, and a new attack
 	// gets the full rule.
 	w.must(policy.Mitigated, reason.Applied, applyServices())
-	expectEqual(t, "rules after the removal", mapSlice(m.Rules), mapSlice(w.mitigation(1).Rules))
+	expectEqual(t, "rules after the removal", ruleStrings(m.Rules), ruleStrings(w.mitigation(1).Rules))
 	flood.Signal.Seq = 2
 	w.must(policy.Merged, reason.Repetition, flood)
 	d = w.must(policy.Mitigated, reason.Mitigated, signal("d", 1, attack.VectorUDPFlood, pfxs("198.51.100.53/32")))
-	expectEqual(t, "rules of a new attack", []string{"dst 198.51.100.53/32 proto udp => discard"}, mapSlice(d.Mitigations[0].Rules))
+	expectEqual(t, "rules of a new attack", []string{"dst 198.51.100.53/32 proto udp => discard"}, ruleStrings(d.Mitigations[0].Rules))
 }
 
 // TestServiceViolations checks that Customer.Validate rejects services with foreign prefixes or
@@ -208,9 +208,9 @@ func TestServiceViolations(t *testing.T) {
 		name, field, problem string
 		v                    attack.Service
 	}{
-		{"elsewhere", "services[0].prefixes[0]", "not inside official prefixes", service(17, "192.0.2.0/25", 53)},
+		{"prefix of another customer", "services[0].prefixes[0]", "not inside official prefixes", service(17, "192.0.2.0/25", 53)},
 		{"ports of GRE", "services[0].ports", "protocol 47 has no ports", service(47, "", 53)},
-		{"no port", "services[0].ports[0]", "65536 is not a range of ports", service(17, "", 65536)},
+		{"port out of range", "services[0].ports[0]", "65536 is not a range of ports", service(17, "", 65536)},
 		{"ends before it begins", "services[0].ports[0]", "9-8 is not a range", attack.Service{Protocol: 17, Ports: []flowspec.Range{{Lo: 9, Hi: 8}}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -250,11 +250,11 @@ func TestPropertyServices(t *testing.T) {
 				allowed = allowed && now.Action.Holds() == attack.HoldAll
 				switch {
 				case allowed && is:
-					t.Fatalf("rules %v match %+v, want it exempt as a packet of the services %v", mapSlice(now.Rules), p, services)
+					t.Fatalf("rules %v match %+v, want it exempt as a packet of the services %v", ruleStrings(now.Rules), p, services)
 				case is && !was:
-					t.Fatalf("rules %v match %+v, want no match, as with the rules without services %v", mapSlice(now.Rules), p, mapSlice(before.Rules))
+					t.Fatalf("rules %v match %+v, want no match, as with the rules without services %v", ruleStrings(now.Rules), p, ruleStrings(before.Rules))
 				case was && !allowed && !unknown && !is && !hasNote(now, "whole destinations"):
-					t.Fatalf("rules %v do not match %+v, which is outside the services %v, want a match as with %v", mapSlice(now.Rules), p, services, mapSlice(before.Rules))
+					t.Fatalf("rules %v do not match %+v, which is outside the services %v, want a match as with %v", ruleStrings(now.Rules), p, services, ruleStrings(before.Rules))
 				}
 				taken, spared = taken+boolToInt(is), spared+boolToInt(was && allowed)
 			}
@@ -274,10 +274,10 @@ func TestPropertyServices(t *testing.T) {
 					p := randomPacketTo(r, before.Targets)
 					is := now.Phase == policy.Active && anyRuleMatches(now.Rules, &p)
 					if allowed, _ := isServicePacket(services, &p); allowed && is && now.Action.Holds() == attack.HoldAll {
-						t.Fatalf("after the services changed: rules %v match %+v, want it exempt as a packet of %v", mapSlice(now.Rules), p, services)
+						t.Fatalf("after the services changed: rules %v match %+v, want it exempt as a packet of %v", ruleStrings(now.Rules), p, services)
 					}
 					if is && !anyRuleMatches(before.Rules, &p) {
-						t.Fatalf("after the services changed: rules %v match %+v, want no match, as with the earlier rules %v", mapSlice(now.Rules), p, mapSlice(before.Rules))
+						t.Fatalf("after the services changed: rules %v match %+v, want no match, as with the earlier rules %v", ruleStrings(now.Rules), p, ruleStrings(before.Rules))
 					}
 				}
 			}

@@ -172,7 +172,7 @@ func TestInvalidUpstreamRequestsAreRefused(t *testing.T) {
 			order: upstreamRequest("transit-a", "203.0.112.0/24"), code: reason.RTBHTooWide, text: []string{"256 blackhole routes of /32"},
 		},
 		{
-			name: "more than the provider takes", change: func(docs []inventory.Document) { transitA(docs).MaxRoutes = 2 }, first: upstreamRequest("transit-a/ntp,transit-b", "203.0.112.8/31"),
+			name: "more routes than max_routes", change: func(docs []inventory.Document) { transitA(docs).MaxRoutes = 2 }, first: upstreamRequest("transit-a/ntp,transit-b", "203.0.112.8/31"),
 			order: upstreamRequest("transit-a", "203.0.112.7/32"), code: reason.UpstreamRoutes, text: []string{"upstream transit-a has 2 routes of at most 2", "max_routes"},
 		},
 		{name: "protected", order: upstreamRequest("transit-a", "203.0.113.5/32"), code: reason.TargetProtected},

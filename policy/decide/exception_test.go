@@ -36,15 +36,15 @@ func TestExceptionAppliesToLaterAttacks(t *testing.T) {
 	w.must(policy.Observed, reason.Excepted, w.signatureSignal("b", surveyMatch))
 	w.must(policy.Observed, reason.Excepted, w.signatureSignal("without-signatures"))
 	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("c", surveyMatch, "ipv4 proto udp len 900"))
-	expectEqual(t, "the survey", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
-	expectEqual(t, "another flood", true, w.firstRule("dst 198.51.100.7/32 proto udp sport 9 len 900") != nil)
+	expectEqual(t, "the excepted traffic is filtered", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
+	expectEqual(t, "another flood is filtered", true, w.firstRule("dst 198.51.100.7/32 proto udp sport 9 len 900") != nil)
 
 	carpet := w.signatureSignal("d", surveyMatch)
 	carpet.Signal.Targets = pfxs("198.51.100.0/24")
 	carpet.Signal.Vector = attack.VectorDNSAmplification
 	w.must(policy.Mitigated, reason.Mitigated, carpet)
-	expectEqual(t, "the survey under a carpet", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
-	expectEqual(t, "its neighbour", true, w.firstRule("dst 198.51.100.6/32 proto udp sport 53") != nil)
+	expectEqual(t, "the excepted traffic is filtered during carpet bombing", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
+	expectEqual(t, "the neighbouring address is filtered", true, w.firstRule("dst 198.51.100.6/32 proto udp sport 53") != nil)
 }
 
 func TestAggregateExcludesExceptedTarget(t *testing.T) {
@@ -61,8 +61,8 @@ func TestAggregateExcludesExceptedTarget(t *testing.T) {
 			neighbour.Signal.BitsPerSecond += float64(w.now.Unix())
 			w.decide(neighbour)
 		}
-		expectEqual(t, "the host between the victims", true, w.firstRule("dst 198.51.100.5/32 proto udp sport 53") != nil)
-		expectEqual(t, "the survey", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
+		expectEqual(t, "the host between the victims is filtered", true, w.firstRule("dst 198.51.100.5/32 proto udp sport 53") != nil)
+		expectEqual(t, "the excepted traffic is filtered", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
 		w.now = w.now.Add(10 * time.Second)
 	}
 }
@@ -218,7 +218,7 @@ func TestExceptionBoundsCountOnlyItsOwnTraffic(t *testing.T) {
 	}{
 		{"a flood on other ports", "198.51.100.7/32", "ipv4 proto udp len 900", false},
 		{"a flood on its port, and on a neighbour", "198.51.100.6/31", surveyMatch, true},
-		{"a thin carpet", "198.51.100.0/24", surveyMatch, false},
+		{"carpet bombing with a low rate per address", "198.51.100.0/24", surveyMatch, false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := signatureWorld(t, nil)
@@ -228,7 +228,7 @@ func TestExceptionBoundsCountOnlyItsOwnTraffic(t *testing.T) {
 			flood.Signal.Targets = pfxs(row.target)
 			flood.Signal.BitsPerSecond = 80e9
 			w.must(policy.Mitigated, reason.Mitigated, flood)
-			expectEqual(t, "the survey is discarded", row.discarded, w.firstRule("dst 198.51.100.7/32 proto udp sport 53 len 900") != nil)
+			expectEqual(t, "the excepted traffic is discarded", row.discarded, w.firstRule("dst 198.51.100.7/32 proto udp sport 53 len 900") != nil)
 		})
 	}
 }

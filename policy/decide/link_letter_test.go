@@ -70,21 +70,21 @@ func TestLettersDueThroughRenumbering(t *testing.T) {
 		ask  decide.QueueLettersRequest
 		want string
 	}{
-		{"they send", report(1, linkA, linkC), decide.QueueLettersRequest{}, "uni-a first " + noc + " " + it + none},
+		{"two links send traffic", report(1, linkA, linkC), decide.QueueLettersRequest{}, "uni-a first " + noc + " " + it + none},
 		{"in a block", nil, decide.QueueLettersRequest{Block: "lb-7"}, "uni-a first " + noc + " " + it},
 		{"in a block in which another of its links lies", nil, decide.QueueLettersRequest{Block: "lb-8"}, ""},
-		{"somebody who does not", nil, decide.QueueLettersRequest{Customers: []inventory.CustomerID{"lab-b", "nobody"}}, "lab-b: no email is needed: none of its links is known to send; nobody: there is no such customer"},
-		{"a letter waits", queue, decide.QueueLettersRequest{Again: true}, strings.TrimPrefix(none, "; ") + "; uni-a: an email waits to be sent"},
-		{"nobody got it", mailed("no such mailbox"), decide.QueueLettersRequest{Block: "lb-7"}, "uni-a first " + noc + " " + it},
+		{"a customer without sending links, and an unknown one", nil, decide.QueueLettersRequest{Customers: []inventory.CustomerID{"lab-b", "nobody"}}, "lab-b: no email is needed: none of its links is known to send; nobody: there is no such customer"},
+		{"an email is queued", queue, decide.QueueLettersRequest{Again: true}, strings.TrimPrefix(none, "; ") + "; uni-a: an email waits to be sent"},
+		{"delivery failed", mailed("no such mailbox"), decide.QueueLettersRequest{Block: "lb-7"}, "uni-a first " + noc + " " + it},
 		{"it was sent", func() { queue(); mailed("")() }, decide.QueueLettersRequest{Block: "lb-7"}, "uni-a: it had an email on 2026-05-05"},
-		{"somebody wants another one", nil, decide.QueueLettersRequest{Block: "lb-7", Again: true}, "uni-a reminder " + noc + " " + it},
+		{"another email is requested", nil, decide.QueueLettersRequest{Block: "lb-7", Again: true}, "uni-a reminder " + noc + " " + it},
 		{"two weeks later", report(14, linkA), decide.QueueLettersRequest{Block: "lb-7"}, "uni-a reminder " + noc + " " + it},
 		{"a date is agreed on", func() {
 			w.must(policy.Merged, reason.LinksPlanned, &decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", Deadline: links.DayOf(w.now) + 2}})
 		}, decide.QueueLettersRequest{Block: "lb-7"}, "uni-a: it means to be done by 2026-05-21"},
-		{"it stopped", report(20), decide.QueueLettersRequest{Block: "lb-7"}, "uni-a clean " + noc + " " + it},
-		{"it was thanked", func() { queue(); mailed("")() }, decide.QueueLettersRequest{}, ""},
-		{"it sends again", report(14, linkA), decide.QueueLettersRequest{}, "uni-a first " + noc + " " + it},
+		{"the link stopped sending", report(20), decide.QueueLettersRequest{Block: "lb-7"}, "uni-a clean " + noc + " " + it},
+		{"the confirmation was sent", func() { queue(); mailed("")() }, decide.QueueLettersRequest{}, ""},
+		{"the link sends again", report(14, linkA), decide.QueueLettersRequest{}, "uni-a first " + noc + " " + it},
 	} {
 		if step.do != nil {
 			step.do()

@@ -70,7 +70,7 @@ func TestLinkStagesAndUpstreamFilters(t *testing.T) {
 			[]string{linkC + " sending 2026-04-24", linkA + " filtered 2026-05-04 lb-7", clean, cleanV6},
 		},
 		{
-			"no import changes that", &decide.ApplyRequest{Documents: baseDocs(), Prune: true},
+			"an apply keeps the stages", &decide.ApplyRequest{Documents: baseDocs(), Prune: true},
 			[]string{linkC + " sending 2026-04-24", linkA + " filtered 2026-05-04 lb-7", clean, cleanV6},
 		},
 	}
@@ -132,8 +132,8 @@ func TestLinkRequests(t *testing.T) {
 		{"a plan", plan(nil), reason.LinksPlanned, "customer uni-a: done by 2026-06-03, moves to 198.51.100.10, looked after by Kim, with notes"},
 		{"the same again", plan(nil), reason.Unchanged, ""},
 		{"another date", plan(func(p *links.Plan) { p.Deadline += 7 }), reason.LinksPlanned, "2026-06-10"},
-		{"a date that is over", plan(func(p *links.Plan) { p.Deadline = today() - 1 }), reason.Malformed, "2026-05-03 is over"},
-		{"somebody else's address", plan(movesTo("192.0.2.1/32")), reason.Malformed, "192.0.2.1 is not in an official prefix of customer uni-a"},
+		{"a past date", plan(func(p *links.Plan) { p.Deadline = today() - 1 }), reason.Malformed, "2026-05-03 is over"},
+		{"another customer's address", plan(movesTo("192.0.2.1/32")), reason.Malformed, "192.0.2.1 is not in an official prefix of customer uni-a"},
 		{"a link address", plan(movesTo("203.0.113.5/32")), reason.Malformed, "203.0.113.5 is protected: 203.0.113.4/30 (link of uni-a)"},
 		{"control characters", plan(func(p *links.Plan) { p.Owner = "a\nb" }), reason.Malformed, "plan.owner"},
 		{"a customer that does not exist", plan(func(p *links.Plan) { p.Customer = "nobody" }), reason.UnknownCustomer, `"nobody"`},
@@ -143,11 +143,11 @@ func TestLinkRequests(t *testing.T) {
 		{"a block", &decide.PlanLinksRequest{Block: "lb-7", Due: today() + 60}, reason.LinksPlanned, "block lb-7 has to be free by 2026-07-03"},
 		{"a block of resolvers", &decide.PlanLinksRequest{Block: "resolvers", Due: today() + 60}, reason.UnknownBlock, "resolver"},
 		{"a block that does not exist", &decide.FilterLinksRequest{Block: "lb-8", Filter: links.Denying}, reason.UnknownBlock, `"lb-8"`},
-		{"a word that is no filter", &decide.FilterLinksRequest{Block: "lb-7", Filter: "open"}, reason.Malformed, `"open"`},
+		{"an unknown filter value", &decide.FilterLinksRequest{Block: "lb-7", Filter: "open"}, reason.Malformed, `"open"`},
 		{"a filter while a link sends", &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying}, reason.LinksPlanned, "1 link in it still sends"},
 		{"a filter that is gone", &decide.FilterLinksRequest{Block: "lb-7"}, reason.LinksPlanned, "block lb-7 has no filter any more"},
-		{"a day that is not over", linkReport(today()), reason.Malformed, "2026-05-04"},
-		{"a day to come", &decide.ReportLinksRequest{Report: links.Report{Day: today() + 1}}, reason.Malformed, "2026-05-05"},
+		{"a day that has not ended", linkReport(today()), reason.Malformed, "2026-05-04"},
+		{"a future day", &decide.ReportLinksRequest{Report: links.Report{Day: today() + 1}}, reason.Malformed, "2026-05-05"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := finalizedWorld(t)

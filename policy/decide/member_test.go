@@ -73,7 +73,7 @@ func TestNewFieldsNeedClusterLevel(t *testing.T) {
 		req  decide.Request
 		is   bool // whether the request needs more than the first level
 	}{
-		{"safeguards as ever", &decide.ApplyRequest{Documents: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxPieces = 31 })}, false},
+		{"safeguards with old fields only", &decide.ApplyRequest{Documents: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxPieces = 31 })}, false},
 		{"canary_time", &decide.ApplyRequest{Documents: docsWithSafeguards(func(d *inventory.Safeguards) { d.CanaryTime = time.Minute })}, true},
 		{"canary_router", &decide.ApplyRequest{Documents: docsWithSafeguards(func(d *inventory.Safeguards) { d.CanaryRouter = "edge-1" })}, true},
 		{"a router that carries upstream", &decide.ApplyRequest{Documents: edgeAndUpstreamDocs()[:1]}, true},
@@ -165,13 +165,13 @@ func TestRemoveMemberKeepsQuorum(t *testing.T) {
 		{"one of three", "n3", "n1* n2 n3", reason.MemberRemoved, []string{"n1, n2", "none of them may fail"}},
 		{"the one that is dead", "n3", "n1* n2 n3-", reason.MemberRemoved, nil},
 		{"the leader", "n1", "n1* n2 n3", reason.MemberRemoved, []string{"n2, n3"}},
-		{"one that lives beside one that is dead", "n2", "n1* n2 n3-", reason.QuorumLost, []string{"n1, n3", "only n1 answers", "2 must"}},
+		{"a live one while another is dead", "n2", "n1* n2 n3-", reason.QuorumLost, []string{"n1, n3", "only n1 answers", "2 must"}},
 		{"one of two", "n2", "n1* n2", reason.MemberRemoved, []string{"1 is left"}},
 		{"the last one", "n1", "n1*", reason.QuorumLost, []string{"only one that votes"}},
 		{"one that does not vote yet", "n3", "n1* n2", reason.MemberRemoved, nil},
 		{"one of five with two dead", "n3", "n1* n2 n3 n4- n5-", reason.QuorumLost, []string{"only n1, n2 answer"}},
 		{"a dead one of five with two dead", "n3", "n1* n2 n4 n3- n5-", reason.MemberRemoved, nil},
-		{"nobody", "n8", "n1* n2 n3", reason.UnknownMember, []string{"n1, n2, n3"}},
+		{"an unknown member", "n8", "n1* n2 n3", reason.UnknownMember, []string{"n1, n2, n3"}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()

@@ -130,7 +130,7 @@ func TestLosingHalfOfCustomerLinksNeedsConfirmation(t *testing.T) {
 		},
 		{"some of many", []inventory.Document{customerWithLinks(497)}, 0, ""},
 		{"with a block", []inventory.Document{own("a", 0), &inventory.ProtectedBlock{Name: "lb-7", Kind: inventory.BlockLinks, Prefixes: pfxs("203.0.113.0/29")}}, 2, "allow exactly 2 removals"},
-		{"no longer a customer's own, but another's", []inventory.Document{own("a", 0), &inventory.Customer{ID: "new", Name: "New", Links: own("a", 1).Links}}, 0, ""},
+		{"moved to another customer", []inventory.Document{own("a", 0), &inventory.Customer{ID: "new", Name: "New", Links: own("a", 1).Links}}, 0, ""},
 		{"one added", []inventory.Document{own("a", 2)}, 0, ""},
 	}
 	for _, row := range rows {
@@ -174,8 +174,8 @@ func TestPlanListsRemovedProtectedSpace(t *testing.T) {
 	}{
 		{"half of it", []string{"198.18.100.0/24"}, []string{"198.18.100.0/25"}, []string{"198.18.100.128/25"}, 1, false},
 		{"a hole", []string{"198.18.100.0/24"}, []string{"198.18.100.0/26", "198.18.100.128/25"}, []string{"198.18.100.64/26"}, 1, false},
-		{"two that are one space", []string{"198.18.100.0/25", "198.18.100.128/25"}, []string{"198.18.1.0/24"}, []string{"198.18.100.0/24"}, 2, false},
-		{"held by another block", []string{"198.18.100.0/24"}, []string{"198.18.1.0/24"}, []string{"198.18.100.128/25"}, 1, true},
+		{"two adjacent prefixes", []string{"198.18.100.0/25", "198.18.100.128/25"}, []string{"198.18.1.0/24"}, []string{"198.18.100.0/24"}, 2, false},
+		{"partly covered by another block", []string{"198.18.100.0/24"}, []string{"198.18.1.0/24"}, []string{"198.18.100.128/25"}, 1, true},
 		{
 			"both families",
 			[]string{"198.18.100.0/24", "2001:db8:100:54::/64"},

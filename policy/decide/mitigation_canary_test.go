@@ -54,7 +54,7 @@ func TestCanary(t *testing.T) {
 		{name: "unusual, for one router", req: lengthRequest(func(r *decide.StartRequest) { r.Groups = []string{"transit"} })},
 		{name: "unusual, at once", req: lengthRequest(func(r *decide.StartRequest) { r.AtOnce = "ordered by operator/alice" })},
 		{
-			name: "another first router", req: lengthRequest(), held: []string{"edge-1", "transit-1"},
+			name: "a configured canary router", req: lengthRequest(), held: []string{"edge-1", "transit-1"},
 			docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.CanaryRouter = "edge-2" }),
 		},
 	} {

@@ -198,7 +198,7 @@ func TestTargetsChangeDuringTheHold(t *testing.T) {
 		w.expireAt(noon().Add(31 * time.Minute))
 		expectAsked(t, w, 2, 2, 2)
 	})
-	t.Run("more, once somebody approves it", func(t *testing.T) {
+	t.Run("more, with approval", func(t *testing.T) {
 		w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), upstreamOnlyPolicy())...)
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, all[:2]))
 		w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))

@@ -109,7 +109,7 @@ func TestEscalationStepPreconditions(t *testing.T) {
 		text       string
 	}{
 		{name: "not reported lately", ago: policy.EscalationFreshness + 1, confidence: 1},
-		{name: "not sure enough", ago: time.Second, confidence: 0.4, code: reason.LowConfidence, text: "step 2 (discard) asks for a confidence of 0.5, the last signal states 0.4"},
+		{name: "confidence too low", ago: time.Second, confidence: 0.4, code: reason.LowConfidence, text: "step 2 (discard) asks for a confidence of 0.5, the last signal states 0.4"},
 		{name: "confidence not stated", ago: time.Second, code: reason.LowConfidence, text: "states none"},
 		{
 			name: "no router any more", ago: time.Second, confidence: 1, code: reason.NoRouter, text: "step 2 (discard): no router of group edge",
@@ -127,7 +127,7 @@ func TestEscalationStepPreconditions(t *testing.T) {
 			},
 		},
 		{
-			name: "over", ago: time.Second, confidence: 1,
+			name: "mitigation has ended", ago: time.Second, confidence: 1,
 			before: func(w *world) { w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1}) },
 		},
 	}
@@ -224,12 +224,12 @@ func TestLadderViolations(t *testing.T) {
 		field string
 		text  string
 	}{
-		{"as well", change(func(p *inventory.Policy) { p.Action = attack.Action{Kind: attack.Discard} }), "action", "a ladder as well"},
-		{"nothing", change(func(p *inventory.Policy) { p.Ladder = nil }), "action", "not said"},
+		{"both action and ladder", change(func(p *inventory.Policy) { p.Action = attack.Action{Kind: attack.Discard} }), "action", "a ladder as well"},
+		{"neither action nor ladder", change(func(p *inventory.Policy) { p.Ladder = nil }), "action", "not said"},
 		{"too many", change(func(p *inventory.Policy) { p.Ladder = make([]inventory.Step, 9) }), "ladder", "9 steps, at most 8"},
-		{"first late", change(func(p *inventory.Policy) { p.Ladder[0].After = 1 }), "ladder[0].after", "at once"},
+		{"first step is delayed", change(func(p *inventory.Policy) { p.Ladder[0].After = 1 }), "ladder[0].after", "at once"},
 		{"same time", change(func(p *inventory.Policy) { p.Ladder[2].After = p.Ladder[1].After }), "ladder[2].after", "not later"},
-		{"for ever", change(func(p *inventory.Policy) { p.Ladder[2].After = 1e6 * time.Hour }), "ladder[2].after", "any lifetime"},
+		{"delay exceeds any lifetime", change(func(p *inventory.Policy) { p.Ladder[2].After = 1e6 * time.Hour }), "ladder[2].after", "any lifetime"},
 		{"confidence", change(func(p *inventory.Policy) { p.Ladder[1].MinConfidence = 2 }), "ladder[1].min_confidence", "2 is not"},
 		{"milder", change(func(p *inventory.Policy) {
 			p.Ladder[1].Action, p.Ladder[2].Action = p.Ladder[2].Action, p.Ladder[1].Action
@@ -396,11 +396,11 @@ func stepCases() []reasonCase {
 	hesitant.Ladder[0].MinConfidence = 0.75
 	return []reasonCase{
 		{
-			name: "first step not sure enough", docs: baseDocsWithout(nil, hesitant), req: signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.5)), kind: policy.Observed,
+			name: "confidence too low for the first step", docs: baseDocsWithout(nil, hesitant), req: signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.5)), kind: policy.Observed,
 			code: reason.LowConfidence, text: []string{"policy steps", "0.75", "0.5"},
 		},
 		{name: "no such mitigation to approve", req: &decide.ApproveRequest{Mitigation: 9}, kind: policy.Refused, code: reason.UnknownApproval, text: []string{"M9"}},
-		{name: "no such order", req: &decide.RejectRequest{Order: 9}, kind: policy.Refused, code: reason.UnknownApproval, text: []string{"A9"}},
+		{name: "no such pending request", req: &decide.RejectRequest{Order: 9}, kind: policy.Refused, code: reason.UnknownApproval, text: []string{"A9"}},
 		{name: "no step is due", req: &decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 1}}}, kind: policy.Observed, code: reason.NothingToDo},
 	}
 }

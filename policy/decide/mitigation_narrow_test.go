@@ -21,22 +21,22 @@ func TestNarrowingIsAllowedAboveLimits(t *testing.T) {
 		left  []string // targets of the two attacks that continue
 		code  reason.Code
 	}{
-		{"a router has more rules than it may", func(d inventory.Document) {
+		{"a router exceeds its limit", func(d inventory.Document) {
 			if r, ok := d.(*inventory.Router); ok {
 				r.MaxPrefix = 1
 			}
 		}, one, reason.Narrowed},
-		{"more rules for a router that has more than it may", func(d inventory.Document) {
+		{"more rules for a router that exceeds its limit", func(d inventory.Document) {
 			if r, ok := d.(*inventory.Router); ok {
 				r.MaxPrefix = 1
 			}
 		}, two, reason.Repetition},
-		{"a customer has more rules than it may", func(d inventory.Document) {
+		{"a customer exceeds its rule quota", func(d inventory.Document) {
 			if c, ok := d.(*inventory.Customer); ok {
 				c.MaxRules = 1
 			}
 		}, one, reason.Narrowed},
-		{"a policy has more mitigations than it may", func(d inventory.Document) {
+		{"a policy exceeds its mitigation limit", func(d inventory.Document) {
 			if p, ok := d.(*inventory.Policy); ok {
 				p.MaxMitigations = 1
 			}

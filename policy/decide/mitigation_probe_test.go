@@ -52,7 +52,7 @@ func TestProbeSurvivesChangesToMitigation(t *testing.T) {
 		}},
 		{"the attack moves to another customer and back", upstreamLastPolicy(), moves},
 		{"the same with a hold-down time of an hour", quiet, moves},
-		{"the attack moves once somebody approves it, and back", approves, func(w *world) {
+		{"the attack moves with approval, and back", approves, func(w *world) {
 			w.as(detector).must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 2, dns, pfxs("192.0.2.7/32")))
 			w.as(bob).must(policy.Mitigated, reason.Approved, approve(2))
 			w.as(detector).must(policy.Merged, reason.Revived, signal("a", 3, dns, host))
@@ -147,21 +147,21 @@ func TestProbeOfUpstreamOnlyPolicy(t *testing.T) {
 		w.expectPhase(policy.Active, 0)
 		return w
 	}
-	t.Run("the link is full again", func(t *testing.T) {
+	t.Run("the circuit is full again", func(t *testing.T) {
 		w := begin(t)
 		w.now = w.now.Add(time.Minute)
 		w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.7/32")))
 		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		w.expectHold(w.now.Add(time.Hour))
 	})
-	t.Run("it is not", func(t *testing.T) {
+	t.Run("the circuit is not full", func(t *testing.T) {
 		w := begin(t)
 		w.expireAt(noon().Add(35 * time.Minute))
 		if m := w.expectPhase(policy.Over, 0); m.EndNote != "the circuit was not full within 5m after upstream transit-a was lifted" {
 			t.Errorf("End = %q with note %q, want a note that the circuit was not full within 5m", m.End, m.EndNote)
 		}
 	})
-	t.Run("it is, and the step is refused", func(t *testing.T) {
+	t.Run("the circuit is full and the step is refused", func(t *testing.T) {
 		w := begin(t)
 		w.refuseStep()
 		w.expireAt(noon().Add(35 * time.Minute))
@@ -178,7 +178,7 @@ func TestProbeOfUpstreamOnlyPolicy(t *testing.T) {
 		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		w.expectHold(w.now.Add(time.Hour))
 	})
-	t.Run("people", func(t *testing.T) {
+	t.Run("operator requests", func(t *testing.T) {
 		for _, r := range []decide.Request{
 			&decide.ExtendRequest{ID: 1, Lifetime: time.Hour}, &decide.ChangeRequest{ID: 1, Action: attack.Action{Kind: attack.Discard}}, &decide.WithdrawRequest{ID: 1},
 		} {

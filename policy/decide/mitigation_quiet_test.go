@@ -207,7 +207,7 @@ func TestPolicyValidatesQuietAndRelax(t *testing.T) {
 		change      func(p *inventory.Policy)
 	}{
 		{"negative", "quiet", func(p *inventory.Policy) { p.Quiet = -1 }},
-		{"for ever", "quiet", func(p *inventory.Policy) { p.Quiet = 1e6 * time.Hour }},
+		{"too long", "quiet", func(p *inventory.Policy) { p.Quiet = 1e6 * time.Hour }},
 		{"unknown", "relax", func(p *inventory.Policy) { p.Relax = "sometimes" }},
 		{"no hold-down time to relax in", "relax", func(p *inventory.Policy) { p.Quiet, p.Relax = 0, inventory.RelaxAuto }},
 		{"no steps to relax to", "relax", func(p *inventory.Policy) { p.Ladder, p.Relax = p.Ladder[:1], inventory.RelaxAuto }},
@@ -336,10 +336,10 @@ func TestExtendDuringHoldDownAdjustsItsEnd(t *testing.T) {
 		lifetime, extend time.Duration
 		want             time.Duration // end of the hold-down time after noon; it begins at 3m
 	}{
-		{"cut off before, and no longer", 5 * time.Minute, time.Hour, 8 * time.Minute},
-		{"whole before and after", time.Hour, 2 * time.Hour, 7 * time.Minute},
-		{"whole before, cut off now", time.Hour, 30 * time.Second, 4*time.Minute + 30*time.Second},
-		{"cut off before and after", 5 * time.Minute, 2 * time.Minute, 6 * time.Minute},
+		{"truncated before, complete now", 5 * time.Minute, time.Hour, 8 * time.Minute},
+		{"complete before and after", time.Hour, 2 * time.Hour, 7 * time.Minute},
+		{"complete before, truncated now", time.Hour, 30 * time.Second, 4*time.Minute + 30*time.Second},
+		{"truncated before and after", 5 * time.Minute, 2 * time.Minute, 6 * time.Minute},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			p := holdDownPolicy(inventory.RelaxNever)

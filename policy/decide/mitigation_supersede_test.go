@@ -71,7 +71,7 @@ func TestLooserRateInsideStricterOneIsRefused(t *testing.T) {
 		{"the same rate", nil, startRequest(rateOf(1e6), "198.51.100.0/26"), startRequest(rateOf(1e6), "198.51.100.9/32"), reason.Started, nil},
 		{"a stricter one", nil, startRequest(rateOf(1e6), "198.51.100.0/26"), startRequest(rateOf(9e5), "198.51.100.9/32"), reason.Started, nil},
 		{"beside it", nil, startRequest(rateOf(1e4), "198.51.100.0/26"), startRequest(rateOf(1e6), "198.51.100.64/32"), reason.Started, nil},
-		{"with later rules asked too", nil, startRequest(rateOf(1e6), "198.51.100.0/26"), startRequest(continued, "198.51.100.9/32"), reason.Started, nil},
+		{"with continue", nil, startRequest(rateOf(1e6), "198.51.100.0/26"), startRequest(continued, "198.51.100.9/32"), reason.Started, nil},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, row.docs...)
@@ -169,7 +169,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 			t.Errorf("M1.End = %q with %d routes, want EndSuperseded and 1", m.End, w.routeCount())
 		}
 	})
-	t.Run("one that takes more packets stays, and is told", func(t *testing.T) {
+	t.Run("one that matches more packets stays, with a note", func(t *testing.T) {
 		w := newWorld(t, everywhere()...)
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, flood, pfxs("198.51.100.17/32")))
 		m := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, ntp, pfxs("198.51.100.16/28"))).Mitigations[0]
@@ -178,7 +178,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 			t.Errorf("M1.Phase = %d, want Active because it also limits other ports", w.mitigation(1).Phase)
 		}
 	})
-	t.Run("one with a piece elsewhere stays", func(t *testing.T) {
+	t.Run("one with another destination stays", func(t *testing.T) {
 		w := newWorld(t, everywhere()...)
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, flood, pfxs("198.51.100.17/32", "198.51.100.99/32")))
 		w.must(policy.Mitigated, reason.Started, discard("198.51.100.16/28"))
@@ -186,7 +186,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 			t.Errorf("M1.Phase = %d, want Active because it also limits 198.51.100.99", w.mitigation(1).Phase)
 		}
 	})
-	t.Run("an operator's stays, and is told", func(t *testing.T) {
+	t.Run("an operator's stays, with a note", func(t *testing.T) {
 		w := newWorld(t, everywhere()...)
 		w.must(policy.Mitigated, reason.Started, startRequest(rateOf(1e6), "198.51.100.17/32"))
 		m := w.must(policy.Mitigated, reason.Mitigated, udpCarpet("x", 1, "198.51.100.16/28")).Mitigations[0]
@@ -195,7 +195,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 			t.Errorf("M1.Phase = %d, want Active because an operator started it", w.mitigation(1).Phase)
 		}
 	})
-	t.Run("where routers of other groups hear it", func(t *testing.T) {
+	t.Run("one that reaches other router groups stays", func(t *testing.T) {
 		w := newWorld(t, everywhere()...)
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, flood, pfxs("198.51.100.17/32")))
 		r := discard("198.51.100.16/28")

@@ -92,8 +92,8 @@ func TestUpstreamStepWaitsForFullCircuit(t *testing.T) {
 		loads func(w *world) []policy.LinkLoad
 		code  reason.Code
 	}{
-		{"nobody measures", time.Hour, func(*world) []policy.LinkLoad { return nil }, reason.LinkNotFull},
-		{"room is left", time.Hour, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.transitLoad(8.9 * gbps)} }, reason.LinkNotFull},
+		{"no measurement", time.Hour, func(*world) []policy.LinkLoad { return nil }, reason.LinkNotFull},
+		{"below 90 percent", time.Hour, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.transitLoad(8.9 * gbps)} }, reason.LinkNotFull},
 		{"full just now", time.Hour, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.transitLoad(9 * gbps)} }, reason.Escalated},
 		{"full 30 seconds ago", time.Hour, func(w *world) []policy.LinkLoad {
 			l := w.transitLoad(10 * gbps)
@@ -105,7 +105,7 @@ func TestUpstreamStepWaitsForFullCircuit(t *testing.T) {
 			l.At = w.now.Add(-31 * time.Second)
 			return []policy.LinkLoad{l}
 		}, reason.LinkNotFull},
-		{"one who sees less", time.Hour, func(w *world) []policy.LinkLoad {
+		{"a second detector measures less", time.Hour, func(w *world) []policy.LinkLoad {
 			l := w.transitLoad(4 * gbps)
 			l.Source = "tap"
 			return []policy.LinkLoad{w.transitLoad(9.5 * gbps), l}
@@ -115,7 +115,7 @@ func TestUpstreamStepWaitsForFullCircuit(t *testing.T) {
 			l.Upstream = "transit-b"
 			return []policy.LinkLoad{l}
 		}, reason.LinkNotFull},
-		{"said by a detector in quarantine", time.Hour, func(w *world) []policy.LinkLoad {
+		{"measured by a quarantined detector", time.Hour, func(w *world) []policy.LinkLoad {
 			w.decide(&decide.QuarantineRequest{Source: "tap"})
 			l := w.transitLoad(10 * gbps)
 			l.Source = "detector/tap"
@@ -172,9 +172,9 @@ func TestUpstreamBlackholesLargestAttacksFirst(t *testing.T) {
 		then  []policy.MitigationID // blackholed after a later measurement of a full circuit
 	}{
 		{"the largest is enough", []flowspec.BytesPerSecond{2 * gbps, 5 * gbps, 3 * gbps}, []policy.MitigationID{2}, []policy.MitigationID{2, 3}},
-		{"two that do not help are the last", []flowspec.BytesPerSecond{0.55 * gbps, 0.6 * gbps, 0.7 * gbps}, []policy.MitigationID{2, 3}, []policy.MitigationID{2, 3}},
-		{"it takes all", []flowspec.BytesPerSecond{0.4 * gbps, 0.3 * gbps, 0.2 * gbps}, []policy.MitigationID{1, 2, 3}, []policy.MitigationID{1, 2, 3}},
-		{"nobody says how large they are", []flowspec.BytesPerSecond{0, 0, 0}, []policy.MitigationID{1}, []policy.MitigationID{1, 2}},
+		{"stops after two without relief", []flowspec.BytesPerSecond{0.55 * gbps, 0.6 * gbps, 0.7 * gbps}, []policy.MitigationID{2, 3}, []policy.MitigationID{2, 3}},
+		{"all are needed", []flowspec.BytesPerSecond{0.4 * gbps, 0.3 * gbps, 0.2 * gbps}, []policy.MitigationID{1, 2, 3}, []policy.MitigationID{1, 2, 3}},
+		{"attack rates unknown", []flowspec.BytesPerSecond{0, 0, 0}, []policy.MitigationID{1}, []policy.MitigationID{1, 2}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := transitWorld(t, upstreamLastPolicy())
@@ -220,8 +220,8 @@ func TestNoBlackholeIfNormalTrafficFillsCircuit(t *testing.T) {
 		},
 		{"nearly 5 %", 10 * gbps, 0.499 * gbps, "at most 499Mbps of the 10Gbps"},
 		{"5 %", 10 * gbps, 0.5 * gbps, ""},
-		{"free without them", 9.2 * gbps, 0.4 * gbps, ""},
-		{"nobody knows how large they are", 9.5 * gbps, 0, ""},
+		{"not full without the attacks", 9.2 * gbps, 0.4 * gbps, ""},
+		{"attack rates unknown", 9.5 * gbps, 0, ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := transitWorld(t, upstreamLastPolicy())

@@ -59,16 +59,16 @@ func TestCustomerNoticesAreQueuedAndBatched(t *testing.T) {
 		want     []string
 	}{
 		{"below level 3", policy.LevelMembers, []string{noc}, []step{{0, first}}, nil},
-		{"nobody has a mail address", policy.LevelMax, []string{"+49 30 1234567"}, []step{{0, first}}, nil},
+		{"no contact has a mail address", policy.LevelMax, []string{"+49 30 1234567"}, []step{{0, first}}, nil},
 		{"one attack", policy.LevelMax, []string{noc}, []step{{0, first}}, []string{"M1 begun 2"}},
 		{"several within minutes are one mail", policy.LevelMax, []string{noc}, []step{
 			{0, first}, {1, dns("b", "198.51.100.2/32")}, {1, end("a", 2)},
 		}, []string{"M1 begun 2", "M1 over 2", "M2 begun 2"}},
-		{"what comes later waits for more", policy.LevelMax, []string{noc}, []step{
+		{"later notices are batched", policy.LevelMax, []string{noc}, []step{
 			{0, first}, {3, dns("b", "198.51.100.2/32")}, {10, dns("c", "198.51.100.3/32")}, {12, end("a", 2)},
 		}, []string{"M1 begun 2", "M1 over 18", "M2 begun 18", "M3 begun 18"}},
-		{"addresses that receive nothing", policy.LevelMax, []string{noc}, []step{{0, discard("198.51.100.7/32")}}, []string{"M1 cut-off 2"}},
-		{"changed by hand", policy.LevelMax, []string{noc}, []step{{0, limit(1e6, "198.51.100.7/32")}, {1, &decide.ChangeRequest{ID: 1, Action: rate(2e6)}}}, []string{"M1 begun 2", "M2 begun 2"}},
+		{"a discard of all traffic", policy.LevelMax, []string{noc}, []step{{0, discard("198.51.100.7/32")}}, []string{"M1 cut-off 2"}},
+		{"changed manually", policy.LevelMax, []string{noc}, []step{{0, limit(1e6, "198.51.100.7/32")}, {1, &decide.ChangeRequest{ID: 1, Action: rate(2e6)}}}, []string{"M1 begun 2", "M2 begun 2"}},
 		{"another customer", policy.LevelMax, []string{noc}, []step{{0, dns("a", "192.0.2.1/32")}}, nil},
 	} {
 		t.Run(row.name, func(t *testing.T) {

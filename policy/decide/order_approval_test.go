@@ -113,7 +113,7 @@ func TestOutcomesOfPendingStart(t *testing.T) {
 		w.as(detector).must(policy.Merged, reason.Repetition, signal("a", 3, dns, host))
 		w.expectHistory(1, policy.EventAsked, policy.EventMerged, policy.EventApproved)
 	})
-	t.Run("nobody approves it", func(t *testing.T) {
+	t.Run("approval times out", func(t *testing.T) {
 		w := start(t)
 		due, ok := w.s.NextDue()
 		if want := noon().Add(15 * time.Minute); !ok || !due.Equal(want) {
@@ -178,7 +178,7 @@ func TestOutcomesOfPendingStart(t *testing.T) {
 		}})
 		w.expectPhase(policy.Over, 0)
 	})
-	t.Run("limits hold at the approval", func(t *testing.T) {
+	t.Run("limits are checked at the approval", func(t *testing.T) {
 		w := approvalWorld(t, approvalPolicy(), safeguardsWith(func(sg *inventory.Safeguards) { sg.MaxMitigations = 1 })).as(detector)
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, host))
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("b", 1, dns, pfxs("198.51.100.9/32")))
@@ -281,7 +281,7 @@ func TestEscalationStepAwaitsApproval(t *testing.T) {
 		}
 		w.expectHistory(1, policy.EventAsked, policy.EventApproved, policy.EventEscalated)
 	})
-	t.Run("nobody approves it", func(t *testing.T) {
+	t.Run("approval times out", func(t *testing.T) {
 		w := asked(t)
 		w.now = noon().Add(17 * time.Minute)
 		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
@@ -309,7 +309,7 @@ func TestEscalationStepAwaitsApproval(t *testing.T) {
 			t.Errorf("Awaits = %+v, want nothing", m.Awaits)
 		}
 	})
-	t.Run("by its reach", func(t *testing.T) {
+	t.Run("required by approval_addresses", func(t *testing.T) {
 		q := ladderPolicy()
 		w := approvalWorld(t, q, safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 1 }))
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
@@ -341,7 +341,7 @@ func TestRelaxAwaitsApproval(t *testing.T) {
 			t.Errorf("step = %d, EndsAt = %s, Awaits = %+v, want step 0, 4m after the approval and nothing awaited", m.Step, m.EndsAt, m.Awaits)
 		}
 	})
-	t.Run("nobody approves it", func(t *testing.T) {
+	t.Run("approval times out", func(t *testing.T) {
 		w := quieted(t)
 		w.now = w.mitigation(1).EndsAt
 		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
@@ -350,7 +350,7 @@ func TestRelaxAwaitsApproval(t *testing.T) {
 			t.Errorf("End = %s with note %q, want EndAttackOver with \"nobody approved step 1 of 3\"", m.End, m.EndNote)
 		}
 	})
-	t.Run("without a second person", func(t *testing.T) {
+	t.Run("break-glass is refused", func(t *testing.T) {
 		w := quieted(t)
 		w.as("operator/carol").must(policy.Refused, reason.BreakGlassRefused, &decide.ApproveRequest{Mitigation: 1, BreakGlass: true})
 	})
@@ -604,7 +604,7 @@ func TestApplyWithManyRemovalsAwaitsApproval(t *testing.T) {
 			t.Errorf("LinkCount() = %d, A1 = %+v, want 4, and A1 approved without stored documents", w.s.LinkCount(), o)
 		}
 	})
-	t.Run("less is left of it", func(t *testing.T) {
+	t.Run("it would remove less", func(t *testing.T) {
 		w := asked(t)
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(12)}, AllowRemovals: 3})
 		w.as(bob).must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
@@ -612,7 +612,7 @@ func TestApplyWithManyRemovalsAwaitsApproval(t *testing.T) {
 			t.Errorf("LinkCount() = %d, want 4", w.s.LinkCount())
 		}
 	})
-	t.Run("it would do more", func(t *testing.T) {
+	t.Run("it would remove more", func(t *testing.T) {
 		w := asked(t)
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(20)}})
 		d := w.as(bob).must(policy.Refused, reason.ApprovalChanged, &decide.ApproveRequest{Order: 1})

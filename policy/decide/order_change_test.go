@@ -57,7 +57,7 @@ func TestChangeReplacesMitigation(t *testing.T) {
 			if old.Phase != policy.Over || old.End != c.end || now.Phase != policy.Active || old.Changed != now.Changed {
 				t.Errorf("M1: phase %d (%s) at index %d, M2: phase %d at index %d, want Over (%s) and Active at the same index", old.Phase, old.End, old.Changed, now.Phase, now.Changed, c.end)
 			}
-			expectEqual(t, "rules", c.rules, mapSlice(now.Rules))
+			expectEqual(t, "rules", c.rules, ruleStrings(now.Rules))
 			want := before.Expires
 			if before.Origin == policy.FromPolicy {
 				// It gets a full lifetime, because reports no longer renew it.
@@ -88,13 +88,13 @@ func TestChangeThatReplacesNothing(t *testing.T) {
 		code   reason.Code
 		text   string
 	}{
-		{"nothing is said", nil, decide.ChangeRequest{}, policy.Refused, reason.Malformed, "it is not said what to change"},
+		{"empty request", nil, decide.ChangeRequest{}, policy.Refused, reason.Malformed, "it is not said what to change"},
 		{"nothing is changed", nil, decide.ChangeRequest{Action: attack.Action{Kind: attack.Discard}}, policy.Merged, reason.AlreadyActive, "M1 does exactly this"},
 		{"the lifetime alone", nil, decide.ChangeRequest{Lifetime: 2 * time.Hour}, policy.Mitigated, reason.Extended, "M1 now ends in 2h"},
 		{"the other family", nil, decide.ChangeRequest{Targets: v6}, policy.Refused, reason.Malformed, "that of M1 is IPv4, the targets are IPv6"},
 		{"a link", nil, decide.ChangeRequest{Targets: pfxs("203.0.113.5/32")}, policy.Refused, reason.TargetProtected, "never acted on"},
-		{"one that is over", []decide.Request{&decide.WithdrawRequest{ID: 1}}, decide.ChangeRequest{Action: rate(1e6)}, policy.Refused, reason.MitigationOver, "M1 is over"},
-		{"before a stronger one", []decide.Request{discard("198.51.100.0/28")}, decide.ChangeRequest{Action: rate(1e6)}, policy.Refused, reason.ShieldsStronger, "mitigation change M2"},
+		{"an ended mitigation", []decide.Request{&decide.WithdrawRequest{ID: 1}}, decide.ChangeRequest{Action: rate(1e6)}, policy.Refused, reason.MitigationOver, "M1 is over"},
+		{"shadows a stronger one", []decide.Request{discard("198.51.100.0/28")}, decide.ChangeRequest{Action: rate(1e6)}, policy.Refused, reason.ShieldsStronger, "mitigation change M2"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t)
@@ -281,8 +281,8 @@ func TestRequestsDuringCanaryTrialOfChange(t *testing.T) {
 		{"withdrawn", &decide.WithdrawRequest{ID: 1}, policy.Ended, reason.Withdrawn, nil},
 		{"again", &decide.ChangeRequest{ID: 1, Match: &long}, policy.Merged, reason.AlreadyActive, []policy.MitigationID{2}},
 		{"again, at once", &decide.ChangeRequest{ID: 1, Match: &long, AtOnce: "now"}, policy.Mitigated, reason.Started, []policy.MitigationID{2}},
-		{"otherwise", &decide.ChangeRequest{ID: 1, Match: &short}, policy.Mitigated, reason.Started, []policy.MitigationID{1, 3}},
-		{"otherwise, at once", &decide.ChangeRequest{ID: 1, Action: rate(1e6)}, policy.Mitigated, reason.Started, []policy.MitigationID{3}},
+		{"a different change", &decide.ChangeRequest{ID: 1, Match: &short}, policy.Mitigated, reason.Started, []policy.MitigationID{1, 3}},
+		{"a different change without a trial", &decide.ChangeRequest{ID: 1, Action: rate(1e6)}, policy.Mitigated, reason.Started, []policy.MitigationID{3}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t)
@@ -302,7 +302,7 @@ func TestRequestsDuringCanaryTrialOfChange(t *testing.T) {
 			}
 		})
 	}
-	t.Run("the first is over", func(t *testing.T) {
+	t.Run("the original has expired", func(t *testing.T) {
 		w := newWorld(t)
 		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 		w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Minute})

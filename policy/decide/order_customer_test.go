@@ -66,17 +66,17 @@ func TestCustomerSelfServicePermissions(t *testing.T) {
 		{name: "starts", docs: start, req: own},
 		{name: "starts, not allowed", docs: none, req: own, refused: reason.SelfService, text: "self_service: start"},
 		{name: "starts for another", docs: both, req: other, refused: reason.NotYours, text: "it has 192.0.2.0/25"},
-		{name: "starts for nobody", docs: both, req: discard("100.64.0.1/32"), refused: reason.NotYours},
+		{name: "starts for unowned space", docs: both, req: discard("100.64.0.1/32"), refused: reason.NotYours},
 		{name: "starts for protected space of another", docs: both, req: discard("203.0.113.5/32"), refused: reason.NotYours},
 		{name: "starts for more than its own", docs: both, req: discard("192.0.2.0/24"), refused: reason.NotYours},
 		{name: "starts for its own and another", docs: both, req: discard("192.0.2.3/32", "198.51.100.7/32"), refused: reason.NotYours},
 		{name: "starts for a nested customer", docs: both, by: "customer/uni-a/bob", req: discard("203.0.114.7/32"), refused: reason.NotYours},
-		{name: "starts as nobody's", docs: both, by: "customer/uni-z/bob", req: own, refused: reason.NotYours, text: "no customer"},
-		{name: "starts as no customer", docs: both, by: "customer/solo-c", req: own, refused: reason.NotYours},
+		{name: "starts as an unknown customer", docs: both, by: "customer/uni-z/bob", req: own, refused: reason.NotYours, text: "no customer"},
+		{name: "starts with a malformed principal", docs: both, by: "customer/solo-c", req: own, refused: reason.NotYours},
 		{name: "diverts", docs: both, req: divertToScrubber("198.51.100.9", "192.0.2.3/32"), refused: reason.SelfService, text: "discard, rate and rtbh"},
 		{name: "breaks glass", docs: both, req: &decide.StartRequest{Targets: own.Targets, Action: own.Action, BreakGlass: true}, refused: reason.SelfService},
 		{name: "chooses routers", docs: both, req: &decide.StartRequest{Targets: own.Targets, Action: own.Action, Groups: []string{"edge"}}, refused: reason.SelfService},
-		{name: "withdraws its own", docs: none, req: withdraw, mine: nil, refused: reason.UnknownMitigation},
+		{name: "withdraws an unknown mitigation without permissions", docs: none, req: withdraw, mine: nil, refused: reason.UnknownMitigation},
 		{name: "withdraws what it started", docs: start, mine: started, req: withdraw},
 		{name: "a colleague withdraws it", docs: start, mine: started, by: "customer/solo-c/eve", req: withdraw},
 		{name: "extends what it started", docs: start, mine: started, req: extend},
@@ -86,7 +86,7 @@ func TestCustomerSelfServicePermissions(t *testing.T) {
 		{name: "withdraws what a policy started, not allowed", docs: start, first: attacked, req: withdraw, refused: reason.SelfService, text: "self_service: withdraw"},
 		{name: "withdraws another's", docs: both, first: elsewhere, req: withdraw, refused: reason.UnknownMitigation, text: "there is no mitigation M1"},
 		{name: "extends another's", docs: both, first: elsewhere, req: extend, refused: reason.UnknownMitigation, text: "there is no mitigation M1"},
-		{name: "withdraws nothing", docs: both, req: withdraw, refused: reason.UnknownMitigation, text: "there is no mitigation M1"},
+		{name: "withdraws an unknown mitigation", docs: both, req: withdraw, refused: reason.UnknownMitigation, text: "there is no mitigation M1"},
 		{name: "withdraws all", docs: both, req: &decide.WithdrawAllRequest{Customer: "solo-c"}, refused: reason.NotYours},
 		{name: "applies", docs: both, req: &decide.ApplyRequest{Documents: baseDocs()}, refused: reason.NotYours},
 		{name: "approves", docs: both, req: &decide.ApproveRequest{Mitigation: 1}, refused: reason.NotYours},
@@ -172,7 +172,7 @@ func TestCustomerSelfServiceLimits(t *testing.T) {
 		w.by = "operator/alice"
 		w.must(policy.Mitigated, reason.Started, host(4))
 	})
-	t.Run("pace", func(t *testing.T) {
+	t.Run("start rate", func(t *testing.T) {
 		w := newWorld(t, docs(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 3, 0 })...)
 		w.by = "customer/solo-c/bob"
 		for i := range decide.MaxCustomerStarts {

@@ -36,9 +36,9 @@ func TestExtendIsCheckedAgainstCurrentSafeguards(t *testing.T) {
 		code reason.Code
 	}{
 		{"nothing changed", tighter(func(sg *inventory.Safeguards) { sg.MaxPieces = 31 }), policy.Mitigated, reason.Extended},
-		{"too wide today", tighter(func(sg *inventory.Safeguards) { sg.WidestIPv4 = 28 }), policy.Refused, reason.TooWide},
-		{"too wide to discard today", tighter(func(sg *inventory.Safeguards) { sg.Widest.Discard.IPv4 = 28 }), policy.Refused, reason.TooWide},
-		{"it takes a second person today", tighter(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 16 }), policy.AwaitsApproval, reason.AwaitsApproval},
+		{"now too wide", tighter(func(sg *inventory.Safeguards) { sg.WidestIPv4 = 28 }), policy.Refused, reason.TooWide},
+		{"now too wide to discard", tighter(func(sg *inventory.Safeguards) { sg.Widest.Discard.IPv4 = 28 }), policy.Refused, reason.TooWide},
+		{"now needs approval", tighter(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 16 }), policy.AwaitsApproval, reason.AwaitsApproval},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, edgeDocs(1000)...)

@@ -53,7 +53,7 @@ func TestStartByVectorUsesPolicyDefaults(t *testing.T) {
 			[]string{"dst 198.51.100.7/32 proto tcp tcp-flags syn&!any:ack => rate 2Mbps"},
 			"",
 		},
-		{"a policy for great attacks only", nil, attack.VectorACKFlood, []string{"dst 198.51.100.7/32 proto tcp tcp-flags ack&!any:syn+rst => discard"}, "policy great"},
+		{"a policy for large attacks only", nil, attack.VectorACKFlood, []string{"dst 198.51.100.7/32 proto tcp tcp-flags ack&!any:syn+rst => discard"}, "policy great"},
 		{
 			"fragments keep no port", func(r *decide.StartRequest) { r.Match = match(t, "ipv4 dport 80") }, attack.VectorDNSAmplification,
 			[]string{"dst 198.51.100.7/32 proto udp dport 80 sport 53 => discard", "dst 198.51.100.7/32 proto udp frag any:is-fragment => discard"},
@@ -72,7 +72,7 @@ func TestStartByVectorUsesPolicyDefaults(t *testing.T) {
 				c.change(r)
 			}
 			m := w.must(policy.Mitigated, reason.Started, r).Mitigations[0]
-			expectEqual(t, "rules", c.rules, mapSlice(m.Rules))
+			expectEqual(t, "rules", c.rules, ruleStrings(m.Rules))
 			if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, c.note) {
 				t.Errorf("notes = %q, want substring %q", notes, c.note)
 			}
@@ -107,7 +107,7 @@ func TestStartByVectorRefusals(t *testing.T) {
 			reason.UnsafeMatch, "names more than 64 protocols",
 		},
 		{"another protocol", "", decide.StartRequest{Vector: attack.VectorSYNFlood, Match: match(t, "ipv4 proto udp")}, reason.Contradiction, "no packet is both"},
-		{"the policy's action is none of a customer's", "customer/uni-a/bob", decide.StartRequest{Vector: attack.VectorRSTFlood}, reason.SelfService, "not redirect"},
+		{"the policy's action is not allowed for customers", "customer/uni-a/bob", decide.StartRequest{Vector: attack.VectorRSTFlood}, reason.SelfService, "not redirect"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			docs := append(synPolicyDocs(), &inventory.Policy{

@@ -20,7 +20,7 @@ func TestObsoletePendingRequestsLapse(t *testing.T) {
 			t.Errorf("A1 is %s (%s), want lapsed because %s", o.Status, o.Note, why)
 		}
 	}
-	t.Run("a withdrawal of what is over", func(t *testing.T) {
+	t.Run("a withdrawal of ended mitigations", func(t *testing.T) {
 		w := newWorld(t, baseDocsWithout(nil, safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))...)
 		w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32"))
 		w.must(policy.Mitigated, reason.Started, discard("198.51.100.9/32"))
@@ -36,7 +36,7 @@ func TestObsoletePendingRequestsLapse(t *testing.T) {
 		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 		expect(t, w, "every mitigation that it was about is over")
 	})
-	t.Run("an apply of what is so already", func(t *testing.T) {
+	t.Run("an apply of documents that are already stored", func(t *testing.T) {
 		base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(20), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
 		w := newWorld(t, base...)
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(10)}, AllowRemovals: 10})
@@ -47,7 +47,7 @@ func TestObsoletePendingRequestsLapse(t *testing.T) {
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(10)}, AllowRemovals: 5})
 		expect(t, w, "the documents are as it asks for already")
 	})
-	t.Run("not a deletion, when other documents change", func(t *testing.T) {
+	t.Run("a deletion stays pending when other documents change", func(t *testing.T) {
 		base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(20), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
 		w := newWorld(t, base...)
 		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})

@@ -86,7 +86,7 @@ func signalCases() []reasonCase {
 			text: []string{"M1", "amplification", "cause 2"},
 		},
 		{name: "repetition", first: opened, req: signal("a", 5, dns, host), kind: policy.Merged, code: reason.Repetition, text: []string{"M1"}},
-		{name: "update without news", first: opened, req: signal("a", 6, dns, host), kind: policy.Merged, code: reason.Repetition},
+		{name: "update without changes", first: opened, req: signal("a", 6, dns, host), kind: policy.Merged, code: reason.Repetition},
 		{name: "attack over", first: opened, req: end("a", 6), kind: policy.Ended, code: reason.AttackOver, text: []string{`"a"`, "M1 ends"}},
 		{
 			name: "attack over, whatever its vector is called now", first: opened, kind: policy.Ended, code: reason.AttackOver, text: []string{"M1 ends"},
@@ -94,7 +94,7 @@ func signalCases() []reasonCase {
 		},
 		{name: "end again", first: append(opened, end("a", 6)), req: end("a", 6), kind: policy.Ended, code: reason.Repetition},
 		{
-			name: "end of what is already over", first: append(opened, &decide.WithdrawRequest{ID: 1}), req: end("a", 6), kind: policy.Ended, code: reason.AttackOver,
+			name: "end of a withdrawn mitigation", first: append(opened, &decide.WithdrawRequest{ID: 1}), req: end("a", 6), kind: policy.Ended, code: reason.AttackOver,
 			text: []string{"already over"},
 		},
 		{name: "end of an unknown attack", req: end("a", 6), kind: policy.Observed, code: reason.UnknownAttack},
@@ -138,8 +138,8 @@ func targetCases() []reasonCase {
 	release := []decide.Request{&decide.FinalizeRequest{Level: policy.LevelRelease}}
 	filtered := append(release, &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying})
 	return []reasonCase{
-		try("nobody's", reason.TargetNotOfficial, pfxs("100.64.0.1/32"), "100.64.0.1"),
-		try("both are nobody's", reason.TargetNotOfficial, pfxs("100.64.0.1/32", "100.64.0.7/32"), "100.64.0.1"),
+		try("unowned", reason.TargetNotOfficial, pfxs("100.64.0.1/32"), "100.64.0.1"),
+		try("both are unowned", reason.TargetNotOfficial, pfxs("100.64.0.1/32", "100.64.0.7/32"), "100.64.0.1"),
 		try("link inside official prefixes", reason.TargetProtected, pfxs("203.0.113.5/32"), "203.0.113.5 is a link address of customer uni-a",
 			"link 203.0.113.4/30", "block lb-7", "at pe1 xe-0/0/1", "links are never acted on", "official prefixes of uni-a",
 			"call the customer", "infrastructure ACL", "docs/guide/on-call.md#a-link-is-attacked"),
@@ -157,11 +157,11 @@ func targetCases() []reasonCase {
 			text: []string{"protected block lb-7", "filtered upstream"},
 		},
 		{
-			name: "link of no filter", first: filtered, req: signal("a", 1, dns, pfxs("198.51.100.253/32")), kind: policy.Refused, code: reason.TargetProtected,
+			name: "link without a filter", first: filtered, req: signal("a", 1, dns, pfxs("198.51.100.253/32")), kind: policy.Refused, code: reason.TargetProtected,
 			text: []string{"use an infrastructure ACL and call the customer:"},
 		},
 		{
-			name: "link that somebody looks after", first: append(release, &decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", Owner: "ann"}}),
+			name: "link with a plan owner", first: append(release, &decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", Owner: "ann"}}),
 			req: signal("a", 1, dns, pfxs("203.0.113.5/32")), kind: policy.Refused, code: reason.TargetProtected, text: []string{"call the customer and ann"},
 		},
 		try("multicast", reason.TargetBuiltIn, pfxs("224.0.0.5/32"), "224.0.0.5", "multicast"),
@@ -248,7 +248,7 @@ func limitCases(t *testing.T) []reasonCase {
 		},
 		{name: "no router for the family", req: elsewhere, kind: policy.Refused, code: reason.NoRouter, text: []string{"transit", "IPv6", "edge"}},
 		{
-			name: "policy limit", docs: noShadowing(docsWithSYNPolicy(func(p *inventory.Policy) { p.MaxMitigations = 1 })), first: []decide.Request{signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.8/32"))},
+			name: "policy limit", docs: withoutAggregation(docsWithSYNPolicy(func(p *inventory.Policy) { p.MaxMitigations = 1 })), first: []decide.Request{signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.8/32"))},
 			req: signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")), kind: policy.Refused, code: reason.PolicyLimit, text: []string{"policy syn has 1 active mitigation of at most 1"},
 		},
 		{
@@ -263,7 +263,7 @@ func limitCases(t *testing.T) []reasonCase {
 		{name: "no router at all", docs: baseDocsWithout([]string{"edge-1", "edge-2", "transit-1", "amplification", "floods"}), req: discard("198.51.100.7/32"), kind: policy.Refused, code: reason.NoRouter},
 		{name: "lifetime", req: long, kind: policy.Refused, code: reason.LifetimeTooLong, text: []string{"48h", "24h"}},
 		{
-			name: "rate of no packet", req: &decide.StartRequest{Targets: pfxs("203.0.112.0/22"), Action: attack.Action{Kind: attack.RateLimitPackets, Packets: 5}},
+			name: "below one packet per second per rule", req: &decide.StartRequest{Targets: pfxs("203.0.112.0/22"), Action: attack.Action{Kind: attack.RateLimitPackets, Packets: 5}},
 			kind: policy.Refused, code: reason.RateTooLow, text: []string{"6 rules", "6 packets/s"},
 		},
 		{
@@ -294,12 +294,12 @@ func limitCases(t *testing.T) []reasonCase {
 			}),
 			req: signal("a", 1, dns, pfxs("198.51.100.7/32")), kind: policy.Refused, code: reason.ActionFamily, text: []string{"scrub", "2001:db8::1"},
 		},
-		{name: "rate of no byte", req: limit(5, "203.0.112.0/22"), kind: policy.Refused, code: reason.RateTooLow, text: []string{"6 rules", "6 bytes/s"}},
+		{name: "below one byte per second per rule", req: limit(5, "203.0.112.0/22"), kind: policy.Refused, code: reason.RateTooLow, text: []string{"6 rules", "6 bytes/s"}},
 		{
-			name: "shields a discard", first: []decide.Request{discard("198.51.100.0/25")}, req: shield, kind: policy.Refused, code: reason.ShieldsStronger,
+			name: "shadows a discard", first: []decide.Request{discard("198.51.100.0/25")}, req: shield, kind: policy.Refused, code: reason.ShieldsStronger,
 			text: []string{"M1", "198.51.100.7"},
 		},
-		{name: "shields the same destination", first: []decide.Request{discard("198.51.100.7/32")}, req: shield, kind: policy.Refused, code: reason.ShieldsStronger},
+		{name: "shadows the same destination", first: []decide.Request{discard("198.51.100.7/32")}, req: shield, kind: policy.Refused, code: reason.ShieldsStronger},
 		{
 			name: "beside a discard", first: []decide.Request{&decide.StartRequest{Targets: pfxs("198.51.100.0/25"), Match: udp(t, 53), Action: attack.Action{Kind: attack.Discard}}},
 			req:  &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Match: udp(t, 123), Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}},
@@ -321,11 +321,11 @@ func lifecycleCases() []reasonCase {
 		{name: "started twice", first: open, req: discard("198.51.100.7/32"), kind: policy.Merged, code: reason.AlreadyActive, text: []string{"M1"}},
 		{name: "extended", first: open, req: &decide.ExtendRequest{ID: 1, Lifetime: 2 * time.Hour}, kind: policy.Mitigated, code: reason.Extended, text: []string{"M1", "2h"}},
 		{name: "extended too long", first: open, req: &decide.ExtendRequest{ID: 1, Lifetime: 25 * time.Hour}, kind: policy.Refused, code: reason.LifetimeTooLong, text: []string{"25h", "24h"}},
-		{name: "extended what is unknown", req: &decide.ExtendRequest{ID: 9, Lifetime: time.Hour}, kind: policy.Refused, code: reason.UnknownMitigation, text: []string{"M9"}},
-		{name: "extended what is over", first: over, req: &decide.ExtendRequest{ID: 1, Lifetime: time.Hour}, kind: policy.Refused, code: reason.MitigationOver, text: []string{"M1", "withdrawn"}},
+		{name: "extending an unknown mitigation", req: &decide.ExtendRequest{ID: 9, Lifetime: time.Hour}, kind: policy.Refused, code: reason.UnknownMitigation, text: []string{"M9"}},
+		{name: "extending an ended mitigation", first: over, req: &decide.ExtendRequest{ID: 1, Lifetime: time.Hour}, kind: policy.Refused, code: reason.MitigationOver, text: []string{"M1", "withdrawn"}},
 		{name: "withdrawn", first: open, req: &decide.WithdrawRequest{ID: 1}, kind: policy.Ended, code: reason.Withdrawn, text: []string{"M1"}},
 		{name: "withdrawn twice", first: over, req: &decide.WithdrawRequest{ID: 1}, kind: policy.Refused, code: reason.MitigationOver},
-		{name: "withdrawn what is unknown", req: &decide.WithdrawRequest{ID: 7}, kind: policy.Refused, code: reason.UnknownMitigation},
+		{name: "withdrawing an unknown mitigation", req: &decide.WithdrawRequest{ID: 7}, kind: policy.Refused, code: reason.UnknownMitigation},
 		{name: "all withdrawn", first: open, req: &decide.WithdrawAllRequest{}, kind: policy.Ended, code: reason.Withdrawn, text: []string{"1 mitigation is withdrawn"}},
 		{name: "all of one customer", first: open, req: &decide.WithdrawAllRequest{Customer: "uni-a"}, kind: policy.Ended, code: reason.Withdrawn},
 		{name: "all of a customer without any", first: open, req: &decide.WithdrawAllRequest{Customer: "lab-b"}, kind: policy.Observed, code: reason.NothingToDo},
@@ -366,7 +366,7 @@ func malformedCases() []reasonCase {
 		sig("IPv4 in IPv6 form", func(s *attack.Signal) { s.Targets = pfxs("::ffff:198.51.100.0/120") }, "198.51.100.0/24"),
 		sig("port 70000", func(s *attack.Signal) { s.DestinationPorts = []flowspec.Range{flowspec.One(70000)} }, "destination_ports[0]", "70000", "65535"),
 		sig("ports the wrong way round", func(s *attack.Signal) { s.SourcePorts = []flowspec.Range{{Lo: 9, Hi: 3}} }, "source_ports[0]", "3-9"),
-		sig("length of 2013", func(s *attack.Signal) { s.PacketLengths = []flowspec.Range{{Lo: 99971, Hi: 99985}} }, "packet_lengths[0].low", "99971", "65535"),
+		sig("length above 65535", func(s *attack.Signal) { s.PacketLengths = []flowspec.Range{{Lo: 99971, Hi: 99985}} }, "packet_lengths[0].low", "99971", "65535"),
 		sig("too many ranges", func(s *attack.Signal) { s.SourcePorts = make([]flowspec.Range, decide.MaxRanges+1) }, "65", "64"),
 		sig("too many protocols", func(s *attack.Signal) { s.Protocols = make([]uint8, attack.MaxProtocols+1) }, "65"),
 		sig("too many sources", func(s *attack.Signal) { s.SourcePrefixes = make([]netip.Prefix, decide.MaxSourcePrefixes+1) }, "65"),
@@ -375,7 +375,7 @@ func malformedCases() []reasonCase {
 		sig("confidence NaN", func(s *attack.Signal) { s.Confidence = math.NaN() }, "NaN"),
 		sig("negative rate", func(s *attack.Signal) { s.BitsPerSecond = -1 }, "bits_per_second", "-1"),
 		sig("rate NaN", func(s *attack.Signal) { s.PacketsPerSecond = math.NaN() }, "packets_per_second"),
-		sig("rate without end", func(s *attack.Signal) { s.BitsPerSecond = math.Inf(1) }, "bits_per_second"),
+		sig("infinite rate", func(s *attack.Signal) { s.BitsPerSecond = math.Inf(1) }, "bits_per_second"),
 		sig("no attack id", func(s *attack.Signal) { s.AttackID = "" }, "attack_id"),
 		sig("long attack id", func(s *attack.Signal) { s.AttackID = strings.Repeat("x", 129) }, "129", "128"),
 		sig("no source", func(s *attack.Signal) { s.Source = "" }, "source"),
@@ -391,7 +391,7 @@ func malformedCases() []reasonCase {
 		start("rate NaN", func(r *decide.StartRequest) {
 			r.Action = attack.Action{Kind: attack.RateLimit, Rate: flowspec.BytesPerSecond(math.NaN())}
 		}, "action.rate"),
-		start("rate beyond the wire", func(r *decide.StartRequest) { r.Action = attack.Action{Kind: attack.RateLimit, Rate: 1e300} }, "action.rate"),
+		start("rate too large to encode", func(r *decide.StartRequest) { r.Action = attack.Action{Kind: attack.RateLimit, Rate: 1e300} }, "action.rate"),
 		start("discard with a rate", func(r *decide.StartRequest) { r.Action.Rate = 1000 }, "action.rate"),
 		start("mark 64", func(r *decide.StartRequest) { r.Action = attack.Action{Kind: attack.Mark, DSCP: 64} }, "action.mark", "64 is above 63"),
 		start("blackhole with a match", func(r *decide.StartRequest) {

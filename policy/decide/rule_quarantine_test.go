@@ -43,7 +43,7 @@ func TestQuarantinedRuleIsWithheldUntilReleased(t *testing.T) {
 			w.must(policy.Observed, reason.NothingToDo, &decide.QuarantineRuleRequest{Router: "edge-1", Key: key})
 		})
 		got := w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld
-		expectEqual(t, "kept off", []wanted.Withheld{{Router: "edge-1", Key: key, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}}, got)
+		expectEqual(t, "withheld routes", []wanted.Withheld{{Router: "edge-1", Key: key, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}}, got)
 		h := w.mitigation(id).History
 		if last := h[len(h)-1]; last.What != policy.EventKeptOff || last.By != "member/n2" || !strings.Contains(last.Text, "edge-1") {
 			t.Errorf("last event = %+v, want EventKeptOff by member/n2 that names edge-1", last)
@@ -74,7 +74,7 @@ func TestQuarantinedRuleIsWithheldUntilReleased(t *testing.T) {
 			w.now = w.now.Add(time.Second)
 			w.decide(&decide.LeaseRequest{})
 		}},
-		{"nobody wants the rule", func(w *world) { w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1}) }},
+		{"the mitigation is withdrawn", func(w *world) { w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1}) }},
 		{"the router is gone", func(w *world) {
 			w.decide(&decide.ApplyRequest{Documents: baseDocsWithout([]string{"edge-1"}), Prune: true})
 		}},
@@ -192,7 +192,7 @@ func TestNoRuleIsBlamedForCease(t *testing.T) {
 				listed = true
 			}
 			told := len(next.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld) == 1
-			expectEqual(t, "known, listed, told the speaker", [3]bool{blames, blames, blames}, [3]bool{next.IsQuarantined("edge-1", key), listed, told})
+			expectEqual(t, "quarantined, listed, withheld", [3]bool{blames, blames, blames}, [3]bool{next.IsQuarantined("edge-1", key), listed, told})
 		})
 	}
 }

@@ -101,7 +101,7 @@ func TestScrubberDivertsServicesButNotLinks(t *testing.T) {
 		w.by = "customer/uni-a/noc"
 		w.must(policy.Refused, reason.SelfService, scrub("198.51.100.9/32"))
 	})
-	t.Run("after a discard that spared the address", func(t *testing.T) {
+	t.Run("after a discard that exempted the address", func(t *testing.T) {
 		w := scrubberWorld(t, customer, scrubLadder(attack.Action{Kind: attack.Discard}, attack.Scrub("dc1")))
 		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.6/31"))
 		w.escalateAfterMinute(gbps)
@@ -254,7 +254,7 @@ func TestManualScrubbing(t *testing.T) {
 			w.passTimeWithChecks("", 2*time.Minute)
 		}
 	})
-	t.Run("says why its fallback is refused", func(t *testing.T) {
+	t.Run("explains why its fallback is refused", func(t *testing.T) {
 		w := scrubberWorld(t)
 		w.startRule("dst 198.51.100.7/32 proto udp => discard")
 		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1")})
@@ -264,7 +264,7 @@ func TestManualScrubbing(t *testing.T) {
 		w.expectTable()
 		expectText(t, w.mitigation(2).Diversion.Standby, "is down", "the fallback (discard) is refused")
 	})
-	t.Run("never strands a policy's attack", func(t *testing.T) {
+	t.Run("never leaves a policy's attack without a fallback", func(t *testing.T) {
 		w := scrubberWorld(t)
 		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 		w.must(policy.Refused, reason.ScrubberUnavailable, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1"), Targets: pfxs("198.51.100.7/32", "198.51.100.9/32")})

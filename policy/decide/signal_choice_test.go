@@ -45,7 +45,7 @@ func TestPolicySelectors(t *testing.T) {
 		taken  bool
 		why    string // substring of the verdict if the policy does not select the signal
 	}{
-		{"nothing asked for", func(*inventory.Policy) {}, true, ""},
+		{"no selectors", func(*inventory.Policy) {}, true, ""},
 		{"another vector", func(p *inventory.Policy) { p.Vectors = []attack.Vector{attack.VectorGREFlood} }, false, ""},
 		{"another customer", func(p *inventory.Policy) { p.Customers = []inventory.CustomerID{"solo-c"} }, false, "it is for customer solo-c, not for uni-a"},
 		{"this customer", func(p *inventory.Policy) { p.Customers = []inventory.CustomerID{"solo-c", "uni-a"} }, true, ""},
@@ -65,8 +65,8 @@ func TestPolicySelectors(t *testing.T) {
 				customer.id == "uni-a" && signal.pps > 1 && signal.confidence < 1`
 		}, true, ""},
 		{"condition that does not", func(p *inventory.Policy) { p.When = "signal.bps > 8e9" }, false, `its condition "signal.bps > 8e9" does not hold`},
-		{"condition without an answer", func(p *inventory.Policy) { p.When = `signal.targets[3] == "x"` }, false, "has no answer"},
-		{"two things at once", func(p *inventory.Policy) { p.MinConfidence, p.MinPackets = 0.9, 2e6 }, false, ""},
+		{"condition that fails to evaluate", func(p *inventory.Policy) { p.When = `signal.targets[3] == "x"` }, false, "has no answer"},
+		{"two selectors fail", func(p *inventory.Policy) { p.MinConfidence, p.MinPackets = 0.9, 2e6 }, false, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t, docsWithSYNPolicy(c.change)...)
@@ -215,10 +215,10 @@ func TestConditionErrors(t *testing.T) {
 	for _, c := range []struct{ name, when, want string }{
 		{"syntax", "signal.bps >", "line 1, column 13"},
 		{"unknown name", "signal.bits > 1.0", "undeclared reference to 'signal.bits' (did you mean 'signal.bps'?)"},
-		{"no truth", "signal.bps * 2.0", "it says double"},
+		{"not boolean", "signal.bps * 2.0", "it says double"},
 		{"wrong types", `signal.source > 3`, "> does not go with (string, int)"},
 		{"too long", strings.Repeat(" ", 1001), "1001 bytes, at most 1000"},
-		{"too dear", `signal.targets.all(a, signal.targets.all(b, signal.targets.all(c, a == b || b == c)))`, "may cost"},
+		{"too expensive", `signal.targets.all(a, signal.targets.all(b, signal.targets.all(c, a == b || b == c)))`, "may cost"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			vs := (&inventory.Policy{Name: "p", Action: attack.Action{Kind: attack.Discard}, When: c.when}).Validate()

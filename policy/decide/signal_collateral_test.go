@@ -41,11 +41,11 @@ func TestMaxCollateral(t *testing.T) {
 	}{
 		{"little", careful(), []func(*attack.Signal){says(attack.Estimate{Percent: 0.4})}, policy.Mitigated, ""},
 		{"too much", careful(), []func(*attack.Signal){says(attack.Estimate{Percent: 3.14})}, policy.AwaitsApproval, "may take up to 3.14 % of the legitimate traffic of customer uni-a (max_collateral of policy steps is 1 %)"},
-		{"no answer", careful(), []func(*attack.Signal){says(attack.Estimate{Unknown: "the flow store did not answer"})}, policy.AwaitsApproval, "is not known: the flow store did not answer"},
-		{"nobody asked", careful(), nil, policy.AwaitsApproval, "no flow store was asked"},
-		{"asked about other rules", careful(), []func(*attack.Signal){says(attack.Estimate{Matches: []flowspec.Match{other}})}, policy.AwaitsApproval, "the rules have changed since"},
+		{"estimate unknown", careful(), []func(*attack.Signal){says(attack.Estimate{Unknown: "the flow store did not answer"})}, policy.AwaitsApproval, "is not known: the flow store did not answer"},
+		{"no estimate", careful(), nil, policy.AwaitsApproval, "no flow store was asked"},
+		{"estimate for other rules", careful(), []func(*attack.Signal){says(attack.Estimate{Matches: []flowspec.Match{other}})}, policy.AwaitsApproval, "the rules have changed since"},
 		{"no bound", ladderPolicy(), nil, policy.Mitigated, ""},
-		{"rules that take nothing", careful(func(p *inventory.Policy) { p.Ladder, p.Action = nil, attack.Action{Kind: attack.Mark, DSCP: 8} }), nil, policy.Mitigated, ""},
+		{"rules that filter nothing", careful(func(p *inventory.Policy) { p.Ladder, p.Action = nil, attack.Action{Kind: attack.Mark, DSCP: 8} }), nil, policy.Mitigated, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w := approvalWorld(t, tt.policy).as(detector)

@@ -52,19 +52,19 @@ func TestQuorumNeedsSecondDetector(t *testing.T) {
 	if m.Confidence != 0.8 {
 		t.Errorf("Confidence = %v, want 0.8", m.Confidence)
 	}
-	w.must(policy.Ended, reason.AttackOver, syn("d", 2, "198.51.100.7/32", fromDetector("tap", 0), freedUsage))
+	w.must(policy.Ended, reason.AttackOver, syn("d", 2, "198.51.100.7/32", fromDetector("tap", 0), asEnd))
 	m = w.mitigation(1)
 	if last := m.History[len(m.History)-1]; m.Phase != policy.Active || last.What != policy.EventCauseOver || !strings.Contains(last.Text, `other causes stay: "a" of flow`) {
 		t.Errorf("phase = %v, last event = %+v, want Active and an EventCauseOver that names the remaining causes", m.Phase, last)
 	}
-	w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", fromDetector("flow", 0), freedUsage))
-	w.must(policy.Ended, reason.AttackOver, syn("b", 2, "198.51.100.7/32", fromDetector("flow", 0), freedUsage))
+	w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", fromDetector("flow", 0), asEnd))
+	w.must(policy.Ended, reason.AttackOver, syn("b", 2, "198.51.100.7/32", fromDetector("flow", 0), asEnd))
 	if m := w.mitigation(1); m.Phase != policy.Over {
 		t.Errorf("after the last end: phase = %v, want Over", m.Phase)
 	}
 }
 
-func freedUsage(s *attack.Signal) { s.Kind = attack.SignalEnd }
+func asEnd(s *attack.Signal) { s.Kind = attack.SignalEnd }
 
 func causesBySource(m *policy.Mitigation) []string {
 	var out []string
@@ -97,7 +97,7 @@ func TestQuorumCountsOnlyFreshReports(t *testing.T) {
 				w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)))
 			}
 			if c.over {
-				w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", fromDetector("flow", 0), freedUsage))
+				w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", fromDetector("flow", 0), asEnd))
 			}
 			w.now = w.now.Add(c.pass - c.pass/2)
 			d := w.decide(syn("b", 1, "198.51.100.7/32", fromDetector("tap", 0)))
@@ -139,7 +139,7 @@ func TestJointConfidence(t *testing.T) {
 			p.Action, p.Ladder = attack.Action{}, []inventory.Step{{Action: attack.Action{Kind: attack.Discard}, MinConfidence: 0.9}}
 		}, nil, reason.LowConfidence, "the signal states 0.5, with the other detectors and the trust in each it is 0.8"},
 		{"not trusted at all", func(p *inventory.Policy) { p.Quorum = 2 }, []inventory.Document{never}, reason.Quorum, "flow reports syn_flood"},
-		{"not listened to", func(p *inventory.Policy) { p.Quorum, p.Sources = 2, []string{"tap", "other"} }, nil, reason.Quorum, "tap reports"},
+		{"not among the policy's sources", func(p *inventory.Policy) { p.Quorum, p.Sources = 2, []string{"tap", "other"} }, nil, reason.Quorum, "tap reports"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			docs := quorumDocs(0, c.docs...)
@@ -215,7 +215,7 @@ func TestUnmitigatedAttacksUseBoundedLogEntries(t *testing.T) {
 				refused++
 			}
 		}
-		w.decide(syn(id, 9, "198.51.100.1/32", fromDetector("flow", 0), freedUsage))
+		w.decide(syn(id, 9, "198.51.100.1/32", fromDetector("flow", 0), asEnd))
 	}
 	if n := int(w.index - before); n > 2*decide.MaxUnanswered || refused == 0 {
 		t.Errorf("got %d log entries and %d refusals, want at most %d entries and at least 1 refusal", n, refused, 2*decide.MaxUnanswered)

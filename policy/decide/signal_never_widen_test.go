@@ -44,7 +44,7 @@ func TestSignalDoesNotWidenAfterProtectionIsRemoved(t *testing.T) {
 		{"other vector", signal("a", 2, attack.VectorNTPAmplification, pfxs("203.0.113.0/27")), reason.Mitigated, []string{"203.0.113.16/28"}},
 		{"more targets", signal("a", 2, dns, pfxs("203.0.113.0/27", "203.0.113.64/27")), reason.Mitigated, []string{"203.0.113.16/28", "203.0.113.64/27"}},
 		{"wider", signal("a", 2, dns, pfxs("203.0.113.0/26")), reason.Mitigated, []string{"203.0.113.16/28", "203.0.113.32/27"}},
-		{"only what is left out", signal("a", 2, dns, pfxs("203.0.113.8/29")), reason.NothingLeft, []string{"203.0.113.16/28"}},
+		{"only the excluded prefix", signal("a", 2, dns, pfxs("203.0.113.8/29")), reason.NothingLeft, []string{"203.0.113.16/28"}},
 		{"another attack", signal("b", 1, dns, pfxs("203.0.113.0/27")), reason.Mitigated, []string{"203.0.113.16/28"}},
 	}
 	for _, row := range rows {
@@ -65,7 +65,7 @@ func TestSignalDoesNotWidenAfterProtectionIsRemoved(t *testing.T) {
 			}
 		})
 	}
-	t.Run("a new attack is cut again", func(t *testing.T) {
+	t.Run("a new attack covers the unprotected space", func(t *testing.T) {
 		w := newWorld(t)
 		w.decide(signal("a", 1, dns, pfxs("203.0.113.0/27")))
 		w.must(policy.Mitigated, reason.Applied, removeLinkBlock())

@@ -57,7 +57,7 @@ func asSYNFloods(signals []decide.Request) []decide.Request {
 // synDiscardDocs returns baseDocs plus the policy "syn" and safeguardsWith(change), without
 // aggregation.
 func synDiscardDocs(change func(*inventory.Safeguards)) []inventory.Document {
-	return noShadowing(append(docsWithSYNPolicy(func(*inventory.Policy) {}), safeguardsWith(change)))
+	return withoutAggregation(append(docsWithSYNPolicy(func(*inventory.Policy) {}), safeguardsWith(change)))
 }
 
 // permissionCases returns the reason cases for freezes, quarantines, opt-outs, safeguards and start
@@ -70,11 +70,11 @@ func permissionCases() []reasonCase {
 	wide := signal("a", 1, dns, pfxs("203.0.112.0/24"))
 	unsure := signal("a", 1, dns, pfxs("192.0.2.3/32"), withConfidence(0.6))
 	narrow := docsWithSafeguards(func(d *inventory.Safeguards) { d.Widest.Discard = inventory.Widths{IPv4: 25, IPv6: 64} })
-	ten := noShadowing(docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))
+	ten := withoutAggregation(docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))
 	return []reasonCase{
 		{name: "freeze", req: freeze[0], kind: policy.Mitigated, code: reason.Frozen, text: []string{"2026-05-04T13:00:00Z"}},
 		{name: "freeze again", first: freeze, req: &decide.FreezeRequest{}, kind: policy.Mitigated, code: reason.Frozen, text: []string{"until it is unfrozen", "takes the place"}},
-		{name: "freeze for less than nothing", req: &decide.FreezeRequest{Duration: -1}, kind: policy.Refused, code: reason.Malformed, text: []string{"duration"}},
+		{name: "freeze with a negative duration", req: &decide.FreezeRequest{Duration: -1}, kind: policy.Refused, code: reason.Malformed, text: []string{"duration"}},
 		{name: "while frozen", first: freeze, req: one, kind: policy.Observed, code: reason.Frozen, text: []string{"operator/alice", "ticket 4711", "manually", "unfreeze"}},
 		{name: "by hand while frozen", first: freeze, req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
 		{name: "unfreeze", first: freeze, req: &decide.UnfreezeRequest{}, kind: policy.Ended, code: reason.Unfrozen, text: []string{"operator/alice"}},
@@ -83,14 +83,14 @@ func permissionCases() []reasonCase {
 		{name: "freeze for one customer", req: &decide.WithdrawAllRequest{Freeze: true, Customer: "uni-a"}, kind: policy.Refused, code: reason.Malformed, text: []string{"every customer"}},
 
 		{name: "quarantine", first: dnsSignals(1), req: quarantine[0], kind: policy.Mitigated, code: reason.SourceQuarantined, text: []string{"fnm-1", "until it is released", "1 active mitigation"}},
-		{name: "quarantine of nobody known", req: &decide.QuarantineRequest{Source: "fmn-1"}, kind: policy.Mitigated, code: reason.SourceQuarantined, text: []string{"no detector of that name is known here", "release fmn-1"}},
-		{name: "quarantine of no name", req: &decide.QuarantineRequest{Source: "a b"}, kind: policy.Refused, code: reason.Malformed, text: []string{"source"}},
+		{name: "quarantine of an unknown detector", req: &decide.QuarantineRequest{Source: "fmn-1"}, kind: policy.Mitigated, code: reason.SourceQuarantined, text: []string{"no detector of that name is known here", "release fmn-1"}},
+		{name: "quarantine with an invalid name", req: &decide.QuarantineRequest{Source: "a b"}, kind: policy.Refused, code: reason.Malformed, text: []string{"source"}},
 		{name: "quarantined already", first: quarantine, req: &decide.QuarantineRequest{Source: "fnm-1", Automatic: true}, kind: policy.Observed, code: reason.NothingToDo},
 		{name: "in quarantine", first: quarantine, req: one, kind: policy.Observed, code: reason.SourceQuarantined, text: []string{"fnm-1", "operator/alice", "ticket 4711"}},
 		{name: "another one in quarantine", first: []decide.Request{&decide.QuarantineRequest{Source: "fnm-2"}}, req: one, kind: policy.Mitigated, code: reason.Mitigated},
 		{name: "drill in quarantine", first: quarantine, req: signal("a", 1, dns, pfxs("192.0.2.3/32"), func(s *attack.Signal) { s.Drill = true }), kind: policy.Observed, code: reason.Drill, text: []string{"would not have been mitigated", "fnm-1 is in quarantine"}},
 		{name: "release", first: quarantine, req: &decide.ReleaseRequest{Source: "fnm-1"}, kind: policy.Ended, code: reason.SourceReleased},
-		{name: "release of nobody", req: &decide.ReleaseRequest{Source: "x"}, kind: policy.Observed, code: reason.NothingToDo},
+		{name: "release of a detector that is not quarantined", req: &decide.ReleaseRequest{Source: "x"}, kind: policy.Observed, code: reason.NothingToDo},
 
 		{name: "manual", docs: docsWithSoloC(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentManual }), req: one, kind: policy.Observed, code: reason.CustomerOptedOut, text: []string{"solo-c", "manual", "noc@solo.example"}},
 		{name: "manual, by hand", docs: docsWithSoloC(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentManual }), req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
@@ -106,15 +106,15 @@ func permissionCases() []reasonCase {
 		{name: "below the floor", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MinConfidence.Discard = 0.7 }), req: unsure, kind: policy.Observed, code: reason.LowConfidence, text: []string{"0.7", "0.6", "min_confidence", "discard"}},
 		{name: "at the floor", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MinConfidence.Discard = 0.6 }), req: unsure, kind: policy.Mitigated, code: reason.Mitigated},
 
-		{name: "kept for operators", docs: ten, first: dnsSignals(8), req: one, kind: policy.Refused, code: reason.OperatorShare, text: []string{"8 active mitigations of at most 10", "last 2 (20 %)", "manually", "max_mitigations"}},
-		{name: "kept for operators, who take it", docs: ten, first: dnsSignals(8), req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
-		{name: "a small budget keeps nothing", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 4, 0 }), first: dnsSignals(3), req: one, kind: policy.Mitigated, code: reason.Mitigated},
-		{name: "kept of a customer's quota", docs: singleDetectorDocs(func(c *inventory.Customer) { c.MaxRules = 5 }), first: []decide.Request{signal("b", 1, dns, pfxs("192.0.2.9/32")), signal("c", 1, dns, pfxs("192.0.2.8/32"))}, req: one, kind: policy.Refused, code: reason.CustomerQuota, text: []string{"customer solo-c", "4 rules of at most 5", "2 more", "max_rules"}},
-		{name: "kept of a customer's rules", docs: singleDetectorDocs(func(c *inventory.Customer) { c.MaxRules = 6 }), first: []decide.Request{signal("b", 1, dns, pfxs("192.0.2.9/32")), signal("c", 1, dns, pfxs("192.0.2.8/32"))}, req: one, kind: policy.Refused, code: reason.OperatorShare, text: []string{"customer solo-c", "4 rules of at most 6"}},
+		{name: "reserved for operators", docs: ten, first: dnsSignals(8), req: one, kind: policy.Refused, code: reason.OperatorShare, text: []string{"8 active mitigations of at most 10", "last 2 (20 %)", "manually", "max_mitigations"}},
+		{name: "an operator uses the reserve", docs: ten, first: dnsSignals(8), req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
+		{name: "a small budget has no reserve", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 4, 0 }), first: dnsSignals(3), req: one, kind: policy.Mitigated, code: reason.Mitigated},
+		{name: "a customer's rule quota", docs: singleDetectorDocs(func(c *inventory.Customer) { c.MaxRules = 5 }), first: []decide.Request{signal("b", 1, dns, pfxs("192.0.2.9/32")), signal("c", 1, dns, pfxs("192.0.2.8/32"))}, req: one, kind: policy.Refused, code: reason.CustomerQuota, text: []string{"customer solo-c", "4 rules of at most 5", "2 more", "max_rules"}},
+		{name: "operator reserve of a customer's rule quota", docs: singleDetectorDocs(func(c *inventory.Customer) { c.MaxRules = 6 }), first: []decide.Request{signal("b", 1, dns, pfxs("192.0.2.9/32")), signal("c", 1, dns, pfxs("192.0.2.8/32"))}, req: one, kind: policy.Refused, code: reason.OperatorShare, text: []string{"customer solo-c", "4 rules of at most 6"}},
 		{name: "all rules", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxRules = 1 }), req: one, kind: policy.Refused, code: reason.MitigationLimit, text: []string{"the cluster has 0 rules of at most 1", "2 more", "max_rules in the safeguards"}},
-		{name: "half of what is left", docs: synDiscardDocs(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: synSignals(4), req: synSignals(5)[4], kind: policy.Refused, code: reason.SourceShare, text: []string{"fnm-1", "4 active mitigations", "may have 4", "50 %"}},
-		{name: "more than half, of what does little", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: dnsSignals(4), req: one, kind: policy.Mitigated, code: reason.Mitigated},
-		{name: "the other half", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: dnsSignals(4), req: signal("a", 1, dns, pfxs("192.0.2.3/32"), fromSecondDetector), kind: policy.Mitigated, code: reason.Mitigated},
+		{name: "source share is used up", docs: synDiscardDocs(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: synSignals(4), req: synSignals(5)[4], kind: policy.Refused, code: reason.SourceShare, text: []string{"fnm-1", "4 active mitigations", "may have 4", "50 %"}},
+		{name: "low-risk rules beyond the source share", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: dnsSignals(4), req: one, kind: policy.Mitigated, code: reason.Mitigated},
+		{name: "another detector's share", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: dnsSignals(4), req: signal("a", 1, dns, pfxs("192.0.2.3/32"), fromSecondDetector), kind: policy.Mitigated, code: reason.Mitigated},
 
 		{name: "too many in a minute", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 3, 0 }), first: dnsSignals(3), req: one, kind: policy.Retry, code: reason.StartRate, text: []string{"3 mitigations", "1m0s", "max_starts_per_minute"}},
 		{name: "too many of one source", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinutePerSource = 3 }), first: dnsSignals(3), req: one, kind: policy.Retry, code: reason.StartRate, text: []string{"fnm-1", "per_source"}},
@@ -331,7 +331,7 @@ func TestStartRateUsesSlidingMinute(t *testing.T) {
 // TestReplacementIsAllowedInOperatorReserve checks that a policy may replace one of its mitigations
 // while only the operators' share of the budget is free, because the count does not grow.
 func TestReplacementIsAllowedInOperatorReserve(t *testing.T) {
-	w := newWorld(t, noShadowing(docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))...)
+	w := newWorld(t, withoutAggregation(docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))...)
 	for _, r := range dnsSignals(8) {
 		w.must(policy.Mitigated, reason.Mitigated, r)
 	}

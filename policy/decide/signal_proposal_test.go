@@ -116,8 +116,8 @@ func TestProposedDiscardWinsOverLimit(t *testing.T) {
 		}
 		for _, source := range []string{"20.0.0.1/32", "20.69.0.1/32"} {
 			packets := "dst 198.51.100.7/32 src " + source + " proto tcp len "
-			expectEqual(t, "in both", []flowspec.Action{flowspec.Discard()}, w.firstRule(packets+"150"))
-			expectEqual(t, "in the limit", []flowspec.Action{flowspec.RateLimit(125e3)}, w.firstRule(packets+"300"))
+			expectEqual(t, "actions for packets that match both rules", []flowspec.Action{flowspec.Discard()}, w.firstRule(packets+"150"))
+			expectEqual(t, "actions for packets that match only the limit", []flowspec.Action{flowspec.RateLimit(125e3)}, w.firstRule(packets+"300"))
 		}
 	}
 }

@@ -51,7 +51,7 @@ func TestMitigationRecord(t *testing.T) {
 	if diff := cmp.Diff([]policy.Cause{{Source: "fnm-1", AttackID: "a", Since: noon()}}, m.Causes); diff != "" {
 		t.Errorf("causes (-want +got):\n%s", diff)
 	}
-	rules := mapSlice(m.Rules)
+	rules := ruleStrings(m.Rules)
 	if diff := cmp.Diff([]string{"dst 203.0.113.16/28 proto udp sport 53 => discard", "dst 203.0.113.16/28 proto udp frag any:is-fragment => discard"}, rules); diff != "" {
 		t.Errorf("rules (-want +got):\n%s", diff)
 	}
@@ -61,7 +61,7 @@ func comparePrefixes() cmp.Option {
 	return cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })
 }
 
-func mapSlice(rules []flowspec.Rule) []string {
+func ruleStrings(rules []flowspec.Rule) []string {
 	var out []string
 	for _, r := range rules {
 		out = append(out, r.String())

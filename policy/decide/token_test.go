@@ -39,8 +39,8 @@ func TestCreateToken(t *testing.T) {
 		{"detector", with(func(k *policy.Token) { k.Role = "detector" }), "", "detector/ci;token=ci"},
 		{"detector with a source", with(func(k *policy.Token) { k.Role, k.Source = "detector", "fnm-1" }), "", "detector/fnm-1;token=ci"},
 		{"customer", with(func(k *policy.Token) { k.Role, k.Customer = "customer", "solo-c" }), "", "customer/solo-c/ci;token=ci"},
-		{"customer of nobody", with(func(k *policy.Token) { k.Role, k.Customer = "customer", "solo-x" }), "customer", ""},
-		{"customer of none", with(func(k *policy.Token) { k.Role = "customer" }), "customer", ""},
+		{"unknown customer", with(func(k *policy.Token) { k.Role, k.Customer = "customer", "solo-x" }), "customer", ""},
+		{"customer role without a customer", with(func(k *policy.Token) { k.Role = "customer" }), "customer", ""},
 		{"operator of a customer", with(func(k *policy.Token) { k.Customer = "solo-c" }), "customer", ""},
 		{"operator with a source", with(func(k *policy.Token) { k.Source = "fnm-1" }), "source", ""},
 		{"admin", with(func(k *policy.Token) { k.Role = "admin" }), "role", ""},
@@ -48,11 +48,11 @@ func TestCreateToken(t *testing.T) {
 		{"member", with(func(k *policy.Token) { k.Role = "member" }), "role", ""},
 		{"no role", with(func(k *policy.Token) { k.Role = "" }), "role", ""},
 		{"no name", with(func(k *policy.Token) { k.Name = "" }), "name", ""},
-		{"a name that ends another", with(func(k *policy.Token) { k.Name = "a;token=b" }), "name", ""},
+		{"a name with a token suffix", with(func(k *policy.Token) { k.Name = "a;token=b" }), "name", ""},
 		{"no hash", with(func(k *policy.Token) { k.Hash = [32]byte{} }), "hash", ""},
-		{"for ever", func(r *decide.CreateTokenRequest) { r.Lifetime = policy.MaxTokenLifetime + 1 }, "lifetime", ""},
-		{"for no time", func(r *decide.CreateTokenRequest) { r.Lifetime = 0 }, "lifetime", ""},
-		{"less than no calls", with(func(k *policy.Token) { k.PerSecond = -1 }), "per_second", ""},
+		{"lifetime too long", func(r *decide.CreateTokenRequest) { r.Lifetime = policy.MaxTokenLifetime + 1 }, "lifetime", ""},
+		{"lifetime of zero", func(r *decide.CreateTokenRequest) { r.Lifetime = 0 }, "lifetime", ""},
+		{"negative call rate", with(func(k *policy.Token) { k.PerSecond = -1 }), "per_second", ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := finalizedWorld(t)
@@ -132,13 +132,13 @@ func TestTokenIsNoSecondPerson(t *testing.T) {
 		code  reason.Code
 		says  string
 	}{
-		{"who made it", nil, "admin/root", reason.SecondPerson, ": admin/root made token ci, "},
-		{"who made it and revoked it", []decide.Request{&decide.RevokeTokenRequest{Name: "ci"}}, "admin/root", reason.SecondPerson, ": admin/root made token ci, "},
-		{"who made it, in another role", nil, "approver/root", reason.SecondPerson, ": admin/root made token ci, "},
+		{"its creator", nil, "admin/root", reason.SecondPerson, ": admin/root made token ci, "},
+		{"its creator after revoking it", []decide.Request{&decide.RevokeTokenRequest{Name: "ci"}}, "admin/root", reason.SecondPerson, ": admin/root made token ci, "},
+		{"its creator in another role", nil, "approver/root", reason.SecondPerson, ": admin/root made token ci, "},
 		{"by a token that is forgotten", nil, "admin/x;token=gone", reason.SecondPerson, "nobody knows any more who made token gone"},
-		{"who uses it", nil, "approver/Carol", reason.SecondPerson, "carol uses it"},
-		{"somebody with the token's name", nil, "approver/CI", reason.SecondPerson, "the same name is the same person"},
-		{"another", nil, "admin/ada", reason.Approved, ""},
+		{"its user", nil, "approver/Carol", reason.SecondPerson, "carol uses it"},
+		{"a person with the token's name", nil, "approver/CI", reason.SecondPerson, "the same name is the same person"},
+		{"another admin", nil, "admin/ada", reason.Approved, ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			sg := inventory.DefaultSafeguards()
