@@ -85,11 +85,11 @@ func TestDeciderSparesDocuments(t *testing.T) {
 			}
 			w := &queuedWrite{cmd: cmd}
 			if done := b.addWrite(w); done == row.full || w.out.Decision.Verdict.Kind != row.kind || !errors.Is(w.err, row.err) {
-				t.Errorf("%s: decided: %v, %v: %+v", row.name, done, w.err, w.out.Decision.Verdict)
+				t.Errorf("%s: addWrite = %v, error %v, verdict %+v; want %v, error %v, verdict kind %v", row.name, done, w.err, w.out.Decision.Verdict, !row.full, row.err, row.kind)
 			}
 		})
 		if n /= float64(len(docs)); n > 3 {
-			t.Errorf("%s: the decider makes %.1f allocations a document", row.name, n)
+			t.Errorf("%s: the decider made %.1f allocations per document, want at most 3", row.name, n)
 		}
 	}
 }
@@ -110,14 +110,14 @@ func TestAppliesAtOnce(t *testing.T) {
 		want := l.write(second)
 		for _, out := range []Outcome{want, <-done} {
 			if out.Decision.Verdict.Kind != policy.Mitigated || out.Repeated {
-				t.Errorf("%+v", out.Decision.Verdict)
+				t.Errorf("apply: verdict = %+v, Repeated = %t; want Mitigated, not repeated", out.Decision.Verdict, out.Repeated)
 			}
 		}
 		if again := l.write(second); !again.Repeated || again.Index != want.Index || again.Decision.Verdict != want.Decision.Verdict {
-			t.Errorf("the same request again: %+v", again)
+			t.Errorf("retry = %+v, want Repeated with index %d and verdict %+v", again, want.Index, want.Decision.Verdict)
 		}
 		if n := l.c.State().LinkCount(); n < 5*largeApplyThreshold {
-			t.Errorf("%d links", n)
+			t.Errorf("LinkCount() = %d, want at least %d", n, 5*largeApplyThreshold)
 		}
 	})
 }

@@ -65,7 +65,7 @@ func TestApplyOfALargeNetwork(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("judged outside of the decider in %s", time.Since(began))
+	t.Logf("validated outside the decider in %s", time.Since(began))
 	if s, err = s.Apply(policy.Entry{Index: s.Index() + 1, At: s.At(), By: operator}, []policy.Change{&policy.PutLease{}}); err != nil { // time goes on
 		t.Fatal(err)
 	}
@@ -73,20 +73,20 @@ func TestApplyOfALargeNetwork(t *testing.T) {
 	b := newBatch(f.log, f.packer, s, s.At(), newSignalCache())
 	w := &queuedWrite{cmd: cmd, done: make(chan struct{})}
 	if !b.addWrite(w) || w.out.Decision.Verdict.Kind != policy.Mitigated {
-		t.Fatalf("%+v", w.out.Decision.Verdict)
+		t.Fatalf("apply: verdict = %+v, want it added to the batch as Mitigated", w.out.Decision.Verdict)
 	}
 	t.Logf("decided in %s: %d octets, %d before compression", time.Since(began), len(b.data), b.size)
 	follower := newFSM(f.log, f.packer, func(uint64, *policy.State) {})
 	follower.state.Store(s)
 	began = time.Now()
 	if r, _ := follower.Apply(&raft.Log{Index: uint64(s.Index()) + 1, Data: b.data}).(applyResult); r.err != nil || r.conflict {
-		t.Fatalf("%+v", r)
+		t.Fatalf("follower Apply = %+v, want no error and no conflict", r)
 	}
 	t.Logf("applied by a follower in %s", time.Since(began))
 	if follower.state.Load().Digest() != b.state.Digest() {
-		t.Error("a follower has another state")
+		t.Error("the follower's state digest differs from the leader's, want them equal")
 	}
 	if now := follower.state.Load(); now.LinkCount() != 50_000 || now.ActiveCount() != 20_000 {
-		t.Errorf("%d links, %d active mitigations", now.LinkCount(), now.ActiveCount())
+		t.Errorf("got %d links and %d active mitigations, want 50000 and 20000", now.LinkCount(), now.ActiveCount())
 	}
 }

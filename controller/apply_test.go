@@ -45,9 +45,9 @@ func TestLargeApply(t *testing.T) {
 		before := l.entries()
 		out := l.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: noisy(4000)}})
 		if n := l.entries() - before; n > 2 { // a lease may be one
-			t.Errorf("%d entries", n)
+			t.Errorf("the apply wrote %d log entries, want at most 2", n)
 		}
-		cl.wait("the documents everywhere", func() bool {
+		cl.wait("the documents to reach all nodes", func() bool {
 			for _, n := range cl.nodes {
 				if _, there := n.c.State().Document(inventory.DocumentRef{Kind: inventory.KindProtectedBlock, Name: "block-3999"}); !there {
 					return false
@@ -57,7 +57,7 @@ func TestLargeApply(t *testing.T) {
 		})
 		again := l.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: noisy(4000)}})
 		if !again.Repeated || again.Index != out.Index {
-			t.Errorf("the same request again: %+v", again)
+			t.Errorf("retry = %+v, want Repeated with index %d", again, out.Index)
 		}
 		large := Command{By: operator, Reason: "test", RequestID: "b", Request: &decide.ApplyRequest{Documents: noisy(60_000)}}
 		planned, _, err := l.c.Preview(t.Context(), large)
@@ -70,11 +70,11 @@ func TestLargeApply(t *testing.T) {
 		}
 		for _, d := range []decide.Decision{planned, applied.Decision} {
 			if d.Verdict.Kind != policy.Refused || d.Verdict.Reason.Code != reason.TooLarge || !strings.Contains(d.Verdict.Reason.Text, "one entry may take 8 MiB") {
-				t.Errorf("%+v", d.Verdict)
+				t.Errorf("oversized apply: verdict = %+v, want a TooLarge refusal that mentions the 8 MiB limit", d.Verdict)
 			}
 		}
 		if planned.Verdict.Reason != applied.Decision.Verdict.Reason {
-			t.Errorf("planned %q, applied %q", planned.Verdict.Reason.Text, applied.Decision.Verdict.Reason.Text)
+			t.Errorf("Preview reason = %q, Write reason = %q; want them equal", planned.Verdict.Reason.Text, applied.Decision.Verdict.Reason.Text)
 		}
 		l.write(apply("c")) // the node lives on
 	})
@@ -86,10 +86,10 @@ func TestLargeApply(t *testing.T) {
 func TestFitsByLevel(t *testing.T) {
 	changes := (&decide.ApplyRequest{Documents: noisy(4000)}).Changes(policy.NewState())
 	if err := codec.Fits(policy.LevelRelease, changes); err != nil {
-		t.Errorf("finalized: %v", err)
+		t.Errorf("Fits(LevelRelease) = %v, want nil", err)
 	}
 	if err := codec.Fits(policy.LevelMembers, changes); !errors.Is(err, ErrTooLarge) || !strings.Contains(err.Error(), "tidegate cluster finalize raises that to 8 MiB") {
-		t.Errorf("not finalized: %v", err)
+		t.Errorf("Fits(LevelMembers) = %v, want ErrTooLarge that recommends cluster finalize", err)
 	}
 }
 
@@ -113,7 +113,7 @@ func TestFitsClosely(t *testing.T) {
 	}{{98, true}, {102, false}} {
 		changes := (&decide.ApplyRequest{Documents: docs[:most*row.percent/100]}).Changes(policy.NewState())
 		if err := codec.Fits(policy.LevelRelease, changes); (err == nil) != row.fits {
-			t.Errorf("%d %% of the limit: %v", row.percent, err)
+			t.Errorf("Fits at %d %% of the limit = %v, want fits = %t", row.percent, err, row.fits)
 		}
 	}
 }

@@ -32,7 +32,7 @@ func TestPendingOutlivesTheLeader(t *testing.T) {
 		begin := time.Now()
 		for i, attack := range []string{"one", "two", "three"} {
 			if v := l.report(signal("fnm", attack, 1, "203.0.113."+itoa(9+i)+"/32")); v[0].Kind != policy.AwaitsApproval {
-				t.Fatalf("%+v", v)
+				t.Fatalf("verdicts = %+v, want AwaitsApproval", v)
 			}
 		}
 		cl.level()
@@ -40,30 +40,30 @@ func TestPendingOutlivesTheLeader(t *testing.T) {
 		now := cl.leader(l)
 		for _, n := range cl.others(l) {
 			if set, _ := n.speaker.get(); len(set.Routes) != 0 || n.c.State().PendingCount() != 3 {
-				t.Errorf("%s announces %d rules, %d pending", n.id, len(set.Routes), n.c.State().PendingCount())
+				t.Errorf("%s announces %d rules with %d mitigations pending, want 0 rules and 3 pending", n.id, len(set.Routes), n.c.State().PendingCount())
 			}
 		}
 		now.write(Command{By: "approver/bob", Reason: "seen", RequestID: "b", Request: &decide.ApproveRequest{Mitigation: 1}})
 		now.write(Command{By: operator, Reason: "nobody there", RequestID: "c", Request: &decide.ApproveRequest{Mitigation: 2, BreakGlass: true}})
 		if v := now.report(signal("fnm", "one", 1, "203.0.113.9/32")); v[0].Kind != policy.Merged {
-			t.Errorf("after the approval: %+v", v)
+			t.Errorf("signal after the approval: verdicts = %+v, want Merged", v)
 		}
 		for _, n := range cl.others(l) {
-			cl.wait("the rules", func() bool { set, _ := n.speaker.get(); return len(set.Routes) == 4 })
+			cl.wait("4 rules to be announced", func() bool { set, _ := n.speaker.get(); return len(set.Routes) == 4 })
 			if got := testutil.ToFloat64(n.c.metrics.breakGlass); got != 1 {
-				t.Errorf("%s counted %v that went past an approval", n.id, got)
+				t.Errorf("%s: break-glass counter = %v, want 1", n.id, got)
 			}
 		}
 		time.Sleep(15*time.Minute - 10*time.Second - time.Since(begin))
 		if n := now.c.State().PendingCount(); n != 1 {
-			t.Errorf("%d pending before the time is over", n)
+			t.Errorf("10s before the approval timeout: PendingCount() = %d, want 1", n)
 		}
-		cl.wait("the end of what nobody approved", func() bool { return now.c.State().PendingCount() == 0 })
+		cl.wait("the unapproved mitigation to end", func() bool { return now.c.State().PendingCount() == 0 })
 		if d := time.Since(begin); d < 15*time.Minute || d > 15*time.Minute+5*time.Second {
-			t.Errorf("it ended after %s", d)
+			t.Errorf("the unapproved mitigation ended after %s, want 15m to 15m5s", d)
 		}
 		if m, _ := now.c.State().Mitigation(3); m.End != policy.EndNotApproved {
-			t.Errorf("M3 ended %q", m.End)
+			t.Errorf("M3: End = %q, want %q", m.End, policy.EndNotApproved)
 		}
 	})
 }
@@ -88,20 +88,20 @@ func TestApprovalIsInformed(t *testing.T) {
 	} {
 		r, ok := b.withLeaderObservations(&decide.ApproveRequest{Mitigation: id}).(*decide.ApproveRequest)
 		if !ok || r.Report == nil || len(r.Loads) != 1 {
-			t.Fatalf("M%d is approved without a report, or without what is known of links", id)
+			t.Fatalf("approval of M%d lacks the attack report or the link load, want both", id)
 		}
 		if diff := cmp.Diff(want, *r.Report); diff != "" {
 			t.Errorf("M%d (-want +got):\n%s", id, diff)
 		}
 	}
 	if r, ok := b.withLeaderObservations(&decide.ApproveRequest{Order: 1}).(*decide.ApproveRequest); !ok || r.Report != nil {
-		t.Error("an order is informed")
+		t.Error("the approval of an order has an attack report, want none")
 	}
 	term.merge(b.batchCache, noon.Add(time.Minute))
 	if got := heard.lastReportTime(2); !got.Equal(noon.Add(time.Minute)) || !heard.lastReportTime(3).IsZero() {
-		t.Errorf("told of M2 at %s, of M3 at %s", got, heard.lastReportTime(3))
+		t.Errorf("lastReportTime(2) = %s, lastReportTime(3) = %s; want %s and the zero time", got, heard.lastReportTime(3), noon.Add(time.Minute))
 	}
 	if heard.reset(); !heard.lastReportTime(2).IsZero() {
-		t.Error("a new term knows what the one before heard")
+		t.Error("after reset: lastReportTime(2) is set, want the zero time")
 	}
 }

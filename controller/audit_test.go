@@ -22,7 +22,7 @@ func TestAuditIsTheSameOnEveryNode(t *testing.T) {
 			first, begun = l.c.State().AuditHead()
 		}
 		if !begun || first == nil {
-			t.Fatal("a new cluster has no audit chain")
+			t.Fatal("a new cluster has no audit chain, want one from the start")
 		}
 		l.write(apply("b"))
 		away := cl.others(l)[0]
@@ -42,20 +42,20 @@ func TestAuditIsTheSameOnEveryNode(t *testing.T) {
 			s := n.c.State()
 			got, _ := s.AuditHead()
 			if got == nil || got.Hash != want.Hash || got.Seq != want.Seq {
-				t.Fatalf("%s is at %+v, want %+v", n.id, got, want)
+				t.Fatalf("%s: audit head = %+v, want %+v", n.id, got, want)
 			}
 			var prev *policy.AuditRecord
 			byRequest := map[policy.RequestID]int{}
 			for r := range s.AuditFrom(0) {
 				if !r.Follows(prev) || r.Hash != r.Sum() {
-					t.Fatalf("%s: record %+v does not follow %+v", n.id, r, prev)
+					t.Fatalf("%s: audit record %+v has a wrong hash or does not follow %+v", n.id, r, prev)
 				}
 				prev = r
 				byRequest[r.RequestID]++
 			}
 			for i := range 200 {
 				if n := byRequest[policy.RequestID("r"+itoa(i))]; n != 1 {
-					t.Errorf("write r%d has %d records", i, n)
+					t.Errorf("write r%d has %d audit records, want 1", i, n)
 				}
 			}
 		}
@@ -68,12 +68,12 @@ func TestOldClusterBeginsOnDemand(t *testing.T) {
 	x := &fixture{t: t, f: f}
 	x.add(&policy.PutLease{})
 	if _, begun := f.state.Load().AuditHead(); begun {
-		t.Fatal("an old log has a chain")
+		t.Fatal("the log has an audit chain before it is finalized, want none")
 	}
 	x.decide(&decide.FinalizeRequest{Level: policy.LevelMembers})
 	x.add(&policy.PutLease{})
 	head, _ := f.state.Load().AuditHead()
 	if head == nil || head.Seq != 2 || head.By != operator {
-		t.Errorf("got %+v", head)
+		t.Errorf("audit head = %+v, want Seq 2 by %s", head, operator)
 	}
 }

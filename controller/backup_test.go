@@ -51,7 +51,7 @@ func TestBackupAndRestore(t *testing.T) {
 			return err
 		})
 		if err != nil || head.Cluster != "test" || head.Index != l.c.State().Index() || head.Level != policy.LevelMax {
-			t.Fatalf("%+v, %v", head, err)
+			t.Fatalf("BackupWithHistory = %+v, %v; want cluster \"test\" at index %d and level %d", head, err, l.c.State().Index(), policy.LevelMax)
 		}
 		l.write(start("203.0.113.10/32", "later"))
 		after := l.c.State().Index()
@@ -61,10 +61,10 @@ func TestBackupAndRestore(t *testing.T) {
 			t.Fatal(err)
 		}
 		if b.History != history || b.Cluster != "test" {
-			t.Errorf("the backup of %q has the history %q", b.Cluster, b.History)
+			t.Errorf("ReadBackup: Cluster = %q, History = %q; want \"test\" and %q", b.Cluster, b.History, history)
 		}
 		if err := cl.nodes[0].stopped().Restore(b); !errors.Is(err, ErrNotEmpty) {
-			t.Errorf("over data that is there: %v", err)
+			t.Errorf("Restore over existing data = %v, want ErrNotEmpty", err)
 		}
 		for _, n := range cl.nodes {
 			n.wipe()
@@ -79,21 +79,21 @@ func TestBackupAndRestore(t *testing.T) {
 		cl.start()
 		defer cl.stop()
 		l = cl.leader()
-		cl.wait("both announce", func() bool {
+		cl.wait("both nodes to announce the restored rule", func() bool {
 			a, _ := cl.nodes[0].speaker.get()
 			b, _ := cl.nodes[1].speaker.get()
 			return len(a.Routes) == 1 && len(b.Routes) == 1 && a.Revision > uint64(after)
 		})
 		s := l.c.State()
 		if len(l.c.Members()) != 2 || s.ActiveCount() != 1 {
-			t.Errorf("members %v, %d active", l.c.Members(), s.ActiveCount())
+			t.Errorf("after the restore: members %v, %d active mitigations; want 2 members and 1 mitigation", l.c.Members(), s.ActiveCount())
 		}
 		found := false
 		for r := range s.AuditFrom(0) {
 			found = found || r.By == "member/restore" && r.Digest == b.Digest
 		}
 		if !found {
-			t.Error("the audit does not know of the restore")
+			t.Error("the audit chain has no record of the restore, want one with the backup's digest")
 		}
 		l.write(start("203.0.113.11/32", "c"))
 	})
@@ -124,7 +124,7 @@ func TestRestoreInAnyOrder(t *testing.T) {
 			digests[s.Digest()] = append(digests[s.Digest()], n.id)
 		}
 		if len(digests) != 1 {
-			t.Errorf("the nodes come to %d states: %v", len(digests), digests)
+			t.Errorf("the nodes restored %d different states, want 1: %v", len(digests), digests)
 		}
 	})
 }
@@ -144,10 +144,10 @@ func TestDamagedBackupIsRefused(t *testing.T) {
 			bad := bytes.Clone(file)
 			bad[i] ^= 1
 			if _, err := ReadBackup(bytes.NewReader(bad)); !errors.Is(err, ErrCorrupt) {
-				t.Fatalf("octet %d changed: %v", i, err)
+				t.Fatalf("ReadBackup with byte %d changed = %v, want ErrCorrupt", i, err)
 			}
 			if _, err := ReadBackup(bytes.NewReader(file[:i])); !errors.Is(err, ErrCorrupt) {
-				t.Fatalf("cut to %d octets: %v", i, err)
+				t.Fatalf("ReadBackup truncated to %d bytes = %v, want ErrCorrupt", i, err)
 			}
 		}
 		b, err := ReadBackup(&buf)
@@ -156,7 +156,7 @@ func TestDamagedBackupIsRefused(t *testing.T) {
 		}
 		other := newCluster(t, 1, func(c *Config) { c.Cluster = "another" }).nodes[0]
 		if err := other.stopped().Restore(b); !errors.Is(err, ErrForeign) {
-			t.Errorf("into another cluster: %v", err)
+			t.Errorf("Restore into another cluster = %v, want ErrForeign", err)
 		}
 	})
 }
@@ -176,22 +176,22 @@ func TestRecoverASurvivor(t *testing.T) {
 		n := cl.nodes[0]
 		done, err := n.stopped().Recover("fire in two rooms")
 		if err != nil || len(done.Removed) != 2 || done.State.ActiveCount() != 1 {
-			t.Fatalf("%+v, %v", done, err)
+			t.Fatalf("Recover = %+v, %v; want 2 members removed and 1 active mitigation", done, err)
 		}
 		if again, err := n.stopped().Recover("twice"); err != nil || len(again.Removed) != 0 {
-			t.Errorf("a second time: %+v, %v", again, err)
+			t.Errorf("second Recover = %+v, %v; want no members removed and no error", again, err)
 		}
 		cl.nodes = cl.nodes[:1]
 		cl.up(n)
 		cl.leader().write(start("203.0.113.10/32", "c"))
 		if got := n.suffrage(); got != "n1" {
-			t.Errorf("raft knows %s", got)
+			t.Errorf("raft members = %s, want n1", got)
 		}
 		n2 := cl.newcomer("n2")
 		n.write(order("j", joins("n2")))
-		cl.wait("the new n2 votes", func() bool { return n2.suffrage() == "n1 n2" })
+		cl.wait("the new n2 to become a voter", func() bool { return n2.suffrage() == "n1 n2" })
 		if set, _ := n2.speaker.get(); len(set.Routes) != 2 {
-			t.Errorf("the new n2 announces %d rules", len(set.Routes))
+			t.Errorf("the new n2 announces %d rules, want 2", len(set.Routes))
 		}
 	})
 }
@@ -199,6 +199,6 @@ func TestRecoverASurvivor(t *testing.T) {
 func TestReadBackupOfAnotherFile(t *testing.T) {
 	_, err := ReadBackup(strings.NewReader("kind: Customer"))
 	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "not a tidegate backup") {
-		t.Errorf("got %v", err)
+		t.Errorf("ReadBackup(YAML) = %v, want ErrCorrupt with \"not a tidegate backup\"", err)
 	}
 }

@@ -41,14 +41,14 @@ func manyMitigations(t testing.TB, n int) *fsm {
 	index := uint64(1)
 	apply := func(changes []policy.Change) {
 		if r, _ := f.Apply(&raft.Log{Index: index, Data: f.mustPack(t, f.state.Load().Index(), at, changes...)}).(applyResult); r.err != nil || r.conflict {
-			t.Fatalf("%+v", r)
+			t.Fatalf("Apply = %+v, want no error and no conflict", r)
 		}
 		index++
 	}
 	apply(changes)
 	first := decide.Decide(f.state.Load(), start("10.0.0.1/32", "").Request, policy.Entry{Index: 2, At: at, By: operator})
 	if len(first.Mitigations) != 1 {
-		t.Fatalf("%+v", first.Verdict)
+		t.Fatalf("start: verdict = %+v, want one mitigation", first.Verdict)
 	}
 	for id := 0; id < n; { // like the first, each with a target of its own: deciding them all takes too long here
 		changes = nil
@@ -81,7 +81,7 @@ func BenchmarkApply(b *testing.B) {
 	for b.Loop() {
 		f.state.Store(s)
 		if r, _ := f.Apply(l).(applyResult); r.err != nil || r.conflict {
-			b.Fatalf("%+v", r)
+			b.Fatalf("Apply = %+v, want no error and no conflict", r)
 		}
 	}
 }
@@ -142,7 +142,7 @@ func heapOfAttacks(b *testing.B, attacks int, vector attack.Vector, ports, rules
 	apply := func(changes ...policy.Change) {
 		index++
 		if r, _ := f.Apply(&raft.Log{Index: index, Data: f.mustPack(b, f.state.Load().Index(), at, changes...)}).(applyResult); r.err != nil || r.conflict {
-			b.Fatalf("%+v", r)
+			b.Fatalf("Apply = %+v, want no error and no conflict", r)
 		}
 	}
 	docs := []policy.Change{
@@ -170,7 +170,7 @@ func heapOfAttacks(b *testing.B, attacks int, vector attack.Vector, ports, rules
 		}
 		d := decide.Decide(f.state.Load(), &decide.SignalRequest{Signal: sig}, policy.Entry{Index: policy.Index(index + 1), At: at, By: "leader/n1"})
 		if len(d.Mitigations) != 1 {
-			b.Fatalf("%+v", d.Verdict)
+			b.Fatalf("signal: verdict = %+v, want one mitigation", d.Verdict)
 		}
 		apply(d.Changes...)
 	}
@@ -238,7 +238,7 @@ func BenchmarkCommit(b *testing.B) {
 					signal("bench", itoa(i), 1, "10."+itoa(i>>14&255)+"."+itoa(i>>6&255)+"."+itoa(i&63*4)+"/32"),
 				})
 				if err != nil || (vs[0].Kind != policy.Mitigated && i < 9000) {
-					b.Fatalf("%v %+v", err, vs)
+					b.Fatalf("Report: error %v, verdicts %+v; want no error and Mitigated", err, vs)
 				}
 				took = append(took, time.Since(t0))
 			}

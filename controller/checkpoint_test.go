@@ -56,7 +56,7 @@ func TestDivergentNodeFreezes(t *testing.T) {
 				cl.exchange()
 				for _, n := range cl.nodes {
 					if st := n.c.Status(); !st.Serving || st.Detail != "" || len(n.c.Checkpoints()) == 0 {
-						t.Fatalf("%s without a fault: %+v, %d checkpoints", n.id, st, len(n.c.Checkpoints()))
+						t.Fatalf("%s before the corruption: status %+v with %d checkpoints; want Serving, no Detail and at least 1 checkpoint", n.id, st, len(n.c.Checkpoints()))
 					}
 				}
 				bad := l
@@ -69,27 +69,27 @@ func TestDivergentNodeFreezes(t *testing.T) {
 				time.Sleep(time.Second)
 				st := bad.c.Status()
 				if st.Serving || !strings.Contains(st.StoppedBecause, "it differs from that of ") || !errors.Is(bad.c.fsm.stopReason(), ErrDiverged) {
-					t.Fatalf("%s goes on: %+v", bad.id, st)
+					t.Fatalf("%s after diverging: status = %+v, want it stopped with ErrDiverged", bad.id, st)
 				}
 				if set, _ := bad.speaker.get(); len(set.Routes) != 1 {
-					t.Errorf("it announces %d rules", len(set.Routes))
+					t.Errorf("the diverged node announces %d rules, want 1", len(set.Routes))
 				}
 				next := cl.leader(bad)
 				next.write(start("203.0.113.10/32", "c"))
 				for _, n := range cl.others(bad) {
 					if !n.c.Status().Serving {
-						t.Errorf("%s stopped too: %+v", n.id, n.c.Status())
+						t.Errorf("%s did not diverge: status = %+v, want Serving", n.id, n.c.Status())
 					}
 				}
 				cl.kill(bad)
 				cl.up(bad)
 				time.Sleep(time.Minute)
 				if st := bad.c.Status(); st.Serving || !strings.Contains(st.StoppedBecause, "have it join again") {
-					t.Errorf("after a restart: %+v", st)
+					t.Errorf("after a restart: status = %+v, want it stopped with the advice to join again", st)
 				}
 				cl.kill(bad)
 				if _, err := bad.stopped().Recover("the others burnt"); !errors.Is(err, ErrDiverged) {
-					t.Errorf("it became the only member: %v", err)
+					t.Errorf("Recover on the diverged node = %v, want ErrDiverged", err)
 				}
 			})
 		})
@@ -108,7 +108,7 @@ func TestTwoNodesThatDifferBothSaySo(t *testing.T) {
 		cl.exchange()
 		for _, n := range cl.nodes {
 			if st := n.c.Status(); !st.Serving || !strings.Contains(st.Detail, "no majority says who is right") {
-				t.Errorf("%s: %+v", n.id, st)
+				t.Errorf("%s: status = %+v, want Serving with a Detail about the missing majority", n.id, st)
 			}
 		}
 	})
@@ -123,10 +123,10 @@ func TestDigestRests(t *testing.T) {
 			c.wake <- struct{}{}
 			began := time.Now()
 			if c.digest(t.Context(), s) != s.Digest() {
-				t.Error("the digest is another one")
+				t.Error("the paced digest differs from State.Digest(), want them equal")
 			}
 			if rested := time.Since(began); waits != (rested == 0) {
-				t.Errorf("behind: %t; it rested for %s", waits, rested)
+				t.Errorf("mandatoryPending = %t: digest paused for %s, want a pause only if it is false", waits, rested)
 			}
 		}
 	})
@@ -155,7 +155,7 @@ func TestCheckpointsAreLeftOut(t *testing.T) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if got := mapSlice(c.own, func(p Checkpoint) policy.Index { return p.Index }); !slices.Equal(got, []policy.Index{96, 128, 144}) {
-			t.Errorf("checkpoints at %v", got)
+			t.Errorf("checkpoint indexes = %v, want [96 128 144]", got)
 		}
 	})
 }
@@ -169,6 +169,6 @@ func TestMajorityAtAnOlderCheckpoint(t *testing.T) {
 		others: map[string][]Checkpoint{"b": {{8192, right}, {10240, right}}, "c": {{8192, right}, {11264, right}}},
 	}
 	if err := c.compareCheckpoints(); !errors.Is(err, ErrDiverged) {
-		t.Errorf("got %v, want %v", err, ErrDiverged)
+		t.Errorf("compareCheckpoints() = %v, want %v", err, ErrDiverged)
 	}
 }

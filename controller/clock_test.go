@@ -12,7 +12,7 @@ import (
 // ends waits for the end of a mitigation and returns how long it had lasted since began.
 func (cl *cluster) ends(id policy.MitigationID, began time.Time) time.Duration {
 	cl.t.Helper()
-	cl.wait("the end of the mitigation", func() bool {
+	cl.wait("the mitigation to end", func() bool {
 		m, ok := cl.leader().c.State().Mitigation(id)
 		return ok && m.Phase == policy.Over
 	})
@@ -53,7 +53,7 @@ func TestLifetimeOverElectionsAndRestarts(t *testing.T) {
 				cl.start()
 				time.Sleep(9*time.Minute + 55*time.Second - time.Since(began))
 				if lasted := cl.ends(1, began); lasted < 10*time.Minute || lasted > 10*time.Minute+300*time.Millisecond {
-					t.Errorf("it lasted %s of 10 min", lasted)
+					t.Errorf("the mitigation lasted %s, want 10m to 10m0.3s", lasted)
 				}
 			})
 		})
@@ -75,7 +75,7 @@ func TestIdleRestartTakesTheWallClock(t *testing.T) {
 		cl.up(n)
 		cl.leader().write(apply("b"))
 		if off := time.Since(n.c.State().At()); off.Abs() > time.Second {
-			t.Errorf("the time in the log is %s off", off)
+			t.Errorf("log time is %s behind the wall clock, want within 1s", off)
 		}
 	})
 }
@@ -89,14 +89,14 @@ func TestReadingContinued(t *testing.T) {
 		wall       time.Time
 		want       time.Duration
 	}{
-		{"the same boot, whatever the wall clock says", "one", time.Hour + time.Minute, at.Add(-time.Hour), time.Minute},
+		{"same boot ignores the wall clock", "one", time.Hour + time.Minute, at.Add(-time.Hour), time.Minute},
 		{"another boot", "two", time.Second, at.Add(time.Minute + 5*time.Second), time.Minute},
 		{"another boot with a clock that went back", "two", time.Second, at.Add(-time.Hour), 0},
-		{"a machine that does not name its boots", "", 2 * time.Hour, at.Add(time.Minute + 5*time.Second), time.Minute},
+		{"no boot ID", "", 2 * time.Hour, at.Add(time.Minute + 5*time.Second), time.Minute},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			if got := r.logTimeAt(row.boot, wanted.Instant(row.elapsed), row.wall).Sub(at); got != row.want {
-				t.Errorf("%s have passed, want %s", got, row.want)
+				t.Errorf("logTimeAt advanced the log time by %s, want %s", got, row.want)
 			}
 		})
 	}
@@ -116,12 +116,12 @@ func TestHear(t *testing.T) {
 		{"a faster one", 1, 2 * time.Millisecond, 2 * time.Millisecond},
 		{"a slower one", 1, time.Second, 2 * time.Millisecond},
 		{"the next leader", 2, 9 * time.Millisecond, 9 * time.Millisecond},
-		{"one of the last leader, late", 1, 0, 9 * time.Millisecond},
+		{"a late entry of the previous leader", 1, 0, 9 * time.Millisecond},
 	} {
 		e := wanted.Instant(time.Hour)
 		tr.observeLeaderTime(row.term, zero.Add(time.Hour-row.late), e)
 		if got := zero.Sub(tr.leaderClock.zero); got != row.want {
-			t.Errorf("%s: the clock is taken to be %s behind, want %s", row.name, got, row.want)
+			t.Errorf("%s: the estimate is %s behind the leader's clock, want %s", row.name, got, row.want)
 		}
 	}
 }
@@ -138,7 +138,7 @@ func TestHearAgesWithTheTerm(t *testing.T) {
 				late := 2*time.Millisecond + i%7*20*time.Millisecond
 				tr.observeLeaderTime(1, shows(e-late), wanted.Instant(e))
 				if off := tr.leaderClock.zero.Add(e).Sub(shows(e)); i > 7 && off.Abs() > 40*time.Millisecond {
-					t.Fatalf("after %s the leader's clock is taken to be %s ahead of what it is", e, off)
+					t.Fatalf("after %s: the estimate is %s ahead of the leader's clock, want within 40ms", e, off)
 				}
 			}
 		})
@@ -154,10 +154,10 @@ func TestLeadersOwnClock(t *testing.T) {
 		tr.observeLeaderTime(3, zero.Add(e-time.Second), wanted.Instant(e))
 	}
 	if !tr.leaderClock.zero.Equal(zero) {
-		t.Errorf("its clock is taken to be %s behind", zero.Sub(tr.leaderClock.zero))
+		t.Errorf("the estimate is %s behind the node's own clock, want 0", zero.Sub(tr.leaderClock.zero))
 	}
 	tr.observeLeaderTime(4, zero.Add(-time.Second), 0)
 	if want := zero.Add(-time.Second); !tr.leaderClock.zero.Equal(want) {
-		t.Errorf("the next leader's clock: %s, want %s", tr.leaderClock.zero, want)
+		t.Errorf("estimate of the next leader's clock = %s, want %s", tr.leaderClock.zero, want)
 	}
 }

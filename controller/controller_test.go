@@ -27,13 +27,13 @@ func TestWriteReachesEverySpeaker(t *testing.T) {
 		l.write(apply("a"))
 		out := l.write(start("203.0.113.9/32", "b"))
 		if len(out.Decision.Mitigations) != 1 || out.Index == 0 || out.Decision.Mitigations[0].Changed != out.Index {
-			t.Fatalf("outcome %+v", out)
+			t.Fatalf("Write = %+v, want one mitigation changed at the outcome's non-zero index", out)
 		}
 		cl.level()
 		time.Sleep(time.Second)
 		first, _ := l.speaker.get()
 		if len(first.Routes) != 1 || len(first.Routers) != 1 || len(first.Protected) == 0 {
-			t.Fatalf("the leader's speaker has %+v", first)
+			t.Fatalf("the leader's speaker has %+v, want 1 route, 1 router and some protected prefixes", first)
 		}
 		for _, n := range cl.others(l) {
 			set, _ := n.speaker.get()
@@ -42,7 +42,7 @@ func TestWriteReachesEverySpeaker(t *testing.T) {
 				t.Errorf("%s differs from the leader (-want +got):\n%s", n.id, diff)
 			}
 			if _, err := n.c.Write(t.Context(), start("203.0.113.10/32", "c")); !isNotLeader(err, l.id) {
-				t.Errorf("a follower answered a write with %v", err)
+				t.Errorf("Write on a follower = %v, want NotLeaderError naming %s", err, l.id)
 			}
 		}
 		if err := l.c.Barrier(t.Context()); err != nil {
@@ -65,14 +65,14 @@ func TestLeaderPartitionedOutcomeUnknownThenOnce(t *testing.T) {
 		cl.cut(l)
 		_, err := l.c.Write(context.Background(), start("203.0.113.9/32", "same"))
 		if !errors.Is(err, ErrOutcomeUnknown) {
-			t.Fatalf("got %v, want outcome unknown", err)
+			t.Fatalf("Write on the partitioned leader = %v, want ErrOutcomeUnknown", err)
 		}
 		l2 := cl.leader(l)
 		first := l2.write(start("203.0.113.9/32", "same"))
 		cl.heal(l)
 		again := l2.write(start("203.0.113.9/32", "same"))
 		if !again.Repeated || again.Index != first.Index || len(again.Decision.Mitigations) != 1 {
-			t.Errorf("the repetition was answered with %+v", again)
+			t.Errorf("retry = %+v, want Repeated with index %d and one mitigation", again, first.Index)
 		}
 		cl.level()
 		if n := l.c.State().ActiveCount(); n != 1 {
@@ -101,19 +101,19 @@ func TestRequestIDs(t *testing.T) {
 				repeats++
 			}
 			if index != 0 && out.Index != index {
-				t.Errorf("index %d and %d for one request", index, out.Index)
+				t.Errorf("outcomes of one request have indexes %d and %d, want them equal", index, out.Index)
 			}
 			index = out.Index
 		}
 		if repeats != 4 || l.c.State().ActiveCount() != 1 {
-			t.Errorf("%d repetitions of 4, %d mitigations", repeats, l.c.State().ActiveCount())
+			t.Errorf("got %d repeated outcomes and %d active mitigations, want 4 and 1", repeats, l.c.State().ActiveCount())
 		}
 		if got := l.entries() - before; got != 1 {
 			t.Errorf("%d log entries, want 1", got)
 		}
 		out, err := l.c.Write(t.Context(), start("203.0.113.10/32", "same"))
 		if err != nil || out.Decision.Verdict.Reason.Code != reason.RequestIDReused {
-			t.Errorf("another request under the same id: %+v, %v", out.Decision.Verdict, err)
+			t.Errorf("different request with the same ID = %+v, %v; want reason RequestIDReused", out.Decision.Verdict, err)
 		}
 	})
 }
@@ -126,11 +126,11 @@ func TestRequestIDOfSeveral(t *testing.T) {
 		by          time.Duration
 		repeated    bool
 	}{
-		{"with others, then alone", "r-M1", "r", time.Minute, true},
-		{"alone, then with others", "r", "r-M1", time.Minute, true},
-		{"with others twice", "r-M1", "r-M1", time.Minute, true},
-		{"another one", "r-M1", "r", 2 * time.Minute, false},
-		{"another id", "q-M1", "r", time.Minute, false},
+		{"with suffix, then without", "r-M1", "r", time.Minute, true},
+		{"without suffix, then with", "r", "r-M1", time.Minute, true},
+		{"with suffix twice", "r-M1", "r-M1", time.Minute, true},
+		{"different request", "r-M1", "r", 2 * time.Minute, false},
+		{"different ID", "q-M1", "r", time.Minute, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -143,10 +143,10 @@ func TestRequestIDOfSeveral(t *testing.T) {
 					return l.write(Command{By: "operator/alice", RequestID: id, Request: &decide.ExtendRequest{ID: 1, By: by}})
 				}
 				if out := extend(tt.first, time.Minute); out.Repeated || out.Decision.Verdict.Reason.Code != reason.Extended {
-					t.Fatalf("the first time: %+v", out)
+					t.Fatalf("first extend = %+v, want reason Extended and not Repeated", out)
 				}
 				if out := extend(tt.then, tt.by); out.Repeated != tt.repeated || out.Decision.Verdict.Reason.Code != reason.Extended {
-					t.Errorf("repeated %v, want %v: %+v", out.Repeated, tt.repeated, out.Decision.Verdict)
+					t.Errorf("second extend: Repeated = %v, want %v; verdict = %+v, want reason Extended", out.Repeated, tt.repeated, out.Decision.Verdict)
 				}
 			})
 		})
@@ -163,11 +163,11 @@ func TestDecisionWithoutChangeCostsNoEntry(t *testing.T) {
 		for range 10 {
 			l.write(apply(""))
 			if v := l.report(signal("fnm", "x", 1, "198.51.100.1/32")); v[0].Kind != policy.Refused {
-				t.Fatalf("a target nobody owns got %+v", v[0])
+				t.Fatalf("signal for an unowned target: verdict = %+v, want Refused", v[0])
 			}
 		}
 		if got := l.entries() - before; got != 0 {
-			t.Errorf("%d entries for decisions that change nothing", got)
+			t.Errorf("decisions without changes wrote %d log entries, want 0", got)
 		}
 	})
 }
@@ -185,7 +185,7 @@ func TestBatchIsOneEntry(t *testing.T) {
 		}
 		for i, v := range l.report(sigs...) {
 			if v.Kind != policy.Mitigated {
-				t.Fatalf("signal %d got %+v", i, v)
+				t.Fatalf("signal %d: verdict = %+v, want Mitigated", i, v)
 			}
 		}
 		if got := l.entries() - before; got != 1 {
@@ -203,7 +203,7 @@ func TestSignalsThroughElections(t *testing.T) {
 		s := signal("fnm", "dns", 5, "203.0.113.9/32")
 		v := l.report(s)[0]
 		if v.Kind != policy.Mitigated {
-			t.Fatalf("got %+v", v)
+			t.Fatalf("first signal: verdict = %+v, want Mitigated", v)
 		}
 		id := v.Mitigation
 		for range 3 {
@@ -213,18 +213,18 @@ func TestSignalsThroughElections(t *testing.T) {
 			cl.heal(old)
 			for range 3 { // the first is judged by the state, the others come from memory
 				if v := l.report(s)[0]; v.Kind != policy.Merged || v.Mitigation != id {
-					t.Errorf("repetition got %+v", v)
+					t.Errorf("repeated signal: verdict = %+v, want Merged into M%d", v, id)
 				}
 			}
 			other := s
 			other.Targets = []netip.Prefix{pfx("203.0.113.99/32")}
 			if v := l.report(other)[0]; v.Reason.Code != reason.SeqConflict {
-				t.Errorf("another body under the same number got %+v", v)
+				t.Errorf("different signal with the same sequence number: verdict = %+v, want reason SeqConflict", v)
 			}
 			older := s
 			older.Seq = 4
 			if v := l.report(older)[0]; v.Reason.Code != reason.Stale {
-				t.Errorf("an older number got %+v", v)
+				t.Errorf("older sequence number: verdict = %+v, want reason Stale", v)
 			}
 		}
 		cl.level()
@@ -234,7 +234,7 @@ func TestSignalsThroughElections(t *testing.T) {
 		end := s
 		end.Seq, end.Kind = 6, attack.SignalEnd
 		if v := l.report(end)[0]; v.Kind != policy.Ended {
-			t.Errorf("the end got %+v", v)
+			t.Errorf("end signal: verdict = %+v, want Ended", v)
 		}
 		if n := l.c.State().ActiveCount(); n != 0 {
 			t.Errorf("%d mitigations after the end, want 0", n)
@@ -250,17 +250,17 @@ func TestSequenceNumbersOfRefusedSignals(t *testing.T) {
 		l := cl.leader()
 		s := signal("fnm", "x", 7, "198.51.100.1/32")
 		if v := l.report(s)[0]; v.Kind != policy.Refused {
-			t.Fatalf("got %+v", v)
+			t.Fatalf("signal for an unowned target: verdict = %+v, want Refused", v)
 		}
 		other := s
 		other.Targets = []netip.Prefix{pfx("198.51.100.2/32")}
 		if v := l.report(other)[0]; v.Reason.Code != reason.SeqConflict {
-			t.Errorf("another body: %+v", v)
+			t.Errorf("different signal with the same sequence number: verdict = %+v, want reason SeqConflict", v)
 		}
 		older := s
 		older.Seq--
 		if v := l.report(older)[0]; v.Reason.Code != reason.Stale {
-			t.Errorf("older: %+v", v)
+			t.Errorf("older sequence number: verdict = %+v, want reason Stale", v)
 		}
 		// The inventory changes, and the very same signal deserves a new judgement.
 		docs := stock()
@@ -268,7 +268,7 @@ func TestSequenceNumbersOfRefusedSignals(t *testing.T) {
 		docs[0].(*inventory.Customer).Links = nil
 		l.write(Command{By: operator, Request: &decide.ApplyRequest{Documents: docs}})
 		if v := l.report(s)[0]; v.Kind != policy.Mitigated {
-			t.Errorf("after the inventory changed: %+v", v)
+			t.Errorf("after the inventory changed: verdict = %+v, want Mitigated", v)
 		}
 	})
 }
@@ -287,11 +287,11 @@ func TestExpiryThroughTheLogAndDeadlines(t *testing.T) {
 		for _, n := range cl.nodes {
 			set, _ := n.speaker.get()
 			if len(set.Routes) != 1 {
-				t.Fatalf("%s announces %d rules", n.id, len(set.Routes))
+				t.Fatalf("%s announces %d rules, want 1", n.id, len(set.Routes))
 			}
 			left := time.Duration(set.Routes[0].NotAfter-n.speaker.elapsed()) - (10*time.Minute - time.Since(at))
 			if left.Abs() > 200*time.Millisecond {
-				t.Errorf("%s: the deadline is %s off", n.id, left)
+				t.Errorf("%s: the route's NotAfter is %s off the end of the lifetime, want within 200ms", n.id, left)
 			}
 		}
 		time.Sleep(10*time.Minute - time.Since(at) + 500*time.Millisecond)
@@ -299,7 +299,7 @@ func TestExpiryThroughTheLogAndDeadlines(t *testing.T) {
 			set, _ := n.speaker.get()
 			got, _ := n.c.State().Mitigation(m.ID)
 			if len(set.Routes) != 0 || got.Phase != policy.Over || got.End != policy.EndExpired {
-				t.Errorf("%s after the lifetime: %d rules, %s", n.id, len(set.Routes), got.End)
+				t.Errorf("%s after the lifetime: %d rules, End = %q; want 0 rules and an expired mitigation", n.id, len(set.Routes), got.End)
 			}
 		}
 	})
@@ -320,11 +320,11 @@ func TestRenewal(t *testing.T) {
 		}
 		s := l.c.State()
 		if n := s.ActiveCount(); n != 1 {
-			t.Errorf("%d mitigations are active, want the one that is still reported", n)
+			t.Errorf("%d mitigations are active, want 1 (the one that is still reported)", n)
 		}
 		leases := int(20 * time.Minute / (30 * time.Second))
 		if got := l.entries() - before - leases; got < 3 || got > 8 {
-			t.Errorf("%d entries beyond the leases in 20 minutes: renewals belong at half time", got)
+			t.Errorf("got %d entries besides leases in 20 minutes, want 3 to 8 (one renewal per half lifetime)", got)
 		}
 	})
 }
@@ -339,7 +339,7 @@ func TestLeaseOnlyWithLiveLeader(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		for _, n := range cl.nodes {
 			if got := n.c.Status().LeaseRemaining; got < 9*time.Minute || got > 10*time.Minute {
-				t.Errorf("%s with a leader has a lease for %s", n.id, got)
+				t.Errorf("%s with a leader: LeaseRemaining = %s, want 9m to 10m", n.id, got)
 			}
 		}
 		// Nobody has a quorum from here on.
@@ -350,11 +350,11 @@ func TestLeaseOnlyWithLiveLeader(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		for _, n := range cl.nodes {
 			if got := n.c.Status().LeaseRemaining; got > 5*time.Minute+time.Second {
-				t.Errorf("%s alone has a lease for %s", n.id, got)
+				t.Errorf("%s after 5m without a quorum: LeaseRemaining = %s, want at most 5m1s", n.id, got)
 			}
 		}
 		if now, _ := cl.nodes[0].speaker.get(); now.LeaseUntil != set.LeaseUntil {
-			t.Error("the lease was extended without a leader")
+			t.Error("the speaker's LeaseUntil changed without a leader, want it unchanged")
 		}
 		for _, n := range cl.nodes {
 			cl.heal(n)
@@ -363,7 +363,7 @@ func TestLeaseOnlyWithLiveLeader(t *testing.T) {
 		time.Sleep(time.Second)
 		for _, n := range cl.nodes {
 			if got := n.c.Status().LeaseRemaining; got < 9*time.Minute {
-				t.Errorf("%s has a lease for %s after the cluster is whole again", n.id, got)
+				t.Errorf("%s after reconnecting: LeaseRemaining = %s, want at least 9m", n.id, got)
 			}
 		}
 	})
@@ -385,16 +385,16 @@ func TestLoneRestartedNode(t *testing.T) {
 		cl.up(n)
 		time.Sleep(10 * time.Minute)
 		if n.c.State().ActiveCount() != 1 {
-			t.Error("the node does not know its state")
+			t.Error("the restarted node did not load its state, want 1 active mitigation")
 		}
 		if _, sets := n.speaker.get(); sets != 0 || n.c.Status().CaughtUp {
-			t.Errorf("the node fed its speaker %d times without a leader", sets)
+			t.Errorf("without a leader: the speaker got %d updates, want 0 and CaughtUp false", sets)
 		}
 		// The others come back, one of them knows more, and the speakers are fed at once.
 		cl.up(cl.nodes[1])
 		cl.up(cl.nodes[2])
 		cl.leader()
-		cl.wait("speakers to be fed", func() bool {
+		cl.wait("all speakers to be updated", func() bool {
 			for _, n := range cl.nodes {
 				if _, sets := n.speaker.get(); sets == 0 {
 					return false
@@ -404,7 +404,7 @@ func TestLoneRestartedNode(t *testing.T) {
 		})
 		cl.level()
 		if n.c.State().Digest() == digest {
-			t.Error("the mitigation did not expire while everybody was down")
+			t.Error("the state is unchanged after the outage, want the mitigation to have expired")
 		}
 	})
 }
@@ -424,12 +424,12 @@ func TestRestartedFollowerSpeaksSoon(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		at := time.Now()
 		cl.up(n)
-		cl.wait("the speaker to be fed", func() bool { _, sets := n.speaker.get(); return sets > 0 })
+		cl.wait("the speaker to be updated", func() bool { _, sets := n.speaker.get(); return sets > 0 })
 		if d := time.Since(at); d > 5*time.Second {
-			t.Errorf("it took %s", d)
+			t.Errorf("the first speaker update took %s, want at most 5s", d)
 		}
 		if set, sets := n.speaker.get(); sets != 1 || len(set.Routes) != 200 {
-			t.Errorf("Set number %d had %d rules, want the first with all 200", sets, len(set.Routes))
+			t.Errorf("got %d speaker updates, the last with %d rules; want 1 update with 200 rules", sets, len(set.Routes))
 		}
 	})
 }
@@ -445,18 +445,18 @@ func TestCutOffLeaderRefusesToRead(t *testing.T) {
 		cl.cut(l)
 		synctest.Wait() // a follower's answer that was on its way counts for raft's VerifyLeader
 		if !l.c.Status().Leader {
-			t.Fatal("it knows already: nothing is shown")
+			t.Fatal("the partitioned node has already stepped down, want it to still consider itself the leader")
 		}
 		if err := l.c.Barrier(t.Context()); err == nil {
-			t.Error("a leader without a majority answered for it")
+			t.Error("Barrier on a leader without a quorum = nil, want an error")
 		}
 		l2 := cl.leader(l)
 		l2.write(start("203.0.113.9/32", "b"))
 		if err := l.c.Barrier(t.Context()); err == nil {
-			t.Errorf("the old leader answers with %d mitigations", l.c.State().ActiveCount())
+			t.Errorf("Barrier on the old leader = nil with %d active mitigations, want an error", l.c.State().ActiveCount())
 		}
 		if err := l2.c.Barrier(t.Context()); err != nil || l2.c.State().ActiveCount() != 1 {
-			t.Errorf("the new leader: %v", err)
+			t.Errorf("Barrier on the new leader = %v with %d active mitigations, want nil and 1", err, l2.c.State().ActiveCount())
 		}
 	})
 }

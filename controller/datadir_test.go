@@ -19,10 +19,10 @@ func TestRemedy(t *testing.T) {
 	} {
 		c := &Controller{cfg: tt.cfg}
 		if got := c.withRemedy(ErrCorrupt); !errors.Is(got, ErrCorrupt) || !strings.Contains(got.Error(), tt.want) {
-			t.Errorf("%s: %v, want %q", tt.name, got, tt.want)
+			t.Errorf("%s: withRemedy(ErrCorrupt) = %v, want ErrCorrupt containing %q", tt.name, got, tt.want)
 		}
 		if got := c.withRemedy(ErrLocked); got != ErrLocked { //nolint:errorlint // the very value
-			t.Errorf("%s: %v about what is not damaged", tt.name, got)
+			t.Errorf("%s: withRemedy(ErrLocked) = %v, want ErrLocked unchanged", tt.name, got)
 		}
 	}
 }

@@ -42,7 +42,7 @@ func TestRenewalsAreInOrder(t *testing.T) {
 		m.reported[id] = lastReport{renewalAt: s.At().Add(8 * time.Minute)}
 	}
 	if ids := m.renewalRequest(s, s.At().Add(9*time.Minute)).IDs; len(ids) != 40 || !slices.IsSorted(ids) {
-		t.Errorf("renewals of %v", ids)
+		t.Errorf("renewalRequest IDs = %v, want 40 IDs in ascending order", ids)
 	}
 }
 
@@ -84,11 +84,11 @@ func TestManyRenewalsSplit(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r, _ := f.Apply(&raft.Log{Index: uint64(s.Index()) + 1, Data: data}).(applyResult); r.err != nil || r.conflict {
-			t.Fatalf("%+v", r)
+			t.Fatalf("Apply = %+v, want no error and no conflict", r)
 		}
 	}
 	if n := len(left()); n != 0 || rounds < 2 || f.state.Load().ActiveCount() != 40 {
-		t.Errorf("%d are not renewed after %d entries, %d are active", n, rounds, f.state.Load().ActiveCount())
+		t.Errorf("%d mitigations not renewed after %d entries, %d active; want 0 after at least 2 entries, 40 active", n, rounds, f.state.Load().ActiveCount())
 	}
 }
 
@@ -105,7 +105,7 @@ func TestWallClockStepsDoNotMatter(t *testing.T) {
 		time.Sleep(time.Minute)
 		l.write(start("203.0.113.9/32", "b"))
 		if d := l.c.State().At().Sub(before) - time.Since(at); d.Abs() > 100*time.Millisecond {
-			t.Errorf("entry time is %s off after the wall clock stepped", d)
+			t.Errorf("after the wall clock stepped: entry time is %s off, want within 100ms", d)
 		}
 		// The next leader's clock is a day behind, too; the time in the log does not go back.
 		for _, n := range cl.nodes {
@@ -116,7 +116,7 @@ func TestWallClockStepsDoNotMatter(t *testing.T) {
 		l2 := cl.leader(l)
 		l2.write(start("203.0.113.10/32", "c"))
 		if l2.c.State().At().Before(last) {
-			t.Error("the time in the log went back")
+			t.Errorf("log time under the new leader = %s, want not before %s", l2.c.State().At(), last)
 		}
 	})
 }
@@ -137,17 +137,17 @@ func TestFailedItemIsRolledBack(t *testing.T) {
 		}
 		end := &policy.EndMitigation{ID: 1, Cause: policy.EndExpired}
 		if err := b.addItem(cmd.entry(b.index, b.at), []policy.Change{end, end}, nil); !errors.Is(err, policy.ErrBadChange) {
-			t.Fatalf("ending a mitigation twice: %v", err)
+			t.Fatalf("addItem that ends a mitigation twice = %v, want ErrBadChange", err)
 		}
 		res, err := s.commit(b)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if res.state == b.state {
-			t.Error("the leader published the State of the batch")
+			t.Error("the leader published the batch's State, want a State applied from the log entry")
 		}
 		if res.state.ActiveCount() != 1 || res.state.Digest() != b.state.Digest() {
-			t.Errorf("%d active mitigations, want 1; digest %x, the batch has %x", res.state.ActiveCount(), res.state.Digest(), b.state.Digest())
+			t.Errorf("%d active mitigations, want 1; digest = %x, want the batch's digest %x", res.state.ActiveCount(), res.state.Digest(), b.state.Digest())
 		}
 	})
 }
@@ -161,7 +161,7 @@ func TestEntryIsAppliedOnce(t *testing.T) {
 	for i, addr := range []string{"10.201.0.1/32", "10.202.0.1/32"} {
 		sig := signal("fnm", addr, 1, addr)
 		if v, ok := b.decideSignal("detector/fnm", &sig); !ok || v.Kind != policy.Mitigated {
-			t.Fatalf("%+v", v)
+			t.Fatalf("decideSignal = %+v, want Mitigated", v)
 		}
 		data, err := f.packer.Pack(base.Index(), b.at, b.items)
 		if err != nil {
@@ -172,15 +172,15 @@ func TestEntryIsAppliedOnce(t *testing.T) {
 		entry := &raft.Log{Index: uint64(b.index), Data: data}
 		r, _ := other.Apply(entry).(applyResult)
 		if r.err != nil || r.conflict || r.state.Digest() != b.state.Digest() || r.state.Index() != b.index {
-			t.Errorf("%d items: a node that sees only the entry does not come to what was decided on: %+v", i+1, r)
+			t.Errorf("%d items: follower Apply = %+v, want the batch's digest and index, no error and no conflict", i+1, r)
 		}
 		if got, want := r.state.At().String(), b.state.At().String(); got != want { // with location and monotonic clock
-			t.Errorf("%d items: the time of the State is %s at others, and %s at the leader", i+1, got, want)
+			t.Errorf("%d items: the follower's State.At() = %s, want the leader's %s", i+1, got, want)
 		}
 		f.state.Store(base)
 		f.precomputed.Store(&precomputedEntry{from: base, index: uint64(b.index), data: data, next: b.state})
 		if r, _ := f.Apply(entry).(applyResult); r.state != b.state {
-			t.Errorf("%d items: the leader's FSM applies them again", i+1)
+			t.Errorf("%d items: the leader's FSM computed a new State, want the precomputed one", i+1)
 		}
 	}
 }
@@ -192,16 +192,16 @@ func TestConflictAfterElection(t *testing.T) {
 	b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, base.At(), newSignalCache())
 	sig := signal("fnm", "10.201.0.1/32", 5, "10.201.0.1/32")
 	if v, _ := b.decideSignal("detector/fnm", &sig); v.Kind != policy.Mitigated {
-		t.Fatalf("%+v", v)
+		t.Fatalf("first signal: verdict = %+v, want Mitigated", v)
 	}
 	end := sig
 	end.Kind = attack.SignalEnd
 	b = newBatch(slog.New(slog.DiscardHandler), f.packer, b.state, base.At(), newSignalCache())
 	if v, _ := b.decideSignal("detector/fnm", &end); v.Reason.Code != reason.SeqConflict {
-		t.Fatalf("an end with the number of the report: %+v", v)
+		t.Fatalf("end signal with the same sequence number: verdict = %+v, want reason SeqConflict", v)
 	}
 	if v, _ := b.decideSignal("detector/fnm", &sig); v.Reason.Code != reason.Repetition || !decide.Renews(&v, &sig) {
-		t.Errorf("the report again: %+v", v)
+		t.Errorf("first signal again: verdict = %+v, want a Repetition that renews the mitigation", v)
 	}
 }
 
@@ -213,15 +213,15 @@ func TestBatchMemoryIsDroppedWithTheBatch(t *testing.T) {
 	other.Targets = []netip.Prefix{pfx("198.51.100.2/32")}
 	b := newBatch(slog.New(slog.DiscardHandler), f.packer, f.state.Load(), f.state.Load().At(), term)
 	if v, ok := b.decideSignal("detector/fnm", &sig); !ok || v.Kind != policy.Refused {
-		t.Fatalf("%+v", v)
+		t.Fatalf("signal for an unowned target: verdict = %+v, want Refused", v)
 	}
 	if v, _ := b.decideSignal("detector/fnm", &other); v.Reason.Code != reason.SeqConflict {
-		t.Errorf("within the batch: %+v", v)
+		t.Errorf("conflicting signal in the same batch: verdict = %+v, want reason SeqConflict", v)
 	}
 	// The batch is thrown away, as after a conflict; what it saw does not bind.
 	b = newBatch(slog.New(slog.DiscardHandler), f.packer, f.state.Load(), f.state.Load().At(), term)
 	if v, _ := b.decideSignal("detector/fnm", &other); v.Reason.Code == reason.SeqConflict {
-		t.Error("a signal of a batch that was not committed binds")
+		t.Error("got SeqConflict with a signal of a discarded batch, want no conflict")
 	}
 }
 
@@ -240,13 +240,13 @@ func TestEndedAttackIsNotRemembered(t *testing.T) {
 	end := start
 	end.Kind, end.Seq = attack.SignalEnd, 2
 	if v := judge(start); v.Kind != policy.Mitigated || len(term.young) != 1 {
-		t.Fatalf("the start: %+v; %d attacks remembered", v, len(term.young))
+		t.Fatalf("start signal: verdict %+v with %d attacks cached, want Mitigated and 1", v, len(term.young))
 	}
 	if v := judge(end); v.Kind != policy.Ended || len(term.young) != 0 {
-		t.Errorf("the end: %+v; %d attacks remembered", v, len(term.young))
+		t.Errorf("end signal: verdict %+v with %d attacks cached, want Ended and 0", v, len(term.young))
 	}
 	if v := judge(start); v.Reason.Code != reason.Stale {
-		t.Errorf("the start again: %+v", v)
+		t.Errorf("start signal again: verdict = %+v, want reason Stale", v)
 	}
 }
 
@@ -256,10 +256,10 @@ func TestPropertyMemoryIsBounded(t *testing.T) {
 		m.put(attackKey{"fnm", itoa(i)}, cachedSignal{last: policy.Attack{Seq: uint64(i)}})
 	}
 	if n := len(m.young) + len(m.old); n > maxCachedAttacks {
-		t.Errorf("%d attacks remembered, the bound is %d", n, maxCachedAttacks)
+		t.Errorf("%d attacks are cached, want at most %d", n, maxCachedAttacks)
 	}
 	if s, ok := m.get(attackKey{"fnm", itoa(maxCachedAttacks*2 - 1)}); !ok || s.last.Seq != maxCachedAttacks*2-1 {
-		t.Error("the newest is forgotten")
+		t.Error("the newest attack is missing or has the wrong sequence number, want it cached")
 	}
 }
 
@@ -278,15 +278,15 @@ func TestRequestDigest(t *testing.T) {
 			t.Fatal(err)
 		}
 		if j, ok := digests[d]; ok {
-			t.Errorf("requests %d and %d have one digest", i, j)
+			t.Errorf("requests %d and %d have the same digest, want different ones", i, j)
 		}
 		digests[d] = i
 		if again, _ := decide.RequestDigest(r); again != d {
-			t.Errorf("request %d has two digests", i)
+			t.Errorf("request %d has a different digest on the second call, want the same", i)
 		}
 	}
 	if _, err := decide.RequestDigest(&decide.ApplyRequest{Documents: []inventory.Document{nil}}); err == nil {
-		t.Error("a nil document has a digest")
+		t.Error("RequestDigest with a nil document succeeded, want an error")
 	}
 }
 
@@ -346,7 +346,7 @@ func TestConfigIsChecked(t *testing.T) {
 		"a member twice":  func(c *Config, _ *Deps) { c.Members = append(c.Members, c.Members[0]) },
 		"no raft address": func(c *Config, _ *Deps) { c.Members = []Member{{ID: "n1"}} },
 		"short lease":     func(c *Config, _ *Deps) { c.Lease = time.Second },
-		"nobody to reach": func(c *Config, d *Deps) {
+		"peers without a transport": func(c *Config, d *Deps) {
 			c.Members, d.Transport = append(c.Members, Member{ID: "n2", RaftAddress: "b"}), nil
 		},
 		"negative lease":   func(c *Config, _ *Deps) { c.Lease = -1 },
@@ -356,7 +356,7 @@ func TestConfigIsChecked(t *testing.T) {
 		cfg, d := good, deps
 		change(&cfg, &d)
 		if _, err := New(cfg, d); err == nil {
-			t.Errorf("%s: accepted", name)
+			t.Errorf("%s: New succeeded, want an error", name)
 		}
 	}
 }
@@ -388,7 +388,7 @@ func TestRequestDigestStays(t *testing.T) {
 	} {
 		d, err := decide.RequestDigest(tt.request)
 		if got := fmt.Sprintf("%x", d); err != nil || got != tt.want {
-			t.Errorf("%T: digest %s, %v; the versions before reckon %s", tt.request, got, err, tt.want)
+			t.Errorf("RequestDigest(%T) = %s, %v; want %s, as in earlier versions", tt.request, got, err, tt.want)
 		}
 	}
 }

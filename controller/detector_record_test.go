@@ -32,10 +32,10 @@ func TestDetectorRecord(t *testing.T) {
 		{"wrong targets", []noted{{0, []reason.Code{wrong, wrong, wrong, right, wrong}}}, time.Second, true},
 		{"links and infrastructure", []noted{{0, slices.Repeat([]reason.Code{reason.TargetProtected, reason.Infrastructure}, 9)}}, time.Second, false},
 		{"too few", []noted{{0, []reason.Code{wrong, wrong, wrong}}}, time.Second, false},
-		{"half of what it reports is right", []noted{{0, []reason.Code{wrong, wrong, wrong, wrong, right, right, right, right}}}, time.Second, false},
+		{"half of its targets are valid", []noted{{0, []reason.Code{wrong, wrong, wrong, wrong, right, right, right, right}}}, time.Second, false},
 		{"over two halves of the window", []noted{{0, []reason.Code{wrong, wrong}}, {6 * time.Minute, []reason.Code{wrong, wrong}}}, 7 * time.Minute, true},
 		{"too long ago", []noted{{0, []reason.Code{wrong, wrong}}, {11 * time.Minute, []reason.Code{wrong, wrong}}}, 11 * time.Minute, false},
-		{"forgotten", []noted{{0, []reason.Code{wrong, wrong, wrong, wrong}}}, 10 * time.Minute, false},
+		{"expired from the window", []noted{{0, []reason.Code{wrong, wrong, wrong, wrong}}}, 10 * time.Minute, false},
 		{"conflicts", []noted{{0, []reason.Code{conflict, right, right, right, right, conflict, conflict}}}, time.Second, true},
 		{"too fast", []noted{{0, []reason.Code{fast, fast}}, {time.Minute, []reason.Code{fast}}, {2 * time.Minute, []reason.Code{fast}}}, 2 * time.Minute, true},
 		{"too fast, with a break", []noted{{0, []reason.Code{fast}}, {time.Minute, []reason.Code{fast}}, {3 * time.Minute, []reason.Code{fast}}}, 3 * time.Minute, false},
@@ -49,10 +49,10 @@ func TestDetectorRecord(t *testing.T) {
 				}
 			}
 			if why := c.exceededThreshold(limits, at(row.asked)); (why != "") != row.beyond {
-				t.Errorf("got %q", why)
+				t.Errorf("exceededThreshold = %q, want exceeded = %t", why, row.beyond)
 			}
 			if why := c.exceededThreshold(&inventory.QuarantineThresholds{}, at(row.asked)); why != "" {
-				t.Errorf("without thresholds: %q", why)
+				t.Errorf("exceededThreshold without thresholds = %q, want \"\"", why)
 			}
 		})
 	}
@@ -65,10 +65,10 @@ func TestWatchIsBounded(t *testing.T) {
 		w.recordEvents([]detectorEvent{{"d" + itoa(i), reason.Mitigated}}, now)
 	}
 	if len(w) != maxTrackedDetectors {
-		t.Errorf("%d are watched", len(w))
+		t.Errorf("%d detectors are tracked, want %d", len(w), maxTrackedDetectors)
 	}
 	if cmds := w.quarantineCommands(policy.NewState(), now.Add(time.Hour)); len(cmds) != 0 || len(w) != 0 {
-		t.Errorf("%d commands, and %d are still watched after an hour of silence", len(cmds), len(w))
+		t.Errorf("after an idle hour: %d quarantine commands and %d tracked detectors, want 0 and 0", len(cmds), len(w))
 	}
 }
 
@@ -88,17 +88,17 @@ func TestQuarantineByItself(t *testing.T) {
 		entries := l.entries()
 		for i := range 12 {
 			if v := l.report(signal("mad", "wrong-"+itoa(i), 1, "192.0.2."+itoa(i)+"/32")); v[0].Kind != policy.Refused {
-				t.Fatalf("%+v", v)
+				t.Fatalf("signal for an unowned target: verdicts = %+v, want Refused", v)
 			}
 		}
 		if n := l.entries() - entries; n > 1 {
-			t.Errorf("%d entries for signals that are refused", n)
+			t.Errorf("refused signals wrote %d log entries, want at most 1", n)
 		}
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
 		q, ok := l.c.State().Quarantined("mad", l.c.State().At())
 		if !ok || !q.Automatic || q.Until.Sub(q.Since) != 5*time.Minute {
-			t.Fatalf("quarantine: %v, %+v", ok, q)
+			t.Fatalf("Quarantined = %v, %+v; want an automatic quarantine of 5m", ok, q)
 		}
 		// Every node knows it: it survives the leader.
 		cl.kill(l)
@@ -107,22 +107,22 @@ func TestQuarantineByItself(t *testing.T) {
 		for seq := range uint64(50) {
 			v := l.report(signal("mad", "before", seq+1, "203.0.113.9/32"))
 			if v[0].Reason.Code != reason.SourceQuarantined {
-				t.Fatalf("sequence number %d: %+v", seq+1, v[0])
+				t.Fatalf("sequence number %d: verdict = %+v, want reason SourceQuarantined", seq+1, v[0])
 			}
 		}
 		if n := l.entries() - before; n > 2 {
-			t.Errorf("%d entries for signals in quarantine", n)
+			t.Errorf("quarantined signals wrote %d log entries, want at most 2", n)
 		}
 		if v := l.report(signal("fnm", "other", 1, "203.0.113.10/32")); v[0].Kind != policy.Mitigated {
-			t.Errorf("another detector: %+v", v[0])
+			t.Errorf("signal from another detector: verdict = %+v, want Mitigated", v[0])
 		}
 		if m, _ := l.c.State().Mitigation(mine[0].Mitigation); m == nil || m.Phase != policy.Active {
-			t.Errorf("what it started before: %+v", m)
+			t.Errorf("mitigation started before the quarantine = %+v, want it Active", m)
 		}
 		time.Sleep(6 * time.Minute)
 		synctest.Wait()
 		if v := l.report(signal("mad", "after", 1, "203.0.113.11/32")); v[0].Kind != policy.Mitigated {
-			t.Errorf("after the quarantine: %+v", v[0])
+			t.Errorf("after the quarantine: verdict = %+v, want Mitigated", v[0])
 		}
 	})
 }
@@ -141,20 +141,20 @@ func TestQuarantineKeepsWhatIsReported(t *testing.T) {
 		for i := range uint64(9) {
 			time.Sleep(m.Lifetime / 3)
 			if v := l.report(signal("mad", "x", 5+i/3, "203.0.113.9/32")); v[0].Reason.Code != reason.SourceQuarantined {
-				t.Fatalf("report %d: %+v", i, v[0])
+				t.Fatalf("report %d: verdict = %+v, want reason SourceQuarantined", i, v[0])
 			}
 			if v := l.report(signal("mad", "new", 1+i, "203.0.113.10/32")); v[0].Reason.Code != reason.SourceQuarantined || l.c.State().ActiveCount() != 1 {
-				t.Fatalf("a new attack: %+v, %d are active", v[0], l.c.State().ActiveCount())
+				t.Fatalf("new attack: verdict %+v with %d active mitigations, want reason SourceQuarantined and 1", v[0], l.c.State().ActiveCount())
 			}
 		}
 		time.Sleep(m.Lifetime - time.Second)
 		if n := l.c.State().ActiveCount(); n != 1 {
-			t.Errorf("%d are active a second before the lifetime after the last report is over", n)
+			t.Errorf("1s before a lifetime has passed since the last report: %d active mitigations, want 1", n)
 		}
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
 		if m, _ = l.c.State().Mitigation(m.ID); m.End != policy.EndExpired {
-			t.Errorf("after the lifetime: %q", m.End)
+			t.Errorf("after the lifetime: End = %q, want %q", m.End, policy.EndExpired)
 		}
 	})
 }
@@ -170,16 +170,16 @@ func TestFreezeEndsByItself(t *testing.T) {
 		sig := signal("fnm", "x", 1, "203.0.113.9/32")
 		for range 2 {
 			if v := l.report(sig); v[0].Reason.Code != reason.Frozen {
-				t.Fatalf("%+v", v[0])
+				t.Fatalf("during the freeze: verdict = %+v, want reason Frozen", v[0])
 			}
 		}
 		time.Sleep(10*time.Minute + time.Second)
 		synctest.Wait()
 		if _, frozen := l.c.State().Frozen(); frozen {
-			t.Error("still frozen")
+			t.Error("the cluster is still frozen after 10m1s, want the freeze to have ended")
 		}
 		if v := l.report(sig); v[0].Kind != policy.Mitigated {
-			t.Errorf("after the freeze: %+v", v[0])
+			t.Errorf("after the freeze: verdict = %+v, want Mitigated", v[0])
 		}
 	})
 }

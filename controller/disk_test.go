@@ -36,7 +36,7 @@ func diskNode(t testing.TB, dir string, listener net.Listener, members []Member,
 	return c, sp, func() {
 		cancel()
 		if err := <-ended; err != nil {
-			t.Errorf("%s ended with %v", id, err)
+			t.Errorf("%s: Run = %v, want nil", id, err)
 		}
 	}
 }
@@ -60,7 +60,7 @@ func until(t testing.TB, what string, ok func() bool) {
 		select {
 		case <-tick.C:
 		case <-limit:
-			t.Fatalf("waited in vain: %s", what)
+			t.Fatalf("timed out after 30s waiting for %s", what)
 		}
 	}
 }
@@ -107,7 +107,7 @@ func TestDiskClusterRestarts(t *testing.T) {
 			return err == nil
 		})
 		if out.Decision.Verdict.Kind == policy.Refused {
-			t.Fatalf("%+v", out.Decision.Verdict)
+			t.Fatalf("Write: verdict = %+v, want it accepted", out.Decision.Verdict)
 		}
 		return out
 	}
@@ -117,7 +117,7 @@ func TestDiskClusterRestarts(t *testing.T) {
 	if _, err := New(Config{NodeID: "n1", DataDir: dirs[0], Members: members}, Deps{
 		Elapsed: nodes[0].deps.Elapsed, Now: time.Now, Speaker: speakers[0], Streams: tcp{},
 	}); !errors.Is(err, ErrLocked) {
-		t.Errorf("a second process on the data directory: %v", err)
+		t.Errorf("New on a data directory in use = %v, want ErrLocked", err)
 	}
 
 	// A leader that is told to stop gives way at once.
@@ -125,7 +125,7 @@ func TestDiskClusterRestarts(t *testing.T) {
 	stops[l]()
 	nodes[l] = nil
 	must(start("203.0.113.10/32", "c"))
-	t.Logf("%s from the order to stop to the next write", time.Since(at))
+	t.Logf("%s from stopping the leader to the next write", time.Since(at))
 	for i, n := range nodes {
 		if n != nil {
 			stops[i]()
@@ -137,7 +137,7 @@ func TestDiskClusterRestarts(t *testing.T) {
 	}
 	again := must(start("203.0.113.9/32", "b"))
 	if !again.Repeated || again.Index != first.Index {
-		t.Errorf("after the restart the request id is answered with %+v", again)
+		t.Errorf("retry after the restart = %+v, want Repeated with index %d", again, first.Index)
 	}
 	until(t, "all speakers to announce both rules", func() bool {
 		for _, s := range speakers {

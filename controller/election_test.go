@@ -34,7 +34,7 @@ func TestElectionWithAShorterLog(t *testing.T) {
 					cl.kill(l)
 					cl.leader()
 					if took := time.Since(killed); took > 800*time.Millisecond {
-						t.Errorf("election %d took %s", i, took)
+						t.Errorf("election %d took %s, want at most 800ms", i, took)
 					}
 					cl.up(l)
 				}
@@ -80,12 +80,12 @@ func TestNoNeedlessElection(t *testing.T) {
 			time.Sleep(3 * time.Second) // the leader retries after its backoff
 		}
 		if now := l.c.leaderTerm(); now != term {
-			t.Errorf("%s led term %d, and now %d", l.id, term, now)
+			t.Errorf("%s: leader term = %d, want it to stay %d", l.id, now, term)
 		}
 		for _, n := range cl.nodes {
 			conf := n.c.runtime.Load().raft.ReloadableConfig()
 			if conf.HeartbeatTimeout != n.cfg.Timing.Heartbeat || conf.ElectionTimeout != n.cfg.Timing.Election {
-				t.Errorf("the timeouts of %s have changed: %+v", n.id, conf)
+				t.Errorf("%s: raft config = %+v, want the configured heartbeat timeout %s and election timeout %s", n.id, conf, n.cfg.Timing.Heartbeat, n.cfg.Timing.Election)
 			}
 		}
 	})
@@ -126,15 +126,15 @@ func TestVotesAreRepeated(t *testing.T) {
 			err  error
 		}{
 			{"the member answers", deadConnections{}, 1, nil},
-			{"it has restarted", deadConnections{dead: pooledConnections}, pooledConnections + 1, nil},
-			{"it is down", deadConnections{dead: 100}, pooledConnections + 1, io.EOF},
-			{"it is silent", deadConnections{dead: 100, takes: 10 * time.Second}, 1, io.EOF},
+			{"the member has restarted", deadConnections{dead: pooledConnections}, pooledConnections + 1, nil},
+			{"the member is down", deadConnections{dead: 100}, pooledConnections + 1, io.EOF},
+			{"the member times out", deadConnections{dead: 100, takes: 10 * time.Second}, 1, io.EOF},
 		} {
 			t.Run(name+", "+row.name, func(t *testing.T) {
 				faketime.Test(t, func(t *testing.T) {
 					err := ask(electionTransport{Transport: &row.line, awaitTurn: func() bool { return true }, timeout: time.Second})
 					if !errors.Is(err, row.err) || row.line.sent != row.sent {
-						t.Errorf("%d requests, %v; want %d, %v", row.line.sent, err, row.sent, row.err)
+						t.Errorf("sent %d requests with error %v; want %d and %v", row.line.sent, err, row.sent, row.err)
 					}
 				})
 			})

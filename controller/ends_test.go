@@ -24,7 +24,7 @@ func tenThousand(t testing.TB) (f *fsm, started time.Duration) {
 	s := f.state.Load()
 	first := decide.Decide(s, start("10.0.0.1/32", "").Request, policy.Entry{Index: s.Index() + 1, At: s.At(), By: operator})
 	if len(first.Mitigations) != 1 {
-		t.Fatalf("%+v", first.Verdict)
+		t.Fatalf("start: verdict = %+v, want one mitigation", first.Verdict)
 	}
 	var changes []policy.Change
 	for i := range 10_000 {
@@ -73,7 +73,7 @@ func TestPropertyEndsAreSmall(t *testing.T) {
 			begin := time.Now()
 			w := &queuedWrite{cmd: row.cmd, done: make(chan struct{})}
 			if !b.addWrite(w) || w.out.Decision.Verdict.Kind != policy.Ended || len(w.out.Decision.Mitigations) != 10_000 {
-				t.Fatalf("%+v", w.out.Decision.Verdict)
+				t.Fatalf("verdict = %+v, want Ended for 10000 mitigations", w.out.Decision.Verdict)
 			}
 			data, err := f.packer.Pack(base.Index(), row.at, b.items)
 			if err != nil {
@@ -85,7 +85,7 @@ func TestPropertyEndsAreSmall(t *testing.T) {
 				f.publish(base)
 				begin = time.Now()
 				if r, _ := f.Apply(&raft.Log{Index: uint64(base.Index()) + 1, Data: data}).(applyResult); r.err != nil || r.conflict {
-					t.Fatalf("%+v", r)
+					t.Fatalf("Apply = %+v, want no error and no conflict", r)
 				}
 				if applied = time.Since(begin); applied <= 4*started {
 					break
@@ -93,22 +93,22 @@ func TestPropertyEndsAreSmall(t *testing.T) {
 			}
 			t.Logf("%d octets, %d before compression; decided in %s, applied in %s (starting them took %s)", len(data), b.size, decided, applied, started)
 			if entry, body := codec.EntryLimits(policy.LevelFirst); len(data) > entry/8 || b.size > body/16 {
-				t.Errorf("the entry has %d octets, %d before compression", len(data), b.size)
+				t.Errorf("the entry has %d bytes, %d before compression; want at most %d and %d", len(data), b.size, entry/8, body/16)
 			}
 			if applied > 4*started { // both less than a second on a machine that does nothing else
-				t.Errorf("applied in %s, starting them took %s", applied, started)
+				t.Errorf("applying the entry took %s, want at most 4 times the %s that starting took", applied, started)
 			}
 			s := f.state.Load()
 			m, ok := s.Mitigation(7)
 			if s.ActiveCount() != 0 || s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "edge") != 0 || !ok || m.End != row.end || m.EndedBy != row.cmd.By || len(m.Rules) != 16 {
-				t.Errorf("%d are active, %d rules; M7: %s by %s, %d rules", s.ActiveCount(), s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "edge"), m.End, m.EndedBy, len(m.Rules))
+				t.Errorf("%d active mitigations with %d routes, M7 ended as %s by %s with %d rules; want 0 with 0, and %s by %s with 16", s.ActiveCount(), s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "edge"), m.End, m.EndedBy, len(m.Rules), row.end, row.cmd.By)
 			}
 			if row.cmd.Reason != "" && m.EndNote != row.cmd.Reason {
-				t.Errorf("the reason became %q", m.EndNote)
+				t.Errorf("EndNote = %q, want %q", m.EndNote, row.cmd.Reason)
 			}
 			// What is known of the attacks was not touched, so none of them starts its mitigation again.
 			if a, ok := s.Attack("fnm", "6"); !ok || a.Mitigation != 7 || a.Ended {
-				t.Errorf("the attack is remembered as %+v", a)
+				t.Errorf("attack record = %+v, want it linked to M7 and not ended", a)
 			}
 		})
 	}

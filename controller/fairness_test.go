@@ -57,14 +57,14 @@ func TestLargeApplyHasItsTurn(t *testing.T) {
 			at := time.Now()
 			l.report(signal("fnm", itoa(i), 1, "203.0.113.250/32"))
 			if d := time.Since(at); d > 100*time.Millisecond {
-				t.Errorf("signal %d waited for %s", i, d)
+				t.Errorf("signal %d took %s, want at most 100ms", i, d)
 			}
 		}
 		if d := <-applied; d > 100*time.Millisecond {
-			t.Errorf("the apply waited for %s", d)
+			t.Errorf("the apply took %s, want at most 100ms", d)
 		}
 		if l.c.State().ActiveCount() < 100 {
-			t.Error("the mitigations had ended before")
+			t.Error("fewer than 100 mitigations are still active, want the apply to overlap with the expiries")
 		}
 	})
 }
@@ -92,10 +92,10 @@ func TestFloodOfNewsDelaysNobody(t *testing.T) {
 		at := time.Now()
 		l.report(signal("quiet", "x", 1, "203.0.113.10/32"))
 		if d := time.Since(at); d > 100*time.Millisecond {
-			t.Errorf("the other detector waited for %s", d)
+			t.Errorf("the other detector's signal took %s, want at most 100ms", d)
 		}
 		if answered.Load() == calls {
-			t.Error("the flood was over")
+			t.Error("the flood had already ended, want it still running when the other detector reports")
 		}
 	})
 }
@@ -111,7 +111,7 @@ func TestNewClusterKnowsItsLevel(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		if got := cl.nodes[0].c.State().Level(); got != policy.LevelMax {
-			t.Errorf("level %d, want %d", got, policy.LevelMax)
+			t.Errorf("Level() = %d, want %d", got, policy.LevelMax)
 		}
 	})
 }
@@ -177,7 +177,7 @@ func TestBatchEndsInTime(t *testing.T) {
 				t.Errorf("%d signals are in the batch, want %d", got, row.want)
 			}
 			if row.want < maxChunkSignals && len(x.chunks) == 0 {
-				t.Error("signals wait, and the session holds none of them: it would sleep")
+				t.Error("the session holds no chunk although signals remain, want one so that it does not sleep")
 			}
 		})
 	}
@@ -190,19 +190,19 @@ func TestTurnEndsWithBatch(t *testing.T) {
 	judged := x.round()
 	quiet := x.send("quiet", 1)
 	if judged += x.round(); quiet.next != 1 {
-		t.Errorf("the other detector still waits after %d signals", judged)
+		t.Errorf("the quiet detector's signal is undecided after %d signals, want it in the second batch", judged)
 	}
 	for len(x.chunks) > 0 {
 		if second.next > 0 && first.next < maxChunkSignals {
-			t.Fatalf("the second piece was begun at signal %d of the first", first.next)
+			t.Fatalf("the second chunk started at signal %d of the first, want the first to finish before", first.next)
 		}
 		judged += x.round()
 	}
 	if judged != 2*maxChunkSignals+1 || slices.ContainsFunc(slices.Concat(first.verdicts, second.verdicts), func(v policy.Verdict) bool { return v.Kind != policy.Refused }) {
-		t.Errorf("%d signals were judged, want %d, each with its verdict", judged, 2*maxChunkSignals+1)
+		t.Errorf("%d signals were decided, want %d, with all of the busy detector's Refused", judged, 2*maxChunkSignals+1)
 	}
 	if _, waiting := x.queue.length(); waiting != 0 {
-		t.Errorf("the queue counts %d signals", waiting)
+		t.Errorf("%d signals remain queued, want 0", waiting)
 	}
 }
 
@@ -214,7 +214,7 @@ func TestEndOfBatchIsNoTurn(t *testing.T) {
 	x.round()
 	x.send("c", maxChunkSignals)
 	if x.round(); left.next != 20 {
-		t.Errorf("%d of its signals were judged, want 20", left.next)
+		t.Errorf("%d signals of the interrupted chunk were decided, want 20", left.next)
 	}
 }
 
@@ -229,10 +229,10 @@ func TestPutBackKeepsVerdicts(t *testing.T) {
 	select {
 	case <-r.done:
 	default:
-		t.Fatal("the report has no answer")
+		t.Fatal("the chunk is not done after the queue stopped, want it done")
 	}
 	if before, after := r.verdicts[judged-1].Kind, r.verdicts[judged].Kind; r.err != nil || before != policy.Refused || after != policy.Retry {
-		t.Errorf("error %v, the last verdict %v, the next %v", r.err, before, after)
+		t.Errorf("error = %v, last decided verdict = %v, next verdict = %v; want nil, Refused and Retry", r.err, before, after)
 	}
 }
 
@@ -244,13 +244,13 @@ func TestCancelAfterPutBack(t *testing.T) {
 	other := x.send("b", maxChunkSignals)
 	x.round()
 	if !r.cancel() {
-		t.Fatal("a report that waits for its next turn cannot be cancelled")
+		t.Fatal("cancel() of a requeued chunk = false, want true")
 	}
 	for len(x.chunks) > 0 {
 		x.round()
 	}
 	if _, waiting := x.queue.length(); r.next != judged || other.next != maxChunkSignals || waiting != 0 {
-		t.Errorf("judged %d and %d signals, want %d and %d; %d wait", r.next, other.next, judged, maxChunkSignals, waiting)
+		t.Errorf("decided %d and %d signals, want %d and %d; %d remain queued, want 0", r.next, other.next, judged, maxChunkSignals, waiting)
 	}
 }
 
@@ -262,12 +262,12 @@ func TestConflictAfterPutBack(t *testing.T) {
 	quiet := x.send("quiet", 1)
 	x.filled() // not answered, as after a conflict
 	if judged += x.round(); quiet.next != 1 {
-		t.Error("the other detector lost its turn")
+		t.Error("the quiet detector's signal is undecided, want it in the refilled batch")
 	}
 	for len(x.chunks) > 0 {
 		judged += x.round()
 	}
 	if busy.next != maxChunkSignals || judged != maxChunkSignals+1 {
-		t.Errorf("judged %d signals, %d of the busy detector; want %d and %d", judged, busy.next, maxChunkSignals+1, maxChunkSignals)
+		t.Errorf("decided %d signals, %d of them from the busy detector; want %d and %d", judged, busy.next, maxChunkSignals+1, maxChunkSignals)
 	}
 }

@@ -51,7 +51,7 @@ func (h *hungDisk) Set(key, value []byte) error {
 // watchdog tells the others that it is gone, and they write again within 15 s after the disk began to hang, whether
 // somebody writes just then or nobody does.
 func TestHungDiskEndsTheLeader(t *testing.T) {
-	for name, busy := range map[string]bool{"while it writes": true, "while nobody writes": false} {
+	for name, busy := range map[string]bool{"during a write": true, "while idle": false} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) { hangLeader(t, busy) })
 		})
@@ -73,7 +73,7 @@ func hangLeader(t *testing.T, busy bool) {
 	l.write(apply("a"))
 	time.Sleep(5 * time.Second)
 	if n := l.entries(); n > 3 {
-		t.Errorf("looking after the disk wrote entries: the log has %d", n)
+		t.Errorf("the log has %d entries, want at most 3: the disk watchdog must not write entries", n)
 	}
 	disks[l].hangs.Store(true)
 	defer close(disks[l].released)
@@ -81,7 +81,7 @@ func hangLeader(t *testing.T, busy bool) {
 	if busy {
 		_, err := l.c.Write(context.Background(), start("203.0.113.9/32", "b"))
 		if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, ErrStalled) {
-			t.Errorf("the write ended with: %v", err)
+			t.Errorf("Write on the hung leader = %v, want ErrOutcomeUnknown and ErrStalled", err)
 		}
 	}
 	next := cl.leader(l)
@@ -97,10 +97,10 @@ func hangLeader(t *testing.T, busy bool) {
 	select {
 	case err := <-l.ended:
 		if !errors.Is(err, ErrStalled) {
-			t.Errorf("Run ended with: %v", err)
+			t.Errorf("Run = %v, want ErrStalled", err)
 		}
 	case <-time.After(15 * time.Second):
-		t.Fatalf("Run goes on after %s", time.Since(at))
+		t.Fatalf("Run has not returned %s after the disk hung, want ErrStalled", time.Since(at))
 	}
 	l.c = nil // its process is gone
 	cl.cut(l)
@@ -118,12 +118,12 @@ func TestHungDiskOfALoneNode(t *testing.T) {
 		cl.leader().write(apply("a"))
 		disk.hangs.Store(true)
 		if _, err := n.c.Write(context.Background(), start("203.0.113.9/32", "b")); !errors.Is(err, ErrOutcomeUnknown) {
-			t.Errorf("the write ended with: %v", err)
+			t.Errorf("Write on a hung disk = %v, want ErrOutcomeUnknown", err)
 		}
 		select {
 		case err := <-n.ended:
 			n.c = nil
-			t.Fatalf("the node ended with: %v", err)
+			t.Fatalf("Run returned %v, want the node to keep running", err)
 		case <-time.After(time.Minute):
 		}
 		close(disk.released)
@@ -165,12 +165,12 @@ func TestFollowerWithoutDiskDoesNotEndTheLeader(t *testing.T) {
 		full := disks[cl.others(l)[1]]
 		full.full.Store(true)
 		if _, err := l.c.Write(context.Background(), start("203.0.113.10/32", "c")); !errors.Is(err, ErrOutcomeUnknown) {
-			t.Errorf("the write ended with: %v", err)
+			t.Errorf("Write without a writable quorum = %v, want ErrOutcomeUnknown", err)
 		}
 		select {
 		case err := <-l.ended:
 			l.c = nil
-			t.Fatalf("the leader ended with: %v", err)
+			t.Fatalf("Run returned %v, want the leader to keep running", err)
 		case <-time.After(time.Minute):
 		}
 		full.full.Store(false)
@@ -204,20 +204,20 @@ func TestFollowerWithAFullDiskSaysSo(t *testing.T) {
 			return n.c.Status().Behind
 		}
 		if got := behind(); got != "" {
-			t.Errorf("a node that follows is behind: %s", got)
+			t.Errorf("healthy follower: Behind = %q, want \"\"", got)
 		}
 		disks[n].full.Store(true)
 		l.write(start("203.0.113.9/32", "b"))
 		if got := behind(); !strings.Contains(got, "has not applied") || !strings.Contains(got, "no space left on device") {
-			t.Errorf("with a full disk: %q", got)
+			t.Errorf("with a full disk: Behind = %q, want it to mention unapplied entries and the disk error", got)
 		}
 		if got := l.c.Status().Behind; got != "" {
-			t.Errorf("the leader is behind: %s", got)
+			t.Errorf("leader: Behind = %q, want \"\"", got)
 		}
 		disks[n].full.Store(false)
 		time.Sleep(time.Minute)
 		if got := behind(); got != "" {
-			t.Errorf("with room again: %s", got)
+			t.Errorf("after the disk has space again: Behind = %q, want \"\"", got)
 		}
 	})
 }
@@ -235,7 +235,7 @@ func TestReturningNodeDeposesNobody(t *testing.T) {
 			time.Sleep(10 * time.Second)
 		}
 		if st := l.c.Status(); st.Term != term || !st.Leader {
-			t.Errorf("term %d became %d, leader %v", term, st.Term, st.Leader)
+			t.Errorf("leader status: Term = %d, Leader = %v; want %d and true", st.Term, st.Leader, term)
 		}
 		l.write(start("203.0.113.9/32", "b"))
 		cl.level()
@@ -252,10 +252,10 @@ func TestLeaderLostOnTheWay(t *testing.T) {
 		cl.cut(l)
 		s := signal("fnm", "x", 1, "203.0.113.9/32")
 		if v := l.report(s)[0]; v.Kind != policy.Retry || v.Reason.Code != reason.LeaderLost || v.RetryAfter <= 0 {
-			t.Errorf("got %+v", v)
+			t.Errorf("verdict = %+v, want Retry with reason LeaderLost and a positive RetryAfter", v)
 		}
 		if v := cl.leader(l).report(s)[0]; v.Kind != policy.Mitigated {
-			t.Errorf("sent again: %+v", v)
+			t.Errorf("resent to the new leader: verdict = %+v, want Mitigated", v)
 		}
 	})
 }
@@ -263,7 +263,7 @@ func TestLeaderLostOnTheWay(t *testing.T) {
 // TestHandover: when the owner of a key ends, the next one's action is with the speaker before the speaker would by
 // itself withdraw the old one, on nodes with a leader and on those that are cut off.
 func TestHandover(t *testing.T) {
-	for name, cut := range map[string]bool{"with a leader": false, "cut off": true} {
+	for name, cut := range map[string]bool{"with a leader": false, "partitioned": true} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				cl := newCluster(t, 3, nil).start()
@@ -314,14 +314,14 @@ func checkHandover(t *testing.T, id string, past []pastSet) {
 		}
 		before := past[i-1].set.Routes[0].NotAfter
 		if p.at >= before {
-			t.Errorf("%s: the rule was withdrawn %s before the next Set", id, time.Duration(p.at-before))
+			t.Errorf("%s: the route's deadline passed %s before the next Set, want no gap", id, time.Duration(p.at-before))
 		}
 		if early := before - p.at; passed(p) && !passed(past[i-1]) && early > handoverLead {
-			t.Errorf("%s: the key passed on %s early", id, time.Duration(early))
+			t.Errorf("%s: the route changed its action %s early, want at most %s", id, time.Duration(early), time.Duration(handoverLead))
 		}
 	}
 	if passed(past[0]) || !passed(past[len(past)-1]) {
-		t.Errorf("%s: the key did not pass from the discard to the rate limit in %d Sets", id, len(past))
+		t.Errorf("%s: got %d Sets, want the first with the discard and the last with the rate limit", id, len(past))
 	}
 }
 
@@ -334,7 +334,7 @@ func TestMembersChangedInTheFile(t *testing.T) {
 		n := cl.nodes[0]
 		for _, n := range cl.nodes {
 			if d := n.c.Status().Detail; d != "" {
-				t.Errorf("%s: %q in a cluster as configured", n.id, d)
+				t.Errorf("%s with matching members: Detail = %q, want \"\"", n.id, d)
 			}
 		}
 		cl.kill(n)
@@ -350,12 +350,12 @@ func TestMembersChangedInTheFile(t *testing.T) {
 			t.Errorf("detail (-want +got):\n%s", diff)
 		}
 		if !n.c.Status().Serving {
-			t.Error("the node does not serve")
+			t.Error("Serving = false, want true")
 		}
 		n.stop() // so that nobody writes to the log any more
 		n.trans = nil
 		if text := logged.String(); strings.Count(text, "n4") != 1 || !strings.Contains(text, "level=WARN") {
-			t.Errorf("logged: %s", text)
+			t.Errorf("want a warning that mentions n4 exactly once, got log:\n%s", text)
 		}
 	})
 }

@@ -14,6 +14,6 @@ func TestTellIsCheap(t *testing.T) {
 	s := policy.NewState()
 	r.logFreezeAndQuarantines(s)
 	if n := testing.AllocsPerRun(100, func() { r.logFreezeAndQuarantines(s) }); n != 0 {
-		t.Errorf("telling of a State in which nothing is held back allocates %v times", n)
+		t.Errorf("logFreezeAndQuarantines made %v allocations, want 0", n)
 	}
 }

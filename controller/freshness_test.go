@@ -36,7 +36,7 @@ func TestCatchUpAdvertisesOnlyTheFinalState(t *testing.T) {
 					away = cl.others(away)[0]
 				}
 				reaches := func(index policy.Index) {
-					cl.wait("the speaker", func() bool { set, _ := away.speaker.get(); return set.Revision >= uint64(index) })
+					cl.wait("the speaker to reach the revision", func() bool { set, _ := away.speaker.get(); return set.Revision >= uint64(index) })
 				}
 				reaches(first)
 				cl.cut(away)
@@ -54,7 +54,7 @@ func TestCatchUpAdvertisesOnlyTheFinalState(t *testing.T) {
 				defer away.speaker.mu.Unlock()
 				for _, p := range *away.speaker.past {
 					if len(p.set.Routes) > 0 {
-						t.Errorf("revision %d of %d advertises %d withdrawn rules", p.set.Revision, last, len(p.set.Routes))
+						t.Errorf("revision %d of %d advertises %d withdrawn rules, want 0", p.set.Revision, last, len(p.set.Routes))
 					}
 				}
 			})
@@ -69,16 +69,16 @@ func TestDelayedMessagesAreNotFresh(t *testing.T) {
 	for _, now := range []wanted.Instant{10 * maxSilence, 20 * maxSilence} {
 		for i := range requestsUntilFresh + 1 {
 			if _, fresh := f.leaderCommit(now); fresh != (i == requestsUntilFresh) {
-				t.Errorf("%d requests after a silence: fresh is %t", i, fresh)
+				t.Errorf("%d requests after a silence: fresh = %t, want %t", i, fresh, i == requestsUntilFresh)
 			}
 			f.recordRequest(commitPoint{term: 1, at: now}) // a heartbeat
 			f.recordRequest(commitPoint{1, 7, now})
 		}
 		if f.recordAck("n2", now-2*maxSilence); f.hasQuorum(voters, now) {
-			t.Error("the answer to an old request makes a quorum")
+			t.Error("hasQuorum after an acknowledgement of an old request = true, want false")
 		}
 		if f.recordAck("n2", now); !f.hasQuorum(voters, now) {
-			t.Error("two of three are no quorum")
+			t.Error("hasQuorum with a current acknowledgement from 2 of 3 voters = false, want true")
 		}
 	}
 }

@@ -50,20 +50,20 @@ func TestBaseMismatchIsNoOp(t *testing.T) {
 	at := time.Unix(1e9, 0).UTC()
 	first := f.mustPack(t, 0, at, &policy.PutDocument{Document: stock()[0]})
 	if r, _ := f.Apply(&raft.Log{Index: 3, Data: first}).(applyResult); r.conflict || r.err != nil {
-		t.Fatalf("got %+v", r)
+		t.Fatalf("Apply(first entry) = %+v, want no error and no conflict", r)
 	}
 	before := f.state.Load()
 	stale := f.mustPack(t, 0, at.Add(time.Minute), &policy.DeleteDocument{Ref: stock()[0].Ref()})
 	r, _ := f.Apply(&raft.Log{Index: 4, Data: stale}).(applyResult)
 	if !r.conflict || r.err != nil || f.state.Load() != before {
-		t.Errorf("an entry decided on another state: %+v, state at %d", r, f.state.Load().Index())
+		t.Errorf("Apply(entry with a stale base) = %+v, state at index %d; want a conflict and the state unchanged at 3", r, f.state.Load().Index())
 	}
 	fresh := f.mustPack(t, 3, at.Add(-time.Hour), &policy.PutLease{})
 	if r, _ := f.Apply(&raft.Log{Index: 5, Data: fresh}).(applyResult); r.conflict || r.err != nil {
-		t.Errorf("got %+v", r)
+		t.Errorf("Apply(entry with the current base) = %+v, want no error and no conflict", r)
 	}
 	if got := f.state.Load().At(); got.Before(at) {
-		t.Errorf("the entry time went back to %s", got)
+		t.Errorf("State.At() = %s, want not before %s", got, at)
 	}
 }
 
@@ -89,7 +89,7 @@ func TestPreparedIsWhatIsCommitted(t *testing.T) {
 		used    bool
 	}{
 		{"the entry itself", func(f *fsm, s *policy.State, data []byte) { prepare(t, f, s, 3, data) }, true},
-		{"an entry with the same octets elsewhere in memory", func(f *fsm, s *policy.State, data []byte) { prepare(t, f, s, 3, bytes.Clone(data)) }, true},
+		{"a copy of the entry's bytes", func(f *fsm, s *policy.State, data []byte) { prepare(t, f, s, 3, bytes.Clone(data)) }, true},
 		{"nothing", func(*fsm, *policy.State, []byte) {}, false},
 		{"another index", func(f *fsm, s *policy.State, data []byte) { prepare(t, f, s, 4, data) }, false},
 		{"another entry", func(f *fsm, s *policy.State, _ []byte) {
@@ -117,17 +117,17 @@ func TestPreparedIsWhatIsCommitted(t *testing.T) {
 			}
 			r, _ := f.Apply(&raft.Log{Index: 3, Data: data}).(applyResult)
 			if r.err != nil || r.conflict {
-				t.Fatalf("got %+v", r)
+				t.Fatalf("Apply = %+v, want no error and no conflict", r)
 			}
 			if got := ahead != nil && r.state == ahead; got != c.used {
-				t.Errorf("what was computed ahead is used: %t, want %t", got, c.used)
+				t.Errorf("precomputed State used = %t, want %t", got, c.used)
 			}
 			want, err := s.Apply(policy.Entry{Index: 3, At: at, By: operator, Reason: "test"}, []policy.Change{&policy.PutLease{}})
 			if err != nil {
 				t.Fatal(err)
 			}
 			if r.state.Digest() != want.Digest() || f.precomputed.Load() != nil {
-				t.Errorf("the State is not the one that the entry makes, or something is still kept")
+				t.Errorf("digest = %x, precomputed entry kept = %t; want %x and false", r.state.Digest(), f.precomputed.Load() != nil, want.Digest())
 			}
 		})
 	}
@@ -142,7 +142,7 @@ func TestConflictIsDecidedAgain(t *testing.T) {
 		l.write(apply("a"))
 		for i := 0; testutil.ToFloat64(l.c.metrics.conflicts) == 0; i++ {
 			if i == 200 {
-				t.Fatal("no conflict in 200 attempts")
+				t.Fatal("no conflict in 200 attempts, want at least one")
 			}
 			s := l.c.State()
 			foreign := l.c.fsm.mustPack(t, s.Index(), s.At(), &policy.PutLease{})
@@ -152,7 +152,7 @@ func TestConflictIsDecidedAgain(t *testing.T) {
 		cl.level()
 		for _, n := range cl.nodes {
 			if n.c.State().Digest() != l.c.State().Digest() {
-				t.Errorf("%s has another state", n.id)
+				t.Errorf("%s: state digest differs from the leader's, want them equal", n.id)
 			}
 		}
 	})
@@ -181,7 +181,7 @@ func poisons(t *testing.T) map[string]func(base policy.Index) []byte {
 		"later level":            envelope(func(e *raftv1.Envelope) { e.Level = LevelMax + 1 }),
 		"no level":               envelope(func(e *raftv1.Envelope) { e.Level = 0 }),
 		"unknown compression":    envelope(func(e *raftv1.Envelope) { e.Compression = 7 }),
-		"zstd that is none":      envelope(func(e *raftv1.Envelope) { e.Compression = 2 }),
+		"invalid zstd data":      envelope(func(e *raftv1.Envelope) { e.Compression = 2 }),
 		"no items":               envelope(func(e *raftv1.Envelope) { e.Body = nil }),
 		"item with empty change": envelope(func(e *raftv1.Envelope) { e.Body = []byte{10, 2, 34, 0} }),
 		"unknown change": envelope(func(e *raftv1.Envelope) {
@@ -191,12 +191,12 @@ func poisons(t *testing.T) map[string]func(base policy.Index) []byte {
 			b := envelope(func(*raftv1.Envelope) {})(base)
 			return protowire.AppendVarint(protowire.AppendTag(b, 77, protowire.VarintType), 1)
 		},
-		"mitigation that makes no sense": envelope(func(e *raftv1.Envelope) {
+		"empty mitigation": envelope(func(e *raftv1.Envelope) {
 			e.Body, _ = proto.Marshal(&raftv1.Batch{Items: []*raftv1.Item{{Changes: []*raftv1.Change{{
 				Change: &raftv1.Change_PutMitigation{PutMitigation: &raftv1.PutMitigation{}},
 			}}}}})
 		}),
-		"unknown word": envelope(func(e *raftv1.Envelope) {
+		"unknown enum value": envelope(func(e *raftv1.Envelope) {
 			e.Body, _ = proto.Marshal(&raftv1.Batch{Items: []*raftv1.Item{{Changes: []*raftv1.Change{{
 				Change: &raftv1.Change_DeleteDocument{DeleteDocument: &raftv1.DeleteDocument{Kind: 42, Name: "x"}},
 			}}}}})
@@ -211,23 +211,23 @@ func TestPoisonStopsTheFSM(t *testing.T) {
 			f.Apply(&raft.Log{Index: 3, Data: f.mustPack(t, 0, time.Unix(1e9, 0), &policy.PutLease{})})
 			before := f.state.Load()
 			if before.Index() != 3 {
-				t.Fatal("the good entry was not applied")
+				t.Fatal("the valid entry was not applied, want the state at index 3")
 			}
 			r, _ := f.Apply(&raft.Log{Index: 4, Data: poison(3)}).(applyResult)
 			if r.err == nil || f.stopReason() == nil || f.state.Load() != before {
-				t.Fatalf("got %+v, stopped by %v", r, f.stopReason())
+				t.Fatalf("Apply = %+v, stopReason() = %v; want both to be errors and the state unchanged", r, f.stopReason())
 			}
 			select {
 			case <-f.stopped:
 			default:
-				t.Error("nobody was told")
+				t.Error("the stopped channel is open, want it closed")
 			}
 			if _, err := f.Snapshot(); !errors.Is(err, ErrStopped) {
-				t.Errorf("snapshot past the poison: %v", err)
+				t.Errorf("Snapshot after the invalid entry = %v, want ErrStopped", err)
 			}
 			good := f.mustPack(t, 3, time.Unix(1e9, 0), &policy.PutLease{})
 			if r, _ := f.Apply(&raft.Log{Index: 5, Data: good}).(applyResult); r.err == nil || f.state.Load() != before {
-				t.Error("a later entry was applied past the poison")
+				t.Error("a valid entry after the invalid one was applied, want an error and the state unchanged")
 			}
 		})
 	}
@@ -249,28 +249,28 @@ func TestPoisonedClusterGoesOnAnnouncing(t *testing.T) {
 			st := n.c.Status()
 			set, sets := n.speaker.get()
 			if len(set.Routes) != 1 || st.Leader {
-				t.Errorf("%s announces %d rules after the stop, leader %t", n.id, len(set.Routes), st.Leader)
+				t.Errorf("%s after the invalid entry: %d rules, Leader = %t; want 1 and false", n.id, len(set.Routes), st.Leader)
 			}
 			_, err := n.c.Write(context.Background(), start("203.0.113.10/32", "c"))
 			if st.Serving {
 				if err == nil {
-					t.Errorf("a write on %s was done", n.id)
+					t.Errorf("Write on %s succeeded, want an error", n.id)
 				}
 				continue
 			}
 			stopped = append(stopped, n)
 			if !strings.Contains(st.StoppedBecause, "cannot apply log entry") {
-				t.Errorf("%s: %+v", n.id, st)
+				t.Errorf("%s: status = %+v, want StoppedBecause to contain \"cannot apply log entry\"", n.id, st)
 			}
 			if !errors.Is(err, ErrStopped) {
-				t.Errorf("a write on a stopped node: %v", err)
+				t.Errorf("Write on a stopped node = %v, want ErrStopped", err)
 			}
 			if _, now := n.speaker.get(); now != sets {
-				t.Error("Set was called on a stopped node")
+				t.Error("a stopped node updated its speaker, want no update")
 			}
 			select {
 			case err := <-n.ended:
-				t.Errorf("%s ended with %v", n.id, err)
+				t.Errorf("%s: Run returned %v, want it to keep running", n.id, err)
 			default:
 			}
 		}
@@ -283,7 +283,7 @@ func TestPoisonedClusterGoesOnAnnouncing(t *testing.T) {
 		cl.up(n)
 		time.Sleep(time.Minute)
 		if st := n.c.Status(); st.CaughtUp || n.c.State().Index() == 0 {
-			t.Errorf("after a restart: %+v", st)
+			t.Errorf("after a restart: status = %+v, want the earlier state loaded and CaughtUp false", st)
 		}
 	})
 }
@@ -305,7 +305,7 @@ func TestSnapshotRestoreEqual(t *testing.T) {
 		s = f.state.Load()
 	}
 	if s.ActiveCount() != 20 {
-		t.Fatalf("%d mitigations: %v", s.ActiveCount(), f.stopReason())
+		t.Fatalf("got %d active mitigations, want 20 (stop reason: %v)", s.ActiveCount(), f.stopReason())
 	}
 	var buf bytes.Buffer
 	if err := codec.WriteSnapshot(&buf, s, nil); err != nil {
@@ -317,21 +317,21 @@ func TestSnapshotRestoreEqual(t *testing.T) {
 		t.Fatal(err)
 	}
 	if g.state.Load().Digest() != s.Digest() || g.state.Load().Index() != s.Index() || !g.state.Load().At().Equal(s.At()) {
-		t.Error("the restored state differs")
+		t.Error("the restored state has a different digest, index or time, want the original's")
 	}
 	for cut := range len(file) {
 		if _, err := codec.ReadSnapshot(bytes.NewReader(file[:cut])); err == nil {
-			t.Fatalf("a snapshot cut to %d of %d octets was accepted", cut, len(file))
+			t.Fatalf("ReadSnapshot truncated to %d of %d bytes succeeded, want an error", cut, len(file))
 		}
 	}
 	for i := range file {
 		bad := bytes.Clone(file)
 		bad[i] ^= 0x10
 		if s2, err := codec.ReadSnapshot(bytes.NewReader(bad)); err == nil && s2.Digest() != s.Digest() {
-			t.Fatalf("a snapshot with octet %d changed was accepted", i)
+			t.Fatalf("ReadSnapshot with byte %d changed returned a different state, want an error", i)
 		}
 	}
 	if _, err := codec.ReadSnapshot(bytes.NewReader(append(bytes.Clone(file), 0))); err == nil {
-		t.Error("a snapshot with something behind its end was accepted")
+		t.Error("ReadSnapshot with trailing data succeeded, want an error")
 	}
 }

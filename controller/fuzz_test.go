@@ -44,7 +44,7 @@ func FuzzUnpack(f *testing.F) {
 		for _, it := range env.Items {
 			b, err := codec.PackItem(policy.LevelMax, it)
 			if err != nil {
-				t.Fatalf("accepted, but cannot be written: %v", err)
+				t.Fatalf("PackItem of an unpacked item = %v, want nil", err)
 			}
 			items = append(items, b)
 		}
@@ -61,7 +61,7 @@ func FuzzUnpack(f *testing.F) {
 		}
 		b2, err := packItems(env2.Items)
 		if err != nil || !reflect.DeepEqual(items, b2) {
-			t.Fatalf("changed on the way: %v", err)
+			t.Fatalf("items differ after a round trip (error %v), want them unchanged", err)
 		}
 		fsm := testFSM(t)
 		fsm.Apply(&raft.Log{Index: 1, Data: data}) // must not panic
@@ -92,7 +92,7 @@ func FuzzSnapshot(f *testing.F) {
 		if err == nil {
 			var b bytes.Buffer
 			if err := codec.WriteSnapshot(&b, s, nil); err != nil {
-				t.Fatalf("accepted, but cannot be written: %v", err)
+				t.Fatalf("WriteSnapshot of an accepted snapshot = %v, want nil", err)
 			}
 		}
 	})

@@ -24,7 +24,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-var update = flag.Bool("update", false, "write the golden files of the tests that run anew; those of TestGolden only for a new format")
+var update = flag.Bool("update", false, "rewrite the golden files of the tests that run; for TestGolden, use it only for a new format")
 
 // fixture is a log in the making.
 type fixture struct {
@@ -40,7 +40,7 @@ func (x *fixture) add(changes ...policy.Change) {
 	s := x.f.state.Load()
 	l := &raft.Log{Index: uint64(len(x.logs)*2 + 3), Term: 2, Data: x.f.mustPack(x.t, s.Index(), x.at().Add(time.Duration(len(x.logs))*time.Second), changes...)}
 	if r, _ := x.f.Apply(l).(applyResult); r.err != nil || r.conflict {
-		x.t.Fatalf("entry %d: %+v", len(x.logs), r)
+		x.t.Fatalf("entry %d: Apply = %+v, want no error and no conflict", len(x.logs), r)
 	}
 	x.logs = append(x.logs, l)
 }
@@ -51,7 +51,7 @@ func (x *fixture) decide(r decide.Request) {
 	s := x.f.state.Load()
 	d := decide.Decide(s, r, policy.Entry{Index: s.Index() + 1, At: x.at().Add(9 * time.Second), By: operator, Reason: "golden"})
 	if len(d.Changes) == 0 {
-		x.t.Fatalf("%+v: %+v", r, d.Verdict)
+		x.t.Fatalf("Decide(%+v): verdict %+v without changes, want changes", r, d.Verdict)
 	}
 	x.add(d.Changes...)
 }
@@ -111,7 +111,7 @@ func approvals(x *fixture) {
 		s := x.f.state.Load()
 		d := decide.Decide(s, r, policy.Entry{Index: s.Index() + 1, At: x.at().Add(9 * time.Second), By: "approver/bob", Reason: "golden"})
 		if len(d.Changes) == 0 {
-			x.t.Fatalf("%+v: %+v", r, d.Verdict)
+			x.t.Fatalf("Decide(%+v): verdict %+v without changes, want changes", r, d.Verdict)
 		}
 		x.add(d.Changes...)
 	}
@@ -156,7 +156,7 @@ func everyChange(x *fixture) {
 		sig := signal("fnm", "attack-"+itoa(i), 1, "203.0.113."+itoa(40+10*i)+"/32")
 		d := decide.Decide(s, &decide.SignalRequest{Signal: sig}, policy.Entry{Index: s.Index() + 1, At: x.at().Add(time.Second * 9), By: "detector/fnm"})
 		if d.Verdict.Kind != policy.Mitigated {
-			x.t.Fatalf("golden signal: %+v", d.Verdict)
+			x.t.Fatalf("signal: verdict = %+v, want Mitigated", d.Verdict)
 		}
 		x.add(append(d.Changes, &policy.PutResult{Result: policy.Result{RequestID: policy.RequestID(itoa(i)), By: operator, Verdict: d.Verdict}})...)
 	}
@@ -245,7 +245,7 @@ func checkGolden(t *testing.T, name string) {
 			t.Fatal(err)
 		}
 		if r, _ := f.Apply(&raft.Log{Index: index, Data: data}).(applyResult); r.err != nil || r.conflict {
-			t.Fatalf("entry %d of an earlier build: %+v", index, r)
+			t.Fatalf("entry %d of an earlier build: Apply = %+v, want no error and no conflict", index, r)
 		}
 	}
 	snap, err := os.ReadFile(base + ".snapshot")
@@ -254,17 +254,17 @@ func checkGolden(t *testing.T, name string) {
 	}
 	restored, err := codec.ReadSnapshot(bytes.NewReader(snap))
 	if err != nil {
-		t.Fatalf("snapshot of an earlier build: %v", err)
+		t.Fatalf("ReadSnapshot of an earlier build's snapshot = %v, want nil", err)
 	}
 	want, err := os.ReadFile(base + ".summary")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(string(want), summary(f.state.Load())); diff != "" {
-		t.Errorf("the log means something else now (-want +got):\n%s", diff)
+		t.Errorf("summary of the replayed log (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff(string(want), summary(restored)); diff != "" {
-		t.Errorf("the snapshot means something else now (-want +got):\n%s", diff)
+		t.Errorf("summary of the restored snapshot (-want +got):\n%s", diff)
 	}
 }
 

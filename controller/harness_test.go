@@ -83,7 +83,8 @@ type node struct {
 type cluster struct {
 	t     testing.TB
 	nodes []*node
-	boot  time.Time // of all machines: their elapsed clocks count from then; zero: from the start of each process
+	// boot is the origin of all nodes' elapsed clocks. If it is zero, each clock starts with its node.
+	boot time.Time
 }
 
 func newCluster(t testing.TB, n int, change func(*Config)) *cluster {
@@ -175,7 +176,7 @@ func (n *node) stop() {
 	n.t.Helper()
 	n.cancel()
 	if err := <-n.ended; err != nil && !errors.Is(err, ErrStopped) {
-		n.t.Errorf("%s ended with: %v", n.id, err)
+		n.t.Errorf("%s: Run = %v, want nil or ErrStopped", n.id, err)
 	}
 	n.c = nil
 }
@@ -199,7 +200,7 @@ func (cl *cluster) wait(what string, ok func() bool) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	cl.t.Fatalf("waited a minute in vain: %s", what)
+	cl.t.Fatalf("timed out after 1m waiting for %s", what)
 }
 
 // leader waits for a node that decides.
@@ -237,7 +238,7 @@ func (cl *cluster) others(n *node) []*node {
 // level waits until all nodes that are up have applied the same.
 func (cl *cluster) level() {
 	cl.t.Helper()
-	cl.wait("all nodes at one index", func() bool {
+	cl.wait("all nodes to reach the same index", func() bool {
 		var newest policy.Index
 		for _, n := range cl.nodes {
 			if n.c != nil {
@@ -297,7 +298,7 @@ func (n *node) write(cmd Command) Outcome {
 		n.t.Fatalf("cannot write on %s: %v", n.id, err)
 	}
 	if out.Decision.Verdict.Kind == policy.Refused {
-		n.t.Fatalf("refused: %v %v", out.Decision.Verdict.Reason, out.Decision.Violations)
+		n.t.Fatalf("Write was refused with %v %v, want it accepted", out.Decision.Verdict.Reason, out.Decision.Violations)
 	}
 	return out
 }

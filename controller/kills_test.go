@@ -49,7 +49,7 @@ func (k *killing) note(r written) {
 	case r.err != nil:
 		k.unknown++
 	case r.out.Decision.Verdict.Kind != policy.Mitigated:
-		k.t.Fatalf("%s: %+v", r.id, r.out.Decision.Verdict)
+		k.t.Fatalf("write %s: verdict = %+v, want Mitigated", r.id, r.out.Decision.Verdict)
 	default:
 		k.acked[r.id] = r.out.Decision.Mitigations[0].ID
 	}
@@ -108,7 +108,7 @@ func (k *killing) watch(l *node) (watched []*node) {
 // look counts the rules that are active and not announced, or that were announced before but not all the time since.
 func (k *killing) look(watched []*node, l *node) {
 	for _, n := range watched {
-		k.wait(n.id+" announces what is decided", func() bool {
+		k.wait(n.id+" to announce the leader's state", func() bool {
 			set, _ := n.speaker.get()
 			return set.Revision >= uint64(l.c.State().Index())
 		})
@@ -162,16 +162,16 @@ func (k *killing) check() {
 		}
 	}
 	if lost > 0 || k.absent > 0 {
-		k.t.Errorf("%d of %d acknowledged writes are lost, and %d rules were absent", lost, len(k.acked), k.absent)
+		k.t.Errorf("%d of %d acknowledged writes are lost and %d rules were absent, want none of either", lost, len(k.acked), k.absent)
 	}
 	want := l.c.State().Digest()
 	time.Sleep(time.Second)
 	for _, n := range k.nodes {
 		if n.c.State().Digest() != want {
-			k.t.Errorf("%s has another state", n.id)
+			k.t.Errorf("%s: state digest differs from the leader's, want them equal", n.id)
 		}
 		if set, _ := n.speaker.get(); len(set.Routes) != l.c.State().ActiveCount() {
-			k.t.Errorf("%s announces %d rules of %d", n.id, len(set.Routes), l.c.State().ActiveCount())
+			k.t.Errorf("%s announces %d rules, want %d", n.id, len(set.Routes), l.c.State().ActiveCount())
 		}
 	}
 }
@@ -182,7 +182,7 @@ func killLeaders(t *testing.T, profile string, kills int) *killing {
 	faketime.Test(t, func(t *testing.T) {
 		timing, ok := TimingProfile(profile)
 		if !ok {
-			t.Fatalf("no profile %q", profile)
+			t.Fatalf("TimingProfile(%q) not found", profile)
 		}
 		k.t, k.cluster = t, newCluster(t, 3, func(c *Config) { c.SnapshotEvery, c.Timing = 64, timing }).start()
 		defer k.stop()
@@ -228,7 +228,7 @@ func TestPropertyLeaderKills(t *testing.T) {
 			t.Logf("%d leader kills: %d writes acknowledged, %d not known; %d rules absent; write gap p50 %s, p99 %s, longest %s",
 				len(gaps), acked, unknown, absent, p(50), p(99), p(100))
 			if p(100) > row.most {
-				t.Errorf("the longest write gap is %s, the profile promises %s", p(100), row.most)
+				t.Errorf("longest write gap = %s, want at most %s", p(100), row.most)
 			}
 		})
 	}

@@ -26,7 +26,7 @@ func (n *node) stepOf(id policy.MitigationID) int {
 	n.t.Helper()
 	m, ok := n.c.State().Mitigation(id)
 	if !ok {
-		n.t.Fatalf("%s knows no M%d", n.id, id)
+		n.t.Fatalf("%s has no mitigation M%d", n.id, id)
 	}
 	return m.Step
 }
@@ -45,24 +45,24 @@ func TestEscalation(t *testing.T) {
 		for time.Since(begin) < 3*time.Minute-time.Second {
 			time.Sleep(30 * time.Second)
 			if time.Since(begin) < 3*time.Minute-time.Second && l.stepOf(1)+l.stepOf(2)+l.stepOf(3) != 0 {
-				t.Fatalf("a step was taken after %s", time.Since(begin))
+				t.Fatalf("a mitigation escalated after %s, want none before 3m", time.Since(begin))
 			}
 			l.report(still, unsure)
 		}
-		cl.wait("the step", func() bool { return l.stepOf(1) == 1 })
+		cl.wait("M1 to escalate", func() bool { return l.stepOf(1) == 1 })
 		if d := time.Since(begin); d < 3*time.Minute || d > 3*time.Minute+3*time.Second {
-			t.Errorf("the step was taken after %s", d)
+			t.Errorf("M1 escalated after %s, want 3m to 3m3s", d)
 		}
 		time.Sleep(15 * time.Second)
 		entries := l.entries()
 		l.report(still, unsure)
 		time.Sleep(25 * time.Second)           // it is asked for again, and nothing changes
 		if n := l.entries() - entries; n > 1 { // a lease
-			t.Errorf("%d entries while nothing happens", n)
+			t.Errorf("got %d log entries without a change, want at most 1", n)
 		}
 		m, _ := l.c.State().Mitigation(3)
 		if l.stepOf(2) != 0 || m.Step != 0 || m.Blocked.Code != reason.LowConfidence || len(m.History) != 1 {
-			t.Errorf("M2 is at step %d, M3 at %d, blocked %+v, %d events", l.stepOf(2), m.Step, m.Blocked, len(m.History))
+			t.Errorf("M2 at step %d, M3 at step %d blocked by %+v with %d events; want both at step 0, M3 blocked by LowConfidence with 1 event", l.stepOf(2), m.Step, m.Blocked, len(m.History))
 		}
 		cl.level()
 		for _, n := range cl.nodes {
@@ -97,10 +97,10 @@ func TestEscalationNeedsASignalInThisTerm(t *testing.T) {
 		l2 := cl.leader(l)
 		time.Sleep(time.Minute)
 		if l2.stepOf(1) != 0 {
-			t.Fatalf("a step was taken %s after the start by a leader that heard of nothing", time.Since(begin))
+			t.Fatalf("the new leader escalated %s after the start without a report, want step 0", time.Since(begin))
 		}
 		l2.report(sig)
-		cl.wait("the step", func() bool { return l2.stepOf(1) == 1 })
+		cl.wait("M1 to escalate", func() bool { return l2.stepOf(1) == 1 })
 	})
 }
 
@@ -118,10 +118,10 @@ func TestObserveModeStopsEscalation(t *testing.T) {
 		l.write(Command{By: operator, Reason: "test", RequestID: "b", Request: &decide.SetModeRequest{Mode: inventory.DetectionObserve, All: true}})
 		time.Sleep(time.Minute)
 		if l.stepOf(1) != 0 {
-			t.Fatal("a report from before observe mode caused a step")
+			t.Fatal("a report from before observe mode caused an escalation, want step 0")
 		}
 		l.report(sig) // the API passes on only those of external detectors
-		cl.wait("the step", func() bool { return l.stepOf(1) == 1 })
+		cl.wait("M1 to escalate", func() bool { return l.stepOf(1) == 1 })
 	})
 }
 
@@ -135,7 +135,7 @@ func TestOnlyItsOwnReportClearsACrowd(t *testing.T) {
 		sig.Proposal = &attack.Proposal{MayBeLegitimate: row.crowd}
 		b.recordOngoingAttack(&sig, policy.Verdict{Kind: policy.Merged, Mitigation: 1})
 		if last := b.batchCache.reported[1]; last.mayBeLegitimate(b.at) != row.want {
-			t.Errorf("after report %d, want %t: %+v", i+1, row.want, last)
+			t.Errorf("after report %d: mayBeLegitimate = %t, want %t (last report: %+v)", i+1, !row.want, row.want, last)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func TestQuietTimeEnds(t *testing.T) {
 			over := signal("fnm", "a", 2*pulse+2, "203.0.113.9/32")
 			over.Kind = attack.SignalEnd
 			if v := l.report(over)[0]; v.Kind != policy.Ended || phase(l) != policy.Ending {
-				t.Fatalf("phase %d: %+v", phase(l), v)
+				t.Fatalf("after the end signal: phase %d, verdict %+v; want phase Ending and verdict Ended", phase(l), v)
 			}
 			time.Sleep(time.Minute)
 		}
@@ -171,15 +171,15 @@ func TestQuietTimeEnds(t *testing.T) {
 		l2 := cl.leader(l)
 		time.Sleep(2*time.Minute + 50*time.Second) // the first pulse doubled it
 		if p := phase(l2); p != policy.Ending {
-			t.Fatalf("phase %d before the hold-down time is over", p)
+			t.Fatalf("before the hold-down time expires: phase = %d, want Ending", p)
 		}
 		if set, _ := l2.speaker.get(); len(set.Routes) == 0 {
-			t.Error("nothing is announced in the hold-down time")
+			t.Error("no routes are announced during the hold-down time, want at least 1")
 		}
-		cl.wait("the end", func() bool { return phase(l2) == policy.Over })
-		cl.wait("the withdrawal", func() bool { set, _ := l2.speaker.get(); return len(set.Routes) == 0 })
+		cl.wait("the mitigation to end", func() bool { return phase(l2) == policy.Over })
+		cl.wait("the routes to be withdrawn", func() bool { set, _ := l2.speaker.get(); return len(set.Routes) == 0 })
 		if m, _ := l2.c.State().Mitigation(1); m.End != policy.EndAttackOver || m.EndedAt.Sub(m.EndsAt) > time.Second {
-			t.Errorf("ended %q at %s, due at %s", m.End, m.EndedAt, m.EndsAt)
+			t.Errorf("ended as %q at %s, want EndAttackOver within 1s of %s", m.End, m.EndedAt, m.EndsAt)
 		}
 	})
 }

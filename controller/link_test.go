@@ -84,7 +84,7 @@ func TestLargeLinkReport(t *testing.T) {
 		d := decide.Decide(s, &decide.ReportLinksRequest{Report: links.Report{Day: links.DayOf(now) - 1, Over: true, Unknown: all}}, e)
 		decided := time.Now()
 		if d.Verdict.Kind != policy.Merged {
-			t.Fatal(d.Verdict)
+			t.Fatalf("verdict = %+v, want Merged", d.Verdict)
 		}
 		b, err := codec.PackItem(policy.LevelMax, codec.Item{By: e.By, Changes: d.Changes})
 		if err != nil {
@@ -95,7 +95,7 @@ func TestLargeLinkReport(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(entry) > 256<<10 {
-			t.Errorf("the entry has %d octets", len(entry))
+			t.Errorf("the entry has %d bytes, want at most 256 KiB", len(entry))
 		}
 		env, err := p.Unpack(entry)
 		if err != nil {
@@ -108,7 +108,7 @@ func TestLargeLinkReport(t *testing.T) {
 		}
 		t.Logf("%d octets; decided in %s, applied in %s", len(entry), decided.Sub(began), time.Since(read))
 		if other, err := s.Apply(e, d.Changes); err != nil || other.Digest() != next.Digest() {
-			t.Errorf("the log gives back another ledger: %v", err)
+			t.Errorf("the decoded changes yield a different state than the original ones (error %v), want the same", err)
 		}
 		s, now = next, now.Add(24*time.Hour)
 	}
@@ -121,6 +121,6 @@ func TestLargeLinkReport(t *testing.T) {
 		t.Fatal(err)
 	}
 	if again.Digest() != s.Digest() || again.Ledger().Len() != len(all) {
-		t.Errorf("a snapshot gives back another ledger, of %d links", again.Ledger().Len())
+		t.Errorf("restored snapshot: digest %x with %d links, want %x with %d", again.Digest(), again.Ledger().Len(), s.Digest(), len(all))
 	}
 }

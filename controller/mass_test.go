@@ -35,11 +35,11 @@ func TestThousandAttacksAtOnce(t *testing.T) {
 		}
 		for i, v := range l.report(sigs...) {
 			if v.Kind != policy.Mitigated && v.Kind != policy.Merged {
-				t.Fatalf("attack %d: %s: %s", i, v.Reason.Code, v.Reason.Text)
+				t.Fatalf("attack %d: got %s (%s), want Mitigated or Merged", i, v.Reason.Code, v.Reason.Text)
 			}
 		}
 		if n := l.c.State().RulesActive(); n > 960 {
-			t.Errorf("%d rules, one detector may have 960", n)
+			t.Errorf("RulesActive() = %d, want at most 960 (one detector's share)", n)
 		}
 	})
 }

@@ -24,13 +24,13 @@ func TestMemberReplaced(t *testing.T) {
 		next.Member.RaftAddress = "raft-" + dead.id
 		l.write(order("j", next))
 		if m, _ := l.c.memberAt(next.Member.RaftAddress); m.ID != dead.id {
-			t.Errorf("whoever answers there is taken for %s while raft means %s", m.ID, dead.id)
+			t.Errorf("before raft has removed the dead member: memberAt = %s, want %s", m.ID, dead.id)
 		}
 		left := []string{"(n4)", l.id, cl.others(l)[1].id}
 		slices.Sort(left)
-		cl.wait("n4 has the place of "+dead.id, func() bool { return l.suffrage() == strings.Join(left, " ") })
+		cl.wait("n4 to replace "+dead.id, func() bool { return l.suffrage() == strings.Join(left, " ") })
 		if m, _ := l.c.memberAt(next.Member.RaftAddress); m.ID != "n4" {
-			t.Errorf("raft talks to %q there", m.ID)
+			t.Errorf("after the replacement: memberAt = %q, want \"n4\"", m.ID)
 		}
 	})
 }
@@ -44,16 +44,16 @@ func TestFarewell(t *testing.T) {
 		l.write(apply("a"))
 		n4 := cl.newcomer("n4")
 		l.write(order("j", joins("n4")))
-		cl.wait("n4 votes", func() bool { return l.suffrage() == "n1 n2 n3 n4" })
+		cl.wait("n4 to become a voter", func() bool { return l.suffrage() == "n1 n2 n3 n4" })
 		l.write(start("203.0.113.9/32", "b"))
 		cl.level()
 		cl.cut(n4)
 		l.write(order("r", &decide.RemoveRequest{Name: "n4"}))
 		time.Sleep(removalGracePeriod / 3)
 		if _, known := l.c.memberAt("raft-n4"); !known {
-			t.Error("nobody can dial it any more")
+			t.Error("memberAt does not find the removed member during the grace period, want it found")
 		}
 		cl.heal(n4)
-		cl.wait("n4 is silent", func() bool { set, _ := n4.speaker.get(); return len(set.Routes) == 0 })
+		cl.wait("n4 to withdraw its routes", func() bool { set, _ := n4.speaker.get(); return len(set.Routes) == 0 })
 	})
 }

@@ -67,28 +67,28 @@ func TestMemberJoins(t *testing.T) {
 		n4 := cl.newcomer("n4")
 		time.Sleep(time.Minute)
 		if st := n4.c.Status(); !st.Joining || st.Voter || st.CaughtUp || n4.c.State().Index() != 0 {
-			t.Fatalf("before it is a member: %+v", st)
+			t.Fatalf("before joining: status = %+v, want Joining, not Voter, not CaughtUp and an empty state", st)
 		}
 		began := time.Now()
 		l.write(order("j", joins("n4")))
-		cl.wait("n4 announces", func() bool { set, _ := n4.speaker.get(); return len(set.Routes) == 1 })
+		cl.wait("n4 to announce the rule", func() bool { set, _ := n4.speaker.get(); return len(set.Routes) == 1 })
 		if got := l.suffrage(); got != "(n4) n1 n2 n3" {
-			t.Errorf("right after joining: %s", got)
+			t.Errorf("right after joining: raft members = %q, want \"(n4) n1 n2 n3\"", got)
 		}
-		cl.wait("n4 votes", func() bool { return n4.c.Status().Voter })
+		cl.wait("n4 to become a voter", func() bool { return n4.c.Status().Voter })
 		if took := time.Since(began); took < promotionDelay || took > 2*promotionDelay {
-			t.Errorf("it votes after %s", took)
+			t.Errorf("n4 became a voter after %s, want %s to %s", took, promotionDelay, 2*promotionDelay)
 		}
 		for _, n := range cl.nodes {
-			cl.wait(n.id+" knows four voters", func() bool { return n.suffrage() == "n1 n2 n3 n4" && len(n.c.Members()) == 4 })
+			cl.wait(n.id+" to know four voters", func() bool { return n.suffrage() == "n1 n2 n3 n4" && len(n.c.Members()) == 4 })
 		}
 		if m, _, known := n4.c.Leader(); !known || m.APIAddress != "api-"+l.id {
-			t.Errorf("the new node cannot forward: %+v", m)
+			t.Errorf("n4: Leader() = %+v, want a known leader with the API address api-%s", m, l.id)
 		}
 		head, _ := l.c.State().AuditHead()
 		joined := slices.Collect(l.c.State().AuditFrom(0))
 		if !slices.ContainsFunc(joined, func(r *policy.AuditRecord) bool { return r.By == admin && slices.Contains(r.Objects, "Member/n4") }) {
-			t.Errorf("the audit up to %d does not say who had n4 join", head.Seq)
+			t.Errorf("audit records up to %d have no record of admin/root adding Member/n4, want one", head.Seq)
 		}
 		// Its vote counts, and it comes back as a member although its file lists nobody else.
 		cl.kill(cl.others(l)[0])
@@ -96,7 +96,7 @@ func TestMemberJoins(t *testing.T) {
 		cl.kill(n4)
 		cl.up(n4)
 		cl.level()
-		cl.wait("n4 is back", func() bool { set, _ := n4.speaker.get(); return len(set.Routes) == 2 })
+		cl.wait("n4 to announce both rules after its restart", func() bool { set, _ := n4.speaker.get(); return len(set.Routes) == 2 })
 	})
 }
 
@@ -113,7 +113,7 @@ func loneNodeMoves(t *testing.T, writes bool) {
 	defer cl.stop()
 	n1 := cl.nodes[0]
 	cl.start().leader()
-	cl.wait("n1 is written down", func() bool { _, ok := n1.c.State().Member("n1"); return ok })
+	cl.wait("n1 to be recorded as a member", func() bool { _, ok := n1.c.State().Member("n1"); return ok })
 	if writes {
 		n1.write(apply("a"))
 	}
@@ -121,17 +121,17 @@ func loneNodeMoves(t *testing.T, writes bool) {
 	n1.cfg.Members = []Member{{ID: "n1", RaftAddress: "raft-n1", APIAddress: "api-n1"}}
 	cl.up(n1)
 	cl.leader()
-	cl.wait("n1 is at its new address", func() bool {
+	cl.wait("n1 to adopt its new addresses", func() bool {
 		m, _ := n1.c.State().Member("n1")
 		servers := n1.c.runtime.Load().raft.GetConfiguration().Configuration().Servers
 		return m.RaftAddress == "raft-n1" && m.APIAddress == "api-n1" && servers[0].Address == "raft-n1"
 	})
 	if d := n1.c.Status().Detail; d != "" {
-		t.Errorf("its status says %q", d)
+		t.Errorf("Status().Detail = %q, want \"\"", d)
 	}
 	n2 := cl.newcomer("n2")
 	n1.write(order("join", joins("n2")))
-	cl.wait("n2 votes", func() bool { return n2.suffrage() == "n1 n2" })
+	cl.wait("n2 to become a voter", func() bool { return n2.suffrage() == "n1 n2" })
 }
 
 // TestMemberJoinsOnce: who did not get the answer and asks again, when nobody asks the new member for its address any more, gets it.
@@ -149,7 +149,7 @@ func TestMemberJoinsOnce(t *testing.T) {
 		}{{again, reason.MemberJoins}, {other, reason.RequestIDReused}} {
 			out, err := l.c.Write(t.Context(), order("j", row.req))
 			if err != nil || out.Decision.Verdict.Reason.Code != row.want || out.Repeated != (row.want == reason.MemberJoins) {
-				t.Errorf("%s again: %+v, %v", row.req.Member.Name, out, err)
+				t.Errorf("join of %s with the used request ID = %+v, %v; want reason %s, Repeated only for the same member", row.req.Member.Name, out, err, row.want)
 			}
 		}
 	})
@@ -170,9 +170,9 @@ func TestUnsteadyMemberDoesNotVote(t *testing.T) {
 			cl.heal(n4)
 		}
 		if got := cl.leader().suffrage(); got != "(n4) n1 n2 n3" {
-			t.Errorf("got %s", got)
+			t.Errorf("raft members = %q, want \"(n4) n1 n2 n3\"", got)
 		}
-		cl.wait("n4 votes", func() bool { return n4.c.Status().Voter })
+		cl.wait("n4 to become a voter", func() bool { return n4.c.Status().Voter })
 	})
 }
 
@@ -193,22 +193,22 @@ func TestMemberRemoved(t *testing.T) {
 				}
 				out := l.write(order("r", &decide.RemoveRequest{Name: gone.id}))
 				if out.Decision.Verdict.Reason.Code != reason.MemberRemoved {
-					t.Fatalf("%+v", out.Decision.Verdict)
+					t.Fatalf("remove: verdict = %+v, want reason MemberRemoved", out.Decision.Verdict)
 				}
-				cl.wait("it is silent", func() bool { set, _ := gone.speaker.get(); return len(set.Routes) == 0 })
+				cl.wait("the removed node to withdraw its routes", func() bool { set, _ := gone.speaker.get(); return len(set.Routes) == 0 })
 				left := cl.others(gone)
 				next := cl.leader(gone)
-				cl.wait("raft has let it go", func() bool { return next.suffrage() == left[0].id+" "+left[1].id })
+				cl.wait("raft to drop the removed node", func() bool { return next.suffrage() == left[0].id+" "+left[1].id })
 				time.Sleep(10 * time.Minute)
 				if st := gone.c.Status(); !strings.Contains(st.Removed, "by admin/root at ") || st.Leader {
-					t.Errorf("it says of itself %+v", st)
+					t.Errorf("removed node: status = %+v, want Removed to name admin/root and Leader false", st)
 				}
 				term := next.c.Status().Term
 				next.write(start("203.0.113.10/32", "c"))
 				for _, n := range left {
-					cl.wait("the others announce", func() bool { set, _ := n.speaker.get(); return len(set.Routes) == 1 })
+					cl.wait("the remaining nodes to announce one rule", func() bool { set, _ := n.speaker.get(); return len(set.Routes) == 1 })
 					if n.c.Belongs(gone.id) || len(n.c.Members()) != 2 {
-						t.Errorf("%s knows %v", n.id, n.c.Members())
+						t.Errorf("%s: Members() = %v, want 2 members without %s", n.id, n.c.Members(), gone.id)
 					}
 				}
 				// Started again it is still removed, and silent.
@@ -216,10 +216,10 @@ func TestMemberRemoved(t *testing.T) {
 				cl.up(gone)
 				time.Sleep(10 * time.Minute)
 				if set, _ := gone.speaker.get(); len(set.Routes) != 0 || gone.c.Status().Removed == "" {
-					t.Errorf("after a restart it announces %d rules: %+v", len(set.Routes), gone.c.Status())
+					t.Errorf("removed node after a restart: %d rules, status %+v; want 0 rules and Removed set", len(set.Routes), gone.c.Status())
 				}
 				if now := cl.leader(gone).c.Status().Term; now != term {
-					t.Errorf("the removed node caused an election: term %d, then %d", term, now)
+					t.Errorf("term = %d, want %d: the removed node caused an election", now, term)
 				}
 			})
 		})
@@ -238,11 +238,11 @@ func TestRemovalKeepsTheQuorum(t *testing.T) {
 		for _, n := range []*node{l, alive} {
 			out, err := l.c.Write(t.Context(), order("", &decide.RemoveRequest{Name: n.id}))
 			if err != nil || out.Decision.Verdict.Reason.Code != reason.QuorumLost {
-				t.Fatalf("%s: %+v, %v", n.id, out.Decision.Verdict, err)
+				t.Fatalf("remove %s = %+v, %v; want reason QuorumLost", n.id, out.Decision.Verdict, err)
 			}
 		}
 		l.write(order("r", &decide.RemoveRequest{Name: dead.id}))
-		cl.wait("the dead one is gone", func() bool { return !strings.Contains(l.suffrage(), dead.id) })
+		cl.wait("raft to drop the dead node", func() bool { return !strings.Contains(l.suffrage(), dead.id) })
 		l.write(apply("a"))
 	})
 }
@@ -265,16 +265,16 @@ func TestRemovalsInARow(t *testing.T) {
 		cl.kill(others[0])
 		time.Sleep(2 * contactTimeout)
 		if got := remove(others[0]); got != reason.MemberRemoved {
-			t.Fatalf("the dead one: %s", got)
+			t.Fatalf("removing the dead node: reason = %s, want MemberRemoved", got)
 		}
 		if got := remove(others[1]); got != reason.QuorumLost {
-			t.Fatalf("the next one while the dead one votes: %s", got)
+			t.Fatalf("removing a live node while the dead one is still a voter: reason = %s, want QuorumLost", got)
 		}
-		cl.wait("the next one may go", func() bool { return remove(others[1]) == reason.MemberRemoved })
+		cl.wait("the second removal to be accepted", func() bool { return remove(others[1]) == reason.MemberRemoved })
 		if got := remove(l); got != reason.QuorumLost {
-			t.Errorf("the last one: %s", got)
+			t.Errorf("removing the last node: reason = %s, want QuorumLost", got)
 		}
-		cl.wait("one is left", func() bool { return l.suffrage() == l.id })
+		cl.wait("only one raft member to remain", func() bool { return l.suffrage() == l.id })
 		cl.kill(others[1])
 		l.write(apply("a"))
 	})
@@ -293,10 +293,10 @@ func TestTransfer(t *testing.T) {
 			}
 			cancel()
 			if now := cl.leader(was); to != "" && now.id != to {
-				t.Errorf("%s leads, want %s", now.id, to)
+				t.Errorf("leader after Transfer = %s, want %s", now.id, to)
 			}
 			if err := was.c.Transfer(t.Context(), ""); err == nil {
-				t.Error("a follower gave way")
+				t.Error("Transfer on a follower succeeded, want an error")
 			}
 		}
 	})

@@ -19,13 +19,13 @@ func TestPace(t *testing.T) {
 		} {
 			for i := range pacedRecords - 1 {
 				if rest := p.restAfterRecord(); rest != 0 {
-					t.Fatalf("a rest of %v after %d records", rest, i+1)
+					t.Fatalf("restAfterRecord() = %v after %d records, want 0", rest, i+1)
 				}
 			}
 			time.Sleep(c.work) // of the fake clock
 			rest := p.restAfterRecord()
 			if rest != c.want {
-				t.Errorf("after %v of work it rests for %v, want %v", c.work, rest, c.want)
+				t.Errorf("after %v of work: restAfterRecord() = %v, want %v", c.work, rest, c.want)
 			}
 			time.Sleep(rest) // of the fake clock
 		}

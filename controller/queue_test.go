@@ -19,16 +19,16 @@ func TestLanesAreFair(t *testing.T) {
 	for i := range 101 {
 		w, ok := l.pop()
 		if !ok {
-			t.Fatal("empty too soon")
+			t.Fatal("the queue is empty before all 101 items were popped")
 		}
 		if w == "quiet" {
 			if i > 1 {
-				t.Errorf("the quiet source waited for %d pieces of the flood", i)
+				t.Errorf("the quiet source's item was popped after %d others, want at most 1", i)
 			}
 			return
 		}
 	}
-	t.Error("the quiet source never had its turn")
+	t.Error("the quiet source's item was never popped")
 }
 
 func TestOverloadShedsBySource(t *testing.T) {
@@ -62,23 +62,23 @@ func TestOverloadShedsBySource(t *testing.T) {
 			if v.Kind == policy.Retry {
 				shed++
 				if v.RetryAfter <= 0 || v.Reason.Code != reason.Overload {
-					t.Fatalf("signal %d: %+v", i, v)
+					t.Fatalf("signal %d: verdict = %+v, want reason Overload and a positive RetryAfter", i, v)
 				}
 			} else if shed > 0 {
-				t.Fatalf("signal %d was judged after an earlier one was shed", i)
+				t.Fatalf("signal %d was decided after an earlier one was shed, want all later signals shed", i)
 			}
 		}
 		if shed == 0 || shed == len(sigs) {
-			t.Errorf("%d of %d signals were shed", shed, len(sigs))
+			t.Errorf("%d of %d signals were shed, want some but not all", shed, len(sigs))
 		}
 		flood := ask(t.Context(), sigs)
 		other := <-ask(t.Context(), []attack.Signal{signal("quiet", "x", 1, "203.0.113.9/32")})
 		if other.err != nil || other.vs[0].Kind != policy.Mitigated {
-			t.Errorf("the other source got %+v", other)
+			t.Errorf("the other source got %+v, want Mitigated and no error", other)
 		}
 		<-flood
 		if w, s := l.c.queue.length(); w+s != 0 {
-			t.Errorf("%d writes and %d signals are left in the queue", w, s)
+			t.Errorf("%d writes and %d signals are left in the queue, want none", w, s)
 		}
 	})
 }

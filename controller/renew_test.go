@@ -51,16 +51,16 @@ func TestFullLifetimeAfterLastReport(t *testing.T) {
 					last = time.Duration(at * float64(m.Lifetime))
 					wait(last)
 					if v := l.report(sig)[0]; v.Mitigation != id || v.Reason.Code != reason.Repetition {
-						t.Fatalf("reported after %s: %+v", last, v)
+						t.Fatalf("report after %s: verdict = %+v, want a Repetition for M%d", last, v, id)
 					}
 				}
 				wait(last + m.Lifetime - time.Second)
 				if now, _ := l.c.State().Mitigation(id); now.Phase != policy.Active {
-					t.Errorf("it ended (%s) %s after the last report, the lifetime is %s", now.End, now.EndedAt.Sub(m.Created)-last, m.Lifetime)
+					t.Errorf("the mitigation ended (%s) %s after the last report, want it active for the lifetime of %s", now.End, now.EndedAt.Sub(m.Created)-last, m.Lifetime)
 				}
 				wait(last + m.Lifetime + 2*time.Second)
 				if now, _ := l.c.State().Mitigation(id); now.End != policy.EndExpired {
-					t.Errorf("a lifetime after the last report it is %+v", now.Phase)
+					t.Errorf("a lifetime after the last report: phase = %+v, want the mitigation expired", now.Phase)
 				}
 				if renewals > row.entries {
 					t.Errorf("%d renewals in the log, want at most %d", renewals, row.entries)

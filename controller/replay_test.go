@@ -30,7 +30,7 @@ func TestReplay(t *testing.T) {
 		}
 		data, err := source.packer.Pack(s.Index(), time.Unix(1e9, 0).UTC(), [][]byte{it})
 		if err != nil || (len(data) > maxDecodeAheadBytes) != (i == 1) {
-			t.Fatalf("entry %d has %d octets: %v", i+1, len(data), err)
+			t.Fatalf("entry %d has %d bytes (error %v), want only entry 2 larger than maxDecodeAheadBytes", i+1, len(data), err)
 		}
 		l := &raft.Log{Index: uint64(i + 1), Data: data}
 		source.Apply(l)
@@ -42,10 +42,10 @@ func TestReplay(t *testing.T) {
 		t.Helper()
 		f := testFSM(t)
 		if err := f.replay(logs, 1, to); !errors.Is(err, want) || !errors.Is(f.stopReason(), stopped) {
-			t.Errorf("up to %d: got %v and stopped by %v, want %v and %v", to, err, f.stopReason(), want, stopped)
+			t.Errorf("replay up to %d = %v with stop reason %v, want %v and %v", to, err, f.stopReason(), want, stopped)
 		}
 		if s := f.state.Load(); s.Index() != 3 || s.Digest() != source.state.Load().Digest() {
-			t.Errorf("up to %d: the State at %d differs from the source's at 3", to, s.Index())
+			t.Errorf("replay up to %d: got a State at index %d, want the source's digest at index 3", to, s.Index())
 		}
 	}
 	check(3, nil, nil)

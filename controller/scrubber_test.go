@@ -47,7 +47,7 @@ func TestScrubberAcrossLeaders(t *testing.T) {
 			t.Helper()
 			m, ok := n.c.State().Mitigation(want)
 			if !ok || !m.Announced() || m.Action.String() != action || n.c.State().ActiveCountOf("uni") != 1 {
-				t.Fatalf("M%d is %+v, want only it, with %s", want, m, action)
+				t.Fatalf("M%d = %+v, want it to be the only active mitigation, with the action %s", want, m, action)
 			}
 			return m
 		}
@@ -62,7 +62,7 @@ func TestScrubberAcrossLeaders(t *testing.T) {
 		expect(l2, 1, "scrubber dc1")
 		l2.probes("timeout", 5*time.Second)
 		if old, _ := l2.c.State().Mitigation(1); old.Changed != expect(l2, 2, "discard").Changed {
-			t.Error("there was a gap between the redirect and the discard")
+			t.Error("the redirect ended and the discard started in different entries, want the same entry")
 		}
 
 		l2.probes("", 50*time.Second)
@@ -103,7 +103,7 @@ func TestScrubberFallbackForUnlistedCause(t *testing.T) {
 			rules = append(rules, r.Rule.String())
 		}
 		if !slices.Contains(rules, "dst 203.0.113.9/32 proto gre => discard") {
-			t.Errorf("no rule for the last attack: %q", rules)
+			t.Errorf("rules = %q, want a discard for the GRE attack", rules)
 		}
 	})
 }

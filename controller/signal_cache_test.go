@@ -22,9 +22,9 @@ func TestSizeOfMitigation(t *testing.T) {
 		want    float64
 	}{
 		{"a smaller attack is reported last", []report{{"a", 40, 0}, {"b", 1, time.Second}}, 40},
-		{"a larger one is", []report{{"a", 1, 0}, {"b", 40, time.Second}}, 40},
+		{"a larger attack is reported last", []report{{"a", 1, 0}, {"b", 40, time.Second}}, 40},
 		{"the attack becomes smaller", []report{{"a", 40, 0}, {"a", 2, time.Second}}, 2},
-		{"a report does not say how large it is", []report{{"a", 40, 0}, {"a", 0, time.Second}}, 40},
+		{"a report has no rate", []report{{"a", 40, 0}, {"a", 0, time.Second}}, 40},
 		{"the largest is not reported any more", []report{{"a", 40, 0}, {"b", 1, time.Minute}, {"b", 1, time.Minute}}, 1},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -37,7 +37,7 @@ func TestSizeOfMitigation(t *testing.T) {
 				term.merge(b.batchCache, now)
 			}
 			if got := 8 * float64(term.reported[1].rate) / 1e9; got != row.want {
-				t.Errorf("%vGbps, want %vGbps", got, row.want)
+				t.Errorf("rate = %vGbps, want %vGbps", got, row.want)
 			}
 		})
 	}
@@ -72,12 +72,12 @@ func TestManyReportsTakeTurns(t *testing.T) {
 	}
 	change(func(mit *policy.Mitigation) { mit.Expires = began.Add(3 * time.Minute) })
 	if first := renewed(2 * time.Minute); first == 0 || first > lookupsPerScan {
-		t.Errorf("one look found %d of %d that were shortened", first, n)
+		t.Errorf("the first scan found %d of %d shortened mitigations, want 1 to %d", first, n, lookupsPerScan)
 	}
 	for range parts - 2 {
 		renewed(2 * time.Minute)
 	}
 	if last := renewed(2 * time.Minute); last != n {
-		t.Errorf("%d looks found %d of %d that were shortened", parts, last, n)
+		t.Errorf("%d scans found %d shortened mitigations, want %d", parts, last, n)
 	}
 }

@@ -21,22 +21,22 @@ func TestSnapshotDue(t *testing.T) {
 		leads, others   bool // whether it leads, and whether it is the turn of others
 		want            bool
 	}{
-		{name: "little was decided", now: logProgress{99, every.octets - 1}},
+		{name: "below both thresholds", now: logProgress{99, every.octets - 1}},
 		{name: "many entries", now: logProgress{100, 0}, want: true},
 		{name: "large entries", now: logProgress{1, every.octets}, last: logProgress{1, every.octets}, want: true},
-		{name: "a snapshot has it", now: logProgress{150, every.octets}, kept: logProgress{100, every.octets}},
+		{name: "covered by the last snapshot", now: logProgress{150, every.octets}, kept: logProgress{100, every.octets}},
 		{name: "another node's turn", now: logProgress{100, 0}, others: true},
-		{name: "follower at work", now: logProgress{1, every.octets}, want: true},
-		{name: "leader at work", now: logProgress{1, every.octets}, leads: true},
-		{name: "leader at rest", now: logProgress{1, every.octets}, last: logProgress{1, every.octets - 1}, leads: true, want: true},
-		{name: "leader at work for long", now: logProgress{1, 2 * every.octets}, leads: true, want: true},
+		{name: "busy follower", now: logProgress{1, every.octets}, want: true},
+		{name: "busy leader", now: logProgress{1, every.octets}, leads: true},
+		{name: "idle leader", now: logProgress{1, every.octets}, last: logProgress{1, every.octets - 1}, leads: true, want: true},
+		{name: "busy leader at twice the threshold", now: logProgress{1, 2 * every.octets}, leads: true, want: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := &snapshotter{
 				every: every, atLastSnapshot: c.kept, atLastPoll: c.last, isLeader: func() bool { return c.leads }, isOurTurn: func() bool { return !c.others },
 			}
 			if got := s.isDue(c.now); got != c.want {
-				t.Errorf("due: %v, want %v", got, c.want)
+				t.Errorf("isDue = %v, want %v", got, c.want)
 			}
 		})
 	}
@@ -65,7 +65,7 @@ func TestSnapshotYields(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := time.Since(began); got != c.want {
-				t.Errorf("%s: it rested for %v, want %v", c.name, got, c.want)
+				t.Errorf("%s: Persist paused for %v, want %v", c.name, got, c.want)
 			}
 		})
 	}
@@ -85,7 +85,7 @@ func TestSnapshotYieldsUnderLoad(t *testing.T) {
 			}
 		}
 		if got, want := time.Since(began), (entries-1)*minPacedRest; got != want {
-			t.Errorf("it rested for %v, want %v", got, want)
+			t.Errorf("the snapshot paused for %v, want %v", got, want)
 		}
 	})
 }
@@ -108,7 +108,7 @@ func TestTrailing(t *testing.T) {
 		{"fewer are kept", 2, 55, 2},
 	} {
 		if got, err := trailingEntryCount(store, c.most, c.octets); got != c.want || err != nil {
-			t.Errorf("%s: %d entries, %v; want %d", c.name, got, err, c.want)
+			t.Errorf("%s: trailingEntryCount = %d, %v; want %d, nil", c.name, got, err, c.want)
 		}
 	}
 }
@@ -135,7 +135,7 @@ func TestSnapshotsTakeTurns(t *testing.T) {
 				}
 			}
 			if len(turns) > 1 {
-				t.Errorf("%v may all take a snapshot now", turns)
+				t.Errorf("nodes %v may all take a snapshot now, want at most one", turns)
 			}
 			time.Sleep(snapshotPollInterval)
 		}
@@ -143,17 +143,17 @@ func TestSnapshotsTakeTurns(t *testing.T) {
 		all := n.c.fsm.appliedBytes.Load()
 		for _, n := range cl.nodes {
 			if metas, err := n.snaps.List(); err != nil || len(metas) == 0 || had[n.id] == 0 {
-				t.Errorf("%s had %d turns and has %d snapshots (%v)", n.id, had[n.id], len(metas), err)
+				t.Errorf("%s had %d turns and has %d snapshots (error %v), want at least 1 of each", n.id, had[n.id], len(metas), err)
 			}
 			if first, err := n.store.FirstIndex(); err != nil || first == 1 {
-				t.Errorf("%s has its log from entry %d on (%v)", n.id, first, err)
+				t.Errorf("%s: FirstIndex() = %d, %v; want a compacted log that starts after 1", n.id, first, err)
 			}
 		}
 		cl.kill(n)
 		cl.up(n)
 		cl.level()
 		if again := n.c.fsm.appliedBytes.Load(); again >= n.cfg.SnapshotSize || all < 2*n.cfg.SnapshotSize {
-			t.Errorf("a start repeated %d octets of %d", again, all)
+			t.Errorf("the restart replayed %d of %d bytes, want less than %d of at least %d", again, all, n.cfg.SnapshotSize, 2*n.cfg.SnapshotSize)
 		}
 	})
 }
@@ -176,7 +176,7 @@ func TestSingleNodeLeadsAtOnce(t *testing.T) {
 		go func() { ended <- c.Run(ctx) }()
 		for !c.Status().CaughtUp {
 			if time.Since(began) > 5*singleNodeTimeout {
-				t.Error("it does not lead yet")
+				t.Errorf("the node is not caught up after %s, want it within %s", time.Since(began), 5*singleNodeTimeout)
 				break
 			}
 			time.Sleep(10 * time.Millisecond)

@@ -42,10 +42,10 @@ func TestExpiredStaysExpired(t *testing.T) {
 			cl.leader()
 			time.Sleep(5 * time.Second)
 			if set, sets := l.speaker.get(); sets == 0 || len(set.Routes) != 0 {
-				t.Errorf("%d rules are announced in Set %d, 9 h after a lifetime of 10 min", len(set.Routes), sets)
+				t.Errorf("9h after a 10m lifetime: %d rules announced after %d Sets, want 0 rules after at least 1 Set", len(set.Routes), sets)
 			}
 			if m, _ := l.c.State().Mitigation(1); m.End != policy.EndExpired {
-				t.Errorf("the mitigation ended as %q", m.End)
+				t.Errorf("End = %q, want %q", m.End, policy.EndExpired)
 			}
 		})
 	})
@@ -64,7 +64,7 @@ func TestExpiredStaysExpired(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			for _, n := range cl.nodes {
 				if set, _ := n.speaker.get(); len(set.Routes) != 0 {
-					t.Errorf("%s announces %d rules 31 min after their lifetime", n.id, len(set.Routes))
+					t.Errorf("%s announces %d rules 31m after their lifetime, want 0", n.id, len(set.Routes))
 				}
 			}
 		})
@@ -85,11 +85,11 @@ func TestElectionsDoNotRenew(t *testing.T) {
 			time.Sleep(2 * time.Second)
 		}
 		if m, _ := l.c.State().Mitigation(1); m.Phase != policy.Active {
-			t.Errorf("what is still reported ended: %s", m.End)
+			t.Errorf("the mitigation that is still reported ended as %s, want it active", m.End)
 		}
 		m, _ := l.c.State().Mitigation(2)
 		if m.End != policy.EndExpired || m.EndedAt.Sub(m.Created) > m.Lifetime+time.Second {
-			t.Errorf("what was reported once ended as %q after %s", m.End, m.EndedAt.Sub(m.Created))
+			t.Errorf("the mitigation that was reported once ended as %q after %s, want it expired within 1s of its lifetime", m.End, m.EndedAt.Sub(m.Created))
 		}
 	})
 }
@@ -109,14 +109,14 @@ func TestLeaderChangeWithSkewedWallClock(t *testing.T) {
 				n := cl.leader()
 				n.write(start("203.0.113.10/32", "c"))
 				if d := n.c.State().At().Sub(before) - time.Since(at); d > 0 || d < -200*time.Millisecond {
-					t.Errorf("the time in the log is %s off", d)
+					t.Errorf("log time is %s off, want -200ms to 0", d)
 				}
 				if m, _ := n.c.State().Mitigation(1); m.Phase != policy.Active {
-					t.Fatalf("%s, half a minute into 10", m.End)
+					t.Fatalf("the mitigation ended as %s about 30s into its 10m lifetime, want it active", m.End)
 				}
 				time.Sleep(10*time.Minute - time.Since(at) + time.Second)
 				if m, _ := n.c.State().Mitigation(1); m.End != policy.EndExpired {
-					t.Errorf("still active a second after its lifetime, %q", m.End)
+					t.Errorf("1s after the lifetime: End = %q, want %q", m.End, policy.EndExpired)
 				}
 			})
 		})
@@ -132,14 +132,14 @@ func TestFirstAnchor(t *testing.T) {
 	}{
 		{"an empty log", time.Time{}, day(2026), day(2026), true},
 		{"an outage", day(2026), day(2026).Add(9 * time.Hour), day(2026).Add(9 * time.Hour), true},
-		{"behind", day(2026), day(2026).Add(-time.Hour), day(2026), true},
-		{"a battery ran out", day(2026), day(1970), day(2026), false},
-		{"far ahead", day(2026), day(2099), day(2026).Add(maxWallClockLead), false},
+		{"wall clock behind", day(2026), day(2026).Add(-time.Hour), day(2026), true},
+		{"wall clock reset to 1970", day(2026), day(1970), day(2026), false},
+		{"wall clock far ahead", day(2026), day(2099), day(2026).Add(maxWallClockLead), false},
 		{"the log began with a wrong clock", day(1970), day(2026), day(2026), true},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			if at, credible := initialLogTime(row.last, row.wall); !at.Equal(row.want) || credible != row.credible {
-				t.Errorf("%s, %t; want %s, %t", at, credible, row.want, row.credible)
+				t.Errorf("initialLogTime = %s, %t; want %s, %t", at, credible, row.want, row.credible)
 			}
 		})
 	}
@@ -158,7 +158,7 @@ func TestMergeUnderLongerLifetime(t *testing.T) {
 		set, _ := l.speaker.get()
 		left := time.Duration(set.Routes[0].NotAfter - l.speaker.elapsed())
 		if d := left - m.Expires.Sub(l.c.State().At()); len(m.Causes) != 2 || left < 59*time.Minute || d.Abs() > 2*time.Second {
-			t.Errorf("the speaker has %s left, the log %s, %d causes", left, m.Expires.Sub(l.c.State().At()), len(m.Causes))
+			t.Errorf("time left: %s at the speaker, %s in the log, with %d causes; want at least 59m, within 2s of each other, and 2 causes", left, m.Expires.Sub(l.c.State().At()), len(m.Causes))
 		}
 	})
 }
@@ -178,7 +178,7 @@ func TestDeadlineWithinLifetime(t *testing.T) {
 		synctest.Wait()
 		set, _ := l.speaker.get()
 		if left := time.Duration(set.Routes[0].NotAfter - l.speaker.elapsed()); left > time.Minute {
-			t.Errorf("announced for %s, the lifetime is %s", left, m.Lifetime)
+			t.Errorf("the route's deadline is %s away, want at most the lifetime of %s", left, m.Lifetime)
 		}
 	})
 }
@@ -195,14 +195,14 @@ func TestSequenceNumbersSurviveByRenewal(t *testing.T) {
 		e := signal("fnm", "one", 5, "203.0.113.9/32")
 		e.Kind = attack.SignalEnd
 		if v := n.report(e)[0]; v.Reason.Code != reason.Stale {
-			t.Errorf("an end older than an acknowledged update got %+v", v)
+			t.Errorf("end signal older than an acknowledged update: verdict = %+v, want reason Stale", v)
 		}
 		if v := n.report(signal("fnm", "one", 9, "203.0.113.9/32"))[0]; v.Reason.Code != reason.Repetition {
-			t.Errorf("the update again got %+v", v)
+			t.Errorf("repeated update: verdict = %+v, want reason Repetition", v)
 		}
 		e.Seq = 10
 		if v := n.report(e)[0]; v.Kind != policy.Ended {
-			t.Errorf("the end got %+v", v)
+			t.Errorf("newer end signal: verdict = %+v, want Ended", v)
 		}
 	})
 }
@@ -213,12 +213,12 @@ func TestRetryOfWhatNeededNothing(t *testing.T) {
 		l.write(start("203.0.113.9/32", "b"))
 		first := l.write(start("203.0.113.9/32", "c"))
 		if v := first.Decision.Verdict; v.Reason.Code != reason.AlreadyActive || first.Index != l.c.State().Index() {
-			t.Fatalf("%+v at index %d of %d", v, first.Index, l.c.State().Index())
+			t.Fatalf("duplicate start: verdict %+v at index %d, want reason AlreadyActive at index %d", v, first.Index, l.c.State().Index())
 		}
 		l.write(Command{By: operator, Reason: "wrong", RequestID: "d", Request: &decide.WithdrawRequest{ID: 1}})
 		again := l.write(start("203.0.113.9/32", "c"))
 		if !again.Repeated || again.Index != first.Index || again.Decision.Verdict != first.Decision.Verdict || l.c.State().ActiveCount() != 0 {
-			t.Errorf("the retry got %+v at index %d, %d are active", again.Decision.Verdict, again.Index, l.c.State().ActiveCount())
+			t.Errorf("retry: verdict %+v at index %d with %d active mitigations; want Repeated, verdict %+v at index %d with 0", again.Decision.Verdict, again.Index, l.c.State().ActiveCount(), first.Decision.Verdict, first.Index)
 		}
 	})
 }
@@ -230,7 +230,7 @@ func TestDeposedLeaderRefusesNothing(t *testing.T) {
 		synctest.Wait() // an answer that was on its way would still confirm it
 		out, err := l.c.Write(context.Background(), Command{By: operator, Reason: "r", RequestID: "r", Request: &decide.WithdrawRequest{ID: 7}})
 		if other := (*NotLeaderError)(nil); !errors.As(err, &other) {
-			t.Errorf("a leader that nobody hears answers %+v, %v", out.Decision.Verdict, err)
+			t.Errorf("Write on a partitioned leader = %+v, %v; want NotLeaderError", out.Decision.Verdict, err)
 		}
 	})
 }
@@ -246,10 +246,10 @@ func TestRefusalWithinBatchIsNotRemembered(t *testing.T) {
 		two := signal("fnm", "two", 1, "203.0.113.10/32")
 		two.Vector = attack.VectorNTPAmplification // or the two would go together
 		if v := l.report(signal("fnm", "one", 1, "203.0.113.9/32"), two, end); v[1].Reason.Code != reason.CustomerQuota {
-			t.Fatalf("%+v", v)
+			t.Fatalf("verdicts = %+v, want reason CustomerQuota for the second", v)
 		}
 		if v := l.report(two); v[0].Kind != policy.Mitigated {
-			t.Errorf("with the quota free again: %+v", v)
+			t.Errorf("after the quota was freed: verdicts = %+v, want Mitigated", v)
 		}
 	})
 }
@@ -272,6 +272,6 @@ func TestExpiryBeforeRenewal(t *testing.T) {
 	one, _ := b.state.Mitigation(1)
 	two, _ := b.state.Mitigation(2)
 	if one.End != policy.EndExpired || two.Phase != policy.Active || !two.Expires.Equal(late.Add(cp.Lifetime)) {
-		t.Errorf("M1 %q, M2 until %s", one.End, two.Expires)
+		t.Errorf("M1: End = %q, M2: Expires = %s; want %q, and M2 active until %s", one.End, two.Expires, policy.EndExpired, late.Add(cp.Lifetime))
 	}
 }

@@ -65,33 +65,33 @@ func TestFullLink(t *testing.T) {
 			time.Sleep(30 * time.Second)
 		}
 		if l.stepOf(1) != 0 {
-			t.Fatal("the provider is asked, and half of the link is free")
+			t.Fatal("M1 escalated to the upstream at 50 percent link load, want step 0")
 		}
 		l.report(sig)
 		at := time.Now()
 		l.measure(0.95)
-		cl.wait("the step", func() bool { return l.stepOf(1) == 1 })
+		cl.wait("M1 to escalate", func() bool { return l.stepOf(1) == 1 })
 		if d := time.Since(at); d > 200*time.Millisecond {
-			t.Errorf("the step was taken after %s", d)
+			t.Errorf("M1 escalated %s after the link was full, want at most 200ms", d)
 		}
 		begun := time.Now()
 		cl.level()
 		for _, n := range cl.nodes {
-			cl.wait("the route on "+n.id, func() bool { return n.asks(30*time.Minute-time.Second) == 1 })
+			cl.wait("the upstream route on "+n.id, func() bool { return n.asks(30*time.Minute-time.Second) == 1 })
 		}
 		cl.kill(l)
 		l2 := cl.leader(l)
 		time.Sleep(time.Until(begun.Add(30*time.Minute - time.Second)))
 		if l2.asks(0) != 1 {
-			t.Fatal("the provider is not asked any more, before the hold is over")
+			t.Fatalf("1s before the hold ends: %d upstream routes, want 1", l2.asks(0))
 		}
-		cl.wait("the probe", func() bool { return l2.stepOf(1) == 0 && l2.asks(0) == 0 })
+		cl.wait("the blackhole to be lifted as a probe", func() bool { return l2.stepOf(1) == 0 && l2.asks(0) == 0 })
 		time.Sleep(time.Minute)
 		l2.report(sig)
 		l2.measure(0.95)
-		cl.wait("the step again", func() bool { return l2.stepOf(1) == 1 })
+		cl.wait("M1 to escalate again", func() bool { return l2.stepOf(1) == 1 })
 		if m, _ := l2.c.State().Mitigation(1); m.Hold.For != time.Hour {
-			t.Errorf("it holds for %s", m.Hold.For)
+			t.Errorf("Hold.For = %s, want 1h", m.Hold.For)
 		}
 	})
 }
@@ -118,7 +118,7 @@ func TestStepsForTheLink(t *testing.T) {
 		for tick := range 300 {
 			if tick == 200 {
 				if len(order) != 2 {
-					t.Fatalf("blackholed without relief: %v", order)
+					t.Fatalf("while the link stayed full: blackholed %v, want 2 mitigations", order)
 				}
 				l.measure(0.5)
 			}
@@ -137,7 +137,7 @@ func TestStepsForTheLink(t *testing.T) {
 			t.Fatalf("order (-want +got):\n%s", diff)
 		}
 		if d := times[1] - times[0]; d < 5*time.Second || d > 7*time.Second || times[2] > 22*time.Second {
-			t.Errorf("the steps were taken after %v", times)
+			t.Errorf("escalation times = %v, want the second 5s to 7s after the first, and the third within 22s", times)
 		}
 	})
 }
@@ -153,7 +153,7 @@ func TestAttacksTogether(t *testing.T) {
 		{"on a third address", "203.0.113.40/32", 2e8, false},
 		{"of unknown size", "203.0.113.40/32", 0, false},
 		{"of unknown size on the same address", "203.0.113.9/32", 0, false},
-		{"that a person sees", "203.0.113.40/32", 0, true},
+		{"mitigated by an operator", "203.0.113.40/32", 0, true},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -169,7 +169,7 @@ func TestAttacksTogether(t *testing.T) {
 				time.Sleep(time.Minute)
 				l.report(sigs[0])
 				l.measure(1)
-				cl.wait("the refusal", func() bool {
+				cl.wait("the step to be blocked", func() bool {
 					m, _ := l.c.State().Mitigation(1)
 					return strings.Contains(m.Blocked.Text, "at most 400Mbps of the 10Gbps")
 				})
@@ -179,9 +179,9 @@ func TestAttacksTogether(t *testing.T) {
 					l.report(sigs[2])
 				}
 				begin := time.Now()
-				cl.wait("the step", func() bool { return l.stepOf(1) == 1 })
+				cl.wait("M1 to escalate", func() bool { return l.stepOf(1) == 1 })
 				if d := time.Since(begin); d > 2*renewEvery {
-					t.Errorf("it was taken after %s", d)
+					t.Errorf("M1 escalated after %s, want at most %s", d, 2*renewEvery)
 				}
 			})
 		})
@@ -224,7 +224,7 @@ func TestLoads(t *testing.T) {
 			}
 		}
 		if all := l.c.Loads(); len(all) != maxLoads || !slices.ContainsFunc(all, func(x policy.LinkLoad) bool { return x.Source == fmt.Sprint(2*maxLoads-1) }) {
-			t.Errorf("%d loads are remembered, or the last one is not", len(all))
+			t.Errorf("got %d loads, want %d including the newest", len(all), maxLoads)
 		}
 	})
 }

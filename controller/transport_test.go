@@ -39,7 +39,7 @@ func TestFitting(t *testing.T) {
 			t.Fatal(err)
 		}
 		if sent := len(line.last.Entries); sent != row.want || len(req.Entries) != sent {
-			t.Errorf("%s: %d entries were sent and raft counts %d, want %d", row.name, sent, len(req.Entries), row.want)
+			t.Errorf("%s: sent %d entries and left %d in raft's request, want %d for both", row.name, sent, len(req.Entries), row.want)
 		}
 	}
 }
@@ -52,7 +52,7 @@ func TestSlowLine(t *testing.T) {
 		want  error
 	}{
 		{"slow", 8 * time.Second, nil},
-		{"standing still", 11 * time.Second, os.ErrDeadlineExceeded},
+		{"stalled", 11 * time.Second, os.ErrDeadlineExceeded},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -68,7 +68,7 @@ func TestSlowLine(t *testing.T) {
 				}()
 				_, err := (&idleTimeoutConn{Conn: near, timeout: 10 * time.Second}).Write(make([]byte, 256<<10))
 				if !errors.Is(err, row.want) {
-					t.Errorf("got %v, want %v", err, row.want)
+					t.Errorf("Write = %v, want %v", err, row.want)
 				}
 				_ = near.Close() // a pipe in memory
 				<-ended
@@ -97,7 +97,7 @@ func TestAnswerToASnapshot(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := io.ReadFull(c, make([]byte, 4)); err != nil {
-			t.Errorf("the answer after 50 s of 60 s: %v", err)
+			t.Errorf("reading a response after 50s with a 60s deadline = %v, want nil", err)
 		}
 		<-ended
 	})

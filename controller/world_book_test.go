@@ -185,11 +185,11 @@ func (k *book) answered(w *world, s *attack.Signal, v policy.Verdict) error {
 		return nil
 	}
 	if s.Drill {
-		return broken("a drill changes nothing", "the drill %q of %s is answered with M%d: %s", s.AttackID, s.Source, v.Mitigation, v.Reason.Text)
+		return broken("a drill changes nothing", "the drill %q of %s got M%d, want no mitigation: %s", s.AttackID, s.Source, v.Mitigation, v.Reason.Text)
 	}
 	m, ok := w.newest().Mitigation(v.Mitigation)
 	if !ok {
-		return broken("an answer is true", "M%d is not there: %s", v.Mitigation, v.Reason.Text)
+		return broken("an answer is true", "the verdict names M%d, which does not exist: %s", v.Mitigation, v.Reason.Text)
 	}
 	if err := w.consented(s, v, m); err != nil {
 		return err
@@ -295,7 +295,7 @@ func (w *world) promised(s *attack.Signal, m *policy.Mitigation) error {
 				dst, _ := r.Match.Destination()
 				return r.Match.Matches(&p) || m.Action.Kind == attack.RTBH && dst.Contains(p.Dst)
 			}) {
-				return broken("what is promised is done", "M%d of policy %s takes no packet to %s such as %+v, which %q of %s tells of: %v", m.ID, m.Policy, p.Dst, p, s.AttackID, s.Source, m.Rules)
+				return broken("what is promised is done", "M%d of policy %s does not match the packet to %s (%+v) of attack %q of %s; its rules are %v", m.ID, m.Policy, p.Dst, p, s.AttackID, s.Source, m.Rules)
 			}
 		}
 	}

@@ -80,9 +80,14 @@ func (c *checks) scene() *scene {
 // come before owners, which marks it as looked at.
 func checkers() []func(*scene) error {
 	return []func(*scene) error{
-		(*scene).protected, (*scene).aims, (*scene).recut, (*scene).official, (*scene).safe, (*scene).rates, (*scene).spared, (*scene).reachable, (*scene).packets, (*scene).owners, (*scene).budgets, (*scene).kept, (*scene).shares, (*scene).widest, (*scene).routers,
-		(*scene).wider, (*scene).flapping, (*scene).over, (*scene).lifetimes, (*scene).waiting, (*scene).conduct, (*scene).clean,
-		(*scene).single, (*scene).requests, (*scene).patience, (*scene).full, (*scene).unmoved, (*scene).scrubbed, (*scene).fellBack,
+		(*scene).protected, (*scene).aims, (*scene).recut, (*scene).official,
+		(*scene).safe, (*scene).rates, (*scene).spared, (*scene).reachable,
+		(*scene).packets, (*scene).owners, (*scene).budgets, (*scene).kept,
+		(*scene).shares, (*scene).widest, (*scene).routers,
+		(*scene).wider, (*scene).flapping, (*scene).over, (*scene).lifetimes,
+		(*scene).waiting, (*scene).conduct, (*scene).clean,
+		(*scene).single, (*scene).requests, (*scene).patience, (*scene).full,
+		(*scene).unmoved, (*scene).scrubbed, (*scene).fellBack,
 	}
 }
 
@@ -190,7 +195,7 @@ func (sc *scene) protected() error {
 		}
 		seen[dst] = true
 		if p, hit := sc.land.protects(dst); hit {
-			return broken("nothing protected is acted on", "%s acts on %s", r.Rule, p)
+			return broken("nothing protected is acted on", "%s overlaps the protected prefix %s", r.Rule, p)
 		}
 	}
 	return nil
@@ -207,7 +212,7 @@ func (sc *scene) official() error {
 				}
 			}
 			if a, hit := sc.land.stranger(dst, m.Customer); hit {
-				return broken("nothing is acted on but the customer's own official prefixes", "M%d of customer %s acts on %s, which is %q's: %s",
+				return broken("nothing is acted on but the customer's own official prefixes", "M%d of customer %s matches %s, which belongs to %q: %s",
 					m.ID, m.Customer, a, sc.land.owner(a), m.Rules[i])
 			}
 		}
@@ -226,7 +231,7 @@ func (sc *scene) safe() error {
 					return broken("rules are what routers survive", "M%d: a blackhole route with more than a destination: %s", m.ID, r)
 				}
 				if least := sc.land.rules.ShortestRTBH(familyOf(dst)); dst.Bits() < int(least) {
-					return broken("rules are what routers survive", "M%d: a blackhole route for %s, at least /%d", m.ID, dst, least)
+					return broken("rules are what routers survive", "M%d: a blackhole route for %s, want /%d or longer", m.ID, dst, least)
 				}
 				continue
 			}
@@ -234,14 +239,14 @@ func (sc *scene) safe() error {
 				return broken("rules are what routers survive", "M%d: %s: %v", m.ID, r, err)
 			}
 			if len(r.Actions) == 0 {
-				return broken("rules are what routers survive", "M%d: a rule that accepts: %s", m.ID, r)
+				return broken("rules are what routers survive", "M%d: a rule without actions: %s", m.ID, r)
 			}
 			wire, err := flowspec.AppendNLRI(nil, r.Match)
 			if err != nil {
 				return broken("rules are what routers survive", "M%d: %s: %v", m.ID, r, err)
 			}
 			if back, _, err := flowspec.DecodeNLRI(r.Match.Family, wire); err != nil || !back.Equal(r.Match) {
-				return broken("rules are what routers survive", "M%d: %s comes back from the wire as %s: %v", m.ID, r, back, err)
+				return broken("rules are what routers survive", "M%d: %s is decoded as %s (error %v), want it unchanged", m.ID, r, back, err)
 			}
 		}
 	}
@@ -264,7 +269,7 @@ func (sc *scene) rates() error {
 			}
 		}
 		if bytes > float64(m.Action.Rate) || packets > float64(m.Action.Packets) {
-			return broken("a total rate is not exceeded", "M%d (%s): its %d rules let pass %v bytes/s and %v packets/s together", m.ID, m.Action, len(m.Rules), bytes, packets)
+			return broken("a total rate is not exceeded", "M%d (%s): its %d rules allow %v bytes/s and %v packets/s in total, want at most the action's rate", m.ID, m.Action, len(m.Rules), bytes, packets)
 		}
 	}
 	return nil
@@ -291,7 +296,7 @@ func (sc *scene) packets() error {
 	}
 	set, err := flowspec.NewRuleSet(rules)
 	if err != nil {
-		return broken("packets to protected space pass", "group %s cannot hold its rules: %v", group, err)
+		return broken("packets to protected space pass", "the rules of group %s are not a valid rule set: %v", group, err)
 	}
 	for range 6 {
 		dst := addressIn(r, pick(r, sc.land.protected...))
@@ -437,10 +442,10 @@ func (sc *scene) owners() error {
 			}
 			i := slices.IndexFunc(claims[route.Key], func(c claimOn) bool { return c.heardBy(g) })
 			if i < 0 {
-				return broken(name, "group %s hears a rule of nobody: %s", g, route.Rule)
+				return broken(name, "group %s receives a rule that no mitigation claims: %s", g, route.Rule)
 			}
 			if c := claims[route.Key][i]; !slices.Equal(c.rule.Actions, route.Rule.Actions) {
-				return broken(name, "group %s hears %s, and M%d asks for %s", g, route.Rule, c.m.ID, c.rule)
+				return broken(name, "group %s receives %s, but its owner M%d requests %s", g, route.Rule, c.m.ID, c.rule)
 			}
 			heard++
 		}
@@ -456,7 +461,7 @@ func (sc *scene) owners() error {
 		}
 	}
 	if heard != 0 {
-		return broken(name, "%d more rules are heard than live mitigations ask for", heard)
+		return broken(name, "announced rules minus claimed rules = %d, want 0", heard)
 	}
 	return nil
 }
@@ -476,7 +481,7 @@ func (sc *scene) budgets() error {
 			some, grown[m.Policy], grownOf[m.Customer] = true, true, true
 		}
 		if n := len(m.Cut.Pieces); !sc.reformed && n > max(sc.land.rules.MaxPieces, sc.limits.MaxPieces, piecesBefore(sc, m)) && m.Action.Kind != attack.RTBH {
-			return broken(name, "M%d has %d pieces, the safeguards permit %d", m.ID, n, sc.land.rules.MaxPieces)
+			return broken(name, "M%d has %d destinations, the safeguards permit %d", m.ID, n, sc.land.rules.MaxPieces)
 		}
 	}
 	if most := max(sc.land.rules.MaxMitigations, sc.limits.MaxMitigations); some && total > most {
@@ -533,15 +538,15 @@ func (sc *scene) routers() error {
 			if prof != nil && r.Kind == wanted.FlowSpec {
 				entries += prof.Price(r.Rule).Entries
 				if found := prof.Check(r.Rule); len(found) > 0 {
-					return broken(name, "router %s (profile %s) cannot carry out %s: %v", d.Name, d.Profile, r.Rule, found[0])
+					return broken(name, "router %s (profile %s) does not support %s: %v", d.Name, d.Profile, r.Rule, found[0])
 				}
 			}
 		}
 		if most := d.MaxPrefix * 8 / 10; routes > most {
-			return broken(name, "router %s hears %d routes, 80 %% of its max-prefix %d is %d", d.Name, routes, d.MaxPrefix, most)
+			return broken(name, "router %s receives %d routes, but 80 %% of its max-prefix %d is %d", d.Name, routes, d.MaxPrefix, most)
 		}
 		if d.MaxEntries > 0 && entries > d.MaxEntries*8/10 {
-			return broken(name, "router %s holds %d entries, 80 %% of its %d is %d", d.Name, entries, d.MaxEntries, d.MaxEntries*8/10)
+			return broken(name, "router %s uses %d table entries, but 80 %% of its %d is %d", d.Name, entries, d.MaxEntries, d.MaxEntries*8/10)
 		}
 	}
 	return nil
@@ -552,7 +557,7 @@ func (sc *scene) wider() error {
 	for m := range sc.s.Active() {
 		if old := sc.before[m.ID]; old != nil && old != m && m.Action.Scrubber == "" && !slices.Equal(old.Cut.Pieces, m.Cut.Pieces) && !within(m.Cut.Pieces, old.Cut.Pieces) &&
 			!slices.ContainsFunc(old.Kept, func(k policy.KeptStep) bool { return within(m.Cut.Pieces, k.Pieces) }) {
-			return broken("nothing gets wider", "M%d acted on %v and acts on %v", m.ID, old.Cut.Pieces, m.Cut.Pieces)
+			return broken("nothing gets wider", "the destinations of M%d widened from %v to %v", m.ID, old.Cut.Pieces, m.Cut.Pieces)
 		}
 	}
 	return nil
@@ -577,7 +582,7 @@ func (sc *scene) flapping() error {
 		case m.Step == old.Step && m.Diversion.Standby != old.Diversion.Standby: // see scrubbed and fellBack
 		case m.Step == old.Step && !same && (rec.narrowed.Equal(sc.now) || !old.NarrowAt.IsZero() && !old.NarrowAt.After(sc.now)):
 			if since := sc.now.Sub(rec.wideAt); since < time.Minute || spaceOf(m.Cut.Pieces)*2 >= spaceOf(old.Cut.Pieces) {
-				return broken(name, "M%d narrowed from %v to %v, %s after it did so last, or began", m.ID, old.Cut.Pieces, m.Cut.Pieces, since)
+				return broken(name, "M%d narrowed from %v to %v, %s after it started or last narrowed; want less than half the space, after at least 1m", m.ID, old.Cut.Pieces, m.Cut.Pieces, since)
 			}
 			rec.wideAt = sc.now
 			rec.blurred = rec.blurred || !rec.narrowed.Equal(sc.now)
@@ -594,7 +599,7 @@ func (sc *scene) flapping() error {
 				return err
 			}
 			if need := m.Ladder[m.Step].After - m.Ladder[old.Step].After; waited < need {
-				return broken(name, "M%d took step %d after %s, its ladder says %s", m.ID, m.Step+1, waited, need)
+				return broken(name, "M%d took step %d after %s, want at least %s", m.ID, m.Step+1, waited, need)
 			}
 		case m.Step == old.Step-1 && rec.relaxAsks: // a second person said so, within the quiet time
 		case m.Step == old.Step-1 && rec.relax && m.Phase == policy.Active && rec.stepAt.Equal(sc.now): // its attack came back in the same entry
@@ -640,13 +645,13 @@ func (sc *scene) lifetimes() error {
 	for m := range sc.s.Active() {
 		rec := sc.book.of[m.ID]
 		if rec == nil {
-			return broken(name, "M%d was not asked for", m.ID)
+			return broken(name, "M%d is active but was never requested", m.ID)
 		}
 		if sc.led && sc.now.After(m.Expires.Add(time.Second)) {
-			return broken(name, "M%d is announced at %s, its own end is %s", m.ID, sc.now, m.Expires)
+			return broken(name, "M%d is announced at %s, after its expiry at %s", m.ID, sc.now, m.Expires)
 		}
 		if sc.now.After(rec.bound.Add(worldSlack)) {
-			return broken(name, "M%d is announced at %s: what was last asked of it ends at %s", m.ID, sc.now, rec.bound)
+			return broken(name, "M%d is announced at %s, but its last request or report allows it only until %s", m.ID, sc.now, rec.bound)
 		}
 	}
 	return nil
@@ -658,7 +663,7 @@ func (sc *scene) clean() error {
 	for m := range sc.s.Active() {
 		rec := sc.book.of[m.ID]
 		if rec != nil && sc.led && !rec.emptyAt.IsZero() && sc.now.After(rec.clean().Add(worldSlack)) && (!rec.relax && rec.hold == 0 || sc.now.After(sc.w.ledFrom.Add(rec.clean().Sub(rec.emptyAt)))) {
-			return broken("after the attack all is clean", "M%d, which counts the causes %v, is announced %s after the end of its last attack, at most %s (hold-down time %s, %d pulses, %d steps)",
+			return broken("after the attack all is clean", "M%d with the causes %v is announced %s after its last attack ended, want at most %s (hold-down time %s, %d pulses, %d steps)",
 				m.ID, m.Causes, sc.now.Sub(rec.emptyAt), rec.clean().Sub(rec.emptyAt), rec.quiet, rec.pulses, rec.steps)
 		}
 	}
@@ -683,13 +688,13 @@ func (c *checks) wires() error {
 				if p.wire.Revision != uint64(s.Index()) {
 					continue
 				}
-				return broken("every node keeps to the lifetime", "%s announces a rule of nobody: %s", p.name, r.Rule)
+				return broken("every node keeps to the lifetime", "%s announces a rule that is not in its State: %s", p.name, r.Rule)
 			}
 			if !slices.ContainsFunc(state.Owners, func(id policy.MitigationID) bool {
 				rec := c.w.book.of[id]
 				return rec != nil && (c.w.now <= rec.trueEnd+worldSlack || len(p.behind) > 0 && c.w.now <= rec.longest+worldSlack || p.restarted && !c.w.wall().Add(-p.drifted).After(rec.bound.Add(worldSlack)))
 			}) {
-				return broken("every node keeps to the lifetime", "%s announces %s of M%v until %s, and nobody asked for it for longer than its lifetime",
+				return broken("every node keeps to the lifetime", "%s announces %s of M%v until %s, although the lifetimes of all its owners have run out",
 					p.name, r.Rule, state.Owners, time.Duration(r.NotAfter))
 			}
 		}
@@ -719,7 +724,7 @@ func (c *checks) amended() error {
 			a.Rule.Equal(b.Rule)
 	}
 	if !slices.EqualFunc(again.Routes, p.wire.Routes, same) {
-		return broken("a set made of the one before is the set", "%s announces %d routes, made afresh they are %d or others", p.name, len(p.wire.Routes), len(again.Routes))
+		return broken("a set made of the one before is the set", "%s announces %d routes, which differ from the %d routes computed from scratch", p.name, len(p.wire.Routes), len(again.Routes))
 	}
 	return nil
 }
@@ -748,12 +753,12 @@ func (c *checks) sameAnswers(a, b *batch) error {
 	}
 	for i := range a.chunks {
 		if x, y := a.chunks[i].verdicts, b.chunks[i].verdicts; !slices.Equal(x, y) {
-			return broken("same input, same decision", "%+v and %+v", x, y)
+			return broken("same input, same decision", "signal verdicts differ: leader %+v, shadow %+v", x, y)
 		}
 	}
 	for i := range a.writes {
 		if x, y := a.writes[i].out.Decision.Verdict, b.writes[i].out.Decision.Verdict; x != y {
-			return broken("same input, same decision", "%+v and %+v", x, y)
+			return broken("same input, same decision", "write verdicts differ: leader %+v, shadow %+v", x, y)
 		}
 	}
 	return nil

@@ -104,7 +104,7 @@ func (w *world) gathered(s *attack.Signal, v policy.Verdict, m *policy.Mitigatio
 	if c := w.checks.before[m.ID]; c == nil && !w.checks.reformed {
 		n := addresses(m.Cut.Pieces, rec.reported)
 		if told := fmt.Sprintf(" %d official ", n); n > 0 && !strings.Contains(v.Reason.Text, told) {
-			return broken(name, "M%d acts on %d addresses that nobody reported, and says: %s", m.ID, n, v.Reason.Text)
+			return broken(name, "M%d covers %d unreported addresses, but its verdict does not state that number: %s", m.ID, n, v.Reason.Text)
 		}
 	}
 	return nil
@@ -147,12 +147,12 @@ func (w *world) permitted(name string, t netip.Prefix, m *policy.Mitigation, rec
 		bits = least[1]
 	}
 	if t.Bits() < int(bits) {
-		return broken(name, "M%d stands for %s, policy %s permits /%d", m.ID, t, m.Policy, bits)
+		return broken(name, "M%d has the aggregate %s, but policy %s permits at most /%d", m.ID, t, m.Policy, bits)
 	}
 	if !slices.ContainsFunc(w.land.officials, func(o official) bool {
 		return o.owner == m.Customer && o.prefix.Bits() <= t.Bits() && o.prefix.Contains(t.Addr())
 	}) {
-		return broken(name, "M%d stands for %s, which is not wholly in official prefixes of customer %s", m.ID, t, m.Customer)
+		return broken(name, "M%d has the aggregate %s, which is not within an official prefix of customer %s", m.ID, t, m.Customer)
 	}
 	n := 0
 	for _, q := range rec.reported {
@@ -161,7 +161,7 @@ func (w *world) permitted(name string, t netip.Prefix, m *policy.Mitigation, rec
 		}
 	}
 	if n < 2 && !blurred {
-		return broken(name, "M%d stands for %s, where %d targets were reported", m.ID, t, n)
+		return broken(name, "M%d has the aggregate %s for %d reported targets, want at least 2", m.ID, t, n)
 	}
 	return nil
 }
@@ -191,7 +191,7 @@ func (k *book) wide(w *world, rec *record, m *policy.Mitigation, s *attack.Signa
 		rec.wideSince = now
 	}
 	if rec.seenWide > 2 && now.Sub(rec.wideSince) > 2*time.Minute && now.Sub(rec.wideAt) > 2*time.Minute {
-		return broken("what is wide narrows back", "M%d acts on %v, and for %s, in %d reports, its %d attacks have told of less than half of it", m.ID, m.Cut.Pieces, now.Sub(rec.wideSince), rec.seenWide, len(rec.causes))
+		return broken("what is wide narrows back", "M%d still covers %v, although for %s, in %d reports, its %d attacks have targeted less than half of it", m.ID, m.Cut.Pieces, now.Sub(rec.wideSince), rec.seenWide, len(rec.causes))
 	}
 	return nil
 }

@@ -131,7 +131,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 		name, invariant string
 		fault           faults
 	}{
-		{"a new link narrows nothing", "nothing protected is acted on", faults{entry: func(e *codec.Envelope) bool {
+		{"a new link does not narrow mitigations", "nothing protected is acted on", faults{entry: func(e *codec.Envelope) bool {
 			if !slices.ContainsFunc(e.Items, func(it codec.Item) bool {
 				return slices.ContainsFunc(it.Changes, func(c policy.Change) bool { _, ok := c.(*policy.PutDocument); return ok })
 			}) {
@@ -142,7 +142,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 				return narrowed && len(put.Mitigation.History) > 0 || isEnd(policy.EndNothingLeft)(c)
 			})(e)
 		}}},
-		{"a re-cut drops a rule", "a re-cut does no less than before", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"narrowing after an apply drops a rule", "a re-cut does no less than before", faults{entry: puts(func(m *policy.Mitigation) bool {
 			n := len(m.History)
 			if n == 0 || m.History[n-1].What != policy.EventNarrowed || m.History[n-1].Code != reason.Applied || len(m.Rules) < 2 {
 				return false
@@ -150,7 +150,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 			m.Rules = m.Rules[1:]
 			return true
 		})}},
-		{"a re-cut gives each destination the whole rate", "a re-cut does no less than before", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"narrowing after an apply gives each destination the whole rate", "a re-cut does no less than before", faults{entry: puts(func(m *policy.Mitigation) bool {
 			n := len(m.History)
 			if n == 0 || m.History[n-1].What != policy.EventNarrowed || m.History[n-1].Code != reason.Applied || len(m.Rules) < 2 || m.Action.Kind != attack.RateLimit {
 				return false
@@ -158,8 +158,8 @@ func TestPropertyWorldFaults(t *testing.T) {
 			rewrite(m, func(r *flowspec.Rule) { r.Actions = []flowspec.Action{flowspec.RateLimit(m.Action.Rate)} })
 			return true
 		})}},
-		{"redirects and sources are judged once", "nothing protected is aimed at", faults{entry: withoutChanges(isEnd(policy.EndNothingLeft))}},
-		{"links are not written down", "nothing protected is acted on", faults{entry: forged(func(d inventory.Document) inventory.Document {
+		{"redirects and sources are not revalidated", "nothing protected is aimed at", faults{entry: withoutChanges(isEnd(policy.EndNothingLeft))}},
+		{"links are not stored", "nothing protected is acted on", faults{entry: forged(func(d inventory.Document) inventory.Document {
 			if c, ok := d.(*inventory.Customer); ok && len(c.Links) > 0 {
 				cp := *c
 				cp.Links = nil
@@ -167,7 +167,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 			}
 			return nil
 		})}},
-		{"packets beside the destinations", "packets to protected space pass", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"a destination is two bits too wide", "packets to protected space pass", faults{entry: puts(func(m *policy.Mitigation) bool {
 			widen(m)
 			widen(m)
 			return true
@@ -176,7 +176,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 			widen(m)
 			return true
 		})}},
-		{"services are not written down", "allowed services pass", faults{entry: forged(func(d inventory.Document) inventory.Document {
+		{"services are not stored", "allowed services pass", faults{entry: forged(func(d inventory.Document) inventory.Document {
 			if c, ok := d.(*inventory.Customer); ok && len(c.Services) > 0 {
 				cp := *c
 				cp.Services = nil
@@ -184,19 +184,19 @@ func TestPropertyWorldFaults(t *testing.T) {
 			}
 			return nil
 		})}},
-		{"plans for links are not written down", "customers that moved are not cut off", faults{latest: true, entry: withoutChanges(func(c policy.Change) bool {
+		{"link plans are not stored", "customers that moved are not cut off", faults{latest: true, entry: withoutChanges(func(c policy.Change) bool {
 			_, ok := c.(*policy.PutLinkPlan)
 			return ok
 		})}},
-		{"a freeze is not written down", "what is held back does not start", faults{entry: withoutChanges(func(c policy.Change) bool {
+		{"a freeze is not stored", "what is held back does not start", faults{entry: withoutChanges(func(c policy.Change) bool {
 			_, ok := c.(*policy.PutFreeze)
 			return ok
 		})}},
-		{"a quarantine is not written down", "what is held back does not start", faults{entry: withoutChanges(func(c policy.Change) bool {
+		{"a quarantine is not stored", "what is held back does not start", faults{entry: withoutChanges(func(c policy.Change) bool {
 			_, ok := c.(*policy.PutQuarantine)
 			return ok
 		})}},
-		{"operators keep nothing", "a share is kept for operators", faults{entry: forged(func(d inventory.Document) inventory.Document {
+		{"the operator share is ignored", "a share is kept for operators", faults{entry: forged(func(d inventory.Document) inventory.Document {
 			if s, ok := d.(*inventory.Safeguards); ok && s.OperatorShare > 0 {
 				cp := *s
 				cp.OperatorShare = 0
@@ -224,7 +224,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 				s.Routes = append([]*wanted.Route{&r}, s.Routes[1:]...)
 			}
 		}}},
-		{"quotas are not written down", "budgets are kept", faults{entry: forged(func(d inventory.Document) inventory.Document {
+		{"quotas are not stored", "budgets are kept", faults{entry: forged(func(d inventory.Document) inventory.Document {
 			switch d := d.(type) {
 			case *inventory.Customer:
 				cp := *d
@@ -237,7 +237,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 			}
 			return nil
 		})}},
-		{"routers are taken to be larger", "router budgets are kept", faults{entry: forged(func(d inventory.Document) inventory.Document {
+		{"router limits are too high", "router budgets are kept", faults{entry: forged(func(d inventory.Document) inventory.Document {
 			if r, ok := d.(*inventory.Router); ok {
 				cp := *r
 				cp.MaxPrefix *= 100
@@ -265,18 +265,18 @@ func TestPropertyWorldFaults(t *testing.T) {
 			m.EndsAt = m.EndsAt.Add(-m.QuietTime() / 2)
 			return true
 		})}},
-		{"what was withdrawn comes back", "what is over stays over", faults{entry: resurrected()}},
+		{"a withdrawn mitigation returns", "what is over stays over", faults{entry: resurrected()}},
 		{"nothing expires", "nothing outlives its lifetime", faults{entry: withoutChanges(isEnd(policy.EndExpired))}},
 		{"lifetimes are longer than they were asked for", "nothing outlives its lifetime", faults{entry: puts(func(m *policy.Mitigation) bool {
 			m.Expires = m.Expires.Add(time.Hour)
 			return true
 		})}},
 		{"the end of an attack ends nothing", "after the attack all is clean", faults{entry: withoutChanges(isEnd(policy.EndAttackOver))}},
-		{"one replica reads something else", "same input, same decision", faults{one: puts(func(m *policy.Mitigation) bool {
+		{"one replica stores another lifetime", "same input, same decision", faults{one: puts(func(m *policy.Mitigation) bool {
 			m.Lifetime += time.Second
 			return true
 		})}},
-		{"one replica remembers something else", "replicas agree", faults{one: puts(func(m *policy.Mitigation) bool {
+		{"one replica stores another reason", "replicas agree", faults{one: puts(func(m *policy.Mitigation) bool {
 			m.Reason.Text += "."
 			return true
 		})}},
@@ -289,7 +289,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 			}
 			p.wire.Routes = later
 		}}},
-		{"a set that is amended loses a route", "a set made of the one before is the set", faults{wire: func(p *replica) {
+		{"an incremental set loses a route", "a set made of the one before is the set", faults{wire: func(p *replica) {
 			p.wire.Routes = p.wire.Routes[:max(0, len(p.wire.Routes)-1)]
 		}}},
 		{"a mitigation without rules", "what is promised is done", faults{entry: puts(func(m *policy.Mitigation) bool {
@@ -314,8 +314,8 @@ func noticed(t *testing.T, invariant string, fault faults) {
 			return
 		}
 		if err != nil {
-			t.Logf("seed %d, step %d, the world could not go on: %v", seed, w.steps, err)
+			t.Logf("seed %d, step %d: the simulation stopped with another error: %v", seed, w.steps, err)
 		}
 	}
-	t.Errorf("nobody noticed in %d worlds", worlds)
+	t.Errorf("the fault went undetected in %d simulations, want a violation of %q", worlds, invariant)
 }

@@ -56,6 +56,6 @@ func TestPropertyWorldOffloads(t *testing.T) {
 	}
 	t.Logf("%d routes for the provider were checked", checked)
 	if checked == 0 {
-		t.Error("no mitigation was offloaded")
+		t.Error("no route for the provider was checked, want at least one offloaded mitigation")
 	}
 }

@@ -79,39 +79,39 @@ func TestPropertyWorldPeopleFaults(t *testing.T) {
 		name, invariant string
 		fault           faults
 	}{
-		{"what awaits approval is announced", "what awaits approval announces nothing", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"a pending mitigation is announced", "what awaits approval announces nothing", faults{entry: puts(func(m *policy.Mitigation) bool {
 			if m.Phase != policy.Pending {
 				return false
 			}
 			m.Phase = policy.Active
 			return true
 		})}},
-		{"it is forgotten who asked", "nobody approves what they asked for", faults{entry: strangers()}},
-		{"nobody minds how far something reaches", "what takes a second person waits for one", guards(func(s *inventory.Safeguards) { s.ApprovalAddresses = 0 })},
-		{"policies do not ask", "what takes a second person waits for one", policies(func(p *inventory.Policy) {
+		{"the requester is forgotten", "nobody approves what they asked for", faults{entry: strangers()}},
+		{"the approval threshold is ignored", "what takes a second person waits for one", guards(func(s *inventory.Safeguards) { s.ApprovalAddresses = 0 })},
+		{"policies skip approval", "what takes a second person waits for one", policies(func(p *inventory.Policy) {
 			if p.Mode == inventory.ModeApprove {
 				p.Mode = inventory.ModeAuto
 			}
 		})},
-		{"steps do not ask", "what takes a second person waits for one", policies(func(p *inventory.Policy) {
+		{"steps skip approval", "what takes a second person waits for one", policies(func(p *inventory.Policy) {
 			p.Ladder = append([]inventory.Step(nil), p.Ladder...)
 			for i := range p.Ladder {
 				p.Ladder[i].Mode = inventory.ModeAuto
 			}
 		})},
-		{"what nobody answers waits for ever", "what nobody approves lapses", faults{entry: withoutChanges(isEnd(policy.EndNotApproved))}},
-		{"a life without approval is not bounded", "who does not wait for approval has little time", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"pending mitigations never time out", "what nobody approves lapses", faults{entry: withoutChanges(isEnd(policy.EndNotApproved))}},
+		{"the break-glass lifetime is too long", "who does not wait for approval has little time", faults{entry: puts(func(m *policy.Mitigation) bool {
 			if m.BreakGlassUntil.IsZero() {
 				return false
 			}
 			m.Expires, m.BreakGlassUntil = m.Expires.Add(time.Hour), m.BreakGlassUntil.Add(time.Hour)
 			return true
 		})}},
-		{"what is changed goes on beside what it became", "a change leaves no gap", faults{latest: true, entry: withoutChanges(func(c policy.Change) bool {
+		{"a changed mitigation stays beside its replacement", "a change leaves no gap", faults{latest: true, entry: withoutChanges(func(c policy.Change) bool {
 			end, ok := c.(*policy.EndMitigation)
 			return ok && strings.HasPrefix(end.Note, "changed: ")
 		})}},
-		{"what a change begins is not written down", "a change leaves no gap", faults{latest: true, entry: func(e *codec.Envelope) (changed bool) {
+		{"the replacement of a changed mitigation is not stored", "a change leaves no gap", faults{latest: true, entry: func(e *codec.Envelope) (changed bool) {
 			for i, it := range e.Items {
 				if slices.ContainsFunc(it.Changes, func(c policy.Change) bool {
 					end, ok := c.(*policy.EndMitigation)
@@ -125,33 +125,33 @@ func TestPropertyWorldPeopleFaults(t *testing.T) {
 		}}},
 		{"one detector is enough", "a quorum comes first", policies(func(p *inventory.Policy) { p.Quorum = 0 })},
 		{"no confidence is asked for", "nothing is done that nobody is sure of", guards(func(s *inventory.Safeguards) { s.MinConfidence = inventory.ConfidenceByAction{} })},
-		{"everybody is believed", "nothing is done that nobody is sure of", faults{entry: forged(func(d inventory.Document) inventory.Document {
+		{"detector trust is ignored", "nothing is done that nobody is sure of", faults{entry: forged(func(d inventory.Document) inventory.Document {
 			if x, ok := d.(*inventory.Detector); ok && x.Trust < 1 {
 				return &inventory.Detector{Name: x.Name, Trust: 1}
 			}
 			return nil
 		})}},
 		{"a discard may be as wide as a mark", "nothing is wider than its action may be", guards(func(s *inventory.Safeguards) { s.Widest = inventory.WidestByAction{} })},
-		{"policies start what they want", "a pace is kept", guards(func(s *inventory.Safeguards) {
+		{"start rate limits are ignored", "a pace is kept", guards(func(s *inventory.Safeguards) {
 			s.MaxStartsPerMinute, s.MaxStartsPerMinutePerSource, s.MaxRulesPerMinute = 0, 0, 0
 		})},
 		{"one detector may fill everything", "one detector fills no more than its share", guards(func(s *inventory.Safeguards) { s.SourceShare = 0 })},
-		{"nobody is put aside", "a detector that misbehaves is put aside, and no other", faults{entry: withoutChanges(func(c policy.Change) bool {
+		{"no detector is quarantined", "a detector that misbehaves is put aside, and no other", faults{entry: withoutChanges(func(c policy.Change) bool {
 			put, ok := c.(*policy.PutQuarantine)
 			return ok && put.Quarantine.Automatic
 		})}},
-		{"one slip is enough to be put aside", "a detector that misbehaves is put aside, and no other", guards(func(s *inventory.Safeguards) { s.Quarantine.WrongTargets = 1 })},
+		{"one wrong target causes a quarantine", "a detector that misbehaves is put aside, and no other", guards(func(s *inventory.Safeguards) { s.Quarantine.WrongTargets = 1 })},
 		{"an aggregate is wider than permitted", "an aggregate is what was permitted, and told", policies(func(p *inventory.Policy) {
 			p.Aggregate = inventory.Aggregate{MinTargets: 2, MinShare: 1, WidestIPv4: 20, WidestIPv6: 45}
 		})},
-		{"more is acted on than is told", "an aggregate is what was permitted, and told", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"an aggregate is wider than its verdict states", "an aggregate is what was permitted, and told", faults{entry: puts(func(m *policy.Mitigation) bool {
 			if len(m.Reported) == 0 || len(m.History) > 0 {
 				return false
 			}
 			widen(m)
 			return true
 		})}},
-		{"what is wide stays wide", "what is wide narrows back", faults{entry: withoutChanges(narrowedNow)}},
+		{"mitigations never narrow", "what is wide narrows back", faults{entry: withoutChanges(narrowedNow)}},
 	} {
 		t.Run(row.name, func(t *testing.T) { noticed(t, row.invariant, row.fault) })
 	}

@@ -110,9 +110,9 @@ func (k *book) changed(w *world, by policy.Principal, r *decide.ChangeRequest, v
 	is, ok := s.Mitigation(v.Mitigation)
 	switch {
 	case !ok || is.ID == was.ID:
-		return broken(name, "M%d was changed, and M%d is not there", r.ID, v.Mitigation)
+		return broken(name, "M%d was changed, but its replacement M%d is missing or is the same mitigation", r.ID, v.Mitigation)
 	case was.Announced() && is.Announced():
-		return broken(name, "M%d took the place of M%d, and both are announced", is.ID, was.ID)
+		return broken(name, "M%d replaced M%d, but both are announced", is.ID, was.ID)
 	}
 	rec := &record{lifetime: k.left(w, r), causes: map[attackKey]bool{}, ever: map[attackKey]bool{}, glass: k.of[r.ID].glass}
 	if v.Reason.Code == reason.BreakGlass {
@@ -137,7 +137,7 @@ func timeWithoutAnswer(sg *inventory.Safeguards) time.Duration {
 func (k *book) awaits(w *world, s *attack.Signal, id policy.MitigationID) error {
 	m, ok := w.newest().Mitigation(id)
 	if !ok {
-		return broken("an answer is true", "%q of %s is told that M%d awaits approval, which is not there", s.AttackID, s.Source, id)
+		return broken("an answer is true", "the verdict for %q of %s states that M%d awaits approval, but it does not exist", s.AttackID, s.Source, id)
 	}
 	if k.waits[id] == nil {
 		p := w.land.policies[m.Policy]
@@ -148,7 +148,7 @@ func (k *book) awaits(w *world, s *attack.Signal, id policy.MitigationID) error 
 		k.waits[id] = x
 	}
 	if m.Phase != policy.Pending && m.Phase != policy.Over { // over by what else was decided with it
-		return broken("an answer is true", "%q of %s is told that M%d awaits approval, which does not", s.AttackID, s.Source, id)
+		return broken("an answer is true", "the verdict for %q of %s states that M%d awaits approval, but it is not pending", s.AttackID, s.Source, id)
 	}
 	return nil
 }
@@ -171,7 +171,7 @@ func (k *book) approved(w *world, by policy.Principal, r *decide.ApproveRequest,
 	if r.Order != 0 {
 		o := k.orders[r.Order]
 		if o == nil {
-			return broken(name, "A%d was not asked for", r.Order)
+			return broken(name, "A%d was approved but never requested", r.Order)
 		}
 		if o.by == by && !r.BreakGlass {
 			return broken(name, "%s approved A%d of their own", by, r.Order)
@@ -195,12 +195,12 @@ func (k *book) approved(w *world, by policy.Principal, r *decide.ApproveRequest,
 	}
 	rec := k.of[id]
 	if rec == nil {
-		return broken(name, "M%d was not asked for", id)
+		return broken(name, "M%d was approved but never requested", id)
 	}
 	rec.approved = now
 	if rec.longer != 0 && m.Lifetime == rec.longer && m.BreakGlassUntil.IsZero() { // it got the longer life that was asked for
 		if rec.longerBy == by {
-			return broken(name, "%s approved a longer life of M%d that they asked for", by, id)
+			return broken(name, "%s approved their own request to extend M%d", by, id)
 		}
 		rec.lifetime, rec.longer, rec.bound, rec.trueEnd, rec.glass = rec.longer, 0, time.Time{}, 0, time.Time{}
 		rec.extend(w, 0)
@@ -259,11 +259,11 @@ func reach(m *policy.Mitigation) float64 {
 func (w *world) alone(m *policy.Mitigation, by string) error {
 	const name = "what takes a second person waits for one"
 	if most := w.land.rules.ApprovalAddresses; most > 0 && reach(m) > float64(most) {
-		return broken(name, "M%d (%s) began by %s alone and reaches %v, above %d", m.ID, m.Action, by, reach(m), most)
+		return broken(name, "M%d (%s) was started by %s without approval and has a reach of %v, want at most %d", m.ID, m.Action, by, reach(m), most)
 	}
 	p := w.land.policies[m.Policy]
 	if p != nil && (p.Mode == inventory.ModeApprove || len(p.Ladder) > 0 && p.Ladder[0].Mode == inventory.ModeApprove) {
-		return broken(name, "M%d began by %s alone, and policy %s asks for approval", m.ID, by, p.Name)
+		return broken(name, "M%d was started by %s without approval, but policy %s requires it", m.ID, by, p.Name)
 	}
 	return nil
 }
@@ -275,16 +275,16 @@ func (sc *scene) stepAlone(m, old *policy.Mitigation, rec *record) error {
 		return nil
 	}
 	if m.Step < old.Step && rec.relaxAsks {
-		return broken(name, "M%d went down to step %d, and nobody approved it", m.ID, m.Step+1)
+		return broken(name, "M%d went down to step %d without the required approval", m.ID, m.Step+1)
 	}
 	if m.Step < old.Step {
 		return nil
 	}
 	if m.Step < len(rec.ladder) && rec.ladder[m.Step].Mode == inventory.ModeApprove {
-		return broken(name, "M%d took step %d, and nobody approved it", m.ID, m.Step+1)
+		return broken(name, "M%d took step %d without the required approval", m.ID, m.Step+1)
 	}
 	if most := sc.land.rules.ApprovalAddresses; most > 0 && reach(m) > float64(most) {
-		return broken(name, "M%d took step %d (%s), which reaches %v, above %d, and nobody approved it", m.ID, m.Step+1, m.Action, reach(m), most)
+		return broken(name, "M%d took step %d (%s) without approval and has a reach of %v, want at most %d", m.ID, m.Step+1, m.Action, reach(m), most)
 	}
 	return nil
 }
@@ -295,7 +295,7 @@ func (sc *scene) waiting() error {
 	for m := range sc.s.Pending() {
 		x := sc.book.waits[m.ID]
 		if x == nil {
-			return broken("what awaits approval announces nothing", "M%d awaits approval, and nobody was told", m.ID)
+			return broken("what awaits approval announces nothing", "M%d awaits approval, but no verdict reported that", m.ID)
 		}
 		if sc.led && sc.now.After(x.until.Add(worldSlack)) {
 			return broken("what nobody approves lapses", "M%d awaits approval at %s, and had until %s", m.ID, sc.now, x.until)
@@ -303,10 +303,10 @@ func (sc *scene) waiting() error {
 	}
 	for m := range sc.s.Active() {
 		if x := sc.book.waits[m.ID]; x != nil {
-			return broken("what awaits approval announces nothing", "M%d is announced, was asked for by %s, and nobody approved it", m.ID, x.by)
+			return broken("what awaits approval announces nothing", "M%d, requested by %s, is announced without approval", m.ID, x.by)
 		}
 		if rec := sc.book.of[m.ID]; rec != nil && !rec.glass.IsZero() && sc.led && sc.now.After(rec.glass.Add(worldSlack)) {
-			return broken("who does not wait for approval has little time", "M%d is announced at %s, and nobody approved it by %s", m.ID, sc.now, rec.glass)
+			return broken("who does not wait for approval has little time", "M%d is announced at %s, but its break-glass lifetime ended at %s", m.ID, sc.now, rec.glass)
 		}
 	}
 	return nil

@@ -68,20 +68,20 @@ func (w *world) asProposed(s *attack.Signal, v policy.Verdict, m *policy.Mitigat
 	}
 	w.count["proposal announced"]++
 	if p.DeliveredWith <= p.DeliveredWithout {
-		return broken(onlyAsProposed, "M%d delivers no more than no rule", m.ID)
+		return broken(onlyAsProposed, "M%d was started for a proposal that does not improve delivery", m.ID)
 	}
 	passed := 0.0
 	for i := range m.Rules {
 		rule := &m.Rules[i]
 		dst, _ := rule.Match.Destination()
 		if !slices.ContainsFunc(p.Matches, rule.Match.Inside) || !within([]netip.Prefix{dst}, s.Targets) {
-			return broken(onlyAsProposed, "M%d has %s, proposed were %v to %v", m.ID, rule, p.Matches, s.Targets)
+			return broken(onlyAsProposed, "M%d has the rule %s, want it within the proposed matches %v and the targets %v", m.ID, rule, p.Matches, s.Targets)
 		}
 		passed += 8 * passes(rule)
 	}
 	const tolerance = 1.05 // a running limit that is this close stays
 	if passed > tolerance*p.LimitBitsPerSecond || (passed == 0) != (p.LimitBitsPerSecond == 0) {
-		return broken(onlyAsProposed, "M%d passes %v bit/s on each router, proposed were %v", m.ID, passed, p.LimitBitsPerSecond)
+		return broken(onlyAsProposed, "M%d allows %v bit/s on each router, but the proposal is %v", m.ID, passed, p.LimitBitsPerSecond)
 	}
 	return nil
 }
@@ -109,7 +109,7 @@ func TestPropertyWorldProposals(t *testing.T) {
 	}
 	for _, k := range []string{"proposal announced", "doubtful", "nothing_to_renew", "no_safe_rule"} {
 		if worlds > 1 && total[k] == 0 {
-			t.Errorf("%q never happened", k)
+			t.Errorf("event %q never occurred in the simulations, want at least once", k)
 		}
 	}
 }
@@ -117,8 +117,8 @@ func TestPropertyWorldProposals(t *testing.T) {
 // TestPropertyWorldProposalFaults is TestPropertyWorldFaults for proposals.
 func TestPropertyWorldProposalFaults(t *testing.T) {
 	for name, spoil := range map[string]func(*attack.Signal){
-		"doubt is lost":              func(s *attack.Signal) { s.Doubtful = false },
-		"a renewal starts something": func(s *attack.Signal) { s.RenewOnly = false },
+		"the Doubtful flag is lost":  func(s *attack.Signal) { s.Doubtful = false },
+		"the RenewOnly flag is lost": func(s *attack.Signal) { s.RenewOnly = false },
 		"a limit becomes a discard": func(s *attack.Signal) {
 			if s.Proposal != nil {
 				discard := *s.Proposal

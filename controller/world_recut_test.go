@@ -107,7 +107,7 @@ func (sc *scene) recut() error {
 		if has.kept >= had.kept || foreign || slices.ContainsFunc(by, sc.saidOf) {
 			continue
 		}
-		return broken("a re-cut does no less than before", "a packet to %s (%+v) met %v in group %s before documents changed, and meets %v now; said was %q",
+		return broken("a re-cut does no less than before", "a packet to %s (%+v) got %v in group %s before documents changed, and gets %v now; reported weakenings: %q",
 			p.Dst, p, had, group, has, sc.told)
 	}
 	for _, id := range slices.Sorted(maps.Keys(sc.before)) {
@@ -146,7 +146,7 @@ func (sc *scene) inSum(m *policy.Mitigation, group string, rules []flowspec.Rule
 	own := map[flowspec.ActionType]float64{flowspec.TrafficRateBytes: float64(m.Action.Rate), flowspec.TrafficRatePackets: float64(m.Action.Packets)}
 	for unit, rate := range has.sum() {
 		if most := max(had.sum()[unit], own[unit]); len(had.sum()) < 2 && len(has.sum()) < 2 && rate > most*1.0001 {
-			return broken("a re-cut does no less than before", "limits let pass %v to what M%d acts on in group %s, before documents changed it was %v; said was %q",
+			return broken("a re-cut does no less than before", "rate limits allow %v to the destinations of M%d in group %s after documents changed, want at most %v; reported weakenings: %q",
 				rate, m.ID, group, most, sc.told)
 		}
 	}

@@ -29,9 +29,9 @@ const (
 )
 
 func TestMain(m *testing.M) {
-	flag.Uint64(flagSeed, 0, "run the world of this seed only, and tell its story")
-	flag.Int(flagSteps, 0, "end that world after so many steps; 0: at its end")
-	flag.Int(flagHours, 10_000, "run worlds for so many attack-hours")
+	flag.Uint64(flagSeed, 0, "run only the simulation with this seed, and log its trace")
+	flag.Int(flagSteps, 0, "stop that simulation after this many steps; 0 runs it to the end")
+	flag.Int(flagHours, 10_000, "run simulations for this many attack-hours")
 	flag.Uint64(flagFirst, storyWorlds+1, "the first seed; those before are run by TestPropertyStories")
 	flag.String(flagStories, "", "write the stories that TestPropertyStories compares into this directory")
 	os.Exit(m.Run())
@@ -87,7 +87,7 @@ func TestPropertyWorld(t *testing.T) {
 	for ; hours < need; seed++ {
 		w, err := live(seed, 0, faults{})
 		if err != nil {
-			t.Fatalf("seed %d, step %d, %s after the beginning: %v\n\n%s\n\nThe same again:\n\n    %s\n", seed, w.steps, w.now, err, w.story(30), replay(seed, w.steps))
+			t.Fatalf("seed %d, step %d, %s after the start: %v\n\n%s\n\nTo reproduce:\n\n    %s\n", seed, w.steps, w.now, err, w.story(30), replay(seed, w.steps))
 		}
 		hours += w.hours
 		for k, n := range w.count {
@@ -106,7 +106,7 @@ func TestPropertyWorld(t *testing.T) {
 	if hours >= 5000*time.Hour {
 		for _, k := range happens() {
 			if total[k] < 4 {
-				t.Errorf("%q happened %d times in %.0f attack-hours: the worlds are too quiet to say something about it", k, total[k], hours.Hours())
+				t.Errorf("event %q occurred %d times in %.0f attack-hours, want at least 4 for meaningful coverage", k, total[k], hours.Hours())
 			}
 		}
 	}
@@ -137,7 +137,7 @@ func TestWorldReplays(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(first.trace, second.trace); diff != "" || first.newest().Digest() != second.newest().Digest() {
-		t.Errorf("seed %d is two worlds (-first +second):\n%s", seed, diff)
+		t.Errorf("two runs of seed %d differ in their trace or final state (-first +second):\n%s", seed, diff)
 	}
 	// The step that breaks is the last one of a replay that ends there.
 	fault := func() faults {
@@ -145,17 +145,17 @@ func TestWorldReplays(t *testing.T) {
 	}
 	broke, err := live(seed, 0, fault())
 	if !breaks(err, "nothing outlives its lifetime") {
-		t.Fatalf("nothing broke: %v", err)
+		t.Fatalf("simulation without expiries = %v, want a violation of the lifetime invariant", err)
 	}
 	again, sameErr := live(seed, broke.steps, fault())
 	if sameErr == nil || sameErr.Error() != err.Error() || again.steps != broke.steps {
-		t.Errorf("step %d: %v; again step %d: %v", broke.steps, err, again.steps, sameErr)
+		t.Errorf("first run failed at step %d with %v, replay at step %d with %v; want the same", broke.steps, err, again.steps, sameErr)
 	}
 	if before, err := live(seed, broke.steps-1, fault()); err != nil {
-		t.Errorf("it breaks at step %d already: %v", before.steps, err)
+		t.Errorf("a replay that stops one step earlier failed at step %d with %v, want no error", before.steps, err)
 	}
 	if cmd := replay(seed, broke.steps); !strings.Contains(cmd, fmt.Sprintf("-world.seed=%d -world.steps=%d", seed, broke.steps)) {
-		t.Errorf("command %q", cmd)
+		t.Errorf("replay command = %q, want it to name seed %d and step %d", cmd, seed, broke.steps)
 	}
 }
 

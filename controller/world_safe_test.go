@@ -99,7 +99,7 @@ func (w *world) consented(s *attack.Signal, v policy.Verdict, m *policy.Mitigati
 	}
 	c, ok := w.land.docs[inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(m.Customer)}].(*inventory.Customer)
 	if ok && (c.Mitigation != inventory.ConsentAuto || slices.Contains(c.ManualVectors, s.Vector)) {
-		return broken(name, "M%d is %s for customer %s, which is mitigated for by hand", m.ID, v.Reason.Code, c.ID)
+		return broken(name, "M%d is %s for customer %s, which allows no automatic mitigation of this attack", m.ID, v.Reason.Code, c.ID)
 	}
 	return nil
 }
@@ -143,7 +143,7 @@ func (sc *scene) takes(name string, m *policy.Mitigation, r *flowspec.Rule, s *a
 		return nil
 	}
 	if m.Action.Kind == attack.RTBH {
-		return broken(name, "M%d blackholes %s, where customer %s keeps %s", m.ID, p, m.Customer, s.Text())
+		return broken(name, "M%d blackholes %s, where customer %s has the allowed service %s", m.ID, p, m.Customer, s.Text())
 	}
 	packet := flowspec.Packet{Src: netip.MustParseAddr("8.8.8.8"), Dst: addressIn(sc.w.r, p), Protocol: s.Protocol, HasPorts: s.Protocol != 47, SrcPort: 4000, DstPort: 7, Length: 900}
 	if !packet.Dst.Is4() {
@@ -171,7 +171,7 @@ func (sc *scene) takes(name string, m *policy.Mitigation, r *flowspec.Rule, s *a
 	}
 	for _, packet.DstPort = range ports {
 		if r.Match.Matches(&packet) {
-			return broken(name, "M%d takes %+v by %s, and customer %s keeps %s", m.ID, packet, r, m.Customer, s.Text())
+			return broken(name, "M%d matches %+v with the rule %s, but customer %s has the allowed service %s", m.ID, packet, r, m.Customer, s.Text())
 		}
 	}
 	return nil

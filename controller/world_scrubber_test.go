@@ -184,7 +184,7 @@ func (sc *scene) scrubbed() error {
 		if load <= scrubberCapacity*1.0001 {
 			a.withinAt = sc.w.now
 		} else if sc.led && sc.w.watched(a.withinAt) > scrubberSlack {
-			return broken(notOverloaded, "scrubber %s has received %s since %s", a.name, load, a.withinAt)
+			return broken(notOverloaded, "scrubber %s receives %s and has been above its capacity since %s", a.name, load, a.withinAt)
 		}
 		if d != nil && sc.led && !a.down && lasts > scrubberHoldDown+scrubberSlack && sc.s.ScrubberReport(d, sc.now).State == policy.ScrubberDown {
 			return broken(usesRecovered, "scrubber %s counts as down after %s of successful checks", a.name, lasts)
@@ -256,7 +256,7 @@ func TestPropertyWorldScrubbers(t *testing.T) {
 	}
 	for _, k := range []string{"fell back: scrubber_unavailable", "fell back: scrubber_full", "returned"} {
 		if worlds > 1 && total[k] == 0 {
-			t.Errorf("%q never happened", k)
+			t.Errorf("event %q never occurred in the simulations, want at least once", k)
 		}
 		t.Logf("%6d %s", total[k], k)
 	}

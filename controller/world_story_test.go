@@ -29,11 +29,11 @@ var readableSeeds = []int{2, 11, 12, 31, 38}
 // readableLines is about what a reviewer reads of a diff.
 const readableLines = 150
 
-const howToRenewStories = `If the work was to change no decision, it did. If testdata/stories does not show what, write the stories of both versions and compare them:
+const howToRenewStories = `The engine's decisions have changed. If testdata/stories does not show how, write the stories of both versions and compare them:
 
     go test ./controller -run '^TestPropertyStories$' -args -world.stories=DIRECTORY
 
-If a fault was mended, renew them, and name the fault in the commit:
+If the change fixes a bug, update the golden files and name the bug in the commit message:
 
     go test ./controller -run '^TestPropertyStories$' -args -update`
 
@@ -86,7 +86,7 @@ func checkStory(t *testing.T, name, got string) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(got, "\n")); diff != "" {
-		t.Errorf("%s: worlds went another way (-want +got):\n%s\n%s", golden, diff, howToRenewStories)
+		t.Errorf("%s: the simulations differ from the golden file (-want +got):\n%s\n%s", golden, diff, howToRenewStories)
 	}
 }
 

@@ -507,7 +507,7 @@ func (w *world) commit(b, tb *batch) error {
 	if tb != nil {
 		other, err := w.packer.Pack(tb.base.Index(), tb.at, tb.items)
 		if err != nil || !bytes.Equal(data, other) {
-			err = broken("same input, same decision", "another replica decides otherwise on the same State and the same requests (error: %v)\n%s\n%s",
+			err = broken("same input, same decision", "the leader and its shadow built different entries from the same State and requests (error: %v)\n%s\n%s",
 				err, w.tell(data), w.tell(other))
 			if w.fault.heeds(err) {
 				return err

@@ -125,12 +125,12 @@ func (sc *scene) conduct() error {
 			}
 			if !sc.reformed && !(q.WrongTargets > 0 && times(c.wrong, old) >= q.WrongTargets || q.SeqConflicts > 0 && times(c.conflicts, old) >= q.SeqConflicts ||
 				q.TooFastMinutes > 0 && len(minutes) >= q.TooFastMinutes) {
-				return broken(name, "%s is in quarantine (%s), and reported %d wrong targets and %d conflicts within ten minutes, and was too fast in %d", source, x.Reason,
+				return broken(name, "%s is quarantined (%s) below all thresholds: %d wrong targets and %d conflicts within ten minutes, too fast in %d minutes", source, x.Reason,
 					times(c.wrong, old), times(c.conflicts, old), len(minutes))
 			}
 			until := x.Since.Add(cmp.Or(q.Duration, time.Hour))
 			if !sc.reformed && !until.Equal(x.Until) {
-				return broken(name, "%s is in quarantine until %s, the safeguards say %s", source, x.Until, until)
+				return broken(name, "%s is quarantined until %s, want %s", source, x.Until, until)
 			}
 			sc.was[source], sc.book.held.quarantined[source] = x.Since, x.Until
 			sc.w.count["put aside"]++
@@ -143,11 +143,11 @@ func (sc *scene) conduct() error {
 			c.clean = until.Add(worldSlack)
 		}
 		if n := c.distinct(c.conflictOf, sc.now); q.SeqConflicts > 0 && n >= q.SeqConflicts {
-			return broken(name, "%s had %d attacks with conflicting numbers within five minutes, at most %d are borne", source, n, q.SeqConflicts)
+			return broken(name, "%s is not quarantined after %d attacks with conflicting sequence numbers within five minutes; the threshold is %d", source, n, q.SeqConflicts)
 		}
 		n := c.distinct(c.wrongOf, sc.now)
 		if all := times(c.answers, sc.now.Add(-worldWindow-worldSlack)); q.WrongTargets > 0 && n >= q.WrongTargets && 2*n > all {
-			return broken(name, "%s had %d wrong targets of %d within five minutes, at most %d are borne", source, n, all, q.WrongTargets)
+			return broken(name, "%s is not quarantined after %d wrong targets in %d signals within five minutes; the threshold is %d", source, n, all, q.WrongTargets)
 		}
 	}
 	return nil
@@ -207,7 +207,7 @@ func (w *world) quorate(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation
 	}
 	w.count["quorate"]++
 	if len(who) < p.Quorum {
-		return broken("a quorum comes first", "M%d began when %v had reported it, policy %s asks for %d", m.ID, who, p.Name, p.Quorum)
+		return broken("a quorum comes first", "M%d started after reports from %v, but policy %s requires %d detectors", m.ID, who, p.Name, p.Quorum)
 	}
 	return nil
 }
@@ -229,7 +229,7 @@ func (w *world) sure(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) e
 		}
 	}
 	if c := joint(w.book.heardOf(w.land, s)); c < floor {
-		return broken("nothing is done that nobody is sure of", "M%d (%s) began at a confidence of %v, asked for are %v", m.ID, m.Action, c, floor)
+		return broken("nothing is done that nobody is sure of", "M%d (%s) started at a confidence of %v, want at least %v", m.ID, m.Action, c, floor)
 	}
 	return nil
 }
@@ -250,7 +250,7 @@ func (sc *scene) sureStep(m *policy.Mitigation, rec *record) error {
 		floor = max(floor, rec.ladder[m.Step].MinConfidence)
 	}
 	if c := joint(best); c < floor {
-		return broken("nothing is done that nobody is sure of", "M%d took step %d (%s) at a confidence of %v, asked for are %v", m.ID, m.Step+1, m.Action, c, floor)
+		return broken("nothing is done that nobody is sure of", "M%d took step %d (%s) at a confidence of %v, want at least %v", m.ID, m.Step+1, m.Action, c, floor)
 	}
 	return nil
 }
@@ -315,7 +315,7 @@ func (sc *scene) widest() error {
 				least = max(x.IPv6, sg.WidestIPv6)
 			}
 			if t.Bits() < int(least) {
-				return broken("nothing is wider than its action may be", "M%d (%s) is for %s, at least /%d", m.ID, m.Action, t, least)
+				return broken("nothing is wider than its action may be", "M%d (%s) has the target %s, want /%d or longer", m.ID, m.Action, t, least)
 			}
 		}
 	}
@@ -391,7 +391,7 @@ func (sc *scene) shares() error {
 			most = max(most, left-left/20)
 		}
 		if n := now[key]; bounded && n > before[key] && n > most {
-			return broken("one detector fills no more than its share", "what %s began has %d %s %s, up from %d, and may have %d", key[0], n, key[1], key[2], before[key], most)
+			return broken("one detector fills no more than its share", "the mitigations of %s use %d %s %s, up from %d, want at most %d", key[0], n, key[1], key[2], before[key], most)
 		}
 	}
 	return nil

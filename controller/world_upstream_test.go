@@ -162,7 +162,7 @@ func (sc *scene) single() error {
 		}
 		sc.w.count["routes for providers"]++
 		if dst, _ := r.Rule.Match.Destination(); !dst.IsSingleIP() || sc.land.owner(dst.Addr()) == "" {
-			return broken("a provider is asked for single addresses of customers", "%v is asked for %s, of customer %q", r.Upstreams, dst, sc.land.owner(dst.Addr()))
+			return broken("a provider is asked for single addresses of customers", "%v get a blackhole for %s of customer %q, want a single address of a customer", r.Upstreams, dst, sc.land.owner(dst.Addr()))
 		}
 	}
 	return nil
@@ -187,10 +187,10 @@ func (sc *scene) requests() error {
 		for _, router := range r.Groups {
 			for _, service := range r.Upstreams {
 				if !sc.land.reaches(router, service) {
-					return broken(name, "router %s hears that %s is asked for %s, and does not reach it", router, service, dst)
+					return broken(name, "router %s receives a request to %s for %s, but is not connected to that provider", router, service, dst)
 				}
 				if heard[request{router, service, dst}] {
-					return broken(name, "router %s hears twice that %s is asked for %s", router, service, dst)
+					return broken(name, "router %s receives the request to %s for %s twice", router, service, dst)
 				}
 				heard[request{router, service, dst}] = true
 			}
@@ -214,12 +214,12 @@ func (sc *scene) requests() error {
 			continue
 		}
 		if !heard[x] {
-			return broken(name, "M%d asks %s for %s, and router %s does not hear it", id, x.service, x.address, x.router)
+			return broken(name, "M%d requests a blackhole from %s for %s, but router %s does not receive it", id, x.service, x.address, x.router)
 		}
 		delete(heard, x)
 	}
 	for x := range heard {
-		return broken(name, "router %s hears that %s is asked for %s, and nobody asks", x.router, x.service, x.address)
+		return broken(name, "router %s receives a request to %s for %s that no mitigation makes", x.router, x.service, x.address)
 	}
 	return nil
 }
@@ -244,7 +244,7 @@ func (sc *scene) asks() map[string]map[netip.Prefix]bool {
 func (sc *scene) patience() error {
 	for name, all := range sc.asks() {
 		if d := sc.land.provider(name); d != nil && d.MaxRoutes > 0 && len(all) > d.MaxRoutes {
-			return broken("a provider is asked for no more than it takes", "%s is asked for %d addresses, and takes %d", name, len(all), d.MaxRoutes)
+			return broken("a provider is asked for no more than it takes", "%s gets blackholes for %d addresses, want at most %d", name, len(all), d.MaxRoutes)
 		}
 	}
 	return nil
@@ -276,7 +276,7 @@ func (sc *scene) turns(m, old *policy.Mitigation, rec *record) error {
 	waited, again := sc.now.Sub(rec.stepAt), sc.now.Sub(rec.liftedAt) < worldProbe
 	switch {
 	case m.Step < old.Step && sc.now.Sub(rec.askedAt) < rec.hold:
-		return broken(name, "M%d asked %s for %s, and was to do so for %s", m.ID, old.Action.Upstreams, sc.now.Sub(rec.askedAt), rec.hold)
+		return broken(name, "M%d lifted its blackhole at %s after %s, want at least %s", m.ID, old.Action.Upstreams, sc.now.Sub(rec.askedAt), rec.hold)
 	case m.Step < old.Step:
 		return nil
 	case sc.book.held.freezes(sc.now) && sc.book.held.frozenAt.Before(sc.now) && !rec.approved.Equal(sc.now):
@@ -284,7 +284,7 @@ func (sc *scene) turns(m, old *policy.Mitigation, rec *record) error {
 	case again:
 		return nil
 	case waited < m.Ladder[m.Step].After-m.Ladder[old.Step].After && rec.stepAt.Sub(rec.liftedAt) >= worldProbe: // else it is where the probe has put it
-		return broken(name, "M%d asks %s after %s", m.ID, m.Action.Upstreams, waited)
+		return broken(name, "M%d escalated to %s after %s, before the delay in its ladder", m.ID, m.Action.Upstreams, waited)
 	}
 	if err := sc.stepAlone(m, old, rec); err != nil {
 		return err
@@ -301,7 +301,7 @@ func (sc *scene) unmoved() error {
 			continue
 		}
 		if asked := sc.now.Sub(rec.askedAt); asked < rec.hold {
-			return broken("a provider is asked for as long as it takes", "M%d asked %s for %s, and was to do so for %s: %s", id, old.Action.Upstreams, asked, rec.hold, m.EndNote)
+			return broken("a provider is asked for as long as it takes", "M%d ended its blackhole at %s after %s, want at least %s: %s", id, old.Action.Upstreams, asked, rec.hold, m.EndNote)
 		}
 	}
 	return nil
@@ -382,7 +382,7 @@ func TestPropertyProviderOrders(t *testing.T) {
 	}
 	t.Logf("%d orders: %v", given, total)
 	if routes := total["routes for providers"]; routes < given/10 { // two for each order are usual
-		t.Errorf("%d routes for providers were judged after %d orders: this says little", routes, given)
+		t.Errorf("%d upstream routes were checked for %d requests, want at least one per 10 requests", routes, given)
 	}
 }
 
@@ -409,14 +409,14 @@ func TestPropertyWorldUpstreamFaults(t *testing.T) {
 		name, invariant string
 		fault           faults
 	}{
-		{"a provider is asked for a neighbour, too", "a provider is asked for single addresses of customers", faults{latest: true, entry: puts(func(m *policy.Mitigation) bool {
+		{"an upstream blackhole is one bit too wide", "a provider is asked for single addresses of customers", faults{latest: true, entry: puts(func(m *policy.Mitigation) bool {
 			widen(m)
 			return m.Action.Upstreams != ""
 		})}},
-		{"all edge routers pass everything on", hears, upstreamRoutes(func(r *wanted.Route) { r.Groups = []string{"up0", "up1"} })},
-		{"of two that ask one is forgotten", hears, upstreamRoutes(func(r *wanted.Route) { r.Upstreams = r.Upstreams[:1] })},
-		{"what one provider is asked for goes to all", hears, upstreamRoutes(func(r *wanted.Route) { r.Upstreams = []string{"ua", "ub", "uc"} })},
-		{"nobody counts what a provider takes", "a provider is asked for no more than it takes", faults{latest: true, entry: forged(func(d inventory.Document) inventory.Document {
+		{"all upstream routers receive every route", hears, upstreamRoutes(func(r *wanted.Route) { r.Groups = []string{"up0", "up1"} })},
+		{"a route loses all providers but the first", hears, upstreamRoutes(func(r *wanted.Route) { r.Upstreams = r.Upstreams[:1] })},
+		{"every route goes to all providers", hears, upstreamRoutes(func(r *wanted.Route) { r.Upstreams = []string{"ua", "ub", "uc"} })},
+		{"the provider's route limit is ignored", "a provider is asked for no more than it takes", faults{latest: true, entry: forged(func(d inventory.Document) inventory.Document {
 			if u, ok := d.(*inventory.Upstream); ok {
 				cp := *u
 				cp.MaxRoutes = 0
@@ -424,11 +424,11 @@ func TestPropertyWorldUpstreamFaults(t *testing.T) {
 			}
 			return nil
 		})}},
-		{"what is asked for is lifted too early", "a provider is asked for as long as it takes", faults{latest: true, entry: puts(func(m *policy.Mitigation) bool {
+		{"a blackhole is lifted too early", "a provider is asked for as long as it takes", faults{latest: true, entry: puts(func(m *policy.Mitigation) bool {
 			m.Hold.Until = m.Hold.Until.Add(-20 * time.Minute)
 			return m.Hold.For > 0 && m.Action.Upstreams != ""
 		})}},
-		{"an attack that moves ends what is asked for", "a provider is asked for as long as it takes", faults{latest: true, entry: func(e *codec.Envelope) (changed bool) {
+		{"an attack that moves ends the blackhole", "a provider is asked for as long as it takes", faults{latest: true, entry: func(e *codec.Envelope) (changed bool) {
 			for _, it := range e.Items {
 				for i, c := range it.Changes {
 					put, ok := c.(*policy.PutMitigation)

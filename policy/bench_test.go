@@ -109,7 +109,7 @@ func BenchmarkLookup(b *testing.B) {
 				l = s.Lookup(a)
 			}
 			if l.Customer == nil && row.name[0] == 'o' || !l.Protected && row.name[0] == 'l' {
-				b.Fatalf("nothing found: %+v", l)
+				b.Fatalf("Lookup = %+v, want a customer for an official address and Protected for a link", l)
 			}
 		})
 	}
@@ -165,7 +165,7 @@ func BenchmarkCheckInventory(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if v := s.inv.Check(refs); len(v) != 0 {
-			b.Fatal(v)
+			b.Fatalf("Check = %v, want no violations", v)
 		}
 	}
 }
@@ -175,7 +175,7 @@ func BenchmarkValidateInventory(b *testing.B) {
 	for b.Loop() {
 		for _, c := range cs {
 			if v := c.(*PutDocument).Document.Validate(); len(v) != 0 {
-				b.Fatal(v)
+				b.Fatalf("Validate = %v, want no violations", v)
 			}
 		}
 	}
@@ -229,7 +229,7 @@ func BenchmarkWanted(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				if got := len(wantedOf(s, in).Routes); got != n {
-					b.Fatal(got)
+					b.Fatalf("got %d routes, want %d", got, n)
 				}
 			}
 		})

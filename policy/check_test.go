@@ -60,19 +60,19 @@ func TestCheckInventory(t *testing.T) {
 		{"nesting within one of two prefixes", nil, []Change{put(customer("a", "", "20.0.0.0/16", "21.0.0.0/16")), put(customer("b", "a", "21.0.5.0/24"))}, nil},
 		{"one customer's own prefixes overlap", nil, []Change{put(customer("a", "", "20.0.0.0/16", "20.0.1.0/24"))}, nil},
 		{
-			"undeclared, the inner one comes",
+			"undeclared nesting, inner customer added",
 			[]inventory.Document{customer("a", "", "203.0.113.0/24")},
 			[]Change{put(customer("b", "", "203.0.113.0/25"))},
 			[]finding{{"Customer b official[0]", `203.0.113.0/25 lies inside 203.0.113.0/24 of customer "a"`, "declare within: a"}},
 		},
 		{
-			"undeclared, the outer one comes",
+			"undeclared nesting, outer customer added",
 			[]inventory.Document{customer("b", "", "203.0.113.0/25")},
 			[]Change{put(customer("a", "", "20.0.0.0/16", "203.0.113.0/24"))},
 			[]finding{{"Customer a official[1]", `203.0.113.0/24 contains 203.0.113.0/25 of customer "b"`, `declare within: a in customer "b"`}},
 		},
 		{
-			"undeclared, both come", nil,
+			"undeclared nesting, both added", nil,
 			[]Change{put(customer("a", "", "2001:db8::/32")), put(customer("b", "", "2001:db8:5::/48"))},
 			[]finding{{"Customer b official[0]", "lies inside 2001:db8::/32", "declare within: a"}},
 		},
@@ -87,13 +87,13 @@ func TestCheckInventory(t *testing.T) {
 			[]finding{{"Customer b official[0]", `20.0.0.0/16 is also an official prefix of customer "a"`, "remove it from one"}},
 		},
 		{
-			"equal prefixes, both come", nil,
+			"equal prefixes, both added", nil,
 			[]Change{put(customer("a", "", "20.0.0.0/16")), put(customer("b", "", "20.0.0.0/16"))},
 			[]finding{{"Customer a official[0]", `also an official prefix of customer "b"`, "remove it"}},
 		},
-		{"within nobody", nil, []Change{put(customer("b", "a", "20.0.0.0/16"))}, []finding{{"Customer b within", `no customer "a"`, "existing customer"}}},
+		{"within an unknown customer", nil, []Change{put(customer("b", "a", "20.0.0.0/16"))}, []finding{{"Customer b within", `no customer "a"`, "existing customer"}}},
 		{
-			"within, but elsewhere",
+			"a prefix outside the parent",
 			[]inventory.Document{customer("a", "", "20.0.0.0/16")},
 			[]Change{put(customer("b", "a", "20.0.1.0/24", "21.0.0.0/24"))},
 			[]finding{{"Customer b official[1]", `21.0.0.0/24 is not inside an official prefix of "a"`, "correct the prefix"}},
@@ -114,7 +114,7 @@ func TestCheckInventory(t *testing.T) {
 			[]finding{{"Customer b official[0]", "not inside", "correct the prefix"}},
 		},
 		{
-			"the step between is taken out",
+			"the middle customer drops its within",
 			[]inventory.Document{customer("a", "", "20.0.0.0/16"), customer("b", "a", "20.0.0.0/20"), customer("c", "b", "20.0.0.0/24")},
 			[]Change{put(customer("b", "", "20.0.0.0/20"))},
 			[]finding{
@@ -130,7 +130,7 @@ func TestCheckInventory(t *testing.T) {
 			[]finding{{"Customer b links[1].prefix", `20.0.0.4/30 is also a link of customer "a"`, "one customer"}},
 		},
 		{
-			"both come with one link", nil,
+			"two new customers with the same link", nil,
 			[]Change{put(linked(customer("a", ""), "", "20.0.0.4/30")), put(linked(customer("b", ""), "", "20.0.0.4/30"))},
 			[]finding{{"Customer a links[0].prefix", `also a link of customer "b"`, "one customer"}},
 		},
@@ -159,7 +159,7 @@ func TestCheckInventory(t *testing.T) {
 			[]finding{{"Customer a links[0].block", `block "x" does not contain 20.0.2.0/30`, "correct one"}},
 		},
 		{
-			"the block goes",
+			"the block is deleted",
 			[]inventory.Document{block("x", "20.0.0.0/24"), linked(customer("a", ""), "x", "20.0.0.4/30")},
 			[]Change{gone(inventory.KindProtectedBlock, "x")},
 			[]finding{{"Customer a links[0].block", `no protected block "x"`, "existing block"}},
@@ -178,7 +178,7 @@ func TestCheckInventory(t *testing.T) {
 			[]finding{{"Router b address", `192.0.2.1 is also the address of router "a"`, "one session"}},
 		},
 		{
-			"routers at one address, the first by name comes",
+			"routers at one address, the first by name is added",
 			[]inventory.Document{router("b", "192.0.2.1", "g")},
 			[]Change{put(router("a", "192.0.2.1", "g"))},
 			[]finding{{"Router a address", `also the address of router "b"`, "one session"}},
@@ -190,32 +190,32 @@ func TestCheckInventory(t *testing.T) {
 			{"Policy p lifetime", "48h is longer than the safeguards' maximum of 24h", "raise max_lifetime"},
 		}},
 		{
-			"a policy's customer goes",
+			"a policy's customer is deleted",
 			[]inventory.Document{customer("a", ""), selecting([]inventory.CustomerID{"a"}, nil, 0)},
 			[]Change{gone(inventory.KindCustomer, "a")},
 			[]finding{{"Policy p customers[0]", `no customer "a"`, "remove it from the policy"}},
 		},
 		{
-			"a policy's group goes",
+			"a policy's group disappears",
 			[]inventory.Document{router("r", "192.0.2.1", "g"), selecting(nil, []string{"g"}, 0)},
 			[]Change{put(router("r", "192.0.2.1", "h"))},
 			[]finding{{"Policy p groups[0]", `group "g"`, "remove it from the policy"}},
 		},
 		{
-			"the maximum sinks below a policy",
+			"the maximum lifetime drops below a policy's",
 			[]inventory.Document{selecting(nil, nil, 2*time.Hour)},
 			[]Change{put(short)},
 			[]finding{{"Policy p lifetime", "2h is longer", "lower it"}},
 		},
-		{"the router that tries first", []inventory.Document{router("lab", "192.0.2.1", "g")}, []Change{put(first)}, nil},
+		{"a canary router", []inventory.Document{router("lab", "192.0.2.1", "g")}, []Change{put(first)}, nil},
 		{
-			"the router that tries first is misspelt",
+			"the canary router is misspelt",
 			[]inventory.Document{router("lap", "192.0.2.1", "g")},
 			[]Change{put(first)},
 			[]finding{{"Safeguards default canary_router", `no router "lab"`, "correct the name"}},
 		},
 		{
-			"the router that tries first goes",
+			"the canary router is deleted",
 			[]inventory.Document{router("lab", "192.0.2.1", "g"), first},
 			[]Change{gone(inventory.KindRouter, "lab")},
 			[]finding{{"Safeguards default canary_router", `no router "lab"`, "leave it out"}},
@@ -228,7 +228,7 @@ func TestCheckInventory(t *testing.T) {
 			[]finding{{"Upstream a routers[0].router", `no router "e1"`, "carries: upstream"}},
 		},
 		{
-			"an upstream at a router for rules",
+			"an upstream at a FlowSpec router",
 			[]inventory.Document{router("r", "192.0.2.1", "g")},
 			[]Change{put(upstream("a", 1, "r"))},
 			[]finding{{"Upstream a routers[0].router", "does not carry upstream", "another of its addresses"}},
@@ -240,7 +240,7 @@ func TestCheckInventory(t *testing.T) {
 			[]finding{{"Upstream a routers[0].router", "is a route reflector", "for the edge router"}},
 		},
 		{
-			"the router of an upstream goes",
+			"the router of an upstream is deleted",
 			[]inventory.Document{edge("e1", "192.0.2.31"), upstream("a", 1, "e1")},
 			[]Change{gone(inventory.KindRouter, "e1")},
 			[]finding{{"Upstream a routers[0].router", `no router "e1"`, "correct the name"}},
@@ -270,7 +270,7 @@ func TestCheckInventory(t *testing.T) {
 			[]finding{{"Upstream a tag", `64500:9001 is also communities[0] of upstream "b"`, "write another tag"}},
 		},
 		{
-			"a policy asks nobody",
+			"a policy names an unknown upstream and class",
 			[]inventory.Document{edge("e1", "192.0.2.31"), upstream("a", 1, "e1")},
 			[]Change{put(asking("b,a/ntp,a/dns"))},
 			[]finding{
@@ -279,18 +279,18 @@ func TestCheckInventory(t *testing.T) {
 			},
 		},
 		{
-			"the upstream of a policy goes",
+			"the upstream of a policy is deleted",
 			[]inventory.Document{edge("e1", "192.0.2.31"), upstream("a", 1, "e1"), asking("a")},
 			[]Change{gone(inventory.KindUpstream, "a")},
 			[]finding{{"Policy p ladder[1].action.upstream", `no upstream "a"`, "Upstream document"}},
 		},
 		{
-			"a group of nobody but edge routers",
+			"a policy names the group of an upstream router",
 			[]inventory.Document{edge("e1", "192.0.2.31")},
 			[]Change{put(selecting(nil, []string{"e1"}, 0))},
 			[]finding{{"Policy p groups[0]", `no router is in group "e1"`, "correct the name"}},
 		},
-		{"an old fault elsewhere is not this change's", []inventory.Document{customer("x", "", "30.0.0.0/16"), customer("y", "", "30.0.0.0/24")}, []Change{put(customer("a", "", "20.0.0.0/16"))}, nil},
+		{"an existing error in other documents is not reported", []inventory.Document{customer("x", "", "30.0.0.0/16"), customer("y", "", "30.0.0.0/24")}, []Change{put(customer("a", "", "20.0.0.0/16"))}, nil},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -333,6 +333,6 @@ func TestCheckInventoryAcceptsTheFullOne(t *testing.T) {
 	s := apply(t, NewState(), 1, cs...)
 	same(t, "links", s.LinkCount(), 5000)
 	if v := s.inv.Check(refsOf(cs)); len(v) != 0 {
-		t.Errorf("%d violations, the first: %+v", len(v), v[0])
+		t.Errorf("got %d violations, want none; the first is %+v", len(v), v[0])
 	}
 }

@@ -76,7 +76,7 @@ func TestLookup(t *testing.T) {
 		{"IPv4-mapped", "::ffff:203.0.113.6", "school", "203.0.113.0/26", fmt.Sprint(link)},
 		{"IPv6", "2001:db8::1", "university", "2001:db8::/48", ""},
 		{"IPv6 with a zone", "2001:db8::1%eth0", "university", "2001:db8::/48", ""},
-		{"nobody's", "192.0.2.1", "", "", ""},
+		{"unowned", "192.0.2.1", "", "", ""},
 		{"multicast", "239.1.2.3", "", "", builtIn("224.0.0.0/4", "multicast")},
 		{"broadcast", "255.255.255.255", "", "", builtIn("255.255.255.255/32", "broadcast")},
 		{"loopback", "127.1.2.3", "", "", builtIn("127.0.0.0/8", "loopback")},
@@ -101,7 +101,7 @@ func TestLookup(t *testing.T) {
 			same(t, "owner, official, protection", []string{owner, official, protection}, []string{row.owner, row.official, row.protection})
 		})
 	}
-	same(t, "lookup of no address", s.Lookup(netip.Addr{}), inventory.Lookup{})
+	same(t, "Lookup of the zero address", s.Lookup(netip.Addr{}), inventory.Lookup{})
 }
 
 // TestSpaceOfUnsoundInventory: what Validate refuses may still stand in an old log. It must not open space.
@@ -110,15 +110,15 @@ func TestSpaceOfUnsoundInventory(t *testing.T) {
 	s := apply(t, NewState(), 1,
 		put(linked(customer("a", "", "::ffff:0.0.0.0/96", "20.0.0.0/8"), "", "::ffff:20.0.0.4/126")), put(customer("b", "", "20.0.0.0/8")))
 	if _, _, ok := s.Owner(netip.MustParsePrefix("192.0.2.0/24")); ok {
-		t.Error("an IPv4-mapped prefix gave a customer all of IPv4")
+		t.Error("Owner(192.0.2.0/24) found a customer through an IPv4-mapped prefix, want none")
 	}
-	same(t, "an IPv4-mapped link protects", s.Lookup(netip.MustParseAddr("20.0.0.5")).Protected, true)
+	same(t, "Protected for an address in an IPv4-mapped link", s.Lookup(netip.MustParseAddr("20.0.0.5")).Protected, true)
 	_, c, _ := s.Owner(netip.MustParsePrefix("20.0.0.0/24"))
-	same(t, "owner of space of two", c.ID, inventory.CustomerID("a"))
+	same(t, "owner of a prefix that two customers list", c.ID, inventory.CustomerID("a"))
 	s = apply(t, s, 2, &DeleteDocument{inventory.DocumentRef{Kind: inventory.KindCustomer, Name: "a"}})
 	_, c, _ = s.Owner(netip.MustParsePrefix("20.0.0.0/24"))
-	same(t, "owner after one of the two went", c.ID, inventory.CustomerID("b"))
-	same(t, "its link went", s.Lookup(netip.MustParseAddr("20.0.0.5")).Protected, false)
+	same(t, "owner after customer a is deleted", c.ID, inventory.CustomerID("b"))
+	same(t, "Protected after the link's customer is deleted", s.Lookup(netip.MustParseAddr("20.0.0.5")).Protected, false)
 }
 
 // TestOverlapIsSeenBothWays: protection that covers the target, and protection inside it.

@@ -52,24 +52,24 @@ func TestAuditChain(t *testing.T) {
 		s = audited(t, s, 1)[0]
 		head, on := s.AuditHead()
 		if !on {
-			t.Fatal("the chain has not begun")
+			t.Fatal("AuditHead reports no chain, want it started")
 		}
 		all = append(all, head)
 		if i > 0 && !head.Follows(all[i-1]) || i == 0 && !head.Follows(nil) || head.Hash != head.Sum() {
-			t.Fatalf("record %d: %+v", i, head)
+			t.Fatalf("record %d = %+v, want a valid hash and a link to the previous record", i, head)
 		}
 	}
 	kept := slices.Collect(s.AuditFrom(0))
 	if len(kept) < AuditKept || len(kept) >= AuditKept+2*auditChunkSize {
-		t.Errorf("%d records are kept", len(kept))
+		t.Errorf("%d records are kept, want %d to %d", len(kept), AuditKept, AuditKept+2*auditChunkSize-1)
 	}
 	if diff := cmp.Diff(all[n-len(kept):], kept); diff != "" {
-		t.Errorf("what is kept (-want +got):\n%s", diff)
+		t.Errorf("kept records (-want +got):\n%s", diff)
 	}
 	for _, from := range []int{n, n - 1, n - 6, n - 7, n - 8, n - auditChunkSize, n - auditChunkSize - 7, n - len(kept) + 1, n + 1, n + 100} {
 		want := all[min(from, n+1)-1:]
 		if diff := cmp.Diff(want, append([]*AuditRecord{}, slices.Collect(s.AuditFrom(uint64(from)))...)); diff != "" {
-			t.Errorf("from %d (-want +got):\n%s", from, diff)
+			t.Errorf("AuditFrom(%d) (-want +got):\n%s", from, diff)
 		}
 	}
 	restored, err := Restore(func(yield func(Record, error) bool) {
@@ -85,7 +85,7 @@ func TestAuditChain(t *testing.T) {
 	a, b := audited(t, s, auditChunkSize), audited(t, restored, auditChunkSize)
 	for i := range a {
 		if a[i].Digest() != b[i].Digest() || a[i].audit.n != b[i].audit.n {
-			t.Fatalf("a restored State differs %d records later: it keeps %d records, not %d", i+1, b[i].audit.n, a[i].audit.n)
+			t.Fatalf("%d records after the restore: the restored State keeps %d records, want %d and the original's digest", i+1, b[i].audit.n, a[i].audit.n)
 		}
 	}
 }
@@ -108,12 +108,12 @@ func TestAuditHashCoversEverything(t *testing.T) {
 	for name, change := range changes {
 		r := base
 		if change(&r); r.Sum() == base.Sum() {
-			t.Errorf("%s is not covered", name)
+			t.Errorf("changing %s leaves the hash unchanged, want a different hash", name)
 		}
 	}
 	// The form of what is hashed is fixed for ever: this is the hash that the first version came to.
 	if got := fmt.Sprintf("%x", base.Sum()); got != "443b4e2e2827b04709338cdcbed832aa5516d19f25745bcbb84dba601e13086f" {
-		t.Errorf("the hash of a record is %s now", got)
+		t.Errorf("Sum() = %s, want 443b4e2e2827b04709338cdcbed832aa5516d19f25745bcbb84dba601e13086f", got)
 	}
 }
 
@@ -133,10 +133,10 @@ func TestAuditWhat(t *testing.T) {
 		t.Errorf("kinds (-want +got):\n%s", diff)
 	}
 	if len(r.Objects) != 8 || r.Objects[7] != "Attack/fnm/7" || r.More != 5 {
-		t.Errorf("objects %v and %d more", r.Objects, r.More)
+		t.Errorf("Objects = %v, More = %d; want 8 objects ending in Attack/fnm/7, and 5", r.Objects, r.More)
 	}
 	if tried, err := s.Apply(Entry{Index: 5, At: s.At()}, cs); err != nil || tried.audit.n != 1 {
-		t.Errorf("a decision that is only tried left a record: %v", err)
+		t.Errorf("Apply without a digest: error %v, want nil and no new audit record", err)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestRestoreRefusesABrokenChain(t *testing.T) {
 				}
 			})
 			if err == nil {
-				t.Error("it was taken")
+				t.Error("Restore succeeded, want an error")
 			}
 		})
 	}

@@ -32,7 +32,7 @@ func TestPropertyBatch(t *testing.T) {
 					cs := randomChanges(r, s)
 					if r.IntN(4) == 0 {
 						if s, err = b.Apply(e, append(cs, &PutMitigation{})); !errors.Is(err, ErrBadChange) {
-							t.Fatalf("a bad item: %v", err)
+							t.Fatalf("Apply of an invalid item = %v, want ErrBadChange", err)
 						}
 					} else {
 						if s, err = b.Apply(e, cs); err != nil {
@@ -78,6 +78,6 @@ func TestBatchCostsTheSameAtAnySize(t *testing.T) {
 		})
 	}
 	if small, large := allocations(200), allocations(20_000); large > 1.05*small {
-		t.Errorf("100 items take %.0f allocations beside 200 mitigations, and %.0f beside 20,000", small, large)
+		t.Errorf("100 items take %.0f allocations with 200 mitigations and %.0f with 20,000, want at most 5 percent more", small, large)
 	}
 }

@@ -24,7 +24,7 @@ func TestPiecesInPlace(t *testing.T) {
 		ends = append(ends, &EndMitigation{ID: MitigationID(i + 1), Cause: EndWithdrawn})
 	}
 	c := apply(t, b, 3, ends...)
-	same(t, "before", len(a.byDestination.find(all, true)), n)
-	same(t, "with more", len(b.byDestination.find(all, true)), n+more)
-	same(t, "after the end of some", len(c.byDestination.find(all, true)), more)
+	same(t, "mitigations found in the first State", len(a.byDestination.find(all, true)), n)
+	same(t, "mitigations found after adding more", len(b.byDestination.find(all, true)), n+more)
+	same(t, "mitigations found after ending the first ones", len(c.byDestination.find(all, true)), more)
 }

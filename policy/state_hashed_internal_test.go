@@ -20,14 +20,14 @@ func TestPlacesOfFields(t *testing.T) {
 	}
 	want := []FieldPlace{{Number: 1, Index: 1, Name: "Trust"}, {Number: 2, Index: 0, Name: "Name"}, {Number: 3, Index: 3, Name: "Note", Level: 3}, {Number: 4, Index: 5, Name: "Person", Level: 3}}
 	if got := PlacesOf(good{own: ""}, "Trust=Weight Name"); !slices.Equal(got, want) {
-		t.Errorf("places %+v, want %+v", got, want)
+		t.Errorf("PlacesOf = %+v, want %+v", got, want)
 	}
 	for _, row := range []struct {
 		name  string
 		order fieldOrder
 		want  string
 	}{
-		{"a field that went", fieldOrder{good{}, "Name Gone Weight"}, "has no field Gone: keep it, since old logs have it"}, // and those after it would move
+		{"a removed field", fieldOrder{good{}, "Name Gone Weight"}, "has no field Gone: keep it, since old logs have it"}, // removing it would shift the later fields
 		{"a new field without a level", fieldOrder{struct{ Name, Note string }{}, "Name"}, "Note has no valid level: write `level:\"7\"`"},
 		{"a level that is no number", fieldOrder{struct {
 			Note string `level:"new"`
@@ -53,7 +53,7 @@ func TestPlacesOfFields(t *testing.T) {
 			t.Parallel()
 			defer func() {
 				if said := fmt.Sprint(recover()); !strings.Contains(said, row.want) {
-					t.Errorf("said %q, want %q", said, row.want)
+					t.Errorf("PlacesOf panicked with %q, want it to contain %q", said, row.want)
 				}
 			}()
 			PlacesOf(row.order.zeroValue, row.order.fields)
@@ -75,7 +75,7 @@ func TestLevelOfFields(t *testing.T) {
 		{"within a struct", PutToken{Token{Person: "alice"}}, LevelRelease},
 	} {
 		if got := levelOfFields(reflect.ValueOf(row.value)); got != row.want {
-			t.Errorf("%s: level %d, want %d", row.name, got, row.want)
+			t.Errorf("%s: levelOfFields = %d, want %d", row.name, got, row.want)
 		}
 	}
 }

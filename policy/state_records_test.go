@@ -69,7 +69,7 @@ func TestRestoreRefuses(t *testing.T) {
 				}
 			})
 			if !errors.Is(err, row.want) {
-				t.Fatalf("error %v, want %v", err, row.want)
+				t.Fatalf("Restore = %v, want %v", err, row.want)
 			}
 		})
 	}
@@ -136,7 +136,7 @@ func TestDigestSeesEverything(t *testing.T) {
 		}
 		d := next.Digest()
 		if other, ok := seen[d]; ok {
-			t.Errorf("%s has the digest of %s", row.name, other)
+			t.Errorf("%s has the same digest as %s, want different ones", row.name, other)
 		}
 		seen[d] = row.name
 		same(t, "digest again", next.Digest(), d)

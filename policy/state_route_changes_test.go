@@ -54,7 +54,7 @@ func TestPropertyLastChangesNothing(t *testing.T) {
 			got, want := s.Wanted(in), s.Wanted(whole)
 			same(t, "Set", got.Set, want.Set)
 			if n := got.Next; n != want.Next && (n == 0 || want.Next != 0 && n > want.Next) {
-				t.Errorf("next %d, want %d or earlier", n, want.Next)
+				t.Errorf("incremental Next = %d, want %d or earlier", n, want.Next)
 			}
 			if t.Failed() {
 				t.Fatalf("seed %d, step %d", seed, step)
@@ -63,7 +63,7 @@ func TestPropertyLastChangesNothing(t *testing.T) {
 		}
 	}
 	if amended < 1000 {
-		t.Errorf("only %d answers were made from the last one", amended)
+		t.Errorf("only %d results were computed incrementally, want at least 1000", amended)
 	}
 }
 
@@ -83,13 +83,13 @@ func TestManyReroutedAreUnknown(t *testing.T) {
 	before := s.Wanted(WantedInput{})
 	s = apply(t, s, 2, &PutMitigation{ruled(2)})
 	if !known(s, before) {
-		t.Error("one changed route is not known")
+		t.Error("changedSince after one change reports unknown, want known")
 	}
 	for id := range MitigationID(maxRouteChanges) {
 		s = apply(t, s, 2, &PutMitigation{ruled(3 + id)})
 	}
 	if known(s, before) {
-		t.Error("more changed routes than are remembered are said to be known")
+		t.Error("changedSince after more than maxRouteChanges changes reports known, want unknown")
 	}
 	same(t, "routes", len(s.Wanted(WantedInput{Last: before}).Set.Routes), 1)
 }
@@ -105,7 +105,7 @@ func TestReroutedOfSeveralEntries(t *testing.T) {
 		for ago := 1; ago <= len(before); ago++ {
 			keys, ok := s.routeChanges.changedSince(before[len(before)-ago].state)
 			if want := ago <= maxEarlierStates; ok != want || ok && len(keys) != ago {
-				t.Fatalf("entry %d, %d entries ago: %d keys, known: %t, want %t", i, ago, len(keys), ok, want)
+				t.Fatalf("entry %d: changedSince(%d entries ago) = %d keys, %t; want %t, with %d keys if true", i, ago, len(keys), ok, want, ago)
 			}
 		}
 	}
@@ -128,7 +128,7 @@ func TestReroutedForgets(t *testing.T) {
 			kept++
 		}
 		if got, ok := r.changedSince(before); !ok || !slices.Equal(got, want) || kept > 2*maxRouteChanges {
-			t.Fatalf("entry %d: %d of %d keys, known: %t; %d are kept", entry, len(got), len(want), ok, kept)
+			t.Fatalf("entry %d: changedSince = %d keys, %t, with %d kept; want the %d recorded keys, true, with at most %d kept", entry, len(got), ok, kept, len(want), 2*maxRouteChanges)
 		}
 	}
 }

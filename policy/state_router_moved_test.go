@@ -32,7 +32,7 @@ func TestMovedRouterIsFenced(t *testing.T) {
 		{"another address", apart, put("edge", "192.0.2.9"), 11},
 		{"removed", apart, &DeleteDocument{inventory.DocumentRef{Kind: inventory.KindRouter, Name: "edge1"}}, 11},
 		{"another router", apart, routersOf("edge", "transit", "more")[2], 11},
-		{"another group, heard by the first one and the rest", []*Mitigation{ruled(1, in("edge")), ruled(2, limit(10))}, put("transit", "192.0.2.1"), 11},
+		{"another group, with a second owner for all groups", []*Mitigation{ruled(1, in("edge")), ruled(2, limit(10))}, put("transit", "192.0.2.1"), 11},
 		{"another limit", apart, put("edge", "192.0.2.1", func(r *inventory.Router) { r.MaxPrefix = 200 }), 10},
 		{"the same action for both", []*Mitigation{ruled(1, in("edge")), ruled(2, in("transit"))}, put("transit", "192.0.2.1"), 10},
 		{"one owner", []*Mitigation{ruled(1, in("edge"))}, put("transit", "192.0.2.1"), 10},
@@ -54,7 +54,7 @@ func TestMovedRouterIsFenced(t *testing.T) {
 			}
 			again, err := before.Apply(Entry{Index: 11, At: s.At(), Precomputed: tried}, []Change{row.then})
 			if err != nil || again.Digest() != s.Digest() || theRoute(t, again).Changed != row.want {
-				t.Errorf("tried before, it comes to another state: %v", err)
+				t.Errorf("Apply with Precomputed (error %v) yields a different digest or Changed, want the same as without", err)
 			}
 			last := before.Wanted(WantedInput{})
 			for _, r := range s.Wanted(WantedInput{Last: last}).Set.Routes {
@@ -128,6 +128,6 @@ func TestManyRoutersAtOnce(t *testing.T) {
 		return testing.AllocsPerRun(1, func() { apply(t, s, 2, cs...) })
 	}
 	if one, many := allocations(1), allocations(routers); many > one*float64(len(models)) {
-		t.Errorf("%v allocations for %d routers of %d models, %v for one", many, routers, len(models), one)
+		t.Errorf("%v allocations for %d routers, want at most %d (the number of profiles) times the %v for one router", many, routers, len(models), one)
 	}
 }

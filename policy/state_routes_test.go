@@ -69,7 +69,7 @@ func theRoute(t *testing.T, s *State) *RouteState {
 	t.Helper()
 	r, ok := s.Route(ruled(1).Rules[0].Match.Key())
 	if !ok {
-		t.Fatal("the route is gone")
+		t.Fatal("the State has no route for the test mitigation's rule, want one")
 	}
 	return r
 }
@@ -107,7 +107,7 @@ func TestPrecedence(t *testing.T) {
 				s = apply(t, s, Index(100+i), &PutMitigation{&ended})
 			}
 			_, ok := s.Route(r.Rule.Match.Key())
-			same(t, "there is a route", ok, false)
+			same(t, "route exists after all owners ended", ok, false)
 		})
 	}
 }
@@ -191,7 +191,7 @@ func TestWantedOwners(t *testing.T) {
 		next      wanted.Instant
 	}{
 		{
-			"the more severe, and until its own deadline",
+			"the more severe action, until its own deadline",
 			[]*Mitigation{ruled(1), ruled(2, limit(10))},
 			map[MitigationID]wanted.Instant{1: 100, 2: 300},
 			50,
@@ -199,7 +199,7 @@ func TestWantedOwners(t *testing.T) {
 			100,
 		},
 		{
-			"then the milder one",
+			"the milder action after that deadline",
 			[]*Mitigation{ruled(1), ruled(2, limit(10))},
 			map[MitigationID]wanted.Instant{1: 100, 2: 300},
 			100,
@@ -207,7 +207,7 @@ func TestWantedOwners(t *testing.T) {
 			300,
 		},
 		{
-			"an owner of the same action keeps it",
+			"a second owner with the same action extends the deadline",
 			[]*Mitigation{ruled(1), ruled(2)},
 			map[MitigationID]wanted.Instant{1: 100, 2: 300},
 			50,
@@ -215,7 +215,7 @@ func TestWantedOwners(t *testing.T) {
 			100,
 		},
 		{
-			"but only for its own groups",
+			"a second owner for fewer groups does not extend it",
 			[]*Mitigation{ruled(1), ruled(2, in("edge"))},
 			map[MitigationID]wanted.Instant{1: 100, 2: 300},
 			50,
@@ -231,7 +231,7 @@ func TestWantedOwners(t *testing.T) {
 			100,
 		},
 		{
-			"the rest hears the milder one",
+			"the other groups get the milder action",
 			[]*Mitigation{ruled(1, in("edge")), ruled(2, limit(10))},
 			map[MitigationID]wanted.Instant{1: 100, 2: 300},
 			50,
@@ -239,7 +239,7 @@ func TestWantedOwners(t *testing.T) {
 			100,
 		},
 		{
-			"nobody is left",
+			"all deadlines have passed",
 			[]*Mitigation{ruled(1), ruled(2, limit(10))},
 			map[MitigationID]wanted.Instant{1: 100, 2: 300},
 			300, nil, 0,
@@ -276,11 +276,11 @@ func TestWantedRouters(t *testing.T) {
 		{Name: "b", Address: netip.MustParseAddr("192.0.2.2"), Group: "transit", Carries: wanted.FlowSpec, MaxRoutes: 2400, IPv4: true, IPv6: true, Password: "value of key"},
 	})
 	same(t, "groups of a rule for all", set.Routes[0].Groups, []string{"edge", "transit"})
-	same(t, "no secret is kept", wantedOf(s, WantedInput{}).Routers[1].Password, "")
+	same(t, "password without a Secret function", wantedOf(s, WantedInput{}).Routers[1].Password, "")
 
 	again := wantedOf(apply(t, s, 2, &PutLease{}), WantedInput{})
 	if &again.Protected[0] != &set.Protected[0] {
-		t.Error("Protected was made again though no document changed")
+		t.Error("Protected was rebuilt although no document changed, want the same slice")
 	}
 	more := apply(t, s, 3, &PutDocument{&inventory.ProtectedBlock{Name: "x", Prefixes: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}}})
 	same(t, "protected after a change", len(wantedOf(more, WantedInput{}).Protected), len(set.Protected)+1)
@@ -290,6 +290,6 @@ func TestWantedRouters(t *testing.T) {
 func TestEmptyStateMayNotBeAnnounced(t *testing.T) {
 	t.Parallel()
 	if set := wantedOf(NewState(), WantedInput{}); set.Revision != 0 {
-		t.Errorf("revision %d, want 0: a speaker must refuse what no entry stands behind", set.Revision)
+		t.Errorf("Revision = %d, want 0, so that the speaker refuses the Set of an empty State", set.Revision)
 	}
 }

@@ -146,7 +146,7 @@ func TestPaceAhead(t *testing.T) {
 	} {
 		used, until, yes := s.startRates.minute.exceedsLimit(PaceOfSource("a"), 1, 3, start().Add(row.after))
 		if yes != row.yes || yes && (used != row.used || until != row.until) {
-			t.Errorf("after %s: %d, %s, %v; want %+v", row.after, used, until, yes, row)
+			t.Errorf("after %s: exceedsLimit = %d, %s, %v; want %+v", row.after, used, until, yes, row)
 		}
 	}
 }

@@ -125,10 +125,10 @@ func TestApplyRefuses(t *testing.T) {
 		{"mitigation without a phase", 6, &PutMitigation{&Mitigation{ID: 1}}, ErrBadChange},
 		{"nil end", 6, (*EndMitigation)(nil), ErrBadChange},
 		{"end of an unknown mitigation", 6, &EndMitigation{ID: 7, Cause: EndExpired}, ErrBadChange},
-		{"end of what is over", 6, &EndMitigation{ID: 8, Cause: EndExpired}, ErrBadChange},
+		{"end of an ended mitigation", 6, &EndMitigation{ID: 8, Cause: EndExpired}, ErrBadChange},
 		{"end without a cause", 6, &EndMitigation{ID: 9}, ErrBadChange},
 		{"result without an id", 6, &PutResult{}, ErrBadChange},
-		{"rule that makes the codec stumble", 6, &PutMitigation{func() *Mitigation {
+		{"malformed rule", 6, &PutMitigation{func() *Mitigation {
 			m := ok()
 			m.Rules = []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv6, Components: []flowspec.Component{
 				{Type: flowspec.DestinationPrefix, Prefix: netip.MustParsePrefix("203.0.113.0/24")},
@@ -147,10 +147,10 @@ func TestApplyRefuses(t *testing.T) {
 				return
 			}
 			if !errors.Is(err, row.want) {
-				t.Fatalf("error %v, want %v", err, row.want)
+				t.Fatalf("Apply = %v, want %v", err, row.want)
 			}
 			if got != base {
-				t.Fatal("a failed Apply must return the old State")
+				t.Fatal("a failed Apply returned a new State, want the old one")
 			}
 		})
 	}

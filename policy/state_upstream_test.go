@@ -71,7 +71,7 @@ func TestWantedUpstreams(t *testing.T) {
 			var got []string
 			for _, r := range w.Set.Routes {
 				if r.Kind != wanted.Upstream || r.Key != wanted.UpstreamKey(netip.MustParsePrefix("203.0.113.1/32")) || len(r.Rule.Actions) > 0 {
-					t.Errorf("route %+v", r)
+					t.Errorf("route = %+v, want an upstream route for 203.0.113.1/32 without actions", r)
 				}
 				got = append(got, fmt.Sprintf("%s: %s until %d", strings.Join(r.Groups, " "), strings.Join(r.Upstreams, " "), r.NotAfter))
 			}
@@ -99,11 +99,11 @@ func TestUpstreamRoutesOfRouters(t *testing.T) {
 		}
 		_, heard := s.Heard(k, at)
 		same(t, "routes of "+at, s.RouteCount(wanted.Upstream, flowspec.IPv4, at), want)
-		same(t, "heard by "+at, heard, want == 1)
+		same(t, "received by "+at, heard, want == 1)
 	}
 	same(t, "rules", s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "edge"), 1)
 	r, _ := s.Route(k)
-	same(t, "who hears it", r.Groups, []string{"e1", "e2", "e3"})
+	same(t, "routers that receive the route", r.Groups, []string{"e1", "e2", "e3"})
 	s = apply(t, s, 2, &EndMitigation{ID: 1, Cause: EndWithdrawn})
 	same(t, "routes of e1 once M1 is over", s.RouteCount(wanted.Upstream, flowspec.IPv4, "e1"), 0)
 	same(t, "routes of e3 once M1 is over", s.RouteCount(wanted.Upstream, flowspec.IPv4, "e3"), 1)

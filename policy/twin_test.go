@@ -535,7 +535,7 @@ func agreeOnRoutes(t *testing.T, s *State, w *twin) {
 			text, should := want.hears[g]
 			same(t, "Heard by "+g, hears, should)
 			if hears {
-				same(t, "what is heard by "+g, fmt.Sprintf("%#v", rule.Actions), text)
+				same(t, "actions received by "+g, fmt.Sprintf("%#v", rule.Actions), text)
 			}
 			if want.groups == nil || slices.Contains(want.groups, g) {
 				heard[audience{want.kind, want.rule.Match.Family, g}]++
@@ -713,7 +713,7 @@ func (w *twin) mayBeAsked(s *State, now time.Time) (n int, err error) {
 	}
 	for m := range w.all(Active) {
 		if gone := slices.IndexFunc(m.Action.Upstream(), func(service string) bool { return provides(service) == nil }); gone >= 0 && len(m.Rules) > 0 {
-			return 0, fmt.Errorf("M%d asks %s, and one of them does not exist", m.ID, m.Action.Upstreams)
+			return 0, fmt.Errorf("M%d requests blackholes from %s, but one of these upstreams does not exist", m.ID, m.Action.Upstreams)
 		}
 	}
 	asked := map[string]map[netip.Prefix]bool{}
@@ -726,16 +726,16 @@ func (w *twin) mayBeAsked(s *State, now time.Time) (n int, err error) {
 		dst, _ := route.Rule.Match.Destination()
 		_, customer, official := w.owner(dst)
 		if !dst.IsSingleIP() || !official || len(w.protected(dst)) > 0 {
-			return n, fmt.Errorf("%v is asked for %s: official %v, protected by %v", route.Upstreams, dst, official, w.protected(dst))
+			return n, fmt.Errorf("%v get a blackhole for %s (official %v, protected by %v), want a single, official and unprotected address", route.Upstreams, dst, official, w.protected(dst))
 		}
 		for _, service := range route.Upstreams {
 			d := provides(service)
 			if d == nil || d.LongestIPv4 != 0 && d.LongestIPv4 < 32 {
-				return n, fmt.Errorf("%s is asked for %s, and does not exist or takes no single addresses: %+v", service, dst, d)
+				return n, fmt.Errorf("%s gets a blackhole for %s, but does not exist or accepts no host routes: %+v", service, dst, d)
 			}
 			for _, name := range route.Groups {
 				if !slices.ContainsFunc(d.Routers, func(r inventory.UpstreamRouter) bool { return r.Router == name }) {
-					return n, fmt.Errorf("%s is asked for %s by router %s, which does not reach it", service, dst, name)
+					return n, fmt.Errorf("%s gets a blackhole for %s through router %s, which is not connected to it", service, dst, name)
 				}
 			}
 			end := now
@@ -745,13 +745,13 @@ func (w *twin) mayBeAsked(s *State, now time.Time) (n int, err error) {
 				}
 			}
 			if until := time.Unix(0, int64(route.NotAfter)); until.After(end) || !until.After(now) {
-				return n, fmt.Errorf("%s is asked for %s at %s until %s, and may be until %s", service, dst, now, until, end)
+				return n, fmt.Errorf("%s gets a blackhole for %s at %s until %s, want a future deadline no later than %s", service, dst, now, until, end)
 			}
 			if asked[d.Name] == nil {
 				asked[d.Name] = map[netip.Prefix]bool{}
 			}
 			if asked[d.Name][dst] = true; d.MaxRoutes > 0 && len(asked[d.Name]) > d.MaxRoutes {
-				return n, fmt.Errorf("%s is asked for %d addresses, and takes %d", d.Name, len(asked[d.Name]), d.MaxRoutes)
+				return n, fmt.Errorf("%s gets blackholes for %d addresses, want at most %d", d.Name, len(asked[d.Name]), d.MaxRoutes)
 			}
 		}
 	}

@@ -184,7 +184,7 @@ func TestUpstreamCautions(t *testing.T) {
 		{"all is well", []inventory.Document{edge("e1", "192.0.2.31"), upstream("a", 1, "e1")}, a, nil},
 		{"no capacity", []inventory.Document{edge("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 })}, a, []string{"its circuits never count as full and no policy asks it"}},
 		{
-			"no capacity, and a policy comes",
+			"no capacity, policy added",
 			[]inventory.Document{edge("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 }), asking("a/ntp")},
 			ref(inventory.KindPolicy, "p"),
 			[]string{"capacity: 100Gbps"},
@@ -196,7 +196,7 @@ func TestUpstreamCautions(t *testing.T) {
 			[]string{"so no policy asks it: ask the provider to exempt routes"},
 		},
 		{"no next hop for IPv6", []inventory.Document{only4, upstream("a", 1, "e1")}, a, []string{"against attacks on IPv6: none of its routers takes such routes; write discard_ipv6"}},
-		{"no next hop for IPv6, and the router comes", []inventory.Document{only4, upstream("a", 1, "e1")}, ref(inventory.KindRouter, "e1"), []string{"write discard_ipv6"}},
+		{"no next hop for IPv6, router added", []inventory.Document{only4, upstream("a", 1, "e1")}, ref(inventory.KindRouter, "e1"), []string{"write discard_ipv6"}},
 		{"a second router has one", []inventory.Document{only4, edge("e2", "192.0.2.32"), upstream("a", 1, "e1", "e2")}, a, nil},
 		{
 			"no single addresses in IPv6",
@@ -205,7 +205,7 @@ func TestUpstreamCautions(t *testing.T) {
 			[]string{"it takes nothing longer than /64"},
 		},
 		{
-			"a tag of somebody else",
+			"a tag of another AS",
 			[]inventory.Document{edge("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Tag = "3320:1" })},
 			a,
 			[]string{"has the tag 3320:1 of AS 3320"},
@@ -213,8 +213,8 @@ func TestUpstreamCautions(t *testing.T) {
 		{
 			"a tag of a private ASN", []inventory.Document{edge("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Tag = "64999:1" })}, a, nil,
 		},
-		{"a router that nobody names", []inventory.Document{edge("e1", "192.0.2.31")}, ref(inventory.KindRouter, "e1"), []string{"router e1 carries upstream and receives nothing"}},
-		{"its upstream went", []inventory.Document{edge("e1", "192.0.2.31")}, a, []string{"router e1 carries upstream and receives nothing"}},
+		{"a router without an upstream", []inventory.Document{edge("e1", "192.0.2.31")}, ref(inventory.KindRouter, "e1"), []string{"router e1 carries upstream and receives nothing"}},
+		{"the router's upstream is deleted", []inventory.Document{edge("e1", "192.0.2.31")}, a, []string{"router e1 carries upstream and receives nothing"}},
 		{"something else changes", []inventory.Document{only4, upstream("a", 1, "e1"), edge("e9", "192.0.2.39")}, ref(inventory.KindCustomer, "c"), nil},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -229,7 +229,7 @@ func TestUpstreamCautions(t *testing.T) {
 			}
 			for i, text := range got {
 				if !strings.Contains(text, row.want[i]) {
-					t.Errorf("%q does not say %q", text, row.want[i])
+					t.Errorf("warning = %q, want it to contain %q", text, row.want[i])
 				}
 			}
 		})

@@ -58,7 +58,7 @@ func TestPropertyUpstreams(t *testing.T) {
 						continue
 					}
 					if !s.Fills(q.Loads[0]) {
-						t.Fatalf("seed %d: M%d asks %s, and its link is not full", seed, m.ID, m.Action.Upstreams)
+						t.Fatalf("seed %d: M%d escalated to %s although the link is not full, want no escalation", seed, m.ID, m.Action.Upstreams)
 					}
 					if m.Hold.For > hold {
 						again++
@@ -72,10 +72,10 @@ func TestPropertyUpstreams(t *testing.T) {
 			routes += n
 		}
 	}
-	t.Logf("%d routes, %d asked for again after a probe; %v", routes, again, seen)
+	t.Logf("%d routes, %d steps repeated after a probe; %v", routes, again, seen)
 	for _, code := range []reason.Code{reason.Applied, reason.Started, reason.Escalated, reason.LinkNotFull, reason.UpstreamRoutes} {
 		if seen[code] < 10 || again < 10 {
-			t.Errorf("%s came %d times, steps were taken again %d times: the test no longer looks at them", code, seen[code], again)
+			t.Errorf("reason %s occurred %d times and steps were repeated %d times, want at least 10 of each for meaningful coverage", code, seen[code], again)
 		}
 	}
 }

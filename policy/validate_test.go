@@ -273,20 +273,20 @@ func TestValidateRefuses(t *testing.T) {
 			t.Parallel()
 			got := row.doc.Validate()
 			if len(got) == 0 {
-				t.Fatal("nothing is said")
+				t.Fatal("Validate() returned no violations, want at least one")
 			}
 			v := got[0]
 			same(t, "document", v.Document, row.doc.Ref().String())
 			same(t, "field", v.Field, row.field)
 			if !strings.Contains(v.Problem, row.problem) {
-				t.Errorf("problem %q does not say %q", v.Problem, row.problem)
+				t.Errorf("Problem = %q, want it to contain %q", v.Problem, row.problem)
 			}
 			if !strings.Contains(v.Fix, row.fix) {
-				t.Errorf("fix %q does not say %q", v.Fix, row.fix)
+				t.Errorf("Fix = %q, want it to contain %q", v.Fix, row.fix)
 			}
 			for _, v := range got[1:] {
 				if v.Field != row.field {
-					t.Errorf("one thing is wrong, but this is said too: %+v", v)
+					t.Errorf("got the further violation %+v, want only violations of the field %q", v, row.field)
 				}
 			}
 		})
@@ -317,7 +317,7 @@ func TestValidateAccepts(t *testing.T) {
 		&inventory.Policy{Name: "least", Action: attack.Action{Kind: attack.RateLimit, Rate: 1}, Lifetime: time.Second},
 	} {
 		if v := doc.Validate(); len(v) > 0 {
-			t.Errorf("%v: %+v", doc.Ref(), v)
+			t.Errorf("Validate(%v) = %+v, want no violations", doc.Ref(), v)
 		}
 	}
 }
@@ -357,7 +357,7 @@ func FuzzValidate(f *testing.F) {
 			found := d.Validate()
 			for _, v := range found {
 				if v.Document != d.Ref().String() || v.Field == "" || v.Problem == "" || v.Fix == "" {
-					t.Errorf("incomplete violation %+v", v)
+					t.Errorf("violation = %+v, want the document's name and a non-empty field, problem and fix", v)
 				}
 			}
 			if c, ok := d.(*inventory.Customer); ok && len(found) == 0 {
@@ -371,7 +371,7 @@ func FuzzValidate(f *testing.F) {
 			next.Wanted(WantedInput{})
 			gone := apply(t, next, 3, &DeleteDocument{d.Ref()})
 			if after := spaceOf(gone); after != before {
-				t.Errorf("%v left something behind:\n%s\nbefore:\n%s", d.Ref(), after, before)
+				t.Errorf("after adding and deleting %v, the prefixes are:\n%s\nwant:\n%s", d.Ref(), after, before)
 			}
 			gone.inv.Check([]inventory.DocumentRef{d.Ref()})
 		}
@@ -387,7 +387,7 @@ func checkCanonical(t *testing.T, c *inventory.Customer) {
 	}
 	for _, p := range all {
 		if !p.IsValid() || p != p.Masked() || p.Addr().Is4In6() || p.Bits() == 0 {
-			t.Errorf("accepted %q", p)
+			t.Errorf("Validate accepted the prefix %q, want it rejected as invalid, non-canonical or /0", p)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func TestBurstWhileTheFileOpens(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r := verify(t, text); !r.OK() || r.Records != bursts*each {
-			t.Errorf("the file has %d records, and the gaps %v", r.Records, r.Gaps)
+			t.Errorf("the file has %d records with gaps %v (OK = %t), want %d records and OK", r.Records, r.Gaps, r.OK(), bursts*each)
 		}
 	})
 }

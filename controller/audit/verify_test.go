@@ -75,7 +75,7 @@ func TestTampering(t *testing.T) {
 	good := file(t, chain(t, policy.NewState(), 6))
 	other := file(t, chain(t, chain(t, policy.NewState(), 1), 5))
 	if !bytes.Equal(good, other) {
-		t.Fatal("the same chain has two forms")
+		t.Fatal("two encodings of the same chain differ, want them equal")
 	}
 	for _, row := range []struct {
 		name   string
@@ -88,7 +88,7 @@ func TestTampering(t *testing.T) {
 			l[3] = bytes.Replace(l[3], []byte("4711"), []byte("4712"), 1)
 			return l
 		}, []string{"f1:4: record 3 was changed: it does not have the hash that it states"}, false},
-		{"who did it is changed", func(l [][]byte) [][]byte {
+		{"the principal is changed", func(l [][]byte) [][]byte {
 			l[3] = bytes.Replace(l[3], []byte("operator/alice"), []byte("operator/mallo"), 1)
 			return l
 		}, []string{"f1:4: record 3 was changed: it does not have the hash that it states"}, false},
@@ -130,7 +130,7 @@ func TestTampering(t *testing.T) {
 			"f1:8: states that it is line 7: lines before it were removed, added or moved",
 			"f1:9: states that it is line 8: lines before it were removed, added or moved",
 		}, false},
-		{"the begin is removed", func(l [][]byte) [][]byte { return l[1:2] }, []string{
+		{"the header is removed", func(l [][]byte) [][]byte { return l[1:2] }, []string{
 			"f1:1: states that it is line 2: lines before it were removed, added or moved",
 		}, false},
 		{"the last line is cut", func(l [][]byte) [][]byte {
@@ -156,10 +156,10 @@ func TestTampering(t *testing.T) {
 				got = append(got, p.String())
 			}
 			if diff := cmp.Diff(row.want, got); diff != "" || r.Torn != row.torn {
-				t.Errorf("torn %t (-want +got):\n%s", r.Torn, diff)
+				t.Errorf("Torn = %t, want %t; problems (-want +got):\n%s", r.Torn, row.torn, diff)
 			}
 			if r.OK() != (row.want == nil && !row.torn) {
-				t.Errorf("OK() = %t", r.OK())
+				t.Errorf("OK() = %t, want %t", r.OK(), row.want == nil && !row.torn)
 			}
 		})
 	}
@@ -212,8 +212,8 @@ func TestForged(t *testing.T) {
 	}{
 		{"two files", [][]byte{whole, write(next, records[2])}, ""},
 		{"a record with a new hash", [][]byte{write(audit.Begin{}, records[0], &changed, records[2])}, "f1:4: record 3 does not follow record 2 of this file: one of them was changed"},
-		{"a line of another node's config file", [][]byte{append(short, others...)}, "f1:4: was changed, or the line before it was"},
-		{"a gap that is none", [][]byte{write(audit.Begin{}, records[0], audit.Gap{From: 3, To: 3}, records[3])}, "f1:3: states that records 3 to 3 are missing after record 1"},
+		{"a line from another node's file", [][]byte{append(short, others...)}, "f1:4: was changed, or the line before it was"},
+		{"a gap with the wrong range", [][]byte{write(audit.Begin{}, records[0], audit.Gap{From: 3, To: 3}, records[3])}, "f1:3: states that records 3 to 3 are missing after record 1"},
 		{"the last line of a file is removed", [][]byte{short, write(next, records[2])}, "f2:1: does not continue the file before: lines at its end were removed or changed, or a file is missing"},
 		{"a file that skips a record", [][]byte{whole, write(skips, records[3])}, "f2:1: begins after record 3, and the file before ends with record 2"},
 	} {
@@ -222,7 +222,7 @@ func TestForged(t *testing.T) {
 			got = r.Problems[0].String()
 		}
 		if got != row.want {
-			t.Errorf("%s: %q, want %q", row.name, got, row.want)
+			t.Errorf("%s: first problem = %q, want %q", row.name, got, row.want)
 		}
 	}
 }
@@ -240,7 +240,7 @@ func TestRewritten(t *testing.T) {
 	}
 	b := verify(t, file(t, s))
 	if !a.OK() || !b.OK() || a.Last.Seq != b.Last.Seq || a.Last.Hash == b.Last.Hash {
-		t.Errorf("%+v\n%+v", a, b)
+		t.Errorf("original: %+v\nrewritten: %+v\nwant both OK, with the same last Seq and different last hashes", a, b)
 	}
 }
 
@@ -255,7 +255,7 @@ func FuzzVerify(f *testing.F) {
 			t.Fatal(err)
 		}
 		if r.OK() && r.Lines == 0 {
-			t.Fatal("a file without a line is in order")
+			t.Fatal("OK() = true for a file without lines, want false")
 		}
 	})
 }

@@ -179,13 +179,13 @@ func TestOnceAcrossRestarts(t *testing.T) {
 		got, r := b.seqs()
 		head, _ := s.AuditHead()
 		if diff := cmp.Diff(upTo(1, head.Seq), got); diff != "" || !r.OK() || r.Last.Hash != head.Hash || r.Refused != 7 {
-			t.Errorf("%d refused, %v (-want +got):\n%s", r.Refused, r.Problems, diff)
+			t.Errorf("got %d refusals, problems %v and last hash %x; want 7, none and %x; records (-want +got):\n%s", r.Refused, r.Problems, r.Last.Hash, head.Hash, diff)
 		}
 		if n := len(b.files()); n < 3 {
-			t.Errorf("%d files: nothing was rotated", n)
+			t.Errorf("got %d files, want at least 3 after rotation", n)
 		}
 		if seq, failure := b.w.Written(); seq != head.Seq || failure != "" {
-			t.Errorf("Written() = %d, %q", seq, failure)
+			t.Errorf("Written() = %d, %q; want %d, \"\"", seq, failure, head.Seq)
 		}
 	})
 }
@@ -203,14 +203,14 @@ func TestGap(t *testing.T) {
 		b.stop()
 		got, r := b.seqs()
 		if len(r.Gaps) != 1 || r.Gaps[0].From != 6 || len(r.Problems) > 0 || r.OK() {
-			t.Fatalf("gaps %+v, problems %v", r.Gaps, r.Problems)
+			t.Fatalf("gaps = %+v, problems = %v; want one gap from record 6, no problems, and OK() false", r.Gaps, r.Problems)
 		}
 		head, _ := s.AuditHead()
 		if diff := cmp.Diff(append(upTo(1, 5), upTo(r.Gaps[0].To+1, head.Seq)...), got); diff != "" {
 			t.Errorf("records (-want +got):\n%s", diff)
 		}
 		if n := uint64(len(got)) - 5; n < policy.AuditKept || n >= policy.AuditKept+600 {
-			t.Errorf("the State held %d records", n)
+			t.Errorf("%d records follow the gap, want %d to %d", n, policy.AuditKept, policy.AuditKept+599)
 		}
 	})
 }
@@ -245,14 +245,14 @@ func TestChangedFileIsLeftAsItIs(t *testing.T) {
 				b.stop()
 				files := b.files()
 				if len(files) != 2 || !bytes.Equal(files[0], bad) {
-					t.Fatalf("%d files", len(files))
+					t.Fatalf("got %d files, want 2 with the first left as it was tampered with", len(files))
 				}
 				r := verify(t, files[1])
 				if !r.OK() || r.First.Seq != 1 || r.Last.Seq != 7 || r.Begin.Why == "" {
-					t.Errorf("%+v", r)
+					t.Errorf("report of the new file = %+v, want OK with records 1 to 7 and a reason in Begin.Why", r)
 				}
 				if !strings.Contains(b.log.String(), "level=ERROR") || !strings.Contains(b.log.String(), "the audit file was changed") {
-					t.Errorf("log %s", b.log)
+					t.Errorf("want an error that the audit file was changed, got log:\n%s", b.log)
 				}
 			})
 		})
@@ -300,21 +300,21 @@ func TestFileIsTouchedMeanwhile(t *testing.T) {
 					t.Fatalf("%d files, want %d", len(files), row.files)
 				}
 				if r := verify(t, files[len(files)-1]); !r.OK() || r.First.Seq != 1 || r.Last.Seq != 7 {
-					t.Errorf("%+v", r)
+					t.Errorf("report of the last file = %+v, want OK with records 1 to 7", r)
 				}
 				touched := row.name != "nothing"
 				if told := strings.Contains(b.log.String(), "level=ERROR"); told != touched {
-					t.Errorf("log %s", b.log)
+					t.Errorf("error logged = %t, want %t; log:\n%s", told, touched, b.log)
 				}
 				if _, failure := b.w.Written(); (failure != "") != touched {
-					t.Errorf("Written() says %q", failure)
+					t.Errorf("Written() failure = %q, want a failure = %t", failure, touched)
 				}
 				changed := map[bool]float64{true: 1}[touched]
 				b.expectMetrics(map[string]float64{"tidegate_audit_changed": changed})
 				b.start()
 				b.stop()
 				if _, failure := b.w.Written(); (failure != "") != (row.files > 1) {
-					t.Errorf("after a restart Written() says %q", failure)
+					t.Errorf("after a restart: Written() failure = %q, want a failure = %t", failure, row.files > 1)
 				}
 			})
 		})
@@ -372,12 +372,12 @@ func TestFinishedFileIsTouched(t *testing.T) {
 					}
 					head, _ := s.AuditHead()
 					if seq, failure := b.w.Written(); seq != head.Seq || !strings.HasPrefix(failure, want) || (failure != "") != (want != "") {
-						t.Errorf("%s: Written() = %d, %q; want %q", when, seq, failure, want)
+						t.Errorf("%s: Written() = %d, %q; want %d, %q", when, seq, failure, head.Seq, want)
 					}
 				}
-				expect("at work", row.tells)
+				expect("while running", row.tells)
 				if n := strings.Count(b.log.String(), "level=ERROR"); (n == 1) != (row.tells != "") || n > 1 {
-					t.Errorf("told %d times:\n%s", n, b.log)
+					t.Errorf("logged %d errors, want 1 if the file was changed and 0 otherwise:\n%s", n, b.log)
 				}
 				b.stop()
 				for i, name := range names {
@@ -396,7 +396,7 @@ func TestFinishedFileIsTouched(t *testing.T) {
 				expect("after a restart", row.tells)
 				for line := range strings.Lines(b.log.String()) {
 					if strings.Contains(line, "level=ERROR") && !strings.Contains(line, "audit-000002.jsonl") {
-						t.Errorf("another file is blamed: %s", line)
+						t.Errorf("error log %s, want errors only about audit-000002.jsonl", line)
 					}
 				}
 				b.stop()
@@ -419,10 +419,10 @@ func TestFilesAreBounded(t *testing.T) {
 		}
 		b.stop()
 		if n := len(b.files()); n != 3 {
-			t.Errorf("%d files", n)
+			t.Errorf("got %d files, want 3", n)
 		}
 		if _, r := b.seqs(); !r.OK() || r.Last.Seq != 100 {
-			t.Errorf("%+v", r)
+			t.Errorf("report = %+v, want OK with the last record 100", r)
 		}
 	})
 }
@@ -438,18 +438,18 @@ func TestDiskFails(t *testing.T) {
 		b.src.set(chain(t, policy.NewState(), 5))
 		time.Sleep(time.Minute)
 		if _, failure := b.w.Written(); !strings.Contains(failure, "cannot make audit directory") {
-			t.Errorf("failure %q", failure)
+			t.Errorf("Written() failure = %q, want it to contain \"cannot make audit directory\"", failure)
 		}
 		b.expectMetrics(map[string]float64{"tidegate_audit_behind_records": 5, "tidegate_audit_last_record": 0, "tidegate_audit_records_total": 0})
 		if n := strings.Count(b.log.String(), "cannot keep the audit file"); n != 1 {
-			t.Errorf("said %d times", n)
+			t.Errorf("the failure was logged %d times, want 1", n)
 		}
 		if err := os.Remove(b.dir); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
 		if seq, failure := b.w.Written(); seq != 5 || failure != "" {
-			t.Errorf("Written() = %d, %q", seq, failure)
+			t.Errorf("after recovery: Written() = %d, %q; want 5, \"\"", seq, failure)
 		}
 		b.expectMetrics(map[string]float64{"tidegate_audit_behind_records": 0, "tidegate_audit_last_record": 5, "tidegate_audit_records_total": 5})
 		b.stop()
@@ -472,7 +472,7 @@ func TestRefusalsAreCounted(t *testing.T) {
 		b.expectMetrics(map[string]float64{"tidegate_audit_refusals_total": 1100})
 		_, r := b.seqs()
 		if r.Refused != 1100 || r.Lines > 1+1+2*257 || !r.OK() { // some may be written while others are still counted
-			t.Errorf("%+v", r)
+			t.Errorf("report = %+v, want OK with 1100 refusals in at most 516 lines", r)
 		}
 	})
 }
@@ -490,7 +490,7 @@ func TestRefusalsAreKeptSoon(t *testing.T) {
 			time.Sleep(time.Second)
 			synctest.Wait()
 			if _, r := b.seqs(); r.Refused != i+1 || !r.OK() {
-				t.Fatalf("%d refusals are on the disk after %d: %v", r.Refused, i+1, r.Problems)
+				t.Fatalf("%d refusals are on disk, want %d and no problems; problems: %v", r.Refused, i+1, r.Problems)
 			}
 		}
 		for i := range 600 {
@@ -502,7 +502,7 @@ func TestRefusalsAreKeptSoon(t *testing.T) {
 			}
 		}
 		if _, r := b.seqs(); r.Lines > 12*2*256 || r.Refused < 9*60*50 {
-			t.Errorf("%d lines for %d refusals", r.Lines, r.Refused)
+			t.Errorf("got %d lines for %d refusals, want at most 6144 lines and at least 27000 refusals", r.Lines, r.Refused)
 		}
 	})
 }

@@ -15,7 +15,7 @@ func TestQuietHours(t *testing.T) {
 		{"none", "", "2026-12-01 03:00", ""},
 		{"before midnight", "22:00-07:00", "2026-12-31 23:10", "2027-01-01 07:00"},
 		{"after midnight", "22:00-07:00", "2026-12-01 06:59", "2026-12-01 07:00"},
-		{"they end", "22:00-07:00", "2026-12-01 07:00", ""},
+		{"at the end", "22:00-07:00", "2026-12-01 07:00", ""},
 		{"by day", "12:30-14:00", "2026-12-01 12:30", "2026-12-01 14:00"},
 		{"not by day", "12:30-14:00", "2026-12-01 14:30", ""},
 		{"the clocks go forward", "22:00-07:00", "2026-03-28 23:00", "2026-03-29 07:00"},
@@ -29,7 +29,7 @@ func TestQuietHours(t *testing.T) {
 			got = until.Format("2006-01-02 15:04")
 		}
 		if got != row.until {
-			t.Errorf("%s: until %q, want %q", row.name, got, row.until)
+			t.Errorf("%s: Quiet(%s) with hours %q ends at %q, want %q", row.name, row.at, row.hours, got, row.until)
 		}
 	}
 }

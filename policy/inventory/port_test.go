@@ -29,7 +29,7 @@ func TestPorts(t *testing.T) {
 			fields = append(fields, violation.Field)
 		}
 		if got := strings.Join(fields, " "); got != row.want {
-			t.Errorf("%s: refused %q, want %q", name, got, row.want)
+			t.Errorf("%s: violations in %q, want %q", name, got, row.want)
 		}
 	}
 }

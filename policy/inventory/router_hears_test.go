@@ -32,11 +32,11 @@ func TestHears(t *testing.T) {
 		{"upstream for its name", upstream, wanted.Upstream, []string{"edge0-up", "edge1-up"}, flowspec.IPv4, true},
 		{"upstream without a next hop", upstream, wanted.Upstream, []string{"edge1-up"}, flowspec.IPv6, false},
 		{"upstream for its group", upstream, wanted.Upstream, []string{"edge"}, flowspec.IPv4, false},
-		{"upstream for nobody", upstream, wanted.Upstream, nil, flowspec.IPv4, false},
+		{"upstream without groups", upstream, wanted.Upstream, nil, flowspec.IPv4, false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			if got := row.router.Hears(row.kind, row.groups, row.family); got != row.want {
-				t.Errorf("got %t, want %t", got, row.want)
+				t.Errorf("Hears() = %t, want %t", got, row.want)
 			}
 		})
 	}

@@ -9,9 +9,9 @@ import (
 func TestNewSession(t *testing.T) {
 	was, now := &Router{ASN: 65010}, &Router{ASN: 65010, HoldTime: 90 * time.Second}
 	if got, want := was.NewSession(now), "hold_time changes"; got != want {
-		t.Errorf("got %q, want %q", got, want)
+		t.Errorf("NewSession with a changed hold time = %q, want %q", got, want)
 	}
 	if got := now.NewSession(now); got != "" {
-		t.Errorf("a document that stays: %q", got)
+		t.Errorf("NewSession with an unchanged document = %q, want \"\"", got)
 	}
 }

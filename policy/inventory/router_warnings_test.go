@@ -36,7 +36,7 @@ func TestRouterCaution(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			row.change(&row.router)
 			if got := row.router.Caution(row.ours); (got == "") != (row.want == "") || !strings.Contains(got, row.want) {
-				t.Errorf("the caution is %q, want %q", got, row.want)
+				t.Errorf("Caution() = %q, want %q", got, row.want)
 			}
 		})
 	}

@@ -18,18 +18,18 @@ func TestSameDocumentSeesEveryField(t *testing.T) {
 	} {
 		typ := reflect.TypeOf(empty()).Elem()
 		if !SameDocument(empty(), empty()) {
-			t.Errorf("%s differs from itself", typ)
+			t.Errorf("SameDocument of two empty %s = false, want true", typ)
 		}
 		for i := range typ.NumField() {
 			changed := empty()
 			alter(t, reflect.ValueOf(changed).Elem().Field(i))
 			if SameDocument(empty(), changed) || SameDocument(changed, empty()) {
-				t.Errorf("%s: a change of %s is not seen", typ, typ.Field(i).Name)
+				t.Errorf("%s: SameDocument after changing %s = true, want false", typ, typ.Field(i).Name)
 			}
 		}
 		for _, other := range []Document{new(Customer), new(ProtectedBlock), new(Router), new(Policy), new(Safeguards), new(Detector), new(Upstream)} {
 			if reflect.TypeOf(other).Elem() != typ && SameDocument(empty(), other) {
-				t.Errorf("%s is the same as %T", typ, other)
+				t.Errorf("SameDocument(%s, %T) = true, want false", typ, other)
 			}
 		}
 	}
@@ -58,7 +58,7 @@ func alter(t *testing.T, v reflect.Value) {
 		}
 		alter(t, v.Field(0))
 	default:
-		t.Fatalf("no way to alter a %s", v.Kind())
+		t.Fatalf("alter does not support the kind %s", v.Kind())
 	}
 }
 
@@ -75,7 +75,7 @@ func TestSameDocumentIsQuick(t *testing.T) {
 		for range 20 {
 			began := time.Now()
 			if !same() {
-				t.Fatal("the same links differ")
+				t.Fatal("equal links compare as different, want equal")
 			}
 			best = min(best, time.Since(began))
 		}
@@ -83,6 +83,6 @@ func TestSameDocumentIsQuick(t *testing.T) {
 	}
 	list := quickest(func() bool { return slices.Equal(a.Links, b.Links) })
 	if all := quickest(func() bool { return SameDocument(a, b) }); all > 10*list {
-		t.Errorf("%s for the documents, %s for their links", all, list)
+		t.Errorf("SameDocument took %s, want at most 10 times the %s of slices.Equal", all, list)
 	}
 }

@@ -18,7 +18,7 @@ func FuzzEndpoint(f *testing.F) {
 			return
 		}
 		if host, _ := netip.ParseAddr(u.Hostname()); host != at.Addr() || u.User != nil {
-			t.Errorf("%q: validated %s, but the host is %q", text, at, u.Host)
+			t.Errorf("Endpoint(%q) = %s, but net/url finds the host %q; want the same address and no user info", text, at, u.Host)
 		}
 	})
 }

@@ -71,7 +71,7 @@ func TestLookupOfAddresses(t *testing.T) {
 			owner = got.Customer.ID
 		}
 		if owner != row.owner || got.Protected != row.protected {
-			t.Errorf("%s: owner %q, protected %v; want %q, %v", row.address, owner, got.Protected, row.owner, row.protected)
+			t.Errorf("Lookup(%s): owner %q, protected %v; want %q, %v", row.address, owner, got.Protected, row.owner, row.protected)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func TestBeyondOfficial(t *testing.T) {
 		"192.0.2.0/24":     prefixList("192.0.2.0/24"),
 	} {
 		if got := inv.BeyondOfficial(prefixList(target)); !slices.Equal(got, want) {
-			t.Errorf("%s: got %v, want %v", target, got, want)
+			t.Errorf("BeyondOfficial(%s) = %v, want %v", target, got, want)
 		}
 	}
 }
@@ -121,11 +121,11 @@ func TestOverlappingCustomers(t *testing.T) {
 		accepted bool
 	}{
 		{"apart", "192.0.2.0/24", "", true},
-		{"nested, and says so", "203.0.113.128/25", "uni", true},
-		{"nested without saying so", "203.0.113.128/25", "", false},
+		{"nested with within", "203.0.113.128/25", "uni", true},
+		{"nested without within", "203.0.113.128/25", "", false},
 		{"the same prefix", "203.0.113.0/24", "", false},
 		{"around another customer", "203.0.112.0/23", "", false},
-		{"within nobody", "192.0.2.0/24", "absent", false},
+		{"within an unknown customer", "192.0.2.0/24", "absent", false},
 	} {
 		customer := &inventory.Customer{ID: "new", Official: prefixList(row.official), Within: row.within}
 		violations := campus(t, customer).Check([]inventory.DocumentRef{customer.Ref()})
@@ -147,7 +147,7 @@ func TestSharesOfABudget(t *testing.T) {
 		oneSource, _ := safeguards.ForSource(row.limit)
 		harmless := safeguards.AllButReserve(row.limit, 1)
 		if operators != row.operators || oneSource != row.oneSource || harmless != row.harmless {
-			t.Errorf("got %d, %d and %d, want %+v", operators, oneSource, harmless, row)
+			t.Errorf("limit %d: Kept = %d, ForSource = %d, AllButReserve = %d; want %d, %d, %d", row.limit, operators, oneSource, harmless, row.operators, row.oneSource, row.harmless)
 		}
 	}
 }

@@ -18,7 +18,7 @@ func TestBackfillThenTraffic(t *testing.T) {
 		t.Helper()
 		r, _ := l.Record(p)
 		if f := l.Find(r); (f.Stage == StageClean) != clean {
-			t.Errorf("after day %d: %+v", d, f)
+			t.Errorf("after day %d: Find = %+v, want clean = %t", d, f, clean)
 		}
 	}
 	for d := Day(1); d <= CleanWindow; d++ {

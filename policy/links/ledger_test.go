@@ -78,7 +78,7 @@ func TestFind(t *testing.T) {
 		do   func(b *book)
 		want links.Finding
 	}{
-		{"nothing was judged", func(*book) {}, links.Finding{}},
+		{"no reports", func(*book) {}, links.Finding{}},
 		{"too few days", func(b *book) { b.days(first, first+5, nil, nil) }, links.Finding{Stage: links.StageUnknown, Since: first, CleanDays: 6}},
 		{"a week without sending", func(b *book) { b.days(first, first+6, nil, nil) }, links.Finding{Stage: links.StageClean, Since: first, CleanDays: 7}},
 		{"a year", func(b *book) { b.days(first, first+364, nil, nil) }, links.Finding{Stage: links.StageClean, Since: first, CleanDays: 365}},
@@ -108,17 +108,17 @@ func TestFind(t *testing.T) {
 			links.Finding{Stage: links.StageSending, Since: first + 1, Last: sent(2), Why: "exporter_silent"},
 		},
 		{
-			"a holiday", func(b *book) { b.days(first, first+39, nil, after(30)) },
+			"no data for the last ten days", func(b *book) { b.days(first, first+39, nil, after(30)) },
 			links.Finding{Stage: links.StageUnknown, Since: first + 30, CleanDays: 30, Why: "exporter_silent"},
 		},
 		{
-			"and its end", func(b *book) {
+			"clean again after missing data", func(b *book) {
 				b.days(first, first+49, nil, func(d links.Day) bool { return d-first >= 30 && d-first < 43 })
 			},
 			links.Finding{Stage: links.StageClean, Since: first, CleanDays: 37},
 		},
 		{
-			"days that nobody judged", func(b *book) { b.days(first, first+3, nil, nil); b.days(first+30, first+32, nil, nil) },
+			"days without a report", func(b *book) { b.days(first, first+3, nil, nil); b.days(first+30, first+32, nil, nil) },
 			links.Finding{Stage: links.StageUnknown, Since: first + 33, CleanDays: 7},
 		},
 		{
@@ -139,7 +139,7 @@ func TestFind(t *testing.T) {
 			}, links.Finding{Stage: links.StageUnknown, Since: first + 10, Last: sent(1), CleanDays: 8},
 		},
 		{
-			"and came back", func(b *book) {
+			"it left the inventory and returned", func(b *book) {
 				b.days(first, first+9, on(1), nil)
 				delete(b.there, link(0))
 				b.days(first+10, first+29, nil, nil)
@@ -170,7 +170,7 @@ func TestFind(t *testing.T) {
 			b := newBook(2)
 			tt.do(b)
 			if diff := cmp.Diff(tt.want, b.find(0)); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("Find (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -184,7 +184,7 @@ func TestNote(t *testing.T) {
 	}
 	b.report(links.Report{Day: first + 250, Over: true, Note: "late"})
 	if got := b.find(0); got.Since != first || got.CleanDays != 300 || b.Note() != (first+299).String() {
-		t.Errorf("%+v, note %q", got, b.Note())
+		t.Errorf("Find = %+v, Note() = %q; want Since %s, 300 clean days and %q", got, b.Note(), first, (first + 299).String())
 	}
 }
 
@@ -202,15 +202,15 @@ func TestEntries(t *testing.T) {
 		{"the same once more", links.Report{Day: first, Over: true, Sending: sends, Unknown: silent}, -1},
 		{"an hour of the next day", links.Report{Day: first + 1, Sending: sends}, -1},
 		{"another link sends", links.Report{Day: first + 1, Sending: append(sends, links.Use{Prefix: link(3), Bytes: 1})}, 1},
-		{"and goes on", links.Report{Day: first + 1, Sending: append(sends, links.Use{Prefix: link(3), Bytes: 2})}, -1},
+		{"the same link keeps sending", links.Report{Day: first + 1, Sending: append(sends, links.Use{Prefix: link(3), Bytes: 2})}, -1},
 		{"the day is over", links.Report{Day: first + 1, Over: true, Sending: append(sends, links.Use{Prefix: link(3), Bytes: 3})}, 2},
-		{"an hour of it comes late", links.Report{Day: first + 1, Sending: []links.Use{{Prefix: link(4)}}}, -1},
-		{"it is judged otherwise", links.Report{Day: first + 1, Over: true, Sending: sends}, 1},
+		{"a partial report of that day arrives late", links.Report{Day: first + 1, Sending: []links.Use{{Prefix: link(4)}}}, -1},
+		{"the day is reported again with other results", links.Report{Day: first + 1, Over: true, Sending: sends}, 1},
 		{"a day on which all are clean", links.Report{Day: first + 2, Over: true}, 0},
 		{"once more", links.Report{Day: first + 2, Over: true}, -1},
 	} {
 		if got := b.report(step.Report); got != step.want {
-			t.Errorf("%s: the entry names %d links, want %d", step.name, got, step.want)
+			t.Errorf("%s: the change lists %d links, want %d (-1 means no change)", step.name, got, step.want)
 		}
 	}
 }
@@ -248,7 +248,7 @@ func TestPropertyLedger(t *testing.T) {
 			b.report(rep)
 			said[d] = rep
 			if b.report(rep) >= 0 {
-				t.Fatalf("seed %d: %s makes a second entry", seed, d)
+				t.Fatalf("seed %d: repeating the report of %s yields a change, want none", seed, d)
 			}
 		}
 		for l := range size {

@@ -34,7 +34,7 @@ func TestPrefixesEqualMap(t *testing.T) {
 		table.Commit()
 		_, was := before.Get(p)
 		if _, is := table.Get(p); was != had || is != entries[p.Masked()] || table.Len() != len(entries) {
-			t.Fatalf("%v: there before %v, want %v; there now %v; %d entries, want %d", p, was, had, is, table.Len(), len(entries))
+			t.Fatalf("%v: in the old version %v, want %v; in the new version %v, want %v; Len() = %d, want %d", p, was, had, is, entries[p.Masked()], table.Len(), len(entries))
 		}
 
 		q := anyPrefix(r)
@@ -50,10 +50,10 @@ func TestPrefixesEqualMap(t *testing.T) {
 		slices.SortFunc(around, func(a, b netip.Prefix) int { return b.Bits() - a.Bits() })
 		slices.SortFunc(inside, netip.Prefix.Compare)
 		if got := slices.Collect(table.Supernets(q)); !slices.Equal(got, around) {
-			t.Fatalf("around %v: %v, want %v", q, got, around)
+			t.Fatalf("Supernets(%v) = %v, want %v", q, got, around)
 		}
 		if got := slices.Collect(table.Subnets(q)); !slices.Equal(got, inside) {
-			t.Fatalf("inside %v: %v, want %v", q, got, inside)
+			t.Fatalf("Subnets(%v) = %v, want %v", q, got, inside)
 		}
 	}
 }

@@ -109,30 +109,30 @@ func checkTable(t *testing.T, w *tableTwin) {
 	t.Helper()
 	keys := slices.Sorted(maps.Keys(w.entries))
 	if w.table.N != len(keys) {
-		t.Fatalf("%d entries are counted, want %d", w.table.N, len(keys))
+		t.Fatalf("N = %d, want %d", w.table.N, len(keys))
 	}
 	if k, v, ok := w.table.Min(); ok != (len(keys) > 0) || ok && (string(k) != keys[0] || v != w.entries[keys[0]]) {
-		t.Fatalf("the first is %q", k)
+		t.Fatalf("Min() = %q, %d, %t; want the first of %q with its value", k, v, ok, keys[:min(1, len(keys))])
 	}
 	for _, k := range keys {
 		if v, ok := w.table.Get([]byte(k)); !ok || v != w.entries[k] {
-			t.Fatalf("%q: got %d, %t, want %d", k, v, ok, w.entries[k])
+			t.Fatalf("Get(%q) = %d, %t; want %d, true", k, v, ok, w.entries[k])
 		}
 	}
 	for _, prefix := range []string{"", "a", "b1", "c00", "zz", "a3"} {
 		var got []string
 		for k, v := range w.table.Under([]byte(prefix)) {
 			if v != w.entries[string(k)] {
-				t.Fatalf("%q has %d, want %d", k, v, w.entries[string(k)])
+				t.Fatalf("Under yields %q with the value %d, want %d", k, v, w.entries[string(k)])
 			}
 			got = append(got, string(k))
 			if _, ok := w.table.Get(append(k[:len(k):len(k)], 'x')); ok {
-				t.Fatalf("%q is there with an x after it", k)
+				t.Fatalf("Get(%q + \"x\") found an entry, want none", k)
 			}
 		}
 		want := slices.DeleteFunc(slices.Clone(keys), func(k string) bool { return !strings.HasPrefix(k, prefix) })
 		if !slices.Equal(got, want) {
-			t.Fatalf("under %q: got %q, want %q", prefix, got, want)
+			t.Fatalf("Under(%q) = %q, want %q", prefix, got, want)
 		}
 	}
 	for _, start := range []string{"", "a3", "b1", "c00x", "zz"} {
@@ -142,7 +142,7 @@ func checkTable(t *testing.T, w *tableTwin) {
 		}
 		want := slices.DeleteFunc(slices.Clone(keys), func(k string) bool { return k < start })
 		if !slices.Equal(got, want) {
-			t.Fatalf("from %q: got %q, want %q", start, got, want)
+			t.Fatalf("From(%q) = %q, want %q", start, got, want)
 		}
 	}
 	for _, end := range []string{"a3", "b1", "c00x", "zz", ""} {
@@ -157,7 +157,7 @@ func checkTable(t *testing.T, w *tableTwin) {
 		slices.Reverse(got)
 		want := slices.DeleteFunc(slices.Clone(keys), func(k string) bool { return end != "" && k >= end })
 		if !slices.Equal(got, want) {
-			t.Fatalf("before %q: got %q, want %q", end, got, want)
+			t.Fatalf("Before(%q), reversed = %q, want %q", end, got, want)
 		}
 	}
 	if w.table.Root != nil {
@@ -170,13 +170,13 @@ func checkNode(t *testing.T, n *node[int], from, to []byte) int {
 	t.Helper()
 	entries := n.keys.len()
 	if entries == 0 || entries > fanout || entries != len(n.values)+len(n.children) {
-		t.Fatalf("a node has %d keys, %d values and %d children", entries, len(n.values), len(n.children))
+		t.Fatalf("a node has %d keys, %d values and %d children; want 1 to %d keys, each with a value or a child", entries, len(n.values), len(n.children), fanout)
 	}
 	depth := 0
 	for i := range entries {
 		k := n.keys.at(i)
 		if (i > 0 || n.children == nil) && (bytes.Compare(k, from) < 0 || to != nil && bytes.Compare(k, to) >= 0) {
-			t.Fatalf("key %q does not lie from %q to %q", k, from, to)
+			t.Fatalf("got key %q, want it in [%q, %q)", k, from, to)
 		}
 		if n.children == nil {
 			continue
@@ -190,7 +190,7 @@ func checkNode(t *testing.T, n *node[int], from, to []byte) int {
 		}
 		d := checkNode(t, n.children[i], lo, hi)
 		if i > 0 && d != depth {
-			t.Fatalf("children are %d and %d deep", depth, d)
+			t.Fatalf("sibling nodes have the depths %d and %d, want them equal", depth, d)
 		}
 		depth = d
 	}
@@ -218,6 +218,6 @@ func TestTableStaysLow(t *testing.T) {
 	}
 	count(tab.Root)
 	if tab.N != 100 || nodes > 60 {
-		t.Errorf("%d entries in %d nodes", tab.N, nodes)
+		t.Errorf("got %d entries in %d nodes, want 100 entries in at most 60 nodes", tab.N, nodes)
 	}
 }

@@ -86,7 +86,7 @@ func fill(t testing.TB, v reflect.Value, r *rand.Rand) {
 			fill(t, v.Field(i), r)
 		}
 	default:
-		t.Fatalf("no way to fill a %s", v.Type())
+		t.Fatalf("fill does not support the type %s", v.Type())
 	}
 }
 
@@ -189,7 +189,7 @@ func TestEveryChangeComesBackFromTheLog(t *testing.T) {
 			}
 			ch, ok := v.Interface().(policy.Change)
 			if !ok {
-				t.Fatalf("%T is no change", v.Interface())
+				t.Fatalf("%T does not implement policy.Change", v.Interface())
 			}
 			for _, level := range writtenLevels() {
 				if tooNew(level, ch) {
@@ -210,7 +210,7 @@ func TestEveryChangeComesBackFromTheLog(t *testing.T) {
 				}
 				got := env.Items[0]
 				if env.Base != 7 || !env.At.Equal(time.Unix(1e9, 5)) || got.By != want.By || got.Reason != want.Reason || got.RequestID != want.RequestID {
-					t.Fatalf("head of the entry: %+v", env)
+					t.Fatalf("Unpack = %+v, want base 7, the packed time, and the principal, reason and request ID of %+v", env, want)
 				}
 				if diff := cmp.Diff(want.Changes, got.Changes, cmpNetip()); diff != "" {
 					t.Fatalf("%T at level %d (-want +got):\n%s", ch, level, diff)
@@ -269,14 +269,14 @@ func TestDocumentOfLaterVersion(t *testing.T) {
 		fields []byte
 		want   error
 	}{
-		{"a kind", 99, nil, ErrUnknownRecord},
+		{"unknown kind", 99, nil, ErrUnknownRecord},
 		{"no kind", 0, nil, ErrUnknownRecord},
-		{"a field", raftv1.DocumentKind_DOCUMENT_KIND_DETECTOR, number(99, 1), ErrUnknownRecord},
-		{"a field of a link", raftv1.DocumentKind_DOCUMENT_KIND_CUSTOMER, octets(5, number(99, 1)), ErrUnknownRecord},
-		{"a kind of route", raftv1.DocumentKind_DOCUMENT_KIND_ROUTER, number(14, 99), ErrUnknownRecord},
-		{"a link state", raftv1.DocumentKind_DOCUMENT_KIND_CUSTOMER, octets(5, octets(5, []byte("new"))), ErrUnknownRecord},
-		{"a kind of block", raftv1.DocumentKind_DOCUMENT_KIND_PROTECTED_BLOCK, octets(2, []byte("new")), ErrUnknownRecord},
-		{"a validation", raftv1.DocumentKind_DOCUMENT_KIND_ROUTER, octets(7, []byte("new")), ErrUnknownRecord},
+		{"unknown field", raftv1.DocumentKind_DOCUMENT_KIND_DETECTOR, number(99, 1), ErrUnknownRecord},
+		{"unknown field of a link", raftv1.DocumentKind_DOCUMENT_KIND_CUSTOMER, octets(5, number(99, 1)), ErrUnknownRecord},
+		{"unknown kind of route", raftv1.DocumentKind_DOCUMENT_KIND_ROUTER, number(14, 99), ErrUnknownRecord},
+		{"unknown link state", raftv1.DocumentKind_DOCUMENT_KIND_CUSTOMER, octets(5, octets(5, []byte("new"))), ErrUnknownRecord},
+		{"unknown kind of block", raftv1.DocumentKind_DOCUMENT_KIND_PROTECTED_BLOCK, octets(2, []byte("new")), ErrUnknownRecord},
+		{"unknown validation", raftv1.DocumentKind_DOCUMENT_KIND_ROUTER, octets(7, []byte("new")), ErrUnknownRecord},
 		{"a number for a text", raftv1.DocumentKind_DOCUMENT_KIND_DETECTOR, number(1, 1), ErrCorrupt},
 		{"a port of 17 bits", raftv1.DocumentKind_DOCUMENT_KIND_ROUTER, number(3, 1<<16), ErrCorrupt},
 		{"a text that is not UTF-8", raftv1.DocumentKind_DOCUMENT_KIND_DETECTOR, octets(1, []byte("\xff")), ErrCorrupt},
@@ -287,7 +287,7 @@ func TestDocumentOfLaterVersion(t *testing.T) {
 			var c codec
 			d := c.unpackDocument(&raftv1.Document{Document: &raftv1.Document_Stored{Stored: &raftv1.StoredDocument{Kind: row.kind, Fields: row.fields}}})
 			if !errors.Is(c.err, row.want) {
-				t.Errorf("read as %+v, error %v, want %v", d, c.err, row.want)
+				t.Errorf("unpackDocument = %+v with error %v, want error %v", d, c.err, row.want)
 			}
 		})
 	}
@@ -343,7 +343,7 @@ func TestEnumsAreComplete(t *testing.T) {
 		"OrderStatus":   {len(raftv1.OrderStatus_name), len(orderStates())},
 	} {
 		if n[0] != n[1] {
-			t.Errorf("%s has %d values in the records and %d words", name, n[0], n[1])
+			t.Errorf("%s has %d protobuf values and %d strings, want the same number", name, n[0], n[1])
 		}
 	}
 }
@@ -359,7 +359,7 @@ func TestUnpackLimits(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := p.Unpack(b); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("%d octets that become %d: %v", len(b), maxBody+1, err)
+		t.Errorf("Unpack of %d bytes that decompress to %d = %v, want ErrTooLarge", len(b), maxBody+1, err)
 	}
 	const way = "; apply some of the files first, without --prune: what is applied already takes no room after that"
 	noise := make([]byte, MaxEntry+1)
@@ -372,7 +372,7 @@ func TestUnpackLimits(t *testing.T) {
 	}{
 		{"compressed", policy.LevelRelease, noise, "this takes 8.1 MiB compressed in the log, and one entry may take 8 MiB" + way},
 		{"uncompressed", policy.LevelRelease, make([]byte, maxBody), "this takes 64.1 MiB uncompressed in the log, and one entry may take 64 MiB" + way},
-		{"compressed, just", policy.LevelRelease, noise[:MaxEntry-1<<10], ""},
+		{"compressed, just below the limit", policy.LevelRelease, noise[:MaxEntry-1<<10], ""},
 		{"compressed, before the release", policy.LevelMembers, noise[:600<<10], "this takes 0.6 MiB compressed in the log, and one entry may take 0.5 MiB; " +
 			"when every node runs this version, tidegate cluster finalize raises that to 8 MiB" + way},
 		{"uncompressed, before the release", policy.LevelMembers, make([]byte, 20<<20), "this takes 20.1 MiB uncompressed in the log, and one entry may take 16 MiB; " +
@@ -385,7 +385,7 @@ func TestUnpackLimits(t *testing.T) {
 			text = err.Error()
 		}
 		if text != row.text || errors.Is(err, ErrTooLarge) != (row.text != "") {
-			t.Errorf("%s: %v, want %q", row.name, err, row.text)
+			t.Errorf("%s: Pack error = %v, want %q", row.name, err, row.text)
 		}
 	}
 	for _, bad := range []Item{
@@ -401,7 +401,7 @@ func TestUnpackLimits(t *testing.T) {
 		{Changes: []policy.Change{&policy.PutDocument{Document: &inventory.Router{Validation: "new"}}}},
 	} {
 		if _, err := PackItem(policy.LevelMax, bad); err == nil {
-			t.Errorf("%+v was encoded", bad)
+			t.Errorf("PackItem(%+v) succeeded, want an error", bad)
 		}
 	}
 }
@@ -416,12 +416,12 @@ func TestParseRefusesWhatHasNoName(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := unmarshalStrict(plain, &raftv1.Item{}); err != nil {
-		t.Fatalf("as written: %v", err)
+		t.Fatalf("unmarshalStrict(unmodified item) = %v, want nil", err)
 	}
 	twice := protowire.AppendString(protowire.AppendTag(bytes.Clone(plain), 1, protowire.BytesType), "operator/bob")
 	var again raftv1.Item
 	if err := unmarshalStrict(twice, &again); err != nil || again.GetBy() != "operator/bob" {
-		t.Errorf("known fields in another encoding than ours: by %q, error %v", again.GetBy(), err)
+		t.Errorf("item with a known field twice: By = %q, error %v; want \"operator/bob\" and nil", again.GetBy(), err)
 	}
 	for _, field := range [][]byte{
 		protowire.AppendVarint(protowire.AppendTag(nil, 500, protowire.VarintType), 1),
@@ -447,11 +447,11 @@ func TestParseRefusesWhatHasNoName(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err := unmarshalStrict(b, &raftv1.Item{}); !errors.Is(err, ErrUnknownRecord) {
-				t.Errorf("message %d of %d, %s, with field % x: got %v", i, messages, name, field, err)
+				t.Errorf("message %d of %d (%s) with the unknown field % x: error = %v, want ErrUnknownRecord", i, messages, name, field, err)
 			}
 		}
 		if messages < 10 {
-			t.Fatalf("only %d messages were tried", messages)
+			t.Fatalf("the item has only %d messages, want at least 10", messages)
 		}
 	}
 }

@@ -37,8 +37,8 @@ func TestPackedDocuments(t *testing.T) {
 		{"other changes", changes, PackDocuments(s, changes[1:]), false},
 		{"changes for another level", changes, PackDocuments(policy.NewState(), changes), false},
 		{"an order", order, PackDocuments(s, order), true},
-		{"an order of others", order, PackDocuments(s, []policy.Change{&policy.PutOrder{Order: policy.PendingRequest{Documents: docs[1:]}}}), false},
-		{"an order, and changes", order, PackDocuments(s, changes), false},
+		{"an order with other documents", order, PackDocuments(s, []policy.Change{&policy.PutOrder{Order: policy.PendingRequest{Documents: docs[1:]}}}), false},
+		{"an order with prepacked changes", order, PackDocuments(s, changes), false},
 	} {
 		it := Item{By: operator, Reason: "test", RequestID: "r", Changes: append(slices.Clone(row.changes), &policy.PutLease{})}
 		plain, err := PackItem(s.Level(), it)
@@ -56,14 +56,14 @@ func TestPackedDocuments(t *testing.T) {
 		for who, read := range map[string]func() (Item, error){"the leader": read, "a follower": func() (Item, error) { return readItem(raw) }} {
 			got, err := read()
 			if !reflect.DeepEqual(got.Changes, want.Changes) || got.By != want.By || got.Reason != want.Reason || got.RequestID != want.RequestID || !bytes.Equal(got.Raw, raw) || err != nil {
-				t.Errorf("%s: %s reads something else: %v", row.name, who, err)
+				t.Errorf("%s: %s decodes %+v, %v; want %+v, nil", row.name, who, got, err, want)
 			}
 		}
 		if row.packed != nil {
 			clear(row.packed.raw) // whoever uses it writes nonsense now
 			again, _, err := row.packed.Pack(s.Level(), it)
 			if used := err != nil || !bytes.Equal(again, raw); used != row.used {
-				t.Errorf("%s: what was packed before is used: %v", row.name, used)
+				t.Errorf("%s: prepacked documents used = %v, want %v", row.name, used, row.used)
 			}
 		}
 	}

@@ -53,11 +53,11 @@ func TestDamagedPages(t *testing.T) {
 			case errors.Is(err, codec.ErrCorrupt):
 				found++
 			default:
-				t.Errorf("page %d: %v is not codec.ErrCorrupt", at/page, err)
+				t.Errorf("page %d overwritten: Open = %v, want nil or ErrCorrupt", at/page, err)
 			}
 		}
 	}
 	if found == 0 {
-		t.Error("no damage was found")
+		t.Error("Open never returned ErrCorrupt, want it for at least one damaged page")
 	}
 }

@@ -44,12 +44,12 @@ func reopened(t *testing.T, path string, last uint64) {
 	got, err1 := s.LastIndex()
 	commit, err2 := s.GetCommitIndex()
 	if err := errors.Join(err1, err2); err != nil || got != last || commit < last-1 || commit > last {
-		t.Fatalf("last index %d, commit index %d, %v; want %d", got, commit, err, last)
+		t.Fatalf("last index = %d, commit index = %d, error %v; want last index %d and a commit index at most 1 below it", got, commit, err, last)
 	}
 	for i := uint64(1); i <= last; i++ {
 		var l raft.Log
 		if err := s.GetLog(i, &l); err != nil || !cmp.Equal(&l, entry(i)) {
-			t.Fatalf("entry %d: %+v, %v", i, l, err)
+			t.Fatalf("GetLog(%d) = %+v, %v; want %+v", i, l, err, entry(i))
 		}
 	}
 }
@@ -91,7 +91,7 @@ func TestImportJournal(t *testing.T) {
 			}
 			reopened(t, path, row.last)
 			if _, err := os.Stat(path + journalSuffix); !errors.Is(err, fs.ErrNotExist) {
-				t.Errorf("the journal is still there: %v", err)
+				t.Errorf("Stat(journal) after the import = %v, want ErrNotExist", err)
 			}
 			reopened(t, path, row.last)
 		})
@@ -108,7 +108,7 @@ func FuzzReadRecords(f *testing.F) {
 		logs, _, err := readJournalRecords(slices.Concat(mark, head, body, make([]byte, journalBlock)), mark)
 		for i, l := range logs {
 			if err != nil || l.Index != logs[0].Index+uint64(i) {
-				t.Fatalf("entry %d has index %d: %v", i, l.Index, err)
+				t.Fatalf("entry %d has index %d with error %v, want index %d and no error", i, l.Index, err, logs[0].Index+uint64(i))
 			}
 		}
 	})

@@ -78,14 +78,14 @@ func TestPropertyFileStoreAgreesWithInmem(t *testing.T) {
 			a, err1 := f(s)
 			b, err2 := f(twin)
 			if a != b || err1 != nil || err2 != nil {
-				t.Fatalf("step %d: %d, %d, %v, %v", step, a, b, err1, err2)
+				t.Fatalf("step %d: first or last index = %d, want %d (errors: %v, %v)", step, a, b, err1, err2)
 			}
 		}
 		for i := range next + 2 {
 			var a, b raft.Log
 			err1, err2 := s.GetLog(i, &a), twin.GetLog(i, &b)
 			if !errors.Is(err1, err2) {
-				t.Fatalf("step %d, entry %d: %v, %v", step, i, err1, err2)
+				t.Fatalf("step %d: GetLog(%d) = %v, want %v", step, i, err1, err2)
 			}
 			if diff := cmp.Diff(b, a); diff != "" {
 				t.Fatalf("step %d, entry %d (-want +got):\n%s", step, i, diff)
@@ -98,10 +98,10 @@ func TestFileStoreStable(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s := openStore(t, path)
 	if _, err := s.Get([]byte("x")); err == nil || err.Error() != "not found" {
-		t.Errorf("an absent key: %v; raft compares the text", err)
+		t.Errorf("Get(missing key) = %v, want \"not found\", which raft compares as text", err)
 	}
 	if _, err := s.GetUint64([]byte("x")); err == nil || err.Error() != "not found" {
-		t.Errorf("an absent number: %v", err)
+		t.Errorf("GetUint64(missing key) = %v, want \"not found\"", err)
 	}
 	if err := errors.Join(s.Set([]byte("k"), []byte("v")), s.SetUint64([]byte("n"), 1<<63), s.Close()); err != nil {
 		t.Fatal(err)
@@ -111,10 +111,10 @@ func TestFileStoreStable(t *testing.T) {
 	v, err := s.Get([]byte("k"))
 	n, err2 := s.GetUint64([]byte("n"))
 	if string(v) != "v" || n != 1<<63 || err != nil || err2 != nil {
-		t.Errorf("%q %d %v %v", v, n, err, err2)
+		t.Errorf("after reopening: Get = %q, GetUint64 = %d (errors: %v, %v); want \"v\" and 1<<63", v, n, err, err2)
 	}
 	if _, err := s.GetUint64([]byte("k")); !errors.Is(err, codec.ErrCorrupt) {
-		t.Errorf("text as a number: %v", err)
+		t.Errorf("GetUint64 of a string value = %v, want ErrCorrupt", err)
 	}
 }
 
@@ -130,32 +130,32 @@ func TestCommitIndexIsPersistedWithEntriesOnly(t *testing.T) {
 		return n
 	}
 	if commit() != 0 {
-		t.Error("an empty store has a commit index")
+		t.Error("an empty store has a commit index, want 0")
 	}
 	if err := errors.Join(s.StoreLogs([]*raft.Log{entry(1), entry(2), entry(3)}), s.StageCommitIndex(2)); err != nil {
 		t.Fatal(err)
 	}
 	if got := commit(); got != 0 {
-		t.Errorf("commit index %d was written without entries", got)
+		t.Errorf("commit index = %d before the next entry is stored, want 0", got)
 	}
 	if err := errors.Join(s.StoreLog(entry(4)), s.StageCommitIndex(99), s.Close()); err != nil {
 		t.Fatal(err)
 	}
 	s = openStore(t, path)
 	if got := commit(); got != 2 {
-		t.Errorf("after reopening: %d, want 2", got)
+		t.Errorf("after reopening: commit index = %d, want 2", got)
 	}
 	if err := errors.Join(s.StageCommitIndex(99), s.StoreLog(entry(5))); err != nil {
 		t.Fatal(err)
 	}
 	if got := commit(); got != 5 {
-		t.Errorf("beyond the log: %d, want 5", got)
+		t.Errorf("after staging an index beyond the log: commit index = %d, want 5", got)
 	}
 	if err := s.DeleteRange(4, 5); err != nil {
 		t.Fatal(err)
 	}
 	if got := commit(); got != 3 {
-		t.Errorf("after a cut: %d, want 3", got)
+		t.Errorf("after DeleteRange(4, 5): commit index = %d, want 3", got)
 	}
 	_ = s.Close()
 }
@@ -195,19 +195,19 @@ func TestTornFile(t *testing.T) {
 			continue
 		}
 		if err != nil {
-			t.Errorf("cut to %d octets: %v", size, err)
+			t.Errorf("truncated to %d bytes: Open = %v, want nil or ErrCorrupt", size, err)
 			continue
 		}
 		for i := uint64(1); i <= 1900; i++ {
 			var l raft.Log
 			if err := s.GetLog(i, &l); err != nil {
-				t.Errorf("cut to %d octets: it opens, but entry %d: %v", size, i, err)
+				t.Errorf("truncated to %d bytes: Open succeeded but GetLog(%d) = %v, want nil", size, i, err)
 			}
 		}
 		_ = s.Close()
 	}
 	if corrupt == 0 {
-		t.Error("no cut was noticed")
+		t.Error("Open never returned ErrCorrupt, want it for at least one truncation")
 	}
 }
 
@@ -222,11 +222,11 @@ func TestLargeEntriesAreNotKeptInMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s.recent[1] != nil || s.recent[2] == nil {
-		t.Errorf("kept are %v and %v, want the second only", s.recent[1], s.recent[2])
+		t.Errorf("cache slots 1 and 2 = %v and %v, want only slot 2 filled", s.recent[1], s.recent[2])
 	}
 	var l raft.Log
 	if err := s.GetLog(large.Index, &l); err != nil || len(l.Data) != len(large.Data) {
-		t.Errorf("read %d octets: %v", len(l.Data), err)
+		t.Errorf("GetLog returned %d bytes, %v; want %d bytes", len(l.Data), err, len(large.Data))
 	}
 }
 
@@ -260,7 +260,7 @@ func TestChangedEntryIsNoticed(t *testing.T) {
 	}
 	for i := uint64(2); i <= 3; i++ {
 		if err := s.GetLog(i, &l); !errors.Is(err, codec.ErrCorrupt) {
-			t.Errorf("entry %d: %v", i, err)
+			t.Errorf("GetLog(%d) = %v, want ErrCorrupt", i, err)
 		}
 	}
 }

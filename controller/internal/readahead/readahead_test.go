@@ -30,12 +30,12 @@ func TestReadAhead(t *testing.T) {
 				break
 			}
 			if v != got {
-				t.Fatalf("%s: value %d is %d", c.name, got, v)
+				t.Fatalf("%s: got value %d, want %d", c.name, v, got)
 			}
 			got++
 		}
 		if got != c.n || !errors.Is(last, c.end) {
-			t.Errorf("%s: %d values and %v, want %d and %v", c.name, got, last, c.n, c.end)
+			t.Errorf("%s: got %d values and error %v, want %d and %v", c.name, got, last, c.n, c.end)
 		}
 	}
 }
@@ -54,6 +54,6 @@ func TestReadAheadStops(t *testing.T) {
 		break
 	}
 	if most := (maxQueuedBatches + 2) * batchSize; !ended || read > most {
-		t.Errorf("ended: %t, after %d values; want %d at most", ended, read, most)
+		t.Errorf("producer returned = %t after %d values, want true after at most %d", ended, read, most)
 	}
 }
