@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// finalized returns s in a cluster of the newest level.
+// finalized returns s with its cluster level raised to policy.LevelMax.
 func finalized(t testing.TB, s *policy.State) *policy.State {
 	t.Helper()
 	e := policy.Entry{Index: s.Index() + 1, At: s.At(), By: operator, Reason: "test"}
@@ -22,8 +22,9 @@ func finalized(t testing.TB, s *policy.State) *policy.State {
 	return s
 }
 
-// TestDeciderSparesDocuments: the decider, for which signals wait, neither judges nor packs many documents. Either takes dozens of
-// allocations a document.
+// TestDeciderDoesNotRevalidateLargeApply checks that the decider neither validates nor encodes the
+// documents of a large apply, because signals wait while it runs. Either task takes dozens of
+// allocations per document, so the test allows at most 3.
 func TestDeciderSparesDocuments(t *testing.T) {
 	f := testFSM(t)
 	c := &Controller{packer: f.packer, log: f.log}
@@ -58,9 +59,9 @@ func TestDeciderSparesDocuments(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		cmd  Command
-		on   *policy.State // when it is judged
-		now  *policy.State // when it is decided
-		full bool          // the batch has an item
+		on   *policy.State // state against which the command is prevalidated
+		now  *policy.State // state against which the command is decided
+		full bool          // whether the batch already has an item
 		kind policy.VerdictKind
 		err  error
 	}{
@@ -94,7 +95,9 @@ func TestDeciderSparesDocuments(t *testing.T) {
 	}
 }
 
-// TestAppliesAtOnce: two large applies are judged at the same time, so that the second has to be judged again. Both are carried out, once.
+// TestConcurrentLargeAppliesBothSucceed sends two large applies at the same time, so that the
+// second must be validated again after the first. Both must succeed, and a retry must return the
+// stored result.
 func TestAppliesAtOnce(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()

@@ -15,7 +15,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// network is an inventory of n customers with 2.5 links each, and as many other documents as such a network has.
+// networkDocuments returns an inventory of n customers with 2.5 links each on average, and a
+// proportional number of protected blocks, routers and policies.
 func network(n int) []inventory.Document {
 	var docs []inventory.Document
 	link := 0
@@ -52,8 +53,9 @@ func network(n int) []inventory.Document {
 	return docs
 }
 
-// TestApplyOfALargeNetwork applies the documents of 20,000 customers while 20,000 mitigations run. The times are those for which signals
-// and routers wait; they depend on the machine.
+// TestApplyOfALargeNetwork applies the documents of 20,000 customers while 20,000 mitigations are
+// active, and checks that a follower reaches the leader's state. It logs how long signals and
+// routers would wait, but does not check these times because they depend on the machine.
 //
 //suite:slow
 func TestApplyOfALargeNetwork(t *testing.T) {
@@ -66,7 +68,8 @@ func TestApplyOfALargeNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Logf("validated outside the decider in %s", time.Since(began))
-	if s, err = s.Apply(policy.Entry{Index: s.Index() + 1, At: s.At(), By: operator}, []policy.Change{&policy.PutLease{}}); err != nil { // time goes on
+	if s, err = s.Apply(policy.Entry{Index: s.Index() + 1, At: s.At(), By: operator}, []policy.Change{&policy.PutLease{}}); err != nil {
+		// Advance the state after the validation.
 		t.Fatal(err)
 	}
 	began = time.Now()

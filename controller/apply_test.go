@@ -19,7 +19,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// noisy are documents that take 150 octets each at least.
+// incompressibleDocuments returns n documents that each take at least 150 bytes after compression.
 func noisy(n int) []inventory.Document {
 	r, noise := rand.NewChaCha8([32]byte{}), make([]byte, 150)
 	docs := make([]inventory.Document, n)
@@ -33,8 +33,9 @@ func noisy(n int) []inventory.Document {
 	return docs
 }
 
-// TestLargeApply: one apply of more than earlier versions took is one entry, and all nodes have it. What is beyond the limit is refused,
-// by the plan as well, and nothing of it is there.
+// TestLargeApplyReplicatesUpToSizeLimit checks that an apply above the entry size limit of older
+// cluster levels is committed as one entry and reaches all nodes. An apply above the 8 MiB limit is
+// refused by both Preview and Write, with the same reason.
 //
 //suite:norace
 func TestLargeApply(t *testing.T) {
@@ -44,7 +45,7 @@ func TestLargeApply(t *testing.T) {
 		l := cl.leader()
 		before := l.entries()
 		out := l.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: noisy(4000)}})
-		if n := l.entries() - before; n > 2 { // a lease may be one
+		if n := l.entries() - before; n > 2 { // one entry may be a lease
 			t.Errorf("the apply wrote %d log entries, want at most 2", n)
 		}
 		cl.wait("the documents to reach all nodes", func() bool {
@@ -76,11 +77,12 @@ func TestLargeApply(t *testing.T) {
 		if planned.Verdict.Reason != applied.Decision.Verdict.Reason {
 			t.Errorf("Preview reason = %q, Write reason = %q; want them equal", planned.Verdict.Reason.Text, applied.Decision.Verdict.Reason.Text)
 		}
-		l.write(apply("c")) // the node lives on
+		l.write(apply("c")) // the node still accepts writes
 	})
 }
 
-// TestFitsByLevel: what fits into an entry depends on the level of the cluster.
+// TestEntrySizeLimitDependsOnClusterLevel checks that 4,000 documents fit into one entry at
+// LevelRelease, and that at LevelMembers the error recommends finalizing the cluster.
 //
 //suite:norace
 func TestFitsByLevel(t *testing.T) {
@@ -93,7 +95,8 @@ func TestFitsByLevel(t *testing.T) {
 	}
 }
 
-// TestFitsClosely: what is a little too large is refused before it is judged, and what just fits is not.
+// TestFitsIsAccurateNearEntrySizeLimit checks that codec.Fits accepts changes at 98 % of the entry
+// size limit and rejects changes at 102 %.
 //
 //suite:norace
 func TestFitsClosely(t *testing.T) {

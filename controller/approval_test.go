@@ -14,15 +14,17 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// asking is the inventory with a policy that asks for approval.
+// applyWithApproval returns a command that applies the base documents with a policy that requires
+// approval.
 func asking(id policy.RequestID) Command {
 	docs := stock()
 	docs[2] = &inventory.Policy{Name: "all", Lifetime: 10 * time.Minute, Mode: inventory.ModeApprove, Action: attack.Action{Kind: attack.Discard}}
 	return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.ApplyRequest{Documents: docs}}
 }
 
-// TestPendingOutlivesTheLeader: what awaits approval is there after an election, is announced by nobody, and is ended in time
-// or approved at the new leader; what goes past an approval is counted on every node.
+// TestPendingApprovalsSurviveLeaderChange checks that mitigations that await approval are still
+// pending and not announced after an election. The new leader can approve them, and ends an
+// unapproved one after 15 minutes. Every node counts a break-glass approval.
 func TestPendingOutlivesTheLeader(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -68,8 +70,10 @@ func TestPendingOutlivesTheLeader(t *testing.T) {
 	})
 }
 
-// TestApprovalIsInformed: an approval is judged with what was reported in this term, in this batch or before it, and a preview
-// asks the same.
+// TestApprovalGetsLeaderObservations checks that the approval of a mitigation receives the link
+// loads and the latest attack report of this term, whether that report is in the current batch or
+// an earlier one. It also checks that the report times, which Preview reads, are published and are
+// cleared in a new term.
 func TestApprovalIsInformed(t *testing.T) {
 	noon := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	term := newSignalCache()

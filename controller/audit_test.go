@@ -9,8 +9,8 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 )
 
-// TestAuditIsTheSameOnEveryNode: whatever a node lived through (a restart, a snapshot of another node), it holds the
-// same chain, from the first entry of the cluster on, and each write has its record.
+// TestAuditIsTheSameOnEveryNode checks that all nodes have the same valid audit chain, including a
+// node that restarted after the leader took a snapshot. Each write must have exactly one record.
 func TestAuditIsTheSameOnEveryNode(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, func(c *Config) { c.SnapshotEvery = 16 }).start()
@@ -62,7 +62,8 @@ func TestAuditIsTheSameOnEveryNode(t *testing.T) {
 	})
 }
 
-// TestOldClusterBeginsOnDemand: a log from before the chain has none, and gets one when it is asked for.
+// TestOldClusterBeginsOnDemand checks that a log from before the audit feature has no audit chain,
+// and that finalizing the cluster starts one.
 func TestOldClusterBeginsOnDemand(t *testing.T) {
 	f := testFSM(t)
 	x := &fixture{t: t, f: f}

@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// stopped is the controller of a node that does not run, on its stores.
+// offlineController returns a Controller on the stores of n without running it.
 func (n *node) stopped() *Controller {
 	n.t.Helper()
 	base := time.Now()
@@ -32,11 +32,14 @@ func (n *node) stopped() *Controller {
 	return c
 }
 
+// wipe replaces the stores of n with empty ones.
 func (n *node) wipe() {
 	n.store, n.snaps = raft.NewInmemCommitTrackingStore(), raft.NewInmemSnapshotStore()
 }
 
-// TestBackupAndRestore: a new cluster goes on where the backup was made, with its own members, and speakers take it for newer.
+// TestBackupAndRestore checks that a new cluster with different members continues from the state in
+// a backup. Its revisions must be higher than those of the old cluster, so that speakers accept
+// them, and the audit chain must record the restore.
 func TestBackupAndRestore(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -99,8 +102,9 @@ func TestBackupAndRestore(t *testing.T) {
 	})
 }
 
-// TestRestoreInAnyOrder: nodes whose files list the members in another order come to the same state, or would stop each other
-// as soon as they compare.
+// TestRestoreIgnoresMemberOrder checks that nodes restore the same state even if their
+// configurations list the members in different orders. Otherwise they would halt as diverged when
+// they first compare checkpoints.
 func TestRestoreInAnyOrder(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -129,7 +133,8 @@ func TestRestoreInAnyOrder(t *testing.T) {
 	})
 }
 
-// TestDamagedBackupIsRefused: whatever octet was changed, wherever it was cut.
+// TestDamagedBackupIsRefused checks that ReadBackup detects a flipped bit in any byte and
+// truncation at any length, and that Restore rejects the backup of another cluster.
 func TestDamagedBackupIsRefused(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
@@ -161,7 +166,8 @@ func TestDamagedBackupIsRefused(t *testing.T) {
 	})
 }
 
-// TestRecoverASurvivor: one node of three is left, and goes on alone; others join it anew.
+// TestRecoverMakesSurvivorTheOnlyMember checks that after Recover the last of three nodes keeps its
+// state and accepts writes alone, and that a new node can then join it.
 func TestRecoverASurvivor(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()

@@ -22,7 +22,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// manyMitigations returns an FSM with n active mitigations and the base for the next entry.
+// manyMitigations returns an FSM with the base documents and n active mitigations.
 func manyMitigations(t testing.TB, n int) *fsm {
 	t.Helper()
 	f := testFSM(t)
@@ -50,7 +50,7 @@ func manyMitigations(t testing.TB, n int) *fsm {
 	if len(first.Mitigations) != 1 {
 		t.Fatalf("start: verdict = %+v, want one mitigation", first.Verdict)
 	}
-	for id := 0; id < n; { // like the first, each with a target of its own: deciding them all takes too long here
+	for id := 0; id < n; { // copy the first with other targets, as deciding each is too slow
 		changes = nil
 		for range min(500, n-id) {
 			m := *first.Mitigations[0]
@@ -70,7 +70,8 @@ func manyMitigations(t testing.TB, n int) *fsm {
 	return f
 }
 
-// BenchmarkApply is one entry with one mitigation, decoded and applied, with 10,000 others active.
+// BenchmarkApply measures decoding and applying an entry with one mitigation while 10,000 others
+// are active.
 func BenchmarkApply(b *testing.B) {
 	f := manyMitigations(b, 10_000)
 	s := f.state.Load()
@@ -110,13 +111,14 @@ func BenchmarkSnapshot(b *testing.B) {
 	b.ReportMetric(float64(buf.Len()), "octets")
 }
 
-// BenchmarkMemory says what the heap of a State grows by, in MB, when it reads 10,000 rules from the log.
+// BenchmarkMemory reports how many MB the heap grows when a State applies 10,000 rules from the
+// log.
 func BenchmarkMemory(b *testing.B) {
 	for _, row := range []struct {
 		name   string
 		vector attack.Vector
-		each   int // rules of one attack
-		ports  int // to how many ports the attacks are, as the signals say; 0: none says so
+		each   int // rules per attack
+		ports  int // number of distinct destination ports in the signals, or 0 for none
 	}{
 		{"two-per-attack", attack.VectorDNSAmplification, 2, 0},
 		{"one-per-attack", attack.VectorUDPFlood, 1, 0},
@@ -133,8 +135,8 @@ func BenchmarkMemory(b *testing.B) {
 	}
 }
 
-// heapOfAttacks is what a State's heap grows by, in octets, with mitigations that signals of so many attacks start. They must have
-// so many rules.
+// heapOfAttacks starts one mitigation for each of the given number of attacks and returns the heap
+// growth in bytes. It fails unless the mitigations have the given number of rules in total.
 func heapOfAttacks(b *testing.B, attacks int, vector attack.Vector, ports, rules int) uint64 {
 	b.Helper()
 	const customers = 2000
@@ -183,7 +185,7 @@ func heapOfAttacks(b *testing.B, attacks int, vector attack.Vector, ports, rules
 
 func liveHeap() uint64 {
 	runtime.GC()
-	runtime.GC() // what the first one found to have a finalizer
+	runtime.GC() // frees the objects whose finalizers the first cycle queued
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.HeapAlloc
@@ -224,7 +226,8 @@ func benchCluster(b *testing.B, n int) *Controller {
 	return leader
 }
 
-// BenchmarkCommit is one signal that starts a mitigation: from Report to its verdict, committed on disk, one at a time.
+// BenchmarkCommit measures the time from Report to the verdict for a signal that starts a
+// mitigation, including the commit to disk. It sends one signal at a time.
 func BenchmarkCommit(b *testing.B) {
 	for _, n := range []int{1, 3} {
 		b.Run(itoa(n)+"-nodes", func(b *testing.B) {
@@ -249,7 +252,8 @@ func BenchmarkCommit(b *testing.B) {
 	}
 }
 
-// BenchmarkSignals judges repetitions of 1,000 attacks, in reports of 64, from 16 callers of one source.
+// BenchmarkSignals measures the throughput of repeated signals for 1,000 known attacks. 16
+// concurrent callers of one source each report 62 signals at a time.
 func BenchmarkSignals(b *testing.B) {
 	l := benchCluster(b, 1)
 	var sigs []attack.Signal

@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 )
 
-// exchange does what the API does every few seconds: each node hears the checkpoints of all others.
+// exchangeCheckpoints gives each node the checkpoints of all others, as the API does every few
+// seconds.
 func (cl *cluster) exchange() {
 	for _, a := range cl.nodes {
 		for _, b := range cl.nodes {
@@ -23,7 +24,7 @@ func (cl *cluster) exchange() {
 	}
 }
 
-// corrupt makes one node remember something that no entry of the log says.
+// corruptState makes the State of n diverge by adding an attack that is not in the log.
 func (n *node) corrupt() {
 	n.t.Helper()
 	s := n.c.State()
@@ -34,6 +35,7 @@ func (n *node) corrupt() {
 	n.c.fsm.publish(bad)
 }
 
+// writeEntries commits n entries and waits until all nodes have applied them.
 func (cl *cluster) work(n int) {
 	for i := range n {
 		cl.leader().write(order("", &decide.FreezeRequest{Duration: time.Duration(i+1) * time.Hour}))
@@ -42,7 +44,9 @@ func (cl *cluster) work(n int) {
 	time.Sleep(time.Second)
 }
 
-// TestDivergentNodeFreezes: whoever differs from the majority stops applying, goes on announcing, and does not come back by a restart.
+// TestDivergentNodeFreezes checks that a node whose state differs from the majority's stops
+// applying entries but keeps announcing its rules. It must stay halted after a restart, and Recover
+// must refuse to run on it.
 func TestDivergentNodeFreezes(t *testing.T) {
 	for _, who := range []string{"a follower", "the leader"} {
 		t.Run(who, func(t *testing.T) {
@@ -96,13 +100,15 @@ func TestDivergentNodeFreezes(t *testing.T) {
 	}
 }
 
-// TestTwoNodesThatDifferBothSaySo: without a majority nobody knows who is right.
+// TestTwoNodesThatDifferBothSaySo checks that if the two nodes of a cluster diverge, both keep
+// serving and report the divergence in their status, because no majority shows which state is
+// correct.
 func TestTwoNodesThatDifferBothSaySo(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 2, func(c *Config) { c.CheckEvery = 16 }).start()
 		defer cl.stop()
 		cl.leader().write(apply("a"))
-		cl.level() // a follower that has no State yet has none to be spoiled
+		cl.level() // a follower needs a State before it can be corrupted
 		cl.nodes[0].corrupt()
 		cl.work(40)
 		cl.exchange()
@@ -114,7 +120,9 @@ func TestTwoNodesThatDifferBothSaySo(t *testing.T) {
 	})
 }
 
-// TestDigestRests: the digest of a large State takes its time, unless the node is behind. It is the same either way.
+// TestDigestPausesUnlessCheckpointIsWaiting checks that computing the digest of a large State
+// pauses to leave CPU time for decisions, unless a mandatory checkpoint is waiting. The digest is
+// the same in both cases.
 func TestDigestRests(t *testing.T) {
 	s := manyMitigations(t, 2*pacedRecords).state.Load()
 	faketime.Test(t, func(t *testing.T) {
@@ -132,7 +140,8 @@ func TestDigestRests(t *testing.T) {
 	})
 }
 
-// TestCheckpointsAreLeftOut: soon after a long digest a node takes only the checkpoints that all nodes take, and later all again.
+// TestOptionalCheckpointSkippedAfterSlowDigest checks that shortly after a slow digest a node
+// computes only the mandatory checkpoints, and that it computes all of them again later.
 func TestCheckpointsAreLeftOut(t *testing.T) {
 	s := manyMitigations(t, pacedRecords).state.Load()
 	faketime.Test(t, func(t *testing.T) {
@@ -145,7 +154,7 @@ func TestCheckpointsAreLeftOut(t *testing.T) {
 			}
 			c.onApplied(s, next)
 			s = next
-			time.Sleep(then) // of the fake clock
+			time.Sleep(then) // advances the fake clock
 		}
 		const soon = 5 * minPacedRest
 		pass(96, soon)
@@ -160,7 +169,8 @@ func TestCheckpointsAreLeftOut(t *testing.T) {
 	})
 }
 
-// TestMajorityAtAnOlderCheckpoint: a node gives way also if only one other node has its newest checkpoint.
+// TestDivergenceDetectedAtOlderCheckpoint checks that a node detects that it diverged from the
+// majority at an older checkpoint, even if only one other node has its newest checkpoint.
 func TestMajorityAtAnOlderCheckpoint(t *testing.T) {
 	t.Parallel()
 	wrong, right := [32]byte{1}, [32]byte{2}

@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// ends waits for the end of a mitigation and returns how long it had lasted since began.
+// waitForEnd waits until a mitigation has ended and returns the time since began.
 func (cl *cluster) ends(id policy.MitigationID, began time.Time) time.Duration {
 	cl.t.Helper()
 	cl.wait("the mitigation to end", func() bool {
@@ -19,8 +19,9 @@ func (cl *cluster) ends(id policy.MitigationID, began time.Time) time.Duration {
 	return time.Since(began)
 }
 
-// TestLifetimeOverElectionsAndRestarts: a lifetime is as long as was said, however often the leader is lost, when all nodes are
-// started anew, and whatever the wall clock says by then.
+// TestLifetimeOverElectionsAndRestarts checks that a mitigation lasts its 10-minute lifetime
+// despite many elections, a restart of all nodes, and wall clocks that are an hour off after that
+// restart.
 func TestLifetimeOverElectionsAndRestarts(t *testing.T) {
 	for name, step := range map[string]time.Duration{"right clocks": 0, "clocks an hour ahead": time.Hour, "clocks an hour behind": -time.Hour} {
 		t.Run(name, func(t *testing.T) {
@@ -60,7 +61,8 @@ func TestLifetimeOverElectionsAndRestarts(t *testing.T) {
 	}
 }
 
-// TestIdleRestartTakesTheWallClock: while nothing is active, the log's time may be set right.
+// TestIdleRestartResetsLogTimeToWallClock checks that a node that restarts without active
+// mitigations corrects the log time to its wall clock.
 func TestIdleRestartTakesTheWallClock(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil)
@@ -102,7 +104,8 @@ func TestReadingContinued(t *testing.T) {
 	}
 }
 
-// TestHear: of one leader's entries, the one that was fastest tells its time; what an earlier leader said is no help.
+// TestObserveLeaderTimeUsesFastestEntry checks that a follower estimates the leader's clock from
+// the entry with the least delay, and ignores samples from earlier leaders.
 func TestHear(t *testing.T) {
 	zero := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	tr := &syncTracker{}
@@ -126,7 +129,8 @@ func TestHear(t *testing.T) {
 	}
 }
 
-// TestHearAgesWithTheTerm: over a month under one leader, whose clock is as far off as clocks are, its time stays known.
+// TestObserveLeaderTimeFollowsClockDrift checks that the estimate of the leader's clock stays
+// within 40 ms during a month-long term in which that clock drifts by 50 ppm.
 func TestHearAgesWithTheTerm(t *testing.T) {
 	zero := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	for name, ppm := range map[string]time.Duration{"a slow leader": -50, "a fast leader": 50} {
@@ -145,7 +149,9 @@ func TestHearAgesWithTheTerm(t *testing.T) {
 	}
 }
 
-// TestLeadersOwnClock: a leader knows its own clock, and learns nothing of it from how late its entries are applied.
+// TestLeaderIgnoresSamplesOfItsOwnClock checks that the delay with which a leader applies its own
+// entries does not change its estimate of the leader's clock, whereas a sample from the next term
+// does.
 func TestLeadersOwnClock(t *testing.T) {
 	zero := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	tr := &syncTracker{}

@@ -37,7 +37,8 @@ func TestWriteReachesEverySpeaker(t *testing.T) {
 		}
 		for _, n := range cl.others(l) {
 			set, _ := n.speaker.get()
-			set.LeaseUntil, set.Routes[0].NotAfter = first.LeaseUntil, first.Routes[0].NotAfter // clocks of different nodes
+			// These depend on each node's clock.
+			set.LeaseUntil, set.Routes[0].NotAfter = first.LeaseUntil, first.Routes[0].NotAfter
 			if diff := cmp.Diff(first, set, cmp.Comparer(func(a, b flowspec.Rule) bool { return a.Equal(b) }), cmpNetip()); diff != "" {
 				t.Errorf("%s differs from the leader (-want +got):\n%s", n.id, diff)
 			}
@@ -56,6 +57,8 @@ func isNotLeader(err error, id string) bool {
 	return errors.As(err, &nl) && nl.Known && nl.Leader.ID == id
 }
 
+// TestLeaderPartitionedOutcomeUnknownThenOnce checks that a write to a partitioned leader fails
+// with ErrOutcomeUnknown, and that retries with the same request ID take effect exactly once.
 func TestLeaderPartitionedOutcomeUnknownThenOnce(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -81,7 +84,9 @@ func TestLeaderPartitionedOutcomeUnknownThenOnce(t *testing.T) {
 	})
 }
 
-// TestRequestIDs also covers repetitions within one batch: all calls below wait together.
+// TestRepeatedRequestIDIsAppliedOnce checks that five concurrent writes with the same request ID,
+// which wait for the same batch, produce one log entry. A different request with that ID is
+// refused.
 func TestRequestIDs(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
@@ -118,7 +123,9 @@ func TestRequestIDs(t *testing.T) {
 	})
 }
 
-// TestRequestIDOfSeveral: a write that came with others is known when it comes alone, and the reverse; another one under that id is not.
+// TestRequestIDMatchesWithOrWithoutSuffix checks that a retry is recognized whether its request ID
+// is "r" or "r-M1". The command line adds the suffix if it names several mitigations. A different
+// request, or a different ID, does not count as a retry.
 func TestRequestIDOfSeveral(t *testing.T) {
 	for _, tt := range []struct {
 		name        string
@@ -211,7 +218,7 @@ func TestSignalsThroughElections(t *testing.T) {
 			old := l
 			l = cl.leader(old)
 			cl.heal(old)
-			for range 3 { // the first is judged by the state, the others come from memory
+			for range 3 { // the first is evaluated against the state, the others use the cache
 				if v := l.report(s)[0]; v.Kind != policy.Merged || v.Mitigation != id {
 					t.Errorf("repeated signal: verdict = %+v, want Merged into M%d", v, id)
 				}
@@ -242,7 +249,8 @@ func TestSignalsThroughElections(t *testing.T) {
 	})
 }
 
-// TestSequenceNumbersOfRefusedSignals: nothing of these signals is in the log, and the numbers bind nevertheless.
+// TestSequenceChecksApplyToRefusedSignals checks that conflicting and stale sequence numbers are
+// detected even for refused signals, which are not in the log.
 func TestSequenceNumbersOfRefusedSignals(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
@@ -262,7 +270,7 @@ func TestSequenceNumbersOfRefusedSignals(t *testing.T) {
 		if v := l.report(older)[0]; v.Reason.Code != reason.Stale {
 			t.Errorf("older sequence number: verdict = %+v, want reason Stale", v)
 		}
-		// The inventory changes, and the very same signal deserves a new judgement.
+		// After the inventory changes, the same signal must be evaluated again.
 		docs := stock()
 		docs[0].(*inventory.Customer).Official[0] = pfx("198.51.100.0/24")
 		docs[0].(*inventory.Customer).Links = nil
@@ -329,6 +337,8 @@ func TestRenewal(t *testing.T) {
 	})
 }
 
+// TestLeaseOnlyWithLiveLeader checks that the nodes' leases are renewed while there is a leader,
+// run down without a quorum, and are renewed again once a leader is elected.
 func TestLeaseOnlyWithLiveLeader(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, func(c *Config) { c.Lease = 10 * time.Minute }).start()
@@ -342,7 +352,7 @@ func TestLeaseOnlyWithLiveLeader(t *testing.T) {
 				t.Errorf("%s with a leader: LeaseRemaining = %s, want 9m to 10m", n.id, got)
 			}
 		}
-		// Nobody has a quorum from here on.
+		// From here on, there is no quorum.
 		for _, n := range cl.nodes {
 			cl.cut(n)
 		}
@@ -369,6 +379,8 @@ func TestLeaseOnlyWithLiveLeader(t *testing.T) {
 	})
 }
 
+// TestLoneRestartedNode checks that a node that restarts without a quorum loads its state but does
+// not update its speaker. Once the other nodes return, all speakers are updated.
 func TestLoneRestartedNode(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -376,7 +388,7 @@ func TestLoneRestartedNode(t *testing.T) {
 		l := cl.leader()
 		l.write(apply("a"))
 		l.write(start("203.0.113.9/32", "b"))
-		time.Sleep(time.Minute) // leases carry the commit index to the disk
+		time.Sleep(time.Minute) // lease entries persist the commit index
 		digest := l.c.State().Digest()
 		for _, n := range cl.nodes {
 			cl.kill(n)
@@ -390,7 +402,7 @@ func TestLoneRestartedNode(t *testing.T) {
 		if _, sets := n.speaker.get(); sets != 0 || n.c.Status().CaughtUp {
 			t.Errorf("without a leader: the speaker got %d updates, want 0 and CaughtUp false", sets)
 		}
-		// The others come back, one of them knows more, and the speakers are fed at once.
+		// When the other nodes return, a leader is elected and the speakers are updated.
 		cl.up(cl.nodes[1])
 		cl.up(cl.nodes[2])
 		cl.leader()
@@ -409,7 +421,9 @@ func TestLoneRestartedNode(t *testing.T) {
 	})
 }
 
-// TestRestartedFollowerSpeaksSoon: it need not wait for the next regular lease, and it is fed nothing stale before.
+// TestRestartedFollowerUpdatesSpeakerPromptly checks that a restarted follower updates its speaker
+// without waiting for the next regular lease, and that the first update already has all current
+// rules.
 func TestRestartedFollowerSpeaksSoon(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -434,8 +448,9 @@ func TestRestartedFollowerSpeaksSoon(t *testing.T) {
 	})
 }
 
-// TestCutOffLeaderRefusesToRead: a leader that was cut off does not know yet that another one decides. Its own state is old by
-// then, and whoever asks for all that was written is told so.
+// TestBarrierFailsOnPartitionedLeader checks that Barrier fails on a partitioned leader, even
+// before that node notices that it has lost its quorum. Its state may be stale, because another
+// leader may accept writes.
 func TestCutOffLeaderRefusesToRead(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -443,7 +458,7 @@ func TestCutOffLeaderRefusesToRead(t *testing.T) {
 		l := cl.leader()
 		l.write(apply("a"))
 		cl.cut(l)
-		synctest.Wait() // a follower's answer that was on its way counts for raft's VerifyLeader
+		synctest.Wait() // a response still in flight would count for raft's VerifyLeader
 		if !l.c.Status().Leader {
 			t.Fatal("the partitioned node has already stepped down, want it to still consider itself the leader")
 		}

@@ -25,7 +25,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestRenewalsAreInOrder: what a leader asks for does not depend on the order of a map.
+// TestRenewalRequestSortsIDs checks that the leader's renewal request does not depend on map
+// iteration order.
 func TestRenewalsAreInOrder(t *testing.T) {
 	f := manyMitigations(t, 40)
 	s := f.state.Load()
@@ -46,7 +47,8 @@ func TestRenewalsAreInOrder(t *testing.T) {
 	}
 }
 
-// TestManyRenewalsSplit: what is renewed together may be too large for one entry, and must be renewed nevertheless.
+// TestLargeRenewalIsSplitAcrossEntries checks that all due mitigations are renewed even if their
+// renewals together are too large for one log entry.
 //
 //suite:norace
 func TestManyRenewalsSplit(t *testing.T) {
@@ -92,7 +94,8 @@ func TestManyRenewalsSplit(t *testing.T) {
 	}
 }
 
-// TestWallClockStepsDoNotMatter: within a term entry times follow the elapsed clock.
+// TestWallClockStepsDoNotMatter checks that entry times follow the monotonic clock when the
+// leader's wall clock steps back, and that the log time does not go back under the next leader.
 func TestWallClockStepsDoNotMatter(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -107,7 +110,7 @@ func TestWallClockStepsDoNotMatter(t *testing.T) {
 		if d := l.c.State().At().Sub(before) - time.Since(at); d.Abs() > 100*time.Millisecond {
 			t.Errorf("after the wall clock stepped: entry time is %s off, want within 100ms", d)
 		}
-		// The next leader's clock is a day behind, too; the time in the log does not go back.
+		// The next leader's wall clock is also a day behind.
 		for _, n := range cl.nodes {
 			n.skew.Store(int64(-24 * time.Hour))
 		}
@@ -121,7 +124,8 @@ func TestWallClockStepsDoNotMatter(t *testing.T) {
 	})
 }
 
-// TestFailedItemIsRolledBack: an item that fails halfway leaves the others intact, and the leader applies that entry from the log.
+// TestFailedItemIsRolledBack checks that a batch item that fails halfway leaves the other items
+// intact. The leader must then apply the entry from the log instead of reusing the batch's State.
 func TestFailedItemIsRolledBack(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
@@ -152,7 +156,9 @@ func TestFailedItemIsRolledBack(t *testing.T) {
 	})
 }
 
-// TestEntryIsAppliedOnce: what the leader decided on is what every node makes of the entry, and its own FSM takes it as it is.
+// TestLeaderReusesPrecomputedBatchState checks that a follower that applies an entry reaches the
+// State that the leader computed for the batch, and that the leader's FSM reuses that State instead
+// of applying the entry again.
 func TestEntryIsAppliedOnce(t *testing.T) {
 	f := manyMitigations(t, 5)
 	base := f.state.Load()
@@ -174,7 +180,8 @@ func TestEntryIsAppliedOnce(t *testing.T) {
 		if r.err != nil || r.conflict || r.state.Digest() != b.state.Digest() || r.state.Index() != b.index {
 			t.Errorf("%d items: follower Apply = %+v, want the batch's digest and index, no error and no conflict", i+1, r)
 		}
-		if got, want := r.state.At().String(), b.state.At().String(); got != want { // with location and monotonic clock
+		if got, want := r.state.At().String(), b.state.At().String(); got != want {
+			// Compares the location and monotonic reading too.
 			t.Errorf("%d items: the follower's State.At() = %s, want the leader's %s", i+1, got, want)
 		}
 		f.state.Store(base)
@@ -185,7 +192,9 @@ func TestEntryIsAppliedOnce(t *testing.T) {
 	}
 }
 
-// TestConflictAfterElection: a leader that has heard nothing yet answers a conflicting signal, and then the attack goes on as before.
+// TestSeqConflictDetectedWithEmptyCache checks that a new leader, whose signal cache is empty,
+// detects a sequence number conflict. The original signal must still count as a repetition that
+// renews the mitigation.
 func TestConflictAfterElection(t *testing.T) {
 	f := manyMitigations(t, 0)
 	base := f.state.Load()
@@ -218,14 +227,15 @@ func TestBatchMemoryIsDroppedWithTheBatch(t *testing.T) {
 	if v, _ := b.decideSignal("detector/fnm", &other); v.Reason.Code != reason.SeqConflict {
 		t.Errorf("conflicting signal in the same batch: verdict = %+v, want reason SeqConflict", v)
 	}
-	// The batch is thrown away, as after a conflict; what it saw does not bind.
+	// Discard the batch, as after a log conflict. Its signals must not affect the next batch.
 	b = newBatch(slog.New(slog.DiscardHandler), f.packer, f.state.Load(), f.state.Load().At(), term)
 	if v, _ := b.decideSignal("detector/fnm", &other); v.Reason.Code == reason.SeqConflict {
 		t.Error("got SeqConflict with a signal of a discarded batch, want no conflict")
 	}
 }
 
-// TestEndedAttackIsNotRemembered: the leader's memory does not grow with attacks that are over, and a late signal of one starts nothing.
+// TestEndedAttackIsEvictedFromSignalCache checks that the leader's signal cache drops an attack
+// when it ends, and that a late signal for that attack is still rejected as stale.
 func TestEndedAttackIsNotRemembered(t *testing.T) {
 	f, term := manyMitigations(t, 0), newSignalCache()
 	state := f.state.Load()
@@ -263,6 +273,8 @@ func TestPropertyMemoryIsBounded(t *testing.T) {
 	}
 }
 
+// TestRequestDigest checks that RequestDigest is deterministic, differs for different requests, and
+// rejects a nil document.
 func TestRequestDigest(t *testing.T) {
 	digests := make(map[[32]byte]int)
 	for i, r := range []decide.Request{
@@ -361,15 +373,16 @@ func TestConfigIsChecked(t *testing.T) {
 	}
 }
 
-// TestRequestDigestStays: a write that is repeated may reach a node of another version, while a cluster is upgraded. One that reckons
-// another digest takes it for another write under the same request id, and refuses what was done.
+// TestRequestDigestIsStableAcrossVersions checks request digests against fixed values. During an
+// upgrade, a retried write may reach a node of another version. If that node computed a different
+// digest, it would refuse the retry as a reuse of the request ID.
 func TestRequestDigestStays(t *testing.T) {
 	match, err := flowspec.ParseMatch("ipv4 proto udp dport 53 len 100-200")
 	if err != nil {
 		t.Fatal(err)
 	}
 	sg := inventory.DefaultSafeguards()
-	sg.OperatorShare = 20 // as it was when the digest was taken
+	sg.OperatorShare = 20 // the default at the time when the digest was recorded
 	for _, tt := range []struct {
 		request decide.Request
 		want    string

@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestDetectorRecord: what is held against a detector, for how long, and what is not.
+// TestDetectorRecordExceededThreshold checks which verdicts count toward the automatic quarantine
+// of a detector, and for how long.
 func TestDetectorRecord(t *testing.T) {
 	limits := &inventory.QuarantineThresholds{WrongTargets: 4, SeqConflicts: 3, TooFastMinutes: 3}
 	wrong, right, conflict, fast := reason.TargetNotOfficial, reason.Mitigated, reason.SeqConflict, reason.StartRate
@@ -58,7 +59,8 @@ func TestDetectorRecord(t *testing.T) {
 	}
 }
 
-// TestWatchIsBounded: detectors beyond the bound are not watched, and those that behave are forgotten.
+// TestDetectorRecordsAreBounded checks that at most maxTrackedDetectors detectors are tracked, and
+// that the records of idle detectors are deleted.
 func TestWatchIsBounded(t *testing.T) {
 	w, now := make(detectorRecords), time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	for i := range maxTrackedDetectors + 10 {
@@ -72,8 +74,9 @@ func TestWatchIsBounded(t *testing.T) {
 	}
 }
 
-// TestQuarantineByItself: a detector that reports one protected address after the other is put into quarantine by the
-// leader, without an entry for each of its signals; another detector is heard as ever, and the quarantine ends in time.
+// TestLeaderQuarantinesMisbehavingDetector checks that the leader quarantines a detector that keeps
+// reporting targets outside all official prefixes, without writing an entry for each signal. Other
+// detectors are unaffected, and the quarantine expires on time.
 func TestQuarantineByItself(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -100,7 +103,7 @@ func TestQuarantineByItself(t *testing.T) {
 		if !ok || !q.Automatic || q.Until.Sub(q.Since) != 5*time.Minute {
 			t.Fatalf("Quarantined = %v, %+v; want an automatic quarantine of 5m", ok, q)
 		}
-		// Every node knows it: it survives the leader.
+		// The quarantine is replicated, so it survives a leader change.
 		cl.kill(l)
 		l = cl.leader(l)
 		before := l.entries()
@@ -127,8 +130,9 @@ func TestQuarantineByItself(t *testing.T) {
 	})
 }
 
-// TestQuarantineKeepsWhatIsReported: a quarantine takes no protection away from an attack that is still reported, whatever
-// the numbers of the reports; it ends a lifetime after the last one.
+// TestQuarantinedDetectorStillRenewsMitigation checks that the reports of a quarantined detector
+// start nothing, but keep its existing mitigation active whether or not their sequence numbers
+// advance. The mitigation expires one lifetime after the last report.
 func TestQuarantineKeepsWhatIsReported(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
@@ -159,7 +163,8 @@ func TestQuarantineKeepsWhatIsReported(t *testing.T) {
 	})
 }
 
-// TestFreezeEndsByItself: a freeze that is limited in time ends by an entry of the leader, and the same signal counts then.
+// TestTimedFreezeExpires checks that the leader ends a freeze after its duration, and that a signal
+// that the freeze blocked then starts a mitigation.
 func TestFreezeEndsByItself(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()

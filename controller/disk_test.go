@@ -11,14 +11,15 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// tcp is a plain stream layer over loopback; the binary's speaks TLS.
+// tcpStreams is a plain TCP stream layer. The production binary uses TLS instead.
 type tcp struct{ net.Listener }
 
 func (tcp) Dial(to Member, timeout time.Duration) (net.Conn, error) {
 	return net.DialTimeout("tcp", to.RaftAddress, timeout)
 }
 
-// diskNode runs a node on files and TCP; it returns when the node decides.
+// diskNode starts a node that uses files and TCP. It returns the controller, its speaker and a
+// function that stops the node.
 func diskNode(t testing.TB, dir string, listener net.Listener, members []Member, id string) (*Controller, *fakeSpeaker, func()) {
 	t.Helper()
 	base := time.Now()
@@ -50,7 +51,7 @@ func listen(t testing.TB, addr string) net.Listener {
 	return l
 }
 
-// until polls by events: each new State, and a tick for what has no event.
+// waitUntil polls ok every 5 ms of real time, and fails the test if it is not true within 30 s.
 func until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -65,11 +66,14 @@ func until(t testing.TB, what string, ok func() bool) {
 	}
 }
 
+// TestDiskClusterRestarts checks that a cluster on real files and TCP keeps its mitigations and
+// stored write results when all nodes restart, and that a running node locks its data directory.
 func TestDiskClusterRestarts(t *testing.T) {
 	var members []Member
 	var listeners []net.Listener
 	for _, id := range []string{"n1", "n2", "n3"} {
-		l := listen(t, "127.98.1.1:0") // no other test takes a port there while its node is down
+		// No other test uses this IP, so the port stays free during a restart.
+		l := listen(t, "127.98.1.1:0")
 		listeners = append(listeners, l)
 		members = append(members, Member{ID: id, RaftAddress: l.Addr().String(), APIAddress: "unused"})
 	}
@@ -101,7 +105,8 @@ func TestDiskClusterRestarts(t *testing.T) {
 		return l
 	}
 	must := func(cmd Command) (out Outcome) {
-		until(t, "a write", func() bool { // a leader that stands still for a second loses its office
+		// Retry, since a leader that stalls for a second is deposed.
+		until(t, "a write", func() bool {
 			var err error
 			out, err = nodes[leader()].Write(t.Context(), cmd)
 			return err == nil
@@ -120,7 +125,7 @@ func TestDiskClusterRestarts(t *testing.T) {
 		t.Errorf("New on a data directory in use = %v, want ErrLocked", err)
 	}
 
-	// A leader that is told to stop gives way at once.
+	// A leader that shuts down hands over leadership immediately.
 	l, at := leader(), time.Now()
 	stops[l]()
 	nodes[l] = nil

@@ -12,11 +12,12 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// These tests run in virtual time: a sleep advances the clock and takes no real time.
+// These tests run in virtual time: a sleep advances the clock without waiting.
 
 func withLAN(c *Config) { c.Timing, _ = TimingProfile(TimingLAN) }
 
-// TestElectionWithAShorterLog: a follower that lacks an entry does not cause a second election, whichever turn it has.
+// TestLaggingFollowerDoesNotDelayElection checks that a follower that lacks the last entry does not
+// cause a second election round, whatever its position in the election order.
 func TestElectionWithAShorterLog(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
@@ -43,14 +44,16 @@ func TestElectionWithAShorterLog(t *testing.T) {
 	}
 }
 
-// TestElectionOrder: of followers with the same log, the first one wins, in the next term.
+// TestFirstFollowerWinsElection checks that if all followers have the same log, the first one in
+// member order wins the election in the very next term.
 func TestElectionOrder(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, withLAN).start()
 		defer cl.stop()
 		for range 6 {
 			l := cl.leader()
-			time.Sleep(2 * time.Second) // until the lease for the node that came back is in all logs
+			// Wait until all logs have the lease written for the restarted node.
+			time.Sleep(2 * time.Second)
 			cl.level()
 			want, term := cl.others(l)[0], l.c.leaderTerm()+1
 			cl.kill(l)
@@ -62,7 +65,8 @@ func TestElectionOrder(t *testing.T) {
 	})
 }
 
-// TestNoNeedlessElection: the leader stays when it is silent for less than the timeout, or when only one follower misses it.
+// TestBriefPartitionCausesNoElection checks that the leader keeps its term if it is unreachable for
+// less than the heartbeat timeout, or if only one follower loses contact with it.
 func TestNoNeedlessElection(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, withLAN).start()
@@ -75,7 +79,7 @@ func TestNoNeedlessElection(t *testing.T) {
 			cl.heal(l)
 			time.Sleep(time.Second) // heartbeats resume
 			l.trans.Disconnect(cl.others(l)[i%2].trans.LocalAddr())
-			time.Sleep(2 * time.Second) // the follower times out and asks for pre-votes
+			time.Sleep(2 * time.Second) // the follower times out and requests pre-votes
 			cl.heal(l)
 			time.Sleep(3 * time.Second) // the leader retries after its backoff
 		}
@@ -91,7 +95,7 @@ func TestNoNeedlessElection(t *testing.T) {
 	})
 }
 
-// deadConnections is a transport whose first requests fail.
+// failingTransport is a transport whose first vote requests fail.
 type deadConnections struct {
 	Transport
 	dead, sent int

@@ -16,8 +16,8 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 )
 
-// tenThousand is an FSM with 10,000 active mitigations of 16 rules each and the attacks that caused them, and how long it
-// took to apply them.
+// tenThousandMitigations returns an FSM with 10,000 active mitigations of 16 rules each, together
+// with their attacks. It also returns how long it took to apply them.
 func tenThousand(t testing.TB) (f *fsm, started time.Duration) {
 	t.Helper()
 	f = manyMitigations(t, 0)
@@ -52,7 +52,9 @@ func tenThousand(t testing.TB) (f *fsm, started time.Duration) {
 	return f, time.Since(begin)
 }
 
-// TestPropertyEndsAreSmall: however much is active, and whatever the reason says, all of it can be ended by one entry.
+// TestPropertyEndingAllMitigationsFitsOneEntry checks that one small log entry can withdraw or
+// expire 10,000 mitigations, even with a long reason, and that applying it takes at most four times
+// as long as starting them.
 func TestPropertyEndsAreSmall(t *testing.T) {
 	f, started := tenThousand(t)
 	base := f.state.Load()
@@ -81,7 +83,7 @@ func TestPropertyEndsAreSmall(t *testing.T) {
 			}
 			decided := time.Since(begin)
 			var applied time.Duration
-			for range 10 { // others may have the processors for seconds
+			for range 10 { // retry, since other processes may occupy the CPUs for seconds
 				f.publish(base)
 				begin = time.Now()
 				if r, _ := f.Apply(&raft.Log{Index: uint64(base.Index()) + 1, Data: data}).(applyResult); r.err != nil || r.conflict {
@@ -95,7 +97,7 @@ func TestPropertyEndsAreSmall(t *testing.T) {
 			if entry, body := codec.EntryLimits(policy.LevelFirst); len(data) > entry/8 || b.size > body/16 {
 				t.Errorf("the entry has %d bytes, %d before compression; want at most %d and %d", len(data), b.size, entry/8, body/16)
 			}
-			if applied > 4*started { // both less than a second on a machine that does nothing else
+			if applied > 4*started { // both take less than a second on an idle machine
 				t.Errorf("applying the entry took %s, want at most 4 times the %s that starting took", applied, started)
 			}
 			s := f.state.Load()
@@ -106,7 +108,7 @@ func TestPropertyEndsAreSmall(t *testing.T) {
 			if row.cmd.Reason != "" && m.EndNote != row.cmd.Reason {
 				t.Errorf("EndNote = %q, want %q", m.EndNote, row.cmd.Reason)
 			}
-			// What is known of the attacks was not touched, so none of them starts its mitigation again.
+			// The attack records are unchanged, so no attack restarts its mitigation.
 			if a, ok := s.Attack("fnm", "6"); !ok || a.Mitigation != 7 || a.Ended {
 				t.Errorf("attack record = %+v, want it linked to M7 and not ended", a)
 			}

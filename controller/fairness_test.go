@@ -17,7 +17,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 )
 
-// slowDisk takes a while for each write.
+// slowDisk is a log store that takes 10 ms for each write.
 type slowDisk struct{ LogStore }
 
 func (d slowDisk) StoreLogs(logs []*raft.Log) error {
@@ -25,7 +25,7 @@ func (d slowDisk) StoreLogs(logs []*raft.Log) error {
 	return d.LogStore.StoreLogs(logs)
 }
 
-// onSlowDisk runs f with a single node that leads.
+// onSlowDisk runs f with the leader of a single-node cluster on a slowDisk.
 func onSlowDisk(t *testing.T, f func(l *node)) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil)
@@ -38,11 +38,13 @@ func onSlowDisk(t *testing.T, f func(l *node)) {
 	})
 }
 
-// TestLargeApplyHasItsTurn: an apply that fills an entry is done although mitigations end all the time, and signals do not wait for it.
+// TestLargeApplyIsNotStarvedByExpiries checks that an apply that needs an entry of its own
+// completes promptly although mitigations expire in every batch, and that it does not delay
+// signals.
 func TestLargeApplyHasItsTurn(t *testing.T) {
 	onSlowDisk(t, func(l *node) {
 		ends := time.Now().Add(time.Minute)
-		for i := range 200 { // one in each round
+		for i := range 200 { // one expires in each batch
 			cmd := start(netip.AddrFrom4([4]byte{203, 0, 113, byte(8 + i)}).String()+"/32", "")
 			cmd.Request.(*decide.StartRequest).Lifetime = time.Until(ends.Add(time.Duration(i) * 10 * time.Millisecond))
 			l.write(cmd)
@@ -69,7 +71,8 @@ func TestLargeApplyHasItsTurn(t *testing.T) {
 	})
 }
 
-// TestFloodOfNewsDelaysNobody: a detector whose signals all change something fills one batch after the other, and another one has its turn.
+// TestSignalFloodDoesNotDelayOtherDetector checks that while one detector fills batch after batch
+// with signals that all change the state, another detector still gets a prompt verdict.
 func TestFloodOfNewsDelaysNobody(t *testing.T) {
 	onSlowDisk(t, func(l *node) {
 		l.report(signal("flood", "x", 1, "203.0.113.9/32"))
@@ -77,7 +80,7 @@ func TestFloodOfNewsDelaysNobody(t *testing.T) {
 		var answered atomic.Int32
 		for call := range calls {
 			var sigs []attack.Signal
-			for i := range 1000 { // each joins the mitigation, and leaves it
+			for i := range 1000 { // each attack joins the mitigation and then leaves it
 				begin := signal("flood", itoa(call)+"-"+itoa(i), 1, "203.0.113.9/32")
 				end := begin
 				end.Kind, end.Seq = attack.SignalEnd, 2
@@ -100,7 +103,8 @@ func TestFloodOfNewsDelaysNobody(t *testing.T) {
 	})
 }
 
-// TestNewClusterKnowsItsLevel: the first thing that a new cluster answers is not judged by an old level.
+// TestNewClusterServesAtMaxLevel checks that a new cluster is at the highest cluster level as soon
+// as Barrier first succeeds, so that no request is evaluated at an older level.
 func TestNewClusterKnowsItsLevel(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil)
@@ -116,7 +120,8 @@ func TestNewClusterKnowsItsLevel(t *testing.T) {
 	})
 }
 
-// timedSession is a session without raft, on a clock that advances with each signal that is judged.
+// timedSession is a leader session without raft. Its clock advances by perSignal for each signal
+// that it decides.
 type timedSession struct {
 	*leaderSession
 	fsm  *fsm
@@ -130,7 +135,7 @@ func newTimedSession(t *testing.T, each time.Duration) *timedSession {
 	return &timedSession{leaderSession: s, fsm: manyMitigations(t, 0), each: each}
 }
 
-// send queues a piece of n signals.
+// send queues a chunk of n signals from source.
 func (x *timedSession) send(source string, n int) *signalChunk {
 	r := &signalChunk{by: policy.Principal("detector/" + source), verdicts: make([]policy.Verdict, n), done: make(chan struct{})}
 	for i := range n {
@@ -140,7 +145,7 @@ func (x *timedSession) send(source string, n int) *signalChunk {
 	return r
 }
 
-// filled returns the next batch, and how many reports are in it whole.
+// nextBatch fills the next batch and returns it with the number of chunks that it completes.
 func (x *timedSession) filled() (b *batch, whole int) {
 	st := x.fsm.state.Load()
 	b = newBatch(x.fsm.log, x.fsm.packer, st, st.At(), x.cache)
@@ -149,7 +154,7 @@ func (x *timedSession) filled() (b *batch, whole int) {
 	return b, whole
 }
 
-// round fills one batch and answers it. It returns how many signals were judged.
+// runBatch fills one batch and sends its responses. It returns the number of signals decided.
 func (x *timedSession) round() int {
 	b, whole := x.filled()
 	b.sendResponses(b.state)
@@ -157,7 +162,8 @@ func (x *timedSession) round() int {
 	return b.signalsDecided
 }
 
-// TestBatchEndsInTime: signals that take long to judge go into several batches, although one has room for all.
+// TestBatchStopsAtTimeLimit checks that slow signals are spread over several batches although one
+// has capacity for all. The time limit grows with the duration of the last commit, up to a maximum.
 func TestBatchEndsInTime(t *testing.T) {
 	for name, row := range map[string]struct {
 		each, commitTook time.Duration
@@ -183,7 +189,8 @@ func TestBatchEndsInTime(t *testing.T) {
 	}
 }
 
-// TestTurnEndsWithBatch: another detector is in the next batch, and the signals of the busy one keep their order.
+// TestBusyDetectorYieldsAfterOneBatch checks that the signal of a second detector is decided in the
+// next batch, and that the chunks of the busy detector stay in order.
 func TestTurnEndsWithBatch(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond)
 	first, second := x.send("busy", maxChunkSignals), x.send("busy", maxChunkSignals)
@@ -206,7 +213,8 @@ func TestTurnEndsWithBatch(t *testing.T) {
 	}
 }
 
-// TestEndOfBatchIsNoTurn: a report that got only the end of a batch begins the next one.
+// TestChunkStartedAtBatchEndKeepsItsTurn checks that a chunk that got only the last few slots of a
+// batch continues at the start of the next batch, instead of being requeued.
 func TestEndOfBatchIsNoTurn(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond) // 32 signals in a batch
 	x.send("a", 30)
@@ -218,7 +226,8 @@ func TestEndOfBatchIsNoTurn(t *testing.T) {
 	}
 }
 
-// TestPutBackKeepsVerdicts: when the leader changes, only the rest of a report that waits for its next turn is asked for again.
+// TestStopKeepsVerdictsOfRequeuedChunk checks that if the queue stops while a partly decided chunk
+// waits for its next turn, the decided signals keep their verdicts and only the others get Retry.
 func TestPutBackKeepsVerdicts(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond)
 	r := x.send("a", maxChunkSignals)
@@ -236,7 +245,8 @@ func TestPutBackKeepsVerdicts(t *testing.T) {
 	}
 }
 
-// TestCancelAfterPutBack: the rest of a report is not judged if its caller gives up between two turns.
+// TestRequeuedChunkCanBeCancelled checks that the rest of a chunk is not decided if its caller
+// cancels it between two turns.
 func TestCancelAfterPutBack(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond)
 	r := x.send("a", maxChunkSignals)
@@ -254,13 +264,14 @@ func TestCancelAfterPutBack(t *testing.T) {
 	}
 }
 
-// TestConflictAfterPutBack: a batch that is filled again after a conflict loses no report and judges no signal twice.
+// TestRefilledBatchDecidesEachSignalOnce checks that refilling a batch after a log conflict neither
+// loses a chunk nor decides a signal twice.
 func TestConflictAfterPutBack(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond)
 	busy := x.send("busy", maxChunkSignals)
 	judged := x.round()
 	quiet := x.send("quiet", 1)
-	x.filled() // not answered, as after a conflict
+	x.filled() // discard this batch, as after a conflict
 	if judged += x.round(); quiet.next != 1 {
 		t.Error("the quiet detector's signal is undecided, want it in the refilled batch")
 	}

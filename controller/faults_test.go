@@ -23,7 +23,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// hungDisk is a store whose writes, once it hangs, return when it is released.
+// hungDisk is a store whose writes block, once hangs is set, until released is closed.
 type hungDisk struct {
 	LogStore
 	raft.StableStore
@@ -47,9 +47,9 @@ func (h *hungDisk) Set(key, value []byte) error {
 	return h.StableStore.Set(key, value)
 }
 
-// TestHungDiskEndsTheLeader: raft alone would leave it the leader for ever, because its heartbeats go on. Nobody but the
-// watchdog tells the others that it is gone, and they write again within 15 s after the disk began to hang, whether
-// somebody writes just then or nobody does.
+// TestHungDiskEndsTheLeader checks that the watchdog stops a leader whose disk hangs, and that the
+// other nodes accept writes within 15 s, whether or not a write was in progress. Raft alone would
+// keep that node as the leader forever, because its heartbeats continue.
 func TestHungDiskEndsTheLeader(t *testing.T) {
 	for name, busy := range map[string]bool{"during a write": true, "while idle": false} {
 		t.Run(name, func(t *testing.T) {
@@ -106,7 +106,8 @@ func hangLeader(t *testing.T, busy bool) {
 	cl.cut(l)
 }
 
-// TestHungDiskOfALoneNode: there is nobody to give way to, and the end of the process would take every rule off the routers.
+// TestHungDiskOfALoneNode checks that the only node of a cluster keeps running while its disk
+// hangs. No other node could take over, and exiting would withdraw every rule from the routers.
 func TestHungDiskOfALoneNode(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil)
@@ -131,7 +132,7 @@ func TestHungDiskOfALoneNode(t *testing.T) {
 	})
 }
 
-// fullDisk is a store that takes no entries as long as it is full.
+// fullDisk is a log store that rejects entries while full is set.
 type fullDisk struct {
 	LogStore
 	full atomic.Bool
@@ -144,8 +145,9 @@ func (f *fullDisk) StoreLogs(logs []*raft.Log) error {
 	return f.LogStore.StoreLogs(logs)
 }
 
-// TestFollowerWithoutDiskDoesNotEndTheLeader: with one node dead and the disk of another one full nothing can be committed, whoever
-// leads. The third one has no fault, and must not take its rules off the routers for it.
+// TestFollowerFullDiskDoesNotStopLeader checks that the leader keeps running if it cannot commit
+// because one follower is down and the other's disk is full. No other leader could commit either,
+// so the healthy node must not exit and withdraw its rules.
 func TestFollowerWithoutDiskDoesNotEndTheLeader(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		disks := map[*node]*fullDisk{}
@@ -178,7 +180,8 @@ func TestFollowerWithoutDiskDoesNotEndTheLeader(t *testing.T) {
 	})
 }
 
-// TestFollowerWithAFullDiskSaysSo: a follower that cannot write its log lacks what is committed, and says so and why until it can again.
+// TestFollowerWithAFullDiskSaysSo checks that a follower that cannot write its log reports in
+// Status.Behind that it lacks committed entries, and why, until it can write again.
 func TestFollowerWithAFullDiskSaysSo(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		disks := map[*node]*fullDisk{}
@@ -195,7 +198,7 @@ func TestFollowerWithAFullDiskSaysSo(t *testing.T) {
 		l.write(apply("a"))
 		cl.level()
 		n := cl.others(l)[0]
-		// behind looks as often as a node does that watches whether it is ready.
+		// behind polls Status for 10 s, as a node's readiness check does, and returns Behind.
 		behind := func() string {
 			for range 40 {
 				time.Sleep(250 * time.Millisecond)
@@ -222,8 +225,8 @@ func TestFollowerWithAFullDiskSaysSo(t *testing.T) {
 	})
 }
 
-// TestReturningNodeDeposesNobody: a node that was alone for minutes comes back without an election, as it asks for
-// pre-votes first and is given none.
+// TestReconnectedNodeCausesNoElection checks that a node that was partitioned for a minute rejoins
+// without an election. It requests pre-votes first and gets none.
 func TestReturningNodeDeposesNobody(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, cl *cluster, l *node) {
 		term := l.c.Status().Term
@@ -242,7 +245,8 @@ func TestReturningNodeDeposesNobody(t *testing.T) {
 	})
 }
 
-// TestLeaderLostOnTheWay: a signal that was being judged when the leader lost its quorum may be sent again.
+// TestSignalGetsRetryWhenLeaderLosesQuorum checks that a signal that the leader cannot commit gets
+// a Retry verdict, and that it succeeds when it is resent to the new leader.
 func TestLeaderLostOnTheWay(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -260,8 +264,9 @@ func TestLeaderLostOnTheWay(t *testing.T) {
 	})
 }
 
-// TestHandover: when the owner of a key ends, the next one's action is with the speaker before the speaker would by
-// itself withdraw the old one, on nodes with a leader and on those that are cut off.
+// TestSharedRouteChangesOwnerWithoutGap starts a discard and a longer-lived rate limit with the
+// same match. The speaker must receive the rate limit before the discard's deadline makes it
+// withdraw the route. This must also work on nodes that are partitioned from the leader.
 func TestHandover(t *testing.T) {
 	for name, cut := range map[string]bool{"with a leader": false, "partitioned": true} {
 		t.Run(name, func(t *testing.T) {
@@ -302,6 +307,8 @@ func TestHandover(t *testing.T) {
 	}
 }
 
+// checkHandover checks that the recorded Sets switch the route from the discard to the rate limit
+// without a gap, and at most handoverLead early.
 func checkHandover(t *testing.T, id string, past []pastSet) {
 	t.Helper()
 	passed := func(p pastSet) bool { return slices.Contains(p.set.Routes[0].Rule.Actions, flowspec.RateLimit(1e6)) }
@@ -325,7 +332,9 @@ func checkHandover(t *testing.T, id string, past []pastSet) {
 	}
 }
 
-// TestMembersChangedInTheFile: raft goes on with the members that are stored, and the node says so.
+// TestConfiguredMemberMismatchIsReported checks that if the configured members differ from the
+// stored ones, the node keeps using the stored members and reports the difference in its status and
+// in one warning.
 func TestMembersChangedInTheFile(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -352,7 +361,7 @@ func TestMembersChangedInTheFile(t *testing.T) {
 		if !n.c.Status().Serving {
 			t.Error("Serving = false, want true")
 		}
-		n.stop() // so that nobody writes to the log any more
+		n.stop() // so that the log buffer can be read without a race
 		n.trans = nil
 		if text := logged.String(); strings.Count(text, "n4") != 1 || !strings.Contains(text, "level=WARN") {
 			t.Errorf("want a warning that mentions n4 exactly once, got log:\n%s", text)
@@ -360,7 +369,8 @@ func TestMembersChangedInTheFile(t *testing.T) {
 	})
 }
 
-// TestSingleNodeNeedsNoNetwork: without other members nothing has to be given for raft to talk over.
+// TestSingleNodeNeedsNoNetwork checks that the only node of a cluster becomes the leader and
+// accepts writes without a transport or stream layer.
 func TestSingleNodeNeedsNoNetwork(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		base := time.Now()

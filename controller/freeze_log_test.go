@@ -7,8 +7,9 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// TestTellIsCheap: while nothing is held back a new State costs the reconciler nothing to tell of. It stands between the
-// routers and whoever waits for an answer.
+// TestLogFreezeAndQuarantinesDoesNotAllocate checks that logFreezeAndQuarantines allocates nothing
+// if there is no freeze or quarantine. The reconciler calls it for every new State, so it delays
+// route updates.
 func TestTellIsCheap(t *testing.T) {
 	r := &reconciler{log: slog.New(slog.DiscardHandler)}
 	s := policy.NewState()

@@ -13,14 +13,16 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 )
 
-// slowLog makes catching up take time.
+// slowLog is a log store that takes 5 ms for each write, so that catching up takes time.
 type slowLog struct{ LogStore }
 
 func (s slowLog) StoreLogs(l []*raft.Log) error {
-	time.Sleep(5 * time.Millisecond) // of the fake clock
+	time.Sleep(5 * time.Millisecond) // advances the fake clock
 	return s.LogStore.StoreLogs(l)
 }
 
+// TestCatchUpAdvertisesOnlyTheFinalState checks that a node that catches up after a partition never
+// advertises rules that were started and withdrawn while it was away.
 func TestCatchUpAdvertisesOnlyTheFinalState(t *testing.T) {
 	for _, role := range []string{"follower", "leader"} {
 		t.Run(role, func(t *testing.T) {
@@ -62,7 +64,8 @@ func TestCatchUpAdvertisesOnlyTheFinalState(t *testing.T) {
 	}
 }
 
-// Requests and answers that waited out a pause say nothing of the present.
+// TestDelayedMessagesAreNotFresh checks that requests and responses that may have been delayed by a
+// pause or partition do not count as current contact with the cluster.
 func TestDelayedMessagesAreNotFresh(t *testing.T) {
 	var f freshness
 	voters := []policy.Voter{{Name: "n1", Leads: true}, {Name: "n2"}, {Name: "n3"}}

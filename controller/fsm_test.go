@@ -44,7 +44,9 @@ func (f *fsm) mustPack(t testing.TB, base policy.Index, at time.Time, changes ..
 	return b
 }
 
-// TestBaseMismatchIsNoOp holds the base check: without it the second entry would be applied.
+// TestBaseMismatchIsNoOp checks that the FSM reports a conflict and changes nothing if an entry was
+// decided on a different base state. It also checks that an entry with an earlier time does not
+// move the log time back.
 func TestBaseMismatchIsNoOp(t *testing.T) {
 	f := testFSM(t)
 	at := time.Unix(1e9, 0).UTC()
@@ -67,7 +69,7 @@ func TestBaseMismatchIsNoOp(t *testing.T) {
 	}
 }
 
-// prepare computes what the entry makes of the State, as the decider does.
+// precompute stores the State that results from an entry in f.precomputed, as the decider does.
 func prepare(t *testing.T, f *fsm, from *policy.State, index uint64, data []byte) {
 	t.Helper()
 	next, _, err := f.nextState(from, &logEntry{Log: &raft.Log{Index: index, Data: data}})
@@ -77,14 +79,14 @@ func prepare(t *testing.T, f *fsm, from *policy.State, index uint64, data []byte
 	f.precomputed.Store(&precomputedEntry{from: from, index: index, data: data, next: next})
 }
 
-// TestPreparedIsWhatIsCommitted holds that what was computed ahead is used for the very entry that is committed, on the
-// very State that it was computed on, and for no other.
+// TestPrecomputedStateUsedOnlyForSameEntry checks that the FSM uses a precomputed State only if the
+// committed entry has the same index, data and base State.
 func TestPreparedIsWhatIsCommitted(t *testing.T) {
 	at := time.Unix(1e9, 0).UTC()
 	docs := stock()
 	for _, c := range []struct {
 		name string
-		// prepare computes something ahead of the entry 3, which is data on the State s.
+		// prepare precomputes a State before entry 3, which has the given data, is applied to s.
 		prepare func(f *fsm, s *policy.State, data []byte)
 		used    bool
 	}{
@@ -133,7 +135,8 @@ func TestPreparedIsWhatIsCommitted(t *testing.T) {
 	}
 }
 
-// TestConflictIsDecidedAgain lets an entry that is not the decider's slip in between.
+// TestConflictIsDecidedAgain injects entries directly into raft until one invalidates the base of a
+// batch. The write must still succeed, and all nodes must reach the same state.
 func TestConflictIsDecidedAgain(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -158,6 +161,7 @@ func TestConflictIsDecidedAgain(t *testing.T) {
 	})
 }
 
+// invalidEntries returns, by name, functions that build log entries that the FSM cannot apply.
 func poisons(t *testing.T) map[string]func(base policy.Index) []byte {
 	t.Helper()
 	envelope := func(change func(*raftv1.Envelope)) func(policy.Index) []byte {
@@ -204,6 +208,8 @@ func poisons(t *testing.T) map[string]func(base policy.Index) []byte {
 	}
 }
 
+// TestPoisonStopsTheFSM checks that an entry that cannot be applied stops the FSM without changing
+// its State, and that the FSM then refuses snapshots and later entries.
 func TestPoisonStopsTheFSM(t *testing.T) {
 	for name, poison := range poisons(t) {
 		t.Run(name, func(t *testing.T) {
@@ -274,10 +280,10 @@ func TestPoisonedClusterGoesOnAnnouncing(t *testing.T) {
 			default:
 			}
 		}
-		if len(stopped) < 2 { // the third may not have heard that the entry is committed, and is alone now
+		if len(stopped) < 2 { // the third may never learn that the entry is committed
 			t.Fatalf("%d nodes stopped, want a majority", len(stopped))
 		}
-		// A restart does not get around it.
+		// A restart does not skip the invalid entry.
 		n := stopped[0]
 		cl.kill(n)
 		cl.up(n)

@@ -16,7 +16,8 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// FuzzUnpack: whatever is accepted can be written and read again, and means the same.
+// FuzzUnpack checks that every entry that Unpack accepts survives a round trip unchanged, and does
+// not make the FSM panic.
 func FuzzUnpack(f *testing.F) {
 	p, err := codec.NewPacker()
 	if err != nil {
@@ -79,7 +80,8 @@ func packItems(items []codec.Item) (out [][]byte, err error) {
 	return out, nil
 }
 
-// FuzzSnapshot: no input makes the reader panic or hang.
+// FuzzSnapshot checks that no input makes ReadSnapshot panic or hang, and that an accepted snapshot
+// can be written again.
 func FuzzSnapshot(f *testing.F) {
 	snap, err := os.ReadFile(filepath.Join("testdata", "level1.snapshot"))
 	if err != nil {

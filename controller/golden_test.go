@@ -26,7 +26,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files of the tests that run; for TestGolden, use it only for a new format")
 
-// fixture is a log in the making.
+// fixture builds a raft log for a golden file, and applies each entry to an FSM.
 type fixture struct {
 	t    *testing.T
 	f    *fsm
@@ -45,7 +45,7 @@ func (x *fixture) add(changes ...policy.Change) {
 	x.logs = append(x.logs, l)
 }
 
-// decide adds what is decided on a request.
+// decide decides a request and appends the resulting changes as an entry.
 func (x *fixture) decide(r decide.Request) {
 	x.t.Helper()
 	s := x.f.state.Load()
@@ -56,13 +56,14 @@ func (x *fixture) decide(r decide.Request) {
 	x.add(d.Changes...)
 }
 
-// fixtures are the logs that are kept, by name. level3 has every field of every document as the first release wrote it,
-// and is never regenerated.
+// fixtures returns the builders of the golden logs, by name. level3 has no builder: it contains
+// every field of every document as the first release wrote it, and is never regenerated.
 func fixtures() map[string]func(x *fixture) {
 	return map[string]func(x *fixture){"level1": everyChange, "rates": rateLimits, "actions": everyAction, "audit": audited, "approvals": approvals, "holds": holds, "level3": nil, "links": everyLink}
 }
 
-// holds has freezes and quarantines: with a limit and without, replaced, ended, released, over, and one that the leader began.
+// freezesAndQuarantines builds a log with freezes and quarantines: timed and unlimited, replaced,
+// ended, released and automatic.
 func holds(x *fixture) {
 	x.add(&policy.BeginAudit{})
 	for _, d := range stock() {
@@ -80,8 +81,8 @@ func holds(x *fixture) {
 	x.decide(&decide.WithdrawAllRequest{Freeze: true})
 }
 
-// approvals has what awaits a second person and what was decided: starts, a step, a quiet time, orders, and one thing that
-// nobody waited for.
+// approvals builds a log with pending, approved and rejected requests for starts, an escalation
+// step, a hold-down and bulk withdrawals. It includes one break-glass start.
 func approvals(x *fixture) {
 	x.add(&policy.BeginAudit{})
 	for _, d := range stock() {
@@ -138,7 +139,8 @@ func approvals(x *fixture) {
 	second(&decide.RejectRequest{Order: 1})
 }
 
-// everyChange uses every kind of change.
+// everyChange builds a log with the basic kinds of change: leases, documents, mitigations, attacks
+// and results.
 func everyChange(x *fixture) {
 	x.add(&policy.PutLease{})
 	docs := []policy.Change{
@@ -166,7 +168,8 @@ func everyChange(x *fixture) {
 	x.add(&policy.DeleteDocument{Ref: inventory.DocumentRef{Kind: inventory.KindPolicy, Name: "all"}})
 }
 
-// rateLimits has two owners of one key, which were told apart by their kind of action and their rate.
+// rateLimits builds a log in which several mitigations own the same routes and differ in their
+// action or rate.
 func rateLimits(x *fixture) {
 	for _, d := range stock() {
 		x.add(&policy.PutDocument{Document: d})
@@ -181,7 +184,8 @@ func rateLimits(x *fixture) {
 	x.add(&policy.EndMitigation{ID: 3, Cause: policy.EndWithdrawn})
 }
 
-// everyAction has a mitigation of every kind of action, and routers and safeguards with blackholes.
+// everyAction builds a log with a mitigation for each kind of action, and with a router and
+// safeguards for blackholes.
 func everyAction(x *fixture) {
 	for _, d := range stock() {
 		x.add(&policy.PutDocument{Document: d})
@@ -207,14 +211,15 @@ func everyAction(x *fixture) {
 	}
 }
 
-// audited is a log whose entries are in the audit chain: who reads it under any later version comes to the same hashes.
+// audited builds a log with an audit chain. Every later version must compute the same hashes from
+// it.
 func audited(x *fixture) {
 	x.add(&policy.BeginAudit{}, &policy.PutLease{})
 	everyChange(x)
 }
 
-// TestGolden replays what earlier builds wrote. A format may be added to; these files stay readable for ever, and
-// what they mean stays the same.
+// TestGolden checks that logs and snapshots written by earlier builds are still readable and yield
+// the same state. Formats may be extended, but the meaning of these files must never change.
 func TestGolden(t *testing.T) {
 	for name, build := range fixtures() {
 		t.Run(name, func(t *testing.T) {
@@ -268,7 +273,8 @@ func checkGolden(t *testing.T, name string) {
 	}
 }
 
-// TestDocumentsAreWrittenAlike: other versions read what this one writes, so that it writes documents as the first release did.
+// TestDocumentEncodingMatchesFirstRelease checks that documents are encoded byte for byte as the
+// first release encoded them, because nodes of other versions read these entries.
 func TestDocumentsAreWrittenAlike(t *testing.T) {
 	p, err := codec.NewPacker()
 	if err != nil {
@@ -297,7 +303,7 @@ func TestDocumentsAreWrittenAlike(t *testing.T) {
 	}
 }
 
-// summary says what a State means, in words that do not change with its representation.
+// summary describes a State in text that does not depend on its internal representation.
 func summary(s *policy.State) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "index %d at %s, lease %s, next M%d\n", s.Index(), s.At().Format(time.RFC3339Nano), s.LeaseAt().Format(time.RFC3339Nano), s.NextID())
@@ -337,7 +343,8 @@ func summary(s *policy.State) string {
 		}
 		fmt.Fprintf(&b, "route %s changed %d\n", r.Rule, r.Changed)
 	}
-	// Nodes of two versions compare digests while a cluster is upgraded: one that differs from the others stops.
+	// Nodes of different versions compare digests during an upgrade, and a node whose digest
+	// differs stops.
 	fmt.Fprintf(&b, "digest %x\n", s.Digest())
 	return b.String()
 }

@@ -21,17 +21,17 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// fakeSpeaker remembers the newest Set and how many there were.
+// fakeSpeaker records the latest Set and the number of Set calls.
 type fakeSpeaker struct {
 	elapsed func() wanted.Instant
 
 	mu   sync.Mutex // guards the fields below
 	set  wanted.Set
 	sets int
-	past *[]pastSet // not nil: every Set is remembered here
+	past *[]pastSet // if not nil, every Set is appended to it
 }
 
-// pastSet is a Set and when it came.
+// recordedSet is a Set with the time at which the speaker received it.
 type pastSet struct {
 	at  wanted.Instant
 	set wanted.Set
@@ -57,13 +57,14 @@ func (f *fakeSpeaker) Report(wanted.Part) wanted.Status {
 	return wanted.Status{Revision: f.set.Revision, LeaseUntil: f.set.LeaseUntil}
 }
 
+// get returns the latest Set and the number of Set calls.
 func (f *fakeSpeaker) get() (wanted.Set, int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.set, f.sets
 }
 
-// node is one member of a cluster in memory; its stores survive its process.
+// node is a member of an in-memory cluster. Its stores survive restarts.
 type node struct {
 	t       testing.TB
 	id      string
@@ -71,9 +72,9 @@ type node struct {
 	store   *raft.InmemCommitTrackingStore
 	snaps   *raft.InmemSnapshotStore
 	trans   *raft.InmemTransport
-	skew    atomic.Int64 // of its wall clock, in ns
+	skew    atomic.Int64 // offset of its wall clock, in ns
 	log     *slog.Logger
-	wrap    func(LogStore) LogStore // nil: the store as it is
+	wrap    func(LogStore) LogStore // optional wrapper for the log store
 	c       *Controller
 	speaker *fakeSpeaker
 	cancel  context.CancelFunc
@@ -83,7 +84,8 @@ type node struct {
 type cluster struct {
 	t     testing.TB
 	nodes []*node
-	// boot is the origin of all nodes' elapsed clocks. If it is zero, each clock starts with its node.
+	// boot is the origin of all nodes' elapsed clocks. If it is zero, each clock starts with its
+	// node.
 	boot time.Time
 }
 
@@ -113,7 +115,7 @@ func (cl *cluster) start() *cluster {
 	return cl
 }
 
-// up starts a node and connects it with all that are up.
+// startNode starts n and connects it to all running nodes.
 func (cl *cluster) up(n *node) {
 	n.t.Helper()
 	_, n.trans = raft.NewInmemTransport(raft.ServerAddress("raft-" + n.id))
@@ -145,7 +147,7 @@ func (cl *cluster) up(n *node) {
 	go func() { n.ended <- c.Run(ctx) }()
 }
 
-// heal connects n with all nodes that are up.
+// reconnect connects n to all running nodes.
 func (cl *cluster) heal(n *node) {
 	for _, o := range cl.nodes {
 		if o != n && o.trans != nil {
@@ -155,7 +157,7 @@ func (cl *cluster) heal(n *node) {
 	}
 }
 
-// cut takes n off the network.
+// isolate disconnects n from all other nodes.
 func (cl *cluster) cut(n *node) {
 	n.trans.DisconnectAll()
 	for _, o := range cl.nodes {
@@ -165,7 +167,7 @@ func (cl *cluster) cut(n *node) {
 	}
 }
 
-// kill ends a node as a crash would: nobody is told, nothing is handed over.
+// kill stops n as a crash would, without notifying the other nodes or handing over leadership.
 func (cl *cluster) kill(n *node) {
 	cl.cut(n)
 	n.stop()
@@ -191,7 +193,7 @@ func (cl *cluster) stop() {
 	time.Sleep(time.Minute) // raft leaves goroutines behind that end with their timeouts
 }
 
-// wait lets virtual time pass until ok.
+// wait advances virtual time until ok returns true, and fails the test after one minute.
 func (cl *cluster) wait(what string, ok func() bool) {
 	cl.t.Helper()
 	for range 6000 {
@@ -203,7 +205,7 @@ func (cl *cluster) wait(what string, ok func() bool) {
 	cl.t.Fatalf("timed out after 1m waiting for %s", what)
 }
 
-// leader waits for a node that decides.
+// leader waits for a leader that is not one of the nodes in not, and returns it.
 func (cl *cluster) leader(not ...*node) *node {
 	cl.t.Helper()
 	var leader *node
@@ -235,7 +237,7 @@ func (cl *cluster) others(n *node) []*node {
 	return out
 }
 
-// level waits until all nodes that are up have applied the same.
+// waitForSync waits until all running nodes have applied the same index.
 func (cl *cluster) level() {
 	cl.t.Helper()
 	cl.wait("all nodes to reach the same index", func() bool {
@@ -256,6 +258,8 @@ func (cl *cluster) level() {
 
 func pfx(s string) netip.Prefix { return netip.MustParsePrefix(s) }
 
+// baseDocuments returns a customer, a router and a policy that discards every attack for 10
+// minutes, in this order.
 func stock() []inventory.Document {
 	return []inventory.Document{
 		&inventory.Customer{
@@ -273,10 +277,12 @@ func stock() []inventory.Document {
 
 const operator policy.Principal = "operator/alice"
 
+// apply returns a command that applies baseDocuments.
 func apply(id policy.RequestID) Command {
 	return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.ApplyRequest{Documents: stock()}}
 }
 
+// start returns a command that discards UDP traffic to target for 10 minutes.
 func start(target string, id policy.RequestID) Command {
 	return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.StartRequest{
 		Targets: []netip.Prefix{pfx(target)}, Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Proto(17)}},
@@ -284,6 +290,7 @@ func start(target string, id policy.RequestID) Command {
 	}}
 }
 
+// signal returns a start signal for a DNS amplification attack with the ID a.
 func signal(source, a string, seq uint64, target string) attack.Signal {
 	return attack.Signal{
 		Source: source, AttackID: a, Seq: seq, Kind: attack.SignalStart, Targets: []netip.Prefix{pfx(target)},
@@ -291,6 +298,7 @@ func signal(source, a string, seq uint64, target string) attack.Signal {
 	}
 }
 
+// write sends cmd to n, and fails the test if it returns an error or is refused.
 func (n *node) write(cmd Command) Outcome {
 	n.t.Helper()
 	out, err := n.c.Write(context.Background(), cmd)
@@ -312,7 +320,7 @@ func (n *node) report(sigs ...attack.Signal) []policy.Verdict {
 	return vs
 }
 
-// entries counts the commands in a node's log.
+// entryCount returns the number of command entries in the log of n.
 func (n *node) entries() (count int) {
 	n.t.Helper()
 	last, _ := n.store.LastIndex()

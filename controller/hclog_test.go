@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestRaftRepeatsItselfOnceAMinute holds that a node that is alone does not fill its log, and that nothing is lost by it.
+// TestRaftLoggerThrottlesRepeatedWarnings checks that a repeated raft warning is logged once a
+// minute with the number of suppressed repetitions, so that an isolated node does not fill its log.
 func TestRaftRepeatsItselfOnceAMinute(t *testing.T) {
 	var out bytes.Buffer
 	now := wanted.Instant(0)
@@ -31,7 +32,7 @@ func TestRaftRepeatsItselfOnceAMinute(t *testing.T) {
 		}
 		l.Info("never mind", "term", i)
 	}
-	for i := range 2 * maxTrackedWarnings { // does not grow without bound
+	for i := range 2 * maxTrackedWarnings { // the throttle must not grow without bound
 		l.Warn("something", "peer", i)
 	}
 	if n := len(l.(raftLogger).throttle.warnings); n > maxTrackedWarnings {

@@ -14,26 +14,27 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// killing is a cluster whose leader is killed again and again in the middle of writes.
+// leaderKiller is a cluster whose leader is repeatedly killed during writes.
 type killing struct {
 	*cluster
 	t       *testing.T
 	acked   map[policy.RequestID]policy.MitigationID
 	n       int // writes tried
-	unknown int // writes whose outcome nobody was told
+	unknown int // writes with an unknown outcome
 	ended   int
-	gaps    []time.Duration // from a kill to the next write that was done
-	absent  int             // rules that were not announced though they were acknowledged
+	gaps    []time.Duration // from each kill to the next completed write
+	absent  int             // rules that were acknowledged but not announced
 }
 
-// written is the answer to a write.
+// writeResult is the result of one write.
 type written struct {
 	id  policy.RequestID
 	out Outcome
 	err error
 }
 
-// rules is how many rules are kept alive: what is older is withdrawn, so that a long run costs as much as a short one.
+// keptRules is the number of rules that stay active. Older ones are withdrawn, so that the cost of
+// a kill does not grow during a long run.
 const keptRules = 64
 
 func (k *killing) next() Command {
@@ -55,7 +56,8 @@ func (k *killing) note(r written) {
 	}
 }
 
-// kill lets the leader write, kills it after so many milliseconds, and brings it back when the next one has written.
+// kill sends writes to the leader, kills it after the given delay, and restarts it once the next
+// leader has completed a write.
 func (k *killing) kill(after time.Duration) {
 	l := k.leader()
 	stopped := make(chan struct{})
@@ -91,11 +93,11 @@ func (k *killing) kill(after time.Duration) {
 	k.prune(next)
 }
 
-// watch begins to remember what the survivors announce.
+// recordSurvivors starts recording the Sets of all nodes except l, and returns the recorded nodes.
 func (k *killing) watch(l *node) (watched []*node) {
 	for _, n := range k.others(l) {
 		if _, sets := n.speaker.get(); sets == 0 {
-			continue // just restarted: it says nothing before it is level with a leader
+			continue // just restarted, so it announces nothing until it has caught up
 		}
 		n.speaker.mu.Lock()
 		n.speaker.past = &[]pastSet{{set: n.speaker.set}}
@@ -105,7 +107,8 @@ func (k *killing) watch(l *node) (watched []*node) {
 	return watched
 }
 
-// look counts the rules that are active and not announced, or that were announced before but not all the time since.
+// countAbsentRules adds to k.absent the active rules that a watched node does not announce, or
+// temporarily stopped announcing during the election.
 func (k *killing) look(watched []*node, l *node) {
 	for _, n := range watched {
 		k.wait(n.id+" to announce the leader's state", func() bool {
@@ -117,7 +120,8 @@ func (k *killing) look(watched []*node, l *node) {
 		n.speaker.past = nil
 		n.speaker.mu.Unlock()
 		first, last := keysOf(past[0].set), keysOf(past[len(past)-1].set)
-		for key := range l.c.State().Routes() { // of what is active: none of them was ended in between
+		for key := range l.c.State().Routes() {
+			// Active routes, so none of them was ended in between.
 			if !last[key] {
 				k.absent++
 			}
@@ -138,7 +142,7 @@ func keysOf(set wanted.Set) map[flowspec.Key]bool {
 	return out
 }
 
-// prune ends the oldest mitigations.
+// prune withdraws the oldest mitigations until keptRules remain.
 func (k *killing) prune(l *node) {
 	for m := range l.c.State().Active() {
 		if l.c.State().ActiveCount() <= keptRules {
@@ -151,7 +155,8 @@ func (k *killing) prune(l *node) {
 	}
 }
 
-// check looks at the end that nothing that was acknowledged is lost, and that all nodes are of one mind.
+// check verifies that no acknowledged write was lost, that no rule was absent, and that all nodes
+// have the same state.
 func (k *killing) check() {
 	l := k.leader()
 	k.level()
@@ -176,7 +181,8 @@ func (k *killing) check() {
 	}
 }
 
-// killLeaders kills so many leaders of a cluster with the timing of a profile.
+// killLeaders kills the leader of a three-node cluster the given number of times, using the named
+// timing profile.
 func killLeaders(t *testing.T, profile string, kills int) *killing {
 	k := &killing{acked: make(map[policy.RequestID]policy.MitigationID)}
 	faketime.Test(t, func(t *testing.T) {
@@ -198,12 +204,12 @@ func killLeaders(t *testing.T, profile string, kills int) *killing {
 	return k
 }
 
-// TestLeaderKills is a short TestPropertyLeaderKills, for the race detector.
+// TestLeaderKills is a short version of TestPropertyLeaderKills for the race detector.
 func TestLeaderKills(t *testing.T) { killLeaders(t, TimingLAN, 30) }
 
-// TestPropertyLeaderKills kills 5,500 leaders in virtual time, 100 in each cluster. Nothing that was acknowledged may be
-// lost and no rule may be missing on a survivor; and the write gap keeps to what the timing profiles promise. Time in it
-// is virtual, so that a busy machine changes nothing.
+// TestPropertyLeaderKills kills 5,500 leaders, 100 in each cluster. No acknowledged write may be
+// lost, no surviving node may stop announcing a rule, and writes must resume within the time that
+// the timing profile promises. The test uses virtual time, so machine load does not affect it.
 //
 //suite:slow
 func TestPropertyLeaderKills(t *testing.T) {

@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// laddered is the inventory with a policy of two steps.
+// applyWithTwoSteps returns a command that applies the base documents with a policy that starts
+// with a rate limit and escalates to a discard after 3 minutes.
 func laddered() Command {
 	docs := stock()
 	docs[2] = &inventory.Policy{Name: "all", Lifetime: 10 * time.Minute, Ladder: []inventory.Step{
@@ -31,7 +32,9 @@ func (n *node) stepOf(id policy.MitigationID) int {
 	return m.Step
 }
 
-// TestEscalation: the leader takes the next step by itself when it is due, once, and only for what is still reported.
+// TestLeaderEscalatesOnlyReportedAttacks checks that the leader takes the next escalation step when
+// it is due, but only for an attack that is still reported with enough confidence. A blocked step
+// is recorded only once.
 func TestEscalation(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -56,8 +59,9 @@ func TestEscalation(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		entries := l.entries()
 		l.report(still, unsure)
-		time.Sleep(25 * time.Second)           // it is asked for again, and nothing changes
-		if n := l.entries() - entries; n > 1 { // a lease
+		// The blocked step is requested again, with no change.
+		time.Sleep(25 * time.Second)
+		if n := l.entries() - entries; n > 1 { // one entry may be a lease
 			t.Errorf("got %d log entries without a change, want at most 1", n)
 		}
 		m, _ := l.c.State().Mitigation(3)
@@ -80,7 +84,8 @@ func TestEscalation(t *testing.T) {
 	})
 }
 
-// TestEscalationNeedsASignalInThisTerm: what the leader before has heard does not count.
+// TestEscalationNeedsASignalInThisTerm checks that a new leader does not escalate on the basis of
+// reports that only the previous leader received.
 func TestEscalationNeedsASignalInThisTerm(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -92,7 +97,7 @@ func TestEscalationNeedsASignalInThisTerm(t *testing.T) {
 		begin := time.Now()
 		l.report(sig)
 		time.Sleep(3*time.Minute - 5*time.Second)
-		l.report(sig) // two seconds later it would be enough
+		l.report(sig) // recent enough for the step that is due at 3m
 		cl.kill(l)
 		l2 := cl.leader(l)
 		time.Sleep(time.Minute)
@@ -120,7 +125,7 @@ func TestObserveModeStopsEscalation(t *testing.T) {
 		if l.stepOf(1) != 0 {
 			t.Fatal("a report from before observe mode caused an escalation, want step 0")
 		}
-		l.report(sig) // the API passes on only those of external detectors
+		l.report(sig) // in observe mode, the API forwards only external detectors' signals
 		cl.wait("M1 to escalate", func() bool { return l.stepOf(1) == 1 })
 	})
 }
@@ -140,7 +145,8 @@ func TestOnlyItsOwnReportClearsACrowd(t *testing.T) {
 	}
 }
 
-// TestQuietTimeEnds: the leader, and the one after it, end a quiet time by themselves when it is over, not before.
+// TestHoldDownEndsOnTimeAfterLeaderChange checks that a mitigation stays announced during the
+// hold-down time after its attack, and that a new leader ends it when that time expires.
 func TestQuietTimeEnds(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -169,7 +175,8 @@ func TestQuietTimeEnds(t *testing.T) {
 		cl.level()
 		cl.kill(l)
 		l2 := cl.leader(l)
-		time.Sleep(2*time.Minute + 50*time.Second) // the first pulse doubled it
+		// The second pulse doubled the hold-down time to 4m.
+		time.Sleep(2*time.Minute + 50*time.Second)
 		if p := phase(l2); p != policy.Ending {
 			t.Fatalf("before the hold-down time expires: phase = %d, want Ending", p)
 		}

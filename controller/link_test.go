@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/policy/links"
 )
 
-// everyLink has what is recorded about links: days, plans, filters and letters; also of a link that left the inventory and came back.
+// everyLink builds a log with all kinds of link records: daily reports, plans, filters and emails.
+// One link leaves the inventory and returns.
 func everyLink(x *fixture) {
 	x.add(&policy.PutLevel{Level: policy.LevelRelease}, &policy.BeginAudit{})
 	at := func(last byte) netip.Prefix {
@@ -50,8 +51,9 @@ func everyLink(x *fixture) {
 	x.add(&policy.PutLetter{Letter: links.Letter{Customer: "uni-a", Kind: "first", Day: today, Address: "it@uni-a.example", Failed: "no such mailbox"}})
 }
 
-// TestLargeLinkReport: a day of 50,000 links, of which flows say nothing as the exporters are silent, is a small entry of the log. The next
-// such day is as small, and what is read from the log and from a snapshot is the same ledger.
+// TestLargeLinkReportFitsSmallLogEntry checks that a daily report in which 50,000 links have no
+// flow data takes at most 256 KiB of the log, also on the second day. The log entry and a snapshot
+// must both reproduce the ledger.
 //
 //suite:norace
 func TestLargeLinkReport(t *testing.T) {

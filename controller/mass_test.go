@@ -13,8 +13,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestThousandAttacksAtOnce: a leader that is told of 1,000 attacks in one batch mitigates them all, with no more rules than one
-// detector may have on the router.
+// TestThousandAttacksAtOnce checks that the leader mitigates all of 1,000 attacks in one report,
+// without exceeding one detector's share of the router's rule budget.
 func TestThousandAttacksAtOnce(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()

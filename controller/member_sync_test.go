@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 )
 
-// TestMemberReplaced: the one that takes the place of a dead one may have its address, and join at once.
+// TestNewMemberCanReuseRemovedAddress checks that a new member can join with the raft address of a
+// dead member immediately after that member is removed.
 func TestMemberReplaced(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -35,7 +36,9 @@ func TestMemberReplaced(t *testing.T) {
 	})
 }
 
-// TestFarewell: a member that cannot be reached when it is removed has a while to learn of it, however long it has been one.
+// TestUnreachableMemberLearnsOfRemoval checks that a member that is unreachable when it is removed
+// can still be dialed during the grace period, so that it learns of its removal and withdraws its
+// routes.
 func TestFarewell(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()

@@ -18,7 +18,7 @@ import (
 
 const admin policy.Principal = "admin/root"
 
-// newcomer adds a node to the harness that waits to be made a member.
+// startJoiningNode starts a new node that waits to be added to the cluster.
 func (cl *cluster) newcomer(id string) *node {
 	self := Member{ID: id, RaftAddress: "raft-" + id, APIAddress: "api-" + id}
 	n := &node{
@@ -38,7 +38,8 @@ func joins(id string) *decide.JoinRequest {
 	return &decide.JoinRequest{Member: policy.Member{Name: id, RaftAddress: "raft-" + id, APIAddress: "api-" + id}}
 }
 
-// suffrage is who votes and, in brackets, who does not, as n knows it; empty while n is starting.
+// raftMembers returns the sorted members of n's raft configuration, with non-voters in parentheses.
+// It returns "" while n is starting.
 func (n *node) suffrage() string {
 	running := n.c.runtime.Load()
 	if running == nil {
@@ -56,7 +57,8 @@ func (n *node) suffrage() string {
 	return strings.Join(out, " ")
 }
 
-// TestMemberJoins: a new node has the state and announces it at once, and votes when it has kept up for a while.
+// TestMemberJoins checks that a new member receives the state and announces it immediately, and
+// becomes a voter after it has kept up for promotionDelay.
 func TestMemberJoins(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -90,7 +92,8 @@ func TestMemberJoins(t *testing.T) {
 		if !slices.ContainsFunc(joined, func(r *policy.AuditRecord) bool { return r.By == admin && slices.Contains(r.Objects, "Member/n4") }) {
 			t.Errorf("audit records up to %d have no record of admin/root adding Member/n4, want one", head.Seq)
 		}
-		// Its vote counts, and it comes back as a member although its file lists nobody else.
+		// The vote of n4 counts toward the quorum. After a restart n4 is still a member, although
+		// its configuration lists only itself.
 		cl.kill(cl.others(l)[0])
 		l.write(start("203.0.113.10/32", "c"))
 		cl.kill(n4)
@@ -100,8 +103,9 @@ func TestMemberJoins(t *testing.T) {
 	})
 }
 
-// TestLoneNodeMoves: a node that ran by itself gets an address at which others reach it from its file, and a second one joins. Without a
-// write after them the last entries are not known as committed when it starts again.
+// TestSingleNodeCanChangeItsAddress checks that the only node of a cluster adopts new addresses
+// from its configuration, so that a second node can join it. In the case without a write, the node
+// restarts without knowing that its last entries are committed.
 func TestLoneNodeMoves(t *testing.T) {
 	for _, writes := range []bool{true, false} {
 		t.Run(fmt.Sprintf("writes %v", writes), func(t *testing.T) { faketime.Test(t, func(t *testing.T) { loneNodeMoves(t, writes) }) })
@@ -134,7 +138,9 @@ func loneNodeMoves(t *testing.T, writes bool) {
 	cl.wait("n2 to become a voter", func() bool { return n2.suffrage() == "n1 n2" })
 }
 
-// TestMemberJoinsOnce: who did not get the answer and asks again, when nobody asks the new member for its address any more, gets it.
+// TestRetriedJoinReturnsStoredResult checks that a retried join returns the stored result even if
+// it lacks the raft address, which is not looked up again for an existing member. A join of another
+// node with the same request ID is refused.
 func TestMemberJoinsOnce(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
@@ -155,7 +161,8 @@ func TestMemberJoinsOnce(t *testing.T) {
 	})
 }
 
-// TestUnsteadyMemberDoesNotVote: one that is not there has no vote to lose.
+// TestFlappingMemberIsNotPromoted checks that a new member does not become a voter while it keeps
+// losing contact.
 func TestUnsteadyMemberDoesNotVote(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -163,7 +170,7 @@ func TestUnsteadyMemberDoesNotVote(t *testing.T) {
 		l := cl.leader()
 		n4 := cl.newcomer("n4")
 		l.write(order("j", joins("n4")))
-		for range 10 { // it goes away again and again before its time
+		for range 10 { // disconnect n4 each time before promotionDelay has passed
 			time.Sleep(promotionDelay / 2)
 			cl.cut(n4)
 			time.Sleep(2 * contactTimeout)
@@ -176,7 +183,8 @@ func TestUnsteadyMemberDoesNotVote(t *testing.T) {
 	})
 }
 
-// TestMemberRemoved: a node that is removed learns it, withdraws what it announces, and troubles nobody.
+// TestMemberRemoved checks that a removed node learns of its removal, withdraws its routes and
+// causes no elections, also after a restart.
 func TestMemberRemoved(t *testing.T) {
 	for _, who := range []string{"a follower", "the leader"} {
 		t.Run(who, func(t *testing.T) {
@@ -211,7 +219,7 @@ func TestMemberRemoved(t *testing.T) {
 						t.Errorf("%s: Members() = %v, want 2 members without %s", n.id, n.c.Members(), gone.id)
 					}
 				}
-				// Started again it is still removed, and silent.
+				// After a restart, the node is still removed and announces nothing.
 				cl.kill(gone)
 				cl.up(gone)
 				time.Sleep(10 * time.Minute)
@@ -226,7 +234,8 @@ func TestMemberRemoved(t *testing.T) {
 	}
 }
 
-// TestRemovalKeepsTheQuorum: with one node dead the other two cannot be parted, and the dead one can go.
+// TestRemovalKeepsTheQuorum checks that with one of three nodes down, only the dead node can be
+// removed, because removing a live one would lose the quorum.
 func TestRemovalKeepsTheQuorum(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -247,8 +256,8 @@ func TestRemovalKeepsTheQuorum(t *testing.T) {
 	})
 }
 
-// TestRemovalsInARow: whoever removes one member after the other, as fast as it goes, is left with a cluster that decides, also
-// if those that were removed are switched off at once.
+// TestConsecutiveRemovalsKeepQuorum checks that removing members as fast as possible leaves a
+// cluster that accepts writes, even if the removed nodes are switched off immediately.
 func TestRemovalsInARow(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()

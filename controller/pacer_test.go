@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// TestPace: the slower the records, the longer the rest after them, within bounds. A rest does not count as work.
+// TestPacerPauseScalesWithWork checks that the pause after pacedRecords records grows with the time
+// that they took, within bounds. The previous pause does not count as work.
 func TestPace(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		var p pacer
@@ -22,12 +23,12 @@ func TestPace(t *testing.T) {
 					t.Fatalf("restAfterRecord() = %v after %d records, want 0", rest, i+1)
 				}
 			}
-			time.Sleep(c.work) // of the fake clock
+			time.Sleep(c.work) // advances the fake clock
 			rest := p.restAfterRecord()
 			if rest != c.want {
 				t.Errorf("after %v of work: restAfterRecord() = %v, want %v", c.work, rest, c.want)
 			}
-			time.Sleep(rest) // of the fake clock
+			time.Sleep(rest) // advances the fake clock
 		}
 	})
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
+// TestLanesAreFair checks that fairQueue alternates between sources, so that a quiet source does
+// not wait behind the backlog of a flooding one.
 func TestLanesAreFair(t *testing.T) {
 	var l fairQueue[string]
 	for i := range 100 {
@@ -31,6 +33,8 @@ func TestLanesAreFair(t *testing.T) {
 	t.Error("the quiet source's item was never popped")
 }
 
+// TestOverloadShedsBySource checks that signals beyond a source's queue limit get a Retry verdict,
+// and that another source is still served during the overload.
 func TestOverloadShedsBySource(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, func(c *Config) { c.QueueLength = 512 }).start()

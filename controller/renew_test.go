@@ -10,13 +10,14 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestFullLifetimeAfterLastReport: whenever an attack was last reported, its mitigation stays for a lifetime from then on,
-// and the log has no entry for each report.
+// TestFullLifetimeAfterLastReport checks that a mitigation stays active for one full lifetime after
+// the last report of its attack, whenever that report arrives, and that not every report causes a
+// renewal in the log.
 func TestFullLifetimeAfterLastReport(t *testing.T) {
 	for _, row := range []struct {
 		name    string
-		reports []float64 // when, in lifetimes after the start
-		entries uint64    // that renewals may take
+		reports []float64 // report times after the start, in lifetimes
+		entries uint64    // maximum number of renewals
 	}{
 		{"once more in the first half", []float64{0.3}, 1},
 		{"at half of the lifetime", []float64{0.5}, 1},

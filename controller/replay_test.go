@@ -13,8 +13,9 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// TestReplay: small and large entries give the State that Apply gives. A corrupt entry stops the FSM, and a missing one is an error; the
-// entries before them are applied.
+// TestReplay checks that replaying small and large entries yields the same State as Apply. A
+// corrupt entry stops the FSM and a missing one returns an error. In both cases the earlier entries
+// are applied.
 func TestReplay(t *testing.T) {
 	t.Parallel()
 	source, logs := testFSM(t), raft.NewInmemStore()

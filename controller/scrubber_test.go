@@ -16,7 +16,8 @@ import (
 
 const healthURL = "tcp://192.0.2.50:443"
 
-// probes reports a result each second for so long.
+// reportHealthChecks reports a health check of the scrubber dc1 once per second for the given
+// duration. An empty problem means success.
 func (n *node) probes(problem string, lasts time.Duration) {
 	check := policy.ScrubberCheck{Name: "dc1", URL: healthURL, Problem: problem, Since: n.c.deps.Now()}
 	for range lasts / time.Second {
@@ -26,7 +27,8 @@ func (n *node) probes(problem string, lasts time.Duration) {
 	}
 }
 
-// useScrubber applies a policy that diverts every attack, above one that discards it.
+// useScrubber applies a policy that diverts every attack to a scrubber and has priority over the
+// discard policy.
 func (n *node) useScrubber() {
 	docs := append(stock(), &inventory.Policy{Name: "scrub", Priority: 1, Action: attack.Scrub("dc1")}, &inventory.Scrubber{
 		Name: "dc1", IPv4: inventory.ScrubberTarget{NextHop: netip.MustParseAddr("192.0.2.9")}, Capacity: 10e9 / 8, HealthCheck: inventory.HealthCheck{URL: healthURL},
@@ -35,8 +37,9 @@ func (n *node) useScrubber() {
 	n.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: docs}})
 }
 
-// TestScrubberAcrossLeaders: health and hold-down survive an election, and when the scrubber fails the next policy takes over in the
-// same log entry, without another report.
+// TestScrubberStateSurvivesLeaderChange checks that a scrubber's health and hold-down time survive
+// an election. When the scrubber fails, the next policy must take over in the same log entry,
+// without a new report.
 func TestScrubberAcrossLeaders(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 5, nil).start()
@@ -80,7 +83,8 @@ func TestScrubberAcrossLeaders(t *testing.T) {
 	})
 }
 
-// TestScrubberFallbackForUnlistedCause: an attack that its mitigation only counts gets its own rule when the scrubber fails.
+// TestScrubberFallbackForUnlistedCause checks that when the scrubber fails, an attack gets its own
+// rule even if the mitigation only counts it in MoreCauses because the list of causes is full.
 func TestScrubberFallbackForUnlistedCause(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()

@@ -8,13 +8,14 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// TestSizeOfMitigation: a mitigation is as large as the largest of its attacks that was reported lately.
+// TestMitigationRateIsLargestRecentAttack checks that the leader uses the rate of the largest
+// recently reported attack as the rate of a mitigation.
 func TestSizeOfMitigation(t *testing.T) {
 	t.Parallel()
 	type report struct {
 		attack   string
 		gigabits float64
-		after    time.Duration // since the report before
+		after    time.Duration // time since the previous report
 	}
 	for _, row := range []struct {
 		name    string
@@ -43,8 +44,9 @@ func TestSizeOfMitigation(t *testing.T) {
 	}
 }
 
-// TestManyReportsTakeTurns: of many mitigations those that are due are renewed at the next look. What an order changed is found within as many
-// looks as there are parts.
+// TestRenewalScanRotatesThroughMitigations checks that one scan renews all mitigations whose cached
+// due time has come. Mitigations whose expiry was shortened since are looked up in rotation, so
+// finding all of them takes three scans.
 func TestManyReportsTakeTurns(t *testing.T) {
 	t.Parallel()
 	const n, parts = 2 * lookupsPerScan, 3

@@ -12,14 +12,16 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// TestSnapshotDue: a snapshot is due after so many entries or so many octets of decisions, in the node's turn; a leader at work puts it off.
+// TestSnapshotterIsDue checks that a snapshot is due after a number of entries or bytes, but only
+// in the node's turn, and that a busy leader postpones it.
 func TestSnapshotDue(t *testing.T) {
 	every := logProgress{entries: 100, octets: 10 * busyLeaderBytes}
 	for _, c := range []struct {
 		name            string
 		now, kept, last logProgress
-		leads, others   bool // whether it leads, and whether it is the turn of others
-		want            bool
+		// Whether the node is the leader, and whether it is another node's turn.
+		leads, others bool
+		want          bool
 	}{
 		{name: "below both thresholds", now: logProgress{99, every.octets - 1}},
 		{name: "many entries", now: logProgress{100, 0}, want: true},
@@ -42,12 +44,13 @@ func TestSnapshotDue(t *testing.T) {
 	}
 }
 
-// TestSnapshotYields: a snapshot rests for a while after each entry, unless the log has grown too much meanwhile.
+// TestSnapshotPausesAfterNewEntry checks that writing a snapshot pauses for snapshotQuiet after an
+// entry is applied, unless the log has grown by maxSnapshotBacklog since the snapshot began.
 func TestSnapshotYields(t *testing.T) {
-	f := manyMitigations(t, 2000) // enough records to rest for all of snapshotQuiet
+	f := manyMitigations(t, 2000) // enough records to pause for all of snapshotQuiet
 	for _, c := range []struct {
 		name    string
-		decided uint64 // octets, since the snapshot began
+		decided uint64 // bytes applied since the snapshot began
 		want    time.Duration
 	}{
 		{"idle", 0, 0},
@@ -71,7 +74,8 @@ func TestSnapshotYields(t *testing.T) {
 	}
 }
 
-// TestSnapshotYieldsUnderLoad: a snapshot keeps resting while entries come, until they add up to maxSnapshotBacklog.
+// TestSnapshotStopsPausingAtMaxBacklog checks that a snapshot keeps pausing while entries arrive,
+// until they add up to maxSnapshotBacklog.
 func TestSnapshotYieldsUnderLoad(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		const entries = 64
@@ -90,10 +94,11 @@ func TestSnapshotYieldsUnderLoad(t *testing.T) {
 	})
 }
 
-// TestTrailing: as much of the log stays as its size permits, and never more than so many entries.
+// TestTrailingEntryCount checks that the number of log entries kept after a snapshot is limited by
+// both their size and their count.
 func TestTrailing(t *testing.T) {
 	store := raft.NewInmemStore()
-	for i := range uint64(10) { // entries 11 to 20, the last of 10 octets
+	for i := range uint64(10) { // entries 11 to 20, of 1 to 10 bytes
 		if err := store.StoreLog(&raft.Log{Index: 11 + i, Data: make([]byte, i+1)}); err != nil {
 			t.Fatal(err)
 		}
@@ -113,8 +118,9 @@ func TestTrailing(t *testing.T) {
 	}
 }
 
-// TestSnapshotsTakeTurns: few large entries are enough for a snapshot on every node, of which only one may begin one at a time. The log
-// behind it gets short, and a start then repeats only what was decided since.
+// TestSnapshotsTakeTurns checks that the size threshold triggers a snapshot on every node, and that
+// at most one node may start a snapshot at a time. The log is then compacted, and a restart replays
+// only the later entries.
 func TestSnapshotsTakeTurns(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, func(c *Config) { c.SnapshotSize, c.TrailingSize = 4<<10, 1<<10 }).start()
@@ -158,7 +164,8 @@ func TestSnapshotsTakeTurns(t *testing.T) {
 	})
 }
 
-// TestSingleNodeLeadsAtOnce: a node that talks to nobody does not listen for another leader for a second first.
+// TestSingleNodeLeadsAtOnce checks that a node without peers becomes the leader without waiting for
+// the usual heartbeat timeout.
 func TestSingleNodeLeadsAtOnce(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		began := time.Now()

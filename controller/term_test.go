@@ -18,7 +18,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// inCluster runs f on a cluster of n nodes that has an inventory.
+// inCluster runs f on a cluster of n nodes to which the base documents have been applied.
 func inCluster(t *testing.T, n int, f func(t *testing.T, cl *cluster, l *node)) {
 	t.Helper()
 	faketime.Test(t, func(t *testing.T) {
@@ -30,7 +30,8 @@ func inCluster(t *testing.T, n int, f func(t *testing.T, cl *cluster, l *node)) 
 	})
 }
 
-// TestExpiredStaysExpired: what expired while nobody led is ended, not renewed, by whoever leads next.
+// TestExpiredStaysExpired checks that a new leader ends, and does not renew, a mitigation whose
+// lifetime ran out while there was no leader.
 func TestExpiredStaysExpired(t *testing.T) {
 	t.Run("restart", func(t *testing.T) {
 		inCluster(t, 1, func(t *testing.T, cl *cluster, l *node) {
@@ -71,7 +72,8 @@ func TestExpiredStaysExpired(t *testing.T) {
 	})
 }
 
-// TestElectionsDoNotRenew: only a signal received in this term does.
+// TestElectionDoesNotRenewMitigations checks that a new leader renews a mitigation only if it
+// receives a signal for it in its own term.
 func TestElectionsDoNotRenew(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, cl *cluster, l *node) {
 		l.report(signal("fnm", "kept", 1, "203.0.113.9/32"), signal("fnm", "left", 1, "203.0.113.10/32"))
@@ -94,7 +96,8 @@ func TestElectionsDoNotRenew(t *testing.T) {
 	})
 }
 
-// TestLeaderChangeWithSkewedWallClock: the next leader continues the time of the one before, whatever its wall clock says.
+// TestLeaderChangeWithSkewedWallClock checks that a new leader continues the log time of the
+// previous one even if its wall clock is an hour off.
 func TestLeaderChangeWithSkewedWallClock(t *testing.T) {
 	for name, skew := range map[string]time.Duration{"ahead": time.Hour, "behind": -time.Hour} {
 		t.Run(name, func(t *testing.T) {
@@ -145,7 +148,9 @@ func TestFirstAnchor(t *testing.T) {
 	}
 }
 
-// TestMergeUnderLongerLifetime: what the log promises is what every node announces.
+// TestMergeExtendsDeadlineToLongerLifetime checks that if a signal merges into a mitigation after
+// the policy's lifetime was raised, the route's deadline at the speaker matches the later expiry in
+// the log.
 func TestMergeUnderLongerLifetime(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, _ *cluster, l *node) {
 		l.report(signal("fnm", "one", 1, "203.0.113.9/32"))
@@ -163,14 +168,15 @@ func TestMergeUnderLongerLifetime(t *testing.T) {
 	})
 }
 
-// TestDeadlineWithinLifetime: a record may promise what it likes, no node announces it for longer than its lifetime.
+// TestSpeakerDeadlineIsCappedByLifetime checks that a route's deadline is at most one lifetime
+// away, even if the mitigation in the log expires later.
 func TestDeadlineWithinLifetime(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, _ *cluster, l *node) {
 		out := l.write(start("203.0.113.9/32", "b"))
 		m := *out.Decision.Mitigations[0]
-		m.Lifetime = time.Minute // and 10 to go
+		m.Lifetime = time.Minute // while Expires is still 10 minutes away
 		s := l.c.State()
-		m.Expires = m.Expires.Add(time.Second) // another deadline than the one already taken
+		m.Expires = m.Expires.Add(time.Second) // makes the reconciler recompute the deadline
 		if err := l.c.runtime.Load().raft.Apply(l.c.fsm.mustPack(t, s.Index(), s.At(), &policy.PutMitigation{Mitigation: &m}), 0).Error(); err != nil {
 			t.Fatal(err)
 		}
@@ -183,7 +189,9 @@ func TestDeadlineWithinLifetime(t *testing.T) {
 	})
 }
 
-// TestSequenceNumbersSurviveByRenewal: the numbers of repetitions are not logged one by one, but with each renewal.
+// TestRenewalPersistsSequenceNumbers checks that a renewal writes the attack's latest sequence
+// number to the log, so that a new leader rejects older signals. Repeated signals are not logged
+// individually.
 func TestSequenceNumbersSurviveByRenewal(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, cl *cluster, l *node) {
 		l.report(signal("fnm", "one", 1, "203.0.113.9/32"))
@@ -207,7 +215,9 @@ func TestSequenceNumbersSurviveByRenewal(t *testing.T) {
 	})
 }
 
-// TestRetryOfWhatNeededNothing: a request id has one answer, also if that was that nothing needed to be done.
+// TestRetryOfNoOpWriteReturnsStoredResult checks that the result of a write is stored even if the
+// write had no effect. A retry after the mitigation was withdrawn must return that result instead
+// of starting it again.
 func TestRetryOfWhatNeededNothing(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, _ *cluster, l *node) {
 		l.write(start("203.0.113.9/32", "b"))
@@ -223,11 +233,13 @@ func TestRetryOfWhatNeededNothing(t *testing.T) {
 	})
 }
 
-// TestDeposedLeaderRefusesNothing: a refusal needs no entry in the log, and yet only a leader knows what is so.
+// TestDeposedLeaderRefusesNothing checks that a partitioned leader returns NotLeaderError instead
+// of refusing a write. A refusal needs no log entry, but only the current leader knows that its
+// state is up to date.
 func TestDeposedLeaderRefusesNothing(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, cl *cluster, l *node) {
 		cl.cut(l)
-		synctest.Wait() // an answer that was on its way would still confirm it
+		synctest.Wait() // a response still in flight would confirm its leadership
 		out, err := l.c.Write(context.Background(), Command{By: operator, Reason: "r", RequestID: "r", Request: &decide.WithdrawRequest{ID: 7}})
 		if other := (*NotLeaderError)(nil); !errors.As(err, &other) {
 			t.Errorf("Write on a partitioned leader = %+v, %v; want NotLeaderError", out.Decision.Verdict, err)
@@ -235,7 +247,8 @@ func TestDeposedLeaderRefusesNothing(t *testing.T) {
 	})
 }
 
-// TestRefusalWithinBatchIsNotRemembered: it was given on a state that never was.
+// TestRefusalOnIntermediateStateIsNotCached checks that a signal that was refused for a quota is
+// evaluated again if a later signal in the same batch freed that quota.
 func TestRefusalWithinBatchIsNotRemembered(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, _ *cluster, l *node) {
 		docs := stock()
@@ -244,7 +257,8 @@ func TestRefusalWithinBatchIsNotRemembered(t *testing.T) {
 		end := signal("fnm", "one", 2, "203.0.113.9/32")
 		end.Kind = attack.SignalEnd
 		two := signal("fnm", "two", 1, "203.0.113.10/32")
-		two.Vector = attack.VectorNTPAmplification // or the two would go together
+		// Otherwise the two attacks would share a mitigation.
+		two.Vector = attack.VectorNTPAmplification
 		if v := l.report(signal("fnm", "one", 1, "203.0.113.9/32"), two, end); v[1].Reason.Code != reason.CustomerQuota {
 			t.Fatalf("verdicts = %+v, want reason CustomerQuota for the second", v)
 		}
@@ -254,7 +268,8 @@ func TestRefusalWithinBatchIsNotRemembered(t *testing.T) {
 	})
 }
 
-// TestExpiryBeforeRenewal: in one batch what is over ends, and what is reported goes on.
+// TestRenewalDoesNotReviveExpiredMitigation checks that a batch with a renewal and an expiry ends
+// the mitigation whose lifetime has run out, and renews the one that has a second left.
 func TestExpiryBeforeRenewal(t *testing.T) {
 	f := manyMitigations(t, 2)
 	s := f.state.Load()

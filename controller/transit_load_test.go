@@ -19,7 +19,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// transitLadder is the inventory with a provider, whose links carry 10 Gbps, and a policy that asks it after a minute.
+// applyWithUpstreamStep returns a command that applies the base documents with an upstream provider
+// of 10 Gbps capacity, and a policy that escalates to an upstream blackhole after a minute.
 func transitLadder() Command {
 	docs := append(stock(), &inventory.Router{
 		Name: "up", Group: "up", Address: netip.MustParseAddr("127.0.0.31"), ASN: 65001, Profile: "frr", MaxPrefix: 100, Carries: wanted.Upstream,
@@ -33,12 +34,14 @@ func transitLadder() Command {
 	return Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: docs}}
 }
 
-// measure tells a node how much arrives from the provider, in parts of what the links carry.
+// reportLoad reports the inbound load from the upstream provider to n, as a share of the link
+// capacity.
 func (n *node) measure(share float64) {
 	n.c.ReportLoad(policy.LinkLoad{Upstream: "transit", Rate: flowspec.BytesPerSecond(share * 10e9 / 8), Source: "flows"})
 }
 
-// asks counts the addresses that the speaker of a node has a provider discard, for longer than until that.
+// upstreamRouteCount returns the number of upstream blackhole routes at the speaker of n whose
+// deadline is more than longer away.
 func (n *node) asks(longer time.Duration) int {
 	set, _ := n.speaker.get()
 	count := 0
@@ -50,8 +53,10 @@ func (n *node) asks(longer time.Duration) int {
 	return count
 }
 
-// TestFullLink: a step that asks a provider waits for a full link, and is taken as soon as somebody says that it is full. Then it holds over the
-// lifetime, on every node, whoever leads, and is taken again at once if the link fills again within the probe.
+// TestUpstreamStepWaitsForFullLinkThenHolds checks that an escalation to an upstream blackhole
+// waits until the link is reported as full. The blackhole is then held for 30 minutes, beyond the
+// lifetime and across a leader change, and lifted as a probe. If the link fills again during the
+// probe, it is applied again for twice as long.
 func TestFullLink(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -96,8 +101,9 @@ func TestFullLink(t *testing.T) {
 	})
 }
 
-// TestStepsForTheLink: the leader asks for the largest attack first, and looks again a few seconds later. After two blackholes it
-// goes on only when the circuit has had room.
+// TestUpstreamStepsTakeLargestAttackFirst checks that the leader requests an upstream blackhole for
+// the largest attack first, and for the next one a few seconds later. After two blackholes, it
+// continues only once the link has been reported as not full.
 func TestStepsForTheLink(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
@@ -142,13 +148,14 @@ func TestStepsForTheLink(t *testing.T) {
 	})
 }
 
-// TestAttacksTogether: no address is given up for a link that is full of ordinary traffic, until the attacks together are more than a little of
-// it, or nobody knows how large one of them is. Then the step is taken at once.
+// TestUpstreamStepConsidersTotalAttackRate checks that no upstream blackhole is requested while the
+// attacks together are only a small part of a full link. The step follows promptly once another
+// attack raises the total or has an unknown rate.
 func TestAttacksTogether(t *testing.T) {
 	for _, row := range []struct {
 		name, host string
-		rate       float64 // in bit/s
-		byHand     bool    // a person has its packets discarded
+		rate       float64 // in bits per second
+		byHand     bool    // whether an operator starts the mitigation
 	}{
 		{"on a third address", "203.0.113.40/32", 2e8, false},
 		{"of unknown size", "203.0.113.40/32", 0, false},
@@ -188,7 +195,8 @@ func TestAttacksTogether(t *testing.T) {
 	}
 }
 
-// TestLoads: the last load of each upstream and source is kept for two minutes, by the clock of the node, and there are never too many.
+// TestLinkLoadsExpireAndAreBounded checks that a node keeps the latest load of each upstream and
+// source for two minutes of its own clock, and keeps at most maxLoads of them.
 func TestLoads(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
@@ -202,7 +210,7 @@ func TestLoads(t *testing.T) {
 		}
 		expect := func(want ...policy.LinkLoad) {
 			t.Helper()
-			for i := range want { // none is full, and Relieved is in log time
+			for i := range want { // no link is full, and Relieved is in log time
 				want[i].Relieved = want[i].At.Add(-time.Hour)
 			}
 			if diff := cmp.Diff(want, l.c.Loads()); diff != "" {
@@ -211,7 +219,8 @@ func TestLoads(t *testing.T) {
 		}
 		l.c.ReportLoad(load("tap", 1, time.Time{}))
 		l.c.ReportLoad(load("flows", 2, begin.Add(-time.Minute)))
-		l.c.ReportLoad(load("tap", 3, begin.Add(time.Minute))) // from a clock that is ahead
+		// Timestamp from a clock that is ahead.
+		l.c.ReportLoad(load("tap", 3, begin.Add(time.Minute)))
 		expect(load("flows", 2, begin.Add(-time.Minute)), load("tap", 3, begin))
 		time.Sleep(61 * time.Second)
 		expect(load("tap", 3, begin))

@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// TestFitting: what is sent to a follower at a time is bounded by its size, and is never nothing.
+// TestAppendEntriesIsLimitedBySize checks that the transport truncates an AppendEntries request to
+// maxAppendSize, but always sends the first entry.
 func TestFitting(t *testing.T) {
 	for _, row := range []struct {
 		name  string
@@ -44,11 +45,12 @@ func TestFitting(t *testing.T) {
 	}
 }
 
-// TestSlowLine: what is sent on a slow line may take longer than the time limit, as long as the line does not stand still.
+// TestIdleTimeoutConnAllowsSlowWrites checks that a write may take longer than the timeout as long
+// as it makes progress.
 func TestSlowLine(t *testing.T) {
 	for _, row := range []struct {
 		name  string
-		pause time.Duration // after each 64 KiB that are read
+		pause time.Duration // after each 64 KiB read
 		want  error
 	}{
 		{"slow", 8 * time.Second, nil},
@@ -77,7 +79,8 @@ func TestSlowLine(t *testing.T) {
 	}
 }
 
-// TestAnswerToASnapshot: raft's own time for an answer is never made shorter.
+// TestIdleTimeoutConnKeepsLaterDeadline checks that a write does not shorten a later deadline that
+// raft has set, such as the one for the response to a snapshot.
 func TestAnswerToASnapshot(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
@@ -85,9 +88,9 @@ func TestAnswerToASnapshot(t *testing.T) {
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			_, _ = io.ReadFull(far, make([]byte, 5)) // what comes is not looked at
+			_, _ = io.ReadFull(far, make([]byte, 5)) // the content does not matter
 			time.Sleep(50 * time.Second)
-			_, _ = far.Write([]byte("done")) // the reader says whether it came
+			_, _ = far.Write([]byte("done")) // a failure shows up in the read below
 		}()
 		c := &idleTimeoutConn{Conn: near, timeout: 10 * time.Second}
 		if err := c.SetDeadline(time.Now().Add(time.Minute)); err != nil {
@@ -103,7 +106,7 @@ func TestAnswerToASnapshot(t *testing.T) {
 	})
 }
 
-// agreeing is a transport to a follower that takes everything.
+// acceptingTransport is a transport whose follower accepts every AppendEntries request.
 type agreeing struct {
 	Transport
 	last *raft.AppendEntriesRequest

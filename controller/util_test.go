@@ -10,7 +10,8 @@ import (
 
 func itoa(n int) string { return strconv.Itoa(n) }
 
-// cmpNetip compares what netip and the domain keep unexported, and takes nil for empty.
+// cmpNetip returns options that compare netip values with ==, and treat nil and empty slices and
+// maps as equal.
 func cmpNetip() cmp.Option {
 	return cmp.Options{
 		cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),

@@ -13,62 +13,66 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// book is what the world knows of mitigations from what was asked and answered alone: until when each may be announced,
-// which attacks keep it, how long it may stay when they are over.
+// oracle is the simulation's independent model of the mitigations. It is derived from requests and
+// verdicts, and tracks until when each mitigation may be announced, which attacks keep it active,
+// and how long it may remain after they end.
 type book struct {
 	of       map[policy.MitigationID]*record
 	byAttack map[attackKey]policy.MitigationID
 	held     held
-	told     map[attackKey]bool // attacks that a signal told of, and none ended yet
+	told     map[attackKey]bool // attacks that were reported and have not ended
 	waits    map[policy.MitigationID]*wait
 	orders   map[policy.ApprovalID]*waitingOrder
-	said     map[attackKey][]saying // what was said of an attack since its last end, the last few
-	starts   []began                // by policies, at once
+	said     map[attackKey][]saying // recent signals of each attack since its last end
+	starts   []began                // automatic starts and steps
 	conduct  map[string]*manners
-	moved    map[inventory.CustomerID][]netip.Prefix // where customers send from since they left the addresses of their links
-	full     map[string]time.Time                    // when the link to a provider was last said to be full
+	// Prefixes that customers use instead of their link addresses.
+	moved map[inventory.CustomerID][]netip.Prefix
+	// When each upstream's link was last reported as full.
+	full map[string]time.Time
 }
 
-// saying is a signal that was answered at a time.
+// timedSignal is a signal with the time of its verdict.
 type saying struct {
 	attack.Signal
 	at time.Time
 }
 
-// record is the book's page of one mitigation. Times without a word are of the log.
+// mitigationRecord is the oracle's model of one mitigation. Times are in log time unless stated
+// otherwise.
 type record struct {
 	lifetime time.Duration
-	bound    time.Time     // it is not announced after that, whatever happens
-	trueEnd  time.Duration // the same in true time
-	longest  time.Duration // what that was at most: a node may not have heard that an operator made it shorter
+	bound    time.Time     // latest time at which it may be announced
+	trueEnd  time.Duration // the deadline in simulated real time
+	longest  time.Duration // highest trueEnd so far, as a lagging node may miss a shortening
 	causes   map[attackKey]bool
-	quiet    time.Duration // these three as the policy said when it began
+	quiet    time.Duration // quiet, steps and relax are from the policy at the start
 	steps    int
 	relax    bool
 	pulses   int
-	calmAt   time.Time // it was extended
-	emptyAt  time.Time // its last attack ended; zero: one goes on, or it never had one
-	stepAt   time.Time // its step was taken, or an attack came back
-	wideAt   time.Time // it narrowed, or began
-	narrowed time.Time // it was answered that it narrows
-	// What the people and the detectors said of it.
-	source    string // the detector that it began with; empty: an operator
+	calmAt   time.Time // when an operator last extended it
+	emptyAt  time.Time // when its last attack ended; zero if one continues or it never had one
+	stepAt   time.Time // when its step was taken, or an attack returned
+	wideAt   time.Time // when it started or last narrowed
+	narrowed time.Time // when a verdict last reported that it narrowed
+	// The remaining fields record input from operators and detectors.
+	source    string // detector that started it, or empty for an operator
 	ladder    []inventory.Step
 	ever      map[attackKey]bool // attacks that are or were its causes
 	relaxAsks bool
-	approved  time.Time        // something of it was approved last
-	glass     time.Time        // nobody approved it, and it lives until then; zero: it is not so
-	longer    time.Duration    // a longer life that was asked for,
-	longerBy  policy.Principal // and by whom
-	reported  []netip.Prefix   // all that was reported of it
-	blurred   bool             // it narrowed, so that this is not what it stands for any more
-	space     float64          // what it acts on, as a share of all
-	seenWide  int              // reports of less than half of it, since wideSince
+	approved  time.Time        // time of the latest approval
+	glass     time.Time        // latest expiry if an approval was bypassed, otherwise zero
+	longer    time.Duration    // longer lifetime that awaits approval
+	longerBy  policy.Principal // requester of that lifetime
+	reported  []netip.Prefix   // all targets reported for it
+	blurred   bool             // whether reported no longer matches its targets, as after narrowing
+	space     float64          // its destinations as a fraction of the address space
+	seenWide  int              // reports since wideSince that cover less than half of it
 	wideSince time.Time
-	hold      time.Duration // how long a provider is asked by its step, or was; 0: never
-	askedAt   time.Time     // since when
-	liftedAt  time.Time     // when that was lifted last
-	frozenAt  time.Time     // when it was last seen to do so in a frozen cluster, which lifts nothing
+	hold      time.Duration // duration of its current or last upstream hold, or 0
+	askedAt   time.Time     // start of that hold
+	liftedAt  time.Time     // when the upstream blackhole was last lifted
+	frozenAt  time.Time     // when it was last seen holding during a freeze, which lifts nothing
 }
 
 func newBook() *book {
@@ -79,7 +83,7 @@ func newBook() *book {
 	}
 }
 
-// extend lets the mitigation be announced for its lifetime from now.
+// extend allows the mitigation to be announced for its lifetime plus slack from now.
 func (k *record) extend(w *world, slack time.Duration) {
 	if until := w.logTime().Add(k.lifetime + slack); until.After(k.bound) {
 		k.bound = until
@@ -88,13 +92,14 @@ func (k *record) extend(w *world, slack time.Duration) {
 	k.longest = max(k.longest, k.trueEnd)
 }
 
-// clean is when it must be gone after its attacks are over: the quiet time of every step that it may go down.
+// cleanupDeadline returns the time by which the mitigation must have ended after its attacks. It
+// allows one hold-down time for each step that the mitigation may go down.
 func (k *record) clean() time.Time {
 	quiet := k.damped()
 	if k.relax {
 		quiet *= time.Duration(k.steps)
 	}
-	if k.hold > 0 { // an end proves nothing until that is lifted
+	if k.hold > 0 { // an end signal proves nothing until the upstream blackhole is lifted
 		quiet += k.hold + worldProbe
 	}
 	from := k.emptyAt
@@ -106,7 +111,7 @@ func (k *record) clean() time.Time {
 	return from.Add(quiet)
 }
 
-// damped is the quiet time, doubled with each pulse up to eight times.
+// holdDown returns the hold-down time, which doubles with each pulse up to a factor of eight.
 func (k *record) damped() time.Duration {
 	d := k.quiet
 	for range min(k.pulses, 3) {
@@ -115,7 +120,8 @@ func (k *record) damped() time.Duration {
 	return d
 }
 
-// done takes note of what was decided about a write.
+// recordWrite updates the oracle with the outcome of a write, and returns an error if the outcome
+// violates an invariant.
 func (k *book) done(w *world, o *queuedWrite) error {
 	v := o.out.Decision.Verdict
 	if v.Kind == policy.Mitigated || v.Kind == policy.Ended || v.Kind == policy.AwaitsApproval {
@@ -160,12 +166,13 @@ func (k *book) done(w *world, o *queuedWrite) error {
 		rec := k.of[r.ID]
 		rec.lifetime, rec.bound, rec.trueEnd = r.Lifetime, time.Time{}, 0
 		rec.extend(w, 0)
-		rec.calmAt = w.logTime() // a quiet time that the lifetime had cut off begins anew
+		rec.calmAt = w.logTime() // a hold-down time that the lifetime had truncated restarts
 	}
 	return nil
 }
 
-// answered takes note of a verdict.
+// recordVerdict updates the oracle with the verdict on a signal, and returns an error if the
+// verdict violates an invariant.
 func (k *book) answered(w *world, s *attack.Signal, v policy.Verdict) error {
 	key := attackKey{s.Source, s.AttackID}
 	k.heard(w, key, s, v)
@@ -179,7 +186,8 @@ func (k *book) answered(w *world, s *attack.Signal, v policy.Verdict) error {
 	}
 	if v.Mitigation == 0 || v.Kind != policy.Mitigated && v.Kind != policy.Merged {
 		late := v.Reason.Code == reason.Stale || v.Reason.Code == reason.SourceQuarantined
-		if rec := k.of[v.Mitigation]; rec != nil && late && s.Kind != attack.SignalEnd && !s.Drill { // it says that the attack goes on
+		if rec := k.of[v.Mitigation]; rec != nil && late && s.Kind != attack.SignalEnd && !s.Drill {
+			// The signal still shows that the attack continues.
 			rec.extend(w, worldTick)
 		}
 		return nil
@@ -226,7 +234,7 @@ func (k *book) answered(w *world, s *attack.Signal, v policy.Verdict) error {
 	k.leave(w, key, v.Mitigation)
 	rec.causes[key], rec.ever[key], rec.emptyAt = true, true, time.Time{}
 	k.byAttack[key] = v.Mitigation
-	for _, c := range m.Causes { // those who said the same, and were not sure enough alone, keep it as well
+	for _, c := range m.Causes { // confirming attacks, too uncertain alone, also keep it active
 		if other := (attackKey{c.Source, c.AttackID}); k.told[other] && !rec.causes[other] {
 			k.leave(w, other, v.Mitigation)
 			rec.causes[other], rec.ever[other], k.byAttack[other] = true, true, v.Mitigation
@@ -252,7 +260,8 @@ func (k *book) answered(w *world, s *attack.Signal, v policy.Verdict) error {
 	return nil
 }
 
-// leave takes an attack away from the mitigation that it kept, unless that is the one named.
+// detachAttack removes an attack from the causes of its mitigation, unless that mitigation has the
+// ID but.
 func (k *book) leave(w *world, key attackKey, but policy.MitigationID) {
 	id := k.byAttack[key]
 	rec := k.of[id]
@@ -265,9 +274,10 @@ func (k *book) leave(w *world, key attackKey, but policy.MitigationID) {
 	}
 }
 
-// promised checks that a new mitigation acts on the packets that the signal tells of, where it may act at all.
+// checkMatchesAttack checks that a new mitigation matches the packets that the signal describes, at
+// the targets that may be mitigated.
 func (w *world) promised(s *attack.Signal, m *policy.Mitigation) error {
-	if m.Policy == proposalPolicy { // see asProposed
+	if m.Policy == proposalPolicy { // checked by checkMatchesProposal
 		return nil
 	}
 	p, ok := packetOf(s)
@@ -275,13 +285,13 @@ func (w *world) promised(s *attack.Signal, m *policy.Mitigation) error {
 	if c, known := w.land.docs[inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(m.Customer)}].(*inventory.Customer); known {
 		keeps = c.Services
 	}
-	for _, old := range w.replacedBy(m.ID) { // a service that was removed since widens nothing
+	for _, old := range w.replacedBy(m.ID) { // services removed since then stay exempt
 		keeps = slices.Concat(keeps, old.Services)
 	}
 	if !ok || slices.ContainsFunc(keeps, func(v attack.Service) bool {
 		return v.Protocol == p.Protocol && (len(v.Ports) == 0 || slices.ContainsFunc(v.Ports, func(r flowspec.Range) bool { return r.Lo <= uint64(p.DstPort) && uint64(p.DstPort) <= r.Hi }))
 	}) {
-		return nil // the customer keeps such packets
+		return nil // such packets belong to an allowed service
 	}
 	for _, t := range s.Targets {
 		for _, p.Dst = range []netip.Addr{t.Addr(), lastOf(t), addressIn(w.r, t)} {
@@ -302,9 +312,10 @@ func (w *world) promised(s *attack.Signal, m *policy.Mitigation) error {
 	return nil
 }
 
-// packetOf is a packet such as the signal tells of, but for its destination.
+// packetOf returns a packet, without a destination address, of the attack that the signal
+// describes.
 func packetOf(s *attack.Signal) (p flowspec.Packet, ok bool) {
-	infos := attack.Vectors() // the table is what the documentation says of them
+	infos := attack.Vectors() // the documented properties of each vector
 	i := slices.IndexFunc(infos, func(v attack.VectorInfo) bool { return v.Name == s.Vector })
 	if i < 0 {
 		return p, false
@@ -329,7 +340,7 @@ func packetOf(s *attack.Signal) (p flowspec.Packet, ok bool) {
 		}
 	}
 	if len(s.SourcePorts) > 0 {
-		return p, false // only liars name them
+		return p, false // only lying detectors report source ports
 	}
 	if len(s.DestinationPorts) > 0 {
 		p.DstPort = uint16(s.DestinationPorts[0].Lo)

@@ -16,29 +16,30 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// checks are the invariants of a world, and what they remember from one step to the next. None of them asks the engine
-// about its own work: they compare what is announced with the land and the book, by plain comparisons of prefixes and
-// by evaluating packets.
+// checks holds the state that the invariant checks keep from one simulation step to the next. The
+// checks do not rely on the engine's own results. They compare the announced routes with the
+// inventory model and the oracle, using plain prefix comparisons and packet evaluation.
 type checks struct {
 	w        *world
 	failed   error
-	reformed bool // documents were changed since the last look
+	reformed bool // whether documents changed since the last check
 	before   map[policy.MitigationID]*policy.Mitigation
-	asked    map[policy.MitigationID]int // destinations of those that awaited approval at the last look
+	// Destination counts of the mitigations pending at the last check.
+	asked    map[policy.MitigationID]int
 	gone     map[policy.MitigationID]bool
 	sound    map[policy.MitigationID]looked
-	limits   *inventory.Safeguards // of the look before
+	limits   *inventory.Safeguards // at the last check
 	quotas   map[inventory.CustomerID]int
 	caps     map[string]int
-	changes  int             // of what is announced
-	heard    []*wanted.Route // at the look before
-	told     []string        // what answers to changes of documents have said since then of what is given up
+	changes  int             // number of full checks so far
+	heard    []*wanted.Route // routes at the last check
+	told     []string        // weakenings that applies have reported since the last check
 	profiles map[string]*profile.Profile
-	was      map[string]time.Time // when a detector was last seen to be put aside
+	was      map[string]time.Time // start of each detector's last automatic quarantine
 	approved map[policy.MitigationID]blessing
 }
 
-// looked is a mitigation that was found sound under the documents of an epoch.
+// checkedMitigation is a mitigation that passed the checks under the documents of an epoch.
 type looked struct {
 	m      *policy.Mitigation
 	epoch  int
@@ -59,15 +60,16 @@ func newChecks(w *world) *checks {
 
 func (c *checks) keep(err error) { c.failed = errors.Join(c.failed, err) }
 
-// scene is what the checkers look at: a State, what it has announced, and what they compare it with.
+// scene is the input of the invariant checks: a State, its desired routes, and the models to
+// compare them with.
 type scene struct {
 	*checks
 	s    *policy.State
 	set  wanted.Set
 	land *land
 	book *book
-	now  time.Time // of the log
-	led  bool      // there is a leader, which has looked at everything that is due
+	now  time.Time // log time
+	led  bool      // whether there is a leader, which has processed everything that is due
 }
 
 func (c *checks) scene() *scene {
@@ -76,8 +78,9 @@ func (c *checks) scene() *scene {
 	return &scene{checks: c, s: s, land: w.land, book: w.book, now: w.logTime(), led: w.leader != nil}
 }
 
-// checkers are the invariants that are looked at whenever the State has changed. Those that look only at what is fresh
-// come before owners, which marks it as looked at.
+// checkers returns the invariant checks that run whenever the State has changed. Checks that
+// inspect only unchecked mitigations must come before checkRouteOwners, which marks them as
+// checked.
 func checkers() []func(*scene) error {
 	return []func(*scene) error{
 		(*scene).protected, (*scene).aims, (*scene).recut, (*scene).official,
@@ -91,7 +94,8 @@ func checkers() []func(*scene) error {
 	}
 }
 
-// step looks at the world after something happened.
+// step runs the invariant checks after a simulation step. changed reports whether the step
+// committed an entry.
 func (c *checks) step(changed bool) error {
 	if c.w.fault.heeds(c.failed) {
 		return c.failed
@@ -123,7 +127,7 @@ func (c *checks) step(changed bool) error {
 	return nil
 }
 
-// remember keeps what the next step is compared with.
+// remember saves the current state for comparison in the next step.
 func (c *checks) remember(sc *scene) {
 	now := make(map[policy.MitigationID]*policy.Mitigation, len(c.before))
 	c.asked = map[policy.MitigationID]int{}
@@ -134,9 +138,11 @@ func (c *checks) remember(sc *scene) {
 		now[m.ID] = m
 		old := c.before[m.ID]
 		if rec := sc.book.of[m.ID]; rec != nil && m.Action.Upstreams != "" && m.Origin == policy.FromPolicy && sc.book.held.freezes(sc.now) {
-			rec.asksOn(c.w, sc.now.Sub(rec.stepAt)+worldProbe) // who would ask again after a probe?
+			// A freeze would block a new request after a probe.
+			rec.asksOn(c.w, sc.now.Sub(rec.stepAt)+worldProbe)
 			if rec.frozenAt = sc.now; m.Step < 0 {
-				rec.liftedAt = m.Hold.Until.Add(-worldProbe) // a probe without rules is not over either
+				// A probe without rules does not end either.
+				rec.liftedAt = m.Hold.Until.Add(-worldProbe)
 			}
 		}
 		if rec := sc.book.of[m.ID]; rec != nil && old != nil && old.Step != m.Step {
@@ -172,7 +178,8 @@ func (c *checks) remember(sc *scene) {
 	}
 }
 
-// fresh yields the mitigations that have changed since they were found sound, or whose documents have.
+// unchecked returns the active mitigations that have changed, or whose documents have changed,
+// since they were last checked.
 func (sc *scene) fresh() (out []*policy.Mitigation) {
 	for m := range sc.s.Active() {
 		if l := sc.sound[m.ID]; l.m != m || l.epoch != sc.land.epoch {
@@ -182,7 +189,8 @@ func (sc *scene) fresh() (out []*policy.Mitigation) {
 	return out
 }
 
-// protected: no rule, and no blackhole, has a destination that overlaps protected space.
+// checkProtectedSpace checks that no rule or blackhole has a destination that overlaps protected
+// space.
 func (sc *scene) protected() error {
 	seen := map[netip.Prefix]bool{}
 	for _, r := range sc.set.Routes {
@@ -201,7 +209,8 @@ func (sc *scene) protected() error {
 	return nil
 }
 
-// official: every address that a mitigation acts on is the official space of its customer and of nobody within it.
+// checkOfficialPrefixes checks that every destination of a mitigation is in the official space of
+// its customer, and not in that of a nested customer.
 func (sc *scene) official() error {
 	for _, m := range sc.fresh() {
 		for i := range m.Rules {
@@ -220,7 +229,8 @@ func (sc *scene) official() error {
 	return nil
 }
 
-// safe: every rule is within the safe subset, says the same after a way over the wire, and is short enough.
+// checkRulesAreSafe checks that every rule passes flowspec.CheckSafe, has an action, and survives
+// NLRI encoding and decoding. A blackhole must have only a destination, of a permitted length.
 func (sc *scene) safe() error {
 	for _, m := range sc.fresh() {
 		for i := range m.Rules {
@@ -253,7 +263,8 @@ func (sc *scene) safe() error {
 	return nil
 }
 
-// rates: the rules of a mitigation let pass together no more than its action says, however it is cut.
+// checkTotalRate checks that the rate limits of a mitigation's rules add up to at most the rate of
+// its action, however its targets are split.
 func (sc *scene) rates() error {
 	for _, m := range sc.fresh() {
 		bytes, packets := 0.0, 0.0
@@ -275,7 +286,8 @@ func (sc *scene) rates() error {
 	return nil
 }
 
-// packets sends packets to a router: those to protected and to foreign space must pass.
+// checkProtectedPacketsPass evaluates random packets against the routes of a random router. Packets
+// to protected or unowned addresses must not be affected.
 func (sc *scene) packets() error {
 	if len(sc.land.routers) == 0 || len(sc.set.Routes) == 0 {
 		return nil
@@ -323,7 +335,7 @@ func (sc *scene) packets() error {
 	return nil
 }
 
-// claimOn is one mitigation's rule for a key.
+// routeClaim is the rule that one mitigation requests for a route key.
 type claimOn struct {
 	m    *policy.Mitigation
 	rule *flowspec.Rule
@@ -333,7 +345,7 @@ func (c claimOn) heardBy(group string) bool {
 	return len(c.m.Groups) == 0 || slices.Contains(c.m.Groups, group)
 }
 
-// severityOf is the place of an action in the order that is documented.
+// severityOf returns the rank of an action in the documented order of severity.
 func severityOf(a attack.Action) int {
 	order := []attack.ActionKind{attack.Mark, attack.RateLimitPackets, attack.RateLimit, attack.Discard, attack.RedirectIP, attack.Redirect, attack.RTBH}
 	if a.Kind == attack.RedirectIP && a.Copy {
@@ -342,6 +354,7 @@ func severityOf(a attack.Action) int {
 	return slices.Index(order, a.Kind)
 }
 
+// rateLimitOf returns the rate that r allows, or +Inf if it has no rate limit.
 func passes(r *flowspec.Rule) float64 {
 	for _, a := range r.Actions {
 		if a.Type == flowspec.TrafficRateBytes || a.Type == flowspec.TrafficRatePackets {
@@ -351,7 +364,8 @@ func passes(r *flowspec.Rule) float64 {
 	return math.Inf(1)
 }
 
-// claims is what the live mitigations ask for, the first in precedence first, found by looking at all that are known.
+// claims returns the claims of all announced mitigations by route key, in order of precedence. It
+// scans all mitigations instead of using the State's indexes.
 func (sc *scene) claims() map[flowspec.Key][]claimOn {
 	out := map[flowspec.Key][]claimOn{}
 	for m := range sc.s.Mitigations() {
@@ -373,8 +387,8 @@ func (sc *scene) claims() map[flowspec.Key][]claimOn {
 	return out
 }
 
-// claimsOf returns the routes that a mitigation claims, and marks it as looked at: all checkers that ask for fresh ones come
-// before.
+// claimsOf returns the routes that m claims, and marks m as checked. All checks that call unchecked
+// must run before it.
 func (sc *scene) claimsOf(m *policy.Mitigation) map[flowspec.Key]claimOn {
 	l := sc.sound[m.ID]
 	if l.m != m {
@@ -389,11 +403,12 @@ func (sc *scene) claimsOf(m *policy.Mitigation) map[flowspec.Key]claimOn {
 				case slices.ContainsFunc(step.Rules, func(r flowspec.Rule) bool {
 					return o.Rule.Match.Inside(r.Match) && slices.Equal(o.Rule.Actions, r.Actions)
 				}):
-					rules = append(rules, o.Rule) // any other is a rule of nobody
+					rules = append(rules, o.Rule) // any other added rule has no owner
 					sc.w.count["rule for an overlap"]++
 				}
 			}
-			for i := range slices.Backward(rules) { // of two with one key the first counts
+			for i := range slices.Backward(rules) {
+				// Of two rules with the same key, the first wins.
 				key := rules[i].Match.Key()
 				if dst, _ := rules[i].Match.Destination(); step.Action.Kind == attack.RTBH {
 					if key = wanted.RTBHKey(dst); step.Action.Upstreams != "" {
@@ -409,7 +424,8 @@ func (sc *scene) claimsOf(m *policy.Mitigation) map[flowspec.Key]claimOn {
 	return l.claims
 }
 
-// letsThrough is the documented strength of a claim, in bytes per second.
+// letsThrough returns the rate that a claim allows, in bytes per second, as documented for route
+// precedence.
 func (c claimOn) letsThrough() float64 {
 	switch {
 	case c.m.Action.Holds() == attack.HoldAll:
@@ -420,13 +436,15 @@ func (c claimOn) letsThrough() float64 {
 	return passes(c.rule)
 }
 
-// owners: what is announced to each group is what the first of the live mitigations for the key and the group asks for,
-// and every live mitigation has its rules announced, be it by another one's leave.
+// checkRouteOwners checks that each router group receives, for each route key, the actions of the
+// first claim for that group. It also checks that every claimed key is announced, possibly with
+// another mitigation's actions.
 func (sc *scene) owners() error {
 	const name = "every rule has a live owner, and the reverse"
 	var groups []string
 	for _, r := range sc.land.routers {
-		if r.Kind() != wanted.Upstream && !slices.Contains(groups, r.Group) { // what those hear: see requests
+		if r.Kind() != wanted.Upstream && !slices.Contains(groups, r.Group) {
+			// Upstream routers are covered by checkUpstreamRequests.
 			groups = append(groups, r.Group)
 		}
 	}
@@ -466,7 +484,8 @@ func (sc *scene) owners() error {
 	return nil
 }
 
-// budgets: whatever grew since the last look is within the limit, as it is or as it was before documents changed.
+// checkBudgets checks that every count that grew since the last check is within its limit. If
+// documents changed, the higher of the old and new limit applies.
 func (sc *scene) budgets() error {
 	const name = "budgets are kept"
 	total, customers, policies := 0, map[inventory.CustomerID]int{}, map[string]int{}
@@ -500,7 +519,7 @@ func (sc *scene) budgets() error {
 	return nil
 }
 
-// spaceOf is how much of its family's space prefixes that do not overlap have.
+// spaceOf returns the fraction of the address family that the non-overlapping prefixes ps cover.
 func spaceOf(ps []netip.Prefix) (sum float64) {
 	for _, p := range ps {
 		sum += math.Ldexp(1, -p.Bits())
@@ -508,7 +527,9 @@ func spaceOf(ps []netip.Prefix) (sum float64) {
 	return sum
 }
 
-// piecesBefore is how many destinations m had, active or not yet: a change of documents may have cut it into more than a start may have.
+// piecesBefore returns the number of destinations that m had at the last check, whether it was
+// active or pending. A document change may have split it into more destinations than a new
+// mitigation may have.
 func piecesBefore(sc *scene, m *policy.Mitigation) int {
 	if old := sc.before[m.ID]; old != nil {
 		return len(old.Cut.Pieces)
@@ -516,12 +537,14 @@ func piecesBefore(sc *scene, m *policy.Mitigation) int {
 	return sc.asked[m.ID]
 }
 
-// over reports whether n is above both limits, of which 0 is none.
+// exceedsBoth reports whether n exceeds both the current and the previous limit. A limit of 0 means
+// unlimited.
 func over(n, limit, before int) bool {
 	return limit > 0 && before > 0 && n > max(limit, before)
 }
 
-// routers: no router hears more than 80 % of what it takes, in routes and in entries of its table.
+// checkRouterBudgets checks that no router receives more than 80 % of its limit of routes or table
+// entries, or a rule that its profile does not support.
 func (sc *scene) routers() error {
 	const name = "router budgets are kept"
 	for _, d := range sc.land.routers {
@@ -552,7 +575,8 @@ func (sc *scene) routers() error {
 	return nil
 }
 
-// wider: no mitigation acts on an address that it did not act on before, except that a scrubber also gets the services.
+// checkNeverWidens checks that no mitigation gains destination addresses. A diversion to a scrubber
+// is exempt, because it also covers the allowed services.
 func (sc *scene) wider() error {
 	for m := range sc.s.Active() {
 		if old := sc.before[m.ID]; old != nil && old != m && m.Action.Scrubber == "" && !slices.Equal(old.Cut.Pieces, m.Cut.Pieces) && !within(m.Cut.Pieces, old.Cut.Pieces) &&
@@ -563,8 +587,9 @@ func (sc *scene) wider() error {
 	return nil
 }
 
-// flapping: without a change of documents the rules of a mitigation change by a step up, after the time that its ladder
-// says, or by a step down, after its quiet time. It ends with its attack after its quiet time, and not before.
+// checkNoFlapping checks that, unless documents changed, the rules of a mitigation change only by
+// narrowing, by a step up after the delay in its ladder, or by a step down after its hold-down
+// time. After its attack ends, a mitigation must not end before the hold-down time has passed.
 func (sc *scene) flapping() error {
 	const name = "a pulsing attack does not flap"
 	for m := range sc.s.Active() {
@@ -579,14 +604,16 @@ func (sc *scene) flapping() error {
 			if err := sc.turns(m, old, rec); err != nil {
 				return err
 			}
-		case m.Step == old.Step && m.Diversion.Standby != old.Diversion.Standby: // see scrubbed and fellBack
+		case m.Step == old.Step && m.Diversion.Standby != old.Diversion.Standby:
+			// See checkScrubbers and checkFallback.
 		case m.Step == old.Step && !same && (rec.narrowed.Equal(sc.now) || !old.NarrowAt.IsZero() && !old.NarrowAt.After(sc.now)):
 			if since := sc.now.Sub(rec.wideAt); since < time.Minute || spaceOf(m.Cut.Pieces)*2 >= spaceOf(old.Cut.Pieces) {
 				return broken(name, "M%d narrowed from %v to %v, %s after it started or last narrowed; want less than half the space, after at least 1m", m.ID, old.Cut.Pieces, m.Cut.Pieces, since)
 			}
 			rec.wideAt = sc.now
 			rec.blurred = rec.blurred || !rec.narrowed.Equal(sc.now)
-		case m.Step == old.Step && !same && !within(m.Cut.Pieces, old.Cut.Pieces): // a stronger one ended, see wider
+		case m.Step == old.Step && !same && !within(m.Cut.Pieces, old.Cut.Pieces):
+			// A stronger one ended; see checkNeverWidens.
 		case m.Step == old.Step && !same:
 			return broken(name, "the rules of M%d changed without a step and without a change of documents", m.ID)
 		case m.Step == old.Step:
@@ -601,8 +628,10 @@ func (sc *scene) flapping() error {
 			if need := m.Ladder[m.Step].After - m.Ladder[old.Step].After; waited < need {
 				return broken(name, "M%d took step %d after %s, want at least %s", m.ID, m.Step+1, waited, need)
 			}
-		case m.Step == old.Step-1 && rec.relaxAsks: // a second person said so, within the quiet time
-		case m.Step == old.Step-1 && rec.relax && m.Phase == policy.Active && rec.stepAt.Equal(sc.now): // its attack came back in the same entry
+		case m.Step == old.Step-1 && rec.relaxAsks:
+			// Approved, so it may be within the hold-down time.
+		case m.Step == old.Step-1 && rec.relax && m.Phase == policy.Active && rec.stepAt.Equal(sc.now):
+			// Its attack returned in the same entry.
 		case m.Step == old.Step-1 && rec.relax:
 			if need := rec.damped(); waited < need || rec.emptyAt.IsZero() || sc.now.Sub(rec.emptyAt) < need {
 				return broken(name, "M%d went down to step %d %s after the one before, its hold-down time is %s", m.ID, m.Step+1, waited, need)
@@ -624,7 +653,8 @@ func (sc *scene) flapping() error {
 	return nil
 }
 
-// over: what is over stays over, and says why.
+// checkEndedStaysEnded checks that an ended mitigation is never announced again, and that none
+// expires before its time.
 func (sc *scene) over() error {
 	for m := range sc.s.Active() {
 		if sc.gone[m.ID] {
@@ -639,7 +669,8 @@ func (sc *scene) over() error {
 	return nil
 }
 
-// lifetimes: what is announced was asked for, lately enough.
+// checkLifetimes checks that every active mitigation was requested, and that it has outlived
+// neither its own expiry nor the oracle's deadline.
 func (sc *scene) lifetimes() error {
 	const name = "nothing outlives its lifetime"
 	for m := range sc.s.Active() {
@@ -657,8 +688,9 @@ func (sc *scene) lifetimes() error {
 	return nil
 }
 
-// clean: a mitigation whose attacks are all over is gone after its quiet time, at each of its steps if it relaxes. While nobody leads
-// it takes no step down, and providers are still asked.
+// checkCleanup checks that a mitigation whose attacks have all ended is gone after its hold-down
+// time, which applies once per step if it relaxes. Without a leader, it takes no step down and
+// upstream blackholes stay in place.
 func (sc *scene) clean() error {
 	for m := range sc.s.Active() {
 		rec := sc.book.of[m.ID]
@@ -670,8 +702,9 @@ func (sc *scene) clean() error {
 	return nil
 }
 
-// wires looks at what each node announces, whether anybody leads or not: every route has an owner that was asked for
-// not longer ago than its lifetime, in true time. A node that was restarted knows no better than the log.
+// checkNodeDeadlines checks the routes that each node announces, with or without a leader. Every
+// route must have an owner whose lifetime has not run out in simulated real time. For a restarted
+// node, the deadline in log time is accepted, because it has no other information.
 func (c *checks) wires() error {
 	now := wanted.Instant(c.w.now)
 	for _, p := range c.w.replicas {
@@ -702,7 +735,8 @@ func (c *checks) wires() error {
 	return nil
 }
 
-// amended holds what a speaker was told, which is made of what it was told before, against the same made afresh.
+// checkIncrementalSet checks that a node's desired set, which is updated incrementally, equals a
+// set that is computed from scratch.
 func (c *checks) amended() error {
 	if c.changes%4 > 0 {
 		return nil
@@ -729,7 +763,8 @@ func (c *checks) amended() error {
 	return nil
 }
 
-// replicas: those at the same index hold the same State, and a snapshot is the State.
+// checkReplicasAgree checks that replicas at the same index have the same State, including those
+// restored from a snapshot.
 func (c *checks) replicas() error {
 	if c.failed != nil {
 		return c.failed
@@ -746,7 +781,7 @@ func (c *checks) replicas() error {
 	return nil
 }
 
-// sameAnswers: the leader and its shadow say the same to everybody.
+// checkSameVerdicts checks that the batches of the leader and its shadow have the same verdicts.
 func (c *checks) sameAnswers(a, b *batch) error {
 	if len(a.chunks) != len(b.chunks) || len(a.writes) != len(b.writes) {
 		return broken("same input, same decision", "%d and %d reports, %d and %d writes", len(a.chunks), len(b.chunks), len(a.writes), len(b.writes))

@@ -28,7 +28,7 @@ func (w *world) carpet(a *realAttack) {
 	}
 }
 
-// lawn is a small prefix, mostly of one customer.
+// smallPrefix returns a small random prefix, usually in the official space of a customer.
 func (w *world) lawn() netip.Prefix {
 	r := w.r
 	space := region(pick(r, flowspec.IPv4, flowspec.IPv4, flowspec.IPv6))
@@ -44,7 +44,8 @@ func (w *world) lawn() netip.Prefix {
 	return netip.PrefixFrom(addressIn(r, space), max(space.Bits(), bits)).Masked()
 }
 
-// barrage begins attacks of one kind on neighbours, each an attack of its own to the detectors.
+// startAttacksOnNeighbours starts several attacks of one kind on neighbouring addresses. The
+// detectors report each as a separate attack.
 func (w *world) barrage() {
 	r, p := w.r, w.lawn()
 	var shape attack.Signal
@@ -64,7 +65,7 @@ func (w *world) barrage() {
 	}
 }
 
-// shrink leaves an attack with fewer targets.
+// shrink reduces the number of targets of an attack.
 func (w *world) shrink(a *realAttack) {
 	if len(a.targets) > 1 {
 		a.targets = a.targets[:1+w.r.IntN(max(1, len(a.targets)/4))]
@@ -72,8 +73,9 @@ func (w *world) shrink(a *realAttack) {
 	}
 }
 
-// gathered checks a new mitigation that stands for more, or for others, than what its signal reports: within official space,
-// no wider than the policy and the safeguards permit, for several, and with the collateral told to the address.
+// checkAggregate checks a new mitigation that has targets other than the reported ones. Each such
+// target must pass checkAggregateTarget, and for IPv4 the verdict must state the exact number of
+// unreported addresses that are affected.
 func (w *world) gathered(s *attack.Signal, v policy.Verdict, m *policy.Mitigation) error {
 	const name = "an aggregate is what was permitted, and told"
 	rec := w.book.of[m.ID]
@@ -100,7 +102,8 @@ func (w *world) gathered(s *attack.Signal, v policy.Verdict, m *policy.Mitigatio
 		return nil
 	}
 	w.count["aggregated"]++
-	// What was narrowed since by another write of the same entry is less than what was told of.
+	// If another write in the same entry has narrowed the mitigation, it covers fewer addresses
+	// than the verdict states.
 	if c := w.checks.before[m.ID]; c == nil && !w.checks.reformed {
 		n := addresses(m.Cut.Pieces, rec.reported)
 		if told := fmt.Sprintf(" %d official ", n); n > 0 && !strings.Contains(v.Reason.Text, told) {
@@ -110,7 +113,7 @@ func (w *world) gathered(s *attack.Signal, v policy.Verdict, m *policy.Mitigatio
 	return nil
 }
 
-// crowded reports whether some router has more than half of the rules that it may have.
+// anyRouterHalfFull reports whether some router has more than half of its maximum number of rules.
 func (w *world) crowded() bool {
 	return slices.ContainsFunc(w.land.routers, func(d *inventory.Router) bool {
 		n := 0
@@ -123,7 +126,7 @@ func (w *world) crowded() bool {
 	})
 }
 
-// replacedBy returns the mitigations whose place another one took.
+// replacedBy returns the mitigations that the mitigation id replaced.
 func (w *world) replacedBy(id policy.MitigationID) (out []*policy.Mitigation) {
 	for other := range w.book.of {
 		old, ok := w.newest().Mitigation(other)
@@ -134,12 +137,13 @@ func (w *world) replacedBy(id policy.MitigationID) (out []*policy.Mitigation) {
 	return out
 }
 
-// permitted fails if a prefix may not stand for what was reported inside of it.
+// checkAggregateTarget checks that the aggregate t is no wider than the policy or the safeguards
+// permit, lies in an official prefix of the customer, and contains at least two reported targets.
 func (w *world) permitted(name string, t netip.Prefix, m *policy.Mitigation, rec *record, blurred bool) error {
 	least := [2]uint8{22, 48}
 	if p := w.land.policies[m.Policy]; p != nil && p.Aggregate != (inventory.Aggregate{}) {
 		least = [2]uint8{p.Aggregate.WidestIPv4, p.Aggregate.WidestIPv6}
-	} else if w.crowded() { // what would not fit otherwise is bounded by the safeguards
+	} else if w.crowded() { // aggregation to save router capacity is bounded by the safeguards
 		least = [2]uint8{w.land.rules.WidestIPv4, w.land.rules.WidestIPv6}
 	}
 	bits := least[0]
@@ -166,8 +170,8 @@ func (w *world) permitted(name string, t netip.Prefix, m *policy.Mitigation, rec
 	return nil
 }
 
-// wide takes note of a report that an active mitigation answers, and fails if that stays wide for long although all of its
-// attacks report one small prefix, and nothing is in the way of acting on that alone.
+// checkNarrows records a report for an active mitigation. It returns an error if the mitigation has
+// stayed wide for more than two minutes although couldNarrow holds.
 func (k *book) wide(w *world, rec *record, m *policy.Mitigation, s *attack.Signal) error {
 	rec.reported = append(rec.reported, s.Targets...)
 	if m.Reported != nil || m.Phase != policy.Active {
@@ -196,8 +200,9 @@ func (k *book) wide(w *world, rec *record, m *policy.Mitigation, s *attack.Signa
 	return nil
 }
 
-// couldNarrow reports whether all attacks of m have for some time reported one and the same prefix, which is less than half of
-// what m acts on, and on which nothing is in the way.
+// couldNarrow reports whether all attacks of m have for some time reported the same single prefix,
+// which is less than half of m's destinations and overlaps no protected space, foreign space or
+// other mitigation.
 func (k *book) couldNarrow(w *world, rec *record, m *policy.Mitigation) bool {
 	if len(rec.causes) < 2 || m.Action.Kind == attack.RTBH || w.logTime().Sub(rec.liftedAt) < worldProbe || len(m.Services) > 0 || m.MoreCauses > 0 || len(m.Causes) != len(rec.causes) {
 		return false
@@ -217,7 +222,8 @@ func (k *book) couldNarrow(w *world, rec *record, m *policy.Mitigation) bool {
 		for i := len(said) - 1; i >= 0 && slices.Equal(said[i].Targets, last.Targets); i-- {
 			first = said[i]
 		}
-		if last.at.Sub(first.at) < 20*time.Second { // what is new is noted every ten seconds
+		if last.at.Sub(first.at) < 20*time.Second {
+			// Changes of an attack are logged every ten seconds.
 			return false
 		}
 	}

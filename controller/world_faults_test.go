@@ -15,7 +15,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// puts returns a fault that changes the mitigations which an entry puts, those that change says it changed.
+// alterMitigations returns a fault that calls change on a copy of each mitigation that an entry
+// stores, and substitutes the copy if change returns true.
 func puts(change func(*policy.Mitigation) bool) func(*codec.Envelope) bool {
 	return func(e *codec.Envelope) (changed bool) {
 		for _, it := range e.Items {
@@ -34,7 +35,7 @@ func puts(change func(*policy.Mitigation) bool) func(*codec.Envelope) bool {
 	}
 }
 
-// withoutChanges returns a fault that leaves changes out.
+// withoutChanges returns a fault that removes the changes for which gone returns true.
 func withoutChanges(gone func(policy.Change) bool) func(*codec.Envelope) bool {
 	return func(e *codec.Envelope) (changed bool) {
 		for i := range e.Items {
@@ -46,7 +47,8 @@ func withoutChanges(gone func(policy.Change) bool) func(*codec.Envelope) bool {
 	}
 }
 
-// forged returns a fault that changes documents on their way into the State.
+// alterDocuments returns a fault that replaces each document in an entry with the result of change,
+// unless that is nil.
 func forged(change func(inventory.Document) inventory.Document) func(*codec.Envelope) bool {
 	return func(e *codec.Envelope) (changed bool) {
 		for _, it := range e.Items {
@@ -62,7 +64,7 @@ func forged(change func(inventory.Document) inventory.Document) func(*codec.Enve
 	}
 }
 
-// isEnd reports whether a change ends a mitigation for a cause.
+// isEnd returns a function that reports whether a change ends a mitigation with the given cause.
 func isEnd(cause policy.EndCause) func(policy.Change) bool {
 	return func(c policy.Change) bool {
 		end, ok := c.(*policy.EndMitigation)
@@ -70,7 +72,7 @@ func isEnd(cause policy.EndCause) func(policy.Change) bool {
 	}
 }
 
-// rewrite gives the rules of m other actions.
+// rewrite calls change on a copy of each rule of m, and stores the copies in m.
 func rewrite(m *policy.Mitigation, change func(*flowspec.Rule)) {
 	m.Rules = slices.Clone(m.Rules)
 	for i := range m.Rules {
@@ -96,7 +98,7 @@ func widen(m *policy.Mitigation) {
 	})
 }
 
-// resurrected returns a fault that brings back, with the next entry, what was withdrawn.
+// reviveWithdrawn returns a fault that restores each withdrawn mitigation in the next entry.
 func resurrected() func(*codec.Envelope) bool {
 	alive := map[policy.MitigationID]*policy.Mitigation{}
 	var back []policy.Change
@@ -122,8 +124,8 @@ func resurrected() func(*codec.Envelope) bool {
 	}
 }
 
-// TestPropertyWorldFaults breaks the engine in one way after the other and sees that the world notices: an invariant that
-// cannot fail would prove nothing. Each fault is looked for in a few worlds.
+// TestPropertyWorldFaults injects one fault at a time into the simulation and checks that the
+// expected invariant detects it. An invariant that cannot fail would prove nothing.
 //
 //suite:slow
 func TestPropertyWorldFaults(t *testing.T) {
@@ -302,7 +304,8 @@ func TestPropertyWorldFaults(t *testing.T) {
 	}
 }
 
-// noticed fails if a planted fault breaks nothing in a few worlds.
+// expectViolation runs simulations with the fault, and fails the test unless one of them violates
+// the named invariant.
 func noticed(t *testing.T, invariant string, fault faults) {
 	t.Helper()
 	const worlds = 80 // most faults show in one of the first three

@@ -18,8 +18,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// land is the world's own idea of the documents: those that were accepted, in plain maps and lists. The checkers ask it
-// whose an address is, and nothing that the engine has made of the documents.
+// inventoryModel is the simulation's own copy of the accepted documents, in plain maps and lists.
+// The checks use it to find the owner of an address, instead of the engine's indexes.
 type land struct {
 	docs      map[inventory.DocumentRef]inventory.Document
 	epoch     int // counts accepted changes
@@ -41,7 +41,7 @@ func newLand() *land {
 	return l
 }
 
-// accepted takes over what an apply did.
+// accepted updates the model with the documents of a successful apply.
 func (l *land) accepted(r *decide.ApplyRequest) {
 	if r.Prune {
 		clear(l.docs)
@@ -53,7 +53,7 @@ func (l *land) accepted(r *decide.ApplyRequest) {
 	l.survey()
 }
 
-// survey derives the lists from the documents.
+// reindex rebuilds the derived lists from the documents.
 func (l *land) survey() {
 	l.protected = []netip.Prefix{
 		pfx("0.0.0.0/8"), pfx("127.0.0.0/8"), pfx("169.254.0.0/16"), pfx("224.0.0.0/4"), pfx("255.255.255.255/32"),
@@ -104,7 +104,8 @@ func (l *land) customers() (out []*inventory.Customer) {
 	return out
 }
 
-// owner is the customer with the longest official prefix that holds a; empty if there is none.
+// owner returns the customer with the longest official prefix that contains a, or "" if there is
+// none.
 func (l *land) owner(a netip.Addr) (id inventory.CustomerID) {
 	best := -1
 	for _, o := range l.officials {
@@ -115,7 +116,7 @@ func (l *land) owner(a netip.Addr) (id inventory.CustomerID) {
 	return id
 }
 
-// protects returns the protected prefix that p overlaps.
+// protectedOverlap returns a protected prefix that overlaps p, if there is one.
 func (l *land) protects(p netip.Prefix) (netip.Prefix, bool) {
 	for _, q := range l.protected {
 		if q.Overlaps(p) {
@@ -125,8 +126,8 @@ func (l *land) protects(p netip.Prefix) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-// stranger returns an address of p that is not the customer's. Whose an address is changes only where an official
-// prefix begins or ends, so those are all the addresses to ask about.
+// foreignAddress returns an address in p that does not belong to the customer. Ownership changes
+// only where an official prefix begins or ends, so it tests only those addresses.
 func (l *land) stranger(p netip.Prefix, id inventory.CustomerID) (netip.Addr, bool) {
 	if a := p.Addr(); l.owner(a) != id {
 		return a, true
@@ -141,7 +142,7 @@ func (l *land) stranger(p netip.Prefix, id inventory.CustomerID) (netip.Addr, bo
 	return netip.Addr{}, false
 }
 
-// lastOf is the last address of p.
+// lastOf returns the last address of p.
 func lastOf(p netip.Prefix) netip.Addr {
 	b := p.Addr().AsSlice()
 	for i := p.Bits(); i < len(b)*8; i++ {
@@ -151,7 +152,7 @@ func lastOf(p netip.Prefix) netip.Addr {
 	return a
 }
 
-// within reports whether each of ps lies in the union of outer, by the addresses where they begin and end.
+// within reports whether each prefix in ps lies in the union of outer.
 func within(ps, outer []netip.Prefix) bool {
 	sorted := slices.SortedFunc(slices.Values(outer), func(a, b netip.Prefix) int {
 		return cmp.Or(a.Addr().Compare(b.Addr()), a.Bits()-b.Bits())
@@ -176,7 +177,7 @@ func within(ps, outer []netip.Prefix) bool {
 	return true
 }
 
-// region is the space in which everything happens: small, so that things meet.
+// region returns the address space of the simulation. It is small, so that prefixes often overlap.
 func region(f flowspec.Family) netip.Prefix {
 	if f == flowspec.IPv4 {
 		return pfx("198.18.0.0/19")
@@ -190,7 +191,7 @@ func narrower(r *rand.Rand, p netip.Prefix, least, most int) netip.Prefix {
 	return netip.PrefixFrom(addressIn(r, p), bits).Masked()
 }
 
-// addressIn returns a random address of p, often near its beginning.
+// addressIn returns a random address in p.
 func addressIn(r *rand.Rand, p netip.Prefix) netip.Addr {
 	b := p.Addr().AsSlice()
 	v := r.Uint64()
@@ -205,7 +206,7 @@ func addressIn(r *rand.Rand, p netip.Prefix) netip.Addr {
 
 func pick[T any](r *rand.Rand, of ...T) T { return of[r.IntN(len(of))] }
 
-// some returns a few of the values, in their order.
+// some returns a random subset of at most most values, in their original order.
 func some[T any](r *rand.Rand, most int, of ...T) []T {
 	var out []T
 	for _, v := range of {
@@ -216,8 +217,8 @@ func some[T any](r *rand.Rand, most int, of ...T) []T {
 	return out
 }
 
-// populate makes the inventory: one document after the other, as operators would. What contradicts what is there already
-// is refused, and the world goes on without it.
+// populate creates a random inventory by applying one document at a time, as operators would. A
+// document that conflicts with earlier ones is refused, and the simulation continues without it.
 func (w *world) populate() {
 	r := w.r
 	w.decided(&decide.ApplyRequest{Documents: []inventory.Document{w.safeguards()}})
@@ -257,11 +258,13 @@ func (w *world) populate() {
 	w.enliven()
 }
 
-// adopt applies documents, and says the number if the brake asks for it.
+// applyDocuments applies docs as an operator.
 func (w *world) adopt(docs ...inventory.Document) {
 	w.amend(&decide.ApplyRequest{Documents: docs})
 }
 
+// applyRequest submits r. If it is refused because its removals must be confirmed, applyRequest
+// usually retries with the required number.
 func (w *world) amend(r *decide.ApplyRequest) {
 	d, ok := w.decided(r)
 	if ok && d.Verdict.Reason.Code == reason.RemovalsNeedNumber && d.Plan != nil && w.r.IntN(8) > 0 {
@@ -287,7 +290,7 @@ func (w *world) safeguards() *inventory.Safeguards {
 	return d
 }
 
-// bounds fills in what the safeguards bound by action and by time.
+// randomizeLimits sets random per-action limits, rate limits and quarantine thresholds in d.
 func (w *world) bounds(d *inventory.Safeguards) {
 	r := w.r
 	if r.IntN(3) > 0 {
@@ -304,7 +307,7 @@ func (w *world) bounds(d *inventory.Safeguards) {
 	}
 }
 
-// detector is how far a detection system is believed.
+// detector returns a Detector document with a random trust.
 func (w *world) detector(name string) *inventory.Detector {
 	return &inventory.Detector{Name: name, Trust: pick(w.r, 0, 0.3, 0.7, 1)}
 }
@@ -328,7 +331,7 @@ func (w *world) router(name string, i int, carries wanted.Kind) *inventory.Route
 	if w.r.IntN(5) == 0 {
 		d.Families = []flowspec.Family{pick(w.r, flowspec.IPv4, flowspec.IPv6)}
 	}
-	const free = "gobgp" // takes everything, and has no price
+	const free = "gobgp" // supports every rule, and has no table entry costs
 	if d.Profile = pick(w.r, free, free, free, free, "generic", "linux-edge", "iosxr-ncs5500", "junos-mx"); d.Profile != free && w.r.IntN(2) == 0 {
 		d.MaxEntries = pick(w.r, 20, 100, 1000)
 	}
@@ -343,7 +346,8 @@ func (w *world) block(name string) *inventory.ProtectedBlock {
 	}
 }
 
-// customer is a new customer, inside another one or beside it, with links inside its official space or elsewhere.
+// customer returns a random customer, possibly nested in another one. Its links may lie inside or
+// outside its official space.
 func (w *world) customer(id inventory.CustomerID) *inventory.Customer {
 	c := &inventory.Customer{ID: id, Name: "customer " + string(id), Tags: some(w.r, 1, "gold", "school"), MaxMitigations: pick(w.r, 0, 0, 1, 2, 5)}
 	space := []netip.Prefix{region(flowspec.IPv4), region(flowspec.IPv6)}
@@ -380,7 +384,7 @@ func (w *world) link(c *inventory.Customer) inventory.Link {
 	return inventory.Link{Prefix: narrower(w.r, netip.PrefixFrom(addressIn(w.r, at), at.Addr().BitLen()-2).Masked(), 0, 1), State: inventory.LinkInUse}
 }
 
-// action is one that may be the first of a ladder.
+// action returns a random action that is valid as the first step of a ladder.
 func (w *world) action() attack.Action {
 	switch w.r.IntN(7) {
 	case 0, 1:
@@ -394,7 +398,7 @@ func (w *world) action() attack.Action {
 	}
 }
 
-// ladder is a policy's steps, the mildest first.
+// ladder returns random escalation steps, the mildest first.
 func (w *world) ladder() []inventory.Step {
 	all := []attack.Action{
 		{Kind: attack.Mark, DSCP: 8},
@@ -468,7 +472,7 @@ func (w *world) policy(name string) *inventory.Policy {
 	return d
 }
 
-// change alters one document, or removes one, while attacks go on.
+// changeDocuments adds, changes or removes one random document.
 func (w *world) change() {
 	r := w.r
 	cs := w.land.customers()
@@ -479,7 +483,7 @@ func (w *world) change() {
 	switch r.IntN(11) {
 	case 10:
 		w.adopt(w.detector(pick(r, "flowmon", "fastnet", "honeypot")))
-	case 0, 1, 2: // a link, often where something is acted on
+	case 0, 1, 2: // add a link, often inside an active mitigation
 		if len(cs) == 0 {
 			return
 		}
@@ -488,7 +492,7 @@ func (w *world) change() {
 		if m := w.anyActive(); m != nil && r.IntN(2) == 0 {
 			piece := pick(r, m.Cut.Pieces...)
 			l.Prefix = netip.PrefixFrom(addressIn(r, piece), piece.Addr().BitLen()-r.IntN(2)).Masked()
-			for m := range w.newest().Active() { // or where attacks are sent to
+			for m := range w.newest().Active() { // or at the target of a redirect
 				if to := m.Action.Address; to.IsValid() && r.IntN(2) == 0 {
 					l.Prefix = netip.PrefixFrom(to, to.BitLen())
 				}
@@ -499,7 +503,7 @@ func (w *world) change() {
 			c.Services = w.services(&c)
 		}
 		w.adopt(&c)
-	case 3: // a link goes
+	case 3: // remove a link
 		if len(cs) == 0 {
 			return
 		}
@@ -522,7 +526,7 @@ func (w *world) change() {
 		} else {
 			w.adopt(w.router(fmt.Sprint("hole", r.IntN(3)), 8+r.IntN(3), wanted.RTBH))
 		}
-	case 9: // something is removed
+	case 9: // remove a document
 		docs := w.land.all()
 		if len(docs) == 0 {
 			return
@@ -535,7 +539,8 @@ func (w *world) change() {
 	}
 }
 
-// anyActive is a random mitigation that is announced; nil if none is.
+// anyActive returns a random active mitigation. It returns nil if there is none, or if the chosen
+// one has no destinations.
 func (w *world) anyActive() *policy.Mitigation {
 	all := slices.Collect(w.newest().Active())
 	if len(all) == 0 {

@@ -13,21 +13,22 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// detector is one source of signals, with its vices.
+// detector is a simulated source of signals, with its kinds of misbehaviour.
 type detector struct {
 	name    string
-	liar    bool // reports what is not so: other targets, other vectors, one number with two bodies
-	doubles bool // sends things twice
-	slow    bool // sends things late, and so in another order
-	forgets bool // loses the ends
+	liar    bool // reports wrong targets, wrong vectors and reused sequence numbers
+	doubles bool // sends some signals twice
+	slow    bool // delays some signals, which reorders them
+	forgets bool // loses some end signals
 	dead    bool
 }
 
-// realAttack is what really happens: to whom, how, from when to when. It pulses if it has a pause.
+// realAttack is the ground truth of a simulated attack: its targets, traffic and duration. It
+// pulses if pause is not zero.
 type realAttack struct {
 	name        string
 	from, to    time.Duration
-	beat, pause time.Duration // how long a pulse lasts, and the time between two; no pause: no pulses
+	beat, pause time.Duration // duration of a pulse, and time between two pulses
 	targets     []netip.Prefix
 	shape       attack.Signal // vector, protocols, ports and rates
 	views       []*view
@@ -41,10 +42,11 @@ type view struct {
 	seq        uint64
 	every      time.Duration
 	confidence float64
-	reported   bool // since its last end
+	reported   bool // whether a start was reported since the last end
 }
 
-// enliven sends attacks, operators, changes of documents and accidents into the world.
+// scheduleEvents schedules the attacks, operator requests, document changes and failures of the
+// simulation.
 func (w *world) enliven() {
 	r := w.r
 	for i, name := range []string{"flowmon", "fastnet", "honeypot"} {
@@ -66,7 +68,7 @@ func (w *world) enliven() {
 	w.repeat(3*time.Hour, func() { w.checks.failed = w.checks.replicas() })
 }
 
-// repeat lets something happen again and again, about as often as said.
+// repeat calls do repeatedly, at random intervals of roughly every.
 func (w *world) repeat(every time.Duration, do func()) {
 	w.after(every/8+time.Duration(w.r.Int64N(int64(every*2))), func() {
 		if w.checks.failed == nil {
@@ -83,7 +85,7 @@ func (w *world) loseLeaderIfAny() {
 	}
 }
 
-// holdBack keeps one replica from hearing of new entries for a while.
+// holdBack stops one follower from applying new entries for a while.
 func (w *world) holdBack() {
 	p := w.replicas[w.r.IntN(len(w.replicas))]
 	if w.leader == nil || p == w.leader || p == w.shadow || p.holds {
@@ -113,7 +115,8 @@ func (w *world) restartOne() {
 	w.checks.keep(p.restart())
 }
 
-// die ends a detector, for an hour or for good: what it reported is never heard of again.
+// killDetector stops a random detector, for an hour or permanently. It sends no end signals for the
+// attacks that it reported.
 func (w *world) die() {
 	d := pick(w.r, w.detectors...)
 	if d.dead {
@@ -126,7 +129,7 @@ func (w *world) die() {
 	}
 }
 
-// strike begins an attack.
+// startAttack starts a random attack.
 func (w *world) strike() {
 	r := w.r
 	if r.IntN(10) == 0 {
@@ -148,7 +151,7 @@ func (w *world) strike() {
 	}
 	w.dress(a)
 	w.watch(a)
-	if r.IntN(3) == 0 { // it moves, or becomes another, or smaller
+	if r.IntN(3) == 0 { // later, change its targets or traffic, or shrink it
 		w.at(a.from+time.Duration(r.Int64N(int64(a.to-a.from))), func() {
 			switch w.r.IntN(3) {
 			case 0:
@@ -163,14 +166,14 @@ func (w *world) strike() {
 	}
 }
 
-// begin is an attack that has a name and no form yet.
+// newAttack registers an attack that starts now and has no targets or traffic yet.
 func (w *world) begin() *realAttack {
 	a := &realAttack{name: fmt.Sprint("a", len(w.attacks)), from: w.now}
 	w.attacks = append(w.attacks, a)
 	return a
 }
 
-// watch has the detectors see the attack, or some of them.
+// startDetection makes the first detector, and possibly others, observe the attack.
 func (w *world) watch(a *realAttack) {
 	r := w.r
 	w.note("attack %s on %v: %s until %s, pulses of %s with pauses of %s", a.name, a.targets, a.shape.Vector, a.to, a.beat, a.pause)
@@ -187,7 +190,7 @@ func (w *world) watch(a *realAttack) {
 	}
 }
 
-// aim chooses targets: mostly addresses of one customer.
+// chooseTargets sets random targets, mostly single addresses of one customer.
 func (w *world) aim(a *realAttack) {
 	r := w.r
 	a.targets = nil
@@ -212,12 +215,13 @@ func (w *world) aim(a *realAttack) {
 	}
 }
 
-// dress chooses how the attack looks.
+// chooseTraffic sets a random vector, rate and packet properties.
 func (w *world) dress(a *realAttack) {
 	r := w.r
 	vs := attack.Vectors()
 	s := attack.Signal{Vector: vs[r.IntN(len(vs))].Name, BitsPerSecond: pick(r, 1e7, 1e9, 4e10), PacketsPerSecond: pick(r, 1e3, 1e6)}
-	if s.Vector == attack.VectorUnknown || s.Vector == attack.VectorCarpetBombing || r.IntN(10) == 0 { // else it is said, or contradicts
+	if s.Vector == attack.VectorUnknown || s.Vector == attack.VectorCarpetBombing || r.IntN(10) == 0 {
+		// Other vectors imply their protocol.
 		s.Protocols = pick(r, []uint8{17}, []uint8{6}, []uint8{6, 17}, nil)
 	}
 	switch r.IntN(6) {
@@ -237,16 +241,17 @@ func (w *world) dress(a *realAttack) {
 	a.shape = s
 }
 
-// beats reports whether the attack is felt at t.
+// isActiveAt reports whether the attack sends traffic at t.
 func (a *realAttack) beats(t time.Duration) bool {
 	return t < a.to && (a.pause == 0 || (t-a.from)%(a.beat+a.pause) < a.beat)
 }
 
-// look is a detector's look at an attack: it reports what it sees, and looks again later.
+// observe makes a detector report the current state of an attack, and schedules its next
+// observation.
 func (w *world) look(v *view) {
 	on := v.of.beats(w.now)
 	if v.by.dead {
-		v.reported = v.reported && on // what it knew is lost with it
+		v.reported = v.reported && on // a dead detector loses its state
 	} else {
 		switch {
 		case on && !v.reported:
@@ -261,7 +266,7 @@ func (w *world) look(v *view) {
 				break
 			}
 			w.report(v, attack.SignalEnd)
-			if w.r.IntN(4) == 0 { // the next pulse is another attack to it
+			if w.r.IntN(4) == 0 { // report the next pulse under a new attack ID
 				v.id, v.seq = v.id+"'", 0
 			}
 		}
@@ -275,14 +280,14 @@ func (w *world) look(v *view) {
 	}
 }
 
-// report sends a signal, as that detector sends signals.
+// report sends a signal for the attack, subject to the detector's misbehaviour.
 func (w *world) report(v *view, k attack.SignalKind) {
 	r := w.r
 	v.seq++
 	s := v.of.shape
 	s.Source, s.AttackID, s.Seq, s.Kind, s.Confidence = v.by.name, v.id, v.seq, k, v.confidence
 	s.Targets, s.DetectedAt = slices.Clone(v.of.targets), w.wall()
-	if r.IntN(16) == 0 { // it sees more at times, or less, or another drill
+	if r.IntN(16) == 0 { // occasionally report an additional target
 		s.Targets = append(s.Targets, narrower(r, region(pick(r, flowspec.IPv4, flowspec.IPv6)), 8, 14))
 	}
 	if r.IntN(16) == 0 && len(s.Targets) > 1 {
@@ -305,19 +310,19 @@ func (w *world) report(v *view, k attack.SignalKind) {
 	}
 }
 
-// lie spoils a signal.
+// lie falsifies a signal in a random way.
 func (w *world) lie(s *attack.Signal) {
 	r := w.r
 	switch r.IntN(8) {
-	case 0: // somebody else's, or nobody's
+	case 0: // a target of another customer, or of none
 		s.Targets = []netip.Prefix{narrower(r, region(pick(r, flowspec.IPv4, flowspec.IPv6)), 0, 14)}
-	case 1: // protected
+	case 1: // a protected target
 		if p := pick(r, w.land.protected...); p.Bits() > 8 {
 			s.Targets = []netip.Prefix{p}
 		}
 	case 2:
 		s.Targets = []netip.Prefix{pick(r, pfx("0.0.0.0/0"), pfx("::/0"), pfx("198.18.0.0/15"), pfx("224.0.0.1/32"))}
-	case 3: // a number that was used before
+	case 3: // a reused sequence number
 		s.Seq = max(1, s.Seq-1)
 	case 4:
 		s.Vector = "made_up"
@@ -325,7 +330,7 @@ func (w *world) lie(s *attack.Signal) {
 		s.Protocols, s.SourcePorts = []uint8{6, 17, 1}, []flowspec.Range{{Lo: 7, Hi: 9}}
 	case 6:
 		s.Kind = attack.SignalEnd
-	case 7: // another attack's name
+	case 7: // another attack's ID
 		if len(w.attacks) > 0 {
 			s.AttackID, s.Seq = pick(r, w.attacks...).name, uint64(1+r.IntN(1000))
 		}
@@ -335,7 +340,7 @@ func (w *world) lie(s *attack.Signal) {
 func (w *world) send(by *detector, s *attack.Signal, delay time.Duration) {
 	l := letter{from: by, sig: *s}
 	w.after(delay, func() {
-		if w.leader == nil { // nobody takes it: it is sent again, mostly
+		if w.leader == nil { // without a leader, the detector usually retries
 			w.resend(l)
 			return
 		}
@@ -343,7 +348,7 @@ func (w *world) send(by *detector, s *attack.Signal, delay time.Duration) {
 	})
 }
 
-// operate is what an operator does now and then.
+// operate submits a random operator request.
 func (w *world) operate() {
 	r := w.r
 	m := w.anyActive()
@@ -363,20 +368,20 @@ func (w *world) operate() {
 		if r.IntN(4) == 0 {
 			order.Action, order.Match = attack.Action{Kind: attack.RTBH}, flowspec.Match{}
 		}
-		if r.IntN(5) == 0 { // to a scrubber
+		if r.IntN(5) == 0 { // redirect to a scrubber
 			order.Action = attack.Action{Kind: attack.RedirectIP, Address: addressIn(r, region(familyOf(a.targets[0])))}
 		}
 		if r.IntN(4) == 0 {
 			order.Groups = []string{pick(r, "edge", "transit")}
 		}
 		order.BreakGlass = r.IntN(6) == 0
-		if m != nil && r.IntN(3) == 0 { // where something else is in its way
+		if m != nil && r.IntN(3) == 0 { // overlap with an active mitigation
 			order.Targets = slices.Clone(m.Targets)
 			if order.Match.Family = familyOf(m.Targets[0]); len(order.Match.Components) == 0 {
 				order.Match = flowspec.Match{}
 			}
 		}
-		if w.last != nil && r.IntN(3) == 0 { // the same again
+		if w.last != nil && r.IntN(3) == 0 { // repeat the last request
 			order = w.last
 		}
 		w.last = order
@@ -392,7 +397,7 @@ func (w *world) operate() {
 	}
 }
 
-// another is an order to change m: one thing or several.
+// randomChangeRequest returns a request that changes one or more properties of m.
 func (w *world) another(m *policy.Mitigation) *decide.ChangeRequest {
 	r := w.r
 	order := &decide.ChangeRequest{ID: m.ID, Action: w.action(), BreakGlass: r.IntN(6) == 0, AtOnce: "nobody tells of a canary here"}

@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/policy/links"
 )
 
-// giveUp has a policy that blackholes what some attacks aim at, and customers that moved from the addresses of their links.
+// addBlackholePolicyAndMoves adds a policy that blackholes the targets of some vectors, and records
+// that every customer has moved away from its link addresses.
 func (w *world) giveUp() {
 	vectors := []attack.Vector{pick(w.r, attack.Vectors()...).Name, pick(w.r, attack.Vectors()...).Name, pick(w.r, attack.Vectors()...).Name}
 	w.adopt(&inventory.Policy{Name: "holes", Priority: 99, Vectors: vectors, Action: attack.Action{Kind: attack.RTBH}, Lifetime: w.lifetime()})
@@ -20,7 +21,8 @@ func (w *world) giveUp() {
 	}
 }
 
-// move has an operator record where a customer sends from since it left the address of its link.
+// move submits a link plan that records which official prefix a customer now uses instead of its
+// link address.
 func (w *world) move(c *inventory.Customer) {
 	plan := links.Plan{Customer: string(c.ID), Notes: "moves"}
 	if len(c.Official) > 0 {
@@ -29,7 +31,8 @@ func (w *world) move(c *inventory.Customer) {
 	w.ask(operator, &decide.PlanLinksRequest{Plan: plan})
 }
 
-// reachable: no policy begins by itself to discard everything to where a customer moved.
+// checkMovedCustomersReachable checks that no policy blocks all traffic to a prefix that a customer
+// has moved to, unless this was approved.
 func (sc *scene) reachable() error {
 	for _, m := range sc.fresh() {
 		old := sc.before[m.ID]
@@ -45,7 +48,7 @@ func (sc *scene) reachable() error {
 	return nil
 }
 
-// moves takes note of a plan.
+// recordMove records the prefixes that a link plan moves a customer to.
 func (k *book) moves(r *decide.PlanLinksRequest) {
 	k.moved[inventory.CustomerID(r.Plan.Customer)] = r.Plan.MovesTo
 }

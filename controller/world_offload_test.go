@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// acceptFlowSpec gives a provider a FlowSpec peer with a random Profile document, and changes the detection mode.
+// acceptFlowSpec gives a provider a FlowSpec peer with a random Profile document, and changes the
+// detection mode.
 func (w *world) acceptFlowSpec() {
 	restricted := &inventory.Profile{Name: "restricted", Base: "bird", Without: []profile.Feature{pick(w.r, profile.Lists, profile.Overlaps, "fragment")}}
 	upstream := w.upstream("ua")
@@ -25,8 +26,9 @@ func (w *world) acceptFlowSpec() {
 	w.ask(operator, &decide.SetModeRequest{Mode: pick(w.r, inventory.DetectionMitigate, inventory.DetectionObserve), All: true})
 }
 
-// TestPropertyWorldOffloads checks that no rule for a provider reaches a link or other protected space. It heeds only this invariant,
-// because the others do not model a provider's routes and holds.
+// TestPropertyWorldOffloads checks that no FlowSpec rule for a provider matches a link or other
+// protected space. It enforces only this invariant, because the others do not model a provider's
+// routes and holds.
 //
 //suite:slow
 func TestPropertyWorldOffloads(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// guards returns a fault that changes the safeguards on their way into the State.
+// alterSafeguards returns a fault that changes the safeguards before they are stored in the State.
 func guards(change func(*inventory.Safeguards)) faults {
 	return faults{entry: forged(func(d inventory.Document) inventory.Document {
 		if s, ok := d.(*inventory.Safeguards); ok {
@@ -24,7 +24,7 @@ func guards(change func(*inventory.Safeguards)) faults {
 	})}
 }
 
-// policies is guards for policies.
+// alterPolicies returns a fault that changes each policy before it is stored in the State.
 func policies(change func(*inventory.Policy)) faults {
 	return faults{entry: forged(func(d inventory.Document) inventory.Document {
 		if p, ok := d.(*inventory.Policy); ok {
@@ -36,7 +36,8 @@ func policies(change func(*inventory.Policy)) faults {
 	})}
 }
 
-// strangers returns a fault that gives what awaits a second person to somebody who never asked.
+// forgeRequester returns a fault that replaces the requester of every pending mitigation and order
+// with another principal.
 func strangers() func(*codec.Envelope) bool {
 	const nobody policy.Principal = "operator/nobody"
 	asks := puts(func(m *policy.Mitigation) bool {
@@ -61,7 +62,7 @@ func strangers() func(*codec.Envelope) bool {
 	}
 }
 
-// narrowedNow reports whether a change is that a mitigation narrows to what its attacks report.
+// narrowedNow reports whether c narrows a mitigation to the targets that its attacks report.
 func narrowedNow(c policy.Change) bool {
 	put, ok := c.(*policy.PutMitigation)
 	if !ok || len(put.Mitigation.History) == 0 {
@@ -71,7 +72,8 @@ func narrowedNow(c policy.Change) bool {
 	return ev.Code == reason.Narrowed && ev.Index == 0
 }
 
-// TestPropertyWorldPeopleFaults is TestPropertyWorldFaults for what people, several detectors and many targets have to do with.
+// TestPropertyWorldApprovalAndDetectorFaults is like TestPropertyWorldFaults, for the invariants
+// about approvals, change requests, detectors and aggregation.
 //
 //suite:slow
 func TestPropertyWorldPeopleFaults(t *testing.T) {

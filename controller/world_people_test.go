@@ -14,25 +14,25 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// wait is the book's page of a mitigation that awaits a second person.
+// pendingMitigation is the oracle's model of a mitigation that awaits approval.
 type wait struct {
-	by       policy.Principal // who asked
-	until    time.Time        // it lapses
-	source   string           // the detector; empty for an operator's order
+	by       policy.Principal // requester
+	until    time.Time        // when the request times out
+	source   string           // the detector, or empty for an operator's request
 	lifetime time.Duration
-	page     record // what its record begins with
+	page     record // its record once it is approved
 }
 
-// waitingOrder is an order that awaits a second person.
+// waitingOrder is an apply or bulk withdrawal that awaits approval.
 type waitingOrder struct {
 	by  policy.Principal
-	req *decide.ApplyRequest // nil: a withdrawal
+	req *decide.ApplyRequest // nil for a withdrawal
 }
 
-// people are those who ask and answer.
+// people returns the principals that make and approve requests.
 func people() []policy.Principal { return []policy.Principal{operator, "approver/bo", "admin/cy"} }
 
-// attend is what somebody does now and then who looks at what awaits a second person, be it their own.
+// answerPending makes a random principal approve or reject a pending request, possibly their own.
 func (w *world) attend() {
 	r, s := w.r, w.newest()
 	ms, orders := slices.Collect(s.Awaiting()), slices.Collect(s.OpenOrders())
@@ -48,7 +48,8 @@ func (w *world) attend() {
 		o = orders[i-len(ms)].ID
 	}
 	by := pick(r, people()...)
-	if x := w.book.waits[m]; x != nil && x.source == "" && r.IntN(2) == 0 { // who asked tries
+	if x := w.book.waits[m]; x != nil && x.source == "" && r.IntN(2) == 0 {
+		// The requester tries to approve it.
 		by = x.by
 	} else if x := w.book.orders[o]; x != nil && r.IntN(2) == 0 {
 		by = x.by
@@ -63,7 +64,7 @@ func (w *world) attend() {
 	}
 }
 
-// asked takes note of what awaits a second person by now.
+// recordPending records a write that awaits approval.
 func (k *book) asked(w *world, o *queuedWrite) {
 	v := o.out.Decision.Verdict
 	switch r := o.cmd.Request.(type) {
@@ -90,8 +91,9 @@ func (k *book) asked(w *world, o *queuedWrite) {
 	}
 }
 
-// left is how long what a change begins may live: as long as what it takes the place of, unless a lifetime was asked for. Of a policy's
-// it is the whole lifetime, since no report renews it any more.
+// replacementLifetime returns how long the mitigation that a change request starts may live. This
+// is the requested lifetime, or else the remaining time of the replaced mitigation. If a policy
+// started that one, it is the full lifetime, because reports no longer renew it.
 func (k *book) left(w *world, r *decide.ChangeRequest) time.Duration {
 	rec := k.of[r.ID]
 	left := rec.bound.Sub(w.logTime())
@@ -101,7 +103,8 @@ func (k *book) left(w *world, r *decide.ChangeRequest) time.Duration {
 	return cmp.Or(r.Lifetime, left)
 }
 
-// changed takes note of a change, which leaves no gap: what it begins is there once the other one is over.
+// recordChange records a successful change request. It checks that the replacement exists, and that
+// it is not announced together with the replaced mitigation.
 func (k *book) changed(w *world, by policy.Principal, r *decide.ChangeRequest, v policy.Verdict) error {
 	const name = "a change leaves no gap"
 	w.count["changed"]++
@@ -133,7 +136,7 @@ func timeWithoutAnswer(sg *inventory.Safeguards) time.Duration {
 	return cmp.Or(sg.BreakGlassLifetime, 15*time.Minute)
 }
 
-// awaits takes note of a signal whose mitigation awaits a second person.
+// recordPendingSignal records a signal whose mitigation awaits approval.
 func (k *book) awaits(w *world, s *attack.Signal, id policy.MitigationID) error {
 	m, ok := w.newest().Mitigation(id)
 	if !ok {
@@ -147,13 +150,15 @@ func (k *book) awaits(w *world, s *attack.Signal, id policy.MitigationID) error 
 		}
 		k.waits[id] = x
 	}
-	if m.Phase != policy.Pending && m.Phase != policy.Over { // over by what else was decided with it
+	if m.Phase != policy.Pending && m.Phase != policy.Over {
+		// A later decision in the same batch may have ended it.
 		return broken("an answer is true", "the verdict for %q of %s states that M%d awaits approval, but it is not pending", s.AttackID, s.Source, id)
 	}
 	return nil
 }
 
-// pageOf is what the book says of a mitigation of a policy when it begins.
+// newMitigationRecord returns the initial record of a mitigation that policy p starts. p may be
+// nil.
 func pageOf(p *inventory.Policy) record {
 	rec := record{causes: map[attackKey]bool{}, ever: map[attackKey]bool{}, steps: 1}
 	if p != nil {
@@ -163,7 +168,8 @@ func pageOf(p *inventory.Policy) record {
 	return rec
 }
 
-// approved takes note of an approval, which must be a second person's.
+// recordApproval records an approval, and checks that the approver is not the requester unless it
+// is a break-glass approval.
 func (k *book) approved(w *world, by policy.Principal, r *decide.ApproveRequest, v policy.Verdict) error {
 	const name = "nobody approves what they asked for"
 	w.count["approved"]++
@@ -198,7 +204,8 @@ func (k *book) approved(w *world, by policy.Principal, r *decide.ApproveRequest,
 		return broken(name, "M%d was approved but never requested", id)
 	}
 	rec.approved = now
-	if rec.longer != 0 && m.Lifetime == rec.longer && m.BreakGlassUntil.IsZero() { // it got the longer life that was asked for
+	if rec.longer != 0 && m.Lifetime == rec.longer && m.BreakGlassUntil.IsZero() {
+		// The requested longer lifetime was approved.
 		if rec.longerBy == by {
 			return broken(name, "%s approved their own request to extend M%d", by, id)
 		}
@@ -212,7 +219,7 @@ func (k *book) approved(w *world, by policy.Principal, r *decide.ApproveRequest,
 	return nil
 }
 
-// begins opens the page of a mitigation that was approved, or for which nobody waited.
+// startApproved creates the record of a mitigation that was approved, possibly by break-glass.
 func (k *book) begins(w *world, id policy.MitigationID, m *policy.Mitigation, x *wait, breakGlass bool) {
 	now := w.logTime()
 	rec := x.page
@@ -236,7 +243,8 @@ func (k *book) begins(w *world, id policy.MitigationID, m *policy.Mitigation, x 
 	rec.extend(w, worldTick)
 }
 
-// reach is how far a mitigation reaches: addresses, in IPv6 /64s, times what is taken from each.
+// reach returns the impact of a mitigation: its number of addresses (/64s for IPv6) times the
+// weight of its action.
 func reach(m *policy.Mitigation) float64 {
 	weight := map[attack.ActionKind]float64{
 		attack.Mark: 0, attack.RateLimit: 1, attack.RateLimitPackets: 1, attack.Discard: 2, attack.Redirect: 2, attack.RedirectIP: 2, attack.RTBH: 4,
@@ -255,7 +263,8 @@ func reach(m *policy.Mitigation) float64 {
 	return sum * weight
 }
 
-// alone fails if m, which nobody approved, is what one program or one person may not decide.
+// checkNeedsNoApproval returns an error if m, which started without approval, requires one because
+// of its reach or its policy.
 func (w *world) alone(m *policy.Mitigation, by string) error {
 	const name = "what takes a second person waits for one"
 	if most := w.land.rules.ApprovalAddresses; most > 0 && reach(m) > float64(most) {
@@ -268,7 +277,8 @@ func (w *world) alone(m *policy.Mitigation, by string) error {
 	return nil
 }
 
-// stepAlone is alone for a step that was taken, up or down.
+// checkStepApproved returns an error if m took a step up or down that requires approval without
+// getting one.
 func (sc *scene) stepAlone(m, old *policy.Mitigation, rec *record) error {
 	const name = "what takes a second person waits for one"
 	if rec.approved.Equal(sc.now) {
@@ -289,8 +299,8 @@ func (sc *scene) stepAlone(m, old *policy.Mitigation, rec *record) error {
 	return nil
 }
 
-// waiting: nothing is announced of what awaits a second person, and what nobody answers lapses. What nobody waited for lives
-// shortly.
+// checkPendingApprovals checks that pending mitigations are not announced and time out on schedule,
+// and that break-glass mitigations end within their short lifetime.
 func (sc *scene) waiting() error {
 	for m := range sc.s.Pending() {
 		x := sc.book.waits[m.ID]

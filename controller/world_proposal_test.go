@@ -20,13 +20,15 @@ const (
 	onlyAsProposed       = "only what was proposed is announced"
 )
 
-// addProposals raises the log to the newest level, and adds a policy for proposals that is asked first.
+// addProposals raises the cluster to the highest level, and adds a high-priority policy that
+// requires a proposal.
 func (w *world) addProposals() {
 	w.decided(&decide.FinalizeRequest{Level: policy.LevelMax})
 	w.adopt(&inventory.Policy{Name: proposalPolicy, Priority: 99, Require: inventory.RequireProposal, Quiet: w.quiet(), Lifetime: w.lifetime()})
 }
 
-// propose makes every other attack inseparable, with a proposal that changes now and then.
+// propose marks the signals of every second attack as inseparable, and adds a random proposal to
+// them.
 func (w *world) propose(v *view, s *attack.Signal) {
 	if slices.Index(w.attacks, v.of)%2 == 1 {
 		return
@@ -54,7 +56,8 @@ func (w *world) propose(v *view, s *attack.Signal) {
 	s.RenewOnly = r.IntN(12) == 0
 }
 
-// asProposed checks a mitigation that a signal with a proposal began: it helps, takes nothing else, and passes no more than the limit.
+// checkMatchesProposal checks a mitigation that a signal with a proposal started. The proposal must
+// improve delivery, and the rules must stay within its matches and its rate limit.
 func (w *world) asProposed(s *attack.Signal, v policy.Verdict, m *policy.Mitigation) error {
 	p := s.Proposal
 	if p == nil || v.Reason.Code != reason.Mitigated {
@@ -79,14 +82,15 @@ func (w *world) asProposed(s *attack.Signal, v policy.Verdict, m *policy.Mitigat
 		}
 		passed += 8 * passes(rule)
 	}
-	const tolerance = 1.05 // a running limit that is this close stays
+	const tolerance = 1.05 // an existing limit this close to the proposal is kept
 	if passed > tolerance*p.LimitBitsPerSecond || (passed == 0) != (p.LimitBitsPerSecond == 0) {
 		return broken(onlyAsProposed, "M%d allows %v bit/s on each router, but the proposal is %v", m.ID, passed, p.LimitBitsPerSecond)
 	}
 	return nil
 }
 
-// TestPropertyWorldProposals runs worlds with proposals: from -world.first on, or only that of -world.seed.
+// TestPropertyWorldProposals checks the invariants in simulations whose signals carry proposals. It
+// runs several seeds from -world.first on, or only -world.seed.
 func TestPropertyWorldProposals(t *testing.T) {
 	first := flagged[uint64](flagFirst)
 	worlds := uint64(6)
@@ -114,7 +118,8 @@ func TestPropertyWorldProposals(t *testing.T) {
 	}
 }
 
-// TestPropertyWorldProposalFaults is TestPropertyWorldFaults for proposals.
+// TestPropertyWorldProposalFaults is like TestPropertyWorldFaults, for the invariant about
+// proposals.
 func TestPropertyWorldProposalFaults(t *testing.T) {
 	for name, spoil := range map[string]func(*attack.Signal){
 		"the Doubtful flag is lost":  func(s *attack.Signal) { s.Doubtful = false },

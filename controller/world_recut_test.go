@@ -16,8 +16,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// aims: no redirect target and no source of a rule overlaps protected space, but a source that a second person approved, and a
-// scrubber in the operator's own infrastructure.
+// checkRedirectsAndSources checks that no redirect target and no source prefix overlaps protected
+// space. Approved sources are exempt, as are redirects into the operator's own infrastructure.
 func (sc *scene) aims() error {
 	const name = "nothing protected is aimed at"
 	for _, m := range sc.fresh() {
@@ -41,13 +41,15 @@ func (sc *scene) aims() error {
 	return nil
 }
 
-// blessing is what was protected when a second person approved an order.
+// approvalSnapshot records which prefixes were protected when an operator's mitigation was
+// approved.
 type blessing struct {
 	at        time.Time
 	protected []netip.Prefix
 }
 
-// mayTake reports whether a second person approved that an order takes what is sent from p, which was protected by then.
+// isSourceApproved reports whether m is an approved operator mitigation, and p was already
+// protected at the time of the approval.
 func (sc *scene) mayTake(m *policy.Mitigation, p netip.Prefix) bool {
 	if m.Origin != policy.FromOperator || m.ApprovedBy == "" {
 		return false
@@ -58,7 +60,8 @@ func (sc *scene) mayTake(m *policy.Mitigation, p netip.Prefix) bool {
 	return within([]netip.Prefix{p}, sc.approved[m.ID].protected)
 }
 
-// shuns returns the protected prefix that holds a, unless it is the operator's own infrastructure.
+// forbiddenRedirectTarget returns a protected prefix that contains a and is not an infrastructure
+// block, if there is one.
 func (l *land) shuns(a netip.Addr) (netip.Prefix, bool) {
 	for _, p := range l.protected {
 		own := false
@@ -73,15 +76,17 @@ func (l *land) shuns(a netip.Addr) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-// recut: a change of documents does no less to a packet than was done before, unless the packet became protected, allowed or another
-// customer's, or the answer says so.
+// checkNoWeakerAfterApply checks that a document change does not weaken the treatment of a packet,
+// unless the packet is now protected, allowed or another customer's, or the response to the apply
+// reports the weakening.
 func (sc *scene) recut() error {
 	if !sc.reformed || len(sc.land.routers) == 0 || len(sc.heard) == 0 {
 		return nil
 	}
 	for id, old := range sc.before {
 		m, ok := sc.s.Mitigation(id)
-		back := m != nil && m.Phase == policy.Active && m.Step < old.Step && old.Action.Kind == attack.RedirectIP // its target became protected
+		// Its redirect target became protected.
+		back := m != nil && m.Phase == policy.Active && m.Step < old.Step && old.Action.Kind == attack.RedirectIP
 		if !ok || m.Phase == policy.Over && m.End != policy.EndNothingLeft || m.Phase != policy.Over && m.Step != old.Step && !back || leaderMoved(old, m) {
 			return nil // something else happened as well
 		}
@@ -118,9 +123,10 @@ func (sc *scene) recut() error {
 	return nil
 }
 
-// inSum: all limits together let pass no more to where a limit acted than before documents changed, or than that limit permits. Another
-// one that was stricter there, since a part of its rate went to other destinations, may have all of it there once those are protected:
-// it is held to its own rate in its turn.
+// checkCombinedRate checks that after a document change, all rate limits together allow no more
+// traffic to the destinations of m than before, or than m's own rate. Another limit may have been
+// stricter there because part of its rate went to destinations that are now protected. That limit
+// is checked against its own rate separately.
 func (sc *scene) inSum(m *policy.Mitigation, group string, rules []flowspec.Rule, before, now *flowspec.RuleSet) error {
 	if m.Action.Kind != attack.RateLimit && m.Action.Kind != attack.RateLimitPackets {
 		return nil
@@ -136,7 +142,7 @@ func (sc *scene) inSum(m *policy.Mitigation, group string, rules []flowspec.Rule
 			_, hit := sc.land.protects(netip.PrefixFrom(a, a.BitLen()))
 			_, from := sc.land.protects(netip.PrefixFrom(p.Src, p.Src.BitLen()))
 			if hit || from || sc.allowed(&p) || sc.land.owner(a) != m.Customer {
-				continue // what went there before may go to the rest
+				continue // its share of the rate may go to the other destinations
 			}
 			if !limited || slices.ContainsFunc(sc.acted(&p), sc.saidOf) || !has.add(now.Evaluate(&p)) {
 				return nil
@@ -153,7 +159,8 @@ func (sc *scene) inSum(m *policy.Mitigation, group string, rules []flowspec.Rule
 	return nil
 }
 
-// edges are the addresses of ps at which a destination of the rules begins, or the space behind one.
+// boundaryAddresses returns the addresses in ps that are the first address of a rule's destination,
+// or the first address after it.
 func edges(rules []flowspec.Rule, ps []netip.Prefix) (out []netip.Addr) {
 	for i := range rules {
 		dst, _ := rules[i].Match.Destination()
@@ -166,10 +173,11 @@ func edges(rules []flowspec.Rule, ps []netip.Prefix) (out []netip.Addr) {
 	return out
 }
 
-// policers are the limits that packets met, by the number of their rule.
+// policers holds the rate limits that packets matched, by rule index.
 type policers map[int]flowspec.Action
 
-// add takes note of what became of a packet; false if it met several limits, or none at all and passed.
+// add records the rate limits that a packet matched. It returns false if the packet matched
+// several, or matched none and was not discarded or redirected.
 func (ps policers) add(o flowspec.Outcome) bool {
 	n := 0
 	for _, a := range o.Actions {
@@ -181,7 +189,7 @@ func (ps policers) add(o flowspec.Outcome) bool {
 	return n == 1 || n == 0 && treated(o).kept == 2
 }
 
-// sum is the rate of all of them together, by its unit.
+// sum returns the total rate of the policers for each unit.
 func (ps policers) sum() map[flowspec.ActionType]float64 {
 	out := map[flowspec.ActionType]float64{}
 	for _, a := range ps {
@@ -190,7 +198,8 @@ func (ps policers) sum() map[flowspec.ActionType]float64 {
 	return out
 }
 
-// treatment is how much of a flood is kept back: nothing, some or all.
+// treatment describes how much of a flood the rules block: kept is 0 for none, 1 for some and 2 for
+// all.
 type treatment struct {
 	kept int
 	by   []flowspec.Applied
@@ -217,7 +226,8 @@ func treated(o flowspec.Outcome) treatment {
 	return t
 }
 
-// heardBy returns the FlowSpec rules that a group hears, and them as a router holds them.
+// rulesForGroup returns the FlowSpec rules that a router group receives, as a slice and as a
+// RuleSet.
 func heardBy(routes []*wanted.Route, group string) ([]flowspec.Rule, *flowspec.RuleSet) {
 	var rules []flowspec.Rule
 	for _, r := range routes {
@@ -232,7 +242,7 @@ func heardBy(routes []*wanted.Route, group string) ([]flowspec.Rule, *flowspec.R
 	return rules, &set
 }
 
-// packetLike is a packet to dst that is as the rule wants it, as far as one value of each component says.
+// packetLike returns a packet to dst that is built from the first value of each component of r.
 func packetLike(r *flowspec.Rule, dst netip.Addr) flowspec.Packet {
 	p := flowspec.Packet{Src: netip.MustParseAddr("8.8.8.8"), Dst: dst, Protocol: 17, HasPorts: true, SrcPort: 4000, DstPort: 7, Length: 900, ICMPType: 8}
 	if !dst.Is4() {
@@ -263,7 +273,8 @@ func packetLike(r *flowspec.Rule, dst netip.Addr) flowspec.Packet {
 	return p
 }
 
-// allowed reports whether the packet is one of a service of whose address it goes to, or to space of nobody.
+// allowed reports whether p goes to an allowed service of the customer that owns its destination,
+// or to unowned space.
 func (sc *scene) allowed(p *flowspec.Packet) bool {
 	c, ok := sc.land.docs[inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(sc.land.owner(p.Dst))}].(*inventory.Customer)
 	return !ok || slices.ContainsFunc(c.Services, func(s attack.Service) bool {
@@ -272,7 +283,7 @@ func (sc *scene) allowed(p *flowspec.Packet) bool {
 	})
 }
 
-// acted returns the mitigations that acted on the packet before documents changed.
+// previousMatchers returns the mitigations that matched p before documents changed.
 func (sc *scene) acted(p *flowspec.Packet) (ids []policy.MitigationID) {
 	for id, m := range sc.before {
 		for step := range m.InForce {
@@ -284,7 +295,8 @@ func (sc *scene) acted(p *flowspec.Packet) (ids []policy.MitigationID) {
 	return ids
 }
 
-// saidOf reports whether the answer to a change of documents says that a mitigation does less than before.
+// weakeningWasReported reports whether the response to an apply stated that the mitigation does
+// less than before.
 func (sc *scene) saidOf(id policy.MitigationID) bool {
 	return slices.ContainsFunc(sc.told, func(text string) bool { return strings.HasPrefix(text, fmt.Sprintf("M%d ", id)) })
 }

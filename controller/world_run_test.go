@@ -18,13 +18,13 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// The flags with which a world is replayed, or more of them are seen.
+// Flags that replay one simulation or run more of them.
 const (
 	flagSeed  = "world.seed"
 	flagSteps = "world.steps"
 	flagHours = "world.hours"
 	flagFirst = "world.first"
-	// flagStories: see TestPropertyStories.
+	// flagStories is used by TestPropertyStories.
 	flagStories = "world.stories"
 )
 
@@ -42,10 +42,11 @@ func flagged[T any](name string) T {
 	return v
 }
 
-// seeded is the source of chance of a seed.
+// seeded returns the random source for a seed.
 func seeded(seed uint64) rand.Source { return rand.NewPCG(seed, 20261124) }
 
-// live runs the world of a seed. Its error is the invariant that broke, with the story that led to it.
+// runWorld runs the simulation of a seed for the given number of steps, or to its end if steps
+// is 0. It returns the first violated invariant as an error.
 func live(seed uint64, steps int, fault faults) (*world, error) {
 	fault.latest = fault.latest || fault.scrubbers || seed > storyWorlds
 	w, err := newWorld(seeded(seed), fault)
@@ -55,18 +56,18 @@ func live(seed uint64, steps int, fault faults) (*world, error) {
 	return w, err
 }
 
-// story is how the world came to where it is, in its last lines.
+// story returns the last lines of the simulation's trace.
 func (w *world) story(lines int) string {
 	return strings.Join(w.trace[max(0, len(w.trace)-lines):], "\n")
 }
 
-// replay is the command that shows the world of a seed until a step.
+// replayCommand returns the command that reruns the simulation of a seed up to a step.
 func replay(seed uint64, steps int) string {
 	return fmt.Sprintf("go test ./controller -run '^TestPropertyWorld$' -v -args -%s=%d -%s=%d", flagSeed, seed, flagSteps, steps)
 }
 
-// TestPropertyWorld lets attacks happen for 10,000 hours in worlds of many seeds. An invariant that breaks is printed
-// with the command that shows that world again.
+// TestPropertyWorld checks all invariants in simulations of many seeds, with 10,000 hours of
+// attacks in total. A violation is printed with the command that reproduces it.
 //
 //suite:slow
 func TestPropertyWorld(t *testing.T) {
@@ -78,7 +79,8 @@ func TestPropertyWorld(t *testing.T) {
 		}
 		return
 	}
-	defer debug.SetGCPercent(debug.SetGCPercent(400)) // what a world leaves behind is small, and the collector works for nothing else
+	// The live heap is small, so frequent collections only waste time.
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	need := time.Duration(flagged[int](flagHours)) * time.Hour
 	total := map[string]int{}
 	var hours time.Duration
@@ -112,7 +114,8 @@ func TestPropertyWorld(t *testing.T) {
 	}
 }
 
-// happens is what must happen in worlds that prove something: verdicts by their codes, and what the checks count.
+// requiredEvents returns the reason codes and counted events that a long run must produce to have
+// meaningful coverage.
 func happens() []string {
 	return []string{
 		"mitigated", "merged", "narrowed", "revived", "repetition", "attack_over", "started", "already_active", "extended", "withdrawn", "applied", "steps up", "steps down",
@@ -124,8 +127,8 @@ func happens() []string {
 	}
 }
 
-// TestWorldReplays: a world of one seed is the same world each time, so the command that a broken invariant prints shows
-// the same step again.
+// TestWorldIsDeterministic checks that a seed always produces the same simulation, so that the
+// command printed for a violation reproduces it at the same step.
 func TestWorldReplays(t *testing.T) {
 	const seed = 3
 	first, err := live(seed, 2500, faults{})
@@ -139,7 +142,7 @@ func TestWorldReplays(t *testing.T) {
 	if diff := cmp.Diff(first.trace, second.trace); diff != "" || first.newest().Digest() != second.newest().Digest() {
 		t.Errorf("two runs of seed %d differ in their trace or final state (-first +second):\n%s", seed, diff)
 	}
-	// The step that breaks is the last one of a replay that ends there.
+	// A replay up to the violating step must fail at exactly that step.
 	fault := func() faults {
 		return faults{entry: withoutChanges(isEnd(policy.EndExpired)), only: "nothing outlives its lifetime"}
 	}
@@ -159,7 +162,8 @@ func TestWorldReplays(t *testing.T) {
 	}
 }
 
-// octets is a source of chance that a fuzzer steers: two octets for each choice, and from a generator when they are gone.
+// fuzzSource is a random source that a fuzzer controls. Each value uses two bytes of data, and only
+// the generator once data is exhausted.
 type octets struct {
 	data []byte
 	rest *rand.PCG
@@ -176,7 +180,7 @@ func (o *octets) Uint64() uint64 {
 	return v
 }
 
-// FuzzWorld lets a fuzzer make the choices of a world.
+// FuzzWorld checks the invariants in a simulation whose random choices come from the fuzzer.
 func FuzzWorld(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte("a tide gate lets the river out and shuts when the sea surges in"))

@@ -13,13 +13,13 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// held is who may not start anything, as the world was told: a freeze, and detectors in quarantine. The leader's own
-// quarantines are judged by what the detector did, see manners.
+// restrictions is the oracle's model of the freeze and the quarantines. Automatic quarantines are
+// validated against the detector's behaviour; see detectorHistory.
 type held struct {
 	frozen      bool
-	frozenUntil time.Time // zero: until it is ended
+	frozenUntil time.Time // zero for a freeze without a time limit
 	frozenAt    time.Time
-	quarantined map[string]time.Time // by source; zero: until it is released
+	quarantined map[string]time.Time // end time by source, or zero for no time limit
 }
 
 func (h *held) freezes(t time.Time) bool {
@@ -31,7 +31,7 @@ func (h *held) holds(source string, t time.Time) bool {
 	return ok && (until.IsZero() || t.Before(until))
 }
 
-// done takes note of an order to hold or to let go.
+// recordRequest records a request that starts or ends a freeze or quarantine.
 func (h *held) done(r decide.Request, now time.Time) {
 	until := func(d time.Duration) (t time.Time) {
 		if d > 0 {
@@ -40,7 +40,7 @@ func (h *held) done(r decide.Request, now time.Time) {
 		return t
 	}
 	switch r := r.(type) {
-	case *decide.WithdrawAllRequest: // a freeze waits for nobody
+	case *decide.WithdrawAllRequest: // the freeze applies even if the withdrawal awaits approval
 		if r.Freeze {
 			h.frozen, h.frozenUntil, h.frozenAt = true, until(r.FreezeFor), now
 		}
@@ -55,7 +55,7 @@ func (h *held) done(r decide.Request, now time.Time) {
 	}
 }
 
-// restrain freezes the cluster, puts a detector into quarantine, or undoes it.
+// changeRestrictions submits a random request that starts or ends a freeze or quarantine.
 func (w *world) restrain() {
 	r := w.r
 	source := pick(r, w.detectors...).name
@@ -68,7 +68,7 @@ func (w *world) restrain() {
 		&decide.QuarantineRequest{Source: source, Duration: 30 * time.Minute}, &decide.QuarantineRequest{Source: source}, &decide.ReleaseRequest{Source: source}))
 }
 
-// services are what a customer goes on to receive: at all of its space, or at a part.
+// services returns random allowed services for c, on all of its space or on a part.
 func (w *world) services(c *inventory.Customer) (out []attack.Service) {
 	r := w.r
 	for range r.IntN(3) {
@@ -84,7 +84,8 @@ func (w *world) services(c *inventory.Customer) (out []attack.Service) {
 	return out
 }
 
-// consented checks that a mitigation which a policy began or took up again was not held back.
+// checkStartAllowed checks that a policy did not start or revive a mitigation during a freeze, for
+// a quarantined detector, or for a customer that opted out of automatic mitigation.
 func (w *world) consented(s *attack.Signal, v policy.Verdict, m *policy.Mitigation) error {
 	const name = "what is held back does not start"
 	now := w.logTime()
@@ -104,12 +105,14 @@ func (w *world) consented(s *attack.Signal, v policy.Verdict, m *policy.Mitigati
 	return nil
 }
 
-// spared: no rule that takes packets away takes one to an allowed service, and no blackhole its address. A rate limit may.
+// checkServicesPass checks that no discard, redirect or blackhole affects packets to an allowed
+// service. Rate limits may affect them.
 func (sc *scene) spared() error {
 	const name = "allowed services pass"
 	for _, m := range sc.fresh() {
 		c, ok := sc.land.docs[inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(m.Customer)}].(*inventory.Customer)
-		if !ok || m.Action.Holds() != attack.HoldAll || m.Action.Scrubber != "" { // a scrubber passes services on
+		if !ok || m.Action.Holds() != attack.HoldAll || m.Action.Scrubber != "" {
+			// A scrubber forwards service traffic.
 			continue
 		}
 		for i := range m.Rules {
@@ -137,9 +140,11 @@ func (sc *scene) spared() error {
 	return nil
 }
 
-// takes fails if a rule takes a packet of the service to an address of p.
+// checkServiceNotMatched returns an error if r matches a packet to the service s at an address in
+// p.
 func (sc *scene) takes(name string, m *policy.Mitigation, r *flowspec.Rule, s *attack.Service, p netip.Prefix) error {
-	if m.Action.Kind == attack.RTBH && !m.Action.GivesUp() && s.Protocol != 17 { // the one class that a provider discards is of UDP
+	if m.Action.Kind == attack.RTBH && !m.Action.GivesUp() && s.Protocol != 17 {
+		// The simulation's only upstream class is UDP.
 		return nil
 	}
 	if m.Action.Kind == attack.RTBH {
@@ -149,7 +154,7 @@ func (sc *scene) takes(name string, m *policy.Mitigation, r *flowspec.Rule, s *a
 	if !packet.Dst.Is4() {
 		packet.Src = netip.MustParseAddr("2600::1")
 	}
-	for i := range r.Match.Components { // as much like the attack as it may be
+	for i := range r.Match.Components { // make the packet as similar to the attack as possible
 		switch c := &r.Match.Components[i]; c.Type {
 		case flowspec.SourcePrefix:
 			packet.Src = c.Prefix.Addr()
@@ -177,7 +182,8 @@ func (sc *scene) takes(name string, m *policy.Mitigation, r *flowspec.Rule, s *a
 	return nil
 }
 
-// kept: what policies began does not reach into what is kept for operators.
+// checkOperatorShare checks that policies do not use the share of the mitigation limit that is
+// reserved for operators.
 func (sc *scene) kept() error {
 	share, limit := sc.land.rules.OperatorShare, sc.land.rules.MaxMitigations
 	if share == 0 || sc.reformed {

@@ -16,7 +16,7 @@ import (
 
 const (
 	scrubberCapacity = flowspec.BytesPerSecond(8e9)
-	scrubberSlack    = 2 * worldSlack // for three failed checks and the leader's next pass
+	scrubberSlack    = 2 * worldSlack // allows for three failed checks and the leader's next pass
 	// scrubberHoldDown is the longest hold-down time: a minute, doubled three times.
 	scrubberHoldDown = 8 * time.Minute
 )
@@ -31,12 +31,13 @@ const (
 
 // appliance is the true state of a scrubber.
 type appliance struct {
-	name     string
-	target   inventory.ScrubberTarget
-	down     bool
-	since    time.Duration
-	withinAt time.Duration                                   // when its load was last within the capacity
-	rates    map[policy.MitigationID]flowspec.BytesPerSecond // of the attacks behind each diversion
+	name   string
+	target inventory.ScrubberTarget
+	down   bool
+	since  time.Duration
+	// When its load was last within the capacity.
+	withinAt time.Duration
+	rates    map[policy.MitigationID]flowspec.BytesPerSecond // attack rate of each diversion
 }
 
 func (a *appliance) document() *inventory.Scrubber {
@@ -54,7 +55,8 @@ func (a *appliance) receives(r flowspec.Rule) bool {
 	})
 }
 
-// addScrubbers adds two scrubbers that fail, fill, are drained and recover, and policies and operators that use them.
+// addScrubbers adds two scrubbers that fail, fill, are drained and recover, and policies and
+// operators that use them.
 func (w *world) addScrubbers() {
 	r := w.r
 	w.scrubbers = []*appliance{
@@ -105,7 +107,7 @@ func (w *world) addScrubbers() {
 	})
 }
 
-// probe gives the leader what its health checks and the detectors would report now.
+// probe gives the leader the current health check results and diversion rates.
 func (w *world) probe() {
 	if w.scrubbers == nil {
 		return
@@ -135,7 +137,8 @@ func (w *world) probe() {
 	w.loads.scrubbers.Store(report)
 }
 
-// answeredAgain enters in the book the signals that the leader repeated by itself, because their mitigation ended with its scrubber.
+// recordReplayedSignals updates the oracle with the signals that the leader replayed because their
+// mitigation ended when its scrubber became unavailable.
 func (w *world) answeredAgain(b *batch) error {
 	for was := range b.base.Diversions() {
 		for _, c := range was.AllCauses(b.base) {
@@ -154,12 +157,15 @@ func (w *world) answeredAgain(b *batch) error {
 	return nil
 }
 
-// watched is for how long the current leader could observe what began at a time.
+// observedFor returns how long the current leader has been able to observe a condition that began
+// at since.
 func (w *world) watched(since time.Duration) time.Duration {
 	return min(w.now-since, w.logTime().Sub(w.ledFrom))
 }
 
-// scrubbed compares the redirects with the true state of each scrubber.
+// checkScrubbers compares the redirects with the true state of each scrubber. No redirect may
+// remain on a failed scrubber, no overload may persist, and a recovered scrubber must not stay
+// marked as down.
 func (sc *scene) scrubbed() error {
 	for _, a := range sc.w.scrubbers {
 		d, _ := sc.land.docs[a.document().Ref()].(*inventory.Scrubber)
@@ -193,7 +199,8 @@ func (sc *scene) scrubbed() error {
 	return nil
 }
 
-// leaderMoved reports whether the leader, and no change of documents, took a mitigation off its scrubber.
+// leaderMoved reports whether the leader, rather than a document change, took a mitigation off its
+// scrubber.
 func leaderMoved(old, m *policy.Mitigation) bool {
 	if old.Diversion.Scrubber == "" || m == old {
 		return false
@@ -203,7 +210,8 @@ func leaderMoved(old, m *policy.Mitigation) bool {
 	})
 }
 
-// fellBack: a mitigation that leaves its scrubber has the rules of its earlier step, or of what it replaced, unless it says why those are refused.
+// checkFallback checks that a mitigation that leaves its scrubber applies its earlier step or the
+// action that it replaced, unless it states why that is refused.
 func (sc *scene) fellBack() error {
 	for m := range sc.s.Mitigations() {
 		old := sc.before[m.ID]
@@ -235,7 +243,8 @@ func (sc *scene) fellBack() error {
 	return nil
 }
 
-// TestPropertyWorldScrubbers runs worlds with scrubbers: from -world.first on, or only that of -world.seed.
+// TestPropertyWorldScrubbers checks the invariants in simulations with scrubbers. It runs several
+// seeds from -world.first on, or only -world.seed.
 func TestPropertyWorldScrubbers(t *testing.T) {
 	first, worlds := flagged[uint64](flagFirst), uint64(10)
 	if testing.Short() {
@@ -262,7 +271,8 @@ func TestPropertyWorldScrubbers(t *testing.T) {
 	}
 }
 
-// TestPropertyWorldScrubberFaults is TestPropertyWorldFaults for scrubbers.
+// TestPropertyWorldScrubberFaults is like TestPropertyWorldFaults, for the invariants about
+// scrubbers.
 //
 //suite:slow
 func TestPropertyWorldScrubberFaults(t *testing.T) {

@@ -16,17 +16,19 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// The stories that are kept: of so many worlds, from their beginning on.
+// A story is the record of one simulation's decisions. The golden file covers the first storySteps
+// steps of the seeds 1 to storyWorlds.
 const (
 	storyWorlds = 60
 	storySteps  = 2500
 )
 
-// A changed hash does not say what changed, so the beginnings of some stories are also kept as text. These seeds have the most
-// kinds of answer early on.
+// readableSeeds are the seeds whose first story lines are also stored as text, because a changed
+// hash does not show what changed. These seeds produce the most kinds of verdict early on.
 var readableSeeds = []int{2, 11, 12, 31, 38}
 
-// readableLines is about what a reviewer reads of a diff.
+// readableLines is the number of story lines stored as text, about as many as a reviewer reads in a
+// diff.
 const readableLines = 150
 
 const howToRenewStories = `The engine's decisions have changed. If testdata/stories does not show how, write the stories of both versions and compare them:
@@ -37,8 +39,9 @@ If the change fixes a bug, update the golden files and name the bug in the commi
 
     go test ./controller -run '^TestPropertyStories$' -args -update`
 
-// TestPropertyStories: the same signals and orders have the same outcome as before. A story has the codes of all answers, and
-// the mitigations and routes with their times; the words of an answer may change.
+// TestPropertyStories checks that 60 simulations produce the same decisions as recorded in
+// testdata. A story contains the reason codes of the verdicts, and the mitigations and routes with
+// their times. It omits the verdicts' texts, which may change.
 func TestPropertyStories(t *testing.T) {
 	var stories [storyWorlds]string
 	t.Run("worlds", func(t *testing.T) {
@@ -72,7 +75,7 @@ func TestPropertyStories(t *testing.T) {
 
 func storyFile(seed int) string { return fmt.Sprintf("seed-%02d.txt", seed) }
 
-// checkStory compares a text with a file in testdata, which -update writes first.
+// checkStory compares got with a file in testdata. With -update, it writes the file first.
 func checkStory(t *testing.T, name, got string) {
 	t.Helper()
 	golden := filepath.Join("testdata", name)
@@ -90,18 +93,20 @@ func checkStory(t *testing.T, name, got string) {
 	}
 }
 
+// fact appends a line to the story. The format is part of the golden files.
 func (w *world) fact(format string, args ...any) {
 	w.facts = append(w.facts, fmt.Sprintf("%10s ", w.now.Truncate(time.Millisecond))+fmt.Sprintf(format, args...))
 }
 
-// tellAnswer notes what somebody was answered. Repetitions change nothing and are most of all answers.
+// recordVerdictFact adds a verdict to the story. It omits repetitions, which change nothing and
+// make up most verdicts.
 func (w *world) tellAnswer(who string, v policy.Verdict) {
 	if v.Reason.Code != reason.Repetition {
 		w.fact("%s: %s M%d", who, v.Reason.Code, v.Mitigation)
 	}
 }
 
-// tellEntry notes what the last entry changed.
+// recordEntryFacts adds the mitigations and routes that the last entry changed to the story.
 func (w *world) tellEntry() {
 	s := w.newest()
 	for m := range s.Mitigations() {

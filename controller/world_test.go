@@ -22,31 +22,32 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// world is a network under attack, in virtual time: an inventory, attacks, detectors, operators, and a cluster of three
-// replicas whose leader decides with the decider's own code. Nothing in it is concurrent and chance comes from one
-// source, so a seed is a world. Raft and the wire are left out: an entry is committed when the world says so.
+// world is a deterministic simulation of a network under attack, in virtual time. It has an
+// inventory, attacks, detectors, operators, and three replicas whose leader runs the real decider
+// code. It has no concurrency and one random source, so a seed determines the whole run. Raft and
+// BGP are left out: the simulation decides when an entry is committed.
 //
-// After every step the checkers (world_check_test.go) look at what is announced. What they compare with is the world's
-// own: land holds the documents, book what was asked for and answered.
+// After every step, the checks in world_check_test.go compare the announced routes with two
+// independent models: model holds the documents, and oracle tracks the requests and verdicts.
 type world struct {
 	r       *rand.Rand
-	now     time.Duration // since the world began; every replica's elapsed clock reads this
+	now     time.Duration // time since the start, which is every replica's elapsed clock
 	steps   int
 	pending agenda
-	order   int // of events of one instant
+	order   int // sequence number that orders simultaneous events
 
 	packer   *codec.Packer
 	replicas []*replica
-	leader   *replica  // nil: nobody leads
-	ledFrom  time.Time // of the log, when somebody began to lead
-	shadow   *replica  // decides the same from its own State, and must come to the same
+	leader   *replica  // nil if there is no leader
+	ledFrom  time.Time // log time at which the leader was elected
+	shadow   *replica  // decides the same input on its own State, and must agree
 	wakeAt   time.Duration
 	term     uint64
-	drifted  time.Duration // how far the time of the log is behind the true time; below 0: ahead of it
+	drifted  time.Duration // how far the log time is behind real time, or negative if ahead
 
 	mail     []letter // signals on their way to the leader
 	orders   []*queuedWrite
-	requests int // ids given to writes
+	requests int // counter for request IDs
 	last     *decide.StartRequest
 
 	land      *land
@@ -61,26 +62,26 @@ type world struct {
 	trace []string
 	facts []string // see world_story_test.go
 	count map[string]int
-	hours time.Duration // of attacks
+	hours time.Duration // total duration of all attacks
 }
 
-// worldLength is how long a world lasts, attacks included.
+// worldLength is the duration of a simulation.
 const worldLength = 12 * time.Hour
 
-// The slack that the checks leave: what is due may come a tick of the leader later, and a tick is what the world
-// makes of the second that a leader waits between two looks at what is still reported.
+// The checks allow work that is due to happen one leader tick late. worldTick replaces the one
+// second that a real leader waits between two renewal scans.
 const (
 	worldTick  = 10 * time.Second
 	worldSlack = worldTick + 2*time.Second
-	// worldAway is the longest time for which nobody leads.
+	// worldAway is the longest period without a leader.
 	worldAway = 10 * time.Minute
-	// worldLease is how long a node announces without having heard of a leader.
+	// worldLease is how long a node keeps announcing without contact with a leader.
 	worldLease = 30 * time.Minute
 )
 
 func worldEpoch() time.Time { return time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC) }
 
-// replica is one node: its FSM, its decider while it leads or shadows the leader, and what its speaker was told last.
+// replica is one simulated node: its FSM, its decider, and the last Set that its speaker received.
 type replica struct {
 	w       *world
 	name    string
@@ -89,38 +90,42 @@ type replica struct {
 	rec     *reconciler
 	decider *decider
 	session *leaderSession // nil unless it leads or shadows
-	skew    time.Duration  // of its wall clock
+	skew    time.Duration  // offset of its wall clock
 	behind  []raft.Log     // entries that it has not applied yet
-	holds   bool           // it is held back
+	holds   bool           // whether it queues entries instead of applying them
 	wire    wanted.Set
-	// restarted: its process knows deadlines from the log only, whose time was behind the true time by up to drifted since.
+	// restarted reports whether the node has restarted, so that it knows deadlines only from the
+	// log. Since then, the log time has been at most drifted behind real time.
 	restarted bool
 	drifted   time.Duration
 }
 
-// faults are what a test breaks in a world, to see that it is noticed. The zero value breaks nothing.
+// faults describes the faults that a test injects into a simulation, to check that an invariant
+// detects them. The zero value injects none.
 type faults struct {
-	entry  func(*codec.Envelope) bool // changes an entry before it is committed; false: leaves it
-	one    func(*codec.Envelope) bool // the same, for one replica only
-	set    func(*wanted.Set)          // changes what the State says is wanted
-	wire   func(*replica)             // changes what a node announces
-	signal func(*attack.Signal)       // changes a signal on its way
+	// Alters an entry before the commit, and reports whether it did.
+	entry  func(*codec.Envelope) bool
+	one    func(*codec.Envelope) bool // like entry, but only for the shadow replica
+	set    func(*wanted.Set)          // alters the desired set that the checks see
+	wire   func(*replica)             // alters the routes that a node announces
+	signal func(*attack.Signal)       // alters a signal before the leader receives it
 	load   func(*policy.LinkLoad)
 	probe  func(*scrubberReport)
-	only   string // the invariant that is to notice: the others are looked at and not heeded
-	// latest is no fault: the log is at the newest level, orders name sources, policies redirect to a scrubber, and providers are asked to
-	// discard. The worlds whose stories are kept began without.
+	only   string // if set, violations of other invariants are ignored
+	// latest is not a fault. It enables the highest cluster level, source prefixes in operator
+	// requests, redirect steps and upstream blackholes. The simulations with golden stories predate
+	// these features and run without it.
 	latest bool
-	// scrubbers is no fault either: see addScrubbers.
+	// scrubbers is not a fault; see addScrubbers.
 	scrubbers bool
-	// proposals is none either: see addProposals.
+	// proposals is not a fault; see addProposals.
 	proposals bool
 }
 
-// heeds reports whether an error ends the world.
+// isFatal reports whether err stops the simulation.
 func (f *faults) heeds(err error) bool { return err != nil && (f.only == "" || breaks(err, f.only)) }
 
-// letter is a signal on its way.
+// inFlightSignal is a signal that has been sent and has no verdict yet.
 type letter struct {
 	from *detector
 	sig  attack.Signal
@@ -128,7 +133,7 @@ type letter struct {
 	twin *signalChunk
 }
 
-// worldEvent is something that happens at a time.
+// worldEvent is a scheduled event.
 type worldEvent struct {
 	at    time.Duration
 	order int
@@ -150,7 +155,7 @@ func (a *agenda) Pop() any {
 	return e
 }
 
-// brokenError is an invariant that does not hold.
+// brokenError is the violation of a named invariant.
 type brokenError struct {
 	invariant string
 	text      string
@@ -158,7 +163,7 @@ type brokenError struct {
 
 func (e *brokenError) Error() string { return e.invariant + ": " + e.text }
 
-// breaks reports whether err says that an invariant does not hold.
+// breaks reports whether err contains a violation of the named invariant.
 func breaks(err error, invariant string) bool {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok { // errors.As stops at the first of them
 		return slices.ContainsFunc(joined.Unwrap(), func(e error) bool { return breaks(e, invariant) })
@@ -167,12 +172,13 @@ func breaks(err error, invariant string) bool {
 	return errors.As(err, &b) && b.invariant == invariant
 }
 
-// broken returns the error of an invariant that does not hold.
+// broken returns an error for a violation of the named invariant.
 func broken(invariant, format string, args ...any) error {
 	return &brokenError{invariant, fmt.Sprintf(format, args...)}
 }
 
-// newWorld builds the world of a source of chance.
+// newWorld returns a simulation with a leader and a random inventory. All random choices come from
+// src.
 func newWorld(src rand.Source, fault faults) (*world, error) {
 	p, err := codec.NewPacker()
 	if err != nil {
@@ -208,7 +214,8 @@ func (w *world) newReplica(name string) *replica {
 	return p
 }
 
-// restart loses what the process of a replica knew: its State comes from a snapshot, or from the log.
+// restart replaces p with a new replica that restores its State from a snapshot, and so loses
+// everything else that was in memory.
 func (p *replica) restart() error {
 	fresh := p.w.newReplica(p.name)
 	var snap bytes.Buffer
@@ -219,7 +226,7 @@ func (p *replica) restart() error {
 		return err
 	}
 	fresh.behind, fresh.holds, fresh.restarted, fresh.drifted = p.behind, p.holds, true, p.w.drifted
-	fresh.wire = p.wire // the speaker's own file
+	fresh.wire = p.wire // the speaker persists its Set in a file
 	i := slices.Index(p.w.replicas, p)
 	p.w.replicas[i] = fresh
 	return nil
@@ -227,7 +234,7 @@ func (p *replica) restart() error {
 
 func (p *replica) state() *policy.State { return p.fsm.state.Load() }
 
-// apply carries out a committed entry, or keeps it for later.
+// apply applies a committed entry, or queues it while the replica is paused.
 func (p *replica) apply(l raft.Log) error {
 	if p.holds {
 		p.behind = append(p.behind, l)
@@ -240,7 +247,7 @@ func (p *replica) apply(l raft.Log) error {
 	return nil
 }
 
-// speak tells the speaker what is to be announced, as the reconciler does when it wakes.
+// updateSpeaker recomputes the announced Set, as the reconciler does when it wakes.
 func (p *replica) speak() {
 	if last := p.tracker.lastSync(); last.caughtUp() {
 		p.wire, _ = p.rec.desiredSet(p.state(), last)
@@ -250,8 +257,9 @@ func (p *replica) speak() {
 	}
 }
 
-// catchUp brings a replica that was held back level with the others. It knows of a live leader with the next entry, which
-// a leader that hears of it makes at once: a lease.
+// catchUp resumes a paused replica and applies its queued entries. The replica needs one more entry
+// to know that the leader is alive, so catchUp makes the leader write a lease immediately, as a
+// real leader would.
 func (p *replica) catchUp() error {
 	behind := p.behind
 	p.behind = nil
@@ -271,7 +279,7 @@ func (p *replica) catchUp() error {
 	return nil
 }
 
-// at plans an event.
+// at schedules do for the time t.
 func (w *world) at(t time.Duration, do func()) {
 	w.order++
 	heap.Push(&w.pending, worldEvent{max(t, w.now), w.order, do})
@@ -279,10 +287,10 @@ func (w *world) at(t time.Duration, do func()) {
 
 func (w *world) after(d time.Duration, do func()) { w.at(w.now+d, do) }
 
-// wall is the true time.
+// wall returns the simulated real time.
 func (w *world) wall() time.Time { return worldEpoch().Add(w.now) }
 
-// logTime is the time in terms of the log.
+// logTime returns the current time on the log's clock.
 func (w *world) logTime() time.Time {
 	if w.leader != nil {
 		return w.leader.session.entryTime()
@@ -290,7 +298,7 @@ func (w *world) logTime() time.Time {
 	return w.newest().At()
 }
 
-// newest is the State that all committed entries lead to.
+// newest returns the State after all committed entries.
 func (w *world) newest() *policy.State {
 	best := w.replicas[0]
 	for _, p := range w.replicas {
@@ -301,7 +309,7 @@ func (w *world) newest() *policy.State {
 	return best.state()
 }
 
-// note writes a line of the trace, of which the last ones are kept.
+// note appends a line to the trace, which keeps at most 4,000 lines.
 func (w *world) note(format string, args ...any) {
 	if len(w.trace) >= 4000 {
 		w.trace = slices.Delete(w.trace, 0, 2000)
@@ -309,7 +317,7 @@ func (w *world) note(format string, args ...any) {
 	w.trace = append(w.trace, fmt.Sprintf("%5d %9s  ", w.steps, w.now.Truncate(time.Millisecond))+fmt.Sprintf(format, args...))
 }
 
-// elect makes p the leader, and another level replica its shadow.
+// elect makes p the leader, and another replica that is not paused its shadow.
 func (w *world) elect(p *replica) {
 	w.term++
 	w.leader, w.loads = p, newLinkLoads()
@@ -343,7 +351,7 @@ func (w *world) depose() {
 	w.leader, w.shadow = nil, nil
 }
 
-// run lets the world pass until its end, or until so many steps are taken.
+// run runs the simulation to its end, or for the given number of steps if that is not 0.
 func (w *world) run(steps int) error {
 	for w.steps < steps || steps == 0 {
 		next := worldLength
@@ -369,7 +377,8 @@ func (w *world) run(steps int) error {
 	return nil
 }
 
-// finish counts the hours under attack. Attacks that outlast the world count as long as it lasts.
+// finish sums up the attack hours, counting each attack only until the end of the simulation, and
+// runs the final checks.
 func (w *world) finish() error {
 	for _, a := range w.attacks {
 		w.hours += max(0, min(a.to, worldLength)-a.from)
@@ -381,7 +390,7 @@ func (w *world) finish() error {
 	return w.outlive()
 }
 
-// settle lets the leader decide all that waits, and then checks everything.
+// settle lets the leader decide all waiting work, and then runs the checks.
 func (w *world) settle() error {
 	before := w.newest().Index()
 	for w.leader != nil {
@@ -395,14 +404,15 @@ func (w *world) settle() error {
 	}
 	if w.leader != nil {
 		w.wakeAt = w.now + max(min(w.leader.session.timeUntilDue(), time.Hour), time.Millisecond)
-		if mem := w.leader.session.cache; len(mem.reported)+len(mem.detectors)+len(w.scrubbers) > 0 { // it would look every second
+		if mem := w.leader.session.cache; len(mem.reported)+len(mem.detectors)+len(w.scrubbers) > 0 {
+			// A real leader would scan every second.
 			w.wakeAt = max(w.wakeAt, min(w.now+worldTick, w.dueAt()))
 		}
 	}
 	return w.checks.step(w.newest().Index() != before)
 }
 
-// dueAt is when the leader has something to end.
+// dueAt returns the simulation time of the leader's next deadline.
 func (w *world) dueAt() time.Duration {
 	t, ok := w.leader.state().NextDue()
 	if !ok {
@@ -411,8 +421,8 @@ func (w *world) dueAt() time.Duration {
 	return w.now + max(t.Sub(w.leader.session.entryTime()), time.Millisecond)
 }
 
-// round is one round of the decider (see session.round), with a commit that the world decides about. It reports whether
-// work is left.
+// round processes one batch like leaderSession.processBatch, but with a simulated commit. It
+// reports whether work is left.
 func (w *world) round() (again bool, err error) {
 	lead, twin := w.leader.session, w.shadow
 	w.post()
@@ -427,7 +437,7 @@ func (w *world) round() (again bool, err error) {
 		if err := w.commit(b, tb); err != nil {
 			return false, err
 		}
-		if w.leader == nil { // lost on the way
+		if w.leader == nil { // the leader was lost during the commit
 			return false, nil
 		}
 	}
@@ -446,7 +456,7 @@ func (w *world) round() (again bool, err error) {
 	return len(lead.writes)+len(lead.chunks) > 0, nil
 }
 
-// decideRound is the part of session.round that builds the batch.
+// decideRound mirrors the part of leaderSession.processBatch that builds the batch.
 func decideRound(s *leaderSession) (b *batch, writes, reports int) {
 	now, st := s.entryTime(), s.fsm.state.Load()
 	b = newBatch(s.log, s.packer, st, now, s.cache)
@@ -459,7 +469,7 @@ func decideRound(s *leaderSession) (b *batch, writes, reports int) {
 	return b, writes, reports
 }
 
-// conclude is the part of session.round that follows the commit.
+// conclude mirrors the part of leaderSession.processBatch that follows the commit.
 func conclude(s *leaderSession, writes, reports int) {
 	if s.fsm.state.Load().LeaseAt().Equal(s.entryTime()) {
 		s.leaseAt = s.entryTime().Add(s.leaseEvery)
@@ -467,7 +477,8 @@ func conclude(s *leaderSession, writes, reports int) {
 	s.writes, s.chunks = s.writes[writes:], s.chunks[reports:]
 }
 
-// post hands what has arrived to the leader, and the same to its shadow.
+// deliver passes the signals and writes that have arrived to the leader, and copies of them to its
+// shadow.
 func (w *world) post() {
 	for i := range w.mail {
 		l := &w.mail[i]
@@ -498,7 +509,8 @@ func (w *world) post() {
 	w.orders = nil
 }
 
-// commit brings a batch into the log of all replicas, or loses it with its leader.
+// commit applies a batch on all replicas. Occasionally it simulates the loss of the leader just
+// before or after the commit.
 func (w *world) commit(b, tb *batch) error {
 	data, err := w.packer.Pack(b.base.Index(), b.at, b.items)
 	if err != nil {
@@ -540,7 +552,8 @@ func (w *world) commit(b, tb *batch) error {
 	if fate == 1 {
 		w.note("the entry is committed and the leader lost before it could answer")
 		unheard := slices.Clone(w.mail)
-		if err := w.answered(b); err != nil { // what is true although nobody heard it
+		if err := w.answered(b); err != nil {
+			// The verdicts are in effect although no caller received them.
 			return err
 		}
 		w.mail = unheard
@@ -549,7 +562,8 @@ func (w *world) commit(b, tb *batch) error {
 	return nil
 }
 
-// spoil lets a planted fault change an entry. One without any change is made a lease.
+// injectFault lets fault alter an encoded entry. An item that is left without changes gets a lease
+// instead.
 func (w *world) spoil(data []byte, fault func(*codec.Envelope) bool) ([]byte, error) {
 	if fault == nil {
 		return data, nil
@@ -572,7 +586,7 @@ func (w *world) spoil(data []byte, fault func(*codec.Envelope) bool) ([]byte, er
 	return w.packer.Pack(env.Base, env.At, items)
 }
 
-// tell is an entry in words.
+// describeEntry returns a readable summary of an encoded entry.
 func (w *world) tell(data []byte) string {
 	env, err := w.packer.Unpack(data)
 	if err != nil {
@@ -596,7 +610,8 @@ func (w *world) tell(data []byte) string {
 	return out.String()
 }
 
-// loseLeader: whoever waits for an answer is told to ask again, and most do.
+// loseLeader deposes the leader and schedules an election. Most of the signals in flight are sent
+// again.
 func (w *world) loseLeader() {
 	for _, l := range w.mail {
 		w.resend(l)
@@ -610,13 +625,13 @@ func (w *world) loseLeader() {
 	w.after(away, w.succeed)
 }
 
-// succeed makes somebody the leader.
+// electSuccessor elects a random replica if there is no leader.
 func (w *world) succeed() {
 	if w.leader != nil {
 		return
 	}
 	p := w.replicas[w.r.IntN(len(w.replicas))]
-	for _, o := range w.replicas { // a quorum is level, and the leader is one of it
+	for _, o := range w.replicas { // the new leader always catches up, and the others may
 		if o != p && len(o.behind) > 0 && w.r.IntN(2) == 0 {
 			continue
 		}
@@ -635,7 +650,7 @@ func (w *world) resend(l letter) {
 	w.after(time.Duration(1+w.r.IntN(5))*time.Second, func() { w.mail = append(w.mail, again) })
 }
 
-// answered takes note of what a batch answered.
+// recordResponses updates the counters, the story and the oracle with the verdicts of a batch.
 func (w *world) answered(b *batch) error {
 	for _, o := range b.writes {
 		v := o.out.Decision.Verdict
@@ -673,7 +688,7 @@ func signalWord(k attack.SignalKind) string {
 	return map[attack.SignalKind]string{attack.SignalStart: "start", attack.SignalUpdate: "update", attack.SignalEnd: "end"}[k]
 }
 
-// ask sends a write to whoever leads; without a leader the caller is told so, and gives up.
+// submit queues a write for the leader. Without a leader, it drops the write and returns nil.
 func (w *world) ask(by policy.Principal, r decide.Request) *queuedWrite {
 	if w.leader == nil {
 		return nil
@@ -688,7 +703,8 @@ func (w *world) ask(by policy.Principal, r decide.Request) *queuedWrite {
 	return o
 }
 
-// decided has the operator ask at once: the order is decided with what else waits.
+// submitAndWait submits an operator's request and lets the leader decide it immediately, together
+// with all other waiting work.
 func (w *world) decided(r decide.Request) (decide.Decision, bool) {
 	o := w.ask(operator, r)
 	if o == nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// began is something that a policy did by itself: it began a mitigation, or had it take a step.
+// policyAction is an automatic start or escalation step.
 type began struct {
 	at     time.Time
 	id     policy.MitigationID
@@ -25,17 +25,18 @@ type began struct {
 	step   bool
 }
 
-// manners are how a detector behaved, as far as it was answered: the times of what may be held against it.
+// detectorHistory records the times of a detector's verdicts that can count toward a quarantine.
 type manners struct {
 	wrong, conflicts, fast, answers []time.Time
-	wrongOf, conflictOf             map[attackKey]time.Time // the last of each attack
+	wrongOf, conflictOf             map[attackKey]time.Time // latest time for each attack
 	last                            map[attackKey]reason.Code
-	clean                           time.Time // what is older is forgiven: another leader counts, or it was in quarantine
+	// Older events do not count, because of a leader change or a quarantine.
+	clean time.Time
 }
 
-const worldWindow = 10 * time.Minute // over which a detector's manners are looked at
+const worldWindow = 10 * time.Minute // period over which a detector's verdicts are counted
 
-// heard takes note of what a signal said, and of what its answer says of its detector.
+// recordSignal records a signal, and adds its verdict to the detector's history.
 func (k *book) heard(w *world, key attackKey, s *attack.Signal, v policy.Verdict) {
 	if s.Drill || v.Reason.Code == reason.Malformed {
 		return
@@ -59,7 +60,8 @@ func (k *book) heard(w *world, key attackKey, s *attack.Signal, v policy.Verdict
 	case reason.Stale:
 		return
 	case reason.TargetNotOfficial, reason.TargetBuiltIn, reason.TargetEverything:
-		if c.wrong = append(c.wrong, now); c.last[key] != v.Reason.Code { // the same answer again is not held against it
+		if c.wrong = append(c.wrong, now); c.last[key] != v.Reason.Code {
+			// A repeated verdict does not count again.
 			c.wrongOf[key] = now
 		}
 	case reason.StartRate:
@@ -82,7 +84,7 @@ func (k *book) heard(w *world, key attackKey, s *attack.Signal, v policy.Verdict
 	}
 }
 
-// newTerm: another leader counts anew.
+// newTerm resets the detector histories, because a new leader starts counting from zero.
 func (k *book) newTerm(w *world) {
 	for _, c := range k.conduct {
 		c.clean = w.logTime()
@@ -99,7 +101,8 @@ func times(list []time.Time, t time.Time) (n int) {
 	return n
 }
 
-// conduct: a detector is in quarantine by itself only if it misbehaved, for as long as the safeguards say, and is if it did.
+// checkAutoQuarantine checks that a detector is quarantined automatically if and only if it
+// exceeded a threshold, and for the duration in the safeguards.
 func (sc *scene) conduct() error {
 	const name = "a detector that misbehaves is put aside, and no other"
 	q := sc.land.rules.Quarantine
@@ -116,7 +119,8 @@ func (sc *scene) conduct() error {
 		c := sc.book.conduct[source]
 		x, put := auto[source]
 		if put && !sc.book.held.holds(source, sc.now) && x.Since.After(sc.was[source]) {
-			old := x.Since.Add(-worldWindow - worldSlack) // the leader looked up to a tick before
+			// The leader may have evaluated it a tick earlier.
+			old := x.Since.Add(-worldWindow - worldSlack)
 			minutes := map[int64]bool{}
 			for _, at := range c.fast {
 				if at.After(x.Since.Add(-time.Duration(q.TooFastMinutes+2) * time.Minute)) {
@@ -139,7 +143,8 @@ func (sc *scene) conduct() error {
 			c.clean = sc.now
 			continue
 		}
-		if until := sc.book.held.quarantined[source]; until.After(c.clean) { // it was, until lately
+		if until := sc.book.held.quarantined[source]; until.After(c.clean) {
+			// It was quarantined until recently.
 			c.clean = until.Add(worldSlack)
 		}
 		if n := c.distinct(c.conflictOf, sc.now); q.SeqConflicts > 0 && n >= q.SeqConflicts {
@@ -153,7 +158,8 @@ func (sc *scene) conduct() error {
 	return nil
 }
 
-// distinct counts attacks of the last five minutes, but for those that the leader may not have looked at yet.
+// distinct counts the attacks in of from the last five minutes, except those that the leader may
+// not have evaluated yet.
 func (c *manners) distinct(of map[attackKey]time.Time, now time.Time) (n int) {
 	for _, at := range of {
 		if at.After(c.clean) && at.After(now.Add(-worldWindow/2+2*worldSlack)) && now.Sub(at) > worldSlack {
@@ -163,8 +169,8 @@ func (c *manners) distinct(of map[attackKey]time.Time, now time.Time) (n int) {
 	return n
 }
 
-// heardOf are the best confidences of the detectors that said of all of the targets that this vector is on them, each weighed
-// with the trust in it.
+// confidenceBySource returns the highest confidence of each detector that reported the vector of s
+// on all of its targets, weighted by the detector's trust.
 func (k *book) heardOf(l *land, s *attack.Signal) map[string]float64 {
 	best := map[string]float64{s.Source: l.trust(s.Source) * s.Confidence}
 	for key, said := range k.said {
@@ -184,7 +190,8 @@ func (l *land) trust(source string) float64 {
 	return 1
 }
 
-// joint is the confidence of all, as the documentation has it.
+// jointConfidence combines the detectors' confidences with the documented formula, and adds a small
+// tolerance.
 func joint(of map[string]float64) float64 {
 	wrong := 1.0
 	for _, name := range slices.Sorted(maps.Keys(of)) {
@@ -193,7 +200,8 @@ func joint(of map[string]float64) float64 {
 	return 1 - wrong + 1e-6
 }
 
-// quorate: a policy that asks for several detectors acts when as many have said so.
+// checkQuorum checks that a policy with a quorum starts a mitigation only after enough detectors
+// have reported the attack.
 func (w *world) quorate(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
 	p := w.land.policies[m.Policy]
 	if p == nil || p.Quorum < 2 {
@@ -212,7 +220,7 @@ func (w *world) quorate(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation
 	return nil
 }
 
-// floorOf is what the safeguards ask for before an action.
+// minConfidence returns the confidence that the safeguards require for an action.
 func (l *land) floorOf(a attack.Action) float64 {
 	f := l.rules.MinConfidence
 	return map[attack.ActionKind]float64{
@@ -220,7 +228,8 @@ func (l *land) floorOf(a attack.Action) float64 {
 	}[a.Kind]
 }
 
-// sure: nothing begins that nobody is sure enough of.
+// checkConfidence checks that a mitigation starts only with the confidence that the safeguards and
+// its policy require.
 func (w *world) sure(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
 	floor := w.land.floorOf(m.Action)
 	if p := w.land.policies[m.Policy]; p != nil {
@@ -234,7 +243,8 @@ func (w *world) sure(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) e
 	return nil
 }
 
-// sureStep is sure for a step: of the attacks that keep it or kept it somebody was sure enough.
+// checkStepConfidence checks that the current and past attacks of a mitigation had enough
+// confidence for the step that it took without approval.
 func (sc *scene) sureStep(m *policy.Mitigation, rec *record) error {
 	if rec.approved.Equal(sc.now) {
 		return nil
@@ -242,7 +252,8 @@ func (sc *scene) sureStep(m *policy.Mitigation, rec *record) error {
 	best := map[string]float64{}
 	for key := range rec.ever {
 		for _, s := range sc.book.said[key] {
-			best[key.source] = max(best[key.source], sc.land.trust(key.source)*s.Confidence, s.Confidence) // the last one may stand alone
+			// The latest report may count unweighted.
+			best[key.source] = max(best[key.source], sc.land.trust(key.source)*s.Confidence, s.Confidence)
 		}
 	}
 	floor := sc.land.floorOf(m.Action)
@@ -255,11 +266,13 @@ func (sc *scene) sureStep(m *policy.Mitigation, rec *record) error {
 	return nil
 }
 
-// paced: policies do not start more in a minute, or in an hour, than they may.
+// checkStartRate calls checkActionRate for a new mitigation.
 func (w *world) paced(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
 	return w.pace(began{w.logTime(), m.ID, s.Source, m.Policy, false})
 }
 
+// checkActionRate records an automatic start or step, and checks the limits per minute and per
+// hour.
 func (w *world) pace(x began) error {
 	const name = "a pace is kept"
 	k, sg := w.book, w.land.rules
@@ -295,7 +308,8 @@ func (w *world) pace(x began) error {
 	return nil
 }
 
-// widest: nothing begins, and no step is taken, on targets that are too wide for what is done to them.
+// checkTargetWidth checks that no mitigation starts, or changes its action, with targets that are
+// wider than the safeguards permit for that action.
 func (sc *scene) widest() error {
 	if sc.reformed {
 		return nil
@@ -322,7 +336,8 @@ func (sc *scene) widest() error {
 	return nil
 }
 
-// portion is the part of a budget that what one detector began may fill; false: all.
+// sourceShare returns how much of a limit the mitigations of one detector may use. It returns false
+// if there is no such bound.
 func portion(sg *inventory.Safeguards, limit int) (int, bool) {
 	if sg.SourceShare == 0 || limit == 0 {
 		return 0, false
@@ -331,8 +346,9 @@ func portion(sg *inventory.Safeguards, limit int) (int, bool) {
 	return max(1, int(float64(limit-kept)*sg.SourceShare/100)), true
 }
 
-// harms reports whether a mitigation costs a customer much if its detector was wrong: all but limits, and discards to single addresses of
-// answers and fragments.
+// isHighRisk reports whether a mitigation would do much harm if its detector were wrong. Rate
+// limits, marks and copies are low risk, as are discards of reflected traffic or fragments to
+// single addresses.
 func harms(m *policy.Mitigation) bool {
 	switch m.Action.Kind {
 	case attack.RateLimit, attack.RateLimitPackets, attack.Mark:
@@ -349,11 +365,12 @@ func harms(m *policy.Mitigation) bool {
 	}
 }
 
-// filled is how much of each budget what one detector began fills.
-type filled map[[3]string]int // detector, budget, of what
+// budgetUsage is how much of each budget the mitigations of each detector use.
+type filled map[[3]string]int // key: detector, kind of budget, customer or router
 
-// shares: what one detector began fills no more of any budget than its share, and a twentieth less than all with what does little harm. Of a
-// customer's own quota it leaves others that twentieth, and room for one attack.
+// checkSourceShares checks that the mitigations of one detector use no more than its share of any
+// budget. With a low-risk mitigation, it may use all but a twentieth. Of a customer's quota, it
+// must leave that twentieth to others, and at least enough for one attack.
 func (sc *scene) shares() error {
 	if sc.reformed {
 		return nil
@@ -372,7 +389,7 @@ func (sc *scene) shares() error {
 	for _, d := range sc.land.routers {
 		limits[[2]string{"routes of router", d.Name}], limits[[2]string{"entries of router", d.Name}] = d.MaxPrefix*8/10, d.MaxEntries*8/10
 	}
-	harmless := map[string]bool{} // by detector: something that began now does little harm
+	harmless := map[string]bool{} // detectors that have just started a low-risk mitigation
 	for m := range sc.s.Active() {
 		if rec := sc.book.of[m.ID]; rec != nil && sc.before[m.ID] == nil && !harms(m) {
 			harmless[rec.source] = true
@@ -387,7 +404,8 @@ func (sc *scene) shares() error {
 			most = max(most, left-max(1, left/20))
 		case key[1] == "rules of customer":
 			most = max(most, left-max(2, left/20))
-		case harmless[key[0]], sc.w.fault.proposals && strings.HasSuffix(key[1], "of router"): // it may be the sole detector
+		case harmless[key[0]], sc.w.fault.proposals && strings.HasSuffix(key[1], "of router"):
+			// It may be the only detector.
 			most = max(most, left-left/20)
 		}
 		if n := now[key]; bounded && n > before[key] && n > most {
@@ -421,7 +439,8 @@ func (sc *scene) fill(f filled, ms []*policy.Mitigation) {
 	}
 }
 
-// addresses counts the addresses of IPv4 prefixes that are in none of others, one by one.
+// addresses counts the addresses in the IPv4 prefixes of that are not in others, by enumerating
+// them.
 func addresses(of, others []netip.Prefix) (n int) {
 	for _, p := range of {
 		for a := p.Addr(); p.Contains(a); a = a.Next() {

@@ -18,13 +18,15 @@ import (
 )
 
 const (
-	worldCapacity  = flowspec.BytesPerSecond(1e9) // of all links to a provider
-	worldLoadFresh = 30 * time.Second             // how long a report of what arrives there counts
-	worldHold      = 30 * time.Minute             // how long a provider is asked before that is lifted for a probe
-	worldProbe     = 5 * time.Minute
+	worldCapacity  = flowspec.BytesPerSecond(1e9) // total capacity of the links to a provider
+	worldLoadFresh = 30 * time.Second             // how long a load report is valid
+	// How long an upstream blackhole is held before it is lifted as a probe.
+	worldHold  = 30 * time.Minute
+	worldProbe = 5 * time.Minute
 )
 
-// connect has routers with links to providers.
+// addUpstreams adds upstream providers and their routers, and schedules link floods and operator
+// requests for upstream blackholes.
 func (w *world) connect() {
 	for i := range 2 {
 		w.adopt(w.router(fmt.Sprint("up", i), 16+i, wanted.Upstream))
@@ -36,12 +38,12 @@ func (w *world) connect() {
 		w.repeat(90*time.Minute, func() { w.flood(name) })
 	}
 	w.repeat(15*time.Minute, func() { w.askProvider() })
-	if w.r.IntN(3) > 0 { // most others ask late, or never
+	if w.r.IntN(3) > 0 { // most other policies reach an upstream step late or never
 		w.adopt(&inventory.Policy{Name: "pipes", Priority: 98, Ladder: []inventory.Step{{Action: w.action()}, {Action: w.askAny(), After: time.Minute}}, Quiet: w.quiet(), Lifetime: w.lifetime()})
 	}
 }
 
-// upstream is a provider that one of the routers reaches, or both.
+// upstream returns a random provider that is connected to one or both of the upstream routers.
 func (w *world) upstream(name string) *inventory.Upstream {
 	r, i := w.r, uint32(name[1])
 	d := &inventory.Upstream{
@@ -59,7 +61,8 @@ func (w *world) upstream(name string) *inventory.Upstream {
 	return d
 }
 
-// flood fills the link to a provider for a while, or nearly. Whoever measures it says so every few seconds.
+// flood fills, or nearly fills, the link to a provider for a while, and reports its load every 20
+// seconds.
 func (w *world) flood(name string) {
 	end, least := w.now+pick(w.r, 5*time.Minute, 20*time.Minute, 3*time.Hour), pick(w.r, 0.7, 0.9, 0.9)
 	w.note("%v of the link to %s are taken until %s", least, name, end)
@@ -72,7 +75,7 @@ func (w *world) flood(name string) {
 	say()
 }
 
-// measured tells the leader how full a link is.
+// reportLinkLoad reports the load of a provider's link to the leader, as a share of its capacity.
 func (w *world) measured(name string, share float64) {
 	if w.leader == nil {
 		return
@@ -90,8 +93,8 @@ func (w *world) measured(name string, share float64) {
 	}
 }
 
-// askProvider is an order for a provider, mostly for an address that somebody else asks for as well, or the end of one. It reports whether the
-// leader got an order for a provider.
+// askProvider submits a request that starts or withdraws an upstream blackhole. A start often has
+// the same targets as an existing one. It reports whether a start was submitted to a leader.
 func (w *world) askProvider() bool {
 	r := w.r
 	var asked []*policy.Mitigation
@@ -114,12 +117,14 @@ func (w *world) askProvider() bool {
 	return w.ask(pick(r, people()...), &decide.StartRequest{Targets: a.targets, Action: w.askAny(), Lifetime: w.lifetime(), BreakGlass: r.IntN(6) == 0}) != nil
 }
 
-// askAny asks one provider or two, or one of them for a class of packets.
+// randomUpstreamAction returns a blackhole action for one or two providers, or for one provider's
+// traffic class.
 func (w *world) askAny() attack.Action {
 	return attack.AskUpstream(pick(w.r, []string{"ua"}, []string{"ua"}, []string{"ub"}, []string{"uc"}, []string{"ua", "uc"}, []string{"ub/ntp"})...)
 }
 
-// hearing is the group that a router is in for the routes that it gets: its own, where each hears something else.
+// routeGroupOf returns the group whose routes a router receives. Each upstream router has its own
+// group, because each receives different routes.
 func hearing(d *inventory.Router) string {
 	if d.Kind() == wanted.Upstream {
 		return d.Name
@@ -127,7 +132,7 @@ func hearing(d *inventory.Router) string {
 	return d.Group
 }
 
-// hears reports whether a router gets what a mitigation announces.
+// routerReceives reports whether router d receives the routes of m.
 func (l *land) hears(d *inventory.Router, m *policy.Mitigation) bool {
 	switch {
 	case m.Action.Upstreams != "":
@@ -144,7 +149,7 @@ func (l *land) reaches(router, service string) bool {
 	return d != nil && slices.ContainsFunc(d.Routers, func(r inventory.UpstreamRouter) bool { return r.Router == router })
 }
 
-// provider is the document of a service; nil if there is none.
+// provider returns the Upstream document of a service, or nil if there is none.
 func (l *land) provider(service string) *inventory.Upstream {
 	name, class, isClass := strings.Cut(service, "/")
 	d, _ := l.docs[inventory.DocumentRef{Kind: inventory.KindUpstream, Name: name}].(*inventory.Upstream)
@@ -154,7 +159,8 @@ func (l *land) provider(service string) *inventory.Upstream {
 	return d
 }
 
-// single: a provider is asked for single addresses of customers.
+// checkUpstreamHostRoutes checks that every upstream blackhole is a host route for a customer's
+// address.
 func (sc *scene) single() error {
 	for _, r := range sc.set.Routes {
 		if r.Kind != wanted.Upstream {
@@ -168,14 +174,15 @@ func (sc *scene) single() error {
 	return nil
 }
 
-// request is what a router passes on: a service of a provider for an address.
+// request is a blackhole for one address that a router forwards to one service of a provider.
 type request struct {
 	router, service string
 	address         netip.Prefix
 }
 
-// requests: each router hears what live mitigations ask of the providers that it reaches, and nothing else. So what one mitigation asks for
-// stays when another one for the same address ends.
+// checkUpstreamRequests checks that each router receives exactly the blackholes that active
+// mitigations request from its providers. In particular, a request remains when another mitigation
+// for the same address ends.
 func (sc *scene) requests() error {
 	const name = "a provider hears what somebody asks of it, and nothing else"
 	heard := map[request]bool{}
@@ -210,7 +217,8 @@ func (sc *scene) requests() error {
 	}
 	for x, id := range want {
 		provider, _, isClass := strings.Cut(x.service, "/")
-		if _, all := want[request{x.router, provider, x.address}]; isClass && all { // who discards everything discards the class
+		if _, all := want[request{x.router, provider, x.address}]; isClass && all {
+			// A full blackhole covers the class.
 			continue
 		}
 		if !heard[x] {
@@ -224,7 +232,7 @@ func (sc *scene) requests() error {
 	return nil
 }
 
-// asks are the addresses that each provider is asked for.
+// upstreamAddresses returns the blackholed addresses of each provider.
 func (sc *scene) asks() map[string]map[netip.Prefix]bool {
 	out := map[string]map[netip.Prefix]bool{}
 	for _, r := range sc.set.Routes {
@@ -240,7 +248,8 @@ func (sc *scene) asks() map[string]map[netip.Prefix]bool {
 	return out
 }
 
-// patience: no provider is asked for more addresses than it takes.
+// checkUpstreamRouteLimit checks that no provider gets more blackholed addresses than its
+// MaxRoutes.
 func (sc *scene) patience() error {
 	for name, all := range sc.asks() {
 		if d := sc.land.provider(name); d != nil && d.MaxRoutes > 0 && len(all) > d.MaxRoutes {
@@ -250,7 +259,8 @@ func (sc *scene) patience() error {
 	return nil
 }
 
-// full: no policy asks a provider by itself unless somebody has just said that its link is full.
+// checkUpstreamNeedsFullLink checks that a policy requests an upstream blackhole without approval
+// only if the provider's link was recently reported as full.
 func (sc *scene) full() error {
 	for m := range sc.s.Active() {
 		old, rec := sc.before[m.ID], sc.book.of[m.ID]
@@ -269,8 +279,9 @@ func (sc *scene) full() error {
 	return nil
 }
 
-// turns is flapping for steps to a provider and back. It is asked for half an hour, then that is lifted for five minutes, and for twice as long if
-// the link fills again meanwhile.
+// checkUpstreamStep is the part of checkNoFlapping for steps to and from an upstream blackhole. The
+// blackhole is held for 30 minutes and then lifted for a 5-minute probe. If the link fills during
+// the probe, the next hold is twice as long.
 func (sc *scene) turns(m, old *policy.Mitigation, rec *record) error {
 	const name = "a provider is asked for as long as it takes"
 	waited, again := sc.now.Sub(rec.stepAt), sc.now.Sub(rec.liftedAt) < worldProbe
@@ -283,7 +294,8 @@ func (sc *scene) turns(m, old *policy.Mitigation, rec *record) error {
 		return broken("what is held back does not start", "M%d takes step %d, and the cluster is frozen", m.ID, m.Step+1)
 	case again:
 		return nil
-	case waited < m.Ladder[m.Step].After-m.Ladder[old.Step].After && rec.stepAt.Sub(rec.liftedAt) >= worldProbe: // else it is where the probe has put it
+	case waited < m.Ladder[m.Step].After-m.Ladder[old.Step].After && rec.stepAt.Sub(rec.liftedAt) >= worldProbe:
+		// Otherwise a probe put it on the previous step.
 		return broken(name, "M%d escalated to %s after %s, before the delay in its ladder", m.ID, m.Action.Upstreams, waited)
 	}
 	if err := sc.stepAlone(m, old, rec); err != nil {
@@ -292,7 +304,8 @@ func (sc *scene) turns(m, old *policy.Mitigation, rec *record) error {
 	return sc.sureStep(m, rec)
 }
 
-// unmoved: a provider goes on to be asked when detectors see the attack elsewhere, since they see nothing of what it discards.
+// checkHoldSurvivesAttackMove checks that an upstream blackhole is still held if the detectors
+// report that the attack has moved. They cannot see the traffic that the provider discards.
 func (sc *scene) unmoved() error {
 	for id, old := range sc.before {
 		m, ok := sc.s.Mitigation(id)
@@ -307,10 +320,12 @@ func (sc *scene) unmoved() error {
 	return nil
 }
 
-// asksOrNot takes note of a step that asks a provider, or of its end. It lives longer by that than its reports say.
+// recordUpstreamStep records a step to or from an upstream blackhole. The hold extends the
+// mitigation beyond the lifetime that its reports give it.
 func (k *record) asksOrNot(w *world, old, m *policy.Mitigation) {
 	switch {
-	case w.checks.reformed && m.Action.Upstreams == "" && m.Hold.For == 0: // no probe: a document says that nobody can be asked any more
+	case w.checks.reformed && m.Action.Upstreams == "" && m.Hold.For == 0:
+		// Not a probe: a document change removed the upstream.
 	case m.Action.Upstreams == "" && old.Action.Upstreams != "" || m.Step < 0:
 		k.liftedAt = w.logTime()
 	case m.Action.Upstreams != "":
@@ -324,7 +339,8 @@ func (k *record) asksOrNot(w *world, old, m *policy.Mitigation) {
 	}
 }
 
-// asksOn lets a mitigation live until its step is so old, for as long as it asks a provider or a probe lasts, and a lifetime beyond.
+// extendForHold moves the deadline to the end of the hold, counted from the step, plus the longer
+// of a lifetime and a probe. MaxLifetime limits the total.
 func (k *record) asksOn(w *world, hold time.Duration) {
 	after := min(hold+max(k.lifetime, worldProbe), w.land.rules.MaxLifetime) - w.logTime().Sub(k.stepAt)
 	if end := w.logTime().Add(after); end.After(k.bound) {
@@ -334,7 +350,8 @@ func (k *record) asksOn(w *world, hold time.Duration) {
 	k.longest = max(k.longest, k.trueEnd)
 }
 
-// outlive kills every node but one. That one has no quorum, and yet ends in time all that it announces.
+// checkLastNodeWithdraws kills all nodes but one, and checks that this node stops announcing its
+// routes in time although it has no quorum.
 func (w *world) outlive() error {
 	w.depose()
 	last := pick(w.r, w.replicas...)
@@ -354,13 +371,14 @@ func (w *world) outlive() error {
 	return nil
 }
 
-// TestPropertyProviderOrders gives 100,000 random orders for providers, in worlds where all else happens too.
+// TestPropertyWorldUpstreamRequests checks the invariants while 100,000 random operator requests
+// for upstream blackholes are added to otherwise normal simulations.
 //
 //suite:slow
 func TestPropertyProviderOrders(t *testing.T) {
 	need, given := 100_000, 0
 	if testing.Short() {
-		need = 6_000 // two worlds at least: in one of seven nobody can ask
+		need = 6_000 // at least two simulations, since one in seven has no usable provider
 	}
 	total := map[string]int{}
 	for seed := flagged[uint64](flagFirst); given < need; seed++ {
@@ -381,7 +399,7 @@ func TestPropertyProviderOrders(t *testing.T) {
 		}
 	}
 	t.Logf("%d orders: %v", given, total)
-	if routes := total["routes for providers"]; routes < given/10 { // two for each order are usual
+	if routes := total["routes for providers"]; routes < given/10 { // two per request are typical
 		t.Errorf("%d upstream routes were checked for %d requests, want at least one per 10 requests", routes, given)
 	}
 }
@@ -400,7 +418,8 @@ func upstreamRoutes(change func(*wanted.Route)) faults {
 	}}
 }
 
-// TestPropertyWorldUpstreamFaults is TestPropertyWorldFaults for what providers have to do with.
+// TestPropertyWorldUpstreamFaults is like TestPropertyWorldFaults, for the invariants about
+// upstream blackholes.
 //
 //suite:slow
 func TestPropertyWorldUpstreamFaults(t *testing.T) {

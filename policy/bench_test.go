@@ -12,8 +12,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// fullInventory is as large as that of a national network: 2,000 customers with a /24 and a /48 each, 5,000 links in
-// 22 blocks (16 of /31s, 6 of /127s), two routers.
+// fullInventory returns an inventory the size of a national network's: 2,000 customers with a /24
+// and a /48 each, 5,000 links in 22 blocks (16 of /31s, 6 of /127s), and two routers.
 func fullInventory() []Change {
 	const nCustomers, nLinks, nBlocks, nBlocks4 = 2000, 5000, 22, 16
 	v6 := func(block int, last ...byte) netip.Addr {
@@ -66,13 +66,13 @@ func refsOf(cs []Change) []inventory.DocumentRef {
 	return refs
 }
 
-// benchMitigation has one rule: what a signal about one address becomes.
+// benchMitigation returns a mitigation with one rule, as a signal for one address would start it.
 func benchMitigation(i int) *Mitigation {
 	dst := netip.PrefixFrom(netip.AddrFrom4([4]byte{byte(20 + i%2000/256), byte(i % 2000), 0, byte(i / 2000)}), 32)
 	match, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Destination(dst), flowspec.Proto(17),
 		flowspec.Ports(flowspec.SourcePort, flowspec.One(53)))
 	if err != nil {
-		panic(err) // the benchmark's own mistake
+		panic(err) // a bug in the benchmark
 	}
 	return &Mitigation{
 		ID: MitigationID(i + 1), Customer: inventory.CustomerID(fmt.Sprintf("customer%04d", i%2000)), Origin: FromPolicy,

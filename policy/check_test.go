@@ -35,9 +35,12 @@ func selecting(customers []inventory.CustomerID, groups []string, life time.Dura
 	return &inventory.Policy{Name: "p", Action: attack.Action{Kind: attack.Discard}, Customers: customers, Groups: groups, Lifetime: life}
 }
 
-// finding is a violation in short: "Kind name field", a part of the problem, a part of the fix.
+// wantViolation is an expected violation: its location as "Kind name field", a substring of the
+// problem, and a substring of the fix.
 type finding struct{ where, problem, fix string }
 
+// TestInventoryCheckFindsCrossDocumentErrors checks that Inventory.Check reports the conflicts and
+// dangling references between documents that a change causes, each with its location and a fix.
 func TestCheckInventory(t *testing.T) {
 	t.Parallel()
 	short := inventory.DefaultSafeguards()
@@ -49,8 +52,8 @@ func TestCheckInventory(t *testing.T) {
 	}
 	for _, row := range []struct {
 		name   string
-		before []inventory.Document // sound
-		then   []Change             // what is touched
+		before []inventory.Document // existing documents
+		then   []Change             // the changes to check
 		want   []finding
 	}{
 		{"nothing touched", nil, nil, nil},

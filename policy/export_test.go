@@ -2,7 +2,8 @@ package policy
 
 import "time"
 
-// For the tests of package policy_test. They import packages that import this one, which its internal tests cannot.
+// Exports for the tests in package policy_test. Those tests import packages that import this one,
+// which internal tests cannot do.
 var (
 	Start        = start
 	Provider     = provider
@@ -11,7 +12,8 @@ var (
 	HashedFields = hashedFields
 )
 
-// UpstreamTwin returns the two functions of a new twin that TestPropertyUpstreams needs.
+// UpstreamTwin returns the two methods of a new twin that TestPropertyUpstreamRoutesAreAuthorized
+// needs.
 func UpstreamTwin() (apply func(Entry, []Change), mayBeAsked func(*State, time.Time) (int, error)) {
 	w := newTwin()
 	return w.apply, w.mayBeAsked

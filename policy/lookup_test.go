@@ -10,8 +10,9 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// TestPropertySpace compares everything that is asked about space with a linear scan, in inventories that grow and
-// shrink one document or hundreds of them at a time, so that both ways of changing a space are taken.
+// TestPropertyPrefixQueriesMatchLinearScan compares all owner and protection queries with a linear
+// scan. The inventory changes by one document or by 200 at a time, to cover both ways in which the
+// prefix indexes are updated.
 func TestPropertySpace(t *testing.T) {
 	cases := 60_000
 	if testing.Short() {
@@ -23,7 +24,7 @@ func TestPropertySpace(t *testing.T) {
 		s     *State
 		space string
 	}
-	var history []past // what an Apply in place would spoil
+	var history []past // old States, which an in-place Apply would corrupt
 	defer func() {
 		for _, p := range history {
 			same(t, "space of an old state", spaceOf(p.s), p.space)
@@ -104,7 +105,9 @@ func TestLookup(t *testing.T) {
 	same(t, "Lookup of the zero address", s.Lookup(netip.Addr{}), inventory.Lookup{})
 }
 
-// TestSpaceOfUnsoundInventory: what Validate refuses may still stand in an old log. It must not open space.
+// TestLookupIsSafeWithInvalidDocuments checks that documents that Validate rejects, which an old
+// log may still contain, do not make more addresses mitigable. It covers IPv4-mapped prefixes and
+// two customers with the same prefix.
 func TestSpaceOfUnsoundInventory(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1,
@@ -121,7 +124,8 @@ func TestSpaceOfUnsoundInventory(t *testing.T) {
 	same(t, "Protected after the link's customer is deleted", s.Lookup(netip.MustParseAddr("20.0.0.5")).Protected, false)
 }
 
-// TestOverlapIsSeenBothWays: protection that covers the target, and protection inside it.
+// TestProtectedOverlappingFindsOuterAndInner checks that ProtectedOverlapping returns both the
+// protected prefixes that contain the target and those inside it.
 func TestOverlapIsSeenBothWays(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1, put(block("around", "20.0.0.0/16", "2001:db8::/32")), put(linked(customer("a", ""), "", "20.0.1.4/31", "2001:db8::2/127")),

@@ -13,8 +13,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// The random worlds of the tests are small and crowded, so that things meet: prefixes nest, keys coincide, names
-// come again.
+// customers is the number of customers in random tests. All random value ranges are small, so that
+// prefixes nest, route keys coincide and names repeat.
 const customers = 6
 
 func customerID(i int) inventory.CustomerID {
@@ -23,7 +23,8 @@ func customerID(i int) inventory.CustomerID {
 
 func start() time.Time { return time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC) }
 
-// randomPrefix is a canonical prefix, mostly in 203.0.113.0/24 or 2001:db8::/56, sometimes anywhere.
+// randomPrefix returns a canonical prefix, usually in or around 203.0.113.0/24 or 2001:db8::/56,
+// and sometimes anywhere in IPv4.
 func randomPrefix(r *rand.Rand) netip.Prefix {
 	switch r.IntN(8) {
 	case 0:
@@ -67,7 +68,7 @@ func randomDocument(r *rand.Rand) inventory.Document {
 		if r.IntN(2) == 0 {
 			d.PasswordSecret = d.Name
 		}
-		if r.IntN(2) == 0 { // some of them known, some with a table of a known size
+		if r.IntN(2) == 0 { // known and unknown profiles, with and without a table size
 			d.Profile = []string{"generic", "iosxr-ncs5500", "linux-edge", "of a later version"}[r.IntN(4)]
 			d.MaxEntries = r.IntN(2) * 1000
 		}
@@ -87,7 +88,8 @@ func randomDocument(r *rand.Rand) inventory.Document {
 
 func randomRef(r *rand.Rand) inventory.DocumentRef { return randomDocument(r).Ref() }
 
-// randomMitigation is not what Decide would make, but what a State must cope with.
+// randomMitigation returns a mitigation that a State must handle, although Decide would not
+// necessarily produce it.
 func randomMitigation(r *rand.Rand) *Mitigation {
 	m := &Mitigation{
 		ID:       MitigationID(1 + r.IntN(12)),
@@ -135,7 +137,8 @@ func randomMitigation(r *rand.Rand) *Mitigation {
 	return m
 }
 
-// randomAction is an action, mostly one of the two that meet most often, and what its rules do.
+// randomAction returns a random action and its FlowSpec actions. Discards and rate limits are the
+// most likely.
 func randomAction(r *rand.Rand) (attack.Action, []flowspec.Action) {
 	a := attack.Action{Kind: []attack.ActionKind{attack.Discard, attack.Discard, attack.RateLimit, attack.RateLimit, attack.RateLimitPackets, attack.Redirect, attack.RedirectIP, attack.Mark, attack.RTBH}[r.IntN(9)]}
 	a.Sample = a.Kind != attack.RTBH && r.IntN(8) == 0
@@ -156,7 +159,7 @@ func randomAction(r *rand.Rand) (attack.Action, []flowspec.Action) {
 	return a, acts
 }
 
-// matchTo is UDP to p.
+// matchTo returns a match for UDP traffic to p.
 func matchTo(p netip.Prefix) flowspec.Match {
 	f := flowspec.IPv6
 	if p.Addr().Is4() {
@@ -164,7 +167,7 @@ func matchTo(p netip.Prefix) flowspec.Match {
 	}
 	m, err := flowspec.NewMatch(f, flowspec.Destination(p), flowspec.Proto(17))
 	if err != nil {
-		panic(err) // the test's own mistake
+		panic(err) // a bug in the test
 	}
 	return m
 }
@@ -196,7 +199,7 @@ func randomChange(r *rand.Rand) Change {
 	}
 }
 
-// randomOrder is one of a few orders, in any state.
+// randomOrder returns a request with one of a few IDs and a random status.
 func randomOrder(r *rand.Rand) PendingRequest {
 	o := PendingRequest{
 		ID: ApprovalID(1 + r.IntN(6)), Kind: OrderApply, Status: []OrderStatus{OrderPending, OrderPending, OrderApproved, OrderLapsed}[r.IntN(4)],
@@ -208,7 +211,8 @@ func randomOrder(r *rand.Rand) PendingRequest {
 	return o
 }
 
-// randomChanges may end an active mitigation of s, and then does other things.
+// randomChanges returns random changes, which may start by ending a pending or active mitigation of
+// s.
 func randomChanges(r *rand.Rand, s *State) []Change {
 	var cs []Change
 	if n := s.PendingCount(); n > 0 && r.IntN(8) == 0 {

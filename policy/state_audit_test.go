@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// audited applies n items in entries of two, and returns every State on the way.
+// audited applies n audited items, two per log index, and returns the State after each.
 func audited(t testing.TB, s *State, n int) []*State {
 	t.Helper()
 	var out []*State
@@ -39,14 +39,15 @@ func audited(t testing.TB, s *State, n int) []*State {
 	return out
 }
 
-// TestAuditChain compares the chain with the list of all records, on the way to far beyond what is kept, with a second
-// chain growing from every State in between, as when an entry is tried and another one committed.
+// TestAuditChain grows the audit chain beyond AuditKept and compares it with a plain list of all
+// records. It also branches off from intermediate States, as happens when an entry is tried and a
+// different one is committed, and checks that a restored State continues identically.
 func TestAuditChain(t *testing.T) {
 	const n = AuditKept + 3*auditChunkSize + 7
 	s := NewState()
-	var all []*AuditRecord // the twin
+	var all []*AuditRecord // reference list
 	for i := range n {
-		if i%701 == 1 { // a branch that leads nowhere
+		if i%701 == 1 { // a branch that is discarded
 			audited(t, s, auditChunkSize+3)
 		}
 		s = audited(t, s, 1)[0]
@@ -90,7 +91,8 @@ func TestAuditChain(t *testing.T) {
 	}
 }
 
-// TestAuditHashCoversEverything: no field of a record can be changed without its hash.
+// TestAuditHashCoversEverything checks that changing any field of an audit record changes its hash,
+// and that the hash of a fixed record stays the same.
 func TestAuditHashCoversEverything(t *testing.T) {
 	base := AuditRecord{
 		Seq: 7, Index: 9, At: time.Unix(1e9, 5), By: "a/b", RequestID: "id", Reason: "why", Kinds: []AuditKind{{"PutLease", 1}},
@@ -111,12 +113,14 @@ func TestAuditHashCoversEverything(t *testing.T) {
 			t.Errorf("changing %s leaves the hash unchanged, want a different hash", name)
 		}
 	}
-	// The form of what is hashed is fixed for ever: this is the hash that the first version came to.
+	// The hashed format must never change. This is the hash that the first version computed.
 	if got := fmt.Sprintf("%x", base.Sum()); got != "443b4e2e2827b04709338cdcbed832aa5516d19f25745bcbb84dba601e13086f" {
 		t.Errorf("Sum() = %s, want 443b4e2e2827b04709338cdcbed832aa5516d19f25745bcbb84dba601e13086f", got)
 	}
 }
 
+// TestAuditRecordSummarizesChanges checks that an audit record counts the changes by kind and lists
+// at most eight objects, and that an entry without a digest adds no record.
 func TestAuditWhat(t *testing.T) {
 	s := audited(t, NewState(), 1)[0]
 	var cs []Change

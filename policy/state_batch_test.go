@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// TestPropertyBatch compares batches with State.Apply and the twin. Items that fail halfway and trials on the way must leave no trace, and the
-// States of earlier entries must stay as they were.
+// TestPropertyBatchMatchesApply compares Batch.Apply with State.Apply and with the twin. Items that
+// fail halfway and Precompute calls must have no effect, and the States of earlier entries must not
+// change.
 func TestPropertyBatch(t *testing.T) {
 	worlds := 40
 	if testing.Short() {
@@ -60,7 +61,9 @@ func TestPropertyBatch(t *testing.T) {
 	}
 }
 
-// TestBatchCostsTheSameAtAnySize counts allocations, which unlike times do not depend on the machine.
+// TestBatchAllocationsIndependentOfStateSize checks that a batch of 100 items costs about the same
+// with 200 and with 20,000 existing mitigations. It counts allocations, which unlike times do not
+// depend on the machine.
 func TestBatchCostsTheSameAtAnySize(t *testing.T) {
 	allocations := func(size MitigationID) float64 {
 		var all []Change

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestPiecesInPlace: an Apply with many changes leaves the old State as it was.
+// TestBulkApplyKeepsOldDestinationIndex checks that an Apply with thousands of changes does not
+// modify the destination index of the previous State.
 func TestPiecesInPlace(t *testing.T) {
 	t.Parallel()
 	put := func(from, to int) (cs []Change) {

@@ -8,7 +8,9 @@ import (
 	"testing"
 )
 
-// TestPlacesOfFields: the fields of the first logs come first, as in their line, then those with a level, as in their struct.
+// TestPlacesOfOrdersAndValidatesFields checks that PlacesOf returns the original fields in the
+// listed order, followed by the fields with a level tag in declaration order, and that it panics on
+// an invalid list or tag.
 func TestPlacesOfFields(t *testing.T) {
 	t.Parallel()
 	type good struct {
@@ -61,7 +63,8 @@ func TestPlacesOfFields(t *testing.T) {
 	}
 }
 
-// TestLevelOfFields: a field with a level counts where it has a value, also within a list.
+// TestLevelOfFields checks that a field with a level tag raises the required cluster level only if
+// it is set, including inside slices and structs.
 func TestLevelOfFields(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {

@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestHashedNames: every change has a name, which is part of what ace80b3 hashed already.
+// TestHashedNames checks that every change type has a hashed name, and that the names stay those
+// that earlier builds, such as ace80b3, hashed.
 func TestHashedNames(t *testing.T) {
 	t.Parallel()
 	// Names are added here and never changed or removed.
@@ -25,7 +26,8 @@ func TestHashedNames(t *testing.T) {
 	hashedtest.CheckNames(t, policy.HashedNames, want, "isChange")
 }
 
-// TestHashedFields: every field of a record is hashed, once, wherever it is kept.
+// TestHashedFields checks that every field of each record type, including nested structs, is hashed
+// exactly once.
 func TestHashedFields(t *testing.T) {
 	t.Parallel()
 	var types []reflect.Type
@@ -42,7 +44,7 @@ func TestFieldsOfLevels(t *testing.T) {
 
 type pinnedRecord struct {
 	value  any
-	digest string // as ace80b3 reckons it
+	digest string // as computed by commit ace80b3
 }
 
 func pinnedRecords() []pinnedRecord {
@@ -68,7 +70,8 @@ func pinnedRecords() []pinnedRecord {
 	}
 }
 
-// TestRecordDigestsStay: nodes of two versions compare the digests of what they hold.
+// TestRecordDigestsAreStableAcrossVersions checks record digests against fixed values, because
+// nodes of different versions compare their state digests.
 func TestRecordDigestsStay(t *testing.T) {
 	t.Parallel()
 	for _, r := range pinnedRecords() {

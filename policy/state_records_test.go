@@ -30,7 +30,7 @@ func TestRestoreRefuses(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		change func([]Record) []Record
-		err    error // of the source
+		err    error // error that the record source returns at its end
 		want   error
 	}{
 		{"nothing", func([]Record) []Record { return nil }, nil, ErrIncomplete},
@@ -75,7 +75,8 @@ func TestRestoreRefuses(t *testing.T) {
 	}
 }
 
-// TestRestoreKeepsIDs: an id is never used again, not even when its mitigation was forgotten.
+// TestRestoreKeepsIDs checks that Restore takes NextID from the meta record, so that an ID is never
+// reused even if its mitigation was pruned.
 func TestRestoreKeepsIDs(t *testing.T) {
 	t.Parallel()
 	rs := slices.Collect(smallState(t).Records())
@@ -100,7 +101,8 @@ func TestRecordsOfSmallState(t *testing.T) {
 	same(t, "number of records", len(rs), 8)
 }
 
-// TestDigestSeesEverything changes one thing at a time.
+// TestDigestDiffersAfterEachChange applies one small change at a time and checks that each yields a
+// distinct digest.
 func TestDigestSeesEverything(t *testing.T) {
 	t.Parallel()
 	base := smallState(t)
@@ -143,7 +145,9 @@ func TestDigestSeesEverything(t *testing.T) {
 	}
 }
 
-// TestDigestIsOfWhatIsSaid: how a list or a time is held in memory must not set two nodes apart.
+// TestDigestIgnoresEmptySlicesAndTimeZones checks that the digest does not depend on whether a
+// slice is nil or empty, or on a time's location. Otherwise nodes with the same state could appear
+// to have diverged.
 func TestDigestIsOfWhatIsSaid(t *testing.T) {
 	t.Parallel()
 	zone := time.FixedZone("elsewhere", 3600)
@@ -156,7 +160,8 @@ func TestDigestIsOfWhatIsSaid(t *testing.T) {
 	same(t, "digest", b.Digest(), a.Digest())
 }
 
-// TestDigestOfHistory: the digest is of the content, not of the way to it.
+// TestDigestIsIndependentOfApplyOrder checks that the same documents yield the same digest in
+// whatever order they are applied.
 func TestDigestOfHistory(t *testing.T) {
 	t.Parallel()
 	docs := fullInventory()

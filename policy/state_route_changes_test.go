@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestPropertyLastChangesNothing shows that what Wanted takes from its last answer is what it would say without.
+// TestPropertyIncrementalWantedMatchesFull checks that Wanted returns the same Set whether it
+// updates the previous result (WantedInput.Last) or computes it from scratch.
 func TestPropertyLastChangesNothing(t *testing.T) {
 	t.Parallel()
 	amended := 0
@@ -25,7 +26,7 @@ func TestPropertyLastChangesNothing(t *testing.T) {
 			Secret: func(name string) (string, bool) { return "secret of " + name, true },
 		}
 		for step := range 150 {
-			for range r.IntN(3) { // with more than one entry since it was asked last, too
+			for range r.IntN(3) { // zero, one or two entries between calls
 				index += Index(1 + r.IntN(2))
 				for range 1 + r.IntN(2) { // items of one entry
 					var cs []Change
@@ -39,7 +40,7 @@ func TestPropertyLastChangesNothing(t *testing.T) {
 						}
 					}
 					s = apply(t, s, index, cs...)
-					if r.IntN(4) == 0 { // a State that nobody publishes
+					if r.IntN(4) == 0 { // a State that is discarded
 						apply(t, s, index, randomChange(r))
 					}
 				}
@@ -94,7 +95,8 @@ func TestManyReroutedAreUnknown(t *testing.T) {
 	same(t, "routes", len(s.Wanted(WantedInput{Last: before}).Set.Routes), 1)
 }
 
-// TestReroutedOfSeveralEntries: who missed a few entries still learns what changed, and not more.
+// TestChangedSinceSpansSeveralEntries checks that changedSince returns the changed route keys for a
+// State up to maxEarlierStates entries old, and reports older States as unknown.
 func TestReroutedOfSeveralEntries(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1, append(routersOf("edge"), &PutMitigation{ruled(1)})...)
@@ -111,7 +113,8 @@ func TestReroutedOfSeveralEntries(t *testing.T) {
 	}
 }
 
-// TestReroutedForgets: the newest keys are known whenever older ones are forgotten, and no more than twice as many are kept.
+// TestRouteChangeLogIsBounded checks that the log always has the newest maxRouteChanges keys, and
+// holds at most twice as many.
 func TestReroutedForgets(t *testing.T) {
 	t.Parallel()
 	r := routeChangeLog{}.successor(true)

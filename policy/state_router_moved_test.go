@@ -10,8 +10,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestMovedRouterIsFenced: a router that comes to hear another group's action for a key must prefer it to what a node
-// that is held back still announces to it, so the MED moves; and it moves for nothing else.
+// TestRouterMoveUpdatesMEDOfPerGroupRoutes checks that adding, removing or moving a router updates
+// the MED of a route whose action differs between groups, and of no other route. A router that now
+// gets another group's action must prefer it to the old one that a lagging node still announces.
 func TestMovedRouterIsFenced(t *testing.T) {
 	t.Parallel()
 	put := func(group, address string, change ...func(*inventory.Router)) Change {
@@ -26,7 +27,7 @@ func TestMovedRouterIsFenced(t *testing.T) {
 		name string
 		ms   []*Mitigation
 		then Change
-		want Index // 10: the entry before; 11: this one
+		want Index // expected Changed: 10 if unchanged, 11 if updated
 	}{
 		{"another group", apart, put("transit", "192.0.2.1"), 11},
 		{"another address", apart, put("edge", "192.0.2.9"), 11},
@@ -64,7 +65,8 @@ func TestMovedRouterIsFenced(t *testing.T) {
 	}
 }
 
-// TestMissingSecretMakesRouterUnusable: a router that asks for a secret is never told to a speaker as one without.
+// TestMissingSecretMakesRouterUnusable checks that a router whose password secret is missing is
+// marked as unusable, instead of being passed to the speaker without a password.
 func TestMissingSecretMakesRouterUnusable(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1,
@@ -98,7 +100,8 @@ func TestMissingSecretMakesRouterUnusable(t *testing.T) {
 	same(t, "routes", next.Routes, append(none, last.Set.Routes...))
 }
 
-// TestManyRoutersAtOnce: an entry with many router documents looks at the rules once, and not for each of them.
+// TestApplyOfManyRoutersScansRulesOnce checks, by counting allocations, that an entry with many
+// router documents scans the rules at most once per router profile instead of once per router.
 func TestManyRoutersAtOnce(t *testing.T) {
 	const rules, routers = 5000, 50
 	cs := routersOf("edge", "transit")
@@ -112,7 +115,7 @@ func TestManyRoutersAtOnce(t *testing.T) {
 		}
 	}
 	s := apply(t, NewState(), 1, cs...)
-	var models []string // whose table entries are counted
+	var models []string // profiles with a limit on table entries
 	for _, p := range profile.All() {
 		if p.Empty(100, 1000).EntriesStop > 0 {
 			models = append(models, p.Name)

@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// ruled is an active mitigation with one discard rule to 203.0.113.1.
+// testMitigation returns an active mitigation with one discard rule for 203.0.113.1, modified by
+// the given functions.
 func ruled(id MitigationID, change ...func(*Mitigation)) *Mitigation {
 	m := &Mitigation{
 		ID: id, Customer: "school", Origin: FromPolicy, Action: attack.Action{Kind: attack.Discard}, Phase: Active,
@@ -56,7 +57,7 @@ func wantedOf(s *State, in WantedInput) wanted.Set {
 	return s.Wanted(in).Set
 }
 
-// routersOf is one router for each group.
+// routersOf returns changes that add one router for each group.
 func routersOf(groups ...string) []Change {
 	var cs []Change
 	for i, g := range groups {
@@ -65,6 +66,7 @@ func routersOf(groups ...string) []Change {
 	return cs
 }
 
+// theRoute returns the route of testMitigation's rule, and fails the test if s has none.
 func theRoute(t *testing.T, s *State) *RouteState {
 	t.Helper()
 	r, ok := s.Route(ruled(1).Rules[0].Match.Key())
@@ -74,6 +76,8 @@ func theRoute(t *testing.T, s *State) *RouteState {
 	return r
 }
 
+// TestRouteOwnerPrecedence checks the order of mitigations that share a route: operators before
+// policies, then the more severe action, then the lower ID.
 func TestPrecedence(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -98,7 +102,8 @@ func TestPrecedence(t *testing.T) {
 			same(t, "owners", r.Owners, row.want)
 			first, _ := s.Mitigation(row.want[0])
 			same(t, "rule", r.Rule, first.Rules[0])
-			// When the first ends, the second takes over; when all have ended, the route is gone.
+			// When the first owner ends, the next takes over. When all have ended, the route is
+			// removed.
 			for i, id := range row.want {
 				same(t, "owners", theRoute(t, s).Owners, row.want[i:])
 				m, _ := s.Mitigation(id)
@@ -112,14 +117,15 @@ func TestPrecedence(t *testing.T) {
 	}
 }
 
-// TestRouteChanged: the MED moves with every change that a router can see, and with no other.
+// TestMEDChangesOnlyWithVisibleRouteChange checks that a route's Changed index, and thus its MED,
+// is updated exactly when a router group would receive a different action.
 func TestRouteChanged(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name   string
 		before []*Mitigation
 		then   *Mitigation
-		want   Index // 10: the entry before; 11: this one
+		want   Index // expected Changed: 10 if unchanged, 11 if updated
 	}{
 		{"renewal", []*Mitigation{ruled(1)}, ruled(1, expiring(time.Hour)), 10},
 		{"another action", []*Mitigation{ruled(1)}, ruled(1, limit(1000)), 11},
@@ -173,8 +179,9 @@ func TestMEDOfLargeIndices(t *testing.T) {
 	}
 }
 
-// TestWantedOwners: each group hears the first owner that is meant for it and still lives by this node's clock, for as
-// long as an owner of that action lives.
+// TestWantedGivesEachGroupItsFirstLiveOwner checks that each router group gets the action of the
+// first owner that applies to it and whose deadline has not passed. The route lasts as long as an
+// owner with that action covers the same groups.
 func TestWantedOwners(t *testing.T) {
 	t.Parallel()
 	type heard struct {

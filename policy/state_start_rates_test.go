@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// slowPace counts what policies did lately by a walk over all mitigations: the twin of pace.
+// countStartsByScan counts the recent automatic starts, and optionally steps, by scanning all
+// mitigations. It is the reference for State.startRates.
 func slowPace(s *State, span time.Duration, steps bool, sc PaceScope, now time.Time) int {
 	n := 0
 	for m := range s.Mitigations() {
@@ -36,7 +37,8 @@ func slowPace(s *State, span time.Duration, steps bool, sc PaceScope, now time.T
 	return n
 }
 
-// slowUsage counts rules and mitigations by a walk over all active mitigations: the twin of usage.
+// countUsageByScan counts the active mitigations and rules of source, and all active rules, by
+// scanning. It is the reference for StartedBy and RulesActive.
 func slowUsage(s *State, source string) (mitigations, rules, all int) {
 	for m := range s.Active() {
 		all += len(m.Rules)
@@ -48,8 +50,8 @@ func slowUsage(s *State, source string) (mitigations, rules, all int) {
 	return mitigations, rules, all
 }
 
-// TestPropertyPace holds the counts of a State against walks over its mitigations, through starts, steps, ends, changes of
-// what there is, forgetting and a snapshot.
+// TestPropertyStartRatesMatchLinearScan compares the State's start rate and usage counters with
+// linear scans, through random starts, steps, ends, updates and snapshot restores.
 func TestPropertyPace(t *testing.T) {
 	sources, policies := []string{"a", "b", ""}, []string{"p", "q"}
 	scopes := []PaceScope{PaceAll, PaceRules, PaceOfSource("a"), PaceOfSource("b"), PaceOfPolicy("p"), PaceOfPolicy("q")}
@@ -75,7 +77,8 @@ func TestPropertyPace(t *testing.T) {
 			}
 			later := now.Add(time.Duration(r.Int64N(int64(90 * time.Second))))
 			for _, sc := range scopes {
-				// A limit of 1 and much to add: then the exact count is asked for.
+				// Adding 1,000,000 against a limit of 1 forces exceedsLimit to return the exact
+				// count.
 				if got, _, _ := s.startRates.minute.exceedsLimit(sc, 1_000_000, 1, later); got != slowPace(s, shortRateWindow, true, sc, later) {
 					t.Fatalf("seed %d, change %d: %q within a minute: %d, want %d", seed, i, sc, got, slowPace(s, shortRateWindow, true, sc, later))
 				}
@@ -93,7 +96,8 @@ func TestPropertyPace(t *testing.T) {
 	}
 }
 
-// paceChange is a start, or a change of a mitigation that there is.
+// randomMitigationChange returns a change that starts a mitigation, or ends or updates an existing
+// one.
 func paceChange(r *rand.Rand, s *State, now time.Time, sources, policies []string) Change {
 	id := MitigationID(1 + r.IntN(int(s.NextID())))
 	m, ok := s.Mitigation(id)
@@ -115,7 +119,7 @@ func paceChange(r *rand.Rand, s *State, now time.Time, sources, policies []strin
 		cp.Expires = now.Add(2 * time.Hour)
 	default:
 		if cp.StepSince.Equal(now) || cp.Created.Equal(now) {
-			break // a step takes time
+			break // at most one step per instant
 		}
 		cp.Step++
 		cp.StepSince = now
@@ -124,7 +128,8 @@ func paceChange(r *rand.Rand, s *State, now time.Time, sources, policies []strin
 	return &PutMitigation{&cp}
 }
 
-// TestPaceAhead: what is asked for at a time after the last entry does not count what is too long ago by then.
+// TestExceedsLimitIgnoresStartsOutsideWindow checks that a query for a time after the last entry
+// does not count the starts that have left the window by then.
 func TestPaceAhead(t *testing.T) {
 	s := NewState()
 	for i := range 3 {

@@ -23,8 +23,9 @@ func apply(t testing.TB, s *State, i Index, cs ...Change) *State {
 	return n
 }
 
-// TestPropertyState walks through random worlds beside the twin. Every old State must go on to agree with the twin
-// of its own time, so an Apply that touched one would be noticed.
+// TestPropertyStateMatchesReferenceModel applies random changes to a State and to the twin, and
+// compares them after each entry. It also checks that Apply never modifies an earlier State, and
+// that replaying or restoring yields the same State.
 func TestPropertyState(t *testing.T) {
 	worlds := 60
 	if testing.Short() {
@@ -55,7 +56,7 @@ func TestPropertyState(t *testing.T) {
 				w.apply(e, cs)
 				s = next
 				agree(t, s, w, r)
-				e.Index += Index(r.IntN(3)) // 0: another item of the same batch
+				e.Index += Index(r.IntN(3)) // 0 means another item of the same batch
 				e.At = e.At.Add(time.Duration(r.IntN(9)-1) * time.Hour)
 			}
 			same(t, "replay = live", replayed.Digest(), s.Digest())
@@ -70,7 +71,7 @@ func TestPropertyState(t *testing.T) {
 			agree(t, restored, w, r)
 			same(t, "restore(records) = state", slices.Collect(restored.Records()), slices.Collect(s.Records()))
 			same(t, "digest of a restored state", restored.Digest(), s.Digest())
-			// A restored State must also go the same way from there on.
+			// A restored State must also behave identically from here on.
 			e.Index, e.At = e.Index+1, e.At.Add(25*time.Hour)
 			cs := randomChanges(r, s)
 			a, errA := s.Apply(e, cs)
@@ -140,10 +141,10 @@ func TestApplyRefuses(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			before := base.Digest()
-			// The good change before it must not stay either.
+			// The valid change before the invalid one must be rolled back too.
 			got, err := base.Apply(Entry{Index: row.index}, []Change{&PutDocument{&inventory.Customer{ID: "b"}}, row.c})
 			same(t, "old state", base.Digest(), before)
-			if row.want == nil { // nothing is said but that it does not panic
+			if row.want == nil { // this case checks only that Apply does not panic
 				return
 			}
 			if !errors.Is(err, row.want) {
@@ -159,7 +160,7 @@ func TestApplyRefuses(t *testing.T) {
 func TestApplyPanicIsAnError(t *testing.T) {
 	t.Parallel()
 	s := *NewState()
-	s.ended.N = 2*MaxOver + 1 // of an empty table: forgetting one ends in a nil pointer
+	s.ended.N = 2*MaxOver + 1 // the table is empty, so pruning dereferences a nil pointer
 	got, err := s.Apply(Entry{Index: 1}, []Change{&PutLease{}})
 	if !errors.Is(err, ErrBadChange) || got != &s {
 		t.Fatalf("got %p, %v; want the old State and %v", got, err, ErrBadChange)
@@ -178,7 +179,8 @@ func TestTimeNeverGoesBack(t *testing.T) {
 	same(t, "LeaseAt", s.LeaseAt(), at)
 }
 
-// TestPruneKeepsNotices: what a customer is still to be told of outlasts others that are over, up to as many again.
+// TestPruneKeepsNotices checks that ended mitigations with pending customer notices are kept in
+// addition to the MaxOver others, up to 2*MaxOver in total.
 func TestPruneKeepsNotices(t *testing.T) {
 	t.Parallel()
 	const more = 10
@@ -228,7 +230,7 @@ func TestPruneOver(t *testing.T) {
 		cs = append(cs, &PutMitigation{&Mitigation{ID: MitigationID(i + 1), Phase: Over}})
 	}
 	cs = append(cs, &PutMitigation{&Mitigation{ID: 20_000, Phase: Active}})
-	s = apply(t, s, 1, cs[more:]...) // 26… and the active one
+	s = apply(t, s, 1, cs[more:]...) // IDs from 26 on, and the active one
 	s = apply(t, s, 2, cs[:more]...) // 1–25 end last
 	same(t, "remembered", s.mitigations.N, MaxOver+1)
 	for _, row := range []struct {
@@ -246,7 +248,8 @@ func TestPruneOver(t *testing.T) {
 	same(t, "digest of the restored", restored.Digest(), s.Digest())
 }
 
-// TestPruneKeepsWithdrawn: while an attack goes on, it is known what a person withdrew: its next report must not start it again.
+// TestPruneKeepsWithdrawn checks that from LevelRelease on, a withdrawn mitigation is not pruned
+// while its attack continues. Otherwise the next report would start it again.
 func TestPruneKeepsWithdrawn(t *testing.T) {
 	t.Parallel()
 	for _, level := range []Level{LevelMembers, LevelRelease} {
@@ -286,7 +289,7 @@ func TestPruneAttacks(t *testing.T) {
 		_, ok := s.Attack("d", id)
 		same(t, "attack "+id, ok, want)
 	}
-	// A day later the ended ones go, but for that which is exactly a day old.
+	// The ended attacks are pruned once they are more than a day old, but not at exactly one day.
 	day, err := s.Apply(Entry{Index: 4, At: start().Add(time.Second + Memory)}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -300,8 +303,9 @@ func TestPruneAttacks(t *testing.T) {
 	same(t, "the ended ones", day.endedByTime.N, 0)
 }
 
-// TestPruneKeepsWhatRuns: the end of an attack that was reported once, long ago, must find its mitigation. One whose mitigation is over
-// goes before ends are forgotten.
+// TestPruneKeepsAttacksOfActiveMitigations checks which attack is pruned when there are too many.
+// From LevelRelease on, an attack with an active mitigation is kept, because its end signal must
+// find that mitigation. An attack whose mitigation has ended is pruned before the ended attacks.
 func TestPruneKeepsWhatRuns(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -335,7 +339,9 @@ func TestPruneKeepsWhatRuns(t *testing.T) {
 	}
 }
 
-// TestPruneAfterAChange: once the oldest attacks were all needed, a change to one of them or to its mitigation is still noticed.
+// TestPruneCacheIsInvalidatedByChanges checks that the cached finding that the oldest attacks are
+// all still needed is dropped when one of them or its mitigation changes. Pruning must choose the
+// same attack with and without the cache.
 func TestPruneAfterAChange(t *testing.T) {
 	t.Parallel()
 	put := func(id string, m MitigationID) Change {
@@ -373,7 +379,7 @@ func TestPruneAfterAChange(t *testing.T) {
 	} {
 		s := apply(t, full, 5, c.changes...)
 		same(t, c.name+": cached", s.neededAttacks.valid, c.cached)
-		uncached := *s // as after a snapshot
+		uncached := *s // as after restoring a snapshot
 		uncached.neededAttacks = neededAttacksCache{}
 		for _, s := range []*State{s, &uncached} {
 			s = apply(t, s, 6, put("new", 0))

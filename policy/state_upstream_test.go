@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// provider is an upstream that these edge routers reach, with a class for NTP. Its tags are 64500:900n and 64500:910n.
+// provider returns an upstream that is connected to the given edge routers and has a class for NTP.
+// Its tags are 64500:900n and 64500:910n.
 func provider(name string, n int, routers ...string) *inventory.Upstream {
 	d := &inventory.Upstream{
 		Name: name, ASN: 64510, Capacity: 1.25e9, Tag: fmt.Sprintf("64500:900%d", n), Communities: []string{"64510:666"},
@@ -28,7 +29,8 @@ func provider(name string, n int, routers ...string) *inventory.Upstream {
 	return d
 }
 
-// asks has a mitigation ask upstreams through these edge routers, which have commas between them.
+// viaUpstreams returns an option that makes a mitigation request blackholes from upstreams through
+// edges. Both are comma-separated lists.
 func asks(upstreams, edges string) func(*Mitigation) {
 	return func(m *Mitigation) {
 		m.Action, m.Edges = attack.Action{Kind: attack.RTBH, Upstreams: upstreams}, strings.Split(edges, ",")
@@ -36,7 +38,8 @@ func asks(upstreams, edges string) func(*Mitigation) {
 	}
 }
 
-// TestWantedUpstreams: an edge router hears one route for an address, with what all owners ask for whose deadline has not come.
+// TestWantedMergesUpstreamRoutesPerRouter checks that an edge router gets one route per address,
+// with the upstream services of all owners whose deadline has not passed.
 func TestWantedUpstreams(t *testing.T) {
 	t.Parallel()
 	docs := []Change{
@@ -46,7 +49,7 @@ func TestWantedUpstreams(t *testing.T) {
 		name string
 		ms   []*Mitigation
 		now  wanted.Instant
-		want string // routers: services until when
+		want string // as "routers: services until deadline"
 		next wanted.Instant
 	}{
 		{"one upstream", []*Mitigation{ruled(1, asks("a", "e1,e2"))}, 50, "e1 e2: a until 100", 100},
@@ -86,7 +89,8 @@ func TestWantedUpstreams(t *testing.T) {
 	}
 }
 
-// TestUpstreamRoutesOfRouters: a route for upstreams counts at the edge routers that hear it, and at no other router.
+// TestUpstreamRoutesCountOnlyAtTheirRouters checks that an upstream route is counted at the edge
+// routers that receive it, and at no other router.
 func TestUpstreamRoutesOfRouters(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1, &PutDocument{provider("a", 1, "e1", "e2")}, &PutDocument{provider("b", 2, "e3")},
@@ -109,7 +113,8 @@ func TestUpstreamRoutesOfRouters(t *testing.T) {
 	same(t, "routes of e3 once M1 is over", s.RouteCount(wanted.Upstream, flowspec.IPv4, "e3"), 1)
 }
 
-// TestAsked: an edge router is asked only for what it reaches, and for no class of what a provider discards anyway.
+// TestAskedListsUpstreamServicesOfRouter checks that State.Asked lists only the upstreams that a
+// router is connected to, and omits a traffic class if its provider already discards all traffic.
 func TestAsked(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1, &PutDocument{provider("a", 1, "e1", "e2")}, &PutDocument{provider("b", 2, "e2")},
@@ -130,7 +135,9 @@ func TestAsked(t *testing.T) {
 	}
 }
 
-// TestUpstreamRouteChanged: the MED moves with every change that an edge router can see, of documents too.
+// TestUpstreamRouteChangedOnlyIfVisible checks that the Changed index of an upstream route, which
+// determines its MED, is updated exactly when an edge router would see a difference. This includes
+// changes to the Upstream document.
 func TestUpstreamRouteChanged(t *testing.T) {
 	t.Parallel()
 	noted := provider("a", 1, "e1")
@@ -138,7 +145,7 @@ func TestUpstreamRouteChanged(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		change Change
-		want   Index // 10: the entry before; 11: this one
+		want   Index // expected Changed: 10 if unchanged, 11 if updated
 	}{
 		{"renewal", &PutMitigation{ruled(1, asks("a", "e1"), expiring(9))}, 10},
 		{"the same of another mitigation", &PutMitigation{ruled(2, asks("a", "e1"))}, 10},
@@ -159,7 +166,8 @@ func TestUpstreamRouteChanged(t *testing.T) {
 	}
 }
 
-// randomUpstreamChange has a mitigation ask upstreams for one of a few addresses, or changes an upstream.
+// randomUpstreamChange returns a change that stores an upstream blackhole mitigation for a few
+// addresses, or occasionally an Upstream document.
 func randomUpstreamChange(r *rand.Rand) Change {
 	names, routers := []string{"a", "a/ntp", "b", "b/ntp", "c"}, []string{"e1", "e2", "e3"}
 	if r.IntN(12) == 0 {

@@ -24,7 +24,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// twin is a State that is too simple to be wrong: plain maps, and a walk over all of them for every question.
+// twin is a simple reference implementation of State. It uses plain maps and answers every query by
+// scanning them.
 type twin struct {
 	index       Index
 	at, leaseAt time.Time
@@ -46,7 +47,7 @@ type twinRoute struct {
 	urgency uint32
 	expires time.Time
 	claims  []claim
-	hears   map[string]string // actions by group; the empty group is one that nobody names
+	hears   map[string]string // the key "" stands for any group that no mitigation names
 }
 
 // claim is one mitigation's rule for a key.
@@ -117,7 +118,8 @@ func (w *twin) apply(e Entry, cs []Change) {
 	maps.DeleteFunc(w.results, func(_ RequestID, r Result) bool { return old(r.At) })
 }
 
-// fence moves Changed of all keys for which groups hear different actions if a router is not where it was.
+// markRouterMove updates Changed for all routes whose action differs between groups, if a router
+// was added, removed, or changed its group, address or port.
 func (w *twin) fence(before, now inventory.Document) {
 	place := func(d inventory.Document) string {
 		if r, ok := d.(*inventory.Router); ok {
@@ -136,7 +138,8 @@ func (w *twin) fence(before, now inventory.Document) {
 	}
 }
 
-// reroute makes all routes anew and keeps Changed where a router sees no difference.
+// recomputeRoutes rebuilds all routes, and keeps Changed for those whose actions are the same for
+// every group.
 func (w *twin) reroute() {
 	claims := map[flowspec.Key][]claim{}
 	kinds := map[flowspec.Key]wanted.Kind{}
@@ -196,7 +199,7 @@ func (w *twin) reroute() {
 	w.routes = next
 }
 
-// severityOf is the place of an action in the order that Action documents.
+// severityOf returns the rank of an action in the order of severity that attack.Action documents.
 func severityOf(a attack.Action) int {
 	return slices.Index([]string{"copy", "mark", "packets", "bytes", "discard", "redirect to address", "redirect to VRF", "blackhole"}, map[attack.ActionKind]string{
 		attack.Mark: "mark", attack.RateLimitPackets: "packets", attack.RateLimit: "bytes", attack.Discard: "discard", attack.Redirect: "redirect to VRF", attack.RTBH: "blackhole",
@@ -208,7 +211,8 @@ func isRate(a attack.Action) bool {
 	return a.Kind == attack.RateLimit || a.Kind == attack.RateLimitPackets || a.Kind == attack.Discard
 }
 
-// dueOf is when a mitigation is to be looked at.
+// dueOf returns the earliest deadline of a mitigation: its approval timeout, the end of its
+// hold-down time, or its expiry.
 func dueOf(m *Mitigation) time.Time {
 	if m.Awaits.Kind != "" && m.Awaits.Until.Before(m.Expires) && (m.Phase != Ending || m.Awaits.Until.Before(m.EndsAt)) {
 		return m.Awaits.Until
@@ -219,7 +223,8 @@ func dueOf(m *Mitigation) time.Time {
 	return m.Expires
 }
 
-// all yields mitigations by id; phase 0 means all, and Active those that are announced.
+// all yields the mitigations in phase ph, ordered by ID. Phase 0 selects all, and Active includes
+// Ending.
 func (w *twin) all(ph Phase) iter.Seq[*Mitigation] {
 	return func(yield func(*Mitigation) bool) {
 		for _, id := range slices.Sorted(maps.Keys(w.mitigations)) {
@@ -249,7 +254,7 @@ func documentsOf[D inventory.Document](w *twin, k inventory.DocumentKind) []D {
 	return out
 }
 
-// holds reports whether all addresses of p are in q, by their bits alone.
+// prefixContains reports whether q contains p. It compares the bits itself, independently of netip.
 func holds(q, p netip.Prefix) bool {
 	if q.Addr().Is4() != p.Addr().Is4() || q.Bits() > p.Bits() {
 		return false
@@ -294,7 +299,7 @@ func (w *twin) protected(p netip.Prefix) []space.Exemption {
 	return slices.Compact(all)
 }
 
-// comparer is how tests compare what comes out of States.
+// comparer returns the cmp options for values that a State returns.
 func comparer() gocmp.Options {
 	return gocmp.Options{
 		gocmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),
@@ -303,6 +308,7 @@ func comparer() gocmp.Options {
 	}
 }
 
+// assertEqual stops the test with a diff, labelled what, if got and want differ.
 func same(t *testing.T, what string, got, want any) {
 	t.Helper()
 	if reflect.DeepEqual(got, want) { // stricter than the comparison below, and much faster
@@ -313,7 +319,7 @@ func same(t *testing.T, what string, got, want any) {
 	}
 }
 
-// agree asks s and w everything.
+// checkAgainstTwin compares the results of all queries on s with those of the twin w.
 func agree(t *testing.T, s *State, w *twin, r *rand.Rand) {
 	t.Helper()
 	same(t, "Index", s.Index(), w.index)
@@ -341,7 +347,8 @@ func agree(t *testing.T, s *State, w *twin, r *rand.Rand) {
 	}
 }
 
-// agreeOnReports asks which attacks are reported around and inside prefixes, and how many went unanswered.
+// agreeOnReports compares the ongoing attacks that overlap random prefixes, and the counts of
+// unanswered attacks.
 func agreeOnReports(t *testing.T, s *State, w *twin, r *rand.Rand) {
 	t.Helper()
 	for _, p := range randomPrefixes(r, 3) {
@@ -414,7 +421,7 @@ func agreeOnMitigations(t *testing.T, s *State, w *twin, r *rand.Rand) {
 	agreeOnPieces(t, s, active, r)
 	same(t, "Pending", slices.Collect(s.Pending()), slices.Collect(w.all(Pending)))
 	same(t, "PendingCount", s.PendingCount(), len(slices.Collect(w.all(Pending))))
-	active = slices.Collect(w.all(0)) // and those that await approval
+	active = slices.Collect(w.all(0)) // now including the pending ones
 	active = slices.DeleteFunc(active, func(m *Mitigation) bool { return m.Phase == Over })
 	same(t, "Awaiting", slices.Collect(s.Awaiting()), slices.DeleteFunc(slices.Clone(active), func(m *Mitigation) bool { return m.Awaits.Kind == "" }))
 	same(t, "Unapproved", slices.Collect(s.Unapproved()), slices.DeleteFunc(slices.Clone(active), func(m *Mitigation) bool { return !m.BreakGlass() }))
@@ -436,7 +443,7 @@ func agreeOnMitigations(t *testing.T, s *State, w *twin, r *rand.Rand) {
 	}
 }
 
-// agreeOnOrders returns when the open ones lapse.
+// agreeOnOrders compares the stored requests, and returns the timeouts of the pending ones.
 func agreeOnOrders(t *testing.T, s *State, w *twin) []time.Time {
 	t.Helper()
 	var all []PendingRequest
@@ -462,7 +469,8 @@ func agreeOnOrders(t *testing.T, s *State, w *twin) []time.Time {
 	return open
 }
 
-// agreeOnPieces asks which of the active mitigations have pieces at, around and inside prefixes.
+// agreeOnDestinations compares the active mitigations whose destinations contain or overlap random
+// prefixes.
 func agreeOnPieces(t *testing.T, s *State, active []*Mitigation, r *rand.Rand) {
 	t.Helper()
 	ps := randomPrefixes(r, 1+r.IntN(3))
@@ -555,7 +563,7 @@ func agreeOnRoutes(t *testing.T, s *State, w *twin) {
 	agreeOnBorder(t, s, w, set)
 }
 
-// agreeOnRoom adds up what each router holds, rule by rule.
+// agreeOnRouterCapacity compares each router's usage and limits with a rule-by-rule count.
 func agreeOnRoom(t *testing.T, s *State, w *twin) {
 	t.Helper()
 	for _, d := range documentsOf[*inventory.Router](w, inventory.KindRouter) {
@@ -585,7 +593,8 @@ func agreeOnRoom(t *testing.T, s *State, w *twin) {
 	}
 }
 
-// wanted is what the speaker must be told of a key when these router groups exist.
+// wanted returns the routes that the speaker must receive for key k, given the existing router
+// groups.
 func (r twinRoute) wanted(k flowspec.Key, groups []string) []*wanted.Route {
 	deadline := func(c claim) wanted.Instant { return wanted.Instant(c.m.Expires.UnixNano()) }
 	base := wanted.Route{Kind: r.kind, Key: k, MED: math.MaxUint32 - uint32(r.changed)}
@@ -705,7 +714,8 @@ func agreeOnSpace(t *testing.T, s *State, w *twin, p netip.Prefix) {
 	same(t, fmt.Sprintf("Lookup(%s)", a), s.Lookup(a), l)
 }
 
-// mayBeAsked holds the routes of s for providers against the documents and mitigations, and returns how many there are.
+// checkUpstreamRoutes checks that every upstream route of s is justified by the twin's documents
+// and mitigations, and returns the number of such routes.
 func (w *twin) mayBeAsked(s *State, now time.Time) (n int, err error) {
 	provides := func(service string) *inventory.Upstream {
 		d, _ := w.documents[inventory.DocumentRef{Kind: inventory.KindUpstream, Name: ProviderOf(service)}].(*inventory.Upstream)

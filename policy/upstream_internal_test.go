@@ -27,7 +27,7 @@ func goodUpstream() *inventory.Upstream {
 	}
 }
 
-// edge is a router that passes blackholes on to providers.
+// edgeRouter returns a router that forwards blackholes to upstream providers.
 func edge(name, address string) *inventory.Router {
 	return &inventory.Router{
 		Name: name, Group: name, Address: netip.MustParseAddr(address), ASN: 64500, Carries: wanted.Upstream,
@@ -41,7 +41,8 @@ func reflector(name, address string) *inventory.Router {
 	return d
 }
 
-// upstream is one with the tags 64500:900n and, for its class ntp, 64500:910n. Its neighbour is another one for each n.
+// upstream returns an upstream with the neighbour 198.51.100.n, the tag 64500:900n, and a class ntp
+// with the tag 64500:910n.
 func upstream(name string, n int, routers ...string) *inventory.Upstream {
 	d := &inventory.Upstream{Name: name, ASN: 64510, Capacity: 12.5e9, Tag: fmt.Sprintf("64500:900%d", n), Communities: []string{"65535:666"}}
 	for _, r := range routers {
@@ -66,7 +67,8 @@ func wants(d *inventory.Upstream, communities ...string) *inventory.Upstream {
 	return d
 }
 
-// asking is a policy that asks upstreams in its second step.
+// upstreamStepPolicy returns a policy whose second step requests blackholes from the
+// comma-separated upstreams.
 func asking(names string) *inventory.Policy {
 	return &inventory.Policy{Name: "p", Ladder: []inventory.Step{
 		{Action: attack.Action{Kind: attack.Discard}}, {Action: attack.AskUpstream(strings.Split(names, ",")...), After: 1e9},
@@ -162,7 +164,8 @@ func brokenUpstreams() []brokenDocument {
 	}
 }
 
-// TestUpstreamCautions: what is sound and does not help says so when it is applied, with the way out.
+// TestUpstreamCautions checks that Inventory.Cautions warns about upstream configuration that is
+// valid but will not work as expected, and suggests a fix.
 func TestUpstreamCautions(t *testing.T) {
 	t.Parallel()
 	only4 := edge("e1", "192.0.2.31")
@@ -179,7 +182,7 @@ func TestUpstreamCautions(t *testing.T) {
 		name  string
 		docs  []inventory.Document
 		about inventory.DocumentRef
-		want  []string // a part of each
+		want  []string // a substring of each warning
 	}{
 		{"all is well", []inventory.Document{edge("e1", "192.0.2.31"), upstream("a", 1, "e1")}, a, nil},
 		{"no capacity", []inventory.Document{edge("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 })}, a, []string{"its circuits never count as full and no policy asks it"}},

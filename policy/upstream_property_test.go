@@ -16,11 +16,13 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestPropertyUpstreams has providers asked by a ladder and by hand, while attacks, loads and documents change and holds end. After every step the
-// twin says of each route for a provider whether it may be asked for.
+// TestPropertyUpstreamRoutesAreAuthorized requests upstream blackholes through policy steps and
+// operators while attacks, link loads and documents change at random. After every request, the twin
+// checks that each upstream route is permitted. A policy may escalate to an upstream only while the
+// link is full.
 func TestPropertyUpstreams(t *testing.T) {
 	t.Parallel()
-	const hold = 30 * time.Minute // of a step that asks upstreams for the first time
+	const hold = 30 * time.Minute // duration of the first upstream hold
 	routes, again, seen := 0, 0, map[reason.Code]int{}
 	for seed := range 30 {
 		r := rand.New(rand.NewPCG(uint64(seed), 7))
@@ -54,7 +56,8 @@ func TestPropertyUpstreams(t *testing.T) {
 			}
 			if q, ok := q.(*decide.EscalateRequest); ok {
 				for _, m := range d.Mitigations {
-					if !m.Held() || !m.Hold.Until.Equal(now.Add(m.Hold.For)) { // it asks nothing new
+					if !m.Held() || !m.Hold.Until.Equal(now.Add(m.Hold.For)) {
+						// No hold started with this request.
 						continue
 					}
 					if !s.Fills(q.Loads[0]) {
@@ -80,7 +83,7 @@ func TestPropertyUpstreams(t *testing.T) {
 	}
 }
 
-// upstreamLand is what the random worlds with providers begin with.
+// upstreamBaseDocuments returns the initial documents of the random upstream test.
 func upstreamLand() []inventory.Document {
 	docs := []inventory.Document{
 		upstreamCustomer(28), upstreamPolicy(attack.AskUpstream("a")),
@@ -98,13 +101,15 @@ func upstreamLand() []inventory.Document {
 	return append(docs, policy.Provider("a", 1, "e1", "e2"), policy.Provider("b", 2, "e2"), policy.Provider("c", 3, "e3"))
 }
 
-// randomAsk asks one of three providers or two, some for a class of packets only.
+// randomAsk returns a blackhole action for one or two of three providers, possibly only for a
+// traffic class.
 func randomAsk(r *rand.Rand) attack.Action {
 	names := []string{"a", "a/ntp", "b", "b/ntp", "c"}
 	return attack.AskUpstream(names[r.IntN(5)], names[r.IntN(5)])
 }
 
-// randomUpstream is one of these providers, behind some of the routers e1, e2 and e3.
+// randomUpstream returns one of the providers a, b and c, connected to some of the routers e1, e2
+// and e3.
 func randomUpstream(r *rand.Rand) *inventory.Upstream {
 	n := r.IntN(3)
 	d := policy.Provider([]string{"a", "b", "c"}[n], n+1, []string{"e1", "e2", "e3"}[r.IntN(3):]...)
@@ -112,7 +117,7 @@ func randomUpstream(r *rand.Rand) *inventory.Upstream {
 	return d
 }
 
-// randomUpstreamRequest is what detectors, routers and people say where providers are asked.
+// randomUpstreamRequest returns a random apply, upstream start, escalation request or signal.
 func randomUpstreamRequest(r *rand.Rand, s *policy.State, now time.Time) decide.Request {
 	var targets []netip.Prefix
 	for range 1 + r.IntN(2) {
@@ -140,7 +145,8 @@ func randomUpstreamRequest(r *rand.Rand, s *policy.State, now time.Time) decide.
 	return &decide.SignalRequest{Signal: sig}
 }
 
-// randomUpstreamApply changes a provider, whom the ladder asks, what is official or what is protected, or removes a provider.
+// randomUpstreamApply returns a request that changes a provider, the policy's upstream step, or the
+// official or protected prefixes, or that deletes a provider.
 func randomUpstreamApply(r *rand.Rand) *decide.ApplyRequest {
 	at := netip.AddrFrom4([4]byte{203, 0, 113, byte(r.IntN(10))})
 	switch r.IntN(6) {
@@ -159,12 +165,12 @@ func randomUpstreamApply(r *rand.Rand) *decide.ApplyRequest {
 	}
 }
 
-// upstreamCustomer has official space of so many bits.
+// upstreamCustomer returns a customer with the official prefix 203.0.113.0/bits.
 func upstreamCustomer(bits int) *inventory.Customer {
 	return &inventory.Customer{ID: "customer0", Official: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113}), bits)}}
 }
 
-// upstreamPolicy discards, and asks providers after a minute.
+// upstreamPolicy returns a policy that discards, and escalates to the action ask after a minute.
 func upstreamPolicy(ask attack.Action) *inventory.Policy {
 	return &inventory.Policy{
 		Name: "ntp", Vectors: []attack.Vector{attack.VectorNTPAmplification}, Lifetime: 10 * time.Minute,

@@ -51,13 +51,13 @@ func goodPolicy() *inventory.Policy {
 	}
 }
 
-// brokenDocument is a document with one thing wrong, and what must be said of it.
+// brokenDocument is a document with one invalid field, and the violation that Validate must report.
 type brokenDocument struct {
 	name    string
 	doc     inventory.Document
 	field   string
-	problem string // a part of it
-	fix     string // a part of it
+	problem string // expected substring
+	fix     string // expected substring
 }
 
 func broken[D inventory.Document](name string, doc D, change func(D), field, problem, fix string) brokenDocument {
@@ -261,6 +261,8 @@ func brokenOthers() []brokenDocument {
 	}
 }
 
+// TestValidateRefuses checks that Validate rejects each invalid document with the right field,
+// problem and fix, and reports no violation for any other field.
 func TestValidateRefuses(t *testing.T) {
 	t.Parallel()
 	var rows []brokenDocument
@@ -303,7 +305,8 @@ func TestValidateAccepts(t *testing.T) {
 			Name: "bh", Address: netip.MustParseAddr("127.0.0.12"), ASN: 64500, Group: "g", Carries: wanted.RTBH,
 			DiscardIPv4: netip.MustParseAddr("192.0.2.1"), DiscardIPv6: netip.MustParseAddr("100::1"), MaxPrefix: 2,
 		},
-		&inventory.Safeguards{Name: inventory.SafeguardsName, WidestIPv4: 20, WidestIPv6: 40, MaxPieces: 1, DefaultLifetime: time.Hour, MaxLifetime: time.Hour}, // of an earlier build
+		// As written by an earlier build.
+		&inventory.Safeguards{Name: inventory.SafeguardsName, WidestIPv4: 20, WidestIPv6: 40, MaxPieces: 1, DefaultLifetime: time.Hour, MaxLifetime: time.Hour},
 		&inventory.Router{
 			Name: "xr", Address: netip.MustParseAddr("127.0.0.11"), ASN: 64500, Group: "g", Validation: inventory.ValidationDisabled, MaxPrefix: 2,
 			Profile: "iosxr-ncs5500", AcceptUntested: true, MaxEntries: 4000,
@@ -322,8 +325,9 @@ func TestValidateAccepts(t *testing.T) {
 	}
 }
 
-// FuzzValidate: no document may make Validate, Apply, CheckInventory or Wanted panic; what it accepts is canonical,
-// and what it refuses has a field, a problem and a fix. A document that came and went leaves nothing behind.
+// FuzzValidate checks that no document makes Validate, State.Apply, Inventory.Check or State.Wanted
+// panic. An accepted customer must have canonical prefixes, and every violation must have a field,
+// a problem and a fix. Adding and then deleting a document must leave the prefix indexes unchanged.
 func FuzzValidate(f *testing.F) {
 	f.Add("school", "203.0.113.0/24", "203.0.113.4/30", "192.0.2.1", 1.0, int64(time.Hour), 5, byte(1))
 	f.Add("", "::ffff:0.0.0.0/96", "::ffff:1.2.3.4/128", "fe80::1%eth0", math.Inf(1), int64(-1), -1, byte(0))
@@ -332,7 +336,7 @@ func FuzzValidate(f *testing.F) {
 		p, _ := netip.ParsePrefix(official)
 		q, _ := netip.ParsePrefix(link)
 		a, _ := netip.ParseAddr(addr)
-		odd := netip.PrefixFrom(a, int(b)) // may be a prefix with host bits, or none
+		odd := netip.PrefixFrom(a, int(b)) // may have host bits or be invalid
 		docs := []inventory.Document{
 			&inventory.Customer{
 				ID: inventory.CustomerID(name), Name: official, Official: []netip.Prefix{p, odd, p}, Within: inventory.CustomerID(link), MaxMitigations: n,
@@ -392,7 +396,8 @@ func checkCanonical(t *testing.T, c *inventory.Customer) {
 	}
 }
 
-// spaceOf is all space of s in words, with whose it is and why it is protected.
+// spaceOf returns a text listing of all official prefixes of s with their owners, and all protected
+// prefixes with their reasons.
 func spaceOf(s *State) string {
 	var b strings.Builder
 	for _, all := range mustPrefixes("0.0.0.0/0", "::/0") {

@@ -15,13 +15,14 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// polled is a Source that wakes nobody.
+// polled is an audit.Source that never signals updates, so the Writer must poll it.
 type polled struct{ atomic.Pointer[policy.State] }
 
 func (p *polled) State() *policy.State     { return p.Load() }
 func (p *polled) Updated() <-chan struct{} { return nil }
 
-// More records come than the State keeps, while the Writer opens its file. The file gets all of them.
+// TestBurstWhileTheFileOpens checks that the Writer writes all records even if more arrive than the
+// State retains while it opens its file.
 func TestBurstWhileTheFileOpens(t *testing.T) {
 	const bursts, each = 4, 8000
 	faketime.Test(t, func(t *testing.T) {
@@ -29,7 +30,8 @@ func TestBurstWhileTheFileOpens(t *testing.T) {
 		source.Store(policy.NewState())
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		slow := sync.OnceValue(func() time.Time { // the first line of a file asks for the time
+		// The Writer calls Now for the first line of a file.
+		slow := sync.OnceValue(func() time.Time {
 			defer stop()
 			for range bursts {
 				source.Store(chain(t, source.Load(), each))

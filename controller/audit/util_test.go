@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// contextOf is a context that a test ends by itself.
+// contextOf returns a context that only the returned function cancels.
 func contextOf(testing.TB) (context.Context, context.CancelFunc) {
 	return context.WithCancel(context.Background())
 }

@@ -16,7 +16,7 @@ import (
 
 func epoch() time.Time { return time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC) }
 
-// chain is a State with n audit records.
+// appendRecords returns s with n more audit records.
 func chain(t testing.TB, s *policy.State, n int) *policy.State {
 	t.Helper()
 	for range n {
@@ -37,7 +37,7 @@ func chain(t testing.TB, s *policy.State, n int) *policy.State {
 	return s
 }
 
-// file is an export of s.
+// encodeFile returns an audit file with all records of s, followed by one refusal.
 func file(t testing.TB, s *policy.State) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -69,7 +69,8 @@ func verify(t testing.TB, files ...[]byte) *audit.Report {
 	return r
 }
 
-// TestTampering: each way to change a file is found, at its line. Line 1 is the begin, line 2 record 1.
+// TestTampering checks that Verify detects each kind of modification to an audit file and reports
+// the affected line. Line 1 is the header and line 2 is record 1.
 func TestTampering(t *testing.T) {
 	lines := func(b []byte) [][]byte { return bytes.SplitAfter(bytes.TrimSuffix(b, []byte("\n")), []byte("\n")) }
 	good := file(t, chain(t, policy.NewState(), 6))
@@ -165,7 +166,8 @@ func TestTampering(t *testing.T) {
 	}
 }
 
-// TestForged: whoever knows how lines are made can write some with the right fields; what they say must fit together all the same.
+// TestVerifyDetectsForgedLinesWithValidDigests checks that Verify detects inconsistent records,
+// gaps and file headers, even if a forger has encoded the lines in the correct format.
 func TestForged(t *testing.T) {
 	records := slices.Collect(chain(t, policy.NewState(), 4).AuditFrom(1))
 	write := func(b audit.Begin, lines ...any) []byte {
@@ -208,7 +210,7 @@ func TestForged(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		files [][]byte
-		want  string // empty: nothing is wrong
+		want  string // the first problem, or empty for none
 	}{
 		{"two files", [][]byte{whole, write(next, records[2])}, ""},
 		{"a record with a new hash", [][]byte{write(audit.Begin{}, records[0], &changed, records[2])}, "f1:4: record 3 does not follow record 2 of this file: one of them was changed"},
@@ -227,7 +229,9 @@ func TestForged(t *testing.T) {
 	}
 }
 
-// TestRewritten: whoever writes the whole file anew is found by the cluster's head alone.
+// TestRewrittenFileDiffersOnlyInLastHash checks that a completely rewritten audit file passes
+// Verify, but ends in a different hash. Only a comparison with the cluster's audit head can detect
+// it.
 func TestRewritten(t *testing.T) {
 	a := verify(t, file(t, chain(t, policy.NewState(), 6)))
 	s := policy.NewState()

@@ -21,7 +21,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// source is a State that a test moves on.
+// source is an audit.Source whose State the test sets.
 type source struct {
 	mu      sync.Mutex // guards the fields below
 	state   *policy.State
@@ -50,7 +50,7 @@ func (s *source) set(st *policy.State) {
 	s.updated = make(chan struct{})
 }
 
-// bench is a Writer that can be stopped and started, on one directory.
+// writerHarness runs a Writer that can be stopped and restarted on the same directory.
 type bench struct {
 	t        *testing.T
 	dir      string
@@ -121,7 +121,7 @@ func (b *bench) files() [][]byte {
 	return out
 }
 
-// seqs are the records of all files.
+// seqs verifies all files, and returns the sequence numbers of their records and the report.
 func (b *bench) seqs() (out []uint64, r *audit.Report) {
 	b.t.Helper()
 	var in []audit.File
@@ -142,11 +142,12 @@ func upTo(from, to uint64) (out []uint64) {
 	return out
 }
 
-// TestOnceAcrossRestarts: each record stands in the files once, whatever is stopped when.
+// TestWriterWritesEachRecordOnceAcrossRestarts checks that the files contain every record exactly
+// once despite restarts, rotation and partially written lines.
 func TestOnceAcrossRestarts(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		b := newBench(t)
-		b.cfg.MaxFile = 20_000 // some forty records
+		b.cfg.MaxFile = 20_000 // about forty records
 		s := policy.NewState()
 		for i := range 20 {
 			b.start()
@@ -159,7 +160,7 @@ func TestOnceAcrossRestarts(t *testing.T) {
 				b.refusals.Note("viewer/eve", "PermissionDenied")
 			}
 			b.stop()
-			if i%4 == 0 { // a crash in the middle of a line
+			if i%4 == 0 { // simulate a crash in the middle of a line
 				names, _ := audit.Files(b.dir)
 				f, err := os.OpenFile(names[len(names)-1], os.O_APPEND|os.O_WRONLY, 0)
 				if err != nil {
@@ -171,7 +172,7 @@ func TestOnceAcrossRestarts(t *testing.T) {
 				f.Close()
 			}
 		}
-		b.src.set(policy.NewState()) // a process that has not read its log yet
+		b.src.set(policy.NewState()) // a process that has not replayed its log yet
 		b.start()
 		time.Sleep(time.Second)
 		b.src.set(s)
@@ -190,7 +191,9 @@ func TestOnceAcrossRestarts(t *testing.T) {
 	})
 }
 
-// TestGap: what a snapshot skipped is said, and the chain goes on behind it.
+// TestWriterRecordsGapForDroppedRecords checks that if the State has dropped records before the
+// Writer saw them, as after a snapshot, the Writer records the gap and continues with the remaining
+// records.
 func TestGap(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		b := newBench(t)
@@ -215,7 +218,8 @@ func TestGap(t *testing.T) {
 	})
 }
 
-// TestChangedFileIsLeftAsItIs: a node that finds its file changed says so, keeps it, and writes what it has into a new one.
+// TestWriterKeepsTamperedFileAndStartsNewOne checks that a Writer that finds its file modified at
+// startup logs an error, leaves that file as it is, and writes all records to a new file.
 func TestChangedFileIsLeftAsItIs(t *testing.T) {
 	for name, change := range map[string]func(t *testing.T, data []byte) []byte{
 		"a line": func(_ *testing.T, data []byte) []byte { return bytes.Replace(data, []byte("4711"), []byte("4712"), 1) },
@@ -259,7 +263,8 @@ func TestChangedFileIsLeftAsItIs(t *testing.T) {
 	}
 }
 
-// TestFileIsTouchedMeanwhile: what somebody does to the file of a node at work costs no record.
+// TestWriterSurvivesChangesToOpenFile checks that no record is lost if the current file is
+// replaced, modified or removed while the Writer runs, and that the Writer reports it.
 func TestFileIsTouchedMeanwhile(t *testing.T) {
 	replace := func(name string, data []byte) error {
 		return errors.Join(os.WriteFile(name+".new", data, 0o600), os.Rename(name+".new", name))
@@ -267,7 +272,7 @@ func TestFileIsTouchedMeanwhile(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		touch func(name string, data []byte) error
-		files int // afterwards
+		files int // expected number of files
 	}{
 		{"nothing", func(string, []byte) error { return nil }, 1},
 		{"replaced by an editor, unchanged", replace, 1},
@@ -321,14 +326,14 @@ func TestFileIsTouchedMeanwhile(t *testing.T) {
 	}
 }
 
-// TestFinishedFileIsTouched: a node at work tells what somebody does to a file that it has finished, and when it starts again what was
-// done meanwhile. It writes on as before.
+// TestWriterReportsChangesToRotatedFile checks that the Writer reports a modified or removed
+// rotated file once and keeps writing. A modification is reported again after a restart.
 func TestFinishedFileIsTouched(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		touch  func(name string, data []byte) error
 		tells  string
-		always bool // after a restart, too
+		always bool // whether it is also reported after a restart
 	}{
 		{"nothing", func(string, []byte) error { return nil }, "", false},
 		{"copied back as it was", func(name string, data []byte) error { return os.WriteFile(name, data, 0o600) }, "", false},
@@ -356,7 +361,8 @@ func TestFinishedFileIsTouched(t *testing.T) {
 						b.src.set(s)
 						time.Sleep(time.Second)
 					}
-					synctest.Wait() // or a file is looked at while it is touched
+					// So that the Writer does not check a file while the test modifies it.
+					synctest.Wait()
 				}
 				grow()
 				names, _ := audit.Files(b.dir)
@@ -384,7 +390,8 @@ func TestFinishedFileIsTouched(t *testing.T) {
 					if i == 1 {
 						continue
 					}
-					if err := os.Chtimes(name, time.Time{}, time.Unix(0, 0)); err != nil { // the others were not touched: the clock of this test is behind
+					if err := os.Chtimes(name, time.Time{}, time.Unix(0, 0)); err != nil {
+						// Backdate the untouched files, as the fake clock is behind their mtimes.
 						t.Fatal(err)
 					}
 				}
@@ -405,7 +412,8 @@ func TestFinishedFileIsTouched(t *testing.T) {
 	}
 }
 
-// TestFilesAreBounded: the oldest go.
+// TestWriterDeletesOldestFiles checks that the Writer keeps only the newest Config.Keep files, and
+// that these still verify.
 func TestFilesAreBounded(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		b := newBench(t)
@@ -427,7 +435,8 @@ func TestFilesAreBounded(t *testing.T) {
 	})
 }
 
-// TestDiskFails: the node works on, says what is wrong, and writes all of it when the disk is back.
+// TestWriterCatchesUpAfterDiskFailure checks that a Writer that cannot create its directory keeps
+// running, logs the problem once, and writes all records when the problem is gone.
 func TestDiskFails(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		b := newBench(t)
@@ -456,7 +465,8 @@ func TestDiskFails(t *testing.T) {
 	})
 }
 
-// TestRefusalsAreCounted: by principal, code and minute, and never more than a bound of them.
+// TestRefusalsAreCounted checks that refusals are aggregated by principal, code and minute, and
+// that the number of lines per minute is bounded without losing counts.
 func TestRefusalsAreCounted(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		b := newBench(t)
@@ -471,14 +481,16 @@ func TestRefusalsAreCounted(t *testing.T) {
 		b.stop()
 		b.expectMetrics(map[string]float64{"tidegate_audit_refusals_total": 1100})
 		_, r := b.seqs()
-		if r.Refused != 1100 || r.Lines > 1+1+2*257 || !r.OK() { // some may be written while others are still counted
+		if r.Refused != 1100 || r.Lines > 1+1+2*257 || !r.OK() {
+			// The Writer may flush once while the loop is still counting.
 			t.Errorf("report = %+v, want OK with 1100 refusals in at most 516 lines", r)
 		}
 	})
 }
 
-// TestRefusalsAreKeptSoon: a node that is killed a second after a refusal has it on its disk, and somebody who is refused without
-// end does not fill the files.
+// TestRefusalsAreFlushedPromptlyAndAggregated checks that an occasional refusal is on disk within a
+// second, so that a crash does not lose it, and that a constant stream of refusals does not fill
+// the files.
 func TestRefusalsAreKeptSoon(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		b := newBench(t)

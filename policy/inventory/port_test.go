@@ -8,7 +8,7 @@ import (
 func TestPorts(t *testing.T) {
 	for name, row := range map[string]struct {
 		ports []Port
-		want  string // the fields that are refused
+		want  string // the fields with violations
 	}{
 		"sFlow":               {[]Port{{"192.0.2.1", "", "7"}, {"192.0.2.2", "", "7"}}, ""},
 		"SNMP":                {[]Port{{"", "[2001:db8::1]:1161", "xe-0/0/1"}}, ""},

@@ -9,7 +9,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestHears: a router hears what is for its group or for all, and one that carries upstream only what is for it by name.
+// TestRouterHearsMatchesKindGroupAndFamily checks that a router receives the routes of its kind and
+// families that are for its group or for all groups. An upstream router receives only routes that
+// name it.
 func TestHears(t *testing.T) {
 	discard := netip.MustParseAddr("192.0.2.1")
 	rules := inventory.Router{Name: "edge1", Group: "edge"}

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// TestNewSession: another hold time is agreed on in a new session only.
+// TestHoldTimeChangeRequiresNewSession checks that NewSession reports a changed hold time, which
+// BGP negotiates only when a session opens.
 func TestNewSession(t *testing.T) {
 	was, now := &Router{ASN: 65010}, &Router{ASN: 65010, HoldTime: 90 * time.Second}
 	if got, want := was.NewSession(now), "hold_time changes"; got != want {

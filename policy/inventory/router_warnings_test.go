@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestRouterCaution: a document whose session carries what the router drops says so, with what to configure.
+// TestRouterCaution checks that Router.Caution warns about an eBGP session on which the router
+// would drop or leak the announced routes, and is silent otherwise.
 func TestRouterCaution(t *testing.T) {
 	rules := inventory.Router{Name: "edge1", ASN: 65010, Validation: inventory.ValidationIBGP9117}
 	holes := inventory.Router{Name: "edge1", ASN: 65010, Carries: wanted.RTBH, DiscardIPv4: netip.MustParseAddr("192.0.2.1")}
@@ -20,7 +21,7 @@ func TestRouterCaution(t *testing.T) {
 		router inventory.Router
 		change func(*inventory.Router)
 		ours   flowspec.ASN
-		want   string // part of the caution; empty for none
+		want   string // substring of the warning, or empty for none
 	}{
 		{"rules, RFC 9117 over eBGP", rules, func(*inventory.Router) {}, 65001, "validation: disabled-by-import-policy"},
 		{"rules, RFC 9117 over iBGP", rules, func(*inventory.Router) {}, 65010, ""},

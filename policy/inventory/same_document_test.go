@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestSameDocumentSeesEveryField alters each field of each kind of document: a field that the comparison forgets
-// would make an apply of it "unchanged".
+// TestSameDocumentComparesEveryField alters each field of several kinds of document. If
+// SameDocument ignored a field, an apply that changes it would be treated as unchanged.
 func TestSameDocumentSeesEveryField(t *testing.T) {
 	for _, empty := range []func() Document{
 		func() Document { return new(Customer) }, func() Document { return new(ProtectedBlock) }, func() Document { return new(Router) },
@@ -35,7 +35,7 @@ func TestSameDocumentSeesEveryField(t *testing.T) {
 	}
 }
 
-// alter sets v to something else than its zero value.
+// alter sets v to a non-zero value.
 func alter(t *testing.T, v reflect.Value) {
 	t.Helper()
 	switch v.Kind() {
@@ -62,8 +62,9 @@ func alter(t *testing.T, v reflect.Value) {
 	}
 }
 
-// TestSameDocumentIsQuick: the leader compares all documents of an apply while signals wait. Plain reflection took 240 times as long as
-// the lists alone.
+// TestSameDocumentIsQuick checks that comparing two customers takes at most 10 times as long as
+// comparing their link slices directly. The leader compares all documents of an apply while signals
+// wait, and plain reflection takes about 240 times as long.
 func TestSameDocumentIsQuick(t *testing.T) {
 	links := make([]Link, 20_000)
 	for i := range links {

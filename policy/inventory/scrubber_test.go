@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// FuzzEndpoint: net/url, by which the probe connects, finds the address that was validated.
+// FuzzEndpoint checks that net/url, which the health check uses to connect, finds the same address
+// in a URL as HealthCheck.Endpoint validated.
 func FuzzEndpoint(f *testing.F) {
 	for _, seed := range []string{"tcp://192.0.2.1:179", "http://192.0.2.1/a?b#c", "https://[2001:db8::1]:8443", "http://192.0.2.1#@[fe80::1]/"} {
 		f.Add(seed)

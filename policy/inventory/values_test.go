@@ -18,7 +18,8 @@ func prefixList(texts ...string) (out []netip.Prefix) {
 	return out
 }
 
-// campus is a customer with a link, a customer nested in it, a protected block, and more documents.
+// campus returns an inventory with a customer that has a link, a nested customer, a protected
+// block, and the documents in more.
 func campus(t *testing.T, more ...inventory.Document) *inventory.Inventory {
 	t.Helper()
 	inv := inventory.New()

@@ -6,7 +6,9 @@ import (
 	"testing"
 )
 
-// TestBackfillThenTraffic follows a link that is added after two weeks were judged.
+// TestBackfilledLinkIsCleanUntilItHasTraffic adds a link after two weeks have been evaluated.
+// Backfilling those days makes it clean after CleanDays. It then stays clean after one day of
+// unexplained inbound traffic, but not after two.
 func TestBackfillThenTraffic(t *testing.T) {
 	l, p := New(), netip.MustParsePrefix("198.18.0.0/31")
 	report := func(r Report, inventory ...netip.Prefix) {

@@ -21,7 +21,7 @@ func link(i int) netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom4([4]byte{192, 0, byte(i >> 6), byte(i << 2)}), 30)
 }
 
-// book is a ledger and its inventory.
+// testLedger is a ledger together with the set of links in the inventory.
 type book struct {
 	links.Ledger
 	there map[netip.Prefix]bool
@@ -35,7 +35,8 @@ func newBook(n int) *book {
 	return b
 }
 
-// report has the ledger take a report, and returns how many links the entry names; -1: there is none.
+// report applies r to the ledger. It returns the number of links in the resulting change, or -1 if
+// r changes nothing.
 func (b *book) report(r links.Report) int {
 	c, ok := b.Compare(&r, maps.Keys(b.there))
 	if !ok {
@@ -46,7 +47,8 @@ func (b *book) report(r links.Report) int {
 	return c.Size()
 }
 
-// days reports some days in which the first link sends on those of sends, and is unknown on those of unknown.
+// days reports the days from to to. Link 0 sends traffic on the days for which sends is true, and
+// has no data on those for which unknown is true.
 func (b *book) days(from, to links.Day, sends, unknown func(links.Day) bool) {
 	for d := from; d <= to; d++ {
 		r := links.Report{Day: d, Over: true}
@@ -67,6 +69,8 @@ func (b *book) find(i int) links.Finding {
 	return b.Find(r)
 }
 
+// TestFind checks the stage, and its start and clean days, that Ledger.Find derives from a link's
+// daily reports.
 func TestFind(t *testing.T) {
 	on := func(days ...links.Day) func(links.Day) bool {
 		return func(d links.Day) bool { return slices.Contains(days, d-first) }
@@ -176,7 +180,9 @@ func TestFind(t *testing.T) {
 	}
 }
 
-// TestNote: a note that is another one each day, as sampling rates are, takes nothing of what is known.
+// TestChangingNoteKeepsLinkHistory checks that a report note that differs each day, as sampling
+// rates do, does not reset a link's history. Ledger.Note returns the note of the latest day, even
+// if an older day is reported later.
 func TestNote(t *testing.T) {
 	b := newBook(1)
 	for d := first; d < first+300; d++ {
@@ -188,10 +194,12 @@ func TestNote(t *testing.T) {
 	}
 }
 
-// TestEntries: a report makes an entry only if it changes something, and that names only links of which something else is said.
+// TestCompareListsOnlyChangedLinks checks that a report yields a change only if it adds
+// information, and that the change lists only the affected links.
 func TestEntries(t *testing.T) {
 	b := newBook(5)
-	sends := []links.Use{{Prefix: link(0), Bytes: 5}, {Prefix: link(99), Bytes: 5}} // the last one does not exist
+	// Link 99 is not in the inventory.
+	sends := []links.Use{{Prefix: link(0), Bytes: 5}, {Prefix: link(99), Bytes: 5}}
 	silent := []links.Unknown{{Prefix: link(1), Why: "exporter_silent"}, {Prefix: link(2), Why: "exporter_silent"}}
 	for _, step := range []struct {
 		name string
@@ -215,7 +223,8 @@ func TestEntries(t *testing.T) {
 	}
 }
 
-// TestPropertyLedger compares the ledger with a table of all days, whatever order they are reported in, and how often.
+// TestPropertyLedger compares Ledger.Find with a day-by-day reference implementation, for days that
+// are reported in any order and repeatedly.
 func TestPropertyLedger(t *testing.T) {
 	const size, span = 6, 30
 	cases := 2000
@@ -227,7 +236,7 @@ func TestPropertyLedger(t *testing.T) {
 		b := newBook(size)
 		said := map[links.Day]links.Report{}
 		order := r.Perm(span)
-		if seed%2 == 0 { // most days come in order
+		if seed%2 == 0 { // half of the cases report the days in order
 			slices.Sort(order)
 		}
 		quiet := r.IntN(20)
@@ -243,7 +252,7 @@ func TestPropertyLedger(t *testing.T) {
 				}
 			}
 			if !rep.Over {
-				continue // rows show those
+				continue // partial days are covered by the table tests
 			}
 			b.report(rep)
 			said[d] = rep
@@ -259,14 +268,14 @@ func TestPropertyLedger(t *testing.T) {
 	}
 }
 
-// plainly is Find, day by day.
+// referenceFind computes the result of Ledger.Find by going through the reports day by day.
 func plainly(said map[links.Day]links.Report, p netip.Prefix) links.Finding {
 	days := slices.Sorted(maps.Keys(said))
 	if len(days) == 0 {
 		return links.Finding{}
 	}
 	f := links.Finding{Stage: links.StageUnknown, Since: days[0]}
-	var clean []links.Day // since it sent last
+	var clean []links.Day // clean days since the link last sent traffic
 	var began links.Day
 	for _, d := range days {
 		rep := said[d]
@@ -299,7 +308,8 @@ func plainly(said map[links.Day]links.Report, p netip.Prefix) links.Finding {
 	return f
 }
 
-// BenchmarkReport is a day of 50,000 links, of which a tenth sends and a tenth is unknown.
+// BenchmarkReport measures one daily report for 50,000 links, of which a tenth send traffic and a
+// tenth have no data.
 func BenchmarkReport(b *testing.B) {
 	const n = 50_000
 	book := &book{links.New(), map[netip.Prefix]bool{}}
@@ -323,7 +333,8 @@ func BenchmarkReport(b *testing.B) {
 	}
 }
 
-// TestStrays: what sends from a block without a link is remembered for two weeks.
+// TestStraysExpireAfterCleanWindow checks that a stray, an address in a link block that sends
+// traffic but belongs to no link, is listed for two weeks after it last sent.
 func TestStrays(t *testing.T) {
 	l, stray := links.New(), netip.MustParsePrefix("198.18.0.9/32")
 	none := func(func(netip.Prefix) bool) {}

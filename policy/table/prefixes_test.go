@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// anyPrefix picks from few addresses, so that many prefixes are nested. Some have host bits, and some are invalid.
+// anyPrefix returns a random prefix from a few addresses, so that many prefixes are nested. Some
+// have host bits, and some are invalid.
 func anyPrefix(r *rand.Rand) netip.Prefix {
 	octets := make([]byte, []int{4, 16}[r.IntN(2)])
 	for _, i := range []int{0, len(octets) / 2, len(octets) - 1} {
@@ -17,7 +18,8 @@ func anyPrefix(r *rand.Rand) netip.Prefix {
 	return netip.PrefixFrom(a, r.IntN(a.BitLen()+2))
 }
 
-// TestPrefixesEqualMap makes the same changes to a table and a map, and compares them. A change must leave the previous version alone.
+// TestPrefixesEqualMap applies the same random changes to a Prefixes table and a map, and compares
+// their queries. A change must not modify the previous version of the table.
 func TestPrefixesEqualMap(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var table Prefixes[netip.Prefix]

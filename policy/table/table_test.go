@@ -10,14 +10,15 @@ import (
 	"testing"
 )
 
-// tableTwin is what a table at one moment has to hold.
+// tableTwin is one version of a table together with its expected entries.
 type tableTwin struct {
 	table   Table[int]
 	entries map[string]int
 }
 
-// TestPropertyTableEqualsMap changes a table and a map alike, and looks at the table of every moment, also long after:
-// what was handed out never changes.
+// TestPropertyTableEqualsMap applies the same random changes to a Table and a map, and compares
+// them after each commit. It compares some versions again at the end, because a committed version
+// must never change.
 func TestPropertyTableEqualsMap(t *testing.T) {
 	for seed := range uint64(40) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
@@ -27,7 +28,7 @@ func TestPropertyTableEqualsMap(t *testing.T) {
 		ascending := rnd.IntN(3) == 0
 		for step := range 300 {
 			fork := tableTwin{table: now.table, entries: maps.Clone(now.entries)}
-			if rnd.IntN(4) == 0 { // whole stretches come and go
+			if rnd.IntN(4) == 0 { // add or remove a whole range of keys
 				from, grow := rnd.IntN(space), rnd.IntN(2) == 0
 				for n := from; n < min(space, from+rnd.IntN(400)); n++ {
 					k := fmt.Sprintf("s%06d", n)
@@ -46,7 +47,8 @@ func TestPropertyTableEqualsMap(t *testing.T) {
 					n = step*64 + i
 				}
 				k := fmt.Sprintf("%c%0*d", 'a'+n%3, n%5, n)
-				if seed%2 == 0 && step%100 > 50 || rnd.IntN(3) == 0 { // now it grows, now it shrinks
+				if seed%2 == 0 && step%100 > 50 || rnd.IntN(3) == 0 {
+					// Alternate between growing and shrinking.
 					if ascending && len(fork.entries) > 0 {
 						first, _, _ := fork.table.Min()
 						k = string(first)
@@ -59,7 +61,7 @@ func TestPropertyTableEqualsMap(t *testing.T) {
 				}
 			}
 			if rnd.IntN(5) == 0 {
-				continue // an Apply that failed: nobody keeps it
+				continue // discard this version, as after a failed Apply
 			}
 			fork.table.Commit()
 			now = fork
@@ -77,7 +79,8 @@ func TestPropertyTableEqualsMap(t *testing.T) {
 	}
 }
 
-// TestResume grows and shrinks a table in batches, with a commit after each change. The version after each batch never changes.
+// TestResumeDoesNotModifyEarlierVersions grows and shrinks a table in batches that use Resume, with
+// a commit after each change. The version at the end of each batch must never change.
 func TestResume(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	now := tableTwin{entries: map[string]int{}}
@@ -86,7 +89,7 @@ func TestResume(t *testing.T) {
 		owner := new(Stamp)
 		for range 1000 {
 			k := fmt.Sprint(rnd.IntN(2000))
-			trial := now.table // without Resume it copies
+			trial := now.table // without Resume, Set copies the nodes
 			trial.Set([]byte(k+"x"), -1)
 			now.table.Resume(owner)
 			if batch%10 < 4 {
@@ -165,7 +168,8 @@ func checkTable(t *testing.T, w *tableTwin) {
 	}
 }
 
-// checkNode holds the bounds of a node's keys, and that no leaf is empty. It returns the depth.
+// checkNode checks that the keys under n lie between from and to, that no node is empty or
+// overfull, and that all leaves have the same depth. It returns that depth.
 func checkNode(t *testing.T, n *node[int], from, to []byte) int {
 	t.Helper()
 	entries := n.keys.len()
@@ -197,7 +201,8 @@ func checkNode(t *testing.T, n *node[int], from, to []byte) int {
 	return depth + 1
 }
 
-// TestTableStaysLow: a table out of which most was removed again, at any place, has few nodes left.
+// TestRemoveMergesSparseNodes checks that a table has few nodes left after all but every thousandth
+// entry are removed.
 func TestTableStaysLow(t *testing.T) {
 	tab := New[int]()
 	for i := range 100_000 {

@@ -25,8 +25,8 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// fill sets every field of v, at any depth, to a value that is not zero: a field that the codec forgets shows, also
-// one that is added to the domain later.
+// fill sets every field of v, at any depth, to a random non-zero value. A round trip then reveals
+// any field that the codec omits, including fields that are added later.
 func fill(t testing.TB, v reflect.Value, r *rand.Rand) {
 	t.Helper()
 	switch p := v.Addr().Interface().(type) {
@@ -166,7 +166,7 @@ func changes() []policy.Change {
 	}
 }
 
-// writtenLevels are the levels whose records differ.
+// writtenLevels returns the cluster levels that have different encodings.
 func writtenLevels() []policy.Level {
 	return []policy.Level{policy.LevelMembers, policy.LevelRelease, policy.LevelMax}
 }
@@ -180,7 +180,7 @@ func TestEveryChangeComesBackFromTheLog(t *testing.T) {
 	for _, kind := range changes() {
 		for i := range 200 {
 			v := reflect.New(reflect.TypeOf(kind).Elem())
-			if i > 0 { // the first one is all zero, as far as it may be
+			if i > 0 { // the first value stays as close to zero as is valid
 				fill(t, v.Elem(), r)
 			} else if d, ok := v.Interface().(*policy.PutDocument); ok {
 				d.Document = &inventory.Customer{}
@@ -220,7 +220,8 @@ func TestEveryChangeComesBackFromTheLog(t *testing.T) {
 	}
 }
 
-// tooNew reports whether a change has a document with a field that the level lacks: none is decided there.
+// tooNew reports whether a change has a document with a field that the cluster level lacks. The
+// leader never writes such a change at that level.
 func tooNew(level policy.Level, ch any) bool {
 	switch ch := ch.(type) {
 	case *policy.PutDocument:
@@ -231,8 +232,8 @@ func tooNew(level policy.Level, ch any) bool {
 	return false
 }
 
-// TestFieldsOfDocuments: each field of a document comes back by itself, at each level at which it may be used. One that is new is refused
-// at level 2, whose records have no place for it.
+// TestEachDocumentFieldRoundTrips checks that each field of each kind of document survives encoding
+// on its own, at every cluster level that has the field.
 func TestFieldsOfDocuments(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for _, kind := range documents() {
@@ -255,7 +256,9 @@ func TestFieldsOfDocuments(t *testing.T) {
 	}
 }
 
-// TestDocumentOfLaterVersion: a node stops at a field or a kind of document that it does not know, and at what no version writes.
+// TestUnpackDocumentRejectsUnknownOrCorruptData checks that an unknown kind, field or enum value,
+// which a later version may write, yields ErrUnknownRecord, and that data that no version writes
+// yields ErrCorrupt.
 func TestDocumentOfLaterVersion(t *testing.T) {
 	number := func(n protowire.Number, v uint64) []byte {
 		return protowire.AppendVarint(protowire.AppendTag(nil, n, protowire.VarintType), v)
@@ -329,7 +332,8 @@ func TestEveryRecordComesBackFromASnapshot(t *testing.T) {
 	}
 }
 
-// TestEnumsAreComplete holds that every number of an enum means something, and that numbers fit their words.
+// TestEnumsAreComplete checks that each protobuf enum has as many values as the codec's table of
+// the corresponding strings.
 func TestEnumsAreComplete(t *testing.T) {
 	for name, n := range map[string][2]int{
 		"DocumentKind":  {len(raftv1.DocumentKind_name), len(DocumentKinds())},
@@ -368,7 +372,7 @@ func TestUnpackLimits(t *testing.T) {
 		name  string
 		level policy.Level
 		item  []byte
-		text  string // of the refusal; empty: it fits
+		text  string // expected error, or empty if the entry fits
 	}{
 		{"compressed", policy.LevelRelease, noise, "this takes 8.1 MiB compressed in the log, and one entry may take 8 MiB" + way},
 		{"uncompressed", policy.LevelRelease, make([]byte, maxBody), "this takes 64.1 MiB uncompressed in the log, and one entry may take 64 MiB" + way},
@@ -406,8 +410,9 @@ func TestUnpackLimits(t *testing.T) {
 	}
 }
 
-// TestParseRefusesWhatHasNoName puts a field that nobody knows into each message of an item in turn, the deepest ones
-// too: an older node must stop there instead of following something else than the others.
+// TestUnmarshalStrictRejectsUnknownFields adds an unknown field to each message of an item in turn,
+// at every depth. An older node must stop at such an entry, because ignoring the field would make
+// its state differ from that of newer nodes.
 func TestParseRefusesWhatHasNoName(t *testing.T) {
 	var put policy.PutMitigation
 	fill(t, reflect.ValueOf(&put).Elem(), rand.New(rand.NewPCG(9, 10)))
@@ -476,7 +481,8 @@ func eachMessage(m protoreflect.Message, f func(protoreflect.Message)) {
 
 const operator policy.Principal = "operator/alice"
 
-// cmpNetip compares addresses by value, and takes nil for empty.
+// cmpNetip returns options that compare netip values with ==, and treat nil and empty slices and
+// maps as equal.
 func cmpNetip() cmp.Option {
 	return cmp.Options{cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}), cmpopts.EquateEmpty()}
 }

@@ -13,7 +13,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestPackedDocuments: every node reads the same from an entry, whether its documents were packed before or not.
+// TestPrepackedDocumentsDecodeIdentically checks that the leader and the followers decode the same
+// item whether or not its documents were encoded in advance. The advance encoding is used only if
+// it matches the item's documents and cluster level.
 func TestPackedDocuments(t *testing.T) {
 	s, err := policy.NewState().Apply(policy.Entry{Index: 1}, []policy.Change{&policy.PutLevel{Level: policy.LevelMax}})
 	if err != nil {
@@ -60,7 +62,7 @@ func TestPackedDocuments(t *testing.T) {
 			}
 		}
 		if row.packed != nil {
-			clear(row.packed.raw) // whoever uses it writes nonsense now
+			clear(row.packed.raw) // if Pack uses these bytes, its output now changes
 			again, _, err := row.packed.Pack(s.Level(), it)
 			if used := err != nil || !bytes.Equal(again, raw); used != row.used {
 				t.Errorf("%s: prepacked documents used = %v, want %v", row.name, used, row.used)

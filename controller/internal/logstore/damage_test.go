@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 )
 
-// TestDamagedPages overwrites one page after the other: the file opens, or is said to be damaged, and nothing panics.
+// TestDamagedPages overwrites each page of a store file in turn. Open must either succeed or return
+// ErrCorrupt, and must not panic.
 func TestDamagedPages(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "raft.db")

@@ -18,7 +18,8 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 )
 
-// fixture returns a file that version ba5567d7 left when killed: entries 1 and 2 are in bbolt, 3 to 6 in the journal.
+// fixture returns a file that version ba5567d7 left when killed: entries 1 and 2 are in bbolt, 3 to
+// 6 in the journal.
 func fixture(t *testing.T, name string) []byte {
 	t.Helper()
 	packed, err := os.ReadFile(filepath.Join("testdata", name+".gz"))
@@ -36,7 +37,7 @@ func fixture(t *testing.T, name string) []byte {
 	return data
 }
 
-// reopened checks that the store at path has the entries up to last, and no other.
+// checkReopened opens the store at path and checks that it has exactly the entries 1 to last.
 func reopened(t *testing.T, path string, last uint64) {
 	t.Helper()
 	s := openStore(t, path)
@@ -54,7 +55,8 @@ func reopened(t *testing.T, path string, last uint64) {
 	}
 }
 
-// TestImportJournal: a torn last write is dropped, damage before it is reported, and an imported journal is not needed again.
+// TestImportJournal checks that Open imports the journal file of an earlier version and then
+// deletes it. A torn last write is dropped, and damage before it yields ErrCorrupt.
 func TestImportJournal(t *testing.T) {
 	flip := func(at int) func([]byte) []byte {
 		return func(b []byte) []byte { b[at] ^= 1; return b }
@@ -62,7 +64,7 @@ func TestImportJournal(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		change func([]byte) []byte
-		last   uint64 // 0: it is corrupt
+		last   uint64 // expected last index, or 0 for ErrCorrupt
 	}{
 		{"whole", bytes.Clone, 6},
 		{"torn body", flip(3*journalBlock + 50), 5},
@@ -98,7 +100,8 @@ func TestImportJournal(t *testing.T) {
 	}
 }
 
-// FuzzReadRecords: a record with any body and the right checksum has entries in order, or an error.
+// FuzzReadRecords checks that a journal record with any body and a valid checksum yields either
+// consecutive entries or an error without entries.
 func FuzzReadRecords(f *testing.F) {
 	l := encodeLog(entry(7))
 	f.Add(slices.Concat(indexKey(6), indexKey(7), binary.BigEndian.AppendUint32(nil, uint32(len(l))), l))

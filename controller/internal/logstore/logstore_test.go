@@ -33,7 +33,8 @@ func entry(i uint64) *raft.Log {
 	}
 }
 
-// TestPropertyFileStoreAgreesWithInmem runs random operations on the store and on raft's own one for tests, and reopens it.
+// TestPropertyFileStoreAgreesWithInmem checks that the store behaves like raft.InmemStore under
+// random appends, truncations and reopening.
 func TestPropertyFileStoreAgreesWithInmem(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s := openStore(t, path)
@@ -160,7 +161,8 @@ func TestCommitIndexIsPersistedWithEntriesOnly(t *testing.T) {
 	_ = s.Close()
 }
 
-// TestTornFile cuts the file at many places: it opens and is whole, or says that it was cut short.
+// TestOpenDetectsTruncatedFile truncates a store file at many lengths. Open must either return
+// ErrCorrupt or a store with all entries.
 func TestTornFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "raft.db")
@@ -211,7 +213,8 @@ func TestTornFile(t *testing.T) {
 	}
 }
 
-// TestLargeEntriesAreNotKeptInMemory: entries that replace small ones of the same slot, too.
+// TestLargeEntriesAreNotKeptInMemory checks that a large entry is not cached, evicts the small
+// entry in its cache slot, and can still be read from disk.
 //
 //suite:norace
 func TestLargeEntriesAreNotKeptInMemory(t *testing.T) {

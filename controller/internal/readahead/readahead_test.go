@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestReadAhead: all values come in their order, and before the error that ends them.
+// TestSeqYieldsValuesInOrderThenError checks that Seq yields all values in order, followed by the
+// producer's error if there is one.
 func TestReadAhead(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -40,7 +41,8 @@ func TestReadAhead(t *testing.T) {
 	}
 }
 
-// TestReadAheadStops: reading has ended when the loop over the values is left, and did not get far.
+// TestSeqStopsProducerOnBreak checks that the producer has returned by the time the consumer leaves
+// the loop, and that it read only a bounded number of values ahead.
 func TestReadAheadStops(t *testing.T) {
 	t.Parallel()
 	read, ended := 0, false
