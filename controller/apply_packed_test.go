@@ -25,7 +25,7 @@ func finalized(t testing.TB, s *policy.State) *policy.State {
 // TestDeciderDoesNotRevalidateLargeApply checks that the decider neither validates nor encodes the
 // documents of a large apply, because signals wait while it runs. Either task takes dozens of
 // allocations per document, so the test allows at most 3.
-func TestDeciderSparesDocuments(t *testing.T) {
+func TestDeciderDoesNotRevalidateLargeApply(t *testing.T) {
 	f := testFSM(t)
 	c := &Controller{packer: f.packer, log: f.log}
 	asks := func(m inventory.Mode) inventory.Document {
@@ -41,7 +41,7 @@ func TestDeciderSparesDocuments(t *testing.T) {
 	plain := finalized(t, policy.NewState())
 	f.publish(plain)
 	s := put(plain, asks(inventory.ModeApprove))
-	docs := network(largeApplyThreshold)
+	docs := networkDocuments(largeApplyThreshold)
 	apply := Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: docs}}
 	loosens := Command{By: operator, Reason: "test", RequestID: "l", Request: &decide.ApplyRequest{Documents: append(docs, asks(inventory.ModeAuto))}}
 	deletes := Command{By: operator, Reason: "test", RequestID: "d", Request: &decide.ApplyRequest{Documents: []inventory.Document{asks(inventory.ModeAuto)}, Prune: true, AllowRemovals: 12_555}}
@@ -98,12 +98,12 @@ func TestDeciderSparesDocuments(t *testing.T) {
 // TestConcurrentLargeAppliesBothSucceed sends two large applies at the same time, so that the
 // second must be validated again after the first. Both must succeed, and a retry must return the
 // stored result.
-func TestAppliesAtOnce(t *testing.T) {
+func TestConcurrentLargeAppliesBothSucceed(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		docs := network(2*largeApplyThreshold + 2)[:2*largeApplyThreshold+2] // customers
+		docs := networkDocuments(2*largeApplyThreshold + 2)[:2*largeApplyThreshold+2] // customers
 		cmd := func(id policy.RequestID, docs []inventory.Document) Command {
 			return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.ApplyRequest{Documents: docs}}
 		}

@@ -17,7 +17,7 @@ import (
 
 // networkDocuments returns an inventory of n customers with 2.5 links each on average, and a
 // proportional number of protected blocks, routers and policies.
-func network(n int) []inventory.Document {
+func networkDocuments(n int) []inventory.Document {
 	var docs []inventory.Document
 	link := 0
 	address := func(base uint32, i int) netip.Addr {
@@ -63,7 +63,7 @@ func TestApplyOfALargeNetwork(t *testing.T) {
 	s := f.state.Load()
 	c := &Controller{packer: f.packer, log: f.log}
 	began := time.Now()
-	cmd, err := c.prevalidateCommand(Command{By: operator, Reason: "test", RequestID: "r", Request: &decide.ApplyRequest{Documents: network(20_000)}}, s)
+	cmd, err := c.prevalidateCommand(Command{By: operator, Reason: "test", RequestID: "r", Request: &decide.ApplyRequest{Documents: networkDocuments(20_000)}}, s)
 	if err != nil {
 		t.Fatal(err)
 	}

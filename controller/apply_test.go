@@ -20,7 +20,7 @@ import (
 )
 
 // incompressibleDocuments returns n documents that each take at least 150 bytes after compression.
-func noisy(n int) []inventory.Document {
+func incompressibleDocuments(n int) []inventory.Document {
 	r, noise := rand.NewChaCha8([32]byte{}), make([]byte, 150)
 	docs := make([]inventory.Document, n)
 	for i := range docs {
@@ -38,14 +38,14 @@ func noisy(n int) []inventory.Document {
 // refused by both Preview and Write, with the same reason.
 //
 //suite:norace
-func TestLargeApply(t *testing.T) {
+func TestLargeApplyReplicatesUpToSizeLimit(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		before := l.entries()
-		out := l.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: noisy(4000)}})
-		if n := l.entries() - before; n > 2 { // one entry may be a lease
+		before := l.entryCount()
+		out := l.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: incompressibleDocuments(4000)}})
+		if n := l.entryCount() - before; n > 2 { // one entry may be a lease
 			t.Errorf("the apply wrote %d log entries, want at most 2", n)
 		}
 		cl.wait("the documents to reach all nodes", func() bool {
@@ -56,11 +56,11 @@ func TestLargeApply(t *testing.T) {
 			}
 			return true
 		})
-		again := l.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: noisy(4000)}})
+		again := l.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: incompressibleDocuments(4000)}})
 		if !again.Repeated || again.Index != out.Index {
 			t.Errorf("retry = %+v, want Repeated with index %d", again, out.Index)
 		}
-		large := Command{By: operator, Reason: "test", RequestID: "b", Request: &decide.ApplyRequest{Documents: noisy(60_000)}}
+		large := Command{By: operator, Reason: "test", RequestID: "b", Request: &decide.ApplyRequest{Documents: incompressibleDocuments(60_000)}}
 		planned, _, err := l.c.Preview(t.Context(), large)
 		if err != nil {
 			t.Fatal(err)
@@ -85,8 +85,8 @@ func TestLargeApply(t *testing.T) {
 // LevelRelease, and that at LevelMembers the error recommends finalizing the cluster.
 //
 //suite:norace
-func TestFitsByLevel(t *testing.T) {
-	changes := (&decide.ApplyRequest{Documents: noisy(4000)}).Changes(policy.NewState())
+func TestEntrySizeLimitDependsOnClusterLevel(t *testing.T) {
+	changes := (&decide.ApplyRequest{Documents: incompressibleDocuments(4000)}).Changes(policy.NewState())
 	if err := codec.Fits(policy.LevelRelease, changes); err != nil {
 		t.Errorf("Fits(LevelRelease) = %v, want nil", err)
 	}
@@ -99,12 +99,12 @@ func TestFitsByLevel(t *testing.T) {
 // size limit and rejects changes at 102 %.
 //
 //suite:norace
-func TestFitsClosely(t *testing.T) {
+func TestFitsIsAccurateNearEntrySizeLimit(t *testing.T) {
 	z, err := zstd.NewWriter(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	docs := noisy(60_000)
+	docs := incompressibleDocuments(60_000)
 	some, err := codec.PackItem(policy.LevelRelease, codec.Item{Changes: (&decide.ApplyRequest{Documents: docs[:4000]}).Changes(policy.NewState())})
 	if err != nil {
 		t.Fatal(err)

@@ -16,8 +16,8 @@ import (
 
 // applyWithApproval returns a command that applies the base documents with a policy that requires
 // approval.
-func asking(id policy.RequestID) Command {
-	docs := stock()
+func applyWithApproval(id policy.RequestID) Command {
+	docs := baseDocuments()
 	docs[2] = &inventory.Policy{Name: "all", Lifetime: 10 * time.Minute, Mode: inventory.ModeApprove, Action: attack.Action{Kind: attack.Discard}}
 	return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.ApplyRequest{Documents: docs}}
 }
@@ -25,19 +25,19 @@ func asking(id policy.RequestID) Command {
 // TestPendingApprovalsSurviveLeaderChange checks that mitigations that await approval are still
 // pending and not announced after an election. The new leader can approve them, and ends an
 // unapproved one after 15 minutes. Every node counts a break-glass approval.
-func TestPendingOutlivesTheLeader(t *testing.T) {
+func TestPendingApprovalsSurviveLeaderChange(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		l.write(asking("a"))
+		l.write(applyWithApproval("a"))
 		begin := time.Now()
 		for i, attack := range []string{"one", "two", "three"} {
 			if v := l.report(signal("fnm", attack, 1, "203.0.113."+itoa(9+i)+"/32")); v[0].Kind != policy.AwaitsApproval {
 				t.Fatalf("verdicts = %+v, want AwaitsApproval", v)
 			}
 		}
-		cl.level()
+		cl.waitForSync()
 		cl.kill(l)
 		now := cl.leader(l)
 		for _, n := range cl.others(l) {
@@ -74,7 +74,7 @@ func TestPendingOutlivesTheLeader(t *testing.T) {
 // loads and the latest attack report of this term, whether that report is in the current batch or
 // an earlier one. It also checks that the report times, which Preview reads, are published and are
 // cleared in a new term.
-func TestApprovalIsInformed(t *testing.T) {
+func TestApprovalGetsLeaderObservations(t *testing.T) {
 	noon := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	term := newSignalCache()
 	var heard sharedReportTimes

@@ -35,8 +35,8 @@ func TestAuditIsTheSameOnEveryNode(t *testing.T) {
 		if err := r.Snapshot().Error(); err != nil {
 			t.Fatal(err)
 		}
-		cl.up(away)
-		cl.level()
+		cl.startNode(away)
+		cl.waitForSync()
 		want, _ := cl.leader().c.State().AuditHead()
 		for _, n := range cl.nodes {
 			s := n.c.State()

@@ -17,7 +17,7 @@ import (
 )
 
 // offlineController returns a Controller on the stores of n without running it.
-func (n *node) stopped() *Controller {
+func (n *node) offlineController() *Controller {
 	n.t.Helper()
 	base := time.Now()
 	elapsed := func() wanted.Instant { return wanted.Instant(time.Since(base)) }
@@ -46,7 +46,7 @@ func TestBackupAndRestore(t *testing.T) {
 		l := cl.leader()
 		l.write(apply("a"))
 		l.write(start("203.0.113.9/32", "b"))
-		cl.level()
+		cl.waitForSync()
 		const history = "any\n\"bytes\xff"
 		var file bytes.Buffer
 		head, err := cl.others(l)[0].c.BackupWithHistory(&file, func(w io.Writer) error {
@@ -66,7 +66,7 @@ func TestBackupAndRestore(t *testing.T) {
 		if b.History != history || b.Cluster != "test" {
 			t.Errorf("ReadBackup: Cluster = %q, History = %q; want \"test\" and %q", b.Cluster, b.History, history)
 		}
-		if err := cl.nodes[0].stopped().Restore(b); !errors.Is(err, ErrNotEmpty) {
+		if err := cl.nodes[0].offlineController().Restore(b); !errors.Is(err, ErrNotEmpty) {
 			t.Errorf("Restore over existing data = %v, want ErrNotEmpty", err)
 		}
 		for _, n := range cl.nodes {
@@ -75,7 +75,7 @@ func TestBackupAndRestore(t *testing.T) {
 		}
 		cl.nodes = cl.nodes[:2]
 		for _, n := range cl.nodes {
-			if err := n.stopped().Restore(b); err != nil {
+			if err := n.offlineController().Restore(b); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -105,7 +105,7 @@ func TestBackupAndRestore(t *testing.T) {
 // TestRestoreIgnoresMemberOrder checks that nodes restore the same state even if their
 // configurations list the members in different orders. Otherwise they would halt as diverged when
 // they first compare checkpoints.
-func TestRestoreInAnyOrder(t *testing.T) {
+func TestRestoreIgnoresMemberOrder(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		cl.leader().write(apply("a"))
@@ -121,7 +121,7 @@ func TestRestoreInAnyOrder(t *testing.T) {
 		digests := map[[32]byte][]string{}
 		for i, n := range cl.nodes {
 			n.cfg.Members = append(slices.Clone(n.cfg.Members[i:]), n.cfg.Members[:i]...)
-			s, err := n.stopped().stateFromBackup(b)
+			s, err := n.offlineController().stateFromBackup(b)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -160,7 +160,7 @@ func TestDamagedBackupIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		other := newCluster(t, 1, func(c *Config) { c.Cluster = "another" }).nodes[0]
-		if err := other.stopped().Restore(b); !errors.Is(err, ErrForeign) {
+		if err := other.offlineController().Restore(b); !errors.Is(err, ErrForeign) {
 			t.Errorf("Restore into another cluster = %v, want ErrForeign", err)
 		}
 	})
@@ -168,41 +168,41 @@ func TestDamagedBackupIsRefused(t *testing.T) {
 
 // TestRecoverMakesSurvivorTheOnlyMember checks that after Recover the last of three nodes keeps its
 // state and accepts writes alone, and that a new node can then join it.
-func TestRecoverASurvivor(t *testing.T) {
+func TestRecoverMakesSurvivorTheOnlyMember(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
 		l.write(apply("a"))
 		l.write(start("203.0.113.9/32", "b"))
-		cl.level()
+		cl.waitForSync()
 		for _, n := range cl.nodes {
 			cl.kill(n)
 		}
 		n := cl.nodes[0]
-		done, err := n.stopped().Recover("fire in two rooms")
+		done, err := n.offlineController().Recover("fire in two rooms")
 		if err != nil || len(done.Removed) != 2 || done.State.ActiveCount() != 1 {
 			t.Fatalf("Recover = %+v, %v; want 2 members removed and 1 active mitigation", done, err)
 		}
-		if again, err := n.stopped().Recover("twice"); err != nil || len(again.Removed) != 0 {
+		if again, err := n.offlineController().Recover("twice"); err != nil || len(again.Removed) != 0 {
 			t.Errorf("second Recover = %+v, %v; want no members removed and no error", again, err)
 		}
 		cl.nodes = cl.nodes[:1]
-		cl.up(n)
+		cl.startNode(n)
 		cl.leader().write(start("203.0.113.10/32", "c"))
-		if got := n.suffrage(); got != "n1" {
+		if got := n.raftMembers(); got != "n1" {
 			t.Errorf("raft members = %s, want n1", got)
 		}
-		n2 := cl.newcomer("n2")
-		n.write(order("j", joins("n2")))
-		cl.wait("the new n2 to become a voter", func() bool { return n2.suffrage() == "n1 n2" })
+		n2 := cl.startJoiningNode("n2")
+		n.write(adminCommand("j", joinRequest("n2")))
+		cl.wait("the new n2 to become a voter", func() bool { return n2.raftMembers() == "n1 n2" })
 		if set, _ := n2.speaker.get(); len(set.Routes) != 2 {
 			t.Errorf("the new n2 announces %d rules, want 2", len(set.Routes))
 		}
 	})
 }
 
-func TestReadBackupOfAnotherFile(t *testing.T) {
+func TestReadBackupRejectsOtherFileFormat(t *testing.T) {
 	_, err := ReadBackup(strings.NewReader("kind: Customer"))
 	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "not a tidegate backup") {
 		t.Errorf("ReadBackup(YAML) = %v, want ErrCorrupt with \"not a tidegate backup\"", err)

@@ -27,7 +27,7 @@ func manyMitigations(t testing.TB, n int) *fsm {
 	t.Helper()
 	f := testFSM(t)
 	at := time.Unix(1e9, 0).UTC()
-	docs := stock()
+	docs := baseDocuments()
 	docs[0].(*inventory.Customer).Official[0] = pfx("10.0.0.0/8")
 	docs[0].(*inventory.Customer).Links = nil
 	docs = append(docs, &inventory.Safeguards{
@@ -208,7 +208,7 @@ func benchCluster(b *testing.B, n int) *Controller {
 		nodes = append(nodes, c)
 	}
 	var leader *Controller
-	until(b, "a leader", func() bool {
+	waitUntil(b, "a leader", func() bool {
 		for _, c := range nodes {
 			if c.Status().Leader {
 				leader = c
@@ -217,7 +217,7 @@ func benchCluster(b *testing.B, n int) *Controller {
 		}
 		return false
 	})
-	docs := stock()
+	docs := baseDocuments()
 	docs[0].(*inventory.Customer).Official[0] = pfx("10.0.0.0/8")
 	docs[0].(*inventory.Customer).Links = nil
 	if out, err := leader.Write(context.Background(), Command{By: operator, Request: &decide.ApplyRequest{Documents: docs}}); err != nil || out.Decision.Verdict.Kind == policy.Refused {

@@ -14,7 +14,7 @@ import (
 
 // exchangeCheckpoints gives each node the checkpoints of all others, as the API does every few
 // seconds.
-func (cl *cluster) exchange() {
+func (cl *cluster) exchangeCheckpoints() {
 	for _, a := range cl.nodes {
 		for _, b := range cl.nodes {
 			if a != b && a.c != nil && b.c != nil {
@@ -25,7 +25,7 @@ func (cl *cluster) exchange() {
 }
 
 // corruptState makes the State of n diverge by adding an attack that is not in the log.
-func (n *node) corrupt() {
+func (n *node) corruptState() {
 	n.t.Helper()
 	s := n.c.State()
 	bad, err := s.Apply(policy.Entry{Index: s.Index(), At: s.At()}, []policy.Change{&policy.PutAttack{Attack: policy.Attack{Source: "nobody", AttackID: "x", Seq: 1}}})
@@ -36,11 +36,11 @@ func (n *node) corrupt() {
 }
 
 // writeEntries commits n entries and waits until all nodes have applied them.
-func (cl *cluster) work(n int) {
+func (cl *cluster) writeEntries(n int) {
 	for i := range n {
-		cl.leader().write(order("", &decide.FreezeRequest{Duration: time.Duration(i+1) * time.Hour}))
+		cl.leader().write(adminCommand("", &decide.FreezeRequest{Duration: time.Duration(i+1) * time.Hour}))
 	}
-	cl.level()
+	cl.waitForSync()
 	time.Sleep(time.Second)
 }
 
@@ -56,8 +56,8 @@ func TestDivergentNodeFreezes(t *testing.T) {
 				l := cl.leader()
 				l.write(apply("a"))
 				l.write(start("203.0.113.9/32", "b"))
-				cl.work(40)
-				cl.exchange()
+				cl.writeEntries(40)
+				cl.exchangeCheckpoints()
 				for _, n := range cl.nodes {
 					if st := n.c.Status(); !st.Serving || st.Detail != "" || len(n.c.Checkpoints()) == 0 {
 						t.Fatalf("%s before the corruption: status %+v with %d checkpoints; want Serving, no Detail and at least 1 checkpoint", n.id, st, len(n.c.Checkpoints()))
@@ -67,9 +67,9 @@ func TestDivergentNodeFreezes(t *testing.T) {
 				if who == "a follower" {
 					bad = cl.others(l)[0]
 				}
-				bad.corrupt()
-				cl.work(40)
-				cl.exchange()
+				bad.corruptState()
+				cl.writeEntries(40)
+				cl.exchangeCheckpoints()
 				time.Sleep(time.Second)
 				st := bad.c.Status()
 				if st.Serving || !strings.Contains(st.StoppedBecause, "it differs from that of ") || !errors.Is(bad.c.fsm.stopReason(), ErrDiverged) {
@@ -86,13 +86,13 @@ func TestDivergentNodeFreezes(t *testing.T) {
 					}
 				}
 				cl.kill(bad)
-				cl.up(bad)
+				cl.startNode(bad)
 				time.Sleep(time.Minute)
 				if st := bad.c.Status(); st.Serving || !strings.Contains(st.StoppedBecause, "have it join again") {
 					t.Errorf("after a restart: status = %+v, want it stopped with the advice to join again", st)
 				}
 				cl.kill(bad)
-				if _, err := bad.stopped().Recover("the others burnt"); !errors.Is(err, ErrDiverged) {
+				if _, err := bad.offlineController().Recover("the others burnt"); !errors.Is(err, ErrDiverged) {
 					t.Errorf("Recover on the diverged node = %v, want ErrDiverged", err)
 				}
 			})
@@ -108,10 +108,10 @@ func TestTwoNodesThatDifferBothSaySo(t *testing.T) {
 		cl := newCluster(t, 2, func(c *Config) { c.CheckEvery = 16 }).start()
 		defer cl.stop()
 		cl.leader().write(apply("a"))
-		cl.level() // a follower needs a State before it can be corrupted
-		cl.nodes[0].corrupt()
-		cl.work(40)
-		cl.exchange()
+		cl.waitForSync() // a follower needs a State before it can be corrupted
+		cl.nodes[0].corruptState()
+		cl.writeEntries(40)
+		cl.exchangeCheckpoints()
 		for _, n := range cl.nodes {
 			if st := n.c.Status(); !st.Serving || !strings.Contains(st.Detail, "no majority says who is right") {
 				t.Errorf("%s: status = %+v, want Serving with a Detail about the missing majority", n.id, st)
@@ -123,7 +123,7 @@ func TestTwoNodesThatDifferBothSaySo(t *testing.T) {
 // TestDigestPausesUnlessCheckpointIsWaiting checks that computing the digest of a large State
 // pauses to leave CPU time for decisions, unless a mandatory checkpoint is waiting. The digest is
 // the same in both cases.
-func TestDigestRests(t *testing.T) {
+func TestDigestPausesUnlessCheckpointIsWaiting(t *testing.T) {
 	s := manyMitigations(t, 2*pacedRecords).state.Load()
 	faketime.Test(t, func(t *testing.T) {
 		for _, waits := range []bool{false, true} {
@@ -142,7 +142,7 @@ func TestDigestRests(t *testing.T) {
 
 // TestOptionalCheckpointSkippedAfterSlowDigest checks that shortly after a slow digest a node
 // computes only the mandatory checkpoints, and that it computes all of them again later.
-func TestCheckpointsAreLeftOut(t *testing.T) {
+func TestOptionalCheckpointSkippedAfterSlowDigest(t *testing.T) {
 	s := manyMitigations(t, pacedRecords).state.Load()
 	faketime.Test(t, func(t *testing.T) {
 		c := &divergenceChecker{every: 16, wake: make(chan struct{}, 1), members: func() []Member { return nil }}
@@ -171,7 +171,7 @@ func TestCheckpointsAreLeftOut(t *testing.T) {
 
 // TestDivergenceDetectedAtOlderCheckpoint checks that a node detects that it diverged from the
 // majority at an older checkpoint, even if only one other node has its newest checkpoint.
-func TestMajorityAtAnOlderCheckpoint(t *testing.T) {
+func TestDivergenceDetectedAtOlderCheckpoint(t *testing.T) {
 	t.Parallel()
 	wrong, right := [32]byte{1}, [32]byte{2}
 	c := &divergenceChecker{

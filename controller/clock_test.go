@@ -10,7 +10,7 @@ import (
 )
 
 // waitForEnd waits until a mitigation has ended and returns the time since began.
-func (cl *cluster) ends(id policy.MitigationID, began time.Time) time.Duration {
+func (cl *cluster) waitForEnd(id policy.MitigationID, began time.Time) time.Duration {
 	cl.t.Helper()
 	cl.wait("the mitigation to end", func() bool {
 		m, ok := cl.leader().c.State().Mitigation(id)
@@ -42,10 +42,10 @@ func TestLifetimeOverElectionsAndRestarts(t *testing.T) {
 					time.Sleep(5 * time.Second)
 					cl.kill(l)
 					next := cl.leader()
-					cl.up(l)
+					cl.startNode(l)
 					l = next
 				}
-				cl.level()
+				cl.waitForSync()
 				for _, n := range cl.nodes {
 					cl.kill(n)
 					n.skew.Store(int64(step))
@@ -53,7 +53,7 @@ func TestLifetimeOverElectionsAndRestarts(t *testing.T) {
 				time.Sleep(30 * time.Second)
 				cl.start()
 				time.Sleep(9*time.Minute + 55*time.Second - time.Since(began))
-				if lasted := cl.ends(1, began); lasted < 10*time.Minute || lasted > 10*time.Minute+300*time.Millisecond {
+				if lasted := cl.waitForEnd(1, began); lasted < 10*time.Minute || lasted > 10*time.Minute+300*time.Millisecond {
 					t.Errorf("the mitigation lasted %s, want 10m to 10m0.3s", lasted)
 				}
 			})
@@ -63,7 +63,7 @@ func TestLifetimeOverElectionsAndRestarts(t *testing.T) {
 
 // TestIdleRestartResetsLogTimeToWallClock checks that a node that restarts without active
 // mitigations corrects the log time to its wall clock.
-func TestIdleRestartTakesTheWallClock(t *testing.T) {
+func TestIdleRestartResetsLogTimeToWallClock(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil)
 		cl.boot = time.Now()
@@ -74,7 +74,7 @@ func TestIdleRestartTakesTheWallClock(t *testing.T) {
 		cl.leader().write(apply("a"))
 		cl.kill(n)
 		n.skew.Store(0)
-		cl.up(n)
+		cl.startNode(n)
 		cl.leader().write(apply("b"))
 		if off := time.Since(n.c.State().At()); off.Abs() > time.Second {
 			t.Errorf("log time is %s behind the wall clock, want within 1s", off)
@@ -82,7 +82,7 @@ func TestIdleRestartTakesTheWallClock(t *testing.T) {
 	})
 }
 
-func TestReadingContinued(t *testing.T) {
+func TestClockReadingLogTimeAt(t *testing.T) {
 	at := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	r := clockReading{Log: at, Boot: "one", Elapsed: wanted.Instant(time.Hour), Wall: at.Add(5 * time.Second)}
 	for _, row := range []struct {
@@ -106,7 +106,7 @@ func TestReadingContinued(t *testing.T) {
 
 // TestObserveLeaderTimeUsesFastestEntry checks that a follower estimates the leader's clock from
 // the entry with the least delay, and ignores samples from earlier leaders.
-func TestHear(t *testing.T) {
+func TestObserveLeaderTimeUsesFastestEntry(t *testing.T) {
 	zero := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	tr := &syncTracker{}
 	for _, row := range []struct {
@@ -131,7 +131,7 @@ func TestHear(t *testing.T) {
 
 // TestObserveLeaderTimeFollowsClockDrift checks that the estimate of the leader's clock stays
 // within 40 ms during a month-long term in which that clock drifts by 50 ppm.
-func TestHearAgesWithTheTerm(t *testing.T) {
+func TestObserveLeaderTimeFollowsClockDrift(t *testing.T) {
 	zero := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	for name, ppm := range map[string]time.Duration{"a slow leader": -50, "a fast leader": 50} {
 		t.Run(name, func(t *testing.T) {
@@ -152,7 +152,7 @@ func TestHearAgesWithTheTerm(t *testing.T) {
 // TestLeaderIgnoresSamplesOfItsOwnClock checks that the delay with which a leader applies its own
 // entries does not change its estimate of the leader's clock, whereas a sample from the next term
 // does.
-func TestLeadersOwnClock(t *testing.T) {
+func TestLeaderIgnoresSamplesOfItsOwnClock(t *testing.T) {
 	zero := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	tr := &syncTracker{}
 	tr.setOwnClock(3, zero, 0)

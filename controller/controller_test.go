@@ -29,7 +29,7 @@ func TestWriteReachesEverySpeaker(t *testing.T) {
 		if len(out.Decision.Mitigations) != 1 || out.Index == 0 || out.Decision.Mitigations[0].Changed != out.Index {
 			t.Fatalf("Write = %+v, want one mitigation changed at the outcome's non-zero index", out)
 		}
-		cl.level()
+		cl.waitForSync()
 		time.Sleep(time.Second)
 		first, _ := l.speaker.get()
 		if len(first.Routes) != 1 || len(first.Routers) != 1 || len(first.Protected) == 0 {
@@ -65,19 +65,19 @@ func TestLeaderPartitionedOutcomeUnknownThenOnce(t *testing.T) {
 		defer cl.stop()
 		l := cl.leader()
 		l.write(apply("a"))
-		cl.cut(l)
+		cl.isolate(l)
 		_, err := l.c.Write(context.Background(), start("203.0.113.9/32", "same"))
 		if !errors.Is(err, ErrOutcomeUnknown) {
 			t.Fatalf("Write on the partitioned leader = %v, want ErrOutcomeUnknown", err)
 		}
 		l2 := cl.leader(l)
 		first := l2.write(start("203.0.113.9/32", "same"))
-		cl.heal(l)
+		cl.reconnect(l)
 		again := l2.write(start("203.0.113.9/32", "same"))
 		if !again.Repeated || again.Index != first.Index || len(again.Decision.Mitigations) != 1 {
 			t.Errorf("retry = %+v, want Repeated with index %d and one mitigation", again, first.Index)
 		}
-		cl.level()
+		cl.waitForSync()
 		if n := l.c.State().ActiveCount(); n != 1 {
 			t.Errorf("%d mitigations are active on the old leader, want 1", n)
 		}
@@ -87,13 +87,13 @@ func TestLeaderPartitionedOutcomeUnknownThenOnce(t *testing.T) {
 // TestRepeatedRequestIDIsAppliedOnce checks that five concurrent writes with the same request ID,
 // which wait for the same batch, produce one log entry. A different request with that ID is
 // refused.
-func TestRequestIDs(t *testing.T) {
+func TestRepeatedRequestIDIsAppliedOnce(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
 		l.write(apply("a"))
-		before := l.entries()
+		before := l.entryCount()
 		outs := make(chan Outcome, 5)
 		for range 5 {
 			go func() { outs <- l.write(start("203.0.113.9/32", "same")) }()
@@ -113,7 +113,7 @@ func TestRequestIDs(t *testing.T) {
 		if repeats != 4 || l.c.State().ActiveCount() != 1 {
 			t.Errorf("got %d repeated outcomes and %d active mitigations, want 4 and 1", repeats, l.c.State().ActiveCount())
 		}
-		if got := l.entries() - before; got != 1 {
+		if got := l.entryCount() - before; got != 1 {
 			t.Errorf("%d log entries, want 1", got)
 		}
 		out, err := l.c.Write(t.Context(), start("203.0.113.10/32", "same"))
@@ -126,7 +126,7 @@ func TestRequestIDs(t *testing.T) {
 // TestRequestIDMatchesWithOrWithoutSuffix checks that a retry is recognized whether its request ID
 // is "r" or "r-M1". The command line adds the suffix if it names several mitigations. A different
 // request, or a different ID, does not count as a retry.
-func TestRequestIDOfSeveral(t *testing.T) {
+func TestRequestIDMatchesWithOrWithoutSuffix(t *testing.T) {
 	for _, tt := range []struct {
 		name        string
 		first, then policy.RequestID
@@ -160,20 +160,20 @@ func TestRequestIDOfSeveral(t *testing.T) {
 	}
 }
 
-func TestDecisionWithoutChangeCostsNoEntry(t *testing.T) {
+func TestDecisionWithoutChangeWritesNoEntry(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
 		l.write(apply("a"))
-		before := l.entries()
+		before := l.entryCount()
 		for range 10 {
 			l.write(apply(""))
 			if v := l.report(signal("fnm", "x", 1, "198.51.100.1/32")); v[0].Kind != policy.Refused {
 				t.Fatalf("signal for an unowned target: verdict = %+v, want Refused", v[0])
 			}
 		}
-		if got := l.entries() - before; got != 0 {
+		if got := l.entryCount() - before; got != 0 {
 			t.Errorf("decisions without changes wrote %d log entries, want 0", got)
 		}
 	})
@@ -185,7 +185,7 @@ func TestBatchIsOneEntry(t *testing.T) {
 		defer cl.stop()
 		l := cl.leader()
 		l.write(apply("a"))
-		before := l.entries()
+		before := l.entryCount()
 		var sigs []attack.Signal
 		for i := range 50 {
 			sigs = append(sigs, signal("fnm", string(rune('A'+i)), 1, "203.0.113."+itoa(10+i)+"/32"))
@@ -195,13 +195,13 @@ func TestBatchIsOneEntry(t *testing.T) {
 				t.Fatalf("signal %d: verdict = %+v, want Mitigated", i, v)
 			}
 		}
-		if got := l.entries() - before; got != 1 {
+		if got := l.entryCount() - before; got != 1 {
 			t.Errorf("50 signals of one report became %d entries, want 1", got)
 		}
 	})
 }
 
-func TestSignalsThroughElections(t *testing.T) {
+func TestSignalDeduplicationSurvivesElections(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
@@ -214,10 +214,10 @@ func TestSignalsThroughElections(t *testing.T) {
 		}
 		id := v.Mitigation
 		for range 3 {
-			cl.cut(l)
+			cl.isolate(l)
 			old := l
 			l = cl.leader(old)
-			cl.heal(old)
+			cl.reconnect(old)
 			for range 3 { // the first is evaluated against the state, the others use the cache
 				if v := l.report(s)[0]; v.Kind != policy.Merged || v.Mitigation != id {
 					t.Errorf("repeated signal: verdict = %+v, want Merged into M%d", v, id)
@@ -234,7 +234,7 @@ func TestSignalsThroughElections(t *testing.T) {
 				t.Errorf("older sequence number: verdict = %+v, want reason Stale", v)
 			}
 		}
-		cl.level()
+		cl.waitForSync()
 		if n := l.c.State().ActiveCount(); n != 1 {
 			t.Errorf("%d mitigations, want 1", n)
 		}
@@ -251,7 +251,7 @@ func TestSignalsThroughElections(t *testing.T) {
 
 // TestSequenceChecksApplyToRefusedSignals checks that conflicting and stale sequence numbers are
 // detected even for refused signals, which are not in the log.
-func TestSequenceNumbersOfRefusedSignals(t *testing.T) {
+func TestSequenceChecksApplyToRefusedSignals(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
@@ -271,7 +271,7 @@ func TestSequenceNumbersOfRefusedSignals(t *testing.T) {
 			t.Errorf("older sequence number: verdict = %+v, want reason Stale", v)
 		}
 		// After the inventory changes, the same signal must be evaluated again.
-		docs := stock()
+		docs := baseDocuments()
 		docs[0].(*inventory.Customer).Official[0] = pfx("198.51.100.0/24")
 		docs[0].(*inventory.Customer).Links = nil
 		l.write(Command{By: operator, Request: &decide.ApplyRequest{Documents: docs}})
@@ -281,7 +281,7 @@ func TestSequenceNumbersOfRefusedSignals(t *testing.T) {
 	})
 }
 
-func TestExpiryThroughTheLogAndDeadlines(t *testing.T) {
+func TestMitigationExpiresOnAllNodesDespiteSkew(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
@@ -313,7 +313,7 @@ func TestExpiryThroughTheLogAndDeadlines(t *testing.T) {
 	})
 }
 
-func TestRenewal(t *testing.T) {
+func TestOnlyReportedMitigationIsRenewed(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
@@ -321,7 +321,7 @@ func TestRenewal(t *testing.T) {
 		l.write(apply("a"))
 		kept, left := signal("fnm", "kept", 1, "203.0.113.9/32"), signal("fnm", "left", 1, "203.0.113.10/32")
 		l.report(kept, left)
-		before := l.entries()
+		before := l.entryCount()
 		for range 40 { // 20 minutes of an attack that is reported every 30 s; the lifetime is 10
 			time.Sleep(30 * time.Second)
 			l.report(kept)
@@ -331,7 +331,7 @@ func TestRenewal(t *testing.T) {
 			t.Errorf("%d mitigations are active, want 1 (the one that is still reported)", n)
 		}
 		leases := int(20 * time.Minute / (30 * time.Second))
-		if got := l.entries() - before - leases; got < 3 || got > 8 {
+		if got := l.entryCount() - before - leases; got < 3 || got > 8 {
 			t.Errorf("got %d entries besides leases in 20 minutes, want 3 to 8 (one renewal per half lifetime)", got)
 		}
 	})
@@ -354,7 +354,7 @@ func TestLeaseOnlyWithLiveLeader(t *testing.T) {
 		}
 		// From here on, there is no quorum.
 		for _, n := range cl.nodes {
-			cl.cut(n)
+			cl.isolate(n)
 		}
 		set, _ := cl.nodes[0].speaker.get()
 		time.Sleep(5 * time.Minute)
@@ -367,7 +367,7 @@ func TestLeaseOnlyWithLiveLeader(t *testing.T) {
 			t.Error("the speaker's LeaseUntil changed without a leader, want it unchanged")
 		}
 		for _, n := range cl.nodes {
-			cl.heal(n)
+			cl.reconnect(n)
 		}
 		cl.leader()
 		time.Sleep(time.Second)
@@ -394,7 +394,7 @@ func TestLoneRestartedNode(t *testing.T) {
 			cl.kill(n)
 		}
 		n := cl.nodes[0]
-		cl.up(n)
+		cl.startNode(n)
 		time.Sleep(10 * time.Minute)
 		if n.c.State().ActiveCount() != 1 {
 			t.Error("the restarted node did not load its state, want 1 active mitigation")
@@ -403,8 +403,8 @@ func TestLoneRestartedNode(t *testing.T) {
 			t.Errorf("without a leader: the speaker got %d updates, want 0 and CaughtUp false", sets)
 		}
 		// When the other nodes return, a leader is elected and the speakers are updated.
-		cl.up(cl.nodes[1])
-		cl.up(cl.nodes[2])
+		cl.startNode(cl.nodes[1])
+		cl.startNode(cl.nodes[2])
 		cl.leader()
 		cl.wait("all speakers to be updated", func() bool {
 			for _, n := range cl.nodes {
@@ -414,7 +414,7 @@ func TestLoneRestartedNode(t *testing.T) {
 			}
 			return true
 		})
-		cl.level()
+		cl.waitForSync()
 		if n.c.State().Digest() == digest {
 			t.Error("the state is unchanged after the outage, want the mitigation to have expired")
 		}
@@ -424,7 +424,7 @@ func TestLoneRestartedNode(t *testing.T) {
 // TestRestartedFollowerUpdatesSpeakerPromptly checks that a restarted follower updates its speaker
 // without waiting for the next regular lease, and that the first update already has all current
 // rules.
-func TestRestartedFollowerSpeaksSoon(t *testing.T) {
+func TestRestartedFollowerUpdatesSpeakerPromptly(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
@@ -437,7 +437,7 @@ func TestRestartedFollowerSpeaksSoon(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		at := time.Now()
-		cl.up(n)
+		cl.startNode(n)
 		cl.wait("the speaker to be updated", func() bool { _, sets := n.speaker.get(); return sets > 0 })
 		if d := time.Since(at); d > 5*time.Second {
 			t.Errorf("the first speaker update took %s, want at most 5s", d)
@@ -451,13 +451,13 @@ func TestRestartedFollowerSpeaksSoon(t *testing.T) {
 // TestBarrierFailsOnPartitionedLeader checks that Barrier fails on a partitioned leader, even
 // before that node notices that it has lost its quorum. Its state may be stale, because another
 // leader may accept writes.
-func TestCutOffLeaderRefusesToRead(t *testing.T) {
+func TestBarrierFailsOnPartitionedLeader(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
 		l.write(apply("a"))
-		cl.cut(l)
+		cl.isolate(l)
 		synctest.Wait() // a response still in flight would count for raft's VerifyLeader
 		if !l.c.Status().Leader {
 			t.Fatal("the partitioned node has already stepped down, want it to still consider itself the leader")

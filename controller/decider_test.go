@@ -27,7 +27,7 @@ import (
 
 // TestRenewalRequestSortsIDs checks that the leader's renewal request does not depend on map
 // iteration order.
-func TestRenewalsAreInOrder(t *testing.T) {
+func TestRenewalRequestSortsIDs(t *testing.T) {
 	f := manyMitigations(t, 40)
 	s := f.state.Load()
 	m := newSignalCache()
@@ -51,7 +51,7 @@ func TestRenewalsAreInOrder(t *testing.T) {
 // renewals together are too large for one log entry.
 //
 //suite:norace
-func TestManyRenewalsSplit(t *testing.T) {
+func TestLargeRenewalIsSplitAcrossEntries(t *testing.T) {
 	f := manyMitigations(t, 40)
 	at := f.state.Load().At()
 	r := rand.New(rand.NewPCG(7, 8))
@@ -159,7 +159,7 @@ func TestFailedItemIsRolledBack(t *testing.T) {
 // TestLeaderReusesPrecomputedBatchState checks that a follower that applies an entry reaches the
 // State that the leader computed for the batch, and that the leader's FSM reuses that State instead
 // of applying the entry again.
-func TestEntryIsAppliedOnce(t *testing.T) {
+func TestLeaderReusesPrecomputedBatchState(t *testing.T) {
 	f := manyMitigations(t, 5)
 	base := f.state.Load()
 	b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, time.Now().Add(time.Hour), newSignalCache())
@@ -195,7 +195,7 @@ func TestEntryIsAppliedOnce(t *testing.T) {
 // TestSeqConflictDetectedWithEmptyCache checks that a new leader, whose signal cache is empty,
 // detects a sequence number conflict. The original signal must still count as a repetition that
 // renews the mitigation.
-func TestConflictAfterElection(t *testing.T) {
+func TestSeqConflictDetectedWithEmptyCache(t *testing.T) {
 	f := manyMitigations(t, 0)
 	base := f.state.Load()
 	b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, base.At(), newSignalCache())
@@ -214,7 +214,7 @@ func TestConflictAfterElection(t *testing.T) {
 	}
 }
 
-func TestBatchMemoryIsDroppedWithTheBatch(t *testing.T) {
+func TestUncommittedBatchCacheIsDiscarded(t *testing.T) {
 	f := manyMitigations(t, 0)
 	term := newSignalCache()
 	sig := signal("fnm", "x", 1, "198.51.100.1/32")
@@ -236,7 +236,7 @@ func TestBatchMemoryIsDroppedWithTheBatch(t *testing.T) {
 
 // TestEndedAttackIsEvictedFromSignalCache checks that the leader's signal cache drops an attack
 // when it ends, and that a late signal for that attack is still rejected as stale.
-func TestEndedAttackIsNotRemembered(t *testing.T) {
+func TestEndedAttackIsEvictedFromSignalCache(t *testing.T) {
 	f, term := manyMitigations(t, 0), newSignalCache()
 	state := f.state.Load()
 	judge := func(sig attack.Signal) policy.Verdict {
@@ -260,7 +260,7 @@ func TestEndedAttackIsNotRemembered(t *testing.T) {
 	}
 }
 
-func TestPropertyMemoryIsBounded(t *testing.T) {
+func TestPropertySignalCacheIsBounded(t *testing.T) {
 	m := newSignalCache()
 	for i := range maxCachedAttacks * 2 {
 		m.put(attackKey{"fnm", itoa(i)}, cachedSignal{last: policy.Attack{Seq: uint64(i)}})
@@ -339,7 +339,7 @@ tidegate_serving 1
 	})
 }
 
-func TestConfigIsChecked(t *testing.T) {
+func TestNewRejectsInvalidConfig(t *testing.T) {
 	good := Config{NodeID: "n1", Members: []Member{{ID: "n1", RaftAddress: "a"}}}
 	deps := Deps{
 		Elapsed: func() wanted.Instant { return 0 }, Now: time.Now, Speaker: &fakeSpeaker{},
@@ -376,7 +376,7 @@ func TestConfigIsChecked(t *testing.T) {
 // TestRequestDigestIsStableAcrossVersions checks request digests against fixed values. During an
 // upgrade, a retried write may reach a node of another version. If that node computed a different
 // digest, it would refuse the retry as a reuse of the request ID.
-func TestRequestDigestStays(t *testing.T) {
+func TestRequestDigestIsStableAcrossVersions(t *testing.T) {
 	match, err := flowspec.ParseMatch("ipv4 proto udp dport 53 len 100-200")
 	if err != nil {
 		t.Fatal(err)

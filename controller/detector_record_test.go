@@ -15,7 +15,7 @@ import (
 
 // TestDetectorRecordExceededThreshold checks which verdicts count toward the automatic quarantine
 // of a detector, and for how long.
-func TestDetectorRecord(t *testing.T) {
+func TestDetectorRecordExceededThreshold(t *testing.T) {
 	limits := &inventory.QuarantineThresholds{WrongTargets: 4, SeqConflicts: 3, TooFastMinutes: 3}
 	wrong, right, conflict, fast := reason.TargetNotOfficial, reason.Mitigated, reason.SeqConflict, reason.StartRate
 	at := func(after time.Duration) time.Time { return time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC).Add(after) }
@@ -61,7 +61,7 @@ func TestDetectorRecord(t *testing.T) {
 
 // TestDetectorRecordsAreBounded checks that at most maxTrackedDetectors detectors are tracked, and
 // that the records of idle detectors are deleted.
-func TestWatchIsBounded(t *testing.T) {
+func TestDetectorRecordsAreBounded(t *testing.T) {
 	w, now := make(detectorRecords), time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	for i := range maxTrackedDetectors + 10 {
 		w.recordEvents([]detectorEvent{{"d" + itoa(i), reason.Mitigated}}, now)
@@ -77,7 +77,7 @@ func TestWatchIsBounded(t *testing.T) {
 // TestLeaderQuarantinesMisbehavingDetector checks that the leader quarantines a detector that keeps
 // reporting targets outside all official prefixes, without writing an entry for each signal. Other
 // detectors are unaffected, and the quarantine expires on time.
-func TestQuarantineByItself(t *testing.T) {
+func TestLeaderQuarantinesMisbehavingDetector(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
@@ -85,16 +85,16 @@ func TestQuarantineByItself(t *testing.T) {
 		sg := inventory.DefaultSafeguards()
 		sg.Quarantine.WrongTargets, sg.Quarantine.Duration = 10, 5*time.Minute
 		cmd := apply("a")
-		cmd.Request = &decide.ApplyRequest{Documents: append(stock(), sg)}
+		cmd.Request = &decide.ApplyRequest{Documents: append(baseDocuments(), sg)}
 		l.write(cmd)
 		mine := l.report(signal("mad", "before", 1, "203.0.113.9/32"))
-		entries := l.entries()
+		entries := l.entryCount()
 		for i := range 12 {
 			if v := l.report(signal("mad", "wrong-"+itoa(i), 1, "192.0.2."+itoa(i)+"/32")); v[0].Kind != policy.Refused {
 				t.Fatalf("signal for an unowned target: verdicts = %+v, want Refused", v)
 			}
 		}
-		if n := l.entries() - entries; n > 1 {
+		if n := l.entryCount() - entries; n > 1 {
 			t.Errorf("refused signals wrote %d log entries, want at most 1", n)
 		}
 		time.Sleep(2 * time.Second)
@@ -106,14 +106,14 @@ func TestQuarantineByItself(t *testing.T) {
 		// The quarantine is replicated, so it survives a leader change.
 		cl.kill(l)
 		l = cl.leader(l)
-		before := l.entries()
+		before := l.entryCount()
 		for seq := range uint64(50) {
 			v := l.report(signal("mad", "before", seq+1, "203.0.113.9/32"))
 			if v[0].Reason.Code != reason.SourceQuarantined {
 				t.Fatalf("sequence number %d: verdict = %+v, want reason SourceQuarantined", seq+1, v[0])
 			}
 		}
-		if n := l.entries() - before; n > 2 {
+		if n := l.entryCount() - before; n > 2 {
 			t.Errorf("quarantined signals wrote %d log entries, want at most 2", n)
 		}
 		if v := l.report(signal("fnm", "other", 1, "203.0.113.10/32")); v[0].Kind != policy.Mitigated {
@@ -133,7 +133,7 @@ func TestQuarantineByItself(t *testing.T) {
 // TestQuarantinedDetectorStillRenewsMitigation checks that the reports of a quarantined detector
 // start nothing, but keep its existing mitigation active whether or not their sequence numbers
 // advance. The mitigation expires one lifetime after the last report.
-func TestQuarantineKeepsWhatIsReported(t *testing.T) {
+func TestQuarantinedDetectorStillRenewsMitigation(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
@@ -165,7 +165,7 @@ func TestQuarantineKeepsWhatIsReported(t *testing.T) {
 
 // TestTimedFreezeExpires checks that the leader ends a freeze after its duration, and that a signal
 // that the freeze blocked then starts a mitigation.
-func TestFreezeEndsByItself(t *testing.T) {
+func TestTimedFreezeExpires(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()

@@ -12,9 +12,9 @@ import (
 )
 
 // tcpStreams is a plain TCP stream layer. The production binary uses TLS instead.
-type tcp struct{ net.Listener }
+type tcpStreams struct{ net.Listener }
 
-func (tcp) Dial(to Member, timeout time.Duration) (net.Conn, error) {
+func (tcpStreams) Dial(to Member, timeout time.Duration) (net.Conn, error) {
 	return net.DialTimeout("tcp", to.RaftAddress, timeout)
 }
 
@@ -26,7 +26,7 @@ func diskNode(t testing.TB, dir string, listener net.Listener, members []Member,
 	elapsed := func() wanted.Instant { return wanted.Instant(time.Since(base)) }
 	sp := &fakeSpeaker{elapsed: elapsed}
 	c, err := New(Config{Cluster: "disk", NodeID: id, DataDir: dir, Members: members}, Deps{
-		Elapsed: elapsed, Now: time.Now, Speaker: sp, Streams: tcp{listener},
+		Elapsed: elapsed, Now: time.Now, Speaker: sp, Streams: tcpStreams{listener},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func listen(t testing.TB, addr string) net.Listener {
 }
 
 // waitUntil polls ok every 5 ms of real time, and fails the test if it is not true within 30 s.
-func until(t testing.TB, what string, ok func() bool) {
+func waitUntil(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
@@ -93,7 +93,7 @@ func TestDiskClusterRestarts(t *testing.T) {
 		boot(i)
 	}
 	leader := func() (l int) {
-		until(t, "a leader", func() bool {
+		waitUntil(t, "a leader", func() bool {
 			for i, n := range nodes {
 				if n != nil && n.Status().Leader {
 					l = i
@@ -106,7 +106,7 @@ func TestDiskClusterRestarts(t *testing.T) {
 	}
 	must := func(cmd Command) (out Outcome) {
 		// Retry, since a leader that stalls for a second is deposed.
-		until(t, "a write", func() bool {
+		waitUntil(t, "a write", func() bool {
 			var err error
 			out, err = nodes[leader()].Write(t.Context(), cmd)
 			return err == nil
@@ -120,7 +120,7 @@ func TestDiskClusterRestarts(t *testing.T) {
 	first := must(start("203.0.113.9/32", "b"))
 
 	if _, err := New(Config{NodeID: "n1", DataDir: dirs[0], Members: members}, Deps{
-		Elapsed: nodes[0].deps.Elapsed, Now: time.Now, Speaker: speakers[0], Streams: tcp{},
+		Elapsed: nodes[0].deps.Elapsed, Now: time.Now, Speaker: speakers[0], Streams: tcpStreams{},
 	}); !errors.Is(err, ErrLocked) {
 		t.Errorf("New on a data directory in use = %v, want ErrLocked", err)
 	}
@@ -144,7 +144,7 @@ func TestDiskClusterRestarts(t *testing.T) {
 	if !again.Repeated || again.Index != first.Index {
 		t.Errorf("retry after the restart = %+v, want Repeated with index %d", again, first.Index)
 	}
-	until(t, "all speakers to announce both rules", func() bool {
+	waitUntil(t, "all speakers to announce both rules", func() bool {
 		for _, s := range speakers {
 			if set, _ := s.get(); len(set.Routes) != 2 {
 				return false

@@ -18,7 +18,7 @@ func withLAN(c *Config) { c.Timing, _ = TimingProfile(TimingLAN) }
 
 // TestLaggingFollowerDoesNotDelayElection checks that a follower that lacks the last entry does not
 // cause a second election round, whatever its position in the election order.
-func TestElectionWithAShorterLog(t *testing.T) {
+func TestLaggingFollowerDoesNotDelayElection(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -26,7 +26,7 @@ func TestElectionWithAShorterLog(t *testing.T) {
 				defer cl.stop()
 				cl.leader().write(apply(""))
 				for i := range 4 {
-					cl.level()
+					cl.waitForSync()
 					l := cl.leader()
 					followers, behind := cl.others(l), i%(size-1)
 					l.trans.Disconnect(followers[behind].trans.LocalAddr())
@@ -37,7 +37,7 @@ func TestElectionWithAShorterLog(t *testing.T) {
 					if took := time.Since(killed); took > 800*time.Millisecond {
 						t.Errorf("election %d took %s, want at most 800ms", i, took)
 					}
-					cl.up(l)
+					cl.startNode(l)
 				}
 			})
 		})
@@ -46,7 +46,7 @@ func TestElectionWithAShorterLog(t *testing.T) {
 
 // TestFirstFollowerWinsElection checks that if all followers have the same log, the first one in
 // member order wins the election in the very next term.
-func TestElectionOrder(t *testing.T) {
+func TestFirstFollowerWinsElection(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, withLAN).start()
 		defer cl.stop()
@@ -54,33 +54,33 @@ func TestElectionOrder(t *testing.T) {
 			l := cl.leader()
 			// Wait until all logs have the lease written for the restarted node.
 			time.Sleep(2 * time.Second)
-			cl.level()
+			cl.waitForSync()
 			want, term := cl.others(l)[0], l.c.leaderTerm()+1
 			cl.kill(l)
 			if got := cl.leader(); got != want || got.c.leaderTerm() != term {
 				t.Errorf("%s leads term %d, want %s and %d", got.id, got.c.leaderTerm(), want.id, term)
 			}
-			cl.up(l)
+			cl.startNode(l)
 		}
 	})
 }
 
 // TestBriefPartitionCausesNoElection checks that the leader keeps its term if it is unreachable for
 // less than the heartbeat timeout, or if only one follower loses contact with it.
-func TestNoNeedlessElection(t *testing.T) {
+func TestBriefPartitionCausesNoElection(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, withLAN).start()
 		defer cl.stop()
 		l := cl.leader()
 		term := l.c.leaderTerm()
 		for i := range 2 {
-			cl.cut(l)
+			cl.isolate(l)
 			time.Sleep(250 * time.Millisecond) // half the heartbeat timeout
-			cl.heal(l)
+			cl.reconnect(l)
 			time.Sleep(time.Second) // heartbeats resume
 			l.trans.Disconnect(cl.others(l)[i%2].trans.LocalAddr())
 			time.Sleep(2 * time.Second) // the follower times out and requests pre-votes
-			cl.heal(l)
+			cl.reconnect(l)
 			time.Sleep(3 * time.Second) // the leader retries after its backoff
 		}
 		if now := l.c.leaderTerm(); now != term {
@@ -96,43 +96,43 @@ func TestNoNeedlessElection(t *testing.T) {
 }
 
 // failingTransport is a transport whose first vote requests fail.
-type deadConnections struct {
+type failingTransport struct {
 	Transport
-	dead, sent int
-	takes      time.Duration
+	failures, sent int
+	delay          time.Duration
 }
 
-func (d *deadConnections) send() error {
-	time.Sleep(d.takes) // a request to a silent member fails only at its timeout
-	if d.sent++; d.sent <= d.dead {
+func (d *failingTransport) send() error {
+	time.Sleep(d.delay) // a request to a silent member fails only at its timeout
+	if d.sent++; d.sent <= d.failures {
 		return io.EOF
 	}
 	return nil
 }
 
-func (d *deadConnections) RequestPreVote(raft.ServerID, raft.ServerAddress, *raft.RequestPreVoteRequest, *raft.RequestPreVoteResponse) error {
+func (d *failingTransport) RequestPreVote(raft.ServerID, raft.ServerAddress, *raft.RequestPreVoteRequest, *raft.RequestPreVoteResponse) error {
 	return d.send()
 }
 
-func (d *deadConnections) RequestVote(raft.ServerID, raft.ServerAddress, *raft.RequestVoteRequest, *raft.RequestVoteResponse) error {
+func (d *failingTransport) RequestVote(raft.ServerID, raft.ServerAddress, *raft.RequestVoteRequest, *raft.RequestVoteResponse) error {
 	return d.send()
 }
 
-func TestVotesAreRepeated(t *testing.T) {
+func TestVoteRequestsRetryOnDeadConnections(t *testing.T) {
 	for name, ask := range map[string]func(Transport) error{
 		"pre-vote": func(t Transport) error { return t.RequestPreVote("n2", "", nil, nil) },
 		"vote":     func(t Transport) error { return t.RequestVote("n2", "", nil, nil) },
 	} {
 		for _, row := range []struct {
 			name string
-			line deadConnections
+			line failingTransport
 			sent int
 			err  error
 		}{
-			{"the member answers", deadConnections{}, 1, nil},
-			{"the member has restarted", deadConnections{dead: pooledConnections}, pooledConnections + 1, nil},
-			{"the member is down", deadConnections{dead: 100}, pooledConnections + 1, io.EOF},
-			{"the member times out", deadConnections{dead: 100, takes: 10 * time.Second}, 1, io.EOF},
+			{"the member answers", failingTransport{}, 1, nil},
+			{"the member has restarted", failingTransport{failures: pooledConnections}, pooledConnections + 1, nil},
+			{"the member is down", failingTransport{failures: 100}, pooledConnections + 1, io.EOF},
+			{"the member times out", failingTransport{failures: 100, delay: 10 * time.Second}, 1, io.EOF},
 		} {
 			t.Run(name+", "+row.name, func(t *testing.T) {
 				faketime.Test(t, func(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 
 // tenThousandMitigations returns an FSM with 10,000 active mitigations of 16 rules each, together
 // with their attacks. It also returns how long it took to apply them.
-func tenThousand(t testing.TB) (f *fsm, started time.Duration) {
+func tenThousandMitigations(t testing.TB) (f *fsm, started time.Duration) {
 	t.Helper()
 	f = manyMitigations(t, 0)
 	s := f.state.Load()
@@ -55,8 +55,8 @@ func tenThousand(t testing.TB) (f *fsm, started time.Duration) {
 // TestPropertyEndingAllMitigationsFitsOneEntry checks that one small log entry can withdraw or
 // expire 10,000 mitigations, even with a long reason, and that applying it takes at most four times
 // as long as starting them.
-func TestPropertyEndsAreSmall(t *testing.T) {
-	f, started := tenThousand(t)
+func TestPropertyEndingAllMitigationsFitsOneEntry(t *testing.T) {
+	f, started := tenThousandMitigations(t)
 	base := f.state.Load()
 	for _, row := range []struct {
 		name string

@@ -41,7 +41,7 @@ func onSlowDisk(t *testing.T, f func(l *node)) {
 // TestLargeApplyIsNotStarvedByExpiries checks that an apply that needs an entry of its own
 // completes promptly although mitigations expire in every batch, and that it does not delay
 // signals.
-func TestLargeApplyHasItsTurn(t *testing.T) {
+func TestLargeApplyIsNotStarvedByExpiries(t *testing.T) {
 	onSlowDisk(t, func(l *node) {
 		ends := time.Now().Add(time.Minute)
 		for i := range 200 { // one expires in each batch
@@ -52,7 +52,7 @@ func TestLargeApplyHasItsTurn(t *testing.T) {
 		time.Sleep(time.Until(ends))
 		applied := make(chan time.Duration)
 		go func() {
-			l.write(Command{By: operator, Reason: "test", Request: &decide.ApplyRequest{Documents: network(2000)}})
+			l.write(Command{By: operator, Reason: "test", Request: &decide.ApplyRequest{Documents: networkDocuments(2000)}})
 			applied <- time.Since(ends)
 		}()
 		for i := range 10 {
@@ -73,7 +73,7 @@ func TestLargeApplyHasItsTurn(t *testing.T) {
 
 // TestSignalFloodDoesNotDelayOtherDetector checks that while one detector fills batch after batch
 // with signals that all change the state, another detector still gets a prompt verdict.
-func TestFloodOfNewsDelaysNobody(t *testing.T) {
+func TestSignalFloodDoesNotDelayOtherDetector(t *testing.T) {
 	onSlowDisk(t, func(l *node) {
 		l.report(signal("flood", "x", 1, "203.0.113.9/32"))
 		const calls = 8
@@ -105,7 +105,7 @@ func TestFloodOfNewsDelaysNobody(t *testing.T) {
 
 // TestNewClusterServesAtMaxLevel checks that a new cluster is at the highest cluster level as soon
 // as Barrier first succeeds, so that no request is evaluated at an older level.
-func TestNewClusterKnowsItsLevel(t *testing.T) {
+func TestNewClusterServesAtMaxLevel(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil)
 		cl.nodes[0].wrap = func(s LogStore) LogStore { return slowDisk{s} }
@@ -124,15 +124,15 @@ func TestNewClusterKnowsItsLevel(t *testing.T) {
 // that it decides.
 type timedSession struct {
 	*leaderSession
-	fsm  *fsm
-	each time.Duration
+	fsm       *fsm
+	perSignal time.Duration
 }
 
 func newTimedSession(t *testing.T, each time.Duration) *timedSession {
 	t.Helper()
 	s := &leaderSession{decider: &decider{queue: newQueue(4 * maxChunkSignals)}, cache: newSignalCache()}
 	s.queue.start()
-	return &timedSession{leaderSession: s, fsm: manyMitigations(t, 0), each: each}
+	return &timedSession{leaderSession: s, fsm: manyMitigations(t, 0), perSignal: each}
 }
 
 // send queues a chunk of n signals from source.
@@ -146,17 +146,17 @@ func (x *timedSession) send(source string, n int) *signalChunk {
 }
 
 // nextBatch fills the next batch and returns it with the number of chunks that it completes.
-func (x *timedSession) filled() (b *batch, whole int) {
+func (x *timedSession) nextBatch() (b *batch, whole int) {
 	st := x.fsm.state.Load()
 	b = newBatch(x.fsm.log, x.fsm.packer, st, st.At(), x.cache)
-	x.elapsed = func() wanted.Instant { return wanted.Instant(time.Hour + time.Duration(b.signalsDecided)*x.each) }
+	x.elapsed = func() wanted.Instant { return wanted.Instant(time.Hour + time.Duration(b.signalsDecided)*x.perSignal) }
 	_, whole = x.fillBatch(b)
 	return b, whole
 }
 
 // runBatch fills one batch and sends its responses. It returns the number of signals decided.
-func (x *timedSession) round() int {
-	b, whole := x.filled()
+func (x *timedSession) runBatch() int {
+	b, whole := x.nextBatch()
 	b.sendResponses(b.state)
 	x.chunks = x.chunks[whole:]
 	return b.signalsDecided
@@ -164,7 +164,7 @@ func (x *timedSession) round() int {
 
 // TestBatchStopsAtTimeLimit checks that slow signals are spread over several batches although one
 // has capacity for all. The time limit grows with the duration of the last commit, up to a maximum.
-func TestBatchEndsInTime(t *testing.T) {
+func TestBatchStopsAtTimeLimit(t *testing.T) {
 	for name, row := range map[string]struct {
 		each, commitTook time.Duration
 		want             int
@@ -179,7 +179,7 @@ func TestBatchEndsInTime(t *testing.T) {
 			x := newTimedSession(t, row.each)
 			x.commitTook = row.commitTook
 			x.send("fnm", maxChunkSignals)
-			if got := x.round(); got != row.want {
+			if got := x.runBatch(); got != row.want {
 				t.Errorf("%d signals are in the batch, want %d", got, row.want)
 			}
 			if row.want < maxChunkSignals && len(x.chunks) == 0 {
@@ -191,19 +191,19 @@ func TestBatchEndsInTime(t *testing.T) {
 
 // TestBusyDetectorYieldsAfterOneBatch checks that the signal of a second detector is decided in the
 // next batch, and that the chunks of the busy detector stay in order.
-func TestTurnEndsWithBatch(t *testing.T) {
+func TestBusyDetectorYieldsAfterOneBatch(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond)
 	first, second := x.send("busy", maxChunkSignals), x.send("busy", maxChunkSignals)
-	judged := x.round()
+	judged := x.runBatch()
 	quiet := x.send("quiet", 1)
-	if judged += x.round(); quiet.next != 1 {
+	if judged += x.runBatch(); quiet.next != 1 {
 		t.Errorf("the quiet detector's signal is undecided after %d signals, want it in the second batch", judged)
 	}
 	for len(x.chunks) > 0 {
 		if second.next > 0 && first.next < maxChunkSignals {
 			t.Fatalf("the second chunk started at signal %d of the first, want the first to finish before", first.next)
 		}
-		judged += x.round()
+		judged += x.runBatch()
 	}
 	if judged != 2*maxChunkSignals+1 || slices.ContainsFunc(slices.Concat(first.verdicts, second.verdicts), func(v policy.Verdict) bool { return v.Kind != policy.Refused }) {
 		t.Errorf("%d signals were decided, want %d, with all of the busy detector's Refused", judged, 2*maxChunkSignals+1)
@@ -215,25 +215,25 @@ func TestTurnEndsWithBatch(t *testing.T) {
 
 // TestChunkStartedAtBatchEndKeepsItsTurn checks that a chunk that got only the last few slots of a
 // batch continues at the start of the next batch, instead of being requeued.
-func TestEndOfBatchIsNoTurn(t *testing.T) {
+func TestChunkStartedAtBatchEndKeepsItsTurn(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond) // 32 signals in a batch
 	x.send("a", 30)
 	left := x.send("b", 20)
-	x.round()
+	x.runBatch()
 	x.send("c", maxChunkSignals)
-	if x.round(); left.next != 20 {
+	if x.runBatch(); left.next != 20 {
 		t.Errorf("%d signals of the interrupted chunk were decided, want 20", left.next)
 	}
 }
 
 // TestStopKeepsVerdictsOfRequeuedChunk checks that if the queue stops while a partly decided chunk
 // waits for its next turn, the decided signals keep their verdicts and only the others get Retry.
-func TestPutBackKeepsVerdicts(t *testing.T) {
+func TestStopKeepsVerdictsOfRequeuedChunk(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond)
 	r := x.send("a", maxChunkSignals)
-	judged := x.round()
+	judged := x.runBatch()
 	x.send("b", maxChunkSignals)
-	x.round()
+	x.runBatch()
 	x.queue.stop(ErrStopped)
 	select {
 	case <-r.done:
@@ -247,17 +247,17 @@ func TestPutBackKeepsVerdicts(t *testing.T) {
 
 // TestRequeuedChunkCanBeCancelled checks that the rest of a chunk is not decided if its caller
 // cancels it between two turns.
-func TestCancelAfterPutBack(t *testing.T) {
+func TestRequeuedChunkCanBeCancelled(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond)
 	r := x.send("a", maxChunkSignals)
-	judged := x.round()
+	judged := x.runBatch()
 	other := x.send("b", maxChunkSignals)
-	x.round()
+	x.runBatch()
 	if !r.cancel() {
 		t.Fatal("cancel() of a requeued chunk = false, want true")
 	}
 	for len(x.chunks) > 0 {
-		x.round()
+		x.runBatch()
 	}
 	if _, waiting := x.queue.length(); r.next != judged || other.next != maxChunkSignals || waiting != 0 {
 		t.Errorf("decided %d and %d signals, want %d and %d; %d remain queued, want 0", r.next, other.next, judged, maxChunkSignals, waiting)
@@ -266,17 +266,17 @@ func TestCancelAfterPutBack(t *testing.T) {
 
 // TestRefilledBatchDecidesEachSignalOnce checks that refilling a batch after a log conflict neither
 // loses a chunk nor decides a signal twice.
-func TestConflictAfterPutBack(t *testing.T) {
+func TestRefilledBatchDecidesEachSignalOnce(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond)
 	busy := x.send("busy", maxChunkSignals)
-	judged := x.round()
+	judged := x.runBatch()
 	quiet := x.send("quiet", 1)
-	x.filled() // discard this batch, as after a conflict
-	if judged += x.round(); quiet.next != 1 {
+	x.nextBatch() // discard this batch, as after a conflict
+	if judged += x.runBatch(); quiet.next != 1 {
 		t.Error("the quiet detector's signal is undecided, want it in the refilled batch")
 	}
 	for len(x.chunks) > 0 {
-		judged += x.round()
+		judged += x.runBatch()
 	}
 	if busy.next != maxChunkSignals || judged != maxChunkSignals+1 {
 		t.Errorf("decided %d signals, %d of them from the busy detector; want %d and %d", judged, busy.next, maxChunkSignals+1, maxChunkSignals)

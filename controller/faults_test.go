@@ -72,7 +72,7 @@ func hangLeader(t *testing.T, busy bool) {
 	l := cl.leader()
 	l.write(apply("a"))
 	time.Sleep(5 * time.Second)
-	if n := l.entries(); n > 3 {
+	if n := l.entryCount(); n > 3 {
 		t.Errorf("the log has %d entries, want at most 3: the disk watchdog must not write entries", n)
 	}
 	disks[l].hangs.Store(true)
@@ -103,7 +103,7 @@ func hangLeader(t *testing.T, busy bool) {
 		t.Fatalf("Run has not returned %s after the disk hung, want ErrStalled", time.Since(at))
 	}
 	l.c = nil // its process is gone
-	cl.cut(l)
+	cl.isolate(l)
 }
 
 // TestHungDiskOfALoneNode checks that the only node of a cluster keeps running while its disk
@@ -148,7 +148,7 @@ func (f *fullDisk) StoreLogs(logs []*raft.Log) error {
 // TestFollowerFullDiskDoesNotStopLeader checks that the leader keeps running if it cannot commit
 // because one follower is down and the other's disk is full. No other leader could commit either,
 // so the healthy node must not exit and withdraw its rules.
-func TestFollowerWithoutDiskDoesNotEndTheLeader(t *testing.T) {
+func TestFollowerFullDiskDoesNotStopLeader(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		disks := map[*node]*fullDisk{}
 		cl := newCluster(t, 3, nil)
@@ -196,7 +196,7 @@ func TestFollowerWithAFullDiskSaysSo(t *testing.T) {
 		defer cl.stop()
 		l := cl.leader()
 		l.write(apply("a"))
-		cl.level()
+		cl.waitForSync()
 		n := cl.others(l)[0]
 		// behind polls Status for 10 s, as a node's readiness check does, and returns Behind.
 		behind := func() string {
@@ -227,33 +227,33 @@ func TestFollowerWithAFullDiskSaysSo(t *testing.T) {
 
 // TestReconnectedNodeCausesNoElection checks that a node that was partitioned for a minute rejoins
 // without an election. It requests pre-votes first and gets none.
-func TestReturningNodeDeposesNobody(t *testing.T) {
+func TestReconnectedNodeCausesNoElection(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, cl *cluster, l *node) {
 		term := l.c.Status().Term
 		away := cl.others(l)[0]
 		for range 3 {
-			cl.cut(away)
+			cl.isolate(away)
 			time.Sleep(time.Minute)
-			cl.heal(away)
+			cl.reconnect(away)
 			time.Sleep(10 * time.Second)
 		}
 		if st := l.c.Status(); st.Term != term || !st.Leader {
 			t.Errorf("leader status: Term = %d, Leader = %v; want %d and true", st.Term, st.Leader, term)
 		}
 		l.write(start("203.0.113.9/32", "b"))
-		cl.level()
+		cl.waitForSync()
 	})
 }
 
 // TestSignalGetsRetryWhenLeaderLosesQuorum checks that a signal that the leader cannot commit gets
 // a Retry verdict, and that it succeeds when it is resent to the new leader.
-func TestLeaderLostOnTheWay(t *testing.T) {
+func TestSignalGetsRetryWhenLeaderLosesQuorum(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
 		l.write(apply("a"))
-		cl.cut(l)
+		cl.isolate(l)
 		s := signal("fnm", "x", 1, "203.0.113.9/32")
 		if v := l.report(s)[0]; v.Kind != policy.Retry || v.Reason.Code != reason.LeaderLost || v.RetryAfter <= 0 {
 			t.Errorf("verdict = %+v, want Retry with reason LeaderLost and a positive RetryAfter", v)
@@ -267,7 +267,7 @@ func TestLeaderLostOnTheWay(t *testing.T) {
 // TestSharedRouteChangesOwnerWithoutGap starts a discard and a longer-lived rate limit with the
 // same match. The speaker must receive the rate limit before the discard's deadline makes it
 // withdraw the route. This must also work on nodes that are partitioned from the leader.
-func TestHandover(t *testing.T) {
+func TestSharedRouteChangesOwnerWithoutGap(t *testing.T) {
 	for name, cut := range map[string]bool{"with a leader": false, "partitioned": true} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -283,22 +283,22 @@ func TestHandover(t *testing.T) {
 				}
 				order(attack.Action{Kind: attack.RateLimit, Rate: 1e6}, 10*time.Minute)
 				order(attack.Action{Kind: attack.Discard}, 2*time.Minute)
-				cl.level()
+				cl.waitForSync()
 				time.Sleep(time.Second)
-				past := make([][]pastSet, len(cl.nodes))
+				past := make([][]recordedSet, len(cl.nodes))
 				for i, n := range cl.nodes {
 					n.speaker.mu.Lock()
-					n.speaker.past = &past[i]
-					past[i] = []pastSet{{n.speaker.elapsed(), n.speaker.set}}
+					n.speaker.history = &past[i]
+					past[i] = []recordedSet{{n.speaker.elapsed(), n.speaker.set}}
 					n.speaker.mu.Unlock()
 					if cut {
-						cl.cut(n)
+						cl.isolate(n)
 					}
 				}
 				time.Sleep(3 * time.Minute)
 				for i, n := range cl.nodes {
 					n.speaker.mu.Lock()
-					n.speaker.past = nil
+					n.speaker.history = nil
 					n.speaker.mu.Unlock()
 					checkHandover(t, n.id, past[i])
 				}
@@ -309,9 +309,11 @@ func TestHandover(t *testing.T) {
 
 // checkHandover checks that the recorded Sets switch the route from the discard to the rate limit
 // without a gap, and at most handoverLead early.
-func checkHandover(t *testing.T, id string, past []pastSet) {
+func checkHandover(t *testing.T, id string, past []recordedSet) {
 	t.Helper()
-	passed := func(p pastSet) bool { return slices.Contains(p.set.Routes[0].Rule.Actions, flowspec.RateLimit(1e6)) }
+	passed := func(p recordedSet) bool {
+		return slices.Contains(p.set.Routes[0].Rule.Actions, flowspec.RateLimit(1e6))
+	}
 	for i, p := range past {
 		if len(p.set.Routes) != 1 {
 			t.Fatalf("%s: Set %d at %d has %d routes, want one", id, i, p.at, len(p.set.Routes))
@@ -335,7 +337,7 @@ func checkHandover(t *testing.T, id string, past []pastSet) {
 // TestConfiguredMemberMismatchIsReported checks that if the configured members differ from the
 // stored ones, the node keeps using the stored members and reports the difference in its status and
 // in one warning.
-func TestMembersChangedInTheFile(t *testing.T) {
+func TestConfiguredMemberMismatchIsReported(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
@@ -350,8 +352,8 @@ func TestMembersChangedInTheFile(t *testing.T) {
 		var logged bytes.Buffer
 		n.log = slog.New(slog.NewTextHandler(&logged, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		n.cfg.Members = []Member{{ID: "n1", RaftAddress: "raft-n1"}, {ID: "n2", RaftAddress: "elsewhere"}, {ID: "n4", RaftAddress: "raft-n4"}}
-		cl.up(n)
-		cl.level()
+		cl.startNode(n)
+		cl.waitForSync()
 		want := `the configured members differ from those stored in the data directory, which hold: ` +
 			`"n2" has raft address "elsewhere" in the configuration, stored is "raft-n2"; "n4" is configured and not stored; ` +
 			`"n3" at "raft-n3" is stored and not configured`

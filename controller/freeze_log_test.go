@@ -10,7 +10,7 @@ import (
 // TestLogFreezeAndQuarantinesDoesNotAllocate checks that logFreezeAndQuarantines allocates nothing
 // if there is no freeze or quarantine. The reconciler calls it for every new State, so it delays
 // route updates.
-func TestTellIsCheap(t *testing.T) {
+func TestLogFreezeAndQuarantinesDoesNotAllocate(t *testing.T) {
 	r := &reconciler{log: slog.New(slog.DiscardHandler)}
 	s := policy.NewState()
 	r.logFreezeAndQuarantines(s)

@@ -41,20 +41,20 @@ func TestCatchUpAdvertisesOnlyTheFinalState(t *testing.T) {
 					cl.wait("the speaker to reach the revision", func() bool { set, _ := away.speaker.get(); return set.Revision >= uint64(index) })
 				}
 				reaches(first)
-				cl.cut(away)
+				cl.isolate(away)
 				leader := cl.leader(away)
 				for i := range 150 {
 					leader.write(start(fmt.Sprintf("203.0.113.%d/32", 16+i), policy.RequestID(fmt.Sprint("s", i))))
 				}
 				last := leader.write(Command{By: operator, Reason: "test", RequestID: "w", Request: &decide.WithdrawAllRequest{}}).Index
 				away.speaker.mu.Lock()
-				away.speaker.past = new([]pastSet)
+				away.speaker.history = new([]recordedSet)
 				away.speaker.mu.Unlock()
-				cl.heal(away)
+				cl.reconnect(away)
 				reaches(last)
 				away.speaker.mu.Lock()
 				defer away.speaker.mu.Unlock()
-				for _, p := range *away.speaker.past {
+				for _, p := range *away.speaker.history {
 					if len(p.set.Routes) > 0 {
 						t.Errorf("revision %d of %d advertises %d withdrawn rules, want 0", p.set.Revision, last, len(p.set.Routes))
 					}

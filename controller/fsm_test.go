@@ -50,12 +50,12 @@ func (f *fsm) mustPack(t testing.TB, base policy.Index, at time.Time, changes ..
 func TestBaseMismatchIsNoOp(t *testing.T) {
 	f := testFSM(t)
 	at := time.Unix(1e9, 0).UTC()
-	first := f.mustPack(t, 0, at, &policy.PutDocument{Document: stock()[0]})
+	first := f.mustPack(t, 0, at, &policy.PutDocument{Document: baseDocuments()[0]})
 	if r, _ := f.Apply(&raft.Log{Index: 3, Data: first}).(applyResult); r.conflict || r.err != nil {
 		t.Fatalf("Apply(first entry) = %+v, want no error and no conflict", r)
 	}
 	before := f.state.Load()
-	stale := f.mustPack(t, 0, at.Add(time.Minute), &policy.DeleteDocument{Ref: stock()[0].Ref()})
+	stale := f.mustPack(t, 0, at.Add(time.Minute), &policy.DeleteDocument{Ref: baseDocuments()[0].Ref()})
 	r, _ := f.Apply(&raft.Log{Index: 4, Data: stale}).(applyResult)
 	if !r.conflict || r.err != nil || f.state.Load() != before {
 		t.Errorf("Apply(entry with a stale base) = %+v, state at index %d; want a conflict and the state unchanged at 3", r, f.state.Load().Index())
@@ -70,7 +70,7 @@ func TestBaseMismatchIsNoOp(t *testing.T) {
 }
 
 // precompute stores the State that results from an entry in f.precomputed, as the decider does.
-func prepare(t *testing.T, f *fsm, from *policy.State, index uint64, data []byte) {
+func precompute(t *testing.T, f *fsm, from *policy.State, index uint64, data []byte) {
 	t.Helper()
 	next, _, err := f.nextState(from, &logEntry{Log: &raft.Log{Index: index, Data: data}})
 	if err != nil {
@@ -81,28 +81,28 @@ func prepare(t *testing.T, f *fsm, from *policy.State, index uint64, data []byte
 
 // TestPrecomputedStateUsedOnlyForSameEntry checks that the FSM uses a precomputed State only if the
 // committed entry has the same index, data and base State.
-func TestPreparedIsWhatIsCommitted(t *testing.T) {
+func TestPrecomputedStateUsedOnlyForSameEntry(t *testing.T) {
 	at := time.Unix(1e9, 0).UTC()
-	docs := stock()
+	docs := baseDocuments()
 	for _, c := range []struct {
 		name string
 		// prepare precomputes a State before entry 3, which has the given data, is applied to s.
 		prepare func(f *fsm, s *policy.State, data []byte)
 		used    bool
 	}{
-		{"the entry itself", func(f *fsm, s *policy.State, data []byte) { prepare(t, f, s, 3, data) }, true},
-		{"a copy of the entry's bytes", func(f *fsm, s *policy.State, data []byte) { prepare(t, f, s, 3, bytes.Clone(data)) }, true},
+		{"the entry itself", func(f *fsm, s *policy.State, data []byte) { precompute(t, f, s, 3, data) }, true},
+		{"a copy of the entry's bytes", func(f *fsm, s *policy.State, data []byte) { precompute(t, f, s, 3, bytes.Clone(data)) }, true},
 		{"nothing", func(*fsm, *policy.State, []byte) {}, false},
-		{"another index", func(f *fsm, s *policy.State, data []byte) { prepare(t, f, s, 4, data) }, false},
+		{"another index", func(f *fsm, s *policy.State, data []byte) { precompute(t, f, s, 4, data) }, false},
 		{"another entry", func(f *fsm, s *policy.State, _ []byte) {
-			prepare(t, f, s, 3, f.mustPack(t, 2, at, &policy.DeleteDocument{Ref: docs[0].Ref()}))
+			precompute(t, f, s, 3, f.mustPack(t, 2, at, &policy.DeleteDocument{Ref: docs[0].Ref()}))
 		}, false},
 		{"another State", func(f *fsm, s *policy.State, data []byte) {
 			other, err := s.Apply(policy.Entry{Index: 2, At: at}, []policy.Change{&policy.PutDocument{Document: docs[1]}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			prepare(t, f, other, 3, data)
+			precompute(t, f, other, 3, data)
 		}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -152,7 +152,7 @@ func TestConflictIsDecidedAgain(t *testing.T) {
 			l.c.runtime.Load().raft.Apply(foreign, time.Second)
 			l.write(start("203.0.113."+itoa(i)+"/32", policy.RequestID("r"+itoa(i))))
 		}
-		cl.level()
+		cl.waitForSync()
 		for _, n := range cl.nodes {
 			if n.c.State().Digest() != l.c.State().Digest() {
 				t.Errorf("%s: state digest differs from the leader's, want them equal", n.id)
@@ -162,7 +162,7 @@ func TestConflictIsDecidedAgain(t *testing.T) {
 }
 
 // invalidEntries returns, by name, functions that build log entries that the FSM cannot apply.
-func poisons(t *testing.T) map[string]func(base policy.Index) []byte {
+func invalidEntries(t *testing.T) map[string]func(base policy.Index) []byte {
 	t.Helper()
 	envelope := func(change func(*raftv1.Envelope)) func(policy.Index) []byte {
 		return func(base policy.Index) []byte {
@@ -211,7 +211,7 @@ func poisons(t *testing.T) map[string]func(base policy.Index) []byte {
 // TestPoisonStopsTheFSM checks that an entry that cannot be applied stops the FSM without changing
 // its State, and that the FSM then refuses snapshots and later entries.
 func TestPoisonStopsTheFSM(t *testing.T) {
-	for name, poison := range poisons(t) {
+	for name, poison := range invalidEntries(t) {
 		t.Run(name, func(t *testing.T) {
 			f := testFSM(t)
 			f.Apply(&raft.Log{Index: 3, Data: f.mustPack(t, 0, time.Unix(1e9, 0), &policy.PutLease{})})
@@ -239,14 +239,14 @@ func TestPoisonStopsTheFSM(t *testing.T) {
 	}
 }
 
-func TestPoisonedClusterGoesOnAnnouncing(t *testing.T) {
+func TestClusterKeepsAnnouncingAfterInvalidEntry(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
 		l.write(apply("a"))
 		l.write(start("203.0.113.9/32", "b"))
-		cl.level()
+		cl.waitForSync()
 		time.Sleep(time.Second)
 		l.c.runtime.Load().raft.Apply([]byte("poison"), time.Second)
 		time.Sleep(20 * time.Minute)
@@ -286,7 +286,7 @@ func TestPoisonedClusterGoesOnAnnouncing(t *testing.T) {
 		// A restart does not skip the invalid entry.
 		n := stopped[0]
 		cl.kill(n)
-		cl.up(n)
+		cl.startNode(n)
 		time.Sleep(time.Minute)
 		if st := n.c.Status(); st.CaughtUp || n.c.State().Index() == 0 {
 			t.Errorf("after a restart: status = %+v, want the earlier state loaded and CaughtUp false", st)
@@ -294,11 +294,11 @@ func TestPoisonedClusterGoesOnAnnouncing(t *testing.T) {
 	})
 }
 
-func TestSnapshotRestoreEqual(t *testing.T) {
+func TestSnapshotRoundTripAndCorruption(t *testing.T) {
 	f := testFSM(t)
 	at := time.Unix(1e9, 0).UTC()
 	var docs []policy.Change
-	for _, d := range stock() {
+	for _, d := range baseDocuments() {
 		docs = append(docs, &policy.PutDocument{Document: d})
 	}
 	f.Apply(&raft.Log{Index: 1, Data: f.mustPack(t, 0, at, docs...)})

@@ -59,14 +59,14 @@ func (x *fixture) decide(r decide.Request) {
 // fixtures returns the builders of the golden logs, by name. level3 has no builder: it contains
 // every field of every document as the first release wrote it, and is never regenerated.
 func fixtures() map[string]func(x *fixture) {
-	return map[string]func(x *fixture){"level1": everyChange, "rates": rateLimits, "actions": everyAction, "audit": audited, "approvals": approvals, "holds": holds, "level3": nil, "links": everyLink}
+	return map[string]func(x *fixture){"level1": everyChange, "rates": rateLimits, "actions": everyAction, "audit": audited, "approvals": approvals, "holds": freezesAndQuarantines, "level3": nil, "links": everyLink}
 }
 
 // freezesAndQuarantines builds a log with freezes and quarantines: timed and unlimited, replaced,
 // ended, released and automatic.
-func holds(x *fixture) {
+func freezesAndQuarantines(x *fixture) {
 	x.add(&policy.BeginAudit{})
-	for _, d := range stock() {
+	for _, d := range baseDocuments() {
 		x.add(&policy.PutDocument{Document: d})
 	}
 	x.decide(&decide.SignalRequest{Signal: signal("fnm", "one", 1, "203.0.113.40/32")})
@@ -85,7 +85,7 @@ func holds(x *fixture) {
 // step, a hold-down and bulk withdrawals. It includes one break-glass start.
 func approvals(x *fixture) {
 	x.add(&policy.BeginAudit{})
-	for _, d := range stock() {
+	for _, d := range baseDocuments() {
 		x.add(&policy.PutDocument{Document: d})
 	}
 	sg := inventory.DefaultSafeguards()
@@ -149,7 +149,7 @@ func everyChange(x *fixture) {
 		}},
 		&policy.PutDocument{Document: inventory.DefaultSafeguards()},
 	}
-	for _, d := range stock() {
+	for _, d := range baseDocuments() {
 		docs = append(docs, &policy.PutDocument{Document: d})
 	}
 	x.add(docs...)
@@ -171,7 +171,7 @@ func everyChange(x *fixture) {
 // rateLimits builds a log in which several mitigations own the same routes and differ in their
 // action or rate.
 func rateLimits(x *fixture) {
-	for _, d := range stock() {
+	for _, d := range baseDocuments() {
 		x.add(&policy.PutDocument{Document: d})
 	}
 	for i, a := range []attack.Action{{Kind: attack.RateLimit, Rate: 2e6}, {Kind: attack.RateLimit, Rate: 1e6}, {Kind: attack.Discard}} {
@@ -187,7 +187,7 @@ func rateLimits(x *fixture) {
 // everyAction builds a log with a mitigation for each kind of action, and with a router and
 // safeguards for blackholes.
 func everyAction(x *fixture) {
-	for _, d := range stock() {
+	for _, d := range baseDocuments() {
 		x.add(&policy.PutDocument{Document: d})
 	}
 	sg := inventory.DefaultSafeguards()
@@ -275,7 +275,7 @@ func checkGolden(t *testing.T, name string) {
 
 // TestDocumentEncodingMatchesFirstRelease checks that documents are encoded byte for byte as the
 // first release encoded them, because nodes of other versions read these entries.
-func TestDocumentsAreWrittenAlike(t *testing.T) {
+func TestDocumentEncodingMatchesFirstRelease(t *testing.T) {
 	p, err := codec.NewPacker()
 	if err != nil {
 		t.Fatal(err)

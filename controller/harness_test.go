@@ -25,14 +25,14 @@ import (
 type fakeSpeaker struct {
 	elapsed func() wanted.Instant
 
-	mu   sync.Mutex // guards the fields below
-	set  wanted.Set
-	sets int
-	past *[]pastSet // if not nil, every Set is appended to it
+	mu      sync.Mutex // guards the fields below
+	set     wanted.Set
+	sets    int
+	history *[]recordedSet // if not nil, every Set is appended to it
 }
 
 // recordedSet is a Set with the time at which the speaker received it.
-type pastSet struct {
+type recordedSet struct {
 	at  wanted.Instant
 	set wanted.Set
 }
@@ -45,8 +45,8 @@ func (f *fakeSpeaker) Set(_ context.Context, w wanted.Set) error {
 	}
 	f.set = w
 	f.sets++
-	if f.past != nil {
-		*f.past = append(*f.past, pastSet{f.elapsed(), w})
+	if f.history != nil {
+		*f.history = append(*f.history, recordedSet{f.elapsed(), w})
 	}
 	return nil
 }
@@ -110,16 +110,16 @@ func newCluster(t testing.TB, n int, change func(*Config)) *cluster {
 
 func (cl *cluster) start() *cluster {
 	for _, n := range cl.nodes {
-		cl.up(n)
+		cl.startNode(n)
 	}
 	return cl
 }
 
 // startNode starts n and connects it to all running nodes.
-func (cl *cluster) up(n *node) {
+func (cl *cluster) startNode(n *node) {
 	n.t.Helper()
 	_, n.trans = raft.NewInmemTransport(raft.ServerAddress("raft-" + n.id))
-	cl.heal(n)
+	cl.reconnect(n)
 	base, boot := cl.boot, "boot"
 	if base.IsZero() {
 		base, boot = time.Now(), ""
@@ -148,7 +148,7 @@ func (cl *cluster) up(n *node) {
 }
 
 // reconnect connects n to all running nodes.
-func (cl *cluster) heal(n *node) {
+func (cl *cluster) reconnect(n *node) {
 	for _, o := range cl.nodes {
 		if o != n && o.trans != nil {
 			n.trans.Connect(o.trans.LocalAddr(), o.trans)
@@ -158,7 +158,7 @@ func (cl *cluster) heal(n *node) {
 }
 
 // isolate disconnects n from all other nodes.
-func (cl *cluster) cut(n *node) {
+func (cl *cluster) isolate(n *node) {
 	n.trans.DisconnectAll()
 	for _, o := range cl.nodes {
 		if o != n && o.trans != nil {
@@ -169,7 +169,7 @@ func (cl *cluster) cut(n *node) {
 
 // kill stops n as a crash would, without notifying the other nodes or handing over leadership.
 func (cl *cluster) kill(n *node) {
-	cl.cut(n)
+	cl.isolate(n)
 	n.stop()
 	n.trans = nil
 }
@@ -238,7 +238,7 @@ func (cl *cluster) others(n *node) []*node {
 }
 
 // waitForSync waits until all running nodes have applied the same index.
-func (cl *cluster) level() {
+func (cl *cluster) waitForSync() {
 	cl.t.Helper()
 	cl.wait("all nodes to reach the same index", func() bool {
 		var newest policy.Index
@@ -260,7 +260,7 @@ func pfx(s string) netip.Prefix { return netip.MustParsePrefix(s) }
 
 // baseDocuments returns a customer, a router and a policy that discards every attack for 10
 // minutes, in this order.
-func stock() []inventory.Document {
+func baseDocuments() []inventory.Document {
 	return []inventory.Document{
 		&inventory.Customer{
 			ID: "uni", Name: "University", Official: []netip.Prefix{pfx("203.0.113.0/24"), pfx("2001:db8::/32")},
@@ -279,7 +279,7 @@ const operator policy.Principal = "operator/alice"
 
 // apply returns a command that applies baseDocuments.
 func apply(id policy.RequestID) Command {
-	return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.ApplyRequest{Documents: stock()}}
+	return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.ApplyRequest{Documents: baseDocuments()}}
 }
 
 // start returns a command that discards UDP traffic to target for 10 minutes.
@@ -321,7 +321,7 @@ func (n *node) report(sigs ...attack.Signal) []policy.Verdict {
 }
 
 // entryCount returns the number of command entries in the log of n.
-func (n *node) entries() (count int) {
+func (n *node) entryCount() (count int) {
 	n.t.Helper()
 	last, _ := n.store.LastIndex()
 	for i := uint64(1); i <= last; i++ {

@@ -14,7 +14,7 @@ import (
 
 // TestRaftLoggerThrottlesRepeatedWarnings checks that a repeated raft warning is logged once a
 // minute with the number of suppressed repetitions, so that an isolated node does not fill its log.
-func TestRaftRepeatsItselfOnceAMinute(t *testing.T) {
+func TestRaftLoggerThrottlesRepeatedWarnings(t *testing.T) {
 	var out bytes.Buffer
 	now := wanted.Instant(0)
 	text := slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelInfo, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {

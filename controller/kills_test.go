@@ -15,7 +15,7 @@ import (
 )
 
 // leaderKiller is a cluster whose leader is repeatedly killed during writes.
-type killing struct {
+type leaderKiller struct {
 	*cluster
 	t       *testing.T
 	acked   map[policy.RequestID]policy.MitigationID
@@ -27,7 +27,7 @@ type killing struct {
 }
 
 // writeResult is the result of one write.
-type written struct {
+type writeResult struct {
 	id  policy.RequestID
 	out Outcome
 	err error
@@ -37,7 +37,7 @@ type written struct {
 // a kill does not grow during a long run.
 const keptRules = 64
 
-func (k *killing) next() Command {
+func (k *leaderKiller) nextCommand() Command {
 	k.n++
 	n := k.n
 	cmd := start("10."+itoa(n>>16&255)+"."+itoa(n>>8&255)+"."+itoa(n&255)+"/32", policy.RequestID("w"+itoa(n)))
@@ -45,7 +45,7 @@ func (k *killing) next() Command {
 	return cmd
 }
 
-func (k *killing) note(r written) {
+func (k *leaderKiller) recordResult(r writeResult) {
 	switch {
 	case r.err != nil:
 		k.unknown++
@@ -58,16 +58,16 @@ func (k *killing) note(r written) {
 
 // kill sends writes to the leader, kills it after the given delay, and restarts it once the next
 // leader has completed a write.
-func (k *killing) kill(after time.Duration) {
+func (k *leaderKiller) kill(after time.Duration) {
 	l := k.leader()
 	stopped := make(chan struct{})
-	results := make(chan written, 16)
+	results := make(chan writeResult, 16)
 	go func() { // writes until the leader is gone
 		defer close(stopped)
 		for len(results) <= 8 {
-			cmd := k.next()
+			cmd := k.nextCommand()
 			out, err := l.c.Write(context.Background(), cmd)
-			results <- written{cmd.RequestID, out, err}
+			results <- writeResult{cmd.RequestID, out, err}
 			if err != nil {
 				return
 			}
@@ -75,32 +75,32 @@ func (k *killing) kill(after time.Duration) {
 		}
 	}()
 	time.Sleep(after)
-	killed, watched := time.Now(), k.watch(l)
-	k.cut(l)
+	killed, watched := time.Now(), k.recordSurvivors(l)
+	k.isolate(l)
 	<-stopped
 	k.cluster.kill(l)
 	close(results)
 	for r := range results {
-		k.note(r)
+		k.recordResult(r)
 	}
 	next := k.leader(l)
-	cmd := k.next()
+	cmd := k.nextCommand()
 	out, err := next.c.Write(context.Background(), cmd)
 	k.gaps = append(k.gaps, time.Since(killed))
-	k.note(written{cmd.RequestID, out, err})
-	k.up(l)
-	k.look(watched, next)
+	k.recordResult(writeResult{cmd.RequestID, out, err})
+	k.startNode(l)
+	k.countAbsentRules(watched, next)
 	k.prune(next)
 }
 
 // recordSurvivors starts recording the Sets of all nodes except l, and returns the recorded nodes.
-func (k *killing) watch(l *node) (watched []*node) {
+func (k *leaderKiller) recordSurvivors(l *node) (watched []*node) {
 	for _, n := range k.others(l) {
 		if _, sets := n.speaker.get(); sets == 0 {
 			continue // just restarted, so it announces nothing until it has caught up
 		}
 		n.speaker.mu.Lock()
-		n.speaker.past = &[]pastSet{{set: n.speaker.set}}
+		n.speaker.history = &[]recordedSet{{set: n.speaker.set}}
 		n.speaker.mu.Unlock()
 		watched = append(watched, n)
 	}
@@ -109,15 +109,15 @@ func (k *killing) watch(l *node) (watched []*node) {
 
 // countAbsentRules adds to k.absent the active rules that a watched node does not announce, or
 // temporarily stopped announcing during the election.
-func (k *killing) look(watched []*node, l *node) {
+func (k *leaderKiller) countAbsentRules(watched []*node, l *node) {
 	for _, n := range watched {
 		k.wait(n.id+" to announce the leader's state", func() bool {
 			set, _ := n.speaker.get()
 			return set.Revision >= uint64(l.c.State().Index())
 		})
 		n.speaker.mu.Lock()
-		past := *n.speaker.past
-		n.speaker.past = nil
+		past := *n.speaker.history
+		n.speaker.history = nil
 		n.speaker.mu.Unlock()
 		first, last := keysOf(past[0].set), keysOf(past[len(past)-1].set)
 		for key := range l.c.State().Routes() {
@@ -143,7 +143,7 @@ func keysOf(set wanted.Set) map[flowspec.Key]bool {
 }
 
 // prune withdraws the oldest mitigations until keptRules remain.
-func (k *killing) prune(l *node) {
+func (k *leaderKiller) prune(l *node) {
 	for m := range l.c.State().Active() {
 		if l.c.State().ActiveCount() <= keptRules {
 			return
@@ -157,9 +157,9 @@ func (k *killing) prune(l *node) {
 
 // check verifies that no acknowledged write was lost, that no rule was absent, and that all nodes
 // have the same state.
-func (k *killing) check() {
+func (k *leaderKiller) check() {
 	l := k.leader()
-	k.level()
+	k.waitForSync()
 	lost := 0
 	for id, m := range k.acked {
 		if r, ok := l.c.State().Result(id); !ok || len(r.Mitigations) != 1 || r.Mitigations[0] != m {
@@ -183,8 +183,8 @@ func (k *killing) check() {
 
 // killLeaders kills the leader of a three-node cluster the given number of times, using the named
 // timing profile.
-func killLeaders(t *testing.T, profile string, kills int) *killing {
-	k := &killing{acked: make(map[policy.RequestID]policy.MitigationID)}
+func killLeaders(t *testing.T, profile string, kills int) *leaderKiller {
+	k := &leaderKiller{acked: make(map[policy.RequestID]policy.MitigationID)}
 	faketime.Test(t, func(t *testing.T) {
 		timing, ok := TimingProfile(profile)
 		if !ok {
@@ -192,7 +192,7 @@ func killLeaders(t *testing.T, profile string, kills int) *killing {
 		}
 		k.t, k.cluster = t, newCluster(t, 3, func(c *Config) { c.SnapshotEvery, c.Timing = 64, timing }).start()
 		defer k.stop()
-		docs := stock()
+		docs := baseDocuments()
 		docs[0].(*inventory.Customer).Official[0] = pfx("10.0.0.0/8")
 		docs[0].(*inventory.Customer).Links = nil
 		k.leader().write(Command{By: operator, Request: &decide.ApplyRequest{Documents: docs}})

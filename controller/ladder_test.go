@@ -14,8 +14,8 @@ import (
 
 // applyWithTwoSteps returns a command that applies the base documents with a policy that starts
 // with a rate limit and escalates to a discard after 3 minutes.
-func laddered() Command {
-	docs := stock()
+func applyWithTwoSteps() Command {
+	docs := baseDocuments()
 	docs[2] = &inventory.Policy{Name: "all", Lifetime: 10 * time.Minute, Ladder: []inventory.Step{
 		{Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}},
 		{Action: attack.Action{Kind: attack.Discard}, After: 3 * time.Minute, MinConfidence: 0.5},
@@ -35,12 +35,12 @@ func (n *node) stepOf(id policy.MitigationID) int {
 // TestLeaderEscalatesOnlyReportedAttacks checks that the leader takes the next escalation step when
 // it is due, but only for an attack that is still reported with enough confidence. A blocked step
 // is recorded only once.
-func TestEscalation(t *testing.T) {
+func TestLeaderEscalatesOnlyReportedAttacks(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		l.write(laddered())
+		l.write(applyWithTwoSteps())
 		still, silent, unsure := signal("fnm", "still", 1, "203.0.113.9/32"), signal("fnm", "silent", 1, "203.0.113.10/32"), signal("fnm", "unsure", 1, "203.0.113.11/32")
 		still.Confidence, silent.Confidence, unsure.Confidence = 0.9, 0.9, 0.4
 		begin := time.Now()
@@ -57,18 +57,18 @@ func TestEscalation(t *testing.T) {
 			t.Errorf("M1 escalated after %s, want 3m to 3m3s", d)
 		}
 		time.Sleep(15 * time.Second)
-		entries := l.entries()
+		entries := l.entryCount()
 		l.report(still, unsure)
 		// The blocked step is requested again, with no change.
 		time.Sleep(25 * time.Second)
-		if n := l.entries() - entries; n > 1 { // one entry may be a lease
+		if n := l.entryCount() - entries; n > 1 { // one entry may be a lease
 			t.Errorf("got %d log entries without a change, want at most 1", n)
 		}
 		m, _ := l.c.State().Mitigation(3)
 		if l.stepOf(2) != 0 || m.Step != 0 || m.Blocked.Code != reason.LowConfidence || len(m.History) != 1 {
 			t.Errorf("M2 at step %d, M3 at step %d blocked by %+v with %d events; want both at step 0, M3 blocked by LowConfidence with 1 event", l.stepOf(2), m.Step, m.Blocked, len(m.History))
 		}
-		cl.level()
+		cl.waitForSync()
 		for _, n := range cl.nodes {
 			set, _ := n.speaker.get()
 			discards := 0
@@ -91,7 +91,7 @@ func TestEscalationNeedsASignalInThisTerm(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		l.write(laddered())
+		l.write(applyWithTwoSteps())
 		sig := signal("fnm", "a", 1, "203.0.113.9/32")
 		sig.Confidence = 0.9
 		begin := time.Now()
@@ -114,7 +114,7 @@ func TestObserveModeStopsEscalation(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		l.write(laddered())
+		l.write(applyWithTwoSteps())
 		sig := signal("fnm", "a", 1, "203.0.113.9/32")
 		sig.Confidence = 0.9
 		l.report(sig)
@@ -130,7 +130,7 @@ func TestObserveModeStopsEscalation(t *testing.T) {
 	})
 }
 
-func TestOnlyItsOwnReportClearsACrowd(t *testing.T) {
+func TestMayBeLegitimateClearedOnlyBySameAttack(t *testing.T) {
 	b := &batch{state: policy.NewState(), batchCache: newSignalCache(), termCache: newSignalCache(), at: time.Now()}
 	for i, row := range []struct {
 		source      string
@@ -147,12 +147,12 @@ func TestOnlyItsOwnReportClearsACrowd(t *testing.T) {
 
 // TestHoldDownEndsOnTimeAfterLeaderChange checks that a mitigation stays announced during the
 // hold-down time after its attack, and that a new leader ends it when that time expires.
-func TestQuietTimeEnds(t *testing.T) {
+func TestHoldDownEndsOnTimeAfterLeaderChange(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		cmd := laddered()
+		cmd := applyWithTwoSteps()
 		if apply, ok := cmd.Request.(*decide.ApplyRequest); ok {
 			if p, ok := apply.Documents[2].(*inventory.Policy); ok {
 				p.Quiet = 2 * time.Minute
@@ -172,7 +172,7 @@ func TestQuietTimeEnds(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 		}
-		cl.level()
+		cl.waitForSync()
 		cl.kill(l)
 		l2 := cl.leader(l)
 		// The second pulse doubled the hold-down time to 4m.

@@ -56,7 +56,7 @@ func everyLink(x *fixture) {
 // must both reproduce the ledger.
 //
 //suite:norace
-func TestLargeLinkReport(t *testing.T) {
+func TestLargeLinkReportFitsSmallLogEntry(t *testing.T) {
 	const customers, each = 1000, 50
 	p, err := codec.NewPacker()
 	if err != nil {

@@ -19,28 +19,28 @@ import (
 const admin policy.Principal = "admin/root"
 
 // startJoiningNode starts a new node that waits to be added to the cluster.
-func (cl *cluster) newcomer(id string) *node {
+func (cl *cluster) startJoiningNode(id string) *node {
 	self := Member{ID: id, RaftAddress: "raft-" + id, APIAddress: "api-" + id}
 	n := &node{
 		t: cl.t, id: id, store: raft.NewInmemCommitTrackingStore(), snaps: raft.NewInmemSnapshotStore(),
 		cfg: Config{Cluster: "test", NodeID: id, Members: []Member{self}, Join: true},
 	}
 	cl.nodes = append(cl.nodes, n)
-	cl.up(n)
+	cl.startNode(n)
 	return n
 }
 
-func order(id policy.RequestID, r decide.Request) Command {
+func adminCommand(id policy.RequestID, r decide.Request) Command {
 	return Command{By: admin, Reason: "test", RequestID: id, Request: r}
 }
 
-func joins(id string) *decide.JoinRequest {
+func joinRequest(id string) *decide.JoinRequest {
 	return &decide.JoinRequest{Member: policy.Member{Name: id, RaftAddress: "raft-" + id, APIAddress: "api-" + id}}
 }
 
 // raftMembers returns the sorted members of n's raft configuration, with non-voters in parentheses.
 // It returns "" while n is starting.
-func (n *node) suffrage() string {
+func (n *node) raftMembers() string {
 	running := n.c.runtime.Load()
 	if running == nil {
 		return ""
@@ -66,15 +66,15 @@ func TestMemberJoins(t *testing.T) {
 		l := cl.leader()
 		l.write(apply("a"))
 		l.write(start("203.0.113.9/32", "b"))
-		n4 := cl.newcomer("n4")
+		n4 := cl.startJoiningNode("n4")
 		time.Sleep(time.Minute)
 		if st := n4.c.Status(); !st.Joining || st.Voter || st.CaughtUp || n4.c.State().Index() != 0 {
 			t.Fatalf("before joining: status = %+v, want Joining, not Voter, not CaughtUp and an empty state", st)
 		}
 		began := time.Now()
-		l.write(order("j", joins("n4")))
+		l.write(adminCommand("j", joinRequest("n4")))
 		cl.wait("n4 to announce the rule", func() bool { set, _ := n4.speaker.get(); return len(set.Routes) == 1 })
-		if got := l.suffrage(); got != "(n4) n1 n2 n3" {
+		if got := l.raftMembers(); got != "(n4) n1 n2 n3" {
 			t.Errorf("right after joining: raft members = %q, want \"(n4) n1 n2 n3\"", got)
 		}
 		cl.wait("n4 to become a voter", func() bool { return n4.c.Status().Voter })
@@ -82,7 +82,7 @@ func TestMemberJoins(t *testing.T) {
 			t.Errorf("n4 became a voter after %s, want %s to %s", took, promotionDelay, 2*promotionDelay)
 		}
 		for _, n := range cl.nodes {
-			cl.wait(n.id+" to know four voters", func() bool { return n.suffrage() == "n1 n2 n3 n4" && len(n.c.Members()) == 4 })
+			cl.wait(n.id+" to know four voters", func() bool { return n.raftMembers() == "n1 n2 n3 n4" && len(n.c.Members()) == 4 })
 		}
 		if m, _, known := n4.c.Leader(); !known || m.APIAddress != "api-"+l.id {
 			t.Errorf("n4: Leader() = %+v, want a known leader with the API address api-%s", m, l.id)
@@ -97,8 +97,8 @@ func TestMemberJoins(t *testing.T) {
 		cl.kill(cl.others(l)[0])
 		l.write(start("203.0.113.10/32", "c"))
 		cl.kill(n4)
-		cl.up(n4)
-		cl.level()
+		cl.startNode(n4)
+		cl.waitForSync()
 		cl.wait("n4 to announce both rules after its restart", func() bool { set, _ := n4.speaker.get(); return len(set.Routes) == 2 })
 	})
 }
@@ -106,13 +106,13 @@ func TestMemberJoins(t *testing.T) {
 // TestSingleNodeCanChangeItsAddress checks that the only node of a cluster adopts new addresses
 // from its configuration, so that a second node can join it. In the case without a write, the node
 // restarts without knowing that its last entries are committed.
-func TestLoneNodeMoves(t *testing.T) {
+func TestSingleNodeCanChangeItsAddress(t *testing.T) {
 	for _, writes := range []bool{true, false} {
-		t.Run(fmt.Sprintf("writes %v", writes), func(t *testing.T) { faketime.Test(t, func(t *testing.T) { loneNodeMoves(t, writes) }) })
+		t.Run(fmt.Sprintf("writes %v", writes), func(t *testing.T) { faketime.Test(t, func(t *testing.T) { testSingleNodeAddressChange(t, writes) }) })
 	}
 }
 
-func loneNodeMoves(t *testing.T, writes bool) {
+func testSingleNodeAddressChange(t *testing.T, writes bool) {
 	cl := newCluster(t, 1, func(c *Config) { c.Members = []Member{{ID: "n1", RaftAddress: "n1", APIAddress: "127.0.0.1:7400"}} })
 	defer cl.stop()
 	n1 := cl.nodes[0]
@@ -123,7 +123,7 @@ func loneNodeMoves(t *testing.T, writes bool) {
 	}
 	cl.kill(n1)
 	n1.cfg.Members = []Member{{ID: "n1", RaftAddress: "raft-n1", APIAddress: "api-n1"}}
-	cl.up(n1)
+	cl.startNode(n1)
 	cl.leader()
 	cl.wait("n1 to adopt its new addresses", func() bool {
 		m, _ := n1.c.State().Member("n1")
@@ -133,27 +133,27 @@ func loneNodeMoves(t *testing.T, writes bool) {
 	if d := n1.c.Status().Detail; d != "" {
 		t.Errorf("Status().Detail = %q, want \"\"", d)
 	}
-	n2 := cl.newcomer("n2")
-	n1.write(order("join", joins("n2")))
-	cl.wait("n2 to become a voter", func() bool { return n2.suffrage() == "n1 n2" })
+	n2 := cl.startJoiningNode("n2")
+	n1.write(adminCommand("join", joinRequest("n2")))
+	cl.wait("n2 to become a voter", func() bool { return n2.raftMembers() == "n1 n2" })
 }
 
 // TestRetriedJoinReturnsStoredResult checks that a retried join returns the stored result even if
 // it lacks the raft address, which is not looked up again for an existing member. A join of another
 // node with the same request ID is refused.
-func TestMemberJoinsOnce(t *testing.T) {
+func TestRetriedJoinReturnsStoredResult(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		l.write(order("j", joins("n2")))
-		again, other := joins("n2"), joins("n3")
+		l.write(adminCommand("j", joinRequest("n2")))
+		again, other := joinRequest("n2"), joinRequest("n3")
 		again.Member.RaftAddress = ""
 		for _, row := range []struct {
 			req  *decide.JoinRequest
 			want reason.Code
 		}{{again, reason.MemberJoins}, {other, reason.RequestIDReused}} {
-			out, err := l.c.Write(t.Context(), order("j", row.req))
+			out, err := l.c.Write(t.Context(), adminCommand("j", row.req))
 			if err != nil || out.Decision.Verdict.Reason.Code != row.want || out.Repeated != (row.want == reason.MemberJoins) {
 				t.Errorf("join of %s with the used request ID = %+v, %v; want reason %s, Repeated only for the same member", row.req.Member.Name, out, err, row.want)
 			}
@@ -163,20 +163,20 @@ func TestMemberJoinsOnce(t *testing.T) {
 
 // TestFlappingMemberIsNotPromoted checks that a new member does not become a voter while it keeps
 // losing contact.
-func TestUnsteadyMemberDoesNotVote(t *testing.T) {
+func TestFlappingMemberIsNotPromoted(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		n4 := cl.newcomer("n4")
-		l.write(order("j", joins("n4")))
+		n4 := cl.startJoiningNode("n4")
+		l.write(adminCommand("j", joinRequest("n4")))
 		for range 10 { // disconnect n4 each time before promotionDelay has passed
 			time.Sleep(promotionDelay / 2)
-			cl.cut(n4)
+			cl.isolate(n4)
 			time.Sleep(2 * contactTimeout)
-			cl.heal(n4)
+			cl.reconnect(n4)
 		}
-		if got := cl.leader().suffrage(); got != "(n4) n1 n2 n3" {
+		if got := cl.leader().raftMembers(); got != "(n4) n1 n2 n3" {
 			t.Errorf("raft members = %q, want \"(n4) n1 n2 n3\"", got)
 		}
 		cl.wait("n4 to become a voter", func() bool { return n4.c.Status().Voter })
@@ -194,19 +194,19 @@ func TestMemberRemoved(t *testing.T) {
 				l := cl.leader()
 				l.write(apply("a"))
 				l.write(start("203.0.113.9/32", "b"))
-				cl.level()
+				cl.waitForSync()
 				gone := l
 				if who == "a follower" {
 					gone = cl.others(l)[0]
 				}
-				out := l.write(order("r", &decide.RemoveRequest{Name: gone.id}))
+				out := l.write(adminCommand("r", &decide.RemoveRequest{Name: gone.id}))
 				if out.Decision.Verdict.Reason.Code != reason.MemberRemoved {
 					t.Fatalf("remove: verdict = %+v, want reason MemberRemoved", out.Decision.Verdict)
 				}
 				cl.wait("the removed node to withdraw its routes", func() bool { set, _ := gone.speaker.get(); return len(set.Routes) == 0 })
 				left := cl.others(gone)
 				next := cl.leader(gone)
-				cl.wait("raft to drop the removed node", func() bool { return next.suffrage() == left[0].id+" "+left[1].id })
+				cl.wait("raft to drop the removed node", func() bool { return next.raftMembers() == left[0].id+" "+left[1].id })
 				time.Sleep(10 * time.Minute)
 				if st := gone.c.Status(); !strings.Contains(st.Removed, "by admin/root at ") || st.Leader {
 					t.Errorf("removed node: status = %+v, want Removed to name admin/root and Leader false", st)
@@ -221,7 +221,7 @@ func TestMemberRemoved(t *testing.T) {
 				}
 				// After a restart, the node is still removed and announces nothing.
 				cl.kill(gone)
-				cl.up(gone)
+				cl.startNode(gone)
 				time.Sleep(10 * time.Minute)
 				if set, _ := gone.speaker.get(); len(set.Routes) != 0 || gone.c.Status().Removed == "" {
 					t.Errorf("removed node after a restart: %d rules, status %+v; want 0 rules and Removed set", len(set.Routes), gone.c.Status())
@@ -245,27 +245,27 @@ func TestRemovalKeepsTheQuorum(t *testing.T) {
 		cl.kill(dead)
 		time.Sleep(2 * contactTimeout)
 		for _, n := range []*node{l, alive} {
-			out, err := l.c.Write(t.Context(), order("", &decide.RemoveRequest{Name: n.id}))
+			out, err := l.c.Write(t.Context(), adminCommand("", &decide.RemoveRequest{Name: n.id}))
 			if err != nil || out.Decision.Verdict.Reason.Code != reason.QuorumLost {
 				t.Fatalf("remove %s = %+v, %v; want reason QuorumLost", n.id, out.Decision.Verdict, err)
 			}
 		}
-		l.write(order("r", &decide.RemoveRequest{Name: dead.id}))
-		cl.wait("raft to drop the dead node", func() bool { return !strings.Contains(l.suffrage(), dead.id) })
+		l.write(adminCommand("r", &decide.RemoveRequest{Name: dead.id}))
+		cl.wait("raft to drop the dead node", func() bool { return !strings.Contains(l.raftMembers(), dead.id) })
 		l.write(apply("a"))
 	})
 }
 
 // TestConsecutiveRemovalsKeepQuorum checks that removing members as fast as possible leaves a
 // cluster that accepts writes, even if the removed nodes are switched off immediately.
-func TestRemovalsInARow(t *testing.T) {
+func TestConsecutiveRemovalsKeepQuorum(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
 		others := cl.others(l)
 		remove := func(n *node) reason.Code {
-			out, err := l.c.Write(t.Context(), order("", &decide.RemoveRequest{Name: n.id}))
+			out, err := l.c.Write(t.Context(), adminCommand("", &decide.RemoveRequest{Name: n.id}))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -283,7 +283,7 @@ func TestRemovalsInARow(t *testing.T) {
 		if got := remove(l); got != reason.QuorumLost {
 			t.Errorf("removing the last node: reason = %s, want QuorumLost", got)
 		}
-		cl.wait("only one raft member to remain", func() bool { return l.suffrage() == l.id })
+		cl.wait("only one raft member to remain", func() bool { return l.raftMembers() == l.id })
 		cl.kill(others[1])
 		l.write(apply("a"))
 	})

@@ -9,7 +9,7 @@ import (
 
 // TestPacerPauseScalesWithWork checks that the pause after pacedRecords records grows with the time
 // that they took, within bounds. The previous pause does not count as work.
-func TestPace(t *testing.T) {
+func TestPacerPauseScalesWithWork(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		var p pacer
 		for _, c := range []struct{ work, want time.Duration }{

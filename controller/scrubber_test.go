@@ -18,7 +18,7 @@ const healthURL = "tcp://192.0.2.50:443"
 
 // reportHealthChecks reports a health check of the scrubber dc1 once per second for the given
 // duration. An empty problem means success.
-func (n *node) probes(problem string, lasts time.Duration) {
+func (n *node) reportHealthChecks(problem string, lasts time.Duration) {
 	check := policy.ScrubberCheck{Name: "dc1", URL: healthURL, Problem: problem, Since: n.c.deps.Now()}
 	for range lasts / time.Second {
 		check.At, check.Count = n.c.deps.Now(), check.Count+1
@@ -30,7 +30,7 @@ func (n *node) probes(problem string, lasts time.Duration) {
 // useScrubber applies a policy that diverts every attack to a scrubber and has priority over the
 // discard policy.
 func (n *node) useScrubber() {
-	docs := append(stock(), &inventory.Policy{Name: "scrub", Priority: 1, Action: attack.Scrub("dc1")}, &inventory.Scrubber{
+	docs := append(baseDocuments(), &inventory.Policy{Name: "scrub", Priority: 1, Action: attack.Scrub("dc1")}, &inventory.Scrubber{
 		Name: "dc1", IPv4: inventory.ScrubberTarget{NextHop: netip.MustParseAddr("192.0.2.9")}, Capacity: 10e9 / 8, HealthCheck: inventory.HealthCheck{URL: healthURL},
 	})
 	docs[1].(*inventory.Router).Profile = "gobgp"
@@ -40,7 +40,7 @@ func (n *node) useScrubber() {
 // TestScrubberStateSurvivesLeaderChange checks that a scrubber's health and hold-down time survive
 // an election. When the scrubber fails, the next policy must take over in the same log entry,
 // without a new report.
-func TestScrubberAcrossLeaders(t *testing.T) {
+func TestScrubberStateSurvivesLeaderChange(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 5, nil).start()
 		defer cl.stop()
@@ -54,7 +54,7 @@ func TestScrubberAcrossLeaders(t *testing.T) {
 			}
 			return m
 		}
-		l.probes("", 2*time.Second)
+		l.reportHealthChecks("", 2*time.Second)
 		l.report(signal("fnm", "a", 1, "203.0.113.9/32"))
 		expect(l, 1, "scrubber dc1")
 
@@ -63,18 +63,18 @@ func TestScrubberAcrossLeaders(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		l2.report(signal("fnm", "a", 1, "203.0.113.9/32"))
 		expect(l2, 1, "scrubber dc1")
-		l2.probes("timeout", 5*time.Second)
+		l2.reportHealthChecks("timeout", 5*time.Second)
 		if old, _ := l2.c.State().Mitigation(1); old.Changed != expect(l2, 2, "discard").Changed {
 			t.Error("the redirect ended and the discard started in different entries, want the same entry")
 		}
 
-		l2.probes("", 50*time.Second)
+		l2.reportHealthChecks("", 50*time.Second)
 		cl.kill(l2)
 		l3 := cl.leader(l, l2)
-		l3.probes("", 50*time.Second)
+		l3.reportHealthChecks("", 50*time.Second)
 		l3.report(signal("fnm", "a", 2, "203.0.113.9/32"))
 		expect(l3, 2, "discard")
-		l3.probes("", 62*time.Second)
+		l3.reportHealthChecks("", 62*time.Second)
 		l3.report(signal("fnm", "a", 3, "203.0.113.9/32"))
 		expect(l3, 3, "scrubber dc1")
 
@@ -91,7 +91,7 @@ func TestScrubberFallbackForUnlistedCause(t *testing.T) {
 		defer cl.stop()
 		l := cl.leader()
 		l.useScrubber()
-		l.probes("", 2*time.Second)
+		l.reportHealthChecks("", 2*time.Second)
 		for i := range policy.MaxCauses {
 			l.report(signal("fnm", strconv.Itoa(i), 1, "203.0.113.9/32"))
 		}
@@ -101,7 +101,7 @@ func TestScrubberFallbackForUnlistedCause(t *testing.T) {
 		if m, ok := l.c.State().Mitigation(1); !ok || m.MoreCauses != 1 {
 			t.Fatalf("M1 is %+v, want one unlisted cause", m)
 		}
-		l.probes("timeout", 5*time.Second)
+		l.reportHealthChecks("timeout", 5*time.Second)
 		var rules []string
 		for _, r := range l.c.State().Routes() {
 			rules = append(rules, r.Rule.String())

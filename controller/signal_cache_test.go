@@ -10,7 +10,7 @@ import (
 
 // TestMitigationRateIsLargestRecentAttack checks that the leader uses the rate of the largest
 // recently reported attack as the rate of a mitigation.
-func TestSizeOfMitigation(t *testing.T) {
+func TestMitigationRateIsLargestRecentAttack(t *testing.T) {
 	t.Parallel()
 	type report struct {
 		attack   string
@@ -47,7 +47,7 @@ func TestSizeOfMitigation(t *testing.T) {
 // TestRenewalScanRotatesThroughMitigations checks that one scan renews all mitigations whose cached
 // due time has come. Mitigations whose expiry was shortened since are looked up in rotation, so
 // finding all of them takes three scans.
-func TestManyReportsTakeTurns(t *testing.T) {
+func TestRenewalScanRotatesThroughMitigations(t *testing.T) {
 	t.Parallel()
 	const n, parts = 2 * lookupsPerScan, 3
 	s, m := manyMitigations(t, n).state.Load(), newSignalCache()

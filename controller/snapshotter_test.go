@@ -14,7 +14,7 @@ import (
 
 // TestSnapshotterIsDue checks that a snapshot is due after a number of entries or bytes, but only
 // in the node's turn, and that a busy leader postpones it.
-func TestSnapshotDue(t *testing.T) {
+func TestSnapshotterIsDue(t *testing.T) {
 	every := logProgress{entries: 100, octets: 10 * busyLeaderBytes}
 	for _, c := range []struct {
 		name            string
@@ -46,7 +46,7 @@ func TestSnapshotDue(t *testing.T) {
 
 // TestSnapshotPausesAfterNewEntry checks that writing a snapshot pauses for snapshotQuiet after an
 // entry is applied, unless the log has grown by maxSnapshotBacklog since the snapshot began.
-func TestSnapshotYields(t *testing.T) {
+func TestSnapshotPausesAfterNewEntry(t *testing.T) {
 	f := manyMitigations(t, 2000) // enough records to pause for all of snapshotQuiet
 	for _, c := range []struct {
 		name    string
@@ -76,7 +76,7 @@ func TestSnapshotYields(t *testing.T) {
 
 // TestSnapshotStopsPausingAtMaxBacklog checks that a snapshot keeps pausing while entries arrive,
 // until they add up to maxSnapshotBacklog.
-func TestSnapshotYieldsUnderLoad(t *testing.T) {
+func TestSnapshotStopsPausingAtMaxBacklog(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		const entries = 64
 		decided := uint64(7)
@@ -96,7 +96,7 @@ func TestSnapshotYieldsUnderLoad(t *testing.T) {
 
 // TestTrailingEntryCount checks that the number of log entries kept after a snapshot is limited by
 // both their size and their count.
-func TestTrailing(t *testing.T) {
+func TestTrailingEntryCount(t *testing.T) {
 	store := raft.NewInmemStore()
 	for i := range uint64(10) { // entries 11 to 20, of 1 to 10 bytes
 		if err := store.StoreLog(&raft.Log{Index: 11 + i, Data: make([]byte, i+1)}); err != nil {
@@ -130,7 +130,7 @@ func TestSnapshotsTakeTurns(t *testing.T) {
 		for i := range 40 {
 			l.write(start("203.0.113."+itoa(i+10)+"/32", policy.RequestID("r"+itoa(i))))
 		}
-		cl.level()
+		cl.waitForSync()
 		had := map[string]int{}
 		for range 30 {
 			var turns []string
@@ -156,8 +156,8 @@ func TestSnapshotsTakeTurns(t *testing.T) {
 			}
 		}
 		cl.kill(n)
-		cl.up(n)
-		cl.level()
+		cl.startNode(n)
+		cl.waitForSync()
 		if again := n.c.fsm.appliedBytes.Load(); again >= n.cfg.SnapshotSize || all < 2*n.cfg.SnapshotSize {
 			t.Errorf("the restart replayed %d of %d bytes, want less than %d of at least %d", again, all, n.cfg.SnapshotSize, 2*n.cfg.SnapshotSize)
 		}

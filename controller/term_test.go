@@ -39,7 +39,7 @@ func TestExpiredStaysExpired(t *testing.T) {
 			time.Sleep(time.Minute)
 			cl.kill(l)
 			time.Sleep(9 * time.Hour)
-			cl.up(l)
+			cl.startNode(l)
 			cl.leader()
 			time.Sleep(5 * time.Second)
 			if set, sets := l.speaker.get(); sets == 0 || len(set.Routes) != 0 {
@@ -55,11 +55,11 @@ func TestExpiredStaysExpired(t *testing.T) {
 			l.report(signal("fnm", "kept", 1, "203.0.113.9/32"))
 			time.Sleep(time.Minute)
 			for _, n := range cl.nodes {
-				cl.cut(n)
+				cl.isolate(n)
 			}
 			time.Sleep(40 * time.Minute)
 			for _, n := range cl.nodes {
-				cl.heal(n)
+				cl.reconnect(n)
 			}
 			cl.leader()
 			time.Sleep(5 * time.Second)
@@ -74,14 +74,14 @@ func TestExpiredStaysExpired(t *testing.T) {
 
 // TestElectionDoesNotRenewMitigations checks that a new leader renews a mitigation only if it
 // receives a signal for it in its own term.
-func TestElectionsDoNotRenew(t *testing.T) {
+func TestElectionDoesNotRenewMitigations(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, cl *cluster, l *node) {
 		l.report(signal("fnm", "kept", 1, "203.0.113.9/32"), signal("fnm", "left", 1, "203.0.113.10/32"))
 		for range 3 { // an election every 6 min; the lifetime is 10
 			time.Sleep(6 * time.Minute)
 			cl.kill(l)
 			next := cl.leader()
-			cl.up(l)
+			cl.startNode(l)
 			l = next
 			l.report(signal("fnm", "kept", 1, "203.0.113.9/32"))
 			time.Sleep(2 * time.Second)
@@ -126,7 +126,7 @@ func TestLeaderChangeWithSkewedWallClock(t *testing.T) {
 	}
 }
 
-func TestFirstAnchor(t *testing.T) {
+func TestInitialLogTime(t *testing.T) {
 	day := func(year int) time.Time { return time.Date(year, 6, 1, 0, 0, 0, 0, time.UTC) }
 	for _, row := range []struct {
 		name             string
@@ -151,10 +151,10 @@ func TestFirstAnchor(t *testing.T) {
 // TestMergeExtendsDeadlineToLongerLifetime checks that if a signal merges into a mitigation after
 // the policy's lifetime was raised, the route's deadline at the speaker matches the later expiry in
 // the log.
-func TestMergeUnderLongerLifetime(t *testing.T) {
+func TestMergeExtendsDeadlineToLongerLifetime(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, _ *cluster, l *node) {
 		l.report(signal("fnm", "one", 1, "203.0.113.9/32"))
-		docs := stock()
+		docs := baseDocuments()
 		docs[2] = &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour}
 		l.write(Command{By: operator, Reason: "longer", RequestID: "c", Request: &decide.ApplyRequest{Documents: docs}})
 		l.report(signal("fnm", "two", 1, "203.0.113.9/32"))
@@ -170,7 +170,7 @@ func TestMergeUnderLongerLifetime(t *testing.T) {
 
 // TestSpeakerDeadlineIsCappedByLifetime checks that a route's deadline is at most one lifetime
 // away, even if the mitigation in the log expires later.
-func TestDeadlineWithinLifetime(t *testing.T) {
+func TestSpeakerDeadlineIsCappedByLifetime(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, _ *cluster, l *node) {
 		out := l.write(start("203.0.113.9/32", "b"))
 		m := *out.Decision.Mitigations[0]
@@ -192,7 +192,7 @@ func TestDeadlineWithinLifetime(t *testing.T) {
 // TestRenewalPersistsSequenceNumbers checks that a renewal writes the attack's latest sequence
 // number to the log, so that a new leader rejects older signals. Repeated signals are not logged
 // individually.
-func TestSequenceNumbersSurviveByRenewal(t *testing.T) {
+func TestRenewalPersistsSequenceNumbers(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, cl *cluster, l *node) {
 		l.report(signal("fnm", "one", 1, "203.0.113.9/32"))
 		time.Sleep(6 * time.Minute)
@@ -218,7 +218,7 @@ func TestSequenceNumbersSurviveByRenewal(t *testing.T) {
 // TestRetryOfNoOpWriteReturnsStoredResult checks that the result of a write is stored even if the
 // write had no effect. A retry after the mitigation was withdrawn must return that result instead
 // of starting it again.
-func TestRetryOfWhatNeededNothing(t *testing.T) {
+func TestRetryOfNoOpWriteReturnsStoredResult(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, _ *cluster, l *node) {
 		l.write(start("203.0.113.9/32", "b"))
 		first := l.write(start("203.0.113.9/32", "c"))
@@ -238,7 +238,7 @@ func TestRetryOfWhatNeededNothing(t *testing.T) {
 // state is up to date.
 func TestDeposedLeaderRefusesNothing(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, cl *cluster, l *node) {
-		cl.cut(l)
+		cl.isolate(l)
 		synctest.Wait() // a response still in flight would confirm its leadership
 		out, err := l.c.Write(context.Background(), Command{By: operator, Reason: "r", RequestID: "r", Request: &decide.WithdrawRequest{ID: 7}})
 		if other := (*NotLeaderError)(nil); !errors.As(err, &other) {
@@ -249,9 +249,9 @@ func TestDeposedLeaderRefusesNothing(t *testing.T) {
 
 // TestRefusalOnIntermediateStateIsNotCached checks that a signal that was refused for a quota is
 // evaluated again if a later signal in the same batch freed that quota.
-func TestRefusalWithinBatchIsNotRemembered(t *testing.T) {
+func TestRefusalOnIntermediateStateIsNotCached(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, _ *cluster, l *node) {
-		docs := stock()
+		docs := baseDocuments()
 		docs[0].(*inventory.Customer).MaxMitigations = 1
 		l.write(Command{By: operator, Reason: "q", RequestID: "q", Request: &decide.ApplyRequest{Documents: docs}})
 		end := signal("fnm", "one", 2, "203.0.113.9/32")
@@ -270,7 +270,7 @@ func TestRefusalWithinBatchIsNotRemembered(t *testing.T) {
 
 // TestRenewalDoesNotReviveExpiredMitigation checks that a batch with a renewal and an expiry ends
 // the mitigation whose lifetime has run out, and renews the one that has a second left.
-func TestExpiryBeforeRenewal(t *testing.T) {
+func TestRenewalDoesNotReviveExpiredMitigation(t *testing.T) {
 	f := manyMitigations(t, 2)
 	s := f.state.Load()
 	m, _ := s.Mitigation(1)

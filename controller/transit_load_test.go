@@ -21,8 +21,8 @@ import (
 
 // applyWithUpstreamStep returns a command that applies the base documents with an upstream provider
 // of 10 Gbps capacity, and a policy that escalates to an upstream blackhole after a minute.
-func transitLadder() Command {
-	docs := append(stock(), &inventory.Router{
+func applyWithUpstreamStep() Command {
+	docs := append(baseDocuments(), &inventory.Router{
 		Name: "up", Group: "up", Address: netip.MustParseAddr("127.0.0.31"), ASN: 65001, Profile: "frr", MaxPrefix: 100, Carries: wanted.Upstream,
 		DiscardIPv4: netip.MustParseAddr("192.0.2.1"),
 	}, &inventory.Upstream{
@@ -36,13 +36,13 @@ func transitLadder() Command {
 
 // reportLoad reports the inbound load from the upstream provider to n, as a share of the link
 // capacity.
-func (n *node) measure(share float64) {
+func (n *node) reportLoad(share float64) {
 	n.c.ReportLoad(policy.LinkLoad{Upstream: "transit", Rate: flowspec.BytesPerSecond(share * 10e9 / 8), Source: "flows"})
 }
 
 // upstreamRouteCount returns the number of upstream blackhole routes at the speaker of n whose
 // deadline is more than longer away.
-func (n *node) asks(longer time.Duration) int {
+func (n *node) upstreamRouteCount(longer time.Duration) int {
 	set, _ := n.speaker.get()
 	count := 0
 	for _, r := range set.Routes {
@@ -57,16 +57,16 @@ func (n *node) asks(longer time.Duration) int {
 // waits until the link is reported as full. The blackhole is then held for 30 minutes, beyond the
 // lifetime and across a leader change, and lifted as a probe. If the link fills again during the
 // probe, it is applied again for twice as long.
-func TestFullLink(t *testing.T) {
+func TestUpstreamStepWaitsForFullLinkThenHolds(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		l.write(transitLadder())
+		l.write(applyWithUpstreamStep())
 		sig := signal("fnm", "a", 1, "203.0.113.9/32")
 		for range 5 {
 			l.report(sig)
-			l.measure(0.5)
+			l.reportLoad(0.5)
 			time.Sleep(30 * time.Second)
 		}
 		if l.stepOf(1) != 0 {
@@ -74,26 +74,26 @@ func TestFullLink(t *testing.T) {
 		}
 		l.report(sig)
 		at := time.Now()
-		l.measure(0.95)
+		l.reportLoad(0.95)
 		cl.wait("M1 to escalate", func() bool { return l.stepOf(1) == 1 })
 		if d := time.Since(at); d > 200*time.Millisecond {
 			t.Errorf("M1 escalated %s after the link was full, want at most 200ms", d)
 		}
 		begun := time.Now()
-		cl.level()
+		cl.waitForSync()
 		for _, n := range cl.nodes {
-			cl.wait("the upstream route on "+n.id, func() bool { return n.asks(30*time.Minute-time.Second) == 1 })
+			cl.wait("the upstream route on "+n.id, func() bool { return n.upstreamRouteCount(30*time.Minute-time.Second) == 1 })
 		}
 		cl.kill(l)
 		l2 := cl.leader(l)
 		time.Sleep(time.Until(begun.Add(30*time.Minute - time.Second)))
-		if l2.asks(0) != 1 {
-			t.Fatalf("1s before the hold ends: %d upstream routes, want 1", l2.asks(0))
+		if l2.upstreamRouteCount(0) != 1 {
+			t.Fatalf("1s before the hold ends: %d upstream routes, want 1", l2.upstreamRouteCount(0))
 		}
-		cl.wait("the blackhole to be lifted as a probe", func() bool { return l2.stepOf(1) == 0 && l2.asks(0) == 0 })
+		cl.wait("the blackhole to be lifted as a probe", func() bool { return l2.stepOf(1) == 0 && l2.upstreamRouteCount(0) == 0 })
 		time.Sleep(time.Minute)
 		l2.report(sig)
-		l2.measure(0.95)
+		l2.reportLoad(0.95)
 		cl.wait("M1 to escalate again", func() bool { return l2.stepOf(1) == 1 })
 		if m, _ := l2.c.State().Mitigation(1); m.Hold.For != time.Hour {
 			t.Errorf("Hold.For = %s, want 1h", m.Hold.For)
@@ -104,12 +104,12 @@ func TestFullLink(t *testing.T) {
 // TestUpstreamStepsTakeLargestAttackFirst checks that the leader requests an upstream blackhole for
 // the largest attack first, and for the next one a few seconds later. After two blackholes, it
 // continues only once the link has been reported as not full.
-func TestStepsForTheLink(t *testing.T) {
+func TestUpstreamStepsTakeLargestAttackFirst(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		l.write(transitLadder())
+		l.write(applyWithUpstreamStep())
 		var sigs []attack.Signal
 		for i, host := range []string{"203.0.113.9/32", "203.0.113.40/32", "203.0.113.90/32"} {
 			sig := signal("fnm", itoa(i), 1, host)
@@ -126,11 +126,11 @@ func TestStepsForTheLink(t *testing.T) {
 				if len(order) != 2 {
 					t.Fatalf("while the link stayed full: blackholed %v, want 2 mitigations", order)
 				}
-				l.measure(0.5)
+				l.reportLoad(0.5)
 			}
 			if time.Since(begin)%time.Second == 0 {
 				l.report(sigs...)
-				l.measure(1)
+				l.reportLoad(1)
 			}
 			time.Sleep(100 * time.Millisecond)
 			for id := policy.MitigationID(1); id <= 3; id++ {
@@ -151,7 +151,7 @@ func TestStepsForTheLink(t *testing.T) {
 // TestUpstreamStepConsidersTotalAttackRate checks that no upstream blackhole is requested while the
 // attacks together are only a small part of a full link. The step follows promptly once another
 // attack raises the total or has an unknown rate.
-func TestAttacksTogether(t *testing.T) {
+func TestUpstreamStepConsidersTotalAttackRate(t *testing.T) {
 	for _, row := range []struct {
 		name, host string
 		rate       float64 // in bits per second
@@ -167,7 +167,7 @@ func TestAttacksTogether(t *testing.T) {
 				cl := newCluster(t, 1, nil).start()
 				defer cl.stop()
 				l := cl.leader()
-				l.write(transitLadder())
+				l.write(applyWithUpstreamStep())
 				sigs := []attack.Signal{signal("fnm", "a", 1, "203.0.113.9/32"), signal("fnm", "b", 1, "203.0.113.9/32"), signal("fnm", "c", 1, row.host)}
 				for i, rate := range []float64{2e8, 2e8, row.rate} {
 					sigs[i].BitsPerSecond = rate
@@ -175,7 +175,7 @@ func TestAttacksTogether(t *testing.T) {
 				l.report(sigs[:2]...)
 				time.Sleep(time.Minute)
 				l.report(sigs[0])
-				l.measure(1)
+				l.reportLoad(1)
 				cl.wait("the step to be blocked", func() bool {
 					m, _ := l.c.State().Mitigation(1)
 					return strings.Contains(m.Blocked.Text, "at most 400Mbps of the 10Gbps")
@@ -197,12 +197,12 @@ func TestAttacksTogether(t *testing.T) {
 
 // TestLinkLoadsExpireAndAreBounded checks that a node keeps the latest load of each upstream and
 // source for two minutes of its own clock, and keeps at most maxLoads of them.
-func TestLoads(t *testing.T) {
+func TestLinkLoadsExpireAndAreBounded(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		l.write(transitLadder())
+		l.write(applyWithUpstreamStep())
 		l.skew.Store(int64(time.Hour))
 		begin := time.Now().Add(time.Hour)
 		load := func(source string, rate flowspec.BytesPerSecond, at time.Time) policy.LinkLoad {

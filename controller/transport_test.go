@@ -16,7 +16,7 @@ import (
 
 // TestAppendEntriesIsLimitedBySize checks that the transport truncates an AppendEntries request to
 // maxAppendSize, but always sends the first entry.
-func TestFitting(t *testing.T) {
+func TestAppendEntriesIsLimitedBySize(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		sizes []int
@@ -33,7 +33,7 @@ func TestFitting(t *testing.T) {
 			entries = append(entries, &raft.Log{Data: make([]byte, n)})
 		}
 		_, inner := raft.NewInmemTransport("leader")
-		line := &agreeing{Transport: inner}
+		line := &acceptingTransport{Transport: inner}
 		w := newTrackingTransport(line, func() wanted.Instant { return 0 }, nil)
 		req := &raft.AppendEntriesRequest{Entries: entries}
 		if err := errors.Join(w.AppendEntries("n2", "raft-n2", req, &raft.AppendEntriesResponse{}), w.Close()); err != nil {
@@ -47,7 +47,7 @@ func TestFitting(t *testing.T) {
 
 // TestIdleTimeoutConnAllowsSlowWrites checks that a write may take longer than the timeout as long
 // as it makes progress.
-func TestSlowLine(t *testing.T) {
+func TestIdleTimeoutConnAllowsSlowWrites(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		pause time.Duration // after each 64 KiB read
@@ -81,7 +81,7 @@ func TestSlowLine(t *testing.T) {
 
 // TestIdleTimeoutConnKeepsLaterDeadline checks that a write does not shorten a later deadline that
 // raft has set, such as the one for the response to a snapshot.
-func TestAnswerToASnapshot(t *testing.T) {
+func TestIdleTimeoutConnKeepsLaterDeadline(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		defer near.Close()
@@ -107,12 +107,12 @@ func TestAnswerToASnapshot(t *testing.T) {
 }
 
 // acceptingTransport is a transport whose follower accepts every AppendEntries request.
-type agreeing struct {
+type acceptingTransport struct {
 	Transport
 	last *raft.AppendEntriesRequest
 }
 
-func (a *agreeing) AppendEntries(_ raft.ServerID, _ raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (a *acceptingTransport) AppendEntries(_ raft.ServerID, _ raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	a.last, resp.Success = req, true
 	return nil
 }

@@ -16,77 +16,77 @@ import (
 // oracle is the simulation's independent model of the mitigations. It is derived from requests and
 // verdicts, and tracks until when each mitigation may be announced, which attacks keep it active,
 // and how long it may remain after they end.
-type book struct {
-	of       map[policy.MitigationID]*record
-	byAttack map[attackKey]policy.MitigationID
-	held     held
-	told     map[attackKey]bool // attacks that were reported and have not ended
-	waits    map[policy.MitigationID]*wait
-	orders   map[policy.ApprovalID]*waitingOrder
-	said     map[attackKey][]saying // recent signals of each attack since its last end
-	starts   []began                // automatic starts and steps
-	conduct  map[string]*manners
+type oracle struct {
+	records      map[policy.MitigationID]*mitigationRecord
+	byAttack     map[attackKey]policy.MitigationID
+	restrictions restrictions
+	ongoing      map[attackKey]bool // attacks that were reported and have not ended
+	pending      map[policy.MitigationID]*pendingMitigation
+	orders       map[policy.ApprovalID]*waitingOrder
+	signals      map[attackKey][]timedSignal // recent signals of each attack since its last end
+	starts       []policyAction              // automatic starts and steps
+	conduct      map[string]*detectorHistory
 	// Prefixes that customers use instead of their link addresses.
 	moved map[inventory.CustomerID][]netip.Prefix
 	// When each upstream's link was last reported as full.
-	full map[string]time.Time
+	lastFull map[string]time.Time
 }
 
 // timedSignal is a signal with the time of its verdict.
-type saying struct {
+type timedSignal struct {
 	attack.Signal
 	at time.Time
 }
 
 // mitigationRecord is the oracle's model of one mitigation. Times are in log time unless stated
 // otherwise.
-type record struct {
-	lifetime time.Duration
-	bound    time.Time     // latest time at which it may be announced
-	trueEnd  time.Duration // the deadline in simulated real time
-	longest  time.Duration // highest trueEnd so far, as a lagging node may miss a shortening
-	causes   map[attackKey]bool
-	quiet    time.Duration // quiet, steps and relax are from the policy at the start
-	steps    int
-	relax    bool
-	pulses   int
-	calmAt   time.Time // when an operator last extended it
-	emptyAt  time.Time // when its last attack ended; zero if one continues or it never had one
-	stepAt   time.Time // when its step was taken, or an attack returned
-	wideAt   time.Time // when it started or last narrowed
-	narrowed time.Time // when a verdict last reported that it narrowed
+type mitigationRecord struct {
+	lifetime   time.Duration
+	deadline   time.Time     // latest time at which it may be announced
+	trueEnd    time.Duration // the deadline in simulated real time
+	longest    time.Duration // highest trueEnd so far, as a lagging node may miss a shortening
+	causes     map[attackKey]bool
+	quiet      time.Duration // quiet, steps and relax are from the policy at the start
+	steps      int
+	relax      bool
+	pulses     int
+	extendedAt time.Time // when an operator last extended it
+	emptyAt    time.Time // when its last attack ended; zero if one continues or it never had one
+	stepAt     time.Time // when its step was taken, or an attack returned
+	wideAt     time.Time // when it started or last narrowed
+	narrowed   time.Time // when a verdict last reported that it narrowed
 	// The remaining fields record input from operators and detectors.
-	source    string // detector that started it, or empty for an operator
-	ladder    []inventory.Step
-	ever      map[attackKey]bool // attacks that are or were its causes
-	relaxAsks bool
-	approved  time.Time        // time of the latest approval
-	glass     time.Time        // latest expiry if an approval was bypassed, otherwise zero
-	longer    time.Duration    // longer lifetime that awaits approval
-	longerBy  policy.Principal // requester of that lifetime
-	reported  []netip.Prefix   // all targets reported for it
-	blurred   bool             // whether reported no longer matches its targets, as after narrowing
-	space     float64          // its destinations as a fraction of the address space
-	seenWide  int              // reports since wideSince that cover less than half of it
-	wideSince time.Time
-	hold      time.Duration // duration of its current or last upstream hold, or 0
-	askedAt   time.Time     // start of that hold
-	liftedAt  time.Time     // when the upstream blackhole was last lifted
-	frozenAt  time.Time     // when it was last seen holding during a freeze, which lifts nothing
+	source          string // detector that started it, or empty for an operator
+	ladder          []inventory.Step
+	allCauses       map[attackKey]bool // attacks that are or were its causes
+	relaxAsks       bool
+	approved        time.Time        // time of the latest approval
+	breakGlassUntil time.Time        // latest expiry if an approval was bypassed, otherwise zero
+	longer          time.Duration    // longer lifetime that awaits approval
+	longerBy        policy.Principal // requester of that lifetime
+	reported        []netip.Prefix   // all targets reported for it
+	reportedInexact bool             // whether reported no longer matches its targets, as after narrowing
+	space           float64          // its destinations as a fraction of the address space
+	seenWide        int              // reports since wideSince that cover less than half of it
+	wideSince       time.Time
+	hold            time.Duration // duration of its current or last upstream hold, or 0
+	askedAt         time.Time     // start of that hold
+	liftedAt        time.Time     // when the upstream blackhole was last lifted
+	frozenAt        time.Time     // when it was last seen holding during a freeze, which lifts nothing
 }
 
-func newBook() *book {
-	return &book{
-		of: map[policy.MitigationID]*record{}, byAttack: map[attackKey]policy.MitigationID{}, held: held{quarantined: map[string]time.Time{}}, told: map[attackKey]bool{},
-		waits: map[policy.MitigationID]*wait{}, orders: map[policy.ApprovalID]*waitingOrder{}, said: map[attackKey][]saying{}, conduct: map[string]*manners{},
-		moved: map[inventory.CustomerID][]netip.Prefix{}, full: map[string]time.Time{},
+func newOracle() *oracle {
+	return &oracle{
+		records: map[policy.MitigationID]*mitigationRecord{}, byAttack: map[attackKey]policy.MitigationID{}, restrictions: restrictions{quarantined: map[string]time.Time{}}, ongoing: map[attackKey]bool{},
+		pending: map[policy.MitigationID]*pendingMitigation{}, orders: map[policy.ApprovalID]*waitingOrder{}, signals: map[attackKey][]timedSignal{}, conduct: map[string]*detectorHistory{},
+		moved: map[inventory.CustomerID][]netip.Prefix{}, lastFull: map[string]time.Time{},
 	}
 }
 
 // extend allows the mitigation to be announced for its lifetime plus slack from now.
-func (k *record) extend(w *world, slack time.Duration) {
-	if until := w.logTime().Add(k.lifetime + slack); until.After(k.bound) {
-		k.bound = until
+func (k *mitigationRecord) extend(w *world, slack time.Duration) {
+	if until := w.logTime().Add(k.lifetime + slack); until.After(k.deadline) {
+		k.deadline = until
 	}
 	k.trueEnd = max(k.trueEnd, w.now+k.lifetime+slack)
 	k.longest = max(k.longest, k.trueEnd)
@@ -94,8 +94,8 @@ func (k *record) extend(w *world, slack time.Duration) {
 
 // cleanupDeadline returns the time by which the mitigation must have ended after its attacks. It
 // allows one hold-down time for each step that the mitigation may go down.
-func (k *record) clean() time.Time {
-	quiet := k.damped()
+func (k *mitigationRecord) cleanupDeadline() time.Time {
+	quiet := k.holdDown()
 	if k.relax {
 		quiet *= time.Duration(k.steps)
 	}
@@ -103,7 +103,7 @@ func (k *record) clean() time.Time {
 		quiet += k.hold + worldProbe
 	}
 	from := k.emptyAt
-	for _, at := range [...]time.Time{k.calmAt, k.frozenAt} {
+	for _, at := range [...]time.Time{k.extendedAt, k.frozenAt} {
 		if at.After(from) {
 			from = at
 		}
@@ -112,7 +112,7 @@ func (k *record) clean() time.Time {
 }
 
 // holdDown returns the hold-down time, which doubles with each pulse up to a factor of eight.
-func (k *record) damped() time.Duration {
+func (k *mitigationRecord) holdDown() time.Duration {
 	d := k.quiet
 	for range min(k.pulses, 3) {
 		d *= 2
@@ -122,71 +122,71 @@ func (k *record) damped() time.Duration {
 
 // recordWrite updates the oracle with the outcome of a write, and returns an error if the outcome
 // violates an invariant.
-func (k *book) done(w *world, o *queuedWrite) error {
+func (k *oracle) recordWrite(w *world, o *queuedWrite) error {
 	v := o.out.Decision.Verdict
 	if v.Kind == policy.Mitigated || v.Kind == policy.Ended || v.Kind == policy.AwaitsApproval {
-		k.held.done(o.cmd.Request, w.logTime())
+		k.restrictions.recordRequest(o.cmd.Request, w.logTime())
 	}
 	if o.out.Repeated {
 		return nil
 	}
 	if r, ok := o.cmd.Request.(*decide.PlanLinksRequest); ok && v.Reason.Code == reason.LinksPlanned {
-		k.moves(r)
+		k.recordMove(r)
 	}
 	if r, ok := o.cmd.Request.(*decide.ApproveRequest); ok && (v.Reason.Code == reason.Approved || v.Reason.Code == reason.BreakGlass) {
-		return k.approved(w, o.cmd.By, r, v)
+		return k.recordApproval(w, o.cmd.By, r, v)
 	}
 	if v.Kind == policy.AwaitsApproval {
-		k.asked(w, o)
+		k.recordPending(w, o)
 	}
 	if v.Kind != policy.Mitigated {
 		return nil
 	}
 	switch r := o.cmd.Request.(type) {
 	case *decide.ApplyRequest:
-		w.land.accepted(r)
-		w.checks.reformed = true
+		w.model.accepted(r)
+		w.checks.documentsChanged = true
 	case *decide.StartRequest:
-		rec := &record{lifetime: r.Lifetime, causes: map[attackKey]bool{}, ever: map[attackKey]bool{}}
+		rec := &mitigationRecord{lifetime: r.Lifetime, causes: map[attackKey]bool{}, allCauses: map[attackKey]bool{}}
 		if v.Reason.Code == reason.BreakGlass {
-			rec.glass = w.logTime().Add(timeWithoutAnswer(w.land.rules))
+			rec.breakGlassUntil = w.logTime().Add(breakGlassLifetime(w.model.safeguards))
 		} else if m, ok := w.newest().Mitigation(v.Mitigation); ok {
-			if err := w.alone(m, string(o.cmd.By)); err != nil {
+			if err := w.checkNeedsNoApproval(m, string(o.cmd.By)); err != nil {
 				return err
 			}
 		}
 		if rec.lifetime == 0 {
-			rec.lifetime = w.land.rules.DefaultLifetime
+			rec.lifetime = w.model.safeguards.DefaultLifetime
 		}
 		rec.extend(w, 0)
-		k.of[v.Mitigation] = rec
+		k.records[v.Mitigation] = rec
 	case *decide.ChangeRequest:
-		return k.changed(w, o.cmd.By, r, v)
+		return k.recordChange(w, o.cmd.By, r, v)
 	case *decide.ExtendRequest:
-		rec := k.of[r.ID]
-		rec.lifetime, rec.bound, rec.trueEnd = r.Lifetime, time.Time{}, 0
+		rec := k.records[r.ID]
+		rec.lifetime, rec.deadline, rec.trueEnd = r.Lifetime, time.Time{}, 0
 		rec.extend(w, 0)
-		rec.calmAt = w.logTime() // a hold-down time that the lifetime had truncated restarts
+		rec.extendedAt = w.logTime() // a hold-down time that the lifetime had truncated restarts
 	}
 	return nil
 }
 
 // recordVerdict updates the oracle with the verdict on a signal, and returns an error if the
 // verdict violates an invariant.
-func (k *book) answered(w *world, s *attack.Signal, v policy.Verdict) error {
+func (k *oracle) recordVerdict(w *world, s *attack.Signal, v policy.Verdict) error {
 	key := attackKey{s.Source, s.AttackID}
-	k.heard(w, key, s, v)
+	k.recordSignal(w, key, s, v)
 	standsDown := v.Reason.Code == reason.NoSafeRule || v.Reason.Code == reason.Doubtful
 	if v.Kind == policy.Ended || standsDown {
-		k.leave(w, key, 0)
+		k.detachAttack(w, key, 0)
 		return nil
 	}
 	if v.Kind == policy.AwaitsApproval {
-		return k.awaits(w, s, v.Mitigation)
+		return k.recordPendingSignal(w, s, v.Mitigation)
 	}
 	if v.Mitigation == 0 || v.Kind != policy.Mitigated && v.Kind != policy.Merged {
 		late := v.Reason.Code == reason.Stale || v.Reason.Code == reason.SourceQuarantined
-		if rec := k.of[v.Mitigation]; rec != nil && late && s.Kind != attack.SignalEnd && !s.Drill {
+		if rec := k.records[v.Mitigation]; rec != nil && late && s.Kind != attack.SignalEnd && !s.Drill {
 			// The signal still shows that the attack continues.
 			rec.extend(w, worldTick)
 		}
@@ -199,29 +199,29 @@ func (k *book) answered(w *world, s *attack.Signal, v policy.Verdict) error {
 	if !ok {
 		return broken("an answer is true", "the verdict names M%d, which does not exist: %s", v.Mitigation, v.Reason.Text)
 	}
-	if err := w.consented(s, v, m); err != nil {
+	if err := w.checkStartAllowed(s, v, m); err != nil {
 		return err
 	}
-	if err := w.asProposed(s, v, m); err != nil {
+	if err := w.checkMatchesProposal(s, v, m); err != nil {
 		return err
 	}
-	rec := k.of[v.Mitigation]
+	rec := k.records[v.Mitigation]
 	if rec == nil {
-		page := pageOf(w.land.policies[m.Policy])
+		page := newMitigationRecord(w.model.policies[m.Policy])
 		if m.Policy == proposalPolicy && m.Action.Kind == attack.Discard {
 			page.quiet = min(page.quiet, proposedDiscardQuiet)
 		}
 		rec = &page
 		rec.stepAt, rec.wideAt, rec.source = w.logTime(), w.logTime(), s.Source
-		k.of[v.Mitigation] = rec
+		k.records[v.Mitigation] = rec
 	}
 	if v.Reason.Code != reason.Repetition {
-		if p := w.land.policies[m.Policy]; p != nil {
+		if p := w.model.policies[m.Policy]; p != nil {
 			life := p.Lifetime
 			if life == 0 {
-				life = w.land.rules.DefaultLifetime
+				life = w.model.safeguards.DefaultLifetime
 			}
-			rec.lifetime = max(rec.lifetime, min(life, w.land.rules.MaxLifetime))
+			rec.lifetime = max(rec.lifetime, min(life, w.model.safeguards.MaxLifetime))
 		}
 	}
 	if v.Reason.Code == reason.Narrowed {
@@ -231,27 +231,27 @@ func (k *book) answered(w *world, s *attack.Signal, v policy.Verdict) error {
 		rec.pulses++
 		rec.stepAt = w.logTime()
 	}
-	k.leave(w, key, v.Mitigation)
-	rec.causes[key], rec.ever[key], rec.emptyAt = true, true, time.Time{}
+	k.detachAttack(w, key, v.Mitigation)
+	rec.causes[key], rec.allCauses[key], rec.emptyAt = true, true, time.Time{}
 	k.byAttack[key] = v.Mitigation
 	for _, c := range m.Causes { // confirming attacks, too uncertain alone, also keep it active
-		if other := (attackKey{c.Source, c.AttackID}); k.told[other] && !rec.causes[other] {
-			k.leave(w, other, v.Mitigation)
-			rec.causes[other], rec.ever[other], k.byAttack[other] = true, true, v.Mitigation
+		if other := (attackKey{c.Source, c.AttackID}); k.ongoing[other] && !rec.causes[other] {
+			k.detachAttack(w, other, v.Mitigation)
+			rec.causes[other], rec.allCauses[other], k.byAttack[other] = true, true, v.Mitigation
 		}
 	}
 	rec.extend(w, worldTick)
 	if v.Reason.Code != reason.Mitigated {
-		return k.wide(w, rec, m, s)
+		return k.checkNarrows(w, rec, m, s)
 	}
 	for _, check := range [...]func(*world, *attack.Signal, policy.Verdict, *policy.Mitigation) error{
 		func(w *world, s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
-			return w.promised(s, m)
+			return w.checkMatchesAttack(s, m)
 		},
 		func(w *world, s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
-			return w.alone(m, s.Source)
+			return w.checkNeedsNoApproval(m, s.Source)
 		},
-		(*world).quorate, (*world).sure, (*world).paced, (*world).gathered,
+		(*world).checkQuorum, (*world).checkConfidence, (*world).checkStartRate, (*world).checkAggregate,
 	} {
 		if err := check(w, s, v, m); err != nil {
 			return err
@@ -262,9 +262,9 @@ func (k *book) answered(w *world, s *attack.Signal, v policy.Verdict) error {
 
 // detachAttack removes an attack from the causes of its mitigation, unless that mitigation has the
 // ID but.
-func (k *book) leave(w *world, key attackKey, but policy.MitigationID) {
+func (k *oracle) detachAttack(w *world, key attackKey, but policy.MitigationID) {
 	id := k.byAttack[key]
-	rec := k.of[id]
+	rec := k.records[id]
 	if rec == nil || id == but {
 		return
 	}
@@ -276,13 +276,13 @@ func (k *book) leave(w *world, key attackKey, but policy.MitigationID) {
 
 // checkMatchesAttack checks that a new mitigation matches the packets that the signal describes, at
 // the targets that may be mitigated.
-func (w *world) promised(s *attack.Signal, m *policy.Mitigation) error {
+func (w *world) checkMatchesAttack(s *attack.Signal, m *policy.Mitigation) error {
 	if m.Policy == proposalPolicy { // checked by checkMatchesProposal
 		return nil
 	}
 	p, ok := packetOf(s)
 	var keeps []attack.Service
-	if c, known := w.land.docs[inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(m.Customer)}].(*inventory.Customer); known {
+	if c, known := w.model.docs[inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(m.Customer)}].(*inventory.Customer); known {
 		keeps = c.Services
 	}
 	for _, old := range w.replacedBy(m.ID) { // services removed since then stay exempt
@@ -296,9 +296,9 @@ func (w *world) promised(s *attack.Signal, m *policy.Mitigation) error {
 	for _, t := range s.Targets {
 		for _, p.Dst = range []netip.Addr{t.Addr(), lastOf(t), addressIn(w.r, t)} {
 			one := netip.PrefixFrom(p.Dst, p.Dst.BitLen())
-			_, protected := w.land.protects(one)
+			_, protected := w.model.protectedOverlap(one)
 			holds := func(q netip.Prefix) bool { return q.Contains(p.Dst) }
-			if protected || w.land.owner(p.Dst) != m.Customer || slices.ContainsFunc(m.Cut.Unprotected, holds) {
+			if protected || w.model.owner(p.Dst) != m.Customer || slices.ContainsFunc(m.Cut.Unprotected, holds) {
 				continue
 			}
 			if !slices.ContainsFunc(m.Rules, func(r flowspec.Rule) bool {

@@ -20,37 +20,37 @@ import (
 // checks do not rely on the engine's own results. They compare the announced routes with the
 // inventory model and the oracle, using plain prefix comparisons and packet evaluation.
 type checks struct {
-	w        *world
-	failed   error
-	reformed bool // whether documents changed since the last check
-	before   map[policy.MitigationID]*policy.Mitigation
+	w                *world
+	failed           error
+	documentsChanged bool // whether documents changed since the last check
+	before           map[policy.MitigationID]*policy.Mitigation
 	// Destination counts of the mitigations pending at the last check.
-	asked    map[policy.MitigationID]int
-	gone     map[policy.MitigationID]bool
-	sound    map[policy.MitigationID]looked
-	limits   *inventory.Safeguards // at the last check
-	quotas   map[inventory.CustomerID]int
-	caps     map[string]int
-	changes  int             // number of full checks so far
-	heard    []*wanted.Route // routes at the last check
-	told     []string        // weakenings that applies have reported since the last check
-	profiles map[string]*profile.Profile
-	was      map[string]time.Time // start of each detector's last automatic quarantine
-	approved map[policy.MitigationID]blessing
+	pendingPieces    map[policy.MitigationID]int
+	gone             map[policy.MitigationID]bool
+	checked          map[policy.MitigationID]checkedMitigation
+	limits           *inventory.Safeguards // at the last check
+	quotas           map[inventory.CustomerID]int
+	caps             map[string]int
+	changes          int             // number of full checks so far
+	prevRoutes       []*wanted.Route // routes at the last check
+	givesUp          []string        // weakenings that applies have reported since the last check
+	profiles         map[string]*profile.Profile
+	quarantinedSince map[string]time.Time // start of each detector's last automatic quarantine
+	approved         map[policy.MitigationID]approvalSnapshot
 }
 
 // checkedMitigation is a mitigation that passed the checks under the documents of an epoch.
-type looked struct {
+type checkedMitigation struct {
 	m      *policy.Mitigation
 	epoch  int
-	claims map[flowspec.Key]claimOn
+	claims map[flowspec.Key]routeClaim
 }
 
 func newChecks(w *world) *checks {
 	c := &checks{
-		w: w, before: map[policy.MitigationID]*policy.Mitigation{}, gone: map[policy.MitigationID]bool{}, sound: map[policy.MitigationID]looked{},
-		limits: w.land.rules, quotas: map[inventory.CustomerID]int{}, caps: map[string]int{}, profiles: map[string]*profile.Profile{}, was: map[string]time.Time{},
-		approved: map[policy.MitigationID]blessing{},
+		w: w, before: map[policy.MitigationID]*policy.Mitigation{}, gone: map[policy.MitigationID]bool{}, checked: map[policy.MitigationID]checkedMitigation{},
+		limits: w.model.safeguards, quotas: map[inventory.CustomerID]int{}, caps: map[string]int{}, profiles: map[string]*profile.Profile{}, quarantinedSince: map[string]time.Time{},
+		approved: map[policy.MitigationID]approvalSnapshot{},
 	}
 	for _, p := range profile.All() {
 		c.profiles[p.Name] = p
@@ -58,24 +58,24 @@ func newChecks(w *world) *checks {
 	return c
 }
 
-func (c *checks) keep(err error) { c.failed = errors.Join(c.failed, err) }
+func (c *checks) addFailure(err error) { c.failed = errors.Join(c.failed, err) }
 
 // scene is the input of the invariant checks: a State, its desired routes, and the models to
 // compare them with.
 type scene struct {
 	*checks
-	s    *policy.State
-	set  wanted.Set
-	land *land
-	book *book
-	now  time.Time // log time
-	led  bool      // whether there is a leader, which has processed everything that is due
+	s         *policy.State
+	set       wanted.Set
+	model     *inventoryModel
+	oracle    *oracle
+	now       time.Time // log time
+	hasLeader bool      // whether there is a leader, which has processed everything that is due
 }
 
 func (c *checks) scene() *scene {
 	w := c.w
 	s := w.newest()
-	return &scene{checks: c, s: s, land: w.land, book: w.book, now: w.logTime(), led: w.leader != nil}
+	return &scene{checks: c, s: s, model: w.model, oracle: w.oracle, now: w.logTime(), hasLeader: w.leader != nil}
 }
 
 // checkers returns the invariant checks that run whenever the State has changed. Checks that
@@ -83,29 +83,29 @@ func (c *checks) scene() *scene {
 // checked.
 func checkers() []func(*scene) error {
 	return []func(*scene) error{
-		(*scene).protected, (*scene).aims, (*scene).recut, (*scene).official,
-		(*scene).safe, (*scene).rates, (*scene).spared, (*scene).reachable,
-		(*scene).packets, (*scene).owners, (*scene).budgets, (*scene).kept,
-		(*scene).shares, (*scene).widest, (*scene).routers,
-		(*scene).wider, (*scene).flapping, (*scene).over, (*scene).lifetimes,
-		(*scene).waiting, (*scene).conduct, (*scene).clean,
-		(*scene).single, (*scene).requests, (*scene).patience, (*scene).full,
-		(*scene).unmoved, (*scene).scrubbed, (*scene).fellBack,
+		(*scene).checkProtectedSpace, (*scene).checkRedirectsAndSources, (*scene).checkNoWeakerAfterApply, (*scene).checkOfficialPrefixes,
+		(*scene).checkRulesAreSafe, (*scene).checkTotalRate, (*scene).checkServicesPass, (*scene).checkMovedCustomersReachable,
+		(*scene).checkProtectedPacketsPass, (*scene).checkRouteOwners, (*scene).checkBudgets, (*scene).checkOperatorShare,
+		(*scene).checkSourceShares, (*scene).checkTargetWidth, (*scene).checkRouterBudgets,
+		(*scene).checkNeverWidens, (*scene).checkNoFlapping, (*scene).checkEndedStaysEnded, (*scene).checkLifetimes,
+		(*scene).checkPendingApprovals, (*scene).checkAutoQuarantine, (*scene).checkCleanup,
+		(*scene).checkUpstreamHostRoutes, (*scene).checkUpstreamRequests, (*scene).checkUpstreamRouteLimit, (*scene).checkUpstreamNeedsFullLink,
+		(*scene).checkHoldSurvivesAttackMove, (*scene).checkScrubbers, (*scene).checkFallback,
 	}
 }
 
 // step runs the invariant checks after a simulation step. changed reports whether the step
 // committed an entry.
 func (c *checks) step(changed bool) error {
-	if c.w.fault.heeds(c.failed) {
+	if c.w.fault.isFatal(c.failed) {
 		return c.failed
 	}
-	if err := c.wires(); c.w.fault.heeds(err) {
+	if err := c.checkNodeDeadlines(); c.w.fault.isFatal(err) {
 		return err
 	}
 	sc := c.scene()
-	if !changed && !c.reformed { // only time has passed
-		if err := errors.Join(sc.lifetimes(), sc.waiting(), sc.conduct(), sc.clean(), sc.scrubbed()); c.w.fault.heeds(err) {
+	if !changed && !c.documentsChanged { // only time has passed
+		if err := errors.Join(sc.checkLifetimes(), sc.checkPendingApprovals(), sc.checkAutoQuarantine(), sc.checkCleanup(), sc.checkScrubbers()); c.w.fault.isFatal(err) {
 			return err
 		}
 		return nil
@@ -116,12 +116,12 @@ func (c *checks) step(changed bool) error {
 		c.w.fault.set(&sc.set)
 	}
 	for _, check := range checkers() {
-		if err := check(sc); c.w.fault.heeds(err) {
+		if err := check(sc); c.w.fault.isFatal(err) {
 			return err
 		}
 	}
 	c.remember(sc)
-	if err := c.amended(); c.w.fault.heeds(err) {
+	if err := c.checkIncrementalSet(); c.w.fault.isFatal(err) {
 		return err
 	}
 	return nil
@@ -130,27 +130,27 @@ func (c *checks) step(changed bool) error {
 // remember saves the current state for comparison in the next step.
 func (c *checks) remember(sc *scene) {
 	now := make(map[policy.MitigationID]*policy.Mitigation, len(c.before))
-	c.asked = map[policy.MitigationID]int{}
+	c.pendingPieces = map[policy.MitigationID]int{}
 	for m := range sc.s.Pending() {
-		c.asked[m.ID] = len(m.Cut.Pieces)
+		c.pendingPieces[m.ID] = len(m.Cut.Pieces)
 	}
 	for m := range sc.s.Active() {
 		now[m.ID] = m
 		old := c.before[m.ID]
-		if rec := sc.book.of[m.ID]; rec != nil && m.Action.Upstreams != "" && m.Origin == policy.FromPolicy && sc.book.held.freezes(sc.now) {
+		if rec := sc.oracle.records[m.ID]; rec != nil && m.Action.Upstreams != "" && m.Origin == policy.FromPolicy && sc.oracle.restrictions.isFrozen(sc.now) {
 			// A freeze would block a new request after a probe.
-			rec.asksOn(c.w, sc.now.Sub(rec.stepAt)+worldProbe)
+			rec.extendForHold(c.w, sc.now.Sub(rec.stepAt)+worldProbe)
 			if rec.frozenAt = sc.now; m.Step < 0 {
 				// A probe without rules does not end either.
 				rec.liftedAt = m.Hold.Until.Add(-worldProbe)
 			}
 		}
-		if rec := sc.book.of[m.ID]; rec != nil && old != nil && old.Step != m.Step {
+		if rec := sc.oracle.records[m.ID]; rec != nil && old != nil && old.Step != m.Step {
 			rec.stepAt = sc.now
-			if m.Step > old.Step && !rec.approved.Equal(sc.now) && !c.reformed && c.failed == nil {
-				c.keep(c.w.pace(began{sc.now, m.ID, rec.source, m.Policy, true}))
+			if m.Step > old.Step && !rec.approved.Equal(sc.now) && !c.documentsChanged && c.failed == nil {
+				c.addFailure(c.w.checkActionRate(policyAction{sc.now, m.ID, rec.source, m.Policy, true}))
 			}
-			rec.asksOrNot(c.w, old, m)
+			rec.recordUpstreamStep(c.w, old, m)
 			c.w.note("M%d goes from step %d to step %d: %s", m.ID, old.Step+1, m.Step+1, m.Action)
 			if m.Step > old.Step {
 				c.w.count["steps up"]++
@@ -162,27 +162,27 @@ func (c *checks) remember(sc *scene) {
 	for id := range c.before {
 		if now[id] == nil {
 			c.gone[id] = true
-			delete(c.sound, id)
+			delete(c.checked, id)
 			if m, ok := sc.s.Mitigation(id); ok {
 				c.w.count["end "+string(m.End)]++
 			}
 		}
 	}
-	c.before, c.reformed, c.heard, c.told = now, false, sc.set.Routes, nil
-	c.limits, c.quotas, c.caps = sc.land.rules, map[inventory.CustomerID]int{}, map[string]int{}
-	for _, cu := range sc.land.customers() {
+	c.before, c.documentsChanged, c.prevRoutes, c.givesUp = now, false, sc.set.Routes, nil
+	c.limits, c.quotas, c.caps = sc.model.safeguards, map[inventory.CustomerID]int{}, map[string]int{}
+	for _, cu := range sc.model.customers() {
 		c.quotas[cu.ID] = cu.MaxMitigations
 	}
-	for name, p := range sc.land.policies {
+	for name, p := range sc.model.policies {
 		c.caps[name] = p.MaxMitigations
 	}
 }
 
 // unchecked returns the active mitigations that have changed, or whose documents have changed,
 // since they were last checked.
-func (sc *scene) fresh() (out []*policy.Mitigation) {
+func (sc *scene) unchecked() (out []*policy.Mitigation) {
 	for m := range sc.s.Active() {
-		if l := sc.sound[m.ID]; l.m != m || l.epoch != sc.land.epoch {
+		if l := sc.checked[m.ID]; l.m != m || l.epoch != sc.model.epoch {
 			out = append(out, m)
 		}
 	}
@@ -191,7 +191,7 @@ func (sc *scene) fresh() (out []*policy.Mitigation) {
 
 // checkProtectedSpace checks that no rule or blackhole has a destination that overlaps protected
 // space.
-func (sc *scene) protected() error {
+func (sc *scene) checkProtectedSpace() error {
 	seen := map[netip.Prefix]bool{}
 	for _, r := range sc.set.Routes {
 		dst, ok := r.Rule.Match.Destination()
@@ -202,7 +202,7 @@ func (sc *scene) protected() error {
 			continue
 		}
 		seen[dst] = true
-		if p, hit := sc.land.protects(dst); hit {
+		if p, hit := sc.model.protectedOverlap(dst); hit {
 			return broken("nothing protected is acted on", "%s overlaps the protected prefix %s", r.Rule, p)
 		}
 	}
@@ -211,8 +211,8 @@ func (sc *scene) protected() error {
 
 // checkOfficialPrefixes checks that every destination of a mitigation is in the official space of
 // its customer, and not in that of a nested customer.
-func (sc *scene) official() error {
-	for _, m := range sc.fresh() {
+func (sc *scene) checkOfficialPrefixes() error {
+	for _, m := range sc.unchecked() {
 		for i := range m.Rules {
 			dst, _ := m.Rules[i].Match.Destination()
 			if i > 0 {
@@ -220,9 +220,9 @@ func (sc *scene) official() error {
 					continue
 				}
 			}
-			if a, hit := sc.land.stranger(dst, m.Customer); hit {
+			if a, hit := sc.model.foreignAddress(dst, m.Customer); hit {
 				return broken("nothing is acted on but the customer's own official prefixes", "M%d of customer %s matches %s, which belongs to %q: %s",
-					m.ID, m.Customer, a, sc.land.owner(a), m.Rules[i])
+					m.ID, m.Customer, a, sc.model.owner(a), m.Rules[i])
 			}
 		}
 	}
@@ -231,8 +231,8 @@ func (sc *scene) official() error {
 
 // checkRulesAreSafe checks that every rule passes flowspec.CheckSafe, has an action, and survives
 // NLRI encoding and decoding. A blackhole must have only a destination, of a permitted length.
-func (sc *scene) safe() error {
-	for _, m := range sc.fresh() {
+func (sc *scene) checkRulesAreSafe() error {
+	for _, m := range sc.unchecked() {
 		for i := range m.Rules {
 			r := &m.Rules[i]
 			if m.Action.Kind == attack.RTBH {
@@ -240,7 +240,7 @@ func (sc *scene) safe() error {
 				if len(r.Actions) > 0 || len(r.Match.Components) != 1 {
 					return broken("rules are what routers survive", "M%d: a blackhole route with more than a destination: %s", m.ID, r)
 				}
-				if least := sc.land.rules.ShortestRTBH(familyOf(dst)); dst.Bits() < int(least) {
+				if least := sc.model.safeguards.ShortestRTBH(familyOf(dst)); dst.Bits() < int(least) {
 					return broken("rules are what routers survive", "M%d: a blackhole route for %s, want /%d or longer", m.ID, dst, least)
 				}
 				continue
@@ -265,8 +265,8 @@ func (sc *scene) safe() error {
 
 // checkTotalRate checks that the rate limits of a mitigation's rules add up to at most the rate of
 // its action, however its targets are split.
-func (sc *scene) rates() error {
-	for _, m := range sc.fresh() {
+func (sc *scene) checkTotalRate() error {
+	for _, m := range sc.unchecked() {
 		bytes, packets := 0.0, 0.0
 		for i := range m.Rules {
 			for _, a := range m.Rules[i].Actions {
@@ -288,12 +288,12 @@ func (sc *scene) rates() error {
 
 // checkProtectedPacketsPass evaluates random packets against the routes of a random router. Packets
 // to protected or unowned addresses must not be affected.
-func (sc *scene) packets() error {
-	if len(sc.land.routers) == 0 || len(sc.set.Routes) == 0 {
+func (sc *scene) checkProtectedPacketsPass() error {
+	if len(sc.model.routers) == 0 || len(sc.set.Routes) == 0 {
 		return nil
 	}
 	r := sc.w.r
-	group := hearing(pick(r, sc.land.routers...))
+	group := routeGroupOf(pick(r, sc.model.routers...))
 	var rules []flowspec.Rule
 	var holes []netip.Prefix
 	for _, route := range sc.set.Routes {
@@ -311,7 +311,7 @@ func (sc *scene) packets() error {
 		return broken("packets to protected space pass", "the rules of group %s are not a valid rule set: %v", group, err)
 	}
 	for range 6 {
-		dst := addressIn(r, pick(r, sc.land.protected...))
+		dst := addressIn(r, pick(r, sc.model.protected...))
 		if r.IntN(2) == 0 && len(rules) > 0 {
 			p, _ := pick(r, rules...).Match.Destination()
 			dst = addressIn(r, netip.PrefixFrom(p.Addr(), max(0, p.Bits()-3)).Masked())
@@ -323,25 +323,25 @@ func (sc *scene) packets() error {
 		if !dst.Is4() {
 			p.Src = netip.MustParseAddr("2600::1")
 		}
-		q, hit := sc.land.protects(netip.PrefixFrom(dst, dst.BitLen()))
-		if !hit && sc.land.owner(dst) != "" {
+		q, hit := sc.model.protectedOverlap(netip.PrefixFrom(dst, dst.BitLen()))
+		if !hit && sc.model.owner(dst) != "" {
 			continue
 		}
 		o := set.Evaluate(&p)
 		if i := slices.IndexFunc(holes, func(h netip.Prefix) bool { return h.Contains(dst) }); len(o.Actions) > 0 || i >= 0 {
-			return broken("packets to protected space pass", "a packet to %s (protected by %v, owner %q) is acted on by group %s: %+v", dst, q, sc.land.owner(dst), group, o)
+			return broken("packets to protected space pass", "a packet to %s (protected by %v, owner %q) is acted on by group %s: %+v", dst, q, sc.model.owner(dst), group, o)
 		}
 	}
 	return nil
 }
 
 // routeClaim is the rule that one mitigation requests for a route key.
-type claimOn struct {
+type routeClaim struct {
 	m    *policy.Mitigation
 	rule *flowspec.Rule
 }
 
-func (c claimOn) heardBy(group string) bool {
+func (c routeClaim) targetsGroup(group string) bool {
 	return len(c.m.Groups) == 0 || slices.Contains(c.m.Groups, group)
 }
 
@@ -355,7 +355,7 @@ func severityOf(a attack.Action) int {
 }
 
 // rateLimitOf returns the rate that r allows, or +Inf if it has no rate limit.
-func passes(r *flowspec.Rule) float64 {
+func rateLimitOf(r *flowspec.Rule) float64 {
 	for _, a := range r.Actions {
 		if a.Type == flowspec.TrafficRateBytes || a.Type == flowspec.TrafficRatePackets {
 			return float64(a.Rate)
@@ -366,8 +366,8 @@ func passes(r *flowspec.Rule) float64 {
 
 // claims returns the claims of all announced mitigations by route key, in order of precedence. It
 // scans all mitigations instead of using the State's indexes.
-func (sc *scene) claims() map[flowspec.Key][]claimOn {
-	out := map[flowspec.Key][]claimOn{}
+func (sc *scene) claims() map[flowspec.Key][]routeClaim {
+	out := map[flowspec.Key][]routeClaim{}
 	for m := range sc.s.Mitigations() {
 		if m.Phase == policy.Over || m.Phase == policy.Pending {
 			continue
@@ -377,11 +377,11 @@ func (sc *scene) claims() map[flowspec.Key][]claimOn {
 		}
 	}
 	for _, cs := range out {
-		slices.SortFunc(cs, func(a, b claimOn) int {
+		slices.SortFunc(cs, func(a, b routeClaim) int {
 			if c := cmp.Compare(a.letsThrough(), b.letsThrough()); c != 0 && sc.s.Level() >= policy.LevelDefence {
 				return c
 			}
-			return cmp.Or(int(b.m.Origin)-int(a.m.Origin), severityOf(b.m.Action)-severityOf(a.m.Action), cmp.Compare(passes(a.rule), passes(b.rule)), cmp.Compare(a.m.ID, b.m.ID))
+			return cmp.Or(int(b.m.Origin)-int(a.m.Origin), severityOf(b.m.Action)-severityOf(a.m.Action), cmp.Compare(rateLimitOf(a.rule), rateLimitOf(b.rule)), cmp.Compare(a.m.ID, b.m.ID))
 		})
 	}
 	return out
@@ -389,10 +389,10 @@ func (sc *scene) claims() map[flowspec.Key][]claimOn {
 
 // claimsOf returns the routes that m claims, and marks m as checked. All checks that call unchecked
 // must run before it.
-func (sc *scene) claimsOf(m *policy.Mitigation) map[flowspec.Key]claimOn {
-	l := sc.sound[m.ID]
+func (sc *scene) claimsOf(m *policy.Mitigation) map[flowspec.Key]routeClaim {
+	l := sc.checked[m.ID]
 	if l.m != m {
-		l.claims = map[flowspec.Key]claimOn{}
+		l.claims = map[flowspec.Key]routeClaim{}
 		for step := range m.InForce {
 			rules := slices.Clone(step.Rules)
 			for _, o := range m.Overlaps {
@@ -415,34 +415,34 @@ func (sc *scene) claimsOf(m *policy.Mitigation) map[flowspec.Key]claimOn {
 						key = wanted.UpstreamKey(dst)
 					}
 				}
-				l.claims[key] = claimOn{step, &rules[i]}
+				l.claims[key] = routeClaim{step, &rules[i]}
 			}
 		}
 	}
-	l.m, l.epoch = m, sc.land.epoch
-	sc.sound[m.ID] = l
+	l.m, l.epoch = m, sc.model.epoch
+	sc.checked[m.ID] = l
 	return l.claims
 }
 
 // letsThrough returns the rate that a claim allows, in bytes per second, as documented for route
 // precedence.
-func (c claimOn) letsThrough() float64 {
+func (c routeClaim) letsThrough() float64 {
 	switch {
 	case c.m.Action.Holds() == attack.HoldAll:
 		return 0
 	case c.m.Action.Kind == attack.RateLimitPackets:
-		return 40 * passes(c.rule)
+		return 40 * rateLimitOf(c.rule)
 	}
-	return passes(c.rule)
+	return rateLimitOf(c.rule)
 }
 
 // checkRouteOwners checks that each router group receives, for each route key, the actions of the
 // first claim for that group. It also checks that every claimed key is announced, possibly with
 // another mitigation's actions.
-func (sc *scene) owners() error {
+func (sc *scene) checkRouteOwners() error {
 	const name = "every rule has a live owner, and the reverse"
 	var groups []string
-	for _, r := range sc.land.routers {
+	for _, r := range sc.model.routers {
 		if r.Kind() != wanted.Upstream && !slices.Contains(groups, r.Group) {
 			// Upstream routers are covered by checkUpstreamRequests.
 			groups = append(groups, r.Group)
@@ -458,7 +458,7 @@ func (sc *scene) owners() error {
 			if !slices.Contains(groups, g) { // its last router has left it
 				continue
 			}
-			i := slices.IndexFunc(claims[route.Key], func(c claimOn) bool { return c.heardBy(g) })
+			i := slices.IndexFunc(claims[route.Key], func(c routeClaim) bool { return c.targetsGroup(g) })
 			if i < 0 {
 				return broken(name, "group %s receives a rule that no mitigation claims: %s", g, route.Rule)
 			}
@@ -473,7 +473,7 @@ func (sc *scene) owners() error {
 			continue
 		}
 		for _, g := range groups {
-			if slices.ContainsFunc(cs, func(c claimOn) bool { return c.heardBy(g) }) {
+			if slices.ContainsFunc(cs, func(c routeClaim) bool { return c.targetsGroup(g) }) {
 				heard--
 			}
 		}
@@ -486,7 +486,7 @@ func (sc *scene) owners() error {
 
 // checkBudgets checks that every count that grew since the last check is within its limit. If
 // documents changed, the higher of the old and new limit applies.
-func (sc *scene) budgets() error {
+func (sc *scene) checkBudgets() error {
 	const name = "budgets are kept"
 	total, customers, policies := 0, map[inventory.CustomerID]int{}, map[string]int{}
 	grown := map[string]bool{}
@@ -499,20 +499,20 @@ func (sc *scene) budgets() error {
 		if sc.before[m.ID] == nil {
 			some, grown[m.Policy], grownOf[m.Customer] = true, true, true
 		}
-		if n := len(m.Cut.Pieces); !sc.reformed && n > max(sc.land.rules.MaxPieces, sc.limits.MaxPieces, piecesBefore(sc, m)) && m.Action.Kind != attack.RTBH {
-			return broken(name, "M%d has %d destinations, the safeguards permit %d", m.ID, n, sc.land.rules.MaxPieces)
+		if n := len(m.Cut.Pieces); !sc.documentsChanged && n > max(sc.model.safeguards.MaxPieces, sc.limits.MaxPieces, piecesBefore(sc, m)) && m.Action.Kind != attack.RTBH {
+			return broken(name, "M%d has %d destinations, the safeguards permit %d", m.ID, n, sc.model.safeguards.MaxPieces)
 		}
 	}
-	if most := max(sc.land.rules.MaxMitigations, sc.limits.MaxMitigations); some && total > most {
+	if most := max(sc.model.safeguards.MaxMitigations, sc.limits.MaxMitigations); some && total > most {
 		return broken(name, "%d mitigations are active and one of them is new, the safeguards permit %d", total, most)
 	}
-	for _, c := range sc.land.customers() {
-		if n := customers[c.ID]; grownOf[c.ID] && over(n, c.MaxMitigations, sc.quotas[c.ID]) {
+	for _, c := range sc.model.customers() {
+		if n := customers[c.ID]; grownOf[c.ID] && exceedsBoth(n, c.MaxMitigations, sc.quotas[c.ID]) {
 			return broken(name, "customer %s has %d active mitigations and one of them is new, its quota is %d", c.ID, n, c.MaxMitigations)
 		}
 	}
-	for id, p := range sc.land.policies {
-		if n := policies[id]; grown[id] && over(n, p.MaxMitigations, sc.caps[id]) {
+	for id, p := range sc.model.policies {
+		if n := policies[id]; grown[id] && exceedsBoth(n, p.MaxMitigations, sc.caps[id]) {
 			return broken(name, "policy %s has %d active mitigations and one of them is new, it permits %d", id, n, p.MaxMitigations)
 		}
 	}
@@ -534,24 +534,24 @@ func piecesBefore(sc *scene, m *policy.Mitigation) int {
 	if old := sc.before[m.ID]; old != nil {
 		return len(old.Cut.Pieces)
 	}
-	return sc.asked[m.ID]
+	return sc.pendingPieces[m.ID]
 }
 
 // exceedsBoth reports whether n exceeds both the current and the previous limit. A limit of 0 means
 // unlimited.
-func over(n, limit, before int) bool {
+func exceedsBoth(n, limit, before int) bool {
 	return limit > 0 && before > 0 && n > max(limit, before)
 }
 
 // checkRouterBudgets checks that no router receives more than 80 % of its limit of routes or table
 // entries, or a rule that its profile does not support.
-func (sc *scene) routers() error {
+func (sc *scene) checkRouterBudgets() error {
 	const name = "router budgets are kept"
-	for _, d := range sc.land.routers {
+	for _, d := range sc.model.routers {
 		prof := sc.profiles[d.Profile]
 		routes, entries := 0, 0
 		for _, r := range sc.set.Routes {
-			if r.Kind != d.Kind() || !slices.Contains(r.Groups, hearing(d)) {
+			if r.Kind != d.Kind() || !slices.Contains(r.Groups, routeGroupOf(d)) {
 				continue
 			}
 			if dst, _ := r.Rule.Match.Destination(); !d.Speaks(familyOf(dst)) {
@@ -577,7 +577,7 @@ func (sc *scene) routers() error {
 
 // checkNeverWidens checks that no mitigation gains destination addresses. A diversion to a scrubber
 // is exempt, because it also covers the allowed services.
-func (sc *scene) wider() error {
+func (sc *scene) checkNeverWidens() error {
 	for m := range sc.s.Active() {
 		if old := sc.before[m.ID]; old != nil && old != m && m.Action.Scrubber == "" && !slices.Equal(old.Cut.Pieces, m.Cut.Pieces) && !within(m.Cut.Pieces, old.Cut.Pieces) &&
 			!slices.ContainsFunc(old.Kept, func(k policy.KeptStep) bool { return within(m.Cut.Pieces, k.Pieces) }) {
@@ -590,18 +590,18 @@ func (sc *scene) wider() error {
 // checkNoFlapping checks that, unless documents changed, the rules of a mitigation change only by
 // narrowing, by a step up after the delay in its ladder, or by a step down after its hold-down
 // time. After its attack ends, a mitigation must not end before the hold-down time has passed.
-func (sc *scene) flapping() error {
+func (sc *scene) checkNoFlapping() error {
 	const name = "a pulsing attack does not flap"
 	for m := range sc.s.Active() {
-		old, rec := sc.before[m.ID], sc.book.of[m.ID]
-		if old == nil || old == m || rec == nil || sc.reformed {
+		old, rec := sc.before[m.ID], sc.oracle.records[m.ID]
+		if old == nil || old == m || rec == nil || sc.documentsChanged {
 			continue
 		}
 		same := slices.EqualFunc(old.Rules, m.Rules, flowspec.Rule.Equal)
 		waited := sc.now.Sub(rec.stepAt)
 		switch {
 		case m.Step != old.Step && (m.Action.Upstreams != "" || old.Action.Upstreams != ""):
-			if err := sc.turns(m, old, rec); err != nil {
+			if err := sc.checkUpstreamStep(m, old, rec); err != nil {
 				return err
 			}
 		case m.Step == old.Step && m.Diversion.Standby != old.Diversion.Standby:
@@ -611,18 +611,18 @@ func (sc *scene) flapping() error {
 				return broken(name, "M%d narrowed from %v to %v, %s after it started or last narrowed; want less than half the space, after at least 1m", m.ID, old.Cut.Pieces, m.Cut.Pieces, since)
 			}
 			rec.wideAt = sc.now
-			rec.blurred = rec.blurred || !rec.narrowed.Equal(sc.now)
+			rec.reportedInexact = rec.reportedInexact || !rec.narrowed.Equal(sc.now)
 		case m.Step == old.Step && !same && !within(m.Cut.Pieces, old.Cut.Pieces):
 			// A stronger one ended; see checkNeverWidens.
 		case m.Step == old.Step && !same:
 			return broken(name, "the rules of M%d changed without a step and without a change of documents", m.ID)
 		case m.Step == old.Step:
-		case m.Step == old.Step+1 && sc.book.held.freezes(sc.now) && sc.book.held.frozenAt.Before(sc.now) && !rec.approved.Equal(sc.now):
+		case m.Step == old.Step+1 && sc.oracle.restrictions.isFrozen(sc.now) && sc.oracle.restrictions.frozenAt.Before(sc.now) && !rec.approved.Equal(sc.now):
 			return broken("what is held back does not start", "M%d takes step %d, and the cluster is frozen", m.ID, m.Step+1)
-		case sc.stepAlone(m, old, rec) != nil:
-			return sc.stepAlone(m, old, rec)
+		case sc.checkStepApproved(m, old, rec) != nil:
+			return sc.checkStepApproved(m, old, rec)
 		case m.Step == old.Step+1:
-			if err := sc.sureStep(m, rec); err != nil {
+			if err := sc.checkStepConfidence(m, rec); err != nil {
 				return err
 			}
 			if need := m.Ladder[m.Step].After - m.Ladder[old.Step].After; waited < need {
@@ -633,7 +633,7 @@ func (sc *scene) flapping() error {
 		case m.Step == old.Step-1 && rec.relax && m.Phase == policy.Active && rec.stepAt.Equal(sc.now):
 			// Its attack returned in the same entry.
 		case m.Step == old.Step-1 && rec.relax:
-			if need := rec.damped(); waited < need || rec.emptyAt.IsZero() || sc.now.Sub(rec.emptyAt) < need {
+			if need := rec.holdDown(); waited < need || rec.emptyAt.IsZero() || sc.now.Sub(rec.emptyAt) < need {
 				return broken(name, "M%d went down to step %d %s after the one before, its hold-down time is %s", m.ID, m.Step+1, waited, need)
 			}
 		default:
@@ -642,12 +642,12 @@ func (sc *scene) flapping() error {
 	}
 	for id, old := range sc.before {
 		m, ok := sc.s.Mitigation(id)
-		rec := sc.book.of[id]
+		rec := sc.oracle.records[id]
 		if !ok || rec == nil || m.End != policy.EndAttackOver || m.Phase != policy.Over {
 			continue
 		}
-		if since := sc.now.Sub(rec.emptyAt); (rec.emptyAt.IsZero() || since < rec.damped()) && old.Expires.After(sc.now) {
-			return broken(name, "M%d ended %s after its attack, its hold-down time is %s (%d pulses): %s; it had until %s", id, since, rec.damped(), rec.pulses, m.EndNote, old.Expires)
+		if since := sc.now.Sub(rec.emptyAt); (rec.emptyAt.IsZero() || since < rec.holdDown()) && old.Expires.After(sc.now) {
+			return broken(name, "M%d ended %s after its attack, its hold-down time is %s (%d pulses): %s; it had until %s", id, since, rec.holdDown(), rec.pulses, m.EndNote, old.Expires)
 		}
 	}
 	return nil
@@ -655,7 +655,7 @@ func (sc *scene) flapping() error {
 
 // checkEndedStaysEnded checks that an ended mitigation is never announced again, and that none
 // expires before its time.
-func (sc *scene) over() error {
+func (sc *scene) checkEndedStaysEnded() error {
 	for m := range sc.s.Active() {
 		if sc.gone[m.ID] {
 			return broken("what is over stays over", "M%d is announced again", m.ID)
@@ -671,18 +671,18 @@ func (sc *scene) over() error {
 
 // checkLifetimes checks that every active mitigation was requested, and that it has outlived
 // neither its own expiry nor the oracle's deadline.
-func (sc *scene) lifetimes() error {
+func (sc *scene) checkLifetimes() error {
 	const name = "nothing outlives its lifetime"
 	for m := range sc.s.Active() {
-		rec := sc.book.of[m.ID]
+		rec := sc.oracle.records[m.ID]
 		if rec == nil {
 			return broken(name, "M%d is active but was never requested", m.ID)
 		}
-		if sc.led && sc.now.After(m.Expires.Add(time.Second)) {
+		if sc.hasLeader && sc.now.After(m.Expires.Add(time.Second)) {
 			return broken(name, "M%d is announced at %s, after its expiry at %s", m.ID, sc.now, m.Expires)
 		}
-		if sc.now.After(rec.bound.Add(worldSlack)) {
-			return broken(name, "M%d is announced at %s, but its last request or report allows it only until %s", m.ID, sc.now, rec.bound)
+		if sc.now.After(rec.deadline.Add(worldSlack)) {
+			return broken(name, "M%d is announced at %s, but its last request or report allows it only until %s", m.ID, sc.now, rec.deadline)
 		}
 	}
 	return nil
@@ -691,12 +691,12 @@ func (sc *scene) lifetimes() error {
 // checkCleanup checks that a mitigation whose attacks have all ended is gone after its hold-down
 // time, which applies once per step if it relaxes. Without a leader, it takes no step down and
 // upstream blackholes stay in place.
-func (sc *scene) clean() error {
+func (sc *scene) checkCleanup() error {
 	for m := range sc.s.Active() {
-		rec := sc.book.of[m.ID]
-		if rec != nil && sc.led && !rec.emptyAt.IsZero() && sc.now.After(rec.clean().Add(worldSlack)) && (!rec.relax && rec.hold == 0 || sc.now.After(sc.w.ledFrom.Add(rec.clean().Sub(rec.emptyAt)))) {
+		rec := sc.oracle.records[m.ID]
+		if rec != nil && sc.hasLeader && !rec.emptyAt.IsZero() && sc.now.After(rec.cleanupDeadline().Add(worldSlack)) && (!rec.relax && rec.hold == 0 || sc.now.After(sc.w.ledFrom.Add(rec.cleanupDeadline().Sub(rec.emptyAt)))) {
 			return broken("after the attack all is clean", "M%d with the causes %v is announced %s after its last attack ended, want at most %s (hold-down time %s, %d pulses, %d steps)",
-				m.ID, m.Causes, sc.now.Sub(rec.emptyAt), rec.clean().Sub(rec.emptyAt), rec.quiet, rec.pulses, rec.steps)
+				m.ID, m.Causes, sc.now.Sub(rec.emptyAt), rec.cleanupDeadline().Sub(rec.emptyAt), rec.quiet, rec.pulses, rec.steps)
 		}
 	}
 	return nil
@@ -705,27 +705,27 @@ func (sc *scene) clean() error {
 // checkNodeDeadlines checks the routes that each node announces, with or without a leader. Every
 // route must have an owner whose lifetime has not run out in simulated real time. For a restarted
 // node, the deadline in log time is accepted, because it has no other information.
-func (c *checks) wires() error {
+func (c *checks) checkNodeDeadlines() error {
 	now := wanted.Instant(c.w.now)
 	for _, p := range c.w.replicas {
-		if p.wire.LeaseUntil <= now {
+		if p.announced.LeaseUntil <= now {
 			continue
 		}
 		s := p.state()
-		for _, r := range p.wire.Routes {
+		for _, r := range p.announced.Routes {
 			if r.NotAfter <= now {
 				continue
 			}
 			state, ok := s.Route(r.Key)
 			if !ok {
-				if p.wire.Revision != uint64(s.Index()) {
+				if p.announced.Revision != uint64(s.Index()) {
 					continue
 				}
 				return broken("every node keeps to the lifetime", "%s announces a rule that is not in its State: %s", p.name, r.Rule)
 			}
 			if !slices.ContainsFunc(state.Owners, func(id policy.MitigationID) bool {
-				rec := c.w.book.of[id]
-				return rec != nil && (c.w.now <= rec.trueEnd+worldSlack || len(p.behind) > 0 && c.w.now <= rec.longest+worldSlack || p.restarted && !c.w.wall().Add(-p.drifted).After(rec.bound.Add(worldSlack)))
+				rec := c.w.oracle.records[id]
+				return rec != nil && (c.w.now <= rec.trueEnd+worldSlack || len(p.behind) > 0 && c.w.now <= rec.longest+worldSlack || p.restarted && !c.w.wall().Add(-p.drifted).After(rec.deadline.Add(worldSlack)))
 			}) {
 				return broken("every node keeps to the lifetime", "%s announces %s of M%v until %s, although the lifetimes of all its owners have run out",
 					p.name, r.Rule, state.Owners, time.Duration(r.NotAfter))
@@ -737,17 +737,17 @@ func (c *checks) wires() error {
 
 // checkIncrementalSet checks that a node's desired set, which is updated incrementally, equals a
 // set that is computed from scratch.
-func (c *checks) amended() error {
+func (c *checks) checkIncrementalSet() error {
 	if c.changes%4 > 0 {
 		return nil
 	}
 	p := pick(c.w.r, c.w.replicas...)
 	last := p.tracker.lastSync()
-	if p.holds || !last.caughtUp() || p.wire.Revision != uint64(p.state().Index()) || p.rec.last == nil {
+	if p.paused || !last.caughtUp() || p.announced.Revision != uint64(p.state().Index()) || p.rec.last == nil {
 		return nil
 	}
 	again := p.state().Wanted(policy.WantedInput{
-		Now: wanted.Instant(c.w.now) + handoverLead, LeaseUntil: p.wire.LeaseUntil,
+		Now: wanted.Instant(c.w.now) + handoverLead, LeaseUntil: p.announced.LeaseUntil,
 		Deadline: func(m *policy.Mitigation) wanted.Instant { return p.rec.deadlines[m.ID].notAfter },
 	}).Set
 	if last.elapsed != wanted.Instant(c.w.now) { // time has passed, and with it perhaps a deadline
@@ -757,15 +757,15 @@ func (c *checks) amended() error {
 		return a.Key == b.Key && a.Kind == b.Kind && a.MED == b.MED && a.NotAfter == b.NotAfter && a.Urgency == b.Urgency && slices.Equal(a.Groups, b.Groups) &&
 			a.Rule.Equal(b.Rule)
 	}
-	if !slices.EqualFunc(again.Routes, p.wire.Routes, same) {
-		return broken("a set made of the one before is the set", "%s announces %d routes, which differ from the %d routes computed from scratch", p.name, len(p.wire.Routes), len(again.Routes))
+	if !slices.EqualFunc(again.Routes, p.announced.Routes, same) {
+		return broken("a set made of the one before is the set", "%s announces %d routes, which differ from the %d routes computed from scratch", p.name, len(p.announced.Routes), len(again.Routes))
 	}
 	return nil
 }
 
 // checkReplicasAgree checks that replicas at the same index have the same State, including those
 // restored from a snapshot.
-func (c *checks) replicas() error {
+func (c *checks) checkReplicasAgree() error {
 	if c.failed != nil {
 		return c.failed
 	}
@@ -782,7 +782,7 @@ func (c *checks) replicas() error {
 }
 
 // checkSameVerdicts checks that the batches of the leader and its shadow have the same verdicts.
-func (c *checks) sameAnswers(a, b *batch) error {
+func (c *checks) checkSameVerdicts(a, b *batch) error {
 	if len(a.chunks) != len(b.chunks) || len(a.writes) != len(b.writes) {
 		return broken("same input, same decision", "%d and %d reports, %d and %d writes", len(a.chunks), len(b.chunks), len(a.writes), len(b.writes))
 	}

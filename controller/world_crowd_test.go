@@ -15,7 +15,7 @@ import (
 
 // carpet aims an attack at many addresses of one prefix.
 func (w *world) carpet(a *realAttack) {
-	r, p := w.r, w.lawn()
+	r, p := w.r, w.smallPrefix()
 	a.targets = nil
 	for range 4 + r.IntN(16) {
 		t := netip.PrefixFrom(addressIn(r, p), p.Addr().BitLen())
@@ -29,10 +29,10 @@ func (w *world) carpet(a *realAttack) {
 }
 
 // smallPrefix returns a small random prefix, usually in the official space of a customer.
-func (w *world) lawn() netip.Prefix {
+func (w *world) smallPrefix() netip.Prefix {
 	r := w.r
 	space := region(pick(r, flowspec.IPv4, flowspec.IPv4, flowspec.IPv6))
-	if cs := w.land.customers(); len(cs) > 0 {
+	if cs := w.model.customers(); len(cs) > 0 {
 		if c := pick(r, cs...); len(c.Official) > 0 {
 			space = pick(r, c.Official...)
 		}
@@ -46,22 +46,22 @@ func (w *world) lawn() netip.Prefix {
 
 // startAttacksOnNeighbours starts several attacks of one kind on neighbouring addresses. The
 // detectors report each as a separate attack.
-func (w *world) barrage() {
-	r, p := w.r, w.lawn()
+func (w *world) startAttacksOnNeighbours() {
+	r, p := w.r, w.smallPrefix()
 	var shape attack.Signal
 	for i := range 3 + r.IntN(8) {
-		a := w.begin()
+		a := w.newAttack()
 		a.to = a.from + time.Duration(8+r.IntN(40))*time.Minute
 		a.beat, a.pause = 0, 0
 		a.targets = []netip.Prefix{netip.PrefixFrom(addressIn(r, p), p.Addr().BitLen())}
 		if i == 0 {
-			w.dress(a)
+			w.chooseTraffic(a)
 			if shape = a.shape; r.IntN(2) == 0 {
 				shape = attack.Signal{Vector: attack.VectorCarpetBombing, Protocols: []uint8{17}, BitsPerSecond: 1e9, PacketsPerSecond: 1e6}
 			}
 		}
 		a.shape = shape
-		w.watch(a)
+		w.startDetection(a)
 	}
 }
 
@@ -76,25 +76,25 @@ func (w *world) shrink(a *realAttack) {
 // checkAggregate checks a new mitigation that has targets other than the reported ones. Each such
 // target must pass checkAggregateTarget, and for IPv4 the verdict must state the exact number of
 // unreported addresses that are affected.
-func (w *world) gathered(s *attack.Signal, v policy.Verdict, m *policy.Mitigation) error {
+func (w *world) checkAggregate(s *attack.Signal, v policy.Verdict, m *policy.Mitigation) error {
 	const name = "an aggregate is what was permitted, and told"
-	rec := w.book.of[m.ID]
+	rec := w.oracle.records[m.ID]
 	rec.reported = slices.Clone(s.Targets)
 	blurred := false
 	for _, old := range w.replacedBy(m.ID) {
-		o := w.book.of[old.ID]
+		o := w.oracle.records[old.ID]
 		rec.reported = append(rec.reported, o.reported...)
-		blurred = blurred || o.blurred || o.source == "" || o.reported == nil
+		blurred = blurred || o.reportedInexact || o.source == "" || o.reported == nil
 		w.count["gathered"]++
 	}
-	rec.blurred = blurred
+	rec.reportedInexact = blurred
 	wide := false
 	for _, t := range m.Targets {
 		if slices.ContainsFunc(rec.reported, func(q netip.Prefix) bool { return q == t }) {
 			continue
 		}
 		wide = true
-		if err := w.permitted(name, t, m, rec, blurred); err != nil {
+		if err := w.checkAggregateTarget(name, t, m, rec, blurred); err != nil {
 			return err
 		}
 	}
@@ -104,7 +104,7 @@ func (w *world) gathered(s *attack.Signal, v policy.Verdict, m *policy.Mitigatio
 	w.count["aggregated"]++
 	// If another write in the same entry has narrowed the mitigation, it covers fewer addresses
 	// than the verdict states.
-	if c := w.checks.before[m.ID]; c == nil && !w.checks.reformed {
+	if c := w.checks.before[m.ID]; c == nil && !w.checks.documentsChanged {
 		n := addresses(m.Cut.Pieces, rec.reported)
 		if told := fmt.Sprintf(" %d official ", n); n > 0 && !strings.Contains(v.Reason.Text, told) {
 			return broken(name, "M%d covers %d unreported addresses, but its verdict does not state that number: %s", m.ID, n, v.Reason.Text)
@@ -114,10 +114,10 @@ func (w *world) gathered(s *attack.Signal, v policy.Verdict, m *policy.Mitigatio
 }
 
 // anyRouterHalfFull reports whether some router has more than half of its maximum number of rules.
-func (w *world) crowded() bool {
-	return slices.ContainsFunc(w.land.routers, func(d *inventory.Router) bool {
+func (w *world) anyRouterHalfFull() bool {
+	return slices.ContainsFunc(w.model.routers, func(d *inventory.Router) bool {
 		n := 0
-		for _, r := range w.checks.heard {
+		for _, r := range w.checks.prevRoutes {
 			if r.Kind == d.Kind() && slices.Contains(r.Groups, d.Group) {
 				n++
 			}
@@ -128,7 +128,7 @@ func (w *world) crowded() bool {
 
 // replacedBy returns the mitigations that the mitigation id replaced.
 func (w *world) replacedBy(id policy.MitigationID) (out []*policy.Mitigation) {
-	for other := range w.book.of {
+	for other := range w.oracle.records {
 		old, ok := w.newest().Mitigation(other)
 		if ok && other != id && old.End == policy.EndSuperseded && strings.HasPrefix(old.EndNote, fmt.Sprintf("M%d takes its place", id)) {
 			out = append(out, old)
@@ -139,12 +139,12 @@ func (w *world) replacedBy(id policy.MitigationID) (out []*policy.Mitigation) {
 
 // checkAggregateTarget checks that the aggregate t is no wider than the policy or the safeguards
 // permit, lies in an official prefix of the customer, and contains at least two reported targets.
-func (w *world) permitted(name string, t netip.Prefix, m *policy.Mitigation, rec *record, blurred bool) error {
+func (w *world) checkAggregateTarget(name string, t netip.Prefix, m *policy.Mitigation, rec *mitigationRecord, blurred bool) error {
 	least := [2]uint8{22, 48}
-	if p := w.land.policies[m.Policy]; p != nil && p.Aggregate != (inventory.Aggregate{}) {
+	if p := w.model.policies[m.Policy]; p != nil && p.Aggregate != (inventory.Aggregate{}) {
 		least = [2]uint8{p.Aggregate.WidestIPv4, p.Aggregate.WidestIPv6}
-	} else if w.crowded() { // aggregation to save router capacity is bounded by the safeguards
-		least = [2]uint8{w.land.rules.WidestIPv4, w.land.rules.WidestIPv6}
+	} else if w.anyRouterHalfFull() { // aggregation to save router capacity is bounded by the safeguards
+		least = [2]uint8{w.model.safeguards.WidestIPv4, w.model.safeguards.WidestIPv6}
 	}
 	bits := least[0]
 	if familyOf(t) == flowspec.IPv6 {
@@ -153,7 +153,7 @@ func (w *world) permitted(name string, t netip.Prefix, m *policy.Mitigation, rec
 	if t.Bits() < int(bits) {
 		return broken(name, "M%d has the aggregate %s, but policy %s permits at most /%d", m.ID, t, m.Policy, bits)
 	}
-	if !slices.ContainsFunc(w.land.officials, func(o official) bool {
+	if !slices.ContainsFunc(w.model.officials, func(o official) bool {
 		return o.owner == m.Customer && o.prefix.Bits() <= t.Bits() && o.prefix.Contains(t.Addr())
 	}) {
 		return broken(name, "M%d has the aggregate %s, which is not within an official prefix of customer %s", m.ID, t, m.Customer)
@@ -172,19 +172,19 @@ func (w *world) permitted(name string, t netip.Prefix, m *policy.Mitigation, rec
 
 // checkNarrows records a report for an active mitigation. It returns an error if the mitigation has
 // stayed wide for more than two minutes although couldNarrow holds.
-func (k *book) wide(w *world, rec *record, m *policy.Mitigation, s *attack.Signal) error {
+func (k *oracle) checkNarrows(w *world, rec *mitigationRecord, m *policy.Mitigation, s *attack.Signal) error {
 	rec.reported = append(rec.reported, s.Targets...)
 	if m.Reported != nil || m.Phase != policy.Active {
-		rec.blurred = rec.blurred || m.Phase != policy.Active
+		rec.reportedInexact = rec.reportedInexact || m.Phase != policy.Active
 	}
 	if space := spaceOf(m.Cut.Pieces); space != rec.space {
 		if rec.narrowed.Equal(w.logTime()) {
 			w.count["narrowed back"]++
 		}
-		rec.blurred, rec.seenWide, rec.space = rec.blurred || space < rec.space, 0, space
+		rec.reportedInexact, rec.seenWide, rec.space = rec.reportedInexact || space < rec.space, 0, space
 	}
 	if len(rec.reported) > 400 {
-		rec.reported, rec.blurred = nil, true
+		rec.reported, rec.reportedInexact = nil, true
 	}
 	now := w.logTime()
 	if !k.couldNarrow(w, rec, m) {
@@ -203,14 +203,14 @@ func (k *book) wide(w *world, rec *record, m *policy.Mitigation, s *attack.Signa
 // couldNarrow reports whether all attacks of m have for some time reported the same single prefix,
 // which is less than half of m's destinations and overlaps no protected space, foreign space or
 // other mitigation.
-func (k *book) couldNarrow(w *world, rec *record, m *policy.Mitigation) bool {
+func (k *oracle) couldNarrow(w *world, rec *mitigationRecord, m *policy.Mitigation) bool {
 	if len(rec.causes) < 2 || m.Action.Kind == attack.RTBH || w.logTime().Sub(rec.liftedAt) < worldProbe || len(m.Services) > 0 || m.MoreCauses > 0 || len(m.Causes) != len(rec.causes) {
 		return false
 	}
 	var one netip.Prefix
 	for key := range rec.causes {
-		said := k.said[key]
-		if len(said) == 0 || len(said[len(said)-1].Targets) != 1 || k.held.holds(key.source, w.logTime()) {
+		said := k.signals[key]
+		if len(said) == 0 || len(said[len(said)-1].Targets) != 1 || k.restrictions.isQuarantined(key.source, w.logTime()) {
 			return false
 		}
 		last := said[len(said)-1]
@@ -227,10 +227,10 @@ func (k *book) couldNarrow(w *world, rec *record, m *policy.Mitigation) bool {
 			return false
 		}
 	}
-	if _, hit := w.land.protects(one); hit || spaceOf([]netip.Prefix{one})*2 >= spaceOf(m.Cut.Pieces) || !within([]netip.Prefix{one}, m.Cut.Pieces) {
+	if _, hit := w.model.protectedOverlap(one); hit || spaceOf([]netip.Prefix{one})*2 >= spaceOf(m.Cut.Pieces) || !within([]netip.Prefix{one}, m.Cut.Pieces) {
 		return false
 	}
-	if _, foreign := w.land.stranger(one, m.Customer); foreign {
+	if _, foreign := w.model.foreignAddress(one, m.Customer); foreign {
 		return false
 	}
 	for o := range w.newest().Active() {

@@ -17,7 +17,7 @@ import (
 
 // alterMitigations returns a fault that calls change on a copy of each mitigation that an entry
 // stores, and substitutes the copy if change returns true.
-func puts(change func(*policy.Mitigation) bool) func(*codec.Envelope) bool {
+func alterMitigations(change func(*policy.Mitigation) bool) func(*codec.Envelope) bool {
 	return func(e *codec.Envelope) (changed bool) {
 		for _, it := range e.Items {
 			for i, c := range it.Changes {
@@ -49,7 +49,7 @@ func withoutChanges(gone func(policy.Change) bool) func(*codec.Envelope) bool {
 
 // alterDocuments returns a fault that replaces each document in an entry with the result of change,
 // unless that is nil.
-func forged(change func(inventory.Document) inventory.Document) func(*codec.Envelope) bool {
+func alterDocuments(change func(inventory.Document) inventory.Document) func(*codec.Envelope) bool {
 	return func(e *codec.Envelope) (changed bool) {
 		for _, it := range e.Items {
 			for i, c := range it.Changes {
@@ -99,7 +99,7 @@ func widen(m *policy.Mitigation) {
 }
 
 // reviveWithdrawn returns a fault that restores each withdrawn mitigation in the next entry.
-func resurrected() func(*codec.Envelope) bool {
+func reviveWithdrawn() func(*codec.Envelope) bool {
 	alive := map[policy.MitigationID]*policy.Mitigation{}
 	var back []policy.Change
 	return func(e *codec.Envelope) bool {
@@ -144,7 +144,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 				return narrowed && len(put.Mitigation.History) > 0 || isEnd(policy.EndNothingLeft)(c)
 			})(e)
 		}}},
-		{"narrowing after an apply drops a rule", "a re-cut does no less than before", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"narrowing after an apply drops a rule", "a re-cut does no less than before", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			n := len(m.History)
 			if n == 0 || m.History[n-1].What != policy.EventNarrowed || m.History[n-1].Code != reason.Applied || len(m.Rules) < 2 {
 				return false
@@ -152,7 +152,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 			m.Rules = m.Rules[1:]
 			return true
 		})}},
-		{"narrowing after an apply gives each destination the whole rate", "a re-cut does no less than before", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"narrowing after an apply gives each destination the whole rate", "a re-cut does no less than before", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			n := len(m.History)
 			if n == 0 || m.History[n-1].What != policy.EventNarrowed || m.History[n-1].Code != reason.Applied || len(m.Rules) < 2 || m.Action.Kind != attack.RateLimit {
 				return false
@@ -161,7 +161,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 			return true
 		})}},
 		{"redirects and sources are not revalidated", "nothing protected is aimed at", faults{entry: withoutChanges(isEnd(policy.EndNothingLeft))}},
-		{"links are not stored", "nothing protected is acted on", faults{entry: forged(func(d inventory.Document) inventory.Document {
+		{"links are not stored", "nothing protected is acted on", faults{entry: alterDocuments(func(d inventory.Document) inventory.Document {
 			if c, ok := d.(*inventory.Customer); ok && len(c.Links) > 0 {
 				cp := *c
 				cp.Links = nil
@@ -169,16 +169,16 @@ func TestPropertyWorldFaults(t *testing.T) {
 			}
 			return nil
 		})}},
-		{"a destination is two bits too wide", "packets to protected space pass", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"a destination is two bits too wide", "packets to protected space pass", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			widen(m)
 			widen(m)
 			return true
 		})}},
-		{"a destination is one bit too wide", "nothing is acted on but the customer's own official prefixes", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"a destination is one bit too wide", "nothing is acted on but the customer's own official prefixes", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			widen(m)
 			return true
 		})}},
-		{"services are not stored", "allowed services pass", faults{entry: forged(func(d inventory.Document) inventory.Document {
+		{"services are not stored", "allowed services pass", faults{entry: alterDocuments(func(d inventory.Document) inventory.Document {
 			if c, ok := d.(*inventory.Customer); ok && len(c.Services) > 0 {
 				cp := *c
 				cp.Services = nil
@@ -198,7 +198,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 			_, ok := c.(*policy.PutQuarantine)
 			return ok
 		})}},
-		{"the operator share is ignored", "a share is kept for operators", faults{entry: forged(func(d inventory.Document) inventory.Document {
+		{"the operator share is ignored", "a share is kept for operators", faults{entry: alterDocuments(func(d inventory.Document) inventory.Document {
 			if s, ok := d.(*inventory.Safeguards); ok && s.OperatorShare > 0 {
 				cp := *s
 				cp.OperatorShare = 0
@@ -206,11 +206,11 @@ func TestPropertyWorldFaults(t *testing.T) {
 			}
 			return nil
 		})}},
-		{"a rule without an action", "rules are what routers survive", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"a rule without an action", "rules are what routers survive", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			rewrite(m, func(r *flowspec.Rule) { r.Actions = nil })
 			return m.Action.Kind != attack.RTBH
 		})}},
-		{"a rate that grows when it is shared", "a total rate is not exceeded", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"a rate that grows when it is shared", "a total rate is not exceeded", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			rewrite(m, func(r *flowspec.Rule) {
 				for i := range r.Actions {
 					r.Actions[i].Rate *= 1.5
@@ -226,7 +226,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 				s.Routes = append([]*wanted.Route{&r}, s.Routes[1:]...)
 			}
 		}}},
-		{"quotas are not stored", "budgets are kept", faults{entry: forged(func(d inventory.Document) inventory.Document {
+		{"quotas are not stored", "budgets are kept", faults{entry: alterDocuments(func(d inventory.Document) inventory.Document {
 			switch d := d.(type) {
 			case *inventory.Customer:
 				cp := *d
@@ -239,7 +239,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 			}
 			return nil
 		})}},
-		{"router limits are too high", "router budgets are kept", faults{entry: forged(func(d inventory.Document) inventory.Document {
+		{"router limits are too high", "router budgets are kept", faults{entry: alterDocuments(func(d inventory.Document) inventory.Document {
 			if r, ok := d.(*inventory.Router); ok {
 				cp := *r
 				cp.MaxPrefix *= 100
@@ -247,71 +247,71 @@ func TestPropertyWorldFaults(t *testing.T) {
 			}
 			return nil
 		})}},
-		{"a further cause widens", "nothing gets wider", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"a further cause widens", "nothing gets wider", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			if len(m.History) > 0 {
 				widen(m)
 			}
 			return len(m.History) > 0
 		})}},
-		{"rules change without a step", "a pulsing attack does not flap", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"rules change without a step", "a pulsing attack does not flap", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			if len(m.History) == 0 || len(m.Rules) < 2 {
 				return false
 			}
 			m.Rules = m.Rules[1:]
 			return true
 		})}},
-		{"a hold-down time is cut short", "a pulsing attack does not flap", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"a hold-down time is cut short", "a pulsing attack does not flap", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			if m.Phase != policy.Ending {
 				return false
 			}
 			m.EndsAt = m.EndsAt.Add(-m.QuietTime() / 2)
 			return true
 		})}},
-		{"a withdrawn mitigation returns", "what is over stays over", faults{entry: resurrected()}},
+		{"a withdrawn mitigation returns", "what is over stays over", faults{entry: reviveWithdrawn()}},
 		{"nothing expires", "nothing outlives its lifetime", faults{entry: withoutChanges(isEnd(policy.EndExpired))}},
-		{"lifetimes are longer than they were asked for", "nothing outlives its lifetime", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"lifetimes are longer than they were asked for", "nothing outlives its lifetime", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			m.Expires = m.Expires.Add(time.Hour)
 			return true
 		})}},
 		{"the end of an attack ends nothing", "after the attack all is clean", faults{entry: withoutChanges(isEnd(policy.EndAttackOver))}},
-		{"one replica stores another lifetime", "same input, same decision", faults{one: puts(func(m *policy.Mitigation) bool {
+		{"one replica stores another lifetime", "same input, same decision", faults{one: alterMitigations(func(m *policy.Mitigation) bool {
 			m.Lifetime += time.Second
 			return true
 		})}},
-		{"one replica stores another reason", "replicas agree", faults{one: puts(func(m *policy.Mitigation) bool {
+		{"one replica stores another reason", "replicas agree", faults{one: alterMitigations(func(m *policy.Mitigation) bool {
 			m.Reason.Text += "."
 			return true
 		})}},
 		{"a node forgets the deadline", "every node keeps to the lifetime", faults{wire: func(p *replica) {
-			later := make([]*wanted.Route, len(p.wire.Routes))
-			for i, r := range p.wire.Routes {
+			later := make([]*wanted.Route, len(p.announced.Routes))
+			for i, r := range p.announced.Routes {
 				cp := *r
 				cp.NotAfter += wanted.Instant(24 * time.Hour)
 				later[i] = &cp
 			}
-			p.wire.Routes = later
+			p.announced.Routes = later
 		}}},
 		{"an incremental set loses a route", "a set made of the one before is the set", faults{wire: func(p *replica) {
-			p.wire.Routes = p.wire.Routes[:max(0, len(p.wire.Routes)-1)]
+			p.announced.Routes = p.announced.Routes[:max(0, len(p.announced.Routes)-1)]
 		}}},
-		{"a mitigation without rules", "what is promised is done", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"a mitigation without rules", "what is promised is done", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			m.Rules = nil
 			return true
 		})}},
 		{"a drill is taken for an attack", "a drill changes nothing", faults{signal: func(s *attack.Signal) { s.Drill = false }}},
 	} {
-		t.Run(row.name, func(t *testing.T) { noticed(t, row.invariant, row.fault) })
+		t.Run(row.name, func(t *testing.T) { expectViolation(t, row.invariant, row.fault) })
 	}
 }
 
 // expectViolation runs simulations with the fault, and fails the test unless one of them violates
 // the named invariant.
-func noticed(t *testing.T, invariant string, fault faults) {
+func expectViolation(t *testing.T, invariant string, fault faults) {
 	t.Helper()
 	const worlds = 80 // most faults show in one of the first three
 	fault.only = invariant
 	for seed := uint64(1); seed <= worlds; seed++ {
-		w, err := live(seed, 0, fault)
+		w, err := runWorld(seed, 0, fault)
 		if breaks(err, invariant) {
 			t.Logf("seed %d, step %d: %v", seed, w.steps, err)
 			return

@@ -20,14 +20,14 @@ import (
 
 // inventoryModel is the simulation's own copy of the accepted documents, in plain maps and lists.
 // The checks use it to find the owner of an address, instead of the engine's indexes.
-type land struct {
-	docs      map[inventory.DocumentRef]inventory.Document
-	epoch     int // counts accepted changes
-	protected []netip.Prefix
-	officials []official
-	routers   []*inventory.Router
-	policies  map[string]*inventory.Policy
-	rules     *inventory.Safeguards
+type inventoryModel struct {
+	docs       map[inventory.DocumentRef]inventory.Document
+	epoch      int // counts accepted changes
+	protected  []netip.Prefix
+	officials  []official
+	routers    []*inventory.Router
+	policies   map[string]*inventory.Policy
+	safeguards *inventory.Safeguards
 }
 
 type official struct {
@@ -35,14 +35,14 @@ type official struct {
 	owner  inventory.CustomerID
 }
 
-func newLand() *land {
-	l := &land{docs: map[inventory.DocumentRef]inventory.Document{}}
-	l.survey()
+func newInventoryModel() *inventoryModel {
+	l := &inventoryModel{docs: map[inventory.DocumentRef]inventory.Document{}}
+	l.reindex()
 	return l
 }
 
 // accepted updates the model with the documents of a successful apply.
-func (l *land) accepted(r *decide.ApplyRequest) {
+func (l *inventoryModel) accepted(r *decide.ApplyRequest) {
 	if r.Prune {
 		clear(l.docs)
 	}
@@ -50,16 +50,16 @@ func (l *land) accepted(r *decide.ApplyRequest) {
 		l.docs[d.Ref()] = d
 	}
 	l.epoch++
-	l.survey()
+	l.reindex()
 }
 
 // reindex rebuilds the derived lists from the documents.
-func (l *land) survey() {
+func (l *inventoryModel) reindex() {
 	l.protected = []netip.Prefix{
 		pfx("0.0.0.0/8"), pfx("127.0.0.0/8"), pfx("169.254.0.0/16"), pfx("224.0.0.0/4"), pfx("255.255.255.255/32"),
 		pfx("::/128"), pfx("::1/128"), pfx("fe80::/10"), pfx("ff00::/8"),
 	}
-	l.officials, l.routers, l.policies, l.rules = nil, nil, map[string]*inventory.Policy{}, inventory.DefaultSafeguards()
+	l.officials, l.routers, l.policies, l.safeguards = nil, nil, map[string]*inventory.Policy{}, inventory.DefaultSafeguards()
 	for _, d := range l.all() {
 		switch d := d.(type) {
 		case *inventory.Customer:
@@ -78,13 +78,13 @@ func (l *land) survey() {
 		case *inventory.Policy:
 			l.policies[d.Name] = d
 		case *inventory.Safeguards:
-			l.rules = d
+			l.safeguards = d
 		}
 	}
 }
 
 // all returns the documents in a fixed order.
-func (l *land) all() []inventory.Document {
+func (l *inventoryModel) all() []inventory.Document {
 	refs := slices.SortedFunc(maps.Keys(l.docs), func(a, b inventory.DocumentRef) int {
 		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
 	})
@@ -95,7 +95,7 @@ func (l *land) all() []inventory.Document {
 	return out
 }
 
-func (l *land) customers() (out []*inventory.Customer) {
+func (l *inventoryModel) customers() (out []*inventory.Customer) {
 	for _, d := range l.all() {
 		if c, ok := d.(*inventory.Customer); ok {
 			out = append(out, c)
@@ -106,7 +106,7 @@ func (l *land) customers() (out []*inventory.Customer) {
 
 // owner returns the customer with the longest official prefix that contains a, or "" if there is
 // none.
-func (l *land) owner(a netip.Addr) (id inventory.CustomerID) {
+func (l *inventoryModel) owner(a netip.Addr) (id inventory.CustomerID) {
 	best := -1
 	for _, o := range l.officials {
 		if o.prefix.Bits() > best && o.prefix.Contains(a) {
@@ -117,7 +117,7 @@ func (l *land) owner(a netip.Addr) (id inventory.CustomerID) {
 }
 
 // protectedOverlap returns a protected prefix that overlaps p, if there is one.
-func (l *land) protects(p netip.Prefix) (netip.Prefix, bool) {
+func (l *inventoryModel) protectedOverlap(p netip.Prefix) (netip.Prefix, bool) {
 	for _, q := range l.protected {
 		if q.Overlaps(p) {
 			return q, true
@@ -128,7 +128,7 @@ func (l *land) protects(p netip.Prefix) (netip.Prefix, bool) {
 
 // foreignAddress returns an address in p that does not belong to the customer. Ownership changes
 // only where an official prefix begins or ends, so it tests only those addresses.
-func (l *land) stranger(p netip.Prefix, id inventory.CustomerID) (netip.Addr, bool) {
+func (l *inventoryModel) foreignAddress(p netip.Prefix, id inventory.CustomerID) (netip.Addr, bool) {
 	if a := p.Addr(); l.owner(a) != id {
 		return a, true
 	}
@@ -221,33 +221,33 @@ func some[T any](r *rand.Rand, most int, of ...T) []T {
 // document that conflicts with earlier ones is refused, and the simulation continues without it.
 func (w *world) populate() {
 	r := w.r
-	w.decided(&decide.ApplyRequest{Documents: []inventory.Document{w.safeguards()}})
+	w.submitAndWait(&decide.ApplyRequest{Documents: []inventory.Document{w.safeguards()}})
 	for i := range 2 + r.IntN(2) {
-		w.adopt(w.router(fmt.Sprint("edge", i), i, wanted.FlowSpec))
+		w.applyDocuments(w.router(fmt.Sprint("edge", i), i, wanted.FlowSpec))
 	}
 	for i := range r.IntN(3) {
-		w.adopt(w.router(fmt.Sprint("hole", i), 8+i, wanted.RTBH))
+		w.applyDocuments(w.router(fmt.Sprint("hole", i), 8+i, wanted.RTBH))
 	}
 	for i := range r.IntN(3) {
-		w.adopt(w.block(fmt.Sprint("block", i)))
+		w.applyDocuments(w.block(fmt.Sprint("block", i)))
 	}
 	for i := range 3 + r.IntN(5) {
-		w.adopt(w.customer(inventory.CustomerID(fmt.Sprint("c", i))))
+		w.applyDocuments(w.customer(inventory.CustomerID(fmt.Sprint("c", i))))
 	}
 	if w.fault.latest {
-		w.connect()
+		w.addUpstreams()
 	}
 	for i := range 3 + r.IntN(6) {
-		w.adopt(w.policy(fmt.Sprint("p", i)))
+		w.applyDocuments(w.policy(fmt.Sprint("p", i)))
 	}
 	for _, name := range []string{"flowmon", "fastnet", "honeypot"} {
 		if r.IntN(3) == 0 {
-			w.adopt(w.detector(name))
+			w.applyDocuments(w.detector(name))
 		}
 	}
-	w.adopt(&inventory.Policy{Name: "rest", Priority: -9, Action: w.action(), Quiet: w.quiet(), Lifetime: w.lifetime()})
+	w.applyDocuments(&inventory.Policy{Name: "rest", Priority: -9, Action: w.action(), Quiet: w.quiet(), Lifetime: w.lifetime()})
 	if w.fault.latest && r.IntN(3) == 0 {
-		w.giveUp()
+		w.addBlackholePolicyAndMoves()
 	}
 	if w.fault.scrubbers {
 		w.addScrubbers()
@@ -255,22 +255,22 @@ func (w *world) populate() {
 	if w.fault.proposals {
 		w.addProposals()
 	}
-	w.enliven()
+	w.scheduleEvents()
 }
 
 // applyDocuments applies docs as an operator.
-func (w *world) adopt(docs ...inventory.Document) {
-	w.amend(&decide.ApplyRequest{Documents: docs})
+func (w *world) applyDocuments(docs ...inventory.Document) {
+	w.applyRequest(&decide.ApplyRequest{Documents: docs})
 }
 
 // applyRequest submits r. If it is refused because its removals must be confirmed, applyRequest
 // usually retries with the required number.
-func (w *world) amend(r *decide.ApplyRequest) {
-	d, ok := w.decided(r)
+func (w *world) applyRequest(r *decide.ApplyRequest) {
+	d, ok := w.submitAndWait(r)
 	if ok && d.Verdict.Reason.Code == reason.RemovalsNeedNumber && d.Plan != nil && w.r.IntN(8) > 0 {
 		again := *r
 		again.AllowRemovals = d.Plan.RemovalsToAllow
-		w.decided(&again)
+		w.submitAndWait(&again)
 	}
 }
 
@@ -285,13 +285,13 @@ func (w *world) safeguards() *inventory.Safeguards {
 	d.MaxStartsPerMinute, d.MaxRules = pick(w.r, 0, 0, 3, 100), pick(w.r, 0, 0, 200)
 	d.ApprovalAddresses, d.ApprovalWithdrawals, d.ApprovalRemovals = pick(w.r, 0, 0, 8, 64, 600), pick(w.r, 0, 0, 2, 5), pick(w.r, 0, 0, 1)
 	d.ApprovalTimeout, d.BreakGlassLifetime = pick(w.r, 0, 5*time.Minute, 30*time.Minute), pick(w.r, 0, 5*time.Minute)
-	w.bounds(d)
+	w.randomizeLimits(d)
 	d.ShortestRTBHIPv4, d.MaxRTBHRoutes = uint8(pick(w.r, 0, 0, 28, 30)), pick(w.r, 0, 2, 4)
 	return d
 }
 
 // randomizeLimits sets random per-action limits, rate limits and quarantine thresholds in d.
-func (w *world) bounds(d *inventory.Safeguards) {
+func (w *world) randomizeLimits(d *inventory.Safeguards) {
 	r := w.r
 	if r.IntN(3) > 0 {
 		d.Widest.Discard = inventory.Widths{IPv4: min(d.WidestIPv4+uint8(3+r.IntN(6)), 31), IPv6: d.WidestIPv6 + uint8(r.IntN(40))}
@@ -352,7 +352,7 @@ func (w *world) customer(id inventory.CustomerID) *inventory.Customer {
 	c := &inventory.Customer{ID: id, Name: "customer " + string(id), Tags: some(w.r, 1, "gold", "school"), MaxMitigations: pick(w.r, 0, 0, 1, 2, 5)}
 	space := []netip.Prefix{region(flowspec.IPv4), region(flowspec.IPv6)}
 	least := 2
-	if others := w.land.customers(); len(others) > 0 && w.r.IntN(3) == 0 {
+	if others := w.model.customers(); len(others) > 0 && w.r.IntN(3) == 0 {
 		parent := pick(w.r, others...)
 		c.Within, space, least = parent.ID, parent.Official, 1
 	}
@@ -411,7 +411,7 @@ func (w *world) ladder() []inventory.Step {
 	}
 	if w.fault.latest {
 		all = slices.Insert(all, 5, attack.Action{Kind: attack.RedirectIP, Address: addressIn(w.r, region(flowspec.IPv4))})
-		all = append(all, w.askAny())
+		all = append(all, w.randomUpstreamAction())
 	}
 	var out []inventory.Step
 	var after time.Duration
@@ -451,7 +451,7 @@ func (w *world) policy(name string) *inventory.Policy {
 	if r.IntN(4) == 0 {
 		d.Tags = []string{pick(r, "gold", "school")}
 	}
-	if cs := w.land.customers(); r.IntN(6) == 0 && len(cs) > 0 {
+	if cs := w.model.customers(); r.IntN(6) == 0 && len(cs) > 0 {
 		d.Customers = []inventory.CustomerID{pick(r, cs...).ID}
 	}
 	d.When = pick(r, "", "", "", "", "customer.active < 6", "signal.addresses <= 64.0 || signal.confidence > 0.5")
@@ -473,16 +473,16 @@ func (w *world) policy(name string) *inventory.Policy {
 }
 
 // changeDocuments adds, changes or removes one random document.
-func (w *world) change() {
+func (w *world) changeDocuments() {
 	r := w.r
-	cs := w.land.customers()
+	cs := w.model.customers()
 	if w.fault.latest && r.IntN(12) == 0 {
-		w.adopt(w.upstream(pick(r, "ua", "ub", "uc")))
+		w.applyDocuments(w.upstream(pick(r, "ua", "ub", "uc")))
 		return
 	}
 	switch r.IntN(11) {
 	case 10:
-		w.adopt(w.detector(pick(r, "flowmon", "fastnet", "honeypot")))
+		w.applyDocuments(w.detector(pick(r, "flowmon", "fastnet", "honeypot")))
 	case 0, 1, 2: // add a link, often inside an active mitigation
 		if len(cs) == 0 {
 			return
@@ -502,7 +502,7 @@ func (w *world) change() {
 		if r.IntN(3) == 0 {
 			c.Services = w.services(&c)
 		}
-		w.adopt(&c)
+		w.applyDocuments(&c)
 	case 3: // remove a link
 		if len(cs) == 0 {
 			return
@@ -510,24 +510,24 @@ func (w *world) change() {
 		c := *pick(r, cs...)
 		if len(c.Links) > 0 {
 			c.Links = slices.Delete(slices.Clone(c.Links), 0, 1)
-			w.adopt(&c)
+			w.applyDocuments(&c)
 		}
 	case 4:
-		w.adopt(w.customer(inventory.CustomerID(fmt.Sprint("n", r.IntN(20)))))
+		w.applyDocuments(w.customer(inventory.CustomerID(fmt.Sprint("n", r.IntN(20)))))
 	case 5:
-		w.adopt(w.block(fmt.Sprint("block", r.IntN(4))))
+		w.applyDocuments(w.block(fmt.Sprint("block", r.IntN(4))))
 	case 6:
-		w.adopt(w.policy(fmt.Sprint("p", r.IntN(9))))
+		w.applyDocuments(w.policy(fmt.Sprint("p", r.IntN(9))))
 	case 7:
-		w.adopt(w.safeguards())
+		w.applyDocuments(w.safeguards())
 	case 8:
 		if r.IntN(2) == 0 {
-			w.adopt(w.router(fmt.Sprint("edge", r.IntN(4)), r.IntN(4), wanted.FlowSpec))
+			w.applyDocuments(w.router(fmt.Sprint("edge", r.IntN(4)), r.IntN(4), wanted.FlowSpec))
 		} else {
-			w.adopt(w.router(fmt.Sprint("hole", r.IntN(3)), 8+r.IntN(3), wanted.RTBH))
+			w.applyDocuments(w.router(fmt.Sprint("hole", r.IntN(3)), 8+r.IntN(3), wanted.RTBH))
 		}
 	case 9: // remove a document
-		docs := w.land.all()
+		docs := w.model.all()
 		if len(docs) == 0 {
 			return
 		}
@@ -535,7 +535,7 @@ func (w *world) change() {
 		if k := docs[i].Ref().Kind; k == inventory.KindSafeguards || k == inventory.KindRouter && r.IntN(3) > 0 {
 			return
 		}
-		w.amend(&decide.ApplyRequest{Documents: slices.Delete(docs, i, i+1), Prune: true})
+		w.applyRequest(&decide.ApplyRequest{Documents: slices.Delete(docs, i, i+1), Prune: true})
 	}
 }
 

@@ -47,7 +47,7 @@ type view struct {
 
 // scheduleEvents schedules the attacks, operator requests, document changes and failures of the
 // simulation.
-func (w *world) enliven() {
+func (w *world) scheduleEvents() {
 	r := w.r
 	for i, name := range []string{"flowmon", "fastnet", "honeypot"} {
 		w.detectors = append(w.detectors, &detector{
@@ -55,17 +55,17 @@ func (w *world) enliven() {
 		})
 	}
 	for range 24 + r.IntN(40) {
-		w.at(time.Duration(r.Int64N(int64(worldLength*3/4))), w.strike)
+		w.at(time.Duration(r.Int64N(int64(worldLength*3/4))), w.startAttack)
 	}
-	w.repeat(20*time.Minute, w.change)
+	w.repeat(20*time.Minute, w.changeDocuments)
 	w.repeat(25*time.Minute, w.operate)
 	w.repeat(40*time.Minute, w.loseLeaderIfAny)
-	w.repeat(2*time.Hour, w.restrain)
-	w.repeat(4*time.Minute, w.attend)
+	w.repeat(2*time.Hour, w.changeRestrictions)
+	w.repeat(4*time.Minute, w.answerPending)
 	w.repeat(50*time.Minute, w.holdBack)
 	w.repeat(2*time.Hour, w.restartOne)
-	w.repeat(90*time.Minute, w.die)
-	w.repeat(3*time.Hour, func() { w.checks.failed = w.checks.replicas() })
+	w.repeat(90*time.Minute, w.killDetector)
+	w.repeat(3*time.Hour, func() { w.checks.failed = w.checks.checkReplicasAgree() })
 }
 
 // repeat calls do repeatedly, at random intervals of roughly every.
@@ -88,16 +88,16 @@ func (w *world) loseLeaderIfAny() {
 // holdBack stops one follower from applying new entries for a while.
 func (w *world) holdBack() {
 	p := w.replicas[w.r.IntN(len(w.replicas))]
-	if w.leader == nil || p == w.leader || p == w.shadow || p.holds {
+	if w.leader == nil || p == w.leader || p == w.shadow || p.paused {
 		return
 	}
-	p.holds = true
+	p.paused = true
 	w.note("%s is held back", p.name)
 	name := p.name
 	w.after(time.Duration(w.r.Int64N(int64(20*time.Minute))), func() {
 		for _, p := range w.replicas {
 			if p.name == name {
-				w.checks.keep(p.catchUp())
+				w.checks.addFailure(p.catchUp())
 			}
 		}
 	})
@@ -112,12 +112,12 @@ func (w *world) restartOne() {
 		}
 		w.loseLeader()
 	}
-	w.checks.keep(p.restart())
+	w.checks.addFailure(p.restart())
 }
 
 // killDetector stops a random detector, for an hour or permanently. It sends no end signals for the
 // attacks that it reported.
-func (w *world) die() {
+func (w *world) killDetector() {
 	d := pick(w.r, w.detectors...)
 	if d.dead {
 		return
@@ -130,13 +130,13 @@ func (w *world) die() {
 }
 
 // startAttack starts a random attack.
-func (w *world) strike() {
+func (w *world) startAttack() {
 	r := w.r
 	if r.IntN(10) == 0 {
-		w.barrage()
+		w.startAttacksOnNeighbours()
 		return
 	}
-	a := w.begin()
+	a := w.newAttack()
 	a.to = a.from + pick(r, 4*time.Minute, 20*time.Minute, time.Hour, 3*time.Hour, 6*time.Hour, 10*time.Hour)*time.Duration(2+r.IntN(3))/3
 	if r.IntN(3) == 0 {
 		a.beat, a.pause = time.Duration(1+r.IntN(8))*time.Minute, time.Duration(1+r.IntN(12))*time.Minute
@@ -147,17 +147,17 @@ func (w *world) strike() {
 	if r.IntN(8) == 0 {
 		w.carpet(a)
 	} else {
-		w.aim(a)
+		w.chooseTargets(a)
 	}
-	w.dress(a)
-	w.watch(a)
+	w.chooseTraffic(a)
+	w.startDetection(a)
 	if r.IntN(3) == 0 { // later, change its targets or traffic, or shrink it
 		w.at(a.from+time.Duration(r.Int64N(int64(a.to-a.from))), func() {
 			switch w.r.IntN(3) {
 			case 0:
-				w.aim(a)
+				w.chooseTargets(a)
 			case 1:
-				w.dress(a)
+				w.chooseTraffic(a)
 			default:
 				w.shrink(a)
 			}
@@ -167,14 +167,14 @@ func (w *world) strike() {
 }
 
 // newAttack registers an attack that starts now and has no targets or traffic yet.
-func (w *world) begin() *realAttack {
+func (w *world) newAttack() *realAttack {
 	a := &realAttack{name: fmt.Sprint("a", len(w.attacks)), from: w.now}
 	w.attacks = append(w.attacks, a)
 	return a
 }
 
 // startDetection makes the first detector, and possibly others, observe the attack.
-func (w *world) watch(a *realAttack) {
+func (w *world) startDetection(a *realAttack) {
 	r := w.r
 	w.note("attack %s on %v: %s until %s, pulses of %s with pauses of %s", a.name, a.targets, a.shape.Vector, a.to, a.beat, a.pause)
 	for i, d := range w.detectors {
@@ -186,15 +186,15 @@ func (w *world) watch(a *realAttack) {
 			v.every = pick(r, 3*time.Minute, 5*time.Minute, 10*time.Minute)
 		}
 		a.views = append(a.views, v)
-		w.after(time.Duration(r.Int64N(int64(30*time.Second))), func() { w.look(v) })
+		w.after(time.Duration(r.Int64N(int64(30*time.Second))), func() { w.observe(v) })
 	}
 }
 
 // chooseTargets sets random targets, mostly single addresses of one customer.
-func (w *world) aim(a *realAttack) {
+func (w *world) chooseTargets(a *realAttack) {
 	r := w.r
 	a.targets = nil
-	cs := w.land.customers()
+	cs := w.model.customers()
 	c := &inventory.Customer{}
 	if len(cs) > 0 {
 		c = pick(r, cs...)
@@ -216,7 +216,7 @@ func (w *world) aim(a *realAttack) {
 }
 
 // chooseTraffic sets a random vector, rate and packet properties.
-func (w *world) dress(a *realAttack) {
+func (w *world) chooseTraffic(a *realAttack) {
 	r := w.r
 	vs := attack.Vectors()
 	s := attack.Signal{Vector: vs[r.IntN(len(vs))].Name, BitsPerSecond: pick(r, 1e7, 1e9, 4e10), PacketsPerSecond: pick(r, 1e3, 1e6)}
@@ -242,14 +242,14 @@ func (w *world) dress(a *realAttack) {
 }
 
 // isActiveAt reports whether the attack sends traffic at t.
-func (a *realAttack) beats(t time.Duration) bool {
+func (a *realAttack) isActiveAt(t time.Duration) bool {
 	return t < a.to && (a.pause == 0 || (t-a.from)%(a.beat+a.pause) < a.beat)
 }
 
 // observe makes a detector report the current state of an attack, and schedules its next
 // observation.
-func (w *world) look(v *view) {
-	on := v.of.beats(w.now)
+func (w *world) observe(v *view) {
+	on := v.of.isActiveAt(w.now)
 	if v.by.dead {
 		v.reported = v.reported && on // a dead detector loses its state
 	} else {
@@ -276,7 +276,7 @@ func (w *world) look(v *view) {
 		if v.of.pause > 0 {
 			next = min(next, v.of.beat, v.of.pause)
 		}
-		w.after(next, func() { w.look(v) })
+		w.after(next, func() { w.observe(v) })
 	}
 }
 
@@ -317,7 +317,7 @@ func (w *world) lie(s *attack.Signal) {
 	case 0: // a target of another customer, or of none
 		s.Targets = []netip.Prefix{narrower(r, region(pick(r, flowspec.IPv4, flowspec.IPv6)), 0, 14)}
 	case 1: // a protected target
-		if p := pick(r, w.land.protected...); p.Bits() > 8 {
+		if p := pick(r, w.model.protected...); p.Bits() > 8 {
 			s.Targets = []netip.Prefix{p}
 		}
 	case 2:
@@ -338,13 +338,13 @@ func (w *world) lie(s *attack.Signal) {
 }
 
 func (w *world) send(by *detector, s *attack.Signal, delay time.Duration) {
-	l := letter{from: by, sig: *s}
+	l := inFlightSignal{from: by, sig: *s}
 	w.after(delay, func() {
 		if w.leader == nil { // without a leader, the detector usually retries
 			w.resend(l)
 			return
 		}
-		w.mail = append(w.mail, l)
+		w.inFlight = append(w.inFlight, l)
 	})
 }
 
@@ -352,18 +352,18 @@ func (w *world) send(by *detector, s *attack.Signal, delay time.Duration) {
 func (w *world) operate() {
 	r := w.r
 	m := w.anyActive()
-	if cs := w.land.customers(); w.fault.latest && r.IntN(12) == 0 && len(cs) > 0 {
+	if cs := w.model.customers(); w.fault.latest && r.IntN(12) == 0 && len(cs) > 0 {
 		w.move(pick(r, cs...))
 		return
 	}
 	if m != nil && w.fault.latest && r.IntN(4) == 0 {
-		w.ask(pick(r, people()...), w.another(m))
+		w.submit(pick(r, people()...), w.randomChangeRequest(m))
 		return
 	}
 	switch n := r.IntN(12); {
 	case n < 5 || m == nil:
 		a := &realAttack{}
-		w.aim(a)
+		w.chooseTargets(a)
 		order := &decide.StartRequest{Targets: a.targets, Action: w.action(), Lifetime: w.lifetime(), Match: w.match(a.targets[0])}
 		if r.IntN(4) == 0 {
 			order.Action, order.Match = attack.Action{Kind: attack.RTBH}, flowspec.Match{}
@@ -385,20 +385,20 @@ func (w *world) operate() {
 			order = w.last
 		}
 		w.last = order
-		w.ask(pick(r, people()...), order)
+		w.submit(pick(r, people()...), order)
 	case n < 8:
-		w.ask(operator, &decide.WithdrawRequest{ID: m.ID})
+		w.submit(operator, &decide.WithdrawRequest{ID: m.ID})
 	case n < 11:
-		w.ask(pick(r, people()...), &decide.ExtendRequest{ID: m.ID, Lifetime: pick(r, 10*time.Second, 10*time.Minute, 2*time.Hour)})
+		w.submit(pick(r, people()...), &decide.ExtendRequest{ID: m.ID, Lifetime: pick(r, 10*time.Second, 10*time.Minute, 2*time.Hour)})
 	case r.IntN(4) > 0:
-		w.ask(pick(r, people()...), &decide.WithdrawAllRequest{Customer: m.Customer, BreakGlass: r.IntN(4) == 0})
+		w.submit(pick(r, people()...), &decide.WithdrawAllRequest{Customer: m.Customer, BreakGlass: r.IntN(4) == 0})
 	default:
-		w.ask(pick(r, people()...), &decide.WithdrawAllRequest{Freeze: r.IntN(2) == 0, FreezeFor: 10 * time.Minute})
+		w.submit(pick(r, people()...), &decide.WithdrawAllRequest{Freeze: r.IntN(2) == 0, FreezeFor: 10 * time.Minute})
 	}
 }
 
 // randomChangeRequest returns a request that changes one or more properties of m.
-func (w *world) another(m *policy.Mitigation) *decide.ChangeRequest {
+func (w *world) randomChangeRequest(m *policy.Mitigation) *decide.ChangeRequest {
 	r := w.r
 	order := &decide.ChangeRequest{ID: m.ID, Action: w.action(), BreakGlass: r.IntN(6) == 0, AtOnce: "nobody tells of a canary here"}
 	if r.IntN(3) == 0 {

@@ -13,10 +13,10 @@ import (
 
 // addBlackholePolicyAndMoves adds a policy that blackholes the targets of some vectors, and records
 // that every customer has moved away from its link addresses.
-func (w *world) giveUp() {
+func (w *world) addBlackholePolicyAndMoves() {
 	vectors := []attack.Vector{pick(w.r, attack.Vectors()...).Name, pick(w.r, attack.Vectors()...).Name, pick(w.r, attack.Vectors()...).Name}
-	w.adopt(&inventory.Policy{Name: "holes", Priority: 99, Vectors: vectors, Action: attack.Action{Kind: attack.RTBH}, Lifetime: w.lifetime()})
-	for _, c := range w.land.customers() {
+	w.applyDocuments(&inventory.Policy{Name: "holes", Priority: 99, Vectors: vectors, Action: attack.Action{Kind: attack.RTBH}, Lifetime: w.lifetime()})
+	for _, c := range w.model.customers() {
 		w.move(c)
 	}
 }
@@ -28,18 +28,18 @@ func (w *world) move(c *inventory.Customer) {
 	if len(c.Official) > 0 {
 		plan.MovesTo = []netip.Prefix{narrower(w.r, pick(w.r, c.Official...), 0, 6)}
 	}
-	w.ask(operator, &decide.PlanLinksRequest{Plan: plan})
+	w.submit(operator, &decide.PlanLinksRequest{Plan: plan})
 }
 
 // checkMovedCustomersReachable checks that no policy blocks all traffic to a prefix that a customer
 // has moved to, unless this was approved.
-func (sc *scene) reachable() error {
-	for _, m := range sc.fresh() {
+func (sc *scene) checkMovedCustomersReachable() error {
+	for _, m := range sc.unchecked() {
 		old := sc.before[m.ID]
 		if m.Origin != policy.FromPolicy || !m.TakesAll() || m.ApprovedBy != "" || old != nil && old.TakesAll() {
 			continue
 		}
-		for _, at := range sc.book.moved[m.Customer] {
+		for _, at := range sc.oracle.moved[m.Customer] {
 			if slices.ContainsFunc(m.Cut.Pieces, at.Overlaps) {
 				return broken("customers that moved are not cut off", "M%d is a %s on %v, and customer %s sends from %s", m.ID, m.Action, m.Cut.Pieces, m.Customer, at)
 			}
@@ -49,6 +49,6 @@ func (sc *scene) reachable() error {
 }
 
 // recordMove records the prefixes that a link plan moves a customer to.
-func (k *book) moves(r *decide.PlanLinksRequest) {
+func (k *oracle) recordMove(r *decide.PlanLinksRequest) {
 	k.moved[inventory.CustomerID(r.Plan.Customer)] = r.Plan.MovesTo
 }

@@ -22,8 +22,8 @@ func (w *world) acceptFlowSpec() {
 	peer.Profile = restricted.Name
 	peer.MaxEntries = 0
 	upstream.FlowSpec = []string{peer.Name}
-	w.adopt(restricted, peer, upstream)
-	w.ask(operator, &decide.SetModeRequest{Mode: pick(w.r, inventory.DetectionMitigate, inventory.DetectionObserve), All: true})
+	w.applyDocuments(restricted, peer, upstream)
+	w.submit(operator, &decide.SetModeRequest{Mode: pick(w.r, inventory.DetectionMitigate, inventory.DetectionObserve), All: true})
 }
 
 // TestPropertyWorldOffloads checks that no FlowSpec rule for a provider matches a link or other
@@ -45,7 +45,7 @@ func TestPropertyWorldOffloads(t *testing.T) {
 			}
 		}
 	}
-	first := flagged[uint64](flagFirst)
+	first := flagValue[uint64](flagFirst)
 	for seed := first; seed < first+worlds; seed++ {
 		w, err := newWorld(seeded(seed), faults{latest: true, set: count, only: "nothing protected is acted on"})
 		if err == nil {

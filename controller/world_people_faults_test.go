@@ -13,8 +13,8 @@ import (
 )
 
 // alterSafeguards returns a fault that changes the safeguards before they are stored in the State.
-func guards(change func(*inventory.Safeguards)) faults {
-	return faults{entry: forged(func(d inventory.Document) inventory.Document {
+func alterSafeguards(change func(*inventory.Safeguards)) faults {
+	return faults{entry: alterDocuments(func(d inventory.Document) inventory.Document {
 		if s, ok := d.(*inventory.Safeguards); ok {
 			cp := *s
 			change(&cp)
@@ -25,8 +25,8 @@ func guards(change func(*inventory.Safeguards)) faults {
 }
 
 // alterPolicies returns a fault that changes each policy before it is stored in the State.
-func policies(change func(*inventory.Policy)) faults {
-	return faults{entry: forged(func(d inventory.Document) inventory.Document {
+func alterPolicies(change func(*inventory.Policy)) faults {
+	return faults{entry: alterDocuments(func(d inventory.Document) inventory.Document {
 		if p, ok := d.(*inventory.Policy); ok {
 			cp := *p
 			change(&cp)
@@ -38,9 +38,9 @@ func policies(change func(*inventory.Policy)) faults {
 
 // forgeRequester returns a fault that replaces the requester of every pending mitigation and order
 // with another principal.
-func strangers() func(*codec.Envelope) bool {
+func forgeRequester() func(*codec.Envelope) bool {
 	const nobody policy.Principal = "operator/nobody"
-	asks := puts(func(m *policy.Mitigation) bool {
+	asks := alterMitigations(func(m *policy.Mitigation) bool {
 		if m.Awaits.Kind == "" {
 			return false
 		}
@@ -76,33 +76,33 @@ func narrowedNow(c policy.Change) bool {
 // about approvals, change requests, detectors and aggregation.
 //
 //suite:slow
-func TestPropertyWorldPeopleFaults(t *testing.T) {
+func TestPropertyWorldApprovalAndDetectorFaults(t *testing.T) {
 	for _, row := range []struct {
 		name, invariant string
 		fault           faults
 	}{
-		{"a pending mitigation is announced", "what awaits approval announces nothing", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"a pending mitigation is announced", "what awaits approval announces nothing", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			if m.Phase != policy.Pending {
 				return false
 			}
 			m.Phase = policy.Active
 			return true
 		})}},
-		{"the requester is forgotten", "nobody approves what they asked for", faults{entry: strangers()}},
-		{"the approval threshold is ignored", "what takes a second person waits for one", guards(func(s *inventory.Safeguards) { s.ApprovalAddresses = 0 })},
-		{"policies skip approval", "what takes a second person waits for one", policies(func(p *inventory.Policy) {
+		{"the requester is forgotten", "nobody approves what they asked for", faults{entry: forgeRequester()}},
+		{"the approval threshold is ignored", "what takes a second person waits for one", alterSafeguards(func(s *inventory.Safeguards) { s.ApprovalAddresses = 0 })},
+		{"policies skip approval", "what takes a second person waits for one", alterPolicies(func(p *inventory.Policy) {
 			if p.Mode == inventory.ModeApprove {
 				p.Mode = inventory.ModeAuto
 			}
 		})},
-		{"steps skip approval", "what takes a second person waits for one", policies(func(p *inventory.Policy) {
+		{"steps skip approval", "what takes a second person waits for one", alterPolicies(func(p *inventory.Policy) {
 			p.Ladder = append([]inventory.Step(nil), p.Ladder...)
 			for i := range p.Ladder {
 				p.Ladder[i].Mode = inventory.ModeAuto
 			}
 		})},
 		{"pending mitigations never time out", "what nobody approves lapses", faults{entry: withoutChanges(isEnd(policy.EndNotApproved))}},
-		{"the break-glass lifetime is too long", "who does not wait for approval has little time", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"the break-glass lifetime is too long", "who does not wait for approval has little time", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			if m.BreakGlassUntil.IsZero() {
 				return false
 			}
@@ -125,28 +125,28 @@ func TestPropertyWorldPeopleFaults(t *testing.T) {
 			}
 			return changed
 		}}},
-		{"one detector is enough", "a quorum comes first", policies(func(p *inventory.Policy) { p.Quorum = 0 })},
-		{"no confidence is asked for", "nothing is done that nobody is sure of", guards(func(s *inventory.Safeguards) { s.MinConfidence = inventory.ConfidenceByAction{} })},
-		{"detector trust is ignored", "nothing is done that nobody is sure of", faults{entry: forged(func(d inventory.Document) inventory.Document {
+		{"one detector is enough", "a quorum comes first", alterPolicies(func(p *inventory.Policy) { p.Quorum = 0 })},
+		{"no confidence is asked for", "nothing is done that nobody is sure of", alterSafeguards(func(s *inventory.Safeguards) { s.MinConfidence = inventory.ConfidenceByAction{} })},
+		{"detector trust is ignored", "nothing is done that nobody is sure of", faults{entry: alterDocuments(func(d inventory.Document) inventory.Document {
 			if x, ok := d.(*inventory.Detector); ok && x.Trust < 1 {
 				return &inventory.Detector{Name: x.Name, Trust: 1}
 			}
 			return nil
 		})}},
-		{"a discard may be as wide as a mark", "nothing is wider than its action may be", guards(func(s *inventory.Safeguards) { s.Widest = inventory.WidestByAction{} })},
-		{"start rate limits are ignored", "a pace is kept", guards(func(s *inventory.Safeguards) {
+		{"a discard may be as wide as a mark", "nothing is wider than its action may be", alterSafeguards(func(s *inventory.Safeguards) { s.Widest = inventory.WidestByAction{} })},
+		{"start rate limits are ignored", "a pace is kept", alterSafeguards(func(s *inventory.Safeguards) {
 			s.MaxStartsPerMinute, s.MaxStartsPerMinutePerSource, s.MaxRulesPerMinute = 0, 0, 0
 		})},
-		{"one detector may fill everything", "one detector fills no more than its share", guards(func(s *inventory.Safeguards) { s.SourceShare = 0 })},
+		{"one detector may fill everything", "one detector fills no more than its share", alterSafeguards(func(s *inventory.Safeguards) { s.SourceShare = 0 })},
 		{"no detector is quarantined", "a detector that misbehaves is put aside, and no other", faults{entry: withoutChanges(func(c policy.Change) bool {
 			put, ok := c.(*policy.PutQuarantine)
 			return ok && put.Quarantine.Automatic
 		})}},
-		{"one wrong target causes a quarantine", "a detector that misbehaves is put aside, and no other", guards(func(s *inventory.Safeguards) { s.Quarantine.WrongTargets = 1 })},
-		{"an aggregate is wider than permitted", "an aggregate is what was permitted, and told", policies(func(p *inventory.Policy) {
+		{"one wrong target causes a quarantine", "a detector that misbehaves is put aside, and no other", alterSafeguards(func(s *inventory.Safeguards) { s.Quarantine.WrongTargets = 1 })},
+		{"an aggregate is wider than permitted", "an aggregate is what was permitted, and told", alterPolicies(func(p *inventory.Policy) {
 			p.Aggregate = inventory.Aggregate{MinTargets: 2, MinShare: 1, WidestIPv4: 20, WidestIPv6: 45}
 		})},
-		{"an aggregate is wider than its verdict states", "an aggregate is what was permitted, and told", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"an aggregate is wider than its verdict states", "an aggregate is what was permitted, and told", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			if len(m.Reported) == 0 || len(m.History) > 0 {
 				return false
 			}
@@ -155,6 +155,6 @@ func TestPropertyWorldPeopleFaults(t *testing.T) {
 		})}},
 		{"mitigations never narrow", "what is wide narrows back", faults{entry: withoutChanges(narrowedNow)}},
 	} {
-		t.Run(row.name, func(t *testing.T) { noticed(t, row.invariant, row.fault) })
+		t.Run(row.name, func(t *testing.T) { expectViolation(t, row.invariant, row.fault) })
 	}
 }

@@ -15,12 +15,12 @@ import (
 )
 
 // pendingMitigation is the oracle's model of a mitigation that awaits approval.
-type wait struct {
+type pendingMitigation struct {
 	by       policy.Principal // requester
 	until    time.Time        // when the request times out
 	source   string           // the detector, or empty for an operator's request
 	lifetime time.Duration
-	page     record // its record once it is approved
+	initial  mitigationRecord // its record once it is approved
 }
 
 // waitingOrder is an apply or bulk withdrawal that awaits approval.
@@ -33,7 +33,7 @@ type waitingOrder struct {
 func people() []policy.Principal { return []policy.Principal{operator, "approver/bo", "admin/cy"} }
 
 // answerPending makes a random principal approve or reject a pending request, possibly their own.
-func (w *world) attend() {
+func (w *world) answerPending() {
 	r, s := w.r, w.newest()
 	ms, orders := slices.Collect(s.Awaiting()), slices.Collect(s.OpenOrders())
 	n := len(ms) + len(orders)
@@ -48,37 +48,37 @@ func (w *world) attend() {
 		o = orders[i-len(ms)].ID
 	}
 	by := pick(r, people()...)
-	if x := w.book.waits[m]; x != nil && x.source == "" && r.IntN(2) == 0 {
+	if x := w.oracle.pending[m]; x != nil && x.source == "" && r.IntN(2) == 0 {
 		// The requester tries to approve it.
 		by = x.by
-	} else if x := w.book.orders[o]; x != nil && r.IntN(2) == 0 {
+	} else if x := w.oracle.orders[o]; x != nil && r.IntN(2) == 0 {
 		by = x.by
 	}
 	switch r.IntN(8) {
 	case 0:
-		w.ask(by, &decide.RejectRequest{Mitigation: m, Order: o})
+		w.submit(by, &decide.RejectRequest{Mitigation: m, Order: o})
 	case 1:
-		w.ask(by, &decide.ApproveRequest{Mitigation: m, Order: o, BreakGlass: true})
+		w.submit(by, &decide.ApproveRequest{Mitigation: m, Order: o, BreakGlass: true})
 	default:
-		w.ask(by, &decide.ApproveRequest{Mitigation: m, Order: o})
+		w.submit(by, &decide.ApproveRequest{Mitigation: m, Order: o})
 	}
 }
 
 // recordPending records a write that awaits approval.
-func (k *book) asked(w *world, o *queuedWrite) {
+func (k *oracle) recordPending(w *world, o *queuedWrite) {
 	v := o.out.Decision.Verdict
 	switch r := o.cmd.Request.(type) {
 	case *decide.StartRequest:
-		if k.waits[v.Mitigation] == nil {
-			life := cmp.Or(r.Lifetime, w.land.rules.DefaultLifetime)
-			k.waits[v.Mitigation] = &wait{by: o.cmd.By, until: w.logTime().Add(timeToAnswer(w.land.rules)), lifetime: life}
+		if k.pending[v.Mitigation] == nil {
+			life := cmp.Or(r.Lifetime, w.model.safeguards.DefaultLifetime)
+			k.pending[v.Mitigation] = &pendingMitigation{by: o.cmd.By, until: w.logTime().Add(approvalTimeout(w.model.safeguards)), lifetime: life}
 		}
 	case *decide.ChangeRequest:
-		if k.waits[v.Mitigation] == nil {
-			k.waits[v.Mitigation] = &wait{by: o.cmd.By, until: w.logTime().Add(timeToAnswer(w.land.rules)), lifetime: k.left(w, r)}
+		if k.pending[v.Mitigation] == nil {
+			k.pending[v.Mitigation] = &pendingMitigation{by: o.cmd.By, until: w.logTime().Add(approvalTimeout(w.model.safeguards)), lifetime: k.replacementLifetime(w, r)}
 		}
 	case *decide.ExtendRequest:
-		rec := k.of[r.ID]
+		rec := k.records[r.ID]
 		rec.longerBy, rec.longer = o.cmd.By, r.Lifetime
 	case *decide.ApplyRequest:
 		if k.orders[v.Approval] == nil {
@@ -94,9 +94,9 @@ func (k *book) asked(w *world, o *queuedWrite) {
 // replacementLifetime returns how long the mitigation that a change request starts may live. This
 // is the requested lifetime, or else the remaining time of the replaced mitigation. If a policy
 // started that one, it is the full lifetime, because reports no longer renew it.
-func (k *book) left(w *world, r *decide.ChangeRequest) time.Duration {
-	rec := k.of[r.ID]
-	left := rec.bound.Sub(w.logTime())
+func (k *oracle) replacementLifetime(w *world, r *decide.ChangeRequest) time.Duration {
+	rec := k.records[r.ID]
+	left := rec.deadline.Sub(w.logTime())
 	if m, _ := w.newest().Mitigation(r.ID); m.Origin == policy.FromPolicy {
 		left = max(left, rec.lifetime)
 	}
@@ -105,7 +105,7 @@ func (k *book) left(w *world, r *decide.ChangeRequest) time.Duration {
 
 // recordChange records a successful change request. It checks that the replacement exists, and that
 // it is not announced together with the replaced mitigation.
-func (k *book) changed(w *world, by policy.Principal, r *decide.ChangeRequest, v policy.Verdict) error {
+func (k *oracle) recordChange(w *world, by policy.Principal, r *decide.ChangeRequest, v policy.Verdict) error {
 	const name = "a change leaves no gap"
 	w.count["changed"]++
 	s := w.newest()
@@ -117,38 +117,38 @@ func (k *book) changed(w *world, by policy.Principal, r *decide.ChangeRequest, v
 	case was.Announced() && is.Announced():
 		return broken(name, "M%d replaced M%d, but both are announced", is.ID, was.ID)
 	}
-	rec := &record{lifetime: k.left(w, r), causes: map[attackKey]bool{}, ever: map[attackKey]bool{}, glass: k.of[r.ID].glass}
+	rec := &mitigationRecord{lifetime: k.replacementLifetime(w, r), causes: map[attackKey]bool{}, allCauses: map[attackKey]bool{}, breakGlassUntil: k.records[r.ID].breakGlassUntil}
 	if v.Reason.Code == reason.BreakGlass {
-		rec.glass = w.logTime().Add(timeWithoutAnswer(w.land.rules))
-	} else if err := w.alone(is, string(by)); err != nil {
+		rec.breakGlassUntil = w.logTime().Add(breakGlassLifetime(w.model.safeguards))
+	} else if err := w.checkNeedsNoApproval(is, string(by)); err != nil {
 		return err
 	}
 	rec.extend(w, 0)
-	k.of[is.ID] = rec
+	k.records[is.ID] = rec
 	return nil
 }
 
-func timeToAnswer(sg *inventory.Safeguards) time.Duration {
+func approvalTimeout(sg *inventory.Safeguards) time.Duration {
 	return cmp.Or(sg.ApprovalTimeout, 15*time.Minute)
 }
 
-func timeWithoutAnswer(sg *inventory.Safeguards) time.Duration {
+func breakGlassLifetime(sg *inventory.Safeguards) time.Duration {
 	return cmp.Or(sg.BreakGlassLifetime, 15*time.Minute)
 }
 
 // recordPendingSignal records a signal whose mitigation awaits approval.
-func (k *book) awaits(w *world, s *attack.Signal, id policy.MitigationID) error {
+func (k *oracle) recordPendingSignal(w *world, s *attack.Signal, id policy.MitigationID) error {
 	m, ok := w.newest().Mitigation(id)
 	if !ok {
 		return broken("an answer is true", "the verdict for %q of %s states that M%d awaits approval, but it does not exist", s.AttackID, s.Source, id)
 	}
-	if k.waits[id] == nil {
-		p := w.land.policies[m.Policy]
-		x := &wait{by: policy.Principal("detector/" + s.Source), source: s.Source, until: w.logTime().Add(timeToAnswer(w.land.rules)), page: pageOf(p)}
+	if k.pending[id] == nil {
+		p := w.model.policies[m.Policy]
+		x := &pendingMitigation{by: policy.Principal("detector/" + s.Source), source: s.Source, until: w.logTime().Add(approvalTimeout(w.model.safeguards)), initial: newMitigationRecord(p)}
 		if p != nil {
-			x.lifetime = min(cmp.Or(p.Lifetime, w.land.rules.DefaultLifetime), w.land.rules.MaxLifetime)
+			x.lifetime = min(cmp.Or(p.Lifetime, w.model.safeguards.DefaultLifetime), w.model.safeguards.MaxLifetime)
 		}
-		k.waits[id] = x
+		k.pending[id] = x
 	}
 	if m.Phase != policy.Pending && m.Phase != policy.Over {
 		// A later decision in the same batch may have ended it.
@@ -159,8 +159,8 @@ func (k *book) awaits(w *world, s *attack.Signal, id policy.MitigationID) error 
 
 // newMitigationRecord returns the initial record of a mitigation that policy p starts. p may be
 // nil.
-func pageOf(p *inventory.Policy) record {
-	rec := record{causes: map[attackKey]bool{}, ever: map[attackKey]bool{}, steps: 1}
+func newMitigationRecord(p *inventory.Policy) mitigationRecord {
+	rec := mitigationRecord{causes: map[attackKey]bool{}, allCauses: map[attackKey]bool{}, steps: 1}
 	if p != nil {
 		rec.quiet, rec.relax, rec.relaxAsks, rec.steps = p.Quiet, p.Relax == inventory.RelaxAuto || p.Relax == inventory.RelaxApprove, p.Relax == inventory.RelaxApprove, max(1, len(p.Ladder))
 		rec.ladder = p.Ladder
@@ -170,7 +170,7 @@ func pageOf(p *inventory.Policy) record {
 
 // recordApproval records an approval, and checks that the approver is not the requester unless it
 // is a break-glass approval.
-func (k *book) approved(w *world, by policy.Principal, r *decide.ApproveRequest, v policy.Verdict) error {
+func (k *oracle) recordApproval(w *world, by policy.Principal, r *decide.ApproveRequest, v policy.Verdict) error {
 	const name = "nobody approves what they asked for"
 	w.count["approved"]++
 	now := w.logTime()
@@ -184,22 +184,22 @@ func (k *book) approved(w *world, by policy.Principal, r *decide.ApproveRequest,
 		}
 		delete(k.orders, r.Order)
 		if o.req != nil && v.Kind == policy.Mitigated {
-			w.land.accepted(o.req)
-			w.checks.reformed = true
+			w.model.accepted(o.req)
+			w.checks.documentsChanged = true
 		}
 		return nil
 	}
 	id := r.Mitigation
 	m, _ := w.newest().Mitigation(id)
-	if x := k.waits[id]; x != nil {
+	if x := k.pending[id]; x != nil {
 		if x.by == by && !r.BreakGlass {
 			return broken(name, "%s approved M%d of their own", by, id)
 		}
-		delete(k.waits, id)
-		k.begins(w, id, m, x, r.BreakGlass)
+		delete(k.pending, id)
+		k.startApproved(w, id, m, x, r.BreakGlass)
 		return nil
 	}
-	rec := k.of[id]
+	rec := k.records[id]
 	if rec == nil {
 		return broken(name, "M%d was approved but never requested", id)
 	}
@@ -209,36 +209,36 @@ func (k *book) approved(w *world, by policy.Principal, r *decide.ApproveRequest,
 		if rec.longerBy == by {
 			return broken(name, "%s approved their own request to extend M%d", by, id)
 		}
-		rec.lifetime, rec.longer, rec.bound, rec.trueEnd, rec.glass = rec.longer, 0, time.Time{}, 0, time.Time{}
+		rec.lifetime, rec.longer, rec.deadline, rec.trueEnd, rec.breakGlassUntil = rec.longer, 0, time.Time{}, 0, time.Time{}
 		rec.extend(w, 0)
-		rec.calmAt = now
+		rec.extendedAt = now
 	}
 	if r.BreakGlass {
-		rec.glass = now.Add(timeWithoutAnswer(w.land.rules))
+		rec.breakGlassUntil = now.Add(breakGlassLifetime(w.model.safeguards))
 	}
 	return nil
 }
 
 // startApproved creates the record of a mitigation that was approved, possibly by break-glass.
-func (k *book) begins(w *world, id policy.MitigationID, m *policy.Mitigation, x *wait, breakGlass bool) {
+func (k *oracle) startApproved(w *world, id policy.MitigationID, m *policy.Mitigation, x *pendingMitigation, breakGlass bool) {
 	now := w.logTime()
-	rec := x.page
+	rec := x.initial
 	rec.lifetime, rec.source, rec.stepAt, rec.wideAt, rec.approved = x.lifetime, x.source, now, now, now
 	if rec.causes == nil {
-		rec.causes, rec.ever = map[attackKey]bool{}, map[attackKey]bool{}
+		rec.causes, rec.allCauses = map[attackKey]bool{}, map[attackKey]bool{}
 	}
-	k.of[id] = &rec
+	k.records[id] = &rec
 	for _, c := range m.Causes {
-		if key := (attackKey{c.Source, c.AttackID}); k.told[key] {
-			k.leave(w, key, id)
-			rec.causes[key], rec.ever[key], k.byAttack[key] = true, true, id
+		if key := (attackKey{c.Source, c.AttackID}); k.ongoing[key] {
+			k.detachAttack(w, key, id)
+			rec.causes[key], rec.allCauses[key], k.byAttack[key] = true, true, id
 		}
 	}
 	if len(rec.causes) == 0 && x.source != "" {
 		rec.emptyAt = now
 	}
 	if breakGlass {
-		rec.glass = now.Add(timeWithoutAnswer(w.land.rules))
+		rec.breakGlassUntil = now.Add(breakGlassLifetime(w.model.safeguards))
 	}
 	rec.extend(w, worldTick)
 }
@@ -265,12 +265,12 @@ func reach(m *policy.Mitigation) float64 {
 
 // checkNeedsNoApproval returns an error if m, which started without approval, requires one because
 // of its reach or its policy.
-func (w *world) alone(m *policy.Mitigation, by string) error {
+func (w *world) checkNeedsNoApproval(m *policy.Mitigation, by string) error {
 	const name = "what takes a second person waits for one"
-	if most := w.land.rules.ApprovalAddresses; most > 0 && reach(m) > float64(most) {
+	if most := w.model.safeguards.ApprovalAddresses; most > 0 && reach(m) > float64(most) {
 		return broken(name, "M%d (%s) was started by %s without approval and has a reach of %v, want at most %d", m.ID, m.Action, by, reach(m), most)
 	}
-	p := w.land.policies[m.Policy]
+	p := w.model.policies[m.Policy]
 	if p != nil && (p.Mode == inventory.ModeApprove || len(p.Ladder) > 0 && p.Ladder[0].Mode == inventory.ModeApprove) {
 		return broken(name, "M%d was started by %s without approval, but policy %s requires it", m.ID, by, p.Name)
 	}
@@ -279,7 +279,7 @@ func (w *world) alone(m *policy.Mitigation, by string) error {
 
 // checkStepApproved returns an error if m took a step up or down that requires approval without
 // getting one.
-func (sc *scene) stepAlone(m, old *policy.Mitigation, rec *record) error {
+func (sc *scene) checkStepApproved(m, old *policy.Mitigation, rec *mitigationRecord) error {
 	const name = "what takes a second person waits for one"
 	if rec.approved.Equal(sc.now) {
 		return nil
@@ -293,7 +293,7 @@ func (sc *scene) stepAlone(m, old *policy.Mitigation, rec *record) error {
 	if m.Step < len(rec.ladder) && rec.ladder[m.Step].Mode == inventory.ModeApprove {
 		return broken(name, "M%d took step %d without the required approval", m.ID, m.Step+1)
 	}
-	if most := sc.land.rules.ApprovalAddresses; most > 0 && reach(m) > float64(most) {
+	if most := sc.model.safeguards.ApprovalAddresses; most > 0 && reach(m) > float64(most) {
 		return broken(name, "M%d took step %d (%s) without approval and has a reach of %v, want at most %d", m.ID, m.Step+1, m.Action, reach(m), most)
 	}
 	return nil
@@ -301,22 +301,22 @@ func (sc *scene) stepAlone(m, old *policy.Mitigation, rec *record) error {
 
 // checkPendingApprovals checks that pending mitigations are not announced and time out on schedule,
 // and that break-glass mitigations end within their short lifetime.
-func (sc *scene) waiting() error {
+func (sc *scene) checkPendingApprovals() error {
 	for m := range sc.s.Pending() {
-		x := sc.book.waits[m.ID]
+		x := sc.oracle.pending[m.ID]
 		if x == nil {
 			return broken("what awaits approval announces nothing", "M%d awaits approval, but no verdict reported that", m.ID)
 		}
-		if sc.led && sc.now.After(x.until.Add(worldSlack)) {
+		if sc.hasLeader && sc.now.After(x.until.Add(worldSlack)) {
 			return broken("what nobody approves lapses", "M%d awaits approval at %s, and had until %s", m.ID, sc.now, x.until)
 		}
 	}
 	for m := range sc.s.Active() {
-		if x := sc.book.waits[m.ID]; x != nil {
+		if x := sc.oracle.pending[m.ID]; x != nil {
 			return broken("what awaits approval announces nothing", "M%d, requested by %s, is announced without approval", m.ID, x.by)
 		}
-		if rec := sc.book.of[m.ID]; rec != nil && !rec.glass.IsZero() && sc.led && sc.now.After(rec.glass.Add(worldSlack)) {
-			return broken("who does not wait for approval has little time", "M%d is announced at %s, but its break-glass lifetime ended at %s", m.ID, sc.now, rec.glass)
+		if rec := sc.oracle.records[m.ID]; rec != nil && !rec.breakGlassUntil.IsZero() && sc.hasLeader && sc.now.After(rec.breakGlassUntil.Add(worldSlack)) {
+			return broken("who does not wait for approval has little time", "M%d is announced at %s, but its break-glass lifetime ended at %s", m.ID, sc.now, rec.breakGlassUntil)
 		}
 	}
 	return nil

@@ -23,8 +23,8 @@ const (
 // addProposals raises the cluster to the highest level, and adds a high-priority policy that
 // requires a proposal.
 func (w *world) addProposals() {
-	w.decided(&decide.FinalizeRequest{Level: policy.LevelMax})
-	w.adopt(&inventory.Policy{Name: proposalPolicy, Priority: 99, Require: inventory.RequireProposal, Quiet: w.quiet(), Lifetime: w.lifetime()})
+	w.submitAndWait(&decide.FinalizeRequest{Level: policy.LevelMax})
+	w.applyDocuments(&inventory.Policy{Name: proposalPolicy, Priority: 99, Require: inventory.RequireProposal, Quiet: w.quiet(), Lifetime: w.lifetime()})
 }
 
 // propose marks the signals of every second attack as inseparable, and adds a random proposal to
@@ -58,7 +58,7 @@ func (w *world) propose(v *view, s *attack.Signal) {
 
 // checkMatchesProposal checks a mitigation that a signal with a proposal started. The proposal must
 // improve delivery, and the rules must stay within its matches and its rate limit.
-func (w *world) asProposed(s *attack.Signal, v policy.Verdict, m *policy.Mitigation) error {
+func (w *world) checkMatchesProposal(s *attack.Signal, v policy.Verdict, m *policy.Mitigation) error {
 	p := s.Proposal
 	if p == nil || v.Reason.Code != reason.Mitigated {
 		return nil
@@ -80,7 +80,7 @@ func (w *world) asProposed(s *attack.Signal, v policy.Verdict, m *policy.Mitigat
 		if !slices.ContainsFunc(p.Matches, rule.Match.Inside) || !within([]netip.Prefix{dst}, s.Targets) {
 			return broken(onlyAsProposed, "M%d has the rule %s, want it within the proposed matches %v and the targets %v", m.ID, rule, p.Matches, s.Targets)
 		}
-		passed += 8 * passes(rule)
+		passed += 8 * rateLimitOf(rule)
 	}
 	const tolerance = 1.05 // an existing limit this close to the proposal is kept
 	if passed > tolerance*p.LimitBitsPerSecond || (passed == 0) != (p.LimitBitsPerSecond == 0) {
@@ -92,18 +92,18 @@ func (w *world) asProposed(s *attack.Signal, v policy.Verdict, m *policy.Mitigat
 // TestPropertyWorldProposals checks the invariants in simulations whose signals carry proposals. It
 // runs several seeds from -world.first on, or only -world.seed.
 func TestPropertyWorldProposals(t *testing.T) {
-	first := flagged[uint64](flagFirst)
+	first := flagValue[uint64](flagFirst)
 	worlds := uint64(6)
 	if testing.Short() {
 		worlds = 2
 	}
-	if seed := flagged[uint64](flagSeed); seed != 0 {
+	if seed := flagValue[uint64](flagSeed); seed != 0 {
 		first = seed
 		worlds = 1
 	}
 	total := map[string]int{}
 	for seed := first; seed < first+worlds; seed++ {
-		w, err := live(seed, 0, faults{proposals: true})
+		w, err := runWorld(seed, 0, faults{proposals: true})
 		if err != nil {
 			t.Errorf("seed %d, step %d: %v\n\n%s", seed, w.steps, err, w.story(30))
 		}
@@ -132,6 +132,6 @@ func TestPropertyWorldProposalFaults(t *testing.T) {
 			}
 		},
 	} {
-		t.Run(name, func(t *testing.T) { noticed(t, onlyAsProposed, faults{proposals: true, signal: spoil}) })
+		t.Run(name, func(t *testing.T) { expectViolation(t, onlyAsProposed, faults{proposals: true, signal: spoil}) })
 	}
 }

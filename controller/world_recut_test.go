@@ -18,11 +18,11 @@ import (
 
 // checkRedirectsAndSources checks that no redirect target and no source prefix overlaps protected
 // space. Approved sources are exempt, as are redirects into the operator's own infrastructure.
-func (sc *scene) aims() error {
+func (sc *scene) checkRedirectsAndSources() error {
 	const name = "nothing protected is aimed at"
-	for _, m := range sc.fresh() {
+	for _, m := range sc.unchecked() {
 		if a := m.Action.Address; m.Action.Kind == attack.RedirectIP && !m.Suspended() {
-			if p, hit := sc.land.shuns(a); hit {
+			if p, hit := sc.model.forbiddenRedirectTarget(a); hit {
 				return broken(name, "M%d redirects to %s, which lies in %s", m.ID, a, p)
 			}
 		}
@@ -31,8 +31,8 @@ func (sc *scene) aims() error {
 			if !ok {
 				continue
 			}
-			for _, p := range sc.land.protected {
-				if p.Overlaps(src.Prefix) && !sc.mayTake(m, p) {
+			for _, p := range sc.model.protected {
+				if p.Overlaps(src.Prefix) && !sc.isSourceApproved(m, p) {
 					return broken(name, "M%d acts on packets from %s, which overlaps %s", m.ID, src.Prefix, p)
 				}
 			}
@@ -43,26 +43,26 @@ func (sc *scene) aims() error {
 
 // approvalSnapshot records which prefixes were protected when an operator's mitigation was
 // approved.
-type blessing struct {
+type approvalSnapshot struct {
 	at        time.Time
 	protected []netip.Prefix
 }
 
 // isSourceApproved reports whether m is an approved operator mitigation, and p was already
 // protected at the time of the approval.
-func (sc *scene) mayTake(m *policy.Mitigation, p netip.Prefix) bool {
+func (sc *scene) isSourceApproved(m *policy.Mitigation, p netip.Prefix) bool {
 	if m.Origin != policy.FromOperator || m.ApprovedBy == "" {
 		return false
 	}
 	if !sc.approved[m.ID].at.Equal(m.ApprovedAt) {
-		sc.approved[m.ID] = blessing{m.ApprovedAt, sc.land.protected}
+		sc.approved[m.ID] = approvalSnapshot{m.ApprovedAt, sc.model.protected}
 	}
 	return within([]netip.Prefix{p}, sc.approved[m.ID].protected)
 }
 
 // forbiddenRedirectTarget returns a protected prefix that contains a and is not an infrastructure
 // block, if there is one.
-func (l *land) shuns(a netip.Addr) (netip.Prefix, bool) {
+func (l *inventoryModel) forbiddenRedirectTarget(a netip.Addr) (netip.Prefix, bool) {
 	for _, p := range l.protected {
 		own := false
 		for _, d := range l.docs {
@@ -79,8 +79,8 @@ func (l *land) shuns(a netip.Addr) (netip.Prefix, bool) {
 // checkNoWeakerAfterApply checks that a document change does not weaken the treatment of a packet,
 // unless the packet is now protected, allowed or another customer's, or the response to the apply
 // reports the weakening.
-func (sc *scene) recut() error {
-	if !sc.reformed || len(sc.land.routers) == 0 || len(sc.heard) == 0 {
+func (sc *scene) checkNoWeakerAfterApply() error {
+	if !sc.documentsChanged || len(sc.model.routers) == 0 || len(sc.prevRoutes) == 0 {
 		return nil
 	}
 	for id, old := range sc.before {
@@ -91,9 +91,9 @@ func (sc *scene) recut() error {
 			return nil // something else happened as well
 		}
 	}
-	group := pick(sc.w.r, sc.land.routers...).Group
-	was, before := heardBy(sc.heard, group)
-	is, now := heardBy(sc.set.Routes, group)
+	group := pick(sc.w.r, sc.model.routers...).Group
+	was, before := rulesForGroup(sc.prevRoutes, group)
+	is, now := rulesForGroup(sc.set.Routes, group)
 	if len(was) == 0 || before == nil || now == nil {
 		return nil
 	}
@@ -101,22 +101,22 @@ func (sc *scene) recut() error {
 		rule := pick(sc.w.r, was...)
 		dst, _ := rule.Match.Destination()
 		p := packetLike(&rule, addressIn(sc.w.r, dst))
-		if _, hit := sc.land.protects(netip.PrefixFrom(p.Dst, p.Dst.BitLen())); hit || sc.allowed(&p) {
+		if _, hit := sc.model.protectedOverlap(netip.PrefixFrom(p.Dst, p.Dst.BitLen())); hit || sc.allowed(&p) {
 			continue
 		}
-		if _, hit := sc.land.protects(netip.PrefixFrom(p.Src, p.Src.BitLen())); hit {
+		if _, hit := sc.model.protectedOverlap(netip.PrefixFrom(p.Src, p.Src.BitLen())); hit {
 			continue
 		}
-		had, has, by := treated(before.Evaluate(&p)), treated(now.Evaluate(&p)), sc.acted(&p)
-		foreign := !slices.ContainsFunc(by, func(id policy.MitigationID) bool { return sc.before[id].Customer == sc.land.owner(p.Dst) })
-		if has.kept >= had.kept || foreign || slices.ContainsFunc(by, sc.saidOf) {
+		had, has, by := treated(before.Evaluate(&p)), treated(now.Evaluate(&p)), sc.previousMatchers(&p)
+		foreign := !slices.ContainsFunc(by, func(id policy.MitigationID) bool { return sc.before[id].Customer == sc.model.owner(p.Dst) })
+		if has.kept >= had.kept || foreign || slices.ContainsFunc(by, sc.weakeningWasReported) {
 			continue
 		}
 		return broken("a re-cut does no less than before", "a packet to %s (%+v) got %v in group %s before documents changed, and gets %v now; reported weakenings: %q",
-			p.Dst, p, had, group, has, sc.told)
+			p.Dst, p, had, group, has, sc.givesUp)
 	}
 	for _, id := range slices.Sorted(maps.Keys(sc.before)) {
-		if err := sc.inSum(sc.before[id], group, slices.Concat(was, is), before, now); err != nil {
+		if err := sc.checkCombinedRate(sc.before[id], group, slices.Concat(was, is), before, now); err != nil {
 			return err
 		}
 	}
@@ -127,24 +127,24 @@ func (sc *scene) recut() error {
 // traffic to the destinations of m than before, or than m's own rate. Another limit may have been
 // stricter there because part of its rate went to destinations that are now protected. That limit
 // is checked against its own rate separately.
-func (sc *scene) inSum(m *policy.Mitigation, group string, rules []flowspec.Rule, before, now *flowspec.RuleSet) error {
+func (sc *scene) checkCombinedRate(m *policy.Mitigation, group string, rules []flowspec.Rule, before, now *flowspec.RuleSet) error {
 	if m.Action.Kind != attack.RateLimit && m.Action.Kind != attack.RateLimitPackets {
 		return nil
 	}
 	had, has := policers{}, policers{}
-	for _, a := range edges(rules, m.Cut.Pieces) {
+	for _, a := range boundaryAddresses(rules, m.Cut.Pieces) {
 		for i := range m.Rules {
 			p := packetLike(&m.Rules[i], a)
 			if !m.Rules[i].Match.Matches(&p) {
 				continue
 			}
 			limited := had.add(before.Evaluate(&p))
-			_, hit := sc.land.protects(netip.PrefixFrom(a, a.BitLen()))
-			_, from := sc.land.protects(netip.PrefixFrom(p.Src, p.Src.BitLen()))
-			if hit || from || sc.allowed(&p) || sc.land.owner(a) != m.Customer {
+			_, hit := sc.model.protectedOverlap(netip.PrefixFrom(a, a.BitLen()))
+			_, from := sc.model.protectedOverlap(netip.PrefixFrom(p.Src, p.Src.BitLen()))
+			if hit || from || sc.allowed(&p) || sc.model.owner(a) != m.Customer {
 				continue // its share of the rate may go to the other destinations
 			}
-			if !limited || slices.ContainsFunc(sc.acted(&p), sc.saidOf) || !has.add(now.Evaluate(&p)) {
+			if !limited || slices.ContainsFunc(sc.previousMatchers(&p), sc.weakeningWasReported) || !has.add(now.Evaluate(&p)) {
 				return nil
 			}
 		}
@@ -153,7 +153,7 @@ func (sc *scene) inSum(m *policy.Mitigation, group string, rules []flowspec.Rule
 	for unit, rate := range has.sum() {
 		if most := max(had.sum()[unit], own[unit]); len(had.sum()) < 2 && len(has.sum()) < 2 && rate > most*1.0001 {
 			return broken("a re-cut does no less than before", "rate limits allow %v to the destinations of M%d in group %s after documents changed, want at most %v; reported weakenings: %q",
-				rate, m.ID, group, most, sc.told)
+				rate, m.ID, group, most, sc.givesUp)
 		}
 	}
 	return nil
@@ -161,7 +161,7 @@ func (sc *scene) inSum(m *policy.Mitigation, group string, rules []flowspec.Rule
 
 // boundaryAddresses returns the addresses in ps that are the first address of a rule's destination,
 // or the first address after it.
-func edges(rules []flowspec.Rule, ps []netip.Prefix) (out []netip.Addr) {
+func boundaryAddresses(rules []flowspec.Rule, ps []netip.Prefix) (out []netip.Addr) {
 	for i := range rules {
 		dst, _ := rules[i].Match.Destination()
 		for _, a := range [...]netip.Addr{dst.Addr(), lastOf(dst).Next()} {
@@ -228,7 +228,7 @@ func treated(o flowspec.Outcome) treatment {
 
 // rulesForGroup returns the FlowSpec rules that a router group receives, as a slice and as a
 // RuleSet.
-func heardBy(routes []*wanted.Route, group string) ([]flowspec.Rule, *flowspec.RuleSet) {
+func rulesForGroup(routes []*wanted.Route, group string) ([]flowspec.Rule, *flowspec.RuleSet) {
 	var rules []flowspec.Rule
 	for _, r := range routes {
 		if r.Kind == wanted.FlowSpec && slices.Contains(r.Groups, group) {
@@ -276,7 +276,7 @@ func packetLike(r *flowspec.Rule, dst netip.Addr) flowspec.Packet {
 // allowed reports whether p goes to an allowed service of the customer that owns its destination,
 // or to unowned space.
 func (sc *scene) allowed(p *flowspec.Packet) bool {
-	c, ok := sc.land.docs[inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(sc.land.owner(p.Dst))}].(*inventory.Customer)
+	c, ok := sc.model.docs[inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(sc.model.owner(p.Dst))}].(*inventory.Customer)
 	return !ok || slices.ContainsFunc(c.Services, func(s attack.Service) bool {
 		return s.Protocol == p.Protocol && (len(s.Ports) == 0 || slices.ContainsFunc(s.Ports, func(r flowspec.Range) bool { return uint64(p.DstPort) >= r.Lo && uint64(p.DstPort) <= r.Hi })) &&
 			(len(s.Prefixes) == 0 || slices.ContainsFunc(s.Prefixes, func(q netip.Prefix) bool { return q.Contains(p.Dst) }))
@@ -284,7 +284,7 @@ func (sc *scene) allowed(p *flowspec.Packet) bool {
 }
 
 // previousMatchers returns the mitigations that matched p before documents changed.
-func (sc *scene) acted(p *flowspec.Packet) (ids []policy.MitigationID) {
+func (sc *scene) previousMatchers(p *flowspec.Packet) (ids []policy.MitigationID) {
 	for id, m := range sc.before {
 		for step := range m.InForce {
 			if slices.ContainsFunc(step.Rules, func(r flowspec.Rule) bool { return r.Match.Matches(p) }) {
@@ -297,6 +297,6 @@ func (sc *scene) acted(p *flowspec.Packet) (ids []policy.MitigationID) {
 
 // weakeningWasReported reports whether the response to an apply stated that the mitigation does
 // less than before.
-func (sc *scene) saidOf(id policy.MitigationID) bool {
-	return slices.ContainsFunc(sc.told, func(text string) bool { return strings.HasPrefix(text, fmt.Sprintf("M%d ", id)) })
+func (sc *scene) weakeningWasReported(id policy.MitigationID) bool {
+	return slices.ContainsFunc(sc.givesUp, func(text string) bool { return strings.HasPrefix(text, fmt.Sprintf("M%d ", id)) })
 }

@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func flagged[T any](name string) T {
+func flagValue[T any](name string) T {
 	v, _ := flag.Lookup(name).Value.(flag.Getter).Get().(T)
 	return v
 }
@@ -47,7 +47,7 @@ func seeded(seed uint64) rand.Source { return rand.NewPCG(seed, 20261124) }
 
 // runWorld runs the simulation of a seed for the given number of steps, or to its end if steps
 // is 0. It returns the first violated invariant as an error.
-func live(seed uint64, steps int, fault faults) (*world, error) {
+func runWorld(seed uint64, steps int, fault faults) (*world, error) {
 	fault.latest = fault.latest || fault.scrubbers || seed > storyWorlds
 	w, err := newWorld(seeded(seed), fault)
 	if err == nil {
@@ -62,7 +62,7 @@ func (w *world) story(lines int) string {
 }
 
 // replayCommand returns the command that reruns the simulation of a seed up to a step.
-func replay(seed uint64, steps int) string {
+func replayCommand(seed uint64, steps int) string {
 	return fmt.Sprintf("go test ./controller -run '^TestPropertyWorld$' -v -args -%s=%d -%s=%d", flagSeed, seed, flagSteps, steps)
 }
 
@@ -71,8 +71,8 @@ func replay(seed uint64, steps int) string {
 //
 //suite:slow
 func TestPropertyWorld(t *testing.T) {
-	if seed := flagged[uint64](flagSeed); seed != 0 {
-		w, err := live(seed, flagged[int](flagSteps), faults{})
+	if seed := flagValue[uint64](flagSeed); seed != 0 {
+		w, err := runWorld(seed, flagValue[int](flagSteps), faults{})
 		t.Logf("seed %d, %d steps\n%s", seed, w.steps, w.story(4000))
 		if err != nil {
 			t.Fatal(err)
@@ -81,22 +81,22 @@ func TestPropertyWorld(t *testing.T) {
 	}
 	// The live heap is small, so frequent collections only waste time.
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
-	need := time.Duration(flagged[int](flagHours)) * time.Hour
+	need := time.Duration(flagValue[int](flagHours)) * time.Hour
 	total := map[string]int{}
 	var hours time.Duration
-	first := flagged[uint64](flagFirst)
+	first := flagValue[uint64](flagFirst)
 	seed := first
 	for ; hours < need; seed++ {
-		w, err := live(seed, 0, faults{})
+		w, err := runWorld(seed, 0, faults{})
 		if err != nil {
-			t.Fatalf("seed %d, step %d, %s after the start: %v\n\n%s\n\nTo reproduce:\n\n    %s\n", seed, w.steps, w.now, err, w.story(30), replay(seed, w.steps))
+			t.Fatalf("seed %d, step %d, %s after the start: %v\n\n%s\n\nTo reproduce:\n\n    %s\n", seed, w.steps, w.now, err, w.story(30), replayCommand(seed, w.steps))
 		}
 		hours += w.hours
 		for k, n := range w.count {
 			total[k] += n
 		}
 		total["steps"] += w.steps
-		total["mitigations"] += len(w.book.of)
+		total["mitigations"] += len(w.oracle.records)
 	}
 	t.Logf("seeds %d to %d: %.0f attack-hours, %d steps, %d decisions, %d entries, %d mitigations", first, seed-1, hours.Hours(), total["steps"], total["decisions"], total["entries"], total["mitigations"])
 	for _, k := range slices.Sorted(maps.Keys(total)) {
@@ -106,7 +106,7 @@ func TestPropertyWorld(t *testing.T) {
 		t.Errorf("%.0f attack-hours, want %.0f", hours.Hours(), need.Hours())
 	}
 	if hours >= 5000*time.Hour {
-		for _, k := range happens() {
+		for _, k := range requiredEvents() {
 			if total[k] < 4 {
 				t.Errorf("event %q occurred %d times in %.0f attack-hours, want at least 4 for meaningful coverage", k, total[k], hours.Hours())
 			}
@@ -116,7 +116,7 @@ func TestPropertyWorld(t *testing.T) {
 
 // requiredEvents returns the reason codes and counted events that a long run must produce to have
 // meaningful coverage.
-func happens() []string {
+func requiredEvents() []string {
 	return []string{
 		"mitigated", "merged", "narrowed", "revived", "repetition", "attack_over", "started", "already_active", "extended", "withdrawn", "applied", "steps up", "steps down",
 		"end attack-over", "end expired", "end nothing-left", "end superseded", "end withdrawn", "removals_need_number", "drill", "stale", "seq_conflict", "malformed",
@@ -129,13 +129,13 @@ func happens() []string {
 
 // TestWorldIsDeterministic checks that a seed always produces the same simulation, so that the
 // command printed for a violation reproduces it at the same step.
-func TestWorldReplays(t *testing.T) {
+func TestWorldIsDeterministic(t *testing.T) {
 	const seed = 3
-	first, err := live(seed, 2500, faults{})
+	first, err := runWorld(seed, 2500, faults{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	second, err := live(seed, 2500, faults{})
+	second, err := runWorld(seed, 2500, faults{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -146,31 +146,31 @@ func TestWorldReplays(t *testing.T) {
 	fault := func() faults {
 		return faults{entry: withoutChanges(isEnd(policy.EndExpired)), only: "nothing outlives its lifetime"}
 	}
-	broke, err := live(seed, 0, fault())
+	broke, err := runWorld(seed, 0, fault())
 	if !breaks(err, "nothing outlives its lifetime") {
 		t.Fatalf("simulation without expiries = %v, want a violation of the lifetime invariant", err)
 	}
-	again, sameErr := live(seed, broke.steps, fault())
+	again, sameErr := runWorld(seed, broke.steps, fault())
 	if sameErr == nil || sameErr.Error() != err.Error() || again.steps != broke.steps {
 		t.Errorf("first run failed at step %d with %v, replay at step %d with %v; want the same", broke.steps, err, again.steps, sameErr)
 	}
-	if before, err := live(seed, broke.steps-1, fault()); err != nil {
+	if before, err := runWorld(seed, broke.steps-1, fault()); err != nil {
 		t.Errorf("a replay that stops one step earlier failed at step %d with %v, want no error", before.steps, err)
 	}
-	if cmd := replay(seed, broke.steps); !strings.Contains(cmd, fmt.Sprintf("-world.seed=%d -world.steps=%d", seed, broke.steps)) {
+	if cmd := replayCommand(seed, broke.steps); !strings.Contains(cmd, fmt.Sprintf("-world.seed=%d -world.steps=%d", seed, broke.steps)) {
 		t.Errorf("replay command = %q, want it to name seed %d and step %d", cmd, seed, broke.steps)
 	}
 }
 
 // fuzzSource is a random source that a fuzzer controls. Each value uses two bytes of data, and only
 // the generator once data is exhausted.
-type octets struct {
+type fuzzSource struct {
 	data []byte
 	rest *rand.PCG
 }
 
 // Uint64 implements rand.Source.
-func (o *octets) Uint64() uint64 {
+func (o *fuzzSource) Uint64() uint64 {
 	v := o.rest.Uint64()
 	if len(o.data) < 2 {
 		return v
@@ -186,7 +186,7 @@ func FuzzWorld(f *testing.F) {
 	f.Add([]byte("a tide gate lets the river out and shuts when the sea surges in"))
 	f.Add(bytes.Repeat([]byte{0xff, 0x00, 0x80}, 300))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		w, err := newWorld(&octets{data: data, rest: rand.NewPCG(1, 20261124)}, faults{})
+		w, err := newWorld(&fuzzSource{data: data, rest: rand.NewPCG(1, 20261124)}, faults{})
 		if err == nil {
 			err = w.run(400)
 		}

@@ -15,24 +15,24 @@ import (
 
 // restrictions is the oracle's model of the freeze and the quarantines. Automatic quarantines are
 // validated against the detector's behaviour; see detectorHistory.
-type held struct {
+type restrictions struct {
 	frozen      bool
 	frozenUntil time.Time // zero for a freeze without a time limit
 	frozenAt    time.Time
 	quarantined map[string]time.Time // end time by source, or zero for no time limit
 }
 
-func (h *held) freezes(t time.Time) bool {
+func (h *restrictions) isFrozen(t time.Time) bool {
 	return h.frozen && (h.frozenUntil.IsZero() || t.Before(h.frozenUntil))
 }
 
-func (h *held) holds(source string, t time.Time) bool {
+func (h *restrictions) isQuarantined(source string, t time.Time) bool {
 	until, ok := h.quarantined[source]
 	return ok && (until.IsZero() || t.Before(until))
 }
 
 // recordRequest records a request that starts or ends a freeze or quarantine.
-func (h *held) done(r decide.Request, now time.Time) {
+func (h *restrictions) recordRequest(r decide.Request, now time.Time) {
 	until := func(d time.Duration) (t time.Time) {
 		if d > 0 {
 			t = now.Add(d)
@@ -56,14 +56,14 @@ func (h *held) done(r decide.Request, now time.Time) {
 }
 
 // changeRestrictions submits a random request that starts or ends a freeze or quarantine.
-func (w *world) restrain() {
+func (w *world) changeRestrictions() {
 	r := w.r
 	source := pick(r, w.detectors...).name
-	if w.book.held.frozen {
-		w.ask(operator, &decide.UnfreezeRequest{})
+	if w.oracle.restrictions.frozen {
+		w.submit(operator, &decide.UnfreezeRequest{})
 		return
 	}
-	w.ask(operator, pick[decide.Request](r,
+	w.submit(operator, pick[decide.Request](r,
 		&decide.FreezeRequest{Duration: 20 * time.Minute}, &decide.FreezeRequest{},
 		&decide.QuarantineRequest{Source: source, Duration: 30 * time.Minute}, &decide.QuarantineRequest{Source: source}, &decide.ReleaseRequest{Source: source}))
 }
@@ -86,19 +86,19 @@ func (w *world) services(c *inventory.Customer) (out []attack.Service) {
 
 // checkStartAllowed checks that a policy did not start or revive a mitigation during a freeze, for
 // a quarantined detector, or for a customer that opted out of automatic mitigation.
-func (w *world) consented(s *attack.Signal, v policy.Verdict, m *policy.Mitigation) error {
+func (w *world) checkStartAllowed(s *attack.Signal, v policy.Verdict, m *policy.Mitigation) error {
 	const name = "what is held back does not start"
 	now := w.logTime()
 	if v.Reason.Code != reason.Mitigated && v.Reason.Code != reason.Revived {
 		return nil
 	}
-	if w.book.held.freezes(now) {
+	if w.oracle.restrictions.isFrozen(now) {
 		return broken(name, "M%d is %s for %q of %s, and the cluster is frozen", m.ID, v.Reason.Code, s.AttackID, s.Source)
 	}
-	if w.book.held.holds(s.Source, now) {
+	if w.oracle.restrictions.isQuarantined(s.Source, now) {
 		return broken(name, "M%d is %s for %q of %s, which is in quarantine", m.ID, v.Reason.Code, s.AttackID, s.Source)
 	}
-	c, ok := w.land.docs[inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(m.Customer)}].(*inventory.Customer)
+	c, ok := w.model.docs[inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(m.Customer)}].(*inventory.Customer)
 	if ok && (c.Mitigation != inventory.ConsentAuto || slices.Contains(c.ManualVectors, s.Vector)) {
 		return broken(name, "M%d is %s for customer %s, which allows no automatic mitigation of this attack", m.ID, v.Reason.Code, c.ID)
 	}
@@ -107,10 +107,10 @@ func (w *world) consented(s *attack.Signal, v policy.Verdict, m *policy.Mitigati
 
 // checkServicesPass checks that no discard, redirect or blackhole affects packets to an allowed
 // service. Rate limits may affect them.
-func (sc *scene) spared() error {
+func (sc *scene) checkServicesPass() error {
 	const name = "allowed services pass"
-	for _, m := range sc.fresh() {
-		c, ok := sc.land.docs[inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(m.Customer)}].(*inventory.Customer)
+	for _, m := range sc.unchecked() {
+		c, ok := sc.model.docs[inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(m.Customer)}].(*inventory.Customer)
 		if !ok || m.Action.Holds() != attack.HoldAll || m.Action.Scrubber != "" {
 			// A scrubber forwards service traffic.
 			continue
@@ -130,7 +130,7 @@ func (sc *scene) spared() error {
 					}
 				}
 				for _, p := range at {
-					if err := sc.takes(name, m, &m.Rules[i], &s, p); err != nil {
+					if err := sc.checkServiceNotMatched(name, m, &m.Rules[i], &s, p); err != nil {
 						return err
 					}
 				}
@@ -142,7 +142,7 @@ func (sc *scene) spared() error {
 
 // checkServiceNotMatched returns an error if r matches a packet to the service s at an address in
 // p.
-func (sc *scene) takes(name string, m *policy.Mitigation, r *flowspec.Rule, s *attack.Service, p netip.Prefix) error {
+func (sc *scene) checkServiceNotMatched(name string, m *policy.Mitigation, r *flowspec.Rule, s *attack.Service, p netip.Prefix) error {
 	if m.Action.Kind == attack.RTBH && !m.Action.GivesUp() && s.Protocol != 17 {
 		// The simulation's only upstream class is UDP.
 		return nil
@@ -184,9 +184,9 @@ func (sc *scene) takes(name string, m *policy.Mitigation, r *flowspec.Rule, s *a
 
 // checkOperatorShare checks that policies do not use the share of the mitigation limit that is
 // reserved for operators.
-func (sc *scene) kept() error {
-	share, limit := sc.land.rules.OperatorShare, sc.land.rules.MaxMitigations
-	if share == 0 || sc.reformed {
+func (sc *scene) checkOperatorShare() error {
+	share, limit := sc.model.safeguards.OperatorShare, sc.model.safeguards.MaxMitigations
+	if share == 0 || sc.documentsChanged {
 		return nil
 	}
 	total, began := 0, false

@@ -65,7 +65,7 @@ func (w *world) addScrubbers() {
 	}
 	for i, a := range w.scrubbers {
 		a.rates = map[policy.MitigationID]flowspec.BytesPerSecond{}
-		w.adopt(a.document())
+		w.applyDocuments(a.document())
 		ladder := []inventory.Step{{Action: w.action()}, {Action: attack.Scrub(a.name), After: time.Minute}, {Action: attack.Action{Kind: attack.RTBH}, After: 20 * time.Minute}}
 		p := &inventory.Policy{Name: "scrub-" + a.name, Priority: 100 + i, Ladder: ladder[:2+r.IntN(2)], Quiet: w.quiet(), Lifetime: w.lifetime()}
 		if r.IntN(3) == 0 {
@@ -76,7 +76,7 @@ func (w *world) addScrubbers() {
 		if i > 0 {
 			p.Sources = []string{"fastnet"}
 		}
-		w.adopt(p)
+		w.applyDocuments(p)
 		w.repeat(15*time.Minute, func() {
 			if a.down || r.IntN(2) == 0 {
 				a.down, a.since = !a.down, w.now
@@ -87,23 +87,23 @@ func (w *world) addScrubbers() {
 		w.repeat(time.Hour, func() {
 			d := a.document()
 			d.Disabled = r.IntN(4) == 0
-			w.adopt(d)
+			w.applyDocuments(d)
 		})
 	}
 	w.repeat(15*time.Minute, func() {
 		action, a := attack.Scrub(pick(r, w.scrubbers...).name), &realAttack{}
 		if m := w.anyActive(); m != nil && r.IntN(2) == 0 {
-			w.ask(operator, &decide.ChangeRequest{ID: m.ID, Action: action, AtOnce: "no canary reports here"})
+			w.submit(operator, &decide.ChangeRequest{ID: m.ID, Action: action, AtOnce: "no canary reports here"})
 			return
 		}
-		if w.aim(a); r.IntN(2) == 0 { // around a link
-			for _, c := range w.land.customers() {
-				if i := slices.IndexFunc(c.Links, func(l inventory.Link) bool { return w.land.owner(l.Prefix.Addr()) == c.ID }); i >= 0 {
+		if w.chooseTargets(a); r.IntN(2) == 0 { // around a link
+			for _, c := range w.model.customers() {
+				if i := slices.IndexFunc(c.Links, func(l inventory.Link) bool { return w.model.owner(l.Prefix.Addr()) == c.ID }); i >= 0 {
 					a.targets = []netip.Prefix{netip.PrefixFrom(c.Links[i].Prefix.Addr(), c.Links[i].Prefix.Bits()-1).Masked()}
 				}
 			}
 		}
-		w.ask(operator, &decide.StartRequest{Targets: a.targets, Action: action, Lifetime: w.lifetime(), Match: w.match(a.targets[0])})
+		w.submit(operator, &decide.StartRequest{Targets: a.targets, Action: action, Lifetime: w.lifetime(), Match: w.match(a.targets[0])})
 	})
 }
 
@@ -115,7 +115,7 @@ func (w *world) probe() {
 	now := w.logTime()
 	report := &scrubberReport{at: now}
 	for _, a := range w.scrubbers {
-		lasts := w.watched(a.since)
+		lasts := w.observedFor(a.since)
 		check := policy.ScrubberCheck{Name: a.name, URL: healthURL, Count: 1 + int(lasts/(2*time.Second)), Since: now.Add(-lasts), At: now}
 		if a.down {
 			check.Problem = "timeout"
@@ -139,17 +139,17 @@ func (w *world) probe() {
 
 // recordReplayedSignals updates the oracle with the signals that the leader replayed because their
 // mitigation ended when its scrubber became unavailable.
-func (w *world) answeredAgain(b *batch) error {
+func (w *world) recordReplayedSignals(b *batch) error {
 	for was := range b.base.Diversions() {
 		for _, c := range was.AllCauses(b.base) {
 			k := attackKey{c.Source, c.AttackID}
 			last, ok := b.batchCache.get(k)
-			said := w.book.said[k]
-			if id := last.verdict.Mitigation; !ok || id == 0 || id == w.book.byAttack[k] || len(said) == 0 {
+			said := w.oracle.signals[k]
+			if id := last.verdict.Mitigation; !ok || id == 0 || id == w.oracle.byAttack[k] || len(said) == 0 {
 				continue
 			}
 			w.count["answered again"]++
-			if err := w.book.answered(w, &said[len(said)-1].Signal, last.verdict); w.fault.heeds(err) {
+			if err := w.oracle.recordVerdict(w, &said[len(said)-1].Signal, last.verdict); w.fault.isFatal(err) {
 				return err
 			}
 		}
@@ -159,18 +159,18 @@ func (w *world) answeredAgain(b *batch) error {
 
 // observedFor returns how long the current leader has been able to observe a condition that began
 // at since.
-func (w *world) watched(since time.Duration) time.Duration {
+func (w *world) observedFor(since time.Duration) time.Duration {
 	return min(w.now-since, w.logTime().Sub(w.ledFrom))
 }
 
 // checkScrubbers compares the redirects with the true state of each scrubber. No redirect may
 // remain on a failed scrubber, no overload may persist, and a recovered scrubber must not stay
 // marked as down.
-func (sc *scene) scrubbed() error {
+func (sc *scene) checkScrubbers() error {
 	for _, a := range sc.w.scrubbers {
-		d, _ := sc.land.docs[a.document().Ref()].(*inventory.Scrubber)
-		lasts := sc.w.watched(a.since)
-		failed := d == nil || d.Disabled || sc.led && a.down && lasts > scrubberSlack
+		d, _ := sc.model.docs[a.document().Ref()].(*inventory.Scrubber)
+		lasts := sc.w.observedFor(a.since)
+		failed := d == nil || d.Disabled || sc.hasLeader && a.down && lasts > scrubberSlack
 		for _, r := range sc.s.Routes() {
 			if failed && a.receives(r.Rule) {
 				return broken(leavesFailed, "%s of M%v is advertised, and scrubber %s is down, disabled or deleted", r.Rule, r.Owners, a.name)
@@ -189,10 +189,10 @@ func (sc *scene) scrubbed() error {
 		}
 		if load <= scrubberCapacity*1.0001 {
 			a.withinAt = sc.w.now
-		} else if sc.led && sc.w.watched(a.withinAt) > scrubberSlack {
+		} else if sc.hasLeader && sc.w.observedFor(a.withinAt) > scrubberSlack {
 			return broken(notOverloaded, "scrubber %s receives %s and has been above its capacity since %s", a.name, load, a.withinAt)
 		}
-		if d != nil && sc.led && !a.down && lasts > scrubberHoldDown+scrubberSlack && sc.s.ScrubberReport(d, sc.now).State == policy.ScrubberDown {
+		if d != nil && sc.hasLeader && !a.down && lasts > scrubberHoldDown+scrubberSlack && sc.s.ScrubberReport(d, sc.now).State == policy.ScrubberDown {
 			return broken(usesRecovered, "scrubber %s counts as down after %s of successful checks", a.name, lasts)
 		}
 	}
@@ -212,7 +212,7 @@ func leaderMoved(old, m *policy.Mitigation) bool {
 
 // checkFallback checks that a mitigation that leaves its scrubber applies its earlier step or the
 // action that it replaced, unless it states why that is refused.
-func (sc *scene) fellBack() error {
+func (sc *scene) checkFallback() error {
 	for m := range sc.s.Mitigations() {
 		old := sc.before[m.ID]
 		if old == nil || old.Diversion.Scrubber == "" {
@@ -222,7 +222,7 @@ func (sc *scene) fellBack() error {
 		if was != "" && m.DivertedTo(old.Diversion.Scrubber) {
 			sc.w.count["returned"]++
 		}
-		if was != "" || is == "" && m.End != policy.EndNothingLeft || sc.reformed {
+		if was != "" || is == "" && m.End != policy.EndNothingLeft || sc.documentsChanged {
 			continue
 		}
 		want := old.Diversion.Fallback
@@ -246,16 +246,16 @@ func (sc *scene) fellBack() error {
 // TestPropertyWorldScrubbers checks the invariants in simulations with scrubbers. It runs several
 // seeds from -world.first on, or only -world.seed.
 func TestPropertyWorldScrubbers(t *testing.T) {
-	first, worlds := flagged[uint64](flagFirst), uint64(10)
+	first, worlds := flagValue[uint64](flagFirst), uint64(10)
 	if testing.Short() {
 		worlds = 2
 	}
-	if seed := flagged[uint64](flagSeed); seed != 0 {
+	if seed := flagValue[uint64](flagSeed); seed != 0 {
 		first, worlds = seed, 1
 	}
 	total := map[string]int{}
 	for seed := first; seed < first+worlds; seed++ {
-		w, err := live(seed, 0, faults{scrubbers: true})
+		w, err := runWorld(seed, 0, faults{scrubbers: true})
 		if err != nil {
 			t.Errorf("seed %d, step %d: %v\n\n%s", seed, w.steps, err, w.story(30))
 		}
@@ -289,7 +289,7 @@ func TestPropertyWorldScrubberFaults(t *testing.T) {
 		name, invariant string
 		fault           faults
 	}{
-		{"a redirect takes its whole target", "nothing protected is acted on", faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"a redirect takes its whole target", "nothing protected is acted on", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			if m.Action.Scrubber == "" || len(m.Rules) == 0 || len(m.Cut.Exempt) == 0 {
 				return false
 			}
@@ -300,12 +300,12 @@ func TestPropertyWorldScrubberFaults(t *testing.T) {
 		{"every check succeeds", leavesFailed, faults{probe: problem("")}},
 		{"every check fails", usesRecovered, faults{probe: problem("timeout")}},
 		{"no load is reported", notOverloaded, faults{probe: func(r *scrubberReport) { r.rates = nil }}},
-		{"a fallback has no rules", keepsFallback, faults{entry: puts(func(m *policy.Mitigation) bool {
+		{"a fallback has no rules", keepsFallback, faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
 			m.Rules = nil
 			return m.Diversion.Standby.Code != ""
 		})}},
 	} {
 		row.fault.scrubbers = true
-		t.Run(row.name, func(t *testing.T) { noticed(t, row.invariant, row.fault) })
+		t.Run(row.name, func(t *testing.T) { expectViolation(t, row.invariant, row.fault) })
 	}
 }

@@ -48,7 +48,7 @@ func TestPropertyStories(t *testing.T) {
 		for i := range stories {
 			t.Run(fmt.Sprint("seed ", i+1), func(t *testing.T) {
 				t.Parallel()
-				w, err := live(uint64(i+1), storySteps, faults{})
+				w, err := runWorld(uint64(i+1), storySteps, faults{})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -59,7 +59,7 @@ func TestPropertyStories(t *testing.T) {
 	var got strings.Builder
 	for i, s := range stories {
 		fmt.Fprintf(&got, "seed %d: %d lines, %.8x\n", i+1, strings.Count(s, "\n"), sha256.Sum256([]byte(s)))
-		if dir := flagged[string](flagStories); dir != "" {
+		if dir := flagValue[string](flagStories); dir != "" {
 			if err := os.WriteFile(filepath.Join(dir, storyFile(i+1)), []byte(s), 0o600); err != nil {
 				t.Fatal(err)
 			}
@@ -100,14 +100,14 @@ func (w *world) fact(format string, args ...any) {
 
 // recordVerdictFact adds a verdict to the story. It omits repetitions, which change nothing and
 // make up most verdicts.
-func (w *world) tellAnswer(who string, v policy.Verdict) {
+func (w *world) recordVerdictFact(who string, v policy.Verdict) {
 	if v.Reason.Code != reason.Repetition {
 		w.fact("%s: %s M%d", who, v.Reason.Code, v.Mitigation)
 	}
 }
 
 // recordEntryFacts adds the mitigations and routes that the last entry changed to the story.
-func (w *world) tellEntry() {
+func (w *world) recordEntryFacts() {
 	s := w.newest()
 	for m := range s.Mitigations() {
 		if m.Changed == s.Index() {

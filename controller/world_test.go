@@ -33,7 +33,7 @@ type world struct {
 	r       *rand.Rand
 	now     time.Duration // time since the start, which is every replica's elapsed clock
 	steps   int
-	pending agenda
+	pending eventQueue
 	order   int // sequence number that orders simultaneous events
 
 	packer   *codec.Packer
@@ -45,17 +45,17 @@ type world struct {
 	term     uint64
 	drifted  time.Duration // how far the log time is behind real time, or negative if ahead
 
-	mail     []letter // signals on their way to the leader
+	inFlight []inFlightSignal // signals on their way to the leader
 	orders   []*queuedWrite
 	requests int // counter for request IDs
 	last     *decide.StartRequest
 
-	land      *land
+	model     *inventoryModel
 	loads     *linkLoads
 	scrubbers []*appliance
 	detectors []*detector
 	attacks   []*realAttack
-	book      *book
+	oracle    *oracle
 	checks    *checks
 	fault     faults
 
@@ -83,17 +83,17 @@ func worldEpoch() time.Time { return time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC
 
 // replica is one simulated node: its FSM, its decider, and the last Set that its speaker received.
 type replica struct {
-	w       *world
-	name    string
-	fsm     *fsm
-	tracker *syncTracker
-	rec     *reconciler
-	decider *decider
-	session *leaderSession // nil unless it leads or shadows
-	skew    time.Duration  // offset of its wall clock
-	behind  []raft.Log     // entries that it has not applied yet
-	holds   bool           // whether it queues entries instead of applying them
-	wire    wanted.Set
+	w         *world
+	name      string
+	fsm       *fsm
+	tracker   *syncTracker
+	rec       *reconciler
+	decider   *decider
+	session   *leaderSession // nil unless it leads or shadows
+	skew      time.Duration  // offset of its wall clock
+	behind    []raft.Log     // entries that it has not applied yet
+	paused    bool           // whether it queues entries instead of applying them
+	announced wanted.Set
 	// restarted reports whether the node has restarted, so that it knows deadlines only from the
 	// log. Since then, the log time has been at most drifted behind real time.
 	restarted bool
@@ -123,14 +123,14 @@ type faults struct {
 }
 
 // isFatal reports whether err stops the simulation.
-func (f *faults) heeds(err error) bool { return err != nil && (f.only == "" || breaks(err, f.only)) }
+func (f *faults) isFatal(err error) bool { return err != nil && (f.only == "" || breaks(err, f.only)) }
 
 // inFlightSignal is a signal that has been sent and has no verdict yet.
-type letter struct {
-	from *detector
-	sig  attack.Signal
-	back *signalChunk
-	twin *signalChunk
+type inFlightSignal struct {
+	from        *detector
+	sig         attack.Signal
+	leaderChunk *signalChunk
+	shadowChunk *signalChunk
 }
 
 // worldEvent is a scheduled event.
@@ -140,15 +140,15 @@ type worldEvent struct {
 	do    func()
 }
 
-type agenda []worldEvent
+type eventQueue []worldEvent
 
-func (a agenda) Len() int { return len(a) }
-func (a agenda) Less(i, j int) bool {
+func (a eventQueue) Len() int { return len(a) }
+func (a eventQueue) Less(i, j int) bool {
 	return a[i].at < a[j].at || a[i].at == a[j].at && a[i].order < a[j].order
 }
-func (a agenda) Swap(i, j int) { a[i], a[j] = a[j], a[i] }
-func (a *agenda) Push(e any)   { *a = append(*a, e.(worldEvent)) }
-func (a *agenda) Pop() any {
+func (a eventQueue) Swap(i, j int) { a[i], a[j] = a[j], a[i] }
+func (a *eventQueue) Push(e any)   { *a = append(*a, e.(worldEvent)) }
+func (a *eventQueue) Pop() any {
 	old := *a
 	e := old[len(old)-1]
 	*a = old[:len(old)-1]
@@ -184,7 +184,7 @@ func newWorld(src rand.Source, fault faults) (*world, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &world{fault: fault, r: rand.New(src), packer: p, count: map[string]int{}, land: newLand(), book: newBook()}
+	w := &world{fault: fault, r: rand.New(src), packer: p, count: map[string]int{}, model: newInventoryModel(), oracle: newOracle()}
 	w.checks = newChecks(w)
 	for i := range 3 {
 		w.replicas = append(w.replicas, w.newReplica(fmt.Sprint("n", i+1)))
@@ -194,7 +194,7 @@ func newWorld(src rand.Source, fault faults) (*world, error) {
 		return w, err
 	}
 	if fault.latest {
-		w.decided(&decide.FinalizeRequest{Level: policy.LevelMax})
+		w.submitAndWait(&decide.FinalizeRequest{Level: policy.LevelMax})
 	}
 	w.populate()
 	return w, nil
@@ -204,7 +204,7 @@ func (w *world) newReplica(name string) *replica {
 	log := slog.New(slog.DiscardHandler)
 	p := &replica{w: w, name: name, skew: time.Duration(w.r.IntN(240)-120) * time.Second}
 	elapsed := func() wanted.Instant { return wanted.Instant(w.now) }
-	p.tracker = &syncTracker{elapsed: elapsed, lease: worldLease, isLatestCommit: func(uint64, policy.Index) bool { return !p.holds }}
+	p.tracker = &syncTracker{elapsed: elapsed, lease: worldLease, isLatestCommit: func(uint64, policy.Index) bool { return !p.paused }}
 	p.tracker.wall = func() time.Time { return worldEpoch().Add(w.now + p.skew) }
 	p.fsm = newFSM(log, w.packer, p.tracker.onApplied)
 	p.rec = &reconciler{log: log, fsm: p.fsm, tracker: p.tracker, elapsed: elapsed, deadlines: map[policy.MitigationID]mitigationDeadline{}}
@@ -225,8 +225,8 @@ func (p *replica) restart() error {
 	if err := fresh.fsm.Restore(io.NopCloser(&snap)); err != nil {
 		return err
 	}
-	fresh.behind, fresh.holds, fresh.restarted, fresh.drifted = p.behind, p.holds, true, p.w.drifted
-	fresh.wire = p.wire // the speaker persists its Set in a file
+	fresh.behind, fresh.paused, fresh.restarted, fresh.drifted = p.behind, p.paused, true, p.w.drifted
+	fresh.announced = p.announced // the speaker persists its Set in a file
 	i := slices.Index(p.w.replicas, p)
 	p.w.replicas[i] = fresh
 	return nil
@@ -236,21 +236,21 @@ func (p *replica) state() *policy.State { return p.fsm.state.Load() }
 
 // apply applies a committed entry, or queues it while the replica is paused.
 func (p *replica) apply(l raft.Log) error {
-	if p.holds {
+	if p.paused {
 		p.behind = append(p.behind, l)
 		return nil
 	}
 	if res, ok := p.fsm.Apply(&l).(applyResult); !ok || res.err != nil || res.conflict {
 		return broken("log is applied", "%s: entry %d: conflict %v, error %v", p.name, l.Index, res.conflict, res.err)
 	}
-	p.speak()
+	p.updateSpeaker()
 	return nil
 }
 
 // updateSpeaker recomputes the announced Set, as the reconciler does when it wakes.
-func (p *replica) speak() {
+func (p *replica) updateSpeaker() {
 	if last := p.tracker.lastSync(); last.caughtUp() {
-		p.wire, _ = p.rec.desiredSet(p.state(), last)
+		p.announced, _ = p.rec.desiredSet(p.state(), last)
 		if p.w.fault.wire != nil {
 			p.w.fault.wire(p)
 		}
@@ -267,9 +267,9 @@ func (p *replica) catchUp() error {
 		if res, ok := p.fsm.Apply(&l).(applyResult); !ok || res.err != nil || res.conflict {
 			return broken("log is applied", "%s: entry %d: conflict %v, error %v", p.name, l.Index, res.conflict, res.err)
 		}
-		p.speak()
+		p.updateSpeaker()
 	}
-	p.holds = false
+	p.paused = false
 	for _, o := range p.w.replicas {
 		if o.session != nil {
 			o.session.leaseAt = minTime(o.session.leaseAt, o.session.entryTime())
@@ -325,9 +325,9 @@ func (w *world) elect(p *replica) {
 		o.decider.loads = w.loads
 	}
 	p.session = p.decider.newSession(w.term)
-	w.book.newTerm(w)
+	w.oracle.newTerm(w)
 	for _, o := range w.replicas {
-		if o == p || o.holds {
+		if o == p || o.paused {
 			continue
 		}
 		w.shadow = o
@@ -384,10 +384,10 @@ func (w *world) finish() error {
 		w.hours += max(0, min(a.to, worldLength)-a.from)
 	}
 	w.now = worldLength
-	if err := w.checks.replicas(); err != nil || !w.fault.latest {
+	if err := w.checks.checkReplicasAgree(); err != nil || !w.fault.latest {
 		return err
 	}
-	return w.outlive()
+	return w.checkLastNodeWithdraws()
 }
 
 // settle lets the leader decide all waiting work, and then runs the checks.
@@ -425,7 +425,7 @@ func (w *world) dueAt() time.Duration {
 // reports whether work is left.
 func (w *world) round() (again bool, err error) {
 	lead, twin := w.leader.session, w.shadow
-	w.post()
+	w.deliver()
 	w.probe()
 	b, nw, nr := decideRound(lead)
 	var tb *batch
@@ -446,11 +446,11 @@ func (w *world) round() (again bool, err error) {
 	if twin != nil {
 		tb.sendResponses(twin.state())
 		conclude(twin.session, nw, nr)
-		if err := w.checks.sameAnswers(b, tb); w.fault.heeds(err) {
+		if err := w.checks.checkSameVerdicts(b, tb); w.fault.isFatal(err) {
 			return false, err
 		}
 	}
-	if err := w.answered(b); err != nil {
+	if err := w.recordResponses(b); err != nil {
 		return false, err
 	}
 	return len(lead.writes)+len(lead.chunks) > 0, nil
@@ -479,10 +479,10 @@ func conclude(s *leaderSession, writes, reports int) {
 
 // deliver passes the signals and writes that have arrived to the leader, and copies of them to its
 // shadow.
-func (w *world) post() {
-	for i := range w.mail {
-		l := &w.mail[i]
-		if l.back != nil {
+func (w *world) deliver() {
+	for i := range w.inFlight {
+		l := &w.inFlight[i]
+		if l.leaderChunk != nil {
 			continue
 		}
 		by := policy.Principal("detector/" + l.sig.Source)
@@ -493,11 +493,11 @@ func (w *world) post() {
 			}
 			return &signalChunk{by: by, signals: []attack.Signal{sig}, verdicts: make([]policy.Verdict, 1), done: make(chan struct{})}
 		}
-		l.back = one()
-		w.leader.session.chunks = append(w.leader.session.chunks, l.back)
+		l.leaderChunk = one()
+		w.leader.session.chunks = append(w.leader.session.chunks, l.leaderChunk)
 		if w.shadow != nil {
-			l.twin = one()
-			w.shadow.session.chunks = append(w.shadow.session.chunks, l.twin)
+			l.shadowChunk = one()
+			w.shadow.session.chunks = append(w.shadow.session.chunks, l.shadowChunk)
 		}
 	}
 	for _, o := range w.orders {
@@ -520,13 +520,13 @@ func (w *world) commit(b, tb *batch) error {
 		other, err := w.packer.Pack(tb.base.Index(), tb.at, tb.items)
 		if err != nil || !bytes.Equal(data, other) {
 			err = broken("same input, same decision", "the leader and its shadow built different entries from the same State and requests (error: %v)\n%s\n%s",
-				err, w.tell(data), w.tell(other))
-			if w.fault.heeds(err) {
+				err, w.describeEntry(data), w.describeEntry(other))
+			if w.fault.isFatal(err) {
 				return err
 			}
 		}
 	}
-	if data, err = w.spoil(data, w.fault.entry); err != nil {
+	if data, err = w.injectFault(data, w.fault.entry); err != nil {
 		return err
 	}
 	fate := w.r.IntN(400)
@@ -540,7 +540,7 @@ func (w *world) commit(b, tb *batch) error {
 	for _, p := range w.replicas {
 		l := l
 		if p == w.shadow {
-			if l.Data, err = w.spoil(data, w.fault.one); err != nil {
+			if l.Data, err = w.injectFault(data, w.fault.one); err != nil {
 				return err
 			}
 		}
@@ -548,15 +548,15 @@ func (w *world) commit(b, tb *batch) error {
 			return err
 		}
 	}
-	w.tellEntry()
+	w.recordEntryFacts()
 	if fate == 1 {
 		w.note("the entry is committed and the leader lost before it could answer")
-		unheard := slices.Clone(w.mail)
-		if err := w.answered(b); err != nil {
+		unheard := slices.Clone(w.inFlight)
+		if err := w.recordResponses(b); err != nil {
 			// The verdicts are in effect although no caller received them.
 			return err
 		}
-		w.mail = unheard
+		w.inFlight = unheard
 		w.loseLeader()
 	}
 	return nil
@@ -564,7 +564,7 @@ func (w *world) commit(b, tb *batch) error {
 
 // injectFault lets fault alter an encoded entry. An item that is left without changes gets a lease
 // instead.
-func (w *world) spoil(data []byte, fault func(*codec.Envelope) bool) ([]byte, error) {
+func (w *world) injectFault(data []byte, fault func(*codec.Envelope) bool) ([]byte, error) {
 	if fault == nil {
 		return data, nil
 	}
@@ -587,7 +587,7 @@ func (w *world) spoil(data []byte, fault func(*codec.Envelope) bool) ([]byte, er
 }
 
 // describeEntry returns a readable summary of an encoded entry.
-func (w *world) tell(data []byte) string {
+func (w *world) describeEntry(data []byte) string {
 	env, err := w.packer.Unpack(data)
 	if err != nil {
 		return err.Error()
@@ -613,20 +613,20 @@ func (w *world) tell(data []byte) string {
 // loseLeader deposes the leader and schedules an election. Most of the signals in flight are sent
 // again.
 func (w *world) loseLeader() {
-	for _, l := range w.mail {
+	for _, l := range w.inFlight {
 		w.resend(l)
 	}
-	w.mail = nil
+	w.inFlight = nil
 	away := time.Duration(w.r.Int64N(int64(worldAway)))
 	if w.r.IntN(4) > 0 {
 		away = time.Duration(w.r.Int64N(int64(5 * time.Second)))
 	}
 	w.depose()
-	w.after(away, w.succeed)
+	w.after(away, w.electSuccessor)
 }
 
 // electSuccessor elects a random replica if there is no leader.
-func (w *world) succeed() {
+func (w *world) electSuccessor() {
 	if w.leader != nil {
 		return
 	}
@@ -642,46 +642,46 @@ func (w *world) succeed() {
 	w.elect(p)
 }
 
-func (w *world) resend(l letter) {
+func (w *world) resend(l inFlightSignal) {
 	if w.r.IntN(8) == 0 {
 		return
 	}
-	again := letter{from: l.from, sig: l.sig}
-	w.after(time.Duration(1+w.r.IntN(5))*time.Second, func() { w.mail = append(w.mail, again) })
+	again := inFlightSignal{from: l.from, sig: l.sig}
+	w.after(time.Duration(1+w.r.IntN(5))*time.Second, func() { w.inFlight = append(w.inFlight, again) })
 }
 
 // recordResponses updates the counters, the story and the oracle with the verdicts of a batch.
-func (w *world) answered(b *batch) error {
+func (w *world) recordResponses(b *batch) error {
 	for _, o := range b.writes {
 		v := o.out.Decision.Verdict
 		w.count[string(v.Reason.Code)]++
-		w.tellAnswer(string(o.cmd.By), v)
+		w.recordVerdictFact(string(o.cmd.By), v)
 		w.note("%s %s: %s", o.cmd.By, strings.TrimPrefix(fmt.Sprintf("%T", o.cmd.Request), "*policy."), v.Reason.Text)
 		if d := o.out.Decision; d.Plan != nil && len(d.Changes) > 0 {
-			w.checks.told = append(w.checks.told, d.Plan.GivesUp...)
+			w.checks.givesUp = append(w.checks.givesUp, d.Plan.GivesUp...)
 		}
-		if err := w.book.done(w, o); w.fault.heeds(err) {
+		if err := w.oracle.recordWrite(w, o); w.fault.isFatal(err) {
 			return err
 		}
 	}
-	rest := w.mail[:0]
-	for _, l := range w.mail {
-		if l.back == nil || l.back.next < len(l.back.signals) && !slices.ContainsFunc(b.chunks, func(r chunkProgress) bool { return r.signalChunk == l.back && r.upTo == 1 }) {
+	rest := w.inFlight[:0]
+	for _, l := range w.inFlight {
+		if l.leaderChunk == nil || l.leaderChunk.next < len(l.leaderChunk.signals) && !slices.ContainsFunc(b.chunks, func(r chunkProgress) bool { return r.signalChunk == l.leaderChunk && r.upTo == 1 }) {
 			rest = append(rest, l)
 			continue
 		}
-		v := l.back.verdicts[0]
+		v := l.leaderChunk.verdicts[0]
 		w.count[string(v.Reason.Code)]++
-		w.tellAnswer(fmt.Sprint(l.sig.Source, " ", l.sig.AttackID, " #", l.sig.Seq), v)
+		w.recordVerdictFact(fmt.Sprint(l.sig.Source, " ", l.sig.AttackID, " #", l.sig.Seq), v)
 		if v.Reason.Code != reason.Repetition || v.Kind != policy.Merged {
 			w.note("%s %q #%d %s %v %s: %s", l.sig.Source, l.sig.AttackID, l.sig.Seq, signalWord(l.sig.Kind), l.sig.Targets, l.sig.Vector, v.Reason.Text)
 		}
-		if err := w.book.answered(w, &l.sig, v); w.fault.heeds(err) {
+		if err := w.oracle.recordVerdict(w, &l.sig, v); w.fault.isFatal(err) {
 			return err
 		}
 	}
-	w.mail = rest
-	return w.answeredAgain(b)
+	w.inFlight = rest
+	return w.recordReplayedSignals(b)
 }
 
 func signalWord(k attack.SignalKind) string {
@@ -689,7 +689,7 @@ func signalWord(k attack.SignalKind) string {
 }
 
 // submit queues a write for the leader. Without a leader, it drops the write and returns nil.
-func (w *world) ask(by policy.Principal, r decide.Request) *queuedWrite {
+func (w *world) submit(by policy.Principal, r decide.Request) *queuedWrite {
 	if w.leader == nil {
 		return nil
 	}
@@ -705,8 +705,8 @@ func (w *world) ask(by policy.Principal, r decide.Request) *queuedWrite {
 
 // submitAndWait submits an operator's request and lets the leader decide it immediately, together
 // with all other waiting work.
-func (w *world) decided(r decide.Request) (decide.Decision, bool) {
-	o := w.ask(operator, r)
+func (w *world) submitAndWait(r decide.Request) (decide.Decision, bool) {
+	o := w.submit(operator, r)
 	if o == nil {
 		return decide.Decision{}, false
 	}

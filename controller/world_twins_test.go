@@ -17,7 +17,7 @@ import (
 )
 
 // policyAction is an automatic start or escalation step.
-type began struct {
+type policyAction struct {
 	at     time.Time
 	id     policy.MitigationID
 	source string
@@ -26,24 +26,24 @@ type began struct {
 }
 
 // detectorHistory records the times of a detector's verdicts that can count toward a quarantine.
-type manners struct {
+type detectorHistory struct {
 	wrong, conflicts, fast, answers []time.Time
 	wrongOf, conflictOf             map[attackKey]time.Time // latest time for each attack
 	last                            map[attackKey]reason.Code
 	// Older events do not count, because of a leader change or a quarantine.
-	clean time.Time
+	resetAt time.Time
 }
 
 const worldWindow = 10 * time.Minute // period over which a detector's verdicts are counted
 
 // recordSignal records a signal, and adds its verdict to the detector's history.
-func (k *book) heard(w *world, key attackKey, s *attack.Signal, v policy.Verdict) {
+func (k *oracle) recordSignal(w *world, key attackKey, s *attack.Signal, v policy.Verdict) {
 	if s.Drill || v.Reason.Code == reason.Malformed {
 		return
 	}
 	c := k.conduct[s.Source]
 	if c == nil {
-		c = &manners{wrongOf: map[attackKey]time.Time{}, conflictOf: map[attackKey]time.Time{}, last: map[attackKey]reason.Code{}}
+		c = &detectorHistory{wrongOf: map[attackKey]time.Time{}, conflictOf: map[attackKey]time.Time{}, last: map[attackKey]reason.Code{}}
 		k.conduct[s.Source] = c
 	}
 	now := w.logTime()
@@ -71,28 +71,28 @@ func (k *book) heard(w *world, key attackKey, s *attack.Signal, v policy.Verdict
 	c.last[key] = v.Reason.Code
 	if s.Kind == attack.SignalEnd {
 		if v.Kind == policy.Ended {
-			k.told[key] = false
-			delete(k.said, key)
+			k.ongoing[key] = false
+			delete(k.signals, key)
 		}
 		return
 	}
-	k.told[key] = true
-	if said := append(k.said[key], saying{*s, now}); len(said) > 40 {
-		k.said[key] = slices.Clone(said[20:])
+	k.ongoing[key] = true
+	if said := append(k.signals[key], timedSignal{*s, now}); len(said) > 40 {
+		k.signals[key] = slices.Clone(said[20:])
 	} else {
-		k.said[key] = said
+		k.signals[key] = said
 	}
 }
 
 // newTerm resets the detector histories, because a new leader starts counting from zero.
-func (k *book) newTerm(w *world) {
+func (k *oracle) newTerm(w *world) {
 	for _, c := range k.conduct {
-		c.clean = w.logTime()
+		c.resetAt = w.logTime()
 		clear(c.last)
 	}
 }
 
-func times(list []time.Time, t time.Time) (n int) {
+func countSince(list []time.Time, t time.Time) (n int) {
 	for _, at := range list {
 		if !at.Before(t) {
 			n++
@@ -103,9 +103,9 @@ func times(list []time.Time, t time.Time) (n int) {
 
 // checkAutoQuarantine checks that a detector is quarantined automatically if and only if it
 // exceeded a threshold, and for the duration in the safeguards.
-func (sc *scene) conduct() error {
+func (sc *scene) checkAutoQuarantine() error {
 	const name = "a detector that misbehaves is put aside, and no other"
-	q := sc.land.rules.Quarantine
+	q := sc.model.safeguards.Quarantine
 	if sc.s.QuarantineCount() == 0 && q.WrongTargets == 0 && q.SeqConflicts == 0 {
 		return nil
 	}
@@ -115,10 +115,10 @@ func (sc *scene) conduct() error {
 			auto[x.Source] = x
 		}
 	}
-	for _, source := range slices.Sorted(maps.Keys(sc.book.conduct)) {
-		c := sc.book.conduct[source]
+	for _, source := range slices.Sorted(maps.Keys(sc.oracle.conduct)) {
+		c := sc.oracle.conduct[source]
 		x, put := auto[source]
-		if put && !sc.book.held.holds(source, sc.now) && x.Since.After(sc.was[source]) {
+		if put && !sc.oracle.restrictions.isQuarantined(source, sc.now) && x.Since.After(sc.quarantinedSince[source]) {
 			// The leader may have evaluated it a tick earlier.
 			old := x.Since.Add(-worldWindow - worldSlack)
 			minutes := map[int64]bool{}
@@ -127,31 +127,31 @@ func (sc *scene) conduct() error {
 					minutes[at.Unix()/60] = true
 				}
 			}
-			if !sc.reformed && !(q.WrongTargets > 0 && times(c.wrong, old) >= q.WrongTargets || q.SeqConflicts > 0 && times(c.conflicts, old) >= q.SeqConflicts ||
+			if !sc.documentsChanged && !(q.WrongTargets > 0 && countSince(c.wrong, old) >= q.WrongTargets || q.SeqConflicts > 0 && countSince(c.conflicts, old) >= q.SeqConflicts ||
 				q.TooFastMinutes > 0 && len(minutes) >= q.TooFastMinutes) {
 				return broken(name, "%s is quarantined (%s) below all thresholds: %d wrong targets and %d conflicts within ten minutes, too fast in %d minutes", source, x.Reason,
-					times(c.wrong, old), times(c.conflicts, old), len(minutes))
+					countSince(c.wrong, old), countSince(c.conflicts, old), len(minutes))
 			}
 			until := x.Since.Add(cmp.Or(q.Duration, time.Hour))
-			if !sc.reformed && !until.Equal(x.Until) {
+			if !sc.documentsChanged && !until.Equal(x.Until) {
 				return broken(name, "%s is quarantined until %s, want %s", source, x.Until, until)
 			}
-			sc.was[source], sc.book.held.quarantined[source] = x.Since, x.Until
+			sc.quarantinedSince[source], sc.oracle.restrictions.quarantined[source] = x.Since, x.Until
 			sc.w.count["put aside"]++
 		}
-		if sc.book.held.holds(source, sc.now) || sc.reformed || !sc.led {
-			c.clean = sc.now
+		if sc.oracle.restrictions.isQuarantined(source, sc.now) || sc.documentsChanged || !sc.hasLeader {
+			c.resetAt = sc.now
 			continue
 		}
-		if until := sc.book.held.quarantined[source]; until.After(c.clean) {
+		if until := sc.oracle.restrictions.quarantined[source]; until.After(c.resetAt) {
 			// It was quarantined until recently.
-			c.clean = until.Add(worldSlack)
+			c.resetAt = until.Add(worldSlack)
 		}
 		if n := c.distinct(c.conflictOf, sc.now); q.SeqConflicts > 0 && n >= q.SeqConflicts {
 			return broken(name, "%s is not quarantined after %d attacks with conflicting sequence numbers within five minutes; the threshold is %d", source, n, q.SeqConflicts)
 		}
 		n := c.distinct(c.wrongOf, sc.now)
-		if all := times(c.answers, sc.now.Add(-worldWindow-worldSlack)); q.WrongTargets > 0 && n >= q.WrongTargets && 2*n > all {
+		if all := countSince(c.answers, sc.now.Add(-worldWindow-worldSlack)); q.WrongTargets > 0 && n >= q.WrongTargets && 2*n > all {
 			return broken(name, "%s is not quarantined after %d wrong targets in %d signals within five minutes; the threshold is %d", source, n, all, q.WrongTargets)
 		}
 	}
@@ -160,9 +160,9 @@ func (sc *scene) conduct() error {
 
 // distinct counts the attacks in of from the last five minutes, except those that the leader may
 // not have evaluated yet.
-func (c *manners) distinct(of map[attackKey]time.Time, now time.Time) (n int) {
+func (c *detectorHistory) distinct(of map[attackKey]time.Time, now time.Time) (n int) {
 	for _, at := range of {
-		if at.After(c.clean) && at.After(now.Add(-worldWindow/2+2*worldSlack)) && now.Sub(at) > worldSlack {
+		if at.After(c.resetAt) && at.After(now.Add(-worldWindow/2+2*worldSlack)) && now.Sub(at) > worldSlack {
 			n++
 		}
 	}
@@ -171,9 +171,9 @@ func (c *manners) distinct(of map[attackKey]time.Time, now time.Time) (n int) {
 
 // confidenceBySource returns the highest confidence of each detector that reported the vector of s
 // on all of its targets, weighted by the detector's trust.
-func (k *book) heardOf(l *land, s *attack.Signal) map[string]float64 {
+func (k *oracle) confidenceBySource(l *inventoryModel, s *attack.Signal) map[string]float64 {
 	best := map[string]float64{s.Source: l.trust(s.Source) * s.Confidence}
-	for key, said := range k.said {
+	for key, said := range k.signals {
 		for i := range said {
 			if x := &said[i]; x.Vector == s.Vector && len(x.Targets) > 0 && within(s.Targets, x.Targets) {
 				best[key.source] = max(best[key.source], l.trust(key.source)*x.Confidence)
@@ -183,7 +183,7 @@ func (k *book) heardOf(l *land, s *attack.Signal) map[string]float64 {
 	return best
 }
 
-func (l *land) trust(source string) float64 {
+func (l *inventoryModel) trust(source string) float64 {
 	if d, ok := l.docs[inventory.DocumentRef{Kind: inventory.KindDetector, Name: source}].(*inventory.Detector); ok {
 		return d.Trust
 	}
@@ -192,7 +192,7 @@ func (l *land) trust(source string) float64 {
 
 // jointConfidence combines the detectors' confidences with the documented formula, and adds a small
 // tolerance.
-func joint(of map[string]float64) float64 {
+func jointConfidence(of map[string]float64) float64 {
 	wrong := 1.0
 	for _, name := range slices.Sorted(maps.Keys(of)) {
 		wrong *= 1 - of[name]
@@ -202,14 +202,14 @@ func joint(of map[string]float64) float64 {
 
 // checkQuorum checks that a policy with a quorum starts a mitigation only after enough detectors
 // have reported the attack.
-func (w *world) quorate(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
-	p := w.land.policies[m.Policy]
+func (w *world) checkQuorum(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
+	p := w.model.policies[m.Policy]
 	if p == nil || p.Quorum < 2 {
 		return nil
 	}
 	var who []string
-	for source := range w.book.heardOf(w.land, s) {
-		if (len(p.Sources) == 0 || slices.Contains(p.Sources, source)) && w.land.trust(source) > 0 {
+	for source := range w.oracle.confidenceBySource(w.model, s) {
+		if (len(p.Sources) == 0 || slices.Contains(p.Sources, source)) && w.model.trust(source) > 0 {
 			who = append(who, source)
 		}
 	}
@@ -221,8 +221,8 @@ func (w *world) quorate(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation
 }
 
 // minConfidence returns the confidence that the safeguards require for an action.
-func (l *land) floorOf(a attack.Action) float64 {
-	f := l.rules.MinConfidence
+func (l *inventoryModel) minConfidence(a attack.Action) float64 {
+	f := l.safeguards.MinConfidence
 	return map[attack.ActionKind]float64{
 		attack.Discard: f.Discard, attack.RateLimit: f.Rate, attack.RateLimitPackets: f.Rate, attack.Redirect: f.Redirect, attack.RedirectIP: f.Redirect, attack.RTBH: f.RTBH, attack.Mark: f.Mark,
 	}[a.Kind]
@@ -230,14 +230,14 @@ func (l *land) floorOf(a attack.Action) float64 {
 
 // checkConfidence checks that a mitigation starts only with the confidence that the safeguards and
 // its policy require.
-func (w *world) sure(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
-	floor := w.land.floorOf(m.Action)
-	if p := w.land.policies[m.Policy]; p != nil {
+func (w *world) checkConfidence(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
+	floor := w.model.minConfidence(m.Action)
+	if p := w.model.policies[m.Policy]; p != nil {
 		if floor = max(floor, p.MinConfidence); len(p.Ladder) > 0 {
 			floor = max(floor, p.Ladder[0].MinConfidence)
 		}
 	}
-	if c := joint(w.book.heardOf(w.land, s)); c < floor {
+	if c := jointConfidence(w.oracle.confidenceBySource(w.model, s)); c < floor {
 		return broken("nothing is done that nobody is sure of", "M%d (%s) started at a confidence of %v, want at least %v", m.ID, m.Action, c, floor)
 	}
 	return nil
@@ -245,38 +245,38 @@ func (w *world) sure(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) e
 
 // checkStepConfidence checks that the current and past attacks of a mitigation had enough
 // confidence for the step that it took without approval.
-func (sc *scene) sureStep(m *policy.Mitigation, rec *record) error {
+func (sc *scene) checkStepConfidence(m *policy.Mitigation, rec *mitigationRecord) error {
 	if rec.approved.Equal(sc.now) {
 		return nil
 	}
 	best := map[string]float64{}
-	for key := range rec.ever {
-		for _, s := range sc.book.said[key] {
+	for key := range rec.allCauses {
+		for _, s := range sc.oracle.signals[key] {
 			// The latest report may count unweighted.
-			best[key.source] = max(best[key.source], sc.land.trust(key.source)*s.Confidence, s.Confidence)
+			best[key.source] = max(best[key.source], sc.model.trust(key.source)*s.Confidence, s.Confidence)
 		}
 	}
-	floor := sc.land.floorOf(m.Action)
+	floor := sc.model.minConfidence(m.Action)
 	if m.Step < len(rec.ladder) {
 		floor = max(floor, rec.ladder[m.Step].MinConfidence)
 	}
-	if c := joint(best); c < floor {
+	if c := jointConfidence(best); c < floor {
 		return broken("nothing is done that nobody is sure of", "M%d took step %d (%s) at a confidence of %v, want at least %v", m.ID, m.Step+1, m.Action, c, floor)
 	}
 	return nil
 }
 
 // checkStartRate calls checkActionRate for a new mitigation.
-func (w *world) paced(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
-	return w.pace(began{w.logTime(), m.ID, s.Source, m.Policy, false})
+func (w *world) checkStartRate(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
+	return w.checkActionRate(policyAction{w.logTime(), m.ID, s.Source, m.Policy, false})
 }
 
 // checkActionRate records an automatic start or step, and checks the limits per minute and per
 // hour.
-func (w *world) pace(x began) error {
+func (w *world) checkActionRate(x policyAction) error {
 	const name = "a pace is kept"
-	k, sg := w.book, w.land.rules
-	k.starts = slices.DeleteFunc(k.starts, func(o began) bool { return !o.at.After(x.at.Add(-time.Hour)) })
+	k, sg := w.oracle, w.model.safeguards
+	k.starts = slices.DeleteFunc(k.starts, func(o policyAction) bool { return !o.at.After(x.at.Add(-time.Hour)) })
 	k.starts = append(k.starts, x)
 	all, his, rules, hour := 0, 0, 0, 0
 	for _, o := range k.starts {
@@ -294,7 +294,7 @@ func (w *world) pace(x began) error {
 			rules += len(m.Rules)
 		}
 	}
-	p := w.land.policies[x.policy]
+	p := w.model.policies[x.policy]
 	switch {
 	case sg.MaxStartsPerMinute > 0 && all > sg.MaxStartsPerMinute:
 		return broken(name, "M%d is start or step %d within a minute, at most %d are permitted", x.id, all, sg.MaxStartsPerMinute)
@@ -310,11 +310,11 @@ func (w *world) pace(x began) error {
 
 // checkTargetWidth checks that no mitigation starts, or changes its action, with targets that are
 // wider than the safeguards permit for that action.
-func (sc *scene) widest() error {
-	if sc.reformed {
+func (sc *scene) checkTargetWidth() error {
+	if sc.documentsChanged {
 		return nil
 	}
-	sg := sc.land.rules
+	sg := sc.model.safeguards
 	for m := range sc.s.Active() {
 		if old := sc.before[m.ID]; old != nil && old.Action == m.Action {
 			continue
@@ -338,7 +338,7 @@ func (sc *scene) widest() error {
 
 // sourceShare returns how much of a limit the mitigations of one detector may use. It returns false
 // if there is no such bound.
-func portion(sg *inventory.Safeguards, limit int) (int, bool) {
+func sourceShare(sg *inventory.Safeguards, limit int) (int, bool) {
 	if sg.SourceShare == 0 || limit == 0 {
 		return 0, false
 	}
@@ -349,7 +349,7 @@ func portion(sg *inventory.Safeguards, limit int) (int, bool) {
 // isHighRisk reports whether a mitigation would do much harm if its detector were wrong. Rate
 // limits, marks and copies are low risk, as are discards of reflected traffic or fragments to
 // single addresses.
-func harms(m *policy.Mitigation) bool {
+func isHighRisk(m *policy.Mitigation) bool {
 	switch m.Action.Kind {
 	case attack.RateLimit, attack.RateLimitPackets, attack.Mark:
 		return false
@@ -366,39 +366,39 @@ func harms(m *policy.Mitigation) bool {
 }
 
 // budgetUsage is how much of each budget the mitigations of each detector use.
-type filled map[[3]string]int // key: detector, kind of budget, customer or router
+type budgetUsage map[[3]string]int // key: detector, kind of budget, customer or router
 
 // checkSourceShares checks that the mitigations of one detector use no more than its share of any
 // budget. With a low-risk mitigation, it may use all but a twentieth. Of a customer's quota, it
 // must leave that twentieth to others, and at least enough for one attack.
-func (sc *scene) shares() error {
-	if sc.reformed {
+func (sc *scene) checkSourceShares() error {
+	if sc.documentsChanged {
 		return nil
 	}
-	before, now := filled{}, filled{}
+	before, now := budgetUsage{}, budgetUsage{}
 	var old []*policy.Mitigation
 	for _, id := range slices.Sorted(maps.Keys(sc.before)) {
 		old = append(old, sc.before[id])
 	}
-	sc.fill(before, old)
-	sc.fill(now, slices.Collect(sc.s.Active()))
-	limits := map[[2]string]int{{"mitigations", ""}: sc.land.rules.MaxMitigations, {"rules", ""}: sc.land.rules.MaxRules}
-	for _, c := range sc.land.customers() {
+	sc.addUsage(before, old)
+	sc.addUsage(now, slices.Collect(sc.s.Active()))
+	limits := map[[2]string]int{{"mitigations", ""}: sc.model.safeguards.MaxMitigations, {"rules", ""}: sc.model.safeguards.MaxRules}
+	for _, c := range sc.model.customers() {
 		limits[[2]string{"mitigations of customer", string(c.ID)}], limits[[2]string{"rules of customer", string(c.ID)}] = c.MaxMitigations, c.MaxRules
 	}
-	for _, d := range sc.land.routers {
+	for _, d := range sc.model.routers {
 		limits[[2]string{"routes of router", d.Name}], limits[[2]string{"entries of router", d.Name}] = d.MaxPrefix*8/10, d.MaxEntries*8/10
 	}
 	harmless := map[string]bool{} // detectors that have just started a low-risk mitigation
 	for m := range sc.s.Active() {
-		if rec := sc.book.of[m.ID]; rec != nil && sc.before[m.ID] == nil && !harms(m) {
+		if rec := sc.oracle.records[m.ID]; rec != nil && sc.before[m.ID] == nil && !isHighRisk(m) {
 			harmless[rec.source] = true
 		}
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(now), func(a, b [3]string) int { return slices.Compare(a[:], b[:]) }) {
 		limit := limits[[2]string{key[1], key[2]}]
-		most, bounded := portion(sc.land.rules, limit)
-		left := limit - int(float64(limit)*sc.land.rules.OperatorShare/100)
+		most, bounded := sourceShare(sc.model.safeguards, limit)
+		left := limit - int(float64(limit)*sc.model.safeguards.OperatorShare/100)
 		switch {
 		case key[1] == "mitigations of customer":
 			most = max(most, left-max(1, left/20))
@@ -415,9 +415,9 @@ func (sc *scene) shares() error {
 	return nil
 }
 
-func (sc *scene) fill(f filled, ms []*policy.Mitigation) {
+func (sc *scene) addUsage(f budgetUsage, ms []*policy.Mitigation) {
 	for _, m := range ms {
-		rec := sc.book.of[m.ID]
+		rec := sc.oracle.records[m.ID]
 		if rec == nil || rec.source == "" {
 			continue
 		}
@@ -425,8 +425,8 @@ func (sc *scene) fill(f filled, ms []*policy.Mitigation) {
 		f[[3]string{rec.source, "rules", ""}] += len(m.Rules)
 		f[[3]string{rec.source, "mitigations of customer", string(m.Customer)}]++
 		f[[3]string{rec.source, "rules of customer", string(m.Customer)}] += len(m.Rules)
-		for _, d := range sc.land.routers {
-			if !sc.land.hears(d, m) || !d.Speaks(familyOf(m.Targets[0])) {
+		for _, d := range sc.model.routers {
+			if !sc.model.routerReceives(d, m) || !d.Speaks(familyOf(m.Targets[0])) {
 				continue
 			}
 			f[[3]string{rec.source, "routes of router", d.Name}] += len(m.Rules)

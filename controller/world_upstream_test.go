@@ -27,19 +27,19 @@ const (
 
 // addUpstreams adds upstream providers and their routers, and schedules link floods and operator
 // requests for upstream blackholes.
-func (w *world) connect() {
+func (w *world) addUpstreams() {
 	for i := range 2 {
-		w.adopt(w.router(fmt.Sprint("up", i), 16+i, wanted.Upstream))
+		w.applyDocuments(w.router(fmt.Sprint("up", i), 16+i, wanted.Upstream))
 	}
 	for _, name := range []string{"ua", "ub", "uc"} {
-		w.adopt(w.upstream(name))
+		w.applyDocuments(w.upstream(name))
 	}
 	for _, name := range []string{"ua", "ub", "uc"} {
 		w.repeat(90*time.Minute, func() { w.flood(name) })
 	}
 	w.repeat(15*time.Minute, func() { w.askProvider() })
 	if w.r.IntN(3) > 0 { // most other policies reach an upstream step late or never
-		w.adopt(&inventory.Policy{Name: "pipes", Priority: 98, Ladder: []inventory.Step{{Action: w.action()}, {Action: w.askAny(), After: time.Minute}}, Quiet: w.quiet(), Lifetime: w.lifetime()})
+		w.applyDocuments(&inventory.Policy{Name: "pipes", Priority: 98, Ladder: []inventory.Step{{Action: w.action()}, {Action: w.randomUpstreamAction(), After: time.Minute}}, Quiet: w.quiet(), Lifetime: w.lifetime()})
 	}
 }
 
@@ -68,7 +68,7 @@ func (w *world) flood(name string) {
 	w.note("%v of the link to %s are taken until %s", least, name, end)
 	var say func()
 	say = func() {
-		if w.measured(name, least+w.r.Float64()*0.099); w.now < end {
+		if w.reportLinkLoad(name, least+w.r.Float64()*0.099); w.now < end {
 			w.after(20*time.Second, say)
 		}
 	}
@@ -76,7 +76,7 @@ func (w *world) flood(name string) {
 }
 
 // reportLinkLoad reports the load of a provider's link to the leader, as a share of its capacity.
-func (w *world) measured(name string, share float64) {
+func (w *world) reportLinkLoad(name string, share float64) {
 	if w.leader == nil {
 		return
 	}
@@ -89,7 +89,7 @@ func (w *world) measured(name string, share float64) {
 	}
 	w.loads.record(load)
 	if share >= 0.9 {
-		w.book.full[name] = w.logTime()
+		w.oracle.lastFull[name] = w.logTime()
 	}
 }
 
@@ -104,28 +104,28 @@ func (w *world) askProvider() bool {
 		}
 	}
 	if len(asked) > 0 && r.IntN(3) == 0 {
-		w.ask(operator, &decide.WithdrawRequest{ID: pick(r, asked...).ID})
+		w.submit(operator, &decide.WithdrawRequest{ID: pick(r, asked...).ID})
 		return false
 	}
 	a := &realAttack{}
-	if w.aim(a); r.IntN(3) > 0 {
+	if w.chooseTargets(a); r.IntN(3) > 0 {
 		a.targets = []netip.Prefix{netip.PrefixFrom(a.targets[0].Addr(), a.targets[0].Addr().BitLen())}
 	}
 	if len(asked) > 0 && r.IntN(2) == 0 {
 		a.targets = pick(r, asked...).Targets
 	}
-	return w.ask(pick(r, people()...), &decide.StartRequest{Targets: a.targets, Action: w.askAny(), Lifetime: w.lifetime(), BreakGlass: r.IntN(6) == 0}) != nil
+	return w.submit(pick(r, people()...), &decide.StartRequest{Targets: a.targets, Action: w.randomUpstreamAction(), Lifetime: w.lifetime(), BreakGlass: r.IntN(6) == 0}) != nil
 }
 
 // randomUpstreamAction returns a blackhole action for one or two providers, or for one provider's
 // traffic class.
-func (w *world) askAny() attack.Action {
+func (w *world) randomUpstreamAction() attack.Action {
 	return attack.AskUpstream(pick(w.r, []string{"ua"}, []string{"ua"}, []string{"ub"}, []string{"uc"}, []string{"ua", "uc"}, []string{"ub/ntp"})...)
 }
 
 // routeGroupOf returns the group whose routes a router receives. Each upstream router has its own
 // group, because each receives different routes.
-func hearing(d *inventory.Router) string {
+func routeGroupOf(d *inventory.Router) string {
 	if d.Kind() == wanted.Upstream {
 		return d.Name
 	}
@@ -133,7 +133,7 @@ func hearing(d *inventory.Router) string {
 }
 
 // routerReceives reports whether router d receives the routes of m.
-func (l *land) hears(d *inventory.Router, m *policy.Mitigation) bool {
+func (l *inventoryModel) routerReceives(d *inventory.Router, m *policy.Mitigation) bool {
 	switch {
 	case m.Action.Upstreams != "":
 		return slices.ContainsFunc(m.Action.Upstream(), func(service string) bool { return l.reaches(d.Name, service) })
@@ -144,13 +144,13 @@ func (l *land) hears(d *inventory.Router, m *policy.Mitigation) bool {
 }
 
 // reaches reports whether a router has a link to the provider of a service.
-func (l *land) reaches(router, service string) bool {
+func (l *inventoryModel) reaches(router, service string) bool {
 	d := l.provider(service)
 	return d != nil && slices.ContainsFunc(d.Routers, func(r inventory.UpstreamRouter) bool { return r.Router == router })
 }
 
 // provider returns the Upstream document of a service, or nil if there is none.
-func (l *land) provider(service string) *inventory.Upstream {
+func (l *inventoryModel) provider(service string) *inventory.Upstream {
 	name, class, isClass := strings.Cut(service, "/")
 	d, _ := l.docs[inventory.DocumentRef{Kind: inventory.KindUpstream, Name: name}].(*inventory.Upstream)
 	if d == nil || isClass && !slices.ContainsFunc(d.Classes, func(c inventory.UpstreamClass) bool { return c.Name == class }) {
@@ -161,14 +161,14 @@ func (l *land) provider(service string) *inventory.Upstream {
 
 // checkUpstreamHostRoutes checks that every upstream blackhole is a host route for a customer's
 // address.
-func (sc *scene) single() error {
+func (sc *scene) checkUpstreamHostRoutes() error {
 	for _, r := range sc.set.Routes {
 		if r.Kind != wanted.Upstream {
 			continue
 		}
 		sc.w.count["routes for providers"]++
-		if dst, _ := r.Rule.Match.Destination(); !dst.IsSingleIP() || sc.land.owner(dst.Addr()) == "" {
-			return broken("a provider is asked for single addresses of customers", "%v get a blackhole for %s of customer %q, want a single address of a customer", r.Upstreams, dst, sc.land.owner(dst.Addr()))
+		if dst, _ := r.Rule.Match.Destination(); !dst.IsSingleIP() || sc.model.owner(dst.Addr()) == "" {
+			return broken("a provider is asked for single addresses of customers", "%v get a blackhole for %s of customer %q, want a single address of a customer", r.Upstreams, dst, sc.model.owner(dst.Addr()))
 		}
 	}
 	return nil
@@ -183,7 +183,7 @@ type request struct {
 // checkUpstreamRequests checks that each router receives exactly the blackholes that active
 // mitigations request from its providers. In particular, a request remains when another mitigation
 // for the same address ends.
-func (sc *scene) requests() error {
+func (sc *scene) checkUpstreamRequests() error {
 	const name = "a provider hears what somebody asks of it, and nothing else"
 	heard := map[request]bool{}
 	for _, r := range sc.set.Routes {
@@ -193,7 +193,7 @@ func (sc *scene) requests() error {
 		dst, _ := r.Rule.Match.Destination()
 		for _, router := range r.Groups {
 			for _, service := range r.Upstreams {
-				if !sc.land.reaches(router, service) {
+				if !sc.model.reaches(router, service) {
 					return broken(name, "router %s receives a request to %s for %s, but is not connected to that provider", router, service, dst)
 				}
 				if heard[request{router, service, dst}] {
@@ -206,9 +206,9 @@ func (sc *scene) requests() error {
 	want := map[request]policy.MitigationID{}
 	for m := range sc.s.Active() {
 		for _, service := range m.Action.Upstream() {
-			for _, d := range sc.land.routers {
+			for _, d := range sc.model.routers {
 				for _, p := range m.Cut.Pieces {
-					if sc.land.reaches(d.Name, service) && len(m.Rules) > 0 {
+					if sc.model.reaches(d.Name, service) && len(m.Rules) > 0 {
 						want[request{d.Name, service, p}] = m.ID
 					}
 				}
@@ -233,7 +233,7 @@ func (sc *scene) requests() error {
 }
 
 // upstreamAddresses returns the blackholed addresses of each provider.
-func (sc *scene) asks() map[string]map[netip.Prefix]bool {
+func (sc *scene) upstreamAddresses() map[string]map[netip.Prefix]bool {
 	out := map[string]map[netip.Prefix]bool{}
 	for _, r := range sc.set.Routes {
 		dst, _ := r.Rule.Match.Destination()
@@ -250,9 +250,9 @@ func (sc *scene) asks() map[string]map[netip.Prefix]bool {
 
 // checkUpstreamRouteLimit checks that no provider gets more blackholed addresses than its
 // MaxRoutes.
-func (sc *scene) patience() error {
-	for name, all := range sc.asks() {
-		if d := sc.land.provider(name); d != nil && d.MaxRoutes > 0 && len(all) > d.MaxRoutes {
+func (sc *scene) checkUpstreamRouteLimit() error {
+	for name, all := range sc.upstreamAddresses() {
+		if d := sc.model.provider(name); d != nil && d.MaxRoutes > 0 && len(all) > d.MaxRoutes {
 			return broken("a provider is asked for no more than it takes", "%s gets blackholes for %d addresses, want at most %d", name, len(all), d.MaxRoutes)
 		}
 	}
@@ -261,19 +261,19 @@ func (sc *scene) patience() error {
 
 // checkUpstreamNeedsFullLink checks that a policy requests an upstream blackhole without approval
 // only if the provider's link was recently reported as full.
-func (sc *scene) full() error {
+func (sc *scene) checkUpstreamNeedsFullLink() error {
 	for m := range sc.s.Active() {
-		old, rec := sc.before[m.ID], sc.book.of[m.ID]
+		old, rec := sc.before[m.ID], sc.oracle.records[m.ID]
 		if m.Origin != policy.FromPolicy || m.Action.Upstreams == "" || old != nil && old.Action.Upstreams != "" || rec != nil && rec.approved.Equal(sc.now) {
 			continue
 		}
 		sc.w.count["asked upstream"]++
 		if !slices.ContainsFunc(m.Action.Upstream(), func(service string) bool {
 			name, _, _ := strings.Cut(service, "/")
-			at, told := sc.book.full[name]
+			at, told := sc.oracle.lastFull[name]
 			return told && sc.now.Sub(at) <= worldLoadFresh
 		}) {
-			return broken("a provider is asked by itself only while its link is full", "M%d asks %s at %s; full links were reported at %v", m.ID, m.Action.Upstreams, sc.now, sc.book.full)
+			return broken("a provider is asked by itself only while its link is full", "M%d asks %s at %s; full links were reported at %v", m.ID, m.Action.Upstreams, sc.now, sc.oracle.lastFull)
 		}
 	}
 	return nil
@@ -282,7 +282,7 @@ func (sc *scene) full() error {
 // checkUpstreamStep is the part of checkNoFlapping for steps to and from an upstream blackhole. The
 // blackhole is held for 30 minutes and then lifted for a 5-minute probe. If the link fills during
 // the probe, the next hold is twice as long.
-func (sc *scene) turns(m, old *policy.Mitigation, rec *record) error {
+func (sc *scene) checkUpstreamStep(m, old *policy.Mitigation, rec *mitigationRecord) error {
 	const name = "a provider is asked for as long as it takes"
 	waited, again := sc.now.Sub(rec.stepAt), sc.now.Sub(rec.liftedAt) < worldProbe
 	switch {
@@ -290,7 +290,7 @@ func (sc *scene) turns(m, old *policy.Mitigation, rec *record) error {
 		return broken(name, "M%d lifted its blackhole at %s after %s, want at least %s", m.ID, old.Action.Upstreams, sc.now.Sub(rec.askedAt), rec.hold)
 	case m.Step < old.Step:
 		return nil
-	case sc.book.held.freezes(sc.now) && sc.book.held.frozenAt.Before(sc.now) && !rec.approved.Equal(sc.now):
+	case sc.oracle.restrictions.isFrozen(sc.now) && sc.oracle.restrictions.frozenAt.Before(sc.now) && !rec.approved.Equal(sc.now):
 		return broken("what is held back does not start", "M%d takes step %d, and the cluster is frozen", m.ID, m.Step+1)
 	case again:
 		return nil
@@ -298,18 +298,18 @@ func (sc *scene) turns(m, old *policy.Mitigation, rec *record) error {
 		// Otherwise a probe put it on the previous step.
 		return broken(name, "M%d escalated to %s after %s, before the delay in its ladder", m.ID, m.Action.Upstreams, waited)
 	}
-	if err := sc.stepAlone(m, old, rec); err != nil {
+	if err := sc.checkStepApproved(m, old, rec); err != nil {
 		return err
 	}
-	return sc.sureStep(m, rec)
+	return sc.checkStepConfidence(m, rec)
 }
 
 // checkHoldSurvivesAttackMove checks that an upstream blackhole is still held if the detectors
 // report that the attack has moved. They cannot see the traffic that the provider discards.
-func (sc *scene) unmoved() error {
+func (sc *scene) checkHoldSurvivesAttackMove() error {
 	for id, old := range sc.before {
 		m, ok := sc.s.Mitigation(id)
-		rec := sc.book.of[id]
+		rec := sc.oracle.records[id]
 		if !ok || rec == nil || old.Step < 0 || !old.Expires.After(sc.now) || old.Action.Upstreams == "" || !strings.HasPrefix(m.EndNote, "the attack moved") {
 			continue
 		}
@@ -322,9 +322,9 @@ func (sc *scene) unmoved() error {
 
 // recordUpstreamStep records a step to or from an upstream blackhole. The hold extends the
 // mitigation beyond the lifetime that its reports give it.
-func (k *record) asksOrNot(w *world, old, m *policy.Mitigation) {
+func (k *mitigationRecord) recordUpstreamStep(w *world, old, m *policy.Mitigation) {
 	switch {
-	case w.checks.reformed && m.Action.Upstreams == "" && m.Hold.For == 0:
+	case w.checks.documentsChanged && m.Action.Upstreams == "" && m.Hold.For == 0:
 		// Not a probe: a document change removed the upstream.
 	case m.Action.Upstreams == "" && old.Action.Upstreams != "" || m.Step < 0:
 		k.liftedAt = w.logTime()
@@ -333,18 +333,18 @@ func (k *record) asksOrNot(w *world, old, m *policy.Mitigation) {
 		if k.hold *= 2; w.logTime().Sub(k.liftedAt) >= worldProbe {
 			k.hold = worldHold
 		}
-		k.hold = max(min(k.hold, w.land.rules.MaxLifetime-worldProbe), worldProbe)
-		k.asksOn(w, k.hold)
+		k.hold = max(min(k.hold, w.model.safeguards.MaxLifetime-worldProbe), worldProbe)
+		k.extendForHold(w, k.hold)
 		w.count["asked again"] += map[bool]int{true: 1}[k.hold > worldHold]
 	}
 }
 
 // extendForHold moves the deadline to the end of the hold, counted from the step, plus the longer
 // of a lifetime and a probe. MaxLifetime limits the total.
-func (k *record) asksOn(w *world, hold time.Duration) {
-	after := min(hold+max(k.lifetime, worldProbe), w.land.rules.MaxLifetime) - w.logTime().Sub(k.stepAt)
-	if end := w.logTime().Add(after); end.After(k.bound) {
-		k.bound = end
+func (k *mitigationRecord) extendForHold(w *world, hold time.Duration) {
+	after := min(hold+max(k.lifetime, worldProbe), w.model.safeguards.MaxLifetime) - w.logTime().Sub(k.stepAt)
+	if end := w.logTime().Add(after); end.After(k.deadline) {
+		k.deadline = end
 	}
 	k.trueEnd = max(k.trueEnd, w.now+after)
 	k.longest = max(k.longest, k.trueEnd)
@@ -352,19 +352,19 @@ func (k *record) asksOn(w *world, hold time.Duration) {
 
 // checkLastNodeWithdraws kills all nodes but one, and checks that this node stops announcing its
 // routes in time although it has no quorum.
-func (w *world) outlive() error {
+func (w *world) checkLastNodeWithdraws() error {
 	w.depose()
 	last := pick(w.r, w.replicas...)
 	w.replicas = []*replica{last}
 	for end := w.now + worldLease + worldSlack; w.now < end; w.now += time.Minute {
-		last.speak()
-		if err := w.checks.wires(); w.fault.heeds(err) {
+		last.updateSpeaker()
+		if err := w.checks.checkNodeDeadlines(); w.fault.isFatal(err) {
 			return err
 		}
 	}
 	now := wanted.Instant(w.now)
-	for _, r := range last.wire.Routes {
-		if err := broken("the last node ends everything", "%s is alone for %s, and announces %s", last.name, worldLease, r.Rule); r.NotAfter > now && last.wire.LeaseUntil > now && w.fault.heeds(err) {
+	for _, r := range last.announced.Routes {
+		if err := broken("the last node ends everything", "%s is alone for %s, and announces %s", last.name, worldLease, r.Rule); r.NotAfter > now && last.announced.LeaseUntil > now && w.fault.isFatal(err) {
 			return err
 		}
 	}
@@ -375,13 +375,13 @@ func (w *world) outlive() error {
 // for upstream blackholes are added to otherwise normal simulations.
 //
 //suite:slow
-func TestPropertyProviderOrders(t *testing.T) {
+func TestPropertyWorldUpstreamRequests(t *testing.T) {
 	need, given := 100_000, 0
 	if testing.Short() {
 		need = 6_000 // at least two simulations, since one in seven has no usable provider
 	}
 	total := map[string]int{}
-	for seed := flagged[uint64](flagFirst); given < need; seed++ {
+	for seed := flagValue[uint64](flagFirst); given < need; seed++ {
 		w, err := newWorld(seeded(seed), faults{latest: true})
 		if err == nil {
 			w.repeat(10*time.Second, func() {
@@ -428,14 +428,14 @@ func TestPropertyWorldUpstreamFaults(t *testing.T) {
 		name, invariant string
 		fault           faults
 	}{
-		{"an upstream blackhole is one bit too wide", "a provider is asked for single addresses of customers", faults{latest: true, entry: puts(func(m *policy.Mitigation) bool {
+		{"an upstream blackhole is one bit too wide", "a provider is asked for single addresses of customers", faults{latest: true, entry: alterMitigations(func(m *policy.Mitigation) bool {
 			widen(m)
 			return m.Action.Upstreams != ""
 		})}},
 		{"all upstream routers receive every route", hears, upstreamRoutes(func(r *wanted.Route) { r.Groups = []string{"up0", "up1"} })},
 		{"a route loses all providers but the first", hears, upstreamRoutes(func(r *wanted.Route) { r.Upstreams = r.Upstreams[:1] })},
 		{"every route goes to all providers", hears, upstreamRoutes(func(r *wanted.Route) { r.Upstreams = []string{"ua", "ub", "uc"} })},
-		{"the provider's route limit is ignored", "a provider is asked for no more than it takes", faults{latest: true, entry: forged(func(d inventory.Document) inventory.Document {
+		{"the provider's route limit is ignored", "a provider is asked for no more than it takes", faults{latest: true, entry: alterDocuments(func(d inventory.Document) inventory.Document {
 			if u, ok := d.(*inventory.Upstream); ok {
 				cp := *u
 				cp.MaxRoutes = 0
@@ -443,7 +443,7 @@ func TestPropertyWorldUpstreamFaults(t *testing.T) {
 			}
 			return nil
 		})}},
-		{"a blackhole is lifted too early", "a provider is asked for as long as it takes", faults{latest: true, entry: puts(func(m *policy.Mitigation) bool {
+		{"a blackhole is lifted too early", "a provider is asked for as long as it takes", faults{latest: true, entry: alterMitigations(func(m *policy.Mitigation) bool {
 			m.Hold.Until = m.Hold.Until.Add(-20 * time.Minute)
 			return m.Hold.For > 0 && m.Action.Upstreams != ""
 		})}},
@@ -459,8 +459,8 @@ func TestPropertyWorldUpstreamFaults(t *testing.T) {
 			return changed
 		}}},
 		{"every link is full", "a provider is asked by itself only while its link is full", faults{latest: true, load: func(l *policy.LinkLoad) { l.Rate = worldCapacity }}},
-		{"a node that is alone forgets its lease", "the last node ends everything", faults{latest: true, wire: func(p *replica) { p.wire.LeaseUntil += wanted.Instant(24 * time.Hour) }}},
+		{"a node that is alone forgets its lease", "the last node ends everything", faults{latest: true, wire: func(p *replica) { p.announced.LeaseUntil += wanted.Instant(24 * time.Hour) }}},
 	} {
-		t.Run(row.name, func(t *testing.T) { noticed(t, row.invariant, row.fault) })
+		t.Run(row.name, func(t *testing.T) { expectViolation(t, row.invariant, row.fault) })
 	}
 }

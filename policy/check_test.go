@@ -14,7 +14,7 @@ func customer(id inventory.CustomerID, within inventory.CustomerID, official ...
 	return &inventory.Customer{ID: id, Within: within, Official: mustPrefixes(official...)}
 }
 
-func linked(c *inventory.Customer, block string, links ...string) *inventory.Customer {
+func withLinks(c *inventory.Customer, block string, links ...string) *inventory.Customer {
 	for _, p := range mustPrefixes(links...) {
 		c.Links = append(c.Links, inventory.Link{Prefix: p, Block: block})
 	}
@@ -31,17 +31,17 @@ func router(name, address, group string) *inventory.Router {
 	return d
 }
 
-func selecting(customers []inventory.CustomerID, groups []string, life time.Duration) *inventory.Policy {
+func policyFor(customers []inventory.CustomerID, groups []string, life time.Duration) *inventory.Policy {
 	return &inventory.Policy{Name: "p", Action: attack.Action{Kind: attack.Discard}, Customers: customers, Groups: groups, Lifetime: life}
 }
 
 // wantViolation is an expected violation: its location as "Kind name field", a substring of the
 // problem, and a substring of the fix.
-type finding struct{ where, problem, fix string }
+type wantViolation struct{ where, problem, fix string }
 
 // TestInventoryCheckFindsCrossDocumentErrors checks that Inventory.Check reports the conflicts and
 // dangling references between documents that a change causes, each with its location and a fix.
-func TestCheckInventory(t *testing.T) {
+func TestInventoryCheckFindsCrossDocumentErrors(t *testing.T) {
 	t.Parallel()
 	short := inventory.DefaultSafeguards()
 	short.MaxLifetime = time.Hour
@@ -54,7 +54,7 @@ func TestCheckInventory(t *testing.T) {
 		name   string
 		before []inventory.Document // existing documents
 		then   []Change             // the changes to check
-		want   []finding
+		want   []wantViolation
 	}{
 		{"nothing touched", nil, nil, nil},
 		{"two customers apart", nil, []Change{put(customer("a", "", "203.0.113.0/25")), put(customer("b", "", "203.0.113.128/25"))}, nil},
@@ -66,20 +66,20 @@ func TestCheckInventory(t *testing.T) {
 			"undeclared nesting, inner customer added",
 			[]inventory.Document{customer("a", "", "203.0.113.0/24")},
 			[]Change{put(customer("b", "", "203.0.113.0/25"))},
-			[]finding{{"Customer b official[0]", `203.0.113.0/25 lies inside 203.0.113.0/24 of customer "a"`, "declare within: a"}},
+			[]wantViolation{{"Customer b official[0]", `203.0.113.0/25 lies inside 203.0.113.0/24 of customer "a"`, "declare within: a"}},
 		},
 		{
 			"undeclared nesting, outer customer added",
 			[]inventory.Document{customer("b", "", "203.0.113.0/25")},
 			[]Change{put(customer("a", "", "20.0.0.0/16", "203.0.113.0/24"))},
-			[]finding{{"Customer a official[1]", `203.0.113.0/24 contains 203.0.113.0/25 of customer "b"`, `declare within: a in customer "b"`}},
+			[]wantViolation{{"Customer a official[1]", `203.0.113.0/24 contains 203.0.113.0/25 of customer "b"`, `declare within: a in customer "b"`}},
 		},
 		{
 			"undeclared nesting, both added", nil,
 			[]Change{put(customer("a", "", "2001:db8::/32")), put(customer("b", "", "2001:db8:5::/48"))},
-			[]finding{{"Customer b official[0]", "lies inside 2001:db8::/32", "declare within: a"}},
+			[]wantViolation{{"Customer b official[0]", "lies inside 2001:db8::/32", "declare within: a"}},
 		},
-		{"declared the wrong way round", nil, []Change{put(customer("a", "b", "20.0.0.0/16")), put(customer("b", "", "20.0.1.0/24"))}, []finding{
+		{"declared the wrong way round", nil, []Change{put(customer("a", "b", "20.0.0.0/16")), put(customer("b", "", "20.0.1.0/24"))}, []wantViolation{
 			{"Customer a official[0]", `20.0.0.0/16 is not inside an official prefix of "b"`, "leave out within"},
 			{"Customer b official[0]", "lies inside 20.0.0.0/16", "declare within: a"},
 		}},
@@ -87,211 +87,211 @@ func TestCheckInventory(t *testing.T) {
 			"equal prefixes, even if nested",
 			[]inventory.Document{customer("a", "", "20.0.0.0/16")},
 			[]Change{put(customer("b", "a", "20.0.0.0/16"))},
-			[]finding{{"Customer b official[0]", `20.0.0.0/16 is also an official prefix of customer "a"`, "remove it from one"}},
+			[]wantViolation{{"Customer b official[0]", `20.0.0.0/16 is also an official prefix of customer "a"`, "remove it from one"}},
 		},
 		{
 			"equal prefixes, both added", nil,
 			[]Change{put(customer("a", "", "20.0.0.0/16")), put(customer("b", "", "20.0.0.0/16"))},
-			[]finding{{"Customer a official[0]", `also an official prefix of customer "b"`, "remove it"}},
+			[]wantViolation{{"Customer a official[0]", `also an official prefix of customer "b"`, "remove it"}},
 		},
-		{"within an unknown customer", nil, []Change{put(customer("b", "a", "20.0.0.0/16"))}, []finding{{"Customer b within", `no customer "a"`, "existing customer"}}},
+		{"within an unknown customer", nil, []Change{put(customer("b", "a", "20.0.0.0/16"))}, []wantViolation{{"Customer b within", `no customer "a"`, "existing customer"}}},
 		{
 			"a prefix outside the parent",
 			[]inventory.Document{customer("a", "", "20.0.0.0/16")},
 			[]Change{put(customer("b", "a", "20.0.1.0/24", "21.0.0.0/24"))},
-			[]finding{{"Customer b official[1]", `21.0.0.0/24 is not inside an official prefix of "a"`, "correct the prefix"}},
+			[]wantViolation{{"Customer b official[1]", `21.0.0.0/24 is not inside an official prefix of "a"`, "correct the prefix"}},
 		},
-		{"in a circle", nil, []Change{put(customer("a", "b")), put(customer("b", "a"))}, []finding{
+		{"in a circle", nil, []Change{put(customer("a", "b")), put(customer("b", "a"))}, []wantViolation{
 			{"Customer a within", "circle", "outermost"}, {"Customer b within", "circle", "outermost"},
 		}},
 		{
 			"parent removed",
 			[]inventory.Document{customer("a", "", "20.0.0.0/16"), customer("b", "a", "20.0.1.0/24")},
 			[]Change{gone(inventory.KindCustomer, "a")},
-			[]finding{{"Customer b within", `no customer "a"`, "existing customer"}},
+			[]wantViolation{{"Customer b within", `no customer "a"`, "existing customer"}},
 		},
 		{
 			"parent shrunk",
 			[]inventory.Document{customer("a", "", "20.0.0.0/16"), customer("b", "a", "20.0.1.0/24")},
 			[]Change{put(customer("a", "", "20.0.2.0/24"))},
-			[]finding{{"Customer b official[0]", "not inside", "correct the prefix"}},
+			[]wantViolation{{"Customer b official[0]", "not inside", "correct the prefix"}},
 		},
 		{
 			"the middle customer drops its within",
 			[]inventory.Document{customer("a", "", "20.0.0.0/16"), customer("b", "a", "20.0.0.0/20"), customer("c", "b", "20.0.0.0/24")},
 			[]Change{put(customer("b", "", "20.0.0.0/20"))},
-			[]finding{
+			[]wantViolation{
 				{"Customer b official[0]", "20.0.0.0/20 lies inside 20.0.0.0/16", "declare within: a"},
 				{"Customer c official[0]", "20.0.0.0/24 lies inside 20.0.0.0/16", "declare within: a"},
 			},
 		},
-		{"a link may lie in official prefixes", []inventory.Document{customer("a", "", "20.0.0.0/16")}, []Change{put(linked(customer("b", ""), "", "20.0.0.4/30"))}, nil},
+		{"a link may lie in official prefixes", []inventory.Document{customer("a", "", "20.0.0.0/16")}, []Change{put(withLinks(customer("b", ""), "", "20.0.0.4/30"))}, nil},
 		{
 			"a link of two customers",
-			[]inventory.Document{linked(customer("a", ""), "", "20.0.0.4/30")},
-			[]Change{put(linked(customer("b", ""), "", "20.0.0.0/30", "20.0.0.4/30"))},
-			[]finding{{"Customer b links[1].prefix", `20.0.0.4/30 is also a link of customer "a"`, "one customer"}},
+			[]inventory.Document{withLinks(customer("a", ""), "", "20.0.0.4/30")},
+			[]Change{put(withLinks(customer("b", ""), "", "20.0.0.0/30", "20.0.0.4/30"))},
+			[]wantViolation{{"Customer b links[1].prefix", `20.0.0.4/30 is also a link of customer "a"`, "one customer"}},
 		},
 		{
 			"two new customers with the same link", nil,
-			[]Change{put(linked(customer("a", ""), "", "20.0.0.4/30")), put(linked(customer("b", ""), "", "20.0.0.4/30"))},
-			[]finding{{"Customer a links[0].prefix", `also a link of customer "b"`, "one customer"}},
+			[]Change{put(withLinks(customer("a", ""), "", "20.0.0.4/30")), put(withLinks(customer("b", ""), "", "20.0.0.4/30"))},
+			[]wantViolation{{"Customer a links[0].prefix", `also a link of customer "b"`, "one customer"}},
 		},
 		{
 			"a link inside another's",
-			[]inventory.Document{linked(customer("a", ""), "", "20.0.0.4/30")},
-			[]Change{put(linked(customer("b", ""), "", "20.0.0.6/31"))},
-			[]finding{{"Customer b links[0].prefix", `20.0.0.6/31 overlaps link 20.0.0.4/30 of customer "a"`, "correct the prefix"}},
+			[]inventory.Document{withLinks(customer("a", ""), "", "20.0.0.4/30")},
+			[]Change{put(withLinks(customer("b", ""), "", "20.0.0.6/31"))},
+			[]wantViolation{{"Customer b links[0].prefix", `20.0.0.6/31 overlaps link 20.0.0.4/30 of customer "a"`, "correct the prefix"}},
 		},
 		{
 			"a link around another's",
-			[]inventory.Document{linked(customer("a", ""), "", "2001:db8::2/127")},
-			[]Change{put(linked(customer("b", ""), "", "2001:db8::/64"))},
-			[]finding{{"Customer b links[0].prefix", `2001:db8::/64 overlaps link 2001:db8::2/127 of customer "a"`, "correct the prefix"}},
+			[]inventory.Document{withLinks(customer("a", ""), "", "2001:db8::2/127")},
+			[]Change{put(withLinks(customer("b", ""), "", "2001:db8::/64"))},
+			[]wantViolation{{"Customer b links[0].prefix", `2001:db8::/64 overlaps link 2001:db8::2/127 of customer "a"`, "correct the prefix"}},
 		},
-		{"a link in its block", []inventory.Document{block("x", "20.0.0.0/24")}, []Change{put(linked(customer("a", ""), "x", "20.0.0.4/30"))}, nil},
+		{"a link in its block", []inventory.Document{block("x", "20.0.0.0/24")}, []Change{put(withLinks(customer("a", ""), "x", "20.0.0.4/30"))}, nil},
 		{
 			"a link in no block", nil,
-			[]Change{put(linked(customer("a", ""), "x", "20.0.0.4/30"))},
-			[]finding{{"Customer a links[0].block", `no protected block "x"`, "existing block"}},
+			[]Change{put(withLinks(customer("a", ""), "x", "20.0.0.4/30"))},
+			[]wantViolation{{"Customer a links[0].block", `no protected block "x"`, "existing block"}},
 		},
 		{
 			"a link outside of its block",
 			[]inventory.Document{block("x", "20.0.0.0/24", "20.0.2.0/31")},
-			[]Change{put(linked(customer("a", ""), "x", "20.0.2.0/30"))},
-			[]finding{{"Customer a links[0].block", `block "x" does not contain 20.0.2.0/30`, "correct one"}},
+			[]Change{put(withLinks(customer("a", ""), "x", "20.0.2.0/30"))},
+			[]wantViolation{{"Customer a links[0].block", `block "x" does not contain 20.0.2.0/30`, "correct one"}},
 		},
 		{
 			"the block is deleted",
-			[]inventory.Document{block("x", "20.0.0.0/24"), linked(customer("a", ""), "x", "20.0.0.4/30")},
+			[]inventory.Document{block("x", "20.0.0.0/24"), withLinks(customer("a", ""), "x", "20.0.0.4/30")},
 			[]Change{gone(inventory.KindProtectedBlock, "x")},
-			[]finding{{"Customer a links[0].block", `no protected block "x"`, "existing block"}},
+			[]wantViolation{{"Customer a links[0].block", `no protected block "x"`, "existing block"}},
 		},
 		{
 			"the block shrinks",
-			[]inventory.Document{block("x", "20.0.0.0/24"), linked(customer("a", ""), "x", "20.0.0.4/30", "20.0.0.200/30")},
+			[]inventory.Document{block("x", "20.0.0.0/24"), withLinks(customer("a", ""), "x", "20.0.0.4/30", "20.0.0.200/30")},
 			[]Change{put(block("x", "20.0.0.0/25"))},
-			[]finding{{"Customer a links[1].block", "does not contain 20.0.0.200/30", "correct one"}},
+			[]wantViolation{{"Customer a links[1].block", "does not contain 20.0.0.200/30", "correct one"}},
 		},
 		{"routers apart", nil, []Change{put(router("a", "192.0.2.1", "g")), put(router("b", "192.0.2.2", "g"))}, nil},
 		{
 			"routers at one address",
 			[]inventory.Document{router("a", "192.0.2.1", "g")},
 			[]Change{put(router("b", "192.0.2.1", "g"))},
-			[]finding{{"Router b address", `192.0.2.1 is also the address of router "a"`, "one session"}},
+			[]wantViolation{{"Router b address", `192.0.2.1 is also the address of router "a"`, "one session"}},
 		},
 		{
 			"routers at one address, the first by name is added",
 			[]inventory.Document{router("b", "192.0.2.1", "g")},
 			[]Change{put(router("a", "192.0.2.1", "g"))},
-			[]finding{{"Router a address", `also the address of router "b"`, "one session"}},
+			[]wantViolation{{"Router a address", `also the address of router "b"`, "one session"}},
 		},
-		{"a policy of known names", []inventory.Document{customer("a", ""), router("r", "192.0.2.1", "g")}, []Change{put(selecting([]inventory.CustomerID{"a"}, []string{"g"}, time.Hour))}, nil},
-		{"a policy of unknown names", []inventory.Document{customer("a", ""), router("r", "192.0.2.1", "g")}, []Change{put(selecting([]inventory.CustomerID{"a", "b"}, []string{"g", "h"}, 48*time.Hour))}, []finding{
+		{"a policy of known names", []inventory.Document{customer("a", ""), router("r", "192.0.2.1", "g")}, []Change{put(policyFor([]inventory.CustomerID{"a"}, []string{"g"}, time.Hour))}, nil},
+		{"a policy of unknown names", []inventory.Document{customer("a", ""), router("r", "192.0.2.1", "g")}, []Change{put(policyFor([]inventory.CustomerID{"a", "b"}, []string{"g", "h"}, 48*time.Hour))}, []wantViolation{
 			{"Policy p customers[1]", `no customer "b"`, "correct the name"},
 			{"Policy p groups[1]", `no router is in group "h"`, "correct the name"},
 			{"Policy p lifetime", "48h is longer than the safeguards' maximum of 24h", "raise max_lifetime"},
 		}},
 		{
 			"a policy's customer is deleted",
-			[]inventory.Document{customer("a", ""), selecting([]inventory.CustomerID{"a"}, nil, 0)},
+			[]inventory.Document{customer("a", ""), policyFor([]inventory.CustomerID{"a"}, nil, 0)},
 			[]Change{gone(inventory.KindCustomer, "a")},
-			[]finding{{"Policy p customers[0]", `no customer "a"`, "remove it from the policy"}},
+			[]wantViolation{{"Policy p customers[0]", `no customer "a"`, "remove it from the policy"}},
 		},
 		{
 			"a policy's group disappears",
-			[]inventory.Document{router("r", "192.0.2.1", "g"), selecting(nil, []string{"g"}, 0)},
+			[]inventory.Document{router("r", "192.0.2.1", "g"), policyFor(nil, []string{"g"}, 0)},
 			[]Change{put(router("r", "192.0.2.1", "h"))},
-			[]finding{{"Policy p groups[0]", `group "g"`, "remove it from the policy"}},
+			[]wantViolation{{"Policy p groups[0]", `group "g"`, "remove it from the policy"}},
 		},
 		{
 			"the maximum lifetime drops below a policy's",
-			[]inventory.Document{selecting(nil, nil, 2*time.Hour)},
+			[]inventory.Document{policyFor(nil, nil, 2*time.Hour)},
 			[]Change{put(short)},
-			[]finding{{"Policy p lifetime", "2h is longer", "lower it"}},
+			[]wantViolation{{"Policy p lifetime", "2h is longer", "lower it"}},
 		},
 		{"a canary router", []inventory.Document{router("lab", "192.0.2.1", "g")}, []Change{put(first)}, nil},
 		{
 			"the canary router is misspelt",
 			[]inventory.Document{router("lap", "192.0.2.1", "g")},
 			[]Change{put(first)},
-			[]finding{{"Safeguards default canary_router", `no router "lab"`, "correct the name"}},
+			[]wantViolation{{"Safeguards default canary_router", `no router "lab"`, "correct the name"}},
 		},
 		{
 			"the canary router is deleted",
 			[]inventory.Document{router("lab", "192.0.2.1", "g"), first},
 			[]Change{gone(inventory.KindRouter, "lab")},
-			[]finding{{"Safeguards default canary_router", `no router "lab"`, "leave it out"}},
+			[]wantViolation{{"Safeguards default canary_router", `no router "lab"`, "leave it out"}},
 		},
-		{"an upstream and its routers", []inventory.Document{edge("e1", "192.0.2.31"), edge("e2", "192.0.2.32")}, []Change{put(upstream("a", 1, "e1", "e2"))}, nil},
-		{"two upstreams at one router", []inventory.Document{edge("e1", "192.0.2.31"), upstream("a", 1, "e1")}, []Change{put(upstream("b", 2, "e1"))}, nil},
+		{"an upstream and its routers", []inventory.Document{edgeRouter("e1", "192.0.2.31"), edgeRouter("e2", "192.0.2.32")}, []Change{put(upstream("a", 1, "e1", "e2"))}, nil},
+		{"two upstreams at one router", []inventory.Document{edgeRouter("e1", "192.0.2.31"), upstream("a", 1, "e1")}, []Change{put(upstream("b", 2, "e1"))}, nil},
 		{
 			"an upstream at no router", nil,
 			[]Change{put(upstream("a", 1, "e1"))},
-			[]finding{{"Upstream a routers[0].router", `no router "e1"`, "carries: upstream"}},
+			[]wantViolation{{"Upstream a routers[0].router", `no router "e1"`, "carries: upstream"}},
 		},
 		{
 			"an upstream at a FlowSpec router",
 			[]inventory.Document{router("r", "192.0.2.1", "g")},
 			[]Change{put(upstream("a", 1, "r"))},
-			[]finding{{"Upstream a routers[0].router", "does not carry upstream", "another of its addresses"}},
+			[]wantViolation{{"Upstream a routers[0].router", "does not carry upstream", "another of its addresses"}},
 		},
 		{
 			"an upstream at a route reflector",
 			[]inventory.Document{reflector("rr", "192.0.2.1")},
 			[]Change{put(upstream("a", 1, "rr"))},
-			[]finding{{"Upstream a routers[0].router", "is a route reflector", "for the edge router"}},
+			[]wantViolation{{"Upstream a routers[0].router", "is a route reflector", "for the edge router"}},
 		},
 		{
 			"the router of an upstream is deleted",
-			[]inventory.Document{edge("e1", "192.0.2.31"), upstream("a", 1, "e1")},
+			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), upstream("a", 1, "e1")},
 			[]Change{gone(inventory.KindRouter, "e1")},
-			[]finding{{"Upstream a routers[0].router", `no router "e1"`, "correct the name"}},
+			[]wantViolation{{"Upstream a routers[0].router", `no router "e1"`, "correct the name"}},
 		},
 		{
 			"two upstreams with one neighbour",
-			[]inventory.Document{edge("e1", "192.0.2.31"), upstream("a", 1, "e1")},
-			[]Change{put(neighbour(upstream("b", 2, "e1"), "198.51.100.1"))},
-			[]finding{{"Upstream b routers[0].neighbour", `198.51.100.1 is also routers[0].neighbour of upstream "a"`, "one provider"}},
+			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), upstream("a", 1, "e1")},
+			[]Change{put(withNeighbour(upstream("b", 2, "e1"), "198.51.100.1"))},
+			[]wantViolation{{"Upstream b routers[0].neighbour", `198.51.100.1 is also routers[0].neighbour of upstream "a"`, "one provider"}},
 		},
 		{
 			"two upstreams with one tag",
-			[]inventory.Document{edge("e1", "192.0.2.31"), upstream("b", 1, "e1")},
-			[]Change{put(tagged(upstream("a", 2, "e1"), "64500:9001"))},
-			[]finding{{"Upstream a tag", `64500:9001 is also tag of upstream "b"`, "of its own"}},
+			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), upstream("b", 1, "e1")},
+			[]Change{put(withTag(upstream("a", 2, "e1"), "64500:9001"))},
+			[]wantViolation{{"Upstream a tag", `64500:9001 is also tag of upstream "b"`, "of its own"}},
 		},
 		{
 			"a tag that another provider acts on",
-			[]inventory.Document{edge("e1", "192.0.2.31"), upstream("a", 1, "e1")},
-			[]Change{put(wants(upstream("b", 2, "e1"), "64500:9001"))},
-			[]finding{{"Upstream b communities[0]", `64500:9001 is also tag of upstream "a"`, "give the other upstream another tag"}},
+			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), upstream("a", 1, "e1")},
+			[]Change{put(withCommunities(upstream("b", 2, "e1"), "64500:9001"))},
+			[]wantViolation{{"Upstream b communities[0]", `64500:9001 is also tag of upstream "a"`, "give the other upstream another tag"}},
 		},
 		{
 			"a tag that a provider acts on already",
-			[]inventory.Document{edge("e1", "192.0.2.31"), wants(upstream("b", 2, "e1"), "64500:9001")},
+			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), withCommunities(upstream("b", 2, "e1"), "64500:9001")},
 			[]Change{put(upstream("a", 1, "e1"))},
-			[]finding{{"Upstream a tag", `64500:9001 is also communities[0] of upstream "b"`, "write another tag"}},
+			[]wantViolation{{"Upstream a tag", `64500:9001 is also communities[0] of upstream "b"`, "write another tag"}},
 		},
 		{
 			"a policy names an unknown upstream and class",
-			[]inventory.Document{edge("e1", "192.0.2.31"), upstream("a", 1, "e1")},
-			[]Change{put(asking("b,a/ntp,a/dns"))},
-			[]finding{
+			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), upstream("a", 1, "e1")},
+			[]Change{put(upstreamStepPolicy("b,a/ntp,a/dns"))},
+			[]wantViolation{
 				{"Policy p ladder[1].action.upstream", `upstream "a" has no class "dns"`, "write a alone"},
 				{"Policy p ladder[1].action.upstream", `no upstream "b"`, "Upstream document"},
 			},
 		},
 		{
 			"the upstream of a policy is deleted",
-			[]inventory.Document{edge("e1", "192.0.2.31"), upstream("a", 1, "e1"), asking("a")},
+			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), upstream("a", 1, "e1"), upstreamStepPolicy("a")},
 			[]Change{gone(inventory.KindUpstream, "a")},
-			[]finding{{"Policy p ladder[1].action.upstream", `no upstream "a"`, "Upstream document"}},
+			[]wantViolation{{"Policy p ladder[1].action.upstream", `no upstream "a"`, "Upstream document"}},
 		},
 		{
 			"a policy names the group of an upstream router",
-			[]inventory.Document{edge("e1", "192.0.2.31")},
-			[]Change{put(selecting(nil, []string{"e1"}, 0))},
-			[]finding{{"Policy p groups[0]", `no router is in group "e1"`, "correct the name"}},
+			[]inventory.Document{edgeRouter("e1", "192.0.2.31")},
+			[]Change{put(policyFor(nil, []string{"e1"}, 0))},
+			[]wantViolation{{"Policy p groups[0]", `no router is in group "e1"`, "correct the name"}},
 		},
 		{"an existing error in other documents is not reported", []inventory.Document{customer("x", "", "30.0.0.0/16"), customer("y", "", "30.0.0.0/24")}, []Change{put(customer("a", "", "20.0.0.0/16"))}, nil},
 	} {
@@ -330,11 +330,11 @@ func TestCheckInventory(t *testing.T) {
 
 func put(d inventory.Document) Change { return &PutDocument{d} }
 
-func TestCheckInventoryAcceptsTheFullOne(t *testing.T) {
+func TestInventoryCheckAcceptsLargeInventory(t *testing.T) {
 	t.Parallel()
 	cs := fullInventory()
 	s := apply(t, NewState(), 1, cs...)
-	same(t, "links", s.LinkCount(), 5000)
+	assertEqual(t, "links", s.LinkCount(), 5000)
 	if v := s.inv.Check(refsOf(cs)); len(v) != 0 {
 		t.Errorf("got %d violations, want none; the first is %+v", len(v), v[0])
 	}

@@ -16,5 +16,5 @@ var (
 // needs.
 func UpstreamTwin() (apply func(Entry, []Change), mayBeAsked func(*State, time.Time) (int, error)) {
 	w := newTwin()
-	return w.apply, w.mayBeAsked
+	return w.apply, w.checkUpstreamRoutes
 }

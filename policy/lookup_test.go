@@ -13,7 +13,7 @@ import (
 // TestPropertyPrefixQueriesMatchLinearScan compares all owner and protection queries with a linear
 // scan. The inventory changes by one document or by 200 at a time, to cover both ways in which the
 // prefix indexes are updated.
-func TestPropertySpace(t *testing.T) {
+func TestPropertyPrefixQueriesMatchLinearScan(t *testing.T) {
 	cases := 60_000
 	if testing.Short() {
 		cases = 3_000
@@ -27,7 +27,7 @@ func TestPropertySpace(t *testing.T) {
 	var history []past // old States, which an in-place Apply would corrupt
 	defer func() {
 		for _, p := range history {
-			same(t, "space of an old state", spaceOf(p.s), p.space)
+			assertEqual(t, "space of an old state", spaceOf(p.s), p.space)
 		}
 	}()
 	for i := range cases {
@@ -60,7 +60,7 @@ func TestPropertySpace(t *testing.T) {
 
 func TestLookup(t *testing.T) {
 	t.Parallel()
-	school := linked(customer("school", "university", "203.0.113.0/26"), "links", "203.0.113.4/30")
+	school := withLinks(customer("school", "university", "203.0.113.0/26"), "links", "203.0.113.4/30")
 	s := apply(t, NewState(), 1, put(customer("university", "", "203.0.113.0/24", "2001:db8::/48")), put(school),
 		put(block("links", "203.0.113.0/28")), put(block("same", "203.0.113.4/30")))
 	link := space.Exemption{Prefix: netip.MustParsePrefix("203.0.113.4/30"), Kind: space.ExemptLink, Name: "school"}
@@ -99,36 +99,36 @@ func TestLookup(t *testing.T) {
 			if l.Protected {
 				protection = fmt.Sprint(l.Protection)
 			}
-			same(t, "owner, official, protection", []string{owner, official, protection}, []string{row.owner, row.official, row.protection})
+			assertEqual(t, "owner, official, protection", []string{owner, official, protection}, []string{row.owner, row.official, row.protection})
 		})
 	}
-	same(t, "Lookup of the zero address", s.Lookup(netip.Addr{}), inventory.Lookup{})
+	assertEqual(t, "Lookup of the zero address", s.Lookup(netip.Addr{}), inventory.Lookup{})
 }
 
 // TestLookupIsSafeWithInvalidDocuments checks that documents that Validate rejects, which an old
 // log may still contain, do not make more addresses mitigable. It covers IPv4-mapped prefixes and
 // two customers with the same prefix.
-func TestSpaceOfUnsoundInventory(t *testing.T) {
+func TestLookupIsSafeWithInvalidDocuments(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1,
-		put(linked(customer("a", "", "::ffff:0.0.0.0/96", "20.0.0.0/8"), "", "::ffff:20.0.0.4/126")), put(customer("b", "", "20.0.0.0/8")))
+		put(withLinks(customer("a", "", "::ffff:0.0.0.0/96", "20.0.0.0/8"), "", "::ffff:20.0.0.4/126")), put(customer("b", "", "20.0.0.0/8")))
 	if _, _, ok := s.Owner(netip.MustParsePrefix("192.0.2.0/24")); ok {
 		t.Error("Owner(192.0.2.0/24) found a customer through an IPv4-mapped prefix, want none")
 	}
-	same(t, "Protected for an address in an IPv4-mapped link", s.Lookup(netip.MustParseAddr("20.0.0.5")).Protected, true)
+	assertEqual(t, "Protected for an address in an IPv4-mapped link", s.Lookup(netip.MustParseAddr("20.0.0.5")).Protected, true)
 	_, c, _ := s.Owner(netip.MustParsePrefix("20.0.0.0/24"))
-	same(t, "owner of a prefix that two customers list", c.ID, inventory.CustomerID("a"))
+	assertEqual(t, "owner of a prefix that two customers list", c.ID, inventory.CustomerID("a"))
 	s = apply(t, s, 2, &DeleteDocument{inventory.DocumentRef{Kind: inventory.KindCustomer, Name: "a"}})
 	_, c, _ = s.Owner(netip.MustParsePrefix("20.0.0.0/24"))
-	same(t, "owner after customer a is deleted", c.ID, inventory.CustomerID("b"))
-	same(t, "Protected after the link's customer is deleted", s.Lookup(netip.MustParseAddr("20.0.0.5")).Protected, false)
+	assertEqual(t, "owner after customer a is deleted", c.ID, inventory.CustomerID("b"))
+	assertEqual(t, "Protected after the link's customer is deleted", s.Lookup(netip.MustParseAddr("20.0.0.5")).Protected, false)
 }
 
 // TestProtectedOverlappingFindsOuterAndInner checks that ProtectedOverlapping returns both the
 // protected prefixes that contain the target and those inside it.
-func TestOverlapIsSeenBothWays(t *testing.T) {
+func TestProtectedOverlappingFindsOuterAndInner(t *testing.T) {
 	t.Parallel()
-	s := apply(t, NewState(), 1, put(block("around", "20.0.0.0/16", "2001:db8::/32")), put(linked(customer("a", ""), "", "20.0.1.4/31", "2001:db8::2/127")),
+	s := apply(t, NewState(), 1, put(block("around", "20.0.0.0/16", "2001:db8::/32")), put(withLinks(customer("a", ""), "", "20.0.1.4/31", "2001:db8::2/127")),
 		put(block("elsewhere", "20.1.0.0/16", "2001:db9::/32")))
 	for _, row := range []struct{ target, want string }{
 		{"20.0.1.0/24", "[{20.0.0.0/16 protected-block around} {20.0.1.4/31 link a}]"},
@@ -142,7 +142,7 @@ func TestOverlapIsSeenBothWays(t *testing.T) {
 	} {
 		t.Run(row.target, func(t *testing.T) {
 			t.Parallel()
-			same(t, "protected", fmt.Sprint(s.ProtectedOverlapping(netip.MustParsePrefix(row.target))), row.want)
+			assertEqual(t, "protected", fmt.Sprint(s.ProtectedOverlapping(netip.MustParsePrefix(row.target))), row.want)
 		})
 	}
 }

@@ -121,7 +121,7 @@ func TestAuditHashCoversEverything(t *testing.T) {
 
 // TestAuditRecordSummarizesChanges checks that an audit record counts the changes by kind and lists
 // at most eight objects, and that an entry without a digest adds no record.
-func TestAuditWhat(t *testing.T) {
+func TestAuditRecordSummarizesChanges(t *testing.T) {
 	s := audited(t, NewState(), 1)[0]
 	var cs []Change
 	for i := range 12 {

@@ -11,7 +11,7 @@ import (
 // TestPropertyBatchMatchesApply compares Batch.Apply with State.Apply and with the twin. Items that
 // fail halfway and Precompute calls must have no effect, and the States of earlier entries must not
 // change.
-func TestPropertyBatch(t *testing.T) {
+func TestPropertyBatchMatchesApply(t *testing.T) {
 	worlds := 40
 	if testing.Short() {
 		worlds = 5
@@ -45,17 +45,17 @@ func TestPropertyBatch(t *testing.T) {
 						w.apply(e, cs)
 						applied = append(applied, cs)
 					}
-					same(t, "digest", s.Digest(), plain.Digest())
-					agree(t, s, w, r)
+					assertEqual(t, "digest", s.Digest(), plain.Digest())
+					checkAgainstTwin(t, s, w, r)
 				}
-				agree(t, base, baseTwin, r)
+				checkAgainstTwin(t, base, baseTwin, r)
 				for _, cs := range applied {
 					baseTwin.apply(e, cs)
 				}
 				published[s] = s.Digest()
 			}
 			for s, digest := range published {
-				same(t, "digest of an earlier entry", s.Digest(), digest)
+				assertEqual(t, "digest of an earlier entry", s.Digest(), digest)
 			}
 		})
 	}
@@ -64,7 +64,7 @@ func TestPropertyBatch(t *testing.T) {
 // TestBatchAllocationsIndependentOfStateSize checks that a batch of 100 items costs about the same
 // with 200 and with 20,000 existing mitigations. It counts allocations, which unlike times do not
 // depend on the machine.
-func TestBatchCostsTheSameAtAnySize(t *testing.T) {
+func TestBatchAllocationsIndependentOfStateSize(t *testing.T) {
 	allocations := func(size MitigationID) float64 {
 		var all []Change
 		for id := range size + 100 {

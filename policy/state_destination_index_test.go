@@ -7,7 +7,7 @@ import (
 
 // TestBulkApplyKeepsOldDestinationIndex checks that an Apply with thousands of changes does not
 // modify the destination index of the previous State.
-func TestPiecesInPlace(t *testing.T) {
+func TestBulkApplyKeepsOldDestinationIndex(t *testing.T) {
 	t.Parallel()
 	put := func(from, to int) (cs []Change) {
 		for i := from; i < to; i++ {
@@ -25,7 +25,7 @@ func TestPiecesInPlace(t *testing.T) {
 		ends = append(ends, &EndMitigation{ID: MitigationID(i + 1), Cause: EndWithdrawn})
 	}
 	c := apply(t, b, 3, ends...)
-	same(t, "mitigations found in the first State", len(a.byDestination.find(all, true)), n)
-	same(t, "mitigations found after adding more", len(b.byDestination.find(all, true)), n+more)
-	same(t, "mitigations found after ending the first ones", len(c.byDestination.find(all, true)), more)
+	assertEqual(t, "mitigations found in the first State", len(a.byDestination.find(all, true)), n)
+	assertEqual(t, "mitigations found after adding more", len(b.byDestination.find(all, true)), n+more)
+	assertEqual(t, "mitigations found after ending the first ones", len(c.byDestination.find(all, true)), more)
 }

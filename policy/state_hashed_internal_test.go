@@ -11,7 +11,7 @@ import (
 // TestPlacesOfOrdersAndValidatesFields checks that PlacesOf returns the original fields in the
 // listed order, followed by the fields with a level tag in declaration order, and that it panics on
 // an invalid list or tag.
-func TestPlacesOfFields(t *testing.T) {
+func TestPlacesOfOrdersAndValidatesFields(t *testing.T) {
 	t.Parallel()
 	type good struct {
 		Name, Weight string

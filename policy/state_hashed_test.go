@@ -37,7 +37,7 @@ func TestHashedFields(t *testing.T) {
 	hashedtest.CheckFields(t, policy.FieldPlaces, types)
 }
 
-func TestFieldsOfLevels(t *testing.T) {
+func TestHashedFieldsOfReleasedLevelsAreFixed(t *testing.T) {
 	t.Parallel()
 	hashedtest.CheckReleased(t, "..", policy.HashedFields, false)
 }
@@ -72,7 +72,7 @@ func pinnedRecords() []pinnedRecord {
 
 // TestRecordDigestsAreStableAcrossVersions checks record digests against fixed values, because
 // nodes of different versions compare their state digests.
-func TestRecordDigestsStay(t *testing.T) {
+func TestRecordDigestsAreStableAcrossVersions(t *testing.T) {
 	t.Parallel()
 	for _, r := range pinnedRecords() {
 		v := reflect.ValueOf(r.value).Elem()

@@ -16,11 +16,11 @@ func smallState(t *testing.T) *State {
 	return apply(t, NewState(), 3,
 		&PutDocument{&inventory.Customer{ID: "school", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}},
 		&PutDocument{inventory.DefaultSafeguards()},
-		&PutMitigation{ruled(1)}, &PutMitigation{ruled(2, over)},
+		&PutMitigation{testMitigation(1)}, &PutMitigation{testMitigation(2, over)},
 		&PutAttack{Attack{Source: "d", AttackID: "1"}}, &PutResult{Result{RequestID: "r"}}, &PutLease{})
 }
 
-func TestRestoreRefuses(t *testing.T) {
+func TestRestoreRejectsInvalidRecords(t *testing.T) {
 	t.Parallel()
 	all := slices.Collect(smallState(t).Records())
 	errRead := errors.New("disk on fire")
@@ -44,7 +44,7 @@ func TestRestoreRefuses(t *testing.T) {
 		{"mitigation after a route", func(rs []Record) []Record { rs[4], rs[5] = rs[5], rs[4]; return rs }, nil, ErrOrder},
 		{"unknown route", at(5, &RouteRecord{Key: "\x01\x03"}), nil, ErrIncomplete},
 		{"route that became something else", at(5, &PutAttack{Attack{Source: "x"}}), nil, ErrIncomplete},
-		{"unknown record", at(6, &strangeRecord{}), nil, ErrUnknownChange},
+		{"unknown record", at(6, &unknownRecord{}), nil, ErrUnknownChange},
 		{"nil record", at(6, nil), nil, ErrUnknownChange},
 		{"nil meta", at(0, (*MetaRecord)(nil)), nil, ErrOrder},
 		{"nil document", at(1, (*PutDocument)(nil)), nil, ErrBadChange},
@@ -87,23 +87,23 @@ func TestRestoreKeepsIDs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	same(t, "NextID", s.NextID(), MitigationID(50))
+	assertEqual(t, "NextID", s.NextID(), MitigationID(50))
 }
 
-type strangeRecord struct{ MetaRecord }
+type unknownRecord struct{ MetaRecord }
 
 func TestRecordsOfSmallState(t *testing.T) {
 	t.Parallel()
 	s := smallState(t)
 	rs := slices.Collect(s.Records())
-	same(t, "meta record", rs[0], Record(&MetaRecord{Index: 3, At: s.At(), LeaseAt: s.At(), NextID: 3, Count: 7}))
-	same(t, "route record", rs[5], Record(&RouteRecord{Key: ruled(1).Rules[0].Match.Key(), Changed: 3}))
-	same(t, "number of records", len(rs), 8)
+	assertEqual(t, "meta record", rs[0], Record(&MetaRecord{Index: 3, At: s.At(), LeaseAt: s.At(), NextID: 3, Count: 7}))
+	assertEqual(t, "route record", rs[5], Record(&RouteRecord{Key: testMitigation(1).Rules[0].Match.Key(), Changed: 3}))
+	assertEqual(t, "number of records", len(rs), 8)
 }
 
 // TestDigestDiffersAfterEachChange applies one small change at a time and checks that each yields a
 // distinct digest.
-func TestDigestSeesEverything(t *testing.T) {
+func TestDigestDiffersAfterEachChange(t *testing.T) {
 	t.Parallel()
 	base := smallState(t)
 	seen := map[[32]byte]string{base.Digest(): "the base"}
@@ -120,11 +120,11 @@ func TestDigestSeesEverything(t *testing.T) {
 		{"block of the same name", &PutDocument{&inventory.ProtectedBlock{Name: "school2"}}},
 		{"router of the same name", &PutDocument{&inventory.Router{Name: "school2"}}},
 		{"no customer", &DeleteDocument{inventory.DocumentRef{Kind: inventory.KindCustomer, Name: "school"}}},
-		{"expiry", &PutMitigation{ruled(1, expiring(1))}},
-		{"action", &PutMitigation{ruled(1, limit(8))}},
-		{"end", &PutMitigation{ruled(1, over)}},
-		{"note", &PutMitigation{ruled(1, func(m *Mitigation) { m.Notes = []string{"x"} })}},
-		{"two notes", &PutMitigation{ruled(1, func(m *Mitigation) { m.Notes = []string{"x", ""} })}},
+		{"expiry", &PutMitigation{testMitigation(1, expiring(1))}},
+		{"action", &PutMitigation{testMitigation(1, limit(8))}},
+		{"end", &PutMitigation{testMitigation(1, over)}},
+		{"note", &PutMitigation{testMitigation(1, func(m *Mitigation) { m.Notes = []string{"x"} })}},
+		{"two notes", &PutMitigation{testMitigation(1, func(m *Mitigation) { m.Notes = []string{"x", ""} })}},
 		{"attack", &PutAttack{Attack{Source: "d", AttackID: "1", Digest: [32]byte{31: 1}}}},
 		{"result", &PutResult{Result{RequestID: "r", Verdict: Verdict{Kind: Refused}}}},
 	} {
@@ -141,28 +141,28 @@ func TestDigestSeesEverything(t *testing.T) {
 			t.Errorf("%s has the same digest as %s, want different ones", row.name, other)
 		}
 		seen[d] = row.name
-		same(t, "digest again", next.Digest(), d)
+		assertEqual(t, "digest again", next.Digest(), d)
 	}
 }
 
 // TestDigestIgnoresEmptySlicesAndTimeZones checks that the digest does not depend on whether a
 // slice is nil or empty, or on a time's location. Otherwise nodes with the same state could appear
 // to have diverged.
-func TestDigestIsOfWhatIsSaid(t *testing.T) {
+func TestDigestIgnoresEmptySlicesAndTimeZones(t *testing.T) {
 	t.Parallel()
 	zone := time.FixedZone("elsewhere", 3600)
-	a := apply(t, NewState(), 1, &PutMitigation{ruled(1)})
-	b := apply(t, NewState(), 1, &PutMitigation{ruled(1, func(m *Mitigation) {
+	a := apply(t, NewState(), 1, &PutMitigation{testMitigation(1)})
+	b := apply(t, NewState(), 1, &PutMitigation{testMitigation(1, func(m *Mitigation) {
 		m.Notes, m.Cut.Pieces = []string{}, []netip.Prefix{}
 		m.Groups = []string{}
 		m.Expires = m.Expires.In(zone)
 	})})
-	same(t, "digest", b.Digest(), a.Digest())
+	assertEqual(t, "digest", b.Digest(), a.Digest())
 }
 
 // TestDigestIsIndependentOfApplyOrder checks that the same documents yield the same digest in
 // whatever order they are applied.
-func TestDigestOfHistory(t *testing.T) {
+func TestDigestIsIndependentOfApplyOrder(t *testing.T) {
 	t.Parallel()
 	docs := fullInventory()
 	a := apply(t, NewState(), 2, docs...)
@@ -172,5 +172,5 @@ func TestDigestOfHistory(t *testing.T) {
 	for _, d := range docs {
 		b = apply(t, b, 2, d)
 	}
-	same(t, "digest", b.Digest(), a.Digest())
+	assertEqual(t, "digest", b.Digest(), a.Digest())
 }

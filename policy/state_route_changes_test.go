@@ -13,7 +13,7 @@ import (
 
 // TestPropertyIncrementalWantedMatchesFull checks that Wanted returns the same Set whether it
 // updates the previous result (WantedInput.Last) or computes it from scratch.
-func TestPropertyLastChangesNothing(t *testing.T) {
+func TestPropertyIncrementalWantedMatchesFull(t *testing.T) {
 	t.Parallel()
 	amended := 0
 	for seed := range uint64(40) {
@@ -49,11 +49,11 @@ func TestPropertyLastChangesNothing(t *testing.T) {
 			in.LeaseUntil = in.Now + 100
 			whole := in
 			whole.Last = nil
-			if in.Last != nil && in.Last.speakerInventory == s.speakerInventory && known(s, in.Last) {
+			if in.Last != nil && in.Last.speakerInventory == s.speakerInventory && changesKnown(s, in.Last) {
 				amended++
 			}
 			got, want := s.Wanted(in), s.Wanted(whole)
-			same(t, "Set", got.Set, want.Set)
+			assertEqual(t, "Set", got.Set, want.Set)
 			if n := got.Next; n != want.Next && (n == 0 || want.Next != 0 && n > want.Next) {
 				t.Errorf("incremental Next = %d, want %d or earlier", n, want.Next)
 			}
@@ -68,7 +68,7 @@ func TestPropertyLastChangesNothing(t *testing.T) {
 	}
 }
 
-func known(s *State, last *Wanted) bool {
+func changesKnown(s *State, last *Wanted) bool {
 	_, ok := s.routeChanges.changedSince(last.state)
 	return ok
 }
@@ -78,32 +78,32 @@ func isMitigation(c Change) bool {
 	return ok
 }
 
-func TestManyReroutedAreUnknown(t *testing.T) {
+func TestWantedRecomputesAfterTooManyChanges(t *testing.T) {
 	t.Parallel()
-	s := apply(t, NewState(), 1, append(routersOf("edge"), &PutMitigation{ruled(1)})...)
+	s := apply(t, NewState(), 1, append(routersOf("edge"), &PutMitigation{testMitigation(1)})...)
 	before := s.Wanted(WantedInput{})
-	s = apply(t, s, 2, &PutMitigation{ruled(2)})
-	if !known(s, before) {
+	s = apply(t, s, 2, &PutMitigation{testMitigation(2)})
+	if !changesKnown(s, before) {
 		t.Error("changedSince after one change reports unknown, want known")
 	}
 	for id := range MitigationID(maxRouteChanges) {
-		s = apply(t, s, 2, &PutMitigation{ruled(3 + id)})
+		s = apply(t, s, 2, &PutMitigation{testMitigation(3 + id)})
 	}
-	if known(s, before) {
+	if changesKnown(s, before) {
 		t.Error("changedSince after more than maxRouteChanges changes reports known, want unknown")
 	}
-	same(t, "routes", len(s.Wanted(WantedInput{Last: before}).Set.Routes), 1)
+	assertEqual(t, "routes", len(s.Wanted(WantedInput{Last: before}).Set.Routes), 1)
 }
 
 // TestChangedSinceSpansSeveralEntries checks that changedSince returns the changed route keys for a
 // State up to maxEarlierStates entries old, and reports older States as unknown.
-func TestReroutedOfSeveralEntries(t *testing.T) {
+func TestChangedSinceSpansSeveralEntries(t *testing.T) {
 	t.Parallel()
-	s := apply(t, NewState(), 1, append(routersOf("edge"), &PutMitigation{ruled(1)})...)
+	s := apply(t, NewState(), 1, append(routersOf("edge"), &PutMitigation{testMitigation(1)})...)
 	var before []*Wanted
 	for i := range 3 * maxEarlierStates {
 		before = append(before, s.Wanted(WantedInput{}))
-		s = apply(t, s, Index(2+i), &PutMitigation{ruled(MitigationID(2 + i))})
+		s = apply(t, s, Index(2+i), &PutMitigation{testMitigation(MitigationID(2 + i))})
 		for ago := 1; ago <= len(before); ago++ {
 			keys, ok := s.routeChanges.changedSince(before[len(before)-ago].state)
 			if want := ago <= maxEarlierStates; ok != want || ok && len(keys) != ago {
@@ -115,7 +115,7 @@ func TestReroutedOfSeveralEntries(t *testing.T) {
 
 // TestRouteChangeLogIsBounded checks that the log always has the newest maxRouteChanges keys, and
 // holds at most twice as many.
-func TestReroutedForgets(t *testing.T) {
+func TestRouteChangeLogIsBounded(t *testing.T) {
 	t.Parallel()
 	r := routeChangeLog{}.successor(true)
 	for entry := range 10 {

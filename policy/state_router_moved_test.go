@@ -13,7 +13,7 @@ import (
 // TestRouterMoveUpdatesMEDOfPerGroupRoutes checks that adding, removing or moving a router updates
 // the MED of a route whose action differs between groups, and of no other route. A router that now
 // gets another group's action must prefer it to the old one that a lagging node still announces.
-func TestMovedRouterIsFenced(t *testing.T) {
+func TestRouterMoveUpdatesMEDOfPerGroupRoutes(t *testing.T) {
 	t.Parallel()
 	put := func(group, address string, change ...func(*inventory.Router)) Change {
 		r := &inventory.Router{Name: "edge1", Address: netip.MustParseAddr(address), Group: group, MaxPrefix: 100}
@@ -22,7 +22,7 @@ func TestMovedRouterIsFenced(t *testing.T) {
 		}
 		return &PutDocument{r}
 	}
-	apart := []*Mitigation{ruled(1, in("edge")), ruled(2, limit(10), in("transit"))}
+	apart := []*Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, limit(10), inGroups("transit"))}
 	for _, row := range []struct {
 		name string
 		ms   []*Mitigation
@@ -33,10 +33,10 @@ func TestMovedRouterIsFenced(t *testing.T) {
 		{"another address", apart, put("edge", "192.0.2.9"), 11},
 		{"removed", apart, &DeleteDocument{inventory.DocumentRef{Kind: inventory.KindRouter, Name: "edge1"}}, 11},
 		{"another router", apart, routersOf("edge", "transit", "more")[2], 11},
-		{"another group, with a second owner for all groups", []*Mitigation{ruled(1, in("edge")), ruled(2, limit(10))}, put("transit", "192.0.2.1"), 11},
+		{"another group, with a second owner for all groups", []*Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, limit(10))}, put("transit", "192.0.2.1"), 11},
 		{"another limit", apart, put("edge", "192.0.2.1", func(r *inventory.Router) { r.MaxPrefix = 200 }), 10},
-		{"the same action for both", []*Mitigation{ruled(1, in("edge")), ruled(2, in("transit"))}, put("transit", "192.0.2.1"), 10},
-		{"one owner", []*Mitigation{ruled(1, in("edge"))}, put("transit", "192.0.2.1"), 10},
+		{"the same action for both", []*Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, inGroups("transit"))}, put("transit", "192.0.2.1"), 10},
+		{"one owner", []*Mitigation{testMitigation(1, inGroups("edge"))}, put("transit", "192.0.2.1"), 10},
 		{"another document", apart, &PutDocument{&inventory.ProtectedBlock{Name: "x", Prefixes: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}}}, 10},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -47,8 +47,8 @@ func TestMovedRouterIsFenced(t *testing.T) {
 			}
 			before := apply(t, NewState(), 10, cs...)
 			s := apply(t, before, 11, row.then)
-			same(t, "changed", theRoute(t, s).Changed, row.want)
-			same(t, "changed in the state before", theRoute(t, before).Changed, Index(10))
+			assertEqual(t, "changed", theRoute(t, s).Changed, row.want)
+			assertEqual(t, "changed in the state before", theRoute(t, before).Changed, Index(10))
 			tried, err := before.Precompute([]Change{row.then})
 			if err != nil {
 				t.Fatal(err)
@@ -59,7 +59,7 @@ func TestMovedRouterIsFenced(t *testing.T) {
 			}
 			last := before.Wanted(WantedInput{})
 			for _, r := range s.Wanted(WantedInput{Last: last}).Set.Routes {
-				same(t, "MED", r.MED, medForIndex(row.want))
+				assertEqual(t, "MED", r.MED, medForIndex(row.want))
 			}
 		})
 	}
@@ -89,29 +89,29 @@ func TestMissingSecretMakesRouterUnusable(t *testing.T) {
 			t.Parallel()
 			routers := wantedOf(s, WantedInput{Secret: row.secret}).Routers
 			got := []string{routers[0].Password, routers[0].Unusable, routers[1].Password, routers[1].Unusable}
-			same(t, "passwords and reasons", got, []string{"", "", row.password, row.unusable})
+			assertEqual(t, "passwords and reasons", got, []string{"", "", row.password, row.unusable})
 		})
 	}
 	known := func(name string) (string, bool) { return "value of " + name, true }
 	last := s.Wanted(WantedInput{})
 	var none []*wanted.Route
 	next := s.Wanted(WantedInput{Secret: known, Last: last}).Set
-	same(t, "unusable once the secret is there", next.Routers[1].Unusable, "")
-	same(t, "routes", next.Routes, append(none, last.Set.Routes...))
+	assertEqual(t, "unusable once the secret is there", next.Routers[1].Unusable, "")
+	assertEqual(t, "routes", next.Routes, append(none, last.Set.Routes...))
 }
 
 // TestApplyOfManyRoutersScansRulesOnce checks, by counting allocations, that an entry with many
 // router documents scans the rules at most once per router profile instead of once per router.
-func TestManyRoutersAtOnce(t *testing.T) {
+func TestApplyOfManyRoutersScansRulesOnce(t *testing.T) {
 	const rules, routers = 5000, 50
 	cs := routersOf("edge", "transit")
 	for i := range rules {
 		dst := netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 51, byte(i >> 8), byte(i)}), 32)
 		to := func(m *Mitigation) { m.Rules[0].Match = matchTo(dst) }
 		if i%2 == 0 {
-			cs = append(cs, &PutMitigation{ruled(MitigationID(2*i+1), to, in("edge"))}, &PutMitigation{ruled(MitigationID(2*i+2), to, limit(10), in("transit"))})
+			cs = append(cs, &PutMitigation{testMitigation(MitigationID(2*i+1), to, inGroups("edge"))}, &PutMitigation{testMitigation(MitigationID(2*i+2), to, limit(10), inGroups("transit"))})
 		} else {
-			cs = append(cs, &PutMitigation{ruled(MitigationID(2*i+1), to)})
+			cs = append(cs, &PutMitigation{testMitigation(MitigationID(2*i+1), to)})
 		}
 	}
 	s := apply(t, NewState(), 1, cs...)

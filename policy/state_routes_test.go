@@ -15,7 +15,7 @@ import (
 
 // testMitigation returns an active mitigation with one discard rule for 203.0.113.1, modified by
 // the given functions.
-func ruled(id MitigationID, change ...func(*Mitigation)) *Mitigation {
+func testMitigation(id MitigationID, change ...func(*Mitigation)) *Mitigation {
 	m := &Mitigation{
 		ID: id, Customer: "school", Origin: FromPolicy, Action: attack.Action{Kind: attack.Discard}, Phase: Active,
 		Expires: start().Add(time.Hour),
@@ -40,12 +40,12 @@ func limit(rate flowspec.BytesPerSecond) func(*Mitigation) {
 	}
 }
 
-func accepting(m *Mitigation) {
+func withoutActions(m *Mitigation) {
 	m.Action = attack.Action{Kind: attack.RateLimit, Rate: 10}
 	m.Rules = []flowspec.Rule{{Match: m.Rules[0].Match}}
 }
 
-func in(groups ...string) func(*Mitigation) {
+func inGroups(groups ...string) func(*Mitigation) {
 	return func(m *Mitigation) { m.Groups = groups }
 }
 
@@ -69,7 +69,7 @@ func routersOf(groups ...string) []Change {
 // theRoute returns the route of testMitigation's rule, and fails the test if s has none.
 func theRoute(t *testing.T, s *State) *RouteState {
 	t.Helper()
-	r, ok := s.Route(ruled(1).Rules[0].Match.Key())
+	r, ok := s.Route(testMitigation(1).Rules[0].Match.Key())
 	if !ok {
 		t.Fatal("the State has no route for the test mitigation's rule, want one")
 	}
@@ -78,19 +78,19 @@ func theRoute(t *testing.T, s *State) *RouteState {
 
 // TestRouteOwnerPrecedence checks the order of mitigations that share a route: operators before
 // policies, then the more severe action, then the lower ID.
-func TestPrecedence(t *testing.T) {
+func TestRouteOwnerPrecedence(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name string
 		ms   []*Mitigation
 		want []MitigationID
 	}{
-		{"operator before policy, though milder and later", []*Mitigation{ruled(1), ruled(2, byOperator, limit(1000))}, []MitigationID{2, 1}},
-		{"discard before a rate limit", []*Mitigation{ruled(1, limit(1000)), ruled(2)}, []MitigationID{2, 1}},
-		{"the lower rate is more severe", []*Mitigation{ruled(1, limit(2000)), ruled(2, limit(1000))}, []MitigationID{2, 1}},
-		{"a rule that limits nothing is the mildest", []*Mitigation{ruled(1, accepting), ruled(2, limit(1e9))}, []MitigationID{2, 1}},
-		{"lower id", []*Mitigation{ruled(2), ruled(1)}, []MitigationID{1, 2}},
-		{"among operators the more severe", []*Mitigation{ruled(1, byOperator, limit(9)), ruled(2, byOperator), ruled(3)}, []MitigationID{2, 1, 3}},
+		{"operator before policy, though milder and later", []*Mitigation{testMitigation(1), testMitigation(2, byOperator, limit(1000))}, []MitigationID{2, 1}},
+		{"discard before a rate limit", []*Mitigation{testMitigation(1, limit(1000)), testMitigation(2)}, []MitigationID{2, 1}},
+		{"the lower rate is more severe", []*Mitigation{testMitigation(1, limit(2000)), testMitigation(2, limit(1000))}, []MitigationID{2, 1}},
+		{"a rule that limits nothing is the mildest", []*Mitigation{testMitigation(1, withoutActions), testMitigation(2, limit(1e9))}, []MitigationID{2, 1}},
+		{"lower id", []*Mitigation{testMitigation(2), testMitigation(1)}, []MitigationID{1, 2}},
+		{"among operators the more severe", []*Mitigation{testMitigation(1, byOperator, limit(9)), testMitigation(2, byOperator), testMitigation(3)}, []MitigationID{2, 1, 3}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -99,27 +99,27 @@ func TestPrecedence(t *testing.T) {
 				s = apply(t, s, Index(i+1), &PutMitigation{m})
 			}
 			r := theRoute(t, s)
-			same(t, "owners", r.Owners, row.want)
+			assertEqual(t, "owners", r.Owners, row.want)
 			first, _ := s.Mitigation(row.want[0])
-			same(t, "rule", r.Rule, first.Rules[0])
+			assertEqual(t, "rule", r.Rule, first.Rules[0])
 			// When the first owner ends, the next takes over. When all have ended, the route is
 			// removed.
 			for i, id := range row.want {
-				same(t, "owners", theRoute(t, s).Owners, row.want[i:])
+				assertEqual(t, "owners", theRoute(t, s).Owners, row.want[i:])
 				m, _ := s.Mitigation(id)
 				ended := *m
 				over(&ended)
 				s = apply(t, s, Index(100+i), &PutMitigation{&ended})
 			}
 			_, ok := s.Route(r.Rule.Match.Key())
-			same(t, "route exists after all owners ended", ok, false)
+			assertEqual(t, "route exists after all owners ended", ok, false)
 		})
 	}
 }
 
 // TestMEDChangesOnlyWithVisibleRouteChange checks that a route's Changed index, and thus its MED,
 // is updated exactly when a router group would receive a different action.
-func TestRouteChanged(t *testing.T) {
+func TestMEDChangesOnlyWithVisibleRouteChange(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name   string
@@ -127,21 +127,21 @@ func TestRouteChanged(t *testing.T) {
 		then   *Mitigation
 		want   Index // expected Changed: 10 if unchanged, 11 if updated
 	}{
-		{"renewal", []*Mitigation{ruled(1)}, ruled(1, expiring(time.Hour)), 10},
-		{"another action", []*Mitigation{ruled(1)}, ruled(1, limit(1000)), 11},
-		{"another rate", []*Mitigation{ruled(1, limit(1000))}, ruled(1, limit(999)), 11},
-		{"groups narrowed", []*Mitigation{ruled(1)}, ruled(1, in("edge")), 11},
-		{"groups widened", []*Mitigation{ruled(1, in("edge"))}, ruled(1, in("edge", "transit")), 11},
-		{"groups in another order", []*Mitigation{ruled(1, in("edge", "transit"))}, ruled(1, in("transit", "edge", "edge")), 10},
-		{"a second owner with the same action", []*Mitigation{ruled(1)}, ruled(2), 10},
-		{"a first owner with the same action", []*Mitigation{ruled(2)}, ruled(1), 10},
-		{"a weaker owner", []*Mitigation{ruled(1)}, ruled(2, limit(1000)), 10},
-		{"a stronger owner", []*Mitigation{ruled(1, limit(1000))}, ruled(2), 11},
-		{"the weaker owner ends", []*Mitigation{ruled(1), ruled(2, limit(1000))}, ruled(2, limit(1000), over), 10},
-		{"the stronger owner ends", []*Mitigation{ruled(1), ruled(2, limit(1000))}, ruled(1, over), 11},
-		{"an owner in another group", []*Mitigation{ruled(1, in("edge"))}, ruled(2, in("transit")), 11},
-		{"an owner in the same group", []*Mitigation{ruled(1, in("edge"))}, ruled(2, in("edge")), 10},
-		{"another cause", []*Mitigation{ruled(1)}, ruled(1, func(m *Mitigation) { m.Causes = []Cause{{Source: "x"}} }), 10},
+		{"renewal", []*Mitigation{testMitigation(1)}, testMitigation(1, expiring(time.Hour)), 10},
+		{"another action", []*Mitigation{testMitigation(1)}, testMitigation(1, limit(1000)), 11},
+		{"another rate", []*Mitigation{testMitigation(1, limit(1000))}, testMitigation(1, limit(999)), 11},
+		{"groups narrowed", []*Mitigation{testMitigation(1)}, testMitigation(1, inGroups("edge")), 11},
+		{"groups widened", []*Mitigation{testMitigation(1, inGroups("edge"))}, testMitigation(1, inGroups("edge", "transit")), 11},
+		{"groups in another order", []*Mitigation{testMitigation(1, inGroups("edge", "transit"))}, testMitigation(1, inGroups("transit", "edge", "edge")), 10},
+		{"a second owner with the same action", []*Mitigation{testMitigation(1)}, testMitigation(2), 10},
+		{"a first owner with the same action", []*Mitigation{testMitigation(2)}, testMitigation(1), 10},
+		{"a weaker owner", []*Mitigation{testMitigation(1)}, testMitigation(2, limit(1000)), 10},
+		{"a stronger owner", []*Mitigation{testMitigation(1, limit(1000))}, testMitigation(2), 11},
+		{"the weaker owner ends", []*Mitigation{testMitigation(1), testMitigation(2, limit(1000))}, testMitigation(2, limit(1000), over), 10},
+		{"the stronger owner ends", []*Mitigation{testMitigation(1), testMitigation(2, limit(1000))}, testMitigation(1, over), 11},
+		{"an owner in another group", []*Mitigation{testMitigation(1, inGroups("edge"))}, testMitigation(2, inGroups("transit")), 11},
+		{"an owner in the same group", []*Mitigation{testMitigation(1, inGroups("edge"))}, testMitigation(2, inGroups("edge")), 10},
+		{"another cause", []*Mitigation{testMitigation(1)}, testMitigation(1, func(m *Mitigation) { m.Causes = []Cause{{Source: "x"}} }), 10},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -151,38 +151,38 @@ func TestRouteChanged(t *testing.T) {
 			}
 			s := apply(t, NewState(), 10, cs...)
 			s = apply(t, s, 11, &PutMitigation{row.then})
-			same(t, "Changed", theRoute(t, s).Changed, row.want)
+			assertEqual(t, "Changed", theRoute(t, s).Changed, row.want)
 			set := wantedOf(s, WantedInput{})
 			for _, r := range set.Routes {
-				same(t, "MED", r.MED, math.MaxUint32-uint32(row.want))
+				assertEqual(t, "MED", r.MED, math.MaxUint32-uint32(row.want))
 			}
-			same(t, "revision", set.Revision, uint64(11))
+			assertEqual(t, "revision", set.Revision, uint64(11))
 		})
 	}
 	t.Run("gone and back", func(t *testing.T) {
 		t.Parallel()
-		s := apply(t, NewState(), 10, &PutMitigation{ruled(1)})
-		s = apply(t, s, 11, &PutMitigation{ruled(1, over)})
-		same(t, "routes while over", len(wantedOf(s, WantedInput{}).Routes), 0)
-		s = apply(t, s, 12, &PutMitigation{ruled(2)})
-		same(t, "Changed", theRoute(t, s).Changed, Index(12))
+		s := apply(t, NewState(), 10, &PutMitigation{testMitigation(1)})
+		s = apply(t, s, 11, &PutMitigation{testMitigation(1, over)})
+		assertEqual(t, "routes while over", len(wantedOf(s, WantedInput{}).Routes), 0)
+		s = apply(t, s, 12, &PutMitigation{testMitigation(2)})
+		assertEqual(t, "Changed", theRoute(t, s).Changed, Index(12))
 	})
 }
 
-func TestMEDOfLargeIndices(t *testing.T) {
+func TestMEDForIndexSaturatesAtZero(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		changed Index
 		want    uint32
 	}{{1, math.MaxUint32 - 1}, {math.MaxUint32 - 1, 1}, {math.MaxUint32, 0}, {math.MaxUint32 + 5, 0}} {
-		same(t, "MED", medForIndex(row.changed), row.want)
+		assertEqual(t, "MED", medForIndex(row.changed), row.want)
 	}
 }
 
 // TestWantedGivesEachGroupItsFirstLiveOwner checks that each router group gets the action of the
 // first owner that applies to it and whose deadline has not passed. The route lasts as long as an
 // owner with that action covers the same groups.
-func TestWantedOwners(t *testing.T) {
+func TestWantedGivesEachGroupItsFirstLiveOwner(t *testing.T) {
 	t.Parallel()
 	type heard struct {
 		Action   string
@@ -199,7 +199,7 @@ func TestWantedOwners(t *testing.T) {
 	}{
 		{
 			"the more severe action, until its own deadline",
-			[]*Mitigation{ruled(1), ruled(2, limit(10))},
+			[]*Mitigation{testMitigation(1), testMitigation(2, limit(10))},
 			map[MitigationID]wanted.Instant{1: 100, 2: 300},
 			50,
 			[]heard{{"discard", 100, "edge transit"}},
@@ -207,7 +207,7 @@ func TestWantedOwners(t *testing.T) {
 		},
 		{
 			"the milder action after that deadline",
-			[]*Mitigation{ruled(1), ruled(2, limit(10))},
+			[]*Mitigation{testMitigation(1), testMitigation(2, limit(10))},
 			map[MitigationID]wanted.Instant{1: 100, 2: 300},
 			100,
 			[]heard{{"rate 80bps", 300, "edge transit"}},
@@ -215,7 +215,7 @@ func TestWantedOwners(t *testing.T) {
 		},
 		{
 			"a second owner with the same action extends the deadline",
-			[]*Mitigation{ruled(1), ruled(2)},
+			[]*Mitigation{testMitigation(1), testMitigation(2)},
 			map[MitigationID]wanted.Instant{1: 100, 2: 300},
 			50,
 			[]heard{{"discard", 300, "edge transit"}},
@@ -223,7 +223,7 @@ func TestWantedOwners(t *testing.T) {
 		},
 		{
 			"a second owner for fewer groups does not extend it",
-			[]*Mitigation{ruled(1), ruled(2, in("edge"))},
+			[]*Mitigation{testMitigation(1), testMitigation(2, inGroups("edge"))},
 			map[MitigationID]wanted.Instant{1: 100, 2: 300},
 			50,
 			[]heard{{"discard", 100, "edge transit"}},
@@ -231,7 +231,7 @@ func TestWantedOwners(t *testing.T) {
 		},
 		{
 			"each group its own action",
-			[]*Mitigation{ruled(1, in("edge")), ruled(2, limit(10), in("transit"))},
+			[]*Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, limit(10), inGroups("transit"))},
 			map[MitigationID]wanted.Instant{1: 100, 2: 300},
 			50,
 			[]heard{{"discard", 100, "edge"}, {"rate 80bps", 300, "transit"}},
@@ -239,7 +239,7 @@ func TestWantedOwners(t *testing.T) {
 		},
 		{
 			"the other groups get the milder action",
-			[]*Mitigation{ruled(1, in("edge")), ruled(2, limit(10))},
+			[]*Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, limit(10))},
 			map[MitigationID]wanted.Instant{1: 100, 2: 300},
 			50,
 			[]heard{{"discard", 100, "edge"}, {"rate 80bps", 300, "transit"}},
@@ -247,7 +247,7 @@ func TestWantedOwners(t *testing.T) {
 		},
 		{
 			"all deadlines have passed",
-			[]*Mitigation{ruled(1), ruled(2, limit(10))},
+			[]*Mitigation{testMitigation(1), testMitigation(2, limit(10))},
 			map[MitigationID]wanted.Instant{1: 100, 2: 300},
 			300, nil, 0,
 		},
@@ -265,8 +265,8 @@ func TestWantedOwners(t *testing.T) {
 			for _, r := range w.Set.Routes {
 				got = append(got, heard{r.Rule.Actions[0].String(), r.NotAfter, strings.Join(r.Groups, " ")})
 			}
-			same(t, "routes", got, row.want)
-			same(t, "next", w.Next, row.next)
+			assertEqual(t, "routes", got, row.want)
+			assertEqual(t, "next", w.Next, row.next)
 		})
 	}
 }
@@ -276,25 +276,25 @@ func TestWantedRouters(t *testing.T) {
 	s := apply(t, NewState(), 1,
 		&PutDocument{&inventory.Router{Name: "b", Address: netip.MustParseAddr("192.0.2.2"), Group: "transit", MaxPrefix: 3001, PasswordSecret: "key"}},
 		&PutDocument{&inventory.Router{Name: "a", Address: netip.MustParseAddr("192.0.2.1"), Group: "edge", MaxPrefix: 10, Families: []flowspec.Family{flowspec.IPv6}}},
-		&PutMitigation{ruled(1)})
+		&PutMitigation{testMitigation(1)})
 	set := wantedOf(s, WantedInput{Secret: func(name string) (string, bool) { return "value of " + name, true }})
-	same(t, "routers", set.Routers, []wanted.Router{
+	assertEqual(t, "routers", set.Routers, []wanted.Router{
 		{Name: "a", Address: netip.MustParseAddr("192.0.2.1"), Group: "edge", Carries: wanted.FlowSpec, MaxRoutes: 8, IPv6: true},
 		{Name: "b", Address: netip.MustParseAddr("192.0.2.2"), Group: "transit", Carries: wanted.FlowSpec, MaxRoutes: 2400, IPv4: true, IPv6: true, Password: "value of key"},
 	})
-	same(t, "groups of a rule for all", set.Routes[0].Groups, []string{"edge", "transit"})
-	same(t, "password without a Secret function", wantedOf(s, WantedInput{}).Routers[1].Password, "")
+	assertEqual(t, "groups of a rule for all", set.Routes[0].Groups, []string{"edge", "transit"})
+	assertEqual(t, "password without a Secret function", wantedOf(s, WantedInput{}).Routers[1].Password, "")
 
 	again := wantedOf(apply(t, s, 2, &PutLease{}), WantedInput{})
 	if &again.Protected[0] != &set.Protected[0] {
 		t.Error("Protected was rebuilt although no document changed, want the same slice")
 	}
 	more := apply(t, s, 3, &PutDocument{&inventory.ProtectedBlock{Name: "x", Prefixes: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}}})
-	same(t, "protected after a change", len(wantedOf(more, WantedInput{}).Protected), len(set.Protected)+1)
-	same(t, "protected of the old state", len(wantedOf(s, WantedInput{}).Protected), len(set.Protected))
+	assertEqual(t, "protected after a change", len(wantedOf(more, WantedInput{}).Protected), len(set.Protected)+1)
+	assertEqual(t, "protected of the old state", len(wantedOf(s, WantedInput{}).Protected), len(set.Protected))
 }
 
-func TestEmptyStateMayNotBeAnnounced(t *testing.T) {
+func TestEmptyStateHasRevisionZero(t *testing.T) {
 	t.Parallel()
 	if set := wantedOf(NewState(), WantedInput{}); set.Revision != 0 {
 		t.Errorf("Revision = %d, want 0, so that the speaker refuses the Set of an empty State", set.Revision)

@@ -8,7 +8,7 @@ import (
 
 // countStartsByScan counts the recent automatic starts, and optionally steps, by scanning all
 // mitigations. It is the reference for State.startRates.
-func slowPace(s *State, span time.Duration, steps bool, sc PaceScope, now time.Time) int {
+func countStartsByScan(s *State, span time.Duration, steps bool, sc PaceScope, now time.Time) int {
 	n := 0
 	for m := range s.Mitigations() {
 		if m.Origin != FromPolicy || m.NeverAnnounced() {
@@ -39,7 +39,7 @@ func slowPace(s *State, span time.Duration, steps bool, sc PaceScope, now time.T
 
 // countUsageByScan counts the active mitigations and rules of source, and all active rules, by
 // scanning. It is the reference for StartedBy and RulesActive.
-func slowUsage(s *State, source string) (mitigations, rules, all int) {
+func countUsageByScan(s *State, source string) (mitigations, rules, all int) {
 	for m := range s.Active() {
 		all += len(m.Rules)
 		if m.Source == source {
@@ -52,7 +52,7 @@ func slowUsage(s *State, source string) (mitigations, rules, all int) {
 
 // TestPropertyStartRatesMatchLinearScan compares the State's start rate and usage counters with
 // linear scans, through random starts, steps, ends, updates and snapshot restores.
-func TestPropertyPace(t *testing.T) {
+func TestPropertyStartRatesMatchLinearScan(t *testing.T) {
 	sources, policies := []string{"a", "b", ""}, []string{"p", "q"}
 	scopes := []PaceScope{PaceAll, PaceRules, PaceOfSource("a"), PaceOfSource("b"), PaceOfPolicy("p"), PaceOfPolicy("q")}
 	for seed := range uint64(20) {
@@ -65,7 +65,7 @@ func TestPropertyPace(t *testing.T) {
 			if r.IntN(60) == 0 {
 				now = now.Add(50 * time.Minute)
 			}
-			next, err := s.Apply(Entry{Index: Index(i + 1), At: now}, []Change{paceChange(r, s, now, sources, policies)})
+			next, err := s.Apply(Entry{Index: Index(i + 1), At: now}, []Change{randomMitigationChange(r, s, now, sources, policies)})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -79,15 +79,15 @@ func TestPropertyPace(t *testing.T) {
 			for _, sc := range scopes {
 				// Adding 1,000,000 against a limit of 1 forces exceedsLimit to return the exact
 				// count.
-				if got, _, _ := s.startRates.minute.exceedsLimit(sc, 1_000_000, 1, later); got != slowPace(s, shortRateWindow, true, sc, later) {
-					t.Fatalf("seed %d, change %d: %q within a minute: %d, want %d", seed, i, sc, got, slowPace(s, shortRateWindow, true, sc, later))
+				if got, _, _ := s.startRates.minute.exceedsLimit(sc, 1_000_000, 1, later); got != countStartsByScan(s, shortRateWindow, true, sc, later) {
+					t.Fatalf("seed %d, change %d: %q within a minute: %d, want %d", seed, i, sc, got, countStartsByScan(s, shortRateWindow, true, sc, later))
 				}
-				if got, _, _ := s.startRates.hour.exceedsLimit(sc, 1_000_000, 1, later); got != slowPace(s, longRateWindow, false, sc, later) {
-					t.Fatalf("seed %d, change %d: %q within an hour: %d, want %d", seed, i, sc, got, slowPace(s, longRateWindow, false, sc, later))
+				if got, _, _ := s.startRates.hour.exceedsLimit(sc, 1_000_000, 1, later); got != countStartsByScan(s, longRateWindow, false, sc, later) {
+					t.Fatalf("seed %d, change %d: %q within an hour: %d, want %d", seed, i, sc, got, countStartsByScan(s, longRateWindow, false, sc, later))
 				}
 			}
 			for _, src := range sources[:2] {
-				mitigations, rules, all := slowUsage(s, src)
+				mitigations, rules, all := countUsageByScan(s, src)
 				if m, n := s.StartedBy(src); m != mitigations || n != rules || s.RulesActive() != all {
 					t.Fatalf("seed %d, change %d: %q has %d mitigations and %d of %d rules, want %d and %d of %d", seed, i, src, m, n, s.RulesActive(), mitigations, rules, all)
 				}
@@ -98,7 +98,7 @@ func TestPropertyPace(t *testing.T) {
 
 // randomMitigationChange returns a change that starts a mitigation, or ends or updates an existing
 // one.
-func paceChange(r *rand.Rand, s *State, now time.Time, sources, policies []string) Change {
+func randomMitigationChange(r *rand.Rand, s *State, now time.Time, sources, policies []string) Change {
 	id := MitigationID(1 + r.IntN(int(s.NextID())))
 	m, ok := s.Mitigation(id)
 	if !ok || m.Phase == Over || r.IntN(2) == 0 {
@@ -130,7 +130,7 @@ func paceChange(r *rand.Rand, s *State, now time.Time, sources, policies []strin
 
 // TestExceedsLimitIgnoresStartsOutsideWindow checks that a query for a time after the last entry
 // does not count the starts that have left the window by then.
-func TestPaceAhead(t *testing.T) {
+func TestExceedsLimitIgnoresStartsOutsideWindow(t *testing.T) {
 	s := NewState()
 	for i := range 3 {
 		m := &Mitigation{ID: MitigationID(i + 1), Origin: FromPolicy, Phase: Active, Source: "a", Policy: "p", Created: start().Add(time.Duration(i) * 10 * time.Second)}

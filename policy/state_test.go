@@ -26,7 +26,7 @@ func apply(t testing.TB, s *State, i Index, cs ...Change) *State {
 // TestPropertyStateMatchesReferenceModel applies random changes to a State and to the twin, and
 // compares them after each entry. It also checks that Apply never modifies an earlier State, and
 // that replaying or restoring yields the same State.
-func TestPropertyState(t *testing.T) {
+func TestPropertyStateMatchesReferenceModel(t *testing.T) {
 	worlds := 60
 	if testing.Short() {
 		worlds = 10
@@ -55,22 +55,22 @@ func TestPropertyState(t *testing.T) {
 				}
 				w.apply(e, cs)
 				s = next
-				agree(t, s, w, r)
+				checkAgainstTwin(t, s, w, r)
 				e.Index += Index(r.IntN(3)) // 0 means another item of the same batch
 				e.At = e.At.Add(time.Duration(r.IntN(9)-1) * time.Hour)
 			}
-			same(t, "replay = live", replayed.Digest(), s.Digest())
+			assertEqual(t, "replay = live", replayed.Digest(), s.Digest())
 			for _, p := range history {
-				same(t, "digest of an old state", p.s.Digest(), p.digest)
-				same(t, "records of an old state", slices.Collect(p.s.Records()), p.recs)
+				assertEqual(t, "digest of an old state", p.s.Digest(), p.digest)
+				assertEqual(t, "records of an old state", slices.Collect(p.s.Records()), p.recs)
 			}
 			restored, err := Restore(withoutError(s.Records()))
 			if err != nil {
 				t.Fatal(err)
 			}
-			agree(t, restored, w, r)
-			same(t, "restore(records) = state", slices.Collect(restored.Records()), slices.Collect(s.Records()))
-			same(t, "digest of a restored state", restored.Digest(), s.Digest())
+			checkAgainstTwin(t, restored, w, r)
+			assertEqual(t, "restore(records) = state", slices.Collect(restored.Records()), slices.Collect(s.Records()))
+			assertEqual(t, "digest of a restored state", restored.Digest(), s.Digest())
 			// A restored State must also behave identically from here on.
 			e.Index, e.At = e.Index+1, e.At.Add(25*time.Hour)
 			cs := randomChanges(r, s)
@@ -79,7 +79,7 @@ func TestPropertyState(t *testing.T) {
 			if errA != nil || errB != nil {
 				t.Fatal(errA, errB)
 			}
-			same(t, "next of a restored state", b.Digest(), a.Digest())
+			assertEqual(t, "next of a restored state", b.Digest(), a.Digest())
 		})
 	}
 }
@@ -94,9 +94,9 @@ func withoutError(rs iter.Seq[Record]) iter.Seq2[Record, error] {
 	}
 }
 
-type strangeChange struct{ PutLease }
+type unknownChange struct{ PutLease }
 
-func TestApplyRefuses(t *testing.T) {
+func TestApplyRejectsInvalidChanges(t *testing.T) {
 	t.Parallel()
 	base := apply(t, NewState(), 5, &PutDocument{&inventory.Customer{ID: "a"}})
 	base = apply(t, base, 5, &PutMitigation{&Mitigation{ID: 8, Phase: Over, End: EndExpired}}, &PutMitigation{&Mitigation{ID: 9, Phase: Active}})
@@ -110,7 +110,7 @@ func TestApplyRefuses(t *testing.T) {
 		{"index 0", 0, &PutLease{}, ErrOrder},
 		{"lower index", 4, &PutLease{}, ErrOrder},
 		{"nil change", 6, nil, ErrUnknownChange},
-		{"unknown change", 6, &strangeChange{}, ErrUnknownChange},
+		{"unknown change", 6, &unknownChange{}, ErrUnknownChange},
 		{"nil put", 6, (*PutDocument)(nil), ErrBadChange},
 		{"nil delete", 6, (*DeleteDocument)(nil), ErrBadChange},
 		{"nil put of a mitigation", 6, (*PutMitigation)(nil), ErrBadChange},
@@ -143,7 +143,7 @@ func TestApplyRefuses(t *testing.T) {
 			before := base.Digest()
 			// The valid change before the invalid one must be rolled back too.
 			got, err := base.Apply(Entry{Index: row.index}, []Change{&PutDocument{&inventory.Customer{ID: "b"}}, row.c})
-			same(t, "old state", base.Digest(), before)
+			assertEqual(t, "old state", base.Digest(), before)
 			if row.want == nil { // this case checks only that Apply does not panic
 				return
 			}
@@ -175,8 +175,8 @@ func TestTimeNeverGoesBack(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	same(t, "At", s.At(), at)
-	same(t, "LeaseAt", s.LeaseAt(), at)
+	assertEqual(t, "At", s.At(), at)
+	assertEqual(t, "LeaseAt", s.LeaseAt(), at)
 }
 
 // TestPruneKeepsNotices checks that ended mitigations with pending customer notices are kept in
@@ -206,22 +206,22 @@ func TestPruneKeepsNotices(t *testing.T) {
 				plain++
 			}
 		}
-		same(t, "remembered", []int{waiting, plain}, []int{row.wantWaiting, row.wantPlain})
+		assertEqual(t, "remembered", []int{waiting, plain}, []int{row.wantWaiting, row.wantPlain})
 	}
 }
 
-func TestInputIsNotKept(t *testing.T) {
+func TestApplyCopiesMitigation(t *testing.T) {
 	t.Parallel()
 	m := &Mitigation{ID: 3, Phase: Active, Changed: 99}
 	s := apply(t, NewState(), 7, &PutMitigation{m})
-	same(t, "input", m.Changed, Index(99))
+	assertEqual(t, "input", m.Changed, Index(99))
 	m.Reason.Text = "changed afterwards"
 	got, _ := s.Mitigation(3)
-	same(t, "stored", got, &Mitigation{ID: 3, Phase: Active, Changed: 7})
-	same(t, "NextID", s.NextID(), MitigationID(4))
+	assertEqual(t, "stored", got, &Mitigation{ID: 3, Phase: Active, Changed: 7})
+	assertEqual(t, "NextID", s.NextID(), MitigationID(4))
 }
 
-func TestPruneOver(t *testing.T) {
+func TestPruneDropsOldestEndedMitigations(t *testing.T) {
 	t.Parallel()
 	const more = 25
 	s := NewState()
@@ -232,20 +232,20 @@ func TestPruneOver(t *testing.T) {
 	cs = append(cs, &PutMitigation{&Mitigation{ID: 20_000, Phase: Active}})
 	s = apply(t, s, 1, cs[more:]...) // IDs from 26 on, and the active one
 	s = apply(t, s, 2, cs[:more]...) // 1–25 end last
-	same(t, "remembered", s.mitigations.N, MaxOver+1)
+	assertEqual(t, "remembered", s.mitigations.N, MaxOver+1)
 	for _, row := range []struct {
 		id   MitigationID
 		want bool
 	}{{1, true}, {more, true}, {more + 1, false}, {2 * more, false}, {2*more + 1, true}, {20_000, true}} {
 		_, ok := s.Mitigation(row.id)
-		same(t, fmt.Sprint("mitigation ", row.id, " is remembered"), ok, row.want)
+		assertEqual(t, fmt.Sprint("mitigation ", row.id, " is remembered"), ok, row.want)
 	}
-	same(t, "NextID", s.NextID(), MitigationID(20_001))
+	assertEqual(t, "NextID", s.NextID(), MitigationID(20_001))
 	restored, err := Restore(withoutError(s.Records()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	same(t, "digest of the restored", restored.Digest(), s.Digest())
+	assertEqual(t, "digest of the restored", restored.Digest(), s.Digest())
 }
 
 // TestPruneKeepsWithdrawn checks that from LevelRelease on, a withdrawn mitigation is not pruned
@@ -267,8 +267,8 @@ func TestPruneKeepsWithdrawn(t *testing.T) {
 		s = apply(t, s, 2, cs...)
 		_, runs := s.Mitigation(1)
 		_, ended := s.Mitigation(2)
-		same(t, fmt.Sprintf("level %d: remembered", level), []bool{runs, ended}, []bool{level == LevelRelease, false})
-		same(t, "bounded", s.mitigations.N, MaxOver)
+		assertEqual(t, fmt.Sprintf("level %d: remembered", level), []bool{runs, ended}, []bool{level == LevelRelease, false})
+		assertEqual(t, "bounded", s.mitigations.N, MaxOver)
 	}
 }
 
@@ -281,32 +281,32 @@ func TestPruneAttacks(t *testing.T) {
 		cs = append(cs, &PutAttack{Attack{Source: "d", AttackID: name(i), Ended: i%2 == 0}})
 	}
 	s = apply(t, s, 1, cs...)
-	same(t, "all fit", s.attacks.N, MaxAttacks)
+	assertEqual(t, "all fit", s.attacks.N, MaxAttacks)
 	s = apply(t, s, 2, &PutAttack{Attack{Source: "d", AttackID: name(0)}}) // renewed, no longer the oldest
 	s = apply(t, s, 3, &PutAttack{Attack{Source: "d", AttackID: "new"}})
-	same(t, "bounded", s.attacks.N, MaxAttacks)
+	assertEqual(t, "bounded", s.attacks.N, MaxAttacks)
 	for id, want := range map[string]bool{name(0): true, name(1): false, name(2): true, "new": true} {
 		_, ok := s.Attack("d", id)
-		same(t, "attack "+id, ok, want)
+		assertEqual(t, "attack "+id, ok, want)
 	}
 	// The ended attacks are pruned once they are more than a day old, but not at exactly one day.
 	day, err := s.Apply(Entry{Index: 4, At: start().Add(time.Second + Memory)}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	same(t, "after a day", day.attacks.N, MaxAttacks)
+	assertEqual(t, "after a day", day.attacks.N, MaxAttacks)
 	day, err = s.Apply(Entry{Index: 4, At: start().Add(time.Second + Memory + 1)}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	same(t, "after more than a day", day.attacks.N, MaxAttacks/2+1)
-	same(t, "the ended ones", day.endedByTime.N, 0)
+	assertEqual(t, "after more than a day", day.attacks.N, MaxAttacks/2+1)
+	assertEqual(t, "the ended ones", day.endedByTime.N, 0)
 }
 
 // TestPruneKeepsAttacksOfActiveMitigations checks which attack is pruned when there are too many.
 // From LevelRelease on, an attack with an active mitigation is kept, because its end signal must
 // find that mitigation. An attack whose mitigation has ended is pruned before the ended attacks.
-func TestPruneKeepsWhatRuns(t *testing.T) {
+func TestPruneKeepsAttacksOfActiveMitigations(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		level     Level
@@ -333,16 +333,16 @@ func TestPruneKeepsWhatRuns(t *testing.T) {
 		s = apply(t, s, 3, cs...)
 		for _, id := range []string{"0000", "over", "ended"} {
 			_, ok := s.Attack("d", id)
-			same(t, fmt.Sprintf("level %d, %d running: %s is remembered", c.level, c.running, id), ok, id != c.forgotten)
+			assertEqual(t, fmt.Sprintf("level %d, %d running: %s is remembered", c.level, c.running, id), ok, id != c.forgotten)
 		}
-		same(t, "bounded", s.attacks.N, MaxAttacks)
+		assertEqual(t, "bounded", s.attacks.N, MaxAttacks)
 	}
 }
 
 // TestPruneCacheIsInvalidatedByChanges checks that the cached finding that the oldest attacks are
 // all still needed is dropped when one of them or its mitigation changes. Pruning must choose the
 // same attack with and without the cache.
-func TestPruneAfterAChange(t *testing.T) {
+func TestPruneCacheIsInvalidatedByChanges(t *testing.T) {
 	t.Parallel()
 	put := func(id string, m MitigationID) Change {
 		return &PutAttack{Attack{Source: "d", AttackID: id, Mitigation: m, Ended: m == 0}}
@@ -378,14 +378,14 @@ func TestPruneAfterAChange(t *testing.T) {
 		{"one of the newest is reported again", []Change{put("running0", 1)}, false, "behind"},
 	} {
 		s := apply(t, full, 5, c.changes...)
-		same(t, c.name+": cached", s.neededAttacks.valid, c.cached)
+		assertEqual(t, c.name+": cached", s.neededAttacks.valid, c.cached)
 		uncached := *s // as after restoring a snapshot
 		uncached.neededAttacks = neededAttacksCache{}
 		for _, s := range []*State{s, &uncached} {
 			s = apply(t, s, 6, put("new", 0))
 			_, remembered := s.Attack("d", c.forgotten)
-			same(t, c.name+": "+c.forgotten+" is remembered", remembered, false)
-			same(t, c.name+": attacks", s.attacks.N, MaxAttacks)
+			assertEqual(t, c.name+": "+c.forgotten+" is remembered", remembered, false)
+			assertEqual(t, c.name+": attacks", s.attacks.N, MaxAttacks)
 		}
 	}
 }
@@ -399,19 +399,19 @@ func TestPruneResults(t *testing.T) {
 	}
 	s = apply(t, s, 1, cs...)
 	got, _ := s.Result("00007")
-	same(t, "result", got, Result{RequestID: "00007", Index: 1, At: start().Add(time.Second)})
+	assertEqual(t, "result", got, Result{RequestID: "00007", Index: 1, At: start().Add(time.Second)})
 	s = apply(t, s, 2, &PutResult{Result{RequestID: "new"}})
-	same(t, "bounded", s.results.N, MaxResults)
+	assertEqual(t, "bounded", s.results.N, MaxResults)
 	_, ok := s.Result("00000")
-	same(t, "the oldest", ok, false)
+	assertEqual(t, "the oldest", ok, false)
 	late, err := s.Apply(Entry{Index: 3, At: start().Add(2*time.Second + Memory)}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	same(t, "after a day", late.results.N, 1)
+	assertEqual(t, "after a day", late.results.N, 1)
 }
 
-func TestNamesDoNotRunTogether(t *testing.T) {
+func TestCompositeKeysDoNotCollide(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1,
 		&PutAttack{Attack{Source: "ab", AttackID: "c", Seq: 1}}, &PutAttack{Attack{Source: "a", AttackID: "bc", Seq: 2}},
@@ -425,11 +425,11 @@ func TestNamesDoNotRunTogether(t *testing.T) {
 		seq        uint64
 	}{{"ab", "c", 1}, {"a", "bc", 2}, {"a\x00", "b", 3}, {"a", "\x00b", 4}} {
 		a, _ := s.Attack(row.source, row.id)
-		same(t, fmt.Sprintf("seq of %q %q", row.source, row.id), a.Seq, row.seq)
+		assertEqual(t, fmt.Sprintf("seq of %q %q", row.source, row.id), a.Seq, row.seq)
 	}
 	var ids []MitigationID
 	for m := range s.ActiveOf("a") {
 		ids = append(ids, m.ID)
 	}
-	same(t, "mitigations of a", ids, []MitigationID{1})
+	assertEqual(t, "mitigations of a", ids, []MitigationID{1})
 }

@@ -31,7 +31,7 @@ func provider(name string, n int, routers ...string) *inventory.Upstream {
 
 // viaUpstreams returns an option that makes a mitigation request blackholes from upstreams through
 // edges. Both are comma-separated lists.
-func asks(upstreams, edges string) func(*Mitigation) {
+func viaUpstreams(upstreams, edges string) func(*Mitigation) {
 	return func(m *Mitigation) {
 		m.Action, m.Edges = attack.Action{Kind: attack.RTBH, Upstreams: upstreams}, strings.Split(edges, ",")
 		m.Rules = []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: m.Rules[0].Match.Components[:1]}}}
@@ -40,7 +40,7 @@ func asks(upstreams, edges string) func(*Mitigation) {
 
 // TestWantedMergesUpstreamRoutesPerRouter checks that an edge router gets one route per address,
 // with the upstream services of all owners whose deadline has not passed.
-func TestWantedUpstreams(t *testing.T) {
+func TestWantedMergesUpstreamRoutesPerRouter(t *testing.T) {
 	t.Parallel()
 	docs := []Change{
 		&PutDocument{provider("a", 1, "e2", "e1")}, &PutDocument{provider("b", 2, "e2")}, &PutDocument{provider("c", 3, "e3")},
@@ -52,15 +52,15 @@ func TestWantedUpstreams(t *testing.T) {
 		want string // as "routers: services until deadline"
 		next wanted.Instant
 	}{
-		{"one upstream", []*Mitigation{ruled(1, asks("a", "e1,e2"))}, 50, "e1 e2: a until 100", 100},
-		{"two of one mitigation", []*Mitigation{ruled(1, asks("a,b", "e1,e2"))}, 50, "e1: a until 100; e2: a b until 100", 100},
-		{"two of two mitigations", []*Mitigation{ruled(1, asks("a", "e1,e2")), ruled(2, asks("b", "e2"))}, 50, "e1: a until 100; e2: a b until 100", 100},
-		{"the first is over", []*Mitigation{ruled(1, asks("a", "e1,e2")), ruled(2, asks("b", "e2"))}, 100, "e2: b until 200", 200},
-		{"one upstream of two mitigations", []*Mitigation{ruled(1, asks("a", "e1,e2")), ruled(2, asks("a", "e1,e2"))}, 50, "e1 e2: a until 200", 100},
-		{"a class", []*Mitigation{ruled(1, asks("a/ntp", "e1,e2"))}, 50, "e1 e2: a/ntp until 100", 100},
-		{"a class of a provider that discards everything", []*Mitigation{ruled(1, asks("a", "e1,e2")), ruled(2, asks("a/ntp,c", "e1,e2,e3"))}, 50, "e1 e2: a until 100; e3: c until 200", 100},
-		{"then the class alone", []*Mitigation{ruled(1, asks("a", "e1,e2")), ruled(2, asks("a/ntp,c", "e1,e2,e3"))}, 100, "e1 e2: a/ntp until 200; e3: c until 200", 200},
-		{"all are over", []*Mitigation{ruled(1, asks("a", "e1,e2"))}, 100, "", 0},
+		{"one upstream", []*Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2"))}, 50, "e1 e2: a until 100", 100},
+		{"two of one mitigation", []*Mitigation{testMitigation(1, viaUpstreams("a,b", "e1,e2"))}, 50, "e1: a until 100; e2: a b until 100", 100},
+		{"two of two mitigations", []*Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("b", "e2"))}, 50, "e1: a until 100; e2: a b until 100", 100},
+		{"the first is over", []*Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("b", "e2"))}, 100, "e2: b until 200", 200},
+		{"one upstream of two mitigations", []*Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("a", "e1,e2"))}, 50, "e1 e2: a until 200", 100},
+		{"a class", []*Mitigation{testMitigation(1, viaUpstreams("a/ntp", "e1,e2"))}, 50, "e1 e2: a/ntp until 100", 100},
+		{"a class of a provider that discards everything", []*Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("a/ntp,c", "e1,e2,e3"))}, 50, "e1 e2: a until 100; e3: c until 200", 100},
+		{"then the class alone", []*Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("a/ntp,c", "e1,e2,e3"))}, 100, "e1 e2: a/ntp until 200; e3: c until 200", 200},
+		{"all are over", []*Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2"))}, 100, "", 0},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -78,23 +78,23 @@ func TestWantedUpstreams(t *testing.T) {
 				}
 				got = append(got, fmt.Sprintf("%s: %s until %d", strings.Join(r.Groups, " "), strings.Join(r.Upstreams, " "), r.NotAfter))
 			}
-			same(t, "routes", strings.Join(got, "; "), row.want)
-			same(t, "next", w.Next, row.next)
+			assertEqual(t, "routes", strings.Join(got, "; "), row.want)
+			assertEqual(t, "next", w.Next, row.next)
 			var services []string
 			for _, v := range w.Set.Upstreams {
 				services = append(services, fmt.Sprint(v.Name, " ", v.Tag, " ", len(v.Routers)))
 			}
-			same(t, "services", services, []string{"a 64500:9001 2", "a/ntp 64500:9101 2", "b 64500:9002 1", "b/ntp 64500:9102 1", "c 64500:9003 1", "c/ntp 64500:9103 1"})
+			assertEqual(t, "services", services, []string{"a 64500:9001 2", "a/ntp 64500:9101 2", "b 64500:9002 1", "b/ntp 64500:9102 1", "c 64500:9003 1", "c/ntp 64500:9103 1"})
 		})
 	}
 }
 
 // TestUpstreamRoutesCountOnlyAtTheirRouters checks that an upstream route is counted at the edge
 // routers that receive it, and at no other router.
-func TestUpstreamRoutesOfRouters(t *testing.T) {
+func TestUpstreamRoutesCountOnlyAtTheirRouters(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1, &PutDocument{provider("a", 1, "e1", "e2")}, &PutDocument{provider("b", 2, "e3")},
-		&PutMitigation{ruled(1, asks("a", "e1,e2"))}, &PutMitigation{ruled(2, asks("b", "e3"))}, &PutMitigation{ruled(3)})
+		&PutMitigation{testMitigation(1, viaUpstreams("a", "e1,e2"))}, &PutMitigation{testMitigation(2, viaUpstreams("b", "e3"))}, &PutMitigation{testMitigation(3)})
 	k := wanted.UpstreamKey(netip.MustParsePrefix("203.0.113.1/32"))
 	for _, at := range []string{"e1", "e2", "e3", "edge"} {
 		want := 1
@@ -102,23 +102,23 @@ func TestUpstreamRoutesOfRouters(t *testing.T) {
 			want = 0
 		}
 		_, heard := s.Heard(k, at)
-		same(t, "routes of "+at, s.RouteCount(wanted.Upstream, flowspec.IPv4, at), want)
-		same(t, "received by "+at, heard, want == 1)
+		assertEqual(t, "routes of "+at, s.RouteCount(wanted.Upstream, flowspec.IPv4, at), want)
+		assertEqual(t, "received by "+at, heard, want == 1)
 	}
-	same(t, "rules", s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "edge"), 1)
+	assertEqual(t, "rules", s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "edge"), 1)
 	r, _ := s.Route(k)
-	same(t, "routers that receive the route", r.Groups, []string{"e1", "e2", "e3"})
+	assertEqual(t, "routers that receive the route", r.Groups, []string{"e1", "e2", "e3"})
 	s = apply(t, s, 2, &EndMitigation{ID: 1, Cause: EndWithdrawn})
-	same(t, "routes of e1 once M1 is over", s.RouteCount(wanted.Upstream, flowspec.IPv4, "e1"), 0)
-	same(t, "routes of e3 once M1 is over", s.RouteCount(wanted.Upstream, flowspec.IPv4, "e3"), 1)
+	assertEqual(t, "routes of e1 once M1 is over", s.RouteCount(wanted.Upstream, flowspec.IPv4, "e1"), 0)
+	assertEqual(t, "routes of e3 once M1 is over", s.RouteCount(wanted.Upstream, flowspec.IPv4, "e3"), 1)
 }
 
 // TestAskedListsUpstreamServicesOfRouter checks that State.Asked lists only the upstreams that a
 // router is connected to, and omits a traffic class if its provider already discards all traffic.
-func TestAsked(t *testing.T) {
+func TestAskedListsUpstreamServicesOfRouter(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1, &PutDocument{provider("a", 1, "e1", "e2")}, &PutDocument{provider("b", 2, "e2")},
-		&PutMitigation{ruled(1, asks("a", "e1,e2"))}, &PutMitigation{ruled(2, asks("a/ntp,b/ntp", "e1,e2"))}, &PutMitigation{ruled(3)})
+		&PutMitigation{testMitigation(1, viaUpstreams("a", "e1,e2"))}, &PutMitigation{testMitigation(2, viaUpstreams("a/ntp,b/ntp", "e1,e2"))}, &PutMitigation{testMitigation(3)})
 	k := wanted.UpstreamKey(netip.MustParsePrefix("203.0.113.1/32"))
 	for _, row := range []struct {
 		name, router string
@@ -131,14 +131,14 @@ func TestAsked(t *testing.T) {
 		{"one that reaches none", "e3", k, ""},
 		{"another address", "", wanted.UpstreamKey(netip.MustParsePrefix("203.0.113.2/32")), ""},
 	} {
-		same(t, row.name, strings.Join(s.Asked(row.key, row.router), " "), row.want)
+		assertEqual(t, row.name, strings.Join(s.Asked(row.key, row.router), " "), row.want)
 	}
 }
 
 // TestUpstreamRouteChangedOnlyIfVisible checks that the Changed index of an upstream route, which
 // determines its MED, is updated exactly when an edge router would see a difference. This includes
 // changes to the Upstream document.
-func TestUpstreamRouteChanged(t *testing.T) {
+func TestUpstreamRouteChangedOnlyIfVisible(t *testing.T) {
 	t.Parallel()
 	noted := provider("a", 1, "e1")
 	noted.Note = "call them at night, too"
@@ -147,21 +147,21 @@ func TestUpstreamRouteChanged(t *testing.T) {
 		change Change
 		want   Index // expected Changed: 10 if unchanged, 11 if updated
 	}{
-		{"renewal", &PutMitigation{ruled(1, asks("a", "e1"), expiring(9))}, 10},
-		{"the same of another mitigation", &PutMitigation{ruled(2, asks("a", "e1"))}, 10},
-		{"a class of what is discarded anyway", &PutMitigation{ruled(2, asks("a/ntp", "e1"))}, 10},
-		{"another upstream", &PutMitigation{ruled(2, asks("b", "e1"))}, 11},
+		{"renewal", &PutMitigation{testMitigation(1, viaUpstreams("a", "e1"), expiring(9))}, 10},
+		{"the same of another mitigation", &PutMitigation{testMitigation(2, viaUpstreams("a", "e1"))}, 10},
+		{"a class of what is discarded anyway", &PutMitigation{testMitigation(2, viaUpstreams("a/ntp", "e1"))}, 10},
+		{"another upstream", &PutMitigation{testMitigation(2, viaUpstreams("b", "e1"))}, 11},
 		{"another note of the upstream", &PutDocument{noted}, 10},
 		{"another tag of the upstream", &PutDocument{provider("a", 9, "e1")}, 11},
 		{"another router of the upstream", &PutDocument{provider("a", 1, "e1", "e2")}, 11},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			s := apply(t, NewState(), 10, &PutDocument{provider("a", 1, "e1")}, &PutDocument{provider("b", 2, "e1")}, &PutMitigation{ruled(1, asks("a", "e1"))}, &PutMitigation{ruled(3)})
+			s := apply(t, NewState(), 10, &PutDocument{provider("a", 1, "e1")}, &PutDocument{provider("b", 2, "e1")}, &PutMitigation{testMitigation(1, viaUpstreams("a", "e1"))}, &PutMitigation{testMitigation(3)})
 			s = apply(t, s, 11, row.change)
 			r, _ := s.Route(wanted.UpstreamKey(netip.MustParsePrefix("203.0.113.1/32")))
-			same(t, "Changed", r.Changed, row.want)
-			same(t, "Changed of a rule", theRoute(t, s).Changed, Index(10))
+			assertEqual(t, "Changed", r.Changed, row.want)
+			assertEqual(t, "Changed of a rule", theRoute(t, s).Changed, Index(10))
 		})
 	}
 }

@@ -39,15 +39,15 @@ type twin struct {
 }
 
 type twinRoute struct {
-	kind    wanted.Kind
-	rule    flowspec.Rule
-	owners  []MitigationID
-	groups  []string
-	changed Index
-	urgency uint32
-	expires time.Time
-	claims  []claim
-	hears   map[string]string // the key "" stands for any group that no mitigation names
+	kind           wanted.Kind
+	rule           flowspec.Rule
+	owners         []MitigationID
+	groups         []string
+	changed        Index
+	urgency        uint32
+	expires        time.Time
+	claims         []claim
+	actionsByGroup map[string]string // the key "" stands for any group that no mitigation names
 }
 
 // claim is one mitigation's rule for a key.
@@ -56,7 +56,7 @@ type claim struct {
 	rule flowspec.Rule
 }
 
-func (c claim) meant(group string) bool {
+func (c claim) appliesTo(group string) bool {
 	return len(c.m.Groups) == 0 || slices.Contains(c.m.Groups, group)
 }
 
@@ -80,10 +80,10 @@ func (w *twin) apply(e Entry, cs []Change) {
 	for _, c := range cs {
 		switch c := c.(type) {
 		case *PutDocument:
-			w.fence(w.documents[c.Document.Ref()], c.Document)
+			w.markRouterMove(w.documents[c.Document.Ref()], c.Document)
 			w.documents[c.Document.Ref()] = c.Document
 		case *DeleteDocument:
-			w.fence(w.documents[c.Ref], nil)
+			w.markRouterMove(w.documents[c.Ref], nil)
 			delete(w.documents, c.Ref)
 		case *PutMitigation:
 			m := *c.Mitigation
@@ -110,7 +110,7 @@ func (w *twin) apply(e Entry, cs []Change) {
 		case *PutLease:
 			w.leaseAt = w.at
 		}
-		w.reroute()
+		w.recomputeRoutes()
 	}
 	old := func(t time.Time) bool { return w.at.Sub(t) > 24*time.Hour }
 	maps.DeleteFunc(w.attacks, func(_ [2]string, a Attack) bool { return a.Ended && old(a.At) })
@@ -120,7 +120,7 @@ func (w *twin) apply(e Entry, cs []Change) {
 
 // markRouterMove updates Changed for all routes whose action differs between groups, if a router
 // was added, removed, or changed its group, address or port.
-func (w *twin) fence(before, now inventory.Document) {
+func (w *twin) markRouterMove(before, now inventory.Document) {
 	place := func(d inventory.Document) string {
 		if r, ok := d.(*inventory.Router); ok {
 			return fmt.Sprint(r.Name, r.Group, r.Address, r.Port)
@@ -131,7 +131,7 @@ func (w *twin) fence(before, now inventory.Document) {
 		return
 	}
 	for k, r := range w.routes {
-		if len(slices.Compact(slices.Sorted(maps.Values(r.hears)))) > 1 {
+		if len(slices.Compact(slices.Sorted(maps.Values(r.actionsByGroup)))) > 1 {
 			r.changed = w.index
 			w.routes[k] = r
 		}
@@ -140,7 +140,7 @@ func (w *twin) fence(before, now inventory.Document) {
 
 // recomputeRoutes rebuilds all routes, and keeps Changed for those whose actions are the same for
 // every group.
-func (w *twin) reroute() {
+func (w *twin) recomputeRoutes() {
 	claims := map[flowspec.Key][]claim{}
 	kinds := map[flowspec.Key]wanted.Kind{}
 	for m := range w.all(Active) {
@@ -183,15 +183,15 @@ func (w *twin) reroute() {
 		if everywhere {
 			r.groups = nil
 		}
-		r.claims, r.hears = cs, map[string]string{}
+		r.claims, r.actionsByGroup = cs, map[string]string{}
 		for _, g := range []string{"", "edge", "transit", "none"} {
 			for _, c := range cs {
-				if _, known := r.hears[g]; !known && c.meant(g) {
-					r.hears[g] = fmt.Sprintf("%#v", c.rule.Actions)
+				if _, known := r.actionsByGroup[g]; !known && c.appliesTo(g) {
+					r.actionsByGroup[g] = fmt.Sprintf("%#v", c.rule.Actions)
 				}
 			}
 		}
-		if o, ok := w.routes[k]; ok && maps.Equal(o.hears, r.hears) {
+		if o, ok := w.routes[k]; ok && maps.Equal(o.actionsByGroup, r.actionsByGroup) {
 			r.changed = o.changed
 		}
 		next[k] = r
@@ -255,7 +255,7 @@ func documentsOf[D inventory.Document](w *twin, k inventory.DocumentKind) []D {
 }
 
 // prefixContains reports whether q contains p. It compares the bits itself, independently of netip.
-func holds(q, p netip.Prefix) bool {
+func prefixContains(q, p netip.Prefix) bool {
 	if q.Addr().Is4() != p.Addr().Is4() || q.Bits() > p.Bits() {
 		return false
 	}
@@ -271,7 +271,7 @@ func holds(q, p netip.Prefix) bool {
 func (w *twin) owner(p netip.Prefix) (best netip.Prefix, who *inventory.Customer, ok bool) {
 	for _, c := range documentsOf[*inventory.Customer](w, inventory.KindCustomer) {
 		for _, q := range c.Official {
-			if holds(q, p) && (!ok || q.Bits() > best.Bits()) {
+			if prefixContains(q, p) && (!ok || q.Bits() > best.Bits()) {
 				best, who, ok = q, c, true
 			}
 		}
@@ -291,7 +291,7 @@ func (w *twin) protected(p netip.Prefix) []space.Exemption {
 			all = append(all, space.Exemption{Prefix: q, Kind: space.ExemptBlock, Name: b.Name})
 		}
 	}
-	all = slices.DeleteFunc(all, func(e space.Exemption) bool { return !holds(e.Prefix, p) && !holds(p, e.Prefix) })
+	all = slices.DeleteFunc(all, func(e space.Exemption) bool { return !prefixContains(e.Prefix, p) && !prefixContains(p, e.Prefix) })
 	order := map[space.ExemptionKind]int{space.ExemptLink: 1, space.ExemptBlock: 2, space.ExemptBuiltIn: 3}
 	slices.SortFunc(all, func(a, b space.Exemption) int {
 		return cmp.Or(a.Prefix.Compare(b.Prefix), order[a.Kind]-order[b.Kind], cmp.Compare(a.Name, b.Name))
@@ -309,7 +309,7 @@ func comparer() gocmp.Options {
 }
 
 // assertEqual stops the test with a diff, labelled what, if got and want differ.
-func same(t *testing.T, what string, got, want any) {
+func assertEqual(t *testing.T, what string, got, want any) {
 	t.Helper()
 	if reflect.DeepEqual(got, want) { // stricter than the comparison below, and much faster
 		return
@@ -320,28 +320,28 @@ func same(t *testing.T, what string, got, want any) {
 }
 
 // checkAgainstTwin compares the results of all queries on s with those of the twin w.
-func agree(t *testing.T, s *State, w *twin, r *rand.Rand) {
+func checkAgainstTwin(t *testing.T, s *State, w *twin, r *rand.Rand) {
 	t.Helper()
-	same(t, "Index", s.Index(), w.index)
-	same(t, "At", s.At(), w.at)
-	same(t, "LeaseAt", s.LeaseAt(), w.leaseAt)
-	same(t, "NextID", s.NextID(), w.nextID)
+	assertEqual(t, "Index", s.Index(), w.index)
+	assertEqual(t, "At", s.At(), w.at)
+	assertEqual(t, "LeaseAt", s.LeaseAt(), w.leaseAt)
+	assertEqual(t, "NextID", s.NextID(), w.nextID)
 	agreeOnDocuments(t, s, w)
 	agreeOnMitigations(t, s, w, r)
 	agreeOnRoutes(t, s, w)
 	for k, want := range w.attacks {
 		got, _ := s.Attack(k[0], k[1])
-		same(t, "Attack", got, want)
+		assertEqual(t, "Attack", got, want)
 	}
-	same(t, "number of attacks", s.attacks.N, len(w.attacks))
+	assertEqual(t, "number of attacks", s.attacks.N, len(w.attacks))
 	agreeOnReports(t, s, w, r)
-	same(t, "number of attacks by time", s.attacksByTime.N, len(w.attacks))
+	assertEqual(t, "number of attacks by time", s.attacksByTime.N, len(w.attacks))
 	for k, want := range w.results {
 		got, _ := s.Result(k)
-		same(t, "Result", got, want)
+		assertEqual(t, "Result", got, want)
 	}
-	same(t, "number of results", s.results.N, len(w.results))
-	same(t, "number of results by time", s.resultsByTime.N, len(w.results))
+	assertEqual(t, "number of results", s.results.N, len(w.results))
+	assertEqual(t, "number of results by time", s.resultsByTime.N, len(w.results))
 	for range 4 {
 		agreeOnSpace(t, s, w, randomPrefix(r))
 	}
@@ -358,7 +358,7 @@ func agreeOnReports(t *testing.T, s *State, w *twin, r *rand.Rand) {
 		}
 		unanswered := map[string]int{}
 		for _, a := range w.attacks {
-			near := func(q netip.Prefix) bool { return holds(q, p) || holds(p, q) }
+			near := func(q netip.Prefix) bool { return prefixContains(q, p) || prefixContains(p, q) }
 			if !a.Ended && slices.ContainsFunc(a.Targets, near) {
 				want = append(want, a.Source+" "+a.AttackID)
 			}
@@ -368,10 +368,10 @@ func agreeOnReports(t *testing.T, s *State, w *twin, r *rand.Rand) {
 		}
 		slices.Sort(got)
 		slices.Sort(want)
-		same(t, fmt.Sprint("reported near ", p), got, want)
+		assertEqual(t, fmt.Sprint("reported near ", p), got, want)
 		for _, source := range []string{"detector/a", "detector/ab"} {
 			n, _ := s.unansweredCounts.Get([]byte(source))
-			same(t, "unanswered of "+source, n, unanswered[source])
+			assertEqual(t, "unanswered of "+source, n, unanswered[source])
 		}
 	}
 }
@@ -382,64 +382,64 @@ func agreeOnDocuments(t *testing.T, s *State, w *twin) {
 		var got []string
 		for d := range s.Documents(k) {
 			got = append(got, d.Ref().Name)
-			same(t, "Document", d, w.documents[d.Ref()])
+			assertEqual(t, "Document", d, w.documents[d.Ref()])
 			again, ok := s.Document(d.Ref())
-			same(t, "Document found", ok, true)
-			same(t, "Document again", again, d)
+			assertEqual(t, "Document found", ok, true)
+			assertEqual(t, "Document again", again, d)
 		}
-		same(t, "Documents "+string(k), got, w.names(k))
+		assertEqual(t, "Documents "+string(k), got, w.names(k))
 	}
-	same(t, "Customers", slices.Collect(s.Customers()), documentsOf[*inventory.Customer](w, inventory.KindCustomer))
-	same(t, "Routers", slices.Collect(s.Routers()), documentsOf[*inventory.Router](w, inventory.KindRouter))
+	assertEqual(t, "Customers", slices.Collect(s.Customers()), documentsOf[*inventory.Customer](w, inventory.KindCustomer))
+	assertEqual(t, "Routers", slices.Collect(s.Routers()), documentsOf[*inventory.Router](w, inventory.KindRouter))
 	policies := documentsOf[*inventory.Policy](w, inventory.KindPolicy)
 	slices.SortStableFunc(policies, func(a, b *inventory.Policy) int { return b.Priority - a.Priority })
-	same(t, "Policies", slices.Collect(s.Policies()), policies)
+	assertEqual(t, "Policies", slices.Collect(s.Policies()), policies)
 	sg, ok := w.documents[inventory.DocumentRef{Kind: inventory.KindSafeguards, Name: inventory.SafeguardsName}].(*inventory.Safeguards)
 	if !ok {
 		sg = inventory.DefaultSafeguards()
 	}
-	same(t, "Safeguards", s.Safeguards(), sg)
+	assertEqual(t, "Safeguards", s.Safeguards(), sg)
 	links := 0
 	for _, c := range documentsOf[*inventory.Customer](w, inventory.KindCustomer) {
 		links += len(c.Links)
 	}
-	same(t, "LinkCount", s.LinkCount(), links)
+	assertEqual(t, "LinkCount", s.LinkCount(), links)
 }
 
 func agreeOnMitigations(t *testing.T, s *State, w *twin, r *rand.Rand) {
 	t.Helper()
 	active := slices.Collect(w.all(Active))
-	same(t, "Mitigations", slices.Collect(s.Mitigations()), slices.Collect(w.all(0)))
-	same(t, "Active", slices.Collect(s.Active()), active)
-	same(t, "ActiveCount", s.ActiveCount(), len(active))
+	assertEqual(t, "Mitigations", slices.Collect(s.Mitigations()), slices.Collect(w.all(0)))
+	assertEqual(t, "Active", slices.Collect(s.Active()), active)
+	assertEqual(t, "ActiveCount", s.ActiveCount(), len(active))
 	for i := range customers {
 		id := customerID(i)
 		of := slices.DeleteFunc(slices.Clone(active), func(m *Mitigation) bool { return m.Customer != id })
-		same(t, "ActiveOf", slices.Collect(s.ActiveOf(id)), of)
-		same(t, "ActiveCountOf", s.ActiveCountOf(id), len(of))
+		assertEqual(t, "ActiveOf", slices.Collect(s.ActiveOf(id)), of)
+		assertEqual(t, "ActiveCountOf", s.ActiveCountOf(id), len(of))
 	}
-	agreeOnPieces(t, s, active, r)
-	same(t, "Pending", slices.Collect(s.Pending()), slices.Collect(w.all(Pending)))
-	same(t, "PendingCount", s.PendingCount(), len(slices.Collect(w.all(Pending))))
+	agreeOnDestinations(t, s, active, r)
+	assertEqual(t, "Pending", slices.Collect(s.Pending()), slices.Collect(w.all(Pending)))
+	assertEqual(t, "PendingCount", s.PendingCount(), len(slices.Collect(w.all(Pending))))
 	active = slices.Collect(w.all(0)) // now including the pending ones
 	active = slices.DeleteFunc(active, func(m *Mitigation) bool { return m.Phase == Over })
-	same(t, "Awaiting", slices.Collect(s.Awaiting()), slices.DeleteFunc(slices.Clone(active), func(m *Mitigation) bool { return m.Awaits.Kind == "" }))
-	same(t, "Unapproved", slices.Collect(s.Unapproved()), slices.DeleteFunc(slices.Clone(active), func(m *Mitigation) bool { return !m.BreakGlass() }))
+	assertEqual(t, "Awaiting", slices.Collect(s.Awaiting()), slices.DeleteFunc(slices.Clone(active), func(m *Mitigation) bool { return m.Awaits.Kind == "" }))
+	assertEqual(t, "Unapproved", slices.Collect(s.Unapproved()), slices.DeleteFunc(slices.Clone(active), func(m *Mitigation) bool { return !m.BreakGlass() }))
 	slices.SortStableFunc(active, func(a, b *Mitigation) int { return dueOf(a).Compare(dueOf(b)) })
 	open := agreeOnOrders(t, s, w)
 	first, ok := s.NextDue()
-	same(t, "NextDue found", ok, len(active)+len(open) > 0)
+	assertEqual(t, "NextDue found", ok, len(active)+len(open) > 0)
 	if ok {
 		due := open
 		if len(active) > 0 {
 			due = append(due, dueOf(active[0]))
 		}
-		same(t, "NextDue", first, slices.MinFunc(due, time.Time.Compare))
+		assertEqual(t, "NextDue", first, slices.MinFunc(due, time.Time.Compare))
 	}
 	if len(active) > 0 {
 		middle := dueOf(active[len(active)/2])
 		expired := slices.DeleteFunc(active, func(m *Mitigation) bool { return dueOf(m).After(middle) })
-		same(t, "DueBy", slices.Collect(s.DueBy(middle)), expired)
+		assertEqual(t, "DueBy", slices.Collect(s.DueBy(middle)), expired)
 	}
 }
 
@@ -459,19 +459,19 @@ func agreeOnOrders(t *testing.T, s *State, w *twin) []time.Time {
 	for o := range s.Orders() {
 		got = append(got, *o)
 	}
-	same(t, "Orders", got, all)
+	assertEqual(t, "Orders", got, all)
 	slices.SortFunc(open, time.Time.Compare)
 	var due []time.Time
 	for o := range s.OpenOrders() {
 		due = append(due, o.Until)
 	}
-	same(t, "OpenOrders", due, open)
+	assertEqual(t, "OpenOrders", due, open)
 	return open
 }
 
 // agreeOnDestinations compares the active mitigations whose destinations contain or overlap random
 // prefixes.
-func agreeOnPieces(t *testing.T, s *State, active []*Mitigation, r *rand.Rand) {
+func agreeOnDestinations(t *testing.T, s *State, active []*Mitigation, r *rand.Rand) {
 	t.Helper()
 	ps := randomPrefixes(r, 1+r.IntN(3))
 	for _, m := range active {
@@ -488,9 +488,9 @@ func agreeOnPieces(t *testing.T, s *State, active []*Mitigation, r *rand.Rand) {
 				})
 			})
 		}
-		overlap := func(piece, p netip.Prefix) bool { return holds(piece, p) || holds(p, piece) }
-		same(t, fmt.Sprint("active around ", ps), slices.Collect(s.ActiveNear(id, ps, false)), having(holds, ps...))
-		same(t, fmt.Sprint("active overlapping ", ps), slices.Collect(s.ActiveNear(id, ps, true)), having(overlap, ps...))
+		overlap := func(piece, p netip.Prefix) bool { return prefixContains(piece, p) || prefixContains(p, piece) }
+		assertEqual(t, fmt.Sprint("active around ", ps), slices.Collect(s.ActiveNear(id, ps, false)), having(prefixContains, ps...))
+		assertEqual(t, fmt.Sprint("active overlapping ", ps), slices.Collect(s.ActiveNear(id, ps, true)), having(overlap, ps...))
 	}
 	distinct := map[netip.Prefix]bool{}
 	for _, m := range active {
@@ -498,7 +498,7 @@ func agreeOnPieces(t *testing.T, s *State, active []*Mitigation, r *rand.Rand) {
 			distinct[p] = true
 		}
 	}
-	same(t, "number of pieces", s.byDestination.Len(), len(distinct))
+	assertEqual(t, "number of pieces", s.byDestination.Len(), len(distinct))
 }
 
 func agreeOnRoutes(t *testing.T, s *State, w *twin) {
@@ -509,9 +509,9 @@ func agreeOnRoutes(t *testing.T, s *State, w *twin) {
 		LeaseUntil: 77,
 		Secret:     func(name string) (string, bool) { return "secret of " + name, true },
 	}).Set
-	same(t, "Revision", set.Revision, uint64(w.index))
-	same(t, "LeaseUntil", set.LeaseUntil, wanted.Instant(77))
-	same(t, "keys in order", slices.IsSortedFunc(set.Routes, func(a, b *wanted.Route) int { return cmp.Compare(a.Key, b.Key) }), true)
+	assertEqual(t, "Revision", set.Revision, uint64(w.index))
+	assertEqual(t, "LeaseUntil", set.LeaseUntil, wanted.Instant(77))
+	assertEqual(t, "keys in order", slices.IsSortedFunc(set.Routes, func(a, b *wanted.Route) int { return cmp.Compare(a.Key, b.Key) }), true)
 	var groups []string
 	for _, d := range documentsOf[*inventory.Router](w, inventory.KindRouter) {
 		groups = append(groups, d.Group)
@@ -526,24 +526,24 @@ func agreeOnRoutes(t *testing.T, s *State, w *twin) {
 	heard := map[audience]int{}
 	i := 0
 	for k, got := range s.Routes() {
-		same(t, "key", k, keys[i])
+		assertEqual(t, "key", k, keys[i])
 		want := w.routes[k]
-		same(t, "Route", got, &RouteState{want.kind, want.rule, want.owners, want.changed, want.groups, want.urgency, want.expires})
+		assertEqual(t, "Route", got, &RouteState{want.kind, want.rule, want.owners, want.changed, want.groups, want.urgency, want.expires})
 		again, _ := s.Route(k)
-		same(t, "Route again", again, got)
+		assertEqual(t, "Route again", again, got)
 		var routes []*wanted.Route
 		for _, r := range set.Routes {
 			if r.Key == k {
 				routes = append(routes, r)
 			}
 		}
-		same(t, "wanted routes", routes, want.wanted(k, groups))
+		assertEqual(t, "wanted routes", routes, want.wanted(k, groups))
 		for _, g := range []string{"edge", "transit", "none"} {
 			rule, hears := s.Heard(k, g)
-			text, should := want.hears[g]
-			same(t, "Heard by "+g, hears, should)
+			text, should := want.actionsByGroup[g]
+			assertEqual(t, "Heard by "+g, hears, should)
 			if hears {
-				same(t, "actions received by "+g, fmt.Sprintf("%#v", rule.Actions), text)
+				assertEqual(t, "actions received by "+g, fmt.Sprintf("%#v", rule.Actions), text)
 			}
 			if want.groups == nil || slices.Contains(want.groups, g) {
 				heard[audience{want.kind, want.rule.Match.Family, g}]++
@@ -551,20 +551,20 @@ func agreeOnRoutes(t *testing.T, s *State, w *twin) {
 		}
 		i++
 	}
-	same(t, "number of routes", i, len(keys))
+	assertEqual(t, "number of routes", i, len(keys))
 	for _, g := range []string{"edge", "transit", "none"} {
 		for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 			for _, k := range []wanted.Kind{wanted.FlowSpec, wanted.RTBH} {
-				same(t, fmt.Sprintf("RouteCount of %s %s for %s", f, k, g), s.RouteCount(k, f, g), heard[audience{k, f, g}])
+				assertEqual(t, fmt.Sprintf("RouteCount of %s %s for %s", f, k, g), s.RouteCount(k, f, g), heard[audience{k, f, g}])
 			}
 		}
 	}
-	agreeOnRoom(t, s, w)
-	agreeOnBorder(t, s, w, set)
+	agreeOnRouterCapacity(t, s, w)
+	agreeOnSpeakerInventory(t, s, w, set)
 }
 
 // agreeOnRouterCapacity compares each router's usage and limits with a rule-by-rule count.
-func agreeOnRoom(t *testing.T, s *State, w *twin) {
+func agreeOnRouterCapacity(t *testing.T, s *State, w *twin) {
 	t.Helper()
 	for _, d := range documentsOf[*inventory.Router](w, inventory.KindRouter) {
 		want := Room{RoutesStop: d.MaxPrefix * 8 / 10}
@@ -589,7 +589,7 @@ func agreeOnRoom(t *testing.T, s *State, w *twin) {
 				want.Entries += prof.Price(r.rule).Entries
 			}
 		}
-		same(t, "Room of "+d.Name, s.Room(d), want)
+		assertEqual(t, "Room of "+d.Name, s.Room(d), want)
 	}
 }
 
@@ -607,7 +607,7 @@ func (r twinRoute) wanted(k flowspec.Key, groups []string) []*wanted.Route {
 	}
 	first := map[string]int{}
 	for _, g := range groups {
-		if i := slices.IndexFunc(r.claims, func(c claim) bool { return c.meant(g) }); i >= 0 {
+		if i := slices.IndexFunc(r.claims, func(c claim) bool { return c.appliesTo(g) }); i >= 0 {
 			first[g] = i
 		}
 	}
@@ -624,7 +624,7 @@ func (r twinRoute) wanted(k flowspec.Key, groups []string) []*wanted.Route {
 			continue
 		}
 		for _, o := range r.claims {
-			if fmt.Sprintf("%#v", o.rule.Actions) == fmt.Sprintf("%#v", c.rule.Actions) && !slices.ContainsFunc(w.Groups, func(g string) bool { return !o.meant(g) }) {
+			if fmt.Sprintf("%#v", o.rule.Actions) == fmt.Sprintf("%#v", c.rule.Actions) && !slices.ContainsFunc(w.Groups, func(g string) bool { return !o.appliesTo(g) }) {
 				w.NotAfter = max(w.NotAfter, deadline(o))
 			}
 		}
@@ -633,7 +633,7 @@ func (r twinRoute) wanted(k flowspec.Key, groups []string) []*wanted.Route {
 	return out
 }
 
-func agreeOnBorder(t *testing.T, s *State, w *twin, set wanted.Set) {
+func agreeOnSpeakerInventory(t *testing.T, s *State, w *twin, set wanted.Set) {
 	t.Helper()
 	var protected, official []netip.Prefix
 	for _, e := range append(w.protected(netip.MustParsePrefix("0.0.0.0/0")), w.protected(netip.MustParsePrefix("::/0"))...) {
@@ -643,8 +643,8 @@ func agreeOnBorder(t *testing.T, s *State, w *twin, set wanted.Set) {
 		official = append(official, c.Official...)
 	}
 	slices.SortFunc(official, netip.Prefix.Compare)
-	same(t, "Protected", set.Protected, slices.Compact(protected))
-	same(t, "Official", set.Official, space.Fewest(official))
+	assertEqual(t, "Protected", set.Protected, slices.Compact(protected))
+	assertEqual(t, "Official", set.Official, space.Fewest(official))
 	var routers []wanted.Router
 	for _, d := range documentsOf[*inventory.Router](w, inventory.KindRouter) {
 		n := wanted.Router{
@@ -661,24 +661,24 @@ func agreeOnBorder(t *testing.T, s *State, w *twin, set wanted.Set) {
 		}
 		routers = append(routers, n)
 	}
-	same(t, "Routers", set.Routers, routers)
+	assertEqual(t, "Routers", set.Routers, routers)
 	shortest := wanted.Lengths{IPv4: 32, IPv6: 128}
 	for _, d := range documentsOf[*inventory.Safeguards](w, inventory.KindSafeguards) {
 		if d.ShortestRTBHIPv4 != 0 {
 			shortest.IPv4 = d.ShortestRTBHIPv4
 		}
 	}
-	same(t, "ShortestRTBH", set.ShortestRTBH, shortest)
+	assertEqual(t, "ShortestRTBH", set.ShortestRTBH, shortest)
 }
 
 func agreeOnSpace(t *testing.T, s *State, w *twin, p netip.Prefix) {
 	t.Helper()
 	wp, wc, wok := w.owner(p)
 	gp, gc, gok := s.Owner(p)
-	same(t, fmt.Sprintf("Owner(%s) found", p), gok, wok)
-	same(t, fmt.Sprintf("Owner(%s) prefix", p), gp, wp)
-	same(t, fmt.Sprintf("Owner(%s) customer", p), gc, wc)
-	same(t, fmt.Sprintf("ProtectedOverlapping(%s)", p), s.ProtectedOverlapping(p), w.protected(p))
+	assertEqual(t, fmt.Sprintf("Owner(%s) found", p), gok, wok)
+	assertEqual(t, fmt.Sprintf("Owner(%s) prefix", p), gp, wp)
+	assertEqual(t, fmt.Sprintf("Owner(%s) customer", p), gc, wc)
+	assertEqual(t, fmt.Sprintf("ProtectedOverlapping(%s)", p), s.ProtectedOverlapping(p), w.protected(p))
 
 	var got, want []string
 	for q, id := range s.OfficialInside(p) {
@@ -691,7 +691,7 @@ func agreeOnSpace(t *testing.T, s *State, w *twin, p netip.Prefix) {
 	var inner []rest
 	for _, c := range documentsOf[*inventory.Customer](w, inventory.KindCustomer) {
 		for _, q := range c.Official {
-			if holds(p, q) {
+			if prefixContains(p, q) {
 				inner = append(inner, rest{q, c.ID})
 			}
 		}
@@ -700,23 +700,23 @@ func agreeOnSpace(t *testing.T, s *State, w *twin, p netip.Prefix) {
 	for _, x := range inner {
 		want = append(want, fmt.Sprint(x.p, x.id))
 	}
-	same(t, fmt.Sprintf("OfficialInside(%s)", p), got, want)
+	assertEqual(t, fmt.Sprintf("OfficialInside(%s)", p), got, want)
 
 	a := p.Addr()
 	host := netip.PrefixFrom(a, a.BitLen())
 	l := inventory.Lookup{}
 	l.Official, l.Customer, _ = w.owner(host)
-	cover := slices.DeleteFunc(w.protected(host), func(e space.Exemption) bool { return !holds(e.Prefix, host) })
+	cover := slices.DeleteFunc(w.protected(host), func(e space.Exemption) bool { return !prefixContains(e.Prefix, host) })
 	if len(cover) > 0 {
 		longest := slices.MaxFunc(cover, func(a, b space.Exemption) int { return a.Prefix.Bits() - b.Prefix.Bits() })
 		l.Protected, l.Protection = true, longest
 	}
-	same(t, fmt.Sprintf("Lookup(%s)", a), s.Lookup(a), l)
+	assertEqual(t, fmt.Sprintf("Lookup(%s)", a), s.Lookup(a), l)
 }
 
 // checkUpstreamRoutes checks that every upstream route of s is justified by the twin's documents
 // and mitigations, and returns the number of such routes.
-func (w *twin) mayBeAsked(s *State, now time.Time) (n int, err error) {
+func (w *twin) checkUpstreamRoutes(s *State, now time.Time) (n int, err error) {
 	provides := func(service string) *inventory.Upstream {
 		d, _ := w.documents[inventory.DocumentRef{Kind: inventory.KindUpstream, Name: ProviderOf(service)}].(*inventory.Upstream)
 		return d

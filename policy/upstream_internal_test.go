@@ -28,7 +28,7 @@ func goodUpstream() *inventory.Upstream {
 }
 
 // edgeRouter returns a router that forwards blackholes to upstream providers.
-func edge(name, address string) *inventory.Router {
+func edgeRouter(name, address string) *inventory.Router {
 	return &inventory.Router{
 		Name: name, Group: name, Address: netip.MustParseAddr(address), ASN: 64500, Carries: wanted.Upstream,
 		DiscardIPv4: netip.MustParseAddr("192.0.2.1"), DiscardIPv6: netip.MustParseAddr("100::1"), MaxPrefix: 100,
@@ -52,24 +52,24 @@ func upstream(name string, n int, routers ...string) *inventory.Upstream {
 	return d
 }
 
-func neighbour(d *inventory.Upstream, address string) *inventory.Upstream {
+func withNeighbour(d *inventory.Upstream, address string) *inventory.Upstream {
 	d.Routers[0].Neighbour = address
 	return d
 }
 
-func tagged(d *inventory.Upstream, tag string) *inventory.Upstream {
+func withTag(d *inventory.Upstream, tag string) *inventory.Upstream {
 	d.Tag = tag
 	return d
 }
 
-func wants(d *inventory.Upstream, communities ...string) *inventory.Upstream {
+func withCommunities(d *inventory.Upstream, communities ...string) *inventory.Upstream {
 	d.Communities = communities
 	return d
 }
 
 // upstreamStepPolicy returns a policy whose second step requests blackholes from the
 // comma-separated upstreams.
-func asking(names string) *inventory.Policy {
+func upstreamStepPolicy(names string) *inventory.Policy {
 	return &inventory.Policy{Name: "p", Ladder: []inventory.Step{
 		{Action: attack.Action{Kind: attack.Discard}}, {Action: attack.AskUpstream(strings.Split(names, ",")...), After: 1e9},
 	}}
@@ -83,10 +83,10 @@ func brokenUpstreams() []brokenDocument {
 		return with("tag "+name, func(d *inventory.Upstream) { d.Tag = text }, "tag", problem, fix)
 	}
 	router := func(name string, change func(*inventory.Router), field, problem, fix string) brokenDocument {
-		return broken("edge router: "+name, edge("edge1-upstream", "192.0.2.31"), change, field, problem, fix)
+		return broken("edge router: "+name, edgeRouter("edge1-upstream", "192.0.2.31"), change, field, problem, fix)
 	}
 	policy := func(name string, change func(*inventory.Policy), field, problem, fix string) brokenDocument {
-		return broken("policy: "+name, asking("transit-a"), change, field, problem, fix)
+		return broken("policy: "+name, upstreamStepPolicy("transit-a"), change, field, problem, fix)
 	}
 	return []brokenDocument{
 		with("no name", func(d *inventory.Upstream) { d.Name = "" }, "name", "missing", "write a name"),
@@ -168,7 +168,7 @@ func brokenUpstreams() []brokenDocument {
 // valid but will not work as expected, and suggests a fix.
 func TestUpstreamCautions(t *testing.T) {
 	t.Parallel()
-	only4 := edge("e1", "192.0.2.31")
+	only4 := edgeRouter("e1", "192.0.2.31")
 	only4.DiscardIPv6 = netip.Addr{}
 	foreign := func(d *inventory.Upstream, change func(*inventory.Upstream)) *inventory.Upstream {
 		change(d)
@@ -184,41 +184,41 @@ func TestUpstreamCautions(t *testing.T) {
 		about inventory.DocumentRef
 		want  []string // a substring of each warning
 	}{
-		{"all is well", []inventory.Document{edge("e1", "192.0.2.31"), upstream("a", 1, "e1")}, a, nil},
-		{"no capacity", []inventory.Document{edge("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 })}, a, []string{"its circuits never count as full and no policy asks it"}},
+		{"all is well", []inventory.Document{edgeRouter("e1", "192.0.2.31"), upstream("a", 1, "e1")}, a, nil},
+		{"no capacity", []inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 })}, a, []string{"its circuits never count as full and no policy asks it"}},
 		{
 			"no capacity, policy added",
-			[]inventory.Document{edge("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 }), asking("a/ntp")},
+			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 }), upstreamStepPolicy("a/ntp")},
 			ref(inventory.KindPolicy, "p"),
 			[]string{"capacity: 100Gbps"},
 		},
 		{
 			"validation by RPKI",
-			[]inventory.Document{edge("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.RPKI = inventory.RPKIOrigin })},
+			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.RPKI = inventory.RPKIOrigin })},
 			a,
 			[]string{"so no policy asks it: ask the provider to exempt routes"},
 		},
 		{"no next hop for IPv6", []inventory.Document{only4, upstream("a", 1, "e1")}, a, []string{"against attacks on IPv6: none of its routers takes such routes; write discard_ipv6"}},
 		{"no next hop for IPv6, router added", []inventory.Document{only4, upstream("a", 1, "e1")}, ref(inventory.KindRouter, "e1"), []string{"write discard_ipv6"}},
-		{"a second router has one", []inventory.Document{only4, edge("e2", "192.0.2.32"), upstream("a", 1, "e1", "e2")}, a, nil},
+		{"a second router has one", []inventory.Document{only4, edgeRouter("e2", "192.0.2.32"), upstream("a", 1, "e1", "e2")}, a, nil},
 		{
 			"no single addresses in IPv6",
-			[]inventory.Document{edge("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.LongestIPv6 = 64 })},
+			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.LongestIPv6 = 64 })},
 			a,
 			[]string{"it takes nothing longer than /64"},
 		},
 		{
 			"a tag of another AS",
-			[]inventory.Document{edge("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Tag = "3320:1" })},
+			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Tag = "3320:1" })},
 			a,
 			[]string{"has the tag 3320:1 of AS 3320"},
 		},
 		{
-			"a tag of a private ASN", []inventory.Document{edge("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Tag = "64999:1" })}, a, nil,
+			"a tag of a private ASN", []inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Tag = "64999:1" })}, a, nil,
 		},
-		{"a router without an upstream", []inventory.Document{edge("e1", "192.0.2.31")}, ref(inventory.KindRouter, "e1"), []string{"router e1 carries upstream and receives nothing"}},
-		{"the router's upstream is deleted", []inventory.Document{edge("e1", "192.0.2.31")}, a, []string{"router e1 carries upstream and receives nothing"}},
-		{"something else changes", []inventory.Document{only4, upstream("a", 1, "e1"), edge("e9", "192.0.2.39")}, ref(inventory.KindCustomer, "c"), nil},
+		{"a router without an upstream", []inventory.Document{edgeRouter("e1", "192.0.2.31")}, ref(inventory.KindRouter, "e1"), []string{"router e1 carries upstream and receives nothing"}},
+		{"the router's upstream is deleted", []inventory.Document{edgeRouter("e1", "192.0.2.31")}, a, []string{"router e1 carries upstream and receives nothing"}},
+		{"something else changes", []inventory.Document{only4, upstream("a", 1, "e1"), edgeRouter("e9", "192.0.2.39")}, ref(inventory.KindCustomer, "c"), nil},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()

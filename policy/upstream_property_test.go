@@ -20,7 +20,7 @@ import (
 // operators while attacks, link loads and documents change at random. After every request, the twin
 // checks that each upstream route is permitted. A policy may escalate to an upstream only while the
 // link is full.
-func TestPropertyUpstreams(t *testing.T) {
+func TestPropertyUpstreamRoutesAreAuthorized(t *testing.T) {
 	t.Parallel()
 	const hold = 30 * time.Minute // duration of the first upstream hold
 	routes, again, seen := 0, 0, map[reason.Code]int{}
@@ -42,7 +42,7 @@ func TestPropertyUpstreams(t *testing.T) {
 			return d
 		}
 		do(&decide.FinalizeRequest{Level: policy.LevelMax})
-		do(&decide.ApplyRequest{Documents: upstreamLand()})
+		do(&decide.ApplyRequest{Documents: upstreamBaseDocuments()})
 		for range 100 {
 			if now = now.Add(time.Duration(1+r.IntN(60)) * time.Second); r.IntN(10) == 0 {
 				now = now.Add(hold)
@@ -84,7 +84,7 @@ func TestPropertyUpstreams(t *testing.T) {
 }
 
 // upstreamBaseDocuments returns the initial documents of the random upstream test.
-func upstreamLand() []inventory.Document {
+func upstreamBaseDocuments() []inventory.Document {
 	docs := []inventory.Document{
 		upstreamCustomer(28), upstreamPolicy(attack.AskUpstream("a")),
 		&inventory.Router{

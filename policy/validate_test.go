@@ -278,8 +278,8 @@ func TestValidateRefuses(t *testing.T) {
 				t.Fatal("Validate() returned no violations, want at least one")
 			}
 			v := got[0]
-			same(t, "document", v.Document, row.doc.Ref().String())
-			same(t, "field", v.Field, row.field)
+			assertEqual(t, "document", v.Document, row.doc.Ref().String())
+			assertEqual(t, "field", v.Field, row.field)
 			if !strings.Contains(v.Problem, row.problem) {
 				t.Errorf("Problem = %q, want it to contain %q", v.Problem, row.problem)
 			}
@@ -311,7 +311,7 @@ func TestValidateAccepts(t *testing.T) {
 			Name: "xr", Address: netip.MustParseAddr("127.0.0.11"), ASN: 64500, Group: "g", Validation: inventory.ValidationDisabled, MaxPrefix: 2,
 			Profile: "iosxr-ncs5500", AcceptUntested: true, MaxEntries: 4000,
 		},
-		goodUpstream(), edge("edge1-upstream", "192.0.2.31"),
+		goodUpstream(), edgeRouter("edge1-upstream", "192.0.2.31"),
 		&inventory.Upstream{
 			Name: "least", ASN: 64510, Routers: []inventory.UpstreamRouter{{Router: "edge1-upstream"}}, Tag: "64500:1:9001", Communities: []string{"blackhole"},
 		},

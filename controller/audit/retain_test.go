@@ -21,9 +21,9 @@ type polled struct{ atomic.Pointer[policy.State] }
 func (p *polled) State() *policy.State     { return p.Load() }
 func (p *polled) Updated() <-chan struct{} { return nil }
 
-// TestBurstWhileTheFileOpens checks that the Writer writes all records even if more arrive than the
-// State retains while it opens its file.
-func TestBurstWhileTheFileOpens(t *testing.T) {
+// TestWriterKeepsRecordsWhileOpeningFile checks that the Writer writes all records even if more
+// arrive than the State retains while it opens its file.
+func TestWriterKeepsRecordsWhileOpeningFile(t *testing.T) {
 	const bursts, each = 4, 8000
 	faketime.Test(t, func(t *testing.T) {
 		var source polled
@@ -34,7 +34,7 @@ func TestBurstWhileTheFileOpens(t *testing.T) {
 		slow := sync.OnceValue(func() time.Time {
 			defer stop()
 			for range bursts {
-				source.Store(chain(t, source.Load(), each))
+				source.Store(appendRecords(t, source.Load(), each))
 				<-time.After(time.Second)
 			}
 			return epoch()

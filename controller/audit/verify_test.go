@@ -17,7 +17,7 @@ import (
 func epoch() time.Time { return time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC) }
 
 // appendRecords returns s with n more audit records.
-func chain(t testing.TB, s *policy.State, n int) *policy.State {
+func appendRecords(t testing.TB, s *policy.State, n int) *policy.State {
 	t.Helper()
 	for range n {
 		i := s.Index() + 1
@@ -38,7 +38,7 @@ func chain(t testing.TB, s *policy.State, n int) *policy.State {
 }
 
 // encodeFile returns an audit file with all records of s, followed by one refusal.
-func file(t testing.TB, s *policy.State) []byte {
+func encodeFile(t testing.TB, s *policy.State) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	e, err := audit.NewEncoder(&b, audit.Begin{Cluster: "lab", Node: "n1", At: epoch()})
@@ -73,8 +73,8 @@ func verify(t testing.TB, files ...[]byte) *audit.Report {
 // the affected line. Line 1 is the header and line 2 is record 1.
 func TestTampering(t *testing.T) {
 	lines := func(b []byte) [][]byte { return bytes.SplitAfter(bytes.TrimSuffix(b, []byte("\n")), []byte("\n")) }
-	good := file(t, chain(t, policy.NewState(), 6))
-	other := file(t, chain(t, chain(t, policy.NewState(), 1), 5))
+	good := encodeFile(t, appendRecords(t, policy.NewState(), 6))
+	other := encodeFile(t, appendRecords(t, appendRecords(t, policy.NewState(), 1), 5))
 	if !bytes.Equal(good, other) {
 		t.Fatal("two encodings of the same chain differ, want them equal")
 	}
@@ -168,8 +168,8 @@ func TestTampering(t *testing.T) {
 
 // TestVerifyDetectsForgedLinesWithValidDigests checks that Verify detects inconsistent records,
 // gaps and file headers, even if a forger has encoded the lines in the correct format.
-func TestForged(t *testing.T) {
-	records := slices.Collect(chain(t, policy.NewState(), 4).AuditFrom(1))
+func TestVerifyDetectsForgedLinesWithValidDigests(t *testing.T) {
+	records := slices.Collect(appendRecords(t, policy.NewState(), 4).AuditFrom(1))
 	write := func(b audit.Begin, lines ...any) []byte {
 		var out bytes.Buffer
 		b.Cluster, b.At = "lab", epoch()
@@ -232,8 +232,8 @@ func TestForged(t *testing.T) {
 // TestRewrittenFileDiffersOnlyInLastHash checks that a completely rewritten audit file passes
 // Verify, but ends in a different hash. Only a comparison with the cluster's audit head can detect
 // it.
-func TestRewritten(t *testing.T) {
-	a := verify(t, file(t, chain(t, policy.NewState(), 6)))
+func TestRewrittenFileDiffersOnlyInLastHash(t *testing.T) {
+	a := verify(t, encodeFile(t, appendRecords(t, policy.NewState(), 6)))
 	s := policy.NewState()
 	for i := policy.Index(1); i <= 6; i++ {
 		cs := []policy.Change{&policy.PutLease{}}
@@ -242,14 +242,14 @@ func TestRewritten(t *testing.T) {
 		}
 		s, _ = s.Apply(policy.Entry{Index: i, At: epoch(), By: "operator/mallory", Digest: [32]byte{1}}, cs)
 	}
-	b := verify(t, file(t, s))
+	b := verify(t, encodeFile(t, s))
 	if !a.OK() || !b.OK() || a.Last.Seq != b.Last.Seq || a.Last.Hash == b.Last.Hash {
 		t.Errorf("original: %+v\nrewritten: %+v\nwant both OK, with the same last Seq and different last hashes", a, b)
 	}
 }
 
 func FuzzVerify(f *testing.F) {
-	good := file(f, chain(f, policy.NewState(), 3))
+	good := encodeFile(f, appendRecords(f, policy.NewState(), 3))
 	f.Add(good)
 	f.Add(good[:len(good)-5])
 	f.Add([]byte("{}\n"))

@@ -51,7 +51,7 @@ func (s *source) set(st *policy.State) {
 }
 
 // writerHarness runs a Writer that can be stopped and restarted on the same directory.
-type bench struct {
+type writerHarness struct {
 	t        *testing.T
 	dir      string
 	src      *source
@@ -62,11 +62,11 @@ type bench struct {
 	w        *audit.Writer
 }
 
-func newBench(t *testing.T) *bench {
-	return &bench{t: t, dir: filepath.Join(t.TempDir(), "audit"), src: newSource(), refusals: audit.NewRefusals(time.Now), log: &bytes.Buffer{}}
+func newWriterHarness(t *testing.T) *writerHarness {
+	return &writerHarness{t: t, dir: filepath.Join(t.TempDir(), "audit"), src: newSource(), refusals: audit.NewRefusals(time.Now), log: &bytes.Buffer{}}
 }
 
-func (b *bench) start() {
+func (b *writerHarness) start() {
 	cfg := b.cfg
 	cfg.Dir, cfg.Cluster, cfg.Node = b.dir, "lab", "n1"
 	b.w = audit.NewWriter(cfg, audit.Deps{
@@ -83,7 +83,7 @@ func (b *bench) start() {
 	}
 }
 
-func (b *bench) expectMetrics(want map[string]float64) {
+func (b *writerHarness) expectMetrics(want map[string]float64) {
 	b.t.Helper()
 	r := prometheus.NewRegistry()
 	if err := b.w.Register(r); err != nil {
@@ -104,7 +104,7 @@ func (b *bench) expectMetrics(want map[string]float64) {
 	}
 }
 
-func (b *bench) files() [][]byte {
+func (b *writerHarness) files() [][]byte {
 	b.t.Helper()
 	names, err := audit.Files(b.dir)
 	if err != nil {
@@ -122,7 +122,7 @@ func (b *bench) files() [][]byte {
 }
 
 // seqs verifies all files, and returns the sequence numbers of their records and the report.
-func (b *bench) seqs() (out []uint64, r *audit.Report) {
+func (b *writerHarness) seqs() (out []uint64, r *audit.Report) {
 	b.t.Helper()
 	var in []audit.File
 	for i, f := range b.files() {
@@ -144,14 +144,14 @@ func upTo(from, to uint64) (out []uint64) {
 
 // TestWriterWritesEachRecordOnceAcrossRestarts checks that the files contain every record exactly
 // once despite restarts, rotation and partially written lines.
-func TestOnceAcrossRestarts(t *testing.T) {
+func TestWriterWritesEachRecordOnceAcrossRestarts(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		b := newBench(t)
+		b := newWriterHarness(t)
 		b.cfg.MaxFile = 20_000 // about forty records
 		s := policy.NewState()
 		for i := range 20 {
 			b.start()
-			s = chain(t, s, 3+i)
+			s = appendRecords(t, s, 3+i)
 			b.src.set(s)
 			if i%2 == 0 {
 				time.Sleep(time.Second)
@@ -194,14 +194,14 @@ func TestOnceAcrossRestarts(t *testing.T) {
 // TestWriterRecordsGapForDroppedRecords checks that if the State has dropped records before the
 // Writer saw them, as after a snapshot, the Writer records the gap and continues with the remaining
 // records.
-func TestGap(t *testing.T) {
+func TestWriterRecordsGapForDroppedRecords(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		b := newBench(t)
+		b := newWriterHarness(t)
 		b.start()
-		s := chain(t, policy.NewState(), 5)
+		s := appendRecords(t, policy.NewState(), 5)
 		b.src.set(s)
 		time.Sleep(time.Second)
-		s = chain(t, s, policy.AuditKept+2000)
+		s = appendRecords(t, s, policy.AuditKept+2000)
 		b.src.set(s)
 		b.stop()
 		got, r := b.seqs()
@@ -220,7 +220,7 @@ func TestGap(t *testing.T) {
 
 // TestWriterKeepsTamperedFileAndStartsNewOne checks that a Writer that finds its file modified at
 // startup logs an error, leaves that file as it is, and writes all records to a new file.
-func TestChangedFileIsLeftAsItIs(t *testing.T) {
+func TestWriterKeepsTamperedFileAndStartsNewOne(t *testing.T) {
 	for name, change := range map[string]func(t *testing.T, data []byte) []byte{
 		"a line": func(_ *testing.T, data []byte) []byte { return bytes.Replace(data, []byte("4711"), []byte("4712"), 1) },
 		"all of it": func(t *testing.T, _ []byte) []byte {
@@ -229,14 +229,14 @@ func TestChangedFileIsLeftAsItIs(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			return file(t, s)
+			return encodeFile(t, s)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				b := newBench(t)
+				b := newWriterHarness(t)
 				b.start()
-				s := chain(t, policy.NewState(), 5)
+				s := appendRecords(t, policy.NewState(), 5)
 				b.src.set(s)
 				b.stop()
 				names, _ := audit.Files(b.dir)
@@ -245,7 +245,7 @@ func TestChangedFileIsLeftAsItIs(t *testing.T) {
 					t.Fatal(err)
 				}
 				b.start()
-				b.src.set(chain(t, s, 2))
+				b.src.set(appendRecords(t, s, 2))
 				b.stop()
 				files := b.files()
 				if len(files) != 2 || !bytes.Equal(files[0], bad) {
@@ -265,7 +265,7 @@ func TestChangedFileIsLeftAsItIs(t *testing.T) {
 
 // TestWriterSurvivesChangesToOpenFile checks that no record is lost if the current file is
 // replaced, modified or removed while the Writer runs, and that the Writer reports it.
-func TestFileIsTouchedMeanwhile(t *testing.T) {
+func TestWriterSurvivesChangesToOpenFile(t *testing.T) {
 	replace := func(name string, data []byte) error {
 		return errors.Join(os.WriteFile(name+".new", data, 0o600), os.Rename(name+".new", name))
 	}
@@ -288,9 +288,9 @@ func TestFileIsTouchedMeanwhile(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				b := newBench(t)
+				b := newWriterHarness(t)
 				b.start()
-				s := chain(t, policy.NewState(), 5)
+				s := appendRecords(t, policy.NewState(), 5)
 				b.src.set(s)
 				time.Sleep(time.Second)
 				synctest.Wait()
@@ -298,7 +298,7 @@ func TestFileIsTouchedMeanwhile(t *testing.T) {
 				if err := row.touch(names[0], b.files()[0]); err != nil {
 					t.Fatal(err)
 				}
-				b.src.set(chain(t, s, 2))
+				b.src.set(appendRecords(t, s, 2))
 				b.stop()
 				files := b.files()
 				if len(files) != row.files {
@@ -328,7 +328,7 @@ func TestFileIsTouchedMeanwhile(t *testing.T) {
 
 // TestWriterReportsChangesToRotatedFile checks that the Writer reports a modified or removed
 // rotated file once and keeps writing. A modification is reported again after a restart.
-func TestFinishedFileIsTouched(t *testing.T) {
+func TestWriterReportsChangesToRotatedFile(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		touch  func(name string, data []byte) error
@@ -351,13 +351,13 @@ func TestFinishedFileIsTouched(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				b := newBench(t)
+				b := newWriterHarness(t)
 				b.cfg.MaxFile = 3000
 				b.start()
 				s := policy.NewState()
 				grow := func() {
 					for range 3 {
-						s = chain(t, s, 10)
+						s = appendRecords(t, s, 10)
 						b.src.set(s)
 						time.Sleep(time.Second)
 					}
@@ -414,14 +414,14 @@ func TestFinishedFileIsTouched(t *testing.T) {
 
 // TestWriterDeletesOldestFiles checks that the Writer keeps only the newest Config.Keep files, and
 // that these still verify.
-func TestFilesAreBounded(t *testing.T) {
+func TestWriterDeletesOldestFiles(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		b := newBench(t)
+		b := newWriterHarness(t)
 		b.cfg.MaxFile, b.cfg.Keep = 3000, 3
 		b.start()
 		s := policy.NewState()
 		for range 10 {
-			s = chain(t, s, 10)
+			s = appendRecords(t, s, 10)
 			b.src.set(s)
 			time.Sleep(time.Second)
 		}
@@ -437,14 +437,14 @@ func TestFilesAreBounded(t *testing.T) {
 
 // TestWriterCatchesUpAfterDiskFailure checks that a Writer that cannot create its directory keeps
 // running, logs the problem once, and writes all records when the problem is gone.
-func TestDiskFails(t *testing.T) {
+func TestWriterCatchesUpAfterDiskFailure(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		b := newBench(t)
+		b := newWriterHarness(t)
 		if err := os.WriteFile(b.dir, nil, 0o600); err != nil { // a file where the directory should be
 			t.Fatal(err)
 		}
 		b.start()
-		b.src.set(chain(t, policy.NewState(), 5))
+		b.src.set(appendRecords(t, policy.NewState(), 5))
 		time.Sleep(time.Minute)
 		if _, failure := b.w.Written(); !strings.Contains(failure, "cannot make audit directory") {
 			t.Errorf("Written() failure = %q, want it to contain \"cannot make audit directory\"", failure)
@@ -469,7 +469,7 @@ func TestDiskFails(t *testing.T) {
 // that the number of lines per minute is bounded without losing counts.
 func TestRefusalsAreCounted(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		b := newBench(t)
+		b := newWriterHarness(t)
 		b.start()
 		for range 100 {
 			b.refusals.Note("viewer/eve", "PermissionDenied")
@@ -491,9 +491,9 @@ func TestRefusalsAreCounted(t *testing.T) {
 // TestRefusalsAreFlushedPromptlyAndAggregated checks that an occasional refusal is on disk within a
 // second, so that a crash does not lose it, and that a constant stream of refusals does not fill
 // the files.
-func TestRefusalsAreKeptSoon(t *testing.T) {
+func TestRefusalsAreFlushedPromptlyAndAggregated(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		b := newBench(t)
+		b := newWriterHarness(t)
 		b.start()
 		defer func() { b.stop() }()
 		time.Sleep(time.Minute)

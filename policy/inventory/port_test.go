@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestPorts(t *testing.T) {
+func TestValidateCustomerPorts(t *testing.T) {
 	for name, row := range map[string]struct {
 		ports []Port
 		want  string // the fields with violations

@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-func TestProbeSetting(t *testing.T) {
+func TestCustomerProbeAddressValidation(t *testing.T) {
 	prefix := netip.MustParsePrefix
 	for probe, want := range map[string]string{
 		"off":              "[]",

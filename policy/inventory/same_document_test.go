@@ -10,7 +10,7 @@ import (
 
 // TestSameDocumentComparesEveryField alters each field of several kinds of document. If
 // SameDocument ignored a field, an apply that changes it would be treated as unchanged.
-func TestSameDocumentSeesEveryField(t *testing.T) {
+func TestSameDocumentComparesEveryField(t *testing.T) {
 	for _, empty := range []func() Document{
 		func() Document { return new(Customer) }, func() Document { return new(ProtectedBlock) }, func() Document { return new(Router) },
 		func() Document { return new(Policy) }, func() Document { return new(Safeguards) }, func() Document { return new(Detector) },

@@ -136,7 +136,7 @@ func TestOverlappingCustomers(t *testing.T) {
 	}
 }
 
-func TestSharesOfABudget(t *testing.T) {
+func TestSafeguardsSplitLimitIntoShares(t *testing.T) {
 	safeguards := &inventory.Safeguards{OperatorShare: 10, SourceShare: 50}
 	for _, row := range []struct{ limit, operators, oneSource, harmless int }{
 		{10_000, 1000, 4500, 8550},

@@ -9,7 +9,7 @@ import (
 // TestBackfilledLinkIsCleanUntilItHasTraffic adds a link after two weeks have been evaluated.
 // Backfilling those days makes it clean after CleanDays. It then stays clean after one day of
 // unexplained inbound traffic, but not after two.
-func TestBackfillThenTraffic(t *testing.T) {
+func TestBackfilledLinkIsCleanUntilItHasTraffic(t *testing.T) {
 	l, p := New(), netip.MustParsePrefix("198.18.0.0/31")
 	report := func(r Report, inventory ...netip.Prefix) {
 		r.Over = true

@@ -22,23 +22,23 @@ func link(i int) netip.Prefix {
 }
 
 // testLedger is a ledger together with the set of links in the inventory.
-type book struct {
+type testLedger struct {
 	links.Ledger
-	there map[netip.Prefix]bool
+	inInventory map[netip.Prefix]bool
 }
 
-func newBook(n int) *book {
-	b := &book{links.New(), map[netip.Prefix]bool{}}
+func newTestLedger(n int) *testLedger {
+	b := &testLedger{links.New(), map[netip.Prefix]bool{}}
 	for i := range n {
-		b.there[link(i)] = true
+		b.inInventory[link(i)] = true
 	}
 	return b
 }
 
 // report applies r to the ledger. It returns the number of links in the resulting change, or -1 if
 // r changes nothing.
-func (b *book) report(r links.Report) int {
-	c, ok := b.Compare(&r, maps.Keys(b.there))
+func (b *testLedger) report(r links.Report) int {
+	c, ok := b.Compare(&r, maps.Keys(b.inInventory))
 	if !ok {
 		return -1
 	}
@@ -49,7 +49,7 @@ func (b *book) report(r links.Report) int {
 
 // days reports the days from to to. Link 0 sends traffic on the days for which sends is true, and
 // has no data on those for which unknown is true.
-func (b *book) days(from, to links.Day, sends, unknown func(links.Day) bool) {
+func (b *testLedger) days(from, to links.Day, sends, unknown func(links.Day) bool) {
 	for d := from; d <= to; d++ {
 		r := links.Report{Day: d, Over: true}
 		if sends != nil && sends(d) {
@@ -61,7 +61,7 @@ func (b *book) days(from, to links.Day, sends, unknown func(links.Day) bool) {
 	}
 }
 
-func (b *book) find(i int) links.Finding {
+func (b *testLedger) find(i int) links.Finding {
 	r, ok := b.Record(link(i))
 	if !ok {
 		return links.Finding{}
@@ -79,99 +79,99 @@ func TestFind(t *testing.T) {
 	sent := func(day links.Day) links.Sent { return links.Sent{Day: first + day, Bytes: uint64(first + day)} }
 	for _, tt := range []struct {
 		name string
-		do   func(b *book)
+		do   func(b *testLedger)
 		want links.Finding
 	}{
-		{"no reports", func(*book) {}, links.Finding{}},
-		{"too few days", func(b *book) { b.days(first, first+5, nil, nil) }, links.Finding{Stage: links.StageUnknown, Since: first, CleanDays: 6}},
-		{"a week without sending", func(b *book) { b.days(first, first+6, nil, nil) }, links.Finding{Stage: links.StageClean, Since: first, CleanDays: 7}},
-		{"a year", func(b *book) { b.days(first, first+364, nil, nil) }, links.Finding{Stage: links.StageClean, Since: first, CleanDays: 365}},
-		{"it sends", func(b *book) { b.days(first, first+2, after(1), nil) }, links.Finding{Stage: links.StageSending, Since: first + 1, Last: sent(2)}},
+		{"no reports", func(*testLedger) {}, links.Finding{}},
+		{"too few days", func(b *testLedger) { b.days(first, first+5, nil, nil) }, links.Finding{Stage: links.StageUnknown, Since: first, CleanDays: 6}},
+		{"a week without sending", func(b *testLedger) { b.days(first, first+6, nil, nil) }, links.Finding{Stage: links.StageClean, Since: first, CleanDays: 7}},
+		{"a year", func(b *testLedger) { b.days(first, first+364, nil, nil) }, links.Finding{Stage: links.StageClean, Since: first, CleanDays: 365}},
+		{"it sends", func(b *testLedger) { b.days(first, first+2, after(1), nil) }, links.Finding{Stage: links.StageSending, Since: first + 1, Last: sent(2)}},
 		{
-			"it has sent for longer than days are kept", func(b *book) { b.days(first, first+99, after(1), nil) },
+			"it has sent for longer than days are kept", func(b *testLedger) { b.days(first, first+99, after(1), nil) },
 			links.Finding{Stage: links.StageSending, Since: first + 1, Last: sent(99)},
 		},
 		{
-			"it sends once a week", func(b *book) { b.days(first, first+19, on(5, 12, 19), nil) },
+			"it sends once a week", func(b *testLedger) { b.days(first, first+19, on(5, 12, 19), nil) },
 			links.Finding{Stage: links.StageSending, Since: first + 5, Last: sent(19)},
 		},
 		{
-			"a relapse begins again", func(b *book) { b.days(first, first+20, on(1, 2, 18), nil) },
+			"a relapse begins again", func(b *testLedger) { b.days(first, first+20, on(1, 2, 18), nil) },
 			links.Finding{Stage: links.StageSending, Since: first + 18, Last: sent(18), CleanDays: 2},
 		},
 		{
-			"clean after it sent", func(b *book) { b.days(first, first+9, on(1, 2), nil) },
+			"clean after it sent", func(b *testLedger) { b.days(first, first+9, on(1, 2), nil) },
 			links.Finding{Stage: links.StageClean, Since: first + 3, Last: sent(2), CleanDays: 7},
 		},
 		{
-			"unknown days are not clean", func(b *book) { b.days(first, first+9, on(1, 2), on(3, 4)) },
+			"unknown days are not clean", func(b *testLedger) { b.days(first, first+9, on(1, 2), on(3, 4)) },
 			links.Finding{Stage: links.StageSending, Since: first + 1, Last: sent(2), CleanDays: 5},
 		},
 		{
-			"unknown ever since it sent", func(b *book) { b.days(first, first+60, on(1, 2), after(3)) },
+			"unknown ever since it sent", func(b *testLedger) { b.days(first, first+60, on(1, 2), after(3)) },
 			links.Finding{Stage: links.StageSending, Since: first + 1, Last: sent(2), Why: "exporter_silent"},
 		},
 		{
-			"no data for the last ten days", func(b *book) { b.days(first, first+39, nil, after(30)) },
+			"no data for the last ten days", func(b *testLedger) { b.days(first, first+39, nil, after(30)) },
 			links.Finding{Stage: links.StageUnknown, Since: first + 30, CleanDays: 30, Why: "exporter_silent"},
 		},
 		{
-			"clean again after missing data", func(b *book) {
+			"clean again after missing data", func(b *testLedger) {
 				b.days(first, first+49, nil, func(d links.Day) bool { return d-first >= 30 && d-first < 43 })
 			},
 			links.Finding{Stage: links.StageClean, Since: first, CleanDays: 37},
 		},
 		{
-			"days without a report", func(b *book) { b.days(first, first+3, nil, nil); b.days(first+30, first+32, nil, nil) },
+			"days without a report", func(b *testLedger) { b.days(first, first+3, nil, nil); b.days(first+30, first+32, nil, nil) },
 			links.Finding{Stage: links.StageUnknown, Since: first + 33, CleanDays: 7},
 		},
 		{
-			"each weekend is unknown for two years", func(b *book) { b.days(first, first+729, nil, func(d links.Day) bool { return d%7 < 2 }) },
+			"each weekend is unknown for two years", func(b *testLedger) { b.days(first, first+729, nil, func(d links.Day) bool { return d%7 < 2 }) },
 			links.Finding{Stage: links.StageClean, Since: first + 484, CleanDays: 176},
 		},
 		{
-			"a day that is not over", func(b *book) {
+			"a day that is not over", func(b *testLedger) {
 				b.days(first, first+20, nil, nil)
 				b.report(links.Report{Day: first + 21, Sending: []links.Use{{Prefix: link(0), Bytes: 7}}})
 			}, links.Finding{Stage: links.StageSending, Since: first + 21, Last: links.Sent{Day: first + 21, Bytes: 7}},
 		},
 		{
-			"it left the inventory", func(b *book) {
+			"it left the inventory", func(b *testLedger) {
 				b.days(first, first+9, on(1), nil)
-				delete(b.there, link(0))
+				delete(b.inInventory, link(0))
 				b.days(first+10, first+29, nil, nil)
 			}, links.Finding{Stage: links.StageUnknown, Since: first + 10, Last: sent(1), CleanDays: 8},
 		},
 		{
-			"it left the inventory and returned", func(b *book) {
+			"it left the inventory and returned", func(b *testLedger) {
 				b.days(first, first+9, on(1), nil)
-				delete(b.there, link(0))
+				delete(b.inInventory, link(0))
 				b.days(first+10, first+29, nil, nil)
-				b.there[link(0)] = true
+				b.inInventory[link(0)] = true
 				b.days(first+30, first+39, nil, nil)
 			}, links.Finding{Stage: links.StageClean, Since: first + 2, Last: sent(1), CleanDays: 18},
 		},
 		{
-			"it was forgotten", func(b *book) {
-				delete(b.there, link(0))
+			"it was forgotten", func(b *testLedger) {
+				delete(b.inInventory, link(0))
 				b.days(first, first, nil, nil)
-				b.there[link(0)] = true
+				b.inInventory[link(0)] = true
 				b.days(first+1, first+1, nil, nil)
-				delete(b.there, link(0))
+				delete(b.inInventory, link(0))
 				b.days(first+2, first+403, nil, nil)
 			}, links.Finding{},
 		},
 		{
-			"new in the inventory", func(b *book) {
-				delete(b.there, link(0))
+			"new in the inventory", func(b *testLedger) {
+				delete(b.inInventory, link(0))
 				b.days(first, first+9, nil, nil)
-				b.there[link(0)] = true
+				b.inInventory[link(0)] = true
 				b.days(first+10, first+12, nil, nil)
 			}, links.Finding{Stage: links.StageUnknown, Since: first + 10, CleanDays: 3},
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBook(2)
+			b := newTestLedger(2)
 			tt.do(b)
 			if diff := cmp.Diff(tt.want, b.find(0)); diff != "" {
 				t.Errorf("Find (-want +got):\n%s", diff)
@@ -183,8 +183,8 @@ func TestFind(t *testing.T) {
 // TestChangingNoteKeepsLinkHistory checks that a report note that differs each day, as sampling
 // rates do, does not reset a link's history. Ledger.Note returns the note of the latest day, even
 // if an older day is reported later.
-func TestNote(t *testing.T) {
-	b := newBook(1)
+func TestChangingNoteKeepsLinkHistory(t *testing.T) {
+	b := newTestLedger(1)
 	for d := first; d < first+300; d++ {
 		b.report(links.Report{Day: d, Over: true, Note: d.String()})
 	}
@@ -196,8 +196,8 @@ func TestNote(t *testing.T) {
 
 // TestCompareListsOnlyChangedLinks checks that a report yields a change only if it adds
 // information, and that the change lists only the affected links.
-func TestEntries(t *testing.T) {
-	b := newBook(5)
+func TestCompareListsOnlyChangedLinks(t *testing.T) {
+	b := newTestLedger(5)
 	// Link 99 is not in the inventory.
 	sends := []links.Use{{Prefix: link(0), Bytes: 5}, {Prefix: link(99), Bytes: 5}}
 	silent := []links.Unknown{{Prefix: link(1), Why: "exporter_silent"}, {Prefix: link(2), Why: "exporter_silent"}}
@@ -233,7 +233,7 @@ func TestPropertyLedger(t *testing.T) {
 	}
 	for seed := range cases {
 		r := rand.New(rand.NewPCG(uint64(seed), 1))
-		b := newBook(size)
+		b := newTestLedger(size)
 		said := map[links.Day]links.Report{}
 		order := r.Perm(span)
 		if seed%2 == 0 { // half of the cases report the days in order
@@ -261,7 +261,7 @@ func TestPropertyLedger(t *testing.T) {
 			}
 		}
 		for l := range size {
-			if diff := cmp.Diff(plainly(said, link(l)), b.find(l)); diff != "" {
+			if diff := cmp.Diff(referenceFind(said, link(l)), b.find(l)); diff != "" {
 				t.Fatalf("seed %d, link %d (-want +got):\n%s", seed, l, diff)
 			}
 		}
@@ -269,7 +269,7 @@ func TestPropertyLedger(t *testing.T) {
 }
 
 // referenceFind computes the result of Ledger.Find by going through the reports day by day.
-func plainly(said map[links.Day]links.Report, p netip.Prefix) links.Finding {
+func referenceFind(said map[links.Day]links.Report, p netip.Prefix) links.Finding {
 	days := slices.Sorted(maps.Keys(said))
 	if len(days) == 0 {
 		return links.Finding{}
@@ -312,11 +312,11 @@ func plainly(said map[links.Day]links.Report, p netip.Prefix) links.Finding {
 // tenth have no data.
 func BenchmarkReport(b *testing.B) {
 	const n = 50_000
-	book := &book{links.New(), map[netip.Prefix]bool{}}
+	book := &testLedger{links.New(), map[netip.Prefix]bool{}}
 	for i := range n {
-		book.there[netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(i >> 14), byte(i >> 6), byte(i << 2)}), 30)] = true
+		book.inInventory[netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(i >> 14), byte(i >> 6), byte(i << 2)}), 30)] = true
 	}
-	all := slices.SortedFunc(maps.Keys(book.there), netip.Prefix.Compare)
+	all := slices.SortedFunc(maps.Keys(book.inInventory), netip.Prefix.Compare)
 	day := first
 	for b.Loop() {
 		r := links.Report{Day: day, Over: true}
@@ -335,7 +335,7 @@ func BenchmarkReport(b *testing.B) {
 
 // TestStraysExpireAfterCleanWindow checks that a stray, an address in a link block that sends
 // traffic but belongs to no link, is listed for two weeks after it last sent.
-func TestStrays(t *testing.T) {
+func TestStraysExpireAfterCleanWindow(t *testing.T) {
 	l, stray := links.New(), netip.MustParsePrefix("198.18.0.9/32")
 	none := func(func(netip.Prefix) bool) {}
 	for day := links.Day(100); day < 120; day++ {

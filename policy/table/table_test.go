@@ -81,7 +81,7 @@ func TestPropertyTableEqualsMap(t *testing.T) {
 
 // TestResumeDoesNotModifyEarlierVersions grows and shrinks a table in batches that use Resume, with
 // a commit after each change. The version at the end of each batch must never change.
-func TestResume(t *testing.T) {
+func TestResumeDoesNotModifyEarlierVersions(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	now := tableTwin{entries: map[string]int{}}
 	var published []tableTwin
@@ -203,7 +203,7 @@ func checkNode(t *testing.T, n *node[int], from, to []byte) int {
 
 // TestRemoveMergesSparseNodes checks that a table has few nodes left after all but every thousandth
 // entry are removed.
-func TestTableStaysLow(t *testing.T) {
+func TestRemoveMergesSparseNodes(t *testing.T) {
 	tab := New[int]()
 	for i := range 100_000 {
 		tab.Set(NumberKey(uint64(i)), i)

@@ -49,11 +49,11 @@ func fill(t testing.TB, v reflect.Value, r *rand.Rand) {
 		*p, _ = doc.Interface().(inventory.Document)
 		return
 	}
-	if words := wordsOf(v.Type()); words != nil {
+	if words := enumStrings(v.Type()); words != nil {
 		v.SetString(words[1+r.IntN(len(words)-1)])
 		return
 	}
-	if n, ok := limits()[v.Type()]; ok {
+	if n, ok := enumMaxValues()[v.Type()]; ok {
 		v.SetUint(1 + r.Uint64N(n))
 		return
 	}
@@ -112,7 +112,7 @@ func documents() []inventory.Document {
 	}
 }
 
-func limits() map[reflect.Type]uint64 {
+func enumMaxValues() map[reflect.Type]uint64 {
 	return map[reflect.Type]uint64{
 		reflect.TypeFor[policy.Origin]():          uint64(len(raftv1.Origin_name) - 1),
 		reflect.TypeFor[policy.Phase]():           uint64(len(raftv1.Phase_name) - 1),
@@ -127,7 +127,7 @@ func limits() map[reflect.Type]uint64 {
 	}
 }
 
-func wordsOf(t reflect.Type) []string {
+func enumStrings(t reflect.Type) []string {
 	switch t {
 	case reflect.TypeFor[inventory.DocumentKind]():
 		return convertStrings[string](DocumentKinds())
@@ -171,7 +171,7 @@ func writtenLevels() []policy.Level {
 	return []policy.Level{policy.LevelMembers, policy.LevelRelease, policy.LevelMax}
 }
 
-func TestEveryChangeComesBackFromTheLog(t *testing.T) {
+func TestEveryChangeRoundTripsThroughLog(t *testing.T) {
 	p, err := NewPacker()
 	if err != nil {
 		t.Fatal(err)
@@ -234,7 +234,7 @@ func tooNew(level policy.Level, ch any) bool {
 
 // TestEachDocumentFieldRoundTrips checks that each field of each kind of document survives encoding
 // on its own, at every cluster level that has the field.
-func TestFieldsOfDocuments(t *testing.T) {
+func TestEachDocumentFieldRoundTrips(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for _, kind := range documents() {
 		typ := reflect.TypeOf(kind).Elem()
@@ -259,7 +259,7 @@ func TestFieldsOfDocuments(t *testing.T) {
 // TestUnpackDocumentRejectsUnknownOrCorruptData checks that an unknown kind, field or enum value,
 // which a later version may write, yields ErrUnknownRecord, and that data that no version writes
 // yields ErrCorrupt.
-func TestDocumentOfLaterVersion(t *testing.T) {
+func TestUnpackDocumentRejectsUnknownOrCorruptData(t *testing.T) {
 	number := func(n protowire.Number, v uint64) []byte {
 		return protowire.AppendVarint(protowire.AppendTag(nil, n, protowire.VarintType), v)
 	}
@@ -296,7 +296,7 @@ func TestDocumentOfLaterVersion(t *testing.T) {
 	}
 }
 
-func TestEveryRecordComesBackFromASnapshot(t *testing.T) {
+func TestEveryRecordRoundTripsThroughSnapshot(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	records := []policy.Record{
 		&policy.MetaRecord{}, &policy.RouteRecord{}, &policy.PutDocument{}, &policy.PutMitigation{}, &policy.PutAttack{},
@@ -352,7 +352,7 @@ func TestEnumsAreComplete(t *testing.T) {
 	}
 }
 
-func TestUnpackLimits(t *testing.T) {
+func TestPackerRejectsOversizedAndInvalidEntries(t *testing.T) {
 	p, err := NewPacker()
 	if err != nil {
 		t.Fatal(err)
@@ -413,7 +413,7 @@ func TestUnpackLimits(t *testing.T) {
 // TestUnmarshalStrictRejectsUnknownFields adds an unknown field to each message of an item in turn,
 // at every depth. An older node must stop at such an entry, because ignoring the field would make
 // its state differ from that of newer nodes.
-func TestParseRefusesWhatHasNoName(t *testing.T) {
+func TestUnmarshalStrictRejectsUnknownFields(t *testing.T) {
 	var put policy.PutMitigation
 	fill(t, reflect.ValueOf(&put).Elem(), rand.New(rand.NewPCG(9, 10)))
 	plain, err := PackItem(policy.LevelMax, Item{By: operator, Reason: "test", Changes: []policy.Change{&put}})

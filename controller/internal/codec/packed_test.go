@@ -16,7 +16,7 @@ import (
 // TestPrepackedDocumentsDecodeIdentically checks that the leader and the followers decode the same
 // item whether or not its documents were encoded in advance. The advance encoding is used only if
 // it matches the item's documents and cluster level.
-func TestPackedDocuments(t *testing.T) {
+func TestPrepackedDocumentsDecodeIdentically(t *testing.T) {
 	s, err := policy.NewState().Apply(policy.Entry{Index: 1}, []policy.Change{&policy.PutLevel{Level: policy.LevelMax}})
 	if err != nil {
 		t.Fatal(err)

@@ -38,7 +38,7 @@ func fixture(t *testing.T, name string) []byte {
 }
 
 // checkReopened opens the store at path and checks that it has exactly the entries 1 to last.
-func reopened(t *testing.T, path string, last uint64) {
+func checkReopened(t *testing.T, path string, last uint64) {
 	t.Helper()
 	s := openStore(t, path)
 	defer func() { _ = s.Close() }()
@@ -91,11 +91,11 @@ func TestImportJournal(t *testing.T) {
 				}
 				return
 			}
-			reopened(t, path, row.last)
+			checkReopened(t, path, row.last)
 			if _, err := os.Stat(path + journalSuffix); !errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("Stat(journal) after the import = %v, want ErrNotExist", err)
 			}
-			reopened(t, path, row.last)
+			checkReopened(t, path, row.last)
 		})
 	}
 }

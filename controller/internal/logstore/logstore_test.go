@@ -95,7 +95,7 @@ func TestPropertyFileStoreAgreesWithInmem(t *testing.T) {
 	}
 }
 
-func TestFileStoreStable(t *testing.T) {
+func TestStableStoreValuesSurviveReopen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s := openStore(t, path)
 	if _, err := s.Get([]byte("x")); err == nil || err.Error() != "not found" {
@@ -163,7 +163,7 @@ func TestCommitIndexIsPersistedWithEntriesOnly(t *testing.T) {
 
 // TestOpenDetectsTruncatedFile truncates a store file at many lengths. Open must either return
 // ErrCorrupt or a store with all entries.
-func TestTornFile(t *testing.T) {
+func TestOpenDetectsTruncatedFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "raft.db")
 	s := openStore(t, path)
@@ -233,7 +233,7 @@ func TestLargeEntriesAreNotKeptInMemory(t *testing.T) {
 	}
 }
 
-func TestChangedEntryIsNoticed(t *testing.T) {
+func TestGetLogDetectsCorruptEntry(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s := openStore(t, path)
 	if err := errors.Join(s.StoreLogs([]*raft.Log{entry(1), entry(2)}), s.Close()); err != nil {

@@ -8,7 +8,7 @@ import (
 
 // TestSeqYieldsValuesInOrderThenError checks that Seq yields all values in order, followed by the
 // producer's error if there is one.
-func TestReadAhead(t *testing.T) {
+func TestSeqYieldsValuesInOrderThenError(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name string
@@ -43,7 +43,7 @@ func TestReadAhead(t *testing.T) {
 
 // TestSeqStopsProducerOnBreak checks that the producer has returned by the time the consumer leaves
 // the loop, and that it read only a bounded number of values ahead.
-func TestReadAheadStops(t *testing.T) {
+func TestSeqStopsProducerOnBreak(t *testing.T) {
 	t.Parallel()
 	read, ended := 0, false
 	for range Seq(func(put func(int) bool) error {
