@@ -87,7 +87,9 @@ func quietText(since time.Time) string { return "Quiet since " + since.UTC().For
 // nextAction returns the code of the one action that helps, and the same in words.
 func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target string) (action, advice string) {
 	e := row.Effect
-	blamesRule := e.Harms || v.Reason == CostlyCode || (row.Harm.GetCause() == pb.HarmCause_HARM_CAUSE_RULES && !row.missesIngress())
+	harmedByRules := row.Harm.GetCause() == pb.HarmCause_HARM_CAUSE_RULES && !row.missesIngress()
+	blamesRule := e.Harms || v.Reason == CostlyCode || harmedByRules
+	routersSuspect := row.missesIngress() || e.Contradiction != "" || e.Stopped
 	checkLine := "Check the customer's port, or call them. Probes or port counters would tell: tidegate customer traffic " + string(row.Customer)
 	needsNothing := v.Status != NeedsYou && v.Reason != CostlyCode && v.Reason != UnreachedCode
 	switch {
@@ -107,7 +109,7 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 		return "review_rule", "If the customer needs the dropped traffic, narrow or withdraw the rule: tidegate mitigation show " + mitigation
 	case row.Prepared != nil:
 		return "start_rule", "Start the prepared rule: tidegate attack show " + target
-	case row.Acts && (row.missesIngress() || e.Contradiction != "" || e.Stopped):
+	case row.Acts && routersSuspect:
 		return "check_routers", "Check that the routers have the rule and enforce it: tidegate mitigation show " + mitigation
 	case v.Reason == UnverifiedCode || target == "":
 		return "check_line", checkLine

@@ -342,7 +342,9 @@ func (store *Store) Curve(customer inventory.CustomerID, mitigation policy.Mitig
 	}
 	var of []*curve
 	for k, one := range c.of {
-		if (mitigation == 0 || k.mitigation == mitigation) && (customer == "" || k.customer == customer) {
+		mitigationMatches := mitigation == 0 || k.mitigation == mitigation
+		customerMatches := customer == "" || k.customer == customer
+		if mitigationMatches && customerMatches {
 			of = append(of, one)
 		}
 	}
@@ -366,7 +368,9 @@ func (store *Store) EstimatedSince(customer inventory.CustomerID, mitigation pol
 		return all
 	}
 	for k, one := range c.of {
-		if (mitigation == 0 || k.mitigation == mitigation) && (customer == "" || k.customer == customer) && one.estimated > stepBefore(since) {
+		mitigationMatches := mitigation == 0 || k.mitigation == mitigation
+		customerMatches := customer == "" || k.customer == customer
+		if mitigationMatches && customerMatches && one.estimated > stepBefore(since) {
 			return true
 		}
 	}

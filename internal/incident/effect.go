@@ -196,7 +196,8 @@ func largeFor(capacity float64) float64 {
 
 // stopper returns the mitigation that stops an attack by the estimate, or 0.
 func (e *Effect) stopper(s *policy.State, a *SignalRecord) policy.MitigationID {
-	if m, ok := s.Mitigation(e.StoppedBy); ok && e.Stopped && acts(m) && e.At.After(a.First) {
+	stopsAttack := e.Stopped && e.At.After(a.First)
+	if m, ok := s.Mitigation(e.StoppedBy); ok && stopsAttack && acts(m) {
 		return m.ID
 	}
 	return 0
@@ -209,6 +210,7 @@ func (out *Status) estimate(s *policy.State, a *SignalRecord, e *Effect) {
 	if out.Why.Code == UnreachedCode || announced && m.Action.Upstreams != "" {
 		return
 	}
+	hasPassedShare := e.Passed >= 0 && e.At.After(a.First)
 	switch counted, by := announced && out.Share >= 0, e.stopper(s, a); {
 	case announced && e.Leaks && out.Why.Code != GetsThroughCode:
 		out.State = Open
@@ -231,7 +233,7 @@ func (out *Status) estimate(s *policy.State, a *SignalRecord, e *Effect) {
 		out.Share = e.Passed
 		out.Estimated = true
 		out.Why = HeldCode.Textf("M%d %s", out.Mitigation, e.Leak())
-	case e.Passed >= 0 && e.At.After(a.First) && (announced || e.Matched > 0):
+	case hasPassedShare && (announced || e.Matched > 0):
 		out.Share = e.Passed
 		out.Estimated = true
 		if out.State == Unproven {

@@ -140,7 +140,9 @@ func legitimate(in *pb.Incident, a *pb.Attack) bool {
 	mark := in.GetMark()
 	undone := mark != nil && mark.GetBy() != Automatic && !mark.GetNotAnAttack()
 	excepted := a.GetWhyCode() == string(reason.Excepted) && !undone
-	return mark.GetNotAnAttack() || markedEarlier(in, a) || excepted || intersects(a.GetMitigations(), in.GetFalseAlarms())
+	falseAlarm := intersects(a.GetMitigations(), in.GetFalseAlarms())
+	marked := mark.GetNotAnAttack() || markedEarlier(in, a)
+	return marked || excepted || falseAlarm
 }
 
 // senderOf returns a test of whether a source fits the time, the targets and the vector of an attack. The source may have sent to
@@ -166,8 +168,9 @@ func senderOf(s *pb.AttackSummary, in *pb.Incident, sampled []netip.Prefix) func
 		}
 		sameProtocol := len(vector.Protocols) == 0 || slices.Contains(vector.Protocols, protocol)
 		port := uint64(source.GetSourcePort()) // 0 in a fragment
-		samePort := len(vector.SourcePorts) == 0 || port == 0 || source.GetOtherSourcePorts() ||
-			slices.ContainsFunc(vector.SourcePorts, func(r flowspec.Range) bool { return r.Lo <= port && port <= r.Hi })
-		return !tooEarly && !tooLate && onTarget && sameProtocol && samePort
+		anyPort := len(vector.SourcePorts) == 0 || port == 0 || source.GetOtherSourcePorts()
+		samePort := anyPort || slices.ContainsFunc(vector.SourcePorts, func(r flowspec.Range) bool { return r.Lo <= port && port <= r.Hi })
+		inPeriod := !tooEarly && !tooLate
+		return inPeriod && onTarget && sameProtocol && samePort
 	}
 }

@@ -137,9 +137,11 @@ func markHarm(s *policy.State, rows []MergedAttack, harms []*pb.Harm) {
 			row.Harm = harmed[row.Customer]
 		}
 		found := row.Harm != nil
-		row.Hit = row.Hit || (found && !Unverified(row.Harm) && !row.Harm.GetRecovering())
+		stillHarmed := found && !Unverified(row.Harm) && !row.Harm.GetRecovering()
+		row.Hit = row.Hit || stillHarmed
 		unaffected := !row.Hit && !found && row.Effect.Unconfirmed == ""
-		row.Harmless = row.State == Observed && unaffected && len(row.Mitigations) == 0 && !slices.ContainsFunc(row.Reports, (*SignalRecord).alarming)
+		onlyObserved := row.State == Observed && len(row.Mitigations) == 0
+		row.Harmless = onlyObserved && unaffected && !slices.ContainsFunc(row.Reports, (*SignalRecord).alarming)
 		if row.Harmless {
 			loads[row.Customer] += signature.Rate{Bits: max(row.Peak, row.Inbound), Packets: row.Packets}.Wire()
 		}
@@ -176,5 +178,6 @@ func markBystanders(rows []MergedAttack, harmed map[inventory.CustomerID]*pb.Har
 func (a *SignalRecord) alarming() bool {
 	mayBeLegitimate := a.Doubtful || a.Verdict.Reason.Code == reason.LegitimateSurge
 	unsized := a.Peak+a.Packets <= 0
-	return !mayBeLegitimate || unsized || a.Harmful || a.NeedsPerson || len(a.Transits) > 0
+	signsOfHarm := a.Harmful || a.NeedsPerson || len(a.Transits) > 0
+	return !mayBeLegitimate || unsized || signsOfHarm
 }

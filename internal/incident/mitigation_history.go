@@ -110,7 +110,8 @@ func (hs *histories) open(m *policy.Mitigation, step int64) *history {
 // reported notes an attack's rates at once: it may be over before the next step.
 func (hs *histories) reported(s *policy.State, a *SignalRecord) {
 	m, ok := s.Mitigation(a.Verdict.Mitigation)
-	if !ok || m.Phase == policy.Over || a.Peak <= 0 && a.Packets <= 0 {
+	noRate := a.Peak <= 0 && a.Packets <= 0
+	if !ok || m.Phase == policy.Over || noRate {
 		return
 	}
 	hs.mu.Lock()
@@ -137,8 +138,11 @@ func (hs *histories) record(s *policy.State, step int64, sums []Sum, effects Eff
 			continue
 		}
 		h := hs.open(m, step)
-		repeated := h != nil && h.steps > 0 && step <= h.last && h.last-step < sameClock
-		if h != nil && !repeated {
+		if h == nil {
+			continue
+		}
+		repeated := h.steps > 0 && step <= h.last && h.last-step < sameClock
+		if !repeated {
 			h.add(step, sum, effects.OfMitigation(m.ID))
 		}
 	}
@@ -213,7 +217,8 @@ func (store *Store) FillFromHistory(history *pb.GetTrafficResponse, start time.T
 	saved := seriesFrom(history, false)
 	for i := range points {
 		step := stepAt(start) + int64(i)
-		if saved.width == 0 || step < saved.first || first != 0 && step >= first {
+		recordedHere := first != 0 && step >= first
+		if saved.width == 0 || step < saved.first || recordedHere {
 			continue
 		}
 		if at := int((step - saved.first) / saved.width); at < len(saved.points) {

@@ -104,14 +104,17 @@ func (t *tick) addOutcome(in *pb.Incident, row *MergedAttack, v StatusWithReason
 	now := timestamppb.New(t.now)
 	sinceRules := t.now.Sub(later(in.GetMitigated(), in.GetUndeliveredUntil()).AsTime())
 	tooLate := in.GetUndelivered() && v.Status == Over // a rule that arrives after the attack has mitigated nothing
-	in.Undelivered = tooLate || (row.Undelivered && (in.GetMitigated() == nil || sinceRules < rulesShow))
+	firstRules := in.GetMitigated() == nil || sinceRules < rulesShow
+	in.Undelivered = tooLate || (row.Undelivered && firstRules)
 	if in.GetUndelivered() {
 		in.UndeliveredUntil = now
 	}
 	seemsHarmed := row.Effect.Health == Harmed && Attention(v.Status) >= Attention(Checking) && v.Reason != RecoveringCode
 	suffers := v.Reason == HarmedCode || v.Reason == HarmsCode || seemsHarmed
-	passes := v.Status == NeedsYou && (v.Reason == GetsThroughCode || v.Reason == UnreachedCode || v.Reason == TransitFullCode)
-	if (suffers || passes) && in.GetMitigated() != nil && sinceRules >= rulesShow {
+	notStopped := v.Reason == GetsThroughCode || v.Reason == UnreachedCode || v.Reason == TransitFullCode
+	passes := v.Status == NeedsYou && notStopped
+	rulesInEffect := in.GetMitigated() != nil && sinceRules >= rulesShow
+	if (suffers || passes) && rulesInEffect {
 		in.HarmedUnderRules = true
 	}
 	harmed := in.GetHarmedFor().AsDuration()

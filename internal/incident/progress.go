@@ -67,7 +67,12 @@ func (t *tick) mostUrgent(r *record, a *activity) *MergedAttack {
 	for _, id := range slices.Sorted(maps.Keys(r.logged)) {
 		e := t.effects.Mitigations[id]
 		unreported := slices.ContainsFunc(a.mitigations, func(m *policy.Mitigation) bool { return m.ID == id })
-		matters := e != nil && (len(a.rows) == 0 || (e.Harms && e.HarmedBy == id) || (e.Leaks && unreported))
+		matters := false
+		if e != nil {
+			causesHarm := e.Harms && e.HarmedBy == id
+			leaksUnreported := e.Leaks && unreported
+			matters = len(a.rows) == 0 || causesHarm || leaksUnreported
+		}
 		if matters && r.brief.GetKind() == kindAttack { // without an attack, a manual rule may be meant to block a service
 			rows = append(rows, t.store.unreportedRow(t.state, customer, id))
 		}

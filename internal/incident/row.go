@@ -50,7 +50,8 @@ func merge(s *policy.State, all []Listed) []MergedAttack {
 	for g, group := range groups {
 		merged[g].Hit = rows[g].Hit
 		for _, i := range group {
-			all[i].Hit = all[i].Hit || (rows[g].Hit && rows[g].State == Observed && all[i].observedLoad() > 0)
+			largeObserved := rows[g].Hit && rows[g].State == Observed
+			all[i].Hit = all[i].Hit || (largeObserved && all[i].observedLoad() > 0)
 		}
 	}
 	return merged
@@ -136,7 +137,9 @@ func (l *Listed) startable(s *policy.State) bool {
 	m, known := s.Mitigation(l.Mitigation)
 	answered := known && m.Phase != policy.Over
 	protected := l.Link.IsValid() || l.Infrastructure() || l.Customer == ""
-	return (l.Proposal != nil || len(l.Signatures) > 0) && !answered && !protected && l.Why.Code != reason.Excepted
+	hasRules := l.Proposal != nil || len(l.Signatures) > 0
+	excepted := l.Why.Code == reason.Excepted
+	return hasRules && !answered && !protected && !excepted
 }
 
 // Infrastructure reports whether the target is the network's own protected space.
@@ -147,5 +150,6 @@ func (a *SignalRecord) Infrastructure() bool {
 // ObservedOnProtected reports whether observe mode has found an attack on a link or on infrastructure. These get no rule in any mode,
 // so they need a person in this one too.
 func (a *SignalRecord) ObservedOnProtected() bool {
-	return a.ObserveMode && !a.Doubtful && (a.Link.IsValid() || a.Infrastructure())
+	protected := a.Link.IsValid() || a.Infrastructure()
+	return a.ObserveMode && !a.Doubtful && protected
 }

@@ -19,7 +19,8 @@ func sameTraffic(a, b *SignalRecord) bool {
 		return a.Vector == attack.VectorUnknown || a.Vector == attack.VectorUDPFlood || a.Vector == attack.VectorTCPFlood
 	}
 	named := a.Source != b.Source && (vague(a) || vague(b))
-	return a.Customer == b.Customer && (a.Vector == b.Vector || a.AllVectors || b.AllVectors || named)
+	coversAllVectors := a.AllVectors || b.AllVectors
+	return a.Customer == b.Customer && (a.Vector == b.Vector || coversAllVectors || named)
 }
 
 // sameAttacks returns the places of the reports, grouped by the attack that they are about. With perDetector, a group has the reports of
@@ -58,7 +59,8 @@ func sameAttacks(reports []*SignalRecord, perDetector bool) [][]int {
 				continue
 			}
 			sets.join(outer.report, p.report)
-			represented = represented || (a.Source == b.Source && a.Vector == b.Vector && a.AllVectors == b.AllVectors)
+			sameKind := a.Source == b.Source && a.Vector == b.Vector && a.AllVectors == b.AllVectors
+			represented = represented || sameKind
 		}
 		if !represented {
 			around = append(around, p)

@@ -83,7 +83,8 @@ func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	if e.Harms && (out.State == Held || out.State == Unproven) {
 		out.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}
 	}
-	out.Hit = a.Customer != "" && (out.State == Open || out.State == Awaiting || e.Harms)
+	notStopped := out.State == Open || out.State == Awaiting
+	out.Hit = a.Customer != "" && (notStopped || e.Harms)
 	store.addRules(s, &out)
 	return out
 }
@@ -190,7 +191,10 @@ func (a *SignalRecord) upstream(s *policy.State, m *policy.Mitigation) (State, r
 // discardedUpstream reports whether providers are asked to discard the attack.
 func (a *SignalRecord) discardedUpstream(s *policy.State) bool {
 	m, ok := a.mitigation(s)
-	return ok && acts(m) && (m.Action.Upstreams != "" || len(m.OffloadedTo()) > 0)
+	if !ok || !acts(m) {
+		return false
+	}
+	return m.Action.Upstreams != "" || len(m.OffloadedTo()) > 0
 }
 
 // acts reports whether m does something: for a probe it may stay without any rule.

@@ -102,10 +102,14 @@ func sumsOf(s *policy.State, attacks []*SignalRecord, counts map[policy.Mitigati
 				sum.Through = sum.Arrives * min(c.Passed/c.Met, 1)
 			}
 		}
-		// Counters do not see what no rule matches.
-		if e != nil && !e.Paused && e.Passed >= 0 && e.Bits > 0 && !unreached && (sum.Through < 0 || e.Leaks || !announced && e.Matched > 0) {
-			sum.Through = sum.Arrives * min(e.PassedBits/e.Bits, 1)
-			sum.Estimated = true
+		hasEstimate := e != nil && !e.Paused && e.Passed >= 0 && e.Bits > 0
+		if hasEstimate && !unreached {
+			// Router counters miss the traffic that no rule matches, so a leak overrides them.
+			matchedByOtherRules := !announced && e.Matched > 0
+			if sum.Through < 0 || e.Leaks || matchedByOtherRules {
+				sum.Through = sum.Arrives * min(e.PassedBits/e.Bits, 1)
+				sum.Estimated = true
+			}
 		}
 		out = append(out, sum)
 	}
@@ -178,7 +182,10 @@ func addUnreported(s *policy.State, arrives map[curveKey]inbound, attacks []*Sig
 	for _, id := range slices.Sorted(maps.Keys(effects.Mitigations)) {
 		m, ok := s.Mitigation(id)
 		e := effects.Mitigations[id]
-		if !ok || !acts(m) || e.Bits < 0 && e.Lost <= 0 {
+		if !ok || !acts(m) {
+			continue
+		}
+		if e.Bits < 0 && e.Lost <= 0 {
 			continue
 		}
 		k := curveKey{id, m.Customer}

@@ -154,7 +154,8 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, n
 		a.Doubtful = true
 		a.NeedsPerson = false
 	}
-	a.ObservedInfrastructure = a.ObserveMode && !a.Doubtful && !a.Link.IsValid() && onInfrastructure(s, sig.Targets)
+	observedAttack := a.ObserveMode && !a.Doubtful
+	a.ObservedInfrastructure = observedAttack && !a.Link.IsValid() && onInfrastructure(s, sig.Targets)
 	if !unjudged(v) {
 		a.prepare(sig)
 		store.histories.reported(s, a)

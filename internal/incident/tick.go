@@ -52,7 +52,13 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 	}
 	names, fleeting := store.beginTick(leads, now)
 	rows := slices.Concat(store.followedRows(s, "", now), store.list(s, fleeting).merged)
-	informed := leads || now.Sub(store.AsOf()) <= staleUpdate || len(names) > 0 && store.AsOf().IsZero()
+	informed := leads
+	if !leads {
+		asOf := store.AsOf()
+		upToDate := now.Sub(asOf) <= staleUpdate
+		hasNamesOnly := len(names) > 0 && asOf.IsZero()
+		informed = upToDate || hasNamesOnly
+	}
 	t := tick{store: store, incidents: &store.incidents, state: s, now: now, effects: store.Effects(), active: map[subject]*activity{}}
 
 	t.mu.Lock()
@@ -183,7 +189,9 @@ func (t *tick) gather(rows []MergedAttack, harms []*pb.Harm) {
 		for _, id := range row.Mitigations {
 			reported[id] = true
 		}
-		if first, known := mostUrgent[row.Customer]; (!known || first.judged != "") && k.kind == kindAttack && !row.bystander {
+		first, known := mostUrgent[row.Customer]
+		replaceable := !known || first.judged != ""
+		if replaceable && k.kind == kindAttack && !row.bystander {
 			mostUrgent[row.Customer] = k
 		}
 	}
@@ -215,7 +223,8 @@ func (t *tick) gatherMitigation(m *policy.Mitigation) {
 	case m.Policy != "":
 		reportsLost := m.Phase == policy.Active && t.now.Before(m.Expires) // as in a restart
 		e := t.effects.OfMitigation(m.ID)
-		if reportsLost || (t.open[k].has(m.ID) && (e.Harms || e.Leaks)) {
+		needsAttention := e.Harms || e.Leaks
+		if reportsLost || (t.open[k].has(m.ID) && needsAttention) {
 			t.activityOf(k, Began(m)).addMitigation(m)
 		}
 	case t.active[k] != nil && slices.ContainsFunc(t.active[k].rows, onTargets):

@@ -83,8 +83,11 @@ func (r *record) addMitigation(id policy.MitigationID) {
 func (r *record) logMitigations(s *policy.State) {
 	for _, id := range slices.Sorted(maps.Keys(r.logged)) {
 		m, ok := s.Mitigation(id)
-		reused := ok && (string(m.Customer) != r.brief.GetCustomer() || r.restored && m.Created.After(r.seen))
-		if ok && !reused && m.Changed != r.logged[id] {
+		if !ok {
+			continue
+		}
+		reused := string(m.Customer) != r.brief.GetCustomer() || r.restored && m.Created.After(r.seen)
+		if !reused && m.Changed != r.logged[id] {
 			r.logged[id] = m.Changed
 			r.logMitigation(m)
 		}

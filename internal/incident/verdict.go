@@ -104,6 +104,8 @@ func (row *MergedAttack) judgeOnline() StatusWithReason {
 // trouble returns what tidegate cannot fix by itself, whether or not the customer suffers from it; empty if there is nothing.
 func (row *MergedAttack) trouble() reason.Code {
 	code := row.Why.Code
+	mitigationFails := code == GetsThroughCode || code == UnreachedCode || code == TransitFullCode
+	reviewWaived := row.dismissed || code == reason.SourceQuarantined || code == reason.Excepted
 	switch {
 	case row.Customer == "" && !row.Infrastructure():
 		return ""
@@ -113,11 +115,11 @@ func (row *MergedAttack) trouble() reason.Code {
 		return ApprovalCode
 	case code == HarmedCode: // the row only stands for its finding
 		return ""
-	case row.State == Open && (code == GetsThroughCode || code == UnreachedCode || code == TransitFullCode):
+	case row.State == Open && mitigationFails:
 		return code
 	case row.State == Open, row.ObservedOnProtected():
 		return NoRuleCode
-	case row.NeedsPerson && !row.dismissed && code != reason.SourceQuarantined && code != reason.Excepted:
+	case row.NeedsPerson && !reviewWaived:
 		return ReviewCode
 	case row.Effect.IngressUnknown:
 		return UnverifiedCode
@@ -134,12 +136,14 @@ func (row *MergedAttack) tolerates(trouble reason.Code) bool {
 	case trouble == ApprovalCode, trouble == TransitFullCode, row.Infrastructure(): // the customer's line says nothing of these
 		return false
 	case trouble == HarmsCode:
-		return mayWait && row.HarmedByLimit && !e.Overblocks && e.ServiceLost >= 0 && e.ServiceLost < cutShare
+		partialLoss := e.ServiceLost >= 0 && e.ServiceLost < cutShare
+		return mayWait && row.HarmedByLimit && !e.Overblocks && partialLoss
 	case row.Vector == attack.VectorSYNFlood && (trouble == NoRuleCode || trouble == UnreachedCode): // it exhausts a server on a clear line
 		young := e.Cause == SamplesPending || (!e.At.IsZero() && e.At.Sub(row.First) < settled)
 		return row.quiet() || (e.Settling && young) // its rule may be seconds away
 	case row.Link.IsValid(): // only probes show that the attacked router copes
-		return row.probesLostToAnother() || (mayWait && (e.Health == "" || e.Line.GetSource() == string(congestion.ByProbes)))
+		uncheckedOrProbed := e.Health == "" || e.Line.GetSource() == string(congestion.ByProbes)
+		return row.probesLostToAnother() || (mayWait && uncheckedOrProbed)
 	case trouble == GetsThroughCode && e.Contradiction == "":
 		return mayWait || (e.Health == Crowded && e.PassedVector != attack.VectorSYNFlood)
 	default:

@@ -88,7 +88,8 @@ func (v *victim) checkOverblocking(s *policy.State, m *impact.Measurement, r *im
 	}
 	// Counters lag, and may include the framing, so they are compared with the peak on the wire.
 	v.matched = max(v.matched, m.Dropped.Wire(), m.Attack.Wire()*m.Matched)
-	trusted := (v.beforeFilter || m.BeforeFilter) && m.Gaps <= flow.MaxLost && len(m.Silent) == 0
+	samplesComplete := m.Gaps <= flow.MaxLost && len(m.Silent) == 0
+	trusted := (v.beforeFilter || m.BeforeFilter) && samplesComplete
 	// If routers count more than all traffic to the targets, the samples miss a part of the attack.
 	explained := minConfirmed*(dropped-v.matched) <= max(m.Passing.Wire(), m.Kept.Wire())
 	if !v.overblocks.set(trusted && explained && minConfirmed*dropped > v.matched, now) || by == 0 {

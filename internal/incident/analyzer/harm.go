@@ -86,13 +86,15 @@ func (e *evidence) oneJob() bool { return e.Transfer && e.FullSize && e.Partners
 
 // mayHaveFallen reports whether the usual traffic does not look healthy. An overload has many more samples, and needs no proven fall.
 func (e *evidence) mayHaveFallen() bool {
-	return e.Baseline && e.recentBaseline && !e.Incomplete && (e.Left.Samples == 0 || e.Left.Share < 1-drift)
+	canCompare := e.Baseline && e.recentBaseline && !e.Incomplete
+	return canCompare && (e.Left.Samples == 0 || e.Left.Share < 1-drift)
 }
 
 func (e *evidence) overloaded() bool {
 	unusual, all := e.load()
 	leavesNoRoom := unusual > 1 && all > congestion.CrowdMargin
-	fillsByDesign := e.Limited || (e.TCP && !e.Requests && !e.Pulses)
+	steadyTCP := e.TCP && !e.Requests && !e.Pulses
+	fillsByDesign := e.Limited || steadyTCP
 	account := e.account()
 	switch {
 	case account.Unharmed() && e.line.Capacity.Packets == 0: // the inventory is wrong
@@ -137,7 +139,11 @@ func (e *evidence) displaced() bool {
 
 // ignored reports whether the line stays congested by a flood that the rules should drop.
 func (e *evidence) ignored() bool {
-	if !e.rules || e.Filtered.Wire() < max(e.Unusual.Wire(), e.Usual.Wire()) || (e.oneJob() && e.substantial() && !e.Limited) {
+	if !e.rules || e.Filtered.Wire() < max(e.Unusual.Wire(), e.Usual.Wire()) {
+		return false
+	}
+	explainedByTransfer := e.oneJob() && e.substantial() && !e.Limited
+	if explainedByTransfer {
 		return false
 	}
 	// Whether the dropped load reaches the line is the question, so it cannot be the second witness of lost probes.
@@ -181,13 +187,15 @@ func (e *evidence) harm() (pb.HarmCause, string) {
 	}
 	besideTransfer := e.Transfer && !e.Limited && e.substantial()
 	dropsUsual := e.rules && e.Kept.Wire() < collapsed*e.Usual.Wire()
-	stalls := e.rules && e.recentRules && e.recentBaseline && e.LeftUnderRules.AtMost() < starved && !besideTransfer
+	canBlameRules := e.rules && e.recentRules && e.recentBaseline
+	stalls := canBlameRules && e.LeftUnderRules.AtMost() < starved && !besideTransfer
+	rulesCauseLoss := dropsUsual || stalls
 	account := e.account()
 	blamed := account.Blames(e.kind()) || account.HeavyLoss
 	switch _, load := e.load(); {
 	case e.downUnderAttack(account):
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, downUnderAttack
-	case e.ignored() && (account.Measures(congestion.Congested) || !(dropsUsual || stalls)):
+	case e.ignored() && (account.Measures(congestion.Congested) || !rulesCauseLoss):
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD,
 			fmt.Sprintf("%s, although the rules should drop %s: a router seems to ignore them", e.congestion(), format.Rate(e.Filtered.Wire()))
 	case e.overloaded():

@@ -280,7 +280,8 @@ func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *susp
 		memory := h.lineOf(c.id, c.surging, now)
 		e.addLine(memory, h.probesOf(c, now), c.rules.Since)
 		c.record(s, &e, now)
-		if c.calm() && !e.rules && e.online() && e.usual() == congestion.Well {
+		undisturbed := c.calm() && !e.rules
+		if undisturbed && e.online() && e.usual() == congestion.Well {
 			memory.peak.Add(c.passing.Wire(), now)
 		}
 	}}
@@ -289,7 +290,8 @@ func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *susp
 // bypassesLine reports whether our routers are meant to discard all traffic to a mitigation's targets, or to divert it.
 func bypassesLine(m *policy.Mitigation) bool {
 	diverts := m.Action.Kind == attack.Redirect || m.Action.Kind == attack.RedirectIP && !m.Action.Copy
-	return (m.TakesAll() || diverts) && m.Action.Upstreams == "" && !m.Suspended()
+	onOurRouters := m.Action.Upstreams == "" && !m.Suspended()
+	return (m.TakesAll() || diverts) && onOurRouters
 }
 
 // defends reports whether a customer's rules are there against an attack.
@@ -381,7 +383,8 @@ func (e *evidence) mayPredate(rules *impact.Acting) bool {
 func (c *suspect) finding(s *policy.State, e *evidence, cause pb.HarmCause, text string, since time.Time) *pb.Harm {
 	harm := &pb.Harm{Customer: string(c.id), Cause: cause, Text: text, Since: timestamppb.New(since), UnusualBitsPerSecond: e.Unusual.Wire()}
 	// Host is where most of the passing traffic goes. It is innocent if the flood is one that the rules should drop.
-	innocent := e.rules && !e.substantial() && (e.ignored() || e.downUnderAttack(e.account()))
+	floodFiltered := e.rules && !e.substantial()
+	innocent := floodFiltered && (e.ignored() || e.downUnderAttack(e.account()))
 	if cause != pb.HarmCause_HARM_CAUSE_RULES && e.Host.IsValid() && !innocent {
 		target := netip.PrefixFrom(e.Host, e.Host.BitLen())
 		if official, owner, ok := s.Owner(target); ok && e.Spread && owner.ID == c.id {
@@ -403,9 +406,11 @@ func (c *suspect) relax(e *evidence, elapsed time.Duration, now time.Time) {
 	if min(e.Left.AtMost(), e.LeftUnderRules.AtMost()) >= 1-drift {
 		c.confirmed = now
 	}
-	settled := c.calm() && !e.rules && (e.Transfer || !e.Baseline || e.Unusual.Wire() <= drift*e.Usual.Wire())
+	safeForBaseline := e.Transfer || !e.Baseline || e.Unusual.Wire() <= drift*e.Usual.Wire()
+	settled := c.calm() && !e.rules && safeForBaseline
 	age := now.Sub(c.since)
-	if settled && (age > impact.BaselinePeriod || (!e.Baseline && age > firstBaseline)) {
+	renewalDue := age > impact.BaselinePeriod || (!e.Baseline && age > firstBaseline)
+	if settled && renewalDue {
 		c.session = nil
 		c.since = now
 	}

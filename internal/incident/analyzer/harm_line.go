@@ -48,7 +48,8 @@ func (h *harmCheck) lineOf(id inventory.CustomerID, surging bool, now time.Time)
 	case end.Sub(m.read) > load.GetInterval().AsDuration()/2: // it is a new one
 		m.from = end.Add(-load.GetInterval().AsDuration())
 		discards := func(r signature.Rule) bool { return !impact.Limits(r) }
-		newDiscards := c != nil && c.rules != nil && slices.ContainsFunc(c.rules.Rules.Rules, discards) && c.rules.Since.After(m.from)
+		rulesChanged := c != nil && c.rules != nil && c.rules.Since.After(m.from)
+		newDiscards := rulesChanged && slices.ContainsFunc(c.rules.Rules.Rules, discards)
 		if newDiscards && m.port.Saturated == 0 { // they may have ended the congestion, and then the mean load is no capacity
 			interval = congestion.Mixed
 		}
@@ -83,7 +84,8 @@ func (e *evidence) addLine(m *lineMemory, probes congestion.ProbeStats, rulesSin
 		e.memory.port.Saturated = 0
 	}
 	*capacity = e.memory.port.Corrects(*capacity)
-	if m.port.Counted && m.port.Discards == 0 && e.UsualTCP && m.port.Exceeds(*capacity) {
+	lossless := m.port.Counted && m.port.Discards == 0
+	if lossless && e.UsualTCP && m.port.Exceeds(*capacity) {
 		*capacity = m.port.Speed
 	}
 }
@@ -135,10 +137,11 @@ func (e *evidence) accountWith(unusual float64) *congestion.Assessment {
 
 // kind says how much the unusual traffic resembles legitimate use. A page needs less proof than a rule, and a limit is meant to clear the line.
 func (e *evidence) kind() congestion.Traffic {
+	tcpTransfer := e.Transfer && e.TCP
 	switch {
 	case e.Limited:
 		return congestion.Unresponsive
-	case e.Transfer && e.TCP && (e.FullSize || e.Partners):
+	case tcpTransfer && (e.FullSize || e.Partners):
 		return congestion.Transfer
 	case e.Transfer && e.FullSize:
 		return congestion.Stream
@@ -175,8 +178,9 @@ func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool,
 	fails := text != "" && (h.defends(slices.Collect(s.ActiveOf(c.id)), c) || slices.ContainsFunc(h.deps.Incidents.Rows(s, c.id, now), isHostile))
 	lasts := c.lineFails.set(fails, now)
 	recovered := c.lineClear.set(account.Measures(congestion.Clear), now)
+	noActiveHarm := c.harm == nil || c.harm.GetRecovering()
 	switch {
-	case fails && lasts && (c.harm == nil || c.harm.GetRecovering()):
+	case fails && lasts && noActiveHarm:
 		c.first = now.Add(-steady)
 		c.credit = harmLasts
 		c.harm = &pb.Harm{Customer: string(c.id), Cause: pb.HarmCause_HARM_CAUSE_OVERLOAD, Text: text, Since: timestamppb.New(c.first)}

@@ -30,7 +30,9 @@ func (e *evidence) online() bool {
 	account := e.account()
 	lossElsewhere := account.Source == congestion.ByCounters && e.seemsLow() // a bottleneck may lie behind the port
 	floodPasses := e.substantial() && !e.Limited && !e.Transfer
-	probesSpared := account.Source == congestion.ByProbes && floodPasses && e.Left.Samples > 0 && !e.asUsual() // by fair queueing
+	// With fair queueing, probes may get through although other traffic is lost.
+	baselineDropped := e.Left.Samples > 0 && !e.asUsual()
+	probesSpared := account.Source == congestion.ByProbes && floodPasses && baselineDropped
 	return account.State == congestion.Clear && !lossElsewhere && !probesSpared
 }
 
@@ -58,7 +60,8 @@ func (e *evidence) large() bool {
 func (e *evidence) unverified() bool {
 	probablyFallen := e.freshBaseline && e.seemsLow() && e.Left.ErrorsBelow(fallen) > fullErrors
 	displaces := probablyFallen && e.Unusual.Wire() > max(e.Usual.Wire(), e.memory.peak.Bits, leastLoad)
-	return (displaces || (e.large() && e.reliesOnCapacity())) && !e.online()
+	suspicious := displaces || (e.large() && e.reliesOnCapacity())
+	return suspicious && !e.online()
 }
 
 // floodLike reports whether unverified traffic is worth a page. What may be a transfer or a crowd needs a sign of harm.
@@ -73,9 +76,11 @@ func (e *evidence) floodLike(sudden bool) bool {
 	case e.Transfer:
 		strangers := !e.Partners && !e.Familiar
 		noSignPossible := (e.Left.Samples == 0 && !e.Incomplete) || e.Left.DNS
-		return (low && e.Left.Share < collapsed) || (strangers && noSignPossible)
+		collapses := low && e.Left.Share < collapsed
+		return collapses || (strangers && noSignPossible)
 	case e.Familiar:
-		return low || (sudden && (e.Requests || e.Pulses) && !e.Partners)
+		floodPattern := (e.Requests || e.Pulses) && !e.Partners
+		return low || (sudden && floodPattern)
 	default:
 		return true
 	}
@@ -153,7 +158,8 @@ func (c *suspect) verify(s *policy.State, e *evidence, elapsed time.Duration, no
 	v := &c.verification
 	online := e.online()
 	unverified := e.unverified()
-	mayMissTheFlood := e.Incomplete && !online && v.listed.on && now.Sub(v.lastUnverified) < unconfirmedFor
+	recentlyUnverified := v.listed.on && now.Sub(v.lastUnverified) < unconfirmedFor
+	mayMissTheFlood := e.Incomplete && !online && recentlyUnverified
 	switch {
 	case unverified:
 		v.lastUnverified = now

@@ -60,7 +60,8 @@ func (c *suspect) noteHealth(e *evidence, now time.Time) (recovering bool) {
 // mayBeVisitors reports whether the unusual traffic looks like more of the usual, and nothing suggests that it does harm.
 func (e *evidence) mayBeVisitors() bool {
 	doubted := e.seemsLow() || e.unverified() || e.account().Suspected
-	return e.TCP && e.Familiar && e.fitsStated() && !doubted
+	resemblesBaseline := e.TCP && e.Familiar
+	return resemblesBaseline && e.fitsStated() && !doubted
 }
 
 // addHealth adds to a victim's estimate what the harm check knows of its customer.
@@ -104,7 +105,8 @@ func (v *victim) notePulses(health incident.Health, now time.Time) bool {
 // noteQuiet adds to the estimate since when the attack is absent from samples or counters that would show it.
 func (v *victim) noteQuiet(m *measurement, store *incident.Store, offloaded bool) {
 	count, complete := counted(m.rules, store)
-	visible := len(m.rules.Rules.Rules) == 0 || v.beforeFilter || (complete && count.Met == 0)
+	countersIdle := complete && count.Met == 0
+	visible := len(m.rules.Rules.Rules) == 0 || v.beforeFilter || countersIdle
 	faded := !m.Attack.Reaches(v.peak.Times(residue)) && m.Attack.Wire() < drift*m.Usual.Wire()
 	if m.Sampled() && !m.Paused && !faded {
 		v.quietSince = time.Time{}
@@ -114,7 +116,9 @@ func (v *victim) noteQuiet(m *measurement, store *incident.Store, offloaded bool
 	if len(m.Silent) > 0 { // the attack may enter at that exporter, which is listed as silent for some minutes only
 		v.plainlySeen = false
 	}
-	if !v.plainlySeen || m.Gaps > flow.MaxLost || v.unusable(m.Measurement, m.rules) != "" || m.rules.Upstream != 0 || offloaded {
+	samplesUnreliable := m.Gaps > flow.MaxLost || v.unusable(m.Measurement, m.rules) != ""
+	filteredUpstream := m.rules.Upstream != 0 || offloaded
+	if !v.plainlySeen || samplesUnreliable || filteredUpstream {
 		return
 	}
 	if visible {

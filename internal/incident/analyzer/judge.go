@@ -43,7 +43,8 @@ func (v *victim) judge(cfg Config, m *impact.Measurement, r *impact.Acting, now 
 	if why := v.unusable(m, r); why != "" {
 		out := v.withoutFigures(why, now)
 		out.At = m.To
-		if !m.Baseline && len(m.Silent) == 0 && m.Gaps <= flow.MaxLost && m.BeforeFilter {
+		samplesComplete := len(m.Silent) == 0 && m.Gaps <= flow.MaxLost
+		if !m.Baseline && samplesComplete && m.BeforeFilter {
 			out.DroppedBits = m.Dropped.Bits
 		}
 		return out
@@ -64,8 +65,9 @@ func (v *victim) judge(cfg Config, m *impact.Measurement, r *impact.Acting, now 
 	out.Doubtful = v.doubtful
 	leaks := v.judgeAttack(out, cfg, m, r, mayHide)
 	harms := v.judgeLoss(out, cfg, m, r, mayHide)
-	// Without a reported attack, the harm is that of these mitigations only if their own rules cause it.
-	harms = harms && !r.Deliberate[out.HarmedBy] && (len(v.Rows) > 0 || slices.Contains(v.Mitigations, out.HarmedBy))
+	// Without a reported attack, harm counts only if the victim's own mitigations cause it.
+	attributable := len(v.Rows) > 0 || slices.Contains(v.Mitigations, out.HarmedBy)
+	harms = harms && !r.Deliberate[out.HarmedBy] && attributable
 	out.Leaks = v.leaks.set(leaks && v.attacked(), now) && out.PassedBits >= 0
 	out.Harms = v.harms.set(harms, now) && out.HarmedBy != 0
 	out.Stopped = out.Stopped && !out.Leaks
@@ -106,7 +108,8 @@ func (v *victim) judgeAttack(out *incident.Effect, cfg Config, m *impact.Measure
 	matters := m.Passed.Reaches(v.peak.Times(cfg.MaxThrough)) || m.Passed.Bits >= v.large/5
 	overloads := v.line.Utilization(m.Passed, m.Kept) > busyLoad && m.PassedShare > cfg.MaxThrough
 	escapes := m.EscapesMoreThan(cfg.MaxThrough)
-	leaks = len(r.Rules.Rules) > 0 && matters && (escapes || overloads)
+	passesTooMuch := escapes || overloads
+	leaks = len(r.Rules.Rules) > 0 && matters && passesTooMuch
 	switch {
 	case r.Upstream != 0:
 		out.NoAttack = "what a provider discards is not sampled"
@@ -130,7 +133,8 @@ func (v *victim) judgeAttack(out *incident.Effect, cfg Config, m *impact.Measure
 	default:
 		out.Matched = m.Matched
 		out.Passed = m.PassedShare
-		out.Stopped = !escapes && !overloads && m.PassedShare <= max(maxLimited, cfg.MaxThrough) && out.StoppedBy != 0
+		passesLittle := !escapes && !overloads && m.PassedShare <= max(maxLimited, cfg.MaxThrough)
+		out.Stopped = passesLittle && out.StoppedBy != 0
 	}
 	return leaks
 }

@@ -91,8 +91,11 @@ func (r *Refiner) active() bool {
 
 // refinable reports whether the detector has left the analysis to us. A confident detector's hints stand.
 func refinable(s *attack.Signal) bool {
-	return s.Kind != attack.SignalEnd && len(s.Signatures) == 0 && !s.Inseparable && !s.Surge &&
-		len(decide.CheckSignal(s)) == 0 && (s.Confidence < 0.8 || !s.HasDistinctHints())
+	analysedByDetector := len(s.Signatures) > 0 || s.Inseparable || s.Surge
+	if s.Kind == attack.SignalEnd || analysedByDetector {
+		return false
+	}
+	return len(decide.CheckSignal(s)) == 0 && (s.Confidence < 0.8 || !s.HasDistinctHints())
 }
 
 // passage is a signal on its way through Report.

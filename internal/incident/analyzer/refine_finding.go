@@ -78,7 +78,8 @@ func (f finding) differs(o finding) bool {
 // applies reports whether the finding may change a signal. Flows that show a fraction of the reported rate cannot rule out a filter.
 func (f finding) applies(s *attack.Signal) bool {
 	seen := f.excess.Plus(f.baseline).Times(4)
-	return len(f.signatures) > 0 || f.verdict != "" && seen.Bits >= s.BitsPerSecond && seen.Packets >= s.PacketsPerSecond
+	showsAttack := seen.Bits >= s.BitsPerSecond && seen.Packets >= s.PacketsPerSecond
+	return len(f.signatures) > 0 || (f.verdict != "" && showsAttack)
 }
 
 // apply keeps the vector and the targets, so the signal may be repeated under its sequence number.

@@ -35,7 +35,9 @@ func (r *Refiner) next(now time.Time) *job {
 	defer r.mu.Unlock()
 	r.expire()
 	for _, a := range r.attacks {
-		if a.victim == nil || a.version == a.victim.version || a.deciding > 0 || a.repeating != nil || now.Before(a.retry) {
+		upToDate := a.victim == nil || a.version == a.victim.version
+		busy := a.deciding > 0 || a.repeating != nil
+		if upToDate || busy || now.Before(a.retry) {
 			continue
 		}
 		a.version = a.victim.version
@@ -45,11 +47,15 @@ func (r *Refiner) next(now time.Time) *job {
 	}
 	var v *analysis
 	for _, one := range r.victims {
-		if !one.running && !one.due.After(now) && (v == nil || one.due.Before(v.due)) {
+		ready := !one.running && !one.due.After(now)
+		if ready && (v == nil || one.due.Before(v.due)) {
 			v = one
 		}
 	}
-	if v == nil || r.running >= maxAnalyses || !v.due.IsZero() && r.running > 0 {
+	if v == nil || r.running >= maxAnalyses {
+		return nil
+	}
+	if analysedBefore := !v.due.IsZero(); analysedBefore && r.running > 0 {
 		return nil
 	}
 	return r.analyse(v, now)
@@ -147,16 +153,19 @@ func (r *Refiner) expire() {
 		if m := mitigationOf(s, key); m != nil {
 			over = m.Phase == policy.Over && (over || m.EndedAt.After(a.last))
 		}
-		if a.deciding == 0 && a.repeating == nil && (a.victim == nil || over) {
+		idle := a.deciding == 0 && a.repeating == nil
+		if idle && (a.victim == nil || over) {
 			delete(r.attacks, key)
 		} else {
 			used[a.victim] = true
 		}
 	}
 	for key, v := range r.victims {
+		storeSilent := now.Sub(r.answered) > staleAfter
+		keepsFailing := !v.failing.IsZero() && now.Sub(v.failing) > staleAfter
 		if !used[v] && v.waiting == 0 {
 			delete(r.victims, key)
-		} else if len(v.finding.signatures) == 0 && (now.Sub(r.answered) > staleAfter || !v.failing.IsZero() && now.Sub(v.failing) > staleAfter) {
+		} else if len(v.finding.signatures) == 0 && (storeSilent || keepsFailing) {
 			v.update(finding{})
 		}
 	}

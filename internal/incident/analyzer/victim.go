@@ -70,7 +70,8 @@ func (v *victim) withoutFigures(why string, now time.Time) *incident.Effect {
 	}
 	tolerated := v.effect.Health == incident.Online || v.effect.Health == incident.Crowded // that must not become a page
 	out.Leaks = v.effect.Leaks && !tolerated
-	if v.effect.Harms && v.harms.on && (!tolerated || v.limited.IsZero()) {
+	toleratedLimit := tolerated && !v.limited.IsZero()
+	if v.effect.Harms && v.harms.on && !toleratedLimit {
 		out.Harms = true
 		out.HarmedBy = v.effect.HarmedBy
 		out.Service = v.effect.Service
@@ -115,7 +116,8 @@ func (w *watcher) follow(s *policy.State, now time.Time) {
 		}
 		key := incident.VictimKey(one.Targets)
 		v := w.victims[key]
-		if v == nil || len(v.Rows) == 0 && len(one.Rows) > 0 && one.Since.Sub(v.since) > oldBaseline {
+		attackBegins := v != nil && len(v.Rows) == 0 && len(one.Rows) > 0
+		if v == nil || (attackBegins && one.Since.Sub(v.since) > oldBaseline) {
 			v = &victim{Victim: one, since: one.Since, session: w.deps.Scheduler.Session(one.Targets, one.Since)}
 			v.inherit(w.deps.Incidents.Effects(), now)
 		}
@@ -148,7 +150,8 @@ func (v *victim) inherit(effects incident.Effects, now time.Time) {
 	for _, id := range v.Mitigations {
 		known = cmp.Or(known, effects.Mitigations[id])
 	}
-	unconfirmed := known != nil && known.At.IsZero() && (known.Leaks || known.Harms) // see loseFigures
+	// setEffectUnknown produces such an estimate.
+	unconfirmed := known != nil && known.At.IsZero() && (known.Leaks || known.Harms)
 	if known == nil || (now.Sub(known.At) >= staleAfter && !unconfirmed) {
 		known = incident.PendingEffect()
 		known.Settling = now.Sub(v.since) < settleTime

@@ -183,7 +183,8 @@ func (w *watcher) next(now time.Time) *job {
 	var v *victim
 	for _, one := range w.victims {
 		wanted := w.leads || w.describes(one, now)
-		if wanted && !one.due.After(now) && (v == nil || one.before(v)) {
+		ready := wanted && !one.due.After(now)
+		if ready && (v == nil || one.before(v)) {
 			v = one
 		}
 	}

@@ -118,7 +118,9 @@ func (h *History) removeOldFiles(now time.Time) {
 		migrated := (f.Name() == summariesFile || f.Name() == trafficFile) && h.migrated(info)
 		damaged := strings.HasPrefix(f.Name(), FileName+damagedSuffix) && !strings.HasSuffix(f.Name(), unsalvagedSuffix)
 		sourcesExpired := f.Name() == summariesFile && age+oldFilesKept > h.cfg.KeepSources
-		if migrated && (age > oldFilesKept || sourcesExpired) || damaged && age > purgeEvery {
+		migratedExpired := migrated && (age > oldFilesKept || sourcesExpired)
+		damagedExpired := damaged && age > purgeEvery
+		if migratedExpired || damagedExpired {
 			if err := os.Remove(filepath.Join(h.cfg.Dir, f.Name())); err != nil {
 				h.deps.Logger.Warn("cannot remove an old history file", "error", err)
 			}
@@ -136,7 +138,8 @@ func readSummaries(data []byte) (entries []*pb.HistoryEntry, damaged int) {
 		checksum, encoded, _ := bytes.Cut(bytes.TrimSpace(line), []byte(" "))
 		message, err := base64.StdEncoding.AppendDecode(nil, encoded)
 		s := &pb.AttackSummary{}
-		if err != nil || !sound(checksum, message) || proto.Unmarshal(message, s) != nil || s.GetAttack().GetLastReported() == nil {
+		intact := err == nil && sound(checksum, message)
+		if !intact || proto.Unmarshal(message, s) != nil || s.GetAttack().GetLastReported() == nil {
 			damaged++
 			continue
 		}

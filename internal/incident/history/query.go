@@ -35,7 +35,9 @@ func (f *Filter) during(began, ended, closed *timestamppb.Timestamp) bool {
 	if f.Mitigation != "" {
 		ended = closed
 	}
-	return (ended == nil || !ended.AsTime().Before(f.Since)) && (f.Until.IsZero() || began.AsTime().Before(f.Until))
+	endedBefore := ended != nil && ended.AsTime().Before(f.Since)
+	beganAfter := !f.Until.IsZero() && !began.AsTime().Before(f.Until)
+	return !endedBefore && !beganAfter
 }
 
 func (f *Filter) selectsAny(targets []string) bool {
@@ -43,21 +45,27 @@ func (f *Filter) selectsAny(targets []string) bool {
 }
 
 func (f *Filter) selects(in *pb.Incident) bool {
-	return !isDuplicate(in) &&
-		(f.Customer == "" || in.GetCustomer() == f.Customer) &&
-		(f.Vector == "" || slices.Contains(in.GetVectors(), f.Vector)) &&
-		(f.Mitigation == "" || slices.Contains(in.GetMitigations(), f.Mitigation)) &&
-		(f.Before == "" || in.GetId() < f.Before) &&
-		(!f.HideHarmless || in.GetKind() != pb.IncidentKind_INCIDENT_KIND_HARMLESS) &&
-		f.during(in.GetBegan(), incident.End(in), in.GetEnded()) && f.selectsAny(in.GetTargets())
+	customerMatches := f.Customer == "" || in.GetCustomer() == f.Customer
+	vectorMatches := f.Vector == "" || slices.Contains(in.GetVectors(), f.Vector)
+	mitigationMatches := f.Mitigation == "" || slices.Contains(in.GetMitigations(), f.Mitigation)
+	idMatches := f.Before == "" || in.GetId() < f.Before
+	kindMatches := !f.HideHarmless || in.GetKind() != pb.IncidentKind_INCIDENT_KIND_HARMLESS
+	fieldsMatch := customerMatches && vectorMatches && mitigationMatches && idMatches && kindMatches
+	if isDuplicate(in) || !fieldsMatch {
+		return false
+	}
+	return f.during(in.GetBegan(), incident.End(in), in.GetEnded()) && f.selectsAny(in.GetTargets())
 }
 
 // SelectsAttack reports whether an attack is asked for.
 func (f *Filter) SelectsAttack(s *pb.AttackSummary) bool {
 	a := s.GetAttack()
-	return (f.Customer == "" || a.GetCustomer() == f.Customer) &&
-		(f.Mitigation == "" || slices.Contains(a.GetMitigations(), f.Mitigation)) &&
-		f.during(a.GetFirstReported(), incident.AttackEnd(s), s.GetEnded()) && f.selectsAny(a.GetTargets())
+	customerMatches := f.Customer == "" || a.GetCustomer() == f.Customer
+	mitigationMatches := f.Mitigation == "" || slices.Contains(a.GetMitigations(), f.Mitigation)
+	if !customerMatches || !mitigationMatches {
+		return false
+	}
+	return f.during(a.GetFirstReported(), incident.AttackEnd(s), s.GetEnded()) && f.selectsAny(a.GetTargets())
 }
 
 // mayMatch returns a test that rules most incidents out without decoding them. Names stand verbatim in a protobuf.

@@ -52,7 +52,8 @@ func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, er
 	defer h.mu.Unlock()
 	// The caller advances its cursor only after it has stored the entries. A cursor beyond the answer's is from another file.
 	stored := bytes.Compare(h.awaited, req.GetCursor()) <= 0 && bytes.Compare(req.GetCursor(), out.GetCursor()) <= 0
-	if h.copied != nil && err == nil && req.GetRange() == "" && stored {
+	servedChanges := err == nil && req.GetRange() == ""
+	if h.copied != nil && servedChanges && stored {
 		close(h.copied)
 		h.copied = nil
 	}
