@@ -11,10 +11,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// StatusText is a status as people read it.
+// StatusText formats a status for display, by replacing underscores with spaces.
 func StatusText(status string) string { return strings.ReplaceAll(status, "_", " ") }
 
-// assessment puts the row's verdict into words.
+// buildAssessment returns the text that explains status v to an operator: a sentence, the evidence
+// about the customer's line, and the recommended action.
 func (row *MergedAttack) assessment(v StatusWithReason) *pb.Assessment {
 	e := row.Effect
 	out := &pb.Assessment{
@@ -31,6 +32,8 @@ func (row *MergedAttack) assessment(v StatusWithReason) *pb.Assessment {
 	return out
 }
 
+// describeStatus returns a sentence, without the final full stop, that explains why the attack has
+// status v.
 func (row *MergedAttack) sentence(v StatusWithReason) string {
 	why := format.WithoutOptions(row.Why.Text)
 	switch {
@@ -84,7 +87,8 @@ func (row *MergedAttack) sentence(v StatusWithReason) string {
 
 func quietText(since time.Time) string { return "Quiet since " + since.UTC().Format("15:04:05 UTC") }
 
-// nextAction returns the code of the one action that helps, and the same in words.
+// nextAction returns the action that an operator should take, as a code and as advice for display.
+// Both are empty if no action is needed.
 func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target string) (action, advice string) {
 	e := row.Effect
 	harmedByRules := row.Harm.GetCause() == pb.HarmCause_HARM_CAUSE_RULES && !row.missesIngress()
@@ -118,7 +122,8 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 	}
 }
 
-// evidence says in a sentence what is known of the customer's line.
+// describeLineEvidence returns a sentence that gives the state of the customer's line and the
+// source of that information.
 func evidence(e *Effect) string {
 	l := e.Line
 	source := congestion.Source(l.GetSource())

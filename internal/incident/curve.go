@@ -17,51 +17,58 @@ import (
 )
 
 const (
-	// Step is how long a point of a curve is.
+	// Step is the period that one point of a traffic curve covers. Steps are numbered from the Unix
+	// epoch.
 	Step = 10 * time.Second
-	// Span is how far back curves go.
+	// Span is how far back traffic curves reach at the resolution of Step.
 	Span = time.Hour
-	// LongStep is Step of all together, where more than Span is asked for.
+	// LongStep is the period of one point in the total curve of all attacks, when more than Span is
+	// requested.
 	LongStep = 5 * time.Minute
-	// LongSpan is how far back that goes.
+	// LongSpan is how far back the total curve reaches at the resolution of LongStep.
 	LongSpan = 24 * time.Hour
 
 	points     = int64(Span / Step)
 	longPoints = int64(LongSpan / LongStep)
 	perLong    = int64(LongStep / Step)
 
-	// maxCurves bounds how many mitigations and customers have a curve.
+	// maxCurves limits the number of mitigations and customers that have a traffic curve.
 	maxCurves = 20_000
-	// steady is for how many steps too much has to get through before it counts, and little before it no longer does: rules that start
-	// let something pass.
+	// leakDebounceSteps is the number of consecutive steps needed to start or end a leak. The delay
+	// is needed because new rules let some traffic pass at first.
 	steady = 3
-	// sameClock is how many steps the clocks of two leaders differ at most.
+	// maxClockSkewSteps is the largest expected difference between the clocks of two leaders, in
+	// steps.
 	sameClock = 6
 )
 
-// stepBefore is the number of the step that ended by t.
+// lastCompletedStep returns the number of the latest step that ended at or before t.
 func stepBefore(t time.Time) int64 { return t.Unix()/int64(Step/time.Second) - 1 }
 
 func startOf(step int64) time.Time { return time.Unix(step*int64(Step/time.Second), 0).UTC() }
 
-// Unknown is a rate that is not known.
+// Unknown is the value of a rate or share that is not known.
 const Unknown = -1.0
 
-// Point is what arrives and what gets through, in bits per second, or Unknown.
+// Point holds the rate of attack traffic that arrives and the rate that gets through the rules, in
+// bits per second. Either may be Unknown.
 type Point struct{ Arrives, Through float64 }
 
-// Sum is what arrives and gets through of a mitigation, or of what nothing holds at a customer, within a step.
+// Sum is the attack traffic of one step, either for one mitigation or for the unmitigated attacks
+// on one customer.
 type Sum struct {
-	Mitigation policy.MitigationID // 0: what nothing holds
+	Mitigation policy.MitigationID // 0 for unmitigated traffic
 	Customer   inventory.CustomerID
 	Point
-	Estimated bool // Through comes from flow samples
+	// Estimated is true if Through comes from flow samples.
+	Estimated bool
 }
 
-// total adds points up.
+// pointSum adds up points whose rates may be Unknown.
 type total struct {
 	Point
-	known, lacks, hidden bool // some of what arrives is known, some is not; some of what gets through is not
+	// These flags record which of the added rates were known and which were Unknown.
+	known, lacks, hidden bool
 }
 
 func (t *total) add(p Point) {
@@ -78,6 +85,8 @@ func (t *total) add(p Point) {
 	}
 }
 
+// point returns the sum. Arrives is Unknown if it was unknown in all added points, and Through is
+// Unknown if it was unknown in any of them.
 func (t *total) point() Point {
 	p := t.Point
 	if t.lacks && !t.known {
@@ -89,17 +98,19 @@ func (t *total) point() Point {
 	return p
 }
 
-// code is a rate in 16 bits, exact to 0.1 %: 20,000 curves have 7 million points.
+// encodedRate is a bit rate on a 16-bit logarithmic scale, accurate to 0.1 %. It saves memory,
+// because 20,000 curves have 7 million points.
 type code uint16
 
-// What is no rate.
+// These values of encodedRate are not part of the logarithmic scale.
 const (
-	absent  code = 0 // there was no sum
+	absent  code = 0 // no point was recorded
 	unknown code = 1
 	zero    code = 2
 )
 
-// codesPerOctave is how many codes there are from a rate to its double: the greatest is 2^50 bits per second.
+// codesPerOctave is the number of encoded values between a rate and twice that rate. The highest
+// encodable rate is 2^50 bits per second.
 const codesPerOctave = (math.MaxUint16 - 3) / 50
 
 func codeOf(rate float64) code {
@@ -125,18 +136,20 @@ func (c code) rate() float64 {
 
 type coded struct{ arrives, through code }
 
-// curve is the last hour of a mitigation, of what nothing holds at a customer, or of all together.
+// curve holds the last hour of traffic of one mitigation, of one customer's unmitigated attacks, or
+// of all attacks together.
 type curve struct {
-	last int64 // the step of the newest point
+	last int64 // step number of the newest point
 	ring [points]coded
-	// over counts the steps in a row in which too much got through; below 0: in which it did not.
+	// leakStreak counts the consecutive steps in which too much traffic got through. A negative
+	// value counts the consecutive steps without a leak.
 	over  int
 	leaks bool
-	// estimated is the last step whose Through came from flow samples.
+	// lastEstimatedStep is the latest step whose Through rate came from flow samples.
 	estimated int64
 }
 
-// put adds the point of a step. The steps between it and the last one get none.
+// addPoint stores the point of a step. Any steps skipped since the previous point become gaps.
 func (c *curve) put(step int64, p Point) {
 	for s := max(c.last+1, step-points+1); s < step; s++ {
 		c.ring[s%points] = coded{}
@@ -145,7 +158,7 @@ func (c *curve) put(step int64, p Point) {
 	c.last = step
 }
 
-// at returns the point of a step; false: there is none.
+// pointAt returns the point of a step, and reports whether the curve has one.
 func (c *curve) at(step int64) (Point, bool) {
 	if step > c.last || step <= c.last-points {
 		return Point{Unknown, Unknown}, false
@@ -154,7 +167,8 @@ func (c *curve) at(step int64) (Point, bool) {
 	return Point{p.arrives.rate(), p.through.rate()}, p.arrives != absent
 }
 
-// judge notes whether too much got through in a step.
+// updateLeakState records whether too much traffic got through in a step. It changes c.leaks after
+// leakDebounceSteps equal results in a row.
 func (c *curve) judge(tooMuch bool) {
 	if tooMuch {
 		c.over = max(c.over, 0) + 1
@@ -166,11 +180,12 @@ func (c *curve) judge(tooMuch bool) {
 	}
 }
 
-// mean is a point of the last 24 hours.
+// longStepMean accumulates the points of one LongStep, to compute their mean for the 24-hour curve.
 type mean struct {
-	Step              int64 // its number
-	Arrives, Through  float64
-	Arrived, Measured int // of how many points
+	Step             int64 // number of the long step
+	Arrives, Through float64
+	// Arrived and Measured count the points that were added to Arrives and to Through.
+	Arrived, Measured int
 }
 
 func (m *mean) add(p Point) {
@@ -195,12 +210,15 @@ func (m *mean) point() Point {
 	return p
 }
 
+// curveKey identifies the curve of a mitigation. If mitigation is 0, it identifies the curve of the
+// customer's unmitigated attacks.
 type curveKey struct {
 	mitigation policy.MitigationID
 	customer   inventory.CustomerID
 }
 
-// keyOf is the key of a mitigation, or of what nothing holds at a customer.
+// curveKeyFor returns the curve key for mitigation id, which may be 0. If the mitigation exists,
+// its own customer replaces the given one.
 func keyOf(s *policy.State, id policy.MitigationID, customer inventory.CustomerID) curveKey {
 	if m, ok := s.Mitigation(id); ok {
 		customer = m.Customer
@@ -208,24 +226,28 @@ func keyOf(s *policy.State, id policy.MitigationID, customer inventory.CustomerI
 	return curveKey{id, customer}
 }
 
+// curveSet holds the traffic curves of all mitigations and customers, and their total.
 type curves struct {
-	mu    sync.Mutex // guards the fields below
-	of    map[curveKey]*curve
-	all   curve // has a point for each step that this node knows of
+	mu sync.Mutex // guards the fields below
+	of map[curveKey]*curve
+	// total is the sum of all curves. It has a point for each step that this node has recorded.
+	all   curve
 	day   [longPoints]mean
-	first int64 // the first step that this node has recorded; 0: none yet
+	first int64 // firstStep is the first step that this node recorded, or 0 if there is none yet.
 }
 
-// record takes the sums of a step.
+// recordStep adds the sums of one step to the curves and to their total, and updates the leak state
+// of each mitigation. maxThrough is the share of an attack that may pass without counting as a
+// leak.
 func (c *curves) record(s *policy.State, step int64, sums []Sum, maxThrough float64, no unreached) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch behind := c.all.last - step; {
-	case behind >= sameClock: // a clock was wrong until now
+	case behind >= sameClock: // The clock has jumped back, so the recorded steps are invalid.
 		clear(c.of)
 		c.all = curve{}
 		c.day = [longPoints]mean{}
-	case behind >= 0: // a new leader has a clock that is a little behind
+	case behind >= 0: // A new leader's clock is slightly behind, and this step is already recorded.
 		return
 	}
 	c.first = cmp.Or(c.first, step)
@@ -245,7 +267,7 @@ func (c *curves) record(s *policy.State, step int64, sums []Sum, maxThrough floa
 		}
 		if _, lasts := no.lasts(sum.Mitigation); lasts || sum.Estimated {
 			one.over = 0
-			one.leaks = false // nothing of it is counted
+			one.leaks = false // Router counters provide no evidence of a leak in this case.
 			continue
 		}
 		if sum.Arrives <= 0 || sum.Through < 0 {
@@ -264,7 +286,8 @@ func (c *curves) record(s *policy.State, step int64, sums []Sum, maxThrough floa
 	c.forget(step)
 }
 
-// forget drops the curves whose newest point is too old at a step, and the oldest of those that are too many.
+// evictOld deletes the curves that have no point within Span of step. If more than maxCurves
+// remain, it also deletes the least recently updated ones.
 func (c *curves) forget(step int64) {
 	type aged struct {
 		curveKey
@@ -289,11 +312,13 @@ func (c *curves) forget(step int64) {
 	}
 }
 
-// overLimit is how much more than its limit may get through, since detectors and routers do not measure alike.
+// rateLimitTolerance is the factor by which passing traffic may exceed a rate limit before it
+// counts as a leak. Detectors and routers measure rates differently.
 const overLimit = 2
 
-// allowed is what a mitigation means to let through, in bits per second: a limit of bytes at each router that hears it, nothing of a discard,
-// and everything of all others.
+// allowedBitRate returns the rate, in bits per second, that m may pass without leaking. It is 0 for
+// a discard or a blackhole. For a byte rate limit, it is the limit times the number of enforcing
+// routers times rateLimitTolerance. For other actions it is infinite.
 func allowed(s *policy.State, m *policy.Mitigation) float64 {
 	switch m.Action.Kind {
 	case attack.Discard, attack.RTBH:
@@ -306,7 +331,9 @@ func allowed(s *policy.State, m *policy.Mitigation) float64 {
 	}
 }
 
-// now returns the newest point of a mitigation, if routers counted it in the last steps, and whether too much gets through.
+// latestCountedPoint returns the newest point of a curve, and whether the mitigation leaks. The
+// rates are Unknown if that point is older than the last two steps, or was estimated from flow
+// samples instead of router counters.
 func (c *curves) now(k curveKey) (p Point, leaks bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -318,15 +345,17 @@ func (c *curves) now(k curveKey) (p Point, leaks bool) {
 	return p, one.leaks
 }
 
-// Curve returns what arrived and got through in the last while, of a customer, of a mitigation, or of all together, and when the first
-// point begins and how long each is. Of all together more than an hour is told in longer steps.
+// Curve returns the attack traffic of the period last, with the start time of the first point and
+// the length of each point. A customer or a mitigation restricts the result. Without either, Curve
+// returns the total of all attacks, and uses LongStep if last exceeds Span.
 func (store *Store) Curve(customer inventory.CustomerID, mitigation policy.MitigationID, last time.Duration, now time.Time) (start time.Time, step time.Duration, out []Point) {
 	c := &store.curves
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	newest := stepBefore(now)
 	if c.all.last < newest && c.all.last >= newest-2 {
-		newest = c.all.last // it is about to hear of the others
+		// The newer steps are about to be recorded, so they are not shown as gaps.
+		newest = c.all.last
 	}
 	if last > Span && customer == "" && mitigation == 0 {
 		end := newest / perLong
@@ -359,7 +388,8 @@ func (store *Store) Curve(customer inventory.CustomerID, mitigation policy.Mitig
 	return startOf(first), Step, out
 }
 
-// EstimatedSince reports whether what a Curve says gets through has come from flow samples at any step since a time.
+// EstimatedSince reports whether any Through rate that Curve returns for the same customer and
+// mitigation has come from flow samples since the given time.
 func (store *Store) EstimatedSince(customer inventory.CustomerID, mitigation policy.MitigationID, since time.Time) bool {
 	c := &store.curves
 	c.mu.Lock()
@@ -377,7 +407,9 @@ func (store *Store) EstimatedSince(customer inventory.CustomerID, mitigation pol
 	return false
 }
 
-// sumAt adds up curves at a step. Where there is none, nobody reports an attack on a customer, and nobody has measured a mitigation.
+// sumCurvesAt adds up the points of the curves at one step. If no curve has a point, the result is
+// Unknown if gapIsUnknown is set (a mitigation was not measured), and otherwise zero (no attack on
+// a customer was reported).
 func sumAt(of []*curve, step int64, measured bool) Point {
 	var t total
 	found := false
@@ -393,7 +425,8 @@ func sumAt(of []*curve, step int64, measured bool) Point {
 	return t.point()
 }
 
-// Day returns the last 24 hours of all attacks together, for the history.
+// Day returns the total traffic of all attacks in the last 24 hours, for saving in the history
+// file.
 func (store *Store) Day(now time.Time) *pb.GetTrafficResponse {
 	start, step, points := store.Curve("", 0, LongSpan, now)
 	out := &pb.GetTrafficResponse{Start: timestamppb.New(start), Step: durationpb.New(step)}
@@ -403,7 +436,8 @@ func (store *Store) Day(now time.Time) *pb.GetTrafficResponse {
 	return out
 }
 
-// ResumeDay takes the known points of a saved Day, unless it has newer ones.
+// ResumeDay restores the 24-hour curve from a saved result of Day. It skips unknown points, and
+// does not overwrite points that are as new or newer.
 func (store *Store) ResumeDay(saved *pb.GetTrafficResponse) {
 	store.curves.mu.Lock()
 	defer store.curves.mu.Unlock()

@@ -2,22 +2,30 @@ package incident
 
 import "time"
 
-// Presence says whether a router has the rules of a mitigation.
+// Presence describes whether a router has all, some or none of the rules of a mitigation.
 type Presence uint8
 
-// The presences of a mitigation's rules.
+// The values of Presence.
 const (
-	PresenceUnknown Presence = iota // no node says anything of the router, or too many rules are in doubt to look them up
-	HasAll                          // a session carries them and the router reports nothing else, or it reports that it enforces them
+	// PresenceUnknown means that no node reports on the router, or that there are too many
+	// uncertain rules to look up.
+	PresenceUnknown Presence = iota
+	// HasAll means that the rules were sent in a BGP session and the router reports no problem, or
+	// that the router reports enforcing them.
+	HasAll
 	HasSome
 	HasNone
 )
 
-// Delivery is what one router has of a mitigation.
+// Delivery describes whether one router has the rules of a mitigation.
 type Delivery struct {
 	Router   string
 	Presence Presence
-	Refuses  bool      // the router reports that it has received a rule and does not enforce it
-	Why      string    // rules are missing; a sentence without its end
-	Since    time.Time // when the last session ended; zero if they are missing for another reason
+	// Refuses is true if the router reports that it has received a rule but does not enforce it.
+	Refuses bool
+	// Why explains why rules are missing, as a sentence without the final full stop.
+	Why string
+	// Since is the time at which the last BGP session ended. It is zero if the rules are missing
+	// for another reason.
+	Since time.Time
 }

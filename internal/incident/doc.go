@@ -1,29 +1,40 @@
-// Package incident is what a node knows about attacks. Lists, pages, alerts, mail, reports and replay all read its Store. It has no
-// clock and does no I/O: package watch samples flows for it, history keeps it on disk, and share carries it between nodes.
+// Package incident holds a node's in-memory view of attacks and incidents. The API, the web UI,
+// alerts, mail and replay all read its [Store]. The package has no clock and does no I/O: package
+// analyzer samples flows for it, package history saves it to disk, and package replication copies
+// it between nodes.
 //
-// # Reports, rows and incidents
+// # Reports, merged attacks and incidents
 //
-// A Report is the latest signal of one detector about one attack, with its verdict. A Row is the reports that are about the same
-// packets. An incident is all rows of one victim (a customer, or one of its links) until it has been quiet for ResumeWithin. It keeps
-// its ID while vectors and targets change, and has a timeline, a chart, a summary of each row, and the sampled sources.
+// A report ([SignalRecord]) is the latest signal of one detector about one attack, with its
+// verdict. A [MergedAttack], which is one row in a list of attacks, combines the reports that
+// describe the same packets. An incident groups all attacks on one victim (a customer, or one of
+// its links) until the victim has been quiet for [ResumeWithin]. An incident keeps its ID while
+// vectors and targets change. It has a timeline, a chart, a summary of each attack, and the sampled
+// source addresses.
 //
 // # The path of a signal
 //
-// The leader decides on a signal, and calls Add. Rows reflect it at once. Tick, about once a second, carries the rows into the
-// incidents and publishes a Snapshot. Package watch measures each of the Victims, and returns the results through Publish,
-// SetMeasurement and SetHarms. Package history collects what is Unsaved.
+// The leader decides on a signal and calls [Store.Add], after which [Store.Rows] reflects it at
+// once. [Store.Tick] runs about once a second, updates the incidents from the current attacks, and
+// publishes the result for [Store.Snapshot]. Package analyzer measures each of [Store.Victims], and
+// stores its results with [Store.PublishEffects], [Store.SetMeasurement] and [Store.SetHarms].
+// Package history saves the entries that [Store.Unsaved] returns.
 //
 // # Nodes and leader changes
 //
-// Nothing here is in the raft log. The leader sends an Update when an attack begins or ends, and all that it knows every Step. Only the
-// leader judges and names incidents. Every node records them, with samples from its own flow store, so a new leader continues under
-// the same IDs. Nodes exchange their saved records, and MergeEntries makes them converge. What no node has measured is a gap.
+// None of this data is in the raft log. The leader sends its followers an [Update] when an attack
+// begins or ends, and a full update every [Step]. The leader evaluates attacks and assigns incident
+// IDs. Every node records the incidents, with samples from its own flow store, so a new leader
+// continues them under the same IDs. Nodes exchange their saved records, and [MergeEntries] makes
+// the copies converge. A period that no node has measured remains a gap.
 //
 // # Locks and memory
 //
-// Signals wait for Store.mu and the lock of the mitigation histories, which are held only briefly and never during I/O. Incidents and
-// curves have their own locks. No two are held at once.
+// Signal processing waits for Store.mu and for the lock of the mitigation histories, so both are
+// held only briefly and never during I/O. Incidents and curves have their own locks. No two of
+// these locks are held at once.
 //
-// A report takes about 700 bytes, and the last hour of a mitigation 1,500; both are bounded at 20,000. At most MaxVictims rows have
-// samples. An incident leaves memory ResumeWithin after its end, so memory does not grow with the history.
+// A report needs about 700 bytes, and a curve about 1,500 bytes. There are at most 20,000 of each.
+// At most [MaxVictims] victims are sampled. An incident is removed from memory [ResumeWithin] after
+// its end, so memory use does not grow with the history.
 package incident

@@ -16,10 +16,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Effect is an estimate from flow samples, as tidegate.v1.Effect describes it. Any figure may be Unknown. It is not changed once published.
+// Effect estimates, from flow samples, how the rules affect an attack and the legitimate traffic.
+// The message tidegate.v1.Effect documents the fields. Rates and shares may be Unknown. An Effect
+// must not be modified after it has been published.
 type Effect struct {
-	At                      time.Time
-	NoAttack, NoLegitimate  string // why figures of the attack, or of the legitimate traffic, are unknown
+	At time.Time
+	// NoAttack and NoLegitimate explain why the estimates of the attack traffic and of the
+	// legitimate traffic are unknown.
+	NoAttack, NoLegitimate  string
 	Bits, Packets           float64
 	Matched, Passed         float64 // shares of the attack
 	PassedBits, DroppedBits float64
@@ -27,41 +31,64 @@ type Effect struct {
 	LegitimateBits, Lost    float64
 	Service                 string
 	ServiceLost             float64
-	Doubtful                float64 // bits per second of dropped new traffic that may be legitimate; 0: none is known
-	Contradiction           string  // what routers say against the estimate; empty: nothing
-	Unconfirmed             string  // why the customer may be offline whatever the rules stop; empty: there is no such sign
-	ForwardingStatus        bool
-	Stopped, Leaks, Harms   bool
-	StoppedBy, HarmedBy     policy.MitigationID
-	Overblocks              bool     // routers drop far more than the rules match in the samples
-	Paused                  bool     // the last seconds hold no samples of the attack
-	Line                    *pb.Line // nil: the harm check has not judged it
+	// Doubtful is the rate, in bits per second, of dropped new traffic that may be legitimate. It
+	// is 0 if no such traffic is known.
+	Doubtful float64
+	// Contradiction describes how data from the routers contradicts the estimate. It is empty if
+	// they agree.
+	Contradiction string
+	// Unconfirmed explains why the customer may be offline even if the rules stop the attack. It is
+	// empty if nothing suggests that.
+	Unconfirmed           string
+	ForwardingStatus      bool
+	Stopped, Leaks, Harms bool
+	StoppedBy, HarmedBy   policy.MitigationID
+	// Overblocks is true if routers drop far more traffic than the rules match in the samples.
+	Overblocks bool
+	// Paused is true if the last few seconds contain no samples of the attack.
+	Paused bool
+	// Line is the state of the customer's line. It is nil until the line has been assessed.
+	Line *pb.Line
 
-	Health     Health
-	Settling   bool      // evidence is awaited, so a leak or a missing rule does not page yet
-	QuietSince time.Time // zero: the attack goes on, or may
-	Bypassed   bool      // much of it enters at routers that lack the rules
-	LineBits   float64   // all that the rules pass toward the customer's line; 0: unknown
+	Health Health
+	// Settling is true during the wait for evidence, in which a leak or a missing rule does not
+	// page yet.
+	Settling bool
+	// QuietSince is the time at which the attack traffic stopped. It is zero if the attack
+	// continues or may continue.
+	QuietSince time.Time
+	// Bypassed is true if much of the attack enters at routers that lack the rules.
+	Bypassed bool
+	// LineBits is the rate, in bits per second, of all traffic that the rules pass toward the
+	// customer's line. It is 0 if unknown.
+	LineBits float64
 
-	IngressUnknown bool // it may enter at routers that lack the rules
+	// IngressUnknown is true if the attack may enter at routers that lack the rules.
+	IngressUnknown bool
 
-	Cause MissingCause // classifies NoAttack
+	// Cause classifies the reason given in NoAttack.
+	Cause MissingCause
 }
 
-// MissingCause classifies why an Effect lacks the figures of the attack.
+// MissingCause classifies why an Effect has no estimate of the attack traffic.
 type MissingCause uint8
 
-// The causes on which decisions depend.
+// The values of MissingCause. A cause has its own value if code needs to distinguish it.
 const (
-	OtherCause     MissingCause = iota // the figures are present, or missing for another reason
-	SamplesPending                     // the first samples have not arrived yet
-	StoreSilent                        // the flow store did not answer in time
+	// OtherCause means that the estimate is present, or is missing for a reason not listed here.
+	OtherCause MissingCause = iota
+	// SamplesPending means that the first flow samples have not arrived yet.
+	SamplesPending
+	// StoreSilent means that the flow store did not respond in time.
+	StoreSilent
 )
 
-// UnmatchedExporter is why figures are missing with IngressUnknown.
+// UnmatchedExporter is the text of Effect.NoAttack when Effect.IngressUnknown is set.
 const UnmatchedExporter = "a router lacks the rules, and the address of the flow exporter is not that of a Router"
 
-// DoubtIngress removes the figures that assume the rules to be where the attack enters. A leak is one even then.
+// MarkIngressUnknown clears the estimates that assume that the attack enters at a router that has
+// the rules. If a leak was found, its estimates remain, because it is a leak wherever the attack
+// enters.
 func (e *Effect) DoubtIngress() {
 	e.LineBits = 0
 	e.DroppedBits = Unknown
@@ -76,12 +103,12 @@ func (e *Effect) DoubtIngress() {
 	e.Stopped = false
 }
 
-// flowing reports whether the latest samples show the attack.
+// isAttackFlowing reports whether the latest flow samples contain attack traffic.
 func (e *Effect) flowing() bool {
 	return max(e.Bits, e.PassedBits) > 0 && !e.Paused && e.QuietSince.IsZero()
 }
 
-// NoEffect returns an Effect without figures.
+// NoEffect returns an Effect whose rates and shares are Unknown, with why as the explanation.
 func NoEffect(why string) *Effect {
 	return &Effect{
 		NoAttack: why, NoLegitimate: why, Bits: Unknown, Packets: Unknown, Matched: Unknown, Passed: Unknown, PassedBits: Unknown, DroppedBits: Unknown,
@@ -96,7 +123,8 @@ func PendingEffect() *Effect {
 	return e
 }
 
-// Leak says what passes, for a sentence that begins with the mitigation.
+// DescribeLeak describes how much of the attack passes the rules. The text continues a sentence
+// that begins with the mitigation's ID.
 func (e *Effect) Leak() string {
 	if e.Leaks && e.PassedBits < 0 {
 		return "let too much through at the last estimate, and " + e.NoAttack
@@ -117,12 +145,13 @@ func (e *Effect) Leak() string {
 	return fmt.Sprintf("lets %s through (estimate), mostly %s", amount, e.PassedVector.Words())
 }
 
-// Doubt says what the rules drop without proof that nobody wants it, for a sentence that begins with the mitigation.
+// DescribeDoubtfulDrops describes the dropped traffic that may be legitimate. The text continues a
+// sentence that begins with the mitigation's ID.
 func (e *Effect) Doubt() string {
 	return "drops " + format.Rate(e.Doubtful) + " of new traffic that may be legitimate (estimate)"
 }
 
-// Harm says which legitimate traffic is lost.
+// Harm describes which mitigation drops legitimate traffic, and how much of it.
 func (e *Effect) Harm() string {
 	if e.Overblocks {
 		return fmt.Sprintf("M%d drops more than it should match: %s", e.HarmedBy, e.Contradiction)
@@ -134,17 +163,23 @@ func (e *Effect) Harm() string {
 	return fmt.Sprintf("M%d drops %s of legitimate %s (estimate)", e.HarmedBy, amount, cmp.Or(e.Service, "traffic"))
 }
 
-// Effects are the leader's estimates. The maps are not changed once published.
+// Effects holds the leader's estimates for all attacks and mitigations. The maps must not be
+// modified after they have been published.
 type Effects struct {
-	Attacks     map[Key]*Effect // those on the same targets share one
+	// Attacks holds the estimate for each report. Reports with the same targets share one Effect.
+	Attacks     map[Key]*Effect
 	Mitigations map[policy.MitigationID]*Effect
-	Others      *Effect // says why the rest has none
+	// Others applies to attacks and mitigations that are not in the maps, and explains why they
+	// have no estimate.
+	Others *Effect
 }
 
-// OfAttack never returns nil.
+// OfAttack returns the estimate for the report with key k, or a placeholder if there is none. It
+// never returns nil.
 func (e Effects) OfAttack(k Key) *Effect { return e.orOthers(e.Attacks[k]) }
 
-// OfMitigation never returns nil.
+// OfMitigation returns the estimate for a mitigation, or a placeholder if there is none. It never
+// returns nil.
 func (e Effects) OfMitigation(id policy.MitigationID) *Effect { return e.orOthers(e.Mitigations[id]) }
 
 func (e Effects) orOthers(one *Effect) *Effect {
@@ -155,7 +190,8 @@ func (e Effects) orOthers(one *Effect) *Effect {
 	return one
 }
 
-// Publish replaces the estimates, on the leader.
+// PublishEffects replaces the stored estimates. The leader's analyzer calls it, and followers call
+// it through Apply.
 func (store *Store) Publish(e Effects) {
 	defer store.edits.Add(1)
 	store.effects.Store(&e)
@@ -164,7 +200,8 @@ func (store *Store) Publish(e Effects) {
 // Effects returns the latest estimates.
 func (store *Store) Effects() Effects { return *store.effects.Load() }
 
-// Unreported returns the announced mitigations that have an estimate and none of the attacks, by id.
+// UnreportedMitigations returns the mitigations that have active rules and an estimate, but belong
+// to none of the given attacks. The result is sorted by ID.
 func (store *Store) Unreported(s *policy.State, attacks []Listed) (out []*policy.Mitigation) {
 	estimated := maps.Clone(store.Effects().Mitigations)
 	for i := range attacks {
@@ -178,7 +215,8 @@ func (store *Store) Unreported(s *policy.State, attacks []Listed) (out []*policy
 	return out
 }
 
-// Large is the rate, in bits per second, from which an attack affects a customer.
+// LargeAttackThreshold returns the rate, in bits per second, from which an attack is assumed to
+// affect the customer.
 func Large(s *policy.State, id inventory.CustomerID) float64 {
 	if c, ok := s.Customer(id); ok {
 		return largeFor(8 * float64(c.Bottleneck()))
@@ -186,7 +224,8 @@ func Large(s *policy.State, id inventory.CustomerID) float64 {
 	return largeFor(0)
 }
 
-// largeFor is half of a capacity and at most 10 Gbit/s, which few hosts withstand; 1 Gbit/s if the capacity is unknown.
+// largeAttackThresholdFor returns half of capacity, but at most 10 Gbit/s, which few hosts
+// withstand. It returns 1 Gbit/s if the capacity is unknown.
 func largeFor(capacity float64) float64 {
 	if capacity > 0 {
 		return min(capacity/2, 10e9)
@@ -194,7 +233,8 @@ func largeFor(capacity float64) float64 {
 	return 1e9
 }
 
-// stopper returns the mitigation that stops an attack by the estimate, or 0.
+// stoppingMitigation returns the active mitigation that stops attack a according to the estimate.
+// It returns 0 if there is none, or if the estimate predates the attack.
 func (e *Effect) stopper(s *policy.State, a *SignalRecord) policy.MitigationID {
 	stopsAttack := e.Stopped && e.At.After(a.First)
 	if m, ok := s.Mitigation(e.StoppedBy); ok && stopsAttack && acts(m) {
@@ -203,7 +243,8 @@ func (e *Effect) stopper(s *policy.State, a *SignalRecord) policy.MitigationID {
 	return 0
 }
 
-// estimate adds what flow samples say. Router counters take precedence, but they do not see what no rule matches.
+// applyEstimate updates the status with the estimate from flow samples. Router counters take
+// precedence, except for leaks, because counters miss the traffic that no rule matches.
 func (out *Status) estimate(s *policy.State, a *SignalRecord, e *Effect) {
 	m, known := s.Mitigation(out.Mitigation)
 	announced := known && acts(m)
@@ -242,7 +283,9 @@ func (out *Status) estimate(s *policy.State, a *SignalRecord, e *Effect) {
 	}
 }
 
-// observedLoad is the rate, in bits per second, with which an attack that is only observed counts toward Large; 0 for all others.
+// observedLoad returns the rate, in bits per second, that an attack in state Observed contributes
+// toward LargeAttackThreshold. It returns 0 for other states, for drills, in observe mode, and for
+// traffic that may be legitimate.
 func (l *Listed) observedLoad() float64 {
 	if l.State != Observed || l.Customer == "" {
 		return 0
@@ -250,15 +293,16 @@ func (l *Listed) observedLoad() float64 {
 	switch l.Why.Code {
 	case reason.Doubtful, reason.Excepted, ObserveModeCode, reason.LegitimateSurge, reason.Drill:
 		return 0
-	case reason.SourceQuarantined: // its figures are not trusted
+	case reason.SourceQuarantined: // The rates from a quarantined detector are not trusted.
 		return max(l.Effect.Bits, 0)
 	default:
 		return signature.Rate{Bits: l.Inbound, Packets: l.Packets}.Wire()
 	}
 }
 
-// markObserved sets Hit for the observed attacks on a customer if they are large together, as in carpet bombing. Detectors may see the same
-// traffic, so each has its own sum, in which an estimate that several attacks share counts once.
+// markLargeObservedAttacks sets Hit on a customer's observed attacks if together they reach
+// LargeAttackThreshold, as in carpet bombing. Several detectors may see the same traffic, so each
+// detector has its own sum. An estimate that several attacks share counts once in that sum.
 func markObserved(s *policy.State, all []Listed) {
 	type seen struct {
 		customer inventory.CustomerID

@@ -11,16 +11,18 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// adoptAfter is how much longer another node must have followed something before its record replaces the one in memory.
-// Nodes that were all running differ by seconds.
+// minLeadToAdopt is how much longer another node must have tracked an incident or a mitigation
+// before its record replaces the one in memory. Nodes that were all running differ by only a few
+// seconds.
 const adoptAfter = 20 * time.Second
 
-// Entry wraps an incident for the history.
+// NewHistoryEntry wraps an incident in a history entry.
 func Entry(in *pb.Incident) *pb.HistoryEntry {
 	return &pb.HistoryEntry{Entry: &pb.HistoryEntry_Incident{Incident: in}}
 }
 
-// saved returns the incident as it is stored: as if it ended now, which is all that is known after a crash.
+// toStored returns a copy of the incident for the history. The copy ends at the incident's last
+// activity, because nothing later is known after a crash.
 func (r *record) saved() *pb.Incident {
 	out := r.whole()
 	out.Sources = r.sources.proto()
@@ -31,7 +33,9 @@ func (r *record) saved() *pb.Incident {
 	return out
 }
 
-// Unsaved returns the incidents that began, ended or were marked since the last call, and with all, whatever else has changed.
+// Unsaved returns the history entries that need saving, and marks them as saved. These are the
+// incidents that began, ended, were marked, changed their page or left memory since the last call.
+// If all is true, it also returns all other changed incidents and mitigation histories.
 func (store *Store) Unsaved(all bool) []*pb.HistoryEntry {
 	var out []*pb.HistoryEntry
 	if all {
@@ -53,8 +57,9 @@ func (store *Store) Unsaved(all bool) []*pb.HistoryEntry {
 	return out
 }
 
-// Resume merges a saved entry, from this node's disk or from another node, into the record in memory. Without such a record, it
-// continues a recent entry.
+// Resume merges a saved entry, from this node's disk or from another node, into the matching record
+// in memory. If there is no such record and the entry is recent, Resume loads it so that it can
+// continue.
 func (store *Store) Resume(entry *pb.HistoryEntry, now time.Time) {
 	if h := entry.GetMitigation(); h != nil {
 		store.histories.resume(h, now)
@@ -85,7 +90,8 @@ func (store *Store) Resume(entry *pb.HistoryEntry, now time.Time) {
 	}
 }
 
-// absorb adds to a record what lists show of another. It takes the details too if this node has missed a part of the incident.
+// mergeFrom merges the overview fields of another copy of the incident into r. It also merges the
+// details if this node has missed part of the incident.
 func (r *record) absorb(in *pb.Incident) {
 	markedBefore := r.brief.GetMark()
 	brief := mergeLive(r.whole(), in)
@@ -103,13 +109,14 @@ func (r *record) absorb(in *pb.Incident) {
 	}
 }
 
-// Subject returns a key that the incidents of one kind and victim share.
+// IncidentKeyString returns a key that is equal for all incidents of the same kind and victim.
 func Subject(in *pb.Incident) string { return subjectOf(in).String() }
 
-// Duplicates reports whether an incident records an attack of an earlier one with its subject, as on a node that missed the beginning.
+// IsDuplicateOf reports whether in records an attack that is also part of earlier, an incident with
+// the same kind and victim. Duplicates arise when a node misses the beginning of an incident.
 func Duplicates(in, earlier *pb.Incident) bool {
 	if earlier.GetMark().GetNotAnAttack() && !in.GetMark().GetNotAnAttack() {
-		return false // a mark must not spread to other traffic
+		return false // A "not an attack" mark must not spread to other traffic.
 	}
 	if len(in.GetAttacks()) == 0 {
 		return intersects(in.GetMitigations(), earlier.GetMitigations())
@@ -121,7 +128,7 @@ func Duplicates(in, earlier *pb.Incident) bool {
 	})
 }
 
-// later returns the later time. Nil is the earliest.
+// laterTimestamp returns the later of two timestamps. Nil counts as the Unix epoch.
 func later(a, b *timestamppb.Timestamp) *timestamppb.Timestamp {
 	if b.AsTime().After(a.AsTime()) {
 		return b

@@ -6,21 +6,25 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Facts are what a report says beyond the signal that policies judge. The fields are those of tidegate.v1.Signal.
+// Facts holds the attributes of a signal that are recorded in addition to the attack.Signal that
+// policies evaluate. The message tidegate.v1.Signal documents the fields that come from the
+// detector.
 type Facts struct {
 	ObserveMode bool
 	AllVectors  bool
 	Doubtful    bool
 	Harmful     bool
 	NeedsPerson bool
-	// Contradiction names the setting that measurements contradict, and MeasuredCapacity is in bits per second.
+	// Contradiction names the setting that measurements contradict, such as "capacity_too_low".
+	// MeasuredCapacity is the capacity that they suggest, in bits per second.
 	Contradiction    string
 	MeasuredCapacity float64
-	// Refined says that the leader has added the result of its flow analysis to the signal.
+	// Refined is true if the leader has added the result of its flow analysis to the signal.
 	Refined bool
 }
 
-// FactsOf reads the facts of a signal. It ignores a contradiction that it does not know, and a capacity that is no rate.
+// FactsOf extracts the Facts from a signal. It ignores an unknown contradiction, and a measured
+// capacity that is not positive and finite.
 func FactsOf(s *pb.Signal) Facts {
 	f := Facts{
 		ObserveMode: s.GetDrill() && s.GetObserveMode(), AllVectors: s.GetAllVectors(),

@@ -15,7 +15,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// NewFalseAlarms returns the mitigations of an incident that were withdrawn as legitimate, and that it does not record as such yet.
+// NewFalseAlarms returns the incident's mitigations that were withdrawn as false alarms, but that
+// the incident does not list as false alarms yet.
 func NewFalseAlarms(s *policy.State, in *pb.Incident) []*policy.Mitigation {
 	var out []*policy.Mitigation
 	for _, id := range in.GetMitigations() {
@@ -31,7 +32,8 @@ func NewFalseAlarms(s *policy.State, in *pb.Incident) []*policy.Mitigation {
 	return out
 }
 
-// AddFalseAlarm records such a mitigation. It marks the incident if none of its attacks is left.
+// AddFalseAlarm records m as a false alarm of the incident. If every attack then belongs to a false
+// alarm, it marks the incident as not an attack.
 func AddFalseAlarm(in *pb.Incident, attacks []*pb.AttackSummary, m *policy.Mitigation) {
 	in.FalseAlarms = union(in.GetFalseAlarms(), mitigationText(m.ID))
 	if !slices.ContainsFunc(attacks, func(s *pb.AttackSummary) bool {
@@ -49,25 +51,28 @@ func (r *record) noteFalseAlarms(s *policy.State) {
 	}
 }
 
-// MarkedByHand reports whether the mark of a stored incident was set directly, and not by withdrawing a mitigation.
+// MarkedByHand reports whether a stored incident was marked as not an attack directly, and not by
+// withdrawing a mitigation as a false alarm.
 func MarkedByHand(in *pb.Incident) bool {
 	return in.GetMark().GetNotAnAttack() && len(in.GetFalseAlarms()) == 0
 }
 
-// keepMarkedDuplicate keeps an incident listed if its mark does not apply to the one that it duplicates.
+// keepMarkedDuplicate clears DuplicateOf if the incident was marked by hand. The incident then
+// stays listed, because its mark does not apply to the incident that it duplicates.
 func keepMarkedDuplicate(in *pb.Incident) {
 	if MarkedByHand(in) {
 		in.DuplicateOf = ""
 	}
 }
 
-// EndsFalseAlarm reports whether a mark says that a new attack followed legitimate traffic. Earlier versions also ended a mark when
-// the marked traffic itself turned out to be an attack.
+// EndsFalseAlarm reports whether mark is the automatic mark that is set when a new attack follows
+// legitimate traffic. The reason is checked because earlier versions also set an automatic mark
+// when the marked traffic itself turned out to be an attack.
 func EndsFalseAlarm(mark *pb.IncidentMark) bool {
 	return mark.GetBy() == Automatic && citesNewAttack(mark)
 }
 
-// FalseAlarmCount returns how many false alarms an incident has beside its real attacks.
+// FalseAlarmCount returns the number of false alarms in an incident that also has real attacks.
 func FalseAlarmCount(in *pb.Incident) int {
 	if EndsFalseAlarm(in.GetMark()) {
 		return max(len(in.GetFalseAlarms()), 1)
@@ -75,17 +80,21 @@ func FalseAlarmCount(in *pb.Incident) int {
 	return len(in.GetFalseAlarms())
 }
 
-// markedEarlier reports whether an attack falls under a mark that a later attack has ended.
+// predatesAutomaticMark reports whether attack a began before the incident's automatic mark, so
+// that the operator's earlier "not an attack" mark still applies to it.
 func markedEarlier(in *pb.Incident, a *pb.Attack) bool {
 	return in.GetMark().GetBy() == Automatic && compareTimes(a.GetFirstReported(), in.GetMark().GetAt()) < 0
 }
 
-// discountFalseAlarms takes legitimate traffic out of the peak of an incident that has real attacks too. Of other incidents, the mark says all.
+// excludeFalseAlarmsFromPeak recomputes the peak rate of an incident that has both false alarms and
+// real attacks, from the real attacks alone. If there is no real attack, or the whole incident is
+// marked, it clears the list of false alarms instead.
 func discountFalseAlarms(in *pb.Incident, attacks []*pb.AttackSummary) {
 	if FalseAlarmCount(in) == 0 {
 		return
 	}
-	// Earlier versions also ended a mark when the marked report changed its vector. That peak must stay.
+	// Earlier versions also ended a mark when the marked report changed its vector. The peak of
+	// such a report must be kept.
 	endedByNewAttack := slices.ContainsFunc(attacks, func(s *pb.AttackSummary) bool {
 		return compareTimes(s.GetAttack().GetFirstReported(), in.GetMark().GetAt()) == 0
 	})
@@ -107,10 +116,12 @@ func discountFalseAlarms(in *pb.Incident, attacks []*pb.AttackSummary) {
 		return
 	}
 	in.PeakBitsPerSecond = slices.Max(peaks)
-	in.PeakPacketsPerSecond = 0 // it is not recorded for each attack
+	// The packet rate is not recorded per attack, so it cannot be recomputed.
+	in.PeakPacketsPerSecond = 0
 }
 
-// WithholdLegitimate removes the addresses that may have sent the legitimate traffic of an incident, which is the same or another one.
+// WithholdLegitimate removes from the sampled sources of from the addresses that may have sent the
+// legitimate traffic recorded in marked. The two arguments may be the same incident.
 func WithholdLegitimate(from, judged *pb.Incident) {
 	sources := from.GetSources()
 	before := len(sources.GetSources())
@@ -136,6 +147,8 @@ func WithholdLegitimate(from, judged *pb.Incident) {
 	sources.Withheld += uint32(before - len(sources.GetSources()))
 }
 
+// isLegitimateAttack reports whether the reported attack a counts as legitimate traffic, because of
+// a mark, an exception or a false alarm.
 func legitimate(in *pb.Incident, a *pb.Attack) bool {
 	mark := in.GetMark()
 	undone := mark != nil && mark.GetBy() != Automatic && !mark.GetNotAnAttack()
@@ -145,8 +158,9 @@ func legitimate(in *pb.Incident, a *pb.Attack) bool {
 	return marked || excepted || falseAlarm
 }
 
-// senderOf returns a test of whether a source fits the time, the targets and the vector of an attack. The source may have sent to
-// any of the sampled prefixes.
+// senderMatcher returns a predicate that reports whether a sampled source matches the period, the
+// targets and the vector of attack s. A source with several destinations may have sent to any of
+// the sampled prefixes.
 func senderOf(s *pb.AttackSummary, in *pb.Incident, sampled []netip.Prefix) func(*pb.SampledSource) bool {
 	const icmp, icmpV6 = 1, 58
 	a := s.GetAttack()
@@ -155,11 +169,14 @@ func senderOf(s *pb.AttackSummary, in *pb.Incident, sampled []netip.Prefix) func
 		targets = Prefixes(in.GetTargets())
 	}
 	targetSampled := impact.Overlap(targets, sampled)
-	vector, _ := attack.InfoOf(attack.Vector(a.GetVector())) // an unknown vector fits all packets
+	// An unknown vector matches all packets.
+	vector, _ := attack.InfoOf(attack.Vector(a.GetVector()))
 	return func(source *pb.SampledSource) bool {
-		tooEarly := a.GetFirstReported().AsTime().Sub(source.GetLastSeen().AsTime()) > time.Minute // the time to detect it
+		// Detection may take up to a minute.
+		tooEarly := a.GetFirstReported().AsTime().Sub(source.GetLastSeen().AsTime()) > time.Minute
 		tooLate := s.GetEnded() != nil && compareTimes(source.GetFirstSeen(), s.GetEnded()) > 0
-		destination, _ := netip.ParseAddr(source.GetDestination()) // an invalid address is in no prefix
+		// An invalid address matches no prefix.
+		destination, _ := netip.ParseAddr(source.GetDestination())
 		onTarget := targetSampled && source.GetOtherDestinations() ||
 			slices.ContainsFunc(targets, func(p netip.Prefix) bool { return p.Contains(destination) })
 		protocol := uint8(source.GetProtocol())
@@ -167,7 +184,7 @@ func senderOf(s *pb.AttackSummary, in *pb.Incident, sampled []netip.Prefix) func
 			protocol = icmp
 		}
 		sameProtocol := len(vector.Protocols) == 0 || slices.Contains(vector.Protocols, protocol)
-		port := uint64(source.GetSourcePort()) // 0 in a fragment
+		port := uint64(source.GetSourcePort()) // 0 for a fragment
 		anyPort := len(vector.SourcePorts) == 0 || port == 0 || source.GetOtherSourcePorts()
 		samePort := anyPort || slices.ContainsFunc(vector.SourcePorts, func(r flowspec.Range) bool { return r.Lo <= port && port <= r.Hi })
 		inPeriod := !tooEarly && !tooLate

@@ -15,16 +15,17 @@ import (
 )
 
 const (
-	// HarmedCode is the reason of an incident whose customer the harm check finds harmed.
+	// HarmedCode is the reason code for a customer that the harm check has found to be harmed.
 	HarmedCode reason.Code = "harmed"
 	// UnverifiedCode is the reason code for a customer that cannot be shown to be online.
 	UnverifiedCode reason.Code = "unverified"
 )
 
-// Unverified reports whether a finding says only that the harm check cannot tell.
+// IsUnverified reports whether a finding of the harm check means only that the customer could not
+// be shown to be online.
 func Unverified(h *pb.Harm) bool { return h.GetCause() == pb.HarmCause_HARM_CAUSE_UNVERIFIED }
 
-// HarmCode returns the reason code of a finding.
+// HarmCode returns the reason code for a finding of the harm check: UnverifiedCode or HarmedCode.
 func HarmCode(h *pb.Harm) reason.Code {
 	if Unverified(h) {
 		return UnverifiedCode
@@ -32,7 +33,7 @@ func HarmCode(h *pb.Harm) reason.Code {
 	return HarmedCode
 }
 
-// SetHarms replaces the findings of the harm check, which are sorted by customer.
+// SetHarms replaces the findings of the harm check. They must be sorted by customer.
 func (store *Store) SetHarms(harms []*pb.Harm) {
 	if !slices.Equal(harms, store.Harms()) {
 		store.harms.Store(&harms)
@@ -40,7 +41,8 @@ func (store *Store) SetHarms(harms []*pb.Harm) {
 	}
 }
 
-// Harms returns the customers that are harmed or unverified now. The caller must not change them.
+// Harms returns the current findings of the harm check, one for each harmed or unverified customer.
+// The caller must not modify them.
 func (store *Store) Harms() []*pb.Harm {
 	if harms := store.harms.Load(); harms != nil {
 		return *harms
@@ -48,10 +50,11 @@ func (store *Store) Harms() []*pb.Harm {
 	return nil
 }
 
-// SetUnchecked records why the harm check does not cover all customers, as a clause; empty if it does.
+// SetHarmCheckFailure records why the harm check does not cover all customers, as a clause. An
+// empty string means that it covers all of them.
 func (store *Store) SetUnchecked(why string) { store.unchecked.Store(&why) }
 
-// Unchecked returns that clause.
+// HarmCheckFailure returns why the harm check does not cover all customers, or "" if it does.
 func (store *Store) Unchecked() string {
 	if why := store.unchecked.Load(); why != nil {
 		return *why
@@ -59,8 +62,9 @@ func (store *Store) Unchecked() string {
 	return ""
 }
 
-// AllRows is Rows after one more for each harm by traffic that no detector reports, which is so listed and recorded like any attack.
-// The caller must not change them.
+// AllMergedAttacks returns the result of Rows, preceded by a synthetic attack for each finding of
+// the harm check whose traffic no detector reports. Such traffic is thus listed and recorded like
+// any attack. The caller must not modify the result.
 func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.Time) []MergedAttack {
 	rows := store.followedRows(s, of, now)
 	lingers := func(row MergedAttack) bool { return row.lingers }
@@ -70,7 +74,9 @@ func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.T
 	return rows
 }
 
-// followedRows is AllRows with the rows that linger. Their targets are still sampled, in case the traffic returns unreported.
+// trackedAttacks is like AllMergedAttacks, but includes the synthetic attacks for harm that
+// outlasts a reported attack. Their targets are still sampled, in case the traffic returns without
+// being reported.
 func (store *Store) followedRows(s *policy.State, of inventory.CustomerID, now time.Time) []MergedAttack {
 	rows := store.Rows(s, of, now)
 	var unreported []MergedAttack
@@ -114,7 +120,8 @@ func (store *Store) followedRows(s *policy.State, of inventory.CustomerID, now t
 	return append(unreported, rows...)
 }
 
-// wasReported reports whether the targets of a harm belong to an open incident that a detector has reported.
+// hasReportedIncident reports whether the targets of a synthetic harm report overlap an open
+// incident that a real detector has reported.
 func (store *Store) wasReported(harm *SignalRecord) bool {
 	isDetector := func(name string) bool { return name != harmCheck }
 	return slices.ContainsFunc(store.Snapshot(), func(in *pb.Incident) bool {
@@ -123,7 +130,9 @@ func (store *Store) wasReported(harm *SignalRecord) bool {
 	})
 }
 
-// markHarm sets Hit in the rows of harmed customers, and Harmless in those that may be legitimate and together are small for the line.
+// applyHarmFindings attaches the findings of the harm check to the attacks, and sets Hit on those
+// of harmed customers. It sets Harmless on attacks that may be legitimate traffic and that together
+// stay below LargeAttackThreshold.
 func markHarm(s *policy.State, rows []MergedAttack, harms []*pb.Harm) {
 	harmed := map[inventory.CustomerID]*pb.Harm{}
 	for _, h := range harms {
@@ -152,8 +161,9 @@ func markHarm(s *policy.State, rows []MergedAttack, harms []*pb.Harm) {
 	}
 }
 
-// markBystanders finds the attacks on links that are not to blame for their customer's harm, because a larger attack goes to the
-// official addresses. A link has its own incident, whose page would send the operator to the wrong remedy.
+// markBystanders flags the attacks on links that are not the cause of their customer's harm,
+// because a larger attack targets the official addresses. A link has its own incident, whose page
+// would direct the operator to the wrong remedy.
 func markBystanders(rows []MergedAttack, harmed map[inventory.CustomerID]*pb.Harm) {
 	largest := map[inventory.CustomerID]float64{}
 	for i := range rows {
@@ -168,13 +178,16 @@ func markBystanders(rows []MergedAttack, harmed map[inventory.CustomerID]*pb.Har
 		row := &rows[i]
 		suffers := harmed[row.Customer] != nil || row.Effect.Health == Harmed
 		if suffers && row.Link.IsValid() && max(row.Inbound, 0) < largest[row.Customer] {
-			blamed := Prefixes([]string{harmed[row.Customer].GetTarget()}) // rules may have stopped the larger attack
+			// Rules may have stopped the larger attack, so the finding's own target decides.
+			blamed := Prefixes([]string{harmed[row.Customer].GetTarget()})
 			row.bystander = !impact.Overlap(row.Targets, blamed)
 		}
 	}
 }
 
-// alarming reports whether the detector is sure of an attack, has seen harm, or states no rate.
+// isAlarming reports whether a report cannot be treated as harmless: the detector is sure of an
+// attack, gives no rate, has seen harm or requests a review, or the traffic fills a transit
+// circuit.
 func (a *SignalRecord) alarming() bool {
 	mayBeLegitimate := a.Doubtful || a.Verdict.Reason.Code == reason.LegitimateSurge
 	unsized := a.Peak+a.Packets <= 0

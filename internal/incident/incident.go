@@ -20,13 +20,17 @@ import (
 )
 
 const (
-	// ResumeWithin is how long an incident may be quiet and still continue. Pulse attacks pause for some minutes.
+	// ResumeWithin is how long an incident may be quiet and still be resumed. Pulse attacks pause
+	// for several minutes.
 	ResumeWithin = 10 * time.Minute
-	// groupWithin is how soon after another an incident begins if one campaign has caused both.
+	// groupingWindow is how close the start of an incident must be to that of a group's first
+	// incident for both to count as one campaign.
 	groupWithin = time.Minute
-	// maxListed bounds an incident's attacks, and each of its lists of names.
+	// maxListLength limits the number of attacks in an incident, and the length of its lists of
+	// targets, vectors, detectors and mitigations.
 	maxListed = 256
-	// idTime is the layout of the time in an ID. IDs sort by it.
+	// idTimeLayout is the layout of the timestamp that begins an incident ID, so that IDs sort by
+	// time.
 	idTime = "I20060102-150405"
 
 	kindAttack   = pb.IncidentKind_INCIDENT_KIND_ATTACK
@@ -34,15 +38,21 @@ const (
 	kindManual   = pb.IncidentKind_INCIDENT_KIND_MANUAL
 )
 
-// subject is what an incident is about. Each has at most one open incident.
+// incidentKey identifies the kind and the victim of an incident. At most one incident is open for
+// each key.
 type subject struct {
 	kind     pb.IncidentKind
 	customer inventory.CustomerID
-	place    netip.Prefix // a link, or without a customer the first target's network; invalid: the customer's official addresses
-	judged   string       // the ID of an incident that was marked as not an attack, and takes no other traffic
+	// prefix is the attacked link or, if there is no customer, the network of the first target. It
+	// is invalid for the customer's official addresses.
+	place netip.Prefix
+	// markedID is the incident's ID if it was marked as not an attack, and otherwise empty. It
+	// keeps other traffic out of a marked incident.
+	judged string
 }
 
-// String is hashed into IDs and sent between nodes, so it must not change.
+// String formats the key. The result is hashed into incident IDs and sent between nodes, so the
+// format must not change.
 func (k subject) String() string {
 	text := fmt.Sprintf("%d %s %s", k.kind, k.customer, k.place.AppendTo(nil))
 	if k.judged != "" {
@@ -60,11 +70,13 @@ func (a *SignalRecord) subject(kind pb.IncidentKind) subject {
 
 func subjectOf(in *pb.Incident) subject {
 	a := SignalRecord{Customer: inventory.CustomerID(in.GetCustomer()), Targets: Prefixes(in.GetTargets())}
-	a.Link, _ = netip.ParsePrefix(in.GetLink()) // invalid without a link
+	a.Link, _ = netip.ParsePrefix(in.GetLink()) // The prefix stays invalid if there is no link.
 	return a.subject(in.GetKind())
 }
 
-// newID depends on nothing that a restore resets. Nodes under an older leader, which names no incidents, arrive at the same one.
+// newIncidentID derives an ID from an incident's key and start time, neither of which a restore
+// resets. Followers of an older leader, which assigns no IDs, therefore derive the same ID
+// independently.
 func newID(subject string, began time.Time) string {
 	sum := sha256.Sum256([]byte(subject))
 	return fmt.Sprintf("%s-%x", began.UTC().Format(idTime), sum[:4])
@@ -72,43 +84,56 @@ func newID(subject string, began time.Time) string {
 
 var idPattern = regexp.MustCompile(`^I[0-9]{8}-[0-9]{6}-[0-9a-f]{8}$`)
 
-// IsID reports whether a text has the form of an incident's ID.
+// IsID reports whether text has the format of an incident ID.
 func IsID(text string) bool { return idPattern.MatchString(text) }
 
-// record is an incident that goes on, or may resume.
+// incidentRecord is the in-memory state of an incident that is ongoing or may still be resumed.
 type record struct {
-	brief    *pb.Incident // without what lists leave out
-	seen     time.Time    // when it last went on
+	brief *pb.Incident // overview is the incident without the details that StripDetails removes.
+	// lastActive is the time of the last tick at which the incident was ongoing.
+	seen     time.Time
 	timeline []*pb.IncidentEvent
 	chart    series
 	series   map[string]*series
 	attacks  []*attackRecord
 	byReport map[Key]*attackRecord
 	sources  sources
-	// logged says up to which change each of its mitigations is in the timeline.
+	// loggedChanges maps each of the incident's mitigations to the index of its last change that
+	// was copied into the timeline.
 	logged map[policy.MitigationID]policy.Index
-	// inheritedPage is the page from before a restart, or that of the leader. It keeps its name until this node has evidence of its own.
+	// inheritedPage is the need that was paged before a restart, or that the leader has paged. The
+	// page keeps that need until this node has evidence of its own.
 	inheritedPage pb.IncidentNeed
 
-	estimated  bool    // flow samples have contributed to the chart
-	restored   bool    // it was loaded, and has not gone on since
-	changed    bool    // since it was saved
-	urgent     bool    // it began, ended or was marked since then
-	superseded bool    // since its mark, the harm check has found other traffic
-	markedPeak float64 // its peak when it was marked
+	// estimated is true if flow samples have contributed to the chart.
+	estimated bool
+	// restored is true if the incident was loaded from a saved entry and has not been active since.
+	restored bool
+	changed  bool // dirty is true if the incident has changed since it was saved.
+	// needsPromptSave is true if the incident began, ended, was marked or changed its page since it
+	// was saved.
+	urgent bool
+	// superseded is true if the harm check has found other traffic since the incident was marked.
+	superseded bool
+	// markedPeak is the incident's peak rate, in bits per second, at the time when it was marked.
+	markedPeak float64
 }
 
-// incidents are the records in memory.
+// incidentSet holds the incidents that are in memory.
 type incidents struct {
-	mu      sync.Mutex // guards the fields below, and each record
-	open    map[subject]*record
-	judged  map[subject][]*record // the marked ones among them as of the last tick, by their subject before the mark
-	retired []*pb.Incident        // left memory, and are not saved yet
-	group   *pb.Incident          // the first of the latest group
+	mu   sync.Mutex // guards the fields below, and each record
+	open map[subject]*record
+	// markedByVictim lists the open incidents that were marked as not an attack as of the last
+	// tick, newest first. Its keys have no markedID.
+	judged map[subject][]*record
+	// retired holds the incidents that were removed from open but have not been saved yet.
+	retired []*pb.Incident
+	group   *pb.Incident // groupLeader is the first incident of the latest group.
 	ticked  time.Time
 }
 
-// recordFrom continues a saved or a new incident, which it takes over.
+// newIncidentRecord returns the in-memory record for a saved or new incident. It takes ownership of
+// in.
 func recordFrom(in *pb.Incident) *record {
 	fold(in)
 	r := &record{
@@ -134,7 +159,8 @@ func recordFrom(in *pb.Incident) *record {
 	return r
 }
 
-// StripDetails removes from an incident what lists leave out.
+// StripDetails removes the fields that incident lists omit: the timeline, the charts, the attacks
+// and the sources.
 func StripDetails(in *pb.Incident) {
 	in.Timeline = nil
 	in.Traffic = nil
@@ -143,7 +169,7 @@ func StripDetails(in *pb.Incident) {
 	in.Sources = nil
 }
 
-// whole returns a copy of the incident with all details but its sources.
+// withDetails returns a copy of the incident with all details except its sources.
 func (r *record) whole() *pb.Incident {
 	out := proto.CloneOf(r.brief)
 	out.Traffic = r.chart.proto(r.estimated)
@@ -169,7 +195,7 @@ func (r *record) summaries() []*pb.AttackSummary {
 	return out
 }
 
-// find returns nil if the incident is not in memory. mu is held.
+// findByID returns the open incident with the given ID, or nil. The caller must hold all.mu.
 func (all *incidents) find(id string) *record {
 	for _, r := range all.open {
 		if r.brief.GetId() == id {
@@ -179,7 +205,7 @@ func (all *incidents) find(id string) *record {
 	return nil
 }
 
-// publish replaces the snapshot. The lock of the incidents is held.
+// publishSnapshot rebuilds the list that Snapshot returns. The caller must hold store.incidents.mu.
 func (store *Store) publish() {
 	out := make([]*pb.Incident, 0, len(store.incidents.open))
 	for _, r := range store.incidents.open {
@@ -192,7 +218,8 @@ func (store *Store) publish() {
 	store.snapshot.Store(&out)
 }
 
-// Snapshot returns the incidents that go on or may resume, as lists show them, the latest first. The caller must not change them.
+// Snapshot returns the incidents that are ongoing or may be resumed, without details and newest
+// first. The caller must not modify them.
 func (store *Store) Snapshot() []*pb.Incident {
 	if all := store.snapshot.Load(); all != nil {
 		return *all
@@ -200,7 +227,7 @@ func (store *Store) Snapshot() []*pb.Incident {
 	return nil
 }
 
-// Incident returns a copy of an incident that goes on or may resume, or nil.
+// Incident returns a copy of the incident with the given ID, or nil if it is not in memory.
 func (store *Store) Incident(id string, withSources bool) *pb.Incident {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
@@ -215,7 +242,8 @@ func (store *Store) Incident(id string, withSources bool) *pb.Incident {
 	return out
 }
 
-// IncidentOf returns the ID of a row's incident; empty until the next Tick has opened it.
+// IncidentOf returns the ID of the incident to which an attack belongs. It returns "" until Tick
+// has opened that incident.
 func (store *Store) IncidentOf(row *MergedAttack) string {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
@@ -225,7 +253,8 @@ func (store *Store) IncidentOf(row *MergedAttack) string {
 	return ""
 }
 
-// Mark records a person's judgement of an incident in memory, and reports whether it is there.
+// Mark records an operator's mark, such as "not an attack", on an incident. It returns false if the
+// incident is not in memory.
 func (store *Store) Mark(id string, mark *pb.IncidentMark) bool {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
@@ -239,7 +268,7 @@ func (store *Store) Mark(id string, mark *pb.IncidentMark) bool {
 	return true
 }
 
-// mark keeps the later of two marks.
+// applyMark sets the incident's mark, unless the existing mark is newer.
 func (r *record) mark(mark *pb.IncidentMark) {
 	if latest := laterMark(r.brief.GetMark(), mark); latest != r.brief.GetMark() {
 		r.brief.Mark = latest
@@ -248,7 +277,8 @@ func (r *record) mark(mark *pb.IncidentMark) {
 	}
 }
 
-// union appends the names that a list lacks, as far as there is room.
+// appendUnique appends the non-empty names that list does not contain yet, up to a length of
+// maxListLength.
 func union(list []string, names ...string) []string {
 	for _, name := range names {
 		if name != "" && len(list) < maxListed && !slices.Contains(list, name) {
@@ -262,7 +292,7 @@ func intersects(a, b []string) bool {
 	return slices.ContainsFunc(a, func(name string) bool { return slices.Contains(b, name) })
 }
 
-// addNames adds an attack's targets, vector and detectors to an incident.
+// addAttackAttributes adds an attack's targets, vector and detectors to the lists of an incident.
 func addNames(in *pb.Incident, a *pb.Attack) {
 	in.Targets = union(in.GetTargets(), a.GetTargets()...)
 	in.Vectors = union(in.GetVectors(), a.GetVector())

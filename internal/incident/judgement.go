@@ -15,14 +15,18 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// An incident that is marked as not an attack gets a subject of its own, and keeps only the traffic that was judged. All other traffic
-// to its victim opens a new incident.
+// An incident that is marked as not an attack moves to a key of its own (see incidentKey.markedID),
+// and from then on receives only the traffic that the mark covers. Any other traffic to the same
+// victim opens a new incident.
 
 const (
 	judgedSeparator = " judged "
-	// outgrown is more than a transfer ramps up after somebody has looked at it.
+	// maxGrowthAfterMark is the factor by which traffic may exceed its peak at the time of a mark
+	// and still be covered by the mark. A legitimate transfer grows less than that after an
+	// operator has inspected it.
 	outgrown = 4
-	// Automatic is the author of the mark that ends a person's mark, which then applies only to the attacks before it.
+	// Automatic is the author of the marks that tidegate sets itself. Such a mark ends an
+	// operator's mark, which then applies only to the earlier attacks.
 	Automatic = "tidegate"
 )
 
@@ -31,12 +35,15 @@ func (k subject) judgedAs(id string) subject {
 	return k
 }
 
-// separate moves incidents whose mark has changed to their new subjects. It returns the names of those that it moved.
+// rekeyMarkedIncidents records new false alarms, moves each incident whose mark has changed to its
+// new key, and rebuilds markedByVictim. It returns the identities of the moved incidents by their
+// new keys.
 func (t *tick) separate(harms []*pb.Harm, names map[string]Name, leads bool) map[string]Name {
 	moved := map[string]Name{}
 	t.judged = map[subject][]*record{}
 	for k, r := range maps.Clone(t.open) {
-		// A follower may have missed a real attack, which its mark would hide on every node.
+		// A follower waits for the leader's mark. It may have missed a real attack, which its own
+		// mark would then hide on every node.
 		if _, markedByLeader := names[k.judgedAs(r.brief.GetId()).String()]; leads || markedByLeader {
 			r.noteFalseAlarms(t.state)
 		}
@@ -67,8 +74,10 @@ func (t *tick) separate(harms []*pb.Harm, names map[string]Name, leads bool) map
 	return moved
 }
 
-// endLateMark returns the mark for an incident whose attacks were recorded without knowledge of that mark. If a further attack has
-// joined since it was set, the mark ends there, so that this attack still alerts and counts.
+// endMarkAtLaterAttack handles attacks that were added to an incident by a node that did not know
+// its "not an attack" mark yet. If a further attack began after the mark was set, it returns an
+// automatic mark that ends the mark at that time, so that the attack still alerts and counts.
+// Otherwise it returns mark.
 func endLateMark(mark *pb.IncidentMark, attacks []*pb.AttackSummary) *pb.IncidentMark {
 	if !mark.GetNotAnAttack() {
 		return mark
@@ -85,8 +94,10 @@ func endLateMark(mark *pb.IncidentMark, attacks []*pb.AttackSummary) *pb.Inciden
 	return mark
 }
 
-// effectiveMark returns the mark of a union of records, some of which may not have known it. It ends at the first later attack that
-// is not the judged traffic again. Deriving that from the union keeps it independent of the order of merges.
+// effectiveMark returns the mark that applies to a merged incident, whose copies may not all have
+// known the mark. A "not an attack" mark ends at the first later attack that differs from the
+// marked traffic. Deriving this from the merged incident keeps the result independent of the merge
+// order.
 func effectiveMark(in *pb.Incident) *pb.IncidentMark {
 	mark := in.GetMark()
 	attacks := in.GetAttacks()
@@ -99,7 +110,7 @@ func effectiveMark(in *pb.Incident) *pb.IncidentMark {
 	var peak float64
 	var unlistedTargets bool
 	var distinct []*pb.AttackSummary
-	for _, s := range attacks { // in the order of their starts
+	for _, s := range attacks { // The attacks are sorted by start time.
 		a := s.GetAttack()
 		if compareStarts(s, attacks[0]) == 0 || compareTimes(a.GetFirstReported(), mark.GetAt()) <= 0 {
 			vectors = append(vectors, a.GetVector())
@@ -120,7 +131,9 @@ func effectiveMark(in *pb.Incident) *pb.IncidentMark {
 	return endLateMark(mark, distinct)
 }
 
-// awaitMarks pauses a follower's recording of a victim until it has the leader's marks. Otherwise it would mix the traffic of two incidents.
+// findVictimsAwaitingMarks fills t.awaitingMark with the victims for which the leader has a mark
+// that this follower lacks. Recording pauses for those victims, because it would mix the traffic of
+// two incidents.
 func (t *tick) awaitMarks(names map[string]Name) {
 	t.waiting = map[string]bool{}
 	for key := range names {
@@ -131,7 +144,8 @@ func (t *tick) awaitMarks(names map[string]Name) {
 	}
 }
 
-// judgedWith returns the subject of a victim's latest marked incident that passes a test, or else the victim's own. mu is held.
+// findMarkedKey returns the key of the newest marked incident of victim k that satisfies test, or k
+// if there is none. The caller must hold all.mu.
 func (all *incidents) judgedWith(k subject, test func(*record) bool) subject {
 	if i := slices.IndexFunc(all.judged[k], test); i >= 0 {
 		return k.judgedAs(all.judged[k][i].brief.GetId())
@@ -139,7 +153,9 @@ func (all *incidents) judgedWith(k subject, test func(*record) bool) subject {
 	return k
 }
 
-// route returns the subject for a row. What has become an attack stays one while it fades. mu is held.
+// keyForAttack returns the key of a marked incident of victim k that covers the attack, or
+// otherwise k. An attack that already belongs to the unmarked incident stays there while it fades,
+// unless an exception applies to it. The caller must hold all.mu.
 func (all *incidents) route(k subject, row *MergedAttack) subject {
 	if all.open[k].attackOf(row) != nil && row.Why.Code != reason.Excepted {
 		return k
@@ -147,7 +163,8 @@ func (all *incidents) route(k subject, row *MergedAttack) subject {
 	return all.judgedWith(k, func(r *record) bool { return r.covers(row) })
 }
 
-// covers reports whether a row is the traffic that the author of the mark has seen.
+// markCovers reports whether an attack is the same traffic that the operator saw when marking the
+// incident as not an attack.
 func (r *record) covers(row *MergedAttack) bool {
 	targets := Prefixes(r.brief.GetTargets())
 	if !impact.Overlap(row.Targets, targets) {
@@ -157,7 +174,8 @@ func (r *record) covers(row *MergedAttack) bool {
 		return true
 	}
 	for _, id := range row.Mitigations {
-		if len(r.brief.GetFalseAlarms()) > 0 && !r.has(id) { // the exception does not apply to it
+		if len(r.brief.GetFalseAlarms()) > 0 && !r.has(id) {
+			// A new mitigation shows that the false alarm's exception does not apply.
 			return false
 		}
 	}
@@ -167,7 +185,8 @@ func (r *record) covers(row *MergedAttack) bool {
 	return sameVector && sameTargets && !grown && !r.superseded
 }
 
-// markDismissed finds the rows that ask for a review which a person has already given.
+// markDismissed flags the attacks whose targets an operator has already marked as not under attack,
+// so that they do not request another review.
 func markDismissed(rows []MergedAttack, incidents []*pb.Incident) {
 	marked := map[string][]netip.Prefix{}
 	attacked := map[string][]netip.Prefix{}
@@ -179,7 +198,7 @@ func markDismissed(rows []MergedAttack, incidents []*pb.Incident) {
 		case in.GetEnded() != nil || in.GetKind() != kindAttack:
 		case in.GetMark().GetNotAnAttack():
 			marked[customer] = append(marked[customer], Prefixes(in.GetTargets())...)
-		default: // traffic that outgrows a mark opens such an incident
+		default: // Traffic that outgrows a mark opens a new, unmarked incident.
 			attacked[customer] = append(attacked[customer], Prefixes(in.GetTargets())...)
 		}
 	}
@@ -190,7 +209,8 @@ func markDismissed(rows []MergedAttack, incidents []*pb.Incident) {
 	}
 }
 
-// routeHarm returns the subject for a finding of the harm check, given that of the customer's most urgent row.
+// keyForHarm returns the key of the incident to which a finding of the harm check belongs. k is the
+// key of the customer's most urgent attack.
 func (t *tick) routeHarm(k subject, h *pb.Harm) subject {
 	if r := t.open[k]; k.judged != "" && r.superseded {
 		return k.judgedAs("")
@@ -201,7 +221,8 @@ func (t *tick) routeHarm(k subject, h *pb.Harm) subject {
 	return t.judgedWith(k, func(r *record) bool { return compareTimes(h.GetSince(), r.brief.GetMark().GetAt()) <= 0 })
 }
 
-// sinceJudgement returns a row without the start and the peak that its report had while it was part of a marked incident.
+// withoutMarkedPeriod returns the attack without the start time and the peak rate from the period
+// in which it belonged to a marked incident. It returns row itself if there was no such period.
 func (t *tick) sinceJudgement(k subject, row *MergedAttack) *MergedAttack {
 	var since time.Time
 	if a := t.open[k].attackOf(row); a != nil {
@@ -219,7 +240,8 @@ func (t *tick) sinceJudgement(k subject, row *MergedAttack) *MergedAttack {
 	return &out
 }
 
-// unusedID avoids the ID of a marked incident that began in the same second.
+// unusedID returns an ID for a new incident. It avoids the ID of a marked incident that began in
+// the same second.
 func (t *tick) unusedID(k subject, began time.Time) string {
 	for t.open[k.judgedAs(newID(k.String(), began))] != nil {
 		began = began.Add(time.Second)

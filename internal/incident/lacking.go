@@ -10,13 +10,15 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Lacking says since when routers lack the rules of each mitigation. The time is zero if it is not known.
+// Lacking maps each mitigation to the routers that lack its rules, and to the time since which they
+// have lacked them. The time is zero if unknown.
 type Lacking map[policy.MitigationID]map[string]time.Time
 
-// AnyMitigation is the key in Lacking that has all routers while none of them has a session.
+// AnyMitigation is a special key in Lacking. It lists all routers while none of them has a BGP
+// session.
 const AnyMitigation policy.MitigationID = 0
 
-// Add notes that a router lacks the rules of a mitigation.
+// Add records that a router has lacked the rules of a mitigation since the given time.
 func (l Lacking) Add(id policy.MitigationID, router string, since time.Time) {
 	if l[id] == nil {
 		l[id] = map[string]time.Time{}
@@ -24,13 +26,15 @@ func (l Lacking) Add(id policy.MitigationID, router string, since time.Time) {
 	l[id][router] = since
 }
 
-// lackingAt is a Lacking as of one look. It is not changed after it is made.
+// missingRulesSnapshot holds the routers that lacked rules at the time of one check. It is
+// immutable.
 type lackingAt struct {
 	Lacking
 	at time.Time
 }
 
-// SetLacking takes over what the leader has found. It is called once in each step.
+// SetMissingRules stores which routers lack which rules, and takes ownership of found. It keeps the
+// start times from the previous call. The leader calls it once per step.
 func (store *Store) SetLacking(found Lacking, now time.Time) {
 	defer store.edits.Add(1)
 	before := store.lacking.Load().Lacking
@@ -42,7 +46,8 @@ func (store *Store) SetLacking(found Lacking, now time.Time) {
 	store.lacking.Store(&lackingAt{found, now})
 }
 
-// RoutersWithout returns the routers that have lacked a mitigation for longer than a session needs to come back, sorted.
+// RoutersWithout returns the sorted names of the routers that have lacked a mitigation's rules for
+// longer than a BGP session needs to reconnect.
 func (store *Store) RoutersWithout(id policy.MitigationID) (names []string) {
 	last := store.lacking.Load()
 	for name, since := range last.Lacking[id] {

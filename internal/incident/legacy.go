@@ -11,13 +11,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Older collectors and leaders state facts only in IDs and sentences. This file reads them from the
-// IDs, and legacy_text.go from the sentences.
+// Older collectors and leaders do not send Facts, but encode some of them in attack IDs and in
+// message texts. This file recovers them from the IDs, and legacy_text.go from the texts.
 
-// collectorsID is the ID that a collector gives an attack: its address, its start in seconds, four random digits, and the part.
+// collectorAttackIDPattern matches the ID that a collector assigns to an attack. The ID consists of
+// an address, the start time in Unix seconds, four random hex digits, and an optional suffix for
+// one part of the attack.
 var collectorsID = regexp.MustCompile(`^flows-([0-9a-f]*[.:][0-9a-f.:]+)-([0-9]{1,18})-[0-9a-f]{4}(-[a-z]+)?$`)
 
-// addLegacy adds the facts that an older collector does not send. It never sent exercises.
+// addLegacyFacts infers the facts that an older collector does not send. Such a collector never
+// sent exercises, so its drill flag means observe mode.
 func (f *Facts) addLegacy(s *pb.Signal) {
 	if !f.AllVectors && collectorsID.MatchString(s.GetAttackId()) {
 		f.AllVectors = true
@@ -25,7 +28,7 @@ func (f *Facts) addLegacy(s *pb.Signal) {
 	}
 }
 
-// AddLegacyFacts completes a report from an older leader.
+// AddLegacyFacts infers the fields that are missing from a report sent by an older leader.
 func (a *SignalRecord) AddLegacyFacts() {
 	a.AllVectors = collectorsID.MatchString(a.ID)
 	a.ObserveMode = a.Verdict.Reason.Code == ObserveModeCode
@@ -35,9 +38,12 @@ func (a *SignalRecord) AddLegacyFacts() {
 	a.Verdict.Omitted = a.omittedInText()
 }
 
-// HasID reports whether an ID names a listed attack. Each collector has its own ID for it, and an older node lists only one of them.
+// HasID reports whether id identifies attack a. Each collector has its own ID for an attack, and an
+// older node lists only one of them, so in that case a similar collector ID matches too.
 func HasID(a *pb.Attack, id string) bool {
-	const apart = 30 // seconds between the collectors' first reports; a later attack begins at least 90 after this one
+	// This is the most seconds between two collectors' first reports. A later attack begins at
+	// least 90 seconds after this one.
+	const apart = 30
 	if len(a.GetAttackIds()) > 0 {
 		return slices.Contains(a.GetAttackIds(), id)
 	}
@@ -46,12 +52,14 @@ func HasID(a *pb.Attack, id string) bool {
 	if x == nil || y == nil {
 		return a.GetAttackId() == id
 	}
-	first, _ := strconv.ParseInt(x[2], 10, 64) // the pattern admits only numbers that fit
+	// The pattern matches only numbers that fit an int64.
+	first, _ := strconv.ParseInt(x[2], 10, 64)
 	second, _ := strconv.ParseInt(y[2], 10, 64)
 	return x[1] == y[1] && x[3] == y[3] && max(first-second, second-first) <= apart
 }
 
-// FromSummaries groups the attack summaries of an older node into incidents. They get the IDs that a newer leader gave them.
+// FromSummaries groups the attack summaries of an older node into incidents. The incidents get the
+// same IDs that a newer leader would have assigned.
 func FromSummaries(summaries []*pb.AttackSummary) []*pb.Incident {
 	began := func(s *pb.AttackSummary) time.Time { return s.GetAttack().GetFirstReported().AsTime() }
 	slices.SortStableFunc(summaries, func(a, b *pb.AttackSummary) int { return began(a).Compare(began(b)) })
@@ -79,7 +87,7 @@ func FromSummaries(summaries []*pb.AttackSummary) []*pb.Incident {
 		a.Incident = in.GetId()
 		in.Attacks = append(in.Attacks, s)
 		in.Ended = later(in.GetEnded(), s.GetEnded())
-		if !HadRules(in) { // only the state records that there were rules
+		if !HadRules(in) { // Keep a state that shows rules, because nothing else records them.
 			in.State = a.GetState()
 			in.WhyCode = a.GetWhyCode()
 			in.Why = a.GetWhy()
@@ -93,7 +101,8 @@ func FromSummaries(summaries []*pb.AttackSummary) []*pb.Incident {
 	return out
 }
 
-// addLegacyOutcome derives what it can of the outcome from the last state of an incident that an older version recorded.
+// addLegacyOutcome fills in the outcome fields of an incident that an older version recorded, as
+// far as its last state implies them.
 func addLegacyOutcome(in *pb.Incident) {
 	if in.GetHarmedFor() != nil || !HadRules(in) {
 		return
@@ -105,7 +114,9 @@ func addLegacyOutcome(in *pb.Incident) {
 	in.HarmedUnderRules = harmedLater || code == GetsThroughCode || code == HarmsCode
 }
 
-// StatusOf returns the status of a current attack. An older node sends none, and no evidence that a customer is online.
+// StatusOf returns the status of a current attack. An older node sends no status, so StatusOf then
+// derives one from the state. That status is never Protected, because such a node sends no evidence
+// that the customer is online.
 func StatusOf(a *pb.Attack) string {
 	switch {
 	case a.GetStatus() != "":

@@ -17,9 +17,9 @@ import (
 
 // These texts are exchanged between nodes.
 const (
-	// NotYet is the text of SamplesPending.
+	// NotYet is the explanation that corresponds to SamplesPending.
 	NotYet = "the first samples are awaited"
-	// NoAnswer is the text of StoreSilent.
+	// NoAnswer is the explanation that corresponds to StoreSilent.
 	NoAnswer = "the flow store did not answer"
 	// RefinedPrefix begins the explanation of a refined signal.
 	RefinedPrefix = "Flow analysis: "
@@ -27,22 +27,24 @@ const (
 
 // These texts are stored in the incident history.
 const (
-	// NewAttack begins the reason of the Automatic mark that ends a person's mark.
+	// NewAttack is the prefix of the reason in the automatic mark that ends an operator's mark.
 	NewAttack = "a new attack began"
-	// harmCheck is the detector name of a harm that no detector reports. No certificate can have
-	// this name.
+	// harmCheckDetector is the detector name used for harmful traffic that no real detector
+	// reports. No certificate can have this name.
 	harmCheck = "harm check"
-	// targetSeparator and rateSeparator divide an attack event: "VECTOR on TARGET, RATE".
+	// targetSeparator and rateSeparator separate the parts of an attack event's text: "VECTOR on
+	// TARGET, RATE".
 	targetSeparator = " on "
 	rateSeparator   = ", "
 	// createdEvent is the last word of the first event of a mitigation, as in "M7 created".
 	createdEvent = "created"
 )
 
-// addressLike finds what may be an IPv4 or IPv6 address, with or without a prefix length.
+// addressLike matches text that may be an IPv4 or IPv6 address, with or without a prefix length.
 var addressLike = regexp.MustCompile(`([0-9]+(\.[0-9]+){3}|[0-9a-fA-F]*(:[0-9a-fA-F]*)+(:[0-9a-fA-F]+|::)|[0-9a-fA-F]+::)(/[0-9]+)?`)
 
-// ParseMissingCause classifies the text with which a message explains missing figures.
+// ParseMissingCause returns the MissingCause that corresponds to the explanation of a missing
+// estimate.
 func ParseMissingCause(text string) MissingCause {
 	switch text {
 	case NotYet:
@@ -54,8 +56,8 @@ func ParseMissingCause(text string) MissingCause {
 	}
 }
 
-// Awaited returns the Effect of the attacks for which the leader has sent no estimate, given the
-// leader's explanation. The Effect is settling if the leader is still waiting for samples.
+// DefaultEffect returns the Effect of the attacks for which the leader has sent no estimate, given
+// the leader's explanation. Settling is set if the leader is still waiting for samples.
 func Awaited(why string) *Effect {
 	e := NoEffect(why)
 	e.Cause = ParseMissingCause(why)
@@ -76,7 +78,7 @@ func (a *SignalRecord) omittedInText() string {
 	return own.OmittedSignatures()
 }
 
-// namesVectorOrTarget reports whether an event has name as its vector or its target.
+// mentionsVectorOrTarget reports whether the text of an event has name as its vector or its target.
 func namesVectorOrTarget(e *pb.IncidentEvent, name string) bool {
 	asVector := attack.Vector(name).Words() + targetSeparator
 	asTarget := targetSeparator + name
@@ -94,7 +96,7 @@ func isCreation(e *pb.IncidentEvent) bool {
 	return strings.HasSuffix(e.GetText(), " "+createdEvent)
 }
 
-// citesNewAttack reports whether the reason of a mark says that a new attack began.
+// citesNewAttack reports whether the reason of a mark begins with NewAttack.
 func citesNewAttack(mark *pb.IncidentMark) bool {
 	return strings.HasPrefix(mark.GetReason(), NewAttack)
 }

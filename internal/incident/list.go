@@ -11,17 +11,17 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// Listed is an attack and what is done about it.
+// Listed pairs an attack report with the state of its mitigation.
 type Listed struct {
 	*SignalRecord
 	Status
 }
 
-// listing is the answers of List and Rows, and what they were made of.
+// listing holds the cached results of List and Rows, and the inputs from which they were computed.
 type listing struct {
 	state  weak.Pointer[policy.State]
 	edits  uint64
-	of     inventory.CustomerID // empty: all
+	of     inventory.CustomerID // empty for all customers
 	all    []Listed
 	merged []MergedAttack
 }
@@ -31,17 +31,22 @@ type listingCache struct {
 	last *listing
 }
 
-// List returns the reports of attacks that are not gone, of a customer or of all, those that hit first, by their states, and then the largest
-// first. The caller must not change it: every caller gets the same list until the State or the Store changes.
+// List returns the reports of all attacks that are not in state Gone, for one customer or, if
+// customer is empty, for all. Attacks that affect their customer come first, then the order is by
+// state and by descending rate. The caller must not modify the result, because all callers share it
+// until the policy state or the Store changes.
 func (store *Store) List(s *policy.State, of inventory.CustomerID, now time.Time) []Listed {
 	return store.listing(s, of, now).all
 }
 
-// Rows is List with one entry for each attack. It is what people are shown and alerted about.
+// Rows is like List, but merges the reports of each attack into one entry. Attack lists and alerts
+// use this view.
 func (store *Store) Rows(s *policy.State, of inventory.CustomerID, now time.Time) []MergedAttack {
 	return store.listing(s, of, now).merged
 }
 
+// cachedListing returns the listing for one customer or for all. It rebuilds the listing if the
+// policy state or the Store has changed.
 func (store *Store) listing(s *policy.State, of inventory.CustomerID, now time.Time) *listing {
 	edits := store.edits.Load()
 	attacks := store.current(s, now)
@@ -50,10 +55,12 @@ func (store *Store) listing(s *policy.State, of inventory.CustomerID, now time.T
 		cache = &store.listedOfCustomer
 		attacks = slices.DeleteFunc(attacks, func(a *SignalRecord) bool { return a.Customer != of })
 	}
-	cache.mu.Lock() // open web pages ask at the same moment, and one of them should do the work
+	// Open web pages request the list simultaneously, and only one request should build it.
+	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	last := cache.last
-	state := weak.Make(s) // compare weak pointers: Value can block during a garbage collection
+	// Weak pointers are compared directly, because Value can block during garbage collection.
+	state := weak.Make(s)
 	if last == nil || last.of != of || last.state != state || last.edits != store.edits.Load() {
 		last = store.list(s, attacks)
 		last.state = state
@@ -84,6 +91,8 @@ func (l *Listed) compare(o *Listed) int {
 		cmp.Compare(l.Source, o.Source), cmp.Compare(l.ID, o.ID))
 }
 
+// sortRank returns the primary sort key for lists. Attacks that affect their customer or are not
+// mitigated sort first, and each of the two groups is ordered by state.
 func (l *Listed) rank() State {
 	if l.Hit || l.State <= Awaiting {
 		return l.State

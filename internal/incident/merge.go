@@ -12,16 +12,21 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// rule merges some fields of two messages. It must be commutative, associative and idempotent, so that nodes converge.
+// mergeRule merges a group of fields of two protobuf messages. The merge must be commutative,
+// associative and idempotent, so that the copies on different nodes converge.
 type rule[M proto.Message] struct {
-	fields string         // names or dotted paths, separated by spaces
-	merge  func(a, b M) M // its arguments and its result have only those fields
+	// fields lists field names or dotted paths, separated by spaces.
+	fields string
+	// merge receives and returns messages in which only the listed fields are set.
+	merge func(a, b M) M
 }
 
-// greatest takes all its fields from the message in which the first of them is greater, later or true. An unset field loses.
+// preferGreatest returns a rule that copies all listed fields from the message in which the first
+// listed field is greater, later or true. A set field wins over an unset one.
 func greatest[M proto.Message](fields string) rule[M] { return extreme[M](fields, 1) }
 
-// least takes all its fields from the message in which the first of them is less or earlier. An unset field loses.
+// preferLeast returns a rule that copies all listed fields from the message in which the first
+// listed field is smaller or earlier. A set field wins over an unset one.
 func least[M proto.Message](fields string) rule[M] { return extreme[M](fields, -1) }
 
 func extreme[M proto.Message](fields string, direction int) rule[M] {
@@ -34,8 +39,9 @@ func extreme[M proto.Message](fields string, direction int) rule[M] {
 	}}
 }
 
-// unite applies rules in order. Each consumes its fields, so a rule for a submessage gets what earlier rules have left of it.
-// The result may be one of the arguments, which are not changed.
+// mergeMessages merges a and b by applying the rules in order. Each rule consumes its fields, so a
+// rule for a submessage receives only the fields that earlier rules have left in it. The arguments
+// are not modified, but the result may be a itself.
 func unite[M proto.Message](a, b M, rules []rule[M]) M {
 	if proto.Equal(a, b) {
 		return a
@@ -46,13 +52,14 @@ func unite[M proto.Message](a, b M, rules []rule[M]) M {
 	for _, r := range rules {
 		proto.Merge(out, r.merge(extract(a, r.fields), extract(b, r.fields)))
 	}
-	proto.Merge(out, greater(a, b, 0)) // the fields of newer versions
+	// Keep the fields without a rule, which newer versions may have added.
+	proto.Merge(out, greater(a, b, 0))
 	return out
 }
 
-// extract moves fields into a new message.
+// extractFields moves the listed fields out of from into a new message, which it returns.
 func extract[M proto.Message](from M, fields string) M {
-	out, _ := from.ProtoReflect().New().Interface().(M) // New keeps the type
+	out, _ := from.ProtoReflect().New().Interface().(M) // New returns a message of the same type.
 	for path := range strings.FieldsSeq(fields) {
 		source, field := locate(from, path)
 		target, _ := locate(out, path)
@@ -64,7 +71,8 @@ func extract[M proto.Message](from M, fields string) M {
 	return out
 }
 
-// locate returns the field at a dotted path and the message that holds it, which it creates if necessary.
+// locateField returns the field at a dotted path and the message that contains it. It creates
+// missing submessages along the path.
 func locate(m proto.Message, path string) (protoreflect.Message, protoreflect.FieldDescriptor) {
 	name, rest, nested := strings.Cut(path, ".")
 	holder := m.ProtoReflect()
@@ -75,7 +83,8 @@ func locate(m proto.Message, path string) (protoreflect.Message, protoreflect.Fi
 	return holder, field
 }
 
-// uniteSorted sorts the elements of two lists by a key, and merges those with the same key.
+// mergeByKey returns the elements of both lists sorted by key, with elements of equal keys merged
+// into one.
 func uniteSorted[E any](a, b []E, compareKeys func(x, y E) int, merge func(x, y E) E) []E {
 	var out []E
 	for _, e := range slices.SortedFunc(slices.Values(slices.Concat(a, b)), compareKeys) {
@@ -88,7 +97,8 @@ func uniteSorted[E any](a, b []E, compareKeys func(x, y E) int, merge func(x, y 
 	return out
 }
 
-// greater returns a if order is positive, and b if it is negative. A tie goes to the message that says more, on every node alike.
+// pickGreater returns a if order is positive, and b if it is negative. A tie goes to the message
+// with the longer encoding, and then to the greater bytes, so that every node picks the same one.
 func greater[M proto.Message](a, b M, order int) M {
 	if order == 0 {
 		x, _ := proto.MarshalOptions{Deterministic: true}.Marshal(a) // a message that cannot be encoded loses
@@ -101,7 +111,8 @@ func greater[M proto.Message](a, b M, order int) M {
 	return a
 }
 
-// compareValues orders numbers, strings, times and durations. Other values are equal.
+// compareValues compares numbers, enums, strings, timestamps and durations. It treats values of
+// other types as equal.
 func compareValues(a, b protoreflect.Value) int {
 	switch x := a.Interface().(type) {
 	case float32, float64:

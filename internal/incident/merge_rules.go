@@ -14,11 +14,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// storedVersions multiplies the limits of events, attacks and sources in a stored record, which has the versions of three nodes.
+// storedVersions is the factor by which a stored incident may exceed the limits on events, attacks
+// and sources. It leaves space for the versions that three nodes have recorded.
 const storedVersions = 3
 
-// incidentRules has a rule for each field. A field that describes the latest state belongs with "ended". A field that only grows
-// needs a greatest of its own. Never add values up: all nodes record the same traffic.
+// incidentMergeRules returns the merge rules for all fields of an incident. A field that describes
+// the latest state belongs in the rule for "ended". A field that only grows needs its own
+// preferGreatest rule. Values must never be added up, because all nodes record the same traffic.
 func incidentRules() []rule[*pb.Incident] {
 	type m = *pb.Incident
 	return []rule[m]{
@@ -66,7 +68,8 @@ func summaryRules() []rule[*pb.AttackSummary] {
 	}
 }
 
-// mitigationRules keep the extremes of both records. Means cannot be united, so they are those of the longer one.
+// mitigationMergeRules returns the merge rules for a mitigation history. They keep the maxima of
+// both records. Means cannot be merged, so they come from the record with more steps.
 func mitigationRules() []rule[*pb.MitigationHistory] {
 	type m = *pb.MitigationHistory
 	return []rule[m]{
@@ -82,8 +85,8 @@ func mitigationRules() []rule[*pb.MitigationHistory] {
 	}
 }
 
-// MergeEntries returns a new entry with the union of two records of one incident or mitigation. The union is commutative, associative
-// and idempotent.
+// MergeEntries merges two records of the same incident or mitigation into a new entry. The merge is
+// commutative, associative and idempotent.
 func MergeEntries(a, b *pb.HistoryEntry) *pb.HistoryEntry {
 	if a.GetIncident() != nil {
 		return Entry(mergeIncidents(a.GetIncident(), b.GetIncident()))
@@ -92,6 +95,8 @@ func MergeEntries(a, b *pb.HistoryEntry) *pb.HistoryEntry {
 	return &pb.HistoryEntry{Entry: &pb.HistoryEntry_Mitigation{Mitigation: proto.CloneOf(merged)}}
 }
 
+// mergeIncidents merges two copies of an incident into a new message, whose targets, vectors and
+// detectors are in order of first appearance.
 func mergeIncidents(a, b *pb.Incident) *pb.Incident {
 	out := unite(a, b, incidentRules())
 	if out == a {
@@ -107,7 +112,8 @@ func mergeIncidents(a, b *pb.Incident) *pb.Incident {
 	return out
 }
 
-// firstAppearance returns when an incident first had a target, vector or detector.
+// firstAppearance returns the time at which a target, vector or detector first appeared in an
+// incident. It returns endOfTime if no event or attack mentions the name.
 func firstAppearance(in *pb.Incident, name string) time.Time {
 	for _, e := range in.GetTimeline() {
 		if namesVectorOrTarget(e, name) {
@@ -116,13 +122,15 @@ func firstAppearance(in *pb.Incident, name string) time.Time {
 	}
 	for _, s := range in.GetAttacks() {
 		if a := s.GetAttack(); slices.Contains(a.GetTargets(), name) || slices.Contains(a.GetDetectors(), name) {
-			return a.GetFirstReported().AsTime().Add(time.Nanosecond) // after the target that its event names
+			// Sort after the target that the attack's event mentions.
+			return a.GetFirstReported().AsTime().Add(time.Nanosecond)
 		}
 	}
 	return endOfTime().AsTime()
 }
 
-// allNames unites a list of strings. Shorter ones come first, so that M9 is before M10.
+// unionOfStrings returns a rule that merges a repeated string field without duplicates. Shorter
+// strings sort first, so that M9 precedes M10.
 func allNames[M proto.Message](path string) rule[M] {
 	listIn := func(m M) protoreflect.List {
 		holder, field := locate(m, path)
@@ -148,7 +156,8 @@ func laterMark(a, b *pb.IncidentMark) *pb.IncidentMark {
 	return greater(a, b, cmp.Or(compareBools(a != nil, b != nil), compareTimes(a.GetAt(), b.GetAt())))
 }
 
-// compareHarms ranks a proven harm above an unverified finding, and then the later and the larger one.
+// compareHarms orders findings of the harm check. A proven harm ranks above an unverified finding.
+// Ties go to the later finding, and then to the one with the higher rate.
 func compareHarms(a, b *pb.Harm) int {
 	return cmp.Or(
 		compareBools(a != nil, b != nil),
@@ -172,7 +181,8 @@ func uniteEvents(a, b []*pb.IncidentEvent) []*pb.IncidentEvent {
 	return trimEvents(all, storedVersions*keptEvents, storedVersions*maxEvents)
 }
 
-// originOf identifies a summary by the first listing of its attack. A summary of an older version has only the latest listing.
+// originOf returns an identifier for an attack summary, derived from the attack as it was first
+// listed. A summary from an older version has no stored origin, so its latest listing is used.
 func originOf(s *pb.AttackSummary) string {
 	if s.GetOrigin() != "" {
 		return s.GetOrigin()
@@ -181,8 +191,12 @@ func originOf(s *pb.AttackSummary) string {
 	return fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendln(nil, a.GetSource(), a.GetAttackId(), a.GetFirstReported().GetSeconds(), a.GetTargets())))
 }
 
-// uniteAttacks keeps the largest attacks, in the order of their starts. Dropping some is associative only if no merge changes their
-// rank, so the magnitude of the peak is part of the key. Sampled and reported charts also stay apart. Present folds these versions.
+// mergeAttackSummaries merges two lists of attack summaries. It keeps the largest attacks, sorted
+// by start time.
+//
+// Truncating the list is associative only if merging never changes an attack's rank, so the
+// magnitude of the peak rate is part of the key. Summaries with sampled charts are also kept
+// separate from those with reported charts. Consolidate later combines these versions.
 func uniteAttacks(a, b []*pb.AttackSummary) []*pb.AttackSummary {
 	magnitude := func(s *pb.AttackSummary) int { return math.Ilogb(s.GetAttack().GetPeakBitsPerSecond()) }
 	compareKeys := func(x, y *pb.AttackSummary) int {
@@ -202,9 +216,13 @@ func compareStarts(a, b *pb.AttackSummary) int {
 	return compareTimes(a.GetAttack().GetFirstReported(), b.GetAttack().GetFirstReported())
 }
 
-// uniteSources keeps the larger count of each source, since collectors may have the same samples. One node's retention deletes
-// nothing on another. Versions that saw different traffic stay apart, because the cut would lose a flag in some orders of merging
-// only. Present folds them.
+// mergeSources merges two lists of sampled sources. It keeps the larger count of each source
+// instead of the sum, because collectors may hold the same samples. Expiry on one node does not
+// delete the sources from another.
+//
+// Versions of a source that saw different traffic are kept separate. Otherwise truncating the list
+// would lose a flag in some merge orders but not in others. Consolidate later combines these
+// versions.
 func uniteSources(a, b *pb.SampledSources) *pb.SampledSources {
 	if a == nil || b == nil || proto.Equal(a, b) {
 		return cmp.Or(a, b)
@@ -237,7 +255,8 @@ func uniteSeries(a, b []*pb.Series) []*pb.Series {
 	})
 }
 
-// uniteCharts keeps the higher of two points. Its steps are aligned to multiples of their width, so that the order does not matter.
+// mergeCharts merges two charts, keeping the higher point for each period. The points of the result
+// are aligned to multiples of their length, so that the merge order does not matter.
 func uniteCharts(a, b *pb.GetTrafficResponse) *pb.GetTrafficResponse {
 	if a == nil || b == nil || proto.Equal(a, b) {
 		return cmp.Or(a, b)

@@ -14,21 +14,24 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxHistories bounds the mitigation histories in memory, at about 2.5 kB each.
+// maxHistories limits the number of mitigation histories in memory. Each needs about 2.5 kB.
 const maxHistories = 5000
 
-// history is the traffic of a mitigation over its whole life.
+// mitigationHistory records the traffic of a mitigation over its whole lifetime.
 type history struct {
-	created          time.Time // IDs are used again after a restore
-	summary          *pb.TrafficSummary
-	arrived, sampled float64 // the weights of the summary's passed and matched shares
+	// created distinguishes mitigations with the same ID, because IDs are reused after a restore.
+	created time.Time
+	summary *pb.TrafficSummary
+	// passedWeight and matchedWeight are the sums of the attack rates over which the summary's
+	// passed share and matched share are averaged.
+	arrived, sampled float64
 	series           series
-	last             int64  // the number of the latest step
-	steps            uint64 // how many were recorded
-	changed          bool   // since it was saved
+	last             int64  // number of the latest step
+	steps            uint64 // number of recorded steps
+	changed          bool   // true if changed since the last save
 }
 
-// raise sets a figure to a value that is known and higher, and reports whether it did.
+// setIfHigher sets *figure to value if value is known and higher, and reports whether it did.
 func raise(figure **float64, value float64) bool {
 	if value < 0 || value <= FigureFrom(*figure) {
 		return false
@@ -47,6 +50,7 @@ func (h *history) peak(bits, packets float64, at time.Time) {
 	}
 }
 
+// addStep adds the traffic and the estimate of one step to the summary and to the time series.
 func (h *history) add(step int64, sum Sum, e *Effect) {
 	s := h.summary
 	h.peak(sum.Arrives, e.Packets, startOf(step))
@@ -70,7 +74,8 @@ func (h *history) add(step int64, sum Sum, e *Effect) {
 	if e.Harms {
 		s.Harmed = durationpb.New(s.GetHarmed().AsDuration() + Step)
 	}
-	if h.steps == 0 || step <= h.last { // or a clock was wrong until now
+	if h.steps == 0 || step <= h.last {
+		// Start a new series at the first step, or after the clock has jumped back.
 		h.series = series{}
 	}
 	point := rates(sum.Arrives, sum.Through)
@@ -87,11 +92,12 @@ func (h *history) traffic() *pb.GetTrafficResponse {
 }
 
 type histories struct {
-	mu sync.Mutex // guards of, and each history
+	mu sync.Mutex // guards byID and each history in it
 	of map[policy.MitigationID]*history
 }
 
-// open returns the history of a mitigation; nil if there is no room for it. mu is held.
+// getOrCreate returns the history of m, which it creates if necessary. It returns nil if
+// maxHistories is reached. The caller must hold hs.mu.
 func (hs *histories) open(m *policy.Mitigation, step int64) *history {
 	h := hs.of[m.ID]
 	if h == nil && len(hs.of) >= maxHistories {
@@ -107,7 +113,8 @@ func (hs *histories) open(m *policy.Mitigation, step int64) *history {
 	return h
 }
 
-// reported notes an attack's rates at once: it may be over before the next step.
+// recordReportedPeak updates the peak rates of a mitigation from a report immediately, because the
+// attack may end before the next step.
 func (hs *histories) reported(s *policy.State, a *SignalRecord) {
 	m, ok := s.Mitigation(a.Verdict.Mitigation)
 	noRate := a.Peak <= 0 && a.Packets <= 0
@@ -121,7 +128,8 @@ func (hs *histories) reported(s *policy.State, a *SignalRecord) {
 	}
 }
 
-// record takes the sums of a step, and forgets the saved histories of mitigations that are over.
+// recordStep adds the sums of one step to the histories. It also removes the histories of ended
+// mitigations once they have been saved.
 func (hs *histories) record(s *policy.State, step int64, sums []Sum, effects Effects) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -148,7 +156,8 @@ func (hs *histories) record(s *policy.State, step int64, sums []Sum, effects Eff
 	}
 }
 
-// unsaved takes the lock for one history at a time, since signals wait for it.
+// collectUnsaved returns an entry for each changed history, and marks it as saved. It releases the
+// lock after each history, because signal processing waits for that lock.
 func (hs *histories) unsaved() []*pb.HistoryEntry {
 	hs.mu.Lock()
 	all := maps.Clone(hs.of)
@@ -168,7 +177,8 @@ func (hs *histories) unsaved() []*pb.HistoryEntry {
 	return out
 }
 
-// resume continues a saved history of the last day, unless the one in memory is about as long. It keeps the extremes of both.
+// resume loads a saved history that was updated within the last day. An existing history in memory
+// is replaced only if the saved one is clearly longer. The maxima of both are kept.
 func (hs *histories) resume(in *pb.MitigationHistory, now time.Time) {
 	if now.Sub(in.GetLast().AsTime()) > LongSpan || in.GetTraffic().GetSummary() == nil {
 		return
@@ -199,7 +209,8 @@ func (hs *histories) resume(in *pb.MitigationHistory, now time.Time) {
 	hs.of[id] = kept
 }
 
-// History returns the points and the summary of a mitigation's whole life; nil if they are not in memory.
+// History returns the chart and the traffic summary for the whole lifetime of a mitigation, or nil
+// if they are not in memory.
 func (store *Store) History(m *policy.Mitigation) *pb.GetTrafficResponse {
 	store.histories.mu.Lock()
 	defer store.histories.mu.Unlock()
@@ -209,7 +220,8 @@ func (store *Store) History(m *policy.Mitigation) *pb.GetTrafficResponse {
 	return nil
 }
 
-// FillFromHistory fills the part of a mitigation's Curve from before this node started.
+// FillFromHistory overwrites the points of a mitigation's curve that precede this node's first
+// recorded step with values from the mitigation's history. start is the time of the first point.
 func (store *Store) FillFromHistory(history *pb.GetTrafficResponse, start time.Time, points []Point) {
 	store.curves.mu.Lock()
 	first := store.curves.first

@@ -11,14 +11,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// OutcomeKind classifies what has become of an incident.
+// OutcomeKind classifies the result of an incident, such as "protected" or "no rule".
 type OutcomeKind uint8
 
 // The outcomes of an incident.
 const (
 	OutcomeNoRule OutcomeKind = iota
 	OutcomeProtected
-	OutcomeAnnounced // nothing shows what the rules achieved
+	// OutcomeAnnounced means that rules were announced, but there is no evidence of their effect.
+	OutcomeAnnounced
 	OutcomeFailed
 	OutcomeUndelivered
 	OutcomeObserved
@@ -47,16 +48,18 @@ func (k OutcomeKind) String() string {
 	}[k]
 }
 
-// LongestPause exceeds the pauses of most pulse waves. An incident is quiet for so long before its closing message.
+// LongestPause is longer than the pauses of most pulse wave attacks. An incident must be quiet for
+// this long before its closing message is sent.
 const LongestPause = 90 * time.Second
 
-// rulesShow is how long after the first rule a harm check may still have samples from before it.
+// ruleEffectDelay is how long after the first rule the harm check may still be using samples from
+// before that rule.
 const rulesShow = 40 * time.Second
 
-// Outcome says in a few words what has become of an incident.
+// Outcome returns the short label of an incident's outcome.
 func Outcome(in *pb.Incident) string { return OutcomeOf(in).String() }
 
-// OutcomeOf classifies what has become of an incident.
+// OutcomeOf classifies the result of an incident.
 func OutcomeOf(in *pb.Incident) OutcomeKind {
 	switch {
 	case in.GetKind() == kindManual:
@@ -73,7 +76,8 @@ func OutcomeOf(in *pb.Incident) OutcomeKind {
 		return OutcomeProtected
 	case HadRules(in):
 		return OutcomeAnnounced
-	case in.GetWhyCode() == string(reason.Excepted) && len(in.GetVectors()) <= 1 && len(in.GetTargets()) <= 1: // the code is that of its last attack only
+	case in.GetWhyCode() == string(reason.Excepted) && len(in.GetVectors()) <= 1 && len(in.GetTargets()) <= 1:
+		// The reason code describes only the incident's last attack.
 		return OutcomeExcepted
 	case in.GetLink() != "":
 		return OutcomeLink
@@ -84,14 +88,16 @@ func OutcomeOf(in *pb.Incident) OutcomeKind {
 	}
 }
 
-// backUnderAttack reports whether the customer was online while the attack lasted, whose end is known to within a step.
-// A later recovery says nothing about the rules.
+// wasOnlineDuringAttack reports whether the customer came back online at least one step before the
+// attack ended. The end is known only to within a step, and a later recovery does not show that the
+// rules worked.
 func backUnderAttack(in *pb.Incident) bool {
 	end := cmp.Or(in.GetQuietSince(), in.GetEnded(), endOfTime())
 	return in.GetBack() != nil && in.GetBack().AsTime().Add(Step).Before(end.AsTime())
 }
 
-// Delivered returns when the first rules of an incident reached a router; nil if none did, or that was not recorded.
+// FirstDeliveryTime returns the time at which the first rules of an incident reached a router. It
+// returns nil if none did, or if the time was not recorded.
 func Delivered(in *pb.Incident) *timestamppb.Timestamp {
 	if in.GetUndelivered() {
 		return nil
@@ -99,11 +105,13 @@ func Delivered(in *pb.Incident) *timestamppb.Timestamp {
 	return later(in.GetMitigated(), in.GetUndeliveredUntil())
 }
 
-// addOutcome adds one tick to the outcome. The row is the one that needs the most attention.
+// updateOutcome updates the incident's outcome fields for one tick. row is the incident's most
+// urgent attack, and v is its status.
 func (t *tick) addOutcome(in *pb.Incident, row *MergedAttack, v StatusWithReason) {
 	now := timestamppb.New(t.now)
 	sinceRules := t.now.Sub(later(in.GetMitigated(), in.GetUndeliveredUntil()).AsTime())
-	tooLate := in.GetUndelivered() && v.Status == Over // a rule that arrives after the attack has mitigated nothing
+	// A rule that arrives after the attack has mitigated nothing.
+	tooLate := in.GetUndelivered() && v.Status == Over
 	firstRules := in.GetMitigated() == nil || sinceRules < rulesShow
 	in.Undelivered = tooLate || (row.Undelivered && firstRules)
 	if in.GetUndelivered() {
@@ -126,7 +134,8 @@ func (t *tick) addOutcome(in *pb.Incident, row *MergedAttack, v StatusWithReason
 	case v.Reason == UnverifiedCode, passes && !row.online():
 		unknown += t.elapsed()
 		in.Back = nil
-	case row.online() && v.Reason == UnreachedCode: // that says nothing about the rules
+	case row.online() && v.Reason == UnreachedCode:
+		// The rules are missing, so they are not the reason why the customer is online.
 	case row.online():
 		in.Back = cmp.Or(in.GetBack(), now)
 	case v.Status != Over && v.Reason != BusyCode:

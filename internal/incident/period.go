@@ -11,14 +11,17 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// A record lasts from the first report until its reports, findings and rules have ended. Users are shown the period of the traffic.
+// An incident's record lasts from the first report until all its reports, harm findings and rules
+// have ended. Users are shown the period of the attack traffic instead, which this file derives.
 
-// FirstReported returns when an incident became known.
+// FirstReported returns the time at which an incident was first reported, which may be later than
+// its start.
 func FirstReported(in *pb.Incident) time.Time {
 	return cmp.Or(in.GetFirstReported(), in.GetBegan()).AsTime()
 }
 
-// End returns when the traffic of an incident stopped; nil until the incident is over.
+// End returns the time at which the traffic of an incident stopped, or nil if the incident is
+// ongoing.
 func End(in *pb.Incident) *timestamppb.Timestamp {
 	if in.GetEnded() == nil && in.GetStatus() != Over {
 		return nil
@@ -26,7 +29,8 @@ func End(in *pb.Incident) *timestamppb.Timestamp {
 	return cmp.Or(in.GetQuietSince(), in.GetEnded())
 }
 
-// AttackEnd is End for one attack.
+// AttackEnd returns the time at which the traffic of one attack stopped, or nil if the attack is
+// ongoing.
 func AttackEnd(s *pb.AttackSummary) *timestamppb.Timestamp {
 	if s.GetEnded() == nil && s.GetAttack().GetStatus() != Over {
 		return nil
@@ -38,13 +42,15 @@ func lastTraffic(s *pb.AttackSummary) *timestamppb.Timestamp {
 	return cmp.Or(s.GetAttack().GetEffect().GetQuietSince(), s.GetEnded())
 }
 
-// backdate moves the beginning of an incident to the rise in the chart of its first attack.
+// backdateStart moves the start of an incident back from its first report to the time at which the
+// traffic rose in the chart of its first attack.
 func (r *record) backdate(a *attackRecord, row *MergedAttack) {
 	if !row.First.Equal(FirstReported(r.brief)) || a.summary.UsualBitsPerSecond == nil || a.chart.width != 1 {
 		return
 	}
 	usual := a.summary.GetUsualBitsPerSecond()
-	flooded := usual + max(usual, row.Peak/2) // the attack filled half of such a step, and stands out from the usual traffic
+	// Above this rate, the attack filled half of the step and clearly exceeds the baseline.
+	flooded := usual + max(usual, row.Peak/2)
 	chart := a.chart.proto(true)
 	points := chart.GetPoints()
 	reported := int(stepAt(row.First) - a.chart.first)
@@ -61,8 +67,9 @@ func (r *record) backdate(a *attackRecord, row *MergedAttack) {
 	}
 }
 
-// absentSince returns since when the samples lack an attack, given the previous answer; zero if they have it. A pause that is too
-// short for the status "over" counts, because the detector may end its report before then.
+// absentSince returns the time since which the attack has been absent from the flow samples, or
+// zero if it is present. before is the previous result. A pause that is too short for the status
+// Over counts too, because the detector may end its report before that status is reached.
 func (row *MergedAttack) absentSince(before time.Time) time.Time {
 	since := row.Effect.QuietSince
 	if since.IsZero() && row.Effect.Paused {
@@ -74,12 +81,15 @@ func (row *MergedAttack) absentSince(before time.Time) time.Time {
 	return since
 }
 
-// mayHaveStopped reports whether the detector agrees. One that measures the attack long afterwards sees more than the flow store.
+// mayHaveStopped reports whether the detector's reports are consistent with the attack having
+// stopped at the given time. A detector that still measures the attack long afterwards sees traffic
+// that the flow store misses.
 func (row *MergedAttack) mayHaveStopped(at time.Time) bool {
 	return at.After(row.First) && row.Measured.Sub(at) < 2*stillMeasured
 }
 
-// quietSince returns when the last attack of an incident stopped; nil if one goes on. The row is that of its status.
+// quietSince returns the time at which the last attack of an incident stopped, or nil if an attack
+// is ongoing. urgent is the attack that determines the incident's status.
 func (r *record) quietSince(a *activity, urgent *MergedAttack) *timestamppb.Timestamp {
 	var since *timestamppb.Timestamp
 	if urgent.quiet() {
@@ -88,7 +98,7 @@ func (r *record) quietSince(a *activity, urgent *MergedAttack) *timestamppb.Time
 	if slices.ContainsFunc(a.rows, func(row *MergedAttack) bool { return row.Effect.flowing() }) || urgent.Effect.flowing() {
 		return nil
 	}
-	if len(a.rows) == 0 && len(a.mitigations) > 0 { // its reports may have been lost in a restart
+	if len(a.rows) == 0 && len(a.mitigations) > 0 { // The reports may have been lost in a restart.
 		return cmp.Or(r.brief.GetQuietSince(), since)
 	}
 	for _, s := range r.summaries() {
@@ -100,8 +110,9 @@ func (r *record) quietSince(a *activity, urgent *MergedAttack) *timestamppb.Time
 	return since
 }
 
-// Shown returns a copy of an incident as the API answers it: it ends with its traffic, although its record goes on while a detector
-// holds the rules. It returns nil for nil.
+// ForDisplay returns a copy of an incident as the API presents it, or nil if in is nil. The copy
+// ends, with the status Over, when the traffic stopped, although the record stays open for as long
+// as a detector keeps the rules active.
 func Shown(in *pb.Incident) *pb.Incident {
 	if in == nil {
 		return nil
@@ -120,7 +131,8 @@ func Shown(in *pb.Incident) *pb.Incident {
 	return out
 }
 
-// ShowEnd does the same to the summary of an attack, in place.
+// SetDisplayedEnd sets the end of an attack summary to the time at which its traffic stopped. If it
+// has stopped, the status becomes Over.
 func ShowEnd(s *pb.AttackSummary) {
 	a := s.GetAttack()
 	s.Ended = AttackEnd(s)

@@ -15,31 +15,40 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// ObserveModeCode is why nothing is done about an attack whose detector is in observe mode.
+// ObserveModeCode is the reason code for an attack that is not mitigated because its detector is in
+// observe mode.
 const ObserveModeCode reason.Code = "observe_mode"
 
-// Proposal is an attack.Proposal with its matches as text.
+// Proposal is a rule that a detector proposes to an operator. It corresponds to attack.Proposal,
+// with the matches formatted as text.
 type Proposal struct {
-	Matches                         []string
-	Limit                           float64 // bits per second of all matches on all routers together; 0: discard
+	Matches []string
+	// Limit is the rate limit, in bits per second, for all matches on all routers together. Zero
+	// means discard.
+	Limit                           float64
 	IngressRouters                  int
 	DeliveredWith, DeliveredWithout float64
 	LegitimateShare                 float64
 }
 
-// SignatureEffect is what a detector estimates that discarding its signatures would do. Shares are from 0 to 1.
+// SignatureEffect is a detector's estimate of the traffic that would be dropped by discarding its
+// signatures. Shares range from 0 to 1.
 type SignatureEffect struct {
-	AttackShare     float64
-	LegitimateShare float64 // the most that any service would lose; Unknown: not measured
+	AttackShare float64
+	// LegitimateShare is the largest share that any legitimate service would lose. It is Unknown if
+	// it was not measured.
+	LegitimateShare float64
 }
 
-// effectOf adds up the detector's figures. It returns nil if there are none.
+// sumSignatureEffects adds up the detector's estimates for the signatures. It returns nil if they
+// have no attack share.
 func effectOf(signatures []attack.Signature) *SignatureEffect {
 	var e SignatureEffect
 	measured := true
 	for _, one := range signatures {
 		e.AttackShare = min(e.AttackShare+one.AttackShare, 1)
-		e.LegitimateShare = min(e.LegitimateShare+one.LegitimateShare, 1) // all may hit the same service
+		// All signatures may affect the same service.
+		e.LegitimateShare = min(e.LegitimateShare+one.LegitimateShare, 1)
 		measured = measured && one.Measured
 	}
 	if e.AttackShare == 0 {
@@ -51,7 +60,8 @@ func effectOf(signatures []attack.Signature) *SignatureEffect {
 	return &e
 }
 
-// prepare keeps the rules of a signal that an operator may want to start.
+// storePreparedRules copies into the report the rules of a signal that an operator may want to
+// start: the proposal and, in observe mode, the signatures.
 func (a *SignalRecord) prepare(sig *attack.Signal) {
 	a.SignatureEffect = effectOf(sig.Signatures)
 	startable := sig.Proposal != nil || (a.ObserveMode && len(sig.Signatures) > 0)
@@ -59,7 +69,8 @@ func (a *SignalRecord) prepare(sig *attack.Signal) {
 		a.Unlisted = slices.Clone(sig.Targets[len(a.Targets):])
 	}
 	if p := sig.Proposal; p != nil {
-		a.Verdict.Reason.Text = format.WithoutOptions(a.Verdict.Reason.Text) // they would name another rate
+		// The command options in the text would show a different rate.
+		a.Verdict.Reason.Text = format.WithoutOptions(a.Verdict.Reason.Text)
 		a.Proposal = &Proposal{
 			Limit: p.LimitBitsPerSecond, IngressRouters: p.IngressRouters,
 			DeliveredWith: p.DeliveredWith, DeliveredWithout: p.DeliveredWithout, LegitimateShare: p.LegitimateShare,
@@ -77,7 +88,7 @@ func (a *SignalRecord) prepare(sig *attack.Signal) {
 	}
 }
 
-// allTargets returns nil if not all of them are known.
+// allTargets returns all targets of the report, or nil if some of them were not stored.
 func (a *SignalRecord) allTargets() []netip.Prefix {
 	switch {
 	case a.TargetCount > len(a.Targets)+len(a.Unlisted):
@@ -89,12 +100,13 @@ func (a *SignalRecord) allTargets() []netip.Prefix {
 	}
 }
 
-// matchText is a match as --match takes it: the targets tell the family.
+// formatMatch formats m for the --match flag. It omits the address family, which the targets imply.
 func matchText(m flowspec.Match) string {
 	return strings.TrimSpace(strings.TrimPrefix(m.String(), strings.ToLower(m.Family.String())))
 }
 
-// preparedMatches returns the matches of the prepared rules as routers take them. Like a policy, it leaves out unsafe ones.
+// preparedMatches returns the matches of the prepared rules in the form in which they would be
+// announced. Like a policy, it omits unsafe matches.
 func (a *SignalRecord) preparedMatches() []flowspec.Match {
 	if len(a.Targets) == 0 {
 		return nil
@@ -106,7 +118,7 @@ func (a *SignalRecord) preparedMatches() []flowspec.Match {
 	family := strings.ToLower(space.FamilyOf(a.Targets[0]).String())
 	var out []flowspec.Match
 	for _, text := range texts {
-		if !strings.Contains(text, "src ") { // else the source tells the family
+		if !strings.Contains(text, "src ") { // A source prefix already implies the family.
 			text = family + " " + text
 		}
 		m, err := flowspec.ParseMatch(text)
@@ -119,20 +131,24 @@ func (a *SignalRecord) preparedMatches() []flowspec.Match {
 	return out
 }
 
-// preparedIn reports whether a mitigation takes the packets of the prepared rules.
+// preparedRulesCoveredBy reports whether m matches nearly all packets that the report's prepared
+// rules match.
 func (a *SignalRecord) preparedIn(m *policy.Mitigation) bool {
 	matches := a.preparedMatches()
 	return len(matches) > 0 && attack.NearlyCovers(m.Variants, matches)
 }
 
-// PreparedRules is the one mitigation that starts the prepared rules of an attack.
+// PreparedRules describes a single mitigation that an operator can start to apply the rules that a
+// detector has prepared for an attack.
 type PreparedRules struct {
 	Targets []netip.Prefix
 	Matches []string
-	Action  attack.Action // a rate is that of each router
+	// Action is the action of the rules. A rate limit applies to each router separately.
+	Action attack.Action
 }
 
-// PreparedRules returns the prepared rules; nil if there are none, or not all targets are known.
+// PreparedRules returns the rules that the detector has prepared. It returns nil if there are none,
+// or if some targets are not known.
 func (a *SignalRecord) PreparedRules(s *policy.State) *PreparedRules {
 	out := &PreparedRules{Targets: a.allTargets(), Action: attack.Action{Kind: attack.Discard}}
 	for _, m := range a.preparedMatches() {
@@ -148,15 +164,17 @@ func (a *SignalRecord) PreparedRules(s *policy.State) *PreparedRules {
 	return out
 }
 
-// Match returns all matches as --match takes them.
+// Match returns all matches as one argument for the --match flag.
 func (o *PreparedRules) Match() string {
 	return userinput.JoinMatches(space.FamilyOfFirst(o.Targets), o.Matches)
 }
 
-// spelledMatches is how many matches a command spells out before it is too long to read.
+// maxMatchesInCommand is the most matches that a suggested command lists. With more, the command
+// would be too long to read.
 const spelledMatches = 3
 
-// Command returns the shell command that starts the order. Instead of many matches or targets it names the attack.
+// Command returns the shell command that starts the mitigation. If there are many matches or
+// targets, the command refers to the attack by its ID instead of listing them.
 func (o *PreparedRules) Command(attackID string) string {
 	what := "--prepared '" + strings.ReplaceAll(attackID, "'", `'\''`) + "'"
 	if len(o.Matches) <= spelledMatches && len(o.Targets) <= MaxTargets {
@@ -164,7 +182,7 @@ func (o *PreparedRules) Command(attackID string) string {
 		for _, t := range o.Targets {
 			targets = append(targets, t.String())
 		}
-		// The text of a match has no quotes, and that of an action is its flag.
+		// A formatted match contains no quotes, and a formatted action is the name of its flag.
 		what = fmt.Sprintf("--target %s --match '%s' --%s", strings.Join(targets, ","), o.Match(), o.Action)
 	}
 	return "tidegate mitigation start " + what + " --reason 'prepared rule'"

@@ -13,11 +13,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// endOfTime stands for the end of what goes on, whose state is later than any that was saved.
+// endOfTime returns a placeholder end time for an ongoing incident or attack. In a merge, it makes
+// the ongoing state win over any saved state.
 func endOfTime() *timestamppb.Timestamp { return &timestamppb.Timestamp{Seconds: math.MaxUint32} }
 
-// Present returns an incident as users see it: the union of its records in memory and on disk, with each event, attack and source once.
-// It takes over both. Either may be nil.
+// Consolidate merges the in-memory and the stored copy of an incident into the form that users see,
+// in which each event, attack and source appears once. It takes ownership of both arguments. Either
+// may be nil.
 func Present(live, stored *pb.Incident) *pb.Incident {
 	out := cmp.Or(live, stored)
 	if out == nil {
@@ -34,7 +36,8 @@ func Present(live, stored *pb.Incident) *pb.Incident {
 	return out
 }
 
-// mergeLive is mergeIncidents for a record that may go on, which it takes over.
+// mergeLive is like mergeIncidents, but live may still be ongoing, in which case the result is too.
+// It takes ownership of live.
 func mergeLive(live, stored *pb.Incident) *pb.Incident {
 	replaceEnds(live, nil, endOfTime())
 	out := mergeIncidents(live, stored)
@@ -57,7 +60,8 @@ func replaceEnds(in *pb.Incident, from, to *timestamppb.Timestamp) {
 	}
 }
 
-// fold combines the versions of events and attacks. It goes by similarity, which is not associative, so the union cannot do it.
+// deduplicate combines the versions of each event and attack that different nodes have recorded. It
+// compares them by similarity, which is not associative, so it cannot be part of MergeEntries.
 func fold(in *pb.Incident) {
 	replaceEnds(in, nil, endOfTime())
 	in.Timeline = foldEvents(in.GetTimeline())
@@ -65,7 +69,8 @@ func fold(in *pb.Incident) {
 	replaceEnds(in, endOfTime(), nil)
 }
 
-// foldEvents drops an event that repeats the previous one on its topic within a step: each node dates events by its own ticks.
+// deduplicateEvents drops each event that repeats the previous event on the same topic within one
+// Step. Such repetitions arise because each node timestamps events by its own ticks.
 func foldEvents(all []*pb.IncidentEvent) []*pb.IncidentEvent {
 	var out []*pb.IncidentEvent
 	latest := map[string]*pb.IncidentEvent{}
@@ -81,7 +86,8 @@ func foldEvents(all []*pb.IncidentEvent) []*pb.IncidentEvent {
 		}
 		previous := latest[topic]
 		same := previous != nil && (e.GetWhat() == "attack" || e.GetText() == previous.GetText())
-		lasting := topic == "need" || isCreation(e) // a node that joins late logs these again
+		// A node that joins late logs these events again, at any distance.
+		lasting := topic == "need" || isCreation(e)
 		if same && (lasting || e.GetAt().AsTime().Sub(previous.GetAt().AsTime()) < Step) {
 			continue
 		}
@@ -94,6 +100,8 @@ func foldEvents(all []*pb.IncidentEvent) []*pb.IncidentEvent {
 	return trimEvents(out, keptEvents, maxEvents)
 }
 
+// deduplicateAttacks merges the summaries that describe the same attack. It keeps at most
+// maxListLength attacks, preferring ongoing and large ones.
 func foldAttacks(all []*pb.AttackSummary) []*pb.AttackSummary {
 	var out []*pb.AttackSummary
 	latestFirst := func(a, b *pb.AttackSummary) int { return compareTimes(b.GetEnded(), a.GetEnded()) }
@@ -124,8 +132,9 @@ func foldAttacks(all []*pb.AttackSummary) []*pb.AttackSummary {
 	return out
 }
 
-// continues reports whether a summary is about the same attack as one that ended no later. It must have all of that one's targets,
-// since they decide who may see the traffic.
+// continuesAttack reports whether later describes the same attack as earlier, which must not have
+// ended after it. later must cover all targets of earlier, because the targets determine who may
+// see the traffic.
 func continues(later, earlier *pb.AttackSummary) bool {
 	a := later.GetAttack()
 	b := earlier.GetAttack()
@@ -138,7 +147,8 @@ func continues(later, earlier *pb.AttackSummary) bool {
 	return a.GetVector() == b.GetVector() && slices.Equal(a.GetTargets(), b.GetTargets())
 }
 
-// foldVersions unites a group of summaries. Reported rates are drawn only where the flow samples have ended.
+// mergeSummaryVersions merges the summaries at the indexes in group. Rates reported by a detector
+// appear in the chart only after the end of the flow samples.
 func foldVersions(all []*pb.AttackSummary, group []int) *pb.AttackSummary {
 	var sampledUntil time.Time
 	for _, i := range group {

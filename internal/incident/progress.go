@@ -18,10 +18,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// probeLoss is the one series that is measured, not estimated.
+// probeLossSeries is the name of the time series of probe loss. It is the only series that is
+// measured instead of estimated.
 const probeLoss = "probe_loss"
 
-// update records one tick of an incident that goes on.
+// updateIncident records one tick of an ongoing incident: its attacks, mitigations, rates, harm and
+// status.
 func (t *tick) update(r *record, a *activity) {
 	in := r.brief
 	if in.GetEnded() != nil && !r.restored {
@@ -49,7 +51,8 @@ func (t *tick) update(r *record, a *activity) {
 	t.updateState(r, a)
 }
 
-// addHarm records a finding of the harm check. An unverified finding does not overwrite a proven harm.
+// addHarm records a finding of the harm check. An unverified finding does not overwrite a proven
+// harm.
 func (r *record) addHarm(harm *pb.Harm) {
 	in := r.brief
 	if !Unverified(harm) || in.GetHarm() == nil || Unverified(in.GetHarm()) {
@@ -57,7 +60,8 @@ func (r *record) addHarm(harm *pb.Harm) {
 	}
 }
 
-// mostUrgent returns the row that decides the status of an incident.
+// mostUrgentAttack returns the attack that determines the status of an incident. It may be a
+// placeholder for a mitigation that has no report.
 func (t *tick) mostUrgent(r *record, a *activity) *MergedAttack {
 	customer := r.brief.GetCustomer()
 	var rows []MergedAttack
@@ -73,7 +77,8 @@ func (t *tick) mostUrgent(r *record, a *activity) *MergedAttack {
 			leaksUnreported := e.Leaks && unreported
 			matters = len(a.rows) == 0 || causesHarm || leaksUnreported
 		}
-		if matters && r.brief.GetKind() == kindAttack { // without an attack, a manual rule may be meant to block a service
+		if matters && r.brief.GetKind() == kindAttack {
+			// Without an attack, a manual rule may be meant to block a service.
 			rows = append(rows, t.store.unreportedRow(t.state, customer, id))
 		}
 	}
@@ -82,7 +87,8 @@ func (t *tick) mostUrgent(r *record, a *activity) *MergedAttack {
 		rows[0].Harmless = r.brief.GetKind() == kindManual
 	}
 	out := slices.MaxFunc(rows, func(x, y MergedAttack) int {
-		x.Harm = nil // it is the same for all, and would hide its cause
+		// The finding is the same for all attacks, and would hide which of them causes it.
+		x.Harm = nil
 		y.Harm = nil
 		return cmp.Or(x.Judge().compare(y.Judge()), x.Effect.QuietSince.Compare(y.Effect.QuietSince))
 	})
@@ -90,13 +96,14 @@ func (t *tick) mostUrgent(r *record, a *activity) *MergedAttack {
 	return &out
 }
 
-// updateState sets the status, and the older fields that overlap with it.
+// updateStatus sets the incident's status and assessment, and the older fields State, WhyCode and
+// Why that overlap with them. It then updates the outcome, the time series, the page and the need.
 func (t *tick) updateState(r *record, a *activity) {
 	in := r.brief
 	row := t.mostUrgent(r, a)
 	switch {
 	case len(row.Reports) == 0:
-	case row.Source == harmCheck: // it has no mode
+	case row.Source == harmCheck: // A synthetic report from the harm check has no mode of its own.
 		in.ObserveMode = in.GetObserveMode() || slices.ContainsFunc(a.rows, func(other *MergedAttack) bool { return other.ObserveMode })
 	default:
 		in.ObserveMode = row.ObserveMode
@@ -121,11 +128,14 @@ func (t *tick) updateState(r *record, a *activity) {
 	t.updateNeed(r, v)
 }
 
-// updatePage keeps the first need of an incident for as long as any lasts.
+// updatePage sets PagedFor. It keeps the need that first paged for as long as the incident has any
+// need, so that further needs do not page again. A request for approval is replaced once it has
+// been handled.
 func (r *record) updatePage(rows []*MergedAttack, v StatusWithReason, now time.Time) {
 	in := r.brief
 	first := cmp.Or(r.inheritedPage, in.GetPagedFor())
-	// The harm that an approved rule is about to end must not page the person who has just approved it.
+	// Harm that an approved rule is about to end must not page the operator who has just approved
+	// it.
 	awaits := slices.ContainsFunc(rows, func(row *MergedAttack) bool {
 		return row.State == Awaiting || row.ChangeAwaited || now.Sub(row.ActsSince) < rulesShow
 	})
@@ -133,7 +143,8 @@ func (r *record) updatePage(rows []*MergedAttack, v StatusWithReason, now time.T
 	switch {
 	case v.Status != NeedsYou && v.Reason != RecoveringCode:
 		in.PagedFor = noNeed
-	case v.Reason == TransitFullCode: // the circuit has one page for all of its victims
+	case v.Reason == TransitFullCode:
+		// A full transit circuit has a single page for all of its victims.
 	case first == noNeed || answered:
 		in.PagedFor = v.need()
 	default:
@@ -144,7 +155,8 @@ func (r *record) updatePage(rows []*MergedAttack, v StatusWithReason, now time.T
 	}
 }
 
-// addSeries records the offered traffic by vector, the delivered traffic and the probe loss.
+// recordSeries adds the current point to the incident's time series: the offered traffic per
+// vector, the delivered traffic and the probe loss.
 func (t *tick) addSeries(r *record, a *activity, e *Effect) {
 	if r.brief.GetKind() != kindAttack {
 		return
@@ -155,7 +167,8 @@ func (t *tick) addSeries(r *record, a *activity, e *Effect) {
 		}
 		r.series[name].set(stepAt(t.now), rates(value, Unknown))
 	}
-	// An estimate covers all vectors on its targets, so the total is divided as the detectors report them.
+	// An estimate covers all vectors on its targets, so the total is divided in proportion to the
+	// rates that the detectors report.
 	reported := map[attack.Vector]float64{}
 	sum := 0.0
 	for _, row := range a.rows {
@@ -177,7 +190,8 @@ func (t *tick) addSeries(r *record, a *activity, e *Effect) {
 	}
 }
 
-// updateNeed logs a change of the need.
+// updateNeed sets the reason why the incident needs an operator, and adds an event to the timeline
+// when that reason changes.
 func (t *tick) updateNeed(r *record, v StatusWithReason) {
 	in := r.brief
 	need := v.need()
@@ -191,7 +205,8 @@ func (t *tick) updateNeed(r *record, v StatusWithReason) {
 		event.Text = "it needs a person (" + StatusText(string(v.Reason)) + ")"
 		event.Detail = in.GetAssessment().GetSentence()
 	}
-	if event.GetText() != r.lastNeed() { // a restored record has forgotten its need
+	if event.GetText() != r.lastNeed() {
+		// A restored record has lost its need, but its timeline may already have the event.
 		r.log(event)
 	}
 }
@@ -199,16 +214,19 @@ func (t *tick) updateNeed(r *record, v StatusWithReason) {
 // attackRate is the attack traffic of an incident at one tick.
 type attackRate struct {
 	total
-	packets   float64
-	estimated []netip.Prefix // the targets whose rates come from flow samples
-	sampled   time.Time      // the end of the latest of those samples
+	packets float64
+	// estimatedTargets lists the targets whose rates come from flow samples.
+	estimated []netip.Prefix
+	sampled   time.Time // sampledUntil is the end of the latest sampled period.
 }
 
-// settled is the age at which a row's rate is added to those of older rows. Rates are means of the last step, so until then an attack
-// that has moved still counts at its previous target.
+// minAgeToSumRates is the age from which an attack's rate is added to those of older attacks. Rates
+// are means over the last step, so until then an attack that has moved still counts at its previous
+// target too.
 const settled = 2 * Step
 
-// total is what was measured of an incident in the last moments.
+// totalAttackRate returns the current attack traffic of an incident. It sums the attacks younger
+// than minAgeToSumRates and the older ones separately, and returns the larger sum.
 func (t *tick) total(a *activity) attackRate {
 	var older, young attackRate
 	for _, row := range a.rows {
@@ -235,7 +253,8 @@ func (t *tick) total(a *activity) attackRate {
 	return older
 }
 
-// addEstimate counts no address twice: an estimate covers all attacks on its targets.
+// addEstimate adds the estimated attack rate on targets. It skips targets that overlap those
+// already counted, because an estimate covers all attacks on its targets.
 func (sum *attackRate) addEstimate(e *Effect, targets []netip.Prefix) {
 	if e.Bits >= 0 && !e.Paused && !impact.Overlap(targets, sum.estimated) {
 		sum.add(Point{e.Bits, e.PassedBits})
@@ -247,7 +266,8 @@ func (sum *attackRate) addEstimate(e *Effect, targets []netip.Prefix) {
 	}
 }
 
-// reportedPoint is what the detector and the routers say.
+// reportedPoint returns the rate that the detector reports, and the part of it that gets through
+// according to row.Share.
 func (row *MergedAttack) reportedPoint() Point {
 	switch {
 	case row.Bits <= 0:
@@ -266,7 +286,8 @@ func (r *record) addRates(sum attackRate, now time.Time) {
 	in.PeakPacketsPerSecond = max(in.GetPeakPacketsPerSecond(), sum.packets)
 	if sum.known {
 		point := rates(sum.Arrives, sum.point().Through)
-		if from := sum.sampled.Add(-Step); from.After(in.GetBegan().AsTime()) { // the sampled period reaches into the previous step
+		if from := sum.sampled.Add(-Step); from.After(in.GetBegan().AsTime()) {
+			// The sampled period reaches into the previous step.
 			r.chart.set(stepAt(from), point)
 		}
 		r.chart.set(stepAt(cmp.Or(sum.sampled, now)), point)
@@ -274,9 +295,9 @@ func (r *record) addRates(sum attackRate, now time.Time) {
 	}
 }
 
-// end notes that nothing goes on any more.
+// end marks the incident and its attacks as ended, and clears its page.
 func (r *record) end() {
-	r.brief.PagedFor = noNeed // a restored record has ended already, but has kept its page
+	r.brief.PagedFor = noNeed // A restored record has already ended, but still has its page.
 	if r.brief.GetEnded() != nil {
 		return
 	}

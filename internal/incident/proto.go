@@ -19,7 +19,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// FigureProto is nil for Unknown.
+// OptionalFloat converts a rate or share to an optional protobuf field. It returns nil if v is
+// Unknown.
 func FigureProto(v float64) *float64 {
 	if v >= 0 {
 		return &v
@@ -27,7 +28,7 @@ func FigureProto(v float64) *float64 {
 	return nil
 }
 
-// FigureFrom is the inverse of FigureProto.
+// FloatOrUnknown returns the value of an optional protobuf field, or Unknown if v is nil.
 func FigureFrom(v *float64) float64 {
 	if v == nil {
 		return Unknown
@@ -35,7 +36,7 @@ func FigureFrom(v *float64) float64 {
 	return *v
 }
 
-// Proto converts the estimate.
+// Proto converts the estimate to its protobuf message.
 func (e *Effect) Proto() *pb.Effect {
 	return &pb.Effect{
 		Unknown: e.NoAttack, LegitimateUnknown: e.NoLegitimate, AsOf: TimeProto(e.At),
@@ -52,7 +53,7 @@ func (e *Effect) Proto() *pb.Effect {
 	}
 }
 
-// LineProto converts the account of a line.
+// LineProto converts the assessment of a customer's line to its protobuf message.
 func LineProto(a congestion.Assessment) *pb.Line {
 	out := &pb.Line{State: string(a.State), Source: string(a.Source), CapacityBitsPerSecond: a.Capacity.Bits, CapacitySource: string(a.Capacity.Source)}
 	if a.Probes.Sent > 0 {
@@ -64,7 +65,7 @@ func LineProto(a congestion.Assessment) *pb.Line {
 	return out
 }
 
-// EffectFrom is the inverse of Effect.Proto; in is not nil.
+// EffectFrom is the inverse of Effect.Proto. The argument must not be nil.
 func EffectFrom(in *pb.Effect) *Effect {
 	e := &Effect{
 		NoAttack: in.GetUnknown(), NoLegitimate: in.GetLegitimateUnknown(), Cause: ParseMissingCause(in.GetUnknown()),
@@ -86,7 +87,7 @@ func EffectFrom(in *pb.Effect) *Effect {
 	return e
 }
 
-// proto is an attack as its detector reported it.
+// proto converts the report to a protobuf message, without any state of its mitigation.
 func (a *SignalRecord) proto() *pb.Attack {
 	out := &pb.Attack{
 		Source: a.Source, AttackId: a.ID, Customer: string(a.Customer), Vector: string(a.Vector), TargetCount: uint32(a.TargetCount), Explanation: a.Explanation,
@@ -145,7 +146,8 @@ func signatureEffectFrom(e *pb.SignatureEffect) *SignatureEffect {
 	return out
 }
 
-// Proto is a row as lists show it, without its incident and the request that starts its prepared rules.
+// Proto converts the attack to the message that attack lists show. It does not set the incident ID
+// or the request that starts the prepared rules.
 func (row *MergedAttack) Proto(s *policy.State) *pb.Attack {
 	out := row.proto()
 	if c, ok := s.Customer(row.Customer); ok {
@@ -181,7 +183,7 @@ func (row *MergedAttack) Proto(s *policy.State) *pb.Attack {
 	out.Infrastructure = row.Infrastructure()
 	out.ProviderRequest = row.providerRequest(s)
 	out.Proposal = nil
-	if len(row.Mitigations) > 0 { // observe mode began during the attack
+	if len(row.Mitigations) > 0 { // Observe mode began while the attack was already mitigated.
 		out.Signatures = nil
 		out.SignatureEffect = nil
 	}
@@ -194,7 +196,7 @@ func (row *MergedAttack) Proto(s *policy.State) *pb.Attack {
 	return out
 }
 
-// Shared is a report as the leader sends it to its followers.
+// ReplicationProto converts the report to the message that the leader sends to its followers.
 func (a *SignalRecord) Shared() *pb.ReportedAttack {
 	one := a.proto()
 	one.Mitigation = mitigationText(a.Verdict.Mitigation)
@@ -202,7 +204,8 @@ func (a *SignalRecord) Shared() *pb.ReportedAttack {
 	one.Why = a.Verdict.Reason.Text
 	one.ObserveMode = a.ObserveMode
 	one.Infrastructure = a.ObservedInfrastructure
-	if len(a.Unlisted) > 0 { // among members, this field holds only the further targets of the prepared rules
+	if len(a.Unlisted) > 0 {
+		// Between nodes, Prepared carries only the additional targets of the prepared rules.
 		one.Prepared = &pb.StartRequest{Targets: prefixTexts(a.Unlisted)}
 	}
 	return &pb.ReportedAttack{
@@ -211,7 +214,8 @@ func (a *SignalRecord) Shared() *pb.ReportedAttack {
 	}
 }
 
-// ReportFrom is the inverse of Report.Shared.
+// SignalRecordFrom is the inverse of SignalRecord.ReplicationProto. It returns an error if a target
+// or the link is not a valid prefix.
 func ReportFrom(r *pb.ReportedAttack) (*SignalRecord, error) {
 	in := r.GetAttack()
 	a := &SignalRecord{
@@ -243,12 +247,12 @@ func ReportFrom(r *pb.ReportedAttack) (*SignalRecord, error) {
 	return a, nil
 }
 
-// Proto converts the point.
+// Proto converts the point to its protobuf message.
 func (p Point) Proto() *pb.TrafficPoint {
 	return &pb.TrafficPoint{Arrives: FigureProto(p.Arrives), Through: FigureProto(p.Through)}
 }
 
-// PointFrom is the inverse of Point.Proto. Nil is a gap.
+// PointFrom is the inverse of Point.Proto. If p is nil, both rates are Unknown.
 func PointFrom(p *pb.TrafficPoint) Point {
 	if p == nil {
 		return Point{Unknown, Unknown}
@@ -256,7 +260,7 @@ func PointFrom(p *pb.TrafficPoint) Point {
 	return Point{FigureFrom(p.Arrives), FigureFrom(p.Through)}
 }
 
-// TimeProto is nil for the zero time.
+// TimeProto converts t to a protobuf timestamp. It returns nil for the zero time.
 func TimeProto(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
@@ -272,7 +276,7 @@ func TimeFrom(t *timestamppb.Timestamp) time.Time {
 	return t.AsTime()
 }
 
-// Prefixes parses the texts that are prefixes, and skips the others.
+// ParsePrefixes parses texts as IP prefixes, and skips those that are invalid.
 func Prefixes(texts []string) []netip.Prefix {
 	var out []netip.Prefix
 	for _, text := range texts {
@@ -291,7 +295,7 @@ func prefixTexts(prefixes []netip.Prefix) []string {
 	return out
 }
 
-// mitigationText is empty for no mitigation.
+// formatMitigationID formats an ID such as "M7". It returns "" for 0.
 func mitigationText(id policy.MitigationID) string {
 	if id == 0 {
 		return ""
@@ -299,8 +303,9 @@ func mitigationText(id policy.MitigationID) string {
 	return "M" + strconv.FormatUint(uint64(id), 10)
 }
 
-// mitigationID is the inverse of mitigationText.
+// parseMitigationID is the inverse of formatMitigationID.
 func mitigationID(text string) policy.MitigationID {
-	id, _ := strconv.ParseUint(strings.TrimPrefix(text, "M"), 10, 64) // 0 for an empty text
+	// Empty or invalid text yields 0.
+	id, _ := strconv.ParseUint(strings.TrimPrefix(text, "M"), 10, 64)
 	return policy.MitigationID(id)
 }

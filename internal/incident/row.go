@@ -11,25 +11,37 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// MergedAttack is one attack, however many reports are about it. It has the state of the report that needs the most attention.
+// MergedAttack is one attack, merged from all reports that describe it. It has the state of the
+// most urgent report, and forms one row in a list of attacks.
 type MergedAttack struct {
 	Listed
 	Mitigations []policy.MitigationID
 	Detectors   []string
-	// Prepared is the report whose proposal, or in observe mode whose signatures, an operator can start; nil: none.
+	// Prepared is the report whose proposal (or, in observe mode, whose signatures) an operator can
+	// start. It is nil if there is none.
 	Prepared *SignalRecord
-	Reports  []*SignalRecord // those that are up to date, the most urgent first
-	// Harmless says that the traffic may be legitimate, is small for the line, and does no measured harm.
+	// Reports lists the attack's reports that are not stale, most urgent first.
+	Reports []*SignalRecord
+	// Harmless is true if the traffic may be legitimate, is small relative to the line, and causes
+	// no measured harm.
 	Harmless bool
-	Harm     *pb.Harm // the finding about its customer; nil: none
+	// Harm is the harm check's finding for the customer, or nil if there is none.
+	Harm *pb.Harm
 
-	unstarted []*SignalRecord // those with prepared rules and no mitigation
-	dismissed bool            // a person has marked its incident as not an attack
-	bystander bool            // see markBystanders
-	lingers   bool            // it stands for a harm that outlasts a reported attack, and is no attack of its own
+	// startableReports lists the reports that have prepared rules and no mitigation.
+	unstarted []*SignalRecord
+	// dismissed is true if an operator has marked the attack's incident as not an attack.
+	dismissed bool
+	// bystander is true for an attack on a link that is not the cause of the customer's harm. See
+	// markBystanders.
+	bystander bool
+	// lingers is true if this entry is not a real attack, but represents harm that outlasts a
+	// reported attack.
+	lingers bool
 }
 
-// merge makes one row of each attack, and sets Hit in the rows and the reports of those that are large and only observed.
+// mergeAttacks returns one MergedAttack for each group of reports about the same attack. For large
+// attacks in state Observed, it sets Hit both in the result and in all.
 func merge(s *policy.State, all []Listed) []MergedAttack {
 	reports := make([]*SignalRecord, len(all))
 	for i := range all {
@@ -57,6 +69,8 @@ func merge(s *policy.State, all []Listed) []MergedAttack {
 	return merged
 }
 
+// mergeReports combines the reports of one attack. The result has the status of the most urgent
+// report, and the targets, period and rates of all of them.
 func mergeReports(s *policy.State, members []*Listed) MergedAttack {
 	slices.SortFunc(members, func(a, b *Listed) int {
 		return cmp.Or(cmp.Compare(a.urgency(), b.urgency()), cmp.Compare(a.PartOf, b.PartOf), a.First.Compare(b.First),
@@ -110,7 +124,7 @@ func mergeReports(s *policy.State, members []*Listed) MergedAttack {
 	targets = space.Outermost(targets)
 	whole.Targets = targets[:min(len(targets), MaxTargets)]
 	if len(targets) < MaxTargets {
-		whole.TargetCount = 0 // a wider target has taken the place of those that were not listed
+		whole.TargetCount = 0 // A wider prefix has replaced the targets that were not listed.
 	}
 	whole.TargetCount = max(whole.TargetCount, len(targets))
 	whole.Bits, whole.Packets = Total(out.Reports)
@@ -122,7 +136,8 @@ func mergeReports(s *policy.State, members []*Listed) MergedAttack {
 	return out
 }
 
-// urgency orders the reports of one attack: a report that is only observed does not hide the mitigation of another.
+// urgencyRank returns the sort key for the reports of one attack, lowest for the most urgent.
+// Observed reports sort last, so that they do not hide the mitigation of another report.
 func (l *Listed) urgency() int {
 	if l.Effect.Harms && l.State > Awaiting {
 		return slices.Index(byUrgency(), Unproven)
@@ -132,7 +147,8 @@ func (l *Listed) urgency() int {
 
 func byUrgency() []State { return []State{Open, Awaiting, Unproven, Held, Observed} }
 
-// startable reports whether the report has rules that an operator may start, and no mitigation.
+// hasStartableRules reports whether the report has prepared rules that an operator may start, and
+// no mitigation yet.
 func (l *Listed) startable(s *policy.State) bool {
 	m, known := s.Mitigation(l.Mitigation)
 	answered := known && m.Phase != policy.Over
@@ -142,13 +158,15 @@ func (l *Listed) startable(s *policy.State) bool {
 	return hasRules && !answered && !protected && !excepted
 }
 
-// Infrastructure reports whether the target is the network's own protected space.
+// Infrastructure reports whether the attack targets the network's own protected infrastructure
+// addresses.
 func (a *SignalRecord) Infrastructure() bool {
 	return a.ObservedInfrastructure || a.Verdict.Reason.Code == reason.Infrastructure
 }
 
-// ObservedOnProtected reports whether observe mode has found an attack on a link or on infrastructure. These get no rule in any mode,
-// so they need a person in this one too.
+// ObservedOnProtected reports whether a detector in observe mode is sure of an attack on a link or
+// on infrastructure. These addresses get no rule in any mode, so such an attack needs an operator
+// in observe mode too.
 func (a *SignalRecord) ObservedOnProtected() bool {
 	protected := a.Link.IsValid() || a.Infrastructure()
 	return a.ObserveMode && !a.Doubtful && protected

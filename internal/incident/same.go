@@ -9,11 +9,12 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// staleReport is three missed reports of a detector that states Facts.AllVectors.
+// staleReportAge is the time in which a detector that sets Facts.AllVectors misses three reports.
 const staleReport = 45 * time.Second
 
-// sameTraffic reports whether two reports on overlapping targets are about the same packets. Detectors name one flood differently, while
-// a detector that reports two vectors has counted each by itself.
+// isSameTraffic reports whether two reports on overlapping targets describe the same packets.
+// Different detectors may classify one flood differently, so a generic vector from another detector
+// matches any vector. A single detector that reports two vectors has counted each separately.
 func sameTraffic(a, b *SignalRecord) bool {
 	vague := func(a *SignalRecord) bool {
 		return a.Vector == attack.VectorUnknown || a.Vector == attack.VectorUDPFlood || a.Vector == attack.VectorTCPFlood
@@ -23,8 +24,8 @@ func sameTraffic(a, b *SignalRecord) bool {
 	return a.Customer == b.Customer && (a.Vector == b.Vector || coversAllVectors || named)
 }
 
-// sameAttacks returns the places of the reports, grouped by the attack that they are about. With perDetector, a group has the reports of
-// one detector only.
+// groupReportsByAttack returns the indexes of the reports, grouped by the attack that they
+// describe. If perDetector is true, reports from different detectors are never in the same group.
 func sameAttacks(reports []*SignalRecord, perDetector bool) [][]int {
 	sets := newPartition(len(reports))
 	type place struct {
@@ -44,7 +45,7 @@ func sameAttacks(reports []*SignalRecord, perDetector bool) [][]int {
 			places = append(places, place{t, i})
 		}
 	}
-	// In this order a prefix comes right before those inside it.
+	// In this order, each prefix directly precedes the prefixes that it contains.
 	slices.SortFunc(places, func(a, b place) int {
 		return cmp.Or(a.target.Addr().Compare(b.target.Addr()), cmp.Compare(a.target.Bits(), b.target.Bits()))
 	})
@@ -69,7 +70,7 @@ func sameAttacks(reports []*SignalRecord, perDetector bool) [][]int {
 	return sets.groups()
 }
 
-// partition is a union-find forest: each element has the place of its parent.
+// unionFind is a disjoint-set forest. Each element holds the index of its parent.
 type partition []int
 
 func newPartition(n int) partition {
@@ -104,7 +105,8 @@ func (p partition) groups() [][]int {
 	return slices.DeleteFunc(members, func(set []int) bool { return len(set) == 0 })
 }
 
-// upToDate drops from a group the reports that were left behind, such as those of a collector that died.
+// withoutStaleReports returns group without the reports that lag more than staleReportAge behind
+// the newest one, such as those of a failed collector. It drops only reports that set AllVectors.
 func upToDate(reports []*SignalRecord, group []int) []int {
 	if len(group) == 1 {
 		return group
@@ -115,8 +117,9 @@ func upToDate(reports []*SignalRecord, group []int) []int {
 	})
 }
 
-// noteEnd marks the other collectors' reports of an attack that one has ended. Those that are not repeated are from a dead collector,
-// and would keep the attack listed. mu is held.
+// markEndedElsewhere flags other collectors' reports on the targets of an attack that one collector
+// has ended. If such a report is not repeated, its collector has failed, and the report expires
+// early so that it does not keep the attack listed. The caller must hold store.mu.
 func (store *Store) noteEnd(ended *SignalRecord) {
 	if !ended.AllVectors {
 		return
@@ -131,8 +134,9 @@ func (store *Store) noteEnd(ended *SignalRecord) {
 	}
 }
 
-// Apportioned returns the reports with rates that add up: a detector's reports of one attack share the highest rate among them.
-// Different detectors still state it once each.
+// ApportionRates returns the reports with rates that can be summed per detector. If one detector
+// has several reports of the same attack, the highest rate among them is divided evenly between
+// copies of those reports. Each detector still counts the attack once.
 func Apportioned(reports []*SignalRecord) []*SignalRecord {
 	out := make([]*SignalRecord, 0, len(reports))
 	for _, group := range sameAttacks(reports, true) {
@@ -156,7 +160,8 @@ func Apportioned(reports []*SignalRecord) []*SignalRecord {
 	return out
 }
 
-// Total returns the bits and packets per second of reported attacks, each counted once: the highest sum of any detector.
+// TotalRate returns the total bits and packets per second of the reported attacks. It uses the
+// highest sum of any one detector, so that no attack is counted twice.
 func Total(reports []*SignalRecord) (bits, packets float64) {
 	bitsOf := map[string]float64{}
 	packetsOf := map[string]float64{}

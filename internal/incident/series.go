@@ -11,32 +11,37 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxPoints bounds a series, whose step doubles as it grows.
+// maxPoints limits the length of a series. When a series would exceed it, the period of each point
+// doubles.
 const maxPoints = 120
 
-// figures are what arrives, what gets through, and the lost shares of all legitimate traffic and of the worst-hit service.
-// Any may be Unknown.
+// seriesPoint holds four values: the arriving rate, the rate that gets through, the lost share of
+// all legitimate traffic, and the lost share of the worst-affected service. Any of them may be
+// Unknown.
 type figures [4]float32
 
 func rates(arrives, through float64) figures {
-	const most = math.MaxFloat32 / 2 // so that a sum of two stays finite
+	const most = math.MaxFloat32 / 2 // The sum of two values must stay finite.
 	return figures{float32(min(arrives, most)), float32(min(through, most)), Unknown, Unknown}
 }
 
-// series is traffic over the whole life of an incident, an attack or a mitigation. A step that nothing sets is a gap.
+// series is a time series of traffic over the whole lifetime of an incident, an attack or a
+// mitigation. Steps that were never set are gaps.
 type series struct {
-	// peaks says that a point of several steps has the highest of them, so that a burst stays visible. Otherwise it has their mean.
-	peaks   bool
-	first   int64 // the number of the first step
-	width   int64 // steps in a point; 0 until the series begins
-	points  []figures
-	weights [len(figures{})]int64 // the steps in the last point's means
+	// keepsPeaks is true if a point that covers several steps holds their maximum, so that bursts
+	// stay visible. Otherwise it holds their mean.
+	peaks  bool
+	first  int64 // number of the first step
+	width  int64 // 0 until the first value is set
+	points []figures
+	// weights counts, for each value of the last point, the steps that its mean includes.
+	weights [len(figures{})]int64
 }
 
-// stepAt is the number of the step that contains t.
+// stepAt returns the number of the step that contains t.
 func stepAt(t time.Time) int64 { return stepBefore(t) + 1 }
 
-// set records a step. Means must be set in order.
+// set records the values of one step. In a series of means, steps must be set in ascending order.
 func (s *series) set(step int64, values figures) {
 	if s.width == 0 {
 		s.first = step
@@ -69,12 +74,13 @@ func (s *series) set(step int64, values figures) {
 	}
 }
 
-// last returns the step at which the last point begins.
+// lastPointStep returns the step at which the last point begins.
 func (s *series) last() int64 { return s.first + int64(max(len(s.points)-1, 0))*s.width }
 
-// halve merges each two points.
+// halveResolution merges adjacent points in pairs, which doubles the period of each point.
 func (s *series) halve() {
-	if s.peaks && s.first/s.width%2 == 1 { // all nodes merge the same pairs
+	if s.peaks && s.first/s.width%2 == 1 {
+		// Align the pairs, so that all nodes merge the same ones.
 		s.first -= s.width
 		s.points = slices.Insert(s.points, 0, rates(Unknown, Unknown))
 	}
@@ -103,7 +109,7 @@ func (s *series) merge(a, b figures) figures {
 	return a
 }
 
-// proto returns nil if the series has not begun.
+// proto converts the series to a protobuf chart. It returns nil if the series has not started.
 func (s *series) proto(estimated bool) *pb.GetTrafficResponse {
 	if s.width == 0 {
 		return nil
@@ -120,7 +126,8 @@ func (s *series) proto(estimated bool) *pb.GetTrafficResponse {
 	return out
 }
 
-// seriesFrom is the inverse of proto.
+// seriesFrom is the inverse of series.proto. It returns an empty series if the chart's start or
+// step is invalid.
 func seriesFrom(in *pb.GetTrafficResponse, peaks bool) series {
 	out := series{peaks: peaks}
 	if !in.GetStart().IsValid() || in.GetStart().GetSeconds() < 0 || in.GetStep().AsDuration() < Step {

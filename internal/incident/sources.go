@@ -14,7 +14,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxSources bounds the sources of an incident, at about 100 bytes each on disk.
+// maxSources limits the number of sampled sources in an incident. Each needs about 100 bytes on
+// disk.
 const maxSources = 1000
 
 type sourceKey struct {
@@ -22,13 +23,14 @@ type sourceKey struct {
 	protocol uint32
 }
 
-// sources are the largest senders of an incident's unusual traffic.
+// sourceSet holds the largest senders of an incident's anomalous traffic.
 type sources struct {
 	of        map[sourceKey]*pb.SampledSource
 	truncated bool
 }
 
-// sourcesFrom takes over a list that has the largest first.
+// sourcesFrom builds a sourceSet from a list that is sorted by descending volume. It takes
+// ownership of the list's elements.
 func sourcesFrom(in *pb.SampledSources) sources {
 	out := sources{of: map[sourceKey]*pb.SampledSource{}, truncated: in.GetTruncated()}
 	for _, s := range in.GetSources() {
@@ -45,7 +47,8 @@ func sourcesFrom(in *pb.SampledSources) sources {
 	return out
 }
 
-// addVersion extends a source by when, where and from which ports another record saw it send. Its counts stay.
+// mergeSourceVersion extends s with the period, destinations, source ports and TCP flags from
+// another record of the same source. The counts of s do not change.
 func addVersion(s, other *pb.SampledSource) {
 	s.OtherDestinations = s.GetOtherDestinations() || other.GetOtherDestinations() || s.GetDestination() != other.GetDestination()
 	s.OtherSourcePorts = s.GetOtherSourcePorts() || other.GetOtherSourcePorts() || s.GetSourcePort() != other.GetSourcePort()
@@ -59,7 +62,7 @@ func addVersion(s, other *pb.SampledSource) {
 	}
 }
 
-// foldSources leaves one version of each source.
+// deduplicateSources merges the entries that have the same address and protocol, in place.
 func foldSources(in *pb.SampledSources) {
 	if all := sourcesFrom(in); len(all.of) < len(in.GetSources()) {
 		in.Sources = all.largestFirst()
@@ -67,7 +70,9 @@ func foldSources(in *pb.SampledSources) {
 	}
 }
 
-// add counts the records that are newer than what is known of their source. Overlapping victims deliver the same ones again.
+// addFlows adds flow records to the totals of their sources. It counts a record only if it is newer
+// than those already counted for that source, because overlapping victims deliver the same records
+// again.
 func (all *sources) add(records []flow.Record) {
 	counted := map[sourceKey]time.Time{}
 	for k, s := range all.of {
@@ -84,7 +89,8 @@ func (all *sources) add(records []flow.Record) {
 			all.of[k] = s
 		}
 		s.OtherDestinations = s.GetOtherDestinations() || r.Destination.String() != s.GetDestination()
-		otherPort := r.SourcePort != 0 && uint32(r.SourcePort) != s.GetSourcePort() // 0 in a fragment
+		// The port is 0 for a fragment.
+		otherPort := r.SourcePort != 0 && uint32(r.SourcePort) != s.GetSourcePort()
 		s.OtherSourcePorts = s.GetOtherSourcePorts() || otherPort
 		if !r.Time.After(counted[k]) {
 			continue
@@ -119,7 +125,8 @@ func (all *sources) proto() *pb.SampledSources {
 	return proto.CloneOf(&pb.SampledSources{Sources: all.largestFirst(), Truncated: all.truncated})
 }
 
-// DeleteSources removes all source addresses from an incident, also those that rules and explanations name.
+// DeleteSources removes all source addresses from an incident, including those that appear in rules
+// and explanations.
 func DeleteSources(in *pb.Incident) {
 	own := Prefixes(append([]string{in.GetLink()}, in.GetTargets()...))
 	redact := func(text string) string {

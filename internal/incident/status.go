@@ -15,51 +15,72 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// State says whether an attack is held.
+// State describes whether an attack is being mitigated.
 type State uint8
 
 // The states of an attack.
 const (
-	Gone     State = 0 // its mitigation expired, since nobody reports the attack any more
-	Open     State = 1 // nothing holds it, or too much gets through
-	Awaiting State = 2 // what would hold it awaits approval
-	Held     State = 3 // routers count and discard it, providers do, or flow samples show that the rules stop it
-	Unproven State = 4 // rules are announced, and nothing proves that they bring the customer online
-	Observed State = 5 // nothing is done, as a policy, a customer or an operator chose
+	// Gone means that the attack is over: its detector has ended it, or its mitigation has expired
+	// after the reports stopped.
+	Gone State = 0
+	// Open means that no mitigation stops the attack, or that too much of it gets through.
+	Open State = 1
+	// Awaiting means that the mitigation that would stop the attack is waiting for approval.
+	Awaiting State = 2
+	// Held means that the attack is stopped, as shown by router counters or flow samples, or that
+	// upstream providers discard it.
+	Held State = 3
+	// Unproven means that rules are announced, but there is no evidence that they bring the
+	// customer online.
+	Unproven State = 4
+	// Observed means that the attack is deliberately not mitigated, by choice of a policy, the
+	// customer or an operator.
+	Observed State = 5
 )
 
-// The codes of why an attack is held, or is not, beside those of package reason.
+// These reason codes explain an attack's State, in addition to the codes of package reason.
 const (
 	HeldCode        reason.Code = "held"
 	UnprovenCode    reason.Code = "no_evidence"
 	GetsThroughCode reason.Code = "gets_through"
 	HarmsCode       reason.Code = "harms"     // the rules drop legitimate traffic
 	UnreachedCode   reason.Code = "unreached" // no router receives the rules
-	PartCode        reason.Code = "part"      // providers discard a part of it
+	PartCode        reason.Code = "part"      // providers discard only part of it
 )
 
-// Status is what is done about an attack.
+// Status describes how an attack is being mitigated, and with which effect.
 type Status struct {
-	State      State
-	Mitigation policy.MitigationID // what holds it, or would; 0: nothing
+	State State
+	// Mitigation is the mitigation that stops the attack or is meant to. It is 0 if there is none.
+	Mitigation policy.MitigationID
 	Why        reason.Reason
-	// Share of the attack that gets through; Unknown: nobody says.
+	// Share is the share of the attack that gets through, or Unknown.
 	Share float64
-	// Estimated says that State and Share come from Effect.
+	// Estimated is true if Share, and possibly State, come from Effect instead of router counters.
 	Estimated bool
 	Effect    *Effect
-	Inbound   float64 // bits per second: Effect's, or else the detector's; 0: unknown
-	Hit       bool    // the customer is affected
+	// Inbound is the attack's rate in bits per second, from Effect if known and otherwise from the
+	// detector. It is 0 if unknown.
+	Inbound float64
+	Hit     bool // true if the customer is affected
 
-	Acts          bool      // the mitigation's rules are announced
-	ActsSince     time.Time // of its approval, or of its present step
-	ChangeAwaited bool      // a change of that mitigation awaits approval
-	Undelivered   bool      // no router had them at the last look
-	Lacking       string    // the routers that lack them, as a list
-	HarmedByLimit bool      // Effect.HarmedBy is a rate limit
+	// Acts is true if the mitigation's rules are announced.
+	Acts bool
+	// ActsSince is the time of the mitigation's approval or the start of its current escalation
+	// step, whichever is later.
+	ActsSince time.Time
+	// ChangeAwaited is true if a change to the mitigation is waiting for approval.
+	ChangeAwaited bool
+	// Undelivered is true if no router had the rules at the last check.
+	Undelivered bool
+	// RoutersMissingRules lists the routers that lack the rules, formatted for display.
+	Lacking string
+	// HarmedByLimit is true if the mitigation Effect.HarmedBy is a rate limit.
+	HarmedByLimit bool
 }
 
-// Status says what is done about an attack. Whether an observed one hits depends on the others: List says that.
+// Status returns the mitigation status of one report. For an attack in state Observed, Hit also
+// depends on the customer's other attacks, which only List and Rows take into account.
 func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	out := store.counted(s, a)
 	if out.State == Gone {
@@ -89,7 +110,8 @@ func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	return out
 }
 
-// addRules adds what is known of the rules.
+// addRuleStatus sets the fields of out that describe the announcement and delivery of the
+// mitigation's rules, and HarmedByLimit.
 func (store *Store) addRules(s *policy.State, out *Status) {
 	if m, ok := s.Mitigation(out.Mitigation); ok && acts(m) && out.State != Observed {
 		out.Acts = true
@@ -103,7 +125,8 @@ func (store *Store) addRules(s *policy.State, out *Status) {
 	}
 }
 
-// unreportedRow stands for a mitigation that no report names, or for none.
+// placeholderAttack returns a MergedAttack without reports that represents mitigation id, so that a
+// status can be derived for a mitigation that no detector reports. id may be 0.
 func (store *Store) unreportedRow(s *policy.State, customer string, id policy.MitigationID) MergedAttack {
 	e := store.Effects().OfMitigation(id)
 	report := &SignalRecord{Customer: inventory.CustomerID(customer)}
@@ -122,7 +145,8 @@ func (store *Store) unreportedRow(s *policy.State, customer string, id policy.Mi
 	return MergedAttack{Listed: Listed{report, status}}
 }
 
-// counted is Status without the estimate.
+// statusFromCounters returns the status of a report based on the policy state, rule delivery and
+// router counters. It ignores the estimate from flow samples.
 func (store *Store) counted(s *policy.State, a *SignalRecord) Status {
 	out := a.status(s)
 	if out.State != Unproven {
@@ -163,7 +187,9 @@ func (store *Store) counted(s *policy.State, a *SignalRecord) Status {
 	return out
 }
 
-// upstream says whether providers hold the attack, whom m asks to discard it. They do not say what they discard, so that what arrives tells.
+// upstreamState returns the state of an attack that m asks upstream providers to discard. Providers
+// do not report what they discard, so the state depends on whether the attack is still being
+// reported.
 func (a *SignalRecord) upstream(s *policy.State, m *policy.Mitigation) (State, reason.Reason) {
 	names := reason.List(m.Action.Upstream(), strings.Clone)
 	part := ""
@@ -188,7 +214,8 @@ func (a *SignalRecord) upstream(s *policy.State, m *policy.Mitigation) (State, r
 	return Held, reason.Reason{Code: HeldCode, Text: fmt.Sprintf("M%d has %s discard it", m.ID, names)}
 }
 
-// discardedUpstream reports whether providers are asked to discard the attack.
+// isDiscardedUpstream reports whether the attack's mitigation asks upstream providers to discard or
+// filter it.
 func (a *SignalRecord) discardedUpstream(s *policy.State) bool {
 	m, ok := a.mitigation(s)
 	if !ok || !acts(m) {
@@ -197,10 +224,11 @@ func (a *SignalRecord) discardedUpstream(s *policy.State) bool {
 	return m.Action.Upstreams != "" || len(m.OffloadedTo()) > 0
 }
 
-// acts reports whether m does something: for a probe it may stay without any rule.
+// hasActiveRules reports whether m currently announces rules. An announced mitigation has none
+// while it is suspended, or during some probes.
 func acts(m *policy.Mitigation) bool { return m.Announced() && m.Step >= 0 && !m.Suspended() }
 
-// Percent is a share in words.
+// Percent formats a share as a percentage. It returns "nothing" if the share is zero or negative.
 func Percent(share float64) string {
 	if share <= 0 {
 		return "nothing"
@@ -208,11 +236,13 @@ func Percent(share float64) string {
 	return format.Percent(share)
 }
 
-// mitigation returns what holds the attack, or would: what was started for it, else what somebody started against it by hand.
+// findMitigation returns the mitigation for the attack. It prefers the one that the attack's
+// signals started. If that one is missing or has ended, it returns a matching manual mitigation, or
+// failing that, the ended one.
 func (a *SignalRecord) mitigation(s *policy.State) (*policy.Mitigation, bool) {
 	id := a.Verdict.Mitigation
 	if now, ok := s.Attack(a.Source, a.ID); ok && now.Mitigation != 0 {
-		id = now.Mitigation // another one may have taken its place
+		id = now.Mitigation // Another mitigation may have replaced the one in the verdict.
 	}
 	m, ok := s.Mitigation(id)
 	if ok && m.Phase != policy.Over {
@@ -224,8 +254,9 @@ func (a *SignalRecord) mitigation(s *policy.State) (*policy.Mitigation, bool) {
 	return m, ok
 }
 
-// byHand returns the mitigation, or the request for one, with which somebody answered the attack; nil: nobody did. It has the vector of
-// the attack or its prepared rules, or takes every packet, and acts on all of its targets.
+// findManualMitigation returns an active or pending mitigation that an operator started against the
+// attack, or nil. The mitigation must cover all of the attack's targets. It must also have the
+// attack's vector, cover its prepared rules, or match all packets.
 func (a *SignalRecord) byHand(s *policy.State) *policy.Mitigation {
 	targets := a.allTargets()
 	if len(targets) == 0 {
@@ -235,7 +266,9 @@ func (a *SignalRecord) byHand(s *policy.State) *policy.Mitigation {
 		if m.Policy != "" {
 			return false
 		}
-		if a.preparedIn(m) && !a.Link.IsValid() && !a.Infrastructure() { // it has all targets, although protected addresses are cut out of them
+		if a.preparedIn(m) && !a.Link.IsValid() && !a.Infrastructure() {
+			// Compare with m.Targets, which still include the protected addresses that the rules
+			// exclude.
 			return space.Covered(targets, m.Targets)
 		}
 		answers := m.Vector == a.Vector || m.TakesAll() || m.ScrubsAll()
@@ -243,7 +276,8 @@ func (a *SignalRecord) byHand(s *policy.State) *policy.Mitigation {
 			return !slices.ContainsFunc(m.Cut.Pieces, func(p netip.Prefix) bool { return space.Inside(target, p) })
 		})
 	}
-	prepared := a.Proposal != nil || len(a.Signatures) > 0 // its pieces may lie inside the target
+	// The destination prefixes of a prepared mitigation may lie inside the target.
+	prepared := a.Proposal != nil || len(a.Signatures) > 0
 	for m := range s.ActiveNear(a.Customer, a.Targets[:1], prepared) {
 		if against(m) {
 			return m
@@ -257,10 +291,11 @@ func (a *SignalRecord) byHand(s *policy.State) *policy.Mitigation {
 	return nil
 }
 
-// status is Status without what routers count: what is announced is Unproven.
+// statusFromPolicyState returns the status of a report based on the policy state alone. Without
+// router counters, an announced mitigation yields Unproven.
 func (a *SignalRecord) status(s *policy.State) Status {
 	if a.Unseen && !a.discardedUpstream(s) {
-		return Status{Share: Unknown} // it is over
+		return Status{Share: Unknown} // The zero State is Gone.
 	}
 	m, ok := a.mitigation(s)
 	if !ok {
@@ -292,12 +327,13 @@ func (a *SignalRecord) status(s *policy.State) Status {
 		}
 	case policy.EndNothingLeft, policy.EndNotApproved:
 		out.State = Open
-	default: // it was ended for good
+	default: // The mitigation was ended deliberately, so the attack stays Observed.
 	}
 	return out
 }
 
-// unanswered is the status of an attack that has no mitigation.
+// unmitigatedStatus returns the status of an attack that has no mitigation. The verdict's reason
+// determines whether it is Open or Observed.
 func (a *SignalRecord) unanswered() Status {
 	out := Status{State: Open, Why: a.Verdict.Reason, Share: 1}
 	switch a.Verdict.Kind {

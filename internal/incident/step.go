@@ -13,17 +13,19 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// Count is what routers count at the rules of a mitigation, in bits per second: packets that met them, and those that they let pass.
-// Passed is Unknown if a router gives no rate for one of the rules; Met is then a lower bound.
+// Count holds the rates that routers count at a mitigation's rules, in bits per second. Met is the
+// traffic that matched the rules, and Passed is the part that they let through. If a router reports
+// no rate for one of the rules, Passed is Unknown and Met is a lower bound.
 type Count struct {
 	Met, Passed float64
-	Routers     int // that give a rate for each of the rules, which may be zero
+	// Routers is the number of routers that report a rate, possibly zero, for every rule.
+	Routers int
 }
 
-// Known reports whether the rules match traffic, and its rates are known.
+// Known reports whether the rules match any traffic and the passed rate is known.
 func (c Count) Known() bool { return c.Met > 0 && c.Passed >= 0 }
 
-// Add adds what other rules or routers count.
+// Add returns the sum of c and o. Passed is Unknown if it is unknown in either.
 func (c Count) Add(o Count) Count {
 	sum := Count{c.Met + o.Met, c.Passed + o.Passed, c.Routers + o.Routers}
 	if c.Passed < 0 || o.Passed < 0 {
@@ -32,7 +34,8 @@ func (c Count) Add(o Count) Count {
 	return sum
 }
 
-// Counted returns what routers counted at the rules of a mitigation in the last step, on the leader.
+// RouterCounts returns the rates that routers counted at a mitigation's rules in the last step.
+// Counts are stored only while this node is the leader.
 func (store *Store) Counted(id policy.MitigationID) Count {
 	if counts := store.counts.Load(); counts != nil {
 		return (*counts)[id]
@@ -40,7 +43,8 @@ func (store *Store) Counted(id policy.MitigationID) Count {
 	return Count{}
 }
 
-// Step sums up the step that has just ended, on the leader, and returns what the other members are to hear.
+// Step records the traffic of the step that has just ended, and returns the full update to send to
+// the followers. The leader calls it once per step.
 func (store *Store) Step(s *policy.State, counts map[policy.MitigationID]Count, now time.Time) Update {
 	defer store.edits.Add(1)
 	store.Lead(s, now)
@@ -64,13 +68,15 @@ func (store *Store) Step(s *policy.State, counts map[policy.MitigationID]Count, 
 	}
 }
 
-// inbound is what arrives at a curve, and the estimate of its largest attack.
+// inboundTraffic holds the arriving rate for one curve, and the estimate for the largest attack
+// that contributes to it.
 type inbound struct {
 	bits   float64
-	effect *Effect // nil: none
+	effect *Effect // nil if there is no estimate
 }
 
-// sumsOf adds up what flow samples show, detectors report and routers count.
+// computeSums returns the traffic of one step for each mitigation and for each customer's
+// unmitigated attacks. It combines flow estimates, detector reports and router counters.
 func sumsOf(s *policy.State, attacks []*SignalRecord, counts map[policy.MitigationID]Count, effects Effects, no unreached, now time.Time) []Sum {
 	arrives := reportedSums(s, attacks, effects, now)
 	addUnreported(s, arrives, attacks, effects)
@@ -80,13 +86,16 @@ func sumsOf(s *policy.State, attacks []*SignalRecord, counts map[policy.Mitigati
 			continue
 		}
 		k := curveKey{id, m.Customer}
-		if _, known := arrives[k]; !known { // no detector reports it: an operator started it, or it is over for them
+		if _, known := arrives[k]; !known {
+			// No detector reports this traffic: an operator started the mitigation, or the
+			// detectors have ended the attack.
 			arrives[k] = inbound{bits: Unknown}
 		}
 	}
 	out := make([]Sum, 0, len(arrives))
 	for k, in := range arrives {
-		sum := Sum{Mitigation: k.mitigation, Customer: k.customer, Point: Point{in.bits, in.bits}} // what nothing holds gets through whole
+		// Unmitigated traffic gets through in full.
+		sum := Sum{Mitigation: k.mitigation, Customer: k.customer, Point: Point{in.bits, in.bits}}
 		m, ok := s.Mitigation(k.mitigation)
 		_, unreached := no.lasts(k.mitigation)
 		announced := ok && acts(m)
@@ -98,7 +107,8 @@ func sumsOf(s *policy.State, attacks []*SignalRecord, counts map[policy.Mitigati
 			if in.bits < 0 {
 				sum.Arrives = c.Met
 			}
-			if a := m.Action; a.Kind != attack.Redirect && (a.Kind != attack.RedirectIP || a.Copy) { // what a scrubber gives back is not known
+			if a := m.Action; a.Kind != attack.Redirect && (a.Kind != attack.RedirectIP || a.Copy) {
+				// The traffic that a scrubber returns is not known.
 				sum.Through = sum.Arrives * min(c.Passed/c.Met, 1)
 			}
 		}
@@ -116,8 +126,9 @@ func sumsOf(s *policy.State, attacks []*SignalRecord, counts map[policy.Mitigati
 	return out
 }
 
-// reportedSums adds up the attacks. Detectors that see the same attack state it once each, so of several at one mitigation, or at one
-// customer, the greatest sum counts. An estimate is divided among the attacks that one detector reports on its targets.
+// sumReportedTraffic returns the arriving rate of the reported attacks for each curve. Several
+// detectors may report the same attack, so it sums per detector and uses the highest sum. A flow
+// estimate is divided among the attacks that one detector reports on the estimate's targets.
 func reportedSums(s *policy.State, attacks []*SignalRecord, effects Effects, now time.Time) map[curveKey]inbound {
 	type seen struct {
 		curveKey
@@ -142,7 +153,8 @@ func reportedSums(s *policy.State, attacks []*SignalRecord, effects Effects, now
 		e := effects.Attacks[a.Key]
 		bits := Unknown
 		switch {
-		case e != nil && e.Paused: // both the estimate and the report are about an earlier time
+		case e != nil && e.Paused:
+			// The attack has paused, so both the estimate and the report are out of date.
 		case e != nil && e.Bits >= 0:
 			bits = e.Bits * max(a.Bits, 1) / weights[estimate{e, a.Source}]
 			if holds.State == Open || holds.State == Observed {
@@ -170,7 +182,8 @@ func reportedSums(s *policy.State, attacks []*SignalRecord, effects Effects, now
 	return arrives
 }
 
-// addUnreported adds the estimates of mitigations without a reported attack, unless their traffic is already counted.
+// addUnreportedTraffic adds the estimated traffic of mitigations that have no reported attack,
+// unless the traffic to their targets is already counted.
 func addUnreported(s *policy.State, arrives map[curveKey]inbound, attacks []*SignalRecord, effects Effects) {
 	if len(effects.Mitigations) == 0 {
 		return

@@ -18,83 +18,126 @@ import (
 )
 
 const (
-	// MaxAttacks bounds how many attacks are remembered. New ones then take the places of others of the detector that reports the most, which
-	// are known again by their next reports.
+	// MaxAttacks limits the number of stored reports. At the limit, new reports evict those of the
+	// detector that has the most. An evicted attack reappears with its next report.
 	MaxAttacks = 20_000
-	// MaxTargets bounds how many targets of an attack are remembered.
+	// MaxTargets limits the number of targets that a report lists.
 	MaxTargets = 8
-	// maxUnlisted bounds the further targets that prepared rules need, of all attacks together: they must fit into one message.
+	// maxUnlistedTargets limits the total length of SignalRecord.Unlisted over all reports, because
+	// these targets must fit into one message.
 	maxUnlisted = 32 * inventory.MaxTargets
-	// maxNews bounds how many new attacks, and ends of attacks, are told before the next step: that tells all.
+	// maxPendingChanges limits how many starts and ends of attacks are queued for the followers
+	// between two steps. The next step sends the full state anyway.
 	maxNews = 1000
-	// StillReported is how long the last report of an attack says that it goes on after its mitigation has ended.
+	// ReportValidity is how long after its last report an attack is assumed to continue, when its
+	// mitigation has expired or the cluster had no leader.
 	StillReported = 5 * time.Minute
-	// stillMeasured is how long a reported rate stands in a curve. Detectors average over up to a minute.
+	// rateValidity is how long a reported rate is used in the traffic curves. Detectors average
+	// over up to a minute.
 	stillMeasured = time.Minute
-	// DefaultMaxThrough is Config.MaxThrough where none is stated.
+	// DefaultMaxThrough is the default for Config.MaxThrough.
 	DefaultMaxThrough = 0.05
 )
 
-// Config says when an attack counts as held.
+// Config sets the threshold up to which an attack counts as held.
 type Config struct {
-	MaxThrough float64 // share of an attack that may get through although rules are announced; 0: DefaultMaxThrough
+	// MaxThrough is the share of an attack that may get through the announced rules without
+	// counting as a leak. Zero selects DefaultMaxThrough.
+	MaxThrough float64
 }
 
-// Key names an attack: the detector, and its own name of the attack.
+// Key identifies a report by the name of its detector (Source) and the detector's own ID for the
+// attack.
 type Key struct{ Source, ID string }
 
-// SignalRecord is the latest signal of one detector about one attack, and its verdict. It is not changed after it is made.
+// SignalRecord, also called a report, holds the latest signal of one detector about one attack,
+// with the verdict on that signal. It is immutable once stored.
 type SignalRecord struct {
 	Key
 	Facts
-	Measured    time.Time // when its detector stated the rates; zero once it has no fresh samples
-	First, Last time.Time // when it was reported first, and last
+	// Measured is the time at which the detector reported the rates. It is zero once the detector
+	// has no fresh samples.
+	Measured    time.Time
+	First, Last time.Time // times of the first and last signal
 	Vector      attack.Vector
-	Bits        float64        // per second, as stated last; 0: not stated
-	Packets     float64        // the same
-	Peak        float64        // the most Bits that were stated
-	Targets     []netip.Prefix // the first ones
+	// Bits is the latest reported rate in bits per second, or 0 if none was reported.
+	Bits float64
+	// Packets is the latest reported rate in packets per second, or 0 if none was reported.
+	Packets     float64
+	Peak        float64        // highest reported value of Bits
+	Targets     []netip.Prefix // the first MaxTargets targets
 	TargetCount int
-	Customer    inventory.CustomerID // whose address or link the first target with an owner is; empty: nobody's
-	Link        netip.Prefix         // that target is in this link; invalid: in none
+	// Customer owns the first target that belongs to any customer, as an official address or a
+	// link. It is empty if no target does.
+	Customer inventory.CustomerID
+	// Link is the link that contains the target that determined Customer. It is invalid if that
+	// target is not in a link.
+	Link        netip.Prefix
 	Verdict     policy.Verdict
-	Explanation string // the detector's
-	// Unseen: its detector says that it is over. While a provider discards it that proves nothing: none of it arrives.
+	Explanation string // the detector's description
+	// ReportedEnded is true if the detector has ended the attack while an upstream provider was
+	// discarding it. That does not prove that the attack is over, because none of its traffic
+	// arrives.
 	Unseen bool
 
-	Confidence float64   // the detector's, from 0 to 1; 0: not stated
-	PartOf     string    // the ID of the first report, if its detector sends several about this attack
-	Proposal   *Proposal // nil: none
-	Signatures []string  // in observe mode only
+	// Confidence is the detector's confidence from 0 to 1. It is 0 if the detector gave none.
+	Confidence float64
+	// PartOf is the ID of the first report, if the detector sends several reports about this
+	// attack.
+	PartOf     string
+	Proposal   *Proposal // nil if the detector proposed no rule
+	Signatures []string  // set in observe mode only
 
-	SignatureEffect *SignatureEffect // nil: not stated
+	SignatureEffect *SignatureEffect // nil if the detector gave no estimate
 
-	Unlisted []netip.Prefix // the targets after Targets, if there is a proposal or a signature to start on them
+	// Unlisted holds the targets beyond those in Targets. It is set only if there are prepared
+	// rules, which need all targets.
+	Unlisted []netip.Prefix
 
-	Transits []string // the upstreams whose circuits it fills, as of the leader's last step
+	// Transits lists the upstreams whose circuits the attack fills, as of the leader's last step.
+	Transits []string
 
-	EndedElsewhere bool // since this report, another collector has reported the attack's end; known to the leader only
+	// EndedElsewhere is true if another collector has reported the end of the attack since this
+	// report. It is not sent to followers.
+	EndedElsewhere bool
 
-	ObservedInfrastructure bool // in observe mode, the verdict does not say that the targets are infrastructure
+	// ObservedInfrastructure is true if the targets are infrastructure and the detector is in
+	// observe mode, in which the verdict does not show that.
+	ObservedInfrastructure bool
 }
 
-// Store is what a node knows of attacks and traffic. Make one with New.
+// Store holds a node's current attacks, incidents and traffic curves. It is safe for concurrent
+// use. Create one with New.
 type Store struct {
 	cfg Config
 
-	mu      sync.Mutex // guards the fields below: signals wait for it
+	// mu guards the fields from attacks to catchUpSince. Signal processing waits for it, so it must
+	// be held only briefly.
+	mu      sync.Mutex
 	attacks map[Key]*SignalRecord
-	asOf    time.Time     // when all attacks were known last: by a step of this node as the leader, or from the leader
-	news    []Key         // attacks that began or ended since then
-	changed chan struct{} // closed when there are news
+	// asOf is the time at which the set of attacks was last complete: this node's last step as
+	// leader, or the leader's last full update.
+	asOf time.Time
+	// pendingChanges lists the attacks that began or ended since the last step.
+	news []Key
+	// changed is closed and replaced when there are changes to send to the followers.
+	changed chan struct{}
 
 	unreached unreached
-	names     map[string]Name // the leader's IDs of incidents; nil on the leader, and under an older one
-	opened    map[string]Name // the IDs of the incidents that this leader has opened since the last step
-	ticked    time.Time
-	fleeting  []*SignalRecord // began and ended since then
-	informed  time.Time       // when this node last had the names of all open incidents
-	takeover  time.Time       // when it began to lead without them; zero once it has caught up
+	// leaderNames holds the leader's identities of the open incidents by incident key. It is nil on
+	// the leader, and if the leader is an older version.
+	names map[string]Name
+	// changedNames holds the identities of the incidents that this leader has opened or changed
+	// since the last step.
+	opened map[string]Name
+	ticked time.Time
+	// shortLived holds the reports that both began and ended since the last tick.
+	fleeting []*SignalRecord
+	// namesKnownAt is the time at which this node last knew the IDs of all open incidents.
+	informed time.Time
+	// catchUpSince is the time at which this node became leader without knowing the open incidents.
+	// It is zero once the node has caught up.
+	takeover time.Time
 
 	incidents incidents
 	snapshot  atomic.Pointer[[]*pb.Incident]
@@ -107,13 +150,16 @@ type Store struct {
 	effects   atomic.Pointer[Effects]
 	counts    atomic.Pointer[map[policy.MitigationID]Count]
 
-	edits  atomic.Uint64 // counted after each change that List may show
+	// edits is incremented after each change that may affect List, which invalidates the cached
+	// listings.
+	edits  atomic.Uint64
 	listed listingCache
-	// listedOfCustomer is the latest listing of a single customer. One web page asks for it several times.
+	// listingOfCustomer caches the latest listing for a single customer, because one web page
+	// requests it several times.
 	listedOfCustomer listingCache
 }
 
-// New makes an empty Store.
+// New returns an empty Store.
 func New(cfg Config) *Store {
 	if cfg.MaxThrough <= 0 {
 		cfg.MaxThrough = DefaultMaxThrough
@@ -127,7 +173,8 @@ func New(cfg Config) *Store {
 	return store
 }
 
-// Add takes a signal that this node judged as the leader, and its verdict.
+// Add records a signal that this node has evaluated as the leader, with its verdict. It ignores
+// malformed signals, and drills other than those of observe mode.
 func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, now time.Time, facts Facts) {
 	exercise := sig.Drill && !facts.ObserveMode
 	if exercise || v.Reason.Code == reason.Malformed {
@@ -150,7 +197,8 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, n
 		a.Measured = now
 	}
 	a.Customer, a.Link = whose(s, sig.Targets)
-	if _, quarantined := s.Quarantined(sig.Source, now); quarantined && a.ObserveMode { // as in live mode, it pages nobody
+	if _, quarantined := s.Quarantined(sig.Source, now); quarantined && a.ObserveMode {
+		// As in live mode, a quarantined detector must not cause a page.
 		a.Doubtful = true
 		a.NeedsPerson = false
 	}
@@ -162,7 +210,7 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, n
 	}
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	// In observe mode the verdict is always that of a drill.
+	// In observe mode the verdict is always that of a drill, so the signal itself is checked.
 	nothingToRenew := v.Reason.Code == reason.NothingToRenew || (sig.Drill && sig.RenewOnly)
 	switch before, known := store.attacks[k]; {
 	case known && (unjudged(v) || nothingToRenew):
@@ -176,7 +224,9 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, n
 		a.First = before.First
 		a.Transits = before.Transits
 		a.Peak = max(a.Peak, before.Peak)
-	case unjudged(v), nothingToRenew: // a restored attack that no sample confirms
+	case unjudged(v), nothingToRenew:
+		// Do not create a report for an unevaluated signal, or for a restored attack that no sample
+		// confirms.
 		return
 	default:
 		store.makeRoom()
@@ -188,7 +238,8 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, n
 	store.attacks[k] = a
 }
 
-// end takes the end of a report.
+// endReport handles the signal that ends an attack. It deletes the report, unless an upstream
+// provider discards the attack, in which case it sets ReportedEnded.
 func (store *Store) end(s *policy.State, k Key, now time.Time) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -213,7 +264,8 @@ func (store *Store) end(s *policy.State, k Key, now time.Time) {
 	}
 }
 
-// unlistedBeside counts the unlisted targets of all other attacks; mu is held.
+// countOtherUnlistedTargets returns the number of unlisted targets in all reports except k. The
+// caller must hold store.mu.
 func (store *Store) unlistedBeside(k Key) (n int) {
 	for other, a := range store.attacks {
 		if other != k {
@@ -223,7 +275,8 @@ func (store *Store) unlistedBeside(k Key) (n int) {
 	return n
 }
 
-// unjudged reports whether a verdict says nothing of the attack: the signal was late, a repetition, or could not be judged.
+// wasNotEvaluated reports whether a verdict carries no information about the attack, because the
+// signal was stale, reused a sequence number, or could not be processed.
 func unjudged(v policy.Verdict) bool {
 	switch v.Reason.Code {
 	case reason.Stale, reason.SeqConflict, reason.Overload, reason.LeaderLost:
@@ -233,8 +286,8 @@ func unjudged(v policy.Verdict) bool {
 	}
 }
 
-// makeRoom forgets attacks if there are too many: a tenth of those of the detector that has the most, so that it looks at all of them
-// rarely. mu is held.
+// evictIfFull deletes a tenth of the reports of the detector that has the most, if MaxAttacks is
+// reached. Evicting in bulk keeps the scan over all reports rare. The caller must hold store.mu.
 func (store *Store) makeRoom() {
 	if len(store.attacks) < MaxAttacks {
 		return
@@ -251,7 +304,8 @@ func (store *Store) makeRoom() {
 	}
 }
 
-// noteChange notes that an attack began or ended; mu is held.
+// queueChange queues the start or end of an attack for the followers. The caller must hold
+// store.mu.
 func (store *Store) noteChange(k Key) {
 	if len(store.news) < maxNews {
 		store.news = append(store.news, k)
@@ -259,25 +313,30 @@ func (store *Store) noteChange(k Key) {
 	store.wake()
 }
 
-// wake has the changes sent to the followers; mu is held.
+// notifyChanged wakes the goroutines that wait on Changed, so that the changes are sent to the
+// followers. The caller must hold store.mu.
 func (store *Store) wake() {
 	close(store.changed)
 	store.changed = make(chan struct{})
 }
 
-// Changed returns a channel that is closed when the next attack begins or ends.
+// Changed returns a channel that is closed at the next change for the followers, such as the start
+// or end of an attack.
 func (store *Store) Changed() <-chan struct{} {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	return store.changed
 }
 
-// whose returns the customer of the first target that has one, and the link that the target is in.
+// findOwner returns the customer of the first target that belongs to one, and the link that
+// contains that target, if any.
 func whose(s *policy.State, targets []netip.Prefix) (inventory.CustomerID, netip.Prefix) {
 	for _, t := range targets {
 		l := s.Lookup(t.Addr())
 		inLink := l.Protected && l.Protection.Kind == space.ExemptLink
-		_, owner, owned := s.Owner(t) // of the whole target, which may begin with a link or a nested customer
+		// Look up the whole target, because its first address may belong to a link or a nested
+		// customer.
+		_, owner, owned := s.Owner(t)
 		switch {
 		case inLink && (space.Inside(t, l.Protection.Prefix) || !owned):
 			return inventory.CustomerID(l.Protection.Name), l.Protection.Prefix
@@ -290,7 +349,8 @@ func whose(s *policy.State, targets []netip.Prefix) (inventory.CustomerID, netip
 	return "", netip.Prefix{}
 }
 
-// onInfrastructure reports whether all targets are in the network's own protected blocks.
+// allTargetsAreInfrastructure reports whether targets is not empty and lies entirely in the
+// network's own protected infrastructure blocks.
 func onInfrastructure(s *policy.State, targets []netip.Prefix) bool {
 	for _, t := range targets {
 		cover, _ := s.Covering(t)
@@ -302,15 +362,17 @@ func onInfrastructure(s *policy.State, targets []netip.Prefix) bool {
 	return len(targets) > 0
 }
 
-// Attacks returns the attacks whose end was not reported, and whose last report is no older than a mitigation lives without one. An attack that
-// providers discard stays: nobody can report it. They are in the order of their mitigations, in which these are quickest to look up.
+// Attacks returns the reports that have not ended and are no older than the default lifetime of a
+// mitigation. An attack that upstream providers discard does not expire, because no detector can
+// see it. The result is sorted by mitigation ID, the order in which mitigations are fastest to look
+// up.
 func (store *Store) Attacks(s *policy.State, now time.Time) []*SignalRecord {
 	all := store.current(s, now)
 	slices.SortFunc(all, func(a, b *SignalRecord) int { return cmp.Compare(a.Verdict.Mitigation, b.Verdict.Mitigation) })
 	return all
 }
 
-// current is Attacks in any order.
+// currentReports deletes the expired reports, and returns the others in no particular order.
 func (store *Store) current(s *policy.State, now time.Time) []*SignalRecord {
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -323,7 +385,8 @@ func (store *Store) current(s *policy.State, now time.Time) []*SignalRecord {
 	return slices.Collect(maps.Values(store.attacks))
 }
 
-// forget drops attacks; mu is held.
+// deleteReports deletes the reports for which shouldDelete returns true. The caller must hold
+// store.mu.
 func (store *Store) forget(over func(*SignalRecord) bool) {
 	for k, a := range store.attacks {
 		if over(a) {
@@ -333,8 +396,10 @@ func (store *Store) forget(over func(*SignalRecord) bool) {
 	}
 }
 
-// Lead is called while this node leads. After a long time without a leader it forgets the attacks that were not reported since: nobody
-// heard of their ends. Those that providers discard stay, as in Attacks.
+// Lead discards outdated reports after the cluster has had no leader for longer than
+// ReportValidity. Attacks that have not been reported since are deleted, because their end signals
+// may have been lost. As in Attacks, those that upstream providers discard are kept. Only the
+// leader calls Lead.
 func (store *Store) Lead(s *policy.State, now time.Time) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -343,7 +408,8 @@ func (store *Store) Lead(s *policy.State, now time.Time) {
 	}
 }
 
-// AsOf returns when all attacks were known here last; zero: never.
+// AsOf returns the time at which this node last had the complete set of attacks, or zero if it
+// never had.
 func (store *Store) AsOf() time.Time {
 	store.mu.Lock()
 	defer store.mu.Unlock()

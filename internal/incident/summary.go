@@ -18,19 +18,23 @@ import (
 )
 
 const (
-	// ChartBefore is how much of an attack's chart lies before its first report.
+	// ChartBefore is how long before the first report an attack's chart begins.
 	ChartBefore = 5 * time.Minute
-	// attackPause is how long an attack may be gone, or a node may take to restart, before a report gets a new summary.
+	// maxAttackPause is how long an attack may be absent, or a node may take to restart, before a
+	// further report starts a new summary.
 	attackPause = 2 * time.Minute
 )
 
-// attackRecord is the summary of one row over time.
+// attackRecord holds the summary and the chart of one attack within an incident.
 type attackRecord struct {
-	summary *pb.AttackSummary // without its traffic
+	// summary omits Traffic, which is kept in chart.
+	summary *pb.AttackSummary
 	targets []netip.Prefix
 	seen    time.Time
 	chart   series
-	charted time.Time // up to when the chart is final; zero while it has no flow samples
+	// chartedUntil is the time up to which the chart is final. It is zero while the chart has no
+	// flow samples.
+	charted time.Time
 }
 
 func attackRecordFrom(s *pb.AttackSummary) *attackRecord {
@@ -46,7 +50,7 @@ func attackRecordFrom(s *pb.AttackSummary) *attackRecord {
 	return a
 }
 
-// attackOf returns the summary that has one of a row's reports, or nil. The incident may be nil.
+// findAttack returns the attack record that contains one of row's reports, or nil. r may be nil.
 func (r *record) attackOf(row *MergedAttack) *attackRecord {
 	if r == nil {
 		return nil
@@ -59,7 +63,8 @@ func (r *record) attackOf(row *MergedAttack) *attackRecord {
 	return nil
 }
 
-// followRows brings the summaries up to date.
+// updateAttacks updates the incident's attack summaries from its current attacks, and ends the
+// summaries of attacks that are no longer present.
 func (r *record) followRows(s *policy.State, act *activity, now time.Time) {
 	current := map[*attackRecord]bool{}
 	for i, row := range act.rows {
@@ -92,7 +97,9 @@ func (r *record) followRows(s *policy.State, act *activity, now time.Time) {
 	r.endAttacks(current)
 }
 
-// continued returns the summary of the same traffic under another ID, or else a new one; nil if there is no room.
+// findOrAddAttack returns a recent attack record with the same vector and targets, which is the
+// same traffic under another report ID, or else adds a new record. It skips the records in taken,
+// and returns nil if the incident is full.
 func (r *record) continued(row *MergedAttack, targets []netip.Prefix, taken map[*attackRecord]bool, now time.Time) *attackRecord {
 	for _, a := range r.attacks {
 		same := a.summary.GetAttack().GetVector() == string(row.Vector) && slices.Equal(a.targets, targets)
@@ -115,7 +122,8 @@ func (a *attackRecord) reset(began time.Time) {
 	a.charted = time.Time{}
 }
 
-// dropSmallest forgets the smallest attack that is over, and reports whether there was one.
+// dropSmallestEndedAttack removes the ended attack with the lowest peak rate, and reports whether
+// there was one.
 func (r *record) dropSmallest() bool {
 	over := slices.DeleteFunc(slices.Clone(r.attacks), func(a *attackRecord) bool { return a.summary.GetEnded() == nil })
 	if len(over) == 0 {
@@ -129,7 +137,9 @@ func (r *record) dropSmallest() bool {
 	return true
 }
 
-// followRow takes the latest listing, and keeps the start, the peak and the mitigations of earlier ones.
+// updateAttack replaces the attack in summary a with its current state, but keeps the earlier start
+// time, peak rate and mitigations. It adds a timeline event if the attack is new, or has a new
+// vector or new targets.
 func (r *record) followRow(s *policy.State, a *attackRecord, row *MergedAttack, targets []netip.Prefix, now time.Time) {
 	listed := row.Proto(s)
 	listed.Incident = r.brief.GetId()
@@ -148,7 +158,8 @@ func (r *record) followRow(s *policy.State, a *attackRecord, row *MergedAttack, 
 		r.log(attackEvent(listed, now))
 	}
 	if was != nil && !slices.Equal(a.targets, targets) && !ownedBy(s, row.Customer, a.targets) {
-		// What was sampled may be the traffic of others. With its old origin, a merge would bring that back.
+		// The samples so far may include other customers' traffic, so they are discarded. The
+		// summary needs a new origin, or a merge would restore them.
 		origin := fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendln(nil, a.summary.GetOrigin(), targets)))
 		a.reset(row.First)
 		a.summary.Origin = origin
@@ -166,7 +177,7 @@ func (r *record) followRow(s *policy.State, a *attackRecord, row *MergedAttack, 
 	if c, ok := s.Customer(row.Customer); ok {
 		a.summary.CapacityBitsPerSecond = 8 * float64(c.Bottleneck())
 	}
-	if len(r.byReport) > MaxAttacks { // a detector that takes a new ID for each report
+	if len(r.byReport) > MaxAttacks { // Limit the map if a detector uses a new ID for each report.
 		clear(r.byReport)
 	}
 	for _, report := range row.Reports {
@@ -178,7 +189,7 @@ func (r *record) followRow(s *policy.State, a *attackRecord, row *MergedAttack, 
 	}
 }
 
-// endAttacks ends all summaries but the current ones.
+// endAttacks sets the end time of each ongoing attack summary that is not in current.
 func (r *record) endAttacks(current map[*attackRecord]bool) {
 	for _, a := range r.attacks {
 		if !current[a] && a.summary.GetEnded() == nil {
@@ -187,15 +198,17 @@ func (r *record) endAttacks(current map[*attackRecord]bool) {
 	}
 }
 
-// Measurement is what flow samples show of a victim.
+// Measurement holds the result of sampling the flows to a victim.
 type Measurement struct {
-	// Description has the fields sampled, composition, services, usual_bits_per_second and missing.
+	// Description is a partial summary in which only sampled, composition, services,
+	// usual_bits_per_second and missing are set.
 	Description *pb.AttackSummary
-	// Chart may be nil. Its rates may be Unknown.
+	// Chart is the sampled traffic over time. It may be nil, and its rates may be Unknown.
 	Chart *impact.Chart
 }
 
-// SetMeasurement adds flow samples to the summaries of a victim's rows.
+// SetMeasurement stores a measurement in the summaries of the victim's attacks, and adds the
+// sampled sources to their incidents.
 func (store *Store) SetMeasurement(s *policy.State, v *Victim, m Measurement) {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
@@ -217,7 +230,8 @@ func (store *Store) SetMeasurement(s *policy.State, v *Victim, m Measurement) {
 	}
 }
 
-// describe keeps an earlier composition if there is no new one.
+// setDescription copies the sampled composition and services from d. If d has no samples, it keeps
+// the earlier ones and updates only the list of missing data.
 func (a *attackRecord) describe(d *pb.AttackSummary) {
 	a.summary.Missing = slices.Clone(d.GetMissing())
 	if d.GetSampled() != nil {
@@ -228,7 +242,8 @@ func (a *attackRecord) describe(d *pb.AttackSummary) {
 	}
 }
 
-// plot never changes a final step: the targets may have moved since.
+// addChartSteps copies sampled rates into the attack's chart. It does not overwrite steps that are
+// already final, because the targets may have changed since.
 func (a *attackRecord) plot(c *impact.Chart) {
 	for _, step := range c.Steps {
 		if !step.At.Before(a.charted) {

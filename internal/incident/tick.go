@@ -15,34 +15,42 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// staleUpdate is three missed updates. A follower then stops recording: it would only repeat what it heard last.
+// staleUpdateAge is the time in which three updates from the leader are missed. A follower then
+// stops updating incidents, because it would only repeat the last state that it received.
 const staleUpdate = 3 * Step
 
-// catchUpTime is two rounds of the exchange of histories. A node that leads without knowing the open incidents waits so long for them.
+// catchUpTime is how long a new leader that does not know the open incidents waits for them. It
+// allows for two rounds of history replication.
 const catchUpTime = 5 * time.Second
 
-// activity is what keeps an incident going at one tick.
+// incidentActivity holds the attacks, mitigations and harm that keep an incident open at one tick.
 type activity struct {
-	began       time.Time
-	rows        []*MergedAttack      // the most urgent first
-	detailed    int                  // how many of the rows get a summary
-	mitigations []*policy.Mitigation // without a report
+	began time.Time
+	rows  []*MergedAttack // most urgent first
+	// summaryCount is the number of leading attacks for which a summary may be created.
+	detailed int
+	// mitigations lists the mitigations that have no report.
+	mitigations []*policy.Mitigation
 	harm        *pb.Harm
 }
 
-// tick is one pass over all incidents. Their lock is held.
+// tickPass holds the state of one call of Store.Tick. Its methods require the lock of the
+// incidentSet.
 type tick struct {
 	*incidents
-	store    *Store
-	state    *policy.State
-	now      time.Time
-	effects  Effects
-	active   map[subject]*activity
-	waiting  map[string]bool // the subjects with a mark that the leader has and this node lacks
-	subjects []subject       // those of active, in a fixed order
+	store   *Store
+	state   *policy.State
+	now     time.Time
+	effects Effects
+	active  map[subject]*activity
+	// awaitingMark holds the keys of the victims for which the leader has a mark that this node
+	// lacks.
+	waiting  map[string]bool
+	subjects []subject // activeKeys lists the keys of active in a deterministic order.
 }
 
-// Tick carries the current rows, mitigations and harms into the incidents, and publishes a Snapshot.
+// Tick updates the incidents from the current attacks, mitigations and harm findings, and publishes
+// a new Snapshot. It opens and ends incidents as needed. Every node calls it about once a second.
 func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 	if store.catchesUp(s, leads, now) {
 		return
@@ -86,7 +94,8 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 	}
 }
 
-// catchesUp reports whether a new leader should not name incidents yet, because other members may have them under other IDs.
+// mustWaitForCatchUp reports whether a new leader must not assign incident IDs yet, because other
+// nodes may hold the same incidents under other IDs. It also starts and ends that waiting period.
 func (store *Store) catchesUp(s *policy.State, leads bool, now time.Time) bool {
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -103,14 +112,16 @@ func (store *Store) catchesUp(s *policy.State, leads bool, now time.Time) bool {
 	return false
 }
 
-// CatchingUp reports whether this node has just begun to lead, and does not know the open incidents yet.
+// CatchingUp reports whether this node has just become leader and is still waiting to learn the
+// open incidents.
 func (store *Store) CatchingUp() bool {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	return !store.takeover.IsZero()
 }
 
-// beginTick returns the leader's IDs, and the reports that began and ended since the last tick.
+// beginTick returns the leader's incident identities, and removes and returns the reports that both
+// began and ended since the last tick.
 func (store *Store) beginTick(leads bool, now time.Time) (names map[string]Name, fleeting []*SignalRecord) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -124,7 +135,7 @@ func (store *Store) beginTick(leads bool, now time.Time) (names map[string]Name,
 	return names, fleeting
 }
 
-// announce has new and changed names sent to the followers.
+// queueNames queues new and changed incident identities for sending to the followers.
 func (store *Store) announce(opened map[string]Name) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -134,7 +145,7 @@ func (store *Store) announce(opened map[string]Name) {
 	store.wake()
 }
 
-// ids returns the ID of each subject's incident.
+// names returns the identity of each open incident by its key.
 func (all *incidents) ids() map[string]Name {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -147,7 +158,8 @@ func (all *incidents) ids() map[string]Name {
 	return out
 }
 
-// subjectFor keeps an attack in its incident while it fades. mu is held.
+// keyFor returns the key of the incident to which an attack belongs. An attack that looks harmless
+// as it fades stays in its original incident. The caller must hold all.mu.
 func (all *incidents) subjectFor(row *MergedAttack) subject {
 	attacked := all.route(row.subject(kindAttack), row)
 	if !row.Harmless || all.open[attacked].attackOf(row) != nil {
@@ -169,7 +181,8 @@ func (t *tick) activityOf(k subject, began time.Time) *activity {
 	return a
 }
 
-// gather assigns everything that goes on to its subject.
+// assignActivities fills t.active by assigning each current attack, harm finding and unreported
+// mitigation to an incident key.
 func (t *tick) gather(rows []MergedAttack, harms []*pb.Harm) {
 	reported := map[policy.MitigationID]bool{}
 	mostUrgent := map[inventory.CustomerID]subject{}
@@ -179,7 +192,7 @@ func (t *tick) gather(rows []MergedAttack, harms []*pb.Harm) {
 		row = t.sinceJudgement(k, row)
 		began := row.First
 		if t.now.Sub(began) > ResumeWithin && t.open[row.subject(kindHarmless)].attackOf(row) != nil {
-			began = t.now // hours of a harmless surge are no part of the attack
+			began = t.now // A long harmless surge before the attack is not part of the attack.
 		}
 		a := t.activityOf(k, began)
 		a.rows = append(a.rows, row)
@@ -207,7 +220,8 @@ func (t *tick) gather(rows []MergedAttack, harms []*pb.Harm) {
 	}
 }
 
-// gatherMitigation assigns a mitigation that no row names.
+// assignMitigation assigns a mitigation that no current attack refers to. Depending on its origin
+// and age, it keeps an attack incident open, keeps a manual incident open, or is ignored.
 func (t *tick) gatherMitigation(m *policy.Mitigation) {
 	k := subject{kind: kindAttack, customer: m.Customer}
 	if !t.open[k].has(m.ID) {
@@ -221,7 +235,8 @@ func (t *tick) gatherMitigation(m *policy.Mitigation) {
 	}
 	switch {
 	case m.Policy != "":
-		reportsLost := m.Phase == policy.Active && t.now.Before(m.Expires) // as in a restart
+		// Reports are lost in a restart, for example.
+		reportsLost := m.Phase == policy.Active && t.now.Before(m.Expires)
 		e := t.effects.OfMitigation(m.ID)
 		needsAttention := e.Harms || e.Leaks
 		if reportsLost || (t.open[k].has(m.ID) && needsAttention) {
@@ -236,7 +251,10 @@ func (t *tick) gatherMitigation(m *policy.Mitigation) {
 
 func (a *activity) addMitigation(m *policy.Mitigation) { a.mitigations = append(a.mitigations, m) }
 
-// name opens the incidents that are missing, under the leader's IDs, and returns these. Without mayName, the others wait for theirs.
+// openIncidents opens an incident for each active key that has none, using the leader's ID from
+// names, and returns the identities of the new incidents. An open incident whose ID differs from
+// the leader's is replaced. If names has no ID, a new one is generated if mayName is true, and
+// otherwise the incident is not opened yet.
 func (t *tick) name(names map[string]Name, mayName bool) (opened map[string]Name) {
 	opened = map[string]Name{}
 	for _, k := range t.subjects {
@@ -245,7 +263,8 @@ func (t *tick) name(names map[string]Name, mayName bool) (opened map[string]Name
 			continue
 		}
 		id := names[key].ID
-		if t.open[k.judgedAs(id)] != nil && id != k.judged { // the name is from before its mark
+		if t.open[k.judgedAs(id)] != nil && id != k.judged {
+			// The ID belongs to an incident that has since been marked.
 			id = ""
 		}
 		if r := t.open[k]; r != nil {
@@ -274,7 +293,8 @@ func (t *tick) name(names map[string]Name, mayName bool) (opened map[string]Name
 	return opened
 }
 
-// groupOf returns the group of a new incident, which the leader may have named.
+// groupFor returns the group ID for a new incident. named is the group that the leader has
+// assigned, if any, and takes precedence.
 func (t *tick) groupOf(in *pb.Incident, named string) string {
 	if in.GetKind() != kindAttack {
 		return in.GetId()
@@ -287,7 +307,8 @@ func (t *tick) groupOf(in *pb.Incident, named string) string {
 
 func (t *tick) elapsed() time.Duration { return min(max(t.now.Sub(t.ticked), 0), Step) }
 
-// advance updates every record. It returns the names of those whose page has begun or ended.
+// updateIncidents updates or ends each open incident. It returns the identities of those whose page
+// has changed.
 func (t *tick) advance() (repaged map[string]Name) {
 	repaged = map[string]Name{}
 	elapsed := t.elapsed()
@@ -311,9 +332,11 @@ func (t *tick) advance() (repaged map[string]Name) {
 	return repaged
 }
 
-// retire moves an incident out of memory. mu is held.
+// retire removes an incident from the open ones, and queues it for saving. The caller must hold
+// all.mu.
 func (all *incidents) retire(k subject) {
-	if len(all.retired) < MaxAttacks { // else nothing saves them
+	if len(all.retired) < MaxAttacks {
+		// The queue must stay bounded even if nothing saves its entries.
 		all.retired = append(all.retired, all.open[k].saved())
 	}
 	delete(all.open, k)

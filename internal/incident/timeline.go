@@ -16,12 +16,14 @@ import (
 )
 
 const (
-	// maxEvents bounds a timeline. Beyond it, the oldest after the first keptEvents give way: how an incident began matters most.
+	// maxEvents limits the length of a timeline. Beyond it, the oldest events after the first
+	// keptFirstEvents are dropped, because the beginning of an incident matters most.
 	maxEvents  = 500
 	keptEvents = 100
 )
 
-// log adds an event in the order of time, unless the timeline has it.
+// logEvent inserts an event into the timeline in time order, unless an event with the same time and
+// text exists.
 func (r *record) log(e *pb.IncidentEvent) {
 	at := e.GetAt().AsTime()
 	place := len(r.timeline)
@@ -40,7 +42,8 @@ func (r *record) log(e *pb.IncidentEvent) {
 	r.changed = true
 }
 
-// trimEvents keeps the first events, and the latest up to a limit.
+// trimEvents shortens all to at most limit events. It keeps the given number of first events, and
+// fills the rest with the latest ones.
 func trimEvents(all []*pb.IncidentEvent, first, limit int) []*pb.IncidentEvent {
 	if len(all) <= limit {
 		return all
@@ -48,7 +51,8 @@ func trimEvents(all []*pb.IncidentEvent, first, limit int) []*pb.IncidentEvent {
 	return slices.Delete(all, first, first+len(all)-limit)
 }
 
-// attackEvent names only the first target, which is the customer's own unless a detector mixes customers.
+// newAttackEvent returns the timeline event for an attack. The text includes only the first target,
+// which belongs to the incident's customer unless a detector mixes customers in one report.
 func attackEvent(a *pb.Attack, at time.Time) *pb.IncidentEvent {
 	text := cmp.Or(attack.Vector(a.GetVector()).Words(), "unusual traffic")
 	if targets := a.GetTargets(); len(targets) > 0 {
@@ -63,7 +67,7 @@ func attackEvent(a *pb.Attack, at time.Time) *pb.IncidentEvent {
 	return &pb.IncidentEvent{At: timestamppb.New(at), What: "attack", Text: text, Detail: a.GetExplanation()}
 }
 
-// has reports whether a mitigation belongs to the incident, which may be nil.
+// hasMitigation reports whether a mitigation belongs to the incident. r may be nil.
 func (r *record) has(id policy.MitigationID) bool {
 	if r == nil {
 		return false
@@ -79,7 +83,8 @@ func (r *record) addMitigation(id policy.MitigationID) {
 	}
 }
 
-// logMitigations copies what has happened to the incident's mitigations, which the cluster forgets long before the incident.
+// logMitigations copies new events of the incident's mitigations into its timeline. The cluster
+// state drops a mitigation long before the incident expires.
 func (r *record) logMitigations(s *policy.State) {
 	for _, id := range slices.Sorted(maps.Keys(r.logged)) {
 		m, ok := s.Mitigation(id)
@@ -98,7 +103,8 @@ func (r *record) logMitigation(m *policy.Mitigation) {
 	id := mitigationText(m.ID)
 	began := timestamppb.New(FirstReported(r.brief))
 	log := func(at time.Time, what, detail string) {
-		// A mitigation is created just before its report is recorded, and a standing rule long before.
+		// No event may precede the incident's first report. A mitigation is created just before its
+		// report is recorded, and a long-running manual rule much earlier.
 		when := later(timestamppb.New(at), began)
 		r.log(&pb.IncidentEvent{At: when, What: "mitigation", Text: id + " " + what, Mitigation: id, Detail: format.RoundRates(detail)})
 	}
@@ -117,7 +123,8 @@ func (r *record) logMitigation(m *policy.Mitigation) {
 	}
 }
 
-// lastNeed returns the text of the latest event that began or ended a need.
+// lastNeedEventText returns the text of the latest event that started or ended the need for an
+// operator, or "" if there is none.
 func (r *record) lastNeed() string {
 	for _, e := range slices.Backward(r.timeline) {
 		if slices.Contains([]string{"need", "relief", "ended"}, e.GetWhat()) {

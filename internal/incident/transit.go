@@ -19,13 +19,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TransitFullCode says that the attack fills a transit circuit, which rules on our own routers cannot relieve.
+// TransitFullCode is the reason code for an attack that fills a transit circuit, which rules on our
+// own routers cannot relieve.
 const TransitFullCode reason.Code = "transit_full"
 
-// maxRequestedRules is how many rules a request to a provider lists. Nobody enters more by hand.
+// maxRequestedRules limits the number of rules in a request to a provider. A provider will not
+// enter more by hand.
 const maxRequestedRules = 40
 
-// AttributeTransits notes in each report which of the full circuits its attack fills. The leader calls it before each Step.
+// AttributeTransits sets Transits in each report to the full transit circuits that its attack
+// contributes to. The leader calls it before each Step.
 func (store *Store) AttributeTransits(s *policy.State, loads []*pb.TransitLoad, now time.Time) {
 	full := slices.DeleteFunc(slices.Clone(loads), func(l *pb.TransitLoad) bool { return !l.GetFull() })
 	fills := map[Key][]string{}
@@ -43,7 +46,8 @@ func (store *Store) AttributeTransits(s *policy.State, loads []*pb.TransitLoad, 
 	}
 }
 
-// attribute returns the circuits that each report fills. The reports on one customer count together, as those of a carpet must.
+// findSaturatedCircuits returns, for each report, the upstreams in full whose circuits the attack
+// fills. All reports on one customer are summed, which is needed to recognise carpet bombing.
 func attribute(s *policy.State, reports []*SignalRecord, full []*pb.TransitLoad) map[Key][]string {
 	byCustomer := map[inventory.CustomerID][]*SignalRecord{}
 	for _, a := range reports {
@@ -72,7 +76,8 @@ func attribute(s *policy.State, reports []*SignalRecord, full []*pb.TransitLoad)
 	return fills
 }
 
-// transit corrects a status by what happens in front of our routers: a full circuit, or a provider's filter.
+// applyTransitState adjusts the status of a mitigated attack for conditions upstream of our
+// routers: a full transit circuit, or a filter at the provider.
 func (out *Status) transit(s *policy.State, a *SignalRecord, now time.Time) {
 	circuits := strings.Join(a.Transits, " and ")
 	if circuits != "" && out.Why.Code == reason.Doubtful {
@@ -104,8 +109,9 @@ func (out *Status) transit(s *policy.State, a *SignalRecord, now time.Time) {
 	}
 }
 
-// ruleCanHelp reports whether starting a rule could relieve a bottleneck. Against a full transit it can only if the provider takes it
-// over, or if the customer's own line is overloaded too.
+// ruleCanHelp reports whether starting a rule could relieve a bottleneck. If the attack fills a
+// transit circuit, a rule helps only if the provider accepts FlowSpec, or if the customer's own
+// line is overloaded too.
 func (a *SignalRecord) ruleCanHelp(s *policy.State) bool {
 	filters := func(name string) bool {
 		u, known := s.Upstream(name)
@@ -119,8 +125,9 @@ func (a *SignalRecord) ruleCanHelp(s *policy.State) bool {
 	return known && c.Bottleneck() > 0 && load > congestion.NearlyFull*8*float64(c.Bottleneck())
 }
 
-// providerRequest returns the text with which an operator asks the providers of the full circuits for a filter; empty if the attack
-// fills none. It names no customer, and no rule in it covers a link or other protected space.
+// providerRequest returns a message that an operator can send to the providers of the full circuits
+// to request a filter. It returns "" if the attack fills no circuit. The message names no customer,
+// and none of its rules covers a link or other protected addresses.
 func (row *MergedAttack) providerRequest(s *policy.State) string {
 	if len(row.Transits) == 0 {
 		return ""
@@ -145,7 +152,8 @@ func (row *MergedAttack) providerRequest(s *policy.State) string {
 	return b.String()
 }
 
-// requestedRules returns the rules of the attack's mitigations, and those that its reports have prepared.
+// requestedRules returns the rules to request from a provider: those of the attack's mitigations,
+// and those that its reports have prepared.
 func (row *MergedAttack) requestedRules(s *policy.State) []flowspec.Rule {
 	var rules []flowspec.Rule
 	for _, id := range row.Mitigations {
@@ -159,8 +167,9 @@ func (row *MergedAttack) requestedRules(s *policy.State) []flowspec.Rule {
 	return rules
 }
 
-// preparedForProvider returns the rules that starting the prepared ones would announce, by a dry run: so they spare protected space and
-// declared services. Doubtful traffic is never to be discarded.
+// preparedRulesForProvider returns the FlowSpec rules that would be announced if the prepared rules
+// were started. It uses a dry run, so the rules exclude protected addresses and declared services.
+// It returns nil for a discard of traffic that may be legitimate.
 func (a *SignalRecord) preparedForProvider(s *policy.State) []flowspec.Rule {
 	prepared := a.PreparedRules(s)
 	if prepared == nil || (a.Doubtful && prepared.Action.Limit() == 0) {

@@ -9,29 +9,35 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// reconnects is how long no router may receive a mitigation before its attack counts as open: a session that was lost comes back within
-// seconds.
+// reconnectGrace is how long routers may lack a mitigation's rules before that counts as a failure.
+// A lost BGP session normally reconnects within seconds.
 const reconnects = 30 * time.Second
 
-// Unreached says why no router receives a mitigation.
+// Unreached describes why, and since when, no router receives a mitigation.
 type Unreached struct {
-	Since time.Time // zero: there never was one
-	Why   string    // a sentence without its end
+	// Since is the time since which no router has received the mitigation. It is zero if no router
+	// ever did.
+	Since time.Time
+	// Why is the explanation, as a sentence without the final full stop.
+	Why string
 }
 
-// unreached are the mitigations that no router received at the last look. The map is not changed after it is made.
+// unreachedSnapshot holds the mitigations that no router received at the time of one check. The map
+// is immutable.
 type unreached struct {
 	at time.Time
 	of map[policy.MitigationID]Unreached
 }
 
-// lasts returns why no router receives a mitigation, if that is so for longer than a session needs to come back.
+// isPersistent reports whether no router has received a mitigation for at least reconnectGrace, and
+// returns the explanation.
 func (u unreached) lasts(id policy.MitigationID) (why string, lasts bool) {
 	one, is := u.of[id]
 	return one.Why, is && u.at.Sub(one.Since) >= reconnects
 }
 
-// Announced returns the mitigations that are announced against reported attacks or for harmed customers, those of the largest attacks first.
+// AnnouncedMitigations returns the mitigations with active rules that belong to a reported attack,
+// or to a customer with a harm finding. Those of the largest attacks come first.
 func (store *Store) Announced(s *policy.State, now time.Time) []*policy.Mitigation {
 	type sized struct {
 		id   policy.MitigationID
@@ -63,7 +69,8 @@ func (store *Store) Announced(s *policy.State, now time.Time) []*policy.Mitigati
 	return out
 }
 
-// Reach takes which of the mitigations of Announced no router receives. The leader calls it once in each step.
+// SetUnreached stores which of the AnnouncedMitigations no router receives. It keeps earlier start
+// times from the previous call. The leader calls it once per step.
 func (store *Store) Reach(found map[policy.MitigationID]Unreached, now time.Time) {
 	defer store.edits.Add(1)
 	store.mu.Lock()
@@ -78,7 +85,8 @@ func (store *Store) Reach(found map[policy.MitigationID]Unreached, now time.Time
 	store.unreached = next
 }
 
-// Reached reports whether routers receive a mitigation, or did until a moment ago.
+// ReachesRouters reports whether any router receives a mitigation, or did so within the time that a
+// BGP session needs to reconnect.
 func (store *Store) Reached(id policy.MitigationID) bool {
 	_, lasts := store.notReached().lasts(id)
 	return !lasts

@@ -9,25 +9,28 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Update is what the leader tells the other members.
+// Update is the attack state that the leader sends to its followers.
 type Update struct {
 	At time.Time
-	// Whole: Attacks are all that there are, and Sums those of the step that ended at that time. Else they are the new ones.
+	// Full is true if Attacks is the complete set and Sums covers the step that ended at At.
+	// Otherwise Attacks holds only the attacks that began since the last step.
 	Whole   bool
 	Attacks []*SignalRecord
-	Ended   []Key // not with Whole
+	Ended   []Key // empty in a full update
 	Sums    []Sum
-	// Unreached are the mitigations that no router receives; with Whole only.
+	// Unreached holds the mitigations that no router receives. It is set only in a full update.
 	Unreached map[policy.MitigationID]Unreached
-	Lacking   Lacking    // with Whole only
-	Effects   Effects    // with Whole only
-	Harms     []*pb.Harm // with Whole only
-	Unchecked string     // with Whole only
-	// Incidents are the IDs of open incidents by their subject, without Whole only of the new ones. It is nil from an older leader.
+	Lacking   Lacking    // set only in a full update
+	Effects   Effects    // set only in a full update
+	Harms     []*pb.Harm // set only in a full update
+	Unchecked string     // set only in a full update
+	// Incidents holds the identities of the open incidents by incident key. A partial update has
+	// only the new and changed ones. It is nil if the leader is an older version.
 	Incidents map[string]Name
 }
 
-// Name is what the leader calls an incident. Alerts carry all parts, so a new leader with others would page again.
+// Identity holds the ID, the group and the paged need that the leader has assigned to an incident.
+// Alerts include all three, so a new leader that used other values would page again.
 type Name struct {
 	ID, Group string
 	PagedFor  pb.IncidentNeed
@@ -35,7 +38,8 @@ type Name struct {
 
 func nameOf(in *pb.Incident) Name { return Name{in.GetId(), in.GetGroup(), in.GetPagedFor()} }
 
-// Changes returns the attacks that began or ended since the last step.
+// Changes returns a partial update with the attacks that began or ended, and the incident
+// identities that changed, since the last step.
 func (store *Store) Changes(now time.Time) Update {
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -50,7 +54,7 @@ func (store *Store) Changes(now time.Time) Update {
 	return out
 }
 
-// Apply takes what the leader told.
+// Apply applies an update from the leader to a follower's Store.
 func (store *Store) Apply(s *policy.State, n Update) {
 	defer store.edits.Add(1)
 	if n.Whole {

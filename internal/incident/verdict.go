@@ -10,7 +10,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The statuses of an attack or an incident. Only NeedsYou pages. The guide shows these comments: run make docs after a change.
+// The statuses of an attack or an incident. Only NeedsYou pages. The guide shows these comments:
+// run make docs after a change.
 const (
 	NeedsYou  = "needs_you" // The customer suffers, or probably does, and tidegate cannot fix it; a transit circuit or your infrastructure is at risk; or an approval is due. Only this status pages.
 	Checking  = "checking"  // The attack or its rule is new, or nothing shows whether the customer is online.
@@ -19,7 +20,7 @@ const (
 	Over      = "over"      // The traffic has stopped. Its rule may still be announced.
 )
 
-// The reasons of a status that are no reason of a State.
+// These reason codes explain a status. Unlike the codes in status.go, they never explain a State.
 const (
 	ApprovalCode   reason.Code = "approval"
 	NoRuleCode     reason.Code = "no_rule"
@@ -32,31 +33,38 @@ const (
 	QuietCode      reason.Code = "quiet"
 )
 
-// Health is what the latest harm check found. It is empty without a recent check.
+// Health is the result of the latest harm check of a customer. It is empty if there is no recent
+// check.
 type Health string
 
 // The results of a harm check.
 const (
-	Online        Health = "online"
-	Harmed        Health = "harmed"
-	Busy          Health = "busy"    // with transfers
-	Crowded       Health = "crowded" // what the rules pass looks like visitors, and fits the stated capacity
+	Online Health = "online"
+	Harmed Health = "harmed"
+	// Busy means that the line is busy with bulk transfers.
+	Busy Health = "busy"
+	// Crowded means that the traffic that passes the rules looks like a flash crowd, and fits the
+	// configured capacity.
+	Crowded       Health = "crowded"
 	HealthUnknown Health = "unknown"
 )
 
 const (
-	// cutShare is the loss from which a rate limit takes a service offline, however clear it keeps the line.
+	// outageLossShare is the share of its traffic that a service must lose to a rate limit to count
+	// as offline, even if the limit keeps the line clear.
 	cutShare = 0.9
 	noNeed   = pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
 )
 
-// StatusWithReason is a status with its reason.
+// StatusWithReason pairs a status, such as NeedsYou, with its reason code.
 type StatusWithReason struct {
 	Status string
 	Reason reason.Code
 }
 
-// Judge returns the status of an attack. It is a pure function of the row, and the only place that decides a status.
+// Judge derives the status of a current attack from the fields of row alone. Statuses are also set
+// elsewhere: StatusOf derives one for attacks from older nodes, and setEnded, ForDisplay and
+// SetDisplayedEnd set Over on ended incidents and attacks.
 func (row *MergedAttack) Judge() StatusWithReason {
 	e := row.Effect
 	trouble := row.trouble()
@@ -88,6 +96,7 @@ func (row *MergedAttack) Judge() StatusWithReason {
 	}
 }
 
+// statusWhenOnline returns the status of an attack whose customer is known to be online.
 func (row *MergedAttack) judgeOnline() StatusWithReason {
 	switch e := row.Effect; {
 	case !row.Acts:
@@ -101,7 +110,8 @@ func (row *MergedAttack) judgeOnline() StatusWithReason {
 	}
 }
 
-// trouble returns what tidegate cannot fix by itself, whether or not the customer suffers from it; empty if there is nothing.
+// unresolvedProblem returns the reason code of a problem that tidegate cannot fix by itself,
+// whether or not the customer suffers from it. It returns "" if there is none.
 func (row *MergedAttack) trouble() reason.Code {
 	code := row.Why.Code
 	mitigationFails := code == GetsThroughCode || code == UnreachedCode || code == TransitFullCode
@@ -113,7 +123,8 @@ func (row *MergedAttack) trouble() reason.Code {
 		return HarmsCode
 	case row.State == Awaiting:
 		return ApprovalCode
-	case code == HarmedCode: // the row only stands for its finding
+	case code == HarmedCode:
+		// The attack is synthetic, and Judge handles its harm finding separately.
 		return ""
 	case row.State == Open && mitigationFails:
 		return code
@@ -128,20 +139,24 @@ func (row *MergedAttack) trouble() reason.Code {
 	}
 }
 
-// tolerates reports whether a trouble needs nobody now, because the customer is online or that is about to be known.
+// canDeferPage reports whether a problem does not need an operator yet, because the customer is
+// online, the traffic has stopped, or evidence is about to arrive.
 func (row *MergedAttack) tolerates(trouble reason.Code) bool {
 	e := row.Effect
 	mayWait := e.Health == Online || e.Settling || row.quiet()
 	switch {
-	case trouble == ApprovalCode, trouble == TransitFullCode, row.Infrastructure(): // the customer's line says nothing of these
+	case trouble == ApprovalCode, trouble == TransitFullCode, row.Infrastructure():
+		// The state of the customer's line is irrelevant to these problems.
 		return false
 	case trouble == HarmsCode:
 		partialLoss := e.ServiceLost >= 0 && e.ServiceLost < cutShare
 		return mayWait && row.HarmedByLimit && !e.Overblocks && partialLoss
-	case row.Vector == attack.VectorSYNFlood && (trouble == NoRuleCode || trouble == UnreachedCode): // it exhausts a server on a clear line
+	case row.Vector == attack.VectorSYNFlood && (trouble == NoRuleCode || trouble == UnreachedCode):
+		// A SYN flood exhausts a server even on a clear line.
 		young := e.Cause == SamplesPending || (!e.At.IsZero() && e.At.Sub(row.First) < settled)
-		return row.quiet() || (e.Settling && young) // its rule may be seconds away
-	case row.Link.IsValid(): // only probes show that the attacked router copes
+		// A rule for a new attack may be only seconds away.
+		return row.quiet() || (e.Settling && young)
+	case row.Link.IsValid(): // Only probes can show that the attacked router is still working.
 		uncheckedOrProbed := e.Health == "" || e.Line.GetSource() == string(congestion.ByProbes)
 		return row.probesLostToAnother() || (mayWait && uncheckedOrProbed)
 	case trouble == GetsThroughCode && e.Contradiction == "":
@@ -151,30 +166,34 @@ func (row *MergedAttack) tolerates(trouble reason.Code) bool {
 	}
 }
 
-// probesLostToAnother reports whether a larger attack, which has its own page, explains the lost probes of an attacked link.
+// probeLossHasOtherCause reports whether the probe loss on an attacked link is explained by a
+// larger attack, which has its own page.
 func (row *MergedAttack) probesLostToAnother() bool {
 	return row.bystander && row.Effect.Line != nil && row.Effect.Line.ProbeLossShare != nil
 }
 
-// missesIngress reports whether the rules are, or may be, missing where the attack enters.
+// mayLackRulesAtIngress reports whether the rules are, or may be, missing on the routers at which
+// the attack enters.
 func (row *MergedAttack) missesIngress() bool {
 	return row.Undelivered || row.Effect.Bypassed || row.Effect.IngressUnknown
 }
 
-// online reports whether evidence other than the arithmetic of the rules shows the customer online.
+// isCustomerOnline reports whether the harm check has shown the customer to be online, and nothing
+// casts doubt on that. An estimate that the rules match the attack is not sufficient.
 func (row *MergedAttack) online() bool {
 	return row.Effect.Health == Online && row.Effect.Unconfirmed == ""
 }
 
-// quiet reports whether the traffic has stopped.
+// isQuiet reports whether the attack traffic has stopped.
 func (row *MergedAttack) quiet() bool {
-	if row.Effect.Health == Harmed { // the flood may enter at a router whose exports have stopped
+	if row.Effect.Health == Harmed {
+		// The flood may be entering at a router that has stopped exporting flows.
 		return false
 	}
 	return row.mayHaveStopped(row.Effect.QuietSince)
 }
 
-// need is the verdict in the older field Incident.need.
+// need converts the status and its reason to the value of the older field Incident.need.
 func (v StatusWithReason) need() pb.IncidentNeed {
 	if v.Status != NeedsYou {
 		return noNeed
@@ -197,12 +216,14 @@ func (v StatusWithReason) need() pb.IncidentNeed {
 	}
 }
 
-// Attention ranks a status: a higher one needs more. It is negative for an unknown status.
+// StatusRank returns a higher number for a status that needs more attention. It returns -1 for an
+// unknown status.
 func Attention(status string) int {
 	return slices.Index([]string{Over, Watching, Protected, Checking, NeedsYou}, status)
 }
 
-// compare orders verdicts by the attention that they need. Of the needs, an unverified customer is the least.
+// compare orders statuses by the attention that they need. Within NeedsYou, an unverified customer
+// ranks lowest.
 func (v StatusWithReason) compare(o StatusWithReason) int {
 	rank := func(v StatusWithReason) pb.IncidentNeed {
 		if v.Reason == UnverifiedCode {

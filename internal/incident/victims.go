@@ -12,29 +12,35 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// MaxVictims bounds how many victims are sampled, at about 2 MB each, and with that the time between two measurements of one.
+// MaxVictims limits the number of victims whose flows are sampled. This bounds both memory (about 2
+// MB each) and the time between two measurements of one victim.
 const MaxVictims = 200
 
-// Victim is the targets that some rows and mitigations have in common. It has one baseline and one measurement.
+// Victim is a set of targets that one or more attacks and mitigations share. It has a single
+// traffic baseline and is measured as a whole.
 type Victim struct {
-	Customer    inventory.CustomerID
-	Targets     []netip.Prefix
-	Since       time.Time // the baseline is from before
+	Customer inventory.CustomerID
+	Targets  []netip.Prefix
+	// Since is the earliest start of its attacks. The baseline is sampled from before this time.
+	Since       time.Time
 	Rows        []*MergedAttack
 	Mitigations []policy.MitigationID
-	Automatic   bool // a policy's mitigation is active, although its attack may be forgotten, as after a restart
+	// Automatic is true if a policy's mitigation is active on the targets without a report, as
+	// after a restart.
+	Automatic bool
 }
 
-// VictimKey identifies a victim by its targets.
+// VictimKey returns a map key that identifies a victim by its targets.
 func VictimKey(targets []netip.Prefix) string { return fmt.Sprint(space.Fewest(targets)) }
 
-// victimList collects at most MaxVictims.
+// victimList collects up to MaxVictims victims in insertion order.
 type victimList struct {
 	list  []*Victim
 	byKey map[string]*Victim
 }
 
-// of returns nil if there is no room.
+// getOrAdd returns the victim with the given targets, which it adds if necessary. It returns nil if
+// the list is full.
 func (all *victimList) of(customer inventory.CustomerID, targets []netip.Prefix, since time.Time) *Victim {
 	key := VictimKey(targets)
 	v := all.byKey[key]
@@ -46,7 +52,8 @@ func (all *victimList) of(customer inventory.CustomerID, targets []netip.Prefix,
 	return v
 }
 
-// Victims returns those of the largest attacks, then those of the newest mitigations without one, and whether there are more.
+// Victims returns the victims to sample: first those of the largest attacks, then those of the
+// newest mitigations without an attack. more is true if the list was truncated at MaxVictims.
 func (store *Store) Victims(s *policy.State, now time.Time) (victims []*Victim, more bool) {
 	all := victimList{byKey: map[string]*Victim{}}
 	taken := map[policy.MitigationID]bool{}
@@ -77,7 +84,8 @@ func (store *Store) Victims(s *policy.State, now time.Time) (victims []*Victim, 
 	return all.list, false
 }
 
-// addRow adds a row, and those of its mitigations that no other victim has taken.
+// addAttack adds an attack to the victim, with those of its mitigations that are not yet in taken.
+// It records the added mitigations in taken.
 func (v *Victim) addRow(s *policy.State, row *MergedAttack, taken map[policy.MitigationID]bool) {
 	v.Rows = append(v.Rows, row)
 	if row.First.Before(v.Since) {
@@ -89,9 +97,10 @@ func (v *Victim) addRow(s *policy.State, row *MergedAttack, taken map[policy.Mit
 			continue
 		}
 		if m.Policy != "" && Began(m).Before(v.Since) {
-			v.Since = Began(m) // the first report is lost in a restart
+			v.Since = Began(m) // The time of the first report is lost in a restart.
 		}
-		// A mitigation that only happens to stop the attack keeps its own targets.
+		// A manual mitigation with wider targets is measured as a separate victim, even if it
+		// happens to stop this attack.
 		if !taken[id] && (m.Policy != "" || space.Covered(m.Targets, v.Targets)) {
 			v.Mitigations = append(v.Mitigations, id)
 			taken[id] = true
@@ -99,7 +108,8 @@ func (v *Victim) addRow(s *policy.State, row *MergedAttack, taken map[policy.Mit
 	}
 }
 
-// Began is when the first attack of a mitigation was reported, or else when it was started.
+// AttackStartOf returns the time at which a mitigation's first attack was reported, or its creation
+// time if that is earlier or there is no attack.
 func Began(m *policy.Mitigation) time.Time {
 	if len(m.Causes) > 0 && m.Causes[0].Since.Before(m.Created) {
 		return m.Causes[0].Since
@@ -107,8 +117,9 @@ func Began(m *policy.Mitigation) time.Time {
 	return m.Created
 }
 
-// fullTargets returns all targets of a row, which lists only the first. If they are not all its customer's, it returns only those:
-// the listed targets decide who may see the traffic.
+// fullTargets returns all targets of an attack, including those beyond row.Targets. If some of them
+// do not belong to the attack's customer, it returns only row.Targets, because the listed targets
+// determine who may see the traffic.
 func (row *MergedAttack) fullTargets(s *policy.State) []netip.Prefix {
 	if row.TargetCount <= len(row.Targets) {
 		return space.Fewest(row.Targets)
@@ -124,7 +135,7 @@ func (row *MergedAttack) fullTargets(s *policy.State) []netip.Prefix {
 	return space.Fewest(all)
 }
 
-// ownedBy reports whether each target lies within an official prefix or a link of a customer.
+// allOwnedBy reports whether every target lies within an official prefix or a link of the customer.
 func ownedBy(s *policy.State, customer inventory.CustomerID, targets []netip.Prefix) bool {
 	return !slices.ContainsFunc(targets, func(t netip.Prefix) bool {
 		if owner, link := whose(s, []netip.Prefix{t}); link.IsValid() && space.Inside(t, link) {

@@ -6,15 +6,17 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// HadRules reports whether rules were announced for an incident. One from an older version has no time of its first rule.
+// HadRules reports whether rules were announced for an incident. It also checks the state, because
+// older versions did not record the time of the first rule.
 func HadRules(in *pb.Incident) bool {
 	held := in.GetState() == pb.AttackState_ATTACK_STATE_HELD || in.GetState() == pb.AttackState_ATTACK_STATE_UNPROVEN
 	leaked := in.GetWhyCode() == string(GetsThroughCode)
 	return in.GetMitigated() != nil || held || leaked
 }
 
-// CongestionLoss is "harmed" or "unknown" while the customer suffers from a full line or may, which the loss by the rules would
-// understate. Otherwise it is empty.
+// CongestionLoss returns "harmed" if the customer is harmed, "unknown" if its line is or may be
+// congested, and otherwise "". In the first two cases, the share that the rules drop would
+// understate the loss of legitimate traffic.
 func CongestionLoss(a *pb.Attack) string {
 	health := Health(a.GetEffect().GetHealth())
 	switch {
@@ -27,7 +29,8 @@ func CongestionLoss(a *pb.Attack) string {
 	}
 }
 
-// Contradicted puts Facts.Contradiction into words; empty if there is none.
+// DescribeContradiction returns the explanation for a value of Facts.Contradiction, or "" if the
+// value is empty or unknown.
 func Contradicted(contradiction string, measuredCapacity float64) string {
 	var text string
 	switch contradiction {

@@ -14,12 +14,13 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// minConfirmed is the part of what the samples show the rules to match that routers must confirm. Sampling error, and counters that a router
-// refreshes slowly, explain less than a factor of two.
+// minConfirmedShare is the share of the matched traffic in the flow samples that router counters
+// must confirm. Sampling error and slowly refreshed counters explain less than a factor of two.
 const minConfirmed = 0.5
 
-// counted adds up what routers count at the rules. It is not complete unless every router that has a rule gives its rate: the attack may
-// enter at any other.
+// sumRouterCounts adds up the router counters of all mitigations in r. complete is true only if
+// every router that has a rule reports its rate, because the attack may enter at a router that does
+// not.
 func counted(r *impact.Acting, store *incident.Store) (sum incident.Count, complete bool) {
 	seen := map[uint64]bool{}
 	for _, rule := range r.Rules.Rules {
@@ -36,8 +37,9 @@ func counted(r *impact.Acting, store *incident.Store) (sum incident.Count, compl
 	return sum, len(seen) > 0
 }
 
-// believeRouters replaces the shares of an estimate with those of the routers, if these have contradicted it for some time. An estimate rests
-// on the same samples as the rule, so it cannot notice that an exporter reports lengths or flags that the packets do not have.
+// applyRouterContradiction corrects the estimate once router counters or the exported forwarding
+// status have contradicted it for latchDelay. The estimate uses the same samples as the rule, so it
+// cannot detect an exporter that reports wrong packet lengths or flags.
 func (v *victim) believeRouters(out *incident.Effect, m *impact.Measurement, r *impact.Acting, store *incident.Store, now time.Time) {
 	if out.Bits <= 0 || out.Matched <= 0 {
 		v.contradicted.set(false, now)
@@ -68,15 +70,18 @@ func (v *victim) believeRouters(out *incident.Effect, m *impact.Measurement, r *
 	out.Stopped = false
 }
 
-// checkOverblocking notes in the estimate that routers have dropped far more for some time than the rules match in the samples. A router
-// that ignores a component does so, and the samples cannot show it. One router's counters are enough, since others can only add to them.
+// checkOverblocking sets Overblocks in the estimate once routers have dropped far more than the
+// rules match in the samples for latchDelay. This happens when a router ignores a FlowSpec
+// component, which the samples cannot show. The counters of one router are sufficient, because
+// other routers can only add to them.
 func (v *victim) checkOverblocking(s *policy.State, m *impact.Measurement, r *impact.Acting, store *incident.Store, now time.Time) {
 	var dropped, most float64
 	var by policy.MitigationID
 	for _, id := range slices.Sorted(maps.Keys(r.Deliberate)) {
 		mitigation, ok := s.Mitigation(id)
 		count := store.Counted(id)
-		if !ok || !count.Known() || !space.Covered(mitigation.Targets, v.Targets) { // its counters include other targets
+		if !ok || !count.Known() || !space.Covered(mitigation.Targets, v.Targets) {
+			// The counters of a wider mitigation include traffic to other targets.
 			continue
 		}
 		own := count.Met - count.Passed
@@ -86,7 +91,8 @@ func (v *victim) checkOverblocking(s *policy.State, m *impact.Measurement, r *im
 			by = id
 		}
 	}
-	// Counters lag, and may include the framing, so they are compared with the peak on the wire.
+	// Counters lag and may include the Ethernet framing, so they are compared with the peak wire
+	// rate.
 	v.matched = max(v.matched, m.Dropped.Wire(), m.Attack.Wire()*m.Matched)
 	samplesComplete := m.Gaps <= flow.MaxLost && len(m.Silent) == 0
 	trusted := (v.beforeFilter || m.BeforeFilter) && samplesComplete

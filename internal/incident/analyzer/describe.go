@@ -15,28 +15,33 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// noise is the share by which the volumes of two measurements of the same traffic may differ.
+// volumeTolerance is the share by which two measurements of the same traffic may differ in volume.
 const noise = 0.1
 
-// description is what a victim's attack consists of, as of the last time at which it was near its peak.
+// attackDescription holds the composition of the attack on a victim, as last measured while the
+// attack was near its peak.
 type description struct {
-	began   time.Time // the first report of the latest attack
-	at      time.Time // of the last attempt
-	charted time.Time // up to when the chart is final
+	began   time.Time // first report of the latest attack
+	at      time.Time // start of the last measurement
+	charted time.Time // the chart is final up to this time
 	summary *pb.AttackSummary
 
-	peak      float64 // the highest volume in the samples
-	last      float64 // the volume at the last measurement
-	withRules bool    // the services were measured under rules
+	peak float64 // highest sampled volume
+	last float64 // volume at the last measurement
+	// withRules is true if the summary was measured while rules were active.
+	withRules bool
 }
 
-// chartFrom is the first step that the chart lacks, as far back as a store keeps flows.
+// nextChartStart returns the start of the first step that the chart still needs. It goes back at
+// most impact.BaselinePeriod, the period for which a store keeps flows.
 func (d *description) chartFrom(now time.Time) time.Time {
 	candidates := []time.Time{d.charted, d.began.Add(-incident.ChartBefore), now.Add(-impact.BaselinePeriod)}
 	return slices.MaxFunc(candidates, time.Time.Compare).Truncate(incident.Step)
 }
 
-// describe takes a measurement, or why it failed. After a failure, what earlier ones have found stays.
+// updateDescription updates the victim's attack description from a measurement, and returns the
+// result for the incident store. failure explains why the measurement failed, if it did. Earlier
+// results are kept in that case.
 func (v *victim) describe(s *policy.State, m *measurement, failure string) incident.Measurement {
 	d := &v.description
 	d.at = m.began
@@ -55,7 +60,8 @@ func (v *victim) describe(s *policy.State, m *measurement, failure string) incid
 	fading := !same(d.peak) && !same(d.last) && hasRules == d.withRules
 	d.last = volume
 	switch {
-	case volume >= d.peak/2 && fading: // the period may hold the attack's end, and would describe a smaller one
+	case volume >= d.peak/2 && fading:
+		// The sampled period may include the end of the attack, and would make it look smaller.
 	case volume >= d.peak/2:
 		d.summary = m.summary(s, v.unsure(m))
 		d.withRules = hasRules
@@ -68,7 +74,8 @@ func (v *victim) describe(s *policy.State, m *measurement, failure string) incid
 	return incident.Measurement{Description: d.summary, Chart: m.chart}
 }
 
-// fail notes why there are no newer samples.
+// recordFailure adds the reason why there are no newer samples to the summary's list of missing
+// data.
 func (d *description) fail(why string) {
 	if d.summary.GetSampled() == nil {
 		d.summary.Missing = []string{why}
@@ -77,26 +84,31 @@ func (d *description) fail(why string) {
 	}
 }
 
-// leaveGaps removes from a chart the figures that its samples do not support.
+// clearUnsupportedChartRates sets the rates in the chart to Unknown where the samples cannot
+// establish them. Before the first rule, it counts all traffic as passed.
 func (v *victim) leaveGaps(m *measurement) {
 	first := m.rules.First
 	mayHide := len(m.rules.Rules.Rules) > 0 && !v.beforeFilter && !m.BeforeFilter
 	for i := range m.chart.Steps {
 		step := &m.chart.Steps[i]
 		switch {
-		case first.IsZero() || !step.At.After(first): // up to the step in which the first rule began, everything passed for a time
+		case first.IsZero() || !step.At.After(first):
+			// Up to and including the step of the first rule, all traffic passed for some time.
 			step.Passed = step.Offered
 			continue
-		case v.unsure(m) != "", step.At.Add(incident.Step).Before(m.rules.Since): // or other rules were in force
+		case v.unsure(m) != "", step.At.Add(incident.Step).Before(m.rules.Since):
+			// The effect of the rules is unknown, or different rules were active in this step.
 			step.Passed = incident.Unknown
 		}
-		if mayHide && step.Passed > (1-noise)*step.Offered { // the samples may hold only what passes
+		if mayHide && step.Passed > (1-noise)*step.Offered {
+			// The samples may contain only the traffic that passed.
 			step.Offered = incident.Unknown
 		}
 	}
 }
 
-// unsure says why samples do not tell what the rules pass; empty: they do.
+// unknownEffectReason explains why the samples cannot show how much traffic the rules pass. It
+// returns "" if they can.
 func (v *victim) unsure(m *measurement) string {
 	switch {
 	case m.rules.Upstream != 0:
@@ -112,7 +124,8 @@ func (v *victim) unsure(m *measurement) string {
 	}
 }
 
-// summary returns the composition and the services, and what is missing of them.
+// buildSummary returns the attack's composition and the traffic delivered to each service, with
+// notes on any data that is missing.
 func (m *measurement) summary(s *policy.State, unsure string) *pb.AttackSummary {
 	out := &pb.AttackSummary{Sampled: timestamppb.New(m.To), Composition: m.Composition, Services: m.Deliveries}
 	note := func(applies bool, text string) {
@@ -132,7 +145,8 @@ func (m *measurement) summary(s *policy.State, unsure string) *pb.AttackSummary 
 	note(len(m.Silent) > 0, "an exporter is silent, so some traffic is missing")
 	note(m.Gaps > flow.MaxLost, lostDatagrams(m.Measurement))
 	if len(out.GetServices()) > 0 && m.about.Capacity == 0 {
-		if len(m.rules.Rules.Rules) == 0 { // all would read 100 %
+		if len(m.rules.Rules.Rules) == 0 {
+			// Without rules or a capacity, every service would show 100 % delivered.
 			out.Services = nil
 		}
 		note(true, "no capacity is stated for the targets, so what congestion costs the services is unknown")
@@ -141,7 +155,8 @@ func (m *measurement) summary(s *policy.State, unsure string) *pb.AttackSummary 
 	return out
 }
 
-// nameRouters puts the names of routers in place of the addresses of exporters, and reports whether any exporter is listed.
+// replaceExportersWithRouterNames replaces exporter addresses in the composition with router names.
+// It reports whether the composition has a breakdown by router or interface.
 func nameRouters(s *policy.State, composition []*pb.Breakdown) (found bool) {
 	names := map[string]string{}
 	for router := range s.Routers() {

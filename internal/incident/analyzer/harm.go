@@ -10,55 +10,73 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The margins of the harm check. Loads are multiples of the capacity, and count the usual traffic in full.
+// These are the thresholds of the harm check. A load is a multiple of the capacity, and includes
+// the baseline traffic in full.
 const (
-	// floodLoad is from where traffic that ignores loss does harm. The margin is for sampling error.
+	// floodLoad is the load above which traffic that does not back off causes harm. The margin
+	// above 1 allows for sampling error.
 	floodLoad = 1.05
-	// busyLoad is from where traffic does harm that fills a line by design: TCP from many clients, and what a rate limit passes.
+	// busyLoad is the load above which traffic that normally fills a line causes harm. That is TCP
+	// from many clients, and traffic that a rate limit passes.
 	busyLoad = 1.25
 
-	// These are shares of the usual TCP traffic. The more the unusual traffic looks like a transfer, the deeper the fall that counts.
-	// A real flood that left 60 % let a sixth of the pages load, and parallel transfers left 40 to 52 %.
+	// These thresholds are the remaining shares of the baseline TCP traffic. The more the anomalous
+	// traffic resembles a transfer, the lower the threshold that applies. In measurements, a real
+	// flood that left 60 % let a sixth of the web pages load, and parallel transfers left 40 to 52
+	// %.
 	impaired  = 2.0 / 3
 	collapsed = 0.5
 	starved   = 1.0 / 3
-	// fallen is what the samples must prove in any case. Steady traffic varies by a tenth within minutes.
+	// provenDropShare is the share of the baseline below which the samples must prove the traffic
+	// to be, whichever threshold applies. Steady traffic varies by a tenth within minutes.
 	fallen = 0.85
-	// They must do so by fallErrors standard errors, since chance has a try at each check. On a line that the load shows to be full,
-	// a fall is expected, and fullErrors are enough.
+	// dropStdErrors is the number of standard errors by which the traffic must be below
+	// provenDropShare. It is high because each check is another chance of a false positive. On an
+	// overloaded line a drop is expected, so dropStdErrorsWhenFull is sufficient.
 	fallErrors = 2.5
 	fullErrors = 1.5
-	// drift is the share by which traffic may differ from its baseline and still be as usual.
+	// baselineTolerance is the share by which traffic may differ from its baseline and still count
+	// as normal.
 	drift = 0.25
 
-	// causeShare is the share of a bottleneck below which unusual traffic is not to blame for its load.
+	// minCauseShare is the share of a bottleneck's capacity that anomalous traffic must reach to
+	// count as the cause of its load.
 	causeShare = 0.1
 )
 
-// evidence is all that the harm check knows of a customer.
+// harmEvidence holds all inputs of one harm check of a customer.
 type evidence struct {
 	*impact.Health
-	line, circuit signature.Bottleneck // Elsewhere is the load of the circuit's other customers
-	// rules says that rules act against an attack.
+	// line is the customer's access line, and circuit is its shared circuit. circuit.Elsewhere is
+	// the load of the other customers on that circuit.
+	line, circuit signature.Bottleneck
+	// defended is true if the customer has active rules against an attack.
 	rules bool
-	paged bool // the customer counts as harmed so far
-	// The usual traffic also falls in the evening. So a fall counts only against a baseline that held until recently,
-	// and against the rules only soon after they changed.
+	paged bool // alreadyHarmed is true if the customer counted as harmed before this check.
+	// recentBaseline is true if the baseline was valid until recently, and recentRules is true if
+	// the rules changed recently. Normal traffic also drops in the evening, so a drop counts only
+	// against a recent baseline, and is attributed only to recent rules.
 	recentBaseline, recentRules bool
-	freshBaseline               bool // it is minutes old, so that a slight fall counts too
+	// freshBaseline is true if the baseline is only minutes old, so that even a slight drop counts.
+	freshBaseline bool
 
 	memory lineMemory
 	probes congestion.ProbeStats
 }
 
-// load returns how full the fuller bottleneck is with the unusual traffic alone, and with all traffic.
+// utilization returns the load on the fuller of the line and the shared circuit, as a multiple of
+// its capacity, from the anomalous traffic alone and from all traffic. It ignores a bottleneck on
+// which the anomalous traffic is below minCauseShare.
 func (e *evidence) load() (unusual, all float64) {
 	for _, line := range []signature.Bottleneck{e.line, e.circuit} {
 		understated := e.Baseline && line.Utilization(e.Usual) > busyLoad
-		if understated && e.TCP { // the capacity says nothing, so only displaced traffic can show that these senders do harm
+		if understated && e.TCP {
+			// The configured capacity is wrong, so only displaced baseline traffic can show that
+			// these senders cause harm.
 			continue
 		}
-		if understated && e.UsualTCP && line.Utilization(e.Kept) > busyLoad { // TCP would not keep up that load on such a line
+		if understated && e.UsualTCP && line.Utilization(e.Kept) > busyLoad {
+			// TCP could not sustain this load on a line of the configured capacity.
 			unknown := signature.Bottleneck{Capacity: signature.Rate{Bits: e.memory.port.Speed}, Usual: e.Kept, Elsewhere: line.Elsewhere}
 			line = unknown.Assumed()
 		}
@@ -71,8 +89,10 @@ func (e *evidence) load() (unusual, all float64) {
 	return unusual, all
 }
 
-// fallenBelow reports whether the usual TCP traffic has surely fallen, and by the estimate below a share. Bursty traffic must fall
-// further than it does by itself, but a collapse always counts.
+// baselineDroppedBelow reports whether the customer's normal TCP traffic has dropped below share, a
+// fraction of its baseline. The estimate must also be below provenDropShare by more than
+// dropStdErrors standard errors (dropStdErrorsWhenFull on an overloaded line). Bursty traffic must
+// drop below its normal dips (Lull), unless it is below collapsedShare.
 func (e *evidence) fallenBelow(share float64) bool {
 	needed := fallErrors
 	if _, load := e.load(); load > congestion.CrowdMargin {
@@ -81,15 +101,20 @@ func (e *evidence) fallenBelow(share float64) bool {
 	return e.Left.ErrorsBelow(fallen) > needed && e.Left.Share < min(share, max(e.Left.Lull, collapsed))
 }
 
-// oneJob reports whether the unusual traffic has every mark of a backup or a download.
+// isBulkTransfer reports whether the anomalous traffic has all the characteristics of a backup or a
+// download.
 func (e *evidence) oneJob() bool { return e.Transfer && e.FullSize && e.Partners }
 
-// mayHaveFallen reports whether the usual traffic does not look healthy. An overload has many more samples, and needs no proven fall.
+// baselineMayHaveDropped reports whether the baseline TCP traffic seems to have dropped, or cannot
+// be measured. It requires no statistical proof, because it supports the finding of an overload,
+// which rests on many more samples.
 func (e *evidence) mayHaveFallen() bool {
 	canCompare := e.Baseline && e.recentBaseline && !e.Incomplete
 	return canCompare && (e.Left.Samples == 0 || e.Left.Share < 1-drift)
 }
 
+// isOverloaded reports whether the estimated load exceeds the capacity by enough to harm the
+// customer. The required margin depends on the kind of anomalous traffic.
 func (e *evidence) overloaded() bool {
 	unusual, all := e.load()
 	leavesNoRoom := unusual > 1 && all > congestion.CrowdMargin
@@ -97,13 +122,15 @@ func (e *evidence) overloaded() bool {
 	fillsByDesign := e.Limited || steadyTCP
 	account := e.account()
 	switch {
-	case account.Unharmed() && e.line.Capacity.Packets == 0: // the inventory is wrong
+	case account.Unharmed() && e.line.Capacity.Packets == 0:
+		// The line is shown to be unharmed, so the configured capacity is wrong.
 		return false
 	case leavesNoRoom && e.mayHaveFallen() && !e.oneJob():
 		return true
 	case e.Transfer && e.TCP:
 		return unusual > congestion.UnconfirmedMargin || unusual > congestion.CrowdMargin && e.fallenBelow(starved)
-	case e.Transfer: // a collapse shows that the capacity is not stated too low
+	case e.Transfer:
+		// A collapse of the baseline traffic shows that the configured capacity is not too low.
 		return unusual > congestion.TransferMargin || unusual > congestion.CrowdMargin && e.fallenBelow(collapsed)
 	case fillsByDesign || !e.Baseline:
 		return all > busyLoad
@@ -114,21 +141,26 @@ func (e *evidence) overloaded() bool {
 	}
 }
 
-// substantial reports whether there is enough unusual traffic to explain a collapse.
+// hasSubstantialExcess reports whether there is enough anomalous traffic to explain a collapse of
+// the baseline traffic.
 func (e *evidence) substantial() bool { return e.Unusual.Wire() > (1-collapsed)*e.Usual.Wire() }
 
-// displaced reports whether unusual traffic has taken the place of the usual traffic. It needs no capacity.
+// isBaselineDisplaced reports whether anomalous traffic has displaced the baseline traffic on a
+// congested line. It works without a configured capacity.
 func (e *evidence) displaced() bool {
 	_, load := e.load()
-	congested := e.account().Observed() || load >= congestion.NearlyFull // the account knows neither packet rates nor shared circuits
+	// The line assessment considers neither packet rates nor shared circuits.
+	congested := e.account().Observed() || load >= congestion.NearlyFull
 	if !e.recentBaseline || !e.substantial() || !congested {
 		return false
 	}
-	mustReturn := e.Limited || e.paged // a limit is meant to bring the usual traffic back, and only that ends a page
+	// A rate limit is meant to restore the baseline traffic, and only its return ends a page.
+	mustReturn := e.Limited || e.paged
 	mayBeTransfer := e.Transfer && e.FullSize && !mustReturn
 	switch {
 	case mayBeTransfer && e.Partners:
-		onlyBusy := e.TCP && load >= congestion.NearlyFull // the stated capacity explains the fall, and these senders keep to it
+		// The configured capacity explains the drop, and TCP senders adapt to it.
+		onlyBusy := e.TCP && load >= congestion.NearlyFull
 		return !onlyBusy && e.large() && e.fallenBelow(starved)
 	case mayBeTransfer || !e.freshBaseline:
 		return e.fallenBelow(collapsed)
@@ -137,7 +169,8 @@ func (e *evidence) displaced() bool {
 	}
 }
 
-// ignored reports whether the line stays congested by a flood that the rules should drop.
+// rulesSeemIgnored reports whether the line is still congested by a flood that the rules should
+// drop.
 func (e *evidence) ignored() bool {
 	if !e.rules || e.Filtered.Wire() < max(e.Unusual.Wire(), e.Usual.Wire()) {
 		return false
@@ -146,14 +179,15 @@ func (e *evidence) ignored() bool {
 	if explainedByTransfer {
 		return false
 	}
-	// Whether the dropped load reaches the line is the question, so it cannot be the second witness of lost probes.
+	// It is unknown whether the filtered traffic reaches the line, so that load must not be used to
+	// corroborate probe loss here.
 	account := e.account()
 	measured := account.Measures(congestion.Congested) || e.probes.Queue
 	fallen := e.usual() >= congestion.Fallen && e.recentRules && !account.Measures(congestion.Clear)
 	return (measured || fallen) && e.accountWith(e.Unusual.Plus(e.Filtered).Wire()).Observed()
 }
 
-// congestion words the evidence of a congested line, as a clause.
+// describeCongestion returns a clause that describes the evidence of a congested line.
 func (e *evidence) congestion() string {
 	switch {
 	case e.probes.Lossy || e.probes.Queue:
@@ -166,7 +200,8 @@ func (e *evidence) congestion() string {
 	return "its port is full"
 }
 
-// seemsLow reports whether the usual traffic is impaired by the estimate. That pages nobody, so it needs no proof.
+// baselineSeemsLow reports whether the estimated baseline traffic is below impairedShare and below
+// its normal dips. This alone causes no page, so it requires no statistical proof.
 func (e *evidence) seemsLow() bool {
 	return e.Left.Samples > 0 && e.Left.Share < min(impaired, e.Left.Lull)
 }
@@ -179,7 +214,8 @@ func (e *evidence) downUnderAttack(account *congestion.Assessment) bool {
 	return down && attacked
 }
 
-// harm returns the cause and a clause with the figures; no cause if the customer is not harmed.
+// classifyHarm returns the cause of the customer's harm and a clause that describes it with
+// measured values. It returns HARM_CAUSE_UNSPECIFIED if the customer is not harmed.
 func (e *evidence) harm() (pb.HarmCause, string) {
 	unusual := format.Rate(e.Unusual.Wire()) + " of unusual traffic"
 	if !e.Baseline {

@@ -23,25 +23,35 @@ import (
 )
 
 const (
-	// checkInterval is the least time between two checks of a customer, and between two screenings.
+	// checkInterval is the minimum time between two checks of a customer, and between two
+	// screenings.
 	checkInterval = 10 * time.Second
-	// harmLasts is how long a harm must be seen before it counts. It is longer than the 20 seconds in which one burst shows in the
-	// samples, and leaves the detector time to act. With screening and sampling, the page comes within 90 seconds.
+	// minHarmDuration is how long harm must be observed before it counts. It exceeds the 20 seconds
+	// for which a single burst is visible in the samples, and gives the detector time to act.
+	// Including screening and sampling, the page is sent within 90 seconds.
 	harmLasts = 30 * time.Second
-	// unconfirmedFor is how long a harm stands while the flow store does not answer: silence is not health.
+	// maxUnconfirmedAge is how long a finding is kept without usable flow samples. Missing data
+	// does not show that the harm has ended.
 	unconfirmedFor = 10 * time.Minute
-	// rulesRecent is how soon after a change of the rules a fall of the usual traffic is put down to them.
+	// recentRulesWindow is how long after a rule change a drop in the baseline traffic is
+	// attributed to the rules.
 	rulesRecent = 5 * time.Minute
-	// firstBaseline is how soon a customer that was suspect from the start of its flows gets a baseline, if it is not harmed.
+	// firstBaselineDelay is the time after which an unharmed suspect without a baseline gets one. A
+	// customer has no baseline if it has been a suspect since its first flows.
 	firstBaseline = time.Minute
-	// maxChecked bounds the customers that are checked at once, at about 1.5 MB each.
+	// maxSuspects limits the number of customers that are checked at the same time. Each needs
+	// about 1.5 MB.
 	maxChecked = 200
-	// missedChecks in a row are reported: two minutes with a live flow store, which is longer than the restart of a collector.
+	// maxMissedChecks is the number of consecutive missed checks after which the harm check is
+	// reported as failing. With an in-memory flow store this is two minutes, which is longer than a
+	// collector's restart.
 	missedChecks = 12
 )
 
-// harmCheck finds the customers that stay harmed by unusual traffic or by our rules. It runs on the leader, and uses no verdict, mode
-// or exception. A screening of all customers' loads and the open incidents only decide where it looks closely.
+// harmCheck is the task that finds customers who remain harmed by anomalous traffic or by our own
+// rules. It runs on the leader, and measures harm from flow samples, probes and port counters,
+// independently of verdicts, detector modes and exceptions. The open incidents and a screening of
+// all customers' loads select which customers it checks in detail.
 type harmCheck struct {
 	deps     Deps
 	failures failureLog
@@ -50,44 +60,59 @@ type harmCheck struct {
 	screening screening
 	suspects  map[inventory.CustomerID]*suspect // nil on a follower
 	lines     map[inventory.CustomerID]*lineMemory
-	refused   time.Time // when there last was no room for a suspect
+	// lastRefused is the last time at which a customer could not be checked because there were too
+	// many suspects.
+	refused time.Time
 }
 
-// suspect is a customer that is being checked.
+// suspect holds the harm check's state for a customer that is being checked in detail.
 type suspect struct {
-	id        inventory.CustomerID
-	since     time.Time // the baseline is from before
-	wanted    time.Time // when there last was a reason to check it
-	session   *impact.Session
-	rules     *impact.Acting
-	due       time.Time
-	checked   time.Time // with success
-	confirmed time.Time // when the usual traffic was last about that of the baseline
+	id inventory.CustomerID
+	// since is the time before which the baseline is sampled.
+	since time.Time
+	// lastRequested is the last time at which there was a reason to check the customer.
+	wanted  time.Time
+	session *impact.Session
+	rules   *impact.Acting
+	due     time.Time
+	checked time.Time // time of the last successful check
+	// baselineConfirmed is the last time at which the customer's normal traffic was close to the
+	// baseline.
+	confirmed time.Time
 	admitted  time.Time
-	passing   *signature.Rate // what the rules pass; nil until it is checked
+	// passing is the rate of all traffic that the rules pass. It is nil until the first check.
+	passing *signature.Rate
 
-	// credit rises while harm is seen, and falls half as fast while it is not, so that a pulsing flood counts and nothing flaps.
+	// credit grows while harm is observed, and shrinks half as fast while it is not. This makes a
+	// pulsing flood count, and keeps the finding from flapping.
 	credit time.Duration
-	first  time.Time // when it began to rise
-	harm   *pb.Harm  // nil: it is not harmed
+	first  time.Time // time at which credit began to grow
+	harm   *pb.Harm  // nil if the customer is not harmed
 
-	// See checkWithoutFlows.
+	// lineFails and lineClear debounce the state of the line in checkWithoutFlows.
 	lineFails, lineClear latch
-	withoutFlows         *congestion.Assessment // nil while the flow store answers
+	// withoutFlows is the assessment from checkWithoutFlows. It is nil while the flow store
+	// responds.
+	withoutFlows *congestion.Assessment
 
 	verification verification
 	recovery
 
 	mean mean
-	// These are from the latest check: a harm that may not last, and a mere sign of one.
+	// seemsHarmed and seemsLow are the latest check's results before debouncing. seemsHarmed means
+	// that it found harm, and seemsLow that the baseline traffic looked impaired.
 	seemsHarmed, seemsLow bool
-	surging               bool                   // it has unusual traffic, before the rules
-	account               *congestion.Assessment // nil until it is checked
+	// surging is true if the customer receives substantial anomalous traffic, or has rules against
+	// an attack.
+	surging bool
+	account *congestion.Assessment // nil until the first check
 }
 
-// calm reports whether no alert is firing or pending.
+// hasNoAlert reports whether neither a harm finding nor an unverified finding is active or pending.
 func (c *suspect) calm() bool { return c.credit == 0 && c.verification.paged.credit == 0 }
 
+// tick adds the customers with attack incidents to the suspects, removes idle suspects, and
+// publishes the current findings. It does nothing on a follower except discard the suspects.
 func (h *harmCheck) tick(now time.Time) {
 	if !h.deps.Leads() {
 		h.suspects = nil
@@ -101,7 +126,8 @@ func (h *harmCheck) tick(now time.Time) {
 	ongoing := map[inventory.CustomerID]bool{}
 	for _, in := range h.deps.Incidents.Snapshot() {
 		id := inventory.CustomerID(in.GetCustomer())
-		// Our rules outlast the attack, and so may their harm. Half of the room is kept for customers that nobody reports.
+		// Rules outlast the attack, and so may the harm that they cause. Half of maxSuspects is
+		// reserved for customers without a reported attack.
 		concerned := in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && (in.GetEnded() == nil || s.ActiveCountOf(id) > 0)
 		if concerned && (h.suspects[id] != nil || len(attacked) < maxChecked/2) {
 			attacked[id] = true
@@ -135,7 +161,8 @@ func (h *harmCheck) tick(now time.Time) {
 	h.deps.Incidents.SetUnchecked(h.unchecked(now))
 }
 
-// unchecked says why harm may go unnoticed, as a clause; empty if the check works, or no flow store is configured.
+// failureReason returns a clause that explains why harm may go unnoticed. It returns "" if the
+// check works, or if no flow store is configured.
 func (h *harmCheck) unchecked(now time.Time) string {
 	if h.deps.Scheduler.store == nil {
 		return ""
@@ -159,7 +186,8 @@ func (h *harmCheck) unchecked(now time.Time) string {
 	}
 }
 
-// inherit continues with the findings of the previous leader, so that its pages do not flap.
+// inheritFindings initialises the suspects from the previous leader's findings, so that their pages
+// do not flap.
 func (h *harmCheck) inherit(now time.Time) {
 	h.suspects = map[inventory.CustomerID]*suspect{}
 	h.lines = map[inventory.CustomerID]*lineMemory{}
@@ -183,7 +211,8 @@ func (h *harmCheck) inherit(now time.Time) {
 	}
 }
 
-// suspect has a customer checked. It returns nil if there is no room.
+// addSuspect schedules a customer for detailed checks, or renews an existing suspect. It returns
+// nil if maxSuspects is reached and no suspect can be evicted.
 func (h *harmCheck) suspect(id inventory.CustomerID, since, now time.Time) *suspect {
 	c := h.suspects[id]
 	if c == nil {
@@ -198,7 +227,8 @@ func (h *harmCheck) suspect(id inventory.CustomerID, since, now time.Time) *susp
 	return c
 }
 
-// evict gives up the customer that has been found healthy for the longest time, so that all suspects get a turn.
+// evictHealthySuspect removes the healthy suspect that was admitted first, so that other customers
+// get checked too. It reports whether there was one.
 func (h *harmCheck) evict(now time.Time) bool {
 	var oldest *suspect
 	for _, c := range h.suspects {
@@ -220,6 +250,8 @@ func (h *harmCheck) interval() time.Duration {
 	return harmLasts
 }
 
+// next returns the screening job if it is due, and otherwise the check of the most overdue suspect.
+// It returns nil if no job may start.
 func (h *harmCheck) next(now time.Time) *job {
 	if h.suspects == nil || h.deps.Scheduler.store == nil {
 		return nil
@@ -245,6 +277,7 @@ func (h *harmCheck) next(now time.Time) *job {
 	return h.turn.take(h.check(s, customer, c, now), now, len(h.suspects))
 }
 
+// newCheckJob returns a job that samples the traffic of one suspect and records the result.
 func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *suspect, began time.Time) job {
 	v := impact.CustomerVictim(s, customer)
 	v.Reported = c.since
@@ -287,16 +320,18 @@ func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *susp
 	}}
 }
 
-// bypassesLine reports whether our routers are meant to discard all traffic to a mitigation's targets, or to divert it.
+// bypassesLine reports whether m makes our routers discard or divert all traffic to its targets, so
+// that this traffic does not load the customer's line.
 func bypassesLine(m *policy.Mitigation) bool {
 	diverts := m.Action.Kind == attack.Redirect || m.Action.Kind == attack.RedirectIP && !m.Action.Copy
 	onOurRouters := m.Action.Upstreams == "" && !m.Suspended()
 	return (m.TakesAll() || diverts) && onOurRouters
 }
 
-// defends reports whether a customer's rules are there against an attack.
+// hasRulesAgainstAttack reports whether the customer has an attack incident, and mitigations other
+// than long-running manual ones. It may modify the mitigations slice.
 func (h *harmCheck) defends(mitigations []*policy.Mitigation, c *suspect) bool {
-	// A manual rule from before the baseline stands, and may be meant to block a service.
+	// A manual rule that predates the attack may be meant to block a service.
 	standing := func(m *policy.Mitigation) bool { return m.Policy == "" && m.Created.Before(c.since) }
 	attacked := slices.ContainsFunc(h.deps.Incidents.Snapshot(), func(in *pb.Incident) bool {
 		return in.GetCustomer() == string(c.id) && in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK
@@ -304,7 +339,8 @@ func (h *harmCheck) defends(mitigations []*policy.Mitigation, c *suspect) bool {
 	return attacked && len(slices.DeleteFunc(mitigations, standing)) > 0
 }
 
-// circuit returns a customer's shared circuit with the load of its other customers.
+// sharedCircuit returns the customer's shared circuit as a bottleneck, with the load of the
+// circuit's other customers in Elsewhere.
 func (h *harmCheck) circuit(s *policy.State, customer *inventory.Customer) signature.Bottleneck {
 	line := signature.Bottleneck{Capacity: signature.Rate{Bits: 8 * float64(customer.Circuit.Capacity)}}
 	if line.Capacity.Bits == 0 {
@@ -323,18 +359,20 @@ func (h *harmCheck) circuit(s *policy.State, customer *inventory.Customer) signa
 	return line
 }
 
-// record takes the result of a check.
+// recordCheck updates the suspect with the evidence from one check. It creates a harm finding once
+// harm has been observed for minHarmDuration.
 func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 	c.mean.smooth(e.Health, c.credit > 0)
 	if e.rules && c.rules != nil && e.mayPredate(c.rules) {
 		c.mean.left = impact.Remainder{}
 	}
-	if e.Limited && e.usual() == congestion.Well && !e.probes.Lossy { // a rate limit fills the line on purpose, and a queue alone is no harm
+	if e.Limited && e.usual() == congestion.Well && !e.probes.Lossy {
+		// A rate limit fills the line on purpose, and queueing alone is not harm.
 		e.probes.Queue = false
 	}
 	cause, text := e.harm()
 	if e.Incomplete && c.harm != nil && cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
-		c.harm = proto.CloneOf(c.harm) // it is published
+		c.harm = proto.CloneOf(c.harm) // The published message must not be modified.
 		c.harm.Recovering = false
 		return
 	}
@@ -342,7 +380,8 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 	c.checked = now
 	c.account = e.account()
 	if cause == pb.HarmCause_HARM_CAUSE_OVERLOAD && c.account.State == congestion.Clear && !c.account.Source.Measured() {
-		c.account.State = congestion.Unknown // the load contradicts the usual traffic
+		// The load contradicts the estimate from the baseline traffic.
+		c.account.State = congestion.Unknown
 		c.account.Source = ""
 	}
 	c.seemsHarmed = cause != pb.HarmCause_HARM_CAUSE_UNSPECIFIED
@@ -354,7 +393,7 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 	recovering := c.noteHealth(e, now)
 	if cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
 		if c.harm != nil {
-			c.harm = proto.CloneOf(c.harm) // it is published
+			c.harm = proto.CloneOf(c.harm) // The published message must not be modified.
 			c.harm.Recovering = recovering
 		}
 		c.relax(e, elapsed, now)
@@ -362,7 +401,7 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 	}
 	if c.credit == 0 {
 		c.first = now
-		elapsed = time.Second // nothing is known of the time since the previous check
+		elapsed = time.Second // It is unknown how long ago the harm began.
 	}
 	c.credit = min(c.credit+elapsed, harmLasts)
 	if c.credit < harmLasts && c.harm == nil {
@@ -372,9 +411,11 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 	c.harm.Recovering = recovering
 }
 
-// mayPredate reports whether the samples may hold a fall that the rules have ended. Under a rate limit, senders take longer to recover.
+// samplesMayPredate reports whether the samples may still show a drop in the baseline traffic that
+// the rules have since ended. Under a rate limit, senders need longer to recover.
 func (e *evidence) mayPredate(rules *impact.Acting) bool {
-	if _, load := e.load(); e.Limited && load >= usesLine && e.fitsStated() { // the limit follows the stated capacity
+	if _, load := e.load(); e.Limited && load >= usesLine && e.fitsStated() {
+		// The limit is sized for the configured capacity.
 		return e.From.Before(rules.Since.Add(checkInterval))
 	}
 	return e.From.Before(rules.Since) && !e.substantial()
@@ -382,7 +423,8 @@ func (e *evidence) mayPredate(rules *impact.Acting) bool {
 
 func (c *suspect) finding(s *policy.State, e *evidence, cause pb.HarmCause, text string, since time.Time) *pb.Harm {
 	harm := &pb.Harm{Customer: string(c.id), Cause: cause, Text: text, Since: timestamppb.New(since), UnusualBitsPerSecond: e.Unusual.Wire()}
-	// Host is where most of the passing traffic goes. It is innocent if the flood is one that the rules should drop.
+	// Host receives most of the passing traffic. It is not the target if the harm comes from a
+	// flood that the rules should drop.
 	floodFiltered := e.rules && !e.substantial()
 	innocent := floodFiltered && (e.ignored() || e.downUnderAttack(e.account()))
 	if cause != pb.HarmCause_HARM_CAUSE_RULES && e.Host.IsValid() && !innocent {
@@ -395,8 +437,9 @@ func (c *suspect) finding(s *policy.State, e *evidence, cause pb.HarmCause, text
 	return harm
 }
 
-// relax takes a check that found no harm. A customer that stays suspect, such as one with a busy line, gets a new baseline from
-// time to time, but not while a flood may become part of it.
+// recordHarmlessCheck reduces the credit after a check that found no harm, and clears the finding
+// when the credit reaches zero. A customer that remains a suspect, such as one with a busy line,
+// periodically gets a new baseline, but not while a flood could become part of it.
 func (c *suspect) relax(e *evidence, elapsed time.Duration, now time.Time) {
 	c.credit = max(c.credit-elapsed/2, 0)
 	if c.credit > 0 {

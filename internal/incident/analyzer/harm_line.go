@@ -17,15 +17,17 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// lineMemory is what the harm check has learned of a customer's line. It takes nothing from the detector.
+// lineHistory holds the port readings and the peak load that the harm check has collected for a
+// customer's line. It uses no data from the detector.
 type lineMemory struct {
-	port       congestion.Port
-	from, read time.Time // the port's latest interval
+	port congestion.Port
+	// intervalStart and intervalEnd delimit the period of the latest port reading.
+	from, read time.Time
 	peak       congestion.Peak
 }
 
-// lineOf returns the memory of a customer's line, after it has taken the port's latest reading.
-// Surging says that the customer has unusual traffic.
+// updateLineHistory adds the latest port reading to the history of a customer's line, and returns
+// that history. surging is true if the customer has anomalous traffic.
 func (h *harmCheck) lineOf(id inventory.CustomerID, surging bool, now time.Time) *lineMemory {
 	m := h.lines[id]
 	if m == nil {
@@ -45,12 +47,15 @@ func (h *harmCheck) lineOf(id inventory.CustomerID, surging bool, now time.Time)
 	switch {
 	case load == nil:
 		m.port = congestion.Port{}
-	case end.Sub(m.read) > load.GetInterval().AsDuration()/2: // it is a new one
+	case end.Sub(m.read) > load.GetInterval().AsDuration()/2:
+		// This reading has not been added yet.
 		m.from = end.Add(-load.GetInterval().AsDuration())
 		discards := func(r signature.Rule) bool { return !impact.Limits(r) }
 		rulesChanged := c != nil && c.rules != nil && c.rules.Since.After(m.from)
 		newDiscards := rulesChanged && slices.ContainsFunc(c.rules.Rules.Rules, discards)
-		if newDiscards && m.port.Saturated == 0 { // they may have ended the congestion, and then the mean load is no capacity
+		if newDiscards && m.port.Saturated == 0 {
+			// New discard rules may have ended the congestion, so the mean load does not show the
+			// capacity.
 			interval = congestion.Mixed
 		}
 		m.port.Add(ports.Reading(load), interval)
@@ -59,7 +64,9 @@ func (h *harmCheck) lineOf(id inventory.CustomerID, surging bool, now time.Time)
 	return m
 }
 
-// probesOf evaluates the probes since the previous check. Trouble from long before the unusual traffic has another cause.
+// recentProbeStats returns the probe statistics of the last checkInterval. It returns empty
+// statistics if loss or delay began long before the anomalous traffic, because they then have
+// another cause.
 func (h *harmCheck) probesOf(c *suspect, now time.Time) congestion.ProbeStats {
 	if h.deps.Probes == nil {
 		return congestion.ProbeStats{}
@@ -71,16 +78,18 @@ func (h *harmCheck) probesOf(c *suspect, now time.Time) congestion.ProbeStats {
 	return probes.Last(checkInterval)
 }
 
-// addLine takes the measurements of the line. A port that carries more than the stated capacity without loss disproves that
-// capacity, unless a loss behind the port would go unnoticed.
+// addLineMeasurements adds the port readings and probe statistics to the evidence, and corrects the
+// line's capacity with them. A port that carries more than the configured capacity without loss
+// disproves that capacity, unless loss behind the port would go unnoticed.
 func (e *evidence) addLine(m *lineMemory, probes congestion.ProbeStats, rulesSince time.Time) {
 	e.memory = *m
-	if m.from.Before(rulesSince) && e.Filtered.Wire() > e.Unusual.Wire() { // the rules may have ended the discards
+	if m.from.Before(rulesSince) && e.Filtered.Wire() > e.Unusual.Wire() {
+		// The rules may have ended the port's discards.
 		e.memory.port.IgnoreDiscards()
 	}
 	e.probes = probes
 	capacity := &e.line.Capacity.Bits
-	if e.Pulses { // their mean is no capacity
+	if e.Pulses { // The mean load of a pulsing flood does not show the capacity.
 		e.memory.port.Saturated = 0
 	}
 	*capacity = e.memory.port.Corrects(*capacity)
@@ -90,10 +99,11 @@ func (e *evidence) addLine(m *lineMemory, probes congestion.ProbeStats, rulesSin
 	}
 }
 
-// usual returns the usual TCP traffic as a witness of the line.
+// baselineState classifies the customer's baseline TCP traffic as collapsed, fallen, well or
+// unmeasured, as evidence for the state of the line.
 func (e *evidence) usual() congestion.Usual {
 	left := e.Left
-	left.Share = min(left.Share, 1) // an apparent rise does not make up for too few samples
+	left.Share = min(left.Share, 1) // An apparent rise must not compensate for too few samples.
 	notCollapsed := -left.ErrorsBelow(collapsed) > onlineErrors
 	switch {
 	case e.recentBaseline && e.fallenBelow(starved):
@@ -106,13 +116,16 @@ func (e *evidence) usual() congestion.Usual {
 	return congestion.Unmeasured
 }
 
-// asUsual reports whether the estimate of the usual traffic shows no fall, proven or not.
+// baselineLooksNormal reports whether the estimated baseline traffic shows no drop, not even an
+// unproven one. It is always true if the baseline is not fresh.
 func (e *evidence) asUsual() bool {
 	return e.Left.Share >= min(congestion.FallenShare, e.Left.Lull) || !e.freshBaseline
 }
 
-// harmfulFall returns the share of the usual traffic below which the customer is harmed. Real TCP hides harm: with three quarters
-// of its bytes still offered, half of the pages failed. So any proven fall counts beside a flood that no download resembles.
+// harmfulDropThreshold returns the share of the baseline traffic below which the customer counts as
+// harmed. TCP byte rates understate harm: in a measurement with three quarters of the bytes
+// remaining, half of the web pages failed. Any proven drop therefore counts during a large flood
+// that does not resemble a download.
 func (e *evidence) harmfulFall() float64 {
 	flood := e.Filtered
 	if !e.FullSize && e.kind() < congestion.Tunnel {
@@ -124,10 +137,11 @@ func (e *evidence) harmfulFall() float64 {
 	return impaired
 }
 
-// account judges the line under what the rules pass.
+// assessLine assesses the state of the line under the traffic that the rules pass.
 func (e *evidence) account() *congestion.Assessment { return e.accountWith(e.Unusual.Wire()) }
 
-// accountWith judges the line as if so much unusual traffic reached it.
+// assessLineWithLoad assesses the state of the line, assuming that the given rate of anomalous
+// traffic (in bits per second) reaches it.
 func (e *evidence) accountWith(unusual float64) *congestion.Assessment {
 	return new(congestion.Judge(congestion.Evidence{
 		Probes: e.probes, Port: e.memory.port, Usual: e.usual(), Carried: e.memory.peak.Carried(), Stated: e.line.Capacity.Bits,
@@ -135,7 +149,9 @@ func (e *evidence) accountWith(unusual float64) *congestion.Assessment {
 	}))
 }
 
-// kind says how much the unusual traffic resembles legitimate use. A page needs less proof than a rule, and a limit is meant to clear the line.
+// trafficKind classifies the anomalous traffic by how much it resembles legitimate use. The
+// criteria are looser than those for starting a rule, because a page needs less proof. Rate-limited
+// traffic counts as unresponsive, because the limit is meant to clear the line.
 func (e *evidence) kind() congestion.Traffic {
 	tcpTransfer := e.Transfer && e.TCP
 	switch {
@@ -153,8 +169,9 @@ func (e *evidence) kind() congestion.Traffic {
 	return congestion.Unresponsive
 }
 
-// checkWithoutFlows judges a line by its probes and its port alone while the flow store does not answer, as when the flood has
-// overwhelmed the collector. Ongoing says that the customer has an open incident.
+// checkWithoutFlows checks a line using only its probes and port counters while the flow store does
+// not respond, for example because the flood has overwhelmed the collector. ongoing is true if the
+// customer has an open incident.
 func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool, now time.Time) {
 	if !ongoing || now.Sub(c.checked) < 2*h.interval() {
 		c.lineFails = latch{}
@@ -184,13 +201,14 @@ func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool,
 		c.first = now.Add(-steady)
 		c.credit = harmLasts
 		c.harm = &pb.Harm{Customer: string(c.id), Cause: pb.HarmCause_HARM_CAUSE_OVERLOAD, Text: text, Since: timestamppb.New(c.first)}
-	case recovered && c.harm.GetCause() == pb.HarmCause_HARM_CAUSE_OVERLOAD && c.harm.GetUnusualBitsPerSecond() == 0: // no samples speak against the probes
+	case recovered && c.harm.GetCause() == pb.HarmCause_HARM_CAUSE_OVERLOAD && c.harm.GetUnusualBitsPerSecond() == 0:
+		// The finding does not rest on flow samples, so probes or port counters can clear it.
 		c.credit = 0
 		c.harm = nil
 	}
 }
 
-// isHostile reports whether a reported attack is unlikely to be a transfer.
+// isHostile reports whether a reported attack is unlikely to be legitimate traffic.
 func isHostile(row incident.MergedAttack) bool {
 	return !row.Doubtful && row.Why.Code != reason.Excepted && row.Why.Code != reason.LegitimateSurge
 }

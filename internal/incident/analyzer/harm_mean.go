@@ -9,14 +9,18 @@ import (
 )
 
 const (
-	// sameErrors is within how many standard errors the traffic has not changed.
+	// changeStdErrors is the number of standard errors by which two checks must differ for the
+	// traffic to count as changed.
 	sameErrors = 3
-	// mostChecks is two minutes of checks, so that the mean follows a slow decline.
+	// maxAveragedChecks limits the averages to two minutes of checks, so that they follow a slow
+	// decline.
 	mostChecks = 12
 )
 
-// mean averages a customer's checks for as long as sampling error explains their differences. A line of 250 Mbit/s at 1:16384 gives a
-// check 30 samples, so a flood of 1.3 times the line often seems to fit, and the usual traffic seems not to have fallen.
+// checkAverages averages the results of a customer's checks for as long as sampling error explains
+// their differences. A 250 Mbit/s line sampled at 1:16384 yields only 30 samples per check. Without
+// averaging, a flood of 1.3 times the capacity would often seem to fit, and a drop in the baseline
+// traffic would be missed.
 type mean struct {
 	unusual       signature.Rate
 	unusualChecks float64
@@ -26,14 +30,16 @@ type mean struct {
 	leftFrom   time.Time
 }
 
-// smooth adds a check, and replaces its figures by the means. That of the load begins when harm is first seen.
+// smooth adds a check to the averages, and replaces h.Unusual and h.Left with the averaged values.
+// The anomalous rate is averaged only while harmSeen is true.
 func (m *mean) smooth(h *impact.Health, harmSeen bool) {
 	change := math.Abs(h.Unusual.Wire() - m.unusual.Wire())
 	changed := change > sameErrors*math.Sqrt(h.UnusualVariance)
 	if changed || !harmSeen {
 		m.unusualChecks = 0
 	}
-	// The usual traffic has few samples, so small fluctuations of the flood must not reset its average.
+	// The baseline traffic has few samples, so small fluctuations of the flood must not reset its
+	// average.
 	otherLoad := changed && change > drift*m.unusual.Wire()
 	if otherLoad || differ(m.left, h.Left) {
 		m.leftChecks = 0
@@ -46,20 +52,24 @@ func (m *mean) smooth(h *impact.Health, harmSeen bool) {
 	h.Unusual = m.unusual
 
 	m.leftChecks = min(m.leftChecks+1, mostChecks)
-	weight = 2 / (m.leftChecks + 1) // later checks count more, since the first may include the time before the fall
+	// Later checks weigh more, because the first may include time before the drop.
+	weight = 2 / (m.leftChecks + 1)
 	h.Left.Share = (1-weight)*m.left.Share + weight*h.Left.Share
-	if period := h.To.Sub(h.From); period > 0 { // the periods of the checks overlap, and no sample may count twice
+	if period := h.To.Sub(h.From); period > 0 {
+		// The periods of the checks overlap, and no sample may count twice.
 		periods := 1 + h.From.Sub(m.leftFrom).Seconds()/period.Seconds()
 		h.Left.Samples *= max(min(periods, 1/weight), 1)
 	}
 	m.left = h.Left
 }
 
-// differ reports whether either is unknown, or sampling error does not explain the later one.
+// differsSignificantly reports whether two estimates of the remaining baseline traffic differ by
+// more than sampling error. It also returns true if either has no samples.
 func differ(before, now impact.Remainder) bool {
 	if before.Samples == 0 || now.Samples == 0 {
 		return true
 	}
-	standardError := 1 / (2 * math.Sqrt(now.Samples)) // of the share's square root
+	// This is the standard error of the share's square root.
+	standardError := 1 / (2 * math.Sqrt(now.Samples))
 	return math.Abs(math.Sqrt(now.Share)-math.Sqrt(before.Share)) > sameErrors*standardError
 }

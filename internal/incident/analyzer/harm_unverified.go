@@ -17,18 +17,23 @@ import (
 )
 
 const (
-	// unverifiedAfter is how long the check collects samples before it says that it cannot tell. The page still comes within 90 seconds.
+	// unverifiedAfter is how long the check collects samples before it reports a customer as
+	// unverified. The page is still sent within 90 seconds.
 	unverifiedAfter = 50 * time.Second
-	// onlineErrors is by how many standard errors the usual TCP traffic must be above a collapse. That takes about ten samples.
+	// onlineStdErrors is the number of standard errors by which the baseline TCP traffic must be
+	// above collapsedShare to show that the customer is online. This requires about ten samples.
 	onlineErrors = 2
-	// dismissedGrowth is how many times larger traffic may become, after an operator has called it legitimate, without a new page.
+	// maxDismissedGrowth is the factor by which traffic that an operator has marked as legitimate
+	// may grow without causing a new page.
 	dismissedGrowth = 2
 )
 
-// online reports whether a measurement shows that the customer is online. The stated capacity is no measurement.
+// isOnline reports whether a measurement shows that the customer is online. A load below the
+// configured capacity is not sufficient.
 func (e *evidence) online() bool {
 	account := e.account()
-	lossElsewhere := account.Source == congestion.ByCounters && e.seemsLow() // a bottleneck may lie behind the port
+	// There may be a bottleneck behind the port.
+	lossElsewhere := account.Source == congestion.ByCounters && e.seemsLow()
 	floodPasses := e.substantial() && !e.Limited && !e.Transfer
 	// With fair queueing, probes may get through although other traffic is lost.
 	baselineDropped := e.Left.Samples > 0 && !e.asUsual()
@@ -36,27 +41,31 @@ func (e *evidence) online() bool {
 	return account.State == congestion.Clear && !lossElsewhere && !probesSpared
 }
 
-// reliesOnCapacity reports whether the unusual traffic would overload a line with a tenth of the stated capacity. Inventories often
-// have the port's speed instead of the subscribed rate.
+// reliesOnCapacity reports whether the anomalous traffic would fill a line with a tenth of the
+// configured capacity, or no capacity is configured. Inventories often list the port speed instead
+// of the subscribed rate.
 func (e *evidence) reliesOnCapacity() bool {
 	unusual, _ := e.load()
 	return max(unusual, e.line.Utilization(e.Unusual)) >= causeShare || e.line.Capacity.Bits == 0
 }
 
-// fitsStated reports whether a capacity is stated, and the load is about that or less.
+// fitsStatedCapacity reports whether a capacity is configured, and the load is below
+// congestion.CrowdMargin times that capacity.
 func (e *evidence) fitsStated() bool {
 	_, fullest := e.load()
 	return e.line.Capacity.Bits > 0 && max(fullest, e.line.Utilization(e.Unusual, e.Kept)) < congestion.CrowdMargin
 }
 
-// large reports whether the load would be too much for a customer who states no capacity.
+// exceedsAssumedCapacity reports whether the load exceeds the capacity that is assumed for a
+// customer without a configured one.
 func (e *evidence) large() bool {
 	unknown := signature.Bottleneck{Usual: e.Usual}
 	return e.Unusual.Plus(e.Kept).Wire() > unknown.Assumed().Capacity.Bits
 }
 
-// unverified reports whether only the stated capacity says that the customer is online, under a load that would be too much for
-// a customer who states none, or that seems to displace the usual traffic.
+// isUnverified reports whether no measurement shows the customer to be online although its load is
+// suspicious. A load is suspicious if it seems to displace the baseline traffic, or if it exceeds
+// the assumed capacity and only the configured capacity suggests that it fits.
 func (e *evidence) unverified() bool {
 	probablyFallen := e.freshBaseline && e.seemsLow() && e.Left.ErrorsBelow(fallen) > fullErrors
 	displaces := probablyFallen && e.Unusual.Wire() > max(e.Usual.Wire(), e.memory.peak.Bits, leastLoad)
@@ -64,14 +73,16 @@ func (e *evidence) unverified() bool {
 	return suspicious && !e.online()
 }
 
-// floodLike reports whether unverified traffic is worth a page. What may be a transfer or a crowd needs a sign of harm.
-// Sudden says that the time of day cannot explain the growth.
+// looksLikeFlood reports whether unverified traffic justifies a page. Traffic that may be a
+// transfer or a flash crowd generally needs an additional sign of harm. sudden is true if the time
+// of day cannot explain the growth.
 func (e *evidence) floodLike(sudden bool) bool {
 	low := e.recentBaseline && e.seemsLow()
 	switch {
 	case e.oneJob() || !e.Baseline:
 		return false
-	case e.Limited && e.fitsStated(): // the limit is meant to pass this load, and the status stays "checking"
+	case e.Limited && e.fitsStated():
+		// The limit is meant to pass this load, so the status normally stays "checking".
 		return low || (sudden && e.seemsLow())
 	case e.Transfer:
 		strangers := !e.Partners && !e.Familiar
@@ -86,10 +97,12 @@ func (e *evidence) floodLike(sudden bool) bool {
 	}
 }
 
-// debounce turns on when a condition has held for unverifiedAfter longer than it has not, and off in the same way.
+// debounce filters a condition with a time credit, which grows while the condition holds and
+// shrinks while it does not. It turns on when the credit reaches unverifiedAfter, and off when the
+// credit is back at zero.
 type debounce struct {
 	credit time.Duration
-	since  time.Time // when the credit began to rise
+	since  time.Time // time at which credit began to grow
 	on     bool
 }
 
@@ -98,7 +111,7 @@ func (d *debounce) add(holds bool, elapsed time.Duration, now time.Time) {
 	case !holds:
 		d.credit = max(d.credit-elapsed, 0)
 	case d.credit == 0:
-		d.credit = time.Second // nothing is known of the time since the previous check
+		d.credit = time.Second // It is unknown how long ago the condition began to hold.
 		d.since = now
 	default:
 		d.credit = min(d.credit+elapsed, unverifiedAfter)
@@ -106,19 +119,26 @@ func (d *debounce) add(holds bool, elapsed time.Duration, now time.Time) {
 	d.on = d.credit == unverifiedAfter || (d.on && d.credit > 0)
 }
 
-// verification is whether measurements show a customer to be online. Finding no harm does not show that.
+// verification tracks whether measurements show a customer to be online. Finding no harm is not
+// sufficient for that.
 type verification struct {
-	lastVerified   time.Time // a check also counts if there was too little unusual traffic to matter
+	// lastVerified is the time of the last check that found the customer online, or found too
+	// little anomalous traffic to matter.
+	lastVerified   time.Time
 	lastUnverified time.Time
-	full           bool // the latest check found the line full of unusual traffic, and no proof that the customer is online
-	listed, paged  debounce
-	finding        *pb.Harm // nil unless paged is on
+	// lineFull is true if the latest check found the line overloaded, and no proof that the
+	// customer is online.
+	full          bool
+	listed, paged debounce
+	finding       *pb.Harm // nil unless paged is on
 
-	marked    time.Time // of the latest mark on one of the customer's incidents
+	// marked is the time of the latest mark on one of the customer's incidents.
+	marked    time.Time
 	dismissed dismissal
 }
 
-// dismissal is the unusual traffic that an operator has called legitimate. The zero value covers nothing.
+// dismissal describes the anomalous traffic that an operator has marked as legitimate. The zero
+// value covers no traffic.
 type dismissal struct {
 	load    float64
 	targets []netip.Prefix
@@ -129,7 +149,8 @@ func (d dismissal) covers(e *evidence) bool {
 	return e.Unusual.Wire() < dismissedGrowth*d.load && slices.ContainsFunc(d.targets, sameTarget)
 }
 
-// followMark ends the page when an operator marks one of the customer's incidents as not an attack.
+// applyMark processes a new mark on one of the customer's incidents. A "not an attack" mark ends
+// the page for an unverified customer, and records the traffic as dismissed.
 func (c *suspect) followMark(in *pb.Incident) {
 	v := &c.verification
 	began := c.since
@@ -153,7 +174,8 @@ func (c *suspect) followMark(in *pb.Incident) {
 	}
 }
 
-// verify takes the result of a check.
+// updateVerification updates the verification state with the evidence from one check, and creates
+// or clears the finding that the customer is unverified.
 func (c *suspect) verify(s *policy.State, e *evidence, elapsed time.Duration, now time.Time) {
 	v := &c.verification
 	online := e.online()
@@ -165,7 +187,7 @@ func (c *suspect) verify(s *policy.State, e *evidence, elapsed time.Duration, no
 		v.lastUnverified = now
 	case mayMissTheFlood:
 		return
-	case !online: // it may be the pause of a pulse wave
+	case !online: // This may be a pause in a pulse wave attack, so the credit shrinks more slowly.
 		elapsed /= 2
 	}
 	if online || (!e.reliesOnCapacity() && !e.Incomplete) {
@@ -188,9 +210,13 @@ func (c *suspect) verify(s *policy.State, e *evidence, elapsed time.Duration, no
 	}
 }
 
-// doubt says why a victim may be offline whatever its rules stop; empty if nothing suggests that. A rate limit passes a flood by design,
-// and rests on a capacity that may be wrong. So it needs a check whose samples were all taken under it.
-// The clauses have no figures, since customers read them, and a load may include that of their neighbours.
+// unconfirmedReason explains why a victim may be offline even if its rules stop the attack. It
+// returns "" if nothing suggests that. A rate limit passes part of a flood by design and depends on
+// a capacity that may be wrong, so it must be confirmed by a check whose samples were all taken
+// under the limit.
+//
+// The texts contain no rates, because customers read them, and a load may include the traffic of
+// other customers.
 func (h *harmCheck) doubt(v *victim, m *impact.Measurement) string {
 	c := cmp.Or(h.suspects[v.Customer], &suspect{})
 	limited := !v.limited.IsZero()

@@ -9,28 +9,35 @@ import (
 )
 
 const (
-	// settleTime is how long a new attack, or a customer that was online, waits for evidence before a leak or a missing rule pages.
-	// It allows for four checks.
+	// settleTime is the grace period in which a leak or a missing rule does not page yet. It begins
+	// with a new attack, or when the customer was last online, and allows for four checks.
 	settleTime = 45 * time.Second
-	// maxSettleTime bounds that wait while the detector revises its rules, so that the page comes within 90 seconds.
+	// maxSettleTime is the longest grace period while the detector is revising its rules. It
+	// ensures that the page is sent within 90 seconds.
 	maxSettleTime = 65 * time.Second
-	// attackShows is how old an attack must be before most samples of a check are from its time.
+	// minAttackAgeForCheck is the age that an attack must have before most of a check's samples
+	// were taken during the attack.
 	attackShows = 15 * time.Second
-	// plainSamples is several times what it takes to tell a rate, so chance does not hide such an attack.
+	// minSamplesForQuiet is the number of samples that an attack must have had before their absence
+	// shows that it has stopped. It is several times the number needed to estimate a rate, so
+	// chance cannot hide such an attack.
 	plainSamples = 100
-	// residue is the share of its peak below which an attack has stopped.
+	// stoppedShare is the share of its peak rate below which an attack counts as stopped.
 	residue = 0.02
 )
 
-// recovery follows a customer's checks to tell when a harm has ended.
+// recoveryState holds the results of a customer's checks that are needed to recognise the end of a
+// harm.
 type recovery struct {
-	health      incident.Health
-	lastHarmed  time.Time
-	lastFlooded time.Time // the rules passed much unusual traffic
+	health     incident.Health
+	lastHarmed time.Time
+	// lastFlooded is the last time at which the rules passed substantial anomalous traffic.
+	lastFlooded time.Time
 }
 
-// noteHealth takes the result of a check, and reports whether the customer is recovering from a harm that has paged.
-// A short relief counts only after a change of the rules, since it may be the pause of a pulse wave.
+// updateHealth sets the customer's health from one check, and reports whether the customer is
+// recovering from harm that has paged. A brief improvement counts only after a rule change, because
+// it may otherwise be a pause in a pulse wave attack.
 func (c *suspect) noteHealth(e *evidence, now time.Time) (recovering bool) {
 	switch {
 	case c.seemsHarmed:
@@ -48,23 +55,26 @@ func (c *suspect) noteHealth(e *evidence, now time.Time) (recovering bool) {
 	if e.substantial() {
 		c.lastFlooded = now
 	}
-	lastHarmed := cmp.Or(c.lastHarmed, c.admitted) // the harm may be inherited
+	// The finding may have been inherited from the previous leader.
+	lastHarmed := cmp.Or(c.lastHarmed, c.admitted)
 	newRules := c.rules != nil && c.rules.Since.After(c.first) && lastHarmed.Sub(c.rules.Since) < harmLasts
-	if c.seemsHarmed { // the samples still hold the fall from before the rules
+	if c.seemsHarmed { // The samples may still show the drop from before the rules.
 		justFiltered := e.rules && !e.substantial() && now.Sub(c.lastFlooded) <= harmLasts+checkInterval/2
 		return c.harm != nil && newRules && justFiltered
 	}
 	return newRules || now.Sub(lastHarmed) >= harmLasts
 }
 
-// mayBeVisitors reports whether the unusual traffic looks like more of the usual, and nothing suggests that it does harm.
+// mayBeFlashCrowd reports whether the anomalous traffic is TCP to the customer's normal services,
+// fits the configured capacity, and shows no sign of causing harm.
 func (e *evidence) mayBeVisitors() bool {
 	doubted := e.seemsLow() || e.unverified() || e.account().Suspected
 	resemblesBaseline := e.TCP && e.Familiar
 	return resemblesBaseline && e.fitsStated() && !doubted
 }
 
-// addHealth adds to a victim's estimate what the harm check knows of its customer.
+// addHealth adds the customer's health from the harm check to a victim's estimate, and determines
+// whether the estimate is still in its grace period (Settling).
 func (w *watcher) addHealth(v *victim, now time.Time) {
 	e := v.effect
 	if c := w.harm.suspects[v.Customer]; c != nil && c.passing != nil && now.Sub(c.checked) < staleAfter {
@@ -91,7 +101,8 @@ func (w *watcher) addHealth(v *victim, now time.Time) {
 	e.Settling = v.settling
 }
 
-// notePulses reports whether harm keeps returning under the same rules. The pauses of such a pulse wave are no recovery.
+// updatePulseState records the latest health, and reports whether harm keeps returning under the
+// same rules. The pauses of such a pulse wave attack do not count as recovery.
 func (v *victim) notePulses(health incident.Health, now time.Time) bool {
 	unanswered := v.lastHarmed.After(v.rules.Since) && now.Sub(v.lastHarmed) < incident.LongestPause
 	relapse := health == incident.Harmed && v.lastWell.After(v.lastHarmed)
@@ -102,7 +113,8 @@ func (v *victim) notePulses(health incident.Health, now time.Time) bool {
 	return v.pulses
 }
 
-// noteQuiet adds to the estimate since when the attack is absent from samples or counters that would show it.
+// updateQuietSince sets QuietSince in the victim's estimate once the attack has been absent for
+// latchDelay from samples or counters that would show it.
 func (v *victim) noteQuiet(m *measurement, store *incident.Store, offloaded bool) {
 	count, complete := counted(m.rules, store)
 	countersIdle := complete && count.Met == 0
@@ -113,7 +125,9 @@ func (v *victim) noteQuiet(m *measurement, store *incident.Store, offloaded bool
 		v.plainlySeen = v.plainlySeen || m.Samples >= plainSamples
 		return
 	}
-	if len(m.Silent) > 0 { // the attack may enter at that exporter, which is listed as silent for some minutes only
+	if len(m.Silent) > 0 {
+		// The attack may enter at the silent exporter, which is listed as silent for only a few
+		// minutes.
 		v.plainlySeen = false
 	}
 	samplesUnreliable := m.Gaps > flow.MaxLost || v.unusable(m.Measurement, m.rules) != ""

@@ -11,18 +11,23 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// steady is how long a leak or a harm must last before it counts, and be gone before it no longer does.
+// latchDelay is how long a condition, such as a leak or harm, must be present before it counts, and
+// absent before it stops counting.
 const steady = 20 * time.Second
 
-// maxLimited is the share of an attack that a rate limit may pass by design while the attack counts as stopped.
+// maxRateLimitedShare is the share of an attack that a rate limit may pass by design while the
+// attack still counts as stopped.
 const maxLimited = 0.2
 
-// latch is a condition without its short changes.
+// latch debounces a condition. It changes state only after the condition has differed from that
+// state for latchDelay.
 type latch struct {
-	on    bool
-	since time.Time // from when the condition has differed from on; zero: it does not
+	on bool
+	// since is the time since which the condition has differed from on. It is zero if they agree.
+	since time.Time
 }
 
+// set records the current value of the condition, and returns the debounced value.
 func (l *latch) set(on bool, now time.Time) bool {
 	switch {
 	case on == l.on:
@@ -35,10 +40,11 @@ func (l *latch) set(on bool, now time.Time) bool {
 	return l.on
 }
 
-// judge turns a measurement into the figures that it supports.
+// estimateEffect derives an Effect from a measurement, leaving Unknown the values that the samples
+// cannot establish. It also updates the victim's leak and harm latches.
 func (v *victim) judge(cfg Config, m *impact.Measurement, r *impact.Acting, now time.Time) *incident.Effect {
 	v.peak = larger(v.peak, v.reported)
-	// Routers that sample after filtering show only what passes.
+	// Routers that sample after filtering export only the traffic that passes.
 	mayHide := len(r.Rules.Rules) > 0 && !v.beforeFilter && !m.BeforeFilter
 	if why := v.unusable(m, r); why != "" {
 		out := v.withoutFigures(why, now)
@@ -60,7 +66,7 @@ func (v *victim) judge(cfg Config, m *impact.Measurement, r *impact.Acting, now 
 		out.DroppedBits = m.Dropped.Bits
 	}
 	out.Paused = m.Paused && v.sawAttack && !mayHide
-	// A transfer dies under a discard, so the doubt stays while the rules do.
+	// A discarded transfer soon stops sending, so the highest rate is kept until the rules change.
 	v.doubtful = max(v.doubtful, impact.Doubtful(&m.Effect))
 	out.Doubtful = v.doubtful
 	leaks := v.judgeAttack(out, cfg, m, r, mayHide)
@@ -74,11 +80,13 @@ func (v *victim) judge(cfg Config, m *impact.Measurement, r *impact.Acting, now 
 	return out
 }
 
-// unusable says why a measurement shows nothing.
+// unusableReason explains why no estimate can be derived from a measurement. It returns "" if the
+// measurement is usable.
 func (v *victim) unusable(m *impact.Measurement, r *impact.Acting) string {
 	switch {
 	case len(m.Silent) > 0:
-		return "an exporter is silent" // unnamed, since customers read this
+		// The exporter is not named, because customers read this text.
+		return "an exporter is silent"
 	case m.To.Before(v.since):
 		return "the flow store has no flows since the attack began"
 	case !m.Baseline:
@@ -89,7 +97,8 @@ func (v *victim) unusable(m *impact.Measurement, r *impact.Acting) string {
 	return ""
 }
 
-// judgeAttack sets the figures of the attack, and reports whether too much of it passes.
+// estimateAttack sets the rates and shares of the attack traffic in out, and reports whether too
+// much of the attack passes the rules.
 func (v *victim) judgeAttack(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.Acting, mayHide bool) (leaks bool) {
 	const afterFilter = "the routers may sample after filtering"
 	if !m.Sampled() {
@@ -104,7 +113,7 @@ func (v *victim) judgeAttack(out *incident.Effect, cfg Config, m *impact.Measure
 	out.PassedBits = m.Passed.Bits
 	out.PassedVector = m.PassedVector
 	out.StoppedBy = policy.MitigationID(m.StoppedBy)
-	// What is left of a faded attack, or a little more legitimate traffic than before, is no leak.
+	// The remainder of a faded attack, or a small rise in legitimate traffic, is not a leak.
 	matters := m.Passed.Reaches(v.peak.Times(cfg.MaxThrough)) || m.Passed.Bits >= v.large/5
 	overloads := v.line.Utilization(m.Passed, m.Kept) > busyLoad && m.PassedShare > cfg.MaxThrough
 	escapes := m.EscapesMoreThan(cfg.MaxThrough)
@@ -114,7 +123,8 @@ func (v *victim) judgeAttack(out *incident.Effect, cfg Config, m *impact.Measure
 	case r.Upstream != 0:
 		out.NoAttack = "what a provider discards is not sampled"
 		return false
-	case m.Gaps > flow.MaxLost: // what is seen to leak does leak
+	case m.Gaps > flow.MaxLost:
+		// Datagrams were lost, but a leak that the remaining samples show is real.
 		out.NoAttack = lostDatagrams(m)
 		return leaks
 	case mayHide && (m.AtLimit || !m.Attack.Reaches(v.peak.Times(0.5))):
@@ -139,7 +149,8 @@ func (v *victim) judgeAttack(out *incident.Effect, cfg Config, m *impact.Measure
 	return leaks
 }
 
-// judgeLoss sets the figures of the legitimate traffic, and reports whether a service surely loses too much.
+// estimateLegitimateLoss sets the rate and the lost shares of the legitimate traffic in out, and
+// reports whether a service certainly loses too much.
 func (v *victim) judgeLoss(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.Acting, mayHide bool) (harms bool) {
 	switch {
 	case r.Offline:
@@ -161,7 +172,8 @@ func (v *victim) judgeLoss(out *incident.Effect, cfg Config, m *impact.Measureme
 		if m.Worst.Share > 0 {
 			out.Service = impact.ServiceName(m.Service)
 		}
-		// A rate limit is fuller than the samples show, so it may drop more. A harm that they show is real.
+		// If datagrams were lost, a rate limit is fuller than the samples show, so it may drop
+		// more. Only the upper bounds change, because any harm that the samples show is real.
 		skewed := m.Gaps > flow.MaxLost && slices.ContainsFunc(r.Rules.Rules, impact.Limits)
 		if skewed {
 			m.Loss.High += (1 - m.Loss.High) * m.Gaps
@@ -186,16 +198,19 @@ func (v *victim) judgeLoss(out *incident.Effect, cfg Config, m *impact.Measureme
 	return false
 }
 
-// usesLine is the utilization from which a rate limit leaves no capacity unused, apart from its safety margin.
+// fullUseUtilization is the line utilization from which a rate limit leaves no capacity unused,
+// apart from its safety margin.
 const usesLine = 0.75
 
-// worseThanNoRule reports whether the worst-hit service surely gets much less than it would on the line without any rule.
+// isWorseThanNoRule reports whether the worst-affected service certainly receives much less traffic
+// under the rules than it would on the congested line without any rule.
 func (v *victim) worseThanNoRule(cfg Config, m *impact.Measurement, r *impact.Acting) bool {
 	loadWith := v.line.Utilization(m.Passing, v.line.Elsewhere)
 	loadWithout := v.line.Utilization(m.Total, v.line.Elsewhere)
 	with := (1 - m.Worst.Low) / max(loadWith, 1)
 	without := 1 / max(loadWithout, 1)
-	// A limit at the free capacity drops no more than the full line would. It only moves the loss away from the other services.
+	// A rate limit set to the free capacity drops no more than the full line would. It only shifts
+	// the loss away from the other services.
 	discards := slices.ContainsFunc(r.Rules.Rules, func(rule signature.Rule) bool { return rule.Owner == m.HarmedBy && rule.Limit == 0 })
 	necessary := !discards && loadWithout > 1 && loadWith >= usesLine
 	return with < (1-cfg.MaxLoss)*without && !necessary

@@ -13,27 +13,30 @@ import (
 )
 
 const (
-	// maxAsked bounds how many queries of one Limiter run at once.
+	// maxConcurrentQueries limits the number of queries that one Limiter runs at the same time.
 	maxAsked = 4
-	// silenceRest is how long a store that did not answer is left alone: a page with twenty requests waits for it once.
+	// failureBackoff is how long no queries are sent to a flow store after it has failed. A web
+	// page with twenty requests then waits for the timeout only once.
 	silenceRest = 10 * time.Second
 
-	// NoAnswer is said when the flow store does not answer in time.
+	// NoAnswer is the explanation given when the flow store does not respond in time.
 	NoAnswer = incident.NoAnswer
 )
 
-// unfitError says why a victim cannot be measured.
+// unmeasurableError explains why a victim cannot be measured. Its text is shown to users.
 type unfitError string
 
 func (e unfitError) Error() string { return string(e) }
 
-// explain says why a query failed, and whether the store is at fault. It names no store and no exporter, since customers read it.
+// describeQueryError returns a user-facing explanation of a failed query, and whether the flow
+// store is at fault. The text names no store or exporter, because customers read it.
 func explain(err error) (why string, broken bool) {
 	_, unfit := errors.AsType[unfitError](err)
 	switch {
 	case unfit, errors.Is(err, impact.ErrUnknownRate):
 		return err.Error(), false
-	case errors.Is(err, context.Canceled): // the caller has gone
+	case errors.Is(err, context.Canceled):
+		// The caller has given up, which is not the store's fault.
 		return NoAnswer, false
 	case errors.Is(err, context.DeadlineExceeded):
 		return NoAnswer, true
@@ -48,7 +51,8 @@ func explain(err error) (why string, broken bool) {
 	}
 }
 
-// causeOf classifies the error of a failed query.
+// classifyQueryError returns StoreSilent for a cancelled or timed-out query, and otherwise
+// OtherCause.
 func causeOf(err error) incident.MissingCause {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return incident.StoreSilent
@@ -56,13 +60,14 @@ func causeOf(err error) incident.MissingCause {
 	return incident.OtherCause
 }
 
-// failureLog warns of a broken store at most once a minute.
+// failureLog logs failures of the flow store at most once a minute.
 type failureLog struct {
 	log    *slog.Logger
 	warned time.Time
 }
 
-// explain returns why a query failed.
+// logAndDescribe returns the user-facing explanation of a failed query. If the flow store is at
+// fault, it also logs a warning, at most once a minute.
 func (f *failureLog) explain(err error, purpose string, now time.Time) string {
 	why, broken := explain(err)
 	if broken && now.Sub(f.warned) > time.Minute {
@@ -72,29 +77,32 @@ func (f *failureLog) explain(err error, purpose string, now time.Time) string {
 	return why
 }
 
-// Limiter has turns for one kind of query that a caller waits for, so that neither other kinds nor the Scheduler's jobs delay it.
+// Limiter limits the concurrency of one kind of flow query for which a caller is waiting. Each kind
+// has its own Limiter, so that neither other kinds nor the Scheduler's jobs delay it.
 type Limiter struct {
 	turns chan struct{}
 	now   func() time.Time
 	log   *slog.Logger
 
-	mu     sync.Mutex // guards rested
-	rested time.Time  // when the store may be asked again
+	mu     sync.Mutex // guards backoffUntil
+	rested time.Time  // no query starts before this time
 }
 
-// NewLimiter returns a Limiter with all turns free.
+// NewLimiter returns a Limiter that reads the time from now and logs failures to log.
 func NewLimiter(now func() time.Time, log *slog.Logger) *Limiter {
 	return &Limiter{turns: make(chan struct{}, maxAsked), now: now, log: log}
 }
 
-// Ask runs a query, and says why there is no answer. It returns when ctx ends. Its turn lasts until the query returns, which a store on
-// a hung disk may never let it do, so no more goroutines than turns are ever lost.
+// RunQuery runs query in one of the Limiter's slots, and returns its result or an explanation of
+// the failure. It returns as soon as ctx is done, but the slot stays occupied until query returns.
+// A store on a hung disk may never return, so this limits the leaked goroutines to the number of
+// slots.
 func Ask[T any](ctx context.Context, l *Limiter, query func() (*T, error)) (value *T, unknown string) {
 	value, _, unknown = AskWithCause(ctx, l, query)
 	return value, unknown
 }
 
-// AskWithCause is like Ask, but also classifies why there is no answer.
+// RunQueryWithCause is like RunQuery, but also classifies the failure.
 func AskWithCause[T any](ctx context.Context, l *Limiter, query func() (*T, error)) (value *T, cause incident.MissingCause, unknown string) {
 	if l.resting() {
 		return nil, incident.StoreSilent, NoAnswer

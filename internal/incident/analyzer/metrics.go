@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// Collector has the metrics of the attacks, on the leader only. An unknown figure has no series.
+// Collector exports Prometheus metrics about attacks, harm and the effect of mitigations. It
+// exports them on the leader only, and omits values that are unknown.
 type Collector struct {
 	cluster Cluster
 	store   *incident.Store
@@ -26,7 +27,7 @@ type figure struct {
 	value func(*incident.Effect) float64
 }
 
-// NewCollector makes a Collector.
+// NewCollector returns a Collector that reads from store.
 func NewCollector(c Cluster, store *incident.Store) *Collector {
 	desc := func(name, help string, more ...string) *prometheus.Desc {
 		return prometheus.NewDesc("tidegate_effect_"+name, help+" An estimate.", append([]string{"customer", "target", "mitigation"}, more...), nil)
@@ -53,7 +54,7 @@ func NewCollector(c Cluster, store *incident.Store) *Collector {
 	}
 }
 
-// Describe is part of prometheus.Collector.
+// Describe implements prometheus.Collector.
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- c.needing
 	ch <- c.hit
@@ -68,7 +69,7 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect is part of prometheus.Collector.
+// Collect implements prometheus.Collector.
 func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	if !c.cluster.Leads() {
 		return
@@ -116,7 +117,8 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		if collect(m.Customer, m.Targets, m.ID, e); e.Leaks {
 			leaking[m.ID] = true
 		}
-		if e.Harms && e.HarmedBy == m.ID && m.Policy != "" { // a manual rule may be meant to block a service
+		if e.Harms && e.HarmedBy == m.ID && m.Policy != "" {
+			// A manual rule may be meant to block a service.
 			harming[m.ID] = true
 		}
 	}

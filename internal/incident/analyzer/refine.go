@@ -16,66 +16,87 @@ import (
 )
 
 const (
-	// firstWait is how long the first signal about a victim waits for the analysis, so that no coarse rule comes first.
+	// firstAnalysisWait is how long the first signal about a victim waits for the flow analysis, so
+	// that a coarse rule is not announced first.
 	firstWait = time.Second
-	// maxAttacks bounds the signals that are refined. Further ones stay as they are.
+	// maxRefinedAttacks limits the number of attacks whose signals are refined. The signals of
+	// further attacks pass unchanged.
 	maxAttacks = 10 * incident.MaxVictims
 )
 
-// Decider judges signals.
+// Decider evaluates signals on behalf of a principal, and returns one verdict for each.
 type Decider func(context.Context, policy.Principal, []attack.Signal) ([]policy.Verdict, error)
 
-// Refiner adds signatures from the flow store to the signals of detectors that have none, and keeps them current while the attack lasts.
-// It stands between the API and the decider, which never waits for it. A refined signal is still its detector's, so every policy and
-// safeguard applies.
+// Refiner derives signatures from the flow store for the signals of detectors that send none, and
+// keeps them current while the attack lasts. It sits between the API and the Decider, which never
+// waits for it. A refined signal is still attributed to its detector, so all policies and
+// safeguards apply.
 type Refiner struct {
 	deps   Deps
 	decide Decider
 
-	mu       sync.Mutex // guards the fields below, and those of all victims and attacks
-	victims  map[string]*analysis
-	attacks  map[incident.Key]*tracked
-	running  int       // analyses
-	leading  bool      // the previous leader's attacks are adopted
-	slow     bool      // the store missed firstWait, so no signal waits for it
-	answered time.Time // by the store, most recently
+	// mu guards the fields below, and the fields of all victims and attacks.
+	mu      sync.Mutex
+	victims map[string]*analysis
+	attacks map[incident.Key]*tracked
+	running int // number of running analyses
+	// adopted is true once this leader has taken over the previous leader's attacks.
+	leading bool
+	// slow is true if an analysis has exceeded firstAnalysisWait. Signals do not wait for analyses
+	// while it is set.
+	slow     bool
+	answered time.Time // time of the last successful analysis
 	failures failureLog
 }
 
-// analysis is what all attacks on the same targets share.
+// victimAnalysis holds the state of the flow analysis that all attacks on the same targets share.
 type analysis struct {
-	targets  []netip.Prefix
-	detector string // the first that reported it, whose share of the routers' tables bounds the rules
+	targets []netip.Prefix
+	// detector is the first detector that reported the victim. Its share of the routers' rule
+	// tables limits the number of rules.
+	detector string
 	first    time.Time
-	session  *impact.Session // used without the lock, while running
+	// session is used by the running analysis without holding the lock.
+	session  *impact.Session
 	running  bool
 	due      time.Time
 	analysed chan struct{} // closed after the first attempt
-	failing  time.Time     // since when its analyses fail
-	finding  finding
-	version  int // counts the findings that call for other rules
-	waiting  int // signals that are being decided
+	// failingSince is the time since which the analyses have failed. It is zero if the last one
+	// succeeded.
+	failing time.Time
+	finding finding
+	// version is incremented whenever a new finding requires different rules.
+	version int
+	waiting int // number of signals being decided
 
-	distrusted []flowspec.ComponentType // since routers have contradicted the samples
+	// distrusted lists the FlowSpec components that signatures must not use, because routers have
+	// contradicted the samples.
+	distrusted []flowspec.ComponentType
 }
 
-// tracked is an attack whose signal is repeated when the finding changes.
+// trackedAttack is an attack whose signal is resubmitted whenever the finding for its victim
+// changes.
 type tracked struct {
-	victim  *analysis // nil: the attack is not refined
-	by      policy.Principal
-	signal  attack.Signal // the detector's latest
-	adopted bool          // signal is reconstructed, and lacks the hints
+	victim *analysis // nil if the attack is not refined
+	by     policy.Principal
+	signal attack.Signal // latest signal from the detector
+	// adopted is true if signal was reconstructed after a leader change, and therefore lacks the
+	// detector's hints.
+	adopted bool
 	facts   incident.Facts
-	retry   time.Time // not before then is a repetition tried again
+	retry   time.Time // retryAt is the earliest time at which a failed resubmission is retried.
 	last    time.Time
-	version int // of the finding that was decided on
+	// version is the version of the finding with which the signal was last decided.
+	version int
 
-	// The detector's signals and our repetitions exclude each other, so a repetition never overtakes an update or an end.
+	// deciding counts the detector's signals that are being decided, and repeating is non-nil
+	// during a resubmission and closed after it. The two exclude each other, so a resubmission
+	// never overtakes an update or an end signal.
 	deciding  int
 	repeating chan struct{}
 }
 
-// NewRefiner returns a refiner that works while the scheduler runs.
+// NewRefiner returns a Refiner and registers it with deps.Scheduler, which runs its analyses.
 func NewRefiner(deps Deps, decide Decider) *Refiner {
 	r := &Refiner{
 		deps: deps, decide: decide, failures: failureLog{log: deps.Logger},
@@ -89,7 +110,8 @@ func (r *Refiner) active() bool {
 	return r.deps.Leads() && r.deps.State().Level() >= policy.LevelDefence
 }
 
-// refinable reports whether the detector has left the analysis to us. A confident detector's hints stand.
+// isRefinable reports whether s is a valid start or update signal for which the detector has not
+// analysed the traffic itself. Distinct hints from a confident detector are left as they are.
 func refinable(s *attack.Signal) bool {
 	analysedByDetector := len(s.Signatures) > 0 || s.Inseparable || s.Surge
 	if s.Kind == attack.SignalEnd || analysedByDetector {
@@ -98,7 +120,7 @@ func refinable(s *attack.Signal) bool {
 	return len(decide.CheckSignal(s)) == 0 && (s.Confidence < 0.8 || !s.HasDistinctHints())
 }
 
-// passage is a signal on its way through Report.
+// pendingSignal holds the state of one signal during a call of Refiner.Report.
 type passage struct {
 	index    int
 	attack   *tracked
@@ -107,7 +129,8 @@ type passage struct {
 	version  int
 }
 
-// Report refines the signals in place, notes that in their facts, and has them decided.
+// Report refines the signals in place, sets Refined in the corresponding facts, and returns the
+// Decider's verdicts. It waits up to firstAnalysisWait for the first analysis of a new victim.
 func (r *Refiner) Report(ctx context.Context, by policy.Principal, signals []attack.Signal, facts []incident.Facts) ([]policy.Verdict, error) {
 	if !r.active() {
 		return r.decide(ctx, by, signals)
@@ -143,7 +166,8 @@ func (r *Refiner) Report(ctx context.Context, by policy.Principal, signals []att
 			p.victim.waiting--
 		}
 		switch {
-		case err != nil || len(verdicts) != len(signals): // the outcome is unknown, and the detector tries again
+		case err != nil || len(verdicts) != len(signals):
+			// The outcome is unknown, and the detector will retry.
 			if p.victim != a.victim {
 				a.victim = nil
 			}
@@ -160,12 +184,13 @@ func (r *Refiner) Report(ctx context.Context, by policy.Principal, signals []att
 	return verdicts, err
 }
 
-// ignored reports whether the decider did not take a signal as the latest of its attack.
+// wasIgnored reports whether the Decider did not accept a signal as the latest one of its attack.
 func ignored(v policy.Verdict) bool {
 	return v.Reason.Code == reason.Stale || v.Reason.Code == reason.SeqConflict || v.Reason.Code == reason.Malformed
 }
 
-// admit registers the signals, and returns what they wait for.
+// registerSignals starts tracking the signals. It returns the channels on which they must wait:
+// those of their victims' first analyses, and those of running resubmissions.
 func (r *Refiner) admit(signals []attack.Signal) (passages []passage, analyses, repetitions []chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -179,7 +204,8 @@ func (r *Refiner) admit(signals []attack.Signal) (passages []passage, analyses, 
 		p := passage{index: i, attack: r.attacks[key], original: *s}
 		if (p.attack != nil || len(r.attacks) < maxAttacks) && refinable(s) {
 			first := r.deps.Scheduler.now()
-			if p.attack != nil && p.attack.victim != nil { // its targets may have changed
+			if p.attack != nil && p.attack.victim != nil {
+				// Keep the time of the first report even if the targets have changed.
 				first = p.attack.victim.first
 			}
 			p.victim = r.victimOf(s.Targets, s.Source, first)
@@ -204,14 +230,16 @@ func (r *Refiner) admit(signals []attack.Signal) (passages []passage, analyses, 
 	return passages, analyses, repetitions
 }
 
-// victimOf returns nil if the targets cannot be analysed.
+// getOrAddVictim returns the analysis state for the targets, which it creates if necessary. It
+// returns nil if the targets cannot be analysed, or if there are too many victims. The caller must
+// hold r.mu.
 func (r *Refiner) victimOf(targets []netip.Prefix, detector string, first time.Time) *analysis {
 	key := incident.VictimKey(targets)
 	if v := r.victims[key]; v != nil || len(r.victims) >= incident.MaxVictims {
 		return v
 	}
 	if _, err := impact.VictimOf(r.deps.State(), targets); err != nil {
-		return nil // the decider says why
+		return nil // The Decider will report what is wrong with the targets.
 	}
 	v := &analysis{targets: targets, detector: detector, first: first, session: r.deps.Scheduler.Session(targets, first), analysed: make(chan struct{})}
 	r.victims[key] = v
@@ -219,7 +247,7 @@ func (r *Refiner) victimOf(targets []netip.Prefix, detector string, first time.T
 	return v
 }
 
-// await reports whether all channels were closed before ctx ended.
+// waitForAll waits until all channels are closed. It returns false if ctx is done first.
 func await(ctx context.Context, all []chan struct{}) bool {
 	for _, c := range all {
 		select {

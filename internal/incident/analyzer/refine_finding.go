@@ -12,16 +12,19 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// finding is what the flows say about a victim. The zero value leaves signals as they are.
+// flowAnalysis holds the classification, signatures and proposal derived from the flows to a
+// victim. The zero value leaves signals unchanged.
 type finding struct {
-	verdict          signature.Classification
-	signatures       []attack.Signature
-	proposals        []signature.Proposal // at most one, since a signal carries one
+	verdict    signature.Classification
+	signatures []attack.Signature
+	// proposals has at most one element, because a signal carries only one proposal.
+	proposals        []signature.Proposal
 	excess, baseline signature.Rate
 	explanation      string
 }
 
-// next returns the finding after a derivation. Only other signatures replace signatures, because their rules may hide the attack.
+// updatedWith returns the analysis that results from a new suggestion. Existing signatures are
+// replaced only by other signatures, because their rules may hide the attack from the samples.
 func (f finding) next(r *impact.Suggestion) finding {
 	next := finding{
 		verdict: r.Verdict, signatures: r.SignalSignatures(), excess: rounded(r.Excess), baseline: rounded(r.Baseline), explanation: r.Explanation,
@@ -32,13 +35,15 @@ func (f finding) next(r *impact.Suggestion) finding {
 	case len(f.signatures) > 0:
 		return f
 	case r.Verdict == signature.Inseparable:
-		if len(r.Proposals) == 1 { // the outcome of two is that of both together
+		if len(r.Proposals) == 1 {
+			// With two proposals, the predicted outcome applies only to both together.
 			next.proposals = r.Proposals
 		}
 		return next
 	case len(f.proposals) > 0:
 		return f
-	case r.Verdict == signature.Doubtful: // without a clean signature, or else it would be separable
+	case r.Verdict == signature.Doubtful:
+		// There is no clean signature, or the verdict would be Separable.
 		next.verdict = signature.Inseparable
 		return next
 	case r.Verdict == signature.Surge:
@@ -47,7 +52,8 @@ func (f finding) next(r *impact.Suggestion) finding {
 	return f
 }
 
-// rounded keeps three digits of an estimate, because verdicts print a signal's rates in full.
+// roundRate rounds an estimate to three significant digits, because verdicts print a signal's rates
+// in full.
 func rounded(r signature.Rate) signature.Rate {
 	round := func(v float64) float64 {
 		unit := math.Pow10(int(math.Log10(max(v, 100))) - 2)
@@ -63,7 +69,7 @@ func (f finding) matches() (out []flowspec.Match) {
 	return out
 }
 
-// differs reports whether two findings call for different rules.
+// needsOtherRulesThan reports whether f and o differ in their classification or their matches.
 func (f finding) differs(o finding) bool {
 	sorted := func(f finding) []flowspec.Match {
 		matches := f.matches()
@@ -75,14 +81,17 @@ func (f finding) differs(o finding) bool {
 	return f.verdict != o.verdict || !slices.EqualFunc(sorted(f), sorted(o), flowspec.Match.Equal)
 }
 
-// applies reports whether the finding may change a signal. Flows that show a fraction of the reported rate cannot rule out a filter.
+// appliesTo reports whether the analysis may modify signal s. An analysis without signatures
+// applies only if the flows show at least a quarter of the reported rate, because otherwise it
+// cannot rule out that a filter would work.
 func (f finding) applies(s *attack.Signal) bool {
 	seen := f.excess.Plus(f.baseline).Times(4)
 	showsAttack := seen.Bits >= s.BitsPerSecond && seen.Packets >= s.PacketsPerSecond
 	return len(f.signatures) > 0 || (f.verdict != "" && showsAttack)
 }
 
-// apply keeps the vector and the targets, so the signal may be repeated under its sequence number.
+// applyTo returns s with the results of the analysis added. It keeps the vector and the targets, so
+// that the signal can be resubmitted with the same sequence number.
 func (f finding) apply(s attack.Signal) attack.Signal {
 	if !f.applies(&s) {
 		return s

@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// maxAnalyses bounds those that run at once. All turns but one are kept for new victims, whose signals wait.
+// maxAnalyses limits the number of concurrent analyses. All slots but one are reserved for new
+// victims, whose signals are waiting.
 const maxAnalyses = 4
 
 func (r *Refiner) tick(time.Time) {
@@ -29,7 +30,8 @@ func (r *Refiner) tick(time.Time) {
 	clear(r.victims)
 }
 
-// next repeats a signal whose finding has changed, or else starts the analysis that is most overdue, that of a new victim first.
+// next returns a job that resubmits a signal whose finding has changed. If there is none, it
+// returns the most overdue analysis, preferring new victims, or nil.
 func (r *Refiner) next(now time.Time) *job {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -61,10 +63,12 @@ func (r *Refiner) next(now time.Time) *job {
 	return r.analyse(v, now)
 }
 
-// undecided is the version of an attack whose repetition has to be tried again.
+// versionNeedsRetry is the version of an attack whose resubmission has failed. It differs from the
+// version of every finding.
 const undecided = -1
 
-// repeat has an attack's signal decided again with the current finding.
+// newResubmitJob returns a job that submits an attack's signal to the Decider again, with the
+// current finding applied. The caller must hold r.mu.
 func (r *Refiner) repeat(a *tracked) *job {
 	by := a.by
 	signals := []attack.Signal{a.victim.finding.apply(a.signal)}
@@ -93,14 +97,16 @@ func (r *Refiner) repeat(a *tracked) *job {
 	}}
 }
 
-// mitigationOf returns the mitigation that an attack has caused, or nil.
+// mitigationOf returns the mitigation that was started for an attack, or nil.
 func mitigationOf(s *policy.State, key incident.Key) *policy.Mitigation {
 	a, _ := s.Attack(key.Source, key.ID)
 	m, _ := s.Mitigation(a.Mitigation)
 	return m
 }
 
-// adopt takes over the attacks that the previous leader refined, since their detectors may never report again.
+// adoptRefinedAttacks takes over the attacks that the previous leader refined, because their
+// detectors may never report again. It does so once after each leader change. The caller must hold
+// r.mu.
 func (r *Refiner) adopt() {
 	if r.leading {
 		return
@@ -127,7 +133,8 @@ func (r *Refiner) adopt() {
 	}
 }
 
-// cleanSignatures returns the matches of an active mitigation if its policy has accepted them as clean.
+// cleanSignatures reconstructs signatures from the matches of an active mitigation, if its policy
+// requires clean signatures. Otherwise it returns nil.
 func cleanSignatures(s *policy.State, m *policy.Mitigation) (out []attack.Signature) {
 	if m == nil || m.Phase != policy.Active || len(m.Variants) > attack.MaxSignatures {
 		return nil
@@ -143,7 +150,9 @@ func cleanSignatures(s *policy.State, m *policy.Mitigation) (out []attack.Signat
 	return out
 }
 
-// expire forgets attacks whose mitigation is over or whose report is too old, and findings that the store no longer confirms.
+// expire removes the attacks whose mitigation has ended or whose last report is too old, and the
+// victims that no attack uses. It also clears findings without signatures that the flow store no
+// longer confirms. The caller must hold r.mu.
 func (r *Refiner) expire() {
 	s := r.deps.State()
 	now := r.deps.Scheduler.now()
@@ -178,7 +187,9 @@ func (v *analysis) update(f finding) {
 	v.finding = f
 }
 
-// noteContradiction distrusts a victim's samples for the rest of its attack, once routers have contradicted what they show.
+// updateDistrustedComponents excludes unreliable FlowSpec components from the victim's future
+// signatures once routers have contradicted its samples. The exclusion lasts for the rest of the
+// attack.
 func (r *Refiner) noteContradiction(v *analysis) {
 	effects := r.deps.Incidents.Effects()
 	for key, a := range r.attacks {
@@ -188,7 +199,8 @@ func (r *Refiner) noteContradiction(v *analysis) {
 	}
 }
 
-// analyse derives signatures for a victim. mu is held.
+// newAnalysisJob returns a job that derives signatures for a victim from the flow store. The caller
+// must hold r.mu.
 func (r *Refiner) analyse(v *analysis, start time.Time) *job {
 	v.running = true
 	r.running++
@@ -231,20 +243,25 @@ func (r *Refiner) analyse(v *analysis, start time.Time) *job {
 	}}
 }
 
-// record takes a derivation.
+// recordResult updates the victim's finding from a successful analysis. before is the finding at
+// the time when that analysis started.
 func (v *analysis) record(before finding, result *impact.Suggestion) {
 	v.failing = time.Time{}
 	if result.Verdict == signature.Inseparable {
 		before.signatures = slices.DeleteFunc(slices.Clone(before.signatures), func(g attack.Signature) bool {
-			return impact.HasCondition(g.Match, v.distrusted) // routers do not match it as the samples do
+			// Routers do not match this component as the samples suggest.
+			return impact.HasCondition(g.Match, v.distrusted)
 		})
 	}
-	if v.first.Sub(result.To) < incident.Step { // else the store lags, and shows the time before the attack
+	if v.first.Sub(result.To) < incident.Step {
+		// Ignore the result if the store lags so far that its samples predate the attack.
 		v.update(before.next(result))
 	}
 }
 
-// interval is short while an attack is young, and grows with the cost. Repeated analyses run one at a time anyway.
+// analysisInterval returns the delay until a victim's next analysis. The delay is short while the
+// attack is young, and grows with the cost of an analysis and the number of victims. Repeated
+// analyses run one at a time anyway.
 func (r *Refiner) interval(age, cost time.Duration) time.Duration {
 	interval := min(max(age/4, time.Second), 5*time.Second)
 	if !r.deps.Scheduler.live() {

@@ -1,6 +1,13 @@
-// Package analyzer asks the flow store about incidents. One Scheduler runs all of its background queries: it measures and describes each
-// victim, checks whether customers are harmed, and refines signals. The results go to the incident.Store, so no reader waits for the
-// flow store. Every node describes attacks; only the leader judges and refines.
+// Package analyzer queries the flow store about attacks and incidents.
+//
+// A [Scheduler] runs all background queries. [Watch] registers the tasks that measure and describe
+// each victim and that check whether customers are harmed. A [Refiner] adds signatures to the
+// signals of detectors that send none. The results are written to the incident.Store, so its
+// readers never wait for the flow store. Every node describes attacks, but only the leader
+// estimates the effect of rules, checks for harm and refines signals.
+//
+// Packages node and replay set up the Scheduler and its tasks. Package api passes signals through
+// the Refiner, and runs its own flow queries through a [Limiter].
 package analyzer
 
 import (
@@ -17,21 +24,25 @@ import (
 
 const (
 	queryTimeout = 20 * time.Second
-	// sameAttack is how far apart two first reports may be and still share a baseline.
+	// maxSharedBaselineSkew is the largest difference between two first-report times for which
+	// attacks on the same targets share a baseline.
 	sameAttack = time.Minute
-	// sessionKept is how long an unused baseline is kept. It is longer than the slowest interval between two queries.
+	// sessionRetention is how long an unused baseline is kept. It is longer than the longest
+	// interval between two queries.
 	sessionKept = 2 * time.Minute
 )
 
-// job is one round of queries.
+// job is one round of flow queries, with the function that processes its result.
 type job struct {
-	// query runs in a goroutine of its own, and must touch nothing that the task uses meanwhile.
+	// query runs in its own goroutine, and must not access any data that the task uses
+	// concurrently.
 	query func(context.Context) error
-	// record takes the result, in the scheduler's goroutine.
+	// record processes the result of query. It runs in the scheduler's goroutine.
 	record func(err error, now time.Time)
 }
 
-// task is a source of jobs. Each bounds how many of its own run at once, so a hung query of one never takes the turn of another.
+// task produces jobs for the Scheduler. Each task limits the concurrency of its own jobs, so a hung
+// query of one task never blocks another task.
 type task interface {
 	// tick is called once a second.
 	tick(now time.Time)
@@ -39,7 +50,8 @@ type task interface {
 	next(now time.Time) *job
 }
 
-// Scheduler runs the jobs of Watch and NewRefiner, which must be called before it runs. It also keeps their baselines.
+// Scheduler runs the background flow queries of Watch and NewRefiner, both of which must be called
+// before Run. It also caches the traffic baselines that these queries share.
 type Scheduler struct {
 	store flow.Sampler
 	now   func() time.Time
@@ -50,27 +62,30 @@ type Scheduler struct {
 	sessions map[string]*session
 }
 
-// session is the baseline of a victim.
+// cachedSession is a cached query session, which holds the traffic baseline of a victim.
 type session struct {
 	*impact.Session
 	reported, used time.Time
 }
 
-// NewScheduler returns an inert scheduler for a flow store, which may be nil.
+// NewScheduler returns a Scheduler for a flow store, which may be nil. No job runs until Run or
+// Step is called.
 func NewScheduler(store flow.Sampler, now func() time.Time) *Scheduler {
 	return &Scheduler{store: store, now: now, wake: make(chan struct{}, 1), sessions: map[string]*session{}}
 }
 
-// Run works until ctx ends.
+// Run calls the tasks once a second and runs their jobs concurrently, until ctx is done.
 func (s *Scheduler) Run(ctx context.Context) error {
-	const poll = 100 * time.Millisecond // ends a task's rest between two ticks
+	// Polling notices when a task's pause ends between two ticks.
+	const poll = 100 * time.Millisecond
 	ticks := time.NewTicker(time.Second)
 	defer ticks.Stop()
 	polls := time.NewTicker(poll)
 	defer polls.Stop()
 	results := make(chan func())
 	start := func(j *job) {
-		go func() { // not awaited: a store on a hung disk may never return
+		// The goroutine is not awaited, because a store on a hung disk may never return.
+		go func() {
 			err := j.run(ctx)
 			select {
 			case results <- func() { j.record(err, s.now()) }:
@@ -93,7 +108,7 @@ func (s *Scheduler) Run(ctx context.Context) error {
 	}
 }
 
-// Step does the work of one second in the caller's goroutine. It takes the place of Run where time is simulated.
+// Step runs one tick and all due jobs synchronously. It replaces Run when time is simulated.
 func (s *Scheduler) Step(ctx context.Context) {
 	now := s.now()
 	s.tick(now)
@@ -123,7 +138,7 @@ func (s *Scheduler) dispatch(now time.Time, start func(*job)) {
 	}
 }
 
-// notify has the tasks asked for jobs at once.
+// wakeUp makes Run poll the tasks for jobs immediately.
 func (s *Scheduler) notify() {
 	select {
 	case s.wake <- struct{}{}:
@@ -131,13 +146,15 @@ func (s *Scheduler) notify() {
 	}
 }
 
-// live reports whether the store is in memory. One on disk is asked less often.
+// isStoreInMemory reports whether the flow store is a live, in-memory store. A store on disk is
+// queried less often.
 func (s *Scheduler) live() bool {
 	_, live := s.store.(flow.Live)
 	return live
 }
 
-// Session returns a session that shares its baseline with all others about the same attack. Reported is zero if there is no attack.
+// Session returns a query session that shares its baseline with the other sessions for the same
+// attack. reported is the time of the attack's first report, or zero if there is no attack.
 func (s *Scheduler) Session(targets []netip.Prefix, reported time.Time) *impact.Session {
 	key := incident.VictimKey(targets)
 	s.mu.Lock()
@@ -153,7 +170,7 @@ func (s *Scheduler) Session(targets []netip.Prefix, reported time.Time) *impact.
 	return one.Fork()
 }
 
-// keep keeps the baseline of a victim for others.
+// touchSession marks a victim's cached session as used, so that it does not expire.
 func (s *Scheduler) keep(key string, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -163,13 +180,14 @@ func (s *Scheduler) keep(key string, now time.Time) {
 }
 
 const (
-	// restFactor is how much longer than a job the pause after it is: detection needs the store more.
+	// pauseFactor is the length of the pause after a job, as a multiple of the job's duration. The
+	// pause leaves the flow store to attack detection, which is more important.
 	restFactor = 3
-	// maxRest bounds the sum of the pauses in one round over all victims.
+	// maxPausePerRound limits the sum of the pauses in one round over all victims.
 	maxRest = 15 * time.Second
 )
 
-// turn runs one job at a time, and pauses after each.
+// jobThrottle allows one job at a time, and enforces a pause after each.
 type turn struct {
 	busy   bool
 	rested time.Time
@@ -177,7 +195,8 @@ type turn struct {
 
 func (t *turn) free(now time.Time) bool { return !t.busy && !now.Before(t.rested) }
 
-// take returns a job that holds the turn. It is one of so many in a round.
+// acquire marks the throttle as busy, and returns a wrapper of j that releases it and starts the
+// pause. jobsPerRound is the number of jobs that share maxPausePerRound.
 func (t *turn) take(j job, began time.Time, of int) *job {
 	t.busy = true
 	return &job{query: j.query, record: func(err error, now time.Time) {

@@ -16,33 +16,42 @@ import (
 )
 
 const (
-	// nearlyFull is the utilization from which a line is checked closely.
+	// suspectUtilization is the line utilization from which a customer is checked in detail.
 	nearlyFull = 0.8
-	// A customer is also checked if its load is riseFactor times its average: its stated capacity may be missing, or far too high.
-	// Below leastLoad, in bits per second, no line is in danger, and a few samples make such a rise.
+	// A customer is also checked in detail if its load exceeds riseFactor times its average,
+	// because its configured capacity may be missing or far too high. Loads below minDangerousLoad
+	// (in bits per second) are exempt: they endanger no line, and a few samples can cause such a
+	// rise.
 	riseFactor = 1.5
 	leastLoad  = 50e6
-	// riseErrors is by how many standard errors of sampling it must have risen. Chance does that to about one of 10,000 customers.
+	// riseStdErrors is the number of standard errors of sampling by which the load must have risen.
+	// About one in 10,000 customers exceeds it by chance.
 	riseErrors = 4.5
-	// leastSeconds of flows are needed. The first moments of a collector give any rate, and a suspect keeps its short baseline.
+	// minScreeningSeconds is the number of seconds of flows that a screening needs. Rates are
+	// arbitrary just after a collector starts, and a suspect would keep its short baseline.
 	leastSeconds = 5
-	// averageSpan is how many screenings the average spans: about ten minutes.
+	// averageSpan is the number of screenings that the average load covers, which is about ten
+	// minutes.
 	averageSpan = 60
 )
 
-// screening is the load of every customer before any rule, from one pass over the latest flows.
+// screening holds the state of the periodic pass over the latest flows that measures every
+// customer's load before filtering. It selects the customers that the harm check examines in
+// detail.
 type screening struct {
 	turn    turn
 	due     time.Time
 	loads   map[inventory.CustomerID]signature.Rate
 	average map[inventory.CustomerID]float64 // bits per second on the wire
-	seconds float64                          // of traffic in the average
+	seconds float64                          // seconds of traffic in the average
 
 	succeeded time.Time
-	failure   string // why the latest one failed; empty: it did not
+	// failure explains why the latest screening failed. It is empty if it succeeded.
+	failure string
 }
 
-// screen returns the next screening, or nil if none is due.
+// nextScreeningJob returns a job that measures all customers' loads and adds suspects, or nil if no
+// screening is due.
 func (h *harmCheck) screen(now time.Time) *job {
 	store, ok := h.deps.Scheduler.store.(flow.Store)
 	if !ok || now.Before(h.screening.due) || !h.screening.turn.free(now) {
@@ -51,7 +60,7 @@ func (h *harmCheck) screen(now time.Time) *job {
 	h.screening.due = now.Add(h.interval())
 	period := checkInterval
 	if !h.deps.Scheduler.live() {
-		period = impact.BaselinePeriod // some write a file only every five minutes
+		period = impact.BaselinePeriod // Some stores on disk write a file only every five minutes.
 	}
 	s := h.deps.State()
 	var loads *impact.Loads
@@ -75,7 +84,9 @@ func (h *harmCheck) screen(now time.Time) *job {
 	}}, now, 1)
 }
 
-// record takes the loads, and returns the customers that deserve a close check, the fullest line first.
+// selectSuspects updates the average loads, and returns the customers that need a detailed check,
+// in order of descending utilization. It selects a customer whose line is nearly full, whose load
+// has risen sharply, or for which discards reports a congested port.
 func (sc *screening) record(s *policy.State, measured *impact.Loads, discards func(id inventory.CustomerID, risen bool) bool) []inventory.CustomerID {
 	loads := measured.Rates
 	sc.seconds = min(sc.seconds+measured.Seconds, averageSpan*measured.Seconds)
@@ -100,7 +111,8 @@ func (sc *screening) record(s *policy.State, measured *impact.Loads, discards fu
 		}
 		risen := load > max(riseFactor*before, leastLoad)
 		if samples := float64(measured.Samples[c.ID]); risen && samples > 0 {
-			// The square root of a count has a variance of a quarter. The average adds its own while it is young.
+			// The square root of a Poisson count has a variance of one quarter. An average of few
+			// screenings adds its own variance.
 			standardError := math.Sqrt(1/(1-weight)) / 2
 			risen = math.Sqrt(samples)-math.Sqrt(samples*before/load) > riseErrors*standardError
 		}

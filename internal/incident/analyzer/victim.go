@@ -16,51 +16,67 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// oldBaseline is the age from which the baseline of a standing rule does not serve a new attack.
+// maxBaselineAge is the age from which the baseline of a long-running rule is too old to use for a
+// new attack.
 const oldBaseline = time.Hour
 
-// victim is what is remembered of an incident.Victim from one measurement to the next.
+// victim holds the watcher's state for an incident.Victim between measurements.
 type victim struct {
 	*incident.Victim
-	rank     int
-	since    time.Time // the baseline is from before
-	session  *impact.Session
-	rules    *impact.Acting
-	limited  time.Time // since when the rules include a rate limit; zero: they do not
-	due      time.Time
-	asked    bool
-	outdated time.Time // since when effect is that of other rules; zero: it is not
+	rank int
+	// since is the time before which the baseline is sampled.
+	since   time.Time
+	session *impact.Session
+	rules   *impact.Acting
+	// limitedSince is the time since which the rules have included a rate limit. It is zero if they
+	// include none.
+	limited time.Time
+	due     time.Time
+	asked   bool
+	// outdatedSince is the time since which effect has described earlier rules. It is zero if
+	// effect is current.
+	outdated time.Time
 	effect   *incident.Effect
 
 	description description
 
-	line         signature.Bottleneck
-	large        float64 // see incident.Large
-	reported     signature.Rate
-	peak         signature.Rate // of the attack, as reported or estimated
-	beforeFilter bool           // routers are known to sample what they drop
-	answered     bool           // the rules have matched an attack
+	line     signature.Bottleneck
+	large    float64 // see incident.LargeAttackThreshold
+	reported signature.Rate
+	// peak is the attack's highest reported or estimated rate.
+	peak signature.Rate
+	// samplesBeforeFilter is true once the routers are known to sample the packets that they drop.
+	beforeFilter bool
+	// rulesMatchedAttack is true once the rules have matched most of an attack.
+	answered     bool
 	sawAttack    bool
 	leaks, harms latch
 
-	plainlySeen bool // the attack had so many samples that their absence is no chance
+	// wellSampled is true if the attack had so many samples that their absence cannot be chance.
+	plainlySeen bool
 	quietSince  time.Time
-	lastWell    time.Time // when the customer was last online, or the attack quiet
-	settling    bool
-	lastHarmed  time.Time
-	pulses      bool // see notePulses
+	// lastWell is the last time at which the customer was online or the attack was quiet.
+	lastWell   time.Time
+	settling   bool
+	lastHarmed time.Time
+	pulses     bool // see updatePulseState
 
-	// These are about the current rules.
-	judged                   time.Time // when samples last showed their effect
+	// lastEstimated is the last time at which samples showed the effect of the rules. It and the
+	// following fields are reset when the rules change.
+	judged                   time.Time
 	contradicted, overblocks latch
-	doubtful                 float64 // the highest rate of traffic that they have dropped although it may be legitimate
-	matched                  float64 // the highest load that they have matched in the samples
+	// doubtful is the highest rate of possibly legitimate traffic that the current rules have
+	// dropped.
+	doubtful float64
+	// matched is the highest wire rate that the current rules have matched in the samples.
+	matched float64
 }
 
 func (v *victim) attacked() bool { return len(v.Rows) > 0 || v.Automatic || v.answered }
 
-// withoutFigures returns the estimate for a time without usable samples. A leak or a harm of the current rules stands,
-// so that its page does not resolve for lack of evidence.
+// unknownEffect returns the Effect for a period without usable samples. It carries over a leak or
+// harm of the current rules for up to maxUnconfirmedAge, so that its page does not resolve for lack
+// of evidence.
 func (v *victim) withoutFigures(why string, now time.Time) *incident.Effect {
 	out := incident.NoEffect(why)
 	if now.Sub(v.judged) > unconfirmedFor {
@@ -68,7 +84,8 @@ func (v *victim) withoutFigures(why string, now time.Time) *incident.Effect {
 		v.harms.set(false, now)
 		return out
 	}
-	tolerated := v.effect.Health == incident.Online || v.effect.Health == incident.Crowded // that must not become a page
+	// A tolerated leak must not turn into a page when the health is lost.
+	tolerated := v.effect.Health == incident.Online || v.effect.Health == incident.Crowded
 	out.Leaks = v.effect.Leaks && !tolerated
 	toleratedLimit := tolerated && !v.limited.IsZero()
 	if v.effect.Harms && v.harms.on && !toleratedLimit {
@@ -80,7 +97,9 @@ func (v *victim) withoutFigures(why string, now time.Time) *incident.Effect {
 	return out
 }
 
-// loseFigures also keeps the doubt about a rate limit or unmitigated traffic: silence is not health.
+// setEffectUnknown replaces the victim's estimate with the result of unknownEffect. It also keeps
+// recent overblocking, and keeps Unconfirmed for rate-limited or unmitigated traffic, because
+// missing data does not show that the customer is online.
 func (v *victim) loseFigures(cause incident.MissingCause, why string, now time.Time) {
 	none := v.withoutFigures(why, now)
 	none.Cause = cause
@@ -96,6 +115,8 @@ func (v *victim) loseFigures(cause incident.MissingCause, why string, now time.T
 	v.effect = none
 }
 
+// isDueBefore reports whether v should be measured before o. Victims that were never queried come
+// first, then the order is by due time and by rank.
 func (v *victim) before(o *victim) bool {
 	if v.asked != o.asked {
 		return o.asked
@@ -103,7 +124,8 @@ func (v *victim) before(o *victim) bool {
 	return cmp.Or(v.due.Compare(o.due), cmp.Compare(v.rank, o.rank)) < 0
 }
 
-// follow takes the store's list of victims.
+// syncVictims updates the watcher's victims from the incident store, and keeps the state of those
+// that remain.
 func (w *watcher) follow(s *policy.State, now time.Time) {
 	var listed []*incident.Victim
 	listed, w.overflow = w.deps.Incidents.Victims(s, now)
@@ -141,7 +163,8 @@ func (w *watcher) follow(s *policy.State, now time.Time) {
 	w.followed = now
 }
 
-// inherit continues with the estimate of the previous leader, or of the attack's previous targets, so that its alerts do not flap.
+// inheritEffect initialises the victim from the published estimate, so that its alerts do not flap.
+// That estimate comes from the previous leader, or from the attack's previous targets.
 func (v *victim) inherit(effects incident.Effects, now time.Time) {
 	var known *incident.Effect
 	for _, row := range v.Rows {
@@ -170,7 +193,8 @@ func (v *victim) inherit(effects incident.Effects, now time.Time) {
 	v.overblocks = latch{on: known.Overblocks}
 }
 
-// followRules makes the victims due whose rules have changed.
+// syncRules updates the active rules of each victim. A victim whose rules have changed becomes due
+// for measurement immediately.
 func (w *watcher) followRules(s *policy.State, now time.Time) {
 	changed := weak.Make(s) != w.seen
 	reached := map[inventory.CustomerID][]*policy.Mitigation{}
@@ -189,7 +213,8 @@ func (w *watcher) followRules(s *policy.State, now time.Time) {
 			v.outdated = cmp.Or(v.outdated, now)
 			v.judged = time.Time{}
 		}
-		if v.rules != nil && !v.rules.First.IsZero() && v.rules.First.Before(next.First) { // a mitigation has replaced another
+		if v.rules != nil && !v.rules.First.IsZero() && v.rules.First.Before(next.First) {
+			// One mitigation has replaced another, so keep the earlier start.
 			next.First = v.rules.First
 		}
 		next.Since = now
@@ -208,14 +233,16 @@ func (w *watcher) followRules(s *policy.State, now time.Time) {
 	}
 }
 
-// lookUp also takes what no mitigation can act on, such as a link. Of such targets it takes those of one family.
+// resolveTargets returns the victim in the form that package impact measures, and whether its
+// targets are official addresses of one customer. It also accepts targets on which no mitigation
+// can act, such as a link, but then keeps only those of the first target's address family.
 func (v *victim) lookUp(s *policy.State) (about *impact.Victim, official bool) {
 	about, err := impact.VictimOf(s, v.Targets)
 	if err == nil {
 		return about, true
 	}
 	about = &impact.Victim{}
-	if c, ok := s.Customer(v.Customer); ok { // a link's traffic shares the customer's line
+	if c, ok := s.Customer(v.Customer); ok { // Traffic to a link shares the customer's line.
 		about = impact.CustomerVictim(s, c)
 	}
 	about.Targets = slices.DeleteFunc(slices.Clone(v.Targets), func(t netip.Prefix) bool {

@@ -21,51 +21,56 @@ import (
 )
 
 const (
-	// DefaultMaxLoss is Config.MaxLoss where none is stated.
+	// DefaultMaxLoss is the default for Config.MaxLoss.
 	DefaultMaxLoss = 0.1
-	// interval is the least time between measurements of a victim. It is slower times as long without an attack, or with a store on disk.
+	// measureInterval is the minimum time between two measurements of a victim. It is multiplied by
+	// slowdownFactor if the victim has long had no attack, or if the flow store is on disk.
 	interval = 5 * time.Second
 	slower   = 6
-	// staleAfter is how long a result stands without a newer answer from the store.
+	// staleAfter is how long a result remains valid without a newer response from the flow store.
 	staleAfter = time.Minute
-	// outdatedAfter is how long an estimate is shown after the rules have changed.
+	// outdatedAfter is how long an estimate is still shown after the rules have changed.
 	outdatedAfter = 10 * time.Second
-	// maxRules bounds the cost of a measurement, which matches each sample against each rule.
+	// maxRules limits the cost of a measurement, which matches each sample against each rule.
 	maxRules = 1000
 )
 
-// Config says when a mitigation leaks or harms. Zero values are the defaults.
+// Config sets the thresholds above which a mitigation counts as leaking or as harmful. Zero values
+// select the defaults.
 type Config struct {
 	MaxThrough float64 // share of an attack that may pass
 	MaxLoss    float64 // share of a service that may be dropped
 }
 
-// Cluster is what is watched.
+// Cluster provides the current policy state, and reports whether this node is the leader.
 type Cluster struct {
 	State func() *policy.State
 	Leads func() bool
 }
 
-// Deps are the neighbours of Watch and the Refiner.
+// Deps holds the dependencies of Watch and NewRefiner.
 type Deps struct {
 	Cluster
 	Scheduler *Scheduler
 	Incidents *incident.Store
 	Logger    *slog.Logger
-	// Port returns the latest reading of a customer's ports, or nil. It may be nil itself.
+	// Port returns the latest counter reading of a customer's ports, or nil if there is none. The
+	// field may be nil.
 	Port func(customer string) *pb.PortLoad
-	// Probes returns the latest probes of a customer's link, and asks for more. It may be nil.
+	// Probes returns the latest probe results for a customer's link, and requests further probes.
+	// The field may be nil.
 	Probes func(customer string) congestion.Probes
 }
 
-// reached returns the mitigations of a customer that routers receive.
+// deliveredMitigations returns the customer's announced mitigations that routers receive.
 func (d *Deps) reached(s *policy.State, customer inventory.CustomerID) []*policy.Mitigation {
 	return slices.DeleteFunc(slices.Collect(s.ActiveOf(customer)), func(m *policy.Mitigation) bool {
 		return !m.Announced() || !d.Incidents.Reached(m.ID)
 	})
 }
 
-// actingOn is impact.ActingOn with the routers that lack the rules. Exporters are matched to routers by their addresses.
+// activeRulesFor is like impact.ActiveRulesFor, but also records which routers lack the rules. Flow
+// exporters are matched to routers by address.
 func (d *Deps) actingOn(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *impact.Acting {
 	out := impact.ActingOn(s, mitigations, targets)
 	out.Lacking = map[impact.RuleAt]bool{}
@@ -86,23 +91,26 @@ func (d *Deps) actingOn(s *policy.State, mitigations []*policy.Mitigation, targe
 	return out
 }
 
-// watcher ticks the incidents, and measures their victims. Only the scheduler's goroutine uses it.
+// watcher is the task that calls incident.Store.Tick and measures the victims. Only the scheduler's
+// goroutine uses it.
 type watcher struct {
 	cfg  Config
 	deps Deps
 	harm *harmCheck
 
-	turn      turn
-	failures  failureLog
-	leads     bool
-	victims   map[string]*victim
-	overflow  bool // more than incident.MaxVictims
+	turn     turn
+	failures failureLog
+	leads    bool
+	victims  map[string]*victim
+	// overflow is true if there are more than incident.MaxVictims victims.
+	overflow  bool
 	seen      weak.Pointer[policy.State]
 	published incident.Effects
 	followed  time.Time
 }
 
-// Watch has the scheduler keep the incidents up to date, measure their victims, and run the harm check.
+// Watch registers the tasks with deps.Scheduler that keep the incidents up to date, measure their
+// victims, and run the harm check.
 func Watch(cfg Config, deps Deps) {
 	cfg.MaxThrough = cmp.Or(cfg.MaxThrough, incident.DefaultMaxThrough)
 	cfg.MaxLoss = cmp.Or(cfg.MaxLoss, DefaultMaxLoss)
@@ -120,7 +128,8 @@ func (w *watcher) tick(now time.Time) {
 		}
 	}
 	w.leads = leads
-	if !w.overflow || now.Sub(w.followed) >= incident.Step { // sorting 20,000 attacks each second would delay decisions
+	if !w.overflow || now.Sub(w.followed) >= incident.Step {
+		// Sorting 20,000 attacks every second would delay decisions.
 		s := w.deps.State()
 		w.deps.Incidents.Tick(s, leads, now)
 		w.follow(s, now)
@@ -130,7 +139,8 @@ func (w *watcher) tick(now time.Time) {
 	}
 }
 
-// publish hands the estimates to the store, if they have changed.
+// publishEffects writes the victims' estimates to the incident store if they have changed. It first
+// replaces stale estimates with unknown ones.
 func (w *watcher) publish(now time.Time) {
 	next := incident.Effects{Attacks: map[incident.Key]*incident.Effect{}, Mitigations: map[policy.MitigationID]*incident.Effect{}}
 	switch {
@@ -163,14 +173,16 @@ func (w *watcher) publish(now time.Time) {
 	}
 }
 
-// measurement is the queries about one victim, and their result.
+// measurement holds the parameters and the results of one round of queries about a victim.
 type measurement struct {
-	session  *impact.Session
-	about    *impact.Victim
-	official bool // a mitigation can act on the targets
+	session *impact.Session
+	about   *impact.Victim
+	// official is true if the targets are official addresses, on which a mitigation can act.
+	official bool
 	rules    *impact.Acting
 	began    time.Time
-	// chartFrom is zero unless the victim is described too. Beside are then the rules on the rest of its customer's space.
+	// chartFrom is the start of the chart to query. It is zero unless the attack is to be described
+	// too, in which case customerRules holds the rules on the customer's whole address space.
 	chartFrom time.Time
 	beside    []signature.Rule
 
@@ -178,7 +190,8 @@ type measurement struct {
 	chart *impact.Chart
 }
 
-// next measures a new victim, or else the one that is most overdue.
+// next returns a job that measures a new victim, or else the most overdue one. It returns nil if no
+// measurement may start.
 func (w *watcher) next(now time.Time) *job {
 	var v *victim
 	for _, one := range w.victims {
@@ -204,7 +217,8 @@ func (w *watcher) next(now time.Time) *job {
 	return w.turn.take(job{m.query, func(err error, now time.Time) { w.record(v, m, err, now) }}, now, len(w.victims))
 }
 
-// describes reports whether a victim's description is due: once in each step of its chart.
+// isDescriptionDue reports whether the attack on a victim should be described again, which happens
+// once per incident.Step.
 func (w *watcher) describes(v *victim, now time.Time) bool {
 	return len(v.Rows) > 0 && now.Sub(v.description.at) >= incident.Step
 }
@@ -227,6 +241,8 @@ func (m *measurement) query(ctx context.Context) (err error) {
 	return err
 }
 
+// recordMeasurement processes the result of a measurement and schedules the next one. Every node
+// stores the attack's description, and the leader also updates the victim's estimate.
 func (w *watcher) record(v *victim, m *measurement, err error, now time.Time) {
 	wait := interval
 	if !w.deps.Scheduler.live() || !v.attacked() && now.Sub(v.since) > impact.BaselinePeriod {
@@ -276,7 +292,8 @@ func (w *watcher) record(v *victim, m *measurement, err error, now time.Time) {
 	}
 }
 
-// accountOf returns the harm check's account of a victim's line. It adds the capacity that the detector has sized its limits for.
+// lineAssessment returns the harm check's recent assessment of a victim's line. Unless that has a
+// measured capacity, it uses the capacity for which the detector has sized its rate limits.
 func (w *watcher) accountOf(v *victim, now time.Time) congestion.Assessment {
 	account := congestion.Assessment{State: congestion.Unknown}
 	switch c := w.harm.suspects[v.Customer]; {

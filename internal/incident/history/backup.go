@@ -23,9 +23,11 @@ import (
 )
 
 const (
-	// restorePrefix begins the name of a backup's history that the node has yet to import.
+	// restorePrefix is the file name prefix of a history from a backup that the node has not
+	// imported yet.
 	restorePrefix = "incidents.restore-"
-	// maxEntry bounds an entry in a backup, in bytes. The largest incident has about 12 MB.
+	// maxEntryBytes limits the size of one entry in a backup. The largest possible incident has
+	// about 12 MB.
 	maxEntry = 32 << 20
 )
 
@@ -40,14 +42,16 @@ func (w *countingWriter) Write(p []byte) (int, error) {
 	return w.Writer.Write(p)
 }
 
-// Export writes the history for a backup, as gzip of length-delimited entries: the incidents, then the mitigations, the latest first.
-// It ends early beyond limit bytes. A last entry says what is missing, if anything. Only a failure of w is an error.
+// Export writes the history to w for a backup, as a gzip stream of length-delimited entries.
+// Incidents precede mitigations, and both are written newest first. Export stops once it has
+// written more than limit bytes. If the export is incomplete, a final entry lists the reasons.
+// Export returns an error only if writing fails.
 func (h *History) Export(w io.Writer, limit int) error {
 	h.Save(true)
 	counter := &countingWriter{Writer: w}
 	out := gzip.NewWriter(counter)
 	var unreadable error
-	for _, kind := range []byte("IM") { // the first letters of the keys
+	for _, kind := range []byte("IM") { // Incident keys begin with I, and mitigation keys with M.
 		key, err := h.keyBelow([]byte{kind + 1})
 		for len(key) > 0 && key[0] == kind && counter.written <= limit {
 			if e := h.saved(key, true); e != nil {
@@ -71,11 +75,12 @@ func (h *History) Export(w io.Writer, limit int) error {
 	return out.Close()
 }
 
-// keyBelow returns the next lower key, or nil. Each has a transaction of its own, so that a slow client holds up no write.
+// previousKey returns the highest key below above, or nil if there is none. Each call uses its own
+// transaction, so that a slow client does not block writes.
 func (h *History) keyBelow(above []byte) (below []byte, err error) {
 	err = h.file.view(func(tx *bolt.Tx) error {
 		for key := range newestFirst(tx, indexBucket, above) {
-			if bytes.Compare(key, above) < 0 { // a damaged page may be out of order
+			if bytes.Compare(key, above) < 0 { // The keys in a damaged page may be out of order.
 				below = bytes.Clone(key)
 				break
 			}
@@ -85,7 +90,7 @@ func (h *History) keyBelow(above []byte) (below []byte, err error) {
 	return below, err
 }
 
-// readExport calls take for each entry that Export wrote.
+// readExport decodes the output of Export, and calls visit for each entry.
 func readExport(r io.Reader, take func(*pb.HistoryEntry) error) error {
 	unpacked, err := gzip.NewReader(r)
 	in := bufio.NewReader(unpacked)
@@ -102,14 +107,15 @@ func readExport(r io.Reader, take func(*pb.HistoryEntry) error) error {
 	return fmt.Errorf("cannot copy the incident history of the backup: %w", err)
 }
 
-// Count returns how many incidents an export has, and what it lacks, as clauses.
+// CountExported returns the number of incidents in an export, and clauses that explain why the
+// export is incomplete, if it is.
 func Count(export io.Reader) (incidents int, missing []string, err error) {
 	err = readExport(export, func(e *pb.HistoryEntry) error {
 		if e.GetIncident() != nil {
 			incidents++
 		}
 		missing = append(missing, e.GetMissing()...)
-		if e.GetEntry() == nil && len(missing) == 0 { // an older version gives no reason
+		if e.GetEntry() == nil && len(missing) == 0 { // An older version gives no reason.
 			missing = []string{"it is too large, or the node did not have all of it"}
 		}
 		return nil
@@ -117,14 +123,16 @@ func Count(export io.Reader) (incidents int, missing []string, err error) {
 	return incidents, missing, err
 }
 
-// Restore leaves an export in the data directory of a stopped node, which imports it in the background once it runs.
+// Restore writes an export into the data directory of a stopped node. The node imports it in the
+// background after it starts.
 func Restore(dir string, export []byte) error {
 	return atomicfile.Write(filepath.Join(dir, fmt.Sprintf("%s%.8x", restorePrefix, sha256.Sum256(export))), export)
 }
 
-// restores returns the files that Restore has left.
+// pendingRestoreFiles returns the paths of the files that Restore has written and that have not
+// been imported yet.
 func (h *History) restores() (paths []string) {
-	files, _ := os.ReadDir(h.cfg.Dir) // opening the history reports what is wrong with the directory
+	files, _ := os.ReadDir(h.cfg.Dir) // Opening the history reports any problem with the directory.
 	for _, f := range files {
 		if strings.HasPrefix(f.Name(), restorePrefix) {
 			paths = append(paths, filepath.Join(h.cfg.Dir, f.Name()))
@@ -133,23 +141,25 @@ func (h *History) restores() (paths []string) {
 	return paths
 }
 
-// importRestores imports those files, and tries again until it succeeds or ctx ends.
+// importRestores imports the files that Restore has written. It retries each file until the import
+// succeeds or ctx is done.
 func (h *History) importRestores(ctx context.Context) {
 	for _, path := range h.restores() {
 		for err := h.importFile(ctx, path); err != nil && ctx.Err() == nil; err = h.importFile(ctx, path) {
 			h.deps.Logger.WarnContext(ctx, "cannot import the incidents of a backup yet", "file", path, "error", err)
-			_ = sleep.For(ctx, checkpointEvery) // the loop checks ctx
+			_ = sleep.For(ctx, checkpointEvery) // The loop checks ctx.
 		}
 	}
 }
 
-// importFile merges an export into the history, and removes it. It rests as long as it works, so that decisions do not wait.
+// importFile merges an export into the history, and then removes the file. After each batch it
+// sleeps for as long as the batch took, so that it does not delay decisions.
 func (h *History) importFile(ctx context.Context, path string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // it is only read
+	defer func() { _ = f.Close() }() // The file is only read, so a close error does not matter.
 	var batch []*pb.HistoryEntry
 	began := time.Now()
 	unreadable := readExport(f, func(e *pb.HistoryEntry) error {

@@ -14,25 +14,29 @@ import (
 )
 
 const (
-	// purgeEvery is how long deleted source addresses may stay on disk. It leaves time for retries within a day.
+	// compactionInterval is the time between compactions, and thus how long deleted source
+	// addresses may remain on disk. It leaves time for retries within a day.
 	purgeEvery = 20 * time.Hour
-	// compactSuffix ends the name of the copy until it is complete.
+	// compactSuffix is appended to the name of the compacted copy until that copy is complete.
 	compactSuffix = ".compact"
-	// compactBatch bounds the memory of a compaction, in bytes.
+	// compactBatchBytes limits the size of each transaction during compaction, and with it the
+	// memory use.
 	compactBatch = 4 << 20
 )
 
-// compact replaces the file by a copy without its free pages, which still hold deleted data. It does so once in
-// purgeEvery. Writers wait meanwhile. After a crash or a failure, the old file is unchanged.
+// compact replaces the file with a copy that omits the free pages, which still contain deleted
+// data. It does nothing if the last compaction was within compactionInterval. Writers are blocked
+// while it runs. A crash or a failure during the copy leaves the old file unchanged.
 func (f *file) compact(now time.Time) error {
 	f.writing.Lock()
 	defer f.writing.Unlock()
 	copied := &file{path: f.path + compactSuffix}
-	_ = os.Remove(copied.path) // a crash may have left it
+	_ = os.Remove(copied.path) // A crash may have left an incomplete copy.
 	var last timestamppb.Timestamp
 	var size int64
 	err := f.view(func(tx *bolt.Tx) error {
-		_ = getMessage(tx, metaBucket, []byte(compactedKey), &last) // without it, compaction is due
+		// If no time is recorded, compaction is due.
+		_ = getMessage(tx, metaBucket, []byte(compactedKey), &last)
 		size = tx.Size() - int64(tx.DB().Stats().FreeAlloc)
 		return nil
 	})

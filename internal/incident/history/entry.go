@@ -17,7 +17,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// batchSize is how many entries one transaction writes. It bounds memory, and the time for which readers may wait.
+// batchSize is the number of entries written per transaction. It limits memory use and the time for
+// which readers may wait.
 const batchSize = 200
 
 func keyOf(e *pb.HistoryEntry) []byte {
@@ -33,7 +34,8 @@ func mitigationKey(id uint64, created time.Time) []byte {
 
 func isIncident(key []byte) bool { return bytes.HasPrefix(key, []byte("I")) }
 
-// mostValuableFirst orders keys for a copy that may end early: incidents before mitigations, and of each the latest first.
+// compareByCopyPriority orders keys for a copy that may be interrupted. Incidents precede
+// mitigations, and both are sorted newest first.
 func mostValuableFirst(a, b string) int {
 	if isIncident([]byte(a)) != isIncident([]byte(b)) {
 		return cmp.Compare(a, b)
@@ -41,18 +43,20 @@ func mostValuableFirst(a, b string) int {
 	return cmp.Compare(b, a)
 }
 
-// afterIncidents is a key above those of all incidents, and below all others.
+// afterIncidents is a key that sorts after all incident keys and before all mitigation keys.
 const afterIncidents = "J"
 
 func endOf(e *pb.HistoryEntry) time.Time {
 	return cmp.Or(e.GetIncident().GetEnded(), e.GetMitigation().GetLast()).AsTime()
 }
 
-// index lets a query skip an entry without decoding it. It has the sequence number of the entry's last change, its end in Unix
-// seconds, the lowest and the highest address of its targets, the incident as lists show it, and a checksum.
+// indexEntry is a value in the index bucket, which lets a query skip an entry without decoding it.
+// It contains, in order: the sequence number of the entry's last change, its end in Unix seconds,
+// the lowest and highest address of its targets, the encoded incident without details, and a
+// checksum.
 type index []byte
 
-// Where the fields of an index begin.
+// These are the byte offsets of the fields in an indexEntry.
 const (
 	endedAt   = 8
 	lowestAt  = 16
@@ -79,7 +83,7 @@ func newIndex(sequence uint64, e *pb.HistoryEntry) (index, error) {
 
 func targetsOf(in *pb.Incident) []netip.Prefix { return incident.Prefixes(in.GetTargets()) }
 
-// briefOf returns a copy of an incident as lists show it; nil for nil.
+// overviewOf returns a consolidated copy of an incident without its details, or nil if in is nil.
 func briefOf(in *pb.Incident) *pb.Incident {
 	brief := incident.Present(nil, proto.CloneOf(in))
 	if brief != nil {
@@ -88,7 +92,7 @@ func briefOf(in *pb.Incident) *pb.Incident {
 	return brief
 }
 
-// bounds returns the first and the last address of a prefix, in 16 bytes each.
+// addressRange returns the first and the last address of a prefix, each in 16-byte form.
 func bounds(p netip.Prefix) (lowest, highest []byte) {
 	first := p.Masked().Addr().As16()
 	last := first
@@ -119,7 +123,8 @@ func readEntry(tx *bolt.Tx, key []byte, withSources bool) (*pb.HistoryEntry, err
 	return e, nil
 }
 
-// get returns nil if there is no such entry, or if it is damaged.
+// getEntry returns the entry with the given key, or nil if it is missing or damaged. A damaged
+// entry marks the whole file as damaged.
 func (h *History) get(tx *bolt.Tx, key []byte, withSources bool) *pb.HistoryEntry {
 	e, err := readEntry(tx, key, withSources)
 	if err != nil && !errors.Is(err, errAbsent) {
@@ -139,7 +144,8 @@ func deleteEntry(tx *bolt.Tx, key []byte) error {
 	return errors.Join(errs...)
 }
 
-// writeEntry replaces an entry, which it takes over.
+// writeEntry stores e in place of any entry with the same key, and gives it a new sequence number.
+// It takes ownership of e.
 func writeEntry(tx *bolt.Tx, e *pb.HistoryEntry) error {
 	key := keyOf(e)
 	if err := deleteEntry(tx, key); err != nil {
@@ -161,7 +167,8 @@ func writeEntry(tx *bolt.Tx, e *pb.HistoryEntry) error {
 	return errors.Join(err, putMessage(tx, entriesBucket, key, e), bucket(tx, indexBucket).Put(key, x), bucket(tx, changesBucket).Put(x.sequence(), key))
 }
 
-// put merges entries into the file.
+// storeEntries merges entries into the file in batches. It returns errDiskFull if the disk is
+// nearly full.
 func (h *History) put(entries []*pb.HistoryEntry) error {
 	for some := range slices.Chunk(entries, batchSize) {
 		if nearlyFull(h.cfg.Dir) {
@@ -182,7 +189,9 @@ func (h *History) put(entries []*pb.HistoryEntry) error {
 	return nil
 }
 
-// merge writes only if the entry adds something, so that replication comes to rest. It skips what has expired, and what it cannot store.
+// mergeEntry merges e with the stored entry of the same key, and passes the result to the incident
+// store. It writes only if the stored entry changes, so that replication converges. It skips
+// entries that have expired or cannot be stored.
 func (h *History) merge(tx *bolt.Tx, e *pb.HistoryEntry) error {
 	key := keyOf(e)
 	old := h.get(tx, key, true)
@@ -217,7 +226,8 @@ func (h *History) merge(tx *bolt.Tx, e *pb.HistoryEntry) error {
 	return writeEntry(tx, e)
 }
 
-// Expire deletes the entries and the source addresses whose retention is over, and purges them from the disk.
+// Expire deletes the entries and source addresses whose retention period has ended. If compaction
+// is due, it then purges the deleted data from the disk.
 func (h *History) Expire() error {
 	now := h.deps.Now()
 	h.removeOldFiles(now)
@@ -237,7 +247,8 @@ func (h *History) Expire() error {
 		}
 		err = h.file.update(func(tx *bolt.Tx) error {
 			var errs []error
-			if !h.expired { // after downtime or a shortened retention, compaction is due at once
+			if !h.expired {
+				// After downtime or a shortened retention period, compaction is due immediately.
 				errs = append(errs, bucket(tx, metaBucket).Delete([]byte(compactedKey)))
 			}
 			for _, key := range some {

@@ -21,24 +21,33 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// The buckets. The key of an incident is its ID, which begins with I and sorts by time. That of a mitigation begins with M.
+// These are the names of the buckets, and the keys in the meta bucket. The key of an incident is
+// its ID, which begins with I and sorts by time. The key of a mitigation begins with M.
 const (
-	entriesBucket = "entries" // key: a HistoryEntry without its sources
-	indexBucket   = "index"   // key: see index
-	sourcesBucket = "sources" // key: SampledSources, until the source addresses of the incident are deleted
-	changesBucket = "changes" // the sequence number of an entry's last change: its key
+	// entriesBucket maps each key to a HistoryEntry without its sources.
+	entriesBucket = "entries"
+	// indexBucket maps each key to an indexEntry.
+	indexBucket = "index"
+	// sourcesBucket maps an incident's key to its SampledSources, until the source addresses are
+	// deleted.
+	sourcesBucket = "sources"
+	// changesBucket maps the sequence number of each entry's last change to the entry's key.
+	changesBucket = "changes"
 	metaBucket    = "meta"
 
-	instanceKey   = "instance" // random; tells other nodes that this is a new file
-	formatKey     = "format"
-	createdKey    = "created"
-	compactedKey  = "compacted"
-	dayKey        = "day"        // incident.Store.Day
-	damagedKey    = "damaged"    // when damage was last found
-	incompleteKey = "incomplete" // when an incomplete backup was last restored
+	// instanceKey holds a random ID, by which other nodes recognise a new file.
+	instanceKey  = "instance"
+	formatKey    = "format"
+	createdKey   = "created"
+	compactedKey = "compacted"
+	dayKey       = "day"     // result of incident.Store.Day
+	damagedKey   = "damaged" // time at which damage was last found
+	// incompleteKey holds the time at which an incomplete backup was last restored.
+	incompleteKey = "incomplete"
 )
 
-// formatVersion changes when an older build would misread or damage the file. A file without a version has this format.
+// formatVersion is the version of the file format. It must change when an older build would misread
+// or damage the file. A file without a version has this format.
 const formatVersion = "1"
 
 var (
@@ -49,23 +58,27 @@ var (
 	errDiskFull = errors.New("the disk is nearly full")
 )
 
-// file is a bbolt file whose damage cannot crash the node.
+// dbFile wraps a bbolt database so that corruption causes errors instead of crashing the node.
 type file struct {
-	path       string
-	writing    sync.Mutex // held during a write, and while the file is compacted
-	db         atomic.Pointer[bolt.DB]
-	damaged    atomic.Bool // the next open replaces it
-	unsalvaged []*file     // replaced files whose entries are still to be copied
+	path    string
+	writing sync.Mutex // held during writes and compaction
+	db      atomic.Pointer[bolt.DB]
+	// damaged is true if corruption was found. The next call of open replaces the file.
+	damaged atomic.Bool
+	// unsalvaged lists the replaced files whose entries have not been copied yet.
+	unsalvaged []*file
 }
 
-// markDamaged ignores a reader that has found damage in a database which has been replaced meanwhile.
+// markDamaged flags the file as damaged, unless db has been replaced since the caller began to use
+// it.
 func (f *file) markDamaged(db *bolt.DB) {
 	if f.db.Load() == db {
 		f.damaged.Store(true)
 	}
 }
 
-// guard turns a panic into errDamaged. bbolt panics at a page that it cannot read, and a truncated file faults in its memory map.
+// recoverFromDamage runs work. If work panics, it marks the file as damaged and returns errDamaged.
+// bbolt panics on an unreadable page, and a truncated file causes a fault in its memory map.
 func (f *file) guard(db *bolt.DB, work func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -83,7 +96,8 @@ func (f *file) view(work func(*bolt.Tx) error) error {
 		return errClosed
 	}
 	err := f.guard(db, func() error { return db.View(work) })
-	if errors.Is(err, bolterrors.ErrDatabaseNotOpen) && f.db.Load() != db { // it has just been compacted
+	if errors.Is(err, bolterrors.ErrDatabaseNotOpen) && f.db.Load() != db {
+		// Compaction has just replaced the database.
 		return f.view(work)
 	}
 	return err
@@ -102,7 +116,8 @@ func (f *file) update(work func(*bolt.Tx) error) error {
 	return f.guard(db, func() error { return db.Update(work) })
 }
 
-// open opens the file unless it is open and sound. A damaged file is replaced by one with all that can still be read.
+// open opens the file unless it is already open and intact. It replaces a damaged file with a new
+// one, into which it copies all entries that can still be read.
 func (f *file) open(now time.Time) error {
 	if f.path == "" {
 		return errClosed
@@ -121,7 +136,7 @@ func (f *file) open(now time.Time) error {
 	return f.salvageAll(now)
 }
 
-// replace moves a damaged file aside, and creates an empty one.
+// replaceDamaged renames the damaged file, queues it for salvage, and creates an empty file.
 func (f *file) replace(now time.Time) error {
 	old := &file{path: f.path + damagedSuffix + now.UTC().Format("20060102T150405Z") + unsalvagedSuffix}
 	if err := os.Rename(f.path, old.path); err != nil {
@@ -133,10 +148,11 @@ func (f *file) replace(now time.Time) error {
 	return f.create(now)
 }
 
-// damagedSuffix and the time are added to the name of a file that was replaced.
+// damagedSuffix, followed by a timestamp, is appended to the name of a damaged file when it is
+// replaced.
 const damagedSuffix = ".damaged-"
 
-// noteTime records when something happened to the file.
+// recordTime stores a timestamp under key in the meta bucket.
 func (f *file) noteTime(key string, now time.Time) error {
 	return f.update(func(tx *bolt.Tx) error { return putMessage(tx, metaBucket, []byte(key), timestamppb.New(now)) })
 }
@@ -170,10 +186,12 @@ func checkFormat(path string) error {
 	return errors.Join(err, trial.close())
 }
 
-// create opens the file, and adds the buckets that it lacks.
+// openOrCreate opens the file, and initialises its buckets if it is new. It marks the file as
+// damaged if opening fails because of its content.
 func (f *file) create(now time.Time) error {
 	var err error
-	// A panic while opening leaks the file's lock. That of a read-only trial is shared, and leaves the file readable for salvage.
+	// A panic during opening leaks the file lock. The read-only format check comes first because
+	// its lock is shared, so the file stays readable for salvage.
 	if info, absent := os.Stat(f.path); absent == nil && info.Size() > 0 {
 		err = checkFormat(f.path)
 	}
@@ -181,7 +199,8 @@ func (f *file) create(now time.Time) error {
 		err = f.openWith(bolt.Options{FreelistType: bolt.FreelistMapType})
 	}
 	if err != nil {
-		_, bySystem := errors.AsType[syscall.Errno](err) // such as a full disk, or a missing permission
+		// A full disk or a missing permission is not damage.
+		_, bySystem := errors.AsType[syscall.Errno](err)
 		f.damaged.Store(!bySystem && !errors.Is(err, errNewer) && !errors.Is(err, bolterrors.ErrTimeout))
 		return fmt.Errorf("cannot open %q: %w", f.path, err)
 	}
@@ -217,7 +236,8 @@ func (f *file) close() error {
 	case db == nil:
 		return nil
 	case f.damaged.Load():
-		go func() { _ = f.guard(db, db.Close) }() // not awaited: after a panic, bbolt may still hold one of its locks
+		// The close is not awaited, because bbolt may still hold one of its locks after a panic.
+		go func() { _ = f.guard(db, db.Close) }()
 		return nil
 	default:
 		return f.guard(db, db.Close)
@@ -228,7 +248,8 @@ func nearlyFull(dir string) bool { return lacksRoom(dir, 0) }
 
 func bucket(tx *bolt.Tx, name string) *bolt.Bucket { return tx.Bucket([]byte(name)) }
 
-// newestFirst yields a bucket in descending order, from below a key, or from its end.
+// iterateDescending yields the keys and values of a bucket in descending key order. It starts at
+// the highest key less than below, or at the last key if below is nil.
 func newestFirst(tx *bolt.Tx, name string, below []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
 		c := bucket(tx, name).Cursor()
@@ -243,10 +264,10 @@ func newestFirst(tx *bolt.Tx, name string, below []byte) iter.Seq2[[]byte, []byt
 	}
 }
 
-// seal appends a checksum: bbolt has none for values.
+// appendChecksum appends a CRC-32 to data, because bbolt does not checksum values.
 func seal(data []byte) []byte { return binary.BigEndian.AppendUint32(data, crc32.ChecksumIEEE(data)) }
 
-// unseal returns a value without its checksum.
+// verifyChecksum returns value without its checksum, or errDamaged if the checksum does not match.
 func unseal(value []byte) ([]byte, error) {
 	n := len(value) - crc32.Size
 	if n < 0 || binary.BigEndian.Uint32(value[n:]) != crc32.ChecksumIEEE(value[:n]) {
@@ -256,7 +277,8 @@ func unseal(value []byte) ([]byte, error) {
 }
 
 func putMessage(tx *bolt.Tx, name string, key []byte, m proto.Message) error {
-	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(m) // nodes compare the checksums
+	// The encoding must be deterministic, because nodes compare checksums.
+	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	if err != nil {
 		return err
 	}

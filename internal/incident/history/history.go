@@ -1,5 +1,13 @@
-// Package history keeps incidents and the traffic of mitigations in a bbolt file, and answers queries over them and over those that the
-// incident.Store still has in memory. No decision depends on it: a full disk or a damaged file costs only history, and Missing says so.
+// Package history stores incidents and the traffic of mitigations in a bbolt file. A [History]
+// periodically saves the changes from an incident.Store, and answers queries over both the file and
+// the incidents that are still in memory. A [Peer] copies the entries of another node, which
+// responds through [History.Serve].
+//
+// No mitigation decision depends on the history. A full disk or a damaged file loses only records,
+// which [History.Missing] reports.
+//
+// Package node runs the History, package api queries it, package replication drives the peers, and
+// the backup commands count and restore its exports.
 package history
 
 import (
@@ -22,65 +30,79 @@ import (
 )
 
 const (
-	// DefaultKeep covers a yearly report, with a month in which to write it.
+	// DefaultKeep is the default retention period of incidents. It covers a yearly report, plus a
+	// month in which to write it.
 	DefaultKeep = 400 * 24 * time.Hour
-	// DefaultKeepSources leaves time to send evidence to a CERT. Source addresses are personal data.
+	// DefaultKeepSources is the default retention period of source addresses. It is short because
+	// they are personal data, but leaves time to send evidence to a CERT.
 	DefaultKeepSources = 30 * 24 * time.Hour
 
-	// FileName is that of the history in a node's data directory.
+	// FileName is the name of the history file in a node's data directory.
 	FileName = "incidents.db"
 
-	// saveEvery is how soon the start, the end and the mark of an incident are saved.
+	// saveInterval is how often the starts, ends and marks of incidents are saved.
 	saveEvery = 2 * time.Second
-	// checkpointEvery is how much else a crash loses. Each saved entry adds perEntry, so that thousands leave the disk to raft.
+	// checkpointInterval is how often all other changes are saved, and thus how much a crash can
+	// lose. Each saved entry delays the next checkpoint by checkpointDelayPerEntry, so that
+	// thousands of entries do not compete with raft for the disk.
 	checkpointEvery = 30 * time.Second
 	perEntry        = 50 * time.Millisecond
 	expireEvery     = time.Hour
-	// reviewPause times the duration of a review passes before the next, so that reviews take at most 2 % of a processor.
+	// reviewPauseFactor is the time between reviews as a multiple of a review's duration. It limits
+	// reviews to 2 % of one CPU.
 	reviewPause = 50
-	// maxPending bounds the entries that wait in memory while the file cannot be written.
+	// maxPending limits the number of entries that wait in memory while the file cannot be written.
 	maxPending = 2000
 )
 
-// Config says where the history is, and how long it is kept. Zero values are the defaults.
+// Config sets the directory of the history and its retention periods. Zero durations select the
+// defaults.
 type Config struct {
-	Dir         string // empty: nothing is saved
+	Dir         string // if empty, nothing is saved
 	Keep        time.Duration
 	KeepSources time.Duration
 }
 
-// Deps are the history's neighbours.
+// Deps holds the dependencies of a History.
 type Deps struct {
 	Incidents *incident.Store
-	State     func() *policy.State // needed by Run only
+	State     func() *policy.State // needed only by Run
 	Now       func() time.Time
 	Logger    *slog.Logger
 }
 
-// History is safe for concurrent use.
+// History is a node's persistent record of incidents and mitigation traffic. It is safe for
+// concurrent use.
 type History struct {
 	cfg  Config
 	deps Deps
 	file file
 
-	// Only Run uses these two.
-	expired  bool         // Expire has run since the start
-	reviewed policy.Index // of the state at the last review
+	// hasRunExpire is true once Expire has deleted the expired data for the first time since the
+	// start. Only Run's goroutine uses this field and the next.
+	expired  bool
+	reviewed policy.Index // policy state index at the last review
 
-	saving sync.Mutex // held during Save and compaction, which may replace the file
+	// saving is held during Save and during compaction, both of which may replace the file.
+	saving sync.Mutex
 
-	mu         sync.Mutex // guards the fields below
-	pending    map[string]*pb.HistoryEntry
-	failure    error      // of the last write
-	lost       int        // entries for which pending had no room
-	unpurged   bool       // the last Expire failed
-	unreviewed *time.Time // the earliest start of the incidents that await a review; nil: none does
+	mu      sync.Mutex // guards the fields below
+	pending map[string]*pb.HistoryEntry
+	failure error // result of the last write
+	// droppedEntries counts the entries that were lost because pending was full.
+	lost     int
+	unpurged bool // true if the last Expire failed
+	// reviewSince is the earliest start of the incidents that need a review. It is nil if none
+	// does.
+	unreviewed *time.Time
 	peers      map[string]*Peer
-	copied     chan struct{} // closed when another node has stored all changes up to awaited; nil: nobody waits
-	awaited    []byte        // a cursor
+	// copied is closed when another node has stored all changes up to awaitedCursor. It is nil if
+	// no caller is waiting.
+	copied  chan struct{}
+	awaited []byte
 }
 
-// New returns an inert History.
+// New returns a History without opening its file. Call Open and then Run.
 func New(cfg Config, deps Deps) *History {
 	cfg.Keep = cmp.Or(cfg.Keep, DefaultKeep)
 	cfg.KeepSources = min(cmp.Or(cfg.KeepSources, DefaultKeepSources), cfg.Keep)
@@ -91,26 +113,28 @@ func New(cfg Config, deps Deps) *History {
 	return h
 }
 
-// Open opens the file, takes over those of older versions, and hands the store what may go on. Failures are retried by Run.
+// Open opens the file, migrates the files of older versions, and loads the recent entries into the
+// incident store. If opening fails, Run retries it.
 func (h *History) Open() {
 	h.note(h.file.open(h.deps.Now()))
 	h.migrate()
 	h.resume()
 }
 
-// Close saves all that has changed, and closes the file.
+// Close saves all changes and closes the file.
 func (h *History) Close() error {
 	h.Save(true)
 	return h.file.close()
 }
 
-// Run saves what changes and deletes what expires until ctx ends, and then closes the history. Call Open first.
+// Run periodically saves changes, reviews incidents and deletes expired data, and imports restored
+// backups. It closes the history when ctx is done. Call Open first.
 func (h *History) Run(ctx context.Context) error {
 	var importing sync.WaitGroup
 	importing.Go(func() { h.importRestores(ctx) })
 	var checkpoint, expiry, review time.Time
 	for sleep.For(ctx, saveEvery) == nil {
-		now := time.Now() // monotonic
+		now := time.Now() // Scheduling uses the monotonic clock instead of deps.Now.
 		if now.After(review) {
 			h.review(h.deps.State())
 			review = now.Add(reviewPause * time.Since(now))
@@ -131,7 +155,9 @@ func (h *History) Run(ctx context.Context) error {
 	return nil
 }
 
-// Save writes what incident.Store.Unsaved returns, and what earlier calls could not write. It returns how many entries are new.
+// Save writes the entries that incident.Store.Unsaved(all) returns, and those that earlier calls
+// failed to write. It returns the number of entries that Unsaved returned. Entries that cannot be
+// written are kept in memory, up to maxPending.
 func (h *History) Save(all bool) int {
 	if h.cfg.Dir == "" {
 		return 0
@@ -144,7 +170,9 @@ func (h *History) Save(all bool) int {
 	h.mu.Unlock()
 	err := h.file.open(h.deps.Now())
 	if err == nil && nearlyFull(h.cfg.Dir) {
-		err = errDiskFull // also with nothing to save: a follower writes only what it pulls
+		// Report a full disk even if there is nothing to save, because a follower may write only
+		// the entries that it pulls.
+		err = errDiskFull
 	}
 	if err == nil && len(fresh)+len(waiting) == 0 && !all {
 		return 0
@@ -174,7 +202,7 @@ func (h *History) Save(all bool) int {
 	return len(fresh)
 }
 
-// note remembers the outcome of a write, and logs when writes begin to fail.
+// recordWriteResult stores the result of a write, and logs a warning when writes begin to fail.
 func (h *History) note(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -184,7 +212,8 @@ func (h *History) note(err error) {
 	h.failure = err
 }
 
-// noteExpiry is note for Expire. It reports whether that succeeded.
+// recordExpiryResult stores the result of Expire, and logs a warning when it begins to fail. It
+// reports whether err is nil.
 func (h *History) noteExpiry(err error) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -202,7 +231,8 @@ func (h *History) Failing() bool {
 	return h.failure != nil || h.unpurged
 }
 
-// Missing says what the history lacks of the time since then, as clauses. They name no file, since customers read them.
+// Missing returns clauses that explain why the history may be incomplete for the period that begins
+// at since. They contain no file names, because customers read them.
 func (h *History) Missing(since time.Time) []string {
 	var out []string
 	oldest := h.deps.Now().Add(-h.cfg.Keep)
@@ -225,7 +255,8 @@ func (h *History) Missing(since time.Time) []string {
 	return append(out, h.faults(err)...)
 }
 
-// faults says why the history may be incomplete now, given the outcome of reading it.
+// currentProblems returns clauses that explain why the history may be incomplete at present.
+// unreadable is the error from reading the file, if any.
 func (h *History) faults(unreadable error) (out []string) {
 	if h.file.path == "" {
 		return nil
@@ -247,8 +278,10 @@ func (h *History) faults(unreadable error) (out []string) {
 	return append(out, h.unheard()...)
 }
 
-// begins returns when the file was made, or the start of its oldest incident if that was migrated, restored or copied.
-// It is zero if the file covers since, which saves reading that incident.
+// coverageStart returns the time at which the records begin. That is the file's creation time, or
+// the start of its oldest incident if that is earlier because of migration, a restore or
+// replication. It returns zero if the file was created before since, which avoids reading that
+// incident.
 func (h *History) begins(tx *bolt.Tx, since time.Time) time.Time {
 	var created timestamppb.Timestamp
 	if since.IsZero() || getMessage(tx, metaBucket, []byte(createdKey), &created) != nil || created.AsTime().Before(since) {
@@ -261,10 +294,11 @@ func (h *History) begins(tx *bolt.Tx, since time.Time) time.Time {
 	return created.AsTime()
 }
 
-// resume hands the latest changes to the store, which takes those that are recent enough.
+// resumeRecentEntries loads the saved 24-hour curve, and the entries that are recent enough to
+// continue, into the incident store.
 func (h *History) resume() {
 	now := h.deps.Now()
-	_ = h.file.view(func(tx *bolt.Tx) error { // Missing reports a failure
+	_ = h.file.view(func(tx *bolt.Tx) error { // Missing reports a read failure.
 		var day pb.GetTrafficResponse
 		if getMessage(tx, metaBucket, []byte(dayKey), &day) == nil {
 			h.deps.Incidents.ResumeDay(&day)

@@ -25,24 +25,31 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The files of older versions. Each line has the CRC-32 of its content, a space, and the content.
+// These constants describe the history files of older versions. Each line of such a file has the
+// CRC-32 of its content, a space, and the content.
 const (
-	summariesFile = "attack-summaries" // an AttackSummary in base64; the checksum is of the decoded bytes
-	trafficFile   = "traffic-history"  // an oldLine in JSON
+	// summariesFile has one base64-encoded AttackSummary per line. The checksum covers the decoded
+	// bytes.
+	summariesFile = "attack-summaries"
+	// trafficFile has one JSON-encoded oldLine per line.
+	trafficFile = "traffic-history"
 
-	// oldFilesKept is how long they stay for a downgrade: as long as older versions keep their content. They hold source addresses.
+	// oldFileRetention is how long migrated files are kept to allow a downgrade. It equals the
+	// retention period of older versions. The files must not stay longer, because they contain
+	// source addresses.
 	oldFilesKept = 7 * 24 * time.Hour
-	// maxOldFile bounds what is read of each, in bytes. Older versions wrote at most 20 MB.
+	// maxOldFileBytes limits how much of each old file is read. Older versions wrote at most 20 MB.
 	maxOldFile = 64 << 20
 )
 
-// oldLine is a line of trafficFile. The names of its fields are the format. A negative figure is unknown.
+// oldLine is one line of trafficFile. Its field names are part of the file format. A negative value
+// means unknown.
 type oldLine struct {
 	History *oldHistory
 	Day     []struct {
-		Step              int64 // in units of incident.LongStep since 1970
+		Step              int64 // incident.LongStep units since 1970
 		Arrives, Through  float64
-		Arrived, Measured float64 // how many points each of the two sums has
+		Arrived, Measured float64 // number of points in each of the sums
 	}
 }
 
@@ -55,11 +62,12 @@ type oldHistory struct {
 	Estimated                         bool
 	Service                           string
 	Leaked, Harmed                    time.Duration
-	First, Last, Width                uint32 // in units of incident.Step since 1970
-	Points                            []byte // four figures of two bytes for each point
+	First, Last, Width                uint32 // incident.Step units since 1970
+	Points                            []byte // four 2-byte values per point
 }
 
-// migrate merges the files of older versions into the history, once for each time that an older version has written them.
+// migrate merges the files of older versions into the history. It migrates a file again if an older
+// version has modified it since.
 func (h *History) migrate() {
 	readers := map[string]func([]byte) ([]*pb.HistoryEntry, int){summariesFile: readSummaries, trafficFile: h.readTraffic}
 	for name, read := range readers {
@@ -97,7 +105,9 @@ func (h *History) migrateFile(info fs.FileInfo, read func([]byte) ([]*pb.History
 	})
 }
 
-// migratedKey is not the one that 3952a20a used. That build could lose migrated details, so its files are read once more.
+// migratedKey returns the meta key that holds the modification time of a migrated file. It
+// deliberately differs from the key of build 3952a20a, which could lose migrated details, so that
+// the files are migrated once more.
 func migratedKey(info fs.FileInfo) []byte { return []byte("merged " + info.Name()) }
 
 func (h *History) migrated(info fs.FileInfo) bool {
@@ -106,9 +116,11 @@ func (h *History) migrated(info fs.FileInfo) bool {
 	return err == nil && modified.AsTime().Equal(info.ModTime())
 }
 
-// removeOldFiles removes migrated files after oldFilesKept, and all files in which source addresses would outlast their retention.
+// removeOldFiles removes migrated files after oldFileRetention, or earlier if their source
+// addresses would outlast their retention period. It also removes salvaged damaged files after
+// compactionInterval.
 func (h *History) removeOldFiles(now time.Time) {
-	files, _ := os.ReadDir(h.cfg.Dir) // the next round tries again
+	files, _ := os.ReadDir(h.cfg.Dir) // After an error, the next call tries again.
 	for _, f := range files {
 		info, err := f.Info()
 		if err != nil {
@@ -151,7 +163,8 @@ func readSummaries(data []byte) (entries []*pb.HistoryEntry, damaged int) {
 	return entries, damaged
 }
 
-// readTraffic also hands the last 24 hours to the store.
+// readTraffic parses the content of trafficFile, and returns the mitigation histories and the
+// number of damaged lines. It also loads the 24-hour curve into the incident store.
 func (h *History) readTraffic(data []byte) (entries []*pb.HistoryEntry, damaged int) {
 	for line := range bytes.Lines(data) {
 		checksum, text, _ := bytes.Cut(bytes.TrimSpace(line), []byte(" "))
@@ -173,7 +186,8 @@ func (h *History) readTraffic(data []byte) (entries []*pb.HistoryEntry, damaged 
 	return entries, damaged
 }
 
-// ratio is unknown without a denominator.
+// ratio returns a/b as an optional protobuf field. It returns nil if b is not positive or the
+// result is negative.
 func ratio(a, b float64) *float64 {
 	if b <= 0 {
 		return nil
@@ -184,7 +198,7 @@ func ratio(a, b float64) *float64 {
 func (old *oldHistory) proto() *pb.MitigationHistory {
 	const (
 		pointSize = 8
-		perShare  = 1e6 // a share was stored as a rate, in millionths
+		perShare  = 1e6 // Shares were stored in millionths, using the encoding for rates.
 	)
 	timeOf := func(step uint32) *timestamppb.Timestamp {
 		return &timestamppb.Timestamp{Seconds: int64(step) * int64(incident.Step/time.Second)}
@@ -211,7 +225,8 @@ func (old *oldHistory) proto() *pb.MitigationHistory {
 	}
 }
 
-// oldRate decodes two bytes: 0 and 1 are unknown, 2 is zero, and the rest is a logarithmic scale from 1.
+// decodeOldRate decodes a 2-byte rate. The codes 0 and 1 mean unknown, 2 means zero, and higher
+// codes form a logarithmic scale that starts at 1.
 func oldRate(b []byte) float64 {
 	const zero, codesPerOctave = 2, 1310
 	switch code := binary.BigEndian.Uint16(b); {

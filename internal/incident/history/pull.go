@@ -14,36 +14,43 @@ import (
 )
 
 const (
-	// compareEvery is how often nodes compare digests while they stay in contact. Each comparison scans the file.
+	// digestInterval is how often nodes compare digests while they stay in contact. Each comparison
+	// scans the whole file.
 	compareEvery = 5 * time.Minute
-	// unheardAfter is five missed rounds of replication.
+	// peerTimeout is the time without a response after which a peer is reported as unreachable. It
+	// equals five rounds of replication.
 	unheardAfter = 10 * time.Second
-	// maxKnown keeps a request below 1 MB. Entries beyond it are sent although the caller has them.
+	// maxKnownChecksums limits the checksums in a request, to keep it below 1 MB. The peer resends
+	// the entries beyond this limit even if the requester has them.
 	maxKnown = 100_000
 )
 
-// Call sends a request to the Serve of another node.
+// Call sends a request to History.Serve on another node, and returns the response.
 type Call func(*pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error)
 
-// Peer is the state of replication from another node. Only one goroutine may call Pull.
+// Peer holds the state of replication from one other node. Only one goroutine may call Pull.
 type Peer struct {
 	h    *History
 	name string
 
 	compared time.Time
-	// differences are both nodes' digests of the ranges that differed then. Such a range is copied again only when one of them changes,
-	// since nodes with different retentions never agree.
+	// differences holds this node's and the peer's digest for each range that differed at the last
+	// comparison. Such a range is copied again only when one of the digests changes, because nodes
+	// with different retention periods never agree.
 	differences map[string][2]uint64
-	ranges      []string // still to be copied
-	cursor      []byte   // in the first of them
+	ranges      []string // key ranges that remain to be copied
+	cursor      []byte   // position within ranges[0]
 
 	// History.mu guards the fields below.
-	heard    time.Time // when it last answered, or else when it was added
+	// lastContact is the time of the peer's last response, or the time at which it was added.
+	heard    time.Time
 	answered bool
-	behind   bool // it has entries that this node has not stored yet
+	// hasUncopiedEntries is true if the peer has entries that this node has not stored yet.
+	behind bool
 }
 
-// AddPeer makes the history count as incomplete whenever it has not heard from a node.
+// AddPeer registers another node for replication, and returns its Peer. Missing reports the history
+// as incomplete while that node does not respond.
 func (h *History) AddPeer(name string) *Peer {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -51,14 +58,15 @@ func (h *History) AddPeer(name string) *Peer {
 	return h.peers[name]
 }
 
-// RemovePeer forgets a node that has left the cluster.
+// RemovePeer unregisters a node that has left the cluster.
 func (h *History) RemovePeer(name string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.peers, name)
 }
 
-// Pull merges the peer's next changes, and the next entries of a range whose digests differ. It reports whether there are more.
+// Pull fetches and merges the peer's next batch of changes. If no changes remain, it also fetches
+// the next batch of a key range whose digests differ. It reports whether there is more to pull.
 func (p *Peer) Pull(call Call) (more bool, err error) {
 	more, err = p.pullChanges(call)
 	if err == nil && !more && len(p.ranges) > 0 {
@@ -66,7 +74,8 @@ func (p *Peer) Pull(call Call) (more bool, err error) {
 		more = len(p.ranges) > 0
 	}
 	if err != nil {
-		p.compared = time.Time{} // it may return with another file
+		// The peer may come back with a different file, so compare the digests again.
+		p.compared = time.Time{}
 		p.differences = nil
 	}
 	p.h.mu.Lock()
@@ -79,6 +88,8 @@ func (p *Peer) Pull(call Call) (more bool, err error) {
 	return more, nil
 }
 
+// pullChanges fetches and merges the changes after the stored cursor, and then advances that
+// cursor. It also compares digests when that is due.
 func (p *Peer) pullChanges(call Call) (more bool, err error) {
 	h := p.h
 	cursorKey := []byte("cursor " + p.name)
@@ -101,13 +112,15 @@ func (p *Peer) pullChanges(call Call) (more bool, err error) {
 	}
 	return r.GetMore(), h.file.update(func(tx *bolt.Tx) error {
 		if !bytes.Equal(instance, bucket(tx, metaBucket).Get([]byte(instanceKey))) {
-			return nil // the file was replaced meanwhile, and needs everything again
+			// The local file has been replaced in the meantime, and needs all entries again.
+			return nil
 		}
 		return bucket(tx, metaBucket).Put(cursorKey, r.GetCursor())
 	})
 }
 
-// compare notes the ranges to copy. An older node sends no digests.
+// compareDigests compares the peer's digests with the local ones, and queues the ranges that need
+// to be copied. An older node sends no digests.
 func (p *Peer) compare(theirs map[string]uint64, since time.Time) error {
 	return p.h.file.view(func(tx *bolt.Tx) error {
 		own := digests(tx, since)
@@ -127,6 +140,8 @@ func (p *Peer) compare(theirs map[string]uint64, since time.Time) error {
 	})
 }
 
+// pullRange fetches the next batch of entries from the first queued range. It sends the checksums
+// of the local entries, so that the peer can skip them.
 func (p *Peer) pullRange(call Call) error {
 	req := &pb.SyncHistoryRequest{Range: p.ranges[0], Cursor: p.cursor}
 	err := p.h.file.view(func(tx *bolt.Tx) error {
@@ -152,7 +167,8 @@ func (p *Peer) pullRange(call Call) error {
 	return nil
 }
 
-// fetch asks for entries within this node's retention, and merges them.
+// fetchAndMerge sends req, restricted to this node's retention period, and merges the returned
+// entries into the history.
 func (p *Peer) fetch(call Call, req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
 	h := p.h
 	req.Since = timestamppb.New(h.deps.Now().Add(-h.cfg.Keep))
@@ -162,7 +178,8 @@ func (p *Peer) fetch(call Call, req *pb.SyncHistoryRequest) (*pb.SyncHistoryResp
 	}
 	err = h.put(r.GetEntries())
 	if err != nil {
-		for _, e := range r.GetEntries() { // running incidents and their marks need no disk
+		for _, e := range r.GetEntries() {
+			// Ongoing incidents and their marks can be updated in memory even if the disk fails.
 			h.deps.Incidents.Resume(e, h.deps.Now())
 		}
 	}
@@ -174,7 +191,8 @@ func (p *Peer) fetch(call Call, req *pb.SyncHistoryRequest) (*pb.SyncHistoryResp
 	return r, err
 }
 
-// copiedUntil returns the latest time at which this node had all records of some peer, and whether it has no peers.
+// lastFullSync returns the latest time at which this node had all entries of at least one peer.
+// alone is true if there are no peers.
 func (h *History) copiedUntil() (latest time.Time, alone bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -186,7 +204,8 @@ func (h *History) copiedUntil() (latest time.Time, alone bool) {
 	return latest, len(h.peers) == 0
 }
 
-// unheard says which peers may have records that this node lacks, as clauses. mu is held.
+// peerProblems returns a clause for each peer that may have entries that this node lacks. The
+// caller must hold h.mu.
 func (h *History) unheard() []string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(h.peers)) {

@@ -18,19 +18,22 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Filter selects incidents and their attacks. What is zero selects all.
+// Filter selects incidents and their attacks. A field with the zero value matches everything.
 type Filter struct {
 	Customer   string
 	Target     netip.Prefix
 	Vector     string
 	Mitigation string
-	// Since and Until select what had not ended by the one, and began before the other.
+	// Since and Until select the incidents and attacks that had not ended before Since and that
+	// began before Until.
 	Since, Until time.Time
 	HideHarmless bool
 	Before       string // only incidents with a lower ID
 }
 
-// during goes by the end of the traffic. A mitigation may have been started after that, while the record was still open.
+// overlapsPeriod reports whether the period from began to ended overlaps the filter's period. ended
+// is the end of the traffic, and closed is the end of the record. A filter by mitigation uses
+// closed, because a mitigation may have started after the traffic ended.
 func (f *Filter) during(began, ended, closed *timestamppb.Timestamp) bool {
 	if f.Mitigation != "" {
 		ended = closed
@@ -57,7 +60,8 @@ func (f *Filter) selects(in *pb.Incident) bool {
 	return f.during(in.GetBegan(), incident.End(in), in.GetEnded()) && f.selectsAny(in.GetTargets())
 }
 
-// SelectsAttack reports whether an attack is asked for.
+// SelectsAttack reports whether an attack matches the filter's customer, mitigation, period and
+// target.
 func (f *Filter) SelectsAttack(s *pb.AttackSummary) bool {
 	a := s.GetAttack()
 	customerMatches := f.Customer == "" || a.GetCustomer() == f.Customer
@@ -68,7 +72,8 @@ func (f *Filter) SelectsAttack(s *pb.AttackSummary) bool {
 	return f.during(a.GetFirstReported(), incident.AttackEnd(s), s.GetEnded()) && f.selectsAny(a.GetTargets())
 }
 
-// mayMatch returns a test that rules most incidents out without decoding them. Names stand verbatim in a protobuf.
+// indexPrefilter returns a predicate that rejects most non-matching incidents without decoding
+// them. It can search the raw bytes for names, because protobuf stores strings verbatim.
 func (f *Filter) mayMatch() func(index) bool {
 	names := [][]byte{[]byte(f.Customer), []byte(f.Vector), []byte(f.Mitigation)}
 	lowest, highest := bounds(f.Target)
@@ -79,8 +84,9 @@ func (f *Filter) mayMatch() func(index) bool {
 	}
 }
 
-// List returns at most limit incidents as lists show them, the latest first. The caller must not change them. If the file cannot be
-// read, it returns those in memory, and Missing says so.
+// List returns up to limit incidents that match f, without details and newest first. The caller
+// must not modify them. If the file cannot be read, List returns the incidents in memory, and
+// Missing reports the failure.
 func (h *History) List(f Filter, limit int) []*pb.Incident {
 	recent := map[string]*pb.Incident{}
 	h.mu.Lock()
@@ -123,7 +129,9 @@ func (h *History) List(f Filter, limit int) []*pb.Incident {
 	return out[:min(len(out), limit)]
 }
 
-// Incident returns a copy of a whole incident, or nil. It is the union of this node's own record and all that it has copied.
+// Incident returns a copy of an incident with all details, or nil if it is unknown. It merges this
+// node's own record with those copied from other nodes. For the ID of a duplicate, it returns the
+// original incident.
 func (h *History) Incident(id string, withSources bool) *pb.Incident {
 	in := incident.Present(h.deps.Incidents.Incident(id, withSources), h.saved([]byte(id), withSources).GetIncident())
 	if isDuplicate(in) {
@@ -135,12 +143,14 @@ func (h *History) Incident(id string, withSources bool) *pb.Incident {
 	return in
 }
 
-// isDuplicate reports whether an earlier incident stands for this one. While it goes on, alerts refer to it, so it stays visible.
+// isDuplicate reports whether an incident has ended and has been merged into an earlier one. An
+// ongoing duplicate stays visible, because alerts refer to it.
 func isDuplicate(in *pb.Incident) bool {
 	return in.GetDuplicateOf() != "" && in.GetDuplicateOf() < in.GetId() && in.GetEnded() != nil
 }
 
-// WithholdLegitimate removes from an incident the senders of all traffic to its customer that was marked as legitimate.
+// WithholdLegitimate removes from an incident's sources the senders of traffic that was marked as
+// legitimate, in this incident or in other recent incidents of the same customer.
 func (h *History) WithholdLegitimate(in *pb.Incident) {
 	incident.WithholdLegitimate(in, in)
 	if len(in.GetSources().GetSources()) == 0 {
@@ -154,7 +164,8 @@ func (h *History) WithholdLegitimate(in *pb.Incident) {
 	}
 }
 
-// Mitigation returns the points and the summary of a mitigation's whole life, or nil.
+// Mitigation returns the chart and the traffic summary for the whole lifetime of a mitigation, or
+// nil if none is recorded.
 func (h *History) Mitigation(m *policy.Mitigation) *pb.GetTrafficResponse {
 	if traffic := h.deps.Incidents.History(m); traffic != nil {
 		return traffic
@@ -162,13 +173,14 @@ func (h *History) Mitigation(m *policy.Mitigation) *pb.GetTrafficResponse {
 	return h.saved(mitigationKey(uint64(m.ID), m.Created), false).GetMitigation().GetTraffic()
 }
 
-// saved returns a copy of an entry that is on disk or waits to be written, or nil.
+// loadEntry returns a copy of an entry, merged from the file and from the entries that wait to be
+// written. It returns nil if neither has the entry.
 func (h *History) saved(key []byte, withSources bool) *pb.HistoryEntry {
 	h.mu.Lock()
 	e := proto.CloneOf(h.pending[string(key)])
 	h.mu.Unlock()
 	var stored *pb.HistoryEntry
-	_ = h.file.view(func(tx *bolt.Tx) error { // Missing reports a failure
+	_ = h.file.view(func(tx *bolt.Tx) error { // Missing reports a read failure.
 		stored = h.get(tx, key, withSources)
 		return nil
 	})
@@ -178,13 +190,15 @@ func (h *History) saved(key []byte, withSources bool) *pb.HistoryEntry {
 	return incident.MergeEntries(e, stored)
 }
 
-// Attacks yields the selected attacks of some incidents, with the incident of each. Of one incident, the latest comes first.
+// Attacks yields the attacks of the given incidents that match f, each with its incident. Within an
+// incident, the newest attack comes first.
 func (h *History) Attacks(incidents []*pb.Incident, f Filter) iter.Seq2[*pb.AttackSummary, *pb.Incident] {
 	return func(yield func(*pb.AttackSummary, *pb.Incident) bool) {
 		for _, brief := range incidents {
 			in := h.Incident(brief.GetId(), false)
 			selects := f.SelectsAttack
-			if !slices.ContainsFunc(in.GetAttacks(), selects) { // the target may be one that its attack does not list
+			if !slices.ContainsFunc(in.GetAttacks(), selects) {
+				// The requested target may be one of those that an attack does not list.
 				anyTarget := f
 				anyTarget.Target = netip.Prefix{}
 				selects = func(s *pb.AttackSummary) bool {
@@ -200,7 +214,8 @@ func (h *History) Attacks(incidents []*pb.Incident, f Filter) iter.Seq2[*pb.Atta
 	}
 }
 
-// Mark records a person's judgement of an incident that exists.
+// Mark records an operator's mark, such as "not an attack", on an incident and saves it. It returns
+// an error if the incident does not exist.
 func (h *History) Mark(id string, mark *pb.IncidentMark) error {
 	if h.deps.Incidents.Mark(id, mark) {
 		h.Save(false)

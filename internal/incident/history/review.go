@@ -12,10 +12,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// spreadWithin is the time for the leader to record a false alarm and save it, and for another node to copy it.
+// falseAlarmPropagationTime is the time that the leader needs to record and save a false alarm, and
+// another node to copy it.
 const spreadWithin = 3 * saveEvery
 
-// reviewFrom makes the next review look at the incidents that had not ended by some time.
+// scheduleReviewFrom makes the next review include the incidents that had not ended before t.
 func (h *History) reviewFrom(t time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -24,8 +25,9 @@ func (h *History) reviewFrom(t time.Time) {
 	}
 }
 
-// review corrects what no merge of two records can. It folds an incident that has two IDs into one, and records the false alarms that
-// an older version has declared, or an operator after the incident left memory. Only Run calls it.
+// review makes the corrections that merging two copies of one entry cannot make. It merges
+// incidents that were recorded under two IDs. It also records the false alarms that were declared
+// by an older version, or after the incident had left memory. Only Run calls it.
 func (h *History) review(s *policy.State) {
 	for m := range s.OverSince(h.reviewed) {
 		if m.FalseAlarm {
@@ -48,7 +50,8 @@ func (h *History) review(s *policy.State) {
 	for _, id := range judged {
 		in := h.saved([]byte(id), true).GetIncident()
 		for _, m := range incident.NewFalseAlarms(s, in) {
-			if !alone && copiedUntil.Sub(m.EndedAt) < spreadWithin { // another node may know of a real attack in this incident
+			if !alone && copiedUntil.Sub(m.EndedAt) < spreadWithin {
+				// Wait, because another node may know of a real attack in this incident.
 				h.reviewFrom(in.GetEnded().AsTime())
 				continue
 			}
@@ -56,13 +59,14 @@ func (h *History) review(s *policy.State) {
 			err = errors.Join(err, h.put([]*pb.HistoryEntry{incident.Entry(in)}))
 		}
 	}
-	if err != nil { // Save reports what is wrong with the file
+	if err != nil { // Retry later. Save reports any problem with the file.
 		h.reviewFrom(*since)
 	}
 }
 
-// toReview returns the IDs of incidents that began during an earlier one of their victim, each with the ID of that one, and of those
-// that may lack a false alarm.
+// findReviewCandidates scans the incidents that had not ended before since. overlapping pairs the
+// ID of each incident that began during an earlier incident of the same victim with the ID of that
+// earlier one. falseAlarmIDs lists the incidents that have false alarms still to be recorded.
 func (h *History) toReview(s *policy.State, since time.Time) (overlapping [][2]string, judged []string, err error) {
 	longest := map[string]*pb.Incident{}
 	err = h.file.view(func(tx *bolt.Tx) error {
@@ -73,7 +77,7 @@ func (h *History) toReview(s *policy.State, since time.Time) (overlapping [][2]s
 			}
 			in := &pb.Incident{}
 			if entry, err := unseal(value); err != nil || proto.Unmarshal(entry[briefAt:], in) != nil {
-				continue // List reports the damage
+				continue // List reports the damage.
 			}
 			if len(incident.NewFalseAlarms(s, in)) > 0 && in.GetDuplicateOf() == "" {
 				judged = append(judged, in.GetId())
@@ -91,7 +95,8 @@ func (h *History) toReview(s *policy.State, since time.Time) (overlapping [][2]s
 	return overlapping, judged, err
 }
 
-// foldDuplicate merges an incident into an earlier one if both record the same attack. Its own ID then leads to that one.
+// mergeDuplicate merges an incident into an earlier one if both record the same attack. Lookups of
+// its ID then return the earlier incident.
 func (h *History) foldDuplicate(id, earlierID string) error {
 	in := h.saved([]byte(id), true).GetIncident()
 	if incident.MarkedByHand(in) {
@@ -106,6 +111,6 @@ func (h *History) foldDuplicate(id, earlierID string) error {
 	moved := proto.CloneOf(in)
 	moved.Id = in.GetDuplicateOf()
 	moved.DuplicateOf = ""
-	moved.Mark = nil // it is not about the other attacks of the earlier one
+	moved.Mark = nil // The mark does not apply to the other attacks of the earlier incident.
 	return h.put([]*pb.HistoryEntry{incident.Entry(moved), incident.Entry(in)})
 }

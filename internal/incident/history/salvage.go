@@ -15,16 +15,18 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// unsalvagedSuffix ends the name of a damaged file until its entries are copied, so that a crash or a full disk only delays that.
+// unsalvagedSuffix ends the name of a damaged file until its entries have been copied, so that a
+// crash or a full disk only delays the salvage.
 const unsalvagedSuffix = ".unsalvaged"
 
-// findUnsalvaged looks for the files that an earlier process has left.
+// findUnsalvaged queues the damaged files that an earlier process did not finish salvaging.
 func (f *file) findUnsalvaged() {
 	if len(f.unsalvaged) > 0 {
 		return
 	}
 	dir := filepath.Dir(f.path)
-	entries, _ := os.ReadDir(dir) // creating the history reports what is wrong with the directory
+	// Creating the history file reports any problem with the directory.
+	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), FileName) && strings.HasSuffix(e.Name(), unsalvagedSuffix) {
 			f.unsalvaged = append(f.unsalvaged, &file{path: filepath.Join(dir, e.Name())})
@@ -32,6 +34,8 @@ func (f *file) findUnsalvaged() {
 	}
 }
 
+// salvageAll copies the readable entries of each queued damaged file into f, and then removes
+// unsalvagedSuffix from the file's name.
 func (f *file) salvageAll(now time.Time) error {
 	for len(f.unsalvaged) > 0 {
 		if nearlyFull(filepath.Dir(f.path)) {
@@ -39,14 +43,16 @@ func (f *file) salvageAll(now time.Time) error {
 		}
 		old := f.unsalvaged[0]
 		if old.db.Load() == nil {
-			_ = old.openWith(bolt.Options{ReadOnly: true}) // this needs no list of free pages; if it fails too, nothing is salvaged
+			// Read-only mode needs no freelist. If opening still fails, nothing is salvaged.
+			_ = old.openWith(bolt.Options{ReadOnly: true})
 		}
 		old.damaged.Store(true)
 		if err := errors.Join(f.noteTime(damagedKey, now), f.salvage(old)); err != nil {
 			return err
 		}
 		f.unsalvaged = f.unsalvaged[1:]
-		_ = os.Chtimes(old.path, now, now) // its age counts from now; after a failure, it is only removed sooner
+		// The file's age counts from now. If this call fails, the file is merely removed sooner.
+		_ = os.Chtimes(old.path, now, now)
 		if err := errors.Join(old.close(), os.Rename(old.path, strings.TrimSuffix(old.path, unsalvagedSuffix))); err != nil {
 			return err
 		}
@@ -54,11 +60,13 @@ func (f *file) salvageAll(now time.Time) error {
 	return nil
 }
 
-// salvage copies the entries of a damaged file that can still be read. Two buckets list the keys, in case one has lost pages.
+// salvage copies the readable entries of the damaged file old into f. It collects the keys from two
+// buckets, in case one of them has lost pages.
 func (f *file) salvage(old *file) error {
 	keys := map[string]bool{}
 	for _, name := range []string{indexBucket, entriesBucket} {
-		_ = old.view(func(tx *bolt.Tx) error { // it fails at the damage
+		// The scan fails when it reaches the damage, and the keys read so far are kept.
+		_ = old.view(func(tx *bolt.Tx) error {
 			for key := range newestFirst(tx, name, nil) {
 				keys[string(key)] = true
 			}
@@ -91,7 +99,8 @@ func (f *file) salvage(old *file) error {
 	return nil
 }
 
-// readable returns an entry of a damaged file, without its sources if only these are lost; nil if the entry is.
+// readSalvageableEntry reads an entry from a damaged file. It omits the sources if only they are
+// unreadable, and returns nil if the entry itself is unreadable.
 func (f *file) readable(key []byte) (e *pb.HistoryEntry) {
 	for _, withSources := range []bool{true, false} {
 		err := f.view(func(tx *bolt.Tx) (err error) {

@@ -15,10 +15,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxResponse is the size, in bytes, from which a response takes no further entry.
+// maxResponseBytes is the size from which no further entries are added to a response.
 const maxResponse = 1 << 20
 
-// Serve answers another node's Pull.
+// Serve handles a request from another node's Peer.Pull. It returns the entries that changed after
+// the request's cursor or, if the request names a range, the entries in that range that the
+// requester lacks.
 func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
 	out := &pb.SyncHistoryResponse{Cursor: req.GetCursor()}
 	since := req.GetSince().AsTime()
@@ -36,7 +38,9 @@ func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, er
 			out.Cursor = bytes.Clone(cursor)
 			e := h.get(tx, key, true)
 			size += proto.Size(e)
-			if e.GetIncident() != nil && req.GetSince() == nil { // an older node would show each version of an attack
+			if e.GetIncident() != nil && req.GetSince() == nil {
+				// An older node cannot consolidate incidents, and would show each version of an
+				// attack.
 				e = incident.Entry(incident.Present(nil, e.GetIncident()))
 			}
 			if e != nil && !endOf(e).Before(since) {
@@ -50,7 +54,8 @@ func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, er
 	})
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// The caller advances its cursor only after it has stored the entries. A cursor beyond the answer's is from another file.
+	// The requester advances its cursor only after it has stored the entries. A cursor beyond that
+	// of the response belongs to another file.
 	stored := bytes.Compare(h.awaited, req.GetCursor()) <= 0 && bytes.Compare(req.GetCursor(), out.GetCursor()) <= 0
 	servedChanges := err == nil && req.GetRange() == ""
 	if h.copied != nil && servedChanges && stored {
@@ -60,9 +65,10 @@ func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, er
 	return out, err
 }
 
-// Copied returns a channel that is closed when another node has stored all changes so far. It is nil if some could not be saved here.
+// Copied returns a channel that is closed when another node has stored all changes made so far. It
+// returns nil if some changes could not be saved on this node.
 func (h *History) Copied() <-chan struct{} {
-	h.saving.Lock() // so that awaited only moves forward
+	h.saving.Lock() // The lock ensures that awaitedCursor only moves forward.
 	defer h.saving.Unlock()
 	var latest []byte
 	err := h.file.view(func(tx *bolt.Tx) error {
@@ -82,7 +88,8 @@ func (h *History) Copied() <-chan struct{} {
 	return h.copied
 }
 
-// changedKeys yields a cursor and the key of each change after a cursor. That of another file starts from the beginning.
+// changedKeys yields the cursor and the entry key of each change after cursor. It starts from the
+// beginning if cursor belongs to another file, or is ahead of this file.
 func changedKeys(tx *bolt.Tx, cursor []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(cursor, key []byte) bool) {
 		changes := bucket(tx, changesBucket)
@@ -100,7 +107,8 @@ func changedKeys(tx *bolt.Tx, cursor []byte) iter.Seq2[[]byte, []byte] {
 	}
 }
 
-// unknownKeys yields a cursor and the key of each entry in a range that the caller lacks, or has in another version.
+// keysMissingAtPeer yields a cursor and the key of each entry in the requested range that the
+// requester lacks or has in a different version.
 func unknownKeys(tx *bolt.Tx, req *pb.SyncHistoryRequest) iter.Seq2[[]byte, []byte] {
 	known := slices.Sorted(slices.Values(req.GetKnown()))
 	return func(yield func(cursor, key []byte) bool) {
@@ -113,7 +121,8 @@ func unknownKeys(tx *bolt.Tx, req *pb.SyncHistoryRequest) iter.Seq2[[]byte, []by
 	}
 }
 
-// checksums yields the keys with a prefix that had not ended by some time, each with the stored checksums of its entry and its sources.
+// entryChecksums yields each key with the given prefix whose entry had not ended before since. The
+// value combines the stored checksums of the entry and of its sources.
 func checksums(tx *bolt.Tx, prefix string, since time.Time) iter.Seq2[[]byte, uint64] {
 	return func(yield func([]byte, uint64) bool) {
 		parts := []*bolt.Bucket{bucket(tx, entriesBucket), bucket(tx, sourcesBucket)}
@@ -132,11 +141,13 @@ func checksums(tx *bolt.Tx, prefix string, since time.Time) iter.Seq2[[]byte, ui
 	}
 }
 
-// digests adds up the checksums of each range. A range is the keys of about one day.
+// rangeDigests returns the sum of the entry checksums for each key range. A range is a key prefix
+// that covers about one day.
 func digests(tx *bolt.Tx, since time.Time) map[string]uint64 {
 	out := map[string]uint64{}
 	for key, sum := range checksums(tx, "", since) {
-		length := len("M017987") // leaves out 14 digits of nanoseconds, which are 28 hours
+		// This omits the last 14 digits of the nanoseconds, so a range covers 28 hours.
+		length := len("M017987")
 		if isIncident(key) {
 			length = len("I20270102")
 		}

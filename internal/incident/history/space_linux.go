@@ -2,13 +2,16 @@ package history
 
 import "golang.org/x/sys/unix"
 
-// The history leaves reservedBytes of a disk to the raft log, or reservedShare of a very small one.
+// The history leaves reservedBytes of the disk free for the raft log, or reservedShare of the disk
+// if that is less.
 const (
 	reservedBytes = 64 << 20
 	reservedShare = 0.25
 )
 
-// lacksRoom reports whether so many more bytes would leave a directory's file system less than the reserved space.
+// lacksDiskSpace reports whether writing the given number of bytes would leave less than the
+// reserved space free on the file system of dir. It returns false if the free space cannot be
+// determined.
 func lacksRoom(dir string, bytes int64) bool {
 	var fs unix.Statfs_t
 	if unix.Statfs(dir, &fs) != nil {

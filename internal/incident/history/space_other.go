@@ -2,5 +2,6 @@
 
 package history
 
-// lacksRoom is known on Linux only. Elsewhere the history is written until a write fails.
+// lacksDiskSpace always returns false, because the free space is checked on Linux only. On other
+// systems the history is written until a write fails.
 func lacksRoom(string, int64) bool { return false }

@@ -14,17 +14,19 @@ import (
 )
 
 const (
-	// pullEvery is how soon a node has what another has saved.
+	// pullInterval is how often a node polls each other node for new history entries.
 	pullEvery   = 2 * time.Second
 	pullTimeout = 10 * time.Second
-	// minRest follows each pull of about 1 MiB, which bounds copying to about 20 MiB/s from each member.
+	// minPullPause is the minimum pause after each pull of about 1 MiB. It limits copying to about
+	// 20 MiB/s from each member.
 	minRest = 50 * time.Millisecond
-	// olderFor is how long a member is left alone that does not know the call, since it runs an older version.
+	// unsupportedRetryDelay is the delay before retrying a member that rejects the call because it
+	// runs an older version.
 	olderFor = time.Minute
 )
 
-// Replicate merges the histories of the other members into this node's until ctx ends. Each member has a goroutine, so that one that
-// is down delays no other.
+// Replicate merges the histories of the other cluster members into h until ctx is done. It uses one
+// goroutine per member, so that an unreachable member does not delay the others.
 func Replicate(ctx context.Context, h *history.History, others func() map[string]pb.HistoryServiceClient) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
@@ -40,12 +42,13 @@ func Replicate(ctx context.Context, h *history.History, others func() map[string
 				followed.Delete(name)
 			})
 		}
-		_ = sleep.For(ctx, pullEvery) // the loop checks ctx
+		_ = sleep.For(ctx, pullEvery) // The loop checks ctx.
 	}
 }
 
-// follow pulls from a member until it has no client any more. It rests at least as long as it works, so that copying a whole history
-// leaves processor and disk to decisions.
+// pullFromPeer pulls from one member until dial returns nil or ctx is done. While it copies, it
+// pauses for at least as long as each pull took, so that copying a whole history leaves CPU and
+// disk time for decisions.
 func follow(ctx context.Context, peer *history.Peer, dial func() pb.HistoryServiceClient) {
 	for client := dial(); client != nil; client = dial() {
 		began := time.Now()
@@ -60,7 +63,8 @@ func follow(ctx context.Context, peer *history.Peer, dial func() pb.HistoryServi
 		pause := pullEvery
 		if code := status.Code(err); code == codes.Unimplemented || code == codes.PermissionDenied {
 			pause = olderFor
-		} else if more || received && err == nil { // the next request confirms that the entries are stored
+		} else if more || received && err == nil {
+			// Pull again soon, because the next request also confirms that the entries are stored.
 			pause = max(time.Since(began), minRest)
 		}
 		if sleep.For(ctx, pause) != nil {

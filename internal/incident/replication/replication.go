@@ -1,5 +1,7 @@
-// Package replication carries what nodes know of incidents between them, outside the raft log: the leader's updates to its followers, and each
-// node's history to all others. Package api has the connections, and checks who calls.
+// Package replication copies incident data between nodes, outside the raft log. [Encode], [Send]
+// and [Decode] carry the leader's incident.Update to its followers, and [Replicate] pulls the
+// history of every other node. Package api calls these functions, provides the connections, and
+// authorises the callers.
 package replication
 
 import (
@@ -19,14 +21,16 @@ import (
 )
 
 const (
-	// perMessage is how many reports or sums one message holds.
+	// maxItemsPerMessage limits the number of reports, sums or other list items in one message.
 	perMessage = 2000
-	// rest follows each message that is full of reports. Without it all nodes encode or decode 20,000 at the same moment, and decisions
-	// wait. All rests together are shorter than the second between two updates.
+	// pauseAfterFullMessage is the pause after each message that is full of reports. Without it,
+	// all nodes would encode or decode 20,000 reports at the same moment and delay decisions. The
+	// pauses of one update add up to less than the second between two updates.
 	rest = 50 * time.Millisecond
 )
 
-// Encode returns an update in messages that are not too long.
+// Encode converts an update into a sequence of messages, splitting its long lists into chunks of
+// maxItemsPerMessage.
 func Encode(u incident.Update) []*pb.ShareTrafficRequest {
 	var out []*pb.ShareTrafficRequest
 	next := func() *pb.ShareTrafficRequest {
@@ -94,7 +98,8 @@ func Encode(u incident.Update) []*pb.ShareTrafficRequest {
 	return out
 }
 
-// Send sends messages until one fails; the end of the stream says why.
+// Send sends the requests in order, and stops at the first failure or if ctx is done during a
+// pause. It returns no error, because the caller receives the cause when it closes the stream.
 func Send(ctx context.Context, send func(*pb.ShareTrafficRequest) error, requests []*pb.ShareTrafficRequest) {
 	for _, r := range requests {
 		if send(r) != nil || len(r.GetAttacks()) == perMessage && sleep.For(ctx, rest) != nil {
@@ -103,7 +108,7 @@ func Send(ctx context.Context, send func(*pb.ShareTrafficRequest) error, request
 	}
 }
 
-// Decode adds the next message to an update. It also reads those of older leaders.
+// Decode adds the content of one message to u. It also accepts the messages of older leaders.
 func Decode(u *incident.Update, r *pb.ShareTrafficRequest) error {
 	if len(u.Attacks)+len(r.GetAttacks()) > incident.MaxAttacks {
 		return fmt.Errorf("cannot take more than %d attacks", incident.MaxAttacks)
