@@ -16,17 +16,17 @@ func StatusText(status string) string { return strings.ReplaceAll(status, "_", "
 
 // buildAssessment returns the text that explains status v to an operator: a sentence, the evidence
 // about the customer's line, and the recommended action.
-func (row *MergedAttack) assessment(v StatusWithReason) *pb.Assessment {
+func (row *MergedAttack) buildAssessment(v StatusWithReason) *pb.Assessment {
 	e := row.Effect
 	out := &pb.Assessment{
-		Reason: string(v.Reason), Sentence: format.RoundRates(row.sentence(v)) + ".", Mitigation: mitigationText(row.Mitigation),
-		Line: e.Line, Evidence: evidence(e), Measured: congestion.Source(e.Line.GetSource()).Measured(),
+		Reason: string(v.Reason), Sentence: format.RoundRates(row.describeStatus(v)) + ".", Mitigation: formatMitigationID(row.Mitigation),
+		Line: e.Line, Evidence: describeLineEvidence(e), Measured: congestion.Source(e.Line.GetSource()).Measured(),
 	}
 	if len(row.Targets) > 0 {
 		out.Target = row.Targets[0].String()
 	}
 	if e.Harms && row.State != Awaiting && v.Reason != ApprovalCode {
-		out.Mitigation = mitigationText(e.HarmedBy)
+		out.Mitigation = formatMitigationID(e.HarmedBy)
 	}
 	out.Action, out.Advice = row.nextAction(v, out.GetMitigation(), out.GetTarget())
 	return out
@@ -34,66 +34,68 @@ func (row *MergedAttack) assessment(v StatusWithReason) *pb.Assessment {
 
 // describeStatus returns a sentence, without the final full stop, that explains why the attack has
 // status v.
-func (row *MergedAttack) sentence(v StatusWithReason) string {
-	why := format.WithoutOptions(row.Why.Text)
+func (row *MergedAttack) describeStatus(v StatusWithReason) string {
+	explanation := format.WithoutOptions(row.Why.Text)
 	switch {
 	case row.Effect.Harms:
-		why = row.Effect.Harm()
+		explanation = row.Effect.Harm()
 	case row.Mitigation != 0, row.Why.Code == TransitFullCode:
 	case row.Link.IsValid():
-		why = "link addresses get no rule"
+		explanation = "link addresses get no rule"
 	case row.Infrastructure():
-		why = "infrastructure addresses get no rule"
+		explanation = "infrastructure addresses get no rule"
 	}
 	lacking := ""
-	if row.Lacking != "" && row.Why.Code != UnreachedCode {
-		lacking = fmt.Sprintf("; M%d is missing on %s", row.Mitigation, row.Lacking)
+	if row.RoutersMissingRules != "" && row.Why.Code != UnreachedCode {
+		lacking = fmt.Sprintf("; M%d is missing on %s", row.Mitigation, row.RoutersMissingRules)
 	}
 	if v == (StatusWithReason{Checking, UnreachedCode}) {
-		return "The customer is online, but " + why + lacking
+		return "The customer is online, but " + explanation + lacking
 	}
 	switch v.Reason {
 	case HarmedCode:
 		return "The customer is harmed: " + row.Harm.GetText() + lacking
 	case UnverifiedCode:
-		return "The customer may be offline: " + cmp.Or(row.Harm.GetText(), why) + lacking
+		return "The customer may be offline: " + cmp.Or(row.Harm.GetText(), explanation) + lacking
 	case ApprovalCode:
 		if row.ChangeAwaited {
-			return fmt.Sprintf("A change of M%d awaits approval; %s", row.Mitigation, why)
+			return fmt.Sprintf("A change of M%d awaits approval; %s", row.Mitigation, explanation)
 		}
-		return why
+		return explanation
 	case HarmsCode:
-		return why
+		return explanation
 	case NoRuleCode, GetsThroughCode, UnreachedCode, TransitFullCode:
-		return "The attack is not stopped: " + why + lacking
+		return "The attack is not stopped: " + explanation + lacking
 	case ReviewCode:
-		return "The detector cannot tell this traffic from real users: " + why
+		return "The detector cannot tell this traffic from real users: " + explanation
 	case HeldCode, CostlyCode:
-		return "The customer is online: " + why + lacking
+		return "The customer is online: " + explanation + lacking
 	case RecoveringCode:
 		return "The customer seems to be recovering, which the next checks must confirm"
 	case SettlingCode:
-		return "The next checks will show how the customer fares: " + why + lacking
+		return "The next checks will show how the customer fares: " + explanation + lacking
 	case UnprovenCode:
-		return "Nothing shows that the customer is online: " + why + lacking
+		return "Nothing shows that the customer is online: " + explanation + lacking
 	case BusyCode:
 		return "The line is busy with what looks like transfers"
 	case QuietCode:
-		return quietText(row.Effect.QuietSince)
+		return formatQuietSince(row.Effect.QuietSince)
 	default:
-		return "No harm is known: " + why
+		return "No harm is known: " + explanation
 	}
 }
 
-func quietText(since time.Time) string { return "Quiet since " + since.UTC().Format("15:04:05 UTC") }
+func formatQuietSince(since time.Time) string {
+	return "Quiet since " + since.UTC().Format("15:04:05 UTC")
+}
 
 // nextAction returns the action that an operator should take, as a code and as advice for display.
 // Both are empty if no action is needed.
 func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target string) (action, advice string) {
 	e := row.Effect
-	harmedByRules := row.Harm.GetCause() == pb.HarmCause_HARM_CAUSE_RULES && !row.missesIngress()
+	harmedByRules := row.Harm.GetCause() == pb.HarmCause_HARM_CAUSE_RULES && !row.mayLackRulesAtIngress()
 	blamesRule := e.Harms || v.Reason == CostlyCode || harmedByRules
-	routersSuspect := row.missesIngress() || e.Contradiction != "" || e.Stopped
+	routersSuspect := row.mayLackRulesAtIngress() || e.Contradiction != "" || e.Stopped
 	checkLine := "Check the customer's port, or call them. Probes or port counters would tell: tidegate customer traffic " + string(row.Customer)
 	needsNothing := v.Status != NeedsYou && v.Reason != CostlyCode && v.Reason != UnreachedCode
 	switch {
@@ -124,22 +126,22 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 
 // describeLineEvidence returns a sentence that gives the state of the customer's line and the
 // source of that information.
-func evidence(e *Effect) string {
+func describeLineEvidence(e *Effect) string {
 	l := e.Line
 	source := congestion.Source(l.GetSource())
-	witness := strings.ReplaceAll(l.GetSource(), "_", " ")
+	sourceName := strings.ReplaceAll(l.GetSource(), "_", " ")
 	var text string
 	switch {
 	case l == nil:
 		return "The line is not judged: " + cmp.Or(e.NoAttack, NotYet) + "."
 	case source.Measured():
-		text = fmt.Sprintf("The line is %s (measured by %s)", l.GetState(), witness)
+		text = fmt.Sprintf("The line is %s (measured by %s)", l.GetState(), sourceName)
 	case e.Health == Harmed:
 		text = "Flow samples suggest harm (estimate)"
 	case source == "":
 		text = "The state of the line is unknown"
 	default:
-		text = fmt.Sprintf("The line is %s (estimated from the %s)", l.GetState(), witness)
+		text = fmt.Sprintf("The line is %s (estimated from the %s)", l.GetState(), sourceName)
 	}
 	if l.ProbeLossShare != nil {
 		text += "; probe loss " + format.Percent(l.GetProbeLossShare())

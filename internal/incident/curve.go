@@ -28,24 +28,24 @@ const (
 	// LongSpan is how far back the total curve reaches at the resolution of LongStep.
 	LongSpan = 24 * time.Hour
 
-	points     = int64(Span / Step)
-	longPoints = int64(LongSpan / LongStep)
-	perLong    = int64(LongStep / Step)
+	pointsPerCurve   = int64(Span / Step)
+	longPointsPerDay = int64(LongSpan / LongStep)
+	stepsPerLongStep = int64(LongStep / Step)
 
 	// maxCurves limits the number of mitigations and customers that have a traffic curve.
 	maxCurves = 20_000
 	// leakDebounceSteps is the number of consecutive steps needed to start or end a leak. The delay
 	// is needed because new rules let some traffic pass at first.
-	steady = 3
+	leakDebounceSteps = 3
 	// maxClockSkewSteps is the largest expected difference between the clocks of two leaders, in
 	// steps.
-	sameClock = 6
+	maxClockSkewSteps = 6
 )
 
 // lastCompletedStep returns the number of the latest step that ended at or before t.
-func stepBefore(t time.Time) int64 { return t.Unix()/int64(Step/time.Second) - 1 }
+func lastCompletedStep(t time.Time) int64 { return t.Unix()/int64(Step/time.Second) - 1 }
 
-func startOf(step int64) time.Time { return time.Unix(step*int64(Step/time.Second), 0).UTC() }
+func stepStartTime(step int64) time.Time { return time.Unix(step*int64(Step/time.Second), 0).UTC() }
 
 // Unknown is the value of a rate or share that is not known.
 const Unknown = -1.0
@@ -65,34 +65,34 @@ type Sum struct {
 }
 
 // pointSum adds up points whose rates may be Unknown.
-type total struct {
+type pointSum struct {
 	Point
 	// These flags record which of the added rates were known and which were Unknown.
-	known, lacks, hidden bool
+	someArrivesKnown, someArrivesUnknown, someThroughUnknown bool
 }
 
-func (t *total) add(p Point) {
+func (t *pointSum) add(p Point) {
 	if p.Arrives >= 0 {
 		t.Arrives = t.Arrives + p.Arrives
-		t.known = true
+		t.someArrivesKnown = true
 	} else {
-		t.lacks = true
+		t.someArrivesUnknown = true
 	}
 	if p.Through >= 0 {
 		t.Through += p.Through
 	} else {
-		t.hidden = true
+		t.someThroughUnknown = true
 	}
 }
 
 // point returns the sum. Arrives is Unknown if it was unknown in all added points, and Through is
 // Unknown if it was unknown in any of them.
-func (t *total) point() Point {
+func (t *pointSum) point() Point {
 	p := t.Point
-	if t.lacks && !t.known {
+	if t.someArrivesUnknown && !t.someArrivesKnown {
 		p.Arrives = Unknown
 	}
-	if t.hidden {
+	if t.someThroughUnknown {
 		p.Through = Unknown
 	}
 	return p
@@ -100,95 +100,95 @@ func (t *total) point() Point {
 
 // encodedRate is a bit rate on a 16-bit logarithmic scale, accurate to 0.1 %. It saves memory,
 // because 20,000 curves have 7 million points.
-type code uint16
+type encodedRate uint16
 
 // These values of encodedRate are not part of the logarithmic scale.
 const (
-	absent  code = 0 // no point was recorded
-	unknown code = 1
-	zero    code = 2
+	rateAbsent  encodedRate = 0 // no point was recorded
+	rateUnknown encodedRate = 1
+	rateZero    encodedRate = 2
 )
 
 // codesPerOctave is the number of encoded values between a rate and twice that rate. The highest
 // encodable rate is 2^50 bits per second.
 const codesPerOctave = (math.MaxUint16 - 3) / 50
 
-func codeOf(rate float64) code {
+func encodeRate(rate float64) encodedRate {
 	switch {
 	case rate < 0 || math.IsNaN(rate):
-		return unknown
+		return rateUnknown
 	case rate < 1:
-		return zero
+		return rateZero
 	}
-	return zero + 1 + code(math.Round(min(math.Log2(rate), 50)*codesPerOctave))
+	return rateZero + 1 + encodedRate(math.Round(min(math.Log2(rate), 50)*codesPerOctave))
 }
 
-func (c code) rate() float64 {
+func (c encodedRate) decode() float64 {
 	switch c {
-	case absent, unknown:
+	case rateAbsent, rateUnknown:
 		return Unknown
-	case zero:
+	case rateZero:
 		return 0
 	default:
-		return math.Round(math.Exp2(float64(c-zero-1) / codesPerOctave))
+		return math.Round(math.Exp2(float64(c-rateZero-1) / codesPerOctave))
 	}
 }
 
-type coded struct{ arrives, through code }
+type encodedPoint struct{ arrives, through encodedRate }
 
 // curve holds the last hour of traffic of one mitigation, of one customer's unmitigated attacks, or
 // of all attacks together.
 type curve struct {
-	last int64 // step number of the newest point
-	ring [points]coded
+	lastStep int64 // step number of the newest point
+	ring     [pointsPerCurve]encodedPoint
 	// leakStreak counts the consecutive steps in which too much traffic got through. A negative
 	// value counts the consecutive steps without a leak.
-	over  int
-	leaks bool
+	leakStreak int
+	leaks      bool
 	// lastEstimatedStep is the latest step whose Through rate came from flow samples.
-	estimated int64
+	lastEstimatedStep int64
 }
 
 // addPoint stores the point of a step. Any steps skipped since the previous point become gaps.
-func (c *curve) put(step int64, p Point) {
-	for s := max(c.last+1, step-points+1); s < step; s++ {
-		c.ring[s%points] = coded{}
+func (c *curve) addPoint(step int64, p Point) {
+	for s := max(c.lastStep+1, step-pointsPerCurve+1); s < step; s++ {
+		c.ring[s%pointsPerCurve] = encodedPoint{}
 	}
-	c.ring[step%points] = coded{codeOf(p.Arrives), codeOf(p.Through)}
-	c.last = step
+	c.ring[step%pointsPerCurve] = encodedPoint{encodeRate(p.Arrives), encodeRate(p.Through)}
+	c.lastStep = step
 }
 
 // pointAt returns the point of a step, and reports whether the curve has one.
-func (c *curve) at(step int64) (Point, bool) {
-	if step > c.last || step <= c.last-points {
+func (c *curve) pointAt(step int64) (Point, bool) {
+	if step > c.lastStep || step <= c.lastStep-pointsPerCurve {
 		return Point{Unknown, Unknown}, false
 	}
-	p := c.ring[step%points]
-	return Point{p.arrives.rate(), p.through.rate()}, p.arrives != absent
+	p := c.ring[step%pointsPerCurve]
+	return Point{p.arrives.decode(), p.through.decode()}, p.arrives != rateAbsent
 }
 
 // updateLeakState records whether too much traffic got through in a step. It changes c.leaks after
 // leakDebounceSteps equal results in a row.
-func (c *curve) judge(tooMuch bool) {
+func (c *curve) updateLeakState(tooMuch bool) {
 	if tooMuch {
-		c.over = max(c.over, 0) + 1
+		c.leakStreak = max(c.leakStreak, 0) + 1
 	} else {
-		c.over = min(c.over, 0) - 1
+		c.leakStreak = min(c.leakStreak, 0) - 1
 	}
-	if c.over >= steady || c.over <= -steady {
+	if c.leakStreak >= leakDebounceSteps || c.leakStreak <= -leakDebounceSteps {
 		c.leaks = tooMuch
 	}
 }
 
 // longStepMean accumulates the points of one LongStep, to compute their mean for the 24-hour curve.
-type mean struct {
+type longStepMean struct {
 	Step             int64 // number of the long step
 	Arrives, Through float64
 	// Arrived and Measured count the points that were added to Arrives and to Through.
 	Arrived, Measured int
 }
 
-func (m *mean) add(p Point) {
+func (m *longStepMean) add(p Point) {
 	if p.Arrives >= 0 {
 		m.Arrives = m.Arrives + p.Arrives
 		m.Arrived = m.Arrived + 1
@@ -199,7 +199,7 @@ func (m *mean) add(p Point) {
 	}
 }
 
-func (m *mean) point() Point {
+func (m *longStepMean) point() Point {
 	p := Point{Unknown, Unknown}
 	if m.Arrived > 0 {
 		p.Arrives = m.Arrives / float64(m.Arrived)
@@ -219,7 +219,7 @@ type curveKey struct {
 
 // curveKeyFor returns the curve key for mitigation id, which may be 0. If the mitigation exists,
 // its own customer replaces the given one.
-func keyOf(s *policy.State, id policy.MitigationID, customer inventory.CustomerID) curveKey {
+func curveKeyFor(s *policy.State, id policy.MitigationID, customer inventory.CustomerID) curveKey {
 	if m, ok := s.Mitigation(id); ok {
 		customer = m.Customer
 	}
@@ -227,46 +227,46 @@ func keyOf(s *policy.State, id policy.MitigationID, customer inventory.CustomerI
 }
 
 // curveSet holds the traffic curves of all mitigations and customers, and their total.
-type curves struct {
-	mu sync.Mutex // guards the fields below
-	of map[curveKey]*curve
+type curveSet struct {
+	mu    sync.Mutex // guards the fields below
+	byKey map[curveKey]*curve
 	// total is the sum of all curves. It has a point for each step that this node has recorded.
-	all   curve
-	day   [longPoints]mean
-	first int64 // firstStep is the first step that this node recorded, or 0 if there is none yet.
+	total     curve
+	day       [longPointsPerDay]longStepMean
+	firstStep int64 // firstStep is the first step that this node recorded, or 0 if there is none yet.
 }
 
 // recordStep adds the sums of one step to the curves and to their total, and updates the leak state
 // of each mitigation. maxThrough is the share of an attack that may pass without counting as a
 // leak.
-func (c *curves) record(s *policy.State, step int64, sums []Sum, maxThrough float64, no unreached) {
+func (c *curveSet) recordStep(s *policy.State, step int64, sums []Sum, maxThrough float64, unreached unreachedSnapshot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch behind := c.all.last - step; {
-	case behind >= sameClock: // The clock has jumped back, so the recorded steps are invalid.
-		clear(c.of)
-		c.all = curve{}
-		c.day = [longPoints]mean{}
+	switch behind := c.total.lastStep - step; {
+	case behind >= maxClockSkewSteps: // The clock has jumped back, so the recorded steps are invalid.
+		clear(c.byKey)
+		c.total = curve{}
+		c.day = [longPointsPerDay]longStepMean{}
 	case behind >= 0: // A new leader's clock is slightly behind, and this step is already recorded.
 		return
 	}
-	c.first = cmp.Or(c.first, step)
-	var all total
+	c.firstStep = cmp.Or(c.firstStep, step)
+	var all pointSum
 	for _, sum := range sums {
 		all.add(sum.Point)
 		k := curveKey{sum.Mitigation, sum.Customer}
-		one := c.of[k]
+		one := c.byKey[k]
 		if one == nil {
-			one = &curve{last: step - 1}
-			c.of[k] = one
+			one = &curve{lastStep: step - 1}
+			c.byKey[k] = one
 		}
-		one.put(step, sum.Point)
+		one.addPoint(step, sum.Point)
 		if sum.Estimated {
-			one.estimated = step
-			c.all.estimated = step
+			one.lastEstimatedStep = step
+			c.total.lastEstimatedStep = step
 		}
-		if _, lasts := no.lasts(sum.Mitigation); lasts || sum.Estimated {
-			one.over = 0
+		if _, lasts := unreached.isPersistent(sum.Mitigation); lasts || sum.Estimated {
+			one.leakStreak = 0
 			one.leaks = false // Router counters provide no evidence of a leak in this case.
 			continue
 		}
@@ -274,31 +274,31 @@ func (c *curves) record(s *policy.State, step int64, sums []Sum, maxThrough floa
 			continue
 		}
 		if m, ok := s.Mitigation(sum.Mitigation); ok {
-			one.judge(sum.Through > maxThrough*sum.Arrives && sum.Through > allowed(s, m))
+			one.updateLeakState(sum.Through > maxThrough*sum.Arrives && sum.Through > allowedBitRate(s, m))
 		}
 	}
-	c.all.put(step, all.point())
-	long := step / perLong
-	if m := &c.day[long%longPoints]; m.Step != long {
-		*m = mean{Step: long}
+	c.total.addPoint(step, all.point())
+	long := step / stepsPerLongStep
+	if m := &c.day[long%longPointsPerDay]; m.Step != long {
+		*m = longStepMean{Step: long}
 	}
-	c.day[long%longPoints].add(all.point())
-	c.forget(step)
+	c.day[long%longPointsPerDay].add(all.point())
+	c.evictOld(step)
 }
 
 // evictOld deletes the curves that have no point within Span of step. If more than maxCurves
 // remain, it also deletes the least recently updated ones.
-func (c *curves) forget(step int64) {
+func (c *curveSet) evictOld(step int64) {
 	type aged struct {
 		curveKey
 		last int64
 	}
-	all := make([]aged, 0, len(c.of))
-	for k, one := range c.of {
-		if one.last <= step-points {
-			delete(c.of, k)
+	all := make([]aged, 0, len(c.byKey))
+	for k, one := range c.byKey {
+		if one.lastStep <= step-pointsPerCurve {
+			delete(c.byKey, k)
 		} else {
-			all = append(all, aged{k, one.last})
+			all = append(all, aged{k, one.lastStep})
 		}
 	}
 	if len(all) <= maxCurves {
@@ -308,24 +308,24 @@ func (c *curves) forget(step int64) {
 		return cmp.Or(cmp.Compare(a.last, b.last), cmp.Compare(a.mitigation, b.mitigation), cmp.Compare(a.customer, b.customer))
 	})
 	for _, one := range all[:len(all)-maxCurves] {
-		delete(c.of, one.curveKey)
+		delete(c.byKey, one.curveKey)
 	}
 }
 
 // rateLimitTolerance is the factor by which passing traffic may exceed a rate limit before it
 // counts as a leak. Detectors and routers measure rates differently.
-const overLimit = 2
+const rateLimitTolerance = 2
 
 // allowedBitRate returns the rate, in bits per second, that m may pass without leaking. It is 0 for
 // a discard or a blackhole. For a byte rate limit, it is the limit times the number of enforcing
 // routers times rateLimitTolerance. For other actions it is infinite.
-func allowed(s *policy.State, m *policy.Mitigation) float64 {
+func allowedBitRate(s *policy.State, m *policy.Mitigation) float64 {
 	switch m.Action.Kind {
 	case attack.Discard, attack.RTBH:
 		return 0
 	case attack.RateLimit:
 		routers, clients := s.Enforcing(s.Receivers(m))
-		return overLimit * 8 * float64(m.Action.Rate) * float64(max(1, routers+clients))
+		return rateLimitTolerance * 8 * float64(m.Action.Rate) * float64(max(1, routers+clients))
 	default:
 		return math.Inf(1)
 	}
@@ -334,14 +334,14 @@ func allowed(s *policy.State, m *policy.Mitigation) float64 {
 // latestCountedPoint returns the newest point of a curve, and whether the mitigation leaks. The
 // rates are Unknown if that point is older than the last two steps, or was estimated from flow
 // samples instead of router counters.
-func (c *curves) now(k curveKey) (p Point, leaks bool) {
+func (c *curveSet) latestCountedPoint(k curveKey) (p Point, leaks bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	one := c.of[k]
-	if one == nil || one.last < c.all.last-1 || one.estimated == one.last {
+	one := c.byKey[k]
+	if one == nil || one.lastStep < c.total.lastStep-1 || one.lastEstimatedStep == one.lastStep {
 		return Point{Unknown, Unknown}, false
 	}
-	p, _ = one.at(one.last)
+	p, _ = one.pointAt(one.lastStep)
 	return p, one.leaks
 }
 
@@ -352,40 +352,40 @@ func (store *Store) Curve(customer inventory.CustomerID, mitigation policy.Mitig
 	c := &store.curves
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	newest := stepBefore(now)
-	if c.all.last < newest && c.all.last >= newest-2 {
+	newest := lastCompletedStep(now)
+	if c.total.lastStep < newest && c.total.lastStep >= newest-2 {
 		// The newer steps are about to be recorded, so they are not shown as gaps.
-		newest = c.all.last
+		newest = c.total.lastStep
 	}
 	if last > Span && customer == "" && mitigation == 0 {
-		end := newest / perLong
-		first := end - min(int64((last+LongStep-1)/LongStep), longPoints) + 1
+		end := newest / stepsPerLongStep
+		first := end - min(int64((last+LongStep-1)/LongStep), longPointsPerDay) + 1
 		for i := first; i <= end; i++ {
 			p := Point{Unknown, Unknown}
-			if m := &c.day[i%longPoints]; m.Step == i {
+			if m := &c.day[i%longPointsPerDay]; m.Step == i {
 				p = m.point()
 			}
 			out = append(out, p)
 		}
-		return startOf(first * perLong), LongStep, out
+		return stepStartTime(first * stepsPerLongStep), LongStep, out
 	}
-	var of []*curve
-	for k, one := range c.of {
+	var selected []*curve
+	for k, one := range c.byKey {
 		mitigationMatches := mitigation == 0 || k.mitigation == mitigation
 		customerMatches := customer == "" || k.customer == customer
 		if mitigationMatches && customerMatches {
-			of = append(of, one)
+			selected = append(selected, one)
 		}
 	}
-	first := newest - min(int64((last+Step-1)/Step), points) + 1
+	first := newest - min(int64((last+Step-1)/Step), pointsPerCurve) + 1
 	for i := first; i <= newest; i++ {
-		p, heard := c.all.at(i)
-		if heard && (customer != "" || mitigation != 0) {
-			p = sumAt(of, i, mitigation != 0)
+		p, recorded := c.total.pointAt(i)
+		if recorded && (customer != "" || mitigation != 0) {
+			p = sumCurvesAt(selected, i, mitigation != 0)
 		}
 		out = append(out, p)
 	}
-	return startOf(first), Step, out
+	return stepStartTime(first), Step, out
 }
 
 // EstimatedSince reports whether any Through rate that Curve returns for the same customer and
@@ -394,13 +394,13 @@ func (store *Store) EstimatedSince(customer inventory.CustomerID, mitigation pol
 	c := &store.curves
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if all := c.all.estimated > stepBefore(since); !all || customer == "" && mitigation == 0 {
+	if all := c.total.lastEstimatedStep > lastCompletedStep(since); !all || customer == "" && mitigation == 0 {
 		return all
 	}
-	for k, one := range c.of {
+	for k, one := range c.byKey {
 		mitigationMatches := mitigation == 0 || k.mitigation == mitigation
 		customerMatches := customer == "" || k.customer == customer
-		if mitigationMatches && customerMatches && one.estimated > stepBefore(since) {
+		if mitigationMatches && customerMatches && one.lastEstimatedStep > lastCompletedStep(since) {
 			return true
 		}
 	}
@@ -410,16 +410,16 @@ func (store *Store) EstimatedSince(customer inventory.CustomerID, mitigation pol
 // sumCurvesAt adds up the points of the curves at one step. If no curve has a point, the result is
 // Unknown if gapIsUnknown is set (a mitigation was not measured), and otherwise zero (no attack on
 // a customer was reported).
-func sumAt(of []*curve, step int64, measured bool) Point {
-	var t total
+func sumCurvesAt(curves []*curve, step int64, gapIsUnknown bool) Point {
+	var t pointSum
 	found := false
-	for _, c := range of {
-		if p, ok := c.at(step); ok {
+	for _, c := range curves {
+		if p, ok := c.pointAt(step); ok {
 			t.add(p)
 			found = true
 		}
 	}
-	if measured && !found {
+	if gapIsUnknown && !found {
 		return Point{Unknown, Unknown}
 	}
 	return t.point()
@@ -441,11 +441,11 @@ func (store *Store) Day(now time.Time) *pb.GetTrafficResponse {
 func (store *Store) ResumeDay(saved *pb.GetTrafficResponse) {
 	store.curves.mu.Lock()
 	defer store.curves.mu.Unlock()
-	first := max(stepAt(saved.GetStart().AsTime())/perLong, 0)
+	first := max(stepAt(saved.GetStart().AsTime())/stepsPerLongStep, 0)
 	for i, p := range saved.GetPoints() {
 		long := first + int64(i)
-		if m := &store.curves.day[long%longPoints]; p.Arrives != nil && long > m.Step {
-			*m = mean{Step: long}
+		if m := &store.curves.day[long%longPointsPerDay]; p.Arrives != nil && long > m.Step {
+			*m = longStepMean{Step: long}
 			m.add(PointFrom(p))
 		}
 	}

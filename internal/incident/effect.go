@@ -104,7 +104,7 @@ func (e *Effect) DoubtIngress() {
 }
 
 // isAttackFlowing reports whether the latest flow samples contain attack traffic.
-func (e *Effect) flowing() bool {
+func (e *Effect) isAttackFlowing() bool {
 	return max(e.Bits, e.PassedBits) > 0 && !e.Paused && e.QuietSince.IsZero()
 }
 
@@ -176,13 +176,13 @@ type Effects struct {
 
 // OfAttack returns the estimate for the report with key k, or a placeholder if there is none. It
 // never returns nil.
-func (e Effects) OfAttack(k Key) *Effect { return e.orOthers(e.Attacks[k]) }
+func (e Effects) OfAttack(k Key) *Effect { return e.orDefault(e.Attacks[k]) }
 
 // OfMitigation returns the estimate for a mitigation, or a placeholder if there is none. It never
 // returns nil.
-func (e Effects) OfMitigation(id policy.MitigationID) *Effect { return e.orOthers(e.Mitigations[id]) }
+func (e Effects) OfMitigation(id policy.MitigationID) *Effect { return e.orDefault(e.Mitigations[id]) }
 
-func (e Effects) orOthers(one *Effect) *Effect {
+func (e Effects) orDefault(one *Effect) *Effect {
 	one = cmp.Or(one, e.Others)
 	if one == nil {
 		return PendingEffect()
@@ -208,7 +208,7 @@ func (store *Store) Unreported(s *policy.State, attacks []Listed) (out []*policy
 		delete(estimated, attacks[i].Mitigation)
 	}
 	for _, id := range slices.Sorted(maps.Keys(estimated)) {
-		if m, ok := s.Mitigation(id); ok && acts(m) {
+		if m, ok := s.Mitigation(id); ok && hasActiveRules(m) {
 			out = append(out, m)
 		}
 	}
@@ -219,14 +219,14 @@ func (store *Store) Unreported(s *policy.State, attacks []Listed) (out []*policy
 // affect the customer.
 func Large(s *policy.State, id inventory.CustomerID) float64 {
 	if c, ok := s.Customer(id); ok {
-		return largeFor(8 * float64(c.Bottleneck()))
+		return largeAttackThresholdFor(8 * float64(c.Bottleneck()))
 	}
-	return largeFor(0)
+	return largeAttackThresholdFor(0)
 }
 
 // largeAttackThresholdFor returns half of capacity, but at most 10 Gbit/s, which few hosts
 // withstand. It returns 1 Gbit/s if the capacity is unknown.
-func largeFor(capacity float64) float64 {
+func largeAttackThresholdFor(capacity float64) float64 {
 	if capacity > 0 {
 		return min(capacity/2, 10e9)
 	}
@@ -235,9 +235,9 @@ func largeFor(capacity float64) float64 {
 
 // stoppingMitigation returns the active mitigation that stops attack a according to the estimate.
 // It returns 0 if there is none, or if the estimate predates the attack.
-func (e *Effect) stopper(s *policy.State, a *SignalRecord) policy.MitigationID {
+func (e *Effect) stoppingMitigation(s *policy.State, a *SignalRecord) policy.MitigationID {
 	stopsAttack := e.Stopped && e.At.After(a.First)
-	if m, ok := s.Mitigation(e.StoppedBy); ok && stopsAttack && acts(m) {
+	if m, ok := s.Mitigation(e.StoppedBy); ok && stopsAttack && hasActiveRules(m) {
 		return m.ID
 	}
 	return 0
@@ -245,14 +245,14 @@ func (e *Effect) stopper(s *policy.State, a *SignalRecord) policy.MitigationID {
 
 // applyEstimate updates the status with the estimate from flow samples. Router counters take
 // precedence, except for leaks, because counters miss the traffic that no rule matches.
-func (out *Status) estimate(s *policy.State, a *SignalRecord, e *Effect) {
+func (out *Status) applyEstimate(s *policy.State, a *SignalRecord, e *Effect) {
 	m, known := s.Mitigation(out.Mitigation)
-	announced := known && acts(m)
+	announced := known && hasActiveRules(m)
 	if out.Why.Code == UnreachedCode || announced && m.Action.Upstreams != "" {
 		return
 	}
 	hasPassedShare := e.Passed >= 0 && e.At.After(a.First)
-	switch counted, by := announced && out.Share >= 0, e.stopper(s, a); {
+	switch counted, by := announced && out.Share >= 0, e.stoppingMitigation(s, a); {
 	case announced && e.Leaks && out.Why.Code != GetsThroughCode:
 		out.State = Open
 		out.Share = e.Passed
@@ -303,7 +303,7 @@ func (l *Listed) observedLoad() float64 {
 // markLargeObservedAttacks sets Hit on a customer's observed attacks if together they reach
 // LargeAttackThreshold, as in carpet bombing. Several detectors may see the same traffic, so each
 // detector has its own sum. An estimate that several attacks share counts once in that sum.
-func markObserved(s *policy.State, all []Listed) {
+func markLargeObservedAttacks(s *policy.State, all []Listed) {
 	type seen struct {
 		customer inventory.CustomerID
 		source   string

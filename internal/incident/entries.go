@@ -14,7 +14,7 @@ import (
 // minLeadToAdopt is how much longer another node must have tracked an incident or a mitigation
 // before its record replaces the one in memory. Nodes that were all running differ by only a few
 // seconds.
-const adoptAfter = 20 * time.Second
+const minLeadToAdopt = 20 * time.Second
 
 // NewHistoryEntry wraps an incident in a history entry.
 func Entry(in *pb.Incident) *pb.HistoryEntry {
@@ -23,10 +23,10 @@ func Entry(in *pb.Incident) *pb.HistoryEntry {
 
 // toStored returns a copy of the incident for the history. The copy ends at the incident's last
 // activity, because nothing later is known after a crash.
-func (r *record) saved() *pb.Incident {
-	out := r.whole()
+func (r *incidentRecord) toStored() *pb.Incident {
+	out := r.withDetails()
 	out.Sources = r.sources.proto()
-	setEnded(out, r.seen)
+	setEnded(out, r.lastActive)
 	for _, a := range out.GetAttacks() {
 		a.Ended = cmp.Or(a.GetEnded(), out.GetEnded())
 	}
@@ -39,7 +39,7 @@ func (r *record) saved() *pb.Incident {
 func (store *Store) Unsaved(all bool) []*pb.HistoryEntry {
 	var out []*pb.HistoryEntry
 	if all {
-		out = store.histories.unsaved()
+		out = store.histories.collectUnsaved()
 	}
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
@@ -48,10 +48,10 @@ func (store *Store) Unsaved(all bool) []*pb.HistoryEntry {
 	}
 	store.incidents.retired = nil
 	for _, r := range store.incidents.open {
-		if r.urgent || all && r.changed {
-			out = append(out, Entry(r.saved()))
-			r.urgent = false
-			r.changed = false
+		if r.needsPromptSave || all && r.dirty {
+			out = append(out, Entry(r.toStored()))
+			r.needsPromptSave = false
+			r.dirty = false
 		}
 	}
 	return out
@@ -75,34 +75,34 @@ func (store *Store) Resume(entry *pb.HistoryEntry, now time.Time) {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
 	open := store.incidents.open
-	k := subjectOf(in)
-	for _, own := range []*record{open[k], open[k.judgedAs(in.GetId())]} {
-		if own != nil && own.brief.GetId() == in.GetId() {
-			own.absorb(in)
+	k := incidentKeyOf(in)
+	for _, own := range []*incidentRecord{open[k], open[k.withMarkedID(in.GetId())]} {
+		if own != nil && own.overview.GetId() == in.GetId() {
+			own.mergeFrom(in)
 			return
 		}
 	}
 	if in.GetMark().GetNotAnAttack() && k.kind != kindManual {
-		k = k.judgedAs(in.GetId())
+		k = k.withMarkedID(in.GetId())
 	}
 	if open[k] == nil && now.Sub(in.GetEnded().AsTime()) <= ResumeWithin && in.GetDuplicateOf() == "" {
-		open[k] = recordFrom(proto.CloneOf(in))
+		open[k] = newIncidentRecord(proto.CloneOf(in))
 	}
 }
 
 // mergeFrom merges the overview fields of another copy of the incident into r. It also merges the
 // details if this node has missed part of the incident.
-func (r *record) absorb(in *pb.Incident) {
-	markedBefore := r.brief.GetMark()
-	brief := mergeLive(r.whole(), in)
+func (r *incidentRecord) mergeFrom(in *pb.Incident) {
+	markedBefore := r.overview.GetMark()
+	brief := mergeLive(r.withDetails(), in)
 	StripDetails(brief)
-	if in.GetFollowed().AsDuration() > r.brief.GetFollowed().AsDuration()+adoptAfter {
-		*r = *recordFrom(mergeIncidents(r.saved(), in))
-		r.urgent = true
+	if in.GetFollowed().AsDuration() > r.overview.GetFollowed().AsDuration()+minLeadToAdopt {
+		*r = *newIncidentRecord(mergeIncidents(r.toStored(), in))
+		r.needsPromptSave = true
 	}
-	r.brief = brief
+	r.overview = brief
 	if brief.GetEnded() != nil {
-		r.seen = brief.GetEnded().AsTime()
+		r.lastActive = brief.GetEnded().AsTime()
 	}
 	if !proto.Equal(markedBefore, brief.GetMark()) {
 		r.markedPeak = brief.GetPeakBitsPerSecond()
@@ -110,7 +110,7 @@ func (r *record) absorb(in *pb.Incident) {
 }
 
 // IncidentKeyString returns a key that is equal for all incidents of the same kind and victim.
-func Subject(in *pb.Incident) string { return subjectOf(in).String() }
+func Subject(in *pb.Incident) string { return incidentKeyOf(in).String() }
 
 // IsDuplicateOf reports whether in records an attack that is also part of earlier, an incident with
 // the same kind and victim. Duplicates arise when a node misses the beginning of an incident.
@@ -123,13 +123,13 @@ func Duplicates(in, earlier *pb.Incident) bool {
 	}
 	return slices.ContainsFunc(in.GetAttacks(), func(a *pb.AttackSummary) bool {
 		return slices.ContainsFunc(earlier.GetAttacks(), func(b *pb.AttackSummary) bool {
-			return compareStarts(a, b) == 0 && (continues(a, b) || continues(b, a))
+			return compareStarts(a, b) == 0 && (continuesAttack(a, b) || continuesAttack(b, a))
 		})
 	})
 }
 
 // laterTimestamp returns the later of two timestamps. Nil counts as the Unix epoch.
-func later(a, b *timestamppb.Timestamp) *timestamppb.Timestamp {
+func laterTimestamp(a, b *timestamppb.Timestamp) *timestamppb.Timestamp {
 	if b.AsTime().After(a.AsTime()) {
 		return b
 	}

@@ -36,6 +36,6 @@ func FactsOf(s *pb.Signal) Facts {
 	if capacity := s.GetMeasuredCapacityBitsPerSecond(); capacity > 0 && !math.IsInf(capacity, 1) {
 		f.MeasuredCapacity = capacity
 	}
-	f.addLegacy(s)
+	f.addLegacyFacts(s)
 	return f
 }

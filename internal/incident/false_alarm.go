@@ -20,7 +20,7 @@ import (
 func NewFalseAlarms(s *policy.State, in *pb.Incident) []*policy.Mitigation {
 	var out []*policy.Mitigation
 	for _, id := range in.GetMitigations() {
-		m, ok := s.Mitigation(mitigationID(id))
+		m, ok := s.Mitigation(parseMitigationID(id))
 		if !ok || !m.FalseAlarm || slices.Contains(in.GetFalseAlarms(), id) {
 			continue
 		}
@@ -35,7 +35,7 @@ func NewFalseAlarms(s *policy.State, in *pb.Incident) []*policy.Mitigation {
 // AddFalseAlarm records m as a false alarm of the incident. If every attack then belongs to a false
 // alarm, it marks the incident as not an attack.
 func AddFalseAlarm(in *pb.Incident, attacks []*pb.AttackSummary, m *policy.Mitigation) {
-	in.FalseAlarms = union(in.GetFalseAlarms(), mitigationText(m.ID))
+	in.FalseAlarms = appendUnique(in.GetFalseAlarms(), formatMitigationID(m.ID))
 	if !slices.ContainsFunc(attacks, func(s *pb.AttackSummary) bool {
 		return !intersects(s.GetAttack().GetMitigations(), in.GetFalseAlarms())
 	}) {
@@ -43,11 +43,11 @@ func AddFalseAlarm(in *pb.Incident, attacks []*pb.AttackSummary, m *policy.Mitig
 	}
 }
 
-func (r *record) noteFalseAlarms(s *policy.State) {
-	for _, m := range NewFalseAlarms(s, r.brief) {
-		AddFalseAlarm(r.brief, r.summaries(), m)
-		r.markedPeak = r.brief.GetPeakBitsPerSecond()
-		r.urgent = true
+func (r *incidentRecord) recordFalseAlarms(s *policy.State) {
+	for _, m := range NewFalseAlarms(s, r.overview) {
+		AddFalseAlarm(r.overview, r.attackSummaries(), m)
+		r.markedPeak = r.overview.GetPeakBitsPerSecond()
+		r.needsPromptSave = true
 	}
 }
 
@@ -82,14 +82,14 @@ func FalseAlarmCount(in *pb.Incident) int {
 
 // predatesAutomaticMark reports whether attack a began before the incident's automatic mark, so
 // that the operator's earlier "not an attack" mark still applies to it.
-func markedEarlier(in *pb.Incident, a *pb.Attack) bool {
+func predatesAutomaticMark(in *pb.Incident, a *pb.Attack) bool {
 	return in.GetMark().GetBy() == Automatic && compareTimes(a.GetFirstReported(), in.GetMark().GetAt()) < 0
 }
 
 // excludeFalseAlarmsFromPeak recomputes the peak rate of an incident that has both false alarms and
 // real attacks, from the real attacks alone. If there is no real attack, or the whole incident is
 // marked, it clears the list of false alarms instead.
-func discountFalseAlarms(in *pb.Incident, attacks []*pb.AttackSummary) {
+func excludeFalseAlarmsFromPeak(in *pb.Incident, attacks []*pb.AttackSummary) {
 	if FalseAlarmCount(in) == 0 {
 		return
 	}
@@ -103,7 +103,7 @@ func discountFalseAlarms(in *pb.Incident, attacks []*pb.AttackSummary) {
 		a := s.GetAttack()
 		justified := slices.ContainsFunc(a.GetMitigations(), func(id string) bool { return !slices.Contains(in.GetFalseAlarms(), id) })
 		unmitigated := len(a.GetMitigations()) == 0 && a.GetWhyCode() != string(reason.Excepted)
-		marked := endedByNewAttack && markedEarlier(in, a)
+		marked := endedByNewAttack && predatesAutomaticMark(in, a)
 		if (justified || unmitigated) && !marked {
 			peaks = append(peaks, a.GetPeakBitsPerSecond())
 		}
@@ -122,7 +122,7 @@ func discountFalseAlarms(in *pb.Incident, attacks []*pb.AttackSummary) {
 
 // WithholdLegitimate removes from the sampled sources of from the addresses that may have sent the
 // legitimate traffic recorded in marked. The two arguments may be the same incident.
-func WithholdLegitimate(from, judged *pb.Incident) {
+func WithholdLegitimate(from, marked *pb.Incident) {
 	sources := from.GetSources()
 	before := len(sources.GetSources())
 	if before == 0 {
@@ -132,12 +132,12 @@ func WithholdLegitimate(from, judged *pb.Incident) {
 		sources.Sources = nil
 	}
 	senders := map[string]bool{}
-	for _, s := range judged.GetAttacks() {
-		if !legitimate(judged, s.GetAttack()) {
+	for _, s := range marked.GetAttacks() {
+		if !isLegitimateAttack(marked, s.GetAttack()) {
 			continue
 		}
-		for _, in := range []*pb.Incident{from, judged} {
-			fits := senderOf(s, judged, Prefixes(in.GetTargets()))
+		for _, in := range []*pb.Incident{from, marked} {
+			fits := senderMatcher(s, marked, Prefixes(in.GetTargets()))
 			for _, source := range in.GetSources().GetSources() {
 				senders[source.GetAddress()] = senders[source.GetAddress()] || fits(source)
 			}
@@ -149,19 +149,19 @@ func WithholdLegitimate(from, judged *pb.Incident) {
 
 // isLegitimateAttack reports whether the reported attack a counts as legitimate traffic, because of
 // a mark, an exception or a false alarm.
-func legitimate(in *pb.Incident, a *pb.Attack) bool {
+func isLegitimateAttack(in *pb.Incident, a *pb.Attack) bool {
 	mark := in.GetMark()
 	undone := mark != nil && mark.GetBy() != Automatic && !mark.GetNotAnAttack()
 	excepted := a.GetWhyCode() == string(reason.Excepted) && !undone
 	falseAlarm := intersects(a.GetMitigations(), in.GetFalseAlarms())
-	marked := mark.GetNotAnAttack() || markedEarlier(in, a)
+	marked := mark.GetNotAnAttack() || predatesAutomaticMark(in, a)
 	return marked || excepted || falseAlarm
 }
 
 // senderMatcher returns a predicate that reports whether a sampled source matches the period, the
 // targets and the vector of attack s. A source with several destinations may have sent to any of
 // the sampled prefixes.
-func senderOf(s *pb.AttackSummary, in *pb.Incident, sampled []netip.Prefix) func(*pb.SampledSource) bool {
+func senderMatcher(s *pb.AttackSummary, in *pb.Incident, sampled []netip.Prefix) func(*pb.SampledSource) bool {
 	const icmp, icmpV6 = 1, 58
 	a := s.GetAttack()
 	targets := Prefixes(a.GetTargets())

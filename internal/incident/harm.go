@@ -52,11 +52,11 @@ func (store *Store) Harms() []*pb.Harm {
 
 // SetHarmCheckFailure records why the harm check does not cover all customers, as a clause. An
 // empty string means that it covers all of them.
-func (store *Store) SetUnchecked(why string) { store.unchecked.Store(&why) }
+func (store *Store) SetUnchecked(why string) { store.harmCheckFailure.Store(&why) }
 
 // HarmCheckFailure returns why the harm check does not cover all customers, or "" if it does.
 func (store *Store) Unchecked() string {
-	if why := store.unchecked.Load(); why != nil {
+	if why := store.harmCheckFailure.Load(); why != nil {
 		return *why
 	}
 	return ""
@@ -65,8 +65,8 @@ func (store *Store) Unchecked() string {
 // AllMergedAttacks returns the result of Rows, preceded by a synthetic attack for each finding of
 // the harm check whose traffic no detector reports. Such traffic is thus listed and recorded like
 // any attack. The caller must not modify the result.
-func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.Time) []MergedAttack {
-	rows := store.followedRows(s, of, now)
+func (store *Store) AllRows(s *policy.State, customer inventory.CustomerID, now time.Time) []MergedAttack {
+	rows := store.trackedAttacks(s, customer, now)
 	lingers := func(row MergedAttack) bool { return row.lingers }
 	if slices.ContainsFunc(rows, lingers) {
 		return slices.DeleteFunc(slices.Clone(rows), lingers)
@@ -77,22 +77,22 @@ func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.T
 // trackedAttacks is like AllMergedAttacks, but includes the synthetic attacks for harm that
 // outlasts a reported attack. Their targets are still sampled, in case the traffic returns without
 // being reported.
-func (store *Store) followedRows(s *policy.State, of inventory.CustomerID, now time.Time) []MergedAttack {
-	rows := store.Rows(s, of, now)
+func (store *Store) trackedAttacks(s *policy.State, customer inventory.CustomerID, now time.Time) []MergedAttack {
+	rows := store.Rows(s, customer, now)
 	var unreported []MergedAttack
 	for _, h := range store.Harms() {
 		targets := Prefixes([]string{h.GetTarget()})
-		selected := of == "" || h.GetCustomer() == string(of)
+		selected := customer == "" || h.GetCustomer() == string(customer)
 		if !selected || len(targets) == 0 || slices.ContainsFunc(rows, func(row MergedAttack) bool { return impact.Overlap(row.Targets, targets) }) {
 			continue
 		}
 		report := &SignalRecord{
-			Key: Key{harmCheck, h.GetCustomer()}, First: h.GetSince().AsTime(), Last: now, Vector: attack.VectorUnknown,
+			Key: Key{harmCheckDetector, h.GetCustomer()}, First: h.GetSince().AsTime(), Last: now, Vector: attack.VectorUnknown,
 			Targets: targets, TargetCount: 1, Customer: inventory.CustomerID(h.GetCustomer()), Explanation: h.GetText(),
 			Peak: h.GetUnusualBitsPerSecond(),
 		}
 		if targets[0].IsSingleIP() {
-			_, report.Link = whose(s, targets)
+			_, report.Link = findOwner(s, targets)
 		}
 		effect := store.Effects().OfAttack(report.Key)
 		status := Status{
@@ -104,14 +104,14 @@ func (store *Store) followedRows(s *policy.State, of inventory.CustomerID, now t
 			status.State = Observed
 			status.Hit = false
 		}
-		if by := effect.stopper(s, report); by != 0 {
+		if by := effect.stoppingMitigation(s, report); by != 0 {
 			status.Mitigation = by
 			status.Why.Text = fmt.Sprintf("M%d %s", by, effect.Leak())
-			store.addRules(s, &status)
+			store.addRuleStatus(s, &status)
 		}
 		unreported = append(unreported, MergedAttack{
-			Listed: Listed{report, status}, Reports: []*SignalRecord{report}, Detectors: []string{harmCheck}, Harm: h,
-			lingers: !effect.flowing() && store.wasReported(report),
+			Listed: Listed{report, status}, Reports: []*SignalRecord{report}, Detectors: []string{harmCheckDetector}, Harm: h,
+			lingers: !effect.isAttackFlowing() && store.hasReportedIncident(report),
 		})
 	}
 	if len(unreported) == 0 {
@@ -122,8 +122,8 @@ func (store *Store) followedRows(s *policy.State, of inventory.CustomerID, now t
 
 // hasReportedIncident reports whether the targets of a synthetic harm report overlap an open
 // incident that a real detector has reported.
-func (store *Store) wasReported(harm *SignalRecord) bool {
-	isDetector := func(name string) bool { return name != harmCheck }
+func (store *Store) hasReportedIncident(harm *SignalRecord) bool {
+	isDetector := func(name string) bool { return name != harmCheckDetector }
 	return slices.ContainsFunc(store.Snapshot(), func(in *pb.Incident) bool {
 		open := in.GetCustomer() == string(harm.Customer) && in.GetKind() == kindAttack && in.GetEnded() == nil
 		return open && slices.ContainsFunc(in.GetDetectors(), isDetector) && impact.Overlap(Prefixes(in.GetTargets()), harm.Targets)
@@ -133,7 +133,7 @@ func (store *Store) wasReported(harm *SignalRecord) bool {
 // applyHarmFindings attaches the findings of the harm check to the attacks, and sets Hit on those
 // of harmed customers. It sets Harmless on attacks that may be legitimate traffic and that together
 // stay below LargeAttackThreshold.
-func markHarm(s *policy.State, rows []MergedAttack, harms []*pb.Harm) {
+func applyHarmFindings(s *policy.State, rows []MergedAttack, harms []*pb.Harm) {
 	harmed := map[inventory.CustomerID]*pb.Harm{}
 	for _, h := range harms {
 		harmed[inventory.CustomerID(h.GetCustomer())] = h
@@ -150,7 +150,7 @@ func markHarm(s *policy.State, rows []MergedAttack, harms []*pb.Harm) {
 		row.Hit = row.Hit || stillHarmed
 		unaffected := !row.Hit && !found && row.Effect.Unconfirmed == ""
 		onlyObserved := row.State == Observed && len(row.Mitigations) == 0
-		row.Harmless = onlyObserved && unaffected && !slices.ContainsFunc(row.Reports, (*SignalRecord).alarming)
+		row.Harmless = onlyObserved && unaffected && !slices.ContainsFunc(row.Reports, (*SignalRecord).isAlarming)
 		if row.Harmless {
 			loads[row.Customer] += signature.Rate{Bits: max(row.Peak, row.Inbound), Packets: row.Packets}.Wire()
 		}
@@ -188,7 +188,7 @@ func markBystanders(rows []MergedAttack, harmed map[inventory.CustomerID]*pb.Har
 // isAlarming reports whether a report cannot be treated as harmless: the detector is sure of an
 // attack, gives no rate, has seen harm or requests a review, or the traffic fills a transit
 // circuit.
-func (a *SignalRecord) alarming() bool {
+func (a *SignalRecord) isAlarming() bool {
 	mayBeLegitimate := a.Doubtful || a.Verdict.Reason.Code == reason.LegitimateSurge
 	unsized := a.Peak+a.Packets <= 0
 	signsOfHarm := a.Harmful || a.NeedsPerson || len(a.Transits) > 0

@@ -25,13 +25,13 @@ const (
 	ResumeWithin = 10 * time.Minute
 	// groupingWindow is how close the start of an incident must be to that of a group's first
 	// incident for both to count as one campaign.
-	groupWithin = time.Minute
+	groupingWindow = time.Minute
 	// maxListLength limits the number of attacks in an incident, and the length of its lists of
 	// targets, vectors, detectors and mitigations.
-	maxListed = 256
+	maxListLength = 256
 	// idTimeLayout is the layout of the timestamp that begins an incident ID, so that IDs sort by
 	// time.
-	idTime = "I20060102-150405"
+	idTimeLayout = "I20060102-150405"
 
 	kindAttack   = pb.IncidentKind_INCIDENT_KIND_ATTACK
 	kindHarmless = pb.IncidentKind_INCIDENT_KIND_HARMLESS
@@ -40,46 +40,46 @@ const (
 
 // incidentKey identifies the kind and the victim of an incident. At most one incident is open for
 // each key.
-type subject struct {
+type incidentKey struct {
 	kind     pb.IncidentKind
 	customer inventory.CustomerID
 	// prefix is the attacked link or, if there is no customer, the network of the first target. It
 	// is invalid for the customer's official addresses.
-	place netip.Prefix
+	prefix netip.Prefix
 	// markedID is the incident's ID if it was marked as not an attack, and otherwise empty. It
 	// keeps other traffic out of a marked incident.
-	judged string
+	markedID string
 }
 
 // String formats the key. The result is hashed into incident IDs and sent between nodes, so the
 // format must not change.
-func (k subject) String() string {
-	text := fmt.Sprintf("%d %s %s", k.kind, k.customer, k.place.AppendTo(nil))
-	if k.judged != "" {
-		text += judgedSeparator + k.judged
+func (k incidentKey) String() string {
+	text := fmt.Sprintf("%d %s %s", k.kind, k.customer, k.prefix.AppendTo(nil))
+	if k.markedID != "" {
+		text += markedSeparator + k.markedID
 	}
 	return text
 }
 
-func (a *SignalRecord) subject(kind pb.IncidentKind) subject {
+func (a *SignalRecord) incidentKey(kind pb.IncidentKind) incidentKey {
 	if a.Customer == "" && len(a.Targets) > 0 {
-		return subject{kind: kind, place: flow.Network(a.Targets[0].Addr())}
+		return incidentKey{kind: kind, prefix: flow.Network(a.Targets[0].Addr())}
 	}
-	return subject{kind: kind, customer: a.Customer, place: a.Link}
+	return incidentKey{kind: kind, customer: a.Customer, prefix: a.Link}
 }
 
-func subjectOf(in *pb.Incident) subject {
+func incidentKeyOf(in *pb.Incident) incidentKey {
 	a := SignalRecord{Customer: inventory.CustomerID(in.GetCustomer()), Targets: Prefixes(in.GetTargets())}
 	a.Link, _ = netip.ParsePrefix(in.GetLink()) // The prefix stays invalid if there is no link.
-	return a.subject(in.GetKind())
+	return a.incidentKey(in.GetKind())
 }
 
 // newIncidentID derives an ID from an incident's key and start time, neither of which a restore
 // resets. Followers of an older leader, which assigns no IDs, therefore derive the same ID
 // independently.
-func newID(subject string, began time.Time) string {
-	sum := sha256.Sum256([]byte(subject))
-	return fmt.Sprintf("%s-%x", began.UTC().Format(idTime), sum[:4])
+func newIncidentID(key string, began time.Time) string {
+	sum := sha256.Sum256([]byte(key))
+	return fmt.Sprintf("%s-%x", began.UTC().Format(idTimeLayout), sum[:4])
 }
 
 var idPattern = regexp.MustCompile(`^I[0-9]{8}-[0-9]{6}-[0-9a-f]{8}$`)
@@ -88,19 +88,19 @@ var idPattern = regexp.MustCompile(`^I[0-9]{8}-[0-9]{6}-[0-9a-f]{8}$`)
 func IsID(text string) bool { return idPattern.MatchString(text) }
 
 // incidentRecord is the in-memory state of an incident that is ongoing or may still be resumed.
-type record struct {
-	brief *pb.Incident // overview is the incident without the details that StripDetails removes.
+type incidentRecord struct {
+	overview *pb.Incident // overview is the incident without the details that StripDetails removes.
 	// lastActive is the time of the last tick at which the incident was ongoing.
-	seen     time.Time
-	timeline []*pb.IncidentEvent
-	chart    series
-	series   map[string]*series
-	attacks  []*attackRecord
-	byReport map[Key]*attackRecord
-	sources  sources
+	lastActive time.Time
+	timeline   []*pb.IncidentEvent
+	chart      series
+	series     map[string]*series
+	attacks    []*attackRecord
+	byReport   map[Key]*attackRecord
+	sources    sourceSet
 	// loggedChanges maps each of the incident's mitigations to the index of its last change that
 	// was copied into the timeline.
-	logged map[policy.MitigationID]policy.Index
+	loggedChanges map[policy.MitigationID]policy.Index
 	// inheritedPage is the need that was paged before a restart, or that the leader has paged. The
 	// page keeps that need until this node has evidence of its own.
 	inheritedPage pb.IncidentNeed
@@ -109,10 +109,10 @@ type record struct {
 	estimated bool
 	// restored is true if the incident was loaded from a saved entry and has not been active since.
 	restored bool
-	changed  bool // dirty is true if the incident has changed since it was saved.
+	dirty    bool // dirty is true if the incident has changed since it was saved.
 	// needsPromptSave is true if the incident began, ended, was marked or changed its page since it
 	// was saved.
-	urgent bool
+	needsPromptSave bool
 	// superseded is true if the harm check has found other traffic since the incident was marked.
 	superseded bool
 	// markedPeak is the incident's peak rate, in bits per second, at the time when it was marked.
@@ -120,26 +120,26 @@ type record struct {
 }
 
 // incidentSet holds the incidents that are in memory.
-type incidents struct {
+type incidentSet struct {
 	mu   sync.Mutex // guards the fields below, and each record
-	open map[subject]*record
+	open map[incidentKey]*incidentRecord
 	// markedByVictim lists the open incidents that were marked as not an attack as of the last
 	// tick, newest first. Its keys have no markedID.
-	judged map[subject][]*record
+	markedByVictim map[incidentKey][]*incidentRecord
 	// retired holds the incidents that were removed from open but have not been saved yet.
-	retired []*pb.Incident
-	group   *pb.Incident // groupLeader is the first incident of the latest group.
-	ticked  time.Time
+	retired     []*pb.Incident
+	groupLeader *pb.Incident // groupLeader is the first incident of the latest group.
+	lastTick    time.Time
 }
 
 // newIncidentRecord returns the in-memory record for a saved or new incident. It takes ownership of
 // in.
-func recordFrom(in *pb.Incident) *record {
-	fold(in)
-	r := &record{
-		seen: in.GetEnded().AsTime(), timeline: in.GetTimeline(), restored: in.GetEnded() != nil,
+func newIncidentRecord(in *pb.Incident) *incidentRecord {
+	deduplicate(in)
+	r := &incidentRecord{
+		lastActive: in.GetEnded().AsTime(), timeline: in.GetTimeline(), restored: in.GetEnded() != nil,
 		chart: seriesFrom(in.GetTraffic(), true), estimated: in.GetTraffic().GetEstimated(), sources: sourcesFrom(in.GetSources()),
-		byReport: map[Key]*attackRecord{}, logged: map[policy.MitigationID]policy.Index{}, series: map[string]*series{},
+		byReport: map[Key]*attackRecord{}, loggedChanges: map[policy.MitigationID]policy.Index{}, series: map[string]*series{},
 	}
 	for _, one := range in.GetSeries() {
 		r.series[one.GetName()] = new(seriesFrom(one.GetChart(), true))
@@ -150,10 +150,10 @@ func recordFrom(in *pb.Incident) *record {
 		r.byReport[Key{summary.GetAttack().GetSource(), summary.GetAttack().GetAttackId()}] = one
 	}
 	for _, id := range in.GetMitigations() {
-		r.logged[mitigationID(id)] = 0
+		r.loggedChanges[parseMitigationID(id)] = 0
 	}
 	StripDetails(in)
-	r.brief = in
+	r.overview = in
 	r.inheritedPage = in.GetPagedFor()
 	r.markedPeak = in.GetPeakBitsPerSecond()
 	return r
@@ -170,24 +170,24 @@ func StripDetails(in *pb.Incident) {
 }
 
 // withDetails returns a copy of the incident with all details except its sources.
-func (r *record) whole() *pb.Incident {
-	out := proto.CloneOf(r.brief)
+func (r *incidentRecord) withDetails() *pb.Incident {
+	out := proto.CloneOf(r.overview)
 	out.Traffic = r.chart.proto(r.estimated)
 	for _, name := range slices.Sorted(maps.Keys(r.series)) {
-		out.Series = append(out.Series, &pb.Series{Name: name, Chart: r.series[name].proto(name != probeLoss)})
+		out.Series = append(out.Series, &pb.Series{Name: name, Chart: r.series[name].proto(name != probeLossSeries)})
 	}
 	for _, e := range r.timeline {
 		out.Timeline = append(out.Timeline, proto.CloneOf(e))
 	}
 	for _, a := range r.attacks {
 		summary := proto.CloneOf(a.summary)
-		summary.Traffic = a.chart.proto(!a.charted.IsZero())
+		summary.Traffic = a.chart.proto(!a.chartedUntil.IsZero())
 		out.Attacks = append(out.Attacks, summary)
 	}
 	return out
 }
 
-func (r *record) summaries() []*pb.AttackSummary {
+func (r *incidentRecord) attackSummaries() []*pb.AttackSummary {
 	var out []*pb.AttackSummary
 	for _, a := range r.attacks {
 		out = append(out, a.summary)
@@ -196,9 +196,9 @@ func (r *record) summaries() []*pb.AttackSummary {
 }
 
 // findByID returns the open incident with the given ID, or nil. The caller must hold all.mu.
-func (all *incidents) find(id string) *record {
+func (all *incidentSet) findByID(id string) *incidentRecord {
 	for _, r := range all.open {
-		if r.brief.GetId() == id {
+		if r.overview.GetId() == id {
 			return r
 		}
 	}
@@ -206,12 +206,12 @@ func (all *incidents) find(id string) *record {
 }
 
 // publishSnapshot rebuilds the list that Snapshot returns. The caller must hold store.incidents.mu.
-func (store *Store) publish() {
+func (store *Store) publishSnapshot() {
 	out := make([]*pb.Incident, 0, len(store.incidents.open))
 	for _, r := range store.incidents.open {
-		brief := proto.CloneOf(r.brief)
+		brief := proto.CloneOf(r.overview)
 		keepMarkedDuplicate(brief)
-		discountFalseAlarms(brief, r.summaries())
+		excludeFalseAlarmsFromPeak(brief, r.attackSummaries())
 		out = append(out, brief)
 	}
 	slices.SortFunc(out, func(a, b *pb.Incident) int { return cmp.Compare(b.GetId(), a.GetId()) })
@@ -231,11 +231,11 @@ func (store *Store) Snapshot() []*pb.Incident {
 func (store *Store) Incident(id string, withSources bool) *pb.Incident {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
-	r := store.incidents.find(id)
+	r := store.incidents.findByID(id)
 	if r == nil {
 		return nil
 	}
-	out := r.whole()
+	out := r.withDetails()
 	if withSources {
 		out.Sources = r.sources.proto()
 	}
@@ -247,8 +247,8 @@ func (store *Store) Incident(id string, withSources bool) *pb.Incident {
 func (store *Store) IncidentOf(row *MergedAttack) string {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
-	if r := store.incidents.open[store.incidents.subjectFor(row)]; r != nil {
-		return r.brief.GetId()
+	if r := store.incidents.open[store.incidents.keyFor(row)]; r != nil {
+		return r.overview.GetId()
 	}
 	return ""
 }
@@ -258,30 +258,30 @@ func (store *Store) IncidentOf(row *MergedAttack) string {
 func (store *Store) Mark(id string, mark *pb.IncidentMark) bool {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
-	r := store.incidents.find(id)
+	r := store.incidents.findByID(id)
 	if r == nil {
 		return false
 	}
-	r.mark(mark)
-	store.publish()
+	r.applyMark(mark)
+	store.publishSnapshot()
 	store.edits.Add(1)
 	return true
 }
 
 // applyMark sets the incident's mark, unless the existing mark is newer.
-func (r *record) mark(mark *pb.IncidentMark) {
-	if latest := laterMark(r.brief.GetMark(), mark); latest != r.brief.GetMark() {
-		r.brief.Mark = latest
-		r.markedPeak = r.brief.GetPeakBitsPerSecond()
-		r.urgent = true
+func (r *incidentRecord) applyMark(mark *pb.IncidentMark) {
+	if latest := laterMark(r.overview.GetMark(), mark); latest != r.overview.GetMark() {
+		r.overview.Mark = latest
+		r.markedPeak = r.overview.GetPeakBitsPerSecond()
+		r.needsPromptSave = true
 	}
 }
 
 // appendUnique appends the non-empty names that list does not contain yet, up to a length of
 // maxListLength.
-func union(list []string, names ...string) []string {
+func appendUnique(list []string, names ...string) []string {
 	for _, name := range names {
-		if name != "" && len(list) < maxListed && !slices.Contains(list, name) {
+		if name != "" && len(list) < maxListLength && !slices.Contains(list, name) {
 			list = append(list, name)
 		}
 	}
@@ -293,8 +293,8 @@ func intersects(a, b []string) bool {
 }
 
 // addAttackAttributes adds an attack's targets, vector and detectors to the lists of an incident.
-func addNames(in *pb.Incident, a *pb.Attack) {
-	in.Targets = union(in.GetTargets(), a.GetTargets()...)
-	in.Vectors = union(in.GetVectors(), a.GetVector())
-	in.Detectors = union(in.GetDetectors(), a.GetDetectors()...)
+func addAttackAttributes(in *pb.Incident, a *pb.Attack) {
+	in.Targets = appendUnique(in.GetTargets(), a.GetTargets()...)
+	in.Vectors = appendUnique(in.GetVectors(), a.GetVector())
+	in.Detectors = appendUnique(in.GetDetectors(), a.GetDetectors()...)
 }

@@ -20,44 +20,44 @@ import (
 // victim opens a new incident.
 
 const (
-	judgedSeparator = " judged "
+	markedSeparator = " judged "
 	// maxGrowthAfterMark is the factor by which traffic may exceed its peak at the time of a mark
 	// and still be covered by the mark. A legitimate transfer grows less than that after an
 	// operator has inspected it.
-	outgrown = 4
+	maxGrowthAfterMark = 4
 	// Automatic is the author of the marks that tidegate sets itself. Such a mark ends an
 	// operator's mark, which then applies only to the earlier attacks.
 	Automatic = "tidegate"
 )
 
-func (k subject) judgedAs(id string) subject {
-	k.judged = id
+func (k incidentKey) withMarkedID(id string) incidentKey {
+	k.markedID = id
 	return k
 }
 
 // rekeyMarkedIncidents records new false alarms, moves each incident whose mark has changed to its
 // new key, and rebuilds markedByVictim. It returns the identities of the moved incidents by their
 // new keys.
-func (t *tick) separate(harms []*pb.Harm, names map[string]Name, leads bool) map[string]Name {
+func (t *tickPass) rekeyMarkedIncidents(harms []*pb.Harm, names map[string]Name, leads bool) map[string]Name {
 	moved := map[string]Name{}
-	t.judged = map[subject][]*record{}
+	t.markedByVictim = map[incidentKey][]*incidentRecord{}
 	for k, r := range maps.Clone(t.open) {
 		// A follower waits for the leader's mark. It may have missed a real attack, which its own
 		// mark would then hide on every node.
-		if _, markedByLeader := names[k.judgedAs(r.brief.GetId()).String()]; leads || markedByLeader {
-			r.noteFalseAlarms(t.state)
+		if _, markedByLeader := names[k.withMarkedID(r.overview.GetId()).String()]; leads || markedByLeader {
+			r.recordFalseAlarms(t.state)
 		}
 		if k.kind == kindManual {
 			continue
 		}
-		if leads && k.judged == "" {
-			r.mark(endLateMark(r.brief.GetMark(), r.summaries()))
+		if leads && k.markedID == "" {
+			r.applyMark(endMarkAtLaterAttack(r.overview.GetMark(), r.attackSummaries()))
 		}
-		victim := k.judgedAs("")
+		victim := k.withMarkedID("")
 		to := victim
-		if mark := r.brief.GetMark(); mark.GetNotAnAttack() {
-			to = k.judgedAs(r.brief.GetId())
-			t.judged[victim] = append(t.judged[victim], r)
+		if mark := r.overview.GetMark(); mark.GetNotAnAttack() {
+			to = k.withMarkedID(r.overview.GetId())
+			t.markedByVictim[victim] = append(t.markedByVictim[victim], r)
 			r.superseded = slices.ContainsFunc(harms, func(h *pb.Harm) bool {
 				return h.GetCustomer() == string(k.customer) && Unverified(h) && compareTimes(h.GetSince(), mark.GetAt()) > 0
 			})
@@ -65,11 +65,11 @@ func (t *tick) separate(harms []*pb.Harm, names map[string]Name, leads bool) map
 		if t.open[to] == nil {
 			delete(t.open, k)
 			t.open[to] = r
-			moved[to.String()] = nameOf(r.brief)
+			moved[to.String()] = identityOf(r.overview)
 		}
 	}
-	for _, records := range t.judged {
-		slices.SortFunc(records, func(a, b *record) int { return cmp.Compare(b.brief.GetId(), a.brief.GetId()) })
+	for _, records := range t.markedByVictim {
+		slices.SortFunc(records, func(a, b *incidentRecord) int { return cmp.Compare(b.overview.GetId(), a.overview.GetId()) })
 	}
 	return moved
 }
@@ -78,7 +78,7 @@ func (t *tick) separate(harms []*pb.Harm, names map[string]Name, leads bool) map
 // its "not an attack" mark yet. If a further attack began after the mark was set, it returns an
 // automatic mark that ends the mark at that time, so that the attack still alerts and counts.
 // Otherwise it returns mark.
-func endLateMark(mark *pb.IncidentMark, attacks []*pb.AttackSummary) *pb.IncidentMark {
+func endMarkAtLaterAttack(mark *pb.IncidentMark, attacks []*pb.AttackSummary) *pb.IncidentMark {
 	if !mark.GetNotAnAttack() {
 		return mark
 	}
@@ -87,7 +87,7 @@ func endLateMark(mark *pb.IncidentMark, attacks []*pb.AttackSummary) *pb.Inciden
 		joinedLater := compareStarts(s, attacks[0]) > 0 && compareTimes(a.GetFirstReported(), mark.GetAt()) > 0
 		if joinedLater && a.GetWhyCode() != string(reason.Excepted) {
 			why := fmt.Sprintf(NewAttack+": %s; the earlier traffic stays marked as not an attack by %s: %s",
-				attackEvent(a, time.Time{}).GetText(), mark.GetBy(), mark.GetReason())
+				newAttackEvent(a, time.Time{}).GetText(), mark.GetBy(), mark.GetReason())
 			return &pb.IncidentMark{By: Automatic, At: a.GetFirstReported(), Reason: why}
 		}
 	}
@@ -122,33 +122,33 @@ func effectiveMark(in *pb.Incident) *pb.IncidentMark {
 		}
 		sameVector := a.GetVector() == "" || slices.Contains(vectors, a.GetVector())
 		sameTargets := unlistedTargets || impact.Overlap(Prefixes(a.GetTargets()), Prefixes(targets))
-		grown := peak > 0 && a.GetPeakBitsPerSecond() > outgrown*peak
+		grown := peak > 0 && a.GetPeakBitsPerSecond() > maxGrowthAfterMark*peak
 		mitigatedAgain := len(in.GetFalseAlarms()) > 0 && len(a.GetMitigations()) > 0 && !intersects(a.GetMitigations(), in.GetFalseAlarms())
 		if !sameVector || !sameTargets || grown || mitigatedAgain {
 			distinct = append(distinct, s)
 		}
 	}
-	return endLateMark(mark, distinct)
+	return endMarkAtLaterAttack(mark, distinct)
 }
 
 // findVictimsAwaitingMarks fills t.awaitingMark with the victims for which the leader has a mark
 // that this follower lacks. Recording pauses for those victims, because it would mix the traffic of
 // two incidents.
-func (t *tick) awaitMarks(names map[string]Name) {
-	t.waiting = map[string]bool{}
+func (t *tickPass) findVictimsAwaitingMarks(names map[string]Name) {
+	t.awaitingMark = map[string]bool{}
 	for key := range names {
-		if victim, id, marked := strings.Cut(key, judgedSeparator); marked {
-			r := t.find(id)
-			t.waiting[victim] = t.waiting[victim] || r == nil || !r.brief.GetMark().GetNotAnAttack()
+		if victim, id, marked := strings.Cut(key, markedSeparator); marked {
+			r := t.findByID(id)
+			t.awaitingMark[victim] = t.awaitingMark[victim] || r == nil || !r.overview.GetMark().GetNotAnAttack()
 		}
 	}
 }
 
 // findMarkedKey returns the key of the newest marked incident of victim k that satisfies test, or k
 // if there is none. The caller must hold all.mu.
-func (all *incidents) judgedWith(k subject, test func(*record) bool) subject {
-	if i := slices.IndexFunc(all.judged[k], test); i >= 0 {
-		return k.judgedAs(all.judged[k][i].brief.GetId())
+func (all *incidentSet) findMarkedKey(k incidentKey, test func(*incidentRecord) bool) incidentKey {
+	if i := slices.IndexFunc(all.markedByVictim[k], test); i >= 0 {
+		return k.withMarkedID(all.markedByVictim[k][i].overview.GetId())
 	}
 	return k
 }
@@ -156,17 +156,17 @@ func (all *incidents) judgedWith(k subject, test func(*record) bool) subject {
 // keyForAttack returns the key of a marked incident of victim k that covers the attack, or
 // otherwise k. An attack that already belongs to the unmarked incident stays there while it fades,
 // unless an exception applies to it. The caller must hold all.mu.
-func (all *incidents) route(k subject, row *MergedAttack) subject {
-	if all.open[k].attackOf(row) != nil && row.Why.Code != reason.Excepted {
+func (all *incidentSet) keyForAttack(k incidentKey, row *MergedAttack) incidentKey {
+	if all.open[k].findAttack(row) != nil && row.Why.Code != reason.Excepted {
 		return k
 	}
-	return all.judgedWith(k, func(r *record) bool { return r.covers(row) })
+	return all.findMarkedKey(k, func(r *incidentRecord) bool { return r.markCovers(row) })
 }
 
 // markCovers reports whether an attack is the same traffic that the operator saw when marking the
 // incident as not an attack.
-func (r *record) covers(row *MergedAttack) bool {
-	targets := Prefixes(r.brief.GetTargets())
+func (r *incidentRecord) markCovers(row *MergedAttack) bool {
+	targets := Prefixes(r.overview.GetTargets())
 	if !impact.Overlap(row.Targets, targets) {
 		return false
 	}
@@ -174,14 +174,14 @@ func (r *record) covers(row *MergedAttack) bool {
 		return true
 	}
 	for _, id := range row.Mitigations {
-		if len(r.brief.GetFalseAlarms()) > 0 && !r.has(id) {
+		if len(r.overview.GetFalseAlarms()) > 0 && !r.hasMitigation(id) {
 			// A new mitigation shows that the false alarm's exception does not apply.
 			return false
 		}
 	}
-	sameVector := row.Vector == "" || slices.Contains(r.brief.GetVectors(), string(row.Vector))
-	sameTargets := len(targets) == maxListed || space.Covered(row.Targets, space.Fewest(targets))
-	grown := r.markedPeak > 0 && max(row.Bits, row.Inbound) > outgrown*r.markedPeak
+	sameVector := row.Vector == "" || slices.Contains(r.overview.GetVectors(), string(row.Vector))
+	sameTargets := len(targets) == maxListLength || space.Covered(row.Targets, space.Fewest(targets))
+	grown := r.markedPeak > 0 && max(row.Bits, row.Inbound) > maxGrowthAfterMark*r.markedPeak
 	return sameVector && sameTargets && !grown && !r.superseded
 }
 
@@ -211,24 +211,24 @@ func markDismissed(rows []MergedAttack, incidents []*pb.Incident) {
 
 // keyForHarm returns the key of the incident to which a finding of the harm check belongs. k is the
 // key of the customer's most urgent attack.
-func (t *tick) routeHarm(k subject, h *pb.Harm) subject {
-	if r := t.open[k]; k.judged != "" && r.superseded {
-		return k.judgedAs("")
+func (t *tickPass) keyForHarm(k incidentKey, h *pb.Harm) incidentKey {
+	if r := t.open[k]; k.markedID != "" && r.superseded {
+		return k.withMarkedID("")
 	}
 	if t.active[k] != nil {
 		return k
 	}
-	return t.judgedWith(k, func(r *record) bool { return compareTimes(h.GetSince(), r.brief.GetMark().GetAt()) <= 0 })
+	return t.findMarkedKey(k, func(r *incidentRecord) bool { return compareTimes(h.GetSince(), r.overview.GetMark().GetAt()) <= 0 })
 }
 
 // withoutMarkedPeriod returns the attack without the start time and the peak rate from the period
 // in which it belonged to a marked incident. It returns row itself if there was no such period.
-func (t *tick) sinceJudgement(k subject, row *MergedAttack) *MergedAttack {
+func (t *tickPass) withoutMarkedPeriod(k incidentKey, row *MergedAttack) *MergedAttack {
 	var since time.Time
-	if a := t.open[k].attackOf(row); a != nil {
+	if a := t.open[k].findAttack(row); a != nil {
 		since = a.summary.GetAttack().GetFirstReported().AsTime()
-	} else if before := t.judgedWith(k, func(r *record) bool { return r.attackOf(row) != nil }); before != k {
-		since = t.open[before].attackOf(row).seen
+	} else if before := t.findMarkedKey(k, func(r *incidentRecord) bool { return r.findAttack(row) != nil }); before != k {
+		since = t.open[before].findAttack(row).lastSeen
 	}
 	if !since.After(row.First) {
 		return row
@@ -242,9 +242,9 @@ func (t *tick) sinceJudgement(k subject, row *MergedAttack) *MergedAttack {
 
 // unusedID returns an ID for a new incident. It avoids the ID of a marked incident that began in
 // the same second.
-func (t *tick) unusedID(k subject, began time.Time) string {
-	for t.open[k.judgedAs(newID(k.String(), began))] != nil {
+func (t *tickPass) unusedID(k incidentKey, began time.Time) string {
+	for t.open[k.withMarkedID(newIncidentID(k.String(), began))] != nil {
 		began = began.Add(time.Second)
 	}
-	return newID(k.String(), began)
+	return newIncidentID(k.String(), began)
 }

@@ -28,7 +28,7 @@ func (l Lacking) Add(id policy.MitigationID, router string, since time.Time) {
 
 // missingRulesSnapshot holds the routers that lacked rules at the time of one check. It is
 // immutable.
-type lackingAt struct {
+type missingRulesSnapshot struct {
 	Lacking
 	at time.Time
 }
@@ -37,21 +37,21 @@ type lackingAt struct {
 // start times from the previous call. The leader calls it once per step.
 func (store *Store) SetLacking(found Lacking, now time.Time) {
 	defer store.edits.Add(1)
-	before := store.lacking.Load().Lacking
+	before := store.missingRules.Load().Lacking
 	for id, routers := range found {
 		for name, since := range routers {
 			routers[name] = cmp.Or(before[id][name], since, now)
 		}
 	}
-	store.lacking.Store(&lackingAt{found, now})
+	store.missingRules.Store(&missingRulesSnapshot{found, now})
 }
 
 // RoutersWithout returns the sorted names of the routers that have lacked a mitigation's rules for
 // longer than a BGP session needs to reconnect.
 func (store *Store) RoutersWithout(id policy.MitigationID) (names []string) {
-	last := store.lacking.Load()
+	last := store.missingRules.Load()
 	for name, since := range last.Lacking[id] {
-		if last.at.Sub(since) >= reconnects {
+		if last.at.Sub(since) >= reconnectGrace {
 			names = append(names, name)
 		}
 	}
@@ -59,7 +59,7 @@ func (store *Store) RoutersWithout(id policy.MitigationID) (names []string) {
 	return names
 }
 
-func (store *Store) namesWithout(id policy.MitigationID) string {
+func (store *Store) formatRoutersWithout(id policy.MitigationID) string {
 	if names := store.RoutersWithout(id); len(names) > 0 {
 		return reason.List(names, strings.Clone)
 	}

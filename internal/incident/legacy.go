@@ -17,12 +17,12 @@ import (
 // collectorAttackIDPattern matches the ID that a collector assigns to an attack. The ID consists of
 // an address, the start time in Unix seconds, four random hex digits, and an optional suffix for
 // one part of the attack.
-var collectorsID = regexp.MustCompile(`^flows-([0-9a-f]*[.:][0-9a-f.:]+)-([0-9]{1,18})-[0-9a-f]{4}(-[a-z]+)?$`)
+var collectorAttackIDPattern = regexp.MustCompile(`^flows-([0-9a-f]*[.:][0-9a-f.:]+)-([0-9]{1,18})-[0-9a-f]{4}(-[a-z]+)?$`)
 
 // addLegacyFacts infers the facts that an older collector does not send. Such a collector never
 // sent exercises, so its drill flag means observe mode.
-func (f *Facts) addLegacy(s *pb.Signal) {
-	if !f.AllVectors && collectorsID.MatchString(s.GetAttackId()) {
+func (f *Facts) addLegacyFacts(s *pb.Signal) {
+	if !f.AllVectors && collectorAttackIDPattern.MatchString(s.GetAttackId()) {
 		f.AllVectors = true
 		f.ObserveMode = s.GetDrill()
 	}
@@ -30,7 +30,7 @@ func (f *Facts) addLegacy(s *pb.Signal) {
 
 // AddLegacyFacts infers the fields that are missing from a report sent by an older leader.
 func (a *SignalRecord) AddLegacyFacts() {
-	a.AllVectors = collectorsID.MatchString(a.ID)
+	a.AllVectors = collectorAttackIDPattern.MatchString(a.ID)
 	a.ObserveMode = a.Verdict.Reason.Code == ObserveModeCode
 	a.Doubtful = a.Verdict.Reason.Code == reason.Doubtful
 	_, a.Refined = CutRefinedPrefix(a.Explanation)
@@ -43,19 +43,19 @@ func (a *SignalRecord) AddLegacyFacts() {
 func HasID(a *pb.Attack, id string) bool {
 	// This is the most seconds between two collectors' first reports. A later attack begins at
 	// least 90 seconds after this one.
-	const apart = 30
+	const maxStartSkew = 30
 	if len(a.GetAttackIds()) > 0 {
 		return slices.Contains(a.GetAttackIds(), id)
 	}
-	x := collectorsID.FindStringSubmatch(a.GetAttackId())
-	y := collectorsID.FindStringSubmatch(id)
+	x := collectorAttackIDPattern.FindStringSubmatch(a.GetAttackId())
+	y := collectorAttackIDPattern.FindStringSubmatch(id)
 	if x == nil || y == nil {
 		return a.GetAttackId() == id
 	}
 	// The pattern matches only numbers that fit an int64.
 	first, _ := strconv.ParseInt(x[2], 10, 64)
 	second, _ := strconv.ParseInt(y[2], 10, 64)
-	return x[1] == y[1] && x[3] == y[3] && max(first-second, second-first) <= apart
+	return x[1] == y[1] && x[3] == y[3] && max(first-second, second-first) <= maxStartSkew
 }
 
 // FromSummaries groups the attack summaries of an older node into incidents. The incidents get the
@@ -73,30 +73,30 @@ func FromSummaries(summaries []*pb.AttackSummary) []*pb.Incident {
 			Infrastructure: a.GetInfrastructure(), Began: a.GetFirstReported(), Targets: slices.Clone(a.GetTargets()),
 		}
 		mayBeLegitimate := a.GetDoubtful() || a.GetWhyCode() == string(reason.LegitimateSurge)
-		if mayBeLegitimate && len(a.GetMitigations()) == 0 && a.GetPeakBitsPerSecond() < largeFor(s.GetCapacityBitsPerSecond()) {
+		if mayBeLegitimate && len(a.GetMitigations()) == 0 && a.GetPeakBitsPerSecond() < largeAttackThresholdFor(s.GetCapacityBitsPerSecond()) {
 			fresh.Kind = kindHarmless
 		}
-		key := subjectOf(fresh).String()
+		key := incidentKeyOf(fresh).String()
 		in := latest[key]
 		if in == nil || began(s).Sub(in.GetEnded().AsTime()) > ResumeWithin {
 			in = fresh
-			in.Id = newID(key, began(s))
+			in.Id = newIncidentID(key, began(s))
 			latest[key] = in
 			out = append(out, in)
 		}
 		a.Incident = in.GetId()
 		in.Attacks = append(in.Attacks, s)
-		in.Ended = later(in.GetEnded(), s.GetEnded())
+		in.Ended = laterTimestamp(in.GetEnded(), s.GetEnded())
 		if !HadRules(in) { // Keep a state that shows rules, because nothing else records them.
 			in.State = a.GetState()
 			in.WhyCode = a.GetWhyCode()
 			in.Why = a.GetWhy()
 		}
 		in.ObserveMode = a.GetObserveMode()
-		in.Mitigations = union(in.GetMitigations(), a.GetMitigations()...)
+		in.Mitigations = appendUnique(in.GetMitigations(), a.GetMitigations()...)
 		in.PeakBitsPerSecond = max(in.GetPeakBitsPerSecond(), a.GetPeakBitsPerSecond())
-		in.Timeline = append(in.Timeline, attackEvent(a, began(s)))
-		addNames(in, a)
+		in.Timeline = append(in.Timeline, newAttackEvent(a, began(s)))
+		addAttackAttributes(in, a)
 	}
 	return out
 }

@@ -31,7 +31,7 @@ const (
 	NewAttack = "a new attack began"
 	// harmCheckDetector is the detector name used for harmful traffic that no real detector
 	// reports. No certificate can have this name.
-	harmCheck = "harm check"
+	harmCheckDetector = "harm check"
 	// targetSeparator and rateSeparator separate the parts of an attack event's text: "VECTOR on
 	// TARGET, RATE".
 	targetSeparator = " on "
@@ -79,7 +79,7 @@ func (a *SignalRecord) omittedInText() string {
 }
 
 // mentionsVectorOrTarget reports whether the text of an event has name as its vector or its target.
-func namesVectorOrTarget(e *pb.IncidentEvent, name string) bool {
+func mentionsVectorOrTarget(e *pb.IncidentEvent, name string) bool {
 	asVector := attack.Vector(name).Words() + targetSeparator
 	asTarget := targetSeparator + name
 	return strings.HasPrefix(e.GetText(), asVector) || strings.Contains(e.GetText(), asTarget)
@@ -91,8 +91,8 @@ func textWithoutRate(e *pb.IncidentEvent) string {
 	return text
 }
 
-// isCreation reports whether an event records the creation of a mitigation.
-func isCreation(e *pb.IncidentEvent) bool {
+// isCreationEvent reports whether an event records the creation of a mitigation.
+func isCreationEvent(e *pb.IncidentEvent) bool {
 	return strings.HasSuffix(e.GetText(), " "+createdEvent)
 }
 

@@ -19,11 +19,11 @@ type Listed struct {
 
 // listing holds the cached results of List and Rows, and the inputs from which they were computed.
 type listing struct {
-	state  weak.Pointer[policy.State]
-	edits  uint64
-	of     inventory.CustomerID // empty for all customers
-	all    []Listed
-	merged []MergedAttack
+	state    weak.Pointer[policy.State]
+	edits    uint64
+	customer inventory.CustomerID // empty for all customers
+	reports  []Listed
+	merged   []MergedAttack
 }
 
 type listingCache struct {
@@ -35,25 +35,25 @@ type listingCache struct {
 // customer is empty, for all. Attacks that affect their customer come first, then the order is by
 // state and by descending rate. The caller must not modify the result, because all callers share it
 // until the policy state or the Store changes.
-func (store *Store) List(s *policy.State, of inventory.CustomerID, now time.Time) []Listed {
-	return store.listing(s, of, now).all
+func (store *Store) List(s *policy.State, customer inventory.CustomerID, now time.Time) []Listed {
+	return store.cachedListing(s, customer, now).reports
 }
 
 // Rows is like List, but merges the reports of each attack into one entry. Attack lists and alerts
 // use this view.
-func (store *Store) Rows(s *policy.State, of inventory.CustomerID, now time.Time) []MergedAttack {
-	return store.listing(s, of, now).merged
+func (store *Store) Rows(s *policy.State, customer inventory.CustomerID, now time.Time) []MergedAttack {
+	return store.cachedListing(s, customer, now).merged
 }
 
 // cachedListing returns the listing for one customer or for all. It rebuilds the listing if the
 // policy state or the Store has changed.
-func (store *Store) listing(s *policy.State, of inventory.CustomerID, now time.Time) *listing {
+func (store *Store) cachedListing(s *policy.State, customer inventory.CustomerID, now time.Time) *listing {
 	edits := store.edits.Load()
-	attacks := store.current(s, now)
-	cache := &store.listed
-	if of != "" {
-		cache = &store.listedOfCustomer
-		attacks = slices.DeleteFunc(attacks, func(a *SignalRecord) bool { return a.Customer != of })
+	attacks := store.currentReports(s, now)
+	cache := &store.listingOfAll
+	if customer != "" {
+		cache = &store.listingOfCustomer
+		attacks = slices.DeleteFunc(attacks, func(a *SignalRecord) bool { return a.Customer != customer })
 	}
 	// Open web pages request the list simultaneously, and only one request should build it.
 	cache.mu.Lock()
@@ -61,39 +61,39 @@ func (store *Store) listing(s *policy.State, of inventory.CustomerID, now time.T
 	last := cache.last
 	// Weak pointers are compared directly, because Value can block during garbage collection.
 	state := weak.Make(s)
-	if last == nil || last.of != of || last.state != state || last.edits != store.edits.Load() {
-		last = store.list(s, attacks)
+	if last == nil || last.customer != customer || last.state != state || last.edits != store.edits.Load() {
+		last = store.buildListing(s, attacks)
 		last.state = state
 		last.edits = edits
-		last.of = of
+		last.customer = customer
 		cache.last = last
 	}
 	return last
 }
 
-func (store *Store) list(s *policy.State, attacks []*SignalRecord) *listing {
+func (store *Store) buildListing(s *policy.State, attacks []*SignalRecord) *listing {
 	out := &listing{}
 	for _, a := range attacks {
-		if is := store.Status(s, a); is.State != Gone {
-			out.all = append(out.all, Listed{a, is})
+		if status := store.Status(s, a); status.State != Gone {
+			out.reports = append(out.reports, Listed{a, status})
 		}
 	}
-	out.merged = merge(s, out.all)
+	out.merged = mergeAttacks(s, out.reports)
 	markDismissed(out.merged, store.Snapshot())
-	markHarm(s, out.merged, store.Harms())
-	slices.SortFunc(out.all, func(a, b Listed) int { return a.compare(&b) })
+	applyHarmFindings(s, out.merged, store.Harms())
+	slices.SortFunc(out.reports, func(a, b Listed) int { return a.compare(&b) })
 	slices.SortFunc(out.merged, func(a, b MergedAttack) int { return a.compare(&b.Listed) })
 	return out
 }
 
 func (l *Listed) compare(o *Listed) int {
-	return cmp.Or(cmp.Compare(l.rank(), o.rank()), cmp.Compare(o.Inbound, l.Inbound), l.First.Compare(o.First),
+	return cmp.Or(cmp.Compare(l.sortRank(), o.sortRank()), cmp.Compare(o.Inbound, l.Inbound), l.First.Compare(o.First),
 		cmp.Compare(l.Source, o.Source), cmp.Compare(l.ID, o.ID))
 }
 
 // sortRank returns the primary sort key for lists. Attacks that affect their customer or are not
 // mitigated sort first, and each of the two groups is ordered by state.
-func (l *Listed) rank() State {
+func (l *Listed) sortRank() State {
 	if l.Hit || l.State <= Awaiting {
 		return l.State
 	}

@@ -14,7 +14,7 @@ import (
 
 // mergeRule merges a group of fields of two protobuf messages. The merge must be commutative,
 // associative and idempotent, so that the copies on different nodes converge.
-type rule[M proto.Message] struct {
+type mergeRule[M proto.Message] struct {
 	// fields lists field names or dotted paths, separated by spaces.
 	fields string
 	// merge receives and returns messages in which only the listed fields are set.
@@ -23,46 +23,46 @@ type rule[M proto.Message] struct {
 
 // preferGreatest returns a rule that copies all listed fields from the message in which the first
 // listed field is greater, later or true. A set field wins over an unset one.
-func greatest[M proto.Message](fields string) rule[M] { return extreme[M](fields, 1) }
+func preferGreatest[M proto.Message](fields string) mergeRule[M] { return preferExtreme[M](fields, 1) }
 
 // preferLeast returns a rule that copies all listed fields from the message in which the first
 // listed field is smaller or earlier. A set field wins over an unset one.
-func least[M proto.Message](fields string) rule[M] { return extreme[M](fields, -1) }
+func preferLeast[M proto.Message](fields string) mergeRule[M] { return preferExtreme[M](fields, -1) }
 
-func extreme[M proto.Message](fields string, direction int) rule[M] {
+func preferExtreme[M proto.Message](fields string, direction int) mergeRule[M] {
 	first, _, _ := strings.Cut(fields, " ")
-	return rule[M]{fields, func(a, b M) M {
-		x, field := locate(a, first)
-		y, _ := locate(b, first)
+	return mergeRule[M]{fields, func(a, b M) M {
+		x, field := locateField(a, first)
+		y, _ := locateField(b, first)
 		order := cmp.Or(compareBools(x.Has(field), y.Has(field)), direction*compareValues(x.Get(field), y.Get(field)))
-		return greater(a, b, order)
+		return pickGreater(a, b, order)
 	}}
 }
 
 // mergeMessages merges a and b by applying the rules in order. Each rule consumes its fields, so a
 // rule for a submessage receives only the fields that earlier rules have left in it. The arguments
 // are not modified, but the result may be a itself.
-func unite[M proto.Message](a, b M, rules []rule[M]) M {
+func mergeMessages[M proto.Message](a, b M, rules []mergeRule[M]) M {
 	if proto.Equal(a, b) {
 		return a
 	}
 	a = proto.CloneOf(a)
 	b = proto.CloneOf(b)
-	out := extract(a, "")
+	out := extractFields(a, "")
 	for _, r := range rules {
-		proto.Merge(out, r.merge(extract(a, r.fields), extract(b, r.fields)))
+		proto.Merge(out, r.merge(extractFields(a, r.fields), extractFields(b, r.fields)))
 	}
 	// Keep the fields without a rule, which newer versions may have added.
-	proto.Merge(out, greater(a, b, 0))
+	proto.Merge(out, pickGreater(a, b, 0))
 	return out
 }
 
 // extractFields moves the listed fields out of from into a new message, which it returns.
-func extract[M proto.Message](from M, fields string) M {
+func extractFields[M proto.Message](from M, fields string) M {
 	out, _ := from.ProtoReflect().New().Interface().(M) // New returns a message of the same type.
 	for path := range strings.FieldsSeq(fields) {
-		source, field := locate(from, path)
-		target, _ := locate(out, path)
+		source, field := locateField(from, path)
+		target, _ := locateField(out, path)
 		if source.Has(field) {
 			target.Set(field, source.Get(field))
 			source.Clear(field)
@@ -73,19 +73,19 @@ func extract[M proto.Message](from M, fields string) M {
 
 // locateField returns the field at a dotted path and the message that contains it. It creates
 // missing submessages along the path.
-func locate(m proto.Message, path string) (protoreflect.Message, protoreflect.FieldDescriptor) {
+func locateField(m proto.Message, path string) (protoreflect.Message, protoreflect.FieldDescriptor) {
 	name, rest, nested := strings.Cut(path, ".")
 	holder := m.ProtoReflect()
 	field := holder.Descriptor().Fields().ByName(protoreflect.Name(name))
 	if nested {
-		return locate(holder.Mutable(field).Message().Interface(), rest)
+		return locateField(holder.Mutable(field).Message().Interface(), rest)
 	}
 	return holder, field
 }
 
 // mergeByKey returns the elements of both lists sorted by key, with elements of equal keys merged
 // into one.
-func uniteSorted[E any](a, b []E, compareKeys func(x, y E) int, merge func(x, y E) E) []E {
+func mergeByKey[E any](a, b []E, compareKeys func(x, y E) int, merge func(x, y E) E) []E {
 	var out []E
 	for _, e := range slices.SortedFunc(slices.Values(slices.Concat(a, b)), compareKeys) {
 		if last := len(out) - 1; last >= 0 && compareKeys(out[last], e) == 0 {
@@ -99,7 +99,7 @@ func uniteSorted[E any](a, b []E, compareKeys func(x, y E) int, merge func(x, y 
 
 // pickGreater returns a if order is positive, and b if it is negative. A tie goes to the message
 // with the longer encoding, and then to the greater bytes, so that every node picks the same one.
-func greater[M proto.Message](a, b M, order int) M {
+func pickGreater[M proto.Message](a, b M, order int) M {
 	if order == 0 {
 		x, _ := proto.MarshalOptions{Deterministic: true}.Marshal(a) // a message that cannot be encoded loses
 		y, _ := proto.MarshalOptions{Deterministic: true}.Marshal(b)

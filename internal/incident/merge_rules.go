@@ -21,67 +21,67 @@ const storedVersions = 3
 // incidentMergeRules returns the merge rules for all fields of an incident. A field that describes
 // the latest state belongs in the rule for "ended". A field that only grows needs its own
 // preferGreatest rule. Values must never be added up, because all nodes record the same traffic.
-func incidentRules() []rule[*pb.Incident] {
+func incidentMergeRules() []mergeRule[*pb.Incident] {
 	type m = *pb.Incident
-	return []rule[m]{
-		least[m]("id kind customer link"),
-		least[m]("group"),
-		least[m]("duplicate_of"),
-		least[m]("began"),
-		least[m]("first_reported"),
-		least[m]("mitigated"),
-		greatest[m]("ended state why_code why need bits_per_second observe_mode infrastructure customer_name " +
+	return []mergeRule[m]{
+		preferLeast[m]("id kind customer link"),
+		preferLeast[m]("group"),
+		preferLeast[m]("duplicate_of"),
+		preferLeast[m]("began"),
+		preferLeast[m]("first_reported"),
+		preferLeast[m]("mitigated"),
+		preferGreatest[m]("ended state why_code why need bits_per_second observe_mode infrastructure customer_name " +
 			"status assessment quiet_since paged_for back undelivered"),
-		greatest[m]("harmed_for"),
-		greatest[m]("unknown_for"),
-		greatest[m]("undelivered_until"),
-		greatest[m]("harmed_under_rules"),
-		greatest[m]("followed"),
-		greatest[m]("peak_bits_per_second"),
-		greatest[m]("peak_packets_per_second"),
-		allNames[m]("targets"),
-		allNames[m]("vectors"),
-		allNames[m]("detectors"),
-		allNames[m]("mitigations"),
-		allNames[m]("false_alarms"),
+		preferGreatest[m]("harmed_for"),
+		preferGreatest[m]("unknown_for"),
+		preferGreatest[m]("undelivered_until"),
+		preferGreatest[m]("harmed_under_rules"),
+		preferGreatest[m]("followed"),
+		preferGreatest[m]("peak_bits_per_second"),
+		preferGreatest[m]("peak_packets_per_second"),
+		unionOfStrings[m]("targets"),
+		unionOfStrings[m]("vectors"),
+		unionOfStrings[m]("detectors"),
+		unionOfStrings[m]("mitigations"),
+		unionOfStrings[m]("false_alarms"),
 		{"mark", func(a, b m) m { return &pb.Incident{Mark: laterMark(a.GetMark(), b.GetMark())} }},
-		{"harm", func(a, b m) m { return greater(a, b, compareHarms(a.GetHarm(), b.GetHarm())) }},
-		{"timeline", func(a, b m) m { return &pb.Incident{Timeline: uniteEvents(a.GetTimeline(), b.GetTimeline())} }},
-		{"traffic", func(a, b m) m { return &pb.Incident{Traffic: uniteCharts(a.GetTraffic(), b.GetTraffic())} }},
-		{"series", func(a, b m) m { return &pb.Incident{Series: uniteSeries(a.GetSeries(), b.GetSeries())} }},
-		{"attacks", func(a, b m) m { return &pb.Incident{Attacks: uniteAttacks(a.GetAttacks(), b.GetAttacks())} }},
-		{"sources", func(a, b m) m { return &pb.Incident{Sources: uniteSources(a.GetSources(), b.GetSources())} }},
+		{"harm", func(a, b m) m { return pickGreater(a, b, compareHarms(a.GetHarm(), b.GetHarm())) }},
+		{"timeline", func(a, b m) m { return &pb.Incident{Timeline: mergeEvents(a.GetTimeline(), b.GetTimeline())} }},
+		{"traffic", func(a, b m) m { return &pb.Incident{Traffic: mergeCharts(a.GetTraffic(), b.GetTraffic())} }},
+		{"series", func(a, b m) m { return &pb.Incident{Series: mergeSeries(a.GetSeries(), b.GetSeries())} }},
+		{"attacks", func(a, b m) m { return &pb.Incident{Attacks: mergeAttackSummaries(a.GetAttacks(), b.GetAttacks())} }},
+		{"sources", func(a, b m) m { return &pb.Incident{Sources: mergeSources(a.GetSources(), b.GetSources())} }},
 	}
 }
 
-func summaryRules() []rule[*pb.AttackSummary] {
+func summaryMergeRules() []mergeRule[*pb.AttackSummary] {
 	type m = *pb.AttackSummary
-	return []rule[m]{
-		least[m]("origin"),
-		least[m]("attack.first_reported"),
-		least[m]("attack.incident"),
-		greatest[m]("attack.peak_bits_per_second"),
-		allNames[m]("attack.mitigations"),
-		greatest[m]("ended attack capacity_bits_per_second actions"),
-		greatest[m]("sampled composition services usual_bits_per_second missing"),
-		{"traffic", func(a, b m) m { return &pb.AttackSummary{Traffic: uniteCharts(a.GetTraffic(), b.GetTraffic())} }},
+	return []mergeRule[m]{
+		preferLeast[m]("origin"),
+		preferLeast[m]("attack.first_reported"),
+		preferLeast[m]("attack.incident"),
+		preferGreatest[m]("attack.peak_bits_per_second"),
+		unionOfStrings[m]("attack.mitigations"),
+		preferGreatest[m]("ended attack capacity_bits_per_second actions"),
+		preferGreatest[m]("sampled composition services usual_bits_per_second missing"),
+		{"traffic", func(a, b m) m { return &pb.AttackSummary{Traffic: mergeCharts(a.GetTraffic(), b.GetTraffic())} }},
 	}
 }
 
 // mitigationMergeRules returns the merge rules for a mitigation history. They keep the maxima of
 // both records. Means cannot be merged, so they come from the record with more steps.
-func mitigationRules() []rule[*pb.MitigationHistory] {
+func mitigationMergeRules() []mergeRule[*pb.MitigationHistory] {
 	type m = *pb.MitigationHistory
-	return []rule[m]{
-		least[m]("mitigation created"),
-		greatest[m]("traffic.summary.peak_bits_per_second traffic.summary.peak_at"),
-		greatest[m]("traffic.summary.peak_packets_per_second"),
-		greatest[m]("traffic.summary.legitimate_lost_share"),
-		greatest[m]("traffic.summary.service_lost_share traffic.summary.service"),
-		greatest[m]("traffic.summary.doubtful_bits_per_second"),
-		greatest[m]("traffic.summary.leaked"),
-		greatest[m]("traffic.summary.harmed"),
-		greatest[m]("steps last arrived sampled traffic"),
+	return []mergeRule[m]{
+		preferLeast[m]("mitigation created"),
+		preferGreatest[m]("traffic.summary.peak_bits_per_second traffic.summary.peak_at"),
+		preferGreatest[m]("traffic.summary.peak_packets_per_second"),
+		preferGreatest[m]("traffic.summary.legitimate_lost_share"),
+		preferGreatest[m]("traffic.summary.service_lost_share traffic.summary.service"),
+		preferGreatest[m]("traffic.summary.doubtful_bits_per_second"),
+		preferGreatest[m]("traffic.summary.leaked"),
+		preferGreatest[m]("traffic.summary.harmed"),
+		preferGreatest[m]("steps last arrived sampled traffic"),
 	}
 }
 
@@ -91,14 +91,14 @@ func MergeEntries(a, b *pb.HistoryEntry) *pb.HistoryEntry {
 	if a.GetIncident() != nil {
 		return Entry(mergeIncidents(a.GetIncident(), b.GetIncident()))
 	}
-	merged := unite(a.GetMitigation(), b.GetMitigation(), mitigationRules())
+	merged := mergeMessages(a.GetMitigation(), b.GetMitigation(), mitigationMergeRules())
 	return &pb.HistoryEntry{Entry: &pb.HistoryEntry_Mitigation{Mitigation: proto.CloneOf(merged)}}
 }
 
 // mergeIncidents merges two copies of an incident into a new message, whose targets, vectors and
 // detectors are in order of first appearance.
 func mergeIncidents(a, b *pb.Incident) *pb.Incident {
-	out := unite(a, b, incidentRules())
+	out := mergeMessages(a, b, incidentMergeRules())
 	if out == a {
 		return proto.CloneOf(a)
 	}
@@ -116,7 +116,7 @@ func mergeIncidents(a, b *pb.Incident) *pb.Incident {
 // incident. It returns endOfTime if no event or attack mentions the name.
 func firstAppearance(in *pb.Incident, name string) time.Time {
 	for _, e := range in.GetTimeline() {
-		if namesVectorOrTarget(e, name) {
+		if mentionsVectorOrTarget(e, name) {
 			return e.GetAt().AsTime()
 		}
 	}
@@ -131,12 +131,12 @@ func firstAppearance(in *pb.Incident, name string) time.Time {
 
 // unionOfStrings returns a rule that merges a repeated string field without duplicates. Shorter
 // strings sort first, so that M9 precedes M10.
-func allNames[M proto.Message](path string) rule[M] {
+func unionOfStrings[M proto.Message](path string) mergeRule[M] {
 	listIn := func(m M) protoreflect.List {
-		holder, field := locate(m, path)
+		holder, field := locateField(m, path)
 		return holder.Mutable(field).List()
 	}
-	return rule[M]{path, func(a, b M) M {
+	return mergeRule[M]{path, func(a, b M) M {
 		proto.Merge(a, b)
 		list := listIn(a)
 		var names []string
@@ -145,7 +145,7 @@ func allNames[M proto.Message](path string) rule[M] {
 		}
 		slices.SortFunc(names, func(x, y string) int { return cmp.Or(cmp.Compare(len(x), len(y)), cmp.Compare(x, y)) })
 		list.Truncate(0)
-		for _, name := range union(nil, names...) {
+		for _, name := range appendUnique(nil, names...) {
 			list.Append(protoreflect.ValueOfString(name))
 		}
 		return a
@@ -153,7 +153,7 @@ func allNames[M proto.Message](path string) rule[M] {
 }
 
 func laterMark(a, b *pb.IncidentMark) *pb.IncidentMark {
-	return greater(a, b, cmp.Or(compareBools(a != nil, b != nil), compareTimes(a.GetAt(), b.GetAt())))
+	return pickGreater(a, b, cmp.Or(compareBools(a != nil, b != nil), compareTimes(a.GetAt(), b.GetAt())))
 }
 
 // compareHarms orders findings of the harm check. A proven harm ranks above an unverified finding.
@@ -167,18 +167,18 @@ func compareHarms(a, b *pb.Harm) int {
 	)
 }
 
-func uniteEvents(a, b []*pb.IncidentEvent) []*pb.IncidentEvent {
+func mergeEvents(a, b []*pb.IncidentEvent) []*pb.IncidentEvent {
 	causeFirst := []string{"resumed", "attack", "mitigation", "need", "relief", "ended"}
 	compareKeys := func(x, y *pb.IncidentEvent) int {
 		return cmp.Or(
 			compareTimes(x.GetAt(), y.GetAt()),
 			cmp.Compare(slices.Index(causeFirst, x.GetWhat()), slices.Index(causeFirst, y.GetWhat())),
-			compareBools(isCreation(y), isCreation(x)),
+			compareBools(isCreationEvent(y), isCreationEvent(x)),
 			cmp.Compare(x.GetText(), y.GetText()),
 		)
 	}
-	all := uniteSorted(a, b, compareKeys, func(x, y *pb.IncidentEvent) *pb.IncidentEvent { return greater(x, y, 0) })
-	return trimEvents(all, storedVersions*keptEvents, storedVersions*maxEvents)
+	all := mergeByKey(a, b, compareKeys, func(x, y *pb.IncidentEvent) *pb.IncidentEvent { return pickGreater(x, y, 0) })
+	return trimEvents(all, storedVersions*keptFirstEvents, storedVersions*maxEvents)
 }
 
 // originOf returns an identifier for an attack summary, derived from the attack as it was first
@@ -197,7 +197,7 @@ func originOf(s *pb.AttackSummary) string {
 // Truncating the list is associative only if merging never changes an attack's rank, so the
 // magnitude of the peak rate is part of the key. Summaries with sampled charts are also kept
 // separate from those with reported charts. Consolidate later combines these versions.
-func uniteAttacks(a, b []*pb.AttackSummary) []*pb.AttackSummary {
+func mergeAttackSummaries(a, b []*pb.AttackSummary) []*pb.AttackSummary {
 	magnitude := func(s *pb.AttackSummary) int { return math.Ilogb(s.GetAttack().GetPeakBitsPerSecond()) }
 	compareKeys := func(x, y *pb.AttackSummary) int {
 		if order := cmp.Or(cmp.Compare(magnitude(y), magnitude(x)), compareStarts(y, x)); order != 0 {
@@ -205,9 +205,9 @@ func uniteAttacks(a, b []*pb.AttackSummary) []*pb.AttackSummary {
 		}
 		return cmp.Or(cmp.Compare(originOf(x), originOf(y)), compareBools(x.GetTraffic().GetEstimated(), y.GetTraffic().GetEstimated()))
 	}
-	rules := summaryRules()
-	all := uniteSorted(a, b, compareKeys, func(x, y *pb.AttackSummary) *pb.AttackSummary { return unite(x, y, rules) })
-	all = all[:min(len(all), storedVersions*maxListed)]
+	rules := summaryMergeRules()
+	all := mergeByKey(a, b, compareKeys, func(x, y *pb.AttackSummary) *pb.AttackSummary { return mergeMessages(x, y, rules) })
+	all = all[:min(len(all), storedVersions*maxListLength)]
 	slices.SortStableFunc(all, compareStarts)
 	return all
 }
@@ -223,7 +223,7 @@ func compareStarts(a, b *pb.AttackSummary) int {
 // Versions of a source that saw different traffic are kept separate. Otherwise truncating the list
 // would lose a flag in some merge orders but not in others. Consolidate later combines these
 // versions.
-func uniteSources(a, b *pb.SampledSources) *pb.SampledSources {
+func mergeSources(a, b *pb.SampledSources) *pb.SampledSources {
 	if a == nil || b == nil || proto.Equal(a, b) {
 		return cmp.Or(a, b)
 	}
@@ -238,9 +238,9 @@ func uniteSources(a, b *pb.SampledSources) *pb.SampledSources {
 			compareBools(x.GetOtherSourcePorts(), y.GetOtherSourcePorts()),
 		)
 	}
-	larger := func(x, y *pb.SampledSource) *pb.SampledSource { return greater(x, y, largerFirst(y, x)) }
-	all := uniteSorted(a.GetSources(), b.GetSources(), compareKeys, larger)
-	slices.SortStableFunc(all, largerFirst)
+	larger := func(x, y *pb.SampledSource) *pb.SampledSource { return pickGreater(x, y, compareSourcesByVolume(y, x)) }
+	all := mergeByKey(a.GetSources(), b.GetSources(), compareKeys, larger)
+	slices.SortStableFunc(all, compareSourcesByVolume)
 	return &pb.SampledSources{
 		Sources:   all[:min(len(all), storedVersions*maxSources)],
 		Truncated: a.GetTruncated() || b.GetTruncated() || len(all) > storedVersions*maxSources,
@@ -248,36 +248,36 @@ func uniteSources(a, b *pb.SampledSources) *pb.SampledSources {
 	}
 }
 
-func uniteSeries(a, b []*pb.Series) []*pb.Series {
+func mergeSeries(a, b []*pb.Series) []*pb.Series {
 	byName := func(x, y *pb.Series) int { return cmp.Compare(x.GetName(), y.GetName()) }
-	return uniteSorted(a, b, byName, func(x, y *pb.Series) *pb.Series {
-		return &pb.Series{Name: x.GetName(), Chart: uniteCharts(x.GetChart(), y.GetChart())}
+	return mergeByKey(a, b, byName, func(x, y *pb.Series) *pb.Series {
+		return &pb.Series{Name: x.GetName(), Chart: mergeCharts(x.GetChart(), y.GetChart())}
 	})
 }
 
 // mergeCharts merges two charts, keeping the higher point for each period. The points of the result
 // are aligned to multiples of their length, so that the merge order does not matter.
-func uniteCharts(a, b *pb.GetTrafficResponse) *pb.GetTrafficResponse {
+func mergeCharts(a, b *pb.GetTrafficResponse) *pb.GetTrafficResponse {
 	if a == nil || b == nil || proto.Equal(a, b) {
 		return cmp.Or(a, b)
 	}
 	x := seriesFrom(a, true)
 	y := seriesFrom(b, true)
-	if x.width == 0 || y.width == 0 {
-		return greater(a, b, cmp.Compare(x.width, y.width))
+	if x.stepsPerPoint == 0 || y.stepsPerPoint == 0 {
+		return pickGreater(a, b, cmp.Compare(x.stepsPerPoint, y.stepsPerPoint))
 	}
-	first := min(x.first, y.first)
-	last := max(x.last(), y.last())
-	out := series{peaks: true, width: 1}
-	for out.width < max(x.width, y.width) || last/out.width-first/out.width >= maxPoints {
-		out.width *= 2
+	first := min(x.firstStep, y.firstStep)
+	last := max(x.lastPointStep(), y.lastPointStep())
+	out := series{keepsPeaks: true, stepsPerPoint: 1}
+	for out.stepsPerPoint < max(x.stepsPerPoint, y.stepsPerPoint) || last/out.stepsPerPoint-first/out.stepsPerPoint >= maxPoints {
+		out.stepsPerPoint *= 2
 	}
-	out.first = first - first%out.width
-	out.points = slices.Repeat([]figures{rates(Unknown, Unknown)}, int((last-out.first)/out.width)+1)
+	out.firstStep = first - first%out.stepsPerPoint
+	out.points = slices.Repeat([]seriesPoint{newSeriesPoint(Unknown, Unknown)}, int((last-out.firstStep)/out.stepsPerPoint)+1)
 	for _, s := range []series{x, y} {
 		for i, point := range s.points {
-			place := (s.first + int64(i)*s.width - out.first) / out.width
-			out.points[place] = out.merge(out.points[place], point)
+			place := (s.firstStep + int64(i)*s.stepsPerPoint - out.firstStep) / out.stepsPerPoint
+			out.points[place] = out.mergePoints(out.points[place], point)
 		}
 	}
 	return out.proto(a.GetEstimated() || b.GetEstimated())

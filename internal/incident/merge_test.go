@@ -19,7 +19,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func checkRules[M proto.Message](t *testing.T, rules []rule[M]) {
+func checkRules[M proto.Message](t *testing.T, rules []mergeRule[M]) {
 	t.Helper()
 	count := map[string]int{}
 	for _, r := range rules {
@@ -37,12 +37,12 @@ func checkRules[M proto.Message](t *testing.T, rules []rule[M]) {
 }
 
 func TestEveryFieldHasAMergeRule(t *testing.T) {
-	checkRules(t, incidentRules())
-	checkRules(t, summaryRules())
-	checkRules(t, mitigationRules())
-	// uniteSources and uniteCharts build these messages field by field. Withheld is set in answers only.
-	checkRules(t, []rule[*pb.SampledSources]{{fields: "sources truncated expired withheld"}})
-	checkRules(t, []rule[*pb.TrafficPoint]{{fields: "arrives through legitimate_lost_share service_lost_share"}})
+	checkRules(t, incidentMergeRules())
+	checkRules(t, summaryMergeRules())
+	checkRules(t, mitigationMergeRules())
+	// mergeSources and mergeCharts build these messages field by field. Withheld is set in answers only.
+	checkRules(t, []mergeRule[*pb.SampledSources]{{fields: "sources truncated expired withheld"}})
+	checkRules(t, []mergeRule[*pb.TrafficPoint]{{fields: "arrives through legitimate_lost_share service_lost_share"}})
 }
 
 // generator fills every field by reflection, so that new ones are tested too. Few values make ties and equal keys frequent.
@@ -90,9 +90,9 @@ func (g generator) value(zero protoreflect.Value, depth int) protoreflect.Value 
 }
 
 func (g generator) chart() *pb.GetTrafficResponse {
-	s := series{first: stepAt(g.time(3000).AsTime()), width: g.Int64N(5)}
+	s := series{firstStep: stepAt(g.time(3000).AsTime()), stepsPerPoint: g.Int64N(5)}
 	for range g.IntN(maxPoints) {
-		s.points = append(s.points, rates(float64(g.IntN(9)-1), float64(g.IntN(3)-1)))
+		s.points = append(s.points, newSeriesPoint(float64(g.IntN(9)-1), float64(g.IntN(3)-1)))
 	}
 	return s.proto(g.IntN(2) == 0)
 }
@@ -110,7 +110,7 @@ func (g generator) incident(elements int) *pb.HistoryEntry {
 	}
 	name := func() string { return fmt.Sprint(g.IntN(2 * elements)) }
 	for range elements {
-		in.Targets = union(in.GetTargets(), name())
+		in.Targets = appendUnique(in.GetTargets(), name())
 		in.Timeline = append(in.Timeline, &pb.IncidentEvent{At: g.time(2), Text: "flood on " + name(), Detail: name()})
 		for range storedVersions {
 			in.Sources.Sources = append(in.Sources.Sources, &pb.SampledSource{
@@ -163,7 +163,7 @@ func TestPropertyUnion(t *testing.T) {
 		const many = 1100
 		full := checkLaws(t, seed, g.incident(many), g.incident(many), g.incident(many)).GetIncident()
 		got := []int{len(full.GetTargets()), len(full.GetAttacks()), len(full.GetTimeline()), len(full.GetSources().GetSources())}
-		if want := []int{maxListed, storedVersions * maxListed, storedVersions * maxEvents, storedVersions * maxSources}; !slices.Equal(got, want) {
+		if want := []int{maxListLength, storedVersions * maxListLength, storedVersions * maxEvents, storedVersions * maxSources}; !slices.Equal(got, want) {
 			t.Errorf("seed %d: the lists have %v elements, and the limits are %v", seed, got, want)
 		}
 		if shown := len(Present(nil, full).GetSources().GetSources()); shown != maxSources {
@@ -176,7 +176,7 @@ func TestPropertyUnion(t *testing.T) {
 func TestUnionPrefersSampledPoints(t *testing.T) {
 	start := time.Unix(1_800_000_000, 0)
 	record := func(points int, rate float64, sampled bool) *pb.Incident {
-		chart := series{first: stepAt(start), width: 1, points: slices.Repeat([]figures{rates(rate, 0)}, points)}
+		chart := series{firstStep: stepAt(start), stepsPerPoint: 1, points: slices.Repeat([]seriesPoint{newSeriesPoint(rate, 0)}, points)}
 		return &pb.Incident{Attacks: []*pb.AttackSummary{{Attack: &pb.Attack{AttackId: "a"}, Traffic: chart.proto(sampled)}}}
 	}
 	var got []float64

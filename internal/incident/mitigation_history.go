@@ -18,21 +18,21 @@ import (
 const maxHistories = 5000
 
 // mitigationHistory records the traffic of a mitigation over its whole lifetime.
-type history struct {
+type mitigationHistory struct {
 	// created distinguishes mitigations with the same ID, because IDs are reused after a restore.
 	created time.Time
 	summary *pb.TrafficSummary
 	// passedWeight and matchedWeight are the sums of the attack rates over which the summary's
 	// passed share and matched share are averaged.
-	arrived, sampled float64
-	series           series
-	last             int64  // number of the latest step
-	steps            uint64 // number of recorded steps
-	changed          bool   // true if changed since the last save
+	passedWeight, matchedWeight float64
+	series                      series
+	lastStep                    int64  // number of the latest step
+	steps                       uint64 // number of recorded steps
+	dirty                       bool   // true if changed since the last save
 }
 
 // setIfHigher sets *figure to value if value is known and higher, and reports whether it did.
-func raise(figure **float64, value float64) bool {
+func setIfHigher(figure **float64, value float64) bool {
 	if value < 0 || value <= FigureFrom(*figure) {
 		return false
 	}
@@ -40,31 +40,31 @@ func raise(figure **float64, value float64) bool {
 	return true
 }
 
-func (h *history) peak(bits, packets float64, at time.Time) {
-	if bits > 0 && raise(&h.summary.PeakBitsPerSecond, bits) {
+func (h *mitigationHistory) updatePeak(bits, packets float64, at time.Time) {
+	if bits > 0 && setIfHigher(&h.summary.PeakBitsPerSecond, bits) {
 		h.summary.PeakAt = timestamppb.New(at)
-		h.changed = true
+		h.dirty = true
 	}
-	if packets > 0 && raise(&h.summary.PeakPacketsPerSecond, packets) {
-		h.changed = true
+	if packets > 0 && setIfHigher(&h.summary.PeakPacketsPerSecond, packets) {
+		h.dirty = true
 	}
 }
 
 // addStep adds the traffic and the estimate of one step to the summary and to the time series.
-func (h *history) add(step int64, sum Sum, e *Effect) {
+func (h *mitigationHistory) addStep(step int64, sum Sum, e *Effect) {
 	s := h.summary
-	h.peak(sum.Arrives, e.Packets, startOf(step))
+	h.updatePeak(sum.Arrives, e.Packets, stepStartTime(step))
 	if sum.Arrives > 0 && sum.Through >= 0 {
-		s.PassedShare = new((s.GetPassedShare()*h.arrived + sum.Through) / (h.arrived + sum.Arrives))
+		s.PassedShare = new((s.GetPassedShare()*h.passedWeight + sum.Through) / (h.passedWeight + sum.Arrives))
 		s.Estimated = s.GetEstimated() || sum.Estimated
-		h.arrived += sum.Arrives
+		h.passedWeight += sum.Arrives
 	}
 	if e.Bits > 0 && e.Matched >= 0 {
-		s.MatchedShare = new((s.GetMatchedShare()*h.sampled + e.Matched*e.Bits) / (h.sampled + e.Bits))
-		h.sampled += e.Bits
+		s.MatchedShare = new((s.GetMatchedShare()*h.matchedWeight + e.Matched*e.Bits) / (h.matchedWeight + e.Bits))
+		h.matchedWeight += e.Bits
 	}
-	raise(&s.LegitimateLostShare, e.Lost)
-	if raise(&s.ServiceLostShare, e.ServiceLost) {
+	setIfHigher(&s.LegitimateLostShare, e.Lost)
+	if setIfHigher(&s.ServiceLostShare, e.ServiceLost) {
 		s.Service = e.Service
 	}
 	s.DoubtfulBitsPerSecond = max(s.GetDoubtfulBitsPerSecond(), e.Doubtful)
@@ -74,48 +74,48 @@ func (h *history) add(step int64, sum Sum, e *Effect) {
 	if e.Harms {
 		s.Harmed = durationpb.New(s.GetHarmed().AsDuration() + Step)
 	}
-	if h.steps == 0 || step <= h.last {
+	if h.steps == 0 || step <= h.lastStep {
 		// Start a new series at the first step, or after the clock has jumped back.
 		h.series = series{}
 	}
-	point := rates(sum.Arrives, sum.Through)
-	h.series.set(step, figures{point[0], point[1], float32(e.Lost), float32(e.ServiceLost)})
-	h.last = step
+	point := newSeriesPoint(sum.Arrives, sum.Through)
+	h.series.set(step, seriesPoint{point[0], point[1], float32(e.Lost), float32(e.ServiceLost)})
+	h.lastStep = step
 	h.steps++
-	h.changed = true
+	h.dirty = true
 }
 
-func (h *history) traffic() *pb.GetTrafficResponse {
+func (h *mitigationHistory) trafficProto() *pb.GetTrafficResponse {
 	out := cmp.Or(h.series.proto(h.summary.GetEstimated()), &pb.GetTrafficResponse{})
 	out.Summary = proto.CloneOf(h.summary)
 	return out
 }
 
-type histories struct {
-	mu sync.Mutex // guards byID and each history in it
-	of map[policy.MitigationID]*history
+type mitigationHistories struct {
+	mu   sync.Mutex // guards byID and each history in it
+	byID map[policy.MitigationID]*mitigationHistory
 }
 
 // getOrCreate returns the history of m, which it creates if necessary. It returns nil if
 // maxHistories is reached. The caller must hold hs.mu.
-func (hs *histories) open(m *policy.Mitigation, step int64) *history {
-	h := hs.of[m.ID]
-	if h == nil && len(hs.of) >= maxHistories {
+func (hs *mitigationHistories) getOrCreate(m *policy.Mitigation, step int64) *mitigationHistory {
+	h := hs.byID[m.ID]
+	if h == nil && len(hs.byID) >= maxHistories {
 		return nil
 	}
 	if h == nil || !h.created.Equal(m.Created) {
-		h = &history{
-			created: m.Created, last: step, series: series{first: step, width: 1},
+		h = &mitigationHistory{
+			created: m.Created, lastStep: step, series: series{firstStep: step, stepsPerPoint: 1},
 			summary: &pb.TrafficSummary{Leaked: durationpb.New(0), Harmed: durationpb.New(0)},
 		}
-		hs.of[m.ID] = h
+		hs.byID[m.ID] = h
 	}
 	return h
 }
 
 // recordReportedPeak updates the peak rates of a mitigation from a report immediately, because the
 // attack may end before the next step.
-func (hs *histories) reported(s *policy.State, a *SignalRecord) {
+func (hs *mitigationHistories) recordReportedPeak(s *policy.State, a *SignalRecord) {
 	m, ok := s.Mitigation(a.Verdict.Mitigation)
 	noRate := a.Peak <= 0 && a.Packets <= 0
 	if !ok || m.Phase == policy.Over || noRate {
@@ -123,18 +123,18 @@ func (hs *histories) reported(s *policy.State, a *SignalRecord) {
 	}
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	if h := hs.open(m, stepBefore(a.Last)); h != nil {
-		h.peak(a.Peak, a.Packets, a.Last)
+	if h := hs.getOrCreate(m, lastCompletedStep(a.Last)); h != nil {
+		h.updatePeak(a.Peak, a.Packets, a.Last)
 	}
 }
 
 // recordStep adds the sums of one step to the histories. It also removes the histories of ended
 // mitigations once they have been saved.
-func (hs *histories) record(s *policy.State, step int64, sums []Sum, effects Effects) {
+func (hs *mitigationHistories) recordStep(s *policy.State, step int64, sums []Sum, effects Effects) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	maps.DeleteFunc(hs.of, func(id policy.MitigationID, h *history) bool {
-		if h.changed || step-h.last <= sameClock {
+	maps.DeleteFunc(hs.byID, func(id policy.MitigationID, h *mitigationHistory) bool {
+		if h.dirty || step-h.lastStep <= maxClockSkewSteps {
 			return false
 		}
 		m, ok := s.Mitigation(id)
@@ -145,31 +145,31 @@ func (hs *histories) record(s *policy.State, step int64, sums []Sum, effects Eff
 		if !ok {
 			continue
 		}
-		h := hs.open(m, step)
+		h := hs.getOrCreate(m, step)
 		if h == nil {
 			continue
 		}
-		repeated := h.steps > 0 && step <= h.last && h.last-step < sameClock
+		repeated := h.steps > 0 && step <= h.lastStep && h.lastStep-step < maxClockSkewSteps
 		if !repeated {
-			h.add(step, sum, effects.OfMitigation(m.ID))
+			h.addStep(step, sum, effects.OfMitigation(m.ID))
 		}
 	}
 }
 
 // collectUnsaved returns an entry for each changed history, and marks it as saved. It releases the
 // lock after each history, because signal processing waits for that lock.
-func (hs *histories) unsaved() []*pb.HistoryEntry {
+func (hs *mitigationHistories) collectUnsaved() []*pb.HistoryEntry {
 	hs.mu.Lock()
-	all := maps.Clone(hs.of)
+	all := maps.Clone(hs.byID)
 	hs.mu.Unlock()
 	var out []*pb.HistoryEntry
 	for id, h := range all {
 		hs.mu.Lock()
-		if h.changed {
-			h.changed = false
+		if h.dirty {
+			h.dirty = false
 			out = append(out, &pb.HistoryEntry{Entry: &pb.HistoryEntry_Mitigation{Mitigation: &pb.MitigationHistory{
-				Mitigation: uint64(id), Created: timestamppb.New(h.created), Last: timestamppb.New(startOf(h.last)),
-				Traffic: h.traffic(), Arrived: h.arrived, Sampled: h.sampled, Steps: h.steps,
+				Mitigation: uint64(id), Created: timestamppb.New(h.created), Last: timestamppb.New(stepStartTime(h.lastStep)),
+				Traffic: h.trafficProto(), Arrived: h.passedWeight, Sampled: h.matchedWeight, Steps: h.steps,
 			}}})
 		}
 		hs.mu.Unlock()
@@ -179,34 +179,34 @@ func (hs *histories) unsaved() []*pb.HistoryEntry {
 
 // resume loads a saved history that was updated within the last day. An existing history in memory
 // is replaced only if the saved one is clearly longer. The maxima of both are kept.
-func (hs *histories) resume(in *pb.MitigationHistory, now time.Time) {
+func (hs *mitigationHistories) resume(in *pb.MitigationHistory, now time.Time) {
 	if now.Sub(in.GetLast().AsTime()) > LongSpan || in.GetTraffic().GetSummary() == nil {
 		return
 	}
 	id := policy.MitigationID(in.GetMitigation())
-	saved := &history{
-		created: in.GetCreated().AsTime(), summary: proto.CloneOf(in.GetTraffic().GetSummary()), arrived: in.GetArrived(), sampled: in.GetSampled(),
-		series: seriesFrom(in.GetTraffic(), false), last: stepAt(in.GetLast().AsTime()), steps: in.GetSteps(),
+	saved := &mitigationHistory{
+		created: in.GetCreated().AsTime(), summary: proto.CloneOf(in.GetTraffic().GetSummary()), passedWeight: in.GetArrived(), matchedWeight: in.GetSampled(),
+		series: seriesFrom(in.GetTraffic(), false), lastStep: stepAt(in.GetLast().AsTime()), steps: in.GetSteps(),
 	}
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	own := hs.of[id]
-	missing := own == nil && len(hs.of) < maxHistories
+	own := hs.byID[id]
+	missing := own == nil && len(hs.byID) < maxHistories
 	if missing {
-		hs.of[id] = saved
+		hs.byID[id] = saved
 	}
 	if own == nil || !own.created.Equal(saved.created) {
 		return
 	}
 	kept, other := own, saved
-	if saved.steps > own.steps+uint64(adoptAfter/Step) {
+	if saved.steps > own.steps+uint64(minLeadToAdopt/Step) {
 		kept, other = saved, own
 	}
 	longer := &pb.MitigationHistory{Steps: 1, Traffic: &pb.GetTrafficResponse{Summary: kept.summary}}
 	shorter := &pb.MitigationHistory{Traffic: &pb.GetTrafficResponse{Summary: other.summary}}
-	kept.summary = unite(longer, shorter, mitigationRules()).GetTraffic().GetSummary()
-	kept.changed = own.changed
-	hs.of[id] = kept
+	kept.summary = mergeMessages(longer, shorter, mitigationMergeRules()).GetTraffic().GetSummary()
+	kept.dirty = own.dirty
+	hs.byID[id] = kept
 }
 
 // History returns the chart and the traffic summary for the whole lifetime of a mitigation, or nil
@@ -214,8 +214,8 @@ func (hs *histories) resume(in *pb.MitigationHistory, now time.Time) {
 func (store *Store) History(m *policy.Mitigation) *pb.GetTrafficResponse {
 	store.histories.mu.Lock()
 	defer store.histories.mu.Unlock()
-	if h := store.histories.of[m.ID]; h != nil && h.created.Equal(m.Created) {
-		return h.traffic()
+	if h := store.histories.byID[m.ID]; h != nil && h.created.Equal(m.Created) {
+		return h.trafficProto()
 	}
 	return nil
 }
@@ -224,16 +224,16 @@ func (store *Store) History(m *policy.Mitigation) *pb.GetTrafficResponse {
 // recorded step with values from the mitigation's history. start is the time of the first point.
 func (store *Store) FillFromHistory(history *pb.GetTrafficResponse, start time.Time, points []Point) {
 	store.curves.mu.Lock()
-	first := store.curves.first
+	first := store.curves.firstStep
 	store.curves.mu.Unlock()
 	saved := seriesFrom(history, false)
 	for i := range points {
 		step := stepAt(start) + int64(i)
 		recordedHere := first != 0 && step >= first
-		if saved.width == 0 || step < saved.first || recordedHere {
+		if saved.stepsPerPoint == 0 || step < saved.firstStep || recordedHere {
 			continue
 		}
-		if at := int((step - saved.first) / saved.width); at < len(saved.points) {
+		if at := int((step - saved.firstStep) / saved.stepsPerPoint); at < len(saved.points) {
 			points[i] = Point{float64(saved.points[at][0]), float64(saved.points[at][1])}
 		}
 	}

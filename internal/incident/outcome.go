@@ -54,7 +54,7 @@ const LongestPause = 90 * time.Second
 
 // ruleEffectDelay is how long after the first rule the harm check may still be using samples from
 // before that rule.
-const rulesShow = 40 * time.Second
+const ruleEffectDelay = 40 * time.Second
 
 // Outcome returns the short label of an incident's outcome.
 func Outcome(in *pb.Incident) string { return OutcomeOf(in).String() }
@@ -72,7 +72,7 @@ func OutcomeOf(in *pb.Incident) OutcomeKind {
 		return OutcomeUndelivered
 	case in.GetHarmedUnderRules():
 		return OutcomeFailed
-	case HadRules(in) && backUnderAttack(in):
+	case HadRules(in) && wasOnlineDuringAttack(in):
 		return OutcomeProtected
 	case HadRules(in):
 		return OutcomeAnnounced
@@ -91,7 +91,7 @@ func OutcomeOf(in *pb.Incident) OutcomeKind {
 // wasOnlineDuringAttack reports whether the customer came back online at least one step before the
 // attack ended. The end is known only to within a step, and a later recovery does not show that the
 // rules worked.
-func backUnderAttack(in *pb.Incident) bool {
+func wasOnlineDuringAttack(in *pb.Incident) bool {
 	end := cmp.Or(in.GetQuietSince(), in.GetEnded(), endOfTime())
 	return in.GetBack() != nil && in.GetBack().AsTime().Add(Step).Before(end.AsTime())
 }
@@ -102,17 +102,17 @@ func Delivered(in *pb.Incident) *timestamppb.Timestamp {
 	if in.GetUndelivered() {
 		return nil
 	}
-	return later(in.GetMitigated(), in.GetUndeliveredUntil())
+	return laterTimestamp(in.GetMitigated(), in.GetUndeliveredUntil())
 }
 
 // updateOutcome updates the incident's outcome fields for one tick. row is the incident's most
 // urgent attack, and v is its status.
-func (t *tick) addOutcome(in *pb.Incident, row *MergedAttack, v StatusWithReason) {
+func (t *tickPass) updateOutcome(in *pb.Incident, row *MergedAttack, v StatusWithReason) {
 	now := timestamppb.New(t.now)
-	sinceRules := t.now.Sub(later(in.GetMitigated(), in.GetUndeliveredUntil()).AsTime())
+	sinceRules := t.now.Sub(laterTimestamp(in.GetMitigated(), in.GetUndeliveredUntil()).AsTime())
 	// A rule that arrives after the attack has mitigated nothing.
 	tooLate := in.GetUndelivered() && v.Status == Over
-	firstRules := in.GetMitigated() == nil || sinceRules < rulesShow
+	firstRules := in.GetMitigated() == nil || sinceRules < ruleEffectDelay
 	in.Undelivered = tooLate || (row.Undelivered && firstRules)
 	if in.GetUndelivered() {
 		in.UndeliveredUntil = now
@@ -121,7 +121,7 @@ func (t *tick) addOutcome(in *pb.Incident, row *MergedAttack, v StatusWithReason
 	suffers := v.Reason == HarmedCode || v.Reason == HarmsCode || seemsHarmed
 	notStopped := v.Reason == GetsThroughCode || v.Reason == UnreachedCode || v.Reason == TransitFullCode
 	passes := v.Status == NeedsYou && notStopped
-	rulesInEffect := in.GetMitigated() != nil && sinceRules >= rulesShow
+	rulesInEffect := in.GetMitigated() != nil && sinceRules >= ruleEffectDelay
 	if (suffers || passes) && rulesInEffect {
 		in.HarmedUnderRules = true
 	}
@@ -131,12 +131,12 @@ func (t *tick) addOutcome(in *pb.Incident, row *MergedAttack, v StatusWithReason
 	case suffers:
 		harmed += t.elapsed()
 		in.Back = nil
-	case v.Reason == UnverifiedCode, passes && !row.online():
+	case v.Reason == UnverifiedCode, passes && !row.isCustomerOnline():
 		unknown += t.elapsed()
 		in.Back = nil
-	case row.online() && v.Reason == UnreachedCode:
+	case row.isCustomerOnline() && v.Reason == UnreachedCode:
 		// The rules are missing, so they are not the reason why the customer is online.
-	case row.online():
+	case row.isCustomerOnline():
 		in.Back = cmp.Or(in.GetBack(), now)
 	case v.Status != Over && v.Reason != BusyCode:
 		unknown += t.elapsed()

@@ -35,17 +35,17 @@ func AttackEnd(s *pb.AttackSummary) *timestamppb.Timestamp {
 	if s.GetEnded() == nil && s.GetAttack().GetStatus() != Over {
 		return nil
 	}
-	return lastTraffic(s)
+	return trafficEndTime(s)
 }
 
-func lastTraffic(s *pb.AttackSummary) *timestamppb.Timestamp {
+func trafficEndTime(s *pb.AttackSummary) *timestamppb.Timestamp {
 	return cmp.Or(s.GetAttack().GetEffect().GetQuietSince(), s.GetEnded())
 }
 
 // backdateStart moves the start of an incident back from its first report to the time at which the
 // traffic rose in the chart of its first attack.
-func (r *record) backdate(a *attackRecord, row *MergedAttack) {
-	if !row.First.Equal(FirstReported(r.brief)) || a.summary.UsualBitsPerSecond == nil || a.chart.width != 1 {
+func (r *incidentRecord) backdateStart(a *attackRecord, row *MergedAttack) {
+	if !row.First.Equal(FirstReported(r.overview)) || a.summary.UsualBitsPerSecond == nil || a.chart.stepsPerPoint != 1 {
 		return
 	}
 	usual := a.summary.GetUsualBitsPerSecond()
@@ -53,7 +53,7 @@ func (r *record) backdate(a *attackRecord, row *MergedAttack) {
 	flooded := usual + max(usual, row.Peak/2)
 	chart := a.chart.proto(true)
 	points := chart.GetPoints()
-	reported := int(stepAt(row.First) - a.chart.first)
+	reported := int(stepAt(row.First) - a.chart.firstStep)
 	if reported < 0 || reported > len(points) {
 		return
 	}
@@ -61,9 +61,9 @@ func (r *record) backdate(a *attackRecord, row *MergedAttack) {
 	for rise > 0 && points[rise-1].GetArrives() > flooded {
 		rise--
 	}
-	if began := pointTime(chart, rise); rise < reported && began.Before(r.brief.GetBegan().AsTime()) {
-		r.brief.FirstReported = timestamppb.New(row.First)
-		r.brief.Began = timestamppb.New(began)
+	if began := pointTime(chart, rise); rise < reported && began.Before(r.overview.GetBegan().AsTime()) {
+		r.overview.FirstReported = timestamppb.New(row.First)
+		r.overview.Began = timestamppb.New(began)
 	}
 }
 
@@ -85,27 +85,27 @@ func (row *MergedAttack) absentSince(before time.Time) time.Time {
 // stopped at the given time. A detector that still measures the attack long afterwards sees traffic
 // that the flow store misses.
 func (row *MergedAttack) mayHaveStopped(at time.Time) bool {
-	return at.After(row.First) && row.Measured.Sub(at) < 2*stillMeasured
+	return at.After(row.First) && row.Measured.Sub(at) < 2*rateValidity
 }
 
 // quietSince returns the time at which the last attack of an incident stopped, or nil if an attack
 // is ongoing. urgent is the attack that determines the incident's status.
-func (r *record) quietSince(a *activity, urgent *MergedAttack) *timestamppb.Timestamp {
+func (r *incidentRecord) quietSince(a *incidentActivity, urgent *MergedAttack) *timestamppb.Timestamp {
 	var since *timestamppb.Timestamp
-	if urgent.quiet() {
-		since = later(TimeProto(urgent.Effect.QuietSince), r.brief.GetBegan())
+	if urgent.isQuiet() {
+		since = laterTimestamp(TimeProto(urgent.Effect.QuietSince), r.overview.GetBegan())
 	}
-	if slices.ContainsFunc(a.rows, func(row *MergedAttack) bool { return row.Effect.flowing() }) || urgent.Effect.flowing() {
+	if slices.ContainsFunc(a.attacks, func(row *MergedAttack) bool { return row.Effect.isAttackFlowing() }) || urgent.Effect.isAttackFlowing() {
 		return nil
 	}
-	if len(a.rows) == 0 && len(a.mitigations) > 0 { // The reports may have been lost in a restart.
-		return cmp.Or(r.brief.GetQuietSince(), since)
+	if len(a.attacks) == 0 && len(a.mitigations) > 0 { // The reports may have been lost in a restart.
+		return cmp.Or(r.overview.GetQuietSince(), since)
 	}
-	for _, s := range r.summaries() {
-		if lastTraffic(s) == nil {
+	for _, s := range r.attackSummaries() {
+		if trafficEndTime(s) == nil {
 			return nil
 		}
-		since = later(since, lastTraffic(s))
+		since = laterTimestamp(since, trafficEndTime(s))
 	}
 	return since
 }
@@ -123,7 +123,7 @@ func Shown(in *pb.Incident) *pb.Incident {
 	if out.GetEnded() != nil {
 		out.Status = Over
 		out.PagedFor = noNeed
-		out.Assessment = overSince(out.GetEnded())
+		out.Assessment = endedAssessment(out.GetEnded())
 	}
 	for _, summary := range out.GetAttacks() {
 		ShowEnd(summary)
@@ -138,10 +138,10 @@ func ShowEnd(s *pb.AttackSummary) {
 	s.Ended = AttackEnd(s)
 	if a != nil && s.GetEnded() != nil {
 		a.Status = Over
-		a.Assessment = overSince(s.GetEnded())
+		a.Assessment = endedAssessment(s.GetEnded())
 	}
 }
 
-func overSince(end *timestamppb.Timestamp) *pb.Assessment {
-	return &pb.Assessment{Reason: string(QuietCode), Sentence: quietText(end.AsTime()) + "."}
+func endedAssessment(end *timestamppb.Timestamp) *pb.Assessment {
+	return &pb.Assessment{Reason: string(QuietCode), Sentence: formatQuietSince(end.AsTime()) + "."}
 }

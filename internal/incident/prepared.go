@@ -42,7 +42,7 @@ type SignatureEffect struct {
 
 // sumSignatureEffects adds up the detector's estimates for the signatures. It returns nil if they
 // have no attack share.
-func effectOf(signatures []attack.Signature) *SignatureEffect {
+func sumSignatureEffects(signatures []attack.Signature) *SignatureEffect {
 	var e SignatureEffect
 	measured := true
 	for _, one := range signatures {
@@ -62,8 +62,8 @@ func effectOf(signatures []attack.Signature) *SignatureEffect {
 
 // storePreparedRules copies into the report the rules of a signal that an operator may want to
 // start: the proposal and, in observe mode, the signatures.
-func (a *SignalRecord) prepare(sig *attack.Signal) {
-	a.SignatureEffect = effectOf(sig.Signatures)
+func (a *SignalRecord) storePreparedRules(sig *attack.Signal) {
+	a.SignatureEffect = sumSignatureEffects(sig.Signatures)
 	startable := sig.Proposal != nil || (a.ObserveMode && len(sig.Signatures) > 0)
 	if startable && len(sig.Targets) > len(a.Targets) {
 		a.Unlisted = slices.Clone(sig.Targets[len(a.Targets):])
@@ -76,7 +76,7 @@ func (a *SignalRecord) prepare(sig *attack.Signal) {
 			DeliveredWith: p.DeliveredWith, DeliveredWithout: p.DeliveredWithout, LegitimateShare: p.LegitimateShare,
 		}
 		for _, m := range p.Matches {
-			a.Proposal.Matches = append(a.Proposal.Matches, matchText(m))
+			a.Proposal.Matches = append(a.Proposal.Matches, formatMatch(m))
 		}
 	}
 	if !a.ObserveMode {
@@ -84,7 +84,7 @@ func (a *SignalRecord) prepare(sig *attack.Signal) {
 	}
 	a.Verdict.Reason = ObserveModeCode.Textf("observe mode: it %s", format.WithoutDrillPrefix(a.Verdict.Reason.Text))
 	for _, one := range sig.Signatures {
-		a.Signatures = append(a.Signatures, matchText(one.Match))
+		a.Signatures = append(a.Signatures, formatMatch(one.Match))
 	}
 }
 
@@ -101,7 +101,7 @@ func (a *SignalRecord) allTargets() []netip.Prefix {
 }
 
 // formatMatch formats m for the --match flag. It omits the address family, which the targets imply.
-func matchText(m flowspec.Match) string {
+func formatMatch(m flowspec.Match) string {
 	return strings.TrimSpace(strings.TrimPrefix(m.String(), strings.ToLower(m.Family.String())))
 }
 
@@ -133,7 +133,7 @@ func (a *SignalRecord) preparedMatches() []flowspec.Match {
 
 // preparedRulesCoveredBy reports whether m matches nearly all packets that the report's prepared
 // rules match.
-func (a *SignalRecord) preparedIn(m *policy.Mitigation) bool {
+func (a *SignalRecord) preparedRulesCoveredBy(m *policy.Mitigation) bool {
 	matches := a.preparedMatches()
 	return len(matches) > 0 && attack.NearlyCovers(m.Variants, matches)
 }
@@ -152,7 +152,7 @@ type PreparedRules struct {
 func (a *SignalRecord) PreparedRules(s *policy.State) *PreparedRules {
 	out := &PreparedRules{Targets: a.allTargets(), Action: attack.Action{Kind: attack.Discard}}
 	for _, m := range a.preparedMatches() {
-		out.Matches = append(out.Matches, matchText(m))
+		out.Matches = append(out.Matches, formatMatch(m))
 	}
 	if len(out.Matches) == 0 || len(out.Targets) == 0 {
 		return nil
@@ -171,19 +171,19 @@ func (o *PreparedRules) Match() string {
 
 // maxMatchesInCommand is the most matches that a suggested command lists. With more, the command
 // would be too long to read.
-const spelledMatches = 3
+const maxMatchesInCommand = 3
 
 // Command returns the shell command that starts the mitigation. If there are many matches or
 // targets, the command refers to the attack by its ID instead of listing them.
 func (o *PreparedRules) Command(attackID string) string {
-	what := "--prepared '" + strings.ReplaceAll(attackID, "'", `'\''`) + "'"
-	if len(o.Matches) <= spelledMatches && len(o.Targets) <= MaxTargets {
+	args := "--prepared '" + strings.ReplaceAll(attackID, "'", `'\''`) + "'"
+	if len(o.Matches) <= maxMatchesInCommand && len(o.Targets) <= MaxTargets {
 		var targets []string
 		for _, t := range o.Targets {
 			targets = append(targets, t.String())
 		}
 		// A formatted match contains no quotes, and a formatted action is the name of its flag.
-		what = fmt.Sprintf("--target %s --match '%s' --%s", strings.Join(targets, ","), o.Match(), o.Action)
+		args = fmt.Sprintf("--target %s --match '%s' --%s", strings.Join(targets, ","), o.Match(), o.Action)
 	}
-	return "tidegate mitigation start " + what + " --reason 'prepared rule'"
+	return "tidegate mitigation start " + args + " --reason 'prepared rule'"
 }

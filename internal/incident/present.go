@@ -28,20 +28,20 @@ func Present(live, stored *pb.Incident) *pb.Incident {
 	if live != nil && stored != nil {
 		out = mergeLive(live, stored)
 	}
-	fold(out)
-	foldSources(out.GetSources())
+	deduplicate(out)
+	deduplicateSources(out.GetSources())
 	keepMarkedDuplicate(out)
 	out.Mark = effectiveMark(out)
-	discountFalseAlarms(out, out.GetAttacks())
+	excludeFalseAlarmsFromPeak(out, out.GetAttacks())
 	return out
 }
 
 // mergeLive is like mergeIncidents, but live may still be ongoing, in which case the result is too.
 // It takes ownership of live.
 func mergeLive(live, stored *pb.Incident) *pb.Incident {
-	replaceEnds(live, nil, endOfTime())
+	replaceEndTimes(live, nil, endOfTime())
 	out := mergeIncidents(live, stored)
-	replaceEnds(out, endOfTime(), nil)
+	replaceEndTimes(out, endOfTime(), nil)
 	if out.GetEnded() == nil {
 		out.Group = live.GetGroup()
 		out.Harm = cmp.Or(live.GetHarm(), out.GetHarm())
@@ -49,7 +49,7 @@ func mergeLive(live, stored *pb.Incident) *pb.Incident {
 	return out
 }
 
-func replaceEnds(in *pb.Incident, from, to *timestamppb.Timestamp) {
+func replaceEndTimes(in *pb.Incident, from, to *timestamppb.Timestamp) {
 	if proto.Equal(in.GetEnded(), from) {
 		in.Ended = to
 	}
@@ -62,16 +62,16 @@ func replaceEnds(in *pb.Incident, from, to *timestamppb.Timestamp) {
 
 // deduplicate combines the versions of each event and attack that different nodes have recorded. It
 // compares them by similarity, which is not associative, so it cannot be part of MergeEntries.
-func fold(in *pb.Incident) {
-	replaceEnds(in, nil, endOfTime())
-	in.Timeline = foldEvents(in.GetTimeline())
-	in.Attacks = foldAttacks(in.GetAttacks())
-	replaceEnds(in, endOfTime(), nil)
+func deduplicate(in *pb.Incident) {
+	replaceEndTimes(in, nil, endOfTime())
+	in.Timeline = deduplicateEvents(in.GetTimeline())
+	in.Attacks = deduplicateAttacks(in.GetAttacks())
+	replaceEndTimes(in, endOfTime(), nil)
 }
 
 // deduplicateEvents drops each event that repeats the previous event on the same topic within one
 // Step. Such repetitions arise because each node timestamps events by its own ticks.
-func foldEvents(all []*pb.IncidentEvent) []*pb.IncidentEvent {
+func deduplicateEvents(all []*pb.IncidentEvent) []*pb.IncidentEvent {
 	var out []*pb.IncidentEvent
 	latest := map[string]*pb.IncidentEvent{}
 	for _, e := range all {
@@ -87,7 +87,7 @@ func foldEvents(all []*pb.IncidentEvent) []*pb.IncidentEvent {
 		previous := latest[topic]
 		same := previous != nil && (e.GetWhat() == "attack" || e.GetText() == previous.GetText())
 		// A node that joins late logs these events again, at any distance.
-		lasting := topic == "need" || isCreation(e)
+		lasting := topic == "need" || isCreationEvent(e)
 		if same && (lasting || e.GetAt().AsTime().Sub(previous.GetAt().AsTime()) < Step) {
 			continue
 		}
@@ -97,37 +97,37 @@ func foldEvents(all []*pb.IncidentEvent) []*pb.IncidentEvent {
 		latest[topic] = e
 		out = append(out, e)
 	}
-	return trimEvents(out, keptEvents, maxEvents)
+	return trimEvents(out, keptFirstEvents, maxEvents)
 }
 
 // deduplicateAttacks merges the summaries that describe the same attack. It keeps at most
 // maxListLength attacks, preferring ongoing and large ones.
-func foldAttacks(all []*pb.AttackSummary) []*pb.AttackSummary {
+func deduplicateAttacks(all []*pb.AttackSummary) []*pb.AttackSummary {
 	var out []*pb.AttackSummary
 	latestFirst := func(a, b *pb.AttackSummary) int { return compareTimes(b.GetEnded(), a.GetEnded()) }
 	ordered := slices.SortedStableFunc(slices.Values(all), latestFirst)
-	versions := newPartition(len(ordered))
+	versions := newUnionFind(len(ordered))
 	byOrigin := map[string]int{}
 	for i, s := range ordered {
 		if j, known := byOrigin[originOf(s)]; known {
 			versions.join(i, j)
-		} else if j := slices.IndexFunc(ordered[:i], func(later *pb.AttackSummary) bool { return continues(later, s) }); j >= 0 {
+		} else if j := slices.IndexFunc(ordered[:i], func(later *pb.AttackSummary) bool { return continuesAttack(later, s) }); j >= 0 {
 			versions.join(i, j)
 		}
 		byOrigin[originOf(s)] = i
 	}
 	groups := versions.groups()
-	if len(groups) == len(all) && len(all) <= maxListed {
+	if len(groups) == len(all) && len(all) <= maxListLength {
 		return all
 	}
 	for _, group := range groups {
-		out = append(out, foldVersions(ordered, group))
+		out = append(out, mergeSummaryVersions(ordered, group))
 	}
 	slices.SortStableFunc(out, func(a, b *pb.AttackSummary) int {
 		running := compareBools(proto.Equal(b.GetEnded(), endOfTime()), proto.Equal(a.GetEnded(), endOfTime()))
 		return cmp.Or(running, cmp.Compare(b.GetAttack().GetPeakBitsPerSecond(), a.GetAttack().GetPeakBitsPerSecond()))
 	})
-	out = out[:min(len(out), maxListed)]
+	out = out[:min(len(out), maxListLength)]
 	slices.SortStableFunc(out, compareStarts)
 	return out
 }
@@ -135,7 +135,7 @@ func foldAttacks(all []*pb.AttackSummary) []*pb.AttackSummary {
 // continuesAttack reports whether later describes the same attack as earlier, which must not have
 // ended after it. later must cover all targets of earlier, because the targets determine who may
 // see the traffic.
-func continues(later, earlier *pb.AttackSummary) bool {
+func continuesAttack(later, earlier *pb.AttackSummary) bool {
 	a := later.GetAttack()
 	b := earlier.GetAttack()
 	if compareTimes(a.GetFirstReported(), earlier.GetEnded()) > 0 {
@@ -149,7 +149,7 @@ func continues(later, earlier *pb.AttackSummary) bool {
 
 // mergeSummaryVersions merges the summaries at the indexes in group. Rates reported by a detector
 // appear in the chart only after the end of the flow samples.
-func foldVersions(all []*pb.AttackSummary, group []int) *pb.AttackSummary {
+func mergeSummaryVersions(all []*pb.AttackSummary, group []int) *pb.AttackSummary {
 	var sampledUntil time.Time
 	for _, i := range group {
 		chart := all[i].GetTraffic()
@@ -165,7 +165,7 @@ func foldVersions(all []*pb.AttackSummary, group []int) *pb.AttackSummary {
 				point.Reset()
 			}
 		}
-		out = unite(out, all[i], summaryRules())
+		out = mergeMessages(out, all[i], summaryMergeRules())
 	}
 	return out
 }

@@ -20,41 +20,41 @@ import (
 
 // probeLossSeries is the name of the time series of probe loss. It is the only series that is
 // measured instead of estimated.
-const probeLoss = "probe_loss"
+const probeLossSeries = "probe_loss"
 
 // updateIncident records one tick of an ongoing incident: its attacks, mitigations, rates, harm and
 // status.
-func (t *tick) update(r *record, a *activity) {
-	in := r.brief
+func (t *tickPass) updateIncident(r *incidentRecord, a *incidentActivity) {
+	in := r.overview
 	if in.GetEnded() != nil && !r.restored {
-		r.log(&pb.IncidentEvent{At: timestamppb.New(t.now), What: "resumed", Text: "the incident resumed"})
+		r.logEvent(&pb.IncidentEvent{At: timestamppb.New(t.now), What: "resumed", Text: "the incident resumed"})
 	}
 	in.Ended = nil
-	r.seen = t.now
+	r.lastActive = t.now
 	r.restored = false
-	r.changed = true
+	r.dirty = true
 	if c, ok := t.state.Customer(inventory.CustomerID(in.GetCustomer())); ok {
 		in.CustomerName = c.Name
 	}
-	r.followRows(t.state, a, t.now)
+	r.updateAttacks(t.state, a, t.now)
 	for _, m := range a.mitigations {
 		r.addMitigation(m.ID)
-		if len(a.rows) == 0 {
-			in.Targets = union(in.GetTargets(), prefixTexts(m.Targets[:min(len(m.Targets), MaxTargets)])...)
-			in.Vectors = union(in.GetVectors(), string(m.Vector))
+		if len(a.attacks) == 0 {
+			in.Targets = appendUnique(in.GetTargets(), formatPrefixes(m.Targets[:min(len(m.Targets), MaxTargets)])...)
+			in.Vectors = appendUnique(in.GetVectors(), string(m.Vector))
 		}
 	}
-	r.addRates(t.total(a), t.now)
+	r.recordRates(t.totalAttackRate(a), t.now)
 	if a.harm != nil {
 		r.addHarm(a.harm)
 	}
-	t.updateState(r, a)
+	t.updateStatus(r, a)
 }
 
 // addHarm records a finding of the harm check. An unverified finding does not overwrite a proven
 // harm.
-func (r *record) addHarm(harm *pb.Harm) {
-	in := r.brief
+func (r *incidentRecord) addHarm(harm *pb.Harm) {
+	in := r.overview
 	if !Unverified(harm) || in.GetHarm() == nil || Unverified(in.GetHarm()) {
 		in.Harm = harm
 	}
@@ -62,29 +62,29 @@ func (r *record) addHarm(harm *pb.Harm) {
 
 // mostUrgentAttack returns the attack that determines the status of an incident. It may be a
 // placeholder for a mitigation that has no report.
-func (t *tick) mostUrgent(r *record, a *activity) *MergedAttack {
-	customer := r.brief.GetCustomer()
+func (t *tickPass) mostUrgentAttack(r *incidentRecord, a *incidentActivity) *MergedAttack {
+	customer := r.overview.GetCustomer()
 	var rows []MergedAttack
-	for _, row := range a.rows {
+	for _, row := range a.attacks {
 		rows = append(rows, *row)
 	}
-	for _, id := range slices.Sorted(maps.Keys(r.logged)) {
+	for _, id := range slices.Sorted(maps.Keys(r.loggedChanges)) {
 		e := t.effects.Mitigations[id]
 		unreported := slices.ContainsFunc(a.mitigations, func(m *policy.Mitigation) bool { return m.ID == id })
 		matters := false
 		if e != nil {
 			causesHarm := e.Harms && e.HarmedBy == id
 			leaksUnreported := e.Leaks && unreported
-			matters = len(a.rows) == 0 || causesHarm || leaksUnreported
+			matters = len(a.attacks) == 0 || causesHarm || leaksUnreported
 		}
-		if matters && r.brief.GetKind() == kindAttack {
+		if matters && r.overview.GetKind() == kindAttack {
 			// Without an attack, a manual rule may be meant to block a service.
-			rows = append(rows, t.store.unreportedRow(t.state, customer, id))
+			rows = append(rows, t.store.placeholderAttack(t.state, customer, id))
 		}
 	}
 	if len(rows) == 0 {
-		rows = append(rows, t.store.unreportedRow(t.state, customer, 0))
-		rows[0].Harmless = r.brief.GetKind() == kindManual
+		rows = append(rows, t.store.placeholderAttack(t.state, customer, 0))
+		rows[0].Harmless = r.overview.GetKind() == kindManual
 	}
 	out := slices.MaxFunc(rows, func(x, y MergedAttack) int {
 		// The finding is the same for all attacks, and would hide which of them causes it.
@@ -98,20 +98,20 @@ func (t *tick) mostUrgent(r *record, a *activity) *MergedAttack {
 
 // updateStatus sets the incident's status and assessment, and the older fields State, WhyCode and
 // Why that overlap with them. It then updates the outcome, the time series, the page and the need.
-func (t *tick) updateState(r *record, a *activity) {
-	in := r.brief
-	row := t.mostUrgent(r, a)
+func (t *tickPass) updateStatus(r *incidentRecord, a *incidentActivity) {
+	in := r.overview
+	row := t.mostUrgentAttack(r, a)
 	switch {
 	case len(row.Reports) == 0:
-	case row.Source == harmCheck: // A synthetic report from the harm check has no mode of its own.
-		in.ObserveMode = in.GetObserveMode() || slices.ContainsFunc(a.rows, func(other *MergedAttack) bool { return other.ObserveMode })
+	case row.Source == harmCheckDetector: // A synthetic report from the harm check has no mode of its own.
+		in.ObserveMode = in.GetObserveMode() || slices.ContainsFunc(a.attacks, func(other *MergedAttack) bool { return other.ObserveMode })
 	default:
 		in.ObserveMode = row.ObserveMode
 		in.Infrastructure = row.Infrastructure()
 	}
 	v := row.Judge()
 	in.Status = v.Status
-	in.Assessment = row.assessment(v)
+	in.Assessment = row.buildAssessment(v)
 	in.QuietSince = r.quietSince(a, row)
 	status := row.Status
 	if a.harm != nil && v.Reason == HarmCode(a.harm) {
@@ -122,22 +122,22 @@ func (t *tick) updateState(r *record, a *activity) {
 		in.WhyCode = string(status.Why.Code)
 		in.Why = format.RoundRates(status.Why.Text)
 	}
-	t.addOutcome(in, row, v)
-	t.addSeries(r, a, row.Effect)
-	r.updatePage(append([]*MergedAttack{row}, a.rows...), v, t.now)
+	t.updateOutcome(in, row, v)
+	t.recordSeries(r, a, row.Effect)
+	r.updatePage(append([]*MergedAttack{row}, a.attacks...), v, t.now)
 	t.updateNeed(r, v)
 }
 
 // updatePage sets PagedFor. It keeps the need that first paged for as long as the incident has any
 // need, so that further needs do not page again. A request for approval is replaced once it has
 // been handled.
-func (r *record) updatePage(rows []*MergedAttack, v StatusWithReason, now time.Time) {
-	in := r.brief
+func (r *incidentRecord) updatePage(rows []*MergedAttack, v StatusWithReason, now time.Time) {
+	in := r.overview
 	first := cmp.Or(r.inheritedPage, in.GetPagedFor())
 	// Harm that an approved rule is about to end must not page the operator who has just approved
 	// it.
 	awaits := slices.ContainsFunc(rows, func(row *MergedAttack) bool {
-		return row.State == Awaiting || row.ChangeAwaited || now.Sub(row.ActsSince) < rulesShow
+		return row.State == Awaiting || row.ChangeAwaited || now.Sub(row.ActsSince) < ruleEffectDelay
 	})
 	answered := first == pb.IncidentNeed_INCIDENT_NEED_APPROVAL && !awaits
 	switch {
@@ -157,28 +157,28 @@ func (r *record) updatePage(rows []*MergedAttack, v StatusWithReason, now time.T
 
 // recordSeries adds the current point to the incident's time series: the offered traffic per
 // vector, the delivered traffic and the probe loss.
-func (t *tick) addSeries(r *record, a *activity, e *Effect) {
-	if r.brief.GetKind() != kindAttack {
+func (t *tickPass) recordSeries(r *incidentRecord, a *incidentActivity, e *Effect) {
+	if r.overview.GetKind() != kindAttack {
 		return
 	}
 	set := func(name string, value float64) {
 		if r.series[name] == nil {
-			r.series[name] = &series{peaks: true}
+			r.series[name] = &series{keepsPeaks: true}
 		}
-		r.series[name].set(stepAt(t.now), rates(value, Unknown))
+		r.series[name].set(stepAt(t.now), newSeriesPoint(value, Unknown))
 	}
 	// An estimate covers all vectors on its targets, so the total is divided in proportion to the
 	// rates that the detectors report.
 	reported := map[attack.Vector]float64{}
 	sum := 0.0
-	for _, row := range a.rows {
-		if !row.quiet() && !row.lingers {
+	for _, row := range a.attacks {
+		if !row.isQuiet() && !row.lingers {
 			reported[row.Vector] += max(row.Bits, 1)
 			sum += max(row.Bits, 1)
 		}
 	}
 	for vector, bits := range reported {
-		if total := r.brief.GetBitsPerSecond(); total > 0 {
+		if total := r.overview.GetBitsPerSecond(); total > 0 {
 			set("offered/"+string(vector), total*bits/sum)
 		}
 	}
@@ -186,14 +186,14 @@ func (t *tick) addSeries(r *record, a *activity, e *Effect) {
 		set("delivered", min(e.LineBits, cmp.Or(e.Line.GetCapacityBitsPerSecond(), e.LineBits)))
 	}
 	if e.Line != nil && e.Line.ProbeLossShare != nil {
-		set(probeLoss, e.Line.GetProbeLossShare())
+		set(probeLossSeries, e.Line.GetProbeLossShare())
 	}
 }
 
 // updateNeed sets the reason why the incident needs an operator, and adds an event to the timeline
 // when that reason changes.
-func (t *tick) updateNeed(r *record, v StatusWithReason) {
-	in := r.brief
+func (t *tickPass) updateNeed(r *incidentRecord, v StatusWithReason) {
+	in := r.overview
 	need := v.need()
 	if need == in.GetNeed() {
 		return
@@ -205,33 +205,33 @@ func (t *tick) updateNeed(r *record, v StatusWithReason) {
 		event.Text = "it needs a person (" + StatusText(string(v.Reason)) + ")"
 		event.Detail = in.GetAssessment().GetSentence()
 	}
-	if event.GetText() != r.lastNeed() {
+	if event.GetText() != r.lastNeedEventText() {
 		// A restored record has lost its need, but its timeline may already have the event.
-		r.log(event)
+		r.logEvent(event)
 	}
 }
 
 // attackRate is the attack traffic of an incident at one tick.
 type attackRate struct {
-	total
+	pointSum
 	packets float64
 	// estimatedTargets lists the targets whose rates come from flow samples.
-	estimated []netip.Prefix
-	sampled   time.Time // sampledUntil is the end of the latest sampled period.
+	estimatedTargets []netip.Prefix
+	sampledUntil     time.Time // sampledUntil is the end of the latest sampled period.
 }
 
 // minAgeToSumRates is the age from which an attack's rate is added to those of older attacks. Rates
 // are means over the last step, so until then an attack that has moved still counts at its previous
 // target too.
-const settled = 2 * Step
+const minAgeToSumRates = 2 * Step
 
 // totalAttackRate returns the current attack traffic of an incident. It sums the attacks younger
 // than minAgeToSumRates and the older ones separately, and returns the larger sum.
-func (t *tick) total(a *activity) attackRate {
+func (t *tickPass) totalAttackRate(a *incidentActivity) attackRate {
 	var older, young attackRate
-	for _, row := range a.rows {
+	for _, row := range a.attacks {
 		sum := &older
-		if t.now.Sub(row.First) < settled {
+		if t.now.Sub(row.First) < minAgeToSumRates {
 			sum = &young
 		}
 		switch {
@@ -242,7 +242,7 @@ func (t *tick) total(a *activity) attackRate {
 			sum.packets += row.Packets
 		}
 	}
-	if len(a.rows) == 0 {
+	if len(a.attacks) == 0 {
 		for _, m := range a.mitigations {
 			older.addEstimate(t.effects.OfMitigation(m.ID), m.Targets)
 		}
@@ -256,12 +256,12 @@ func (t *tick) total(a *activity) attackRate {
 // addEstimate adds the estimated attack rate on targets. It skips targets that overlap those
 // already counted, because an estimate covers all attacks on its targets.
 func (sum *attackRate) addEstimate(e *Effect, targets []netip.Prefix) {
-	if e.Bits >= 0 && !e.Paused && !impact.Overlap(targets, sum.estimated) {
+	if e.Bits >= 0 && !e.Paused && !impact.Overlap(targets, sum.estimatedTargets) {
 		sum.add(Point{e.Bits, e.PassedBits})
 		sum.packets += max(e.Packets, 0)
-		sum.estimated = append(sum.estimated, targets...)
-		if e.At.After(sum.sampled) {
-			sum.sampled = e.At
+		sum.estimatedTargets = append(sum.estimatedTargets, targets...)
+		if e.At.After(sum.sampledUntil) {
+			sum.sampledUntil = e.At
 		}
 	}
 }
@@ -279,33 +279,33 @@ func (row *MergedAttack) reportedPoint() Point {
 	}
 }
 
-func (r *record) addRates(sum attackRate, now time.Time) {
-	in := r.brief
+func (r *incidentRecord) recordRates(sum attackRate, now time.Time) {
+	in := r.overview
 	in.BitsPerSecond = sum.Arrives
 	in.PeakBitsPerSecond = max(in.GetPeakBitsPerSecond(), sum.Arrives)
 	in.PeakPacketsPerSecond = max(in.GetPeakPacketsPerSecond(), sum.packets)
-	if sum.known {
-		point := rates(sum.Arrives, sum.point().Through)
-		if from := sum.sampled.Add(-Step); from.After(in.GetBegan().AsTime()) {
+	if sum.someArrivesKnown {
+		point := newSeriesPoint(sum.Arrives, sum.point().Through)
+		if from := sum.sampledUntil.Add(-Step); from.After(in.GetBegan().AsTime()) {
 			// The sampled period reaches into the previous step.
 			r.chart.set(stepAt(from), point)
 		}
-		r.chart.set(stepAt(cmp.Or(sum.sampled, now)), point)
-		r.estimated = r.estimated || len(sum.estimated) > 0
+		r.chart.set(stepAt(cmp.Or(sum.sampledUntil, now)), point)
+		r.estimated = r.estimated || len(sum.estimatedTargets) > 0
 	}
 }
 
 // end marks the incident and its attacks as ended, and clears its page.
-func (r *record) end() {
-	r.brief.PagedFor = noNeed // A restored record has already ended, but still has its page.
-	if r.brief.GetEnded() != nil {
+func (r *incidentRecord) end() {
+	r.overview.PagedFor = noNeed // A restored record has already ended, but still has its page.
+	if r.overview.GetEnded() != nil {
 		return
 	}
-	setEnded(r.brief, r.seen)
+	setEnded(r.overview, r.lastActive)
 	r.inheritedPage = noNeed
 	r.endAttacks(nil)
-	r.log(&pb.IncidentEvent{At: r.brief.GetEnded(), What: "ended", Text: "the incident ended"})
-	r.urgent = true
+	r.logEvent(&pb.IncidentEvent{At: r.overview.GetEnded(), What: "ended", Text: "the incident ended"})
+	r.needsPromptSave = true
 }
 
 func setEnded(in *pb.Incident, at time.Time) {

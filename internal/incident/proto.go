@@ -47,7 +47,7 @@ func (e *Effect) Proto() *pb.Effect {
 		Service: e.Service, ServiceLostShare: FigureProto(e.ServiceLost),
 		DoubtfulBitsPerSecond: e.Doubtful, Contradiction: e.Contradiction, Overblocks: e.Overblocks, Paused: e.Paused, Unconfirmed: e.Unconfirmed,
 		ForwardingStatus: e.ForwardingStatus, Stopped: e.Stopped, Leaks: e.Leaks, Harms: e.Harms,
-		StoppedBy: mitigationText(e.StoppedBy), HarmedBy: mitigationText(e.HarmedBy), Line: e.Line,
+		StoppedBy: formatMitigationID(e.StoppedBy), HarmedBy: formatMitigationID(e.HarmedBy), Line: e.Line,
 		Health: string(e.Health), Settling: e.Settling, QuietSince: TimeProto(e.QuietSince), Bypassed: e.Bypassed, LineBitsPerSecond: e.LineBits,
 		IngressUnknown: e.IngressUnknown,
 	}
@@ -77,7 +77,7 @@ func EffectFrom(in *pb.Effect) *Effect {
 		Doubtful: in.GetDoubtfulBitsPerSecond(), Contradiction: in.GetContradiction(), Overblocks: in.GetOverblocks(), Paused: in.GetPaused(),
 		Unconfirmed:      in.GetUnconfirmed(),
 		ForwardingStatus: in.GetForwardingStatus(), Stopped: in.GetStopped(), Leaks: in.GetLeaks(), Harms: in.GetHarms(),
-		StoppedBy: mitigationID(in.GetStoppedBy()), HarmedBy: mitigationID(in.GetHarmedBy()), Line: in.GetLine(),
+		StoppedBy: parseMitigationID(in.GetStoppedBy()), HarmedBy: parseMitigationID(in.GetHarmedBy()), Line: in.GetLine(),
 		Health: Health(in.GetHealth()), Settling: in.GetSettling(), QuietSince: TimeFrom(in.GetQuietSince()),
 		Bypassed: in.GetBypassed(), LineBits: in.GetLineBitsPerSecond(), IngressUnknown: in.GetIngressUnknown(),
 	}
@@ -154,7 +154,7 @@ func (row *MergedAttack) Proto(s *policy.State) *pb.Attack {
 		out.CustomerName = c.Name
 	}
 	out.State = pb.AttackState(row.State)
-	out.Mitigation = mitigationText(row.Mitigation)
+	out.Mitigation = formatMitigationID(row.Mitigation)
 	out.WhyCode = string(row.Why.Code)
 	out.Why = format.RoundRates(row.Why.Text)
 	if row.Share >= 0 && row.Bits > 0 && !row.Estimated {
@@ -166,16 +166,16 @@ func (row *MergedAttack) Proto(s *policy.State) *pb.Attack {
 	out.Estimated = row.Estimated
 	verdict := row.Judge()
 	out.Status = verdict.Status
-	out.Assessment = row.assessment(verdict)
-	if !row.quiet() {
+	out.Assessment = row.buildAssessment(verdict)
+	if !row.isQuiet() {
 		out.InboundBitsPerSecond = row.Inbound
 	}
 	out.PassedShare = FigureProto(row.Share)
 	for _, id := range row.Mitigations {
-		out.Mitigations = append(out.Mitigations, mitigationText(id))
+		out.Mitigations = append(out.Mitigations, formatMitigationID(id))
 	}
 	for _, report := range row.Reports {
-		out.AttackIds = union(out.GetAttackIds(), report.ID)
+		out.AttackIds = appendUnique(out.GetAttackIds(), report.ID)
 	}
 	out.Detectors = row.Detectors
 	out.Doubtful = row.Why.Code == reason.Doubtful || row.Why.Code == UnverifiedCode
@@ -199,17 +199,17 @@ func (row *MergedAttack) Proto(s *policy.State) *pb.Attack {
 // ReplicationProto converts the report to the message that the leader sends to its followers.
 func (a *SignalRecord) Shared() *pb.ReportedAttack {
 	one := a.proto()
-	one.Mitigation = mitigationText(a.Verdict.Mitigation)
+	one.Mitigation = formatMitigationID(a.Verdict.Mitigation)
 	one.WhyCode = string(a.Verdict.Reason.Code)
 	one.Why = a.Verdict.Reason.Text
 	one.ObserveMode = a.ObserveMode
 	one.Infrastructure = a.ObservedInfrastructure
 	if len(a.Unlisted) > 0 {
 		// Between nodes, Prepared carries only the additional targets of the prepared rules.
-		one.Prepared = &pb.StartRequest{Targets: prefixTexts(a.Unlisted)}
+		one.Prepared = &pb.StartRequest{Targets: formatPrefixes(a.Unlisted)}
 	}
 	return &pb.ReportedAttack{
-		Attack: one, Verdict: pb.VerdictKind(a.Verdict.Kind), Unseen: a.Unseen, OmittedSignatures: a.Verdict.Omitted,
+		Attack: one, Verdict: pb.VerdictKind(a.Verdict.Kind), Unseen: a.ReportedEnded, OmittedSignatures: a.Verdict.Omitted,
 		AllVectors: a.AllVectors, Doubtful: a.Doubtful, Harmful: a.Harmful, Refined: a.Refined, Measured: TimeProto(a.Measured),
 	}
 }
@@ -223,7 +223,7 @@ func ReportFrom(r *pb.ReportedAttack) (*SignalRecord, error) {
 		First: in.GetFirstReported().AsTime(), Last: in.GetLastReported().AsTime(), Measured: TimeFrom(r.GetMeasured()),
 		Vector: attack.Vector(in.GetVector()), Bits: in.GetBitsPerSecond(), Packets: in.GetPacketsPerSecond(), Peak: in.GetPeakBitsPerSecond(),
 		Targets: Prefixes(in.GetTargets()), Unlisted: Prefixes(in.GetPrepared().GetTargets()), TargetCount: int(in.GetTargetCount()),
-		Explanation: in.GetExplanation(), Confidence: in.GetConfidence(), PartOf: in.GetPartOf(), Unseen: r.GetUnseen(),
+		Explanation: in.GetExplanation(), Confidence: in.GetConfidence(), PartOf: in.GetPartOf(), ReportedEnded: r.GetUnseen(),
 		Signatures: in.GetSignatures(), Proposal: proposalFrom(in.GetProposal()), SignatureEffect: signatureEffectFrom(in.GetSignatureEffect()),
 		Transits: in.GetTransits(),
 		Facts: Facts{
@@ -233,7 +233,7 @@ func ReportFrom(r *pb.ReportedAttack) (*SignalRecord, error) {
 		},
 		Verdict: policy.Verdict{
 			Kind: policy.VerdictKind(r.GetVerdict()), Reason: reason.Reason{Code: reason.Code(in.GetWhyCode()), Text: in.GetWhy()},
-			Mitigation: mitigationID(in.GetMitigation()), Omitted: r.GetOmittedSignatures(),
+			Mitigation: parseMitigationID(in.GetMitigation()), Omitted: r.GetOmittedSignatures(),
 		},
 	}
 	a.ObservedInfrastructure = in.GetInfrastructure()
@@ -287,7 +287,7 @@ func Prefixes(texts []string) []netip.Prefix {
 	return out
 }
 
-func prefixTexts(prefixes []netip.Prefix) []string {
+func formatPrefixes(prefixes []netip.Prefix) []string {
 	var out []string
 	for _, p := range prefixes {
 		out = append(out, p.String())
@@ -296,7 +296,7 @@ func prefixTexts(prefixes []netip.Prefix) []string {
 }
 
 // formatMitigationID formats an ID such as "M7". It returns "" for 0.
-func mitigationText(id policy.MitigationID) string {
+func formatMitigationID(id policy.MitigationID) string {
 	if id == 0 {
 		return ""
 	}
@@ -304,7 +304,7 @@ func mitigationText(id policy.MitigationID) string {
 }
 
 // parseMitigationID is the inverse of formatMitigationID.
-func mitigationID(text string) policy.MitigationID {
+func parseMitigationID(text string) policy.MitigationID {
 	// Empty or invalid text yields 0.
 	id, _ := strconv.ParseUint(strings.TrimPrefix(text, "M"), 10, 64)
 	return policy.MitigationID(id)

@@ -29,7 +29,7 @@ type MergedAttack struct {
 	Harm *pb.Harm
 
 	// startableReports lists the reports that have prepared rules and no mitigation.
-	unstarted []*SignalRecord
+	startableReports []*SignalRecord
 	// dismissed is true if an operator has marked the attack's incident as not an attack.
 	dismissed bool
 	// bystander is true for an attack on a link that is not the cause of the customer's harm. See
@@ -42,23 +42,23 @@ type MergedAttack struct {
 
 // mergeAttacks returns one MergedAttack for each group of reports about the same attack. For large
 // attacks in state Observed, it sets Hit both in the result and in all.
-func merge(s *policy.State, all []Listed) []MergedAttack {
+func mergeAttacks(s *policy.State, all []Listed) []MergedAttack {
 	reports := make([]*SignalRecord, len(all))
 	for i := range all {
 		reports[i] = all[i].SignalRecord
 	}
-	groups := sameAttacks(reports, false)
+	groups := groupReportsByAttack(reports, false)
 	merged := make([]MergedAttack, len(groups))
 	rows := make([]Listed, len(groups))
 	for g, group := range groups {
 		var members []*Listed
-		for _, i := range upToDate(reports, group) {
+		for _, i := range withoutStaleReports(reports, group) {
 			members = append(members, &all[i])
 		}
 		merged[g] = mergeReports(s, members)
 		rows[g] = merged[g].Listed
 	}
-	markObserved(s, rows)
+	markLargeObservedAttacks(s, rows)
 	for g, group := range groups {
 		merged[g].Hit = rows[g].Hit
 		for _, i := range group {
@@ -73,7 +73,7 @@ func merge(s *policy.State, all []Listed) []MergedAttack {
 // report, and the targets, period and rates of all of them.
 func mergeReports(s *policy.State, members []*Listed) MergedAttack {
 	slices.SortFunc(members, func(a, b *Listed) int {
-		return cmp.Or(cmp.Compare(a.urgency(), b.urgency()), cmp.Compare(a.PartOf, b.PartOf), a.First.Compare(b.First),
+		return cmp.Or(cmp.Compare(a.urgencyRank(), b.urgencyRank()), cmp.Compare(a.PartOf, b.PartOf), a.First.Compare(b.First),
 			cmp.Compare(a.Source, b.Source), cmp.Compare(a.ID, b.ID))
 	})
 	out := MergedAttack{Listed: *members[0]}
@@ -83,10 +83,10 @@ func mergeReports(s *policy.State, members []*Listed) MergedAttack {
 		if l.Mitigation != 0 {
 			out.Mitigations = append(out.Mitigations, l.Mitigation)
 		}
-		if !l.startable(s) {
+		if !l.hasStartableRules(s) {
 			continue
 		}
-		out.unstarted = append(out.unstarted, l.SignalRecord)
+		out.startableReports = append(out.startableReports, l.SignalRecord)
 		if out.Prepared == nil && l.ruleCanHelp(s) {
 			out.Prepared = l.SignalRecord
 		}
@@ -99,63 +99,63 @@ func mergeReports(s *policy.State, members []*Listed) MergedAttack {
 		return out
 	}
 
-	whole := *members[0].SignalRecord
+	combined := *members[0].SignalRecord
 	var targets []netip.Prefix
 	for _, l := range members {
-		whole.NeedsPerson = whole.NeedsPerson || l.NeedsPerson
-		if l.Measured.After(whole.Measured) {
-			whole.Measured = l.Measured
+		combined.NeedsPerson = combined.NeedsPerson || l.NeedsPerson
+		if l.Measured.After(combined.Measured) {
+			combined.Measured = l.Measured
 		}
 		targets = append(targets, l.Targets...)
-		whole.Peak = max(whole.Peak, l.Peak)
-		if l.First.Before(whole.First) {
-			whole.First = l.First
+		combined.Peak = max(combined.Peak, l.Peak)
+		if l.First.Before(combined.First) {
+			combined.First = l.First
 		}
-		if l.Last.After(whole.Last) {
-			whole.Last = l.Last
+		if l.Last.After(combined.Last) {
+			combined.Last = l.Last
 		}
 		if l.TargetCount > len(l.Targets) {
-			whole.TargetCount = max(whole.TargetCount, l.TargetCount)
+			combined.TargetCount = max(combined.TargetCount, l.TargetCount)
 		}
 		if l.Effect.Bits >= 0 {
 			out.Inbound = max(out.Inbound, l.Effect.Bits)
 		}
 	}
 	targets = space.Outermost(targets)
-	whole.Targets = targets[:min(len(targets), MaxTargets)]
+	combined.Targets = targets[:min(len(targets), MaxTargets)]
 	if len(targets) < MaxTargets {
-		whole.TargetCount = 0 // A wider prefix has replaced the targets that were not listed.
+		combined.TargetCount = 0 // A wider prefix has replaced the targets that were not listed.
 	}
-	whole.TargetCount = max(whole.TargetCount, len(targets))
-	whole.Bits, whole.Packets = Total(out.Reports)
-	whole.Peak = max(whole.Peak, whole.Bits)
+	combined.TargetCount = max(combined.TargetCount, len(targets))
+	combined.Bits, combined.Packets = Total(out.Reports)
+	combined.Peak = max(combined.Peak, combined.Bits)
 	if out.Effect.Bits < 0 {
-		out.Inbound = max(out.Inbound, whole.Bits)
+		out.Inbound = max(out.Inbound, combined.Bits)
 	}
-	out.SignalRecord = &whole
+	out.SignalRecord = &combined
 	return out
 }
 
 // urgencyRank returns the sort key for the reports of one attack, lowest for the most urgent.
 // Observed reports sort last, so that they do not hide the mitigation of another report.
-func (l *Listed) urgency() int {
+func (l *Listed) urgencyRank() int {
 	if l.Effect.Harms && l.State > Awaiting {
-		return slices.Index(byUrgency(), Unproven)
+		return slices.Index(statesByUrgency(), Unproven)
 	}
-	return slices.Index(byUrgency(), l.State)
+	return slices.Index(statesByUrgency(), l.State)
 }
 
-func byUrgency() []State { return []State{Open, Awaiting, Unproven, Held, Observed} }
+func statesByUrgency() []State { return []State{Open, Awaiting, Unproven, Held, Observed} }
 
 // hasStartableRules reports whether the report has prepared rules that an operator may start, and
 // no mitigation yet.
-func (l *Listed) startable(s *policy.State) bool {
+func (l *Listed) hasStartableRules(s *policy.State) bool {
 	m, known := s.Mitigation(l.Mitigation)
-	answered := known && m.Phase != policy.Over
+	mitigated := known && m.Phase != policy.Over
 	protected := l.Link.IsValid() || l.Infrastructure() || l.Customer == ""
 	hasRules := l.Proposal != nil || len(l.Signatures) > 0
 	excepted := l.Why.Code == reason.Excepted
-	return hasRules && !answered && !protected && !excepted
+	return hasRules && !mitigated && !protected && !excepted
 }
 
 // Infrastructure reports whether the attack targets the network's own protected infrastructure

@@ -10,12 +10,12 @@ import (
 )
 
 // staleReportAge is the time in which a detector that sets Facts.AllVectors misses three reports.
-const staleReport = 45 * time.Second
+const staleReportAge = 45 * time.Second
 
 // isSameTraffic reports whether two reports on overlapping targets describe the same packets.
 // Different detectors may classify one flood differently, so a generic vector from another detector
 // matches any vector. A single detector that reports two vectors has counted each separately.
-func sameTraffic(a, b *SignalRecord) bool {
+func isSameTraffic(a, b *SignalRecord) bool {
 	vague := func(a *SignalRecord) bool {
 		return a.Vector == attack.VectorUnknown || a.Vector == attack.VectorUDPFlood || a.Vector == attack.VectorTCPFlood
 	}
@@ -26,8 +26,8 @@ func sameTraffic(a, b *SignalRecord) bool {
 
 // groupReportsByAttack returns the indexes of the reports, grouped by the attack that they
 // describe. If perDetector is true, reports from different detectors are never in the same group.
-func sameAttacks(reports []*SignalRecord, perDetector bool) [][]int {
-	sets := newPartition(len(reports))
+func groupReportsByAttack(reports []*SignalRecord, perDetector bool) [][]int {
+	sets := newUnionFind(len(reports))
 	type place struct {
 		target netip.Prefix
 		report int
@@ -56,7 +56,7 @@ func sameAttacks(reports []*SignalRecord, perDetector bool) [][]int {
 		represented := false
 		for _, outer := range around {
 			b := reports[outer.report]
-			if !sameTraffic(a, b) || (perDetector && a.Source != b.Source) {
+			if !isSameTraffic(a, b) || (perDetector && a.Source != b.Source) {
 				continue
 			}
 			sets.join(outer.report, p.report)
@@ -71,17 +71,17 @@ func sameAttacks(reports []*SignalRecord, perDetector bool) [][]int {
 }
 
 // unionFind is a disjoint-set forest. Each element holds the index of its parent.
-type partition []int
+type unionFind []int
 
-func newPartition(n int) partition {
-	p := make(partition, n)
+func newUnionFind(n int) unionFind {
+	p := make(unionFind, n)
 	for i := range p {
 		p[i] = i
 	}
 	return p
 }
 
-func (p partition) root(i int) int {
+func (p unionFind) root(i int) int {
 	for p[i] != i {
 		p[i] = p[p[i]]
 		i = p[i]
@@ -89,14 +89,14 @@ func (p partition) root(i int) int {
 	return i
 }
 
-func (p partition) join(i, j int) {
+func (p unionFind) join(i, j int) {
 	a := p.root(i)
 	b := p.root(j)
 	p[max(a, b)] = min(a, b)
 }
 
 // groups returns the sets in the order of their first elements.
-func (p partition) groups() [][]int {
+func (p unionFind) groups() [][]int {
 	members := make([][]int, len(p))
 	for i := range p {
 		root := p.root(i)
@@ -107,20 +107,20 @@ func (p partition) groups() [][]int {
 
 // withoutStaleReports returns group without the reports that lag more than staleReportAge behind
 // the newest one, such as those of a failed collector. It drops only reports that set AllVectors.
-func upToDate(reports []*SignalRecord, group []int) []int {
+func withoutStaleReports(reports []*SignalRecord, group []int) []int {
 	if len(group) == 1 {
 		return group
 	}
 	newest := reports[slices.MaxFunc(group, func(i, j int) int { return reports[i].Last.Compare(reports[j].Last) })].Last
 	return slices.DeleteFunc(slices.Clone(group), func(i int) bool {
-		return reports[i].AllVectors && newest.Sub(reports[i].Last) > staleReport
+		return reports[i].AllVectors && newest.Sub(reports[i].Last) > staleReportAge
 	})
 }
 
 // markEndedElsewhere flags other collectors' reports on the targets of an attack that one collector
 // has ended. If such a report is not repeated, its collector has failed, and the report expires
 // early so that it does not keep the attack listed. The caller must hold store.mu.
-func (store *Store) noteEnd(ended *SignalRecord) {
+func (store *Store) markEndedElsewhere(ended *SignalRecord) {
 	if !ended.AllVectors {
 		return
 	}
@@ -137,14 +137,14 @@ func (store *Store) noteEnd(ended *SignalRecord) {
 // ApportionRates returns the reports with rates that can be summed per detector. If one detector
 // has several reports of the same attack, the highest rate among them is divided evenly between
 // copies of those reports. Each detector still counts the attack once.
-func Apportioned(reports []*SignalRecord) []*SignalRecord {
+func ApportionRates(reports []*SignalRecord) []*SignalRecord {
 	out := make([]*SignalRecord, 0, len(reports))
-	for _, group := range sameAttacks(reports, true) {
+	for _, group := range groupReportsByAttack(reports, true) {
 		if len(group) == 1 {
 			out = append(out, reports[group[0]])
 			continue
 		}
-		group = upToDate(reports, group)
+		group = withoutStaleReports(reports, group)
 		var bits, packets float64
 		for _, i := range group {
 			bits = max(bits, reports[i].Bits)
@@ -165,7 +165,7 @@ func Apportioned(reports []*SignalRecord) []*SignalRecord {
 func Total(reports []*SignalRecord) (bits, packets float64) {
 	bitsOf := map[string]float64{}
 	packetsOf := map[string]float64{}
-	for _, a := range Apportioned(reports) {
+	for _, a := range ApportionRates(reports) {
 		bitsOf[a.Source] += a.Bits
 		packetsOf[a.Source] += a.Packets
 		bits = max(bits, bitsOf[a.Source])

@@ -18,11 +18,11 @@ const maxPoints = 120
 // seriesPoint holds four values: the arriving rate, the rate that gets through, the lost share of
 // all legitimate traffic, and the lost share of the worst-affected service. Any of them may be
 // Unknown.
-type figures [4]float32
+type seriesPoint [4]float32
 
-func rates(arrives, through float64) figures {
+func newSeriesPoint(arrives, through float64) seriesPoint {
 	const most = math.MaxFloat32 / 2 // The sum of two values must stay finite.
-	return figures{float32(min(arrives, most)), float32(min(through, most)), Unknown, Unknown}
+	return seriesPoint{float32(min(arrives, most)), float32(min(through, most)), Unknown, Unknown}
 }
 
 // series is a time series of traffic over the whole lifetime of an incident, an attack or a
@@ -30,37 +30,37 @@ func rates(arrives, through float64) figures {
 type series struct {
 	// keepsPeaks is true if a point that covers several steps holds their maximum, so that bursts
 	// stay visible. Otherwise it holds their mean.
-	peaks  bool
-	first  int64 // number of the first step
-	width  int64 // 0 until the first value is set
-	points []figures
+	keepsPeaks    bool
+	firstStep     int64 // number of the first step
+	stepsPerPoint int64 // 0 until the first value is set
+	points        []seriesPoint
 	// weights counts, for each value of the last point, the steps that its mean includes.
-	weights [len(figures{})]int64
+	weights [len(seriesPoint{})]int64
 }
 
 // stepAt returns the number of the step that contains t.
-func stepAt(t time.Time) int64 { return stepBefore(t) + 1 }
+func stepAt(t time.Time) int64 { return lastCompletedStep(t) + 1 }
 
 // set records the values of one step. In a series of means, steps must be set in ascending order.
-func (s *series) set(step int64, values figures) {
-	if s.width == 0 {
-		s.first = step
-		s.width = 1
+func (s *series) set(step int64, values seriesPoint) {
+	if s.stepsPerPoint == 0 {
+		s.firstStep = step
+		s.stepsPerPoint = 1
 	}
-	if step < s.first {
+	if step < s.firstStep {
 		return
 	}
-	for (step-s.first)/s.width >= maxPoints {
-		s.halve()
+	for (step-s.firstStep)/s.stepsPerPoint >= maxPoints {
+		s.halveResolution()
 	}
-	i := int((step - s.first) / s.width)
+	i := int((step - s.firstStep) / s.stepsPerPoint)
 	for len(s.points) <= i {
-		s.points = append(s.points, rates(Unknown, Unknown))
+		s.points = append(s.points, newSeriesPoint(Unknown, Unknown))
 		clear(s.weights[:])
 	}
 	point := &s.points[i]
-	if s.peaks {
-		if s.width == 1 || values[0] >= point[0] {
+	if s.keepsPeaks {
+		if s.stepsPerPoint == 1 || values[0] >= point[0] {
 			*point = values
 		}
 		return
@@ -75,25 +75,27 @@ func (s *series) set(step int64, values figures) {
 }
 
 // lastPointStep returns the step at which the last point begins.
-func (s *series) last() int64 { return s.first + int64(max(len(s.points)-1, 0))*s.width }
-
-// halveResolution merges adjacent points in pairs, which doubles the period of each point.
-func (s *series) halve() {
-	if s.peaks && s.first/s.width%2 == 1 {
-		// Align the pairs, so that all nodes merge the same ones.
-		s.first -= s.width
-		s.points = slices.Insert(s.points, 0, rates(Unknown, Unknown))
-	}
-	var merged []figures
-	for pair := range slices.Chunk(s.points, 2) {
-		merged = append(merged, s.merge(pair[0], pair[len(pair)-1]))
-	}
-	s.points = merged
-	s.width *= 2
+func (s *series) lastPointStep() int64 {
+	return s.firstStep + int64(max(len(s.points)-1, 0))*s.stepsPerPoint
 }
 
-func (s *series) merge(a, b figures) figures {
-	if s.peaks {
+// halveResolution merges adjacent points in pairs, which doubles the period of each point.
+func (s *series) halveResolution() {
+	if s.keepsPeaks && s.firstStep/s.stepsPerPoint%2 == 1 {
+		// Align the pairs, so that all nodes merge the same ones.
+		s.firstStep -= s.stepsPerPoint
+		s.points = slices.Insert(s.points, 0, newSeriesPoint(Unknown, Unknown))
+	}
+	var merged []seriesPoint
+	for pair := range slices.Chunk(s.points, 2) {
+		merged = append(merged, s.mergePoints(pair[0], pair[len(pair)-1]))
+	}
+	s.points = merged
+	s.stepsPerPoint *= 2
+}
+
+func (s *series) mergePoints(a, b seriesPoint) seriesPoint {
+	if s.keepsPeaks {
 		if slices.Compare(a[:], b[:]) > 0 {
 			return a
 		}
@@ -111,11 +113,11 @@ func (s *series) merge(a, b figures) figures {
 
 // proto converts the series to a protobuf chart. It returns nil if the series has not started.
 func (s *series) proto(estimated bool) *pb.GetTrafficResponse {
-	if s.width == 0 {
+	if s.stepsPerPoint == 0 {
 		return nil
 	}
 	out := &pb.GetTrafficResponse{
-		Start: timestamppb.New(startOf(s.first)), Step: durationpb.New(time.Duration(s.width) * Step), Estimated: estimated,
+		Start: timestamppb.New(stepStartTime(s.firstStep)), Step: durationpb.New(time.Duration(s.stepsPerPoint) * Step), Estimated: estimated,
 	}
 	for _, p := range s.points {
 		out.Points = append(out.Points, &pb.TrafficPoint{
@@ -129,14 +131,14 @@ func (s *series) proto(estimated bool) *pb.GetTrafficResponse {
 // seriesFrom is the inverse of series.proto. It returns an empty series if the chart's start or
 // step is invalid.
 func seriesFrom(in *pb.GetTrafficResponse, peaks bool) series {
-	out := series{peaks: peaks}
+	out := series{keepsPeaks: peaks}
 	if !in.GetStart().IsValid() || in.GetStart().GetSeconds() < 0 || in.GetStep().AsDuration() < Step {
 		return out
 	}
-	out.first = stepAt(in.GetStart().AsTime())
-	out.width = int64(in.GetStep().AsDuration() / Step)
+	out.firstStep = stepAt(in.GetStart().AsTime())
+	out.stepsPerPoint = int64(in.GetStep().AsDuration() / Step)
 	for _, p := range in.GetPoints() {
-		out.points = append(out.points, figures{
+		out.points = append(out.points, seriesPoint{
 			float32(FigureFrom(p.Arrives)), float32(FigureFrom(p.Through)),
 			float32(FigureFrom(p.LegitimateLostShare)), float32(FigureFrom(p.ServiceLostShare)),
 		})

@@ -24,22 +24,22 @@ type sourceKey struct {
 }
 
 // sourceSet holds the largest senders of an incident's anomalous traffic.
-type sources struct {
-	of        map[sourceKey]*pb.SampledSource
+type sourceSet struct {
+	byKey     map[sourceKey]*pb.SampledSource
 	truncated bool
 }
 
 // sourcesFrom builds a sourceSet from a list that is sorted by descending volume. It takes
 // ownership of the list's elements.
-func sourcesFrom(in *pb.SampledSources) sources {
-	out := sources{of: map[sourceKey]*pb.SampledSource{}, truncated: in.GetTruncated()}
+func sourcesFrom(in *pb.SampledSources) sourceSet {
+	out := sourceSet{byKey: map[sourceKey]*pb.SampledSource{}, truncated: in.GetTruncated()}
 	for _, s := range in.GetSources() {
 		k := sourceKey{s.GetAddress(), s.GetProtocol()}
 		switch {
-		case out.of[k] != nil:
-			addVersion(out.of[k], s)
-		case len(out.of) < maxSources:
-			out.of[k] = s
+		case out.byKey[k] != nil:
+			mergeSourceVersion(out.byKey[k], s)
+		case len(out.byKey) < maxSources:
+			out.byKey[k] = s
 		default:
 			out.truncated = true
 		}
@@ -49,11 +49,11 @@ func sourcesFrom(in *pb.SampledSources) sources {
 
 // mergeSourceVersion extends s with the period, destinations, source ports and TCP flags from
 // another record of the same source. The counts of s do not change.
-func addVersion(s, other *pb.SampledSource) {
+func mergeSourceVersion(s, other *pb.SampledSource) {
 	s.OtherDestinations = s.GetOtherDestinations() || other.GetOtherDestinations() || s.GetDestination() != other.GetDestination()
 	s.OtherSourcePorts = s.GetOtherSourcePorts() || other.GetOtherSourcePorts() || s.GetSourcePort() != other.GetSourcePort()
 	s.TcpFlags |= other.GetTcpFlags()
-	s.LastSeen = later(s.GetLastSeen(), other.GetLastSeen())
+	s.LastSeen = laterTimestamp(s.GetLastSeen(), other.GetLastSeen())
 	if compareTimes(other.GetFirstSeen(), s.GetFirstSeen()) < 0 {
 		s.FirstSeen = other.GetFirstSeen()
 		s.SourcePort = other.GetSourcePort()
@@ -63,8 +63,8 @@ func addVersion(s, other *pb.SampledSource) {
 }
 
 // deduplicateSources merges the entries that have the same address and protocol, in place.
-func foldSources(in *pb.SampledSources) {
-	if all := sourcesFrom(in); len(all.of) < len(in.GetSources()) {
+func deduplicateSources(in *pb.SampledSources) {
+	if all := sourcesFrom(in); len(all.byKey) < len(in.GetSources()) {
 		in.Sources = all.largestFirst()
 		in.Truncated = all.truncated
 	}
@@ -73,20 +73,20 @@ func foldSources(in *pb.SampledSources) {
 // addFlows adds flow records to the totals of their sources. It counts a record only if it is newer
 // than those already counted for that source, because overlapping victims deliver the same records
 // again.
-func (all *sources) add(records []flow.Record) {
+func (all *sourceSet) addFlows(records []flow.Record) {
 	counted := map[sourceKey]time.Time{}
-	for k, s := range all.of {
+	for k, s := range all.byKey {
 		counted[k] = s.GetLastSeen().AsTime()
 	}
 	for _, r := range slices.SortedStableFunc(slices.Values(records), func(a, b flow.Record) int { return a.Time.Compare(b.Time) }) {
 		k := sourceKey{r.Source.String(), uint32(r.Protocol)}
-		s := all.of[k]
+		s := all.byKey[k]
 		if s == nil {
 			s = &pb.SampledSource{
 				Address: k.address, Protocol: k.protocol, FirstSeen: timestamppb.New(r.Time.Add(-r.Duration)), SourceAs: r.SourceAS,
 				SourcePort: uint32(r.SourcePort), Destination: r.Destination.String(), DestinationPort: uint32(r.DestinationPort),
 			}
-			all.of[k] = s
+			all.byKey[k] = s
 		}
 		s.OtherDestinations = s.GetOtherDestinations() || r.Destination.String() != s.GetDestination()
 		// The port is 0 for a fragment.
@@ -103,16 +103,16 @@ func (all *sources) add(records []flow.Record) {
 		s.Packets += scale * float64(r.Packets)
 		s.Bytes += scale * float64(r.Bytes)
 	}
-	if len(all.of) > maxSources {
+	if len(all.byKey) > maxSources {
 		*all = sourcesFrom(&pb.SampledSources{Sources: all.largestFirst()[:maxSources], Truncated: true})
 	}
 }
 
-func (all *sources) largestFirst() []*pb.SampledSource {
-	return slices.SortedFunc(maps.Values(all.of), largerFirst)
+func (all *sourceSet) largestFirst() []*pb.SampledSource {
+	return slices.SortedFunc(maps.Values(all.byKey), compareSourcesByVolume)
 }
 
-func largerFirst(a, b *pb.SampledSource) int {
+func compareSourcesByVolume(a, b *pb.SampledSource) int {
 	return cmp.Or(
 		cmp.Compare(flow.Volume(b.GetBytes(), b.GetPackets()), flow.Volume(a.GetBytes(), a.GetPackets())),
 		cmp.Compare(a.GetFirstSeen().GetSeconds(), b.GetFirstSeen().GetSeconds()),
@@ -121,7 +121,7 @@ func largerFirst(a, b *pb.SampledSource) int {
 	)
 }
 
-func (all *sources) proto() *pb.SampledSources {
+func (all *sourceSet) proto() *pb.SampledSources {
 	return proto.CloneOf(&pb.SampledSources{Sources: all.largestFirst(), Truncated: all.truncated})
 }
 
@@ -132,7 +132,7 @@ func DeleteSources(in *pb.Incident) {
 	redact := func(text string) string {
 		return addressLike.ReplaceAllStringFunc(text, func(found string) string {
 			p, err := netip.ParsePrefix(found)
-			if address, notOne := netip.ParseAddr(found); notOne == nil {
+			if address, addrErr := netip.ParseAddr(found); addrErr == nil {
 				p, err = address.Prefix(address.BitLen())
 			}
 			if err != nil || slices.ContainsFunc(own, p.Overlaps) {
@@ -151,7 +151,7 @@ func DeleteSources(in *pb.Incident) {
 			return b.GetDimension() == "source" || b.GetDimension() == "source_network"
 		})
 		if s.GetSampled() != nil {
-			s.Missing = union(s.GetMissing(), "its source addresses were deleted at the end of their retention")
+			s.Missing = appendUnique(s.GetMissing(), "its source addresses were deleted at the end of their retention")
 		}
 		a := cmp.Or(s.GetAttack(), &pb.Attack{})
 		a.Why = redact(a.GetWhy())

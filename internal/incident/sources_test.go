@@ -26,8 +26,8 @@ func TestLegitimateSenderIsWithheldWhateverItSentFirst(t *testing.T) {
 		attacker := first
 		attacker.Source = first.Source.Next()
 		all := sourcesFrom(nil)
-		all.add([]flow.Record{first, attacker})
-		all.add([]flow.Record{answer})
+		all.addFlows([]flow.Record{first, attacker})
+		all.addFlows([]flow.Record{answer})
 		survey := &pb.Attack{Vector: "dns_amplification", Targets: []string{"203.0.113.10/32"}, FirstReported: timestamppb.New(at), Mitigations: []string{"M1"}}
 		in := &pb.Incident{Targets: []string{"203.0.113.10/31"}, FalseAlarms: []string{"M1"}, Attacks: []*pb.AttackSummary{{Attack: survey}}, Sources: all.proto()}
 		WithholdLegitimate(in, in)

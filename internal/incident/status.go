@@ -74,7 +74,7 @@ type Status struct {
 	// Undelivered is true if no router had the rules at the last check.
 	Undelivered bool
 	// RoutersMissingRules lists the routers that lack the rules, formatted for display.
-	Lacking string
+	RoutersMissingRules string
 	// HarmedByLimit is true if the mitigation Effect.HarmedBy is a rate limit.
 	HarmedByLimit bool
 }
@@ -82,7 +82,7 @@ type Status struct {
 // Status returns the mitigation status of one report. For an attack in state Observed, Hit also
 // depends on the customer's other attacks, which only List and Rows take into account.
 func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
-	out := store.counted(s, a)
+	out := store.statusFromCounters(s, a)
 	if out.State == Gone {
 		return out
 	}
@@ -92,7 +92,7 @@ func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	if e.Bits >= 0 {
 		out.Inbound = e.Bits
 	}
-	out.estimate(s, a, e)
+	out.applyEstimate(s, a, e)
 	if out.State == Held && e.Unconfirmed != "" {
 		out.State = Unproven
 		out.Why = UnprovenCode.Textf("%s, but %s", out.Why.Text, e.Unconfirmed)
@@ -100,25 +100,25 @@ func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	if out.State == Observed && e.Unconfirmed != "" {
 		out.Why.Text += "; " + e.Unconfirmed
 	}
-	out.transit(s, a, store.AsOf())
+	out.applyTransitState(s, a, store.AsOf())
 	if e.Harms && (out.State == Held || out.State == Unproven) {
 		out.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}
 	}
 	notStopped := out.State == Open || out.State == Awaiting
 	out.Hit = a.Customer != "" && (notStopped || e.Harms)
-	store.addRules(s, &out)
+	store.addRuleStatus(s, &out)
 	return out
 }
 
 // addRuleStatus sets the fields of out that describe the announcement and delivery of the
 // mitigation's rules, and HarmedByLimit.
-func (store *Store) addRules(s *policy.State, out *Status) {
-	if m, ok := s.Mitigation(out.Mitigation); ok && acts(m) && out.State != Observed {
+func (store *Store) addRuleStatus(s *policy.State, out *Status) {
+	if m, ok := s.Mitigation(out.Mitigation); ok && hasActiveRules(m) && out.State != Observed {
 		out.Acts = true
 		out.ActsSince = slices.MaxFunc([]time.Time{m.ApprovedAt, m.StepSince}, time.Time.Compare)
 		out.ChangeAwaited = m.Awaits.Kind != ""
-		_, out.Undelivered = store.notReached().of[m.ID]
-		out.Lacking = store.namesWithout(m.ID)
+		_, out.Undelivered = store.currentUnreached().byID[m.ID]
+		out.RoutersMissingRules = store.formatRoutersWithout(m.ID)
 	}
 	if m, ok := s.Mitigation(out.Effect.HarmedBy); ok {
 		out.HarmedByLimit = m.Action.Holds() == attack.HoldSome
@@ -127,7 +127,7 @@ func (store *Store) addRules(s *policy.State, out *Status) {
 
 // placeholderAttack returns a MergedAttack without reports that represents mitigation id, so that a
 // status can be derived for a mitigation that no detector reports. id may be 0.
-func (store *Store) unreportedRow(s *policy.State, customer string, id policy.MitigationID) MergedAttack {
+func (store *Store) placeholderAttack(s *policy.State, customer string, id policy.MitigationID) MergedAttack {
 	e := store.Effects().OfMitigation(id)
 	report := &SignalRecord{Customer: inventory.CustomerID(customer)}
 	status := Status{State: Unproven, Mitigation: id, Effect: e, Why: UnprovenCode.Textf("rules are announced, and no detector reports an attack")}
@@ -141,22 +141,22 @@ func (store *Store) unreportedRow(s *policy.State, customer string, id policy.Mi
 	if e.Harms {
 		status.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}
 	}
-	store.addRules(s, &status)
+	store.addRuleStatus(s, &status)
 	return MergedAttack{Listed: Listed{report, status}}
 }
 
 // statusFromCounters returns the status of a report based on the policy state, rule delivery and
 // router counters. It ignores the estimate from flow samples.
-func (store *Store) counted(s *policy.State, a *SignalRecord) Status {
-	out := a.status(s)
+func (store *Store) statusFromCounters(s *policy.State, a *SignalRecord) Status {
+	out := a.statusFromPolicyState(s)
 	if out.State != Unproven {
 		return out
 	}
-	if why, lasts := store.notReached().lasts(out.Mitigation); lasts {
+	if why, lasts := store.currentUnreached().isPersistent(out.Mitigation); lasts {
 		return Status{State: Open, Mitigation: out.Mitigation, Why: reason.Reason{Code: UnreachedCode, Text: why}, Share: 1}
 	}
 	if m, ok := s.Mitigation(out.Mitigation); ok && m.Action.Upstreams != "" {
-		out.State, out.Why = a.upstream(s, m)
+		out.State, out.Why = a.upstreamState(s, m)
 		return out
 	}
 	if m, ok := s.Mitigation(out.Mitigation); ok && m.Action.Holds() == attack.HoldNothing {
@@ -165,12 +165,12 @@ func (store *Store) counted(s *policy.State, a *SignalRecord) Status {
 		out.Why = GetsThroughCode.Textf("M%d only marks or copies it", m.ID)
 		return out
 	}
-	if omitted := a.Verdict.Omitted; omitted != "" && !a.Unseen {
+	if omitted := a.Verdict.Omitted; omitted != "" && !a.ReportedEnded {
 		out.State = Open
 		out.Why = reason.NoSafeRule.Textf("M%d covers only a part; %s", out.Mitigation, omitted)
 		return out
 	}
-	p, leaks := store.curves.now(keyOf(s, out.Mitigation, a.Customer))
+	p, leaks := store.curves.latestCountedPoint(curveKeyFor(s, out.Mitigation, a.Customer))
 	if p.Through < 0 || p.Arrives <= 0 {
 		return out
 	}
@@ -190,25 +190,25 @@ func (store *Store) counted(s *policy.State, a *SignalRecord) Status {
 // upstreamState returns the state of an attack that m asks upstream providers to discard. Providers
 // do not report what they discard, so the state depends on whether the attack is still being
 // reported.
-func (a *SignalRecord) upstream(s *policy.State, m *policy.Mitigation) (State, reason.Reason) {
+func (a *SignalRecord) upstreamState(s *policy.State, m *policy.Mitigation) (State, reason.Reason) {
 	names := reason.List(m.Action.Upstream(), strings.Clone)
-	part := ""
+	partialProvider := ""
 	for _, service := range m.Action.Upstream() {
 		name, _, _ := strings.Cut(service, "/")
 		if u, ok := s.Upstream(name); !ok || u.Effect != inventory.EffectFull {
-			part = name
+			partialProvider = name
 		}
 	}
-	asked := m.Created
+	requestedAt := m.Created
 	for _, later := range [...]time.Time{m.StepSince, m.ApprovedAt} {
-		if later.After(asked) {
-			asked = later
+		if later.After(requestedAt) {
+			requestedAt = later
 		}
 	}
 	switch {
-	case part != "":
-		return Unproven, reason.Reason{Code: PartCode, Text: fmt.Sprintf("M%d asks %s to discard it, and %s discards a part only", m.ID, names, part)}
-	case !a.Unseen && a.Last.After(asked.Add(reconnects)):
+	case partialProvider != "":
+		return Unproven, reason.Reason{Code: PartCode, Text: fmt.Sprintf("M%d asks %s to discard it, and %s discards a part only", m.ID, names, partialProvider)}
+	case !a.ReportedEnded && a.Last.After(requestedAt.Add(reconnectGrace)):
 		return Unproven, reason.Reason{Code: UnprovenCode, Text: fmt.Sprintf("M%d asks %s to discard it, and it is still reported", m.ID, names)}
 	}
 	return Held, reason.Reason{Code: HeldCode, Text: fmt.Sprintf("M%d has %s discard it", m.ID, names)}
@@ -216,9 +216,9 @@ func (a *SignalRecord) upstream(s *policy.State, m *policy.Mitigation) (State, r
 
 // isDiscardedUpstream reports whether the attack's mitigation asks upstream providers to discard or
 // filter it.
-func (a *SignalRecord) discardedUpstream(s *policy.State) bool {
-	m, ok := a.mitigation(s)
-	if !ok || !acts(m) {
+func (a *SignalRecord) isDiscardedUpstream(s *policy.State) bool {
+	m, ok := a.findMitigation(s)
+	if !ok || !hasActiveRules(m) {
 		return false
 	}
 	return m.Action.Upstreams != "" || len(m.OffloadedTo()) > 0
@@ -226,7 +226,7 @@ func (a *SignalRecord) discardedUpstream(s *policy.State) bool {
 
 // hasActiveRules reports whether m currently announces rules. An announced mitigation has none
 // while it is suspended, or during some probes.
-func acts(m *policy.Mitigation) bool { return m.Announced() && m.Step >= 0 && !m.Suspended() }
+func hasActiveRules(m *policy.Mitigation) bool { return m.Announced() && m.Step >= 0 && !m.Suspended() }
 
 // Percent formats a share as a percentage. It returns "nothing" if the share is zero or negative.
 func Percent(share float64) string {
@@ -239,7 +239,7 @@ func Percent(share float64) string {
 // findMitigation returns the mitigation for the attack. It prefers the one that the attack's
 // signals started. If that one is missing or has ended, it returns a matching manual mitigation, or
 // failing that, the ended one.
-func (a *SignalRecord) mitigation(s *policy.State) (*policy.Mitigation, bool) {
+func (a *SignalRecord) findMitigation(s *policy.State) (*policy.Mitigation, bool) {
 	id := a.Verdict.Mitigation
 	if now, ok := s.Attack(a.Source, a.ID); ok && now.Mitigation != 0 {
 		id = now.Mitigation // Another mitigation may have replaced the one in the verdict.
@@ -248,7 +248,7 @@ func (a *SignalRecord) mitigation(s *policy.State) (*policy.Mitigation, bool) {
 	if ok && m.Phase != policy.Over {
 		return m, true
 	}
-	if by := a.byHand(s); by != nil {
+	if by := a.findManualMitigation(s); by != nil {
 		return by, true
 	}
 	return m, ok
@@ -257,34 +257,34 @@ func (a *SignalRecord) mitigation(s *policy.State) (*policy.Mitigation, bool) {
 // findManualMitigation returns an active or pending mitigation that an operator started against the
 // attack, or nil. The mitigation must cover all of the attack's targets. It must also have the
 // attack's vector, cover its prepared rules, or match all packets.
-func (a *SignalRecord) byHand(s *policy.State) *policy.Mitigation {
+func (a *SignalRecord) findManualMitigation(s *policy.State) *policy.Mitigation {
 	targets := a.allTargets()
 	if len(targets) == 0 {
 		return nil
 	}
-	against := func(m *policy.Mitigation) bool {
+	coversAttack := func(m *policy.Mitigation) bool {
 		if m.Policy != "" {
 			return false
 		}
-		if a.preparedIn(m) && !a.Link.IsValid() && !a.Infrastructure() {
+		if a.preparedRulesCoveredBy(m) && !a.Link.IsValid() && !a.Infrastructure() {
 			// Compare with m.Targets, which still include the protected addresses that the rules
 			// exclude.
 			return space.Covered(targets, m.Targets)
 		}
-		answers := m.Vector == a.Vector || m.TakesAll() || m.ScrubsAll()
-		return answers && !slices.ContainsFunc(targets, func(target netip.Prefix) bool {
+		matchesTraffic := m.Vector == a.Vector || m.TakesAll() || m.ScrubsAll()
+		return matchesTraffic && !slices.ContainsFunc(targets, func(target netip.Prefix) bool {
 			return !slices.ContainsFunc(m.Cut.Pieces, func(p netip.Prefix) bool { return space.Inside(target, p) })
 		})
 	}
 	// The destination prefixes of a prepared mitigation may lie inside the target.
 	prepared := a.Proposal != nil || len(a.Signatures) > 0
 	for m := range s.ActiveNear(a.Customer, a.Targets[:1], prepared) {
-		if against(m) {
+		if coversAttack(m) {
 			return m
 		}
 	}
 	for m := range s.PendingOf(a.Customer) {
-		if against(m) {
+		if coversAttack(m) {
 			return m
 		}
 	}
@@ -293,13 +293,13 @@ func (a *SignalRecord) byHand(s *policy.State) *policy.Mitigation {
 
 // statusFromPolicyState returns the status of a report based on the policy state alone. Without
 // router counters, an announced mitigation yields Unproven.
-func (a *SignalRecord) status(s *policy.State) Status {
-	if a.Unseen && !a.discardedUpstream(s) {
+func (a *SignalRecord) statusFromPolicyState(s *policy.State) Status {
+	if a.ReportedEnded && !a.isDiscardedUpstream(s) {
 		return Status{Share: Unknown} // The zero State is Gone.
 	}
-	m, ok := a.mitigation(s)
+	m, ok := a.findMitigation(s)
 	if !ok {
-		return a.unanswered()
+		return a.unmitigatedStatus()
 	}
 	id := m.ID
 	switch {
@@ -307,7 +307,7 @@ func (a *SignalRecord) status(s *policy.State) Status {
 		return Status{State: Awaiting, Mitigation: id, Why: m.Awaits.Why.Code.Textf("M%d awaits approval: %s", id, m.Awaits.Why.Text), Share: 1}
 	case m.Announced() && m.Suspended():
 		return Status{State: Open, Mitigation: id, Why: m.Diversion.Standby.Code.Textf("M%d is %s", id, m.FallbackText()), Share: 1}
-	case m.Phase != policy.Over && !acts(m):
+	case m.Phase != policy.Over && !hasActiveRules(m):
 		why := reason.Probe.Textf("M%d does nothing during a probe until %s", id, m.Hold.Until.UTC().Format(time.RFC3339))
 		return Status{State: Observed, Mitigation: id, Why: why, Share: 1}
 	case m.Phase != policy.Over:
@@ -334,7 +334,7 @@ func (a *SignalRecord) status(s *policy.State) Status {
 
 // unmitigatedStatus returns the status of an attack that has no mitigation. The verdict's reason
 // determines whether it is Open or Observed.
-func (a *SignalRecord) unanswered() Status {
+func (a *SignalRecord) unmitigatedStatus() Status {
 	out := Status{State: Open, Why: a.Verdict.Reason, Share: 1}
 	switch a.Verdict.Kind {
 	case policy.Refused, policy.Retry, policy.Observed:

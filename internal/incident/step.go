@@ -50,36 +50,36 @@ func (store *Store) Step(s *policy.State, counts map[policy.MitigationID]Count, 
 	store.Lead(s, now)
 	store.counts.Store(&counts)
 	attacks := store.Attacks(s, now)
-	no := store.notReached()
+	unreached := store.currentUnreached()
 	effects := store.Effects()
-	sums := sumsOf(s, Apportioned(attacks), counts, effects, no, now)
-	store.histories.record(s, stepBefore(now), sums, effects)
-	store.curves.record(s, stepBefore(now), sums, store.cfg.MaxThrough, no)
-	ids := store.incidents.ids()
+	sums := computeSums(s, ApportionRates(attacks), counts, effects, unreached, now)
+	store.histories.recordStep(s, lastCompletedStep(now), sums, effects)
+	store.curves.recordStep(s, lastCompletedStep(now), sums, store.cfg.MaxThrough, unreached)
+	ids := store.incidents.names()
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	store.asOf = now
-	store.news = nil
-	maps.Copy(ids, store.opened)
-	clear(store.opened)
+	store.pendingChanges = nil
+	maps.Copy(ids, store.changedNames)
+	clear(store.changedNames)
 	return Update{
-		At: now, Whole: true, Attacks: attacks, Sums: sums, Unreached: no.of, Effects: effects, Incidents: ids,
-		Harms: store.Harms(), Unchecked: store.Unchecked(), Lacking: store.lacking.Load().Lacking,
+		At: now, Whole: true, Attacks: attacks, Sums: sums, Unreached: unreached.byID, Effects: effects, Incidents: ids,
+		Harms: store.Harms(), Unchecked: store.Unchecked(), Lacking: store.missingRules.Load().Lacking,
 	}
 }
 
 // inboundTraffic holds the arriving rate for one curve, and the estimate for the largest attack
 // that contributes to it.
-type inbound struct {
+type inboundTraffic struct {
 	bits   float64
 	effect *Effect // nil if there is no estimate
 }
 
 // computeSums returns the traffic of one step for each mitigation and for each customer's
 // unmitigated attacks. It combines flow estimates, detector reports and router counters.
-func sumsOf(s *policy.State, attacks []*SignalRecord, counts map[policy.MitigationID]Count, effects Effects, no unreached, now time.Time) []Sum {
-	arrives := reportedSums(s, attacks, effects, now)
-	addUnreported(s, arrives, attacks, effects)
+func computeSums(s *policy.State, attacks []*SignalRecord, counts map[policy.MitigationID]Count, effects Effects, unreached unreachedSnapshot, now time.Time) []Sum {
+	arrives := sumReportedTraffic(s, attacks, effects, now)
+	addUnreportedTraffic(s, arrives, attacks, effects)
 	for id, c := range counts {
 		m, ok := s.Mitigation(id)
 		if !ok || !m.Announced() || !c.Known() {
@@ -89,7 +89,7 @@ func sumsOf(s *policy.State, attacks []*SignalRecord, counts map[policy.Mitigati
 		if _, known := arrives[k]; !known {
 			// No detector reports this traffic: an operator started the mitigation, or the
 			// detectors have ended the attack.
-			arrives[k] = inbound{bits: Unknown}
+			arrives[k] = inboundTraffic{bits: Unknown}
 		}
 	}
 	out := make([]Sum, 0, len(arrives))
@@ -97,10 +97,10 @@ func sumsOf(s *policy.State, attacks []*SignalRecord, counts map[policy.Mitigati
 		// Unmitigated traffic gets through in full.
 		sum := Sum{Mitigation: k.mitigation, Customer: k.customer, Point: Point{in.bits, in.bits}}
 		m, ok := s.Mitigation(k.mitigation)
-		_, unreached := no.lasts(k.mitigation)
-		announced := ok && acts(m)
+		_, isUnreached := unreached.isPersistent(k.mitigation)
+		announced := ok && hasActiveRules(m)
 		e := in.effect
-		if announced && !unreached {
+		if announced && !isUnreached {
 			sum.Through = Unknown
 		}
 		if c := counts[k.mitigation]; announced && c.Known() {
@@ -113,7 +113,7 @@ func sumsOf(s *policy.State, attacks []*SignalRecord, counts map[policy.Mitigati
 			}
 		}
 		hasEstimate := e != nil && !e.Paused && e.Passed >= 0 && e.Bits > 0
-		if hasEstimate && !unreached {
+		if hasEstimate && !isUnreached {
 			// Router counters miss the traffic that no rule matches, so a leak overrides them.
 			matchedByOtherRules := !announced && e.Matched > 0
 			if sum.Through < 0 || e.Leaks || matchedByOtherRules {
@@ -129,7 +129,7 @@ func sumsOf(s *policy.State, attacks []*SignalRecord, counts map[policy.Mitigati
 // sumReportedTraffic returns the arriving rate of the reported attacks for each curve. Several
 // detectors may report the same attack, so it sums per detector and uses the highest sum. A flow
 // estimate is divided among the attacks that one detector reports on the estimate's targets.
-func reportedSums(s *policy.State, attacks []*SignalRecord, effects Effects, now time.Time) map[curveKey]inbound {
+func sumReportedTraffic(s *policy.State, attacks []*SignalRecord, effects Effects, now time.Time) map[curveKey]inboundTraffic {
 	type seen struct {
 		curveKey
 		source string
@@ -144,10 +144,10 @@ func reportedSums(s *policy.State, attacks []*SignalRecord, effects Effects, now
 			weights[estimate{e, a.Source}] += max(a.Bits, 1)
 		}
 	}
-	reported := make(map[seen]inbound)
+	reported := make(map[seen]inboundTraffic)
 	for _, a := range attacks {
-		holds := a.status(s)
-		if holds.State == Gone {
+		status := a.statusFromPolicyState(s)
+		if status.State == Gone {
 			continue
 		}
 		e := effects.Attacks[a.Key]
@@ -157,13 +157,13 @@ func reportedSums(s *policy.State, attacks []*SignalRecord, effects Effects, now
 			// The attack has paused, so both the estimate and the report are out of date.
 		case e != nil && e.Bits >= 0:
 			bits = e.Bits * max(a.Bits, 1) / weights[estimate{e, a.Source}]
-			if holds.State == Open || holds.State == Observed {
-				holds.Mitigation = cmp.Or(e.stopper(s, a), holds.Mitigation)
+			if status.State == Open || status.State == Observed {
+				status.Mitigation = cmp.Or(e.stoppingMitigation(s, a), status.Mitigation)
 			}
-		case a.Bits > 0 && now.Sub(a.Measured) <= stillMeasured:
+		case a.Bits > 0 && now.Sub(a.Measured) <= rateValidity:
 			bits = a.Bits
 		}
-		k := seen{keyOf(s, holds.Mitigation, a.Customer), a.Source}
+		k := seen{curveKeyFor(s, status.Mitigation, a.Customer), a.Source}
 		sum, known := reported[k]
 		if !known || bits > sum.bits {
 			sum.effect = e
@@ -173,7 +173,7 @@ func reportedSums(s *policy.State, attacks []*SignalRecord, effects Effects, now
 		}
 		reported[k] = sum
 	}
-	arrives := make(map[curveKey]inbound)
+	arrives := make(map[curveKey]inboundTraffic)
 	for k, in := range reported {
 		if before, known := arrives[k.curveKey]; !known || in.bits > before.bits {
 			arrives[k.curveKey] = in
@@ -184,7 +184,7 @@ func reportedSums(s *policy.State, attacks []*SignalRecord, effects Effects, now
 
 // addUnreportedTraffic adds the estimated traffic of mitigations that have no reported attack,
 // unless the traffic to their targets is already counted.
-func addUnreported(s *policy.State, arrives map[curveKey]inbound, attacks []*SignalRecord, effects Effects) {
+func addUnreportedTraffic(s *policy.State, arrives map[curveKey]inboundTraffic, attacks []*SignalRecord, effects Effects) {
 	if len(effects.Mitigations) == 0 {
 		return
 	}
@@ -195,7 +195,7 @@ func addUnreported(s *policy.State, arrives map[curveKey]inbound, attacks []*Sig
 	for _, id := range slices.Sorted(maps.Keys(effects.Mitigations)) {
 		m, ok := s.Mitigation(id)
 		e := effects.Mitigations[id]
-		if !ok || !acts(m) {
+		if !ok || !hasActiveRules(m) {
 			continue
 		}
 		if e.Bits < 0 && e.Lost <= 0 {
@@ -203,9 +203,9 @@ func addUnreported(s *policy.State, arrives map[curveKey]inbound, attacks []*Sig
 		}
 		k := curveKey{id, m.Customer}
 		if _, known := arrives[k]; !known && !impact.Overlap(m.Targets, counted[m.Customer]) {
-			arrives[k] = inbound{e.Bits, e}
+			arrives[k] = inboundTraffic{e.Bits, e}
 			if e.Paused {
-				arrives[k] = inbound{Unknown, e}
+				arrives[k] = inboundTraffic{Unknown, e}
 			}
 			counted[m.Customer] = append(counted[m.Customer], m.Targets...)
 		}

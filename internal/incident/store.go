@@ -25,16 +25,16 @@ const (
 	MaxTargets = 8
 	// maxUnlistedTargets limits the total length of SignalRecord.Unlisted over all reports, because
 	// these targets must fit into one message.
-	maxUnlisted = 32 * inventory.MaxTargets
+	maxUnlistedTargets = 32 * inventory.MaxTargets
 	// maxPendingChanges limits how many starts and ends of attacks are queued for the followers
 	// between two steps. The next step sends the full state anyway.
-	maxNews = 1000
+	maxPendingChanges = 1000
 	// ReportValidity is how long after its last report an attack is assumed to continue, when its
 	// mitigation has expired or the cluster had no leader.
 	StillReported = 5 * time.Minute
 	// rateValidity is how long a reported rate is used in the traffic curves. Detectors average
 	// over up to a minute.
-	stillMeasured = time.Minute
+	rateValidity = time.Minute
 	// DefaultMaxThrough is the default for Config.MaxThrough.
 	DefaultMaxThrough = 0.05
 )
@@ -78,7 +78,7 @@ type SignalRecord struct {
 	// ReportedEnded is true if the detector has ended the attack while an upstream provider was
 	// discarding it. That does not prove that the attack is over, because none of its traffic
 	// arrives.
-	Unseen bool
+	ReportedEnded bool
 
 	// Confidence is the detector's confidence from 0 to 1. It is 0 if the detector gave none.
 	Confidence float64
@@ -119,44 +119,44 @@ type Store struct {
 	// leader, or the leader's last full update.
 	asOf time.Time
 	// pendingChanges lists the attacks that began or ended since the last step.
-	news []Key
+	pendingChanges []Key
 	// changed is closed and replaced when there are changes to send to the followers.
 	changed chan struct{}
 
-	unreached unreached
+	unreached unreachedSnapshot
 	// leaderNames holds the leader's identities of the open incidents by incident key. It is nil on
 	// the leader, and if the leader is an older version.
-	names map[string]Name
+	leaderNames map[string]Name
 	// changedNames holds the identities of the incidents that this leader has opened or changed
 	// since the last step.
-	opened map[string]Name
-	ticked time.Time
+	changedNames map[string]Name
+	lastTick     time.Time
 	// shortLived holds the reports that both began and ended since the last tick.
-	fleeting []*SignalRecord
+	shortLived []*SignalRecord
 	// namesKnownAt is the time at which this node last knew the IDs of all open incidents.
-	informed time.Time
+	namesKnownAt time.Time
 	// catchUpSince is the time at which this node became leader without knowing the open incidents.
 	// It is zero once the node has caught up.
-	takeover time.Time
+	catchUpSince time.Time
 
-	incidents incidents
-	snapshot  atomic.Pointer[[]*pb.Incident]
-	harms     atomic.Pointer[[]*pb.Harm]
-	lacking   atomic.Pointer[lackingAt]
-	unchecked atomic.Pointer[string]
+	incidents        incidentSet
+	snapshot         atomic.Pointer[[]*pb.Incident]
+	harms            atomic.Pointer[[]*pb.Harm]
+	missingRules     atomic.Pointer[missingRulesSnapshot]
+	harmCheckFailure atomic.Pointer[string]
 
-	curves    curves
-	histories histories
+	curves    curveSet
+	histories mitigationHistories
 	effects   atomic.Pointer[Effects]
 	counts    atomic.Pointer[map[policy.MitigationID]Count]
 
 	// edits is incremented after each change that may affect List, which invalidates the cached
 	// listings.
-	edits  atomic.Uint64
-	listed listingCache
+	edits        atomic.Uint64
+	listingOfAll listingCache
 	// listingOfCustomer caches the latest listing for a single customer, because one web page
 	// requests it several times.
-	listedOfCustomer listingCache
+	listingOfCustomer listingCache
 }
 
 // New returns an empty Store.
@@ -164,12 +164,12 @@ func New(cfg Config) *Store {
 	if cfg.MaxThrough <= 0 {
 		cfg.MaxThrough = DefaultMaxThrough
 	}
-	store := &Store{cfg: cfg, attacks: map[Key]*SignalRecord{}, changed: make(chan struct{}), opened: map[string]Name{}}
-	store.curves.of = map[curveKey]*curve{}
-	store.histories.of = map[policy.MitigationID]*history{}
-	store.incidents.open = map[subject]*record{}
+	store := &Store{cfg: cfg, attacks: map[Key]*SignalRecord{}, changed: make(chan struct{}), changedNames: map[string]Name{}}
+	store.curves.byKey = map[curveKey]*curve{}
+	store.histories.byID = map[policy.MitigationID]*mitigationHistory{}
+	store.incidents.open = map[incidentKey]*incidentRecord{}
 	store.effects.Store(&Effects{Others: PendingEffect()})
-	store.lacking.Store(&lackingAt{})
+	store.missingRules.Store(&missingRulesSnapshot{})
 	return store
 }
 
@@ -183,8 +183,8 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, n
 	defer store.edits.Add(1)
 	k := Key{sig.Source, sig.AttackID}
 	if sig.Kind == attack.SignalEnd {
-		if !unjudged(v) {
-			store.end(s, k, now)
+		if !wasNotEvaluated(v) {
+			store.endReport(s, k, now)
 		}
 		return
 	}
@@ -196,24 +196,24 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, n
 	if !sig.RenewOnly {
 		a.Measured = now
 	}
-	a.Customer, a.Link = whose(s, sig.Targets)
+	a.Customer, a.Link = findOwner(s, sig.Targets)
 	if _, quarantined := s.Quarantined(sig.Source, now); quarantined && a.ObserveMode {
 		// As in live mode, a quarantined detector must not cause a page.
 		a.Doubtful = true
 		a.NeedsPerson = false
 	}
 	observedAttack := a.ObserveMode && !a.Doubtful
-	a.ObservedInfrastructure = observedAttack && !a.Link.IsValid() && onInfrastructure(s, sig.Targets)
-	if !unjudged(v) {
-		a.prepare(sig)
-		store.histories.reported(s, a)
+	a.ObservedInfrastructure = observedAttack && !a.Link.IsValid() && allTargetsAreInfrastructure(s, sig.Targets)
+	if !wasNotEvaluated(v) {
+		a.storePreparedRules(sig)
+		store.histories.recordReportedPeak(s, a)
 	}
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	// In observe mode the verdict is always that of a drill, so the signal itself is checked.
 	nothingToRenew := v.Reason.Code == reason.NothingToRenew || (sig.Drill && sig.RenewOnly)
 	switch before, known := store.attacks[k]; {
-	case known && (unjudged(v) || nothingToRenew):
+	case known && (wasNotEvaluated(v) || nothingToRenew):
 		same := *before
 		same.Last = now
 		if sig.RenewOnly {
@@ -224,15 +224,15 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, n
 		a.First = before.First
 		a.Transits = before.Transits
 		a.Peak = max(a.Peak, before.Peak)
-	case unjudged(v), nothingToRenew:
+	case wasNotEvaluated(v), nothingToRenew:
 		// Do not create a report for an unevaluated signal, or for a restored attack that no sample
 		// confirms.
 		return
 	default:
-		store.makeRoom()
-		store.noteChange(k)
+		store.evictIfFull()
+		store.queueChange(k)
 	}
-	if len(a.Unlisted) > 0 && store.unlistedBeside(k)+len(a.Unlisted) > maxUnlisted {
+	if len(a.Unlisted) > 0 && store.countOtherUnlistedTargets(k)+len(a.Unlisted) > maxUnlistedTargets {
 		a.Unlisted = nil
 	}
 	store.attacks[k] = a
@@ -240,33 +240,33 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, n
 
 // endReport handles the signal that ends an attack. It deletes the report, unless an upstream
 // provider discards the attack, in which case it sets ReportedEnded.
-func (store *Store) end(s *policy.State, k Key, now time.Time) {
+func (store *Store) endReport(s *policy.State, k Key, now time.Time) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	before, known := store.attacks[k]
 	if !known {
 		return
 	}
-	store.noteChange(k)
-	if before.discardedUpstream(s) {
+	store.queueChange(k)
+	if before.isDiscardedUpstream(s) {
 		same := *before
 		same.Last = now
-		same.Unseen = true
+		same.ReportedEnded = true
 		same.Bits = 0
 		same.Packets = 0
 		store.attacks[k] = &same
 		return
 	}
 	delete(store.attacks, k)
-	store.noteEnd(before)
-	if !before.First.Before(store.ticked) && len(store.fleeting) < maxNews {
-		store.fleeting = append(store.fleeting, before)
+	store.markEndedElsewhere(before)
+	if !before.First.Before(store.lastTick) && len(store.shortLived) < maxPendingChanges {
+		store.shortLived = append(store.shortLived, before)
 	}
 }
 
 // countOtherUnlistedTargets returns the number of unlisted targets in all reports except k. The
 // caller must hold store.mu.
-func (store *Store) unlistedBeside(k Key) (n int) {
+func (store *Store) countOtherUnlistedTargets(k Key) (n int) {
 	for other, a := range store.attacks {
 		if other != k {
 			n += len(a.Unlisted)
@@ -277,7 +277,7 @@ func (store *Store) unlistedBeside(k Key) (n int) {
 
 // wasNotEvaluated reports whether a verdict carries no information about the attack, because the
 // signal was stale, reused a sequence number, or could not be processed.
-func unjudged(v policy.Verdict) bool {
+func wasNotEvaluated(v policy.Verdict) bool {
 	switch v.Reason.Code {
 	case reason.Stale, reason.SeqConflict, reason.Overload, reason.LeaderLost:
 		return true
@@ -288,15 +288,15 @@ func unjudged(v policy.Verdict) bool {
 
 // evictIfFull deletes a tenth of the reports of the detector that has the most, if MaxAttacks is
 // reached. Evicting in bulk keeps the scan over all reports rare. The caller must hold store.mu.
-func (store *Store) makeRoom() {
+func (store *Store) evictIfFull() {
 	if len(store.attacks) < MaxAttacks {
 		return
 	}
-	of := make(map[string][]Key)
+	bySource := make(map[string][]Key)
 	var most []Key
 	for k := range store.attacks {
-		if of[k.Source] = append(of[k.Source], k); len(of[k.Source]) > len(most) {
-			most = of[k.Source]
+		if bySource[k.Source] = append(bySource[k.Source], k); len(bySource[k.Source]) > len(most) {
+			most = bySource[k.Source]
 		}
 	}
 	for _, k := range most[:len(most)/10+1] {
@@ -306,16 +306,16 @@ func (store *Store) makeRoom() {
 
 // queueChange queues the start or end of an attack for the followers. The caller must hold
 // store.mu.
-func (store *Store) noteChange(k Key) {
-	if len(store.news) < maxNews {
-		store.news = append(store.news, k)
+func (store *Store) queueChange(k Key) {
+	if len(store.pendingChanges) < maxPendingChanges {
+		store.pendingChanges = append(store.pendingChanges, k)
 	}
-	store.wake()
+	store.notifyChanged()
 }
 
 // notifyChanged wakes the goroutines that wait on Changed, so that the changes are sent to the
 // followers. The caller must hold store.mu.
-func (store *Store) wake() {
+func (store *Store) notifyChanged() {
 	close(store.changed)
 	store.changed = make(chan struct{})
 }
@@ -330,7 +330,7 @@ func (store *Store) Changed() <-chan struct{} {
 
 // findOwner returns the customer of the first target that belongs to one, and the link that
 // contains that target, if any.
-func whose(s *policy.State, targets []netip.Prefix) (inventory.CustomerID, netip.Prefix) {
+func findOwner(s *policy.State, targets []netip.Prefix) (inventory.CustomerID, netip.Prefix) {
 	for _, t := range targets {
 		l := s.Lookup(t.Addr())
 		inLink := l.Protected && l.Protection.Kind == space.ExemptLink
@@ -351,7 +351,7 @@ func whose(s *policy.State, targets []netip.Prefix) (inventory.CustomerID, netip
 
 // allTargetsAreInfrastructure reports whether targets is not empty and lies entirely in the
 // network's own protected infrastructure blocks.
-func onInfrastructure(s *policy.State, targets []netip.Prefix) bool {
+func allTargetsAreInfrastructure(s *policy.State, targets []netip.Prefix) bool {
 	for _, t := range targets {
 		cover, _ := s.Covering(t)
 		block, ok := s.Block(cover.Name)
@@ -367,29 +367,29 @@ func onInfrastructure(s *policy.State, targets []netip.Prefix) bool {
 // see it. The result is sorted by mitigation ID, the order in which mitigations are fastest to look
 // up.
 func (store *Store) Attacks(s *policy.State, now time.Time) []*SignalRecord {
-	all := store.current(s, now)
+	all := store.currentReports(s, now)
 	slices.SortFunc(all, func(a, b *SignalRecord) int { return cmp.Compare(a.Verdict.Mitigation, b.Verdict.Mitigation) })
 	return all
 }
 
 // currentReports deletes the expired reports, and returns the others in no particular order.
-func (store *Store) current(s *policy.State, now time.Time) []*SignalRecord {
+func (store *Store) currentReports(s *policy.State, now time.Time) []*SignalRecord {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	lifetime := s.Safeguards().DefaultLifetime
-	store.forget(func(a *SignalRecord) bool {
+	store.deleteReports(func(a *SignalRecord) bool {
 		silence := now.Sub(a.Last)
-		leftBehind := a.EndedElsewhere && silence > staleReport
-		return (silence > lifetime || leftBehind) && !a.discardedUpstream(s)
+		leftBehind := a.EndedElsewhere && silence > staleReportAge
+		return (silence > lifetime || leftBehind) && !a.isDiscardedUpstream(s)
 	})
 	return slices.Collect(maps.Values(store.attacks))
 }
 
 // deleteReports deletes the reports for which shouldDelete returns true. The caller must hold
 // store.mu.
-func (store *Store) forget(over func(*SignalRecord) bool) {
+func (store *Store) deleteReports(shouldDelete func(*SignalRecord) bool) {
 	for k, a := range store.attacks {
-		if over(a) {
+		if shouldDelete(a) {
 			delete(store.attacks, k)
 			store.edits.Add(1)
 		}
@@ -404,7 +404,7 @@ func (store *Store) Lead(s *policy.State, now time.Time) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	if now.Sub(store.asOf) > StillReported {
-		store.forget(func(a *SignalRecord) bool { return !a.Last.After(store.asOf) && !a.discardedUpstream(s) })
+		store.deleteReports(func(a *SignalRecord) bool { return !a.Last.After(store.asOf) && !a.isDiscardedUpstream(s) })
 	}
 }
 

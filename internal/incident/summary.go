@@ -22,28 +22,28 @@ const (
 	ChartBefore = 5 * time.Minute
 	// maxAttackPause is how long an attack may be absent, or a node may take to restart, before a
 	// further report starts a new summary.
-	attackPause = 2 * time.Minute
+	maxAttackPause = 2 * time.Minute
 )
 
 // attackRecord holds the summary and the chart of one attack within an incident.
 type attackRecord struct {
 	// summary omits Traffic, which is kept in chart.
-	summary *pb.AttackSummary
-	targets []netip.Prefix
-	seen    time.Time
-	chart   series
+	summary  *pb.AttackSummary
+	targets  []netip.Prefix
+	lastSeen time.Time
+	chart    series
 	// chartedUntil is the time up to which the chart is final. It is zero while the chart has no
 	// flow samples.
-	charted time.Time
+	chartedUntil time.Time
 }
 
 func attackRecordFrom(s *pb.AttackSummary) *attackRecord {
 	a := &attackRecord{
-		summary: s, targets: space.Fewest(Prefixes(s.GetAttack().GetTargets())), seen: s.GetEnded().AsTime(),
+		summary: s, targets: space.Fewest(Prefixes(s.GetAttack().GetTargets())), lastSeen: s.GetEnded().AsTime(),
 		chart: seriesFrom(s.GetTraffic(), true),
 	}
 	if s.GetTraffic().GetEstimated() {
-		a.charted = a.seen.Truncate(Step).Add(-Step)
+		a.chartedUntil = a.lastSeen.Truncate(Step).Add(-Step)
 	}
 	s.Traffic = nil
 	s.Origin = originOf(s)
@@ -51,7 +51,7 @@ func attackRecordFrom(s *pb.AttackSummary) *attackRecord {
 }
 
 // findAttack returns the attack record that contains one of row's reports, or nil. r may be nil.
-func (r *record) attackOf(row *MergedAttack) *attackRecord {
+func (r *incidentRecord) findAttack(row *MergedAttack) *attackRecord {
 	if r == nil {
 		return nil
 	}
@@ -65,32 +65,32 @@ func (r *record) attackOf(row *MergedAttack) *attackRecord {
 
 // updateAttacks updates the incident's attack summaries from its current attacks, and ends the
 // summaries of attacks that are no longer present.
-func (r *record) followRows(s *policy.State, act *activity, now time.Time) {
+func (r *incidentRecord) updateAttacks(s *policy.State, act *incidentActivity, now time.Time) {
 	current := map[*attackRecord]bool{}
-	for i, row := range act.rows {
+	for i, row := range act.attacks {
 		if row.lingers {
 			continue
 		}
 		for _, id := range row.Mitigations {
 			r.addMitigation(id)
 		}
-		r.brief.PeakBitsPerSecond = max(r.brief.GetPeakBitsPerSecond(), row.Peak)
-		a := r.attackOf(row)
-		if i >= act.detailed && a == nil {
+		r.overview.PeakBitsPerSecond = max(r.overview.GetPeakBitsPerSecond(), row.Peak)
+		a := r.findAttack(row)
+		if i >= act.summaryCount && a == nil {
 			continue
 		}
 		targets := row.fullTargets(s)
-		if a == nil || current[a] || now.Sub(a.seen) > attackPause {
-			a = r.continued(row, targets, current, now)
+		if a == nil || current[a] || now.Sub(a.lastSeen) > maxAttackPause {
+			a = r.findOrAddAttack(row, targets, current, now)
 		}
 		if a == nil {
 			continue
 		}
 		current[a] = true
-		r.followRow(s, a, row, targets, now)
+		r.updateAttack(s, a, row, targets, now)
 		for _, m := range act.mitigations {
 			if m.Policy == "" && impact.Overlap(m.Targets, targets) {
-				a.summary.Attack.Mitigations = union(a.summary.GetAttack().GetMitigations(), mitigationText(m.ID))
+				a.summary.Attack.Mitigations = appendUnique(a.summary.GetAttack().GetMitigations(), formatMitigationID(m.ID))
 			}
 		}
 	}
@@ -100,14 +100,14 @@ func (r *record) followRows(s *policy.State, act *activity, now time.Time) {
 // findOrAddAttack returns a recent attack record with the same vector and targets, which is the
 // same traffic under another report ID, or else adds a new record. It skips the records in taken,
 // and returns nil if the incident is full.
-func (r *record) continued(row *MergedAttack, targets []netip.Prefix, taken map[*attackRecord]bool, now time.Time) *attackRecord {
+func (r *incidentRecord) findOrAddAttack(row *MergedAttack, targets []netip.Prefix, taken map[*attackRecord]bool, now time.Time) *attackRecord {
 	for _, a := range r.attacks {
 		same := a.summary.GetAttack().GetVector() == string(row.Vector) && slices.Equal(a.targets, targets)
-		if same && !taken[a] && now.Sub(a.seen) <= attackPause {
+		if same && !taken[a] && now.Sub(a.lastSeen) <= maxAttackPause {
 			return a
 		}
 	}
-	if len(r.attacks) >= maxListed && !r.dropSmallest() {
+	if len(r.attacks) >= maxListLength && !r.dropSmallestEndedAttack() {
 		return nil
 	}
 	a := &attackRecord{}
@@ -118,13 +118,13 @@ func (r *record) continued(row *MergedAttack, targets []netip.Prefix, taken map[
 
 func (a *attackRecord) reset(began time.Time) {
 	a.summary = &pb.AttackSummary{Missing: []string{"no flow samples of it have been read"}}
-	a.chart = series{peaks: true, first: stepAt(began.Add(-ChartBefore)), width: 1}
-	a.charted = time.Time{}
+	a.chart = series{keepsPeaks: true, firstStep: stepAt(began.Add(-ChartBefore)), stepsPerPoint: 1}
+	a.chartedUntil = time.Time{}
 }
 
 // dropSmallestEndedAttack removes the ended attack with the lowest peak rate, and reports whether
 // there was one.
-func (r *record) dropSmallest() bool {
+func (r *incidentRecord) dropSmallestEndedAttack() bool {
 	over := slices.DeleteFunc(slices.Clone(r.attacks), func(a *attackRecord) bool { return a.summary.GetEnded() == nil })
 	if len(over) == 0 {
 		return false
@@ -140,40 +140,40 @@ func (r *record) dropSmallest() bool {
 // updateAttack replaces the attack in summary a with its current state, but keeps the earlier start
 // time, peak rate and mitigations. It adds a timeline event if the attack is new, or has a new
 // vector or new targets.
-func (r *record) followRow(s *policy.State, a *attackRecord, row *MergedAttack, targets []netip.Prefix, now time.Time) {
+func (r *incidentRecord) updateAttack(s *policy.State, a *attackRecord, row *MergedAttack, targets []netip.Prefix, now time.Time) {
 	listed := row.Proto(s)
-	listed.Incident = r.brief.GetId()
+	listed.Incident = r.overview.GetId()
 	listed.PeakBitsPerSecond = max(row.Peak, row.Inbound)
-	was := a.summary.GetAttack()
-	listed.Effect.QuietSince = TimeProto(row.absentSince(TimeFrom(was.GetEffect().GetQuietSince())))
-	if was != nil {
-		listed.FirstReported = was.GetFirstReported()
-		listed.PeakBitsPerSecond = max(listed.GetPeakBitsPerSecond(), was.GetPeakBitsPerSecond())
-		listed.Mitigations = union(was.GetMitigations(), listed.GetMitigations()...)
+	previous := a.summary.GetAttack()
+	listed.Effect.QuietSince = TimeProto(row.absentSince(TimeFrom(previous.GetEffect().GetQuietSince())))
+	if previous != nil {
+		listed.FirstReported = previous.GetFirstReported()
+		listed.PeakBitsPerSecond = max(listed.GetPeakBitsPerSecond(), previous.GetPeakBitsPerSecond())
+		listed.Mitigations = appendUnique(previous.GetMitigations(), listed.GetMitigations()...)
 	}
 	switch {
-	case was == nil:
-		r.log(attackEvent(listed, row.First))
-	case was.GetVector() != listed.GetVector() || !space.Covered(targets, a.targets):
-		r.log(attackEvent(listed, now))
+	case previous == nil:
+		r.logEvent(newAttackEvent(listed, row.First))
+	case previous.GetVector() != listed.GetVector() || !space.Covered(targets, a.targets):
+		r.logEvent(newAttackEvent(listed, now))
 	}
-	if was != nil && !slices.Equal(a.targets, targets) && !ownedBy(s, row.Customer, a.targets) {
+	if previous != nil && !slices.Equal(a.targets, targets) && !allOwnedBy(s, row.Customer, a.targets) {
 		// The samples so far may include other customers' traffic, so they are discarded. The
 		// summary needs a new origin, or a merge would restore them.
 		origin := fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendln(nil, a.summary.GetOrigin(), targets)))
 		a.reset(row.First)
 		a.summary.Origin = origin
 	}
-	r.brief.PeakBitsPerSecond = max(r.brief.GetPeakBitsPerSecond(), listed.GetPeakBitsPerSecond())
-	addNames(r.brief, listed)
+	r.overview.PeakBitsPerSecond = max(r.overview.GetPeakBitsPerSecond(), listed.GetPeakBitsPerSecond())
+	addAttackAttributes(r.overview, listed)
 	if row.TargetCount > len(row.Targets) && !slices.Equal(a.targets, targets) {
-		r.brief.Targets = union(r.brief.GetTargets(), prefixTexts(targets)...)
+		r.overview.Targets = appendUnique(r.overview.GetTargets(), formatPrefixes(targets)...)
 	}
 	a.summary.Attack = listed
 	a.summary.Origin = originOf(a.summary)
 	a.summary.Ended = nil
 	a.targets = targets
-	a.seen = now
+	a.lastSeen = now
 	if c, ok := s.Customer(row.Customer); ok {
 		a.summary.CapacityBitsPerSecond = 8 * float64(c.Bottleneck())
 	}
@@ -183,17 +183,17 @@ func (r *record) followRow(s *policy.State, a *attackRecord, row *MergedAttack, 
 	for _, report := range row.Reports {
 		r.byReport[report.Key] = a
 	}
-	unplotted := was == nil || now.Sub(row.Measured) <= Step
-	if p := row.reportedPoint(); a.charted.IsZero() && p.Arrives > 0 && unplotted {
-		a.chart.set(stepAt(row.Measured), rates(p.Arrives, p.Through))
+	unplotted := previous == nil || now.Sub(row.Measured) <= Step
+	if p := row.reportedPoint(); a.chartedUntil.IsZero() && p.Arrives > 0 && unplotted {
+		a.chart.set(stepAt(row.Measured), newSeriesPoint(p.Arrives, p.Through))
 	}
 }
 
 // endAttacks sets the end time of each ongoing attack summary that is not in current.
-func (r *record) endAttacks(current map[*attackRecord]bool) {
+func (r *incidentRecord) endAttacks(current map[*attackRecord]bool) {
 	for _, a := range r.attacks {
 		if !current[a] && a.summary.GetEnded() == nil {
-			a.summary.Ended = timestamppb.New(a.seen)
+			a.summary.Ended = timestamppb.New(a.lastSeen)
 		}
 	}
 }
@@ -213,26 +213,26 @@ func (store *Store) SetMeasurement(s *policy.State, v *Victim, m Measurement) {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
 	for _, row := range v.Rows {
-		r := store.incidents.open[store.incidents.subjectFor(row)]
-		a := r.attackOf(row)
+		r := store.incidents.open[store.incidents.keyFor(row)]
+		a := r.findAttack(row)
 		if a == nil || !slices.Equal(a.targets, v.Targets) {
 			continue
 		}
-		a.describe(m.Description)
+		a.setDescription(m.Description)
 		if m.Chart == nil || len(m.Chart.Steps) == 0 {
 			continue
 		}
-		a.plot(m.Chart)
-		r.backdate(a, row)
-		if r.brief.GetKind() == kindAttack && (row.Customer == "" || ownedBy(s, row.Customer, v.Targets)) {
-			r.sources.add(m.Chart.Unusual)
+		a.addChartSteps(m.Chart)
+		r.backdateStart(a, row)
+		if r.overview.GetKind() == kindAttack && (row.Customer == "" || allOwnedBy(s, row.Customer, v.Targets)) {
+			r.sources.addFlows(m.Chart.Unusual)
 		}
 	}
 }
 
 // setDescription copies the sampled composition and services from d. If d has no samples, it keeps
 // the earlier ones and updates only the list of missing data.
-func (a *attackRecord) describe(d *pb.AttackSummary) {
+func (a *attackRecord) setDescription(d *pb.AttackSummary) {
 	a.summary.Missing = slices.Clone(d.GetMissing())
 	if d.GetSampled() != nil {
 		a.summary.Sampled = d.GetSampled()
@@ -244,13 +244,13 @@ func (a *attackRecord) describe(d *pb.AttackSummary) {
 
 // addChartSteps copies sampled rates into the attack's chart. It does not overwrite steps that are
 // already final, because the targets may have changed since.
-func (a *attackRecord) plot(c *impact.Chart) {
+func (a *attackRecord) addChartSteps(c *impact.Chart) {
 	for _, step := range c.Steps {
-		if !step.At.Before(a.charted) {
-			a.chart.set(stepAt(step.At), rates(step.Offered, step.Passed))
+		if !step.At.Before(a.chartedUntil) {
+			a.chart.set(stepAt(step.At), newSeriesPoint(step.Offered, step.Passed))
 		}
 	}
-	if c.Final.After(a.charted) {
-		a.charted = c.Final
+	if c.Final.After(a.chartedUntil) {
+		a.chartedUntil = c.Final
 	}
 }

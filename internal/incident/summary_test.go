@@ -16,18 +16,18 @@ func TestSamplesOfWiderTargetsStayWithThem(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	host := []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}
 	row := &MergedAttack{Listed: Listed{SignalRecord: &SignalRecord{Targets: host, First: now}, Status: Status{Effect: &Effect{}}}}
-	r := recordFrom(&pb.Incident{})
-	a := r.continued(row, host, nil, now)
-	r.followRow(policy.NewState(), a, row, host, now)
+	r := newIncidentRecord(&pb.Incident{})
+	a := r.findOrAddAttack(row, host, nil, now)
+	r.updateAttack(policy.NewState(), a, row, host, now)
 
 	a.targets = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
-	a.summary.Attack.Targets = prefixTexts(a.targets)
-	a.describe(&pb.AttackSummary{Sampled: timestamppb.New(now)})
-	r.seen = now
-	stored := r.saved()
+	a.summary.Attack.Targets = formatPrefixes(a.targets)
+	a.setDescription(&pb.AttackSummary{Sampled: timestamppb.New(now)})
+	r.lastActive = now
+	stored := r.toStored()
 
-	r.followRow(policy.NewState(), a, row, host, now.Add(Step))
-	for _, s := range Present(r.whole(), stored).GetAttacks() {
+	r.updateAttack(policy.NewState(), a, row, host, now.Add(Step))
+	for _, s := range Present(r.withDetails(), stored).GetAttacks() {
 		if wide := s.GetAttack().GetTargets()[0] != host[0].String(); wide != (s.GetSampled() != nil) {
 			t.Errorf("only the network was sampled: %v", s)
 		}

@@ -17,18 +17,18 @@ import (
 
 // staleUpdateAge is the time in which three updates from the leader are missed. A follower then
 // stops updating incidents, because it would only repeat the last state that it received.
-const staleUpdate = 3 * Step
+const staleUpdateAge = 3 * Step
 
 // catchUpTime is how long a new leader that does not know the open incidents waits for them. It
 // allows for two rounds of history replication.
 const catchUpTime = 5 * time.Second
 
 // incidentActivity holds the attacks, mitigations and harm that keep an incident open at one tick.
-type activity struct {
-	began time.Time
-	rows  []*MergedAttack // most urgent first
+type incidentActivity struct {
+	began   time.Time
+	attacks []*MergedAttack // most urgent first
 	// summaryCount is the number of leading attacks for which a summary may be created.
-	detailed int
+	summaryCount int
 	// mitigations lists the mitigations that have no report.
 	mitigations []*policy.Mitigation
 	harm        *pb.Harm
@@ -36,78 +36,78 @@ type activity struct {
 
 // tickPass holds the state of one call of Store.Tick. Its methods require the lock of the
 // incidentSet.
-type tick struct {
-	*incidents
+type tickPass struct {
+	*incidentSet
 	store   *Store
 	state   *policy.State
 	now     time.Time
 	effects Effects
-	active  map[subject]*activity
+	active  map[incidentKey]*incidentActivity
 	// awaitingMark holds the keys of the victims for which the leader has a mark that this node
 	// lacks.
-	waiting  map[string]bool
-	subjects []subject // activeKeys lists the keys of active in a deterministic order.
+	awaitingMark map[string]bool
+	activeKeys   []incidentKey // activeKeys lists the keys of active in a deterministic order.
 }
 
 // Tick updates the incidents from the current attacks, mitigations and harm findings, and publishes
 // a new Snapshot. It opens and ends incidents as needed. Every node calls it about once a second.
 func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
-	if store.catchesUp(s, leads, now) {
+	if store.mustWaitForCatchUp(s, leads, now) {
 		return
 	}
 	if leads {
 		store.Lead(s, now)
 	}
-	names, fleeting := store.beginTick(leads, now)
-	rows := slices.Concat(store.followedRows(s, "", now), store.list(s, fleeting).merged)
+	names, shortLived := store.beginTick(leads, now)
+	rows := slices.Concat(store.trackedAttacks(s, "", now), store.buildListing(s, shortLived).merged)
 	informed := leads
 	if !leads {
 		asOf := store.AsOf()
-		upToDate := now.Sub(asOf) <= staleUpdate
+		upToDate := now.Sub(asOf) <= staleUpdateAge
 		hasNamesOnly := len(names) > 0 && asOf.IsZero()
 		informed = upToDate || hasNamesOnly
 	}
-	t := tick{store: store, incidents: &store.incidents, state: s, now: now, effects: store.Effects(), active: map[subject]*activity{}}
+	t := tickPass{store: store, incidentSet: &store.incidents, state: s, now: now, effects: store.Effects(), active: map[incidentKey]*incidentActivity{}}
 
 	t.mu.Lock()
 	var opened map[string]Name
 	if informed {
-		opened = t.separate(store.Harms(), names, leads)
+		opened = t.rekeyMarkedIncidents(store.Harms(), names, leads)
 		if !leads {
-			t.awaitMarks(names)
+			t.findVictimsAwaitingMarks(names)
 		}
-		t.gather(rows, store.Harms())
-		maps.Copy(opened, t.name(names, leads || names == nil))
-		maps.Copy(opened, t.advance())
+		t.assignActivities(rows, store.Harms())
+		maps.Copy(opened, t.openIncidents(names, leads || names == nil))
+		maps.Copy(opened, t.updateIncidents())
 	}
 	for k, r := range t.open {
-		if now.Sub(r.seen) > ResumeWithin {
+		if now.Sub(r.lastActive) > ResumeWithin {
 			t.retire(k)
 		}
 	}
-	t.ticked = now
-	store.publish()
+	t.lastTick = now
+	store.publishSnapshot()
 	t.mu.Unlock()
 
 	if leads && len(opened) > 0 {
-		store.announce(opened)
+		store.queueNames(opened)
 	}
 }
 
 // mustWaitForCatchUp reports whether a new leader must not assign incident IDs yet, because other
 // nodes may hold the same incidents under other IDs. It also starts and ends that waiting period.
-func (store *Store) catchesUp(s *policy.State, leads bool, now time.Time) bool {
+func (store *Store) mustWaitForCatchUp(s *policy.State, leads bool, now time.Time) bool {
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	if leads && s.MemberCount() > 1 && now.Sub(store.informed) > staleUpdate {
-		store.takeover = cmp.Or(store.takeover, now)
-		if now.Sub(store.takeover) < catchUpTime {
+	if leads && s.MemberCount() > 1 && now.Sub(store.namesKnownAt) > staleUpdateAge {
+		store.catchUpSince = cmp.Or(store.catchUpSince, now)
+		if now.Sub(store.catchUpSince) < catchUpTime {
 			return true
 		}
 	}
-	store.takeover = time.Time{}
+	store.catchUpSince = time.Time{}
 	if leads {
-		store.informed = now
+		store.namesKnownAt = now
 	}
 	return false
 }
@@ -117,42 +117,42 @@ func (store *Store) catchesUp(s *policy.State, leads bool, now time.Time) bool {
 func (store *Store) CatchingUp() bool {
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	return !store.takeover.IsZero()
+	return !store.catchUpSince.IsZero()
 }
 
 // beginTick returns the leader's incident identities, and removes and returns the reports that both
 // began and ended since the last tick.
-func (store *Store) beginTick(leads bool, now time.Time) (names map[string]Name, fleeting []*SignalRecord) {
+func (store *Store) beginTick(leads bool, now time.Time) (names map[string]Name, shortLived []*SignalRecord) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	names = maps.Clone(store.names)
-	fleeting = store.fleeting
-	store.fleeting = nil
-	store.ticked = now
+	names = maps.Clone(store.leaderNames)
+	shortLived = store.shortLived
+	store.shortLived = nil
+	store.lastTick = now
 	if leads {
-		store.names = nil
+		store.leaderNames = nil
 	}
-	return names, fleeting
+	return names, shortLived
 }
 
 // queueNames queues new and changed incident identities for sending to the followers.
-func (store *Store) announce(opened map[string]Name) {
+func (store *Store) queueNames(opened map[string]Name) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	if len(store.opened) < maxNews {
-		maps.Copy(store.opened, opened)
+	if len(store.changedNames) < maxPendingChanges {
+		maps.Copy(store.changedNames, opened)
 	}
-	store.wake()
+	store.notifyChanged()
 }
 
 // names returns the identity of each open incident by its key.
-func (all *incidents) ids() map[string]Name {
+func (all *incidentSet) names() map[string]Name {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	out := make(map[string]Name, len(all.open))
 	for k, r := range all.open {
-		if k.judged == "" || r.brief.GetMark().GetNotAnAttack() {
-			out[k.String()] = nameOf(r.brief)
+		if k.markedID == "" || r.overview.GetMark().GetNotAnAttack() {
+			out[k.String()] = identityOf(r.overview)
 		}
 	}
 	return out
@@ -160,20 +160,20 @@ func (all *incidents) ids() map[string]Name {
 
 // keyFor returns the key of the incident to which an attack belongs. An attack that looks harmless
 // as it fades stays in its original incident. The caller must hold all.mu.
-func (all *incidents) subjectFor(row *MergedAttack) subject {
-	attacked := all.route(row.subject(kindAttack), row)
-	if !row.Harmless || all.open[attacked].attackOf(row) != nil {
+func (all *incidentSet) keyFor(row *MergedAttack) incidentKey {
+	attacked := all.keyForAttack(row.incidentKey(kindAttack), row)
+	if !row.Harmless || all.open[attacked].findAttack(row) != nil {
 		return attacked
 	}
-	return all.route(row.subject(kindHarmless), row)
+	return all.keyForAttack(row.incidentKey(kindHarmless), row)
 }
 
-func (t *tick) activityOf(k subject, began time.Time) *activity {
+func (t *tickPass) getOrAddActivity(k incidentKey, began time.Time) *incidentActivity {
 	a := t.active[k]
 	if a == nil {
-		a = &activity{began: began}
+		a = &incidentActivity{began: began}
 		t.active[k] = a
-		t.subjects = append(t.subjects, k)
+		t.activeKeys = append(t.activeKeys, k)
 	}
 	if began.Before(a.began) {
 		a.began = began
@@ -183,55 +183,55 @@ func (t *tick) activityOf(k subject, began time.Time) *activity {
 
 // assignActivities fills t.active by assigning each current attack, harm finding and unreported
 // mitigation to an incident key.
-func (t *tick) gather(rows []MergedAttack, harms []*pb.Harm) {
+func (t *tickPass) assignActivities(rows []MergedAttack, harms []*pb.Harm) {
 	reported := map[policy.MitigationID]bool{}
-	mostUrgent := map[inventory.CustomerID]subject{}
+	mostUrgent := map[inventory.CustomerID]incidentKey{}
 	for i := range rows {
 		row := &rows[i]
-		k := t.subjectFor(row)
-		row = t.sinceJudgement(k, row)
+		k := t.keyFor(row)
+		row = t.withoutMarkedPeriod(k, row)
 		began := row.First
-		if t.now.Sub(began) > ResumeWithin && t.open[row.subject(kindHarmless)].attackOf(row) != nil {
+		if t.now.Sub(began) > ResumeWithin && t.open[row.incidentKey(kindHarmless)].findAttack(row) != nil {
 			began = t.now // A long harmless surge before the attack is not part of the attack.
 		}
-		a := t.activityOf(k, began)
-		a.rows = append(a.rows, row)
-		if i < MaxVictims || a.detailed == 0 {
-			a.detailed++
+		a := t.getOrAddActivity(k, began)
+		a.attacks = append(a.attacks, row)
+		if i < MaxVictims || a.summaryCount == 0 {
+			a.summaryCount++
 		}
 		for _, id := range row.Mitigations {
 			reported[id] = true
 		}
 		first, known := mostUrgent[row.Customer]
-		replaceable := !known || first.judged != ""
+		replaceable := !known || first.markedID != ""
 		if replaceable && k.kind == kindAttack && !row.bystander {
 			mostUrgent[row.Customer] = k
 		}
 	}
 	for _, h := range harms {
 		customer := inventory.CustomerID(h.GetCustomer())
-		k := cmp.Or(mostUrgent[customer], subject{kind: kindAttack, customer: customer})
-		t.activityOf(t.routeHarm(k, h), h.GetSince().AsTime()).harm = h
+		k := cmp.Or(mostUrgent[customer], incidentKey{kind: kindAttack, customer: customer})
+		t.getOrAddActivity(t.keyForHarm(k, h), h.GetSince().AsTime()).harm = h
 	}
 	for m := range t.state.Active() {
 		if !reported[m.ID] && m.Announced() {
-			t.gatherMitigation(m)
+			t.assignMitigation(m)
 		}
 	}
 }
 
 // assignMitigation assigns a mitigation that no current attack refers to. Depending on its origin
 // and age, it keeps an attack incident open, keeps a manual incident open, or is ignored.
-func (t *tick) gatherMitigation(m *policy.Mitigation) {
-	k := subject{kind: kindAttack, customer: m.Customer}
-	if !t.open[k].has(m.ID) {
-		k = t.judgedWith(k, func(r *record) bool { return r.has(m.ID) })
+func (t *tickPass) assignMitigation(m *policy.Mitigation) {
+	k := incidentKey{kind: kindAttack, customer: m.Customer}
+	if !t.open[k].hasMitigation(m.ID) {
+		k = t.findMarkedKey(k, func(r *incidentRecord) bool { return r.hasMitigation(m.ID) })
 	}
-	manual := subject{kind: kindManual, customer: m.Customer}
+	manual := incidentKey{kind: kindManual, customer: m.Customer}
 	announced := cmp.Or(m.ApprovedAt, m.Created)
 	onTargets := func(row *MergedAttack) bool { return impact.Overlap(row.Targets, m.Targets) }
-	if t.open[manual].has(m.ID) {
-		t.activityOf(manual, m.Created).addMitigation(m)
+	if t.open[manual].hasMitigation(m.ID) {
+		t.getOrAddActivity(manual, m.Created).addMitigation(m)
 	}
 	switch {
 	case m.Policy != "":
@@ -239,37 +239,39 @@ func (t *tick) gatherMitigation(m *policy.Mitigation) {
 		reportsLost := m.Phase == policy.Active && t.now.Before(m.Expires)
 		e := t.effects.OfMitigation(m.ID)
 		needsAttention := e.Harms || e.Leaks
-		if reportsLost || (t.open[k].has(m.ID) && needsAttention) {
-			t.activityOf(k, Began(m)).addMitigation(m)
+		if reportsLost || (t.open[k].hasMitigation(m.ID) && needsAttention) {
+			t.getOrAddActivity(k, AttackStartOf(m)).addMitigation(m)
 		}
-	case t.active[k] != nil && slices.ContainsFunc(t.active[k].rows, onTargets):
+	case t.active[k] != nil && slices.ContainsFunc(t.active[k].attacks, onTargets):
 		t.active[k].addMitigation(m)
-	case !t.open[k].has(m.ID) && !t.open[manual].has(m.ID) && t.now.Sub(announced) < ResumeWithin:
-		t.activityOf(manual, announced).addMitigation(m)
+	case !t.open[k].hasMitigation(m.ID) && !t.open[manual].hasMitigation(m.ID) && t.now.Sub(announced) < ResumeWithin:
+		t.getOrAddActivity(manual, announced).addMitigation(m)
 	}
 }
 
-func (a *activity) addMitigation(m *policy.Mitigation) { a.mitigations = append(a.mitigations, m) }
+func (a *incidentActivity) addMitigation(m *policy.Mitigation) {
+	a.mitigations = append(a.mitigations, m)
+}
 
 // openIncidents opens an incident for each active key that has none, using the leader's ID from
 // names, and returns the identities of the new incidents. An open incident whose ID differs from
 // the leader's is replaced. If names has no ID, a new one is generated if mayName is true, and
 // otherwise the incident is not opened yet.
-func (t *tick) name(names map[string]Name, mayName bool) (opened map[string]Name) {
+func (t *tickPass) openIncidents(names map[string]Name, mayName bool) (opened map[string]Name) {
 	opened = map[string]Name{}
-	for _, k := range t.subjects {
+	for _, k := range t.activeKeys {
 		key := k.String()
-		if t.waiting[key] {
+		if t.awaitingMark[key] {
 			continue
 		}
 		id := names[key].ID
-		if t.open[k.judgedAs(id)] != nil && id != k.judged {
+		if t.open[k.withMarkedID(id)] != nil && id != k.markedID {
 			// The ID belongs to an incident that has since been marked.
 			id = ""
 		}
 		if r := t.open[k]; r != nil {
-			if id == "" || id == r.brief.GetId() {
-				r.brief.Group = cmp.Or(names[key].Group, r.brief.GetGroup())
+			if id == "" || id == r.overview.GetId() {
+				r.overview.Group = cmp.Or(names[key].Group, r.overview.GetGroup())
 				if id != "" {
 					r.inheritedPage = names[key].PagedFor
 				}
@@ -282,50 +284,50 @@ func (t *tick) name(names map[string]Name, mayName bool) (opened map[string]Name
 		}
 		began := t.active[k].began
 		in := &pb.Incident{Id: cmp.Or(id, t.unusedID(k, began)), Kind: k.kind, Customer: string(k.customer), Began: timestamppb.New(began)}
-		if k.customer != "" && k.place.IsValid() {
-			in.Link = k.place.String()
+		if k.customer != "" && k.prefix.IsValid() {
+			in.Link = k.prefix.String()
 		}
-		in.Group = t.groupOf(in, names[key].Group)
-		t.open[k] = recordFrom(in)
-		t.open[k].urgent = true
-		opened[key] = nameOf(in)
+		in.Group = t.groupFor(in, names[key].Group)
+		t.open[k] = newIncidentRecord(in)
+		t.open[k].needsPromptSave = true
+		opened[key] = identityOf(in)
 	}
 	return opened
 }
 
 // groupFor returns the group ID for a new incident. named is the group that the leader has
 // assigned, if any, and takes precedence.
-func (t *tick) groupOf(in *pb.Incident, named string) string {
+func (t *tickPass) groupFor(in *pb.Incident, named string) string {
 	if in.GetKind() != kindAttack {
 		return in.GetId()
 	}
-	if t.group == nil || in.GetBegan().AsTime().Sub(FirstReported(t.group)).Abs() > groupWithin {
-		t.group = in
+	if t.groupLeader == nil || in.GetBegan().AsTime().Sub(FirstReported(t.groupLeader)).Abs() > groupingWindow {
+		t.groupLeader = in
 	}
-	return cmp.Or(named, t.group.GetGroup(), in.GetId())
+	return cmp.Or(named, t.groupLeader.GetGroup(), in.GetId())
 }
 
-func (t *tick) elapsed() time.Duration { return min(max(t.now.Sub(t.ticked), 0), Step) }
+func (t *tickPass) elapsed() time.Duration { return min(max(t.now.Sub(t.lastTick), 0), Step) }
 
 // updateIncidents updates or ends each open incident. It returns the identities of those whose page
 // has changed.
-func (t *tick) advance() (repaged map[string]Name) {
+func (t *tickPass) updateIncidents() (repaged map[string]Name) {
 	repaged = map[string]Name{}
 	elapsed := t.elapsed()
 	for k, r := range t.open {
-		if len(t.waiting) > 0 && t.waiting[k.String()] {
+		if len(t.awaitingMark) > 0 && t.awaitingMark[k.String()] {
 			continue
 		}
-		r.brief.Followed = durationpb.New(r.brief.GetFollowed().AsDuration() + elapsed)
-		page := r.brief.GetPagedFor()
+		r.overview.Followed = durationpb.New(r.overview.GetFollowed().AsDuration() + elapsed)
+		page := r.overview.GetPagedFor()
 		if a := t.active[k]; a != nil {
-			t.update(r, a)
+			t.updateIncident(r, a)
 		} else {
 			r.end()
 		}
-		if r.brief.GetPagedFor() != page {
-			r.urgent = true
-			repaged[k.String()] = nameOf(r.brief)
+		if r.overview.GetPagedFor() != page {
+			r.needsPromptSave = true
+			repaged[k.String()] = identityOf(r.overview)
 		}
 		r.logMitigations(t.state)
 	}
@@ -334,10 +336,10 @@ func (t *tick) advance() (repaged map[string]Name) {
 
 // retire removes an incident from the open ones, and queues it for saving. The caller must hold
 // all.mu.
-func (all *incidents) retire(k subject) {
+func (all *incidentSet) retire(k incidentKey) {
 	if len(all.retired) < MaxAttacks {
 		// The queue must stay bounded even if nothing saves its entries.
-		all.retired = append(all.retired, all.open[k].saved())
+		all.retired = append(all.retired, all.open[k].toStored())
 	}
 	delete(all.open, k)
 }

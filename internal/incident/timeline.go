@@ -18,13 +18,13 @@ import (
 const (
 	// maxEvents limits the length of a timeline. Beyond it, the oldest events after the first
 	// keptFirstEvents are dropped, because the beginning of an incident matters most.
-	maxEvents  = 500
-	keptEvents = 100
+	maxEvents       = 500
+	keptFirstEvents = 100
 )
 
 // logEvent inserts an event into the timeline in time order, unless an event with the same time and
 // text exists.
-func (r *record) log(e *pb.IncidentEvent) {
+func (r *incidentRecord) logEvent(e *pb.IncidentEvent) {
 	at := e.GetAt().AsTime()
 	place := len(r.timeline)
 	for i, other := range slices.Backward(r.timeline) {
@@ -38,8 +38,8 @@ func (r *record) log(e *pb.IncidentEvent) {
 			return
 		}
 	}
-	r.timeline = trimEvents(slices.Insert(r.timeline, place, e), keptEvents, maxEvents)
-	r.changed = true
+	r.timeline = trimEvents(slices.Insert(r.timeline, place, e), keptFirstEvents, maxEvents)
+	r.dirty = true
 }
 
 // trimEvents shortens all to at most limit events. It keeps the given number of first events, and
@@ -53,7 +53,7 @@ func trimEvents(all []*pb.IncidentEvent, first, limit int) []*pb.IncidentEvent {
 
 // newAttackEvent returns the timeline event for an attack. The text includes only the first target,
 // which belongs to the incident's customer unless a detector mixes customers in one report.
-func attackEvent(a *pb.Attack, at time.Time) *pb.IncidentEvent {
+func newAttackEvent(a *pb.Attack, at time.Time) *pb.IncidentEvent {
 	text := cmp.Or(attack.Vector(a.GetVector()).Words(), "unusual traffic")
 	if targets := a.GetTargets(); len(targets) > 0 {
 		text += targetSeparator + targets[0]
@@ -68,45 +68,45 @@ func attackEvent(a *pb.Attack, at time.Time) *pb.IncidentEvent {
 }
 
 // hasMitigation reports whether a mitigation belongs to the incident. r may be nil.
-func (r *record) has(id policy.MitigationID) bool {
+func (r *incidentRecord) hasMitigation(id policy.MitigationID) bool {
 	if r == nil {
 		return false
 	}
-	_, known := r.logged[id]
+	_, known := r.loggedChanges[id]
 	return known
 }
 
-func (r *record) addMitigation(id policy.MitigationID) {
-	if !r.has(id) {
-		r.logged[id] = 0
-		r.brief.Mitigations = union(r.brief.GetMitigations(), mitigationText(id))
+func (r *incidentRecord) addMitigation(id policy.MitigationID) {
+	if !r.hasMitigation(id) {
+		r.loggedChanges[id] = 0
+		r.overview.Mitigations = appendUnique(r.overview.GetMitigations(), formatMitigationID(id))
 	}
 }
 
 // logMitigations copies new events of the incident's mitigations into its timeline. The cluster
 // state drops a mitigation long before the incident expires.
-func (r *record) logMitigations(s *policy.State) {
-	for _, id := range slices.Sorted(maps.Keys(r.logged)) {
+func (r *incidentRecord) logMitigations(s *policy.State) {
+	for _, id := range slices.Sorted(maps.Keys(r.loggedChanges)) {
 		m, ok := s.Mitigation(id)
 		if !ok {
 			continue
 		}
-		reused := string(m.Customer) != r.brief.GetCustomer() || r.restored && m.Created.After(r.seen)
-		if !reused && m.Changed != r.logged[id] {
-			r.logged[id] = m.Changed
+		reused := string(m.Customer) != r.overview.GetCustomer() || r.restored && m.Created.After(r.lastActive)
+		if !reused && m.Changed != r.loggedChanges[id] {
+			r.loggedChanges[id] = m.Changed
 			r.logMitigation(m)
 		}
 	}
 }
 
-func (r *record) logMitigation(m *policy.Mitigation) {
-	id := mitigationText(m.ID)
-	began := timestamppb.New(FirstReported(r.brief))
+func (r *incidentRecord) logMitigation(m *policy.Mitigation) {
+	id := formatMitigationID(m.ID)
+	began := timestamppb.New(FirstReported(r.overview))
 	log := func(at time.Time, what, detail string) {
 		// No event may precede the incident's first report. A mitigation is created just before its
 		// report is recorded, and a long-running manual rule much earlier.
-		when := later(timestamppb.New(at), began)
-		r.log(&pb.IncidentEvent{At: when, What: "mitigation", Text: id + " " + what, Mitigation: id, Detail: format.RoundRates(detail)})
+		when := laterTimestamp(timestamppb.New(at), began)
+		r.logEvent(&pb.IncidentEvent{At: when, What: "mitigation", Text: id + " " + what, Mitigation: id, Detail: format.RoundRates(detail)})
 	}
 	log(m.Created, createdEvent, m.Action.String()+": "+m.Reason.Text)
 	for _, e := range m.History {
@@ -118,14 +118,14 @@ func (r *record) logMitigation(m *policy.Mitigation) {
 	if m.Phase == policy.Over {
 		log(m.EndedAt, fmt.Sprintf("ended (%s)", m.End), m.EndNote)
 	}
-	if acts(m) && r.brief.GetMitigated() == nil {
-		r.brief.Mitigated = later(timestamppb.New(cmp.Or(m.ApprovedAt, m.Created)), began)
+	if hasActiveRules(m) && r.overview.GetMitigated() == nil {
+		r.overview.Mitigated = laterTimestamp(timestamppb.New(cmp.Or(m.ApprovedAt, m.Created)), began)
 	}
 }
 
 // lastNeedEventText returns the text of the latest event that started or ended the need for an
 // operator, or "" if there is none.
-func (r *record) lastNeed() string {
+func (r *incidentRecord) lastNeedEventText() string {
 	for _, e := range slices.Backward(r.timeline) {
 		if slices.Contains([]string{"need", "relief", "ended"}, e.GetWhat()) {
 			return e.GetText()

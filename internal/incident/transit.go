@@ -33,7 +33,7 @@ func (store *Store) AttributeTransits(s *policy.State, loads []*pb.TransitLoad, 
 	full := slices.DeleteFunc(slices.Clone(loads), func(l *pb.TransitLoad) bool { return !l.GetFull() })
 	fills := map[Key][]string{}
 	if len(full) > 0 {
-		fills = attribute(s, store.Attacks(s, now), full)
+		fills = findSaturatedCircuits(s, store.Attacks(s, now), full)
 	}
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -48,10 +48,10 @@ func (store *Store) AttributeTransits(s *policy.State, loads []*pb.TransitLoad, 
 
 // findSaturatedCircuits returns, for each report, the upstreams in full whose circuits the attack
 // fills. All reports on one customer are summed, which is needed to recognise carpet bombing.
-func attribute(s *policy.State, reports []*SignalRecord, full []*pb.TransitLoad) map[Key][]string {
+func findSaturatedCircuits(s *policy.State, reports []*SignalRecord, full []*pb.TransitLoad) map[Key][]string {
 	byCustomer := map[inventory.CustomerID][]*SignalRecord{}
 	for _, a := range reports {
-		hidden := a.Unseen || (a.Measured.IsZero() && a.discardedUpstream(s))
+		hidden := a.ReportedEnded || (a.Measured.IsZero() && a.isDiscardedUpstream(s))
 		if !hidden && a.Verdict.Reason.Code != reason.SourceQuarantined {
 			byCustomer[a.Customer] = append(byCustomer[a.Customer], a)
 		}
@@ -78,7 +78,7 @@ func attribute(s *policy.State, reports []*SignalRecord, full []*pb.TransitLoad)
 
 // applyTransitState adjusts the status of a mitigated attack for conditions upstream of our
 // routers: a full transit circuit, or a filter at the provider.
-func (out *Status) transit(s *policy.State, a *SignalRecord, now time.Time) {
+func (out *Status) applyTransitState(s *policy.State, a *SignalRecord, now time.Time) {
 	circuits := strings.Join(a.Transits, " and ")
 	if circuits != "" && out.Why.Code == reason.Doubtful {
 		out.Why.Text = "no rule: the new traffic may be legitimate, although it fills a transit circuit"
@@ -161,8 +161,8 @@ func (row *MergedAttack) requestedRules(s *policy.State) []flowspec.Rule {
 			rules = append(rules, m.OffloadableRules()...)
 		}
 	}
-	for _, a := range row.unstarted {
-		rules = append(rules, a.preparedForProvider(s)...)
+	for _, a := range row.startableReports {
+		rules = append(rules, a.preparedRulesForProvider(s)...)
 	}
 	return rules
 }
@@ -170,14 +170,14 @@ func (row *MergedAttack) requestedRules(s *policy.State) []flowspec.Rule {
 // preparedRulesForProvider returns the FlowSpec rules that would be announced if the prepared rules
 // were started. It uses a dry run, so the rules exclude protected addresses and declared services.
 // It returns nil for a discard of traffic that may be legitimate.
-func (a *SignalRecord) preparedForProvider(s *policy.State) []flowspec.Rule {
+func (a *SignalRecord) preparedRulesForProvider(s *policy.State) []flowspec.Rule {
 	prepared := a.PreparedRules(s)
 	if prepared == nil || (a.Doubtful && prepared.Action.Limit() == 0) {
 		return nil
 	}
 	matches := a.preparedMatches()
-	order := &decide.StartRequest{Targets: prepared.Targets, Match: matches[0], Others: matches[1:], Action: prepared.Action}
-	d := decide.Decide(s, order, policy.Entry{At: s.At(), By: "operator/preview", Reason: "a request to the provider"})
+	request := &decide.StartRequest{Targets: prepared.Targets, Match: matches[0], Others: matches[1:], Action: prepared.Action}
+	d := decide.Decide(s, request, policy.Entry{At: s.At(), By: "operator/preview", Reason: "a request to the provider"})
 	for _, m := range d.Mitigations {
 		if m.ID == d.Verdict.Mitigation {
 			return m.Rules

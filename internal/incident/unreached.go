@@ -11,7 +11,7 @@ import (
 
 // reconnectGrace is how long routers may lack a mitigation's rules before that counts as a failure.
 // A lost BGP session normally reconnects within seconds.
-const reconnects = 30 * time.Second
+const reconnectGrace = 30 * time.Second
 
 // Unreached describes why, and since when, no router receives a mitigation.
 type Unreached struct {
@@ -24,16 +24,16 @@ type Unreached struct {
 
 // unreachedSnapshot holds the mitigations that no router received at the time of one check. The map
 // is immutable.
-type unreached struct {
-	at time.Time
-	of map[policy.MitigationID]Unreached
+type unreachedSnapshot struct {
+	at   time.Time
+	byID map[policy.MitigationID]Unreached
 }
 
 // isPersistent reports whether no router has received a mitigation for at least reconnectGrace, and
 // returns the explanation.
-func (u unreached) lasts(id policy.MitigationID) (why string, lasts bool) {
-	one, is := u.of[id]
-	return one.Why, is && u.at.Sub(one.Since) >= reconnects
+func (u unreachedSnapshot) isPersistent(id policy.MitigationID) (why string, lasts bool) {
+	one, found := u.byID[id]
+	return one.Why, found && u.at.Sub(one.Since) >= reconnectGrace
 }
 
 // AnnouncedMitigations returns the mitigations with active rules that belong to a reported attack,
@@ -46,13 +46,13 @@ func (store *Store) Announced(s *policy.State, now time.Time) []*policy.Mitigati
 	}
 	var all []sized
 	for _, a := range store.Attacks(s, now) {
-		if m, ok := a.mitigation(s); ok && acts(m) {
+		if m, ok := a.findMitigation(s); ok && hasActiveRules(m) {
 			all = append(all, sized{m.ID, max(0, a.Bits), m})
 		}
 	}
 	for _, h := range store.Harms() {
 		for m := range s.ActiveOf(inventory.CustomerID(h.GetCustomer())) {
-			if acts(m) {
+			if hasActiveRules(m) {
 				all = append(all, sized{m.ID, h.GetUnusualBitsPerSecond(), m})
 			}
 		}
@@ -75,12 +75,12 @@ func (store *Store) Reach(found map[policy.MitigationID]Unreached, now time.Time
 	defer store.edits.Add(1)
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	next := unreached{now, make(map[policy.MitigationID]Unreached, len(found))}
+	next := unreachedSnapshot{now, make(map[policy.MitigationID]Unreached, len(found))}
 	for id, one := range found {
-		if before, known := store.unreached.of[id]; known && before.Since.Before(one.Since) {
+		if before, known := store.unreached.byID[id]; known && before.Since.Before(one.Since) {
 			one.Since = before.Since
 		}
-		next.of[id] = one
+		next.byID[id] = one
 	}
 	store.unreached = next
 }
@@ -88,11 +88,11 @@ func (store *Store) Reach(found map[policy.MitigationID]Unreached, now time.Time
 // ReachesRouters reports whether any router receives a mitigation, or did so within the time that a
 // BGP session needs to reconnect.
 func (store *Store) Reached(id policy.MitigationID) bool {
-	_, lasts := store.notReached().lasts(id)
+	_, lasts := store.currentUnreached().isPersistent(id)
 	return !lasts
 }
 
-func (store *Store) notReached() unreached {
+func (store *Store) currentUnreached() unreachedSnapshot {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	return store.unreached

@@ -36,15 +36,15 @@ type Name struct {
 	PagedFor  pb.IncidentNeed
 }
 
-func nameOf(in *pb.Incident) Name { return Name{in.GetId(), in.GetGroup(), in.GetPagedFor()} }
+func identityOf(in *pb.Incident) Name { return Name{in.GetId(), in.GetGroup(), in.GetPagedFor()} }
 
 // Changes returns a partial update with the attacks that began or ended, and the incident
 // identities that changed, since the last step.
 func (store *Store) Changes(now time.Time) Update {
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	out := Update{At: now, Incidents: maps.Clone(store.opened)}
-	for _, k := range store.news {
+	out := Update{At: now, Incidents: maps.Clone(store.changedNames)}
+	for _, k := range store.pendingChanges {
 		if a, lasts := store.attacks[k]; lasts {
 			out.Attacks = append(out.Attacks, a)
 		} else {
@@ -55,41 +55,41 @@ func (store *Store) Changes(now time.Time) Update {
 }
 
 // Apply applies an update from the leader to a follower's Store.
-func (store *Store) Apply(s *policy.State, n Update) {
+func (store *Store) Apply(s *policy.State, update Update) {
 	defer store.edits.Add(1)
-	if n.Whole {
-		store.curves.record(s, stepBefore(n.At), n.Sums, store.cfg.MaxThrough, unreached{n.At, n.Unreached})
-		n.Effects.Others = cmp.Or(n.Effects.Others, NoEffect("the leader is older than this node: upgrade it"))
-		store.histories.record(s, stepBefore(n.At), n.Sums, n.Effects)
-		store.Publish(n.Effects)
-		store.lacking.Store(&lackingAt{n.Lacking, n.At})
-		store.SetHarms(n.Harms)
-		store.SetUnchecked(n.Unchecked)
+	if update.Whole {
+		store.curves.recordStep(s, lastCompletedStep(update.At), update.Sums, store.cfg.MaxThrough, unreachedSnapshot{update.At, update.Unreached})
+		update.Effects.Others = cmp.Or(update.Effects.Others, NoEffect("the leader is older than this node: upgrade it"))
+		store.histories.recordStep(s, lastCompletedStep(update.At), update.Sums, update.Effects)
+		store.Publish(update.Effects)
+		store.missingRules.Store(&missingRulesSnapshot{update.Lacking, update.At})
+		store.SetHarms(update.Harms)
+		store.SetUnchecked(update.Unchecked)
 	}
-	for _, a := range n.Attacks {
-		store.histories.reported(s, a)
+	for _, a := range update.Attacks {
+		store.histories.recordReportedPeak(s, a)
 	}
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	if n.Whole {
+	if update.Whole {
 		clear(store.attacks)
-		store.asOf = n.At
-		store.informed = n.At
-		store.unreached = unreached{n.At, n.Unreached}
+		store.asOf = update.At
+		store.namesKnownAt = update.At
+		store.unreached = unreachedSnapshot{update.At, update.Unreached}
 	}
-	if n.Whole || store.names == nil {
-		store.names = maps.Clone(n.Incidents)
+	if update.Whole || store.leaderNames == nil {
+		store.leaderNames = maps.Clone(update.Incidents)
 	} else {
-		maps.Copy(store.names, n.Incidents)
+		maps.Copy(store.leaderNames, update.Incidents)
 	}
-	for _, a := range n.Attacks {
+	for _, a := range update.Attacks {
 		if _, known := store.attacks[a.Key]; !known {
-			store.makeRoom()
+			store.evictIfFull()
 		}
 		store.attacks[a.Key] = a
 	}
-	for _, k := range n.Ended {
+	for _, k := range update.Ended {
 		delete(store.attacks, k)
 	}
-	store.news = nil
+	store.pendingChanges = nil
 }

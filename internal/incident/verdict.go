@@ -52,8 +52,8 @@ const (
 const (
 	// outageLossShare is the share of its traffic that a service must lose to a rate limit to count
 	// as offline, even if the limit keeps the line clear.
-	cutShare = 0.9
-	noNeed   = pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
+	outageLossShare = 0.9
+	noNeed          = pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
 )
 
 // StatusWithReason pairs a status, such as NeedsYou, with its reason code.
@@ -67,20 +67,20 @@ type StatusWithReason struct {
 // SetDisplayedEnd set Over on ended incidents and attacks.
 func (row *MergedAttack) Judge() StatusWithReason {
 	e := row.Effect
-	trouble := row.trouble()
+	problem := row.unresolvedProblem()
 	switch {
 	case row.Harm != nil && !Unverified(row.Harm) && !row.Harm.GetRecovering():
 		return StatusWithReason{NeedsYou, HarmedCode}
-	case trouble != "" && !row.tolerates(trouble):
-		return StatusWithReason{NeedsYou, trouble}
+	case problem != "" && !row.canDeferPage(problem):
+		return StatusWithReason{NeedsYou, problem}
 	case Unverified(row.Harm):
 		return StatusWithReason{NeedsYou, UnverifiedCode}
 	case row.ChangeAwaited:
 		return StatusWithReason{NeedsYou, ApprovalCode}
-	case row.quiet():
+	case row.isQuiet():
 		return StatusWithReason{Over, QuietCode}
-	case row.online():
-		return row.judgeOnline()
+	case row.isCustomerOnline():
+		return row.statusWhenOnline()
 	case row.Harm != nil:
 		return StatusWithReason{Checking, RecoveringCode}
 	case row.Harmless, row.Customer == "":
@@ -97,11 +97,11 @@ func (row *MergedAttack) Judge() StatusWithReason {
 }
 
 // statusWhenOnline returns the status of an attack whose customer is known to be online.
-func (row *MergedAttack) judgeOnline() StatusWithReason {
+func (row *MergedAttack) statusWhenOnline() StatusWithReason {
 	switch e := row.Effect; {
 	case !row.Acts:
 		return StatusWithReason{Watching, NoHarmCode}
-	case row.missesIngress():
+	case row.mayLackRulesAtIngress():
 		return StatusWithReason{Checking, UnreachedCode}
 	case e.Harms || e.Doubtful > 0:
 		return StatusWithReason{Protected, CostlyCode}
@@ -112,14 +112,14 @@ func (row *MergedAttack) judgeOnline() StatusWithReason {
 
 // unresolvedProblem returns the reason code of a problem that tidegate cannot fix by itself,
 // whether or not the customer suffers from it. It returns "" if there is none.
-func (row *MergedAttack) trouble() reason.Code {
+func (row *MergedAttack) unresolvedProblem() reason.Code {
 	code := row.Why.Code
 	mitigationFails := code == GetsThroughCode || code == UnreachedCode || code == TransitFullCode
 	reviewWaived := row.dismissed || code == reason.SourceQuarantined || code == reason.Excepted
 	switch {
 	case row.Customer == "" && !row.Infrastructure():
 		return ""
-	case row.Effect.Harms && !row.tolerates(HarmsCode):
+	case row.Effect.Harms && !row.canDeferPage(HarmsCode):
 		return HarmsCode
 	case row.State == Awaiting:
 		return ApprovalCode
@@ -141,25 +141,25 @@ func (row *MergedAttack) trouble() reason.Code {
 
 // canDeferPage reports whether a problem does not need an operator yet, because the customer is
 // online, the traffic has stopped, or evidence is about to arrive.
-func (row *MergedAttack) tolerates(trouble reason.Code) bool {
+func (row *MergedAttack) canDeferPage(problem reason.Code) bool {
 	e := row.Effect
-	mayWait := e.Health == Online || e.Settling || row.quiet()
+	mayWait := e.Health == Online || e.Settling || row.isQuiet()
 	switch {
-	case trouble == ApprovalCode, trouble == TransitFullCode, row.Infrastructure():
+	case problem == ApprovalCode, problem == TransitFullCode, row.Infrastructure():
 		// The state of the customer's line is irrelevant to these problems.
 		return false
-	case trouble == HarmsCode:
-		partialLoss := e.ServiceLost >= 0 && e.ServiceLost < cutShare
+	case problem == HarmsCode:
+		partialLoss := e.ServiceLost >= 0 && e.ServiceLost < outageLossShare
 		return mayWait && row.HarmedByLimit && !e.Overblocks && partialLoss
-	case row.Vector == attack.VectorSYNFlood && (trouble == NoRuleCode || trouble == UnreachedCode):
+	case row.Vector == attack.VectorSYNFlood && (problem == NoRuleCode || problem == UnreachedCode):
 		// A SYN flood exhausts a server even on a clear line.
-		young := e.Cause == SamplesPending || (!e.At.IsZero() && e.At.Sub(row.First) < settled)
+		young := e.Cause == SamplesPending || (!e.At.IsZero() && e.At.Sub(row.First) < minAgeToSumRates)
 		// A rule for a new attack may be only seconds away.
-		return row.quiet() || (e.Settling && young)
+		return row.isQuiet() || (e.Settling && young)
 	case row.Link.IsValid(): // Only probes can show that the attacked router is still working.
 		uncheckedOrProbed := e.Health == "" || e.Line.GetSource() == string(congestion.ByProbes)
-		return row.probesLostToAnother() || (mayWait && uncheckedOrProbed)
-	case trouble == GetsThroughCode && e.Contradiction == "":
+		return row.probeLossHasOtherCause() || (mayWait && uncheckedOrProbed)
+	case problem == GetsThroughCode && e.Contradiction == "":
 		return mayWait || (e.Health == Crowded && e.PassedVector != attack.VectorSYNFlood)
 	default:
 		return mayWait
@@ -168,24 +168,24 @@ func (row *MergedAttack) tolerates(trouble reason.Code) bool {
 
 // probeLossHasOtherCause reports whether the probe loss on an attacked link is explained by a
 // larger attack, which has its own page.
-func (row *MergedAttack) probesLostToAnother() bool {
+func (row *MergedAttack) probeLossHasOtherCause() bool {
 	return row.bystander && row.Effect.Line != nil && row.Effect.Line.ProbeLossShare != nil
 }
 
 // mayLackRulesAtIngress reports whether the rules are, or may be, missing on the routers at which
 // the attack enters.
-func (row *MergedAttack) missesIngress() bool {
+func (row *MergedAttack) mayLackRulesAtIngress() bool {
 	return row.Undelivered || row.Effect.Bypassed || row.Effect.IngressUnknown
 }
 
 // isCustomerOnline reports whether the harm check has shown the customer to be online, and nothing
 // casts doubt on that. An estimate that the rules match the attack is not sufficient.
-func (row *MergedAttack) online() bool {
+func (row *MergedAttack) isCustomerOnline() bool {
 	return row.Effect.Health == Online && row.Effect.Unconfirmed == ""
 }
 
 // isQuiet reports whether the attack traffic has stopped.
-func (row *MergedAttack) quiet() bool {
+func (row *MergedAttack) isQuiet() bool {
 	if row.Effect.Health == Harmed {
 		// The flood may be entering at a router that has stopped exporting flows.
 		return false

@@ -82,7 +82,7 @@ func TestJudge(t *testing.T) {
 		if got := row.Judge(); got != c.want {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
-		if c.want.Status == NeedsYou && row.assessment(c.want).GetAction() == "" {
+		if c.want.Status == NeedsYou && row.buildAssessment(c.want).GetAction() == "" {
 			t.Errorf("%s: a page without an action", name)
 		}
 	}
@@ -99,10 +99,10 @@ func TestApprovedRuleGetsTimeBeforeTheNextPage(t *testing.T) {
 		{asked, time.Minute, pb.IncidentNeed_INCIDENT_NEED_HARMED},
 		{time.Time{}, time.Second, pb.IncidentNeed_INCIDENT_NEED_HARMED},
 	} {
-		r := record{brief: &pb.Incident{}}
+		r := incidentRecord{overview: &pb.Incident{}}
 		r.updatePage([]*MergedAttack{{Listed: Listed{Status: Status{State: Awaiting}}}}, StatusWithReason{NeedsYou, ApprovalCode}, asked)
 		r.updatePage([]*MergedAttack{{Listed: Listed{Status: Status{ActsSince: c.approved}}}}, StatusWithReason{NeedsYou, HarmedCode}, asked.Add(c.after))
-		if got := r.brief.GetPagedFor(); got != c.want {
+		if got := r.overview.GetPagedFor(); got != c.want {
 			t.Errorf("%+v: paged for %s", c, got)
 		}
 	}

@@ -41,7 +41,7 @@ type victimList struct {
 
 // getOrAdd returns the victim with the given targets, which it adds if necessary. It returns nil if
 // the list is full.
-func (all *victimList) of(customer inventory.CustomerID, targets []netip.Prefix, since time.Time) *Victim {
+func (all *victimList) getOrAdd(customer inventory.CustomerID, targets []netip.Prefix, since time.Time) *Victim {
 	key := VictimKey(targets)
 	v := all.byKey[key]
 	if v == nil && len(all.list) < MaxVictims {
@@ -57,24 +57,24 @@ func (all *victimList) of(customer inventory.CustomerID, targets []netip.Prefix,
 func (store *Store) Victims(s *policy.State, now time.Time) (victims []*Victim, more bool) {
 	all := victimList{byKey: map[string]*Victim{}}
 	taken := map[policy.MitigationID]bool{}
-	rows := slices.Clone(store.followedRows(s, "", now))
+	rows := slices.Clone(store.trackedAttacks(s, "", now))
 	slices.SortStableFunc(rows, func(a, b MergedAttack) int { return cmp.Compare(b.Peak, a.Peak) })
 	for i := range rows {
 		row := &rows[i]
 		if len(row.Targets) == 0 {
 			continue
 		}
-		v := all.of(row.Customer, row.fullTargets(s), row.First)
+		v := all.getOrAdd(row.Customer, row.fullTargets(s), row.First)
 		if v == nil {
 			return all.list, true
 		}
-		v.addRow(s, row, taken)
+		v.addAttack(s, row, taken)
 	}
 	for _, m := range slices.Backward(slices.Collect(s.Active())) {
 		if taken[m.ID] || !m.Announced() {
 			continue
 		}
-		v := all.of(m.Customer, m.Targets, Began(m))
+		v := all.getOrAdd(m.Customer, m.Targets, AttackStartOf(m))
 		if v == nil {
 			return all.list, true
 		}
@@ -86,7 +86,7 @@ func (store *Store) Victims(s *policy.State, now time.Time) (victims []*Victim, 
 
 // addAttack adds an attack to the victim, with those of its mitigations that are not yet in taken.
 // It records the added mitigations in taken.
-func (v *Victim) addRow(s *policy.State, row *MergedAttack, taken map[policy.MitigationID]bool) {
+func (v *Victim) addAttack(s *policy.State, row *MergedAttack, taken map[policy.MitigationID]bool) {
 	v.Rows = append(v.Rows, row)
 	if row.First.Before(v.Since) {
 		v.Since = row.First
@@ -96,8 +96,8 @@ func (v *Victim) addRow(s *policy.State, row *MergedAttack, taken map[policy.Mit
 		if !ok || !m.Announced() {
 			continue
 		}
-		if m.Policy != "" && Began(m).Before(v.Since) {
-			v.Since = Began(m) // The time of the first report is lost in a restart.
+		if m.Policy != "" && AttackStartOf(m).Before(v.Since) {
+			v.Since = AttackStartOf(m) // The time of the first report is lost in a restart.
 		}
 		// A manual mitigation with wider targets is measured as a separate victim, even if it
 		// happens to stop this attack.
@@ -110,7 +110,7 @@ func (v *Victim) addRow(s *policy.State, row *MergedAttack, taken map[policy.Mit
 
 // AttackStartOf returns the time at which a mitigation's first attack was reported, or its creation
 // time if that is earlier or there is no attack.
-func Began(m *policy.Mitigation) time.Time {
+func AttackStartOf(m *policy.Mitigation) time.Time {
 	if len(m.Causes) > 0 && m.Causes[0].Since.Before(m.Created) {
 		return m.Causes[0].Since
 	}
@@ -129,16 +129,16 @@ func (row *MergedAttack) fullTargets(s *policy.State) []netip.Prefix {
 		stored, _ := s.Attack(report.Source, report.ID)
 		all = slices.Concat(all, report.Targets, report.Unlisted, stored.Targets)
 	}
-	if !ownedBy(s, row.Customer, all) {
+	if !allOwnedBy(s, row.Customer, all) {
 		all = row.Targets
 	}
 	return space.Fewest(all)
 }
 
 // allOwnedBy reports whether every target lies within an official prefix or a link of the customer.
-func ownedBy(s *policy.State, customer inventory.CustomerID, targets []netip.Prefix) bool {
+func allOwnedBy(s *policy.State, customer inventory.CustomerID, targets []netip.Prefix) bool {
 	return !slices.ContainsFunc(targets, func(t netip.Prefix) bool {
-		if owner, link := whose(s, []netip.Prefix{t}); link.IsValid() && space.Inside(t, link) {
+		if owner, link := findOwner(s, []netip.Prefix{t}); link.IsValid() && space.Inside(t, link) {
 			return owner != customer
 		}
 		_, owner, ok := s.Owner(t)

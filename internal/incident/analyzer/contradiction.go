@@ -16,12 +16,12 @@ import (
 
 // minConfirmedShare is the share of the matched traffic in the flow samples that router counters
 // must confirm. Sampling error and slowly refreshed counters explain less than a factor of two.
-const minConfirmed = 0.5
+const minConfirmedShare = 0.5
 
 // sumRouterCounts adds up the router counters of all mitigations in r. complete is true only if
 // every router that has a rule reports its rate, because the attack may enter at a router that does
 // not.
-func counted(r *impact.Acting, store *incident.Store) (sum incident.Count, complete bool) {
+func sumRouterCounts(r *impact.Acting, store *incident.Store) (sum incident.Count, complete bool) {
 	seen := map[uint64]bool{}
 	for _, rule := range r.Rules.Rules {
 		if seen[rule.Owner] {
@@ -40,16 +40,16 @@ func counted(r *impact.Acting, store *incident.Store) (sum incident.Count, compl
 // applyRouterContradiction corrects the estimate once router counters or the exported forwarding
 // status have contradicted it for latchDelay. The estimate uses the same samples as the rule, so it
 // cannot detect an exporter that reports wrong packet lengths or flags.
-func (v *victim) believeRouters(out *incident.Effect, m *impact.Measurement, r *impact.Acting, store *incident.Store, now time.Time) {
+func (v *victim) applyRouterContradiction(out *incident.Effect, m *impact.Measurement, r *impact.Acting, store *incident.Store, now time.Time) {
 	if out.Bits <= 0 || out.Matched <= 0 {
 		v.contradicted.set(false, now)
 		return
 	}
 	matched := out.Bits * out.Matched
-	count, complete := counted(r, store)
-	byCounters := complete && count.Met < minConfirmed*matched
+	count, complete := sumRouterCounts(r, store)
+	byCounters := complete && count.Met < minConfirmedShare*matched
 	forwardedDespiteMatch := m.Escaped - (1 - m.Matched)
-	byStatus := m.Status && forwardedDespiteMatch > minConfirmed*m.Matched
+	byStatus := m.Status && forwardedDespiteMatch > minConfirmedShare*m.Matched
 	if !v.contradicted.set(byCounters || byStatus, now) {
 		return
 	}
@@ -66,7 +66,7 @@ func (v *victim) believeRouters(out *incident.Effect, m *impact.Measurement, r *
 	default:
 		return
 	}
-	out.Leaks = v.attacked()
+	out.Leaks = v.isAttacked()
 	out.Stopped = false
 }
 
@@ -95,10 +95,10 @@ func (v *victim) checkOverblocking(s *policy.State, m *impact.Measurement, r *im
 	// rate.
 	v.matched = max(v.matched, m.Dropped.Wire(), m.Attack.Wire()*m.Matched)
 	samplesComplete := m.Gaps <= flow.MaxLost && len(m.Silent) == 0
-	trusted := (v.beforeFilter || m.BeforeFilter) && samplesComplete
+	trusted := (v.samplesBeforeFilter || m.BeforeFilter) && samplesComplete
 	// If routers count more than all traffic to the targets, the samples miss a part of the attack.
-	explained := minConfirmed*(dropped-v.matched) <= max(m.Passing.Wire(), m.Kept.Wire())
-	if !v.overblocks.set(trusted && explained && minConfirmed*dropped > v.matched, now) || by == 0 {
+	explained := minConfirmedShare*(dropped-v.matched) <= max(m.Passing.Wire(), m.Kept.Wire())
+	if !v.overblocks.set(trusted && explained && minConfirmedShare*dropped > v.matched, now) || by == 0 {
 		return
 	}
 	out := v.effect

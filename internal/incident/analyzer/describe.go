@@ -16,67 +16,67 @@ import (
 )
 
 // volumeTolerance is the share by which two measurements of the same traffic may differ in volume.
-const noise = 0.1
+const volumeTolerance = 0.1
 
 // attackDescription holds the composition of the attack on a victim, as last measured while the
 // attack was near its peak.
-type description struct {
-	began   time.Time // first report of the latest attack
-	at      time.Time // start of the last measurement
-	charted time.Time // the chart is final up to this time
-	summary *pb.AttackSummary
+type attackDescription struct {
+	began        time.Time // first report of the latest attack
+	lastAttempt  time.Time // start of the last measurement
+	chartedUntil time.Time // the chart is final up to this time
+	summary      *pb.AttackSummary
 
-	peak float64 // highest sampled volume
-	last float64 // volume at the last measurement
+	peak       float64 // highest sampled volume
+	lastVolume float64 // volume at the last measurement
 	// withRules is true if the summary was measured while rules were active.
 	withRules bool
 }
 
 // nextChartStart returns the start of the first step that the chart still needs. It goes back at
 // most impact.BaselinePeriod, the period for which a store keeps flows.
-func (d *description) chartFrom(now time.Time) time.Time {
-	candidates := []time.Time{d.charted, d.began.Add(-incident.ChartBefore), now.Add(-impact.BaselinePeriod)}
+func (d *attackDescription) nextChartStart(now time.Time) time.Time {
+	candidates := []time.Time{d.chartedUntil, d.began.Add(-incident.ChartBefore), now.Add(-impact.BaselinePeriod)}
 	return slices.MaxFunc(candidates, time.Time.Compare).Truncate(incident.Step)
 }
 
 // updateDescription updates the victim's attack description from a measurement, and returns the
 // result for the incident store. failure explains why the measurement failed, if it did. Earlier
 // results are kept in that case.
-func (v *victim) describe(s *policy.State, m *measurement, failure string) incident.Measurement {
+func (v *victim) updateDescription(s *policy.State, m *measurement, failure string) incident.Measurement {
 	d := &v.description
-	d.at = m.began
+	d.lastAttempt = m.began
 	if failure == "" && len(m.Composition) == 0 {
 		failure = "the flow store has no recent samples of the targets"
 	}
 	if failure != "" {
-		d.fail(failure)
+		d.recordFailure(failure)
 		return incident.Measurement{Description: d.summary}
 	}
 	v.line.Elsewhere = m.Elsewhere
 	volume := flow.Volume(m.Total.Bits/8, m.Total.Packets)
 	d.peak = max(d.peak, volume)
 	hasRules := len(m.rules.Rules.Rules) > 0
-	same := func(other float64) bool { return math.Abs(volume-other) <= noise*other }
-	fading := !same(d.peak) && !same(d.last) && hasRules == d.withRules
-	d.last = volume
+	same := func(other float64) bool { return math.Abs(volume-other) <= volumeTolerance*other }
+	fading := !same(d.peak) && !same(d.lastVolume) && hasRules == d.withRules
+	d.lastVolume = volume
 	switch {
 	case volume >= d.peak/2 && fading:
 		// The sampled period may include the end of the attack, and would make it look smaller.
 	case volume >= d.peak/2:
-		d.summary = m.summary(s, v.unsure(m))
+		d.summary = m.buildSummary(s, v.unknownEffectReason(m))
 		d.withRules = hasRules
 	case hasRules && !d.withRules:
 		d.summary.Services = nil
-		d.fail("the attack left the flows as the rules began, so their effect is unknown: it has paused, or routers sample after filtering")
+		d.recordFailure("the attack left the flows as the rules began, so their effect is unknown: it has paused, or routers sample after filtering")
 	}
-	v.leaveGaps(m)
-	d.charted = m.chart.Final
+	v.clearUnsupportedChartRates(m)
+	d.chartedUntil = m.chart.Final
 	return incident.Measurement{Description: d.summary, Chart: m.chart}
 }
 
 // recordFailure adds the reason why there are no newer samples to the summary's list of missing
 // data.
-func (d *description) fail(why string) {
+func (d *attackDescription) recordFailure(why string) {
 	if d.summary.GetSampled() == nil {
 		d.summary.Missing = []string{why}
 	} else if !slices.Contains(d.summary.GetMissing(), why) {
@@ -86,9 +86,9 @@ func (d *description) fail(why string) {
 
 // clearUnsupportedChartRates sets the rates in the chart to Unknown where the samples cannot
 // establish them. Before the first rule, it counts all traffic as passed.
-func (v *victim) leaveGaps(m *measurement) {
+func (v *victim) clearUnsupportedChartRates(m *measurement) {
 	first := m.rules.First
-	mayHide := len(m.rules.Rules.Rules) > 0 && !v.beforeFilter && !m.BeforeFilter
+	mayHide := len(m.rules.Rules.Rules) > 0 && !v.samplesBeforeFilter && !m.BeforeFilter
 	for i := range m.chart.Steps {
 		step := &m.chart.Steps[i]
 		switch {
@@ -96,11 +96,11 @@ func (v *victim) leaveGaps(m *measurement) {
 			// Up to and including the step of the first rule, all traffic passed for some time.
 			step.Passed = step.Offered
 			continue
-		case v.unsure(m) != "", step.At.Add(incident.Step).Before(m.rules.Since):
+		case v.unknownEffectReason(m) != "", step.At.Add(incident.Step).Before(m.rules.Since):
 			// The effect of the rules is unknown, or different rules were active in this step.
 			step.Passed = incident.Unknown
 		}
-		if mayHide && step.Passed > (1-noise)*step.Offered {
+		if mayHide && step.Passed > (1-volumeTolerance)*step.Offered {
 			// The samples may contain only the traffic that passed.
 			step.Offered = incident.Unknown
 		}
@@ -109,7 +109,7 @@ func (v *victim) leaveGaps(m *measurement) {
 
 // unknownEffectReason explains why the samples cannot show how much traffic the rules pass. It
 // returns "" if they can.
-func (v *victim) unsure(m *measurement) string {
+func (v *victim) unknownEffectReason(m *measurement) string {
 	switch {
 	case m.rules.Upstream != 0:
 		return "what a provider discards is not sampled"
@@ -126,7 +126,7 @@ func (v *victim) unsure(m *measurement) string {
 
 // buildSummary returns the attack's composition and the traffic delivered to each service, with
 // notes on any data that is missing.
-func (m *measurement) summary(s *policy.State, unsure string) *pb.AttackSummary {
+func (m *measurement) buildSummary(s *policy.State, unknownEffectReason string) *pb.AttackSummary {
 	out := &pb.AttackSummary{Sampled: timestamppb.New(m.To), Composition: m.Composition, Services: m.Deliveries}
 	note := func(applies bool, text string) {
 		if applies {
@@ -136,28 +136,28 @@ func (m *measurement) summary(s *policy.State, unsure string) *pb.AttackSummary 
 	if m.Baseline {
 		out.UsualBitsPerSecond = new(m.Usual.Bits)
 	}
-	if unsure != "" {
+	if unknownEffectReason != "" {
 		out.Services = nil
-		note(true, "the effect of the rules is unknown: "+unsure)
+		note(true, "the effect of the rules is unknown: "+unknownEffectReason)
 	}
 	note(!m.Baseline, "the flow store has no flows from before the attack, so the usual traffic and the services are unknown")
 	note(m.Baseline && m.Thin, "there are too few samples from before the attack to tell its services")
 	note(len(m.Silent) > 0, "an exporter is silent, so some traffic is missing")
-	note(m.Gaps > flow.MaxLost, lostDatagrams(m.Measurement))
-	if len(out.GetServices()) > 0 && m.about.Capacity == 0 {
+	note(m.Gaps > flow.MaxLost, describeLostDatagrams(m.Measurement))
+	if len(out.GetServices()) > 0 && m.victim.Capacity == 0 {
 		if len(m.rules.Rules.Rules) == 0 {
 			// Without rules or a capacity, every service would show 100 % delivered.
 			out.Services = nil
 		}
 		note(true, "no capacity is stated for the targets, so what congestion costs the services is unknown")
 	}
-	note(!nameRouters(s, out.GetComposition()), "the flow store does not say where the traffic enters")
+	note(!replaceExportersWithRouterNames(s, out.GetComposition()), "the flow store does not say where the traffic enters")
 	return out
 }
 
 // replaceExportersWithRouterNames replaces exporter addresses in the composition with router names.
 // It reports whether the composition has a breakdown by router or interface.
-func nameRouters(s *policy.State, composition []*pb.Breakdown) (found bool) {
+func replaceExportersWithRouterNames(s *policy.State, composition []*pb.Breakdown) (found bool) {
 	names := map[string]string{}
 	for router := range s.Routers() {
 		names[router.Address.String()] = string(router.Name)

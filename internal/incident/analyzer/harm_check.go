@@ -29,23 +29,23 @@ const (
 	// minHarmDuration is how long harm must be observed before it counts. It exceeds the 20 seconds
 	// for which a single burst is visible in the samples, and gives the detector time to act.
 	// Including screening and sampling, the page is sent within 90 seconds.
-	harmLasts = 30 * time.Second
+	minHarmDuration = 30 * time.Second
 	// maxUnconfirmedAge is how long a finding is kept without usable flow samples. Missing data
 	// does not show that the harm has ended.
-	unconfirmedFor = 10 * time.Minute
+	maxUnconfirmedAge = 10 * time.Minute
 	// recentRulesWindow is how long after a rule change a drop in the baseline traffic is
 	// attributed to the rules.
-	rulesRecent = 5 * time.Minute
+	recentRulesWindow = 5 * time.Minute
 	// firstBaselineDelay is the time after which an unharmed suspect without a baseline gets one. A
 	// customer has no baseline if it has been a suspect since its first flows.
-	firstBaseline = time.Minute
+	firstBaselineDelay = time.Minute
 	// maxSuspects limits the number of customers that are checked at the same time. Each needs
 	// about 1.5 MB.
-	maxChecked = 200
+	maxSuspects = 200
 	// maxMissedChecks is the number of consecutive missed checks after which the harm check is
 	// reported as failing. With an in-memory flow store this is two minutes, which is longer than a
 	// collector's restart.
-	missedChecks = 12
+	maxMissedChecks = 12
 )
 
 // harmCheck is the task that finds customers who remain harmed by anomalous traffic or by our own
@@ -55,14 +55,14 @@ const (
 type harmCheck struct {
 	deps     Deps
 	failures failureLog
-	turn     turn
+	throttle jobThrottle
 
 	screening screening
 	suspects  map[inventory.CustomerID]*suspect // nil on a follower
-	lines     map[inventory.CustomerID]*lineMemory
+	lines     map[inventory.CustomerID]*lineHistory
 	// lastRefused is the last time at which a customer could not be checked because there were too
 	// many suspects.
-	refused time.Time
+	lastRefused time.Time
 }
 
 // suspect holds the harm check's state for a customer that is being checked in detail.
@@ -71,23 +71,23 @@ type suspect struct {
 	// since is the time before which the baseline is sampled.
 	since time.Time
 	// lastRequested is the last time at which there was a reason to check the customer.
-	wanted  time.Time
-	session *impact.Session
-	rules   *impact.Acting
-	due     time.Time
-	checked time.Time // time of the last successful check
+	lastRequested time.Time
+	session       *impact.Session
+	rules         *impact.Acting
+	due           time.Time
+	lastChecked   time.Time // time of the last successful check
 	// baselineConfirmed is the last time at which the customer's normal traffic was close to the
 	// baseline.
-	confirmed time.Time
-	admitted  time.Time
+	baselineConfirmed time.Time
+	admitted          time.Time
 	// passing is the rate of all traffic that the rules pass. It is nil until the first check.
 	passing *signature.Rate
 
 	// credit grows while harm is observed, and shrinks half as fast while it is not. This makes a
 	// pulsing flood count, and keeps the finding from flapping.
-	credit time.Duration
-	first  time.Time // time at which credit began to grow
-	harm   *pb.Harm  // nil if the customer is not harmed
+	credit    time.Duration
+	harmSince time.Time // time at which credit began to grow
+	harm      *pb.Harm  // nil if the customer is not harmed
 
 	// lineFails and lineClear debounce the state of the line in checkWithoutFlows.
 	lineFails, lineClear latch
@@ -96,20 +96,20 @@ type suspect struct {
 	withoutFlows *congestion.Assessment
 
 	verification verification
-	recovery
+	recoveryState
 
-	mean mean
+	averages checkAverages
 	// seemsHarmed and seemsLow are the latest check's results before debouncing. seemsHarmed means
 	// that it found harm, and seemsLow that the baseline traffic looked impaired.
 	seemsHarmed, seemsLow bool
 	// surging is true if the customer receives substantial anomalous traffic, or has rules against
 	// an attack.
-	surging bool
-	account *congestion.Assessment // nil until the first check
+	surging    bool
+	assessment *congestion.Assessment // nil until the first check
 }
 
 // hasNoAlert reports whether neither a harm finding nor an unverified finding is active or pending.
-func (c *suspect) calm() bool { return c.credit == 0 && c.verification.paged.credit == 0 }
+func (c *suspect) hasNoAlert() bool { return c.credit == 0 && c.verification.paged.credit == 0 }
 
 // tick adds the customers with attack incidents to the suspects, removes idle suspects, and
 // publishes the current findings. It does nothing on a follower except discard the suspects.
@@ -119,7 +119,7 @@ func (h *harmCheck) tick(now time.Time) {
 		return
 	}
 	if h.suspects == nil {
-		h.inherit(now)
+		h.inheritFindings(now)
 	}
 	s := h.deps.State()
 	attacked := map[inventory.CustomerID]bool{}
@@ -129,15 +129,15 @@ func (h *harmCheck) tick(now time.Time) {
 		// Rules outlast the attack, and so may the harm that they cause. Half of maxSuspects is
 		// reserved for customers without a reported attack.
 		concerned := in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && (in.GetEnded() == nil || s.ActiveCountOf(id) > 0)
-		if concerned && (h.suspects[id] != nil || len(attacked) < maxChecked/2) {
+		if concerned && (h.suspects[id] != nil || len(attacked) < maxSuspects/2) {
 			attacked[id] = true
 			ongoing[id] = ongoing[id] || (in.GetStatus() != incident.Over && !in.GetMark().GetNotAnAttack())
-			h.suspect(id, in.GetBegan().AsTime(), now)
+			h.addSuspect(id, in.GetBegan().AsTime(), now)
 		} else if concerned {
-			h.refused = now
+			h.lastRefused = now
 		}
 		if c := h.suspects[id]; c != nil {
-			c.followMark(in)
+			c.applyMark(in)
 		}
 	}
 	var harms []*pb.Harm
@@ -145,41 +145,41 @@ func (h *harmCheck) tick(now time.Time) {
 		c := h.suspects[id]
 		_, exists := s.Customer(id)
 		h.checkWithoutFlows(s, c, ongoing[id], now)
-		if now.Sub(c.checked) > unconfirmedFor && !c.lineFails.on {
+		if now.Sub(c.lastChecked) > maxUnconfirmedAge && !c.lineFails.on {
 			c.harm = nil
 			c.credit = 0
 			c.seemsHarmed = false
 			c.verification = verification{}
 		}
-		if !exists || c.calm() && now.Sub(c.wanted) > sessionKept {
+		if !exists || c.hasNoAlert() && now.Sub(c.lastRequested) > sessionRetention {
 			delete(h.suspects, id)
 		} else if harm := cmp.Or(c.harm, c.verification.finding); harm != nil {
 			harms = append(harms, harm)
 		}
 	}
 	h.deps.Incidents.SetHarms(harms)
-	h.deps.Incidents.SetUnchecked(h.unchecked(now))
+	h.deps.Incidents.SetUnchecked(h.failureReason(now))
 }
 
 // failureReason returns a clause that explains why harm may go unnoticed. It returns "" if the
 // check works, or if no flow store is configured.
-func (h *harmCheck) unchecked(now time.Time) string {
+func (h *harmCheck) failureReason(now time.Time) string {
 	if h.deps.Scheduler.store == nil {
 		return ""
 	}
-	overdue := func(last time.Time) bool { return now.Sub(last) > missedChecks*h.interval() }
+	overdue := func(last time.Time) bool { return now.Sub(last) > maxMissedChecks*h.interval() }
 	missed := 0
 	for _, c := range h.suspects {
-		if overdue(c.checked) {
+		if overdue(c.lastChecked) {
 			missed++
 		}
 	}
 	switch {
-	case (h.screening.failure != "" || h.screening.turn.busy) && overdue(h.screening.succeeded):
+	case (h.screening.failure != "" || h.screening.throttle.busy) && overdue(h.screening.lastSuccess):
 		return cmp.Or(h.screening.failure, NoAnswer)
 	case missed > 0:
 		return "flow samples are missing, late or unusable for " + format.Plural(missed, "customer")
-	case !overdue(h.refused):
+	case !overdue(h.lastRefused):
 		return "too many customers need a check at once"
 	default:
 		return ""
@@ -188,24 +188,24 @@ func (h *harmCheck) unchecked(now time.Time) string {
 
 // inheritFindings initialises the suspects from the previous leader's findings, so that their pages
 // do not flap.
-func (h *harmCheck) inherit(now time.Time) {
+func (h *harmCheck) inheritFindings(now time.Time) {
 	h.suspects = map[inventory.CustomerID]*suspect{}
-	h.lines = map[inventory.CustomerID]*lineMemory{}
+	h.lines = map[inventory.CustomerID]*lineHistory{}
 	h.screening.failure = h.deps.Incidents.Unchecked()
-	h.screening.succeeded = time.Time{}
+	h.screening.lastSuccess = time.Time{}
 	if h.screening.failure == "" {
-		h.screening.succeeded = now
+		h.screening.lastSuccess = now
 	}
 	for _, harm := range h.deps.Incidents.Harms() {
-		switch c := h.suspect(inventory.CustomerID(harm.GetCustomer()), harm.GetSince().AsTime(), now); {
+		switch c := h.addSuspect(inventory.CustomerID(harm.GetCustomer()), harm.GetSince().AsTime(), now); {
 		case c == nil:
 		case incident.Unverified(harm):
 			on := debounce{credit: unverifiedAfter, since: c.since, on: true}
 			c.verification = verification{lastUnverified: now, listed: on, paged: on, finding: harm}
 		default:
 			c.harm = harm
-			c.first = c.since
-			c.credit = harmLasts
+			c.harmSince = c.since
+			c.credit = minHarmDuration
 			c.seemsHarmed = true
 		}
 	}
@@ -213,26 +213,26 @@ func (h *harmCheck) inherit(now time.Time) {
 
 // addSuspect schedules a customer for detailed checks, or renews an existing suspect. It returns
 // nil if maxSuspects is reached and no suspect can be evicted.
-func (h *harmCheck) suspect(id inventory.CustomerID, since, now time.Time) *suspect {
+func (h *harmCheck) addSuspect(id inventory.CustomerID, since, now time.Time) *suspect {
 	c := h.suspects[id]
 	if c == nil {
-		if len(h.suspects) >= maxChecked && !h.evict(now) {
-			h.refused = now
+		if len(h.suspects) >= maxSuspects && !h.evictHealthySuspect(now) {
+			h.lastRefused = now
 			return nil
 		}
-		c = &suspect{id: id, since: since, checked: now, admitted: now}
+		c = &suspect{id: id, since: since, lastChecked: now, admitted: now}
 		h.suspects[id] = c
 	}
-	c.wanted = now
+	c.lastRequested = now
 	return c
 }
 
 // evictHealthySuspect removes the healthy suspect that was admitted first, so that other customers
 // get checked too. It reports whether there was one.
-func (h *harmCheck) evict(now time.Time) bool {
+func (h *harmCheck) evictHealthySuspect(now time.Time) bool {
 	var oldest *suspect
 	for _, c := range h.suspects {
-		healthy := c.passing != nil && c.calm() && now.Sub(c.admitted) > harmLasts
+		healthy := c.passing != nil && c.hasNoAlert() && now.Sub(c.admitted) > minHarmDuration
 		if healthy && (oldest == nil || c.admitted.Before(oldest.admitted)) {
 			oldest = c
 		}
@@ -244,10 +244,10 @@ func (h *harmCheck) evict(now time.Time) bool {
 }
 
 func (h *harmCheck) interval() time.Duration {
-	if h.deps.Scheduler.live() {
+	if h.deps.Scheduler.isStoreInMemory() {
 		return checkInterval
 	}
-	return harmLasts
+	return minHarmDuration
 }
 
 // next returns the screening job if it is due, and otherwise the check of the most overdue suspect.
@@ -256,7 +256,7 @@ func (h *harmCheck) next(now time.Time) *job {
 	if h.suspects == nil || h.deps.Scheduler.store == nil {
 		return nil
 	}
-	if j := h.screen(now); j != nil || !h.turn.free(now) {
+	if j := h.nextScreeningJob(now); j != nil || !h.throttle.isFree(now) {
 		return j
 	}
 	var c *suspect
@@ -274,18 +274,18 @@ func (h *harmCheck) next(now time.Time) *job {
 	if !ok {
 		return nil
 	}
-	return h.turn.take(h.check(s, customer, c, now), now, len(h.suspects))
+	return h.throttle.acquire(h.newCheckJob(s, customer, c, now), now, len(h.suspects))
 }
 
 // newCheckJob returns a job that samples the traffic of one suspect and records the result.
-func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *suspect, began time.Time) job {
+func (h *harmCheck) newCheckJob(s *policy.State, customer *inventory.Customer, c *suspect, began time.Time) job {
 	v := impact.CustomerVictim(s, customer)
 	v.Reported = c.since
 	if c.session == nil {
 		c.session = impact.NewSession(h.deps.Scheduler.store)
 	}
-	mitigations := h.deps.reached(s, c.id)
-	if rules := h.deps.actingOn(s, mitigations, v.Targets); c.rules == nil || !rules.Equal(c.rules) {
+	mitigations := h.deps.deliveredMitigations(s, c.id)
+	if rules := h.deps.activeRulesFor(s, mitigations, v.Targets); c.rules == nil || !rules.Equal(c.rules) {
 		rules.Since = began
 		c.rules = rules
 	}
@@ -294,11 +294,11 @@ func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *susp
 			v.Exempt = append(v.Exempt, m.Cut.Pieces...)
 		}
 	}
-	e := evidence{
-		line: v.Line(), circuit: h.circuit(s, customer), rules: h.defends(mitigations, c), paged: c.harm != nil,
-		recentBaseline: c.credit > 0 || began.Sub(c.since) < oldBaseline || began.Sub(c.confirmed) < rulesRecent,
-		freshBaseline:  !c.calm() || began.Sub(c.since) < impact.BaselinePeriod,
-		recentRules:    c.credit > 0 || began.Sub(c.rules.Since) < rulesRecent,
+	e := harmEvidence{
+		line: v.Line(), circuit: h.sharedCircuit(s, customer), defended: h.hasRulesAgainstAttack(mitigations, c), alreadyHarmed: c.harm != nil,
+		recentBaseline: c.credit > 0 || began.Sub(c.since) < maxBaselineAge || began.Sub(c.baselineConfirmed) < recentRulesWindow,
+		freshBaseline:  !c.hasNoAlert() || began.Sub(c.since) < impact.BaselinePeriod,
+		recentRules:    c.credit > 0 || began.Sub(c.rules.Since) < recentRulesWindow,
 	}
 	query := func(ctx context.Context) (err error) {
 		e.Health, err = c.session.Health(ctx, v, c.rules.Rules, began)
@@ -306,15 +306,15 @@ func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *susp
 	}
 	return job{query, func(err error, now time.Time) {
 		if err != nil {
-			h.failures.explain(err, "the harm check", now)
+			h.failures.logAndDescribe(err, "the harm check", now)
 			return
 		}
-		c.surging = e.substantial() || e.rules
-		memory := h.lineOf(c.id, c.surging, now)
-		e.addLine(memory, h.probesOf(c, now), c.rules.Since)
-		c.record(s, &e, now)
-		undisturbed := c.calm() && !e.rules
-		if undisturbed && e.online() && e.usual() == congestion.Well {
+		c.surging = e.hasSubstantialExcess() || e.defended
+		memory := h.updateLineHistory(c.id, c.surging, now)
+		e.addLineMeasurements(memory, h.recentProbeStats(c, now), c.rules.Since)
+		c.recordCheck(s, &e, now)
+		undisturbed := c.hasNoAlert() && !e.defended
+		if undisturbed && e.isOnline() && e.baselineState() == congestion.Well {
 			memory.peak.Add(c.passing.Wire(), now)
 		}
 	}}
@@ -330,7 +330,7 @@ func bypassesLine(m *policy.Mitigation) bool {
 
 // hasRulesAgainstAttack reports whether the customer has an attack incident, and mitigations other
 // than long-running manual ones. It may modify the mitigations slice.
-func (h *harmCheck) defends(mitigations []*policy.Mitigation, c *suspect) bool {
+func (h *harmCheck) hasRulesAgainstAttack(mitigations []*policy.Mitigation, c *suspect) bool {
 	// A manual rule that predates the attack may be meant to block a service.
 	standing := func(m *policy.Mitigation) bool { return m.Policy == "" && m.Created.Before(c.since) }
 	attacked := slices.ContainsFunc(h.deps.Incidents.Snapshot(), func(in *pb.Incident) bool {
@@ -341,7 +341,7 @@ func (h *harmCheck) defends(mitigations []*policy.Mitigation, c *suspect) bool {
 
 // sharedCircuit returns the customer's shared circuit as a bottleneck, with the load of the
 // circuit's other customers in Elsewhere.
-func (h *harmCheck) circuit(s *policy.State, customer *inventory.Customer) signature.Bottleneck {
+func (h *harmCheck) sharedCircuit(s *policy.State, customer *inventory.Customer) signature.Bottleneck {
 	line := signature.Bottleneck{Capacity: signature.Rate{Bits: 8 * float64(customer.Circuit.Capacity)}}
 	if line.Capacity.Bits == 0 {
 		return line
@@ -361,72 +361,72 @@ func (h *harmCheck) circuit(s *policy.State, customer *inventory.Customer) signa
 
 // recordCheck updates the suspect with the evidence from one check. It creates a harm finding once
 // harm has been observed for minHarmDuration.
-func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
-	c.mean.smooth(e.Health, c.credit > 0)
-	if e.rules && c.rules != nil && e.mayPredate(c.rules) {
-		c.mean.left = impact.Remainder{}
+func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
+	c.averages.smooth(e.Health, c.credit > 0)
+	if e.defended && c.rules != nil && e.samplesMayPredate(c.rules) {
+		c.averages.left = impact.Remainder{}
 	}
-	if e.Limited && e.usual() == congestion.Well && !e.probes.Lossy {
+	if e.Limited && e.baselineState() == congestion.Well && !e.probes.Lossy {
 		// A rate limit fills the line on purpose, and queueing alone is not harm.
 		e.probes.Queue = false
 	}
-	cause, text := e.harm()
+	cause, text := e.classifyHarm()
 	if e.Incomplete && c.harm != nil && cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
 		c.harm = proto.CloneOf(c.harm) // The published message must not be modified.
 		c.harm.Recovering = false
 		return
 	}
-	elapsed := min(now.Sub(c.checked), harmLasts)
-	c.checked = now
-	c.account = e.account()
-	if cause == pb.HarmCause_HARM_CAUSE_OVERLOAD && c.account.State == congestion.Clear && !c.account.Source.Measured() {
+	elapsed := min(now.Sub(c.lastChecked), minHarmDuration)
+	c.lastChecked = now
+	c.assessment = e.assessLine()
+	if cause == pb.HarmCause_HARM_CAUSE_OVERLOAD && c.assessment.State == congestion.Clear && !c.assessment.Source.Measured() {
 		// The load contradicts the estimate from the baseline traffic.
-		c.account.State = congestion.Unknown
-		c.account.Source = ""
+		c.assessment.State = congestion.Unknown
+		c.assessment.Source = ""
 	}
 	c.seemsHarmed = cause != pb.HarmCause_HARM_CAUSE_UNSPECIFIED
 	if !e.Incomplete {
-		c.seemsLow = e.seemsLow() && (e.freshBaseline || c.seemsLow)
+		c.seemsLow = e.baselineSeemsLow() && (e.freshBaseline || c.seemsLow)
 	}
 	c.passing = new(e.Kept.Plus(e.MeanUnusual))
-	c.verify(s, e, elapsed, now)
-	recovering := c.noteHealth(e, now)
+	c.updateVerification(s, e, elapsed, now)
+	recovering := c.updateHealth(e, now)
 	if cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
 		if c.harm != nil {
 			c.harm = proto.CloneOf(c.harm) // The published message must not be modified.
 			c.harm.Recovering = recovering
 		}
-		c.relax(e, elapsed, now)
+		c.recordHarmlessCheck(e, elapsed, now)
 		return
 	}
 	if c.credit == 0 {
-		c.first = now
+		c.harmSince = now
 		elapsed = time.Second // It is unknown how long ago the harm began.
 	}
-	c.credit = min(c.credit+elapsed, harmLasts)
-	if c.credit < harmLasts && c.harm == nil {
+	c.credit = min(c.credit+elapsed, minHarmDuration)
+	if c.credit < minHarmDuration && c.harm == nil {
 		return
 	}
-	c.harm = c.finding(s, e, cause, text, c.first)
+	c.harm = c.newHarm(s, e, cause, text, c.harmSince)
 	c.harm.Recovering = recovering
 }
 
 // samplesMayPredate reports whether the samples may still show a drop in the baseline traffic that
 // the rules have since ended. Under a rate limit, senders need longer to recover.
-func (e *evidence) mayPredate(rules *impact.Acting) bool {
-	if _, load := e.load(); e.Limited && load >= usesLine && e.fitsStated() {
+func (e *harmEvidence) samplesMayPredate(rules *impact.Acting) bool {
+	if _, load := e.utilization(); e.Limited && load >= fullUseUtilization && e.fitsStatedCapacity() {
 		// The limit is sized for the configured capacity.
 		return e.From.Before(rules.Since.Add(checkInterval))
 	}
-	return e.From.Before(rules.Since) && !e.substantial()
+	return e.From.Before(rules.Since) && !e.hasSubstantialExcess()
 }
 
-func (c *suspect) finding(s *policy.State, e *evidence, cause pb.HarmCause, text string, since time.Time) *pb.Harm {
+func (c *suspect) newHarm(s *policy.State, e *harmEvidence, cause pb.HarmCause, text string, since time.Time) *pb.Harm {
 	harm := &pb.Harm{Customer: string(c.id), Cause: cause, Text: text, Since: timestamppb.New(since), UnusualBitsPerSecond: e.Unusual.Wire()}
 	// Host receives most of the passing traffic. It is not the target if the harm comes from a
 	// flood that the rules should drop.
-	floodFiltered := e.rules && !e.substantial()
-	innocent := floodFiltered && (e.ignored() || e.downUnderAttack(e.account()))
+	floodFiltered := e.defended && !e.hasSubstantialExcess()
+	innocent := floodFiltered && (e.rulesSeemIgnored() || e.isDownUnderAttack(e.assessLine()))
 	if cause != pb.HarmCause_HARM_CAUSE_RULES && e.Host.IsValid() && !innocent {
 		target := netip.PrefixFrom(e.Host, e.Host.BitLen())
 		if official, owner, ok := s.Owner(target); ok && e.Spread && owner.ID == c.id {
@@ -440,19 +440,19 @@ func (c *suspect) finding(s *policy.State, e *evidence, cause pb.HarmCause, text
 // recordHarmlessCheck reduces the credit after a check that found no harm, and clears the finding
 // when the credit reaches zero. A customer that remains a suspect, such as one with a busy line,
 // periodically gets a new baseline, but not while a flood could become part of it.
-func (c *suspect) relax(e *evidence, elapsed time.Duration, now time.Time) {
+func (c *suspect) recordHarmlessCheck(e *harmEvidence, elapsed time.Duration, now time.Time) {
 	c.credit = max(c.credit-elapsed/2, 0)
 	if c.credit > 0 {
 		return
 	}
 	c.harm = nil
-	if min(e.Left.AtMost(), e.LeftUnderRules.AtMost()) >= 1-drift {
-		c.confirmed = now
+	if min(e.Left.AtMost(), e.LeftUnderRules.AtMost()) >= 1-baselineTolerance {
+		c.baselineConfirmed = now
 	}
-	safeForBaseline := e.Transfer || !e.Baseline || e.Unusual.Wire() <= drift*e.Usual.Wire()
-	settled := c.calm() && !e.rules && safeForBaseline
+	safeForBaseline := e.Transfer || !e.Baseline || e.Unusual.Wire() <= baselineTolerance*e.Usual.Wire()
+	settled := c.hasNoAlert() && !e.defended && safeForBaseline
 	age := now.Sub(c.since)
-	renewalDue := age > impact.BaselinePeriod || (!e.Baseline && age > firstBaseline)
+	renewalDue := age > impact.BaselinePeriod || (!e.Baseline && age > firstBaselineDelay)
 	if settled && renewalDue {
 		c.session = nil
 		c.since = now

@@ -19,19 +19,19 @@ import (
 
 // lineHistory holds the port readings and the peak load that the harm check has collected for a
 // customer's line. It uses no data from the detector.
-type lineMemory struct {
+type lineHistory struct {
 	port congestion.Port
 	// intervalStart and intervalEnd delimit the period of the latest port reading.
-	from, read time.Time
-	peak       congestion.Peak
+	intervalStart, intervalEnd time.Time
+	peak                       congestion.Peak
 }
 
 // updateLineHistory adds the latest port reading to the history of a customer's line, and returns
 // that history. surging is true if the customer has anomalous traffic.
-func (h *harmCheck) lineOf(id inventory.CustomerID, surging bool, now time.Time) *lineMemory {
+func (h *harmCheck) updateLineHistory(id inventory.CustomerID, surging bool, now time.Time) *lineHistory {
 	m := h.lines[id]
 	if m == nil {
-		m = &lineMemory{}
+		m = &lineHistory{}
 		h.lines[id] = m
 	}
 	if h.deps.Port == nil {
@@ -47,11 +47,11 @@ func (h *harmCheck) lineOf(id inventory.CustomerID, surging bool, now time.Time)
 	switch {
 	case load == nil:
 		m.port = congestion.Port{}
-	case end.Sub(m.read) > load.GetInterval().AsDuration()/2:
+	case end.Sub(m.intervalEnd) > load.GetInterval().AsDuration()/2:
 		// This reading has not been added yet.
-		m.from = end.Add(-load.GetInterval().AsDuration())
+		m.intervalStart = end.Add(-load.GetInterval().AsDuration())
 		discards := func(r signature.Rule) bool { return !impact.Limits(r) }
-		rulesChanged := c != nil && c.rules != nil && c.rules.Since.After(m.from)
+		rulesChanged := c != nil && c.rules != nil && c.rules.Since.After(m.intervalStart)
 		newDiscards := rulesChanged && slices.ContainsFunc(c.rules.Rules.Rules, discards)
 		if newDiscards && m.port.Saturated == 0 {
 			// New discard rules may have ended the congestion, so the mean load does not show the
@@ -59,7 +59,7 @@ func (h *harmCheck) lineOf(id inventory.CustomerID, surging bool, now time.Time)
 			interval = congestion.Mixed
 		}
 		m.port.Add(ports.Reading(load), interval)
-		m.read = end
+		m.intervalEnd = end
 	}
 	return m
 }
@@ -67,7 +67,7 @@ func (h *harmCheck) lineOf(id inventory.CustomerID, surging bool, now time.Time)
 // recentProbeStats returns the probe statistics of the last checkInterval. It returns empty
 // statistics if loss or delay began long before the anomalous traffic, because they then have
 // another cause.
-func (h *harmCheck) probesOf(c *suspect, now time.Time) congestion.ProbeStats {
+func (h *harmCheck) recentProbeStats(c *suspect, now time.Time) congestion.ProbeStats {
 	if h.deps.Probes == nil {
 		return congestion.ProbeStats{}
 	}
@@ -81,18 +81,18 @@ func (h *harmCheck) probesOf(c *suspect, now time.Time) congestion.ProbeStats {
 // addLineMeasurements adds the port readings and probe statistics to the evidence, and corrects the
 // line's capacity with them. A port that carries more than the configured capacity without loss
 // disproves that capacity, unless loss behind the port would go unnoticed.
-func (e *evidence) addLine(m *lineMemory, probes congestion.ProbeStats, rulesSince time.Time) {
-	e.memory = *m
-	if m.from.Before(rulesSince) && e.Filtered.Wire() > e.Unusual.Wire() {
+func (e *harmEvidence) addLineMeasurements(m *lineHistory, probes congestion.ProbeStats, rulesSince time.Time) {
+	e.lineHistory = *m
+	if m.intervalStart.Before(rulesSince) && e.Filtered.Wire() > e.Unusual.Wire() {
 		// The rules may have ended the port's discards.
-		e.memory.port.IgnoreDiscards()
+		e.lineHistory.port.IgnoreDiscards()
 	}
 	e.probes = probes
 	capacity := &e.line.Capacity.Bits
 	if e.Pulses { // The mean load of a pulsing flood does not show the capacity.
-		e.memory.port.Saturated = 0
+		e.lineHistory.port.Saturated = 0
 	}
-	*capacity = e.memory.port.Corrects(*capacity)
+	*capacity = e.lineHistory.port.Corrects(*capacity)
 	lossless := m.port.Counted && m.port.Discards == 0
 	if lossless && e.UsualTCP && m.port.Exceeds(*capacity) {
 		*capacity = m.port.Speed
@@ -101,16 +101,16 @@ func (e *evidence) addLine(m *lineMemory, probes congestion.ProbeStats, rulesSin
 
 // baselineState classifies the customer's baseline TCP traffic as collapsed, fallen, well or
 // unmeasured, as evidence for the state of the line.
-func (e *evidence) usual() congestion.Usual {
+func (e *harmEvidence) baselineState() congestion.Usual {
 	left := e.Left
 	left.Share = min(left.Share, 1) // An apparent rise must not compensate for too few samples.
-	notCollapsed := -left.ErrorsBelow(collapsed) > onlineErrors
+	notCollapsed := -left.ErrorsBelow(collapsedShare) > onlineStdErrors
 	switch {
-	case e.recentBaseline && e.fallenBelow(starved):
+	case e.recentBaseline && e.baselineDroppedBelow(starvedShare):
 		return congestion.Collapsed
-	case e.recentBaseline && e.fallenBelow(collapsed), e.freshBaseline && e.fallenBelow(e.harmfulFall()):
+	case e.recentBaseline && e.baselineDroppedBelow(collapsedShare), e.freshBaseline && e.baselineDroppedBelow(e.harmfulDropThreshold()):
 		return congestion.Fallen
-	case notCollapsed && e.asUsual() && !e.Left.DNS:
+	case notCollapsed && e.baselineLooksNormal() && !e.Left.DNS:
 		return congestion.Well
 	}
 	return congestion.Unmeasured
@@ -118,7 +118,7 @@ func (e *evidence) usual() congestion.Usual {
 
 // baselineLooksNormal reports whether the estimated baseline traffic shows no drop, not even an
 // unproven one. It is always true if the baseline is not fresh.
-func (e *evidence) asUsual() bool {
+func (e *harmEvidence) baselineLooksNormal() bool {
 	return e.Left.Share >= min(congestion.FallenShare, e.Left.Lull) || !e.freshBaseline
 }
 
@@ -126,25 +126,27 @@ func (e *evidence) asUsual() bool {
 // harmed. TCP byte rates understate harm: in a measurement with three quarters of the bytes
 // remaining, half of the web pages failed. Any proven drop therefore counts during a large flood
 // that does not resemble a download.
-func (e *evidence) harmfulFall() float64 {
+func (e *harmEvidence) harmfulDropThreshold() float64 {
 	flood := e.Filtered
-	if !e.FullSize && e.kind() < congestion.Tunnel {
+	if !e.FullSize && e.trafficKind() < congestion.Tunnel {
 		flood = flood.Plus(e.Unusual)
 	}
 	if flood.Wire() > congestion.UnconfirmedMargin*e.Usual.Wire() {
 		return congestion.FallenShare
 	}
-	return impaired
+	return impairedShare
 }
 
 // assessLine assesses the state of the line under the traffic that the rules pass.
-func (e *evidence) account() *congestion.Assessment { return e.accountWith(e.Unusual.Wire()) }
+func (e *harmEvidence) assessLine() *congestion.Assessment {
+	return e.assessLineWithLoad(e.Unusual.Wire())
+}
 
 // assessLineWithLoad assesses the state of the line, assuming that the given rate of anomalous
 // traffic (in bits per second) reaches it.
-func (e *evidence) accountWith(unusual float64) *congestion.Assessment {
+func (e *harmEvidence) assessLineWithLoad(unusual float64) *congestion.Assessment {
 	return new(congestion.Judge(congestion.Evidence{
-		Probes: e.probes, Port: e.memory.port, Usual: e.usual(), Carried: e.memory.peak.Carried(), Stated: e.line.Capacity.Bits,
+		Probes: e.probes, Port: e.lineHistory.port, Usual: e.baselineState(), Carried: e.lineHistory.peak.Carried(), Stated: e.line.Capacity.Bits,
 		Load: unusual + e.Kept.Wire(), UsualLoad: e.Usual.Wire(),
 	}))
 }
@@ -152,7 +154,7 @@ func (e *evidence) accountWith(unusual float64) *congestion.Assessment {
 // trafficKind classifies the anomalous traffic by how much it resembles legitimate use. The
 // criteria are looser than those for starting a rule, because a page needs less proof. Rate-limited
 // traffic counts as unresponsive, because the limit is meant to clear the line.
-func (e *evidence) kind() congestion.Traffic {
+func (e *harmEvidence) trafficKind() congestion.Traffic {
 	tcpTransfer := e.Transfer && e.TCP
 	switch {
 	case e.Limited:
@@ -173,34 +175,34 @@ func (e *evidence) kind() congestion.Traffic {
 // not respond, for example because the flood has overwhelmed the collector. ongoing is true if the
 // customer has an open incident.
 func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool, now time.Time) {
-	if !ongoing || now.Sub(c.checked) < 2*h.interval() {
+	if !ongoing || now.Sub(c.lastChecked) < 2*h.interval() {
 		c.lineFails = latch{}
 		c.lineClear = latch{}
 		c.withoutFlows = nil
 		return
 	}
-	e := evidence{Health: &impact.Health{}, memory: *h.lineOf(c.id, true, now), probes: h.probesOf(c, now)}
+	e := harmEvidence{Health: &impact.Health{}, lineHistory: *h.updateLineHistory(c.id, true, now), probes: h.recentProbeStats(c, now)}
 	if customer, ok := s.Customer(c.id); ok {
 		e.line = impact.CustomerVictim(s, customer).Line()
 	}
-	account := congestion.Judge(congestion.Evidence{Probes: e.probes, Port: e.memory.port, Stated: e.line.Capacity.Bits})
-	c.withoutFlows = &account
+	assessment := congestion.Judge(congestion.Evidence{Probes: e.probes, Port: e.lineHistory.port, Stated: e.line.Capacity.Bits})
+	c.withoutFlows = &assessment
 	text := ""
 	switch {
-	case account.Measures(congestion.Down):
-		text = downUnderAttack
-	case account.Measures(congestion.Congested):
-		text = e.congestion() + " during an attack"
+	case assessment.Measures(congestion.Down):
+		text = downUnderAttackText
+	case assessment.Measures(congestion.Congested):
+		text = e.describeCongestion() + " during an attack"
 	}
-	fails := text != "" && (h.defends(slices.Collect(s.ActiveOf(c.id)), c) || slices.ContainsFunc(h.deps.Incidents.Rows(s, c.id, now), isHostile))
+	fails := text != "" && (h.hasRulesAgainstAttack(slices.Collect(s.ActiveOf(c.id)), c) || slices.ContainsFunc(h.deps.Incidents.Rows(s, c.id, now), isHostile))
 	lasts := c.lineFails.set(fails, now)
-	recovered := c.lineClear.set(account.Measures(congestion.Clear), now)
+	recovered := c.lineClear.set(assessment.Measures(congestion.Clear), now)
 	noActiveHarm := c.harm == nil || c.harm.GetRecovering()
 	switch {
 	case fails && lasts && noActiveHarm:
-		c.first = now.Add(-steady)
-		c.credit = harmLasts
-		c.harm = &pb.Harm{Customer: string(c.id), Cause: pb.HarmCause_HARM_CAUSE_OVERLOAD, Text: text, Since: timestamppb.New(c.first)}
+		c.harmSince = now.Add(-latchDelay)
+		c.credit = minHarmDuration
+		c.harm = &pb.Harm{Customer: string(c.id), Cause: pb.HarmCause_HARM_CAUSE_OVERLOAD, Text: text, Since: timestamppb.New(c.harmSince)}
 	case recovered && c.harm.GetCause() == pb.HarmCause_HARM_CAUSE_OVERLOAD && c.harm.GetUnusualBitsPerSecond() == 0:
 		// The finding does not rest on flow samples, so probes or port counters can clear it.
 		c.credit = 0

@@ -11,17 +11,17 @@ import (
 const (
 	// changeStdErrors is the number of standard errors by which two checks must differ for the
 	// traffic to count as changed.
-	sameErrors = 3
+	changeStdErrors = 3
 	// maxAveragedChecks limits the averages to two minutes of checks, so that they follow a slow
 	// decline.
-	mostChecks = 12
+	maxAveragedChecks = 12
 )
 
 // checkAverages averages the results of a customer's checks for as long as sampling error explains
 // their differences. A 250 Mbit/s line sampled at 1:16384 yields only 30 samples per check. Without
 // averaging, a flood of 1.3 times the capacity would often seem to fit, and a drop in the baseline
 // traffic would be missed.
-type mean struct {
+type checkAverages struct {
 	unusual       signature.Rate
 	unusualChecks float64
 
@@ -32,26 +32,26 @@ type mean struct {
 
 // smooth adds a check to the averages, and replaces h.Unusual and h.Left with the averaged values.
 // The anomalous rate is averaged only while harmSeen is true.
-func (m *mean) smooth(h *impact.Health, harmSeen bool) {
+func (m *checkAverages) smooth(h *impact.Health, harmSeen bool) {
 	change := math.Abs(h.Unusual.Wire() - m.unusual.Wire())
-	changed := change > sameErrors*math.Sqrt(h.UnusualVariance)
+	changed := change > changeStdErrors*math.Sqrt(h.UnusualVariance)
 	if changed || !harmSeen {
 		m.unusualChecks = 0
 	}
 	// The baseline traffic has few samples, so small fluctuations of the flood must not reset its
 	// average.
-	otherLoad := changed && change > drift*m.unusual.Wire()
-	if otherLoad || differ(m.left, h.Left) {
+	otherLoad := changed && change > baselineTolerance*m.unusual.Wire()
+	if otherLoad || differsSignificantly(m.left, h.Left) {
 		m.leftChecks = 0
 		m.leftFrom = h.From
 	}
 
-	m.unusualChecks = min(m.unusualChecks+1, mostChecks)
+	m.unusualChecks = min(m.unusualChecks+1, maxAveragedChecks)
 	weight := 1 / m.unusualChecks
 	m.unusual = m.unusual.Times(1 - weight).Plus(h.Unusual.Times(weight))
 	h.Unusual = m.unusual
 
-	m.leftChecks = min(m.leftChecks+1, mostChecks)
+	m.leftChecks = min(m.leftChecks+1, maxAveragedChecks)
 	// Later checks weigh more, because the first may include time before the drop.
 	weight = 2 / (m.leftChecks + 1)
 	h.Left.Share = (1-weight)*m.left.Share + weight*h.Left.Share
@@ -65,11 +65,11 @@ func (m *mean) smooth(h *impact.Health, harmSeen bool) {
 
 // differsSignificantly reports whether two estimates of the remaining baseline traffic differ by
 // more than sampling error. It also returns true if either has no samples.
-func differ(before, now impact.Remainder) bool {
+func differsSignificantly(before, now impact.Remainder) bool {
 	if before.Samples == 0 || now.Samples == 0 {
 		return true
 	}
 	// This is the standard error of the share's square root.
 	standardError := 1 / (2 * math.Sqrt(now.Samples))
-	return math.Abs(math.Sqrt(now.Share)-math.Sqrt(before.Share)) > sameErrors*standardError
+	return math.Abs(math.Sqrt(now.Share)-math.Sqrt(before.Share)) > changeStdErrors*standardError
 }

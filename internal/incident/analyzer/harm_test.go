@@ -22,11 +22,11 @@ func left(share float64) impact.Remainder {
 	return impact.Remainder{Share: share, Samples: 1e6, BaselineSamples: 1e6, Lull: 0.85}
 }
 
-func (e *evidence) addPort(r congestion.Reading) {
-	var m lineMemory
+func (e *harmEvidence) addPort(r congestion.Reading) {
+	var m lineHistory
 	r.Counted = true
 	m.port.Add(r, congestion.Surging)
-	e.addLine(&m, congestion.ProbeStats{}, time.Time{})
+	e.addLineMeasurements(&m, congestion.ProbeStats{}, time.Time{})
 }
 
 // Each documented margin, just below and just above it. The line has 1 Gbit/s, of which the usual traffic takes a fifth.
@@ -34,9 +34,9 @@ func TestHarmMargins(t *testing.T) {
 	stream := impact.Health{Transfer: true, FullSize: true, Partners: true}
 	backup := impact.Health{Transfer: true, FullSize: true, Partners: true, TCP: true}
 	strangers := impact.Health{Transfer: true, FullSize: true, TCP: true}
-	fall := func(e *evidence, v float64) { e.Left = left(v) }
-	loadLeaving := func(share float64) func(*evidence, float64) {
-		return func(e *evidence, v float64) {
+	fall := func(e *harmEvidence, v float64) { e.Left = left(v) }
+	loadLeaving := func(share float64) func(*harmEvidence, float64) {
+		return func(e *harmEvidence, v float64) {
 			e.Unusual = load(v)
 			e.Left = left(share)
 		}
@@ -44,7 +44,7 @@ func TestHarmMargins(t *testing.T) {
 	for name, row := range map[string]struct {
 		senders      impact.Health
 		well, harmed float64
-		set          func(*evidence, float64) // nil: the figures are the unusual load
+		set          func(*harmEvidence, float64) // nil: the figures are the unusual load
 	}{
 		"a flood":                      {well: 0.84, harmed: 0.86},
 		"a TCP crowd":                  {senders: impact.Health{TCP: true}, well: 1.04, harmed: 1.06},
@@ -54,34 +54,34 @@ func TestHarmMargins(t *testing.T) {
 		"a few UDP streams":            {senders: stream, well: 1.39, harmed: 1.41},
 		"TCP transfers":                {senders: backup, well: 2.59, harmed: 2.61},
 		"a fall beside a flood":        {well: 0.67, harmed: 0.66, set: fall},
-		"a fall beside a large stream": {stream, 0.34, 0.33, func(e *evidence, v float64) { loadLeaving(v)(e, 0.9) }},
+		"a fall beside a large stream": {stream, 0.34, 0.33, func(e *harmEvidence, v float64) { loadLeaving(v)(e, 0.9) }},
 		"a fall beside a small one":    {stream, 0.79, 0.81, loadLeaving(0.1)},
-		"a fall beside a large flood":  {well: 0.81, harmed: 0.79, set: func(e *evidence, v float64) { loadLeaving(v)(e, 0.6) }},
-		"a fall below a load that the line has carried": {well: 0.71, harmed: 0.69, set: func(e *evidence, v float64) {
+		"a fall beside a large flood":  {well: 0.81, harmed: 0.79, set: func(e *harmEvidence, v float64) { loadLeaving(v)(e, 0.6) }},
+		"a fall below a load that the line has carried": {well: 0.71, harmed: 0.69, set: func(e *harmEvidence, v float64) {
 			e.Left = left(0.1)
-			e.memory.peak.Bits = v * 1e9
+			e.lineHistory.peak.Bits = v * 1e9
 		}},
-		"a fall under the rules": {well: 0.34, harmed: 0.32, set: func(e *evidence, v float64) { e.LeftUnderRules = left(v) }},
-		"what the rules pass":    {well: 0.51, harmed: 0.49, set: func(e *evidence, v float64) { e.Kept = e.Usual.Times(v) }},
-		"the port's discards":    {well: 0.01, harmed: 0.03, set: func(e *evidence, v float64) { e.addPort(congestion.Reading{Discards: v}) }},
-		"the port's speed":       {well: 1e10, harmed: 1e8, set: func(e *evidence, v float64) { e.addPort(congestion.Reading{Speed: v, Load: 1e8}) }},
-		"a port above the stated capacity": {well: 0, harmed: 0.03, set: func(e *evidence, v float64) {
+		"a fall under the rules": {well: 0.34, harmed: 0.32, set: func(e *harmEvidence, v float64) { e.LeftUnderRules = left(v) }},
+		"what the rules pass":    {well: 0.51, harmed: 0.49, set: func(e *harmEvidence, v float64) { e.Kept = e.Usual.Times(v) }},
+		"the port's discards":    {well: 0.01, harmed: 0.03, set: func(e *harmEvidence, v float64) { e.addPort(congestion.Reading{Discards: v}) }},
+		"the port's speed":       {well: 1e10, harmed: 1e8, set: func(e *harmEvidence, v float64) { e.addPort(congestion.Reading{Speed: v, Load: 1e8}) }},
+		"a port above the stated capacity": {well: 0, harmed: 0.03, set: func(e *harmEvidence, v float64) {
 			e.Unusual = load(1.5)
 			e.addPort(congestion.Reading{Speed: 1e10, Load: 1.7e9, Discards: v})
 		}},
-		"usual traffic above the stated capacity": {impact.Health{TCP: true}, 1.26, 1.24, func(e *evidence, v float64) {
+		"usual traffic above the stated capacity": {impact.Health{TCP: true}, 1.26, 1.24, func(e *harmEvidence, v float64) {
 			e.Usual = load(v)
 			e.Kept = load(v)
 		}},
-		"a lossless port without usual TCP": {well: 1, harmed: 0, set: func(e *evidence, v float64) {
+		"a lossless port without usual TCP": {well: 1, harmed: 0, set: func(e *harmEvidence, v float64) {
 			e.Unusual = load(1.5)
 			e.UsualTCP = v > 0
 			e.Left.Samples *= v
 			e.addPort(congestion.Reading{Speed: 1e10, Load: 1.7e9})
 		}},
-		"the port's discards beside TCP": {backup, 0.49, 0.51, func(e *evidence, v float64) { e.addPort(congestion.Reading{Discards: v}) }},
+		"the port's discards beside TCP": {backup, 0.49, 0.51, func(e *harmEvidence, v float64) { e.addPort(congestion.Reading{Discards: v}) }},
 		"UDP streams beside a collapse":  {stream, 1.09, 1.11, loadLeaving(0.4)},
-		"TCP that starves a line with room": {backup, 8.81, 8.79, func(e *evidence, v float64) {
+		"TCP that starves a line with room": {backup, 8.81, 8.79, func(e *harmEvidence, v float64) {
 			loadLeaving(0.2)(e, v)
 			e.line.Capacity = load(10)
 		}},
@@ -90,60 +90,60 @@ func TestHarmMargins(t *testing.T) {
 		"a fall beside strangers":                        {strangers, 0.51, 0.49, fall},
 		"a fall beside half-filled packets":              {impact.Health{Transfer: true, Partners: true}, 0.67, 0.66, fall},
 		"a fall beside a limited stream":                 {impact.Health{Transfer: true, FullSize: true, Partners: true, Limited: true}, 0.67, 0.66, fall},
-		"strangers on a line that is faster than stated": {strangers, 0.76, 0.74, func(e *evidence, v float64) { loadLeaving(v)(e, 2) }},
-		"strangers without usual TCP, unless flows are lost": {strangers, 1, 0, func(e *evidence, v float64) {
+		"strangers on a line that is faster than stated": {strangers, 0.76, 0.74, func(e *harmEvidence, v float64) { loadLeaving(v)(e, 2) }},
+		"strangers without usual TCP, unless flows are lost": {strangers, 1, 0, func(e *harmEvidence, v float64) {
 			e.Unusual = load(1.2)
 			e.Left = impact.Remainder{}
 			e.Incomplete = v > 0
 		}},
-		"a fall in few samples": {well: 60, harmed: 90, set: func(e *evidence, v float64) {
+		"a fall in few samples": {well: 60, harmed: 90, set: func(e *harmEvidence, v float64) {
 			e.Left = left(0.6)
 			e.Left.Samples = v
 		}},
-		"a fall from a baseline of few samples": {well: 50, harmed: 70, set: func(e *evidence, v float64) {
+		"a fall from a baseline of few samples": {well: 50, harmed: 70, set: func(e *harmEvidence, v float64) {
 			e.Left = left(0.6)
 			e.Left.BaselineSamples = v
 		}},
-		"a fall in few samples on a full line": {impact.Health{TCP: true}, 20, 35, func(e *evidence, v float64) {
+		"a fall in few samples on a full line": {impact.Health{TCP: true}, 20, 35, func(e *harmEvidence, v float64) {
 			loadLeaving(0.6)(e, 0.95)
 			e.Left.Samples = v
 		}},
-		"the end of a page beside one job": {backup, 0.67, 0.66, func(e *evidence, v float64) {
+		"the end of a page beside one job": {backup, 0.67, 0.66, func(e *harmEvidence, v float64) {
 			loadLeaving(v)(e, 1)
-			e.paged = true
+			e.alreadyHarmed = true
 		}},
-		"a fall of bursty traffic": {well: 0.51, harmed: 0.49, set: func(e *evidence, v float64) {
+		"a fall of bursty traffic": {well: 0.51, harmed: 0.49, set: func(e *harmEvidence, v float64) {
 			e.Left = left(v)
 			e.Left.Lull = 0.3
 		}},
-		"a fall from an old baseline": {well: 0.51, harmed: 0.49, set: func(e *evidence, v float64) {
+		"a fall from an old baseline": {well: 0.51, harmed: 0.49, set: func(e *harmEvidence, v float64) {
 			e.Left = left(v)
 			e.freshBaseline = false
 		}},
-		"a flood on a line whose usual TCP exceeds the stated capacity": {well: 6.3, harmed: 6.5, set: func(e *evidence, v float64) {
+		"a flood on a line whose usual TCP exceeds the stated capacity": {well: 6.3, harmed: 6.5, set: func(e *harmEvidence, v float64) {
 			e.Usual = load(2)
 			e.Kept = load(2)
 			e.Unusual = load(v)
 		}},
-		"others on the circuit": {well: 1.59, harmed: 1.61, set: func(e *evidence, v float64) {
+		"others on the circuit": {well: 1.59, harmed: 1.61, set: func(e *harmEvidence, v float64) {
 			e.circuit = signature.Bottleneck{Capacity: load(2), Elsewhere: load(v)}
 		}},
 	} {
 		for figure, want := range map[float64]bool{row.well: false, row.harmed: true} {
-			e := evidence{
+			e := harmEvidence{
 				Health: &impact.Health{
 					Baseline: true, UsualTCP: true, Usual: load(0.2), Kept: load(0.2), Unusual: load(0.3), Left: left(1), LeftUnderRules: left(1),
 					TCP: row.senders.TCP, Transfer: row.senders.Transfer, Limited: row.senders.Limited, Requests: row.senders.Requests,
 					FullSize: row.senders.FullSize, Partners: row.senders.Partners, Pulses: row.senders.Pulses,
 				},
-				line: signature.Bottleneck{Capacity: load(1)}, rules: true, recentBaseline: true, recentRules: true, freshBaseline: true,
+				line: signature.Bottleneck{Capacity: load(1)}, defended: true, recentBaseline: true, recentRules: true, freshBaseline: true,
 			}
 			if row.set == nil {
 				e.Unusual = load(figure)
 			} else {
 				row.set(&e, figure)
 			}
-			if cause, text := e.harm(); (cause != 0) != want {
+			if cause, text := e.classifyHarm(); (cause != 0) != want {
 				t.Errorf("%s at %g: %v, %s", name, figure, cause, text)
 			}
 		}
@@ -181,8 +181,8 @@ func TestScreening(t *testing.T) {
 	port := func(id inventory.CustomerID, _ bool) bool { return id == "lossy-port" }
 	samples := map[inventory.CustomerID]uint64{"risen": 1000, "by-chance": 60}
 	var sc screening
-	sc.record(s, &impact.Loads{Rates: before, Seconds: 10}, port)
-	got := sc.record(s, &impact.Loads{Rates: now, Samples: samples, Seconds: 10}, port)
+	sc.selectSuspects(s, &impact.Loads{Rates: before, Seconds: 10}, port)
+	got := sc.selectSuspects(s, &impact.Loads{Rates: now, Samples: samples, Seconds: 10}, port)
 	for id, row := range rows {
 		if slices.Contains(got, id) != row.suspect {
 			t.Errorf("%s should be suspect: %v", id, row.suspect)
@@ -207,12 +207,12 @@ func TestHarmWithFewSamples(t *testing.T) {
 			now = now.Add(checkInterval)
 			deviation := load(row.standardError).Wire()
 			h := &impact.Health{Baseline: true, Left: left(1), Unusual: load(figure), UnusualVariance: deviation * deviation}
-			c.record(nil, &evidence{Health: h, line: signature.Bottleneck{Capacity: load(1)}}, now)
+			c.recordCheck(nil, &harmEvidence{Health: h, line: signature.Bottleneck{Capacity: load(1)}}, now)
 		}
 		if (c.harm != nil) != row.harmed {
 			t.Errorf("%s: %v", name, c.harm)
 		}
-		if row.harmed && c.account.State == congestion.Clear {
+		if row.harmed && c.assessment.State == congestion.Clear {
 			t.Errorf("%s: the overloaded line is called clear", name)
 		}
 	}
@@ -230,7 +230,7 @@ func TestFallWithFewSamples(t *testing.T) {
 			fluctuating := load(1 + 0.1*float64(i%2))
 			h := &impact.Health{From: from, To: from.Add(2 * checkInterval), Baseline: true, Unusual: fluctuating, Left: left(0.5)}
 			h.Left.Samples = 24
-			c.record(nil, &evidence{Health: h, recentBaseline: true, freshBaseline: true}, now)
+			c.recordCheck(nil, &harmEvidence{Health: h, recentBaseline: true, freshBaseline: true}, now)
 		}
 		if (c.harm != nil) != want {
 			t.Errorf("with new flows every %v: %v", step, c.harm)
@@ -241,17 +241,17 @@ func TestFallWithFewSamples(t *testing.T) {
 func TestHealthySuspectsMakeRoom(t *testing.T) {
 	now := time.Now()
 	h := &harmCheck{suspects: map[inventory.CustomerID]*suspect{}}
-	for i := range maxChecked {
-		c := h.suspect(inventory.CustomerID(fmt.Sprint(i)), now, now)
+	for i := range maxSuspects {
+		c := h.addSuspect(inventory.CustomerID(fmt.Sprint(i)), now, now)
 		c.passing = &signature.Rate{}
-		c.credit = harmLasts
+		c.credit = minHarmDuration
 	}
 	now = now.Add(time.Minute)
-	if h.suspect("new", now, now) != nil || !h.refused.Equal(now) {
+	if h.addSuspect("new", now, now) != nil || !h.lastRefused.Equal(now) {
 		t.Error("a harmed customer has made room")
 	}
 	h.suspects["7"].credit = 0
-	if h.suspect("new", now, now) == nil || h.suspects["7"] != nil {
+	if h.addSuspect("new", now, now) == nil || h.suspects["7"] != nil {
 		t.Error("the healthy customer has not made room")
 	}
 }
@@ -268,8 +268,8 @@ func TestNoPortVerifiesWhatItDoesNotDeliver(t *testing.T) {
 	} {
 		e := unmeasured(impact.Health{TCP: true})
 		e.addPort(row.Reading)
-		if e.online() != row.online {
-			t.Errorf("%s: %+v", name, e.account())
+		if e.isOnline() != row.online {
+			t.Errorf("%s: %+v", name, e.assessLine())
 		}
 	}
 }

@@ -22,43 +22,43 @@ const (
 	unverifiedAfter = 50 * time.Second
 	// onlineStdErrors is the number of standard errors by which the baseline TCP traffic must be
 	// above collapsedShare to show that the customer is online. This requires about ten samples.
-	onlineErrors = 2
+	onlineStdErrors = 2
 	// maxDismissedGrowth is the factor by which traffic that an operator has marked as legitimate
 	// may grow without causing a new page.
-	dismissedGrowth = 2
+	maxDismissedGrowth = 2
 )
 
 // isOnline reports whether a measurement shows that the customer is online. A load below the
 // configured capacity is not sufficient.
-func (e *evidence) online() bool {
-	account := e.account()
+func (e *harmEvidence) isOnline() bool {
+	assessment := e.assessLine()
 	// There may be a bottleneck behind the port.
-	lossElsewhere := account.Source == congestion.ByCounters && e.seemsLow()
-	floodPasses := e.substantial() && !e.Limited && !e.Transfer
+	lossElsewhere := assessment.Source == congestion.ByCounters && e.baselineSeemsLow()
+	floodPasses := e.hasSubstantialExcess() && !e.Limited && !e.Transfer
 	// With fair queueing, probes may get through although other traffic is lost.
-	baselineDropped := e.Left.Samples > 0 && !e.asUsual()
-	probesSpared := account.Source == congestion.ByProbes && floodPasses && baselineDropped
-	return account.State == congestion.Clear && !lossElsewhere && !probesSpared
+	baselineDropped := e.Left.Samples > 0 && !e.baselineLooksNormal()
+	probesSpared := assessment.Source == congestion.ByProbes && floodPasses && baselineDropped
+	return assessment.State == congestion.Clear && !lossElsewhere && !probesSpared
 }
 
 // reliesOnCapacity reports whether the anomalous traffic would fill a line with a tenth of the
 // configured capacity, or no capacity is configured. Inventories often list the port speed instead
 // of the subscribed rate.
-func (e *evidence) reliesOnCapacity() bool {
-	unusual, _ := e.load()
-	return max(unusual, e.line.Utilization(e.Unusual)) >= causeShare || e.line.Capacity.Bits == 0
+func (e *harmEvidence) reliesOnCapacity() bool {
+	unusual, _ := e.utilization()
+	return max(unusual, e.line.Utilization(e.Unusual)) >= minCauseShare || e.line.Capacity.Bits == 0
 }
 
 // fitsStatedCapacity reports whether a capacity is configured, and the load is below
 // congestion.CrowdMargin times that capacity.
-func (e *evidence) fitsStated() bool {
-	_, fullest := e.load()
+func (e *harmEvidence) fitsStatedCapacity() bool {
+	_, fullest := e.utilization()
 	return e.line.Capacity.Bits > 0 && max(fullest, e.line.Utilization(e.Unusual, e.Kept)) < congestion.CrowdMargin
 }
 
 // exceedsAssumedCapacity reports whether the load exceeds the capacity that is assumed for a
 // customer without a configured one.
-func (e *evidence) large() bool {
+func (e *harmEvidence) exceedsAssumedCapacity() bool {
 	unknown := signature.Bottleneck{Usual: e.Usual}
 	return e.Unusual.Plus(e.Kept).Wire() > unknown.Assumed().Capacity.Bits
 }
@@ -66,28 +66,28 @@ func (e *evidence) large() bool {
 // isUnverified reports whether no measurement shows the customer to be online although its load is
 // suspicious. A load is suspicious if it seems to displace the baseline traffic, or if it exceeds
 // the assumed capacity and only the configured capacity suggests that it fits.
-func (e *evidence) unverified() bool {
-	probablyFallen := e.freshBaseline && e.seemsLow() && e.Left.ErrorsBelow(fallen) > fullErrors
-	displaces := probablyFallen && e.Unusual.Wire() > max(e.Usual.Wire(), e.memory.peak.Bits, leastLoad)
-	suspicious := displaces || (e.large() && e.reliesOnCapacity())
-	return suspicious && !e.online()
+func (e *harmEvidence) isUnverified() bool {
+	probablyFallen := e.freshBaseline && e.baselineSeemsLow() && e.Left.ErrorsBelow(provenDropShare) > dropStdErrorsWhenFull
+	displaces := probablyFallen && e.Unusual.Wire() > max(e.Usual.Wire(), e.lineHistory.peak.Bits, minDangerousLoad)
+	suspicious := displaces || (e.exceedsAssumedCapacity() && e.reliesOnCapacity())
+	return suspicious && !e.isOnline()
 }
 
 // looksLikeFlood reports whether unverified traffic justifies a page. Traffic that may be a
 // transfer or a flash crowd generally needs an additional sign of harm. sudden is true if the time
 // of day cannot explain the growth.
-func (e *evidence) floodLike(sudden bool) bool {
-	low := e.recentBaseline && e.seemsLow()
+func (e *harmEvidence) looksLikeFlood(sudden bool) bool {
+	low := e.recentBaseline && e.baselineSeemsLow()
 	switch {
-	case e.oneJob() || !e.Baseline:
+	case e.isBulkTransfer() || !e.Baseline:
 		return false
-	case e.Limited && e.fitsStated():
+	case e.Limited && e.fitsStatedCapacity():
 		// The limit is meant to pass this load, so the status normally stays "checking".
-		return low || (sudden && e.seemsLow())
+		return low || (sudden && e.baselineSeemsLow())
 	case e.Transfer:
 		strangers := !e.Partners && !e.Familiar
 		noSignPossible := (e.Left.Samples == 0 && !e.Incomplete) || e.Left.DNS
-		collapses := low && e.Left.Share < collapsed
+		collapses := low && e.Left.Share < collapsedShare
 		return collapses || (strangers && noSignPossible)
 	case e.Familiar:
 		floodPattern := (e.Requests || e.Pulses) && !e.Partners
@@ -106,7 +106,7 @@ type debounce struct {
 	on     bool
 }
 
-func (d *debounce) add(holds bool, elapsed time.Duration, now time.Time) {
+func (d *debounce) update(holds bool, elapsed time.Duration, now time.Time) {
 	switch {
 	case !holds:
 		d.credit = max(d.credit-elapsed, 0)
@@ -128,7 +128,7 @@ type verification struct {
 	lastUnverified time.Time
 	// lineFull is true if the latest check found the line overloaded, and no proof that the
 	// customer is online.
-	full          bool
+	lineFull      bool
 	listed, paged debounce
 	finding       *pb.Harm // nil unless paged is on
 
@@ -144,14 +144,14 @@ type dismissal struct {
 	targets []netip.Prefix
 }
 
-func (d dismissal) covers(e *evidence) bool {
+func (d dismissal) covers(e *harmEvidence) bool {
 	sameTarget := func(t netip.Prefix) bool { return t.Contains(e.Host) || (e.Spread && !t.IsSingleIP()) }
-	return e.Unusual.Wire() < dismissedGrowth*d.load && slices.ContainsFunc(d.targets, sameTarget)
+	return e.Unusual.Wire() < maxDismissedGrowth*d.load && slices.ContainsFunc(d.targets, sameTarget)
 }
 
 // applyMark processes a new mark on one of the customer's incidents. A "not an attack" mark ends
 // the page for an unverified customer, and records the traffic as dismissed.
-func (c *suspect) followMark(in *pb.Incident) {
+func (c *suspect) applyMark(in *pb.Incident) {
 	v := &c.verification
 	began := c.since
 	if v.paged.on {
@@ -176,11 +176,11 @@ func (c *suspect) followMark(in *pb.Incident) {
 
 // updateVerification updates the verification state with the evidence from one check, and creates
 // or clears the finding that the customer is unverified.
-func (c *suspect) verify(s *policy.State, e *evidence, elapsed time.Duration, now time.Time) {
+func (c *suspect) updateVerification(s *policy.State, e *harmEvidence, elapsed time.Duration, now time.Time) {
 	v := &c.verification
-	online := e.online()
-	unverified := e.unverified()
-	recentlyUnverified := v.listed.on && now.Sub(v.lastUnverified) < unconfirmedFor
+	online := e.isOnline()
+	unverified := e.isUnverified()
+	recentlyUnverified := v.listed.on && now.Sub(v.lastUnverified) < maxUnconfirmedAge
 	mayMissTheFlood := e.Incomplete && !online && recentlyUnverified
 	switch {
 	case unverified:
@@ -193,20 +193,20 @@ func (c *suspect) verify(s *policy.State, e *evidence, elapsed time.Duration, no
 	if online || (!e.reliesOnCapacity() && !e.Incomplete) {
 		v.lastVerified = now
 	}
-	_, load := e.load()
-	v.full = load > 1 && !online
-	if ended := !v.listed.on && !e.Incomplete && e.Unusual.Wire() < drift*v.dismissed.load; ended {
+	_, load := e.utilization()
+	v.lineFull = load > 1 && !online
+	if ended := !v.listed.on && !e.Incomplete && e.Unusual.Wire() < baselineTolerance*v.dismissed.load; ended {
 		v.dismissed = dismissal{}
 	}
-	pages := unverified && !v.dismissed.covers(e) && e.floodLike(v.paged.on || now.Sub(c.since) < oldBaseline)
-	v.listed.add(unverified, elapsed, now)
-	v.paged.add(pages, elapsed, now)
+	pages := unverified && !v.dismissed.covers(e) && e.looksLikeFlood(v.paged.on || now.Sub(c.since) < maxBaselineAge)
+	v.listed.update(unverified, elapsed, now)
+	v.paged.update(pages, elapsed, now)
 	switch {
 	case !v.paged.on:
 		v.finding = nil
 	case pages:
 		text := fmt.Sprintf("it gets %s of unusual traffic (estimate), and no measurement shows that its line can carry this load", format.Rate(e.Unusual.Wire()))
-		v.finding = c.finding(s, e, pb.HarmCause_HARM_CAUSE_UNVERIFIED, text, v.paged.since)
+		v.finding = c.newHarm(s, e, pb.HarmCause_HARM_CAUSE_UNVERIFIED, text, v.paged.since)
 	}
 }
 
@@ -217,15 +217,15 @@ func (c *suspect) verify(s *policy.State, e *evidence, elapsed time.Duration, no
 //
 // The texts contain no rates, because customers read them, and a load may include the traffic of
 // other customers.
-func (h *harmCheck) doubt(v *victim, m *impact.Measurement) string {
+func (h *harmCheck) unconfirmedReason(v *victim, m *impact.Measurement) string {
 	c := cmp.Or(h.suspects[v.Customer], &suspect{})
-	limited := !v.limited.IsZero()
-	needsProof := limited && v.attacked() && m.Passed.Wire() >= leastLoad
-	checkedUnderLimit := c.passing != nil && c.checked.Sub(v.limited) >= harmLasts
+	limited := !v.limitedSince.IsZero()
+	needsProof := limited && v.isAttacked() && m.Passed.Wire() >= minDangerousLoad
+	checkedUnderLimit := c.passing != nil && c.lastChecked.Sub(v.limitedSince) >= minHarmDuration
 	verified := c.verification.lastVerified
-	verifiedUnderLimit := verified.Sub(v.limited) >= harmLasts && c.checked.Sub(verified) < unverifiedAfter
-	aboutTheseRules := len(v.rules.Rules.Rules) > 0 && (limited || c.checked.After(v.rules.Since))
-	measuredClear := c.health == incident.Online && c.account.Measures(congestion.Clear) && c.checked.Sub(v.limited) >= checkInterval
+	verifiedUnderLimit := verified.Sub(v.limitedSince) >= minHarmDuration && c.lastChecked.Sub(verified) < unverifiedAfter
+	aboutTheseRules := len(v.rules.Rules.Rules) > 0 && (limited || c.lastChecked.After(v.rules.Since))
+	measuredClear := c.health == incident.Online && c.assessment.Measures(congestion.Clear) && c.lastChecked.Sub(v.limitedSince) >= checkInterval
 	switch {
 	case measuredClear && !c.seemsLow:
 		return ""
@@ -235,7 +235,7 @@ func (h *harmCheck) doubt(v *victim, m *impact.Measurement) string {
 		return "the customer still seems to be harmed"
 	case c.seemsLow && limited:
 		return "the usual traffic does not seem to be back"
-	case c.verification.listed.on, c.verification.full && aboutTheseRules, needsProof && !verifiedUnderLimit:
+	case c.verification.listed.on, c.verification.lineFull && aboutTheseRules, needsProof && !verifiedUnderLimit:
 		return "no measurement shows that the customer is online"
 	default:
 		return ""

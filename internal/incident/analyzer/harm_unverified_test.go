@@ -11,48 +11,48 @@ import (
 )
 
 // unmeasured is 2 Gbit/s of unusual traffic to a customer that states 5 Gbit/s, and has no usual TCP.
-func unmeasured(senders impact.Health) *evidence {
+func unmeasured(senders impact.Health) *harmEvidence {
 	senders.Baseline = true
 	senders.Usual = load(0.1)
 	senders.Kept = load(0.1)
 	senders.Unusual = load(2)
-	return &evidence{Health: &senders, line: signature.Bottleneck{Capacity: load(5)}, recentBaseline: true, freshBaseline: true}
+	return &harmEvidence{Health: &senders, line: signature.Bottleneck{Capacity: load(5)}, recentBaseline: true, freshBaseline: true}
 }
 
 func TestUnverifiedMargins(t *testing.T) {
-	fall := func(e *evidence, v float64) { e.Left = left(v) }
+	fall := func(e *harmEvidence, v float64) { e.Left = left(v) }
 	for name, row := range map[string]struct {
 		senders      impact.Health
 		quiet, pages float64
-		set          func(*evidence, float64)
+		set          func(*harmEvidence, float64)
 	}{
-		"the load":            {quiet: 0.89, pages: 0.91, set: func(e *evidence, v float64) { e.Unusual = load(v) }},
-		"the usual load":      {quiet: 0.53, pages: 0.52, set: func(e *evidence, v float64) { e.Usual = load(v) }},
-		"the stated capacity": {quiet: 20.1, pages: 19.9, set: func(e *evidence, v float64) { e.line.Capacity = load(v) }},
-		"no capacity":         {quiet: 100, pages: 0, set: func(e *evidence, v float64) { e.line.Capacity = load(v) }},
+		"the load":            {quiet: 0.89, pages: 0.91, set: func(e *harmEvidence, v float64) { e.Unusual = load(v) }},
+		"the usual load":      {quiet: 0.53, pages: 0.52, set: func(e *harmEvidence, v float64) { e.Usual = load(v) }},
+		"the stated capacity": {quiet: 20.1, pages: 19.9, set: func(e *harmEvidence, v float64) { e.line.Capacity = load(v) }},
+		"no capacity":         {quiet: 100, pages: 0, set: func(e *harmEvidence, v float64) { e.line.Capacity = load(v) }},
 		"the usual TCP":       {quiet: 0.81, pages: 0.79, set: fall},
-		"its samples": {quiet: 12, pages: 9, set: func(e *evidence, v float64) {
+		"its samples": {quiet: 12, pages: 9, set: func(e *harmEvidence, v float64) {
 			e.Left = left(1)
 			e.Left.Samples = v
 		}},
-		"a small load beside a probable fall": {impact.Health{Left: left(0.6)}, 0.09, 0.11, func(e *evidence, v float64) { e.Unusual = load(v) }},
-		"discards beside a SYN flood": {impact.Health{TCP: true, Requests: true}, 0.01, 0.03, func(e *evidence, v float64) {
+		"a small load beside a probable fall": {impact.Health{Left: left(0.6)}, 0.09, 0.11, func(e *harmEvidence, v float64) { e.Unusual = load(v) }},
+		"discards beside a SYN flood": {impact.Health{TCP: true, Requests: true}, 0.01, 0.03, func(e *harmEvidence, v float64) {
 			e.addPort(congestion.Reading{Load: 2e9, Discards: v})
 		}},
 		"a limit":                    {impact.Health{Limited: true}, 0.67, 0.66, fall},
-		"a limit without a capacity": {impact.Health{Limited: true}, 5, 0, func(e *evidence, v float64) { e.line.Capacity = load(v) }},
+		"a limit without a capacity": {impact.Health{Limited: true}, 5, 0, func(e *harmEvidence, v float64) { e.line.Capacity = load(v) }},
 		"a crowd":                    {impact.Health{Familiar: true}, 0.67, 0.66, fall},
-		"queries":                    {impact.Health{Familiar: true}, 0, 1, func(e *evidence, v float64) { e.Requests = v > 0 }},
+		"queries":                    {impact.Health{Familiar: true}, 0, 1, func(e *harmEvidence, v float64) { e.Requests = v > 0 }},
 		"transfers":                  {impact.Health{Transfer: true}, 0.51, 0.49, fall},
-		"transfers from strangers":   {impact.Health{Transfer: true}, 1, 0, func(e *evidence, v float64) { e.Partners = v > 0 }},
-		"one job": {impact.Health{Transfer: true, Partners: true, Left: left(0.4)}, 1, 0, func(e *evidence, v float64) {
+		"transfers from strangers":   {impact.Health{Transfer: true}, 1, 0, func(e *harmEvidence, v float64) { e.Partners = v > 0 }},
+		"one job": {impact.Health{Transfer: true, Partners: true, Left: left(0.4)}, 1, 0, func(e *harmEvidence, v float64) {
 			e.FullSize = v > 0
 		}},
 	} {
 		for figure, want := range map[float64]bool{row.quiet: false, row.pages: true} {
 			e := unmeasured(row.senders)
 			row.set(e, figure)
-			if got := e.unverified() && e.floodLike(true); got != want {
+			if got := e.isUnverified() && e.looksLikeFlood(true); got != want {
 				t.Errorf("%s at %g: pages is %v", name, figure, got)
 			}
 		}
@@ -62,11 +62,11 @@ func TestUnverifiedMargins(t *testing.T) {
 func TestUnverifiedOverTime(t *testing.T) {
 	var c suspect
 	now := time.Now()
-	after := func(period time.Duration, e *evidence, pages bool, when string) {
+	after := func(period time.Duration, e *harmEvidence, pages bool, when string) {
 		t.Helper()
 		for range period / checkInterval {
 			now = now.Add(checkInterval)
-			c.verify(nil, e, checkInterval, now)
+			c.updateVerification(nil, e, checkInterval, now)
 		}
 		if (c.verification.finding != nil) != pages {
 			t.Fatalf("%s: %v", when, c.verification.finding)

@@ -17,18 +17,18 @@ const (
 	maxSettleTime = 65 * time.Second
 	// minAttackAgeForCheck is the age that an attack must have before most of a check's samples
 	// were taken during the attack.
-	attackShows = 15 * time.Second
+	minAttackAgeForCheck = 15 * time.Second
 	// minSamplesForQuiet is the number of samples that an attack must have had before their absence
 	// shows that it has stopped. It is several times the number needed to estimate a rate, so
 	// chance cannot hide such an attack.
-	plainSamples = 100
+	minSamplesForQuiet = 100
 	// stoppedShare is the share of its peak rate below which an attack counts as stopped.
-	residue = 0.02
+	stoppedShare = 0.02
 )
 
 // recoveryState holds the results of a customer's checks that are needed to recognise the end of a
 // harm.
-type recovery struct {
+type recoveryState struct {
 	health     incident.Health
 	lastHarmed time.Time
 	// lastFlooded is the last time at which the rules passed substantial anomalous traffic.
@@ -38,53 +38,53 @@ type recovery struct {
 // updateHealth sets the customer's health from one check, and reports whether the customer is
 // recovering from harm that has paged. A brief improvement counts only after a rule change, because
 // it may otherwise be a pause in a pulse wave attack.
-func (c *suspect) noteHealth(e *evidence, now time.Time) (recovering bool) {
+func (c *suspect) updateHealth(e *harmEvidence, now time.Time) (recovering bool) {
 	switch {
 	case c.seemsHarmed:
 		c.health = incident.Harmed
 		c.lastHarmed = now
-	case e.online():
+	case e.isOnline():
 		c.health = incident.Online
-	case e.oneJob() && e.substantial() && !c.verification.listed.on:
+	case e.isBulkTransfer() && e.hasSubstantialExcess() && !c.verification.listed.on:
 		c.health = incident.Busy
-	case e.mayBeVisitors():
+	case e.mayBeFlashCrowd():
 		c.health = incident.Crowded
 	default:
 		c.health = incident.HealthUnknown
 	}
-	if e.substantial() {
+	if e.hasSubstantialExcess() {
 		c.lastFlooded = now
 	}
 	// The finding may have been inherited from the previous leader.
 	lastHarmed := cmp.Or(c.lastHarmed, c.admitted)
-	newRules := c.rules != nil && c.rules.Since.After(c.first) && lastHarmed.Sub(c.rules.Since) < harmLasts
+	newRules := c.rules != nil && c.rules.Since.After(c.harmSince) && lastHarmed.Sub(c.rules.Since) < minHarmDuration
 	if c.seemsHarmed { // The samples may still show the drop from before the rules.
-		justFiltered := e.rules && !e.substantial() && now.Sub(c.lastFlooded) <= harmLasts+checkInterval/2
+		justFiltered := e.defended && !e.hasSubstantialExcess() && now.Sub(c.lastFlooded) <= minHarmDuration+checkInterval/2
 		return c.harm != nil && newRules && justFiltered
 	}
-	return newRules || now.Sub(lastHarmed) >= harmLasts
+	return newRules || now.Sub(lastHarmed) >= minHarmDuration
 }
 
 // mayBeFlashCrowd reports whether the anomalous traffic is TCP to the customer's normal services,
 // fits the configured capacity, and shows no sign of causing harm.
-func (e *evidence) mayBeVisitors() bool {
-	doubted := e.seemsLow() || e.unverified() || e.account().Suspected
+func (e *harmEvidence) mayBeFlashCrowd() bool {
+	doubted := e.baselineSeemsLow() || e.isUnverified() || e.assessLine().Suspected
 	resemblesBaseline := e.TCP && e.Familiar
-	return resemblesBaseline && e.fitsStated() && !doubted
+	return resemblesBaseline && e.fitsStatedCapacity() && !doubted
 }
 
 // addHealth adds the customer's health from the harm check to a victim's estimate, and determines
 // whether the estimate is still in its grace period (Settling).
 func (w *watcher) addHealth(v *victim, now time.Time) {
 	e := v.effect
-	if c := w.harm.suspects[v.Customer]; c != nil && c.passing != nil && now.Sub(c.checked) < staleAfter {
+	if c := w.harm.suspects[v.Customer]; c != nil && c.passing != nil && now.Sub(c.lastChecked) < staleAfter {
 		e.Health = c.health
 		e.LineBits = c.passing.Wire()
-		if e.Health == incident.Online && c.checked.Sub(v.since) < attackShows {
+		if e.Health == incident.Online && c.lastChecked.Sub(v.since) < minAttackAgeForCheck {
 			e.Health = incident.HealthUnknown
 		}
 	}
-	if v.notePulses(e.Health, now) {
+	if v.updatePulseState(e.Health, now) {
 		if e.Health == incident.Online {
 			e.Health = incident.HealthUnknown
 		}
@@ -96,17 +96,17 @@ func (w *watcher) addHealth(v *victim, now time.Time) {
 		v.lastWell = now
 	}
 	waited := now.Sub(cmp.Or(v.lastWell, v.since))
-	revising := v.settling && now.Sub(v.rules.Since) < steady
+	revising := v.settling && now.Sub(v.rules.Since) < latchDelay
 	v.settling = waited < settleTime || (revising && waited < maxSettleTime)
 	e.Settling = v.settling
 }
 
 // updatePulseState records the latest health, and reports whether harm keeps returning under the
 // same rules. The pauses of such a pulse wave attack do not count as recovery.
-func (v *victim) notePulses(health incident.Health, now time.Time) bool {
-	unanswered := v.lastHarmed.After(v.rules.Since) && now.Sub(v.lastHarmed) < incident.LongestPause
+func (v *victim) updatePulseState(health incident.Health, now time.Time) bool {
+	harmedUnderSameRules := v.lastHarmed.After(v.rules.Since) && now.Sub(v.lastHarmed) < incident.LongestPause
 	relapse := health == incident.Harmed && v.lastWell.After(v.lastHarmed)
-	v.pulses = unanswered && (v.pulses || relapse)
+	v.pulses = harmedUnderSameRules && (v.pulses || relapse)
 	if health == incident.Harmed {
 		v.lastHarmed = now
 	}
@@ -115,30 +115,30 @@ func (v *victim) notePulses(health incident.Health, now time.Time) bool {
 
 // updateQuietSince sets QuietSince in the victim's estimate once the attack has been absent for
 // latchDelay from samples or counters that would show it.
-func (v *victim) noteQuiet(m *measurement, store *incident.Store, offloaded bool) {
-	count, complete := counted(m.rules, store)
+func (v *victim) updateQuietSince(m *measurement, store *incident.Store, offloaded bool) {
+	count, complete := sumRouterCounts(m.rules, store)
 	countersIdle := complete && count.Met == 0
-	visible := len(m.rules.Rules.Rules) == 0 || v.beforeFilter || countersIdle
-	faded := !m.Attack.Reaches(v.peak.Times(residue)) && m.Attack.Wire() < drift*m.Usual.Wire()
+	visible := len(m.rules.Rules.Rules) == 0 || v.samplesBeforeFilter || countersIdle
+	faded := !m.Attack.Reaches(v.peak.Times(stoppedShare)) && m.Attack.Wire() < baselineTolerance*m.Usual.Wire()
 	if m.Sampled() && !m.Paused && !faded {
 		v.quietSince = time.Time{}
-		v.plainlySeen = v.plainlySeen || m.Samples >= plainSamples
+		v.wellSampled = v.wellSampled || m.Samples >= minSamplesForQuiet
 		return
 	}
 	if len(m.Silent) > 0 {
 		// The attack may enter at the silent exporter, which is listed as silent for only a few
 		// minutes.
-		v.plainlySeen = false
+		v.wellSampled = false
 	}
-	samplesUnreliable := m.Gaps > flow.MaxLost || v.unusable(m.Measurement, m.rules) != ""
+	samplesUnreliable := m.Gaps > flow.MaxLost || v.unusableReason(m.Measurement, m.rules) != ""
 	filteredUpstream := m.rules.Upstream != 0 || offloaded
-	if !v.plainlySeen || samplesUnreliable || filteredUpstream {
+	if !v.wellSampled || samplesUnreliable || filteredUpstream {
 		return
 	}
 	if visible {
 		v.quietSince = cmp.Or(v.quietSince, m.Latest)
 	}
-	if m.To.Sub(v.quietSince) >= steady {
+	if m.To.Sub(v.quietSince) >= latchDelay {
 		v.effect.QuietSince = v.quietSince
 	}
 }

@@ -13,11 +13,11 @@ import (
 
 // latchDelay is how long a condition, such as a leak or harm, must be present before it counts, and
 // absent before it stops counting.
-const steady = 20 * time.Second
+const latchDelay = 20 * time.Second
 
 // maxRateLimitedShare is the share of an attack that a rate limit may pass by design while the
 // attack still counts as stopped.
-const maxLimited = 0.2
+const maxRateLimitedShare = 0.2
 
 // latch debounces a condition. It changes state only after the condition has differed from that
 // state for latchDelay.
@@ -34,7 +34,7 @@ func (l *latch) set(on bool, now time.Time) bool {
 		l.since = time.Time{}
 	case l.since.IsZero():
 		l.since = now
-	case now.Sub(l.since) >= steady:
+	case now.Sub(l.since) >= latchDelay:
 		*l = latch{on: on}
 	}
 	return l.on
@@ -42,12 +42,12 @@ func (l *latch) set(on bool, now time.Time) bool {
 
 // estimateEffect derives an Effect from a measurement, leaving Unknown the values that the samples
 // cannot establish. It also updates the victim's leak and harm latches.
-func (v *victim) judge(cfg Config, m *impact.Measurement, r *impact.Acting, now time.Time) *incident.Effect {
-	v.peak = larger(v.peak, v.reported)
+func (v *victim) estimateEffect(cfg Config, m *impact.Measurement, r *impact.Acting, now time.Time) *incident.Effect {
+	v.peak = maxRate(v.peak, v.reported)
 	// Routers that sample after filtering export only the traffic that passes.
-	mayHide := len(r.Rules.Rules) > 0 && !v.beforeFilter && !m.BeforeFilter
-	if why := v.unusable(m, r); why != "" {
-		out := v.withoutFigures(why, now)
+	mayHide := len(r.Rules.Rules) > 0 && !v.samplesBeforeFilter && !m.BeforeFilter
+	if why := v.unusableReason(m, r); why != "" {
+		out := v.unknownEffect(why, now)
 		out.At = m.To
 		samplesComplete := len(m.Silent) == 0 && m.Gaps <= flow.MaxLost
 		if !m.Baseline && samplesComplete && m.BeforeFilter {
@@ -56,7 +56,7 @@ func (v *victim) judge(cfg Config, m *impact.Measurement, r *impact.Acting, now 
 		return out
 	}
 	if r == v.rules {
-		v.judged = now
+		v.lastEstimated = now
 	}
 	out := incident.NoEffect("")
 	out.At = m.To
@@ -69,12 +69,12 @@ func (v *victim) judge(cfg Config, m *impact.Measurement, r *impact.Acting, now 
 	// A discarded transfer soon stops sending, so the highest rate is kept until the rules change.
 	v.doubtful = max(v.doubtful, impact.Doubtful(&m.Effect))
 	out.Doubtful = v.doubtful
-	leaks := v.judgeAttack(out, cfg, m, r, mayHide)
-	harms := v.judgeLoss(out, cfg, m, r, mayHide)
+	leaks := v.estimateAttack(out, cfg, m, r, mayHide)
+	harms := v.estimateLegitimateLoss(out, cfg, m, r, mayHide)
 	// Without a reported attack, harm counts only if the victim's own mitigations cause it.
 	attributable := len(v.Rows) > 0 || slices.Contains(v.Mitigations, out.HarmedBy)
 	harms = harms && !r.Deliberate[out.HarmedBy] && attributable
-	out.Leaks = v.leaks.set(leaks && v.attacked(), now) && out.PassedBits >= 0
+	out.Leaks = v.leaks.set(leaks && v.isAttacked(), now) && out.PassedBits >= 0
 	out.Harms = v.harms.set(harms, now) && out.HarmedBy != 0
 	out.Stopped = out.Stopped && !out.Leaks
 	return out
@@ -82,7 +82,7 @@ func (v *victim) judge(cfg Config, m *impact.Measurement, r *impact.Acting, now 
 
 // unusableReason explains why no estimate can be derived from a measurement. It returns "" if the
 // measurement is usable.
-func (v *victim) unusable(m *impact.Measurement, r *impact.Acting) string {
+func (v *victim) unusableReason(m *impact.Measurement, r *impact.Acting) string {
 	switch {
 	case len(m.Silent) > 0:
 		// The exporter is not named, because customers read this text.
@@ -99,7 +99,7 @@ func (v *victim) unusable(m *impact.Measurement, r *impact.Acting) string {
 
 // estimateAttack sets the rates and shares of the attack traffic in out, and reports whether too
 // much of the attack passes the rules.
-func (v *victim) judgeAttack(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.Acting, mayHide bool) (leaks bool) {
+func (v *victim) estimateAttack(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.Acting, mayHide bool) (leaks bool) {
 	const afterFilter = "the routers may sample after filtering"
 	if !m.Sampled() {
 		out.NoAttack = "too few samples of attack traffic"
@@ -109,12 +109,12 @@ func (v *victim) judgeAttack(out *incident.Effect, cfg Config, m *impact.Measure
 		return false
 	}
 	v.sawAttack = true
-	v.peak = larger(v.peak, m.Attack)
+	v.peak = maxRate(v.peak, m.Attack)
 	out.PassedBits = m.Passed.Bits
 	out.PassedVector = m.PassedVector
 	out.StoppedBy = policy.MitigationID(m.StoppedBy)
 	// The remainder of a faded attack, or a small rise in legitimate traffic, is not a leak.
-	matters := m.Passed.Reaches(v.peak.Times(cfg.MaxThrough)) || m.Passed.Bits >= v.large/5
+	matters := m.Passed.Reaches(v.peak.Times(cfg.MaxThrough)) || m.Passed.Bits >= v.largeThreshold/5
 	overloads := v.line.Utilization(m.Passed, m.Kept) > busyLoad && m.PassedShare > cfg.MaxThrough
 	escapes := m.EscapesMoreThan(cfg.MaxThrough)
 	passesTooMuch := escapes || overloads
@@ -125,7 +125,7 @@ func (v *victim) judgeAttack(out *incident.Effect, cfg Config, m *impact.Measure
 		return false
 	case m.Gaps > flow.MaxLost:
 		// Datagrams were lost, but a leak that the remaining samples show is real.
-		out.NoAttack = lostDatagrams(m)
+		out.NoAttack = describeLostDatagrams(m)
 		return leaks
 	case mayHide && (m.AtLimit || !m.Attack.Reaches(v.peak.Times(0.5))):
 		out.NoAttack = afterFilter
@@ -133,7 +133,7 @@ func (v *victim) judgeAttack(out *incident.Effect, cfg Config, m *impact.Measure
 	}
 	out.Bits = m.Attack.Bits
 	out.Packets = m.Attack.Packets
-	v.answered = v.answered || m.Matched > 0.5
+	v.rulesMatchedAttack = v.rulesMatchedAttack || m.Matched > 0.5
 	switch {
 	case !m.Conclusive():
 		out.NoAttack = "too few samples of attack traffic"
@@ -143,7 +143,7 @@ func (v *victim) judgeAttack(out *incident.Effect, cfg Config, m *impact.Measure
 	default:
 		out.Matched = m.Matched
 		out.Passed = m.PassedShare
-		passesLittle := !escapes && !overloads && m.PassedShare <= max(maxLimited, cfg.MaxThrough)
+		passesLittle := !escapes && !overloads && m.PassedShare <= max(maxRateLimitedShare, cfg.MaxThrough)
 		out.Stopped = passesLittle && out.StoppedBy != 0
 	}
 	return leaks
@@ -151,7 +151,7 @@ func (v *victim) judgeAttack(out *incident.Effect, cfg Config, m *impact.Measure
 
 // estimateLegitimateLoss sets the rate and the lost shares of the legitimate traffic in out, and
 // reports whether a service certainly loses too much.
-func (v *victim) judgeLoss(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.Acting, mayHide bool) (harms bool) {
+func (v *victim) estimateLegitimateLoss(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.Acting, mayHide bool) (harms bool) {
 	switch {
 	case r.Offline:
 		out.Lost = 1
@@ -190,21 +190,21 @@ func (v *victim) judgeLoss(out *incident.Effect, cfg Config, m *impact.Measureme
 			if slices.ContainsFunc(r.Rules.Rules, func(r signature.Rule) bool { return r.Redirect }) {
 				out.NoLegitimate = "what the scrubber returns is not measured"
 			} else if skewed {
-				out.NoLegitimate = lostDatagrams(m)
+				out.NoLegitimate = describeLostDatagrams(m)
 			}
 		}
-		return v.worseThanNoRule(cfg, m, r)
+		return v.isWorseThanNoRule(cfg, m, r)
 	}
 	return false
 }
 
 // fullUseUtilization is the line utilization from which a rate limit leaves no capacity unused,
 // apart from its safety margin.
-const usesLine = 0.75
+const fullUseUtilization = 0.75
 
 // isWorseThanNoRule reports whether the worst-affected service certainly receives much less traffic
 // under the rules than it would on the congested line without any rule.
-func (v *victim) worseThanNoRule(cfg Config, m *impact.Measurement, r *impact.Acting) bool {
+func (v *victim) isWorseThanNoRule(cfg Config, m *impact.Measurement, r *impact.Acting) bool {
 	loadWith := v.line.Utilization(m.Passing, v.line.Elsewhere)
 	loadWithout := v.line.Utilization(m.Total, v.line.Elsewhere)
 	with := (1 - m.Worst.Low) / max(loadWith, 1)
@@ -212,10 +212,10 @@ func (v *victim) worseThanNoRule(cfg Config, m *impact.Measurement, r *impact.Ac
 	// A rate limit set to the free capacity drops no more than the full line would. It only shifts
 	// the loss away from the other services.
 	discards := slices.ContainsFunc(r.Rules.Rules, func(rule signature.Rule) bool { return rule.Owner == m.HarmedBy && rule.Limit == 0 })
-	necessary := !discards && loadWithout > 1 && loadWith >= usesLine
+	necessary := !discards && loadWithout > 1 && loadWith >= fullUseUtilization
 	return with < (1-cfg.MaxLoss)*without && !necessary
 }
 
-func lostDatagrams(m *impact.Measurement) string {
+func describeLostDatagrams(m *impact.Measurement) string {
 	return incident.Percent(m.Gaps) + " of the flow datagrams were lost"
 }

@@ -14,24 +14,24 @@ import (
 
 const (
 	// maxConcurrentQueries limits the number of queries that one Limiter runs at the same time.
-	maxAsked = 4
+	maxConcurrentQueries = 4
 	// failureBackoff is how long no queries are sent to a flow store after it has failed. A web
 	// page with twenty requests then waits for the timeout only once.
-	silenceRest = 10 * time.Second
+	failureBackoff = 10 * time.Second
 
 	// NoAnswer is the explanation given when the flow store does not respond in time.
 	NoAnswer = incident.NoAnswer
 )
 
 // unmeasurableError explains why a victim cannot be measured. Its text is shown to users.
-type unfitError string
+type unmeasurableError string
 
-func (e unfitError) Error() string { return string(e) }
+func (e unmeasurableError) Error() string { return string(e) }
 
 // describeQueryError returns a user-facing explanation of a failed query, and whether the flow
 // store is at fault. The text names no store or exporter, because customers read it.
-func explain(err error) (why string, broken bool) {
-	_, unfit := errors.AsType[unfitError](err)
+func describeQueryError(err error) (why string, broken bool) {
+	_, unfit := errors.AsType[unmeasurableError](err)
 	switch {
 	case unfit, errors.Is(err, impact.ErrUnknownRate):
 		return err.Error(), false
@@ -53,7 +53,7 @@ func explain(err error) (why string, broken bool) {
 
 // classifyQueryError returns StoreSilent for a cancelled or timed-out query, and otherwise
 // OtherCause.
-func causeOf(err error) incident.MissingCause {
+func classifyQueryError(err error) incident.MissingCause {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return incident.StoreSilent
 	}
@@ -62,16 +62,16 @@ func causeOf(err error) incident.MissingCause {
 
 // failureLog logs failures of the flow store at most once a minute.
 type failureLog struct {
-	log    *slog.Logger
-	warned time.Time
+	log         *slog.Logger
+	lastWarning time.Time
 }
 
 // logAndDescribe returns the user-facing explanation of a failed query. If the flow store is at
 // fault, it also logs a warning, at most once a minute.
-func (f *failureLog) explain(err error, purpose string, now time.Time) string {
-	why, broken := explain(err)
-	if broken && now.Sub(f.warned) > time.Minute {
-		f.warned = now
+func (f *failureLog) logAndDescribe(err error, purpose string, now time.Time) string {
+	why, broken := describeQueryError(err)
+	if broken && now.Sub(f.lastWarning) > time.Minute {
+		f.lastWarning = now
 		f.log.Warn("a query of the flow store failed", "purpose", purpose, "error", err)
 	}
 	return why
@@ -80,17 +80,17 @@ func (f *failureLog) explain(err error, purpose string, now time.Time) string {
 // Limiter limits the concurrency of one kind of flow query for which a caller is waiting. Each kind
 // has its own Limiter, so that neither other kinds nor the Scheduler's jobs delay it.
 type Limiter struct {
-	turns chan struct{}
+	slots chan struct{}
 	now   func() time.Time
 	log   *slog.Logger
 
-	mu     sync.Mutex // guards backoffUntil
-	rested time.Time  // no query starts before this time
+	mu           sync.Mutex // guards backoffUntil
+	backoffUntil time.Time  // no query starts before this time
 }
 
 // NewLimiter returns a Limiter that reads the time from now and logs failures to log.
 func NewLimiter(now func() time.Time, log *slog.Logger) *Limiter {
-	return &Limiter{turns: make(chan struct{}, maxAsked), now: now, log: log}
+	return &Limiter{slots: make(chan struct{}, maxConcurrentQueries), now: now, log: log}
 }
 
 // RunQuery runs query in one of the Limiter's slots, and returns its result or an explanation of
@@ -104,11 +104,11 @@ func Ask[T any](ctx context.Context, l *Limiter, query func() (*T, error)) (valu
 
 // RunQueryWithCause is like RunQuery, but also classifies the failure.
 func AskWithCause[T any](ctx context.Context, l *Limiter, query func() (*T, error)) (value *T, cause incident.MissingCause, unknown string) {
-	if l.resting() {
+	if l.isBackingOff() {
 		return nil, incident.StoreSilent, NoAnswer
 	}
 	select {
-	case l.turns <- struct{}{}:
+	case l.slots <- struct{}{}:
 	case <-ctx.Done():
 		return nil, incident.StoreSilent, NoAnswer
 	}
@@ -118,7 +118,7 @@ func AskWithCause[T any](ctx context.Context, l *Limiter, query func() (*T, erro
 	}
 	done := make(chan answer, 1)
 	go func() {
-		defer func() { <-l.turns }()
+		defer func() { <-l.slots }()
 		got, err := query()
 		done <- answer{got, err}
 	}()
@@ -131,22 +131,22 @@ func AskWithCause[T any](ctx context.Context, l *Limiter, query func() (*T, erro
 	if got.err == nil {
 		return got.value, incident.OtherCause, ""
 	}
-	why, broken := explain(got.err)
+	why, broken := describeQueryError(got.err)
 	if broken {
-		l.rest()
+		l.startBackoff()
 		l.log.Warn("a query of the flow store failed", "error", got.err)
 	}
-	return nil, causeOf(got.err), why
+	return nil, classifyQueryError(got.err), why
 }
 
-func (l *Limiter) resting() bool {
+func (l *Limiter) isBackingOff() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.now().Before(l.rested)
+	return l.now().Before(l.backoffUntil)
 }
 
-func (l *Limiter) rest() {
+func (l *Limiter) startBackoff() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.rested = l.now().Add(silenceRest)
+	l.backoffUntil = l.now().Add(failureBackoff)
 }

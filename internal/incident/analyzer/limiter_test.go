@@ -17,7 +17,7 @@ func TestStoreThatHangs(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		a := NewLimiter(time.Now, slog.New(slog.DiscardHandler))
 		release, calls := make(chan struct{}), atomic.Int64{}
-		for range 3 * maxAsked {
+		for range 3 * maxConcurrentQueries {
 			start := time.Now()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			_, unknown := Ask(ctx, a, func() (*impact.Traffic, error) {
@@ -29,9 +29,9 @@ func TestStoreThatHangs(t *testing.T) {
 			if took := time.Since(start); unknown != NoAnswer || took != time.Second {
 				t.Errorf("%q after %s", unknown, took)
 			}
-			time.Sleep(silenceRest) // it is asked again
+			time.Sleep(failureBackoff) // it is asked again
 		}
-		if n := calls.Load(); n != maxAsked {
+		if n := calls.Load(); n != maxConcurrentQueries {
 			t.Errorf("%d calls hang", n)
 		}
 		close(release)

@@ -15,14 +15,14 @@ import (
 // Collector exports Prometheus metrics about attacks, harm and the effect of mitigations. It
 // exports them on the leader only, and omits values that are unknown.
 type Collector struct {
-	cluster Cluster
-	store   *incident.Store
-	figures []figure
+	cluster       Cluster
+	store         *incident.Store
+	effectMetrics []effectMetric
 
 	needing, hit, harmed, unverified, failing, leaking, harming, service *prometheus.Desc
 }
 
-type figure struct {
+type effectMetric struct {
 	desc  *prometheus.Desc
 	value func(*incident.Effect) float64
 }
@@ -45,7 +45,7 @@ func NewCollector(c Cluster, store *incident.Store) *Collector {
 		leaking:    count("mitigations_leaking", "Mitigations known to pass too much of an attack, by counters or estimate."),
 		harming:    count("mitigations_harming", "Mitigations against attacks estimated to drop too much of a legitimate service."),
 		service:    desc("service_lost_ratio", "Share of the worst-hit legitimate service that the rules drop.", "service"),
-		figures: []figure{
+		effectMetrics: []effectMetric{
 			{desc("attack_bits_per_second", "Current rate of the attack."), func(e *incident.Effect) float64 { return e.Bits }},
 			{desc("matched_ratio", "Share of the attack that the rules match."), func(e *incident.Effect) float64 { return e.Matched }},
 			{desc("passed_ratio", "Share of the attack that the rules pass."), func(e *incident.Effect) float64 { return e.Passed }},
@@ -64,7 +64,7 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- c.leaking
 	ch <- c.harming
 	ch <- c.service
-	for _, f := range c.figures {
+	for _, f := range c.effectMetrics {
 		ch <- f.desc
 	}
 }
@@ -87,7 +87,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 			return
 		}
 		done[labels] = true
-		for _, f := range c.figures {
+		for _, f := range c.effectMetrics {
 			if v := f.value(e); v >= 0 {
 				ch <- prometheus.MustNewConstMetric(f.desc, prometheus.GaugeValue, v, labels[:]...)
 			}

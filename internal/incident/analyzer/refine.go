@@ -18,10 +18,10 @@ import (
 const (
 	// firstAnalysisWait is how long the first signal about a victim waits for the flow analysis, so
 	// that a coarse rule is not announced first.
-	firstWait = time.Second
+	firstAnalysisWait = time.Second
 	// maxRefinedAttacks limits the number of attacks whose signals are refined. The signals of
 	// further attacks pass unchanged.
-	maxAttacks = 10 * incident.MaxVictims
+	maxRefinedAttacks = 10 * incident.MaxVictims
 )
 
 // Decider evaluates signals on behalf of a principal, and returns one verdict for each.
@@ -37,25 +37,25 @@ type Refiner struct {
 
 	// mu guards the fields below, and the fields of all victims and attacks.
 	mu      sync.Mutex
-	victims map[string]*analysis
-	attacks map[incident.Key]*tracked
+	victims map[string]*victimAnalysis
+	attacks map[incident.Key]*trackedAttack
 	running int // number of running analyses
 	// adopted is true once this leader has taken over the previous leader's attacks.
-	leading bool
+	adopted bool
 	// slow is true if an analysis has exceeded firstAnalysisWait. Signals do not wait for analyses
 	// while it is set.
-	slow     bool
-	answered time.Time // time of the last successful analysis
-	failures failureLog
+	slow        bool
+	lastSuccess time.Time // time of the last successful analysis
+	failures    failureLog
 }
 
 // victimAnalysis holds the state of the flow analysis that all attacks on the same targets share.
-type analysis struct {
+type victimAnalysis struct {
 	targets []netip.Prefix
 	// detector is the first detector that reported the victim. Its share of the routers' rule
 	// tables limits the number of rules.
-	detector string
-	first    time.Time
+	detector      string
+	firstReported time.Time
 	// session is used by the running analysis without holding the lock.
 	session  *impact.Session
 	running  bool
@@ -63,8 +63,8 @@ type analysis struct {
 	analysed chan struct{} // closed after the first attempt
 	// failingSince is the time since which the analyses have failed. It is zero if the last one
 	// succeeded.
-	failing time.Time
-	finding finding
+	failingSince time.Time
+	finding      flowAnalysis
 	// version is incremented whenever a new finding requires different rules.
 	version int
 	waiting int // number of signals being decided
@@ -76,16 +76,16 @@ type analysis struct {
 
 // trackedAttack is an attack whose signal is resubmitted whenever the finding for its victim
 // changes.
-type tracked struct {
-	victim *analysis // nil if the attack is not refined
-	by     policy.Principal
-	signal attack.Signal // latest signal from the detector
+type trackedAttack struct {
+	victim    *victimAnalysis // nil if the attack is not refined
+	principal policy.Principal
+	signal    attack.Signal // latest signal from the detector
 	// adopted is true if signal was reconstructed after a leader change, and therefore lacks the
 	// detector's hints.
-	adopted bool
-	facts   incident.Facts
-	retry   time.Time // retryAt is the earliest time at which a failed resubmission is retried.
-	last    time.Time
+	adopted      bool
+	facts        incident.Facts
+	retryAt      time.Time // retryAt is the earliest time at which a failed resubmission is retried.
+	lastReported time.Time
 	// version is the version of the finding with which the signal was last decided.
 	version int
 
@@ -100,19 +100,19 @@ type tracked struct {
 func NewRefiner(deps Deps, decide Decider) *Refiner {
 	r := &Refiner{
 		deps: deps, decide: decide, failures: failureLog{log: deps.Logger},
-		victims: map[string]*analysis{}, attacks: map[incident.Key]*tracked{},
+		victims: map[string]*victimAnalysis{}, attacks: map[incident.Key]*trackedAttack{},
 	}
 	deps.Scheduler.tasks = append(deps.Scheduler.tasks, r)
 	return r
 }
 
-func (r *Refiner) active() bool {
+func (r *Refiner) isEnabled() bool {
 	return r.deps.Leads() && r.deps.State().Level() >= policy.LevelDefence
 }
 
 // isRefinable reports whether s is a valid start or update signal for which the detector has not
 // analysed the traffic itself. Distinct hints from a confident detector are left as they are.
-func refinable(s *attack.Signal) bool {
+func isRefinable(s *attack.Signal) bool {
 	analysedByDetector := len(s.Signatures) > 0 || s.Inseparable || s.Surge
 	if s.Kind == attack.SignalEnd || analysedByDetector {
 		return false
@@ -121,10 +121,10 @@ func refinable(s *attack.Signal) bool {
 }
 
 // pendingSignal holds the state of one signal during a call of Refiner.Report.
-type passage struct {
+type pendingSignal struct {
 	index    int
-	attack   *tracked
-	victim   *analysis
+	attack   *trackedAttack
+	victim   *victimAnalysis
 	original attack.Signal
 	version  int
 }
@@ -132,25 +132,25 @@ type passage struct {
 // Report refines the signals in place, sets Refined in the corresponding facts, and returns the
 // Decider's verdicts. It waits up to firstAnalysisWait for the first analysis of a new victim.
 func (r *Refiner) Report(ctx context.Context, by policy.Principal, signals []attack.Signal, facts []incident.Facts) ([]policy.Verdict, error) {
-	if !r.active() {
+	if !r.isEnabled() {
 		return r.decide(ctx, by, signals)
 	}
-	passages, analyses, repetitions := r.admit(signals)
-	wait := firstWait
+	pending, analyses, repetitions := r.registerSignals(signals)
+	wait := firstAnalysisWait
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline)/2)
 	}
 	limited, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	late := !await(limited, analyses)
-	await(ctx, repetitions)
+	late := !waitForAll(limited, analyses)
+	waitForAll(ctx, repetitions)
 
 	r.mu.Lock()
 	r.slow = r.slow || late && ctx.Err() == nil
-	for i := range passages {
-		if p := &passages[i]; p.victim != nil {
-			signals[p.index] = p.victim.finding.apply(p.original)
-			facts[p.index].Refined = p.victim.finding.applies(&p.original)
+	for i := range pending {
+		if p := &pending[i]; p.victim != nil {
+			signals[p.index] = p.victim.finding.applyTo(p.original)
+			facts[p.index].Refined = p.victim.finding.appliesTo(&p.original)
 			p.version = p.victim.version
 		}
 	}
@@ -160,7 +160,7 @@ func (r *Refiner) Report(ctx context.Context, by policy.Principal, signals []att
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, p := range passages {
+	for _, p := range pending {
 		a := p.attack
 		if a.deciding--; p.victim != nil {
 			p.victim.waiting--
@@ -171,13 +171,13 @@ func (r *Refiner) Report(ctx context.Context, by policy.Principal, signals []att
 			if p.victim != a.victim {
 				a.victim = nil
 			}
-		case !ignored(verdicts[p.index]) && (p.original.Seq == 0 || p.original.Seq >= a.signal.Seq || verdicts[p.index].Mitigation != 0):
+		case !wasIgnored(verdicts[p.index]) && (p.original.Seq == 0 || p.original.Seq >= a.signal.Seq || verdicts[p.index].Mitigation != 0):
 			a.victim = p.victim
-			a.by = by
+			a.principal = by
 			a.signal = p.original
 			a.facts = facts[p.index]
 			a.adopted = false
-			a.last = r.deps.Scheduler.now()
+			a.lastReported = r.deps.Scheduler.now()
 			a.version = p.version
 		}
 	}
@@ -185,36 +185,36 @@ func (r *Refiner) Report(ctx context.Context, by policy.Principal, signals []att
 }
 
 // wasIgnored reports whether the Decider did not accept a signal as the latest one of its attack.
-func ignored(v policy.Verdict) bool {
+func wasIgnored(v policy.Verdict) bool {
 	return v.Reason.Code == reason.Stale || v.Reason.Code == reason.SeqConflict || v.Reason.Code == reason.Malformed
 }
 
 // registerSignals starts tracking the signals. It returns the channels on which they must wait:
 // those of their victims' first analyses, and those of running resubmissions.
-func (r *Refiner) admit(signals []attack.Signal) (passages []passage, analyses, repetitions []chan struct{}) {
+func (r *Refiner) registerSignals(signals []attack.Signal) (pending []pendingSignal, analyses, repetitions []chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.adopt()
+	r.adoptRefinedAttacks()
 	for i := range signals {
 		s := &signals[i]
 		if s.Drill {
 			continue
 		}
 		key := incident.Key{Source: s.Source, ID: s.AttackID}
-		p := passage{index: i, attack: r.attacks[key], original: *s}
-		if (p.attack != nil || len(r.attacks) < maxAttacks) && refinable(s) {
+		p := pendingSignal{index: i, attack: r.attacks[key], original: *s}
+		if (p.attack != nil || len(r.attacks) < maxRefinedAttacks) && isRefinable(s) {
 			first := r.deps.Scheduler.now()
 			if p.attack != nil && p.attack.victim != nil {
 				// Keep the time of the first report even if the targets have changed.
-				first = p.attack.victim.first
+				first = p.attack.victim.firstReported
 			}
-			p.victim = r.victimOf(s.Targets, s.Source, first)
+			p.victim = r.getOrAddVictim(s.Targets, s.Source, first)
 		}
 		if p.attack == nil && p.victim == nil {
 			continue
 		}
 		if p.attack == nil {
-			p.attack = &tracked{}
+			p.attack = &trackedAttack{}
 			r.attacks[key] = p.attack
 		}
 		if p.attack.deciding++; p.attack.repeating != nil {
@@ -225,15 +225,15 @@ func (r *Refiner) admit(signals []attack.Signal) (passages []passage, analyses, 
 				analyses = append(analyses, p.victim.analysed)
 			}
 		}
-		passages = append(passages, p)
+		pending = append(pending, p)
 	}
-	return passages, analyses, repetitions
+	return pending, analyses, repetitions
 }
 
 // getOrAddVictim returns the analysis state for the targets, which it creates if necessary. It
 // returns nil if the targets cannot be analysed, or if there are too many victims. The caller must
 // hold r.mu.
-func (r *Refiner) victimOf(targets []netip.Prefix, detector string, first time.Time) *analysis {
+func (r *Refiner) getOrAddVictim(targets []netip.Prefix, detector string, first time.Time) *victimAnalysis {
 	key := incident.VictimKey(targets)
 	if v := r.victims[key]; v != nil || len(r.victims) >= incident.MaxVictims {
 		return v
@@ -241,14 +241,14 @@ func (r *Refiner) victimOf(targets []netip.Prefix, detector string, first time.T
 	if _, err := impact.VictimOf(r.deps.State(), targets); err != nil {
 		return nil // The Decider will report what is wrong with the targets.
 	}
-	v := &analysis{targets: targets, detector: detector, first: first, session: r.deps.Scheduler.Session(targets, first), analysed: make(chan struct{})}
+	v := &victimAnalysis{targets: targets, detector: detector, firstReported: first, session: r.deps.Scheduler.Session(targets, first), analysed: make(chan struct{})}
 	r.victims[key] = v
-	r.deps.Scheduler.notify()
+	r.deps.Scheduler.wakeUp()
 	return v
 }
 
 // waitForAll waits until all channels are closed. It returns false if ctx is done first.
-func await(ctx context.Context, all []chan struct{}) bool {
+func waitForAll(ctx context.Context, all []chan struct{}) bool {
 	for _, c := range all {
 		select {
 		case <-c:

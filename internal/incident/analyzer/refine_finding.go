@@ -14,7 +14,7 @@ import (
 
 // flowAnalysis holds the classification, signatures and proposal derived from the flows to a
 // victim. The zero value leaves signals unchanged.
-type finding struct {
+type flowAnalysis struct {
 	verdict    signature.Classification
 	signatures []attack.Signature
 	// proposals has at most one element, because a signal carries only one proposal.
@@ -25,9 +25,9 @@ type finding struct {
 
 // updatedWith returns the analysis that results from a new suggestion. Existing signatures are
 // replaced only by other signatures, because their rules may hide the attack from the samples.
-func (f finding) next(r *impact.Suggestion) finding {
-	next := finding{
-		verdict: r.Verdict, signatures: r.SignalSignatures(), excess: rounded(r.Excess), baseline: rounded(r.Baseline), explanation: r.Explanation,
+func (f flowAnalysis) updatedWith(r *impact.Suggestion) flowAnalysis {
+	next := flowAnalysis{
+		verdict: r.Verdict, signatures: r.SignalSignatures(), excess: roundRate(r.Excess), baseline: roundRate(r.Baseline), explanation: r.Explanation,
 	}
 	switch {
 	case r.Verdict == signature.Separable:
@@ -54,7 +54,7 @@ func (f finding) next(r *impact.Suggestion) finding {
 
 // roundRate rounds an estimate to three significant digits, because verdicts print a signal's rates
 // in full.
-func rounded(r signature.Rate) signature.Rate {
+func roundRate(r signature.Rate) signature.Rate {
 	round := func(v float64) float64 {
 		unit := math.Pow10(int(math.Log10(max(v, 100))) - 2)
 		return math.Round(v/unit) * unit
@@ -62,7 +62,7 @@ func rounded(r signature.Rate) signature.Rate {
 	return signature.Rate{Bits: round(r.Bits), Packets: round(r.Packets)}
 }
 
-func (f finding) matches() (out []flowspec.Match) {
+func (f flowAnalysis) matches() (out []flowspec.Match) {
 	for _, s := range f.signatures {
 		out = append(out, s.Match)
 	}
@@ -70,8 +70,8 @@ func (f finding) matches() (out []flowspec.Match) {
 }
 
 // needsOtherRulesThan reports whether f and o differ in their classification or their matches.
-func (f finding) differs(o finding) bool {
-	sorted := func(f finding) []flowspec.Match {
+func (f flowAnalysis) needsOtherRulesThan(o flowAnalysis) bool {
+	sorted := func(f flowAnalysis) []flowspec.Match {
 		matches := f.matches()
 		for _, p := range f.proposals {
 			matches = append(matches, p.Matches...)
@@ -84,7 +84,7 @@ func (f finding) differs(o finding) bool {
 // appliesTo reports whether the analysis may modify signal s. An analysis without signatures
 // applies only if the flows show at least a quarter of the reported rate, because otherwise it
 // cannot rule out that a filter would work.
-func (f finding) applies(s *attack.Signal) bool {
+func (f flowAnalysis) appliesTo(s *attack.Signal) bool {
 	seen := f.excess.Plus(f.baseline).Times(4)
 	showsAttack := seen.Bits >= s.BitsPerSecond && seen.Packets >= s.PacketsPerSecond
 	return len(f.signatures) > 0 || (f.verdict != "" && showsAttack)
@@ -92,8 +92,8 @@ func (f finding) applies(s *attack.Signal) bool {
 
 // applyTo returns s with the results of the analysis added. It keeps the vector and the targets, so
 // that the signal can be resubmitted with the same sequence number.
-func (f finding) apply(s attack.Signal) attack.Signal {
-	if !f.applies(&s) {
+func (f flowAnalysis) applyTo(s attack.Signal) attack.Signal {
+	if !f.appliesTo(&s) {
 		return s
 	}
 	s.Signatures = f.signatures

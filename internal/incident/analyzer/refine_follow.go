@@ -21,11 +21,11 @@ const maxAnalyses = 4
 func (r *Refiner) tick(time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.active() {
-		r.adopt()
+	if r.isEnabled() {
+		r.adoptRefinedAttacks()
 		return
 	}
-	r.leading = false
+	r.adopted = false
 	clear(r.attacks)
 	clear(r.victims)
 }
@@ -39,15 +39,15 @@ func (r *Refiner) next(now time.Time) *job {
 	for _, a := range r.attacks {
 		upToDate := a.victim == nil || a.version == a.victim.version
 		busy := a.deciding > 0 || a.repeating != nil
-		if upToDate || busy || now.Before(a.retry) {
+		if upToDate || busy || now.Before(a.retryAt) {
 			continue
 		}
 		a.version = a.victim.version
-		if !a.adopted || a.victim.finding.applies(&a.signal) {
-			return r.repeat(a)
+		if !a.adopted || a.victim.finding.appliesTo(&a.signal) {
+			return r.newResubmitJob(a)
 		}
 	}
-	var v *analysis
+	var v *victimAnalysis
 	for _, one := range r.victims {
 		ready := !one.running && !one.due.After(now)
 		if ready && (v == nil || one.due.Before(v.due)) {
@@ -60,20 +60,20 @@ func (r *Refiner) next(now time.Time) *job {
 	if analysedBefore := !v.due.IsZero(); analysedBefore && r.running > 0 {
 		return nil
 	}
-	return r.analyse(v, now)
+	return r.newAnalysisJob(v, now)
 }
 
 // versionNeedsRetry is the version of an attack whose resubmission has failed. It differs from the
 // version of every finding.
-const undecided = -1
+const versionNeedsRetry = -1
 
 // newResubmitJob returns a job that submits an attack's signal to the Decider again, with the
 // current finding applied. The caller must hold r.mu.
-func (r *Refiner) repeat(a *tracked) *job {
-	by := a.by
-	signals := []attack.Signal{a.victim.finding.apply(a.signal)}
+func (r *Refiner) newResubmitJob(a *trackedAttack) *job {
+	by := a.principal
+	signals := []attack.Signal{a.victim.finding.applyTo(a.signal)}
 	facts := a.facts
-	facts.Refined = a.victim.finding.applies(&a.signal)
+	facts.Refined = a.victim.finding.appliesTo(&a.signal)
 	a.repeating = make(chan struct{})
 	var verdicts []policy.Verdict
 	query := func(ctx context.Context) (err error) {
@@ -91,8 +91,8 @@ func (r *Refiner) repeat(a *tracked) *job {
 		close(a.repeating)
 		a.repeating = nil
 		if !decided {
-			a.version = undecided
-			a.retry = now.Add(time.Second)
+			a.version = versionNeedsRetry
+			a.retryAt = now.Add(time.Second)
 		}
 	}}
 }
@@ -107,11 +107,11 @@ func mitigationOf(s *policy.State, key incident.Key) *policy.Mitigation {
 // adoptRefinedAttacks takes over the attacks that the previous leader refined, because their
 // detectors may never report again. It does so once after each leader change. The caller must hold
 // r.mu.
-func (r *Refiner) adopt() {
-	if r.leading {
+func (r *Refiner) adoptRefinedAttacks() {
+	if r.adopted {
 		return
 	}
-	r.leading = true
+	r.adopted = true
 	s := r.deps.State()
 	for _, a := range r.deps.Incidents.Attacks(s, r.deps.Scheduler.now()) {
 		explanation, _ := incident.CutRefinedPrefix(a.Explanation)
@@ -119,16 +119,16 @@ func (r *Refiner) adopt() {
 		if !a.Refined || !known || stored.Ended {
 			continue
 		}
-		v := r.victimOf(stored.Targets, a.Source, a.First)
+		v := r.getOrAddVictim(stored.Targets, a.Source, a.First)
 		if v == nil {
 			continue
 		}
-		r.attacks[a.Key] = &tracked{victim: v, by: policy.Principal("detector/" + a.Source), adopted: true, facts: a.Facts, last: a.Last, signal: attack.Signal{
+		r.attacks[a.Key] = &trackedAttack{victim: v, principal: policy.Principal("detector/" + a.Source), adopted: true, facts: a.Facts, lastReported: a.Last, signal: attack.Signal{
 			Source: a.Source, AttackID: a.ID, Seq: stored.Seq, Kind: attack.SignalUpdate, Targets: stored.Targets,
 			Vector: stored.Vector, Confidence: stored.Confidence, BitsPerSecond: a.Bits, PacketsPerSecond: a.Packets,
 		}}
 		if signatures := cleanSignatures(s, mitigationOf(s, a.Key)); len(signatures) > 0 {
-			v.finding = finding{verdict: signature.Separable, signatures: signatures, explanation: explanation}
+			v.finding = flowAnalysis{verdict: signature.Separable, signatures: signatures, explanation: explanation}
 		}
 	}
 }
@@ -156,11 +156,11 @@ func cleanSignatures(s *policy.State, m *policy.Mitigation) (out []attack.Signat
 func (r *Refiner) expire() {
 	s := r.deps.State()
 	now := r.deps.Scheduler.now()
-	used := map[*analysis]bool{}
+	used := map[*victimAnalysis]bool{}
 	for key, a := range r.attacks {
-		over := now.Sub(a.last) > s.Safeguards().DefaultLifetime
+		over := now.Sub(a.lastReported) > s.Safeguards().DefaultLifetime
 		if m := mitigationOf(s, key); m != nil {
-			over = m.Phase == policy.Over && (over || m.EndedAt.After(a.last))
+			over = m.Phase == policy.Over && (over || m.EndedAt.After(a.lastReported))
 		}
 		idle := a.deciding == 0 && a.repeating == nil
 		if idle && (a.victim == nil || over) {
@@ -170,18 +170,18 @@ func (r *Refiner) expire() {
 		}
 	}
 	for key, v := range r.victims {
-		storeSilent := now.Sub(r.answered) > staleAfter
-		keepsFailing := !v.failing.IsZero() && now.Sub(v.failing) > staleAfter
+		storeSilent := now.Sub(r.lastSuccess) > staleAfter
+		keepsFailing := !v.failingSince.IsZero() && now.Sub(v.failingSince) > staleAfter
 		if !used[v] && v.waiting == 0 {
 			delete(r.victims, key)
 		} else if len(v.finding.signatures) == 0 && (storeSilent || keepsFailing) {
-			v.update(finding{})
+			v.setFinding(flowAnalysis{})
 		}
 	}
 }
 
-func (v *analysis) update(f finding) {
-	if f.differs(v.finding) {
+func (v *victimAnalysis) setFinding(f flowAnalysis) {
+	if f.needsOtherRulesThan(v.finding) {
 		v.version++
 	}
 	v.finding = f
@@ -190,7 +190,7 @@ func (v *analysis) update(f finding) {
 // updateDistrustedComponents excludes unreliable FlowSpec components from the victim's future
 // signatures once routers have contradicted its samples. The exclusion lasts for the rest of the
 // attack.
-func (r *Refiner) noteContradiction(v *analysis) {
+func (r *Refiner) updateDistrustedComponents(v *victimAnalysis) {
 	effects := r.deps.Incidents.Effects()
 	for key, a := range r.attacks {
 		if e := effects.Attacks[key]; a.victim == v && e != nil && e.Contradiction != "" {
@@ -201,10 +201,10 @@ func (r *Refiner) noteContradiction(v *analysis) {
 
 // newAnalysisJob returns a job that derives signatures for a victim from the flow store. The caller
 // must hold r.mu.
-func (r *Refiner) analyse(v *analysis, start time.Time) *job {
+func (r *Refiner) newAnalysisJob(v *victimAnalysis, start time.Time) *job {
 	v.running = true
 	r.running++
-	r.noteContradiction(v)
+	r.updateDistrustedComponents(v)
 	before := v.finding
 	var result *impact.Suggestion
 	query := func(ctx context.Context) error {
@@ -213,7 +213,7 @@ func (r *Refiner) analyse(v *analysis, start time.Time) *job {
 		if err != nil {
 			return err
 		}
-		about.Reported = v.first
+		about.Reported = v.firstReported
 		about.Previous = before.matches()
 		about.Proposed = before.proposals
 		about.Without = slices.Concat(about.Without, v.distrusted)
@@ -227,45 +227,45 @@ func (r *Refiner) analyse(v *analysis, start time.Time) *job {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if err == nil {
-			r.answered = now
-			v.record(before, result)
+			r.lastSuccess = now
+			v.recordResult(before, result)
 		} else {
-			v.failing = cmp.Or(v.failing, start)
-			r.failures.explain(err, "refining signals, which are used as reported meanwhile", now)
+			v.failingSince = cmp.Or(v.failingSince, start)
+			r.failures.logAndDescribe(err, "refining signals, which are used as reported meanwhile", now)
 		}
 		if v.due.IsZero() {
 			close(v.analysed)
 		}
-		r.slow = r.slow && now.Sub(start) >= firstWait
+		r.slow = r.slow && now.Sub(start) >= firstAnalysisWait
 		r.running--
 		v.running = false
-		v.due = now.Add(r.interval(now.Sub(v.first), now.Sub(start)))
+		v.due = now.Add(r.analysisInterval(now.Sub(v.firstReported), now.Sub(start)))
 	}}
 }
 
 // recordResult updates the victim's finding from a successful analysis. before is the finding at
 // the time when that analysis started.
-func (v *analysis) record(before finding, result *impact.Suggestion) {
-	v.failing = time.Time{}
+func (v *victimAnalysis) recordResult(before flowAnalysis, result *impact.Suggestion) {
+	v.failingSince = time.Time{}
 	if result.Verdict == signature.Inseparable {
 		before.signatures = slices.DeleteFunc(slices.Clone(before.signatures), func(g attack.Signature) bool {
 			// Routers do not match this component as the samples suggest.
 			return impact.HasCondition(g.Match, v.distrusted)
 		})
 	}
-	if v.first.Sub(result.To) < incident.Step {
+	if v.firstReported.Sub(result.To) < incident.Step {
 		// Ignore the result if the store lags so far that its samples predate the attack.
-		v.update(before.next(result))
+		v.setFinding(before.updatedWith(result))
 	}
 }
 
 // analysisInterval returns the delay until a victim's next analysis. The delay is short while the
 // attack is young, and grows with the cost of an analysis and the number of victims. Repeated
 // analyses run one at a time anyway.
-func (r *Refiner) interval(age, cost time.Duration) time.Duration {
+func (r *Refiner) analysisInterval(age, cost time.Duration) time.Duration {
 	interval := min(max(age/4, time.Second), 5*time.Second)
-	if !r.deps.Scheduler.live() {
-		interval *= slower
+	if !r.deps.Scheduler.isStoreInMemory() {
+		interval *= slowdownFactor
 	}
 	return max(interval, min(2*cost*time.Duration(len(r.victims)), 10*time.Second))
 }

@@ -26,10 +26,10 @@ const (
 	queryTimeout = 20 * time.Second
 	// maxSharedBaselineSkew is the largest difference between two first-report times for which
 	// attacks on the same targets share a baseline.
-	sameAttack = time.Minute
+	maxSharedBaselineSkew = time.Minute
 	// sessionRetention is how long an unused baseline is kept. It is longer than the longest
 	// interval between two queries.
-	sessionKept = 2 * time.Minute
+	sessionRetention = 2 * time.Minute
 )
 
 // job is one round of flow queries, with the function that processes its result.
@@ -59,19 +59,19 @@ type Scheduler struct {
 	wake  chan struct{}
 
 	mu       sync.Mutex // guards sessions
-	sessions map[string]*session
+	sessions map[string]*cachedSession
 }
 
 // cachedSession is a cached query session, which holds the traffic baseline of a victim.
-type session struct {
+type cachedSession struct {
 	*impact.Session
-	reported, used time.Time
+	reported, lastUsed time.Time
 }
 
 // NewScheduler returns a Scheduler for a flow store, which may be nil. No job runs until Run or
 // Step is called.
 func NewScheduler(store flow.Sampler, now func() time.Time) *Scheduler {
-	return &Scheduler{store: store, now: now, wake: make(chan struct{}, 1), sessions: map[string]*session{}}
+	return &Scheduler{store: store, now: now, wake: make(chan struct{}, 1), sessions: map[string]*cachedSession{}}
 }
 
 // Run calls the tasks once a second and runs their jobs concurrently, until ctx is done.
@@ -127,7 +127,7 @@ func (s *Scheduler) tick(now time.Time) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.sessions, func(_ string, one *session) bool { return now.Sub(one.used) > sessionKept })
+	maps.DeleteFunc(s.sessions, func(_ string, one *cachedSession) bool { return now.Sub(one.lastUsed) > sessionRetention })
 }
 
 func (s *Scheduler) dispatch(now time.Time, start func(*job)) {
@@ -139,7 +139,7 @@ func (s *Scheduler) dispatch(now time.Time, start func(*job)) {
 }
 
 // wakeUp makes Run poll the tasks for jobs immediately.
-func (s *Scheduler) notify() {
+func (s *Scheduler) wakeUp() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -148,7 +148,7 @@ func (s *Scheduler) notify() {
 
 // isStoreInMemory reports whether the flow store is a live, in-memory store. A store on disk is
 // queried less often.
-func (s *Scheduler) live() bool {
+func (s *Scheduler) isStoreInMemory() bool {
 	_, live := s.store.(flow.Live)
 	return live
 }
@@ -160,48 +160,48 @@ func (s *Scheduler) Session(targets []netip.Prefix, reported time.Time) *impact.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	one := s.sessions[key]
-	if one == nil || one.reported.Sub(reported).Abs() > sameAttack {
-		one = &session{Session: impact.NewSession(s.store), reported: reported}
+	if one == nil || one.reported.Sub(reported).Abs() > maxSharedBaselineSkew {
+		one = &cachedSession{Session: impact.NewSession(s.store), reported: reported}
 		if !reported.IsZero() && len(s.sessions) < incident.MaxVictims {
 			s.sessions[key] = one
 		}
 	}
-	one.used = s.now()
+	one.lastUsed = s.now()
 	return one.Fork()
 }
 
 // touchSession marks a victim's cached session as used, so that it does not expire.
-func (s *Scheduler) keep(key string, now time.Time) {
+func (s *Scheduler) touchSession(key string, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if one := s.sessions[key]; one != nil {
-		one.used = now
+		one.lastUsed = now
 	}
 }
 
 const (
 	// pauseFactor is the length of the pause after a job, as a multiple of the job's duration. The
 	// pause leaves the flow store to attack detection, which is more important.
-	restFactor = 3
+	pauseFactor = 3
 	// maxPausePerRound limits the sum of the pauses in one round over all victims.
-	maxRest = 15 * time.Second
+	maxPausePerRound = 15 * time.Second
 )
 
 // jobThrottle allows one job at a time, and enforces a pause after each.
-type turn struct {
-	busy   bool
-	rested time.Time
+type jobThrottle struct {
+	busy        bool
+	pausedUntil time.Time
 }
 
-func (t *turn) free(now time.Time) bool { return !t.busy && !now.Before(t.rested) }
+func (t *jobThrottle) isFree(now time.Time) bool { return !t.busy && !now.Before(t.pausedUntil) }
 
 // acquire marks the throttle as busy, and returns a wrapper of j that releases it and starts the
 // pause. jobsPerRound is the number of jobs that share maxPausePerRound.
-func (t *turn) take(j job, began time.Time, of int) *job {
+func (t *jobThrottle) acquire(j job, began time.Time, jobsPerRound int) *job {
 	t.busy = true
 	return &job{query: j.query, record: func(err error, now time.Time) {
 		t.busy = false
-		t.rested = now.Add(min(restFactor*now.Sub(began), maxRest/time.Duration(max(of, 1))))
+		t.pausedUntil = now.Add(min(pauseFactor*now.Sub(began), maxPausePerRound/time.Duration(max(jobsPerRound, 1))))
 		j.record(err, now)
 	}}
 }

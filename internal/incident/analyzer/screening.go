@@ -17,19 +17,19 @@ import (
 
 const (
 	// suspectUtilization is the line utilization from which a customer is checked in detail.
-	nearlyFull = 0.8
+	suspectUtilization = 0.8
 	// A customer is also checked in detail if its load exceeds riseFactor times its average,
 	// because its configured capacity may be missing or far too high. Loads below minDangerousLoad
 	// (in bits per second) are exempt: they endanger no line, and a few samples can cause such a
 	// rise.
-	riseFactor = 1.5
-	leastLoad  = 50e6
+	riseFactor       = 1.5
+	minDangerousLoad = 50e6
 	// riseStdErrors is the number of standard errors of sampling by which the load must have risen.
 	// About one in 10,000 customers exceeds it by chance.
-	riseErrors = 4.5
+	riseStdErrors = 4.5
 	// minScreeningSeconds is the number of seconds of flows that a screening needs. Rates are
 	// arbitrary just after a collector starts, and a suspect would keep its short baseline.
-	leastSeconds = 5
+	minScreeningSeconds = 5
 	// averageSpan is the number of screenings that the average load covers, which is about ten
 	// minutes.
 	averageSpan = 60
@@ -39,27 +39,27 @@ const (
 // customer's load before filtering. It selects the customers that the harm check examines in
 // detail.
 type screening struct {
-	turn    turn
-	due     time.Time
-	loads   map[inventory.CustomerID]signature.Rate
-	average map[inventory.CustomerID]float64 // bits per second on the wire
-	seconds float64                          // seconds of traffic in the average
+	throttle jobThrottle
+	due      time.Time
+	loads    map[inventory.CustomerID]signature.Rate
+	average  map[inventory.CustomerID]float64 // bits per second on the wire
+	seconds  float64                          // seconds of traffic in the average
 
-	succeeded time.Time
+	lastSuccess time.Time
 	// failure explains why the latest screening failed. It is empty if it succeeded.
 	failure string
 }
 
 // nextScreeningJob returns a job that measures all customers' loads and adds suspects, or nil if no
 // screening is due.
-func (h *harmCheck) screen(now time.Time) *job {
+func (h *harmCheck) nextScreeningJob(now time.Time) *job {
 	store, ok := h.deps.Scheduler.store.(flow.Store)
-	if !ok || now.Before(h.screening.due) || !h.screening.turn.free(now) {
+	if !ok || now.Before(h.screening.due) || !h.screening.throttle.isFree(now) {
 		return nil
 	}
 	h.screening.due = now.Add(h.interval())
 	period := checkInterval
-	if !h.deps.Scheduler.live() {
+	if !h.deps.Scheduler.isStoreInMemory() {
 		period = impact.BaselinePeriod // Some stores on disk write a file only every five minutes.
 	}
 	s := h.deps.State()
@@ -68,17 +68,19 @@ func (h *harmCheck) screen(now time.Time) *job {
 		loads, err = impact.CustomerLoads(ctx, store, s, now.Add(-period), now)
 		return err
 	}
-	return h.screening.turn.take(job{query, func(err error, done time.Time) {
+	return h.screening.throttle.acquire(job{query, func(err error, done time.Time) {
 		if err != nil {
-			h.screening.failure = h.failures.explain(err, "screening the customers' loads", done)
+			h.screening.failure = h.failures.logAndDescribe(err, "screening the customers' loads", done)
 			return
 		}
-		h.screening.succeeded = done
+		h.screening.lastSuccess = done
 		h.screening.failure = ""
-		if h.suspects != nil && loads.Seconds >= leastSeconds {
-			discards := func(id inventory.CustomerID, risen bool) bool { return h.lineOf(id, risen, done).port.Congested() }
-			for _, id := range h.screening.record(s, loads, discards) {
-				h.suspect(id, now.Add(-period), done)
+		if h.suspects != nil && loads.Seconds >= minScreeningSeconds {
+			discards := func(id inventory.CustomerID, risen bool) bool {
+				return h.updateLineHistory(id, risen, done).port.Congested()
+			}
+			for _, id := range h.screening.selectSuspects(s, loads, discards) {
+				h.addSuspect(id, now.Add(-period), done)
 			}
 		}
 	}}, now, 1)
@@ -87,7 +89,7 @@ func (h *harmCheck) screen(now time.Time) *job {
 // selectSuspects updates the average loads, and returns the customers that need a detailed check,
 // in order of descending utilization. It selects a customer whose line is nearly full, whose load
 // has risen sharply, or for which discards reports a congested port.
-func (sc *screening) record(s *policy.State, measured *impact.Loads, discards func(id inventory.CustomerID, risen bool) bool) []inventory.CustomerID {
+func (sc *screening) selectSuspects(s *policy.State, measured *impact.Loads, discards func(id inventory.CustomerID, risen bool) bool) []inventory.CustomerID {
 	loads := measured.Rates
 	sc.seconds = min(sc.seconds+measured.Seconds, averageSpan*measured.Seconds)
 	weight := measured.Seconds / sc.seconds
@@ -106,17 +108,17 @@ func (sc *screening) record(s *policy.State, measured *impact.Loads, discards fu
 		average[c.ID] = before + weight*(load-before)
 		line := signature.Bottleneck{Capacity: signature.Rate{Bits: 8 * float64(c.Bottleneck()), Packets: float64(c.PacketCapacity)}}
 		utilization := line.Utilization(loads[c.ID])
-		if shared := 8 * float64(c.Circuit.Capacity); shared > 0 && load >= causeShare*shared {
+		if shared := 8 * float64(c.Circuit.Capacity); shared > 0 && load >= minCauseShare*shared {
 			utilization = max(utilization, circuits[c.Circuit.Name]/shared)
 		}
-		risen := load > max(riseFactor*before, leastLoad)
+		risen := load > max(riseFactor*before, minDangerousLoad)
 		if samples := float64(measured.Samples[c.ID]); risen && samples > 0 {
 			// The square root of a Poisson count has a variance of one quarter. An average of few
 			// screenings adds its own variance.
 			standardError := math.Sqrt(1/(1-weight)) / 2
-			risen = math.Sqrt(samples)-math.Sqrt(samples*before/load) > riseErrors*standardError
+			risen = math.Sqrt(samples)-math.Sqrt(samples*before/load) > riseStdErrors*standardError
 		}
-		if discards(c.ID, risen) || utilization >= nearlyFull || risen {
+		if discards(c.ID, risen) || utilization >= suspectUtilization || risen {
 			suspects[c.ID] = utilization
 		}
 	}

@@ -18,7 +18,7 @@ import (
 
 // maxBaselineAge is the age from which the baseline of a long-running rule is too old to use for a
 // new attack.
-const oldBaseline = time.Hour
+const maxBaselineAge = time.Hour
 
 // victim holds the watcher's state for an incident.Victim between measurements.
 type victim struct {
@@ -30,30 +30,30 @@ type victim struct {
 	rules   *impact.Acting
 	// limitedSince is the time since which the rules have included a rate limit. It is zero if they
 	// include none.
-	limited time.Time
-	due     time.Time
-	asked   bool
+	limitedSince time.Time
+	due          time.Time
+	queried      bool
 	// outdatedSince is the time since which effect has described earlier rules. It is zero if
 	// effect is current.
-	outdated time.Time
-	effect   *incident.Effect
+	outdatedSince time.Time
+	effect        *incident.Effect
 
-	description description
+	description attackDescription
 
-	line     signature.Bottleneck
-	large    float64 // see incident.LargeAttackThreshold
-	reported signature.Rate
+	line           signature.Bottleneck
+	largeThreshold float64 // see incident.LargeAttackThreshold
+	reported       signature.Rate
 	// peak is the attack's highest reported or estimated rate.
 	peak signature.Rate
 	// samplesBeforeFilter is true once the routers are known to sample the packets that they drop.
-	beforeFilter bool
+	samplesBeforeFilter bool
 	// rulesMatchedAttack is true once the rules have matched most of an attack.
-	answered     bool
-	sawAttack    bool
-	leaks, harms latch
+	rulesMatchedAttack bool
+	sawAttack          bool
+	leaks, harms       latch
 
 	// wellSampled is true if the attack had so many samples that their absence cannot be chance.
-	plainlySeen bool
+	wellSampled bool
 	quietSince  time.Time
 	// lastWell is the last time at which the customer was online or the attack was quiet.
 	lastWell   time.Time
@@ -63,7 +63,7 @@ type victim struct {
 
 	// lastEstimated is the last time at which samples showed the effect of the rules. It and the
 	// following fields are reset when the rules change.
-	judged                   time.Time
+	lastEstimated            time.Time
 	contradicted, overblocks latch
 	// doubtful is the highest rate of possibly legitimate traffic that the current rules have
 	// dropped.
@@ -72,14 +72,14 @@ type victim struct {
 	matched float64
 }
 
-func (v *victim) attacked() bool { return len(v.Rows) > 0 || v.Automatic || v.answered }
+func (v *victim) isAttacked() bool { return len(v.Rows) > 0 || v.Automatic || v.rulesMatchedAttack }
 
 // unknownEffect returns the Effect for a period without usable samples. It carries over a leak or
 // harm of the current rules for up to maxUnconfirmedAge, so that its page does not resolve for lack
 // of evidence.
-func (v *victim) withoutFigures(why string, now time.Time) *incident.Effect {
+func (v *victim) unknownEffect(why string, now time.Time) *incident.Effect {
 	out := incident.NoEffect(why)
-	if now.Sub(v.judged) > unconfirmedFor {
+	if now.Sub(v.lastEstimated) > maxUnconfirmedAge {
 		v.leaks.set(false, now)
 		v.harms.set(false, now)
 		return out
@@ -87,7 +87,7 @@ func (v *victim) withoutFigures(why string, now time.Time) *incident.Effect {
 	// A tolerated leak must not turn into a page when the health is lost.
 	tolerated := v.effect.Health == incident.Online || v.effect.Health == incident.Crowded
 	out.Leaks = v.effect.Leaks && !tolerated
-	toleratedLimit := tolerated && !v.limited.IsZero()
+	toleratedLimit := tolerated && !v.limitedSince.IsZero()
 	if v.effect.Harms && v.harms.on && !toleratedLimit {
 		out.Harms = true
 		out.HarmedBy = v.effect.HarmedBy
@@ -100,13 +100,13 @@ func (v *victim) withoutFigures(why string, now time.Time) *incident.Effect {
 // setEffectUnknown replaces the victim's estimate with the result of unknownEffect. It also keeps
 // recent overblocking, and keeps Unconfirmed for rate-limited or unmitigated traffic, because
 // missing data does not show that the customer is online.
-func (v *victim) loseFigures(cause incident.MissingCause, why string, now time.Time) {
-	none := v.withoutFigures(why, now)
+func (v *victim) setEffectUnknown(cause incident.MissingCause, why string, now time.Time) {
+	none := v.unknownEffect(why, now)
 	none.Cause = cause
-	if !v.limited.IsZero() || len(v.Mitigations) == 0 {
+	if !v.limitedSince.IsZero() || len(v.Mitigations) == 0 {
 		none.Unconfirmed = v.effect.Unconfirmed
 	}
-	if v.effect.Overblocks && now.Sub(v.judged) <= unconfirmedFor {
+	if v.effect.Overblocks && now.Sub(v.lastEstimated) <= maxUnconfirmedAge {
 		none.Overblocks = true
 		none.Harms = true
 		none.HarmedBy = v.effect.HarmedBy
@@ -117,16 +117,16 @@ func (v *victim) loseFigures(cause incident.MissingCause, why string, now time.T
 
 // isDueBefore reports whether v should be measured before o. Victims that were never queried come
 // first, then the order is by due time and by rank.
-func (v *victim) before(o *victim) bool {
-	if v.asked != o.asked {
-		return o.asked
+func (v *victim) isDueBefore(o *victim) bool {
+	if v.queried != o.queried {
+		return o.queried
 	}
 	return cmp.Or(v.due.Compare(o.due), cmp.Compare(v.rank, o.rank)) < 0
 }
 
 // syncVictims updates the watcher's victims from the incident store, and keeps the state of those
 // that remain.
-func (w *watcher) follow(s *policy.State, now time.Time) {
+func (w *watcher) syncVictims(s *policy.State, now time.Time) {
 	var listed []*incident.Victim
 	listed, w.overflow = w.deps.Incidents.Victims(s, now)
 	next := map[string]*victim{}
@@ -139,33 +139,33 @@ func (w *watcher) follow(s *policy.State, now time.Time) {
 		key := incident.VictimKey(one.Targets)
 		v := w.victims[key]
 		attackBegins := v != nil && len(v.Rows) == 0 && len(one.Rows) > 0
-		if v == nil || (attackBegins && one.Since.Sub(v.since) > oldBaseline) {
+		if v == nil || (attackBegins && one.Since.Sub(v.since) > maxBaselineAge) {
 			v = &victim{Victim: one, since: one.Since, session: w.deps.Scheduler.Session(one.Targets, one.Since)}
-			v.inherit(w.deps.Incidents.Effects(), now)
+			v.inheritEffect(w.deps.Incidents.Effects(), now)
 		}
-		w.deps.Scheduler.keep(key, now)
+		w.deps.Scheduler.touchSession(key, now)
 		v.Victim = one
 		v.rank = rank
-		v.large = incident.Large(s, one.Customer)
+		v.largeThreshold = incident.Large(s, one.Customer)
 		v.reported = signature.Rate{}
 		for _, row := range one.Rows {
-			v.reported = larger(v.reported, signature.Rate{Bits: row.Bits, Packets: row.Packets})
+			v.reported = maxRate(v.reported, signature.Rate{Bits: row.Bits, Packets: row.Packets})
 			if row.First.After(v.description.began) {
-				v.description = description{began: row.First, summary: &pb.AttackSummary{}}
+				v.description = attackDescription{began: row.First, summary: &pb.AttackSummary{}}
 				v.due = now
 			}
 		}
 		next[key] = v
 	}
 	w.victims = next
-	w.followRules(s, now)
-	w.seen = weak.Make(s)
-	w.followed = now
+	w.syncRules(s, now)
+	w.lastState = weak.Make(s)
+	w.lastSync = now
 }
 
 // inheritEffect initialises the victim from the published estimate, so that its alerts do not flap.
 // That estimate comes from the previous leader, or from the attack's previous targets.
-func (v *victim) inherit(effects incident.Effects, now time.Time) {
+func (v *victim) inheritEffect(effects incident.Effects, now time.Time) {
 	var known *incident.Effect
 	for _, row := range v.Rows {
 		known = cmp.Or(known, effects.Attacks[row.Key])
@@ -180,14 +180,14 @@ func (v *victim) inherit(effects incident.Effects, now time.Time) {
 		known.Settling = now.Sub(v.since) < settleTime
 	}
 	v.quietSince = known.QuietSince
-	v.plainlySeen = !known.QuietSince.IsZero()
+	v.wellSampled = !known.QuietSince.IsZero()
 	if known.Health == incident.Online {
 		v.lastWell = now
 	}
 	v.effect = known
-	v.judged = now
+	v.lastEstimated = now
 	v.due = now
-	v.outdated = time.Time{}
+	v.outdatedSince = time.Time{}
 	v.leaks = latch{on: known.Leaks}
 	v.harms = latch{on: known.Harms && !known.Overblocks}
 	v.overblocks = latch{on: known.Overblocks}
@@ -195,23 +195,23 @@ func (v *victim) inherit(effects incident.Effects, now time.Time) {
 
 // syncRules updates the active rules of each victim. A victim whose rules have changed becomes due
 // for measurement immediately.
-func (w *watcher) followRules(s *policy.State, now time.Time) {
-	changed := weak.Make(s) != w.seen
+func (w *watcher) syncRules(s *policy.State, now time.Time) {
+	changed := weak.Make(s) != w.lastState
 	reached := map[inventory.CustomerID][]*policy.Mitigation{}
 	for _, v := range w.victims {
 		if !changed && v.rules != nil && v.due.After(now) {
 			continue
 		}
 		if _, known := reached[v.Customer]; !known {
-			reached[v.Customer] = w.deps.reached(s, v.Customer)
+			reached[v.Customer] = w.deps.deliveredMitigations(s, v.Customer)
 		}
-		next := w.deps.actingOn(s, reached[v.Customer], v.Targets)
+		next := w.deps.activeRulesFor(s, reached[v.Customer], v.Targets)
 		if v.rules != nil && next.Equal(v.rules) {
 			continue
 		}
 		if v.rules != nil {
-			v.outdated = cmp.Or(v.outdated, now)
-			v.judged = time.Time{}
+			v.outdatedSince = cmp.Or(v.outdatedSince, now)
+			v.lastEstimated = time.Time{}
 		}
 		if v.rules != nil && !v.rules.First.IsZero() && v.rules.First.Before(next.First) {
 			// One mitigation has replaced another, so keep the earlier start.
@@ -219,9 +219,9 @@ func (w *watcher) followRules(s *policy.State, now time.Time) {
 		}
 		next.Since = now
 		v.rules = next
-		v.limited = cmp.Or(v.limited, now)
+		v.limitedSince = cmp.Or(v.limitedSince, now)
 		if !slices.ContainsFunc(next.Rules.Rules, impact.Limits) {
-			v.limited = time.Time{}
+			v.limitedSince = time.Time{}
 		}
 		v.contradicted = latch{}
 		v.overblocks = latch{}
@@ -236,7 +236,7 @@ func (w *watcher) followRules(s *policy.State, now time.Time) {
 // resolveTargets returns the victim in the form that package impact measures, and whether its
 // targets are official addresses of one customer. It also accepts targets on which no mitigation
 // can act, such as a link, but then keeps only those of the first target's address family.
-func (v *victim) lookUp(s *policy.State) (about *impact.Victim, official bool) {
+func (v *victim) resolveTargets(s *policy.State) (about *impact.Victim, official bool) {
 	about, err := impact.VictimOf(s, v.Targets)
 	if err == nil {
 		return about, true
@@ -251,6 +251,6 @@ func (v *victim) lookUp(s *policy.State) (about *impact.Victim, official bool) {
 	return about, false
 }
 
-func larger(a, b signature.Rate) signature.Rate {
+func maxRate(a, b signature.Rate) signature.Rate {
 	return signature.Rate{Bits: max(a.Bits, b.Bits), Packets: max(a.Packets, b.Packets)}
 }

@@ -25,8 +25,8 @@ const (
 	DefaultMaxLoss = 0.1
 	// measureInterval is the minimum time between two measurements of a victim. It is multiplied by
 	// slowdownFactor if the victim has long had no attack, or if the flow store is on disk.
-	interval = 5 * time.Second
-	slower   = 6
+	measureInterval = 5 * time.Second
+	slowdownFactor  = 6
 	// staleAfter is how long a result remains valid without a newer response from the flow store.
 	staleAfter = time.Minute
 	// outdatedAfter is how long an estimate is still shown after the rules have changed.
@@ -63,7 +63,7 @@ type Deps struct {
 }
 
 // deliveredMitigations returns the customer's announced mitigations that routers receive.
-func (d *Deps) reached(s *policy.State, customer inventory.CustomerID) []*policy.Mitigation {
+func (d *Deps) deliveredMitigations(s *policy.State, customer inventory.CustomerID) []*policy.Mitigation {
 	return slices.DeleteFunc(slices.Collect(s.ActiveOf(customer)), func(m *policy.Mitigation) bool {
 		return !m.Announced() || !d.Incidents.Reached(m.ID)
 	})
@@ -71,7 +71,7 @@ func (d *Deps) reached(s *policy.State, customer inventory.CustomerID) []*policy
 
 // activeRulesFor is like impact.ActiveRulesFor, but also records which routers lack the rules. Flow
 // exporters are matched to routers by address.
-func (d *Deps) actingOn(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *impact.Acting {
+func (d *Deps) activeRulesFor(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *impact.Acting {
 	out := impact.ActingOn(s, mitigations, targets)
 	out.Lacking = map[impact.RuleAt]bool{}
 	for id := range out.Deliberate {
@@ -98,15 +98,15 @@ type watcher struct {
 	deps Deps
 	harm *harmCheck
 
-	turn     turn
+	throttle jobThrottle
 	failures failureLog
 	leads    bool
 	victims  map[string]*victim
 	// overflow is true if there are more than incident.MaxVictims victims.
 	overflow  bool
-	seen      weak.Pointer[policy.State]
+	lastState weak.Pointer[policy.State]
 	published incident.Effects
-	followed  time.Time
+	lastSync  time.Time
 }
 
 // Watch registers the tasks with deps.Scheduler that keep the incidents up to date, measure their
@@ -124,24 +124,24 @@ func (w *watcher) tick(now time.Time) {
 	if leads && !w.leads {
 		w.published = incident.Effects{}
 		for _, v := range w.victims {
-			v.inherit(w.deps.Incidents.Effects(), now)
+			v.inheritEffect(w.deps.Incidents.Effects(), now)
 		}
 	}
 	w.leads = leads
-	if !w.overflow || now.Sub(w.followed) >= incident.Step {
+	if !w.overflow || now.Sub(w.lastSync) >= incident.Step {
 		// Sorting 20,000 attacks every second would delay decisions.
 		s := w.deps.State()
 		w.deps.Incidents.Tick(s, leads, now)
-		w.follow(s, now)
+		w.syncVictims(s, now)
 	}
 	if leads {
-		w.publish(now)
+		w.publishEffects(now)
 	}
 }
 
 // publishEffects writes the victims' estimates to the incident store if they have changed. It first
 // replaces stale estimates with unknown ones.
-func (w *watcher) publish(now time.Time) {
+func (w *watcher) publishEffects(now time.Time) {
 	next := incident.Effects{Attacks: map[incident.Key]*incident.Effect{}, Mitigations: map[policy.MitigationID]*incident.Effect{}}
 	switch {
 	case w.deps.Scheduler.store == nil:
@@ -153,9 +153,9 @@ func (w *watcher) publish(now time.Time) {
 		next.Others.Settling = true
 	}
 	for _, v := range w.victims {
-		outdated := !v.outdated.IsZero() && now.Sub(v.outdated) > outdatedAfter
+		outdated := !v.outdatedSince.IsZero() && now.Sub(v.outdatedSince) > outdatedAfter
 		if (outdated || now.Sub(v.due) > staleAfter) && v.effect.Cause != incident.StoreSilent {
-			v.loseFigures(incident.StoreSilent, NoAnswer, now)
+			v.setEffectUnknown(incident.StoreSilent, NoAnswer, now)
 		}
 		for _, row := range v.Rows {
 			for _, report := range row.Reports {
@@ -176,15 +176,15 @@ func (w *watcher) publish(now time.Time) {
 // measurement holds the parameters and the results of one round of queries about a victim.
 type measurement struct {
 	session *impact.Session
-	about   *impact.Victim
+	victim  *impact.Victim
 	// official is true if the targets are official addresses, on which a mitigation can act.
 	official bool
 	rules    *impact.Acting
 	began    time.Time
 	// chartFrom is the start of the chart to query. It is zero unless the attack is to be described
 	// too, in which case customerRules holds the rules on the customer's whole address space.
-	chartFrom time.Time
-	beside    []signature.Rule
+	chartFrom     time.Time
+	customerRules []signature.Rule
 
 	*impact.Description
 	chart *impact.Chart
@@ -195,97 +195,97 @@ type measurement struct {
 func (w *watcher) next(now time.Time) *job {
 	var v *victim
 	for _, one := range w.victims {
-		wanted := w.leads || w.describes(one, now)
+		wanted := w.leads || w.isDescriptionDue(one, now)
 		ready := wanted && !one.due.After(now)
-		if ready && (v == nil || one.before(v)) {
+		if ready && (v == nil || one.isDueBefore(v)) {
 			v = one
 		}
 	}
-	if v == nil || !w.turn.free(now) {
+	if v == nil || !w.throttle.isFree(now) {
 		return nil
 	}
 	s := w.deps.State()
 	m := &measurement{session: v.session, rules: v.rules, began: now}
-	m.about, m.official = v.lookUp(s)
-	m.about.Reported = v.since
-	m.about.Capacity = cmp.Or(w.accountOf(v, now).Capacity.Bits, m.about.Capacity)
-	if w.describes(v, now) {
-		m.chartFrom = v.description.chartFrom(now)
-		beside := impact.InForce(s, w.deps.reached(s, v.Customer), m.about.Space)
-		m.beside = beside[:min(len(beside), maxRules)]
+	m.victim, m.official = v.resolveTargets(s)
+	m.victim.Reported = v.since
+	m.victim.Capacity = cmp.Or(w.lineAssessment(v, now).Capacity.Bits, m.victim.Capacity)
+	if w.isDescriptionDue(v, now) {
+		m.chartFrom = v.description.nextChartStart(now)
+		beside := impact.InForce(s, w.deps.deliveredMitigations(s, v.Customer), m.victim.Space)
+		m.customerRules = beside[:min(len(beside), maxRules)]
 	}
-	return w.turn.take(job{m.query, func(err error, now time.Time) { w.record(v, m, err, now) }}, now, len(w.victims))
+	return w.throttle.acquire(job{m.query, func(err error, now time.Time) { w.recordMeasurement(v, m, err, now) }}, now, len(w.victims))
 }
 
 // isDescriptionDue reports whether the attack on a victim should be described again, which happens
 // once per incident.Step.
-func (w *watcher) describes(v *victim, now time.Time) bool {
-	return len(v.Rows) > 0 && now.Sub(v.description.at) >= incident.Step
+func (w *watcher) isDescriptionDue(v *victim, now time.Time) bool {
+	return len(v.Rows) > 0 && now.Sub(v.description.lastAttempt) >= incident.Step
 }
 
 func (m *measurement) query(ctx context.Context) (err error) {
 	if len(m.rules.Rules.Rules) > maxRules {
-		return unfitError(fmt.Sprintf("more than %d rules act on the target", maxRules))
+		return unmeasurableError(fmt.Sprintf("more than %d rules act on the target", maxRules))
 	}
 	if m.chartFrom.IsZero() {
 		m.Description = &impact.Description{}
 		if m.official {
-			m.Measurement, err = m.session.Measure(ctx, m.about, m.rules.Rules, m.began)
+			m.Measurement, err = m.session.Measure(ctx, m.victim, m.rules.Rules, m.began)
 		}
 		return err
 	}
-	m.Description, err = m.session.Describe(ctx, m.about, m.rules.Rules, m.beside, m.began)
+	m.Description, err = m.session.Describe(ctx, m.victim, m.rules.Rules, m.customerRules, m.began)
 	if err == nil {
-		m.chart, err = m.session.Chart(ctx, m.about, m.rules.Rules, m.chartFrom, m.began, incident.Step)
+		m.chart, err = m.session.Chart(ctx, m.victim, m.rules.Rules, m.chartFrom, m.began, incident.Step)
 	}
 	return err
 }
 
 // recordMeasurement processes the result of a measurement and schedules the next one. Every node
 // stores the attack's description, and the leader also updates the victim's estimate.
-func (w *watcher) record(v *victim, m *measurement, err error, now time.Time) {
-	wait := interval
-	if !w.deps.Scheduler.live() || !v.attacked() && now.Sub(v.since) > impact.BaselinePeriod {
-		wait *= slower
+func (w *watcher) recordMeasurement(v *victim, m *measurement, err error, now time.Time) {
+	wait := measureInterval
+	if !w.deps.Scheduler.isStoreInMemory() || !v.isAttacked() && now.Sub(v.since) > impact.BaselinePeriod {
+		wait *= slowdownFactor
 	}
-	v.asked = true
-	v.outdated = time.Time{}
+	v.queried = true
+	v.outdatedSince = time.Time{}
 	v.due = now.Add(wait)
 	if m.rules != v.rules {
 		v.due = now
-		v.outdated = m.began
+		v.outdatedSince = m.began
 	}
 	var failure string
 	if err != nil {
-		failure = w.failures.explain(err, "measuring an attack", now)
+		failure = w.failures.logAndDescribe(err, "measuring an attack", now)
 	} else if m.Measurement != nil {
-		v.beforeFilter = v.beforeFilter || m.BeforeFilter && m.Settled
+		v.samplesBeforeFilter = v.samplesBeforeFilter || m.BeforeFilter && m.Settled
 	}
 	s := w.deps.State()
 	if !m.chartFrom.IsZero() {
-		w.deps.Incidents.SetMeasurement(s, v.Victim, v.describe(s, m, failure))
+		w.deps.Incidents.SetMeasurement(s, v.Victim, v.updateDescription(s, m, failure))
 	}
 	if !w.leads {
 		return
 	}
-	account := w.accountOf(v, now)
+	assessment := w.lineAssessment(v, now)
 	switch {
 	case !m.official:
 		v.effect = incident.NoEffect("the targets are not official addresses of one customer")
 	case err != nil:
-		v.loseFigures(causeOf(err), failure, now)
+		v.setEffectUnknown(classifyQueryError(err), failure, now)
 	default:
-		v.line.Capacity = m.about.Line().Capacity
-		v.effect = v.judge(w.cfg, m.Measurement, m.rules, now)
-		v.effect.Unconfirmed = w.harm.doubt(v, m.Measurement)
-		v.believeRouters(v.effect, m.Measurement, m.rules, w.deps.Incidents, now)
+		v.line.Capacity = m.victim.Line().Capacity
+		v.effect = v.estimateEffect(w.cfg, m.Measurement, m.rules, now)
+		v.effect.Unconfirmed = w.harm.unconfirmedReason(v, m.Measurement)
+		v.applyRouterContradiction(v.effect, m.Measurement, m.rules, w.deps.Incidents, now)
 		v.checkOverblocking(s, m.Measurement, m.rules, w.deps.Incidents, now)
-		v.noteQuiet(m, w.deps.Incidents, slices.ContainsFunc(v.Mitigations, func(id policy.MitigationID) bool {
+		v.updateQuietSince(m, w.deps.Incidents, slices.ContainsFunc(v.Mitigations, func(id policy.MitigationID) bool {
 			one, ok := s.Mitigation(id)
 			return ok && len(one.OffloadedTo()) > 0
 		}))
 	}
-	v.effect.Line = incident.LineProto(account)
+	v.effect.Line = incident.LineProto(assessment)
 	w.addHealth(v, now)
 	if err == nil && m.official && m.MayBypass {
 		v.effect.DoubtIngress()
@@ -294,21 +294,21 @@ func (w *watcher) record(v *victim, m *measurement, err error, now time.Time) {
 
 // lineAssessment returns the harm check's recent assessment of a victim's line. Unless that has a
 // measured capacity, it uses the capacity for which the detector has sized its rate limits.
-func (w *watcher) accountOf(v *victim, now time.Time) congestion.Assessment {
-	account := congestion.Assessment{State: congestion.Unknown}
+func (w *watcher) lineAssessment(v *victim, now time.Time) congestion.Assessment {
+	assessment := congestion.Assessment{State: congestion.Unknown}
 	switch c := w.harm.suspects[v.Customer]; {
 	case c == nil:
 	case c.withoutFlows != nil && c.withoutFlows.Source.Measured():
-		account = *c.withoutFlows
-	case c.account != nil && now.Sub(c.checked) < staleAfter:
-		account = *c.account
+		assessment = *c.withoutFlows
+	case c.assessment != nil && now.Sub(c.lastChecked) < staleAfter:
+		assessment = *c.assessment
 	}
 	for _, row := range v.Rows {
 		for _, report := range row.Reports {
-			if report.MeasuredCapacity > 0 && !account.Capacity.Source.Measured() {
-				account.Capacity = congestion.Capacity{Bits: report.MeasuredCapacity, Source: congestion.ByDetector}
+			if report.MeasuredCapacity > 0 && !assessment.Capacity.Source.Measured() {
+				assessment.Capacity = congestion.Capacity{Bits: report.MeasuredCapacity, Source: congestion.ByDetector}
 			}
 		}
 	}
-	return account
+	return assessment
 }

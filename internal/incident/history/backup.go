@@ -28,7 +28,7 @@ const (
 	restorePrefix = "incidents.restore-"
 	// maxEntryBytes limits the size of one entry in a backup. The largest possible incident has
 	// about 12 MB.
-	maxEntry = 32 << 20
+	maxEntryBytes = 32 << 20
 )
 
 // countingWriter counts the bytes that pass through it.
@@ -52,18 +52,18 @@ func (h *History) Export(w io.Writer, limit int) error {
 	out := gzip.NewWriter(counter)
 	var unreadable error
 	for _, kind := range []byte("IM") { // Incident keys begin with I, and mitigation keys with M.
-		key, err := h.keyBelow([]byte{kind + 1})
+		key, err := h.previousKey([]byte{kind + 1})
 		for len(key) > 0 && key[0] == kind && counter.written <= limit {
-			if e := h.saved(key, true); e != nil {
+			if e := h.loadEntry(key, true); e != nil {
 				if _, err := protodelim.MarshalTo(out, e); err != nil {
 					return err
 				}
 			}
-			key, err = h.keyBelow(key)
+			key, err = h.previousKey(key)
 		}
 		unreadable = errors.Join(unreadable, err)
 	}
-	missing := h.faults(unreadable)
+	missing := h.currentProblems(unreadable)
 	if counter.written > limit {
 		missing = append(missing, fmt.Sprintf("it exceeds %d MiB", limit>>20))
 	}
@@ -77,9 +77,9 @@ func (h *History) Export(w io.Writer, limit int) error {
 
 // previousKey returns the highest key below above, or nil if there is none. Each call uses its own
 // transaction, so that a slow client does not block writes.
-func (h *History) keyBelow(above []byte) (below []byte, err error) {
+func (h *History) previousKey(above []byte) (below []byte, err error) {
 	err = h.file.view(func(tx *bolt.Tx) error {
-		for key := range newestFirst(tx, indexBucket, above) {
+		for key := range iterateDescending(tx, indexBucket, above) {
 			if bytes.Compare(key, above) < 0 { // The keys in a damaged page may be out of order.
 				below = bytes.Clone(key)
 				break
@@ -91,14 +91,14 @@ func (h *History) keyBelow(above []byte) (below []byte, err error) {
 }
 
 // readExport decodes the output of Export, and calls visit for each entry.
-func readExport(r io.Reader, take func(*pb.HistoryEntry) error) error {
+func readExport(r io.Reader, visit func(*pb.HistoryEntry) error) error {
 	unpacked, err := gzip.NewReader(r)
 	in := bufio.NewReader(unpacked)
 	for err == nil {
 		e := &pb.HistoryEntry{}
-		err = protodelim.UnmarshalOptions{MaxSize: maxEntry}.UnmarshalFrom(in, e)
+		err = protodelim.UnmarshalOptions{MaxSize: maxEntryBytes}.UnmarshalFrom(in, e)
 		if err == nil {
-			err = take(e)
+			err = visit(e)
 		}
 	}
 	if errors.Is(err, io.EOF) {
@@ -131,7 +131,7 @@ func Restore(dir string, export []byte) error {
 
 // pendingRestoreFiles returns the paths of the files that Restore has written and that have not
 // been imported yet.
-func (h *History) restores() (paths []string) {
+func (h *History) pendingRestoreFiles() (paths []string) {
 	files, _ := os.ReadDir(h.cfg.Dir) // Opening the history reports any problem with the directory.
 	for _, f := range files {
 		if strings.HasPrefix(f.Name(), restorePrefix) {
@@ -144,10 +144,10 @@ func (h *History) restores() (paths []string) {
 // importRestores imports the files that Restore has written. It retries each file until the import
 // succeeds or ctx is done.
 func (h *History) importRestores(ctx context.Context) {
-	for _, path := range h.restores() {
+	for _, path := range h.pendingRestoreFiles() {
 		for err := h.importFile(ctx, path); err != nil && ctx.Err() == nil; err = h.importFile(ctx, path) {
 			h.deps.Logger.WarnContext(ctx, "cannot import the incidents of a backup yet", "file", path, "error", err)
-			_ = sleep.For(ctx, checkpointEvery) // The loop checks ctx.
+			_ = sleep.For(ctx, checkpointInterval) // The loop checks ctx.
 		}
 	}
 }
@@ -165,12 +165,12 @@ func (h *History) importFile(ctx context.Context, path string) error {
 	unreadable := readExport(f, func(e *pb.HistoryEntry) error {
 		if e.GetEntry() == nil {
 			h.deps.Logger.WarnContext(ctx, "the incident history of the backup is incomplete", "missing", e.GetMissing())
-			err = h.file.noteTime(incompleteKey, h.deps.Now())
+			err = h.file.recordTime(incompleteKey, h.deps.Now())
 			return err
 		}
 		batch = append(batch, e)
 		if len(batch) == batchSize {
-			err = errors.Join(h.put(batch), sleep.For(ctx, time.Since(began)))
+			err = errors.Join(h.storeEntries(batch), sleep.For(ctx, time.Since(began)))
 			batch = nil
 			began = time.Now()
 		}
@@ -178,9 +178,9 @@ func (h *History) importFile(ctx context.Context, path string) error {
 	})
 	if err == nil && unreadable != nil {
 		h.deps.Logger.WarnContext(ctx, "the incident history of the backup is damaged", "error", unreadable)
-		err = h.file.noteTime(damagedKey, h.deps.Now())
+		err = h.file.recordTime(damagedKey, h.deps.Now())
 	}
-	if err := errors.Join(err, h.put(batch)); err != nil {
+	if err := errors.Join(err, h.storeEntries(batch)); err != nil {
 		return err
 	}
 	return os.Remove(path)

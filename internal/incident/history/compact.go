@@ -16,21 +16,21 @@ import (
 const (
 	// compactionInterval is the time between compactions, and thus how long deleted source
 	// addresses may remain on disk. It leaves time for retries within a day.
-	purgeEvery = 20 * time.Hour
+	compactionInterval = 20 * time.Hour
 	// compactSuffix is appended to the name of the compacted copy until that copy is complete.
 	compactSuffix = ".compact"
 	// compactBatchBytes limits the size of each transaction during compaction, and with it the
 	// memory use.
-	compactBatch = 4 << 20
+	compactBatchBytes = 4 << 20
 )
 
 // compact replaces the file with a copy that omits the free pages, which still contain deleted
 // data. It does nothing if the last compaction was within compactionInterval. Writers are blocked
 // while it runs. A crash or a failure during the copy leaves the old file unchanged.
-func (f *file) compact(now time.Time) error {
+func (f *dbFile) compact(now time.Time) error {
 	f.writing.Lock()
 	defer f.writing.Unlock()
-	copied := &file{path: f.path + compactSuffix}
+	copied := &dbFile{path: f.path + compactSuffix}
 	_ = os.Remove(copied.path) // A crash may have left an incomplete copy.
 	var last timestamppb.Timestamp
 	var size int64
@@ -40,19 +40,19 @@ func (f *file) compact(now time.Time) error {
 		size = tx.Size() - int64(tx.DB().Stats().FreeAlloc)
 		return nil
 	})
-	if err != nil || now.Sub(last.AsTime()).Abs() < purgeEvery {
+	if err != nil || now.Sub(last.AsTime()).Abs() < compactionInterval {
 		return err
 	}
-	if lacksRoom(filepath.Dir(f.path), size) {
+	if lacksDiskSpace(filepath.Dir(f.path), size) {
 		return fmt.Errorf("cannot copy the %d bytes of %q: %w", size, f.path, errDiskFull)
 	}
 	old := f.db.Load()
 	err = copied.openWith(bolt.Options{FreelistType: bolt.FreelistMapType})
 	if err == nil {
-		err = f.guard(old, func() error { return bolt.Compact(copied.db.Load(), old, compactBatch) })
+		err = f.recoverFromDamage(old, func() error { return bolt.Compact(copied.db.Load(), old, compactBatchBytes) })
 	}
 	if err == nil {
-		err = copied.noteTime(compactedKey, now)
+		err = copied.recordTime(compactedKey, now)
 	}
 	if err == nil {
 		err = os.Rename(copied.path, f.path)

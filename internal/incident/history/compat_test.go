@@ -48,7 +48,7 @@ func TestStoredHistoryKeepsEveryField(t *testing.T) {
 		must(t, protojson.Unmarshal(readFile(t, h.cfg.Dir, "answers.json"), &want))
 		same(t, want.GetIncidents(), everything(h))
 		must(t, readExport(bytes.NewReader(readFile(t, h.cfg.Dir, "export")), func(e *pb.HistoryEntry) error {
-			if diff := cmp.Diff(e, h.saved(keyOf(e), true), protocmp.Transform()); diff != "" {
+			if diff := cmp.Diff(e, h.loadEntry(entryKey(e), true), protocmp.Transform()); diff != "" {
 				t.Errorf("(-in the old backup +opened):\n%s", diff)
 			}
 			return nil
@@ -60,7 +60,9 @@ func TestNewerFormatIsLeftUnchanged(t *testing.T) {
 	dir := t.TempDir()
 	h := open(t, dir, today)
 	fill(t, h, 3, day)
-	must(t, h.file.update(func(tx *bolt.Tx) error { return bucket(tx, metaBucket).Put([]byte(formatKey), seal([]byte("2"))) }))
+	must(t, h.file.update(func(tx *bolt.Tx) error {
+		return bucket(tx, metaBucket).Put([]byte(formatKey), appendChecksum([]byte("2")))
+	}))
 	must(t, h.Close())
 	before := readFile(t, dir, FileName)
 
@@ -69,7 +71,7 @@ func TestNewerFormatIsLeftUnchanged(t *testing.T) {
 	if h.Expire() == nil || !h.Failing() || len(h.Missing(time.Time{})) == 0 {
 		t.Fatal("the file was accepted")
 	}
-	if text := h.failure.Error(); !strings.Contains(text, FileName) || !strings.Contains(text, "format 2") {
+	if text := h.writeErr.Error(); !strings.Contains(text, FileName) || !strings.Contains(text, "format 2") {
 		t.Errorf("the refusal is %q", text)
 	}
 	must(t, h.Close())

@@ -21,7 +21,7 @@ import (
 // which readers may wait.
 const batchSize = 200
 
-func keyOf(e *pb.HistoryEntry) []byte {
+func entryKey(e *pb.HistoryEntry) []byte {
 	if m := e.GetMitigation(); m != nil {
 		return mitigationKey(m.GetMitigation(), m.GetCreated().AsTime())
 	}
@@ -32,12 +32,12 @@ func mitigationKey(id uint64, created time.Time) []byte {
 	return fmt.Appendf(nil, "M%020d-%d", created.UnixNano(), id)
 }
 
-func isIncident(key []byte) bool { return bytes.HasPrefix(key, []byte("I")) }
+func isIncidentKey(key []byte) bool { return bytes.HasPrefix(key, []byte("I")) }
 
 // compareByCopyPriority orders keys for a copy that may be interrupted. Incidents precede
 // mitigations, and both are sorted newest first.
-func mostValuableFirst(a, b string) int {
-	if isIncident([]byte(a)) != isIncident([]byte(b)) {
+func compareByCopyPriority(a, b string) int {
+	if isIncidentKey([]byte(a)) != isIncidentKey([]byte(b)) {
 		return cmp.Compare(a, b)
 	}
 	return cmp.Compare(b, a)
@@ -46,7 +46,7 @@ func mostValuableFirst(a, b string) int {
 // afterIncidents is a key that sorts after all incident keys and before all mitigation keys.
 const afterIncidents = "J"
 
-func endOf(e *pb.HistoryEntry) time.Time {
+func entryEndTime(e *pb.HistoryEntry) time.Time {
 	return cmp.Or(e.GetIncident().GetEnded(), e.GetMitigation().GetLast()).AsTime()
 }
 
@@ -54,37 +54,37 @@ func endOf(e *pb.HistoryEntry) time.Time {
 // It contains, in order: the sequence number of the entry's last change, its end in Unix seconds,
 // the lowest and highest address of its targets, the encoded incident without details, and a
 // checksum.
-type index []byte
+type indexEntry []byte
 
 // These are the byte offsets of the fields in an indexEntry.
 const (
-	endedAt   = 8
-	lowestAt  = 16
-	highestAt = 32
-	briefAt   = 48
+	endedOffset    = 8
+	lowestOffset   = 16
+	highestOffset  = 32
+	overviewOffset = 48
 )
 
-func newIndex(sequence uint64, e *pb.HistoryEntry) (index, error) {
-	out := make([]byte, briefAt)
+func newIndexEntry(sequence uint64, e *pb.HistoryEntry) (indexEntry, error) {
+	out := make([]byte, overviewOffset)
 	binary.BigEndian.PutUint64(out, sequence)
-	binary.BigEndian.PutUint64(out[endedAt:], uint64(endOf(e).Unix()))
+	binary.BigEndian.PutUint64(out[endedOffset:], uint64(entryEndTime(e).Unix()))
 	for i, target := range targetsOf(e.GetIncident()) {
-		lowest, highest := bounds(target)
-		if i == 0 || bytes.Compare(lowest, out[lowestAt:highestAt]) < 0 {
-			copy(out[lowestAt:], lowest)
+		lowest, highest := addressRange(target)
+		if i == 0 || bytes.Compare(lowest, out[lowestOffset:highestOffset]) < 0 {
+			copy(out[lowestOffset:], lowest)
 		}
-		if bytes.Compare(highest, out[highestAt:]) > 0 {
-			copy(out[highestAt:], highest)
+		if bytes.Compare(highest, out[highestOffset:]) > 0 {
+			copy(out[highestOffset:], highest)
 		}
 	}
-	out, err := proto.MarshalOptions{}.MarshalAppend(out, briefOf(e.GetIncident()))
-	return seal(out), err
+	out, err := proto.MarshalOptions{}.MarshalAppend(out, overviewOf(e.GetIncident()))
+	return appendChecksum(out), err
 }
 
 func targetsOf(in *pb.Incident) []netip.Prefix { return incident.Prefixes(in.GetTargets()) }
 
 // overviewOf returns a consolidated copy of an incident without its details, or nil if in is nil.
-func briefOf(in *pb.Incident) *pb.Incident {
+func overviewOf(in *pb.Incident) *pb.Incident {
 	brief := incident.Present(nil, proto.CloneOf(in))
 	if brief != nil {
 		incident.StripDetails(brief)
@@ -93,7 +93,7 @@ func briefOf(in *pb.Incident) *pb.Incident {
 }
 
 // addressRange returns the first and the last address of a prefix, each in 16-byte form.
-func bounds(p netip.Prefix) (lowest, highest []byte) {
+func addressRange(p netip.Prefix) (lowest, highest []byte) {
 	first := p.Masked().Addr().As16()
 	last := first
 	for bit := range p.Addr().BitLen() - p.Bits() {
@@ -102,9 +102,11 @@ func bounds(p netip.Prefix) (lowest, highest []byte) {
 	return first[:], last[:]
 }
 
-func (x index) sequence() []byte { return x[:endedAt] }
+func (x indexEntry) sequence() []byte { return x[:endedOffset] }
 
-func (x index) ended() time.Time { return time.Unix(int64(binary.BigEndian.Uint64(x[endedAt:])), 0) }
+func (x indexEntry) ended() time.Time {
+	return time.Unix(int64(binary.BigEndian.Uint64(x[endedOffset:])), 0)
+}
 
 func readEntry(tx *bolt.Tx, key []byte, withSources bool) (*pb.HistoryEntry, error) {
 	e := &pb.HistoryEntry{}
@@ -114,7 +116,7 @@ func readEntry(tx *bolt.Tx, key []byte, withSources bool) (*pb.HistoryEntry, err
 	if in := e.GetIncident(); in != nil && withSources {
 		in.Sources = &pb.SampledSources{}
 		switch err := getMessage(tx, sourcesBucket, key, in.GetSources()); {
-		case errors.Is(err, errAbsent):
+		case errors.Is(err, errNotFound):
 			in.Sources.Expired = true
 		case err != nil:
 			return nil, err
@@ -125,9 +127,9 @@ func readEntry(tx *bolt.Tx, key []byte, withSources bool) (*pb.HistoryEntry, err
 
 // getEntry returns the entry with the given key, or nil if it is missing or damaged. A damaged
 // entry marks the whole file as damaged.
-func (h *History) get(tx *bolt.Tx, key []byte, withSources bool) *pb.HistoryEntry {
+func (h *History) getEntry(tx *bolt.Tx, key []byte, withSources bool) *pb.HistoryEntry {
 	e, err := readEntry(tx, key, withSources)
-	if err != nil && !errors.Is(err, errAbsent) {
+	if err != nil && !errors.Is(err, errNotFound) {
 		h.file.markDamaged(tx.DB())
 	}
 	return e
@@ -135,7 +137,7 @@ func (h *History) get(tx *bolt.Tx, key []byte, withSources bool) *pb.HistoryEntr
 
 func deleteEntry(tx *bolt.Tx, key []byte) error {
 	var errs []error
-	if old := index(bucket(tx, indexBucket).Get(key)); old != nil {
+	if old := indexEntry(bucket(tx, indexBucket).Get(key)); old != nil {
 		errs = append(errs, bucket(tx, changesBucket).Delete(old.sequence()))
 	}
 	for _, name := range []string{entriesBucket, indexBucket, sourcesBucket} {
@@ -147,7 +149,7 @@ func deleteEntry(tx *bolt.Tx, key []byte) error {
 // writeEntry stores e in place of any entry with the same key, and gives it a new sequence number.
 // It takes ownership of e.
 func writeEntry(tx *bolt.Tx, e *pb.HistoryEntry) error {
-	key := keyOf(e)
+	key := entryKey(e)
 	if err := deleteEntry(tx, key); err != nil {
 		return err
 	}
@@ -163,20 +165,20 @@ func writeEntry(tx *bolt.Tx, e *pb.HistoryEntry) error {
 	if err != nil {
 		return err
 	}
-	x, err := newIndex(sequence, e)
+	x, err := newIndexEntry(sequence, e)
 	return errors.Join(err, putMessage(tx, entriesBucket, key, e), bucket(tx, indexBucket).Put(key, x), bucket(tx, changesBucket).Put(x.sequence(), key))
 }
 
 // storeEntries merges entries into the file in batches. It returns errDiskFull if the disk is
 // nearly full.
-func (h *History) put(entries []*pb.HistoryEntry) error {
+func (h *History) storeEntries(entries []*pb.HistoryEntry) error {
 	for some := range slices.Chunk(entries, batchSize) {
-		if nearlyFull(h.cfg.Dir) {
+		if isDiskNearlyFull(h.cfg.Dir) {
 			return errDiskFull
 		}
 		err := h.file.update(func(tx *bolt.Tx) error {
 			for _, e := range some {
-				if err := h.merge(tx, proto.CloneOf(e)); err != nil {
+				if err := h.mergeEntry(tx, proto.CloneOf(e)); err != nil {
 					return err
 				}
 			}
@@ -192,11 +194,11 @@ func (h *History) put(entries []*pb.HistoryEntry) error {
 // mergeEntry merges e with the stored entry of the same key, and passes the result to the incident
 // store. It writes only if the stored entry changes, so that replication converges. It skips
 // entries that have expired or cannot be stored.
-func (h *History) merge(tx *bolt.Tx, e *pb.HistoryEntry) error {
-	key := keyOf(e)
-	old := h.get(tx, key, true)
-	age := min(h.deps.Now().Sub(endOf(e)), h.deps.Now().Sub(endOf(old)))
-	known := e.GetMitigation() != nil || isIncident(key) && len(key) <= bolt.MaxKeySize
+func (h *History) mergeEntry(tx *bolt.Tx, e *pb.HistoryEntry) error {
+	key := entryKey(e)
+	old := h.getEntry(tx, key, true)
+	age := min(h.deps.Now().Sub(entryEndTime(e)), h.deps.Now().Sub(entryEndTime(old)))
+	known := e.GetMitigation() != nil || isIncidentKey(key) && len(key) <= bolt.MaxKeySize
 	if !known || age > h.cfg.Keep {
 		return nil
 	}
@@ -221,7 +223,7 @@ func (h *History) merge(tx *bolt.Tx, e *pb.HistoryEntry) error {
 		return nil
 	}
 	if in := e.GetIncident(); in != nil {
-		h.reviewFrom(in.GetBegan().AsTime())
+		h.scheduleReviewFrom(in.GetBegan().AsTime())
 	}
 	return writeEntry(tx, e)
 }
@@ -234,8 +236,8 @@ func (h *History) Expire() error {
 	var due [][]byte
 	err := h.file.view(func(tx *bolt.Tx) error {
 		sources := bucket(tx, sourcesBucket)
-		for key, entry := range newestFirst(tx, indexBucket, nil) {
-			if age := now.Sub(index(entry).ended()); age > h.cfg.Keep || age > h.cfg.KeepSources && sources.Get(key) != nil {
+		for key, entry := range iterateDescending(tx, indexBucket, nil) {
+			if age := now.Sub(indexEntry(entry).ended()); age > h.cfg.Keep || age > h.cfg.KeepSources && sources.Get(key) != nil {
 				due = append(due, bytes.Clone(key))
 			}
 		}
@@ -247,12 +249,12 @@ func (h *History) Expire() error {
 		}
 		err = h.file.update(func(tx *bolt.Tx) error {
 			var errs []error
-			if !h.expired {
+			if !h.hasRunExpire {
 				// After downtime or a shortened retention period, compaction is due immediately.
 				errs = append(errs, bucket(tx, metaBucket).Delete([]byte(compactedKey)))
 			}
 			for _, key := range some {
-				if e := h.get(tx, key, false); e.GetIncident() == nil || now.Sub(endOf(e)) > h.cfg.Keep {
+				if e := h.getEntry(tx, key, false); e.GetIncident() == nil || now.Sub(entryEndTime(e)) > h.cfg.Keep {
 					errs = append(errs, deleteEntry(tx, key))
 				} else {
 					incident.DeleteSources(e.GetIncident())
@@ -267,6 +269,6 @@ func (h *History) Expire() error {
 	}
 	h.saving.Lock()
 	defer h.saving.Unlock()
-	h.expired = true
+	h.hasRunExpire = true
 	return h.file.compact(now)
 }

@@ -51,27 +51,27 @@ const (
 const formatVersion = "1"
 
 var (
-	errNewer    = errors.New("a newer version of tidegate has written it")
-	errClosed   = errors.New("the history is not open")
-	errDamaged  = errors.New("the history is damaged")
-	errAbsent   = errors.New("there is no such entry")
-	errDiskFull = errors.New("the disk is nearly full")
+	errNewerFormat = errors.New("a newer version of tidegate has written it")
+	errClosed      = errors.New("the history is not open")
+	errDamaged     = errors.New("the history is damaged")
+	errNotFound    = errors.New("there is no such entry")
+	errDiskFull    = errors.New("the disk is nearly full")
 )
 
 // dbFile wraps a bbolt database so that corruption causes errors instead of crashing the node.
-type file struct {
+type dbFile struct {
 	path    string
 	writing sync.Mutex // held during writes and compaction
 	db      atomic.Pointer[bolt.DB]
 	// damaged is true if corruption was found. The next call of open replaces the file.
 	damaged atomic.Bool
 	// unsalvaged lists the replaced files whose entries have not been copied yet.
-	unsalvaged []*file
+	unsalvaged []*dbFile
 }
 
 // markDamaged flags the file as damaged, unless db has been replaced since the caller began to use
 // it.
-func (f *file) markDamaged(db *bolt.DB) {
+func (f *dbFile) markDamaged(db *bolt.DB) {
 	if f.db.Load() == db {
 		f.damaged.Store(true)
 	}
@@ -79,7 +79,7 @@ func (f *file) markDamaged(db *bolt.DB) {
 
 // recoverFromDamage runs work. If work panics, it marks the file as damaged and returns errDamaged.
 // bbolt panics on an unreadable page, and a truncated file causes a fault in its memory map.
-func (f *file) guard(db *bolt.DB, work func() error) (err error) {
+func (f *dbFile) recoverFromDamage(db *bolt.DB, work func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if cause := recover(); cause != nil {
@@ -90,12 +90,12 @@ func (f *file) guard(db *bolt.DB, work func() error) (err error) {
 	return work()
 }
 
-func (f *file) view(work func(*bolt.Tx) error) error {
+func (f *dbFile) view(work func(*bolt.Tx) error) error {
 	db := f.db.Load()
 	if db == nil {
 		return errClosed
 	}
-	err := f.guard(db, func() error { return db.View(work) })
+	err := f.recoverFromDamage(db, func() error { return db.View(work) })
 	if errors.Is(err, bolterrors.ErrDatabaseNotOpen) && f.db.Load() != db {
 		// Compaction has just replaced the database.
 		return f.view(work)
@@ -103,7 +103,7 @@ func (f *file) view(work func(*bolt.Tx) error) error {
 	return err
 }
 
-func (f *file) update(work func(*bolt.Tx) error) error {
+func (f *dbFile) update(work func(*bolt.Tx) error) error {
 	f.writing.Lock()
 	defer f.writing.Unlock()
 	db := f.db.Load()
@@ -113,22 +113,22 @@ func (f *file) update(work func(*bolt.Tx) error) error {
 	if f.damaged.Load() {
 		return errDamaged
 	}
-	return f.guard(db, func() error { return db.Update(work) })
+	return f.recoverFromDamage(db, func() error { return db.Update(work) })
 }
 
 // open opens the file unless it is already open and intact. It replaces a damaged file with a new
 // one, into which it copies all entries that can still be read.
-func (f *file) open(now time.Time) error {
+func (f *dbFile) open(now time.Time) error {
 	if f.path == "" {
 		return errClosed
 	}
 	var err error
 	if f.db.Load() == nil && !f.damaged.Load() {
 		f.findUnsalvaged()
-		err = f.create(now)
+		err = f.openOrCreate(now)
 	}
 	if f.damaged.Load() {
-		err = f.replace(now)
+		err = f.replaceDamaged(now)
 	}
 	if err != nil {
 		return err
@@ -137,15 +137,15 @@ func (f *file) open(now time.Time) error {
 }
 
 // replaceDamaged renames the damaged file, queues it for salvage, and creates an empty file.
-func (f *file) replace(now time.Time) error {
-	old := &file{path: f.path + damagedSuffix + now.UTC().Format("20060102T150405Z") + unsalvagedSuffix}
+func (f *dbFile) replaceDamaged(now time.Time) error {
+	old := &dbFile{path: f.path + damagedSuffix + now.UTC().Format("20060102T150405Z") + unsalvagedSuffix}
 	if err := os.Rename(f.path, old.path); err != nil {
 		return fmt.Errorf("cannot move the damaged history aside: %w", err)
 	}
 	old.db.Store(f.db.Swap(nil))
 	f.unsalvaged = append(f.unsalvaged, old)
 	f.damaged.Store(false)
-	return f.create(now)
+	return f.openOrCreate(now)
 }
 
 // damagedSuffix, followed by a timestamp, is appended to the name of a damaged file when it is
@@ -153,22 +153,23 @@ func (f *file) replace(now time.Time) error {
 const damagedSuffix = ".damaged-"
 
 // recordTime stores a timestamp under key in the meta bucket.
-func (f *file) noteTime(key string, now time.Time) error {
+func (f *dbFile) recordTime(key string, now time.Time) error {
 	return f.update(func(tx *bolt.Tx) error { return putMessage(tx, metaBucket, []byte(key), timestamppb.New(now)) })
 }
 
-func (f *file) openWith(options bolt.Options) error {
+func (f *dbFile) openWith(options bolt.Options) error {
 	options.Timeout = time.Second
-	return f.guard(nil, func() error {
+	return f.recoverFromDamage(nil, func() error {
 		db, err := bolt.Open(f.path, 0o600, &options)
 		f.db.Store(db)
 		return err
 	})
 }
 
-// checkFormat opens a file read-only, and returns errNewer if this build does not know its format.
+// checkFormat opens a file read-only, and returns errNewerFormat if this build does not know its
+// format.
 func checkFormat(path string) error {
-	trial := &file{path: path}
+	trial := &dbFile{path: path}
 	if err := trial.openWith(bolt.Options{ReadOnly: true, PreLoadFreelist: true}); err != nil {
 		return err
 	}
@@ -177,9 +178,9 @@ func checkFormat(path string) error {
 		if meta == nil || meta.Get([]byte(formatKey)) == nil {
 			return nil
 		}
-		version, err := unseal(meta.Get([]byte(formatKey)))
+		version, err := verifyChecksum(meta.Get([]byte(formatKey)))
 		if err == nil && string(version) != formatVersion {
-			return fmt.Errorf("%w in format %s, and this one reads format %s: upgrade the node", errNewer, version, formatVersion)
+			return fmt.Errorf("%w in format %s, and this one reads format %s: upgrade the node", errNewerFormat, version, formatVersion)
 		}
 		return err
 	})
@@ -188,11 +189,11 @@ func checkFormat(path string) error {
 
 // openOrCreate opens the file, and initialises its buckets if it is new. It marks the file as
 // damaged if opening fails because of its content.
-func (f *file) create(now time.Time) error {
+func (f *dbFile) openOrCreate(now time.Time) error {
 	var err error
 	// A panic during opening leaks the file lock. The read-only format check comes first because
 	// its lock is shared, so the file stays readable for salvage.
-	if info, absent := os.Stat(f.path); absent == nil && info.Size() > 0 {
+	if info, statErr := os.Stat(f.path); statErr == nil && info.Size() > 0 {
 		err = checkFormat(f.path)
 	}
 	if err == nil {
@@ -201,7 +202,7 @@ func (f *file) create(now time.Time) error {
 	if err != nil {
 		// A full disk or a missing permission is not damage.
 		_, bySystem := errors.AsType[syscall.Errno](err)
-		f.damaged.Store(!bySystem && !errors.Is(err, errNewer) && !errors.Is(err, bolterrors.ErrTimeout))
+		f.damaged.Store(!bySystem && !errors.Is(err, errNewerFormat) && !errors.Is(err, bolterrors.ErrTimeout))
 		return fmt.Errorf("cannot open %q: %w", f.path, err)
 	}
 	ready := false
@@ -219,7 +220,7 @@ func (f *file) create(now time.Time) error {
 			}
 		}
 		return errors.Join(
-			bucket(tx, metaBucket).Put([]byte(formatKey), seal([]byte(formatVersion))),
+			bucket(tx, metaBucket).Put([]byte(formatKey), appendChecksum([]byte(formatVersion))),
 			bucket(tx, metaBucket).Put([]byte(instanceKey), []byte(rand.Text())),
 			putMessage(tx, metaBucket, []byte(createdKey), timestamppb.New(now)),
 		)
@@ -230,27 +231,27 @@ func (f *file) create(now time.Time) error {
 	return nil
 }
 
-func (f *file) close() error {
+func (f *dbFile) close() error {
 	db := f.db.Swap(nil)
 	switch {
 	case db == nil:
 		return nil
 	case f.damaged.Load():
 		// The close is not awaited, because bbolt may still hold one of its locks after a panic.
-		go func() { _ = f.guard(db, db.Close) }()
+		go func() { _ = f.recoverFromDamage(db, db.Close) }()
 		return nil
 	default:
-		return f.guard(db, db.Close)
+		return f.recoverFromDamage(db, db.Close)
 	}
 }
 
-func nearlyFull(dir string) bool { return lacksRoom(dir, 0) }
+func isDiskNearlyFull(dir string) bool { return lacksDiskSpace(dir, 0) }
 
 func bucket(tx *bolt.Tx, name string) *bolt.Bucket { return tx.Bucket([]byte(name)) }
 
 // iterateDescending yields the keys and values of a bucket in descending key order. It starts at
 // the highest key less than below, or at the last key if below is nil.
-func newestFirst(tx *bolt.Tx, name string, below []byte) iter.Seq2[[]byte, []byte] {
+func iterateDescending(tx *bolt.Tx, name string, below []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
 		c := bucket(tx, name).Cursor()
 		key, value := c.Last()
@@ -265,10 +266,12 @@ func newestFirst(tx *bolt.Tx, name string, below []byte) iter.Seq2[[]byte, []byt
 }
 
 // appendChecksum appends a CRC-32 to data, because bbolt does not checksum values.
-func seal(data []byte) []byte { return binary.BigEndian.AppendUint32(data, crc32.ChecksumIEEE(data)) }
+func appendChecksum(data []byte) []byte {
+	return binary.BigEndian.AppendUint32(data, crc32.ChecksumIEEE(data))
+}
 
 // verifyChecksum returns value without its checksum, or errDamaged if the checksum does not match.
-func unseal(value []byte) ([]byte, error) {
+func verifyChecksum(value []byte) ([]byte, error) {
 	n := len(value) - crc32.Size
 	if n < 0 || binary.BigEndian.Uint32(value[n:]) != crc32.ChecksumIEEE(value[:n]) {
 		return nil, errDamaged
@@ -282,15 +285,15 @@ func putMessage(tx *bolt.Tx, name string, key []byte, m proto.Message) error {
 	if err != nil {
 		return err
 	}
-	return bucket(tx, name).Put(key, seal(data))
+	return bucket(tx, name).Put(key, appendChecksum(data))
 }
 
 func getMessage(tx *bolt.Tx, name string, key []byte, into proto.Message) error {
 	value := bucket(tx, name).Get(key)
 	if value == nil {
-		return errAbsent
+		return errNotFound
 	}
-	data, err := unseal(value)
+	data, err := verifyChecksum(value)
 	if err != nil {
 		return err
 	}

@@ -41,16 +41,16 @@ const (
 	FileName = "incidents.db"
 
 	// saveInterval is how often the starts, ends and marks of incidents are saved.
-	saveEvery = 2 * time.Second
+	saveInterval = 2 * time.Second
 	// checkpointInterval is how often all other changes are saved, and thus how much a crash can
 	// lose. Each saved entry delays the next checkpoint by checkpointDelayPerEntry, so that
 	// thousands of entries do not compete with raft for the disk.
-	checkpointEvery = 30 * time.Second
-	perEntry        = 50 * time.Millisecond
-	expireEvery     = time.Hour
+	checkpointInterval      = 30 * time.Second
+	checkpointDelayPerEntry = 50 * time.Millisecond
+	expireInterval          = time.Hour
 	// reviewPauseFactor is the time between reviews as a multiple of a review's duration. It limits
 	// reviews to 2 % of one CPU.
-	reviewPause = 50
+	reviewPauseFactor = 50
 	// maxPending limits the number of entries that wait in memory while the file cannot be written.
 	maxPending = 2000
 )
@@ -76,37 +76,37 @@ type Deps struct {
 type History struct {
 	cfg  Config
 	deps Deps
-	file file
+	file dbFile
 
 	// hasRunExpire is true once Expire has deleted the expired data for the first time since the
 	// start. Only Run's goroutine uses this field and the next.
-	expired  bool
-	reviewed policy.Index // policy state index at the last review
+	hasRunExpire  bool
+	reviewedIndex policy.Index // policy state index at the last review
 
 	// saving is held during Save and during compaction, both of which may replace the file.
 	saving sync.Mutex
 
-	mu      sync.Mutex // guards the fields below
-	pending map[string]*pb.HistoryEntry
-	failure error // result of the last write
+	mu       sync.Mutex // guards the fields below
+	pending  map[string]*pb.HistoryEntry
+	writeErr error // result of the last write
 	// droppedEntries counts the entries that were lost because pending was full.
-	lost     int
-	unpurged bool // true if the last Expire failed
+	droppedEntries int
+	purgeFailed    bool // true if the last Expire failed
 	// reviewSince is the earliest start of the incidents that need a review. It is nil if none
 	// does.
-	unreviewed *time.Time
-	peers      map[string]*Peer
+	reviewSince *time.Time
+	peers       map[string]*Peer
 	// copied is closed when another node has stored all changes up to awaitedCursor. It is nil if
 	// no caller is waiting.
-	copied  chan struct{}
-	awaited []byte
+	copied        chan struct{}
+	awaitedCursor []byte
 }
 
 // New returns a History without opening its file. Call Open and then Run.
 func New(cfg Config, deps Deps) *History {
 	cfg.Keep = cmp.Or(cfg.Keep, DefaultKeep)
 	cfg.KeepSources = min(cmp.Or(cfg.KeepSources, DefaultKeepSources), cfg.Keep)
-	h := &History{cfg: cfg, deps: deps, pending: map[string]*pb.HistoryEntry{}, peers: map[string]*Peer{}, unreviewed: &time.Time{}}
+	h := &History{cfg: cfg, deps: deps, pending: map[string]*pb.HistoryEntry{}, peers: map[string]*Peer{}, reviewSince: &time.Time{}}
 	if cfg.Dir != "" {
 		h.file.path = filepath.Join(cfg.Dir, FileName)
 	}
@@ -116,9 +116,9 @@ func New(cfg Config, deps Deps) *History {
 // Open opens the file, migrates the files of older versions, and loads the recent entries into the
 // incident store. If opening fails, Run retries it.
 func (h *History) Open() {
-	h.note(h.file.open(h.deps.Now()))
+	h.recordWriteResult(h.file.open(h.deps.Now()))
 	h.migrate()
-	h.resume()
+	h.resumeRecentEntries()
 }
 
 // Close saves all changes and closes the file.
@@ -133,19 +133,19 @@ func (h *History) Run(ctx context.Context) error {
 	var importing sync.WaitGroup
 	importing.Go(func() { h.importRestores(ctx) })
 	var checkpoint, expiry, review time.Time
-	for sleep.For(ctx, saveEvery) == nil {
+	for sleep.For(ctx, saveInterval) == nil {
 		now := time.Now() // Scheduling uses the monotonic clock instead of deps.Now.
 		if now.After(review) {
 			h.review(h.deps.State())
-			review = now.Add(reviewPause * time.Since(now))
+			review = now.Add(reviewPauseFactor * time.Since(now))
 		}
 		if now.Before(checkpoint) {
 			h.Save(false)
 			continue
 		}
-		checkpoint = now.Add(checkpointEvery + perEntry*time.Duration(h.Save(true)))
-		if now.After(expiry) && h.noteExpiry(h.Expire()) {
-			expiry = now.Add(expireEvery)
+		checkpoint = now.Add(checkpointInterval + checkpointDelayPerEntry*time.Duration(h.Save(true)))
+		if now.After(expiry) && h.recordExpiryResult(h.Expire()) {
+			expiry = now.Add(expireInterval)
 		}
 	}
 	importing.Wait()
@@ -169,7 +169,7 @@ func (h *History) Save(all bool) int {
 	waiting := slices.Collect(maps.Values(h.pending))
 	h.mu.Unlock()
 	err := h.file.open(h.deps.Now())
-	if err == nil && nearlyFull(h.cfg.Dir) {
+	if err == nil && isDiskNearlyFull(h.cfg.Dir) {
 		// Report a full disk even if there is nothing to save, because a follower may write only
 		// the entries that it pulls.
 		err = errDiskFull
@@ -178,14 +178,14 @@ func (h *History) Save(all bool) int {
 		return 0
 	}
 	if err == nil {
-		err = h.put(slices.Concat(waiting, fresh))
+		err = h.storeEntries(slices.Concat(waiting, fresh))
 	}
 	if err == nil && all {
 		err = h.file.update(func(tx *bolt.Tx) error {
 			return putMessage(tx, metaBucket, []byte(dayKey), h.deps.Incidents.Day(h.deps.Now()))
 		})
 	}
-	h.note(err)
+	h.recordWriteResult(err)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if err == nil {
@@ -193,34 +193,34 @@ func (h *History) Save(all bool) int {
 		return len(fresh)
 	}
 	for _, e := range fresh {
-		if key := string(keyOf(e)); h.pending[key] != nil || len(h.pending) < maxPending {
+		if key := string(entryKey(e)); h.pending[key] != nil || len(h.pending) < maxPending {
 			h.pending[key] = e
 		} else {
-			h.lost++
+			h.droppedEntries++
 		}
 	}
 	return len(fresh)
 }
 
 // recordWriteResult stores the result of a write, and logs a warning when writes begin to fail.
-func (h *History) note(err error) {
+func (h *History) recordWriteResult(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if err != nil && h.failure == nil {
+	if err != nil && h.writeErr == nil {
 		h.deps.Logger.Warn("cannot write the incident history; mitigation is not affected", "file", h.file.path, "error", err)
 	}
-	h.failure = err
+	h.writeErr = err
 }
 
 // recordExpiryResult stores the result of Expire, and logs a warning when it begins to fail. It
 // reports whether err is nil.
-func (h *History) noteExpiry(err error) bool {
+func (h *History) recordExpiryResult(err error) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if err != nil && !h.unpurged {
+	if err != nil && !h.purgeFailed {
 		h.deps.Logger.Warn("cannot purge expired source addresses from the incident history", "error", err)
 	}
-	h.unpurged = err != nil
+	h.purgeFailed = err != nil
 	return err == nil
 }
 
@@ -228,7 +228,7 @@ func (h *History) noteExpiry(err error) bool {
 func (h *History) Failing() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.failure != nil || h.unpurged
+	return h.writeErr != nil || h.purgeFailed
 }
 
 // Missing returns clauses that explain why the history may be incomplete for the period that begins
@@ -240,7 +240,7 @@ func (h *History) Missing(since time.Time) []string {
 		out = append(out, "incidents that ended before "+oldest.UTC().Format(time.DateOnly)+" are no longer kept")
 	}
 	err := h.file.view(func(tx *bolt.Tx) error {
-		if begins := h.begins(tx, since); since.Before(begins.Truncate(incident.LongSpan)) {
+		if begins := h.coverageStart(tx, since); since.Before(begins.Truncate(incident.LongSpan)) {
 			out = append(out, "the records begin on "+begins.Format(time.DateOnly))
 		}
 		for _, loss := range []struct{ key, what string }{{damagedKey, "found damaged"}, {incompleteKey, "restored from an incomplete backup"}} {
@@ -252,16 +252,16 @@ func (h *History) Missing(since time.Time) []string {
 		}
 		return nil
 	})
-	return append(out, h.faults(err)...)
+	return append(out, h.currentProblems(err)...)
 }
 
 // currentProblems returns clauses that explain why the history may be incomplete at present.
 // unreadable is the error from reading the file, if any.
-func (h *History) faults(unreadable error) (out []string) {
+func (h *History) currentProblems(unreadable error) (out []string) {
 	if h.file.path == "" {
 		return nil
 	}
-	if len(h.restores()) > 0 {
+	if len(h.pendingRestoreFiles()) > 0 {
 		out = append(out, "this node is still importing the incidents of a backup")
 	}
 	if unreadable != nil || h.file.damaged.Load() {
@@ -269,26 +269,26 @@ func (h *History) faults(unreadable error) (out []string) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.failure != nil {
+	if h.writeErr != nil {
 		out = append(out, "this node cannot write its history, so a restart loses the latest incidents: check its disk")
 	}
-	if h.lost > 0 {
+	if h.droppedEntries > 0 {
 		out = append(out, "some records were lost while this node could not write its history, unless another node has them")
 	}
-	return append(out, h.unheard()...)
+	return append(out, h.peerProblems()...)
 }
 
 // coverageStart returns the time at which the records begin. That is the file's creation time, or
 // the start of its oldest incident if that is earlier because of migration, a restore or
 // replication. It returns zero if the file was created before since, which avoids reading that
 // incident.
-func (h *History) begins(tx *bolt.Tx, since time.Time) time.Time {
+func (h *History) coverageStart(tx *bolt.Tx, since time.Time) time.Time {
 	var created timestamppb.Timestamp
 	if since.IsZero() || getMessage(tx, metaBucket, []byte(createdKey), &created) != nil || created.AsTime().Before(since) {
 		return time.Time{}
 	}
 	oldest, _ := bucket(tx, indexBucket).Cursor().First()
-	if began := h.get(tx, oldest, false).GetIncident().GetBegan(); began != nil && began.AsTime().Before(created.AsTime()) {
+	if began := h.getEntry(tx, oldest, false).GetIncident().GetBegan(); began != nil && began.AsTime().Before(created.AsTime()) {
 		return began.AsTime()
 	}
 	return created.AsTime()
@@ -296,22 +296,22 @@ func (h *History) begins(tx *bolt.Tx, since time.Time) time.Time {
 
 // resumeRecentEntries loads the saved 24-hour curve, and the entries that are recent enough to
 // continue, into the incident store.
-func (h *History) resume() {
+func (h *History) resumeRecentEntries() {
 	now := h.deps.Now()
 	_ = h.file.view(func(tx *bolt.Tx) error { // Missing reports a read failure.
 		var day pb.GetTrafficResponse
 		if getMessage(tx, metaBucket, []byte(dayKey), &day) == nil {
 			h.deps.Incidents.ResumeDay(&day)
 		}
-		for key, entry := range newestFirst(tx, indexBucket, nil) {
+		for key, entry := range iterateDescending(tx, indexBucket, nil) {
 			recent := incident.ResumeWithin
-			if !isIncident(key) {
+			if !isIncidentKey(key) {
 				recent = incident.LongSpan
 			}
-			if now.Sub(index(entry).ended()) > recent {
+			if now.Sub(indexEntry(entry).ended()) > recent {
 				continue
 			}
-			if e := h.get(tx, key, true); e != nil {
+			if e := h.getEntry(tx, key, true); e != nil {
 				h.deps.Incidents.Resume(e, now)
 			}
 		}

@@ -75,7 +75,7 @@ func fill(t testing.TB, h *History, n int, period time.Duration) []*pb.Incident 
 		all = append(all, past(i, time.Hour+period/time.Duration(n)*time.Duration(i)))
 		entries = append(entries, incident.Entry(all[i]))
 	}
-	must(t, h.put(entries))
+	must(t, h.storeEntries(entries))
 	return all
 }
 
@@ -130,7 +130,7 @@ func TestListAgreesWithAScan(t *testing.T) {
 		{Target: netip.MustParsePrefix("198.18.3.3/32")},
 		{Target: netip.MustParsePrefix("198.18.8.0/21")},
 	} {
-		want := ids(slices.DeleteFunc(slices.Clone(all), func(in *pb.Incident) bool { return !f.selects(in) }))
+		want := ids(slices.DeleteFunc(slices.Clone(all), func(in *pb.Incident) bool { return !f.matchesIncident(in) }))
 		var got []string
 		for page := h.List(f, 7); len(page) > 0; page = h.List(f, 7) {
 			got = append(got, ids(page)...)
@@ -153,7 +153,7 @@ func TestRetention(t *testing.T) {
 		must(t, h.Close())
 		h = open(t, dir, today.Add(row.days*day))
 		must(t, h.Expire())
-		must(t, h.put([]*pb.HistoryEntry{incident.Entry(in)})) // from a node that was down, or from a backup
+		must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(in)})) // from a node that was down, or from a backup
 		got := h.Incident(in.GetId(), true)
 		if (got != nil) != row.kept || strings.Contains(got.String(), attacker) != row.sources || (len(h.Missing(in.GetEnded().AsTime())) == 0) != row.kept {
 			t.Errorf("after %d days: %v", row.days, got)
@@ -169,7 +169,7 @@ func TestNodesConverge(t *testing.T) {
 	b := open(t, t.TempDir(), today)
 	want := fill(t, a, 2000, 20*day) // more than one response
 	want[0].Followed = durationpb.New(time.Hour)
-	must(t, b.put([]*pb.HistoryEntry{incident.Entry(want[0])}))
+	must(t, b.storeEntries([]*pb.HistoryEntry{incident.Entry(want[0])}))
 	want[0].Mark = &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(today)}
 	must(t, a.Mark(want[0].GetId(), want[0].GetMark()))
 	for range 2 {
@@ -184,7 +184,7 @@ func TestNodesConverge(t *testing.T) {
 
 	replaced := open(t, t.TempDir(), today)
 	want = append(want, past(0, 25*day))
-	must(t, replaced.put([]*pb.HistoryEntry{incident.Entry(want[len(want)-1])}))
+	must(t, replaced.storeEntries([]*pb.HistoryEntry{incident.Entry(want[len(want)-1])}))
 	pull(t, a, replaced) // with the cursor of the node that it replaces
 	pull(t, replaced, a)
 	same(t, want, everything(a))
@@ -195,7 +195,7 @@ func TestExportAndImport(t *testing.T) {
 	h := open(t, t.TempDir(), today)
 	want := fill(t, h, 450, 20*day)
 	mitigation := &pb.MitigationHistory{Mitigation: 1, Created: timestamppb.New(today), Last: timestamppb.New(today)}
-	must(t, h.put([]*pb.HistoryEntry{{Entry: &pb.HistoryEntry_Mitigation{Mitigation: mitigation}}}))
+	must(t, h.storeEntries([]*pb.HistoryEntry{{Entry: &pb.HistoryEntry_Mitigation{Mitigation: mitigation}}}))
 	var whole, cut bytes.Buffer
 	must(t, errors.Join(h.Export(&whole, math.MaxInt), h.Export(&cut, 1)))
 	if n, missing, err := Count(bytes.NewReader(whole.Bytes())); n != len(want) || missing != nil || err != nil {
@@ -214,7 +214,7 @@ func TestExportAndImport(t *testing.T) {
 	restored.importRestores(t.Context())
 	wantMissing(t, restored, "")
 	same(t, want, everything(restored))
-	if restored.saved(mitigationKey(1, today), false) == nil {
+	if restored.loadEntry(mitigationKey(1, today), false) == nil {
 		t.Error("the mitigation was not restored")
 	}
 
@@ -285,7 +285,7 @@ func TestPeriodSelectsWhatOverlapsIt(t *testing.T) {
 	in := &pb.Incident{Began: timestamppb.New(today), Ended: timestamppb.New(today.Add(3 * day))}
 	for first, want := range map[time.Duration]bool{-3: false, -1: true, 2: true, 4: false} {
 		f := Filter{Since: today.Add(first * day), Until: today.Add((first + 2) * day)}
-		if f.selects(in) != want {
+		if f.matchesIncident(in) != want {
 			t.Errorf("two days from day %d: want %t", first, want)
 		}
 	}
@@ -322,7 +322,7 @@ func FuzzOldFiles(f *testing.F) {
 		incidents, _ := readSummaries(fmt.Appendf(nil, "%08x %s\n", sum, base64.StdEncoding.EncodeToString(content)))
 		for _, e := range slices.Concat(mitigations, incidents) {
 			h.deps.Incidents.Resume(e, today)
-			if _, err := newIndex(1, e); err != nil {
+			if _, err := newIndexEntry(1, e); err != nil {
 				t.Error(err)
 			}
 		}
@@ -356,7 +356,7 @@ func BenchmarkList(b *testing.B) {
 
 func TestUnrecordedTimeIsNamed(t *testing.T) {
 	h := open(t, t.TempDir(), today)
-	must(t, h.put([]*pb.HistoryEntry{incident.Entry(past(0, 7*day))}))
+	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(past(0, 7*day))}))
 	for ago, want := range map[time.Duration][]string{6 * day: nil, 30 * day: {"the records begin on 2026-12-26"}} {
 		if got := h.Missing(today.Add(-ago)); !slices.Equal(got, want) {
 			t.Errorf("of the last %s, it lacks %q", ago, got)
@@ -409,7 +409,7 @@ func TestFailedPurgeLosesNothing(t *testing.T) {
 	h.cfg.KeepSources = time.Minute
 	copied := h.file.path + compactSuffix
 	must(t, os.MkdirAll(filepath.Join(copied, "in the way"), 0o700))
-	if h.noteExpiry(h.Expire()) || !h.Failing() {
+	if h.recordExpiryResult(h.Expire()) || !h.Failing() {
 		t.Error("the failure is not reported")
 	}
 	want := everything(h)
@@ -431,7 +431,7 @@ func TestEvidenceOmitsSendersOfAnEarlierFalseAlarm(t *testing.T) {
 	survey := past(0, day)
 	survey.Sources.Sources[0] = &pb.SampledSource{Address: attacker, Destination: "198.18.0.0", LastSeen: survey.GetEnded()}
 	survey.Attacks = []*pb.AttackSummary{{Attack: &pb.Attack{Targets: survey.GetTargets(), FirstReported: survey.GetBegan()}, Ended: survey.GetEnded()}}
-	must(t, h.put([]*pb.HistoryEntry{incident.Entry(survey)}))
+	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(survey)}))
 	for i, want := range []int{1, 2} { // marked, and then undone
 		must(t, h.Mark(survey.GetId(), &pb.IncidentMark{NotAnAttack: i == 0, At: &timestamppb.Timestamp{Seconds: int64(i)}}))
 		in := past(0, time.Hour)
@@ -448,8 +448,8 @@ func TestEvidenceOmitsSendersOfAnEarlierFalseAlarm(t *testing.T) {
 
 func TestRunningNodePurgesWithinADay(t *testing.T) {
 	h := open(t, t.TempDir(), today)
-	must(t, h.put([]*pb.HistoryEntry{incident.Entry(past(0, DefaultKeepSources-time.Minute))}))
-	for after := time.Duration(0); after < day; after += expireEvery {
+	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(past(0, DefaultKeepSources-time.Minute))}))
+	for after := time.Duration(0); after < day; after += expireInterval {
 		h.deps.Now = func() time.Time { return today.Add(after) }
 		must(t, h.Expire())
 	}
@@ -468,7 +468,7 @@ func TestEvidenceOmitsLegitimateSendersOfUnmarkedIncidents(t *testing.T) {
 		earlier.Sources.Sources[0] = &pb.SampledSource{Address: attacker, Destination: "198.18.0.0", LastSeen: earlier.GetEnded()}
 		survey := &pb.Attack{Targets: earlier.GetTargets(), FirstReported: earlier.GetBegan(), Mitigations: earlier.GetFalseAlarms(), WhyCode: earlier.GetWhyCode()}
 		earlier.Attacks = append(earlier.Attacks, &pb.AttackSummary{Attack: survey, Ended: earlier.GetEnded()})
-		must(t, h.put([]*pb.HistoryEntry{incident.Entry(earlier)}))
+		must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(earlier)}))
 		in := past(0, time.Hour)
 		in.Sources.Sources = nil
 		for _, address := range []string{"192.0.2.1", attacker} {

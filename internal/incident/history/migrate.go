@@ -37,9 +37,9 @@ const (
 	// oldFileRetention is how long migrated files are kept to allow a downgrade. It equals the
 	// retention period of older versions. The files must not stay longer, because they contain
 	// source addresses.
-	oldFilesKept = 7 * 24 * time.Hour
+	oldFileRetention = 7 * 24 * time.Hour
 	// maxOldFileBytes limits how much of each old file is read. Older versions wrote at most 20 MB.
-	maxOldFile = 64 << 20
+	maxOldFileBytes = 64 << 20
 )
 
 // oldLine is one line of trafficFile. Its field names are part of the file format. A negative value
@@ -72,7 +72,7 @@ func (h *History) migrate() {
 	readers := map[string]func([]byte) ([]*pb.HistoryEntry, int){summariesFile: readSummaries, trafficFile: h.readTraffic}
 	for name, read := range readers {
 		info, err := os.Stat(filepath.Join(h.cfg.Dir, name))
-		if err != nil || h.migrated(info) {
+		if err != nil || h.isMigrated(info) {
 			continue
 		}
 		if err := h.migrateFile(info, read); err != nil {
@@ -86,7 +86,7 @@ func (h *History) migrateFile(info fs.FileInfo, read func([]byte) ([]*pb.History
 	if err != nil {
 		return err
 	}
-	data, err := io.ReadAll(io.LimitReader(f, maxOldFile))
+	data, err := io.ReadAll(io.LimitReader(f, maxOldFileBytes))
 	err = errors.Join(err, f.Close())
 	if err != nil {
 		return err
@@ -94,9 +94,9 @@ func (h *History) migrateFile(info fs.FileInfo, read func([]byte) ([]*pb.History
 	entries, damaged := read(data)
 	if damaged > 0 {
 		h.deps.Logger.Warn("the history of an older version has damaged lines", "file", info.Name(), "lines", damaged)
-		err = h.file.noteTime(damagedKey, h.deps.Now())
+		err = h.file.recordTime(damagedKey, h.deps.Now())
 	}
-	err = errors.Join(err, h.put(entries))
+	err = errors.Join(err, h.storeEntries(entries))
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func (h *History) migrateFile(info fs.FileInfo, read func([]byte) ([]*pb.History
 // the files are migrated once more.
 func migratedKey(info fs.FileInfo) []byte { return []byte("merged " + info.Name()) }
 
-func (h *History) migrated(info fs.FileInfo) bool {
+func (h *History) isMigrated(info fs.FileInfo) bool {
 	var modified timestamppb.Timestamp
 	err := h.file.view(func(tx *bolt.Tx) error { return getMessage(tx, metaBucket, migratedKey(info), &modified) })
 	return err == nil && modified.AsTime().Equal(info.ModTime())
@@ -127,11 +127,11 @@ func (h *History) removeOldFiles(now time.Time) {
 			continue
 		}
 		age := now.Sub(info.ModTime())
-		migrated := (f.Name() == summariesFile || f.Name() == trafficFile) && h.migrated(info)
+		migrated := (f.Name() == summariesFile || f.Name() == trafficFile) && h.isMigrated(info)
 		damaged := strings.HasPrefix(f.Name(), FileName+damagedSuffix) && !strings.HasSuffix(f.Name(), unsalvagedSuffix)
-		sourcesExpired := f.Name() == summariesFile && age+oldFilesKept > h.cfg.KeepSources
-		migratedExpired := migrated && (age > oldFilesKept || sourcesExpired)
-		damagedExpired := damaged && age > purgeEvery
+		sourcesExpired := f.Name() == summariesFile && age+oldFileRetention > h.cfg.KeepSources
+		migratedExpired := migrated && (age > oldFileRetention || sourcesExpired)
+		damagedExpired := damaged && age > compactionInterval
 		if migratedExpired || damagedExpired {
 			if err := os.Remove(filepath.Join(h.cfg.Dir, f.Name())); err != nil {
 				h.deps.Logger.Warn("cannot remove an old history file", "error", err)
@@ -140,7 +140,7 @@ func (h *History) removeOldFiles(now time.Time) {
 	}
 }
 
-func sound(checksum, content []byte) bool {
+func checksumMatches(checksum, content []byte) bool {
 	return string(checksum) == fmt.Sprintf("%08x", crc32.ChecksumIEEE(content))
 }
 
@@ -150,7 +150,7 @@ func readSummaries(data []byte) (entries []*pb.HistoryEntry, damaged int) {
 		checksum, encoded, _ := bytes.Cut(bytes.TrimSpace(line), []byte(" "))
 		message, err := base64.StdEncoding.AppendDecode(nil, encoded)
 		s := &pb.AttackSummary{}
-		intact := err == nil && sound(checksum, message)
+		intact := err == nil && checksumMatches(checksum, message)
 		if !intact || proto.Unmarshal(message, s) != nil || s.GetAttack().GetLastReported() == nil {
 			damaged++
 			continue
@@ -169,7 +169,7 @@ func (h *History) readTraffic(data []byte) (entries []*pb.HistoryEntry, damaged 
 	for line := range bytes.Lines(data) {
 		checksum, text, _ := bytes.Cut(bytes.TrimSpace(line), []byte(" "))
 		var l oldLine
-		if !sound(checksum, text) || json.Unmarshal(text, &l) != nil {
+		if !checksumMatches(checksum, text) || json.Unmarshal(text, &l) != nil {
 			damaged++
 			continue
 		}
@@ -215,8 +215,8 @@ func (old *oldHistory) proto() *pb.MitigationHistory {
 	}
 	for p := old.Points; len(p) >= pointSize; p = p[pointSize:] {
 		traffic.Points = append(traffic.Points, &pb.TrafficPoint{
-			Arrives: figure(oldRate(p)), Through: figure(oldRate(p[2:])),
-			LegitimateLostShare: figure(min(oldRate(p[4:])/perShare, 1)), ServiceLostShare: figure(min(oldRate(p[6:])/perShare, 1)),
+			Arrives: figure(decodeOldRate(p)), Through: figure(decodeOldRate(p[2:])),
+			LegitimateLostShare: figure(min(decodeOldRate(p[4:])/perShare, 1)), ServiceLostShare: figure(min(decodeOldRate(p[6:])/perShare, 1)),
 		})
 	}
 	return &pb.MitigationHistory{
@@ -227,7 +227,7 @@ func (old *oldHistory) proto() *pb.MitigationHistory {
 
 // decodeOldRate decodes a 2-byte rate. The codes 0 and 1 mean unknown, 2 means zero, and higher
 // codes form a logarithmic scale that starts at 1.
-func oldRate(b []byte) float64 {
+func decodeOldRate(b []byte) float64 {
 	const zero, codesPerOctave = 2, 1310
 	switch code := binary.BigEndian.Uint16(b); {
 	case code < zero:

@@ -66,7 +66,7 @@ func TestMigrationRecoversLostDetails(t *testing.T) {
 	entries, _ := readSummaries(data)
 	want := entries[0].GetIncident()
 	h := open(t, dir, today)
-	must(t, h.put([]*pb.HistoryEntry{incident.Entry(briefOf(want))}))
+	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(overviewOf(want))}))
 	must(t, h.file.update(func(tx *bolt.Tx) error {
 		return putMessage(tx, metaBucket, []byte(summariesFile), timestamppb.New(today))
 	}))
@@ -74,7 +74,7 @@ func TestMigrationRecoversLostDetails(t *testing.T) {
 	must(t, errors.Join(h.Close(), os.WriteFile(path, data, 0o600), os.Chtimes(path, today, today)))
 
 	h = open(t, dir, today)
-	reopened := briefOf(want) // by a mitigation that is still active
+	reopened := overviewOf(want) // by a mitigation that is still active
 	reopened.Ended = timestamppb.New(today)
 	h.deps.Incidents.Resume(incident.Entry(reopened), today)
 	got := h.Incident(want.GetId(), false)
@@ -91,7 +91,7 @@ func migrateAttacks(t *testing.T, h *History, numbers ...int) (id string) {
 		}})
 	}
 	in := incident.FromSummaries(summaries)[0]
-	must(t, h.put([]*pb.HistoryEntry{incident.Entry(in)}))
+	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(in)}))
 	return in.GetId()
 }
 

@@ -14,7 +14,7 @@ func TestFiltersGoByTheEndOfTheTraffic(t *testing.T) {
 	in := &pb.Incident{QuietSince: timestamppb.New(stopped), Ended: timestamppb.New(stopped.Add(time.Hour)), Mitigations: []string{"M1"}}
 	later := stopped.Add(time.Minute)
 	for f, want := range map[*Filter]bool{{Since: stopped}: true, {Since: later}: false, {Since: later, Mitigation: "M1"}: true} {
-		if got := f.selects(in); got != want {
+		if got := f.matchesIncident(in); got != want {
 			t.Errorf("%+v selects it: %v", f, got)
 		}
 	}

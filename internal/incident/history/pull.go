@@ -16,13 +16,13 @@ import (
 const (
 	// digestInterval is how often nodes compare digests while they stay in contact. Each comparison
 	// scans the whole file.
-	compareEvery = 5 * time.Minute
+	digestInterval = 5 * time.Minute
 	// peerTimeout is the time without a response after which a peer is reported as unreachable. It
 	// equals five rounds of replication.
-	unheardAfter = 10 * time.Second
+	peerTimeout = 10 * time.Second
 	// maxKnownChecksums limits the checksums in a request, to keep it below 1 MB. The peer resends
 	// the entries beyond this limit even if the requester has them.
-	maxKnown = 100_000
+	maxKnownChecksums = 100_000
 )
 
 // Call sends a request to History.Serve on another node, and returns the response.
@@ -33,7 +33,7 @@ type Peer struct {
 	h    *History
 	name string
 
-	compared time.Time
+	lastCompared time.Time
 	// differences holds this node's and the peer's digest for each range that differed at the last
 	// comparison. Such a range is copied again only when one of the digests changes, because nodes
 	// with different retention periods never agree.
@@ -43,10 +43,10 @@ type Peer struct {
 
 	// History.mu guards the fields below.
 	// lastContact is the time of the peer's last response, or the time at which it was added.
-	heard    time.Time
-	answered bool
+	lastContact  time.Time
+	hasResponded bool
 	// hasUncopiedEntries is true if the peer has entries that this node has not stored yet.
-	behind bool
+	hasUncopiedEntries bool
 }
 
 // AddPeer registers another node for replication, and returns its Peer. Missing reports the history
@@ -54,7 +54,7 @@ type Peer struct {
 func (h *History) AddPeer(name string) *Peer {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.peers[name] = &Peer{h: h, name: name, heard: h.deps.Now()}
+	h.peers[name] = &Peer{h: h, name: name, lastContact: h.deps.Now()}
 	return h.peers[name]
 }
 
@@ -75,16 +75,16 @@ func (p *Peer) Pull(call Call) (more bool, err error) {
 	}
 	if err != nil {
 		// The peer may come back with a different file, so compare the digests again.
-		p.compared = time.Time{}
+		p.lastCompared = time.Time{}
 		p.differences = nil
 	}
 	p.h.mu.Lock()
 	defer p.h.mu.Unlock()
 	if err != nil {
-		p.behind = p.behind || len(p.ranges) > 0
+		p.hasUncopiedEntries = p.hasUncopiedEntries || len(p.ranges) > 0
 		return false, err
 	}
-	p.behind = more
+	p.hasUncopiedEntries = more
 	return more, nil
 }
 
@@ -93,7 +93,7 @@ func (p *Peer) Pull(call Call) (more bool, err error) {
 func (p *Peer) pullChanges(call Call) (more bool, err error) {
 	h := p.h
 	cursorKey := []byte("cursor " + p.name)
-	req := &pb.SyncHistoryRequest{WithDigests: len(p.ranges) == 0 && h.deps.Now().Sub(p.compared).Abs() >= compareEvery}
+	req := &pb.SyncHistoryRequest{WithDigests: len(p.ranges) == 0 && h.deps.Now().Sub(p.lastCompared).Abs() >= digestInterval}
 	var instance []byte
 	err = h.file.view(func(tx *bolt.Tx) error {
 		req.Cursor = bytes.Clone(bucket(tx, metaBucket).Get(cursorKey))
@@ -103,9 +103,9 @@ func (p *Peer) pullChanges(call Call) (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	r, err := p.fetch(call, req)
+	r, err := p.fetchAndMerge(call, req)
 	if err == nil && req.GetWithDigests() && !r.GetMore() {
-		err = p.compare(r.GetDigests(), req.GetSince().AsTime())
+		err = p.compareDigests(r.GetDigests(), req.GetSince().AsTime())
 	}
 	if err != nil || bytes.Equal(r.GetCursor(), req.GetCursor()) {
 		return false, err
@@ -121,11 +121,11 @@ func (p *Peer) pullChanges(call Call) (more bool, err error) {
 
 // compareDigests compares the peer's digests with the local ones, and queues the ranges that need
 // to be copied. An older node sends no digests.
-func (p *Peer) compare(theirs map[string]uint64, since time.Time) error {
+func (p *Peer) compareDigests(theirs map[string]uint64, since time.Time) error {
 	return p.h.file.view(func(tx *bolt.Tx) error {
-		own := digests(tx, since)
+		own := rangeDigests(tx, since)
 		differences := map[string][2]uint64{}
-		for _, name := range slices.SortedFunc(maps.Keys(theirs), mostValuableFirst) {
+		for _, name := range slices.SortedFunc(maps.Keys(theirs), compareByCopyPriority) {
 			if own[name] == theirs[name] {
 				continue
 			}
@@ -135,7 +135,7 @@ func (p *Peer) compare(theirs map[string]uint64, since time.Time) error {
 			}
 		}
 		p.differences = differences
-		p.compared = p.h.deps.Now()
+		p.lastCompared = p.h.deps.Now()
 		return nil
 	})
 }
@@ -145,8 +145,8 @@ func (p *Peer) compare(theirs map[string]uint64, since time.Time) error {
 func (p *Peer) pullRange(call Call) error {
 	req := &pb.SyncHistoryRequest{Range: p.ranges[0], Cursor: p.cursor}
 	err := p.h.file.view(func(tx *bolt.Tx) error {
-		for key, sum := range checksums(tx, req.GetRange(), time.Time{}) {
-			if bytes.Compare(key, p.cursor) > 0 && len(req.GetKnown()) < maxKnown {
+		for key, sum := range entryChecksums(tx, req.GetRange(), time.Time{}) {
+			if bytes.Compare(key, p.cursor) > 0 && len(req.GetKnown()) < maxKnownChecksums {
 				req.Known = append(req.Known, sum)
 			}
 		}
@@ -155,7 +155,7 @@ func (p *Peer) pullRange(call Call) error {
 	if err != nil {
 		return err
 	}
-	r, err := p.fetch(call, req)
+	r, err := p.fetchAndMerge(call, req)
 	if err != nil {
 		return err
 	}
@@ -169,14 +169,14 @@ func (p *Peer) pullRange(call Call) error {
 
 // fetchAndMerge sends req, restricted to this node's retention period, and merges the returned
 // entries into the history.
-func (p *Peer) fetch(call Call, req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
+func (p *Peer) fetchAndMerge(call Call, req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
 	h := p.h
 	req.Since = timestamppb.New(h.deps.Now().Add(-h.cfg.Keep))
 	r, err := call(req)
 	if err != nil {
 		return nil, err
 	}
-	err = h.put(r.GetEntries())
+	err = h.storeEntries(r.GetEntries())
 	if err != nil {
 		for _, e := range r.GetEntries() {
 			// Ongoing incidents and their marks can be updated in memory even if the disk fails.
@@ -185,20 +185,20 @@ func (p *Peer) fetch(call Call, req *pb.SyncHistoryRequest) (*pb.SyncHistoryResp
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	p.behind = p.behind || !p.answered || err != nil || r.GetMore()
-	p.heard = h.deps.Now()
-	p.answered = true
+	p.hasUncopiedEntries = p.hasUncopiedEntries || !p.hasResponded || err != nil || r.GetMore()
+	p.lastContact = h.deps.Now()
+	p.hasResponded = true
 	return r, err
 }
 
 // lastFullSync returns the latest time at which this node had all entries of at least one peer.
 // alone is true if there are no peers.
-func (h *History) copiedUntil() (latest time.Time, alone bool) {
+func (h *History) lastFullSync() (latest time.Time, alone bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, p := range h.peers {
-		if p.answered && !p.behind && p.heard.After(latest) {
-			latest = p.heard
+		if p.hasResponded && !p.hasUncopiedEntries && p.lastContact.After(latest) {
+			latest = p.lastContact
 		}
 	}
 	return latest, len(h.peers) == 0
@@ -206,17 +206,17 @@ func (h *History) copiedUntil() (latest time.Time, alone bool) {
 
 // peerProblems returns a clause for each peer that may have entries that this node lacks. The
 // caller must hold h.mu.
-func (h *History) unheard() []string {
+func (h *History) peerProblems() []string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(h.peers)) {
 		p := h.peers[name]
-		since := p.heard.UTC().Format(time.RFC3339)
-		if !p.answered {
+		since := p.lastContact.UTC().Format(time.RFC3339)
+		if !p.hasResponded {
 			since += " or earlier"
 		}
-		if !p.answered || h.deps.Now().Sub(p.heard) > unheardAfter {
+		if !p.hasResponded || h.deps.Now().Sub(p.lastContact) > peerTimeout {
 			out = append(out, fmt.Sprintf("this node has not heard from %s since %s, and may lack its incidents and marks", name, since))
-		} else if p.behind {
+		} else if p.hasUncopiedEntries {
 			out = append(out, "this node has not yet copied all incidents from "+name)
 		}
 	}

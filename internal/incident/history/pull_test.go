@@ -25,8 +25,8 @@ import (
 // facts returns what a history has on disk, as values that may only grow.
 func facts(h *History) map[string]float64 {
 	out := map[string]float64{}
-	for key, _ := h.keyBelow([]byte(afterIncidents)); key != nil; key, _ = h.keyBelow(key) {
-		in := h.saved(key, true).GetIncident()
+	for key, _ := h.previousKey([]byte(afterIncidents)); key != nil; key, _ = h.previousKey(key) {
+		in := h.loadEntry(key, true).GetIncident()
 		id := in.GetId()
 		out[id+" peak"] = in.GetPeakBitsPerSecond()
 		out[id+" mark"] = float64(in.GetMark().GetAt().GetSeconds())
@@ -112,7 +112,7 @@ func (c *cluster) record(i int) string {
 		Ended: in.GetEnded(), Sampled: &timestamppb.Timestamp{Seconds: c.Int64N(1000)},
 		Attack: &pb.Attack{AttackId: target, Targets: in.GetTargets(), FirstReported: in.GetBegan(), PeakBitsPerSecond: c.Float64()},
 	}}
-	must(c.t, c.nodes[i].put([]*pb.HistoryEntry{incident.Entry(in)}))
+	must(c.t, c.nodes[i].storeEntries([]*pb.HistoryEntry{incident.Entry(in)}))
 	return in.GetId()
 }
 
@@ -185,7 +185,7 @@ func (c *cluster) settle() {
 	c.cut = -1
 	for range 6 {
 		c.sent = 0
-		c.now = c.now.Add(compareEvery)
+		c.now = c.now.Add(digestInterval)
 		for pair := range 9 {
 			for more := true; more; {
 				more = c.pull(pair/3, pair%3)
@@ -278,7 +278,7 @@ func TestUnheardPeersAreNamed(t *testing.T) {
 func TestFailedRepairIsNamed(t *testing.T) {
 	c := newCluster(t, 0)
 	c.settle()
-	c.now = c.now.Add(compareEvery)
+	c.now = c.now.Add(digestInterval)
 	_, err := c.nodes[0].peers["1"].Pull(func(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
 		if req.GetRange() != "" {
 			return nil, os.ErrDeadlineExceeded

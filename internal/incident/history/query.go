@@ -34,7 +34,7 @@ type Filter struct {
 // overlapsPeriod reports whether the period from began to ended overlaps the filter's period. ended
 // is the end of the traffic, and closed is the end of the record. A filter by mitigation uses
 // closed, because a mitigation may have started after the traffic ended.
-func (f *Filter) during(began, ended, closed *timestamppb.Timestamp) bool {
+func (f *Filter) overlapsPeriod(began, ended, closed *timestamppb.Timestamp) bool {
 	if f.Mitigation != "" {
 		ended = closed
 	}
@@ -43,11 +43,11 @@ func (f *Filter) during(began, ended, closed *timestamppb.Timestamp) bool {
 	return !endedBefore && !beganAfter
 }
 
-func (f *Filter) selectsAny(targets []string) bool {
+func (f *Filter) matchesAnyTarget(targets []string) bool {
 	return !f.Target.IsValid() || slices.ContainsFunc(incident.Prefixes(targets), f.Target.Overlaps)
 }
 
-func (f *Filter) selects(in *pb.Incident) bool {
+func (f *Filter) matchesIncident(in *pb.Incident) bool {
 	customerMatches := f.Customer == "" || in.GetCustomer() == f.Customer
 	vectorMatches := f.Vector == "" || slices.Contains(in.GetVectors(), f.Vector)
 	mitigationMatches := f.Mitigation == "" || slices.Contains(in.GetMitigations(), f.Mitigation)
@@ -57,7 +57,7 @@ func (f *Filter) selects(in *pb.Incident) bool {
 	if isDuplicate(in) || !fieldsMatch {
 		return false
 	}
-	return f.during(in.GetBegan(), incident.End(in), in.GetEnded()) && f.selectsAny(in.GetTargets())
+	return f.overlapsPeriod(in.GetBegan(), incident.End(in), in.GetEnded()) && f.matchesAnyTarget(in.GetTargets())
 }
 
 // SelectsAttack reports whether an attack matches the filter's customer, mitigation, period and
@@ -69,17 +69,17 @@ func (f *Filter) SelectsAttack(s *pb.AttackSummary) bool {
 	if !customerMatches || !mitigationMatches {
 		return false
 	}
-	return f.during(a.GetFirstReported(), incident.AttackEnd(s), s.GetEnded()) && f.selectsAny(a.GetTargets())
+	return f.overlapsPeriod(a.GetFirstReported(), incident.AttackEnd(s), s.GetEnded()) && f.matchesAnyTarget(a.GetTargets())
 }
 
 // indexPrefilter returns a predicate that rejects most non-matching incidents without decoding
 // them. It can search the raw bytes for names, because protobuf stores strings verbatim.
-func (f *Filter) mayMatch() func(index) bool {
+func (f *Filter) indexPrefilter() func(indexEntry) bool {
 	names := [][]byte{[]byte(f.Customer), []byte(f.Vector), []byte(f.Mitigation)}
-	lowest, highest := bounds(f.Target)
+	lowest, highest := addressRange(f.Target)
 	since := f.Since.Truncate(time.Second)
-	return func(x index) bool {
-		apart := f.Target.IsValid() && (bytes.Compare(highest, x[lowestAt:highestAt]) < 0 || bytes.Compare(lowest, x[highestAt:briefAt]) > 0)
+	return func(x indexEntry) bool {
+		apart := f.Target.IsValid() && (bytes.Compare(highest, x[lowestOffset:highestOffset]) < 0 || bytes.Compare(lowest, x[highestOffset:overviewOffset]) > 0)
 		return !apart && !x.ended().Before(since) && !slices.ContainsFunc(names, func(name []byte) bool { return !bytes.Contains(x, name) })
 	}
 }
@@ -91,8 +91,8 @@ func (h *History) List(f Filter, limit int) []*pb.Incident {
 	recent := map[string]*pb.Incident{}
 	h.mu.Lock()
 	for id, e := range h.pending {
-		if in := e.GetIncident(); in != nil && f.selects(in) {
-			recent[id] = briefOf(in)
+		if in := e.GetIncident(); in != nil && f.matchesIncident(in) {
+			recent[id] = overviewOf(in)
 		}
 	}
 	h.mu.Unlock()
@@ -100,10 +100,10 @@ func (h *History) List(f Filter, limit int) []*pb.Incident {
 		recent[in.GetId()] = in
 	}
 	var out []*pb.Incident
-	mayMatch := f.mayMatch()
+	mayMatch := f.indexPrefilter()
 	_ = h.file.view(func(tx *bolt.Tx) error {
-		for key, value := range newestFirst(tx, indexBucket, []byte(min(cmp.Or(f.Before, afterIncidents), afterIncidents))) {
-			entry, err := unseal(value)
+		for key, value := range iterateDescending(tx, indexBucket, []byte(min(cmp.Or(f.Before, afterIncidents), afterIncidents))) {
+			entry, err := verifyChecksum(value)
 			if err != nil {
 				h.file.markDamaged(tx.DB())
 				continue
@@ -111,7 +111,7 @@ func (h *History) List(f Filter, limit int) []*pb.Incident {
 			if !mayMatch(entry) || recent[string(key)] != nil {
 				continue
 			}
-			if in := new(pb.Incident); proto.Unmarshal(entry[briefAt:], in) == nil && f.selects(in) {
+			if in := new(pb.Incident); proto.Unmarshal(entry[overviewOffset:], in) == nil && f.matchesIncident(in) {
 				out = append(out, in)
 			}
 			if len(out) == limit {
@@ -121,7 +121,7 @@ func (h *History) List(f Filter, limit int) []*pb.Incident {
 		return nil
 	})
 	for _, in := range recent {
-		if f.selects(in) {
+		if f.matchesIncident(in) {
 			out = append(out, in)
 		}
 	}
@@ -133,7 +133,7 @@ func (h *History) List(f Filter, limit int) []*pb.Incident {
 // node's own record with those copied from other nodes. For the ID of a duplicate, it returns the
 // original incident.
 func (h *History) Incident(id string, withSources bool) *pb.Incident {
-	in := incident.Present(h.deps.Incidents.Incident(id, withSources), h.saved([]byte(id), withSources).GetIncident())
+	in := incident.Present(h.deps.Incidents.Incident(id, withSources), h.loadEntry([]byte(id), withSources).GetIncident())
 	if isDuplicate(in) {
 		return h.Incident(in.GetDuplicateOf(), withSources)
 	}
@@ -170,18 +170,18 @@ func (h *History) Mitigation(m *policy.Mitigation) *pb.GetTrafficResponse {
 	if traffic := h.deps.Incidents.History(m); traffic != nil {
 		return traffic
 	}
-	return h.saved(mitigationKey(uint64(m.ID), m.Created), false).GetMitigation().GetTraffic()
+	return h.loadEntry(mitigationKey(uint64(m.ID), m.Created), false).GetMitigation().GetTraffic()
 }
 
 // loadEntry returns a copy of an entry, merged from the file and from the entries that wait to be
 // written. It returns nil if neither has the entry.
-func (h *History) saved(key []byte, withSources bool) *pb.HistoryEntry {
+func (h *History) loadEntry(key []byte, withSources bool) *pb.HistoryEntry {
 	h.mu.Lock()
 	e := proto.CloneOf(h.pending[string(key)])
 	h.mu.Unlock()
 	var stored *pb.HistoryEntry
 	_ = h.file.view(func(tx *bolt.Tx) error { // Missing reports a read failure.
-		stored = h.get(tx, key, withSources)
+		stored = h.getEntry(tx, key, withSources)
 		return nil
 	})
 	if e == nil || stored == nil {
@@ -221,10 +221,10 @@ func (h *History) Mark(id string, mark *pb.IncidentMark) error {
 		h.Save(false)
 		return nil
 	}
-	e := h.saved([]byte(id), true)
+	e := h.loadEntry([]byte(id), true)
 	if e.GetIncident() == nil {
-		return errAbsent
+		return errNotFound
 	}
 	e.GetIncident().Mark = mark
-	return h.put([]*pb.HistoryEntry{e})
+	return h.storeEntries([]*pb.HistoryEntry{e})
 }

@@ -20,7 +20,7 @@ import (
 const unsalvagedSuffix = ".unsalvaged"
 
 // findUnsalvaged queues the damaged files that an earlier process did not finish salvaging.
-func (f *file) findUnsalvaged() {
+func (f *dbFile) findUnsalvaged() {
 	if len(f.unsalvaged) > 0 {
 		return
 	}
@@ -29,16 +29,16 @@ func (f *file) findUnsalvaged() {
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), FileName) && strings.HasSuffix(e.Name(), unsalvagedSuffix) {
-			f.unsalvaged = append(f.unsalvaged, &file{path: filepath.Join(dir, e.Name())})
+			f.unsalvaged = append(f.unsalvaged, &dbFile{path: filepath.Join(dir, e.Name())})
 		}
 	}
 }
 
 // salvageAll copies the readable entries of each queued damaged file into f, and then removes
 // unsalvagedSuffix from the file's name.
-func (f *file) salvageAll(now time.Time) error {
+func (f *dbFile) salvageAll(now time.Time) error {
 	for len(f.unsalvaged) > 0 {
-		if nearlyFull(filepath.Dir(f.path)) {
+		if isDiskNearlyFull(filepath.Dir(f.path)) {
 			return errDiskFull
 		}
 		old := f.unsalvaged[0]
@@ -47,7 +47,7 @@ func (f *file) salvageAll(now time.Time) error {
 			_ = old.openWith(bolt.Options{ReadOnly: true})
 		}
 		old.damaged.Store(true)
-		if err := errors.Join(f.noteTime(damagedKey, now), f.salvage(old)); err != nil {
+		if err := errors.Join(f.recordTime(damagedKey, now), f.salvage(old)); err != nil {
 			return err
 		}
 		f.unsalvaged = f.unsalvaged[1:]
@@ -62,24 +62,24 @@ func (f *file) salvageAll(now time.Time) error {
 
 // salvage copies the readable entries of the damaged file old into f. It collects the keys from two
 // buckets, in case one of them has lost pages.
-func (f *file) salvage(old *file) error {
+func (f *dbFile) salvage(old *dbFile) error {
 	keys := map[string]bool{}
 	for _, name := range []string{indexBucket, entriesBucket} {
 		// The scan fails when it reaches the damage, and the keys read so far are kept.
 		_ = old.view(func(tx *bolt.Tx) error {
-			for key := range newestFirst(tx, name, nil) {
+			for key := range iterateDescending(tx, name, nil) {
 				keys[string(key)] = true
 			}
 			return nil
 		})
 	}
-	for some := range slices.Chunk(slices.SortedFunc(maps.Keys(keys), mostValuableFirst), batchSize) {
-		if nearlyFull(filepath.Dir(f.path)) {
+	for some := range slices.Chunk(slices.SortedFunc(maps.Keys(keys), compareByCopyPriority), batchSize) {
+		if isDiskNearlyFull(filepath.Dir(f.path)) {
 			return errDiskFull
 		}
 		err := f.update(func(tx *bolt.Tx) error {
 			for _, key := range some {
-				e := old.readable([]byte(key))
+				e := old.readSalvageableEntry([]byte(key))
 				if e == nil {
 					continue
 				}
@@ -101,7 +101,7 @@ func (f *file) salvage(old *file) error {
 
 // readSalvageableEntry reads an entry from a damaged file. It omits the sources if only they are
 // unreadable, and returns nil if the entry itself is unreadable.
-func (f *file) readable(key []byte) (e *pb.HistoryEntry) {
+func (f *dbFile) readSalvageableEntry(key []byte) (e *pb.HistoryEntry) {
 	for _, withSources := range []bool{true, false} {
 		err := f.view(func(tx *bolt.Tx) (err error) {
 			e, err = readEntry(tx, key, withSources)

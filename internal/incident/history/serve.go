@@ -16,7 +16,7 @@ import (
 )
 
 // maxResponseBytes is the size from which no further entries are added to a response.
-const maxResponse = 1 << 20
+const maxResponseBytes = 1 << 20
 
 // Serve handles a request from another node's Peer.Pull. It returns the entries that changed after
 // the request's cursor or, if the request names a range, the entries in that range that the
@@ -27,28 +27,28 @@ func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, er
 	err := h.file.view(func(tx *bolt.Tx) error {
 		wanted := changedKeys(tx, req.GetCursor())
 		if req.GetRange() != "" {
-			wanted = unknownKeys(tx, req)
+			wanted = keysMissingAtPeer(tx, req)
 		}
 		size := 0
 		for cursor, key := range wanted {
-			if size >= maxResponse {
+			if size >= maxResponseBytes {
 				out.More = true
 				return nil
 			}
 			out.Cursor = bytes.Clone(cursor)
-			e := h.get(tx, key, true)
+			e := h.getEntry(tx, key, true)
 			size += proto.Size(e)
 			if e.GetIncident() != nil && req.GetSince() == nil {
 				// An older node cannot consolidate incidents, and would show each version of an
 				// attack.
 				e = incident.Entry(incident.Present(nil, e.GetIncident()))
 			}
-			if e != nil && !endOf(e).Before(since) {
+			if e != nil && !entryEndTime(e).Before(since) {
 				out.Entries = append(out.Entries, e)
 			}
 		}
 		if req.GetWithDigests() {
-			out.Digests = digests(tx, since)
+			out.Digests = rangeDigests(tx, since)
 		}
 		return nil
 	})
@@ -56,7 +56,7 @@ func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, er
 	defer h.mu.Unlock()
 	// The requester advances its cursor only after it has stored the entries. A cursor beyond that
 	// of the response belongs to another file.
-	stored := bytes.Compare(h.awaited, req.GetCursor()) <= 0 && bytes.Compare(req.GetCursor(), out.GetCursor()) <= 0
+	stored := bytes.Compare(h.awaitedCursor, req.GetCursor()) <= 0 && bytes.Compare(req.GetCursor(), out.GetCursor()) <= 0
 	servedChanges := err == nil && req.GetRange() == ""
 	if h.copied != nil && servedChanges && stored {
 		close(h.copied)
@@ -81,7 +81,7 @@ func (h *History) Copied() <-chan struct{} {
 	if err != nil || len(h.pending) > 0 {
 		return nil
 	}
-	h.awaited = latest
+	h.awaitedCursor = latest
 	if h.copied == nil {
 		h.copied = make(chan struct{})
 	}
@@ -109,10 +109,10 @@ func changedKeys(tx *bolt.Tx, cursor []byte) iter.Seq2[[]byte, []byte] {
 
 // keysMissingAtPeer yields a cursor and the key of each entry in the requested range that the
 // requester lacks or has in a different version.
-func unknownKeys(tx *bolt.Tx, req *pb.SyncHistoryRequest) iter.Seq2[[]byte, []byte] {
+func keysMissingAtPeer(tx *bolt.Tx, req *pb.SyncHistoryRequest) iter.Seq2[[]byte, []byte] {
 	known := slices.Sorted(slices.Values(req.GetKnown()))
 	return func(yield func(cursor, key []byte) bool) {
-		for key, sum := range checksums(tx, req.GetRange(), req.GetSince().AsTime()) {
+		for key, sum := range entryChecksums(tx, req.GetRange(), req.GetSince().AsTime()) {
 			_, same := slices.BinarySearch(known, sum)
 			if !same && bytes.Compare(key, req.GetCursor()) > 0 && !yield(key, key) {
 				return
@@ -123,7 +123,7 @@ func unknownKeys(tx *bolt.Tx, req *pb.SyncHistoryRequest) iter.Seq2[[]byte, []by
 
 // entryChecksums yields each key with the given prefix whose entry had not ended before since. The
 // value combines the stored checksums of the entry and of its sources.
-func checksums(tx *bolt.Tx, prefix string, since time.Time) iter.Seq2[[]byte, uint64] {
+func entryChecksums(tx *bolt.Tx, prefix string, since time.Time) iter.Seq2[[]byte, uint64] {
 	return func(yield func([]byte, uint64) bool) {
 		parts := []*bolt.Bucket{bucket(tx, entriesBucket), bucket(tx, sourcesBucket)}
 		c := bucket(tx, indexBucket).Cursor()
@@ -134,7 +134,7 @@ func checksums(tx *bolt.Tx, prefix string, since time.Time) iter.Seq2[[]byte, ui
 					sum = sum<<32 | uint64(binary.BigEndian.Uint32(value[len(value)-crc32.Size:]))
 				}
 			}
-			if !index(x).ended().Before(since.Truncate(time.Second)) && !yield(key, sum) {
+			if !indexEntry(x).ended().Before(since.Truncate(time.Second)) && !yield(key, sum) {
 				return
 			}
 		}
@@ -143,12 +143,12 @@ func checksums(tx *bolt.Tx, prefix string, since time.Time) iter.Seq2[[]byte, ui
 
 // rangeDigests returns the sum of the entry checksums for each key range. A range is a key prefix
 // that covers about one day.
-func digests(tx *bolt.Tx, since time.Time) map[string]uint64 {
+func rangeDigests(tx *bolt.Tx, since time.Time) map[string]uint64 {
 	out := map[string]uint64{}
-	for key, sum := range checksums(tx, "", since) {
+	for key, sum := range entryChecksums(tx, "", since) {
 		// This omits the last 14 digits of the nanoseconds, so a range covers 28 hours.
 		length := len("M017987")
-		if isIncident(key) {
+		if isIncidentKey(key) {
 			length = len("I20270102")
 		}
 		out[string(key[:min(len(key), length)])] += sum

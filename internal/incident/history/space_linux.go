@@ -12,7 +12,7 @@ const (
 // lacksDiskSpace reports whether writing the given number of bytes would leave less than the
 // reserved space free on the file system of dir. It returns false if the free space cannot be
 // determined.
-func lacksRoom(dir string, bytes int64) bool {
+func lacksDiskSpace(dir string, bytes int64) bool {
 	var fs unix.Statfs_t
 	if unix.Statfs(dir, &fs) != nil {
 		return false

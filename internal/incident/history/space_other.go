@@ -4,4 +4,4 @@ package history
 
 // lacksDiskSpace always returns false, because the free space is checked on Linux only. On other
 // systems the history is written until a write fails.
-func lacksRoom(string, int64) bool { return false }
+func lacksDiskSpace(string, int64) bool { return false }

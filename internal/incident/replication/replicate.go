@@ -15,14 +15,14 @@ import (
 
 const (
 	// pullInterval is how often a node polls each other node for new history entries.
-	pullEvery   = 2 * time.Second
-	pullTimeout = 10 * time.Second
+	pullInterval = 2 * time.Second
+	pullTimeout  = 10 * time.Second
 	// minPullPause is the minimum pause after each pull of about 1 MiB. It limits copying to about
 	// 20 MiB/s from each member.
-	minRest = 50 * time.Millisecond
+	minPullPause = 50 * time.Millisecond
 	// unsupportedRetryDelay is the delay before retrying a member that rejects the call because it
 	// runs an older version.
-	olderFor = time.Minute
+	unsupportedRetryDelay = time.Minute
 )
 
 // Replicate merges the histories of the other cluster members into h until ctx is done. It uses one
@@ -37,19 +37,19 @@ func Replicate(ctx context.Context, h *history.History, others func() map[string
 				continue
 			}
 			workers.Go(func() {
-				follow(ctx, h.AddPeer(name), func() pb.HistoryServiceClient { return others()[name] })
+				pullFromPeer(ctx, h.AddPeer(name), func() pb.HistoryServiceClient { return others()[name] })
 				h.RemovePeer(name)
 				followed.Delete(name)
 			})
 		}
-		_ = sleep.For(ctx, pullEvery) // The loop checks ctx.
+		_ = sleep.For(ctx, pullInterval) // The loop checks ctx.
 	}
 }
 
 // pullFromPeer pulls from one member until dial returns nil or ctx is done. While it copies, it
 // pauses for at least as long as each pull took, so that copying a whole history leaves CPU and
 // disk time for decisions.
-func follow(ctx context.Context, peer *history.Peer, dial func() pb.HistoryServiceClient) {
+func pullFromPeer(ctx context.Context, peer *history.Peer, dial func() pb.HistoryServiceClient) {
 	for client := dial(); client != nil; client = dial() {
 		began := time.Now()
 		received := false
@@ -60,12 +60,12 @@ func follow(ctx context.Context, peer *history.Peer, dial func() pb.HistoryServi
 			received = received || len(r.GetEntries()) > 0
 			return r, err
 		})
-		pause := pullEvery
+		pause := pullInterval
 		if code := status.Code(err); code == codes.Unimplemented || code == codes.PermissionDenied {
-			pause = olderFor
+			pause = unsupportedRetryDelay
 		} else if more || received && err == nil {
 			// Pull again soon, because the next request also confirms that the entries are stored.
-			pause = max(time.Since(began), minRest)
+			pause = max(time.Since(began), minPullPause)
 		}
 		if sleep.For(ctx, pause) != nil {
 			return

@@ -22,11 +22,11 @@ import (
 
 const (
 	// maxItemsPerMessage limits the number of reports, sums or other list items in one message.
-	perMessage = 2000
+	maxItemsPerMessage = 2000
 	// pauseAfterFullMessage is the pause after each message that is full of reports. Without it,
 	// all nodes would encode or decode 20,000 reports at the same moment and delay decisions. The
 	// pauses of one update add up to less than the second between two updates.
-	rest = 50 * time.Millisecond
+	pauseAfterFullMessage = 50 * time.Millisecond
 )
 
 // Encode converts an update into a sequence of messages, splitting its long lists into chunks of
@@ -55,13 +55,13 @@ func Encode(u incident.Update) []*pb.ShareTrafficRequest {
 	if u.Effects.Others != nil {
 		first.EffectUnknown = u.Effects.Others.NoAttack
 	}
-	for some := range slices.Chunk(slices.Sorted(maps.Keys(u.Effects.Mitigations)), perMessage) {
+	for some := range slices.Chunk(slices.Sorted(maps.Keys(u.Effects.Mitigations)), maxItemsPerMessage) {
 		r := next()
 		for _, id := range some {
 			r.Effects = append(r.Effects, &pb.MitigationEffect{Mitigation: fmt.Sprintf("M%d", id), Effect: u.Effects.Mitigations[id].Proto()})
 		}
 	}
-	for some := range slices.Chunk(u.Attacks, perMessage) {
+	for some := range slices.Chunk(u.Attacks, maxItemsPerMessage) {
 		r := next()
 		for _, report := range some {
 			one := report.Shared()
@@ -71,7 +71,7 @@ func Encode(u incident.Update) []*pb.ShareTrafficRequest {
 			r.Attacks = append(r.Attacks, one)
 		}
 	}
-	for some := range slices.Chunk(slices.Sorted(maps.Keys(u.Unreached)), perMessage) {
+	for some := range slices.Chunk(slices.Sorted(maps.Keys(u.Unreached)), maxItemsPerMessage) {
 		r := next()
 		for _, id := range some {
 			one := u.Unreached[id]
@@ -84,10 +84,10 @@ func Encode(u incident.Update) []*pb.ShareTrafficRequest {
 			lacking = append(lacking, &pb.UnreachedMitigation{Mitigation: uint64(id), Router: name, Since: incident.TimeProto(since)})
 		}
 	}
-	for some := range slices.Chunk(lacking, perMessage) {
+	for some := range slices.Chunk(lacking, maxItemsPerMessage) {
 		next().Lacking = some
 	}
-	for some := range slices.Chunk(u.Sums, perMessage) {
+	for some := range slices.Chunk(u.Sums, maxItemsPerMessage) {
 		r := next()
 		for _, sum := range some {
 			r.Sums = append(r.Sums, &pb.TrafficSum{
@@ -102,7 +102,7 @@ func Encode(u incident.Update) []*pb.ShareTrafficRequest {
 // pause. It returns no error, because the caller receives the cause when it closes the stream.
 func Send(ctx context.Context, send func(*pb.ShareTrafficRequest) error, requests []*pb.ShareTrafficRequest) {
 	for _, r := range requests {
-		if send(r) != nil || len(r.GetAttacks()) == perMessage && sleep.For(ctx, rest) != nil {
+		if send(r) != nil || len(r.GetAttacks()) == maxItemsPerMessage && sleep.For(ctx, pauseAfterFullMessage) != nil {
 			return
 		}
 	}

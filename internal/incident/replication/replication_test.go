@@ -40,7 +40,7 @@ func TestEncodeAndDecode(t *testing.T) {
 	whole.Effects = incident.Effects{
 		Attacks: map[incident.Key]*incident.Effect{full.Key: effect}, Mitigations: map[policy.MitigationID]*incident.Effect{7: effect}, Others: incident.NoEffect("none"),
 	}
-	for range perMessage + 1 {
+	for range maxItemsPerMessage + 1 {
 		whole.Attacks = append(whole.Attacks, full)
 	}
 	for _, row := range []struct {
@@ -78,7 +78,7 @@ func TestEncodeAndDecode(t *testing.T) {
 // A few attacks are told at once. Many are spread over some time, which ends before the next telling.
 func TestManyAttacksAreToldWithRests(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		for attacks, want := range map[int]time.Duration{perMessage - 1: 0, incident.MaxAttacks: 10 * rest} {
+		for attacks, want := range map[int]time.Duration{maxItemsPerMessage - 1: 0, incident.MaxAttacks: 10 * pauseAfterFullMessage} {
 			news, began, told := incident.Update{Attacks: make([]*incident.SignalRecord, attacks)}, time.Now(), 0
 			for i := range news.Attacks {
 				news.Attacks[i] = &incident.SignalRecord{}
