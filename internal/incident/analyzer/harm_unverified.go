@@ -35,8 +35,8 @@ func (e *harmEvidence) isOnline() bool {
 	// There may be a bottleneck behind the port.
 	lossElsewhere := assessment.Source == congestion.ByCounters && e.baselineSeemsLow()
 	floodPasses := e.hasSubstantialExcess() && !e.Limited && !e.Transfer
-	// With fair queueing, probes may get through although other traffic is lost.
 	baselineDropped := e.Left.Samples > 0 && !e.baselineLooksNormal()
+	// With fair queueing, probes may get through although other traffic is lost.
 	probesSpared := assessment.Source == congestion.ByProbes && floodPasses && baselineDropped
 	return assessment.State == congestion.Clear && !lossElsewhere && !probesSpared
 }
