@@ -48,7 +48,8 @@ type detectFlags struct {
 // read checks the flags and reads the config file.
 func (o *detectFlags) read(cfg *collector.Config, fromKafka bool) error {
 	if !o.on {
-		if o.observe || o.file != "" || o.shardText != "" || len(o.merge) > 0 {
+		usesDetectFlags := o.observe || o.file != "" || o.shardText != "" || len(o.merge) > 0
+		if usesDetectFlags {
 			return &client.UsageError{Text: "--observe, --shard, --merge-baselines and --detect-config need --detect"}
 		}
 		return nil

@@ -30,7 +30,8 @@ func (o *kafkaFlags) on() bool { return len(o.Brokers) > 0 }
 func (o *kafkaFlags) check() error {
 	if !o.on() {
 		texts := o.CAFile + o.CertFile + o.KeyFile + o.User + o.PasswordFile
-		if o.TLS || texts != "" || o.Topic != kafka.DefaultTopic || o.Mechanism != defaultMechanism {
+		changedDefault := o.Topic != kafka.DefaultTopic || o.Mechanism != defaultMechanism
+		if o.TLS || texts != "" || changedDefault {
 			return &client.UsageError{Text: "the --kafka-* flags need --kafka, such as --kafka 127.0.0.1:9092"}
 		}
 		return nil

@@ -190,7 +190,8 @@ func (a *app) importFrom(ctx context.Context, p *output.Printer, f *importFlags,
 	if f.protect && (len(a.servers) == 0 || f.dir != "") {
 		return &client.UsageError{Text: "--protect changes the documents of a cluster: set --server, and leave out --dir"}
 	}
-	if f.apply && (len(a.servers) == 0 || f.dir != "" || f.protect) {
+	hasConflictingFlag := f.dir != "" || f.protect
+	if f.apply && (len(a.servers) == 0 || hasConflictingFlag) {
 		return &client.UsageError{Text: "--apply changes the documents of a cluster: set --server, and leave out --dir and --protect"}
 	}
 	known, err := a.known(ctx, f.dir, f.alone, f.apply || f.protect)

@@ -62,7 +62,8 @@ func (a *app) readRouters(args, ignore []string) (backups, error) {
 		if err != nil {
 			damaged = append(damaged, importer.Finding{Text: err.Error()})
 		}
-		out.routers, out.problems = append(out.routers, all...), append(out.problems, findings...)
+		out.routers = append(out.routers, all...)
+		out.problems = append(out.problems, findings...)
 		for _, r := range all {
 			if other := files[r.Name]; other != "" && other != name {
 				twice = append(twice, importer.Finding{Place: name, Text: fmt.Sprintf("%s is in %s, too, and both are read; remove the older one", r.Name, other)})

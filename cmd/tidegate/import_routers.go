@@ -38,7 +38,9 @@ func (a *app) importRouters() *cobra.Command {
 	var ignore []string
 	c := a.local("routers FILE|DIR...", "print documents for the links in router configurations", importRoutersLong, cobra.MinimumNArgs(1),
 		func(ctx context.Context, p *output.Printer, args []string) error {
-			if list && check || f.protect && (list || check) {
+			listAndCheck := list && check
+			protectAndList := f.protect && (list || check)
+			if listAndCheck || protectAndList {
 				return &client.UsageError{Text: "--list, --check and --protect exclude each other: --check lists what is not protected"}
 			}
 			if f.dir == "" {

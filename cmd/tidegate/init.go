@@ -147,7 +147,9 @@ func (a *app) answer(cmd *cobra.Command, plan *newnode.ClusterSpec, there *node.
 	var missing, example []string
 	cluster, port := plan.Cluster, plan.Port
 	questions := plan.Questions(there)
-	if cmd.Flags().Changed("cluster") && plan.Cluster != cluster || cmd.Flags().Changed("port") && plan.Port != port {
+	clusterConflicts := cmd.Flags().Changed("cluster") && plan.Cluster != cluster
+	portConflicts := cmd.Flags().Changed("port") && plan.Port != port
+	if clusterConflicts || portConflicts {
 		return &client.UsageError{Text: fmt.Sprintf("node %s exists, of cluster %s with port %d: %s; leave out --cluster and --port to add nodes to it, or write another --dir",
 			there.Node, plan.Cluster, plan.Port, plan.File())}
 	}
@@ -163,7 +165,8 @@ func (a *app) answer(cmd *cobra.Command, plan *newnode.ClusterSpec, there *node.
 				return &client.UsageError{Text: fmt.Sprintf("--%s: %s", q.Flag, err)}
 			}
 		case q.Need == newnode.Must:
-			missing, example = append(missing, "--"+q.Flag), append(example, "--"+q.Flag+" "+cmp.Or(q.Default, "ADDRESS"))
+			missing = append(missing, "--"+q.Flag)
+			example = append(example, "--"+q.Flag+" "+cmp.Or(q.Default, "ADDRESS"))
 			open = append(open, q)
 		case q.Need == newnode.Offer:
 			open = append(open, q)

@@ -23,7 +23,8 @@ It needs Linux, root, iproute2 and nftables. The file may use what tidegate lab 
 			if err != nil {
 				return err
 			}
-			o.Log, o.Publish = a.stderr, true
+			o.Log = a.stderr
+			o.Publish = true
 			n, err := topology.Up(ctx, t, o)
 			if err != nil {
 				return err

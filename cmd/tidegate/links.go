@@ -69,7 +69,8 @@ separator is that of your country, which is ";" wherever decimals have a comma.
 		})
 	c.PreRun = func(*cobra.Command, []string) {
 		if a.format == "csv" {
-			a.format, csv = string(output.Table), true
+			a.format = string(output.Table)
+			csv = true
 		}
 	}
 	f := c.Flags()
@@ -128,7 +129,8 @@ func (a *app) linksPlan() *cobra.Command {
 			}
 			req := &pb.PlanLinksRequest{Reason: reason}
 			if given("block") {
-				if !given("due") || given("owner") || given("notes") || given("moves-to") {
+				hasCustomerFlags := given("owner") || given("notes") || given("moves-to")
+				if !given("due") || hasCustomerFlags {
 					return &client.UsageError{Text: "a block has --due, and nothing else"}
 				}
 				req.Block, req.Due = block, due

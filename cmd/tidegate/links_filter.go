@@ -85,7 +85,8 @@ func (a *app) linksFilter() *cobra.Command {
 			return err
 		})
 	c.Args = func(c *cobra.Command, args []string) error {
-		if f.record != "" || len(args) == 0 && (!f.all || f.denying) {
+		needsBlock := !f.all || f.denying
+		if f.record != "" || len(args) == 0 && needsBlock {
 			return exactly("BLOCK")(c, args)
 		}
 		return nil
@@ -114,7 +115,9 @@ func filterFormats() string {
 
 // recordFilter records what stands at the edge.
 func (f *filterFlags) recordFilter(ctx context.Context, a *app, c *client.Client, p *output.Printer, block string) error {
-	if f.format != "" || f.all || f.denying || f.hitsGiven || len(f.neighbours)+len(f.outside) > 0 {
+	hasFilterFlags := f.all || f.denying || f.hitsGiven
+	hasEdgeFlags := len(f.neighbours)+len(f.outside) > 0
+	if f.format != "" || hasFilterFlags || hasEdgeFlags {
 		return &client.UsageError{Text: "--record only records what is in place; leave out --format, --all, --denying, --hits, --neighbour and --outside"}
 	}
 	why, err := f.write.why()
@@ -186,7 +189,8 @@ func (f *filterFlags) addBlocks(config *filter.Config, summary *pb.GetLinkSummar
 			if err != nil {
 				return err
 			}
-			block.Denying, config.Checked = true, append(config.Checked, checked...)
+			block.Denying = true
+			config.Checked = append(config.Checked, checked...)
 		case block.Denying && b.GetHeldBack() > 0:
 			return tooEarly(block.Name, "it is recorded as denying, but "+strings.Join(b.GetHeldBackBy(), ", ")+" would be cut off; record it as counting, and print again")
 		}

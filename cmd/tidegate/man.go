@@ -36,7 +36,8 @@ func helpToMarkdown(c *cobra.Command) {
 			paragraphs[i] = escape.Replace(p)
 		}
 	}
-	c.Long, c.DisableAutoGenTag = strings.Join(paragraphs, "\n\n"), true
+	c.Long = strings.Join(paragraphs, "\n\n")
+	c.DisableAutoGenTag = true
 	for _, sub := range c.Commands() {
 		helpToMarkdown(sub)
 	}

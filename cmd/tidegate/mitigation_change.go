@@ -45,7 +45,8 @@ func (a *app) mitigationChange() *cobra.Command {
 			if err := a.forewarn(ctx, p, &f, &pb.PreviewRequest{Change: req}); err != nil {
 				return err
 			}
-			req.RequestId, req.Reason = f.write.id(a), reason
+			req.RequestId = f.write.id(a)
+			req.Reason = reason
 			return a.ask(ctx, func(ctx context.Context, c *client.Client) error {
 				r, err := c.Mitigations.Change(ctx, req)
 				if err != nil {

@@ -20,7 +20,8 @@ import (
 // A user at a terminal is asked to confirm; otherwise the request goes ahead.
 func (a *app) forewarn(ctx context.Context, p *output.Printer, f *startFlags, order *pb.PreviewRequest) error {
 	doubt := userinput.MatchDoubt(f.match)
-	if doubt == "" && len(f.actions()) > 0 && !f.action.GetDiscard() && f.action.GetUpstream() == "" {
+	mayDiscard := len(f.actions()) == 0 || f.action.GetDiscard() || f.action.GetUpstream() != ""
+	if doubt == "" && !mayDiscard {
 		return nil
 	}
 	var v *pb.Verdict
@@ -41,7 +42,9 @@ func (a *app) forewarn(ctx context.Context, p *output.Printer, f *startFlags, or
 	if p.Width > 0 { // the answer goes to the terminal as well
 		p.Confirmed = v.GetCaution()
 	}
-	if in, ok := a.stdin.(*os.File); !f.yes && ok && term.IsTerminal(int(in.Fd())) && !saysYes(ctx, a.stdin, a.stderr) {
+	in, isFile := a.stdin.(*os.File)
+	interactive := !f.yes && isFile && term.IsTerminal(int(in.Fd()))
+	if interactive && !saysYes(ctx, a.stdin, a.stderr) {
 		return &client.RefusedError{Verdict: &pb.Verdict{Code: "not_confirmed", Text: "nothing was changed"}}
 	}
 	return nil

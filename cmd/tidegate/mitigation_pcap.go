@@ -100,7 +100,8 @@ func firstReport(ctx context.Context, c *client.Client, customer string, targets
 			return first, err
 		}
 		at := a.GetFirstReported().AsTime()
-		if slices.ContainsFunc(attacked, func(p netip.Prefix) bool { return slices.ContainsFunc(targets, p.Overlaps) }) && (first.IsZero() || at.Before(first)) {
+		hitsTargets := slices.ContainsFunc(attacked, func(p netip.Prefix) bool { return slices.ContainsFunc(targets, p.Overlaps) })
+		if hitsTargets && (first.IsZero() || at.Before(first)) {
 			first = at
 		}
 	}

@@ -13,7 +13,8 @@ import (
 
 // takePrepared fills in the flags from the prepared rules of the attack that --prepared names.
 func (f *startFlags) takePrepared(ctx context.Context, c *client.Client) error {
-	if len(f.targets) > 0 || f.vector != "" || f.match != "" || len(f.actions()) > 0 {
+	hasMatch := f.vector != "" || f.match != ""
+	if len(f.targets) > 0 || hasMatch || len(f.actions()) > 0 {
 		return &client.UsageError{Text: "--prepared brings its own targets, matches and action; leave those flags out"}
 	}
 	list, err := c.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: api.MaxListed})

@@ -175,7 +175,8 @@ func (a *app) mitigationStart() *cobra.Command {
 			}
 			p.Prepared(f.preparedFor)
 			req := f.request(cmd)
-			req.Reason, req.BreakGlass = reason, f.breakGlass
+			req.Reason = reason
+			req.BreakGlass = f.breakGlass
 			if err := a.forewarn(ctx, p, &f, &pb.PreviewRequest{Start: req}); err != nil {
 				return err
 			}

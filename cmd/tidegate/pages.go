@@ -51,7 +51,8 @@ func (a *app) mitigationPages(ctx context.Context, c *client.Client, req *pb.Lis
 	}
 	return pagesOf(ctx, func(ctx context.Context, token string) (*pb.ListResponse, error) {
 		if req.GetPage() < 2 {
-			req.PageSize, req.PageToken = min(left, listedPage), token
+			req.PageSize = min(left, listedPage)
+			req.PageToken = token
 		}
 		r, err := c.Mitigations.List(ctx, req)
 		if err != nil {

@@ -49,10 +49,11 @@ func (a *app) policyDefaults() *cobra.Command {
 				return &client.UsageError{Text: "the default policies are printed as YAML with comments only: leave out -o"}
 			}
 			text := defaultPolicies
+			printsTestFile := cases || example
 			switch {
 			case cases && example:
 				return &client.UsageError{Text: "--cases and --example are two files: print one after the other"}
-			case scrubber != "" && (cases || example || !inv.IsName(scrubber)):
+			case scrubber != "" && (printsTestFile || !inv.IsName(scrubber)):
 				return &client.UsageError{Text: "--scrubber takes the name of a Scrubber document, and goes with neither --cases nor --example"}
 			case scrubber != "":
 				text += strings.Replace(defaultScrubber, "NAME", strconv.Quote(scrubber), 1)

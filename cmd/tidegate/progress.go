@@ -23,7 +23,8 @@ func (a *app) progress(what string) (done func()) {
 const clearLine = "\r\x1b[K"
 
 func tellProgress(w io.Writer, what string) (done func()) {
-	began, stop, ended := time.Now(), make(chan struct{}), make(chan struct{})
+	began := time.Now()
+	stop, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
 		tick := time.NewTicker(time.Second)

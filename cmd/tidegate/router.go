@@ -163,7 +163,8 @@ func (f *setupFlags) check() (setup.Format, error) {
 
 // checkInterface refuses what no router calls an interface, and what could end a line of its configuration.
 func checkInterface(flag, name string) error {
-	if name == "" || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("\"'`;{}<>#!\\", r) }) {
+	isForbidden := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("\"'`;{}<>#!\\", r) }
+	if name == "" || strings.ContainsFunc(name, isForbidden) {
 		return &client.UsageError{Text: fmt.Sprintf("--%s: %q is not the name of an interface", flag, name)}
 	}
 	return nil
@@ -259,7 +260,8 @@ func addressOf(text string) netip.Addr {
 
 // reachable refuses a discard route that would take the router's own way to an address.
 func reachable(r *wanted.Router, a netip.Addr, owner string) error {
-	if !a.IsValid() || a != r.DiscardIPv4 && a != r.DiscardIPv6 {
+	isDiscardNextHop := a == r.DiscardIPv4 || a == r.DiscardIPv6
+	if !a.IsValid() || !isDiscardNextHop {
 		return nil
 	}
 	return &client.UsageError{Text: fmt.Sprintf("%s would discard everything to %s: %s is its address, and the next hop of blackholes in the document of %[1]s; "+
@@ -268,7 +270,9 @@ func reachable(r *wanted.Router, a netip.Addr, owner string) error {
 
 // complete adds what the flags say.
 func (f *setupFlags) complete(c *setup.Config) error {
-	c.Outside, c.Inside, c.Again = f.outside, f.inside, f.again
+	c.Outside = f.outside
+	c.Inside = f.inside
+	c.Again = f.again
 	if f.asn != 0 {
 		c.NodeASN = flowspec.ASN(f.asn)
 	}
@@ -289,7 +293,7 @@ func (f *setupFlags) complete(c *setup.Config) error {
 	for _, text := range f.nodes {
 		name, address, _ := strings.Cut(text, "=")
 		a, err := netip.ParseAddr(address)
-		if err != nil || auth.CheckName(name) != nil || a.Zone() != "" || !a.IsGlobalUnicast() && !a.IsLoopback() {
+		if err != nil || auth.CheckName(name) != nil || !isPeerAddress(a) {
 			return &client.UsageError{Text: fmt.Sprintf("--node: %q is not NAME=ADDRESS, e.g. n1=192.0.2.1", text)}
 		}
 		if given[name] {
@@ -319,12 +323,18 @@ func (f *setupFlags) addClients(c *setup.Config) error {
 	}
 	for _, text := range f.clients {
 		a, err := netip.ParseAddr(text)
-		if err != nil || a.Zone() != "" || !a.IsGlobalUnicast() && !a.IsLoopback() {
+		if err != nil || !isPeerAddress(a) {
 			return &client.UsageError{Text: fmt.Sprintf("--client: %q is not the address of a router, e.g. 192.0.2.21", text)}
 		}
 		c.Clients = append(c.Clients, a)
 	}
 	return nil
+}
+
+// isPeerAddress reports whether a can be the address of a BGP neighbour: a global unicast or
+// loopback address without a zone.
+func isPeerAddress(a netip.Addr) bool {
+	return a.Zone() == "" && (a.IsGlobalUnicast() || a.IsLoopback())
 }
 
 // apart refuses what no router can tell apart: it knows its neighbours by their addresses.

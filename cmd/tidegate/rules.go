@@ -30,7 +30,8 @@ func (a *app) rulesCommand() *cobra.Command {
 	c := a.readCommand("rules", "list the announced rules and their state; with -o wide, on each session", rulesLong, exactly(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if p.Format == output.Table {
-				req.MostRouters, p.Owner = listedRouters, owners(ctx, c)
+				req.MostRouters = listedRouters
+				p.Owner = owners(ctx, c)
 			}
 			return p.RulePages(a.rulePages(ctx, c, &req))
 		})
@@ -51,7 +52,9 @@ const (
 // rulePages asks for the rules that req selects.
 func (a *app) rulePages(ctx context.Context, c *client.Client, req *pb.ListRulesRequest) iter.Seq2[*pb.ListRulesResponse, error] {
 	return pagesOf(ctx, func(ctx context.Context, token string) (*pb.ListRulesResponse, error) {
-		if req.PageSize, req.PageToken = nextPage, token; token == "" {
+		req.PageToken = token
+		req.PageSize = nextPage
+		if token == "" {
 			req.PageSize = firstPage
 		}
 		return c.ListRules(ctx, req)

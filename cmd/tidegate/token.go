@@ -51,7 +51,11 @@ token; without it the token is printed, and cannot be shown again.
 				return &client.UsageError{Text: err.Error()}
 			}
 			hash := auth.TokenHash(token)
-			req.Name, req.Hash, req.Lifetime, req.Reason, req.RequestId = args[0], hex.EncodeToString(hash[:]), durationpb.New(lifetime), why, w.id(a)
+			req.Name = args[0]
+			req.Hash = hex.EncodeToString(hash[:])
+			req.Lifetime = durationpb.New(lifetime)
+			req.Reason = why
+			req.RequestId = w.id(a)
 			if out != "" {
 				if err := a.tokenDir(out, token); err != nil {
 					return err
