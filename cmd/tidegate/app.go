@@ -17,34 +17,42 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/output"
 )
 
-// app is what all commands share: the surroundings and the flags of the root command.
+// app holds the state that all commands share: the process environment, which tests can replace,
+// and the flags of the root command.
 type app struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
 	env            func(string) string
 	now            func() time.Time
 	location       *time.Location
-	system         string // directory of the node that this machine runs as a service; empty: none
+	// systemNodeDir is the configuration directory of the node that this machine runs as a service.
+	// If it is empty, commands do not look for a local node.
+	system string
 
 	servers []string
 	tlsDir  string
 	format  string
 	timeout time.Duration
-	// timeoutGiven says that the user gave the timeout.
+	// timeoutGiven is true if the user set --timeout explicitly.
 	timeoutGiven bool
-	// consistent has reads see every write that was acknowledged before.
+	// consistent makes reads linearizable, so that they see every write that was acknowledged
+	// earlier.
 	consistent bool
 
-	// configError is what is wrong in the config file of the system's node, until the user has been told.
+	// configError is the error in the local node's config file. It is reset to nil once it has been
+	// printed.
 	configError error
 
-	// running is set when a command's own code starts: an error before that is a matter of usage.
+	// commandStarted is set when a command's own code starts. An error before that point is a usage
+	// error.
 	running bool
-	// requestID is that of the write that was sent: who does not know its outcome needs it.
+	// requestID is the ID of the write request that was sent. The user needs it to retry a write
+	// whose outcome is unknown.
 	requestID string
 }
 
-// patience is how long a call is repeated while no server can take it: an election takes one or two seconds.
+// retryPeriod is how long a call is retried while every server is unavailable. It outlasts a leader
+// election, which takes one or two seconds.
 const patience = 5 * time.Second
 
 // run executes one command line and returns the exit code.
@@ -70,30 +78,33 @@ func (a *app) run(ctx context.Context, args []string) int {
 	return code
 }
 
-// tellRepeat says how to repeat a write whose outcome is not known.
+// printRetryHint prints the --request-id flag with which the user can safely retry a write. It
+// prints nothing unless a write was sent and the exit code leaves its outcome unknown.
 func (a *app) tellRepeat(code int) {
 	if a.requestID != "" && (code == client.ExitUnavailable || code == client.ExitFailed) {
 		fmt.Fprintf(a.stderr, "To repeat this write without doing it twice, add --request-id %s\n", a.requestID)
 	}
 }
 
-// notice tells of something on the way to an answer.
+// printNotice prints a warning or an informational message to standard error.
 func (a *app) notice(text string) {
 	_, width := a.terminal(a.stderr)
 	output.Paragraph(a.stderr, "tidegate: ", text, width)
 }
 
-// toldError is an error that the user has been told already; it only sets the exit code.
+// printedError wraps an error that the command's output has already explained. It determines the
+// exit code, but is not printed again.
 type toldError struct{ err error }
 
 func (e *toldError) Error() string { return e.err.Error() }
 func (e *toldError) Unwrap() error { return e.err }
 
-// complain prints an error as one paragraph, and what is wrong field by field below it.
+// printError prints the message of err to standard error, followed by a list of its field
+// violations.
 func (a *app) complain(err error) {
 	e := client.Explain(err)
 	if a.requestID == "" {
-		// What only reads, or judges without doing, leaves nothing in doubt.
+		// No write was sent, so the message must not warn of an unknown outcome.
 		e = client.ExplainRead(err)
 	}
 	_, width := a.terminal(a.stderr)
@@ -109,7 +120,8 @@ func (a *app) complain(err error) {
 	}
 }
 
-// terminal says whether w takes colour, and how wide it is; what is no terminal is 100 columns wide.
+// terminalInfo returns whether w supports colour, and its width in columns. A writer that is not a
+// terminal counts as 100 columns wide.
 func (a *app) terminal(w io.Writer) (colour bool, width int) {
 	if f, ok := w.(*os.File); ok {
 		if colour, width = output.Terminal(f, a.env); width > 0 {
@@ -119,7 +131,7 @@ func (a *app) terminal(w io.Writer) (colour bool, width int) {
 	return false, 100
 }
 
-// printer prints in the format that -o asks for.
+// newPrinter returns a printer that writes to standard output in the format selected by -o.
 func (a *app) printer() (*output.Printer, error) {
 	f, wide, err := output.ParseFormat(a.format)
 	if err != nil {
@@ -129,24 +141,28 @@ func (a *app) printer() (*output.Printer, error) {
 	return &output.Printer{W: a.stdout, Format: f, Wide: wide, Colour: colour, Width: width, Now: a.now(), Location: a.location}, nil
 }
 
-// body is that of a command that asks a cluster.
+// clientRunFunc implements a command that calls the cluster's API through c and prints its result
+// with p.
 type body func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error
 
-// command makes a command that asks a cluster.
+// newClientCommand returns a command that runs f with a cluster client. The --timeout flag limits
+// the total run time of f.
 func (a *app) command(use, short, long string, args cobra.PositionalArgs, f body) *cobra.Command {
 	return a.local(use, short, long, args, func(ctx context.Context, p *output.Printer, args []string) error {
 		return a.ask(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, c, p, args) })
 	})
 }
 
-// readCommand is command for long answers: --timeout counts for each of them, and not for how long the line takes to bring it.
+// newLongRunningCommand is like newClientCommand, but sets no overall deadline. The --timeout flag
+// limits the wait for each response to begin, so that a large response can still arrive over a slow
+// connection.
 func (a *app) readCommand(use, short, long string, args cobra.PositionalArgs, f body) *cobra.Command {
 	return a.local(use, short, long, args, func(ctx context.Context, p *output.Printer, args []string) error {
 		return a.connect(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, c, p, args) })
 	})
 }
 
-// ask calls f with a client of the cluster, for as long as an answer may take.
+// withClientAndTimeout calls f with a cluster client and a context that expires after --timeout.
 func (a *app) ask(ctx context.Context, f func(context.Context, *client.Client) error) error {
 	return a.connect(ctx, func(ctx context.Context, c *client.Client) error {
 		ctx, cancel := context.WithTimeout(ctx, a.timeout)
@@ -155,7 +171,7 @@ func (a *app) ask(ctx context.Context, f func(context.Context, *client.Client) e
 	})
 }
 
-// connect calls f with a client of the cluster.
+// withClient creates a cluster client, calls f with it and closes it.
 func (a *app) connect(ctx context.Context, f func(context.Context, *client.Client) error) error {
 	if a.timeout <= 0 {
 		return &client.UsageError{Text: fmt.Sprintf("--timeout %s leaves no time for an answer; write a duration such as 15s", a.timeout)}
@@ -171,10 +187,11 @@ func (a *app) connect(ctx context.Context, f func(context.Context, *client.Clien
 	return c.Close()
 }
 
-// waiting tells of a server that is slow to answer.
+// showWaitingFor shows a progress message while a server is slow to respond, until done is called.
 func (a *app) waiting(server string) (done func()) { return a.progress("waiting for " + server) }
 
-// local makes a command that needs no cluster.
+// newCommand returns a command that runs f with a printer for the selected output format. It
+// creates no cluster client.
 func (a *app) local(use, short, long string, args cobra.PositionalArgs,
 	f func(ctx context.Context, p *output.Printer, args []string) error,
 ) *cobra.Command {
@@ -191,7 +208,8 @@ func (a *app) local(use, short, long string, args cobra.PositionalArgs,
 	}
 }
 
-// group makes a command that only holds others.
+// newCommandGroup returns a command that only contains subcommands. Run without arguments, it
+// prints its help.
 func (a *app) group(use, short, long string, subs ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{
 		Use: use, Short: short, Long: long,
@@ -206,6 +224,8 @@ func (a *app) group(use, short, long string, subs ...*cobra.Command) *cobra.Comm
 	return c
 }
 
+// unknownCommandError returns the usage error for an unknown subcommand of cmd. The error explains
+// that the feature is unsupported, or suggests similar commands if there are any.
 func unknownCommand(cmd *cobra.Command, word string) error {
 	text := fmt.Sprintf("%q is not a command of %s", word, cmd.CommandPath())
 	if why := unsupported(word); why != "" {
@@ -218,12 +238,13 @@ func unknownCommand(cmd *cobra.Command, word string) error {
 	}
 	if len(near) > 0 {
 		slices.Sort(near)
-		text += fmt.Sprintf(`; did you mean "%s"?`, strings.Join(near, `" or "`)) // %q would escape the quotes between them
+		// Using %q would escape the quotes between the suggestions.
+		text += fmt.Sprintf(`; did you mean "%s"?`, strings.Join(near, `" or "`))
 	}
 	return &client.UsageError{Text: text}
 }
 
-// exactly wants the named arguments, no more and no fewer.
+// exactArgs returns a validator that requires exactly the named positional arguments.
 func exactly(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch {
@@ -237,7 +258,7 @@ func exactly(names ...string) cobra.PositionalArgs {
 	}
 }
 
-// writeFlags are the flags of every command that changes something.
+// writeFlags holds the --reason and --request-id flags of commands that change state.
 type writeFlags struct{ reason, requestID string }
 
 func (w *writeFlags) add(c *cobra.Command) {
@@ -245,7 +266,7 @@ func (w *writeFlags) add(c *cobra.Command) {
 	c.Flags().StringVar(&w.requestID, "request-id", "", "id of this write: to repeat one whose outcome is unknown, give its id (default: random)")
 }
 
-// why returns the reason, which must be given.
+// requireReason returns the value of --reason as valid UTF-8, or a usage error if it is blank.
 func (w *writeFlags) why() (string, error) {
 	if strings.TrimSpace(w.reason) == "" {
 		return "", &client.UsageError{Text: `--reason is missing; say why, e.g. --reason "DNS flood, ticket 4711"; it is recorded with the change`}
@@ -253,7 +274,8 @@ func (w *writeFlags) why() (string, error) {
 	return client.UTF8(w.reason), nil
 }
 
-// id returns the request id, a random one by default.
+// ensureRequestID returns the value of --request-id, and generates a random ID if the flag is not
+// set. It also records the ID in a for the retry hint.
 func (w *writeFlags) id(a *app) string {
 	if w.requestID == "" {
 		w.requestID = rand.Text()
@@ -262,7 +284,8 @@ func (w *writeFlags) id(a *app) string {
 	return w.requestID
 }
 
-// told marks an error whose story the printed answer has told.
+// alreadyPrinted marks err as explained by the command's output, so that it only sets the exit
+// code. It returns nil if err is nil.
 func told(err error) error {
 	if err == nil {
 		return nil

@@ -41,16 +41,20 @@ would be refused.
   tidegate plan -f inventory/ --prune             as if the files were the whole inventory
   tidegate plan -f inventory/ --routers DIR       name the subnets of your routers that would not be protected`
 
-// documentFlags are what apply and plan have in common.
+// documentFlags holds the flags that apply and plan share, and the documents loaded from their
+// files. Other commands also use it to load documents.
 type documentFlags struct {
 	files []string
 	prune bool
 	allow uint32
-	// untested accepts profiles without a recorded run, as if each Router document said so.
+	// acceptUntested accepts router profiles without a recorded test run, as if their Router
+	// documents set accept_untested.
 	untested bool
-	deletes  []string       // KIND/NAME
-	size     *api.ApplySize // nil: no limit, for commands other than apply and plan
-	loaded   []*manifest.Document
+	deletes  []string // KIND/NAME
+	// size checks the files against the size limits of an apply request. It is nil, meaning no
+	// limit, for commands other than apply and plan.
+	size   *api.ApplySize
+	loaded []*manifest.Document
 }
 
 func (f *documentFlags) add(c *cobra.Command) {
@@ -62,7 +66,8 @@ func (f *documentFlags) add(c *cobra.Command) {
 	c.MarkFlagRequired("file") //nolint:errcheck // fails only for a flag that does not exist
 }
 
-// read returns the files of each -f.
+// readFiles returns the files below each -f argument, one list per argument. It prints the names of
+// skipped files, and fails if the files exceed the size limits of an apply request.
 func (f *documentFlags) read(a *app) ([][]strict.File, error) {
 	var all [][]strict.File
 	for _, path := range f.files {
@@ -92,9 +97,11 @@ func (f *documentFlags) read(a *app) ([][]strict.File, error) {
 	return all, f.estimate(slices.Concat(all...))
 }
 
-// estimate refuses long files whose documents are past the limits of an apply, by a sample of them.
+// checkEstimatedSize parses a sample of large input files, and returns an error if all of their
+// documents would exceed the limits of an apply request.
 func (f *documentFlags) estimate(files []strict.File) error {
-	const long, sample = 8 << 20, 1 << 20 // octets; shorter files are parsed in about a second
+	// The sizes are in bytes. Smaller input is parsed completely in about a second.
+	const long, sample = 8 << 20, 1 << 20
 	size := 0
 	for _, file := range files {
 		size += len(file.Data)
@@ -105,7 +112,9 @@ func (f *documentFlags) estimate(files []strict.File) error {
 	return f.size.Estimate(manifest.ParseSample(files, sample))
 }
 
-// measure refuses files past the limits of an apply, which would take seconds to parse. err is that of strict.Read.
+// checkFileSizes adds files to the running total, and returns an error if the total exceeds the
+// limits of an apply request. This avoids spending seconds on parsing them. The argument err is the
+// error from strict.Read.
 func (f *documentFlags) measure(files []strict.File, err error) error {
 	if f.size == nil {
 		return nil
@@ -121,7 +130,8 @@ func (f *documentFlags) measure(files []strict.File, err error) error {
 	return nil
 }
 
-// load returns the documents of the files; what is wrong in them is a matter of usage.
+// loadDocuments reads and parses the files and returns their documents. It reports any failure as a
+// usage error. For a very large inventory, it also raises the default timeout.
 func (f *documentFlags) load(a *app) ([]*pb.Document, error) {
 	all, err := f.read(a)
 	if err != nil {
@@ -144,14 +154,17 @@ func (f *documentFlags) load(a *app) ([]*pb.Document, error) {
 		}
 	}
 	if !a.timeoutGiven && api.GoesInParts(pb.InventoryService_Plan_FullMethodName, &pb.PlanRequest{Documents: out}) {
-		a.timeout = max(a.timeout, api.PartsTimeout) // judging so many takes seconds, on a busy machine many
+		// The server needs seconds to validate this many documents, and longer if it is busy.
+		a.timeout = max(a.timeout, api.PartsTimeout)
 	}
 	return out, nil
 }
 
-// warnOfRates says how ambiguous rates are read. Earlier versions accepted them, so they are not refused.
+// warnOfAmbiguousRates prints how ambiguous rates in docs are interpreted. Such rates are not
+// rejected, because earlier versions accepted them.
 func (a *app) warnOfRates(docs []*manifest.Document) {
-	const named = 10 // a generated file has the same mistake in every document
+	// The list is limited because a generated file repeats the same mistake in every document.
+	const named = 10
 	var warnings []string
 	for _, d := range docs {
 		warnings = append(warnings, d.AmbiguousRates()...)
@@ -164,7 +177,7 @@ func (a *app) warnOfRates(docs []*manifest.Document) {
 	}
 }
 
-// refs are the documents to delete.
+// deleteRefs parses the values of --delete into document references.
 func (f *documentFlags) refs() ([]*pb.DocumentRef, error) {
 	var out []*pb.DocumentRef
 	for _, text := range f.deletes {
@@ -177,11 +190,14 @@ func (f *documentFlags) refs() ([]*pb.DocumentRef, error) {
 	return out, nil
 }
 
-// asksForAcceptance reports whether the router's profile has no recorded run. Others are left as they are, so that an
-// acceptance is never there before it is needed.
+// needsAcceptUntested reports whether the router's profile may lack a recorded test run. The flag
+// --accept-untested changes only such routers, so that no document gets accept_untested before it
+// needs it.
 func asksForAcceptance(r *pb.Router) bool {
 	p, known := profile.Lookup(r.GetProfile())
-	if !known { // a Profile document, whose base only the cluster may know
+	if !known {
+		// The name refers to a Profile document, whose base profile may be known only to the
+		// cluster.
 		return r.GetProfile() != ""
 	}
 	_, admitted := p.Admit(false)
@@ -226,7 +242,8 @@ func (a *app) applyCommand() *cobra.Command {
 	return cmd
 }
 
-// applyDocuments sends an apply, and prints its result. Errors name their place in the loaded documents, if there are any.
+// applyDocuments sends an apply request and prints its result. If loaded is not empty, validation
+// errors include their position in the source files.
 func (a *app) applyDocuments(ctx context.Context, p *output.Printer, req *pb.ApplyRequest, loaded []*manifest.Document) error {
 	if !a.timeoutGiven && api.GoesInParts(pb.InventoryService_Apply_FullMethodName, req) {
 		a.timeout = max(a.timeout, api.PartsTimeout)

@@ -9,17 +9,20 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// defaultProposal is the one default policy that a cluster of level 4 cannot store.
+// defaultProposal is the name of the only default policy that a cluster at cluster level 4 cannot
+// store.
 const defaultProposal = "default-proposal"
 
-// dropDefaultProposal returns the loaded documents without that policy while the cluster is at level 4, so that a script that applies
-// the output of "policy defaults" goes on working during an upgrade. A proposal policy of another name is still refused.
+// dropDefaultProposal returns docs without the policy defaultProposal if the cluster is at cluster
+// level 4. This keeps scripts that apply the output of "policy defaults" working during an upgrade.
+// A proposal policy with another name is still rejected.
 func (f *documentFlags) dropDefaultProposal(ctx context.Context, a *app, docs []*pb.Document) ([]*pb.Document, error) {
 	i := slices.IndexFunc(docs, func(d *pb.Document) bool {
 		p := d.GetPolicy()
 		return p.GetName() == defaultProposal && p.GetRequire() == "proposal"
 	})
-	if i < 0 || len(docs) == 1 { // alone, it was asked for on purpose
+	if i < 0 || len(docs) == 1 {
+		// If the policy is the only document, the user applies it on purpose.
 		return docs, nil
 	}
 	err := a.ask(ctx, func(ctx context.Context, c *client.Client) error {
@@ -27,7 +30,8 @@ func (f *documentFlags) dropDefaultProposal(ctx context.Context, a *app, docs []
 		if err != nil || policy.Level(status.GetLevel()) != policy.LevelDefence {
 			return err
 		}
-		f.loaded = slices.Delete(f.loaded, i, i+1) // errors are located by index
+		// Keep both lists aligned, because errors refer to documents by index.
+		f.loaded = slices.Delete(f.loaded, i, i+1)
 		docs = slices.Delete(docs, i, i+1)
 		a.notice("policy " + defaultProposal + " is left out until the upgrade is finalized: run tidegate cluster finalize, then apply again")
 		return nil

@@ -90,7 +90,7 @@ func (a *app) approvalApprove() *cobra.Command {
 	return cmd
 }
 
-// addBreakGlass adds the flag that passes an approval.
+// addBreakGlassFlag adds the --break-glass flag, which bypasses a required approval.
 func addBreakGlass(c *cobra.Command, set *bool) {
 	c.Flags().BoolVar(set, "break-glass", false, "act without approval; every node logs it, and a mitigation ends after break_glass_lifetime")
 }

@@ -40,7 +40,8 @@ estimate from flow samples, which does not prove that routers enforce the rules;
 			if err := p.Attacks(r); err != nil || p.Format != output.Table {
 				return err
 			}
-			// Customers may not ask, and older nodes do not answer: they see the list alone.
+			// Customers may not call GetDetection, and older nodes do not support it. In both cases
+			// only the attack list is printed.
 			if status, err := c.Detection.GetDetection(ctx, &pb.GetDetectionRequest{Limit: 1}); err == nil {
 				p.Blind(status.GetSummary())
 			}

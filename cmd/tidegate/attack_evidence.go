@@ -52,7 +52,8 @@ func (a *app) attackEvidence() *cobra.Command {
 	return cmd
 }
 
-// incidentID returns the incident that an argument names: by its ID, or as the latest one of a mitigation or a target.
+// resolveIncidentID returns arg if it is an incident ID. Otherwise arg names a mitigation or a
+// target, and the ID of its latest incident is returned.
 func incidentID(ctx context.Context, c *client.Client, arg string) (string, error) {
 	if strings.HasPrefix(arg, "I") {
 		return arg, nil

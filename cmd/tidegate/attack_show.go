@@ -70,7 +70,8 @@ func showIncident(ctx context.Context, c *client.Client, p *output.Printer, id s
 	return p.Incident(r)
 }
 
-// attackRequest selects the attack that the argument names or, without one, that which needs the most attention.
+// buildAttackRequest returns a request for the attack on the target or mitigation in args. If args
+// is empty, it selects the first attack in the attack list, which is the most urgent one.
 func attackRequest(ctx context.Context, c *client.Client, args []string, at time.Time) (*pb.GetAttackRequest, error) {
 	req := &pb.GetAttackRequest{}
 	if !at.IsZero() {
@@ -94,7 +95,8 @@ func attackRequest(ctx context.Context, c *client.Client, args []string, at time
 	return req, nil
 }
 
-// showAccessList prints what mitigation suggest derives for an attacked link. The attack itself is shown without it, too.
+// showAccessList prints the access list that "mitigation suggest" derives for an attacked link. A
+// failure is at most a warning, because the attack itself has already been printed.
 func showAccessList(ctx context.Context, c *client.Client, p *output.Printer, attack *pb.Attack, format string) {
 	link, err := netip.ParsePrefix(attack.GetLink())
 	if err != nil {
@@ -106,7 +108,8 @@ func showAccessList(ctx context.Context, c *client.Client, p *output.Printer, at
 	})
 	r, err := c.Mitigations.Suggest(ctx, &pb.SuggestRequest{Targets: targets, AllAttackedLinks: true})
 	switch {
-	case status.Code(err) == codes.PermissionDenied: // a customer: the routers are not its own
+	case status.Code(err) == codes.PermissionDenied:
+		// The caller is a customer, who does not operate the routers.
 	case err != nil:
 		p.Caution("cannot derive an access list: " + status.Convert(err).Message())
 	case r.GetUnknown() != "":

@@ -60,7 +60,8 @@ func (a *app) auditList() *cobra.Command {
 	return c
 }
 
-// pages calls f with all records that the state holds, the oldest first.
+// forEachAuditRecord calls f with each audit record in the replicated state, oldest first. It stops
+// at the first error.
 func pages(ctx context.Context, c *client.Client, f func(*pb.AuditRecord) error) error {
 	req := &pb.AuditServiceListRequest{Limit: listedPage}
 	for {
@@ -167,7 +168,8 @@ other line ends or a byte-order mark do not matter. The exit code is 3 when some
 	return c
 }
 
-// notInOrder is the end of a check whose findings were printed.
+// verificationError returns the command's error after the findings of an audit verification have
+// been printed. It returns err if that is not nil, and otherwise a refusal if ok is false.
 func notInOrder(ok bool, err error) error {
 	if err != nil || ok {
 		return err
@@ -175,7 +177,8 @@ func notInOrder(ok bool, err error) error {
 	return told(&client.RefusedError{Verdict: &pb.Verdict{Text: "the audit records failed verification"}})
 }
 
-// verifyFiles checks files in their order, and all of a directory.
+// verifyAuditFiles verifies the hash chain of the audit files in args, in the given order. A
+// directory is expanded to all of its audit files, and gzip files are decompressed.
 func verifyFiles(args []string) (*audit.Report, error) {
 	var names []string
 	for _, arg := range args {

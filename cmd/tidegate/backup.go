@@ -41,6 +41,8 @@ records and hashes of tokens, but no secrets. It is read back and checked before
 		})
 }
 
+// receiveBackup streams a backup from the cluster into f, and then reads the file back to verify
+// it.
 func receiveBackup(ctx context.Context, c *client.Client, f *os.File) (*controller.Backup, error) {
 	stream, err := c.Cluster.Backup(ctx, &pb.BackupRequest{})
 	if err != nil {
@@ -67,7 +69,7 @@ func receiveBackup(ctx context.Context, c *client.Client, f *os.File) (*controll
 	return controller.ReadBackup(f)
 }
 
-// describe says what a backup holds.
+// printBackupSummary prints a backup's cluster name, log position, record counts and digest.
 func describe(p *output.Printer, b *controller.Backup, withHistory bool) {
 	customers := 0
 	for range b.State.Customers() {
@@ -80,6 +82,8 @@ func describe(p *output.Printer, b *controller.Backup, withHistory bool) {
 	p.Sentence("SHA-256 %x", b.Digest)
 }
 
+// printHistorySummary prints the number of incidents in a backup, and warns if its incident history
+// is incomplete.
 func describeHistory(p *output.Printer, b *controller.Backup) {
 	incidents, missing, err := history.Count(strings.NewReader(b.History))
 	if incidents > 0 {
@@ -93,7 +97,8 @@ func describeHistory(p *output.Printer, b *controller.Backup) {
 	}
 }
 
-// confirmed demands that somebody wrote the name of the node.
+// requireConfirmation returns a usage error unless typed, the value of --confirm, equals the node's
+// name.
 func confirmed(name, typed string) error {
 	if typed == name {
 		return nil
@@ -125,7 +130,9 @@ and all that started later are withdrawn.`, exactly("FILE"),
 			if err = errors.Join(err, f.Close()); err != nil {
 				return err
 			}
-			const quickToCount = 4 << 20 // bytes of history; mitigation waits for the restore
+			// The limit is in bytes. A larger history is not counted, because that would delay the
+			// restore, and with it mitigation.
+			const quickToCount = 4 << 20
 			describe(p, b, len(b.History) <= quickToCount)
 			if err := confirmed(cfg.Node, confirm); err != nil {
 				return err

@@ -29,7 +29,8 @@ func (a *app) clusterStatus() *cobra.Command {
 			if err := p.Cluster(r); err != nil {
 				return err
 			}
-			if peers, err := c.ListPeers(ctx, &pb.ListPeersRequest{}); err == nil { // who may not ask for them sees the rest
+			if peers, err := c.ListPeers(ctx, &pb.ListPeersRequest{}); err == nil {
+				// A caller without permission to list peers still sees the rest of the status.
 				p.Lacking(peers.GetPeers())
 				p.Unpolled(peers.GetCounterSources())
 			}

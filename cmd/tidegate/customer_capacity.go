@@ -24,7 +24,9 @@ func (a *app) customerAdoptCapacity() *cobra.Command {
 	var w writeFlags
 	cmd := a.local("adopt-capacity ID", "store a customer's measured capacity in the inventory", adoptCapacityLong, exactly("ID"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
-			a.consistent = true // a lagging follower's document would undo a later change
+			// Read from the leader: applying a stale document from a follower would undo a later
+			// change.
+			a.consistent = true
 			var document *pb.Document
 			err := a.ask(ctx, func(ctx context.Context, c *client.Client) (err error) {
 				document, err = withMeasuredCapacity(ctx, c, args[0])
@@ -42,7 +44,8 @@ func (a *app) customerAdoptCapacity() *cobra.Command {
 	return cmd
 }
 
-// withMeasuredCapacity returns a customer's document with its measured capacity, in whole Mbit/s.
+// documentWithMeasuredCapacity fetches a customer's document and sets its capacity to the measured
+// value, rounded up to whole Mbit/s. It fails if no usable measurement exists.
 func withMeasuredCapacity(ctx context.Context, c *client.Client, id string) (*pb.Document, error) {
 	status, err := c.Detection.GetDetection(ctx, &pb.GetDetectionRequest{Customer: id})
 	if err != nil {

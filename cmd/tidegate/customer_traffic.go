@@ -51,7 +51,8 @@ func (a *app) customerTraffic() *cobra.Command {
 	return cmd
 }
 
-// unknownTraffic returns the error for a load without flow samples, with all that is known without them.
+// unknownTrafficError returns the error for a load response without flow samples. The message
+// includes the line's state and probe results, if they are known.
 func unknownTraffic(r *pb.GetLoadResponse) error {
 	clauses := append([]string{r.GetUnknown()}, r.GetMissing()...)
 	words := collectorhealth.DescribeLine(r.GetLine())
@@ -75,7 +76,7 @@ func showFullestLines(ctx context.Context, c *client.Client, p *output.Printer, 
 	return p.FullestLines(r)
 }
 
-// optional accepts one argument, or none.
+// optionalArg returns a validator that accepts zero or one positional argument.
 func optional(name string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {

@@ -26,7 +26,8 @@ and removes everything when it ends. The exit code is 0 only if every check pass
 			if p.Format != output.Table {
 				return &client.UsageError{Text: "the demo prints text only; leave out -o"}
 			}
-			// By default a closed pipe ends the process at once, and the children and their directory stay behind.
+			// By default, SIGPIPE would end this process immediately and leave the child processes
+			// and their directory behind.
 			closed := make(chan os.Signal, 1)
 			signal.Notify(closed, syscall.SIGPIPE)
 			defer signal.Stop(closed)

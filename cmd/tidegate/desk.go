@@ -35,7 +35,7 @@ minutes. It works when the OIDC identity provider is down. Keep it secret.
 	return c
 }
 
-// openBrowser opens an address with the program that the system has for it.
+// openBrowser opens url in the system's default browser.
 func openBrowser(ctx context.Context, url string) error {
 	program := "xdg-open"
 	if runtime.GOOS == "darwin" {

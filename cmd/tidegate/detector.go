@@ -69,7 +69,7 @@ func (a *app) detectorRelease() *cobra.Command {
 	return cmd
 }
 
-// within is a limit in time that may be left out.
+// optionalDuration converts d to a protobuf duration, and returns nil if d is zero.
 func within(d time.Duration) *durationpb.Duration {
 	if d == 0 {
 		return nil

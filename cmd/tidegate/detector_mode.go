@@ -86,13 +86,15 @@ func (a *app) detectorObserve() *cobra.Command {
 	return a.modeCommand("observe", "take some customers, or all, back to observe mode", detectorObserveLong, "observe", nil)
 }
 
-// modeCommand returns a command that sets a mode. Confirm may be nil.
+// modeCommand returns a command that sets the detection mode of some or all customers. If confirm
+// is not nil, it is called before the change and can cancel it by returning an error.
 func (a *app) modeCommand(name, short, long, mode string,
 	confirm func(context.Context, *client.Client, *output.Printer, []string) error,
 ) *cobra.Command {
 	var all bool
 	var w writeFlags
-	// With readCommand, the time that a person takes to confirm does not count toward --timeout.
+	// With newLongRunningCommand, the time that the user takes to confirm does not count toward
+	// --timeout.
 	cmd := a.readCommand(name+" [CUSTOMER...] --reason TEXT", short, long, cobra.ArbitraryArgs,
 		func(ctx context.Context, c *client.Client, p *output.Printer, customers []string) error {
 			why, err := w.why()

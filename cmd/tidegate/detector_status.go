@@ -10,7 +10,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// customersShown fit on a screen below the collectors and exporters.
+// defaultCustomersShown is the number of customers that "detector status" lists in a table by
+// default. That many fit on a screen below the collectors and exporters.
 const customersShown = 20
 
 func (a *app) detectorStatus() *cobra.Command {

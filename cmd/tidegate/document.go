@@ -41,7 +41,7 @@ func (a *app) documentGet() *cobra.Command {
 		})
 }
 
-// documentRef reads KIND/NAME.
+// parseDocumentRef parses a document reference of the form KIND/NAME.
 func documentRef(text string) (*pb.DocumentRef, error) {
 	kind, name, ok := strings.Cut(text, "/")
 	if !ok {

@@ -26,7 +26,8 @@ and leaves nothing behind.
 		a.drillRun(), a.drillList(), a.drillCheck(), a.drillReport())
 }
 
-// errMissed ends a drill that did not go as expected. What was missed has been told.
+// errObjectiveMissed is returned for a drill that missed an objective. The details have already
+// been printed.
 var errMissed = errors.New("an objective was missed")
 
 func (a *app) drillRun() *cobra.Command {
@@ -74,7 +75,7 @@ only previewed: nothing is reported, logged or announced, there are no packets a
 				Screen: &drill.Screen{W: a.stdout, Width: width, Terminal: p.Colour},
 			}
 			if p.Format != output.Table {
-				s.Screen.W = a.stderr // the answer is for a program
+				s.Screen.W = a.stderr // Standard output is reserved for the JSON or YAML result.
 			}
 			run := func() (*drill.Report, string, error) { return s.Run(ctx, t) }
 			if against {
@@ -109,7 +110,8 @@ only previewed: nothing is reported, logged or announced, there are no packets a
 	return c
 }
 
-// drilled prints what came of a drill.
+// printDrillResult prints a drill's headline and the path of its report, or the whole report as
+// JSON or YAML. It returns an error if the drill did not pass.
 func drilled(p *output.Printer, r *drill.Report, page string) error {
 	if done, err := p.Value(r); err != nil {
 		return err

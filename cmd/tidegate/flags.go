@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/internal/userinput"
 )
 
-// spelled is a flag whose value is spelled as in files.
+// parsedValue is a pflag.Value with a custom parser, so that flags accept the same syntax as
+// configuration files.
 type spelled[T comparable] struct {
 	value *T
 	kind  string
@@ -30,7 +31,8 @@ func (f spelled[T]) Set(text string) (err error) {
 // Type implements pflag.Value.
 func (f spelled[T]) Type() string { return f.kind }
 
-// String implements pflag.Value. The zero value is no default worth telling.
+// String implements pflag.Value. It returns "" for the zero value, so that the help does not show
+// it as a default.
 func (f spelled[T]) String() string {
 	var zero T
 	if f.value == nil || *f.value == zero {
@@ -39,13 +41,14 @@ func (f spelled[T]) String() string {
 	return fmt.Sprint(*f.value)
 }
 
-// durationVar is a flag such as --lifetime 2d.
+// durationVar defines a duration flag that also accepts days, as in --lifetime 2d.
 func durationVar(f *pflag.FlagSet, value *time.Duration, name string, byDefault time.Duration, usage string) {
 	*value = byDefault
 	f.Var(spelled[time.Duration]{value, "duration", spelling.Duration}, name, usage)
 }
 
-// measuredVar is a flag for a rate that was measured, such as --bps 4.2G.
+// measuredRateVar defines a flag for a measured traffic rate, such as --bps 4.2G. If the value is
+// ambiguous, parsing stores a warning in the flag's annotations.
 func measuredVar(f *pflag.FlagSet, value *float64, name string, unit spelling.Unit, usage string) {
 	read := func(text string) (float64, error) {
 		_, hasSuffix := spelling.Number(text)
@@ -57,26 +60,29 @@ func measuredVar(f *pflag.FlagSet, value *float64, name string, unit spelling.Un
 	f.Var(spelled[float64]{value, "rate", read}, name, usage)
 }
 
-// doubtKey is the annotation of a flag whose value is ambiguous.
+// warningAnnotation is the key of the flag annotation that holds the warning about an ambiguous
+// value.
 const doubtKey = "doubt"
 
-// warnOfRate says how the flag is read if it is an ambiguous rate.
+// warnOfAmbiguousRate prints how the value of f is interpreted if it is an ambiguous rate.
 func (a *app) warnOfRate(f *pflag.Flag) {
 	doubt := strings.Join(f.Annotations[doubtKey], "")
-	if f.Name == "rate" { // a text, which the node reads
+	if f.Name == "rate" {
+		// The --rate flag is a plain string that the node parses, so it has no annotation.
 		doubt = userinput.RateDoubt(f.Value.String(), spelling.Anything)
 	}
 	a.warn("--"+f.Name, doubt)
 }
 
-// warn prints the doubt about a flag, if there is one.
+// printFlagWarning prints a warning about a flag, unless warning is empty.
 func (a *app) warn(flag, doubt string) {
 	if doubt != "" {
 		a.notice("warning: " + flag + " " + doubt)
 	}
 }
 
-// flagProblem says what is wrong with a flag, in other words than those of Go for numbers.
+// describeFlagError returns the message for a flag parsing error. It explains flags of unsupported
+// features, and replaces strconv's errors with a description of the expected value.
 func flagProblem(err error) string {
 	if flag, ok := errors.AsType[*pflag.NotExistError](err); ok && unsupported(flag.GetSpecifiedName()) != "" {
 		return err.Error() + ": " + unsupported(flag.GetSpecifiedName())
@@ -100,18 +106,22 @@ func flagProblem(err error) string {
 	return fmt.Sprintf("--%s %q cannot be read; write %s", bad.GetFlag().Name, bad.GetValue(), write)
 }
 
-// selects marks flags that say what is acted on. An empty text, as from a variable that is not set, would mean everything, and of two
-// texts only the last would count: both are refused.
+// markSelectorFlags makes the named flags, which select the objects that a command acts on, reject
+// two mistakes. An empty value, such as an unset shell variable, would select everything. A
+// repeated string flag would silently keep only its last value.
 func selects(c *cobra.Command, names ...string) {
 	for _, name := range names {
 		f := c.Flags().Lookup(name)
 		f.Value = &selecting{Value: f.Value}
-		if f.DefValue == "[]" { // not worth telling; pflag knows that of its own types only
+		if f.DefValue == "[]" {
+			// Hide the empty default from the help. pflag does that only for its own value types.
 			f.DefValue = ""
 		}
 	}
 }
 
+// selectorValue wraps a flag's value to reject an empty value, and a second value for a string
+// flag.
 type selecting struct {
 	pflag.Value
 	set bool

@@ -32,7 +32,7 @@ links and customers on disk. Name it in each node's config file:
 With --detect it learns each customer's traffic, and reports attacks and their signatures to --server, with the detector certificate
 in --tls-dir. Flows are not authenticated: list the routers with --from. Metrics are at /metrics on the --answer address.`
 
-// flowsFlags are those of `tidegate flows`.
+// flowsFlags holds the flags of `tidegate flows`.
 type flowsFlags struct {
 	cfg            collector.Config
 	answer, tls    string
@@ -56,7 +56,7 @@ func (a *app) flowsCommand() *cobra.Command {
 	return c
 }
 
-// define adds the flags to a set.
+// addFlags defines the flags of `tidegate flows` in f.
 func (o *flowsFlags) define(f *pflag.FlagSet) {
 	o.flags = f
 	o.kafka.define(f)
@@ -78,7 +78,7 @@ func (o *flowsFlags) define(f *pflag.FlagSet) {
 	f.StringVar(&o.detection.file, "detect-config", "", "with --detect: YAML file with trusted sources and per-customer thresholds")
 }
 
-// read checks the flags.
+// parse validates the flags and completes the collector and detector configuration from them.
 func (o *flowsFlags) read() error {
 	wrong := func(format string, args ...any) error { return &client.UsageError{Text: fmt.Sprintf(format, args...)} }
 	var err error
@@ -119,7 +119,8 @@ func (o *flowsFlags) read() error {
 	if o.tls == "" && !loopbackHost(host) {
 		return wrong("--answer %q can be reached from other machines: --answer-tls is missing, a directory with a certificate of member/NAME (tidegate pki issue)", o.answer)
 	}
-	// Half of the rest is what the runtime needs to collect garbage, the other what is counted for the hour.
+	// Recent flows get five eighths of the memory. Half of the rest is headroom for the garbage
+	// collector, and the other half holds the hourly sums.
 	o.cfg.Memory = o.memory << 20 * 5 / 8
 	return o.detection.read(&o.cfg, o.kafka.on())
 }
@@ -129,6 +130,8 @@ func loopbackHost(host string) bool {
 	return host == "localhost" || err == nil && ip.IsLoopback()
 }
 
+// parseExporterPrefixes parses the exporter addresses or prefixes of a flag. The flag's name is
+// used in the usage error.
 func exporterPrefixes(flag string, texts []string) (out []netip.Prefix, err error) {
 	for _, text := range texts {
 		p, err := spelling.Prefix(text)
@@ -140,7 +143,8 @@ func exporterPrefixes(flag string, texts []string) (out []netip.Prefix, err erro
 	return out, nil
 }
 
-// collect runs the collector.
+// runCollector runs the flow collector and its query API, plus the detector and the Kafka reader if
+// they are enabled. It returns when ctx is done or one of them fails.
 func (a *app) collect(ctx context.Context, o *flowsFlags) error {
 	log := a.logger(node.Log{})
 	var keys *auth.Keys
@@ -165,9 +169,12 @@ func (a *app) collect(ctx context.Context, o *flowsFlags) error {
 	if err != nil {
 		return err
 	}
-	const reserve = 64 // MiB: the runtime does not count the program's code, and overshoots in a burst
+	// The reserve is in MiB. The runtime's memory limit does not count the program's code, and is
+	// exceeded during bursts.
+	const reserve = 64
 	debug.SetMemoryLimit((o.memory - min(o.memory/8, reserve)) << 20)
-	// Nearly all of the heap has no pointers, so collecting often costs less than touching twice the memory.
+	// Nearly all of the heap is free of pointers, so frequent garbage collection costs less than
+	// using twice the memory.
 	const garbagePercent = 20
 	defer debug.SetGCPercent(debug.SetGCPercent(garbagePercent))
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", o.answer)

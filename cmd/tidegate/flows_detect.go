@@ -33,19 +33,22 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// detectFlags are those of `tidegate flows --detect`.
+// detectFlags holds the flags of `tidegate flows --detect`.
 type detectFlags struct {
 	on, observe bool
-	untilLive   bool // has no effect without observe, so that removing --observe still ends observe mode
-	file        string
-	name        string
-	merge       []string
-	shardText   string
-	shard       shard.Shard
-	settings    detect.Settings
+	// untilLive lets "detector live" or a document end observe mode. It has no effect without
+	// observe, so that removing --observe still ends observe mode.
+	untilLive bool
+	file      string
+	name      string
+	merge     []string
+	shardText string
+	shard     shard.Shard
+	settings  detect.Settings
 }
 
-// read checks the flags and reads the config file.
+// parse validates the detection flags and reads the file named by --detect-config. It requires
+// --from if flows can arrive from other machines, because forged flows could start mitigations.
 func (o *detectFlags) read(cfg *collector.Config, fromKafka bool) error {
 	if !o.on {
 		usesDetectFlags := o.observe || o.file != "" || o.shardText != "" || len(o.merge) > 0
@@ -74,7 +77,8 @@ func (o *detectFlags) read(cfg *collector.Config, fromKafka bool) error {
 	}
 	for _, address := range cfg.Listen {
 		if host, _, err := net.SplitHostPort(address); err != nil || loopbackHost(host) {
-			continue // the collector rejects a malformed address
+			// A loopback address needs no --from, and the collector rejects a malformed address.
+			continue
 		}
 		if len(cfg.From) == 0 {
 			return &client.UsageError{Text: fmt.Sprintf("--detect on %s needs --from: forged flows could start mitigations; list the routers' addresses", address)}
@@ -101,7 +105,8 @@ func (o *detectFlags) read(cfg *collector.Config, fromKafka bool) error {
 	return nil
 }
 
-// maxDetectConfig is how long the file of --detect-config may be, in octets: enough for settings of 20,000 customers.
+// maxDetectConfigBytes is the maximum size of the --detect-config file. It is enough for the
+// settings of 20,000 customers.
 const maxDetectConfig = 2 << 20
 
 func readDetectConfig(name string) ([]byte, error) {
@@ -117,7 +122,7 @@ func readDetectConfig(name string) ([]byte, error) {
 	return data, err
 }
 
-// maxCollectorName is what nodes accept.
+// maxCollectorNameLength is the length in bytes of the longest collector name that nodes accept.
 const maxCollectorName = 320
 
 func isCollectorName(name string) bool {
@@ -125,8 +130,9 @@ func isCollectorName(name string) bool {
 	return name != "" && len(name) <= maxCollectorName && !strings.ContainsFunc(name, notInName)
 }
 
-// storedCollectorName returns the name in a data directory, which it generates at first. Host names change with containers, and
-// need not be unique.
+// loadOrCreateCollectorName returns the collector name stored in dir, and generates and stores one
+// if there is none. The host name is not used as it is, because it changes with containers and may
+// not be unique.
 func storedCollectorName(dir string) (string, error) {
 	file := filepath.Join(dir, "name")
 	data, err := os.ReadFile(file)
@@ -143,20 +149,24 @@ func storedCollectorName(dir string) (string, error) {
 	return name, atomicfile.Write(file, []byte(name+"\n"))
 }
 
-// derivedCollectorName is the same at each start without a file.
+// derivedCollectorName returns a collector name that is stable across restarts without being
+// stored. It is derived from the host name, the data directory and the listen addresses.
 func derivedCollectorName(cfg *collector.Config) string {
 	return collectorName(crc32.ChecksumIEEE(fmt.Append(nil, cfg.Dir, cfg.Listen)))
 }
 
+// formatCollectorName returns the host name followed by six hexadecimal digits of number.
 func collectorName(number uint32) string {
-	host, _ := os.Hostname() // only helps people to find it
+	// The error is ignored, because the host name only helps operators to locate the collector.
+	host, _ := os.Hostname()
 	if !isCollectorName(host) {
 		host = "collector"
 	}
 	return fmt.Sprintf("%s-%06x", host, number>>8)
 }
 
-// checkRestricted rejects a list of exporters that admits everybody.
+// rejectWildcardExporters returns a usage error if exporters contains a /0 prefix, which would
+// admit flows from any address.
 func checkRestricted(flag string, exporters []netip.Prefix) error {
 	for _, p := range exporters {
 		if p.Bits() == 0 {
@@ -166,8 +176,9 @@ func checkRestricted(flag string, exporters []netip.Prefix) error {
 	return nil
 }
 
-// detection attaches a detector to the collector's config if --detect is set, and returns the function that runs it.
-// Topic may be nil.
+// setUpDetection attaches a detector to the collector's config and returns the function that runs
+// the detector. Without --detect, the returned function does nothing. The Kafka reader topic may be
+// nil.
 func (a *app) detection(
 	o *detectFlags, cfg *collector.Config, topic *kafka.Reader, log *slog.Logger,
 ) (func(context.Context, *collector.Collector) error, error) {
@@ -243,7 +254,8 @@ func (a *app) detection(
 	}, nil
 }
 
-// meteredCluster hands each inventory that the detector fetches to the port meter, too.
+// meteredCluster wraps a detect.Cluster, and passes each inventory that the detector fetches to the
+// port meter as well.
 type meteredCluster struct {
 	detect.Cluster
 	meter *ports.Meter

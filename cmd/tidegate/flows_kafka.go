@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/kafka"
 )
 
-// kafkaFlags are those of `tidegate flows` and `tidegate flows replay` for akvorado's topic.
+// kafkaFlags holds the flags with which `tidegate flows` and `tidegate flows replay` read
+// akvorado's Kafka topic.
 type kafkaFlags struct{ kafka.Config }
 
 const defaultMechanism = "scram-sha-512"
@@ -26,7 +27,8 @@ func (o *kafkaFlags) define(f *pflag.FlagSet) {
 
 func (o *kafkaFlags) on() bool { return len(o.Brokers) > 0 }
 
-// check reads the files, and makes no connection.
+// validate checks the Kafka flags and reads the files that they name. It does not connect to a
+// broker.
 func (o *kafkaFlags) check() error {
 	if !o.on() {
 		texts := o.CAFile + o.CertFile + o.KeyFile + o.User + o.PasswordFile

@@ -33,10 +33,12 @@ these, or akvorado's ClickHouse or Kafka topic. Damaged input is named, and the 
 
 The inventory and the policies come from --inventory, or else from the cluster. Without any policy the defaults apply.`
 
-// maxReplayedExporters bounds the decoder's memory, as in a collector.
+// maxReplayedExporters limits the number of exporters in a replay. As in a collector, this bounds
+// the decoder's memory.
 const maxReplayedExporters = 4096
 
-// assumedRouter lets an inventory of customers alone show its rules.
+// assumedRouter is the Router document that a replay adds to an inventory without routers, so that
+// it can still show rules.
 const assumedRouter = `
 kind: Router
 name: assumed
@@ -49,10 +51,12 @@ profile: bird
 max_prefix: 3000
 `
 
-// replayFlags are those of `tidegate flows replay`.
+// replayFlags holds the flags of `tidegate flows replay`.
 type replayFlags struct {
-	inventory    documentFlags
-	collector    flowsFlags // --sampling, --memory and --detect-config mean what they mean there
+	inventory documentFlags
+	// collector holds --sampling, --memory and --detect-config, which have the same meaning as in
+	// `tidegate flows`.
+	collector    flowsFlags
 	store        clickhouse.Config
 	kafka        kafkaFlags
 	passwordFile string
@@ -62,7 +66,8 @@ type replayFlags struct {
 
 func (a *app) flowsReplayCommand() *cobra.Command {
 	var o replayFlags
-	o.collector.define(pflag.NewFlagSet("", pflag.ContinueOnError)) // for its defaults
+	// Defining the collector's flags in an unused flag set fills in their default values.
+	o.collector.define(pflag.NewFlagSet("", pflag.ContinueOnError))
 	o.collector.detection.on = true
 	c := a.local("replay [FILE|DIR]...", "try detection on past flows, without announcing anything", flowsReplayLong, cobra.ArbitraryArgs,
 		func(ctx context.Context, p *output.Printer, paths []string) error {
@@ -85,7 +90,7 @@ func (a *app) flowsReplayCommand() *cobra.Command {
 	return c
 }
 
-// options checks the flags.
+// buildOptions validates the flags and converts them to replay options.
 func (o *replayFlags) options(a *app, paths []string) (options replay.Options, err error) {
 	inputs := slices.DeleteFunc([]bool{len(paths) > 0, o.store.URL != "", o.kafka.on()}, func(named bool) bool { return !named })
 	switch {
@@ -103,7 +108,7 @@ func (o *replayFlags) options(a *app, paths []string) (options replay.Options, e
 	if err := c.read(); err != nil {
 		return options, err
 	}
-	// Nothing is announced anyway, and observe mode would hide the rules.
+	// A replay never announces rules, and observe mode would hide them from the result.
 	c.detection.settings.MitigateAll()
 	options.Detect.Settings = c.detection.settings
 	options.Detect.Memory = c.cfg.Memory / 2
@@ -123,7 +128,8 @@ func (o *replayFlags) options(a *app, paths []string) (options replay.Options, e
 	return options, checkNewFile(o.baselines)
 }
 
-// checkNewFile finds out before a long replay that its baselines could not be saved, or would replace others.
+// checkNewBaselinesFile returns an error if path exists or cannot be created. It lets the command
+// fail before a long replay instead of after it. An empty path is accepted.
 func checkNewFile(path string) error {
 	if path == "" {
 		return nil
@@ -138,7 +144,9 @@ func checkNewFile(path string) error {
 	return errors.Join(file.Close(), os.Remove(path))
 }
 
-// replayDocuments returns the inventory and the policies, checked.
+// loadReplayDocuments loads and validates the documents for a replay, from --inventory or else from
+// the cluster. It adds the default policies if there are no policies, and assumedRouter if there
+// are no routers.
 func (a *app) replayDocuments(ctx context.Context, o *replayFlags, note replay.Note) (documents []*pb.Document, err error) {
 	switch {
 	case len(o.inventory.files) > 0:
@@ -183,6 +191,8 @@ func (a *app) replayDocuments(ctx context.Context, o *replayFlags, note replay.N
 	return documents, nil
 }
 
+// openReplaySources returns the flow sources for a replay: the files in paths, the Kafka topic or
+// the ClickHouse table.
 func (a *app) replaySources(ctx context.Context, o *replayFlags, paths []string, options replay.Options, note replay.Note) ([]replay.Source, error) {
 	if len(paths) > 0 {
 		defer a.progress("surveying the files")()
@@ -197,7 +207,7 @@ func (a *app) replaySources(ctx context.Context, o *replayFlags, paths []string,
 	}
 	address, err := url.Parse(o.store.URL)
 	if err != nil || address.User != nil || address.Host == "" {
-		// The URL is not repeated: it may hold a password.
+		// The error omits the URL, because it may contain a password.
 		return nil, &client.UsageError{Text: "--clickhouse is not an address such as http://127.0.0.1:8123, without a user"}
 	}
 	if o.passwordFile != "" {
@@ -211,6 +221,8 @@ func (a *app) replaySources(ctx context.Context, o *replayFlags, paths []string,
 	return []replay.Source{source}, err
 }
 
+// replayFlows runs `tidegate flows replay`. If the replay fails after some flows were read, it
+// still prints the partial result.
 func (a *app) replayFlows(ctx context.Context, p *output.Printer, o *replayFlags, paths []string) error {
 	options, err := o.options(a, paths)
 	if err != nil {
@@ -244,7 +256,8 @@ func (a *app) replayFlows(ctx context.Context, p *output.Printer, o *replayFlags
 	return errors.Join(err, p.Replay(result))
 }
 
-// replayProgress shows how far a replay is: on a terminal in one line, and elsewhere in a new line now and then.
+// replayProgress prints the progress of a replay to standard error. On a terminal it overwrites one
+// line, and otherwise it prints a new line every ten seconds.
 type replayProgress struct {
 	app      *app
 	terminal bool
@@ -262,8 +275,8 @@ func (a *app) newReplayProgress() *replayProgress {
 
 func (p *replayProgress) show(result *replay.Result, done float64) {
 	const (
-		onTerminal = 250 * time.Millisecond // the line is overwritten, so it may change often
-		inLog      = 10 * time.Second       // every line stays
+		onTerminal = 250 * time.Millisecond // The line is overwritten, so it can be updated often.
+		inLog      = 10 * time.Second       // Every line stays in the log, so updates are rare.
 	)
 	now := time.Now()
 	if now.Before(p.next) {

@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/output"
 )
 
-// helpWidth is what output assumes where it is no terminal.
+// helpWidth is the width of help texts in columns. It equals the width that is assumed for output
+// that is not a terminal.
 const helpWidth = 100
 
 const rootLong = `tidegate detects DDoS attacks in flows, and mitigates them with BGP FlowSpec rules.
@@ -51,7 +52,8 @@ tidegate COMMAND --help explains a command, and tidegate help all lists every on
 Other topics of tidegate help: match, exit-codes, reason-codes.
 `
 
-// arrangeHelp gives the root its short help and the topic "all", and groups the long lists of flags.
+// setUpHelp installs the root command's short help and the help topic "all", and groups the flags
+// in the help of commands that have many.
 func arrangeHelp(root *cobra.Command) {
 	all := &cobra.Command{Use: "all", Short: "every command", Long: "Run tidegate help all."}
 	root.AddCommand(all)
@@ -103,7 +105,7 @@ func printAllCommands(w io.Writer, root *cobra.Command) {
 	fmt.Fprintf(w, "Global flags:\n%s", root.PersistentFlags().FlagUsagesWrapped(helpWidth))
 }
 
-// commandTree returns a command and all visible ones below it.
+// commandTree returns c and all of its visible descendants, with c first.
 func commandTree(c *cobra.Command) []*cobra.Command {
 	tree := []*cobra.Command{c}
 	for _, sub := range c.Commands() {
@@ -114,11 +116,14 @@ func commandTree(c *cobra.Command) []*cobra.Command {
 	return tree
 }
 
+// relativeCommandPath returns the command path of c without that of parent, such as "cluster
+// status".
 func pathBelow(parent, c *cobra.Command) string {
 	return strings.TrimPrefix(c.CommandPath(), parent.CommandPath()+" ")
 }
 
-// nestedCommands returns the commands of a name one level further down: "cluster status" for "status".
+// findGrandchildCommands returns the paths of the commands with the given name two levels below
+// parent. For the root command and "status", these include "cluster status".
 func nestedCommands(parent *cobra.Command, name string) (paths []string) {
 	for _, c := range commandTree(parent)[1:] {
 		if c.Name() == name && c.Parent().Parent() == parent {

@@ -7,10 +7,12 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// flagGroup is a heading in a command's help, and the names of its flags in their order.
+// flagGroup is a section of flags in a command's help. It has a heading, and the space-separated
+// names of its flags in display order.
 type flagGroup struct{ title, names string }
 
-// flagGroupsOf returns nil for a command with few flags. Related commands share their groups, and show the flags that they have.
+// flagGroupsOf returns the flag sections for the help of c, or nil if c has too few flags to need
+// any. Related commands share their sections, and each shows only the flags that it defines.
 func flagGroupsOf(c *cobra.Command) []flagGroup {
 	const common = "Common flags"
 	kafka := flagGroup{"Kafka", "kafka kafka-topic kafka-tls kafka-ca kafka-cert kafka-key kafka-user kafka-password-file kafka-sasl"}
@@ -43,7 +45,8 @@ func flagGroupsOf(c *cobra.Command) []flagGroup {
 	return nil
 }
 
-// groupedFlags prints a command's own flags by group, and then those that are in none.
+// groupedFlagUsages returns the usage text of the local flags of c, section by section. Flags that
+// are in no section are listed last, under "Other flags".
 func groupedFlags(c *cobra.Command, groups []flagGroup) string {
 	var all []string
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) { all = append(all, f.Name) })

@@ -40,14 +40,15 @@ func (a *app) importCommand() *cobra.Command {
 	return a.group("import", "turn a table, a NetBox or router configurations into documents", importLong, a.importTable(), a.importNetBox(), a.importRouters())
 }
 
-// importFlags are what all sources have in common.
+// importFlags holds the flags that the import commands share.
 type importFlags struct {
 	source, dir, vrps string
 	protect, apply    bool
-	alone             string // what it means that no server is named
+	// noServerWarning explains the consequences of running the import without --server.
+	alone string
 }
 
-// addProtect adds the flag for an import that nobody watches.
+// addProtectFlag adds the --protect flag, which is meant for unattended imports.
 func (f *importFlags) addProtect(c *cobra.Command) {
 	c.Flags().BoolVar(&f.protect, "protect", false, "print no documents: protect at once what is not protected yet, and name what waits for a review")
 }
@@ -182,7 +183,9 @@ func (a *app) importNetBox() *cobra.Command {
 	return c
 }
 
-// importFrom prints what a source says as documents. Doubts go to standard error.
+// runImport calls read to collect the data of an import source, and merges it with the existing
+// documents. Depending on the flags, it prints, writes or applies the result. Warnings go to
+// standard error.
 func (a *app) importFrom(ctx context.Context, p *output.Printer, f *importFlags, read func(known []*pb.Document) (*importer.Collection, error)) error {
 	if !importer.IsName(f.source) {
 		return &client.UsageError{Text: fmt.Sprintf("--source %q is not a name; write letters, digits, dots, dashes and underscores, a letter or digit first", f.source)}
@@ -236,7 +239,8 @@ func (a *app) importFrom(ctx context.Context, p *output.Printer, f *importFlags,
 	return nil
 }
 
-// printImport prints, writes or applies the documents of an import, with a summary.
+// outputImport prints a summary of an import, and then prints its documents, writes them to --dir
+// or applies them.
 func (a *app) printImport(ctx context.Context, p *output.Printer, f *importFlags, result *importer.Result, known []*pb.Document) error {
 	counts := fmt.Sprintf("%s with %s and %s", format.Plural(result.Customers, "customer"), format.Plural(result.Official, "official prefix"), format.Plural(result.Links, "link"))
 	if result.Protected > 0 {
@@ -265,16 +269,19 @@ func (a *app) printImport(ctx context.Context, p *output.Printer, f *importFlags
 	if f.dir != "" {
 		return a.writeEach(f.dir, result.Documents)
 	}
-	if p.Format == output.Table { // which no program reads
+	if p.Format == output.Table {
+		// The output is meant for "tidegate apply", which cannot read a table.
 		p.Format = output.YAML
 	}
 	return p.Documents(&pb.ListDocumentsResponse{Documents: result.Documents})
 }
 
-// list prints findings, one below the other.
+// printFindings prints up to importer.MaxWarnings findings to standard error as a list.
 func (a *app) list(findings []importer.Finding) { a.listSome(findings, importer.MaxDoubts, 0) }
 
-// listSome prints up to limit findings and counts the others, including those that were dropped before.
+// printFindingsUpTo prints up to limit findings to standard error, followed by the number of
+// omitted ones. That number includes dropped, the count of findings that the importer has already
+// discarded.
 func (a *app) listSome(findings []importer.Finding, limit, dropped int) {
 	_, width := a.terminal(a.stderr)
 	for _, f := range findings[:min(len(findings), limit)] {
@@ -285,8 +292,10 @@ func (a *app) listSome(findings []importer.Finding, limit, dropped int) {
 	}
 }
 
-// currentDocuments reads from the leader, because a merge with the documents of a lagging node would erase newer fields.
-// An import that writes nothing to the cluster also works without a leader.
+// fetchCurrentDocuments fetches all documents from the leader, because merging with the documents
+// of a lagging node would erase newer fields. If that fails and writes is false, it falls back to
+// any node, unless --consistent is set. An import that does not write to the cluster therefore
+// works without a leader.
 func (a *app) currentDocuments(ctx context.Context, c *client.Client, writes bool) ([]*pb.Document, error) {
 	if a.consistent {
 		return a.documents(ctx, c)
@@ -302,7 +311,9 @@ func (a *app) currentDocuments(ctx context.Context, c *client.Client, writes boo
 	return documents, err
 }
 
-// known are the documents that exist: those of the cluster, if one is named, and in place of these the ones in the directory.
+// loadExistingDocuments returns the documents that an import is merged with: those of the cluster,
+// if a server is set, and those in dir. A document in dir replaces the cluster's document of the
+// same kind and name. Without a server, it prints noServerWarning.
 func (a *app) known(ctx context.Context, dir, alone string, writes bool) ([]*pb.Document, error) {
 	var out []*pb.Document
 	if len(a.servers) > 0 {
@@ -315,7 +326,8 @@ func (a *app) known(ctx context.Context, dir, alone string, writes bool) ([]*pb.
 	} else if alone != "" {
 		a.notice("no server is named, so " + alone)
 	}
-	if files, _ := filepath.Glob(filepath.Join(dir, "*.yaml")); dir == "" || len(files) == 0 { // fails only for a malformed pattern
+	if files, _ := filepath.Glob(filepath.Join(dir, "*.yaml")); dir == "" || len(files) == 0 {
+		// Glob fails only for a malformed pattern.
 		return out, nil
 	}
 	docs, _, err := manifest.Load(dir, nil)
@@ -333,13 +345,16 @@ func (a *app) known(ctx context.Context, dir, alone string, writes bool) ([]*pb.
 	return append(out, manifest.Protos(docs)...), nil
 }
 
-// writeEach writes a file for each document. A file that has others besides is not touched.
+// writeDocumentFiles writes each document to its own file in dir. It writes nothing if a target
+// file contains other documents, or if a document is already defined in another file.
 func (a *app) writeEach(dir string, docs []*pb.Document) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("cannot make the directory: %w", err)
 	}
 	texts, files := map[string][]byte{}, map[string]string{}
-	present, _, _ := manifest.Load(dir, nil) // an empty directory is an error; known has reported others
+	// Load fails for an empty directory, and loadExistingDocuments has already reported other
+	// errors.
+	present, _, _ := manifest.Load(dir, nil)
 	for _, d := range present {
 		files[d.Ref()] = d.File()
 	}

@@ -17,14 +17,18 @@ import (
 	"github.com/tidegate/tidegate/internal/importer/routers"
 )
 
-// backups is what was read from saved router configurations.
+// routerBackups holds the routers that were parsed from saved router configurations, and the
+// problems found in those files.
 type backups struct {
-	routers  []*routers.Router
-	problems []importer.Finding // each may hide a link
-	damaged  error              // of the first file that is unreadable or truncated
+	routers []*routers.Router
+	// problems lists the files and lines that could not be read. Each of them may hide a link.
+	problems []importer.Finding
+	// damageErr is the error for the first unreadable or truncated file, or nil if there is none.
+	damaged error
 }
 
-// incomplete returns an error unless everything was understood.
+// incompleteError returns a usage error if the configurations had problems, because links may then
+// be missing.
 func (b backups) incomplete() error {
 	if len(b.problems) == 0 {
 		return nil
@@ -33,7 +37,8 @@ func (b backups) incomplete() error {
 		format.Plural(len(b.problems), "problem"))}
 }
 
-// print lists subnets. An empty table says that all are protected, which is not known if there are problems.
+// printSubnets prints subnets. It omits an empty table if the configurations had problems, because
+// that table would claim that all subnets are protected.
 func (b backups) print(p *output.Printer, subnets []routers.Subnet) error {
 	if len(subnets) == 0 && len(b.problems) > 0 && p.Format == output.Table {
 		return nil
@@ -41,8 +46,9 @@ func (b backups) print(p *output.Printer, subnets []routers.Subnet) error {
 	return p.Subnets(subnets)
 }
 
-// readRouters reads configurations from files, directories and standard input, and prints their problems, except those that contain a text
-// to ignore. It fails only if there is no router at all.
+// readRouterBackups reads router configurations from the files, directories or standard input ("-")
+// in args. It prints their problems, except those that contain one of the strings in ignore. It
+// fails only if it finds no router at all.
 func (a *app) readRouters(args, ignore []string) (backups, error) {
 	var out backups
 	var names []string
@@ -50,7 +56,8 @@ func (a *app) readRouters(args, ignore []string) (backups, error) {
 	for _, arg := range args {
 		names = append(names, filesBelow(arg, seen)...)
 	}
-	files := map[string]string{} // by router
+	// files maps a router's name to the file that defines it.
+	files := map[string]string{}
 	var damaged, twice []importer.Finding
 	interfaces := 0
 	for _, name := range names {
@@ -91,17 +98,20 @@ func (a *app) readRouters(args, ignore []string) (backups, error) {
 	return out, nil
 }
 
-// isNoBackup reports whether a file is named like the notes and scripts that lie beside backups. Only the name can tell: a backup that
-// failed is empty or holds an error message, and must stay a problem.
+// hasNonBackupName reports whether a file is named like the notes and scripts that are often stored
+// next to router backups. The content cannot decide this: a failed backup is empty or contains an
+// error message, and must still be reported as a problem.
 func isNoBackup(path string) bool {
 	name := strings.ToLower(filepath.Base(path))
 	stem, _, _ := strings.Cut(name, ".")
 	stems := []string{"readme", "license", "licence", "changelog", "notes", "todo", "makefile"}
-	extensions := []string{".md", ".rst", ".adoc", ".html", ".pdf", ".png", ".sh", ".py", ".db"} // router.db is RANCID's and Oxidized's
+	// RANCID and Oxidized keep their router list in router.db.
+	extensions := []string{".md", ".rst", ".adoc", ".html", ".pdf", ".png", ".sh", ".py", ".db"}
 	return slices.Contains(stems, stem) || slices.Contains(extensions, filepath.Ext(name))
 }
 
-// readBackup decompresses, decodes and reads one file, or standard input for "-".
+// readRouterBackup reads, decompresses and parses one configuration file, or standard input if name
+// is "-".
 func (a *app) readBackup(name string) ([]*routers.Router, []importer.Finding, error) {
 	in := a.stdin
 	if name == "-" {
@@ -132,12 +142,15 @@ func (a *app) readBackup(name string) ([]*routers.Router, []importer.Finding, er
 	if len(data) > routers.MaxSize {
 		return nil, nil, fmt.Errorf("%s is longer than %d MiB; save a file for each router", name, routers.MaxSize>>20)
 	}
-	text, _ := strict.Text(data) // letters with accents in descriptions
+	// Convert the text to UTF-8, because descriptions may contain accented letters.
+	text, _ := strict.Text(data)
 	return routers.Read(name, string(text))
 }
 
-// filesBelow returns a file, or the files below a directory that is not yet seen. Symbolic links are followed; hidden entries and RANCID's CVS
-// directories are skipped. What is empty or cannot be listed is returned like a file, so that reading it reports the cause.
+// listBackupFiles returns path if it is a file, or the files below it if it is a directory that is
+// not yet in seen. It follows symbolic links, and skips hidden entries and RANCID's CVS
+// directories. An empty or unreadable directory is returned like a file, so that reading it reports
+// the cause.
 func filesBelow(path string, seen map[string]bool) []string {
 	entries, err := os.ReadDir(path)
 	if path == "-" || err != nil || len(entries) == 0 {

@@ -13,8 +13,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// dropImportedCapacity removes the capacity from imported customers while the cluster cannot store it. Builds below that level ignored
-// the column, and their import scripts must go on working during an upgrade. A capacity that was written by hand is still refused.
+// dropImportedCapacity clears the capacity of imported customers while the cluster level is below
+// LevelDefence, where it cannot be stored. Older versions ignored the capacity column, and their
+// import scripts must keep working during an upgrade. A capacity that was written by hand is still
+// rejected.
 func (a *app) dropImportedCapacity(ctx context.Context, c *client.Client, documents []*pb.Document) error {
 	isMark := func(tag string) bool { return strings.HasPrefix(tag, importer.Mark("")) }
 	var imported []*pb.Customer

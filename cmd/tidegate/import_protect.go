@@ -16,7 +16,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// protect applies what only adds protection. The blocks keep what they have, and no other document is touched.
+// applyNewProtection implements --protect. It applies only the protected blocks to which the import
+// adds prefixes. The blocks keep their existing prefixes, and no other document is changed.
 func (a *app) protect(ctx context.Context, p *output.Printer, source string, found *importer.Collection, result *importer.Result, known []*pb.Document) error {
 	blocks, left, err := found.Protection(result, known)
 	if err != nil {
@@ -44,13 +45,15 @@ func (a *app) protect(ctx context.Context, p *output.Printer, source string, fou
 	})
 }
 
-// unprotected says what is not protected, and returns the error for exit code 3.
+// reportUnprotected prints text, which names unprotected prefixes, and returns an error that
+// results in exit code 3.
 func (a *app) unprotected(text string) error {
 	a.notice(text)
 	return told(&client.RefusedError{Verdict: &pb.Verdict{Text: text}})
 }
 
-// reviewLeft names the documents of an import that differ from those of the cluster.
+// printPendingReview prints the names of the imported documents that differ from those in the
+// cluster, and of documents that are no longer in the source.
 func (a *app) reviewLeft(ctx context.Context, result *importer.Result) error {
 	if len(result.Documents) == 0 {
 		return nil

@@ -79,7 +79,8 @@ func (a *app) importRouters() *cobra.Command {
 	return c
 }
 
-// checkRouters names what is not protected.
+// reportUnprotectedSubnets implements --check. It prints the router subnets that should be
+// protected but are not, and returns an error if there are any.
 func (a *app) checkRouters(p *output.Printer, saved backups, subnets []routers.Subnet) error {
 	open := routers.Open(subnets)
 	inside := 0
@@ -98,13 +99,15 @@ func (a *app) checkRouters(p *output.Printer, saved backups, subnets []routers.S
 	return a.unprotected(fmt.Sprintf("%s of %d %s not protected", format.Plural(len(open), "subnet"), len(subnets), reason.Choose(len(open), "is", "are")))
 }
 
-// addRouters adds the flag for saved router configurations, which prove that the inventory is complete.
+// addRoutersFlag adds the --routers flag. It names saved router configurations, which are used to
+// check that the inventory is complete.
 func (a *app) addRouters(c *cobra.Command, paths *[]string) {
 	c.Flags().StringSliceVar(paths, "routers", splitList(a.env("TIDEGATE_ROUTERS")),
 		"name connected subnets that would not be protected: files or directories with saved router configurations (TIDEGATE_ROUTERS)")
 }
 
-// warnOfSubnets names the subnets that the inventory would not protect after an apply.
+// warnOfUnprotectedSubnets prints the router subnets that would be unprotected after the changes in
+// plan were applied.
 func (a *app) warnOfSubnets(ctx context.Context, c *client.Client, saved backups, plan *pb.PlanRequest) error {
 	if len(saved.routers) == 0 {
 		return nil

@@ -55,7 +55,8 @@ With --exporter it also sets up attack detection from these routers' flows, for 
 	return c
 }
 
-// newNodes makes what the flags and the answers say.
+// initNodes implements `tidegate init`. It writes the files of a new cluster, or adds members,
+// detection or probes to the node that already exists in the directory.
 func (a *app) newNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec) error {
 	if plan.Dir == "" && os.Geteuid() == 0 {
 		plan.Dir = newnode.SystemDir
@@ -112,7 +113,8 @@ func (a *app) newNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Clus
 	return addMembers(cmd, p, plan, there)
 }
 
-// addMembers writes the files of new members beside those of an existing node.
+// addMembers writes the files of new cluster members into the directory of an existing node, and
+// prints the steps to join them.
 func addMembers(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec, there *node.Config) error {
 	if len(plan.Others) == 0 {
 		p.Sentence("Nothing was written.")
@@ -141,7 +143,9 @@ func addMembers(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec
 	return nil
 }
 
-// answer takes the answers from flags, and asks for the others. There is the file of the node in the plan's directory; nil: there is none.
+// collectInitAnswers completes plan from the flags. If a required value is missing, it prompts for
+// the remaining values on a terminal, and otherwise returns a usage error. The argument existing is
+// the configuration of the node in the plan's directory, or nil if there is none.
 func (a *app) answer(cmd *cobra.Command, plan *newnode.ClusterSpec, there *node.Config) error {
 	var open []newnode.Question
 	var missing, example []string
@@ -190,7 +194,7 @@ func (a *app) answer(cmd *cobra.Command, plan *newnode.ClusterSpec, there *node.
 	}
 }
 
-// made says what there is now, and what to run next.
+// printNewClusterSteps prints the paths of a new cluster's files, and the commands to run next.
 func made(p *output.Printer, plan *newnode.ClusterSpec) {
 	p.Sentence("Node %s of cluster %s: %s", plan.Self.Name, plan.Cluster, plan.File())
 	p.Sentence("Your certificate, admin/%s, to copy to where you work: %s", plan.Person, plan.Admin())
@@ -219,7 +223,7 @@ func made(p *output.Printer, plan *newnode.ClusterSpec) {
 	}
 }
 
-// startDetection says how to start the collectors, if the plan has any.
+// printDetectionSteps prints how to start the flow collectors, if plan has any exporters.
 func startDetection(p *output.Printer, plan *newnode.ClusterSpec) {
 	if len(plan.Exporters) == 0 {
 		return
@@ -236,7 +240,8 @@ func startDetection(p *output.Printer, plan *newnode.ClusterSpec) {
 	}
 }
 
-// added is made for nodes that join. Admin is the --tls-dir of who makes them members.
+// printJoinSteps prints the steps that make the new nodes members of the existing cluster. The
+// argument admin is the certificate directory to use as --tls-dir in the join commands.
 func added(p *output.Printer, plan *newnode.ClusterSpec, lacks newnode.Lack, admin string) {
 	if lacks.Text != "" {
 		p.Sentence("\nNo other node can reach %s yet. Write this into its file, in place of what it says there:\n\n%s", plan.Self.Name, lacks.Text)
@@ -260,14 +265,16 @@ func added(p *output.Printer, plan *newnode.ClusterSpec, lacks newnode.Lack, adm
 	}
 }
 
-// carry says how the other nodes get their files.
+// printCopySteps prints the commands that copy the other nodes' directories to their machines and
+// start the nodes there.
 func carry(p *output.Printer, plan *newnode.ClusterSpec) {
 	if len(plan.Others) == 0 {
 		return
 	}
 	p.Sentence("Copy each directory to its machine, start the node there, and delete the directory here:\n")
 	for _, n := range plan.Others {
-		if plan.Dir == newnode.SystemDir { // tar keeps the owner
+		if plan.Dir == newnode.SystemDir {
+			// When run as root, tar preserves the owner of the files.
 			p.Sentence("  tar -C %s -cf - . | ssh root@%s 'tar -C %s -xf - && %s'", filepath.Join(plan.Dir, n.Name), n.Address, plan.Dir, start(plan.File()))
 			continue
 		}
@@ -276,13 +283,14 @@ func carry(p *output.Printer, plan *newnode.ClusterSpec) {
 	p.Sentence("")
 }
 
-// packaged reports whether the service of the packages runs the node of that file.
+// isPackagedNode reports whether the node with the given config file is run by the systemd service
+// from the tidegate package.
 func packaged(file string) bool {
 	_, err := os.Stat("/usr/lib/systemd/system/tidegate.service")
 	return err == nil && filepath.Dir(file) == newnode.SystemDir
 }
 
-// start is the command that starts a node.
+// nodeStartCommandLine returns the shell command that starts the node with the given config file.
 func start(file string) string {
 	if packaged(file) {
 		return "systemctl enable --now tidegate"
@@ -290,7 +298,8 @@ func start(file string) string {
 	return "tidegate serve --config " + quoted(file)
 }
 
-// restart is the command that restarts a node and leaves its speaker alone.
+// nodeRestartCommandLine returns the shell command that restarts a node while its speaker keeps
+// running.
 func restart(file string) string {
 	if packaged(file) {
 		return "systemctl restart tidegate"

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidegate/tidegate/api/client"
-	usage "github.com/tidegate/tidegate/internal/cli/client" // the command line's own, beside that of detectors
+	usage "github.com/tidegate/tidegate/internal/cli/client" // renamed to avoid api/client
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/lab/detector"
 	"github.com/tidegate/tidegate/internal/lab/traffic"

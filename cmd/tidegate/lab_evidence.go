@@ -14,11 +14,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// evidenceReporter tells the cluster what the lab's edge router knows of its rules: whichever node answers, under each name
-// that the router has.
+// evidenceReporter reports the state and counters of the enforcer's rules to the cluster. It has
+// one client for each Router document that describes this router, and any node can receive the
+// report.
 type evidenceReporter struct{ names []*client.Client }
 
-// newEvidenceReporter returns one for the servers of cfg, with the certificates of role router that lie in its directories.
+// newEvidenceReporter returns a reporter for the servers in cfg. It creates one client for each
+// certificate directory in cfg. The certificates must have the role "router".
 func newEvidenceReporter(cfg enforcer.ReportingConfig) (*evidenceReporter, error) {
 	r := &evidenceReporter{}
 	for _, dir := range append([]string{cfg.TLSDir}, cfg.Further...) {
@@ -31,7 +33,7 @@ func newEvidenceReporter(cfg enforcer.ReportingConfig) (*evidenceReporter, error
 	return r, nil
 }
 
-// Report implements router.Reporter.
+// Report implements enforcer.Reporter.
 func (r *evidenceReporter) Report(ctx context.Context, s *enforcer.Status) error {
 	report := &pb.ReportEvidenceRequest{Rules: ruleEvidence(s), Incomplete: evidenceText(s.Problem())}
 	var g errgroup.Group
@@ -41,7 +43,7 @@ func (r *evidenceReporter) Report(ctx context.Context, s *enforcer.Status) error
 	return g.Wait()
 }
 
-// Close ends the connections.
+// Close closes the connections of all clients.
 func (r *evidenceReporter) Close() error {
 	var errs []error
 	for _, c := range r.names {
@@ -50,7 +52,8 @@ func (r *evidenceReporter) Close() error {
 	return errors.Join(errs...)
 }
 
-// ruleEvidence is what the router says of each rule, with ages in place of times.
+// ruleEvidence converts the status of each enforced rule to its API form, in which the time of the
+// last hit becomes an age.
 func ruleEvidence(s *enforcer.Status) []*pb.RuleEvidence {
 	out := make([]*pb.RuleEvidence, 0, len(s.Rules))
 	for i := range s.Rules {
@@ -59,7 +62,8 @@ func ruleEvidence(s *enforcer.Status) []*pb.RuleEvidence {
 			Key: r.Key, State: evidenceState(r.State), Detail: evidenceText(cmp.Or(s.Trouble, r.Reason, s.Doubt)), Packets: r.Packets, Bytes: r.Bytes,
 			DiscardedPackets: r.DiscardedPackets, DiscardedBytes: r.DiscardedBytes,
 		}
-		if s.Trouble != "" { // the rule may be in the kernel, but traffic passes it
+		if s.Trouble != "" {
+			// The rule may be installed in the kernel, but it does not act on traffic.
 			e.State = pb.EvidenceState_EVIDENCE_STATE_REFUSED
 		}
 		if !r.LastHit.IsZero() {
@@ -70,7 +74,8 @@ func ruleEvidence(s *enforcer.Status) []*pb.RuleEvidence {
 	return out
 }
 
-// evidenceText shortens a text, so that a report with one for each of 10,000 rules fits a message.
+// truncateEvidenceText truncates text to 250 characters, so that a report with a text for each of
+// 10,000 rules fits into one message.
 func evidenceText(text string) string { return fmt.Sprintf("%.250s", text) }
 
 func evidenceState(s enforcer.State) pb.EvidenceState {

@@ -40,7 +40,7 @@ does not have. It changes the machine that it runs on: call it on the nodes of a
 	return c
 }
 
-// each parses all texts; what is wrong with one is a matter of usage.
+// parseEach parses each of texts with parse, and returns the first failure as a usage error.
 func each[T any](texts []string, parse func(string) (T, error)) ([]T, error) {
 	var out []T
 	for _, text := range texts {
@@ -64,7 +64,8 @@ func (a *app) labWait() *cobra.Command {
 				}
 				context.AfterFunc(ctx, func() { _ = l.Close() })
 				for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
-					_ = conn.Close() // the handshake is the answer
+					// The completed TCP handshake is the response to the health check.
+					_ = conn.Close()
 				}
 			}
 			<-ctx.Done()

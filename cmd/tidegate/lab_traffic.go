@@ -108,7 +108,8 @@ recorded one. A recorded attack becomes a drill that way.
 	return c
 }
 
-// trafficSpec reads a file, or standard input for "-".
+// readTrafficSpec reads and parses a traffic specification from a file, or from standard input if
+// name is "-".
 func (a *app) trafficSpec(name string) (traffic.Spec, error) {
 	read := func() ([]byte, error) { return os.ReadFile(name) }
 	if name == "-" {

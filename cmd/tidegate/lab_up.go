@@ -86,7 +86,7 @@ authority of the lab's own and empty data directories. Nodes may be of any kind.
 		})
 }
 
-// readTopology reads a file; whatever is wrong with it is a matter of usage.
+// readTopology loads a topology file with load, and returns any failure as a usage error.
 func readTopology(load func(string) (*topology.Topology, error), file string) (*topology.Topology, error) {
 	t, err := load(file)
 	if err != nil {

@@ -9,11 +9,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// statusPoll is short beside an election, which takes one or two seconds.
+// statusPollInterval is the pause between status requests while waiting for a leader. It is short
+// compared with an election, which takes one or two seconds.
 const statusPoll = 100 * time.Millisecond
 
-// settledStatus returns the status once the cluster has a leader and a log level. A node that has just started has neither, and would pass
-// for an empty cluster of the oldest version. After half of the timeout it returns the status as it is.
+// waitForSettledStatus polls the cluster status until it shows a leader and the real cluster level.
+// A node that has just started has neither, and would look like an empty cluster of the oldest
+// version. After half of --timeout, it returns the latest status anyway.
 func (a *app) settledStatus(ctx context.Context, c *client.Client) (*pb.StatusResponse, error) {
 	defer a.progress("waiting for a leader")()
 	for deadline := time.Now().Add(a.timeout / 2); ; {
@@ -27,7 +29,8 @@ func (a *app) settledStatus(ctx context.Context, c *client.Client) (*pb.StatusRe
 	}
 }
 
-// settled reports whether a status shows the cluster's real level. A new cluster is at level 1 until its first leader raises that.
+// isClusterSettled reports whether status shows a leader and the real cluster level. A new cluster
+// is at level 1 until its first leader raises the level.
 func settled(status *pb.StatusResponse) bool {
 	return status.GetLeader() != "" && status.GetLevel() > 1
 }

@@ -1,8 +1,7 @@
 // This file holds the comparisons with texts that other versions and operators rely on. It must
 // keep recognising:
-//
-//   - the warning of userinput.MatchDoubt in the caution of a verdict. Current nodes include the
-//     warning and older nodes do not, and no field says which kind of node answered.
+//   - the warning of userinput.MatchWarning in the caution of a verdict. Current nodes include the
+//     warning and older nodes do not, and no field indicates which kind of node responded.
 //   - any part of an import finding, because operators pass such parts to --ignore in scripts.
 
 package main
@@ -14,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/internal/importer"
 )
 
-// withMatchDoubt returns caution with doubt at its start, unless caution already contains doubt.
+// withMatchWarning returns caution with warning at its start, unless caution already contains
+// warning.
 func withMatchDoubt(caution, doubt string) string {
 	if strings.Contains(caution, doubt) {
 		return caution

@@ -83,7 +83,7 @@ separator is that of your country, which is ";" wherever decimals have a comma.
 	return c
 }
 
-// linkUses reads the values of --use.
+// parseLinkUses parses the values of --use.
 func linkUses(words []string) ([]pb.LinkUse, error) {
 	var out []pb.LinkUse
 	for _, w := range words {
@@ -167,7 +167,8 @@ func (a *app) linksPlan() *cobra.Command {
 	return cmd
 }
 
-// plannedFor is the plan of a customer as it is, which any of its links has.
+// fetchLinkPlan returns the customer's current renumbering plan, or an empty plan if it has none.
+// Every link of a customer carries the same plan, so it is read from the first link.
 func plannedFor(ctx context.Context, c *client.Client, customer string) (*pb.LinkPlan, error) {
 	l, err := c.Links.ListLinks(ctx, &pb.ListLinksRequest{Customer: customer, PageSize: 1})
 	if err != nil {

@@ -31,7 +31,7 @@ to send. If flows cover all links of the block, they must have been clean for 14
 
 Responses to signals about an attacked link mention the recorded filter.`
 
-// printedFilter is what -o json and -o yaml print.
+// printedFilter is the output of `tidegate links filter` with -o json or -o yaml.
 type printedFilter struct {
 	Block   string   `json:"block"`
 	Format  string   `json:"format"`
@@ -40,7 +40,7 @@ type printedFilter struct {
 	Checked []string `json:"checked"`
 }
 
-// filterFlags are those of `tidegate links filter`.
+// filterFlags holds the flags of `tidegate links filter`.
 type filterFlags struct {
 	format     string
 	all        bool
@@ -113,7 +113,8 @@ func filterFormats() string {
 	return strings.Join(names[:len(names)-1], ", ") + " or " + names[len(names)-1]
 }
 
-// recordFilter records what stands at the edge.
+// recordFilter implements --record. It stores in the cluster which kind of filter the edge routers
+// have for block.
 func (f *filterFlags) recordFilter(ctx context.Context, a *app, c *client.Client, p *output.Printer, block string) error {
 	hasFilterFlags := f.all || f.denying || f.hitsGiven
 	hasEdgeFlags := len(f.neighbours)+len(f.outside) > 0
@@ -131,7 +132,8 @@ func (f *filterFlags) recordFilter(ctx context.Context, a *app, c *client.Client
 	return p.Done(r)
 }
 
-// config judges the flags that no cluster is needed for.
+// buildConfig validates the flags that can be checked without the cluster, and returns a filter
+// configuration that has no blocks yet.
 func (f *filterFlags) config() (filter.Config, error) {
 	f.format = strings.ToLower(f.format)
 	config := filter.Config{All: f.all, Outside: f.outside}
@@ -165,9 +167,11 @@ func (f *filterFlags) config() (filter.Config, error) {
 	return config, nil
 }
 
-// addBlocks adds the named blocks to the filter, and with --all the others as they are recorded.
+// addBlocks adds the named link blocks to config. With --all, it also adds the other blocks, which
+// deny only if they are recorded as denying. It fails if a denying filter could cut off a customer.
 func (f *filterFlags) addBlocks(config *filter.Config, summary *pb.GetLinkSummaryResponse, named []string, now time.Time) error {
-	var inUse []filter.Block // outside the filter
+	// inUse collects the blocks outside the filter whose link addresses customers still use.
+	var inUse []filter.Block
 	for _, b := range summary.GetBlocks() {
 		config.Known = append(config.Known, b.GetName())
 		block := filter.Block{Name: b.GetName(), Denying: f.all && b.GetFilter() == "denying"}
@@ -199,7 +203,8 @@ func (f *filterFlags) addBlocks(config *filter.Config, summary *pb.GetLinkSummar
 	return checkBlocks(config, named, inUse)
 }
 
-// checkBlocks refuses unknown names, and a denying block that contains one in use.
+// validateFilterBlocks rejects unknown block names, and a denying block that contains one of the
+// blocks in inUse.
 func checkBlocks(config *filter.Config, named []string, inUse []filter.Block) error {
 	if len(config.Known) == 0 {
 		return &client.NotFoundError{Text: "there is no protected block of links; apply a ProtectedBlock with purpose: link-block"}
@@ -222,14 +227,18 @@ func checkBlocks(config *filter.Config, named []string, inUse []filter.Block) er
 	return nil
 }
 
+// tooEarlyError returns the refusal for a block that is not yet ready for a denying filter.
 func tooEarly(block, why string) error {
 	return &client.RefusedError{Verdict: &pb.Verdict{Code: "too_early", Text: "no denying filter for block " + block + " yet: " + why}}
 }
 
-// currentDays is how long ago the last day may be that was judged by flows. What they said before says nothing of today.
+// maxFlowDataAgeDays is the maximum age in days of the last evaluated flow data that still counts
+// as evidence for a denying filter. Older data does not show whether a link is in use today.
 const currentDays = 3
 
-// mayDeny returns what speaks for a denying filter, each in a sentence, or refuses it and says when it can be had.
+// checkReadyToDeny checks whether block b may get a denying filter, and returns one sentence for
+// each check that passed. Otherwise it returns a refusal that explains when the filter can be
+// printed. The argument lastFlowDay is the last day for which flow data was evaluated.
 func (f *filterFlags) mayDeny(b *pb.LinkBlock, judged string, now time.Time) (checked []string, err error) {
 	refuse := func(format string, args ...any) ([]string, error) {
 		return nil, tooEarly(b.GetName(), fmt.Sprintf(format, args...))
@@ -244,7 +253,8 @@ func (f *filterFlags) mayDeny(b *pb.LinkBlock, judged string, now time.Time) (ch
 	}
 	switch b.GetFilter() {
 	case "counting":
-	case "denying": // its own counters say the same
+	case "denying":
+		// The counters of a denying filter give the same evidence as those of a counting filter.
 	default:
 		return refuse("it comes after a counting one. Print that without --denying, apply it, and record it with --record counting; "+
 			"the denying one can be printed %d days later", output.CountingDays)

@@ -1,5 +1,11 @@
-// Command tidegate is the controller and its command line. There is one file for each command, and no logic in them:
-// flags, then a call, then a printed answer.
+// Command tidegate runs the daemons of the DDoS mitigation controller (serve, speaker run, flows
+// and router enforce), and is the command-line client for their APIs. Operators, scripts and
+// systemd units run it.
+//
+// The type app holds the process environment and the global flags, and app.rootCommand builds the
+// cobra command tree. Files are named after the commands that they implement. A typical command
+// validates its flags, calls the cluster through internal/cli/client, and prints the response with
+// internal/cli/output. The function app.run prints errors and maps them to exit codes.
 package main
 
 import (
@@ -24,21 +30,22 @@ func main() {
 	os.Exit(a.run(ctx, os.Args[1:]))
 }
 
-// interruption is why a context ended: somebody asked for it.
+// interruptedError is the cancellation cause of the main context after SIGINT or SIGTERM.
 type interruption struct{}
 
 func (interruption) Error() string { return "interrupted" }
 
-// Is makes it context.Canceled to errors.Is.
+// Is makes errors.Is treat an interruptedError as context.Canceled.
 func (interruption) Is(target error) bool {
 	return target == context.Canceled
 }
 
-// oneSignal is how close together signals count as one: timeout(1), for one, sends its signal to the process and to
-// its group.
+// duplicateSignalWindow is the time after the first signal in which further signals are ignored as
+// duplicates. For example, timeout(1) sends its signal to both the process and its process group.
 const oneSignal = 500 * time.Millisecond
 
-// obey ends in order at the first signal, and at once at a second one.
+// handleSignals calls cancel on the first signal, which starts a graceful shutdown. On a later
+// signal outside duplicateSignalWindow, it exits immediately with code 128 plus the signal number.
 func obey(signals <-chan os.Signal, cancel context.CancelCauseFunc, now func() time.Time, exit func(int)) {
 	<-signals
 	first := now()

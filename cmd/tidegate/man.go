@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/output"
 )
 
-// manCommand writes the manual pages of all commands of root, for a release.
+// manCommand returns the hidden command that writes the man pages of all commands below root. It is
+// used to build a release.
 func (a *app) manCommand(root *cobra.Command) *cobra.Command {
 	c := a.local("man DIRECTORY", "write the manual pages into a directory", "", exactly("DIRECTORY"),
 		func(_ context.Context, _ *output.Printer, args []string) error {
@@ -25,12 +26,14 @@ func (a *app) manCommand(root *cobra.Command) *cobra.Command {
 	return c
 }
 
-// helpToMarkdown quotes the plain-text help of c and its subcommands, because cobra/doc reads it as Markdown.
+// helpToMarkdown escapes the plain-text help of c and its subcommands in place, because cobra/doc
+// reads it as Markdown.
 func helpToMarkdown(c *cobra.Command) {
 	escape := strings.NewReplacer(`\`, `\\`, "<", `\<`, "*", `\*`, "_", `\_`)
 	paragraphs := strings.Split(c.Long, "\n\n")
 	for i, p := range paragraphs {
-		if strings.Contains(p, "  ") { // columns or an example
+		if strings.Contains(p, "  ") {
+			// Two spaces indicate aligned columns or an example, which become a code block.
 			paragraphs[i] = "\n```\n" + p + "\n```"
 		} else {
 			paragraphs[i] = escape.Replace(p)

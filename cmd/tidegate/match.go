@@ -2,7 +2,8 @@ package main
 
 import "github.com/spf13/cobra"
 
-// matchLong is `tidegate help match`; the parser is flowspec.ParseMatch.
+// matchLong is the text of `tidegate help match`. It describes the syntax that flowspec.ParseMatch
+// accepts.
 const matchLong = `A match says which packets a rule acts on. It is a list of conditions in any order, each at most once; a packet must meet
 all of them. The destination is not part of it: that is --target.
 

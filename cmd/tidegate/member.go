@@ -10,7 +10,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// writes makes a command that changes something in the cluster.
+// newWriteCommand returns a command that changes the cluster's state. It adds the --reason and
+// --request-id flags, and passes their values to f.
 func (a *app) writes(use, short, long string, args cobra.PositionalArgs,
 	f func(ctx context.Context, c *client.Client, p *output.Printer, args []string, id, why string) error,
 ) *cobra.Command {

@@ -63,7 +63,8 @@ func (a *app) mitigationChange() *cobra.Command {
 	return cmd
 }
 
-// change is the request for what the flags name.
+// changeRequest returns the request that changes mitigation id. It sets only the fields whose flags
+// were given.
 func (f *startFlags) change(cmd *cobra.Command, id string) *pb.ChangeRequest {
 	req := &pb.ChangeRequest{Id: id, Reason: f.write.reason, Targets: f.targets, AtOnce: f.atOnce, BreakGlass: f.breakGlass}
 	if f.vector != "" || f.match != "" {

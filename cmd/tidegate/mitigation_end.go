@@ -64,11 +64,13 @@ func (a *app) mitigationExtend() *cobra.Command {
 	return cmd
 }
 
-// shorteningWarning returns a warning if lifetime is less than what the mitigation has left, else "".
+// shorteningWarning returns a warning if lifetime is shorter than the mitigation's remaining
+// lifetime. Otherwise it returns "".
 func shorteningWarning(ctx context.Context, c *client.Client, id string, lifetime time.Duration) string {
 	r, err := c.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
 	left := time.Until(r.GetMitigation().GetExpires().AsTime()).Truncate(time.Second)
-	if err != nil || lifetime >= left { // Extend reports the error
+	if err != nil || lifetime >= left {
+		// If the lookup failed, the following Extend call reports the error.
 		return ""
 	}
 	return fmt.Sprintf("warning: %s had %s left, so --lifetime %s shortened it; use --by to add time", id, reason.Span(left), reason.Span(lifetime))

@@ -84,6 +84,8 @@ func (a *app) exceptionAdd() *cobra.Command {
 	return cmd
 }
 
+// setExceptionPeriod parses the values of --start and --end into req. An end given as a duration is
+// sent as a lifetime, and any other end as an expiry time.
 func (a *app) setExceptionPeriod(req *pb.AddExceptionRequest, start, end string) error {
 	if end == "" {
 		return &client.UsageError{Text: "--end is missing: write a duration such as 6h, or a time such as 04:00"}
@@ -93,7 +95,8 @@ func (a *app) setExceptionPeriod(req *pb.AddExceptionRequest, start, end string)
 	if err != nil {
 		return err
 	}
-	if start != "" && start != "now" { // the leader knows best when now is
+	if start != "" && start != "now" {
+		// For "now", the start is left unset so that the leader uses its own clock.
 		req.Starts = timestamppb.New(from)
 	}
 	clock.From = cmp.Or(from, clock.Now)

@@ -16,8 +16,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// forewarn previews a request that may discard or has an ambiguous match, and prints its caution on standard error, where scripts expect it.
-// A user at a terminal is asked to confirm; otherwise the request goes ahead.
+// previewAndConfirm previews a request that may discard traffic or has an ambiguous match, and
+// prints any caution to standard error, where scripts expect it. If there is a caution and standard
+// input is a terminal, the user must confirm, unless --yes is set. It returns nil if the request
+// may proceed.
 func (a *app) forewarn(ctx context.Context, p *output.Printer, f *startFlags, order *pb.PreviewRequest) error {
 	doubt := userinput.MatchDoubt(f.match)
 	mayDiscard := len(f.actions()) == 0 || f.action.GetDiscard() || f.action.GetUpstream() != ""
@@ -39,7 +41,8 @@ func (a *app) forewarn(ctx context.Context, p *output.Printer, f *startFlags, or
 		return nil
 	}
 	a.notice("caution: " + caution)
-	if p.Width > 0 { // the answer goes to the terminal as well
+	if p.Width > 0 {
+		// Standard output is a terminal too, so the result must not repeat the caution.
 		p.Confirmed = v.GetCaution()
 	}
 	in, isFile := a.stdin.(*os.File)
@@ -50,12 +53,16 @@ func (a *app) forewarn(ctx context.Context, p *output.Printer, f *startFlags, or
 	return nil
 }
 
-// saysYes asks whether to go on. Everything but a yes is a no, also the end of ctx.
+// promptYesNo asks the user whether to continue, and reports whether the answer is "y" or "yes". It
+// returns false if ctx is done first.
 func saysYes(ctx context.Context, in io.Reader, out io.Writer) bool {
 	fmt.Fprint(out, "Go on? [y/N] ")
 	answer := make(chan string, 1)
-	go func() { // nothing ends a read from a terminal: it lasts as long as the process
-		line, _ := bufio.NewReader(in).ReadString('\n') // what was not typed is a no
+	// A read from a terminal cannot be cancelled, so this goroutine may last until the process
+	// exits.
+	go func() {
+		// The error is ignored, because missing input counts as "no".
+		line, _ := bufio.NewReader(in).ReadString('\n')
 		answer <- strings.ToLower(strings.TrimSpace(line))
 	}()
 	select {

@@ -22,7 +22,8 @@ func addPcap(c *cobra.Command, file *string) {
 	c.Flags().StringVar(file, "pcap", "", "compare the rules with this capture (pcap or pcapng) instead of recent flows; the file stays on this machine")
 }
 
-// impactOn says what the rules of m take of a capture. Nothing of the capture leaves this machine.
+// impactOnCapture estimates which traffic in the capture file pcap the rules of m would affect. It
+// returns nil if m has no rules. The capture is evaluated locally and is not sent to the cluster.
 func impactOn(ctx context.Context, c *client.Client, pcap string, m *pb.Mitigation) (*pb.Impact, error) {
 	if _, err := os.Stat(pcap); err != nil {
 		return nil, &client.UsageError{Text: fmt.Sprintf("--pcap: %v", err)}
@@ -46,7 +47,8 @@ func impactOn(ctx context.Context, c *client.Client, pcap string, m *pb.Mitigati
 	if q.Space, err = prefixesIn(owner.GetOfficial()); err != nil {
 		return nil, err
 	}
-	if capacity, err := spelling.Measured(owner.GetCapacity(), spelling.Bits); err == nil { // else none is stated
+	if capacity, err := spelling.Measured(owner.GetCapacity(), spelling.Bits); err == nil {
+		// Parsing fails if the customer has no stated capacity.
 		q.Capacity = capacity
 	}
 	if q.Reported, err = firstReport(ctx, c, m.GetCustomer(), q.Targets); err != nil {
@@ -60,7 +62,8 @@ func impactOn(ctx context.Context, c *client.Client, pcap string, m *pb.Mitigati
 	return out, nil
 }
 
-// rulesIn reads the rules of m, of which those of a blackhole have no action.
+// parseMitigationRules parses the rules of m. Rules for a blackhole (RTBH or upstream) get a match
+// but no action.
 func rulesIn(m *pb.Mitigation) ([]flowspec.Rule, error) {
 	out := make([]flowspec.Rule, len(m.GetRules()))
 	for i, text := range m.GetRules() {
@@ -77,6 +80,7 @@ func rulesIn(m *pb.Mitigation) ([]flowspec.Rule, error) {
 	return out, nil
 }
 
+// parseResponsePrefixes parses prefixes from an API response.
 func prefixesIn(texts []string) ([]netip.Prefix, error) {
 	out := make([]netip.Prefix, len(texts))
 	for i, text := range texts {
@@ -88,7 +92,8 @@ func prefixesIn(texts []string) ([]netip.Prefix, error) {
 	return out, nil
 }
 
-// firstReport is when an attack on the targets was reported first; zero if none is.
+// firstReportTime returns the earliest time at which one of the customer's listed attacks on
+// targets was reported. It returns the zero time if there is no such attack.
 func firstReport(ctx context.Context, c *client.Client, customer string, targets []netip.Prefix) (first time.Time, err error) {
 	r, err := c.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: customer})
 	if err != nil {

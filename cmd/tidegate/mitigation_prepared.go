@@ -11,7 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// takePrepared fills in the flags from the prepared rules of the attack that --prepared names.
+// loadPreparedRules sets the targets, match and action from the prepared rules of the attack that
+// --prepared names. It fails if any of these was also given as a flag.
 func (f *startFlags) takePrepared(ctx context.Context, c *client.Client) error {
 	hasMatch := f.vector != "" || f.match != ""
 	if len(f.targets) > 0 || hasMatch || len(f.actions()) > 0 {

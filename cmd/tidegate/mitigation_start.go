@@ -48,18 +48,19 @@ Give exactly one action, or a vector:
 With --sample routers also sample and log matching packets. With --continue they also apply later rules. Where
 mitigations overlap, the action that lets less through wins, whoever started it: use mitigation change to relax one.`
 
-// startFlags are what start, preview and change have in common.
+// startFlags holds the flags that the mitigation commands start, preview and change share.
 type startFlags struct {
 	targets, groups []string
 	vector, match   string
-	prepared        string     // the ID of an attack
-	preparedFor     *pb.Attack // that attack
+	prepared        string     // attack ID given with --prepared
+	preparedFor     *pb.Attack // set by loadPreparedRules
 	action          pb.Action
 	lifetime        time.Duration
-	write           writeFlags // not of preview, as the next one
-	breakGlass      bool
-	atOnce          bool
-	yes             bool
+	// write and breakGlass are not used by "mitigation preview".
+	write      writeFlags
+	breakGlass bool
+	atOnce     bool
+	yes        bool
 }
 
 func (f *startFlags) add(c *cobra.Command) {
@@ -69,7 +70,7 @@ func (f *startFlags) add(c *cobra.Command) {
 	selects(c, "group", "prepared")
 }
 
-// addPackets adds the flags that say what is done to which packets.
+// addRuleFlags adds the flags that define a mitigation's targets, match, action and lifetime.
 func (f *startFlags) addPackets(c *cobra.Command) {
 	c.Flags().StringSliceVar(&f.targets, "target", nil, "attacked prefix or address; repeat it or separate by commas"+mandatorySuffix)
 	c.Flags().StringVar(&f.vector, "vector", "", "kind of attack: do what the policy for it does, see tidegate signal vectors")
@@ -91,7 +92,8 @@ func (f *startFlags) addPackets(c *cobra.Command) {
 	selects(c, "target", "vector", "match")
 }
 
-// check sees what the server cannot: which flag was meant.
+// validate checks that the flags name a target, and either one action or a vector. The client
+// checks this because the server's errors cannot refer to flags.
 func (f *startFlags) check() error {
 	switch {
 	case len(f.targets) == 0:
@@ -104,6 +106,7 @@ func (f *startFlags) check() error {
 	return nil
 }
 
+// validateActionFlags rejects more than one action flag, and --copy without --redirect-ip.
 func (f *startFlags) atMostOneAction() error {
 	said := f.actions()
 	switch {
@@ -115,7 +118,7 @@ func (f *startFlags) atMostOneAction() error {
 	return nil
 }
 
-// actions are the flags that say what to do.
+// givenActionFlags returns the names of the action flags that are set, such as "--discard".
 func (f *startFlags) actions() (said []string) {
 	for _, a := range []struct {
 		flag string
@@ -137,7 +140,8 @@ func (f *startFlags) actions() (said []string) {
 	return said
 }
 
-// packets are the match in the API's form, where the vector is the first word of it.
+// matchText returns the match in the API's syntax, which starts with "vector NAME" if --vector is
+// set.
 func (f *startFlags) packets() string {
 	if f.vector == "" {
 		return f.match
@@ -194,14 +198,16 @@ func (a *app) mitigationStart() *cobra.Command {
 	return cmd
 }
 
-// addWrite adds the flags of an order that is carried out.
+// addWriteFlags adds --yes, --break-glass, --reason and --request-id, which "mitigation preview"
+// does not need.
 func (f *startFlags) addWrite(c *cobra.Command) {
 	c.Flags().BoolVar(&f.yes, "yes", false, "do not ask on a terminal about an ambiguous match, or a discard of every new connection")
 	addBreakGlass(c, &f.breakGlass)
 	f.write.add(c)
 }
 
-// started prints the answer to a start or a change.
+// printStartResult prints the response to a start or change request. It returns an error if the
+// request was not carried out, for example because it awaits approval.
 func (a *app) started(ctx context.Context, c *client.Client, p *output.Printer, r output.Order) error {
 	if err := a.withReach(ctx, c, p, r.GetMitigation(), func() error { return p.Started(r) }); err != nil {
 		return err
@@ -209,7 +215,9 @@ func (a *app) started(ctx context.Context, c *client.Client, p *output.Printer, 
 	return told(client.Await(r.GetVerdict()))
 }
 
-// withReach calls show, and cautions if m does not reach its routers: in a table right below the outcome, else on standard error.
+// printWithUnreachedWarning calls show to print a result, and warns if the rules of m do not reach
+// its routers. In table format the warning appears directly below the outcome. In other formats it
+// goes to standard error.
 func (a *app) withReach(ctx context.Context, c *client.Client, p *output.Printer, m *pb.Mitigation, show func() error) error {
 	p.Unreached = func() string { return unreached(ctx, c, m) }
 	err := show()
@@ -219,7 +227,8 @@ func (a *app) withReach(ctx context.Context, c *client.Client, p *output.Printer
 	return err
 }
 
-// caution prints text, if any, where it does not break JSON or YAML.
+// printCaution prints text unless it is empty. With JSON or YAML output it prints to standard
+// error, so that the output stays parseable.
 func (a *app) caution(p *output.Printer, text string) {
 	switch {
 	case text == "":
@@ -230,8 +239,9 @@ func (a *app) caution(p *output.Printer, text string) {
 	}
 }
 
-// unreached says which of the mitigations reach no router: they are committed, but not enforced. It says nothing if the caller may not list
-// the sessions, as a customer.
+// unreachedWarning returns a warning about those of ms that are committed but reach no router, and
+// so are not enforced. It returns "" if there are none, or if the BGP sessions cannot be listed, as
+// when the caller is a customer.
 func unreached(ctx context.Context, c *client.Client, ms ...*pb.Mitigation) string {
 	if !slices.ContainsFunc(ms, func(m *pb.Mitigation) bool { return m.GetPhase() == "active" || m.GetPhase() == "ending" }) {
 		return ""
@@ -262,7 +272,8 @@ func (a *app) mitigationPreview() *cobra.Command {
 			if !estimated || pcap != "" {
 				return previewed(ctx, c, p, req, pcap)
 			}
-			// The detector has estimated its rules. A second estimate, from other samples, would give other numbers.
+			// The detector has already estimated the effect of its rules. A second estimate from
+			// other samples would show different numbers.
 			r, err := c.Mitigations.Preview(ctx, req)
 			if err != nil {
 				return err
@@ -278,7 +289,9 @@ func (a *app) mitigationPreview() *cobra.Command {
 	return cmd
 }
 
-// previewed shows what an order would do, and what of real traffic it would take: of a capture if one is named.
+// runPreview prints the effect that a start or change request would have, including its impact on
+// real traffic. The impact is computed from the capture file pcap, or from recent flows if pcap is
+// empty.
 func previewed(ctx context.Context, c *client.Client, p *output.Printer, req *pb.PreviewRequest, pcap string) error {
 	req.WithImpact = pcap == ""
 	r, err := c.Mitigations.Preview(ctx, req)

@@ -77,14 +77,16 @@ func checkListFormat(format string) error {
 	return nil
 }
 
-// keepListFormat leaves only the access list in the format, if one is named.
+// keepAccessListsInFormat removes the access lists in other formats from r. It does nothing if
+// format is empty.
 func keepListFormat(r *pb.SuggestResponse, format string) {
 	if format != "" {
 		r.AccessLists = slices.DeleteFunc(r.GetAccessLists(), func(l *pb.AccessList) bool { return l.GetFormat() != format })
 	}
 }
 
-// suggestFromCapture completes a response that holds only what the inventory says.
+// suggestFromCapture derives rules from the capture file pcap and an optional baseline capture, and
+// stores them in r. The response r must come from an inventory-only Suggest request.
 func suggestFromCapture(r *pb.SuggestResponse, pcap, baseline string) (err error) {
 	v := &impact.Request{Victim: impact.Victim{Capacity: r.GetCapacityBitsPerSecond()}}
 	for _, name := range r.GetProfiles() {

@@ -11,8 +11,9 @@ import (
 	"github.com/tidegate/tidegate/internal/node"
 )
 
-// callOwnNode has commands call the node of this machine, as admin, where neither a flag nor the environment says otherwise. Only root
-// can read the certificate of the admin.
+// defaultToLocalNode makes commands connect to this machine's node with its admin certificate. It
+// fills in only the server list and TLS directory that neither a flag nor the environment has set.
+// It has no effect unless the user can read the admin key, which normally requires root.
 func (a *app) callOwnNode() {
 	if a.system == "" || len(a.servers) > 0 && a.tlsDir != "" {
 		return
@@ -21,15 +22,17 @@ func (a *app) callOwnNode() {
 	cfg, err := node.ReadConfig(plan.File())
 	if err != nil {
 		if !readable(plan.File()) {
-			return // there is no node here, or not for this user
+			return // This machine has no node, or the user may not read its config file.
 		}
-		// The node may still run with the file as it was, and a typo must not block an emergency command.
+		// The node may still be running with an earlier version of the file, and a typo must not
+		// block an emergency command.
 		a.configError = err
 		cfg, _ = node.SalvageConfig(plan.File())
 	}
 	admin := plan.Admin()
 	ownAuthority := cfg.TLS == (node.TLSFiles{})
-	if a.configError != nil { // the typo may be in the section tls
+	if a.configError != nil {
+		// The error may be in the tls section, so decide by the files that exist.
 		ownAuthority = !readable(auth.FilesIn(admin).Key)
 	}
 	if ownAuthority {
@@ -49,7 +52,7 @@ func readable(file string) bool {
 	return err == nil && f.Close() == nil
 }
 
-// warnOfConfig names the errors in the config file of this machine's node, once.
+// warnOfConfigError prints the errors in the local node's config file, at most once.
 func (a *app) warnOfConfig() {
 	if a.configError == nil {
 		return
@@ -60,7 +63,8 @@ func (a *app) warnOfConfig() {
 	a.configError = nil
 }
 
-// serversOf are the nodes that the file of a node names, that one first.
+// serversInConfig returns the API addresses of the nodes in cfg, starting with the local node. A
+// wildcard listen address of the local node is replaced with 127.0.0.1.
 func serversOf(cfg *node.Config) []string {
 	own := cfg.API
 	var others []string
@@ -72,7 +76,7 @@ func serversOf(cfg *node.Config) []string {
 		}
 	}
 	host, port, err := net.SplitHostPort(own)
-	if err != nil { // only in a file with errors
+	if err != nil { // This happens only if the config file has errors.
 		return others
 	}
 	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {

@@ -8,10 +8,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// listedPage is how many things of a list are asked for at a time. Most lists are that short, and print as one table.
+// listPageSize is the number of items requested per page. Most lists fit on one page, and are
+// therefore printed as one table.
 const listedPage = 1000
 
-// pagesOf asks for a list page by page, so that no node has to hold all of it for a slow line. Older nodes answer with everything.
+// paginate returns an iterator that calls fetch for each page of a list, so that a node need not
+// hold the whole list in memory for a slow client. Older nodes return the whole list as one page.
 func pagesOf[M interface{ GetNextPageToken() string }](ctx context.Context, ask func(ctx context.Context, token string) (M, error)) iter.Seq2[M, error] {
 	return func(yield func(M, error) bool) {
 		for token := ""; ; {
@@ -24,14 +26,15 @@ func pagesOf[M interface{ GetNextPageToken() string }](ctx context.Context, ask 
 	}
 }
 
-// documentPages asks for the documents of a kind; empty: for all.
+// documentPages returns an iterator over the pages of documents of the given kind, or of all
+// documents if kind is empty.
 func (a *app) documentPages(ctx context.Context, c *client.Client, kind string) iter.Seq2[*pb.ListDocumentsResponse, error] {
 	return pagesOf(ctx, func(ctx context.Context, token string) (*pb.ListDocumentsResponse, error) {
 		return c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: kind, PageSize: listedPage, PageToken: token})
 	})
 }
 
-// documents returns all documents.
+// fetchAllDocuments returns all documents in the cluster.
 func (a *app) documents(ctx context.Context, c *client.Client) ([]*pb.Document, error) {
 	var out []*pb.Document
 	for r, err := range a.documentPages(ctx, c, "") {
@@ -43,7 +46,8 @@ func (a *app) documents(ctx context.Context, c *client.Client) ([]*pb.Document, 
 	return out, nil
 }
 
-// mitigationPages asks for the mitigations that req selects, and calls each with every page.
+// mitigationPages returns an iterator over the pages of mitigations that req selects, up to its
+// limit. It also calls onPage with the mitigations of each page.
 func (a *app) mitigationPages(ctx context.Context, c *client.Client, req *pb.ListRequest, each func([]*pb.Mitigation)) iter.Seq2[*pb.ListResponse, error] {
 	left := req.GetLimit()
 	if left == 0 {
@@ -66,5 +70,5 @@ func (a *app) mitigationPages(ctx context.Context, c *client.Client, req *pb.Lis
 	})
 }
 
-// defaultListed is how many mitigations are on a page of a list that names no limit.
+// defaultMitigationLimit is the number of mitigations that are listed if --limit is not set.
 const defaultListed = 1000

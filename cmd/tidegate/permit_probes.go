@@ -12,12 +12,14 @@ import (
 	"github.com/tidegate/tidegate/internal/node"
 )
 
-// permitProbesCommand is run as root by the packaged service, so that the node itself needs no capability.
+// permitProbesCommand returns the hidden command that lets the node's group open ICMP sockets. The
+// packaged service runs it as root, so that the node itself needs no capability.
 func (a *app) permitProbesCommand() *cobra.Command {
 	var file string
 	c := a.local("permit-probes USER --config FILE", "let a user's group open ICMP sockets, if the node has probes", "", exactly("USER"),
 		func(_ context.Context, _ *output.Printer, args []string) error {
-			cfg, _ := node.ReadConfig(file) // serve reports a wrong file
+			// The error is ignored, because "tidegate serve" reports an invalid config file.
+			cfg, _ := node.ReadConfig(file)
 			if !cfg.Probes.Enabled {
 				return nil
 			}

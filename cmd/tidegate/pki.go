@@ -159,10 +159,12 @@ issue and renew keep beside the CA's key; certificates that an older version iss
 	return c
 }
 
-// revocationTimeout is short, since the CA's list is also of use while the cluster is down.
+// revocationTimeout is the default timeout with which "pki list" asks the cluster for revoked
+// certificates. It is short because the CA's list is also useful while the cluster is down.
 const revocationTimeout = 2 * time.Second
 
-// certificatesOf returns what the cluster with that name knows of certificates.
+// fetchClusterCertificates returns the certificates that the cluster has seen or revoked. It fails
+// if --tls-dir belongs to a cluster with a different name.
 func (a *app) certificatesOf(ctx context.Context, cluster string) (known *pb.ListCertificatesResponse, err error) {
 	if len(a.servers) == 0 {
 		return nil, errors.New("set --server")
@@ -184,7 +186,8 @@ func (a *app) certificatesOf(ctx context.Context, cluster string) (known *pb.Lis
 	return known, err
 }
 
-// existing makes an attempt to overwrite a matter of usage.
+// usageErrorIfExists converts pki.ErrExists, the refusal to overwrite a file, to a usage error. It
+// returns other errors unchanged.
 func existing(err error) error {
 	if errors.Is(err, pki.ErrExists) {
 		return &client.UsageError{Text: err.Error()}
@@ -194,7 +197,8 @@ func existing(err error) error {
 
 const caDirUsage = "directory of the CA (default: ./pki, else that of this machine's node)"
 
-// readCA reads the CA in *dir. It sets an empty one to ./pki or, without a CA there, to that of the packaged node.
+// readCA reads the CA in *dir. If *dir is empty, it first sets *dir to ./pki or, if that contains
+// no CA and the local node has one, to the local node's CA directory.
 func (a *app) readCA(dir *string) (*pki.CA, error) {
 	if *dir == "" {
 		places := []string{"pki"}

@@ -62,7 +62,9 @@ ROLE/NAME means all its certificates that the CA lists or a node has seen. One i
 	return c
 }
 
-// findCertificates returns the certificates that the argument of revoke names.
+// findCertificates returns the identity and serial numbers that the argument of "pki revoke" refers
+// to. The argument is a certificate's path or ROLE/NAME. For ROLE/NAME, it combines the unexpired
+// certificates in the CA's list with those that the nodes have seen.
 func (a *app) findCertificates(ctx context.Context, c *client.Client, arg, dir string) (identity string, serials []string, err error) {
 	if _, err := auth.ParseIdentity(arg); err != nil || strings.HasSuffix(arg, ".pem") {
 		return certificateAt(arg)
@@ -100,6 +102,7 @@ func (a *app) findCertificates(ctx context.Context, c *client.Client, arg, dir s
 	return arg, slices.Compact(serials), nil
 }
 
+// readCertificateIdentity returns the identity and the serial number of the certificate at path.
 func certificateAt(path string) (identity string, serials []string, err error) {
 	file, err := pki.ReadCertificate(path)
 	if err != nil {

@@ -92,7 +92,7 @@ func (a *app) policyTest() *cobra.Command {
 	return c
 }
 
-// cases reads those of files and directories.
+// readPolicyCases reads policy test cases from the given files and directories.
 func (a *app) cases(paths []string) ([]policycheck.Case, error) {
 	var out []policycheck.Case
 	for _, path := range paths {

@@ -9,7 +9,9 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/output"
 )
 
-// progress says on a terminal what is waited for, from the first second on, until done is called. Nothing else writes there meanwhile.
+// startProgress shows activity and the elapsed time on standard error, from one second after the
+// call until done is called. It does nothing if standard error is not a terminal. The caller must
+// not write to the terminal in the meantime.
 func (a *app) progress(what string) (done func()) {
 	if f, ok := a.stderr.(*os.File); ok {
 		if _, width := output.Terminal(f, a.env); width > 0 {
@@ -19,9 +21,12 @@ func (a *app) progress(what string) (done func()) {
 	return func() {}
 }
 
-// clearLine goes to the beginning of the line and empties it.
+// clearLine is the terminal sequence that moves the cursor to the start of the line and erases the
+// line.
 const clearLine = "\r\x1b[K"
 
+// startProgressTicker rewrites a line with activity and the elapsed time to w every second. The
+// returned function stops the updates and erases the line.
 func tellProgress(w io.Writer, what string) (done func()) {
 	began := time.Now()
 	stop, ended := make(chan struct{}), make(chan struct{})

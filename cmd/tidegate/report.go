@@ -73,6 +73,8 @@ func (a *app) reportCommand() *cobra.Command {
 	return c
 }
 
+// setReportPeriod parses the values of --since and --until into q. It requires either mitigation
+// IDs or --since.
 func (a *app) setReportPeriod(q *report.Question, since, until string) (err error) {
 	switch {
 	case len(q.IDs) == 0 && since == "":
@@ -98,7 +100,8 @@ func (a *app) setReportPeriod(q *report.Question, since, until string) (err erro
 	return nil
 }
 
-// writeDocument writes to standard output, or to a file that only its owner can read.
+// writeReport calls write to render a report to standard output, or to file if that is not empty. A
+// new file is readable only by its owner.
 func (a *app) writeDocument(file string, form report.Format, write func(io.Writer, report.Format) error) error {
 	if file == "" {
 		return write(a.stdout, form)
@@ -113,6 +116,8 @@ func (a *app) writeDocument(file string, form report.Format, write func(io.Write
 	return nil
 }
 
+// reportFormat returns the format named by --format or, if that is empty, the format that the
+// file's extension implies. The default is Markdown.
 func reportFormat(format, file string) (report.Format, error) {
 	if format == "" {
 		switch ext := strings.ToLower(filepath.Ext(file)); ext {

@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// root builds the command tree.
+// rootCommand builds the command tree and defines the global flags.
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:          "tidegate",
@@ -29,8 +29,9 @@ func (a *app) root() *cobra.Command {
 			}
 			return unknownCommand(cmd, args[0])
 		},
-		Args:    cobra.ArbitraryArgs,
-		Version: version(), // tidegate --version, for who looks there first
+		Args: cobra.ArbitraryArgs,
+		// Setting Version enables "tidegate --version", which many users try first.
+		Version: version(),
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			a.callOwnNode()
 			a.timeoutGiven = cmd.Flags().Changed("timeout")
@@ -80,10 +81,12 @@ func (a *app) root() *cobra.Command {
 	return root
 }
 
-// mandatorySuffix ends the usage text of a mandatory flag. missingFlag omits it from its error.
+// mandatorySuffix ends the usage text of a mandatory flag. checkMandatoryFlags omits it from its
+// error.
 const mandatorySuffix = " (mandatory)"
 
-// missingFlag names the first mandatory flag that was left out, and what it is for.
+// checkMandatoryFlags returns a usage error that names and describes the first required flag that
+// is not set.
 func missingFlag(cmd *cobra.Command) (err error) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if err == nil && !f.Changed && slices.Contains(f.Annotations[cobra.BashCompOneRequiredFlag], "true") {
@@ -103,7 +106,8 @@ func splitList(s string) []string {
 	return out
 }
 
-// exitCodesTopic is `tidegate help exit-codes`: a command without a body is a topic.
+// exitCodesTopic returns the help topic `tidegate help exit-codes`. Cobra treats a command without
+// a run function as a help topic.
 func exitCodesTopic() *cobra.Command {
 	var b strings.Builder
 	b.WriteString("The exit code says how a command ended:\n\n")
@@ -115,7 +119,7 @@ func exitCodesTopic() *cobra.Command {
 	return &cobra.Command{Use: "exit-codes", Short: "what the exit codes mean", Long: b.String()}
 }
 
-// reasonCodesTopic is `tidegate help reason-codes`.
+// reasonCodesTopic returns the help topic `tidegate help reason-codes`.
 func reasonCodesTopic() *cobra.Command {
 	var refusals, verdicts []reason.Info
 	for _, r := range reason.All() {

@@ -7,8 +7,9 @@ import (
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 )
 
-// bringRoots has TLS trust Mozilla's list of certificate authorities where the system has none, as in the image. The list is read for
-// commands that talk to servers of others only: that takes milliseconds, of which most commands have few.
+// installFallbackRootCAs makes TLS trust Mozilla's root certificates if the system has none, as in
+// the container image. Parsing them takes milliseconds, which is significant for most commands, so
+// only commands that connect to third-party servers call it.
 //
 //nolint:gochecknoglobals // a process can do it once
 var bringRoots = sync.OnceFunc(func() {
@@ -16,7 +17,7 @@ var bringRoots = sync.OnceFunc(func() {
 	for root := range bundle.Roots() {
 		cert, err := x509.ParseCertificate(root.Certificate)
 		switch {
-		case err != nil: // the others are of use
+		case err != nil: // Skip this certificate. The other roots are still usable.
 		case root.Constraint != nil:
 			pool.AddCertWithConstraint(cert, root.Constraint)
 		default:

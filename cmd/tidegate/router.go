@@ -35,7 +35,7 @@ func (a *app) routerCommand() *cobra.Command {
 		a.routerSetup(), a.routerEnforce(), a.routerQualify(), a.routerReceiver(), a.routerStatus(), a.routerCounters(), a.routerRecord())
 }
 
-// printedSetup is what -o json and -o yaml print.
+// printedSetup is the output of `tidegate router setup` with -o json or -o yaml.
 type printedSetup struct {
 	Router string   `json:"router"`
 	Format string   `json:"format"`
@@ -43,7 +43,8 @@ type printedSetup struct {
 	ByHand []string `json:"by_hand"`
 }
 
-// setupFlags say what the cluster does not.
+// setupFlags holds the flags of `tidegate router setup`, which supply or override details that
+// would otherwise come from the cluster, or that the cluster does not know.
 type setupFlags struct {
 	format  string
 	docs    documentFlags
@@ -108,6 +109,8 @@ func (a *app) routerSetup() *cobra.Command {
 	return c
 }
 
+// renderSetup returns the router configuration in the given format, and the steps that the operator
+// must do manually.
 func printSetup(format setup.Format, c setup.Config) (text string, open []string, err error) {
 	if format == enforceFormat {
 		return enforceSetup(&c)
@@ -124,7 +127,7 @@ func setupFormats() string {
 	return strings.Join(names[:len(names)-1], ", ") + " or " + names[len(names)-1]
 }
 
-// check judges the flags that no document is needed for.
+// validate checks the flags that do not depend on a document, and returns the selected format.
 func (f *setupFlags) check() (setup.Format, error) {
 	format := setup.Format(strings.ToLower(f.format))
 	if !slices.Contains(setup.Formats(), format) && format != enforceFormat {
@@ -161,7 +164,8 @@ func (f *setupFlags) check() (setup.Format, error) {
 	return format, nil
 }
 
-// checkInterface refuses what no router calls an interface, and what could end a line of its configuration.
+// validateInterfaceName rejects a name that is empty, or contains characters that are not valid in
+// an interface name or could end a line of the router's configuration.
 func checkInterface(flag, name string) error {
 	isForbidden := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("\"'`;{}<>#!\\", r) }
 	if name == "" || strings.ContainsFunc(name, isForbidden) {
@@ -170,7 +174,8 @@ func checkInterface(flag, name string) error {
 	return nil
 }
 
-// fromFiles finds the Router document in the files of -f.
+// configFromFiles builds the setup configuration for the named router from the documents in the -f
+// files, without contacting a cluster.
 func (f *setupFlags) fromFiles(a *app, name string) (setup.Config, error) {
 	if f.asn == 0 || len(f.nodes) == 0 {
 		return setup.Config{}, &client.UsageError{Text: "-f asks no cluster: name the nodes and their AS, e.g. --asn 65001 --node n1=192.0.2.1,n2=192.0.2.2"}
@@ -206,7 +211,8 @@ func (f *setupFlags) fromFiles(a *app, name string) (setup.Config, error) {
 	return setup.Config{}, &client.UsageError{Text: text}
 }
 
-// routerConfig is what a Router document says.
+// setupConfigFor converts a Router document to a setup configuration, and also returns the
+// document's validation errors.
 func routerConfig(r *pb.Router) (setup.Config, []*pb.FieldViolation) {
 	session, wrong := api.RouterSession(r)
 	return setup.Config{
@@ -215,13 +221,16 @@ func routerConfig(r *pb.Router) (setup.Config, []*pb.FieldViolation) {
 	}, wrong
 }
 
-// fromCluster asks for the Router document, and for the nodes' ends of its sessions.
+// fetchSetupConfig builds the setup configuration for the named router from its Router document in
+// the cluster, and from the AS number and BGP source addresses that the nodes report.
 func fromCluster(ctx context.Context, c *client.Client, name string) (setup.Config, error) {
 	d, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Router", Name: name}})
 	if err != nil {
 		return setup.Config{}, err
 	}
-	config, _ := routerConfig(d.GetDocument().GetRouter()) // it was accepted once, by older rules perhaps
+	// Validation errors are ignored, because the cluster has accepted the document, possibly under
+	// older rules.
+	config, _ := routerConfig(d.GetDocument().GetRouter())
 	status, err := c.Cluster.Status(ctx, &pb.StatusRequest{})
 	if err != nil {
 		return setup.Config{}, err
@@ -242,8 +251,9 @@ func fromCluster(ctx context.Context, c *client.Client, name string) (setup.Conf
 	return config, nil
 }
 
-// sourceOf is the address from which a node connects to the router; zero if it does not say. What an older node does not know is empty:
-// it connects from the address that Source takes instead.
+// sessionSourceAddress returns the address from which node n connects to router r, or the zero
+// address if the node reports none. An older node leaves the address fields that it does not know
+// empty, and connects from the same fallback address that bgp.Config.Source selects.
 func sourceOf(n *pb.Node, r *wanted.Router) netip.Addr {
 	ends := bgp.Config{
 		LocalAddress: addressOf(n.GetBgpAddress()), LocalIPv6: addressOf(n.GetBgpAddressIpv6()),
@@ -254,11 +264,13 @@ func sourceOf(n *pb.Node, r *wanted.Router) netip.Addr {
 }
 
 func addressOf(text string) netip.Addr {
-	a, _ := netip.ParseAddr(text) // empty for none
+	a, _ := netip.ParseAddr(text) // An empty text means no address, and yields the zero value.
 	return a
 }
 
-// reachable refuses a discard route that would take the router's own way to an address.
+// rejectDiscardNextHop returns a usage error if a, the address of owner, is one of the router's
+// blackhole next hops. The discard route for that next hop would make owner unreachable from the
+// router.
 func reachable(r *wanted.Router, a netip.Addr, owner string) error {
 	isDiscardNextHop := a == r.DiscardIPv4 || a == r.DiscardIPv6
 	if !a.IsValid() || !isDiscardNextHop {
@@ -268,7 +280,7 @@ func reachable(r *wanted.Router, a netip.Addr, owner string) error {
 		"write an address there that nobody has", r.Name, owner, a)}
 }
 
-// complete adds what the flags say.
+// applyTo adds the values of the flags to c, and validates the resulting configuration.
 func (f *setupFlags) complete(c *setup.Config) error {
 	c.Outside = f.outside
 	c.Inside = f.inside
@@ -316,7 +328,7 @@ func (f *setupFlags) complete(c *setup.Config) error {
 	return apart(c)
 }
 
-// addClients adds the addresses of those behind a reflector.
+// addClients parses the values of --client and adds them to c as route reflector clients.
 func (f *setupFlags) addClients(c *setup.Config) error {
 	if len(f.clients) > 0 && c.Reflects == 0 {
 		return &client.UsageError{Text: fmt.Sprintf("--client: %s is no route reflector; write clients: %d and client_profile in its document", c.Router.Name, len(f.clients))}
@@ -337,7 +349,9 @@ func isPeerAddress(a netip.Addr) bool {
 	return a.Zone() == "" && (a.IsGlobalUnicast() || a.IsLoopback())
 }
 
-// apart refuses what no router can tell apart: it knows its neighbours by their addresses.
+// validatePeerAddresses rejects duplicate addresses among the router, its clients and the nodes,
+// because a router identifies its neighbours by address. It also rejects any of these addresses
+// that is a blackhole next hop.
 func apart(c *setup.Config) error {
 	owners := map[netip.Addr]string{c.Router.Address: c.Router.Name}
 	for _, a := range c.Clients {

@@ -40,7 +40,8 @@ func (a *app) routerEnforce() *cobra.Command {
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
-			// This is no usage error, so that systemd tries again: at boot an interface may appear late.
+			// This is not a usage error, so that systemd restarts the service. At boot, an
+			// interface may appear late.
 			if err := enforcer.CheckInterfaces(cfg.Interfaces); err != nil {
 				return fmt.Errorf("cannot use %q: %w", file, err)
 			}
@@ -51,7 +52,8 @@ func (a *app) routerEnforce() *cobra.Command {
 	return c
 }
 
-// runEdge enforces rules until ctx ends.
+// runEnforcer runs the nftables enforcer until ctx is done. If cfg names servers to report to, the
+// enforcer sends them the state of its rules.
 func (a *app) runEdge(ctx context.Context, cfg enforcer.Config) (err error) {
 	deps := enforcer.Deps{
 		Logger: slog.New(slog.NewTextHandler(a.stderr, nil)),
@@ -89,10 +91,12 @@ func (a *app) routerEnforceStatus(file *string) *cobra.Command {
 		})
 }
 
-// enforceFormat is the format of router setup that prints the file of router enforce.
+// enforceFormat is the --format value with which "router setup" prints the config file for "router
+// enforce".
 const enforceFormat setup.Format = "enforce"
 
-// enforceSetup returns that file, and what remains to be done manually.
+// renderEnforcerConfig returns the config file for "router enforce", and the steps that the
+// operator must do manually.
 func enforceSetup(c *setup.Config) (text string, open []string, err error) {
 	r := &c.Router
 	switch {

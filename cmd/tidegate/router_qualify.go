@@ -88,7 +88,9 @@ func (a *app) routerQualify() *cobra.Command {
 	return cmd
 }
 
-// measureRouter warns, reserves the router and measures it. After an error it has withdrawn the test rules, or they expire.
+// measureRouter warns the user and asks for confirmation on a terminal, then reserves the router
+// and runs the qualification. If the run fails, it tries to withdraw the test rules, which
+// otherwise expire on their own.
 func (a *app) measureRouter(ctx context.Context, f *qualifyFlags, cluster *qualify.Remote, target *qualify.Target) (*qualify.Result, error) {
 	if len(target.Prefixes) == 0 {
 		return nil, &client.UsageError{Text: fmt.Sprintf("router %s has no test prefix of a family that it takes: "+
@@ -128,7 +130,8 @@ func (a *app) measureRouter(ctx context.Context, f *qualifyFlags, cluster *quali
 		return result, nil
 	}
 	_, cancelErr := cluster.Finish(ctx, nil, 0)
-	if cancelErr == nil || client.ExitOf(cancelErr) == client.ExitRefused { // refused: the run has ended already
+	if cancelErr == nil || client.ExitOf(cancelErr) == client.ExitRefused {
+		// A refusal means that the run has already ended.
 		a.notice("the test rules are withdrawn, and no result is stored")
 	} else {
 		a.notice("the test rules expire within a minute, and no result is stored")
@@ -136,11 +139,13 @@ func (a *app) measureRouter(ctx context.Context, f *qualifyFlags, cluster *quali
 	return nil, err
 }
 
-// finishQualification stores and prints the results. It prints them also if they cannot be stored.
+// finishQualification stores the results in the cluster and prints them, even if storing fails. If
+// file is not empty, it also writes the documents to apply there. It returns an error unless the
+// router is qualified.
 func (a *app) finishQualification(ctx context.Context, p *output.Printer, file string, cluster *qualify.Remote, target *qualify.Target, result *qualify.Result) error {
 	report := output.QualifyReport{Checks: target.Checks(result), Documents: target.Documents(result, a.now())}
 	stored, err := cluster.Finish(ctx, report.Checks, result.InstallTime)
-	if result.Measured() { // otherwise the cluster has kept an earlier result
+	if result.Measured() { // If nothing was measured, the cluster has kept an earlier result.
 		report.Qualification = stored
 	}
 	if file != "" && len(report.Documents) > 0 {

@@ -14,8 +14,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// addUpstreams adds the providers that a router of wanted.Upstream reaches, and the space in which it takes blackholes for them. A provider's
-// FlowSpec peer gets only that space. It says which documents are missing.
+// addUpstreams adds to c the upstream providers that the router passes blackholes to, and the
+// official and protected prefixes that determine which blackholes it accepts. A provider's FlowSpec
+// peer needs only the prefixes. It returns a usage error if the required Upstream or Customer
+// documents are missing.
 func addUpstreams(c *setup.Config, docs []*pb.Document) error {
 	var official, protected []netip.Prefix
 	for _, d := range docs {
@@ -52,7 +54,8 @@ func addUpstreams(c *setup.Config, docs []*pb.Document) error {
 	return nil
 }
 
-// appendPrefixes appends what a document lists.
+// appendPrefixes parses the prefixes and addresses in list and appends them to the slice to. The
+// argument owner names the document in errors.
 func appendPrefixes(to []netip.Prefix, owner string, list []string) ([]netip.Prefix, error) {
 	for _, text := range list {
 		p, err := netip.ParsePrefix(text)
@@ -67,7 +70,8 @@ func appendPrefixes(to []netip.Prefix, owner string, list []string) ([]netip.Pre
 	return to, nil
 }
 
-// addUpstream adds a provider if the router reaches it.
+// addUpstream adds provider u to c if its document lists the router. It skips a provider that
+// accepts only FlowSpec rules.
 func addUpstream(c *setup.Config, u *pb.Upstream) error {
 	reached := false
 	out := setup.Upstream{Name: u.GetName(), ASN: flowspec.ASN(u.GetAsn()), MaxRoutes: int(u.GetMaxRoutes())}
@@ -76,7 +80,8 @@ func addUpstream(c *setup.Config, u *pb.Upstream) error {
 			continue
 		}
 		reached = true
-		if a, err := netip.ParseAddr(r.GetNeighbour()); err == nil { // empty: not known
+		if a, err := netip.ParseAddr(r.GetNeighbour()); err == nil {
+			// The field is empty if the neighbour's address is not known.
 			out.Neighbours = append(out.Neighbours, a)
 		}
 	}

@@ -43,13 +43,15 @@ func (a *app) rulesCommand() *cobra.Command {
 }
 
 const (
-	// listedRouters is how many routers of a rule have their own lines.
+	// maxListedRouters is the largest number of routers for which a rule gets one table row per
+	// router.
 	listedRouters = 8
-	// firstPage is quick to come, and nextPage is as much as a node gives.
+	// firstRulePageSize is small, so that the first rules appear quickly. laterRulePageSize is the
+	// largest page that a node returns.
 	firstPage, nextPage = 50, 10_000
 )
 
-// rulePages asks for the rules that req selects.
+// rulePages returns an iterator over the pages of rules that req selects.
 func (a *app) rulePages(ctx context.Context, c *client.Client, req *pb.ListRulesRequest) iter.Seq2[*pb.ListRulesResponse, error] {
 	return pagesOf(ctx, func(ctx context.Context, token string) (*pb.ListRulesResponse, error) {
 		req.PageToken = token
@@ -61,14 +63,17 @@ func (a *app) rulePages(ctx context.Context, c *client.Client, req *pb.ListRules
 	})
 }
 
-// owners looks up mitigations: the first ones singly, so that the first page of rules does not wait for a list of all.
+// newMitigationLookup returns a caching function that looks up a mitigation by ID, and returns nil
+// if that fails. It fetches the first mitigations one by one and then lists all the others, so that
+// the first page of rules does not wait for the full list.
 func owners(ctx context.Context, c *client.Client) func(id string) *pb.Mitigation {
 	known, listed := map[string]*pb.Mitigation{}, false
 	return func(id string) *pb.Mitigation {
 		switch _, ok := known[id]; {
 		case ok || listed:
 		case len(known) < firstPage:
-			r, _ := c.Mitigations.Get(ctx, &pb.GetRequest{Id: id}) // without it the rule is printed as it is
+			// If the lookup fails, the rule is printed without details from its mitigation.
+			r, _ := c.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
 			known[id] = r.GetMitigation()
 		default:
 			listed = true

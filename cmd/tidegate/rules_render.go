@@ -31,10 +31,11 @@ ended since.
   tidegate rules render --format junos --router edge1 > edge1.txt
   tidegate rules render --format junos --router edge1 --undo > edge1-undo.txt`
 
-// renderOld is from when on the rules may be old: two missed heartbeats of a leader and more.
+// staleRulesAge is the time since a node's last contact with the leader after which its rules may
+// be outdated. It is at least two heartbeat timeouts.
 const renderOld = 2 * time.Second
 
-// rendered is what -o json and -o yaml print.
+// printedRules is the output of `tidegate rules render` with -o json or -o yaml.
 type rendered struct {
 	Format   string   `json:"format"`
 	Text     string   `json:"text"`
@@ -82,7 +83,7 @@ func notRendered(n int) string {
 	return fmt.Sprintf("%d rules are not rendered", n)
 }
 
-// formatNames lists what --format may be.
+// renderFormatNames returns the valid --format values of "rules render", separated by commas.
 func formatNames() string {
 	var names []string
 	for _, f := range render.Formats() {
@@ -91,6 +92,8 @@ func formatNames() string {
 	return strings.Join(names, ", ")
 }
 
+// printRenderedRules prints the rendered configuration, and lists the rules that could not be
+// rendered on standard error. It returns a refusal if there are any such rules.
 func (a *app) renderPrint(p *output.Printer, f render.Format, text []byte, problems []render.Problem) error {
 	out := rendered{Format: f.String(), Text: string(text), Problems: []string{}}
 	for _, problem := range problems {
@@ -107,7 +110,8 @@ func (a *app) renderPrint(p *output.Printer, f render.Format, text []byte, probl
 	return err
 }
 
-// renderItems are the rules for the routers; without routers, all rules.
+// fetchRenderItems returns the rules for the named routers without duplicates, or all rules if
+// routers is empty. It warns if the responding node may have outdated rules.
 func (a *app) renderItems(ctx context.Context, c *client.Client, routers []string) ([]render.Item, error) {
 	if len(routers) == 0 {
 		routers = []string{""}
@@ -128,7 +132,8 @@ func (a *app) renderItems(ctx context.Context, c *client.Client, routers []strin
 			}
 		}
 		for _, rule := range rules {
-			// A rule of no mitigation is on its way out: a session still has it, and nobody wants it any more.
+			// A rule without a mitigation is being withdrawn: a session still has it, but it is no
+			// longer desired.
 			if seen[rule.GetKey()] || len(rule.GetMitigations()) == 0 {
 				continue
 			}
@@ -143,7 +148,8 @@ func (a *app) renderItems(ctx context.Context, c *client.Client, routers []strin
 	return out, nil
 }
 
-// renderItem reads a rule from its text and its key, which must agree: a rule that is misread is worse than none.
+// parseRenderItem converts a rule from the API to a render.Item. For a FlowSpec rule, the parsed
+// text must match the rule's key, because rendering a misread rule is worse than rendering none.
 func renderItem(rule *pb.Rule) (render.Item, error) {
 	note := strings.Join(rule.GetMitigations(), " ")
 	raw, err := hex.DecodeString(rule.GetKey())
@@ -173,8 +179,9 @@ func renderItem(rule *pb.Rule) (render.Item, error) {
 	return render.Item{Rule: r, Note: note}, nil
 }
 
-// discardHops are the next hops for RTBH routes that the documents of the routers name. Where two routers name different
-// ones there is none: the rendering cannot hold both.
+// fetchDiscardNextHops returns the RTBH next hops from the documents of the named routers, or of
+// all routers if none is named. If the routers have different next hops for a family, that next hop
+// is left unset, because the rendered configuration can contain only one.
 func discardHops(ctx context.Context, c *client.Client, routers []string) (render.Options, error) {
 	r, err := c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Router"})
 	if err != nil {
@@ -196,7 +203,8 @@ func discardHops(ctx context.Context, c *client.Client, routers []string) (rende
 	return render.Options{DiscardIPv4: agreed(four), DiscardIPv6: agreed(six)}, nil
 }
 
-// agreed is the one value of all, else zero.
+// commonAddress returns the address that all elements share, or the zero address if they differ or
+// there are none. It modifies the slice.
 func agreed(all []netip.Addr) netip.Addr {
 	slices.SortFunc(all, netip.Addr.Compare)
 	if all = slices.Compact(all); len(all) == 1 {

@@ -37,8 +37,8 @@ certificates at its first start and prints how to use them. "tidegate check" loo
 			if external {
 				cfg.Speaker.Process = node.External
 			}
-			// gRPC and its gateway write to standard error what callers do wrong, without form or limit. What matters of
-			// it comes back as an error, and is logged as the rest is.
+			// gRPC and its gateway log client errors to standard error, unstructured and without a
+			// rate limit. The relevant ones are also returned as errors, and are logged normally.
 			grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 			reload := make(chan os.Signal, 1)
 			signal.Notify(reload, syscall.SIGHUP)
@@ -60,7 +60,8 @@ certificates at its first start and prints how to use them. "tidegate check" loo
 			if err == nil {
 				err = n.Run(ctx)
 			}
-			if errors.Is(err, node.ErrTLS) || errors.Is(err, node.ErrSecret) { // as check says of them
+			if errors.Is(err, node.ErrTLS) || errors.Is(err, node.ErrSecret) {
+				// These are usage errors, as they are in "tidegate check".
 				return &client.UsageError{Text: err.Error()}
 			}
 			return err
@@ -70,7 +71,8 @@ certificates at its first start and prints how to use them. "tidegate check" loo
 	return c
 }
 
-// tellServiceManager sends a state to the service manager that waits for it, as sd_notify(3) describes it.
+// notifyServiceManager sends state to the service manager as described in sd_notify(3). It does
+// nothing if NOTIFY_SOCKET is not set.
 func (a *app) tellServiceManager(state string) error {
 	path := a.env("NOTIFY_SOCKET")
 	if path == "" {
@@ -84,7 +86,8 @@ func (a *app) tellServiceManager(state string) error {
 	return errors.Join(err, c.Close())
 }
 
-// welcome says, after the first start of a single node, how to talk to it.
+// printFirstStartHelp prints how to connect to a single node that has just created its own
+// certificates.
 func (a *app) welcome(cfg node.Config, at node.Addresses) {
 	server := at.API
 	if host, port, err := net.SplitHostPort(server); err == nil {
@@ -108,7 +111,7 @@ func configFlag(c *cobra.Command, file *string) {
 	c.MarkFlagRequired("config") //nolint:errcheck // fails only for a flag that does not exist
 }
 
-// readConfig reads a node's file; whatever is wrong with it is a matter of usage.
+// readNodeConfig reads a node's config file, and returns any failure as a usage error.
 func readConfig(file string) (node.Config, error) {
 	cfg, err := node.ReadConfig(file)
 	if err != nil {
@@ -117,7 +120,8 @@ func readConfig(file string) (node.Config, error) {
 	return cfg, nil
 }
 
-// logger logs to standard error, as a service manager expects it.
+// newLogger returns a logger with the configured level and format. It writes to standard error, as
+// service managers expect.
 func (a *app) logger(l node.Log) *slog.Logger {
 	o := &slog.HandlerOptions{Level: l.Level}
 	if l.Format == "json" {

@@ -13,7 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/output"
 )
 
-// atLeast wants one argument or more.
+// oneOrMoreArgs returns a validator that requires at least one positional argument.
 func atLeast(name string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {
@@ -23,7 +23,8 @@ func atLeast(name string) cobra.PositionalArgs {
 	}
 }
 
-// listed is an id as the lists show it: M17, also for m17 and 17. What is no id stays as it is.
+// canonicalID returns a mitigation or approval ID in the form that lists show, such as M17 for
+// "m17" or "17". It returns any other text unchanged.
 func listed(id string) string {
 	for _, letter := range []string{"M", "A"} {
 		if _, n, err := spelling.ID(id, letter); err == nil {
@@ -33,7 +34,8 @@ func listed(id string) string {
 	return id
 }
 
-// distinct leaves out what is named again: it would be extended twice.
+// uniqueIDs returns ids without duplicates, compared in canonical form. Otherwise a mitigation that
+// is named twice would be extended twice.
 func distinct(ids []string) []string {
 	seen := map[string]bool{}
 	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
@@ -43,8 +45,8 @@ func distinct(ids []string) []string {
 	})
 }
 
-// each does something for every id. What goes wrong with one of several is told at once, the others are done all the same, and the exit
-// code is that of the first.
+// forEachID calls f for each distinct ID. If there are several, it prints each error immediately
+// and continues with the remaining IDs. It returns the first error, which determines the exit code.
 func (a *app) each(p *output.Printer, ids []string, f func(id string) error) error {
 	ids = distinct(ids)
 	if len(ids) == 1 {
@@ -67,7 +69,9 @@ func (a *app) each(p *output.Printer, ids []string, f func(id string) error) err
 	return told(first)
 }
 
-// ofOne is the request id of one write of several. The cluster knows it from that of the same write alone.
+// requestIDFor returns the request ID for the write to id, which is one of ids. If there are
+// several IDs, it appends id to the command's request ID, so that the cluster can tell the writes
+// apart and recognise a retry of each.
 func (w *writeFlags) ofOne(a *app, ids []string, id string) string {
 	if len(distinct(ids)) == 1 {
 		return w.id(a)

@@ -23,7 +23,7 @@ func (a *app) signalCommand() *cobra.Command {
 		a.signalSend(), a.signalEnd(), a.signalPreview(), a.signalVectors(), a.signalFastNetMon())
 }
 
-// signalFlags describe one signal.
+// signalFlags holds the flags that describe one attack signal.
 type signalFlags struct {
 	signal                     pb.Signal
 	protocols                  []string
@@ -54,7 +54,8 @@ func (f *signalFlags) add(c *cobra.Command) {
 	c.MarkFlagRequired("attack") //nolint:errcheck // fails only for a flag that does not exist
 }
 
-// fill turns the flags that have no place in the message yet into its fields.
+// buildSignal parses the protocol, port, length and signature flags into the signal, sets its
+// detection time and returns it.
 func (f *signalFlags) fill(a *app) (*pb.Signal, error) {
 	s := &f.signal
 	for _, text := range f.protocols {
@@ -88,7 +89,7 @@ func (f *signalFlags) fill(a *app) (*pb.Signal, error) {
 	return s, nil
 }
 
-// parseSignature parses the value of --signature. The node checks the match.
+// parseSignature parses the value of --signature. The match itself is validated by the node.
 func parseSignature(text string) (*pb.Signature, error) {
 	parts := strings.Split(strings.TrimRight(text, "; "), ";")
 	out := &pb.Signature{Match: parts[0]}
@@ -153,6 +154,8 @@ func (a *app) signalEnd() *cobra.Command {
 	return cmd
 }
 
+// sendSignal sends the signal that f describes and prints its verdict. It returns an error if the
+// signal is refused, or if an end signal is ignored as stale.
 func (a *app) report(ctx context.Context, c *client.Client, p *output.Printer, f *signalFlags) error {
 	s, err := f.fill(a)
 	if err != nil {

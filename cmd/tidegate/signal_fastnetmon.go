@@ -36,8 +36,9 @@ Attacks that FastNetMon calls outgoing come from the victim: a rule toward it wo
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			var text []byte
 			var err error
-			if len(args) != 4 || args[3] != string(fastnetmon.Unban) { // or nobody is at the other end
-				// Most of the time belongs to the sending.
+			if len(args) != 4 || args[3] != string(fastnetmon.Unban) {
+				// For an unban, FastNetMon writes nothing to standard input, so it is not read.
+				// Leave most of the timeout for sending the signal.
 				reading, cancel := context.WithTimeout(ctx, a.timeout/4)
 				defer cancel()
 				if text, err = readAll(reading, a.stdin, fastnetmon.MaxReport); err != nil {
@@ -66,7 +67,7 @@ Attacks that FastNetMon calls outgoing come from the victim: a rule toward it wo
 	return c
 }
 
-// ignored says that nothing was sent, and why.
+// printIgnored prints that no signal was sent, and the reason.
 func ignored(p *output.Printer, why string) error {
 	if done, err := p.Value(map[string]string{"ignored": why}); done {
 		return err
@@ -75,7 +76,8 @@ func ignored(p *output.Printer, why string) error {
 	return nil
 }
 
-// notified prints what came of a call.
+// outcomePrinter returns a function that prints the results of fastnetmon.Notifier.Notify and
+// converts them to the command's error.
 func (a *app) notified(p *output.Printer) func(fastnetmon.Outcome, error) error {
 	return func(o fastnetmon.Outcome, err error) error {
 		for _, text := range o.Notices {
@@ -100,15 +102,16 @@ func (a *app) notified(p *output.Printer) func(fastnetmon.Outcome, error) error 
 	}
 }
 
-// readAll reads up to most octets of r, and what follows into nothing, since FastNetMon takes a closed pipe badly. It
-// returns what has come when ctx ends.
+// readAndDrain returns up to limit bytes from r, and discards the rest, because FastNetMon does not
+// handle a closed pipe well. If ctx is done before r ends, it returns an error and no data.
 func readAll(ctx context.Context, r io.Reader, most int64) ([]byte, error) {
 	type result struct {
 		text string
 		err  error
 	}
 	done := make(chan result, 1)
-	// It is not waited for when ctx ends: a read of a pipe cannot be called off, and the process ends soon.
+	// This goroutine is abandoned when ctx is done. A read from a pipe cannot be cancelled, and the
+	// process exits soon afterwards.
 	go func() {
 		var b strings.Builder
 		_, err := io.Copy(&b, io.LimitReader(r, most))

@@ -25,10 +25,11 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// speakerAt is where the speaker of this machine is found.
+// speakerFlags holds the --config and --socket flags, which locate the control socket of this
+// machine's BGP speaker.
 type speakerAt struct{ config, socket string }
 
-// usualDataDir is where the documentation keeps a node's data.
+// defaultDataDir is the data directory that the documentation uses for a node.
 const usualDataDir = "/var/lib/tidegate"
 
 func (a *app) speakerCommand() *cobra.Command {
@@ -124,7 +125,7 @@ func (a *app) speakerStatus(at *speakerAt) *cobra.Command {
 		})
 }
 
-// speakerRun is the speaker itself.
+// speakerRunCommand returns the command that runs the BGP speaker process itself.
 func (a *app) speakerRun(at *speakerAt) *cobra.Command {
 	return a.local("run --config FILE", "run a node's speaker in a process of its own",
 		`Runs only the BGP speaker of a node, until it gets SIGTERM or SIGINT. "tidegate serve" starts it, and starts it again when
@@ -139,14 +140,16 @@ while the node is restarted or upgraded.`,
 				return err
 			}
 			grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
-			// The log may go to a pipe of a node that has been killed: the speaker goes on without anybody who reads it.
-			// SIGHUP makes the node read its certificates again, and often reaches both.
+			// Ignore SIGPIPE, because the log may go to the pipe of a node that has been killed,
+			// and the speaker must keep running. Ignore SIGHUP, because it is meant to make the
+			// node reload its certificates, but often reaches both processes.
 			signal.Ignore(syscall.SIGPIPE, syscall.SIGHUP)
 			return node.RunSpeaker(ctx, cfg, node.Deps{Logger: a.logger(cfg.Log), Version: version()})
 		})
 }
 
-// speakerProcess is the command that runs the speaker of the node of that file.
+// speakerCommandLine returns the program and arguments that run the speaker for the node with the
+// given config file.
 func speakerProcess(file string) ([]string, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -158,14 +161,16 @@ func speakerProcess(file string) ([]string, error) {
 	return []string{self, "speaker", "run", "--config", file}, nil
 }
 
-// onSpeaker makes a command that asks the speaker of this machine.
+// newSpeakerCommand returns a command that runs f with a client for the control socket of this
+// machine's speaker.
 func (a *app) onSpeaker(at *speakerAt, use, short, long string, f func(context.Context, *remote.Client, *output.Printer) error) *cobra.Command {
 	return a.onSpeakerWith(at, use, short, long, nil, func(ctx context.Context, c *remote.Client, p *output.Printer, _ []string) error {
 		return f(ctx, c, p)
 	})
 }
 
-// onSpeakerWith is onSpeaker with arguments.
+// newSpeakerCommandWithArgs is like newSpeakerCommand for a command that requires the named
+// positional arguments.
 func (a *app) onSpeakerWith(at *speakerAt, use, short, long string, names []string,
 	f func(context.Context, *remote.Client, *output.Printer, []string) error,
 ) *cobra.Command {
@@ -189,7 +194,9 @@ func (a *app) onSpeakerWith(at *speakerAt, use, short, long string, names []stri
 	})
 }
 
-// path is that of the socket. A typo in the config file does not hide a running speaker.
+// socketPath returns the path of the speaker's control socket. If the config file has errors, it
+// uses the readable part of the file and prints a warning, so that a typo does not make a running
+// speaker unreachable.
 func (at *speakerAt) path(a *app) (string, error) {
 	switch {
 	case at.socket != "":
@@ -210,7 +217,8 @@ func (at *speakerAt) path(a *app) (string, error) {
 	return cfg.SpeakerSocket(), nil
 }
 
-// explainSocket says what is wrong with a socket and what to do, with the exit code of its kind.
+// explainSocketError adds a remedy to an error from dialling the speaker's socket, and converts it
+// to the error type that yields the matching exit code.
 func explainSocket(err error) error {
 	switch {
 	case errors.Is(err, remote.ErrNotAllowed):
@@ -228,7 +236,8 @@ func explainSocket(err error) error {
 	}
 }
 
-// commands fills in what to run on the other nodes.
+// fillWithdrawCommands stores in s, for each other node, the shell command that withdraws all
+// routes there.
 func (at *speakerAt) commands(s *speakerv1.Speaker, reason string) {
 	words := []string{"tidegate", "speaker", "withdraw-all"}
 	switch {
@@ -243,7 +252,7 @@ func (at *speakerAt) commands(s *speakerv1.Speaker, reason string) {
 	}
 }
 
-// quoted is text as one word of a shell.
+// shellQuote returns text as a single shell word, quoted if necessary.
 func quoted(text string) string {
 	plain := func(r rune) bool {
 		isLetter := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z'

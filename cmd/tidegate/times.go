@@ -10,11 +10,15 @@ import (
 	"github.com/tidegate/tidegate/internal/userinput"
 )
 
+// clock returns the parser for times on the command line, set to the current time in the user's
+// time zone.
 func (a *app) clock() userinput.Clock {
 	return userinput.Clock{Now: a.now().In(cmp.Or(a.location, time.UTC))}
 }
 
-// timeFlag reads the value of a flag, which is zero if it is empty. It prints any doubt, and repeats a time that had to be completed.
+// parseTimeFlag parses the value of a time flag with parse, and returns the zero time if the value
+// is empty. It warns about an ambiguous value or a --since in the future, and prints how an
+// incomplete time such as "22:00" was interpreted.
 func (a *app) timeFlag(flag, text string, read func(string) (userinput.Time, error)) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
@@ -39,7 +43,8 @@ func (a *app) timeFlag(flag, text string, read func(string) (userinput.Time, err
 	return t.At, nil
 }
 
-// since reads --since. It is zero when everything is meant: for a duration of 0 or less.
+// parseSince parses the value of --since. For a duration of zero or less, it returns the zero time,
+// which means no limit.
 func (a *app) since(text string) (time.Time, error) {
 	if a.unbounded("--since", text) {
 		return time.Time{}, nil
@@ -47,14 +52,16 @@ func (a *app) since(text string) (time.Time, error) {
 	return a.timeFlag("--since", text, a.clock().TimeOrDuration)
 }
 
-// ago reads --since as a duration before now. It is 0 for an empty text.
+// parseSinceAsDuration parses the value of --since and returns how long ago that time is. It
+// returns 0 if text is empty.
 func (a *app) ago(text string) (time.Duration, error) {
 	clock := a.clock()
 	at, err := a.timeFlag("--since", text, clock.TimeOrDuration)
 	return clock.Now.Sub(cmp.Or(at, clock.Now)), err
 }
 
-// unbounded reports whether a text is a duration of 0 or less, and warns unless it is plainly 0.
+// meansNoLimit reports whether text is a duration of zero or less. It prints a warning for a
+// negative duration and for "00:00:00", which the user may have meant differently.
 func (a *app) unbounded(flag, text string) bool {
 	d, err := spelling.Duration(text)
 	switch {

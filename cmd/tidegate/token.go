@@ -63,7 +63,9 @@ token; without it the token is printed, and cannot be shown again.
 			}
 			r, err := c.Tokens.CreateToken(ctx, &req)
 			if err != nil {
-				return err // a directory that was made stays: the cluster may know the token all the same
+				// Keep the --out directory, because the cluster may have stored the token despite
+				// the error.
+				return err
 			}
 			if out != "" {
 				token = ""
@@ -82,7 +84,8 @@ token; without it the token is printed, and cannot be shown again.
 	return c
 }
 
-// tokenDir makes the directory of a client that is known by a token.
+// writeTokenDir creates dir with the CA certificate and the token, for use as a client's --tls-dir.
+// It fails if dir exists.
 func (a *app) tokenDir(dir, token string) error {
 	ca, err := os.ReadFile(auth.FilesIn(a.tlsDir).CA)
 	if err != nil {

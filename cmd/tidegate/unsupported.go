@@ -1,6 +1,7 @@
 package main
 
-// unsupported explains commands and flags that users of other tools look for; empty for any other word.
+// explainUnsupported returns an explanation if word names an unsupported feature that users of
+// other tools may try as a command or flag. Otherwise it returns "".
 func unsupported(word string) string {
 	switch word {
 	case "accept", "allow", "permit":

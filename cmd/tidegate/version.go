@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/output"
 )
 
-// release is the version of this source. The file is the one place where the number stands; make release reads it, too.
+// release is the version number of this source tree. The VERSION file is its only definition, and
+// "make release" reads the same file.
 //
 //go:embed VERSION
 var release string
@@ -25,14 +26,16 @@ func (a *app) versionCommand() *cobra.Command {
 		})
 }
 
-// version is the release and the commit, as Semantic Versioning writes them: 0.1.0+43d801412ab3.
+// version returns the release and the commit in Semantic Versioning form, such as
+// 0.1.0+43d801412ab3.
 func version() string {
 	info, _ := debug.ReadBuildInfo()
 	return versionOf(release, info)
 }
 
-// versionOf adds to a release the commit that the Go toolchain recorded. Of a published module it records only the version, which
-// ends with the time and the commit if it is not a release: v0.1.1-0.20261124030000-43d801412ab3.
+// versionOf appends to release the commit that the Go toolchain recorded in info. For a published
+// module the toolchain records only the module version, so the commit is taken from a
+// pseudo-version such as v0.1.1-0.20261124030000-43d801412ab3.
 func versionOf(release string, info *debug.BuildInfo) string {
 	text := strings.TrimSpace(release)
 	if info == nil {

@@ -12,12 +12,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// addVRPs adds the flag for a file that this program reads itself: no node needs it, and nothing waits for it.
+// addVRPsFlag adds the --vrps flag, which names a file of validated ROA payloads (VRPs). The client
+// reads the file itself, so no node needs it or waits for it.
 func addVRPs(c *cobra.Command, file *string) {
 	c.Flags().StringVar(file, "vrps", "", "warn of official prefixes that the RPKI does not confirm: JSON of rpki-client -j, or of routinator vrps --format json")
 }
 
-// checkVRPs warns of official space in the documents. Known are other documents, for the AS numbers of the operator's routers.
+// printRPKIFindings warns about official prefixes in docs that the VRPs in file do not confirm. It
+// does nothing if file is empty. The documents in known supply further AS numbers of the operator's
+// routers.
 func (a *app) checkVRPs(file string, docs, known []*pb.Document) error {
 	if file == "" {
 		return nil
@@ -37,7 +40,8 @@ func (a *app) checkVRPs(file string, docs, known []*pb.Document) error {
 	return nil
 }
 
-// warnOfVRPs is checkVRPs with the routers of the cluster. The time for an answer does not count the reading.
+// printRPKIFindingsWithCluster is like printRPKIFindings, but fetches the Router documents from the
+// cluster. Reading the file does not count toward --timeout.
 func (a *app) warnOfVRPs(ctx context.Context, file string, docs []*pb.Document) error {
 	if file == "" {
 		return nil
